@@ -1,6 +1,7 @@
 package operator
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -13,12 +14,15 @@ import (
 type Result struct {
 	Done    int `json:"done"`
 	Refused int `json:"refused"`
+	// Replayed is how many of the Done messages had already succeeded and were
+	// requeued. Their handlers run, and have their effects, a second time.
+	Replayed int `json:"replayed,omitempty"`
 	// Refusals are the first of what was refused, and why.
 	Refusals []Refusal `json:"refusals,omitempty"`
 }
 
 // Refusal is a message that was left as it was. Err is ErrInWork, ErrNotFound,
-// ErrNotDelayed, ErrNotFinal or ErrChanged.
+// ErrNotDelayed, ErrNotFinal, ErrNotFailed or ErrChanged.
 type Refusal struct {
 	ID  string `json:"id"`
 	Err error  `json:"-"`
@@ -49,25 +53,26 @@ func (r *Result) refuse(id storage.ID, why error) {
 // Requeue makes messages due now that are final, whatever way, or due later: they
 // are sent, or handled, as if for the first time, by whoever runs. Messages in
 // work are refused. A message that was sent already is sent again with the same
-// id, and an inbox that still knows it drops it.
+// id, and an inbox that still knows it drops it. A received message that has
+// succeeded is handled again (see Result.Replayed); to repair failures, use Retry.
 //
 // The error is that of the database, or ErrInvalid; what was refused is in the
 // Result. After an error a part may be done.
 func (o *Operator) Requeue(ctx context.Context, box Box, ids ...string) (Result, error) {
-	return o.byID(ctx, storage.Requeue, box, ids)
+	return o.byID(ctx, storage.Requeue, Filter{Box: box}, ids)
 }
 
 // Cancel deletes delayed messages that are not due yet, for good: what is
 // cancelled is never sent, and what is sent cannot be cancelled. Errors are as
 // for Requeue.
 func (o *Operator) Cancel(ctx context.Context, ids ...string) (Result, error) {
-	return o.byID(ctx, storage.Cancel, Published, ids)
+	return o.byID(ctx, storage.Cancel, Filter{Box: Published}, ids)
 }
 
 // Delete deletes messages in a final state. Of a received one, what it is known
 // by goes too: if it comes again, it is handled again. Errors are as for Requeue.
 func (o *Operator) Delete(ctx context.Context, box Box, ids ...string) (Result, error) {
-	return o.byID(ctx, storage.Delete, box, ids)
+	return o.byID(ctx, storage.Delete, Filter{Box: box}, ids)
 }
 
 // Bulk says how messages that match a filter are changed.
@@ -80,6 +85,9 @@ type Bulk struct {
 
 // RequeueMatching is as Requeue, for the messages that match f. They are changed
 // in batches, the oldest first; each only if it still matches then.
+//
+// A filter without States also matches groups in which the message succeeded, and
+// their handlers run again. To repair failures, use RetryMatching.
 func (o *Operator) RequeueMatching(ctx context.Context, f Filter, b Bulk) (Result, error) {
 	return o.matching(ctx, storage.Requeue, f, b)
 }
@@ -94,14 +102,14 @@ func (o *Operator) DeleteMatching(ctx context.Context, f Filter, b Bulk) (Result
 	return o.matching(ctx, storage.Delete, f, b)
 }
 
-func (o *Operator) byID(ctx context.Context, a storage.Action, box Box, texts []string) (Result, error) {
+func (o *Operator) byID(ctx context.Context, a storage.Action, f Filter, texts []string) (Result, error) {
 	var r Result
 	ids, err := parsed(texts...)
 	if err != nil {
 		return r, fmt.Errorf("operator: %s: %w", a, err)
 	}
 	for part := range slices.Chunk(ids, storage.MaxPage) {
-		f := Filter{Box: box, IDs: part}
+		f.IDs = part
 		if err := f.Validate(); err != nil {
 			return r, fmt.Errorf("operator: %s: %w: %w", a, ErrInvalid, err)
 		}
@@ -118,7 +126,7 @@ func (o *Operator) part(ctx context.Context, a storage.Action, f Filter, r *Resu
 	if err != nil {
 		return err
 	}
-	left := slices.DeleteFunc(slices.Clone(f.IDs), func(id storage.ID) bool { return slices.Contains(done, id) })
+	left := without(f.IDs, done)
 	if len(left) == 0 {
 		return nil
 	}
@@ -130,8 +138,9 @@ func (o *Operator) part(ctx context.Context, a storage.Action, f Filter, r *Resu
 		why := ErrNotFound
 		for _, row := range l.Rows {
 			if row.ID == id {
-				if why = row.Refuses(a); why == nil {
-					why = ErrChanged
+				why = cmp.Or(row.Refuses(a), ErrChanged)
+				if slices.Contains(f.States, Failed) && row.State() != Failed {
+					why = ErrNotFailed
 				}
 			}
 		}
@@ -140,8 +149,12 @@ func (o *Operator) part(ctx context.Context, a storage.Action, f Filter, r *Resu
 	return nil
 }
 
-func (o *Operator) change(ctx context.Context, a storage.Action, f Filter, r *Result) ([]storage.ID, error) {
-	done, err := o.store.Change(ctx, a, f)
+func (o *Operator) change(ctx context.Context, a storage.Action, f Filter, r *Result) (done []storage.ID, err error) {
+	if a == storage.Requeue {
+		done, err = o.requeue(ctx, f, r)
+	} else {
+		done, err = o.store.Change(ctx, a, f)
+	}
 	r.Done += len(done)
 	if a == storage.Requeue && len(done) > 0 {
 		o.wake()
@@ -196,6 +209,9 @@ func (o *Operator) bulk(ctx context.Context, a storage.Action, f Filter, b Bulk,
 			r.refuse(row.ID, why)
 		default:
 			ids = append(ids, row.ID)
+			if b.DryRun && a == storage.Requeue && row.State() == Succeeded {
+				r.Replayed++
+			}
 		}
 	}
 	if b.DryRun || len(ids) == 0 {

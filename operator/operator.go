@@ -1,4 +1,4 @@
-// Package operator looks after messages: it lists, reads, requeues, cancels,
+// Package operator looks after messages: it lists, reads, retries, requeues, cancels,
 // deletes and counts them, for people, dashboards and command lines. It works on
 // the storage alone, whether a bus runs or not.
 //
@@ -49,6 +49,8 @@ var (
 		"a received one goes by the id of its row, and by that of the message in Filter.MessageID")
 	// ErrChanged: the message was changed meanwhile; try again.
 	ErrChanged = errors.New("it was changed meanwhile; try again")
+	// ErrNotFailed means that Retry was given a message that has not failed permanently.
+	ErrNotFailed = errors.New("the message has not failed permanently, so there is nothing to retry")
 	// ErrInWork, ErrNotDelayed and ErrNotFinal are those of package storage.
 	ErrInWork     = storage.ErrInWork
 	ErrNotDelayed = storage.ErrNotDelayed

@@ -1,0 +1,55 @@
+package operator
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/capbus/gocap/storage"
+)
+
+// Retry gives permanently failed messages all their attempts again. The ids are
+// row ids (Message.ID). A message in any other state is refused with ErrNotFailed,
+// so Retry never repeats work that has succeeded. Errors are as for Requeue.
+func (o *Operator) Retry(ctx context.Context, box Box, ids ...string) (Result, error) {
+	return o.byID(ctx, storage.Requeue, Filter{Box: box, States: []State{Failed}}, ids)
+}
+
+// RetryMatching is Retry for the permanently failed messages that match f. If
+// several groups received a message, only those in which it failed handle it again.
+// f.States may be empty; any state but Failed in it is ErrInvalid.
+func (o *Operator) RetryMatching(ctx context.Context, f Filter, b Bulk) (Result, error) {
+	for _, s := range f.States {
+		if s != Failed {
+			return Result{}, fmt.Errorf("operator: retry: %w: only failed messages can be retried; use RequeueMatching for %s ones", ErrInvalid, s)
+		}
+	}
+	f.States = []State{Failed}
+	return o.matching(ctx, storage.Requeue, f, b)
+}
+
+// requeue changes succeeded rows in a statement of their own, so that
+// Result.Replayed is exact even if a row succeeded after it was listed.
+func (o *Operator) requeue(ctx context.Context, f Filter, r *Result) (done []storage.ID, err error) {
+	states := f.States
+	if len(states) == 0 {
+		states = []State{Scheduled, Delayed, Retrying, Failed, Succeeded}
+	}
+	f.States = slices.DeleteFunc(slices.Clone(states), func(s State) bool { return s == Succeeded })
+	if len(f.States) > 0 {
+		if done, err = o.store.Change(ctx, storage.Requeue, f); err != nil {
+			return done, err
+		}
+	}
+	f.States, f.IDs = []State{Succeeded}, without(f.IDs, done)
+	if len(f.IDs) == 0 || !slices.Contains(states, Succeeded) {
+		return done, nil
+	}
+	replayed, err := o.store.Change(ctx, storage.Requeue, f)
+	r.Replayed += len(replayed)
+	return append(done, replayed...), err
+}
+
+func without(ids, remove []storage.ID) []storage.ID {
+	return slices.DeleteFunc(slices.Clone(ids), func(id storage.ID) bool { return slices.Contains(remove, id) })
+}
