@@ -10,7 +10,8 @@ import "time"
 //   - Ready, as the probe of readiness: false while what publishes would fail. A
 //     broker that is away leaves it true: messages wait in the outbox.
 //   - OK, for an alert or a status page: false while anything keeps messages from
-//     being sent, received or handled, whatever their topic. Reasons says what.
+//     being sent, received or handled, or a stage with pending work makes no
+//     progress. Reasons says what.
 //
 // Its texts may tell addresses; they are for operators, not for the public.
 // Durations are nanoseconds in JSON.
@@ -22,8 +23,11 @@ type Health struct {
 	Reasons []string `json:"reasons,omitempty"`
 	// Notes need somebody's attention, and do not make it less than OK: messages
 	// that no queue takes, rows of versions that nobody serves, messages without a
-	// subscription.
+	// subscription, permanently failed messages.
 	Notes []string `json:"notes,omitempty"`
+	// Stalls are the stages that have pending work and make no progress, oldest
+	// first and at most 100. Each is also in Reasons.
+	Stalls []Stall `json:"stalls,omitempty"`
 
 	// Running: between Start and Stop.
 	Running bool `json:"running"`
@@ -38,6 +42,8 @@ type Health struct {
 	// BrokerAway: nothing is sent since then, because the broker could not be
 	// reached; zero: it can.
 	BrokerAway time.Time `json:"broker_away,omitzero"`
+	// BrokerError is the error that paused sending at that time.
+	BrokerError string `json:"broker_error,omitempty"`
 
 	// Untaken are topics of which this process has messages that no queue takes: they
 	// wait until one does. At most 100.
@@ -52,6 +58,16 @@ type Health struct {
 	LongestRun *RunHealth `json:"longest_run,omitempty"`
 	// Versions are other versions that have unfinished rows in these tables.
 	Versions []VersionHealth `json:"versions,omitempty"`
+}
+
+// Stall is a step on a message's path that has pending work and makes no progress.
+type Stall struct {
+	// Stage describes the step, such as "sending topic order.placed".
+	Stage string `json:"stage"`
+	// Since is when the stage last advanced, or when it got the work.
+	Since time.Time `json:"since"`
+	// LastError is the stage's latest error, or says what it is waiting for.
+	LastError string `json:"last_error"`
 }
 
 // EngineHealth is one side of a running bus.

@@ -44,6 +44,7 @@ func (o Options) LogValue() slog.Value {
 		slog.Int("BatchSize", o.BatchSize),
 		slog.Duration("HandlerTimeout", o.HandlerTimeout),
 		slog.Duration("StopTimeout", o.StopTimeout),
+		slog.Duration("StallTimeout", o.StallTimeout),
 		slog.Bool("SkipMigrations", o.SkipMigrations),
 		slog.Any("AllowedReplyTopics", o.AllowedReplyTopics),
 		slog.Int("MaxBodySize", o.MaxBodySize),

@@ -150,6 +150,11 @@ type Options struct {
 	// finish until 3 s before the end; with less than 15 s, until a fifth of the time
 	// is left. Defaults to 25s.
 	StopTimeout time.Duration
+	// StallTimeout is how long a subscription may have work without one success, and
+	// due messages may wait without progress, before Health reports a stall. Set it
+	// above the duration of your slowest handler. Storage and transport failures are
+	// reported sooner, within FallbackWindow. Defaults to 5m0s.
+	StallTimeout time.Duration
 	// SkipMigrations leaves the creation of the tables to the operator. Defaults to
 	// false.
 	SkipMigrations bool
@@ -201,6 +206,7 @@ func (o Options) WithDefaults() Options {
 	o.Concurrency = cmp.Or(o.Concurrency, runtime.NumCPU())
 	o.SendWindow = cmp.Or(o.SendWindow, 2000)
 	o.BatchSize = cmp.Or(o.BatchSize, 500)
+	o.StallTimeout = cmp.Or(o.StallTimeout, 5*time.Minute)
 	o.StopTimeout = cmp.Or(o.StopTimeout, 25*time.Second)
 	if len(o.AllowedReplyTopics) == 0 {
 		o.AllowedReplyTopics = []string{"#"}
@@ -264,6 +270,7 @@ func (o Options) checkEngines(v *validation) {
 		v.check(can, "UseStorageLock", fmt.Sprintf("%T has no locks; leave it false (it is not needed against double work)", o.Storage))
 	}
 	v.duration("FallbackWindow", o.FallbackWindow)
+	v.duration("StallTimeout", o.StallTimeout)
 	v.duration("UnhandledAfter", o.UnhandledAfter)
 	v.duration("PollInterval", o.PollInterval)
 	if o.PollInterval > 0 && o.FallbackWindow > 0 {

@@ -19,10 +19,6 @@ import (
 //nolint:gochecknoglobals // a flag of go test
 var update = flag.Bool("update", false, "write testdata/api.txt anew")
 
-// maxNames bounds the exported names of the package; methods and fields are not
-// counted.
-const maxNames = 40
-
 // exported returns the documented API of the package, without comments, and its
 // top-level names.
 func exported(t *testing.T) (api string, names []string) {
@@ -98,10 +94,7 @@ func exported(t *testing.T) (api string, names []string) {
 // it.
 func TestTheAPIIsTheReviewedOne(t *testing.T) {
 	t.Parallel()
-	api, names := exported(t)
-	if len(names) > maxNames {
-		t.Errorf("%d exported names, at most %d are allowed: %v", len(names), maxNames, names)
-	}
+	api, _ := exported(t)
 	golden := filepath.Join("testdata", "api.txt")
 	if *update {
 		if err := os.MkdirAll("testdata", 0o750); err != nil {

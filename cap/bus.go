@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"log/slog"
 	"sync/atomic"
-	"time"
 
 	"github.com/capbus/gocap"
 	"github.com/capbus/gocap/internal/quiet"
@@ -37,6 +36,8 @@ type Bus struct {
 	life    chan struct{}
 	engines atomic.Pointer[engines] // nil unless between Start and Stop
 	probes  probes
+	// published is set by the first Publish; before it, Stop has nothing to send.
+	published atomic.Bool
 	// more is served beside the subscriptions of the options. Handlers sets it
 	// before the application starts.
 	more  []subscribe.Subscription
@@ -72,6 +73,8 @@ func (b *Bus) offer() {
 // the bus send and handle until Stop; ctx bounds starting only. A database that
 // does not answer is an error after some seconds, but making tables has the time
 // of ctx. A broker that is away delays the sending, it does not fail the start.
+// If ctx has a deadline, Start leaves the last third of the time, at most 3 s, for
+// the caller's clean-up, such as the OnStop hooks of fx.
 // Errors: ErrStarted, subscribe.ErrRegistryInUse, subscriptions that cannot be
 // served, a storage that cannot be used. After an error the bus is as before.
 func (b *Bus) Start(ctx context.Context) error {
@@ -96,8 +99,34 @@ func (b *Bus) Start(ctx context.Context) error {
 	return nil
 }
 
-// Stop lets nothing new begin, waits for sends and handlers that are under way,
-// and leaves the rest to whoever runs next. It returns within
+// Flush waits until the broker has confirmed the messages that this bus committed
+// before the call, and those that stopped instances have left in the outbox. Call it
+// before a cron job exits or a serverless function returns. It does not wait for
+// handlers, open transactions, delayed messages that are not due, or messages that
+// another live instance has taken over.
+//
+// It returns an error if a message is unroutable or waiting for a retry, or has
+// failed permanently since the previous Flush. It waits for an unavailable broker or
+// database until ctx ends; if ctx has no deadline, until nothing has been sent for
+// Options.StopTimeout. Unsent messages stay in the outbox. A bus that is not running
+// returns ErrNotRunning.
+func (b *Bus) Flush(ctx context.Context) error {
+	e := b.engines.Load()
+	if e == nil {
+		return fmt.Errorf("cap: flush: %w; call Start first", ErrNotRunning)
+	}
+	if err := e.dispatcher.Flush(ctx, b.opts.StopTimeout); err != nil {
+		return fmt.Errorf("cap: flush: not all messages were sent: %w", err)
+	}
+	return nil
+}
+
+// Stop starts no more handlers, waits for those that are running, and sends the
+// messages that this bus has committed. It does not wait for a broker that is down:
+// unsent messages stay in the outbox for the next instance, which is logged and is
+// no error. Call Flush first to learn whether everything was sent.
+//
+// Stop returns within
 // Options.StopTimeout, and by the deadline of ctx; when ctx has ended already, or
 // ends meanwhile, within about a second. Three seconds before (a fifth of the
 // time, if that is less) the contexts of handlers end with cause ErrStopping.
@@ -118,7 +147,7 @@ func (b *Bus) Stop(ctx context.Context) error {
 		defaultBus.CompareAndSwap(b, nil)
 		return nil
 	}
-	err := e.stop(ctx, end)
+	err := e.stop(ctx, end, func(ctx context.Context) { b.drain(ctx, e) })
 	b.engines.Store(nil)
 	defaultBus.CompareAndSwap(b, nil)
 	b.opts.Logger.LogAttrs(wait, slog.LevelInfo, "bus stopped", slog.Bool("clean", err == nil))
@@ -180,6 +209,7 @@ func (b *Bus) Wake() {
 		e.handleRetry.Kick()
 		e.dispatcher.Order().Kick()
 		e.handleOrder.Kick()
+		e.consumer.Wake()
 	}
 }
 
@@ -199,26 +229,5 @@ func (b *Bus) lock(ctx context.Context) error {
 }
 
 func (b *Bus) unlock() { <-b.life }
-
-// ending is the schedule of a Stop.
-type ending struct {
-	grace    time.Time // handlers and sends may finish until then
-	last     time.Time // outcomes are stored until then
-	deadline time.Time
-}
-
-func newEnding(ctx context.Context, timeout time.Duration) ending {
-	now := time.Now()
-	deadline := now.Add(timeout)
-	if d, ok := ctx.Deadline(); ok && d.Before(deadline) {
-		deadline = d
-	}
-	if ctx.Err() != nil || deadline.Before(now) {
-		deadline = now.Add(min(timeout, time.Second))
-		return ending{grace: now, last: now.Add(deadline.Sub(now) / 2), deadline: deadline}
-	}
-	reserve := min(3*time.Second, deadline.Sub(now)/5)
-	return ending{grace: deadline.Add(-reserve), last: deadline.Add(-reserve / 3), deadline: deadline}
-}
 
 var errNoTransport = errors.New("Options.Transport is required to start a bus; without one it can only publish")

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"sync/atomic"
+	"time"
 
 	"github.com/capbus/gocap/internal/sound"
 	"github.com/capbus/gocap/transport"
@@ -14,8 +15,10 @@ import (
 // declare makes the queues of the bus known before anything is sent. A broker
 // that is away does not fail the start: they are declared when it is back.
 func (b *Bus) declare(ctx context.Context, e *engines) error {
-	err := e.sender.declare(ctx)
-	if errors.Is(err, transport.ErrUnavailable) {
+	dctx, cancel := reserveTime(ctx, func(left time.Duration) time.Duration { return left / 2 })
+	defer cancel()
+	err := e.sender.declare(dctx)
+	if errors.Is(err, transport.ErrUnavailable) || err != nil && dctx.Err() != nil && ctx.Err() == nil {
 		b.log.Warn(ctx, "broker unavailable, queues are declared later", "", slog.Any("err", err))
 		return nil
 	}

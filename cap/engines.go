@@ -19,11 +19,12 @@ import (
 )
 
 const (
-	sendTimeout   = time.Minute      // bounds one Send; adapters wait less for a confirmation
-	answerTimeout = 10 * time.Second // bounds a look at the storage, and the declaring of a queue
-	leaveTimeout  = time.Second      // bounds the clean-up of a Start that failed
-	receiveGrace  = time.Second      // bounds how long a Stop still receives, for sends under way
-	leaveGrace    = 100 * time.Millisecond
+	sendTimeout     = time.Minute      // bounds one Send; adapters wait less for a confirmation
+	answerTimeout   = 10 * time.Second // bounds a look at the storage, and the declaring of a queue
+	leaveTimeout    = time.Second      // bounds the clean-up of a Start that failed
+	receiveGrace    = time.Second      // bounds how long a Stop still receives, for sends under way
+	maxStartReserve = 3 * leaveTimeout // the most of its deadline that Start leaves unused
+	leaveGrace      = 100 * time.Millisecond
 )
 
 // engines is everything that runs: the two engines, what feeds them, and the
@@ -39,9 +40,11 @@ type engines struct {
 	waker                  *processor.Waker
 	watchVersions          func(context.Context)
 	collector              *processor.Collector
-	release                func() // the registry
+	release                func()     // the registry
+	local                  localQueue // zero unless the transport is in process
+	backlogs               backlogs
 
-	endTake, endReceive, endWork, endLast, endKeep context.CancelCauseFunc
+	endTake, endSend, endReceive, endWork, endLast, endKeep context.CancelCauseFunc
 
 	sends      chan struct{} // closed when the dispatcher has finished
 	work, keep sync.WaitGroup
@@ -56,14 +59,32 @@ func (b *Bus) prepare(ctx context.Context) (*engines, error) {
 	if err != nil {
 		return nil, err
 	}
-	e := &engines{release: sync.OnceFunc(release)}
+	e := &engines{release: sync.OnceFunc(release), backlogs: backlogs{started: time.Now(), seen: map[string]oldestDue{}}}
+	// fx runs the OnStop hooks after a failed start only while its deadline lasts.
+	cleanup := leaveTimeout
+	ctx, cancel := reserveTime(ctx, func(left time.Duration) time.Duration {
+		reserve := min(left/3, maxStartReserve)
+		cleanup = reserve / 3
+		return reserve
+	})
+	defer cancel()
 	if err := b.join(ctx, e, slices.Concat(subs, b.opts.Subscriptions, b.more)); err != nil {
 		// What ended the start may have ended ctx, too.
-		lctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), leaveTimeout)
+		lctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), max(cleanup, leaveGrace))
 		defer cancel()
 		return nil, errors.Join(err, e.leave(lctx))
 	}
 	return e, nil
+}
+
+// reserveTime returns a context that ends before the deadline of ctx, if there is
+// one, by what reserve returns for the time left.
+func reserveTime(ctx context.Context, reserve func(left time.Duration) time.Duration) (context.Context, context.CancelFunc) {
+	deadline, ok := ctx.Deadline()
+	if !ok {
+		return context.WithCancel(ctx)
+	}
+	return context.WithDeadline(ctx, deadline.Add(-reserve(time.Until(deadline))))
 }
 
 func (b *Bus) join(ctx context.Context, e *engines, subs []subscribe.Subscription) error {
@@ -87,9 +108,14 @@ func (b *Bus) join(ctx context.Context, e *engines, subs []subscribe.Subscriptio
 	if err := e.sending.Join(ctx); err != nil {
 		return fmt.Errorf("storage: %w", err)
 	}
+	if t := b.opts.Transport.Traits(); t.LocalQueue != "" {
+		e.local = newLocalQueue(t, e.consumer.Sources())
+		e.handling.Describe(e.local.String(), "")
+	}
 	if err := e.handling.Join(ctx); err != nil {
 		return fmt.Errorf("storage: %w", err)
 	}
+	b.warnOfSharedTables(ctx, e)
 	return nil
 }
 
@@ -147,7 +173,7 @@ func (b *Bus) assemble(e *engines, subs []subscribe.Subscription) (err error) {
 	e.waker = processor.NewWaker(e.sending, e.dispatcher, e.sendRetry, b.log)
 	e.collector = &processor.Collector{
 		Storage: o.Storage, Log: b.log, Version: o.Version, Also: o.AlsoVersions,
-		Interval: o.CollectorCleaningInterval, BatchSize: o.CollectorBatchSize, Trace: o.SendTrace,
+		Interval: o.CollectorCleaningInterval, BatchSize: o.CollectorBatchSize, Trace: o.SendTrace, Progress: e.sending.Progress(),
 	}
 	b.feedAlso(e)
 	e.watchVersions = b.watchVersions
@@ -177,8 +203,9 @@ func (b *Bus) callback(kind gocap.Kind) func(context.Context, *storage.Record, *
 
 // run starts everything. root has no deadline.
 func (e *engines) run(root context.Context) {
-	var take, receive, work, last, keep context.Context
+	var take, send, receive, work, last, keep context.Context
 	take, e.endTake = context.WithCancelCause(root)
+	send, e.endSend = context.WithCancelCause(root)
 	receive, e.endReceive = context.WithCancelCause(root)
 	work, e.endWork = context.WithCancelCause(root)
 	last, e.endLast = context.WithCancelCause(root)
@@ -192,96 +219,18 @@ func (e *engines) run(root context.Context) {
 	e.sends = make(chan struct{})
 	e.work.Go(func() {
 		defer close(e.sends)
-		e.dispatcher.Run(take, work, last)
+		e.dispatcher.Run(send, work, last)
 	})
-	loops := []func(context.Context){e.sendRetry.Run, e.handleRetry.Run, e.dispatcher.Order().Run, e.handleOrder.Run, e.waker.Run, e.collector.Run, e.watchVersions}
+	for _, loop := range []func(context.Context){e.sendRetry.Run, e.dispatcher.Order().Run, e.waker.Run} {
+		e.work.Go(func() { loop(send) })
+	}
+	loops := []func(context.Context){e.handleRetry.Run, e.handleOrder.Run, e.collector.Run, e.watchVersions}
 	for _, a := range e.also {
 		loops = append(loops, a.retry.Run, a.order.Run)
 	}
 	for _, loop := range loops {
 		e.work.Go(func() { loop(take) })
 	}
-}
-
-// stop ends everything, in the order of end, and says what was cut. When ctx
-// ends meanwhile, it hurries.
-func (e *engines) stop(ctx context.Context, end ending) error {
-	hurry := ctx.Done()
-	if ctx.Err() != nil {
-		hurry = nil // end knows
-	}
-	done := make(chan struct{})
-	go func() {
-		defer close(done)
-		e.work.Wait()
-	}()
-	e.endTake(ErrStopping)
-	// In process, a send waits until this bus's own groups have acked.
-	within(e.sends, earlier(end.grace, time.Now().Add(receiveGrace)), hurry)
-	e.endReceive(ErrStopping)
-	var err error
-	if !within(done, end.grace, hurry) {
-		if hurry != nil && ctx.Err() != nil {
-			end = newEnding(ctx, time.Until(end.deadline))
-		}
-		if n := e.dispatcher.Hand().Len() + e.consumer.InWork(); n > 0 {
-			err = fmt.Errorf("%d messages were in work when the time was up; they will be sent or handled again", n)
-		}
-	}
-	e.endWork(ErrStopping)
-	within(done, end.last, nil)
-	e.endLast(ErrStopping)
-	if !within(done, end.last, nil) {
-		err = errors.Join(err, errors.New("a handler or callback did not return when its context ended; its goroutine goes on until it does"))
-	}
-	e.endKeep(ErrStopping)
-	lctx, cancel := context.WithDeadline(context.WithoutCancel(ctx), end.deadline)
-	defer cancel()
-	left := make(chan error, 1)
-	go func() {
-		e.keep.Wait()
-		left <- e.leave(lctx)
-	}()
-	select {
-	case gone := <-left:
-		return errors.Join(err, gone)
-	case <-time.After(time.Until(end.deadline) + leaveGrace): // what heeds its context has returned
-		e.release()
-		return errors.Join(err, errors.New("the storage did not return when its time was up; others take over what this bus had when its lease has run out"))
-	}
-}
-
-// leave lets all keepers leave and gives the registry back.
-func (e *engines) leave(ctx context.Context) error {
-	defer e.release()
-	var errs []error
-	for _, k := range e.allKeepers() {
-		if k != nil {
-			errs = append(errs, k.Leave(ctx))
-		}
-	}
-	return errors.Join(errs...)
-}
-
-func earlier(a, b time.Time) time.Time {
-	if b.Before(a) {
-		return b
-	}
-	return a
-}
-
-// within waits for done until t, or until hurry; a t that has passed gives it a
-// moment.
-func within(done <-chan struct{}, t time.Time, hurry <-chan struct{}) bool {
-	timer := time.NewTimer(max(time.Until(t), 10*time.Millisecond))
-	defer timer.Stop()
-	select {
-	case <-done:
-		return true
-	case <-timer.C:
-	case <-hurry:
-	}
-	return false
 }
 
 // owner is the number under which published rows are sent: 0 when the bus does

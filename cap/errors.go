@@ -18,6 +18,8 @@ var (
 	ErrDuplicate = storage.ErrDuplicate
 	// ErrStarted: Start of a bus that is running.
 	ErrStarted = errors.New("the bus is running already")
+	// ErrNotRunning is returned by Flush, Pause and Resume before Start and after Stop.
+	ErrNotRunning = errors.New("the bus does not run")
 	// ErrStopping is the cause by which the context of a handler ends when the bus
 	// stops and the handler has not returned in time.
 	ErrStopping = errors.New("the bus is stopping")

@@ -23,12 +23,13 @@ type probes struct {
 type waiting struct {
 	outbox, inbox []storage.Waiting
 	versions      []gocap.VersionHealth
+	notes         []string
 }
 
 // Health tells how the bus fares, before Start and after Stop, too. It returns
 // within a few seconds, and by the end of ctx, whatever hangs; what could not be
 // found out is told as an error in it. It costs the checks of storage and
-// transport and, on a storage that is a storage.Inspector, four short reads;
+// transport and, where the storage supports them, a few bounded reads;
 // calls at the same time share them.
 func (b *Bus) Health(ctx context.Context) gocap.Health {
 	var h gocap.Health
@@ -42,11 +43,16 @@ func (b *Bus) Health(ctx context.Context) gocap.Health {
 		h.Waiting = errText(err)
 	})
 	all.Wait()
-	if e := b.engines.Load(); e != nil {
+	e := b.engines.Load()
+	if e != nil {
 		e.health(&h)
 	}
 	addWaiting(&h, w)
+	if e != nil {
+		h.Stalls = b.stalls(e, &h)
+	}
 	b.judge(&h)
+	h.Notes = append(h.Notes, w.notes...)
 	return h
 }
 
@@ -76,6 +82,14 @@ func (b *Bus) checkTransport(ctx context.Context) error {
 
 // readWaiting reads what a storage can tell.
 func (b *Bus) readWaiting(ctx context.Context) (w waiting, err error) {
+	if w.notes, err = b.failureNotes(ctx); err != nil {
+		return waiting{}, err
+	}
+	if shared, err := b.sharesTables(ctx, b.engines.Load()); err != nil {
+		return waiting{}, err
+	} else if shared {
+		w.notes = append(w.notes, sharedTablesWarning)
+	}
 	ins, ok := b.opts.Storage.(storage.Inspector)
 	if !ok {
 		return w, nil
@@ -112,7 +126,7 @@ func (e *engines) health(h *gocap.Health) {
 	h.Running = true
 	h.Sending = engineHealth(e.sending, e.dispatcher.Hand())
 	h.Handling = engineHealth(e.handling, e.consumer.Hand())
-	h.BrokerAway = wall(e.dispatcher.BrokerAway())
+	h.BrokerAway, h.BrokerError = wall(e.dispatcher.BrokerAway()), errText(e.dispatcher.BrokerError())
 	h.Untaken = e.dispatcher.Untaken()
 	var longest gocap.RunHealth
 	for _, s := range e.consumer.States() {
@@ -161,10 +175,13 @@ func (b *Bus) judge(h *gocap.Health) {
 	reason(h.Storage != "", "storage: %s", h.Storage)
 	reason(h.Transport != "", "transport: %s", h.Transport)
 	reason(h.Waiting != "" && h.Storage == "", "what waits could not be read: %s", h.Waiting)
-	reason(!h.BrokerAway.IsZero(), "the broker has been away since %s", h.BrokerAway.Format(time.RFC3339))
+	reason(!h.BrokerAway.IsZero(), "the broker has been away since %s: %s", h.BrokerAway.Format(time.RFC3339), h.BrokerError)
 	for what, e := range map[string]gocap.EngineHealth{"sending": h.Sending, "handling": h.Handling} {
 		reason(e.Stuck != "", "%s stands still since %s: %s does not return; restart the process", what, e.Since.Format(time.RFC3339), e.Stuck)
 		reason(h.Running && !e.Living && !e.Resting, "%s has no lease: nothing is begun until the heartbeat can be written", what)
+	}
+	for _, s := range h.Stalls {
+		reason(true, "%s has made no progress since %s: %s", s.Stage, s.Since.Format(time.RFC3339), s.LastError)
 	}
 	for _, topic := range h.Untaken {
 		h.Notes = append(h.Notes, fmt.Sprintf("messages of topic %s are kept, because no queue takes it: no service that subscribes to it has started yet, or its name is another", topic))

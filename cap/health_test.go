@@ -114,8 +114,8 @@ func TestTopicsThatNoQueueTakesAreNoted(t *testing.T) {
 		if h := r.Health(t.Context()); !slices.Equal(h.Untaken, []string{"never"}) {
 			t.Errorf("when late is taken: %q", h.Untaken)
 		}
-		elapse(2 * time.Hour)
-		if h := r.Health(t.Context()); len(h.Untaken) != 0 || len(h.Notes) != 0 {
+		elapse(time.Hour)
+		if h := r.Health(t.Context()); len(h.Untaken) != 0 || len(h.Notes) != 1 || !anyHas(h.Notes, "1 published", "failed permanently", "topic never") {
 			t.Errorf("when never has failed for good: %q, notes %q", h.Untaken, h.Notes)
 		}
 	})

@@ -1,11 +1,10 @@
 package cap
 
 import (
-	"errors"
 	"fmt"
 )
 
-var errNotRunning = errors.New("the bus does not run; a group can be paused between Start and Stop, and a Stop ends the pause")
+var errNotRunning = fmt.Errorf("%w; a group can be paused between Start and Stop, and a Stop ends the pause", ErrNotRunning)
 
 // Pause stops a group in this process: it receives nothing more and starts no
 // handler. Handlers that run finish. Messages that have not started stay in the

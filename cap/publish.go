@@ -125,6 +125,10 @@ func (b *Bus) publish(ctx context.Context, tx Tx, msgs []Outgoing) error {
 			written.IDs = append(written.IDs, rec.ID)
 		}
 	}
+	b.published.Store(true)
+	if e := b.engines.Load(); e != nil {
+		e.dispatcher.Published(recs)
+	}
 	if _, own := tx.(noTx); own {
 		return b.publishNow(ctx, recs, written)
 	}

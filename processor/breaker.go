@@ -26,6 +26,7 @@ type breaker struct {
 
 	mu    sync.Mutex
 	since time.Time // open since then; zero: closed
+	err   error     // why it is open
 	wait  backoff.Backoff
 }
 
@@ -42,12 +43,19 @@ func (b *breaker) isOpen() bool {
 	return !b.since.IsZero()
 }
 
+// cause returns the error that opened the breaker, or nil while it is closed.
+func (b *breaker) cause() error {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.err
+}
+
 // trip opens the breaker, and reports whether it was closed.
 func (b *breaker) trip(ctx context.Context, err error) bool {
 	b.mu.Lock()
 	was := b.since
 	if was.IsZero() {
-		b.since = time.Now()
+		b.since, b.err = time.Now(), err
 	}
 	b.mu.Unlock()
 	if !was.IsZero() {
@@ -80,7 +88,7 @@ func (b *breaker) run(ctx context.Context) {
 			return
 		}
 		b.mu.Lock()
-		b.since = time.Time{}
+		b.since, b.err = time.Time{}, nil
 		b.mu.Unlock()
 		b.onClose(ctx)
 	}
@@ -121,6 +129,9 @@ func (d *Dispatcher) BrokerAway() time.Time {
 	defer d.breaker.mu.Unlock()
 	return d.breaker.since
 }
+
+// BrokerError returns the error that paused sending, or nil if it is not paused.
+func (d *Dispatcher) BrokerError() error { return d.breaker.cause() }
 
 // onBrokerDown gives the number up when the broker has been away for a lease, and
 // nothing is in hand: an instance that reaches it sends what is published.

@@ -1,12 +1,14 @@
 package processor
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"time"
 
 	"github.com/capbus/gocap/internal/backoff"
 	"github.com/capbus/gocap/internal/quiet"
+	"github.com/capbus/gocap/internal/rows"
 	"github.com/capbus/gocap/storage"
 )
 
@@ -19,20 +21,28 @@ type Collector struct {
 	Storage   storage.Storage
 	Log       *quiet.Logger
 	Version   string
-	Also      []string      // other versions whose rows this bus works on; may be empty
-	Interval  time.Duration // between rounds
-	BatchSize int           // most rows deleted at once
-	Trace     *Trace        // may be nil
+	Also      []string       // other versions whose rows this bus works on; may be empty
+	Interval  time.Duration  // between rounds
+	BatchSize int            // most rows deleted at once
+	Trace     *Trace         // may be nil
+	Progress  *rows.Progress // may be nil
 }
 
 // Run works until ctx ends. Batches follow each other at once while they come
 // back full.
 func (c *Collector) Run(ctx context.Context) {
+	failed := map[storage.Box]bool{}
 	for {
 		for _, box := range []storage.Box{storage.Outbox, storage.Inbox} {
+			var err error
 			for _, version := range append([]string{c.Version}, c.Also...) {
-				c.clean(ctx, box, version)
+				err = cmp.Or(err, c.clean(ctx, box, version))
 			}
+			// A single failed round would be reported for a whole interval after an outage.
+			if err == nil || failed[box] {
+				c.Progress.Stage("deleting expired messages from "+rows.TableName(box)).Record(err, c.Interval+purgeTimeout)
+			}
+			failed[box] = err != nil
 		}
 		if !backoff.Sleep(ctx, c.Interval) {
 			return
@@ -40,7 +50,7 @@ func (c *Collector) Run(ctx context.Context) {
 	}
 }
 
-func (c *Collector) clean(ctx context.Context, box storage.Box, version string) {
+func (c *Collector) clean(ctx context.Context, box storage.Box, version string) error {
 	for ctx.Err() == nil {
 		pctx, cancel := context.WithTimeout(ctx, purgeTimeout)
 		n, err := c.Storage.Purge(pctx, storage.Purge{Box: box, Version: version, Limit: c.BatchSize})
@@ -50,7 +60,8 @@ func (c *Collector) clean(ctx context.Context, box storage.Box, version string) 
 		}
 		c.Trace.collected(ctx, c.Log, box, n)
 		if err != nil || n < c.BatchSize {
-			return
+			return err
 		}
 	}
+	return nil
 }

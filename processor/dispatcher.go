@@ -2,18 +2,12 @@ package processor
 
 import (
 	"context"
-	"errors"
-	"fmt"
-	"log/slog"
-	"runtime/debug"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/capbus/gocap/internal/quiet"
 	"github.com/capbus/gocap/internal/rows"
-	"github.com/capbus/gocap/internal/sound"
-	"github.com/capbus/gocap/internal/wire"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/transport"
 )
@@ -73,6 +67,10 @@ type Dispatcher struct {
 	bytes   atomic.Int64  // of headers and bodies in hand
 	nobody  *quiet.Logger // of topics that no queue takes
 	untaken untaken       // those topics
+	unsent  unsent
+	sending atomic.Int64 // calls of Send in flight
+	// abandoned is set when a shutdown has found the broker down.
+	abandoned atomic.Bool
 
 	mu     sync.Mutex
 	topics map[string]int // rows in hand
@@ -125,15 +123,18 @@ func (d *Dispatcher) Run(take, work, last context.Context) {
 	var loops, desk sync.WaitGroup
 	desk.Go(func() { d.desk.Run(work, last) })
 	loops.Go(func() { d.breaker.run(take) })
+	sends, cancelSends := context.WithCancel(work)
 	for range senders {
-		loops.Go(func() { d.send(take, work) })
+		loops.Go(func() { d.send(take, sends) })
 	}
 	<-take.Done()
 	d.desk.Drain()
 	for _, r := range d.queue.Empty() {
 		d.desk.GiveBack(r)
 	}
+	desk.Go(func() { d.cancelIfBrokerDown(sends, cancelSends) })
 	loops.Wait()
+	cancelSends()
 	d.desk.Close()
 	desk.Wait()
 }
@@ -203,142 +204,6 @@ func (d *Dispatcher) onFreed(rs []*rows.Row) {
 
 // Freed implements Taker.
 func (d *Dispatcher) Freed() <-chan struct{} { return d.freed }
-
-// send takes batches until next ends; what it has begun it finishes on work.
-func (d *Dispatcher) send(next, work context.Context) {
-	for {
-		topic, batch, ok := d.queue.Next(next, d.cfg.BatchSize)
-		if !ok {
-			return
-		}
-		leave := d.keeper.Pulse().EnterOne(d.cfg.SendTimeout, "sending of topic "+topic)
-		d.sendBatch(work, batch)
-		leave()
-		d.queue.Done(topic)
-	}
-}
-
-func (d *Dispatcher) sendBatch(work context.Context, batch []*rows.Row) {
-	if d.breaker.isOpen() || batch[0].Tenure.Over() {
-		for _, r := range batch {
-			d.desk.GiveBack(r)
-		}
-		return
-	}
-	good, msgs := make([]*rows.Row, 0, len(batch)), make([]*transport.Message, 0, len(batch))
-	for _, r := range batch {
-		m, err := message(r.Record)
-		if err != nil {
-			d.desk.Settle(r, d.cfg.Policy.Failed(r.Record, err.Error(), true, -1))
-			continue
-		}
-		good, msgs = append(good, r), append(msgs, m)
-	}
-	if len(good) == 0 {
-		return
-	}
-	ctx, cancel := context.WithTimeout(work, d.cfg.SendTimeout)
-	defer cancel()
-	defer context.AfterFunc(batch[0].Tenure.Context(), cancel)()
-	sending, done := d.cfg.Trace.send(ctx, d.cfg.Log, msgs)
-	errs := d.call(sending, msgs)
-	done(errs)
-	timedOut := errors.Is(ctx.Err(), context.DeadlineExceeded) && work.Err() == nil
-	var sent []*rows.Row
-	for i, r := range good {
-		if errs[i] == nil {
-			sent = append(sent, r)
-			continue
-		}
-		if timedOut && errors.Is(errs[i], transport.ErrUnavailable) {
-			errs[i] = fmt.Errorf("no answer of the broker within %s", d.cfg.SendTimeout) // counts as an attempt
-		}
-		d.settle(work, r, errs[i])
-	}
-	if len(sent) > 0 {
-		d.breaker.sent()
-		d.untaken.sent(sent)
-		d.desk.Succeeded(d.cfg.KeepSent, sent...)
-	}
-}
-
-// call sends, and turns a panic or a wrong number of answers into an unknown
-// outcome of every message.
-func (d *Dispatcher) call(ctx context.Context, msgs []*transport.Message) (errs []error) {
-	defer func() {
-		var err error
-		if p := recover(); p != nil {
-			err = fmt.Errorf("transport panicked: %v", p)
-			d.cfg.Log.Error(ctx, "transport panicked", "", slog.Any("panic", p), slog.String("stack", string(debug.Stack())))
-		} else if len(errs) != len(msgs) {
-			err = fmt.Errorf("transport answered %d of %d messages", len(errs), len(msgs))
-		}
-		if err != nil {
-			errs = make([]error, len(msgs))
-			for i := range errs {
-				errs[i] = err
-			}
-		}
-	}()
-	errs = d.cfg.Transport.Send(ctx, msgs)
-	for i, err := range errs {
-		_, errs[i] = sound.Error(err)
-	}
-	return errs
-}
-
-// settle is of a row that was not sent.
-func (d *Dispatcher) settle(work context.Context, r *rows.Row, err error) {
-	switch {
-	case work.Err() != nil || r.Tenure.Over() || d.desk.Draining() && errors.Is(err, transport.ErrUnavailable):
-		d.desk.GiveBack(r)
-	case errors.Is(err, transport.ErrUnavailable):
-		if d.breaker.trip(work, err) {
-			d.cfg.Trace.breaker(work, d.cfg.Log, err)
-		}
-		d.desk.GiveBack(r)
-	case errors.Is(err, transport.ErrBusy):
-		d.cfg.Log.Warn(work, "consumers are busy, message kept", r.Topic, slog.String("topic", r.Topic), slog.Any("err", err))
-		d.desk.Settle(r, storage.Outcome{ID: r.ID, Kind: storage.Postpone, After: min(max(busyWait, r.Age/4), maxUnroutableWait)})
-	case errors.Is(err, transport.ErrUnroutable):
-		d.unroutable(work, r, err)
-	default:
-		o := d.cfg.Policy.Failed(r.Record, err.Error(), errors.Is(err, transport.ErrPermanent), -1)
-		d.failed(work, r, o, err)
-		d.desk.Settle(r, o)
-	}
-}
-
-// busyWait puts a message whose consumers are busy behind those that are due. It grows
-// with the message's age: each try can give copies to queues that do take it.
-const busyWait = time.Second
-
-func (d *Dispatcher) failed(ctx context.Context, r *rows.Row, o storage.Outcome, err error) {
-	if o.Kind == storage.Fail {
-		d.cfg.Log.Log.LogAttrs(ctx, slog.LevelError, "message not sent, given up", slog.String("topic", r.Topic),
-			slog.String("msg_id", r.ID.String()), slog.Int("attempt", r.Retries+1), slog.Any("err", err))
-		return
-	}
-	d.cfg.Log.Warn(ctx, "message not sent, trying again", r.Topic, slog.String("topic", r.Topic),
-		slog.String("msg_id", r.ID.String()), slog.Int("attempt", r.Retries+1), slog.Any("err", err))
-}
-
-func (d *Dispatcher) callback(ctx context.Context, r *rows.Row) {
-	m, err := message(r.Record)
-	if err != nil {
-		m = &transport.Message{ID: r.ID.String(), Topic: r.Topic, Body: r.Body}
-	}
-	d.cfg.Callback(ctx, r.Record, m)
-}
-
-// message is the mapping from a row of the outbox to what is sent.
-func message(rec *storage.Record) (*transport.Message, error) {
-	h, err := wire.DecodeHeaders(rec.Headers)
-	if err != nil {
-		return nil, fmt.Errorf("stored headers cannot be read: %w", err)
-	}
-	return &transport.Message{ID: rec.ID.String(), Topic: rec.Topic, Headers: h, Body: rec.Body}, nil
-}
 
 func signal(c chan struct{}) {
 	select {

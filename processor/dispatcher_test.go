@@ -50,8 +50,8 @@ func TestATopicThatHangsDoesNotHoldUpOthers(t *testing.T) {
 						counted += rec.Retries
 					}
 				}
-				if counted == 0 {
-					t.Error("a Send that hung was not counted as an attempt")
+				if counted != 0 {
+					t.Error("a Send that hung was counted as an attempt")
 				}
 			})
 		})

@@ -159,7 +159,10 @@ func (n *NeedRetry) round(ctx context.Context, t *rows.Tenure) time.Duration {
 	}
 	begun := time.Now()
 	fromStart := n.fromStart(begun)
+	stage := n.cfg.Keeper.Stage("polling")
+	stage.Begin()
 	err := n.look(ctx, t, room, fromStart)
+	stage.End(err, n.backoff.Max)
 	switch {
 	case ctx.Err() != nil || t.Over():
 		return n.cfg.PollInterval

@@ -33,6 +33,8 @@ func (tx *openTx) wait(now time.Time) time.Duration {
 type openTxs struct {
 	byKey map[txKey]*openTx
 	order txHeap
+	queue []*openTx // due, and waiting for a goroutine to probe them
+	moved time.Time // when the queue last advanced
 }
 
 func (o *openTxs) add(tx *openTx) {

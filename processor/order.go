@@ -208,10 +208,13 @@ func (o *Order) round(ctx context.Context, t *rows.Tenure) time.Duration {
 		return o.cfg.PollInterval
 	}
 	o.begin(lanes)
+	stage := o.cfg.Keeper.Stage("polling for ordered messages in")
+	stage.Begin()
 	err := o.asked(ctx, t, lanes)
 	if err == nil {
 		err = o.scan(ctx, t, lanes)
 	}
+	stage.End(err, o.backoff.Max)
 	switch {
 	case ctx.Err() != nil || t.Over():
 		return o.cfg.PollInterval

@@ -193,9 +193,8 @@ func TestAMessageWhoseHeadersCannotBeReadFailsAlone(t *testing.T) {
 	})
 }
 
-// TestASendWithoutAnAnswerInTimeCounts, though the transport says only that its
-// context has ended.
-func TestASendWithoutAnAnswerInTimeCounts(t *testing.T) {
+// A silent broker is an infrastructure fault, so the message keeps its attempts.
+func TestASendThatTimesOutCostsNoAttempt(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := newSender(t, time.Second, nil)
@@ -206,14 +205,14 @@ func TestASendWithoutAnAnswerInTimeCounts(t *testing.T) {
 		id := s.publish(1, "a")[0]
 		s.start()
 		<-time.After(61 * time.Second)
-		if rec := s.row(id); rec.Retries != 1 || rec.Status != storage.Failed {
+		if rec := s.row(id); rec.Retries != 0 || rec.Status != storage.Scheduled {
 			t.Errorf("%d retries, %v", rec.Retries, rec.Status)
 		}
 		if len(s.b.checks) != 0 {
 			t.Error("the breaker opened")
 		}
 		<-time.After(5 * time.Minute)
-		if rec := s.row(id); !rec.Final || rec.Retries != 3 {
+		if rec := s.row(id); rec.Final || rec.Retries != 0 {
 			t.Errorf("at last %d retries, final %v", rec.Retries, rec.Final)
 		}
 	})

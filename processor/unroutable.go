@@ -21,17 +21,18 @@ const maxUnroutableWait = 5 * time.Minute
 // row fails for good only when a failed row would expire.
 func (d *Dispatcher) unroutable(ctx context.Context, r *rows.Row, err error) {
 	if d.cfg.AllowUnroutable {
+		d.unsent.sent([]*rows.Row{r})
 		d.desk.Settle(r, storage.Outcome{ID: r.ID, Kind: storage.Succeed, After: d.cfg.KeepSent})
 		return
 	}
 	d.nobody.Warn(ctx, "no queue takes the topic, message kept", r.Topic, slog.String("topic", r.Topic), slog.Any("err", err))
 	if r.Age >= d.cfg.Policy.KeepFailed {
-		d.desk.Settle(r, d.cfg.Policy.Final(r.Record, err.Error(), false))
+		d.recordFailure(r, d.cfg.Policy.Final(r.Record, err.Error(), false), err)
 		return
 	}
 	wait := max(d.cfg.Policy.Interval, min(r.Age, maxUnroutableWait))
 	d.untaken.add(r.Topic, time.Now().Add(wait+untakenSlack))
-	d.desk.Settle(r, storage.Outcome{ID: r.ID, Kind: storage.Retry, After: wait, Error: err.Error()})
+	d.recordFailure(r, storage.Outcome{ID: r.ID, Kind: storage.Retry, After: wait, Error: err.Error()}, err)
 }
 
 // Untaken returns topics of which this process has messages that no queue takes,

@@ -40,10 +40,11 @@ type Waker struct {
 	wake   chan struct{}
 	looked time.Time // when the last look began
 
-	mu     sync.Mutex
-	open   openTxs
-	ripe   []*lookup
-	closed bool
+	mu      sync.Mutex
+	open    openTxs
+	ripe    []*lookup
+	probers int // goroutines in probeQueued
+	closed  bool
 }
 
 // NewWaker returns a Waker; its Run does the work.
@@ -142,27 +143,63 @@ func (w *Waker) Run(ctx context.Context) {
 	}
 }
 
-// probe finds the transactions that have ended. It asks them without the lock:
-// the answer may have to wait for a transaction that is about to end, and those
-// who publish must not.
+// probe starts goroutines that ask the due transactions whether they have ended.
+// The question blocks while a transaction's rollback or commit waits for a running
+// statement. So whenever the queue has not moved for a while, the number of
+// goroutines is doubled. Run does not wait for them: a blocked one ends with the
+// application's statement.
 func (w *Waker) probe() {
 	now := time.Now()
 	w.mu.Lock()
-	txs := w.open.due(now)
-	w.mu.Unlock()
-	for _, tx := range txs {
-		if !tx.prober.Ended() {
-			w.mu.Lock()
+	defer w.mu.Unlock()
+	more := 0
+	if len(w.open.queue) == 0 {
+		more = 1
+	} else if now.Sub(w.open.moved) >= probeFirst {
+		more = w.probers
+	}
+	w.open.queue = append(w.open.queue, w.open.due(now)...)
+	for range min(more, len(w.open.queue)) {
+		w.probers++
+		w.open.moved = now
+		go w.probeQueued()
+	}
+}
+
+func (w *Waker) probeQueued() {
+	defer signal(w.wake)
+	for tx := w.nextToProbe(); tx != nil; tx = w.nextToProbe() {
+		ended := tx.prober.Ended()
+		w.mu.Lock()
+		if ended {
+			delete(w.open.byKey, tx.key)
+		} else if !w.closed {
+			now := time.Now()
 			tx.next = now.Add(tx.wait(now))
 			w.open.add(tx)
-			w.mu.Unlock()
-			continue
 		}
-		w.mu.Lock()
-		delete(w.open.byKey, tx.key) // what is published in it from now on is another's business
 		w.mu.Unlock()
-		w.ripen(tx.rows, lookFirst, lookLast, lookFor)
+		if ended {
+			w.ripen(tx.rows, lookFirst, lookLast, lookFor)
+		}
 	}
+}
+
+// nextToProbe returns nil when the calling goroutine is no longer needed.
+func (w *Waker) nextToProbe() *openTx {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if len(w.open.queue) == 0 {
+		w.open.queue = nil
+		w.probers--
+		return nil
+	}
+	tx := w.open.queue[0]
+	w.open.queue, w.open.moved = w.open.queue[1:], time.Now()
+	if len(w.open.queue) == 0 {
+		signal(w.wake) // schedules those probed so far, in case this one blocks
+	}
+	return tx
 }
 
 // next returns when to come again; false: not before something happens.
@@ -174,10 +211,13 @@ func (w *Waker) next() (wait time.Duration, some bool) {
 	if len(w.open.order) > 0 {
 		wait = w.open.order[0].next.Sub(now)
 	}
+	if len(w.open.queue) > 0 {
+		wait = min(wait, probeFirst)
+	}
 	for _, l := range w.ripe {
 		wait = min(wait, max(l.next.Sub(now), w.looked.Add(lookGap).Sub(now)))
 	}
-	return max(0, wait), len(w.open.order)+len(w.ripe) > 0
+	return max(0, wait), len(w.open.order)+len(w.open.queue)+len(w.ripe) > 0
 }
 
 // look reads the rows whose time has come.

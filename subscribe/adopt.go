@@ -37,6 +37,7 @@ func (c *Consumer) askGlances() {
 func (c *Consumer) adopt(ctx context.Context, k *rows.Keeper) {
 	stale := time.Now().Add(c.cfg.UnhandledAfter)
 	var after int64
+	skipped := false // the current scan has gone past a row after an error
 	for {
 		if t, err := k.Wait(ctx); err == nil {
 			if after, err = c.adoptUnmatched(ctx, t, after); err == nil && !time.Now().Before(stale) {
@@ -48,6 +49,10 @@ func (c *Consumer) adopt(ctx context.Context, k *rows.Keeper) {
 			if err = errors.Join(err, c.findStrays(ctx, t, k.Version())); err != nil && ctx.Err() == nil {
 				c.cfg.Log.Warn(ctx, "rows without a subscription not read", "", slog.Any("err", err))
 			}
+			if err != nil || !skipped {
+				k.Stage("finding subscriptions for unmatched messages in").Record(err, 2*c.cfg.AdoptInterval+adoptTimeout)
+			}
+			skipped = after != 0 && (skipped || err != nil)
 		}
 		wait := c.cfg.AdoptInterval
 		if c.strays.some() {
@@ -104,19 +109,7 @@ func (c *Consumer) split(ctx context.Context, t *rows.Tenure, rec *storage.Recor
 	if g == nil {
 		return false, nil
 	}
-	var into []*storage.Record
-	var held []storage.ID
-	for _, rt := range g.routes {
-		if transport.Match(rt.topic, rec.Topic) {
-			r := rt.record(&storage.Record{
-				Version: rec.Version, Group: rec.Group, Topic: rec.Topic, MessageID: rec.MessageID,
-				Headers: rec.Headers, Body: rec.Body,
-			}, message(rec).Headers[transport.HeaderKey])
-			if into = append(into, r); !inOrder(r) {
-				held = append(held, r.ID)
-			}
-		}
-	}
+	into, held := g.copies(rec)
 	if len(into) == 0 {
 		return false, nil
 	}
@@ -130,6 +123,31 @@ func (c *Consumer) split(ctx context.Context, t *rows.Tenure, rec *storage.Recor
 	}
 	g.admitFresh(storedPart{tenure: t, held: held, fresh: fresh})
 	return true, nil
+}
+
+// matching returns the subscriptions whose pattern matches a topic.
+func (g *group) matching(topic string) (routes []*route) {
+	for _, rt := range g.routes {
+		if transport.Match(rt.topic, topic) {
+			routes = append(routes, rt)
+		}
+	}
+	return routes
+}
+
+// copies returns a new row for each subscription that matches a stored message, and
+// the ids of those that do not wait for their key.
+func (g *group) copies(rec *storage.Record) (into []*storage.Record, unordered []storage.ID) {
+	for _, rt := range g.matching(rec.Topic) {
+		r := rt.record(&storage.Record{
+			Version: rec.Version, Group: rec.Group, Topic: rec.Topic, MessageID: rec.MessageID,
+			Headers: rec.Headers, Body: rec.Body,
+		}, message(rec).Headers[transport.HeaderKey])
+		if into = append(into, r); !inOrder(r) {
+			unordered = append(unordered, r.ID)
+		}
+	}
+	return into, unordered
 }
 
 func (c *Consumer) group(name string) *group {
@@ -174,14 +192,16 @@ func (c *Consumer) endStale(ctx context.Context, t *rows.Tenure) (some bool, err
 			admitted = append(admitted, rec)
 		}
 	}
-	c.Admit(t, admitted) //nolint:contextcheck // what it starts outlives the look
+	c.admitOrReassign(ctx, t, admitted)
 	return len(recs) > 0, nil
 }
 
+const noSubscription = "no subscription takes it"
+
 // unserved ends a row whose subscription nobody has.
-func (c *Consumer) unserved(t *rows.Tenure, rec *storage.Record) {
-	c.cfg.Log.Log.LogAttrs(t.Context(), slog.LevelError, "message not handled, no subscription takes it",
+func (c *Consumer) unserved(ctx context.Context, t *rows.Tenure, rec *storage.Record, reason string) {
+	c.cfg.Log.Log.LogAttrs(ctx, slog.LevelError, "message not handled, no subscription takes it",
 		slog.String("topic", rec.Topic), slog.String("group", rec.Group), slog.String("subscriber", rec.Subscriber), slog.String("msg_id", rec.MessageID))
 	r := &rows.Row{Record: rec, Tenure: t}
-	c.desk.Settle(r, c.cfg.Policy.Final(rec, "no subscription takes it", false))
+	c.desk.Settle(r, c.cfg.Policy.Final(rec, reason, false))
 }

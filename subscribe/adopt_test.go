@@ -143,7 +143,7 @@ func TestARowOfARemovedSubscriptionEndsAfterUnhandledAfter(t *testing.T) {
 		first.send("t", "1", `"m"`)
 		elapse(time.Second)
 		stop()
-		second := newRig(t, shared{first.store, first.queue}, tenMinutes, subscribe.To("t", seen.handler(""), subscribe.Name("added"))).start()
+		second := newRig(t, shared{first.store, first.queue}, tenMinutes, subscribe.To("other", seen.handler(""), subscribe.Name("added"))).start()
 		elapse(9 * time.Minute)
 		if rec := second.record(); rec.Final {
 			t.Fatal("the row is final too early")

@@ -72,7 +72,9 @@ type Consumer struct {
 	later  func(in time.Duration, passed bool)
 	keys   Keys
 	// keyFree is signalled when a row with a key has left the hand.
-	keyFree chan struct{}
+	keyFree      chan struct{}
+	reassigners  []*reassigner
+	handlersDone chan struct{}
 }
 
 type laneKey struct{ group, subscriber string }
@@ -97,6 +99,7 @@ func NewConsumer(cfg ConsumerConfig) (*Consumer, error) {
 	c.desk = rows.NewDesk(dc)
 	cfg.Keeper.Pulse().Busy = c.busy
 	c.askGlances()
+	c.reassigners, c.handlersDone = c.newReassigners(), make(chan struct{})
 	return c, nil
 }
 
@@ -141,20 +144,33 @@ func (c *Consumer) Sources() []transport.Source {
 // after take has ended is stored and acked, and left to whoever runs next; a
 // group without an inbox gives it back.
 func (c *Consumer) Run(take, receive, work, last context.Context) {
-	var loops, desk sync.WaitGroup
+	var loops, workers, reassigned, desk sync.WaitGroup
 	desk.Go(func() { c.desk.Run(work, last) })
+	for _, r := range c.reassigners {
+		reassigned.Add(1)
+		loops.Go(func() {
+			wait := r.round(take)
+			reassigned.Done()
+			r.run(take, wait)
+		})
+	}
 	for _, g := range c.groups {
 		for range g.receiverCount() {
 			if g.source.Retry != nil {
 				loops.Go(func() { g.receiveDirect(take, last) })
 				continue
 			}
-			loops.Go(func() { g.receive(receive, work) })
+			loops.Go(func() {
+				if g.source.Ordered {
+					reassigned.Wait() // rows of a renamed subscription go before new messages
+				}
+				g.receive(receive, work)
+			})
 		}
 		for range g.workers {
 			var worker func()
-			worker = func() { g.work(take, work, func() { loops.Go(worker) }) }
-			loops.Go(worker)
+			worker = func() { g.work(take, work, func() { workers.Go(worker) }) }
+			workers.Go(worker)
 		}
 	}
 	if len(c.groups) > 0 {
@@ -165,11 +181,16 @@ func (c *Consumer) Run(take, receive, work, last context.Context) {
 	<-take.Done()
 	c.desk.Drain()
 	c.giveBackQueued()
+	workers.Wait()
+	close(c.handlersDone)
 	loops.Wait()
 	c.giveBackQueued() // what was added meanwhile
 	c.desk.Close()
 	desk.Wait()
 }
+
+// HandlersDone is closed when Run starts no more handlers and all have returned.
+func (c *Consumer) HandlersDone() <-chan struct{} { return c.handlersDone }
 
 func (c *Consumer) giveBackQueued() {
 	for _, g := range c.groups {
@@ -209,7 +230,7 @@ func (c *Consumer) Admit(t *rows.Tenure, recs []*storage.Record) {
 			rt.group.bytes.Add(rows.Size(rec))
 		}
 		if rt == nil && !rec.Final {
-			c.unserved(t, rec)
+			c.unserved(t.Context(), t, rec, noSubscription)
 			continue
 		}
 		c.desk.Admit(t, false, rec)

@@ -29,7 +29,7 @@ const failTimeout = time.Minute
 // (RabbitMQ: consumer_timeout, 15 or 30 minutes).
 const maxSnooze = 10 * time.Minute
 
-var errNobody = errors.New("no subscription takes it")
+var errNobody = errors.New(noSubscription)
 
 // nobody handles what matches no subscription: others of the group may have one.
 func nobody(_ context.Context, m *transport.Message) error {
@@ -51,6 +51,8 @@ func (rt *route) runDirect(work context.Context, r *rows.Row, d *direct) {
 		return
 	}
 	defer rt.group.endRun(run)
+	rt.running.Begin()
+	defer rt.running.Abort() // answer records the result
 	ctx, cancel, _ := rt.context(work, d.s.life)
 	defer cancel(nil)
 	m := d.Message().Clone()
@@ -86,7 +88,8 @@ func (d *direct) finish(ctx, work context.Context, rt *route, r *rows.Row, err e
 func (d *direct) answer(ctx, work context.Context, rt *route, r *rows.Row, err error) (parked bool, reason error) {
 	defer d.s.answered()
 	if err == nil {
-		if err := d.Ack(); err != nil { // delivered again
+		rt.running.Record(nil, 0)
+		if err := d.track(rt.group.acking, d.Ack()); err != nil { // delivered again
 			d.warn(ctx, r, "delivery not acked", err)
 		}
 		return false, nil
@@ -98,7 +101,11 @@ func (d *direct) answer(ctx, work context.Context, rt *route, r *rows.Row, err e
 	err = withCause(ctx, err)
 	how := asControl(err)
 	if how != nil && how.verb == snooze {
-		_ = d.Nack(min(max(how.wait, time.Millisecond), rt.group.source.Retry.Wait, maxSnooze))
+		rt.running.Record(nil, 0)
+		wait := min(max(how.wait, time.Millisecond), rt.group.source.Retry.Wait, maxSnooze)
+		if err := d.track(rt.group.retrying, d.Nack(wait)); err != nil {
+			d.warn(ctx, r, "snoozing a delivery failed; the broker will redeliver it", err)
+		}
 		return false, nil
 	}
 	fctx, cancel := context.WithTimeout(work, failTimeout)
@@ -109,12 +116,24 @@ func (d *direct) answer(ctx, work context.Context, rt *route, r *rows.Row, err e
 	} else {
 		parked, told = d.Fail(fctx, err)
 	}
-	if told != nil {
+	if d.track(rt.group.retrying, told) != nil {
 		d.warn(ctx, r, "failed attempt not told to the broker, it comes again", errors.Join(err, told))
 		return false, err
 	}
+	if !parked {
+		rt.running.Record(err, rt.group.source.Retry.Wait)
+	}
 	rt.log(ctx, r, parked, err)
 	return parked, err
+}
+
+// track records the result of a reply to the broker, and returns it. A lost
+// receiver has no pending deliveries.
+func (d *direct) track(stage *rows.Stage, err error) error {
+	if d.s.life.Err() == nil {
+		stage.Record(err, redeliveryWait)
+	}
+	return err
 }
 
 func (d *direct) warn(ctx context.Context, r *rows.Row, msg string, err error) {

@@ -34,9 +34,12 @@ type group struct {
 	direct  atomic.Int64 // deliveries in hand, without an inbox
 	nobody  *route       // handles those that match no subscription
 
+	storing, acking, retrying *rows.Stage
+
 	mu        sync.Mutex
 	free      *sync.Cond
-	fresh     int // rows from the transport in hand
+	fresh     int       // rows from the transport in hand
+	active    time.Time // see LastActive
 	pause     pausing
 	receivers receiving
 	runs      map[*Run]bool // handlers that run; true: of a row
@@ -55,6 +58,8 @@ type route struct {
 	ordered     bool
 	replies     bool         // its handler answers
 	keyed       atomic.Int64 // rows with a key in hand
+
+	running, committing *rows.Stage
 }
 
 func newGroup(c *Consumer, name string) *group {
@@ -63,6 +68,10 @@ func newGroup(c *Consumer, name string) *group {
 		// The broker sends more while a batch is being stored.
 		source: transport.Source{Group: c.queueName(name), Window: max(1, c.cfg.BatchSize+c.cfg.BatchSize/2)},
 	}
+	progress := c.cfg.Keeper.Progress()
+	g.storing = progress.Stage("storing messages of group " + name + " in the inbox")
+	g.acking = progress.Stage("acknowledging messages of group " + name)
+	g.retrying = progress.Stage("returning failed messages of group " + name + " to the broker")
 	g.free = sync.NewCond(&g.mu)
 	g.pause.changed, g.receivers.begun, g.runs = make(chan struct{}), map[*receiver]struct{}{}, map[*Run]bool{}
 	g.nobody = &route{group: g, handler: HandlerFunc(nobody)}
@@ -98,6 +107,9 @@ func newRoute(c *Consumer, g *group, s Subscription, h Handler) *route {
 	if s.timeout > 0 {
 		rt.timeout = s.timeout
 	}
+	progress, of := c.cfg.Keeper.Progress(), "subscription "+rt.name+" of group "+g.name
+	rt.running = progress.ApplicationStage("handling "+of, rt.timeout)
+	rt.committing = progress.Stage("committing inbox transactions for " + of)
 	g.routes = append(g.routes, rt)
 	g.source.Topics = append(g.source.Topics, s.topic)
 	g.source.Ordered = g.source.Ordered || s.ordered
@@ -157,6 +169,8 @@ func (g *group) receiveOnce(take context.Context, deliver func(context.Context, 
 			err = errSourceEnded
 		}
 		ends(err)
+		g.acking.Release() // the broker redelivers, perhaps to another instance
+		g.retrying.Release()
 	}()
 	return g.c.cfg.Transport.Receive(take, g.source, deliver)
 }

@@ -100,33 +100,52 @@ func (g *group) storePart(ctx, work context.Context, recs []*storage.Record) (s 
 	return s, true
 }
 
+// redeliveryWait is how long a delivery whose acknowledgement failed counts as
+// pending while its receiver stays connected.
+const redeliveryWait = 5 * time.Minute
+
 func (g *group) ack(ctx context.Context, batch []transport.Delivery) {
+	var failed error
+	g.acking.Begin()
+	defer func() { g.acking.End(failed, redeliveryWait) }()
 	for _, d := range batch {
-		if err := d.Ack(); err != nil { // delivered again, and dropped as known
-			g.c.cfg.Log.Warn(ctx, "delivery not acked", g.name, slog.String("group", g.name), slog.Any("err", err))
+		if failed = d.Ack(); failed != nil { // delivered again, and dropped as known
+			g.c.cfg.Log.Warn(ctx, "delivery not acked", g.name, slog.String("group", g.name),
+				slog.String("msg_id", ids.Short(d.Message().ID)), slog.Any("err", failed))
 		}
 	}
 }
 
+// acceptRetry is the longest wait between two inserts of the same records.
+const acceptRetry = 500 * time.Millisecond
+
 // accept inserts the records; a nil tenure: ctx has ended before it could.
 func (g *group) accept(ctx, work context.Context, recs []*storage.Record) (*rows.Tenure, []*storage.Record) {
-	wait := backoff.Backoff{Min: 50 * time.Millisecond, Max: 500 * time.Millisecond}
+	wait := backoff.Backoff{Min: 50 * time.Millisecond, Max: acceptRetry}
 	for {
 		t, err := g.c.cfg.Keeper.Wait(ctx)
 		if err != nil {
 			return nil, nil
 		}
-		actx, cancel := context.WithTimeout(work, acceptTimeout)
-		fresh, err := t.Accept(actx, recs...)
-		cancel()
-		if err == nil {
+		if fresh, err := g.acceptOnce(work, t, recs); err == nil {
 			return t, fresh
 		}
-		g.c.cfg.Log.Warn(ctx, "messages not stored, receiving paused", g.name, slog.String("group", g.name), slog.Any("err", err))
 		if !wait.Sleep(ctx) {
 			return nil, nil
 		}
 	}
+}
+
+func (g *group) acceptOnce(ctx context.Context, t *rows.Tenure, recs []*storage.Record) (fresh []*storage.Record, err error) {
+	ctx, cancel := context.WithTimeout(ctx, acceptTimeout)
+	defer cancel()
+	g.storing.Begin()
+	defer func() { g.storing.End(err, acceptRetry) }()
+	if fresh, err = t.Accept(ctx, recs...); err != nil {
+		g.c.cfg.Log.Warn(ctx, "messages not stored, receiving paused", g.name, slog.String("group", g.name), slog.Any("err", err))
+		return nil, err
+	}
+	return fresh, nil
 }
 
 // admitFresh starts the rows that the insert created. The others are known

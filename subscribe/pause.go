@@ -68,7 +68,7 @@ func (g *group) setPaused(paused bool) {
 	if paused == !g.pause.since.IsZero() {
 		return
 	}
-	g.pause.since = time.Time{}
+	g.pause.since, g.active = time.Time{}, time.Now()
 	if paused {
 		g.pause.since = time.Now()
 	}

@@ -120,6 +120,22 @@ func (g *group) endRun(run *Run) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	delete(g.runs, run)
+	g.active = time.Now()
+}
+
+// LastActive returns when a handler of the group last ran or the group was last
+// resumed; zero if neither has happened.
+func (c *Consumer) LastActive(group string) time.Time {
+	g := c.group(group)
+	if g == nil {
+		return time.Time{}
+	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if len(g.runs) > 0 {
+		return time.Now()
+	}
+	return g.active
 }
 
 // busy reports whether a handler of a row runs.

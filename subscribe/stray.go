@@ -81,6 +81,6 @@ func (c *Consumer) findStrays(ctx context.Context, t *rows.Tenure, version strin
 			admitted = append(admitted, rec)
 		}
 	}
-	c.Admit(t, admitted) //nolint:contextcheck // what it starts outlives the look
+	c.admitOrReassign(ctx, t, admitted)
 	return nil
 }

@@ -76,7 +76,8 @@ func Group(name string) Option {
 }
 
 // Name names the subscription within its group. It is stored with each message,
-// so it must not change while messages wait. Defaults to the topic.
+// and the inbox detects duplicates by it. If it changes, waiting messages move to the
+// subscriptions that match their topic and have not had them. Defaults to the topic.
 func Name(name string) Option {
 	return func(s *Subscription) {
 		s.check(name != "", "Name: the name is empty")

@@ -56,6 +56,8 @@ func (rt *route) run(work context.Context, r *rows.Row) {
 		return
 	}
 	defer rt.group.endRun(run)
+	rt.running.Begin()
+	defer rt.running.Abort() // finish records the result
 	ctx, cancel, limit := rt.context(work, r.Tenure.Context())
 	defer cancel(nil)
 	m := message(r.Record)
@@ -94,24 +96,30 @@ func (rt *route) finish(ctx, work context.Context, r *rows.Row, inbox *inboxTx, 
 		// The database's business, not the handler's: nothing is counted.
 		rt.group.c.cfg.Log.Warn(ctx, "no inbox transaction, trying again", r.Group, slog.String("topic", r.Topic),
 			slog.String("group", r.Group), slog.String("msg_id", r.MessageID), slog.Any("err", failed))
+		rt.committing.Record(failed, beginAgain)
 		desk.Settle(r, storage.Outcome{ID: r.ID, Kind: storage.Retry, After: beginAgain, Error: failed.Error()})
 		return
 	}
+	stage := rt.running
 	if tx != nil && err == nil {
 		o := storage.Outcome{ID: r.ID, Kind: storage.Succeed, After: rt.group.c.cfg.KeepDone}
 		err = rt.commit(ctx, tx, r, o)
 		if err == nil {
+			rt.running.Record(nil, 0)
+			rt.committing.Record(nil, 0)
 			desk.Committed(r, o)
 			return
 		}
 		if errors.Is(err, storage.ErrLost) {
+			desk.LogUnrecorded(r)
 			desk.Done(r)
 			return
 		}
+		stage = rt.committing
 	} else if tx != nil {
 		_ = tx.Rollback() // nothing of it may stay; the row says what failed
 	}
-	rt.settle(ctx, work, r, err)
+	rt.settle(ctx, work, stage, r, err)
 }
 
 // context is the context of one attempt. It ends with work, with the tenure, and
@@ -185,9 +193,10 @@ func (rt *route) commit(ctx context.Context, tx storage.Tx, r *rows.Row, o stora
 
 // settle stores what came of an attempt. Work that a shutdown or a lost lease
 // has cut is not counted, whatever the handler made of it.
-func (rt *route) settle(ctx, work context.Context, r *rows.Row, err error) {
+func (rt *route) settle(ctx, work context.Context, stage *rows.Stage, r *rows.Row, err error) {
 	c := rt.group.c
 	if err == nil {
+		stage.Record(nil, 0)
 		c.desk.Settle(r, storage.Outcome{ID: r.ID, Kind: storage.Succeed, After: c.cfg.KeepDone})
 		return
 	}
@@ -197,6 +206,11 @@ func (rt *route) settle(ctx, work context.Context, r *rows.Row, err error) {
 	}
 	err = withCause(ctx, err)
 	o := rt.outcome(r, err)
+	if o.Kind == storage.Retry {
+		stage.Record(err, o.After)
+	} else if asControl(err) != nil {
+		stage.Record(nil, 0) // the handler decided to snooze or reject the message
+	}
 	if o.Kind != storage.Postpone {
 		rt.log(ctx, r, o.Kind == storage.Fail, err)
 	}

@@ -168,4 +168,7 @@ type Traits struct {
 	NoQueue bool
 	// MaxTopic and MaxMessage are the broker's limits in bytes; 0: none known.
 	MaxTopic, MaxMessage int
+	// LocalQueue is set by a transport that delivers only within this process. It is
+	// a short id that differs between queues.
+	LocalQueue string
 }

@@ -96,6 +96,10 @@ func (c *callbacks) make(ctx context.Context, r *Row) {
 		return
 	}
 	began(r)
+	keeper := r.Tenure.keeper
+	stage := keeper.progress.ApplicationStage("calling FailedThresholdCallback for "+TableName(keeper.inst.Box), 0)
+	stage.Begin()
+	defer stage.Advance()
 	defer func() { // it was made, even if it ended its goroutine or panicked
 		if ctx.Err() != nil { // cut by a stop: whether it did its work is not known
 			c.desk.GiveBack(r)

@@ -2,6 +2,7 @@ package rows
 
 import (
 	"context"
+	"log/slog"
 	"sync"
 	"time"
 
@@ -23,6 +24,14 @@ type Row struct {
 
 	claim claim
 	place *place // at the gate; nil: it came through none, or waits
+}
+
+// messageID is the id by which logs refer to the message.
+func (r *Row) messageID() string {
+	if r.MessageID != "" {
+		return r.MessageID
+	}
+	return r.ID.String()
 }
 
 // claim is how a row was started.
@@ -241,6 +250,9 @@ func (d *Desk) settled(r *Row, o storage.Outcome, stored bool) {
 	d.tell(r, o, stored)
 	switch {
 	case !stored:
+		if o.Kind != storage.Release {
+			d.LogUnrecorded(r)
+		}
 		d.leave(r)
 	case o.Kind == storage.Retry && o.After <= 0:
 		again := *r.Record
@@ -271,6 +283,12 @@ func (d *Desk) settled(r *Row, o storage.Outcome, stored bool) {
 	default:
 		d.Done(r)
 	}
+}
+
+// LogUnrecorded logs that the outcome of an attempt will never be recorded.
+func (d *Desk) LogUnrecorded(r *Row) {
+	d.cfg.Log.Log.LogAttrs(r.Tenure.ctx, slog.LevelWarn, "outcome not recorded because this instance no longer owns the message; it may be processed again",
+		slog.String("box", r.Tenure.keeper.inst.Box.String()), slog.String("topic", r.Topic), slog.String("group", r.Group), slog.String("msg_id", r.messageID()))
 }
 
 func (d *Desk) final(r *Row) {

@@ -159,7 +159,11 @@ func (g *gate) claim(ctx context.Context, batch []*Row) {
 		recs[i] = r.Record
 	}
 	wctx, cancel := context.WithTimeout(ctx, settleTimeout)
+	keeper := batch[0].Tenure.keeper
+	stage := keeper.Stage("claiming delayed or recovered messages in")
+	stage.Begin()
 	claimed, err := batch[0].Tenure.Claim(wctx, recs...)
+	stage.End(err, keeper.Lease()/3)
 	cancel()
 	if err != nil && ctx.Err() == nil {
 		g.desk.cfg.Log.Warn(ctx, "rows not claimed, trying again", "", slog.Int("rows", len(batch)), slog.Any("err", err))

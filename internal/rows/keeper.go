@@ -5,6 +5,7 @@ import (
 	"errors"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/capbus/gocap/internal/backoff"
@@ -23,29 +24,45 @@ var errResting = errors.New("the number was given up until it is of use")
 type Tenure struct {
 	storage.Member
 
-	keeper *Keeper
-	pulse  *Pulse
-	sights sights
-	ctx    context.Context //nolint:containedctx // a tenure is a span of time; this is its end
-	cancel context.CancelCauseFunc
-	expiry *time.Timer
+	keeper   *Keeper
+	pulse    *Pulse
+	sights   sights
+	ctx      context.Context //nolint:containedctx // a tenure is a span of time; this is its end
+	cancel   context.CancelCauseFunc
+	expiry   *time.Timer
+	deadline atomic.Pointer[time.Time] // when expiry is due
 }
 
 // Context ends, with cause ErrLeaseLost, when the tenure does.
 func (t *Tenure) Context() context.Context { return t.ctx }
 
-// Over reports whether the tenure has ended.
-func (t *Tenure) Over() bool { return t.ctx.Err() != nil }
+// Over reports whether the lease has ended. It reads the clock, because in a
+// process that was frozen, workers can resume before the expiry timer fires. The
+// wall clock counts too: the monotonic one stops while a machine is suspended.
+func (t *Tenure) Over() bool {
+	if now, end := time.Now(), *t.deadline.Load(); !now.Before(end) || !now.Round(0).Before(end) {
+		t.cancel(ErrLeaseLost)
+	}
+	return t.ctx.Err() != nil
+}
+
+// extend moves the deadline to a lease after from, and returns the time left.
+func (t *Tenure) extend(from time.Time) time.Duration {
+	end := from.Add(t.keeper.inst.Lease)
+	t.deadline.Store(&end)
+	return time.Until(end)
+}
 
 // Keeper keeps this process a living owner: it joins, renews the lease every
 // third of it, and joins under a new number when the lease was lost.
 type Keeper struct {
-	store   storage.Storage
-	inst    storage.Instance
-	log     *quiet.Logger
-	pulse   *Pulse
-	patient bool // set by Patient
-	asks    asks // set by Ask and OnKeys
+	store    storage.Storage
+	inst     storage.Instance
+	log      *quiet.Logger
+	pulse    *Pulse
+	progress *Progress
+	patient  bool // set by Patient
+	asks     asks // set by Ask and OnKeys
 
 	// Known to Run alone.
 	trips int       // of the pulse, as seen
@@ -61,11 +78,18 @@ type Keeper struct {
 func NewKeeper(store storage.Storage, inst storage.Instance, log *slog.Logger) *Keeper {
 	return &Keeper{
 		store: store, inst: inst, log: &quiet.Logger{Log: log}, pulse: NewPulse(inst.Lease), changed: make(chan struct{}),
+		progress: NewProgress(inst.Lease),
 	}
 }
 
 // Lease is how long the instance lives without a beat.
 func (k *Keeper) Lease() time.Duration { return k.inst.Lease }
+
+// Describe replaces the transport and destination that Join records. It is called
+// before Join.
+func (k *Keeper) Describe(transport, destination string) {
+	k.inst.Transport, k.inst.Destination = transport, destination
+}
 
 // Rest ends the tenure as a clean stop does, until Resume: who cannot work on
 // its rows leaves them to others. It does not block; Run does the work.
@@ -100,7 +124,7 @@ func (k *Keeper) Join(ctx context.Context) error {
 	tctx, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
 	t := &Tenure{Member: m, keeper: k, pulse: k.pulse, sights: sights{asks: &k.asks}, ctx: tctx, cancel: cancel}
 	// The lease counts from before the write was sent, on the monotonic clock.
-	t.expiry = time.AfterFunc(time.Until(begun.Add(k.inst.Lease)), func() { cancel(ErrLeaseLost) })
+	t.expiry = time.AfterFunc(t.extend(begun), func() { cancel(ErrLeaseLost) })
 	k.set(t)
 	return nil
 }
@@ -183,11 +207,18 @@ func (k *Keeper) beat(ctx context.Context, t *Tenure) bool {
 	// network has forgotten leaves as much for another one.
 	bctx, cancel := context.WithTimeout(ctx, k.inst.Lease/3)
 	defer cancel()
+	stage := k.Stage("renewing the lease on")
+	stage.Begin()
 	err := t.Beat(bctx)
+	if errors.Is(err, storage.ErrLost) {
+		stage.Advance() // the storage replied; Run joins again
+	} else {
+		stage.End(err, k.inst.Lease/3)
+	}
 	switch {
 	case err == nil:
 		if t.expiry.Stop() { // not fired: the tenure goes on
-			t.expiry.Reset(time.Until(begun.Add(k.inst.Lease)))
+			t.expiry.Reset(t.extend(begun))
 		}
 		return true
 	case errors.Is(err, storage.ErrLost):
@@ -213,7 +244,11 @@ func (k *Keeper) rejoin(ctx context.Context) bool {
 			backoff.Sleep(ctx, k.inst.Lease/6)
 			continue
 		case !resting:
-			if err = k.Join(ctx); err == nil {
+			err = k.Join(ctx)
+			if !k.patient || !errors.Is(err, storage.ErrDestination) {
+				k.Stage("acquiring a lease on").Record(err, wait.Max)
+			}
+			if err == nil {
 				return true
 			}
 		case err == nil:

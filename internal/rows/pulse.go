@@ -174,6 +174,12 @@ func (t *Tenure) TakeOver(ctx context.Context, q storage.Query) ([]*storage.Reco
 	return t.Member.TakeOver(ctx, q)
 }
 
+// Heads implements storage.Member.
+func (t *Tenure) Heads(ctx context.Context, q storage.HeadQuery) ([]storage.Head, error) {
+	defer t.pulse.Enter(ctx, "reading rows with a key")()
+	return t.Member.Heads(ctx, q)
+}
+
 // Claim implements storage.Member.
 func (t *Tenure) Claim(ctx context.Context, recs ...*storage.Record) ([]*storage.Record, error) {
 	defer t.pulse.Enter(ctx, "claiming rows")()

@@ -17,12 +17,16 @@ import (
 // engine, which tries again as long as the row is its own.
 const settleTimeout = 10 * time.Second
 
+// settleRetry is the longest wait between two writes of an outcome.
+const settleRetry = time.Second
+
 // settlement is an outcome to be stored, and what follows.
 type settlement struct {
 	row     *Row
 	outcome storage.Outcome
 	under   *Tenure // whose number is the owner's, as far as is known; nil: the row's
 	early   bool    // another outcome of the row may follow: not to be in one batch with it
+	logged  bool    // a failure to record it has been logged
 	done    func(r *Row, o storage.Outcome, stored bool)
 }
 
@@ -36,10 +40,11 @@ func (x settlement) end(stored bool) { x.done(x.row, x.outcome, stored) }
 // knows nothing any more, must not keep all others from being written, however soon
 // the database gives up waiting for the lock.
 type settler struct {
-	log   *quiet.Logger
-	batch int
-	wake  chan struct{}
-	late  *settler // nil: it is the one of those that are late
+	log      *quiet.Logger
+	activity string // names its stage
+	batch    int
+	wake     chan struct{}
+	late     *settler // nil: it is the one of those that are late
 	// succeeded, unless nil, gets the successes of a batch, instead of the end of
 	// each.
 	succeeded func([]settlement)
@@ -52,8 +57,8 @@ type settler struct {
 
 func newSettler(log *quiet.Logger, batch int) *settler {
 	return &settler{
-		log: log, batch: batch, wake: make(chan struct{}, 1),
-		late: &settler{log: log, batch: 1, wake: make(chan struct{}, 1)},
+		log: log, activity: "recording outcomes in", batch: batch, wake: make(chan struct{}, 1),
+		late: &settler{log: log, activity: "recording overdue outcomes in", batch: 1, wake: make(chan struct{}, 1)},
 	}
 }
 
@@ -131,7 +136,7 @@ func (s *settler) next() (batch []settlement, closed bool) {
 // given up then.
 func (s *settler) write(ctx context.Context, batch []settlement) {
 	begun, works := time.Now(), false
-	wait := backoff.Backoff{Min: 20 * time.Millisecond, Max: time.Second}
+	wait := backoff.Backoff{Min: 20 * time.Millisecond, Max: settleRetry}
 	for len(batch) > 0 {
 		part, long, over := batch, time.Since(begun) >= settleTimeout, batch[0].under.Over()
 		if long && !works { // is the database away, or one of them in the way?
@@ -173,13 +178,32 @@ func (s *settler) store(ctx context.Context, batch []settlement) (stored, late b
 	}
 	wctx, cancel := context.WithTimeout(ctx, settleTimeout)
 	defer cancel()
+	stage := batch[0].under.keeper.Stage(s.activity)
+	stage.Begin()
 	lost, err := batch[0].under.Settle(wctx, outcomes...)
+	stage.End(err, settleRetry)
 	if err != nil {
-		s.log.Warn(ctx, "outcomes not stored, trying again", "", slog.Int("rows", len(batch)), slog.Any("err", err))
+		s.logFailure(ctx, batch, err)
 		return false, wctx.Err() != nil && ctx.Err() == nil
 	}
 	s.finish(batch, lost)
 	return true, false
+}
+
+// logFailure names every message at least once; only repeats are rate limited.
+func (s *settler) logFailure(ctx context.Context, batch []settlement, err error) {
+	const msg = "outcomes not stored, trying again"
+	ids, repeat := make([]string, len(batch)), true
+	for i := range batch {
+		ids[i], repeat = batch[i].row.messageID(), repeat && batch[i].logged
+		batch[i].logged = true
+	}
+	attrs := []slog.Attr{slog.Int("rows", len(batch)), slog.Any("msg_ids", ids), slog.Any("err", err)}
+	if repeat {
+		s.log.Warn(ctx, msg, "", attrs...)
+		return
+	}
+	s.log.Log.LogAttrs(ctx, slog.LevelWarn, msg, attrs...)
 }
 
 func (s *settler) finish(batch []settlement, lost []storage.ID) {

@@ -341,3 +341,10 @@ func changeOf(table, set, where string) string {
 	}
 	return `UPDATE ` + table + ` SET ` + set + ` WHERE ` + where
 }
+
+// liveInstances selects the transport, destination and lease of live instances.
+func (o opSQL) liveInstances(version string) query {
+	return o.query(`SELECT ` + o.text(`transport`) + `, ` + o.text(`destination`) + `, lease FROM ` + o.heartbeats() +
+		` WHERE box = ` + o.add(o.b.String(), "text") + ` AND version = ` + o.add(version, "text") +
+		` AND ended_at IS NULL AND ` + o.until(`beat_at`) + ` + lease > 0`)
+}

@@ -40,6 +40,7 @@ package memqueue
 
 import (
 	"context"
+	"crypto/rand"
 	"sync"
 
 	"github.com/capbus/gocap/transport"
@@ -49,6 +50,7 @@ import (
 // no goroutine, so there is nothing to close.
 type Queue struct {
 	cfg Config
+	id  string
 
 	mu       sync.Mutex
 	groups   map[string]*group
@@ -70,6 +72,7 @@ var (
 func New(cfg Config) *Queue {
 	return &Queue{
 		cfg:      cfg.withDefaults(),
+		id:       rand.Text(),
 		groups:   make(map[string]*group),
 		sendings: make(map[*sending]struct{}),
 	}
@@ -88,7 +91,7 @@ func (q *Queue) Check(context.Context) error {
 	return nil
 }
 
-// Traits returns those of every Queue. Its destination is the same in every
+// Traits implements transport.Transport. The destination is the same in every
 // process: a process that starts again after a crash is no stranger to the
 // heartbeat it left behind.
 func (q *Queue) Traits() transport.Traits {
@@ -99,5 +102,6 @@ func (q *Queue) Traits() transport.Traits {
 		SingleActive: true,
 		Routing:      true,
 		Wildcards:    true,
+		LocalQueue:   q.id,
 	}
 }

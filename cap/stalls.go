@@ -1,0 +1,114 @@
+package cap
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/capbus/gocap"
+	"github.com/capbus/gocap/storage"
+)
+
+// maxReported bounds the stalls in a Health, and the failed messages that it counts.
+const maxReported = 100
+
+// stalls returns the stages that have pending work and make no progress. h must
+// have its backlogs already.
+func (b *Bus) stalls(e *engines, h *gocap.Health) []gocap.Stall {
+	limit := b.opts.StallTimeout
+	var all []gocap.Stall
+	for _, k := range e.allKeepers() {
+		for _, s := range k.Progress().Stalls(limit) {
+			if k.Version() != b.opts.Version {
+				s.Stage += " (version " + k.Version() + ")"
+			}
+			all = append(all, gocap.Stall{Stage: s.Stage, Since: wall(s.Since), LastError: s.Err})
+		}
+	}
+	// The tables also show work that no stage of this process has picked up.
+	backlog := func(stage string, overdue time.Duration, active time.Time) {
+		if since := e.backlogs.idleSince(stage, overdue, active); time.Since(since) >= limit {
+			all = append(all, gocap.Stall{Stage: stage, Since: wall(since), LastError: "messages are due, but no instance completes them"})
+		}
+	}
+	if h.Waiting == "" && h.BrokerAway.IsZero() {
+		backlog("sending the outbox", h.Unsent.Overdue, e.dispatcher.LastSent())
+	}
+	for _, g := range h.Groups {
+		// Messages without a subscription are overdue by design, and have a note.
+		if h.Waiting == "" && g.Served && g.Paused.IsZero() && g.Unmatched == 0 {
+			backlog("handling the inbox of group "+g.Name, g.Unhandled.Overdue, e.consumer.LastActive(g.Name))
+		}
+	}
+	slices.SortFunc(all, func(a, b gocap.Stall) int { return cmp.Or(a.Since.Compare(b.Since), cmp.Compare(a.Stage, b.Stage)) })
+	return all[:min(len(all), maxReported)]
+}
+
+// backlogs detects the progress of other instances: the due time of the oldest
+// message moves forward between two health checks.
+type backlogs struct {
+	started time.Time
+
+	mu   sync.Mutex
+	seen map[string]oldestDue
+}
+
+type oldestDue struct{ due, moved time.Time }
+
+// idleSince returns since when a backlog has been due without progress. active is
+// this instance's last progress on it.
+func (b *backlogs) idleSince(stage string, overdue time.Duration, active time.Time) time.Time {
+	now := time.Now()
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if overdue <= 0 {
+		delete(b.seen, stage)
+		return now
+	}
+	due := now.Add(-overdue)
+	last, known := b.seen[stage]
+	switch {
+	case !known || due.Before(last.due):
+		last.due = due
+	case due.Sub(last.due) > probeLimit: // less may be the latency of the check
+		last = oldestDue{due: due, moved: now}
+	}
+	b.seen[stage] = last
+	return slices.MaxFunc([]time.Time{due, last.moved, active, b.started}, time.Time.Compare)
+}
+
+// failureNotes describes the permanently failed messages of all instances.
+func (b *Bus) failureNotes(ctx context.Context) (notes []string, err error) {
+	op, ok := b.opts.Storage.(storage.Operator)
+	if !ok {
+		return nil, nil
+	}
+	for _, box := range []storage.Box{storage.Outbox, storage.Inbox} {
+		for _, version := range append([]string{b.opts.Version}, b.opts.AlsoVersions...) {
+			l, err := op.List(ctx, storage.Filter{Box: box, Version: version, States: []storage.State{storage.StateFailed}}, storage.Page{Limit: maxReported})
+			if err != nil {
+				return nil, err
+			}
+			if len(l.Rows) > 0 {
+				notes = append(notes, failureNote(box, l))
+			}
+		}
+	}
+	return notes, nil
+}
+
+// failureNote leaves out the error text, which can quote the message.
+func failureNote(box storage.Box, l storage.Listing) string {
+	newest, more, group := l.Rows[0], "", ""
+	if l.Next != 0 {
+		more = " or more"
+	}
+	if box == storage.Inbox {
+		group = ", group " + newest.Group
+	}
+	return fmt.Sprintf("%d%s %s messages have failed permanently (newest: %s, topic %s%s); fix the cause and call Operator.RetryMatching, or delete them",
+		len(l.Rows), more, box, cmp.Or(newest.MessageID, newest.ID.String()), newest.Topic, group)
+}

@@ -1,0 +1,156 @@
+package cap
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"time"
+)
+
+// ending is the schedule of a Stop.
+type ending struct {
+	grace    time.Time // handlers and sends may finish until then
+	last     time.Time // outcomes are stored until then
+	deadline time.Time
+}
+
+func newEnding(ctx context.Context, timeout time.Duration) ending {
+	now := time.Now()
+	deadline := now.Add(timeout)
+	if d, ok := ctx.Deadline(); ok && d.Before(deadline) {
+		deadline = d
+	}
+	if ctx.Err() != nil || deadline.Before(now) {
+		deadline = now.Add(min(timeout, time.Second))
+		return ending{grace: now, last: now.Add(deadline.Sub(now) / 2), deadline: deadline}
+	}
+	reserve := min(3*time.Second, deadline.Sub(now)/5)
+	return ending{grace: deadline.Add(-reserve), last: deadline.Add(-reserve / 3), deadline: deadline}
+}
+
+// stop ends everything, in the order of end, and says what was cut. When ctx
+// ends meanwhile, it hurries.
+func (e *engines) stop(ctx context.Context, end ending, drain func(context.Context)) error {
+	hurry := ctx.Done()
+	if ctx.Err() != nil {
+		hurry = nil // end knows
+	}
+	e.endTake(ErrStopping)
+	e.sendCommitted(ctx, end, drain)
+	e.endSend(ErrStopping)
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		e.work.Wait()
+	}()
+	// In process, a send waits until this bus's own groups have acked.
+	within(e.sends, earlier(end.grace, time.Now().Add(receiveGrace)), hurry)
+	e.endReceive(ErrStopping)
+	var err error
+	if !within(done, end.grace, hurry) {
+		if hurry != nil && ctx.Err() != nil {
+			end = newEnding(ctx, time.Until(end.deadline))
+		}
+		if n := e.dispatcher.Hand().Len() + e.consumer.InWork(); n > 0 {
+			err = fmt.Errorf("%d messages were in work when the time was up; they will be sent or handled again", n)
+		}
+	}
+	e.endWork(ErrStopping)
+	within(done, end.last, nil)
+	e.endLast(ErrStopping)
+	if !within(done, end.last, nil) {
+		err = errors.Join(err, errors.New("a handler or callback did not return when its context ended; its goroutine goes on until it does"))
+	}
+	e.endKeep(ErrStopping)
+	lctx, cancel := context.WithDeadline(context.WithoutCancel(ctx), end.deadline)
+	defer cancel()
+	left := make(chan error, 1)
+	go func() {
+		e.keep.Wait()
+		left <- e.leave(lctx)
+	}()
+	select {
+	case gone := <-left:
+		return errors.Join(err, gone)
+	case <-time.After(time.Until(end.deadline) + leaveGrace): // what heeds its context has returned
+		e.release()
+		return errors.Join(err, errors.New("the storage did not return when its time was up; others take over what this bus had when its lease has run out"))
+	}
+}
+
+// sendCommitted drains the outbox, including what running handlers still commit.
+// It leaves the last sends some time to finish, so that they are not repeated.
+func (e *engines) sendCommitted(ctx context.Context, end ending, drain func(context.Context)) {
+	ctx, cancel := context.WithDeadline(ctx, end.grace.Add(-min(receiveGrace, time.Until(end.grace)/5)))
+	defer cancel()
+	if ctx.Err() != nil {
+		return
+	}
+	// What is received from now on waits for another instance, so receiving ends
+	// early unless sends depend on it.
+	stopReceiving := func() {
+		if t := e.sender.Traits(); t.LocalQueue == "" && !t.NoQueue {
+			e.endReceive(ErrStopping)
+		}
+	}
+	defer time.AfterFunc(receiveGrace, stopReceiving).Stop()
+	handling := e.consumer.InWork() > 0
+	e.work.Go(func() { // an adapter that ignores its context must not hold up Stop
+		defer cancel()
+		if drain(ctx); !handling {
+			return
+		}
+		stopReceiving()
+		select {
+		case <-e.consumer.HandlersDone():
+			drain(ctx)
+		case <-ctx.Done():
+		}
+	})
+	<-ctx.Done()
+}
+
+// drain sends what this bus has committed. What it cannot send is safe in the
+// outbox, so that is no error of Stop.
+func (b *Bus) drain(ctx context.Context, e *engines) {
+	if !b.published.Load() {
+		return
+	}
+	if err := e.dispatcher.Drain(ctx); err != nil {
+		b.log.Warn(ctx, "stopping before the outbox is drained; another instance or the next start sends the rest", "", slog.Any("err", err))
+	}
+}
+
+// leave lets all keepers leave and gives the registry back.
+func (e *engines) leave(ctx context.Context) error {
+	defer e.release()
+	var errs []error
+	for _, k := range e.allKeepers() {
+		if k != nil {
+			errs = append(errs, k.Leave(ctx))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+func earlier(a, b time.Time) time.Time {
+	if b.Before(a) {
+		return b
+	}
+	return a
+}
+
+// within waits for done until t, or until hurry; a t that has passed gives it a
+// moment.
+func within(done <-chan struct{}, t time.Time, hurry <-chan struct{}) bool {
+	timer := time.NewTimer(max(time.Until(t), 10*time.Millisecond))
+	defer timer.Stop()
+	select {
+	case <-done:
+		return true
+	case <-timer.C:
+	case <-hurry:
+	}
+	return false
+}

@@ -1,0 +1,174 @@
+package processor
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"runtime/debug"
+	"time"
+
+	"github.com/capbus/gocap/internal/rows"
+	"github.com/capbus/gocap/internal/sound"
+	"github.com/capbus/gocap/internal/wire"
+	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/transport"
+)
+
+// send takes batches until next ends; what it has begun it finishes on work.
+func (d *Dispatcher) send(next, work context.Context) {
+	for {
+		topic, batch, ok := d.queue.Next(next, d.cfg.BatchSize)
+		if !ok {
+			return
+		}
+		leave := d.keeper.Pulse().EnterOne(d.cfg.SendTimeout, "sending of topic "+topic)
+		d.sendBatch(work, batch)
+		leave()
+		d.queue.Done(topic)
+	}
+}
+
+func (d *Dispatcher) sendBatch(work context.Context, batch []*rows.Row) {
+	if d.breaker.isOpen() || batch[0].Tenure.Over() {
+		for _, r := range batch {
+			d.desk.GiveBack(r)
+		}
+		return
+	}
+	good, msgs := make([]*rows.Row, 0, len(batch)), make([]*transport.Message, 0, len(batch))
+	for _, r := range batch {
+		m, err := message(r.Record)
+		if err != nil {
+			d.recordFailure(r, d.cfg.Policy.Failed(r.Record, err.Error(), true, -1), err)
+			continue
+		}
+		good, msgs = append(good, r), append(msgs, m)
+	}
+	if len(good) == 0 {
+		return
+	}
+	ctx, cancel := context.WithTimeout(work, d.cfg.SendTimeout)
+	defer cancel()
+	defer context.AfterFunc(batch[0].Tenure.Context(), cancel)()
+	stage := d.keeper.Progress().Stage("sending topic " + batch[0].Topic)
+	stage.Begin()
+	d.sending.Add(1)
+	defer d.sending.Add(-1)
+	sending, done := d.cfg.Trace.send(ctx, d.cfg.Log, msgs)
+	errs := d.call(sending, msgs)
+	done(errs)
+	timedOut := errors.Is(ctx.Err(), context.DeadlineExceeded) && work.Err() == nil
+	var sent []*rows.Row
+	for i, r := range good {
+		if errs[i] == nil {
+			sent = append(sent, r)
+			continue
+		}
+		if timedOut && errors.Is(errs[i], transport.ErrUnavailable) {
+			// Only this topic may be affected, so the breaker stays closed.
+			errs[i] = fmt.Errorf("%w: no confirmation from the broker within %s", transport.ErrBusy, d.cfg.SendTimeout)
+		}
+		d.settle(work, stage, r, errs[i])
+	}
+	if len(sent) == 0 {
+		stage.Abort()
+		return
+	}
+	stage.Advance()
+	d.breaker.sent()
+	d.untaken.sent(sent)
+	d.unsent.sent(sent)
+	d.desk.Succeeded(d.cfg.KeepSent, sent...)
+}
+
+// call sends, and turns a panic or a wrong number of answers into an unknown
+// outcome of every message.
+func (d *Dispatcher) call(ctx context.Context, msgs []*transport.Message) (errs []error) {
+	defer func() {
+		var err error
+		if p := recover(); p != nil {
+			err = fmt.Errorf("transport panicked: %v", p)
+			d.cfg.Log.Error(ctx, "transport panicked", "", slog.Any("panic", p), slog.String("stack", string(debug.Stack())))
+		} else if len(errs) != len(msgs) {
+			err = fmt.Errorf("transport answered %d of %d messages", len(errs), len(msgs))
+		}
+		if err != nil {
+			errs = make([]error, len(msgs))
+			for i := range errs {
+				errs[i] = err
+			}
+		}
+	}()
+	errs = d.cfg.Transport.Send(ctx, msgs)
+	for i, err := range errs {
+		_, errs[i] = sound.Error(err)
+	}
+	return errs
+}
+
+// settle is of a row that was not sent.
+func (d *Dispatcher) settle(work context.Context, stage *rows.Stage, r *rows.Row, err error) {
+	switch {
+	case work.Err() != nil || r.Tenure.Over() || d.desk.Draining() && errors.Is(err, transport.ErrUnavailable):
+		d.desk.GiveBack(r)
+	case errors.Is(err, transport.ErrUnavailable):
+		stage.Record(err, time.Second) // while the breaker stays open, Health reports that
+		if d.breaker.trip(work, err) {
+			d.cfg.Trace.breaker(work, d.cfg.Log, err)
+		}
+		d.desk.GiveBack(r)
+	case errors.Is(err, transport.ErrBusy):
+		d.cfg.Log.Warn(work, "consumers are busy, message kept", r.Topic, slog.String("topic", r.Topic), slog.Any("err", err))
+		wait := min(max(busyWait, r.Age/4), maxUnroutableWait)
+		stage.Record(err, wait)
+		d.recordFailure(r, storage.Outcome{ID: r.ID, Kind: storage.Postpone, After: wait}, err)
+	case errors.Is(err, transport.ErrUnroutable):
+		stage.Record(nil, 0) // the broker works; Health has a note on the topic
+		d.unroutable(work, r, err)
+	default:
+		o := d.cfg.Policy.Failed(r.Record, err.Error(), errors.Is(err, transport.ErrPermanent), -1)
+		d.failed(work, r, o, err)
+		if o.Kind == storage.Retry {
+			stage.Record(err, o.After)
+		}
+		d.recordFailure(r, o, err)
+	}
+}
+
+// recordFailure stores the outcome of a failed send, and remembers it for Flush.
+func (d *Dispatcher) recordFailure(r *rows.Row, o storage.Outcome, err error) {
+	d.unsent.failed(r, o, err)
+	d.desk.Settle(r, o)
+}
+
+// busyWait puts a message whose consumers are busy behind those that are due. It grows
+// with the message's age: each try can give copies to queues that do take it.
+const busyWait = time.Second
+
+func (d *Dispatcher) failed(ctx context.Context, r *rows.Row, o storage.Outcome, err error) {
+	if o.Kind == storage.Fail {
+		d.cfg.Log.Log.LogAttrs(ctx, slog.LevelError, "message not sent, given up", slog.String("topic", r.Topic),
+			slog.String("msg_id", r.ID.String()), slog.Int("attempt", r.Retries+1), slog.Any("err", err))
+		return
+	}
+	d.cfg.Log.Warn(ctx, "message not sent, trying again", r.Topic, slog.String("topic", r.Topic),
+		slog.String("msg_id", r.ID.String()), slog.Int("attempt", r.Retries+1), slog.Any("err", err))
+}
+
+func (d *Dispatcher) callback(ctx context.Context, r *rows.Row) {
+	m, err := message(r.Record)
+	if err != nil {
+		m = &transport.Message{ID: r.ID.String(), Topic: r.Topic, Body: r.Body}
+	}
+	d.cfg.Callback(ctx, r.Record, m)
+}
+
+// message is the mapping from a row of the outbox to what is sent.
+func message(rec *storage.Record) (*transport.Message, error) {
+	h, err := wire.DecodeHeaders(rec.Headers)
+	if err != nil {
+		return nil, fmt.Errorf("stored headers cannot be read: %w", err)
+	}
+	return &transport.Message{ID: rec.ID.String(), Topic: rec.Topic, Headers: h, Body: rec.Body}, nil
+}
