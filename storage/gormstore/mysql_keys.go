@@ -4,6 +4,7 @@ import (
 	"context"
 	"database/sql"
 	"encoding/hex"
+	"slices"
 	"strings"
 
 	"github.com/capbus/gocap/storage"
@@ -35,23 +36,24 @@ type keyPlace struct {
 // for the last one, and a key without a head for one that has no rows.
 func (d *mysql) heads(ctx context.Context, db querier, b storage.Box, version string, q storage.HeadQuery) ([]head, error) {
 	var all []head
-	for {
+	for limit := q.Limit; ; q.Limit = limit - len(all) {
 		places, more, err := d.places(ctx, db, b, version, q)
+		if more {
+			q.After = string(places[len(places)-1].key)
+		}
+		for err == nil && len(places) > 0 {
+			moved := storage.HeadQuery{Group: q.Group, Subscriber: q.Subscriber}
+			if moved.Keys, err = d.load(ctx, db, b, places, &all); err != nil || len(moved.Keys) == 0 {
+				break
+			}
+			places, err = d.placesOf(ctx, db, b, version, moved)
+		}
 		if err != nil {
 			return nil, err
 		}
-		missing, err := d.load(ctx, db, b, places, &all)
-		switch {
-		case err != nil:
-			return nil, err
-		case len(missing) == 0:
+		if !more || len(all) >= limit {
+			slices.SortFunc(all, func(a, b head) int { return strings.Compare(a.Key, b.Key) })
 			return all, nil
-		case len(q.Keys) > 0:
-			q.Keys = missing
-		case !more:
-			return all, nil
-		default:
-			q.After, q.Limit = string(places[len(places)-1].key), len(missing)
 		}
 	}
 }
