@@ -22,7 +22,7 @@ func (k Kind) String() string {
 	return "subscribe"
 }
 
-// FailedInfo describes a message that has failed for good.
+// FailedInfo describes a message that has failed permanently.
 type FailedInfo struct {
 	Kind              Kind
 	Message           *transport.Message

@@ -2,59 +2,55 @@ package gocap
 
 import "time"
 
-// Health is how a bus fares at a moment. An orchestrator asks for one of three
-// verdicts:
+// Health is a snapshot of a bus, with three verdicts.
 //
-//   - Alive, as the probe of liveness: false when only a restart helps. A broker
-//     or a database that is away is no reason to restart a process.
-//   - Ready, as the probe of readiness: false while what publishes would fail. A
-//     broker that is away leaves it true: messages wait in the outbox.
-//   - OK, for an alert or a status page: false while anything keeps messages from
-//     being sent, received or handled, or a stage with pending work makes no
-//     progress. Reasons says what.
+// Alive is for liveness probes. It is false only when a restart is needed, not during
+// a broker or database outage.
 //
-// Its texts may tell addresses; they are for operators, not for the public.
+// Ready is for readiness probes. It is false while publishing would fail. A broker
+// outage leaves it true, because messages wait in the outbox.
+//
+// OK is for alerts. It is false while a dependency is unavailable or a stage with
+// pending work makes no progress.
+//
+// The texts can contain addresses and handler errors, so do not make them public.
 // Durations are nanoseconds in JSON.
 type Health struct {
 	OK    bool `json:"ok"`
 	Alive bool `json:"alive"`
 	Ready bool `json:"ready"`
-	// Reasons say why it is not OK, one short text each.
+	// Reasons explain why OK is false.
 	Reasons []string `json:"reasons,omitempty"`
-	// Notes need somebody's attention, and do not make it less than OK: messages
-	// that no queue takes, rows of versions that nobody serves, messages without a
-	// subscription, permanently failed messages.
+	// Notes need attention but leave OK true: unroutable or permanently failed messages,
+	// and messages without a subscription or of an unserved version.
 	Notes []string `json:"notes,omitempty"`
 	// Stalls are the stages that have pending work and make no progress, oldest
 	// first and at most 100. Each is also in Reasons.
 	Stalls []Stall `json:"stalls,omitempty"`
 
-	// Running: between Start and Stop.
+	// Running is true between Start and Stop.
 	Running bool `json:"running"`
-	// Storage and Transport are the errors of their checks, "" when they can be
-	// used. Waiting is the error of reading what waits.
+	// Storage and Transport are the errors of their checks, and Waiting is the error of
+	// reading the backlog. They are empty on success.
 	Storage   string `json:"storage,omitempty"`
 	Transport string `json:"transport,omitempty"`
 	Waiting   string `json:"waiting,omitempty"`
 
 	Sending  EngineHealth `json:"sending"`
 	Handling EngineHealth `json:"handling"`
-	// BrokerAway: nothing is sent since then, because the broker could not be
-	// reached; zero: it can.
+	// BrokerAway is when an unavailable broker paused sending, or zero.
 	BrokerAway time.Time `json:"broker_away,omitzero"`
 	// BrokerError is the error that paused sending at that time.
 	BrokerError string `json:"broker_error,omitempty"`
 
-	// Untaken are topics of which this process has messages that no queue takes: they
-	// wait until one does. At most 100.
+	// Untaken lists up to 100 topics whose messages this process holds as unroutable.
 	Untaken []string `json:"untaken,omitempty"`
-	// Unsent is the outbox, of all instances of this version.
+	// Unsent is the outbox backlog of all instances of this version.
 	Unsent Backlog `json:"unsent"`
 	// Groups are those that this bus serves, and others of this version that have
 	// unfinished rows.
 	Groups []GroupHealth `json:"groups,omitempty"`
-	// LongestRun is the handler of this bus that has run for longest; nil: none
-	// runs.
+	// LongestRun is the longest-running handler of this bus, or nil.
 	LongestRun *RunHealth `json:"longest_run,omitempty"`
 	// Versions are other versions that have unfinished rows in these tables.
 	Versions []VersionHealth `json:"versions,omitempty"`
@@ -70,53 +66,53 @@ type Stall struct {
 	LastError string `json:"last_error"`
 }
 
-// EngineHealth is one side of a running bus.
+// EngineHealth describes the sending or the handling side of a running bus.
 type EngineHealth struct {
-	// Living: it owns rows under a number whose lease is renewed. Without one
-	// nothing is begun; other instances take its rows.
+	// Living reports a valid lease. Without one no work starts, and other instances take
+	// over the messages.
 	Living bool `json:"living"`
-	// Resting: the number was given up because the broker is away.
+	// Resting reports that the lease was released during a broker outage.
 	Resting bool `json:"resting,omitempty"`
-	// Stuck is the call that does not return though its time is over, "" when
-	// there is none; Since is when it began.
+	// Stuck names a call that has not returned after its deadline, if any. Since is when
+	// it began.
 	Stuck string    `json:"stuck,omitempty"`
 	Since time.Time `json:"since,omitzero"`
-	// InHand is how many messages are being worked on, or wait in memory.
+	// InHand is the number of messages in flight, including those queued in memory.
 	InHand int `json:"in_hand"`
 }
 
-// Backlog is what waits in a table, of all instances of the version.
+// Backlog describes the unfinished messages in a table, across all instances.
 type Backlog struct {
-	// Overdue is how long the message has been due that has been for longest, in
-	// work or not; 0: none is due.
+	// Overdue is how long the oldest due message has been due, even if it is in flight. It
+	// is 0 if none is due.
 	Overdue time.Duration `json:"overdue"`
-	// Age is how long ago it was stored; if none is due, that of the failed one
-	// that is tried next.
+	// Age is the time since that message was stored or, if none is due, since the next one
+	// to be retried was.
 	Age time.Duration `json:"age"`
 }
 
 // GroupHealth is a group of consumers.
 type GroupHealth struct {
 	Name string `json:"name"`
-	// Served: by this bus. If not, all but Unhandled and Unmatched is zero.
+	// Served reports whether this bus has the group. If not, only Unhandled and Unmatched
+	// are set.
 	Served bool `json:"served"`
-	// Receivers that receive at the moment.
+	// Receivers is the number of active receivers.
 	Receivers int `json:"receivers"`
-	// Paused since then, by Bus.Pause; zero: it is not.
+	// Paused is when Bus.Pause paused the group, or zero.
 	Paused time.Time `json:"paused,omitzero"`
-	// Failing: nothing could be received since then, last because of LastError;
-	// zero: it can.
+	// Failing is when receiving began to fail, or zero. LastError is the latest cause.
 	Failing   time.Time `json:"failing,omitzero"`
 	LastError string    `json:"last_error,omitempty"`
-	// Handlers that run.
+	// Handlers is the number of running handlers.
 	Handlers int `json:"handlers"`
-	// Unhandled is the inbox, of all instances.
+	// Unhandled is the inbox backlog of all instances.
 	Unhandled Backlog `json:"unhandled"`
 	// Unmatched messages have no subscription so far; counted up to 1000.
 	Unmatched int `json:"unmatched,omitempty"`
 }
 
-// RunHealth is a handler that runs.
+// RunHealth describes a running handler.
 type RunHealth struct {
 	Topic      string    `json:"topic"`
 	Group      string    `json:"group"`
@@ -125,12 +121,11 @@ type RunHealth struct {
 	Since      time.Time `json:"since"`
 }
 
-// VersionHealth is unfinished rows of another version.
+// VersionHealth describes the unfinished messages of another version.
 type VersionHealth struct {
 	Version string `json:"version"`
 	Box     string `json:"box"`  // published or received
 	Rows    int    `json:"rows"` // counted up to 1000
-	// Served: an instance of that version lives, or this bus takes its rows
-	// (Options.AlsoVersions).
+	// Served reports that the version has a live instance or is in Options.AlsoVersions.
 	Served bool `json:"served"`
 }

@@ -48,7 +48,7 @@ type Options struct {
 	Version string
 	// AlsoVersions are other versions whose unfinished rows this bus sends and
 	// handles like its own. It takes over a row when the row's owner is no longer
-	// living. It waits while a living instance of that version sends to another
+	// live. It waits while a live instance of that version sends to another
 	// destination. It also deletes their expired rows. It does not read the queues of
 	// another version: what is still in them is for instances of that version. Remove
 	// a version here when Health and the log no longer report rows of it. Keys are
@@ -79,7 +79,7 @@ type Options struct {
 	// it returns a negative wait, such as after an overflow, the wait is
 	// FailedRetryInterval. Defaults to none.
 	RetryBackoff func(attempt int) time.Duration
-	// FailedThresholdCallback is called when a message has failed for good, after
+	// FailedThresholdCallback is called when a message has failed permanently, after
 	// that state is stored. It is called once; if the process dies while it runs, or
 	// Stop ends its context, it is called again. A panic in it is logged. Calls for
 	// sending run one after another, and so do calls for handling. Defaults to none.
@@ -90,7 +90,7 @@ type Options struct {
 	// Negative: a sent row is deleted at once, and an inbox row is kept for 24 h.
 	// Defaults to 24h0m0s.
 	SucceedMessageExpiredAfter time.Duration
-	// FailedMessageExpiredAfter is how long rows are kept that failed for good.
+	// FailedMessageExpiredAfter is how long rows are kept that failed permanently.
 	// Defaults to 360h0m0s.
 	FailedMessageExpiredAfter time.Duration
 	// CollectorCleaningInterval is the wait between two rounds of deleting expired
@@ -100,12 +100,10 @@ type Options struct {
 	// 1000.
 	CollectorBatchSize int
 
-	// UseStorageLock lets only the instance that holds a lock in the storage look
-	// for rows without a living owner. There is one lock for the outbox, and one for
-	// each subscription. A lock is held for FallbackWindow after its last renewal, by
-	// the database's clock; Stop releases it. This saves statements when there are
-	// very many instances. It is not needed to prevent double work. Defaults to
-	// false.
+	// UseStorageLock lets only one instance at a time poll for rows without a live owner.
+	// There is one lock for the outbox and one per subscription, held for FallbackWindow
+	// by the database's clock and released by Stop. It saves queries with very many
+	// instances, and is not needed for correctness. Defaults to false.
 	UseStorageLock bool
 	// SendTrace holds hooks for published messages. Defaults to none.
 	SendTrace *processor.Trace
@@ -117,7 +115,7 @@ type Options struct {
 	// longest write transaction. Defaults to 15s.
 	FallbackWindow time.Duration
 	// UnhandledAfter is how long a received message waits for a subscription
-	// before it fails for good. Defaults to 1h0m0s.
+	// before it fails permanently. Defaults to 1h0m0s.
 	UnhandledAfter time.Duration
 	// AllowUnroutable lets a message that no queue takes count as sent. Otherwise the
 	// message is kept and sent again, which costs no attempt. The wait grows from
@@ -159,12 +157,11 @@ type Options struct {
 	// false.
 	SkipMigrations bool
 
-	// AllowedReplyTopics are the topics, or patterns with wildcards, to which a
-	// message may ask a subscribe.Reply handler to send its answer. They are written
-	// without TopicNamePrefix. A message that asks for another topic fails for good
-	// before its handler runs. Set this when the senders of requests have fewer rights
-	// than this service: behind a bridge or a gateway, or on a broker with permissions
-	// by topic. Defaults to "#", any topic.
+	// AllowedReplyTopics are the topics or patterns, without TopicNamePrefix, to which a
+	// message may request a reply (subscribe.Reply). A message that requests another topic
+	// fails permanently before its handler runs. Set this when senders have fewer rights
+	// than this service, such as behind a gateway or with per-topic permissions. Defaults
+	// to "#", any topic.
 	AllowedReplyTopics []string
 
 	// MaxBodySize is the most bytes of a published body. Defaults to 16777216.

@@ -18,10 +18,10 @@ type (
 	// Options configures a bus; see gocap.Options. Storage and Transport are
 	// required.
 	Options = gocap.Options
-	// FailedInfo tells what has failed for good; see
+	// FailedInfo describes a permanently failed message; see
 	// Options.FailedThresholdCallback.
 	FailedInfo = gocap.FailedInfo
-	// Message is what travels: a topic, headers and a body.
+	// Message is a topic, headers and a body.
 	Message = transport.Message
 )
 
@@ -69,14 +69,15 @@ func (b *Bus) offer() {
 	}
 }
 
-// Start makes the tables (unless SkipMigrations), joins as an instance, and lets
-// the bus send and handle until Stop; ctx bounds starting only. A database that
-// does not answer is an error after some seconds, but making tables has the time
-// of ctx. A broker that is away delays the sending, it does not fail the start.
-// If ctx has a deadline, Start leaves the last third of the time, at most 3 s, for
-// the caller's clean-up, such as the OnStop hooks of fx.
-// Errors: ErrStarted, subscribe.ErrRegistryInUse, subscriptions that cannot be
-// served, a storage that cannot be used. After an error the bus is as before.
+// Start migrates the tables (unless SkipMigrations), acquires the instance's leases,
+// and sends and handles messages until Stop. ctx bounds only the start. An
+// unresponsive database is an error after some seconds; migrations may take longer. An
+// unavailable broker only delays sending. If ctx has a deadline, Start leaves the last
+// third of the time, at most 3 s, for the caller's clean-up, such as the OnStop hooks
+// of fx.
+//
+// It fails with ErrStarted or subscribe.ErrRegistryInUse, or for an invalid
+// subscription or unusable storage. After an error it can be called again.
 func (b *Bus) Start(ctx context.Context) error {
 	if err := b.lock(ctx); err != nil {
 		return fmt.Errorf("cap: start: %w", err)
@@ -123,17 +124,16 @@ func (b *Bus) Flush(ctx context.Context) error {
 
 // Stop starts no more handlers, waits for those that are running, and sends the
 // messages that this bus has committed. It does not wait for a broker that is down:
-// unsent messages stay in the outbox for the next instance, which is logged and is
-// no error. Call Flush first to learn whether everything was sent.
+// unsent messages stay in the outbox for the next instance, which is logged and is no
+// error. Call Flush first to learn whether everything was sent.
 //
-// Stop returns within
-// Options.StopTimeout, and by the deadline of ctx; when ctx has ended already, or
-// ends meanwhile, within about a second. Three seconds before (a fifth of the
-// time, if that is less) the contexts of handlers end with cause ErrStopping.
-// What was cut so is not counted as an attempt, will be handled again, and is in
-// the error. Stop may be called by many and early; all of them return when it is
-// over. A handler that calls it waits for itself, and has its message again after the
-// next start: let another goroutine call it.
+// Stop returns within Options.StopTimeout and by the deadline of ctx, or about a
+// second after ctx is cancelled. Three seconds before the deadline (at most a fifth of
+// the time), handlers are cancelled with cause ErrStopping. Their messages lose no
+// attempt, are handled again later, and are reported in the error.
+//
+// Stop may be called repeatedly, concurrently and before Start. A handler must call it
+// from another goroutine, or it waits for itself.
 func (b *Bus) Stop(ctx context.Context) error {
 	end := newEnding(ctx, b.opts.StopTimeout)
 	wait, cancel := context.WithDeadline(context.WithoutCancel(ctx), end.deadline)
@@ -167,8 +167,8 @@ func (b *Bus) Run(ctx context.Context) error {
 	return b.Stop(context.WithoutCancel(ctx))
 }
 
-// Migrate makes or changes the tables, as Start does. On a storage without
-// tables it does nothing.
+// Migrate creates or upgrades the tables, as Start does. On a storage without tables
+// it does nothing.
 func (b *Bus) Migrate(ctx context.Context) error {
 	if err := b.migrate(ctx); err != nil {
 		return fmt.Errorf("cap: migrate: %w", err)
@@ -201,8 +201,7 @@ func (b *Bus) InTx(ctx context.Context, fn func(ctx context.Context, tx Tx) erro
 	return nil
 }
 
-// Wake lets the bus look at the tables now. It is for rows that were committed
-// in a way that the bus does not see.
+// Wake polls the tables now. Use it after a commit that the bus cannot observe.
 func (b *Bus) Wake() {
 	if e := b.engines.Load(); e != nil {
 		e.sendRetry.Kick()

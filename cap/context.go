@@ -9,8 +9,7 @@ import (
 	"github.com/capbus/gocap/subscribe"
 )
 
-// Info is what a handler can know of its message: the message, group and
-// subscriber, and which attempt it is.
+// Info describes a handler's message, group, subscriber and attempt.
 type Info = subscribe.Info
 
 // InfoFromContext returns the Info of the handler that runs with ctx; false
@@ -25,11 +24,10 @@ func ContextWithTx(ctx context.Context, tx Tx) context.Context {
 	return context.WithValue(ctx, txKey{}, tx)
 }
 
-// TxFromContext returns the transaction of ContextWithTx, else that of the inbox
-// row whose handler runs with ctx; that one begins when it is first asked for,
-// and the handler's success commits it. Its type is the storage's: *gorm.DB in
-// gormstore. Error: ErrNoTx (in a group without an inbox, too), or why it could
-// not begin.
+// TxFromContext returns the transaction of ContextWithTx, or else the running
+// handler's inbox transaction, which begins on first use and commits when the handler
+// succeeds. With gormstore it is a *gorm.DB. It returns ErrNoTx if there is neither,
+// as in a group with BrokerRetry.
 func TxFromContext(ctx context.Context) (Tx, error) {
 	if tx := ctx.Value(txKey{}); !isNil(tx) {
 		return tx, nil

@@ -13,7 +13,7 @@ import (
 )
 
 // declare makes the queues of the bus known before anything is sent. A broker
-// that is away does not fail the start: they are declared when it is back.
+// that is unavailable does not fail the start: they are declared when it is back.
 func (b *Bus) declare(ctx context.Context, e *engines) error {
 	dctx, cancel := reserveTime(ctx, func(left time.Duration) time.Duration { return left / 2 })
 	defer cancel()
@@ -40,10 +40,10 @@ func (d *declaring) declare(ctx context.Context) error {
 		return nil
 	}
 	for _, src := range d.srcs { // by many at once, perhaps: it may be repeated
-		dctx, cancel := context.WithTimeout(ctx, answerTimeout)
+		dctx, cancel := context.WithTimeout(ctx, replyTimeout)
 		_, err := sound.Error(dc.Declare(dctx, src))
 		if err != nil && ctx.Err() == nil && dctx.Err() != nil {
-			err = fmt.Errorf("%w: no answer within %s: %w", transport.ErrUnavailable, answerTimeout, err)
+			err = fmt.Errorf("%w: no reply within %s: %w", transport.ErrUnavailable, replyTimeout, err)
 		}
 		cancel()
 		if err != nil {

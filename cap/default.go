@@ -7,13 +7,11 @@ import (
 
 var defaultBus atomic.Pointer[Bus]
 
-// Default returns the bus that package functions use outside a handler, or nil.
-// New sets it when there is none and Options.Registry is nil; Stop of that bus
-// takes it back.
+// Default returns the bus that package functions use outside a handler, or nil. New
+// sets it if there is none and Options.Registry is nil. That bus's Stop clears it.
 func Default() *Bus { return defaultBus.Load() }
 
-// SetDefault sets the bus that package functions use outside a handler; nil
-// takes it back.
+// SetDefault sets the bus that package functions use outside a handler. nil clears it.
 func SetDefault(b *Bus) { defaultBus.Store(b) }
 
 type busKey struct{}

@@ -26,6 +26,6 @@
 // transaction (gormstore.Handle, [TxFromContext], or [Publish] with a nil tx)
 // has its effect exactly once.
 //
-// A handler made with subscribe.Reply answers to the topic that its message names
+// A handler made with subscribe.Reply replies to the topic that its message names
 // ([WithReplyTo]).
 package cap

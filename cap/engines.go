@@ -11,7 +11,8 @@ import (
 	"time"
 
 	"github.com/capbus/gocap"
-	"github.com/capbus/gocap/internal/rows"
+	"github.com/capbus/gocap/internal/consumer"
+	"github.com/capbus/gocap/internal/engine"
 	"github.com/capbus/gocap/processor"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/subscribe"
@@ -20,22 +21,21 @@ import (
 
 const (
 	sendTimeout     = time.Minute      // bounds one Send; adapters wait less for a confirmation
-	answerTimeout   = 10 * time.Second // bounds a look at the storage, and the declaring of a queue
+	replyTimeout    = 10 * time.Second // bounds a storage check or a queue declaration
 	leaveTimeout    = time.Second      // bounds the clean-up of a Start that failed
 	receiveGrace    = time.Second      // bounds how long a Stop still receives, for sends under way
 	maxStartReserve = 3 * leaveTimeout // the most of its deadline that Start leaves unused
 	leaveGrace      = 100 * time.Millisecond
 )
 
-// engines is everything that runs: the two engines, what feeds them, and the
-// two numbers under which they own rows.
+// engines holds the running components of a bus and their leases.
 type engines struct {
-	sending, handling      *rows.Keeper // nil until made
+	sending, handling      *engine.Renewer // nil until made
 	sender                 *declaring
 	dispatcher             *processor.Dispatcher
-	consumer               *subscribe.Consumer
+	consumer               *consumer.Consumer
 	sendRetry, handleRetry *processor.NeedRetry
-	also                   []*alsoVersion
+	others                 []*otherVersion
 	handleOrder            *processor.Order
 	waker                  *processor.Waker
 	watchVersions          func(context.Context)
@@ -96,9 +96,9 @@ func (b *Bus) join(ctx context.Context, e *engines, subs []subscribe.Subscriptio
 	if err := b.check(ctx); err != nil {
 		return err
 	}
-	e.sending = rows.NewKeeper(b.opts.Storage, b.instance(storage.Outbox, b.opts.Version), b.opts.Logger)
-	e.handling = rows.NewKeeper(b.opts.Storage, b.instance(storage.Inbox, b.opts.Version), b.opts.Logger)
-	b.makeAlso(e)
+	e.sending = engine.NewRenewer(b.opts.Storage, b.instance(storage.Outbox, b.opts.Version), b.opts.Logger)
+	e.handling = engine.NewRenewer(b.opts.Storage, b.instance(storage.Inbox, b.opts.Version), b.opts.Logger)
+	b.makeOtherVersions(e)
 	if err := b.assemble(e, subs); err != nil { //nolint:contextcheck // the hook of outcomes belongs to no call
 		return err
 	}
@@ -120,7 +120,7 @@ func (b *Bus) join(ctx context.Context, e *engines, subs []subscribe.Subscriptio
 }
 
 func (b *Bus) check(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
+	ctx, cancel := context.WithTimeout(ctx, replyTimeout)
 	defer cancel()
 	if err := b.opts.Storage.Check(ctx); err != nil {
 		return fmt.Errorf("storage: %w", err)
@@ -128,9 +128,9 @@ func (b *Bus) check(ctx context.Context) error {
 	return nil
 }
 
-func (b *Bus) assemble(e *engines, subs []subscribe.Subscription) (err error) {
+func (b *Bus) assemble(e *engines, subs []subscribe.Subscription) error {
 	o := b.opts
-	policy := rows.Policy{
+	policy := engine.Policy{
 		Count: o.FailedRetryCount, Interval: o.FailedRetryInterval, Immediate: max(0, o.ImmediateRetries),
 		Backoff: o.RetryBackoff, KeepFailed: o.FailedMessageExpiredAfter, OweCallback: o.FailedThresholdCallback != nil,
 	}
@@ -138,8 +138,8 @@ func (b *Bus) assemble(e *engines, subs []subscribe.Subscription) (err error) {
 	if keepDone < 0 {
 		keepDone = 24 * time.Hour // the inbox needs its rows to know what was handled
 	}
-	e.consumer, err = subscribe.NewConsumer(subscribe.ConsumerConfig{
-		Storage: o.Storage, Transport: o.Transport, Keeper: e.handling, Also: e.otherKeepers(storage.Inbox), Log: b.log,
+	c, err := subscribe.NewConsumer(subscribe.ConsumerConfig{
+		Storage: o.Storage, Transport: o.Transport, Keeper: e.handling, Also: e.otherRenewers(storage.Inbox), Log: b.log,
 		Codec: o.Codec, Subscriptions: subs, Middleware: o.Middleware,
 		Version: o.Version, DefaultGroup: o.DefaultGroupName, GroupPrefix: o.GroupNamePrefix, TopicPrefix: o.TopicNamePrefix,
 		Policy: policy, Callback: b.callback(gocap.Subscribe), KeepDone: keepDone,
@@ -147,20 +147,21 @@ func (b *Bus) assemble(e *engines, subs []subscribe.Subscription) (err error) {
 		Receivers: o.ConsumerCount, Concurrency: o.Concurrency, BatchSize: o.BatchSize, Timeout: o.HandlerTimeout,
 		UnhandledAfter: o.UnhandledAfter, AdoptInterval: o.FallbackWindow / 3,
 		Probation: o.FallbackWindow, TxHold: o.FallbackWindow / 2,
-		MaxBytes: rows.MaxLookBytes, Locked: o.UseStorageLock, Trace: o.HandleTrace,
+		MaxBytes: engine.MaxPollBytes, Locked: o.UseStorageLock, Trace: o.HandleTrace,
 	})
 	if err != nil {
 		return err
 	}
+	e.consumer = c.Consumer
 	e.handleRetry = processor.NewNeedRetry(processor.NeedRetryConfig{
 		Keeper: e.handling, Hand: e.consumer.Hand(), Taker: e.consumer, Log: b.log,
-		PollInterval: o.PollInterval, BatchSize: o.BatchSize, MaxBytes: rows.MaxLookBytes, Locked: o.UseStorageLock,
+		PollInterval: o.PollInterval, BatchSize: o.BatchSize, MaxBytes: engine.MaxPollBytes, Locked: o.UseStorageLock,
 		TakenOver: subscribe.TraceTakenOver(o.HandleTrace, b.log),
 	})
 	e.consumer.OnLater(e.handleRetry.Later)
 	e.handleOrder = processor.NewOrder(processor.OrderConfig{
 		Keeper: e.handling, Hand: e.consumer.Hand(), Taker: keyTaker{e.consumer}, Log: b.log,
-		PollInterval: o.PollInterval, BatchSize: o.BatchSize, MaxBytes: rows.MaxLookBytes,
+		PollInterval: o.PollInterval, BatchSize: o.BatchSize, MaxBytes: engine.MaxPollBytes,
 	})
 	e.consumer.OnKeys(e.handleOrder)
 	e.sender = &declaring{Transport: o.Transport, srcs: e.consumer.Sources()}
@@ -168,14 +169,14 @@ func (b *Bus) assemble(e *engines, subs []subscribe.Subscription) (err error) {
 		Transport: e.sender, Log: b.log, Policy: policy, Callback: b.callback(gocap.Publish),
 		KeepSent: o.SucceedMessageExpiredAfter, AllowUnroutable: o.AllowUnroutable,
 		SendWindow: o.SendWindow, BatchSize: o.BatchSize, SendTimeout: sendTimeout,
-		Probation: o.FallbackWindow, Locked: o.UseStorageLock, Trace: o.SendTrace, Also: e.otherKeepers(storage.Outbox),
+		Probation: o.FallbackWindow, Locked: o.UseStorageLock, Trace: o.SendTrace, Also: e.otherRenewers(storage.Outbox),
 	}, e.sending, o.PollInterval)
 	e.waker = processor.NewWaker(e.sending, e.dispatcher, e.sendRetry, b.log)
 	e.collector = &processor.Collector{
 		Storage: o.Storage, Log: b.log, Version: o.Version, Also: o.AlsoVersions,
 		Interval: o.CollectorCleaningInterval, BatchSize: o.CollectorBatchSize, Trace: o.SendTrace, Progress: e.sending.Progress(),
 	}
-	b.feedAlso(e)
+	b.feedOtherVersions(e)
 	e.watchVersions = b.watchVersions
 	return nil
 }
@@ -212,8 +213,8 @@ func (e *engines) run(root context.Context) {
 	keep, e.endKeep = context.WithCancelCause(root)
 	e.keep.Go(func() { e.sending.Run(keep) })
 	e.keep.Go(func() { e.handling.Run(keep) })
-	for _, a := range e.also {
-		e.keep.Go(func() { a.keeper.Run(keep) })
+	for _, a := range e.others {
+		e.keep.Go(func() { a.renewer.Run(keep) })
 	}
 	e.work.Go(func() { e.consumer.Run(take, receive, work, last) })
 	e.sends = make(chan struct{})
@@ -225,7 +226,7 @@ func (e *engines) run(root context.Context) {
 		e.work.Go(func() { loop(send) })
 	}
 	loops := []func(context.Context){e.handleRetry.Run, e.handleOrder.Run, e.collector.Run, e.watchVersions}
-	for _, a := range e.also {
+	for _, a := range e.others {
 		loops = append(loops, a.retry.Run, a.order.Run)
 	}
 	for _, loop := range loops {
@@ -233,8 +234,7 @@ func (e *engines) run(root context.Context) {
 	}
 }
 
-// owner is the number under which published rows are sent: 0 when the bus does
-// not run, so that whoever runs next takes them.
+// owner returns the owner ID for published rows, or 0 (unowned) without a lease.
 func (b *Bus) owner() int64 {
 	if e := b.engines.Load(); e != nil {
 		if t := e.sending.Current(); t != nil {

@@ -9,14 +9,14 @@ import (
 
 // Errors that callers can tell apart with errors.Is.
 var (
-	// ErrNoBus: no bus in the context, and no default one.
-	ErrNoBus = errors.New("no bus: call the method of a *cap.Bus, make one with cap.New (it becomes the default when none is set), or set one with cap.SetDefault; its Stop takes the default one back")
-	// ErrNoTx: the transaction is nil, and the context carries none.
+	// ErrNoBus means that there is neither a bus in the context nor a default bus.
+	ErrNoBus = errors.New("no bus: call the method of a *cap.Bus, make one with cap.New (it becomes the default when none is set), or set one with cap.SetDefault; Stop clears the default bus")
+	// ErrNoTx means that the transaction is nil and the context carries none.
 	ErrNoTx = storage.ErrNoTx
-	// ErrDuplicate: a message with the id of WithID exists already. The caller's
-	// transaction stays usable, and nothing of the call is in it.
+	// ErrDuplicate means that the id of WithID already exists. The call has stored
+	// nothing, and the transaction stays usable.
 	ErrDuplicate = storage.ErrDuplicate
-	// ErrStarted: Start of a bus that is running.
+	// ErrStarted is returned by Start if the bus is running.
 	ErrStarted = errors.New("the bus is running already")
 	// ErrNotRunning is returned by Flush, Pause and Resume before Start and after Stop.
 	ErrNotRunning = errors.New("the bus does not run")

@@ -108,5 +108,5 @@ func ExampleOptions_allowedReplyTopics() {
 	}
 	fmt.Println((<-failed).LastError)
 	// Output:
-	// the message wants its answer at "account.credited", which Options.AllowedReplyTopics does not allow; add the topic if it should, and requeue the message
+	// the message requests a reply on "account.credited", which Options.AllowedReplyTopics does not allow; to allow it, add the topic and retry the message
 }

@@ -26,7 +26,7 @@ type unruly struct {
 }
 
 // errWaits comes only when ctx has ended.
-var errWaits = errors.New("no answer in time")
+var errWaits = errors.New("no reply in time")
 
 func failing(p *atomic.Pointer[error], err error) { p.Store(&err) }
 

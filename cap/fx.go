@@ -18,29 +18,27 @@ import (
 	"github.com/capbus/gocap/transport"
 )
 
-// ModuleParams is what Module takes from the container. Storage, Transport and
-// Logger are given here or in Options, not in both. The container tells values
-// apart by their type, so adapters are provided as the interfaces, beside what
-// they are, if that is needed, too:
+// ModuleParams is what Module takes from the container. Provide Storage, Transport
+// and Logger either here or in Options. fx matches by type, so provide an adapter as
+// its interface:
 //
 //	fx.Annotate(newStore, fx.As(fx.Self()), fx.As(new(storage.Storage)))
 //
-// If an optional value has a constructor that needs something which nobody provides,
-// fx leaves the value out and reports nothing. So let the constructor of Options have
-// no parameters, or check them itself.
+// fx silently omits an optional value whose constructor has a missing dependency, so
+// prefer a constructor of Options without parameters.
 type ModuleParams struct {
 	fx.In
 
 	Lifecycle     fx.Lifecycle
 	Options       Options                  `optional:"true"`
-	OptionsAt     *Options                 `optional:"true"` // refused: a pointer would be left out without a word
+	OptionsAt     *Options                 `optional:"true"` // only to report a pointer, which fx would otherwise ignore
 	Storage       storage.Storage          `optional:"true"`
 	Transport     transport.Transport      `optional:"true"`
 	Logger        *slog.Logger             `optional:"true"`
 	Subscriptions []subscribe.Subscription `group:"cap.subscriptions"`
 }
 
-// ModuleResult is what Module gives.
+// ModuleResult is what Module provides.
 type ModuleResult struct {
 	fx.Out
 
@@ -48,21 +46,18 @@ type ModuleResult struct {
 	Publisher Publisher
 }
 
-// Module is a constructor for fx.Provide, so it starts nothing by itself: the bus
-// is made, and starts and stops with the application, when something asks for
-// *Bus or Publisher. A service that only consumes uses Handlers, which asks for
-// it. Module opens nothing and starts no goroutine. Where Options.Registry is nil,
-// the bus is the default one from its start on.
+// Module is a constructor for fx.Provide. fx builds lazily, so the bus is created, and
+// starts and stops with the application, only if something depends on *Bus or
+// Publisher. A service that only consumes uses Handlers or fx.Invoke(func(*cap.Bus)
+// {}). If Options.Registry is nil, the bus becomes the default bus when it starts.
 //
-// A second bus of an application is private to an fx.Module, with what it is
-// made of: fx.Provide(newOptions, newStore, cap.Module, fx.Private). Each has a
-// Registry of its own in its Options. What is in the group cap.subscriptions is
-// served by every bus that sees it.
+// For a second bus, make it private to an fx.Module and give it its own Registry:
+// fx.Provide(newOptions, newStore, cap.Module, fx.Private). Every bus serves the
+// subscriptions that it sees in the value group cap.subscriptions. A program without a
+// transport uses New instead.
 //
-// A program that only publishes, and has no transport, makes its bus with New.
-//
-// Errors: Storage or Transport is missing, something is given twice, and those
-// of New.
+// Module fails if Storage or Transport is missing, a value is given twice, or New
+// fails.
 func Module(p ModuleParams) (ModuleResult, error) {
 	opts, err := p.options()
 	if err != nil {
@@ -81,7 +76,7 @@ func Module(p ModuleParams) (ModuleResult, error) {
 func (p ModuleParams) options() (Options, error) {
 	o := p.Options
 	if p.OptionsAt != nil && reflect.ValueOf(o).IsZero() {
-		return o, errors.New("the container has the Options as a pointer alone, and they are taken as a value: fx.Supply(cap.Options{…}), " +
+		return o, errors.New("the container provides Options as a pointer, but a value is required: fx.Supply(cap.Options{…}), " +
 			"or a constructor that returns cap.Options")
 	}
 	err := errors.Join(
@@ -119,7 +114,7 @@ func required(v any, field, typ string) error {
 	}
 	return &FieldError{Field: field, Problem: fmt.Sprintf("is required: give it in Options.%s, or provide a %s; a constructor that returns another type "+
 		"provides one by fx.Provide(fx.Annotate(constructor, fx.As(fx.Self()), fx.As(new(%s)))), "+
-		"and one that needs what nobody provides counts as none", field, typ, typ)}
+		"and fx silently omits a constructor that has a missing dependency", field, typ, typ)}
 }
 
 // hook lets the bus start at this place in the order of the application, and stop
@@ -138,12 +133,11 @@ func (b *Bus) hook(lc fx.Lifecycle) {
 	})
 }
 
-// Handlers registers constructors of subscriptions and asks for the bus that
-// Module, also given to fx, makes, so that a service that only consumes starts. A
-// constructor returns a subscribe.Subscription or a slice of them, and optionally
-// an error; its parameters come from the container, *Bus and Publisher among them.
-// In an fx.Module, bus and parameters are those that the module sees. The bus
-// starts after all that the handlers need, and stops before.
+// Handlers registers constructors of subscriptions with the bus of Module, and makes
+// fx build that bus. A constructor returns a subscribe.Subscription or a slice of
+// them, and optionally an error. It may depend on anything that its fx.Module sees,
+// including *Bus and Publisher. The bus starts after the handlers' dependencies and
+// stops before them.
 func Handlers(ctors ...any) fx.Option {
 	group := `group:"cap.handlers.` + NewID() + `"` // of this call alone, as its subscriptions are for one bus
 	opts := make([]fx.Option, 0, len(ctors)+1)
@@ -194,5 +188,5 @@ func isSlice(ctor any) (bool, error) {
 		}
 	}
 	return false, errors.New(t.String() + " does not return a subscribe.Subscription or a slice of them, and optionally an error; " +
-		"of a struct with tags, subscribe.Tagged makes them")
+		"for a struct with tags, return subscribe.Tagged")
 }

@@ -57,7 +57,7 @@ func TestWhatIsMissingOrGivenTwiceIsNamed(t *testing.T) {
 		},
 		"a storage that needs what nobody provides": {
 			[]fx.Option{fx.Provide(func(string) storage.Storage { return newStore() }), as[transport.Transport](newQueue)},
-			[]string{storageSays, "needs what nobody provides"},
+			[]string{storageSays, "missing dependency"},
 			nil,
 		},
 		"no transport in the options": {

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap"
-	"github.com/capbus/gocap/internal/rows"
+	"github.com/capbus/gocap/internal/engine"
 	"github.com/capbus/gocap/storage"
 )
 
@@ -26,11 +26,10 @@ type waiting struct {
 	notes         []string
 }
 
-// Health tells how the bus fares, before Start and after Stop, too. It returns
-// within a few seconds, and by the end of ctx, whatever hangs; what could not be
-// found out is told as an error in it. It costs the checks of storage and
-// transport and, where the storage supports them, a few bounded reads;
-// calls at the same time share them.
+// Health reports the state of the bus, also before Start and after Stop. It returns
+// within a few seconds, or when ctx ends, even if an adapter hangs. It checks the
+// storage and the transport and makes a few bounded reads, which concurrent calls
+// share.
 func (b *Bus) Health(ctx context.Context) gocap.Health {
 	var h gocap.Health
 	var w waiting
@@ -121,7 +120,7 @@ func addWaiting(h *gocap.Health, w waiting) {
 	h.Versions = w.versions
 }
 
-// health tells how the engines fare. It waits for nothing.
+// health adds the in-memory state of the engines.
 func (e *engines) health(h *gocap.Health) {
 	h.Running = true
 	h.Sending = engineHealth(e.sending, e.dispatcher.Hand())
@@ -144,8 +143,8 @@ func (e *engines) health(h *gocap.Health) {
 	}
 }
 
-func engineHealth(k *rows.Keeper, hand *rows.Hand) gocap.EngineHealth {
-	h := gocap.EngineHealth{InHand: hand.Len()}
+func engineHealth(k *engine.Renewer, inFlight *engine.InFlight) gocap.EngineHealth {
+	h := gocap.EngineHealth{InHand: inFlight.Len()}
 	h.Living, h.Resting = k.Living()
 	if s, stuck := k.Pulse().Stuck(); stuck {
 		h.Stuck, h.Since = s.What, wall(s.Since)
@@ -153,7 +152,7 @@ func engineHealth(k *rows.Keeper, hand *rows.Hand) gocap.EngineHealth {
 	return h
 }
 
-// wall is a moment for others to read.
+// wall converts a time for display.
 func wall(t time.Time) time.Time {
 	if t.IsZero() {
 		return t
@@ -174,17 +173,17 @@ func (b *Bus) judge(h *gocap.Health) {
 	reason(!h.Running && !publishes, "the bus does not run")
 	reason(h.Storage != "", "storage: %s", h.Storage)
 	reason(h.Transport != "", "transport: %s", h.Transport)
-	reason(h.Waiting != "" && h.Storage == "", "what waits could not be read: %s", h.Waiting)
-	reason(!h.BrokerAway.IsZero(), "the broker has been away since %s: %s", h.BrokerAway.Format(time.RFC3339), h.BrokerError)
+	reason(h.Waiting != "" && h.Storage == "", "the backlog could not be read: %s", h.Waiting)
+	reason(!h.BrokerAway.IsZero(), "the broker has been unavailable since %s: %s", h.BrokerAway.Format(time.RFC3339), h.BrokerError)
 	for what, e := range map[string]gocap.EngineHealth{"sending": h.Sending, "handling": h.Handling} {
-		reason(e.Stuck != "", "%s stands still since %s: %s does not return; restart the process", what, e.Since.Format(time.RFC3339), e.Stuck)
-		reason(h.Running && !e.Living && !e.Resting, "%s has no lease: nothing is begun until the heartbeat can be written", what)
+		reason(e.Stuck != "", "%s has been stalled since %s: %s does not return; restart the process", what, e.Since.Format(time.RFC3339), e.Stuck)
+		reason(h.Running && !e.Living && !e.Resting, "%s has no lease: no work starts until the heartbeat can be written", what)
 	}
 	for _, s := range h.Stalls {
 		reason(true, "%s has made no progress since %s: %s", s.Stage, s.Since.Format(time.RFC3339), s.LastError)
 	}
 	for _, topic := range h.Untaken {
-		h.Notes = append(h.Notes, fmt.Sprintf("messages of topic %s are kept, because no queue takes it: no service that subscribes to it has started yet, or its name is another", topic))
+		h.Notes = append(h.Notes, fmt.Sprintf("messages of topic %s are unroutable and kept in the outbox: no subscriber has started yet, or the topic is misspelled", topic))
 	}
 	for _, g := range h.Groups {
 		reason(!g.Failing.IsZero(), "group %s receives nothing since %s: %s", g.Name, g.Failing.Format(time.RFC3339), g.LastError)
@@ -193,7 +192,7 @@ func (b *Bus) judge(h *gocap.Health) {
 		}
 		if !g.Served && g.Unhandled.Overdue > b.opts.UnhandledAfter {
 			h.Notes = append(h.Notes, fmt.Sprintf("messages of group %s have waited for %s, and this bus does not serve it; if the group has been renamed "+
-				"(by default it is the package path of main), give it its old name again: its queue goes on to fill, too", g.Name, g.Unhandled.Overdue.Round(time.Second)))
+				"(by default it is the package path of main), give it its old name again: its queue is still filling", g.Name, g.Unhandled.Overdue.Round(time.Second)))
 		}
 	}
 	for _, v := range h.Versions {

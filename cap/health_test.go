@@ -78,7 +78,7 @@ func TestABrokerThatIsAwayIsSeenInHealth(t *testing.T) {
 		publishAll(t, r, "t", "m")
 		elapse(5 * time.Second)
 		h := r.Health(t.Context())
-		wantHealth(t, "broker away", h, false, true, true, "group test receives nothing since", "the broker has been away since", "transport: ")
+		wantHealth(t, "broker away", h, false, true, true, "group test receives nothing since", "the broker has been unavailable since", "transport: ")
 		if g := h.Groups[0]; g.Failing.Sub(begun) > time.Second || g.LastError == "" || h.BrokerAway.Before(begun) || h.Unsent.Overdue < 5*time.Second || h.Unsent.Age < 5*time.Second {
 			t.Errorf("%+v", h)
 		}

@@ -1,19 +1,19 @@
 package cap
 
 import (
+	"github.com/capbus/gocap/internal/consumer"
 	"github.com/capbus/gocap/processor"
-	"github.com/capbus/gocap/subscribe"
 )
 
 // keyTaker is a Consumer as processor.Order sees it: the engines do not know
 // each other.
-type keyTaker struct{ *subscribe.Consumer }
+type keyTaker struct{ *consumer.Consumer }
 
 // KeyRoom implements processor.KeyTaker.
 func (k keyTaker) KeyRoom() []processor.KeyLane {
-	room := k.Consumer.KeyRoom()
-	lanes := make([]processor.KeyLane, len(room))
-	for i, l := range room {
+	capacity := k.Consumer.KeyRoom()
+	lanes := make([]processor.KeyLane, len(capacity))
+	for i, l := range capacity {
 		lanes[i] = processor.KeyLane{Group: l.Group, Subscriber: l.Subscriber, Limit: l.Limit, Rare: !l.Ordered}
 	}
 	return lanes

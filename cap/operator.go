@@ -7,9 +7,8 @@ import (
 	"github.com/capbus/gocap/operator"
 )
 
-// Operator returns what lists, requeues, cancels and deletes the messages of the
-// bus's storage. The bus need not run; while it does, what is requeued is sent,
-// or handled, at once. Error: operator.ErrUnsupported.
+// Operator returns the operator of the bus's storage, or operator.ErrUnsupported. The
+// bus need not be running; if it is, retried messages are processed at once.
 func (b *Bus) Operator() (*operator.Operator, error) {
 	o, err := operator.New(b.opts.Storage, operator.Config{Wake: b.Wake})
 	if err != nil {
@@ -18,10 +17,9 @@ func (b *Bus) Operator() (*operator.Operator, error) {
 	return o, nil
 }
 
-// Cancel deletes a message that was published with WithDelay or WithDueAt and is
-// not due yet. id is that of WithID. When it returns nil the message is never
-// sent; when it was due already, it is operator.ErrInWork or
-// operator.ErrNotDelayed, or operator.ErrNotFound if it is not there any more.
+// Cancel deletes a delayed message, by the id of WithID. If it returns nil, the
+// message is never sent. For a message that is already due it returns
+// operator.ErrInWork, operator.ErrNotDelayed or operator.ErrNotFound.
 func (b *Bus) Cancel(ctx context.Context, id string) error {
 	o, err := b.Operator()
 	if err != nil {

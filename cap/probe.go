@@ -8,12 +8,11 @@ import (
 	"time"
 )
 
-// probeLimit bounds one question.
+// probeLimit bounds one check.
 const probeLimit = 3 * time.Second
 
-// probe asks something that may hang, once at a time: who asks meanwhile gets
-// the same answer. So many who ask cost no more than one, and a call that never
-// returns is not made again. The zero value is ready.
+// probe runs a check that may hang. Concurrent callers share one call, so hung calls
+// do not pile up. The zero value is ready.
 type probe[T any] struct {
 	mu     sync.Mutex
 	flight *flight[T]
@@ -25,9 +24,9 @@ type flight[T any] struct {
 	err  error
 }
 
-var errNoAnswer = errors.New("no answer in time")
+var errNoReply = errors.New("no reply in time")
 
-// ask returns the answer, or an error when ctx ends before.
+// ask returns the result, or an error if ctx ends first.
 func (p *probe[T]) ask(ctx context.Context, f func(ctx context.Context) (T, error)) (val T, err error) {
 	p.mu.Lock()
 	fl := p.flight
@@ -42,9 +41,9 @@ func (p *probe[T]) ask(ctx context.Context, f func(ctx context.Context) (T, erro
 	select {
 	case <-fl.done:
 	case <-timer.C:
-		err = errNoAnswer
+		err = errNoReply
 	case <-ctx.Done():
-		err = fmt.Errorf("%w: %w", errNoAnswer, context.Cause(ctx))
+		err = fmt.Errorf("%w: %w", errNoReply, context.Cause(ctx))
 	}
 	select {
 	case <-fl.done: // perhaps in the same moment

@@ -16,12 +16,12 @@ import (
 	"github.com/capbus/gocap/transport"
 )
 
-// Tx is the caller's transaction: what the storage accepts. With gormstore that
-// is a *gorm.DB inside a transaction, a *sql.Tx, or a type that embeds one.
+// Tx is the caller's transaction. With gormstore it is a *gorm.DB in a transaction, a
+// *sql.Tx, or a type that embeds one.
 //
-// nil, a nil pointer too, stands for the transaction that the context carries:
-// that of ContextWithTx, or the inbox transaction of the handler that runs. If
-// it carries none, that is ErrNoTx. To publish without a transaction, say NoTx.
+// nil or a nil pointer means the context's transaction: that of ContextWithTx, or the
+// running handler's inbox transaction. Without one, Publish returns ErrNoTx. Pass NoTx
+// to publish outside a transaction.
 type Tx = any
 
 type noTx struct{}
@@ -62,25 +62,21 @@ func PublishMany(ctx context.Context, tx Tx, msgs ...Outgoing) error {
 	return b.PublishMany(ctx, tx, msgs...)
 }
 
-// Publish writes a message into the outbox, in the transaction tx. It leaves
-// after the commit; a rollback takes it back. Publish needs a storage with its
-// tables, not a running bus: whoever runs next on these tables sends the
-// message. It may be called concurrently.
+// Publish writes a message to the outbox in the transaction tx. It is sent after the
+// commit, and never after a rollback. Publish needs the tables but not a running bus,
+// because any instance can send the message. It is safe for concurrent use.
 //
-// The codec makes the body out of msg. JSON, the default, makes a base64 string
-// of a []byte (transport.Bytes leaves it as it is: WithCodec); JSON that is ready
-// is a json.RawMessage, whose bytes are the body. A *Message is refused: to pass
-// one on, publish its Body so.
+// The codec encodes msg. The default, JSON, encodes a []byte as base64; pass a
+// json.RawMessage for encoded JSON, or use WithCodec(transport.Bytes). To forward a
+// *Message, publish its Body in one of these ways.
 //
-// Errors: a value that cannot be published (topic, options, body), ErrNoTx,
-// *TxTypeError, a transaction that has ended, ErrDuplicate, or that of the
-// database. Where no SQL ran, and with ErrDuplicate, tx stays usable.
+// Publish fails for an invalid topic, option or body, with ErrNoTx, *TxTypeError or
+// ErrDuplicate, or with a database error. Only a database error can leave tx unusable.
 func (b *Bus) Publish(ctx context.Context, tx Tx, topic string, msg any, opts ...PublishOption) error {
 	return b.PublishMany(ctx, tx, Outgoing{Topic: topic, Msg: msg, Opts: opts})
 }
 
-// PublishMany is as Publish, but writes all messages with one statement: all of
-// them or none.
+// PublishMany is Publish for a batch. It stores all of the messages or none.
 func (b *Bus) PublishMany(ctx context.Context, tx Tx, msgs ...Outgoing) error {
 	if err := b.publish(ctx, tx, msgs); err != nil {
 		if len(msgs) == 1 {
@@ -143,8 +139,8 @@ func (b *Bus) publish(ctx context.Context, tx Tx, msgs []Outgoing) error {
 	return nil
 }
 
-// untilDue is how long a record waits, by this process's clock: it tells when to
-// look, the database's clock decides.
+// untilDue estimates when to poll for a record. The database's clock decides when it
+// is due.
 func untilDue(rec *storage.Record) time.Duration {
 	if rec.DueAt.IsZero() {
 		return rec.Delay

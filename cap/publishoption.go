@@ -33,8 +33,8 @@ func (o *publishOptions) fail(format string, args ...any) {
 // NewID returns a new message id: a UUID of version 7.
 func NewID() string { return storage.ID(ids.New()).String() }
 
-// WithID gives the message an id, a UUID. The same id twice is ErrDuplicate, as
-// long as the first row is in the table.
+// WithID sets the message id, which must be a UUID. Reusing an id is ErrDuplicate for
+// as long as the first message is in the outbox table.
 func WithID(id string) PublishOption {
 	return func(o *publishOptions) {
 		parsed, err := storage.ParseID(id)
@@ -83,11 +83,10 @@ func WithHeader(key, value string) PublishOption {
 	}
 }
 
-// WithReplyTo asks for an answer to a topic: a subscription made with
-// subscribe.Reply sends one there when it has handled the message, each such
-// subscription its own. It has the message's id as header cap-corr-id. The topic
-// travels as header cap-callback-name, as it is given: who answers puts its own
-// Options.TopicNamePrefix before it.
+// WithReplyTo requests replies on a topic. Each subscribe.Reply subscription that
+// handles the message sends one, with the message's id as header cap-corr-id. The
+// topic is sent unchanged as header cap-callback-name; the replying service adds its
+// own Options.TopicNamePrefix.
 func WithReplyTo(topic string) PublishOption {
 	return func(o *publishOptions) {
 		if err := transport.CheckTopic(topic); err != nil {
@@ -137,7 +136,7 @@ func WithDueAt(t time.Time) PublishOption {
 // WithKey keeps messages with the same key in the order of their commits: if one
 // Publish begins after the commit of another has returned, in any process, its
 // message is sent later. Subscriptions with subscribe.Ordered also handle it later.
-// Until a message is sent, or has failed for good, later messages with its key wait,
+// Until a message is sent, or has failed permanently, later messages with its key wait,
 // whatever their topic is. Messages with other keys do not wait.
 //
 // There is no order between transactions that overlap, unless they lock a common row

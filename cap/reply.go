@@ -4,11 +4,11 @@ import (
 	"context"
 	"errors"
 
-	"github.com/capbus/gocap/subscribe"
+	"github.com/capbus/gocap/internal/consumer"
 )
 
-// reply publishes the answer of a handler that runs with ctx.
-func (b *Bus) reply(ctx context.Context, out subscribe.Outgoing) error {
+// reply publishes the reply of the handler that runs with ctx.
+func (b *Bus) reply(ctx context.Context, out consumer.Outgoing) error {
 	opts := make([]PublishOption, 0, len(out.Headers)+2)
 	for key, value := range out.Headers {
 		opts = append(opts, WithHeader(key, value))

@@ -20,7 +20,7 @@ const maxReported = 100
 func (b *Bus) stalls(e *engines, h *gocap.Health) []gocap.Stall {
 	limit := b.opts.StallTimeout
 	var all []gocap.Stall
-	for _, k := range e.allKeepers() {
+	for _, k := range e.allRenewers() {
 		for _, s := range k.Progress().Stalls(limit) {
 			if k.Version() != b.opts.Version {
 				s.Stage += " (version " + k.Version() + ")"

@@ -45,7 +45,7 @@ func TestHealthReportsEveryFailingMethod(t *testing.T) {
 		{"Unmatched", errInjected, "unmatched messages"},
 		{"Split", errInjected, "unmatched messages"},
 		{"Transport.Check", errInjected, "transport:"},
-		{"Declare", fmt.Errorf("%w: %w", transport.ErrUnavailable, errInjected), "the broker has been away"},
+		{"Declare", fmt.Errorf("%w: %w", transport.ErrUnavailable, errInjected), "the broker has been unavailable"},
 		{"Send", errInjected, "sending topic t"},
 		{"Send", fmt.Errorf("%w: %w", transport.ErrBusy, errInjected), "sending topic t"},
 		{"Send", fmt.Errorf("%w: %w", transport.ErrUnavailable, errInjected), "sending topic t"},

@@ -14,7 +14,7 @@ import (
 	"github.com/capbus/gocap/subscribe"
 )
 
-const standsStill = "engine stands still"
+const standsStill = "engine stalled"
 
 // TestASendThatNeverReturnsLeavesTheRowsToOthers: and the bus that stood still
 // goes on with what it can, and says what stands still.

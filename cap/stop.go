@@ -53,7 +53,7 @@ func (e *engines) stop(ctx context.Context, end ending, drain func(context.Conte
 			end = newEnding(ctx, time.Until(end.deadline))
 		}
 		if n := e.dispatcher.Hand().Len() + e.consumer.InWork(); n > 0 {
-			err = fmt.Errorf("%d messages were in work when the time was up; they will be sent or handled again", n)
+			err = fmt.Errorf("%d messages were in flight at the stop deadline; they will be sent or handled again", n)
 		}
 	}
 	e.endWork(ErrStopping)
@@ -75,7 +75,7 @@ func (e *engines) stop(ctx context.Context, end ending, drain func(context.Conte
 		return errors.Join(err, gone)
 	case <-time.After(time.Until(end.deadline) + leaveGrace): // what heeds its context has returned
 		e.release()
-		return errors.Join(err, errors.New("the storage did not return when its time was up; others take over what this bus had when its lease has run out"))
+		return errors.Join(err, errors.New("storage call exceeded the stop deadline; other instances recover its messages after the lease expires"))
 	}
 }
 
@@ -122,11 +122,11 @@ func (b *Bus) drain(ctx context.Context, e *engines) {
 	}
 }
 
-// leave lets all keepers leave and gives the registry back.
+// leave lets all renewers leave and gives the registry back.
 func (e *engines) leave(ctx context.Context) error {
 	defer e.release()
 	var errs []error
-	for _, k := range e.allKeepers() {
+	for _, k := range e.allRenewers() {
 		if k != nil {
 			errs = append(errs, k.Leave(ctx))
 		}

@@ -107,7 +107,7 @@ func TestStopEndsTheContextsOfHandlersAndCountsNothing(t *testing.T) {
 		for round := range 2 {
 			begun := time.Now()
 			err := r.Stop(t.Context())
-			if err == nil || !strings.Contains(err.Error(), "1 messages were in work") {
+			if err == nil || !strings.Contains(err.Error(), "1 messages were in flight") {
 				t.Errorf("Stop: %v, want what was cut", err)
 			}
 			if d := time.Since(begun); d < 7*time.Second || d > 10*time.Second {
@@ -198,7 +198,7 @@ func TestStopReturnsInTimeWhateverAHandlerDoes(t *testing.T) {
 				if d := time.Since(begun); d < c.least || d > c.most {
 					t.Errorf("Stop took %s, want %s to %s", d, c.least, c.most)
 				}
-				if err == nil || !strings.Contains(err.Error(), "1 messages were in work") || !strings.Contains(err.Error(), "did not return when its context ended") {
+				if err == nil || !strings.Contains(err.Error(), "1 messages were in flight") || !strings.Contains(err.Error(), "did not return when its context ended") {
 					t.Errorf("Stop: %v, want what was cut", err)
 				}
 				close(release)
@@ -346,7 +346,7 @@ func TestStopReturnsInTimeWhateverTheStorageDoes(t *testing.T) {
 			elapse(before)
 			begun := time.Now()
 			err := r.Stop(t.Context())
-			if d := time.Since(begun); d > 5200*time.Millisecond || err == nil || !strings.Contains(err.Error(), "storage did not return") {
+			if d := time.Since(begun); d > 5200*time.Millisecond || err == nil || !strings.Contains(err.Error(), "storage call exceeded") {
 				t.Errorf("Stop: %v after %s", err, d)
 			}
 			r.again(t, cap.Options{Registry: reg}).start(t)

@@ -6,11 +6,10 @@ import (
 	"github.com/capbus/gocap/subscribe"
 )
 
-// Subscribe adds a handler to subscribe.Default, which every bus serves whose
-// Options name no other registry. It is for program start, like http.HandleFunc:
-// it panics on a wrong topic, a nil handler, a group and name that are there
-// already (with both places), or when a bus serves the registry already. To get
-// an error instead, use Add of a subscribe.Registry.
+// Subscribe adds a handler to subscribe.Default, the registry of buses without
+// Options.Registry. Call it at program start, like http.HandleFunc. It panics on an
+// invalid or duplicate subscription, or if the bus is already running. Registry.Add
+// returns an error instead.
 func Subscribe[T any](topic string, fn func(context.Context, T) error, opts ...subscribe.Option) {
 	if err := subscribe.Default.Add(subscribe.To(topic, fn, opts...)); err != nil {
 		panic("cap: " + err.Error())

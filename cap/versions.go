@@ -27,7 +27,7 @@ func (b *Bus) watchVersions(ctx context.Context) {
 	wait := backoff.Backoff{Min: time.Second, Max: time.Minute}
 	for {
 		if err := b.tellOfVersions(ctx); err != nil && ctx.Err() == nil {
-			b.log.Warn(ctx, "rows of other versions not looked for, trying again", "", slog.Any("err", err))
+			b.log.Warn(ctx, "checking for messages of other versions failed; retrying", "", slog.Any("err", err))
 			if !wait.Sleep(ctx) {
 				return
 			}
@@ -72,8 +72,8 @@ func (b *Bus) otherVersions(ctx context.Context, ins storage.Inspector) (found [
 			if v.Version == b.opts.Version {
 				continue
 			}
-			also := b.engines.Load() != nil && slices.Contains(b.opts.AlsoVersions, v.Version)
-			found = append(found, gocap.VersionHealth{Version: v.Version, Box: box.String(), Rows: v.Rows, Served: v.Living || also})
+			others := b.engines.Load() != nil && slices.Contains(b.opts.AlsoVersions, v.Version)
+			found = append(found, gocap.VersionHealth{Version: v.Version, Box: box.String(), Rows: v.Rows, Served: v.Living || others})
 		}
 	}
 	return found, nil

@@ -185,7 +185,7 @@ func stopByFx(t *testing.T, last bool) bool {
 	if ctx.Err() != nil && !last {
 		return false
 	}
-	if ctx.Err() != nil || err == nil || !strings.Contains(err.Error(), "1 messages were in work") {
+	if ctx.Err() != nil || err == nil || !strings.Contains(err.Error(), "1 messages were in flight") {
 		t.Errorf("Stop: %v; its context: %v; want an error that says what was cut, in time", err, ctx.Err())
 	}
 	text := log.String()

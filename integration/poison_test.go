@@ -60,7 +60,7 @@ func TestMessageThatKillsItsProcess(t *testing.T) {
 	if got := column(t, store.DB(), "SELECT DISTINCT id FROM handled ORDER BY id"); strings.Join(got, " ") != "n0 n1 n2 n3 n4" {
 		t.Errorf("neighbours handled: %q", got)
 	}
-	if got := column(t, store.DB(), "SELECT status||' '||last_error FROM cap_received WHERE name = 'poison'"); len(got) != 1 || !strings.HasPrefix(got[0], "3 its process died") {
+	if got := column(t, store.DB(), "SELECT status||' '||last_error FROM cap_received WHERE name = 'poison'"); len(got) != 1 || !strings.HasPrefix(got[0], "3 suspected poison") {
 		t.Errorf("the message ended %q", got)
 	}
 }

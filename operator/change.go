@@ -10,14 +10,14 @@ import (
 	"github.com/capbus/gocap/storage"
 )
 
-// Result tells what a call has changed, or, as a dry run, would change.
+// Result reports what a call changed, or what a dry run would change.
 type Result struct {
 	Done    int `json:"done"`
 	Refused int `json:"refused"`
 	// Replayed is how many of the Done messages had already succeeded and were
 	// requeued. Their handlers run, and have their effects, a second time.
 	Replayed int `json:"replayed,omitempty"`
-	// Refusals are the first of what was refused, and why.
+	// Refusals are the first 100 refused messages.
 	Refusals []Refusal `json:"refusals,omitempty"`
 }
 
@@ -32,7 +32,7 @@ type Refusal struct {
 // mostRefusals is how many a Result names.
 const mostRefusals = 100
 
-// Err joins the refusals; nil: nothing was refused.
+// Err joins the refusals, and is nil if there are none.
 func (r Result) Err() error {
 	var errs []error
 	for _, f := range r.Refusals {
@@ -50,27 +50,25 @@ func (r *Result) refuse(id storage.ID, why error) {
 	}
 }
 
-// Requeue makes messages due now that are final, whatever way, or due later: they
-// are sent, or handled, as if for the first time, by whoever runs. Messages in
-// work are refused. A message that was sent already is sent again with the same
-// id, and an inbox that still knows it drops it. A received message that has
+// Requeue makes terminal or waiting messages due now, with all their attempts.
+// Messages that are due or in flight are refused. A sent message is sent again with
+// the same id, which an inbox drops as a duplicate. A received message that has
 // succeeded is handled again (see Result.Replayed); to repair failures, use Retry.
 //
-// The error is that of the database, or ErrInvalid; what was refused is in the
-// Result. After an error a part may be done.
+// Refusals are in the Result. The error is ErrInvalid or a database error, after which
+// some messages may have been changed.
 func (o *Operator) Requeue(ctx context.Context, box Box, ids ...string) (Result, error) {
 	return o.byID(ctx, storage.Requeue, Filter{Box: box}, ids)
 }
 
-// Cancel deletes delayed messages that are not due yet, for good: what is
-// cancelled is never sent, and what is sent cannot be cancelled. Errors are as
-// for Requeue.
+// Cancel deletes delayed messages that are not yet due, so that they are never sent.
+// Errors are as for Requeue.
 func (o *Operator) Cancel(ctx context.Context, ids ...string) (Result, error) {
 	return o.byID(ctx, storage.Cancel, Filter{Box: Published}, ids)
 }
 
-// Delete deletes messages in a final state. Of a received one, what it is known
-// by goes too: if it comes again, it is handled again. Errors are as for Requeue.
+// Delete deletes succeeded or permanently failed messages. A deleted received message
+// is no longer detected as a duplicate. Errors are as for Requeue.
 func (o *Operator) Delete(ctx context.Context, box Box, ids ...string) (Result, error) {
 	return o.byID(ctx, storage.Delete, Filter{Box: box}, ids)
 }
@@ -83,7 +81,7 @@ type Bulk struct {
 	Most int
 }
 
-// RequeueMatching is as Requeue, for the messages that match f. They are changed
+// RequeueMatching is like Requeue, for the messages that match f. They are changed
 // in batches, the oldest first; each only if it still matches then.
 //
 // A filter without States also matches groups in which the message succeeded, and
@@ -92,12 +90,12 @@ func (o *Operator) RequeueMatching(ctx context.Context, f Filter, b Bulk) (Resul
 	return o.matching(ctx, storage.Requeue, f, b)
 }
 
-// CancelMatching is as Cancel, for the messages that match f, as RequeueMatching.
+// CancelMatching is like Cancel, for the messages that match f, as RequeueMatching.
 func (o *Operator) CancelMatching(ctx context.Context, f Filter, b Bulk) (Result, error) {
 	return o.matching(ctx, storage.Cancel, f, b)
 }
 
-// DeleteMatching is as Delete, for the messages that match f, as RequeueMatching.
+// DeleteMatching is like Delete, for the messages that match f, as RequeueMatching.
 func (o *Operator) DeleteMatching(ctx context.Context, f Filter, b Bulk) (Result, error) {
 	return o.matching(ctx, storage.Delete, f, b)
 }

@@ -2,30 +2,30 @@ package operator
 
 import "time"
 
-// Message is a message as it is kept in a box: in that of what is published once,
-// in that of what is received once for each subscription.
+// Message is a stored message. The outbox has one per message, and the inbox one per
+// message and subscription.
 type Message struct {
-	ID         string `json:"id"`         // of the row; it is what the other calls want
+	ID         string `json:"id"`         // the row id, which the other calls take
 	MessageID  string `json:"message_id"` // of the message; the same as ID in Published
 	Box        string `json:"box"`        // published or received
 	Version    string `json:"version"`
 	Topic      string `json:"topic"`
 	Group      string `json:"group,omitempty"`      // Received
-	Subscriber string `json:"subscriber,omitempty"` // Received; empty: no subscription takes it
-	Key        string `json:"key,omitempty"`        // by which it is ordered; it waits for those before it
+	Subscriber string `json:"subscriber,omitempty"` // Received only; empty if no subscription matches
+	Key        string `json:"key,omitempty"`        // the ordering key
 
 	State     State  `json:"state"`
-	Attempts  int    `json:"attempts"` // answered with a failure so far
-	Deaths    int    `json:"deaths"`   // instances that died with it in hand since the last answer
+	Attempts  int    `json:"attempts"` // failed attempts so far
+	Deaths    int    `json:"deaths"`   // crashes while it was in flight, since the last recorded outcome
 	LastError string `json:"last_error,omitempty"`
 
-	// Moments are the database's.
+	// Times are by the database's clock.
 	AddedAt   time.Time `json:"added_at"`
 	DueAt     time.Time `json:"due_at,omitzero"`     // zero: nothing more is due
 	ExpiresAt time.Time `json:"expires_at,omitzero"` // set in final states
 
 	Owned       bool `json:"owned"`        // an instance has it
-	OwnerLiving bool `json:"owner_living"` // and lives; of one that does not it will be taken over
+	OwnerLiving bool `json:"owner_living"` // the owner's lease is valid; otherwise it will be taken over
 
 	Bytes int64 `json:"bytes"` // of headers and body
 	// Headers and Body are there when content was asked for.

@@ -1,8 +1,6 @@
-// Package operator looks after messages: it lists, reads, retries, requeues, cancels,
-// deletes and counts them, for people, dashboards and command lines. It works on
-// the storage alone, whether a bus runs or not.
-//
-// Who may do so is for the caller to decide: there is no access control here.
+// Package operator lists, reads, retries, requeues, cancels, deletes and counts stored
+// messages. It needs only the storage, not a running bus. Access control is up to the
+// caller.
 package operator
 
 import (
@@ -40,14 +38,14 @@ const (
 
 // Errors that callers can tell apart with errors.Is.
 var (
-	// ErrUnsupported: the storage is no storage.Operator.
+	// ErrUnsupported means that the storage does not implement storage.Operator.
 	ErrUnsupported = errors.New("the storage has no operator interface")
-	// ErrInvalid: what was asked for cannot be meant.
+	// ErrInvalid means that an argument is invalid.
 	ErrInvalid = errors.New("not valid")
-	// ErrNotFound: there is no such message, or no longer.
+	// ErrNotFound means that the message does not exist.
 	ErrNotFound = errors.New("no such message; it may have been sent and deleted, or expired; " +
-		"a received one goes by the id of its row, and by that of the message in Filter.MessageID")
-	// ErrChanged: the message was changed meanwhile; try again.
+		"a received message is addressed by its row id; use Filter.MessageID to find it by message id")
+	// ErrChanged means that the message changed during the call. Try again.
 	ErrChanged = errors.New("it was changed meanwhile; try again")
 	// ErrNotFailed means that Retry was given a message that has not failed permanently.
 	ErrNotFailed = errors.New("the message has not failed permanently, so there is nothing to retry")
@@ -59,14 +57,13 @@ var (
 
 // Config configures an Operator. The zero value is good.
 type Config struct {
-	// Wake is called when messages were requeued, so that they are sent or handled
-	// at once: Bus.Wake. Without it whoever runs finds them within its
-	// PollInterval. Defaults to nil.
+	// Wake is called after messages were requeued; set it to Bus.Wake to process them at
+	// once. Otherwise they wait for the next poll. Defaults to nil.
 	Wake func()
 }
 
-// Operator looks after the messages of a storage. Its methods may be called
-// concurrently, and while buses run on the same storage.
+// Operator manages the messages of a storage. It is safe for concurrent use, also
+// beside running buses.
 type Operator struct {
 	store storage.Operator
 	wake  func()
@@ -105,8 +102,8 @@ type Page struct {
 // Listing is a page of messages.
 type Listing struct {
 	Messages []*Message `json:"messages"`
-	// Next is Page.After of the next page; empty: there are no more. A page may be
-	// short, or empty, though there are: each looks at a bounded number of rows.
+	// Next is Page.After of the next page, or empty at the end. Each call scans a bounded
+	// number of rows, so a page before the end may be short or empty.
 	Next string `json:"next,omitempty"`
 }
 

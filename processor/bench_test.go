@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/capbus/gocap/internal/rows"
+	"github.com/capbus/gocap/internal/engine"
 	"github.com/capbus/gocap/internal/wire"
 	"github.com/capbus/gocap/processor"
 	"github.com/capbus/gocap/storage"
@@ -28,8 +28,8 @@ func (*sink) Send(_ context.Context, msgs []*transport.Message) []error {
 func BenchmarkRelay(b *testing.B) {
 	s := memstore.New(memstore.Config{})
 	log := quietLog(io.Discard)
-	keeper := rows.NewKeeper(s, storage.Instance{Box: storage.Outbox, Version: "v1", Lease: time.Minute}, log.Log)
-	if err := keeper.Join(b.Context()); err != nil {
+	renewer := engine.NewRenewer(s, storage.Instance{Box: storage.Outbox, Version: "v1", Lease: time.Minute}, log.Log)
+	if err := renewer.Join(b.Context()); err != nil {
 		b.Fatal(err)
 	}
 	id := record("order.paid", 0).ID.String()
@@ -40,7 +40,7 @@ func BenchmarkRelay(b *testing.B) {
 	for left := b.N; left > 0; left -= 500 {
 		recs := make([]*storage.Record, min(left, 500))
 		for i := range recs {
-			recs[i] = record("order.paid", keeper.Current().Number())
+			recs[i] = record("order.paid", renewer.Current().Number())
 			recs[i].Headers, recs[i].Body = headers, make([]byte, 256)
 		}
 		tx, err := s.Begin(b.Context())
@@ -54,13 +54,13 @@ func BenchmarkRelay(b *testing.B) {
 	left, sent := b.N, make(chan struct{})
 	d, retry := processor.NewDispatcher(processor.DispatcherConfig{
 		Transport: &sink{}, Log: log, KeepSent: time.Hour, SendWindow: 2000, BatchSize: 500, SendTimeout: time.Minute,
-		Policy: rows.Policy{Count: 3, Interval: time.Minute, KeepFailed: time.Hour},
+		Policy: engine.Policy{Count: 3, Interval: time.Minute, KeepFailed: time.Hour},
 		Trace: &processor.Trace{Settled: func(*storage.Record, storage.Outcome, bool) {
 			if left--; left == 0 { // they come one after another
 				close(sent)
 			}
 		}},
-	}, keeper, time.Second)
+	}, renewer, time.Second)
 	ctx, cancel := context.WithCancel(b.Context())
 	var loops sync.WaitGroup
 	b.ReportAllocs()
@@ -71,7 +71,7 @@ func BenchmarkRelay(b *testing.B) {
 	b.StopTimer()
 	cancel()
 	loops.Wait()
-	if err := keeper.Leave(context.WithoutCancel(ctx)); err != nil {
+	if err := renewer.Leave(context.WithoutCancel(ctx)); err != nil {
 		b.Fatal(err)
 	}
 }

@@ -8,11 +8,11 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/internal/backoff"
+	"github.com/capbus/gocap/internal/engine"
 	"github.com/capbus/gocap/internal/quiet"
-	"github.com/capbus/gocap/internal/rows"
 )
 
-// probeTimeout bounds one probe of a broker that is away.
+// probeTimeout bounds one probe of a broker that is unavailable.
 const probeTimeout = 5 * time.Second
 
 // breaker is open while the broker cannot be reached: nothing is sent, and the
@@ -122,8 +122,7 @@ func (b *breaker) usable(ctx context.Context) (ok bool) {
 	return b.check(ctx) == nil
 }
 
-// BrokerAway returns since when nothing is sent because the broker is away; zero:
-// it is not.
+// BrokerAway returns when sending was paused for an unavailable broker, or zero.
 func (d *Dispatcher) BrokerAway() time.Time {
 	d.breaker.mu.Lock()
 	defer d.breaker.mu.Unlock()
@@ -133,24 +132,24 @@ func (d *Dispatcher) BrokerAway() time.Time {
 // BrokerError returns the error that paused sending, or nil if it is not paused.
 func (d *Dispatcher) BrokerError() error { return d.breaker.cause() }
 
-// onBrokerDown gives the number up when the broker has been away for a lease, and
-// nothing is in hand: an instance that reaches it sends what is published.
+// onBrokerDown releases the lease after an outage as long as the lease, so that an
+// instance that can reach the broker takes over.
 func (d *Dispatcher) onBrokerDown(away time.Duration) {
-	if away >= d.keeper.Lease() && d.desk.Hand.Len() == 0 {
-		for _, k := range d.keepers() {
+	if away >= d.renewer.Lease() && d.executor.InFlight.Len() == 0 {
+		for _, k := range d.renewers() {
 			k.Rest()
 		}
 	}
 }
 
-// keepers own the rows that are sent.
-func (d *Dispatcher) keepers() []*rows.Keeper {
-	return append([]*rows.Keeper{d.keeper}, d.cfg.Also...)
+// renewers returns the renewers of all versions.
+func (d *Dispatcher) renewers() []*engine.Renewer {
+	return append([]*engine.Renewer{d.renewer}, d.cfg.Also...)
 }
 
 func (d *Dispatcher) onBrokerBack(ctx context.Context) {
 	d.cfg.Trace.breaker(ctx, d.cfg.Log, nil)
-	for _, k := range d.keepers() {
+	for _, k := range d.renewers() {
 		k.Resume()
 	}
 	d.retry.Kick()

@@ -147,12 +147,12 @@ func TestWhoCannotReachTheBrokerLeavesTheRowsToOthers(t *testing.T) {
 		list := s.publish(10, "a")
 		s.start()
 		<-time.After(lease - time.Second)
-		if s.keeper.Current() == nil {
+		if s.renewer.Current() == nil {
 			t.Error("the number was given up too soon")
 		}
 		<-time.After(3 * time.Second)
-		if s.keeper.Current() != nil {
-			t.Fatal("there is a number though the broker has been away for a lease")
+		if s.renewer.Current() != nil {
+			t.Fatal("there is a number though the broker has been unavailable for a lease")
 		}
 		other, err := s.Store.Join(t.Context(), storage.Instance{Box: storage.Outbox, Version: "v1", Lease: lease})
 		if err != nil {
@@ -170,7 +170,7 @@ func TestWhoCannotReachTheBrokerLeavesTheRowsToOthers(t *testing.T) {
 		list = append(list, s.append(record("a", 0))...) // published meanwhile
 		s.b.away(false)
 		<-time.After(3 * time.Second)
-		if s.keeper.Current() == nil {
+		if s.renewer.Current() == nil {
 			t.Error("there is no number though the broker is back")
 		}
 		for _, id := range list {
@@ -199,7 +199,7 @@ func TestWhatIsOnTheWireKeepsTheNumber(t *testing.T) {
 		s.publish(1, "a")
 		s.start()
 		<-time.After(45 * time.Second)
-		if s.keeper.Current() == nil {
+		if s.renewer.Current() == nil {
 			t.Error("the number was given up with a row in hand")
 		}
 		<-time.After(10 * time.Second)

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/capbus/gocap/internal/rows"
+	"github.com/capbus/gocap/internal/engine"
 	"github.com/capbus/gocap/processor"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/transport"
@@ -128,7 +128,7 @@ func newSender(t *testing.T, poll time.Duration, adjust func(*processor.Dispatch
 	s := &sender{tables: newTables(t), b: &broker{}, done: make(chan struct{})}
 	cfg := processor.DispatcherConfig{
 		Transport: s.b, Log: quietLog(s.log), KeepSent: time.Hour, SendWindow: 2000, BatchSize: 500, SendTimeout: time.Minute,
-		Policy: rows.Policy{Count: 3, Interval: 10 * time.Second, KeepFailed: time.Hour, OweCallback: true},
+		Policy: engine.Policy{Count: 3, Interval: 10 * time.Second, KeepFailed: time.Hour, OweCallback: true},
 		Callback: func(_ context.Context, rec *storage.Record, m *transport.Message) {
 			s.mu.Lock()
 			defer s.mu.Unlock()
@@ -141,8 +141,8 @@ func newSender(t *testing.T, poll time.Duration, adjust func(*processor.Dispatch
 	if adjust != nil {
 		adjust(&cfg)
 	}
-	s.d, s.retry = processor.NewDispatcher(cfg, s.keeper, poll)
-	s.waker = processor.NewWaker(s.keeper, s.d, s.retry, quietLog(s.log))
+	s.d, s.retry = processor.NewDispatcher(cfg, s.renewer, poll)
+	s.waker = processor.NewWaker(s.renewer, s.d, s.retry, quietLog(s.log))
 	return s
 }
 

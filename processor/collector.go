@@ -7,25 +7,24 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/internal/backoff"
+	"github.com/capbus/gocap/internal/engine"
 	"github.com/capbus/gocap/internal/quiet"
-	"github.com/capbus/gocap/internal/rows"
 	"github.com/capbus/gocap/storage"
 )
 
 // purgeTimeout bounds one batch; a database that hangs must not hang the rounds.
 const purgeTimeout = time.Minute
 
-// Collector deletes rows that are final and have expired. Its fields are
-// required, unless said.
+// Collector deletes expired terminal rows. Its fields are required unless noted.
 type Collector struct {
 	Storage   storage.Storage
 	Log       *quiet.Logger
 	Version   string
-	Also      []string       // other versions whose rows this bus works on; may be empty
-	Interval  time.Duration  // between rounds
-	BatchSize int            // most rows deleted at once
-	Trace     *Trace         // may be nil
-	Progress  *rows.Progress // may be nil
+	Also      []string         // other versions whose rows this bus works on; may be empty
+	Interval  time.Duration    // between rounds
+	BatchSize int              // most rows deleted at once
+	Trace     *Trace           // may be nil
+	Progress  *engine.Progress // may be nil
 }
 
 // Run works until ctx ends. Batches follow each other at once while they come
@@ -40,7 +39,7 @@ func (c *Collector) Run(ctx context.Context) {
 			}
 			// A single failed round would be reported for a whole interval after an outage.
 			if err == nil || failed[box] {
-				c.Progress.Stage("deleting expired messages from "+rows.TableName(box)).Record(err, c.Interval+purgeTimeout)
+				c.Progress.Stage("deleting expired messages from "+engine.TableName(box)).Record(err, c.Interval+purgeTimeout)
 			}
 			failed[box] = err != nil
 		}

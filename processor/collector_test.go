@@ -99,7 +99,7 @@ func TestCollectorDeletesWhatHasExpired(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newTables(t)
 		list := s.publish(3, "a")
-		if _, err := s.keeper.Current().Settle(t.Context(),
+		if _, err := s.renewer.Current().Settle(t.Context(),
 			storage.Outcome{ID: list[0], Kind: storage.Succeed, After: time.Minute},
 			storage.Outcome{ID: list[1], Kind: storage.Succeed, After: time.Hour},
 		); err != nil {

@@ -209,7 +209,7 @@ func TestLargeBodiesAreBounded(t *testing.T) {
 		}
 		body := make([]byte, size)
 		for i := range n {
-			rec := record(fmt.Sprint("topic", i), s.keeper.Current().Number())
+			rec := record(fmt.Sprint("topic", i), s.renewer.Current().Number())
 			rec.Body = body
 			s.append(rec)
 		}

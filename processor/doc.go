@@ -1,6 +1,7 @@
-// Package processor sends the outbox: the [Dispatcher] hands rows to the
-// transport and stores what came of them, [NeedRetry] finds the rows of either
-// table that need another look, the [Waker] tells as soon as a transaction has
-// ended, the [Collector] deletes what has expired. Package cap puts them
-// together.
+// Package processor relays the outbox and polls both tables. The [Dispatcher] sends
+// rows and records the outcomes, [NeedRetry] polls for due and unowned rows, [Order]
+// polls for rows with a key, the [Waker] reacts to commits, and the [Collector]
+// deletes expired rows.
+//
+// Package cap runs them. Applications need only [Trace].
 package processor

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/internal/backoff"
-	"github.com/capbus/gocap/internal/rows"
+	"github.com/capbus/gocap/internal/engine"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/transport"
 )
@@ -37,7 +37,7 @@ var (
 // patience without a confirmed send.
 func (d *Dispatcher) Flush(ctx context.Context, patience time.Duration) error {
 	_, bounded := ctx.Deadline()
-	err := d.flush(ctx, lookTimeout, func(idle time.Duration, _ error) bool { return !bounded && idle >= patience })
+	err := d.flush(ctx, pollTimeout, func(idle time.Duration, _ error) bool { return !bounded && idle >= patience })
 	return errors.Join(err, d.unsent.report())
 }
 
@@ -86,12 +86,12 @@ func (d *Dispatcher) cancelIfBrokerDown(sends context.Context, cancel func()) {
 
 // flush polls the outbox until no row from before the call is due, or giveUp says
 // so. idle is the time since the last confirmed send.
-func (d *Dispatcher) flush(ctx context.Context, pollTimeout time.Duration, giveUp func(idle time.Duration, pollErr error) bool) error {
+func (d *Dispatcher) flush(ctx context.Context, timeout time.Duration, giveUp func(idle time.Duration, pollErr error) bool) error {
 	begun := time.Now()
 	wait := backoff.Backoff{Min: 2 * time.Millisecond, Max: 50 * time.Millisecond}
 	var cause error
 	for {
-		pctx, cancel := context.WithTimeout(ctx, pollTimeout)
+		pctx, cancel := context.WithTimeout(ctx, timeout)
 		pending, err := d.pending(pctx, begun)
 		cancel()
 		if !pending && (err == nil || errors.Is(err, errKeyBlocked)) {
@@ -103,7 +103,7 @@ func (d *Dispatcher) flush(ctx context.Context, pollTimeout time.Duration, giveU
 		d.retry.Kick()
 		d.order.Kick()
 		switch {
-		case d.desk.Draining():
+		case d.executor.Draining():
 			return errors.Join(errStopped, cause)
 		case giveUp(time.Since(later(begun, d.LastSent())), err):
 			if cause == nil && d.abandoned.Load() {
@@ -120,7 +120,7 @@ func (d *Dispatcher) flush(ctx context.Context, pollTimeout time.Duration, giveU
 // is this instance's or has no live owner. The table is asked, because the end of
 // an application's transaction is not always visible to the process.
 func (d *Dispatcher) pending(ctx context.Context, before time.Time) (bool, error) {
-	t := d.keeper.Current()
+	t := d.renewer.Current()
 	if t == nil {
 		return false, errNoLease
 	}
@@ -136,7 +136,7 @@ func (d *Dispatcher) pending(ctx context.Context, before time.Time) (bool, error
 		return err == nil, err
 	}
 	for lane := (storage.Lane{Limit: flushPage}); ; {
-		recs, _, err := t.Due(ctx, storage.Query{Lanes: []storage.Lane{lane}, MaxBytes: rows.MaxLookBytes})
+		recs, _, err := t.Due(ctx, storage.Query{Lanes: []storage.Lane{lane}, MaxBytes: engine.MaxPollBytes})
 		if err != nil || slices.ContainsFunc(recs, waits) {
 			return err == nil, err
 		}
@@ -149,7 +149,7 @@ func (d *Dispatcher) pending(ctx context.Context, before time.Time) (bool, error
 
 // pendingKeys is pending for rows with a key. If the only ones left wait behind a
 // retry, the error is errKeyBlocked.
-func (d *Dispatcher) pendingKeys(ctx context.Context, t *rows.Tenure, waits func(*storage.Record) bool) (pending bool, blocked error) {
+func (d *Dispatcher) pendingKeys(ctx context.Context, t *engine.Lease, waits func(*storage.Record) bool) (pending bool, blocked error) {
 	published := d.unsent.byKey()
 	for q := (storage.HeadQuery{Limit: d.cfg.BatchSize}); ; {
 		heads, err := t.Heads(ctx, q)
@@ -174,7 +174,7 @@ func (d *Dispatcher) pendingKeys(ctx context.Context, t *rows.Tenure, waits func
 
 // keyWaits reports whether a flush must wait for the key whose first row is h.
 // published are rows of the key that this process has written and not yet sent.
-func keyWaits(ctx context.Context, t *rows.Tenure, h storage.Head, published []storage.ID, waits func(*storage.Record) bool) (bool, error) {
+func keyWaits(ctx context.Context, t *engine.Lease, h storage.Head, published []storage.ID, waits func(*storage.Record) bool) (bool, error) {
 	if len(published) == 0 {
 		return h.DueIn <= 0 && (h.Owner == t.Number() || !h.Living), nil
 	}

@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/capbus/gocap/internal/rows"
+	"github.com/capbus/gocap/internal/engine"
 	"github.com/capbus/gocap/processor"
 	"github.com/capbus/gocap/storage"
 )
@@ -48,13 +48,13 @@ func glancing(t *testing.T) (*taker, *glancer) {
 	t.Helper()
 	k := newTaker(t, 100, nil)
 	g := &glancer{spy: k.spy}
-	k.keeper = rows.NewKeeper(g, storage.Instance{Box: storage.Outbox, Version: "v1", Lease: lease}, quietLog(k.log).Log)
-	if err := k.keeper.Join(t.Context()); err != nil {
+	k.renewer = engine.NewRenewer(g, storage.Instance{Box: storage.Outbox, Version: "v1", Lease: lease}, quietLog(k.log).Log)
+	if err := k.renewer.Join(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	k.background(k.keeper.Run)
+	k.background(k.renewer.Run)
 	k.retry = processor.NewNeedRetry(processor.NeedRetryConfig{
-		Keeper: k.keeper, Hand: &k.hand, Taker: k, Log: quietLog(k.log), PollInterval: time.Second, BatchSize: 500, MaxBytes: 8 << 20,
+		Keeper: k.renewer, Hand: &k.inFlight, Taker: k, Log: quietLog(k.log), PollInterval: time.Second, BatchSize: 500, MaxBytes: 8 << 20,
 	})
 	return k, g
 }
@@ -71,8 +71,8 @@ func TestWhoFoundNothingGlances(t *testing.T) {
 		k, g := glancing(t)
 		k.run()
 		<-time.After(100*time.Second + 500*time.Millisecond)
-		if n, looks := g.count(), k.seen(); n != 100 || len(looks) != 2 {
-			t.Errorf("in 100 s %d glances and %d looks, want 100 after the first two", n, len(looks))
+		if n, polls := g.count(), k.seen(); n != 100 || len(polls) != 2 {
+			t.Errorf("in 100 s %d glances and %d looks, want 100 after the first two", n, len(polls))
 		}
 		k.publish(1, "t") // nobody tells of it
 		<-time.After(time.Second)

@@ -8,78 +8,76 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/internal/backoff"
+	"github.com/capbus/gocap/internal/engine"
 	"github.com/capbus/gocap/internal/quiet"
-	"github.com/capbus/gocap/internal/rows"
 	"github.com/capbus/gocap/storage"
 )
 
 // Taker is the engine that works on the rows which NeedRetry finds: the
 // Dispatcher for the outbox, the consumer for the inbox.
 type Taker interface {
-	// Room returns the lanes that can take rows now, each with its Limit.
+	// Room returns the queues that can take rows now, each with its Limit.
 	Room() []storage.Lane
-	// Admit takes over rows that are in hand. It does not block.
-	Admit(t *rows.Tenure, recs []*storage.Record)
-	// Freed is signalled when room has appeared.
+	// Admit starts rows that are already in the in-flight set. It does not block.
+	Admit(t *engine.Lease, recs []*storage.Record)
+	// Freed is signalled when capacity has appeared.
 	Freed() <-chan struct{}
 }
 
-// NeedRetryConfig configures a NeedRetry. All fields are required, unless said.
+// NeedRetryConfig configures a NeedRetry. All fields are required unless noted.
 type NeedRetryConfig struct {
-	Keeper       *rows.Keeper
-	Hand         *rows.Hand
+	Keeper       *engine.Renewer
+	Hand         *engine.InFlight
 	Taker        Taker
 	Log          *quiet.Logger
 	PollInterval time.Duration
-	BatchSize    int // most rows of a lane read at once
+	BatchSize    int // most rows of a queue read at once
 	MaxBytes     int // most bytes of headers and bodies read at once
 	// TakenOver is told of rows that were taken over; may be nil.
 	TakenOver func(ctx context.Context, recs []*storage.Record)
-	// Locked: rows without a living owner are looked for under the storage's locks.
+	// Locked polls for unowned rows only while holding the storage's lock.
 	Locked bool
 }
 
-// NeedRetry finds the rows of one table that need another look: this
-// instance's own that are due (failed, delayed, beyond what was in memory), and
-// those that have no living owner. A full batch is followed by the next at
-// once, behind its last row; the scan from the very start comes once a
-// PollInterval, or when it is asked for, and takes at most a tenth of the time.
-// After one that has found nothing, a glance comes first.
+// NeedRetry polls one table for this instance's due rows and for rows without a live
+// owner. A full batch is followed by the next at once. A scan from the start runs
+// every PollInterval or on request, and uses at most a tenth of the time. After an
+// empty scan, a cheaper pending-work check replaces it.
 type NeedRetry struct {
 	cfg  NeedRetryConfig
 	wake chan struct{}
 
-	// Known to Run alone.
-	tenure   *rows.Tenure
-	lanes    map[laneKey]*laneState
+	// Used only by Run.
+	lease    *engine.Lease
+	lanes    map[queueKey]*queueState
 	start    time.Time     // when the next scan from the start is due
 	took     time.Duration // of the last scan from the start
-	earliest time.Time     // before that it is not begun
-	rest     time.Time     // after an error: no look before
+	earliest time.Time     // the next scan does not begin before then
+	rest     time.Time     // after an error: no poll before
 	orphan   bool          // the last takeover came back full
 	quiet    bool          // the last scan from the start has found nothing
-	timed    time.Time     // when the last look was that came because a row was due
-	turn     int           // 0 and 1 by turns: whose is the odd place
+	timed    time.Time     // when a due time last triggered a poll
+	turn     int           // alternates an odd slot between owned and unowned rows
 	backoff  backoff.Backoff
 
 	mu     sync.Mutex
 	kicked bool
-	due    time.Time // when a row will be due that is not yet; zero: none known
+	due    time.Time // the next known due time, or zero
 }
 
-type laneKey struct{ group, subscriber string }
+type queueKey struct{ group, subscriber string }
 
-func keyOf(l storage.Lane) laneKey { return laneKey{l.Group, l.Subscriber} }
+func keyOf(l storage.Lane) queueKey { return queueKey{l.Group, l.Subscriber} }
 
-func keyOfRow(rec *storage.Record) laneKey { return laneKey{rec.Group, rec.Subscriber} }
+func keyOfRow(rec *storage.Record) queueKey { return queueKey{rec.Group, rec.Subscriber} }
 
-type laneState struct {
+type queueState struct {
 	after storage.Position
-	read  bool // the last look has read all that was due
+	read  bool // the last poll has read all that was due
 	owed  owed
 }
 
-// NewNeedRetry returns a NeedRetry; its Run does the work.
+// NewNeedRetry returns a NeedRetry that is idle until Run.
 func NewNeedRetry(cfg NeedRetryConfig) *NeedRetry {
 	return &NeedRetry{
 		cfg: cfg, wake: make(chan struct{}, 1),
@@ -103,12 +101,11 @@ func (n *NeedRetry) Expect(d time.Duration) {
 	}
 }
 
-// Later is as Expect, of a row that was in hand. One that a look has passed may
-// lie before the cursor already: on a slow database a row can be due before the
-// write that says so has returned. A wait longer than any write takes cannot.
+// Later is Expect for a row that was in flight. If a poll skipped the row, it may
+// already be behind the cursor, so a short wait also triggers a full scan.
 func (n *NeedRetry) Later(d time.Duration, passed bool) {
 	n.Expect(d)
-	if passed && d <= lookTimeout {
+	if passed && d <= pollTimeout {
 		n.Kick()
 	}
 }
@@ -126,42 +123,26 @@ func (n *NeedRetry) expectAt(at time.Time) bool {
 
 // Run works until ctx ends.
 func (n *NeedRetry) Run(ctx context.Context) {
-	timer := time.NewTimer(0)
-	defer timer.Stop()
-	for {
-		t, err := n.cfg.Keeper.Wait(ctx)
-		if err != nil {
-			return
-		}
-		timer.Reset(n.round(ctx, t))
-		select {
-		case <-ctx.Done():
-			return
-		case <-t.Context().Done():
-		case <-timer.C:
-		case <-n.cfg.Taker.Freed():
-		case <-n.wake:
-		}
-	}
+	pollLoop(ctx, n.cfg.Keeper, n.cfg.Taker.Freed(), n.wake, n.round)
 }
 
-// round looks once, where there is room, and returns how long to wait.
-func (n *NeedRetry) round(ctx context.Context, t *rows.Tenure) time.Duration {
-	if n.tenure != t {
-		n.tenure, n.lanes, n.start, n.orphan, n.quiet = t, map[laneKey]*laneState{}, time.Time{}, false, false
+// round polls the queues that have capacity and returns how long to wait.
+func (n *NeedRetry) round(ctx context.Context, t *engine.Lease) time.Duration {
+	if n.lease != t {
+		n.lease, n.lanes, n.start, n.orphan, n.quiet = t, map[queueKey]*queueState{}, time.Time{}, false, false
 	}
 	if rest := time.Until(n.rest); rest > 0 {
 		return rest
 	}
-	room := n.cfg.Taker.Room()
-	if len(room) == 0 {
+	capacity := n.cfg.Taker.Room()
+	if len(capacity) == 0 {
 		return n.cfg.PollInterval
 	}
 	begun := time.Now()
 	fromStart := n.fromStart(begun)
 	stage := n.cfg.Keeper.Stage("polling")
 	stage.Begin()
-	err := n.look(ctx, t, room, fromStart)
+	err := n.poll(ctx, t, capacity, fromStart)
 	stage.End(err, n.backoff.Max)
 	switch {
 	case ctx.Err() != nil || t.Over():
@@ -174,19 +155,19 @@ func (n *NeedRetry) round(ctx context.Context, t *rows.Tenure) time.Duration {
 	n.backoff.Reset()
 	if fromStart {
 		took := time.Since(begun)
-		n.earliest = begun.Add(took + 9*min(took, n.took)) // one that took long once puts off no other
+		n.earliest = begun.Add(took + 9*min(took, n.took)) // a single slow scan does not delay the next
 		n.took = took
 		n.start = later(n.earliest, begun.Add(n.cfg.PollInterval))
 	}
-	return n.wait(room)
+	return n.wait(capacity)
 }
 
-// look takes what there is room for.
-func (n *NeedRetry) look(ctx context.Context, t *rows.Tenure, room []storage.Lane, fromStart bool) error {
+// poll fetches rows up to the capacity.
+func (n *NeedRetry) poll(ctx context.Context, t *engine.Lease, capacity []storage.Lane, fromStart bool) error {
 	own, orphans := true, fromStart || n.orphan
 	if fromStart && n.quiet {
 		var err error
-		if own, orphans, err = n.glance(ctx, t, room); err != nil {
+		if own, orphans, err = n.checkPending(ctx, t, capacity); err != nil {
 			n.quiet = false
 			return err
 		}
@@ -194,10 +175,10 @@ func (n *NeedRetry) look(ctx context.Context, t *rows.Tenure, room []storage.Lan
 	n.quiet = n.quiet || fromStart
 	var lost, err error
 	if orphans {
-		n.orphan, lost = n.orphans(ctx, t, room)
+		n.orphan, lost = n.orphans(ctx, t, capacity)
 	}
 	if own {
-		err = n.own(ctx, t, room, fromStart)
+		err = n.own(ctx, t, capacity, fromStart)
 	}
 	return errors.Join(lost, err)
 }
@@ -214,11 +195,11 @@ func (n *NeedRetry) fromStart(now time.Time) bool {
 }
 
 // wait returns how long nothing is to be done.
-func (n *NeedRetry) wait(room []storage.Lane) time.Duration {
+func (n *NeedRetry) wait(capacity []storage.Lane) time.Duration {
 	if n.orphan {
 		return 0
 	}
-	for _, lane := range room {
+	for _, lane := range capacity {
 		if !n.lane(keyOf(lane)).read {
 			return 0
 		}
@@ -232,22 +213,22 @@ func (n *NeedRetry) wait(room []storage.Lane) time.Duration {
 	return max(0, time.Until(next))
 }
 
-// own reads this instance's due rows, of the lanes that have room and that are
+// own reads this instance's due rows, of the queues that have capacity and that are
 // known, or suspected, to have some.
-func (n *NeedRetry) own(ctx context.Context, t *rows.Tenure, room []storage.Lane, fromStart bool) error {
+func (n *NeedRetry) own(ctx context.Context, t *engine.Lease, capacity []storage.Lane, fromStart bool) error {
 	was, timed := n.takeDue(fromStart)
 	if fromStart || timed {
 		n.unread()
 	}
 	begun := time.Now()
 	var lanes []storage.Lane
-	for _, lane := range room {
+	for _, lane := range capacity {
 		s := n.lane(keyOf(lane))
 		after := s.after
 		if fromStart {
 			after = storage.Position{}
 			if !s.owed.passing(begun) {
-				*s = laneState{}
+				*s = queueState{}
 			}
 		}
 		if !s.read && lane.Limit > 0 {
@@ -257,10 +238,10 @@ func (n *NeedRetry) own(ctx context.Context, t *rows.Tenure, room []storage.Lane
 	if len(lanes) == 0 {
 		return nil
 	}
-	ctx, cancel := lookContext(ctx, t)
+	ctx, cancel := pollContext(ctx, t)
 	defer cancel()
-	look := n.cfg.Hand.Begin()
-	defer look.End()
+	poll := n.cfg.Hand.Begin()
+	defer poll.End()
 	recs, next, err := t.Due(ctx, storage.Query{Lanes: lanes, MaxBytes: n.cfg.MaxBytes})
 	if err != nil {
 		n.expectAt(was)
@@ -270,18 +251,17 @@ func (n *NeedRetry) own(ctx context.Context, t *rows.Tenure, room []storage.Lane
 		n.expectAt(time.Now().Add(next))
 	}
 	n.quiet = n.quiet && len(recs) == 0
-	n.take(t, look, lanes, room, recs, time.Since(begun))
+	n.take(t, poll, lanes, capacity, recs, time.Since(begun))
 	return nil
 }
 
-// take moves the cursors and admits what is not in hand, as far as there is
-// room. The look took so long.
-func (n *NeedRetry) take(t *rows.Tenure, look *rows.Look, lanes, room []storage.Lane, recs []*storage.Record, took time.Duration) {
-	left := map[laneKey]int{}
-	for _, lane := range room {
+// take advances the cursors and admits new rows up to the capacity.
+func (n *NeedRetry) take(t *engine.Lease, poll *engine.Poll, lanes, capacity []storage.Lane, recs []*storage.Record, took time.Duration) {
+	left := map[queueKey]int{}
+	for _, lane := range capacity {
 		left[keyOf(lane)] = lane.Limit
 	}
-	read, final := map[laneKey]int{}, map[laneKey]int{}
+	read, final := map[queueKey]int{}, map[queueKey]int{}
 	var admitted []*storage.Record
 	for _, rec := range recs {
 		key := keyOfRow(rec)
@@ -293,12 +273,12 @@ func (n *NeedRetry) take(t *rows.Tenure, look *rows.Look, lanes, room []storage.
 			continue // the cursor stays before it
 		}
 		n.lane(key).proceed(rec.Position)
-		if look.Take(rec.ID) {
+		if poll.Take(rec.ID) {
 			left[key]--
 			admitted = append(admitted, rec)
 		}
 	}
-	if look.Missed() {
+	if poll.Missed() {
 		n.Kick()
 	}
 	cut := n.cut(recs)
@@ -323,10 +303,10 @@ func (n *NeedRetry) cut(recs []*storage.Record) bool {
 	return n.cfg.MaxBytes > 0 && bytes > n.cfg.MaxBytes
 }
 
-func (n *NeedRetry) lane(key laneKey) *laneState {
+func (n *NeedRetry) lane(key queueKey) *queueState {
 	s := n.lanes[key]
 	if s == nil {
-		s = &laneState{}
+		s = &queueState{}
 		n.lanes[key] = s
 	}
 	return s
@@ -337,4 +317,128 @@ func later(a, b time.Time) time.Time {
 		return a
 	}
 	return b
+}
+
+// duePace is the minimum time between polls triggered by due times, so that thousands
+// of waiting rows do not cause a poll each.
+const duePace = 20 * time.Millisecond
+
+// takeDue returns when a row was expected to be due, and whether it is time. If
+// so, or if everything is read anyway, it is forgotten: the poll says what
+// comes next.
+func (n *NeedRetry) takeDue(fromStart bool) (was time.Time, timed bool) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	was = n.due
+	now := time.Now()
+	timed = !was.IsZero() && !now.Before(later(was, n.timed.Add(duePace)))
+	if fromStart || timed {
+		n.due = time.Time{}
+	}
+	if timed {
+		n.timed = now
+	}
+	return was, timed
+}
+
+// checkPending asks whether a full scan would find owned or unowned rows, and learns
+// the next due time.
+func (n *NeedRetry) checkPending(ctx context.Context, t *engine.Lease, capacity []storage.Lane) (own, orphans bool, err error) {
+	ctx, cancel := pollContext(ctx, t)
+	defer cancel()
+	was, _ := n.takeDue(true)
+	// The result must last until the next check, which may be late on a busy machine.
+	g, ok, err := t.Glance(ctx, capacity, n.cfg.Locked, 2*n.cfg.PollInterval)
+	if err != nil || !ok || g.Next == 0 {
+		n.expectAt(was)
+		return true, !ok || g.Orphans, err
+	}
+	if g.Next > 0 {
+		n.expectAt(time.Now().Add(g.Next))
+	}
+	n.unread()
+	for _, lane := range capacity {
+		*n.lane(keyOf(lane)) = queueState{read: true}
+	}
+	n.orphan = false
+	return false, g.Orphans, nil
+}
+
+// unread forgets what is read; queues without capacity are read when they have some.
+func (n *NeedRetry) unread() {
+	for _, s := range n.lanes {
+		s.read = false
+	}
+}
+
+// orphans takes over rows without a live owner, using at most half of the capacity so
+// that owned rows do not starve. It reports whether there may be more.
+func (n *NeedRetry) orphans(ctx context.Context, t *engine.Lease, capacity []storage.Lane) (more bool, err error) {
+	var lanes []storage.Lane
+	for _, lane := range capacity {
+		if limit := min((lane.Limit+n.turn)/2, n.cfg.BatchSize); limit > 0 {
+			lanes = append(lanes, storage.Lane{Group: lane.Group, Subscriber: lane.Subscriber, Limit: limit})
+		}
+	}
+	n.turn = 1 - n.turn
+	if len(lanes) == 0 {
+		return true, nil
+	}
+	ctx, cancel := pollContext(ctx, t)
+	defer cancel()
+	poll := n.cfg.Hand.Begin()
+	defer poll.End()
+	recs, err := t.TakeOver(ctx, storage.Query{Lanes: lanes, MaxBytes: n.cfg.MaxBytes, Locked: n.cfg.Locked})
+	if err != nil {
+		return n.orphan, err
+	}
+	if n.cfg.TakenOver != nil && len(recs) > 0 {
+		n.cfg.TakenOver(ctx, recs)
+	}
+	n.quiet = n.quiet && len(recs) == 0
+	var admitted []*storage.Record
+	read, used := map[queueKey]int{}, map[queueKey]int{}
+	for _, rec := range recs {
+		read[keyOfRow(rec)]++
+		if poll.Take(rec.ID) {
+			used[keyOfRow(rec)]++
+			admitted = append(admitted, rec)
+		} else {
+			n.Kick() // still in flight under the previous lease
+		}
+	}
+	more = n.cut(recs)
+	for _, lane := range lanes {
+		more = more || read[keyOf(lane)] >= lane.Limit
+	}
+	for i, lane := range capacity {
+		capacity[i].Limit -= used[keyOf(lane)]
+	}
+	n.cfg.Taker.Admit(t, admitted)
+	return more, nil
+}
+
+// owed limits the cost of scanning past rows that only wait for their failure
+// callback. They sort first, and pile up when callbacks are slow. A scan that meets
+// them restarts only after it has finished and nine times its duration has passed;
+// until then each round reads one page from the start and resumes at the cursor.
+type owed struct {
+	spent time.Duration // on polls that found nothing else, since the start
+	rest  time.Time     // when the next scan may begin
+}
+
+func (o *owed) passing(now time.Time) bool { return o.spent > 0 || now.Before(o.rest) }
+
+// end is told whether the scan has come to its end.
+func (o *owed) end(read bool) {
+	if read && o.spent > 0 {
+		*o = owed{rest: later(o.rest, time.Now().Add(9*o.spent))}
+	}
+}
+
+// proceed moves the cursor, never back.
+func (s *queueState) proceed(p storage.Position) {
+	if p.DueAt.After(s.after.DueAt) || p.DueAt.Equal(s.after.DueAt) && p.Seq > s.after.Seq {
+		s.after = p
+	}
 }

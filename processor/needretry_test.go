@@ -85,7 +85,7 @@ func TestARowIsFoundWhenItIsDue(t *testing.T) {
 	t.Parallel()
 	slow := func(cfg *processor.NeedRetryConfig) { cfg.PollInterval = 10 * time.Second }
 	delayed := func(k *taker, d time.Duration) storage.ID {
-		rec := record("a", k.keeper.Current().Number())
+		rec := record("a", k.renewer.Current().Number())
 		rec.Delay = d
 		return k.append(rec)[0]
 	}
@@ -257,15 +257,15 @@ func TestANewNumberStartsFromTheBeginning(t *testing.T) {
 		k.run()
 		<-time.After(time.Second)
 		first := k.take()
-		k.hand.Leave(first[0].ID) // one of them was given back
+		k.inFlight.Leave(first[0].ID) // one of them was given back
 		k.lose(t.Context())
 		<-time.After(time.Second)
 		second := k.take()
 		if len(first) != 10 || len(second) != 1 || second[0].ID != first[0].ID {
 			t.Fatalf("%d rows, then %d; want 10, and the one that is not in hand", len(first), len(second))
 		}
-		if owner := k.row(first[0].ID).Owner; owner != k.keeper.Current().Number() {
-			t.Errorf("its owner is %d, want %d", owner, k.keeper.Current().Number())
+		if owner := k.row(first[0].ID).Owner; owner != k.renewer.Current().Number() {
+			t.Errorf("its owner is %d, want %d", owner, k.renewer.Current().Number())
 		}
 	})
 }

@@ -1,124 +1,120 @@
 package processor
 
 import (
+	"container/heap"
 	"context"
 	"log/slog"
 	"sync"
 	"time"
 
 	"github.com/capbus/gocap/internal/backoff"
+	"github.com/capbus/gocap/internal/engine"
 	"github.com/capbus/gocap/internal/quiet"
-	"github.com/capbus/gocap/internal/rows"
 	"github.com/capbus/gocap/storage"
 )
 
 const (
-	// maxAsks is the most keys of a lane that are remembered to be looked at; the
-	// scan finds the others.
-	maxAsks = 10000
-	// While another living instance works on the first row of a key, the key is
-	// looked at again so often, for so long; then the scan finds it.
+	// maxRequests limits the requested keys of a queue. The scan finds the others.
+	maxRequests = 10000
+	// While another instance owns the head of a key, the key is polled with this backoff.
+	// After that the scan finds it.
 	foreignFirst, foreignLast, foreignFor = 5 * time.Millisecond, 50 * time.Millisecond, time.Second
-	// rarely is how many scans pass a lane by in which keys are not expected.
+	// rarely is the interval, in scans, for queues in which keys are not expected.
 	rarely = 10
 )
 
-// KeyLane is a lane whose rows may have keys.
+// KeyLane is a queue whose rows may have keys.
 type KeyLane struct {
 	Group, Subscriber string
-	Limit             int  // rows with a key that there is room for now
+	Limit             int  // capacity for rows with a key
 	Rare              bool // rows with a key are not expected
 }
 
 // KeyTaker is the engine that works on the rows which Order finds.
 type KeyTaker interface {
-	// KeyRoom returns its lanes, whether they have room or not; none while nothing
-	// is taken at all.
+	// KeyRoom returns all queues with their capacity, or none while the taker is paused.
 	KeyRoom() []KeyLane
-	// Admit takes over rows that are in hand. It does not block.
-	Admit(t *rows.Tenure, recs []*storage.Record)
-	// KeysFreed is signalled when room has appeared.
+	// Admit starts rows that are already in the in-flight set. It does not block.
+	Admit(t *engine.Lease, recs []*storage.Record)
+	// KeysFreed is signalled when capacity has appeared.
 	KeysFreed() <-chan struct{}
 }
 
 // OrderConfig configures an Order. All fields are required.
 type OrderConfig struct {
-	Keeper       *rows.Keeper
-	Hand         *rows.Hand
+	Keeper       *engine.Renewer
+	Hand         *engine.InFlight
 	Taker        KeyTaker
 	Log          *quiet.Logger
 	PollInterval time.Duration
-	BatchSize    int // most keys looked at at once
+	BatchSize    int // most keys in one query
 	MaxBytes     int // most bytes of headers and bodies read at once
 }
 
-// Order finds the rows of one table that have a key, and gives them to its Taker
-// so that at most one of a key is in hand, and only after a look has shown it as
-// the first unfinished one. It looks at a key when it is asked to (a row was
-// published, received, or has become final), and once a PollInterval at all
-// keys, a page at a time, for at most a tenth of the time; not at all while
-// NeedRetry glances and sees none.
+// Order polls one table for rows with a key. It admits a row only as the first
+// unfinished one (the head) of its key, and only one per key at a time. It polls a key
+// on request, when a row is published, received or completed. It also scans all keys
+// every PollInterval, using at most a tenth of the time, unless the pending-work check
+// shows none.
 type Order struct {
 	cfg  OrderConfig
 	wake chan struct{}
 
-	// Known to Run alone.
-	tenure   *rows.Tenure
+	// Used only by Run.
+	lease    *engine.Lease
 	start    time.Time // when the next scan begins
 	begun    time.Time // when this one did
 	spent    time.Duration
 	took     time.Duration // the last one
 	earliest time.Time     // before that none is begun
-	rest     time.Time     // after an error: no look before
+	rest     time.Time     // after an error: no poll before
 	rounds   int
-	must     bool               // the next scan was asked for
-	cursors  map[laneKey]string // of the lanes that the scan has not read to the end
+	must     bool                // the next scan was asked for
+	cursors  map[queueKey]string // of the queues that the scan has not read to the end
 	backoff  backoff.Backoff
 
 	mu     sync.Mutex
-	lanes  map[laneKey]*keyState
+	lanes  map[queueKey]*keyState
 	kicked bool
 }
 
-// keyState is what is known of the keys of a lane.
+// keyState is what is known of the keys of a queue.
 type keyState struct {
-	asks asks
-	busy map[string]storage.ID // the row of a key that is in hand
+	requests requests
+	busy     map[string]storage.ID // the row of a key that is in flight
 }
 
-// NewOrder returns an Order; its Run does the work.
+// NewOrder returns an Order that is idle until Run.
 func NewOrder(cfg OrderConfig) *Order {
 	o := &Order{
-		cfg: cfg, wake: make(chan struct{}, 1), lanes: map[laneKey]*keyState{}, cursors: map[laneKey]string{},
+		cfg: cfg, wake: make(chan struct{}, 1), lanes: map[queueKey]*keyState{}, cursors: map[queueKey]string{},
 		backoff: backoff.Backoff{Min: 200 * time.Millisecond, Max: 2 * time.Second},
 	}
 	cfg.Keeper.OnKeys(o.Kick)
 	return o
 }
 
-// Ask asks for a look at keys of a lane of which rows are there. It does not
-// block.
+// Ask requests a poll of keys that have rows. It does not block.
 func (o *Order) Ask(group, subscriber string, keys ...string) {
-	o.ask(laneKey{group, subscriber}, askNow(), keys...)
+	o.request(queueKey{group, subscriber}, requestNow(), keys...)
 }
 
-func askNow() ask {
+func requestNow() request {
 	now := time.Now()
-	return ask{at: now, wait: foreignFirst, most: foreignLast, ends: now.Add(foreignFor)}
+	return request{at: now, wait: foreignFirst, most: foreignLast, ends: now.Add(foreignFor)}
 }
 
-// expect asks for a look at keys of the outbox of which rows may appear for so
-// long.
+// expect requests polls of outbox keys whose rows may appear within long.
 func (o *Order) expect(keys []string, first, most, long time.Duration) {
 	now := time.Now()
-	o.ask(laneKey{}, ask{at: now, missing: true, wait: first, most: most, ends: now.Add(long)}, keys...)
+	o.request(queueKey{}, request{at: now, missing: true, wait: first, most: most, ends: now.Add(long)}, keys...)
 }
 
-func (o *Order) ask(lane laneKey, a ask, keys ...string) {
+func (o *Order) request(lane queueKey, a request, keys ...string) {
 	o.mu.Lock()
 	s := o.state(lane)
 	for _, a.key = range keys {
-		if !s.asks.put(a) {
+		if !s.requests.put(a) {
 			o.kicked = true
 		}
 	}
@@ -134,24 +130,24 @@ func (o *Order) Kick() {
 	signal(o.wake)
 }
 
-// Final implements rows.Keyed: the key of the row is looked at once more.
-func (o *Order) Final(r *rows.Row) {
+// Final implements engine.Keyed by polling the row's key again.
+func (o *Order) Final(r *engine.Row) {
 	if o.free(r) {
-		a := askNow()
+		a := requestNow()
 		a.next = true
-		o.ask(keyOfRow(r.Record), a, r.Key)
+		o.request(keyOfRow(r.Record), a, r.Key)
 	}
 }
 
-// Left implements rows.Keyed.
-func (o *Order) Left(r *rows.Row, in time.Duration) {
+// Left implements engine.Keyed.
+func (o *Order) Left(r *engine.Row, in time.Duration) {
 	if o.free(r) && in >= 0 {
-		o.ask(keyOfRow(r.Record), ask{at: time.Now().Add(in)}, r.Key)
+		o.request(keyOfRow(r.Record), request{at: time.Now().Add(in)}, r.Key)
 	}
 }
 
-// free reports whether the row was that of its key.
-func (o *Order) free(r *rows.Row) bool {
+// free releases the row's key, and reports whether the row held it.
+func (o *Order) free(r *engine.Row) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	s := o.state(keyOfRow(r.Record))
@@ -162,8 +158,8 @@ func (o *Order) free(r *rows.Row) bool {
 	return true
 }
 
-// state returns that of a lane; o.mu is held.
-func (o *Order) state(lane laneKey) *keyState {
+// state returns that of a queue; o.mu is held.
+func (o *Order) state(lane queueKey) *keyState {
 	s := o.lanes[lane]
 	if s == nil {
 		s = &keyState{busy: map[string]storage.ID{}}
@@ -174,30 +170,14 @@ func (o *Order) state(lane laneKey) *keyState {
 
 // Run works until ctx ends.
 func (o *Order) Run(ctx context.Context) {
-	timer := time.NewTimer(0)
-	defer timer.Stop()
-	for {
-		t, err := o.cfg.Keeper.Wait(ctx)
-		if err != nil {
-			return
-		}
-		timer.Reset(o.round(ctx, t))
-		select {
-		case <-ctx.Done():
-			return
-		case <-t.Context().Done():
-		case <-timer.C:
-		case <-o.cfg.Taker.KeysFreed():
-		case <-o.wake:
-		}
-	}
+	pollLoop(ctx, o.cfg.Keeper, o.cfg.Taker.KeysFreed(), o.wake, o.round)
 }
 
-// round looks at what was asked for, and at a page of each lane while a scan is
-// under way, and returns how long to wait.
-func (o *Order) round(ctx context.Context, t *rows.Tenure) time.Duration {
-	if o.tenure != t {
-		o.tenure, o.start, o.earliest = t, time.Time{}, time.Time{}
+// round polls the requested keys and one page of a running scan, and returns how long
+// to wait.
+func (o *Order) round(ctx context.Context, t *engine.Lease) time.Duration {
+	if o.lease != t {
+		o.lease, o.start, o.earliest = t, time.Time{}, time.Time{}
 		clear(o.cursors)
 	}
 	if rest := time.Until(o.rest); rest > 0 {
@@ -210,7 +190,7 @@ func (o *Order) round(ctx context.Context, t *rows.Tenure) time.Duration {
 	o.begin(lanes)
 	stage := o.cfg.Keeper.Stage("polling for ordered messages in")
 	stage.Begin()
-	err := o.asked(ctx, t, lanes)
+	err := o.pollRequested(ctx, t, lanes)
 	if err == nil {
 		err = o.scan(ctx, t, lanes)
 	}
@@ -240,14 +220,14 @@ func (o *Order) begin(lanes []KeyLane) {
 		return
 	}
 	if until, none := o.nothing(lanes); none && !o.must {
-		o.start = until // there is a newer glance by then, or a scan
+		o.start = until // there is a newer pending-work check by then, or a scan
 		return
 	}
 	o.must = false
 	o.begun, o.spent = now, 0
 	for _, l := range lanes {
 		if !l.Rare || o.rounds%rarely == 0 {
-			o.cursors[laneKey{l.Group, l.Subscriber}] = ""
+			o.cursors[queueKey{l.Group, l.Subscriber}] = ""
 		}
 	}
 	if o.rounds++; len(o.cursors) == 0 {
@@ -255,18 +235,18 @@ func (o *Order) begin(lanes []KeyLane) {
 	}
 }
 
-// nothing reports that a glance has just seen no keys.
-func (o *Order) nothing(room []KeyLane) (until time.Time, ok bool) {
-	lanes := make([]storage.Lane, len(room))
-	for i, l := range room {
+// nothing reports that a pending-work check has just seen no keys.
+func (o *Order) nothing(capacity []KeyLane) (until time.Time, ok bool) {
+	lanes := make([]storage.Lane, len(capacity))
+	for i, l := range capacity {
 		lanes[i] = storage.Lane{Group: l.Group, Subscriber: l.Subscriber}
 	}
-	return o.tenure.NoKeys(lanes)
+	return o.lease.NoKeys(lanes)
 }
 
-// end ends a scan that has read every lane.
+// end ends a scan that has read every queue.
 func (o *Order) end() {
-	o.earliest = o.begun.Add(o.spent + 9*min(o.spent, o.took)) // one that took long once puts off no other
+	o.earliest = o.begun.Add(o.spent + 9*min(o.spent, o.took)) // a single slow scan does not delay the next
 	o.took = o.spent
 	o.start = later(o.earliest, o.begun.Add(o.cfg.PollInterval))
 }
@@ -276,17 +256,110 @@ func (o *Order) wait(lanes []KeyLane) time.Duration {
 	next := o.start
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if len(o.cursors) > 0 { // of lanes without room
+	if len(o.cursors) > 0 { // of queues without capacity
 		next = time.Now().Add(o.cfg.PollInterval)
 	}
 	for _, l := range lanes {
-		key := laneKey{l.Group, l.Subscriber}
+		key := queueKey{l.Group, l.Subscriber}
 		if _, some := o.cursors[key]; some && l.Limit > 0 {
 			return 0
 		}
-		if s := o.lanes[key]; l.Limit > 0 && s != nil && len(s.asks.order) > 0 && s.asks.order[0].at.Before(next) {
-			next = s.asks.order[0].at
+		if s := o.lanes[key]; l.Limit > 0 && s != nil && len(s.requests.order) > 0 && s.requests.order[0].at.Before(next) {
+			next = s.requests.order[0].at
 		}
 	}
 	return max(0, time.Until(next))
+}
+
+// request is a scheduled poll of a key.
+type request struct {
+	key string
+	at  time.Time // not before
+	// The poll repeats with a backoff until ends, while another instance owns the head or,
+	// if missing is set, while there is none.
+	missing    bool
+	wait, most time.Duration
+	ends       time.Time
+	// next means that the previous row has just completed, so the head is untried.
+	next  bool
+	index int // in the heap
+}
+
+// requests holds the scheduled polls of a queue, earliest first.
+type requests struct {
+	byKey map[string]*request
+	order requestHeap
+}
+
+// put adds a request or merges it with an existing one. It reports false if there are
+// too many.
+func (s *requests) put(a request) bool {
+	if was := s.byKey[a.key]; was != nil {
+		if a.ends.After(was.ends) {
+			was.ends, was.wait, was.most = a.ends, a.wait, a.most
+		}
+		was.missing, was.next = was.missing || a.missing, was.next || a.next
+		if a.at.Before(was.at) {
+			was.at = a.at
+			heap.Fix(&s.order, was.index)
+		}
+		return true
+	}
+	if len(s.order) >= maxRequests {
+		return false
+	}
+	if s.byKey == nil {
+		s.byKey = map[string]*request{}
+	}
+	s.byKey[a.key] = &a
+	heap.Push(&s.order, &a)
+	return true
+}
+
+// due takes up to n off whose time has come.
+func (s *requests) due(now time.Time, n int) []*request {
+	var list []*request
+	for len(list) < n && len(s.order) > 0 && !s.order[0].at.After(now) {
+		a := heap.Pop(&s.order).(*request)
+		delete(s.byKey, a.key)
+		list = append(list, a)
+	}
+	return list
+}
+
+// again returns the next request of the backoff, unless it has ended.
+func (a *request) again(now time.Time, least, most time.Duration) (request, bool) {
+	if now.After(a.ends) {
+		return request{}, false
+	}
+	b := *a
+	b.next = false
+	b.at = now.Add(min(max(a.wait, least), most))
+	b.wait = min(2*a.wait, a.most)
+	return b, true
+}
+
+type requestHeap []*request
+
+func (h requestHeap) Len() int           { return len(h) }
+func (h requestHeap) Less(i, j int) bool { return h[i].at.Before(h[j].at) }
+
+func (h requestHeap) Swap(i, j int) {
+	h[i], h[j] = h[j], h[i]
+	h[i].index, h[j].index = i, j
+}
+
+func (h *requestHeap) Push(x any) {
+	a := x.(*request)
+	a.index = len(*h)
+	*h = append(*h, a)
+}
+
+func (h *requestHeap) Pop() any {
+	old := *h
+	n := len(old) - 1
+	a := old[n]
+	old[n] = nil
+	*h = old[:n]
+	return a
 }

@@ -178,7 +178,7 @@ func TestAMessageWhoseHeadersCannotBeReadFailsAlone(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := newSender(t, time.Second, nil)
-		bad := record("a", s.keeper.Current().Number())
+		bad := record("a", s.renewer.Current().Number())
 		bad.Headers = []byte("no headers")
 		s.append(bad)
 		good := s.publish(1, "a")[0]

@@ -26,7 +26,7 @@ func TestRowPassedWhileInHand(t *testing.T) {
 			t.Fatalf("%d rows, want one", len(slow))
 		}
 		retry := storage.Outcome{ID: slow[0].ID, Kind: storage.Retry, After: 10 * time.Millisecond}
-		if _, err := k.keeper.Current().Settle(t.Context(), retry); err != nil {
+		if _, err := k.renewer.Current().Settle(t.Context(), retry); err != nil {
 			t.Fatal(err)
 		}
 		<-time.After(20 * time.Millisecond) // due again, and still in hand
@@ -36,7 +36,7 @@ func TestRowPassedWhileInHand(t *testing.T) {
 		if got := k.take(); len(got) != 1 || got[0].Topic != "quick" {
 			t.Fatalf("%d rows, want the quick one", len(got))
 		}
-		k.retry.Later(retry.After, k.hand.LeaveDue(slow[0].ID))
+		k.retry.Later(retry.After, k.inFlight.LeaveDue(slow[0].ID))
 		<-time.After(time.Minute)
 		if got := k.take(); len(got) != 1 || got[0].ID != slow[0].ID {
 			t.Errorf("%d rows, want the one that was passed", len(got))

@@ -8,35 +8,35 @@ import (
 	"runtime/debug"
 	"time"
 
-	"github.com/capbus/gocap/internal/rows"
+	"github.com/capbus/gocap/internal/engine"
 	"github.com/capbus/gocap/internal/sound"
 	"github.com/capbus/gocap/internal/wire"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/transport"
 )
 
-// send takes batches until next ends; what it has begun it finishes on work.
+// send takes batches until next ends, and sends them with the context work.
 func (d *Dispatcher) send(next, work context.Context) {
 	for {
 		topic, batch, ok := d.queue.Next(next, d.cfg.BatchSize)
 		if !ok {
 			return
 		}
-		leave := d.keeper.Pulse().EnterOne(d.cfg.SendTimeout, "sending of topic "+topic)
+		leave := d.renewer.Pulse().EnterOne(d.cfg.SendTimeout, "sending of topic "+topic)
 		d.sendBatch(work, batch)
 		leave()
 		d.queue.Done(topic)
 	}
 }
 
-func (d *Dispatcher) sendBatch(work context.Context, batch []*rows.Row) {
-	if d.breaker.isOpen() || batch[0].Tenure.Over() {
+func (d *Dispatcher) sendBatch(work context.Context, batch []*engine.Row) {
+	if d.breaker.isOpen() || batch[0].Lease.Over() {
 		for _, r := range batch {
-			d.desk.GiveBack(r)
+			d.executor.Release(r)
 		}
 		return
 	}
-	good, msgs := make([]*rows.Row, 0, len(batch)), make([]*transport.Message, 0, len(batch))
+	good, msgs := make([]*engine.Row, 0, len(batch)), make([]*transport.Message, 0, len(batch))
 	for _, r := range batch {
 		m, err := message(r.Record)
 		if err != nil {
@@ -50,8 +50,8 @@ func (d *Dispatcher) sendBatch(work context.Context, batch []*rows.Row) {
 	}
 	ctx, cancel := context.WithTimeout(work, d.cfg.SendTimeout)
 	defer cancel()
-	defer context.AfterFunc(batch[0].Tenure.Context(), cancel)()
-	stage := d.keeper.Progress().Stage("sending topic " + batch[0].Topic)
+	defer context.AfterFunc(batch[0].Lease.Context(), cancel)()
+	stage := d.renewer.Progress().Stage("sending topic " + batch[0].Topic)
 	stage.Begin()
 	d.sending.Add(1)
 	defer d.sending.Add(-1)
@@ -59,7 +59,7 @@ func (d *Dispatcher) sendBatch(work context.Context, batch []*rows.Row) {
 	errs := d.call(sending, msgs)
 	done(errs)
 	timedOut := errors.Is(ctx.Err(), context.DeadlineExceeded) && work.Err() == nil
-	var sent []*rows.Row
+	var sent []*engine.Row
 	for i, r := range good {
 		if errs[i] == nil {
 			sent = append(sent, r)
@@ -69,7 +69,7 @@ func (d *Dispatcher) sendBatch(work context.Context, batch []*rows.Row) {
 			// Only this topic may be affected, so the breaker stays closed.
 			errs[i] = fmt.Errorf("%w: no confirmation from the broker within %s", transport.ErrBusy, d.cfg.SendTimeout)
 		}
-		d.settle(work, stage, r, errs[i])
+		d.sendFailed(work, stage, r, errs[i])
 	}
 	if len(sent) == 0 {
 		stage.Abort()
@@ -79,11 +79,10 @@ func (d *Dispatcher) sendBatch(work context.Context, batch []*rows.Row) {
 	d.breaker.sent()
 	d.untaken.sent(sent)
 	d.unsent.sent(sent)
-	d.desk.Succeeded(d.cfg.KeepSent, sent...)
+	d.executor.Succeeded(d.cfg.KeepSent, sent...)
 }
 
-// call sends, and turns a panic or a wrong number of answers into an unknown
-// outcome of every message.
+// call sends a batch. A panic or a wrong number of results fails every message.
 func (d *Dispatcher) call(ctx context.Context, msgs []*transport.Message) (errs []error) {
 	defer func() {
 		var err error
@@ -91,7 +90,7 @@ func (d *Dispatcher) call(ctx context.Context, msgs []*transport.Message) (errs 
 			err = fmt.Errorf("transport panicked: %v", p)
 			d.cfg.Log.Error(ctx, "transport panicked", "", slog.Any("panic", p), slog.String("stack", string(debug.Stack())))
 		} else if len(errs) != len(msgs) {
-			err = fmt.Errorf("transport answered %d of %d messages", len(errs), len(msgs))
+			err = fmt.Errorf("transport returned results for %d of %d messages", len(errs), len(msgs))
 		}
 		if err != nil {
 			errs = make([]error, len(msgs))
@@ -107,17 +106,17 @@ func (d *Dispatcher) call(ctx context.Context, msgs []*transport.Message) (errs 
 	return errs
 }
 
-// settle is of a row that was not sent.
-func (d *Dispatcher) settle(work context.Context, stage *rows.Stage, r *rows.Row, err error) {
+// sendFailed decides what happens to a row that was not sent.
+func (d *Dispatcher) sendFailed(work context.Context, stage *engine.Stage, r *engine.Row, err error) {
 	switch {
-	case work.Err() != nil || r.Tenure.Over() || d.desk.Draining() && errors.Is(err, transport.ErrUnavailable):
-		d.desk.GiveBack(r)
+	case work.Err() != nil || r.Lease.Over() || d.executor.Draining() && errors.Is(err, transport.ErrUnavailable):
+		d.executor.Release(r)
 	case errors.Is(err, transport.ErrUnavailable):
 		stage.Record(err, time.Second) // while the breaker stays open, Health reports that
 		if d.breaker.trip(work, err) {
 			d.cfg.Trace.breaker(work, d.cfg.Log, err)
 		}
-		d.desk.GiveBack(r)
+		d.executor.Release(r)
 	case errors.Is(err, transport.ErrBusy):
 		d.cfg.Log.Warn(work, "consumers are busy, message kept", r.Topic, slog.String("topic", r.Topic), slog.Any("err", err))
 		wait := min(max(busyWait, r.Age/4), maxUnroutableWait)
@@ -137,16 +136,16 @@ func (d *Dispatcher) settle(work context.Context, stage *rows.Stage, r *rows.Row
 }
 
 // recordFailure stores the outcome of a failed send, and remembers it for Flush.
-func (d *Dispatcher) recordFailure(r *rows.Row, o storage.Outcome, err error) {
+func (d *Dispatcher) recordFailure(r *engine.Row, o storage.Outcome, err error) {
 	d.unsent.failed(r, o, err)
-	d.desk.Settle(r, o)
+	d.executor.Record(r, o)
 }
 
-// busyWait puts a message whose consumers are busy behind those that are due. It grows
-// with the message's age: each try can give copies to queues that do take it.
+// busyWait is the minimum wait after ErrBusy. The wait grows with the message's age,
+// because each send can duplicate it in other queues.
 const busyWait = time.Second
 
-func (d *Dispatcher) failed(ctx context.Context, r *rows.Row, o storage.Outcome, err error) {
+func (d *Dispatcher) failed(ctx context.Context, r *engine.Row, o storage.Outcome, err error) {
 	if o.Kind == storage.Fail {
 		d.cfg.Log.Log.LogAttrs(ctx, slog.LevelError, "message not sent, given up", slog.String("topic", r.Topic),
 			slog.String("msg_id", r.ID.String()), slog.Int("attempt", r.Retries+1), slog.Any("err", err))
@@ -156,7 +155,7 @@ func (d *Dispatcher) failed(ctx context.Context, r *rows.Row, o storage.Outcome,
 		slog.String("msg_id", r.ID.String()), slog.Int("attempt", r.Retries+1), slog.Any("err", err))
 }
 
-func (d *Dispatcher) callback(ctx context.Context, r *rows.Row) {
+func (d *Dispatcher) callback(ctx context.Context, r *engine.Row) {
 	m, err := message(r.Record)
 	if err != nil {
 		m = &transport.Message{ID: r.ID.String(), Topic: r.Topic, Body: r.Body}

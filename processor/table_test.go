@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/capbus/gocap/internal/engine"
 	"github.com/capbus/gocap/internal/ids"
-	"github.com/capbus/gocap/internal/rows"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/memstore"
 )
@@ -17,19 +17,19 @@ const lease = 15 * time.Second
 type tables struct {
 	*spy
 
-	t      *testing.T
-	log    *lines
-	keeper *rows.Keeper
+	t       *testing.T
+	log     *lines
+	renewer *engine.Renewer
 }
 
 func newTables(t *testing.T) *tables {
 	t.Helper()
 	s := &tables{spy: &spy{Store: memstore.New(memstore.Config{})}, t: t, log: &lines{}}
-	s.keeper = rows.NewKeeper(s, storage.Instance{Box: storage.Outbox, Version: "v1", Lease: lease}, quietLog(s.log).Log)
-	if err := s.keeper.Join(t.Context()); err != nil {
+	s.renewer = engine.NewRenewer(s, storage.Instance{Box: storage.Outbox, Version: "v1", Lease: lease}, quietLog(s.log).Log)
+	if err := s.renewer.Join(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	s.background(s.keeper.Run)
+	s.background(s.renewer.Run)
 	return s
 }
 
@@ -76,7 +76,7 @@ func (s *tables) publish(n int, topic string) []storage.ID {
 	s.t.Helper()
 	recs := make([]*storage.Record, n)
 	for i := range recs {
-		recs[i] = record(topic, s.keeper.Current().Number())
+		recs[i] = record(topic, s.renewer.Current().Number())
 	}
 	return s.append(recs...)
 }
@@ -120,7 +120,7 @@ func (s *tables) unfinished() int {
 // lose ends the number behind the keeper's back, and waits until it has noticed.
 func (s *tables) lose(ctx context.Context) {
 	s.t.Helper()
-	old := s.keeper.Current()
+	old := s.renewer.Current()
 	s.mu.Lock()
 	m := s.members[len(s.members)-1]
 	s.mu.Unlock()

@@ -27,7 +27,7 @@ func TestRowsOfADeadInstanceAreTakenOverInTime(t *testing.T) {
 			t.Fatalf("%d rows were taken over, want 10", len(got))
 		}
 		for _, rec := range got {
-			if rec.Takeovers != 1 || rec.Owner != k.keeper.Current().Number() {
+			if rec.Takeovers != 1 || rec.Owner != k.renewer.Current().Number() {
 				t.Errorf("taken with takeovers %d, owner %d", rec.Takeovers, rec.Owner)
 			}
 		}
@@ -108,7 +108,7 @@ func TestLargeBodiesAreReadAFewAtATime(t *testing.T) {
 				k := newTaker(t, 1000, func(cfg *processor.NeedRetryConfig) { cfg.MaxBytes, cfg.PollInterval = 1000, time.Minute })
 				owner := int64(0)
 				if who == "own" {
-					owner = k.keeper.Current().Number()
+					owner = k.renewer.Current().Number()
 				}
 				recs := make([]*storage.Record, 100)
 				for i := range recs {

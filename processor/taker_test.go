@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/capbus/gocap/internal/rows"
+	"github.com/capbus/gocap/internal/engine"
 	"github.com/capbus/gocap/processor"
 	"github.com/capbus/gocap/storage"
 )
@@ -16,9 +16,9 @@ import (
 type taker struct {
 	*tables
 
-	hand  rows.Hand
-	retry *processor.NeedRetry
-	freed chan struct{}
+	inFlight engine.InFlight
+	retry    *processor.NeedRetry
+	freed    chan struct{}
 
 	mu     sync.Mutex
 	window int
@@ -33,7 +33,7 @@ func newTaker(t *testing.T, window int, adjust func(*processor.NeedRetryConfig))
 	t.Helper()
 	k := &taker{tables: newTables(t), freed: make(chan struct{}, 1), window: window, done: map[string]int{}, times: map[storage.ID]int{}}
 	cfg := processor.NeedRetryConfig{
-		Keeper: k.keeper, Hand: &k.hand, Taker: k, Log: quietLog(k.log),
+		Keeper: k.renewer, Hand: &k.inFlight, Taker: k, Log: quietLog(k.log),
 		PollInterval: time.Second, BatchSize: 500, MaxBytes: 8 << 20,
 	}
 	if adjust != nil {
@@ -48,18 +48,18 @@ func (k *taker) run() { k.background(k.retry.Run) }
 func (k *taker) Room() []storage.Lane {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	free := k.window - k.hand.Len()
+	free := k.window - k.inFlight.Len()
 	if free < max(1, k.window/4) {
 		return nil
 	}
 	return []storage.Lane{{Limit: free}}
 }
 
-func (k *taker) Admit(_ *rows.Tenure, recs []*storage.Record) {
+func (k *taker) Admit(_ *engine.Lease, recs []*storage.Record) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.got = append(k.got, recs...)
-	k.most = max(k.most, k.hand.Len())
+	k.most = max(k.most, k.inFlight.Len())
 }
 
 func (k *taker) Freed() <-chan struct{} { return k.freed }
@@ -90,10 +90,10 @@ func (k *taker) take() []*storage.Record {
 // finish settles rows and takes them out of the hand.
 func (k *taker) finish(ctx context.Context, kind storage.OutcomeKind, after time.Duration, recs ...*storage.Record) {
 	for _, rec := range recs {
-		if _, err := k.keeper.Current().Settle(context.WithoutCancel(ctx), storage.Outcome{ID: rec.ID, Kind: kind, After: after}); err != nil {
+		if _, err := k.renewer.Current().Settle(context.WithoutCancel(ctx), storage.Outcome{ID: rec.ID, Kind: kind, After: after}); err != nil {
 			k.t.Error(err)
 		}
-		k.hand.Leave(rec.ID)
+		k.inFlight.Leave(rec.ID)
 	}
 	k.signal()
 }

@@ -8,27 +8,23 @@ import (
 	"github.com/capbus/gocap/transport"
 )
 
-// Trace holds hooks on the way of a message out: for traces, metrics and
-// audits. A nil hook is skipped. Hooks are called by the goroutine that does the
-// work, several at once, and hold it up: they must be fast. They must not change
-// what they get, unless said; a panic in one is logged and changes nothing.
+// Trace holds hooks for tracing, metrics and auditing of outgoing messages. Nil hooks
+// are skipped. Hooks run concurrently on the sending goroutines, so they must be fast.
+// They must not modify their arguments unless noted. A panic is logged and ignored.
 type Trace struct {
-	// Publish is called by Publish before a message is stored, in the order of the
-	// messages; it may add to m.Headers. They are checked afterwards as those of
-	// the application are.
+	// Publish is called for each message, in order, before it is stored. It may add to
+	// m.Headers, which are validated afterwards.
 	Publish func(ctx context.Context, m *transport.Message)
-	// Send is called before messages go to the transport. The context that it
-	// returns is that of the sending; done, unless nil, gets an answer a message:
-	// nil is stored by the broker.
+	// Send is called before a batch is sent, and returns the context for the send. done,
+	// if not nil, receives one result per message; nil means confirmed.
 	Send func(ctx context.Context, msgs []*transport.Message) (sending context.Context, done func(errs []error))
-	// Settled is called when the outcome of a row has been stored; not stored:
-	// another instance has the row meanwhile. Both are to be read only.
+	// Settled is called after the outcome of a row was recorded. stored is false if this
+	// instance no longer owned the row.
 	Settled func(rec *storage.Record, o storage.Outcome, stored bool)
-	// TakenOver is called when rows without a living owner have become this
-	// instance's.
+	// TakenOver is called when this instance takes over rows without a live owner.
 	TakenOver func(ctx context.Context, recs []*storage.Record)
-	// Breaker is called when sending is paused because the broker is away, with
-	// the reason, and when it goes on, with nil.
+	// Breaker is called with the cause when an unavailable broker pauses sending, and with
+	// nil when sending resumes.
 	Breaker func(ctx context.Context, cause error)
 	// Collected is called after expired rows have been deleted.
 	Collected func(ctx context.Context, box storage.Box, rows int)

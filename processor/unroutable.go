@@ -9,7 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/capbus/gocap/internal/rows"
+	"github.com/capbus/gocap/internal/engine"
 	"github.com/capbus/gocap/storage"
 )
 
@@ -18,14 +18,14 @@ import (
 const maxUnroutableWait = 5 * time.Minute
 
 // unroutable costs no attempt. The wait grows with the age of the row, and the
-// row fails for good only when a failed row would expire.
-func (d *Dispatcher) unroutable(ctx context.Context, r *rows.Row, err error) {
+// row fails permanently only when a failed row would expire.
+func (d *Dispatcher) unroutable(ctx context.Context, r *engine.Row, err error) {
 	if d.cfg.AllowUnroutable {
-		d.unsent.sent([]*rows.Row{r})
-		d.desk.Settle(r, storage.Outcome{ID: r.ID, Kind: storage.Succeed, After: d.cfg.KeepSent})
+		d.unsent.sent([]*engine.Row{r})
+		d.executor.Record(r, storage.Outcome{ID: r.ID, Kind: storage.Succeed, After: d.cfg.KeepSent})
 		return
 	}
-	d.nobody.Warn(ctx, "no queue takes the topic, message kept", r.Topic, slog.String("topic", r.Topic), slog.Any("err", err))
+	d.unroutableLog.Warn(ctx, "message is unroutable; kept in the outbox for retry", r.Topic, slog.String("topic", r.Topic), slog.Any("err", err))
 	if r.Age >= d.cfg.Policy.KeepFailed {
 		d.recordFailure(r, d.cfg.Policy.Final(r.Record, err.Error(), false), err)
 		return
@@ -35,12 +35,10 @@ func (d *Dispatcher) unroutable(ctx context.Context, r *rows.Row, err error) {
 	d.recordFailure(r, storage.Outcome{ID: r.ID, Kind: storage.Retry, After: wait, Error: err.Error()}, err)
 }
 
-// Untaken returns topics of which this process has messages that no queue takes,
-// in alphabetical order, at most 100.
+// Untaken returns up to 100 topics with unroutable messages, sorted.
 func (d *Dispatcher) Untaken() []string { return d.untaken.list(time.Now()) }
 
-// untaken remembers topics that no queue took when one of their messages was last
-// tried.
+// untaken remembers the topics whose last send was unroutable.
 type untaken struct {
 	some atomic.Bool // there are some: asked at every send
 
@@ -50,8 +48,8 @@ type untaken struct {
 
 const (
 	maxUntaken = 100
-	// untakenSlack is for the next try to come, which may have a queue in front of
-	// it; a message that was cancelled meanwhile has none.
+	// untakenSlack allows for a late retry before an entry expires. A deleted message is
+	// never retried.
 	untakenSlack = time.Minute
 )
 
@@ -71,7 +69,7 @@ func (u *untaken) add(topic string, until time.Time) {
 }
 
 // sent forgets the topics of rows that were taken.
-func (u *untaken) sent(taken []*rows.Row) {
+func (u *untaken) sent(taken []*engine.Row) {
 	if !u.some.Load() {
 		return
 	}

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/capbus/gocap/internal/rows"
+	"github.com/capbus/gocap/internal/engine"
 	"github.com/capbus/gocap/storage"
 )
 
@@ -46,7 +46,7 @@ func (d *Dispatcher) LastSent() time.Time {
 	return d.unsent.lastSent
 }
 
-func (u *unsent) sent(rs []*rows.Row) {
+func (u *unsent) sent(rs []*engine.Row) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	u.lastSent = time.Now()
@@ -56,7 +56,7 @@ func (u *unsent) sent(rs []*rows.Row) {
 	}
 }
 
-func (u *unsent) failed(r *rows.Row, o storage.Outcome, err error) {
+func (u *unsent) failed(r *engine.Row, o storage.Outcome, err error) {
 	err = fmt.Errorf("message %s of topic %s: %w", r.ID, r.Topic, err)
 	u.mu.Lock()
 	defer u.mu.Unlock()

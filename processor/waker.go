@@ -1,61 +1,60 @@
 package processor
 
 import (
+	"container/heap"
 	"context"
 	"log/slog"
 	"slices"
 	"sync"
 	"time"
 
+	"github.com/capbus/gocap/internal/engine"
 	"github.com/capbus/gocap/internal/quiet"
-	"github.com/capbus/gocap/internal/rows"
 	"github.com/capbus/gocap/storage"
 )
 
 const (
 	// Open transactions are probed so often at first, and less often with age.
 	probeFirst, probeLast = 500 * time.Microsecond, 40 * time.Millisecond
-	// After the end of a transaction its rows are looked for by id: at once,
-	// then after waits that double, for a second. A commit may show late: the
-	// end is told when it begins. A rollback never shows.
-	lookFirst, lookLast, lookFor = 500 * time.Microsecond, 40 * time.Millisecond, time.Second
-	// Where the end of a transaction does not show, for longer and less often.
+	// After a transaction ends, its rows are fetched by id with this backoff. The end is
+	// signalled when the commit begins, so the rows may appear later, or never.
+	fetchFirst, fetchLast, fetchFor = 500 * time.Microsecond, 40 * time.Millisecond, time.Second
+	// This slower backoff is for transactions whose end cannot be observed.
 	blindFirst, blindLast, blindFor = 5 * time.Millisecond, 50 * time.Millisecond, 10 * time.Second
 
-	// lookGap is the least time from one look to the next, so that under load one
+	// fetchGap is the least time from one poll to the next, so that under load one
 	// look finds several rows.
-	lookGap = 500 * time.Microsecond
+	fetchGap = 500 * time.Microsecond
 
-	maxWatched = 10000 // transactions, and rows looked for
+	maxWatched = 10000 // limits the watched transactions and pending fetches
 )
 
-// Waker learns that a transaction with messages has ended, and gives their rows
-// to the Dispatcher at once. It is a hint: what it misses, NeedRetry finds
-// within a PollInterval.
+// Waker passes a transaction's rows to the Dispatcher as soon as it commits. It is an
+// optimization: NeedRetry finds what it misses within a PollInterval.
 type Waker struct {
-	keeper *rows.Keeper
-	d      *Dispatcher
-	retry  *NeedRetry
-	log    *quiet.Logger
-	wake   chan struct{}
-	looked time.Time // when the last look began
+	renewer *engine.Renewer
+	d       *Dispatcher
+	retry   *NeedRetry
+	log     *quiet.Logger
+	wake    chan struct{}
+	polled  time.Time // when the last poll began
 
 	mu      sync.Mutex
 	open    openTxs
-	ripe    []*lookup
+	fetches []*lookup
 	probers int // goroutines in probeQueued
 	closed  bool
 }
 
-// NewWaker returns a Waker; its Run does the work.
-func NewWaker(keeper *rows.Keeper, d *Dispatcher, retry *NeedRetry, log *quiet.Logger) *Waker {
+// NewWaker returns a Waker that is idle until Run.
+func NewWaker(renewer *engine.Renewer, d *Dispatcher, retry *NeedRetry, log *quiet.Logger) *Waker {
 	return &Waker{
-		keeper: keeper, d: d, retry: retry, log: log, wake: make(chan struct{}, 1),
+		renewer: renewer, d: d, retry: retry, log: log, wake: make(chan struct{}, 1),
 		open: openTxs{byKey: map[txKey]*openTx{}},
 	}
 }
 
-// Watch tells what was written by wr. It does not block.
+// Watch registers rows written in an open transaction. It does not block.
 func (w *Waker) Watch(wr storage.Writer, x Written) {
 	switch wr := wr.(type) {
 	case storage.EndNotifier:
@@ -69,7 +68,7 @@ func (w *Waker) Watch(wr storage.Writer, x Written) {
 		}
 		w.watch(wr, x)
 	default:
-		w.ripen(x.lookup(), blindFirst, blindLast, blindFor)
+		w.scheduleFetch(x.lookup(), blindFirst, blindLast, blindFor)
 	}
 }
 
@@ -90,14 +89,14 @@ func (w *Waker) watch(p storage.EndProber, x Written) {
 	tx.rows.add(x)
 }
 
-// Committed tells what is committed. It does not block.
+// Committed registers rows that are committed. It does not block.
 func (w *Waker) Committed(x Written) {
-	w.ripen(x.lookup(), lookFirst, lookLast, lookFor)
+	w.scheduleFetch(x.lookup(), fetchFirst, fetchLast, fetchFor)
 }
 
-// ripen lets rows be looked for from now on. Of too many at once NeedRetry finds
-// those that are committed.
-func (w *Waker) ripen(l lookup, first, most, long time.Duration) {
+// scheduleFetch schedules fetching rows by id. Beyond the limit it leaves them to
+// NeedRetry.
+func (w *Waker) scheduleFetch(l lookup, first, most, long time.Duration) {
 	if len(l.keys) > 0 {
 		w.d.order.expect(l.keys, first, most, long)
 	}
@@ -109,13 +108,13 @@ func (w *Waker) ripen(l lookup, first, most, long time.Duration) {
 	if w.closed {
 		return
 	}
-	if len(w.ripe) >= maxWatched {
+	if len(w.fetches) >= maxWatched {
 		w.retry.Kick()
 		return
 	}
 	now := time.Now()
 	l.next, l.ends, l.wait, l.most = now, now.Add(long), first, most
-	w.ripe = append(w.ripe, &l)
+	w.fetches = append(w.fetches, &l)
 	signal(w.wake)
 }
 
@@ -125,7 +124,7 @@ func (w *Waker) Run(ctx context.Context) {
 	defer timer.Stop()
 	for {
 		w.probe()
-		w.look(ctx)
+		w.poll(ctx)
 		if wait, some := w.next(); some {
 			timer.Reset(wait)
 		} else {
@@ -136,7 +135,7 @@ func (w *Waker) Run(ctx context.Context) {
 		case <-w.wake:
 		case <-ctx.Done():
 			w.mu.Lock()
-			w.closed, w.open, w.ripe = true, openTxs{}, nil
+			w.closed, w.open, w.fetches = true, openTxs{}, nil
 			w.mu.Unlock()
 			return
 		}
@@ -180,7 +179,7 @@ func (w *Waker) probeQueued() {
 		}
 		w.mu.Unlock()
 		if ended {
-			w.ripen(tx.rows, lookFirst, lookLast, lookFor)
+			w.scheduleFetch(tx.rows, fetchFirst, fetchLast, fetchFor)
 		}
 	}
 }
@@ -202,7 +201,7 @@ func (w *Waker) nextToProbe() *openTx {
 	return tx
 }
 
-// next returns when to come again; false: not before something happens.
+// next returns the wait until the next probe or fetch, or false if there is none.
 func (w *Waker) next() (wait time.Duration, some bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -214,18 +213,18 @@ func (w *Waker) next() (wait time.Duration, some bool) {
 	if len(w.open.queue) > 0 {
 		wait = min(wait, probeFirst)
 	}
-	for _, l := range w.ripe {
-		wait = min(wait, max(l.next.Sub(now), w.looked.Add(lookGap).Sub(now)))
+	for _, l := range w.fetches {
+		wait = min(wait, max(l.next.Sub(now), w.polled.Add(fetchGap).Sub(now)))
 	}
-	return max(0, wait), len(w.open.order)+len(w.open.queue)+len(w.ripe) > 0
+	return max(0, wait), len(w.open.order)+len(w.open.queue)+len(w.fetches) > 0
 }
 
-// look reads the rows whose time has come.
-func (w *Waker) look(ctx context.Context) {
-	if time.Since(w.looked) < lookGap {
+// poll runs the fetches that are due.
+func (w *Waker) poll(ctx context.Context) {
+	if time.Since(w.polled) < fetchGap {
 		return // next comes back
 	}
-	t := w.keeper.Current()
+	t := w.renewer.Current()
 	if t == nil {
 		batch, _ := w.due(maxWatched)
 		w.again(batch, nil)
@@ -234,12 +233,12 @@ func (w *Waker) look(ctx context.Context) {
 	limit := min(w.d.free(), w.d.cfg.BatchSize)
 	batch, missed := w.due(limit)
 	if missed {
-		w.retry.Expect(0) // finds them, in their order, when there is room
+		w.retry.Expect(0) // finds them, in their order, when there is capacity
 	}
 	if len(batch) == 0 {
 		return
 	}
-	w.looked = time.Now()
+	w.polled = time.Now()
 	seen, err := w.admit(ctx, t, batch)
 	if err != nil {
 		if ctx.Err() == nil {
@@ -251,13 +250,13 @@ func (w *Waker) look(ctx context.Context) {
 }
 
 // due takes the lookups whose time has come off the list, up to a limit of
-// rows. Without room they are dropped; it reports whether there were some.
+// rows. Without capacity they are dropped; it reports whether there were some.
 func (w *Waker) due(limit int) (batch []*lookup, missed bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	now, n := time.Now(), 0
-	rest := w.ripe[:0:0]
-	for _, l := range w.ripe {
+	rest := w.fetches[:0:0]
+	for _, l := range w.fetches {
 		if l.next.After(now) {
 			rest = append(rest, l)
 			continue
@@ -276,14 +275,13 @@ func (w *Waker) due(limit int) (batch []*lookup, missed bool) {
 		batch = append(batch, l)
 		n += len(l.ids)
 	}
-	w.ripe = rest
+	w.fetches = rest
 	return batch, missed
 }
 
-// admit gives the rows that are there to the Dispatcher. Rows written under a
-// former number of this process are taken over. One that has failed meanwhile
-// is not for us: it is tried again when it is due.
-func (w *Waker) admit(ctx context.Context, t *rows.Tenure, batch []*lookup) (map[storage.ID]bool, error) {
+// admit passes committed rows to the Dispatcher, taking over those written under an
+// earlier lease. Rows that have failed meanwhile wait for their retry.
+func (w *Waker) admit(ctx context.Context, t *engine.Lease, batch []*lookup) (map[storage.ID]bool, error) {
 	var own, former []storage.ID
 	for _, l := range batch {
 		if l.owner == t.Number() {
@@ -292,10 +290,10 @@ func (w *Waker) admit(ctx context.Context, t *rows.Tenure, batch []*lookup) (map
 			former = append(former, l.ids...)
 		}
 	}
-	ctx, cancel := lookContext(ctx, t)
+	ctx, cancel := pollContext(ctx, t)
 	defer cancel()
-	look := w.d.desk.Hand.Begin()
-	defer look.End()
+	poll := w.d.executor.InFlight.Begin()
+	defer poll.End()
 	var recs []*storage.Record
 	if len(own) > 0 {
 		found, _, err := t.Due(ctx, storage.Query{IDs: own})
@@ -315,7 +313,7 @@ func (w *Waker) admit(ctx context.Context, t *rows.Tenure, batch []*lookup) (map
 	var admitted []*storage.Record
 	for _, rec := range recs {
 		seen[rec.ID] = true
-		if rec.Status != storage.Failed && w.d.wants(rec) && look.Take(rec.ID) {
+		if rec.Status != storage.Failed && w.d.wants(rec) && poll.Take(rec.ID) {
 			admitted = append(admitted, rec)
 		}
 	}
@@ -340,6 +338,170 @@ func (w *Waker) again(batch []*lookup, seen map[storage.ID]bool) {
 			continue
 		}
 		l.next, l.wait = now.Add(l.wait), min(2*l.wait, l.most)
-		w.ripe = append(w.ripe, l)
+		w.fetches = append(w.fetches, l)
 	}
+}
+
+const (
+	maxTxIDs = 1000 // ids remembered per transaction
+	sampled  = 16   // ids kept of a larger transaction
+)
+
+// Written is what one Publish wrote into a transaction.
+type Written struct {
+	Owner int64        // the owner ID of the rows
+	IDs   []storage.ID // of rows without a key
+	Keys  []string     // of the others
+}
+
+func (x Written) lookup() lookup { return lookup{owner: x.Owner, ids: x.IDs, keys: x.Keys} }
+
+// lookup holds rows of one owner ID that may have been committed.
+type lookup struct {
+	owner      int64
+	ids        []storage.ID
+	keys       []string
+	more       bool // ids are a sample: when one shows, the table is scanned
+	next, ends time.Time
+	wait, most time.Duration
+}
+
+// add remembers what else was written; of too many ids, a sample with the latest
+// in it: what was published first may have been rolled back to a savepoint. Keys
+// beyond the first ones are found by the scan of all keys.
+func (l *lookup) add(x Written) {
+	if capacity := maxTxIDs - len(l.keys); capacity > 0 {
+		l.keys = append(l.keys, x.Keys[:min(capacity, len(x.Keys))]...)
+	}
+	ids := x.IDs
+	switch {
+	case len(ids) == 0:
+	case l.more:
+		l.ids[len(l.ids)-1] = ids[len(ids)-1]
+	case len(l.ids)+len(ids) <= maxTxIDs:
+		l.ids = append(l.ids, ids...)
+	default:
+		l.ids = slices.Concat(l.ids, ids)
+		l.sample(sampled)
+	}
+}
+
+// sample keeps at most that many of the ids, from the first to the last. A scan
+// at the end of the transaction would not do: its end may show before its rows.
+func (l *lookup) sample(most int) {
+	n := min(most, sampled)
+	if n >= len(l.ids) {
+		return
+	}
+	ids := make([]storage.ID, n)
+	for i := range ids {
+		ids[n-1-i] = l.ids[len(l.ids)-1-i*(len(l.ids)-1)/max(1, n-1)]
+	}
+	l.ids, l.more = ids, true
+}
+
+// notifiedTx is a transaction that announces its end.
+type notifiedTx struct {
+	mu   sync.Mutex
+	rows lookup
+	over bool
+}
+
+// notifiedKey locates a notifiedTx in the transaction's values.
+type notifiedKey struct {
+	w     *Waker
+	owner int64
+}
+
+// listen registers one callback per transaction. The state lives in the transaction,
+// because one with a lost connection may never call back.
+func (w *Waker) listen(n storage.EndNotifier, x Written) {
+	v, known := n.TxValues().LoadOrStore(notifiedKey{w, x.Owner}, &notifiedTx{rows: lookup{owner: x.Owner}})
+	h, _ := v.(*notifiedTx)
+	h.mu.Lock()
+	over := h.over
+	if !over {
+		h.rows.add(x)
+	}
+	h.mu.Unlock()
+	switch {
+	case over: // it ended during this publish
+		n.OnEnd(func(committed bool) {
+			if committed {
+				w.Committed(x)
+			}
+		})
+	case !known:
+		n.OnEnd(func(committed bool) { w.txEnded(h, committed) })
+	}
+}
+
+func (w *Waker) txEnded(h *notifiedTx, committed bool) {
+	h.mu.Lock()
+	rows := h.rows
+	h.rows, h.over = lookup{}, true
+	h.mu.Unlock()
+	if committed {
+		w.scheduleFetch(rows, fetchFirst, fetchLast, fetchFor)
+	}
+}
+
+// openTx is a transaction that has not ended, as far as we know.
+type openTx struct {
+	prober storage.EndProber
+	key    txKey
+	rows   lookup
+	since  time.Time
+	next   time.Time // when to probe
+}
+
+// txKey identifies a transaction and the owner ID of its rows.
+type txKey struct {
+	tx    any
+	owner int64
+}
+
+// wait returns the time until the next probe. It grows with the transaction's age, so
+// that thousands of them stay cheap.
+func (tx *openTx) wait(now time.Time) time.Duration {
+	return min(max(now.Sub(tx.since)/50, probeFirst), probeLast)
+}
+
+// openTxs are the transactions to probe, the next one first. Those that are
+// being probed are only in byKey.
+type openTxs struct {
+	byKey map[txKey]*openTx
+	order txHeap
+	queue []*openTx // due, and waiting for a goroutine to probe them
+	moved time.Time // when the queue last advanced
+}
+
+func (o *openTxs) add(tx *openTx) {
+	o.byKey[tx.key] = tx
+	heap.Push(&o.order, tx)
+}
+
+// due takes those off whose time has come.
+func (o *openTxs) due(now time.Time) []*openTx {
+	var txs []*openTx
+	for len(o.order) > 0 && !o.order[0].next.After(now) {
+		txs = append(txs, heap.Pop(&o.order).(*openTx))
+	}
+	return txs
+}
+
+type txHeap []*openTx
+
+func (h txHeap) Len() int           { return len(h) }
+func (h txHeap) Less(i, j int) bool { return h[i].next.Before(h[j].next) }
+func (h txHeap) Swap(i, j int)      { h[i], h[j] = h[j], h[i] }
+func (h *txHeap) Push(x any)        { *h = append(*h, x.(*openTx)) }
+
+func (h *txHeap) Pop() any {
+	old := *h
+	n := len(old) - 1
+	tx := old[n]
+	old[n] = nil
+	*h = old[:n]
+	return tx
 }

@@ -61,7 +61,7 @@ func prompt(t *testing.T, adjust func(*processor.DispatcherConfig)) *sender {
 	return s
 }
 
-func (s *sender) number() int64 { return s.keeper.Current().Number() }
+func (s *sender) number() int64 { return s.renewer.Current().Number() }
 
 // looksByID counts the looks for rows by their id, since the last call.
 func (s *sender) looksByID() int {

@@ -7,6 +7,8 @@ import (
 	"reflect"
 	"slices"
 	"strings"
+
+	"github.com/capbus/gocap/internal/consumer"
 )
 
 // On is a handler as a field of a struct, with a tag that says what it handles;
@@ -34,13 +36,11 @@ type Class struct{}
 //		Priced  subscribe.On[ProductPriced]  `cap:"price.*,timeout=5s"`
 //	}
 //
-// They are the same as those of To: Deleted handles the topic product.deleted.
-// The constructor of the struct assigns the fields; Tagged reads them once.
+// Here Deleted handles the topic product.deleted. Tagged reads the fields once.
 //
-// A tag is a topic, then options with commas between. That of the embedded Class
-// is put before each topic, with a dot (it may be empty); its options are those of
-// all handlers, and an option of a field goes before. opts are as options of the
-// Class: they are for what a tag cannot say, such as With.
+// A tag is a topic followed by comma-separated options. The topic of the embedded
+// Class, if any, prefixes every topic. Its options and opts apply to all handlers
+// unless a field overrides them.
 //
 //	group=g           Group
 //	name=n            Name (not in a Class)
@@ -155,7 +155,7 @@ func (s *tagged) class(f reflect.StructField) {
 	case err != nil:
 		s.fail(f.Name, err)
 	case strings.HasSuffix(prefix, "."):
-		s.fail(f.Name, fmt.Errorf("tag %q: the prefix ends with a dot; the one before the topic of a field comes by itself", tag))
+		s.fail(f.Name, fmt.Errorf("tag %q: the prefix ends with a dot; the separator is added automatically", tag))
 	}
 	s.prefix, s.opts = prefix, append(s.opts[:len(s.opts):len(s.opts)], opts...)
 }
@@ -190,14 +190,14 @@ func (s *tagged) field(f reflect.StructField, v reflect.Value) {
 	case topic == "":
 		err = fmt.Errorf("tag %q has no topic", tag)
 	case s.prefix != "" && strings.HasPrefix(topic, "."):
-		err = fmt.Errorf("tag %q: the topic begins with a dot; the one behind the prefix of the Class comes by itself", tag)
+		err = fmt.Errorf("tag %q: the topic begins with a dot; the separator is added automatically", tag)
 	}
 	if err != nil {
 		s.fail(f.Name, err)
 		return
 	}
-	a := v.FieldByIndex(f.Index).Interface().(attribute) //nolint:forcetypeassert // handler says so
-	sub := a.subscription(join(s.prefix, topic), append(s.opts[:len(s.opts):len(s.opts)], opts...))
+	a := v.FieldByIndex(f.Index).Interface().(attribute)
+	sub := a.subscription(consumer.WithPrefix(s.prefix, topic), append(s.opts[:len(s.opts):len(s.opts)], opts...))
 	sub.where = s.where(f.Name)
 	s.subs = append(s.subs, sub)
 }

@@ -10,29 +10,26 @@ import (
 	"github.com/capbus/gocap/transport"
 )
 
-// BrokerRetry makes the group one without an inbox: a message is handled as the
-// broker delivers it, acked when the handler has returned nil, and tried again by
-// the broker after ttl, for this group alone, until n attempts have failed. Then
-// the broker keeps it apart (RabbitMQ: in <queue>.dlq), and
-// Options.FailedThresholdCallback is told, unless the process dies in between.
-// 0 means 3 attempts, and a minute. It suits services whose work may be done
-// twice, and which want no tables for it.
+// BrokerRetry makes the group work without an inbox. A message is acknowledged when
+// its handler succeeds. After a failure the broker redelivers it to this group after
+// ttl, for n attempts in all. It is then parked (RabbitMQ: in <queue>.dlq), and
+// Options.FailedThresholdCallback is called unless the process crashes first. Zero
+// means 3 attempts and one minute. Duplicates are not detected, so the handler must be
+// idempotent.
 //
-// All subscriptions of a group have it, with the same values, or none; their
-// topics must not overlap, since a message has one handler; and the transport
-// must be able to (Traits.BrokerRetry). Else the bus does not start. Ordered and
-// the settings of retries cannot be had with it.
+// Start fails unless all subscriptions of the group have the same BrokerRetry, their
+// topics do not overlap, and the transport supports it (Traits.BrokerRetry). It
+// excludes Ordered and the other retry options.
 //
-// What differs for a handler: a message that was handled comes again when its
-// ack is lost. There is no inbox transaction: cap.TxFromContext is an error, and
-// cap.Publish needs a transaction of the handler's own or cap.NoTx. Reject sets
-// the message apart at once. RetryAfter is a failed attempt; its wait is the ttl.
-// Snooze counts no attempt, as elsewhere, but the message keeps its place among
-// the few that the broker delivers at once, for the ttl at most, and for ten minutes.
-// A delivery that matches no subscription is a failed attempt. The broker bounds how
-// long a handler may take (RabbitMQ: consumer_timeout, 30 minutes, of which up to six
-// may have been spent waiting for a worker): one that takes longer is cut off, together
-// with all others of its group in the process, and they run again.
+// There is no inbox transaction: cap.TxFromContext fails, and cap.Publish needs the
+// handler's own transaction or cap.NoTx. Reject parks the message at once. RetryAfter
+// is a failed attempt that waits for ttl. Snooze costs no attempt, but occupies a
+// prefetch slot, for at most ttl or ten minutes. A delivery that matches no
+// subscription is a failed attempt.
+//
+// The broker limits a handler's duration (RabbitMQ: consumer_timeout, 30 minutes, of
+// which up to six may pass in waiting for a worker). Exceeding it interrupts all
+// handlers of the group in this process, and they run again.
 func BrokerRetry(n int, ttl time.Duration) Option {
 	return func(s *Subscription) {
 		s.check(n >= 0, fmt.Sprintf("BrokerRetry: %d attempts are negative", n))
@@ -41,21 +38,20 @@ func BrokerRetry(n int, ttl time.Duration) Option {
 	}
 }
 
-// checkRetry returns what BrokerRetry cannot be had with.
+// checkRetry reports options that conflict with BrokerRetry.
 func (s *Subscription) checkRetry() error {
 	switch {
 	case s.retry == nil:
 		return nil
 	case s.ordered:
-		return errors.New("Ordered and BrokerRetry: a message that the broker tries again has lost its place")
+		return errors.New("Ordered and BrokerRetry: retries through the broker do not keep the order")
 	case s.retryCount > 0 || s.retryInterval > 0 || s.backoff != nil:
 		return errors.New("BrokerRetry says how often and when a message is tried again; leave out FailedRetryCount, FailedRetryInterval and RetryBackoff")
 	}
 	return nil
 }
 
-// checkRetries returns what keeps subscriptions from being one group, of those
-// that have BrokerRetry.
+// checkRetries reports BrokerRetry conflicts between subscriptions of a group.
 func checkRetries(subs []Subscription) error {
 	var errs []error
 	for i, s := range subs {

@@ -12,7 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/capbus/gocap/internal/rows"
+	"github.com/capbus/gocap/internal/engine"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/memstore"
 	"github.com/capbus/gocap/subscribe"
@@ -277,7 +277,7 @@ func TestOverlappingTopicsAreFound(t *testing.T) {
 		topics, last = append(topics, next...), next
 	}
 	h := func(context.Context, string) error { return nil }
-	keeper := rows.NewKeeper(memstore.New(memstore.Config{}), storage.Instance{Lease: time.Second}, slog.New(slog.DiscardHandler))
+	renewer := engine.NewRenewer(memstore.New(memstore.Config{}), storage.Instance{Lease: time.Second}, slog.New(slog.DiscardHandler))
 	for range 500 {
 		p, q := pattern(), pattern()
 		want := false
@@ -285,7 +285,7 @@ func TestOverlappingTopicsAreFound(t *testing.T) {
 			want = want || transport.Match(p, topic) && transport.Match(q, topic)
 		}
 		_, err := subscribe.NewConsumer(subscribe.ConsumerConfig{
-			Transport: newRetryBroker(), Keeper: keeper, Codec: transport.JSON, Version: "v1", DefaultGroup: "g",
+			Transport: newRetryBroker(), Keeper: renewer, Codec: transport.JSON, Version: "v1", DefaultGroup: "g",
 			Subscriptions: []subscribe.Subscription{subscribe.To(p, h, quick()), subscribe.To(q, h, quick(), subscribe.Name("other"))},
 		})
 		if got := err != nil && strings.Contains(err.Error(), "overlap"); got != want {

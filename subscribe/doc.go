@@ -1,7 +1,5 @@
-// Package subscribe is the receiving side: subscriptions, their registry, and
-// the consumer that stores what arrives in the inbox and runs the handlers.
+// Package subscribe defines subscriptions, their options and middleware.
 //
-// Applications make subscriptions with cap.Subscribe, [To] or [Tagged], those
-// that answer with [Reply], and say how a failed message goes on with [Reject],
-// [RetryAfter] and [Snooze], or for kinds of errors with [OnError].
+// Create a subscription with cap.Subscribe, [To], [Tagged] or [Reply]. A handler's
+// error is retried; [Reject], [RetryAfter], [Snooze] and [OnError] change how.
 package subscribe

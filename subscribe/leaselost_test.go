@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/capbus/gocap/internal/rows"
+	"github.com/capbus/gocap/internal/engine"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/subscribe"
 )
@@ -71,7 +71,7 @@ func TestALostLeaseIsNoAttempt(t *testing.T) {
 				}))
 				r.send("t", "1", `"m"`)
 				elapse(20 * time.Second) // the lease is 15 s
-				if rec := r.record(); rec.Final || rec.Retries != 0 || len(r.callbacks()) > 0 || !errors.Is(cause, rows.ErrLeaseLost) {
+				if rec := r.record(); rec.Final || rec.Retries != 0 || len(r.callbacks()) > 0 || !errors.Is(cause, engine.ErrLeaseLost) {
 					t.Errorf("row: final %t, %d attempts; %d callbacks; cause %v", rec.Final, rec.Retries, len(r.callbacks()), cause)
 				}
 				muted.Store(false)

@@ -11,10 +11,9 @@ import (
 
 var errNotReturned = errors.New("the handler did not return: it panicked, or ended its goroutine")
 
-// Logging is middleware that writes a line for each run, at a level: topic,
-// group, subscriber, message id, attempt, how long it took, and its error. Failed
-// attempts are in the bus's log without it, those of one subscription at most
-// once in a while. A nil log means slog.Default().
+// Logging is middleware that logs every attempt at the given level, with its topic,
+// group, subscriber, message id, number, duration and error. Without it the bus logs
+// only failures, rate limited. A nil log means slog.Default().
 func Logging(log *slog.Logger, level slog.Level) Middleware {
 	if log == nil {
 		log = slog.Default()

@@ -11,9 +11,9 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/internal/backoff"
+	"github.com/capbus/gocap/internal/engine"
 	"github.com/capbus/gocap/internal/leaktest"
 	"github.com/capbus/gocap/internal/quiet"
-	"github.com/capbus/gocap/internal/rows"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/memstore"
 	"github.com/capbus/gocap/subscribe"
@@ -30,7 +30,7 @@ type rig struct {
 	cfg      subscribe.ConsumerConfig
 	store    *memstore.Store
 	queue    *memqueue.Queue
-	keeper   *rows.Keeper
+	renewer  *engine.Renewer
 	consumer *subscribe.Consumer
 
 	mu     sync.Mutex
@@ -63,7 +63,7 @@ func newRig(t *testing.T, with shared, change func(*subscribe.ConsumerConfig), s
 		Storage: r.store, Transport: r.queue, Codec: transport.JSON, Subscriptions: subs,
 		Log:     &quiet.Logger{Log: slog.New(slog.DiscardHandler)},
 		Version: "v1", DefaultGroup: "test",
-		Policy:   rows.Policy{Count: 50, Interval: time.Minute, Immediate: 2, KeepFailed: 24 * time.Hour, OweCallback: true},
+		Policy:   engine.Policy{Count: 50, Interval: time.Minute, Immediate: 2, KeepFailed: 24 * time.Hour, OweCallback: true},
 		Callback: r.callback,
 		KeepDone: 24 * time.Hour, Receivers: 1, Concurrency: 4, BatchSize: 100,
 		UnhandledAfter: time.Hour, AdoptInterval: 5 * time.Second, MaxBytes: 8 << 20,
@@ -71,8 +71,8 @@ func newRig(t *testing.T, with shared, change func(*subscribe.ConsumerConfig), s
 	if change != nil {
 		change(&r.cfg)
 	}
-	r.keeper = rows.NewKeeper(r.cfg.Storage, storage.Instance{Box: storage.Inbox, Version: r.cfg.Version, Lease: 15 * time.Second}, r.cfg.Log.Log)
-	r.cfg.Keeper = r.keeper
+	r.renewer = engine.NewRenewer(r.cfg.Storage, storage.Instance{Box: storage.Inbox, Version: r.cfg.Version, Lease: 15 * time.Second}, r.cfg.Log.Log)
+	r.cfg.Keeper = r.renewer
 	c, err := subscribe.NewConsumer(r.cfg)
 	if err != nil {
 		t.Fatal(err)
@@ -118,23 +118,23 @@ func (r *rig) startUntil() (stop func()) {
 			}
 		}
 	}
-	if err := r.keeper.Join(r.t.Context()); err != nil {
+	if err := r.renewer.Join(r.t.Context()); err != nil {
 		r.t.Fatal(err)
 	}
 	take, endTake := context.WithCancel(context.Background())
 	work, endWork := context.WithCancelCause(context.Background())
 	keep, endKeep := context.WithCancel(context.Background())
 	var loops, keeping sync.WaitGroup
-	keeping.Go(func() { r.keeper.Run(keep) })
+	keeping.Go(func() { r.renewer.Run(keep) })
 	loops.Go(func() { r.consumer.Run(take, take, work, keep) })
-	loops.Go(func() { r.look(take) })
+	loops.Go(func() { r.poll(take) })
 	return func() {
 		endTake()
 		endWork(errStopping)
 		loops.Wait()
 		endKeep()
 		keeping.Wait()
-		if err := r.keeper.Leave(context.Background()); err != nil {
+		if err := r.renewer.Leave(context.Background()); err != nil {
 			r.t.Error(err)
 		}
 	}
@@ -143,9 +143,9 @@ func (r *rig) startUntil() (stop func()) {
 var errStopping = errors.New("stopping")
 
 // look finds due rows every 100 ms.
-func (r *rig) look(ctx context.Context) {
+func (r *rig) poll(ctx context.Context) {
 	for backoff.Sleep(ctx, 100*time.Millisecond) {
-		t, err := r.keeper.Wait(ctx)
+		t, err := r.renewer.Wait(ctx)
 		if err != nil {
 			return
 		}
@@ -157,14 +157,14 @@ func (r *rig) look(ctx context.Context) {
 			if len(lanes) == 0 {
 				continue
 			}
-			look := r.consumer.Hand().Begin()
+			poll := r.consumer.Hand().Begin()
 			recs, err := find(storage.Query{Lanes: lanes})
 			if err != nil && ctx.Err() == nil && !errors.Is(err, storage.ErrLost) {
 				r.t.Errorf("due rows: %v", err)
 			}
-			recs = slices.DeleteFunc(recs, func(rec *storage.Record) bool { return !look.Take(rec.ID) })
+			recs = slices.DeleteFunc(recs, func(rec *storage.Record) bool { return !poll.Take(rec.ID) })
 			r.consumer.Admit(t, recs) //nolint:contextcheck // what it starts outlives the look
-			look.End()
+			poll.End()
 		}
 	}
 }

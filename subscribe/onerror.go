@@ -7,14 +7,11 @@ import (
 	"github.com/capbus/gocap/transport"
 )
 
-// OnError is middleware that lets f say what becomes of an error of the handler,
-// or of middleware inside of it: a policy by kinds of error. f returns Reject,
-// RetryAfter or Snooze, another error, which is then that of the attempt, or nil:
-// then the message is handled, and what the handler has written in the inbox
-// transaction is committed.
+// OnError is middleware that maps handler errors. f may return Reject, RetryAfter,
+// Snooze or another error. If it returns nil, the message succeeds and the handler's
+// writes in the inbox transaction are committed.
 //
-// f is not asked about a panic, nor about a run that a stop or a lost lease has
-// cut: that is no answer.
+// f is not called for a panic, or for an attempt interrupted by Stop or a lost lease.
 func OnError(f func(ctx context.Context, err error) error) Middleware {
 	if f == nil {
 		return nil // With and Validate report it

@@ -22,9 +22,8 @@ type Registry struct {
 // no other.
 var Default = &Registry{}
 
-// Add adds subscriptions, all or none. Errors: ErrRegistryInUse; every problem
-// of a subscription; a subscription whose group and name (by default its topic)
-// are there already, with both places.
+// Add adds all of the subscriptions or none. It fails with ErrRegistryInUse, for an
+// invalid subscription, and for a duplicate group and name (by default the topic).
 func (r *Registry) Add(subs ...Subscription) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -43,8 +42,8 @@ func (r *Registry) Add(subs ...Subscription) error {
 	return nil
 }
 
-// Use returns the subscriptions and keeps everybody else from the registry until
-// release is called. The bus calls it at Start. Error: ErrRegistryInUse.
+// Use returns the subscriptions and locks the registry until release is called. The
+// bus calls it at Start. It returns ErrRegistryInUse if the registry is locked.
 func (r *Registry) Use() (subs []Subscription, release func(), err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -128,7 +128,7 @@ func TestAReplacedContextIsFoundBeforeTheWork(t *testing.T) {
 				})))
 		r.send("t", "1", `""`)
 		elapse(time.Minute)
-		if rec := r.record(); runs != 0 || !rec.Final || !strings.Contains(rec.LastError, "another context") {
+		if rec := r.record(); runs != 0 || !rec.Final || !strings.Contains(rec.LastError, "replaced the handler's context") {
 			t.Errorf("%d runs, %q", runs, rec.LastError)
 		}
 	})

@@ -152,7 +152,7 @@ func TestAnIntervalThatIsNeverWaitedIsTold(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if told := strings.Contains(log.String(), "is never waited"); told != c.told {
+		if told := strings.Contains(log.String(), "never applies"); told != c.told {
 			t.Errorf("%s: told: %t, want %t: %s", name, told, c.told, &log)
 		}
 	}

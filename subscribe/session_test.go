@@ -23,7 +23,7 @@ type bySteps struct {
 // startBySteps runs a consumer whose stop the test makes.
 func (r *rig) startBySteps() *bySteps {
 	r.t.Helper()
-	if err := r.keeper.Join(r.t.Context()); err != nil {
+	if err := r.renewer.Join(r.t.Context()); err != nil {
 		r.t.Fatal(err)
 	}
 	take, endTake := context.WithCancel(context.Background())
@@ -39,7 +39,7 @@ func (r *rig) startBySteps() *bySteps {
 		endWork()
 		endLast()
 		<-b.done
-		if err := r.keeper.Leave(context.Background()); err != nil {
+		if err := r.renewer.Leave(context.Background()); err != nil {
 			r.t.Error(err)
 		}
 	})

@@ -137,7 +137,7 @@ func RetryBackoff(f func(attempt int) time.Duration) Option {
 
 // Ordered handles messages with the same key (cap.WithKey) one after another, in
 // their order, and messages with different keys in parallel. While a message fails,
-// later messages with its key wait, until it has succeeded or failed for good.
+// later messages with its key wait, until it has succeeded or failed permanently.
 // Messages without a key have no order.
 //
 // The whole group then has one receiver at a time in all instances together, and the

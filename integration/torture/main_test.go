@@ -25,7 +25,7 @@ func TestMain(m *testing.M) {
 	if settings := os.Getenv(childEnv); settings != "" {
 		if err := instance(settings); err != nil {
 			fmt.Fprintln(os.Stderr, "instance:", err)
-			if strings.Contains(err.Error(), "were in work when the time was up") {
+			if strings.Contains(err.Error(), "were in flight at the stop deadline") {
 				os.Exit(cutShort)
 			}
 			os.Exit(1)

@@ -74,7 +74,7 @@ func guarantees() []guarantee {
 		title:   "Takeover in time",
 		promise: "The rows of a killed instance are taken over within `FallbackWindow` (15 s) and 2 s; those of a stopped one at once; those of a living one never, however long its handlers run.",
 		never:   "the backlog is more than the others can take in that time: it is taken in portions, as room becomes free",
-		bus:     []string{"processor.TestRowsOfADeadInstanceAreTakenOverInTime", "integration.TestC048LongHandler", "integration.TestC019ClockStepsBack", "cap.TestASendThatNeverReturnsLeavesTheRowsToOthers", "internal/rows.TestFiveDeathsAreTheEnd"},
+		bus:     []string{"processor.TestRowsOfADeadInstanceAreTakenOverInTime", "integration.TestC048LongHandler", "integration.TestC019ClockStepsBack", "cap.TestASendThatNeverReturnsLeavesTheRowsToOthers", "internal/engine.TestFiveDeathsAreTheEnd"},
 		storage: with(stored("takeover/dead", "takeover/living", "takeover/shared"),
 			shown("integration.TestKilledAtRandomMoments", "integration.TestC020TwoProcesses"),
 			shown("integration.TestSwarm/postgres", "integration.TestMessageThatKillsItsProcess"),
@@ -96,7 +96,7 @@ func moreGuarantees() []guarantee {
 		title:   "Counted attempts",
 		promise: "Only answers of a handler or of a broker count: a shutdown, a lost connection, a lost lease, a broker or database that is away cost no attempt. A message that kills its process ends after five deaths of its own.",
 		never:   "a transport returns an error of which it does not know what it means: that is an attempt",
-		bus:     []string{"processor.TestOutcomesOfASend", "processor.TestBrokerAwayCostsNoAttempt", "subscribe.TestAShutdownIsNoAttempt", "subscribe.TestALostLeaseIsNoAttempt", "processor.TestALostLeaseIsNoAttempt", "integration.TestC044RestartsAreNoFailures", "internal/rows.TestAStopChargesNothingThoughAHandlerDoesNotReturn"},
+		bus:     []string{"processor.TestOutcomesOfASend", "processor.TestBrokerAwayCostsNoAttempt", "subscribe.TestAShutdownIsNoAttempt", "subscribe.TestALostLeaseIsNoAttempt", "processor.TestALostLeaseIsNoAttempt", "integration.TestC044RestartsAreNoFailures", "internal/engine.TestAStopChargesNothingThoughAHandlerDoesNotReturn"},
 		storage: with(stored("settle/retry", "settle/twice", "claim/release", "takeover/left"),
 			shown("integration.TestStoppedUnderLoad/sqlite"), shown("integration.TestStoppedUnderLoad/postgres"), shown("integration.TestStoppedUnderLoad/mariadb")),
 		carrier: [4]proof{
@@ -150,7 +150,7 @@ func moreGuarantees() []guarantee {
 		title:   "Bounded memory and logs",
 		promise: "Whatever is away, slow, large or hostile, work in memory is bounded by numbers and by bytes, receiving pauses when handlers are slow, and errors are logged seldom.",
 		never:   "one message alone is as large as it may be (`MaxBodySize`, the broker's own limit), and is in memory a few times while it is handled",
-		bus:     []string{"subscribe.TestBytesInHandAreBounded", "subscribe.TestOneMessageOfManySubscriptionsIsStored", "subscribe.TestReceivingPausesWhileTheWorkersAreFull", "processor.TestLargeBodiesAreBounded", "processor.TestErrorsArePaced", "internal/rows.TestErrorsOfTheDatabaseAreLoggedSeldom", "integration.TestC178LargeBodies", "integration.TestHostileMessages/memqueue"},
+		bus:     []string{"subscribe.TestBytesInHandAreBounded", "subscribe.TestOneMessageOfManySubscriptionsIsStored", "subscribe.TestReceivingPausesWhileTheWorkersAreFull", "processor.TestLargeBodiesAreBounded", "processor.TestErrorsArePaced", "internal/engine.TestErrorsOfTheDatabaseAreLoggedSeldom", "integration.TestC178LargeBodies", "integration.TestHostileMessages/memqueue"},
 		storage: with(stored("limits/bytes", "limits/takeover-bytes"),
 			shown(), shown("storage/postgres.TestHistoryCostsALookNothing"), shown("storage/mysql.TestLargeBodies"), shown("storage/memstore.TestMemoryGoesBackAfterPurge")),
 		carrier: with(carried("the window bounds what is unanswered", "deliver blocks while the workers are full"),
@@ -190,7 +190,7 @@ func moreGuarantees() []guarantee {
 		title:   "One callback for a failure",
 		promise: "`FailedThresholdCallback` is called after the final state is stored: exactly once, or again if the process dies while it runs.",
 		never:   "the group has no inbox and the process dies between parking and callback; or the lease is lost while it runs, and another instance has taken the message over",
-		bus:     []string{"cap.TestExactlyOneCallbackForEachFailure", "cap.TestCallbacksThatAreOwedOutliveAStop", "cap.TestAnOutageOfTheDatabaseRepeatsNoCallback", "subscribe.TestSlowCallbacksOfWhatNobodyServesAreAllMade", "internal/rows.TestCallbackThatKillsItsProcess", "internal/rows.TestCallbackThatAStopCutsIsStillOwed", "integration.TestC033OneCallback"},
+		bus:     []string{"cap.TestExactlyOneCallbackForEachFailure", "cap.TestCallbacksThatAreOwedOutliveAStop", "cap.TestAnOutageOfTheDatabaseRepeatsNoCallback", "subscribe.TestSlowCallbacksOfWhatNobodyServesAreAllMade", "internal/engine.TestCallbackThatKillsItsProcess", "internal/engine.TestCallbackThatAStopCutsIsStillOwed", "integration.TestC033OneCallback"},
 		storage: stored("settle/fail-callback", "takeover/callback-owed", "purge/callback-owed"),
 	}}
 }

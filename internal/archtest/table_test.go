@@ -44,7 +44,7 @@ const (
 const leaktest = "internal/leaktest"
 
 // table is the dependency rule. A row that names "internal/*" does not get
-// internal/rows with it: a package belongs to the most exact row.
+// internal/engine with it: a package belongs to the most exact row.
 func table() []row {
 	return []row{
 		// Contracts. They do not know each other, nor anything else.
@@ -57,7 +57,7 @@ func table() []row {
 		{pkg: leaktest, mods: []string{modGoleak}},
 		{pkg: "internal/pgpool", ours: []string{"internal/*"}, mods: []string{modPgx}},
 		{pkg: "internal/mysqlpool", ours: []string{"internal/*"}, mods: []string{modMySQL}},
-		{pkg: "internal/rows", ours: []string{"storage", "internal/*"}, testOurs: []string{"storage/memstore"}},
+		{pkg: "internal/engine", ours: []string{"storage", "internal/*"}, testOurs: []string{"storage/memstore"}},
 
 		// Engines. They do not know each other. Their tests run on the memory
 		// adapters, which import no module of others.
@@ -185,13 +185,13 @@ func table() []row {
 func engine(pkg string) row {
 	return row{
 		pkg:      pkg,
-		ours:     []string{"transport", "storage", "internal/*", "internal/rows"},
+		ours:     []string{"transport", "storage", "internal/*", "internal/engine"},
 		testOurs: []string{"storage/memstore", "transport/memqueue"},
 	}
 }
 
 func library() []string {
-	return []string{"transport", "storage", "subscribe", "processor", "internal/*", "internal/rows"}
+	return []string{"transport", "storage", "subscribe", "processor", "internal/*", "internal/engine"}
 }
 
 // bare lists the rows whose packages, tests included, reach no module of others
@@ -199,7 +199,7 @@ func library() []string {
 // gets that adapter's client library and no other.
 func bare() []string {
 	return []string{
-		"transport", "storage", "subscribe", "processor", "operator", ".", "internal/*", "internal/rows",
+		"transport", "storage", "subscribe", "processor", "operator", ".", "internal/*", "internal/engine",
 		"transport/transporttest", "storage/storagetest", "transport/memqueue", "storage/memstore",
 		"idempotency/trackertest", "idempotency/memtracker",
 	}

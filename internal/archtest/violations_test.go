@@ -77,8 +77,8 @@ func TestViolationsAreReported(t *testing.T) {
 			[]string{"transport/memqueue may not import storage/memstore"},
 		},
 		"adapter to the other contract by way of the mechanics": {
-			"transport/memqueue", "memqueue.go", module + "/internal/rows",
-			[]string{"transport/memqueue may not import internal/rows"},
+			"transport/memqueue", "memqueue.go", module + "/internal/engine",
+			[]string{"transport/memqueue may not import internal/engine"},
 		},
 		"adapter to the suite outside tests": {
 			"storage/memstore", "memstore.go", module + "/storage/storagetest",
@@ -125,7 +125,7 @@ func TestAllowedImportsAreNotReported(t *testing.T) {
 	t.Parallel()
 	sources := []source{
 		{pkg: "storage", file: "storage_test.go", imports: []string{"testing", module + "/storage", module + "/" + leaktest}},
-		{pkg: "processor", file: "dispatcher.go", imports: []string{module + "/storage", module + "/internal/rows"}},
+		{pkg: "processor", file: "dispatcher.go", imports: []string{module + "/storage", module + "/internal/engine"}},
 		{pkg: "processor", file: "dispatcher_test.go", imports: []string{module + "/transport/memqueue"}},
 		{pkg: "cap", file: "fx.go", imports: []string{module, modFx}},
 		{pkg: "cap", file: "fx_test.go", imports: []string{modFx + "/fxtest"}},

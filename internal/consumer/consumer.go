@@ -1,0 +1,273 @@
+// Package consumer is the inbox engine. It receives deliveries, stores and
+// acknowledges them, runs their handlers and records the outcomes.
+package consumer
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/capbus/gocap/internal/engine"
+	"github.com/capbus/gocap/internal/quiet"
+	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/transport"
+)
+
+// Config configures a Consumer. Package subscribe documents the fields, on
+// ConsumerConfig.
+type Config struct {
+	Storage       storage.Storage
+	Transport     transport.Transport
+	Renewer       *engine.Renewer
+	OtherVersions []*engine.Renewer
+	Log           *quiet.Logger
+	Routes        []Route
+	Trace         *Trace
+
+	Version, GroupPrefix, TopicPrefix string
+
+	Policy         engine.Policy
+	Callback       func(ctx context.Context, rec *storage.Record, m *transport.Message)
+	Context        func(context.Context) context.Context
+	Reply          func(ctx context.Context, out Outgoing) error
+	AllowedReplies []string
+
+	Receivers, Concurrency, BatchSize, MaxBytes                int
+	KeepDone, UnhandledAfter, AdoptInterval, Probation, TxHold time.Duration
+	Locked                                                     bool
+}
+
+// Route is a validated subscription with its defaults, prefixes and middleware applied.
+type Route struct {
+	Group, Queue string
+	Name, Topic  string
+	Handle       func(ctx context.Context, m *transport.Message) error
+	Policy       engine.Policy
+	Timeout      time.Duration // 0 means no limit
+	Concurrency  int           // 0 means that of the group
+	Ordered      bool
+	Replies      bool
+	Retry        *transport.BrokerRetry // nil if the group has an inbox
+}
+
+// Consumer receives the messages of its groups into the inbox and runs their
+// handlers.
+type Consumer struct {
+	cfg            Config
+	executor       *engine.Executor
+	groups         []*group
+	queues         map[queueKey]*route
+	slots          *txSlots
+	unservedQueues unservedQueues
+	freed          chan struct{}
+	later          func(in time.Duration, passed bool)
+	keys           Keys
+	// keyFree is signalled when a row with a key is no longer in flight.
+	keyFree      chan struct{}
+	reassigners  []*reassigner
+	handlersDone chan struct{}
+}
+
+type queueKey struct{ group, subscriber string }
+
+// New returns a Consumer that is idle until Run.
+func New(cfg Config) *Consumer {
+	c := &Consumer{
+		cfg: cfg, queues: map[queueKey]*route{}, slots: newTxSlots(cfg.Storage, cfg.TxHold),
+		freed: make(chan struct{}, 1), keyFree: make(chan struct{}, 1), later: func(time.Duration, bool) {},
+	}
+	for _, r := range cfg.Routes {
+		g := c.group(r.Group)
+		if g == nil {
+			g = newGroup(c, r.Group, r.Queue)
+			c.groups = append(c.groups, g)
+		}
+		c.queues[queueKey{r.Group, r.Name}] = g.addRoute(r)
+	}
+	for _, g := range c.groups {
+		g.boundDirect()
+	}
+	dc := engine.Config{
+		Log: cfg.Log, Policy: cfg.Policy, Batch: cfg.BatchSize, Suspects: max(1, cfg.Concurrency), Probation: cfg.Probation,
+		Settled: cfg.Trace.settled(cfg.Log), Start: c.start, Freed: c.onFreed, Later: func(in time.Duration, passed bool) { c.later(in, passed) },
+	}
+	if cfg.Callback != nil {
+		dc.Callback = func(ctx context.Context, r *engine.Row) { cfg.Callback(ctx, r.Record, message(r.Record)) }
+	}
+	c.executor = engine.NewExecutor(dc)
+	cfg.Renewer.Pulse().Busy = c.busy
+	c.registerPendingChecks()
+	c.reassigners, c.handlersDone = c.newReassigners(), make(chan struct{})
+	return c
+}
+
+// OnLater sets engine.Config.Later. It is called before Run.
+func (c *Consumer) OnLater(f func(in time.Duration, passed bool)) { c.later = f }
+
+// Hand returns the in-flight set.
+func (c *Consumer) Hand() *engine.InFlight { return &c.executor.InFlight }
+
+// InWork returns the number of messages in flight, including those of groups without
+// an inbox.
+func (c *Consumer) InWork() int {
+	n := c.executor.InFlight.Len()
+	for _, g := range c.groups {
+		n += int(g.direct.Load())
+	}
+	return n
+}
+
+// Groups are the groups that Run serves.
+func (c *Consumer) Groups() []string {
+	names := make([]string, len(c.groups))
+	for i, g := range c.groups {
+		names[i] = g.name
+	}
+	return names
+}
+
+// Sources are the queues that Run receives from.
+func (c *Consumer) Sources() []transport.Source {
+	srcs := make([]transport.Source, len(c.groups))
+	for i, g := range c.groups {
+		srcs[i] = g.source
+	}
+	return srcs
+}
+
+// Run starts handlers until take ends, receives until receive ends, cancels handlers
+// when work ends, and stores outcomes until last ends. The contexts must end in that
+// order. Deliveries after take has ended are stored and acknowledged for the next
+// instance; a group without an inbox returns them to the broker.
+func (c *Consumer) Run(take, receive, work, last context.Context) {
+	var loops, workers, reassigned, executor sync.WaitGroup
+	executor.Go(func() { c.executor.Run(work, last) })
+	for _, r := range c.reassigners {
+		reassigned.Add(1)
+		loops.Go(func() {
+			wait := r.round(take)
+			reassigned.Done()
+			r.run(take, wait)
+		})
+	}
+	for _, g := range c.groups {
+		for range g.receiverCount() {
+			if g.source.Retry != nil {
+				loops.Go(func() { g.receiveDirect(take, last) })
+				continue
+			}
+			loops.Go(func() {
+				if g.source.Ordered {
+					reassigned.Wait() // rows of a renamed subscription go before new messages
+				}
+				g.receive(receive, work)
+			})
+		}
+		for range g.workers {
+			var worker func()
+			worker = func() { g.work(take, work, func() { workers.Go(worker) }) }
+			workers.Go(worker)
+		}
+	}
+	if len(c.groups) > 0 {
+		for _, k := range append([]*engine.Renewer{c.cfg.Renewer}, c.cfg.OtherVersions...) {
+			loops.Go(func() { c.adopt(take, k) })
+		}
+	}
+	<-take.Done()
+	c.executor.Drain()
+	c.releaseQueued()
+	workers.Wait()
+	close(c.handlersDone)
+	loops.Wait()
+	c.releaseQueued() // what was added meanwhile
+	c.executor.Close()
+	executor.Wait()
+}
+
+// HandlersDone is closed when Run starts no more handlers and all have returned.
+func (c *Consumer) HandlersDone() <-chan struct{} { return c.handlersDone }
+
+func (c *Consumer) releaseQueued() {
+	for _, g := range c.groups {
+		g.releaseQueued()
+	}
+}
+
+// Room returns the subscriptions with capacity for polled rows. New deliveries have a
+// separate window.
+func (c *Consumer) Room() []storage.Lane {
+	if c.executor.Draining() {
+		return nil
+	}
+	var queues []storage.Lane
+	for _, g := range c.groups {
+		if g.bytes.Load() > engine.MaxInFlightBytes || g.isPaused() {
+			continue
+		}
+		for _, rt := range g.routes {
+			if free := g.window - int(rt.polled.Load()); free >= max(1, g.window/4) {
+				queues = append(queues, storage.Lane{Group: g.name, Subscriber: rt.Name, Limit: free})
+			}
+		}
+	}
+	return queues
+}
+
+// Freed is signalled when capacity has appeared.
+func (c *Consumer) Freed() <-chan struct{} { return c.freed }
+
+// Admit starts rows that were found in the table and are in flight.
+func (c *Consumer) Admit(t *engine.Lease, recs []*storage.Record) {
+	for _, rec := range recs {
+		rt := c.queues[queueKey{rec.Group, rec.Subscriber}]
+		if rt != nil {
+			rt.inFlightCount(rec).Add(1)
+			rt.group.bytes.Add(engine.Size(rec))
+		}
+		if rt == nil && !rec.Final {
+			c.unserved(t.Context(), t, rec, noSubscription)
+			continue
+		}
+		c.executor.Admit(t, false, rec)
+	}
+}
+
+// start puts a row into its group's queue.
+func (c *Consumer) start(r *engine.Row) {
+	rt := c.queues[queueKey{r.Group, r.Subscriber}]
+	rt.group.queue.Add(rt, r)
+}
+
+func (c *Consumer) onFreed(rs []*engine.Row) {
+	for _, r := range rs {
+		rt := c.queues[queueKey{r.Group, r.Subscriber}]
+		if rt == nil {
+			c.unservedQueues.add(unservedQueue{r.Version, r.Group, r.Subscriber})
+			continue
+		}
+		if !r.Fresh {
+			rt.inFlightCount(r.Record).Add(-1)
+		}
+		if r.Key != "" {
+			signal(c.keyFree)
+		}
+		rt.group.leave(r)
+	}
+	signal(c.freed)
+}
+
+// WithPrefix prepends a configured prefix to a group or topic name.
+func WithPrefix(prefix, name string) string {
+	if prefix == "" {
+		return name
+	}
+	return prefix + "." + name
+}
+
+func signal(c chan struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
+	}
+}

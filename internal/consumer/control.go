@@ -1,0 +1,52 @@
+package consumer
+
+import (
+	"errors"
+	"fmt"
+	"time"
+)
+
+// control is an error with which a handler rejects, delays or snoozes its message.
+type control struct {
+	verb string
+	wait time.Duration
+	err  error
+}
+
+const (
+	reject     = "rejected"
+	retryAfter = "retry after"
+	snooze     = "snooze"
+)
+
+func (c *control) Error() string {
+	switch {
+	case c.verb == snooze:
+		return fmt.Sprintf("snooze %s", c.wait)
+	case c.err == nil:
+		return c.verb
+	}
+	return c.err.Error()
+}
+
+func (c *control) Unwrap() error { return c.err }
+
+// Reject implements subscribe.Reject.
+func Reject(err error) error { return &control{verb: reject, err: err} }
+
+// RetryAfter implements subscribe.RetryAfter.
+func RetryAfter(d time.Duration, err error) error {
+	return &control{verb: retryAfter, wait: max(0, d), err: err}
+}
+
+// Snooze implements subscribe.Snooze.
+func Snooze(d time.Duration) error { return &control{verb: snooze, wait: max(0, d)} }
+
+// asControl finds the control value in a handler's error, if there is one.
+func asControl(err error) *control {
+	var c *control
+	if errors.As(err, &c) {
+		return c
+	}
+	return nil
+}

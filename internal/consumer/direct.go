@@ -1,0 +1,148 @@
+package consumer
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"time"
+
+	"github.com/capbus/gocap/internal/engine"
+	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/transport"
+)
+
+// direct is a delivery that is handled without an inbox.
+type direct struct {
+	transport.Retrier
+
+	s    *session
+	rt   *route
+	came time.Time
+}
+
+// failTimeout bounds a retry or park that the broker must confirm.
+const failTimeout = time.Minute
+
+// maxSnooze bounds how long a snoozed delivery stays unacknowledged. RabbitMQ closes
+// the whole channel after consumer_timeout, 15 or 30 minutes.
+const maxSnooze = 10 * time.Minute
+
+var errNoSubscription = errors.New(noSubscription)
+
+// unmatchedRoute fails a delivery without a subscription, so that another instance can
+// try it.
+func unmatchedRoute(_ context.Context, m *transport.Message) error {
+	if err := transport.CheckTopic(m.Topic); err != nil {
+		return Reject(fmt.Errorf("message cannot be handled: %w", err))
+	}
+	return errNoSubscription
+}
+
+// runDirect makes one attempt and reports the result to the broker.
+func (rt *route) runDirect(work context.Context, r *engine.Row, d *direct) {
+	if d.s.life.Err() != nil {
+		d.release()
+		return
+	}
+	run := rt.group.beginRun(r)
+	if run == nil {
+		d.release()
+		return
+	}
+	defer rt.group.endRun(run)
+	rt.running.Begin()
+	defer rt.running.Abort() // reply records the result
+	ctx, cancel, _ := rt.context(work, d.s.life)
+	defer cancel(nil)
+	m := d.Message().Clone()
+	m.ID = r.MessageID
+	hctx, done := rt.handling(storage.ContextWithTx(ctx, rt.noInbox), r, m)
+	err := errGoexit
+	defer func() {
+		done(err)
+		d.finish(ctx, work, rt, r, err)
+	}()
+	err = rt.call(hctx, m)
+}
+
+func (rt *route) noInbox() (storage.Tx, error) {
+	return nil, fmt.Errorf("group %q has no inbox, and so no inbox transaction (subscribe.BrokerRetry): "+
+		"begin one of your own, or publish with cap.NoTx: %w", rt.group.name, storage.ErrNoTx)
+}
+
+// finish replies to the broker, and calls the failure callback for a parked message.
+func (d *direct) finish(ctx, work context.Context, rt *route, r *engine.Row, err error) {
+	parked, err := d.reply(ctx, work, rt, r, err)
+	if f := rt.group.c.cfg.Callback; parked && f != nil {
+		rec := *r.Record
+		rec.Final, rec.Status, rec.Retries, rec.LastError = true, storage.Failed, r.Retries+1, err.Error()
+		m := d.Message().Clone()
+		m.ID = rec.MessageID
+		f(work, &rec, m)
+	}
+}
+
+// reply reports an attempt to the broker. A failure during a shutdown or after losing
+// the receiver is not counted.
+func (d *direct) reply(ctx, work context.Context, rt *route, r *engine.Row, err error) (parked bool, reason error) {
+	defer d.s.replied()
+	if err == nil {
+		rt.running.Record(nil, 0)
+		if err := d.track(rt.group.acking, d.Ack()); err != nil { // delivered again
+			d.warn(ctx, r, "delivery not acked", err)
+		}
+		return false, nil
+	}
+	if work.Err() != nil || d.s.life.Err() != nil {
+		_ = d.Nack(0)
+		return false, nil
+	}
+	err = withCause(ctx, err)
+	how := asControl(err)
+	if how != nil && how.verb == snooze {
+		rt.running.Record(nil, 0)
+		wait := min(max(how.wait, time.Millisecond), rt.group.source.Retry.Wait, maxSnooze)
+		if err := d.track(rt.group.retrying, d.Nack(wait)); err != nil {
+			d.warn(ctx, r, "snoozing a delivery failed; the broker will redeliver it", err)
+		}
+		return false, nil
+	}
+	fctx, cancel := context.WithTimeout(work, failTimeout)
+	defer cancel()
+	var told error
+	if how != nil && how.verb == reject {
+		parked, told = true, d.Park(fctx, err)
+	} else {
+		parked, told = d.Fail(fctx, err)
+	}
+	if d.track(rt.group.retrying, told) != nil {
+		d.warn(ctx, r, "reporting a failed attempt failed; the broker will redeliver the message", errors.Join(err, told))
+		return false, err
+	}
+	if !parked {
+		rt.running.Record(err, rt.group.source.Retry.Wait)
+	}
+	rt.log(ctx, r, parked, err)
+	return parked, err
+}
+
+// track records the result of a reply to the broker, and returns it. A lost
+// receiver has no pending deliveries.
+func (d *direct) track(stage *engine.Stage, err error) error {
+	if d.s.life.Err() == nil {
+		stage.Record(err, redeliveryWait)
+	}
+	return err
+}
+
+func (d *direct) warn(ctx context.Context, r *engine.Row, msg string, err error) {
+	d.s.g.c.cfg.Log.Warn(ctx, msg, r.Group, slog.String("topic", r.Topic), slog.String("group", r.Group),
+		slog.String("msg_id", r.MessageID), slog.Any("err", err))
+}
+
+// release returns an unstarted delivery, at no attempt.
+func (d *direct) release() {
+	defer d.s.replied()
+	_ = d.Nack(0) // if the receiver is lost, the broker has it already
+}

@@ -1,0 +1,201 @@
+package consumer
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/capbus/gocap/internal/backoff"
+	"github.com/capbus/gocap/internal/engine"
+	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/transport"
+)
+
+// minWindow is the least number of rows that may wait in memory for the workers
+// of a group: enough that a batch of the inbox keeps them busy.
+const minWindow = 512
+
+// group holds the subscriptions that share a broker queue, a worker pool and a receive
+// window.
+type group struct {
+	c              *Consumer
+	name           string
+	source         transport.Source
+	routes         []*route
+	queue          *engine.Queue[*route]
+	workers        int
+	window         int
+	bytes          atomic.Int64 // of headers and bodies in flight
+	direct         atomic.Int64 // deliveries in flight, without an inbox
+	unmatchedRoute *route       // handles those that match no subscription
+
+	storing, acking, retrying *engine.Stage
+
+	mu        sync.Mutex
+	free      *sync.Cond
+	fresh     int       // rows from the transport in flight
+	active    time.Time // see LastActive
+	pause     pausing
+	receivers receiving
+	runs      map[*Run]bool // running handlers; true if the message has an inbox row
+}
+
+// route is a subscription as this bus serves it.
+type route struct {
+	Route
+
+	group  *group
+	polled atomic.Int64 // polled rows in flight
+	keyed  atomic.Int64 // rows with a key in flight
+
+	running, committing *engine.Stage
+}
+
+func newGroup(c *Consumer, name, queue string) *group {
+	g := &group{
+		c: c, name: name, workers: max(1, c.cfg.Concurrency), window: minWindow,
+		// The broker sends more while a batch is being stored.
+		source: transport.Source{Group: queue, Window: max(1, c.cfg.BatchSize+c.cfg.BatchSize/2)},
+	}
+	progress := c.cfg.Renewer.Progress()
+	g.storing = progress.Stage("storing messages of group " + name + " in the inbox")
+	g.acking = progress.Stage("acknowledging messages of group " + name)
+	g.retrying = progress.Stage("returning failed messages of group " + name + " to the broker")
+	g.free = sync.NewCond(&g.mu)
+	g.pause.changed, g.receivers.begun, g.runs = make(chan struct{}), map[*receiver]struct{}{}, map[*Run]bool{}
+	g.unmatchedRoute = &route{group: g, Route: Route{Handle: unmatchedRoute}}
+	g.queue = engine.NewQueue(func(rt *route) int {
+		if rt.Concurrency > 0 {
+			return rt.Concurrency
+		}
+		return g.workers
+	})
+	return g
+}
+
+func (g *group) addRoute(r Route) *route {
+	rt := &route{Route: r, group: g}
+	progress, of := g.c.cfg.Renewer.Progress(), "subscription "+rt.Name+" of group "+g.name
+	rt.running = progress.ApplicationStage("handling "+of, rt.Timeout)
+	rt.committing = progress.Stage("committing inbox transactions for " + of)
+	g.routes = append(g.routes, rt)
+	g.source.Topics = append(g.source.Topics, r.Topic)
+	g.source.Ordered = g.source.Ordered || r.Ordered
+	g.source.Retry = r.Retry
+	g.workers = max(g.workers, r.Concurrency)
+	g.window = max(minWindow, 4*g.workers)
+	return rt
+}
+
+// boundDirect limits the prefetch of a group without an inbox to what keeps its
+// workers busy, because other instances may be idle.
+func (g *group) boundDirect() {
+	if g.source.Retry != nil {
+		g.source.Window = max(1, (2*g.workers+g.receiverCount()-1)/max(1, g.receiverCount()))
+	}
+}
+
+// receive takes deliveries until ctx ends, unless the group is paused. A source
+// that is lost is asked for again, with a backoff.
+func (g *group) receive(take, work context.Context) {
+	wait := backoff.Backoff{Min: 50 * time.Millisecond, Max: time.Second}
+	for take.Err() == nil {
+		until, cancel, ok := g.untilPaused(take)
+		if !ok {
+			return
+		}
+		begun := time.Now()
+		err := g.receiveOnce(until, func(ctx context.Context, batch []transport.Delivery) { g.deliver(ctx, work, batch) })
+		paused := until.Err() != nil
+		cancel()
+		if take.Err() != nil {
+			return
+		}
+		if paused {
+			continue
+		}
+		g.interrupted(take, &wait, begun, err)
+	}
+}
+
+// interrupted logs a receive error and backs off.
+func (g *group) interrupted(take context.Context, wait *backoff.Backoff, begun time.Time, err error) {
+	if time.Since(begun) > 10*time.Second {
+		wait.Reset()
+	}
+	g.c.cfg.Log.Warn(take, "receiving interrupted, trying again", g.name, slog.String("group", g.name), slog.Any("err", err))
+	wait.Sleep(take)
+}
+
+func (g *group) receiveOnce(take context.Context, deliver func(context.Context, []transport.Delivery)) (err error) {
+	ends := g.receiverBegins()
+	defer func() {
+		if p := recover(); p != nil {
+			err = fmt.Errorf("transport panicked: %v", p)
+		}
+		if err == nil && take.Err() == nil {
+			err = errSourceEnded
+		}
+		ends(err)
+		g.acking.Release() // the broker redelivers, perhaps to another instance
+		g.retrying.Release()
+	}()
+	return g.c.cfg.Transport.Receive(take, g.source, deliver)
+}
+
+var errSourceEnded = errors.New("the transport stopped receiving, without an error")
+
+// waitCapacity blocks while the group has its window full of rows from the
+// transport, so that receiving pauses when handlers are slow.
+func (g *group) waitCapacity(ctx context.Context) bool {
+	stop := context.AfterFunc(ctx, func() {
+		g.mu.Lock()
+		defer g.mu.Unlock()
+		g.free.Broadcast()
+	})
+	defer stop()
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	for g.fullLocked() && ctx.Err() == nil {
+		g.free.Wait()
+	}
+	return ctx.Err() == nil
+}
+
+// full reports whether the group can take no more from the transport.
+func (g *group) full() bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.fullLocked()
+}
+
+func (g *group) fullLocked() bool {
+	return g.fresh >= g.window || g.bytes.Load() > engine.MaxInFlightBytes
+}
+
+// addFresh is called when rows from the transport are in flight.
+func (g *group) addFresh(recs []*storage.Record) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	for _, rec := range recs {
+		if rec.Subscriber != "" {
+			g.bytes.Add(engine.Size(rec))
+			g.fresh++
+		}
+	}
+}
+
+// leave is called when a row is no longer in flight.
+func (g *group) leave(r *engine.Row) {
+	g.bytes.Add(-engine.Size(r.Record))
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if r.Fresh {
+		g.fresh--
+	}
+	g.free.Broadcast()
+}

@@ -1,0 +1,192 @@
+package consumer
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/capbus/gocap/internal/engine"
+	"github.com/capbus/gocap/storage"
+)
+
+// txTimeout bounds beginning and ending an inbox transaction, so that a silent
+// database does not occupy a worker forever.
+const txTimeout = 10 * time.Second
+
+// txSlots bounds the inbox transactions that are open at once, where the
+// storage says how many can be.
+type txSlots struct {
+	store storage.Storage
+	free  chan struct{} // nil: no bound
+	hold  time.Duration // the longest that one may be open; 0: no bound
+}
+
+func newTxSlots(store storage.Storage, hold time.Duration) *txSlots {
+	p := &txSlots{store: store}
+	if l, ok := store.(storage.TxLimiter); ok && l.MaxTx() > 0 {
+		p.free = make(chan struct{}, l.MaxTx())
+	}
+	if cap(p.free) == 1 { // the heartbeats may wait for it, too
+		p.hold = hold
+	}
+	return p
+}
+
+// begin waits for a slot and begins a transaction.
+func (p *txSlots) begin(ctx context.Context) (storage.Tx, error) {
+	if p.free != nil {
+		select {
+		case p.free <- struct{}{}:
+		case <-ctx.Done():
+			return nil, context.Cause(ctx)
+		}
+	}
+	ctx, cancel := context.WithCancelCause(ctx)
+	timer := time.AfterFunc(txTimeout, func() {
+		cancel(fmt.Errorf("begin took longer than %s: %w", txTimeout, context.DeadlineExceeded))
+	})
+	tx, err := p.store.Begin(ctx)
+	if !timer.Stop() {
+		<-ctx.Done()
+	}
+	if cause := context.Cause(ctx); cause != nil {
+		if err == nil {
+			err = tx.Rollback()
+		}
+		err = errors.Join(cause, err)
+	}
+	if err != nil {
+		cancel(err)
+		p.leave()
+		return nil, err
+	}
+	return tx, nil
+}
+
+func (p *txSlots) leave() {
+	if p.free != nil {
+		<-p.free
+	}
+}
+
+// inboxTx is the inbox transaction of one attempt: it begins when the handler
+// first asks for it.
+type inboxTx struct {
+	slots  *txSlots
+	ctx    context.Context //nolint:containedctx // the attempt's, which bounds the transaction
+	cancel context.CancelCauseFunc
+	clock  *clock // paused while waiting for the transaction
+
+	mu     sync.Mutex
+	tx     storage.Tx
+	failed error // why it could not begin
+	ended  bool
+	timer  *time.Timer // of its limits
+}
+
+// get begins the transaction, or returns it.
+func (x *inboxTx) get() (storage.Tx, error) {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	if x.ended {
+		return nil, fmt.Errorf("inbox transaction: the handler has returned: %w", storage.ErrTxDone)
+	}
+	if x.tx != nil {
+		return x.tx, nil
+	}
+	if cause := context.Cause(x.ctx); cause != nil { // the handler's doing, not the database's
+		return nil, fmt.Errorf("inbox transaction: %w", cause)
+	}
+	goOn := x.clock.stop()
+	tx, err := x.slots.begin(x.ctx)
+	over := x.ctx.Err() != nil
+	goOn()
+	if err != nil {
+		text := "inbox transaction: %w"
+		if timedOut(err) {
+			text = txWaitTimedOut + ": %w"
+		}
+		err = fmt.Errorf(text, err)
+		if !over { // else it is the end of the attempt, not the database
+			x.failed = err
+		}
+		return nil, err
+	}
+	x.tx, x.failed = tx, nil
+	context.AfterFunc(x.ctx, x.slots.leave) // the end of the attempt, and of the transaction
+	if x.slots.hold > 0 {
+		x.timer = time.AfterFunc(x.slots.hold, func() {
+			x.cancel(fmt.Errorf("the handler held the inbox transaction for %s, while all other writes to the database waited: "+
+				"do slow work before it, or in a handler without one: %w", x.slots.hold, context.DeadlineExceeded))
+		})
+	}
+	return tx, nil
+}
+
+// end prevents a later begin, and returns the transaction or the error of beginning
+// it. The caller has txTimeout to finish it and call over.
+func (x *inboxTx) end() (tx storage.Tx, failed error) {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	x.ended = true
+	x.over()
+	if x.tx != nil {
+		x.timer = time.AfterFunc(txTimeout, func() {
+			x.cancel(fmt.Errorf("the end of the inbox transaction took longer than %s: %w", txTimeout, context.DeadlineExceeded))
+		})
+	}
+	return x.tx, x.failed
+}
+
+// over is called when the transaction has ended.
+func (x *inboxTx) over() {
+	if x.timer != nil {
+		x.timer.Stop()
+	}
+}
+
+// txWaitTimedOut is in the error of a message whose handler did not get the inbox
+// transaction in time.
+const txWaitTimedOut = "inbox transaction: timed out waiting to begin"
+
+func timedOut(err error) bool {
+	var t interface{ Timeout() bool }
+	return errors.As(err, &t) && t.Timeout()
+}
+
+// blocksItself reports a second timeout in a row, although the database recorded the
+// first. The handler then probably holds the lock that it waits for, such as its own
+// SQLite transaction, so the attempt must count or it would repeat forever.
+func blocksItself(r *engine.Row, failed error) bool {
+	return strings.Contains(r.LastError, txWaitTimedOut) && strings.Contains(failed.Error(), txWaitTimedOut)
+}
+
+// clock measures the timeout of an attempt. A nil clock never expires.
+type clock struct {
+	timer *time.Timer
+	left  time.Duration // when it last began to run
+	since time.Time     // then
+}
+
+// newClock starts a clock that calls up when it expires.
+func newClock(limit time.Duration, up func()) *clock {
+	if limit <= 0 {
+		return nil
+	}
+	return &clock{timer: time.AfterFunc(limit, up), left: limit, since: time.Now()}
+}
+
+// stop pauses the clock until goOn is called.
+func (c *clock) stop() (goOn func()) {
+	if c == nil || !c.timer.Stop() {
+		return func() {}
+	}
+	c.left -= time.Since(c.since)
+	return func() {
+		c.since = time.Now()
+		c.timer.Reset(c.left)
+	}
+}

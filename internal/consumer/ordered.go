@@ -1,0 +1,91 @@
+package consumer
+
+import (
+	"sync/atomic"
+
+	"github.com/capbus/gocap/internal/engine"
+	"github.com/capbus/gocap/storage"
+)
+
+// Keys polls for rows with a key and tracks those in flight.
+type Keys interface {
+	engine.Keyed
+	// Ask requests a poll of keys of a subscription. It does not block.
+	Ask(group, subscriber string, keys ...string)
+}
+
+// KeyRoom is how many rows with a key a subscription can take now.
+type KeyRoom struct {
+	Group, Subscriber string
+	Limit             int
+	Ordered           bool // if not, only an earlier deployment can have left such rows
+}
+
+// OnKeys sets the poller for rows with a key. It is called before Run.
+func (c *Consumer) OnKeys(k Keys) {
+	c.keys = k
+	c.executor.AddKeyListener(k)
+}
+
+// OnAlsoKeys adds a listener for rows with a key. It is called before Run.
+func (c *Consumer) OnAlsoKeys(k engine.Keyed) { c.executor.AddKeyListener(k) }
+
+// KeyRoom returns each active subscription's capacity for rows with a key.
+func (c *Consumer) KeyRoom() []KeyRoom {
+	if c.executor.Draining() {
+		return nil
+	}
+	var capacity []KeyRoom
+	for _, g := range c.groups {
+		if g.isPaused() {
+			continue
+		}
+		full := g.bytes.Load() > engine.MaxInFlightBytes
+		for _, rt := range g.routes {
+			r := KeyRoom{Group: g.name, Subscriber: rt.Name, Ordered: rt.Ordered}
+			if !full {
+				r.Limit = max(0, g.window-int(rt.keyed.Load()))
+			}
+			capacity = append(capacity, r)
+		}
+	}
+	return capacity
+}
+
+// KeysFreed is signalled when capacity for rows with a key has appeared.
+func (c *Consumer) KeysFreed() <-chan struct{} { return c.keyFree }
+
+// pollKeys requests a poll of the keys of newly stored rows.
+func (c *Consumer) pollKeys(recs []*storage.Record) {
+	if c.keys == nil {
+		return
+	}
+	keys := map[queueKey][]string{}
+	for _, rec := range recs {
+		if lane := (queueKey{rec.Group, rec.Subscriber}); inOrder(rec) {
+			keys[lane] = append(keys[lane], rec.Key)
+		}
+	}
+	for lane, list := range keys {
+		c.keys.Ask(lane.group, lane.subscriber, list...)
+	}
+}
+
+// inOrder reports whether a record waits for its turn among those with its key.
+func inOrder(rec *storage.Record) bool { return rec.Key != "" && rec.Fault == "" && !rec.Final }
+
+// inFlightCount returns the counter that a polled row belongs to.
+func (rt *route) inFlightCount(rec *storage.Record) *atomic.Int64 {
+	if rec.Key != "" {
+		return &rt.keyed
+	}
+	return &rt.polled
+}
+
+// receiverCount is one where the order of deliveries counts.
+func (g *group) receiverCount() int {
+	if g.source.Ordered {
+		return 1
+	}
+	return g.c.cfg.Receivers
+}

@@ -1,0 +1,236 @@
+package consumer
+
+import (
+	"context"
+	"log/slog"
+	"slices"
+	"time"
+
+	"github.com/capbus/gocap/internal/backoff"
+	"github.com/capbus/gocap/internal/engine"
+	"github.com/capbus/gocap/storage"
+)
+
+const (
+	// reassignPages bounds the listing calls of one round.
+	reassignPages = 20
+	// reassignIdle is how many AdoptIntervals pass after a scan that found nothing.
+	reassignIdle = 12
+)
+
+// reassigner moves waiting rows whose subscription was renamed or replaced to the
+// subscriptions that match them now. It reads a row before it takes it over: during
+// a rolling deployment, a row that cannot be moved must stay available to
+// instances that have its subscription.
+type reassigner struct {
+	c       *Consumer
+	renewer *engine.Renewer
+	store   storage.Operator
+	wake    chan struct{}
+
+	// The state of the current scan, which can span several rounds.
+	after   int64
+	next    time.Duration       // until the following scan
+	blocked map[orderedKey]bool // keys with an earlier row that cannot move yet
+	// Rows that every matching subscription has had, found by this scan and the last.
+	duplicates, knownDuplicates map[storage.ID]bool
+}
+
+type orderedKey struct {
+	lane queueKey
+	key  string
+}
+
+// newReassigners returns one for each version. A storage without an operator
+// interface gets none; its rows move after UnhandledAfter.
+func (c *Consumer) newReassigners() []*reassigner {
+	store, ok := c.cfg.Storage.(storage.Operator)
+	if !ok || len(c.groups) == 0 {
+		return nil
+	}
+	var all []*reassigner
+	for _, k := range append([]*engine.Renewer{c.cfg.Renewer}, c.cfg.OtherVersions...) {
+		all = append(all, &reassigner{c: c, renewer: k, store: store, wake: make(chan struct{}, 1)})
+	}
+	return all
+}
+
+// Wake checks the inbox now for rows whose subscription was renamed or replaced.
+func (c *Consumer) Wake() {
+	for _, r := range c.reassigners {
+		signal(r.wake)
+	}
+}
+
+// run scans until ctx ends, starting after the given wait.
+func (r *reassigner) run(ctx context.Context, wait time.Duration) {
+	for {
+		select {
+		case <-time.After(wait):
+		case <-r.wake:
+			// Wake may be called for every commit.
+			backoff.Sleep(ctx, min(wait, unservedWait))
+		case <-ctx.Done():
+			return
+		}
+		wait = r.round(ctx)
+	}
+}
+
+// round continues the scan and returns the wait until the next round.
+func (r *reassigner) round(ctx context.Context) time.Duration {
+	interval := r.c.cfg.AdoptInterval
+	t := r.renewer.Current()
+	if t == nil {
+		return interval
+	}
+	if r.after == 0 {
+		r.next, r.blocked = reassignIdle*interval, map[orderedKey]bool{}
+		r.duplicates, r.knownDuplicates = map[storage.ID]bool{}, r.duplicates
+	}
+	for range reassignPages {
+		err := r.page(ctx, t)
+		if ctx.Err() != nil {
+			return interval
+		}
+		r.renewer.Stage("checking for changed subscriptions in").Record(err, unservedWait)
+		if err != nil {
+			r.c.cfg.Log.Warn(ctx, "checking for messages of changed subscriptions failed; retrying", "", slog.Any("err", err))
+			return unservedWait
+		}
+		if r.after == 0 {
+			break
+		}
+	}
+	return r.next
+}
+
+func (r *reassigner) page(ctx context.Context, t *engine.Lease) error {
+	l, err := r.list(ctx, storage.Filter{States: []storage.State{storage.StateScheduled, storage.StateRetrying}},
+		storage.Page{After: r.after, Oldest: true})
+	if err != nil {
+		return err
+	}
+	for _, row := range l.Rows {
+		g, lane := r.c.group(row.Group), queueKey{row.Group, row.Subscriber}
+		if g == nil || row.Subscriber == "" || r.c.queues[lane] != nil || !r.c.deduplicates(row.Record) {
+			continue
+		}
+		if err := r.consider(ctx, t, g, row); err != nil {
+			return err
+		}
+	}
+	r.after = l.Next
+	return nil
+}
+
+func (r *reassigner) list(ctx context.Context, f storage.Filter, p storage.Page) (storage.Listing, error) {
+	ctx, cancel := context.WithTimeout(ctx, adoptTimeout)
+	defer cancel()
+	f.Box, f.Version, p.Limit = storage.Inbox, r.renewer.Version(), storage.MaxPage
+	return r.store.List(ctx, f, p)
+}
+
+// consider moves a row of an unknown subscription if it can move now. Rows with a
+// key move before they are due, so that later messages do not overtake them.
+func (r *reassigner) consider(ctx context.Context, t *engine.Lease, g *group, row *storage.Row) error {
+	targets := g.matching(row.Topic)
+	key := orderedKey{queueKey{row.Group, row.Subscriber}, row.Key}
+	switch {
+	case len(targets) == 0:
+		return nil
+	case r.knownDuplicates[row.ID]:
+		r.duplicates[row.ID] = true
+		return nil
+	case row.Key == "" && row.DueIn > 0:
+		r.next = min(r.next, max(row.DueIn, unservedWait))
+		return nil
+	case row.OwnerLiving && row.Owner != t.Number() || r.blocked[key] || g.isPaused() || g.full():
+		r.postpone(key)
+		return nil
+	}
+	copies, err := r.list(ctx, storage.Filter{Group: row.Group, Topic: row.Topic, MessageID: row.MessageID}, storage.Page{})
+	if err != nil {
+		return err
+	}
+	for _, had := range copies.Rows {
+		targets = slices.DeleteFunc(targets, func(rt *route) bool { return rt.Name == had.Subscriber })
+	}
+	if len(targets) == 0 {
+		r.duplicates[row.ID] = true
+		return nil
+	}
+	taken, err := r.take(ctx, t, row)
+	if err == nil && !taken {
+		r.postpone(key)
+	}
+	return err
+}
+
+func (r *reassigner) postpone(key orderedKey) {
+	r.blocked[key] = key.key != ""
+	r.next = min(r.next, r.c.cfg.AdoptInterval)
+}
+
+// take takes over a row and moves it. It reports false if the row was not available.
+func (r *reassigner) take(ctx context.Context, t *engine.Lease, row *storage.Row) (taken bool, err error) {
+	poll := r.c.executor.InFlight.Begin()
+	defer poll.End()
+	tctx, cancel := context.WithTimeout(ctx, adoptTimeout)
+	defer cancel()
+	var recs []*storage.Record
+	if q := (storage.Query{IDs: []storage.ID{row.ID}}); row.Owner == t.Number() {
+		recs, _, err = t.Due(tctx, q)
+	} else {
+		recs, err = t.TakeOver(tctx, q)
+	}
+	if err != nil || len(recs) == 0 || !poll.Take(row.ID) {
+		return false, err
+	}
+	r.c.admitOrReassign(ctx, t, recs)
+	return true, nil
+}
+
+// deduplicates reports whether the inbox still shows which subscriptions have had
+// the message. Later, moving it could run a handler for the second time.
+func (c *Consumer) deduplicates(rec *storage.Record) bool { return rec.Age < c.cfg.KeepDone }
+
+// admitOrReassign is Admit for rows whose subscription may no longer exist.
+func (c *Consumer) admitOrReassign(ctx context.Context, t *engine.Lease, recs []*storage.Record) {
+	for _, rec := range recs {
+		g := c.group(rec.Group)
+		switch {
+		case rec.Final || g == nil || c.queues[queueKey{rec.Group, rec.Subscriber}] != nil || len(g.matching(rec.Topic)) == 0:
+			c.Admit(t, []*storage.Record{rec}) //nolint:contextcheck // handlers outlive the poll
+		case !c.deduplicates(rec):
+			c.unserved(ctx, t, rec, noSubscription+": its subscription is gone, and the message is too old to tell whether the matching ones "+
+				"have had it; give one the old name with subscribe.Name, then retry the message")
+		default:
+			g.reassign(ctx, &engine.Row{Record: rec, Lease: t})
+		}
+	}
+}
+
+// reassign inserts a row for each matching subscription that has not had the
+// message, and then deletes the old row. A crash in between loses nothing.
+func (g *group) reassign(ctx context.Context, old *engine.Row) {
+	c, t := g.c, old.Lease
+	into, held := g.copies(old.Record)
+	c.executor.InFlight.Hold(held...)
+	wait := backoff.Backoff{Min: 50 * time.Millisecond, Max: acceptRetry}
+	fresh, err := g.acceptOnce(ctx, t, into)
+	for err != nil && !t.Over() && wait.Sleep(ctx) {
+		fresh, err = g.acceptOnce(ctx, t, into)
+	}
+	g.admitFresh(storedPart{lease: t, held: held, fresh: fresh})
+	switch {
+	case err != nil:
+		c.executor.Release(old)
+	case len(fresh) == 0:
+		c.unserved(ctx, t, old.Record, noSubscription)
+	default:
+		c.cfg.Log.Warn(ctx, "subscription no longer exists; message moved to the matching subscription", g.name+"\x00"+old.Subscriber,
+			slog.String("group", g.name), slog.String("from", old.Subscriber), slog.String("to", fresh[0].Subscriber), slog.String("msg_id", old.MessageID))
+		c.executor.Record(old, storage.Outcome{ID: old.ID, Kind: storage.Succeed, After: -1})
+	}
+}

@@ -1,0 +1,143 @@
+package consumer
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"math"
+	"strconv"
+
+	"github.com/capbus/gocap/internal/engine"
+	"github.com/capbus/gocap/internal/ids"
+	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/transport"
+)
+
+// ReplyTarget is the part of a reply that handlers may change. It converts to
+// subscribe.Answer.
+type ReplyTarget struct {
+	Topic, ReplyTo string
+	Headers        map[string]string
+}
+
+// reply is the state of the reply of one attempt.
+type reply struct {
+	ReplyTarget
+
+	requested string // the topic that the message named
+	refused   error  // why that topic is not allowed
+	carried   map[string]string
+	id        string
+	value     any
+	given     bool
+}
+
+type replyKey struct{}
+
+// ReplyTargetFromContext implements subscribe.AnswerFromContext.
+func ReplyTargetFromContext(ctx context.Context) (*ReplyTarget, bool) {
+	a, ok := ctx.Value(replyKey{}).(*reply)
+	if !ok {
+		return nil, false
+	}
+	return &a.ReplyTarget, true
+}
+
+// RunReplying calls a handler made with subscribe.Reply and keeps its result as the reply.
+func RunReplying[T, R any](ctx context.Context, fn func(context.Context, T) (R, error), v T) error {
+	a, ok := ctx.Value(replyKey{}).(*reply)
+	if !ok {
+		return errors.New("cannot reply: a middleware or hook replaced the handler's context")
+	}
+	if a.refused != nil && a.Topic == a.requested {
+		return Reject(a.refused)
+	}
+	a.given = false
+	r, err := fn(ctx, v)
+	if err == nil {
+		a.value, a.given = r, true
+	}
+	return err
+}
+
+// Outgoing is a reply that is about to be published.
+type Outgoing struct {
+	Topic, ReplyTo string
+	Headers        map[string]string
+	Value          any
+	// ID is empty for a reply in the inbox transaction. Otherwise the reply is published
+	// in its own transaction with this id, and a duplicate is no error.
+	ID string
+}
+
+// withReply adds the state of the reply to a handler's context.
+func (rt *route) withReply(ctx context.Context, r *engine.Row, m *transport.Message) context.Context {
+	if !rt.Replies {
+		return ctx
+	}
+	a := &reply{ReplyTarget: ReplyTarget{Topic: m.Headers[transport.HeaderReplyTo]}, carried: carried(m)}
+	a.requested = a.Topic
+	a.refused = rt.group.c.checkReply(a.Topic)
+	if _, direct := r.Note.(*direct); direct {
+		a.id = replyID(r.Record)
+	}
+	return context.WithValue(ctx, replyKey{}, a)
+}
+
+// carried returns the headers that a reply inherits. The reply topic is not among
+// them, so replies cannot loop.
+func carried(m *transport.Message) map[string]string {
+	seq, err := strconv.Atoi(m.Headers[transport.HeaderCorrelation])
+	if err != nil || seq < 0 || seq >= math.MaxInt32 {
+		seq = 0
+	}
+	h := map[string]string{
+		transport.HeaderCorrelationID: storage.CleanError(m.ID),
+		transport.HeaderCorrelation:   strconv.Itoa(seq + 1),
+	}
+	for _, name := range []string{"traceparent", "tracestate"} {
+		if v := m.Headers[name]; v != "" && v == storage.CleanError(v) {
+			h[name] = v
+		}
+	}
+	return h
+}
+
+// checkReply validates the reply topic that a message names.
+func (c *Consumer) checkReply(topic string) error {
+	if topic == "" {
+		return nil
+	}
+	if err := transport.CheckTopic(WithPrefix(c.cfg.TopicPrefix, topic)); err != nil {
+		return fmt.Errorf("invalid reply topic: %w", err)
+	}
+	for _, pattern := range c.cfg.AllowedReplies {
+		if transport.Match(pattern, topic) {
+			return nil
+		}
+	}
+	return fmt.Errorf("the message requests a reply on %q, which Options.AllowedReplyTopics does not allow; "+
+		"to allow it, add the topic and retry the message", topic)
+}
+
+// replyID is the same for every run of a message by a subscription.
+func replyID(rec *storage.Record) string {
+	return storage.ID(ids.Derived(rec.Version, rec.Group, rec.Subscriber, rec.Topic, rec.MessageID)).String()
+}
+
+// reply publishes the handler's reply.
+func (rt *route) reply(ctx context.Context) error {
+	a, ok := ctx.Value(replyKey{}).(*reply)
+	if !ok || !a.given || a.Topic == "" {
+		return nil
+	}
+	headers := make(map[string]string, len(a.Headers)+len(a.carried))
+	maps.Copy(headers, a.Headers)
+	maps.Copy(headers, a.carried)
+	out := Outgoing{Topic: a.Topic, ReplyTo: a.ReplyTo, Headers: headers, Value: a.value, ID: a.id}
+	if err := rt.group.c.cfg.Reply(ctx, out); err != nil {
+		return fmt.Errorf("reply to %s: %w", a.Topic, err)
+	}
+	return nil
+}

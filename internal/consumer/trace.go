@@ -1,0 +1,61 @@
+package consumer
+
+import (
+	"context"
+
+	"github.com/capbus/gocap/internal/quiet"
+	"github.com/capbus/gocap/storage"
+)
+
+// Trace holds the hooks of subscribe.Trace.
+type Trace struct {
+	Stored    func(ctx context.Context, group string, deliveries, rows int)
+	Handle    func(ctx context.Context, info Info) (handling context.Context, done func(err error))
+	Settled   func(rec *storage.Record, o storage.Outcome, stored bool)
+	TakenOver func(ctx context.Context, recs []*storage.Record)
+}
+
+func (t *Trace) stored(ctx context.Context, log *quiet.Logger, group string, deliveries, rows int) {
+	if t != nil && t.Stored != nil {
+		log.Guard(ctx, "Stored", func() { t.Stored(ctx, group, deliveries, rows) })
+	}
+}
+
+func (t *Trace) handle(ctx context.Context, log *quiet.Logger, info Info) (context.Context, func(err error)) {
+	none := func(error) {}
+	if t == nil || t.Handle == nil {
+		return ctx, none
+	}
+	handling, done := ctx, none
+	log.Guard(ctx, "Handle", func() {
+		if c, f := t.Handle(ctx, info); f != nil {
+			handling, done = c, f
+		} else {
+			handling = c
+		}
+	})
+	if handling == nil {
+		handling = ctx
+	}
+	return handling, func(err error) { log.Guard(ctx, "Handle", func() { done(err) }) }
+}
+
+// GuardedTakenOver returns the TakenOver hook, guarded against panics, or nil.
+func (t *Trace) GuardedTakenOver(log *quiet.Logger) func(ctx context.Context, recs []*storage.Record) {
+	if t == nil || t.TakenOver == nil {
+		return nil
+	}
+	return func(ctx context.Context, recs []*storage.Record) {
+		log.Guard(ctx, "TakenOver", func() { t.TakenOver(ctx, recs) })
+	}
+}
+
+func (t *Trace) settled(log *quiet.Logger) func(rec *storage.Record, o storage.Outcome, stored bool) {
+	if t == nil || t.Settled == nil {
+		return nil
+	}
+	return func(rec *storage.Record, o storage.Outcome, stored bool) {
+		ctx := context.Background() //nolint:forbidigo // outcomes of many requests are stored at once
+		log.Guard(ctx, "Settled", func() { t.Settled(rec, o, stored) })
+	}
+}

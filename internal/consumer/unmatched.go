@@ -1,0 +1,207 @@
+package consumer
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"time"
+
+	"github.com/capbus/gocap/internal/backoff"
+	"github.com/capbus/gocap/internal/engine"
+	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/transport"
+)
+
+const (
+	adoptBatch = 20  // unmatched rows read at once; they are read whole
+	adoptPages = 100 // reads in one round
+	stalePolls = 60  // polls for unserved rows per UnhandledAfter
+)
+
+// registerPendingChecks adds this consumer's queues and groups to the pending-work
+// check.
+func (c *Consumer) registerPendingChecks() {
+	var keys []storage.Lane
+	for lane := range c.queues {
+		keys = append(keys, storage.Lane{Group: lane.group, Subscriber: lane.subscriber})
+	}
+	groups := c.Groups()
+	c.cfg.Renewer.Ask(keys, groups)
+	for _, k := range c.cfg.OtherVersions {
+		k.Ask(keys, groups)
+	}
+}
+
+// adopt polls for rows without a subscription. It handles those that match one now,
+// and fails the others after UnhandledAfter.
+func (c *Consumer) adopt(ctx context.Context, k *engine.Renewer) {
+	stale := time.Now().Add(c.cfg.UnhandledAfter)
+	var after int64
+	skipped := false // the current scan has gone past a row after an error
+	for {
+		if t, err := k.Wait(ctx); err == nil {
+			if after, err = c.adoptUnmatched(ctx, t, after); err == nil && !time.Now().Before(stale) {
+				var some bool
+				if some, err = c.endStale(ctx, t); err == nil && !some {
+					stale = time.Now().Add(c.cfg.UnhandledAfter / stalePolls)
+				}
+			}
+			if err = errors.Join(err, c.pollUnserved(ctx, t, k.Version())); err != nil && ctx.Err() == nil {
+				c.cfg.Log.Warn(ctx, "rows without a subscription not read", "", slog.Any("err", err))
+			}
+			if err != nil || !skipped {
+				k.Stage("finding subscriptions for unmatched messages in").Record(err, 2*c.cfg.AdoptInterval+adoptTimeout)
+			}
+			skipped = after != 0 && (skipped || err != nil)
+		}
+		wait := c.cfg.AdoptInterval
+		if c.unservedQueues.some() {
+			wait = min(wait, unservedWait)
+		}
+		if !backoff.Sleep(ctx, wait) {
+			return
+		}
+	}
+}
+
+// adoptUnmatched reads some pages from the cursor after, and returns the new cursor,
+// which is 0 at the end.
+func (c *Consumer) adoptUnmatched(ctx context.Context, t *engine.Lease, after int64) (int64, error) {
+	for range adoptPages {
+		groups := c.active()
+		if len(groups) == 0 || t.NoUnmatched(groups) {
+			return 0, nil
+		}
+		recs, err := unmatched(ctx, t, groups, after)
+		if err != nil {
+			return after, err
+		}
+		for _, rec := range recs {
+			if g := c.group(rec.Group); g != nil && g.full() {
+				return after, nil // the next round goes on here
+			}
+			after = rec.Position.Seq
+			if _, err := c.split(ctx, t, rec); err != nil {
+				return after, err
+			}
+		}
+		if len(recs) < adoptBatch {
+			return 0, nil
+		}
+	}
+	return after, nil
+}
+
+// adoptTimeout bounds one statement: a database that hangs must not hang the
+// loop.
+const adoptTimeout = 10 * time.Second
+
+func unmatched(ctx context.Context, t *engine.Lease, groups []string, after int64) ([]*storage.Record, error) {
+	ctx, cancel := context.WithTimeout(ctx, adoptTimeout)
+	defer cancel()
+	return t.Unmatched(ctx, groups, after, adoptBatch)
+}
+
+// split turns an unmatched row into rows of the subscriptions that match it; it
+// reports false when none does.
+func (c *Consumer) split(ctx context.Context, t *engine.Lease, rec *storage.Record) (bool, error) {
+	g := c.group(rec.Group)
+	if g == nil {
+		return false, nil
+	}
+	into, held := g.copies(rec)
+	if len(into) == 0 {
+		return false, nil
+	}
+	g.c.executor.InFlight.Hold(held...)
+	sctx, cancel := context.WithTimeout(ctx, adoptTimeout)
+	fresh, err := t.Split(sctx, rec, into...)
+	cancel()
+	if err != nil {
+		g.c.executor.InFlight.Leave(held...)
+		return true, err
+	}
+	g.admitFresh(storedPart{lease: t, held: held, fresh: fresh})
+	return true, nil
+}
+
+// matching returns the subscriptions whose pattern matches a topic.
+func (g *group) matching(topic string) (routes []*route) {
+	for _, rt := range g.routes {
+		if transport.Match(rt.Topic, topic) {
+			routes = append(routes, rt)
+		}
+	}
+	return routes
+}
+
+// copies returns a new row for each subscription that matches a stored message, and
+// the ids of those that do not wait for their key.
+func (g *group) copies(rec *storage.Record) (into []*storage.Record, unordered []storage.ID) {
+	for _, rt := range g.matching(rec.Topic) {
+		r := rt.record(&storage.Record{
+			Version: rec.Version, Group: rec.Group, Topic: rec.Topic, MessageID: rec.MessageID,
+			Headers: rec.Headers, Body: rec.Body,
+		}, message(rec).Headers[transport.HeaderKey])
+		if into = append(into, r); !inOrder(r) {
+			unordered = append(unordered, r.ID)
+		}
+	}
+	return into, unordered
+}
+
+func (c *Consumer) group(name string) *group {
+	for _, g := range c.groups {
+		if g.name == name {
+			return g
+		}
+	}
+	return nil
+}
+
+// endStale takes over rows of its groups that have been due for UnhandledAfter
+// and have no live owner, and reports whether there were some.
+func (c *Consumer) endStale(ctx context.Context, t *engine.Lease) (some bool, err error) {
+	var queues []storage.Lane
+	for _, name := range c.active() {
+		queues = append(queues, storage.Lane{Group: name, Limit: adoptBatch})
+	}
+	if len(queues) == 0 {
+		return false, nil
+	}
+	poll := c.executor.InFlight.Begin()
+	defer poll.End()
+	tctx, cancel := context.WithTimeout(ctx, adoptTimeout)
+	recs, err := t.TakeOver(tctx, storage.Query{Lanes: queues, Stale: c.cfg.UnhandledAfter, MaxBytes: c.cfg.MaxBytes, Locked: c.cfg.Locked})
+	cancel()
+	if err != nil {
+		return false, err
+	}
+	var admitted []*storage.Record
+	for _, rec := range recs {
+		if rec.Subscriber == "" && !rec.Final { // the scan has not reached it yet
+			if ours, _ := c.split(ctx, t, rec); ours { // after an error, the scan retries it
+				continue
+			}
+		}
+		if inOrder(rec) && c.queues[queueKey{rec.Group, rec.Subscriber}] != nil {
+			c.pollKeys([]*storage.Record{rec}) // it is served here, in its turn
+			continue
+		}
+		if poll.Take(rec.ID) {
+			admitted = append(admitted, rec)
+		}
+	}
+	c.admitOrReassign(ctx, t, admitted)
+	return len(recs) > 0, nil
+}
+
+const noSubscription = "no subscription takes it"
+
+// unserved permanently fails a row without a subscription.
+func (c *Consumer) unserved(ctx context.Context, t *engine.Lease, rec *storage.Record, reason string) {
+	c.cfg.Log.Log.LogAttrs(ctx, slog.LevelError, "message not handled, no subscription takes it",
+		slog.String("topic", rec.Topic), slog.String("group", rec.Group), slog.String("subscriber", rec.Subscriber), slog.String("msg_id", rec.MessageID))
+	r := &engine.Row{Record: rec, Lease: t}
+	c.executor.Record(r, c.cfg.Policy.Final(rec, reason, false))
+}

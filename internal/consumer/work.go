@@ -1,0 +1,252 @@
+package consumer
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"runtime/debug"
+	"time"
+
+	"github.com/capbus/gocap/internal/engine"
+	"github.com/capbus/gocap/internal/sound"
+	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/transport"
+)
+
+// work runs handlers with the context work until next ends. If one calls
+// runtime.Goexit, again starts a replacement goroutine.
+func (g *group) work(next, work context.Context, again func()) {
+	whole := false
+	defer func() {
+		if !whole {
+			again()
+		}
+	}()
+	for g.workOnce(next, work) {
+	}
+	whole = true
+}
+
+func (g *group) workOnce(next, work context.Context) bool {
+	rt, rs, ok := g.queue.Next(next, 1)
+	if !ok {
+		return false
+	}
+	defer g.queue.Done(rt)
+	rt.run(work, rs[0])
+	return true
+}
+
+// run makes one attempt and records its outcome.
+func (rt *route) run(work context.Context, r *engine.Row) {
+	if d, ok := r.Note.(*direct); ok {
+		rt.runDirect(work, r, d)
+		return
+	}
+	executor := rt.group.c.executor
+	if r.Lease.Over() {
+		executor.Release(r)
+		return
+	}
+	run := rt.group.beginRun(r)
+	if run == nil {
+		executor.Release(r)
+		return
+	}
+	defer rt.group.endRun(run)
+	rt.running.Begin()
+	defer rt.running.Abort() // finish records the result
+	ctx, cancel, limit := rt.context(work, r.Lease.Context())
+	defer cancel(nil)
+	m := message(r.Record)
+	inbox := &inboxTx{slots: rt.group.c.slots, ctx: ctx, cancel: cancel, clock: limit}
+	hctx, done := rt.handling(storage.ContextWithTx(ctx, inbox.get), r, m)
+	err := errGoexit
+	defer func() {
+		done(err)
+		rt.finish(ctx, work, r, inbox, err)
+	}()
+	err = rt.call(hctx, m)
+}
+
+// handling builds a handler's context and calls the trace hook. done receives the
+// handler's result.
+func (rt *route) handling(ctx context.Context, r *engine.Row, m *transport.Message) (hctx context.Context, done func(err error)) {
+	info := Info{Message: m, Group: r.Group, Subscriber: r.Subscriber, Attempt: r.Retries + 1}
+	ctx = rt.withReply(contextWithInfo(ctx, info), r, m)
+	if f := rt.group.c.cfg.Context; f != nil {
+		ctx = f(ctx)
+	}
+	return rt.group.c.cfg.Trace.handle(ctx, rt.group.c.cfg.Log, info)
+}
+
+var errGoexit = errors.New("handler ended its goroutine (runtime.Goexit)")
+
+// beginAgain is the wait after an attempt that got no inbox transaction.
+const beginAgain = time.Second
+
+// finish ends the inbox transaction and records the outcome of an attempt.
+func (rt *route) finish(ctx, work context.Context, r *engine.Row, inbox *inboxTx, err error) {
+	executor := rt.group.c.executor
+	tx, failed := inbox.end()
+	defer inbox.over()
+	if err != nil && failed != nil && work.Err() == nil && !r.Lease.Over() && !blocksItself(r, failed) {
+		// The database failed, not the handler, so no attempt is counted.
+		rt.group.c.cfg.Log.Warn(ctx, "no inbox transaction, trying again", r.Group, slog.String("topic", r.Topic),
+			slog.String("group", r.Group), slog.String("msg_id", r.MessageID), slog.Any("err", failed))
+		rt.committing.Record(failed, beginAgain)
+		executor.Record(r, storage.Outcome{ID: r.ID, Kind: storage.Retry, After: beginAgain, Error: failed.Error()})
+		return
+	}
+	stage := rt.running
+	if tx != nil && err == nil {
+		o := storage.Outcome{ID: r.ID, Kind: storage.Succeed, After: rt.group.c.cfg.KeepDone}
+		err = rt.commit(ctx, tx, r, o)
+		if err == nil {
+			rt.running.Record(nil, 0)
+			rt.committing.Record(nil, 0)
+			executor.Committed(r, o)
+			return
+		}
+		if errors.Is(err, storage.ErrLost) {
+			executor.LogUnrecorded(r)
+			executor.Done(r)
+			return
+		}
+		stage = rt.committing
+	} else if tx != nil {
+		_ = tx.Rollback() // the handler's error is the one to record
+	}
+	rt.recordOutcome(ctx, work, stage, r, err)
+}
+
+// context returns the context of one attempt, which ends with work, the lease or the
+// timeout.
+func (rt *route) context(work, lease context.Context) (context.Context, context.CancelCauseFunc, *clock) {
+	ctx, cancel := context.WithCancelCause(work)
+	stop := context.AfterFunc(lease, func() { cancel(context.Cause(lease)) })
+	c := newClock(rt.Timeout, func() {
+		cancel(fmt.Errorf("handler took longer than %s: %w", rt.Timeout, context.DeadlineExceeded))
+	})
+	return ctx, func(cause error) {
+		stop()
+		c.stop()
+		cancel(cause)
+	}, c
+}
+
+// call runs the handler and publishes its reply. A panic is a failed attempt.
+func (rt *route) call(ctx context.Context, m *transport.Message) (err error) {
+	defer func() {
+		if p := recover(); p != nil {
+			err = fmt.Errorf("handler panicked: %v", p)
+			rt.group.c.cfg.Log.Error(ctx, "handler panicked", rt.logKey(), slog.String("topic", m.Topic),
+				slog.String("group", rt.group.name), slog.String("msg_id", m.ID), slog.Any("panic", p), slog.String("stack", string(debug.Stack())))
+		}
+	}()
+	if err = rt.Handle(ctx, m); err == nil {
+		err = rt.reply(ctx)
+	}
+	return sane(err)
+}
+
+// sane replaces an error whose methods panic, keeping Reject, RetryAfter or Snooze.
+func sane(err error) error {
+	whole, safe := sound.Error(err)
+	if whole {
+		return safe
+	}
+	if how := controlIn(err); how != nil {
+		return &control{verb: how.verb, wait: how.wait, err: safe}
+	}
+	return safe
+}
+
+// controlIn is asControl for an error that may panic.
+func controlIn(err error) (c *control) {
+	defer func() {
+		if recover() != nil {
+			c = nil
+		}
+	}()
+	return asControl(err)
+}
+
+// commit commits the handler's writes together with the row's success.
+func (rt *route) commit(ctx context.Context, tx storage.Tx, r *engine.Row, o storage.Outcome) error {
+	err := tx.Settle(ctx, r.Lease.Member, o)
+	if err == nil {
+		err = tx.Commit()
+	}
+	if err == nil {
+		return nil
+	}
+	_ = tx.Rollback()
+	if cause := context.Cause(ctx); cause != nil {
+		err = errors.Join(err, cause)
+	}
+	return fmt.Errorf("commit of the handler's transaction: %w", err)
+}
+
+// recordOutcome stores the result of an attempt. A failure during a shutdown or after
+// losing the lease is not counted.
+func (rt *route) recordOutcome(ctx, work context.Context, stage *engine.Stage, r *engine.Row, err error) {
+	c := rt.group.c
+	if err == nil {
+		stage.Record(nil, 0)
+		c.executor.Record(r, storage.Outcome{ID: r.ID, Kind: storage.Succeed, After: c.cfg.KeepDone})
+		return
+	}
+	if work.Err() != nil || r.Lease.Over() {
+		c.executor.Release(r)
+		return
+	}
+	err = withCause(ctx, err)
+	o := rt.outcome(r, err)
+	if o.Kind == storage.Retry {
+		stage.Record(err, o.After)
+	} else if asControl(err) != nil {
+		stage.Record(nil, 0) // the handler decided to snooze or reject the message
+	}
+	if o.Kind != storage.Postpone {
+		rt.log(ctx, r, o.Kind == storage.Fail, err)
+	}
+	c.executor.Record(r, o)
+}
+
+// withCause says which limit it was that ended the context.
+func withCause(ctx context.Context, err error) error {
+	if cause := context.Cause(ctx); cause != nil && errors.Is(err, ctx.Err()) && !errors.Is(err, cause) {
+		return fmt.Errorf("%w (%w)", err, cause)
+	}
+	return err
+}
+
+func (rt *route) outcome(r *engine.Row, err error) storage.Outcome {
+	how := asControl(err)
+	switch {
+	case how == nil:
+		return rt.Policy.Failed(r.Record, err.Error(), false, -1)
+	case how.verb == reject:
+		return rt.Policy.Failed(r.Record, err.Error(), true, -1)
+	case how.verb == retryAfter:
+		return rt.Policy.Failed(r.Record, err.Error(), false, how.wait)
+	}
+	return storage.Outcome{ID: r.ID, Kind: storage.Postpone, After: max(how.wait, time.Millisecond)}
+}
+
+func (rt *route) log(ctx context.Context, r *engine.Row, givenUp bool, err error) {
+	attrs := []slog.Attr{
+		slog.String("topic", r.Topic), slog.String("group", r.Group), slog.String("subscriber", r.Subscriber),
+		slog.String("msg_id", r.MessageID), slog.Int("attempt", r.Retries+1), slog.Any("err", err),
+	}
+	if givenUp {
+		rt.group.c.cfg.Log.Log.LogAttrs(ctx, slog.LevelError, "message not handled, given up", attrs...)
+		return
+	}
+	rt.group.c.cfg.Log.Warn(ctx, "message not handled, trying again", rt.logKey(), attrs...)
+}
+
+// logKey gives each subscription its own log rate limit.
+func (rt *route) logKey() string { return rt.group.name + "\x00" + rt.Name }

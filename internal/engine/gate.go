@@ -1,0 +1,189 @@
+package engine
+
+import (
+	"context"
+	"log/slog"
+	"sync"
+	"time"
+
+	"github.com/capbus/gocap/internal/backoff"
+	"github.com/capbus/gocap/storage"
+)
+
+// gate starts the rows that need a write before their attempt. Delayed rows are
+// claimed in batches. Rows recovered from a crash are claimed a few at a time, then
+// alone, to isolate a poison message. After two crashes a row waits for Probation, so
+// that an unrelated crash loop does not fail healthy messages.
+type gate struct {
+	executor *Executor
+	wake     chan struct{}
+
+	mu      sync.Mutex
+	delayed []*Row
+	queues  map[queueKey]*recoveryQueue // those that have rows
+	under   map[*Row]struct{}           // admitted and in flight
+	trial   *Row                        // the row that is running in isolation
+	expiry  *time.Timer                 // of the trial
+	proven  bool                        // the process has been up for Probation
+}
+
+func (g *gate) add(r *Row) {
+	g.mu.Lock()
+	kept := g.queue(r)
+	g.mu.Unlock()
+	switch {
+	case !kept:
+		g.executor.leave(r)
+	case g.executor.Draining():
+		g.drop()
+	default:
+		signal(g.wake)
+	}
+}
+
+// queue reports false when the row is to wait in the table.
+func (g *gate) queue(r *Row) bool {
+	if r.Takeovers == 0 {
+		r.claim = planned
+		g.delayed = append(g.delayed, r)
+		return true
+	}
+	l := g.recoveryQueue(r)
+	switch {
+	case r.Takeovers == 1:
+		r.claim = suspect
+		l.suspects = append(l.suspects, r)
+	case len(l.isolated) >= g.executor.cfg.Waiting:
+		return false
+	default:
+		r.claim = alone
+		l.isolated = append(l.isolated, r)
+	}
+	return true
+}
+
+// drop empties the queues: nothing was written for these rows.
+func (g *gate) drop() {
+	g.mu.Lock()
+	waiting := g.delayed
+	g.delayed = nil
+	for _, l := range g.queues {
+		waiting = append(append(waiting, l.suspects...), l.isolated...)
+		l.suspects, l.isolated = nil, nil
+		g.tidy(l)
+	}
+	g.mu.Unlock()
+	g.executor.leave(waiting...)
+}
+
+func (g *gate) run(ctx context.Context) {
+	probation := time.NewTimer(g.executor.cfg.Probation)
+	defer probation.Stop()
+	for {
+		if batch := g.next(); len(batch) > 0 {
+			g.claim(ctx, batch)
+			continue
+		}
+		select {
+		case <-g.wake:
+		case <-probation.C:
+			g.mu.Lock()
+			g.proven = true
+			g.mu.Unlock()
+		case <-g.executor.closing:
+			g.drop()
+			return
+		case <-ctx.Done():
+			g.drop()
+			g.release()
+			return
+		}
+	}
+}
+
+// next takes rows of one lease that may start now. Recovered rows go first, because
+// they are too few to delay the others.
+func (g *gate) next() []*Row {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if batch := g.nextIsolated(); len(batch) > 0 {
+		return batch
+	}
+	for _, l := range g.queues {
+		if batch := cut(&l.suspects, g.executor.cfg.Suspects-l.running); len(batch) > 0 {
+			l.running += len(batch)
+			return g.enter(l, batch)
+		}
+	}
+	return cut(&g.delayed, g.executor.cfg.Batch)
+}
+
+// nextIsolated takes a row to run alone. Only one runs across all queues, or each
+// would be blamed for the other's crash.
+func (g *gate) nextIsolated() []*Row {
+	if !g.proven || g.trial != nil {
+		return nil
+	}
+	for _, l := range g.queues { // map order is random, so no queue starves
+		if l.alone || len(l.isolated) == 0 {
+			continue
+		}
+		l.alone = true
+		batch := g.enter(l, cut(&l.isolated, 1))
+		g.trial = batch[0]
+		g.expiry = time.AfterFunc(g.executor.cfg.Probation, func() { g.expired(batch[0]) })
+		return batch
+	}
+	return nil
+}
+
+// cut takes up to n rows of the first row's lease off the queue.
+func cut(queue *[]*Row, n int) []*Row {
+	q, k := *queue, 0
+	for k < len(q) && k < n && q[k].Lease == q[0].Lease {
+		k++
+	}
+	*queue = q[k:]
+	return q[:k:k]
+}
+
+// claim records the start of the rows and starts those that are still owned. After an
+// error the write may have happened, so the claims are released: a database error must
+// not count as a crash.
+func (g *gate) claim(ctx context.Context, batch []*Row) {
+	recs := make([]*storage.Record, len(batch))
+	for i, r := range batch {
+		recs[i] = r.Record
+	}
+	wctx, cancel := context.WithTimeout(ctx, recordTimeout)
+	renewer := batch[0].Lease.renewer
+	stage := renewer.Stage("claiming delayed or recovered messages in")
+	stage.Begin()
+	claimed, err := batch[0].Lease.Claim(wctx, recs...)
+	stage.End(err, renewer.Lease()/3)
+	cancel()
+	if err != nil && ctx.Err() == nil {
+		g.executor.cfg.Log.Warn(ctx, "rows not claimed, trying again", "", slog.Int("rows", len(batch)), slog.Any("err", err))
+		backoff.Sleep(ctx, 100*time.Millisecond)
+	}
+	now := make(map[storage.ID]*storage.Record, len(claimed))
+	for _, rec := range claimed {
+		now[rec.ID] = rec
+	}
+	for _, r := range batch {
+		rec := now[r.ID]
+		switch {
+		case err != nil && r.claim == planned:
+			// One of the rows may be locked. Keeping it in flight until it can be written keeps it
+			// out of later batches.
+			g.executor.recorder.late.add(completion{row: r, outcome: storage.Outcome{ID: r.ID, Kind: storage.Release}, done: g.executor.onSettled})
+		case err != nil:
+			g.executor.Release(r)
+		case rec == nil: // cancelled or taken over
+			g.executor.Done(r)
+		default:
+			r.Record = rec
+			g.executor.start(r)
+		}
+	}
+}

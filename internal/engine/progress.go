@@ -1,0 +1,182 @@
+package engine
+
+import (
+	"maps"
+	"sync"
+	"time"
+
+	"github.com/capbus/gocap/storage"
+)
+
+// Stage tracks whether one step on a message's path makes progress. Every Begin
+// is followed by one of Advance, End or Abort. It is safe for concurrent
+// use, and a nil Stage tracks nothing.
+type Stage struct {
+	lease time.Duration
+	// A stage that runs the application's code may take as long as its timeout.
+	application bool
+	timeout     time.Duration
+
+	mu      sync.Mutex
+	running int       // attempts in flight
+	since   time.Time // work has been pending without progress since then
+	err     error     // the last failure since then
+	retryAt time.Time // failed work is pending until then
+}
+
+// Stall is a stage that has pending work and makes no progress.
+type Stall struct {
+	Stage string
+	Since time.Time
+	Err   string
+}
+
+// Begin records the start of an attempt.
+func (s *Stage) Begin() {
+	s.update(func(now time.Time) {
+		// A failure whose retry never came was resolved elsewhere.
+		if s.running == 0 && (s.err == nil || now.Sub(s.retryAt) > s.lease) {
+			s.since, s.err = now, nil
+		}
+		s.running++
+	})
+}
+
+// Advance ends an attempt that made progress.
+func (s *Stage) Advance() { s.End(nil, 0) }
+
+// End ends an attempt. With an error, the work stays pending and is retried
+// within retryIn.
+func (s *Stage) End(err error, retryIn time.Duration) {
+	s.update(func(now time.Time) {
+		s.running--
+		s.err = err
+		if err == nil {
+			s.since, s.retryAt = now, time.Time{}
+		} else if at := now.Add(retryIn); at.After(s.retryAt) {
+			s.retryAt = at
+		}
+	})
+}
+
+// Abort ends an attempt that neither made progress nor left work for this stage.
+func (s *Stage) Abort() { s.update(func(time.Time) { s.running-- }) }
+
+// Record is Begin and End, for an attempt that is already over.
+func (s *Stage) Record(err error, retryIn time.Duration) {
+	s.Begin()
+	s.End(err, retryIn)
+}
+
+// Release records that failed work is no longer waiting for a retry here.
+func (s *Stage) Release() {
+	s.update(func(now time.Time) {
+		if s.retryAt.After(now) {
+			s.retryAt = now
+		}
+	})
+}
+
+func (s *Stage) update(f func(now time.Time)) {
+	if s == nil {
+		return
+	}
+	now := time.Now()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	f(now)
+}
+
+// stalled allows a third of the lease for retries of a failure, and a whole lease
+// for a first reply.
+func (s *Stage) stalled(now time.Time, applicationLimit time.Duration) (st Stall, stalled bool) {
+	s.mu.Lock()
+	since, err := s.since, s.err
+	pending := s.running > 0 || err != nil && now.Sub(s.retryAt) < s.lease/4
+	s.mu.Unlock()
+	limit, text := s.lease, "the call has not returned"
+	if err != nil {
+		limit, text = s.lease/3, storage.CleanError(err.Error())
+	}
+	if s.application {
+		limit = max(applicationLimit, s.timeout)
+	}
+	return Stall{Since: since, Err: text}, pending && now.Sub(since) >= limit
+}
+
+// Progress is the set of stages of one engine.
+type Progress struct {
+	lease time.Duration
+
+	mu     sync.Mutex
+	stages map[string]*Stage
+}
+
+// NewProgress returns an empty set whose time limits derive from the lease.
+func NewProgress(lease time.Duration) *Progress {
+	return &Progress{lease: lease, stages: map[string]*Stage{}}
+}
+
+// Stage returns the named stage, which calls a storage or a transport. On a nil
+// Progress it returns nil.
+func (p *Progress) Stage(name string) *Stage { return p.stage(name, false, 0) }
+
+// ApplicationStage returns the named stage, which calls the application with the
+// given timeout (0: none).
+func (p *Progress) ApplicationStage(name string, timeout time.Duration) *Stage {
+	return p.stage(name, true, timeout)
+}
+
+// maxStages bounds the memory for stages that are named after topics.
+const maxStages = 10000
+
+func (p *Progress) stage(name string, application bool, timeout time.Duration) *Stage {
+	if p == nil {
+		return nil
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if len(p.stages) >= maxStages && p.stages[name] == nil {
+		name = "processing other messages"
+	}
+	s := p.stages[name]
+	if s == nil {
+		s = &Stage{lease: p.lease, application: application, timeout: timeout}
+		p.stages[name] = s
+	}
+	return s
+}
+
+// Stalls returns the stalled stages in no particular order. Stages that call the
+// application are stalled after applicationLimit.
+func (p *Progress) Stalls(applicationLimit time.Duration) []Stall {
+	p.mu.Lock()
+	stages := maps.Clone(p.stages)
+	p.mu.Unlock()
+	var stalls []Stall
+	now := time.Now()
+	for name, s := range stages {
+		if st, stalled := s.stalled(now, applicationLimit); stalled {
+			st.Stage = name
+			stalls = append(stalls, st)
+		}
+	}
+	return stalls
+}
+
+// Progress returns the stages of the engine that works under this lease.
+func (k *Renewer) Progress() *Progress { return k.progress }
+
+// Stage returns the stage named by an activity followed by the table, such as
+// "polling" and "the outbox".
+func (k *Renewer) Stage(activity string) *Stage {
+	return k.progress.Stage(activity + " " + TableName(k.inst.Box))
+}
+
+// TableName is how the names of stages refer to a table.
+func TableName(b storage.Box) string {
+	if b == storage.Outbox {
+		return "the outbox"
+	}
+	return "the inbox"
+}

@@ -1,0 +1,172 @@
+package engine
+
+import (
+	"container/list"
+	"context"
+	"sync"
+)
+
+// Queue holds in-flight rows until a worker is free, in one line per key. Lines are
+// served round-robin, and retries alternate with first attempts, so nothing starves.
+// Rows recovered from a crash go first: they are already claimed, and would be blamed
+// for an unrelated crash while they wait. It is safe for concurrent use.
+type Queue[K comparable] struct {
+	limit func(K) int
+
+	mu    sync.Mutex
+	some  *sync.Cond
+	lines map[K]*line[K]
+	ring  *list.List // lines that have rows
+}
+
+type line[K comparable] struct {
+	key          K
+	suspects     []*Row // recovered from a crash, and claimed
+	fresh, again []*Row
+	turn         bool // a retry goes next
+	running      int
+	slot         *list.Element // in the ring; nil: no rows wait
+}
+
+// NewQueue returns an empty queue. limit says how many runs a key may have at
+// once.
+func NewQueue[K comparable](limit func(K) int) *Queue[K] {
+	q := &Queue[K]{limit: limit, lines: map[K]*line[K]{}, ring: list.New()}
+	q.some = sync.NewCond(&q.mu)
+	return q
+}
+
+// Add puts a row at the end of a line.
+func (q *Queue[K]) Add(key K, r *Row) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	l := q.lines[key]
+	if l == nil {
+		l = &line[K]{key: key}
+		q.lines[key] = l
+	}
+	if r.claim >= suspect {
+		l.suspects = append(l.suspects, r)
+	} else if r.Retries > 0 {
+		l.again = append(l.again, r)
+	} else {
+		l.fresh = append(l.fresh, r)
+	}
+	if l.slot == nil {
+		l.slot = q.ring.PushBack(l)
+	}
+	q.some.Signal()
+}
+
+// Next waits for rows and takes up to n of one line and one lease. The run
+// that begins so ends with Done. It reports false when ctx has ended.
+func (q *Queue[K]) Next(ctx context.Context, n int) (key K, rs []*Row, ok bool) {
+	key, rs, ok = q.next(ctx, n)
+	began(rs...)
+	return key, rs, ok
+}
+
+func (q *Queue[K]) next(ctx context.Context, n int) (key K, rs []*Row, ok bool) {
+	q.mu.Lock()
+	if l := q.free(); l != nil && ctx.Err() == nil {
+		defer q.mu.Unlock()
+		return l.key, q.begin(l, n), true
+	}
+	q.mu.Unlock()
+	stop := context.AfterFunc(ctx, func() {
+		q.mu.Lock()
+		defer q.mu.Unlock()
+		q.some.Broadcast()
+	})
+	defer stop()
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	for ctx.Err() == nil {
+		if l := q.free(); l != nil {
+			return l.key, q.begin(l, n), true
+		}
+		q.some.Wait()
+	}
+	q.some.Signal() // pass on a wake-up that was meant for this call
+	return key, nil, false
+}
+
+func (q *Queue[K]) begin(l *line[K], n int) []*Row {
+	rs := l.take(n)
+	l.running++
+	q.ring.MoveToBack(l.slot)
+	if len(l.suspects)+len(l.fresh)+len(l.again) == 0 {
+		q.ring.Remove(l.slot)
+		l.slot = nil
+	}
+	return rs
+}
+
+func (q *Queue[K]) free() *line[K] {
+	var first *line[K]
+	for e := q.ring.Front(); e != nil; e = e.Next() {
+		l := e.Value.(*line[K])
+		if l.running >= max(1, q.limit(l.key)) {
+			continue
+		}
+		if len(l.suspects) > 0 {
+			return l
+		}
+		if first == nil {
+			first = l
+		}
+	}
+	return first
+}
+
+func (l *line[K]) take(n int) []*Row {
+	rs := make([]*Row, 0, min(n, len(l.suspects)+len(l.fresh)+len(l.again)))
+	for len(rs) < n {
+		from := &l.fresh
+		switch {
+		case len(l.suspects) > 0:
+			from = &l.suspects
+		case len(l.fresh) == 0 || l.turn && len(l.again) > 0:
+			from = &l.again
+		}
+		if len(*from) == 0 || len(rs) > 0 && (*from)[0].Lease != rs[0].Lease {
+			break
+		}
+		rs = append(rs, (*from)[0])
+		(*from)[0] = nil
+		if *from = (*from)[1:]; len(*from) == 0 {
+			*from = nil
+		}
+		l.turn = !l.turn
+	}
+	return rs
+}
+
+// Done ends a run that Next began.
+func (q *Queue[K]) Done(key K) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	l := q.lines[key]
+	l.running--
+	if l.running == 0 && l.slot == nil {
+		delete(q.lines, key)
+	}
+	q.some.Signal()
+}
+
+// Empty takes all rows that wait.
+func (q *Queue[K]) Empty() []*Row {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	var rs []*Row
+	for e := q.ring.Front(); e != nil; e = q.ring.Front() {
+		l := e.Value.(*line[K])
+		rs = append(append(append(rs, l.suspects...), l.fresh...), l.again...)
+		l.suspects, l.fresh, l.again, l.slot = nil, nil, nil, nil
+		q.ring.Remove(e)
+		if l.running == 0 {
+			delete(q.lines, l.key)
+		}
+	}
+	return rs
+}

@@ -1,0 +1,48 @@
+package processor
+
+import (
+	"github.com/capbus/gocap/internal/engine"
+	"github.com/capbus/gocap/storage"
+)
+
+// NewAlso returns a NeedRetry for an additional version, with the same taker and
+// in-flight set. It notices free capacity only every PollInterval.
+func NewAlso(cfg NeedRetryConfig, renewer *engine.Renewer) *NeedRetry {
+	cfg.Keeper, cfg.Taker = renewer, unsignalled{cfg.Taker}
+	return NewNeedRetry(cfg)
+}
+
+// NewAlsoOrder is like NewAlso, for rows with a key.
+func NewAlsoOrder(cfg OrderConfig, renewer *engine.Renewer) *Order {
+	cfg.Keeper, cfg.Taker = renewer, unsignalledKeys{cfg.Taker}
+	return NewOrder(cfg)
+}
+
+// unsignalled hides a taker's capacity signal, which only one poller may consume.
+type unsignalled struct{ Taker }
+
+func (unsignalled) Freed() <-chan struct{} { return nil }
+
+// Room implements Taker: half of it, so that rows of other versions do not hold
+// up the bus's own.
+func (u unsignalled) Room() []storage.Lane {
+	lanes := u.Taker.Room()
+	for i := range lanes {
+		lanes[i].Limit = (lanes[i].Limit + 1) / 2
+	}
+	return lanes
+}
+
+// unsignalledKeys is unsignalled for rows with a key.
+type unsignalledKeys struct{ KeyTaker }
+
+func (unsignalledKeys) KeysFreed() <-chan struct{} { return nil }
+
+// KeyRoom implements KeyTaker: half of it.
+func (u unsignalledKeys) KeyRoom() []KeyLane {
+	lanes := u.KeyTaker.KeyRoom()
+	for i := range lanes {
+		lanes[i].Limit = (lanes[i].Limit + 1) / 2
+	}
+	return lanes
+}

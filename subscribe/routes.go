@@ -1,0 +1,114 @@
+package subscribe
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+
+	"github.com/capbus/gocap/internal/consumer"
+	"github.com/capbus/gocap/internal/engine"
+	"github.com/capbus/gocap/transport"
+)
+
+// routes validates the subscriptions and converts them for the engine.
+func (c *ConsumerConfig) routes() ([]consumer.Route, error) {
+	var errs []error
+	full := make([]Subscription, 0, len(c.Subscriptions))
+	for _, s := range c.Subscriptions {
+		if s.group == "" {
+			s.group = c.DefaultGroup
+		}
+		if s.group == "" {
+			errs = append(errs, fmt.Errorf("subscription %s has no group, and Options.DefaultGroupName is not set and cannot be found out; use subscribe.Group", s))
+			continue
+		}
+		s.group = consumer.WithPrefix(c.GroupPrefix, s.group)
+		s.name = s.key()
+		s.topic = consumer.WithPrefix(c.TopicPrefix, s.topic)
+		errs = append(errs, s.Validate(), c.checkQueue(s))
+		full = append(full, s)
+	}
+	if err := errors.Join(append(errs, duplicates(full), checkRetries(full))...); err != nil {
+		return nil, err
+	}
+	routes := make([]consumer.Route, len(full))
+	for i, s := range full {
+		h, err := c.handlerOf(s)
+		if err != nil {
+			errs = append(errs, err)
+			continue
+		}
+		c.warnOfInterval(s)
+		routes[i] = consumer.Route{
+			Group: s.group, Queue: c.queueName(s.group), Name: s.name, Topic: s.topic, Handle: h.Handle, Policy: c.policyOf(s),
+			Timeout: cmp.Or(s.timeout, c.Timeout), Concurrency: s.concurrency, Ordered: s.ordered, Replies: s.replies, Retry: s.retry,
+		}
+	}
+	return routes, errors.Join(errs...)
+}
+
+// checkQueue returns what the transport cannot do for a subscription.
+func (c *ConsumerConfig) checkQueue(s Subscription) error {
+	if name := c.queueName(s.group); len(name) > transport.MaxTopicBytes {
+		return fmt.Errorf("subscription %s: the queue name %q (prefix, group and version) has %d bytes; at most %d are allowed",
+			s, name, len(name), transport.MaxTopicBytes)
+	}
+	traits := c.Transport.Traits()
+	switch {
+	case transport.IsPattern(s.topic) && !traits.Wildcards:
+		return fmt.Errorf("subscription %s: transport %s has no wildcards", s, traits.Name)
+	case s.ordered && !traits.SingleActive:
+		return fmt.Errorf("subscription %s: Ordered needs a queue that delivers to one consumer at a time, which transport %s has not; "+
+			"take another transport, or leave Ordered out", s, traits.Name)
+	case s.retry != nil && !traits.BrokerRetry:
+		return fmt.Errorf("subscription %s: transport %s cannot try a message again by itself; "+
+			"leave BrokerRetry out, and the group has an inbox", s, traits.Name)
+	}
+	return nil
+}
+
+func (c *ConsumerConfig) queueName(group string) string { return group + "." + c.Version }
+
+// handlerOf is the handler of a subscription in its middleware.
+func (c *ConsumerConfig) handlerOf(s Subscription) (Handler, error) {
+	codec := c.Codec
+	if s.codec != nil {
+		codec = s.codec
+	}
+	h := s.build(codec)
+	for i, mw := range slices.Backward(slices.Concat(c.Middleware, s.middleware)) {
+		if h = mw(h); h == nil {
+			return nil, fmt.Errorf("subscription %s: middleware %d, counted from the outermost, returned a nil Handler", s, i+1)
+		}
+	}
+	return h, nil
+}
+
+// policyOf is the bus's policy with what the subscription says itself.
+func (c *ConsumerConfig) policyOf(s Subscription) engine.Policy {
+	p := c.Policy
+	if s.retryCount > 0 {
+		p.Count = s.retryCount
+	}
+	if s.retryInterval > 0 {
+		p.Interval, p.Backoff = s.retryInterval, nil
+	}
+	if s.backoff != nil {
+		p.Backoff = s.backoff
+	}
+	return p
+}
+
+// warnOfInterval warns when all attempts are immediate, so that the subscription's
+// retry interval never applies.
+func (c *ConsumerConfig) warnOfInterval(s Subscription) {
+	p := c.policyOf(s)
+	if s.retryInterval == 0 || p.Backoff != nil || p.Count == 1 || p.Count > p.Immediate+1 {
+		return
+	}
+	c.Log.Log.Warn("FailedRetryInterval of a subscription never applies, because all of its retries are immediate; "+
+		"set Options.ImmediateRetries to -1, or give subscribe.RetryBackoff instead",
+		slog.String("subscription", s.String()), slog.Int("attempts", p.Count), slog.Duration("interval", s.retryInterval))
+}

@@ -1,0 +1,131 @@
+package subscribe
+
+import (
+	"context"
+	"time"
+
+	"github.com/capbus/gocap/internal/consumer"
+	"github.com/capbus/gocap/internal/engine"
+	"github.com/capbus/gocap/internal/quiet"
+	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/transport"
+)
+
+// ConsumerConfig configures a Consumer. All fields are required unless noted.
+//
+// Deprecated: This is internal wiring. Use cap.New.
+type ConsumerConfig struct {
+	Storage   storage.Storage
+	Transport transport.Transport
+	Keeper    *engine.Renewer
+	// Also holds the leases of additional versions, which share the main watchdog.
+	Also          []*engine.Renewer
+	Log           *quiet.Logger
+	Codec         transport.Codec
+	Subscriptions []Subscription
+	Middleware    []Middleware // of all subscriptions; may be empty
+	// Version, and the names that complete those of the subscriptions; the
+	// prefixes may be empty.
+	Version, DefaultGroup, GroupPrefix, TopicPrefix string
+	Policy                                          engine.Policy
+	// Callback is called for a message that failed permanently; may be nil.
+	Callback func(ctx context.Context, rec *storage.Record, m *transport.Message)
+	// Reply publishes a reply with its handler's context. It may be nil if no handler
+	// replies.
+	Reply func(ctx context.Context, out Outgoing) error
+	// AllowedReplies are the topics or patterns to which a message may request a reply.
+	AllowedReplies []string
+	// Context completes the context of a handler; may be nil.
+	Context func(context.Context) context.Context
+	// KeepDone is how long a handled row stays.
+	KeepDone time.Duration
+	// Receivers is how many receivers each group has, Concurrency how many workers.
+	Receivers, Concurrency int
+	BatchSize              int           // most deliveries, or outcomes, stored at once
+	Timeout                time.Duration // of a run; 0: none
+	// UnhandledAfter is how long a row waits for a subscription. AdoptInterval is the poll
+	// interval for such rows.
+	UnhandledAfter, AdoptInterval time.Duration
+	// Probation is the uptime required before retrying rows that saw several crashes.
+	Probation time.Duration
+	MaxBytes  int    // of headers and bodies read at once
+	Locked    bool   // as in processor.NeedRetryConfig
+	Trace     *Trace // may be nil
+	// TxHold is how long a handler may hold the inbox transaction where there is
+	// one at a time (storage.TxLimiter), as all others wait for it; 0: no bound.
+	TxHold time.Duration
+}
+
+// Consumer receives messages into the inbox and runs their handlers.
+//
+// Deprecated: This is internal wiring. Use cap.New.
+type Consumer struct{ *consumer.Consumer }
+
+// NewConsumer returns a Consumer, or an error that names every invalid subscription.
+//
+// Deprecated: This is internal wiring. Use cap.New.
+func NewConsumer(cfg ConsumerConfig) (*Consumer, error) {
+	routes, err := cfg.routes()
+	if err != nil {
+		return nil, err
+	}
+	return &Consumer{consumer.New(consumer.Config{
+		Storage: cfg.Storage, Transport: cfg.Transport, Renewer: cfg.Keeper, OtherVersions: cfg.Also, Log: cfg.Log, Routes: routes, Trace: cfg.Trace.internal(),
+		Version: cfg.Version, GroupPrefix: cfg.GroupPrefix, TopicPrefix: cfg.TopicPrefix,
+		Policy: cfg.Policy, Callback: cfg.Callback, Context: cfg.Context, Reply: cfg.Reply, AllowedReplies: cfg.AllowedReplies,
+		Receivers: cfg.Receivers, Concurrency: cfg.Concurrency, BatchSize: cfg.BatchSize, MaxBytes: cfg.MaxBytes, Locked: cfg.Locked,
+		KeepDone: cfg.KeepDone, UnhandledAfter: cfg.UnhandledAfter, AdoptInterval: cfg.AdoptInterval, Probation: cfg.Probation, TxHold: cfg.TxHold,
+	})}, nil
+}
+
+// States returns the state of each group.
+func (c *Consumer) States() []GroupState {
+	states := []GroupState{}
+	for _, s := range c.Consumer.States() {
+		states = append(states, GroupState{s.Name, s.Receivers, s.Paused, s.Failing, s.LastError, Run(s.Run), s.Running})
+	}
+	return states
+}
+
+// GroupState is a snapshot of a group.
+//
+// Deprecated: Use cap.Bus.Health.
+type GroupState struct {
+	Name      string
+	Receivers int       // that receive at the moment
+	Paused    time.Time // since then; zero: it is not paused
+	Failing   time.Time // nothing is received since then; zero: all is well
+	LastError string    // of the transport, while Failing
+	Run       Run       // the handler that has run for longest; zero: none runs
+	Running   int       // handlers that run
+}
+
+// Run is a handler that runs.
+//
+// Deprecated: Use cap.Bus.Health.
+type Run struct {
+	Topic, Group, Subscriber, MessageID string
+	Since                               time.Time
+}
+
+// Keys polls for rows with a key.
+//
+// Deprecated: This is internal wiring. Use cap.New.
+type Keys = consumer.Keys
+
+// KeyRoom is the capacity of a subscription for rows with a key.
+//
+// Deprecated: This is internal wiring. Use cap.New.
+type KeyRoom = consumer.KeyRoom
+
+// Outgoing is a reply that is about to be published.
+//
+// Deprecated: This is internal wiring. Use cap.New.
+type Outgoing = consumer.Outgoing
+
+// TraceTakenOver returns the TakenOver hook, guarded against panics.
+//
+// Deprecated: This is internal wiring. Use cap.New.
+func TraceTakenOver(t *Trace, log *quiet.Logger) func(ctx context.Context, recs []*storage.Record) {
+	return t.internal().GuardedTakenOver(log)
+}
