@@ -1,10 +1,9 @@
 #!/usr/bin/env bash
-# Runs the tests of gocap, all of them or those of the packages given, and does
-# the set-up itself: the servers that tests need (internal/cmd/services says how)
-# and what the race detector needs. What it is given goes on to go test:
+# Runs the tests and sets up the servers that they need (see docs/development.md).
 #
-#   ./test.sh
-#   ./test.sh -run TestStop ./cap/...
+#   ./test.sh                          every adapter on its real server
+#   ./test.sh -full                    adds restarts, clusters, swarms, torture and -race
+#   ./test.sh -run TestStop ./cap/...  other arguments go to go test
 set -euo pipefail
 cd "$(dirname "$0")"
 
@@ -28,17 +27,11 @@ have_c_compiler() {
 		$cc -x c -o /dev/null - 2>/dev/null
 }
 
-need_c_compiler() {
+provide_c_compiler() {
 	have_c_compiler && return
-	if [[ -e /etc/debian_version && $EUID -eq 0 ]] && command -v apt-get >/dev/null; then
-		echo "test.sh: installing a C compiler for the race detector"
-		debian_packages gcc libc6-dev && have_c_compiler && return
-	fi
-	missing "a C compiler that go can use is missing; the race detector needs one ($(go env CC) was tried)." \
-		"Debian, Ubuntu: sudo apt-get install gcc libc6-dev" \
-		"Fedora: sudo dnf install gcc glibc-devel" \
-		"Alpine: apk add gcc musl-dev" \
-		"macOS: xcode-select --install"
+	[[ -e /etc/debian_version && $EUID -eq 0 ]] || return 1
+	echo "test.sh: installing a C compiler"
+	debian_packages gcc libc6-dev && have_c_compiler
 }
 
 debian_packages() {
@@ -48,34 +41,48 @@ debian_packages() {
 }
 
 need_go
-need_c_compiler
+GOCAP_SKIP_LOG=$(mktemp)
+export GOCAP_SKIP_LOG CGO_ENABLED=1
+trap 'rm -f "$GOCAP_SKIP_LOG"' EXIT
+if ! provide_c_compiler; then
+	reason="no C compiler for the race detector and mattn/go-sqlite3: install gcc and the C library's headers"
+	[[ -z ${CI:-} ]] || missing "$reason"
+	echo "$reason" >>"$GOCAP_SKIP_LOG"
+	CGO_ENABLED=0
+fi
 
-# The tests of transport/wmadapter with foreign clients, and torture, are modules of
-# their own.
-modules="integration/watermill integration/torture"
-
-packages=(./...)
+# Tests mostly wait for servers, so more run at once than there are cores. Leaving
+# out debug information and vet, which CI runs separately, speeds up the build.
+test=(go test -shuffle=on -vet=off '-ldflags=-s -w' -timeout=18m -parallel=4)
+packages=all
+arguments=()
 for argument in "$@"; do
 	case $argument in
-	. | ./*) packages=() ;;
+	-full)
+		export GOCAP_FULL=1
+		continue
+		;;
+	. | ./*) packages=given ;;
 	esac
+	arguments+=("$argument")
 done
-# Which server is where, and how one is started, stands in internal/testenv; in
-# Go, because tests start and kill servers of their own in the same way.
-go build -o bin/services ./internal/cmd/services
-export CGO_ENABLED=1
-# Tests mostly wait for servers and events: more of them at once than there are cores.
-# Some 80 binaries are linked: without what debuggers want, and vet is a part of its own
-# in CI, they are ready sooner. SQLite and the C library below it are C made into Go,
-# with memory of their own: the race detector is not for them, and makes them 3 to 10
-# times as slow. (Not all of modernc.org: generic code of the standard library that is
-# compiled in one of its packages serves the whole program.)
-test=(go test -race -shuffle=on -vet=off '-ldflags=-s -w' -timeout=18m -parallel=4
-	-gcflags=modernc.org/sqlite/lib=-race=false -gcflags=modernc.org/libc=-race=false)
-if ((${#packages[@]} == 0)); then
-	exec bin/services "${test[@]}" "$@"
+if [[ ${GOCAP_FULL:-} == 1 && $CGO_ENABLED == 1 ]]; then
+	# These two packages are transpiled C, which the race detector slows 3 to 10 times.
+	test+=(-race -gcflags=modernc.org/sqlite/lib=-race=false -gcflags=modernc.org/libc=-race=false)
 fi
-# All modules, one after the other: each has the servers for itself.
-# shellcheck disable=SC2016 # the inner shell expands them
-exec bin/services bash -c 'bad=0; "$@" ./... || bad=1; for m in $0; do (cd "$m" && "$@" ./...) || bad=1; done; exit "$bad"' \
-	"$modules" "${test[@]}" "$@"
+test+=(${arguments[@]+"${arguments[@]}"})
+
+go build -o bin/services ./internal/cmd/services
+status=0
+if [[ $packages == given ]]; then
+	bin/services "${test[@]}" || status=$?
+else
+	# shellcheck disable=SC2016 # the inner shell expands them
+	bin/services bash -c 'bad=0; for m in go.mod integration/*/go.mod; do (cd "$(dirname "$m")" && "$@" ./...) || bad=1; done; exit "$bad"' \
+		test.sh "${test[@]}" || status=$?
+fi
+if [[ -s $GOCAP_SKIP_LOG ]]; then
+	echo "test.sh: skipped on this machine (number of tests, reason and remedy):"
+	sort "$GOCAP_SKIP_LOG" | uniq -c
+fi
+exit "$status"

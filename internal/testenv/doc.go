@@ -5,7 +5,8 @@
 // are none. It listens on a free port of 127.0.0.1, keeps its data in the test's
 // folder, and is gone when the test ends, also when the test process is killed.
 //
-// The package speaks just enough of each protocol to tell whether a server
-// answers. With the client libraries instead, every package whose tests need a
-// server would pull in all of them, and test.sh would have to build them first.
+// The package imports no driver, so that an adapter's tests do not pull in the
+// clients of all others. It probes servers by running internal/cmd/services.
+//
+// Slow, Full and Missing assign tests to tiers; see docs/development.md.
 package testenv

@@ -18,6 +18,7 @@ const guarded = "GOCAP_TESTENV_GUARDED"
 
 func TestServerEndsWithAKilledTestProcess(t *testing.T) {
 	t.Parallel()
+	Full(t)
 	if os.Getenv(guarded) != "" {
 		s := StartMariaDB(t)
 		_, _ = os.Stdout.WriteString("\naddress " + s.Addr + "\n")

@@ -1,8 +1,12 @@
 package testenv
 
 import (
-	"context"
+	"cmp"
+	"fmt"
 	"os"
+	"slices"
+	"strings"
+	"testing"
 )
 
 // A Kind is one sort of server.
@@ -16,7 +20,6 @@ type Kind struct {
 	programs []program
 	service  string // in compose.yaml
 	dsn      func(addr string) string
-	probe    func(ctx context.Context, dsn string) error
 	process  func(o own) (node, error)
 	config   func(o own) (string, error) // GOCAP_SETTINGS of compose.yaml
 	durable  []string                    // settings for a node that is killed and comes back
@@ -28,32 +31,50 @@ func Kinds() []Kind { return []Kind{postgres(), mariaDB(), rabbitMQ(), redis(), 
 
 // Postgres is the address of the PostgreSQL server of the tests, as a URL. Its
 // account may create databases and roles.
-func Postgres() string { return postgres().address() }
+func Postgres(tb testing.TB) string {
+	tb.Helper()
+	return postgres().Address(tb)
+}
 
 // MySQL is the address of the MariaDB server of the tests, in the form of
 // go-sql-driver/mysql, without a database. Its account may create databases and
 // users.
-func MySQL() string { return mariaDB().address() }
+func MySQL(tb testing.TB) string {
+	tb.Helper()
+	return mariaDB().Address(tb)
+}
 
 // RabbitMQ is the address of the RabbitMQ server of the tests, with a virtual
 // host in which they may declare what they like under unique names.
-func RabbitMQ() string { return rabbitMQ().address() }
+func RabbitMQ(tb testing.TB) string {
+	tb.Helper()
+	return rabbitMQ().Address(tb)
+}
 
 // Redis is the address of the Redis server of the tests, as a URL with a database
 // in which they may set what they like under unique names.
-func Redis() string { return redis().address() }
+func Redis(tb testing.TB) string {
+	tb.Helper()
+	return redis().Address(tb)
+}
 
 // NATS is the address of the NATS server of the tests, with JetStream, in which they
 // may make streams under unique names.
-func NATS() string { return nats().address() }
-
-func (k Kind) address() string {
-	if address := os.Getenv(k.Variable); address != "" {
-		return address
-	}
-	return k.Default
+func NATS(tb testing.TB) string {
+	tb.Helper()
+	return nats().Address(tb)
 }
 
-// Probe returns nil if the server answers at the address, takes the account, and
-// the account has the rights that tests need.
-func (k Kind) Probe(ctx context.Context, address string) error { return k.probe(ctx, address) }
+// Address returns the address of the shared server. It skips the test under go test
+// -short, or if test.sh could not provide the server.
+func (k Kind) Address(tb testing.TB) string {
+	tb.Helper()
+	Slow(tb)
+	if slices.Contains(strings.Split(os.Getenv(MissingVariable), ","), k.Name) {
+		Missing(tb, fmt.Sprintf("no %s server: install Docker or the package %s, or set %s", k.Name, k.Package, k.Variable))
+	}
+	return k.Configured()
+}
+
+// Configured is Address for programs that are not tests.
+func (k Kind) Configured() string { return cmp.Or(os.Getenv(k.Variable), k.Default) }

@@ -26,7 +26,6 @@ func mariaDB() Kind {
 		config:    options("--"),
 		service:   "mariadb",
 		dsn:       mysqlDSN,
-		probe:     probeMySQL,
 		process:   mariaDBProcess,
 		durable:   []string{"innodb-flush-log-at-trx-commit=1"},
 		fast:      []string{"innodb-flush-log-at-trx-commit=0", "innodb-doublewrite=0", "innodb-flush-method=nosync"},

@@ -21,7 +21,6 @@ func nats() Kind {
 		service: "nats",
 		dsn:     natsURL,
 		config:  func(o own) (string, error) { return strings.Join(o.settings, "\n"), nil },
-		probe:   probeNATS,
 		process: natsProcess,
 	}
 }

@@ -22,7 +22,6 @@ func pgBouncer() Kind {
 		service: "pgbouncer",
 		dsn:     postgresDSN,
 		config:  pgBouncerConfig,
-		probe:   probePostgres,
 		process: pgBouncerProcess,
 	}
 }

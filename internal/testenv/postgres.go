@@ -24,7 +24,6 @@ func postgres() Kind {
 		config:    options("-c "),
 		service:   "postgres",
 		dsn:       postgresDSN,
-		probe:     probePostgres,
 		process:   postgresProcess,
 		fast:      []string{"fsync=off", "synchronous_commit=off", "full_page_writes=off"},
 	}

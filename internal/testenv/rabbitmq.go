@@ -28,7 +28,6 @@ func rabbitMQ() Kind {
 		config:  func(o own) (string, error) { return strings.Join(o.settings, "\n"), nil },
 		service: "rabbitmq",
 		dsn:     rabbitURL,
-		probe:   probeRabbitMQ,
 		process: rabbitMQProcess,
 	}
 }

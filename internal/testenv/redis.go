@@ -22,7 +22,6 @@ func redis() Kind {
 		},
 		service: "redis",
 		dsn:     redisURL,
-		probe:   probeRedis,
 		process: redisProcess,
 		durable: []string{"appendonly=yes", "appendfsync=always"},
 		fast:    []string{"save=''"},

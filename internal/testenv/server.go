@@ -95,6 +95,10 @@ func StartPgBouncer(tb testing.TB, target string, settings ...string) *Server {
 
 func startForTest(tb testing.TB, k Kind, o own) *Server {
 	tb.Helper()
+	Slow(tb)
+	if _, err := k.Binaries(); err != nil && ComposeAnswers() != nil {
+		Missing(tb, fmt.Sprintf("cannot start a private %s server: install Docker or the package %s, or set %s", k.Name, k.Package, k.BinFolder))
+	}
 	o.dir, o.watch = tb.TempDir(), true
 	o.settings = append(k.durable, o.settings...)
 	s, err := k.own(o)
@@ -172,7 +176,7 @@ func (s *Server) start(ctx context.Context) error {
 	tick := time.NewTicker(50 * time.Millisecond)
 	defer tick.Stop()
 	for {
-		err := s.kind.Probe(ctx, s.DSN)
+		err := s.ready(ctx)
 		if err == nil {
 			return nil
 		}

@@ -37,11 +37,12 @@ func TestOwnNATS(t *testing.T) {
 
 func TestOwnPgBouncer(t *testing.T) {
 	t.Parallel()
-	livesOn(t, func(tb testing.TB) *Server { tb.Helper(); return StartPgBouncer(tb, Postgres(), "pool_mode=session") })
+	livesOn(t, func(tb testing.TB) *Server { tb.Helper(); return StartPgBouncer(tb, Postgres(tb), "pool_mode=session") })
 }
 
 func livesOn(t *testing.T, start start) {
 	t.Helper()
+	Full(t)
 	var s *Server
 	t.Run("while its test runs", func(t *testing.T) {
 		s = start(t)

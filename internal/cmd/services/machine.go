@@ -29,6 +29,8 @@ type server interface {
 
 func (m machine) keep() bool { return m.getenv("GOCAP_KEEP_SERVICES") == "1" }
 
+func (m machine) inCI() bool { return m.getenv("CI") != "" }
+
 // prefersOwn: a server that need not survive a crash is faster than one that
 // answers already.
 func (m machine) prefersOwn() bool { return m.getenv("GOCAP_OWN_SERVICES") == "1" }

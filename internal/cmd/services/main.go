@@ -15,7 +15,9 @@
 //   - a container of docker compose;
 //   - on Debian as root: what apt-get installs, then as above.
 //
-// If nothing works for a server, it says so and runs nothing. With
+// If a server is neither reachable nor installed, the tests that need it are
+// skipped; in CI that is an error. "services -probe KIND" checks the address on its
+// standard input. With
 // GOCAP_OWN_SERVICES=1 servers of our own go before those that answer at the usual
 // addresses. With GOCAP_KEEP_SERVICES=1 it leaves running what it has started, and
 // says how to use and how to stop that.
@@ -25,11 +27,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"os/exec"
 	"os/signal"
 	"syscall"
 	"time"
+
+	"github.com/capbus/gocap/internal/testenv"
 )
 
 func main() { os.Exit(run()) }
@@ -41,6 +46,20 @@ func run() int {
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
+	if len(os.Args) == 3 && os.Args[1] == "-probe" {
+		address, err := io.ReadAll(os.Stdin)
+		if err == nil {
+			err = probe(ctx, os.Args[2], string(address))
+		}
+		if err != nil {
+			fmt.Println(err)
+			return 1
+		}
+		return 0
+	}
+	if self, err := os.Executable(); err == nil {
+		_ = os.Setenv(testenv.CommandVariable, self) // without it, probes use go run
+	}
 	code, err := runWith(ctx, thisMachine(), os.Args[1:])
 	if err != nil {
 		say("%v", err)

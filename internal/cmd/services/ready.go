@@ -10,6 +10,8 @@ import (
 	"github.com/capbus/gocap/internal/testenv"
 )
 
+var errUnavailable = errors.New("unavailable")
+
 // A readier makes servers ready and keeps those that it has started.
 type readier struct {
 	machine machine
@@ -33,10 +35,15 @@ func (r *readier) ready(ctx context.Context) ([]string, error) {
 	}
 	wg.Wait()
 	var all []string
-	for _, e := range env {
+	var missing []string
+	for i, e := range env {
 		all = append(all, e...)
+		if errors.Is(errs[i], errUnavailable) && !r.machine.inCI() {
+			say("%v", errs[i])
+			missing, errs[i] = append(missing, kinds[i].Name), nil
+		}
 	}
-	return all, errors.Join(errs...)
+	return append(all, testenv.MissingVariable+"="+strings.Join(missing, ",")), errors.Join(errs...)
 }
 
 // provide sees to it that each server can be run on this machine. That some
@@ -71,6 +78,9 @@ func (r *readier) provide(ctx context.Context, kinds []testenv.Kind) error {
 		if len(missing) == 0 {
 			return nil
 		}
+	}
+	if !r.machine.inCI() {
+		return nil // the tests that need these programs are skipped
 	}
 	return fmt.Errorf("servers that tests need are missing\n%w", errors.Join(append(missing,
 		also("containers instead", docker),
@@ -111,7 +121,7 @@ func (r *readier) environment(ctx context.Context, k testenv.Kind) ([]string, er
 		return append(env, k.Variable+"="+k.Default), nil
 	}
 	if err != nil {
-		return nil, errors.Join(fmt.Errorf("%s cannot be had. At the usual address: %w", k.Name, unusable), err)
+		return nil, errors.Join(fmt.Errorf("%s is %w; at the usual address: %w", k.Name, errUnavailable, unusable), err)
 	}
 	return append(env, k.Variable+"="+address), nil
 }

@@ -159,21 +159,25 @@ func TestReady(t *testing.T) {
 			wantSetup: map[string]string{pg: "container PostgreSQL"}, wantEnds: 2 * shared(),
 		},
 		"installed ones do not start, no docker": {
-			programs: everything(), broken: true, wantEnds: shared(),
+			programs: everything(), broken: true, wantEnds: shared(), env: map[string]string{"CI": "true"},
 			wantErrors: []string{"PostgreSQL", "MariaDB", "RabbitMQ", "broken: own RabbitMQ", "no docker"},
 		},
 		"Debian": {
 			debian: true, wantSetup: map[string]string{pg: "own PostgreSQL", "GOCAP_PG_BIN": "/bin/PostgreSQL"}, wantEnds: shared(),
 		},
 		"one program is missing though all servers answer": {
-			programs: allBut("PgBouncer"), answering: defaults(),
+			programs: allBut("PgBouncer"), answering: defaults(), env: map[string]string{"CI": "true"},
 			wantErrors: []string{"no program of PgBouncer", "no docker", "no apt-get", "apt-get install pgbouncer"},
 		},
 		"the user's programs are not replaced": {
 			docker: true, debian: true, answering: defaults(), env: map[string]string{"GOCAP_PG_BIN": "/mine"},
 			wantErrors: []string{"no program of PostgreSQL"},
 		},
+		"only PostgreSQL, outside CI": {
+			answering: []string{usual}, wantSetup: map[string]string{pg: usual, testenv.MissingVariable: "MariaDB,RabbitMQ,Redis,NATS"},
+		},
 		"nothing at all": {
+			env:        map[string]string{"CI": "true"},
 			wantErrors: []string{"no program of PostgreSQL", "no program of MariaDB", "no program of RabbitMQ", "no program of Redis", "no program of PgBouncer"},
 		},
 	} {
