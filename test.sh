@@ -43,6 +43,7 @@ debian_packages() {
 need_go
 GOCAP_SKIP_LOG=$(mktemp)
 export GOCAP_SKIP_LOG CGO_ENABLED=1
+export GOCAP_OWN_SERVICES=${GOCAP_OWN_SERVICES:-1} # throwaway servers need not wait for the disk
 trap 'rm -f "$GOCAP_SKIP_LOG"' EXIT
 if ! provide_c_compiler; then
 	reason="no C compiler for the race detector and mattn/go-sqlite3: install gcc and the C library's headers"

@@ -1,55 +1,58 @@
+//go:build !capnofx
+
 // Command hello publishes one message in a transaction and handles it.
 package main
 
 import (
 	"context"
 	"log"
-	"os"
-	"os/signal"
 
+	"go.uber.org/fx"
 	"gorm.io/gorm"
 
 	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/storage/gormstore"
 	"github.com/capbus/gocap/storage/sqlite"
-	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport/memqueue"
 )
 
 type Product struct{ ID, Name string }
 
-type ProductAdded struct{ ID string }
-
 func main() {
-	store, err := sqlite.Open("hello.db", sqlite.Config{})
-	check(err)
-	defer func() { check(store.Close()) }()
-	check(store.DB().AutoMigrate(&Product{}))
-
-	cap.Subscribe("product.added", func(_ context.Context, p ProductAdded) error {
-		log.Println("handled:", p.ID) // an error would be tried again
+	cap.Subscribe("product.added", func(_ context.Context, p Product) error {
+		log.Println("handled:", p.Name) // returning an error would cause a retry
 		return nil
-	}, subscribe.Group("coupon"))
+	})
 
-	bus, err := cap.New(cap.Options{Storage: store, Transport: memqueue.New(memqueue.Config{})})
-	check(err)
-	check(bus.Start(context.Background()))                   // makes its own tables, sends, receives
-	defer func() { check(bus.Stop(context.Background())) }() // lets what is under way finish
+	fx.New(
+		fx.Provide(newStore, newOptions),
+		fx.Provide(cap.Module),
+		// Depending on *cap.Bus makes fx start the bus, before this hook.
+		fx.Invoke(func(lc fx.Lifecycle, _ *cap.Bus, store *gormstore.Store) {
+			lc.Append(fx.StartHook(func(ctx context.Context) error { return addProduct(ctx, store.DB()) }))
+		}),
+	).Run() // until Ctrl-C
+}
 
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
-	defer stop()
-	check(store.DB().Transaction(func(tx *gorm.DB) error {
+func addProduct(ctx context.Context, db *gorm.DB) error {
+	return db.Transaction(func(tx *gorm.DB) error {
 		p := Product{ID: cap.NewID(), Name: "lamp"}
 		if err := tx.Create(&p).Error; err != nil {
 			return err
 		}
-		return cap.Publish(context.Background(), tx, "product.added", ProductAdded{ID: p.ID})
-	}))
-
-	<-ctx.Done() // Ctrl-C
+		return cap.Publish(ctx, tx, "product.added", p) // sent only if tx commits
+	})
 }
 
-func check(err error) {
+func newOptions(store *gormstore.Store) cap.Options {
+	return cap.Options{Storage: store, Transport: memqueue.New(memqueue.Config{}), DefaultGroupName: "shop"}
+}
+
+func newStore(lc fx.Lifecycle) (*gormstore.Store, error) {
+	store, err := sqlite.Open("hello.db", sqlite.Config{})
 	if err != nil {
-		log.Fatal(err)
+		return nil, err
 	}
+	lc.Append(fx.StopHook(store.Close))
+	return store, store.DB().AutoMigrate(&Product{})
 }

@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/capbus/gocap/internal/testenv"
 )
 
 // TestREADMEShowsThisProgram: what a newcomer copies is what is compiled here.
@@ -28,6 +30,7 @@ func TestREADMEShowsThisProgram(t *testing.T) {
 
 func TestItHandlesItsMessage(t *testing.T) {
 	t.Parallel()
+	testenv.Slow(t)
 	bin := filepath.Join(t.TempDir(), "hello")
 	//nolint:gosec // a folder of the test
 	if out, err := exec.CommandContext(t.Context(), "go", "build", "-o", bin, ".").CombinedOutput(); err != nil {
@@ -42,16 +45,19 @@ func TestItHandlesItsMessage(t *testing.T) {
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
-	handled := false
+	handled, running := false, false
 	for lines := bufio.NewScanner(stderr); lines.Scan(); {
-		if strings.Contains(lines.Text(), "handled: ") {
-			handled = true
+		done := handled && running
+		handled = handled || strings.Contains(lines.Text(), "handled: lamp")
+		running = running || strings.Contains(lines.Text(), "[Fx] RUNNING")
+		if !done && handled && running {
 			if err := cmd.Process.Signal(os.Interrupt); err != nil {
 				t.Error(err)
 			}
 		}
 	}
-	if err := cmd.Wait(); err != nil || !handled {
+	// fx installs its signal handler just after it logs RUNNING.
+	if err := cmd.Wait(); !handled || err != nil && err.Error() != "signal: interrupt" {
 		t.Errorf("handled %v, ended with %v", handled, err)
 	}
 }

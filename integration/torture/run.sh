@@ -6,14 +6,14 @@
 #   ./run.sh                        # until every pair has reached its goal
 #   ./run.sh 60                     # for an hour at most
 #   PAIR=mariadb+rabbitmq ./run.sh  # that pair alone, ROUNDS (1) runs more
-#   ./run.sh -table                 # only writes the table into docs/torture.md
+#   ./run.sh -table                 # only writes the table into docs/fault-testing.md
 #
 # Of a run that finds something the logs stay, in a folder that it names; the
-# seed repeats its plan: see docs/torture.md.
+# seed repeats its plan: see docs/fault-testing.md.
 set -uo pipefail
 cd "$(dirname "$0")" || exit 1
 results=$(cd ../.. && pwd)/docs/torture/results.jsonl
-doc=../../docs/torture.md
+doc=../../docs/fault-testing.md
 mkdir -p "$(dirname "$results")"
 
 sums() {

@@ -1,5 +1,5 @@
 // Command summary adds up the results of the runs of torture. It prints the table
-// that stands in docs/torture.md and, with -write, puts it there; with -next it
+// that stands in docs/fault-testing.md and, with -write, puts it there; with -next it
 // prints what is still to do, for run.sh.
 package main
 

@@ -18,11 +18,11 @@ func TestTheTableIsThatOfTheResults(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	doc, err := os.ReadFile("../../../docs/torture.md")
+	doc, err := os.ReadFile("../../../docs/fault-testing.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	if want := begin + tableOf(sums) + end; !strings.Contains(string(doc), want) {
-		t.Errorf("docs/torture.md should have this table (./run.sh -table writes it):\n%s", want)
+		t.Errorf("docs/fault-testing.md should have this table (./run.sh -table writes it):\n%s", want)
 	}
 }
