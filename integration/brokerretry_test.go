@@ -192,3 +192,27 @@ func wantSame(t *testing.T, j *journal, want string) {
 		t.Errorf("%s; want %s", got, want)
 	}
 }
+
+func TestForeignMessageThroughTheDefaultExchange(t *testing.T) {
+	t.Parallel()
+	for name, opts := range map[string][]subscribe.Option{"inbox": nil, "broker retry": {subscribe.BrokerRetry(2, time.Millisecond)}} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			r := newRetryRabbit(t)
+			var seen journal
+			attempts := 1 + len(opts)
+			r.third(t, func(info cap.FailedInfo) { t.Errorf("failed: %s", info.LastError) },
+				subscribe.To("#", func(_ context.Context, m *cap.Message) error {
+					if seen.add(m.Topic); seen.len() < attempts {
+						return errors.New("not now")
+					}
+					return nil
+				}, opts...))
+			r.raw(t, func(ch *amqp091.Channel) {
+				must(t, ch.PublishWithContext(t.Context(), "", r.queue("third"), false, false, amqp091.Publishing{Body: []byte("{}")}))
+				eventually(t, "it is handled", func() bool { return seen.len() == attempts })
+			})
+			wantSame(t, &seen, r.queue("third")+strings.Repeat(", "+r.queue("third"), attempts-1))
+		})
+	}
+}

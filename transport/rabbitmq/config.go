@@ -77,6 +77,11 @@ type Config struct {
 	ExchangeAsIs bool
 	// Queue says how queues are declared. Defaults to Quorum.
 	Queue QueueKind
+	// RetryQueueAsIs asserts that "<queue>.retry" exists and dead-letters expired
+	// messages to the group's queue through the default exchange. It is for a user
+	// without the configure permission, who cannot verify that. If the assertion is
+	// wrong, retried messages are lost. Requires Queue to be AsIs. Defaults to false.
+	RetryQueueAsIs bool
 
 	// Channels is the most channels that publish at once. Defaults to 8.
 	Channels int
@@ -105,8 +110,6 @@ type Config struct {
 	// AMQP is the configuration of watermill-amqp. What it sets goes before our
 	// defaults; see FromWatermill for what each part means here.
 	AMQP wmamqp.Config
-
-	limited bool // quorum queues have the broker's own limit of deliveries
 }
 
 // FromWatermill returns a Config with what a user of watermill-amqp has. Its
@@ -206,6 +209,7 @@ func (c Config) validate() error {
 	}
 	bad(len(c.Exchange) > transport.MaxTopicBytes-21, "Exchange has %d bytes; at most %d are allowed, so that a version fits behind it", len(c.Exchange), transport.MaxTopicBytes-21)
 	bad(c.Queue < Quorum || c.Queue > AsIs, "Queue is %v; it is one of Quorum, Classic, AsIs", c.Queue)
+	bad(c.RetryQueueAsIs && c.Queue != AsIs, "RetryQueueAsIs requires Queue to be AsIs")
 	if f := c.forVersion("").AMQP.Exchange.GenerateName; f("topic") == "" {
 		errs = append(errs, errors.New("rabbitmq: AMQP.Exchange.GenerateName gives the default exchange, which knows queues and no topics; name another one"))
 	}

@@ -23,9 +23,11 @@ const (
 	// not read; by then it has said that it is blocked.
 	writeTimeout = 20 * time.Second
 	// stopGrace is what a request that is under way gets when its caller leaves.
-	stopGrace = time.Second
-	// closeTimeout bounds the closing of a connection.
-	closeTimeout = 3 * time.Second
+	stopGrace = 100 * time.Millisecond
+	// closeTimeout bounds the closing of a connection or of a receiver's channel.
+	closeTimeout = 500 * time.Millisecond
+	// abandonGrace is how long more than maxAbandoned requests may stay unfinished.
+	abandonGrace = 3 * time.Second
 )
 
 // conn is one connection. It is never repaired: when it is lost, its link makes
@@ -64,13 +66,7 @@ func dial(ctx context.Context, c Config, host, name string) (*conn, error) {
 	address.Host = host
 	co := &conn{done: make(chan struct{})}
 	cfg := c.settings(name)
-	connect := cfg.Dial
-	if connect == nil {
-		connect = func(network, addr string) (net.Conn, error) {
-			d := net.Dialer{Timeout: c.DialTimeout}
-			return d.DialContext(ctx, network, addr)
-		}
-	}
+	custom := cfg.Dial
 	secured, guarded := (*tls.Config)(nil), true
 	if address.Scheme == "amqps" {
 		if secured, guarded = guardedTLS(address, cfg.TLSClientConfig); guarded {
@@ -79,7 +75,7 @@ func dial(ctx context.Context, c Config, host, name string) (*conn, error) {
 	}
 	stop := func() bool { return true }
 	cfg.Dial = func(network, addr string) (net.Conn, error) {
-		nc, err := connect(network, addr)
+		nc, err := connect(ctx, custom, c.DialTimeout, network, addr)
 		if err != nil {
 			return nil, err
 		}
@@ -108,6 +104,35 @@ func dial(ctx context.Context, c Config, host, name string) (*conn, error) {
 	}
 	go co.watch(co.NotifyBlocked(make(chan amqp091.Blocking, 4)))
 	return co, nil
+}
+
+// connect opens the socket. A custom dial function takes no context, so it is
+// abandoned when ctx ends, and a socket that it returns later is closed.
+func connect(ctx context.Context, custom func(network, addr string) (net.Conn, error), timeout time.Duration, network, addr string) (net.Conn, error) {
+	if custom == nil {
+		return (&net.Dialer{Timeout: timeout}).DialContext(ctx, network, addr)
+	}
+	type result struct {
+		conn net.Conn
+		err  error
+	}
+	done := make(chan result)
+	go func() {
+		nc, err := custom(network, addr)
+		select {
+		case done <- result{nc, err}:
+		case <-ctx.Done():
+			if err == nil {
+				_ = nc.Close()
+			}
+		}
+	}()
+	select {
+	case r := <-done:
+		return r.conn, r.err
+	case <-ctx.Done():
+		return nil, context.Cause(ctx)
+	}
 }
 
 // settings are those of the user, completed.
@@ -202,7 +227,11 @@ func (c *conn) do(ctx context.Context, f func() error, undo func()) error {
 	case <-limit.C:
 	}
 	if c.abandoned.Add(1) > maxAbandoned {
-		c.kill() // it is not one queue
+		time.AfterFunc(abandonGrace, func() {
+			if c.abandoned.Load() > maxAbandoned {
+				c.kill() // the connection hangs, not just one queue
+			}
+		})
 	}
 	close(left)
 	return unavailable(cause)

@@ -2,7 +2,6 @@ package rabbitmq
 
 import (
 	"math"
-	"slices"
 	"strings"
 
 	amqp091 "github.com/rabbitmq/amqp091-go"
@@ -14,6 +13,7 @@ const (
 	headerFirstDeath  = "x-first-death-"
 	headerLastDeath   = "x-last-death-"
 	headerDeliveries  = "x-delivery-count"
+	headerAcquired    = "x-acquired-count"
 	deathByRejection  = "rejected"
 	headerParkPrefix  = "cap-parked-"
 	headerParkReason  = "cap-parked-reason"
@@ -48,35 +48,47 @@ func failures(h amqp091.Table, queue string) int {
 	return int(n)
 }
 
-// firstKey is the routing key with which the message came to the queue when it
-// first died there, or where it died first; empty if it never did. The entry of a
-// queue keeps the first key, whatever comes later.
-func firstKey(h amqp091.Table, queue string) string {
-	all := deaths(h)
-	if len(all) == 0 {
-		return ""
+// firstRoute is the exchange and routing key with which a dead-lettered message first
+// reached the queue. If it was addressed straight to the queue, they are those of the
+// first foreign queue that dead-lettered it, and empty if there is none.
+func firstRoute(h amqp091.Table, queue string) (exchange, key string) {
+	for _, death := range deaths(h) {
+		e, k := text(death["exchange"]), ""
+		if keys, _ := death["routing-keys"].([]any); len(keys) > 0 {
+			k, _ = keys[0].(string)
+		}
+		switch from := death["queue"]; {
+		case from == retryQueue(queue), from == waitQueue(queue), e == "" && k == queue:
+		case from == queue:
+			return e, k
+		default:
+			exchange, key = e, k
+		}
 	}
-	first := all[len(all)-1]
-	if i := slices.IndexFunc(all, func(d amqp091.Table) bool { return d["queue"] == queue }); i >= 0 {
-		first = all[i]
-	}
-	keys, _ := first["routing-keys"].([]any)
-	if len(keys) == 0 {
-		return ""
-	}
-	key, _ := keys[0].(string)
-	return key
+	return exchange, key
 }
 
 // withoutDeaths is a copy of the headers as the sender made them.
 func withoutDeaths(h amqp091.Table) amqp091.Table {
 	clean := make(amqp091.Table, len(h))
 	for k, v := range h {
-		if k == headerDeaths || k == headerDeliveries || strings.HasPrefix(k, headerFirstDeath) ||
+		if k == headerDeaths || k == headerDeliveries || k == headerAcquired || strings.HasPrefix(k, headerFirstDeath) ||
 			strings.HasPrefix(k, headerLastDeath) || strings.HasPrefix(k, headerParkPrefix) {
 			continue
 		}
 		clean[k] = v
 	}
 	return clean
+}
+
+// withDeathsAsText is a copy of the headers in which those that the sender did not
+// write are strings.
+func withDeathsAsText(h amqp091.Table) amqp091.Table {
+	all := withoutDeaths(h)
+	for k, v := range h {
+		if _, original := all[k]; !original {
+			all[k] = text(v)
+		}
+	}
+	return all
 }

@@ -3,6 +3,8 @@ package rabbitmq
 import (
 	"errors"
 	"fmt"
+	"net"
+	"slices"
 
 	amqp091 "github.com/rabbitmq/amqp091-go"
 
@@ -32,17 +34,30 @@ func refused(err error) error {
 	return fmt.Errorf("rabbitmq: %w: %w: %w", transport.ErrRejected, transport.ErrPermanent, err)
 }
 
-// rejectedFor is the outcome of a message alone in its window when the broker
-// closed the channel.
-func rejectedFor(cause *amqp091.Error) error {
-	if cause.Code == amqp091.NotFound { // somebody has deleted the exchange once more
+// marshalFailed classifies an error of the user's Marshaler, which may depend on a
+// service such as a schema registry.
+func marshalFailed(err error) error {
+	var network net.Error
+	if errors.As(err, &network) || errors.Is(err, transport.ErrUnavailable) || errors.Is(err, transport.ErrBusy) {
+		return fmt.Errorf("rabbitmq: %w: marshal: %w", transport.ErrBusy, err)
+	}
+	return refused(fmt.Errorf("marshal: %w", err))
+}
+
+// closedFor is the outcome of a message that was alone in its window when the broker
+// closed the channel. Only a fault of the message itself counts as an attempt.
+func closedFor(cause *amqp091.Error) error {
+	switch cause.Code {
+	case amqp091.NotFound: // the exchange was deleted again
 		return fmt.Errorf("rabbitmq: %w: %w", transport.ErrUnroutable, cause)
+	case amqp091.AccessRefused:
+		// Not ErrUnavailable, because permissions can differ by topic. Not
+		// ErrUnroutable, because a bus may be configured to discard those.
+		return fmt.Errorf("rabbitmq: %w: publishing is not permitted; check the user's write and topic permissions: %w", transport.ErrBusy, cause)
+	case amqp091.PreconditionFailed, amqp091.ContentTooLarge: // too large, or an invalid property
+		return refused(fmt.Errorf("the broker closed the channel: %w", cause))
 	}
-	err := fmt.Errorf("rabbitmq: %w: the broker closed the channel: %w", transport.ErrRejected, cause)
-	if cause.Code == amqp091.PreconditionFailed { // too large, a property that is wrong
-		return fmt.Errorf("%w: %w", transport.ErrPermanent, err)
-	}
-	return err
+	return unavailable(fmt.Errorf("the broker closed the channel: %w", cause))
 }
 
 func errNacked() error {
@@ -65,4 +80,10 @@ func closeCause(err error) *amqp091.Error {
 		return e
 	}
 	return nil
+}
+
+// hasCode reports whether the broker refused a request with one of the codes.
+func hasCode(err error, codes ...int) bool {
+	cause := closeCause(err)
+	return cause != nil && slices.Contains(codes, cause.Code)
 }

@@ -61,6 +61,7 @@ func TestFaults(t *testing.T) {
 		{"exchange deleted", faultExchange},
 		{"queue deleted", faultQueue},
 		{"channel closed by the broker", faultTimeout},
+		{"permissions missing", faultPermissions},
 		{"memory alarm", faultAlarm},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -274,6 +275,9 @@ func faultAlarm(t *testing.T, n *node) {
 	if took := time.Since(begun); took > 10*time.Second { // a write that hangs has 20 s
 		t.Errorf("a send whose context ended after 1s took %v", took)
 	}
+	blocked := onNode(t, n, rabbitmq.Config{})
+	promptly(t, "a send that runs into the alarm", func(ctx context.Context) { blocked.Send(ctx, []*transport.Message{message(f.topic+".none", "")}) })
+	promptly(t, "close during the alarm", func(context.Context) { _ = blocked.Close() })
 	n.ctl("set_vm_memory_high_watermark", "0.6")
 	f.resumed(n)
 	f.complete()

@@ -140,7 +140,8 @@ func FuzzDeaths(f *testing.F) {
 		if got := failures(h, "q"); want.Cmp(big.NewInt(int64(got))) != 0 {
 			t.Errorf("%d failures, want %s", got, want)
 		}
-		switch got := firstKey(h, "q"); {
+		switch _, got := firstRoute(h, "q"); {
+		case key == "": // addressed straight to the queue
 		case q1 == "q" && got != key+q1, q1 != "q" && q2 == "q" && got != key+q2:
 			t.Errorf("first key %q", got)
 		}

@@ -73,6 +73,13 @@ func (h *hand) reserve(tag uint64) (bool, error) {
 	return true, nil
 }
 
+// release undoes reserve.
+func (h *hand) release(tag uint64) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.kinds[tag-h.base] = unanswered
+}
+
 func (h *hand) resolve(tag uint64, kind answerKind, after time.Duration) error {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -12,8 +12,7 @@ import (
 	"github.com/capbus/gocap/transport"
 )
 
-// incoming makes a message of a delivery, whoever sent it. Topic and id may be
-// empty: the engine stores such a message as failed, with its body.
+// incoming makes a message of a delivery, whoever sent it. The id may be empty.
 func (c Config) incoming(queue string, d amqp091.Delivery) *transport.Message {
 	m := c.unmarshalled(d)
 	showRoutes(m.Headers)
@@ -26,7 +25,9 @@ func (c Config) incoming(queue string, d amqp091.Delivery) *transport.Message {
 	if m.ID == "" {
 		m.ID = validText(d.MessageId)
 	}
-	m.Topic = c.topic(queue, d, m.Headers[transport.HeaderTopic])
+	if m.Topic = m.Headers[transport.HeaderTopic]; m.Topic == "" {
+		m.Topic = c.foreignTopic(queue, d)
+	}
 	// What a handler reads of the headers is there for foreign messages too.
 	setMissing(m.Headers, transport.HeaderID, m.ID)
 	setMissing(m.Headers, transport.HeaderTopic, m.Topic)
@@ -40,11 +41,12 @@ func (c Config) incoming(queue string, d amqp091.Delivery) *transport.Message {
 // one that is known.
 func (c Config) forGroup(queue string, patterns []string, d amqp091.Delivery) *transport.Message {
 	m := c.incoming(queue, d)
+	delete(m.Headers, headerRetryState) // a handler may pass its headers on
 	takes := func(topic string) bool {
 		return slices.ContainsFunc(patterns, func(p string) bool { return transport.Match(p, topic) })
 	}
-	came := c.topic(queue, d, "")
-	if came == "" || came == m.Topic || !takes(came) || takes(m.Topic) && !c.sentTo(came, m.Topic) {
+	came := c.routedTopic(queue, d)
+	if came == m.Topic || transport.CheckTopic(came) != nil || !takes(came) || takes(m.Topic) && !c.sentTo(came, m.Topic) {
 		return m
 	}
 	m.Topic = came
@@ -71,7 +73,15 @@ func (c Config) sentTo(came, another string) bool {
 // it: a foreign message is never sent back in a loop.
 func (c Config) unmarshalled(d amqp091.Delivery) *transport.Message {
 	if _, own := c.AMQP.Marshaler.(Marshaler); !own {
-		if wm, err := c.unmarshal(d); err == nil && wm != nil {
+		wm, err := c.unmarshal(d)
+		if err != nil {
+			// Watermill's marshaler refuses the non-string headers that the broker adds
+			// to a redelivery, which must keep the id of the first delivery.
+			plain := d
+			plain.Headers = withDeathsAsText(d.Headers)
+			wm, err = c.unmarshal(plain)
+		}
+		if err == nil && wm != nil {
 			m := &transport.Message{ID: wm.UUID, Headers: make(map[string]string, len(wm.Metadata)+2), Body: wm.Payload}
 			maps.Copy(m.Headers, wm.Metadata)
 			return m
@@ -98,16 +108,27 @@ func setMissing(h map[string]string, k, v string) {
 	}
 }
 
-// topic is that of the header, else what the message was sent to this group with.
-// It has another routing key when it comes from the retry queue or was parked.
-func (c Config) topic(queue string, d amqp091.Delivery, header string) string {
-	switch {
-	case header != "":
-		return header
-	case d.Exchange == "" && d.RoutingKey == queue:
-		return firstKey(d.Headers, queue)
-	case c.exchangePerTopic() && d.Exchange != "":
-		return d.Exchange
+// route is the exchange and routing key with which the message was sent to this group.
+// A retried message arrives with those of the queue itself.
+func route(queue string, d amqp091.Delivery) (exchange, key string) {
+	if d.Exchange == "" && d.RoutingKey == queue {
+		return firstRoute(d.Headers, queue)
 	}
-	return d.RoutingKey
+	return d.Exchange, d.RoutingKey
+}
+
+// routedTopic is the topic that the route of a message names, if any.
+func (c Config) routedTopic(queue string, d amqp091.Delivery) string {
+	exchange, key := route(queue, d)
+	if c.exchangePerTopic() && exchange != "" {
+		return exchange
+	}
+	return key
+}
+
+// foreignTopic is the topic of a message without a topic header: the first of routing
+// key, exchange name and queue name that is not empty.
+func (c Config) foreignTopic(queue string, d amqp091.Delivery) string {
+	exchange, _ := route(queue, d)
+	return cmp.Or(c.routedTopic(queue, d), exchange, queue)
 }

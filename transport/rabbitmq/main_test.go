@@ -126,7 +126,7 @@ func open(tb testing.TB, cfg rabbitmq.Config) *tidy {
 		raw := rawDial(tb, brokerURL())
 		defer raw.close()
 		tr.groups.Range(func(group, _ any) bool {
-			for _, suffix := range []string{"", ".retry", ".dlq"} {
+			for _, suffix := range []string{"", ".retry", ".wait", ".dlq"} {
 				raw.deleteQueue(group.(string) + suffix)
 			}
 			return true

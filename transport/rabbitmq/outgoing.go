@@ -36,7 +36,7 @@ func (c Config) outgoing(m *transport.Message, frameMax int) *outgoing {
 	}
 	pub, err := c.publishing(m)
 	if err != nil {
-		o.answer(refused(fmt.Errorf("marshal: %w", err)))
+		o.answer(marshalFailed(err))
 		return o
 	}
 	if pub.MessageId == "" {

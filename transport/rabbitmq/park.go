@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
+	"sync"
 
 	amqp091 "github.com/rabbitmq/amqp091-go"
 
@@ -42,35 +44,14 @@ func (t *Transport) Unpark(ctx context.Context, group, id string) (*Parked, erro
 	if err != nil {
 		return nil, unavailable(err)
 	}
-	// What was looked at and left goes back when the channel is closed.
-	defer func() { _ = co.do(context.WithoutCancel(ctx), ch.Close, nil) }()
-	for ctx.Err() == nil {
-		p, err := t.unparkNext(ctx, co, ch, t.cfg.queueName(group), id)
-		if p != nil || err != nil {
-			return p, err
-		}
-	}
-	return nil, unavailable(context.Cause(ctx))
-}
-
-// unparkNext looks at one message; nil: it is another one.
-func (t *Transport) unparkNext(ctx context.Context, co *conn, ch *amqp091.Channel, queue, id string) (*Parked, error) {
-	var d amqp091.Delivery
-	var ok bool
-	err := co.do(ctx, func() (err error) {
-		d, ok, err = ch.Get(parkedQueue(queue), false)
-		return err
-	}, nil)
+	// Closing the channel requeues the messages that the search has passed over.
+	defer func() { _ = co.do(ctx, ch.Close, nil) }()
+	queue := t.cfg.queueName(group)
+	d, err := t.findParked(ctx, co, ch, queue, id)
 	if err != nil {
-		return nil, lasting(errQueue(parkedQueue(queue), err))
-	}
-	if !ok {
-		return nil, fmt.Errorf("rabbitmq: queue %q, id %q: %w", parkedQueue(queue), id, ErrNotParked)
+		return nil, err
 	}
 	m := t.cfg.incoming(queue, d)
-	if id != "" && m.ID != id {
-		return nil, nil
-	}
 	if err := t.sendTo(ctx, queue, publishing(d, withoutDeaths(d.Headers))); err != nil {
 		return nil, err
 	}
@@ -80,4 +61,52 @@ func (t *Transport) unparkNext(ctx context.Context, co *conn, ch *amqp091.Channe
 		return nil, unavailable(err)
 	}
 	return p, nil
+}
+
+// findParked fetches parked messages until it has the one with the id. If the queue
+// may have a delivery limit, repeated searches would drop the others, so they are
+// replaced by copies at the end of the queue.
+func (t *Transport) findParked(ctx context.Context, co *conn, ch *amqp091.Channel, queue, id string) (amqp091.Delivery, error) {
+	name := parkedQueue(queue)
+	limited := sync.OnceValue(func() bool {
+		return t.cfg.verifyQueues(ctx, co, queueSpec{name: name, args: Quorum.variants()[0].arguments("")}) != nil
+	})
+	for left := uint32(math.MaxUint32); left > 0; {
+		if ctx.Err() != nil {
+			return amqp091.Delivery{}, unavailable(context.Cause(ctx))
+		}
+		var d amqp091.Delivery
+		var ok bool
+		err := co.do(ctx, func() (err error) {
+			d, ok, err = ch.Get(name, false)
+			return err
+		}, nil)
+		if err != nil {
+			return amqp091.Delivery{}, lasting(errQueue(name, err))
+		}
+		if !ok {
+			break
+		}
+		if id == "" || t.cfg.incoming(queue, d).ID == id {
+			return d, nil
+		}
+		left--
+		if counted(d) && limited() {
+			left = min(left, d.MessageCount) // stop before the copies
+			if err := t.repark(ctx, co, name, d); err != nil {
+				return amqp091.Delivery{}, err
+			}
+		}
+	}
+	return amqp091.Delivery{}, fmt.Errorf("rabbitmq: queue %q, id %q: %w", name, id, ErrNotParked)
+}
+
+// repark replaces a parked message by a copy whose delivery count is zero.
+func (t *Transport) repark(ctx context.Context, co *conn, name string, d amqp091.Delivery) error {
+	delete(d.Headers, headerDeliveries)
+	delete(d.Headers, headerAcquired)
+	if err := t.sendTo(ctx, name, publishing(d, d.Headers)); err != nil {
+		return err
+	}
+	return lasting(co.do(ctx, func() error { return d.Ack(false) }, nil))
 }

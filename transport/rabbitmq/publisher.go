@@ -2,6 +2,7 @@ package rabbitmq
 
 import (
 	"context"
+	"slices"
 	"sync"
 
 	amqp091 "github.com/rabbitmq/amqp091-go"
@@ -36,23 +37,34 @@ func (p *publisher) send(ctx context.Context, all []*outgoing, declare exchanges
 		left = left[n:]
 	}
 	for len(windows) > 0 {
-		w := windows[0]
-		windows = windows[1:]
+		w := open(windows[0])
+		if windows = windows[1:]; len(w) == 0 {
+			continue
+		}
 		cause := p.sendWindow(ctx, w, declare)
 		left := open(w)
 		switch {
 		case len(left) == 0:
 		case len(w) > 1:
 			half := (len(left) + 1) / 2
-			windows = append(windows, left[:half])
-			if half < len(left) {
-				windows = append(windows, left[half:])
-			}
+			windows = slices.Insert(windows, 0, left[:half], left[half:])
 		case cause.Code == amqp091.NotFound && !w[0].missing:
 			w[0].missing = true // declared again by the next window
 			windows = append(windows, w)
+		case cause.Code == amqp091.AccessRefused:
+			failRoute(all, w[0], closedFor(cause))
 		default:
-			w[0].answer(rejectedFor(cause))
+			w[0].answer(closedFor(cause))
+		}
+	}
+}
+
+// failRoute fails every open message with the exchange and routing key of the given
+// one. Trying each of them would cost a channel per message.
+func failRoute(all []*outgoing, like *outgoing, err error) {
+	for _, o := range all {
+		if !o.done && o.exchange == like.exchange && o.key == like.key {
+			o.answer(err)
 		}
 	}
 }

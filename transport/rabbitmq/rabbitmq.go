@@ -165,12 +165,14 @@ func (t *Transport) Send(ctx context.Context, msgs []*transport.Message) []error
 	return errs
 }
 
-// Close ends both connections, within a few seconds even if the broker does not
-// answer. Sends and Receives that are under way get transport.ErrUnavailable.
+// Close closes both connections, within a second even if the broker does not respond.
+// Calls of Send and Receive that are in progress return transport.ErrUnavailable.
 func (t *Transport) Close() error {
+	var consuming sync.WaitGroup
+	consuming.Go(t.shared.consume.close)
 	t.shared.publish.link.close()
 	t.shared.publish.close()
-	t.shared.consume.close()
+	consuming.Wait()
 	return nil
 }
 

@@ -34,7 +34,7 @@ func (t *Transport) Declare(ctx context.Context, src transport.Source) error {
 	if err != nil {
 		return err
 	}
-	_, err = t.cfg.declareFound(ctx, c, src)
+	_, err = t.cfg.declareGroup(ctx, c, src)
 	return err
 }
 
@@ -65,16 +65,17 @@ func (t *Transport) receive(ctx context.Context, src transport.Source, deliver f
 	if err != nil {
 		return err
 	}
-	found, err := t.cfg.declareFound(ctx, c, src)
+	queues, err := t.cfg.declareGroup(ctx, c, src)
 	if err != nil {
 		return err
 	}
 	queue, most := t.cfg.queueName(src.Group), src.Window
 	src.Window = t.shared.window(queue, most)
 	r := &receiver{
-		t: t, found: found, conn: c, src: src, most: most, queue: queue, hand: newHand(),
+		t: t, conn: c, src: src, most: most, queue: queue, hand: newHand(),
 		arrived: make(chan struct{}, 1), end: make(chan struct{}), cut: make(chan struct{}), gone: make(chan struct{}),
 	}
+	r.queues.Store(queues)
 	if err := r.consume(ctx); err != nil {
 		return lasting(err)
 	}
@@ -93,6 +94,7 @@ func (t *Transport) receive(ctx context.Context, src transport.Source, deliver f
 // run delivers until it is over, then has the last answers told and closes the
 // channel, which gives back what has no answer; so also when deliver panics.
 func (r *receiver) run(ctx context.Context, deliver func(context.Context, []transport.Delivery)) {
+	r.requeues = newRequeues(ctx)
 	var loops sync.WaitGroup
 	loops.Go(r.pump)
 	loops.Go(r.tell)
@@ -100,11 +102,16 @@ func (r *receiver) run(ctx context.Context, deliver func(context.Context, []tran
 	loops.Go(func() { r.refresh(refreshing) })
 	defer func() {
 		stop()
+		r.requeues.stop()
 		r.hand.close()
 		close(r.end)
-		<-r.cut
 		last, cancel := context.WithTimeout(context.WithoutCancel(ctx), closeTimeout)
 		defer cancel()
+		select {
+		case <-r.cut:
+		case <-last.Done(): // the broker does not read
+			r.conn.kill()
+		}
 		_ = r.conn.do(last, r.ch.Close, nil)
 		close(r.gone)
 		loops.Wait()
@@ -134,7 +141,6 @@ func (t *Transport) checkSource(src transport.Source) error {
 // receiver is one call of Receive, on a channel of its own.
 type receiver struct {
 	t      *Transport
-	found  Config // as the queue is
 	conn   *conn
 	ch     *amqp091.Channel
 	src    transport.Source
@@ -145,6 +151,10 @@ type receiver struct {
 	closes chan *amqp091.Error
 	hand   *hand
 
+	queues      atomic.Pointer[groupQueues]
+	parkingLost atomic.Bool // the last parked copy was unroutable
+	requeues    *requeues
+
 	arrived chan struct{} // has a token when there is something in queued
 	end     chan struct{} // closed when no answer comes any more
 	cut     chan struct{} // closed when all answers are told
@@ -154,10 +164,11 @@ type receiver struct {
 	resized sync.Once
 	silent  atomic.Bool // nothing has come since the group was last declared
 
-	mu      sync.Mutex
-	queued  []amqp091.Delivery
-	over    bool
-	weights weights
+	mu          sync.Mutex
+	queued      []amqp091.Delivery
+	redelivered []amqp091.Delivery // already known to hand
+	over        bool
+	weights     weights
 }
 
 func (r *receiver) consume(ctx context.Context) error {
@@ -255,13 +266,41 @@ func (r *receiver) loop(ctx context.Context, deliver func(context.Context, []tra
 func (r *receiver) refresh(ctx context.Context) {
 	for backoff.Sleep(ctx, r.t.cfg.RefreshInterval) {
 		r.grow()
-		if err := r.found.declareGroup(ctx, r.conn, r.src); err != nil && ctx.Err() == nil {
-			r.t.cfg.Logger.WarnContext(ctx, "queue not declared again", "group", r.src.Group, "err", err)
-		}
-		if r.silent.Swap(true) && r.forgotten(ctx) {
+		err := r.redeclare(ctx)
+		switch silent := r.silent.Swap(true); {
+		case ctx.Err() != nil:
+		case err != nil && silent && r.hand.empty():
+			// Nothing arrives, and this may be why. A receiver that has work goes on.
+			r.lose(err)
+		case err != nil:
+			r.t.cfg.Logger.WarnContext(ctx, "redeclaring the queue failed; retrying", "group", r.src.Group, "err", err)
+		case silent && r.forgotten(ctx):
 			r.lose(errForgotten)
 		}
 	}
+}
+
+func (r *receiver) redeclare(ctx context.Context) error {
+	q := r.queues.Load()
+	if err := r.ensureQueues(ctx, q.main, q.retry, q.parked); err != nil {
+		return err
+	}
+	return r.t.cfg.bind(ctx, r.conn, r.queues.Load().main, r.src.Topics)
+}
+
+// ensureQueues declares the group's queues again if one of the given ones was deleted
+// or replaced.
+func (r *receiver) ensureQueues(ctx context.Context, needed ...queueSpec) error {
+	if err := r.t.cfg.verifyQueues(ctx, r.conn, needed...); closeCause(err) == nil {
+		return lasting(err)
+	}
+	queues, err := r.t.cfg.declareQueues(ctx, r.conn, r.src)
+	if err != nil {
+		return lasting(err)
+	}
+	r.t.cfg.warnAbout(ctx, r.src, queues)
+	r.queues.Store(queues)
+	return nil
 }
 
 // forgotten reports whether messages wait in the queue, though nobody consumes from it,
@@ -279,13 +318,19 @@ func (r *receiver) forgotten(ctx context.Context) bool {
 // batch makes deliveries of what is queued; over: nothing more will come.
 func (r *receiver) batch() (batch []transport.Delivery, over bool) {
 	r.mu.Lock()
-	raws, over := r.queued, r.over
-	r.queued = nil
+	raws, redelivered, over := r.queued, r.redelivered, r.over
+	r.queued, r.redelivered = nil, nil
 	r.mu.Unlock()
-	batch = make([]transport.Delivery, len(raws))
-	for i, raw := range raws {
+	for range raws {
 		r.hand.add()
-		batch[i] = r.delivery(raw)
+	}
+	batch = make([]transport.Delivery, 0, len(raws)+len(redelivered))
+	for _, raw := range append(raws, redelivered...) {
+		if d, wait := r.delivery(raw); wait > 0 {
+			_ = d.Nack(min(wait, maxHold)) // fails only after the receiver has ended
+		} else {
+			batch = append(batch, d)
+		}
 	}
 	return batch, over
 }
@@ -323,15 +368,18 @@ type delivery struct {
 	msg  *transport.Message
 }
 
-func (r *receiver) delivery(raw amqp091.Delivery) transport.Delivery {
+// delivery also returns how long it is until the message is due.
+func (r *receiver) delivery(raw amqp091.Delivery) (transport.Delivery, time.Duration) {
 	d := &delivery{hand: r.hand, tag: raw.DeliveryTag, msg: r.t.cfg.forGroup(r.queue, r.src.Topics, raw)}
+	if r.src.Retry == nil && !r.requeuesByCopy(raw) {
+		return d, 0
+	}
+	c := &copyable{delivery: d, r: r, raw: raw, identity: identity{topic: d.msg.Topic, id: d.msg.ID}}
 	if r.src.Retry == nil {
-		return d
+		return c, 0
 	}
-	return &retried{
-		delivery: d, t: r.t, retry: retryDefaults(*r.src.Retry), raw: raw, queue: r.queue,
-		attempt: failures(raw.Headers, r.queue) + 1,
-	}
+	retry, state := retryDefaults(*r.src.Retry), retryStateOf(raw.Headers, r.queue)
+	return &retried{copyable: c, retry: retry, attempt: state.failures + 1}, state.remaining(retry.Wait)
 }
 
 func (d *delivery) Message() *transport.Message { return d.msg }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strconv"
 	"strings"
 	"time"
 	"unicode/utf8"
@@ -15,8 +16,9 @@ import (
 )
 
 // Names beside the queue of a group whose Source has Retry. Nobody consumes
-// from either.
+// from them.
 func retryQueue(queue string) string  { return queue + ".retry" }
+func waitQueue(queue string) string   { return queue + ".wait" }
 func parkedQueue(queue string) string { return queue + ".dlq" }
 
 func retryDefaults(r transport.BrokerRetry) transport.BrokerRetry {
@@ -37,77 +39,89 @@ func checkRetry(queue string, r *transport.BrokerRetry) error {
 	return nil
 }
 
-// atLeastOnce has a quorum queue keep a dead letter until the next queue has it.
-func (c Config) atLeastOnce(args amqp091.Table) {
-	if c.Queue == Quorum {
-		args["x-dead-letter-strategy"] = "at-least-once"
-		args["x-overflow"] = "reject-publish"
-	}
-}
-
-// declareRetry makes the queue where failed messages wait, which gives them
-// back to the group's queue alone, and the one where they are parked.
-func (c Config) declareRetry(ch *amqp091.Channel, queue string, r transport.BrokerRetry) error {
-	r = retryDefaults(r)
-	wait := c.kindArguments()
-	wait["x-message-ttl"] = retryTTL(r.Wait)
-	wait["x-dead-letter-exchange"] = ""
-	wait["x-dead-letter-routing-key"] = queue
-	c.atLeastOnce(wait)
-	if err := c.queueOn(ch, retryQueue(queue), wait); err != nil {
-		return err
-	}
-	return c.queueOn(ch, parkedQueue(queue), c.kindArguments())
-}
+// maxHold bounds how long a message that is not due stays unacknowledged. It is below
+// the broker's consumer timeout, which defaults to 15 or 30 minutes.
+const maxHold = 10 * time.Minute
 
 // retried is a delivery of a Source with Retry.
 type retried struct {
-	*delivery
+	*copyable
 
-	t       *Transport
 	retry   transport.BrokerRetry
-	raw     amqp091.Delivery
-	queue   string
 	attempt int
 }
 
 func (d *retried) Attempt() int { return d.attempt }
 
-// Fail gives the message to the retry queue, or parks it.
+// Fail schedules the next attempt, or parks the message after the last one.
 func (d *retried) Fail(ctx context.Context, reason error) (bool, error) {
-	if d.attempt < d.retry.Attempts {
-		return false, d.answer(rejected, 0)
+	if d.attempt >= d.retry.Attempts {
+		return d.move(func() (answerKind, error) { return acked, d.park(ctx, reason) })
 	}
-	return d.parkOnce(ctx, reason)
+	_, err := d.move(func() (answerKind, error) { return d.scheduleRetry(ctx) })
+	return false, err
 }
 
 // Park parks the message.
 func (d *retried) Park(ctx context.Context, reason error) error {
-	_, err := d.parkOnce(ctx, reason)
+	_, err := d.move(func() (answerKind, error) { return acked, d.park(ctx, reason) })
 	return err
 }
 
-// parkOnce parks the message before it is acked, so that it is in two places
-// rather than in none. It reports whether it did.
-func (d *retried) parkOnce(ctx context.Context, reason error) (bool, error) {
-	if first, err := d.hand.reserve(d.tag); !first {
+// move releases the delivery only after secure has made sure of its next place, so a
+// failure leaves it in two places rather than in none. It reports whether it moved.
+func (d *retried) move(secure func() (answerKind, error)) (bool, error) {
+	if first, err := d.reserve(); !first {
 		return false, err
 	}
-	if err := d.t.park(ctx, d.queue, d.msg, d.raw, d.attempt, reason); err != nil {
-		// It stays with us for a while, so that a broker that is full is not
-		// asked again at once.
-		return false, errors.Join(err, d.hand.resolve(d.tag, nacked, time.Second))
+	kind, err := secure()
+	if err != nil {
+		return false, errors.Join(err, d.requeue(copyRetryWait))
 	}
-	return true, d.hand.resolve(d.tag, acked, 0)
+	return true, d.hand.resolve(d.tag, kind, 0)
 }
 
-// park puts a message into the queue that nobody consumes.
-func (t *Transport) park(ctx context.Context, queue string, m *transport.Message, raw amqp091.Delivery, attempt int, reason error) error {
-	c, err := t.shared.publish.link.get(ctx)
+// scheduleRetry prepares the next attempt and returns how to release the delivery.
+func (d *retried) scheduleRetry(ctx context.Context) (answerKind, error) {
+	if err := d.r.ensureQueues(ctx, d.r.queues.Load().retry); err != nil {
+		return unanswered, err
+	}
+	queues, state := d.r.queues.Load(), retryState{failures: d.attempt}
+	wait := retryTTL(d.retry.Wait)
+	switch {
+	case queues.retry.name == "":
+		state.due = time.Now().UnixMilli() + wait + 1 // rounded up
+		return acked, d.publishCopy(ctx, d.r.queue, state, "")
+	case queues.rejectsToRetry() && d.survivesRejection():
+		// Preferred: it cannot duplicate the message, and works during a broker alarm.
+		return rejected, nil
+	}
+	return acked, d.publishCopy(ctx, queues.retry.name, state, strconv.FormatInt(wait, 10))
+}
+
+// survivesRejection reports whether x-death will still give the right attempt and
+// topic. RabbitMQ 4 discards entries that a client, such as a shovel, has published.
+func (d *retried) survivesRejection() bool {
+	_, copied := d.raw.Headers[headerRetryState]
+	return !copied && (d.attempt > 1 || len(deaths(d.raw.Headers)) == 0)
+}
+
+// park publishes a copy to the parking queue. If that queue turns out to be missing,
+// the next call declares it again.
+func (d *retried) park(ctx context.Context, reason error) error {
+	r := d.r
+	if r.parkingLost.Load() {
+		if err := r.ensureQueues(ctx, queueSpec{name: parkedQueue(r.queue)}); err != nil {
+			return err
+		}
+	}
+	c, err := r.t.shared.publish.link.get(ctx)
 	if err != nil {
 		return err
 	}
-	return t.sendTo(ctx, parkedQueue(queue), parked(raw, m.Topic, queue, attempt, reason, c.Config.FrameSize))
+	err = r.t.sendTo(ctx, parkedQueue(r.queue), parked(d.raw, d.identity, r.queue, d.attempt, reason, c.Config.FrameSize))
+	r.parkingLost.Store(errors.Is(err, transport.ErrUnroutable))
+	return err
 }
 
 // sendTo sends straight to a queue, mandatory and confirmed.

@@ -1,6 +1,9 @@
 package rabbitmq
 
 import (
+	"maps"
+	"math"
+
 	amqp091 "github.com/rabbitmq/amqp091-go"
 
 	"github.com/capbus/gocap/transport"
@@ -33,31 +36,53 @@ func frameBytes(p *amqp091.Publishing) (int, error) {
 	return size + n, err
 }
 
-// parked is what is sent to the queue of parked messages: the message as it came,
-// with what there is room for of what we have to say. A frame that is larger than
-// the broker takes would cost the connection, each time that the message came
-// again. Its topic is worth more than its largest header: its routing key is that
-// of a queue.
-func parked(raw amqp091.Delivery, topic, queue string, attempt int, reason error, frameMax int) amqp091.Publishing {
+// identity is the topic and id under which a message was delivered.
+type identity struct{ topic, id string }
+
+// headers preserve the identity in a copy, whose routing key is a queue name.
+func (i identity) headers(raw amqp091.Delivery) amqp091.Table {
+	h := amqp091.Table{transport.HeaderTopic: i.topic}
+	if _, ok := raw.Headers[transport.HeaderID]; ok { // it may be that of an earlier message
+		h[transport.HeaderID] = i.id
+	}
+	return h
+}
+
+// freeBytes is the space left in the header frame of a publishing.
+func freeBytes(pub *amqp091.Publishing, frameMax int) int {
+	size, err := frameBytes(pub)
+	switch {
+	case err != nil: // the client refuses it anyway
+		return 0
+	case frameMax <= 0:
+		return math.MaxInt32
+	}
+	return frameMax - size
+}
+
+// require adds headers, and drops the largest others if the frame overflows: the
+// broker would close the connection each time the message was delivered.
+func require(pub *amqp091.Publishing, required amqp091.Table, frameMax int) {
+	maps.Copy(pub.Headers, required)
+	for freeBytes(pub, frameMax) < 0 {
+		name, ok := largest(pub.Headers, required)
+		if !ok { // an oversized id or topic
+			if name, ok = largest(pub.Headers, nil); !ok {
+				return
+			}
+		}
+		delete(pub.Headers, name)
+		pub.Headers[headerCut] = nil
+	}
+}
+
+// parked is the copy for the parking queue: the message as it arrived, with as much
+// of attempts, queue and reason as fits into the frame.
+func parked(raw amqp091.Delivery, id identity, queue string, attempt int, reason error, frameMax int) amqp091.Publishing {
 	h := withoutDeaths(raw.Headers)
 	pub := publishing(raw, h)
-	room := func() int {
-		size, err := frameBytes(&pub)
-		switch {
-		case err != nil: // it is refused for that
-			return 0
-		case frameMax <= 0:
-			return maxReason + size
-		}
-		return frameMax - size
-	}
-	if topic != "" {
-		h[transport.HeaderTopic] = topic
-		for room() < 0 && len(h) > 1 {
-			delete(h, largest(h))
-			h[headerCut] = nil
-		}
-	}
+	require(&pub, id.headers(raw), frameMax)
+	room := func() int { return freeBytes(&pub, frameMax) }
 	add := func(name string, value any, bytes int) {
 		if len(name)+2+bytes <= room()-brokerBytes {
 			h[name] = value
@@ -71,14 +96,13 @@ func parked(raw amqp091.Delivery, topic, queue string, attempt int, reason error
 	return pub
 }
 
-// largest is the header that has the most bytes, of those that are not ours to
-// keep.
-func largest(h amqp091.Table) (name string) {
+// largest finds the largest header that is not in keep.
+func largest(h, keep amqp091.Table) (name string, ok bool) {
 	most := -1
 	for k, v := range h {
-		if n, err := valueBytes(v); err == nil && n+len(k) > most && k != transport.HeaderTopic && k != headerCut {
+		if n, err := valueBytes(v); err == nil && n+len(k) > most && keep[k] == nil && k != headerCut {
 			name, most = k, n+len(k)
 		}
 	}
-	return name
+	return name, most >= 0
 }

@@ -140,7 +140,7 @@ func TestAQueueWithoutALimitIsTaken(t *testing.T) {
 		c.nextAcked()
 	}
 	c.stop() // nobody writes any more
-	if text := log.String(); !strings.Contains(text, "x-delivery-limit") || strings.Contains(text, "not declared again") {
+	if text := log.String(); !strings.Contains(text, "x-delivery-limit") || strings.Contains(text, "redeclaring the queue failed") {
 		t.Errorf("the log says %q", text)
 	}
 }

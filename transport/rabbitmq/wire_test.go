@@ -139,7 +139,7 @@ func TestPassedOnByOthers(t *testing.T) {
 }
 
 // TestForeignMessages arrive once each, whatever they are: with what routing key
-// and message-id say, or without topic or id, for the engine to store as failed.
+// and message-id say, or with the queue name as their topic.
 func TestForeignMessages(t *testing.T) {
 	t.Parallel()
 	exchange, group := "gocap-test-"+newID(), "gocap-test-"+newID()
@@ -158,7 +158,7 @@ func TestForeignMessages(t *testing.T) {
 		{"routing key and id", exchange, "order.paid", "order.paid", "7", amqp091.Publishing{MessageId: "7", ContentType: "application/xml", Body: []byte("<a/>")}},
 		{"no id", exchange, "order.paid", "order.paid", "", amqp091.Publishing{Body: []byte("x")}},
 		{"no body", exchange, "order.paid", "order.paid", "8", amqp091.Publishing{MessageId: "8"}},
-		{"no topic", "", group, "", "9", amqp091.Publishing{MessageId: "9", Body: []byte("x")}},
+		{"no topic", "", group, group, "9", amqp091.Publishing{MessageId: "9", Body: []byte("x")}},
 		{"not UTF-8", exchange, "order.\xff", "order.\xff", "hex:ff", amqp091.Publishing{MessageId: "\xff", Body: []byte("\xff\x00")}},
 		{"many headers", exchange, "order.paid", "order.paid", "10", amqp091.Publishing{MessageId: "10", Headers: many, Body: []byte("x")}},
 		{"empty CAP headers", exchange, "order.paid", "order.paid", "11", amqp091.Publishing{MessageId: "11", Headers: amqp091.Table{"cap-msg-id": "", "cap-msg-name": nil}}},

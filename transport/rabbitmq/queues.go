@@ -1,0 +1,233 @@
+package rabbitmq
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"math"
+
+	amqp091 "github.com/rabbitmq/amqp091-go"
+
+	"github.com/capbus/gocap/transport"
+)
+
+// Queue arguments.
+const (
+	argType               = "x-queue-type"
+	argDeliveryLimit      = "x-delivery-limit"
+	argDeadLetterExchange = "x-dead-letter-exchange"
+	argDeadLetterKey      = "x-dead-letter-routing-key"
+)
+
+// noLimit replaces the default delivery limit of quorum queues, which is 20 from
+// RabbitMQ 4 on.
+const noLimit = int64(math.MaxInt32)
+
+var errNoQueue = errors.New("the queue does not exist and Config.Queue is AsIs; create it")
+
+// queueSpec is a queue and the arguments that the broker has accepted for it.
+type queueSpec struct {
+	name string
+	args amqp091.Table // nil if the queue exists with unknown arguments
+}
+
+// limited reports whether the queue may drop a message that is requeued too often.
+func (q queueSpec) limited() bool {
+	return q.args == nil || q.args[argType] == "quorum" && text(q.args[argDeliveryLimit]) != text(noLimit)
+}
+
+// variant is one way to declare a queue. AMQP cannot read the arguments of an
+// existing queue; the only way to learn them is a declaration that succeeds.
+type variant struct {
+	queueType   string
+	unlimited   bool
+	atLeastOnce bool // dead letters are kept until the target queue confirms them
+}
+
+// variants lists how new queues are declared, then what else is accepted.
+func (k QueueKind) variants() []variant {
+	quorum := []variant{{queueType: "quorum", unlimited: true, atLeastOnce: true}, {queueType: "quorum", atLeastOnce: true}}
+	// Earlier releases declared Classic queues without a type, so they got the
+	// broker's default type.
+	classic := []variant{{queueType: "classic"}, {queueType: "quorum"}, {}}
+	switch k {
+	case Quorum:
+		return quorum
+	case Classic:
+		return classic
+	default:
+		return append(quorum, classic...)
+	}
+}
+
+// arguments are those of a queue that dead-letters to the given queue, if any.
+func (v variant) arguments(deadLetterTo string) amqp091.Table {
+	args := amqp091.Table{}
+	if v.queueType != "" {
+		args[argType] = v.queueType
+	}
+	if v.unlimited {
+		args[argDeliveryLimit] = noLimit
+	}
+	if deadLetterTo != "" {
+		args[argDeadLetterExchange], args[argDeadLetterKey] = "", deadLetterTo
+		if v.atLeastOnce {
+			args["x-dead-letter-strategy"], args["x-overflow"] = "at-least-once", "reject-publish"
+		}
+	}
+	return args
+}
+
+// groupQueues are the queues of one group, as they were found or created.
+type groupQueues struct {
+	main queueSpec
+	// retry returns expired messages to main. It has no name if no such queue is
+	// known; failed messages then wait in the receiver.
+	retry  queueSpec
+	parked queueSpec
+}
+
+// rejectsToRetry reports whether a rejected delivery goes to the retry queue. Queue
+// arguments take precedence over policies, so a policy cannot change the route.
+func (g *groupQueues) rejectsToRetry() bool {
+	return g.main.args[argDeadLetterExchange] == "" && g.main.args[argDeadLetterKey] == g.retry.name
+}
+
+// declareQueues creates or opens the queues of a group.
+func (c Config) declareQueues(ctx context.Context, co *conn, src transport.Source) (*groupQueues, error) {
+	main, err := c.declareMain(ctx, co, src)
+	if err != nil {
+		return nil, err
+	}
+	g := &groupQueues{main: main}
+	if src.Retry == nil {
+		return g, nil
+	}
+	if g.retry, err = c.declareRetry(ctx, co, main.name, retryDefaults(*src.Retry)); err != nil {
+		return nil, err
+	}
+	g.parked = queueSpec{name: parkedQueue(main.name)}
+	if c.Queue == AsIs && c.findQueue(ctx, co, g.parked.name) == nil {
+		return g, nil
+	}
+	g.parked, err = c.declareVariant(ctx, co, g.parked.name, "", nil)
+	return g, err
+}
+
+func (c Config) declareMain(ctx context.Context, co *conn, src transport.Source) (queueSpec, error) {
+	name := c.queueName(src.Group)
+	if c.Queue == AsIs {
+		return c.openAsIs(ctx, co, name)
+	}
+	extra, deadLetterTo := amqp091.Table{}, ""
+	if src.Ordered {
+		extra["x-single-active-consumer"] = true
+	}
+	if src.Retry != nil {
+		deadLetterTo = retryQueue(name)
+	}
+	maps.Copy(extra, c.AMQP.Queue.Arguments)
+	return c.declareVariant(ctx, co, name, deadLetterTo, extra)
+}
+
+// declareRetry returns a queue that is known to return messages to main, or none.
+func (c Config) declareRetry(ctx context.Context, co *conn, main string, r transport.BrokerRetry) (queueSpec, error) {
+	if c.RetryQueueAsIs {
+		return c.openAsIs(ctx, co, retryQueue(main))
+	}
+	q, err := c.declareVariant(ctx, co, retryQueue(main), main, amqp091.Table{"x-message-ttl": retryTTL(r.Wait)})
+	if c.Queue != AsIs || !hasCode(err, amqp091.PreconditionFailed, amqp091.AccessRefused) {
+		return q, err
+	}
+	// The user's retry queue may keep or drop what it gets. The substitute has no
+	// TTL, so that it fits any wait; each message carries its own expiration.
+	q, err = c.declareVariant(ctx, co, waitQueue(main), main, nil)
+	if hasCode(err, amqp091.PreconditionFailed, amqp091.AccessRefused) {
+		return queueSpec{}, nil
+	}
+	return q, err
+}
+
+// declareVariant declares a queue with the first variant that the broker accepts.
+func (c Config) declareVariant(ctx context.Context, co *conn, name, deadLetterTo string, extra amqp091.Table) (queueSpec, error) {
+	var mismatch error
+	for _, v := range c.Queue.variants() {
+		q := queueSpec{name: name, args: v.arguments(deadLetterTo)}
+		maps.Copy(q.args, extra)
+		err := onChannel(ctx, co, func(ch *amqp091.Channel) error { return c.queueOn(ch, q) })
+		if !hasCode(err, amqp091.PreconditionFailed) {
+			return q, errQueue(name, err)
+		}
+		if mismatch == nil {
+			mismatch = err
+		}
+	}
+	return queueSpec{}, errQueue(name, mismatch)
+}
+
+func (c Config) queueOn(ch *amqp091.Channel, q queueSpec) error {
+	o := c.AMQP.Queue
+	if c.Queue == AsIs { // the settings describe the user's queue, not the ones beside it
+		o.Durable, o.AutoDelete, o.Exclusive = true, false, false
+	}
+	_, err := ch.QueueDeclare(q.name, o.Durable, o.AutoDelete, o.Exclusive, false, q.args)
+	return err
+}
+
+func (c Config) openAsIs(ctx context.Context, co *conn, name string) (queueSpec, error) {
+	err := c.findQueue(ctx, co, name)
+	if hasCode(err, amqp091.NotFound) {
+		err = fmt.Errorf("%w: %w", errNoQueue, err)
+	}
+	return queueSpec{name: name}, errQueue(name, err)
+}
+
+func (c Config) findQueue(ctx context.Context, co *conn, name string) error {
+	return c.verifyQueues(ctx, co, queueSpec{name: name})
+}
+
+// verifyQueues checks that queues exist and have the given arguments.
+func (c Config) verifyQueues(ctx context.Context, co *conn, queues ...queueSpec) error {
+	return onChannel(ctx, co, func(ch *amqp091.Channel) error {
+		for _, q := range queues {
+			if q.name == "" {
+				continue
+			}
+			// Passive first: a deleted queue must not be recreated as an outdated variant.
+			_, err := ch.QueueDeclarePassive(q.name, true, false, false, false, nil)
+			if err == nil && q.args != nil {
+				err = c.queueOn(ch, q)
+			}
+			if err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}
+
+// warnAbout logs what an operator should change about the queues of a group.
+func (c Config) warnAbout(ctx context.Context, src transport.Source, g *groupQueues) {
+	for _, q := range []queueSpec{g.main, g.parked} {
+		if q.args != nil && q.limited() && q.args[argDeliveryLimit] == nil {
+			c.Logger.WarnContext(ctx, "quorum queue has no x-delivery-limit, so RabbitMQ 4 drops a message after 20 interrupted deliveries; "+
+				"on RabbitMQ 4, apply a policy with delivery-limit -1", "group", src.Group, "queue", q.name, "configured", c.Queue.String())
+		}
+	}
+	if src.Retry != nil && g.retry.name == "" {
+		c.Logger.WarnContext(ctx, "retry queue cannot be declared or verified, so failed messages wait in the prefetch window; "+
+			"grant the configure permission or see Config.RetryQueueAsIs", "group", src.Group, "queue", retryQueue(g.main.name))
+	}
+}
+
+func errQueue(name string, err error) error {
+	switch {
+	case err == nil:
+		return nil
+	case hasCode(err, amqp091.PreconditionFailed):
+		return fmt.Errorf("queue %q exists with different settings; match them in Config.Queue, Config.AMQP.Queue and the subscription options, "+
+			"or set Config.Queue to AsIs, which keeps the queue's own TTL and length limits: %w", name, err)
+	}
+	return fmt.Errorf("queue %q: %w", name, err)
+}

@@ -1,0 +1,337 @@
+package rabbitmq_test
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"log/slog"
+	"strings"
+	"testing"
+	"time"
+
+	wmamqp "github.com/ThreeDotsLabs/watermill-amqp/v3/pkg/amqp"
+	amqp091 "github.com/rabbitmq/amqp091-go"
+
+	"github.com/capbus/gocap/transport"
+	"github.com/capbus/gocap/transport/rabbitmq"
+)
+
+const retryWait = 50 * time.Millisecond
+
+// newGroup returns an independent client and a source with three attempts.
+func newGroup(t *testing.T) (*raw, transport.Source) {
+	t.Helper()
+	r := rawDial(t, brokerURL())
+	t.Cleanup(r.close)
+	return r, retrySource("gocap-test-" + newID())
+}
+
+func retrySource(group string) transport.Source {
+	return transport.Source{Group: group, Topics: []string{"#"}, Window: 5, Retry: &transport.BrokerRetry{Attempts: 3, Wait: retryWait}}
+}
+
+func (r *raw) declare(queue string, args amqp091.Table) {
+	r.tb.Helper()
+	r.on(func(ch *amqp091.Channel) error {
+		_, err := ch.QueueDeclare(queue, true, false, false, false, args)
+		return err
+	})
+}
+
+func deadLettering(queueType, to string) amqp091.Table {
+	return amqp091.Table{"x-queue-type": queueType, "x-dead-letter-exchange": "", "x-dead-letter-routing-key": to}
+}
+
+// declareRetrying declares a group's queues as Classic did when it left the type to the broker.
+func (r *raw) declareRetrying(queue, queueType string) {
+	r.tb.Helper()
+	retry := deadLettering(queueType, queue)
+	retry["x-message-ttl"] = retryWait.Milliseconds()
+	r.declare(queue, deadLettering(queueType, queue+".retry"))
+	r.declare(queue+".retry", retry)
+	r.declare(queue+".dlq", amqp091.Table{"x-queue-type": queueType})
+}
+
+// failUntilParked fails the three attempts of the next message, and checks their
+// number, wait and identity, and that unparking starts the count again.
+func (c *consumer) failUntilParked(tr *tidy, group, topic, id string) {
+	t := c.t
+	t.Helper()
+	next := func(attempt int) transport.Retrier {
+		d := c.nextTry(attempt)
+		if m := d.Message(); m.Topic != topic || m.ID != id || string(m.Body) != "body" {
+			t.Errorf("attempt %d: %+v, want topic %q and id %q", attempt, m, topic, id)
+		}
+		return d
+	}
+	var failed time.Time
+	for attempt := 1; attempt <= 3; attempt++ {
+		d := next(attempt)
+		if took := time.Since(failed); took < retryWait-time.Millisecond {
+			t.Errorf("attempt %d came after %v", attempt, took)
+		}
+		failed = time.Now()
+		fail(t, d, attempt == 3)
+	}
+	if p, err := tr.Unpark(t.Context(), group, id); err != nil || p.Attempts != 3 {
+		t.Fatalf("unpark: %+v, %v", p, err)
+	}
+	noError(t, next(1).Ack())
+}
+
+func noError(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func sendOne(t *testing.T, tr *tidy) (id string) {
+	t.Helper()
+	m := message("a", "body")
+	stored(t, tr.Send(t.Context(), []*transport.Message{m}))
+	return m.ID
+}
+
+func TestBrokerRetryOnForeignQueues(t *testing.T) {
+	t.Parallel()
+	asIs := rabbitmq.Config{Queue: rabbitmq.AsIs}
+	own := amqp091.Table{"x-dead-letter-exchange": "gocap-test-absent"}
+	for name, c := range map[string]struct {
+		cfg    rabbitmq.Config
+		queues map[string]amqp091.Table // by suffix
+	}{
+		"no dead-letter arguments":           {asIs, map[string]amqp091.Table{"": nil}},
+		"its own dead-letter exchange":       {asIs, map[string]amqp091.Table{"": own}},
+		"a retry queue that keeps messages":  {asIs, map[string]amqp091.Table{"": nil, ".retry": nil, ".dlq": nil}},
+		"a retry queue that drops messages":  {asIs, map[string]amqp091.Table{"": nil, ".retry": {"x-message-ttl": 1}}},
+		"no usable retry queue":              {asIs, map[string]amqp091.Table{"": {"x-queue-type": "quorum"}, ".retry": nil, ".wait": nil}},
+		"a dead-letter exchange from Config": {rabbitmq.Config{AMQP: wmamqp.Config{Queue: wmamqp.QueueConfig{Arguments: own}}}, nil},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			r, src := newGroup(t)
+			for suffix, args := range c.queues {
+				r.declare(src.Group+suffix, args)
+			}
+			tr := open(t, c.cfg)
+			consumer := receive(t, tr, src)
+			consumer.failUntilParked(tr, src.Group, "a", sendOne(t, tr))
+			consumer.nothing(tr, "last")
+		})
+	}
+}
+
+func TestRetryAndParkingQueuesAreRestored(t *testing.T) {
+	t.Parallel()
+	for _, kind := range []rabbitmq.QueueKind{rabbitmq.Quorum, rabbitmq.Classic, rabbitmq.AsIs} {
+		t.Run(kind.String(), func(t *testing.T) {
+			t.Parallel()
+			r, src := newGroup(t)
+			if kind == rabbitmq.AsIs {
+				r.declare(src.Group, nil)
+			}
+			tr := open(t, rabbitmq.Config{Queue: kind, RefreshInterval: time.Hour})
+			c := receive(t, tr, src)
+			r.put("", src.Group, amqp091.Publishing{MessageId: "7", Expiration: "3600000"})
+			d := c.nextTry(1)
+			r.deleteQueue(src.Group + ".retry")
+			fail(t, d, false)
+			d = c.nextTry(2)
+			r.deleteQueue(src.Group + ".dlq")
+			if err := d.Park(t.Context(), errHandler); !errors.Is(err, transport.ErrUnroutable) {
+				t.Fatalf("park without a queue: %v", err)
+			}
+			noError(t, c.nextTry(2).Park(t.Context(), errHandler))
+			if parked := r.get(src.Group + ".dlq"); parked.MessageId != "7" || parked.Expiration != "" {
+				t.Errorf("parked %q with expiration %q", parked.MessageId, parked.Expiration)
+			}
+		})
+	}
+}
+
+// Earlier releases fail an attempt by rejecting it, and read the count from x-death.
+func TestAttemptsAreSharedWithEarlierReleases(t *testing.T) {
+	t.Parallel()
+	for _, kind := range []rabbitmq.QueueKind{rabbitmq.Classic, rabbitmq.AsIs} {
+		r, src := newGroup(t)
+		src.Retry.Attempts = 9
+		r.declareRetrying(src.Group, "classic")
+		r.put("", src.Group, amqp091.Publishing{MessageId: "7"})
+		tr := open(t, rabbitmq.Config{Queue: kind})
+		attempts := []int{2, 4}
+		if version, _ := r.conn.Properties["version"].(string); kind == rabbitmq.AsIs && !strings.HasPrefix(version, "3.") {
+			attempts[1] = 3 // the broker restarts x-death for a copy
+		}
+		for _, attempt := range attempts {
+			until(t, "the old instance rejects the message", func() (found bool) {
+				r.on(func(ch *amqp091.Channel) error {
+					d, ok, err := ch.Get(src.Group, false)
+					if found = ok; !ok {
+						return err
+					}
+					return d.Reject(false)
+				})
+				return found
+			})
+			c := receive(t, tr, src)
+			fail(t, c.nextTry(attempt), false)
+			c.stop()
+		}
+	}
+}
+
+func TestDeliveryLimitDropsNothing(t *testing.T) {
+	t.Parallel()
+	limited := amqp091.Table{"x-queue-type": "quorum", "x-delivery-limit": 2}
+	t.Run("inbox", func(t *testing.T) {
+		t.Parallel()
+		r, src := newGroup(t)
+		src.Retry = nil
+		r.declare(src.Group, limited)
+		tr := open(t, rabbitmq.Config{Queue: rabbitmq.AsIs})
+		c := receive(t, tr, src)
+		id := sendOne(t, tr)
+		for range 8 {
+			noError(t, c.next().Nack(0))
+		}
+		if m := c.nextAcked(); m.ID != id || m.Topic != "a" {
+			t.Errorf("got %+v", m)
+		}
+		c.nothing(tr, "last")
+	})
+	t.Run("broker retry", func(t *testing.T) {
+		t.Parallel()
+		r, src := newGroup(t)
+		r.declare(src.Group, limited)
+		r.declare(src.Group+".dlq", limited)
+		snoozeParkAndSearch(t, open(t, rabbitmq.Config{Queue: rabbitmq.AsIs}), src, 6)
+	})
+	t.Run("Classic that became quorum", func(t *testing.T) {
+		t.Parallel()
+		r, src := newGroup(t)
+		r.declareRetrying(src.Group, "quorum")
+		var log bytes.Buffer
+		snoozeParkAndSearch(t, open(t, rabbitmq.Config{Queue: rabbitmq.Classic, Logger: slog.New(slog.NewTextHandler(&log, nil))}), src, 23)
+		if !strings.Contains(log.String(), "x-delivery-limit") {
+			t.Errorf("no warning: %q", &log)
+		}
+	})
+}
+
+// snoozeParkAndSearch requeues a message n times in its queue and in the parking queue.
+func snoozeParkAndSearch(t *testing.T, tr *tidy, src transport.Source, n int) {
+	t.Helper()
+	c := receive(t, tr, src)
+	defer c.stop()
+	id := sendOne(t, tr)
+	fail(t, c.nextTry(1), false)
+	for range n {
+		noError(t, c.nextTry(2).Nack(time.Millisecond))
+	}
+	fail(t, c.nextTry(2), false)
+	fail(t, c.nextTry(3), true)
+	for range n {
+		if _, err := tr.Unpark(t.Context(), src.Group, "another"); !errors.Is(err, rabbitmq.ErrNotParked) {
+			t.Fatal(err)
+		}
+	}
+	until(t, "the message is unparked", func() bool { // the broker requeues asynchronously
+		p, err := tr.Unpark(t.Context(), src.Group, id)
+		return err == nil && p.Attempts == 3
+	})
+	noError(t, c.nextTry(1).Ack())
+	c.nothing(tr, "last")
+}
+
+// The broker names the current type in its refusal; RabbitMQ 3.10 says "none" for a
+// queue that was declared without one.
+func TestClassicQueuesHaveAnExplicitType(t *testing.T) {
+	t.Parallel()
+	r, src := newGroup(t)
+	noError(t, open(t, rabbitmq.Config{Queue: rabbitmq.Classic}).Declare(t.Context(), src))
+	retry := deadLettering("quorum", src.Group)
+	retry["x-message-ttl"] = retryWait.Milliseconds()
+	for suffix, args := range map[string]amqp091.Table{"": deadLettering("quorum", src.Group+".retry"), ".retry": retry, ".dlq": {"x-queue-type": "quorum"}} {
+		ch, err := r.conn.Channel()
+		noError(t, err)
+		if _, err = ch.QueueDeclare(src.Group+suffix, true, false, false, false, args); err == nil || !strings.Contains(err.Error(), "'classic'") {
+			t.Errorf("queue %q: %v, want it to be classic", suffix, err)
+		}
+	}
+}
+
+func TestClassicOpensAQueueWithoutAType(t *testing.T) {
+	t.Parallel()
+	r, src := newGroup(t)
+	src.Retry = nil
+	r.declare(src.Group, nil)
+	r.put("", src.Group, amqp091.Publishing{MessageId: "7"})
+	if m := receive(t, open(t, rabbitmq.Config{Queue: rabbitmq.Classic}), src).nextAcked(); m.ID != "7" {
+		t.Errorf("got %+v", m)
+	}
+	r.declare(src.Group, nil) // an old instance restarts
+}
+
+func TestReceiveReportsABindingThatCannotBeRestored(t *testing.T) {
+	t.Parallel()
+	r, src := newGroup(t)
+	src.Retry = nil
+	r.on(func(ch *amqp091.Channel) error {
+		return ch.ExchangeDeclare(src.Group, "topic", true, false, false, false, nil)
+	})
+	tr := open(t, rabbitmq.Config{Exchange: src.Group, ExchangeAsIs: true, RefreshInterval: 20 * time.Millisecond})
+	noError(t, tr.Declare(t.Context(), src))
+	sendOne(t, tr)
+	ctx, cancel := context.WithTimeout(t.Context(), wait)
+	defer cancel()
+	err := tr.Receive(ctx, src, func(_ context.Context, batch []transport.Delivery) {
+		r.deleteExchange(src.Group)
+		noError(t, batch[0].Ack())
+	})
+	if err == nil || !strings.Contains(err.Error(), "no exchange") {
+		t.Errorf("got %v", err)
+	}
+}
+
+// faultPermissions uses a user who may not declare anything, and at first may not
+// publish through the default exchange. A policy dead-letters elsewhere.
+func faultPermissions(t *testing.T, n *node) {
+	t.Helper()
+	r := rawDial(t, n.url())
+	defer r.close()
+	r.declare("restricted-limited", amqp091.Table{"x-queue-type": "quorum", "x-delivery-limit": 1})
+	r.declare("restricted-plain", nil)
+	r.declare("restricted-plain.dlq", nil)
+	r.declareRetrying("restricted-managed", "classic")
+	n.ctl("set_policy", "restricted", "^restricted", `{"dead-letter-exchange":"absent"}`)
+	n.ctl("add_user", "restricted", "restricted")
+	n.ctl("set_permissions", "restricted", "^$", "^restricted", ".*")
+	cfg := rabbitmq.Config{URL: "amqp://restricted:restricted@" + n.host(), Exchange: "amq.topic", ExchangeAsIs: true, Queue: rabbitmq.AsIs}
+	tr := &tidy{Transport: onNode(t, n, cfg)}
+	for _, err := range tr.Send(t.Context(), []*transport.Message{message("a", ""), message("b", ""), message("a", "")}) {
+		if !errors.Is(err, transport.ErrBusy) || errors.Is(err, transport.ErrRejected) || !strings.Contains(err.Error(), "permission") {
+			t.Errorf("send without the write permission: %v", err)
+		}
+	}
+	c := receive(t, tr, transport.Source{Group: "restricted-limited"})
+	r.put("", "restricted-limited", amqp091.Publishing{})
+	for range 3 {
+		noError(t, c.next().Nack(0))
+	}
+	c.nextAcked()
+
+	n.ctl("set_permissions", "restricted", "^$", ".*", ".*")
+	for group, trusted := range map[string]bool{"restricted-plain": false, "restricted-managed": true} {
+		var log bytes.Buffer
+		cfg.RetryQueueAsIs, cfg.Logger = trusted, slog.New(slog.NewTextHandler(&log, nil))
+		tr := &tidy{Transport: onNode(t, n, cfg)}
+		c := receive(t, tr, retrySource(group))
+		r.put("", group, amqp091.Publishing{MessageId: "7", Body: []byte("body")})
+		c.failUntilParked(tr, group, group, "7")
+		c.stop()
+		if strings.Contains(log.String(), "RetryQueueAsIs") == trusted {
+			t.Errorf("%s: log %q", group, &log)
+		}
+	}
+}

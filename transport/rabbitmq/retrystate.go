@@ -1,0 +1,59 @@
+package rabbitmq
+
+import (
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+
+	amqp091 "github.com/rabbitmq/amqp091-go"
+)
+
+// headerRetryState is "<failures> <due, Unix milliseconds> <queue>". It is needed
+// because RabbitMQ 4 replaces an x-death header that a client has published. The
+// prefix makes every release, earlier ones included, remove it when it parks or
+// unparks the message.
+const headerRetryState = headerParkPrefix + "retry"
+
+// retryState is what a copy of a message carries of its attempts in one queue.
+type retryState struct {
+	failures int
+	due      int64 // Unix milliseconds before which it is not delivered; 0 for none
+}
+
+func retryStateOf(h amqp091.Table, queue string) retryState {
+	s := retryState{failures: failures(h, queue)}
+	fields := strings.SplitN(text(h[headerRetryState]), " ", 3)
+	if len(fields) != 3 || fields[2] != queue {
+		return s
+	}
+	if n, err := strconv.ParseInt(fields[0], 10, 32); err == nil {
+		s.failures = max(s.failures, int(n))
+	}
+	if due, err := strconv.ParseInt(fields[1], 10, 64); err == nil {
+		s.due = due
+	}
+	return s
+}
+
+func (s retryState) write(h amqp091.Table, queue, topic string) {
+	if s.failures == 0 {
+		return
+	}
+	h[headerRetryState] = fmt.Sprintf("%d %d %s", s.failures, s.due, queue)
+	// Instances of earlier releases count attempts by this entry alone.
+	h[headerDeaths] = []any{amqp091.Table{
+		"queue": queue, "reason": deathByRejection, "count": int64(s.failures),
+		"exchange": "", "routing-keys": []any{topic}, "time": time.Now(),
+	}}
+}
+
+// remaining is the time until the message is due. A due time that the configured
+// wait cannot explain comes from a wrong clock or a foreign sender and is ignored.
+func (s retryState) remaining(wait time.Duration) time.Duration {
+	left := time.Until(time.UnixMilli(s.due))
+	if left/2 > wait {
+		return 0
+	}
+	return max(left, 0)
+}
