@@ -89,7 +89,7 @@ func TestSlowFailuresCostNoAttempts(t *testing.T) {
 				attempts++
 			}
 		}
-		if attempts > 13 { // what was under way when the time was over
+		if attempts > 0 {
 			t.Errorf("%d of 100 messages count as attempts", attempts)
 		}
 		<-time.After(time.Second) // for the last call to return

@@ -12,76 +12,75 @@ import (
 	"github.com/capbus/gocap/transport"
 )
 
-// Config says what a Transport works with, and what only who has chosen the
-// Publisher and the Subscriber can know of them.
+// Config holds the Publisher and Subscriber of a Transport and describes their
+// capabilities, which Watermill's interfaces do not expose.
 type Config struct {
-	// Publisher sends. Close of the Transport closes it. Nil: nothing can be sent.
+	// Publisher sends messages and is closed by Transport.Close. It may be nil for a
+	// bus that only receives.
 	Publisher message.Publisher
-	// Subscriber returns a subscriber for a group, whose name is unique for
-	// service and version (Source.Group): the name of a Kafka consumer group, part
-	// of the name of a queue. It is called for each Receive, which closes what it
-	// returned when it ends; see Shared and PerTopic. Nil: nothing can be received.
+	// Subscriber returns a subscriber for a group. The group name is unique per
+	// service and version; use it as the Kafka consumer group or in the queue name.
+	// Each Receive calls it and closes the result; see also Shared and PerTopic. It
+	// may be nil for a bus that only sends.
 	Subscriber func(group string) (message.Subscriber, error)
 
-	// Name is that of the technology, for logs and health. Defaults to
+	// Name identifies the technology in logs and health reports. Defaults to
 	// "watermill".
 	Name string
-	// Destination names where messages go: a broker, a database, without
-	// credentials. Instances of one version that differ in it are refused.
-	// Defaults to Name.
+	// Destination identifies the broker or database, without credentials. Instances
+	// of one version must agree on it. Defaults to Name.
 	Destination string
-	// TopicName makes the name that Publish and Subscribe get of one of our topics,
-	// a different one for each; the topic itself travels as header cap-msg-name.
-	// See Names. Defaults to the topic.
+	// TopicName maps a topic to the name passed to Publish and Subscribe. Different
+	// topics need different names; see Names. The topic itself is sent in the header
+	// cap-msg-name. Defaults to the topic.
 	TopicName func(topic string) string
 
-	// Wildcards: Subscribe understands patterns as transport.Match does, TopicName
-	// leaves them whole, and a message that matches several topics of a group
-	// comes once, as with one queue a group. Defaults to false: patterns are
-	// refused.
+	// Wildcards declares that Subscribe interprets patterns like transport.Match,
+	// that TopicName preserves them, and that a message matching several topics of a
+	// group is delivered once. Defaults to false, which refuses patterns.
 	Wildcards bool
-	// NoQueue: see transport.Traits. gochannel is such a one. Defaults to false.
+	// NoQueue sets transport.Traits.NoQueue, as gochannel requires. Defaults to false.
 	NoQueue bool
-	// HoldsUp: see transport.Traits. watermill-sql is such a one: give it an
-	// AckDeadline of a second. Defaults to false.
+	// HoldsUp sets transport.Traits.HoldsUp, as watermill-sql requires; give that an
+	// AckDeadline of one second. Defaults to false.
 	HoldsUp bool
-	// Subscriptions is how often each topic is subscribed to by one Receive. Most
-	// subscribers hand out one message at a time, so this many are in hand; more
-	// than 1 only where subscriptions of one group compete. Defaults to 1.
+	// Subscriptions is how many times one Receive subscribes to each topic. Most
+	// subscribers deliver one message at a time, so it is also the number in flight.
+	// Raise it only if the subscriptions of a group compete. Defaults to 1.
 	Subscriptions int
-	// InFlight: a subscription hands out a message before the last one is
-	// answered. Defaults to false.
+	// InFlight declares that a subscription delivers further messages before the
+	// previous one is acknowledged. Defaults to false.
 	InFlight bool
-	// MaxTopic and MaxMessage are the limits in bytes: of topics before TopicName,
-	// and of bodies. Default to none.
+	// MaxTopic limits topics, before TopicName, and MaxMessage limits bodies. Both
+	// are in bytes and default to no limit.
 	MaxTopic, MaxMessage int
 
-	// Outcome says what an error of Publish means: it returns it with one of
-	// ErrRejected, ErrUnroutable, ErrUnavailable or ErrBusy of package transport
-	// wrapped in, or as it is, an unknown outcome. Defaults to a guess, see the
-	// package comment.
+	// Outcome classifies an error of Publish by wrapping ErrRejected, ErrUnroutable,
+	// ErrUnavailable or ErrBusy of package transport. An error that it leaves
+	// unclassified counts as an attempt, unless it is a network error or a timeout.
+	// Defaults to the heuristic described in the package comment.
 	Outcome func(err error) error
-	// Routing: Outcome finds out that nobody takes a topic (ErrUnroutable).
-	// Defaults to false.
+	// Routing declares that Outcome reports ErrUnroutable. Defaults to false.
 	Routing bool
-	// Check asks the broker whether it can be used now. Defaults to one that does
-	// not know and says yes.
+	// Check reports whether the broker is usable. An idle Receive also calls it every
+	// 10 s and returns its error, because most subscribers hide a lost connection.
+	// Defaults to a check that always succeeds.
 	Check func(ctx context.Context) error
 
-	// Publishers is the most calls of Publish at once. A call that does not return
-	// keeps its place. Defaults to 8.
+	// Publishers limits concurrent calls of Publish, including calls that have timed
+	// out and not returned. Defaults to 8.
 	Publishers int
-	// BatchSize is the most messages of one call of Publish. Defaults to 100.
+	// BatchSize limits the messages in one call of Publish. Defaults to 100.
 	BatchSize int
-	// SendTimeout bounds a Send; what is not published by then counts as an
-	// attempt. Defaults to 30 s.
+	// SendTimeout bounds a Send. Messages that are not published by then are sent
+	// again and cost no attempt. Defaults to 30 s.
 	SendTimeout time.Duration
-	// SubscribeTimeout bounds each call of Subscriber and Subscribe. Defaults to
-	// 30 s.
+	// SubscribeTimeout bounds each call of Subscriber, Subscribe and Check. Defaults
+	// to 30 s.
 	SubscribeTimeout time.Duration
-	// CloseTimeout bounds each of the three waits at the end of a Receive (for the
-	// last acks, for Close, for the channels to close), and Close. All three should
-	// fit into StopTimeout of the bus. Defaults to 5 s.
+	// CloseTimeout bounds Transport.Close and each of the two waits at the end of a
+	// Receive: for the last acknowledgements, and for the subscriber to close. Both
+	// should fit into the StopTimeout of the bus. Defaults to 800 ms.
 	CloseTimeout time.Duration
 }
 
@@ -93,7 +92,7 @@ func (c Config) withDefaults() Config {
 	c.BatchSize = cmp.Or(c.BatchSize, 100)
 	c.SendTimeout = cmp.Or(c.SendTimeout, 30*time.Second)
 	c.SubscribeTimeout = cmp.Or(c.SubscribeTimeout, 30*time.Second)
-	c.CloseTimeout = cmp.Or(c.CloseTimeout, 5*time.Second)
+	c.CloseTimeout = cmp.Or(c.CloseTimeout, 800*time.Millisecond)
 	if c.TopicName == nil {
 		c.TopicName = func(topic string) string { return topic }
 	}

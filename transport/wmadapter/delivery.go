@@ -34,7 +34,10 @@ func (it *item) came(wm *message.Message) {
 	it.ignore = context.AfterFunc(wm.Context(), func() { it.gone(wm) })
 }
 
-func (it *item) key() string { return it.topic + "\x00" + idOf(it.wm) }
+// key includes the topic header, because one subscription can deliver several topics.
+func (it *item) key() string {
+	return it.topic + "\x00" + it.wm.Metadata[transport.HeaderTopic] + "\x00" + idOf(it.wm)
+}
 
 // lost reports whether the subscriber has taken the message back: an ack counts for
 // nothing.
@@ -191,6 +194,7 @@ func (r *receiver) end(ctx context.Context, cancel context.CancelFunc) {
 			acking = 0
 		}
 	}
+	limit.Reset(r.t.cfg.CloseTimeout)
 	// Close before the context ends: it lets some subscribers finish.
 	_ = r.t.call(ctx, r.t.cfg.CloseTimeout, "close of a subscriber", func() error { return r.sub.Close() })
 	cancel()
@@ -199,7 +203,6 @@ func (r *receiver) end(ctx context.Context, cancel context.CancelFunc) {
 		defer close(ended)
 		r.pumps.Wait()
 	}()
-	limit.Reset(r.t.cfg.CloseTimeout)
 	select {
 	case <-ended:
 	case <-limit.C:

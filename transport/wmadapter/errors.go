@@ -8,8 +8,7 @@ import (
 )
 
 var (
-	errClosed = fmt.Errorf("wmadapter: the transport is closed: %w", transport.ErrUnavailable)
-	// errNotPublished is an unknown outcome: none of the contract's errors.
+	errClosed       = fmt.Errorf("wmadapter: the transport is closed: %w", transport.ErrUnavailable)
 	errNotPublished = errors.New("wmadapter: Publish did not return within Config.SendTimeout")
 	// errNotInHand answers an Ack or Nack that came too late.
 	errNotInHand = errors.New("wmadapter: the delivery was given back: its receiver had ended, or the subscriber had taken it back")

@@ -128,8 +128,8 @@ func TestWhatHangsIsBounded(t *testing.T) {
 		}, func(c *wmadapter.Config) { c.Publishers = 2 })
 		began := time.Now()
 		for range 2 {
-			if err := tr.Send(t.Context(), []*transport.Message{msg("t", "1")})[0]; !unknown(err) {
-				t.Errorf("a Publish that hangs: %v, want an unknown outcome", err)
+			if err := tr.Send(t.Context(), []*transport.Message{msg("t", "1")})[0]; !errors.Is(err, transport.ErrUnavailable) {
+				t.Errorf("a Publish that hangs: %v, want ErrUnavailable", err)
 			}
 		}
 		if err := tr.Send(t.Context(), []*transport.Message{msg("t", "1")})[0]; !errors.Is(err, transport.ErrUnavailable) {
@@ -145,7 +145,7 @@ func TestWhatHangsIsBounded(t *testing.T) {
 		if err := tr.Close(); err == nil || !strings.Contains(err.Error(), "did not return in time") {
 			t.Errorf("a Close that hangs: %v", err)
 		}
-		if took := time.Since(began); took != 90*time.Second+30*time.Second+5*time.Second+5*time.Second {
+		if took := time.Since(began); took != 90*time.Second+30*time.Second+2*800*time.Millisecond {
 			t.Errorf("all took %v", took)
 		}
 		if err := tr.Send(t.Context(), []*transport.Message{msg("t", "1")})[0]; !errors.Is(err, transport.ErrUnavailable) {
@@ -309,4 +309,51 @@ func check(t *testing.T, err error) {
 	if err != nil {
 		t.Error(err)
 	}
+}
+
+// The message has nothing but one header, which is enough to be delivered.
+func TestForeignMessageOnAPattern(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		for _, c := range []struct {
+			topics []string
+			want   string
+		}{{[]string{"#"}, "unknown"}, {[]string{"order.*"}, "order.unknown"}, {[]string{"order.*", "user.*"}, "unknown"}} {
+			in, wm := make(chan *message.Message, 1), message.NewMessage("", nil)
+			wm.Metadata.Set("k", "v")
+			in <- wm
+			tr := over(&foreign{subscribe: func(context.Context, string) (<-chan *message.Message, error) { return in, nil }},
+				func(cfg *wmadapter.Config) { cfg.Wildcards = true })
+			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+			got := ""
+			check(t, tr.Receive(ctx, transport.Source{Group: "g", Topics: c.topics, Window: 1}, func(_ context.Context, batch []transport.Delivery) {
+				got = batch[0].Message().Topic
+			}))
+			cancel()
+			if got != c.want {
+				t.Errorf("%v: topic %q, want %q", c.topics, got, c.want)
+			}
+		}
+	})
+}
+
+func TestALateAckDoesNotCoverAnotherTopic(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		in := make(chan *message.Message)
+		got, _ := receiveFrom(t, in)
+		expired, cancel := context.WithCancel(t.Context())
+		cancel()
+		for _, topic := range []string{"a", "b"} {
+			wm := message.NewMessage("1", nil)
+			wm.Metadata.Set(transport.HeaderTopic, topic)
+			wm.SetContext(expired)
+			in <- wm
+			synctest.Wait()
+			if len(got) == 0 {
+				t.Fatalf("topic %q was not delivered", topic)
+			}
+			check(t, (<-got).Ack())
+		}
+	})
 }

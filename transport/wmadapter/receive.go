@@ -7,9 +7,11 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
+	"github.com/capbus/gocap/internal/backoff"
 	"github.com/capbus/gocap/transport"
 )
 
@@ -75,6 +77,11 @@ func (t *Transport) receive(ctx context.Context, src transport.Source, deliver f
 	if err := r.subscribe(ctx, life, src); err != nil {
 		return unavailable(fmt.Errorf("group %q: %w", src.Group, err))
 	}
+	if t.cfg.Check != nil && !t.cfg.NoQueue { // without a queue, resubscribing loses messages
+		watching, stop := context.WithCancel(rctx)
+		defer stop()
+		r.pumps.Go(func() { r.watch(watching) })
+	}
 	r.loop(rctx, deliver)
 	return unavailable(fmt.Errorf("group %q: %w", src.Group, context.Cause(rctx)))
 }
@@ -117,6 +124,7 @@ type receiver struct {
 	over    chan struct{} // closed when the subscriptions have had their time to end
 	settled chan struct{} // has a token when no ack is under way any more
 	pumps   sync.WaitGroup
+	active  atomic.Bool // a message has arrived since watch last looked
 
 	mu     sync.Mutex
 	queued []*item
@@ -154,19 +162,19 @@ func (r *receiver) subscribe(ctx, life context.Context, src transport.Source) er
 		}
 	}
 	for _, s := range all {
-		r.pumps.Go(func() { r.pump(s.topic, s.in) }) //nolint:contextcheck // each message has its own
+		r.pumps.Go(func() { r.pump(s.topic, defaultTopic(s.topic, len(topics) == 1), s.in) }) //nolint:contextcheck // each message has its own
 	}
 	return nil
 }
 
 // pump takes messages off a subscription, as the window allows, until it ends.
 // What comes while the receiver ends is left unanswered.
-func (r *receiver) pump(topic string, in <-chan *message.Message) {
+func (r *receiver) pump(subscribed, topic string, in <-chan *message.Message) {
 	for {
 		select {
 		case wm, open := <-in:
 			if !open {
-				r.lose(fmt.Errorf("topic %q: %w", topic, errEnded))
+				r.lose(fmt.Errorf("topic %q: %w", subscribed, errEnded))
 				return
 			}
 			if phantom(wm) {
@@ -183,6 +191,7 @@ func (r *receiver) pump(topic string, in <-chan *message.Message) {
 }
 
 func (r *receiver) admit(topic string, wm *message.Message) {
+	r.active.Store(true)
 	if r.returned(topic, wm) {
 		return
 	}
@@ -198,6 +207,22 @@ func (r *receiver) admit(topic string, wm *message.Message) {
 	r.queued = append(r.queued, it)
 	r.mu.Unlock()
 	signal(r.arrived)
+}
+
+// checkInterval is how often an idle receiver checks the broker.
+const checkInterval = 10 * time.Second
+
+// watch ends an idle receiver whose broker is unusable. Most subscribers reconnect
+// without reporting it, which looks the same as an empty queue.
+func (r *receiver) watch(ctx context.Context) {
+	for backoff.Sleep(ctx, checkInterval) {
+		if r.active.Swap(false) || len(r.window) > 0 {
+			continue
+		}
+		if err := r.t.Check(ctx); err != nil {
+			r.lose(err)
+		}
+	}
 }
 
 func signal(c chan struct{}) {

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
@@ -25,11 +24,17 @@ type sending struct {
 	t    *Transport
 	msgs []*transport.Message
 	errs []error
-	from time.Time
+	// successes is Transport.successes at the start. firstFailed is its value when
+	// Publish first failed for a message, by position.
+	successes   int64
+	firstFailed []int64
 }
 
 // publishError is what a call of Publish returned, or how it panicked.
-type publishError struct{ err error }
+type publishError struct {
+	err       error
+	successes int64 // Transport.successes when the call began
+}
 
 func (e *publishError) Error() string { return "wmadapter: Publish: " + e.err.Error() }
 func (e *publishError) Unwrap() error { return e.err }
@@ -38,7 +43,7 @@ func (e *publishError) Unwrap() error { return e.err }
 // has returned, at most Config.SendTimeout. When a call fails, its halves are
 // published again, down to the message: some of them may then be there twice.
 func (t *Transport) Send(ctx context.Context, msgs []*transport.Message) []error {
-	s := &sending{t: t, msgs: msgs, errs: make([]error, len(msgs)), from: time.Now()}
+	s := &sending{t: t, msgs: msgs, errs: make([]error, len(msgs)), successes: t.successes.Load(), firstFailed: make([]int64, len(msgs))}
 	if err := t.cannotSend(); err != nil {
 		for i := range s.errs {
 			s.errs[i] = err
@@ -47,21 +52,25 @@ func (t *Transport) Send(ctx context.Context, msgs []*transport.Message) []error
 	}
 	wait, cancel := context.WithTimeoutCause(ctx, t.cfg.SendTimeout, errNotPublished)
 	defer cancel()
-	batches := s.batches()
+	s.publishAll(wait, s.batches())
+	s.publishAll(wait, s.secondTries())
+	for i := range s.errs {
+		s.errs[i] = s.outcome(ctx, i)
+	}
+	return s.errs
+}
+
+func (s *sending) publishAll(ctx context.Context, batches []batch) {
 	var next atomic.Int64
 	var workers sync.WaitGroup
-	for range min(t.cfg.Publishers, len(batches)) {
+	for range min(s.t.cfg.Publishers, len(batches)) {
 		workers.Go(func() {
 			for i := next.Add(1) - 1; i < int64(len(batches)); i = next.Add(1) - 1 {
-				s.publish(wait, batches[i])
+				s.publish(ctx, batches[i])
 			}
 		})
 	}
 	workers.Wait()
-	for i, err := range s.errs {
-		s.errs[i] = s.outcome(ctx, err)
-	}
-	return s.errs
 }
 
 func (t *Transport) cannotSend() error {
@@ -111,18 +120,20 @@ func (t *Transport) checkMessage(m *transport.Message) error {
 // says which message was at fault.
 func (s *sending) publish(ctx context.Context, b batch) {
 	err := s.publishOnce(ctx, b)
+	for _, i := range b.places {
+		if s.errs[i] == nil {
+			s.firstFailed[i] = s.t.successes.Load()
+		}
+		s.errs[i] = err
+	}
 	var failed *publishError
 	switch {
 	case err == nil:
-		s.t.stored.Store(int64(time.Since(s.t.born)))
+		s.t.successes.Add(1)
 	case errors.As(err, &failed) && len(b.places) > 1:
 		half := len(b.places) / 2
 		s.publish(ctx, batch{b.topic, b.places[:half]})
 		s.publish(ctx, batch{b.topic, b.places[half:]})
-	default:
-		for _, i := range b.places {
-			s.errs[i] = err
-		}
 	}
 }
 
@@ -143,7 +154,7 @@ func (s *sending) publishOnce(ctx context.Context, b batch) error {
 		// Values for tracers; no end that could come in the middle.
 		wms[k].SetContext(context.WithoutCancel(ctx))
 	}
-	done := make(chan error, 1)
+	done, successes := make(chan error, 1), s.t.successes.Load()
 	go guarded(func() error { return s.t.cfg.Publisher.Publish(s.t.cfg.TopicName(b.topic), wms...) }, func(err error) {
 		<-s.t.slots
 		done <- err
@@ -151,48 +162,10 @@ func (s *sending) publishOnce(ctx context.Context, b batch) error {
 	select {
 	case err := <-done:
 		if err != nil {
-			return &publishError{err}
+			return &publishError{err, successes}
 		}
 		return nil
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}
-}
-
-// ofContract reports whether an error says what it means: transports of this module
-// are Publishers, too.
-func ofContract(err error) bool {
-	for _, is := range []error{transport.ErrRejected, transport.ErrUnroutable, transport.ErrUnavailable, transport.ErrBusy} {
-		if errors.Is(err, is) {
-			return true
-		}
-	}
-	return false
-}
-
-// outcome gives an error its meaning. Publish does not say whether the broker is
-// away or will not have this message. If it has taken another one since the Send
-// began, it is not away.
-func (s *sending) outcome(ctx context.Context, err error) error {
-	var failed *publishError
-	var panicked *panicError
-	switch {
-	case err == nil, ofContract(err):
-		return err
-	case !errors.As(err, &failed):
-		if ctx.Err() != nil {
-			return unavailable(err)
-		}
-		return err
-	case errors.As(err, &panicked):
-		return err
-	case s.t.cfg.Outcome != nil:
-		if meant := s.t.cfg.Outcome(failed.err); meant != nil {
-			return fmt.Errorf("wmadapter: Publish: %w", meant)
-		}
-		return err
-	case s.t.born.Add(time.Duration(s.t.stored.Load())).After(s.from):
-		return err
-	}
-	return unavailable(err)
 }

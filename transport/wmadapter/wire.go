@@ -3,6 +3,7 @@ package wmadapter
 import (
 	"cmp"
 	"maps"
+	"strings"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
@@ -21,16 +22,34 @@ func outgoing(m *transport.Message) *message.Message {
 	return wm
 }
 
-// incoming makes a message of what came by the subscription to a topic. The id is
-// that of the header, else the UUID; the topic that of the header, else the one
-// that was subscribed to, unless that is a pattern.
+// unknownWord stands for the part of a topic that Watermill does not report.
+const unknownWord = "unknown"
+
+// defaultTopic is the topic of messages without a topic header that arrive by a
+// subscription. The subscriptions of a group with patterns share a queue, so a pattern
+// describes the message only if it is the sole topic.
+func defaultTopic(subscribed string, sole bool) string {
+	if transport.IsPattern(subscribed) && !sole {
+		return unknownWord
+	}
+	words := strings.Split(subscribed, ".")
+	for i, word := range words {
+		if transport.IsPattern(word) {
+			words[i] = unknownWord
+		}
+	}
+	return strings.Join(words, ".")
+}
+
+// incoming converts a Watermill message. Id and topic are those of the headers, or else
+// the UUID and the given topic.
 func incoming(wm *message.Message, topic string) *transport.Message {
 	m := &transport.Message{
 		ID: idOf(wm), Topic: wm.Metadata[transport.HeaderTopic],
 		Headers: make(map[string]string, len(wm.Metadata)+2), Body: append([]byte{}, wm.Payload...),
 	}
 	maps.Copy(m.Headers, wm.Metadata)
-	if m.Topic == "" && !transport.IsPattern(topic) {
+	if m.Topic == "" {
 		m.Topic = topic
 	}
 	setMissing(m.Headers, transport.HeaderID, m.ID)
@@ -49,5 +68,5 @@ func setMissing(h map[string]string, k, v string) {
 // phantom reports whether a message is none: watermill-amqp hands out an empty one
 // when its queue is deleted.
 func phantom(wm *message.Message) bool {
-	return wm == nil || idOf(wm) == "" && len(wm.Payload) == 0
+	return wm == nil || idOf(wm) == "" && len(wm.Payload) == 0 && len(wm.Metadata) == 0
 }

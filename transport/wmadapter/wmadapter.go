@@ -1,51 +1,47 @@
-// Package wmadapter makes a transport of any Watermill message.Publisher and
-// message.Subscriber. Tested with gochannel, watermill-amqp, watermill-sql,
-// watermill-nats and watermill-kafka; docs/transports.md says what each of them
-// can and cannot do, and what stands in its way.
+// Package wmadapter turns any Watermill message.Publisher and message.Subscriber into
+// a transport. It is tested with gochannel, watermill-amqp, watermill-sql,
+// watermill-nats and watermill-kafka; docs/transports.md lists the limits of each.
 //
-// Where there is a transport of this module for the broker, take that one: the
-// two interfaces do not tell whether a message was routed, rejected or lost on the
-// way, and most subscribers hand out one message at a time.
+// Prefer a native transport where this module has one. Watermill's interfaces do not
+// report whether a message was routed, rejected or lost, and most subscribers deliver
+// one message at a time.
 //
 // # Messages
 //
-// The UUID is the message id, the metadata are the headers, cap-msg-id and
-// cap-msg-name among them, the payload is the body. Of a foreign message without
-// these headers the UUID is the id, and the name that was subscribed to the topic.
-// An empty message without an id (watermill-amqp makes one when a queue is
-// deleted) is acked and dropped.
+// The UUID is the message id, the metadata are the headers, including cap-msg-id and
+// cap-msg-name, and the payload is the body. For a foreign message without these
+// headers, the id is the UUID and the topic is the one that was subscribed to. If that
+// is a pattern, its wildcards become "unknown"; if the group also has other topics,
+// the whole topic is "unknown". A message without id, metadata and payload is
+// acknowledged and dropped: watermill-amqp produces one when a queue is deleted.
 //
 // # Sending
 //
-// What Publish returned nil for counts as stored. An error does not say what it
-// means, so, unless Config.Outcome does: when the broker has taken another message
-// since the Send began, the error is the message's own, an unknown outcome that
-// counts as an attempt; else it is transport.ErrUnavailable, which costs none. A
-// panic, and a Publish that does not return, are unknown outcomes. A message that
-// nobody takes is reported as stored.
+// A message counts as stored when Publish returns nil, even if it has no subscriber.
+// Config.Outcome classifies errors. Without it, an error counts as an attempt only if
+// the message fails repeatedly while others are published. Network errors and
+// timeouts never count; a panic always does.
 //
 // # Receiving
 //
-// A group has a subscription for each of its topics. Acks go to the subscriber;
-// its Nack is never used, because it means a tight loop with one broker and a
-// stopped queue with another: what is given back waits here and is delivered again
-// from memory, and goes back to the broker when Receive ends. When a subscriber takes
-// a message back by itself, because its time for an ack is over, and gives it again
-// to the same receiver, it stays the delivery that it was, and an ack of meanwhile
-// counts. So such a time may be short, where others wait for it (watermill-sql).
+// A group has one subscription per topic. Acknowledgements go to the subscriber. Its
+// Nack is never called, because it causes a tight loop with some brokers and stops
+// the queue with others: a nacked message is redelivered from memory, and returns to
+// the broker when Receive ends. If the subscriber's ack deadline expires and it
+// redelivers the message to the same receiver, it remains the same delivery, and an
+// acknowledgement made in between counts. The deadline can therefore be short.
 //
-// # Foreign code
+// # Timeouts
 //
-// Every call into a Publisher or Subscriber has a time to return in. One that does
-// not return is left to itself, at most Config.Publishers and 100 others; beyond
-// that calls fail at once with an error that says so.
+// Every call into a Publisher or Subscriber has a timeout, after which its goroutine
+// is abandoned. At most Config.Publishers calls of Publish and 100 other calls can be
+// outstanding; further calls fail.
 package wmadapter
 
 import (
 	"context"
 	"fmt"
 	"sync/atomic"
-	"time"
 
 	"github.com/capbus/gocap/transport"
 )
@@ -53,13 +49,13 @@ import (
 // Transport is a Publisher and Subscribers as a transport. All methods may be
 // called concurrently. Close it after the bus has stopped.
 type Transport struct {
-	cfg    Config
-	given  Config
-	born   time.Time
-	slots  chan struct{} // calls of Publish
-	strays atomic.Int64  // other calls that have not returned
-	stored atomic.Int64  // when Publish last succeeded, in nanoseconds since born
-	closed atomic.Bool
+	cfg       Config
+	given     Config
+	slots     chan struct{} // calls of Publish
+	strays    atomic.Int64  // other calls that have not returned
+	successes atomic.Int64  // calls of Publish that have succeeded
+	suspects  suspects
+	closed    atomic.Bool
 }
 
 var _ transport.Transport = (*Transport)(nil)
@@ -68,7 +64,7 @@ var _ transport.Transport = (*Transport)(nil)
 // calls nothing.
 func New(cfg Config) *Transport {
 	full := cfg.withDefaults()
-	return &Transport{cfg: full, given: cfg, born: time.Now(), slots: make(chan struct{}, max(full.Publishers, 1))}
+	return &Transport{cfg: full, given: cfg, slots: make(chan struct{}, max(full.Publishers, 1))}
 }
 
 // Validate returns every problem of the configuration.
