@@ -19,7 +19,7 @@ type messageKey struct{}
 // and no stop would reach it.
 var errNoContext = errors.New("capwm: the middleware passed on a message without the context of the one that it got; after Copy, use SetContext")
 
-// Middleware makes Watermill's middleware one of a subscription:
+// Middleware adapts Watermill middleware for use on a subscription:
 //
 //	subscribe.With(capwm.Middleware(middleware.Recoverer))
 //
@@ -33,7 +33,7 @@ var errNoContext = errors.New("capwm: the middleware passed on a message without
 //     holds the inbox transaction. Without it the attempt fails.
 //   - A middleware that returns messages is an error: a subscription has no topic
 //     to publish them to. The handler publishes with cap.Publish.
-//   - Retry tries again at once, with the message in hand; the bus counts all of it
+//   - Retry calls the handler again within one delivery; the bus counts all calls
 //     as one attempt. Give it a ShouldRetry that lets errors of subscribe.Reject
 //     and the like pass.
 //   - One that turns an error into nil (PoisonQueue, IgnoreErrors) ends the message

@@ -43,8 +43,8 @@ func NoTx() Option { return func(p *publisher) { p.noTx = true } }
 // left out; cap-key is the key of cap.WithKey, cap-callback-name the topic of
 // cap.WithReplyTo.
 //
-// Errors are those of Bus.Publish. Close does nothing: the bus is stopped by who
-// made it.
+// Errors are those of Bus.Publish. Close does nothing: the bus is stopped by its
+// owner.
 func NewPublisher(bus *cap.Bus, opts ...Option) message.Publisher {
 	p := &publisher{bus: bus}
 	for _, opt := range opts {

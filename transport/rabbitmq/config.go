@@ -18,12 +18,11 @@ import (
 	"github.com/capbus/gocap/transport"
 )
 
-// DefaultURL is where a broker on this machine listens, with the user that every
-// broker has.
+// DefaultURL is the address of a local broker with the guest user.
 const DefaultURL = "amqp://localhost:5672/"
 
-// DefaultExchange is that of the .NET library CAP. Buses of another version
-// than v1 use it with a dot and the version behind it.
+// DefaultExchange is the exchange of the .NET library CAP. For versions other than v1,
+// a dot and the version are appended.
 const DefaultExchange = "cap.default.router"
 
 // QueueKind says how the queue of a group is declared.
@@ -32,11 +31,12 @@ type QueueKind int
 const (
 	// Quorum declares a replicated queue; the default.
 	Quorum QueueKind = iota
-	// Classic declares a classic queue: on one node, and its broker retry loses
-	// messages when the broker stops at a bad moment.
+	// Classic declares a classic queue, whatever the broker's default type is. It is
+	// stored on one node, and broker retry can lose a message if the broker stops while
+	// moving it between queues.
 	Classic
-	// AsIs declares nothing: the queue must be there, with whatever arguments;
-	// only bindings are added.
+	// AsIs uses an existing queue with any arguments and adds bindings to it. For broker
+	// retry, the retry and parking queues are created if they are missing.
 	AsIs
 )
 
@@ -55,25 +55,23 @@ type Config struct {
 	// URL is amqp:// or amqps://, with user, password, host and virtual host.
 	// Defaults to AMQP.Connection.AmqpURI, and that to DefaultURL.
 	URL string
-	// Hosts are more addresses ("host:port") of the same cluster, tried in turn
-	// when one does not answer. Defaults to none.
+	// Hosts are further addresses ("host:port") of the same cluster, tried in turn when a
+	// connection fails. Defaults to none.
 	Hosts []string
-	// TLS is for an amqps:// URL, and refused with another one. Defaults to AMQP.Connection.TLSConfig.
+	// TLS requires an amqps:// URL. Defaults to AMQP.Connection.TLSConfig.
 	TLS *tls.Config
 
-	// Destination names where messages go, for other instances: Start refuses beside
-	// a living one that goes elsewhere. To change the addresses of the same broker
-	// one instance at a time, give what it was; the error says it. Defaults to
+	// Destination identifies the broker to other instances: Start fails while a live
+	// instance has a different one. To change the broker's addresses in a rolling
+	// deployment, set it to the previous value, which the error shows. Defaults to the
 	// addresses, virtual host and exchange.
 	Destination string
 
-	// Exchange is the name of the topic exchange; buses of another version than
-	// v1 use it with a dot and the version behind it. It may be left empty when
-	// AMQP.Exchange.GenerateName gives names, to which nothing is added.
-	// Defaults to DefaultExchange.
+	// Exchange is the name of the topic exchange. For versions other than v1, a dot and
+	// the version are appended. If it is empty and AMQP.Exchange.GenerateName is set,
+	// those names are used unchanged. Defaults to DefaultExchange.
 	Exchange string
-	// ExchangeAsIs: the exchange must be there, nothing is declared. Defaults to
-	// false.
+	// ExchangeAsIs uses an existing exchange instead of declaring it. Defaults to false.
 	ExchangeAsIs bool
 	// Queue says how queues are declared. Defaults to Quorum.
 	Queue QueueKind
@@ -83,14 +81,14 @@ type Config struct {
 	// wrong, retried messages are lost. Requires Queue to be AsIs. Defaults to false.
 	RetryQueueAsIs bool
 
-	// Channels is the most channels that publish at once. Defaults to 8.
+	// Channels limits the channels that publish concurrently. Defaults to 8.
 	Channels int
-	// Window is the most messages unconfirmed on one channel. Defaults to 500.
+	// Window limits the unconfirmed messages per channel. Defaults to 500.
 	Window int
 	// ConfirmTimeout bounds the wait for the confirmations of one window; what
 	// is not confirmed by then is sent again. Defaults to 30 s.
 	ConfirmTimeout time.Duration
-	// DialTimeout bounds one try to connect to one host. Defaults to 5 s.
+	// DialTimeout bounds one connection attempt to one host. Defaults to 5 s.
 	DialTimeout time.Duration
 	// RefreshInterval is how often a receiver declares its queue and bindings
 	// again, in case someone has deleted an exchange or a binding. Defaults to
@@ -99,28 +97,26 @@ type Config struct {
 	// MaxMessageBytes is the largest body that is sent; the broker's own limit
 	// must not be less. Defaults to 16 MiB.
 	MaxMessageBytes int
-	// WindowBytes is the most that the messages which a receiver has not answered
-	// may have together, bodies like the last ones supposed: the window is made
-	// smaller when they are large. Defaults to 64 MiB.
+	// WindowBytes limits the total size of a receiver's unacknowledged messages, estimated
+	// from recent bodies. The prefetch window shrinks to fit. Defaults to 64 MiB.
 	WindowBytes int
-	// Logger gets what a custom TopologyBuilder logs. Defaults to
-	// slog.Default().
+	// Logger receives warnings about queues and the output of a custom TopologyBuilder.
+	// Defaults to slog.Default().
 	Logger *slog.Logger
 
-	// AMQP is the configuration of watermill-amqp. What it sets goes before our
-	// defaults; see FromWatermill for what each part means here.
+	// AMQP is a watermill-amqp configuration, which overrides the defaults of this
+	// package. See FromWatermill for the meaning of each part.
 	AMQP wmamqp.Config
 }
 
-// FromWatermill returns a Config with what a user of watermill-amqp has. Its
-// parts mean:
+// FromWatermill returns a Config for an existing watermill-amqp configuration. Its
+// parts are used as follows:
 //
 //   - Connection: the address, TLS, the amqp091 settings (SASL, heartbeat, …)
-//     and the waits between two tries to connect.
-//   - Marshaler: makes a publishing of a message (UUID is the id, metadata the
-//     headers) and the other way round. The delivery mode is persistent and the
-//     message id set whatever it says; a delivery that it cannot read is read as
-//     if there were none.
+//     and the reconnect backoff.
+//   - Marshaler: converts messages (UUID is the id, metadata the headers). Messages
+//     are always persistent and have a message id. A delivery that it cannot
+//     unmarshal is read with this package's Marshaler.
 //   - Exchange, Publish.GenerateRoutingKey, QueueBind: called with the topic.
 //   - Queue.GenerateName: called with the name of the group, because a group has
 //     one queue for all its topics.
@@ -202,30 +198,30 @@ func (c Config) validate() error {
 	bad(err != nil, "URL is not an address such as amqps://user:password@host:5671/vhost; escape reserved characters in user and password")
 	raw := c.AMQP.Connection.AmqpConfig
 	bad(err == nil && !c.encrypted() && (c.TLS != nil || raw != nil && raw.TLSClientConfig != nil),
-		"TLS is set, and URL does not begin with amqps://: nothing would be encrypted, the password neither; mind the port, mostly 5671")
+		"TLS is set but URL does not begin with amqps://, so nothing would be encrypted; use amqps:// and the TLS port, usually 5671")
 	for _, h := range c.Hosts {
 		_, _, err := net.SplitHostPort(h)
-		bad(err != nil || strings.Contains(h, "@"), "Hosts has an entry that is not host:port; user and password stand in URL")
+		bad(err != nil || strings.Contains(h, "@"), "Hosts has an entry that is not host:port; user and password belong in URL")
 	}
-	bad(len(c.Exchange) > transport.MaxTopicBytes-21, "Exchange has %d bytes; at most %d are allowed, so that a version fits behind it", len(c.Exchange), transport.MaxTopicBytes-21)
+	bad(len(c.Exchange) > transport.MaxTopicBytes-21, "Exchange has %d bytes; at most %d are allowed, to leave space for the version suffix", len(c.Exchange), transport.MaxTopicBytes-21)
 	bad(c.Queue < Quorum || c.Queue > AsIs, "Queue is %v; it is one of Quorum, Classic, AsIs", c.Queue)
 	bad(c.RetryQueueAsIs && c.Queue != AsIs, "RetryQueueAsIs requires Queue to be AsIs")
 	if f := c.forVersion("").AMQP.Exchange.GenerateName; f("topic") == "" {
-		errs = append(errs, errors.New("rabbitmq: AMQP.Exchange.GenerateName gives the default exchange, which knows queues and no topics; name another one"))
+		errs = append(errs, errors.New("rabbitmq: AMQP.Exchange.GenerateName returns the default exchange, which cannot route by topic; use a named exchange"))
 	}
 	q := c.AMQP.Queue
 	bad(c.Queue == Quorum && (!q.Durable || q.AutoDelete || q.Exclusive),
-		"a quorum queue is durable, not exclusive and not deleted by itself; set AMQP.Queue so, or Queue to Classic")
+		"a quorum queue must be durable, not exclusive and not auto-delete; change AMQP.Queue, or set Queue to Classic")
 	for name, n := range map[string]int{"Channels": c.Channels, "Window": c.Window, "MaxMessageBytes": c.MaxMessageBytes, "WindowBytes": c.WindowBytes} {
 		bad(n < 0, "%s is negative", name)
 	}
 	for name, d := range map[string]time.Duration{"ConfirmTimeout": c.ConfirmTimeout, "DialTimeout": c.DialTimeout, "RefreshInterval": c.RefreshInterval} {
-		bad(d < 0, "%s is negative; every wait has a limit here", name)
+		bad(d < 0, "%s is negative; use a positive duration, or zero for the default", name)
 	}
 	bad(c.AMQP.Publish.Immediate, "AMQP.Publish.Immediate is not supported by RabbitMQ: it would close the connection")
-	bad(c.AMQP.Publish.Transactional, "AMQP.Publish.Transactional cannot be had together with confirmations; leave it false")
-	bad(c.AMQP.Consume.NoRequeueOnNack, "AMQP.Consume.NoRequeueOnNack would lose messages that are given back; for dead-lettering see transport.BrokerRetry")
-	bad(c.AMQP.Consume.NoWait || q.NoWait || c.AMQP.Exchange.NoWait || c.AMQP.QueueBind.NoWait, "NoWait would hide that something could not be declared; leave it false")
+	bad(c.AMQP.Publish.Transactional, "AMQP.Publish.Transactional cannot be combined with publisher confirms; leave it false")
+	bad(c.AMQP.Consume.NoRequeueOnNack, "AMQP.Consume.NoRequeueOnNack would lose nacked messages; for dead-lettering see transport.BrokerRetry")
+	bad(c.AMQP.Consume.NoWait || q.NoWait || c.AMQP.Exchange.NoWait || c.AMQP.QueueBind.NoWait, "NoWait would hide declaration errors; leave it false")
 	return errors.Join(errs...)
 }
 
@@ -293,10 +289,10 @@ func (c Config) LogValue() slog.Value {
 	)
 }
 
-// String is as LogValue, so that printing a Config shows no password.
+// String formats LogValue, so printing a Config shows no password.
 func (c Config) String() string { return c.LogValue().String() }
 
-// GoString is as String.
+// GoString is like String.
 func (c Config) GoString() string { return "rabbitmq.Config" + c.String() }
 
 // watermillLogger is what a custom TopologyBuilder logs to.

@@ -22,7 +22,7 @@ func TestValidateNamesEverything(t *testing.T) {
 		t.Errorf("the zero value: %v", err)
 	}
 	err := rabbitmq.New(rabbitmq.Config{
-		URL: "http://host", Hosts: []string{"host"}, Exchange: strings.Repeat("x", 250), Queue: 7,
+		URL: "http://host", Hosts: []string{"host"}, Exchange: strings.Repeat("x", 250), Queue: 7, RetryQueueAsIs: true,
 		Channels: -1, Window: -1, MaxMessageBytes: -1, WindowBytes: -1, ConfirmTimeout: -1, DialTimeout: -1, RefreshInterval: -1,
 		AMQP: wmamqp.Config{
 			Publish: wmamqp.PublishConfig{Immediate: true, Transactional: true},
@@ -31,7 +31,7 @@ func TestValidateNamesEverything(t *testing.T) {
 	}).Validate()
 	for _, want := range []string{
 		"URL", "Hosts", "Exchange", "Queue", "Channels", "Window", "MaxMessageBytes", "WindowBytes", "ConfirmTimeout", "DialTimeout",
-		"RefreshInterval", "Immediate", "Transactional", "NoRequeueOnNack", "NoWait",
+		"RefreshInterval", "Immediate", "Transactional", "NoRequeueOnNack", "NoWait", "RetryQueueAsIs",
 	} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s is not named in: %v", want, err)

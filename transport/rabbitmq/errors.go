@@ -16,9 +16,9 @@ var (
 	// errNotConfirmed: a quorum queue without a majority does not answer.
 	errNotConfirmed = fmt.Errorf("rabbitmq: %w: the broker did not confirm within Config.ConfirmTimeout", transport.ErrBusy)
 	// errNotInHand answers an Ack or Nack that came too late.
-	errNotInHand = errors.New("rabbitmq: the delivery was given back: its receiver had ended or was cut off")
+	errNotInHand = errors.New("rabbitmq: the delivery was requeued because its receiver ended or lost its connection")
 	errURL       = errors.New("the URL is not an AMQP address; see Validate")
-	errNoAnswer  = errors.New("the broker did not answer in time")
+	errNoAnswer  = errors.New("the broker did not respond in time")
 )
 
 // unavailable is for what a later call may find well again.
@@ -70,7 +70,7 @@ func errReturned(r amqp091.Return) error {
 }
 
 func errBlocked(reason string) error {
-	return fmt.Errorf("rabbitmq: %w: it blocks publishing (%s); see its alarms", transport.ErrUnavailable, reason)
+	return fmt.Errorf("rabbitmq: %w: the broker blocks publishing (%s); check its resource alarms", transport.ErrUnavailable, reason)
 }
 
 // closeCause is the reason that the broker gave, or nil.

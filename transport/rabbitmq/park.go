@@ -19,14 +19,15 @@ type Parked struct {
 	Reason   string
 }
 
-// ErrNotParked is the answer when no message of that id is parked.
-var ErrNotParked = errors.New("no message of that id is parked")
+// ErrNotParked is returned by Unpark when no parked message has the id.
+var ErrNotParked = errors.New("no parked message has this id")
 
-// Unpark sends a parked message back to the queue of its group, with attempts as
-// if it were new; an empty id takes the oldest. The group is the full name, with
-// version ("coupon.v1"). It looks through the parked messages one by one. Errors:
-// ErrNotParked; transport.ErrUnavailable, after which the message is parked still,
-// or has gone back and is parked too.
+// Unpark returns a parked message to the queue of its group and resets its attempts.
+// An empty id selects the first message in the parking queue. The group is the full
+// name, including the version ("coupon.v1"). The search is linear, and can reorder a
+// parking queue that has a delivery limit. If there is no match, the error is
+// ErrNotParked. After transport.ErrUnavailable the message is still parked, and may
+// also have been returned.
 func (t *Transport) Unpark(ctx context.Context, group, id string) (*Parked, error) {
 	co, err := t.shared.consume.get(ctx)
 	if err != nil {

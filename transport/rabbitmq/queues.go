@@ -24,7 +24,7 @@ const (
 // RabbitMQ 4 on.
 const noLimit = int64(math.MaxInt32)
 
-var errNoQueue = errors.New("the queue does not exist and Config.Queue is AsIs; create it")
+var errNoQueue = errors.New("the queue does not exist and is configured to be used as is; create it")
 
 // queueSpec is a queue and the arguments that the broker has accepted for it.
 type queueSpec struct {

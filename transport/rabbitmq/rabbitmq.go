@@ -1,51 +1,49 @@
-// Package rabbitmq moves messages over RabbitMQ, on the wire as the .NET library
-// CAP does: a topic exchange, a queue for each group, headers that are strings.
-// Tested with RabbitMQ 3.10.
+// Package rabbitmq is a transport for RabbitMQ with the wire format of the .NET
+// library CAP: a topic exchange, one queue per group and string headers. It is tested
+// with RabbitMQ 3.10 and 4.2.
 //
-// It speaks the vocabulary of watermill-amqp: who has an amqp.Config brings it
-// along (FromWatermill), with its names, arguments, Marshaler and
-// TopologyBuilder, and a Transport is a message.Publisher too. The connections,
-// confirmations and acks are our own, because an outbox must know of each message
-// whether the broker has it.
+// FromWatermill accepts a watermill-amqp configuration with its names, arguments,
+// Marshaler and TopologyBuilder, and a Transport is also a message.Publisher. The
+// package manages connections, confirmations and acknowledgements itself, because an
+// outbox needs the outcome of each message.
 //
 // # Publishing
 //
-// Messages are persistent, mandatory and confirmed, in windows of hundreds on a
-// few channels. The outcome of a message is one of these:
+// Messages are persistent, mandatory and confirmed, in windows of hundreds on a few
+// channels. A message that is not confirmed has one of these errors:
 //
-//   - confirmed;
-//   - returned, because no queue takes the topic (transport.ErrUnroutable);
-//   - nacked, because a queue is full or cannot be reached (transport.ErrBusy);
-//   - refused, such as for its size (transport.ErrRejected);
-//   - not known, because the connection was lost or the broker blocks publishing
-//     (transport.ErrUnavailable), or because the confirmation did not come in time.
-//
-// While the broker says that it blocks publishing, nothing is sent.
+//   - transport.ErrUnroutable: no queue is bound to the topic;
+//   - transport.ErrBusy: a queue is full or unreachable, the confirmation timed out,
+//     or the user may not publish to the topic;
+//   - transport.ErrUnavailable: the connection was lost, or the broker blocks
+//     publishing;
+//   - transport.ErrRejected: the message is invalid, for example too large. Only this
+//     counts as an attempt.
 //
 // # Topology
 //
 // Publishing declares the exchange; a group declares its queue and adds bindings.
-// Nothing is ever unbound or deleted, see Unbind. Queues are quorum queues unless
-// Config.Queue says otherwise. A queue or exchange that is there with other
-// settings is an error that names both, not something to work around.
+// Nothing is unbound or deleted automatically; see Unbind. Queues are quorum queues
+// unless Config.Queue says otherwise. An existing queue or exchange with different
+// settings causes an error that names the difference.
 //
-// From RabbitMQ 4 on, a quorum queue drops a message that was given back 20 times,
-// unless it says otherwise, as ours do ("x-delivery-limit"). One that was made
-// without is taken as it is, with a warning.
+// From RabbitMQ 4 on, a quorum queue drops a message after 20 requeues by default.
+// This package declares queues without that limit. On existing queues that may have
+// one, it republishes a message instead of requeueing it repeatedly.
 //
 // # Broker retry
 //
-// A Source with Retry needs no inbox: what fails waits in "<queue>.retry", comes
-// back to the queue, and after the last attempt is parked in "<queue>.dlq" with
-// the reason; see Unpark. With quorum queues no step loses a message. Classic
-// ones may lose one when the broker stops between two queues.
+// A Source with Retry needs no inbox. A failed message waits in "<queue>.retry" and
+// returns to the queue. After the last attempt it is parked in "<queue>.dlq" with the
+// reason; see Unpark. With quorum queues no step loses a message. Classic queues can
+// lose one if the broker stops while moving it. docs/rabbitmq.md describes retries
+// with AsIs.
 //
 // # Connections
 //
-// There are two: one publishes, one consumes, because the broker stops reading
-// from a connection that publishes when it has an alarm. Each is made when it is
-// needed and again after it was lost; no goroutine runs while nobody asks. A
-// broker that is away is transport.ErrUnavailable, never a failed start.
+// One connection publishes and one consumes, because during an alarm the broker stops
+// reading from connections that publish. Both are opened, and reopened, on demand. An
+// unreachable broker causes transport.ErrUnavailable, never a failed start.
 package rabbitmq
 
 import (
@@ -59,8 +57,8 @@ import (
 	"github.com/capbus/gocap/transport"
 )
 
-// Transport is a connection to RabbitMQ that is made when it is needed. All
-// methods may be called concurrently. Close it after the bus has stopped.
+// Transport connects to RabbitMQ on demand. All methods may be called concurrently.
+// Close it after the bus has stopped.
 type Transport struct {
 	cfg    Config
 	given  Config
@@ -79,7 +77,7 @@ type shared struct {
 // other.
 func (s *shared) own(queue, group string) error {
 	if other, there := s.queues.LoadOrStore(queue, group); there && other != group {
-		return fmt.Errorf("rabbitmq: groups %q and %q would share the queue %q; let AMQP.Queue.GenerateName, which gets the group, tell them apart", group, other, queue)
+		return fmt.Errorf("rabbitmq: groups %q and %q would share the queue %q; AMQP.Queue.GenerateName must return a different name for each group", group, other, queue)
 	}
 	return nil
 }
@@ -92,9 +90,8 @@ var (
 	_ message.Publisher   = (*Transport)(nil)
 )
 
-// New returns a Transport for version v1; a bus of another version makes its own
-// of it (ForVersion). It does not check the configuration, see Validate, and
-// opens nothing.
+// New returns a Transport for version v1; a bus of another version calls ForVersion.
+// New opens no connection and does not check the configuration; see Validate.
 func New(cfg Config) *Transport {
 	full := cfg.withDefaults()
 	return &Transport{cfg: full.forVersion(""), given: cfg, shared: &shared{
@@ -127,9 +124,8 @@ func (t *Transport) Traits() transport.Traits {
 	}
 }
 
-// Check connects if need be and asks the broker for the exchange. It returns an
-// error that wraps transport.ErrUnavailable while the broker is away or blocks
-// publishing.
+// Check connects if necessary and declares the exchange. Its error wraps
+// transport.ErrUnavailable while the broker is unreachable or blocks publishing.
 func (t *Transport) Check(ctx context.Context) error {
 	return t.shared.publish.check(ctx, func(c *conn) error {
 		name := ""
@@ -179,8 +175,8 @@ func (t *Transport) Close() error {
 // LogValue shows the settings without user, password and keys.
 func (t *Transport) LogValue() slog.Value { return t.given.LogValue() }
 
-// String is as LogValue.
+// String names the destination, without credentials.
 func (t *Transport) String() string { return fmt.Sprintf("rabbitmq %s", t.cfg.destination()) }
 
-// GoString is as String.
+// GoString is like String.
 func (t *Transport) GoString() string { return t.String() }

@@ -17,15 +17,14 @@ import (
 )
 
 // errForgotten: nobody told the consumer. Brokers have done so after failovers.
-var errForgotten = errors.New("messages wait in the queue and do not come: the broker has forgotten the consumer")
+var errForgotten = errors.New("queued messages are not being delivered: the broker has forgotten the consumer")
 
 // errCancelled: someone has deleted the queue, or its node has gone.
-var errCancelled = errors.New("the broker has ended the consumer: its queue was deleted or cannot be reached")
+var errCancelled = errors.New("the broker cancelled the consumer: its queue was deleted or cannot be reached")
 
-// Declare makes the queue of a group and adds its bindings, and, for a Source
-// with Retry, the queues beside it. An error that does not wrap
-// transport.ErrUnavailable needs somebody to act: it names what is there with
-// other settings.
+// Declare creates the queue and bindings of a group and, for a Source with Retry, its
+// retry and parking queues. An error that does not wrap transport.ErrUnavailable
+// requires a change to the configuration or the broker.
 func (t *Transport) Declare(ctx context.Context, src transport.Source) error {
 	if err := t.checkSource(src); err != nil {
 		return err
@@ -38,10 +37,11 @@ func (t *Transport) Declare(ctx context.Context, src transport.Source) error {
 	return err
 }
 
-// Receive declares the group and consumes with the window as prefetch. Acks are
-// gathered, so an ack that returned nil may be lost with the connection: the
-// message comes again. A nacked delivery stays in the window until its wait is
-// over, so that a group which can take nothing gets nothing more.
+// Receive declares the group and consumes with the window as prefetch.
+// Acknowledgements are batched, so one that returned nil can be lost with the
+// connection; the message is then redelivered. A nacked delivery occupies the window
+// until its wait is over. An idle receiver that cannot restore its queues or bindings
+// returns the error.
 func (t *Transport) Receive(ctx context.Context, src transport.Source, deliver func(context.Context, []transport.Delivery)) error {
 	if err := t.checkSource(src); err != nil {
 		return err

@@ -51,7 +51,7 @@ func (c Config) exchangeOn(ch *amqp091.Channel, name string) error {
 	if cause := closeCause(err); cause != nil && cause.Code == amqp091.PreconditionFailed {
 		return fmt.Errorf("exchange %q exists with different settings; match them in Config.AMQP.Exchange, choose another Config.Exchange, or set Config.ExchangeAsIs: %w", name, err)
 	} else if cause != nil && cause.Code == amqp091.AccessRefused && !c.ExchangeAsIs {
-		return fmt.Errorf("exchange %q: the user may not declare it; if it is there, set Config.ExchangeAsIs: %w", name, err)
+		return fmt.Errorf("exchange %q: the user may not declare it; if it exists, set Config.ExchangeAsIs: %w", name, err)
 	} else if err != nil {
 		return fmt.Errorf("exchange %q: %w", name, err)
 	}
@@ -98,8 +98,8 @@ func lasting(err error) error {
 	return unavailable(err)
 }
 
-// ErrNoGroup is the answer to an operator who names a group that is not there.
-var ErrNoGroup = errors.New("there is no such group; its name is the full one, with version, such as coupon.v1")
+// ErrNoGroup is returned by Unbind for a group that has no queue.
+var ErrNoGroup = errors.New("no such group; use the full name including the version, such as coupon.v1")
 
 // bindOn adds bindings. What others of the group have bound stays: an instance
 // cannot know what they subscribe to.
@@ -133,11 +133,11 @@ func (c Config) bindOn(ch *amqp091.Channel, q queueSpec, topics []string) error 
 	return nil
 }
 
-// Unbind takes topics from a group, for an operator: a start only adds bindings,
-// so what nobody subscribes to any more keeps coming and is stored as unhandled.
-// The group is the full name, with version ("coupon.v1"); topics are the
-// patterns that were subscribed to. One that is not bound is no error; a group that
-// has no queue is ErrNoGroup.
+// Unbind removes topics from a group. Starting a bus only adds bindings, so messages
+// of a removed subscription keep arriving and are stored as unhandled. The group is
+// the full name, including the version ("coupon.v1"), and topics are the subscribed
+// patterns. A topic that is not bound is ignored. A group without a queue causes
+// ErrNoGroup.
 func (t *Transport) Unbind(ctx context.Context, group string, topics ...string) error {
 	c := t.cfg
 	co, err := t.shared.consume.get(ctx)

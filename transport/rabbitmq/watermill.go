@@ -11,10 +11,10 @@ import (
 	"github.com/capbus/gocap/transport"
 )
 
-// Publish implements message.Publisher of Watermill: it returns when the broker
-// has confirmed all messages, or an error that joins what became of the others
-// and names their ids. A message's context ends the wait for all of the call. The
-// UUID is the id, and the topic the one given here, whatever the metadata say.
+// Publish implements Watermill's message.Publisher. It returns nil when the broker has
+// confirmed all messages, and otherwise the joined errors with their message ids. The
+// call stops waiting when the context of any message ends. The UUID and the given
+// topic override the id and topic in the metadata.
 func (t *Transport) Publish(topic string, messages ...*message.Message) error {
 	ctx, cancel := context.WithCancelCause(context.WithoutCancel(firstContext(messages)))
 	defer cancel(nil)

@@ -11,7 +11,7 @@ import (
 // becomes smaller when the bodies are large, and larger again when they are not.
 
 // errResized ends a receiver whose window is to be another one.
-var errResized = errors.New("the window was adapted to the size of the bodies")
+var errResized = errors.New("the prefetch window was resized to fit the message sizes")
 
 // weights are the sizes of the bodies that came last, at most a window of them:
 // what is unanswered is not much more.

@@ -115,7 +115,7 @@ func (c Config) validate() error {
 		bad(n < 0, "%s is negative", name)
 	}
 	for name, d := range map[string]time.Duration{"SendTimeout": c.SendTimeout, "SubscribeTimeout": c.SubscribeTimeout, "CloseTimeout": c.CloseTimeout} {
-		bad(d < 0, "%s is negative; every wait has a limit here", name)
+		bad(d < 0, "%s is negative; use a positive duration, or zero for the default", name)
 	}
 	return errors.Join(errs...)
 }

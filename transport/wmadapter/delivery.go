@@ -196,7 +196,7 @@ func (r *receiver) end(ctx context.Context, cancel context.CancelFunc) {
 	}
 	limit.Reset(r.t.cfg.CloseTimeout)
 	// Close before the context ends: it lets some subscribers finish.
-	_ = r.t.call(ctx, r.t.cfg.CloseTimeout, "close of a subscriber", func() error { return r.sub.Close() })
+	_ = r.t.call(ctx, r.t.cfg.CloseTimeout, "close subscriber", func() error { return r.sub.Close() })
 	cancel()
 	ended := make(chan struct{})
 	go func() {

@@ -11,10 +11,10 @@ var (
 	errClosed       = fmt.Errorf("wmadapter: the transport is closed: %w", transport.ErrUnavailable)
 	errNotPublished = errors.New("wmadapter: Publish did not return within Config.SendTimeout")
 	// errNotInHand answers an Ack or Nack that came too late.
-	errNotInHand = errors.New("wmadapter: the delivery was given back: its receiver had ended, or the subscriber had taken it back")
-	errEnded     = errors.New("a subscription ended by itself")
-	errTimeout   = errors.New("it did not return in time")
-	errExited    = errors.New("it ended its goroutine (runtime.Goexit)")
+	errNotInHand = errors.New("wmadapter: the message will be redelivered because its receiver ended or its ack deadline expired")
+	errEnded     = errors.New("the subscription closed unexpectedly")
+	errTimeout   = errors.New("the call did not return in time")
+	errExited    = errors.New("the call exited its goroutine (runtime.Goexit)")
 )
 
 // panicError is a panic of foreign code.

@@ -43,16 +43,16 @@ func (t *Transport) checkSource(src transport.Source) error {
 	case src.Window < 1:
 		return fail("window is %d, at least 1 is needed", src.Window)
 	case src.Retry != nil:
-		return fail("broker retry is not among the Traits; give the group an inbox")
+		return fail("broker retry is not supported; give the group an inbox")
 	case src.Ordered:
-		return fail("an ordered group is not among the Traits")
+		return fail("an ordered group is not supported")
 	}
 	for _, p := range src.Topics {
 		if err := transport.CheckPattern(p); err != nil {
 			return fail("%w", err)
 		}
 		if transport.IsPattern(p) && !t.cfg.Wildcards {
-			return fail("topic %q has a wildcard, which a Watermill subscriber need not know; list the topics, or set Config.Wildcards if this one does", p)
+			return fail("topic %q has a wildcard, which not every Watermill subscriber supports; list the topics, or set Config.Wildcards if this one does", p)
 		}
 	}
 	return nil
@@ -90,7 +90,7 @@ func (t *Transport) receive(ctx context.Context, src transport.Source, deliver f
 func (t *Transport) subscriber(ctx context.Context, group string) (message.Subscriber, error) {
 	var sub message.Subscriber
 	var taken atomic.Bool // by who waits for it, or by who gives up
-	err := t.call(ctx, t.cfg.SubscribeTimeout, "make a subscriber", func() (err error) {
+	err := t.call(ctx, t.cfg.SubscribeTimeout, "create subscriber", func() (err error) {
 		made, err := t.cfg.Subscriber(group)
 		if err != nil {
 			return err
@@ -108,7 +108,7 @@ func (t *Transport) subscriber(ctx context.Context, group string) (message.Subsc
 		return sub, nil
 	}
 	if taken.Swap(true) { // it has come meanwhile
-		err = errors.Join(err, t.call(ctx, t.cfg.CloseTimeout, "close of a subscriber", func() error { return sub.Close() }))
+		err = errors.Join(err, t.call(ctx, t.cfg.CloseTimeout, "close subscriber", func() error { return sub.Close() }))
 	}
 	return nil, err
 }

@@ -39,9 +39,9 @@ type publishError struct {
 func (e *publishError) Error() string { return "wmadapter: Publish: " + e.err.Error() }
 func (e *publishError) Unwrap() error { return e.err }
 
-// Send publishes messages, those of one topic together, and waits until Publish
-// has returned, at most Config.SendTimeout. When a call fails, its halves are
-// published again, down to the message: some of them may then be there twice.
+// Send publishes messages in batches by topic and waits at most Config.SendTimeout. A
+// batch that fails is split and published again, down to single messages, which can
+// cause duplicates.
 func (t *Transport) Send(ctx context.Context, msgs []*transport.Message) []error {
 	s := &sending{t: t, msgs: msgs, errs: make([]error, len(msgs)), successes: t.successes.Load(), firstFailed: make([]int64, len(msgs))}
 	if err := t.cannotSend(); err != nil {
@@ -141,12 +141,12 @@ func (s *sending) publish(ctx context.Context, b batch) {
 // place until it ends.
 func (s *sending) publishOnce(ctx context.Context, b batch) error {
 	if ctx.Err() != nil {
-		return unavailable(fmt.Errorf("not published, others took the time of the Send: %w", context.Cause(ctx)))
+		return unavailable(fmt.Errorf("not published before the Send ended: %w", context.Cause(ctx)))
 	}
 	select {
 	case s.t.slots <- struct{}{}:
 	case <-ctx.Done():
-		return unavailable(fmt.Errorf("not published, all %d calls of Publish are under way: %w", s.t.cfg.Publishers, context.Cause(ctx)))
+		return unavailable(fmt.Errorf("not published, all %d calls of Publish are in progress: %w", s.t.cfg.Publishers, context.Cause(ctx)))
 	}
 	wms := make([]*message.Message, len(b.places))
 	for k, i := range b.places {

@@ -8,8 +8,8 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 )
 
-// Shared is a Config.Subscriber for those that know no groups: every Receive gets
-// sub, and does not close it.
+// Shared returns a Config.Subscriber for subscribers without consumer groups. Every
+// Receive uses sub and leaves it open.
 func Shared(sub message.Subscriber) func(group string) (message.Subscriber, error) {
 	return func(string) (message.Subscriber, error) { return shared{sub}, nil }
 }
@@ -18,10 +18,9 @@ type shared struct{ message.Subscriber }
 
 func (shared) Close() error { return nil }
 
-// PerTopic is a Config.Subscriber for those that need one for each topic of a
-// group, because something that must be the topic's own, such as the name of a
-// durable consumer, stands in the subscriber's configuration. Name is what
-// Config.TopicName makes of the topic.
+// PerTopic returns a Config.Subscriber that opens one subscriber per topic of a group.
+// Use it when a topic-specific setting, such as a durable consumer name, is part of
+// the subscriber's configuration. The name is the result of Config.TopicName.
 func PerTopic(open func(group, name string) (message.Subscriber, error)) func(group string) (message.Subscriber, error) {
 	return func(group string) (message.Subscriber, error) { return &perTopic{group: group, open: open}, nil }
 }

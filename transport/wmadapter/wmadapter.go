@@ -95,7 +95,7 @@ func (t *Transport) Close() error {
 		return nil
 	}
 	ctx := context.Background() //nolint:forbidigo // Close takes no context; the time bounds it
-	if err := t.call(ctx, t.cfg.CloseTimeout, "close of the publisher", t.cfg.Publisher.Close); err != nil {
+	if err := t.call(ctx, t.cfg.CloseTimeout, "close publisher", t.cfg.Publisher.Close); err != nil {
 		return fmt.Errorf("wmadapter: %w", err)
 	}
 	return nil
