@@ -95,7 +95,7 @@ func TestSilentBroker(t *testing.T) {
 			func(ctx context.Context) { tr.Send(ctx, many("t", 1)) },
 			func(ctx context.Context) { _ = tr.Check(ctx) },
 			func(ctx context.Context) { _ = tr.Receive(ctx, src, nil) },
-			func(context.Context) { _ = tr.Close() },
+			func(context.Context) { _ = tr.Close() }, //nolint:contextcheck // Close takes no context
 		} {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
 			begun := time.Now()
