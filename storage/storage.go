@@ -58,8 +58,8 @@ type Storage interface {
 	// the next at once.
 	Purge(ctx context.Context, p Purge) (int, error)
 
-	// Check reports whether the storage can be used now: it is reached, and its
-	// tables are there.
+	// Check reports whether the storage can be used now: it is reachable and
+	// writable, and its tables are as it needs them.
 	Check(ctx context.Context) error
 }
 
@@ -84,7 +84,8 @@ type Locker interface {
 
 // Writer inserts outbox records into somebody's transaction.
 type Writer interface {
-	// Append inserts the records with one statement. It sets nothing in them. A
+	// Append inserts all of the records or none. It sets nothing in them, and a
+	// failure undoes no other statement of a transaction that can still commit. A
 	// record whose GivenID is set may exist already: then nothing of the call is
 	// inserted, the error is ErrDuplicate, and the transaction stays usable.
 	Append(ctx context.Context, recs ...*Record) error

@@ -22,7 +22,7 @@ const (
 )
 
 // closeTimeout bounds Close.
-const closeTimeout = 3 * time.Second
+const closeTimeout = 500 * time.Millisecond
 
 // Close closes a pool. Some drivers say goodbye and wait for an answer, one
 // connection after the other; those that a network has forgotten end later.

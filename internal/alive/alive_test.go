@@ -80,7 +80,7 @@ func TestCloseWaitsForAWhile(t *testing.T) {
 		}
 		began := time.Now()
 		err := alive.Close(closer(func() error { <-time.After(time.Minute); return errAway }))
-		if took := time.Since(began); err != nil || took != 3*time.Second {
+		if took := time.Since(began); err != nil || took != 500*time.Millisecond {
 			t.Errorf("close returned %v after %s", err, took)
 		}
 		<-time.After(time.Minute)

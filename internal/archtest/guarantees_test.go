@@ -187,7 +187,7 @@ func indexTests(t *testing.T, root string) testIndex {
 		}
 		rel = filepath.ToSlash(rel)
 		if d.IsDir() {
-			if rel == "integration/watermill" {
+			if rel == "integration/watermill" || rel == "integration/drivers" {
 				return nil
 			}
 			return skipForeign(name, rel)

@@ -60,14 +60,11 @@ func orderOfKeys(a, b *storage.Record) int {
 
 // insert halves a batch that is refused for its data down to the culprit.
 func (m *member) insert(ctx context.Context, tx conn, recs []*storage.Record, inserted idSet) error {
-	if err := m.s.fits(recs); err != nil && len(recs) == 1 {
-		return m.refuse(ctx, tx, m.s.withoutBody(recs[0]), fmt.Errorf("%w; its body was not stored", err), inserted)
-	}
 	rows := make([]inboxRow, len(recs))
 	for i, r := range recs {
 		rows[i] = m.inboxRow(r)
 	}
-	err := m.s.part(ctx, tx, func() error { return m.s.d.insertInbox(ctx, tx, rows, inserted) })
+	err := m.s.part(ctx, tx, func() error { return m.s.insertRows(ctx, tx, rows, inserted) })
 	switch {
 	case err == nil || !m.s.d.badData(err):
 		return err
@@ -83,23 +80,17 @@ func (m *member) insert(ctx context.Context, tx conn, recs []*storage.Record, in
 	return m.refuse(ctx, tx, *recs[0], fmt.Errorf("the database refused the row: %w", err), inserted)
 }
 
-// refuse inserts a record as failed, for the given reason, unless it was to be
-// inserted as failed anyway.
+// refuse inserts a record as failed, for the given reason, with all its content.
 func (m *member) refuse(ctx context.Context, tx conn, refused storage.Record, why error, inserted idSet) error {
-	given := refused.Fault != ""
-	if !given {
-		refused.Fault, refused.FaultCallback = why.Error(), true
-	}
+	refused.Fault, refused.FaultCallback = why.Error(), true
 	if refused.FaultExpires <= 0 {
 		refused.FaultExpires = refusedExpires
 	}
 	if err := m.insert(ctx, tx, []*storage.Record{&refused}, inserted); err != nil {
 		return errors.Join(why, err)
 	}
-	if !given {
-		// It is not to be handled: Due shows it as final, with its callback owed.
-		delete(inserted, refused.ID)
-	}
+	// It is not to be handled: Due shows it as final, with its callback owed.
+	delete(inserted, refused.ID)
 	return nil
 }
 

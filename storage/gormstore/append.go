@@ -8,6 +8,8 @@ import (
 	"fmt"
 	"time"
 
+	"gorm.io/gorm"
+
 	"github.com/capbus/gocap/storage"
 )
 
@@ -31,30 +33,50 @@ func (w *writer) Append(ctx context.Context, recs ...*storage.Record) error {
 	if err := checkTopics(recs); err != nil {
 		return fmt.Errorf("gormstore: append: %w", err)
 	}
-	given, err := givenIDs(recs)
-	if err != nil {
+	if err := checkDistinct(recs); err != nil {
 		return err
 	}
+	unlock, err := w.s.appending.lock(ctx, w.exec)
+	if err != nil {
+		return fmt.Errorf("gormstore: append: %w", err)
+	}
+	defer unlock()
 	if w.s.d.uncancelled() {
 		ctx = context.WithoutCancel(ctx)
 	}
-	if err := w.append(ctx, recs, given); err != nil {
+	if err := w.append(ctx, recs); err != nil {
 		return fmt.Errorf("gormstore: append: %w", w.s.txError(err))
 	}
 	return nil
 }
 
-func (w *writer) append(ctx context.Context, recs []*storage.Record, given bool) error {
-	if err := w.s.d.probe(ctx, w.exec); err != nil {
+// append stores all records or none. It uses no savepoint, because rolling back
+// to one would also undo what other goroutines have run in the transaction since.
+// It reads no rows either: an open result set would fail their statements.
+func (w *writer) append(ctx context.Context, recs []*storage.Record) error {
+	if err := w.s.d.learnLimit(ctx, w.exec, recs); err != nil {
 		return err
 	}
 	if err := w.s.fits(recs); err != nil {
 		return err
 	}
-	if len(recs) == 1 || !given && w.s.together(recs) == len(recs) {
-		return w.insert(ctx, recs)
+	for done := 0; done < len(recs); {
+		end := done + w.s.together(recs[done:])
+		// The first statement checks the ids of the whole call, so that a duplicate
+		// usually leaves nothing to delete.
+		var later []*storage.Record
+		if done == 0 {
+			later = recs[end:]
+		}
+		n, err := w.insert(ctx, recs[done:end], later)
+		if n > 0 {
+			done = end
+		}
+		if err != nil {
+			return w.undo(ctx, recs[:done], err)
+		}
 	}
-	return w.appendGuarded(ctx, recs)
+	return nil
 }
 
 // maxName is the most bytes of a topic, and of every other name.
@@ -86,56 +108,82 @@ func (s *Store) txError(err error) error {
 	return fmt.Errorf("%w (%w)", storage.ErrTxDone, err)
 }
 
-// givenIDs reports whether an id came from the caller, and finds such an id
-// twice in one call.
-func givenIDs(recs []*storage.Record) (bool, error) {
-	given := false
+// givenIDs returns the ids that came from the caller and so may exist already.
+func givenIDs(recs []*storage.Record) []storage.ID {
+	var given []storage.ID
 	for _, r := range recs {
-		given = given || r.GivenID
+		if r.GivenID {
+			given = append(given, r.ID)
+		}
 	}
-	if !given || len(recs) == 1 {
-		return given, nil
+	return given
+}
+
+// checkDistinct refuses a call that has the same id twice.
+func checkDistinct(recs []*storage.Record) error {
+	if len(recs) == 1 || len(givenIDs(recs)) == 0 {
+		return nil
 	}
 	seen := make(idSet, len(recs))
 	for _, r := range recs {
 		if seen[r.ID] {
-			return true, fmt.Errorf("gormstore: append %s: twice in one call: %w", r.ID, storage.ErrDuplicate)
+			return fmt.Errorf("gormstore: append %s: twice in one call: %w", r.ID, storage.ErrDuplicate)
 		}
 		seen[r.ID] = true
 	}
-	return true, nil
+	return nil
 }
 
-// appendGuarded undoes what it has inserted when there is a conflict.
-func (w *writer) appendGuarded(ctx context.Context, recs []*storage.Record) error {
-	if _, err := w.exec.ExecContext(ctx, `SAVEPOINT cap_append`); err != nil {
-		return err
+// insert runs one INSERT and returns how many rows it left in the table.
+func (w *writer) insert(ctx context.Context, recs, later []*storage.Record) (int64, error) {
+	if err := w.s.d.probe(ctx, w.exec); err != nil {
+		return 0, err
 	}
-	err := w.s.byWeight(recs, func(part []*storage.Record) error { return w.insert(ctx, part) })
-	if err != nil {
-		if _, undo := w.exec.ExecContext(ctx, `ROLLBACK TO SAVEPOINT cap_append`); undo != nil {
-			return errors.Join(err, storage.ErrTxDone, undo)
-		}
-	}
-	if _, release := w.exec.ExecContext(ctx, `RELEASE SAVEPOINT cap_append`); release != nil {
-		return errors.Join(err, storage.ErrTxDone, release)
-	}
-	return err
-}
-
-// insert runs one INSERT.
-func (w *writer) insert(ctx context.Context, recs []*storage.Record) error {
-	q := w.s.d.insertOutbox(recs)
-	n, err := q.changed(ctx, w.s.hot.on(w.exec))
+	n, err := w.s.d.insertOutbox(recs, later...).changed(ctx, w.s.hot.on(w.exec))
 	switch {
 	case err != nil && w.s.d.duplicate(err):
-		return storage.ErrDuplicate
+		return 0, storage.ErrDuplicate
 	case err != nil:
-		return err
+		return 0, err
 	case n < int64(len(recs)):
-		return storage.ErrDuplicate
+		return n, storage.ErrDuplicate
 	}
-	return nil
+	return n, nil
+}
+
+// undo deletes the rows that a failed call has inserted, and returns the call's
+// error. If they cannot be deleted, it keeps the transaction from committing.
+func (w *writer) undo(ctx context.Context, recs []*storage.Record, cause error) error {
+	err := batches(recs, rowsPer, func(part []*storage.Record) error {
+		// The DELETE may wait behind a long statement of the application, so its time
+		// limit starts only when the caller's context ends.
+		cleanup, cancel := context.WithCancel(context.WithoutCancel(ctx))
+		defer cancel()
+		defer context.AfterFunc(ctx, func() { time.AfterFunc(rollbackTimeout, cancel) })()
+		// Once the server has ended the transaction, rows with these ids are not ours.
+		if err := w.s.d.probe(cleanup, w.exec); err != nil {
+			return err
+		}
+		ids := make([]storage.ID, len(part))
+		for i, r := range part {
+			ids[i] = r.ID
+		}
+		_, err := w.s.d.deleteAppended(ids).exec(cleanup, w.exec)
+		return err
+	})
+	if err == nil {
+		return cause
+	}
+	// An aborted transaction cannot commit, and its owner may still want to roll
+	// back to a savepoint of its own.
+	aborted := w.s.d.fragile() && w.s.d.answered(err)
+	if tx, ok := w.exec.(gorm.TxCommitter); ok && !aborted {
+		_ = w.s.rollback(ctx, tx) // Commit fails from now on, whatever this returns
+	}
+	if errors.Is(cause, storage.ErrDuplicate) {
+		cause = errors.New(cause.Error()) // ErrDuplicate promises a usable transaction
+	}
+	return fmt.Errorf("%w; %w: delete the rows of the incomplete batch: %w", cause, storage.ErrTxDone, err)
 }
 
 // startOf tells the first state of a record: when it is due, as a moment (nil:

@@ -64,7 +64,7 @@ func (s *Store) Bind(tx any) (storage.Writer, error) {
 		}
 		return s.writerOn(e)
 	case execTx:
-		if inner := embedded(reflect.ValueOf(tx)); inner != nil {
+		if inner := embedded[sql.Tx](reflect.ValueOf(tx)); inner != nil {
 			return s.writerOn(inner)
 		}
 		return s.writerOn(v)
@@ -72,13 +72,13 @@ func (s *Store) Bind(tx any) (storage.Writer, error) {
 	return nil, &storage.TxTypeError{Got: tx, Accepted: accepted(len(s.cfg.Binders) > 0), Hint: s.hint(tx)}
 }
 
-// embedded finds the *sql.Tx that a type embeds, as those of sqlx and bun do.
+// embedded finds the *T that a type embeds, as those of sqlx and bun do.
 // Statements go there, not through a method of the type's own: bun's writes the
 // arguments into the text, which then has parameters without values.
-func embedded(v reflect.Value) *sql.Tx {
+func embedded[T sql.Tx | sql.DB](v reflect.Value) *T {
 	for v.IsValid() && (v.Kind() == reflect.Pointer || v.Kind() == reflect.Interface) {
-		if tx, ok := v.Interface().(*sql.Tx); ok {
-			return tx
+		if found, ok := v.Interface().(*T); ok {
+			return found
 		}
 		v = v.Elem()
 	}
@@ -87,8 +87,8 @@ func embedded(v reflect.Value) *sql.Tx {
 	}
 	for i := range v.NumField() {
 		if f := v.Type().Field(i); f.Anonymous && f.IsExported() {
-			if tx := embedded(v.Field(i)); tx != nil {
-				return tx
+			if found := embedded[T](v.Field(i)); found != nil {
+				return found
 			}
 		}
 	}
@@ -151,7 +151,7 @@ func gormTx(db *gorm.DB) (execTx, error) {
 	tx, ok := pool.(execTx)
 	if ok && begins(pool) {
 		// A plugin's, with the methods of both; it says nothing of what it stands before.
-		inner := embedded(reflect.ValueOf(pool))
+		inner := embedded[sql.Tx](reflect.ValueOf(pool))
 		tx, ok = inner, inner != nil
 	}
 	if !ok || isNil(pool) {

@@ -107,7 +107,7 @@ type dialectErrors interface {
 	transient(err error) bool
 	// badData: the statement was refused for the values in it.
 	badData(err error) bool
-	// duplicate: a key is there already, and the transaction goes on.
+	// duplicate: the id of an outbox row exists already, and the transaction goes on.
 	duplicate(err error) bool
 	// answered: the database itself has refused the statement.
 	answered(err error) bool
@@ -148,6 +148,8 @@ type dialectTx interface {
 	// transaction behind the back of the library that holds it, unless the
 	// statements that follow tell by themselves.
 	probe(ctx context.Context, tx storage.Execer) error
+	// learnLimit asks the server for maxBytes if it is unknown and matters for recs.
+	learnLimit(ctx context.Context, tx storage.Execer, recs []*storage.Record) error
 	// maxBytes is the most bytes of values in one statement; 0: no bound.
 	maxBytes() int
 	// sizeHint names the setting that maxBytes comes from.
@@ -162,6 +164,14 @@ type dialectSchema interface {
 	prepare(ctx context.Context, db rowQuerier) error
 	// check reads nothing from every table.
 	check() []query
+	// checkWritable fails if the database is read-only. It changes no row.
+	checkWritable(ctx context.Context, s *Store) error
+	// catalogColumns returns table, column, type, and whether an INSERT must give
+	// a value. Tables are named without the prefix.
+	catalogColumns(tables []string) query
+	// catalogIndexes returns table, index, whether it enforces uniqueness over all
+	// rows, and its columns separated by commas.
+	catalogIndexes(tables []string) query
 	// migrating runs f alone among all instances.
 	migrating(ctx context.Context, s *Store, f func(ctx context.Context, db conn) error) error
 	makeMigrated() string
@@ -228,7 +238,13 @@ type dialectLooks interface {
 }
 
 type dialectChanges interface {
-	insertOutbox(recs []*storage.Record) query
+	// insertOutbox inserts nothing if the id of one of recs exists. It may also
+	// check the ids of later, the rest of the call. Only a duplicate that another
+	// transaction commits during the statement can cause a partial insert.
+	insertOutbox(recs []*storage.Record, later ...*storage.Record) query
+	// deleteAppended deletes what insertOutbox has inserted, given the ids of
+	// statements that inserted at least one row.
+	deleteAppended(ids []storage.ID) query
 	// insertInbox inserts rows that are not there, and notes their ids.
 	insertInbox(ctx context.Context, tx conn, rows []inboxRow, inserted idSet) error
 	removeUnmatched(version string, id storage.ID) query

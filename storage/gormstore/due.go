@@ -54,6 +54,9 @@ func (m *member) look(ctx context.Context, r *reader, q query) error {
 	return m.s.untilFree(ctx, func() error {
 		had := *r
 		err := q.into(ctx, m.s.looks, r)
+		if d, ok := m.s.d.(chunker); ok && err == nil {
+			err = r.loadChunks(ctx, d, m.s.reader)
+		}
 		if err != nil {
 			*r = had
 		}

@@ -2,7 +2,6 @@ package gormstore
 
 import (
 	"context"
-	"database/sql"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -19,7 +18,7 @@ const busyBudget = 5 * time.Second
 // is busy: f must not keep what it did in an earlier run.
 func (s *Store) inTx(ctx context.Context, f func(ctx context.Context, tx conn) error) error {
 	return s.untilFree(ctx, func() error {
-		err := s.once(ctx, func(ctx context.Context, tx *sql.Tx) error { return f(ctx, tx) })
+		err := s.once(ctx, f)
 		return s.again(ctx, err, f)
 	})
 }
@@ -27,7 +26,7 @@ func (s *Store) inTx(ctx context.Context, f func(ctx context.Context, tx conn) e
 // again makes the careful run that err asks for.
 func (s *Store) again(ctx context.Context, err error, f func(ctx context.Context, tx conn) error) error {
 	if again := (*againError)(nil); errors.As(err, &again) {
-		return s.once(ctx, func(ctx context.Context, tx *sql.Tx) error { return f(ctx, &carefulTx{tx}) })
+		return s.once(ctx, func(ctx context.Context, tx conn) error { return f(ctx, &carefulTx{tx}) })
 	}
 	return err
 }
@@ -42,8 +41,8 @@ func (s *Store) inOne(ctx context.Context, single bool, f func(ctx context.Conte
 	return s.untilFree(ctx, func() error { return s.again(ctx, f(ctx, s.pool), f) })
 }
 
-func (s *Store) once(ctx context.Context, f func(ctx context.Context, tx *sql.Tx) error) error {
-	tx, err := s.writer.BeginTx(ctx, s.d.options())
+func (s *Store) once(ctx context.Context, f func(ctx context.Context, tx conn) error) error {
+	tx, err := s.beginTx(ctx)
 	if err != nil {
 		return err
 	}
@@ -88,6 +87,11 @@ func (s *Store) end(ctx context.Context, f func() error) error {
 	if !s.d.patient() {
 		return f()
 	}
+	return await(ctx, endGrace, f)
+}
+
+// await runs f and waits for it until the given time after ctx has ended.
+func await(ctx context.Context, extra time.Duration, f func() error) error {
 	answer := make(chan error, 1)
 	go func() { answer <- f() }()
 	select {
@@ -95,7 +99,7 @@ func (s *Store) end(ctx context.Context, f func() error) error {
 		return err
 	case <-ctx.Done():
 	}
-	grace := time.NewTimer(endGrace)
+	grace := time.NewTimer(extra)
 	defer grace.Stop()
 	select {
 	case err := <-answer:
@@ -107,7 +111,7 @@ func (s *Store) end(ctx context.Context, f func() error) error {
 
 // carefulTx is the transaction of a second run, which takes the slow and safe
 // way: the first one found that the fast one does not do.
-type carefulTx struct{ *sql.Tx }
+type carefulTx struct{ conn }
 
 func careful(tx conn) bool {
 	_, ok := tx.(*carefulTx)
@@ -177,3 +181,11 @@ func (s *Store) execOne(ctx context.Context, q query) (n int64, err error) {
 	}
 	return n, err
 }
+
+// cancelGrace lets a call that honours its context return its own error.
+const cancelGrace = 100 * time.Millisecond
+
+// promptly runs f and stops waiting for it soon after ctx ends. On a silent server
+// lib/pq ignores the context, and so does a rollback with other drivers; f then
+// ends when its connection does.
+func promptly(ctx context.Context, f func() error) error { return await(ctx, cancelGrace, f) }

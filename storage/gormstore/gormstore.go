@@ -1,7 +1,8 @@
 // Package gormstore keeps the outbox and the inbox in a SQL database that the
 // application reaches through gorm. It runs on SQLite (3.35 or later; tested
-// with 3.54 through modernc.org/sqlite), PostgreSQL (13 or later; tested with 15 and 18
-// through pgx), MariaDB (10.6 or later; tested with 10.11) and MySQL (8.0 or
+// with 3.54 through modernc.org/sqlite, and with mattn/go-sqlite3),
+// PostgreSQL (13 or later; tested with 15 and 18
+// through pgx and lib/pq), MariaDB (10.6 or later; tested with 10.11) and MySQL (8.0 or
 // later; tested with 9.7), and imports no driver.
 //
 // Its statements are fixed texts that run on the connection pool itself, past
@@ -13,10 +14,13 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+	"reflect"
 	"sync"
+	"sync/atomic"
 
 	"gorm.io/gorm"
 
+	"github.com/capbus/gocap/internal/alive"
 	"github.com/capbus/gocap/storage"
 )
 
@@ -54,18 +58,19 @@ type Store struct {
 	db     *gorm.DB
 	cfg    Config
 	d      dialect
-	writer gorm.TxBeginner
-	pool   conn // that of writer
-	reader *sql.DB
+	pool   gorm.ConnPool // for writes
+	reader gorm.ConnPool
+	sqlDB  *sql.DB     // below pool; nil if a wrapper hides it
 	looks  *statements // on reader
-	hot    *statements // on writer
+	hot    *statements // on pool
 	err    error       // why the store cannot be used
 
 	watch watch
 	heart *heart
 
-	preparing sync.Mutex
-	prepared  bool
+	appending txLocks
+	prepared  atomic.Bool
+	expected  func() (schema, error) // computed once
 
 	closing  sync.Once
 	closeErr error
@@ -73,7 +78,9 @@ type Store struct {
 
 // New returns a Store on the tables that db can reach. It does not connect, and
 // does not fail: Validate, and every other method, reports what is wrong with
-// db or cfg. The *gorm.DB stays the caller's.
+// db or cfg. The *gorm.DB stays the caller's. Its pool may be a wrapper that is a
+// gorm.TxBeginner or a gorm.ConnPoolBeginner. Unless that embeds the *sql.DB or has
+// GetDBConn, the Store cannot reserve connections for heartbeats and polling.
 //
 // Where package sqlite does not open it, an ordinary *gorm.DB lacks this:
 //   - SQLite rolls a transaction back by itself when a statement that writes in
@@ -106,6 +113,7 @@ type Store struct {
 //     a batch instead of one.
 func New(db *gorm.DB, cfg Config) *Store {
 	s := &Store{db: db, cfg: cfg}
+	s.expected = sync.OnceValues(s.expectedSchema)
 	s.err = errors.Join(cfg.Validate(), s.usePool())
 	return s
 }
@@ -130,25 +138,26 @@ func (s *Store) usePool() error {
 	if p, ok := pool.(*gorm.PreparedStmtDB); ok {
 		pool = p.ConnPool
 	}
-	if _, ok := pool.(gorm.TxCommitter); ok {
+	// Some plugins give their pool the methods of a transaction too.
+	if _, ok := pool.(gorm.TxCommitter); ok && (!begins(pool) || embedded[sql.Tx](reflect.ValueOf(pool)) != nil) {
 		return errors.New("gormstore: the *gorm.DB is in a transaction; give New one that is not")
 	}
-	w, ok := pool.(gorm.TxBeginner)
-	if !ok {
+	if !begins(pool) {
 		return fmt.Errorf("gormstore: %T, the pool of the *gorm.DB, cannot begin a transaction", pool)
+	}
+	s.pool, s.reader = pool, pool
+	if db, err := s.db.DB(); err == nil && db != nil {
+		s.sqlDB, s.reader = db, db
+	} else {
+		s.sqlDB = embedded[sql.DB](reflect.ValueOf(pool))
+	}
+	if p, ok := pool.(ReadPooler); ok {
+		s.reader = p.ReadPool()
 	}
 	k, ok := pool.(StatementKeeper)
 	kept := ok && k.KeepsStatements()
-	s.writer, s.pool, s.hot = w, pool, newStatements(pool, s.d, kept)
-	if p, ok := pool.(ReadPooler); ok {
-		s.reader = p.ReadPool()
-	} else if db, err := s.db.DB(); err == nil {
-		s.reader = db
-	} else {
-		return fmt.Errorf("gormstore: the *gorm.DB has no *sql.DB: %w", err)
-	}
-	s.looks = newStatements(s.reader, s.d, kept)
-	s.heart = newHeart(s.reader, s.d)
+	s.hot, s.looks = newStatements(pool, s.d, kept), newStatements(s.reader, s.d, kept)
+	s.heart = newHeart(s.sqlDB, s.d)
 	return nil
 }
 
@@ -161,16 +170,30 @@ func (s *Store) DB() *gorm.DB { return s.db }
 
 // Close closes Config.Closer: what an Open function opened. A *gorm.DB given to
 // New stays open. Close may be called again, and then returns the same.
+// It waits less than a second for a server that does not reply.
 func (s *Store) Close() error {
 	s.closing.Do(func() {
-		if s.err == nil {
-			s.closeErr = errors.Join(s.heart.close(), s.looks.close(), s.hot.close())
-		}
-		if s.cfg.Closer != nil {
-			s.closeErr = errors.Join(s.closeErr, s.cfg.Closer.Close())
+		if _, local := s.d.(*sqlite); local {
+			s.closeErr = s.closeAll() // the caller may move or delete the file next
+		} else {
+			s.closeErr = alive.Close(closerFunc(s.closeAll))
 		}
 	})
 	return s.closeErr
+}
+
+type closerFunc func() error
+
+func (f closerFunc) Close() error { return f() }
+
+func (s *Store) closeAll() (err error) {
+	if s.err == nil {
+		err = errors.Join(s.heart.close(), s.looks.close(), s.hot.close())
+	}
+	if s.cfg.Closer != nil {
+		err = errors.Join(err, s.cfg.Closer.Close())
+	}
+	return err
 }
 
 // MaxTx implements storage.TxLimiter: one on SQLite, elsewhere two less than the
@@ -179,42 +202,23 @@ func (s *Store) MaxTx() int {
 	if s.err != nil {
 		return 1
 	}
-	return s.d.maxTx(s.reader.Stats().MaxOpenConnections)
+	if s.sqlDB == nil {
+		return s.d.maxTx(0)
+	}
+	return s.d.maxTx(s.sqlDB.Stats().MaxOpenConnections)
 }
 
-// Check implements storage.Storage.
-func (s *Store) Check(ctx context.Context) error {
-	if s.err != nil {
-		return s.err
-	}
-	if err := s.ready(ctx); err != nil {
-		return fmt.Errorf("gormstore: check: %w", err)
-	}
-	if err := s.checkMigrations(ctx); err != nil {
-		return fmt.Errorf("gormstore: check: %w", err)
-	}
-	for _, q := range s.d.check() {
-		rows, err := s.reader.QueryContext(ctx, q.text, q.args...)
-		if err == nil {
-			err = errors.Join(rows.Err(), rows.Close()) //nolint:sqlclosecheck // there is nothing to read
-		}
-		if err != nil {
-			return fmt.Errorf("gormstore: check tables (Migrate makes them): %w", err)
-		}
-	}
-	return nil
-}
-
-// ready asks the server, once, what the dialect must know of it.
+// ready asks the server what the dialect must know of it, until that succeeds.
+// Concurrent callers each ask, so that none waits beyond its own context.
 func (s *Store) ready(ctx context.Context) error {
-	s.preparing.Lock()
-	defer s.preparing.Unlock()
-	if s.prepared {
+	if s.prepared.Load() {
 		return nil
 	}
-	err := s.d.prepare(ctx, s.reader)
-	s.prepared = err == nil
-	return err
+	if err := s.d.prepare(ctx, s.reader); err != nil {
+		return err
+	}
+	s.prepared.Store(true)
+	return nil
 }
 
 // Purge implements storage.Storage.
@@ -232,6 +236,9 @@ func (s *Store) Purge(ctx context.Context, p storage.Purge) (int, error) {
 	})
 	if err == nil {
 		_, err = s.execOne(ctx, s.d.forgetInstances())
+	}
+	if d, ok := s.d.(chunker); ok && err == nil && p.Box == storage.Inbox && deleted < int64(p.Limit) {
+		err = s.untilFree(ctx, func() error { return d.purgeChunks(ctx, s.pool) })
 	}
 	if err != nil {
 		return 0, fmt.Errorf("gormstore: purge %s: %w", p.Box, err)

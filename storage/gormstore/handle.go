@@ -4,6 +4,7 @@ import (
 	"context"
 	"database/sql"
 	"fmt"
+	"reflect"
 
 	"gorm.io/gorm"
 
@@ -50,9 +51,9 @@ func SQLHandle[T any](fn func(ctx context.Context, tx *sql.Tx, msg T) error) fun
 		if err != nil {
 			return err
 		}
-		tx, ok := e.(*sql.Tx)
-		if !ok {
-			return fmt.Errorf("gormstore: SQLHandle: the transaction is a %T, not a *sql.Tx", e)
+		tx := embedded[sql.Tx](reflect.ValueOf(e))
+		if tx == nil {
+			return fmt.Errorf("gormstore: SQLHandle: the transaction is a %T, not a *sql.Tx, and embeds none; use Handle", e)
 		}
 		return fn(ctx, tx, msg)
 	}

@@ -36,25 +36,34 @@ func (s *Store) Join(ctx context.Context, in storage.Instance) (storage.Member, 
 		return nil, fmt.Errorf("gormstore: join: a lease of %v is too short", in.Lease)
 	}
 	m := &member{s: s, number: ids.Number(), box: in.Box, version: in.Version, lease: in.Lease}
-	if err := s.ready(ctx); err != nil {
+	if err := promptly(ctx, func() error { return s.register(ctx, m.number, in) }); err != nil {
 		return nil, fmt.Errorf("gormstore: join: %w", err)
 	}
-	err := s.inTx(s.urgent(ctx), func(ctx context.Context, tx conn) error {
+	s.prepareHot(ctx, in.Box)
+	s.heart.join()
+	return m, nil
+}
+
+// register inserts the heartbeat of a new member.
+func (s *Store) register(ctx context.Context, number int64, in storage.Instance) error {
+	if err := s.ready(ctx); err != nil {
+		return err
+	}
+	if d, ok := s.d.(sequencer); ok {
+		if err := s.untilFree(ctx, func() error { return d.alignSequence(ctx, s, in.Box) }); err != nil {
+			return err
+		}
+	}
+	return s.inTx(s.urgent(ctx), func(ctx context.Context, tx conn) error {
 		if _, err := s.d.lockJoin().changed(ctx, tx); err != nil {
 			return err
 		}
 		if err := s.checkRivals(ctx, tx, in); err != nil {
 			return err
 		}
-		_, err := s.d.join(m.number, in).changed(ctx, tx)
+		_, err := s.d.join(number, in).changed(ctx, tx)
 		return err
 	})
-	if err != nil {
-		return nil, fmt.Errorf("gormstore: join: %w", err)
-	}
-	s.prepareHot(ctx, in.Box)
-	s.heart.join()
-	return m, nil
 }
 
 // prepareHot prepares what runs for every message; not to have it costs time
@@ -98,7 +107,7 @@ func (s *Store) checkRivals(ctx context.Context, tx conn, in storage.Instance) e
 
 // urgent marks a context for what must not wait behind the application.
 func (s *Store) urgent(ctx context.Context) context.Context {
-	if u, ok := s.writer.(Urgenter); ok {
+	if u, ok := s.pool.(Urgenter); ok {
 		return u.Urgent(ctx)
 	}
 	return ctx

@@ -8,10 +8,13 @@ import (
 	"fmt"
 	"io/fs"
 	"path"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/capbus/gocap/storage"
 )
 
 //go:embed migrations
@@ -94,13 +97,16 @@ func migrations(d dialect) ([]Migration, error) {
 // recorded as applied. Instances that start at the same moment wait for the one
 // that applies the steps. A user without the right to make tables needs them to
 // be there; the error names the step to apply. ErrSchema: the tables are of a
-// later release, which this one does not work with.
+// later release, which this one does not work with, or differ from ours.
+//
+// Tables that exist without a record of their steps, as after a schema-only
+// restore, are compared with what the steps create, completed and recorded.
 func (s *Store) Migrate(ctx context.Context) error {
 	list, err := s.Migrations()
 	if err != nil {
 		return err
 	}
-	if err := s.migrate(ctx, list); err != nil {
+	if err := promptly(ctx, func() error { return s.migrate(ctx, list) }); err != nil {
 		return fmt.Errorf("gormstore: migrate: %w", err)
 	}
 	s.prepareAppend(ctx) // for those who publish and start no bus
@@ -116,22 +122,71 @@ func (s *Store) migrate(ctx context.Context, list []Migration) error {
 		todo, err = s.unapplied(ctx, s.reader, list)
 		return err
 	})
+	if err == nil && len(todo) > 0 {
+		err = s.d.migrating(ctx, s, func(ctx context.Context, db conn) error { return s.apply(ctx, db, list) })
+		// A user who may not record steps, or apply an optional one, can still work.
+		if denied(err) && s.checkSchema(ctx) == nil {
+			err = nil
+		}
+	}
+	if d, ok := s.d.(sequencer); ok && err == nil {
+		// This is for programs that only publish. Check and Join report a refusal.
+		if err := d.alignSequence(ctx, s, storage.Outbox); !s.d.answered(err) {
+			return err
+		}
+	}
+	return err
+}
+
+// denied reports whether the user lacks a privilege, or may only read.
+func denied(err error) bool {
+	number, _, _ := mysqlError(err)
+	return number == mysqlTableDenied || number == mysqlReadOnly || number == mysqlReadOnlyTx || sqlState(err) == pgDenied
+}
+
+// apply runs the steps that are not recorded, skipping what exists already.
+func (s *Store) apply(ctx context.Context, db conn, list []Migration) error {
+	todo, err := s.unapplied(ctx, db, list)
 	if err != nil || len(todo) == 0 {
 		return err
 	}
-	return s.d.migrating(ctx, s, func(ctx context.Context, db conn) error {
-		todo, err := s.unapplied(ctx, db, list)
+	diff, err := s.compareSchema(ctx, db)
+	if err != nil {
+		return err
+	}
+	if len(diff.conflicts) > 0 {
+		return schemaError(diff.conflicts)
+	}
+	for _, m := range todo {
+		text := repeatable(m.Up)
+		if diff.none() && !optional(m) {
+			text = s.d.recordMigration(m)
+		}
+		err := run(ctx, db, text)
+		if denied(err) {
+			return fmt.Errorf("step %d, %s, is not applied and could not be; "+
+				"if this user may not, have another apply it (Store.Migrations returns its SQL): %w", m.Number, m.Name, err)
+		}
 		if err != nil {
-			return err
+			return fmt.Errorf("step %d, %s, is not applied and could not be: %w", m.Number, m.Name, err)
 		}
-		for _, m := range todo {
-			if err := run(ctx, db, m.Up); err != nil {
-				return fmt.Errorf("step %d, %s, is not applied and could not be; "+
-					"if this user may not, have another apply it (Store.Migrations returns its SQL): %w", m.Number, m.Name, err)
-			}
-		}
-		return nil
-	})
+	}
+	return nil
+}
+
+// optional reports whether the store can start without a step. Only messages
+// larger than MySQL's max_allowed_packet need the table of chunks.
+func optional(m Migration) bool { return m.Name == "chunks" }
+
+var (
+	createStatement = regexp.MustCompile(`(?m)^(CREATE (?:TABLE|INDEX|UNIQUE INDEX)) "`)
+	dropStatement   = regexp.MustCompile(`(?m)^DROP INDEX "`)
+)
+
+// repeatable makes a step of PostgreSQL or SQLite skip what has been done. Those
+// of MySQL are repeatable as they are.
+func repeatable(step string) string {
+	return dropStatement.ReplaceAllString(createStatement.ReplaceAllString(step, `$1 IF NOT EXISTS "`), `DROP INDEX IF EXISTS "`)
 }
 
 // A step waits for those who use its tables, and whoever comes to use them
@@ -207,20 +262,6 @@ type rowQuerier interface {
 	QueryRowContext(ctx context.Context, query string, args ...any) *sql.Row
 }
 
-// checkMigrations makes sure that the tables are those of this release.
-func (s *Store) checkMigrations(ctx context.Context) error {
-	list, err := s.Migrations()
-	if err != nil {
-		return err
-	}
-	todo, err := s.unapplied(ctx, s.reader, list)
-	if err != nil || len(todo) == 0 {
-		return err
-	}
-	return fmt.Errorf("%w: step %d, %s, is not applied (Migrate applies it; Migrations returns its SQL)",
-		ErrSchema, todo[0].Number, todo[0].Name)
-}
-
 // unapplied returns the steps that are not recorded as applied.
 func (s *Store) unapplied(ctx context.Context, q querier, list []Migration) ([]Migration, error) {
 	done, err := s.applied(ctx, q)
@@ -256,5 +297,8 @@ func (s *Store) applied(ctx context.Context, q querier) (map[int]Migration, erro
 		done[m.Number] = m
 		return err
 	})
-	return done, err
+	if err != nil {
+		return nil, fmt.Errorf("read table %smigrations: %w", s.cfg.prefix(), err)
+	}
+	return done, nil
 }

@@ -21,12 +21,13 @@ const mysqlNow = `TIMESTAMPDIFF(MICROSECOND,'1970-01-01',UTC_TIMESTAMP(6))`
 // the tables, and are given as bytes, so that no character set of a connection
 // changes one.
 type mysql struct {
-	published, received, instances, locks, migrated string // table names, quoted
-	schema, prefix                                  string
-	names                                           *strings.Replacer
+	published, received, instances, chunks, locks, migrated string // table names, quoted
+	schema, prefix                                          string
+	names                                                   *strings.Replacer
 
-	server    atomic.Pointer[mysqlServer] // nil: not asked yet
-	foundRows atomic.Pointer[bool]        // nil: not tried yet; see countsExactly
+	server           atomic.Pointer[mysqlServer] // nil: not asked yet
+	hasInTransaction atomic.Pointer[bool]        // nil: not asked yet; see inTransaction
+	foundRows        atomic.Pointer[bool]        // nil: not tried yet; see countsExactly
 }
 
 func newMySQL(cfg Config) dialect {
@@ -39,6 +40,7 @@ func newMySQL(cfg Config) dialect {
 		published: quoted("published"),
 		received:  quoted("received"),
 		instances: quoted("instances"),
+		chunks:    quoted("chunks"),
 		locks:     quoted("lock"),
 		migrated:  quoted("migrations"),
 		schema:    cfg.Schema,
@@ -64,16 +66,20 @@ const (
 	mysqlKeyThere          = 1061
 	mysqlDuplicate         = 1062
 	mysqlNotThere          = 1091 // the column or key that is to be dropped
+	mysqlTableDenied       = 1142
 	mysqlNoTable           = 1146
+	mysqlUnknownVariable   = 1193
 	mysqlLockWait          = 1205 // only the statement is rolled back, unless innodb_rollback_on_timeout
 	mysqlLocksFull         = 1206 // the transaction is rolled back
 	mysqlDeadlock          = 1213 // the transaction is rolled back
+	mysqlReadOnly          = 1290
 	mysqlNoSavepoint       = 1305
 	mysqlInTransaction     = 1568 // what cannot be changed in one
 	mysqlDuplicateNamed    = 1586
 	mysqlXATimeout         = 1613
 	mysqlXADeadlock        = 1614
 	mysqlOutOfRange        = 1690
+	mysqlReadOnlyTx        = 1792
 	mysqlRolledBackInGroup = 3101 // by another member of a replication group
 )
 
@@ -81,22 +87,11 @@ const (
 // goes by the shape of the driver's type, which has no method that tells the
 // number: to import the driver would link it into every user's program.
 func mysqlError(err error) (number uint64, state string, ok bool) {
-	for err != nil {
-		if v := reflect.ValueOf(err); v.Kind() == reflect.Pointer && !v.IsNil() && v.Elem().Kind() == reflect.Struct {
-			n, s := v.Elem().FieldByName("Number"), v.Elem().FieldByName("SQLState")
-			if n.Kind() == reflect.Uint16 && s.Kind() == reflect.Array && s.Type().Elem().Kind() == reflect.Uint8 {
-				return n.Uint(), fmt.Sprintf("%s", s.Interface()), true
-			}
+	for _, v := range errorStructs(err) {
+		n, s := v.FieldByName("Number"), v.FieldByName("SQLState")
+		if n.Kind() == reflect.Uint16 && s.Kind() == reflect.Array && s.Type().Elem().Kind() == reflect.Uint8 {
+			return n.Uint(), fmt.Sprintf("%s", s.Interface()), true
 		}
-		if many, is := err.(interface{ Unwrap() []error }); is {
-			for _, e := range many.Unwrap() {
-				if number, state, ok = mysqlError(e); ok {
-					return number, state, ok
-				}
-			}
-			return 0, "", false
-		}
-		err = errors.Unwrap(err)
 	}
 	return 0, "", false
 }
@@ -134,7 +129,11 @@ func (d *mysql) badData(err error) bool {
 // duplicate: a statement that fails for it is undone alone.
 func (d *mysql) duplicate(err error) bool {
 	number, _, _ := mysqlError(err)
-	return number == mysqlDuplicate || number == mysqlDuplicateNamed
+	if number != mysqlDuplicate && number != mysqlDuplicateNamed {
+		return false
+	}
+	// Only the text names the key. MySQL puts the table before it, MariaDB does not.
+	return strings.Contains(err.Error(), "'by_id'") || strings.Contains(err.Error(), ".by_id'")
 }
 
 func (d *mysql) answered(err error) bool {
@@ -185,18 +184,17 @@ func (d *mysql) lock() query    { return query{} }
 func (d *mysql) guard() query   { return textOf("SAVEPOINT cap_inbox") }
 func (d *mysql) release() query { return textOf("RELEASE SAVEPOINT cap_inbox") }
 
-// probe asks the server, once, what inTransaction and maxBytes need to know,
-// where a program publishes before it has done anything else with the store. It
-// asks in the transaction: another connection might not be free. Where the server
-// cannot say in a statement that there is a transaction, it is asked for something
-// that is refused in one.
+// probe leaves the check to inTransaction where the server supports that. Other
+// servers are asked for something that they refuse in a transaction.
 func (d *mysql) probe(ctx context.Context, tx storage.Execer) error {
-	if q, ok := tx.(querier); ok && d.server.Load() == nil {
-		if err := d.ask(ctx, q); err != nil {
+	if d.hasInTransaction.Load() == nil {
+		_, err := tx.ExecContext(ctx, "DO @@in_transaction")
+		if number, _, _ := mysqlError(err); err != nil && number != mysqlUnknownVariable {
 			return err
 		}
+		d.hasInTransaction.Store(new(err == nil))
 	}
-	if s := d.server.Load(); s != nil && s.tellsTransaction {
+	if *d.hasInTransaction.Load() {
 		return nil
 	}
 	_, err := tx.ExecContext(ctx, "SET TRANSACTION READ WRITE")
@@ -214,7 +212,7 @@ func (d *mysql) probe(ctx context.Context, tx storage.Execer) error {
 // who goes on regardless would commit what follows piece by piece. Only MariaDB
 // can tell; see probe.
 func (d *mysql) inTransaction(value string) string {
-	if s := d.server.Load(); s == nil || !s.tellsTransaction {
+	if has := d.hasInTransaction.Load(); has == nil || !*has {
 		return value
 	}
 	return "IF(@@in_transaction, " + value + ", ~0 + 1)"

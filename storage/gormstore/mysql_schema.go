@@ -10,6 +10,8 @@ import (
 	"strings"
 	"time"
 
+	"gorm.io/gorm"
+
 	"github.com/capbus/gocap/storage"
 )
 
@@ -29,11 +31,11 @@ func (d *mysql) check() []query {
 // free when that is lost. A step that was cut short is made again from its
 // beginning, so its statements do nothing where they have been carried out.
 func (d *mysql) migrating(ctx context.Context, s *Store, f func(ctx context.Context, db conn) error) (err error) {
-	c, err := d.dedicated(ctx, s)
+	c, release, err := s.session(ctx)
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, c.Close()) }()
+	defer func() { err = errors.Join(err, release()) }()
 	name, err := d.lockName(ctx, c)
 	if err != nil {
 		return err
@@ -66,7 +68,7 @@ func (d *mysql) migrating(ctx context.Context, s *Store, f func(ctx context.Cont
 
 // shortLockWait bounds how long a statement waits for a table, by default a day or
 // a year, and returns what it was.
-func shortLockWait(ctx context.Context, c *sql.Conn) (was int64, err error) {
+func shortLockWait(ctx context.Context, c gorm.ConnPool) (was int64, err error) {
 	if err := c.QueryRowContext(ctx, "SELECT @@SESSION.lock_wait_timeout").Scan(&was); err != nil {
 		return 0, err
 	}
@@ -77,24 +79,16 @@ func shortLockWait(ctx context.Context, c *sql.Conn) (was int64, err error) {
 // remade is a connection on which a step is made again that was cut short: what
 // it has added or dropped already is not an error. There is no IF NOT EXISTS for
 // columns in MySQL.
-type remade struct{ *sql.Conn }
+type remade struct{ conn }
 
 // ExecContext is as that of *sql.Conn.
 func (r *remade) ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error) {
-	res, err := r.Conn.ExecContext(ctx, query, args...)
+	res, err := r.conn.ExecContext(ctx, query, args...)
 	switch number, _, _ := mysqlError(err); number {
 	case mysqlColumnThere, mysqlKeyThere, mysqlNotThere:
 		return res, nil
 	}
 	return res, err
-}
-
-// dedicated is a connection of the pool that writes, where it shows.
-func (d *mysql) dedicated(ctx context.Context, s *Store) (*sql.Conn, error) {
-	if db, ok := s.writer.(*sql.DB); ok {
-		return db.Conn(ctx)
-	}
-	return s.reader.Conn(ctx)
 }
 
 // lockName is one of at most 64 characters for these tables; names of locks are

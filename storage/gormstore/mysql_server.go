@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"strconv"
 	"strings"
+
+	"github.com/capbus/gocap/storage"
 )
 
 // mysqlServer is what the dialect knows of the server.
@@ -58,7 +60,25 @@ func (d *mysql) ask(ctx context.Context, db querier) error {
 		return err
 	}
 	d.server.Store(s)
+	d.hasInTransaction.Store(&s.tellsTransaction)
 	return nil
+}
+
+// learnLimit is for a program that publishes before any other use of the store.
+// It asks in the transaction, because another connection might not be free.
+func (d *mysql) learnLimit(ctx context.Context, tx storage.Execer, recs []*storage.Record) error {
+	q, ok := tx.(querier)
+	if !ok || d.server.Load() != nil {
+		return nil
+	}
+	sum := 0
+	for _, r := range recs {
+		sum += weigh(r)
+	}
+	if sum <= valueBytes(leastPacket) {
+		return nil
+	}
+	return d.ask(ctx, q)
 }
 
 // leastPacket is the least max_allowed_packet that batches are laid out for.
@@ -107,15 +127,16 @@ func (d *mysql) prepare(ctx context.Context, db rowQuerier) error {
 // the least default of any server.
 const unknownPacket = 4 << 20
 
-// maxBytes: a value may take twice its size in the text of a statement, where
-// the driver puts it there; the rest of the text is small.
 func (d *mysql) maxBytes() int {
-	packet := unknownPacket
 	if s := d.server.Load(); s != nil {
-		packet = s.maxPacket
+		return valueBytes(s.maxPacket)
 	}
-	return packet/2 - 64<<10
+	return valueBytes(unknownPacket)
 }
+
+// valueBytes is how many bytes of values fit a packet. Escaping can double a
+// value's size; the rest of the statement is small.
+func valueBytes(packet int) int { return packet/2 - 64<<10 }
 
 func (d *mysql) sizeHint() string {
 	if s := d.server.Load(); s != nil {

@@ -2,6 +2,7 @@ package gormstore
 
 import (
 	"context"
+	"fmt"
 	"strings"
 
 	"github.com/capbus/gocap/storage"
@@ -12,7 +13,7 @@ import (
 // takes the value from the column after that: to parse it takes a fifth of the
 // time of a batch otherwise.
 
-func (d *mysql) insertOutbox(recs []*storage.Record) query {
+func (d *mysql) insertOutbox(recs []*storage.Record, _ ...*storage.Record) query {
 	var sb strings.Builder
 	withKey, key, more := keyed(recs), "", ""
 	if withKey {
@@ -42,6 +43,11 @@ func (d *mysql) insertOutbox(recs []*storage.Record) query {
 	return query{sb.String(), args}
 }
 
+func (d *mysql) deleteAppended(ids []storage.ID) query {
+	return query{"DELETE r FROM " + d.published + " AS r" + mysqlByID + " WHERE id IN (" + marks(len(ids)) + ") AND " +
+		d.inTransaction("1"), idArgs(ids)}
+}
+
 // insertInbox counts: when as many rows were inserted as were given, all are
 // new. Otherwise the careful run looks which. (INSERT IGNORE would cut what does
 // not fit.)
@@ -65,7 +71,7 @@ func (d *mysql) insertInbox(ctx context.Context, tx conn, rows []inboxRow, inser
 	if !exact {
 		return &againError{"the driver counts rows that are found as if they were changed"}
 	}
-	n, err := d.inboxInsert(rows).changed(ctx, tx)
+	n, err := d.insertReceived(ctx, tx, rows)
 	switch {
 	case err != nil:
 		return err
@@ -85,7 +91,7 @@ func (d *mysql) insertInboxCarefully(ctx context.Context, tx conn, rows []inboxR
 	if err := there.ids(ctx, tx, before); err != nil {
 		return err
 	}
-	if _, err := d.inboxInsert(rows).exec(ctx, tx); err != nil {
+	if _, err := d.insertReceived(ctx, tx, rows); err != nil {
 		return err
 	}
 	if err := there.ids(ctx, tx, after); err != nil {
@@ -122,8 +128,20 @@ func (d *mysql) inboxInsert(rows []inboxRow) query {
 		args = append(args, keyOf(r.Key))
 		sb.WriteString("(" + mysqlNow + ",added_at,?,?,?,?,?,?,?,?,?,?,?,?," + due + "," + expires + ",?)")
 	}
-	sb.WriteString(" ON DUPLICATE KEY UPDATE id = id")
+	// The clause applies to every unique key. The overflow fails the statement when
+	// the conflicting row is a different message.
+	sb.WriteString(" ON DUPLICATE KEY UPDATE retries = IF((version, group_name, subscriber, name, message_id) =" +
+		" (VALUES(version), VALUES(group_name), VALUES(subscriber), VALUES(name), VALUES(message_id)), retries, ~0 + 1)")
 	return query{sb.String(), args}
+}
+
+// insertReceived runs inboxInsert and explains its deliberate overflow.
+func (d *mysql) insertReceived(ctx context.Context, tx conn, rows []inboxRow) (int64, error) {
+	n, err := d.inboxInsert(rows).changed(ctx, tx)
+	if number, _, _ := mysqlError(err); number == mysqlOutOfRange {
+		return 0, fmt.Errorf("the row conflicts with a different message in a unique index of %s: %w", d.received, err)
+	}
+	return n, err
 }
 
 // checkLengths compares the names with the widths of their columns.
@@ -191,7 +209,7 @@ func (d *mysql) take(ctx context.Context, tx conn, r *reader, t taking) error {
 		}
 	}
 	r.append(got)
-	return nil
+	return r.loadChunks(ctx, d, tx)
 }
 
 // updateRead changes rows that the transaction has read and locked.
@@ -225,7 +243,7 @@ func (d *mysql) claim(ctx context.Context, tx conn, r *reader, b storage.Box, nu
 		}
 	}
 	r.append(got)
-	return nil
+	return r.loadChunks(ctx, d, tx)
 }
 
 // purge deletes by key what it has locked, so that several who purge at once do

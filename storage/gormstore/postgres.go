@@ -27,7 +27,7 @@ func pgMicros(expr string) string { return `(extract(epoch FROM ` + expr + `) * 
 // pgSpan is a number of microseconds as an interval.
 func pgSpan(expr string) string { return `(` + expr + `)::bigint * interval '1 microsecond'` }
 
-// postgres is the dialect of PostgreSQL 13 or later, reached through pgx.
+// postgres is the dialect of PostgreSQL 13 or later, reached through pgx or lib/pq.
 type postgres struct {
 	published, received, instances, locks, migrated string // table names, quoted
 	schema, prefix                                  string
@@ -85,6 +85,9 @@ func (d *postgres) settles(s settling, text string, a pgArgs) query {
 	}
 	return query{text, append([]any{d.inTx}, a.args...)}
 }
+
+// pgDenied is the SQLSTATE for a missing privilege.
+const pgDenied = "42501"
 
 // Classes and codes of SQLSTATE,
 // https://www.postgresql.org/docs/current/errcodes-appendix.html.
@@ -153,6 +156,8 @@ func (d *postgres) prepares() bool { return false }
 
 // maxBytes is far below what a message of the protocol, or a value, can hold.
 func (d *postgres) maxBytes() int { return 256 << 20 }
+
+func (d *postgres) learnLimit(context.Context, storage.Execer, []*storage.Record) error { return nil }
 
 func (d *postgres) sizeHint() string { return "a value has at most 1 GB, which is never near" }
 

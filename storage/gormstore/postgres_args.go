@@ -1,6 +1,7 @@
 package gormstore
 
 import (
+	"fmt"
 	"strconv"
 	"strings"
 
@@ -43,6 +44,15 @@ func pgNumbers(list []int64) string {
 	parts := make([]string, len(list))
 	for i, n := range list {
 		parts[i] = strconv.FormatInt(n, 10)
+	}
+	return `{` + strings.Join(parts, ",") + `}`
+}
+
+// pgArray is a list as the text of an array, which every driver can send.
+func pgArray[T string | int64 | bool](list []T) string {
+	parts := make([]string, len(list))
+	for i, v := range list {
+		parts[i] = `"` + strings.ReplaceAll(strings.ReplaceAll(fmt.Sprint(v), `\`, `\\`), `"`, `\"`) + `"`
 	}
 	return `{` + strings.Join(parts, ",") + `}`
 }

@@ -1,6 +1,7 @@
 package gormstore
 
 import (
+	"bytes"
 	"context"
 	"crypto/sha256"
 	"database/sql"
@@ -14,15 +15,35 @@ import (
 
 // insertOutbox is run in the application's transaction, so as its driver runs
 // statements.
-func (d *postgres) insertOutbox(recs []*storage.Record) query {
-	q := d.insertOne(recs[0])
-	if len(recs) > 1 {
+func (d *postgres) insertOutbox(recs []*storage.Record, later ...*storage.Record) query {
+	q, given := d.insertOne(recs[0]), append(givenIDs(recs), givenIDs(later)...)
+	if len(recs)+len(later) > 1 {
 		q = d.insertMany(recs)
+		if len(given) > 0 {
+			a := pgArgs{q.args}
+			// LATERAL keeps this an index lookup in a plan cached while the table was empty.
+			q.text += ` AND NOT EXISTS (SELECT FROM unnest(` + a.add(pgIDs(given), "uuid[]") + `) AS g(id) CROSS JOIN LATERAL` +
+				` (SELECT FROM ` + d.published + ` AS p WHERE p.id = g.id LIMIT 1) AS found)`
+			q.args = a.args
+		}
 	}
-	if slices.ContainsFunc(recs, func(r *storage.Record) bool { return r.GivenID }) {
+	if len(given) > 0 {
 		q.text += ` ON CONFLICT (id) DO NOTHING`
 	}
 	return q
+}
+
+// deleteAppended spares a duplicate that another transaction has committed: a
+// visible row whose transaction is still in progress can only be ours. The 32 bits
+// of xmin are widened to the nearest 64-bit id. That is only right for recent rows,
+// so CASE keeps the planner from evaluating it for others.
+func (d *postgres) deleteAppended(ids []storage.ID) query {
+	const (
+		current = `pg_current_xact_id()::text::bigint`
+		creator = `(` + current + ` + (xmin::text::bigint - ` + current + `)::bit(32)::int)::text::xid8`
+	)
+	return textOf(`DELETE FROM `+d.published+` WHERE id = ANY($1::uuid[])`+
+		` AND CASE WHEN id = ANY($1::uuid[]) THEN pg_xact_status(`+creator+`) = 'in progress' END`, pgIDs(ids))
 }
 
 // insertOne takes server and client a twentieth less of a small transaction than
@@ -101,8 +122,8 @@ func (d *postgres) insertMany(recs []*storage.Record) query {
 func (d *postgres) insertInbox(ctx context.Context, tx conn, rows []inboxRow, inserted idSet) error {
 	var a pgArgs
 	var names, lists []string
-	list := func(name string, arg any, typ string) string {
-		names, lists = append(names, name), append(lists, a.add(arg, typ+"[]"))
+	list := func(name, array, typ string) string {
+		names, lists = append(names, name), append(lists, a.add(array, typ+"[]"))
 		return name
 	}
 	ids := make([]storage.ID, len(rows))
@@ -111,7 +132,7 @@ func (d *postgres) insertInbox(ctx context.Context, tx conn, rows []inboxRow, in
 	}
 	keep, key := column(&a, list, rows, "keep", "bigint", func(r inboxRow) int64 { return r.keep }), `NULL::bytea`
 	if slices.ContainsFunc(rows, func(r inboxRow) bool { return r.Key != "" }) {
-		key = `nullif(` + list("okey", bytesEach(rows, func(r inboxRow) []byte { return []byte(r.Key) }), "bytea") + `, ''::bytea)`
+		key = `nullif(` + bytesColumn(&a, list, rows, "okey", func(r inboxRow) []byte { return []byte(r.Key) }) + `, ''::bytea)`
 	}
 	values := []string{
 		list("id", pgIDs(ids), "uuid"),
@@ -119,10 +140,10 @@ func (d *postgres) insertInbox(ctx context.Context, tx conn, rows []inboxRow, in
 		column(&a, list, rows, "grp", "text", func(r inboxRow) string { return r.Group }),
 		column(&a, list, rows, "sub", "text", func(r inboxRow) string { return r.Subscriber }),
 		column(&a, list, rows, "topic", "text", func(r inboxRow) string { return pgText(r.Topic) }),
-		list("mid", bytesEach(rows, func(r inboxRow) []byte { return []byte(r.key) }), "bytea"),
+		bytesColumn(&a, list, rows, "mid", func(r inboxRow) []byte { return []byte(r.key) }),
 		`nullif(` + column(&a, list, rows, "owner", "bigint", func(r inboxRow) int64 { return r.owner }) + `, 0)`,
-		list("headers", bytesEach(rows, func(r inboxRow) []byte { return r.Headers }), "bytea"),
-		list("body", bytesEach(rows, func(r inboxRow) []byte { return r.Body }), "bytea"),
+		bytesColumn(&a, list, rows, "headers", func(r inboxRow) []byte { return r.Headers }),
+		bytesColumn(&a, list, rows, "body", func(r inboxRow) []byte { return r.Body }),
 		column(&a, list, rows, "status", "bigint", func(r inboxRow) int64 { return int64(r.status) }),
 		column(&a, list, rows, "fault", "text", func(r inboxRow) string { return r.fault }),
 		`CASE WHEN ` + column(&a, list, rows, "due", "boolean", func(r inboxRow) bool { return r.due }) + ` THEN ` + pgClock + ` END`,
@@ -137,7 +158,7 @@ func (d *postgres) insertInbox(ctx context.Context, tx conn, rows []inboxRow, in
 
 // column is a value that all rows have, as one parameter, or else a column of the
 // list.
-func column[T comparable](a *pgArgs, list func(name string, arg any, typ string) string, rows []inboxRow, name, typ string, of func(inboxRow) T) string {
+func column[T string | int64 | bool](a *pgArgs, list func(name, array, typ string) string, rows []inboxRow, name, typ string, of func(inboxRow) T) string {
 	all := make([]T, len(rows))
 	same := true
 	for i, r := range rows {
@@ -147,15 +168,24 @@ func column[T comparable](a *pgArgs, list func(name string, arg any, typ string)
 	if same {
 		return a.add(all[0], typ)
 	}
-	return list(name, all, typ)
+	return list(name, pgArray(all), typ)
 }
 
-func bytesEach(rows []inboxRow, of func(inboxRow) []byte) [][]byte {
-	all := make([][]byte, len(rows))
-	for i, r := range rows {
-		all[i] = bytesOf(of(r))
+// bytesColumn sends the values of all rows as one bytea, which the server slices.
+// Only pgx can send a bytea[] in binary, and its text form is twice as large.
+func bytesColumn(a *pgArgs, list func(name, array, typ string) string, rows []inboxRow, name string, of func(inboxRow) []byte) string {
+	if len(rows) == 1 {
+		return a.add(bytesOf(of(rows[0])), "bytea")
 	}
-	return all
+	values, starts, lengths := make([][]byte, len(rows)), make([]int64, len(rows)), make([]int64, len(rows))
+	next := int64(1)
+	for i, r := range rows {
+		values[i] = of(r)
+		starts[i], lengths[i] = next, int64(len(values[i]))
+		next += lengths[i]
+	}
+	return `substr(` + a.add(bytesOf(bytes.Join(values, nil)), "bytea") + `, ` +
+		list(name+"_start", pgNumbers(starts), "int") + `, ` + list(name+"_length", pgNumbers(lengths), "int") + `)`
 }
 
 // pgChanged is a change that returns id, as a statement with one answer: all ids

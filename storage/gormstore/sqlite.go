@@ -59,12 +59,19 @@ const (
 	sqliteMismatch   = 20
 )
 
+// sqliteCode finds the primary result code in an error. The drivers based on
+// modernc.org/sqlite have a method for it; mattn/go-sqlite3 has fields.
 func sqliteCode(err error) (int, bool) {
 	var e interface{ Code() int }
-	if !errors.As(err, &e) {
-		return 0, false
+	if errors.As(err, &e) {
+		return e.Code() & 0xff, true
 	}
-	return e.Code() & 0xff, true
+	for _, v := range errorStructs(err) {
+		if code := v.FieldByName("Code"); code.CanInt() && v.FieldByName("ExtendedCode").CanInt() {
+			return int(code.Int() & 0xff), true
+		}
+	}
+	return 0, false
 }
 
 func (d *sqlite) transient(err error) bool {
@@ -119,6 +126,8 @@ func (d *sqlite) patient() bool { return false }
 func (d *sqlite) prepares() bool { return true }
 
 func (d *sqlite) maxBytes() int { return 0 }
+
+func (d *sqlite) learnLimit(context.Context, storage.Execer, []*storage.Record) error { return nil }
 
 func (d *sqlite) sizeHint() string { return "" }
 

@@ -10,7 +10,7 @@ import (
 // constant of a statement with every other, and the parsing would take most of
 // the time of a batch.
 
-func (d *sqlite) insertOutbox(recs []*storage.Record) query {
+func (d *sqlite) insertOutbox(recs []*storage.Record, _ ...*storage.Record) query {
 	skip, withKey, key, tuple := false, keyed(recs), ``, `(?,?,?,?,?,?,?,?,?)`
 	if withKey {
 		key, tuple = `, ordering_key`, `(?,?,?,?,?,?,?,?,?,?)`
@@ -31,9 +31,13 @@ func (d *sqlite) insertOutbox(recs []*storage.Record) query {
 		` SELECT id, version, name, owner, headers, body, status, coalesce(due, ` + sqliteNow + ` + wait), ` +
 		sqliteNow + `, ` + sqliteNow + key + ` FROM v WHERE true`
 	if skip {
-		q += ` ON CONFLICT (id) DO NOTHING`
+		q += ` AND NOT EXISTS (SELECT 1 FROM ` + d.published + ` WHERE id IN (SELECT id FROM v))`
 	}
 	return query{q, args}
+}
+
+func (d *sqlite) deleteAppended(ids []storage.ID) query {
+	return query{`DELETE FROM ` + d.published + ` WHERE id IN (` + marks(len(ids)) + `)`, idArgs(ids)}
 }
 
 func (d *sqlite) insertInbox(ctx context.Context, tx conn, rows []inboxRow, inserted idSet) error {

@@ -44,14 +44,3 @@ func (s *Store) fits(recs []*storage.Record) error {
 	}
 	return nil
 }
-
-// withoutBody is a record that does not fit, without what makes it too large.
-func (s *Store) withoutBody(r *storage.Record) storage.Record {
-	bare := *r
-	bare.Body = nil
-	if s.fits([]*storage.Record{&bare}) != nil {
-		bare.Headers = nil
-	}
-	bare.Fault = storage.CleanError(bare.Fault)
-	return bare
-}

@@ -140,21 +140,13 @@ func refusesBody(t *testing.T, s *gormstore.Store) {
 	if len(got) != 1 || got[0].ID != small.ID {
 		t.Errorf("%d messages were published, want the small one", len(got))
 	}
-	refused, good := incoming("large"), incoming("small")
-	refused.Body = large.Body
-	fresh, err := in.Accept(t.Context(), good, refused)
+	received := incoming("large")
+	received.Body = large.Body
+	_, err = in.Accept(t.Context(), received)
 	must(t, err)
-	if len(fresh) != 1 || fresh[0].ID != good.ID {
-		t.Errorf("%d rows are fresh, want the small one", len(fresh))
+	if got := due(t, in, inLane(5)); len(got) != 1 || got[0].Final || !bytes.Equal(got[0].Body, large.Body) {
+		t.Error("a message that is too large to publish was not received whole")
 	}
-	for _, r := range due(t, in, inLane(5)) {
-		if r.ID == refused.ID && (!r.Final || r.Status != storage.Failed || len(r.Body) > 0 || !strings.Contains(r.LastError, "max_allowed_packet")) {
-			t.Errorf("a large row: final %t, %v, %d bytes, %q", r.Final, r.Status, len(r.Body), r.LastError)
-		}
-	}
-	_, err = in.Settle(t.Context(), storage.Outcome{ID: good.ID, Kind: storage.Succeed, After: -1},
-		storage.Outcome{ID: refused.ID, Kind: storage.CallbackDone})
-	must(t, err)
 	must(t, s.DB().Exec("DELETE FROM cap_received").Error)
 }
 

@@ -152,7 +152,7 @@ func TestTablesAreNamedAsConfigured(t *testing.T) {
 		if n := count(t, s, "SELECT count(*) FROM `"+prefix+"published`"); n != 1 {
 			t.Errorf("%s: %d rows", prefix, n)
 		}
-		total += 5
+		total += 6
 		n := count(t, s, "SELECT count(*) FROM information_schema.tables WHERE table_schema = ?", database)
 		if n != total {
 			t.Errorf("%s: %d tables in all, want %d", prefix, n, total)

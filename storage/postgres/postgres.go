@@ -16,7 +16,6 @@ import (
 	"gorm.io/driver/postgres"
 	"gorm.io/gorm"
 
-	"github.com/capbus/gocap/internal/alive"
 	"github.com/capbus/gocap/internal/pgpool"
 	"github.com/capbus/gocap/storage/gormstore"
 	"github.com/capbus/gocap/storage/pgxtx"
@@ -64,11 +63,6 @@ func Open(dsn string, cfg Config) (*gormstore.Store, error) {
 		return nil, errors.Join(fmt.Errorf("postgres: open: %w", err), pool.Close())
 	}
 	store := cfg.store()
-	store.Closer, store.Keeps = closing{pool}, connector.Keeps
+	store.Closer, store.Keeps = pool, connector.Keeps
 	return gormstore.New(db, store), nil
 }
-
-// closing closes a pool, also one whose connections the network has forgotten.
-type closing struct{ pool *sql.DB }
-
-func (c closing) Close() error { return alive.Close(c.pool) }

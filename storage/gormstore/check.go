@@ -1,0 +1,62 @@
+package gormstore
+
+import (
+	"context"
+	"database/sql"
+	"fmt"
+	"slices"
+)
+
+// Check implements storage.Storage. It fails with ErrSchema, and names the
+// differences, if the tables are not what the store needs. It also fails on a
+// read-only database, where the methods of storage.Operator that read still work.
+// Its cost does not depend on the number of messages.
+func (s *Store) Check(ctx context.Context) error {
+	if s.err != nil {
+		return s.err
+	}
+	if err := promptly(ctx, func() error { return s.check(ctx) }); err != nil {
+		return fmt.Errorf("gormstore: check: %w", err)
+	}
+	return nil
+}
+
+func (s *Store) check(ctx context.Context) error {
+	if err := s.ready(ctx); err != nil {
+		return err
+	}
+	if err := s.checkSchema(ctx); err != nil {
+		return err
+	}
+	for _, q := range s.d.check() {
+		if err := q.each(ctx, s.reader, func(*sql.Rows) error { return nil }); err != nil {
+			return fmt.Errorf("the tables cannot be read: %w", err)
+		}
+	}
+	if err := s.d.checkWritable(ctx, s); err != nil {
+		return fmt.Errorf("the database cannot be written: %w", err)
+	}
+	return nil
+}
+
+// checkSchema accepts complete tables even if their steps are not recorded.
+func (s *Store) checkSchema(ctx context.Context) error {
+	list, err := s.Migrations()
+	if err != nil {
+		return err
+	}
+	todo, err := s.unapplied(ctx, s.reader, list)
+	if err != nil {
+		return err
+	}
+	todo = slices.DeleteFunc(todo, optional)
+	diff, err := s.compareSchema(ctx, s.reader)
+	if err != nil || diff.none() {
+		return err
+	}
+	if len(todo) > 0 && len(diff.conflicts) == 0 {
+		step := fmt.Sprintf("step %d, %s, is not applied (Migrate applies it; Migrations returns its SQL)", todo[0].Number, todo[0].Name)
+		return schemaError(slices.Concat([]string{step}, diff.missing, diff.slow))
+	}
+	return schemaError(slices.Concat(diff.conflicts, diff.missing))
+}

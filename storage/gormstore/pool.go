@@ -1,0 +1,59 @@
+package gormstore
+
+import (
+	"context"
+	"fmt"
+
+	"gorm.io/gorm"
+)
+
+// poolTx is a *sql.Tx, or a wrapper around one.
+type poolTx interface {
+	gorm.ConnPool
+	gorm.TxCommitter
+}
+
+// beginTx begins a transaction in whichever of gorm's two ways the pool supports.
+func (s *Store) beginTx(ctx context.Context) (poolTx, error) {
+	var begun gorm.ConnPool
+	var err error
+	switch p := s.pool.(type) {
+	case gorm.TxBeginner:
+		begun, err = p.BeginTx(ctx, s.d.options())
+	case gorm.ConnPoolBeginner:
+		begun, err = p.BeginTx(ctx, s.d.options())
+	}
+	if err != nil {
+		return nil, err
+	}
+	tx, ok := begun.(poolTx)
+	if !ok {
+		return nil, fmt.Errorf("BeginTx of %T returned a %T, which has no Commit and Rollback", s.pool, begun)
+	}
+	return tx, nil
+}
+
+// session reserves one connection until release is called. Where a wrapper hides
+// the *sql.DB, only a transaction can do that. It outlives ctx, so that the caller
+// can restore the session's state before the connection returns to the pool.
+func (s *Store) session(ctx context.Context) (c gorm.ConnPool, release func() error, err error) {
+	if s.sqlDB != nil {
+		c, err := s.sqlDB.Conn(ctx)
+		if err != nil {
+			return nil, nil, err
+		}
+		return c, c.Close, nil
+	}
+	life, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	stop := context.AfterFunc(ctx, cancel)
+	tx, err := s.beginTx(life)
+	stop()
+	if err != nil {
+		cancel()
+		return nil, nil, err
+	}
+	return tx, func() error {
+		defer cancel()
+		return s.commit(ctx, tx)
+	}, nil
+}

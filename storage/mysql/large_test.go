@@ -1,0 +1,103 @@
+package mysql_test
+
+import (
+	"bytes"
+	"errors"
+	"testing"
+
+	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/storage/gormstore"
+)
+
+// largeMessage has content that needs escaping and differs from chunk to chunk.
+func largeMessage(headers, body int) *storage.Record {
+	const pattern = "'\x00\xff\\abcdefg"
+	rec := incoming("large")
+	rec.Headers = bytes.Repeat([]byte(pattern), headers/len(pattern))
+	rec.Body = bytes.Repeat([]byte(pattern), body/len(pattern))
+	return rec
+}
+
+func wantWhole(t *testing.T, from string, got []*storage.Record, want *storage.Record) {
+	t.Helper()
+	if len(got) != 1 || got[0].Final || !bytes.Equal(got[0].Headers, want.Headers) || !bytes.Equal(got[0].Body, want.Body) {
+		t.Fatalf("%s did not return the message whole (%d rows)", from, len(got))
+	}
+}
+
+func TestTenMiBMessageIsStoredInItsRow(t *testing.T) {
+	t.Parallel()
+	s := newStore(t)
+	must(t, s.MigrateDown(t.Context(), 3))
+	must(t, s.Check(t.Context()))
+	m, rec := join(t, s, storage.Inbox), largeMessage(100, 10<<20)
+	_, err := m.Accept(t.Context(), rec)
+	must(t, err)
+	wantWhole(t, "Due", due(t, m, inLane(5)), rec)
+	purgeInbox(t, s)
+}
+
+func purgeInbox(t *testing.T, s *gormstore.Store) {
+	t.Helper()
+	_, err := s.Purge(t.Context(), storage.Purge{Box: storage.Inbox, Version: version, Limit: 10})
+	must(t, err)
+}
+
+func TestMessagesLargerThanAPacket(t *testing.T) {
+	t.Parallel()
+	const packet = 1 << 20
+	own := testenv.StartMariaDB(t, "max-allowed-packet=1M").DSN
+	database := databaseOf(t, adminOf(t, own), "")
+	for _, params := range []string{"interpolateParams=true", "interpolateParams=false&clientFoundRows=true"} {
+		s := open(t, dsnOf(t, own, database, params))
+		must(t, s.Migrate(t.Context()))
+		for _, size := range [][2]int{{100, packet * 3 / 4}, {packet * 3 / 4, 0}, {100, packet}, {packet * 3 / 2, packet * 5 / 2}} {
+			followLargeMessage(t, s, largeMessage(size[0], size[1]))
+		}
+		must(t, s.MigrateDown(t.Context(), 3))
+		_, err := join(t, s, storage.Inbox).Accept(t.Context(), largeMessage(0, packet))
+		if n := count(t, s, "SELECT count(*) FROM cap_received"); n != 0 || !errors.Is(err, gormstore.ErrSchema) {
+			t.Errorf("without the table of chunks: %d rows, %v", n, err)
+		}
+	}
+}
+
+// followLargeMessage reads a message in every way, from its arrival to its deletion.
+func followLargeMessage(t *testing.T, s *gormstore.Store, rec *storage.Record) {
+	t.Helper()
+	ctx, first, second := t.Context(), join(t, s, storage.Inbox), join(t, s, storage.Inbox)
+	unmatched, small := *rec, incoming("small")
+	unmatched.ID, unmatched.Subscriber = incoming("").ID, ""
+	for _, want := range []int{2, 0} {
+		if fresh, err := first.Accept(ctx, &unmatched, small); err != nil || len(fresh) != want {
+			t.Fatalf("Accept: %d new rows, want %d: %v", len(fresh), want, err)
+		}
+	}
+	got, err := first.Unmatched(ctx, []string{rec.Group}, 0, 5)
+	must(t, err)
+	wantWhole(t, "Unmatched", got, rec)
+	_, err = first.Split(ctx, &unmatched, rec)
+	must(t, err)
+	_, err = first.Settle(ctx, storage.Outcome{ID: small.ID, Kind: storage.Succeed, After: -1})
+	must(t, err)
+	purgeInbox(t, s)
+	wantWhole(t, "Due", due(t, first, inLane(5)), rec)
+	must(t, first.Leave(ctx))
+	got, err = second.TakeOver(ctx, inLane(5))
+	must(t, err)
+	wantWhole(t, "TakeOver", got, rec)
+	must(t, s.DB().Exec("UPDATE cap_received SET takeovers = 1").Error)
+	got, err = second.Claim(ctx, rec)
+	must(t, err)
+	wantWhole(t, "Claim", got, rec)
+	list, err := s.List(ctx, storage.Filter{Box: storage.Inbox}, storage.Page{Limit: 5, Content: true})
+	must(t, err)
+	wantWhole(t, "List", []*storage.Record{list.Rows[0].Record}, rec)
+	_, err = second.Settle(ctx, storage.Outcome{ID: rec.ID, Kind: storage.Succeed, After: -1})
+	must(t, err)
+	purgeInbox(t, s)
+	if n := count(t, s, "SELECT count(*) FROM cap_chunks"); n != 0 {
+		t.Errorf("%d chunks outlive their message", n)
+	}
+}
