@@ -17,7 +17,7 @@ const queue = "queue"
 type schema struct{}
 
 // SchemaInitializingQueries is empty: the tables are made under a lock, see
-// dialect.setUp.
+// core.setUp.
 func (schema) SchemaInitializingQueries(string) []wmsql.Query { return nil }
 
 // SubscribeIsolationLevel is what looks rely on, whatever the session's default.

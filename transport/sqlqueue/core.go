@@ -3,8 +3,12 @@ package sqlqueue
 import (
 	"context"
 	"database/sql"
+	"errors"
 	"sync"
 	"sync/atomic"
+	"time"
+
+	"github.com/capbus/gocap/transport"
 )
 
 // core is what the transports of all versions have together.
@@ -13,8 +17,15 @@ type core struct {
 	given   Config
 	tables  tables
 	dialect dialect
-	db      *sql.DB     // set by ready
-	made    atomic.Bool // the tables are known to be there
+	db      *sql.DB // set by ready
+
+	verified   atomic.Bool   // the tables are known to be usable
+	setupLock  chan struct{} // held during setUp; guards the next two fields
+	wasReady   bool          // setUp has succeeded before
+	groupsLost bool          // the tables are new or were emptied, and redeclare has yet to succeed
+
+	// pollBytes limits the size of a poll's result, see adaptPollBytes.
+	pollBytes atomic.Int64
 	// turns has a token for each look and each statement of answers that runs; nil: any
 	// number may. They leave a connection for what renews leases, however many groups
 	// there are.
@@ -25,17 +36,19 @@ type core struct {
 
 	routing routing
 
-	mu        sync.Mutex
-	closed    bool
-	receivers map[*receiver]struct{}
-	ended     sync.WaitGroup // Receives
+	mu         sync.Mutex
+	closed     context.Context //nolint:containedctx // ends when Close is called
+	markClosed context.CancelFunc
+	declared   map[groupKey]transport.Source
+	receivers  map[*receiver]struct{}
+	ended      sync.WaitGroup // Receives
 }
 
 // join adds a receiver to those that Close ends.
 func (c *core) join(r *receiver) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.closed {
+	if c.closed.Err() != nil {
 		return errClosed
 	}
 	c.receivers[r] = struct{}{}
@@ -61,28 +74,20 @@ func (c *core) wake(groups map[int64]struct{}) {
 	}
 }
 
-// ready opens the pool and makes the tables if need be, once. Everything begins
-// with it.
-func (c *core) ready(ctx context.Context) error {
-	if err := c.open(); err != nil {
-		return err
+// untilClosed returns a context that Close cancels.
+func (c *core) untilClosed(ctx context.Context) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancel(ctx)
+	stop := context.AfterFunc(c.closed, cancel) //nolint:contextcheck // it joins two contexts
+	return ctx, func() {
+		stop()
+		cancel()
 	}
-	if c.made.Load() {
-		return nil
-	}
-	ctx, cancel := context.WithTimeout(ctx, c.cfg.RequestTimeout)
-	defer cancel()
-	if err := c.dialect.setUp(ctx); err != nil {
-		return c.lasting(err)
-	}
-	c.made.Store(true)
-	return nil
 }
 
 func (c *core) open() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.closed {
+	if c.closed.Err() != nil {
 		return errClosed
 	}
 	if c.db == nil {
@@ -167,7 +172,7 @@ func (c *core) change(ctx context.Context, f func(exec executing) error) error {
 				_, err := tx.ExecContext(ctx, query, c.cfg.Driver.Args(args)...)
 				return err
 			}
-			if err := exec(c.dialect.newGeneration()); err != nil {
+			if err := c.dialect.newGeneration(exec); err != nil {
 				return err
 			}
 			return f(exec)
@@ -183,17 +188,46 @@ func (c *core) inTx(ctx context.Context, f func(ctx context.Context, tx *sql.Tx)
 	if err != nil {
 		return err
 	}
-	defer tx.Rollback() // after a commit it does nothing
 	if err := f(ctx, tx); err != nil {
+		_ = await(ctx, tx.Rollback)
 		return c.failed(err)
 	}
-	return tx.Commit()
+	return await(ctx, tx.Commit)
 }
 
-// failed notes that tables are gone, so that they are made again.
+// await stops waiting for f when ctx ends. Drivers may ignore the context of a
+// transaction while they wait for the reply to COMMIT or ROLLBACK.
+func await(ctx context.Context, f func() error) error {
+	done := make(chan error, 1)
+	go func() { done <- f() }()
+	select {
+	case err := <-done:
+		return err
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// finishesWithin runs f and waits for it for at most d. After that, f continues in the
+// background.
+func finishesWithin(d time.Duration, f func()) bool {
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		f()
+	}()
+	select {
+	case <-done:
+		return true
+	case <-time.After(d):
+		return false
+	}
+}
+
+// failed has the next operation verify the tables if err suggests that they changed.
 func (c *core) failed(err error) error {
-	if c.noTable(err) {
-		c.made.Store(false)
+	if errors.Is(err, errStateRow) || c.cfg.Driver.Code(err) != "" && !c.takenBack(err) {
+		c.verified.Store(false)
 	}
 	return err
 }

@@ -14,8 +14,8 @@ import (
 
 // dialect is what databases of a Kind do in their own way.
 type dialect interface {
-	// setUp makes the tables unless they are there.
-	setUp(ctx context.Context) error
+	installer
+
 	// maxBytes bounds the bodies of one statement.
 	maxBytes() int
 	// insert reports false if the bindings are of another generation: nothing is
@@ -23,16 +23,19 @@ type dialect interface {
 	insert(ctx context.Context, in *insertion) (bool, error)
 	// bind returns a text with its parameters, which are written "?" in it.
 	bind(text string, args []any) (string, []any)
-	// newGeneration is the statement that ends one generation.
-	newGeneration() string
+	// newGeneration invalidates the routes that senders have cached.
+	newGeneration(exec executing) error
+	// addGroup creates or extends a group. A new group takes its ID from the clock: a
+	// sequence that was reset would repeat an ID that a running receiver still polls.
 	addGroup(exec executing, version string, src transport.Source) error
 
 	// enter adds a row for a receiver of the group: none if the group has gone.
 	enter(ctx context.Context, group int64) (ids []int64, err error)
-	renew(ctx context.Context, receiver int64) (rows int64, err error)
+	renew(ctx context.Context, r *receiver) (rows int64, err error)
 	// begin does the first part of a look in its transaction, query is the last.
 	begin(ctx context.Context, tx *sql.Tx, l *looks) error
 	query(l *looks) wmsql.Query
+	// scan leaves the topic empty if the message of the delivery has been deleted.
 	scan(row wmsql.Scanner, d *delivery, headers *[]byte) error
 
 	// ack deletes deliveries, and the messages that have no other one.
@@ -45,13 +48,28 @@ type dialect interface {
 	answers
 }
 
+// installer creates, describes and upgrades the tables.
+type installer interface {
+	// checkServer rejects versions and settings that the queue cannot work with.
+	checkServer(ctx context.Context) error
+	// required lists the properties that the queue's statements depend on.
+	required() catalog
+	// catalogQuery selects the table name and the text of each property of the tables.
+	catalogQuery(names []string) (string, []any)
+	// canCreate reports whether create can complete what exists.
+	canCreate(found catalog) bool
+	create(ctx context.Context) error
+	// migrate upgrades tables of an earlier release. They remain usable if it fails.
+	migrate(ctx context.Context, found catalog)
+	// restoreState leaves exactly one row in the state table. It needs no DDL rights.
+	restoreState(ctx context.Context) error
+}
+
 // answers tells the codes of a server apart.
 type answers interface {
 	saysNoTable(code string) bool
 	// saysLasting: somebody has to do something about it.
 	saysLasting(code string) bool
-	// saysBadData: the server refused what it was given.
-	saysBadData(code string) bool
 	// saysTakenBack: the server undid the transaction because of others.
 	saysTakenBack(code string) bool
 }

@@ -18,6 +18,9 @@ var (
 	errNoAnswer  = fmt.Errorf("sqlqueue: the database did not answer within Config.RequestTimeout: %w", transport.ErrUnavailable)
 	errUnsettled = fmt.Errorf("sqlqueue: groups and topics are changing all the time: %w", transport.ErrUnavailable)
 	errNoTables  = errors.New("the tables are not there, and Config.SkipSetup is set; see SetupSQL")
+	errSchema    = errors.New("database schema is incompatible with this release")
+	errStateRow  = errors.New("the state table must have exactly one row")
+	errTruncated = errors.New("the result of a poll was incomplete; its messages will be delivered again")
 	errDSN       = errors.New("the DSN is not an address; see Validate")
 )
 
@@ -59,7 +62,7 @@ func (c *core) lasting(err error) error {
 	var server *serverError
 	code := c.cfg.Driver.Code(err)
 	if code != "" && c.lastingAnswer(code) || errors.As(err, &server) ||
-		errors.Is(err, errDSN) || errors.Is(err, errNoDriver) || errors.Is(err, errNoTables) {
+		errors.Is(err, errDSN) || errors.Is(err, errNoDriver) || errors.Is(err, errNoTables) || errors.Is(err, errSchema) {
 		return fmt.Errorf("sqlqueue: %w", err)
 	}
 	return unavailable(err)
@@ -67,18 +70,6 @@ func (c *core) lasting(err error) error {
 
 func (c *core) lastingAnswer(code string) bool {
 	return !c.dialect.saysNoTable(code) && c.dialect.saysLasting(code)
-}
-
-// ofTheData reports whether the server refused what it was given, so that other
-// messages may do better. A setting of the connection that it refuses has the same
-// codes.
-func (c *core) ofTheData(err error) bool {
-	var size *sizeError
-	if errors.As(err, &size) {
-		return true
-	}
-	code := c.cfg.Driver.Code(err)
-	return code != "" && !c.cfg.Driver.Connecting(err) && c.dialect.saysBadData(code)
 }
 
 // noTable reports whether a table is not there.

@@ -5,6 +5,7 @@ import (
 	"context"
 	"database/sql"
 	"errors"
+	"fmt"
 	"slices"
 	"time"
 
@@ -51,10 +52,13 @@ type looks struct {
 	turn    bool    // it has one
 	taking  []int64 // seqs that the transaction of the look has taken, if it knows them
 	taken   []*delivery
-	failure error // of the commit: the Subscriber only logs it
-	failed  int   // looks in a row
+	result  interface{ Err() error } // of the poll; nil until it has returned a row
+	rows    int                      // read from the result
+	bytes   int64                    // of their headers and bodies
+	failure error                    // of the commit: the Subscriber only logs it
+	failed  int                      // looks in a row
 
-	last     int64     // highest seq that was taken
+	last     int64     // highest seq of the latest poll that found something
 	full     time.Time // when the last look from the start began
 	nextFull time.Time // when the next one may
 	pause    time.Duration
@@ -102,11 +106,16 @@ func (l *looks) UnmarshalMessage(row wmsql.Scanner) (wmsql.Row, error) {
 	if err := l.r.dialect.scan(row, d, &headers); err != nil {
 		return wmsql.Row{}, err
 	}
+	l.result, _ = row.(interface{ Err() error })
+	l.rows++
+	l.bytes += int64(len(headers) + len(d.msg.Body))
 	var err error
 	if d.msg.Headers, err = wire.DecodeHeaders(headers); err != nil {
 		d.msg.Headers = map[string]string{} // written by another hand; an error would stop the group
 	}
-	l.taken = append(l.taken, d)
+	if d.msg.Topic != "" {
+		l.taken = append(l.taken, d)
+	}
 	return wmsql.Row{Msg: message.NewMessage(d.msg.ID, nil)}, nil
 }
 
@@ -136,21 +145,52 @@ func (l *looks) end() {
 	l.turn = false
 }
 
+// truncated reports a result that ended early. The Subscriber does not check rows.Err
+// and commits regardless. On PostgreSQL that commit fails. On MySQL it succeeds, with
+// claims on messages that were never read, so the rows are counted too.
+func (l *looks) truncated() error {
+	if l.result != nil && l.result.Err() != nil {
+		return fmt.Errorf("%w: %w", errTruncated, l.result.Err())
+	}
+	if l.rows < len(l.taking) {
+		return fmt.Errorf("%w: got %d of %d rows", errTruncated, l.rows, len(l.taking))
+	}
+	return nil
+}
+
+// adaptPollBytes shrinks polls after a truncated result and lets them grow back slowly.
+// Otherwise a statement timeout on a slow link would cut the same batch every time.
+func (l *looks) adaptPollBytes(truncated bool) {
+	switch limit := l.r.pollBytes.Load(); {
+	case truncated:
+		l.r.pollBytes.Store(min(limit, l.bytes)/2 + 1)
+	case l.rows > 0:
+		l.r.pollBytes.Store(min(limit+limit/8+16<<10, maxTakeBytes))
+	}
+}
+
 // HandleError is called when a look is over: it passes on what was taken, and
 // returns when it is time for the next one. A look that failed before its commit
 // has taken nothing, and is made again a few times, as the connection may have
-// gone while it was idle. After a commit that failed nobody knows.
+// gone while it was idle. A truncated result or a failed commit ends the receiver,
+// which releases all of its claims.
 func (l *looks) HandleError(_ watermill.LoggerAdapter, _ bool, err error) time.Duration {
 	l.end()
-	taken, commit := l.taken, l.failure
-	l.taken, l.failure = nil, nil
+	taken, fatal := l.taken, l.failure
+	if err == nil {
+		cut := l.truncated()
+		l.adaptPollBytes(cut != nil)
+		fatal = cmp.Or(cut, fatal)
+	}
+	l.taken, l.failure, l.result, l.rows, l.bytes = nil, nil, nil, 0, 0
 	switch {
-	case err == nil && commit != nil:
-		l.r.lose(unavailable(commit))
+	case err == nil && fatal != nil:
+		l.r.lose(unavailable(fatal))
 	case err == nil:
 		l.failed = 0
 	default:
-		taken = nil
+		// Retry from the start: a poll that skips the failing rows would reset the count.
+		taken, l.last = nil, 0
 		if l.failed++; l.failed > maxFailed || l.r.noTable(err) {
 			l.r.lose(l.r.lasting(l.r.failed(err))) // unless it ends, which is why
 		}
@@ -162,7 +202,7 @@ func (l *looks) HandleError(_ watermill.LoggerAdapter, _ bool, err error) time.D
 	}
 	slices.SortFunc(taken, func(a, b *delivery) int { return cmp.Compare(a.seq, b.seq) })
 	if n := len(taken); n > 0 {
-		l.last = max(l.last, taken[n-1].seq)
+		l.last = taken[n-1].seq
 		l.r.pass(taken)
 	}
 	if l.from == 0 { // looks from the start take at most a tenth of the time

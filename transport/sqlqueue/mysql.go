@@ -4,6 +4,7 @@ import (
 	"context"
 	"database/sql"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"strings"
 	"sync/atomic"
@@ -20,7 +21,7 @@ import (
 type mysql struct {
 	*core
 
-	packet atomic.Int64 // max_allowed_packet, set by setUp
+	packet atomic.Int64 // max_allowed_packet, set by checkServer
 }
 
 // byPrimary keeps the optimizer from reading the table from its start, as it might
@@ -41,8 +42,8 @@ func (*mysql) bind(text string, args []any) (string, []any) {
 	return text, given
 }
 
-func (m *mysql) newGeneration() string {
-	return "UPDATE " + m.tables.state + " SET generation = " + mysqlRandom + " WHERE id = 1"
+func (m *mysql) newGeneration(exec executing) error {
+	return exec("UPDATE " + m.tables.state + " SET generation = " + mysqlRandom + " WHERE id = 1")
 }
 
 // addGroup makes the group, or adds to it. What does not fit is refused here: a
@@ -55,7 +56,8 @@ func (m *mysql) addGroup(exec executing, version string, src transport.Source) e
 	if src.Ordered {
 		ordered = 1
 	}
-	err := exec("INSERT INTO "+m.tables.groups+" (version, name, ordered) VALUES (?, ?, ?) ON DUPLICATE KEY UPDATE ordered = GREATEST(ordered, ?)",
+	err := exec("INSERT INTO "+m.tables.groups+" (id, version, name, ordered) VALUES ("+mysqlNow+", ?, ?, ?)"+
+		" ON DUPLICATE KEY UPDATE ordered = GREATEST(ordered, ?)",
 		version, src.Group, ordered, ordered)
 	for _, pattern := range src.Topics {
 		if err == nil {
@@ -70,8 +72,6 @@ func (m *mysql) addGroup(exec executing, version string, src transport.Source) e
 // deliveries, with the numbers that the messages have got. A transaction that the
 // server took back has stored nothing.
 func (m *mysql) insert(ctx context.Context, in *insertion) (bool, error) {
-	packet := m.packet.Load()
-	size := func(r *inserted) int64 { return int64(len(r.topic) + len(r.id) + len(r.headers) + len(r.body)) }
 	var rows []inserted
 	in.write = func(all []inserted) wmsql.Query {
 		rows = all
@@ -82,17 +82,15 @@ func (m *mysql) insert(ctx context.Context, in *insertion) (bool, error) {
 		return m.inTx(ctx, func(ctx context.Context, tx *sql.Tx) error {
 			var now, step int64
 			err := tx.QueryRowContext(ctx, "SELECT generation, @@auto_increment_increment FROM "+m.tables.state+" WHERE id = 1").Scan(&now, &step)
+			if errors.Is(err, sql.ErrNoRows) {
+				return errStateRow
+			}
 			if err != nil || now != in.generation {
 				return err
 			}
 			var first int64
 			err = publish(in, executor{m.db, func(query string, args []any) (sql.Result, error) {
-				for i := range rows {
-					if n := size(&rows[i]); n > packet-4096 {
-						return nil, &sizeError{fmt.Sprintf("message has %d bytes; the server's max_allowed_packet is %d", n, packet)}
-					}
-				}
-				res, err := tx.ExecContext(ctx, query, args...)
+				res, err := m.execInsert(ctx, tx, rows, query, args)
 				if err == nil {
 					first, err = res.LastInsertId()
 				}
@@ -109,6 +107,28 @@ func (m *mysql) insert(ctx context.Context, in *insertion) (bool, error) {
 		})
 	}, m.takenBack)
 	return done && err == nil, err
+}
+
+// execInsert keeps the statement within max_allowed_packet. A large one is prepared,
+// because a driver that interpolates parameters can double their size by escaping.
+func (m *mysql) execInsert(ctx context.Context, tx *sql.Tx, rows []inserted, query string, args []any) (sql.Result, error) {
+	packet, total := m.packet.Load(), int64(len(query))
+	for _, r := range rows {
+		n := int64(len(r.topic) + len(r.id) + len(r.headers) + len(r.body) + 8*len(r.groups))
+		if n > packet-4096 {
+			return nil, &sizeError{fmt.Sprintf("message has %d bytes; the server's max_allowed_packet is %d", n, packet)}
+		}
+		total += n
+	}
+	if total < packet/3 {
+		return tx.ExecContext(ctx, query, args...)
+	}
+	stmt, err := tx.PrepareContext(ctx, query)
+	if err != nil {
+		return nil, err
+	}
+	defer stmt.Close()
+	return stmt.ExecContext(ctx, args...)
 }
 
 // insertQuery: the rows of one INSERT of VALUES have numbers that follow each other
@@ -190,16 +210,17 @@ func (m *mysql) enter(ctx context.Context, group int64) ([]int64, error) {
 }
 
 // renew counts on a moment that changes with each renewal.
-func (m *mysql) renew(ctx context.Context, receiver int64) (int64, error) {
+func (m *mysql) renew(ctx context.Context, r *receiver) (int64, error) {
 	var n int64
-	return n, m.inTx(ctx, func(ctx context.Context, tx *sql.Tx) error {
-		res, err := tx.ExecContext(ctx, "UPDATE "+m.tables.receivers+" SET lives_until = "+mysqlNow+" + ? WHERE id = ? AND lives_until > "+mysqlNow,
-			m.cfg.Lease.Microseconds(), receiver)
+	err := m.inTx(ctx, func(ctx context.Context, tx *sql.Tx) error {
+		res, err := tx.ExecContext(ctx, "UPDATE "+m.tables.receivers+" SET lives_until = "+mysqlNow+" + ? WHERE id = ? AND group_id = ? AND lives_until > "+mysqlNow,
+			m.cfg.Lease.Microseconds(), r.id, r.group.id)
 		if err == nil {
 			n, err = res.RowsAffected()
 		}
 		return err
 	})
+	return n, err
 }
 
 func (*mysql) saysNoTable(code string) bool { return code == "1146" }
@@ -209,15 +230,6 @@ func (*mysql) saysNoTable(code string) bool { return code == "1146" }
 func (*mysql) saysLasting(code string) bool {
 	switch code {
 	case "1044", "1045", "1049", "1054", "1064", "1142", "1143", "1193", "1227", "1231", "1698", "3118", "4151":
-		return true
-	}
-	return false
-}
-
-// saysBadData: too long, wrong text, out of range, more than max_allowed_packet.
-func (*mysql) saysBadData(code string) bool {
-	switch code {
-	case "1048", "1118", "1153", "1264", "1265", "1301", "1366", "1406":
 		return true
 	}
 	return false

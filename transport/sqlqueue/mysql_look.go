@@ -44,7 +44,7 @@ func (m *mysql) begin(ctx context.Context, tx *sql.Tx, l *looks) error {
 		if slices.Contains(living, c.receiver) {
 			continue
 		}
-		if bytes >= maxTakeBytes {
+		if bytes >= m.pollBytes.Load() {
 			break
 		}
 		bytes += c.size
@@ -131,21 +131,22 @@ func deleteByPrimary(table string) string {
 	return "DELETE " + table + " FROM " + table + byPrimary
 }
 
-// query reads what was taken.
+// query returns exactly one row for each claimed delivery, even if its message has been
+// deleted, so that a missing row proves that the result was truncated.
 func (m *mysql) query(l *looks) wmsql.Query {
 	if len(l.taking) == 0 {
 		return wmsql.Query{Query: "SELECT 1 LIMIT 0"}
 	}
-	return wmsql.Query{Query: "SELECT seq, topic, message_id, headers, `body`, `groups` FROM " + m.tables.messages + byPrimary +
-		" WHERE seq IN (" + list(l.taking) + ") LIMIT " + strconv.Itoa(len(l.taking))}
+	return wmsql.Query{Query: "SELECT seq, topic, message_id, headers, `body`, `groups` FROM " + m.tables.deliveries + byPrimary +
+		" LEFT JOIN " + m.tables.messages + byPrimary + " USING (seq)" + m.keys(l.r.group.id, l.taking) + " LIMIT " + strconv.Itoa(len(l.taking))}
 }
 
 // scan: an empty text is NULL in a session with EMPTY_STRING_IS_NULL.
 func (*mysql) scan(row wmsql.Scanner, d *delivery, headers *[]byte) error {
-	var id sql.NullString
+	var topic, id sql.NullString
 	var groups []byte
-	err := row.Scan(&d.seq, &d.msg.Topic, &id, headers, &d.msg.Body, &groups)
-	d.msg.ID, d.groups = id.String, unpackGroups(groups)
+	err := row.Scan(&d.seq, &topic, &id, headers, &d.msg.Body, &groups)
+	d.msg.Topic, d.msg.ID, d.groups = topic.String, id.String, unpackGroups(groups)
 	return err
 }
 

@@ -3,9 +3,11 @@ package sqlqueue
 import (
 	"context"
 	"database/sql"
+	"database/sql/driver"
 	"errors"
 	"fmt"
 	"hash/fnv"
+	"slices"
 	"strconv"
 	"strings"
 )
@@ -37,28 +39,93 @@ func (t tables) mysqlSetup() []string {
 		"CREATE TABLE IF NOT EXISTS " + t.deliveries + " (group_id BIGINT NOT NULL, seq BIGINT NOT NULL, size INT NOT NULL," +
 			" receiver BIGINT NOT NULL, due_at BIGINT NOT NULL, PRIMARY KEY (group_id, seq)" + end,
 		"CREATE TABLE IF NOT EXISTS " + t.state + " (id TINYINT NOT NULL PRIMARY KEY, generation BIGINT NOT NULL" + end,
-		"INSERT INTO " + t.state + " (id, generation) VALUES (1, " + mysqlRandom + ") ON DUPLICATE KEY UPDATE id = id",
+		t.mysqlStateRow(),
 	}
 }
 
-// setUp looks first, so that a user without the right to make tables passes. All
-// of it is on one connection, as the lock is its session's.
-func (m *mysql) setUp(ctx context.Context) error {
+func (t tables) mysqlStateRow() string {
+	return "INSERT INTO " + t.state + " (id, generation) VALUES (1, " + mysqlRandom + ") ON DUPLICATE KEY UPDATE id = id"
+}
+
+func (*mysql) required() catalog {
+	const engine = "a transactional engine"
+	return catalog{
+		"messages": {
+			"column seq bigint", "column added_at bigint", "column topic varbinary(1000)", "column message_id mediumblob",
+			"column headers longblob", "column body longblob", "column groups blob", "auto_increment for seq", "primary key (seq)", engine,
+		},
+		"groups": {
+			"column id bigint", "column version varbinary(255)", "column name varbinary(2000)", "column ordered tinyint",
+			"primary key (id)", "unique key (version,name)", engine,
+		},
+		"bindings": {"column group_id bigint", "column pattern varbinary(1000)", "primary key (group_id,pattern)", engine},
+		"receivers": {
+			"column id bigint", "column group_id bigint", "column lives_until bigint", "auto_increment for id", "primary key (id)", engine,
+		},
+		"deliveries": {
+			"column group_id bigint", "column seq bigint", "column size int", "column receiver bigint", "column due_at bigint",
+			"primary key (group_id,seq)", engine,
+		},
+		"state": {"column id tinyint", "column generation bigint", "primary key (id)", engine},
+	}
+}
+
+// catalogQuery asks for each table by equality, which follows the server's rules for the
+// case of table names and opens no other table. In Oracle mode, MariaDB creates a
+// LONGBLOB for a BLOB.
+func (m *mysql) catalogQuery(names []string) (string, []any) {
+	var parts []string
+	var args []any
+	for _, name := range names {
+		for _, part := range []string{
+			"CONCAT('column ', column_name, ' ', CASE WHEN data_type = 'varbinary' THEN column_type" +
+				" WHEN column_name = 'groups' AND data_type = 'longblob' THEN 'blob' ELSE data_type END){from}columns{where}",
+			"CONCAT(IF(extra LIKE '%auto_increment%', 'auto_increment for ', '" + mandatory + "column '), column_name){from}columns{where}" +
+				" AND is_nullable = 'NO' AND column_default IS NULL AND extra NOT LIKE '%GENERATED%'",
+			"CONCAT(IF(index_name = 'PRIMARY', 'primary', 'unique'), ' key (', GROUP_CONCAT(column_name ORDER BY seq_in_index), ')')" +
+				"{from}statistics{where} AND non_unique = 0 AND column_name IS NOT NULL GROUP BY index_name",
+			"'a transactional engine'{from}tables{where} AND engine IN (SELECT engine FROM information_schema.engines WHERE transactions = 'YES')",
+		} {
+			parts = append(parts, "SELECT ?, CAST("+part)
+			args = append(args, name, sql.NullString{String: m.tables.schema, Valid: m.tables.schema != ""}, name)
+		}
+	}
+	fill := strings.NewReplacer("{from}", " AS BINARY) FROM information_schema.",
+		"{where}", " WHERE table_schema = COALESCE(?, DATABASE()) AND table_name = ?")
+	return fill.Replace(strings.Join(parts, " UNION ALL ")) + noLimit, args
+}
+
+// canCreate accepts a setup that was interrupted or is in progress: the state table is
+// created last. The catalog is not read atomically, so a table of a concurrent setup may
+// show only some of its properties; a foreign table is told by its columns.
+func (m *mysql) canCreate(found catalog) bool {
+	for table, required := range m.required() {
+		hasColumns := slices.ContainsFunc(found[table], func(p string) bool { return strings.HasPrefix(p, "column ") })
+		if hasColumns && (table == "state" || len(differences(found[table], required)) > 0) {
+			return false
+		}
+	}
+	return true
+}
+
+// migrate has nothing to do: the tables have not changed since the first release.
+func (*mysql) migrate(context.Context, catalog) {}
+
+func (m *mysql) restoreState(ctx context.Context) error {
+	_, err := m.exec(ctx, m.tables.mysqlStateRow())
+	if err == nil {
+		_, err = m.exec(ctx, "DELETE FROM "+m.tables.state+" WHERE id <> 1"+noLimit)
+	}
+	return err
+}
+
+// create uses one connection, because the lock belongs to the session.
+func (m *mysql) create(ctx context.Context) error {
 	conn, err := m.db.Conn(ctx)
 	if err != nil {
 		return err
 	}
 	defer conn.Close() //nolint:errcheck // it goes back into the pool
-	if err := m.ask(ctx, conn); err != nil {
-		return err
-	}
-	there, err := m.there(ctx, conn)
-	if there || err != nil {
-		return err
-	}
-	if m.cfg.SkipSetup {
-		return errNoTables
-	}
 	lock, got := m.lockName(), sql.NullInt64{}
 	wait := int(m.cfg.RequestTimeout.Seconds()) + 1 // ctx ends before
 	if err := conn.QueryRowContext(ctx, "SELECT GET_LOCK("+lock+", "+strconv.Itoa(wait)+")").Scan(&got); err != nil {
@@ -72,17 +139,11 @@ func (m *mysql) setUp(ctx context.Context) error {
 			break
 		}
 	}
-	_, unlock := conn.ExecContext(context.WithoutCancel(ctx), "DO RELEASE_LOCK("+lock+")")
-	return errors.Join(err, unlock)
-}
-
-func (m *mysql) there(ctx context.Context, conn *sql.Conn) (bool, error) {
-	var generation int64
-	err := conn.QueryRowContext(ctx, "SELECT generation FROM "+m.tables.state+" WHERE id = 1").Scan(&generation)
-	if errors.Is(err, sql.ErrNoRows) || m.noTable(err) {
-		return false, nil
+	_, unlock := conn.ExecContext(ctx, "DO RELEASE_LOCK("+lock+")")
+	if unlock != nil {
+		_ = conn.Raw(func(any) error { return driver.ErrBadConn }) // closing the session releases the lock
 	}
-	return err == nil, err
+	return errors.Join(err, unlock)
 }
 
 // lockName is the server's own kind of lock, which knows no databases. A name has 64
@@ -97,10 +158,9 @@ func (m *mysql) lockName() string {
 	return "CONCAT('gocap.', '" + strconv.FormatUint(h.Sum64(), 16) + "', '.', LEFT(SHA2(COALESCE(" + where + ", ''), 256), 32))"
 }
 
-// ask finds out about the server, and refuses settings under which nothing is
-// right.
-func (m *mysql) ask(ctx context.Context, conn *sql.Conn) error {
-	rows, err := conn.QueryContext(ctx, "SHOW VARIABLES WHERE Variable_name IN ('version', 'in_transaction', 'max_allowed_packet',"+
+// checkServer also reads max_allowed_packet.
+func (m *mysql) checkServer(ctx context.Context) error {
+	rows, err := m.db.QueryContext(ctx, "SHOW VARIABLES WHERE Variable_name IN ('version', 'in_transaction', 'max_allowed_packet',"+
 		" 'autocommit', 'log_bin', 'binlog_format', 'tx_isolation', 'transaction_isolation')")
 	if err != nil {
 		return err
@@ -118,14 +178,14 @@ func (m *mysql) ask(ctx context.Context, conn *sql.Conn) error {
 		return err
 	}
 	packet, _ := strconv.Atoi(is["max_allowed_packet"])
-	if err := checkServer(is, packet); err != nil {
+	if err := checkVariables(is, packet); err != nil {
 		return &serverError{err.Error()}
 	}
 	m.packet.Store(int64(packet))
 	return nil
 }
 
-func checkServer(is map[string]string, packet int) error {
+func checkVariables(is map[string]string, packet int) error {
 	major, minor := 0, 0
 	_, _ = fmt.Sscanf(is["version"], "%d.%d", &major, &minor) // zeros if there are none
 	_, isMariaDB := is["in_transaction"]

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	wmsql "github.com/ThreeDotsLabs/watermill-sql/v3/pkg/sql"
@@ -15,7 +16,11 @@ import (
 
 // postgres is the dialect of PostgreSQL. Its statements have parameters written
 // $1; arrays keep each of them one text.
-type postgres struct{ *core }
+type postgres struct {
+	*core
+
+	warnNoKey sync.Once
+}
 
 func (*postgres) maxBytes() int { return maxBytes }
 
@@ -31,13 +36,19 @@ func (*postgres) bind(text string, args []any) (string, []any) {
 	return b.String(), args
 }
 
-func (p *postgres) newGeneration() string {
-	return `UPDATE ` + p.tables.state + ` SET generation = ` + postgresRandom
+func (p *postgres) newGeneration(exec executing) error {
+	const noReplicaIdentity = "55000"
+	err := exec(`UPDATE ` + p.tables.state + ` SET generation = ` + postgresRandom)
+	if p.cfg.Driver.Code(err) == noReplicaIdentity {
+		return fmt.Errorf("%w; %w", err, &serverError{"run as the table's owner: " + p.tables.postgresAddStateKey()})
+	}
+	return err
 }
 
 // addGroup makes the group, or adds to it.
 func (p *postgres) addGroup(exec executing, version string, src transport.Source) error {
-	err := exec(`INSERT INTO `+p.tables.groups+` AS g (version, name, ordered) VALUES (?, ?, ?)
+	err := exec(`INSERT INTO `+p.tables.groups+` AS g (id, version, name, ordered) OVERRIDING SYSTEM VALUE
+	VALUES ((extract(epoch FROM clock_timestamp()) * 1e6)::bigint, ?, ?, ?)
 	ON CONFLICT (version, name) DO UPDATE SET ordered = g.ordered OR excluded.ordered`, version, src.Group, src.Ordered)
 	for _, pattern := range src.Topics {
 		if err == nil {
@@ -55,7 +66,11 @@ func (p *postgres) insert(ctx context.Context, in *insertion) (bool, error) {
 	ctx, cancel := context.WithTimeout(ctx, p.cfg.RequestTimeout)
 	defer cancel()
 	err := publish(in, executor{p.db, func(query string, args []any) (sql.Result, error) {
-		res, err := p.db.ExecContext(ctx, query, args...)
+		var res sql.Result
+		err := p.withSequence(ctx, p.tables.messages, "seq", func() (err error) {
+			res, err = p.execInsert(ctx, query, args)
+			return err
+		})
 		if err == nil {
 			written, err = res.RowsAffected()
 		}
@@ -70,6 +85,23 @@ func (p *postgres) insert(ctx context.Context, in *insertion) (bool, error) {
 	return true, nil
 }
 
+// execInsert needs one round trip unless the server aborts the statement. Concurrent
+// inserts conflict where sessions default to SERIALIZABLE, so the retry sets the level.
+func (p *postgres) execInsert(ctx context.Context, query string, args []any) (sql.Result, error) {
+	const serializationFailure = "40001"
+	res, err := p.db.ExecContext(ctx, query, args...)
+	if p.cfg.Driver.Code(err) == serializationFailure {
+		err = p.inTx(ctx, func(ctx context.Context, tx *sql.Tx) (err error) {
+			res, err = tx.ExecContext(ctx, query, args...)
+			return err
+		})
+	}
+	return res, err
+}
+
+// insertQuery fails if a new message would sort before an existing one, see withSequence.
+// The statement's snapshot is older than its sequence values, so it cannot see the higher
+// values of concurrent senders.
 func (p *postgres) insertQuery(rows []inserted, generation int64) wmsql.Query {
 	n := len(rows)
 	topics, ids, groups := make([]string, n), make([]string, n), make([]string, n)
@@ -86,27 +118,39 @@ func (p *postgres) insertQuery(rows []inserted, generation int64) wmsql.Query {
 	WHERE $6::bigint = (SELECT generation FROM ` + t.state + `)
 	ORDER BY u.n
 	RETURNING seq, groups, octet_length(headers) + octet_length(body) AS size
+), overtaken AS (
+	SELECT seq FROM ` + t.messages + ` WHERE seq > (SELECT min(seq) FROM m) ORDER BY seq LIMIT 1
 )
-INSERT INTO ` + t.deliveries + ` (group_id, seq, size) SELECT g, m.seq, m.size FROM m, unnest(m.groups) AS g`,
+INSERT INTO ` + t.deliveries + ` (group_id, seq, size)
+SELECT g, CASE WHEN (SELECT seq FROM overtaken) IS NULL THEN m.seq END, m.size FROM m, unnest(m.groups) AS g`,
 		Args: p.cfg.Driver.Args([]any{topics, ids, headers, bodies, groups, generation}),
 	}
 }
 
-// enter also deletes rows that have run out a while ago: they are nobody's any
-// more.
-func (p *postgres) enter(ctx context.Context, group int64) ([]int64, error) {
-	return p.column(ctx, `WITH old AS (
-	DELETE FROM `+p.tables.receivers+` WHERE id IN (
-		SELECT id FROM `+p.tables.receivers+` WHERE lives_until < clock_timestamp() - interval '1 hour' FOR UPDATE SKIP LOCKED)
+// enter also deletes receivers whose lease expired long ago. It fails if the new receiver
+// would sort before a live one, which it would displace in an ordered group; see
+// withSequence.
+func (p *postgres) enter(ctx context.Context, group int64) (ids []int64, err error) {
+	t := p.tables
+	err = p.withSequence(ctx, t.receivers, "id", func() (err error) {
+		ids, err = p.column(ctx, `WITH old AS (
+	DELETE FROM `+t.receivers+` WHERE id IN (
+		SELECT id FROM `+t.receivers+` WHERE lives_until < clock_timestamp() - interval '1 hour' FOR UPDATE SKIP LOCKED)
+), added AS (
+	INSERT INTO `+t.receivers+` (group_id, lives_until)
+	SELECT id, clock_timestamp() + $2::bigint * interval '1 microsecond' FROM `+t.groups+` WHERE id = $1 RETURNING id
+), violation AS (
+	UPDATE `+t.receivers+` SET lives_until = NULL WHERE group_id = $1 AND id > (SELECT id FROM added) AND lives_until > clock_timestamp()
 )
-INSERT INTO `+p.tables.receivers+` (group_id, lives_until)
-SELECT id, clock_timestamp() + $2::bigint * interval '1 microsecond' FROM `+p.tables.groups+` WHERE id = $1 RETURNING id`,
-		group, p.cfg.Lease.Microseconds())
+SELECT id FROM added`, group, p.cfg.Lease.Microseconds())
+		return err
+	})
+	return ids, err
 }
 
-func (p *postgres) renew(ctx context.Context, receiver int64) (int64, error) {
-	return p.exec(ctx, `UPDATE `+p.tables.receivers+` SET lives_until = clock_timestamp() + $2::bigint * interval '1 microsecond'
-	WHERE id = $1 AND lives_until > clock_timestamp()`, receiver, p.cfg.Lease.Microseconds())
+func (p *postgres) renew(ctx context.Context, r *receiver) (int64, error) {
+	return p.exec(ctx, `UPDATE `+p.tables.receivers+` SET lives_until = clock_timestamp() + $3::bigint * interval '1 microsecond'
+	WHERE id = $1 AND group_id = $2 AND lives_until > clock_timestamp()`, r.id, r.group.id, p.cfg.Lease.Microseconds())
 }
 
 // begin tells the server what is good for a look. It walks along an index and
@@ -145,7 +189,7 @@ func (p *postgres) query(l *looks) wmsql.Query {
 	UPDATE ` + t.deliveries + ` d SET receiver = $2::bigint FROM fit WHERE d.group_id = fit.group_id AND d.seq = fit.seq RETURNING d.seq
 )
 SELECT seq, topic, message_id, headers, body FROM took JOIN ` + t.messages + ` USING (seq)`,
-		Args: p.cfg.Driver.Args([]any{l.r.group.id, l.r.id, l.from, l.limit, maxTakeBytes}),
+		Args: p.cfg.Driver.Args([]any{l.r.group.id, l.r.id, l.from, l.limit, p.pollBytes.Load()}),
 	}
 }
 
@@ -224,10 +268,6 @@ func (*postgres) saysNoTable(code string) bool { return code == "42P01" }
 
 func (*postgres) saysLasting(code string) bool {
 	return len(code) == 5 && strings.Contains("28 3D 3F 42 0A", code[:2])
-}
-
-func (*postgres) saysBadData(code string) bool {
-	return len(code) == 5 && strings.Contains("22 23 54", code[:2])
 }
 
 func (*postgres) saysTakenBack(code string) bool {

@@ -2,7 +2,10 @@ package sqlqueue
 
 import (
 	"context"
+	"database/sql"
+	"errors"
 	"hash/fnv"
+	"slices"
 	"strconv"
 )
 
@@ -11,10 +14,14 @@ import (
 // other groups.
 const postgresRandom = `(pg_catalog.random() * 9e15)::bigint`
 
+// postgresLockTimeout limits the wait for a table lock, because every other statement on
+// the table queues behind the request. It is long enough for autovacuum to give way.
+const postgresLockTimeout = `SET LOCAL lock_timeout = '1200ms'`
+
 // errEncoding: topics are compared as the bytes that they were sent as.
 var errEncoding = &serverError{"the database must have encoding UTF8"}
 
-func (p *postgres) setUp(ctx context.Context) error {
+func (p *postgres) checkServer(ctx context.Context) error {
 	utf8, err := p.column(ctx, `SELECT (pg_catalog.current_setting('server_encoding') = 'UTF8')::int`)
 	if err != nil {
 		return err
@@ -22,20 +29,97 @@ func (p *postgres) setUp(ctx context.Context) error {
 	if utf8[0] == 0 {
 		return errEncoding
 	}
-	if p.cfg.SkipSetup {
-		_, err := p.generation(ctx)
-		if p.noTable(err) {
-			return errNoTables
-		}
-		return err
+	return nil
+}
+
+func (*postgres) required() catalog {
+	const timestamp = " timestamp with time zone"
+	return catalog{
+		"messages": {
+			"column seq bigint", "column topic text", "column message_id text", "column headers bytea", "column body bytea",
+			"column groups bigint[]", "column added_at" + timestamp, "default for seq", "default for added_at", "unique key (seq)",
+		},
+		"groups": {
+			"column id bigint", "column version text", "column name text", "column ordered boolean",
+			"unique key (id)", "unique key (version,name)",
+		},
+		"bindings":  {"column group_id bigint", "column pattern text", "unique key (group_id,pattern)"},
+		"receivers": {"column id bigint", "column group_id bigint", "column lives_until" + timestamp, "default for id", "unique key (id)"},
+		"deliveries": {
+			"column group_id bigint", "column seq bigint", "column size integer", "column receiver bigint", "column due_at" + timestamp,
+			"unique key (group_id,seq)",
+		},
+		"state": {"column generation bigint"},
 	}
-	_, err = p.db.ExecContext(ctx, p.tables.postgresSetup())
-	return err
+}
+
+func (p *postgres) catalogQuery(names []string) (string, []any) {
+	return `SELECT c.relname::text, property FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace, LATERAL (
+	SELECT unnest(ARRAY['column ' || attname || ' ' || pg_catalog.format_type(atttypid, atttypmod), CASE
+		WHEN atthasdef OR attidentity <> '' THEN 'default for ' || attname WHEN attnotnull THEN '` + mandatory + `column ' || attname END])
+	FROM pg_catalog.pg_attribute WHERE attrelid = c.oid AND attnum > 0 AND NOT attisdropped
+	UNION ALL
+	SELECT unnest(ARRAY[CASE WHEN indisprimary THEN 'primary key' END, 'unique key (' || (
+		SELECT string_agg(attname, ',' ORDER BY array_position(indkey::int2[], attnum))
+		FROM pg_catalog.pg_attribute WHERE attrelid = c.oid AND attnum = ANY (indkey)) || ')'])
+	FROM pg_catalog.pg_index WHERE indrelid = c.oid AND indisunique AND indisvalid AND indpred IS NULL
+) p(property) WHERE property IS NOT NULL AND c.relname = ANY ($1::text[]::name[]) AND ` + p.tables.inSchema(), []any{names}
+}
+
+func (*postgres) canCreate(found catalog) bool { return len(found) == 0 }
+
+func (p *postgres) create(ctx context.Context) error { return p.script(ctx, p.tables.postgresSetup()) }
+
+// migrate adds the primary key that the state table lacked in the first release. Only
+// logical replication needs it, so a role that may not alter the table carries on.
+func (p *postgres) migrate(ctx context.Context, found catalog) {
+	if slices.Contains(found["state"], "primary key") {
+		return
+	}
+	err := errors.New("Config.SkipSetup is set")
+	if !p.cfg.SkipSetup {
+		err = p.script(ctx, postgresLockTimeout+"; "+p.tables.postgresAddStateKey())
+	}
+	const multiplePrimaryKeys = "42P16" // another instance was faster
+	if err != nil && p.cfg.Driver.Code(err) != multiplePrimaryKeys {
+		p.warnNoKey.Do(func() {
+			p.cfg.Logger.Warn("queue state table has no primary key, which logical replication needs",
+				"transport", "sqlqueue", "sql", p.tables.postgresAddStateKey(), "err", err)
+		})
+	}
+}
+
+func (p *postgres) restoreState(ctx context.Context) error {
+	t := p.tables
+	return p.script(ctx, `DO $gocap$
+BEGIN
+PERFORM pg_catalog.pg_advisory_xact_lock(`+t.lockKey()+`);
+IF (SELECT count(*) FROM `+t.state+`) > 1 THEN
+	DELETE FROM `+t.state+`;
+END IF;
+INSERT INTO `+t.state+` (generation) SELECT `+postgresRandom+` WHERE NOT EXISTS (SELECT FROM `+t.state+`);
+END
+$gocap$`)
+}
+
+// script runs statements at READ COMMITTED, so that after waiting for a lock they see
+// what its holder has committed.
+func (p *postgres) script(ctx context.Context, text string) error {
+	return p.inTx(ctx, func(ctx context.Context, tx *sql.Tx) error {
+		_, err := tx.ExecContext(ctx, text)
+		return err
+	})
+}
+
+// postgresAddStateKey uses the existing column, so that instances of the first release
+// and logical replicas see the same row as before.
+func (t tables) postgresAddStateKey() string {
+	return `ALTER TABLE ` + t.state + ` ADD PRIMARY KEY (generation)`
 }
 
 // postgresSetup is one statement, because each is prepared and run by itself: the
-// lock and the tables belong to one transaction. What is there is looked for in
-// the catalog, so that a user without the right to make tables passes.
+// lock and the tables belong to one transaction. It creates the tables of the
+// first release unless they exist, and then applies what has been added since.
 //
 // A row of deliveries is changed once, when a receiver takes it: no index has a
 // column that changes, and there is room on the page, so that this touches no
@@ -44,10 +128,8 @@ func (t tables) postgresSetup() string {
 	return `DO $gocap$
 BEGIN
 PERFORM pg_catalog.pg_advisory_xact_lock(` + t.lockKey() + `);
-IF EXISTS (SELECT FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
+IF NOT EXISTS (SELECT FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
 	WHERE c.relname = '` + t.prefix + `state' AND ` + t.inSchema() + `) THEN
-	RETURN;
-END IF;
 CREATE TABLE ` + t.messages + ` (
 	seq bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY,
 	topic text COLLATE "C" NOT NULL,
@@ -85,6 +167,18 @@ CREATE TABLE ` + t.deliveries + ` (
 ) WITH (fillfactor = 60, autovacuum_vacuum_scale_factor = 0.02, autovacuum_vacuum_insert_scale_factor = 0.2);
 CREATE TABLE ` + t.state + ` (generation bigint NOT NULL);
 INSERT INTO ` + t.state + ` VALUES (` + postgresRandom + `);
+END IF;
+IF EXISTS (SELECT FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
+	WHERE c.relname = '` + t.prefix + `state' AND ` + t.inSchema() + `
+	AND NOT EXISTS (SELECT FROM pg_catalog.pg_index WHERE indrelid = c.oid AND indisprimary)) THEN
+	BEGIN
+		` + t.postgresAddStateKey() + `;
+	EXCEPTION WHEN invalid_table_definition THEN
+		NULL; -- a starting instance has just added it
+	WHEN insufficient_privilege THEN
+		RAISE WARNING 'only its owner can add the primary key of ` + t.prefix + `state';
+	END;
+END IF;
 END
 $gocap$`
 }

@@ -24,6 +24,8 @@ type receiver struct {
 	wake   chan struct{} // has a token when there may be something new
 	// lose ends the receiver before its time: what it has is delivered again.
 	lose func(cause error)
+	// delivering is set while the caller's deliver function runs.
+	delivering atomic.Bool
 
 	// lease is the moment, in ns since born, up to which others leave alone what
 	// this receiver has: counted from before the renewal was sent.
@@ -38,7 +40,8 @@ type receiver struct {
 
 // Receive delivers what the group gets; receivers of one group compete, over all
 // processes. It returns an error that wraps transport.ErrUnavailable when the
-// database is lost or the lease could not be renewed.
+// database is lost or the lease could not be renewed. It also returns an error when
+// polls or acks keep failing.
 func (t *Transport) Receive(ctx context.Context, src transport.Source, deliver func(context.Context, []transport.Delivery)) error {
 	if src.Window < 1 {
 		return fmt.Errorf("sqlqueue: group %q: window is %d, at least 1 is needed", src.Group, src.Window)
@@ -67,6 +70,8 @@ func (t *Transport) Receive(ctx context.Context, src transport.Source, deliver f
 
 // enter declares the source and adds a row for this receiver.
 func (r *receiver) enter(ctx context.Context, t *Transport, src transport.Source) error {
+	ctx, cancel := r.untilClosed(ctx)
+	defer cancel()
 	var err error
 	if r.group, err = t.declare(ctx, src); err != nil {
 		return err
@@ -81,11 +86,31 @@ func (r *receiver) enter(ctx context.Context, t *Transport, src transport.Source
 	}
 	r.id = ids[0]
 	r.renewed(sent)
-	if err := r.join(r); err != nil {
-		r.goAway(ctx)
+	if err = r.releaseStaleClaims(ctx); err == nil {
+		err = r.join(r)
+	}
+	if err != nil {
+		finishesWithin(endWait, func() { r.goAway(context.WithoutCancel(ctx)) })
+	}
+	return r.lasting(err)
+}
+
+// releaseStaleClaims frees deliveries that an earlier receiver with the same ID left
+// behind, which is possible after a sequence was reset. They would count as in flight
+// for as long as this receiver runs. Claims are at the head of the queue, so a long
+// backlog is not read to its end.
+func (r *receiver) releaseStaleClaims(ctx context.Context) error {
+	query, args := r.dialect.bind(`SELECT seq FROM (SELECT seq, receiver FROM `+r.tables.deliveries+`
+	WHERE group_id = ? ORDER BY seq LIMIT 50000) head WHERE receiver = ?`+noLimit, []any{r.group.id, r.id})
+	seqs, err := r.column(ctx, query, args...)
+	if err != nil || len(seqs) == 0 {
 		return err
 	}
-	return nil
+	nacks := make([]nack, len(seqs))
+	for i, seq := range seqs {
+		nacks[i].seq = seq
+	}
+	return r.dialect.nack(ctx, r, nacks)
 }
 
 // run delivers until the context ends. Then it stores what was answered, and gives
@@ -99,31 +124,39 @@ func (r *receiver) run(ctx context.Context, deliver func(context.Context, []tran
 	}
 	var work sync.WaitGroup
 	last, giveUp := context.WithCancel(context.WithoutCancel(ctx))
-	defer giveUp()
 	open, end := context.WithCancel(last)
-	defer end()
 	work.Go(func() { r.tellAll(last, open.Done()) })
 	work.Go(func() { r.beat(open) })
 	work.Go(func() { r.sweepNowAndThen(open) })
-	work.Go(func() {
+	var polling sync.WaitGroup
+	polling.Go(func() {
 		for m := range msgs {
-			m.Ack() // the look goes on to its commit
+			m.Ack() // lets the poll commit
 		}
+		if sub != nil {
+			_ = sub.Close() // always nil
+		}
+		l.end()
 	})
+	defer func() { // also when deliver panics
+		r.delivering.Store(false)
+		r.hand.close()
+		end()
+		finishesWithin(endWait, func() {
+			defer giveUp()
+			defer time.AfterFunc(endTimeout, giveUp).Stop()
+			work.Wait()
+			r.goAway(last) // also frees what a poll in progress claims
+			polling.Wait()
+			r.leave(r)
+			r.core.wake(map[int64]struct{}{r.group.id: {}})
+		})
+	}()
 	for batch := r.next(ctx); batch != nil; batch = r.next(ctx) {
+		r.delivering.Store(true)
 		deliver(ctx, batch)
+		r.delivering.Store(false)
 	}
-	if sub != nil {
-		_ = sub.Close() // waits for the look that is under way; it returns nil
-	}
-	l.end()
-	r.hand.close()
-	defer time.AfterFunc(endTimeout, giveUp).Stop()
-	end()
-	work.Wait()
-	r.goAway(last)
-	r.leave(r)
-	r.core.wake(map[int64]struct{}{r.group.id: {}})
 }
 
 func (r *receiver) subscribe(ctx context.Context, l *looks) (*wmsql.Subscriber, <-chan *message.Message, error) {
@@ -146,7 +179,7 @@ func (r *receiver) subscribe(ctx context.Context, l *looks) (*wmsql.Subscriber, 
 // goAway deletes the row. If it cannot, the row runs out.
 func (r *receiver) goAway(ctx context.Context) {
 	err := r.again(func() error {
-		query, args := r.dialect.bind(`DELETE FROM `+r.tables.receivers+` WHERE id = ?`, []any{r.id})
+		query, args := r.dialect.bind(`DELETE FROM `+r.tables.receivers+` WHERE id = ? AND group_id = ?`, []any{r.id, r.group.id})
 		_, err := r.exec(ctx, query, args...)
 		return err
 	})

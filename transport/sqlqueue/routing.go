@@ -13,6 +13,9 @@ import (
 // maxRoutes bounds the topics whose groups are remembered.
 const maxRoutes = 10_000
 
+// noLimit overrides MySQL's sql_select_limit, which truncates results without an error.
+const noLimit = " LIMIT 1000000000"
+
 // routing remembers which groups take what, of each version. Every statement that
 // sends compares the generation, so that nothing is sent by what is not so any
 // more: patterns are matched here alone, by transport.Match.
@@ -95,7 +98,7 @@ func (rs *routes) resolve(topic string) []int64 {
 func (c *core) readRoutes(ctx context.Context, version string) (*routes, error) {
 	rs := &routes{topics: map[string][]int64{}}
 	query, args := c.dialect.bind(`SELECT s.generation, b.group_id, b.pattern FROM `+c.tables.state+` s LEFT JOIN (`+
-		c.tables.bindings+` b JOIN `+c.tables.groups+` g ON g.id = b.group_id) ON g.version = ? ORDER BY b.group_id`, []any{version})
+		c.tables.bindings+` b JOIN `+c.tables.groups+` g ON g.id = b.group_id) ON g.version = ? ORDER BY b.group_id`+noLimit, []any{version})
 	return rs, c.each(ctx, func(scan func(...any) error) error {
 		var group sql.NullInt64
 		var pattern sql.NullString
@@ -111,7 +114,7 @@ func (c *core) readRoutes(ctx context.Context, version string) (*routes, error) 
 func (c *core) generation(ctx context.Context) (int64, error) {
 	n, err := c.column(ctx, `SELECT generation FROM `+c.tables.state)
 	if err == nil && len(n) != 1 {
-		err = fmt.Errorf("table %s has %d rows, 1 is needed", c.tables.state, len(n))
+		err = c.failed(fmt.Errorf("%w: %s has %d", errStateRow, c.tables.state, len(n)))
 	}
 	if err != nil {
 		return 0, err
@@ -135,7 +138,9 @@ func (t *Transport) declare(ctx context.Context, src transport.Source) (group, e
 	if err := checkSource(src); err != nil {
 		return group{}, err
 	}
-	if err := t.ready(ctx); err != nil {
+	ctx, cancel := t.untilClosed(ctx)
+	defer cancel()
+	if err := t.readyWithState(ctx); err != nil {
 		return group{}, err
 	}
 	g, err := t.find(ctx, src)
@@ -147,6 +152,9 @@ func (t *Transport) declare(ctx context.Context, src transport.Source) (group, e
 	if errors.Is(err, sql.ErrNoRows) {
 		err = unavailable(fmt.Errorf("group %q was dropped while it was declared", src.Group))
 	}
+	if err == nil {
+		t.remember(src)
+	}
 	return g, t.lasting(err)
 }
 
@@ -155,7 +163,7 @@ func (t *Transport) find(ctx context.Context, src transport.Source) (group, erro
 	var g group
 	has := map[string]bool{}
 	query, args := t.dialect.bind(`SELECT g.id, g.ordered, b.pattern FROM `+t.tables.groups+` g LEFT JOIN `+t.tables.bindings+` b ON b.group_id = g.id
-	WHERE g.version = ? AND g.name = ?`, []any{t.version, src.Group})
+	WHERE g.version = ? AND g.name = ?`+noLimit, []any{t.version, src.Group})
 	err := t.each(ctx, func(scan func(...any) error) error {
 		var pattern sql.NullString
 		err := scan(&g.id, &g.ordered, &pattern)
@@ -217,5 +225,6 @@ func (t *Transport) remove(ctx context.Context, group string, f func(executing) 
 	if len(ids) == 0 {
 		return fmt.Errorf("sqlqueue: group %q of version %s: %w; %s has the names", group, t.version, ErrNoGroup, t.tables.groups)
 	}
+	t.forget(group)
 	return t.lasting(t.change(ctx, f))
 }

@@ -33,8 +33,8 @@ func (c Config) tableName(name string) string {
 	return quote(c.Schema) + "." + quote(name)
 }
 
-// SetupSQL returns the script that makes the tables, for a user of the database
-// that may not. It may be run again, with PostgreSQL by many at once. What a
+// SetupSQL returns the script that creates or upgrades the tables, for services
+// without DDL rights. It may be run again, with PostgreSQL by many at once. What a
 // service needs then is SELECT, INSERT, UPDATE and DELETE on the tables, and with
 // PostgreSQL USAGE on the schema.
 func SetupSQL(cfg Config) string {

@@ -19,6 +19,10 @@ const (
 	// maxTries bounds how often a Send reads the bindings because they have
 	// changed: each time somebody has declared something.
 	maxTries = 10
+	// maxIDBytes fits MySQL's MEDIUMBLOB. maxRowBytes stays below PostgreSQL's limit of
+	// 1 GiB for a statement.
+	maxIDBytes  = 1<<24 - 1
+	maxRowBytes = 1000 << 20
 )
 
 // sending is a message of a Send and its outcome.
@@ -31,6 +35,9 @@ type sending struct {
 // hundreds in a statement. What is stored when it returns nil is committed. A
 // topic that no group takes is transport.ErrUnroutable. The same id sent twice is
 // two messages.
+//
+// A message is rejected only for its own size or encoding. Every error of the database
+// is transport.ErrUnavailable, and no later message of the call is stored after one.
 func (t *Transport) Send(ctx context.Context, msgs []*transport.Message) []error {
 	all := make([]*sending, len(msgs))
 	var good []*sending
@@ -40,10 +47,11 @@ func (t *Transport) Send(ctx context.Context, msgs []*transport.Message) []error
 			good = append(good, all[i])
 		}
 	}
-	for len(good) > 0 {
-		n := portion(good, t.dialect.maxBytes())
-		t.send(ctx, good[:n])
-		good = good[n:]
+	ctx, cancel := t.untilClosed(ctx)
+	defer cancel()
+	unsent, err := t.send(ctx, good)
+	for _, s := range unsent {
+		s.err = unavailable(err)
 	}
 	errs := make([]error, len(all))
 	for i, s := range all {
@@ -56,12 +64,21 @@ func (t *Transport) Send(ctx context.Context, msgs []*transport.Message) []error
 func portion(all []*sending, maxBytes int) int {
 	bytes := 0
 	for i, s := range all {
-		bytes += len(s.msg.Body)
+		bytes += sizeBound(s.msg)
 		if i == maxRows || i > 0 && bytes > maxBytes {
 			return i
 		}
 	}
 	return len(all)
+}
+
+// sizeBound is an upper bound of the stored size. JSON needs up to six bytes for one.
+func sizeBound(m *transport.Message) int {
+	n := len(m.Topic) + len(m.ID) + len(m.Body)
+	for k, v := range m.Headers {
+		n += 6 * (len(k) + len(v) + 1)
+	}
+	return n
 }
 
 func (t *Transport) check(m *transport.Message) error {
@@ -72,6 +89,8 @@ func (t *Transport) check(m *transport.Message) error {
 		return refused(fmt.Errorf("id %q is not valid UTF-8 without NUL", m.ID))
 	case len(m.Body) > t.cfg.MaxMessageBytes:
 		return refused(fmt.Errorf("body has %d bytes; at most %d are allowed (Config.MaxMessageBytes)", len(m.Body), t.cfg.MaxMessageBytes))
+	case len(m.ID) > maxIDBytes || sizeBound(m) > maxRowBytes:
+		return refused(errors.New("the id or the headers are too large to store"))
 	}
 	for k, v := range m.Headers {
 		if !isText(k) || !isText(v) {
@@ -81,25 +100,27 @@ func (t *Transport) check(m *transport.Message) error {
 	return nil
 }
 
-// send gives each message of a portion its outcome.
-func (t *Transport) send(ctx context.Context, all []*sending) {
-	err := t.ready(ctx)
-	if err == nil {
-		err = t.store(ctx, all)
-	}
-	switch {
-	case err == nil:
-	case t.ofTheData(err) && len(all) > 1:
-		half := len(all) / 2
-		t.send(ctx, all[:half])
-		t.send(ctx, all[half:])
-	case t.ofTheData(err):
-		all[0].err = refused(err)
-	default:
-		for _, s := range all {
-			s.err = unavailable(err)
+// send stores messages in portions. It stops at the first error of the database, so
+// that later messages do not overtake those that failed.
+//
+// No server error code proves that a message is at fault: exhausted sequences, missing
+// partitions and transaction ID wraparound all use the codes of invalid data.
+func (t *Transport) send(ctx context.Context, all []*sending) (unsent []*sending, err error) {
+	for len(all) > 0 {
+		if err := t.ready(ctx); err != nil {
+			return all, err
 		}
+		n := portion(all, t.dialect.maxBytes())
+		if err := t.store(ctx, all[:n]); err != nil {
+			t.verified.Store(false) // the tables or the server's limits may have changed
+			if size := (*sizeError)(nil); n > 1 || !errors.As(err, &size) {
+				return all, err
+			}
+			all[0].err = refused(err)
+		}
+		all = all[n:]
 	}
+	return nil, nil
 }
 
 // store writes them. Without an error, each has its outcome.

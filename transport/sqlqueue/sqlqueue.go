@@ -57,11 +57,13 @@ import (
 
 const defaultVersion = "v1"
 
-// endTimeout bounds what a Receive does after its deliver has returned,
-// closeTimeout Close.
 const (
-	endTimeout   = 4 * time.Second
-	closeTimeout = 5 * time.Second
+	// endTimeout bounds the cleanup of a receiver: storing its last acks and releasing
+	// its lease. Receive waits for it for endWait and Close for closeWait, so that a
+	// silent database does not hold up a shutdown.
+	endTimeout = 4 * time.Second
+	endWait    = 500 * time.Millisecond
+	closeWait  = 750 * time.Millisecond
 )
 
 // Transport is a database that is connected to when it is needed. All methods may
@@ -83,7 +85,12 @@ var (
 // of it (ForVersion). It does not check the configuration, see Validate, and
 // opens nothing.
 func New(cfg Config) *Transport {
-	c := &core{cfg: cfg.withDefaults(), given: cfg, receivers: map[*receiver]struct{}{}}
+	c := &core{
+		cfg: cfg.withDefaults(), given: cfg, setupLock: make(chan struct{}, 1),
+		receivers: map[*receiver]struct{}{}, declared: map[groupKey]transport.Source{},
+	}
+	c.closed, c.markClosed = context.WithCancel(context.Background())
+	c.pollBytes.Store(maxTakeBytes)
 	c.tables = c.cfg.tables()
 	c.dialect = newDialect(c)
 	return &Transport{core: c, version: defaultVersion}
@@ -115,43 +122,53 @@ func (t *Transport) Traits() transport.Traits {
 	}
 }
 
-// Check connects if need be, makes the tables the first time, and looks into one.
-// It returns an error that wraps transport.ErrUnavailable while the database is
-// away.
+// Check connects, creates or verifies the tables if necessary, and tests that the
+// database accepts writes. The error wraps transport.ErrUnavailable while the database
+// is unreachable or read-only.
 func (t *Transport) Check(ctx context.Context) error {
-	if err := t.ready(ctx); err != nil {
+	ctx, cancel := t.untilClosed(ctx)
+	defer cancel()
+	if err := t.readyWithState(ctx); err != nil {
 		return err
 	}
-	_, err := t.generation(ctx)
+	// This matches no row. Unlike reading a setting, a rejected write also makes the
+	// pool drop its connections to a server that has become a replica.
+	_, err := t.exec(ctx, `DELETE FROM `+t.tables.receivers+` WHERE id = -1`)
 	return t.lasting(err)
 }
 
-// Close ends the Receives that run and, if it is the Transport's own, the pool,
-// within a few seconds even if the database does not answer. Sends and Receives
-// that are under way get transport.ErrUnavailable.
+// Close ends running calls with transport.ErrUnavailable and closes the pool, unless it
+// is Config.DB. It returns within a second; if the database does not reply, the
+// connections are closed in the background.
 func (t *Transport) Close() error {
 	c := t.core
 	c.mu.Lock()
-	c.closed = true
+	c.markClosed()
 	for r := range c.receivers {
 		r.lose(errClosed)
 	}
 	c.mu.Unlock()
-	ended := make(chan struct{})
-	go func() {
-		c.ended.Wait()
-		close(ended)
-	}()
 	var err error
-	select {
-	case <-ended:
-	case <-time.After(closeTimeout):
-		err = errors.New("sqlqueue: close: a Receive has not ended: its deliver does not return")
+	if finishesWithin(closeWait, func() { err = c.closePool() }) {
+		return err
 	}
-	if db := c.db; db != nil && c.cfg.DB == nil { // set before the Transport was closed, if at all
-		err = errors.Join(err, alive.Close(db))
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for r := range c.receivers {
+		if r.delivering.Load() {
+			return errors.New("sqlqueue: close: a Receive has not ended: its deliver does not return")
+		}
 	}
-	return err
+	return nil
+}
+
+// closePool lets the receivers clean up first.
+func (c *core) closePool() error {
+	finishesWithin(endTimeout, c.ended.Wait)
+	if c.db == nil || c.cfg.DB != nil { // db is not set after Close
+		return nil
+	}
+	return alive.Close(c.db)
 }
 
 // LogValue shows the settings without user and password.

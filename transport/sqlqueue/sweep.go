@@ -29,15 +29,17 @@ func (c Config) sweepEvery() time.Duration {
 // sweep may take long.
 func (r *receiver) sweepNowAndThen(ctx context.Context) {
 	for backoff.Sleep(ctx, r.cfg.sweepEvery()) {
-		r.sweep(ctx)
+		if err := r.sweep(ctx); err != nil && ctx.Err() == nil {
+			r.cfg.Logger.Warn("deleting expired and unreferenced messages failed; retrying later", "transport", "sqlqueue", "err", err)
+		}
 	}
 }
 
 // sweep deletes what is too old, which comes first, however much it is. Then it looks
 // at the next messages in their order.
-func (r *receiver) sweep(ctx context.Context) {
+func (r *receiver) sweep(ctx context.Context) error {
 	if !r.sweeping.CompareAndSwap(false, true) {
-		return
+		return nil
 	}
 	defer r.sweeping.Store(false)
 	deleted := int64(0)
@@ -49,7 +51,7 @@ func (r *receiver) sweep(ctx context.Context) {
 	for from, more := int64(0), r.cfg.MaxAge > 0; more; {
 		p, err := r.dialect.sweepPage(ctx, from, r.cfg.MaxAge)
 		if err != nil {
-			return // what cannot be reached now can be reached later
+			return err
 		}
 		deleted += p.old
 		from, more = p.last, p.old == sweepRows
@@ -57,15 +59,16 @@ func (r *receiver) sweep(ctx context.Context) {
 	for range sweepPages {
 		p, err := r.dialect.sweepPage(ctx, r.swept.Load(), r.cfg.MaxAge)
 		if err != nil {
-			return
+			return err
 		}
 		deleted += p.old
 		r.swept.Store(p.last)
 		if p.rows < sweepRows {
 			r.swept.Store(0) // from the start again
-			return
+			break
 		}
 	}
+	return nil
 }
 
 // page is some messages in their order: the last seq, how many they are, and how many

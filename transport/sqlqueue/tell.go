@@ -2,6 +2,7 @@ package sqlqueue
 
 import (
 	"context"
+	"fmt"
 	"time"
 
 	"github.com/capbus/gocap/internal/backoff"
@@ -69,9 +70,9 @@ func (r *receiver) nack(ctx context.Context, nacks []nack) error {
 // beat renews the lease, until the context ends or the lease is lost.
 func (r *receiver) beat(ctx context.Context) {
 	for backoff.Sleep(ctx, r.cfg.Lease/4) {
-		if !r.renew(ctx) {
+		if err := r.renew(ctx); err != nil {
 			if ctx.Err() == nil {
-				r.lose(errLeaseLost)
+				r.lose(err)
 			}
 			return
 		}
@@ -80,21 +81,23 @@ func (r *receiver) beat(ctx context.Context) {
 
 // renew tries for as long as the lease lasts. A lease that has run out is not
 // renewed, because others may have been active since.
-func (r *receiver) renew(ctx context.Context) bool {
+func (r *receiver) renew(ctx context.Context) error {
+	failure := errLeaseLost
 	wait := backoff.Backoff{Min: 50 * time.Millisecond, Max: time.Second}
 	for r.living() && ctx.Err() == nil {
 		sent := time.Now()
 		try, cancel := context.WithTimeout(ctx, r.cfg.Lease/4)
-		n, err := r.dialect.renew(try, r.id)
+		n, err := r.dialect.renew(try, r)
 		cancel()
 		if err == nil && n == 1 {
 			r.renewed(sent)
-			return true
+			return nil
 		}
 		if err == nil {
-			return false
+			return errLeaseLost
 		}
+		failure = fmt.Errorf("%w: %w", errLeaseLost, err)
 		wait.Sleep(ctx)
 	}
-	return false
+	return failure
 }

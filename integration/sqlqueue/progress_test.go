@@ -1,0 +1,172 @@
+package sqlqueue_test
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/capbus/gocap/transport"
+	"github.com/capbus/gocap/transport/sqlqueue"
+)
+
+// The server aborts a result that the client does not read in time.
+func TestStatementTimeoutInTheMiddleOfAResult(t *testing.T) {
+	t.Parallel()
+	onEach(t, func(t *testing.T, k kind) {
+		t.Helper()
+		dsn := k.newDatabase(t)
+		sender := open(t, sqlqueue.Config{DSN: dsn})
+		must(t, sender.Declare(t.Context(), orderedSource(1)))
+		msgs := messages("m", "a.b", 100)
+		for _, m := range msgs {
+			m.Body = bytes.Repeat([]byte("x"), 100_000)
+		}
+		send(t, sender, msgs...)
+		slow := through(t, dsn, func(addr string) string { return stallingProxy(t, addr, 200_000, 1500*time.Millisecond) })
+		switch {
+		case k.driver.Kind() == sqlqueue.PostgreSQL:
+			slow = with(t, slow, "", "statement_timeout=1000")
+		case isMariaDB(t):
+			slow += "?max_statement_time=1"
+		default:
+			slow += "?max_execution_time=1000"
+		}
+		in := receive(t, open(t, sqlqueue.Config{DSN: slow}), orderedSource(256))
+		in.inOrder(msgs)
+		gone(t, db(t, dsn))
+		if len(in.errs) > 0 {
+			t.Log(in.lost())
+		}
+	})
+}
+
+// A row that is missing because an operator deleted the message is no truncated result.
+func TestDeletedMessageBlocksNothing(t *testing.T) {
+	t.Parallel()
+	onEach(t, func(t *testing.T, k kind) {
+		t.Helper()
+		dsn := k.newDatabase(t)
+		tr, msgs := open(t, sqlqueue.Config{DSN: dsn}), messages("m", "a.b", 3)
+		declare(t, tr, "g")
+		send(t, tr, msgs...)
+		run(t, dsn, "DELETE FROM cap_queue_messages WHERE seq = 1")
+		receive(t, tr, orderedSource(10)).inOrder(msgs[1:])
+	})
+}
+
+func TestSelectLimitHidesNoGroup(t *testing.T) {
+	t.Parallel()
+	dsn := mariaDB().newDatabase(t)
+	tr := open(t, sqlqueue.Config{DSN: dsn + "?sql_select_limit=10"})
+	for i := range 12 {
+		declare(t, tr, fmt.Sprint("g", i))
+	}
+	send(t, tr, newMessage("1", "a.b"))
+	if n := count(t, db(t, dsn), "cap_queue_deliveries"); n != 12 {
+		t.Errorf("%d of 12 groups got the message", n)
+	}
+}
+
+// The driver of this pool escapes parameters and does not know the server's packet limit.
+func TestLargeMessagesOnAGivenMariaDBPool(t *testing.T) {
+	t.Parallel()
+	tr := open(t, sqlqueue.Config{
+		Driver: mariaDB().driver, DB: db(t, mariaDB().newDatabase(t)+"?interpolateParams=true"), RequestTimeout: wait,
+	})
+	declare(t, tr, "g")
+	msgs := messages("m", "a.b", 9)
+	msgs[1].Body = make([]byte, 10<<20)
+	for _, m := range msgs[3:] {
+		m.Headers["large"] = strings.Repeat("x", 3<<20)
+	}
+	send(t, tr, msgs...)
+	receive(t, tr, orderedSource(10)).inOrder(msgs)
+}
+
+func TestReceiveWithoutProgressFails(t *testing.T) {
+	t.Parallel()
+	onEach(t, func(t *testing.T, k kind) {
+		t.Helper()
+		dsn := k.newDatabase(t)
+		tr := open(t, sqlqueue.Config{DSN: dsn})
+		declare(t, tr, "g")
+		send(t, tr, newMessage("1", "a.b"))
+		run(t, dsn, k.pick(`CREATE FUNCTION fail() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN RAISE 'no %', TG_OP; END $$`, "DO 0"))
+		for _, op := range []string{"DELETE", "UPDATE"} { // acks, then polls
+			run(t, dsn, "CREATE TRIGGER no_"+op+" BEFORE "+op+" ON cap_queue_deliveries FOR EACH ROW "+
+				k.pick("EXECUTE FUNCTION fail()", "SIGNAL SQLSTATE '45000' SET MESSAGE_TEXT = 'no "+op+"'"))
+			ctx, cancel := context.WithTimeout(t.Context(), wait)
+			wantError(t, tr.Receive(ctx, source("g", 1), func(_ context.Context, batch []transport.Delivery) { _ = batch[0].Ack() }), true, "no "+op)
+			cancel()
+		}
+	})
+}
+
+func TestSilentDatabaseDelaysNoShutdown(t *testing.T) {
+	t.Parallel()
+	onEach(t, func(t *testing.T, k kind) {
+		t.Helper()
+		for _, pool := range []string{"own", "given"} {
+			t.Run(pool, func(t *testing.T) {
+				t.Parallel()
+				testSilentDatabaseDelaysNoShutdown(t, k, pool == "given")
+			})
+		}
+	})
+}
+
+func testSilentDatabaseDelaysNoShutdown(t *testing.T, k kind, given bool) {
+	t.Helper()
+	hole, dsn := throughHole(t, k.newDatabase(t))
+	defer hole.Open()
+	cfg := sqlqueue.Config{DSN: dsn, MaxConns: 10}
+	if given {
+		cfg = sqlqueue.Config{Driver: k.driver, DB: db(t, dsn)}
+	}
+	tr := open(t, cfg)
+	prompt := func(name string, f func()) {
+		began := time.Now()
+		f()
+		took := time.Since(began)
+		t.Logf("%s: %v", name, took)
+		if took > 2500*time.Millisecond { // 1 s, and allowance for a busy machine
+			t.Errorf("%s took %v", name, took)
+		}
+	}
+	declare(t, tr, "g", "h")
+	send(t, tr, newMessage("1", "a.b"))
+
+	ctx, cancel := context.WithCancel(t.Context())
+	silent, declared := hole.ForgetAt(k.pick(k.commit, "\x03COMMIT")), make(chan error)
+	go func() { declared <- tr.Declare(ctx, source("i", 1)) }()
+	<-silent
+	cancel()
+	prompt("Declare during its commit", func() { wantError(t, <-declared, true, "") })
+	hole.Open()
+
+	g, h := receive(t, tr, source("g", 10)), receive(t, tr, source("h", 10))
+	inFlight := g.next()
+	h.next()
+	hole.Swallow()
+	must(t, inFlight.Ack())
+	for name, call := range map[string]func(context.Context) error{
+		"Check":   tr.Check,
+		"Declare": func(ctx context.Context) error { return tr.Declare(ctx, source("j", 1)) },
+		"Send":    func(ctx context.Context) error { return tr.Send(ctx, messages("m", "a.b", 1))[0] },
+	} {
+		ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
+		prompt(name, func() { wantError(t, call(ctx), true, "") })
+		cancel()
+	}
+	sent := make(chan error)
+	go func() { sent <- tr.Send(t.Context(), messages("m", "a.b", 1))[0] }()
+	prompt("Receive", g.end)
+	prompt("Close", func() {
+		must(t, tr.Close())
+		wantError(t, <-sent, true, "")
+		wantError(t, h.lost(), true, "")
+	})
+}
