@@ -2,6 +2,7 @@ package gormtracker
 
 import (
 	"cmp"
+	"database/sql"
 	"errors"
 	"fmt"
 	"reflect"
@@ -13,6 +14,12 @@ import (
 // dialect is the SQL of one database. Keys are kept as their SHA-256, in a binary
 // column: they have any length, and no collation takes two for one.
 type dialect struct {
+	table   string // quoted, with its schema
+	columns []requiredColumn
+	// describe selects the fields of column for each column of the table.
+	describe     string
+	describeArgs []any
+
 	create []string // statements that make the table
 	check  string   // an error if the table cannot be used
 
@@ -53,16 +60,20 @@ func newDialect(name string, c Config) (*dialect, error) {
 	switch name {
 	case "postgres":
 		d = postgres()
+		d.describeArgs = []any{where}
 	case "mysql":
 		d = mysql()
+		d.describeArgs = slices.Repeat([]any{sql.NullString{String: c.Schema, Valid: c.Schema != ""}, table}, 3)
 	case "sqlite":
 		if c.Schema != "" {
 			return nil, errors.New("gormtracker: SQLite has no schemas; Config.Schema must be empty")
 		}
 		d = sqlite()
+		d.describeArgs = []any{table, table}
 	default:
 		return nil, fmt.Errorf("gormtracker: there is no dialect %q; there are sqlite, postgres and mysql", name)
 	}
+	d.table = where
 	for _, text := range []*string{&d.check, &d.take, &d.seen, &d.purge} {
 		*text = fill(*text)
 	}
@@ -74,6 +85,12 @@ func newDialect(name string, c Config) (*dialect, error) {
 
 func postgres() *dialect {
 	return &dialect{
+		columns: []requiredColumn{{"key_hash", []string{"bytea"}}, {"added_at", []string{"timestamptz", "timestamp"}}},
+		describe: `SELECT attname::text, typname::text, attnotnull AND NOT atthasdef AND attidentity = '',
+	EXISTS (SELECT FROM pg_catalog.pg_index WHERE indrelid = attrelid AND indnkeyatts = 1 AND indkey[0] = attnum
+		AND indisunique AND indisvalid AND indimmediate AND indpred IS NULL), true
+	FROM pg_catalog.pg_attribute JOIN pg_catalog.pg_type t ON t.oid = atttypid
+	WHERE attrelid = pg_catalog.to_regclass($1) AND attnum > 0 AND NOT attisdropped`,
 		create: []string{
 			"CREATE TABLE IF NOT EXISTS {table} (\n\tkey_hash bytea PRIMARY KEY,\n\tadded_at timestamptz NOT NULL\n)",
 			"CREATE INDEX IF NOT EXISTS {index} ON {table} (added_at)",
@@ -93,7 +110,16 @@ func postgres() *dialect {
 // (2) whatever the DSN says about found rows; and unlike INSERT IGNORE it ignores
 // no other error.
 func mysql() *dialect {
+	const ofTable = " WHERE table_schema = COALESCE(?, DATABASE()) AND table_name = ?"
 	return &dialect{
+		columns: []requiredColumn{{"key_hash", []string{"binary(32)", "varbinary"}}, {"added_at", []string{"bigint"}}, {"repeats", nil}},
+		describe: `SELECT LOWER(column_name), IF(data_type = 'binary' OR character_maximum_length < 32, column_type, data_type),
+	is_nullable = 'NO' AND column_default IS NULL AND extra NOT LIKE '%auto_increment%' AND extra NOT LIKE '%GENERATED%',
+	COALESCE(column_name IN (SELECT MIN(column_name) FROM information_schema.statistics` + ofTable + `
+		AND non_unique = 0 GROUP BY index_name HAVING COUNT(*) = 1), 0),
+	EXISTS (SELECT 1 FROM information_schema.tables` + ofTable + `
+		AND engine IN (SELECT engine FROM information_schema.engines WHERE transactions = 'YES'))
+	FROM information_schema.columns` + ofTable + ` LIMIT 4096`,
 		create: []string{
 			"CREATE TABLE IF NOT EXISTS {table} (\n\tkey_hash BINARY(32) NOT NULL PRIMARY KEY,\n\tadded_at BIGINT NOT NULL,\n" +
 				"\trepeats BIGINT NOT NULL DEFAULT 0,\n\tKEY {index} (added_at)\n) ENGINE=InnoDB",
@@ -109,6 +135,11 @@ func mysql() *dialect {
 
 func sqlite() *dialect {
 	return &dialect{
+		columns: []requiredColumn{{"key_hash", nil}, {"added_at", nil}},
+		describe: `SELECT lower(c.name), c.type, c."notnull" AND c.dflt_value IS NULL AND c.pk = 0,
+	EXISTS (SELECT 1 FROM pragma_index_list(?) l WHERE l."unique" AND NOT l.partial
+		AND (SELECT group_concat(i.name) FROM pragma_index_info(l.name) i) = c.name), 1
+	FROM pragma_table_info(?) c`,
 		create: []string{
 			"CREATE TABLE IF NOT EXISTS {table} (\n\tkey_hash BLOB NOT NULL PRIMARY KEY,\n\tadded_at INTEGER NOT NULL\n)",
 			"CREATE INDEX IF NOT EXISTS {index} ON {table} (added_at)",

@@ -87,6 +87,10 @@ func (t *Tracker) Validate() error { return t.err }
 // use after it. Once then commits nothing: its key, and what fn writes in tx, are
 // there when tx commits. What has failed in fn is undone up to where Once began
 // (by a savepoint), so that tx can go on.
+//
+// Every statement on tx counts as fn's while fn runs, so other goroutines must not use
+// tx then. If a Once fails that overlapped another Once or MarkAsProcessed on tx, it
+// rolls back all of tx, because its savepoint may include the other call's writes.
 func (t *Tracker) In(tx *gorm.DB) *Tracker {
 	in := *t
 	in.tx = tx
@@ -120,6 +124,7 @@ func (t *Tracker) MarkAsProcessed(ctx context.Context, key string) error {
 	if err != nil {
 		return err
 	}
+	defer beginCall(ctx, c).end()
 	if _, err := t.take(ctx, c, hashOf(key)); err != nil {
 		return fmt.Errorf("gormtracker: mark as processed: %w", err)
 	}
@@ -146,34 +151,6 @@ func (t *Tracker) Purge(ctx context.Context) (int, error) {
 			return deleted, nil
 		}
 	}
-}
-
-// Migrate makes the table, unless it is there. A user without the right to make
-// tables needs it to be there: Schema returns its SQL. It may be called by many
-// at once.
-func (t *Tracker) Migrate(ctx context.Context) error {
-	if t.err != nil {
-		return t.err
-	}
-	if t.check(ctx) == nil {
-		return nil
-	}
-	for _, q := range t.d.create {
-		if _, err := t.pool.ExecContext(ctx, q); err != nil && t.check(ctx) != nil {
-			// With it there, another has made it in this moment.
-			return fmt.Errorf("gormtracker: migrate: this user could not make the table: "+
-				"have it made (gormtracker.Schema returns its SQL): %w", err)
-		}
-	}
-	return nil
-}
-
-func (t *Tracker) check(ctx context.Context) error {
-	rows, err := t.pool.QueryContext(ctx, t.d.check)
-	if err != nil {
-		return err
-	}
-	return errors.Join(rows.Err(), rows.Close()) //nolint:sqlclosecheck // there is nothing to read
 }
 
 // Schema returns the SQL that makes the table, for those who make it by other

@@ -5,10 +5,12 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"time"
 
 	"gorm.io/gorm"
 
 	"github.com/capbus/gocap/idempotency"
+	"github.com/capbus/gocap/idempotency/internal/await"
 )
 
 // Once implements idempotency.Tracker. A key in progress it waits for, as long as
@@ -33,16 +35,30 @@ func (t *Tracker) Once(ctx context.Context, key string, fn func(ctx context.Cont
 	if tx != nil {
 		return t.inside(ctx, tx, hash, fn)
 	}
-	db := t.db.Session(&gorm.Session{NewDB: true, Context: ctx})
-	return asMade(fn, func(fn func(ctx context.Context) error) error {
-		return db.Transaction(func(tx *gorm.DB) error {
-			c, err := txOf(tx)
-			if err != nil {
-				return err
-			}
-			return t.guarded(ctx, c, hash, func() error { return t.run(ctx, tx, hash, fn) })
-		})
-	})
+	return asMade(fn, func(fn func(ctx context.Context) error) error { return t.inOwnTx(ctx, hash, fn) })
+}
+
+// inOwnTx takes the key and runs fn in a new transaction.
+func (t *Tracker) inOwnTx(ctx context.Context, hash []byte, fn func(ctx context.Context) error) error {
+	tx := t.db.Session(&gorm.Session{NewDB: true, Context: ctx}).Begin()
+	if tx.Error != nil {
+		return tx.Error
+	}
+	c, err := txOf(tx)
+	if err != nil {
+		return err
+	}
+	committing := false
+	defer func() {
+		if !committing {
+			_ = await.Error(ctx, c.Rollback)
+		}
+	}()
+	if err := t.guarded(ctx, c, hash, func() error { return t.run(ctx, tx, nil, hash, fn) }); err != nil {
+		return err
+	}
+	committing = true
+	return await.Error(ctx, func() error { return tx.Commit().Error })
 }
 
 // asMade returns fn's error as fn made it, and others with the operation.
@@ -80,7 +96,7 @@ func (t *Tracker) guarded(ctx context.Context, c gorm.ConnPool, hash []byte, f f
 func savepoint(hash []byte) string { return "cap_once_" + hex.EncodeToString(hash[:8]) }
 
 // run takes the key in tx and runs fn.
-func (t *Tracker) run(ctx context.Context, tx *gorm.DB, hash []byte, fn func(ctx context.Context) error) error {
+func (t *Tracker) run(ctx context.Context, tx *gorm.DB, call *txCall, hash []byte, fn func(ctx context.Context) error) error {
 	c, err := txOf(tx)
 	if err != nil {
 		return err
@@ -89,7 +105,7 @@ func (t *Tracker) run(ctx context.Context, tx *gorm.DB, hash []byte, fn func(ctx
 	if err != nil || !fresh {
 		return err
 	}
-	r := &running{outer: runningIn(ctx), db: t.db, table: t.d.take, hash: string(hash), tx: tx}
+	r := &running{outer: runningIn(ctx), db: t.db, table: t.d.take, hash: string(hash), tx: tx, call: call}
 	return fn(context.WithValue(ctx, runningKey{}, r))
 }
 
@@ -99,18 +115,24 @@ func (t *Tracker) inside(ctx context.Context, tx *gorm.DB, hash []byte, fn func(
 	if err != nil {
 		return err
 	}
-	done := false
+	call, done := beginCall(ctx, c), false
 	defer func() {
 		if done {
+			call.end()
 			return
 		}
 		// fn has failed, panicked or ended its goroutine.
-		if failed := undo(ctx, c, savepoint(hash)); failed != nil {
+		failed := t.undo(ctx, c, savepoint(hash))
+		if call.end() {
+			_ = await.Error(ctx, c.Rollback) // whatever it returns, a commit now fails
+			failed = errOverlap
+		}
+		if failed != nil {
 			err = errors.Join(err, failed)
 		}
 	}()
 	err = asMade(fn, func(fn func(ctx context.Context) error) error {
-		return t.guarded(ctx, c, hash, func() error { return t.run(ctx, tx, hash, fn) })
+		return t.guarded(ctx, c, hash, func() error { return t.run(ctx, tx, call, hash, fn) })
 	})
 	done = err == nil
 	return err
@@ -118,11 +140,14 @@ func (t *Tracker) inside(ctx context.Context, tx *gorm.DB, hash []byte, fn func(
 
 // undo takes back what was done since the savepoint. Without it, as after a
 // deadlock, the whole transaction has ended.
-func undo(ctx context.Context, c gorm.ConnPool, name string) error {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), rollbackTime)
+func (t *Tracker) undo(ctx context.Context, c gorm.ConnPool, name string) error {
+	limited, cancel := context.WithTimeout(context.WithoutCancel(ctx), rollbackTime)
 	defer cancel()
+	// The statement is interrupted rather than abandoned, so that it cannot run after the
+	// caller's next one.
+	defer context.AfterFunc(t.statement(ctx), func() { time.AfterFunc(await.Grace, cancel) })()
 	for _, q := range []string{"ROLLBACK TO SAVEPOINT ", "RELEASE SAVEPOINT "} {
-		if _, err := c.ExecContext(ctx, q+name); err != nil {
+		if _, err := c.ExecContext(limited, q+name); err != nil {
 			return fmt.Errorf("gormtracker: the caller's transaction cannot go on, roll it back: %w", err)
 		}
 	}
@@ -180,8 +205,14 @@ func (t *Tracker) caller(ctx context.Context) (*gorm.DB, error) {
 	return tx, nil
 }
 
+// txConn is the connection of a transaction.
+type txConn interface {
+	gorm.ConnPool
+	gorm.TxCommitter
+}
+
 // txOf is the connection of a *gorm.DB that is in a transaction.
-func txOf(tx *gorm.DB) (gorm.ConnPool, error) {
+func txOf(tx *gorm.DB) (txConn, error) {
 	if err := checkDB(tx); err != nil {
 		return nil, err
 	}
@@ -189,11 +220,12 @@ func txOf(tx *gorm.DB) (gorm.ConnPool, error) {
 	if p, ok := c.(*gorm.PreparedStmtTX); ok {
 		c = p.Tx
 	}
-	if _, ok := c.(gorm.TxCommitter); !ok {
+	conn, ok := c.(txConn)
+	if !ok {
 		return nil, errors.New("gormtracker: the *gorm.DB is not in a transaction; " +
 			"use the one that db.Transaction gives to its function, or that db.Begin returns")
 	}
-	return c, nil
+	return conn, nil
 }
 
 // running is a Once whose fn runs, in the context of fn.
@@ -203,6 +235,7 @@ type running struct {
 	table string // tells the tables of a database apart
 	hash  string
 	tx    *gorm.DB
+	call  *txCall // nil in a transaction of the tracker's own
 }
 
 type runningKey struct{}

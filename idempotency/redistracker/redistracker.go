@@ -21,10 +21,12 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/capbus/gocap/idempotency"
+	"github.com/capbus/gocap/idempotency/internal/await"
 )
 
-// Tracker keeps keys in Redis. Its methods may be called concurrently. It has no
-// goroutine of its own.
+// Tracker keeps keys in Redis. Its methods may be called concurrently. They return
+// at most half a second after their context ends; a command that Redis has not replied
+// to then runs on until the client's timeout.
 type Tracker struct {
 	client redis.UniversalClient
 	cfg    Config
@@ -73,7 +75,7 @@ func (t *Tracker) HasProcessed(ctx context.Context, key string) (bool, error) {
 	if err := t.usable(ctx, key); err != nil {
 		return false, err
 	}
-	value, err := t.value(ctx, key)
+	value, err := await.Value(ctx, func() (string, error) { return t.value(ctx, key) })
 	if err != nil {
 		return false, fmt.Errorf("redistracker: has processed: %w", err)
 	}
@@ -86,7 +88,8 @@ func (t *Tracker) MarkAsProcessed(ctx context.Context, key string) error {
 	if err := t.usable(ctx, key); err != nil {
 		return err
 	}
-	if err := t.client.Set(ctx, t.name(key), done, t.cfg.Retention).Err(); err != nil {
+	err := await.Error(ctx, func() error { return t.client.Set(ctx, t.name(key), done, t.cfg.Retention).Err() })
+	if err != nil {
 		return fmt.Errorf("redistracker: mark as processed: %w", err)
 	}
 	return nil
@@ -105,10 +108,32 @@ func (t *Tracker) Once(ctx context.Context, key string, fn func(ctx context.Cont
 	fctx, cancel := context.WithTimeoutCause(ctx, t.cfg.Claim*9/10,
 		fmt.Errorf("redistracker: fn has not returned within nine tenths of Config.Claim (%s): %w", t.cfg.Claim, context.DeadlineExceeded))
 	defer cancel()
-	if fresh, err := t.take(ctx, key, mine); err != nil || !fresh {
+	fresh, err := await.Value(ctx, func() (bool, error) {
+		fresh, err := t.take(ctx, key, mine)
+		if late := expired(fctx); fresh && late != nil {
+			_, _ = t.settle(ctx, key, mine, "")
+			return false, fmt.Errorf("redistracker: once: the claim was confirmed too late to start: %w", late)
+		}
+		return fresh, err
+	})
+	if err != nil || !fresh {
 		return err
 	}
-	return t.run(fctx, key, mine, fn)
+	return t.run(ctx, key, mine, func() error {
+		if err := expired(fctx); err != nil {
+			return err
+		}
+		return fn(fctx)
+	})
+}
+
+// expired is like ctx.Err, but also reads the clock: in a process that was suspended, the
+// context's timer may not have fired yet.
+func expired(ctx context.Context) error {
+	if deadline, ok := ctx.Deadline(); ok && !time.Now().Before(deadline) {
+		return context.DeadlineExceeded
+	}
+	return ctx.Err()
 }
 
 // take claims the key. One that is done is not fresh.
@@ -133,18 +158,21 @@ func (t *Tracker) take(ctx context.Context, key, mine string) (fresh bool, err e
 	return false, idempotency.ErrInProgress // or over in this moment
 }
 
-func (t *Tracker) run(ctx context.Context, key, mine string, fn func(ctx context.Context) error) (err error) {
+func (t *Tracker) run(ctx context.Context, key, mine string, fn func() error) (err error) {
+	finish := func(value string) (bool, error) {
+		return await.Value(ctx, func() (bool, error) { return t.settle(ctx, key, mine, value) })
+	}
 	ok := false
 	defer func() {
 		if !ok { // fn has failed, panicked or ended its goroutine
-			_, _ = t.settle(ctx, key, mine, "") // else its claim ends by itself
+			_, _ = finish("") // else its claim ends by itself
 		}
 	}()
-	if err := fn(ctx); err != nil {
+	if err := fn(); err != nil {
 		return err
 	}
 	ok = true
-	kept, err := t.settle(ctx, key, mine, done)
+	kept, err := finish(done)
 	if err != nil {
 		return fmt.Errorf("redistracker: once: done, but not recorded: it may be done again: %w", err)
 	}

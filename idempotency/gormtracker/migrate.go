@@ -1,0 +1,103 @@
+package gormtracker
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+)
+
+// Migrate creates the table, or verifies an existing one and names what is wrong with
+// it. A user without DDL rights needs the table to exist: Schema returns its SQL.
+// Several instances may call Migrate at once.
+func (t *Tracker) Migrate(ctx context.Context) error {
+	if t.err != nil {
+		return t.err
+	}
+	if err := t.migrate(ctx); err != nil {
+		return fmt.Errorf("gormtracker: migrate: %w", err)
+	}
+	return nil
+}
+
+func (t *Tracker) migrate(ctx context.Context) error {
+	columns, err := t.readColumns(ctx)
+	if err == nil && len(columns) == 0 {
+		var failed error
+		for _, q := range t.d.create {
+			_, err := t.pool.ExecContext(ctx, q)
+			failed = errors.Join(failed, err) // harmless if another instance was faster
+		}
+		if columns, err = t.readColumns(ctx); failed != nil && len(columns) == 0 {
+			return fmt.Errorf("this user could not make the table: have it made (gormtracker.Schema returns its SQL): %w", failed)
+		}
+	}
+	if err != nil {
+		return err
+	}
+	if diff := t.d.differences(columns); len(diff) > 0 {
+		return fmt.Errorf("table %s %s; repair it to match gormtracker.Schema, or choose another Config.TablePrefix",
+			t.d.table, strings.Join(diff, ", "))
+	}
+	_, err = t.pool.ExecContext(ctx, t.d.check) // the catalog also lists tables that this user cannot read
+	return err
+}
+
+// column is a row of dialect.describe.
+type column struct {
+	name, dataType string
+	mandatory      bool // NOT NULL without a default
+	unique         bool // has a unique key of its own
+	transactional  bool // of the table
+}
+
+// readColumns returns none if the table does not exist.
+func (t *Tracker) readColumns(ctx context.Context) ([]column, error) {
+	rows, err := t.pool.QueryContext(ctx, t.d.describe, t.d.describeArgs...)
+	if err != nil {
+		return nil, err
+	}
+	defer rows.Close()
+	var columns []column
+	for rows.Next() {
+		var c column
+		if err := rows.Scan(&c.name, &c.dataType, &c.mandatory, &c.unique, &c.transactional); err != nil {
+			return nil, err
+		}
+		columns = append(columns, c)
+	}
+	return columns, rows.Err()
+}
+
+// requiredColumn lists the types that work, the one of Schema first. Without types, any does.
+type requiredColumn struct {
+	name  string
+	types []string
+}
+
+// differences lists what would make the tracker fail or, worse, run an effect twice:
+// without the unique key, MySQL accepts every key as new.
+func (d *dialect) differences(columns []column) []string {
+	var diff []string
+	for _, want := range d.columns {
+		i := slices.IndexFunc(columns, func(c column) bool { return c.name == want.name })
+		switch {
+		case i < 0:
+			diff = append(diff, "lacks column "+want.name)
+		case len(want.types) > 0 && !slices.Contains(want.types, columns[i].dataType):
+			diff = append(diff, fmt.Sprintf("has column %s of type %s instead of %s", want.name, columns[i].dataType, want.types[0]))
+		case want.name == "key_hash" && !columns[i].unique:
+			diff = append(diff, "lacks primary key (key_hash)")
+		}
+	}
+	for _, c := range columns {
+		if c.mandatory && c.name != "key_hash" && c.name != "added_at" {
+			diff = append(diff, "lacks a default for column "+c.name)
+		}
+	}
+	if len(columns) > 0 && !columns[0].transactional {
+		diff = append(diff, "lacks a transactional engine")
+	}
+	return diff
+}
