@@ -1,0 +1,217 @@
+// Package service is the application of the upgrade tests. It is compiled against both
+// the released commit and the working tree, so it may use only the released public API.
+package service
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"time"
+
+	"gorm.io/gorm"
+	"gorm.io/gorm/logger"
+
+	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/idempotency/gormtracker"
+	"github.com/capbus/gocap/operator"
+	"github.com/capbus/gocap/storage/gormstore"
+	"github.com/capbus/gocap/storage/mysql"
+	"github.com/capbus/gocap/storage/postgres"
+	"github.com/capbus/gocap/storage/sqlite"
+	"github.com/capbus/gocap/subscribe"
+	"github.com/capbus/gocap/transport/sqlqueue"
+	"github.com/capbus/gocap/transport/sqlqueue/mysqlqueue"
+	"github.com/capbus/gocap/transport/sqlqueue/pgqueue"
+)
+
+// ConfigVariable is the environment variable that holds a Config as JSON.
+const ConfigVariable = "GOCAP_UPGRADE_SERVICE"
+
+// Config configures an instance.
+type Config struct {
+	Instance string // recorded with each effect
+	Database string // sqlite, postgres or mariadb
+	DSN      string
+	QueueDSN string // MariaDB for mariadb, otherwise PostgreSQL
+	Faulty   bool   // events fail as their names say, see faults.go
+}
+
+// Command is a request on standard input. Each gets a Reply on standard output.
+type Command struct {
+	Op     string // migrate, start, stop, pause, publish or list
+	Events []Event
+}
+
+// Reply is the result of a Command.
+type Reply struct {
+	Error string
+	Rows  []*operator.Message
+}
+
+// Event is the body of a message. One with a key goes to an ordered group.
+type Event struct {
+	Name  string
+	Key   string
+	Delay time.Duration
+}
+
+// Effect is written by each successful handler run, in its inbox transaction.
+type Effect struct {
+	ID       int64
+	Name     string
+	Instance string
+	First    bool // the tracker had not seen the name
+}
+
+// OpenStore opens the storage of an instance.
+func (c Config) OpenStore() (*gormstore.Store, error) {
+	quiet := &gorm.Config{Logger: logger.Discard}
+	switch c.Database {
+	case "sqlite":
+		return sqlite.Open(c.DSN, sqlite.Config{Synchronous: "NORMAL", BusyTimeout: 30 * time.Second, GORM: quiet})
+	case "postgres":
+		return postgres.Open(c.DSN, postgres.Config{MaxConns: 10, GORM: quiet})
+	default:
+		return mysql.Open(c.DSN, mysql.Config{MaxConns: 10, GORM: quiet})
+	}
+}
+
+type service struct {
+	Config
+
+	store   *gormstore.Store
+	tracker *gormtracker.Tracker
+	bus     *cap.Bus
+}
+
+// Run serves commands until standard input is closed.
+func Run(ctx context.Context) (err error) {
+	var s service
+	if err := json.Unmarshal([]byte(os.Getenv(ConfigVariable)), &s.Config); err != nil {
+		return err
+	}
+	if s.store, err = s.OpenStore(); err != nil {
+		return err
+	}
+	driver := pgqueue.Driver()
+	if s.Database == "mariadb" {
+		driver = mysqlqueue.Driver()
+	}
+	const lease, poll = 3 * time.Second, 50 * time.Millisecond
+	queue := sqlqueue.New(sqlqueue.Config{Driver: driver, DSN: s.QueueDSN, MaxConns: 4, Lease: lease, PollInterval: poll})
+	defer func() { err = errors.Join(err, queue.Close(), s.store.Close()) }()
+	s.tracker = gormtracker.New(s.store.DB(), gormtracker.Config{Tx: cap.TxFromContext})
+	opts := cap.Options{
+		Storage: s.store, Transport: queue, FallbackWindow: lease, PollInterval: poll, Concurrency: 3,
+		ImmediateRetries: -1, FailedRetryInterval: time.Second, FailedRetryCount: 1000,
+		Subscriptions: []subscribe.Subscription{
+			subscribe.To("plain", s.handle, subscribe.Group("plain")),
+			subscribe.To("keyed", s.handle, subscribe.Group("keyed"), subscribe.Ordered()),
+		},
+	}
+	if s.Faulty {
+		opts.Transport = faultyQueue{queue, queue}
+	}
+	if s.bus, err = cap.New(opts); err != nil {
+		return err
+	}
+	return s.serve(ctx)
+}
+
+func (s *service) serve(ctx context.Context) error {
+	for in, out := json.NewDecoder(os.Stdin), json.NewEncoder(os.Stdout); ; {
+		var c Command
+		if err := in.Decode(&c); errors.Is(err, io.EOF) {
+			return nil
+		} else if err != nil {
+			return err
+		}
+		var reply Reply
+		if err := s.execute(ctx, c, &reply); err != nil {
+			reply.Error = err.Error()
+		}
+		if err := out.Encode(reply); err != nil {
+			return err
+		}
+	}
+}
+
+func (s *service) execute(ctx context.Context, c Command, reply *Reply) (err error) {
+	switch c.Op {
+	case "migrate":
+		return errors.Join(s.bus.Migrate(ctx), s.tracker.Migrate(ctx))
+	case "start":
+		return s.start(ctx)
+	case "stop":
+		return s.bus.Stop(ctx)
+	case "pause":
+		return s.bus.Pause("plain")
+	case "publish":
+		return s.bus.InTx(ctx, func(ctx context.Context, tx cap.Tx) error { return s.publish(ctx, tx, c.Events) })
+	case "list":
+		reply.Rows, err = s.list(ctx)
+		return err
+	}
+	return fmt.Errorf("unknown command %q", c.Op)
+}
+
+// start retries a start that has outlasted the short lease, as it may on a busy machine.
+func (s *service) start(ctx context.Context) error {
+	for {
+		began := time.Now()
+		if err := s.bus.Start(ctx); err == nil || time.Since(began) < time.Second {
+			return err
+		}
+	}
+}
+
+func (s *service) publish(ctx context.Context, tx cap.Tx, events []Event) error {
+	for _, e := range events {
+		topic, opts := "plain", []cap.PublishOption{cap.WithHeader("name", e.Name)}
+		if e.Key != "" {
+			topic, opts = "keyed", append(opts, cap.WithKey(e.Key))
+		}
+		if e.Delay > 0 {
+			opts = append(opts, cap.WithDelay(e.Delay))
+		}
+		if err := s.bus.Publish(ctx, tx, topic, e, opts...); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// list returns the outbox and the inbox.
+func (s *service) list(ctx context.Context) ([]*operator.Message, error) {
+	op, err := s.bus.Operator()
+	if err != nil {
+		return nil, err
+	}
+	var rows []*operator.Message
+	for _, box := range []operator.Box{operator.Published, operator.Received} {
+		page, err := op.List(ctx, operator.Filter{Box: box}, operator.Page{Content: true, Oldest: true})
+		if err != nil {
+			return nil, err
+		}
+		rows = append(rows, page.Messages...)
+	}
+	return rows, nil
+}
+
+func (s *service) handle(ctx context.Context, e Event) error {
+	if s.Faulty {
+		if err := handlerFault(ctx, e); err != nil {
+			return err
+		}
+	}
+	return gormstore.Handle(func(ctx context.Context, tx *gorm.DB, e Event) error {
+		effect := Effect{Name: e.Name, Instance: s.Instance}
+		if err := s.tracker.Once(ctx, e.Name, func(context.Context) error { effect.First = true; return nil }); err != nil {
+			return err
+		}
+		return tx.Create(&effect).Error
+	})(ctx, e)
+}

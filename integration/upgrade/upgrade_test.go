@@ -1,0 +1,190 @@
+package upgrade
+
+import (
+	"fmt"
+	"os"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/capbus/gocap/integration/upgrade/service"
+	"github.com/capbus/gocap/operator"
+)
+
+func TestUpgrade(t *testing.T) {
+	t.Parallel()
+	oldProgram := buildReleased(t)
+	newProgram, err := os.Executable()
+	must(t, err)
+	for _, database := range []string{"sqlite", "postgres", "mariadb"} {
+		t.Run(database+"/stored data", func(t *testing.T) {
+			t.Parallel()
+			testStoredData(t, newDeployment(t, database), oldProgram, newProgram)
+		})
+		t.Run(database+"/side by side", func(t *testing.T) {
+			t.Parallel()
+			testSideBySide(t, newDeployment(t, database), oldProgram, newProgram)
+		})
+	}
+}
+
+// seed has the release write rows in every state, and kills it. It returns the events
+// that are to have an effect.
+func seed(t *testing.T, d *deployment, program string) []service.Event {
+	t.Helper()
+	cfg := d.cfg
+	cfg.Faulty = true
+	old := launch(t, program, "old", cfg)
+	old.do("start")
+	var events []service.Event
+	put := func(e service.Event, box string, states ...operator.State) {
+		events = append(events, e)
+		old.do("publish", e)
+		eventually(t, fmt.Sprint(e.Name, " is ", states), func() bool {
+			row := find(old.do("list"), box, e.Name)
+			return row != nil && slices.Contains(states, row.State)
+		})
+	}
+	put(service.Event{Name: "succeeded"}, "received", operator.Succeeded)
+	put(service.Event{Name: "inbox-failed"}, "received", operator.Failed)
+	put(service.Event{Name: "inbox-snoozed"}, "received", operator.Scheduled, operator.Delayed)
+	put(service.Event{Name: "inbox-retrying"}, "received", operator.Retrying)
+	put(service.Event{Name: "inbox-in-flight"}, "received", operator.Scheduled)
+	put(service.Event{Name: "key-1", Key: "k"}, "received", operator.Retrying)
+	put(service.Event{Name: "key-2", Key: "k"}, "received", operator.Scheduled)
+	old.do("pause")
+	eventually(t, "the group has paused", func() bool {
+		return d.count(d.queue.Table("cap_queue_receivers r, cap_queue_groups g").Where("g.id = r.group_id AND NOT g.ordered")) == 0
+	})
+	put(service.Event{Name: "queued"}, "published", operator.Succeeded)
+	put(service.Event{Name: "outbox-unroutable"}, "published", operator.Scheduled, operator.Retrying)
+	put(service.Event{Name: "outbox-failed"}, "published", operator.Failed)
+	put(service.Event{Name: "outbox-retrying"}, "published", operator.Retrying)
+	put(service.Event{Name: "outbox-delayed", Delay: 2 * time.Second}, "published", operator.Delayed, operator.Scheduled)
+	put(service.Event{Name: "outbox-in-flight"}, "published", operator.Scheduled)
+	old.do("publish", service.Event{Name: "tomorrow", Delay: 24 * time.Hour})
+	old.kill()
+	return events
+}
+
+func testStoredData(t *testing.T, d *deployment, oldProgram, newProgram string) {
+	t.Helper()
+	events := seed(t, d, oldProgram)
+	old := launch(t, oldProgram, "old", d.cfg)
+	unowned := []service.Event{{Name: "outbox-unowned"}, {Name: "key-3", Key: "k"}}
+	old.do("publish", unowned...)
+	events = append(events, unowned...)
+	rows := old.do("list")
+
+	current := launch(t, newProgram, "new", d.cfg)
+	for _, in := range []*instance{current, old} {
+		if before, after := describe(rows), describe(in.do("list")); before != after {
+			t.Fatalf("before the migration:\n%safter it, read by the %s version:\n%s", before, in.name, after)
+		}
+	}
+	changed := func(res operator.Result, err error) {
+		t.Helper()
+		if err != nil || res.Done != 1 {
+			t.Fatalf("operator: %+v, %v", res, err)
+		}
+	}
+	changed(d.operator.Cancel(t.Context(), find(rows, "published", "tomorrow").ID))
+	changed(d.operator.Requeue(t.Context(), operator.Published, find(rows, "published", "outbox-failed").ID))
+	changed(d.operator.Requeue(t.Context(), operator.Received, find(rows, "received", "inbox-failed").ID))
+	// The inbox row of the release must recognize this duplicate.
+	changed(d.operator.Requeue(t.Context(), operator.Published, find(rows, "published", "succeeded").ID))
+	current.do("start")
+	wantOneEffectEach(t, events, d.drain())
+
+	current.do("publish", service.Event{Name: "succeeded"})
+	if repeated := d.drain()[len(events):]; len(repeated) != 1 || repeated[0].First {
+		t.Errorf("the tracker does not know a key of the release: %+v", repeated)
+	}
+	current.stop()
+}
+
+func testSideBySide(t *testing.T, d *deployment, oldProgram, newProgram string) {
+	t.Helper()
+	var events []service.Event
+	// traffic publishes through each instance until each has handled another message. It
+	// leaves messages in flight for the next step.
+	traffic := func(running ...*instance) {
+		for _, handler := range running {
+			handled := func() int { return d.count(d.db.Model(&service.Effect{}).Where("instance = ?", handler.name)) }
+			before := handled()
+			eventually(t, handler.name+" handles a message", func() bool {
+				done := handled() > before
+				for _, in := range running {
+					from := len(events)
+					for _, key := range []string{"", "", "", "a", "b"} {
+						events = append(events, service.Event{Name: fmt.Sprint("event-", len(events)), Key: key})
+					}
+					in.do("publish", events[from:]...)
+				}
+				return done
+			})
+		}
+	}
+	start := func(program, name string) *instance {
+		in := launch(t, program, name, d.cfg)
+		in.do("start")
+		return in
+	}
+	old := start(oldProgram, "old")
+	traffic(old)
+	current := start(newProgram, "new")
+	if d.queue.Name() == "postgres" { // from here on, both versions need the migrated primary key
+		must(t, d.queue.Exec("CREATE PUBLICATION p FOR ALL TABLES").Error)
+		must(t, d.queue.Exec("UPDATE cap_queue_state SET generation = generation + 1").Error)
+	}
+	traffic(old, current)
+	old.stop()
+	traffic(current)
+	old = start(oldProgram, "old, restarted")
+	traffic(old, current)
+	current.kill() // a rollback: the release takes over what the new version leaves
+	traffic(old)
+	wantOneEffectEach(t, events, d.drain())
+	old.stop()
+}
+
+// wantOneEffectEach also checks the order within each key.
+func wantOneEffectEach(t *testing.T, events []service.Event, effects []service.Effect) {
+	t.Helper()
+	byName, latest := map[string][]service.Effect{}, map[string]int64{}
+	for _, effect := range effects {
+		byName[effect.Name] = append(byName[effect.Name], effect)
+	}
+	for _, e := range events {
+		got := byName[e.Name]
+		if len(got) != 1 || !got[0].First {
+			t.Fatalf("%s had the effects %+v", e.Name, got)
+		}
+		if e.Key != "" && got[0].ID < latest[e.Key] {
+			t.Errorf("%s overtook an earlier event of key %s", e.Name, e.Key)
+		}
+		latest[e.Key] = got[0].ID
+	}
+	if len(effects) != len(events) {
+		t.Fatalf("%d events had %d effects", len(events), len(effects))
+	}
+}
+
+func find(rows []*operator.Message, box, name string) *operator.Message {
+	for _, r := range rows {
+		if r.Box == box && r.Headers["name"] == name {
+			return r
+		}
+	}
+	return nil
+}
+
+// describe prints the fields that the release has and that do not change with time.
+func describe(rows []*operator.Message) string {
+	var text []byte
+	for _, r := range rows {
+		text = fmt.Appendln(text, r.Box, r.ID, r.MessageID, r.Version, r.Topic, r.Group, r.Subscriber, r.Key, r.State, r.Attempts,
+			r.Deaths, r.LastError, r.AddedAt.UTC(), r.DueAt.UTC(), r.ExpiresAt.UTC(), r.Owned, r.Headers, string(r.Body))
+	}
+	return string(text)
+}
