@@ -52,7 +52,7 @@ func testOtherIsolationLevels(t *testing.T, k kind) {
 							if err == nil {
 								break
 							}
-							t.Logf("sent again: %v", err) // it has not been stored
+							t.Errorf("concurrent sends conflict: %v", err)
 						}
 					}
 				})
