@@ -50,7 +50,7 @@ func buildReleased(t *testing.T) string {
 	t.Helper()
 	dir := t.TempDir()
 	run := func(in string, args ...string) error {
-		cmd := exec.CommandContext(t.Context(), args[0], args[1:]...)
+		cmd := exec.CommandContext(t.Context(), args[0], args[1:]...) //nolint:gosec // the fixed commands below
 		cmd.Dir, cmd.Env = in, append(os.Environ(), "GOWORK=off")
 		if out, err := cmd.CombinedOutput(); err != nil {
 			return fmt.Errorf("%v: %w\n%s", args, err, out)

@@ -40,7 +40,7 @@ func seed(t *testing.T, d *deployment, program string) []service.Event {
 	put := func(e service.Event, box string, states ...operator.State) {
 		events = append(events, e)
 		old.do("publish", e)
-		eventually(t, fmt.Sprint(e.Name, " is ", states), func() bool {
+		eventually(t, fmt.Sprintf("%s is %v", e.Name, states), func() bool {
 			row := find(old.do("list"), box, e.Name)
 			return row != nil && slices.Contains(states, row.State)
 		})

@@ -77,7 +77,7 @@ func (c *core) wake(groups map[int64]struct{}) {
 // untilClosed returns a context that Close cancels.
 func (c *core) untilClosed(ctx context.Context) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(ctx)
-	stop := context.AfterFunc(c.closed, cancel) //nolint:contextcheck // it joins two contexts
+	stop := context.AfterFunc(c.closed, cancel)
 	return ctx, func() {
 		stop()
 		cancel()

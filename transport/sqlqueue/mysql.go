@@ -127,7 +127,7 @@ func (m *mysql) execInsert(ctx context.Context, tx *sql.Tx, rows []inserted, que
 	if err != nil {
 		return nil, err
 	}
-	defer stmt.Close()
+	defer stmt.Close() //nolint:errcheck // the end of the transaction closes it too
 	return stmt.ExecContext(ctx, args...)
 }
 

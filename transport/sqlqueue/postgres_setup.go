@@ -78,6 +78,8 @@ func (p *postgres) migrate(ctx context.Context, found catalog) {
 	}
 	err := errors.New("Config.SkipSetup is set")
 	if !p.cfg.SkipSetup {
+		ctx, cancel := context.WithTimeout(ctx, p.cfg.RequestTimeout/2) // leaves time for the rest of setUp
+		defer cancel()
 		err = p.script(ctx, postgresLockTimeout+"; "+p.tables.postgresAddStateKey())
 	}
 	const multiplePrimaryKeys = "42P16" // another instance was faster

@@ -89,7 +89,7 @@ func New(cfg Config) *Transport {
 		cfg: cfg.withDefaults(), given: cfg, setupLock: make(chan struct{}, 1),
 		receivers: map[*receiver]struct{}{}, declared: map[groupKey]transport.Source{},
 	}
-	c.closed, c.markClosed = context.WithCancel(context.Background())
+	c.closed, c.markClosed = context.WithCancel(context.Background()) //nolint:forbidigo // the lifetime of the Transport
 	c.pollBytes.Store(maxTakeBytes)
 	c.tables = c.cfg.tables()
 	c.dialect = newDialect(c)
