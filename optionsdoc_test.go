@@ -30,7 +30,7 @@ func documented(t *testing.T) map[string]string {
 		if !ok || spec.Name.Name != "Options" {
 			return true
 		}
-		for _, f := range spec.Type.(*ast.StructType).Fields.List { //nolint:forcetypeassert // Options is a struct
+		for _, f := range spec.Type.(*ast.StructType).Fields.List {
 			for _, name := range f.Names {
 				docs[name.Name] = strings.Join(strings.Fields(f.Doc.Text()), " ")
 			}

@@ -8,7 +8,7 @@ import (
 	"sync/atomic"
 
 	"github.com/capbus/gocap"
-	"github.com/capbus/gocap/internal/quiet"
+	"github.com/capbus/gocap/internal/ratelog"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport"
@@ -28,7 +28,7 @@ type (
 // Bus publishes and consumes. Its methods may be called concurrently.
 type Bus struct {
 	opts Options
-	log  *quiet.Logger
+	log  *ratelog.Logger
 	// byDefault: this bus serves cap.Subscribe, so it may be the default one.
 	byDefault bool
 
@@ -57,7 +57,7 @@ func New(opts Options) (*Bus, error) {
 	if v, ok := opts.Transport.(transport.Versioned); ok {
 		opts.Transport = v.ForVersion(opts.Version)
 	}
-	b := &Bus{opts: opts, log: &quiet.Logger{Log: opts.Logger}, byDefault: byDefault, life: make(chan struct{}, 1)}
+	b := &Bus{opts: opts, log: &ratelog.Logger{Log: opts.Logger}, byDefault: byDefault, life: make(chan struct{}, 1)}
 	b.offer()
 	return b, nil
 }

@@ -8,7 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/capbus/gocap/internal/sound"
+	"github.com/capbus/gocap/internal/safeerr"
 	"github.com/capbus/gocap/transport"
 )
 
@@ -41,7 +41,7 @@ func (d *declaring) declare(ctx context.Context) error {
 	}
 	for _, src := range d.srcs { // by many at once, perhaps: it may be repeated
 		dctx, cancel := context.WithTimeout(ctx, replyTimeout)
-		_, err := sound.Error(dc.Declare(dctx, src))
+		_, err := safeerr.Error(dc.Declare(dctx, src))
 		if err != nil && ctx.Err() == nil && dctx.Err() != nil {
 			err = fmt.Errorf("%w: no reply within %s: %w", transport.ErrUnavailable, replyTimeout, err)
 		}

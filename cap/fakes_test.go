@@ -107,7 +107,7 @@ func (m frozenMember) Leave(ctx context.Context) error {
 type frozenTx struct{ storage.Tx }
 
 func (t frozenTx) Settle(ctx context.Context, m storage.Member, o storage.Outcome) error {
-	return t.Tx.Settle(ctx, m.(frozenMember).Member, o) //nolint:forcetypeassert // the store makes no other
+	return t.Tx.Settle(ctx, m.(frozenMember).Member, o)
 }
 
 // countingStore counts transactions.

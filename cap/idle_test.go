@@ -59,7 +59,7 @@ type askedMember struct {
 
 func (m askedMember) Glance(ctx context.Context, q storage.GlanceQuery) (storage.Glance, error) {
 	m.s.note(m.box, "glance")
-	return m.Member.(storage.Glancer).Glance(ctx, q) //nolint:forcetypeassert // that of memstore
+	return m.Member.(storage.Glancer).Glance(ctx, q)
 }
 
 func (m askedMember) Due(ctx context.Context, q storage.Query) ([]*storage.Record, time.Duration, error) {

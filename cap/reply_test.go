@@ -165,7 +165,7 @@ func (d *doubtful) Begin(ctx context.Context) (storage.Tx, error) {
 	if err != nil {
 		return nil, err
 	}
-	return doubtfulTx{tx.(*memstore.Tx), d}, nil //nolint:forcetypeassert // memstore's
+	return doubtfulTx{tx.(*memstore.Tx), d}, nil
 }
 
 func (t doubtfulTx) Commit() error {

@@ -100,7 +100,7 @@ func TestBrokerRetryOnRabbitMQ(t *testing.T) {
 	wantSame(t, &failed, "subscribe broken third 2 out of order, subscribe refused.x.y third 1 never")
 
 	mended.Store(true)
-	p, err := r.ForVersion(r.version).(*rabbitmq.Transport).Unpark(t.Context(), r.queue("third"), broken) //nolint:forcetypeassert // its own type
+	p, err := r.ForVersion(r.version).(*rabbitmq.Transport).Unpark(t.Context(), r.queue("third"), broken)
 	must(t, err)
 	if p.Attempts != 2 || p.Reason != "out of order" || p.Message.Topic != "broken" {
 		t.Errorf("parked was %+v", p)

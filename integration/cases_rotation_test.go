@@ -63,8 +63,8 @@ func TestC189CredentialsRotate(t *testing.T) {
 func rotatingPostgres(t *testing.T) (dialector gorm.Dialector, rotate func()) {
 	t.Helper()
 	role := "gocap_role_" + strings.ToLower(rand.Text()[:10])
-	onPostgres(t, testenv.Postgres(), "CREATE ROLE "+role+" LOGIN")
-	t.Cleanup(func() { onPostgres(t, testenv.Postgres(), "DROP ROLE "+role) })
+	onPostgres(t, testenv.Postgres(t), "CREATE ROLE "+role+" LOGIN")
+	t.Cleanup(func() { onPostgres(t, testenv.Postgres(t), "DROP ROLE "+role) })
 	dsn := postgresDatabase(t)
 	cfg, err := pgx.ParseConfig(dsn)
 	must(t, err)

@@ -184,7 +184,7 @@ func TestALostLeaseTakesAllBack(t *testing.T) {
 			if err != nil {
 				return 0, err
 			}
-			if err := tx.(*gorm.DB).Exec("INSERT INTO effects VALUES (?)", run).Error; err != nil { //nolint:forcetypeassert // gormstore's
+			if err := tx.(*gorm.DB).Exec("INSERT INTO effects VALUES (?)", run).Error; err != nil {
 				return 0, err
 			}
 			return 1, cap.Publish(ctx, nil, "made.nested", run)

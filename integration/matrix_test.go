@@ -82,7 +82,7 @@ func matrixTransports() []matrixTransport {
 	inRabbit := func(t *testing.T, version string) string {
 		t.Helper()
 		t.Cleanup(func() { deleteFromRabbit(t, version) })
-		return testenv.RabbitMQ()
+		return testenv.RabbitMQ(t)
 	}
 	return []matrixTransport{{
 		name:  "rabbitmq",
@@ -154,7 +154,7 @@ func opening(s *gormstore.Store, err error) (storage.Storage, func() error, erro
 
 func deleteFromRabbit(t *testing.T, version string) {
 	t.Helper()
-	(&rabbit{url: testenv.RabbitMQ()}).raw(t, func(ch *amqp091.Channel) {
+	(&rabbit{url: testenv.RabbitMQ(t)}).raw(t, func(ch *amqp091.Channel) {
 		_, err := ch.QueueDelete(matrixGroup+"."+version, false, false, false)
 		must(t, err)
 		must(t, ch.ExchangeDelete("gocap-matrix."+version, false, false))

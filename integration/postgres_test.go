@@ -38,9 +38,9 @@ func onPostgres(tb testing.TB, dsn, text string) {
 func postgresDatabase(tb testing.TB) string {
 	tb.Helper()
 	name := "gocap_bus_" + strings.ToLower(rand.Text()[:12])
-	onPostgres(tb, testenv.Postgres(), `CREATE DATABASE `+name)
-	tb.Cleanup(func() { onPostgres(tb, testenv.Postgres(), `DROP DATABASE `+name+` WITH (FORCE)`) })
-	u, err := url.Parse(testenv.Postgres())
+	onPostgres(tb, testenv.Postgres(tb), `CREATE DATABASE `+name)
+	tb.Cleanup(func() { onPostgres(tb, testenv.Postgres(tb), `DROP DATABASE `+name+` WITH (FORCE)`) })
+	u, err := url.Parse(testenv.Postgres(tb))
 	must(tb, err)
 	u.Path = "/" + name
 	q := u.Query()

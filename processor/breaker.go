@@ -9,7 +9,7 @@ import (
 
 	"github.com/capbus/gocap/internal/backoff"
 	"github.com/capbus/gocap/internal/engine"
-	"github.com/capbus/gocap/internal/quiet"
+	"github.com/capbus/gocap/internal/ratelog"
 )
 
 // probeTimeout bounds one probe of a broker that is unavailable.
@@ -19,7 +19,7 @@ const probeTimeout = 5 * time.Second
 // transport is probed, at most a second apart.
 type breaker struct {
 	check   func(context.Context) error
-	log     *quiet.Logger
+	log     *ratelog.Logger
 	onDown  func(time.Duration) // after each probe that fails: how long it is open
 	onClose func(context.Context)
 	tripped chan struct{}
@@ -30,7 +30,7 @@ type breaker struct {
 	wait  backoff.Backoff
 }
 
-func newBreaker(check func(context.Context) error, log *quiet.Logger, onDown func(time.Duration), onClose func(context.Context)) *breaker {
+func newBreaker(check func(context.Context) error, log *ratelog.Logger, onDown func(time.Duration), onClose func(context.Context)) *breaker {
 	return &breaker{
 		check: check, log: log, onDown: onDown, onClose: onClose, tripped: make(chan struct{}, 1),
 		wait: backoff.Backoff{Min: 50 * time.Millisecond, Max: time.Second},

@@ -8,7 +8,7 @@ import (
 
 	"github.com/capbus/gocap/internal/backoff"
 	"github.com/capbus/gocap/internal/engine"
-	"github.com/capbus/gocap/internal/quiet"
+	"github.com/capbus/gocap/internal/ratelog"
 	"github.com/capbus/gocap/storage"
 )
 
@@ -18,7 +18,7 @@ const purgeTimeout = time.Minute
 // Collector deletes expired terminal rows. Its fields are required unless noted.
 type Collector struct {
 	Storage   storage.Storage
-	Log       *quiet.Logger
+	Log       *ratelog.Logger
 	Version   string
 	Also      []string         // other versions whose rows this bus works on; may be empty
 	Interval  time.Duration    // between rounds

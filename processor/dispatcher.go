@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/internal/engine"
-	"github.com/capbus/gocap/internal/quiet"
+	"github.com/capbus/gocap/internal/ratelog"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/transport"
 )
@@ -28,7 +28,7 @@ const (
 // DispatcherConfig configures a Dispatcher. All fields are required unless noted.
 type DispatcherConfig struct {
 	Transport transport.Transport
-	Log       *quiet.Logger
+	Log       *ratelog.Logger
 	Policy    engine.Policy
 	// Callback is called for a message that failed permanently; may be nil.
 	Callback func(ctx context.Context, rec *storage.Record, m *transport.Message)
@@ -62,9 +62,9 @@ type Dispatcher struct {
 	order         *Order
 	keyed         atomic.Int64 // rows in flight that have a key
 	keyFree       chan struct{}
-	bytes         atomic.Int64  // of headers and bodies in flight
-	unroutableLog *quiet.Logger // of topics that no queue takes
-	untaken       untaken       // those topics
+	bytes         atomic.Int64    // of headers and bodies in flight
+	unroutableLog *ratelog.Logger // of topics that no queue takes
+	untaken       untaken         // those topics
 	unsent        unsent
 	sending       atomic.Int64 // calls of Send in flight
 	// abandoned is set when a shutdown has found the broker down.
@@ -78,7 +78,7 @@ type Dispatcher struct {
 // of each does the work.
 func NewDispatcher(cfg DispatcherConfig, renewer *engine.Renewer, poll time.Duration) (*Dispatcher, *NeedRetry) {
 	d := &Dispatcher{cfg: cfg, renewer: renewer, freed: make(chan struct{}, 1), keyFree: make(chan struct{}, 1), topics: map[string]int{}}
-	d.unroutableLog = &quiet.Logger{Log: cfg.Log.Log, Every: time.Minute}
+	d.unroutableLog = &ratelog.Logger{Log: cfg.Log.Log, Every: time.Minute}
 	d.queue = engine.NewQueue(func(string) int { return perTopic })
 	dc := engine.Config{
 		Log: cfg.Log, Policy: cfg.Policy, Batch: cfg.BatchSize, Suspects: suspects, Probation: cfg.Probation,

@@ -22,7 +22,7 @@ type glancer struct {
 
 func (g *glancer) Join(ctx context.Context, in storage.Instance) (storage.Member, error) {
 	m, err := g.Store.Join(ctx, in)
-	return &glancingMember{&spyMember{Member: m, s: g.spy}, m.(storage.Glancer), g}, err //nolint:forcetypeassert // memstore can
+	return &glancingMember{&spyMember{Member: m, s: g.spy}, m.(storage.Glancer), g}, err
 }
 
 type glancingMember struct {

@@ -9,7 +9,7 @@ import (
 
 	"github.com/capbus/gocap/internal/backoff"
 	"github.com/capbus/gocap/internal/engine"
-	"github.com/capbus/gocap/internal/quiet"
+	"github.com/capbus/gocap/internal/ratelog"
 	"github.com/capbus/gocap/storage"
 )
 
@@ -29,7 +29,7 @@ type NeedRetryConfig struct {
 	Keeper       *engine.Renewer
 	Hand         *engine.InFlight
 	Taker        Taker
-	Log          *quiet.Logger
+	Log          *ratelog.Logger
 	PollInterval time.Duration
 	BatchSize    int // most rows of a queue read at once
 	MaxBytes     int // most bytes of headers and bodies read at once

@@ -9,7 +9,7 @@ import (
 
 	"github.com/capbus/gocap/internal/backoff"
 	"github.com/capbus/gocap/internal/engine"
-	"github.com/capbus/gocap/internal/quiet"
+	"github.com/capbus/gocap/internal/ratelog"
 	"github.com/capbus/gocap/storage"
 )
 
@@ -45,7 +45,7 @@ type OrderConfig struct {
 	Keeper       *engine.Renewer
 	Hand         *engine.InFlight
 	Taker        KeyTaker
-	Log          *quiet.Logger
+	Log          *ratelog.Logger
 	PollInterval time.Duration
 	BatchSize    int // most keys in one query
 	MaxBytes     int // most bytes of headers and bodies read at once

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/internal/engine"
-	"github.com/capbus/gocap/internal/sound"
+	"github.com/capbus/gocap/internal/safeerr"
 	"github.com/capbus/gocap/internal/wire"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/transport"
@@ -101,7 +101,7 @@ func (d *Dispatcher) call(ctx context.Context, msgs []*transport.Message) (errs 
 	}()
 	errs = d.cfg.Transport.Send(ctx, msgs)
 	for i, err := range errs {
-		_, errs[i] = sound.Error(err)
+		_, errs[i] = safeerr.Error(err)
 	}
 	return errs
 }

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/capbus/gocap/internal/quiet"
+	"github.com/capbus/gocap/internal/ratelog"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/memstore"
 )
@@ -138,6 +138,6 @@ func (l *lines) count() int {
 	return l.n
 }
 
-func quietLog(w io.Writer) *quiet.Logger {
-	return &quiet.Logger{Log: slog.New(slog.NewTextHandler(w, nil))}
+func quietLog(w io.Writer) *ratelog.Logger {
+	return &ratelog.Logger{Log: slog.New(slog.NewTextHandler(w, nil))}
 }

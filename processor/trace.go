@@ -3,7 +3,7 @@ package processor
 import (
 	"context"
 
-	"github.com/capbus/gocap/internal/quiet"
+	"github.com/capbus/gocap/internal/ratelog"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/transport"
 )
@@ -31,13 +31,13 @@ type Trace struct {
 }
 
 // TracePublish calls the hook Publish, if there is one.
-func TracePublish(ctx context.Context, t *Trace, log *quiet.Logger, m *transport.Message) {
+func TracePublish(ctx context.Context, t *Trace, log *ratelog.Logger, m *transport.Message) {
 	if t != nil && t.Publish != nil {
 		log.Guard(ctx, "Publish", func() { t.Publish(ctx, m) })
 	}
 }
 
-func (t *Trace) send(ctx context.Context, log *quiet.Logger, msgs []*transport.Message) (context.Context, func(errs []error)) {
+func (t *Trace) send(ctx context.Context, log *ratelog.Logger, msgs []*transport.Message) (context.Context, func(errs []error)) {
 	none := func([]error) {}
 	if t == nil || t.Send == nil {
 		return ctx, none
@@ -56,7 +56,7 @@ func (t *Trace) send(ctx context.Context, log *quiet.Logger, msgs []*transport.M
 	return sending, func(errs []error) { log.Guard(ctx, "Send", func() { done(errs) }) }
 }
 
-func (t *Trace) settled(log *quiet.Logger) func(rec *storage.Record, o storage.Outcome, stored bool) {
+func (t *Trace) settled(log *ratelog.Logger) func(rec *storage.Record, o storage.Outcome, stored bool) {
 	if t == nil || t.Settled == nil {
 		return nil
 	}
@@ -66,7 +66,7 @@ func (t *Trace) settled(log *quiet.Logger) func(rec *storage.Record, o storage.O
 	}
 }
 
-func (t *Trace) takenOver(log *quiet.Logger) func(ctx context.Context, recs []*storage.Record) {
+func (t *Trace) takenOver(log *ratelog.Logger) func(ctx context.Context, recs []*storage.Record) {
 	if t == nil || t.TakenOver == nil {
 		return nil
 	}
@@ -75,13 +75,13 @@ func (t *Trace) takenOver(log *quiet.Logger) func(ctx context.Context, recs []*s
 	}
 }
 
-func (t *Trace) breaker(ctx context.Context, log *quiet.Logger, cause error) {
+func (t *Trace) breaker(ctx context.Context, log *ratelog.Logger, cause error) {
 	if t != nil && t.Breaker != nil {
 		log.Guard(ctx, "Breaker", func() { t.Breaker(ctx, cause) })
 	}
 }
 
-func (t *Trace) collected(ctx context.Context, log *quiet.Logger, box storage.Box, rows int) {
+func (t *Trace) collected(ctx context.Context, log *ratelog.Logger, box storage.Box, rows int) {
 	if t != nil && t.Collected != nil && rows > 0 {
 		log.Guard(ctx, "Collected", func() { t.Collected(ctx, box, rows) })
 	}

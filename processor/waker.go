@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/internal/engine"
-	"github.com/capbus/gocap/internal/quiet"
+	"github.com/capbus/gocap/internal/ratelog"
 	"github.com/capbus/gocap/storage"
 )
 
@@ -35,7 +35,7 @@ type Waker struct {
 	renewer *engine.Renewer
 	d       *Dispatcher
 	retry   *NeedRetry
-	log     *quiet.Logger
+	log     *ratelog.Logger
 	wake    chan struct{}
 	polled  time.Time // when the last poll began
 
@@ -47,7 +47,7 @@ type Waker struct {
 }
 
 // NewWaker returns a Waker that is idle until Run.
-func NewWaker(renewer *engine.Renewer, d *Dispatcher, retry *NeedRetry, log *quiet.Logger) *Waker {
+func NewWaker(renewer *engine.Renewer, d *Dispatcher, retry *NeedRetry, log *ratelog.Logger) *Waker {
 	return &Waker{
 		renewer: renewer, d: d, retry: retry, log: log, wake: make(chan struct{}, 1),
 		open: openTxs{byKey: map[txKey]*openTx{}},

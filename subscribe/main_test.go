@@ -13,7 +13,7 @@ import (
 	"github.com/capbus/gocap/internal/backoff"
 	"github.com/capbus/gocap/internal/engine"
 	"github.com/capbus/gocap/internal/leaktest"
-	"github.com/capbus/gocap/internal/quiet"
+	"github.com/capbus/gocap/internal/ratelog"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/memstore"
 	"github.com/capbus/gocap/subscribe"
@@ -61,7 +61,7 @@ func newRig(t *testing.T, with shared, change func(*subscribe.ConsumerConfig), s
 	}
 	r.cfg = subscribe.ConsumerConfig{
 		Storage: r.store, Transport: r.queue, Codec: transport.JSON, Subscriptions: subs,
-		Log:     &quiet.Logger{Log: slog.New(slog.DiscardHandler)},
+		Log:     &ratelog.Logger{Log: slog.New(slog.DiscardHandler)},
 		Version: "v1", DefaultGroup: "test",
 		Policy:   engine.Policy{Count: 50, Interval: time.Minute, Immediate: 2, KeepFailed: 24 * time.Hour, OweCallback: true},
 		Callback: r.callback,

@@ -10,7 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/capbus/gocap/internal/quiet"
+	"github.com/capbus/gocap/internal/ratelog"
 	"github.com/capbus/gocap/subscribe"
 )
 
@@ -21,7 +21,7 @@ func TestPanicsAreLoggedSeldom(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var buf bytes.Buffer // slog's handler locks it
 		r := running(t, func(c *subscribe.ConsumerConfig) {
-			c.Log = &quiet.Logger{Log: slog.New(slog.NewTextHandler(&buf, nil))}
+			c.Log = &ratelog.Logger{Log: slog.New(slog.NewTextHandler(&buf, nil))}
 		}, subscribe.To("t", func(context.Context, string) error { panic("ouch") }))
 		for i := range 200 {
 			r.send("t", fmt.Sprint(i), `"m"`)

@@ -12,7 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/capbus/gocap/internal/quiet"
+	"github.com/capbus/gocap/internal/ratelog"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/subscribe"
 )
@@ -147,7 +147,7 @@ func TestAnIntervalThatIsNeverWaitedIsTold(t *testing.T) {
 		cfg.Policy.Count, cfg.Policy.Immediate = c.count, c.immediate
 		cfg.Subscriptions = []subscribe.Subscription{subscribe.To("t", nothing, c.opts...)}
 		var log bytes.Buffer
-		cfg.Log = &quiet.Logger{Log: slog.New(slog.NewTextHandler(&log, nil))}
+		cfg.Log = &ratelog.Logger{Log: slog.New(slog.NewTextHandler(&log, nil))}
 		_, err := subscribe.NewConsumer(cfg)
 		if err != nil {
 			t.Fatal(err)

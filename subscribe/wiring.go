@@ -6,7 +6,7 @@ import (
 
 	"github.com/capbus/gocap/internal/consumer"
 	"github.com/capbus/gocap/internal/engine"
-	"github.com/capbus/gocap/internal/quiet"
+	"github.com/capbus/gocap/internal/ratelog"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/transport"
 )
@@ -20,7 +20,7 @@ type ConsumerConfig struct {
 	Keeper    *engine.Renewer
 	// Also holds the leases of additional versions, which share the main watchdog.
 	Also          []*engine.Renewer
-	Log           *quiet.Logger
+	Log           *ratelog.Logger
 	Codec         transport.Codec
 	Subscriptions []Subscription
 	Middleware    []Middleware // of all subscriptions; may be empty
@@ -126,6 +126,6 @@ type Outgoing = consumer.Outgoing
 // TraceTakenOver returns the TakenOver hook, guarded against panics.
 //
 // Deprecated: This is internal wiring. Use cap.New.
-func TraceTakenOver(t *Trace, log *quiet.Logger) func(ctx context.Context, recs []*storage.Record) {
+func TraceTakenOver(t *Trace, log *ratelog.Logger) func(ctx context.Context, recs []*storage.Record) {
 	return t.internal().GuardedTakenOver(log)
 }

@@ -54,7 +54,7 @@ func (c counting) Connect(ctx context.Context) (driver.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	return counted{conn.(full), c.c}, nil //nolint:forcetypeassert // both drivers have them
+	return counted{conn.(full), c.c}, nil
 }
 
 // full is what the drivers of PostgreSQL and MySQL both have.

@@ -25,7 +25,7 @@ import (
 func TestOnServers(t *testing.T) {
 	t.Parallel()
 	version := "fx" + strings.ToLower(rand.Text()[:12])
-	place := services.Servers(database(t, version), testenv.RabbitMQ())
+	place := services.Servers(database(t, version), testenv.RabbitMQ(t))
 	place.Version = version
 	t.Cleanup(func() { deleteQueues(t, version) })
 	tell(t, place)
@@ -76,7 +76,7 @@ func tell(t *testing.T, place services.Place) {
 // database makes a PostgreSQL database that is dropped after the test.
 func database(t *testing.T, name string) string {
 	t.Helper()
-	admin, err := postgres.Open(testenv.Postgres(), postgres.Config{GORM: &gorm.Config{Logger: logger.Discard}})
+	admin, err := postgres.Open(testenv.Postgres(t), postgres.Config{GORM: &gorm.Config{Logger: logger.Discard}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -91,7 +91,7 @@ func database(t *testing.T, name string) string {
 			t.Error(err)
 		}
 	})
-	u, err := url.Parse(testenv.Postgres())
+	u, err := url.Parse(testenv.Postgres(t))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -102,7 +102,7 @@ func database(t *testing.T, name string) string {
 // deleteQueues deletes what the application has declared.
 func deleteQueues(t *testing.T, version string) {
 	t.Helper()
-	conn, err := amqp091.Dial(testenv.RabbitMQ())
+	conn, err := amqp091.Dial(testenv.RabbitMQ(t))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -54,7 +54,7 @@ func connect(tb testing.TB, address string) *redis.Client {
 
 func TestConformance(t *testing.T) {
 	t.Parallel()
-	client := connect(t, testenv.Redis())
+	client := connect(t, testenv.Redis(t))
 	cfg := config(t, client)
 	trackertest.Run(t, func(testing.TB) idempotency.Tracker { return redistracker.New(client, cfg) })
 }
@@ -63,7 +63,7 @@ func nothing(context.Context) error { return nil }
 
 func TestAKeyIsNewAgainAfterRetention(t *testing.T) {
 	t.Parallel()
-	client := connect(t, testenv.Redis())
+	client := connect(t, testenv.Redis(t))
 	cfg := config(t, client)
 	cfg.Retention = 50 * time.Millisecond
 	tracker := redistracker.New(client, cfg)
@@ -95,7 +95,7 @@ func eventually(t *testing.T, what string, f func() bool) {
 // What a process that died has claimed is in progress until its claim ends.
 func TestADeadProcessHoldsItsKeyForItsClaim(t *testing.T) {
 	t.Parallel()
-	client := connect(t, testenv.Redis())
+	client := connect(t, testenv.Redis(t))
 	cfg := config(t, client)
 	living := redistracker.New(client, cfg)
 	cfg.Claim = time.Second
@@ -129,7 +129,7 @@ func (deaf) Eval(ctx context.Context, _ string, _ []string, _ ...any) *redis.Cmd
 
 func TestTheContextOfFnEndsBeforeItsClaim(t *testing.T) {
 	t.Parallel()
-	client := connect(t, testenv.Redis())
+	client := connect(t, testenv.Redis(t))
 	cfg := config(t, client)
 	err := redistracker.New(client, cfg).Once(t.Context(), "a", func(ctx context.Context) error {
 		keys, err := client.Keys(ctx, cfg.Prefix+"*").Result()
@@ -150,7 +150,7 @@ func TestTheContextOfFnEndsBeforeItsClaim(t *testing.T) {
 
 func TestAnFnThatTakesTooLongIsCut(t *testing.T) {
 	t.Parallel()
-	client := connect(t, testenv.Redis())
+	client := connect(t, testenv.Redis(t))
 	cfg := config(t, client)
 	next := redistracker.New(client, cfg)
 	cfg.Claim = 300 * time.Millisecond
@@ -169,7 +169,7 @@ func TestAnFnThatTakesTooLongIsCut(t *testing.T) {
 // A claim that was lost meanwhile is no success: another may have the key.
 func TestALostClaimIsAnError(t *testing.T) {
 	t.Parallel()
-	client := connect(t, testenv.Redis())
+	client := connect(t, testenv.Redis(t))
 	cfg := config(t, client)
 	tracker := redistracker.New(client, cfg)
 	err := tracker.Once(t.Context(), "a", func(ctx context.Context) error {
@@ -190,7 +190,7 @@ func TestALostClaimIsAnError(t *testing.T) {
 // The client repeats a command when the connection breaks before the answer.
 func TestARepeatedCommandIsNoOthersClaim(t *testing.T) {
 	t.Parallel()
-	client := connect(t, testenv.Redis())
+	client := connect(t, testenv.Redis(t))
 	tracker := redistracker.New(repeating{client}, config(t, client))
 	runs := 0
 	for range 2 {
@@ -219,7 +219,7 @@ func (r repeating) Eval(ctx context.Context, script string, keys []string, args 
 // A claim whose answer is lost belongs to nobody: the next try does not wait for its end.
 func TestAClaimWithoutAnAnswerIsGivenBack(t *testing.T) {
 	t.Parallel()
-	client := connect(t, testenv.Redis())
+	client := connect(t, testenv.Redis(t))
 	cfg := config(t, client)
 	if err := redistracker.New(mute{client}, cfg).Once(t.Context(), "a", nothing); !errors.Is(err, errLost) {
 		t.Fatal(err)
@@ -273,7 +273,7 @@ func TestWhileRedisIsAwayNothingRuns(t *testing.T) {
 
 func TestBadSettingsAreReported(t *testing.T) {
 	t.Parallel()
-	client := connect(t, testenv.Redis())
+	client := connect(t, testenv.Redis(t))
 	for want, tracker := range map[string]*redistracker.Tracker{
 		"the client is nil":       redistracker.New(nil, redistracker.Config{}),
 		"Config.Claim is -1s":     redistracker.New(client, redistracker.Config{Claim: -time.Second}),

@@ -15,11 +15,11 @@ import (
 
 func TestSilentRedisDoesNotOutlastTheContext(t *testing.T) {
 	t.Parallel()
-	address, err := url.Parse(testenv.Redis())
+	address, err := url.Parse(testenv.Redis(t))
 	if err != nil {
 		t.Fatal(err)
 	}
-	cfg := config(t, connect(t, testenv.Redis()))
+	cfg := config(t, connect(t, testenv.Redis(t)))
 	hole := testenv.NewHole(t, address.Host)
 	address.Host, address.RawQuery = hole.Addr, "read_timeout=30s"
 	tracker := redistracker.New(connect(t, address.String()), cfg)
@@ -54,7 +54,7 @@ func (s suspended) SetNX(ctx context.Context, key string, value any, ttl time.Du
 
 func TestExpiredClaimStartsNothing(t *testing.T) {
 	t.Parallel()
-	client := connect(t, testenv.Redis())
+	client := connect(t, testenv.Redis(t))
 	cfg := config(t, client)
 	cfg.Claim = 20 * time.Millisecond
 	err := redistracker.New(suspended{client}, cfg).Once(t.Context(), "a", func(context.Context) error {

@@ -54,16 +54,16 @@ func databases() map[string]func(tb testing.TB) (*gormstore.Store, error) {
 		},
 		"postgres": func(tb testing.TB) (*gormstore.Store, error) {
 			tb.Helper()
-			at, err := url.Parse(testenv.Postgres())
+			at, err := url.Parse(testenv.Postgres(tb))
 			must(tb, err)
 			open := func(dsn string) (*gormstore.Store, error) { return postgres.Open(dsn, postgres.Config{GORM: quiet()}) }
-			at.Path = "/" + made(tb, func() (*gormstore.Store, error) { return open(testenv.Postgres()) })
+			at.Path = "/" + made(tb, func() (*gormstore.Store, error) { return open(testenv.Postgres(tb)) })
 			return open(at.String())
 		},
 		"mariadb": func(tb testing.TB) (*gormstore.Store, error) {
 			tb.Helper()
 			open := func(dsn string) (*gormstore.Store, error) { return mysql.Open(dsn, mysql.Config{GORM: quiet()}) }
-			return open(testenv.MySQL() + made(tb, func() (*gormstore.Store, error) { return open(testenv.MySQL()) }))
+			return open(testenv.MySQL(tb) + made(tb, func() (*gormstore.Store, error) { return open(testenv.MySQL(tb)) }))
 		},
 	}
 }

@@ -66,14 +66,14 @@ func (d driver) database(tb testing.TB) string {
 		tb.Cleanup(func() { exec(tb, admin, "DROP DATABASE "+name+dropOptions) })
 	}
 	if d == goMySQL {
-		create(testenv.MySQL(), "")
-		c, err := mysqldriver.ParseDSN(testenv.MySQL())
+		create(testenv.MySQL(tb), "")
+		c, err := mysqldriver.ParseDSN(testenv.MySQL(tb))
 		must(tb, err)
 		c.DBName, c.Timeout = name, time.Minute
 		return c.FormatDSN()
 	}
-	create(testenv.Postgres(), " WITH (FORCE)")
-	u, err := url.Parse(testenv.Postgres())
+	create(testenv.Postgres(tb), " WITH (FORCE)")
+	u, err := url.Parse(testenv.Postgres(tb))
 	must(tb, err)
 	u.Path, u.RawQuery = name, strings.TrimPrefix(u.RawQuery+"&application_name=gocap", "&")
 	return u.String()

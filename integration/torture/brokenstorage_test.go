@@ -95,7 +95,7 @@ func (b *brokenStorage) Change(ctx context.Context, a storage.Action, f storage.
 type anyhowTx struct{ storage.Tx }
 
 func (t *anyhowTx) Settle(ctx context.Context, m storage.Member, o storage.Outcome) error {
-	err := t.Tx.Settle(context.WithoutCancel(ctx), m.(*brokenMember).Member, o) //nolint:forcetypeassert // our own
+	err := t.Tx.Settle(context.WithoutCancel(ctx), m.(*brokenMember).Member, o)
 	if errors.Is(err, storage.ErrLost) {
 		return nil
 	}

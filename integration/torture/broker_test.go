@@ -199,7 +199,7 @@ func listenSQL(tb testing.TB, addr, version string) *raw {
 	base := sqlqueue.New(sqlqueue.Config{Driver: pgqueue.Driver(), DSN: addr, MaxConns: 4, Logger: slog.New(slog.DiscardHandler)})
 	tr := base.ForVersion(version)
 	src := transport.Source{Group: rawQueue(version), Topics: []string{"#"}, Window: 500}
-	must(tb, tr.(transport.Declarer).Declare(tb.Context(), src)) //nolint:forcetypeassert // it is one
+	must(tb, tr.(transport.Declarer).Declare(tb.Context(), src))
 	ctx, cancel := context.WithCancel(context.WithoutCancel(tb.Context()))
 	var all sync.WaitGroup
 	all.Go(func() {

@@ -66,11 +66,11 @@ func postgresDatabase(tb testing.TB) string {
 	tb.Helper()
 	name := newName()
 	server := func() (*gormstore.Store, error) {
-		return postgres.Open(testenv.Postgres(), postgres.Config{GORM: quiet()})
+		return postgres.Open(testenv.Postgres(tb), postgres.Config{GORM: quiet()})
 	}
 	onServer(tb, server, "CREATE DATABASE "+name)
 	tb.Cleanup(func() { onServer(tb, server, "DROP DATABASE "+name+" WITH (FORCE)") })
-	u, err := url.Parse(testenv.Postgres())
+	u, err := url.Parse(testenv.Postgres(tb))
 	must(tb, err)
 	u.Path = "/" + name
 	return u.String()
@@ -79,11 +79,11 @@ func postgresDatabase(tb testing.TB) string {
 func mariaDBDatabase(tb testing.TB) string {
 	tb.Helper()
 	name := newName()
-	server := func() (*gormstore.Store, error) { return mysql.Open(testenv.MySQL(), mysql.Config{GORM: quiet()}) }
+	server := func() (*gormstore.Store, error) { return mysql.Open(testenv.MySQL(tb), mysql.Config{GORM: quiet()}) }
 	// A collation in which many different texts are the same.
 	onServer(tb, server, "CREATE DATABASE "+name+" CHARACTER SET utf8mb4 COLLATE utf8mb4_general_ci")
 	tb.Cleanup(func() { onServer(tb, server, "DROP DATABASE "+name) })
-	return testenv.MySQL() + name
+	return testenv.MySQL(tb) + name
 }
 
 // openNew opens a database of the test's own.

@@ -38,13 +38,13 @@ func TestOneEffectOfManyProcesses(t *testing.T) {
 	})
 	t.Run("redis", func(t *testing.T) {
 		t.Parallel()
-		opts, err := redis.ParseURL(testenv.Redis())
+		opts, err := redis.ParseURL(testenv.Redis(t))
 		must(t, err)
 		client := redis.NewClient(opts)
 		t.Cleanup(func() { must(t, client.Close()) })
 		prefix := "gocap-test:" + rand.Text() + ":"
 		t.Cleanup(func() { forget(t, client, prefix) })
-		together(t, "redis", testenv.Redis(), prefix, func(key string) int {
+		together(t, "redis", testenv.Redis(t), prefix, func(key string) int {
 			n, err := client.Get(t.Context(), prefix+key).Int()
 			must(t, err)
 			return n

@@ -61,14 +61,14 @@ func newDatabase(t *testing.T, database string) string {
 		t.Cleanup(func() { must(t, server.Exec("DROP DATABASE "+name+dropOptions).Error) })
 	}
 	if database == "mariadb" {
-		create(testenv.MySQL(), "")
-		c, err := mysql.ParseDSN(testenv.MySQL())
+		create(testenv.MySQL(t), "")
+		c, err := mysql.ParseDSN(testenv.MySQL(t))
 		must(t, err)
 		c.DBName = name
 		return c.FormatDSN()
 	}
-	create(testenv.Postgres(), " WITH (FORCE)")
-	u, err := url.Parse(testenv.Postgres())
+	create(testenv.Postgres(t), " WITH (FORCE)")
+	u, err := url.Parse(testenv.Postgres(t))
 	must(t, err)
 	u.Path = "/" + name
 	return u.String()

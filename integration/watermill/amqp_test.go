@@ -25,7 +25,7 @@ func openAMQP(tb testing.TB) wmadapter.Config {
 	tb.Helper()
 	exchange := "gocap-wm-" + unit()
 	cfg := func(group string) wmamqp.Config {
-		c := wmamqp.NewDurableTopicConfig(testenv.RabbitMQ(), exchange, exchange+"."+wmadapter.Names(".-", 200)(group))
+		c := wmamqp.NewDurableTopicConfig(testenv.RabbitMQ(tb), exchange, exchange+"."+wmadapter.Names(".-", 200)(group))
 		c.Exchange.Durable = true
 		c.Publish.ConfirmDelivery = true
 		c.Publish.ChannelPoolSize = 0 // with a pool, publishers block for ever after a lost connection
@@ -54,7 +54,7 @@ func openAMQP(tb testing.TB) wmadapter.Config {
 
 func deleteAMQP(tb testing.TB, exchange string, queues <-chan string) {
 	tb.Helper()
-	raw, err := amqp091.Dial(testenv.RabbitMQ())
+	raw, err := amqp091.Dial(testenv.RabbitMQ(tb))
 	check(tb, err)
 	defer func() { check(tb, raw.Close()) }()
 	ch, err := raw.Channel()

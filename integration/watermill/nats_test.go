@@ -32,7 +32,7 @@ func BenchmarkNATS(b *testing.B) { bench(b, openNATS) }
 // subscriber, and with it the place up to which the group has got.
 func openNATS(tb testing.TB) wmadapter.Config {
 	tb.Helper()
-	return openNATSAt(tb, testenv.NATS())
+	return openNATSAt(tb, testenv.NATS(tb))
 }
 
 func openNATSAt(tb testing.TB, url string) wmadapter.Config {

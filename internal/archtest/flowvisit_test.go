@@ -122,7 +122,7 @@ func typeOf(callee ast.Node) (*ast.FuncType, *ast.BlockStmt) {
 	if lit, ok := callee.(*ast.FuncLit); ok {
 		return lit.Type, lit.Body
 	}
-	d := callee.(*ast.FuncDecl) //nolint:forcetypeassert // there is no third
+	d := callee.(*ast.FuncDecl)
 	return d.Type, d.Body
 }
 

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/internal/engine"
-	"github.com/capbus/gocap/internal/quiet"
+	"github.com/capbus/gocap/internal/ratelog"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/transport"
 )
@@ -20,7 +20,7 @@ type Config struct {
 	Transport     transport.Transport
 	Renewer       *engine.Renewer
 	OtherVersions []*engine.Renewer
-	Log           *quiet.Logger
+	Log           *ratelog.Logger
 	Routes        []Route
 	Trace         *Trace
 

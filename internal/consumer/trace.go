@@ -3,7 +3,7 @@ package consumer
 import (
 	"context"
 
-	"github.com/capbus/gocap/internal/quiet"
+	"github.com/capbus/gocap/internal/ratelog"
 	"github.com/capbus/gocap/storage"
 )
 
@@ -15,13 +15,13 @@ type Trace struct {
 	TakenOver func(ctx context.Context, recs []*storage.Record)
 }
 
-func (t *Trace) stored(ctx context.Context, log *quiet.Logger, group string, deliveries, rows int) {
+func (t *Trace) stored(ctx context.Context, log *ratelog.Logger, group string, deliveries, rows int) {
 	if t != nil && t.Stored != nil {
 		log.Guard(ctx, "Stored", func() { t.Stored(ctx, group, deliveries, rows) })
 	}
 }
 
-func (t *Trace) handle(ctx context.Context, log *quiet.Logger, info Info) (context.Context, func(err error)) {
+func (t *Trace) handle(ctx context.Context, log *ratelog.Logger, info Info) (context.Context, func(err error)) {
 	none := func(error) {}
 	if t == nil || t.Handle == nil {
 		return ctx, none
@@ -41,7 +41,7 @@ func (t *Trace) handle(ctx context.Context, log *quiet.Logger, info Info) (conte
 }
 
 // GuardedTakenOver returns the TakenOver hook, guarded against panics, or nil.
-func (t *Trace) GuardedTakenOver(log *quiet.Logger) func(ctx context.Context, recs []*storage.Record) {
+func (t *Trace) GuardedTakenOver(log *ratelog.Logger) func(ctx context.Context, recs []*storage.Record) {
 	if t == nil || t.TakenOver == nil {
 		return nil
 	}
@@ -50,7 +50,7 @@ func (t *Trace) GuardedTakenOver(log *quiet.Logger) func(ctx context.Context, re
 	}
 }
 
-func (t *Trace) settled(log *quiet.Logger) func(rec *storage.Record, o storage.Outcome, stored bool) {
+func (t *Trace) settled(log *ratelog.Logger) func(rec *storage.Record, o storage.Outcome, stored bool) {
 	if t == nil || t.Settled == nil {
 		return nil
 	}

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/internal/engine"
-	"github.com/capbus/gocap/internal/sound"
+	"github.com/capbus/gocap/internal/safeerr"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/transport"
 )
@@ -153,7 +153,7 @@ func (rt *route) call(ctx context.Context, m *transport.Message) (err error) {
 
 // sane replaces an error whose methods panic, keeping Reject, RetryAfter or Snooze.
 func sane(err error) error {
-	whole, safe := sound.Error(err)
+	whole, safe := safeerr.Error(err)
 	if whole {
 		return safe
 	}

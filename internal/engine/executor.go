@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/capbus/gocap/internal/quiet"
+	"github.com/capbus/gocap/internal/ratelog"
 	"github.com/capbus/gocap/storage"
 )
 
@@ -46,7 +46,7 @@ const (
 
 // Config configures an Executor. Fields are required unless noted.
 type Config struct {
-	Log *quiet.Logger
+	Log *ratelog.Logger
 	// Start receives a row to process and must not block. The caller later passes the row
 	// to Record, Done or Release.
 	Start func(*Row)

@@ -164,7 +164,7 @@ func (o *fixture) orphans(n, deaths int) []storage.ID {
 func (o *fixture) lose() {
 	o.t.Helper()
 	old := o.renewer.Current()
-	if err := old.Member.(*spyMember).Member.Leave(o.t.Context()); err != nil { //nolint:forcetypeassert // every member here
+	if err := old.Member.(*spyMember).Member.Leave(o.t.Context()); err != nil {
 		o.t.Fatal(err)
 	}
 	<-old.Context().Done()

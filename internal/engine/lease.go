@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/internal/backoff"
-	"github.com/capbus/gocap/internal/quiet"
+	"github.com/capbus/gocap/internal/ratelog"
 	"github.com/capbus/gocap/storage"
 )
 
@@ -57,7 +57,7 @@ func (t *Lease) extend(from time.Time) time.Duration {
 type Renewer struct {
 	store        storage.Storage
 	inst         storage.Instance
-	log          *quiet.Logger
+	log          *ratelog.Logger
 	watchdog     *Watchdog
 	progress     *Progress
 	patient      bool         // set by Patient
@@ -76,7 +76,7 @@ type Renewer struct {
 // NewRenewer returns a renewer that has not joined yet.
 func NewRenewer(store storage.Storage, inst storage.Instance, log *slog.Logger) *Renewer {
 	return &Renewer{
-		store: store, inst: inst, log: &quiet.Logger{Log: log}, watchdog: NewWatchdog(inst.Lease), changed: make(chan struct{}),
+		store: store, inst: inst, log: &ratelog.Logger{Log: log}, watchdog: NewWatchdog(inst.Lease), changed: make(chan struct{}),
 		progress: NewProgress(inst.Lease),
 	}
 }

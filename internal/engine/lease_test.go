@@ -113,7 +113,7 @@ func TestNumberThatWasDeclaredDeadIsGivenUpAtOnce(t *testing.T) {
 		s, begun := newSpy(), time.Now()
 		k := keep(t, s)
 		old := k.Current()
-		if err := old.Member.(*spyMember).Member.Leave(t.Context()); err != nil { //nolint:forcetypeassert // every member here
+		if err := old.Member.(*spyMember).Member.Leave(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 		<-old.Context().Done()

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/internal/backoff"
-	"github.com/capbus/gocap/internal/quiet"
+	"github.com/capbus/gocap/internal/ratelog"
 	"github.com/capbus/gocap/storage"
 )
 
@@ -37,7 +37,7 @@ func (x completion) end(stored bool) { x.done(x.row, x.outcome, stored) }
 // Outcomes that cannot be written in time move to late, which writes them one by one,
 // so that a locked row does not block the others.
 type recorder struct {
-	log      *quiet.Logger
+	log      *ratelog.Logger
 	activity string // names its stage
 	batch    int
 	wake     chan struct{}
@@ -51,7 +51,7 @@ type recorder struct {
 	ended  bool // run has returned; further outcomes are dropped
 }
 
-func newRecorder(log *quiet.Logger, batch int) *recorder {
+func newRecorder(log *ratelog.Logger, batch int) *recorder {
 	return &recorder{
 		log: log, activity: "recording outcomes in", batch: batch, wake: make(chan struct{}, 1),
 		late: &recorder{log: log, activity: "recording overdue outcomes in", batch: 1, wake: make(chan struct{}, 1)},

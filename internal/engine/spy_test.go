@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/capbus/gocap/internal/quiet"
+	"github.com/capbus/gocap/internal/ratelog"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/memstore"
 )
@@ -138,4 +138,4 @@ func (l *lines) count() int {
 
 func logTo(w io.Writer) *slog.Logger { return slog.New(slog.NewTextHandler(w, nil)) }
 
-func quietLog(w io.Writer) *quiet.Logger { return &quiet.Logger{Log: logTo(w)} }
+func quietLog(w io.Writer) *ratelog.Logger { return &ratelog.Logger{Log: logTo(w)} }

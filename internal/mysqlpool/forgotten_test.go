@@ -12,7 +12,7 @@ import (
 
 	"github.com/go-sql-driver/mysql"
 
-	"github.com/capbus/gocap/internal/alive"
+	"github.com/capbus/gocap/internal/conncheck"
 	"github.com/capbus/gocap/internal/testenv"
 )
 
@@ -20,7 +20,7 @@ import (
 // works at once.
 func TestForgottenConnections(t *testing.T) {
 	t.Parallel()
-	h, db := through(t, &alive.Pool{After: time.Nanosecond, Timeout: 500 * time.Millisecond})
+	h, db := through(t, &conncheck.Pool{After: time.Nanosecond, Timeout: 500 * time.Millisecond})
 	db.SetMaxIdleConns(5)
 	func() {
 		for range 5 {
@@ -47,7 +47,7 @@ func TestForgottenConnections(t *testing.T) {
 // opens others behind it.
 func TestAConnectionThatIsNotAnswered(t *testing.T) {
 	t.Parallel()
-	h, db := through(t, new(alive.Pool))
+	h, db := through(t, new(conncheck.Pool))
 	testenv.GivenUp(t, db, h.Swallow)
 }
 
@@ -58,7 +58,7 @@ func TestEndsWithoutAnswer(t *testing.T) {
 	for word, end := range map[string]func(*sql.Tx) error{"COMMIT": (*sql.Tx).Commit, "ROLLBACK": (*sql.Tx).Rollback} {
 		t.Run(word, func(t *testing.T) {
 			t.Parallel()
-			h, db := through(t, new(alive.Pool))
+			h, db := through(t, new(conncheck.Pool))
 			ctx, cancel := context.WithCancel(t.Context())
 			defer cancel()
 			tx, err := db.BeginTx(ctx, nil)
@@ -88,7 +88,7 @@ func TestEndsWithoutAnswer(t *testing.T) {
 // the connections would stay.
 func TestAServerThatIsReadOnly(t *testing.T) {
 	t.Parallel()
-	_, db := through(t, new(alive.Pool))
+	_, db := through(t, new(conncheck.Pool))
 	sessions := func() []int {
 		t.Helper()
 		ids := make([]int, 3)
@@ -124,7 +124,7 @@ func TestAServerThatIsReadOnly(t *testing.T) {
 }
 
 // through opens a pool to the server by a way that can swallow everything.
-func through(t *testing.T, pool *alive.Pool) (*testenv.Hole, *sql.DB) {
+func through(t *testing.T, pool *conncheck.Pool) (*testenv.Hole, *sql.DB) {
 	t.Helper()
 	c, err := mysql.ParseDSN(cmp.Or(os.Getenv("GOCAP_MYSQL_DSN"), "root@tcp(127.0.0.1:3306)/"))
 	must(t, err)

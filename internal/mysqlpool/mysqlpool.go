@@ -13,7 +13,7 @@ import (
 
 	"github.com/go-sql-driver/mysql"
 
-	"github.com/capbus/gocap/internal/alive"
+	"github.com/capbus/gocap/internal/conncheck"
 )
 
 const (
@@ -55,10 +55,10 @@ const (
 // A connection that was idle is asked, at its next use, whether it still works. None
 // is used again whose server has become read-only.
 func Connector(dsn string, c *mysql.Config) (driver.Connector, error) {
-	return newConnector(dsn, c, new(alive.Pool))
+	return newConnector(dsn, c, new(conncheck.Pool))
 }
 
-func newConnector(dsn string, c *mysql.Config, pool *alive.Pool) (driver.Connector, error) {
+func newConnector(dsn string, c *mysql.Config, pool *conncheck.Pool) (driver.Connector, error) {
 	given := params(dsn)
 	if !given["interpolateParams"] {
 		c.InterpolateParams = true
@@ -100,7 +100,7 @@ type connector struct {
 	driver.Connector
 
 	timeout time.Duration
-	pool    *alive.Pool
+	pool    *conncheck.Pool
 }
 
 // Connect implements driver.Connector.
@@ -134,7 +134,7 @@ type driverConn interface {
 type conn struct {
 	driverConn
 
-	pool     *alive.Pool
+	pool     *conncheck.Pool
 	returned time.Time // to the pool
 	readOnly bool      // the server takes no changes
 }

@@ -19,7 +19,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/stdlib"
 
-	"github.com/capbus/gocap/internal/alive"
+	"github.com/capbus/gocap/internal/conncheck"
 )
 
 // connectTimeout bounds the opening of a connection, unless the DSN has a
@@ -58,7 +58,7 @@ type Connector struct {
 // used again whose server has turned out to be read-only. trace, if it is there, returns
 // a tracer that calls the next one.
 func New(conn *pgx.ConnConfig, trace func(next pgx.QueryTracer) pgx.QueryTracer) *Connector {
-	pool := new(alive.Pool)
+	pool := new(conncheck.Pool)
 	conn.Tracer = tracer{pool}
 	if trace != nil {
 		conn.Tracer = trace(conn.Tracer)
@@ -71,7 +71,7 @@ func New(conn *pgx.ConnConfig, trace func(next pgx.QueryTracer) pgx.QueryTracer)
 // session of the server for each transaction.
 func (c *Connector) Keeps() bool { return c.keep && c.found.Load() && !c.pooled.Load() }
 
-func connector(conn *pgx.ConnConfig, pool *alive.Pool) *Connector {
+func connector(conn *pgx.ConnConfig, pool *conncheck.Pool) *Connector {
 	if conn.ConnectTimeout == 0 {
 		conn.ConnectTimeout = connectTimeout
 	}
@@ -101,7 +101,7 @@ func idle(p stdlib.ShouldPingParams) time.Duration {
 }
 
 // tracer tells the pool of statements that have failed.
-type tracer struct{ pool *alive.Pool }
+type tracer struct{ pool *conncheck.Pool }
 
 // TraceQueryStart implements pgx.QueryTracer.
 func (tracer) TraceQueryStart(ctx context.Context, _ *pgx.Conn, _ pgx.TraceQueryStartData) context.Context {

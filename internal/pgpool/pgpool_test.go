@@ -13,7 +13,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/capbus/gocap/internal/alive"
+	"github.com/capbus/gocap/internal/conncheck"
 	"github.com/capbus/gocap/internal/leaktest"
 	"github.com/capbus/gocap/internal/testenv"
 )
@@ -24,7 +24,7 @@ func TestMain(m *testing.M) { leaktest.Main(m) }
 // works at once.
 func TestForgottenConnections(t *testing.T) {
 	t.Parallel()
-	h, db := through(t, &alive.Pool{After: time.Nanosecond, Timeout: 500 * time.Millisecond})
+	h, db := through(t, &conncheck.Pool{After: time.Nanosecond, Timeout: 500 * time.Millisecond})
 	fill(t, db, 5)
 
 	h.Forget()
@@ -43,7 +43,7 @@ func TestForgottenConnections(t *testing.T) {
 // TestConnectionsAfterForgottenOnes are used again and again, as those before.
 func TestConnectionsAfterForgottenOnes(t *testing.T) {
 	t.Parallel()
-	h, db := through(t, &alive.Pool{After: time.Nanosecond})
+	h, db := through(t, &conncheck.Pool{After: time.Nanosecond})
 	session := func() (pid int) {
 		t.Helper()
 		must(t, db.QueryRowContext(t.Context(), "SELECT pg_backend_pid()").Scan(&pid))
@@ -78,14 +78,14 @@ func TestAConnectionThatIsNotAnswered(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			h, db := through(t, new(alive.Pool))
+			h, db := through(t, new(conncheck.Pool))
 			testenv.GivenUp(t, db, func() { fall(h) })
 		})
 	}
 }
 
 // through opens a pool to the server by a way that can swallow everything.
-func through(t *testing.T, pool *alive.Pool) (*testenv.Hole, *sql.DB) {
+func through(t *testing.T, pool *conncheck.Pool) (*testenv.Hole, *sql.DB) {
 	t.Helper()
 	conn, err := pgx.ParseConfig(cmp.Or(os.Getenv("GOCAP_POSTGRES_DSN"), "postgres://postgres@127.0.0.1:5432/postgres?sslmode=disable"))
 	must(t, err)
@@ -97,7 +97,7 @@ func through(t *testing.T, pool *alive.Pool) (*testenv.Hole, *sql.DB) {
 	conn.Host, conn.Port = host, uint16(n)
 	conn.Tracer = tracer{pool}
 	db := sql.OpenDB(connector(conn, pool))
-	t.Cleanup(func() { must(t, alive.Close(db)) })
+	t.Cleanup(func() { must(t, conncheck.Close(db)) })
 	return h, db
 }
 
@@ -116,11 +116,11 @@ func fill(t *testing.T, db *sql.DB, n int) {
 // TestForgottenConnectionsAreClosed without an answer to each goodbye.
 func TestForgottenConnectionsAreClosed(t *testing.T) {
 	t.Parallel()
-	h, db := through(t, new(alive.Pool))
+	h, db := through(t, new(conncheck.Pool))
 	fill(t, db, 4)
 	h.Forget()
 	began := time.Now()
-	must(t, alive.Close(db))
+	must(t, conncheck.Close(db))
 	if took := time.Since(began); took > 15*time.Second {
 		t.Errorf("it took %s", took)
 	}
@@ -156,7 +156,7 @@ func must(t *testing.T, err error) {
 // the connections would stay.
 func TestAServerThatIsReadOnly(t *testing.T) {
 	t.Parallel()
-	_, db := through(t, new(alive.Pool))
+	_, db := through(t, new(conncheck.Pool))
 	sessions := func() []int {
 		t.Helper()
 		pids := make([]int, 3)

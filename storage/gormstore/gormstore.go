@@ -20,7 +20,7 @@ import (
 
 	"gorm.io/gorm"
 
-	"github.com/capbus/gocap/internal/alive"
+	"github.com/capbus/gocap/internal/conncheck"
 	"github.com/capbus/gocap/storage"
 )
 
@@ -176,7 +176,7 @@ func (s *Store) Close() error {
 		if _, local := s.d.(*sqlite); local {
 			s.closeErr = s.closeAll() // the caller may move or delete the file next
 		} else {
-			s.closeErr = alive.Close(closerFunc(s.closeAll))
+			s.closeErr = conncheck.Close(closerFunc(s.closeAll))
 		}
 	})
 	return s.closeErr

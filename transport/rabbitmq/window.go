@@ -45,7 +45,7 @@ func (w *weights) fitting(limit, most int) int {
 // window is what a queue was found to be able to have, at most the given one.
 func (s *shared) window(queue string, most int) int {
 	if n, ok := s.windows.Load(queue); ok {
-		return min(most, n.(int)) //nolint:forcetypeassert // nothing else is put in
+		return min(most, n.(int))
 	}
 	return most
 }

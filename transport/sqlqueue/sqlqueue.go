@@ -51,7 +51,7 @@ import (
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
-	"github.com/capbus/gocap/internal/alive"
+	"github.com/capbus/gocap/internal/conncheck"
 	"github.com/capbus/gocap/transport"
 )
 
@@ -168,7 +168,7 @@ func (c *core) closePool() error {
 	if c.db == nil || c.cfg.DB != nil { // db is not set after Close
 		return nil
 	}
-	return alive.Close(c.db)
+	return conncheck.Close(c.db)
 }
 
 // LogValue shows the settings without user and password.

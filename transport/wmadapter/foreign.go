@@ -6,7 +6,7 @@ import (
 	"runtime/debug"
 	"time"
 
-	"github.com/capbus/gocap/internal/sound"
+	"github.com/capbus/gocap/internal/safeerr"
 )
 
 // maxStrays is the most calls into foreign code that have not returned in time.
@@ -50,5 +50,5 @@ func guarded(f func() error, tell func(error)) {
 		}
 		tell(err)
 	}()
-	_, err = sound.Error(f())
+	_, err = safeerr.Error(f())
 }

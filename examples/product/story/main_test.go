@@ -8,7 +8,7 @@ import (
 
 func TestStory(t *testing.T) {
 	t.Parallel()
-	if err := run(t.Context(), testenv.RabbitMQ()); err != nil {
+	if err := run(t.Context(), testenv.RabbitMQ(t)); err != nil {
 		t.Fatal(err)
 	}
 }

@@ -1,4 +1,4 @@
-package sound_test
+package safeerr_test
 
 import (
 	"errors"
@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"github.com/capbus/gocap/internal/leaktest"
-	"github.com/capbus/gocap/internal/sound"
+	"github.com/capbus/gocap/internal/safeerr"
 )
 
 func TestMain(m *testing.M) { leaktest.Main(m) }
@@ -35,16 +35,16 @@ func (slice) Error() string { return "slice" }
 func TestError(t *testing.T) {
 	t.Parallel()
 	for _, good := range []error{nil, os.ErrClosed, slice{nil}, fmt.Errorf("a: %w", os.ErrClosed), errors.Join(slice{}, odd("none"))} {
-		if whole, safe := sound.Error(good); !whole || fmt.Sprint(safe) != fmt.Sprint(good) {
+		if whole, safe := safeerr.Error(good); !whole || fmt.Sprint(safe) != fmt.Sprint(good) {
 			t.Errorf("%v became %v", good, safe)
 		}
 	}
-	if _, safe := sound.Error(fmt.Errorf("a: %w", os.ErrClosed)); !errors.Is(safe, os.ErrClosed) {
+	if _, safe := safeerr.Error(fmt.Errorf("a: %w", os.ErrClosed)); !errors.Is(safe, os.ErrClosed) {
 		t.Errorf("%v is another error", safe)
 	}
 	for _, bad := range []error{(*net.OpError)(nil), (*os.PathError)(nil), odd("Error"), odd("Unwrap"), odd("Is"), odd("As")} {
 		for _, err := range []error{bad, errors.Join(os.ErrClosed, bad)} {
-			whole, safe := sound.Error(err)
+			whole, safe := safeerr.Error(err)
 			if whole || !strings.Contains(safe.Error(), fmt.Sprintf("%T", err)) {
 				t.Errorf("%T with a %T became %v", err, bad, safe)
 			}

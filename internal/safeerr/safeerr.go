@@ -1,5 +1,5 @@
-// Package sound makes errors of foreign code safe to look into.
-package sound
+// Package safeerr makes errors of foreign code safe to look into.
+package safeerr
 
 import (
 	"errors"

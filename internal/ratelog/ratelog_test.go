@@ -1,4 +1,4 @@
-package quiet_test
+package ratelog_test
 
 import (
 	"bytes"
@@ -10,12 +10,12 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/capbus/gocap/internal/quiet"
+	"github.com/capbus/gocap/internal/ratelog"
 )
 
-func newLogger(every time.Duration) (*quiet.Logger, *bytes.Buffer) {
+func newLogger(every time.Duration) (*ratelog.Logger, *bytes.Buffer) {
 	var buf bytes.Buffer // slog's handler locks it
-	return &quiet.Logger{Log: slog.New(slog.NewTextHandler(&buf, nil)), Every: every}, &buf
+	return &ratelog.Logger{Log: slog.New(slog.NewTextHandler(&buf, nil)), Every: every}, &buf
 }
 
 func count(buf *bytes.Buffer) int { return strings.Count(buf.String(), "\n") }

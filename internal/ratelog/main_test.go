@@ -1,4 +1,4 @@
-package quiet_test
+package ratelog_test
 
 import (
 	"testing"

@@ -1,4 +1,4 @@
-package alive_test
+package conncheck_test
 
 import (
 	"context"
@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/capbus/gocap/internal/alive"
+	"github.com/capbus/gocap/internal/conncheck"
 	"github.com/capbus/gocap/internal/leaktest"
 )
 
@@ -24,7 +24,7 @@ func silent(ctx context.Context) error {
 func TestCheck(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		var p alive.Pool
+		var p conncheck.Pool
 		asked := 0
 		answer := func(err error) func(context.Context) error {
 			return func(context.Context) error { asked++; return err }
@@ -42,19 +42,19 @@ func TestCheck(t *testing.T) {
 		check(4*time.Second, answer(nil), nil, 0)
 
 		began := time.Now()
-		check(6*time.Second, silent, alive.ErrSilent, 0)
+		check(6*time.Second, silent, conncheck.ErrSilent, 0)
 		if took := time.Since(began); took != time.Second {
 			t.Errorf("silence was found out after %s", took)
 		}
-		check(2*time.Second, answer(nil), alive.ErrSilent, 0) // idle since before
-		check(500*time.Millisecond, answer(nil), nil, 0)      // used since
-		check(6*time.Second, answer(nil), alive.ErrSilent, 0)
+		check(2*time.Second, answer(nil), conncheck.ErrSilent, 0) // idle since before
+		check(500*time.Millisecond, answer(nil), nil, 0)          // used since
+		check(6*time.Second, answer(nil), conncheck.ErrSilent, 0)
 		<-time.After(time.Minute)
 		check(50*time.Second, answer(nil), nil, 1)
 
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
-		if err := p.Check(ctx, time.Minute, silent); !errors.Is(err, alive.ErrSilent) && !errors.Is(err, context.Canceled) {
+		if err := p.Check(ctx, time.Minute, silent); !errors.Is(err, conncheck.ErrSilent) && !errors.Is(err, context.Canceled) {
 			t.Errorf("with a context that has ended: %v", err)
 		}
 		check(4*time.Second, answer(nil), nil, 0) // that was no silence
@@ -75,11 +75,11 @@ func (c closer) Close() error { return c() }
 func TestCloseWaitsForAWhile(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		if err := alive.Close(closer(func() error { return errAway })); !errors.Is(err, errAway) {
+		if err := conncheck.Close(closer(func() error { return errAway })); !errors.Is(err, errAway) {
 			t.Errorf("the error is lost: %v", err)
 		}
 		began := time.Now()
-		err := alive.Close(closer(func() error { <-time.After(time.Minute); return errAway }))
+		err := conncheck.Close(closer(func() error { <-time.After(time.Minute); return errAway }))
 		if took := time.Since(began); err != nil || took != 500*time.Millisecond {
 			t.Errorf("close returned %v after %s", err, took)
 		}

@@ -1,7 +1,7 @@
-// Package alive finds out, when a connection is taken from a pool, whether it still
+// Package conncheck finds out, when a connection is taken from a pool, whether it still
 // works. A network that forgets connections without a word makes all of a pool
 // useless at once: each would cost the one that takes it all its time.
-package alive
+package conncheck
 
 import (
 	"cmp"

@@ -1,5 +1,5 @@
-// Package quiet bounds the rate of log lines.
-package quiet
+// Package ratelog bounds the rate of log lines.
+package ratelog
 
 import (
 	"context"
