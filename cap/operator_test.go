@@ -241,7 +241,7 @@ func TestAMessageIsSentOrCancelled(t *testing.T) {
 			t.Fatal(err)
 		}
 		wg.Go(func() {
-			<-time.After(delay + time.Duration(i%25-20)*time.Millisecond)
+			time.Sleep(delay + time.Duration(i%25-20)*time.Millisecond)
 			switch err := r.Cancel(t.Context(), id); {
 			case err == nil:
 				mu.Lock()

@@ -93,7 +93,7 @@ func TestTraceSeesEveryStep(t *testing.T) {
 			t.Fatal(err)
 		}
 		r.start(t)
-		<-time.After(10 * time.Second)
+		time.Sleep(10 * time.Second)
 		for _, want := range []string{
 			"publish order.placed in request", "out taken over 1", "sent 1 [<nil>]", "out settled order.placed 1 true",
 			"stored g 1 1", "handle order.placed attempt 1 after 00-1", "handler in handle", "handled not yet",
@@ -119,9 +119,9 @@ func TestTraceSeesTheBreaker(t *testing.T) {
 		if err := r.Publish(t.Context(), cap.NoTx, "a", "x"); err != nil {
 			t.Fatal(err)
 		}
-		<-time.After(5 * time.Second)
+		time.Sleep(5 * time.Second)
 		r.queue.Reconnect()
-		<-time.After(5 * time.Second)
+		time.Sleep(5 * time.Second)
 		for _, want := range []string{"breaker open=true", "breaker open=false", "out settled a 1 true"} {
 			if !j.has(want) {
 				t.Errorf("no hook saw %q: %q", want, j.lines)
@@ -142,7 +142,7 @@ func TestATransactionalSuccessIsTraced(t *testing.T) {
 		if err := r.Publish(t.Context(), cap.NoTx, "a", "x"); err != nil {
 			t.Fatal(err)
 		}
-		<-time.After(5 * time.Second)
+		time.Sleep(5 * time.Second)
 		if !j.has("in settled a 1 true") {
 			t.Errorf("no hook saw it: %q", j.lines)
 		}
@@ -174,7 +174,7 @@ func TestHooksThatPanicChangeNothing(t *testing.T) {
 			t.Fatal(err)
 		}
 		r.start(t)
-		<-time.After(5 * time.Second)
+		time.Sleep(5 * time.Second)
 		if n := handled.Load(); n != 1 {
 			t.Errorf("handled %d times", n)
 		}

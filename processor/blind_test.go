@@ -18,7 +18,7 @@ func TestABlindWriterIsLookedAfter(t *testing.T) {
 		rec := record("a", s.number())
 		s.waker.Watch(blindWriter{}, processor.Written{Owner: s.number(), IDs: []storage.ID{rec.ID}})
 		from := time.Now()
-		<-time.After(11 * time.Second)
+		time.Sleep(11 * time.Second)
 		var at []time.Duration
 		for _, l := range s.seen() {
 			if len(l.query.IDs) > 0 {
@@ -51,15 +51,15 @@ func TestABlindWriterIsSeenOnce(t *testing.T) {
 		for _, rec := range recs {
 			s.waker.Watch(blindWriter{}, processor.Written{Owner: s.number(), IDs: []storage.ID{rec.ID}})
 		}
-		<-time.After(100 * time.Millisecond)
+		time.Sleep(100 * time.Millisecond)
 		s.append(recs...)
-		<-time.After(60 * time.Millisecond)
+		time.Sleep(60 * time.Millisecond)
 		synctest.Wait()
 		if n := s.b.count("a"); n != 2 {
 			t.Errorf("%d of 2 messages have left", n)
 		}
 		s.seen()
-		<-time.After(11 * time.Second)
+		time.Sleep(11 * time.Second)
 		if n := s.looksByID(); n != 0 {
 			t.Errorf("%d looks for rows that were seen", n)
 		}

@@ -21,12 +21,12 @@ func TestBrokerAwayCostsNoAttempt(t *testing.T) {
 		s.b.away(true)
 		s.publish(1000, "a")
 		s.start()
-		<-time.After(10 * time.Second)
+		time.Sleep(10 * time.Second)
 		sends := s.b.count("a")
 		if sends == 0 || sends > 1000 {
 			t.Errorf("%d messages were sent to a broker that is away", sends)
 		}
-		<-time.After(time.Hour)
+		time.Sleep(time.Hour)
 		if n := s.b.count("a"); n != sends {
 			t.Errorf("%d messages were sent while the breaker was open", n-sends)
 		}
@@ -41,7 +41,7 @@ func TestBrokerAwayCostsNoAttempt(t *testing.T) {
 			t.Errorf("%d lines in an hour without the broker", n)
 		}
 		s.b.away(false)
-		<-time.After(3 * time.Second)
+		time.Sleep(3 * time.Second)
 		for id, rec := range s.all() {
 			if rec.Status != storage.Succeeded || rec.Retries != 0 {
 				t.Fatalf("afterwards row %v is %v with %d retries", id, rec.Status, rec.Retries)
@@ -59,7 +59,7 @@ func TestAnOutageThatComesAndGoes(t *testing.T) {
 		s.b.answer = always(transport.ErrUnavailable) // and Check says all is well
 		id := s.publish(1, "a")[0]
 		s.start()
-		<-time.After(time.Minute)
+		time.Sleep(time.Minute)
 		if n := s.b.count("a"); n < 30 || n > 200 {
 			t.Errorf("%d sends in a minute, want about one a second", n)
 		}
@@ -67,16 +67,16 @@ func TestAnOutageThatComesAndGoes(t *testing.T) {
 			t.Errorf("%d lines of a minute in which the broker comes and goes", n)
 		}
 		s.b.set(func(b *broker) { b.answer = nil })
-		<-time.After(2 * time.Second)
+		time.Sleep(2 * time.Second)
 		if rec := s.row(id); rec.Status != storage.Succeeded {
 			t.Errorf("the row is %v", rec.Status)
 		}
 		for range 20 {
 			s.b.away(true)
 			s.publish(1, "a")
-			<-time.After(2 * time.Second)
+			time.Sleep(2 * time.Second)
 			s.b.away(false)
-			<-time.After(3 * time.Second)
+			time.Sleep(3 * time.Second)
 			if n := s.unfinished(); n != 0 {
 				t.Fatalf("%d rows are left though the broker is back", n)
 			}
@@ -92,14 +92,14 @@ func TestANewOutageIsProbedSoon(t *testing.T) {
 		s.b.away(true)
 		s.publish(1, "a")
 		s.start()
-		<-time.After(10 * time.Second)
+		time.Sleep(10 * time.Second)
 		s.b.away(false)
-		<-time.After(3 * time.Second)
+		time.Sleep(3 * time.Second)
 		s.b.away(true)
 		s.waker.Committed(processor.Written{Owner: s.number(), IDs: s.publish(1, "b")})
-		<-time.After(10 * time.Millisecond)
+		time.Sleep(10 * time.Millisecond)
 		s.b.away(false)
-		<-time.After(60 * time.Millisecond)
+		time.Sleep(60 * time.Millisecond)
 		if n := s.unfinished(); n != 0 {
 			t.Error("70 ms after a short outage the message has not left")
 		}
@@ -127,9 +127,9 @@ func TestProbeThatPanicsOrHangsDoesNotStallTheBreaker(t *testing.T) {
 		})
 		s.publish(1, "a")
 		s.start()
-		<-time.After(time.Millisecond)
+		time.Sleep(time.Millisecond)
 		s.b.set(func(b *broker) { b.answer = nil })
-		<-time.After(10 * time.Second)
+		time.Sleep(10 * time.Second)
 		if n := s.unfinished(); n != 0 {
 			t.Error("the row was not sent")
 		}
@@ -146,11 +146,11 @@ func TestWhoCannotReachTheBrokerLeavesTheRowsToOthers(t *testing.T) {
 		s.b.away(true)
 		list := s.publish(10, "a")
 		s.start()
-		<-time.After(lease - time.Second)
+		time.Sleep(lease - time.Second)
 		if s.renewer.Current() == nil {
 			t.Error("the number was given up too soon")
 		}
-		<-time.After(3 * time.Second)
+		time.Sleep(3 * time.Second)
 		if s.renewer.Current() != nil {
 			t.Fatal("there is a number though the broker has been unavailable for a lease")
 		}
@@ -169,7 +169,7 @@ func TestWhoCannotReachTheBrokerLeavesTheRowsToOthers(t *testing.T) {
 		}
 		list = append(list, s.append(record("a", 0))...) // published meanwhile
 		s.b.away(false)
-		<-time.After(3 * time.Second)
+		time.Sleep(3 * time.Second)
 		if s.renewer.Current() == nil {
 			t.Error("there is no number though the broker is back")
 		}
@@ -190,7 +190,7 @@ func TestWhatIsOnTheWireKeepsTheNumber(t *testing.T) {
 		gone := fmt.Errorf("%w: reset", transport.ErrUnavailable)
 		s.b.answer = func(_ context.Context, m *transport.Message) error {
 			if m.Topic == "slow" {
-				<-time.After(50 * time.Second)
+				time.Sleep(50 * time.Second)
 				return nil
 			}
 			return gone
@@ -198,11 +198,11 @@ func TestWhatIsOnTheWireKeepsTheNumber(t *testing.T) {
 		slow := s.publish(1, "slow")[0]
 		s.publish(1, "a")
 		s.start()
-		<-time.After(45 * time.Second)
+		time.Sleep(45 * time.Second)
 		if s.renewer.Current() == nil {
 			t.Error("the number was given up with a row in hand")
 		}
-		<-time.After(10 * time.Second)
+		time.Sleep(10 * time.Second)
 		if rec := s.row(slow); rec.Status != storage.Succeeded || s.b.count("slow") != 1 {
 			t.Errorf("the row is %v after %d sends", rec.Status, s.b.count("slow"))
 		}

@@ -183,6 +183,6 @@ func (s *sender) soon(within time.Duration, what string, ok func() bool) {
 		if time.Now().After(end) {
 			s.t.Fatalf("not within %s: %s", within, what)
 		}
-		<-time.After(time.Millisecond)
+		time.Sleep(time.Millisecond)
 	}
 }

@@ -18,13 +18,13 @@ func TestAFullQueueIsWaitedFor(t *testing.T) {
 		s.b.answer = always(transport.ErrBusy)
 		id := s.publish(1, "a")[0]
 		s.start()
-		<-time.After(2 * time.Hour)
+		time.Sleep(2 * time.Hour)
 		synctest.Wait()
 		if rec, n := s.row(id), s.b.count("a"); rec.Final || rec.Retries != 0 || n < 30 || n > 60 {
 			t.Errorf("after two hours and %d sends: final %v, %d retries", n, rec.Final, rec.Retries)
 		}
 		s.b.set(func(b *broker) { b.answer = nil })
-		<-time.After(6 * time.Minute)
+		time.Sleep(6 * time.Minute)
 		if rec := s.row(id); rec.Status != storage.Succeeded {
 			t.Errorf("when there is room again: %v", rec.Status)
 		}

@@ -107,7 +107,7 @@ func TestCollectorDeletesWhatHasExpired(t *testing.T) {
 		}
 		c := &processor.Collector{Storage: s, Log: quietLog(s.log), Version: "v1", Interval: time.Minute, BatchSize: 10}
 		s.background(c.Run)
-		<-time.After(3 * time.Minute)
+		time.Sleep(3 * time.Minute)
 		if s.row(list[0]) != nil || s.row(list[1]) == nil || s.row(list[2]) == nil {
 			t.Error("the wrong rows are left")
 		}

@@ -39,11 +39,11 @@ func TestATopicThatHangsDoesNotHoldUpOthers(t *testing.T) {
 				}
 				s.publish(1000, "fast")
 				s.start()
-				<-time.After(5 * time.Second)
+				time.Sleep(5 * time.Second)
 				if n := s.b.count("fast"); n != 1000 {
 					t.Errorf("%d of 1000 messages left in 5 s beside %d topics that hang", n, slow)
 				}
-				<-time.After(60 * time.Second)
+				time.Sleep(60 * time.Second)
 				counted := 0
 				for _, rec := range s.Records(storage.Outbox) {
 					if rec.Topic == "slow0" {
@@ -67,11 +67,11 @@ func TestShutdownCountsNothing(t *testing.T) {
 		id := s.publish(1, "a")[0]
 		untried := s.publish(10, "b")
 		s.strangers(3, "c")
-		<-time.After(2 * time.Second)
+		time.Sleep(2 * time.Second)
 		s.start()
-		<-time.After(time.Second)
+		time.Sleep(time.Second)
 		s.endTake()
-		<-time.After(time.Second)
+		time.Sleep(time.Second)
 		s.endWork()
 		<-s.done
 		if rec := s.row(id); rec.Retries != 0 || rec.Status != storage.Scheduled || rec.Position.DueAt.After(time.Now()) {
@@ -98,12 +98,12 @@ func TestStopWaitsForConfirmations(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSender(t, time.Second, nil)
 		s.b.answer = func(context.Context, *transport.Message) error {
-			<-time.After(2 * time.Second)
+			time.Sleep(2 * time.Second)
 			return nil
 		}
 		id := s.publish(1, "a")[0]
 		s.start()
-		<-time.After(time.Second)
+		time.Sleep(time.Second)
 		s.endTake()
 		late := s.publish(1, "a")[0]
 		<-s.done
@@ -127,7 +127,7 @@ func TestALostLeaseCutsTheSend(t *testing.T) {
 		s.b.answer = func(ctx context.Context, m *transport.Message) error {
 			if calls++; calls == 1 {
 				err := hangs(ctx, m)
-				<-time.After(3 * time.Second) // is slow to notice
+				time.Sleep(3 * time.Second) // is slow to notice
 				ended.Store(true)
 				return err
 			}
@@ -138,9 +138,9 @@ func TestALostLeaseCutsTheSend(t *testing.T) {
 		}
 		id := s.publish(1, "a")[0]
 		s.start()
-		<-time.After(time.Second)
+		time.Sleep(time.Second)
 		s.lose(t.Context())
-		<-time.After(6 * time.Second)
+		time.Sleep(6 * time.Second)
 		if rec := s.row(id); rec.Status != storage.Succeeded || rec.Retries != 0 || s.b.count("a") != 2 {
 			t.Errorf("%v, %d retries, %d sends", rec.Status, rec.Retries, s.b.count("a"))
 		}
@@ -161,10 +161,10 @@ func TestALateConfirmationStillSettles(t *testing.T) {
 		}
 		id := s.publish(1, "a")[0]
 		s.start()
-		<-time.After(time.Second)
+		time.Sleep(time.Second)
 		s.fail(func(context.Context, storage.Query) error { return errAway })
 		s.lose(t.Context())
-		<-time.After(time.Second)
+		time.Sleep(time.Second)
 		if rec := s.row(id); rec.Status != storage.Succeeded {
 			t.Errorf("the row is %v", rec.Status)
 		}
@@ -177,7 +177,7 @@ func TestTheWindowIsHonoured(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSender(t, time.Second, func(cfg *processor.DispatcherConfig) { cfg.SendWindow, cfg.BatchSize = 100, 20 })
 		s.b.answer = func(context.Context, *transport.Message) error {
-			<-time.After(time.Millisecond)
+			time.Sleep(time.Millisecond)
 			return nil
 		}
 		for i := range 10 {
@@ -186,7 +186,7 @@ func TestTheWindowIsHonoured(t *testing.T) {
 		s.start()
 		most := 0
 		for range 5000 {
-			<-time.After(100 * time.Microsecond)
+			time.Sleep(100 * time.Microsecond)
 			most = max(most, s.d.Hand().Len())
 		}
 		if most > 100 || most < 50 {
@@ -204,7 +204,7 @@ func TestLargeBodiesAreBounded(t *testing.T) {
 		s := newSender(t, time.Second, func(cfg *processor.DispatcherConfig) { cfg.BatchSize = 1 })
 		var most, now atomic.Int64
 		s.b.answer = func(context.Context, *transport.Message) error {
-			<-time.After(time.Second)
+			time.Sleep(time.Second)
 			return nil
 		}
 		body := make([]byte, size)
@@ -215,7 +215,7 @@ func TestLargeBodiesAreBounded(t *testing.T) {
 		}
 		s.start()
 		for range 60 {
-			<-time.After(250 * time.Millisecond)
+			time.Sleep(250 * time.Millisecond)
 			now.Store(int64(s.d.Hand().Len()) * size)
 			most.Store(max(most.Load(), now.Load()))
 		}
@@ -238,17 +238,17 @@ func TestFailingRowsDoNotHoldUpFreshOnes(t *testing.T) {
 		})
 		s.b.answer = func(_ context.Context, m *transport.Message) error {
 			if m.Topic == "bad" {
-				<-time.After(100 * time.Microsecond)
+				time.Sleep(100 * time.Microsecond)
 				return transport.ErrRejected
 			}
 			return nil
 		}
 		s.publish(10000, "bad")
 		s.start()
-		<-time.After(3 * time.Second)
+		time.Sleep(3 * time.Second)
 		for range 2 {
 			id := s.publish(1, "good")[0] // nobody wakes the engine
-			<-time.After(2500 * time.Millisecond)
+			time.Sleep(2500 * time.Millisecond)
 			if rec := s.row(id); rec.Status != storage.Succeeded {
 				t.Errorf("after 2.5 s the fresh row is %v", rec.Status)
 			}
@@ -278,9 +278,9 @@ func TestASlowCallbackDoesNotStopTheSending(t *testing.T) {
 		}
 		s.publish(500, "bad")
 		s.start()
-		<-time.After(5 * time.Second)
+		time.Sleep(5 * time.Second)
 		id := s.publish(1, "good")[0]
-		<-time.After(1500 * time.Millisecond)
+		time.Sleep(1500 * time.Millisecond)
 		if rec := s.row(id); rec.Status != storage.Succeeded {
 			t.Errorf("behind slow callbacks a row is %v", rec.Status)
 		}

@@ -70,28 +70,28 @@ func TestWhoFoundNothingGlances(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		k, g := glancing(t)
 		k.run()
-		<-time.After(100*time.Second + 500*time.Millisecond)
+		time.Sleep(100*time.Second + 500*time.Millisecond)
 		if n, polls := g.count(), k.seen(); n != 100 || len(polls) != 2 {
 			t.Errorf("in 100 s %d glances and %d looks, want 100 after the first two", n, len(polls))
 		}
 		k.publish(1, "t") // nobody tells of it
-		<-time.After(time.Second)
+		time.Sleep(time.Second)
 		got := k.take()
 		if len(got) != 1 {
 			t.Fatalf("%d rows were found within a PollInterval, want 1", len(got))
 		}
 		was := g.count()
-		<-time.After(10 * time.Second) // it is in hand
+		time.Sleep(10 * time.Second) // it is in hand
 		if n := g.count(); n != was {
 			t.Errorf("%d glances while looks find something", n-was)
 		}
 		k.finish(t.Context(), storage.Retry, 5500*time.Millisecond, got...)
 		k.retry.Later(5500*time.Millisecond, true)
-		<-time.After(5499 * time.Millisecond)
+		time.Sleep(5499 * time.Millisecond)
 		if got := k.take(); len(got) != 0 {
 			t.Errorf("%d rows before they are due", len(got))
 		}
-		<-time.After(2 * time.Millisecond)
+		time.Sleep(2 * time.Millisecond)
 		if got := k.take(); len(got) != 1 {
 			t.Errorf("%d rows when one is due", len(got))
 		}
@@ -107,19 +107,19 @@ func TestAGlanceThatFailsIsNoLook(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		k, g := glancing(t)
 		k.run()
-		<-time.After(10 * time.Second)
+		time.Sleep(10 * time.Second)
 		g.mu.Lock()
 		g.fail = errors.New("not now")
 		g.mu.Unlock()
 		for range 5 {
 			k.publish(1, "t")
-			<-time.After(1600 * time.Millisecond) // a PollInterval, and the wait after an error
+			time.Sleep(1600 * time.Millisecond) // a PollInterval, and the wait after an error
 			got := k.take()
 			if len(got) != 1 {
 				t.Fatalf("%d rows were found, want 1", len(got))
 			}
 			k.finish(t.Context(), storage.Succeed, time.Hour, got...)
-			<-time.After(3 * time.Second)
+			time.Sleep(3 * time.Second)
 		}
 	})
 }

@@ -22,13 +22,13 @@ func TestRowsOfAFormerNumberAreTakenOver(t *testing.T) {
 		rec := record("a", old)
 		s.waker.Watch(wr, processor.Written{Owner: old, IDs: []storage.ID{rec.ID}})
 		s.lose(t.Context())
-		<-time.After(time.Second)
+		time.Sleep(time.Second)
 		if s.number() == old {
 			t.Fatal("the number is the same")
 		}
 		s.append(rec)
 		wr.ended.Store(true)
-		<-time.After(30 * time.Millisecond)
+		time.Sleep(30 * time.Millisecond)
 		synctest.Wait()
 		if s.b.count("a") != 1 {
 			t.Error("the message has not left")
@@ -49,21 +49,21 @@ func TestWithoutRoomRowsAreFoundLater(t *testing.T) {
 		}
 		s.publish(18, "first")
 		s.start()
-		<-time.After(time.Second)
+		time.Sleep(time.Second)
 		for _, topic := range []string{"second", "third"} { // the reserve
 			s.waker.Committed(processor.Written{Owner: s.number(), IDs: s.publish(1, topic)})
 		}
-		<-time.After(time.Second)
+		time.Sleep(time.Second)
 		s.seen()
 		for range 500 {
 			s.waker.Committed(processor.Written{Owner: s.number(), IDs: s.publish(1, "later")})
-			<-time.After(10 * time.Millisecond)
+			time.Sleep(10 * time.Millisecond)
 		}
 		if n := len(s.seen()); n != 0 {
 			t.Errorf("%d looks though there is no room", n)
 		}
 		close(release)
-		<-time.After(10 * time.Millisecond)
+		time.Sleep(10 * time.Millisecond)
 		synctest.Wait()
 		if n := s.b.count("later"); n != 500 {
 			t.Errorf("%d of 500 messages have left", n)
@@ -82,10 +82,10 @@ func TestARowThatWaitsForItsRetryIsLeftAlone(t *testing.T) {
 		s.b.set(func(b *broker) { b.answer = always(transport.ErrRejected) })
 		list := s.publish(1, "a")
 		s.retry.Kick()
-		<-time.After(time.Millisecond)
+		time.Sleep(time.Millisecond)
 		s.waker.Committed(processor.Written{Owner: s.number(), IDs: list})
 		s.waker.Watch(blindWriter{}, processor.Written{Owner: s.number(), IDs: list})
-		<-time.After(20 * time.Second)
+		time.Sleep(20 * time.Second)
 		if n := s.b.count("a"); n != 1 {
 			t.Errorf("%d attempts, want 1 in the hour", n)
 		}
@@ -107,12 +107,12 @@ func TestManyCommitsAtOnceDoNotExceedTheWindow(t *testing.T) {
 		for range 20 {
 			s.waker.Committed(processor.Written{Owner: s.number(), IDs: s.publish(30, "a")})
 		}
-		<-time.After(100 * time.Millisecond)
+		time.Sleep(100 * time.Millisecond)
 		if n := s.d.Hand().Len(); n > 100 || n < 75 {
 			t.Errorf("%d rows in hand, the window is 100", n)
 		}
 		close(release)
-		<-time.After(100 * time.Millisecond)
+		time.Sleep(100 * time.Millisecond)
 		if n := s.b.count("a"); n != 600 {
 			t.Errorf("%d of 600 messages have left", n)
 		}
@@ -125,7 +125,7 @@ func TestAWindowSmallerThanATransaction(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := prompt(t, func(cfg *processor.DispatcherConfig) { cfg.SendWindow = 10 })
 		s.waker.Committed(processor.Written{Owner: s.number(), IDs: s.publish(100, "a")})
-		<-time.After(10 * time.Millisecond)
+		time.Sleep(10 * time.Millisecond)
 		synctest.Wait()
 		if n := s.b.count("a"); n != 100 {
 			t.Errorf("%d of 100 messages have left", n)
@@ -152,7 +152,7 @@ func TestAClosedWakerDoesNothing(t *testing.T) {
 		}
 		wg.Wait()
 		before := wr.asked.Load()
-		<-time.After(time.Minute)
+		time.Sleep(time.Minute)
 		if wr.asked.Load() != before || s.looksByID() != 0 {
 			t.Error("it goes on after its end")
 		}

@@ -44,9 +44,9 @@ func TestATransactionWithManyMessages(t *testing.T) {
 					}
 				})
 				end(true)
-				<-time.After(20 * time.Millisecond)
+				time.Sleep(20 * time.Millisecond)
 				s.append(recs...)
-				<-time.After(50 * time.Millisecond)
+				time.Sleep(50 * time.Millisecond)
 				synctest.Wait()
 				if n := s.b.count("a"); n != len(recs) {
 					t.Errorf("%d of %d messages have left", n, len(recs))
@@ -75,7 +75,7 @@ func TestOneCallbackATransaction(t *testing.T) {
 		}
 		s.append(recs...)
 		wr.f(true)
-		<-time.After(time.Millisecond)
+		time.Sleep(time.Millisecond)
 		synctest.Wait()
 		if n := s.b.count("a"); n != len(recs) || wr.calls != 1 {
 			t.Errorf("%d of %d messages have left, after %d callbacks", n, len(recs), wr.calls)
@@ -85,7 +85,7 @@ func TestOneCallbackATransaction(t *testing.T) {
 		s.append(late)
 		s.waker.Watch(wr, processor.Written{Owner: s.number(), IDs: []storage.ID{late.ID}})
 		wr.f(true)
-		<-time.After(time.Millisecond)
+		time.Sleep(time.Millisecond)
 		synctest.Wait()
 		if n := s.b.count("a"); n != len(recs)+1 {
 			t.Error("the late one has not left")
@@ -103,7 +103,7 @@ func TestASavepointWithTheFirstOfManyIsRolledBack(t *testing.T) {
 		}
 		s.waker.Watch(wr, processor.Written{Owner: s.number(), IDs: s.publish(1, "a")})
 		wr.ended.Store(true)
-		<-time.After(10 * time.Millisecond)
+		time.Sleep(10 * time.Millisecond)
 		synctest.Wait()
 		if n := s.b.count("a"); n != 1 {
 			t.Errorf("%d messages have left, want 1", n)
@@ -136,12 +136,12 @@ func TestATransactionOutlivesTheNumber(t *testing.T) {
 						}()
 					}
 					s.lose(t.Context())
-					<-time.After(time.Second)
+					time.Sleep(time.Second)
 					publish(wr)
 				})
 				s.append(recs...)
 				end(true)
-				<-time.After(60 * time.Millisecond)
+				time.Sleep(60 * time.Millisecond)
 				synctest.Wait()
 				if n := s.b.count("a"); n != 2 {
 					t.Errorf("%d of 2 messages have left", n)
@@ -168,7 +168,7 @@ func TestManyPublishInOneTransactionAtOnce(t *testing.T) {
 		all.Wait()
 		told.f(true)
 		wr.ended.Store(true)
-		<-time.After(10 * time.Millisecond)
+		time.Sleep(10 * time.Millisecond)
 		synctest.Wait()
 		if s.b.count("told") != 80 || s.b.count("probed") != 80 {
 			t.Errorf("%d and %d of 80 have left", s.b.count("told"), s.b.count("probed"))

@@ -25,7 +25,7 @@ func TestBacklogIsReadOnce(t *testing.T) {
 		begun := time.Now()
 		k.run()
 		for k.finished("") < n {
-			<-time.After(10 * time.Millisecond)
+			time.Sleep(10 * time.Millisecond)
 		}
 		took, scans, read := time.Since(begun), 0, 0
 		for _, l := range k.seen() {
@@ -64,7 +64,7 @@ func TestIdleCostsOneLookAnInterval(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		k := newTaker(t, 2000, nil)
 		k.run()
-		<-time.After(100*time.Second + 500*time.Millisecond)
+		time.Sleep(100*time.Second + 500*time.Millisecond)
 		due, over := 0, 0
 		for _, l := range k.seen() {
 			if l.takeOver {
@@ -91,11 +91,11 @@ func TestARowIsFoundWhenItIsDue(t *testing.T) {
 	}
 	arrives := func(t *testing.T, k *taker, id storage.ID, in time.Duration) {
 		t.Helper()
-		<-time.After(in)
+		time.Sleep(in)
 		if got := k.take(); len(got) != 0 {
 			t.Errorf("%d rows before they are due", len(got))
 		}
-		<-time.After(2 * time.Millisecond)
+		time.Sleep(2 * time.Millisecond)
 		if got := k.take(); len(got) != 1 || got[0].ID != id {
 			t.Errorf("%d rows when one is due", len(got))
 		}
@@ -114,7 +114,7 @@ func TestARowIsFoundWhenItIsDue(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			k := newTaker(t, 100, slow)
 			k.run()
-			<-time.After(time.Second)
+			time.Sleep(time.Second)
 			id := delayed(k, 300*time.Millisecond)
 			for range 1000 { // none of so many is forgotten
 				k.retry.Expect(time.Minute)
@@ -128,11 +128,11 @@ func TestARowIsFoundWhenItIsDue(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			k := newTaker(t, 100, slow)
 			k.fail(func(context.Context, storage.Query) error {
-				<-time.After(time.Second)
+				time.Sleep(time.Second)
 				return nil
 			})
 			k.run()
-			<-time.After(1500 * time.Millisecond) // in Due, after the takeover
+			time.Sleep(1500 * time.Millisecond) // in Due, after the takeover
 			id := delayed(k, 2*time.Second)
 			k.retry.Expect(2 * time.Second)
 			k.fail(nil)
@@ -146,9 +146,9 @@ func TestARowIsFoundWhenItIsDue(t *testing.T) {
 			k.run()
 			id := delayed(k, 300*time.Millisecond)
 			k.retry.Expect(300 * time.Millisecond)
-			<-time.After(time.Second)
+			time.Sleep(time.Second)
 			k.resize(100)
-			<-time.After(time.Millisecond)
+			time.Sleep(time.Millisecond)
 			if got := k.take(); len(got) != 1 || got[0].ID != id {
 				t.Errorf("%d rows when there was room again", len(got))
 			}
@@ -169,7 +169,7 @@ func TestErrorsArePaced(t *testing.T) {
 		k.publish(1, "a")
 		k.run()
 		for range 600 { // others keep waking it
-			<-time.After(100 * time.Millisecond)
+			time.Sleep(100 * time.Millisecond)
 			k.retry.Kick()
 			k.retry.Expect(0)
 			k.signal()
@@ -181,7 +181,7 @@ func TestErrorsArePaced(t *testing.T) {
 			t.Errorf("%d lines in a minute of failures", n)
 		}
 		k.fail(nil)
-		<-time.After(2 * time.Second)
+		time.Sleep(2 * time.Second)
 		if got := k.take(); len(got) != 1 {
 			t.Errorf("%d rows within 2 s of the recovery, want 1", len(got))
 		}
@@ -200,9 +200,9 @@ func TestALookThatHangsIsGivenUp(t *testing.T) {
 			return ctx.Err()
 		})
 		k.run()
-		<-time.After(time.Second)
+		time.Sleep(time.Second)
 		k.fail(nil)
-		<-time.After(12 * time.Second)
+		time.Sleep(12 * time.Second)
 		if got := k.take(); len(got) != 1 {
 			t.Errorf("%d rows 12 s after a look began to hang, want 1", len(got))
 		}
@@ -217,10 +217,10 @@ func TestKickLooksAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		k := newTaker(t, 100, func(cfg *processor.NeedRetryConfig) { cfg.PollInterval = time.Minute })
 		k.run()
-		<-time.After(time.Second)
+		time.Sleep(time.Second)
 		k.publish(1, "a")
 		k.retry.Kick()
-		<-time.After(time.Millisecond)
+		time.Sleep(time.Millisecond)
 		if got := k.take(); len(got) != 1 {
 			t.Errorf("%d rows after Kick, want 1", len(got))
 		}
@@ -233,12 +233,12 @@ func TestScansFromTheStartTakeATenthOfTheTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		k := newTaker(t, 100, nil)
 		k.fail(func(context.Context, storage.Query) error {
-			<-time.After(5 * time.Millisecond)
+			time.Sleep(5 * time.Millisecond)
 			return nil
 		})
 		k.run()
 		for range 10000 {
-			<-time.After(time.Millisecond)
+			time.Sleep(time.Millisecond)
 			k.retry.Kick()
 		}
 		if n := len(k.seen()); n > 2*110 {
@@ -255,11 +255,11 @@ func TestANewNumberStartsFromTheBeginning(t *testing.T) {
 		k := newTaker(t, 100, func(cfg *processor.NeedRetryConfig) { cfg.PollInterval = time.Minute })
 		k.publish(10, "a")
 		k.run()
-		<-time.After(time.Second)
+		time.Sleep(time.Second)
 		first := k.take()
 		k.inFlight.Leave(first[0].ID) // one of them was given back
 		k.lose(t.Context())
-		<-time.After(time.Second)
+		time.Sleep(time.Second)
 		second := k.take()
 		if len(first) != 10 || len(second) != 1 || second[0].ID != first[0].ID {
 			t.Fatalf("%d rows, then %d; want 10, and the one that is not in hand", len(first), len(second))

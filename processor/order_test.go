@@ -56,17 +56,17 @@ func TestOneOfAKeyIsUnderWay(t *testing.T) {
 		s.b.set(func(b *broker) {
 			b.answer = func(_ context.Context, m *transport.Message) error {
 				if m.ID == slow[0].String() {
-					<-time.After(10 * time.Second)
+					time.Sleep(10 * time.Second)
 				}
 				return nil
 			}
 		})
 		s.start()
-		<-time.After(2 * time.Second)
+		time.Sleep(2 * time.Second)
 		quick := s.keyed(50, "quick", s.number())
-		<-time.After(2 * time.Second)
+		time.Sleep(2 * time.Second)
 		s.wantSent(append(slow[:1:1], quick...)...)
-		<-time.After(8 * time.Second)
+		time.Sleep(8 * time.Second)
 		s.wantSent(slow...)
 	})
 }
@@ -106,14 +106,14 @@ func TestBehindAnothersRow(t *testing.T) {
 				theirs := s.keyed(1, "k", other.Number())
 				mine := s.keyed(1, "k", s.number())
 				s.waker.Committed(processor.Written{Owner: s.number(), Keys: []string{"k"}})
-				<-time.After(wait)
+				time.Sleep(wait)
 				if n := len(s.b.log()); n != 0 {
 					t.Fatalf("%d were sent before their turn", n)
 				}
 				if _, err := other.Settle(t.Context(), storage.Outcome{ID: theirs[0], Kind: storage.Succeed}); err != nil {
 					t.Fatal(err)
 				}
-				<-time.After(within)
+				time.Sleep(within)
 				s.wantSent(mine...)
 			})
 		})
@@ -131,7 +131,7 @@ func TestWhatADeadInstanceHadBehindItsFirstRow(t *testing.T) {
 		}
 		list := s.keyed(100, "k", m.Number())
 		s.start()
-		<-time.After(4 * time.Second)
+		time.Sleep(4 * time.Second)
 		s.wantSent(list...)
 		if s.claimed != 1 {
 			t.Errorf("%d rows were claimed, want the first one alone", s.claimed)
@@ -157,7 +157,7 @@ func TestAFailedRowIsTriedWhenItIsDue(t *testing.T) {
 			}
 		})
 		s.start()
-		<-time.After(25 * time.Second)
+		time.Sleep(25 * time.Second)
 		if len(tries) != 3 || tries[1] != 10*time.Second || tries[2] != 20*time.Second {
 			t.Errorf("tries after %v", tries)
 		}

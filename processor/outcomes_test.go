@@ -71,11 +71,11 @@ func TestOutcomesOfASend(t *testing.T) {
 				c.broker(s.b)
 				id := s.publish(1, "a")[0]
 				s.start()
-				<-time.After(5 * time.Second)
+				time.Sleep(5 * time.Second)
 				if rec := s.row(id); rec.Status != c.want.status || rec.Final != c.want.final || rec.Retries != c.want.retries {
 					t.Errorf("after the first answer: %v, final %v, %d retries", rec.Status, rec.Final, rec.Retries)
 				}
-				<-time.After(5 * time.Minute)
+				time.Sleep(5 * time.Minute)
 				rec, calls := s.row(id), s.callbacks()
 				if rec.Status != c.want.end || !rec.Final || s.b.count("a") != c.want.attempts {
 					t.Errorf("at last: %v, final %v, after %d sends", rec.Status, rec.Final, s.b.count("a"))
@@ -97,7 +97,7 @@ func TestWhatIsSentGoesAtOnceWhenNothingIsKept(t *testing.T) {
 		s := newSender(t, time.Second, func(cfg *processor.DispatcherConfig) { cfg.KeepSent = -1 })
 		id := s.publish(1, "a")[0]
 		s.start()
-		<-time.After(time.Second)
+		time.Sleep(time.Second)
 		if s.row(id) != nil || s.b.count("a") != 1 {
 			t.Error("the row is still there")
 		}
@@ -118,11 +118,11 @@ func TestUnroutableCostsNoAttempt(t *testing.T) {
 		}
 		id := s.publish(1, "nobody")[0]
 		s.start()
-		<-time.After(59 * time.Minute)
+		time.Sleep(59 * time.Minute)
 		if rec := s.row(id); rec.Final || rec.Retries != 0 || len(s.callbacks()) != 0 {
 			t.Errorf("before the end: final %v, %d retries", rec.Final, rec.Retries)
 		}
-		<-time.After(10 * time.Minute)
+		time.Sleep(10 * time.Minute)
 		if rec := s.row(id); !rec.Final || rec.Status != storage.Failed || rec.Retries != 0 || len(s.callbacks()) != 1 {
 			t.Errorf("after an hour: final %v, %d retries, %d callbacks", rec.Final, rec.Retries, len(s.callbacks()))
 		}
@@ -142,7 +142,7 @@ func TestUnroutableCostsNoAttempt(t *testing.T) {
 		}
 		s.publish(1, "somebody")
 		s.retry.Kick()
-		<-time.After(time.Millisecond)
+		time.Sleep(time.Millisecond)
 		if s.b.count("somebody") != 1 {
 			t.Error("another topic is held up")
 		}
@@ -162,7 +162,7 @@ func TestOneRefusedMessageOfABatchFailsAlone(t *testing.T) {
 			return nil
 		}
 		s.start()
-		<-time.After(time.Minute)
+		time.Sleep(time.Minute)
 		for i, id := range list {
 			if rec := s.row(id); (rec.Status == storage.Failed) != (i == 50) || !rec.Final {
 				t.Errorf("row %d: %v, final %v", i, rec.Status, rec.Final)
@@ -183,7 +183,7 @@ func TestAMessageWhoseHeadersCannotBeReadFailsAlone(t *testing.T) {
 		s.append(bad)
 		good := s.publish(1, "a")[0]
 		s.start()
-		<-time.After(time.Second)
+		time.Sleep(time.Second)
 		if rec := s.row(bad.ID); !rec.Final || rec.Status != storage.Failed || len(s.callbacks()) != 1 {
 			t.Errorf("it is %v, final %v, %d callbacks", rec.Status, rec.Final, len(s.callbacks()))
 		}
@@ -204,14 +204,14 @@ func TestASendThatTimesOutCostsNoAttempt(t *testing.T) {
 		}
 		id := s.publish(1, "a")[0]
 		s.start()
-		<-time.After(61 * time.Second)
+		time.Sleep(61 * time.Second)
 		if rec := s.row(id); rec.Retries != 0 || rec.Status != storage.Scheduled {
 			t.Errorf("%d retries, %v", rec.Retries, rec.Status)
 		}
 		if len(s.b.checks) != 0 {
 			t.Error("the breaker opened")
 		}
-		<-time.After(5 * time.Minute)
+		time.Sleep(5 * time.Minute)
 		if rec := s.row(id); rec.Final || rec.Retries != 0 {
 			t.Errorf("at last %d retries, final %v", rec.Retries, rec.Final)
 		}
@@ -231,7 +231,7 @@ func TestOneAnswerThatPanicsIsAlone(t *testing.T) {
 			return nil
 		}
 		s.start()
-		<-time.After(5 * time.Second)
+		time.Sleep(5 * time.Second)
 		for i, id := range list {
 			want := storage.Succeeded
 			if i == 2 {
@@ -270,7 +270,7 @@ func TestALostLeaseIsNoAttempt(t *testing.T) {
 				}
 				id := s.publish(1, "a")[0]
 				s.start()
-				<-time.After(2 * time.Minute)
+				time.Sleep(2 * time.Minute)
 				if rec := s.row(id); first || rec.Status != storage.Succeeded || rec.Retries != 0 {
 					t.Errorf("the row is %v with %d retries: %s", rec.Status, rec.Retries, rec.LastError)
 				}
@@ -293,7 +293,7 @@ func TestEachSendHasTheSameMessage(t *testing.T) {
 		}
 		id := s.publish(1, "a")[0]
 		s.start()
-		<-time.After(time.Minute)
+		time.Sleep(time.Minute)
 		if len(seen) != 3 {
 			t.Fatalf("%d sends, want 3", len(seen))
 		}

@@ -29,15 +29,15 @@ func TestRowPassedWhileInHand(t *testing.T) {
 		if _, err := k.renewer.Current().Settle(t.Context(), retry); err != nil {
 			t.Fatal(err)
 		}
-		<-time.After(20 * time.Millisecond) // due again, and still in hand
+		time.Sleep(20 * time.Millisecond) // due again, and still in hand
 		k.publish(1, "quick")
 		k.retry.Kick()
-		<-time.After(time.Minute)
+		time.Sleep(time.Minute)
 		if got := k.take(); len(got) != 1 || got[0].Topic != "quick" {
 			t.Fatalf("%d rows, want the quick one", len(got))
 		}
 		k.retry.Later(retry.After, k.inFlight.LeaveDue(slow[0].ID))
-		<-time.After(time.Minute)
+		time.Sleep(time.Minute)
 		if got := k.take(); len(got) != 1 || got[0].ID != slow[0].ID {
 			t.Errorf("%d rows, want the one that was passed", len(got))
 		}
@@ -51,12 +51,12 @@ func TestRowsThatFailForAWhileAskForNoScans(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSender(t, time.Second, func(cfg *processor.DispatcherConfig) { cfg.BatchSize, cfg.Policy.Interval = 20, time.Minute })
 		s.b.answer = func(context.Context, *transport.Message) error {
-			<-time.After(10 * time.Millisecond)
+			time.Sleep(10 * time.Millisecond)
 			return transport.ErrRejected
 		}
 		s.publish(2000, "a")
 		s.start()
-		<-time.After(10 * time.Second)
+		time.Sleep(10 * time.Second)
 		scans := 0
 		for _, l := range s.seen() {
 			if l.takeOver {

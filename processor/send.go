@@ -118,7 +118,7 @@ func (d *Dispatcher) sendFailed(work context.Context, stage *engine.Stage, r *en
 		}
 		d.executor.Release(r)
 	case errors.Is(err, transport.ErrBusy):
-		d.cfg.Log.Warn(work, "consumers are busy, message kept", r.Topic, slog.String("topic", r.Topic), slog.Any("err", err))
+		d.cfg.Log.Warn(work, "destination is not accepting messages; kept in the outbox for retry", r.Topic, slog.String("topic", r.Topic), slog.Any("err", err))
 		wait := min(max(busyWait, r.Age/4), maxUnroutableWait)
 		stage.Record(err, wait)
 		d.recordFailure(r, storage.Outcome{ID: r.ID, Kind: storage.Postpone, After: wait}, err)

@@ -20,19 +20,19 @@ func TestOneSlowScanPutsOffNoOther(t *testing.T) {
 		var slow atomic.Bool
 		k.fail(func(context.Context, storage.Query) error {
 			if slow.CompareAndSwap(true, false) {
-				<-time.After(5 * time.Second)
+				time.Sleep(5 * time.Second)
 			}
 			return nil
 		})
 		k.run()
-		<-time.After(10 * time.Second)
+		time.Sleep(10 * time.Second)
 		slow.Store(true)
-		<-time.After(7 * time.Second) // the slow one is over
+		time.Sleep(7 * time.Second) // the slow one is over
 		if slow.Load() {
 			t.Fatal("there was no look")
 		}
 		k.seen() // those before
-		<-time.After(5 * time.Second)
+		time.Sleep(5 * time.Second)
 		if n := len(k.seen()); n < 4 {
 			t.Errorf("%d looks in 5 s after a slow one, want one a second", n)
 		}

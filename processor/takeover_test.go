@@ -17,11 +17,11 @@ func TestRowsOfADeadInstanceAreTakenOverInTime(t *testing.T) {
 		k := newTaker(t, 2000, nil)
 		k.run()
 		k.strangers(10, "a") // lives for a second
-		<-time.After(900 * time.Millisecond)
+		time.Sleep(900 * time.Millisecond)
 		if got := k.take(); len(got) != 0 {
 			t.Errorf("%d rows of a living instance were taken", len(got))
 		}
-		<-time.After(2100 * time.Millisecond)
+		time.Sleep(2100 * time.Millisecond)
 		got := k.take()
 		if len(got) != 10 {
 			t.Fatalf("%d rows were taken over, want 10", len(got))
@@ -41,12 +41,12 @@ func TestALargeEstateIsTakenBatchByBatch(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		k := newTaker(t, 400, func(cfg *processor.NeedRetryConfig) { cfg.PollInterval, cfg.BatchSize = 10*time.Second, 100 })
 		k.strangers(4000, "a")
-		<-time.After(2 * time.Second)
+		time.Sleep(2 * time.Second)
 		begun := time.Now()
 		k.works(4)
 		k.run()
 		for k.finished("") < 4000 && time.Since(begun) < time.Minute {
-			<-time.After(10 * time.Millisecond)
+			time.Sleep(10 * time.Millisecond)
 		}
 		if d := time.Since(begun); d > 1100*time.Millisecond {
 			t.Errorf("%d rows in %s, want 4000 in 1s: as fast as they are worked off", k.finished(""), d)
@@ -67,12 +67,12 @@ func TestOwnRowsAndOrphansShareTheRoom(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			k := newTaker(t, window, nil)
 			k.strangers(1000, "orphan")
-			<-time.After(2 * time.Second)
+			time.Sleep(2 * time.Second)
 			k.publish(1000, "own")
 			k.works(1)
 			k.run()
 			for k.finished("own") < 300 || k.finished("orphan") < 300 {
-				<-time.After(time.Millisecond)
+				time.Sleep(time.Millisecond)
 				if k.finished("") >= 1200 {
 					t.Fatalf("window %d: %d own and %d others were done, one waits for all of the other",
 						window, k.finished("own"), k.finished("orphan"))
@@ -88,9 +88,9 @@ func TestRowsWithoutAnOwnerAreTaken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		k := newTaker(t, 100, nil)
 		k.run()
-		<-time.After(1500 * time.Millisecond)
+		time.Sleep(1500 * time.Millisecond)
 		k.append(record("a", 0))
-		<-time.After(time.Second)
+		time.Sleep(time.Second)
 		if got := k.take(); len(got) != 1 || got[0].Takeovers != 0 {
 			t.Errorf("taken: %d", len(got))
 		}
@@ -117,7 +117,7 @@ func TestLargeBodiesAreReadAFewAtATime(t *testing.T) {
 				}
 				k.append(recs...)
 				k.run()
-				<-time.After(time.Millisecond)
+				time.Sleep(time.Millisecond)
 				if got := k.take(); len(got) != 100 {
 					t.Errorf("%d of 100 rows were read at once", len(got))
 				}
@@ -144,7 +144,7 @@ func TestOwnRowsAreReadThoughTakingOverFails(t *testing.T) {
 		})
 		k.publish(1, "a")
 		k.run()
-		<-time.After(time.Millisecond)
+		time.Sleep(time.Millisecond)
 		if got := k.take(); len(got) != 1 {
 			t.Errorf("%d rows, want 1", len(got))
 		}
@@ -162,12 +162,12 @@ func TestNothingIsReadWithoutRoom(t *testing.T) {
 		k.publish(10, "a")
 		k.strangers(10, "a")
 		k.run()
-		<-time.After(10 * time.Minute)
+		time.Sleep(10 * time.Minute)
 		if n := len(k.seen()); n != 0 {
 			t.Errorf("%d looks without room", n)
 		}
 		k.resize(100)
-		<-time.After(time.Millisecond)
+		time.Sleep(time.Millisecond)
 		if got := k.take(); len(got) != 20 {
 			t.Errorf("%d rows when there was room, want 20", len(got))
 		}
@@ -182,12 +182,12 @@ func TestRowsInHandDoNotHideThoseBehindThem(t *testing.T) {
 		k := newTaker(t, 1000, func(cfg *processor.NeedRetryConfig) { cfg.BatchSize = 50 })
 		k.publish(700, "stuck")
 		k.run()
-		<-time.After(time.Second)
+		time.Sleep(time.Second)
 		if got := k.take(); len(got) != 700 {
 			t.Fatalf("%d rows in hand, want 700", len(got))
 		}
 		k.publish(20, "behind")
-		<-time.After(1100 * time.Millisecond)
+		time.Sleep(1100 * time.Millisecond)
 		if got := k.take(); len(got) != 20 {
 			t.Errorf("%d rows from behind, want 20", len(got))
 		}

@@ -56,7 +56,7 @@ func prompt(t *testing.T, adjust func(*processor.DispatcherConfig)) *sender {
 	t.Helper()
 	s := newSender(t, time.Minute, adjust)
 	s.start()
-	<-time.After(time.Second)
+	time.Sleep(time.Second)
 	s.seen()
 	return s
 }
@@ -100,7 +100,7 @@ func TestWhoTellsIsNotAsked(t *testing.T) {
 		}
 		s.append(other)
 		unknown.ended.Store(true)
-		<-time.After(time.Millisecond)
+		time.Sleep(time.Millisecond)
 		synctest.Wait()
 		if s.b.count("a") != 2 {
 			t.Error("the message of one that nobody tells of has not left")
@@ -125,10 +125,10 @@ func TestManyCommitsAreReadTogether(t *testing.T) {
 			t.Error("the first one has waited")
 		}
 		for range 100 {
-			<-time.After(20 * time.Microsecond)
+			time.Sleep(20 * time.Microsecond)
 			commit()
 		}
-		<-time.After(time.Millisecond)
+		time.Sleep(time.Millisecond)
 		if n, looks := s.b.count("a"), s.looksByID(); n != 101 || looks > 7 {
 			t.Errorf("%d messages have left, with %d looks", n, looks)
 		}
@@ -143,7 +143,7 @@ func TestCommitIsSeenAtOnce(t *testing.T) {
 			s, wr := prompt(t, nil), &notified{}
 			rec := record("a", s.number())
 			s.waker.Watch(wr, processor.Written{Owner: s.number(), IDs: []storage.ID{rec.ID}})
-			<-time.After(time.Minute)
+			time.Sleep(time.Minute)
 			s.append(rec)
 			wr.f(true)
 			synctest.Wait()
@@ -161,10 +161,10 @@ func TestCommitIsSeenAtOnce(t *testing.T) {
 				for _, rec := range recs { // two publishes in one transaction
 					s.waker.Watch(wr, processor.Written{Owner: s.number(), IDs: []storage.ID{rec.ID}})
 				}
-				<-time.After(age)
+				time.Sleep(age)
 				s.append(recs...)
 				wr.ended.Store(true)
-				<-time.After(min(max(age/50, time.Millisecond), 50*time.Millisecond))
+				time.Sleep(min(max(age/50, time.Millisecond), 50*time.Millisecond))
 				synctest.Wait()
 				if n := s.b.count("a"); n != 2 {
 					t.Errorf("of a transaction of %s %d messages have left, want 2", age, n)
@@ -192,9 +192,9 @@ func TestCommitIsSeenAtOnce(t *testing.T) {
 			s := prompt(t, nil)
 			rec := record("a", s.number())
 			s.waker.Watch(blindWriter{}, processor.Written{Owner: s.number(), IDs: []storage.ID{rec.ID}})
-			<-time.After(3 * time.Second)
+			time.Sleep(3 * time.Second)
 			s.append(rec)
-			<-time.After(50 * time.Millisecond)
+			time.Sleep(50 * time.Millisecond)
 			synctest.Wait()
 			if s.b.count("a") != 1 {
 				t.Error("the message has not left 50 ms after the commit")
@@ -212,9 +212,9 @@ func TestACommitThatShowsLateIsSeen(t *testing.T) {
 			s := prompt(t, nil)
 			rec := record("a", s.number())
 			s.waker.Committed(processor.Written{Owner: s.number(), IDs: []storage.ID{rec.ID}})
-			<-time.After(late)
+			time.Sleep(late)
 			s.append(rec)
-			<-time.After(41 * time.Millisecond)
+			time.Sleep(41 * time.Millisecond)
 			synctest.Wait()
 			if s.b.count("a") != 1 {
 				t.Errorf("of a commit that shows after %s the message has not left", late)
@@ -232,20 +232,20 @@ func TestARollbackIsLookedForForASecond(t *testing.T) {
 		s.waker.Watch(wr, processor.Written{Owner: s.number(), IDs: rolledBack})
 		wr.ended.Store(true)
 		s.waker.Watch(&notified{}, processor.Written{Owner: s.number(), IDs: rolledBack}) // says so: no look at all
-		<-time.After(2 * time.Second)
+		time.Sleep(2 * time.Second)
 		if n := s.looksByID(); n < 5 || n > 35 {
 			t.Errorf("%d looks for a row that was rolled back", n)
 		}
-		<-time.After(time.Minute)
+		time.Sleep(time.Minute)
 		if n := s.looksByID(); n != 0 {
 			t.Errorf("%d looks long after the rollback", n)
 		}
 		s.waker.Watch(blindWriter{}, processor.Written{Owner: s.number(), IDs: rolledBack})
-		<-time.After(11 * time.Second)
+		time.Sleep(11 * time.Second)
 		if n := s.looksByID(); n < 150 || n > 250 {
 			t.Errorf("%d looks in 10 s for what may be committed", n)
 		}
-		<-time.After(time.Minute)
+		time.Sleep(time.Minute)
 		if n := s.looksByID(); n != 0 {
 			t.Errorf("%d looks later", n)
 		}
@@ -268,13 +268,13 @@ func TestThousandsOfOpenTransactionsStayCheap(t *testing.T) {
 			}
 			return n
 		}
-		<-time.After(5 * time.Second)
+		time.Sleep(5 * time.Second)
 		before := asked()
 		for range 300 { // beside them there is traffic
 			wr := &probed{}
 			s.waker.Watch(wr, processor.Written{Owner: s.number(), IDs: s.publish(1, "short")})
 			wr.ended.Store(true)
-			<-time.After(time.Millisecond)
+			time.Sleep(time.Millisecond)
 		}
 		if n := asked() - before; n > 10*1000 {
 			t.Errorf("1000 transactions were asked %d times in 300 ms, want at most 10 each", n)
@@ -285,7 +285,7 @@ func TestThousandsOfOpenTransactionsStayCheap(t *testing.T) {
 		for _, p := range open {
 			p.ended.Store(true)
 		}
-		<-time.After(60 * time.Millisecond)
+		time.Sleep(60 * time.Millisecond)
 		synctest.Wait()
 		if n := s.b.count("open"); n != 1000 {
 			t.Errorf("%d of 1000 have left after their end", n)
@@ -300,7 +300,7 @@ func TestAnAnswerThatWaitsHoldsUpNoPublisher(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, wr := prompt(t, nil), &probed{waits: make(chan struct{})}
 		s.waker.Watch(wr, processor.Written{Owner: s.number(), IDs: s.publish(1, "a")})
-		<-time.After(10 * time.Millisecond) // the waker asks, and waits
+		time.Sleep(10 * time.Millisecond) // the waker asks, and waits
 		done := make(chan struct{})
 		go func() {
 			defer close(done)
@@ -316,7 +316,7 @@ func TestAnAnswerThatWaitsHoldsUpNoPublisher(t *testing.T) {
 		}
 		wr.ended.Store(true)
 		close(wr.waits)
-		<-time.After(time.Millisecond)
+		time.Sleep(time.Millisecond)
 		synctest.Wait()
 		if s.b.count("a") != 2 || s.b.count("b") != 1 {
 			t.Errorf("sent: %d of 2, and %d of 1", s.b.count("a"), s.b.count("b"))

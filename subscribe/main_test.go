@@ -195,12 +195,12 @@ func (r *rig) record() *storage.Record {
 // elapse lets the time of a synctest bubble pass, and waits until everything
 // else in it waits.
 func elapse(d time.Duration) {
-	<-time.After(d)
+	time.Sleep(d)
 	synctest.Wait()
 }
 
 // pause waits, in a synctest bubble.
-func pause(d time.Duration) { <-time.After(d) }
+func pause(d time.Duration) { time.Sleep(d) }
 
 // tally counts what was handled, by what.
 type tally struct {

@@ -81,7 +81,7 @@ func TestErrorThatPanicsWhenItIsLookedInto(t *testing.T) {
 				for _, s := range []string{"late", "at once"} {
 					r.send("t", s, `"`+s+`"`)
 				}
-				<-time.After(2 * time.Second)
+				time.Sleep(2 * time.Second)
 				for _, rec := range r.records() {
 					if rec.Status != storage.Failed || rec.Retries != 1 {
 						t.Errorf("row %+v, want one failed attempt", rec)

@@ -30,7 +30,7 @@ func (s *sly) List(ctx context.Context, f storage.Filter, p storage.Page) (stora
 			s.run <- struct{}{}
 		}
 		for s.unfinished(f.Box) {
-			<-time.After(time.Millisecond)
+			time.Sleep(time.Millisecond)
 		}
 	}
 	return s.Store.List(ctx, f, p)

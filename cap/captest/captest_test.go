@@ -93,7 +93,7 @@ func TestOptionsAreChanged(t *testing.T) {
 		}, subscribe.To("placed", func(context.Context, order) error { attempts.Add(1); return errors.New("no") }))
 		publish(t, bus, "placed", order{7})
 		publish(t, bus, "other", order{7})
-		<-time.After(10 * time.Second)
+		time.Sleep(10 * time.Second)
 		captest.Drain(t, bus)
 		if n := attempts.Load(); n != 5 {
 			t.Errorf("%d attempts, want 5", n)

@@ -45,11 +45,11 @@ func TestDrainWaitsForASlowHandlerAndItsCallback(t *testing.T) {
 		bus := captest.NewWith(t, func(o *cap.Options) {
 			o.FailedRetryCount = 1
 			o.FailedThresholdCallback = func(context.Context, cap.FailedInfo) {
-				<-time.After(10 * time.Second)
+				time.Sleep(10 * time.Second)
 				told = true
 			}
 		}, subscribe.To("placed", func(context.Context, order) error {
-			<-time.After(10 * time.Second)
+			time.Sleep(10 * time.Second)
 			handled = true
 			return errors.New("no")
 		}))
@@ -89,10 +89,10 @@ func TestDrainLeavesWhatIsDueLater(t *testing.T) {
 		if time.Since(start) > 5*time.Second {
 			t.Errorf("Drain has waited for %v", time.Since(start))
 		}
-		<-time.After(time.Minute)
+		time.Sleep(time.Minute)
 		captest.Drain(t, bus)
 		want(4, 0)
-		<-time.After(time.Minute)
+		time.Sleep(time.Minute)
 		captest.Drain(t, bus)
 		want(4, 1)
 	})
@@ -155,7 +155,7 @@ func TestDrainLeavesWhatWaitsBehindItsKey(t *testing.T) {
 		if took := time.Since(begun); took > time.Second {
 			t.Errorf("took %s", took)
 		}
-		<-time.After(time.Until(late))
+		time.Sleep(time.Until(late))
 		captest.Drain(t, bus)
 		if n := handled.Load(); n != 2 {
 			t.Errorf("%d handled, want 2", n)

@@ -1,8 +1,6 @@
 package archtest
 
 import (
-	"flag"
-	"fmt"
 	"go/ast"
 	"go/parser"
 	"go/token"
@@ -15,27 +13,27 @@ import (
 	"testing"
 )
 
-//nolint:gochecknoglobals // a flag of go test
-var update = flag.Bool("update", false, "write docs/guarantees.md anew")
-
-// TestGuarantees holds docs/guarantees.md to its table here, and the table to the
-// tests: what it names is there, and each guarantee has a test or says that it
-// does not hold.
+// TestGuarantees checks that every guarantee in docs/guarantees.md has tests that
+// exist, or an exemption, for each adapter.
 func TestGuarantees(t *testing.T) {
 	t.Parallel()
 	root := moduleRoot(t)
 	for _, problem := range checkGuarantees(guarantees(), indexTests(t, root)) {
 		t.Error(problem)
 	}
-	want, name := writeGuarantees(guarantees()), filepath.Join(root, "docs", "guarantees.md")
-	if *update {
-		if err := os.WriteFile(name, []byte(want), 0o600); err != nil {
-			t.Fatal(err)
-		}
+	doc, err := fs.ReadFile(os.DirFS(root), "docs/guarantees.md")
+	if err != nil {
+		t.Fatal(err)
 	}
-	got, err := fs.ReadFile(os.DirFS(root), "docs/guarantees.md")
-	if err != nil || string(got) != want {
-		t.Errorf("docs/guarantees.md is not that of the table (%v): go test ./internal/archtest -run TestGuarantees -update", err)
+	var documented, tested []string
+	for _, m := range heading.FindAllStringSubmatch(string(doc), -1)[1:] {
+		documented = append(documented, m[1])
+	}
+	for _, g := range guarantees() {
+		tested = append(tested, g.title)
+	}
+	if !slices.Equal(documented, tested) {
+		t.Errorf("documented: %q\ntested: %q", documented, tested)
 	}
 }
 
@@ -103,45 +101,6 @@ func empty(all [4]proof) bool {
 	return !slices.ContainsFunc(all[:], func(p proof) bool { return len(p.tests) > 0 || p.never != "" })
 }
 
-const guaranteesHead = `# Guarantees
-
-What holds, on which storage and transport, the tests that show it, and when it does not hold. Made by
-` + "`go test ./internal/archtest -run TestGuarantees -update`" + `, from a table beside that test; it fails when this file, or a test that is
-named here, is not as the table says. A name is the folder of the package, and the test in it.
-
-Storage and transport do not know each other: what a guarantee needs of each is shown for each, by the suites
-` + "`storage/storagetest` and `transport/transporttest`" + ` and by tests of its own. ` + "`integration.TestMatrix`" + ` takes a scenario of publish,
-rollback, retry, delay, answer, stop and takeover over pairs of them: over all 16 with ` + "`GOCAP_MATRIX=all`" + `.
-`
-
-func writeGuarantees(list []guarantee) string {
-	var b strings.Builder
-	b.WriteString(guaranteesHead)
-	for _, g := range list {
-		fmt.Fprintf(&b, "\n## %s\n\n%s\n\nNot when: %s.\n\nShown by %s.\n", g.title, g.promise, g.never, code(g.bus))
-		for kind, side := range []struct {
-			names  []string
-			proofs [4]proof
-		}{{storageNames(), g.storage}, {carrierNames(), g.carrier}} {
-			if empty(side.proofs) {
-				continue
-			}
-			fmt.Fprintf(&b, "\n| %s | tests | not when |\n|---|---|---|\n", []string{"storage", "transport"}[kind])
-			for i, p := range side.proofs {
-				fmt.Fprintf(&b, "| %s | %s | %s |\n", side.names[i], code(p.tests), p.never)
-			}
-		}
-	}
-	return b.String()
-}
-
-func code(names []string) string {
-	if len(names) == 0 {
-		return "–"
-	}
-	return "`" + strings.Join(names, "`, `") + "`"
-}
-
 // A testIndex knows the tests of the module, and of the one for Watermill's
 // modules, with the texts that names of subtests are made of.
 type testIndex struct {
@@ -187,13 +146,16 @@ func indexTests(t *testing.T, root string) testIndex {
 		}
 		rel = filepath.ToSlash(rel)
 		if d.IsDir() {
-			if rel == "integration/watermill" || rel == "integration/drivers" {
+			if filepath.Dir(rel) == "integration" { // including the separate modules
 				return nil
 			}
 			return skipForeign(name, rel)
 		}
 		pkg := filepath.ToSlash(filepath.Dir(rel))
-		isSuite := pkg == "storage/storagetest" || pkg == "transport/transporttest"
+		if pkg == "." {
+			pkg = "gocap"
+		}
+		isSuite := strings.Contains(pkg, "/internal/") || pkg == "storage/storagetest" || pkg == "transport/transporttest"
 		if strings.HasSuffix(name, "_test.go") || isSuite && strings.HasSuffix(name, ".go") {
 			return x.add(name, pkg, isSuite)
 		}

@@ -47,10 +47,10 @@ func TestAWrongLinkLeadsNowhere(t *testing.T) {
 	t.Parallel()
 	files := os.DirFS(moduleRoot(t))
 	for to, want := range map[string]bool{
-		"order.md": true, "../README.md#a-program": true, "#order": true,
-		"none.md": false, "order.md#none": false, "docs/order.md": false, "#none": false,
+		"ordering.md": true, "../README.md#a-program": true, "#ordering": true,
+		"none.md": false, "ordering.md#none": false, "docs/ordering.md": false, "#none": false,
 	} {
-		if leads(files, "docs/order.md", to) != want {
+		if leads(files, "docs/ordering.md", to) != want {
 			t.Errorf("%s leads somewhere: %t", to, !want)
 		}
 	}

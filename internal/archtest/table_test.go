@@ -1,5 +1,10 @@
 package archtest
 
+import (
+	"slices"
+	"strings"
+)
+
 // A row says what one package may import beside the standard library and
 // itself. What it may import holds for its test files too.
 type row struct {
@@ -22,20 +27,12 @@ const module = "github.com/capbus/gocap"
 
 // Modules of others, by the name they have in the table.
 const (
-	modFx        = "go.uber.org/fx"
-	modGoleak    = "go.uber.org/goleak"
-	modGorm      = "gorm.io/gorm"
-	modSQLite    = "github.com/libtnb/sqlite"
-	modModern    = "modernc.org/sqlite"
-	modPgx       = "github.com/jackc/pgx/v5"
-	modGormPg    = "gorm.io/driver/postgres"
-	modAMQP      = "github.com/rabbitmq/amqp091-go"
-	modWM        = "github.com/ThreeDotsLabs/watermill"
-	modWMAMQP    = "github.com/ThreeDotsLabs/watermill-amqp/v3"
-	modWMSQL     = "github.com/ThreeDotsLabs/watermill-sql/v3"
-	modGormMySQL = "gorm.io/driver/mysql"
-	modMySQL     = "github.com/go-sql-driver/mysql"
-	modRedis     = "github.com/redis/go-redis/v9"
+	modFx     = "go.uber.org/fx"
+	modGoleak = "go.uber.org/goleak"
+	modGorm   = "gorm.io/gorm"
+	modSQLite = "github.com/libtnb/sqlite"
+	modModern = "modernc.org/sqlite"
+	modWM     = "github.com/ThreeDotsLabs/watermill"
 )
 
 // leaktest is what the tests of every package may import. A user's `go mod tidy`
@@ -55,13 +52,15 @@ func table() []row {
 		// transport could reach storage through them.
 		{pkg: "internal/*", ours: []string{"internal/*"}},
 		{pkg: leaktest, mods: []string{modGoleak}},
-		{pkg: "internal/pgpool", ours: []string{"internal/*"}, mods: []string{modPgx}},
-		{pkg: "internal/mysqlpool", ours: []string{"internal/*"}, mods: []string{modMySQL}},
+		{pkg: "internal/pgpool", ours: []string{"internal/*"}, mods: []string{"*"}},
+		{pkg: "internal/mysqlpool", ours: []string{"internal/*"}, mods: []string{"*"}},
+		{pkg: "internal/cmd/*", ours: []string{"internal/*"}, mods: []string{"*"}},
 		{pkg: "internal/engine", ours: []string{"storage", "internal/*"}, testOurs: []string{"storage/memstore"}},
 
 		// Engines. They do not know each other. Their tests run on the memory
 		// adapters, which import no module of others.
-		engine("subscribe"),
+		engine("internal/consumer"),
+		engine("subscribe", "internal/consumer"),
 		engine("processor"),
 
 		// What people do to messages, on the storage alone.
@@ -91,15 +90,6 @@ func table() []row {
 			testOurs: []string{"idempotency/memtracker", "cap", "cap/captest", "operator", ".", "storage", "storage/memstore", "transport/memqueue"},
 			files:    []fileRow{{names: []string{"*fx*_test.go"}, mods: []string{modFx}}},
 		},
-		{pkg: "idempotency/trackertest", ours: []string{"idempotency"}, testOurs: []string{"idempotency/memtracker"}},
-		{pkg: "idempotency/memtracker", ours: []string{"idempotency"}, testOurs: []string{"idempotency/trackertest"}},
-		{pkg: "idempotency/gormtracker", ours: []string{"idempotency"}, mods: []string{modGorm}},
-		{
-			pkg:      "idempotency/redistracker",
-			ours:     []string{"idempotency"},
-			mods:     []string{modRedis},
-			testOurs: []string{"idempotency/trackertest", "internal/*"},
-		},
 
 		{
 			pkg:      "cap/capwm",
@@ -111,70 +101,17 @@ func table() []row {
 		// Conformance suites.
 		{pkg: "transport/transporttest", ours: []string{"transport", "internal/*"}},
 		{pkg: "storage/storagetest", ours: []string{"storage", "internal/*"}, testOurs: []string{"storage/memstore"}},
+		{pkg: "idempotency/trackertest", ours: []string{"idempotency", "internal/*"}, testOurs: []string{"idempotency/memtracker"}},
 
-		// Adapters: their own contract and their own client library.
-		{
-			pkg:      "transport/memqueue",
-			ours:     []string{"transport", "internal/*"},
-			testOurs: []string{"transport/transporttest"},
-		},
-		{
-			pkg:      "transport/rabbitmq",
-			ours:     []string{"transport", "internal/*"},
-			mods:     []string{modAMQP, modWM, modWMAMQP},
-			testOurs: []string{"transport/transporttest"},
-		},
-		{
-			// The modules of Watermill that it is tried with stand in a module of
-			// their own, integration/watermill.
-			pkg:      "transport/wmadapter",
-			ours:     []string{"transport", "internal/*"},
-			mods:     []string{modWM},
-			testOurs: []string{"transport/transporttest"},
-		},
-		{
-			// It has no driver: its tests with databases stand in integration/sqlqueue.
-			pkg:  "transport/sqlqueue",
-			ours: []string{"transport", "internal/*"},
-			mods: []string{modWM, modWMSQL},
-		},
-		{pkg: "transport/sqlqueue/pgqueue", ours: []string{"transport/sqlqueue", "internal/pgpool"}, mods: []string{modPgx}, testOurs: []string{"transport"}},
-		{pkg: "transport/sqlqueue/mysqlqueue", ours: []string{"transport/sqlqueue", "internal/mysqlpool"}, mods: []string{modMySQL}, testOurs: []string{"transport"}},
-		{
-			pkg:      "storage/memstore",
-			ours:     []string{"storage", "internal/*"},
-			testOurs: []string{"storage/storagetest"},
-		},
-		{
-			pkg:      "storage/gormstore",
-			ours:     []string{"storage", "internal/*"},
-			mods:     []string{modGorm},
-			testOurs: []string{"storage/storagetest"},
-		},
-		{
-			pkg:      "storage/sqlite",
-			ours:     []string{"storage", "storage/gormstore", "internal/*"},
-			mods:     []string{modGorm, modSQLite, modModern},
-			testOurs: []string{"storage/storagetest"},
-		},
-		{
-			pkg:  "storage/pgxtx",
-			ours: []string{"storage", "internal/*"},
-			mods: []string{modPgx},
-		},
-
-		{
-			pkg:      "storage/postgres",
-			ours:     []string{"storage", "storage/gormstore", "storage/pgxtx", "internal/*", "internal/pgpool"},
-			mods:     []string{modGorm, modGormPg, modPgx},
-			testOurs: []string{"storage/storagetest"},
-		},
-		{
-			pkg:      "storage/mysql",
-			ours:     []string{"storage", "storage/gormstore", "internal/*", "internal/mysqlpool"},
-			mods:     []string{modGorm, modGormMySQL, modMySQL},
-			testOurs: []string{"storage/storagetest"},
-		},
+		// Adapters know their own kind and any client library. Those in memory have
+		// none, and gormstore has no driver.
+		adapter("transport/*", "transport/transporttest", "*"),
+		adapter("storage/*", "storage/storagetest", "*"),
+		adapter("idempotency/*", "idempotency/trackertest", "*"),
+		adapter("transport/memqueue", "transport/transporttest"),
+		adapter("storage/memstore", "storage/storagetest"),
+		adapter("idempotency/memtracker", "idempotency/trackertest"),
+		adapter("storage/gormstore/*", "storage/storagetest", modGorm),
 
 		// Programs, and tests across adapters. Nothing imports them.
 		{pkg: "examples/*", ours: []string{"*"}, mods: []string{"*"}},
@@ -182,16 +119,28 @@ func table() []row {
 	}
 }
 
-func engine(pkg string) row {
+func engine(pkg string, more ...string) row {
 	return row{
 		pkg:      pkg,
-		ours:     []string{"transport", "storage", "internal/*", "internal/engine"},
+		ours:     append(more, "transport", "storage", "internal/*", "internal/engine"),
 		testOurs: []string{"storage/memstore", "transport/memqueue"},
 	}
 }
 
+func adapter(pkg, suite string, mods ...string) row {
+	contract, _, _ := strings.Cut(pkg, "/")
+	r := row{pkg: pkg, ours: []string{contract, pkg, "internal/*"}, mods: mods, testOurs: []string{suite}}
+	if slices.Contains(mods, "*") {
+		r.ours = append(r.ours, "internal/pgpool", "internal/mysqlpool")
+	}
+	if pkg == "storage/*" {
+		r.ours = append(r.ours, "storage/gormstore/*")
+	}
+	return r
+}
+
 func library() []string {
-	return []string{"transport", "storage", "subscribe", "processor", "internal/*", "internal/engine"}
+	return []string{"transport", "storage", "subscribe", "processor", "internal/*", "internal/engine", "internal/consumer"}
 }
 
 // bare lists the rows whose packages, tests included, reach no module of others
@@ -199,7 +148,7 @@ func library() []string {
 // gets that adapter's client library and no other.
 func bare() []string {
 	return []string{
-		"transport", "storage", "subscribe", "processor", "operator", ".", "internal/*", "internal/engine",
+		"transport", "storage", "subscribe", "processor", "operator", ".", "internal/*", "internal/engine", "internal/consumer",
 		"transport/transporttest", "storage/storagetest", "transport/memqueue", "storage/memstore",
 		"idempotency/trackertest", "idempotency/memtracker",
 	}

@@ -97,8 +97,8 @@ func TestViolationsAreReported(t *testing.T) {
 			[]string{"util/util.go", "no row for package util"},
 		},
 		"package below one with a row": {
-			"storage/oracle", "oracle.go", "fmt",
-			[]string{"no row for package storage/oracle"},
+			"cap/other", "other.go", "fmt",
+			[]string{"no row for package cap/other"},
 		},
 		"import of a package without a row": {
 			"cap", "bus.go", module + "/util",

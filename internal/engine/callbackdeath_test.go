@@ -33,7 +33,7 @@ func (o *fixture) owed(deaths int) {
 				o.t.Fatalf("death %d: %d rows claimed, %v", death, len(recs), err)
 			}
 		}
-		<-time.After(2 * time.Second)
+		time.Sleep(2 * time.Second)
 	}
 }
 
@@ -45,7 +45,7 @@ func TestCallbackThatKillsItsProcess(t *testing.T) {
 			o := open(t, nil)
 			o.owed(deaths)
 			o.admit()
-			<-time.After(time.Minute)
+			time.Sleep(time.Minute)
 			o.wantInFlight(0)
 			if len(o.called) != calls || len(o.started) != 0 {
 				t.Errorf("after %d deaths: %d callbacks and %d starts, want %d and none", deaths, len(o.called), len(o.started), calls)

@@ -100,7 +100,7 @@ func TestCallbackThatIsOwedIsMadeByWhoFindsTheRow(t *testing.T) {
 		if _, err := dead.Settle(t.Context(), o.policy().Final(&storage.Record{ID: id}, "boom", true)); err != nil {
 			t.Fatal(err)
 		}
-		<-time.After(2 * time.Second)
+		time.Sleep(2 * time.Second)
 		o.admit()
 		o.wantInFlight(0)
 		if len(o.called) != 1 || o.called[0].ID != id || len(o.started) != 0 {

@@ -62,7 +62,7 @@ func TestCloseStoresWhatWasGiven(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		o := open(t, nil)
 		o.s.onSettle = func(context.Context, []storage.Outcome) error {
-			<-time.After(100 * time.Millisecond)
+			time.Sleep(100 * time.Millisecond)
 			return nil
 		}
 		o.insert(300, o.renewer.Current().Number(), 0)
@@ -127,7 +127,7 @@ func TestRunEndsThoughNothingCanBeStored(t *testing.T) {
 				o.succeed(o.take()...)
 				o.Drain()
 				o.Close()
-				<-time.After(time.Second)
+				time.Sleep(time.Second)
 				begun := time.Now()
 				o.endWork()
 				o.endLast()
@@ -174,7 +174,7 @@ func TestDrainInTheMidstOfWork(t *testing.T) {
 			o.orphans(5, 2)
 			o.insert(100, o.renewer.Current().Number(), 0)
 			o.insert(20, o.renewer.Current().Number(), time.Millisecond)
-			<-time.After(time.Second)
+			time.Sleep(time.Second)
 			var workers sync.WaitGroup
 			kinds := make(chan int, 1000)
 			for range cap(kinds) {
@@ -185,7 +185,7 @@ func TestDrainInTheMidstOfWork(t *testing.T) {
 				workers.Go(func() { o.work(work, stop, kinds) })
 			}
 			o.admit()
-			<-time.After(time.Duration(rng.IntN(20)) * time.Millisecond)
+			time.Sleep(time.Duration(rng.IntN(20)) * time.Millisecond)
 			o.Drain()
 			close(stop)
 			workers.Wait()
@@ -211,7 +211,7 @@ func (o *fixture) work(in <-chan *engine.Row, stop <-chan struct{}, kinds <-chan
 		case <-stop:
 			return
 		case r := <-in:
-			<-time.After(time.Millisecond)
+			time.Sleep(time.Millisecond)
 			switch <-kinds {
 			case 0:
 				o.succeed(r)

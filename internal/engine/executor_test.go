@@ -65,7 +65,7 @@ func TestOutcomesThatCannotBeStoredAreTriedAgain(t *testing.T) {
 		o.insert(5, o.renewer.Current().Number(), 0)
 		o.admit()
 		o.succeed(o.take()...)
-		<-time.After(59 * time.Second)
+		time.Sleep(59 * time.Second)
 		o.wantInFlight(5)
 		o.s.note(func() {
 			if n := len(o.s.settles); n < 50 || n > 150 {
@@ -75,7 +75,7 @@ func TestOutcomesThatCannotBeStoredAreTriedAgain(t *testing.T) {
 		if n := o.log.count(); n < 1 || n > 7 {
 			t.Errorf("%d lines in a minute of failures", n)
 		}
-		<-time.After(3 * time.Second)
+		time.Sleep(3 * time.Second)
 		o.wantInFlight(0)
 	})
 }
@@ -96,7 +96,7 @@ func TestAWriteThatHangsIsGivenUpAndTriedAgain(t *testing.T) {
 		o.insert(1, o.renewer.Current().Number(), 0)
 		o.admit()
 		o.succeed(o.take()...)
-		<-time.After(11 * time.Second)
+		time.Sleep(11 * time.Second)
 		o.wantInFlight(0)
 	})
 }
@@ -108,7 +108,7 @@ func TestARowThatSomebodyHasLockedHoldsUpNoOther(t *testing.T) {
 	t.Parallel()
 	for name, wait := range map[string]func(context.Context) error{
 		"hangs":   hang,
-		"error":   func(context.Context) error { <-time.After(5 * time.Second); return errLocked },
+		"error":   func(context.Context) error { time.Sleep(5 * time.Second); return errLocked },
 		"at once": func(context.Context) error { return errLocked },
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -128,11 +128,11 @@ func TestARowThatSomebodyHasLockedHoldsUpNoOther(t *testing.T) {
 				o.admit()
 				rs := o.take()
 				o.succeed(rs[:30]...)
-				<-time.After(11 * time.Second)
+				time.Sleep(11 * time.Second)
 				o.succeed(rs[30:]...)
-				<-time.After(25 * time.Second)
+				time.Sleep(25 * time.Second)
 				o.wantInFlight(1)
-				<-time.After(time.Hour)
+				time.Sleep(time.Hour)
 				o.wantInFlight(0)
 			})
 		})
@@ -151,7 +151,7 @@ func TestAFailureUnderALostNumberIsGivenUp(t *testing.T) {
 		o.admit()
 		o.lose()
 		o.fail(o.take()...)
-		<-time.After(2 * time.Second)
+		time.Sleep(2 * time.Second)
 		o.wantInFlight(0)
 		o.s.note(func() {
 			if len(o.s.settles) != 1 {
@@ -179,7 +179,7 @@ func TestSuccessOutlivesTheNumber(t *testing.T) {
 		rs := o.take()
 		o.lose()
 		o.succeed(rs...)
-		<-time.After(time.Minute)
+		time.Sleep(time.Minute)
 		o.wantInFlight(3)
 		now, err := o.renewer.Wait(t.Context())
 		if err != nil {
@@ -196,7 +196,7 @@ func TestSuccessOutlivesTheNumber(t *testing.T) {
 			t.Fatalf("%d rows taken over, %v", len(recs), err)
 		}
 		back.Store(true)
-		<-time.After(30 * time.Second)
+		time.Sleep(30 * time.Second)
 		o.wantInFlight(0)
 		for i, want := range []storage.Status{storage.Succeeded, storage.Scheduled, storage.Succeeded} {
 			if rec := o.table()[list[i]]; rec.Status != want {
@@ -273,7 +273,7 @@ func TestARetryThatWaitsLeavesTheHand(t *testing.T) {
 				t.Errorf("told to be due in %v", o.later)
 			}
 		})
-		<-time.After(time.Millisecond)
+		time.Sleep(time.Millisecond)
 		o.admit()
 		if again := o.take(); len(again) != 1 || again[0].Retries != 1 {
 			t.Errorf("after a millisecond %d rows were started", len(again))

@@ -155,7 +155,7 @@ func (o *fixture) orphans(n, deaths int) []storage.ID {
 				o.t.Fatalf("death %d: %d rows claimed, %v", death, len(recs), err)
 			}
 		}
-		<-time.After(2 * time.Second)
+		time.Sleep(2 * time.Second)
 	}
 	return list
 }

@@ -33,7 +33,7 @@ func TestDelayedRowsAreClaimedByOneWriteABatch(t *testing.T) {
 		if rs := o.take(); len(rs) != 0 {
 			t.Fatalf("%d rows were started before they were due", len(rs))
 		}
-		<-time.After(time.Second)
+		time.Sleep(time.Second)
 		all := make(chan struct{}) // closed when all rows are there
 		o.s.onClaim = func(context.Context, []*storage.Record) error {
 			<-all
@@ -74,7 +74,7 @@ func TestARowThatIsGoneWhenItIsClaimedDoesNotStart(t *testing.T) {
 			_, err := o.renewer.Current().Member.(*spyMember).Member.Settle(ctx, storage.Outcome{ID: list[0], Kind: storage.Succeed, After: -1})
 			return err
 		}
-		<-time.After(time.Second)
+		time.Sleep(time.Second)
 		o.admit()
 		rs := o.take()
 		if len(rs) != 1 || rs[0].ID != list[1] {
@@ -111,7 +111,7 @@ func TestADelayedRowThatSomebodyHasLockedHoldsUpNoOther(t *testing.T) {
 				}
 				started := 0
 				poll := func() {
-					<-time.After(time.Second)
+					time.Sleep(time.Second)
 					o.insert(1, o.renewer.Current().Number(), time.Second)
 					o.admit()
 					rs := o.take()
@@ -172,13 +172,13 @@ func TestRowsOfTwoDeathsAreTriedAlone(t *testing.T) {
 		if rs := o.take(); len(rs) != 2 {
 			t.Fatalf("%d rows were started at once, want the two of no deaths", len(rs))
 		}
-		<-time.After(time.Minute)
+		time.Sleep(time.Minute)
 		for range 3 {
 			rs := o.take()
 			if len(rs) != 1 || rs[0].Takeovers != 3 {
 				t.Fatalf("%d rows are tried alone", len(rs))
 			}
-			<-time.After(time.Second)
+			time.Sleep(time.Second)
 			if more := o.take(); len(more) != 0 {
 				t.Fatal("another one started beside it")
 			}
@@ -246,7 +246,7 @@ func TestAnErrorOfTheDatabaseIsNoDeath(t *testing.T) {
 		}
 		for range 10 {
 			o.admit()
-			<-time.After(time.Second)
+			time.Sleep(time.Second)
 			o.wantInFlight(0)
 		}
 		if rec := o.table()[id]; rec.Final || rec.Takeovers != 2 {

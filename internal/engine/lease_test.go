@@ -51,7 +51,7 @@ func TestLeaseIsRenewedEveryThirdOfIt(t *testing.T) {
 		s, begun := newSpy(), time.Now()
 		k := keep(t, s)
 		number := k.Current().Number()
-		<-time.After(10*lease + time.Second)
+		time.Sleep(10*lease + time.Second)
 		s.note(func() {
 			if len(s.beats) != 30 {
 				t.Errorf("%d beats in 10 leases, want 30", len(s.beats))
@@ -80,7 +80,7 @@ func TestLeaseThatCannotBeRenewedIsLost(t *testing.T) {
 			if time.Since(begun) > lease/3 {
 				return errAway
 			}
-			<-time.After(slow) // the only one that is written, at 5 s, takes until 7 s
+			time.Sleep(slow) // the only one that is written, at 5 s, takes until 7 s
 			return nil
 		}
 		k := keep(t, s)
@@ -140,7 +140,7 @@ func TestAShortOutageCostsNothing(t *testing.T) {
 		}
 		k := keep(t, s)
 		old := k.Current()
-		<-time.After(5 * lease)
+		time.Sleep(5 * lease)
 		if old.Over() || k.Current() != old {
 			t.Error("the lease was lost though the database came back after two thirds of it")
 		}
@@ -159,12 +159,12 @@ func TestABeatWithoutAnAnswerLeavesTimeForAnother(t *testing.T) {
 				hung = true
 				return hang(ctx)
 			}
-			<-time.After(lease / 4)
+			time.Sleep(lease / 4)
 			return nil
 		}
 		k := keep(t, s)
 		old := k.Current()
-		<-time.After(5 * lease)
+		time.Sleep(5 * lease)
 		if old.Over() || k.Current() != old {
 			t.Error("the lease was lost to one beat without an answer")
 		}
@@ -197,7 +197,7 @@ func TestCallsThatHangAreBounded(t *testing.T) {
 		if got := time.Since(begun); got != lease {
 			t.Errorf("the tenure ended after %s, want %s", got, lease)
 		}
-		<-time.After(10 * lease)
+		time.Sleep(10 * lease)
 		hung.Store(false)
 		if _, err := k.Wait(t.Context()); err != nil || time.Since(begun) > 13*lease {
 			t.Errorf("joined after %s, %v", time.Since(begun), err)
@@ -228,7 +228,7 @@ func TestStopEndsAKeeperThatCannotJoin(t *testing.T) {
 			defer close(done)
 			k.Run(ctx)
 		}()
-		<-time.After(lease)
+		time.Sleep(lease)
 		cancel()
 		<-done
 		if err := k.Leave(t.Context()); err != nil {
@@ -301,7 +301,7 @@ func TestNumberIsGivenUpUntilItIsOfUse(t *testing.T) {
 		if k.Current() != nil || !old.Over() {
 			t.Error("there is a number after Rest")
 		}
-		<-time.After(2 * lease)
+		time.Sleep(2 * lease)
 		s.note(func() {
 			if len(s.left) != 1 || s.left[0] != old.Number() || s.joins != 1 {
 				t.Errorf("left %v, joins %d; want %d left and no new join", s.left, s.joins, old.Number())
@@ -312,7 +312,7 @@ func TestNumberIsGivenUpUntilItIsOfUse(t *testing.T) {
 		if err != nil || fresh.Number() == old.Number() {
 			t.Fatalf("after Resume: %v", err)
 		}
-		<-time.After(2 * lease)
+		time.Sleep(2 * lease)
 		if k.Current() != fresh {
 			t.Error("the new number was not kept")
 		}

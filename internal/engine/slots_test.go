@@ -74,12 +74,12 @@ func TestALongRunFreesItsPlace(t *testing.T) {
 			o.orphans(10, 1)
 			o.admit()
 			first := o.take()
-			<-time.After(time.Minute - time.Second)
+			time.Sleep(time.Minute - time.Second)
 			if rs := o.take(); len(first) != 2 || len(rs) != 0 {
 				t.Fatalf("%d rows and %d more were started, want 2 for a minute", len(first), len(rs))
 			}
 			for range 3 {
-				<-time.After(time.Minute)
+				time.Sleep(time.Minute)
 				if rs := o.take(); len(rs) != want {
 					t.Errorf("workers %t: %d rows were started after a minute, want %d", workers, len(rs), want)
 				}
@@ -102,16 +102,16 @@ func TestRowsOfTwoDeathsStartOneAfterAnother(t *testing.T) {
 		o := grouped(t, true)
 		o.orphans(6, 2)
 		o.admit()
-		<-time.After(time.Minute - time.Since(begun))
+		time.Sleep(time.Minute - time.Since(begun))
 		for i := range 6 {
 			if rs := o.take(); len(rs) != 1 {
 				t.Fatalf("minute %d: %d rows are tried, want one", i, len(rs))
 			}
-			<-time.After(time.Minute - time.Second)
+			time.Sleep(time.Minute - time.Second)
 			if rs := o.take(); len(rs) != 0 {
 				t.Fatalf("minute %d: %d more were started beside it", i, len(rs))
 			}
-			<-time.After(time.Second)
+			time.Sleep(time.Second)
 		}
 		o.wantInFlight(6)
 	})
@@ -125,7 +125,7 @@ func TestRowsTriedAloneWaitForNoWorkerOfOthers(t *testing.T) {
 		o := grouped(t, false)
 		o.orphans(9, 2)
 		o.admit()
-		<-time.After(10 * time.Minute)
+		time.Sleep(10 * time.Minute)
 		rs := o.take()
 		if n := topics(rs); n["topic0"] != 1 || n["topic1"] != 1 || n["topic2"] != 1 {
 			t.Errorf("started in ten minutes: %v, want one of each", n)

@@ -52,19 +52,19 @@ func TestACallPastItsLimitByALeaseEndsTheTenure(t *testing.T) {
 		second := kept(t, newSpy(), first.Pulse(), log)
 		old := []*engine.Lease{first.Current(), second.Current()}
 		leave := enter(t, first.Pulse(), 10*time.Second)
-		<-time.After(10*time.Second + lease - time.Second)
+		time.Sleep(10*time.Second + lease - time.Second)
 		for _, tenure := range old {
 			if tenure.Over() {
 				t.Error("given up too early")
 			}
 		}
-		<-time.After(lease)
+		time.Sleep(lease)
 		for _, tenure := range old {
 			if !tenure.Over() || context.Cause(tenure.Context()) != engine.ErrLeaseLost { //nolint:errorlint // the cause itself
 				t.Errorf("not given up: %v", context.Cause(tenure.Context()))
 			}
 		}
-		<-time.After(10 * lease)
+		time.Sleep(10 * lease)
 		if first.Current() != nil || second.Current() != nil {
 			t.Error("joined again while the call hangs")
 		}
@@ -72,7 +72,7 @@ func TestACallPastItsLimitByALeaseEndsTheTenure(t *testing.T) {
 			t.Errorf("stuck: %v, %v", s, ok)
 		}
 		leave()
-		<-time.After(lease)
+		time.Sleep(lease)
 		if first.Current() == nil || second.Current() == nil {
 			t.Error("not joined again after the call has returned")
 		}
@@ -91,22 +91,22 @@ func TestOneOfManyThatHangsIsLeftToOthersOnce(t *testing.T) {
 		k.Pulse().Many = 2
 		first := k.Current()
 		one := k.Pulse().EnterOne(10*time.Second, "one")
-		<-time.After(10*time.Second + 4*lease)
+		time.Sleep(10*time.Second + 4*lease)
 		second := k.Current()
 		if second == nil || second == first {
 			t.Fatal("not joined again with one of two that hangs")
 		}
-		<-time.After(10 * lease)
+		time.Sleep(10 * lease)
 		if k.Current() != second {
 			t.Error("the same call ended another tenure")
 		}
 		two := k.Pulse().EnterOne(10*time.Second, "two")
-		<-time.After(10*time.Second + 10*lease)
+		time.Sleep(10*time.Second + 10*lease)
 		if k.Current() != nil {
 			t.Error("joined though both hang")
 		}
 		one()
-		<-time.After(lease)
+		time.Sleep(lease)
 		if k.Current() == nil {
 			t.Error("not joined though one has returned")
 		}
@@ -120,12 +120,12 @@ func TestAProcessThatWasFrozenIsNotStuck(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSpy()
 		s.onBeat = func(context.Context) error {
-			<-time.After(time.Hour) // the keeper is frozen as all else is
+			time.Sleep(time.Hour) // the keeper is frozen as all else is
 			return nil
 		}
 		k := kept(t, s, nil, &lines{})
 		leave := enter(t, k.Pulse(), 10*time.Second)
-		<-time.After(lease/3 + time.Hour + lease/3)
+		time.Sleep(lease/3 + time.Hour + lease/3)
 		if s, ok := k.Pulse().Stuck(); ok {
 			t.Errorf("stuck: %v", s)
 		}

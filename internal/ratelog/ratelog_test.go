@@ -26,7 +26,7 @@ func TestALineOfOneKindComesOnceAnInterval(t *testing.T) {
 		log, buf := newLogger(0)
 		for range 300 { // 30 s
 			log.Warn(t.Context(), "away", "a", slog.Int("n", 1))
-			<-time.After(100 * time.Millisecond)
+			time.Sleep(100 * time.Millisecond)
 		}
 		if n := count(buf); n != 3 {
 			t.Errorf("%d lines in 30 s, want one in 10 s", n)
@@ -76,7 +76,7 @@ func TestManyKindsAreBounded(t *testing.T) {
 		if n := count(buf); n > 1001 {
 			t.Errorf("%d lines at one moment, want at most 1001", n)
 		}
-		<-time.After(10 * time.Second)
+		time.Sleep(10 * time.Second)
 		before := count(buf)
 		log.Warn(t.Context(), "away", "new")
 		if count(buf) != before+1 {

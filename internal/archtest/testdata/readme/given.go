@@ -26,11 +26,13 @@ import (
 	"github.com/capbus/gocap/idempotency"
 	"github.com/capbus/gocap/idempotency/gormtracker"
 	"github.com/capbus/gocap/operator"
+	"github.com/capbus/gocap/processor"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore"
 	"github.com/capbus/gocap/storage/pgxtx"
 	"github.com/capbus/gocap/storage/postgres"
 	"github.com/capbus/gocap/storage/sqlite"
+	"github.com/capbus/gocap/storage/storagetest"
 	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport"
 	"github.com/capbus/gocap/transport/memqueue"
@@ -73,11 +75,14 @@ var (
 	logger    watermill.LoggerAdapter
 	config    cqrs.EventBusConfig
 
-	debit         func(context.Context, Paid) error
-	apply         func(context.Context, Change) error
-	charge        func(context.Context, Order) error
-	removeListing func(context.Context, ProductDeleted) error
-	repairs       interface {
+	traceparentOf   func(context.Context) string
+	withTraceparent func(context.Context, string) context.Context
+	observe         func(group string, took time.Duration, err error)
+	debit           func(context.Context, Paid) error
+	apply           func(context.Context, Change) error
+	charge          func(context.Context, Order) error
+	removeListing   func(context.Context, ProductDeleted) error
+	repairs         interface {
 		Add(ctx context.Context, id, group string, attempts int, reason string)
 	}
 	shop struct {
