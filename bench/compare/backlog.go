@@ -24,8 +24,8 @@ func backlog(o options) (list []scenario) {
 			}
 			list = append(list, scenario{stage: fmt.Sprintf("backlog of %d", n), storage: "postgres", transport: to, workers: 1, most: most, variants: []variant{
 				{raw, n, grown(rawRelay(intoSink, batch))},
-				{"gocap, its own rows", n, grown(relayOwn(intoSink))},
-				{"gocap, rows of nobody", n, grown(relayUnowned(intoSink))},
+				{"gocap, own rows", n, grown(relayOwn(intoSink))},
+				{"gocap, unowned rows", n, grown(relayUnowned(intoSink))},
 			}})
 		}
 	}

@@ -20,8 +20,8 @@ func relayRabbit(o options) []scenario {
 	n := 20_000
 	return []scenario{{stage: "relay", storage: "postgres", transport: "rabbitmq " + o.queue, workers: 1, variants: []variant{
 		{raw, n, rawRelay(false, 500)},
-		{"gocap, its own rows", n, relayOwn(false)},
-		{"gocap, rows of nobody", n, relayUnowned(false)},
+		{"gocap, own rows", n, relayOwn(false)},
+		{"gocap, unowned rows", n, relayUnowned(false)},
 		{"river tuned", n / 2, riverRelay(false, true)},
 		{"river", n / 10, riverRelay(false, false)},
 		{"watermill forwarder tuned", n / 8, forward(false, true)},
@@ -35,8 +35,8 @@ func relaySink(o options) []scenario {
 	n := 20_000
 	return []scenario{{stage: "relay", storage: "postgres", transport: "sink", workers: 1, variants: []variant{
 		{raw, n, rawRelay(true, 500)},
-		{"gocap, its own rows", n, relayOwn(true)},
-		{"gocap, rows of nobody", n, relayUnowned(true)},
+		{"gocap, own rows", n, relayOwn(true)},
+		{"gocap, unowned rows", n, relayUnowned(true)},
 		{"river tuned", n, riverRelay(true, true)},
 		{"river", n / 10, riverRelay(true, false)},
 		{"watermill forwarder tuned", n, forward(true, true)},

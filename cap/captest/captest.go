@@ -26,9 +26,9 @@ import (
 	"github.com/capbus/gocap/transport/memqueue"
 )
 
-// New returns a bus with the subscriptions, running. It is not the default bus:
-// code under test takes a cap.Publisher, or publishes from its handlers. Without
-// subscriptions the bus publishes all the same, and keeps what nobody takes.
+// New returns a running bus with the subscriptions. It is not the default bus, so the
+// code under test must take a cap.Publisher or publish from a handler. Unroutable
+// messages are kept.
 func New(tb testing.TB, subs ...subscribe.Subscription) *cap.Bus {
 	tb.Helper()
 	return NewWith(tb, func(*cap.Options) {}, subs...)

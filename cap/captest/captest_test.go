@@ -138,8 +138,8 @@ func TestTheBusStopsWithTheTest(t *testing.T) {
 	t.Parallel()
 	var bus *cap.Bus
 	s := observe(t, func(tb testing.TB) { tb.Helper(); bus = captest.New(tb, subscribe.To("placed", forward("a"))) })
-	if s.failed || bus.Health(t.Context()).Running {
-		t.Errorf("the bus runs on, or: %s", s.output())
+	if s.Failed() || bus.Health(t.Context()).Running {
+		t.Errorf("the bus runs on, or: %s", s.Text())
 	}
 }
 
@@ -157,11 +157,11 @@ func TestAHandlerThatDoesNotEndFailsTheTest(t *testing.T) {
 			publish(tb, bus, "placed", order{7})
 			<-began
 		})
-		if !s.failed || !strings.Contains(s.output(), "did not stop cleanly") {
-			t.Errorf("the test did not fail for a handler that hangs: %s", s.output())
+		if !s.Failed() || !strings.Contains(s.Text(), "did not stop cleanly") {
+			t.Errorf("the test did not fail for a handler that hangs: %s", s.Text())
 		}
 		late()
-		if strings.Contains(s.out.String(), "late") {
+		if strings.Contains(s.Written.String(), "late") {
 			t.Error("it logs after the end of the test")
 		}
 		close(release)
@@ -179,7 +179,7 @@ func TestTheLogIsTheTests(t *testing.T) {
 		publish(tb, bus, "placed", order{7})
 		captest.Drain(tb, bus)
 	})
-	if s.failed || !strings.Contains(s.out.String(), "out of stock") {
-		t.Errorf("failed %v, output %q", s.failed, s.out.String())
+	if s.Failed() || !strings.Contains(s.Written.String(), "out of stock") {
+		t.Errorf("failed %v, output %q", s.Failed(), s.Written.String())
 	}
 }

@@ -17,14 +17,13 @@ const (
 	drainStep = 100 * time.Millisecond
 )
 
-// Drain returns when all that is due has been done: what was published is sent and
-// handled, so is what the handlers have published, and so on. What is due later is
-// left: a delayed message, a message whose next attempt has to wait, what waits
-// behind that for its turn (cap.WithKey), one that nobody takes. In a
-// testing/synctest bubble, sleep until it is due, and drain again.
+// Drain waits until every due message is sent and handled, including those that
+// handlers publish. It does not wait for delayed, retrying or unroutable messages, or
+// those behind them with the same key. Under testing/synctest, sleep until they are
+// due and drain again.
 //
-// It ends the test, and says what is not done, when that takes longer than a
-// minute, or when the bus does not run.
+// It fails the test, listing the pending messages, after a minute or if the bus is not
+// running.
 func Drain(tb testing.TB, bus *cap.Bus) {
 	tb.Helper()
 	deadline := time.Now().Add(drainTime)

@@ -13,14 +13,12 @@ import (
 	"github.com/capbus/gocap/transport"
 )
 
-// RequirePublished returns the one message that was published to the topic, and
-// ends the test if there is none, or more than one. What a transaction that has
-// not committed has published does not count; what waits for its time
-// (cap.WithDelay) does. The topic is the whole one, Options.TopicNamePrefix
-// included. The body is decoded as JSON; T = *cap.Message is the message itself,
-// with its headers, for bodies of another codec.
+// RequirePublished returns the only message published to the topic, and fails the test
+// if there is none or several. It sees committed messages, including delayed ones. The
+// topic includes Options.TopicNamePrefix. The body is decoded as JSON; use T =
+// *cap.Message for headers or another codec.
 //
-// It does not wait: what a handler publishes is there after Drain.
+// It does not wait, so call Drain first for messages that handlers publish.
 func RequirePublished[T any](tb testing.TB, bus *cap.Bus, topic string) T {
 	tb.Helper()
 	rows := published(tb, bus, topic)
@@ -34,8 +32,8 @@ func RequirePublished[T any](tb testing.TB, bus *cap.Bus, topic string) T {
 	panic("unreachable")
 }
 
-// Published is as RequirePublished, but returns all messages of the topic in the
-// order in which they were published; none is well, too.
+// Published is like RequirePublished, but returns all messages of the topic, oldest
+// first.
 func Published[T any](tb testing.TB, bus *cap.Bus, topic string) []T {
 	tb.Helper()
 	var values []T

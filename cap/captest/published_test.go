@@ -42,8 +42,8 @@ func TestMoreThanOneNamesThem(t *testing.T) {
 		captest.RequirePublished[order](tb, bus, "placed")
 	})
 	s.wantFatal(t, "12 messages were published", `{"ID":0}`, `{"ID":9}`, "and 2 more", "captest.Published")
-	if strings.Contains(s.output(), `{"ID":10}`) {
-		t.Errorf("it quotes all: %s", s.output())
+	if strings.Contains(s.Text(), `{"ID":10}`) {
+		t.Errorf("it quotes all: %s", s.Text())
 	}
 }
 

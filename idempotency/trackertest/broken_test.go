@@ -224,8 +224,8 @@ func TestBrokenTrackersAreRejected(t *testing.T) {
 			}, quick())
 			if !s.Failed() {
 				t.Errorf("case %s passes with a tracker that breaks the rule", c.name)
-			} else if !strings.Contains(s.output(), c.why) {
-				t.Errorf("the contract is not quoted in\n%s", s.output())
+			} else if !strings.Contains(s.Text(), c.why) {
+				t.Errorf("the contract is not quoted in\n%s", s.Text())
 			}
 		})
 	}
@@ -246,7 +246,7 @@ func TestSoundTrackersAreAccepted(t *testing.T) {
 			t.Run(c.name+", "+name, func(t *testing.T) {
 				t.Parallel()
 				if s := observe(t, c, open, configOf([]Option{WithPatience(20 * time.Second)})); s.Failed() {
-					t.Error(s.output())
+					t.Error(s.Text())
 				}
 			})
 		}

@@ -53,8 +53,8 @@ func TestBrokenStoresAreRejected(t *testing.T) {
 			}, quick())
 			if !s.Failed() {
 				t.Errorf("case %s passes with a store that breaks the rule", c.name)
-			} else if !strings.Contains(s.output(), c.why) {
-				t.Errorf("the contract is not quoted in\n%s", s.output())
+			} else if !strings.Contains(s.Text(), c.why) {
+				t.Errorf("the contract is not quoted in\n%s", s.Text())
 			}
 		})
 	}
@@ -68,7 +68,7 @@ func TestSoundStoreIsAccepted(t *testing.T) {
 			t.Parallel()
 			s := observe(t, c, func(testing.TB) storage.Storage { return newBroken() }, configOf(nil))
 			if s.Failed() {
-				t.Error(s.output())
+				t.Error(s.Text())
 			}
 		})
 	}

@@ -112,7 +112,7 @@ func TestBrokenTransportsAreRejected(t *testing.T) {
 		t.Run(test.broken, func(t *testing.T) {
 			t.Parallel()
 			s := watch(t, test.rejectedBy, test.wrong)
-			got := strings.Join(s.failures, "\n")
+			got := strings.Join(s.Failures, "\n")
 			if !slices.ContainsFunc(strings.Split(test.saying, "|"), func(s string) bool { return strings.Contains(got, s) }) {
 				t.Errorf("the case %q should say %q; it said %q", test.rejectedBy, test.saying, got)
 			}
