@@ -32,6 +32,10 @@ var (
 	ErrDuplicate = errors.New("a message with this id exists already")
 	// ErrLost: the instance is no longer the owner; another may have the row.
 	ErrLost = errors.New("ownership lost")
+	// ErrUnstorable is returned by Accept when one of the records cannot be stored, not
+	// even as failed, although the database works. The engine stores the others
+	// separately and leaves that message with the broker.
+	ErrUnstorable = errors.New("the message cannot be stored")
 	// ErrDestination: a living instance of this version sends elsewhere.
 	ErrDestination = errors.New("a living instance of this version has another destination")
 )

@@ -272,6 +272,13 @@ func (s *Store) fill(ctx context.Context, b storage.Box, l *storage.Listing) err
 		return nil
 	})
 	l.Rows = slices.DeleteFunc(l.Rows, func(r *storage.Row) bool { return r.Body == nil })
+	if d, ok := s.d.(chunker); ok && err == nil {
+		for _, r := range l.Rows {
+			if err := d.loadChunks(ctx, s.reader, r.Record); err != nil {
+				return err
+			}
+		}
+	}
 	return err
 }
 
