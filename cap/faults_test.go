@@ -123,6 +123,11 @@ func (m faultyMember) Beat(ctx context.Context) error  { return m.f.do(ctx, "Bea
 func (m faultyMember) Leave(ctx context.Context) error { return m.f.do(ctx, "Leave", m.Member.Leave) }
 
 func (m faultyMember) Accept(ctx context.Context, recs ...*storage.Record) (records, error) {
+	for _, rec := range recs {
+		if err := m.f.on("Accept " + string(rec.Body)); err != nil {
+			return nil, err
+		}
+	}
 	return inject(ctx, m.f, "Accept", func() (records, error) { return m.Member.Accept(ctx, recs...) })
 }
 

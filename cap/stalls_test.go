@@ -92,9 +92,15 @@ func addEveryKindOfWork(t *testing.T, r *rig) {
 	mustDo(t, r.Publish(t.Context(), cap.NoTx, "t", "plain"))
 	mustDo(t, r.Publish(t.Context(), cap.NoTx, "t", "keyed", cap.WithKey("k")))
 	mustDo(t, r.Publish(t.Context(), cap.NoTx, "t", "delayed", cap.WithDelay(time.Second)))
+	r.addUnmatched(t, "{}", `"unmatched"`)
+}
+
+// addUnmatched stores a message of topic t as an instance without its subscription would.
+func (r *rig) addUnmatched(t *testing.T, headers, body string) {
+	t.Helper()
 	m, err := r.store.Join(t.Context(), storage.Instance{Box: storage.Inbox, Version: "v1", Lease: time.Minute})
 	mustDo(t, err)
-	_, err = m.Accept(t.Context(), &storage.Record{ID: storage.ID{1}, Version: "v1", Group: "test", Topic: "t", MessageID: "1", Body: []byte(`"unmatched"`)})
+	_, err = m.Accept(t.Context(), &storage.Record{ID: storage.ID{1}, Version: "v1", Group: "test", Topic: "t", MessageID: "1", Headers: []byte(headers), Body: []byte(body)})
 	mustDo(t, errors.Join(err, m.Leave(t.Context())))
 }
 

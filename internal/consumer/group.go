@@ -33,7 +33,7 @@ type group struct {
 	direct         atomic.Int64 // deliveries in flight, without an inbox
 	unmatchedRoute *route       // handles those that match no subscription
 
-	storing, acking, retrying *engine.Stage
+	storing, isolating, acking, retrying *engine.Stage
 
 	mu        sync.Mutex
 	free      *sync.Cond
@@ -63,6 +63,7 @@ func newGroup(c *Consumer, name, queue string) *group {
 	}
 	progress := c.cfg.Renewer.Progress()
 	g.storing = progress.Stage("storing messages of group " + name + " in the inbox")
+	g.isolating = progress.Stage("storing a refused message of group " + name)
 	g.acking = progress.Stage("acknowledging messages of group " + name)
 	g.retrying = progress.Stage("returning failed messages of group " + name + " to the broker")
 	g.free = sync.NewCond(&g.mu)

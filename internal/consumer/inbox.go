@@ -1,8 +1,8 @@
 package consumer
 
 import (
-	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"time"
@@ -10,7 +10,6 @@ import (
 	"github.com/capbus/gocap/internal/backoff"
 	"github.com/capbus/gocap/internal/engine"
 	"github.com/capbus/gocap/internal/ids"
-	"github.com/capbus/gocap/internal/wire"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/transport"
 )
@@ -45,8 +44,12 @@ func (g *group) store(ctx, work context.Context, batch []transport.Delivery, rec
 	for {
 		part := recs[:g.together(recs)]
 		recs = recs[len(part):]
-		s, ok := g.storePart(ctx, work, part)
-		if !ok {
+		s, err := g.storePart(ctx, work, part)
+		if errors.Is(err, storage.ErrUnstorable) {
+			g.isolate(ctx, work, batch, err)
+			return
+		}
+		if err != nil {
 			g.releaseUnstored(batch)
 			return
 		}
@@ -59,6 +62,24 @@ func (g *group) store(ctx, work context.Context, batch []transport.Delivery, rec
 		g.admitFresh(s)
 		return
 	}
+}
+
+// unstorableWait is the time between deliveries of a message that the inbox refuses.
+const unstorableWait = 10 * time.Second
+
+// isolate halves a batch until it has found the message that cannot be stored, and
+// returns only that one to the broker.
+func (g *group) isolate(ctx, work context.Context, batch []transport.Delivery, cause error) {
+	if half := len(batch) / 2; half > 0 {
+		g.deliver(ctx, work, batch[:half])
+		g.deliver(ctx, work, batch[half:])
+		return
+	}
+	id := ids.Short(batch[0].Message().ID)
+	cause = errors.Join(cause, batch[0].Nack(unstorableWait))
+	g.isolating.Record(fmt.Errorf("message %s: %w", id, cause), unstorableWait+acceptTimeout)
+	g.c.cfg.Log.Error(ctx, "message cannot be stored in the inbox; it stays with the broker", g.name,
+		slog.String("group", g.name), slog.String("msg_id", id), slog.Any("err", cause))
 }
 
 // together returns how many of the first records fit into one insert.
@@ -79,8 +100,8 @@ type storedPart struct {
 	fresh []*storage.Record
 }
 
-// storePart stores records. ok is false if ctx ended first.
-func (g *group) storePart(ctx, work context.Context, recs []*storage.Record) (s storedPart, ok bool) {
+// storePart stores records. Errors are those of accept.
+func (g *group) storePart(ctx, work context.Context, recs []*storage.Record) (s storedPart, err error) {
 	s.held = make([]storage.ID, 0, len(recs))
 	for _, rec := range recs {
 		if !inOrder(rec) { // those are found by a poll
@@ -89,11 +110,10 @@ func (g *group) storePart(ctx, work context.Context, recs []*storage.Record) (s 
 	}
 	inFlight := &g.c.executor.InFlight
 	inFlight.Hold(s.held...) // before the insert: a poll must not start them too
-	if s.lease, s.fresh = g.accept(ctx, work, recs); s.lease == nil {
+	if s.lease, s.fresh, err = g.accept(ctx, work, recs); err != nil {
 		inFlight.Leave(s.held...)
-		return s, false
 	}
-	return s, true
+	return s, err
 }
 
 // redeliveryWait is how long a delivery whose acknowledgement failed counts as
@@ -115,19 +135,20 @@ func (g *group) ack(ctx context.Context, batch []transport.Delivery) {
 // acceptRetry is the longest wait between two inserts of the same records.
 const acceptRetry = 500 * time.Millisecond
 
-// accept inserts the records. The lease is nil if ctx ended first.
-func (g *group) accept(ctx, work context.Context, recs []*storage.Record) (*engine.Lease, []*storage.Record) {
+// accept retries inserting the records until ctx ends. It returns
+// storage.ErrUnstorable at once, unless skipping the message would break the order.
+func (g *group) accept(ctx, work context.Context, recs []*storage.Record) (*engine.Lease, []*storage.Record, error) {
 	wait := backoff.Backoff{Min: 50 * time.Millisecond, Max: acceptRetry}
 	for {
 		t, err := g.c.cfg.Renewer.Wait(ctx)
 		if err != nil {
-			return nil, nil
+			return nil, nil, err
 		}
-		if fresh, err := g.acceptOnce(work, t, recs); err == nil {
-			return t, fresh
+		if fresh, err := g.acceptOnce(work, t, recs); err == nil || errors.Is(err, storage.ErrUnstorable) && !g.source.Ordered {
+			return t, fresh, err
 		}
 		if !wait.Sleep(ctx) {
-			return nil, nil
+			return nil, nil, ctx.Err()
 		}
 	}
 }
@@ -172,87 +193,6 @@ func (g *group) admitFresh(s storedPart) {
 	g.addFresh(admitted)
 	g.c.executor.Admit(s.lease, true, admitted...)
 	g.c.pollKeys(s.fresh)
-}
-
-// records builds one record per delivery and matching subscription, or an unmatched
-// one. It stops after n deliveries, on reaching BatchSize, engine.MaxPollBytes or
-// maxRows.
-func (g *group) records(batch []transport.Delivery) (recs []*storage.Record, n int) {
-	var bytes int64
-	for _, d := range batch {
-		m := d.Message()
-		base := g.record(m)
-		matched := false
-		for _, rt := range g.routes {
-			if base.Fault == "" && transport.Match(rt.Topic, base.Topic) {
-				matched = true
-				bytes += engine.Size(base)
-				recs = append(recs, rt.record(base, m.Headers[transport.HeaderKey]))
-			}
-		}
-		if !matched {
-			recs = append(recs, base)
-			bytes += engine.Size(base)
-		}
-		if n++; n >= max(1, g.c.cfg.BatchSize) || bytes > engine.MaxPollBytes || len(recs) >= maxRows {
-			break
-		}
-	}
-	return recs, n
-}
-
-// record is the mapping from what arrived to a row of the inbox. A message
-// without an id gets a fresh one: its redelivery cannot be recognised.
-func (g *group) record(m *transport.Message) *storage.Record {
-	rec := &storage.Record{
-		ID: ids.New(), Version: g.c.cfg.Version, Group: g.name,
-		Topic: m.Topic, MessageID: ids.Short(m.ID), Headers: wire.EncodeHeaders(m.Headers), Body: m.Body,
-	}
-	if rec.MessageID == "" {
-		rec.MessageID = storage.ID(ids.New()).String()
-	}
-	err := checkHeaders(m.Headers)
-	if bad := transport.CheckTopic(m.Topic); bad != nil {
-		rec.Topic, err = "", bad
-	}
-	if err != nil {
-		rec.Fault = "message cannot be handled: " + err.Error()
-		rec.FaultExpires = g.c.cfg.Policy.KeepFailed
-		rec.FaultCallback = g.c.cfg.Policy.OweCallback
-	}
-	return rec
-}
-
-// maxHeaderBytes protects against transports without a limit, because headers are
-// decoded for every attempt.
-const maxHeaderBytes = 1 << 20
-
-func checkHeaders(h map[string]string) error {
-	if n := wire.Size(h); n > maxHeaderBytes {
-		return fmt.Errorf("its headers have %d bytes, names and values together; at most %d are handled", n, maxHeaderBytes)
-	}
-	return nil
-}
-
-// record is the row of one subscription; key is what the message was ordered by.
-func (rt *route) record(base *storage.Record, key string) *storage.Record {
-	rec := *base
-	rec.ID, rec.Subscriber = ids.New(), rt.Name
-	if rt.Ordered {
-		rec.Key = ids.Short(key)
-	}
-	return &rec
-}
-
-// message is the mapping from a row of the inbox to what a handler gets. The body
-// is a copy: middleware may change it in place, and the row is for later attempts
-// and, as it came, for other subscriptions.
-func message(rec *storage.Record) *transport.Message {
-	h, err := wire.DecodeHeaders(rec.Headers)
-	if err != nil {
-		h = map[string]string{} // written by us; the body still can be handled
-	}
-	return &transport.Message{ID: rec.MessageID, Topic: rec.Topic, Headers: h, Body: bytes.Clone(rec.Body)}
 }
 
 // releaseUnstored returns deliveries when the receiver ends. An ordered group leaves

@@ -59,7 +59,11 @@ func (rt *route) run(work context.Context, r *engine.Row) {
 	defer rt.running.Abort() // finish records the result
 	ctx, cancel, limit := rt.context(work, r.Lease.Context())
 	defer cancel(nil)
-	m := message(r.Record)
+	m, damaged := decodeMessage(r.Record)
+	if damaged != nil { // the body may be damaged too
+		rt.recordOutcome(ctx, work, rt.running, r, Reject(damaged))
+		return
+	}
 	inbox := &inboxTx{slots: rt.group.c.slots, ctx: ctx, cancel: cancel, clock: limit}
 	hctx, done := rt.handling(storage.ContextWithTx(ctx, inbox.get), r, m)
 	err := errGoexit

@@ -1,0 +1,99 @@
+package consumer
+
+import (
+	"bytes"
+	"fmt"
+
+	"github.com/capbus/gocap/internal/engine"
+	"github.com/capbus/gocap/internal/ids"
+	"github.com/capbus/gocap/internal/wire"
+	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/transport"
+)
+
+// records builds one record per delivery and matching subscription, or an unmatched
+// one. It stops after n deliveries, on reaching BatchSize, engine.MaxPollBytes or
+// maxRows.
+func (g *group) records(batch []transport.Delivery) (recs []*storage.Record, n int) {
+	var bytes int64
+	for _, d := range batch {
+		m := d.Message()
+		base := g.record(m)
+		matched := false
+		for _, rt := range g.routes {
+			if base.Fault == "" && transport.Match(rt.Topic, base.Topic) {
+				matched = true
+				bytes += engine.Size(base)
+				recs = append(recs, rt.record(base, m.Headers[transport.HeaderKey]))
+			}
+		}
+		if !matched {
+			recs = append(recs, base)
+			bytes += engine.Size(base)
+		}
+		if n++; n >= max(1, g.c.cfg.BatchSize) || bytes > engine.MaxPollBytes || len(recs) >= maxRows {
+			break
+		}
+	}
+	return recs, n
+}
+
+// record is the mapping from what arrived to a row of the inbox. A message
+// without an id gets a fresh one: its redelivery cannot be recognised.
+func (g *group) record(m *transport.Message) *storage.Record {
+	rec := &storage.Record{
+		ID: ids.New(), Version: g.c.cfg.Version, Group: g.name,
+		Topic: m.Topic, MessageID: ids.Short(m.ID), Headers: wire.EncodeHeaders(m.Headers), Body: m.Body,
+	}
+	if rec.MessageID == "" {
+		rec.MessageID = storage.ID(ids.New()).String()
+	}
+	err := checkHeaders(m.Headers)
+	if bad := transport.CheckTopic(m.Topic); bad != nil {
+		rec.Topic, err = "", bad
+	}
+	if err != nil {
+		rec.Fault = "message cannot be handled: " + err.Error()
+		rec.FaultExpires = g.c.cfg.Policy.KeepFailed
+		rec.FaultCallback = g.c.cfg.Policy.OweCallback
+	}
+	return rec
+}
+
+// maxHeaderBytes protects against transports without a limit, because headers are
+// decoded for every attempt.
+const maxHeaderBytes = 1 << 20
+
+func checkHeaders(h map[string]string) error {
+	if n := wire.Size(h); n > maxHeaderBytes {
+		return fmt.Errorf("its headers have %d bytes, names and values together; at most %d are handled", n, maxHeaderBytes)
+	}
+	return nil
+}
+
+// record is the row of one subscription; key is what the message was ordered by.
+func (rt *route) record(base *storage.Record, key string) *storage.Record {
+	rec := *base
+	rec.ID, rec.Subscriber = ids.New(), rt.Name
+	if rt.Ordered {
+		rec.Key = ids.Short(key)
+	}
+	return &rec
+}
+
+// message is the mapping from a row of the inbox to what a handler gets. The body
+// is a copy: middleware may change it in place, and the row is for later attempts
+// and, as it came, for other subscriptions.
+func message(rec *storage.Record) *transport.Message {
+	m, _ := decodeMessage(rec) // the attempt reports damaged headers
+	return m
+}
+
+// decodeMessage is message, with an error if the stored headers are damaged.
+func decodeMessage(rec *storage.Record) (*transport.Message, error) {
+	h, err := wire.DecodeHeaders(rec.Headers)
+	if err != nil {
+		h, err = map[string]string{}, fmt.Errorf("stored headers cannot be read: %w", err)
+	}
+	return &transport.Message{ID: rec.MessageID, Topic: rec.Topic, Headers: h, Body: bytes.Clone(rec.Body)}, err
+}
