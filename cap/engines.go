@@ -128,6 +128,7 @@ func (b *Bus) check(ctx context.Context) error {
 	return nil
 }
 
+//nolint:staticcheck // the wiring of package subscribe is deprecated for applications only
 func (b *Bus) assemble(e *engines, subs []subscribe.Subscription) error {
 	o := b.opts
 	policy := engine.Policy{

@@ -163,7 +163,7 @@ func (r *rig) poll(ctx context.Context) {
 				r.t.Errorf("due rows: %v", err)
 			}
 			recs = slices.DeleteFunc(recs, func(rec *storage.Record) bool { return !poll.Take(rec.ID) })
-			r.consumer.Admit(t, recs) //nolint:contextcheck // what it starts outlives the look
+			r.consumer.Admit(t, recs)
 			poll.End()
 		}
 	}

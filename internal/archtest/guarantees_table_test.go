@@ -110,7 +110,8 @@ func moreGuarantees() []guarantee {
 			{never: "there is no connection that could die"},
 		},
 		carrier: [4]proof{
-			{never: "there is no connection that could die"}, shown("transport/rabbitmq.TestBrokerThatDoesNotAnswer"),
+			{never: "there is no connection that could die"},
+			shown("transport/rabbitmq.TestBrokerThatDoesNotAnswer"),
 			shown("transport/wmadapter.TestWhatHangsIsBounded"),
 			shown("integration/sqlqueue.TestNoAnswerToACommit", "integration/sqlqueue.TestADatabaseThatDoesNotAnswer"),
 		},

@@ -26,7 +26,7 @@ func TestALeaseExpiresByTheClockBeforeItsTimerFires(t *testing.T) {
 		if lease.Over() {
 			t.Fatal("the lease expired early")
 		}
-		time.Sleep(1)
+		time.Sleep(time.Nanosecond)
 		if !lease.Over() || k.Current() != nil || !errors.Is(context.Cause(lease.Context()), ErrLeaseLost) {
 			t.Error("the lease is still valid after its deadline")
 		}
