@@ -169,3 +169,26 @@ func TestOtherUniqueViolationsAreNotDuplicates(t *testing.T) {
 		}
 	}, pgxDriver, goMySQL, mattn)
 }
+
+func TestAcceptReportsAnUnstorableRecord(t *testing.T) {
+	t.Parallel()
+	each(t, func(t *testing.T, d driver) {
+		t.Helper()
+		s := d.site(t)
+		check := "CHECK (name <> 'bad')"
+		if d == mattn {
+			check = "COLUMN extra int " + check
+		}
+		exec(t, s.db, "CREATE UNIQUE INDEX one_per_topic ON cap_received (name)", "ALTER TABLE cap_received ADD "+check)
+		m, err := s.Join(t.Context(), instance(storage.Inbox))
+		must(t, err)
+		for _, recs := range [][]*storage.Record{records("twice", 2), append(records("good", 1), records("bad", 1)...)} {
+			if _, err := m.Accept(t.Context(), recs...); !errors.Is(err, storage.ErrUnstorable) {
+				t.Errorf("topic %s: %v", recs[1].Topic, err)
+			}
+			_, err = m.Accept(t.Context(), recs[0])
+			must(t, err)
+		}
+		s.wantRows(t, "cap_received", 2)
+	}, pgxDriver, libpq, goMySQL, mattn)
+}

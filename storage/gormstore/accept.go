@@ -75,7 +75,7 @@ func (m *member) insert(ctx context.Context, tx conn, recs []*storage.Record, in
 		}
 		return m.insert(ctx, tx, recs[half:], inserted)
 	case recs[0].Fault != "":
-		return err
+		return fmt.Errorf("%w: message %q: %w", storage.ErrUnstorable, rows[0].key, err)
 	}
 	return m.refuse(ctx, tx, *recs[0], fmt.Errorf("the database refused the row: %w", err), inserted)
 }

@@ -29,7 +29,7 @@ func (s *Store) insertRows(ctx context.Context, tx conn, rows []inboxRow, insert
 			return d.insertLarge(ctx, tx, rows[0], inserted)
 		}
 		if size > maxReadable {
-			return fmt.Errorf("message %q has %d bytes, at most %d can be stored", rows[0].key, size, maxReadable)
+			return fmt.Errorf("%w: message %q has %d bytes, the limit is %d", storage.ErrUnstorable, rows[0].key, size, maxReadable)
 		}
 	}
 	return s.d.insertInbox(ctx, tx, rows, inserted)

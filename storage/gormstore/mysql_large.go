@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"database/sql"
-	"errors"
 	"fmt"
 	"slices"
 
@@ -39,7 +38,7 @@ func (d *mysql) insertLarge(ctx context.Context, tx conn, row inboxRow, inserted
 	}
 	if d.badData(err) {
 		// The caller goes on after bad data, and would commit the incomplete row.
-		err = errors.New(err.Error())
+		err = fmt.Errorf("%w: %s", storage.ErrUnstorable, err.Error())
 	}
 	if err != nil {
 		return fmt.Errorf("store message %q of %d bytes: %w", row.key, len(rec.Headers)+len(rec.Body), err)
@@ -65,7 +64,7 @@ func (d *mysql) fillRow(ctx context.Context, tx conn, rec *storage.Record) error
 	size := len(rec.Headers) + len(rec.Body)
 	n, err := textOf(update+"size = ? WHERE id = ? AND OCTET_LENGTH(headers) + OCTET_LENGTH(body) = ?", size, rec.ID[:], size).changed(ctx, tx)
 	if err == nil && n != 1 {
-		return errors.New("the server truncated it; restart the service if max_allowed_packet was lowered")
+		return fmt.Errorf("%w: the server truncated it; restart the service if max_allowed_packet was lowered", storage.ErrUnstorable)
 	}
 	return err
 }
@@ -77,7 +76,8 @@ func (d *mysql) fillChunks(ctx context.Context, tx conn, row inboxRow) error {
 			_, err := tx.ExecContext(ctx, "INSERT INTO "+d.chunks+" (id, number, version, group_name, message_id, content) VALUES (?,?,?,?,?,?)",
 				row.ID[:], number, []byte(row.version), []byte(row.Group), []byte(row.key), piece)
 			if d.noChunks(err) {
-				return fmt.Errorf("%w: apply step 4, chunks, and grant access to its table, or raise max_allowed_packet: %w", ErrSchema, err)
+				return fmt.Errorf("%w: %w: apply step 4, chunks, and grant access to its table, or raise max_allowed_packet: %w",
+					storage.ErrUnstorable, ErrSchema, err)
 			}
 			if err != nil {
 				return err

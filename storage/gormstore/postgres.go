@@ -106,7 +106,22 @@ func (d *postgres) transient(err error) bool {
 	case "23505":
 		// The inserts skip what is there: it is a row's number that is taken, since
 		// their sequence was set back. Each try takes further ones.
-		return true
+		return !d.userConstraint(err)
+	}
+	return false
+}
+
+// userConstraint reports whether err names a constraint that the application has
+// added to the inbox table. The fields are those of pgx and of lib/pq.
+func (d *postgres) userConstraint(err error) bool {
+	table := d.prefix + "received"
+	for _, v := range errorStructs(err) {
+		for _, suffix := range []string{"Name", ""} {
+			if v.FieldByName("Table"+suffix).String() == table {
+				name := v.FieldByName("Constraint" + suffix).String()
+				return !strings.HasSuffix(name, "_pkey") && name != table+"_id_key"
+			}
+		}
 	}
 	return false
 }

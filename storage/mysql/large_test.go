@@ -57,7 +57,7 @@ func TestMessagesLargerThanAPacket(t *testing.T) {
 		}
 		must(t, s.MigrateDown(t.Context(), 3))
 		_, err := join(t, s, storage.Inbox).Accept(t.Context(), largeMessage(0, packet))
-		if n := count(t, s, "SELECT count(*) FROM cap_received"); n != 0 || !errors.Is(err, gormstore.ErrSchema) {
+		if n := count(t, s, "SELECT count(*) FROM cap_received"); n != 0 || !errors.Is(err, gormstore.ErrSchema) || !errors.Is(err, storage.ErrUnstorable) {
 			t.Errorf("without the table of chunks: %d rows, %v", n, err)
 		}
 	}
