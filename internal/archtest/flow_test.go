@@ -5,6 +5,7 @@ import (
 	"go/ast"
 	"go/token"
 	"go/types"
+	"maps"
 	"path"
 	"path/filepath"
 	"regexp"
@@ -38,6 +39,28 @@ func (l *loader) load(folder string) (*loaded, error) {
 	p := l.check(folder, files)
 	l.done[folder] = p
 	return p, nil
+}
+
+// loadWith loads a package together with its internal packages, so that values are
+// followed across their boundaries.
+func (l *loader) loadWith(folder string, internal ...string) (*loaded, error) {
+	p, err := l.load(folder)
+	if err != nil {
+		return nil, err
+	}
+	all := &loaded{p.pkg, p.info, slices.Clone(p.files)}
+	for _, name := range internal {
+		q, err := l.load(folder + "/internal/" + name)
+		if err != nil {
+			return nil, err
+		}
+		all.files = append(all.files, q.files...)
+		maps.Copy(all.info.Defs, q.info.Defs)
+		maps.Copy(all.info.Uses, q.info.Uses)
+		maps.Copy(all.info.Selections, q.info.Selections)
+		maps.Copy(all.info.Types, q.info.Types)
+	}
+	return all, nil
 }
 
 func (l *loader) check(folder string, files []*ast.File) *loaded {
@@ -92,7 +115,7 @@ func newFlow(p *loaded, fset *token.FileSet) *flow {
 				if d.Recv != nil {
 					f.methods[d.Name.Name] = append(f.methods[d.Name.Name], d)
 				}
-				if d.Name.IsExported() && !runsSQL(d.Name.Name) && (d.Recv == nil || ast.IsExported(receiver(d))) {
+				if file.Name.Name == p.pkg.Name() && d.Name.IsExported() && !runsSQL(d.Name.Name) && (d.Recv == nil || ast.IsExported(receiver(d))) {
 					f.markParameters(d.Type)
 				}
 			}

@@ -4,6 +4,7 @@ import (
 	"go/ast"
 	"go/token"
 	"go/types"
+	"strings"
 )
 
 // visit follows what the statements of a function do.
@@ -126,7 +127,7 @@ func typeOf(callee ast.Node) (*ast.FuncType, *ast.BlockStmt) {
 	return d.Type, d.Body
 }
 
-// callees are the functions of this package that a call may reach.
+// callees are the functions of the loaded packages that a call may reach.
 func (f *flow) callees(call *ast.CallExpr) []ast.Node {
 	switch fun := call.Fun.(type) {
 	case *ast.FuncLit:
@@ -143,7 +144,7 @@ func (f *flow) callees(call *ast.CallExpr) []ast.Node {
 		if d := f.functions[obj]; ok && d != nil {
 			return []ast.Node{d}
 		}
-		if ok && obj.Pkg() == f.pkg {
+		if ok && obj.Pkg() != nil && strings.HasPrefix(obj.Pkg().Path(), f.pkg.Path()) {
 			return f.implementations(obj)
 		}
 	}

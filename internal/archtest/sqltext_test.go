@@ -22,7 +22,11 @@ func TestSQLIsMadeOfConstants(t *testing.T) {
 		"storage/gormstore", "storage/sqlite", "storage/postgres", "storage/mysql", "storage/pgxtx", "transport/sqlqueue",
 		"idempotency/gormtracker", "idempotency/redistracker",
 	} {
-		p, err := l.load(pkg)
+		var internal []string
+		if pkg == "storage/gormstore" {
+			internal = []string{"dialect", "pgsql", "mysqlsql", "sqlitesql"}
+		}
+		p, err := l.loadWith(pkg, internal...)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -30,6 +34,17 @@ func TestSQLIsMadeOfConstants(t *testing.T) {
 		f.run()
 		for _, problem := range f.leaks() {
 			t.Error(problem)
+		}
+		reached := map[string]bool{}
+		for obj := range f.tainted {
+			if obj.Name() == "version" { // a parameter that only gormstore fills
+				reached[obj.Pkg().Name()] = true
+			}
+		}
+		for _, name := range internal {
+			if !reached[name] {
+				t.Errorf("values are not followed from %s into %s", pkg, name)
+			}
 		}
 		if f.statements == 0 && (pkg == "storage/gormstore" || pkg == "transport/sqlqueue" || pkg == "idempotency/gormtracker") {
 			t.Errorf("no SQL was found in %s", pkg)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/capbus/gocap/internal/ids"
 	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )
 
 // refusedExpires is how long a refused record is kept when it does not say.
@@ -21,9 +22,9 @@ func (m *member) Accept(ctx context.Context, recs ...*storage.Record) ([]*storag
 	if len(recs) == 0 {
 		return nil, nil
 	}
-	var inserted idSet
-	err := m.s.inOne(ctx, m.s.together(recs) == len(recs), func(ctx context.Context, tx conn) error {
-		inserted = make(idSet, len(recs))
+	var inserted dialect.IDSet
+	err := m.s.inOne(ctx, m.s.batchLen(recs) == len(recs), func(ctx context.Context, tx dialect.Conn) error {
+		inserted = make(dialect.IDSet, len(recs))
 		return m.insertAll(ctx, tx, recs, inserted)
 	})
 	if err != nil {
@@ -35,13 +36,13 @@ func (m *member) Accept(ctx context.Context, recs ...*storage.Record) ([]*storag
 // insertAll inserts in the order of the unique key, so that two who insert the
 // same do not wait for each other crosswise; but records with an ordering key in
 // the order given. That is the same for all who get them: one queue's.
-func (m *member) insertAll(ctx context.Context, tx conn, recs []*storage.Record, inserted idSet) error {
+func (m *member) insertAll(ctx context.Context, tx dialect.Conn, recs []*storage.Record, inserted dialect.IDSet) error {
 	recs = slices.Clone(recs)
 	slices.SortStableFunc(recs, func(a, b *storage.Record) int {
 		return cmp.Or(cmp.Compare(a.Group, b.Group), cmp.Compare(a.Subscriber, b.Subscriber),
 			orderOfKeys(a, b))
 	})
-	return m.s.byWeight(recs, func(part []*storage.Record) error {
+	return m.s.inBatches(recs, func(part []*storage.Record) error {
 		return m.insert(ctx, tx, part, inserted)
 	})
 }
@@ -59,14 +60,14 @@ func orderOfKeys(a, b *storage.Record) int {
 }
 
 // insert halves a batch that is refused for its data down to the culprit.
-func (m *member) insert(ctx context.Context, tx conn, recs []*storage.Record, inserted idSet) error {
-	rows := make([]inboxRow, len(recs))
+func (m *member) insert(ctx context.Context, tx dialect.Conn, recs []*storage.Record, inserted dialect.IDSet) error {
+	rows := make([]dialect.InboxRow, len(recs))
 	for i, r := range recs {
 		rows[i] = m.inboxRow(r)
 	}
-	err := m.s.part(ctx, tx, func() error { return m.s.insertRows(ctx, tx, rows, inserted) })
+	err := m.s.recoverable(ctx, tx, func() error { return m.s.insertRows(ctx, tx, rows, inserted) })
 	switch {
-	case err == nil || !m.s.d.badData(err):
+	case err == nil || !m.s.d.IsBadData(err):
 		return err
 	case len(recs) > 1:
 		half := len(recs) / 2
@@ -75,13 +76,13 @@ func (m *member) insert(ctx context.Context, tx conn, recs []*storage.Record, in
 		}
 		return m.insert(ctx, tx, recs[half:], inserted)
 	case recs[0].Fault != "":
-		return fmt.Errorf("%w: message %q: %w", storage.ErrUnstorable, rows[0].key, err)
+		return fmt.Errorf("%w: message %q: %w", storage.ErrUnstorable, rows[0].ShortID, err)
 	}
 	return m.refuse(ctx, tx, *recs[0], fmt.Errorf("the database refused the row: %w", err), inserted)
 }
 
 // refuse inserts a record as failed, for the given reason, with all its content.
-func (m *member) refuse(ctx context.Context, tx conn, refused storage.Record, why error, inserted idSet) error {
+func (m *member) refuse(ctx context.Context, tx dialect.Conn, refused storage.Record, why error, inserted dialect.IDSet) error {
 	refused.Fault, refused.FaultCallback = why.Error(), true
 	if refused.FaultExpires <= 0 {
 		refused.FaultExpires = refusedExpires
@@ -94,25 +95,25 @@ func (m *member) refuse(ctx context.Context, tx conn, refused storage.Record, wh
 	return nil
 }
 
-func (m *member) inboxRow(r *storage.Record) inboxRow {
-	row := inboxRow{
-		Record: r, version: m.version, key: ids.Short(r.MessageID),
-		owner: m.number, status: storage.Scheduled, due: true, keep: -1,
+func (m *member) inboxRow(r *storage.Record) dialect.InboxRow {
+	row := dialect.InboxRow{
+		Record: r, RowVersion: m.version, ShortID: ids.Short(r.MessageID),
+		RowOwner: m.owner, RowStatus: storage.Scheduled, Due: true, Keep: -1,
 	}
 	if r.Subscriber == "" {
-		row.owner = 0
+		row.RowOwner = 0
 	}
 	if r.Fault != "" {
-		row.status, row.keep, row.fault = storage.Failed, microsUp(r.FaultExpires), storage.CleanError(r.Fault)
-		if row.owner = m.number; !r.FaultCallback {
-			row.owner, row.due = 0, false
+		row.RowStatus, row.Keep, row.RowError = storage.Failed, dialect.MicrosUp(r.FaultExpires), storage.CleanError(r.Fault)
+		if row.RowOwner = m.owner; !r.FaultCallback {
+			row.RowOwner, row.Due = 0, false
 		}
 	}
 	return row
 }
 
 // among returns the records whose id is in the set, in their order.
-func among(recs []*storage.Record, set idSet) []*storage.Record {
+func among(recs []*storage.Record, set dialect.IDSet) []*storage.Record {
 	var out []*storage.Record
 	for _, r := range recs {
 		if set[r.ID] {
@@ -124,15 +125,15 @@ func among(recs []*storage.Record, set idSet) []*storage.Record {
 
 // Unmatched implements storage.Member.
 func (m *member) Unmatched(ctx context.Context, groups []string, after int64, limit int) ([]*storage.Record, error) {
-	r := reader{next: -1}
+	r := dialect.Reader{Next: -1}
 	for _, g := range groups {
-		err := m.look(ctx, &r, m.s.d.unmatched(m.version, g, after, max(limit, 1)))
+		err := m.fetch(ctx, &r, m.s.d.Unmatched(m.version, g, after, max(limit, 1)))
 		if err != nil {
 			return nil, m.failed("unmatched", err)
 		}
 	}
-	slices.SortFunc(r.recs, func(a, b *storage.Record) int { return cmp.Compare(a.Position.Seq, b.Position.Seq) })
-	return r.recs[:min(len(r.recs), max(limit, 1))], nil
+	slices.SortFunc(r.Records, func(a, b *storage.Record) int { return cmp.Compare(a.Position.Seq, b.Position.Seq) })
+	return r.Records[:min(len(r.Records), max(limit, 1))], nil
 }
 
 // Split implements storage.Member.
@@ -140,10 +141,10 @@ func (m *member) Split(ctx context.Context, row *storage.Record, into ...*storag
 	if len(into) == 0 {
 		return nil, m.failed("split", errors.New("there is nothing to put in the place of the row"))
 	}
-	inserted := make(idSet, len(into))
-	err := m.s.inTx(ctx, func(ctx context.Context, tx conn) error {
+	inserted := make(dialect.IDSet, len(into))
+	err := m.s.inTx(ctx, func(ctx context.Context, tx dialect.Conn) error {
 		clear(inserted)
-		n, err := m.s.d.removeUnmatched(m.version, row.ID).changed(ctx, tx)
+		n, err := m.s.d.RemoveUnmatched(m.version, row.ID).Affected(ctx, tx)
 		if err != nil || n == 0 {
 			return err
 		}

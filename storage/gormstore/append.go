@@ -2,7 +2,6 @@ package gormstore
 
 import (
 	"context"
-	"database/sql"
 	"database/sql/driver"
 	"errors"
 	"fmt"
@@ -11,6 +10,7 @@ import (
 	"gorm.io/gorm"
 
 	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )
 
 // writer appends outbox records to a transaction.
@@ -18,8 +18,6 @@ type writer struct {
 	s    *Store
 	exec storage.Execer
 }
-
-func isTxDone(err error) bool { return errors.Is(err, sql.ErrTxDone) }
 
 // Append implements storage.Writer. On SQLite the context is looked at before
 // the first statement, not during one: it would end the whole transaction.
@@ -41,7 +39,7 @@ func (w *writer) Append(ctx context.Context, recs ...*storage.Record) error {
 		return fmt.Errorf("gormstore: append: %w", err)
 	}
 	defer unlock()
-	if w.s.d.uncancelled() {
+	if w.s.caps.CancelAbortsTx {
 		ctx = context.WithoutCancel(ctx)
 	}
 	if err := w.append(ctx, recs); err != nil {
@@ -54,14 +52,14 @@ func (w *writer) Append(ctx context.Context, recs ...*storage.Record) error {
 // to one would also undo what other goroutines have run in the transaction since.
 // It reads no rows either: an open result set would fail their statements.
 func (w *writer) append(ctx context.Context, recs []*storage.Record) error {
-	if err := w.s.d.learnLimit(ctx, w.exec, recs); err != nil {
+	if err := w.s.d.LearnLimit(ctx, w.exec, recs); err != nil {
 		return err
 	}
 	if err := w.s.fits(recs); err != nil {
 		return err
 	}
 	for done := 0; done < len(recs); {
-		end := done + w.s.together(recs[done:])
+		end := done + w.s.batchLen(recs[done:])
 		// The first statement checks the ids of the whole call, so that a duplicate
 		// usually leaves nothing to delete.
 		var later []*storage.Record
@@ -79,14 +77,11 @@ func (w *writer) append(ctx context.Context, recs []*storage.Record) error {
 	return nil
 }
 
-// maxName is the most bytes of a topic, and of every other name.
-const maxName = 255
-
 // checkTopics refuses, in every database alike, what some would cut.
 func checkTopics(recs []*storage.Record) error {
 	for _, r := range recs {
-		if len(r.Topic) > maxName {
-			return fmt.Errorf("message %s: its topic has %d bytes, at most %d are allowed", r.ID, len(r.Topic), maxName)
+		if len(r.Topic) > dialect.MaxName {
+			return fmt.Errorf("message %s: its topic has %d bytes, at most %d are allowed", r.ID, len(r.Topic), dialect.MaxName)
 		}
 	}
 	return nil
@@ -95,36 +90,25 @@ func checkTopics(recs []*storage.Record) error {
 // txError marks an error that says that the transaction has ended, or that its
 // database has no tables, and explains that of a connection in use.
 func (s *Store) txError(err error) error {
-	if s.d.missing(err) {
+	if s.d.IsMissingTable(err) {
 		return fmt.Errorf("%w: one is missing in the database of this transaction; "+
 			"Start, or Migrate, of a bus makes them in that of its storage (%w)", ErrSchema, err)
 	}
 	if errors.Is(err, driver.ErrBadConn) {
 		return fmt.Errorf("%w; it is lost, or rows of a query in this transaction are still open: close them before", err)
 	}
-	if errors.Is(err, storage.ErrTxDone) || !isTxDone(err) && !s.d.ended(err) {
+	if errors.Is(err, storage.ErrTxDone) || !dialect.IsTxDone(err) && !s.d.IsTxEnded(err) {
 		return err
 	}
 	return fmt.Errorf("%w (%w)", storage.ErrTxDone, err)
 }
 
-// givenIDs returns the ids that came from the caller and so may exist already.
-func givenIDs(recs []*storage.Record) []storage.ID {
-	var given []storage.ID
-	for _, r := range recs {
-		if r.GivenID {
-			given = append(given, r.ID)
-		}
-	}
-	return given
-}
-
 // checkDistinct refuses a call that has the same id twice.
 func checkDistinct(recs []*storage.Record) error {
-	if len(recs) == 1 || len(givenIDs(recs)) == 0 {
+	if len(recs) == 1 || len(dialect.GivenIDs(recs)) == 0 {
 		return nil
 	}
-	seen := make(idSet, len(recs))
+	seen := make(dialect.IDSet, len(recs))
 	for _, r := range recs {
 		if seen[r.ID] {
 			return fmt.Errorf("gormstore: append %s: twice in one call: %w", r.ID, storage.ErrDuplicate)
@@ -136,12 +120,12 @@ func checkDistinct(recs []*storage.Record) error {
 
 // insert runs one INSERT and returns how many rows it left in the table.
 func (w *writer) insert(ctx context.Context, recs, later []*storage.Record) (int64, error) {
-	if err := w.s.d.probe(ctx, w.exec); err != nil {
+	if err := w.s.d.CheckTx(ctx, w.exec); err != nil {
 		return 0, err
 	}
-	n, err := w.s.d.insertOutbox(recs, later...).changed(ctx, w.s.hot.on(w.exec))
+	n, err := w.s.d.InsertOutbox(recs, later...).Affected(ctx, w.s.hot.on(w.exec))
 	switch {
-	case err != nil && w.s.d.duplicate(err):
+	case err != nil && w.s.d.IsDuplicate(err):
 		return 0, storage.ErrDuplicate
 	case err != nil:
 		return 0, err
@@ -154,21 +138,21 @@ func (w *writer) insert(ctx context.Context, recs, later []*storage.Record) (int
 // undo deletes the rows that a failed call has inserted, and returns the call's
 // error. If they cannot be deleted, it keeps the transaction from committing.
 func (w *writer) undo(ctx context.Context, recs []*storage.Record, cause error) error {
-	err := batches(recs, rowsPer, func(part []*storage.Record) error {
+	err := dialect.Batches(recs, dialect.MaxRows, func(part []*storage.Record) error {
 		// The DELETE may wait behind a long statement of the application, so its time
 		// limit starts only when the caller's context ends.
 		cleanup, cancel := context.WithCancel(context.WithoutCancel(ctx))
 		defer cancel()
 		defer context.AfterFunc(ctx, func() { time.AfterFunc(rollbackTimeout, cancel) })()
 		// Once the server has ended the transaction, rows with these ids are not ours.
-		if err := w.s.d.probe(cleanup, w.exec); err != nil {
+		if err := w.s.d.CheckTx(cleanup, w.exec); err != nil {
 			return err
 		}
 		ids := make([]storage.ID, len(part))
 		for i, r := range part {
 			ids[i] = r.ID
 		}
-		_, err := w.s.d.deleteAppended(ids).exec(cleanup, w.exec)
+		_, err := w.s.d.DeleteAppended(ids).Exec(cleanup, w.exec)
 		return err
 	})
 	if err == nil {
@@ -176,7 +160,7 @@ func (w *writer) undo(ctx context.Context, recs []*storage.Record, cause error) 
 	}
 	// An aborted transaction cannot commit, and its owner may still want to roll
 	// back to a savepoint of its own.
-	aborted := w.s.d.fragile() && w.s.d.answered(err)
+	aborted := w.s.caps.ErrorAbortsTx && w.s.d.IsServerError(err)
 	if tx, ok := w.exec.(gorm.TxCommitter); ok && !aborted {
 		_ = w.s.rollback(ctx, tx) // Commit fails from now on, whatever this returns
 	}
@@ -184,28 +168,4 @@ func (w *writer) undo(ctx context.Context, recs []*storage.Record, cause error) 
 		cause = errors.New(cause.Error()) // ErrDuplicate promises a usable transaction
 	}
 	return fmt.Errorf("%w; %w: delete the rows of the incomplete batch: %w", cause, storage.ErrTxDone, err)
-}
-
-// startOf tells the first state of a record: when it is due, as a moment (nil:
-// none given) and a wait, both in microseconds.
-func startOf(r *storage.Record) (st storage.Status, due any, wait int64) {
-	switch {
-	case !r.DueAt.IsZero():
-		return storage.Delayed, r.DueAt.UnixMicro(), 0
-	case r.Delay > 0:
-		return storage.Delayed, nil, microsUp(r.Delay)
-	}
-	return storage.Scheduled, nil, 0
-}
-
-// microsUp is a wait in microseconds, never shorter than asked for.
-func microsUp(d time.Duration) int64 {
-	if d <= 0 {
-		return 0
-	}
-	us := d.Microseconds()
-	if d%time.Microsecond != 0 {
-		us++
-	}
-	return us
 }

@@ -11,17 +11,18 @@ import (
 	"gorm.io/gorm"
 
 	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )
 
 var _ storage.EndProber = (*probedWriter)(nil)
 
 // What a binder found tells of its end itself.
 type (
-	tellingWriter struct {
+	notifyingWriter struct {
 		*writer
 		storage.EndNotifier
 	}
-	askedWriter struct {
+	polledWriter struct {
 		*writer
 		storage.EndProber
 	}
@@ -188,9 +189,9 @@ func (s *Store) writerOn(e storage.Execer) (storage.Writer, error) {
 	w := &writer{s: s, exec: e}
 	switch e := e.(type) {
 	case storage.EndNotifier:
-		return tellingWriter{w, e}, nil
+		return notifyingWriter{w, e}, nil
 	case storage.EndProber:
-		return askedWriter{w, e}, nil
+		return polledWriter{w, e}, nil
 	}
 	p, ok := e.(prober)
 	if !ok {
@@ -226,7 +227,7 @@ type probedWriter struct {
 	*writer
 	tx      prober
 	foreign *sql.Stmt
-	ask     endAsk
+	ask     notifierRequest
 }
 
 // Ended implements storage.EndProber.
@@ -255,7 +256,7 @@ func (w *probedWriter) state() (st txState) {
 	switch err := stmt.Close(); { //nolint:sqlclosecheck // it is closed to be asked
 	case err == nil:
 		return txUnknown
-	case isTxDone(err):
+	case dialect.IsTxDone(err):
 		return txEnded
 	default:
 		return txOpen

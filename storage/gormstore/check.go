@@ -28,12 +28,12 @@ func (s *Store) check(ctx context.Context) error {
 	if err := s.checkSchema(ctx); err != nil {
 		return err
 	}
-	for _, q := range s.d.check() {
-		if err := q.each(ctx, s.reader, func(*sql.Rows) error { return nil }); err != nil {
+	for _, q := range s.d.CheckQueries() {
+		if err := q.Each(ctx, s.reader, func(*sql.Rows) error { return nil }); err != nil {
 			return fmt.Errorf("the tables cannot be read: %w", err)
 		}
 	}
-	if err := s.d.checkWritable(ctx, s); err != nil {
+	if err := s.d.CheckWritable(ctx, s.database()); err != nil {
 		return fmt.Errorf("the database cannot be written: %w", err)
 	}
 	return nil

@@ -9,53 +9,54 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )
 
 // Due implements storage.Member.
 func (m *member) Due(ctx context.Context, q storage.Query) ([]*storage.Record, time.Duration, error) {
-	r := reader{next: -1}
+	r := dialect.Reader{Next: -1}
 	if len(q.IDs) > 0 {
 		if err := m.dueByID(ctx, &r, q.IDs); err != nil {
 			return nil, -1, m.failed("due", err)
 		}
-		return r.recs, -1, nil
+		return r.Records, -1, nil
 	}
 	if err := checkLanes(m.box, q.Lanes); err != nil {
 		return nil, -1, m.failed("due", err)
 	}
-	r.limit = q.MaxBytes
+	r.Limit = q.MaxBytes
 	lanes := q.Lanes
 	if q.MaxBytes > 0 && len(lanes) > 1 {
 		lanes = rotated(lanes)
 	}
-	err := batches(lanes, lanesPer, func(part []storage.Lane) error {
-		if r.full() {
+	err := dialect.Batches(lanes, dialect.MaxLanes, func(part []storage.Lane) error {
+		if r.Full() {
 			return nil
 		}
-		return m.look(ctx, &r, m.s.d.due(m.box, m.version, m.number, part, q.MaxBytes))
+		return m.fetch(ctx, &r, m.s.d.Due(m.box, m.version, m.owner, part, q.MaxBytes))
 	})
 	if err != nil {
 		return nil, -1, m.failed("due", err)
 	}
-	byPlace(r.recs)
-	return r.recs, r.next, nil
+	sortByPosition(r.Records)
+	return r.Records, r.Next, nil
 }
 
-func (m *member) dueByID(ctx context.Context, r *reader, list []storage.ID) error {
-	err := batches(unique(list), rowsPer, func(part []storage.ID) error {
-		return m.look(ctx, r, m.s.d.byID(m.box, part, m.number))
+func (m *member) dueByID(ctx context.Context, r *dialect.Reader, list []storage.ID) error {
+	err := dialect.Batches(unique(list), dialect.MaxRows, func(part []storage.ID) error {
+		return m.fetch(ctx, r, m.s.d.ByID(m.box, part, m.owner))
 	})
-	byPlace(r.recs)
+	sortByPosition(r.Records)
 	return err
 }
 
-// look runs a query on the reading pool and collects its rows.
-func (m *member) look(ctx context.Context, r *reader, q query) error {
-	return m.s.untilFree(ctx, func() error {
+// fetch runs a query on the reading pool and collects its rows.
+func (m *member) fetch(ctx context.Context, r *dialect.Reader, q dialect.Query) error {
+	return m.s.retryTransient(ctx, func() error {
 		had := *r
-		err := q.into(ctx, m.s.looks, r)
-		if d, ok := m.s.d.(chunker); ok && err == nil {
-			err = r.loadChunks(ctx, d, m.s.reader)
+		err := q.Into(ctx, m.s.reads, r)
+		if d, ok := m.s.d.(dialect.Chunker); ok && err == nil {
+			err = r.LoadChunks(ctx, d, m.s.reader)
 		}
 		if err != nil {
 			*r = had
@@ -83,8 +84,8 @@ func checkLanes(b storage.Box, lanes []storage.Lane) error {
 	return nil
 }
 
-// byPlace sorts by the order of taking.
-func byPlace(recs []*storage.Record) {
+// sortByPosition sorts by the order of taking.
+func sortByPosition(recs []*storage.Record) {
 	slices.SortFunc(recs, func(a, b *storage.Record) int {
 		return cmp.Or(a.Position.DueAt.Compare(b.Position.DueAt), cmp.Compare(a.Position.Seq, b.Position.Seq))
 	})

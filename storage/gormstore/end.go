@@ -54,11 +54,11 @@ func (e *TxEnd) Tell(committed bool) {
 	}
 }
 
-// endKey is where the context of a statement that publishes has its *endAsk.
+// endKey is where the context of a statement that publishes has its *notifierRequest.
 type endKey struct{}
 
-// endAsk asks who tells of the end of the transaction.
-type endAsk struct{ told storage.EndNotifier }
+// notifierRequest asks who tells of the end of the transaction.
+type notifierRequest struct{ notifier storage.EndNotifier }
 
 // TellEnd is called by connections that know when their transactions end
 // (Config.TellsEnd), with the context of each statement in one. If a Store asks,
@@ -68,8 +68,8 @@ type endAsk struct{ told storage.EndNotifier }
 // ended costs a message half a millisecond and more, and the answer comes when
 // the commit begins, so that the row may not be there yet.
 func TellEnd(ctx context.Context, n func() storage.EndNotifier) {
-	if ask, _ := ctx.Value(endKey{}).(*endAsk); ask != nil {
-		ask.told = n()
+	if ask, _ := ctx.Value(endKey{}).(*notifierRequest); ask != nil {
+		ask.notifier = n()
 	}
 }
 
@@ -82,4 +82,4 @@ func (w *probedWriter) Append(ctx context.Context, recs ...*storage.Record) erro
 }
 
 // Notifier implements storage.EndLearner.
-func (w *probedWriter) Notifier() storage.EndNotifier { return w.ask.told }
+func (w *probedWriter) Notifier() storage.EndNotifier { return w.ask.notifier }

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"gorm.io/gorm"
+
+	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )
 
 // busyBudget bounds how long a transaction of the store's own is tried again
@@ -16,17 +18,17 @@ const busyBudget = 5 * time.Second
 
 // inTx runs f in a transaction of the store's own, and again while the database
 // is busy: f must not keep what it did in an earlier run.
-func (s *Store) inTx(ctx context.Context, f func(ctx context.Context, tx conn) error) error {
-	return s.untilFree(ctx, func() error {
+func (s *Store) inTx(ctx context.Context, f func(ctx context.Context, tx dialect.Conn) error) error {
+	return s.retryTransient(ctx, func() error {
 		err := s.once(ctx, f)
-		return s.again(ctx, err, f)
+		return s.retrySlowPath(ctx, err, f)
 	})
 }
 
-// again makes the careful run that err asks for.
-func (s *Store) again(ctx context.Context, err error, f func(ctx context.Context, tx conn) error) error {
-	if again := (*againError)(nil); errors.As(err, &again) {
-		return s.once(ctx, func(ctx context.Context, tx conn) error { return f(ctx, &carefulTx{tx}) })
+// retrySlowPath makes the careful run that err asks for.
+func (s *Store) retrySlowPath(ctx context.Context, err error, f func(ctx context.Context, tx dialect.Conn) error) error {
+	if again := (*dialect.SlowPathError)(nil); errors.As(err, &again) {
+		return s.once(ctx, func(ctx context.Context, tx dialect.Conn) error { return f(ctx, &dialect.SlowPathTx{Conn: tx}) })
 	}
 	return err
 }
@@ -34,14 +36,14 @@ func (s *Store) again(ctx context.Context, err error, f func(ctx context.Context
 // inOne is as inTx, for an f that may be a single statement, which goes without
 // a transaction where that is possible: it is a third of the round trips, and a
 // process that freezes holds no lock on its rows.
-func (s *Store) inOne(ctx context.Context, single bool, f func(ctx context.Context, tx conn) error) error {
-	if !single || !s.d.alone() || !s.d.tells() {
+func (s *Store) inOne(ctx context.Context, single bool, f func(ctx context.Context, tx dialect.Conn) error) error {
+	if !single || !s.caps.Autocommit || !s.caps.Returning {
 		return s.inTx(ctx, f)
 	}
-	return s.untilFree(ctx, func() error { return s.again(ctx, f(ctx, s.pool), f) })
+	return s.retryTransient(ctx, func() error { return s.retrySlowPath(ctx, f(ctx, s.pool), f) })
 }
 
-func (s *Store) once(ctx context.Context, f func(ctx context.Context, tx conn) error) error {
+func (s *Store) once(ctx context.Context, f func(ctx context.Context, tx dialect.Conn) error) error {
 	tx, err := s.beginTx(ctx)
 	if err != nil {
 		return err
@@ -73,7 +75,7 @@ func (s *Store) commit(ctx context.Context, tx gorm.TxCommitter) error {
 }
 
 func (s *Store) rollback(ctx context.Context, tx gorm.TxCommitter) error {
-	if s.d.patient() {
+	if s.caps.CommitIgnoresContext {
 		bounded, cancel := context.WithTimeout(context.WithoutCancel(ctx), rollbackTimeout)
 		defer cancel()
 		ctx = bounded
@@ -84,7 +86,7 @@ func (s *Store) rollback(ctx context.Context, tx gorm.TxCommitter) error {
 // end waits for f, which ends a transaction. What does not answer keeps its
 // connection until the network gives up.
 func (s *Store) end(ctx context.Context, f func() error) error {
-	if !s.d.patient() {
+	if !s.caps.CommitIgnoresContext {
 		return f()
 	}
 	return await(ctx, endGrace, f)
@@ -109,30 +111,16 @@ func await(ctx context.Context, extra time.Duration, f func() error) error {
 	}
 }
 
-// carefulTx is the transaction of a second run, which takes the slow and safe
-// way: the first one found that the fast one does not do.
-type carefulTx struct{ conn }
-
-func careful(tx conn) bool {
-	_, ok := tx.(*carefulTx)
-	return ok
-}
-
-// againError asks for a second, careful run of a transaction.
-type againError struct{ reason string }
-
-func (e *againError) Error() string { return "a careful run is needed: " + e.reason }
-
-// part runs one statement of several in a transaction, whose refusal for its
+// recoverable runs one statement of several in a transaction, whose refusal for its
 // data must not end the transaction.
-func (s *Store) part(ctx context.Context, tx conn, f func() error) error {
-	if !s.d.fragile() {
+func (s *Store) recoverable(ctx context.Context, tx dialect.Conn, f func() error) error {
+	if !s.caps.ErrorAbortsTx {
 		return f()
 	}
-	if !careful(tx) {
+	if !dialect.IsSlowPath(tx) {
 		err := f()
-		if err != nil && s.d.badData(err) {
-			return &againError{err.Error()}
+		if err != nil && s.d.IsBadData(err) {
+			return &dialect.SlowPathError{Reason: err.Error()}
 		}
 		return err
 	}
@@ -149,13 +137,13 @@ func (s *Store) part(ctx context.Context, tx conn, f func() error) error {
 	return errors.Join(err, release)
 }
 
-// untilFree repeats f while it finds the database busy, with growing random
+// retryTransient repeats f while it finds the database busy, with growing random
 // waits, for at most busyBudget.
-func (s *Store) untilFree(ctx context.Context, f func() error) error {
+func (s *Store) retryTransient(ctx context.Context, f func() error) error {
 	start := time.Now()
 	for wait := time.Millisecond; ; wait = min(2*wait, 100*time.Millisecond) {
 		err := f()
-		if err == nil || !s.d.transient(err) || time.Since(start) > busyBudget {
+		if err == nil || !s.d.IsTransient(err) || time.Since(start) > busyBudget {
 			return err
 		}
 		t := time.NewTimer(wait/2 + rand.N(wait)) //nolint:gosec // jitter
@@ -169,13 +157,13 @@ func (s *Store) untilFree(ctx context.Context, f func() error) error {
 }
 
 // execOne runs a statement by itself, and returns how many rows it changed.
-func (s *Store) execOne(ctx context.Context, q query) (n int64, err error) {
-	f := func(ctx context.Context, tx conn) (err error) {
-		n, err = q.changed(ctx, tx)
+func (s *Store) execOne(ctx context.Context, q dialect.Query) (n int64, err error) {
+	f := func(ctx context.Context, tx dialect.Conn) (err error) {
+		n, err = q.Affected(ctx, tx)
 		return err
 	}
-	if s.d.alone() {
-		err = s.untilFree(ctx, func() error { return f(ctx, s.pool) })
+	if s.caps.Autocommit {
+		err = s.retryTransient(ctx, func() error { return f(ctx, s.pool) })
 	} else {
 		err = s.inTx(ctx, f)
 	}

@@ -67,9 +67,9 @@ func textsOf(t *testing.T, name string, cfg Config) []string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	texts := []string{d.applied().text}
-	for _, q := range d.check() {
-		texts = append(texts, q.text)
+	texts := []string{d.Applied().Text}
+	for _, q := range d.CheckQueries() {
+		texts = append(texts, q.Text)
 	}
 	for _, m := range list {
 		texts = append(texts, m.Up, m.Down)

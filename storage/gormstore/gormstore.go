@@ -15,6 +15,7 @@ import (
 	"errors"
 	"fmt"
 	"reflect"
+	"strings"
 	"sync"
 	"sync/atomic"
 
@@ -22,7 +23,27 @@ import (
 
 	"github.com/capbus/gocap/internal/conncheck"
 	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
+	"github.com/capbus/gocap/storage/gormstore/internal/mysqlsql"
+	"github.com/capbus/gocap/storage/gormstore/internal/pgsql"
+	"github.com/capbus/gocap/storage/gormstore/internal/sqlitesql"
 )
+
+func newDialect(name string, cfg Config) (dialect.Dialect, error) {
+	set := dialect.Settings{Schema: cfg.Schema, Prefix: cfg.prefix(), Unprepared: cfg.Unprepared, InTx: cfg.InTx, Keeps: cfg.Keeps}
+	switch name {
+	case "sqlite":
+		return sqlitesql.New(set)
+	case "postgres":
+		return pgsql.New(set), nil
+	case "mysql":
+		return mysqlsql.New(set), nil
+	}
+	return nil, fmt.Errorf("gormstore: there is no dialect for %q; there are some for %s", name, strings.Join(dialects(), ", "))
+}
+
+// dialects are the names of the databases that there is a dialect for.
+func dialects() []string { return []string{"sqlite", "postgres", "mysql"} }
 
 var (
 	_ storage.Storage   = (*Store)(nil)
@@ -57,16 +78,17 @@ type StatementKeeper interface {
 type Store struct {
 	db     *gorm.DB
 	cfg    Config
-	d      dialect
+	d      dialect.Dialect
+	caps   dialect.Capabilities
 	pool   gorm.ConnPool // for writes
 	reader gorm.ConnPool
 	sqlDB  *sql.DB     // below pool; nil if a wrapper hides it
-	looks  *statements // on reader
+	reads  *statements // on reader
 	hot    *statements // on pool
 	err    error       // why the store cannot be used
 
-	watch watch
-	heart *heart
+	watch     leaseWatch
+	heartbeat *heartbeatConn
 
 	appending txLocks
 	prepared  atomic.Bool
@@ -134,6 +156,7 @@ func (s *Store) usePool() error {
 	if s.d, err = newDialect(s.db.Name(), s.cfg); err != nil {
 		return err
 	}
+	s.caps = s.d.Capabilities()
 	pool := s.db.Statement.ConnPool
 	if p, ok := pool.(*gorm.PreparedStmtDB); ok {
 		pool = p.ConnPool
@@ -156,8 +179,8 @@ func (s *Store) usePool() error {
 	}
 	k, ok := pool.(StatementKeeper)
 	kept := ok && k.KeepsStatements()
-	s.hot, s.looks = newStatements(pool, s.d, kept), newStatements(s.reader, s.d, kept)
-	s.heart = newHeart(s.sqlDB, s.d)
+	s.hot, s.reads = newStatements(pool, s.d, kept), newStatements(s.reader, s.d, kept)
+	s.heartbeat = newHeartbeatConn(s.sqlDB, s.d)
 	return nil
 }
 
@@ -173,7 +196,7 @@ func (s *Store) DB() *gorm.DB { return s.db }
 // It waits less than a second for a server that does not reply.
 func (s *Store) Close() error {
 	s.closing.Do(func() {
-		if _, local := s.d.(*sqlite); local {
+		if s.caps.Embedded {
 			s.closeErr = s.closeAll() // the caller may move or delete the file next
 		} else {
 			s.closeErr = conncheck.Close(closerFunc(s.closeAll))
@@ -188,7 +211,7 @@ func (f closerFunc) Close() error { return f() }
 
 func (s *Store) closeAll() (err error) {
 	if s.err == nil {
-		err = errors.Join(s.heart.close(), s.looks.close(), s.hot.close())
+		err = errors.Join(s.heartbeat.close(), s.reads.close(), s.hot.close())
 	}
 	if s.cfg.Closer != nil {
 		err = errors.Join(err, s.cfg.Closer.Close())
@@ -203,9 +226,9 @@ func (s *Store) MaxTx() int {
 		return 1
 	}
 	if s.sqlDB == nil {
-		return s.d.maxTx(0)
+		return s.d.MaxTx(0)
 	}
-	return s.d.maxTx(s.sqlDB.Stats().MaxOpenConnections)
+	return s.d.MaxTx(s.sqlDB.Stats().MaxOpenConnections)
 }
 
 // ready asks the server what the dialect must know of it, until that succeeds.
@@ -214,7 +237,7 @@ func (s *Store) ready(ctx context.Context) error {
 	if s.prepared.Load() {
 		return nil
 	}
-	if err := s.d.prepare(ctx, s.reader); err != nil {
+	if err := s.d.CheckServer(ctx, s.reader); err != nil {
 		return err
 	}
 	s.prepared.Store(true)
@@ -230,15 +253,15 @@ func (s *Store) Purge(ctx context.Context, p storage.Purge) (int, error) {
 		return 0, fmt.Errorf("gormstore: purge %s: limit %d is not positive", p.Box, p.Limit)
 	}
 	var deleted int64
-	err := s.inOne(ctx, true, func(ctx context.Context, tx conn) (err error) {
-		deleted, err = s.d.purge(ctx, tx, p)
+	err := s.inOne(ctx, true, func(ctx context.Context, tx dialect.Conn) (err error) {
+		deleted, err = s.d.Purge(ctx, tx, p)
 		return err
 	})
 	if err == nil {
-		_, err = s.execOne(ctx, s.d.forgetInstances())
+		_, err = s.execOne(ctx, s.d.PurgeInstances())
 	}
-	if d, ok := s.d.(chunker); ok && err == nil && p.Box == storage.Inbox && deleted < int64(p.Limit) {
-		err = s.untilFree(ctx, func() error { return d.purgeChunks(ctx, s.pool) })
+	if d, ok := s.d.(dialect.Chunker); ok && err == nil && p.Box == storage.Inbox && deleted < int64(p.Limit) {
+		err = s.retryTransient(ctx, func() error { return d.PurgeChunks(ctx, s.pool) })
 	}
 	if err != nil {
 		return 0, fmt.Errorf("gormstore: purge %s: %w", p.Box, err)

@@ -16,10 +16,10 @@ func TestPublishingWithoutKeysNamesNoKey(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		plain := d.insertOutbox([]*storage.Record{{}, {}})
-		keyed := d.insertOutbox([]*storage.Record{{}, {Key: "k"}})
-		if strings.Contains(plain.text, "ordering_key") || !strings.Contains(keyed.text, "ordering_key") || len(keyed.args) != len(plain.args)+2 {
-			t.Errorf("%s: %s\n%s", name, plain.text, keyed.text)
+		plain := d.InsertOutbox([]*storage.Record{{}, {}})
+		keyed := d.InsertOutbox([]*storage.Record{{}, {Key: "k"}})
+		if strings.Contains(plain.Text, "ordering_key") || !strings.Contains(keyed.Text, "ordering_key") || len(keyed.Args) != len(plain.Args)+2 {
+			t.Errorf("%s: %s\n%s", name, plain.Text, keyed.Text)
 		}
 	}
 }

@@ -8,41 +8,36 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )
 
-// heartbeat is a row of instances that has not ended.
-type heartbeat struct {
-	number, beat, lease int64 // beat and lease in microseconds
-	expired             bool  // run out by the database's clock
-}
-
-// watch remembers since when heartbeats have stood still by this process's own
+// leaseWatch remembers since when heartbeats have stood still by this process's own
 // monotonic clock: the database's clock may be set back, and would then keep a
 // dead instance alive for as long.
-type watch struct {
+type leaseWatch struct {
 	mu   sync.Mutex
-	seen map[int64]sighting
+	seen map[int64]observation
 }
 
-type sighting struct {
+type observation struct {
 	beat  int64
 	since time.Time
 }
 
-// runOut returns the heartbeats, read between the two moments, that have run
+// expired returns the heartbeats, read between the two moments, that have run
 // out by either clock, and remembers the others.
-func (w *watch) runOut(beats []heartbeat, before, after time.Time) []heartbeat {
+func (w *leaseWatch) expired(beats []dialect.Heartbeat, before, after time.Time) []dialect.Heartbeat {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	seen := make(map[int64]sighting, len(beats))
-	var out []heartbeat
+	seen := make(map[int64]observation, len(beats))
+	var out []dialect.Heartbeat
 	for _, b := range beats {
-		s, known := w.seen[b.number]
-		if !known || s.beat != b.beat {
-			s = sighting{beat: b.beat, since: after}
+		s, known := w.seen[b.Owner]
+		if !known || s.beat != b.At {
+			s = observation{beat: b.At, since: after}
 		}
-		seen[b.number] = s
-		if b.expired || before.Sub(s.since) > micros(b.lease) {
+		seen[b.Owner] = s
+		if b.Expired || before.Sub(s.since) > dialect.Micros(b.Lease) {
 			out = append(out, b)
 		}
 	}
@@ -50,32 +45,32 @@ func (w *watch) runOut(beats []heartbeat, before, after time.Time) []heartbeat {
 	return out
 }
 
-// runOut looks for heartbeats that have run out. It is storage.ErrLost when the
+// expiredLeases looks for heartbeats that have run out. It is storage.ErrLost when the
 // looker's own has ended or run out: others may have its rows.
-func (s *Store) runOut(ctx context.Context, q querier, own int64) ([]heartbeat, error) {
+func (s *Store) expiredLeases(ctx context.Context, q dialect.Querier, own int64) ([]dialect.Heartbeat, error) {
 	before := time.Now()
 	beats, err := s.heartbeats(ctx, q)
 	if err != nil {
 		return nil, err
 	}
-	return s.judge(beats, own, before, time.Now())
+	return s.checkLeases(beats, own, before, time.Now())
 }
 
-// judge tells which heartbeats, read between the two moments, have run out; see
-// runOut.
-func (s *Store) judge(beats []heartbeat, own int64, before, after time.Time) ([]heartbeat, error) {
-	i := slices.IndexFunc(beats, func(b heartbeat) bool { return b.number == own })
-	if i < 0 || beats[i].expired {
+// checkLeases tells which heartbeats, read between the two moments, have run out; see
+// expired.
+func (s *Store) checkLeases(beats []dialect.Heartbeat, own int64, before, after time.Time) ([]dialect.Heartbeat, error) {
+	i := slices.IndexFunc(beats, func(b dialect.Heartbeat) bool { return b.Owner == own })
+	if i < 0 || beats[i].Expired {
 		return nil, storage.ErrLost
 	}
-	return s.watch.runOut(slices.Delete(beats, i, i+1), before, after), nil
+	return s.watch.expired(slices.Delete(beats, i, i+1), before, after), nil
 }
 
-func (s *Store) heartbeats(ctx context.Context, q querier) ([]heartbeat, error) {
-	var beats []heartbeat
-	err := s.d.running().each(ctx, q, func(rows *sql.Rows) error {
-		var b heartbeat
-		err := rows.Scan(&b.number, &b.beat, &b.lease, &b.expired)
+func (s *Store) heartbeats(ctx context.Context, q dialect.Querier) ([]dialect.Heartbeat, error) {
+	var beats []dialect.Heartbeat
+	err := s.d.Heartbeats().Each(ctx, q, func(rows *sql.Rows) error {
+		var b dialect.Heartbeat
+		err := rows.Scan(&b.Owner, &b.At, &b.Lease, &b.Expired)
 		beats = append(beats, b)
 		return err
 	})
@@ -85,10 +80,10 @@ func (s *Store) heartbeats(ctx context.Context, q querier) ([]heartbeat, error) 
 // ending says how an instance ended; a gone heartbeat has none.
 type ending struct{ living, died bool }
 
-func (s *Store) endings(ctx context.Context, q querier, numbers []int64) (map[int64]ending, error) {
+func (s *Store) endings(ctx context.Context, q dialect.Querier, numbers []int64) (map[int64]ending, error) {
 	found := make(map[int64]ending, len(numbers))
-	err := batches(numbers, rowsPer, func(part []int64) error {
-		return s.d.endings(part).each(ctx, q, func(rows *sql.Rows) error {
+	err := dialect.Batches(numbers, dialect.MaxRows, func(part []int64) error {
+		return s.d.OwnerStates(part).Each(ctx, q, func(rows *sql.Rows) error {
 			var n int64
 			var e ending
 			err := rows.Scan(&n, &e.living, &e.died)

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )
 
 var _ storage.Locker = (*Store)(nil)
@@ -34,20 +35,20 @@ func (m *member) hold(ctx context.Context, lanes []storage.Lane) ([]storage.Lane
 	for i, l := range lanes {
 		names[i] = m.lockName(l)
 	}
-	left, err := m.locks(ctx, m.s.looks, names)
+	left, err := m.locks(ctx, m.s.reads, names)
 	if err != nil {
 		return nil, err
 	}
 	var want []string
 	for _, name := range names {
 		l, known := left[name]
-		if !known || l.left <= 0 || l.holder == m.number && l.left < m.lease/2 {
+		if !known || l.left <= 0 || l.holder == m.owner && l.left < m.lease/2 {
 			want = append(want, name)
 		}
 	}
 	if len(want) > 0 {
 		slices.Sort(want)
-		err = m.s.inTx(ctx, func(ctx context.Context, tx conn) error {
+		err = m.s.inTx(ctx, func(ctx context.Context, tx dialect.Conn) error {
 			if err := m.acquire(ctx, tx, slices.Compact(want)); err != nil {
 				return err
 			}
@@ -59,18 +60,18 @@ func (m *member) hold(ctx context.Context, lanes []storage.Lane) ([]storage.Lane
 }
 
 // acquire gives no lock to a member that has ended: nobody would release it.
-func (m *member) acquire(ctx context.Context, tx conn, names []string) error {
-	if _, err := m.s.d.lock().changed(ctx, tx); err != nil {
+func (m *member) acquire(ctx context.Context, tx dialect.Conn, names []string) error {
+	if _, err := m.s.d.WriteLock().Affected(ctx, tx); err != nil {
 		return err
 	}
-	living, err := readAll[int64](ctx, tx, m.s.d.lives(m.number))
+	living, err := dialect.ReadAll[int64](ctx, tx, m.s.d.LockLive(m.owner))
 	switch {
 	case err != nil:
 		return err
 	case len(living) == 0:
 		return storage.ErrLost
 	}
-	_, err = m.s.d.acquire(names, m.number, m.lease.Microseconds()).changed(ctx, tx)
+	_, err = m.s.d.Acquire(names, m.owner, m.lease.Microseconds()).Affected(ctx, tx)
 	return err
 }
 
@@ -78,7 +79,7 @@ func (m *member) acquire(ctx context.Context, tx conn, names []string) error {
 func (m *member) held(lanes []storage.Lane, left map[string]lockState) []storage.Lane {
 	var mine []storage.Lane
 	for _, l := range lanes {
-		if s := left[m.lockName(l)]; s.holder == m.number && s.left > 0 {
+		if s := left[m.lockName(l)]; s.holder == m.owner && s.left > 0 {
 			mine = append(mine, l)
 		}
 	}
@@ -91,14 +92,14 @@ type lockState struct {
 	left   time.Duration
 }
 
-func (m *member) locks(ctx context.Context, db querier, names []string) (map[string]lockState, error) {
+func (m *member) locks(ctx context.Context, db dialect.Querier, names []string) (map[string]lockState, error) {
 	found := make(map[string]lockState, len(names))
-	err := batches(names, rowsPer, func(part []string) error {
-		return m.s.d.lockStates(part).each(ctx, db, func(rows *sql.Rows) error {
+	err := dialect.Batches(names, dialect.MaxRows, func(part []string) error {
+		return m.s.d.LockStates(part).Each(ctx, db, func(rows *sql.Rows) error {
 			var name string
 			var holder, left int64
 			err := rows.Scan(&name, &holder, &left)
-			found[name] = lockState{holder, micros(left)}
+			found[name] = lockState{holder, dialect.Micros(left)}
 			return err
 		})
 	})

@@ -10,18 +10,19 @@ import (
 
 	"github.com/capbus/gocap/internal/ids"
 	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )
 
 // member is this process as an owner of rows of one box.
 type member struct {
 	s       *Store
-	number  int64
+	owner   int64
 	box     storage.Box
 	version string
 	lease   time.Duration
 	left    sync.Once
-	trails  trails
-	known   known
+	cursors cursors
+	known   dialect.KnownOwners
 }
 
 // Join implements storage.Storage.
@@ -35,12 +36,12 @@ func (s *Store) Join(ctx context.Context, in storage.Instance) (storage.Member, 
 	if in.Lease < time.Millisecond {
 		return nil, fmt.Errorf("gormstore: join: a lease of %v is too short", in.Lease)
 	}
-	m := &member{s: s, number: ids.Number(), box: in.Box, version: in.Version, lease: in.Lease}
-	if err := promptly(ctx, func() error { return s.register(ctx, m.number, in) }); err != nil {
+	m := &member{s: s, owner: ids.Number(), box: in.Box, version: in.Version, lease: in.Lease}
+	if err := promptly(ctx, func() error { return s.register(ctx, m.owner, in) }); err != nil {
 		return nil, fmt.Errorf("gormstore: join: %w", err)
 	}
 	s.prepareHot(ctx, in.Box)
-	s.heart.join()
+	s.heartbeat.join()
 	return m, nil
 }
 
@@ -49,19 +50,19 @@ func (s *Store) register(ctx context.Context, number int64, in storage.Instance)
 	if err := s.ready(ctx); err != nil {
 		return err
 	}
-	if d, ok := s.d.(sequencer); ok {
-		if err := s.untilFree(ctx, func() error { return d.alignSequence(ctx, s, in.Box) }); err != nil {
+	if d, ok := s.d.(dialect.Sequencer); ok {
+		if err := s.retryTransient(ctx, func() error { return d.AlignSequence(ctx, s.database(), in.Box) }); err != nil {
 			return err
 		}
 	}
-	return s.inTx(s.urgent(ctx), func(ctx context.Context, tx conn) error {
-		if _, err := s.d.lockJoin().changed(ctx, tx); err != nil {
+	return s.inTx(s.urgent(ctx), func(ctx context.Context, tx dialect.Conn) error {
+		if _, err := s.d.LockJoin().Affected(ctx, tx); err != nil {
 			return err
 		}
-		if err := s.checkRivals(ctx, tx, in); err != nil {
+		if err := s.checkDestination(ctx, tx, in); err != nil {
 			return err
 		}
-		_, err := s.d.join(number, in).changed(ctx, tx)
+		_, err := s.d.Join(number, in).Affected(ctx, tx)
 		return err
 	})
 }
@@ -69,35 +70,35 @@ func (s *Store) register(ctx context.Context, number int64, in storage.Instance)
 // prepareHot prepares what runs for every message; not to have it costs time
 // alone.
 func (s *Store) prepareHot(ctx context.Context, b storage.Box) {
-	if !s.d.prepares() {
+	if !s.caps.CacheStatements {
 		return
 	}
 	s.prepareAppend(ctx)
 	if b == storage.Inbox {
-		for _, q := range []query{s.d.lock(), s.d.guard(), s.d.release()} {
-			_, _ = q.exec(ctx, preparing{s.hot})
+		for _, q := range []dialect.Query{s.d.WriteLock(), s.d.BeginGuard(), s.d.CheckGuard()} {
+			_, _ = q.Exec(ctx, preparing{s.hot})
 		}
 	}
-	_ = s.d.succeed(ctx, preparing{s.hot}, settling{box: b}, make([]storage.ID, 1), 0)
+	_ = s.d.Succeed(ctx, preparing{s.hot}, dialect.Completion{Box: b}, make([]storage.ID, 1), 0)
 }
 
 // prepareAppend prepares the statements of a Publish.
 func (s *Store) prepareAppend(ctx context.Context) {
-	if !s.d.prepares() {
+	if !s.caps.CacheStatements {
 		return
 	}
 	for _, r := range []storage.Record{{}, {GivenID: true}, {Key: "k"}} {
-		_, _ = s.d.insertOutbox([]*storage.Record{&r}).exec(ctx, preparing{s.hot})
+		_, _ = s.d.InsertOutbox([]*storage.Record{&r}).Exec(ctx, preparing{s.hot})
 	}
 }
 
-// checkRivals looks for a living instance that sends elsewhere.
-func (s *Store) checkRivals(ctx context.Context, tx conn, in storage.Instance) error {
+// checkDestination looks for a living instance that sends elsewhere.
+func (s *Store) checkDestination(ctx context.Context, tx dialect.Conn, in storage.Instance) error {
 	if in.Destination == "" {
 		return nil
 	}
 	var transport, destination string
-	err := s.d.rivals(in).each(ctx, tx, func(rows *sql.Rows) error { return rows.Scan(&transport, &destination) })
+	err := s.d.OtherDestination(in).Each(ctx, tx, func(rows *sql.Rows) error { return rows.Scan(&transport, &destination) })
 	if err != nil || destination == "" {
 		return err
 	}
@@ -114,27 +115,27 @@ func (s *Store) urgent(ctx context.Context) context.Context {
 }
 
 // Number implements storage.Member.
-func (m *member) Number() int64 { return m.number }
+func (m *member) Number() int64 { return m.owner }
 
 // Beat implements storage.Member.
 func (m *member) Beat(ctx context.Context) error {
-	n, err := m.s.beat(ctx, m.s.d.beat(m.number))
+	n, err := m.s.beat(ctx, m.s.d.Heartbeat(m.owner))
 	if err != nil {
 		return m.failed("beat", err)
 	}
 	if n == 0 {
-		m.left.Do(func() { err = m.s.heart.leave() })
+		m.left.Do(func() { err = m.s.heartbeat.leave() })
 		return m.failed("beat", errors.Join(storage.ErrLost, err))
 	}
 	return nil
 }
 
-func (s *Store) beat(ctx context.Context, q query) (n int64, err error) {
-	if !s.heart.apart() {
+func (s *Store) beat(ctx context.Context, q dialect.Query) (n int64, err error) {
+	if !s.heartbeat.dedicated() {
 		return s.execOne(s.urgent(ctx), q)
 	}
-	err = s.untilFree(ctx, func() (err error) {
-		n, err = s.heart.beat(ctx, q)
+	err = s.retryTransient(ctx, func() (err error) {
+		n, err = s.heartbeat.beat(ctx, q)
 		return err
 	})
 	return n, err
@@ -142,15 +143,15 @@ func (s *Store) beat(ctx context.Context, q query) (n int64, err error) {
 
 // Leave implements storage.Member. A member that was declared dead stays so.
 func (m *member) Leave(ctx context.Context) error {
-	err := m.s.inTx(m.s.urgent(ctx), func(ctx context.Context, tx conn) error {
-		for _, q := range []query{m.s.d.leave(m.number), m.s.d.unlock(m.number)} {
-			if _, err := q.changed(ctx, tx); err != nil {
+	err := m.s.inTx(m.s.urgent(ctx), func(ctx context.Context, tx dialect.Conn) error {
+		for _, q := range []dialect.Query{m.s.d.Leave(m.owner), m.s.d.Unlock(m.owner)} {
+			if _, err := q.Affected(ctx, tx); err != nil {
 				return err
 			}
 		}
 		return nil
 	})
-	m.left.Do(func() { err = errors.Join(err, m.s.heart.leave()) })
+	m.left.Do(func() { err = errors.Join(err, m.s.heartbeat.leave()) })
 	if err != nil {
 		return m.failed("leave", err)
 	}
@@ -159,16 +160,4 @@ func (m *member) Leave(ctx context.Context) error {
 
 func (m *member) failed(what string, err error) error {
 	return fmt.Errorf("gormstore: %s %s: %w", what, m.box, err)
-}
-
-// batches calls f with parts of s of at most n.
-func batches[T any](s []T, n int, f func(part []T) error) error {
-	for len(s) > 0 {
-		k := min(len(s), n)
-		if err := f(s[:k]); err != nil {
-			return err
-		}
-		s = s[k:]
-	}
-	return nil
 }

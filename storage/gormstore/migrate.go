@@ -3,25 +3,19 @@ package gormstore
 import (
 	"context"
 	"database/sql"
-	"embed"
-	"errors"
 	"fmt"
-	"io/fs"
 	"path"
 	"regexp"
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 
 	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )
 
-//go:embed migrations
-var migrationFiles embed.FS
-
 // ErrSchema says that the tables are not those that this release works with.
-var ErrSchema = errors.New("the tables do not fit this release")
+var ErrSchema = dialect.ErrSchema
 
 // Migration is one numbered step of the tables.
 type Migration struct {
@@ -61,9 +55,9 @@ func (s *Store) Migrations() ([]Migration, error) {
 	return migrations(s.d)
 }
 
-func migrations(d dialect) ([]Migration, error) {
-	dir := path.Join("migrations", d.name())
-	files, err := fs.ReadDir(migrationFiles, dir)
+func migrations(d dialect.Dialect) ([]Migration, error) {
+	const dir = "migrations"
+	files, err := d.MigrationFiles().ReadDir(dir)
 	if err != nil {
 		return nil, fmt.Errorf("gormstore: migrations: %w", err)
 	}
@@ -80,14 +74,14 @@ func migrations(d dialect) ([]Migration, error) {
 		}
 		m := Migration{Number: n, Name: name, Oldest: oldestWith(n)}
 		for suffix, text := range map[string]*string{".up.sql": &m.Up, ".down.sql": &m.Down} {
-			b, err := migrationFiles.ReadFile(path.Join(dir, base+suffix))
+			b, err := d.MigrationFiles().ReadFile(path.Join(dir, base+suffix))
 			if err != nil {
 				return nil, fmt.Errorf("gormstore: migrations: %w", err)
 			}
-			*text = d.fill(string(b))
+			*text = d.Expand(string(b))
 		}
-		m.Up += d.recordMigration(m)
-		m.Down += d.forgetMigration(m)
+		m.Up += d.RecordMigration(m.Number, m.Name, m.Oldest)
+		m.Down += d.ForgetMigration(m.Number)
 		list = append(list, m)
 	}
 	return list, nil
@@ -118,34 +112,28 @@ func (s *Store) migrate(ctx context.Context, list []Migration) error {
 		return err
 	}
 	var todo []Migration
-	err := s.untilFree(ctx, func() (err error) {
+	err := s.retryTransient(ctx, func() (err error) {
 		todo, err = s.unapplied(ctx, s.reader, list)
 		return err
 	})
 	if err == nil && len(todo) > 0 {
-		err = s.d.migrating(ctx, s, func(ctx context.Context, db conn) error { return s.apply(ctx, db, list) })
+		err = s.d.WithMigrationLock(ctx, s.database(), func(ctx context.Context, db dialect.Conn) error { return s.apply(ctx, db, list) })
 		// A user who may not record steps, or apply an optional one, can still work.
-		if denied(err) && s.checkSchema(ctx) == nil {
+		if s.d.IsDenied(err) && s.checkSchema(ctx) == nil {
 			err = nil
 		}
 	}
-	if d, ok := s.d.(sequencer); ok && err == nil {
+	if d, ok := s.d.(dialect.Sequencer); ok && err == nil {
 		// This is for programs that only publish. Check and Join report a refusal.
-		if err := d.alignSequence(ctx, s, storage.Outbox); !s.d.answered(err) {
+		if err := d.AlignSequence(ctx, s.database(), storage.Outbox); !s.d.IsServerError(err) {
 			return err
 		}
 	}
 	return err
 }
 
-// denied reports whether the user lacks a privilege, or may only read.
-func denied(err error) bool {
-	number, _, _ := mysqlError(err)
-	return number == mysqlTableDenied || number == mysqlReadOnly || number == mysqlReadOnlyTx || sqlState(err) == pgDenied
-}
-
 // apply runs the steps that are not recorded, skipping what exists already.
-func (s *Store) apply(ctx context.Context, db conn, list []Migration) error {
+func (s *Store) apply(ctx context.Context, db dialect.Conn, list []Migration) error {
 	todo, err := s.unapplied(ctx, db, list)
 	if err != nil || len(todo) == 0 {
 		return err
@@ -160,10 +148,10 @@ func (s *Store) apply(ctx context.Context, db conn, list []Migration) error {
 	for _, m := range todo {
 		text := repeatable(m.Up)
 		if diff.none() && !optional(m) {
-			text = s.d.recordMigration(m)
+			text = s.d.RecordMigration(m.Number, m.Name, m.Oldest)
 		}
 		err := run(ctx, db, text)
-		if denied(err) {
+		if s.d.IsDenied(err) {
 			return fmt.Errorf("step %d, %s, is not applied and could not be; "+
 				"if this user may not, have another apply it (Store.Migrations returns its SQL): %w", m.Number, m.Name, err)
 		}
@@ -189,29 +177,6 @@ func repeatable(step string) string {
 	return dropStatement.ReplaceAllString(createStatement.ReplaceAllString(step, `$1 IF NOT EXISTS "`), `DROP INDEX IF EXISTS "`)
 }
 
-// A step waits for those who use its tables, and whoever comes to use them
-// meanwhile waits behind it: a server lets nobody pass. So it waits for stepWait,
-// and lets all others through for stepPause, until the moment has come.
-const stepWait, stepPause = time.Second, time.Second
-
-// betweenOthers repeats f while others are in the way, for as long as ctx lasts.
-func (s *Store) betweenOthers(ctx context.Context, f func() error) error {
-	pause := time.NewTimer(0)
-	defer pause.Stop()
-	for {
-		err := f()
-		if !s.d.transient(err) {
-			return err
-		}
-		pause.Reset(stepPause)
-		select {
-		case <-pause.C:
-		case <-ctx.Done():
-			return fmt.Errorf("%w: transactions that last long, as of a backup, use the tables: %w", ctx.Err(), err)
-		}
-	}
-}
-
 // MigrateDown takes back the steps above the given number; 0 deletes the tables
 // with all messages in them. No bus may be running.
 func (s *Store) MigrateDown(ctx context.Context, number int) error {
@@ -222,7 +187,7 @@ func (s *Store) MigrateDown(ctx context.Context, number int) error {
 	if number < 0 || number > len(list) {
 		return fmt.Errorf("gormstore: migrate down: there is no step %d; the last one is %d", number, len(list))
 	}
-	err = s.d.migrating(ctx, s, func(ctx context.Context, db conn) error {
+	err = s.d.WithMigrationLock(ctx, s.database(), func(ctx context.Context, db dialect.Conn) error {
 		done, err := s.applied(ctx, db)
 		if err != nil {
 			return err
@@ -244,7 +209,7 @@ func (s *Store) MigrateDown(ctx context.Context, number int) error {
 }
 
 // run runs the statements of a text one by one: not every driver takes several.
-func run(ctx context.Context, db conn, text string) error {
+func run(ctx context.Context, db dialect.Conn, text string) error {
 	for _, q := range strings.Split(text, ";\n") {
 		if strings.TrimSpace(q) == "" {
 			continue
@@ -256,14 +221,8 @@ func run(ctx context.Context, db conn, text string) error {
 	return nil
 }
 
-// rowQuerier is a pool or a transaction.
-type rowQuerier interface {
-	querier
-	QueryRowContext(ctx context.Context, query string, args ...any) *sql.Row
-}
-
 // unapplied returns the steps that are not recorded as applied.
-func (s *Store) unapplied(ctx context.Context, q querier, list []Migration) ([]Migration, error) {
+func (s *Store) unapplied(ctx context.Context, q dialect.Querier, list []Migration) ([]Migration, error) {
 	done, err := s.applied(ctx, q)
 	if err != nil {
 		return nil, err
@@ -285,13 +244,13 @@ func (s *Store) unapplied(ctx context.Context, q querier, list []Migration) ([]M
 }
 
 // applied reads which steps are recorded.
-func (s *Store) applied(ctx context.Context, q querier) (map[int]Migration, error) {
-	there, err := readAll[int](ctx, q, s.d.hasMigrated())
+func (s *Store) applied(ctx context.Context, q dialect.Querier) (map[int]Migration, error) {
+	there, err := dialect.ReadAll[int](ctx, q, s.d.HasMigrationTable())
 	if err != nil || len(there) == 0 || there[0] == 0 {
 		return nil, err
 	}
 	done := make(map[int]Migration)
-	err = s.d.applied().each(ctx, q, func(rows *sql.Rows) error {
+	err = s.d.Applied().Each(ctx, q, func(rows *sql.Rows) error {
 		var m Migration
 		err := rows.Scan(&m.Number, &m.Name, &m.Oldest)
 		done[m.Number] = m

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )
 
 var _ storage.Operator = (*Store)(nil)
@@ -17,15 +18,15 @@ var _ storage.Operator = (*Store)(nil)
 // How much a call looks at.
 const (
 	firstWindow = 512    // rows of its first look
-	mostLooked  = 20_000 // rows in all
-	dueMost     = 10_000 // unfinished rows that are sorted; where there are more, a listing walks by seq
-	mostLanes   = 300    // in which a message id is looked for one by one
+	maxScanned  = 20_000 // rows in all
 
 	// skew is how far the order of seq may be from that of added_at: clocks step.
 	skew = time.Minute
 )
 
-func (s *Store) operating(b storage.Box) opSQL { return opSQL{s.d.operating(b), b} }
+func (s *Store) operatorSQL(b storage.Box) dialect.OperatorSQL {
+	return dialect.OperatorSQL{Builder: s.d.Builder(b), Box: b}
+}
 
 // List implements storage.Operator. Content is read by a second statement, so
 // rows that go away meanwhile are left out.
@@ -33,7 +34,7 @@ func (s *Store) List(ctx context.Context, f storage.Filter, p storage.Page) (l s
 	if err := cmp.Or(s.err, f.Validate(), p.Validate()); err != nil {
 		return l, err
 	}
-	err = s.untilFree(ctx, func() (err error) {
+	err = s.retryTransient(ctx, func() (err error) {
 		l, err = s.list(ctx, f, p)
 		return err
 	})
@@ -49,21 +50,21 @@ func (s *Store) list(ctx context.Context, f storage.Filter, p storage.Page) (sto
 		return storage.Listing{}, err
 	}
 	var l storage.Listing
-	for left := mostLooked; ; {
-		v.window, v.limit = min(v.window, left), p.Limit-len(l.Rows)
-		looked, last, err := s.look(ctx, v, &l.Rows)
+	for left := maxScanned; ; {
+		v.Window, v.Limit = min(v.Window, left), p.Limit-len(l.Rows)
+		looked, last, err := s.scanWindow(ctx, v, &l.Rows)
 		switch {
 		case err != nil:
 			return l, err
 		case len(l.Rows) == p.Limit:
 			l.Next = l.Rows[p.Limit-1].Position.Seq
-		case looked < v.window:
+		case looked < v.Window:
 		case left == looked:
 			l.Next = last
 		default:
 			left -= looked
-			v.window *= 4
-			v.goOn(last)
+			v.Window *= 4
+			v.Advance(last)
 			continue
 		}
 		if p.Content {
@@ -73,41 +74,33 @@ func (s *Store) list(ctx context.Context, f storage.Filter, p storage.Page) (sto
 	}
 }
 
-func (v *view) goOn(after int64) {
-	if v.oldest {
-		v.low = max(v.low, after)
-	} else {
-		v.high = min(v.high, after)
-	}
-}
-
 // view decides where to look; none: there can be nothing.
-func (s *Store) view(ctx context.Context, f storage.Filter, p storage.Page) (v view, none bool, err error) {
-	v = view{f: f, low: 0, high: math.MaxInt64, oldest: p.Oldest, window: max(firstWindow, p.Limit)}
+func (s *Store) view(ctx context.Context, f storage.Filter, p storage.Page) (v dialect.View, none bool, err error) {
+	v = dialect.View{Filter: f, Low: 0, High: math.MaxInt64, Oldest: p.Oldest, Window: max(firstWindow, p.Limit)}
 	if p.After > 0 {
-		v.goOn(p.After)
+		v.Advance(p.After)
 	}
 	if f.Box == storage.Outbox && f.MessageID != "" {
 		id, err := storage.ParseID(f.MessageID)
 		if err != nil || len(f.IDs) > 0 && !slices.Contains(f.IDs, id) {
 			return v, true, nil //nolint:nilerr // there is no row of another id
 		}
-		v.f.IDs = []storage.ID{id}
+		v.Filter.IDs = []storage.ID{id}
 	}
 	switch unfinished, held := kinds(f.States); {
-	case len(v.f.IDs) > 0:
-		v.src = inIDs
+	case len(v.Filter.IDs) > 0:
+		v.Source = dialect.InIDs
 	case f.MessageID != "":
-		v.keys, err = s.lanes(ctx)
-		if v.src = inMessages; len(v.keys) == 0 {
-			v.src = inAll
+		v.Keys, err = s.lanes(ctx)
+		if v.Source = dialect.InMessages; len(v.Keys) == 0 {
+			v.Source = dialect.InAll
 		}
 	case held:
-		v.src = inHeld
+		v.Source = dialect.InStates
 	case unfinished:
-		v.src, v.in, err = s.unfinished(ctx, f)
+		v.Source, v.Ranges, err = s.unfinished(ctx, f)
 	}
-	if err == nil && (v.src == inAll || v.src == inHeld) {
+	if err == nil && (v.Source == dialect.InAll || v.Source == dialect.InStates) {
 		err = s.bound(ctx, &v)
 	}
 	return v, false, err
@@ -115,16 +108,16 @@ func (s *Store) view(ctx context.Context, f storage.Filter, p storage.Page) (v v
 
 // unfinished looks whether there are few of such rows, and in what parts of the
 // indexes.
-func (s *Store) unfinished(ctx context.Context, f storage.Filter) (source, parts, error) {
-	in, err := s.d.apart(ctx, s.reader, f.Box, f.Version)
+func (s *Store) unfinished(ctx context.Context, f storage.Filter) (dialect.Source, dialect.Ranges, error) {
+	in, err := s.d.Ranges(ctx, s.reader, f.Box, f.Version)
 	if err != nil {
-		return inDue, in, err
+		return dialect.InDue, in, err
 	}
-	n, err := readAll[int](ctx, s.reader, s.operating(f.Box).dueCount(in))
-	if err == nil && n[0] > dueMost {
-		return inAll, parts{}, nil
+	n, err := dialect.ReadAll[int](ctx, s.reader, s.operatorSQL(f.Box).DueCount(in))
+	if err == nil && n[0] > dialect.MaxSorted {
+		return dialect.InAll, dialect.Ranges{}, nil
 	}
-	return inDue, in, err
+	return dialect.InDue, in, err
 }
 
 // kinds tells whether all of the states are of rows that are not final, and
@@ -133,25 +126,25 @@ func kinds(states []storage.State) (unfinished, held bool) {
 	unfinished, held = len(states) > 0, len(states) > 0
 	for _, st := range states {
 		unfinished = unfinished && st <= storage.StateRetrying
-		held = held && len(heldBy([]storage.State{st})) > 0
+		held = held && len(dialect.StateIndexes([]storage.State{st})) > 0
 	}
 	return unfinished, held
 }
 
 // lanes returns all places in which a message id is unique; none, if there are
 // too many.
-func (s *Store) lanes(ctx context.Context) ([]messageLane, error) {
-	var list []messageLane
-	for at := (messageLane{}); ; {
+func (s *Store) lanes(ctx context.Context) ([]dialect.MessageLane, error) {
+	var list []dialect.MessageLane
+	for at := (dialect.MessageLane{}); ; {
 		found := false
-		err := s.operating(storage.Inbox).nextLane(at).each(ctx, s.reader, func(rows *sql.Rows) error {
+		err := s.operatorSQL(storage.Inbox).NextLane(at).Each(ctx, s.reader, func(rows *sql.Rows) error {
 			found = true
-			return rows.Scan(&at.version, &at.group, &at.subscriber, &at.topic)
+			return rows.Scan(&at.Version, &at.Group, &at.Subscriber, &at.Topic)
 		})
 		if err != nil || !found {
 			return list, err
 		}
-		if list = append(list, at); len(list) > mostLanes {
+		if list = append(list, at); len(list) > dialect.MaxScannedLanes {
 			return nil, nil
 		}
 	}
@@ -159,20 +152,20 @@ func (s *Store) lanes(ctx context.Context) ([]messageLane, error) {
 
 // bound finds the places between which rows were added in the time of the
 // filter.
-func (s *Store) bound(ctx context.Context, v *view) error {
-	if from := v.f.AddedFrom; !from.IsZero() {
-		first, err := s.firstSince(ctx, v.f.Box, from.Add(-skew))
+func (s *Store) bound(ctx context.Context, v *dialect.View) error {
+	if from := v.Filter.AddedFrom; !from.IsZero() {
+		first, err := s.firstSince(ctx, v.Filter.Box, from.Add(-skew))
 		if err != nil {
 			return err
 		}
-		v.low = max(v.low, first-1)
+		v.Low = max(v.Low, first-1)
 	}
-	if before := v.f.AddedBefore; !before.IsZero() {
-		first, err := s.firstSince(ctx, v.f.Box, before.Add(skew))
+	if before := v.Filter.AddedBefore; !before.IsZero() {
+		first, err := s.firstSince(ctx, v.Filter.Box, before.Add(skew))
 		if err != nil {
 			return err
 		}
-		v.high = min(v.high, first)
+		v.High = min(v.High, first)
 	}
 	return nil
 }
@@ -181,14 +174,14 @@ func (s *Store) bound(ctx context.Context, v *view) error {
 // later: its seq, or one behind the last row.
 func (s *Store) firstSince(ctx context.Context, b storage.Box, t time.Time) (int64, error) {
 	var low, high int64
-	err := s.operating(b).places().each(ctx, s.reader, func(rows *sql.Rows) error { return rows.Scan(&low, &high) })
+	err := s.operatorSQL(b).SeqRange().Each(ctx, s.reader, func(rows *sql.Rows) error { return rows.Scan(&low, &high) })
 	if err != nil {
 		return 0, err
 	}
 	for high++; low < high; {
 		middle := low + (high-low)/2
 		seq, added := high, int64(math.MaxInt64) // rows may be deleted meanwhile
-		err := s.operating(b).addedAt(middle).each(ctx, s.reader, func(rows *sql.Rows) error { return rows.Scan(&seq, &added) })
+		err := s.operatorSQL(b).AddedAt(middle).Each(ctx, s.reader, func(rows *sql.Rows) error { return rows.Scan(&seq, &added) })
 		switch {
 		case err != nil:
 			return 0, err
@@ -201,10 +194,10 @@ func (s *Store) firstSince(ctx context.Context, b storage.Box, t time.Time) (int
 	return low, nil
 }
 
-// look reads one window: how many rows were looked at, and the last one's seq.
-func (s *Store) look(ctx context.Context, v view, into *[]*storage.Row) (looked int, last int64, err error) {
-	err = s.operating(v.f.Box).listing(v).each(ctx, s.reader, func(rows *sql.Rows) error {
-		row, err := operated(rows, &looked, &last)
+// scanWindow reads one window: how many rows were looked at, and the last one's seq.
+func (s *Store) scanWindow(ctx context.Context, v dialect.View, into *[]*storage.Row) (looked int, last int64, err error) {
+	err = s.operatorSQL(v.Filter.Box).Listing(v).Each(ctx, s.reader, func(rows *sql.Rows) error {
+		row, err := scanListed(rows, &looked, &last)
 		if row != nil {
 			*into = append(*into, row)
 		}
@@ -213,8 +206,8 @@ func (s *Store) look(ctx context.Context, v view, into *[]*storage.Row) (looked 
 	return looked, last, err
 }
 
-// operated reads a row of the columns of listing; nil: none matches.
-func operated(rows *sql.Rows, looked *int, last *int64) (*storage.Row, error) {
+// scanListed reads a row of the columns of listing; nil: none matches.
+func scanListed(rows *sql.Rows, looked *int, last *int64) (*storage.Row, error) {
 	var (
 		end, seq, owner, due, wait, added, age, expires, bytes sql.NullInt64
 		status, retries, takeovers                             sql.NullInt32
@@ -232,11 +225,11 @@ func operated(rows *sql.Rows, looked *int, last *int64) (*storage.Row, error) {
 		ID: storage.ID(id), Version: version.String, Topic: topic.String, Owner: owner.Int64,
 		Group: group.String, Subscriber: subscriber.String, MessageID: message.String, Key: string(key),
 		Position: storage.Position{Seq: seq.Int64}, Status: storage.Status(status.Int32), Final: expires.Valid, //nolint:gosec // it is a smallint
-		Retries: int(retries.Int32), Takeovers: int(takeovers.Int32), LastError: lastError.String, Age: max(micros(-age.Int64), 0),
+		Retries: int(retries.Int32), Takeovers: int(takeovers.Int32), LastError: lastError.String, Age: max(dialect.Micros(-age.Int64), 0),
 	}
 	row := &storage.Row{Record: rec, Bytes: bytes.Int64, AddedAt: time.UnixMicro(added.Int64).UTC(), OwnerLiving: living.Bool}
 	if due.Valid {
-		rec.Position.DueAt, row.DueIn = time.UnixMicro(due.Int64).UTC(), micros(wait.Int64)
+		rec.Position.DueAt, row.DueIn = time.UnixMicro(due.Int64).UTC(), dialect.Micros(wait.Int64)
 	}
 	if expires.Valid {
 		row.ExpiresAt = time.UnixMicro(expires.Int64).UTC()
@@ -262,19 +255,19 @@ func (s *Store) fill(ctx context.Context, b storage.Box, l *storage.Listing) err
 	for k := range keys {
 		list = append(list, k)
 	}
-	err := s.operating(b).contents(list).each(ctx, s.reader, func(rows *sql.Rows) error {
+	err := s.operatorSQL(b).Contents(list).Each(ctx, s.reader, func(rows *sql.Rows) error {
 		var seq int64
 		var headers, body []byte
 		if err := rows.Scan(&seq, &headers, &body); err != nil {
 			return err
 		}
-		keys[seq].Headers, keys[seq].Body = bytesOf(headers), bytesOf(body)
+		keys[seq].Headers, keys[seq].Body = dialect.NotNull(headers), dialect.NotNull(body)
 		return nil
 	})
 	l.Rows = slices.DeleteFunc(l.Rows, func(r *storage.Row) bool { return r.Body == nil })
-	if d, ok := s.d.(chunker); ok && err == nil {
+	if d, ok := s.d.(dialect.Chunker); ok && err == nil {
 		for _, r := range l.Rows {
-			if err := d.loadChunks(ctx, s.reader, r.Record); err != nil {
+			if err := d.LoadChunks(ctx, s.reader, r.Record); err != nil {
 				return err
 			}
 		}
@@ -295,18 +288,39 @@ func (s *Store) Change(ctx context.Context, a storage.Action, f storage.Filter) 
 		id, err := storage.ParseID(f.MessageID)
 		given = slices.DeleteFunc(given, func(g storage.ID) bool { return err != nil || g != id })
 	}
-	done := make(idSet)
-	err := s.inTx(ctx, func(ctx context.Context, tx conn) error {
+	done := make(dialect.IDSet)
+	err := s.inTx(ctx, func(ctx context.Context, tx dialect.Conn) error {
 		clear(done)
-		return batches(given, rowsPer, func(part []storage.ID) error {
+		return dialect.Batches(given, dialect.MaxRows, func(part []storage.ID) error {
 			f.IDs = part
-			o := s.operating(f.Box)
-			set, where := o.changing(a, f)
-			return o.change(ctx, tx, set, part, where, done)
+			o := s.operatorSQL(f.Box)
+			set, where := o.Action(a, f)
+			return o.Change(ctx, tx, set, part, where, done)
 		})
 	})
 	if err != nil {
 		return nil, fmt.Errorf("gormstore: %s %s: %w", a, f.Box, err)
 	}
 	return slices.DeleteFunc(given, func(id storage.ID) bool { return !done[id] }), nil
+}
+
+var _ storage.InstanceLister = (*Store)(nil)
+
+// Instances implements storage.InstanceLister.
+func (s *Store) Instances(ctx context.Context, b storage.Box, version string) ([]storage.Instance, error) {
+	live, err := inspect(ctx, s, b, 1, func() (live []storage.Instance, err error) {
+		err = s.operatorSQL(b).LiveInstances(version).Each(ctx, s.reader, func(rows *sql.Rows) error {
+			in := storage.Instance{Box: b, Version: version}
+			var lease int64
+			err := rows.Scan(&in.Transport, &in.Destination, &lease)
+			in.Lease = dialect.Micros(lease)
+			live = append(live, in)
+			return err
+		})
+		return live, err
+	})
+	if err != nil {
+		return nil, fmt.Errorf("gormstore: list instances: %w", err)
+	}
+	return live, nil
 }

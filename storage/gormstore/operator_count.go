@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )
 
 // counter sums up what is counted along the indexes.
@@ -24,8 +25,8 @@ func (s *Store) Count(ctx context.Context, q storage.CountQuery) (storage.Counts
 		return storage.Counts{}, err
 	}
 	var c counter
-	err := s.untilFree(ctx, func() error {
-		in, err := s.d.apart(ctx, s.reader, q.Box, q.Version)
+	err := s.retryTransient(ctx, func() error {
+		in, err := s.d.Ranges(ctx, s.reader, q.Box, q.Version)
 		if err != nil {
 			return err
 		}
@@ -33,12 +34,12 @@ func (s *Store) Count(ctx context.Context, q storage.CountQuery) (storage.Counts
 		for st := storage.StateScheduled; st <= storage.StateSucceeded; st++ {
 			c.states[st] = &storage.StateCount{State: st}
 		}
-		for ix, states := range map[opIndex][]storage.State{
-			byDue:     {storage.StateScheduled},
-			byKey:     {storage.StateScheduled},
-			byDelayed: {storage.StateDelayed},
-			byFailed:  {storage.StateRetrying, storage.StateFailed},
-			byExpiry:  {storage.StateSucceeded},
+		for ix, states := range map[dialect.Index][]storage.State{
+			dialect.ByDue:     {storage.StateScheduled},
+			dialect.ByKey:     {storage.StateScheduled},
+			dialect.ByDelayed: {storage.StateDelayed},
+			dialect.ByFailed:  {storage.StateRetrying, storage.StateFailed},
+			dialect.ByExpiry:  {storage.StateSucceeded},
 		} {
 			if err := c.along(ctx, s, q, ix, in, states); err != nil {
 				return err
@@ -54,10 +55,10 @@ func (s *Store) Count(ctx context.Context, q storage.CountQuery) (storage.Counts
 
 // along takes the rows of the given states from what an index has.
 func (c *counter) along(
-	ctx context.Context, s *Store, q storage.CountQuery, ix opIndex, in parts, states []storage.State,
+	ctx context.Context, s *Store, q storage.CountQuery, ix dialect.Index, in dialect.Ranges, states []storage.State,
 ) error {
 	looked := 0
-	err := s.operating(q.Box).count(ix, in, q.Most+1).each(ctx, s.reader, func(rows *sql.Rows) error {
+	err := s.operatorSQL(q.Box).Count(ix, in, q.Most+1).Each(ctx, s.reader, func(rows *sql.Rows) error {
 		var version string
 		var l storage.LineCount
 		var rec storage.Record
@@ -69,7 +70,7 @@ func (c *counter) along(
 		looked += n
 		l.State = rec.State()
 		count := c.states[l.State]
-		if !slices.Contains(states, l.State) || ix == byKey && !keyed || c.version != "" && version != c.version {
+		if !slices.Contains(states, l.State) || ix == dialect.ByKey && !keyed || c.version != "" && version != c.version {
 			return nil
 		}
 		count.Rows += n

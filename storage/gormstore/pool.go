@@ -5,28 +5,24 @@ import (
 	"fmt"
 
 	"gorm.io/gorm"
+
+	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )
 
-// poolTx is a *sql.Tx, or a wrapper around one.
-type poolTx interface {
-	gorm.ConnPool
-	gorm.TxCommitter
-}
-
 // beginTx begins a transaction in whichever of gorm's two ways the pool supports.
-func (s *Store) beginTx(ctx context.Context) (poolTx, error) {
+func (s *Store) beginTx(ctx context.Context) (dialect.Tx, error) {
 	var begun gorm.ConnPool
 	var err error
 	switch p := s.pool.(type) {
 	case gorm.TxBeginner:
-		begun, err = p.BeginTx(ctx, s.d.options())
+		begun, err = p.BeginTx(ctx, s.d.TxOptions())
 	case gorm.ConnPoolBeginner:
-		begun, err = p.BeginTx(ctx, s.d.options())
+		begun, err = p.BeginTx(ctx, s.d.TxOptions())
 	}
 	if err != nil {
 		return nil, err
 	}
-	tx, ok := begun.(poolTx)
+	tx, ok := begun.(dialect.Tx)
 	if !ok {
 		return nil, fmt.Errorf("BeginTx of %T returned a %T, which has no Commit and Rollback", s.pool, begun)
 	}
@@ -56,4 +52,23 @@ func (s *Store) session(ctx context.Context) (c gorm.ConnPool, release func() er
 		defer cancel()
 		return s.commit(ctx, tx)
 	}, nil
+}
+
+// storePool implements dialect.Pool.
+type storePool struct {
+	dialect.Conn
+
+	s *Store
+}
+
+func (s *Store) database() dialect.Pool { return storePool{s.pool, s} }
+
+func (p storePool) Begin(ctx context.Context) (dialect.Tx, error) { return p.s.beginTx(ctx) }
+
+func (p storePool) InTx(ctx context.Context, f func(context.Context, dialect.Conn) error) error {
+	return p.s.inTx(ctx, f)
+}
+
+func (p storePool) Session(ctx context.Context) (gorm.ConnPool, func() error, error) {
+	return p.s.session(ctx)
 }

@@ -6,6 +6,8 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )
 
 // schema describes tables by their names without the prefix.
@@ -47,7 +49,7 @@ var (
 // expectedSchema reads columns and indexes from the migrations, so that they are
 // defined in one place.
 func (s *Store) expectedSchema() (schema, error) {
-	list, err := Migrations(s.d.name(), Config{})
+	list, err := Migrations(s.d.Name(), Config{})
 	if err != nil {
 		return nil, err
 	}
@@ -88,9 +90,9 @@ func (s schema) define(step, prefix string) {
 }
 
 // actualSchema reads from the catalog those of the tables that exist.
-func (s *Store) actualSchema(ctx context.Context, db querier, tables []string) (schema, error) {
+func (s *Store) actualSchema(ctx context.Context, db dialect.Querier, tables []string) (schema, error) {
 	got := make(schema)
-	err := s.d.catalogColumns(tables).each(ctx, db, func(rows *sql.Rows) error {
+	err := s.d.CatalogColumns(tables).Each(ctx, db, func(rows *sql.Rows) error {
 		var table, name string
 		var c columnSchema
 		err := rows.Scan(&table, &name, &c.typ, &c.required)
@@ -100,7 +102,7 @@ func (s *Store) actualSchema(ctx context.Context, db querier, tables []string) (
 	if err != nil || len(got) == 0 {
 		return got, err
 	}
-	return got, s.d.catalogIndexes(tables).each(ctx, db, func(rows *sql.Rows) error {
+	return got, s.d.CatalogIndexes(tables).Each(ctx, db, func(rows *sql.Rows) error {
 		var table, name, columns string
 		var unique bool
 		err := rows.Scan(&table, &name, &unique, &columns)

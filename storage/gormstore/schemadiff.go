@@ -6,6 +6,8 @@ import (
 	"maps"
 	"slices"
 	"strings"
+
+	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )
 
 // schemaDiff describes how the tables differ from what the migrations create.
@@ -26,7 +28,7 @@ func schemaError(differences []string) error {
 	return fmt.Errorf("%w: %s", ErrSchema, strings.Join(differences, "; "))
 }
 
-func (s *Store) compareSchema(ctx context.Context, db querier) (*schemaDiff, error) {
+func (s *Store) compareSchema(ctx context.Context, db dialect.Querier) (*schemaDiff, error) {
 	want, err := s.expected()
 	if err != nil {
 		return nil, err
@@ -36,7 +38,6 @@ func (s *Store) compareSchema(ctx context.Context, db querier) (*schemaDiff, err
 	if err != nil {
 		return nil, fmt.Errorf("read the definition of the tables: %w", err)
 	}
-	_, forced := s.d.(*mysql) // its statements name their indexes
 	diff := new(schemaDiff)
 	for _, t := range tables {
 		name := s.cfg.prefix() + t
@@ -45,7 +46,7 @@ func (s *Store) compareSchema(ctx context.Context, db querier) (*schemaDiff, err
 			continue
 		}
 		diff.compareColumns(name, want[t].columns, got[t].columns)
-		diff.compareIndexes(name, want[t], got[t], forced)
+		diff.compareIndexes(name, want[t], got[t], s.caps.ForcesIndexes)
 	}
 	return diff, nil
 }

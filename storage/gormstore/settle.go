@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )
 
 // Claim implements storage.Member.
@@ -18,18 +19,18 @@ func (m *member) Claim(ctx context.Context, recs ...*storage.Record) ([]*storage
 	for i, r := range recs {
 		list[i] = r.ID
 	}
-	var r reader
-	err := m.s.inOne(ctx, len(list) <= rowsPer, func(ctx context.Context, tx conn) error {
-		r = reader{next: -1}
-		return batches(unique(list), rowsPer, func(part []storage.ID) error {
-			return m.s.d.claim(ctx, tx, &r, m.box, m.number, part)
+	var r dialect.Reader
+	err := m.s.inOne(ctx, len(list) <= dialect.MaxRows, func(ctx context.Context, tx dialect.Conn) error {
+		r = dialect.Reader{Next: -1}
+		return dialect.Batches(unique(list), dialect.MaxRows, func(part []storage.ID) error {
+			return m.s.d.Claim(ctx, tx, &r, m.box, m.owner, part)
 		})
 	})
 	if err != nil {
 		return nil, m.failed("claim", err)
 	}
-	byPlace(r.recs)
-	return r.recs, nil
+	sortByPosition(r.Records)
+	return r.Records, nil
 }
 
 // Settle implements storage.Member: all outcomes in one transaction.
@@ -38,8 +39,8 @@ func (m *member) Settle(ctx context.Context, outcomes ...storage.Outcome) ([]sto
 		return nil, nil
 	}
 	var lost []storage.ID
-	err := m.s.inOne(ctx, inOneStatement(outcomes), func(ctx context.Context, tx conn) (err error) {
-		lost, err = m.s.settleIn(ctx, tx, settling{box: m.box, number: m.number}, outcomes)
+	err := m.s.inOne(ctx, inOneStatement(outcomes), func(ctx context.Context, tx dialect.Conn) (err error) {
+		lost, err = m.s.settleIn(ctx, tx, dialect.Completion{Box: m.box, Owner: m.owner}, outcomes)
 		return err
 	})
 	if err != nil {
@@ -52,16 +53,16 @@ func (m *member) Settle(ctx context.Context, outcomes ...storage.Outcome) ([]sto
 // expire equally late.
 func inOneStatement(outcomes []storage.Outcome) bool {
 	first := outcomes[0]
-	return len(outcomes) <= rowsPer && (len(outcomes) == 1 || first.Kind == storage.Succeed &&
+	return len(outcomes) <= dialect.MaxRows && (len(outcomes) == 1 || first.Kind == storage.Succeed &&
 		!slices.ContainsFunc(outcomes, func(o storage.Outcome) bool { return o.Kind != first.Kind || o.After != first.After }))
 }
 
 // settleIn stores outcomes in a transaction: one statement for the successes
 // that expire equally late, one for those deleted at once, one for the rest.
 func (s *Store) settleIn(
-	ctx context.Context, tx conn, to settling, outcomes []storage.Outcome,
+	ctx context.Context, tx dialect.Conn, to dialect.Completion, outcomes []storage.Outcome,
 ) ([]storage.ID, error) {
-	to.done = make(idSet, len(outcomes))
+	to.Done = make(dialect.IDSet, len(outcomes))
 	kept := make(map[time.Duration][]storage.ID)
 	var gone []storage.ID
 	var rest []storage.Outcome
@@ -78,15 +79,15 @@ func (s *Store) settleIn(
 		}
 	}
 	for after, list := range kept {
-		err := batches(unique(list), rowsPer, func(part []storage.ID) error {
-			return s.d.succeed(ctx, tx, to, part, microsUp(after))
+		err := dialect.Batches(unique(list), dialect.MaxRows, func(part []storage.ID) error {
+			return s.d.Succeed(ctx, tx, to, part, dialect.MicrosUp(after))
 		})
 		if err != nil {
 			return nil, err
 		}
 	}
-	err := batches(unique(gone), rowsPer, func(part []storage.ID) error {
-		return s.d.remove(ctx, tx, to, part)
+	err := dialect.Batches(unique(gone), dialect.MaxRows, func(part []storage.ID) error {
+		return s.d.Remove(ctx, tx, to, part)
 	})
 	if err != nil {
 		return nil, err
@@ -95,16 +96,16 @@ func (s *Store) settleIn(
 	if err != nil {
 		return nil, err
 	}
-	return missing(outcomes, to.done), nil
+	return missing(outcomes, to.Done), nil
 }
 
 // byOutcomes calls f with parts in which no id is twice: what is stored of one
 // row goes by its own order.
 func (s *Store) byOutcomes(rest []storage.Outcome, f func(part []storage.Outcome) error) error {
 	for len(rest) > 0 {
-		seen := make(idSet, len(rest))
+		seen := make(dialect.IDSet, len(rest))
 		n := 0
-		for n < min(len(rest), rowsPer) && !seen[rest[n].ID] {
+		for n < min(len(rest), dialect.MaxRows) && !seen[rest[n].ID] {
 			seen[rest[n].ID] = true
 			n++
 		}
@@ -118,19 +119,19 @@ func (s *Store) byOutcomes(rest []storage.Outcome, f func(part []storage.Outcome
 
 // settleRest halves a batch that is refused for its data, and stores the
 // culprit without its error text.
-func (s *Store) settleRest(ctx context.Context, tx conn, to settling, part []storage.Outcome) error {
-	list := make([]outcomeRow, len(part))
+func (s *Store) settleRest(ctx context.Context, tx dialect.Conn, to dialect.Completion, part []storage.Outcome) error {
+	list := make([]dialect.OutcomeRow, len(part))
 	for i, o := range part {
-		list[i] = outcomeRow{Outcome: o, wait: microsUp(o.After)}
+		list[i] = dialect.OutcomeRow{Outcome: o, Wait: dialect.MicrosUp(o.After)}
 		if o.Kind == storage.Retry || o.Kind == storage.Fail {
-			list[i].text = storage.CleanError(o.Error)
+			list[i].Text = storage.CleanError(o.Error)
 		} else {
 			list[i].Attempt = 0
 		}
 	}
-	err := s.part(ctx, tx, func() error { return s.d.settle(ctx, tx, to, list) })
+	err := s.recoverable(ctx, tx, func() error { return s.d.Settle(ctx, tx, to, list) })
 	switch {
-	case err == nil || !s.d.badData(err):
+	case err == nil || !s.d.IsBadData(err):
 		return err
 	case len(part) > 1:
 		half := len(part) / 2
@@ -147,7 +148,7 @@ func (s *Store) settleRest(ctx context.Context, tx conn, to settling, part []sto
 }
 
 // missing returns the ids that no statement has changed, in their order.
-func missing(outcomes []storage.Outcome, done idSet) []storage.ID {
+func missing(outcomes []storage.Outcome, done dialect.IDSet) []storage.ID {
 	var lost []storage.ID
 	for _, o := range outcomes {
 		if !done[o.ID] {

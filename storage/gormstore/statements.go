@@ -7,6 +7,7 @@ import (
 	"sync"
 
 	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )
 
 // maxStatements bounds the prepared statements; further texts are not kept.
@@ -14,7 +15,7 @@ const maxStatements = 64
 
 // pool is what statements are prepared and run on.
 type pool interface {
-	querier
+	dialect.Querier
 	PrepareContext(ctx context.Context, query string) (*sql.Stmt, error)
 }
 
@@ -30,8 +31,8 @@ type statements struct {
 }
 
 // newStatements: what keeps statements itself need not be helped.
-func newStatements(db pool, d dialect, kept bool) *statements {
-	return &statements{db: db, keep: d.prepares() && !kept, answered: d.answered, byText: make(map[string]*sql.Stmt)}
+func newStatements(db pool, d dialect.Dialect, kept bool) *statements {
+	return &statements{db: db, keep: d.Capabilities().CacheStatements && !kept, answered: d.IsServerError, byText: make(map[string]*sql.Stmt)}
 }
 
 // QueryContext is as that of *sql.DB.
@@ -76,7 +77,7 @@ func (s *statements) prepared(ctx context.Context, query string) (*sql.Stmt, err
 // on returns a transaction whose statements run prepared where they have been;
 // it must have QueryContext when rows are asked for. Only of a plain transaction
 // it is known what it does with a statement.
-func (s *statements) on(tx storage.Execer) conn {
+func (s *statements) on(tx storage.Execer) dialect.Conn {
 	own, _ := tx.(*sql.Tx)
 	return &preparedTx{tx: tx, own: own, from: s}
 }
@@ -119,7 +120,7 @@ func (t *preparedTx) QueryContext(ctx context.Context, text string, args ...any)
 			return rows, err
 		}
 	}
-	q, ok := t.tx.(querier)
+	q, ok := t.tx.(dialect.Querier)
 	if !ok {
 		return nil, errors.New("the transaction has no QueryContext")
 	}
@@ -129,7 +130,7 @@ func (t *preparedTx) QueryContext(ctx context.Context, text string, args ...any)
 // elsewhere tells that a statement may not have reached the database: the
 // transaction is one of another pool than the statement.
 func (s *statements) elsewhere(err error) bool {
-	return !s.answered(err) && !isTxDone(err) && !errors.Is(err, context.Canceled) && !errors.Is(err, context.DeadlineExceeded)
+	return !s.answered(err) && !dialect.IsTxDone(err) && !errors.Is(err, context.Canceled) && !errors.Is(err, context.DeadlineExceeded)
 }
 
 // preparing is a transaction that runs nothing: it prepares the texts.

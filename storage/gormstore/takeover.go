@@ -7,28 +7,15 @@ import (
 	"slices"
 
 	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )
-
-// pair is a lane in which an owner who is not living has due rows; owner 0 is
-// nobody.
-type pair struct {
-	lane       int
-	owner      int64
-	subscriber string
-}
 
 // candidate is a row that may be taken over.
 type candidate struct {
-	pair
+	dialect.LaneOwner
 
 	seq, due, bytes int64
 }
-
-// noLane stands for a lane that only fills up a text.
-const noLane = -1
-
-// everySubscriber tells that a lane means all of its group.
-func everySubscriber(b storage.Box, q storage.Query) bool { return b == storage.Inbox && q.Stale > 0 }
 
 // TakeOver implements storage.Member. It is storage.ErrLost when the member has
 // ended, or its own lease has run out. An idle look reads only; the taking is
@@ -47,7 +34,7 @@ func (m *member) TakeOver(ctx context.Context, q storage.Query) ([]*storage.Reco
 		}
 	}
 	var idle bool
-	err := m.s.untilFree(ctx, func() (err error) {
+	err := m.s.retryTransient(ctx, func() (err error) {
 		idle, err = m.nothingToTake(ctx, q)
 		return err
 	})
@@ -55,7 +42,7 @@ func (m *member) TakeOver(ctx context.Context, q storage.Query) ([]*storage.Reco
 		return nil, m.failedIf("take over", err)
 	}
 	var taken []*storage.Record
-	err = m.s.inTx(ctx, func(ctx context.Context, tx conn) (err error) {
+	err = m.s.inTx(ctx, func(ctx context.Context, tx dialect.Conn) (err error) {
 		taken, err = m.takeOver(ctx, tx, q)
 		return err
 	})
@@ -74,16 +61,16 @@ func (m *member) failedIf(what string, err error) error {
 
 // nothingToTake looks without a write lock.
 func (m *member) nothingToTake(ctx context.Context, q storage.Query) (bool, error) {
-	dead, err := m.s.runOut(ctx, m.s.looks, m.number)
+	dead, err := m.s.expiredLeases(ctx, m.s.reads, m.owner)
 	if err != nil || len(dead) > 0 {
 		return false, err
 	}
-	found, err := m.candidates(ctx, m.s.looks, q, true)
+	found, err := m.candidates(ctx, m.s.reads, q, true)
 	return len(found) == 0, err
 }
 
-func (m *member) takeOver(ctx context.Context, tx conn, q storage.Query) ([]*storage.Record, error) {
-	if _, err := m.s.d.lock().changed(ctx, tx); err != nil {
+func (m *member) takeOver(ctx context.Context, tx dialect.Conn, q storage.Query) ([]*storage.Record, error) {
+	if _, err := m.s.d.WriteLock().Affected(ctx, tx); err != nil {
 		return nil, err
 	}
 	if q.Locked {
@@ -108,7 +95,7 @@ func (m *member) takeOver(ctx context.Context, tx conn, q storage.Query) ([]*sto
 	if err != nil {
 		return nil, err
 	}
-	r := reader{next: -1}
+	r := dialect.Reader{Next: -1}
 	for _, owner := range owners {
 		e := endings[owner]
 		if e.living {
@@ -118,18 +105,18 @@ func (m *member) takeOver(ctx context.Context, tx conn, q storage.Query) ([]*sto
 			return nil, err
 		}
 	}
-	byPlace(r.recs)
-	return r.recs, nil
+	sortByPosition(r.Records)
+	return r.Records, nil
 }
 
-// declareDead ends the heartbeats that have run out.
-func (m *member) declareDead(ctx context.Context, tx conn) error {
-	out, err := m.s.runOut(ctx, tx, m.number)
+// DeclareDead ends the heartbeats that have run out.
+func (m *member) declareDead(ctx context.Context, tx dialect.Conn) error {
+	out, err := m.s.expiredLeases(ctx, tx, m.owner)
 	if err != nil {
 		return err
 	}
 	for _, b := range out {
-		if _, err := m.s.d.declareDead(b).changed(ctx, tx); err != nil {
+		if _, err := m.s.d.DeclareDead(b).Affected(ctx, tx); err != nil {
 			return err
 		}
 	}
@@ -138,11 +125,11 @@ func (m *member) declareDead(ctx context.Context, tx conn) error {
 
 // candidates finds rows without a living owner, as many as the query has room
 // for; with some, it may stop at the first sign of one.
-func (m *member) candidates(ctx context.Context, db querier, q storage.Query, some bool) ([]candidate, error) {
+func (m *member) candidates(ctx context.Context, db dialect.Querier, q storage.Query, some bool) ([]candidate, error) {
 	var found []candidate
 	if len(q.IDs) > 0 {
-		err := batches(unique(q.IDs), rowsPer, func(part []storage.ID) error {
-			return readCandidates(ctx, db, &found, m.s.d.candidatesByID(m.box, m.version, part))
+		err := dialect.Batches(unique(q.IDs), dialect.MaxRows, func(part []storage.ID) error {
+			return readCandidates(ctx, db, &found, m.s.d.CandidatesByID(m.box, m.version, part))
 		})
 		return found, err
 	}
@@ -150,13 +137,13 @@ func (m *member) candidates(ctx context.Context, db querier, q storage.Query, so
 		return nil, nil
 	}
 	if q.Stale == 0 {
-		return m.alongTrails(ctx, db, q, some)
+		return m.fromCursors(ctx, db, q, some)
 	}
-	pairs, err := m.orphanage(ctx, db, q)
+	pairs, err := m.findOrphans(ctx, db, q)
 	if err != nil {
 		return nil, err
 	}
-	if everySubscriber(m.box, q) {
+	if dialect.EverySubscriber(m.box, q) {
 		if pairs, err = m.withSubscribers(ctx, db, q, pairs); err != nil {
 			return nil, err
 		}
@@ -169,9 +156,9 @@ func (m *member) candidates(ctx context.Context, db querier, q storage.Query, so
 }
 
 // walk reads the due rows of each pair, as many as its lane has room for.
-func (m *member) walk(ctx context.Context, db querier, found *[]candidate, q storage.Query, pairs []pair) error {
-	return batches(pairs, lanesPer, func(part []pair) error {
-		return readCandidates(ctx, db, found, m.s.d.candidates(m.box, m.version, q, part))
+func (m *member) walk(ctx context.Context, db dialect.Querier, found *[]candidate, q storage.Query, pairs []dialect.LaneOwner) error {
+	return dialect.Batches(pairs, dialect.MaxLanes, func(part []dialect.LaneOwner) error {
+		return readCandidates(ctx, db, found, m.s.d.Candidates(m.box, m.version, q, part))
 	})
 }
 
@@ -191,8 +178,8 @@ func withinLimits(found []candidate, q storage.Query) []candidate {
 		if q.MaxBytes > 0 && bytes > int64(q.MaxBytes) {
 			break
 		}
-		if room[c.lane] > 0 && !had[c.seq] {
-			room[c.lane]--
+		if room[c.Lane] > 0 && !had[c.seq] {
+			room[c.Lane]--
 			had[c.seq] = true
 			bytes += c.bytes
 			kept = append(kept, c)
@@ -203,18 +190,18 @@ func withinLimits(found []candidate, q storage.Query) []candidate {
 
 // take makes the candidates of one owner this member's.
 func (m *member) take(
-	ctx context.Context, tx conn, r *reader, q storage.Query, owner int64, died bool, found []candidate,
+	ctx context.Context, tx dialect.Conn, r *dialect.Reader, q storage.Query, owner int64, died bool, found []candidate,
 ) error {
 	var keys []int64
 	for _, c := range found {
-		if c.owner == owner {
+		if c.Owner == owner {
 			keys = append(keys, c.seq)
 		}
 	}
 	slices.Sort(keys)
-	return batches(keys, rowsPer, func(part []int64) error {
-		return m.s.d.take(ctx, tx, r, taking{
-			box: m.box, number: m.number, owner: owner, died: died, keys: part, mustBeDue: len(q.IDs) == 0,
+	return dialect.Batches(keys, dialect.MaxRows, func(part []int64) error {
+		return m.s.d.Take(ctx, tx, r, dialect.Takeover{
+			Box: m.box, To: m.owner, From: owner, Died: died, Seqs: part, MustBeDue: len(q.IDs) == 0,
 		})
 	})
 }
@@ -222,22 +209,22 @@ func (m *member) take(
 func ownersOf(found []candidate) []int64 {
 	var owners []int64
 	for _, c := range found {
-		if !slices.Contains(owners, c.owner) {
-			owners = append(owners, c.owner)
+		if !slices.Contains(owners, c.Owner) {
+			owners = append(owners, c.Owner)
 		}
 	}
 	return owners
 }
 
-// orphanage finds the lanes, and owners in them, with something to take.
-func (m *member) orphanage(ctx context.Context, db querier, q storage.Query) ([]pair, error) {
-	var pairs []pair
+// findOrphans finds the lanes, and owners in them, with something to take.
+func (m *member) findOrphans(ctx context.Context, db dialect.Querier, q storage.Query) ([]dialect.LaneOwner, error) {
+	var pairs []dialect.LaneOwner
 	first := 0
-	err := batches(q.Lanes, lanesPer, func(part []storage.Lane) error {
+	err := dialect.Batches(q.Lanes, dialect.MaxLanes, func(part []storage.Lane) error {
 		lanes := storage.Query{Lanes: part, Stale: q.Stale}
-		err := m.s.d.orphanage(ctx, db, m.box, m.version, lanes, func(lane int, owner int64) {
-			if lane != noLane {
-				pairs = append(pairs, pair{lane: first + lane, owner: owner, subscriber: part[lane].Subscriber})
+		err := m.s.d.FindOrphans(ctx, db, m.box, m.version, lanes, func(lane int, owner int64) {
+			if lane != dialect.NoLane {
+				pairs = append(pairs, dialect.LaneOwner{Lane: first + lane, Owner: owner, Subscriber: part[lane].Subscriber})
 			}
 		})
 		first += len(part)
@@ -247,24 +234,24 @@ func (m *member) orphanage(ctx context.Context, db querier, q storage.Query) ([]
 }
 
 // withSubscribers makes of each pair one for every subscriber of the group.
-func (m *member) withSubscribers(ctx context.Context, db querier, q storage.Query, pairs []pair) ([]pair, error) {
+func (m *member) withSubscribers(ctx context.Context, db dialect.Querier, q storage.Query, pairs []dialect.LaneOwner) ([]dialect.LaneOwner, error) {
 	if len(pairs) == 0 {
 		return nil, nil
 	}
-	var out []pair
+	var out []dialect.LaneOwner
 	served, err := m.served(ctx, db, q)
 	if err != nil {
 		return nil, err
 	}
 	for _, p := range pairs {
-		names, err := m.s.d.subscribers(ctx, db, m.version, q.Lanes[p.lane].Group, p.owner)
+		names, err := m.s.d.Subscribers(ctx, db, m.version, q.Lanes[p.Lane].Group, p.Owner)
 		if err != nil {
 			return nil, err
 		}
-		for _, p.subscriber = range names {
-			busy := served[place{q.Lanes[p.lane].Group, p.subscriber}]
-			if !busy && p.subscriber != "" {
-				if busy, err = m.keysServed(ctx, db, q.Lanes[p.lane].Group, p.subscriber); err != nil {
+		for _, p.Subscriber = range names {
+			busy := served[subscription{q.Lanes[p.Lane].Group, p.Subscriber}]
+			if !busy && p.Subscriber != "" {
+				if busy, err = m.keysServed(ctx, db, q.Lanes[p.Lane].Group, p.Subscriber); err != nil {
 					return nil, err
 				}
 			}
@@ -276,49 +263,36 @@ func (m *member) withSubscribers(ctx context.Context, db querier, q storage.Quer
 	return out, nil
 }
 
-// place is a subscription of a group.
-type place struct{ group, subscriber string }
+// subscription is a subscription of a group.
+type subscription struct{ group, subscriber string }
 
 // served finds the subscriptions that another living member works on: it owns
 // unfinished rows of them, without a key.
-func (m *member) served(ctx context.Context, db querier, q storage.Query) (map[place]bool, error) {
-	numbers, err := readAll[int64](ctx, db, m.s.d.others(m.box, m.version, m.number))
+func (m *member) served(ctx context.Context, db dialect.Querier, q storage.Query) (map[subscription]bool, error) {
+	numbers, err := dialect.ReadAll[int64](ctx, db, m.s.d.OtherOwners(m.box, m.version, m.owner))
 	if err != nil {
 		return nil, err
 	}
-	found := map[place]bool{}
+	found := map[subscription]bool{}
 	for _, number := range numbers {
 		for _, lane := range q.Lanes {
-			names, err := m.s.d.subscribers(ctx, db, m.version, lane.Group, number)
+			names, err := m.s.d.Subscribers(ctx, db, m.version, lane.Group, number)
 			if err != nil {
 				return nil, err
 			}
 			for _, name := range names {
-				found[place{lane.Group, name}] = name != ""
+				found[subscription{lane.Group, name}] = name != ""
 			}
 		}
 	}
 	return found, nil
 }
 
-func readCandidates(ctx context.Context, db querier, into *[]candidate, q query) error {
-	return q.each(ctx, db, func(rows *sql.Rows) error {
+func readCandidates(ctx context.Context, db dialect.Querier, into *[]candidate, q dialect.Query) error {
+	return q.Each(ctx, db, func(rows *sql.Rows) error {
 		var c candidate
-		err := rows.Scan(&c.lane, &c.seq, &c.owner, &c.due, &c.bytes)
+		err := rows.Scan(&c.Lane, &c.seq, &c.Owner, &c.due, &c.bytes)
 		*into = append(*into, c)
-		return err
-	})
-}
-
-// pairs calls found with each answer of an index into lanes and an owner.
-func (q query) pairs(ctx context.Context, db querier, found func(lane int, owner int64)) error {
-	return q.each(ctx, db, func(rows *sql.Rows) error {
-		var lane int
-		var owner sql.NullInt64
-		err := rows.Scan(&lane, &owner)
-		if err == nil {
-			found(lane, owner.Int64)
-		}
 		return err
 	})
 }

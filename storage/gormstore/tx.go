@@ -9,13 +9,14 @@ import (
 	"gorm.io/gorm"
 
 	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )
 
 // inboxTx is a transaction that the engine began for a handler.
 type inboxTx struct {
 	*writer
 	db *gorm.DB
-	tx conn
+	tx dialect.Conn
 	TxEnd
 	// ctx is that of the transaction, which ends with it.
 	ctx context.Context //nolint:containedctx // as database/sql does
@@ -29,12 +30,12 @@ func (s *Store) Begin(ctx context.Context) (storage.Tx, error) {
 		return nil, s.err
 	}
 	var t *inboxTx
-	err := s.untilFree(ctx, func() (err error) {
+	err := s.retryTransient(ctx, func() (err error) {
 		t, err = s.begin(ctx)
 		return err
 	})
 	if err != nil {
-		if s.d.missing(err) {
+		if s.d.IsMissingTable(err) {
 			err = s.txError(err)
 		}
 		return nil, fmt.Errorf("gormstore: begin: %w", err)
@@ -52,9 +53,9 @@ func (s *Store) begin(ctx context.Context) (*inboxTx, error) {
 		return nil, errors.Join(err, db.Rollback().Error)
 	}
 	tx := s.hot.on(e)
-	for _, q := range []query{s.d.lock(), s.d.guard()} {
-		if _, err := q.changed(ctx, tx); err != nil {
-			if rb := e.Rollback(); rb != nil && !isTxDone(rb) {
+	for _, q := range []dialect.Query{s.d.WriteLock(), s.d.BeginGuard()} {
+		if _, err := q.Affected(ctx, tx); err != nil {
+			if rb := e.Rollback(); rb != nil && !dialect.IsTxDone(rb) {
 				err = errors.Join(err, rb)
 			}
 			return nil, err
@@ -64,7 +65,7 @@ func (s *Store) begin(ctx context.Context) (*inboxTx, error) {
 }
 
 func (s *Store) beginOptions() []*sql.TxOptions {
-	if o := s.d.options(); o != nil {
+	if o := s.d.TxOptions(); o != nil {
 		return []*sql.TxOptions{o}
 	}
 	return nil
@@ -80,13 +81,13 @@ func (t *inboxTx) Settle(ctx context.Context, m storage.Member, o storage.Outcom
 	if err := ctx.Err(); err != nil {
 		return fmt.Errorf("gormstore: settle %s: %w", o.ID, err)
 	}
-	if t.s.d.uncancelled() {
+	if t.s.caps.CancelAbortsTx {
 		ctx = context.WithoutCancel(ctx)
 	}
-	if _, err := t.s.d.release().changed(ctx, t.tx); err != nil {
+	if _, err := t.s.d.CheckGuard().Affected(ctx, t.tx); err != nil {
 		return fmt.Errorf("gormstore: settle %s: %w: %w", o.ID, storage.ErrTxDone, err)
 	}
-	lost, err := t.s.settleIn(ctx, t.tx, settling{box: storage.Inbox, number: m.Number(), inTx: true}, []storage.Outcome{o})
+	lost, err := t.s.settleIn(ctx, t.tx, dialect.Completion{Box: storage.Inbox, Owner: m.Number(), InTx: true}, []storage.Outcome{o})
 	if err != nil {
 		return fmt.Errorf("gormstore: settle %s: %w", o.ID, t.s.txError(err))
 	}
@@ -103,7 +104,7 @@ func (t *inboxTx) Commit() error {
 	switch {
 	case err == nil:
 		return nil
-	case isTxDone(err):
+	case dialect.IsTxDone(err):
 		return fmt.Errorf("gormstore: commit: %w (%w)", storage.ErrTxDone, err)
 	}
 	return fmt.Errorf("gormstore: commit: %w", err)
@@ -113,7 +114,7 @@ func (t *inboxTx) Commit() error {
 func (t *inboxTx) Rollback() error {
 	err := t.s.rollback(t.ctx, t.exec.(gorm.TxCommitter))
 	t.Tell(err != nil)
-	if err == nil || isTxDone(err) || t.s.d.ended(err) || t.ctx.Err() != nil {
+	if err == nil || dialect.IsTxDone(err) || t.s.d.IsTxEnded(err) || t.ctx.Err() != nil {
 		// There is nothing to roll back any more; with the context, a driver may
 		// have given up its connection instead.
 		return nil

@@ -1,0 +1,170 @@
+package gormstore
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"sync"
+	"time"
+
+	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
+)
+
+// heartbeatConn keeps a connection for heartbeats alone while there are members: behind
+// an application that uses the whole pool they would come too late, and the
+// rows would be lost to others.
+type heartbeatConn struct {
+	db *sql.DB // nil: a pool whose writers wait in a queue has a way of its own
+
+	mu       sync.Mutex // before that of rooms
+	members  int
+	reserved bool      // is counted in rooms
+	conn     *sql.Conn // nil: none, or it is in use
+}
+
+// connsPerReservation is how large a pool must be for each connection that only beats.
+const connsPerReservation = 4
+
+// reservationCounts counts, of each pool, the stores that keep a connection: together
+// they must not take all of it.
+type reservationCounts struct {
+	mu sync.Mutex
+	of map[*sql.DB]int
+}
+
+//nolint:gochecknoglobals // stores on one pool know nothing of each other
+var reservations = reservationCounts{of: make(map[*sql.DB]int)}
+
+// take counts one who wants a connection, where the pool allows it, and no
+// longer counts one that had it.
+func (r *reservationCounts) take(db *sql.DB, had, wants bool) bool {
+	most := db.Stats().MaxOpenConnections
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	n := r.of[db]
+	if had {
+		n--
+	}
+	has := wants && (most == 0 || (n+1)*connsPerReservation <= most)
+	if has {
+		n++
+	}
+	if r.of[db] = n; n == 0 {
+		delete(r.of, db)
+	}
+	return has
+}
+
+func newHeartbeatConn(db *sql.DB, d dialect.Dialect) *heartbeatConn {
+	if !d.Capabilities().Autocommit {
+		db = nil
+	}
+	return &heartbeatConn{db: db}
+}
+
+// dedicated reports whether heartbeats have a connection of their own. An application
+// may make its pool smaller at any time: one that has no room gets it back.
+func (h *heartbeatConn) dedicated() bool {
+	if h.db == nil {
+		return false
+	}
+	h.mu.Lock()
+	conn := h.reserve()
+	room := h.reserved
+	h.mu.Unlock()
+	if conn != nil {
+		_ = conn.Close() // it only gives the connection back
+	}
+	return room
+}
+
+// reserve finds out whether there is room, and returns the connection if there is
+// none any more; h.mu is held.
+func (h *heartbeatConn) reserve() (unwanted *sql.Conn) {
+	if h.db == nil {
+		return nil
+	}
+	if h.reserved = reservations.take(h.db, h.reserved, h.members > 0); !h.reserved {
+		unwanted, h.conn = h.conn, nil
+	}
+	return unwanted
+}
+
+func (h *heartbeatConn) join() {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.members++
+}
+
+// leave closes the connection when the last member has left.
+func (h *heartbeatConn) leave() error {
+	h.mu.Lock()
+	h.members--
+	conn := h.reserve()
+	h.mu.Unlock()
+	if conn == nil {
+		return nil
+	}
+	return conn.Close()
+}
+
+// close ends the keeping, whoever has not left.
+func (h *heartbeatConn) close() error {
+	h.mu.Lock()
+	h.members = -1 << 31
+	conn := h.reserve()
+	h.mu.Unlock()
+	if conn == nil {
+		return nil
+	}
+	return conn.Close()
+}
+
+// beat runs a statement on the connection, or on another one from the pool when
+// that is broken or in use.
+func (h *heartbeatConn) beat(ctx context.Context, q dialect.Query) (int64, error) {
+	h.mu.Lock()
+	conn := h.conn
+	h.conn = nil
+	h.mu.Unlock()
+	if conn != nil {
+		if n, err := h.first(ctx, q, conn); err == nil {
+			h.keep(conn)
+			return n, nil
+		}
+		_ = conn.Close() // what is wrong with it shows on the next one, too
+	}
+	conn, err := h.db.Conn(ctx)
+	if err != nil {
+		return 0, err
+	}
+	n, err := q.Affected(ctx, conn)
+	if err != nil {
+		return 0, errors.Join(err, conn.Close())
+	}
+	h.keep(conn)
+	return n, nil
+}
+
+// first leaves half of the time to another connection: a network may have
+// forgotten this one.
+func (h *heartbeatConn) first(ctx context.Context, q dialect.Query, conn *sql.Conn) (int64, error) {
+	if end, ok := ctx.Deadline(); ok {
+		half, cancel := context.WithTimeout(ctx, time.Until(end)/2)
+		defer cancel()
+		ctx = half
+	}
+	return q.Affected(ctx, conn)
+}
+
+// keep stores the connection for the next beat, if there is to be one.
+func (h *heartbeatConn) keep(conn *sql.Conn) {
+	h.mu.Lock()
+	if h.conn == nil && h.reserved {
+		h.conn, conn = conn, nil
+	}
+	h.mu.Unlock()
+	if conn != nil {
+		_ = conn.Close() // it only gives the connection back
+	}
+}

@@ -1,0 +1,366 @@
+package dialect
+
+import (
+	"context"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/capbus/gocap/internal/ids"
+	"github.com/capbus/gocap/storage"
+)
+
+// Builder are the words of one statement of an operator, on one table, in which
+// databases differ.
+type Builder interface {
+	// Add makes a parameter of a value, of PostgreSQL's type bigint, text or bytea.
+	Add(v any, typ string) string
+	// Table and heartbeats are names of tables.
+	Table() string
+	InstanceTable() string
+	// Now is the moment at which the statement began.
+	Now() string
+	// Timestamp makes one of microseconds since 1970; micros is the inverse, and
+	// until how many microseconds there are to a moment from when a row is looked
+	// at: a change may have waited for another one.
+	Timestamp(micros string) string
+	Micros(moment string) string
+	Until(moment string) string
+	// ID is the column as bytes, and text a column of names as reader.scan wants it.
+	ID() string
+	Text(column string) string
+	// Size is how many bytes headers and body have.
+	Size() string
+	// IDIn, begins and behind are conditions; values in several columns are behind
+	// others if they come later in an index.
+	IDIn(ids []storage.ID) string
+	HasPrefix(column, prefix string) string
+	After(columns []string, values ...string) string
+	// From is rows as they are read along an index; along is the condition that the
+	// index is made for, in the given parts, and its order.
+	From(ix Index) string
+	IndexScan(ix Index, in Ranges) (where, order string)
+	Query(text string) Query
+	// Change sets values in rows, or deletes them if none are set, and notes the
+	// ids of those that it has changed. The condition names the given ids, too.
+	Change(ctx context.Context, tx Conn, set string, ids []storage.ID, where string, done IDSet) error
+}
+
+// Index is an index that is walked.
+type Index uint8
+
+const (
+	BySeq Index = iota
+	ByDelayed
+	ByFailed
+	ByDue    // of rows that are looked for by due time
+	ByKey    // of unfinished rows with a key, which ByDue has not
+	ByExpiry // of rows that have nothing more to do
+	ByID
+	ByMessage
+)
+
+// Ranges are those of the indexes that begin with a version: the zero value is
+// all of each, in databases whose indexes have just the rows that they are for.
+type Ranges struct {
+	Versions []string
+	Lanes    []KeyedLane // of ByKey
+}
+
+// KeyedLane is where unfinished rows with a key are.
+type KeyedLane struct{ Version, Group, Subscriber string }
+
+// Source says in which rows those of a listing are looked for.
+type Source uint8
+
+const (
+	InAll      Source = iota // all, in order of seq
+	InStates                 // those of some states, in order of seq
+	InDue                    // those that are in work or will be, if there are few
+	InIDs                    // those of the filter
+	InMessages               // those of a message id
+)
+
+// View is one look of a listing.
+type View struct {
+	Filter    storage.Filter
+	Source    Source
+	Ranges    Ranges        // of InDue
+	Keys      []MessageLane // of InMessages
+	Low, High int64         // between these, both excluded
+	Oldest    bool
+	Window    int // most rows looked at
+	Limit     int // most rows that are answered
+}
+
+// MessageLane is where a message id is unique.
+type MessageLane struct{ Version, Group, Subscriber, Topic string }
+
+// OperatorSQL makes the statements of operators, for every dialect. Parameters are
+// added in the order of the text.
+type OperatorSQL struct {
+	Builder
+
+	Box storage.Box
+}
+
+// Listing answers with the number of rows looked at, the last one, and the
+// columns that operated reads of each that matches, NULL if none does.
+func (o OperatorSQL) Listing(v View) Query {
+	dir, last := ` DESC`, `min(k)`
+	if v.Oldest {
+		dir, last = ` ASC`, `max(k)`
+	}
+	var sb strings.Builder
+	sb.WriteString(`WITH s AS (SELECT k, hit FROM (` + o.scan(v, dir) + `) AS x WHERE k > ` + o.Add(v.Low, "bigint") +
+		` AND k < ` + o.Add(v.High, "bigint") + ` ORDER BY k` + dir + ` LIMIT ` + o.Add(v.Window, "bigint") + `)`)
+	sb.WriteString(` SELECT e.n, e.last, ` + o.columns() + ` FROM (SELECT count(*) AS n, ` + last + ` AS last FROM s) AS e` +
+		` LEFT JOIN (SELECT k FROM s WHERE hit ORDER BY k` + dir + ` LIMIT ` + o.Add(v.Limit, "bigint") + `) AS h ON 1 = 1` +
+		` LEFT JOIN ` + o.Table() + ` AS r ON r.seq = h.k ORDER BY h.k` + dir)
+	return o.Query(sb.String())
+}
+
+// scan is a SELECT of k and hit, of at least as many rows as v.window.
+func (o OperatorSQL) scan(v View, dir string) string {
+	columns := func(ix Index) string {
+		return `SELECT seq AS k, (` + o.matching(v.Filter) + `) AS hit FROM ` + o.From(ix)
+	}
+	walk := func(ix Index) string {
+		head := columns(ix)
+		where, _ := o.IndexScan(ix, Ranges{})
+		return `SELECT * FROM (` + head + ` WHERE ` + where + ` AND seq > ` + o.Add(v.Low, "bigint") + ` AND seq < ` +
+			o.Add(v.High, "bigint") + ` ORDER BY seq` + dir + ` LIMIT ` + o.Add(v.Window, "bigint") + `) AS w`
+	}
+	switch v.Source {
+	case InStates:
+		var parts []string
+		for _, ix := range StateIndexes(v.Filter.States) {
+			parts = append(parts, walk(ix))
+		}
+		return strings.Join(parts, ` UNION ALL `)
+	case InDue:
+		return o.unfinished(ByDue, v) + ` UNION ALL ` + o.unfinished(ByKey, v)
+	case InIDs:
+		return columns(ByID) + ` WHERE ` + o.IDIn(v.Filter.IDs)
+	case InMessages:
+		return columns(ByMessage) + ` WHERE ` + o.messages(v)
+	}
+	return walk(BySeq)
+}
+
+// unfinished is a part of InDue. MySQL's index on keys has more than rows with a
+// key, which are left out when all is read: else there were no bound.
+func (o OperatorSQL) unfinished(ix Index, v View) string {
+	head := `SELECT k, hit FROM (SELECT seq AS k, (` + o.matching(v.Filter) + `) AS hit, ordering_key IS NOT NULL AS keyed FROM ` + o.From(ix)
+	where, order := o.IndexScan(ix, v.Ranges)
+	text := head + ` WHERE ` + where + ` ORDER BY ` + order + ` LIMIT ` + o.Add(MaxSorted, "bigint") + `) AS ` + partNames[ix]
+	if ix == ByKey {
+		text += ` WHERE keyed`
+	}
+	return text
+}
+
+// partNames are aliases.
+var partNames = map[Index]string{ByDue: `d`, ByKey: `q`} //nolint:gochecknoglobals // a constant
+
+func (o OperatorSQL) messages(v View) string {
+	var parts []string
+	for _, k := range v.Keys {
+		parts = append(parts, `(version = `+o.Add(k.Version, "text")+` AND group_name = `+o.Add(k.Group, "text")+
+			` AND subscriber = `+o.Add(k.Subscriber, "text")+` AND name = `+o.Add(k.Topic, "text")+
+			` AND message_id = `+o.Add(MessageBytes(ids.Short(v.Filter.MessageID)), "bytea")+`)`)
+	}
+	return strings.Join(parts, ` OR `)
+}
+
+// MessageBytes are given as bytes where message ids are bytes.
+type MessageBytes string
+
+// StateIndexes returns the indexes that have the rows of the states; states that have
+// none of their own are not in it.
+func StateIndexes(states []storage.State) []Index {
+	var list []Index
+	if slices.Contains(states, storage.StateDelayed) {
+		list = append(list, ByDelayed)
+	}
+	if slices.Contains(states, storage.StateRetrying) || slices.Contains(states, storage.StateFailed) {
+		list = append(list, ByFailed)
+	}
+	return list
+}
+
+// matching is the condition for rows that match the filter.
+func (o OperatorSQL) matching(f storage.Filter) string {
+	conds := []string{`1 = 1`}
+	is := func(column, value string) {
+		if value != "" {
+			conds = append(conds, column+` = `+o.Add(value, "text"))
+		}
+	}
+	is(`version`, f.Version)
+	is(`name`, f.Topic)
+	if f.TopicPrefix != "" {
+		conds = append(conds, o.HasPrefix(`name`, f.TopicPrefix))
+	}
+	if o.Box == storage.Inbox {
+		is(`group_name`, f.Group)
+		is(`subscriber`, f.Subscriber)
+		if f.MessageID != "" {
+			conds = append(conds, `message_id = `+o.Add(MessageBytes(ids.Short(f.MessageID)), "bytea"))
+		}
+	}
+	if len(f.States) > 0 {
+		var states []string
+		for _, s := range f.States {
+			states = append(states, stateIs(s))
+		}
+		conds = append(conds, `(`+strings.Join(states, ` OR `)+`)`)
+	}
+	added := func(op string, t time.Time) {
+		if !t.IsZero() {
+			conds = append(conds, `added_at `+op+` `+o.Timestamp(o.Add(t.UnixMicro(), "bigint")))
+		}
+	}
+	added(`>=`, f.AddedFrom)
+	added(`<`, f.AddedBefore)
+	return strings.Join(conds, ` AND `)
+}
+
+func stateIs(s storage.State) string {
+	switch s {
+	case storage.StateRetrying:
+		return `status = 3 AND expires_at IS NULL`
+	case storage.StateFailed:
+		return `status = 3 AND expires_at IS NOT NULL`
+	case storage.StateDelayed:
+		return `status = 1`
+	case storage.StateSucceeded:
+		return `status = 2`
+	}
+	return `status = 0`
+}
+
+// columns lists what operated reads.
+func (o OperatorSQL) columns() string {
+	names := `'', '', ''`
+	if o.Box == storage.Inbox {
+		names = o.Text(`r.group_name`) + `, ` + o.Text(`r.subscriber`) + `, ` + o.Text(`r.message_id`)
+	}
+	return `r.seq, ` + o.ID() + `, ` + o.Text(`r.version`) + `, ` + o.Text(`r.name`) + `, ` + names +
+		`, r.ordering_key, r.owner, r.status, r.retries, r.takeovers, ` + o.Text(`r.last_error`) + `, ` +
+		o.Micros(`r.due_at`) + `, ` + o.Until(`r.due_at`) + `, ` + o.Micros(`r.added_at`) + `, ` + o.Until(`r.added_at`) +
+		`, ` + o.Micros(`r.expires_at`) + `, ` + o.Size() +
+		`, EXISTS (SELECT 1 FROM ` + o.InstanceTable() + ` WHERE number = r.owner AND ended_at IS NULL AND ` +
+		o.Until(`beat_at`) + ` + lease > 0)`
+}
+
+// Contents answers with seq, headers and body.
+func (o OperatorSQL) Contents(keys []int64) Query {
+	list := make([]string, len(keys))
+	for i, k := range keys {
+		list[i] = strconv.FormatInt(k, 10)
+	}
+	return o.Query(`SELECT seq, headers, body FROM ` + o.From(BySeq) + ` WHERE seq IN (` + strings.Join(list, `,`) + `)`)
+}
+
+// DueCount answers with the number of unfinished rows, of each index at most one
+// more than InDue takes.
+func (o OperatorSQL) DueCount(in Ranges) Query {
+	some := func(ix Index) string {
+		where, order := o.IndexScan(ix, in)
+		return `(SELECT count(*) FROM (SELECT seq FROM ` + o.From(ix) + ` WHERE ` + where + ` ORDER BY ` + order + ` LIMIT ` +
+			o.Add(MaxSorted+1, "bigint") + `) AS ` + partNames[ix] + `)`
+	}
+	return o.Query(`SELECT ` + some(ByDue) + ` + ` + some(ByKey))
+}
+
+// NextLane answers with the place of the inbox's unique index behind one.
+func (o OperatorSQL) NextLane(l MessageLane) Query {
+	key := []string{`version`, `group_name`, `subscriber`, `name`}
+	return o.Query(`SELECT ` + o.Text(`version`) + `, ` + o.Text(`group_name`) + `, ` + o.Text(`subscriber`) + `, ` + o.Text(`name`) +
+		` FROM ` + o.From(ByMessage) + ` WHERE ` + o.After(key, l.Version, l.Group, l.Subscriber, l.Topic) +
+		` ORDER BY ` + strings.Join(key, `, `) + ` LIMIT 1`)
+}
+
+// SeqRange answers with the least and the greatest seq. One SELECT for both would
+// scan the table in SQLite.
+func (o OperatorSQL) SeqRange() Query {
+	return o.Query(`SELECT coalesce((SELECT min(seq) FROM ` + o.Table() + `), 0), coalesce((SELECT max(seq) FROM ` + o.Table() + `), 0)`)
+}
+
+// AddedAt answers with the first seq from the given one on, and when it was added.
+func (o OperatorSQL) AddedAt(seq int64) Query {
+	return o.Query(`SELECT seq, ` + o.Micros(`added_at`) + ` FROM ` + o.From(BySeq) + ` WHERE seq >= ` + o.Add(seq, "bigint") +
+		` ORDER BY seq LIMIT 1`)
+}
+
+// Count looks at so many rows along an index, and answers with version, group,
+// topic, status, whether final, whether there is a key, and a number of rows.
+func (o OperatorSQL) Count(ix Index, in Ranges, most int) Query {
+	group := `''`
+	if o.Box == storage.Inbox {
+		group = `group_name`
+	}
+	where, order := o.IndexScan(ix, in)
+	return o.Query(`SELECT ` + o.Text(`v`) + `, ` + o.Text(`g`) + `, ` + o.Text(`n`) + `, st, fin, keyed, count(*) FROM (SELECT version AS v, ` +
+		group + ` AS g, name AS n, status AS st, expires_at IS NOT NULL AS fin, ordering_key IS NOT NULL AS keyed FROM ` + o.From(ix) + ` WHERE ` + where + ` ORDER BY ` + order +
+		` LIMIT ` + o.Add(most, "bigint") + `) AS c GROUP BY v, g, n, st, fin, keyed`)
+}
+
+// Action is what an action sets, and the condition by which it changes rows.
+func (o OperatorSQL) Action(a storage.Action, f storage.Filter) (set, where string) {
+	if a == storage.Requeue {
+		set = `status = 0, retries = 0, takeovers = 0, owner = NULL, expires_at = NULL, due_at = ` +
+			o.Now() + `, updated_at = ` + o.Now()
+	}
+	where = o.IDIn(f.IDs) + ` AND ` + o.matching(f) + ` AND `
+	switch a {
+	case storage.Requeue:
+		where += `CASE WHEN expires_at IS NOT NULL THEN due_at IS NULL WHEN status = 1 THEN ` + o.Until(`due_at`) + ` > 0 ELSE ` +
+			o.Until(`due_at`) + ` > ` + strconv.FormatInt(storage.RequeueMargin.Microseconds(), 10) + ` END`
+	case storage.Cancel:
+		where += `status = 1 AND ` + o.Until(`due_at`) + ` > 0`
+	default:
+		where += `expires_at IS NOT NULL AND due_at IS NULL`
+	}
+	return set, where
+}
+
+// RowAfter is Builder.behind for databases that compare rows along an index.
+func RowAfter(w Builder, columns []string, values []string) string {
+	list := make([]string, len(values))
+	for i, v := range values {
+		list[i] = w.Add(v, "text")
+	}
+	return `(` + strings.Join(columns, `, `) + `) > (` + strings.Join(list, `, `) + `)`
+}
+
+// UpdateOrDelete is the statement of Builder.change.
+func UpdateOrDelete(table, set, where string) string {
+	if set == "" {
+		return `DELETE FROM ` + table + ` WHERE ` + where
+	}
+	return `UPDATE ` + table + ` SET ` + set + ` WHERE ` + where
+}
+
+// LiveInstances selects the transport, destination and lease of live instances.
+func (o OperatorSQL) LiveInstances(version string) Query {
+	return o.Query(`SELECT ` + o.Text(`transport`) + `, ` + o.Text(`destination`) + `, lease FROM ` + o.InstanceTable() +
+		` WHERE box = ` + o.Add(o.Box.String(), "text") + ` AND version = ` + o.Add(version, "text") +
+		` AND ended_at IS NULL AND ` + o.Until(`beat_at`) + ` + lease > 0`)
+}
+
+func (v *View) Advance(after int64) {
+	if v.Oldest {
+		v.Low = max(v.Low, after)
+	} else {
+		v.High = min(v.High, after)
+	}
+}
+
+// Limits of operator queries.
+const (
+	MaxSorted       = 10_000 // unfinished rows that a listing sorts; with more, it scans by seq
+	MaxScannedLanes = 300    // queues that are searched one by one
+)

@@ -1,0 +1,125 @@
+package dialect
+
+import (
+	"context"
+	"database/sql"
+	"slices"
+	"sync"
+
+	"github.com/capbus/gocap/storage"
+)
+
+// PendingQuery is what one statement looks for. An empty list is not looked for.
+type PendingQuery struct {
+	Own, Orphans, Keys []storage.Lane
+	Groups             []string
+}
+
+// Scope says where, and for whom.
+type Scope struct {
+	Box     storage.Box
+	Version string
+	Owner   int64
+}
+
+// A glance answers with rows of five numbers, the first of which is one of:
+const (
+	PendingHeartbeat = iota // number, beat, lease, 1 if it has run out: a heartbeat
+	PendingOwn              // microseconds until the first row of the member is due
+	PendingOrphan           // an owner who does not live and has a due row; 0: nobody
+	PendingBetween          // an owner between the known ones, see known
+	PendingKey              // a row with a key
+	PendingUnmatched        // an unmatched row
+)
+
+// Pending is what the statements of a glance have seen.
+type Pending struct {
+	storage.Glance
+
+	Beats   []Heartbeat
+	Between []int64
+}
+
+func (g *PendingQuery) Any() bool {
+	return len(g.Own)+len(g.Orphans)+len(g.Keys)+len(g.Groups) > 0
+}
+
+// Cut takes up to n of each list off.
+func (g *PendingQuery) Cut(n int) PendingQuery {
+	return PendingQuery{Own: front(&g.Own, n), Orphans: front(&g.Orphans, n), Keys: front(&g.Keys, n), Groups: front(&g.Groups, n)}
+}
+
+func front[T any](list *[]T, n int) []T {
+	n = min(n, len(*list))
+	first := (*list)[:n:n]
+	*list = (*list)[n:]
+	return first
+}
+
+// Pending reads the answer of a glance.
+func (q Query) Pending(ctx context.Context, db Querier) (Pending, error) {
+	s := Pending{Glance: storage.Glance{Next: -1}}
+	err := q.Each(ctx, db, func(rows *sql.Rows) error {
+		var kind int
+		var a, b, c, d int64
+		if err := rows.Scan(&kind, &a, &b, &c, &d); err != nil {
+			return err
+		}
+		switch kind {
+		case PendingHeartbeat:
+			s.Beats = append(s.Beats, Heartbeat{Owner: a, At: b, Lease: c, Expired: d != 0})
+		case PendingOwn:
+			s.Merge(storage.Glance{Next: max(0, Micros(a))})
+		case PendingOrphan:
+			s.Orphans = true
+		case PendingBetween:
+			s.Between = append(s.Between, a)
+		case PendingKey:
+			s.Keys = true
+		case PendingUnmatched:
+			s.Unmatched = true
+		}
+		return nil
+	})
+	return s, err
+}
+
+// KnownOwners are owners of rows that former glances have seen, for a database that
+// cannot hop over the living in one statement: it looks between these.
+type KnownOwners struct {
+	mu    sync.Mutex
+	alive []int64 // lived when they were seen
+	gone  []int64 // did not: their rows are looked at
+}
+
+// maxKnown bounds the text of a statement.
+const maxKnown = 64
+
+// Get returns all of them, sorted, and those whose rows are looked at.
+func (k *KnownOwners) Get() (all, gone []int64) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	all = slices.Concat(k.alive, k.gone)
+	slices.Sort(all)
+	return all, slices.Clone(k.gone)
+}
+
+// Learn notes who lives, and who was found between the known ones. It reports
+// whether there is nothing that the next statement would see beyond this one.
+func (k *KnownOwners) Learn(beats []Heartbeat, between []int64) (all bool) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	seen := slices.Concat(k.alive, between)
+	all, k.alive = len(between) == 0, nil
+	for _, n := range seen {
+		if slices.ContainsFunc(beats, func(b Heartbeat) bool { return b.Owner == n }) {
+			k.alive = append(k.alive, n)
+		} else {
+			k.gone, all = append(k.gone, n), false
+		}
+	}
+	if len(k.alive)+len(k.gone) > maxKnown {
+		k.alive, k.gone, all = nil, nil, false
+	}
+	return all
+}

@@ -1,0 +1,118 @@
+package dialect
+
+import (
+	"context"
+	"database/sql"
+	"math/bits"
+
+	"gorm.io/gorm"
+
+	"github.com/capbus/gocap/storage"
+)
+
+// Most rows, or ids, and most lanes in one statement.
+const (
+	MaxRows  = 512
+	MaxLanes = 32
+)
+
+// Query is a text with its arguments; one without a text does nothing.
+type Query struct {
+	Text string
+	Args []any
+}
+
+func SQL(text string, args ...any) Query { return Query{text, args} }
+
+func (q Query) Exec(ctx context.Context, db storage.Execer) (sql.Result, error) {
+	return db.ExecContext(ctx, q.Text, q.Args...)
+}
+
+// Affected runs the statement and returns how many rows it changed.
+func (q Query) Affected(ctx context.Context, db storage.Execer) (int64, error) {
+	if q.Text == "" {
+		return 0, nil
+	}
+	res, err := q.Exec(ctx, db)
+	if err != nil {
+		return 0, err
+	}
+	return res.RowsAffected()
+}
+
+// Each calls f with every row of the answer.
+func (q Query) Each(ctx context.Context, db Querier, f func(rows *sql.Rows) error) error {
+	rows, err := db.QueryContext(ctx, q.Text, q.Args...)
+	if err != nil {
+		return err
+	}
+	defer rows.Close()
+	for rows.Next() {
+		if err := f(rows); err != nil {
+			return err
+		}
+	}
+	return rows.Err()
+}
+
+// ReadAll reads an answer of one column.
+func ReadAll[T any](ctx context.Context, db Querier, q Query) ([]T, error) {
+	var list []T
+	err := q.Each(ctx, db, func(rows *sql.Rows) error {
+		var v T
+		err := rows.Scan(&v)
+		list = append(list, v)
+		return err
+	})
+	return list, err
+}
+
+// Into reads the rows of the answer that r wants.
+func (q Query) Into(ctx context.Context, db Querier, r *Reader) error {
+	rows, err := db.QueryContext(ctx, q.Text, q.Args...)
+	if err != nil {
+		return err
+	}
+	return r.read(rows)
+}
+
+// Querier is a pool or a transaction.
+type Querier interface {
+	QueryContext(ctx context.Context, query string, args ...any) (*sql.Rows, error)
+}
+
+// Conn is a transaction, or a connection.
+type Conn interface {
+	storage.Execer
+	Querier
+}
+
+// Batches calls f with parts of s of at most n.
+func Batches[T any](s []T, n int, f func(part []T) error) error {
+	for len(s) > 0 {
+		k := min(len(s), n)
+		if err := f(s[:k]); err != nil {
+			return err
+		}
+		s = s[k:]
+	}
+	return nil
+}
+
+// RowQuerier is a pool or a transaction.
+type RowQuerier interface {
+	Querier
+	QueryRowContext(ctx context.Context, query string, args ...any) *sql.Row
+}
+
+// Tx is a *sql.Tx, or a wrapper around one.
+type Tx interface {
+	gorm.ConnPool
+	gorm.TxCommitter
+}
+
+// Padded rounds a number of ids or lanes up, so that there are few texts of
+// looks, and they stay prepared.
+func Padded(n, most int) int {
+	return min(1<<bits.Len(uint(n-1)), most)
+}

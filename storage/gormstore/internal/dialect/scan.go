@@ -1,0 +1,205 @@
+package dialect
+
+import (
+	"context"
+	"database/sql"
+	"time"
+
+	"github.com/capbus/gocap/storage"
+)
+
+// The first column of a look says what a row of its answer is.
+const (
+	kindRow  = 0
+	kindNext = 1 // the wait until the next row is due, in the place of the age
+)
+
+// Reader collects the answer to a look.
+type Reader struct {
+	Records []*storage.Record
+	Next    time.Duration // until the next row is due; negative: none
+	bytes   int           // of headers and bodies so far
+	Limit   int           // ends the reading when there are more; 0: none
+	to      *scanned      // made by the first row
+}
+
+// read takes the rows in, and closes them.
+func (r *Reader) read(rows *sql.Rows) error {
+	defer rows.Close()
+	for !r.Full() && rows.Next() {
+		if err := r.scan(rows); err != nil {
+			return err
+		}
+	}
+	if r.Full() {
+		return rows.Close()
+	}
+	return rows.Err()
+}
+
+// Append takes in what another reader has read.
+func (r *Reader) Append(more Reader) {
+	r.Records = append(r.Records, more.Records...)
+	r.bytes += more.bytes
+}
+
+func (r *Reader) Full() bool { return r.Limit > 0 && r.bytes > r.Limit }
+
+// scanned is where a row is read to.
+type scanned struct {
+	rec      storage.Record
+	kind     int
+	id, key  sql.RawBytes
+	owner    sql.NullInt64
+	due, age int64
+	dest     []any
+}
+
+// scan reads a row: its kind, and the columns that the dialect lists (sqliteColumns,
+// pgColumns, mysql.columns).
+func (r *Reader) scan(rows *sql.Rows) error {
+	if r.to == nil {
+		r.to = &scanned{}
+		rec := &r.to.rec
+		r.to.dest = []any{
+			&r.to.kind, &rec.Position.Seq, &r.to.id, &rec.Version, &rec.Topic, &r.to.owner, &rec.Headers, &rec.Body,
+			&rec.Status, &rec.Retries, &rec.Takeovers, &rec.LastError, &r.to.due, &r.to.age, &rec.Final, &r.to.key,
+			&rec.Group, &rec.Subscriber, &rec.MessageID,
+		}
+	}
+	if err := rows.Scan(r.to.dest...); err != nil {
+		return err
+	}
+	if r.to.kind == kindNext {
+		if wait := max(Micros(r.to.age), 0); r.Next < 0 || wait < r.Next {
+			r.Next = wait
+		}
+		return nil
+	}
+	rec := r.to.rec // its bytes are its own
+	copy(rec.ID[:], r.to.id)
+	rec.Key = string(r.to.key)
+	rec.Owner = r.to.owner.Int64
+	rec.Position.DueAt = time.UnixMicro(r.to.due).UTC()
+	rec.Age = max(Micros(r.to.age), 0)
+	r.bytes += len(rec.Headers) + len(rec.Body)
+	r.Records = append(r.Records, &rec)
+	return nil
+}
+
+// IDs notes the ids that a statement answers with.
+func (q Query) IDs(ctx context.Context, db Querier, into IDSet) error {
+	var b []byte
+	return q.Each(ctx, db, func(rows *sql.Rows) error {
+		if err := rows.Scan(&b); err != nil {
+			return err
+		}
+		into[storage.ID(b)] = true
+		return nil
+	})
+}
+
+func Micros(n int64) time.Duration {
+	const most = int64(1<<63-1) / int64(time.Microsecond)
+	return time.Duration(min(max(n, -most), most)) * time.Microsecond
+}
+
+// FirstRow is the first of the rows of an owner in a lane.
+type FirstRow struct {
+	Group      string
+	DueIn, Age int64 // microseconds until it is due, and since it was added
+	Status     storage.Status
+	Unmatched  int
+}
+
+// FirstRows reads an answer of group, microseconds until it is due, microseconds
+// since it was added, status, and number of unmatched rows.
+func (q Query) FirstRows(ctx context.Context, db Querier) ([]FirstRow, error) {
+	var firsts []FirstRow
+	err := q.Each(ctx, db, func(rows *sql.Rows) error {
+		var f FirstRow
+		err := rows.Scan(&f.Group, &f.DueIn, &f.Age, &f.Status, &f.Unmatched)
+		firsts = append(firsts, f)
+		return err
+	})
+	return firsts, err
+}
+
+// VersionRows reads an answer of version, number of rows, and whether an instance
+// lives.
+func (q Query) VersionRows(ctx context.Context, db Querier) ([]storage.VersionRows, error) {
+	var list []storage.VersionRows
+	err := q.Each(ctx, db, func(rows *sql.Rows) error {
+		var v storage.VersionRows
+		err := rows.Scan(&v.Version, &v.Rows, &v.Living)
+		list = append(list, v)
+		return err
+	})
+	return list, err
+}
+
+// Head is a head as a row of the table.
+type Head struct {
+	storage.Head
+
+	Seq, Due int64
+}
+
+// ReadHeads reads seq, key, id, owner, whether it lives, due time, the wait
+// until then, and the size.
+func ReadHeads(ctx context.Context, db Querier, q Query) ([]Head, error) {
+	var found []Head
+	err := q.Each(ctx, db, func(rows *sql.Rows) error {
+		var h Head
+		var key, id []byte
+		var owner sql.NullInt64
+		var wait int64
+		if err := rows.Scan(&h.Seq, &key, &id, &owner, &h.Living, &h.Due, &wait, &h.Bytes); err != nil {
+			return err
+		}
+		copy(h.ID[:], id)
+		h.Key, h.Owner, h.DueIn = string(key), owner.Int64, Micros(wait)
+		found = append(found, h)
+		return nil
+	})
+	return found, err
+}
+
+// LoadChunks completes the records read so far.
+func (r *Reader) LoadChunks(ctx context.Context, d Chunker, db Querier) error {
+	for _, rec := range r.Records {
+		before := len(rec.Headers) + len(rec.Body)
+		if err := d.LoadChunks(ctx, db, rec); err != nil {
+			return err
+		}
+		r.bytes += len(rec.Headers) + len(rec.Body) - before
+	}
+	return nil
+}
+
+// PackedIDs notes the ids that pgChanged answers with.
+func (q Query) PackedIDs(ctx context.Context, db Querier, into IDSet) error {
+	return q.Each(ctx, db, func(rows *sql.Rows) error {
+		var all sql.RawBytes
+		if err := rows.Scan(&all); err != nil {
+			return err
+		}
+		for ; len(all) >= len(storage.ID{}); all = all[len(storage.ID{}):] {
+			into[storage.ID(all[:len(storage.ID{})])] = true
+		}
+		return nil
+	})
+}
+
+// LaneOwners calls found with each answer of an index into lanes and an owner.
+func (q Query) LaneOwners(ctx context.Context, db Querier, found func(lane int, owner int64)) error {
+	return q.Each(ctx, db, func(rows *sql.Rows) error {
+		var lane int
+		var owner sql.NullInt64
+		err := rows.Scan(&lane, &owner)
+		if err == nil {
+			found(lane, owner.Int64)
+		}
+		return err
+	})
+}

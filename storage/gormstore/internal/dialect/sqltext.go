@@ -1,0 +1,94 @@
+package dialect
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/capbus/gocap/storage"
+)
+
+// Columns of the small tables.
+const (
+	InstanceColumns = `number, box, version, transport, destination, joined_at, beat_at, lease, ended_at, died`
+	LockColumns     = `name, holder, held_until`
+)
+
+// DueIndexFilter is the condition for rows that are looked for by due time; in these
+// words it is that of the index. Unfinished rows with a key are not.
+const DueIndexFilter = ` AND (ordering_key IS NULL OR expires_at IS NOT NULL)`
+
+// KeyIndexFilter is the condition for those, and of the index on keys.
+const KeyIndexFilter = `ordering_key IS NOT NULL AND expires_at IS NULL`
+
+// StaleMicros is how long rows must have been due, in microseconds.
+func StaleMicros(q storage.Query) int64 { return max(q.Stale, 0).Microseconds() }
+
+// Placeholders returns n parameters for a list.
+func Placeholders(n int) string {
+	return strings.Repeat("?,", n-1) + "?"
+}
+
+// Tuples returns n times the given tuple.
+func Tuples(n int, tuple string) string {
+	return strings.Repeat(tuple+",", n-1) + tuple
+}
+
+// Args returns a list as arguments.
+func Args[T any](list []T) []any {
+	args := make([]any, len(list), len(list)+4)
+	for i, v := range list {
+		args[i] = v
+	}
+	return args
+}
+
+// IDArgs returns ids as arguments of bytes.
+func IDArgs(list []storage.ID) []any {
+	args := make([]any, len(list), len(list)+2)
+	for i := range list {
+		args[i] = slices.Clone(list[i][:])
+	}
+	return args
+}
+
+// TxLimit leaves two of the connections to the engines.
+func TxLimit(conns int) int {
+	if conns <= 0 {
+		return 0
+	}
+	return max(conns-2, 1)
+}
+
+// OneVersion is the parts of one, or all.
+func OneVersion(version string) Ranges {
+	if version == "" {
+		return Ranges{}
+	}
+	return Ranges{Versions: []string{version}}
+}
+
+// PartialIndexScan is Builder.along for databases with partial indexes.
+func PartialIndexScan(w Builder, b storage.Box, ix Index, in Ranges) (where, order string) {
+	if len(in.Versions) > 0 && (ix == ByDue || ix == ByKey || ix == ByExpiry) {
+		where = `version = ` + w.Add(in.Versions[0], "text") + ` AND `
+	}
+	switch ix {
+	case ByDelayed:
+		return `status IN (1, 3) AND status = 1`, `seq`
+	case ByFailed:
+		return `status IN (1, 3) AND status = 3`, `seq`
+	case ByDue:
+		if order = `version, owner, due_at, seq`; b == storage.Inbox {
+			order = `version, owner, group_name, subscriber, due_at, seq`
+		}
+		return where + `due_at IS NOT NULL` + DueIndexFilter, order
+	case ByKey:
+		if order = `version, ordering_key, seq`; b == storage.Inbox {
+			order = `version, group_name, subscriber, ordering_key, seq`
+		}
+		return where + KeyIndexFilter, order
+	case ByExpiry:
+		return where + `due_at IS NULL`, `version, expires_at`
+	}
+	return `1 = 1`, `seq` // the caller has bounds, and SQLite would take another one instead
+}

@@ -1,0 +1,147 @@
+package mysqlsql
+
+import (
+	"bytes"
+	"context"
+	"database/sql"
+	"fmt"
+	"slices"
+
+	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
+)
+
+var _ dialect.Chunker = (*mysql)(nil)
+
+// A row whose content is in the table of chunks has a reference in place of its
+// headers and of its body. A release that knows no chunks fails to decode that
+// body, whereas some codecs would accept an empty one.
+const (
+	chunkPrefix    = "gocap-chunks "
+	chunkReference = chunkPrefix + "id=%x headers=%d body=%d"
+)
+
+// InsertLarge inserts the row empty and adds its content piece by piece. The
+// server cannot build a value above max_allowed_packet. Up to that size the content
+// goes into the row, where every release can read it.
+func (d *mysql) InsertLarge(ctx context.Context, tx dialect.Conn, row dialect.InboxRow, inserted dialect.IDSet) error {
+	rec, empty := row.Record, *row.Record
+	empty.Headers, empty.Body = nil, nil
+	row.Record = &empty
+	if err := d.InsertInbox(ctx, tx, []dialect.InboxRow{row}, inserted); err != nil || !inserted[rec.ID] {
+		return err
+	}
+	var err error
+	if row.Record = rec; dialect.Size(rec) <= 2*d.MaxBytes() {
+		err = d.fillRow(ctx, tx, rec)
+	} else {
+		err = d.fillChunks(ctx, tx, row)
+	}
+	if d.IsBadData(err) {
+		// The caller goes on after bad data, and would commit the incomplete row.
+		err = fmt.Errorf("%w: %s", storage.ErrUnstorable, err.Error())
+	}
+	if err != nil {
+		return fmt.Errorf("store message %q of %d bytes: %w", row.ShortID, len(rec.Headers)+len(rec.Body), err)
+	}
+	return nil
+}
+
+func (d *mysql) fillRow(ctx context.Context, tx dialect.Conn, rec *storage.Record) error {
+	update := "UPDATE " + d.received + mysqlByID + " SET "
+	extend := func(set string, content []byte) error {
+		return dialect.Batches(content, d.MaxBytes(), func(piece []byte) error {
+			_, err := tx.ExecContext(ctx, update+set+" WHERE id = ?", piece, rec.ID[:])
+			return err
+		})
+	}
+	if err := extend("headers = CONCAT(headers, ?)", rec.Headers); err != nil {
+		return err
+	}
+	if err := extend("body = CONCAT(body, ?)", rec.Body); err != nil {
+		return err
+	}
+	// Outside strict mode, CONCAT drops a result that is too long with only a warning.
+	size := len(rec.Headers) + len(rec.Body)
+	n, err := dialect.SQL(update+"size = ? WHERE id = ? AND OCTET_LENGTH(headers) + OCTET_LENGTH(body) = ?", size, rec.ID[:], size).Affected(ctx, tx)
+	if err == nil && n != 1 {
+		return fmt.Errorf("%w: the server truncated it; restart the service if max_allowed_packet was lowered", storage.ErrUnstorable)
+	}
+	return err
+}
+
+func (d *mysql) fillChunks(ctx context.Context, tx dialect.Conn, row dialect.InboxRow) error {
+	number := 0
+	for _, content := range [][]byte{row.Headers, row.Body} {
+		for piece := range slices.Chunk(content, valueBytes(minPacket)) {
+			_, err := tx.ExecContext(ctx, "INSERT INTO "+d.chunks+" (id, number, version, group_name, message_id, content) VALUES (?,?,?,?,?,?)",
+				row.ID[:], number, []byte(row.RowVersion), []byte(row.Group), []byte(row.ShortID), piece)
+			if d.noChunks(err) {
+				return fmt.Errorf("%w: %w: apply step 4, chunks, and grant access to its table, or raise max_allowed_packet: %w",
+					storage.ErrUnstorable, dialect.ErrSchema, err)
+			}
+			if err != nil {
+				return err
+			}
+			number++
+		}
+	}
+	reference := fmt.Appendf(nil, chunkReference, row.ID[:], len(row.Headers), len(row.Body))
+	_, err := tx.ExecContext(ctx, "UPDATE "+d.received+mysqlByID+" SET headers = ?, body = ?, size = ? WHERE id = ?",
+		reference, reference, len(row.Headers)+len(row.Body), row.ID[:])
+	return err
+}
+
+// noChunks reports whether the optional table is missing or closed to this user.
+func (d *mysql) noChunks(err error) bool {
+	number, _, _ := mysqlError(err)
+	return number == mysqlNoTable || number == mysqlTableDenied
+}
+
+// LoadChunks leaves the reference in place if chunks are missing. That fails this
+// message alone, where an error would fail every read that includes it.
+func (d *mysql) LoadChunks(ctx context.Context, db dialect.Querier, rec *storage.Record) error {
+	if !bytes.HasPrefix(rec.Headers, []byte(chunkPrefix)) {
+		return nil
+	}
+	var id, content []byte
+	var headers, body uint32
+	if n, _ := fmt.Sscanf(string(rec.Headers), chunkReference, &id, &headers, &body); n != 3 {
+		return nil
+	}
+	size := int(headers) + int(body)
+	err := dialect.SQL("SELECT content FROM "+d.chunks+" WHERE id = ? ORDER BY number", id).Each(ctx, db, func(rows *sql.Rows) error {
+		if content == nil {
+			content = make([]byte, 0, size)
+		}
+		var piece sql.RawBytes
+		err := rows.Scan(&piece)
+		content = append(content, piece...)
+		return err
+	})
+	if err != nil && !d.noChunks(err) {
+		return err
+	}
+	if len(content) == size {
+		rec.Headers, rec.Body = content[:headers:headers], content[headers:]
+	}
+	return nil
+}
+
+// PurgeChunks keeps content while its group has any row of the message: a release
+// that knows no chunks copies the reference when it splits an unmatched row.
+func (d *mysql) PurgeChunks(ctx context.Context, db dialect.Conn) error {
+	orphans, err := dialect.ReadAll[[]byte](ctx, db, dialect.SQL("SELECT c.id FROM "+d.chunks+" AS c FORCE INDEX (by_number) WHERE c.number = 0 AND COALESCE("+
+		"(SELECT 1 FROM "+d.received+" AS r"+mysqlByID+" WHERE r.id = c.id), "+
+		"(SELECT 1 FROM "+d.received+" AS r"+mysqlByMessage+
+		" WHERE r.version = c.version AND r.group_name = c.group_name AND r.message_id = c.message_id LIMIT 1)) IS NULL LIMIT ?", dialect.MaxRows))
+	if err != nil && !d.noChunks(err) {
+		return err
+	}
+	for _, id := range orphans {
+		if _, err := db.ExecContext(ctx, "DELETE FROM "+d.chunks+" WHERE id = ?", id); err != nil {
+			return err
+		}
+	}
+	return nil
+}

@@ -1,0 +1,113 @@
+package mysqlsql
+
+import (
+	"errors"
+	"fmt"
+	"reflect"
+	"strings"
+
+	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
+)
+
+// Errors of the server,
+// https://dev.mysql.com/doc/mysql-errors/8.0/en/server-error-reference.html.
+const (
+	mysqlChangedSince      = 1020 // of snapshot isolation: the transaction is rolled back
+	mysqlColumnThere       = 1060
+	mysqlKeyThere          = 1061
+	mysqlDuplicate         = 1062
+	mysqlNotThere          = 1091 // the column or key that is to be dropped
+	mysqlTableDenied       = 1142
+	mysqlNoTable           = 1146
+	mysqlUnknownVariable   = 1193
+	mysqlLockWait          = 1205 // only the statement is rolled back, unless innodb_rollback_on_timeout
+	mysqlLocksFull         = 1206 // the transaction is rolled back
+	mysqlDeadlock          = 1213 // the transaction is rolled back
+	mysqlReadOnly          = 1290
+	mysqlNoSavepoint       = 1305
+	mysqlInTransaction     = 1568 // what cannot be changed in one
+	mysqlDuplicateNamed    = 1586
+	mysqlXATimeout         = 1613
+	mysqlXADeadlock        = 1614
+	mysqlOutOfRange        = 1690
+	mysqlReadOnlyTx        = 1792
+	mysqlRolledBackInGroup = 3101 // by another member of a replication group
+)
+
+// mysqlError finds the server's answer in an error: its number and SQLSTATE. It
+// goes by the shape of the driver's type, which has no method that tells the
+// number: to import the driver would link it into every user's program.
+func mysqlError(err error) (number uint64, state string, ok bool) {
+	for _, v := range dialect.ErrorStructs(err) {
+		n, s := v.FieldByName("Number"), v.FieldByName("SQLState")
+		if n.Kind() == reflect.Uint16 && s.Kind() == reflect.Array && s.Type().Elem().Kind() == reflect.Uint8 {
+			return n.Uint(), fmt.Sprintf("%s", s.Interface()), true
+		}
+	}
+	return 0, "", false
+}
+
+func (d *mysql) IsTransient(err error) bool {
+	switch number, _, _ := mysqlError(err); number {
+	case mysqlChangedSince, mysqlLockWait, mysqlLocksFull, mysqlDeadlock, mysqlXATimeout, mysqlXADeadlock, mysqlRolledBackInGroup:
+		return true
+	}
+	return false
+}
+
+// lengthError is a value that does not fit its column: a server in a lax sql_mode
+// would cut it, and take two messages for one.
+type lengthError struct {
+	column      string
+	bytes, most int
+}
+
+func (e *lengthError) Error() string {
+	return fmt.Sprintf("%s has %d bytes, at most %d fit", e.column, e.bytes, e.most)
+}
+
+// IsBadData: SQLSTATE classes 22 and 23, and texts in another encoding than said.
+func (d *mysql) IsBadData(err error) bool {
+	if e := (*lengthError)(nil); errors.As(err, &e) {
+		return true
+	}
+	const wrongEncoding, wrongValue = 1300, 1366
+	number, state, ok := mysqlError(err)
+	return ok && (strings.HasPrefix(state, "22") || strings.HasPrefix(state, "23") ||
+		number == wrongEncoding || number == wrongValue)
+}
+
+// IsDuplicate: a statement that fails for it is undone alone.
+func (d *mysql) IsDuplicate(err error) bool {
+	number, _, _ := mysqlError(err)
+	if number != mysqlDuplicate && number != mysqlDuplicateNamed {
+		return false
+	}
+	// Only the text names the key. MySQL puts the table before it, MariaDB does not.
+	return strings.Contains(err.Error(), "'by_id'") || strings.Contains(err.Error(), ".by_id'")
+}
+
+func (d *mysql) IsServerError(err error) bool {
+	_, _, ok := mysqlError(err)
+	return ok
+}
+
+// IsTxEnded: mysqlOutOfRange is what inTransaction makes of it.
+func (d *mysql) IsTxEnded(err error) bool {
+	switch number, _, _ := mysqlError(err); number {
+	case mysqlChangedSince, mysqlLocksFull, mysqlDeadlock, mysqlNoSavepoint, mysqlOutOfRange, mysqlXATimeout, mysqlXADeadlock,
+		mysqlRolledBackInGroup:
+		return true
+	}
+	return false
+}
+
+func (d *mysql) IsMissingTable(err error) bool {
+	number, _, _ := mysqlError(err)
+	return number == mysqlNoTable
+}
+
+func (d *mysql) IsDenied(err error) bool {
+	number, _, _ := mysqlError(err)
+	return number == mysqlTableDenied || number == mysqlReadOnly || number == mysqlReadOnlyTx
+}

@@ -1,0 +1,86 @@
+package mysqlsql
+
+import (
+	"context"
+	"database/sql"
+
+	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
+)
+
+// Waiting takes a statement for each owner, group and subscriber: MySQL cannot
+// hop in one.
+func (d *mysql) Waiting(ctx context.Context, db dialect.Querier, b storage.Box, version string, most int) ([]dialect.FirstRow, error) {
+	columns, names := []string{"free_owner"}, "'', ''"
+	at := []any{int64(-1)}
+	if b == storage.Inbox {
+		columns, names = []string{"free_owner", "group_name", "subscriber"}, "group_name, subscriber"
+		at = []any{int64(-1), []byte{}, []byte{}}
+	}
+	order := ""
+	for _, c := range columns {
+		order += c + ", "
+	}
+	var firsts []dialect.FirstRow
+	for {
+		behind, args := rowAfter(columns, at)
+		var f dialect.FirstRow
+		var owner int64
+		var subscriber string
+		found := false
+		err := dialect.SQL("SELECT free_owner, "+names+", due_at - "+mysqlNow+", "+mysqlNow+" - added_at, status FROM "+d.table(b)+mysqlByDue+
+			" WHERE version = ? AND "+behind+" ORDER BY "+order+"due_at, seq LIMIT 1", append([]any{[]byte(version)}, args...)...).
+			Each(ctx, db, func(rows *sql.Rows) error {
+				found = true
+				return rows.Scan(&owner, &f.Group, &subscriber, &f.DueIn, &f.Age, &f.Status)
+			})
+		if err != nil || !found {
+			return firsts, err
+		}
+		if b == storage.Inbox && subscriber == "" {
+			if f.Unmatched, err = d.countUnmatched(ctx, db, version, f.Group, most); err != nil {
+				return nil, err
+			}
+		}
+		firsts = append(firsts, f)
+		at = []any{owner, []byte(f.Group), []byte(subscriber)}[:len(columns)]
+	}
+}
+
+func (d *mysql) countUnmatched(ctx context.Context, db dialect.Querier, version, group string, most int) (int, error) {
+	n, err := dialect.ReadAll[int](ctx, db, dialect.SQL("SELECT count(*) FROM (SELECT 1 FROM "+d.received+mysqlByKey+
+		" WHERE version = ? AND group_name = ? AND subscriber = '' AND open_key = '' LIMIT ?) AS few",
+		[]byte(version), []byte(group), most))
+	if err != nil {
+		return 0, err
+	}
+	return n[0], nil
+}
+
+func (d *mysql) Versions(ctx context.Context, db dialect.Querier, b storage.Box, most int) ([]storage.VersionRows, error) {
+	in, err := d.Ranges(ctx, db, b, "")
+	if err != nil {
+		return nil, err
+	}
+	var list []storage.VersionRows
+	count := func(version, rows string, args ...any) error {
+		found, err := dialect.SQL("SELECT n.version, n.few, EXISTS (SELECT 1 FROM "+d.instances+
+			" WHERE box = ? AND version = n.version AND ended_at IS NULL AND beat_at + lease > "+mysqlNow+
+			") FROM (SELECT CAST(? AS BINARY) AS version, count(*) AS few FROM ("+rows+" LIMIT ?) AS f WHERE f.counts) AS n WHERE n.few > 0",
+			append(append([]any{[]byte(b.String()), []byte(version)}, args...), most)...).VersionRows(ctx, db)
+		list = append(list, found...)
+		return err
+	}
+	for _, v := range in.Versions {
+		if err := count(v, "SELECT TRUE AS counts FROM "+d.table(b)+mysqlByDue+" WHERE version = ? AND free_owner >= 0", []byte(v)); err != nil {
+			return nil, err
+		}
+	}
+	for _, l := range in.Lanes {
+		where, args := d.inLanes(b, []dialect.KeyedLane{l})
+		if err := count(l.Version, "SELECT ordering_key IS NOT NULL AS counts FROM "+d.table(b)+mysqlByKey+" WHERE "+where, args...); err != nil {
+			return nil, err
+		}
+	}
+	return list, nil
+}

@@ -1,0 +1,272 @@
+package mysqlsql
+
+import (
+	"context"
+	"database/sql"
+	"encoding/hex"
+	"slices"
+	"strings"
+
+	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
+)
+
+// mysqlStep is how many entries of the index on keys one statement reads.
+const mysqlStep = 256
+
+// keyLane is the condition for the unfinished rows with a key of a lane; the
+// empty open_key is that of rows which matched no subscription.
+func (d *mysql) keyLane(b storage.Box, version, group, subscriber string) (string, []any) {
+	if b == storage.Inbox {
+		return "version = ? AND group_name = ? AND subscriber = ?", []any{[]byte(version), []byte(group), []byte(subscriber)}
+	}
+	return "version = ?", []any{[]byte(version)}
+}
+
+// keyPosition is the first row of a key, as it was found.
+type keyPosition struct {
+	key []byte
+	seq int64
+}
+
+// Heads: MySQL cannot hop in one statement (a range that begins at a value of
+// the step before is no range to it). So one reads a stretch of the index and
+// goes on behind its last key: few statements where keys have few rows, one a
+// key where they have many. Another statement loads what was found. A row that
+// has become final in between must not look like the end: a short page is taken
+// for the last one, and a key without a head for one that has no rows.
+func (d *mysql) Heads(ctx context.Context, db dialect.Querier, b storage.Box, version string, q storage.HeadQuery) ([]dialect.Head, error) {
+	var all []dialect.Head
+	for limit := q.Limit; ; q.Limit = limit - len(all) {
+		places, more, err := d.positions(ctx, db, b, version, q)
+		if more {
+			q.After = string(places[len(places)-1].key)
+		}
+		for err == nil && len(places) > 0 {
+			moved := storage.HeadQuery{Group: q.Group, Subscriber: q.Subscriber}
+			if moved.Keys, err = d.load(ctx, db, b, places, &all); err != nil || len(moved.Keys) == 0 {
+				break
+			}
+			places, err = d.positionsOf(ctx, db, b, version, moved)
+		}
+		if err != nil {
+			return nil, err
+		}
+		if !more || len(all) >= limit {
+			slices.SortFunc(all, func(a, b dialect.Head) int { return strings.Compare(a.Key, b.Key) })
+			return all, nil
+		}
+	}
+}
+
+// positions finds the first rows of the keys that are asked for; more: there may be
+// further keys behind them.
+func (d *mysql) positions(
+	ctx context.Context, db dialect.Querier, b storage.Box, version string, q storage.HeadQuery,
+) (list []keyPosition, more bool, err error) {
+	if len(q.Keys) > 0 {
+		list, err = d.positionsOf(ctx, db, b, version, q)
+		return list, false, err
+	}
+	list, err = d.positionsAfter(ctx, db, b, version, q)
+	return list, len(list) >= q.Limit, err
+}
+
+// load reads the rows at places, and returns the keys of those that are final by
+// now, or gone.
+func (d *mysql) load(ctx context.Context, db dialect.Querier, b storage.Box, places []keyPosition, all *[]dialect.Head) ([]string, error) {
+	there := make(map[int64]bool, len(places))
+	err := dialect.Batches(places, dialect.MaxRows, func(part []keyPosition) error {
+		args := make([]any, len(part))
+		for i, p := range part {
+			args[i] = p.seq
+		}
+		found, err := dialect.ReadHeads(ctx, db, dialect.Query{Text: "SELECT seq, ordering_key, id, owner, EXISTS (SELECT 1 FROM " + d.instances +
+			" WHERE number = r.owner AND ended_at IS NULL), due_at, due_at - " + mysqlNow + ", size FROM " + d.table(b) + " AS r" + mysqlBySeq +
+			" WHERE seq IN (" + dialect.Placeholders(len(part)) + ") AND open_key IS NOT NULL ORDER BY open_key", Args: args})
+		for _, h := range found {
+			there[h.Seq] = true
+		}
+		*all = append(*all, found...)
+		return err
+	})
+	var missing []string
+	for _, p := range places {
+		if !there[p.seq] {
+			missing = append(missing, string(p.key))
+		}
+	}
+	return missing, err
+}
+
+// positionsOf finds the first rows of keys.
+func (d *mysql) positionsOf(ctx context.Context, db dialect.Querier, b storage.Box, version string, q storage.HeadQuery) ([]keyPosition, error) {
+	where, args := d.keyLane(b, version, q.Group, q.Subscriber)
+	keys := make([]any, len(q.Keys))
+	for i, key := range q.Keys {
+		keys[i] = hex.EncodeToString([]byte(key)) // as a value of a SELECT it would be a text of some character set
+	}
+	list := "SELECT UNHEX(?) AS v" + strings.Repeat(" UNION ALL SELECT UNHEX(?)", len(keys)-1)
+	var places []keyPosition
+	err := dialect.Query{Text: "SELECT v, s FROM (SELECT k.v, (SELECT seq FROM " + d.table(b) + mysqlByKey + " WHERE " + where +
+		" AND open_key = k.v ORDER BY seq LIMIT 1) AS s FROM (" + list + ") AS k) AS h WHERE s IS NOT NULL", Args: append(args, keys...)}.
+		Each(ctx, db, func(rows *sql.Rows) error {
+			var p keyPosition
+			err := rows.Scan(&p.key, &p.seq)
+			places = append(places, p)
+			return err
+		})
+	return places, err
+}
+
+// positionsAfter finds the first rows of the keys behind one.
+func (d *mysql) positionsAfter(ctx context.Context, db dialect.Querier, b storage.Box, version string, q storage.HeadQuery) ([]keyPosition, error) {
+	where, args := d.keyLane(b, version, q.Group, q.Subscriber)
+	last := []byte(q.After)
+	var places []keyPosition
+	for {
+		n := 0
+		step := dialect.Query{Text: "SELECT open_key, seq FROM " + d.table(b) + mysqlByKey + " WHERE " + where +
+			" AND open_key > ? ORDER BY open_key, seq LIMIT ?", Args: append(args[:len(args):len(args)], dialect.NotNull(last), mysqlStep)}
+		err := step.Each(ctx, db, func(rows *sql.Rows) error {
+			var p keyPosition
+			if err := rows.Scan(&p.key, &p.seq); err != nil {
+				return err
+			}
+			if n++; string(p.key) != string(last) && len(places) < q.Limit {
+				places, last = append(places, p), p.key
+			}
+			return nil
+		})
+		if err != nil || n < mysqlStep || len(places) >= q.Limit {
+			return places, err
+		}
+	}
+}
+
+// KeySubscribers asks for each subscriber there is whether it has such rows: the
+// index has all rows in it, and a search for one that has would read what is kept
+// of the others.
+func (d *mysql) KeySubscribers(ctx context.Context, db dialect.Querier, version, group string) ([]string, error) {
+	var found []string
+	last := []byte{} // rows that matched none have the empty one
+	for {
+		next, err := dialect.ReadAll[[]byte](ctx, db, dialect.SQL("SELECT subscriber FROM "+d.received+mysqlByKey+
+			" WHERE version = ? AND group_name = ? AND subscriber > ? ORDER BY subscriber LIMIT 1",
+			[]byte(version), []byte(group), last))
+		if err != nil || len(next) == 0 {
+			return found, err
+		}
+		last = next[0]
+		where, args := d.keyLane(storage.Inbox, version, group, string(last))
+		some, err := dialect.ReadAll[int64](ctx, db, dialect.Query{Text: "SELECT 1 FROM " + d.received + mysqlByKey + " WHERE " + where + " AND open_key > '' LIMIT 1", Args: args})
+		if err != nil {
+			return found, err
+		}
+		if len(some) > 0 {
+			found = append(found, string(last))
+		}
+	}
+}
+
+func (d *mysql) KeysOwned(version, group, subscriber string, numbers []int64) dialect.Query {
+	where, args := d.keyLane(storage.Inbox, version, group, subscriber)
+	return dialect.Query{Text: "SELECT owner FROM " + d.received + mysqlByKey + " WHERE " + where +
+		" AND open_key > '' AND owner IN (" + dialect.Placeholders(len(numbers)) + ") LIMIT 1", Args: append(args, dialect.Args(numbers)...)}
+}
+
+// keyedLanes finds where a version may have unfinished rows with a key, at most
+// MaxScannedLanes. Rows that match no subscription have an empty open_key whether they
+// have a key or not, so their lane is among these with any of them. It asks each
+// lane there is, as KeySubscribers does.
+func (d *mysql) keyedLanes(ctx context.Context, db dialect.Querier, b storage.Box, version string) ([]dialect.KeyedLane, error) {
+	var found []dialect.KeyedLane
+	at := dialect.KeyedLane{Version: version}
+	for len(found) < dialect.MaxScannedLanes {
+		if b == storage.Inbox {
+			next, err := d.nextLane(ctx, db, &at)
+			if err != nil || !next {
+				return found, err
+			}
+		}
+		where, args := d.inLanes(b, []dialect.KeyedLane{at})
+		some, err := dialect.ReadAll[int64](ctx, db, dialect.Query{Text: "SELECT 1 FROM " + d.table(b) + mysqlByKey + " WHERE " + where + " LIMIT 1", Args: args})
+		if err != nil {
+			return nil, err
+		}
+		if len(some) > 0 {
+			found = append(found, at)
+		}
+		if b == storage.Outbox {
+			break
+		}
+	}
+	return found, nil
+}
+
+// NextLane goes on to the next lane that has rows, finished or not.
+func (d *mysql) nextLane(ctx context.Context, db dialect.Querier, at *dialect.KeyedLane) (found bool, err error) {
+	behind, args := rowAfter([]string{"group_name", "subscriber"}, byteArgs([]string{at.Group, at.Subscriber}))
+	err = dialect.SQL("SELECT group_name, subscriber FROM "+d.received+mysqlByKey+" WHERE version = ? AND "+behind+
+		" ORDER BY group_name, subscriber LIMIT 1", append([]any{[]byte(at.Version)}, args...)...).
+		Each(ctx, db, func(rows *sql.Rows) error {
+			found = true
+			return rows.Scan(&at.Group, &at.Subscriber)
+		})
+	return found, err
+}
+
+// DueIndexFilter is the condition for the rows that the index on keys is for.
+func (d *mysql) inLanes(b storage.Box, lanes []dialect.KeyedLane) (string, []any) {
+	if len(lanes) == 0 {
+		return "version IN (NULL)", nil
+	}
+	var list []string
+	var args []any
+	for _, l := range lanes {
+		where, largs := d.keyLane(b, l.Version, l.Group, l.Subscriber)
+		list, args = append(list, "("+where+" AND open_key >= '')"), append(args, largs...)
+	}
+	return "(" + strings.Join(list, " OR ") + ")", args
+}
+
+// WaitingKeys takes some statements for each lane, see heads. Of a lane of rows
+// that match no subscription it is the first row.
+func (d *mysql) WaitingKeys(ctx context.Context, db dialect.Querier, b storage.Box, version string, most int) ([]dialect.FirstRow, error) {
+	lanes, err := d.keyedLanes(ctx, db, b, version)
+	if err != nil {
+		return nil, err
+	}
+	var firsts []dialect.FirstRow
+	for _, l := range lanes {
+		where, args := d.inLanes(b, []dialect.KeyedLane{l})
+		places := []int64(nil)
+		unmatched := 0
+		if b == storage.Inbox && l.Subscriber == "" {
+			if places, err = dialect.ReadAll[int64](ctx, db, dialect.Query{Text: "SELECT seq FROM " + d.table(b) + mysqlByKey + " WHERE " + where +
+				" ORDER BY open_key, seq LIMIT 1", Args: args}); err == nil {
+				unmatched, err = d.countUnmatched(ctx, db, version, l.Group, most)
+			}
+		} else {
+			var heads []keyPosition
+			heads, err = d.positionsAfter(ctx, db, b, version, storage.HeadQuery{Group: l.Group, Subscriber: l.Subscriber, Limit: dialect.KeysInspected})
+			for _, h := range heads {
+				places = append(places, h.seq)
+			}
+		}
+		if err != nil {
+			return nil, err
+		}
+		if len(places) == 0 {
+			continue
+		}
+		found, err := dialect.Query{Text: "SELECT ?, due_at - " + mysqlNow + ", " + mysqlNow + " - added_at, status, ? FROM " + d.table(b) + mysqlBySeq +
+			" WHERE seq IN (" + dialect.Placeholders(len(places)) + ") AND expires_at IS NULL", Args: append([]any{[]byte(l.Group), unmatched}, dialect.Args(places)...)}.
+			FirstRows(ctx, db)
+		if err != nil {
+			return nil, err
+		}
+		firsts = append(firsts, found...)
+	}
+	return firsts, nil
+}

@@ -1,0 +1,104 @@
+package mysqlsql
+
+import (
+	"github.com/capbus/gocap/internal/ids"
+	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
+)
+
+// LockJoin holds one row until the end of the transaction, so that of two that
+// join at once the second sees the first.
+func (d *mysql) LockJoin() dialect.Query {
+	return dialect.SQL("INSERT INTO " + d.locks + " (name, holder, held_until) VALUES ('join', 0, 0) ON DUPLICATE KEY UPDATE name = name")
+}
+
+func (d *mysql) OtherDestination(in storage.Instance) dialect.Query {
+	transport, destination := placeOf(in)
+	return dialect.SQL("SELECT transport, destination FROM "+d.instances+
+		" WHERE box = ? AND version = ? AND ended_at IS NULL AND beat_at + lease > "+mysqlNow+
+		" AND destination <> '' AND (transport <> ? OR destination <> ?) LIMIT 1",
+		[]byte(in.Box.String()), []byte(in.Version), transport, destination)
+}
+
+// placeOf is where an instance sends to, in the form that is stored.
+func placeOf(in storage.Instance) (transport, destination []byte) {
+	return []byte(ids.Short(in.Transport)), []byte(ids.Short(in.Destination))
+}
+
+func (d *mysql) Join(number int64, in storage.Instance) dialect.Query {
+	transport, destination := placeOf(in)
+	return dialect.SQL("INSERT INTO "+d.instances+
+		" (number, box, version, transport, destination, joined_at, beat_at, lease)"+
+		" VALUES (?, ?, ?, ?, ?, "+mysqlNow+", "+mysqlNow+", ?)",
+		number, []byte(in.Box.String()), []byte(in.Version), transport, destination, dialect.MicrosUp(in.Lease))
+}
+
+// Heartbeat changes a value even within one microsecond: the server does not count a
+// row that stays as it is, and the beat would seem lost.
+func (d *mysql) Heartbeat(number int64) dialect.Query {
+	return dialect.SQL("UPDATE "+d.instances+" SET beat_at = IF(beat_at = "+mysqlNow+", beat_at + 1, "+mysqlNow+
+		") WHERE number = ? AND ended_at IS NULL", number)
+}
+
+func (d *mysql) Leave(number int64) dialect.Query {
+	return dialect.SQL("UPDATE "+d.instances+" SET ended_at = "+mysqlNow+" WHERE number = ? AND ended_at IS NULL", number)
+}
+
+func (d *mysql) LockLive(number int64) dialect.Query {
+	return dialect.SQL("SELECT number FROM "+d.instances+" WHERE number = ? AND ended_at IS NULL AND beat_at + lease > "+mysqlNow+" FOR UPDATE", number)
+}
+
+func (d *mysql) Heartbeats() dialect.Query {
+	return dialect.SQL("SELECT number, beat_at, lease, beat_at + lease <= " + mysqlNow +
+		" FROM " + d.instances + " WHERE ended_at IS NULL")
+}
+
+func (d *mysql) DeclareDead(b dialect.Heartbeat) dialect.Query {
+	return dialect.SQL("UPDATE "+d.instances+" SET ended_at = "+mysqlNow+", died = 1"+
+		" WHERE number = ? AND ended_at IS NULL AND (beat_at = ? OR beat_at + lease <= "+mysqlNow+")", b.Owner, b.At)
+}
+
+func (d *mysql) OwnerStates(numbers []int64) dialect.Query {
+	return dialect.SQL("SELECT number, ended_at IS NULL, died FROM "+d.instances+
+		" WHERE number IN ("+dialect.Placeholders(len(numbers))+")", dialect.Args(numbers)...)
+}
+
+func (d *mysql) PurgeInstances() dialect.Query {
+	return dialect.SQL("DELETE FROM " + d.instances + " WHERE ended_at <= " + mysqlNow + " - 86400000000")
+}
+
+func (d *mysql) OtherOwners(b storage.Box, version string, number int64) dialect.Query {
+	return dialect.SQL("SELECT number FROM "+d.instances+
+		" WHERE ended_at IS NULL AND box = ? AND version = ? AND number <> ?",
+		[]byte(b.String()), []byte(version), number)
+}
+
+func (d *mysql) LockStates(names []string) dialect.Query {
+	return dialect.SQL("SELECT name, holder, held_until - "+mysqlNow+" FROM "+d.locks+
+		" WHERE name IN ("+dialect.Placeholders(len(names))+")", byteArgs(names)...)
+}
+
+// Acquire: assignments take place in the order of their writing, so the second
+// condition sees the new holder.
+func (d *mysql) Acquire(names []string, holder, ttl int64) dialect.Query {
+	var args []any
+	for _, n := range names {
+		args = append(args, []byte(n), holder, ttl)
+	}
+	return dialect.Query{Text: "INSERT INTO " + d.locks + " (" + dialect.LockColumns + ") VALUES " +
+		dialect.Tuples(len(names), "(?, ?, "+mysqlNow+" + ?)") + " ON DUPLICATE KEY UPDATE" +
+		" holder = IF(holder = VALUES(holder) OR held_until <= " + mysqlNow + ", VALUES(holder), holder)," +
+		" held_until = IF(holder = VALUES(holder), VALUES(held_until), held_until)", Args: args}
+}
+
+func (d *mysql) Unlock(holder int64) dialect.Query {
+	return dialect.SQL("DELETE FROM "+d.locks+" WHERE holder = ?", holder)
+}
+
+func byteArgs(list []string) []any {
+	args := make([]any, len(list))
+	for i, s := range list {
+		args[i] = []byte(s)
+	}
+	return args
+}

@@ -1,0 +1,172 @@
+package mysqlsql
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
+)
+
+type builder struct {
+	d    *mysql
+	b    storage.Box
+	args []any
+}
+
+func (d *mysql) Builder(b storage.Box) dialect.Builder { return &builder{d: d, b: b} }
+
+// Ranges: rows that an index is not for come first in each version of it, and in
+// each lane of the one on keys.
+func (d *mysql) Ranges(ctx context.Context, db dialect.Querier, b storage.Box, version string) (in dialect.Ranges, err error) {
+	if in = dialect.OneVersion(version); version == "" {
+		if in.Versions, err = d.allVersions(ctx, db, b); err != nil {
+			return in, err
+		}
+	}
+	for _, v := range in.Versions {
+		lanes, err := d.keyedLanes(ctx, db, b, v)
+		if err != nil {
+			return in, err
+		}
+		in.Lanes = append(in.Lanes, lanes...)
+	}
+	return in, nil
+}
+
+func (d *mysql) allVersions(ctx context.Context, db dialect.Querier, b storage.Box) ([]string, error) {
+	var found []string
+	last := []byte{}
+	for {
+		next, err := dialect.ReadAll[[]byte](ctx, db, dialect.SQL("SELECT version FROM "+d.table(b)+mysqlByDue+
+			" WHERE version > ? ORDER BY version LIMIT 1", last))
+		if err != nil || len(next) == 0 {
+			return found, err
+		}
+		last = next[0]
+		found = append(found, string(last))
+	}
+}
+
+func (w *builder) Add(v any, _ string) string {
+	switch t := v.(type) {
+	case dialect.MessageBytes:
+		v = []byte(t)
+	case string:
+		v = []byte(t)
+	}
+	w.args = append(w.args, v)
+	return "?"
+}
+
+func (w *builder) Table() string { return w.d.table(w.b) }
+
+func (w *builder) InstanceTable() string { return w.d.instances }
+
+func (w *builder) Now() string { return mysqlNow }
+
+func (w *builder) Timestamp(micros string) string { return micros }
+
+func (w *builder) Micros(moment string) string { return moment }
+
+func (w *builder) Until(moment string) string { return "(" + moment + " - " + mysqlNow + ")" }
+
+func (w *builder) ID() string { return "r.id" }
+
+func (w *builder) Text(column string) string { return column }
+
+func (w *builder) Size() string { return "r.size" }
+
+func (w *builder) Query(text string) dialect.Query { return dialect.Query{Text: text, Args: w.args} }
+
+func (w *builder) IDIn(ids []storage.ID) string {
+	w.args = append(w.args, dialect.IDArgs(ids)...)
+	return "id IN (" + dialect.Placeholders(len(ids)) + ")"
+}
+
+func (w *builder) HasPrefix(column, prefix string) string {
+	return "LEFT(" + column + ", " + w.Add(len(prefix), "bigint") + ") = " + w.Add(prefix, "text")
+}
+
+func (w *builder) After(columns []string, values ...string) string {
+	text, args := rowAfter(columns, byteArgs(values))
+	w.args = append(w.args, args...)
+	return text
+}
+
+// rowAfter has a range of the index for each column: a comparison of all as
+// one row would not use it.
+func rowAfter(columns []string, values []any) (string, []any) {
+	var parts []string
+	var args []any
+	same := ""
+	for i, c := range columns {
+		parts = append(parts, same+c+" > ?")
+		args = append(append(args, values[:i]...), values[i])
+		same += c + " = ? AND "
+	}
+	return "(" + strings.Join(parts, " OR ") + ")", args
+}
+
+func (w *builder) From(ix dialect.Index) string {
+	return w.Table() + map[dialect.Index]string{
+		dialect.BySeq: mysqlBySeq, dialect.ByDelayed: mysqlByHeld, dialect.ByFailed: mysqlByHeld, dialect.ByDue: mysqlByDue, dialect.ByKey: mysqlByKey, dialect.ByExpiry: mysqlByExpiry,
+		dialect.ByID: mysqlByID, dialect.ByMessage: mysqlByMessage,
+	}[ix]
+}
+
+func (w *builder) IndexScan(ix dialect.Index, in dialect.Ranges) (where, order string) {
+	within := func() string {
+		if len(in.Versions) == 0 {
+			return "version IN (NULL)"
+		}
+		w.args = append(w.args, byteArgs(in.Versions)...)
+		return "version IN (" + dialect.Placeholders(len(in.Versions)) + ")"
+	}
+	switch ix {
+	case dialect.ByDelayed:
+		return "held = 1", "seq"
+	case dialect.ByFailed:
+		return "held = 3", "seq"
+	case dialect.ByDue:
+		if order = "version, free_owner, due_at, seq"; w.b == storage.Inbox {
+			order = "version, free_owner, group_name, subscriber, due_at, seq"
+		}
+		return within() + " AND free_owner >= 0", order
+	case dialect.ByKey:
+		if order = "version, open_key, seq"; w.b == storage.Inbox {
+			order = "version, group_name, subscriber, open_key, seq"
+		}
+		where, args := w.d.inLanes(w.b, in.Lanes)
+		w.args = append(w.args, args...)
+		return where, order
+	case dialect.ByExpiry:
+		return within() + " AND expires_at IS NOT NULL", "version, expires_at"
+	}
+	return "1 = 1", "seq"
+}
+
+// Change locks the rows before it looks which may be changed: the clock stands
+// still within a statement, however long that waits for others.
+func (w *builder) Change(ctx context.Context, tx dialect.Conn, set string, ids []storage.ID, where string, done dialect.IDSet) error {
+	find := "SELECT id FROM " + w.From(dialect.ByID) + " WHERE "
+	if err := (dialect.Query{Text: find + "id IN (" + dialect.Placeholders(len(ids)) + ") FOR UPDATE", Args: dialect.IDArgs(ids)}).IDs(ctx, tx, make(dialect.IDSet)); err != nil {
+		return err
+	}
+	found := make(dialect.IDSet)
+	if err := (dialect.Query{Text: find + where + " FOR UPDATE", Args: w.args}).IDs(ctx, tx, found); err != nil || len(found) == 0 {
+		return err
+	}
+	verb := "DELETE r FROM " + w.Table() + " AS r" + mysqlByID
+	if set != "" {
+		verb = "UPDATE " + w.From(dialect.ByID) + " SET " + set
+	}
+	list := slices.Collect(maps.Keys(found))
+	if _, err := (dialect.Query{Text: verb + " WHERE id IN (" + dialect.Placeholders(len(list)) + ")", Args: dialect.IDArgs(list)}).Exec(ctx, tx); err != nil {
+		return err
+	}
+	done.Add(list)
+	return nil
+}

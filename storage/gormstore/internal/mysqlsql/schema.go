@@ -1,0 +1,198 @@
+package mysqlsql
+
+import (
+	"context"
+	"crypto/sha256"
+	"database/sql"
+	"embed"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"gorm.io/gorm"
+
+	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
+)
+
+//go:embed migrations
+var migrations embed.FS
+
+func (d *mysql) MigrationFiles() embed.FS { return migrations }
+
+func (d *mysql) CheckQueries() []dialect.Query {
+	return []dialect.Query{
+		dialect.SQL("SELECT " + d.columns(storage.Outbox) + ", updated_at, size, free_owner, open_key, held FROM " +
+			d.published + " WHERE seq < 0"),
+		dialect.SQL("SELECT " + d.columns(storage.Inbox) + ", updated_at, size, free_owner, open_key, held FROM " +
+			d.received + " WHERE seq < 0"),
+		dialect.SQL("SELECT " + dialect.InstanceColumns + " FROM " + d.instances + " WHERE number < 0"),
+		dialect.SQL("SELECT " + dialect.LockColumns + " FROM " + d.locks + " WHERE name = ''"),
+	}
+}
+
+// WithMigrationLock holds a named lock of the server: no transaction could, because each
+// statement that makes a table commits. The lock belongs to a connection, and is
+// free when that is lost. A step that was cut short is made again from its
+// beginning, so its statements do nothing where they have been carried out.
+func (d *mysql) WithMigrationLock(ctx context.Context, db dialect.Pool, f func(ctx context.Context, db dialect.Conn) error) (err error) {
+	c, release, err := db.Session(ctx)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, release()) }()
+	name, err := d.lockName(ctx, c)
+	if err != nil {
+		return err
+	}
+	if err := takeNamedLock(ctx, c, name); err != nil {
+		return err
+	}
+	defer func() {
+		// A lock that stays would keep all others out for as long as the pool
+		// keeps the connection.
+		free, cancel := context.WithTimeout(context.WithoutCancel(ctx), namedLockWait)
+		defer cancel()
+		if _, e := c.ExecContext(free, "DO RELEASE_LOCK(?)", name); e != nil {
+			err = errors.Join(err, fmt.Errorf("release the lock: %w", e))
+		}
+	}()
+	limit, err := shortLockWait(ctx, c)
+	if err != nil {
+		return err
+	}
+	defer func() {
+		restored, cancel := context.WithTimeout(context.WithoutCancel(ctx), namedLockWait)
+		defer cancel()
+		if _, e := c.ExecContext(restored, "SET SESSION lock_wait_timeout = ?", limit); e != nil {
+			err = errors.Join(err, fmt.Errorf("restore lock_wait_timeout: %w", e))
+		}
+	}()
+	return dialect.RetryMigration(ctx, d, func() error { return f(ctx, &idempotentConn{c}) })
+}
+
+// shortLockWait bounds how long a statement waits for a table, by default a day or
+// a year, and returns what it was.
+func shortLockWait(ctx context.Context, c gorm.ConnPool) (was int64, err error) {
+	if err := c.QueryRowContext(ctx, "SELECT @@SESSION.lock_wait_timeout").Scan(&was); err != nil {
+		return 0, err
+	}
+	_, err = c.ExecContext(ctx, "SET SESSION lock_wait_timeout = ?", int64(dialect.MigrationLockWait/time.Second))
+	return was, err
+}
+
+// idempotentConn is a connection on which a step is made again that was cut short: what
+// it has added or dropped already is not an error. There is no IF NOT EXISTS for
+// columns in MySQL.
+type idempotentConn struct{ dialect.Conn }
+
+// ExecContext is as that of *sql.Conn.
+func (r *idempotentConn) ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error) {
+	res, err := r.Conn.ExecContext(ctx, query, args...)
+	switch number, _, _ := mysqlError(err); number {
+	case mysqlColumnThere, mysqlKeyThere, mysqlNotThere:
+		return res, nil
+	}
+	return res, err
+}
+
+// lockName is one of at most 64 characters for these tables; names of locks are
+// the same in all databases of a server.
+func (d *mysql) lockName(ctx context.Context, q dialect.RowQuerier) (string, error) {
+	schema := d.schema
+	if schema == "" {
+		var current sql.NullString
+		if err := q.QueryRowContext(ctx, "SELECT DATABASE()").Scan(&current); err != nil {
+			return "", err
+		}
+		if schema = current.String; schema == "" {
+			return "", errors.New("no database is chosen: name one in the DSN, or set Config.Schema")
+		}
+	}
+	sum := sha256.Sum256([]byte(strings.ToLower(schema + "." + d.prefix)))
+	return "gocap_migrate_" + hex.EncodeToString(sum[:16]), nil
+}
+
+// namedLockWait is how long the server waits for a lock at a time.
+const namedLockWait = 5 * time.Second
+
+// takeNamedLock waits for as long as the context lets it.
+func takeNamedLock(ctx context.Context, q dialect.RowQuerier, name string) error {
+	for {
+		var got sql.NullInt64
+		err := q.QueryRowContext(ctx, "SELECT GET_LOCK(?, ?)", name, int(namedLockWait/time.Second)).Scan(&got)
+		switch {
+		case err != nil:
+			return fmt.Errorf("wait for the instance that applies the steps: %w", err)
+		case !got.Valid:
+			return errors.New("GET_LOCK: the server could not take the lock")
+		case got.Int64 == 1:
+			return nil
+		}
+	}
+}
+
+func (d *mysql) makeMigrated() string {
+	return "CREATE TABLE IF NOT EXISTS " + d.migrated + " (number INT NOT NULL, name VARBINARY(255) NOT NULL," +
+		" oldest INT NOT NULL, applied_at BIGINT NOT NULL, PRIMARY KEY (number)) ENGINE=InnoDB" +
+		" DEFAULT CHARACTER SET=utf8mb4 COLLATE=utf8mb4_bin ROW_FORMAT=DYNAMIC"
+}
+
+// HasMigrationTable: the names of tables are compared without case by the server's
+// catalogue, but not by the server itself, unless lower_case_table_names says so.
+func (d *mysql) HasMigrationTable() dialect.Query {
+	name := d.prefix + "migrations"
+	schema, args := "DATABASE()", []any{name, []byte(name)}
+	if d.schema != "" {
+		schema, args = "?", []any{d.schema, name, []byte(name)}
+	}
+	return dialect.Query{Text: "SELECT count(*) FROM information_schema.tables WHERE table_schema = " + schema +
+		" AND table_name = ? AND (@@lower_case_table_names > 0 OR CAST(table_name AS BINARY) = ?)", Args: args}
+}
+
+func (d *mysql) Applied() dialect.Query {
+	return dialect.SQL("SELECT number, name, oldest FROM " + d.migrated)
+}
+
+func (d *mysql) RecordMigration(number int, name string, oldest int) string {
+	return d.makeMigrated() + ";\n" + fmt.Sprintf("INSERT INTO %s (number, name, oldest, applied_at) VALUES (%d, '%s', %d, %s)"+
+		" ON DUPLICATE KEY UPDATE oldest = oldest;\n", d.migrated, number, name, oldest, mysqlNow)
+}
+
+func (d *mysql) ForgetMigration(number int) string {
+	return fmt.Sprintf("DELETE FROM %s WHERE number = %d;\n", d.migrated, number)
+}
+
+func (d *mysql) Expand(text string) string { return d.names.Replace(text) }
+
+func (d *mysql) CatalogColumns(tables []string) dialect.Query {
+	return d.catalog(tables, "column_name, data_type, is_nullable = 'NO' AND column_default IS NULL AND extra = ''"+
+		" FROM information_schema.columns", "")
+}
+
+func (d *mysql) CatalogIndexes(tables []string) dialect.Query {
+	return d.catalog(tables, "index_name, MAX(non_unique) = 0 AND COUNT(sub_part) = 0, GROUP_CONCAT(IFNULL(column_name, ''))"+
+		" FROM information_schema.statistics", " GROUP BY index_name")
+}
+
+// catalog asks for each table separately. Given anything but one name, MariaDB
+// searches all tables of the database and ignores case.
+func (d *mysql) catalog(tables []string, selection, grouping string) dialect.Query {
+	var u union
+	for _, t := range tables {
+		in, args := "DATABASE()", []any{t, d.prefix + t}
+		if d.schema != "" {
+			in, args = "?", append(args, d.schema)
+		}
+		u.add("SELECT ?, "+selection+" WHERE table_name = ? AND table_schema = "+in+grouping, args...)
+	}
+	return u.query()
+}
+
+// CheckWritable tries a write, because read_only does not apply to every user.
+func (d *mysql) CheckWritable(ctx context.Context, db dialect.Pool) error {
+	_, err := db.ExecContext(ctx, "UPDATE "+d.instances+" SET lease = lease WHERE number = 0 LIMIT 0")
+	return err
+}

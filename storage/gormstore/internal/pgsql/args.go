@@ -1,0 +1,68 @@
+package pgsql
+
+import (
+	"encoding/hex"
+	"fmt"
+	"strconv"
+	"strings"
+
+	"github.com/capbus/gocap/storage"
+)
+
+// names is a list of lock names as a table.
+func (a *pgArgs) names(list []string) string {
+	parts := make([]string, len(list))
+	for i, name := range list {
+		parts[i] = hex.EncodeToString([]byte(name))
+	}
+	return `(SELECT decode(unnest(` + a.add(`{`+strings.Join(parts, ",")+`}`, "text[]") + `), 'hex') AS name) AS n`
+}
+
+// pgArgs numbers the parameters of a text. Every parameter is cast where it
+// stands, so that the text means the same in every mode of the driver: prepared,
+// described or simple.
+type pgArgs struct{ args []any }
+
+func (a *pgArgs) add(v any, typ string) string {
+	a.args = append(a.args, v)
+	return `$` + strconv.Itoa(len(a.args)) + `::` + typ
+}
+
+// among is the rest of a condition on ids. Of an array PostgreSQL expects more rows
+// than one, and so would not keep a plan but make one each time.
+func (a *pgArgs) among(ids []storage.ID) string {
+	if len(ids) == 1 {
+		return `= ` + a.add(ids[0].String(), "uuid")
+	}
+	return `= ANY(` + a.add(pgIDs(ids), "uuid[]") + `)`
+}
+
+// pgIDs is a list of ids as the text of an array, which every driver sends.
+func pgIDs(ids []storage.ID) string {
+	b := make([]byte, 0, 2+37*len(ids))
+	for _, id := range ids {
+		b = id.Append(append(b, ','))
+	}
+	if len(b) == 0 {
+		return `{}`
+	}
+	b[0] = '{'
+	return string(append(b, '}'))
+}
+
+func pgNumbers(list []int64) string {
+	parts := make([]string, len(list))
+	for i, n := range list {
+		parts[i] = strconv.FormatInt(n, 10)
+	}
+	return `{` + strings.Join(parts, ",") + `}`
+}
+
+// pgArray is a list as the text of an array, which every driver can send.
+func pgArray[T string | int64 | bool](list []T) string {
+	parts := make([]string, len(list))
+	for i, v := range list {
+		parts[i] = `"` + strings.ReplaceAll(strings.ReplaceAll(fmt.Sprint(v), `\`, `\\`), `"`, `\"`) + `"`
+	}
+	return `{` + strings.Join(parts, ",") + `}`
+}

@@ -1,0 +1,130 @@
+// Package pgsql holds the SQL and the migrations of gormstore for PostgreSQL.
+package pgsql
+
+import (
+	"context"
+	"database/sql"
+	"hash/fnv"
+	"strconv"
+
+	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
+)
+
+// Clocks of PostgreSQL. now() stands still in a transaction, however long it is,
+// so it is never used.
+const (
+	pgNow   = `statement_timestamp()` // in conditions
+	pgClock = `clock_timestamp()`     // in values
+)
+
+// pgMicros is a moment in microseconds since 1970, or an interval in
+// microseconds.
+func pgMicros(expr string) string { return `(extract(epoch FROM ` + expr + `) * 1000000)::bigint` }
+
+// pgSpan is a number of microseconds as an interval.
+func pgSpan(expr string) string { return `(` + expr + `)::bigint * interval '1 microsecond'` }
+
+// postgres is the dialect of PostgreSQL 13 or later, reached through pgx or lib/pq.
+type postgres struct {
+	published, received, instances, locks, migrated string // table names, quoted
+	schema, prefix                                  string
+	unprepared, inTx                                any
+	keeps                                           func() bool
+}
+
+// New returns the dialect for the given tables.
+func New(cfg dialect.Settings) dialect.Dialect {
+	d := &postgres{prefix: cfg.Prefix, unprepared: cfg.Unprepared, inTx: cfg.InTx, keeps: cfg.Keeps}
+	if cfg.Schema != "" {
+		d.schema = `"` + cfg.Schema + `".`
+	}
+	quoted := func(name string) string { return d.schema + `"` + d.prefix + name + `"` }
+	d.published, d.received = quoted("published"), quoted("received")
+	d.instances, d.locks, d.migrated = quoted("instances"), quoted("lock"), quoted("migrations")
+	return d
+}
+
+func (d *postgres) Name() string { return "postgres" }
+
+func (d *postgres) Capabilities() dialect.Capabilities {
+	return dialect.Capabilities{Autocommit: true, Returning: true, ErrorAbortsTx: true}
+}
+
+func (d *postgres) table(b storage.Box) string {
+	if b == storage.Inbox {
+		return d.received
+	}
+	return d.published
+}
+
+// replanned is a statement of the store's own. Its plan should be made for the size
+// that the tables have now.
+func (d *postgres) replanned(text string, a pgArgs) dialect.Query {
+	if d.unprepared != nil {
+		return dialect.Query{Text: text, Args: append([]any{d.unprepared}, a.args...)}
+	}
+	return dialect.Query{Text: text, Args: a.args}
+}
+
+// cached is as own, of a statement whose plan depends on no table.
+func (d *postgres) cached(text string, a pgArgs) dialect.Query {
+	if d.keeps != nil && d.keeps() {
+		return dialect.Query{Text: text, Args: a.args}
+	}
+	return d.replanned(text, a)
+}
+
+// outcomeQuery is as own, of a statement that settles. In a handler's transaction it
+// must not be run outside of it, and is run as the driver runs the handler's own
+// statements: it finds one row by its id, for which a plan that was kept does, and
+// making one takes as long as the rest of the transaction.
+func (d *postgres) outcomeQuery(s dialect.Completion, text string, a pgArgs) dialect.Query {
+	switch {
+	case !s.InTx:
+		return d.replanned(text, a)
+	case d.inTx == nil:
+		return dialect.Query{Text: text, Args: a.args}
+	}
+	return dialect.Query{Text: text, Args: append([]any{d.inTx}, a.args...)}
+}
+
+// TxOptions: the default of the database may be another level.
+func (d *postgres) TxOptions() *sql.TxOptions {
+	return &sql.TxOptions{Isolation: sql.LevelReadCommitted}
+}
+
+func (d *postgres) MaxTx(conns int) int { return dialect.TxLimit(conns) }
+
+// MaxBytes is far below what a message of the protocol, or a value, can hold.
+func (d *postgres) MaxBytes() int { return 256 << 20 }
+
+func (d *postgres) LearnLimit(context.Context, storage.Execer, []*storage.Record) error { return nil }
+
+func (d *postgres) SizeHint() string { return "a value has at most 1 GB, which is never near" }
+
+func (d *postgres) WriteLock() dialect.Query { return dialect.Query{} }
+
+// BeginGuard: after an error a transaction does nothing more, and says so.
+func (d *postgres) BeginGuard() dialect.Query { return dialect.Query{} }
+
+// CheckGuard is an error outside of a transaction: a handler may have sent a COMMIT
+// by itself. Inside it takes the lock that the next statement takes anyway. A
+// savepoint would tell as well, but take two numbers of transactions for each.
+func (d *postgres) CheckGuard() dialect.Query {
+	if d.inTx != nil {
+		return dialect.Query{}
+	}
+	return dialect.SQL(`LOCK TABLE ` + d.received + ` IN ROW EXCLUSIVE MODE`)
+}
+
+func (d *postgres) CheckTx(context.Context, storage.Execer) error { return nil }
+
+// advisory is a lock until the end of the transaction. Its key has the prefix of
+// the tables in it, but not their schema, which one instance may name and another
+// leave to its search_path.
+func (d *postgres) advisory(what string) dialect.Query {
+	h := fnv.New64a()
+	_, _ = h.Write([]byte("gocap " + what + " " + d.prefix))
+	return dialect.SQL(`SELECT pg_advisory_xact_lock(` + strconv.FormatInt(int64(h.Sum64()), 10) + `)`) //nolint:gosec // any bits do
+}

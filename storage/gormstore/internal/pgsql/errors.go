@@ -1,0 +1,78 @@
+package pgsql
+
+import (
+	"errors"
+	"strings"
+
+	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
+)
+
+// pgDenied is the SQLSTATE for a missing privilege.
+const pgDenied = "42501"
+
+// Classes and codes of SQLSTATE,
+// https://www.postgresql.org/docs/current/errcodes-appendix.html.
+func sqlState(err error) string {
+	var e interface{ SQLState() string }
+	if !errors.As(err, &e) {
+		return ""
+	}
+	return e.SQLState()
+}
+
+func (d *postgres) IsTransient(err error) bool {
+	switch sqlState(err) {
+	case "40001", "40P01", "55P03": // serialization failure, deadlock, lock not available
+		return true
+	case "23505":
+		// The inserts skip what is there: it is a row's number that is taken, since
+		// their sequence was set back. Each try takes further ones.
+		return !d.userConstraint(err)
+	}
+	return false
+}
+
+// userConstraint reports whether err names a constraint that the application has
+// added to the inbox table. The fields are those of pgx and of lib/pq.
+func (d *postgres) userConstraint(err error) bool {
+	table := d.prefix + "received"
+	for _, v := range dialect.ErrorStructs(err) {
+		for _, suffix := range []string{"Name", ""} {
+			if v.FieldByName("Table"+suffix).String() == table {
+				name := v.FieldByName("Constraint" + suffix).String()
+				return !strings.HasSuffix(name, "_pkey") && name != table+"_id_key"
+			}
+		}
+	}
+	return false
+}
+
+func (d *postgres) IsBadData(err error) bool {
+	switch st := sqlState(err); {
+	case d.IsTransient(err):
+		return false
+	case strings.HasPrefix(st, "22"), strings.HasPrefix(st, "23"), st == "54000": // data, integrity, index row too large
+		return true
+	}
+	return false
+}
+
+// IsDuplicate: the inserts skip what is there.
+func (d *postgres) IsDuplicate(error) bool { return false }
+
+func (d *postgres) IsServerError(err error) bool { return sqlState(err) != "" }
+
+func (d *postgres) IsTxEnded(err error) bool {
+	switch sqlState(err) {
+	case "25P02", "25P01", "25P03": // failed transaction, none, idle for too long
+		return true
+	}
+	return false
+}
+
+func (d *postgres) IsMissingTable(err error) bool {
+	state := sqlState(err)
+	return state == "42P01" || state == "3F000" // undefined table, schema
+}
+
+func (d *postgres) IsDenied(err error) bool { return sqlState(err) == pgDenied }

@@ -1,0 +1,75 @@
+package pgsql
+
+import (
+	"context"
+
+	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
+)
+
+type builder struct {
+	pgArgs
+
+	d *postgres
+	b storage.Box
+}
+
+func (d *postgres) Builder(b storage.Box) dialect.Builder { return &builder{d: d, b: b} }
+
+func (d *postgres) Ranges(_ context.Context, _ dialect.Querier, _ storage.Box, version string) (dialect.Ranges, error) {
+	return dialect.OneVersion(version), nil
+}
+
+func (w *builder) Add(v any, typ string) string {
+	if m, ok := v.(dialect.MessageBytes); ok {
+		v = []byte(m)
+	}
+	return w.pgArgs.add(v, typ)
+}
+
+func (w *builder) Table() string { return w.d.table(w.b) }
+
+func (w *builder) InstanceTable() string { return w.d.instances }
+
+func (w *builder) Micros(moment string) string { return pgMicros(moment) }
+
+func (w *builder) Until(moment string) string {
+	return pgMicros(`(` + moment + ` - ` + pgClock + `)`)
+}
+
+func (w *builder) ID() string { return `uuid_send(r.id)` }
+
+func (w *builder) Text(column string) string { return column }
+
+func (w *builder) Size() string { return `octet_length(r.headers) + octet_length(r.body)` }
+
+func (w *builder) Query(text string) dialect.Query { return w.d.replanned(text, w.pgArgs) }
+
+// Now is one moment for all rows of a statement, so that they keep their order.
+func (w *builder) Now() string { return pgNow }
+
+func (w *builder) Timestamp(micros string) string {
+	return `('epoch'::timestamptz + ` + pgSpan(micros) + `)`
+}
+
+func (w *builder) IDIn(ids []storage.ID) string {
+	return `id = ANY(` + w.Add(pgIDs(ids), "uuid[]") + `)`
+}
+
+func (w *builder) HasPrefix(column, prefix string) string {
+	return `starts_with(` + column + `, ` + w.Add(prefix, "text") + `)`
+}
+
+func (w *builder) After(columns []string, values ...string) string {
+	return dialect.RowAfter(w, columns, values)
+}
+
+func (w *builder) From(dialect.Index) string { return w.Table() }
+
+func (w *builder) IndexScan(ix dialect.Index, in dialect.Ranges) (where, order string) {
+	return dialect.PartialIndexScan(w, w.b, ix, in)
+}
+
+func (w *builder) Change(ctx context.Context, tx dialect.Conn, set string, _ []storage.ID, where string, done dialect.IDSet) error {
+	return w.Query(dialect.UpdateOrDelete(w.Table(), set, where)+` RETURNING uuid_send(id)`).IDs(ctx, tx, done)
+}

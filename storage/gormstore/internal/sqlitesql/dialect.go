@@ -1,0 +1,121 @@
+// Package sqlitesql holds the SQL and the migrations of gormstore for SQLite.
+package sqlitesql
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
+)
+
+// sqliteNow is the host's clock in microseconds of Unix time, as SQLite knows
+// it: to the millisecond. Every moment in our tables comes from this one
+// expression. Within a statement it stands still.
+const sqliteNow = `(CAST((julianday('now')-2440587.5)*86400000.0+0.5 AS INTEGER)*1000)`
+
+// sqlite is the dialect of SQLite 3.35 or later. It allows 32,766 parameters
+// and 500 terms of a compound SELECT in a statement; the time to parse one grows
+// with the square of its terms.
+type sqlite struct {
+	published, received, instances, locks, migrated string // table names, quoted
+	names                                           *strings.Replacer
+}
+
+// New returns the dialect for the given tables.
+func New(cfg dialect.Settings) (dialect.Dialect, error) {
+	if cfg.Schema != "" {
+		return nil, errors.New("gormstore: Config.Schema: SQLite has no schemas; leave it empty")
+	}
+	quoted := func(name string) string { return `"` + cfg.Prefix + name + `"` }
+	return &sqlite{
+		published: quoted("published"),
+		received:  quoted("received"),
+		instances: quoted("instances"),
+		locks:     quoted("lock"),
+		migrated:  quoted("migrations"),
+		names:     strings.NewReplacer("{prefix}", cfg.Prefix),
+	}, nil
+}
+
+func (d *sqlite) Name() string { return "sqlite" }
+
+func (d *sqlite) Capabilities() dialect.Capabilities {
+	return dialect.Capabilities{Returning: true, CancelAbortsTx: true, CacheStatements: true, Embedded: true}
+}
+
+func (d *sqlite) table(b storage.Box) string {
+	if b == storage.Inbox {
+		return d.received
+	}
+	return d.published
+}
+
+func (d *sqlite) TxOptions() *sql.TxOptions { return nil }
+
+// MaxTx: SQLite has one writer.
+func (d *sqlite) MaxTx(int) int { return 1 }
+
+func (d *sqlite) MaxBytes() int { return 0 }
+
+func (d *sqlite) LearnLimit(context.Context, storage.Execer, []*storage.Record) error { return nil }
+
+func (d *sqlite) SizeHint() string { return "" }
+
+// WriteLock makes a transaction the writer before it has read anything, also where
+// it was not begun as IMMEDIATE: a transaction that reads first and writes
+// later fails when another has written in between.
+func (d *sqlite) WriteLock() dialect.Query {
+	return dialect.SQL(`DELETE FROM ` + d.instances + ` WHERE number < 0`)
+}
+
+func (d *sqlite) BeginGuard() dialect.Query { return dialect.SQL(`SAVEPOINT cap_inbox`) }
+
+func (d *sqlite) CheckGuard() dialect.Query { return dialect.SQL(`RELEASE SAVEPOINT cap_inbox`) }
+
+// CheckTx tries to begin, which fails inside a transaction, without harm to it, and
+// succeeds outside of one. SQLite ends a transaction by itself when a statement
+// in it is interrupted, and for some errors; what follows would then commit
+// alone. The word DEFERRED is the default, and no other database knows it: a BEGIN
+// alone would commit a transaction of MySQL that was given by mistake.
+func (d *sqlite) CheckTx(ctx context.Context, tx storage.Execer) error {
+	_, err := tx.ExecContext(ctx, `BEGIN DEFERRED`)
+	if err == nil {
+		_, err = tx.ExecContext(ctx, `ROLLBACK`)
+		return errors.Join(fmt.Errorf("%w: the database has rolled it back", storage.ErrTxDone), err)
+	}
+	if dialect.IsTxDone(err) || d.IsServerError(err) && !d.IsTxEnded(err) {
+		return err
+	}
+	return nil
+}
+
+// paddedArgs repeats the last id until the list is as long as padded says.
+func paddedArgs(list []storage.ID) []any {
+	args := dialect.IDArgs(list)
+	for n := dialect.Padded(len(list), dialect.MaxRows); len(args) < n; {
+		args = append(args, list[len(list)-1][:])
+	}
+	return args
+}
+
+// inPowersOfTwo calls f with parts of list whose lengths are powers of two: there are
+// few texts then, and each is worth keeping prepared. The longest parts are not
+// long: SQLite takes a time to parse a statement that grows with the square of
+// its terms.
+func inPowersOfTwo[T any](list []T, f func(part []T) error) error {
+	const most = 32
+	for n := most; len(list) > 0; {
+		for n > len(list) {
+			n /= 2
+		}
+		if err := f(list[:n]); err != nil {
+			return err
+		}
+		list = list[n:]
+	}
+	return nil
+}

@@ -1,0 +1,80 @@
+package sqlitesql
+
+import (
+	"context"
+	"strconv"
+
+	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
+)
+
+// builder makes numbered parameters, so that their place does not matter.
+type builder struct {
+	d    *sqlite
+	b    storage.Box
+	args []any
+}
+
+func (d *sqlite) Builder(b storage.Box) dialect.Builder { return &builder{d: d, b: b} }
+
+func (d *sqlite) Ranges(_ context.Context, _ dialect.Querier, _ storage.Box, version string) (dialect.Ranges, error) {
+	return dialect.OneVersion(version), nil
+}
+
+func (w *builder) Add(v any, _ string) string {
+	if m, ok := v.(dialect.MessageBytes); ok {
+		v = string(m)
+	}
+	w.args = append(w.args, v)
+	return `?` + strconv.Itoa(len(w.args))
+}
+
+func (w *builder) Table() string { return w.d.table(w.b) }
+
+func (w *builder) InstanceTable() string { return w.d.instances }
+
+func (w *builder) Now() string { return sqliteNow }
+
+func (w *builder) Timestamp(micros string) string { return micros }
+
+func (w *builder) Micros(moment string) string { return moment }
+
+func (w *builder) Until(moment string) string { return `(` + moment + ` - ` + sqliteNow + `)` }
+
+func (w *builder) ID() string { return `r.id` }
+
+func (w *builder) Text(column string) string { return `CAST(` + column + ` AS BLOB)` }
+
+func (w *builder) Size() string { return `length(r.headers) + length(r.body)` }
+
+func (w *builder) Query(text string) dialect.Query { return dialect.Query{Text: text, Args: w.args} }
+
+func (w *builder) IDIn(ids []storage.ID) string {
+	text := `id IN (`
+	for i, id := range ids {
+		if i > 0 {
+			text += `,`
+		}
+		text += w.Add(id[:], "bytea")
+	}
+	return text + `)`
+}
+
+// HasPrefix: of texts, substr would count characters.
+func (w *builder) HasPrefix(column, prefix string) string {
+	return `substr(CAST(` + column + ` AS BLOB), 1, ` + w.Add(len(prefix), "bigint") + `) = ` + w.Add([]byte(prefix), "bytea")
+}
+
+func (w *builder) After(columns []string, values ...string) string {
+	return dialect.RowAfter(w, columns, values)
+}
+
+func (w *builder) From(dialect.Index) string { return w.Table() }
+
+func (w *builder) IndexScan(ix dialect.Index, in dialect.Ranges) (where, order string) {
+	return dialect.PartialIndexScan(w, w.b, ix, in)
+}
+
+func (w *builder) Change(ctx context.Context, tx dialect.Conn, set string, _ []storage.ID, where string, done dialect.IDSet) error {
+	return w.Query(dialect.UpdateOrDelete(w.Table(), set, where)+` RETURNING id`).IDs(ctx, tx, done)
+}

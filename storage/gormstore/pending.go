@@ -1,0 +1,50 @@
+package gormstore
+
+import (
+	"context"
+	"time"
+
+	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
+)
+
+var _ storage.Glancer = (*member)(nil)
+
+// Glance implements storage.Glancer. It is storage.ErrLost when the member has
+// ended, or its own lease has run out.
+func (m *member) Glance(ctx context.Context, q storage.GlanceQuery) (storage.Glance, error) {
+	orphans := q.Lanes
+	if q.Locked {
+		var err error
+		if orphans, err = m.hold(ctx, q.Lanes); err != nil {
+			return storage.Glance{}, m.failed("glance", err)
+		}
+	}
+	all := dialect.PendingQuery{Own: q.Lanes, Orphans: orphans, Keys: q.Keys, Groups: q.Groups}
+	seen := storage.Glance{Next: -1}
+	for all.Any() {
+		part := all.Cut(dialect.MaxLanes)
+		err := m.s.retryTransient(ctx, func() error {
+			g, err := m.glance(ctx, part)
+			if err == nil {
+				seen.Merge(g)
+			}
+			return err
+		})
+		if err != nil {
+			return storage.Glance{}, m.failed("glance", err)
+		}
+	}
+	return seen, nil
+}
+
+func (m *member) glance(ctx context.Context, g dialect.PendingQuery) (storage.Glance, error) {
+	before := time.Now()
+	seen, err := m.s.d.Pending(ctx, m.s.reads, dialect.Scope{Box: m.box, Version: m.version, Owner: m.owner}, &m.known, g)
+	if err != nil {
+		return storage.Glance{}, err
+	}
+	dead, err := m.s.checkLeases(seen.Beats, m.owner, before, time.Now())
+	seen.Orphans = seen.Orphans || len(g.Orphans) > 0 && len(dead) > 0
+	return seen.Glance, err
+}

@@ -1,0 +1,61 @@
+package gormstore
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
+)
+
+// maxReadable is the largest row that PostgreSQL can return to every driver: as
+// text it takes twice its size, and a reply holds 1 GB.
+const maxReadable = 500 << 20
+
+// insertRows inserts inbox rows with all their content, or fails. A row above
+// MaxBytes always comes alone.
+func (s *Store) insertRows(ctx context.Context, tx dialect.Conn, rows []dialect.InboxRow, inserted dialect.IDSet) error {
+	if size, limit := dialect.Size(rows[0].Record), s.d.MaxBytes(); limit > 0 && size > limit {
+		if d, ok := s.d.(dialect.Chunker); ok {
+			return d.InsertLarge(ctx, tx, rows[0], inserted)
+		}
+		if size > maxReadable {
+			return fmt.Errorf("%w: message %q has %d bytes, the limit is %d", storage.ErrUnstorable, rows[0].ShortID, size, maxReadable)
+		}
+	}
+	return s.d.InsertInbox(ctx, tx, rows, inserted)
+}
+
+// inBatches calls f with parts that fit into one statement each.
+func (s *Store) inBatches(recs []*storage.Record, f func(part []*storage.Record) error) error {
+	for len(recs) > 0 {
+		n := s.batchLen(recs)
+		if err := f(recs[:n]); err != nil {
+			return err
+		}
+		recs = recs[n:]
+	}
+	return nil
+}
+
+// batchLen is how many of the first records go into one statement; at least one.
+func (s *Store) batchLen(recs []*storage.Record) int {
+	most, sum := s.d.MaxBytes(), 0
+	for i, r := range recs[:min(len(recs), dialect.MaxRows)] {
+		if sum += dialect.Size(r); most > 0 && sum > most && i > 0 {
+			return i
+		}
+	}
+	return min(len(recs), dialect.MaxRows)
+}
+
+// fits refuses a record that the server would not take, before SQL: the server
+// might close the connection, and with it the caller's transaction.
+func (s *Store) fits(recs []*storage.Record) error {
+	for _, r := range recs {
+		if most := s.d.MaxBytes(); most > 0 && dialect.Size(r) > most {
+			return fmt.Errorf("message %s of %d bytes is larger than the server takes (%s)", r.ID, len(r.Headers)+len(r.Body), s.d.SizeHint())
+		}
+	}
+	return nil
+}
