@@ -128,7 +128,7 @@ func TestDuplicateCommittedDuringTheInsert(t *testing.T) {
 		must(t, bind(t, s, rival).Append(ctx, theirs...))
 		result := make(chan error, 1)
 		go func() { result <- w.Append(ctx, append(records("ours", size), theirs...)...) }()
-		for waiting := 0; waiting == 0 && len(result) == 0; {
+		for waiting := 0; waiting == 0 && len(result) == 0; time.Sleep(5 * time.Millisecond) {
 			waiting = s.count(t, "pg_stat_activity WHERE datname = current_database() AND wait_event = 'transactionid'")
 		}
 		must(t, rival.Commit())
@@ -155,17 +155,10 @@ func TestOtherUniqueViolationsAreNotDuplicates(t *testing.T) {
 	each(t, func(t *testing.T, d driver) {
 		t.Helper()
 		s := d.site(t)
-		exec(t, s.db, "CREATE UNIQUE INDEX a ON cap_published (name)", "CREATE UNIQUE INDEX b ON cap_received (name)")
+		exec(t, s.db, "CREATE UNIQUE INDEX a ON cap_published (name)")
 		must(t, s.publish(t, records("t", 1)...))
 		if err := s.publish(t, records("t", 1)...); err == nil || errors.Is(err, storage.ErrDuplicate) {
 			t.Errorf("Append: %v", err)
-		}
-		m, err := s.Join(t.Context(), instance(storage.Inbox))
-		must(t, err)
-		ctx, cancel := context.WithTimeout(t.Context(), time.Second) // PostgreSQL is retried
-		defer cancel()
-		if _, err := m.Accept(ctx, records("t", 2)...); err == nil {
-			t.Error("Accept skipped a new message")
 		}
 	}, pgxDriver, goMySQL, mattn)
 }

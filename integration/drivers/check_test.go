@@ -19,10 +19,15 @@ import (
 
 func wantReadOnly(t *testing.T, s *gormstore.Store) {
 	t.Helper()
-	if err := s.Check(t.Context()); err == nil || !strings.Contains(err.Error(), "cannot be written") {
+	err := s.Check(t.Context())
+	// On SQLite, Check passes if it does not get a connection promptly.
+	for deadline := time.Now().Add(patience); err == nil && s.DB().Name() == "sqlite" && time.Now().Before(deadline); {
+		err = s.Check(t.Context())
+	}
+	if err == nil || !strings.Contains(err.Error(), "cannot be written") {
 		t.Errorf("Check: %v", err)
 	}
-	_, err := s.List(t.Context(), storage.Filter{Box: storage.Outbox}, storage.Page{Limit: 1, Content: true})
+	_, err = s.List(t.Context(), storage.Filter{Box: storage.Outbox}, storage.Page{Limit: 1, Content: true})
 	must(t, err)
 }
 
@@ -42,6 +47,7 @@ func TestCheckFailsOnAReadOnlyDatabase(t *testing.T) {
 
 func TestCheckFollowsReadOnlyOfMariaDB(t *testing.T) {
 	t.Parallel()
+	testenv.Full(t)
 	server := testenv.StartMariaDB(t)
 	admin := goMySQL.pool(t, server.DSN)
 	exec(t, admin, "CREATE DATABASE shop", "CREATE USER shop IDENTIFIED BY 'secret'", "GRANT ALL ON shop.* TO shop")

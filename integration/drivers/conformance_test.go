@@ -9,6 +9,7 @@ import (
 	"gorm.io/gorm"
 
 	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore"
 	"github.com/capbus/gocap/storage/storagetest"
@@ -38,6 +39,7 @@ func conform(t *testing.T, d driver, wrap func(*sql.DB) gorm.ConnPool) {
 // The modes of pgx and go-sql-driver/mysql are covered in storage/postgres and storage/mysql.
 func TestConformance(t *testing.T) {
 	t.Parallel()
+	testenv.Full(t)
 	each(t, func(t *testing.T, d driver) {
 		t.Helper()
 		conform(t, d, func(db *sql.DB) gorm.ConnPool { return db })
@@ -66,6 +68,7 @@ func (p *revealingPool) GetDBConn() (*sql.DB, error) { return p.db, nil }
 // MySQL is the dialect that depends most on transactions and sessions of the pool.
 func TestConformanceOfAWrappedPool(t *testing.T) {
 	t.Parallel()
+	testenv.Full(t)
 	conform(t, goMySQL, func(db *sql.DB) gorm.ConnPool { return &opaquePool{db, db} })
 }
 

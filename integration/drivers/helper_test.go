@@ -57,6 +57,10 @@ func (d driver) database(tb testing.TB) string {
 	tb.Helper()
 	name := uniqueName()
 	if d == mattn {
+		testenv.Slow(tb)
+		if err := d.pool(tb, ":memory:").PingContext(tb.Context()); err != nil && strings.Contains(err.Error(), "CGO_ENABLED=0") {
+			testenv.Missing(tb, "mattn/go-sqlite3 needs cgo: install a C compiler and set CGO_ENABLED=1")
+		}
 		return "file:" + filepath.Join(tb.TempDir(), name) + "?_journal_mode=WAL&_synchronous=OFF"
 	}
 	create := func(server, dropOptions string) {

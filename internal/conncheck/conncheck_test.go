@@ -49,7 +49,7 @@ func TestCheck(t *testing.T) {
 		check(2*time.Second, answer(nil), conncheck.ErrSilent, 0) // idle since before
 		check(500*time.Millisecond, answer(nil), nil, 0)          // used since
 		check(6*time.Second, answer(nil), conncheck.ErrSilent, 0)
-		<-time.After(time.Minute)
+		time.Sleep(time.Minute)
 		check(50*time.Second, answer(nil), nil, 1)
 
 		ctx, cancel := context.WithCancel(t.Context())
@@ -63,7 +63,7 @@ func TestCheck(t *testing.T) {
 		check(time.Second, answer(nil), nil, 0)
 		p.Failed(fmt.Errorf("statement: %w", context.DeadlineExceeded))
 		check(time.Second, answer(nil), nil, 1)
-		<-time.After(2 * time.Second)
+		time.Sleep(2 * time.Second)
 		check(time.Second, answer(nil), nil, 0) // used since
 	})
 }
@@ -79,10 +79,10 @@ func TestCloseWaitsForAWhile(t *testing.T) {
 			t.Errorf("the error is lost: %v", err)
 		}
 		began := time.Now()
-		err := conncheck.Close(closer(func() error { <-time.After(time.Minute); return errAway }))
+		err := conncheck.Close(closer(func() error { time.Sleep(time.Minute); return errAway }))
 		if took := time.Since(began); err != nil || took != 500*time.Millisecond {
 			t.Errorf("close returned %v after %s", err, took)
 		}
-		<-time.After(time.Minute)
+		time.Sleep(time.Minute)
 	})
 }

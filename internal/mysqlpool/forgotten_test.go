@@ -1,11 +1,9 @@
 package mysqlpool
 
 import (
-	"cmp"
 	"context"
 	"database/sql"
 	"errors"
-	"os"
 	"slices"
 	"testing"
 	"time"
@@ -47,6 +45,7 @@ func TestForgottenConnections(t *testing.T) {
 // opens others behind it.
 func TestAConnectionThatIsNotAnswered(t *testing.T) {
 	t.Parallel()
+	testenv.Full(t)
 	h, db := through(t, new(conncheck.Pool))
 	testenv.GivenUp(t, db, h.Swallow)
 }
@@ -55,6 +54,7 @@ func TestAConnectionThatIsNotAnswered(t *testing.T) {
 // lasts, a ROLLBACK for some seconds, whatever its context.
 func TestEndsWithoutAnswer(t *testing.T) {
 	t.Parallel()
+	testenv.Full(t)
 	for word, end := range map[string]func(*sql.Tx) error{"COMMIT": (*sql.Tx).Commit, "ROLLBACK": (*sql.Tx).Rollback} {
 		t.Run(word, func(t *testing.T) {
 			t.Parallel()
@@ -126,7 +126,7 @@ func TestAServerThatIsReadOnly(t *testing.T) {
 // through opens a pool to the server by a way that can swallow everything.
 func through(t *testing.T, pool *conncheck.Pool) (*testenv.Hole, *sql.DB) {
 	t.Helper()
-	c, err := mysql.ParseDSN(cmp.Or(os.Getenv("GOCAP_MYSQL_DSN"), "root@tcp(127.0.0.1:3306)/"))
+	c, err := mysql.ParseDSN(testenv.MySQL(t))
 	must(t, err)
 	h := testenv.NewHole(t, c.Addr)
 	c.Addr = h.Addr

@@ -1,11 +1,9 @@
 package pgpool
 
 import (
-	"cmp"
 	"context"
 	"database/sql"
 	"net"
-	"os"
 	"slices"
 	"strconv"
 	"testing"
@@ -72,6 +70,7 @@ func TestConnectionsAfterForgottenOnes(t *testing.T) {
 // opens others behind it.
 func TestAConnectionThatIsNotAnswered(t *testing.T) {
 	t.Parallel()
+	testenv.Full(t)
 	for name, fall := range map[string]func(*testenv.Hole){
 		"at once":      (*testenv.Hole).Swallow,
 		"its settings": func(h *testenv.Hole) { h.ForgetAt("SET tcp_") },
@@ -87,7 +86,7 @@ func TestAConnectionThatIsNotAnswered(t *testing.T) {
 // through opens a pool to the server by a way that can swallow everything.
 func through(t *testing.T, pool *conncheck.Pool) (*testenv.Hole, *sql.DB) {
 	t.Helper()
-	conn, err := pgx.ParseConfig(cmp.Or(os.Getenv("GOCAP_POSTGRES_DSN"), "postgres://postgres@127.0.0.1:5432/postgres?sslmode=disable"))
+	conn, err := pgx.ParseConfig(testenv.Postgres(t))
 	must(t, err)
 	h := testenv.NewHole(t, net.JoinHostPort(conn.Host, strconv.Itoa(int(conn.Port))))
 	host, port, err := net.SplitHostPort(h.Addr)

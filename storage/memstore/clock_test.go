@@ -73,7 +73,7 @@ func TestDelayEndsWithTheFakeClock(t *testing.T) {
 			{1, 1, 30 * time.Second},
 			{30 * time.Second, 2, -1},
 		} {
-			<-time.After(step.wait)
+			time.Sleep(step.wait)
 			if rows, next := due(t, m); rows != step.rows || next != step.next {
 				t.Errorf("after another %v: %d rows due, next %v, want %d and %v", step.wait, rows, next, step.rows, step.next)
 			}
@@ -87,12 +87,12 @@ func TestLeaseEndsWithTheFakeClock(t *testing.T) {
 		s := memstore.New(memstore.Config{})
 		m := join(t, s, storage.Outbox)
 		publish(t, s, message(m.Number()))
-		<-time.After(lease - 1)
+		time.Sleep(lease - 1)
 		heir := join(t, s, storage.Outbox)
 		if recs, err := heir.TakeOver(t.Context(), lane(9)); err != nil || len(recs) != 0 {
 			t.Errorf("a nanosecond before the end of the lease: %d rows, %v", len(recs), err)
 		}
-		<-time.After(1)
+		time.Sleep(1)
 		recs, err := heir.TakeOver(t.Context(), lane(9))
 		if err != nil || len(recs) != 1 || recs[0].Takeovers != 1 {
 			t.Errorf("at the end of the lease: %d rows, %v", len(recs), err)
@@ -110,7 +110,7 @@ func TestLateBeatRevivesUnlessDeclaredDead(t *testing.T) {
 		s := memstore.New(memstore.Config{})
 		m := join(t, s, storage.Outbox)
 		publish(t, s, message(m.Number()))
-		<-time.After(10 * lease)
+		time.Sleep(10 * lease)
 		if err := m.Beat(t.Context()); err != nil {
 			t.Errorf("late beat: %v", err)
 		}
@@ -133,11 +133,11 @@ func TestHeartbeatsGoAfterADay(t *testing.T) {
 				s := memstore.New(memstore.Config{})
 				m := join(t, s, storage.Outbox)
 				publish(t, s, message(m.Number()))
-				<-time.After(lease)
+				time.Sleep(lease)
 				if _, err := join(t, s, storage.Outbox).TakeOver(t.Context(), storage.Query{}); err != nil { // declares it dead
 					t.Fatal(err)
 				}
-				<-time.After(time.Duration(c.wait) * time.Hour)
+				time.Sleep(time.Duration(c.wait) * time.Hour)
 				if n, err := s.Purge(t.Context(), storage.Purge{Box: storage.Inbox, Version: "v1", Limit: 1}); n != 0 || err != nil {
 					t.Errorf("purge: %d, %v", n, err)
 				}
@@ -161,7 +161,7 @@ func TestExpiryIsExact(t *testing.T) {
 			t.Fatal(err)
 		}
 		for i, wait := range []time.Duration{time.Hour - 1, 1} {
-			<-time.After(wait)
+			time.Sleep(wait)
 			n, err := s.Purge(t.Context(), storage.Purge{Box: storage.Outbox, Version: "v1", Limit: 9})
 			if n != i || err != nil || len(s.Records(storage.Outbox)) != 1-i {
 				t.Errorf("purge at %v: %d, %v", wait, n, err)
@@ -183,12 +183,12 @@ func TestContextRollsBackAndTells(t *testing.T) {
 		}
 		told := make(chan bool, 1)
 		tx.(storage.EndNotifier).OnEnd(func(committed bool) { told <- committed })
-		<-time.After(time.Minute - 1)
+		time.Sleep(time.Minute - 1)
 		synctest.Wait()
 		if len(told) != 0 {
 			t.Error("told before the end")
 		}
-		<-time.After(1)
+		time.Sleep(1)
 		synctest.Wait()
 		select {
 		case committed := <-told:

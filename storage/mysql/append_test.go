@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/storage/internal/sqltest"
 )
 
 // blocked is a transaction that has published a message, and a second one that
@@ -36,7 +37,7 @@ func TestAppendThatIsCutShort(t *testing.T) {
 	must(t, s.DB().Exec("CREATE TABLE business (id INT PRIMARY KEY)").Error)
 	pool, err := s.DB().DB()
 	must(t, err)
-	rec := outgoing(0)
+	rec := sqltest.Outgoing(0)
 	rec.GivenID = true
 	first, second, w := blocked(t, s, pool, rec)
 	var connection int
@@ -51,7 +52,8 @@ func TestAppendThatIsCutShort(t *testing.T) {
 	go func() { appended <- w.Append(ctx, rec) }()
 	// A context that ends before the server has the statement cuts nothing.
 	for waiting := 0; waiting == 0; {
-		waiting = count(t, s, fmt.Sprintf(waits, connection))
+		time.Sleep(150 * time.Millisecond) // InnoDB refreshes the table only after 100 ms without a reader
+		waiting = sqltest.Count(t, s, fmt.Sprintf(waits, connection))
 	}
 	cancel()
 	if err := <-appended; !errors.Is(err, context.Canceled) {
@@ -61,7 +63,7 @@ func TestAppendThatIsCutShort(t *testing.T) {
 		t.Error("the transaction was committed")
 	}
 	must(t, first.Commit())
-	if n := count(t, s, "SELECT count(*) FROM business"); n != 0 {
+	if n := sqltest.Count(t, s, "SELECT count(*) FROM business"); n != 0 {
 		t.Errorf("%d rows of it are there", n)
 	}
 }
@@ -74,7 +76,7 @@ func TestAppendThatWaitsTooLong(t *testing.T) {
 	must(t, s.DB().Exec("CREATE TABLE business (id INT PRIMARY KEY)").Error)
 	pool, err := s.DB().DB()
 	must(t, err)
-	rec := outgoing(0)
+	rec := sqltest.Outgoing(0)
 	rec.GivenID = true
 	first, second, w := blocked(t, s, pool, rec)
 	if err := w.Append(t.Context(), rec); err == nil || errors.Is(err, storage.ErrTxDone) || errors.Is(err, storage.ErrDuplicate) {
@@ -84,9 +86,9 @@ func TestAppendThatWaitsTooLong(t *testing.T) {
 	if err := w.Append(t.Context(), rec); !errors.Is(err, storage.ErrDuplicate) {
 		t.Errorf("append after that: %v, want ErrDuplicate", err)
 	}
-	must(t, w.Append(t.Context(), outgoing(0)))
+	must(t, w.Append(t.Context(), sqltest.Outgoing(0)))
 	must(t, second.Commit())
-	if n := count(t, s, "SELECT count(*) FROM cap_published JOIN business"); n != 2 {
+	if n := sqltest.Count(t, s, "SELECT count(*) FROM cap_published JOIN business"); n != 2 {
 		t.Errorf("%d messages, want both", n)
 	}
 }
@@ -107,18 +109,9 @@ func TestPublishNeedsNoOtherConnection(t *testing.T) {
 	must(t, err)
 	w, err := s.Bind(tx)
 	must(t, err)
-	must(t, w.Append(ctx, outgoing(0), outgoing(0)))
+	must(t, w.Append(ctx, sqltest.Outgoing(0), sqltest.Outgoing(0)))
 	must(t, tx.Commit())
 }
-
-// onlyExec is a transaction that cannot be asked.
-type onlyExec struct{ tx *sql.Tx }
-
-func (e onlyExec) ExecContext(ctx context.Context, q string, args ...any) (sql.Result, error) {
-	return e.tx.ExecContext(ctx, q, args...)
-}
-func (e onlyExec) Commit() error   { return e.tx.Commit() }
-func (e onlyExec) Rollback() error { return e.tx.Rollback() }
 
 // TestPublishInATransactionThatCannotBeAsked: what is known of the server then
 // is what the store has asked before.
@@ -129,7 +122,7 @@ func TestPublishInATransactionThatCannotBeAsked(t *testing.T) {
 	s := open(t, dsn(t, database))
 	pool, err := s.DB().DB()
 	must(t, err)
-	large := outgoing(0)
+	large := sqltest.Outgoing(0)
 	large.Body = make([]byte, 3<<20)
 	for _, asked := range []bool{false, true} {
 		if asked {
@@ -137,9 +130,9 @@ func TestPublishInATransactionThatCannotBeAsked(t *testing.T) {
 		}
 		tx, err := pool.BeginTx(t.Context(), nil)
 		must(t, err)
-		w, err := s.Bind(onlyExec{tx})
+		w, err := s.Bind(sqltest.ExecOnly(tx))
 		must(t, err)
-		must(t, w.Append(t.Context(), outgoing(0)))
+		must(t, w.Append(t.Context(), sqltest.Outgoing(0)))
 		if err := w.Append(t.Context(), large); (err == nil) != asked {
 			t.Errorf("append of 3 MiB, the server was asked %t: %v", asked, err)
 		}

@@ -13,6 +13,7 @@ import (
 	"github.com/capbus/gocap/internal/ids"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore"
+	"github.com/capbus/gocap/storage/internal/sqltest"
 )
 
 // BenchmarkPublish is a business transaction without and with a message, by 1
@@ -68,7 +69,7 @@ func publishOne(pool *sql.DB, s storage.Storage, body []byte, messages int) erro
 		if err != nil {
 			return err
 		}
-		rec := outgoing(7)
+		rec := sqltest.Outgoing(7)
 		rec.Body = body
 		if err := w.Append(ctx, rec); err != nil {
 			return err
@@ -79,69 +80,18 @@ func publishOne(pool *sql.DB, s storage.Storage, body []byte, messages int) erro
 
 const batch = 500
 
-// BenchmarkBatch is what the engines do with a batch of 500, step by step.
-func BenchmarkBatch(b *testing.B) {
-	s := newStore(b)
-	m, in := join(b, s, storage.Outbox), join(b, s, storage.Inbox)
-	took := map[string]time.Duration{}
-	step := func(name string, f func()) {
-		begun := time.Now()
-		f()
-		took[name] += time.Since(begun)
-	}
-	for b.Loop() {
-		recs, received := make([]*storage.Record, batch), make([]*storage.Record, batch)
-		sent, failed, kept := make([]storage.Outcome, batch), make([]storage.Outcome, batch), make([]storage.Outcome, batch)
-		for i := range recs {
-			recs[i], received[i] = outgoing(m.Number()), incoming(storage.ID(ids.New()).String())
-			recs[i].Body, received[i].Body = make([]byte, 256), make([]byte, 256)
-			sent[i] = storage.Outcome{ID: recs[i].ID, Kind: storage.Succeed, After: time.Hour}
-			failed[i] = storage.Outcome{ID: received[i].ID, Kind: storage.Retry, Attempt: 1, After: time.Hour, Error: "connection refused"}
-			kept[i] = storage.Outcome{ID: received[i].ID, Kind: storage.Succeed, After: time.Hour}
-		}
-		step("append", func() { publish(b, s, recs...) })
-		step("due", func() { due(b, m, outLane(batch)) })
-		step("succeed", func() { settled(b, m, sent) })
-		step("accept", func() {
-			fresh, err := in.Accept(b.Context(), received...)
-			if err != nil || len(fresh) != batch {
-				b.Fatal(err, len(fresh))
-			}
-		})
-		step("again", func() {
-			fresh, err := in.Accept(b.Context(), received...)
-			if err != nil || len(fresh) != 0 {
-				b.Fatal(err, len(fresh))
-			}
-		})
-		step("retry", func() { settled(b, in, failed) })
-		step("handled", func() { settled(b, in, kept) })
-	}
-	for name, d := range took {
-		b.ReportMetric(float64(d.Microseconds())/float64(b.N)/1000, "ms/"+name)
-	}
-}
-
-func settled(b *testing.B, m storage.Member, outcomes []storage.Outcome) {
-	b.Helper()
-	lost, err := m.Settle(b.Context(), outcomes...)
-	if err != nil || len(lost) > 0 {
-		b.Fatal(lost, err)
-	}
-}
-
 // BenchmarkIdle is what a member with nothing to do costs.
 func BenchmarkIdle(b *testing.B) {
 	s := newStore(b)
-	m := join(b, s, storage.Outbox)
+	m := sqltest.Join(b, s, storage.Outbox)
 	b.Run("due", func(b *testing.B) {
 		for b.Loop() {
-			due(b, m, outLane(batch))
+			sqltest.Due(b, m, sqltest.OutLane(batch))
 		}
 	})
 	b.Run("takeover", func(b *testing.B) {
 		for b.Loop() {
-			_, err := m.TakeOver(b.Context(), outLane(batch))
+			_, err := m.TakeOver(b.Context(), sqltest.OutLane(batch))
 			must(b, err)
 		}
 	})
@@ -150,11 +100,11 @@ func BenchmarkIdle(b *testing.B) {
 // BenchmarkHandlerTransaction is an inbox transaction with one write in it.
 func BenchmarkHandlerTransaction(b *testing.B) {
 	s := newStore(b)
-	m := join(b, s, storage.Inbox)
+	m := sqltest.Join(b, s, storage.Inbox)
 	must(b, s.DB().Exec("CREATE TABLE business (id BIGINT AUTO_INCREMENT PRIMARY KEY, v BLOB)").Error)
 	for b.Loop() {
 		b.StopTimer()
-		rec := incoming(storage.ID(ids.New()).String())
+		rec := sqltest.Incoming(storage.ID(ids.New()).String())
 		_, err := m.Accept(b.Context(), rec)
 		must(b, err)
 		b.StartTimer()

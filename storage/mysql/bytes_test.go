@@ -5,6 +5,7 @@ import (
 
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore"
+	"github.com/capbus/gocap/storage/internal/sqltest"
 	"github.com/capbus/gocap/storage/mysql"
 )
 
@@ -14,19 +15,19 @@ func TestRowsBehindMaxBytesAreNotSent(t *testing.T) {
 	t.Parallel()
 	const size = 1 << 20
 	s := newStore(t, func(c *mysql.Config) { c.MaxConns = 1 })
-	out, in := join(t, s, storage.Outbox), join(t, s, storage.Inbox)
+	out, in := sqltest.Join(t, s, storage.Outbox), sqltest.Join(t, s, storage.Inbox)
 	for i := range 20 {
-		sent, received := outgoing(out.Number()), incoming(string(rune('a'+i)))
+		sent, received := sqltest.Outgoing(out.Number()), sqltest.Incoming(string(rune('a'+i)))
 		sent.Body, received.Body = make([]byte, size), make([]byte, size)
-		publish(t, s, sent)
+		sqltest.Publish(t, s, sent)
 		_, err := in.Accept(t.Context(), received)
 		must(t, err)
 	}
-	for m, q := range map[storage.Member]storage.Query{out: outLane(100), in: inLane(100)} {
+	for m, q := range map[storage.Member]storage.Query{out: sqltest.OutLane(100), in: sqltest.InLane(100)} {
 		q.MaxBytes = 2 * size
 		before := bytesSent(t, s)
 		// Headers make the second body exceed the limit.
-		if recs := due(t, m, q); len(recs) != 2 {
+		if recs := sqltest.Due(t, m, q); len(recs) != 2 {
 			t.Errorf("%d rows are due", len(recs))
 		}
 		if n := bytesSent(t, s) - before; n > 3*size {

@@ -1,15 +1,14 @@
 package mysql_test
 
 import (
-	"strconv"
 	"testing"
 
 	gormmysql "gorm.io/driver/mysql"
-	"gorm.io/gorm"
-	"gorm.io/gorm/logger"
 
+	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore"
+	"github.com/capbus/gocap/storage/internal/sqltest"
 	"github.com/capbus/gocap/storage/mysql"
 	"github.com/capbus/gocap/storage/storagetest"
 )
@@ -26,19 +25,10 @@ func TestConformance(t *testing.T) {
 	conform(t, open(t, dsn(t, newDatabase(t, ""))))
 }
 
-// TestConformanceInAnotherSchema: the tables are in a database whose name, and
-// whose prefix, need quotes; the connection is in another one.
-func TestConformanceInAnotherSchema(t *testing.T) {
-	t.Parallel()
-	schema := newDatabase(t, "-Select é")
-	conform(t, open(t, dsn(t, newDatabase(t, "")), func(c *mysql.Config) {
-		c.Schema, c.TablePrefix = schema, "Order"
-	}))
-}
-
 // TestConformanceOfOddSessions: whatever a DSN may set, but autocommit.
 func TestConformanceOfOddSessions(t *testing.T) {
 	t.Parallel()
+	testenv.Full(t)
 	for name, params := range map[string][]string{
 		"east": {"time_zone=%27%2B12:00%27", "loc=Asia%2FTokyo", "parseTime=false", "sql_mode=%27ANSI_QUOTES%27"},
 		"west": {
@@ -57,32 +47,12 @@ func TestConformanceOfOddSessions(t *testing.T) {
 	}
 }
 
-// TestConformanceOfAnOrdinaryPool: a *gorm.DB that the application opened.
-func TestConformanceOfAnOrdinaryPool(t *testing.T) {
-	t.Parallel()
-	for _, prepare := range []bool{false, true} {
-		t.Run("prepared="+strconv.FormatBool(prepare), func(t *testing.T) {
-			t.Parallel()
-			db, err := gorm.Open(gormmysql.Open(dsn(t, newDatabase(t, ""))),
-				&gorm.Config{PrepareStmt: prepare, Logger: logger.Discard, TranslateError: true})
-			must(t, err)
-			pool, err := db.DB()
-			must(t, err)
-			pool.SetMaxOpenConns(20)
-			s := gormstore.New(db, gormstore.Config{})
-			t.Cleanup(func() {
-				must(t, s.Close())
-				must(t, pool.Close())
-			})
-			conform(t, s)
-		})
-	}
-}
-
 // TestConformanceOnOneConnection for everything; each case has its own.
 func TestConformanceOnOneConnection(t *testing.T) {
 	t.Parallel()
-	one := func(c *mysql.Config) { c.MaxConns = 1 }
+	testenv.Full(t)
+	schema := newDatabase(t, "-Select é") // needs quotes, and is not the database of the connection
+	one := func(c *mysql.Config) { c.MaxConns, c.Schema, c.TablePrefix = 1, schema, "Order" }
 	database := newDatabase(t, "")
 	must(t, open(t, dsn(t, database), one).Migrate(t.Context()))
 	storagetest.Run(t, func(tb testing.TB) storage.Storage {
@@ -96,4 +66,13 @@ func BenchmarkStorage(b *testing.B) {
 		b.Helper()
 		return newStore(b)
 	})
+}
+
+func TestConformanceOfAnOrdinaryPool(t *testing.T) {
+	t.Parallel()
+	testenv.Full(t)
+	// Pools without PrepareStmt are covered in integration/drivers.
+	s := sqltest.OnGORM(t, gormmysql.Open(dsn(t, newDatabase(t, ""))), true)
+	sqltest.Pool(t, s).SetMaxOpenConns(20)
+	conform(t, s)
 }

@@ -10,11 +10,11 @@ import (
 
 	gormmysql "gorm.io/driver/mysql"
 	"gorm.io/gorm"
-	"gorm.io/gorm/logger"
 
 	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore"
+	"github.com/capbus/gocap/storage/internal/sqltest"
 )
 
 // TestTextsOfEverySort in every place, in sessions of other character sets.
@@ -24,15 +24,15 @@ func TestTextsOfEverySort(t *testing.T) {
 	for _, params := range []string{"charset=utf8mb4", "charset=latin1", "charset=latin1&interpolateParams=false", "sql_mode=%27NO_BACKSLASH_ESCAPES%27"} {
 		s := open(t, dsn(t, newDatabase(t, ""), params))
 		must(t, s.Migrate(t.Context()))
-		m := join(t, s, storage.Inbox)
-		rec := incoming(text + "\xff\x00")
+		m := sqltest.Join(t, s, storage.Inbox)
+		rec := sqltest.Incoming(text + "\xff\x00")
 		rec.Topic, rec.Group, rec.Subscriber = text, text, text
 		rec.Headers, rec.Body = []byte(text+"\x00\xff\xc3"), []byte(text+"\x00\xff\xc3")
 		_, err := m.Accept(t.Context(), rec)
 		must(t, err)
 		_, err = m.Settle(t.Context(), storage.Outcome{ID: rec.ID, Kind: storage.Retry, Attempt: 1, Error: text + "\xff"})
 		must(t, err)
-		got := due(t, m, storage.Query{Lanes: []storage.Lane{{Group: text, Subscriber: text, Limit: 5}}})
+		got := sqltest.Due(t, m, storage.Query{Lanes: []storage.Lane{{Group: text, Subscriber: text, Limit: 5}}})
 		if len(got) != 1 {
 			t.Fatalf("%s: %d rows are due", params, len(got))
 		}
@@ -50,13 +50,13 @@ func TestNamesThatDoNotFit(t *testing.T) {
 	for _, mode := range []string{"sql_mode=%27%27", "sql_mode=%27STRICT_ALL_TABLES%27"} {
 		s := open(t, dsn(t, newDatabase(t, ""), mode))
 		must(t, s.Migrate(t.Context()))
-		m := join(t, s, storage.Inbox)
-		long := incoming("1")
+		m := sqltest.Join(t, s, storage.Inbox)
+		long := sqltest.Incoming("1")
 		long.Topic = strings.Repeat("x", 256)
 		if _, err := m.Accept(t.Context(), long); err == nil {
 			t.Errorf("%s: a topic of 256 bytes was stored", mode)
 		}
-		out := outgoing(0)
+		out := sqltest.Outgoing(0)
 		out.Topic = long.Topic
 		must(t, s.DB().Transaction(func(tx *gorm.DB) error {
 			w, err := s.Bind(tx)
@@ -64,9 +64,9 @@ func TestNamesThatDoNotFit(t *testing.T) {
 			if err := w.Append(t.Context(), out); err == nil {
 				t.Errorf("%s: a topic of 256 bytes was published", mode)
 			}
-			return w.Append(t.Context(), outgoing(0)) // the transaction goes on
+			return w.Append(t.Context(), sqltest.Outgoing(0)) // the transaction goes on
 		}))
-		if n := count(t, s, "SELECT count(*) FROM cap_published"); n != 1 {
+		if n := sqltest.Count(t, s, "SELECT count(*) FROM cap_published"); n != 1 {
 			t.Errorf("%s: %d messages were published", mode, n)
 		}
 	}
@@ -83,6 +83,7 @@ func packet(t *testing.T, db *sql.DB, size int) {
 // TestLargeBodies has a server of its own, whose settings it changes.
 func TestLargeBodies(t *testing.T) {
 	t.Parallel()
+	testenv.Full(t)
 	own := testenv.StartMariaDB(t).DSN
 	db := adminOf(t, own)
 	packet(t, db, 64<<20)
@@ -103,13 +104,13 @@ func TestLargeBodies(t *testing.T) {
 
 func storesBody(t *testing.T, s *gormstore.Store, body []byte) {
 	t.Helper()
-	out, in := join(t, s, storage.Outbox), join(t, s, storage.Inbox)
-	sent, received := outgoing(out.Number()), incoming(strconv.Itoa(len(body)))
+	out, in := sqltest.Join(t, s, storage.Outbox), sqltest.Join(t, s, storage.Inbox)
+	sent, received := sqltest.Outgoing(out.Number()), sqltest.Incoming(strconv.Itoa(len(body)))
 	sent.Body, received.Body = body, body
-	publish(t, s, sent)
+	sqltest.Publish(t, s, sent)
 	_, err := in.Accept(t.Context(), received)
 	must(t, err)
-	for _, got := range [][]*storage.Record{due(t, out, outLane(1)), due(t, in, inLane(1))} {
+	for _, got := range [][]*storage.Record{sqltest.Due(t, out, sqltest.OutLane(1)), sqltest.Due(t, in, sqltest.InLane(1))} {
 		if len(got) != 1 || !bytes.Equal(got[0].Body, body) {
 			t.Fatalf("a body of %d bytes was changed", len(body))
 		}
@@ -124,7 +125,7 @@ func storesBody(t *testing.T, s *gormstore.Store, body []byte) {
 // sent, and the transaction goes on.
 func refusesBody(t *testing.T, s *gormstore.Store) {
 	t.Helper()
-	large, small := outgoing(0), outgoing(0)
+	large, small := sqltest.Outgoing(0), sqltest.Outgoing(0)
 	large.Body = bytes.Repeat([]byte{0}, 2<<20)
 	must(t, s.DB().Transaction(func(tx *gorm.DB) error {
 		w, err := s.Bind(tx)
@@ -134,17 +135,17 @@ func refusesBody(t *testing.T, s *gormstore.Store) {
 		}
 		return w.Append(t.Context(), small)
 	}))
-	out, in := join(t, s, storage.Outbox), join(t, s, storage.Inbox)
-	got, err := out.TakeOver(t.Context(), outLane(5))
+	out, in := sqltest.Join(t, s, storage.Outbox), sqltest.Join(t, s, storage.Inbox)
+	got, err := out.TakeOver(t.Context(), sqltest.OutLane(5))
 	must(t, err)
 	if len(got) != 1 || got[0].ID != small.ID {
 		t.Errorf("%d messages were published, want the small one", len(got))
 	}
-	received := incoming("large")
+	received := sqltest.Incoming("large")
 	received.Body = large.Body
 	_, err = in.Accept(t.Context(), received)
 	must(t, err)
-	if got := due(t, in, inLane(5)); len(got) != 1 || got[0].Final || !bytes.Equal(got[0].Body, large.Body) {
+	if got := sqltest.Due(t, in, sqltest.InLane(5)); len(got) != 1 || got[0].Final || !bytes.Equal(got[0].Body, large.Body) {
 		t.Error("a message that is too large to publish was not received whole")
 	}
 	must(t, s.DB().Exec("DELETE FROM cap_received").Error)
@@ -153,29 +154,23 @@ func refusesBody(t *testing.T, s *gormstore.Store) {
 // TestManyLongErrors are stored in as many statements as it takes.
 func TestManyLongErrors(t *testing.T) {
 	t.Parallel()
-	db, err := gorm.Open(gormmysql.Open(dsn(t, newDatabase(t, ""))), &gorm.Config{Logger: logger.Discard})
-	must(t, err)
-	pool, err := db.DB()
-	must(t, err)
-	t.Cleanup(func() { must(t, pool.Close()) })
-	s := gormstore.New(db, gormstore.Config{})
-	must(t, s.Migrate(t.Context()))
-	m := join(t, s, storage.Inbox)
+	s := sqltest.OnGORM(t, gormmysql.Open(dsn(t, newDatabase(t, ""))), false)
+	m := sqltest.Join(t, s, storage.Inbox)
 	var recs []*storage.Record
 	var outcomes []storage.Outcome
 	for i := range 1200 {
-		rec := incoming(strconv.Itoa(i))
+		rec := sqltest.Incoming(strconv.Itoa(i))
 		recs = append(recs, rec)
 		outcomes = append(outcomes, storage.Outcome{ID: rec.ID, Kind: storage.Retry, Attempt: 1, Error: strings.Repeat("é'", 2000)})
 	}
-	_, err = m.Accept(t.Context(), recs...)
+	_, err := m.Accept(t.Context(), recs...)
 	must(t, err)
 	lost, err := m.Settle(t.Context(), outcomes...)
 	must(t, err)
 	if len(lost) > 0 {
 		t.Errorf("%d rows were lost", len(lost))
 	}
-	if n := count(t, s, "SELECT count(*) FROM cap_received WHERE OCTET_LENGTH(last_error) > 4090"); n != len(recs) {
+	if n := sqltest.Count(t, s, "SELECT count(*) FROM cap_received WHERE OCTET_LENGTH(last_error) > 4090"); n != len(recs) {
 		t.Errorf("%d rows have their error", n)
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/capbus/gocap/internal/ids"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore"
+	"github.com/capbus/gocap/storage/internal/sqltest"
 )
 
 // TestOverlappingBatches of eight who accept, settle and purge at once: no
@@ -20,7 +21,7 @@ func TestOverlappingBatches(t *testing.T) {
 	fresh := make([]map[string]int, accepters)
 	var wg sync.WaitGroup
 	for i := range accepters {
-		m := join(t, s, storage.Inbox)
+		m := sqltest.Join(t, s, storage.Inbox)
 		fresh[i] = map[string]int{}
 		wg.Go(func() {
 			for round := range rounds {
@@ -29,7 +30,7 @@ func TestOverlappingBatches(t *testing.T) {
 					return
 				}
 				err := patiently(func() error {
-					_, err := s.Purge(t.Context(), storage.Purge{Box: storage.Inbox, Version: version, Limit: 50})
+					_, err := s.Purge(t.Context(), storage.Purge{Box: storage.Inbox, Version: sqltest.Version, Limit: 50})
 					return err
 				})
 				if err != nil {
@@ -60,7 +61,7 @@ func acceptAndSettle(t *testing.T, m storage.Member, who, first, n int, fresh ma
 	t.Helper()
 	var recs []*storage.Record
 	for j := range n {
-		recs = append(recs, incoming(strconv.Itoa(first+(j*7+who*11)%n)))
+		recs = append(recs, sqltest.Incoming(strconv.Itoa(first+(j*7+who*11)%n)))
 	}
 	var got []*storage.Record
 	err := patiently(func() (err error) {
@@ -85,82 +86,29 @@ func acceptAndSettle(t *testing.T, m storage.Member, who, first, n int, fresh ma
 	})
 }
 
-// TestOnlyOneTakesARow of many who look for orphans at once.
-func TestOnlyOneTakesARow(t *testing.T) {
-	t.Parallel()
-	const takers, rows = 8, 400
-	s := newStore(t)
-	gone := join(t, s, storage.Outbox)
-	recs := make([]*storage.Record, rows)
-	for i := range recs {
-		recs[i] = outgoing(gone.Number())
-	}
-	publish(t, s, recs...)
-	must(t, gone.Leave(t.Context()))
-	last := join(t, s, storage.Outbox)
-	taken := make([][]*storage.Record, takers, takers+1)
-	var wg sync.WaitGroup
-	for i := range takers {
-		m := join(t, s, storage.Outbox)
-		wg.Go(func() {
-			for range 40 {
-				var got []*storage.Record
-				err := patiently(func() (err error) {
-					got, err = m.TakeOver(t.Context(), outLane(20))
-					return err
-				})
-				if err != nil {
-					t.Error(err)
-				}
-				taken[i] = append(taken[i], got...)
-			}
-		})
-	}
-	wg.Wait()
-	// Who finds rows locked by others goes away without them: all may have done so, but
-	// for one that was slow.
-	rest, err := last.TakeOver(t.Context(), outLane(rows))
-	must(t, err)
-	taken = append(taken, rest)
-	owners := map[storage.ID]int{}
-	for _, list := range taken {
-		for _, r := range list {
-			owners[r.ID]++
-		}
-	}
-	for id, n := range owners {
-		if n != 1 {
-			t.Errorf("row %s was taken %d times", id, n)
-		}
-	}
-	if len(owners) != rows {
-		t.Errorf("%d rows of %d were taken", len(owners), rows)
-	}
-}
-
 // TestManyDeadOwners, and instances of other versions between them, are found.
 func TestManyDeadOwners(t *testing.T) {
 	t.Parallel()
 	s := newStore(t)
-	m := join(t, s, storage.Outbox)
+	m := sqltest.Join(t, s, storage.Outbox)
 	var recs []*storage.Record
 	for i := range 90 {
-		in := storage.Instance{Box: storage.Outbox, Version: version, Lease: time.Hour}
+		in := storage.Instance{Box: storage.Outbox, Version: sqltest.Version, Lease: time.Hour}
 		if i%3 == 0 {
 			in.Version = "v2"
 		}
 		other, err := s.Join(t.Context(), in)
 		must(t, err)
-		rec := outgoing(other.Number())
+		rec := sqltest.Outgoing(other.Number())
 		if i%3 == 1 {
 			must(t, other.Leave(t.Context()))
 			recs = append(recs, rec)
 		}
-		publish(t, s, rec)
+		sqltest.Publish(t, s, rec)
 	}
-	recs = append(recs, outgoing(ids.Number()), outgoing(0)) // of an owner that is forgotten, and of nobody
-	publish(t, s, recs[len(recs)-2:]...)
-	got, err := m.TakeOver(t.Context(), outLane(200))
+	recs = append(recs, sqltest.Outgoing(ids.Number()), sqltest.Outgoing(0)) // of an owner that is forgotten, and of nobody
+	sqltest.Publish(t, s, recs[len(recs)-2:]...)
+	got, err := m.TakeOver(t.Context(), sqltest.OutLane(200))
 	must(t, err)
 	if len(got) != len(recs) {
 		t.Errorf("%d rows were taken over, want %d", len(got), len(recs))

@@ -1,7 +1,6 @@
 package mysql_test
 
 import (
-	"context"
 	"database/sql"
 	"errors"
 	"testing"
@@ -10,10 +9,10 @@ import (
 	driver "github.com/go-sql-driver/mysql"
 	gormmysql "gorm.io/driver/mysql"
 	"gorm.io/gorm"
-	"gorm.io/gorm/logger"
 
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore"
+	"github.com/capbus/gocap/storage/internal/sqltest"
 )
 
 // ended is a transaction that the server has ended for a deadlock, and whose
@@ -52,16 +51,6 @@ func business(t *testing.T, s *gormstore.Store) *sql.DB {
 	return pool
 }
 
-// mute is a transaction in which the server cannot be asked what it is: then it is
-// treated as MySQL, which cannot say whether there is a transaction.
-type mute struct{ tx *sql.Tx }
-
-func (m mute) ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error) {
-	return m.tx.ExecContext(ctx, query, args...)
-}
-func (m mute) Commit() error   { return m.tx.Commit() }
-func (m mute) Rollback() error { return m.tx.Rollback() }
-
 // TestPublishAfterADeadlock that the caller overlooked: what he writes is
 // committed piece by piece, but no message.
 func TestPublishAfterADeadlock(t *testing.T) {
@@ -71,13 +60,13 @@ func TestPublishAfterADeadlock(t *testing.T) {
 		must(t, open(t, dsn(t, database)).Migrate(t.Context()))
 		s := open(t, dsn(t, database, params)) // it has not asked the server anything
 		pool := business(t, s)
-		given := outgoing(0)
+		given := sqltest.Outgoing(0)
 		given.GivenID = true
-		for _, recs := range [][]*storage.Record{{outgoing(0)}, {outgoing(0), outgoing(0)}, {given, outgoing(0)}} {
+		for _, recs := range [][]*storage.Record{{sqltest.Outgoing(0)}, {sqltest.Outgoing(0), sqltest.Outgoing(0)}, {given, sqltest.Outgoing(0)}} {
 			tx, err := pool.BeginTx(t.Context(), nil)
 			must(t, err)
 			var writers []storage.Writer
-			for _, as := range []any{mute{tx}, tx} { // the mute one first: then nothing is known of the server
+			for _, as := range []any{sqltest.ExecOnly(tx), tx} { // the mute one first: then nothing is known of the server
 				w, err := s.Bind(as)
 				must(t, err)
 				writers = append(writers, w)
@@ -90,7 +79,7 @@ func TestPublishAfterADeadlock(t *testing.T) {
 			}
 			must(t, tx.Commit())
 		}
-		if n := count(t, s, "SELECT count(*) FROM cap_published"); n != 0 {
+		if n := sqltest.Count(t, s, "SELECT count(*) FROM cap_published"); n != 0 {
 			t.Errorf("%s: %d messages were published", params, n)
 		}
 	}
@@ -101,7 +90,7 @@ func TestADeadlockInAppendItself(t *testing.T) {
 	t.Parallel()
 	s := newStore(t)
 	pool := business(t, s)
-	given := outgoing(0)
+	given := sqltest.Outgoing(0)
 	given.GivenID = true
 	tx, err := pool.BeginTx(t.Context(), nil)
 	must(t, err)
@@ -133,8 +122,8 @@ func TestSettleAfterADeadlock(t *testing.T) {
 	t.Parallel()
 	s := newStore(t)
 	pool := business(t, s)
-	m := join(t, s, storage.Inbox)
-	rec := incoming("1")
+	m := sqltest.Join(t, s, storage.Inbox)
+	rec := sqltest.Incoming("1")
 	_, err := m.Accept(t.Context(), rec)
 	must(t, err)
 	tx, err := s.Begin(t.Context())
@@ -145,7 +134,7 @@ func TestSettleAfterADeadlock(t *testing.T) {
 		t.Errorf("settle after a deadlock: %v, want ErrTxDone", err)
 	}
 	must(t, tx.Rollback())
-	if got := due(t, m, inLane(5)); len(got) != 1 {
+	if got := sqltest.Due(t, m, sqltest.InLane(5)); len(got) != 1 {
 		t.Errorf("%d rows are due, want the one", len(got))
 	}
 }
@@ -159,54 +148,17 @@ func TestATransactionThatIsNone(t *testing.T) {
 		must(t, tx.Exec("COMMIT").Error)
 		w, err := s.Bind(tx)
 		must(t, err)
-		return w.Append(t.Context(), outgoing(0))
+		return w.Append(t.Context(), sqltest.Outgoing(0))
 	})
 	if !errors.Is(err, storage.ErrTxDone) {
 		t.Errorf("append after COMMIT: %v, want ErrTxDone", err)
 	}
-	if n := count(t, s, "SELECT count(*) FROM cap_published"); n != 0 {
+	if n := sqltest.Count(t, s, "SELECT count(*) FROM cap_published"); n != 0 {
 		t.Errorf("%d messages were published", n)
 	}
 }
 
-// TestNestedTransactionsOfGorm, in its prepared-statement mode as well.
 func TestNestedTransactionsOfGorm(t *testing.T) {
 	t.Parallel()
-	for _, prepare := range []bool{false, true} {
-		db, err := gorm.Open(gormmysql.Open(dsn(t, newDatabase(t, ""))), &gorm.Config{PrepareStmt: prepare, Logger: logger.Discard})
-		must(t, err)
-		pool, err := db.DB()
-		must(t, err)
-		s := gormstore.New(db, gormstore.Config{})
-		t.Cleanup(func() {
-			must(t, s.Close())
-			must(t, pool.Close())
-		})
-		must(t, s.Migrate(t.Context()))
-		kept := outgoing(0)
-		must(t, db.Transaction(func(tx *gorm.DB) error {
-			appendTo(t, s, tx, kept)
-			undo := errors.New("undo")
-			err := tx.Transaction(func(inner *gorm.DB) error {
-				appendTo(t, s, inner, outgoing(0))
-				return undo
-			})
-			if !errors.Is(err, undo) {
-				return err
-			}
-			return nil
-		}))
-		got, err := join(t, s, storage.Outbox).TakeOver(t.Context(), outLane(5))
-		must(t, err)
-		if len(got) != 1 || got[0].ID != kept.ID {
-			t.Errorf("prepared %t: %d messages were published, want the one that was not undone", prepare, len(got))
-		}
-	}
-}
-
-func appendTo(t *testing.T, s *gormstore.Store, tx any, recs ...*storage.Record) {
-	t.Helper()
-	w, err := s.Bind(tx)
-	must(t, err)
-	must(t, w.Append(t.Context(), recs...))
+	sqltest.NestedTx(t, sqltest.OnGORM(t, gormmysql.Open(dsn(t, newDatabase(t, ""))), false))
 }

@@ -1,12 +1,10 @@
 package mysql_test
 
 import (
-	"cmp"
 	"context"
 	"database/sql"
 	"encoding/hex"
 	"flag"
-	"os"
 	"strings"
 	"testing"
 	"time"
@@ -17,7 +15,7 @@ import (
 
 	"github.com/capbus/gocap/internal/ids"
 	"github.com/capbus/gocap/internal/leaktest"
-	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/storage/gormstore"
 	"github.com/capbus/gocap/storage/mysql"
 )
@@ -32,17 +30,10 @@ func TestMain(m *testing.M) {
 	leaktest.Main(m)
 }
 
-const version = "v1"
-
-// server is the DSN of the server that the tests use, without a database. They
-// make databases of their own there, whose names begin with gocap_test_, and
-// users; GOCAP_MYSQL_DSN is for a user who may.
-func server() string { return cmp.Or(os.Getenv("GOCAP_MYSQL_DSN"), "root@tcp(127.0.0.1:3306)/") }
-
 // dsn is the DSN of a database of the server, with further parameters.
 func dsn(tb testing.TB, database string, params ...string) string {
 	tb.Helper()
-	return dsnOf(tb, server(), database, params...)
+	return dsnOf(tb, testenv.MySQL(tb), database, params...)
 }
 
 // dsnOf is as dsn, on the given server.
@@ -66,7 +57,7 @@ func dsnOf(tb testing.TB, server, database string, params ...string) string {
 // admin is a pool that is in no database.
 func admin(tb testing.TB) *sql.DB {
 	tb.Helper()
-	return adminOf(tb, server())
+	return adminOf(tb, testenv.MySQL(tb))
 }
 
 func adminOf(tb testing.TB, server string) *sql.DB {
@@ -132,56 +123,6 @@ func must(tb testing.TB, err error) {
 	}
 }
 
-func join(tb testing.TB, s *gormstore.Store, b storage.Box) storage.Member {
-	tb.Helper()
-	m, err := s.Join(tb.Context(), storage.Instance{Box: b, Version: version, Lease: time.Hour})
-	must(tb, err)
-	return m
-}
-
-func outgoing(owner int64) *storage.Record {
-	return &storage.Record{
-		ID: ids.New(), Version: version, Topic: "orders.created", Owner: owner,
-		Headers: []byte(`{"a":"b"}`), Body: []byte(`{"id":1}`),
-	}
-}
-
-func incoming(id string) *storage.Record {
-	return &storage.Record{
-		ID: ids.New(), Version: version, Topic: "orders.created", Group: "g", Subscriber: "s", MessageID: id,
-		Headers: []byte(`{}`), Body: []byte(`{"id":1}`),
-	}
-}
-
-// publish appends records in a transaction of its own.
-func publish(tb testing.TB, s *gormstore.Store, recs ...*storage.Record) {
-	tb.Helper()
-	must(tb, tryToPublish(tb.Context(), s, recs...))
-}
-
-func tryToPublish(ctx context.Context, s *gormstore.Store, recs ...*storage.Record) error {
-	return s.DB().WithContext(ctx).Transaction(func(tx *gorm.DB) error {
-		w, err := s.Bind(tx) //nolint:contextcheck // it does no I/O
-		if err != nil {
-			return err
-		}
-		return w.Append(ctx, recs...)
-	})
-}
-
-func due(tb testing.TB, m storage.Member, q storage.Query) []*storage.Record {
-	tb.Helper()
-	recs, _, err := m.Due(tb.Context(), q)
-	must(tb, err)
-	return recs
-}
-
-func outLane(limit int) storage.Query { return storage.Query{Lanes: []storage.Lane{{Limit: limit}}} }
-
-func inLane(limit int) storage.Query {
-	return storage.Query{Lanes: []storage.Lane{{Group: "g", Subscriber: "s", Limit: limit}}}
-}
-
 // patiently repeats a call that has failed after seconds: the store gives up on a
 // database that was busy for so long, also with a machine that stood still.
 func patiently(call func() error) error {
@@ -193,18 +134,11 @@ func patiently(call func() error) error {
 	}
 }
 
-func count(tb testing.TB, s *gormstore.Store, query string, args ...any) int {
-	tb.Helper()
-	var n int
-	must(tb, s.DB().Raw(query, args...).Row().Scan(&n))
-	return n
-}
-
 // isMariaDB: MySQL has other names for some things, and no word for others.
 func isMariaDB(tb testing.TB) bool {
 	tb.Helper()
 	var name string
-	must(tb, open(tb, server()).DB().Raw("SELECT VERSION()").Scan(&name).Error)
+	must(tb, open(tb, testenv.MySQL(tb)).DB().Raw("SELECT VERSION()").Scan(&name).Error)
 	return strings.Contains(name, "MariaDB")
 }
 

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/storage/internal/sqltest"
 )
 
 // Heads takes two statements here. A head that is settled between them must not
@@ -14,19 +15,19 @@ import (
 func TestHeadsBesideThoseWhoSettleThem(t *testing.T) {
 	t.Parallel()
 	s := newStore(t)
-	m := join(t, s, storage.Outbox)
+	m := sqltest.Join(t, s, storage.Outbox)
 	const keys, settled, page = 300, 100, 200
 	var recs []*storage.Record
 	var names []string
 	for i := range 2 * keys {
-		r := outgoing(m.Number())
+		r := sqltest.Outgoing(m.Number())
 		if r.Key = fmt.Sprintf("k%03d", i%keys); i < settled {
 			names = append(names, r.Key)
 		}
 		recs = append(recs, r)
 	}
-	publish(t, s, recs[:keys]...)
-	publish(t, s, recs[keys:]...)
+	sqltest.Publish(t, s, recs[:keys]...)
+	sqltest.Publish(t, s, recs[keys:]...)
 	done := make(chan struct{})
 	var settling sync.WaitGroup
 	defer settling.Wait()

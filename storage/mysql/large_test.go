@@ -8,12 +8,13 @@ import (
 	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore"
+	"github.com/capbus/gocap/storage/internal/sqltest"
 )
 
 // largeMessage has content that needs escaping and differs from chunk to chunk.
 func largeMessage(headers, body int) *storage.Record {
 	const pattern = "'\x00\xff\\abcdefg"
-	rec := incoming("large")
+	rec := sqltest.Incoming("large")
 	rec.Headers = bytes.Repeat([]byte(pattern), headers/len(pattern))
 	rec.Body = bytes.Repeat([]byte(pattern), body/len(pattern))
 	return rec
@@ -31,21 +32,22 @@ func TestTenMiBMessageIsStoredInItsRow(t *testing.T) {
 	s := newStore(t)
 	must(t, s.MigrateDown(t.Context(), 3))
 	must(t, s.Check(t.Context()))
-	m, rec := join(t, s, storage.Inbox), largeMessage(100, 10<<20)
+	m, rec := sqltest.Join(t, s, storage.Inbox), largeMessage(100, 10<<20)
 	_, err := m.Accept(t.Context(), rec)
 	must(t, err)
-	wantWhole(t, "Due", due(t, m, inLane(5)), rec)
+	wantWhole(t, "Due", sqltest.Due(t, m, sqltest.InLane(5)), rec)
 	purgeInbox(t, s)
 }
 
 func purgeInbox(t *testing.T, s *gormstore.Store) {
 	t.Helper()
-	_, err := s.Purge(t.Context(), storage.Purge{Box: storage.Inbox, Version: version, Limit: 10})
+	_, err := s.Purge(t.Context(), storage.Purge{Box: storage.Inbox, Version: sqltest.Version, Limit: 10})
 	must(t, err)
 }
 
 func TestMessagesLargerThanAPacket(t *testing.T) {
 	t.Parallel()
+	testenv.Full(t)
 	const packet = 1 << 20
 	own := testenv.StartMariaDB(t, "max-allowed-packet=1M").DSN
 	database := databaseOf(t, adminOf(t, own), "")
@@ -56,8 +58,8 @@ func TestMessagesLargerThanAPacket(t *testing.T) {
 			followLargeMessage(t, s, largeMessage(size[0], size[1]))
 		}
 		must(t, s.MigrateDown(t.Context(), 3))
-		_, err := join(t, s, storage.Inbox).Accept(t.Context(), largeMessage(0, packet))
-		if n := count(t, s, "SELECT count(*) FROM cap_received"); n != 0 || !errors.Is(err, gormstore.ErrSchema) || !errors.Is(err, storage.ErrUnstorable) {
+		_, err := sqltest.Join(t, s, storage.Inbox).Accept(t.Context(), largeMessage(0, packet))
+		if n := sqltest.Count(t, s, "SELECT count(*) FROM cap_received"); n != 0 || !errors.Is(err, gormstore.ErrSchema) || !errors.Is(err, storage.ErrUnstorable) {
 			t.Errorf("without the table of chunks: %d rows, %v", n, err)
 		}
 	}
@@ -66,9 +68,9 @@ func TestMessagesLargerThanAPacket(t *testing.T) {
 // followLargeMessage reads a message in every way, from its arrival to its deletion.
 func followLargeMessage(t *testing.T, s *gormstore.Store, rec *storage.Record) {
 	t.Helper()
-	ctx, first, second := t.Context(), join(t, s, storage.Inbox), join(t, s, storage.Inbox)
-	unmatched, small := *rec, incoming("small")
-	unmatched.ID, unmatched.Subscriber = incoming("").ID, ""
+	ctx, first, second := t.Context(), sqltest.Join(t, s, storage.Inbox), sqltest.Join(t, s, storage.Inbox)
+	unmatched, small := *rec, sqltest.Incoming("small")
+	unmatched.ID, unmatched.Subscriber = sqltest.Incoming("").ID, ""
 	for _, want := range []int{2, 0} {
 		if fresh, err := first.Accept(ctx, &unmatched, small); err != nil || len(fresh) != want {
 			t.Fatalf("Accept: %d new rows, want %d: %v", len(fresh), want, err)
@@ -82,9 +84,9 @@ func followLargeMessage(t *testing.T, s *gormstore.Store, rec *storage.Record) {
 	_, err = first.Settle(ctx, storage.Outcome{ID: small.ID, Kind: storage.Succeed, After: -1})
 	must(t, err)
 	purgeInbox(t, s)
-	wantWhole(t, "Due", due(t, first, inLane(5)), rec)
+	wantWhole(t, "Due", sqltest.Due(t, first, sqltest.InLane(5)), rec)
 	must(t, first.Leave(ctx))
-	got, err = second.TakeOver(ctx, inLane(5))
+	got, err = second.TakeOver(ctx, sqltest.InLane(5))
 	must(t, err)
 	wantWhole(t, "TakeOver", got, rec)
 	must(t, s.DB().Exec("UPDATE cap_received SET takeovers = 1").Error)
@@ -97,7 +99,7 @@ func followLargeMessage(t *testing.T, s *gormstore.Store, rec *storage.Record) {
 	_, err = second.Settle(ctx, storage.Outcome{ID: rec.ID, Kind: storage.Succeed, After: -1})
 	must(t, err)
 	purgeInbox(t, s)
-	if n := count(t, s, "SELECT count(*) FROM cap_chunks"); n != 0 {
+	if n := sqltest.Count(t, s, "SELECT count(*) FROM cap_chunks"); n != 0 {
 		t.Errorf("%d chunks outlive their message", n)
 	}
 }

@@ -1,67 +1,29 @@
 package mysql_test
 
 import (
-	"context"
 	"database/sql"
 	"errors"
 	"strings"
-	"sync"
 	"testing"
-	"time"
 
 	driver "github.com/go-sql-driver/mysql"
 	"gorm.io/gorm"
 	"gorm.io/gorm/logger"
 	"gorm.io/gorm/schema"
 
-	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/storage/gormstore"
+	"github.com/capbus/gocap/storage/internal/sqltest"
 	"github.com/capbus/gocap/storage/mysql"
 )
-
-// TestManyStartAtOnceOnAnEmptyDatabase: each opens it, makes the tables and can
-// work at once. The odd ones have a single connection.
-func TestManyStartAtOnceOnAnEmptyDatabase(t *testing.T) {
-	t.Parallel()
-	const starters = 20
-	database := newDatabase(t, "")
-	errs := make(chan error, starters)
-	var wg sync.WaitGroup
-	for i := range starters {
-		wg.Go(func() {
-			s, err := mysql.Open(dsn(t, database), mysql.Config{MaxConns: 2 - i%2})
-			if err == nil {
-				err = s.Migrate(t.Context())
-			}
-			if err == nil {
-				_, err = s.Join(t.Context(), storage.Instance{Box: storage.Outbox, Version: version, Lease: time.Minute})
-			}
-			if s != nil {
-				err = errors.Join(err, s.Close())
-			}
-			errs <- err
-		})
-	}
-	wg.Wait()
-	close(errs)
-	for err := range errs {
-		must(t, err)
-	}
-	s := open(t, dsn(t, database))
-	if n := count(t, s, "SELECT count(*) FROM cap_instances"); n != starters {
-		t.Errorf("%d instances", n)
-	}
-	if n := count(t, s, "SELECT count(*) FROM cap_migrations"); n != len(steps(t, s)) {
-		t.Errorf("%d migrations", n)
-	}
-}
 
 // TestAStepThatWasCutShortIsMadeAgain: a statement that makes a table commits,
 // so that a crash leaves a part of a step.
 func TestAStepThatWasCutShortIsMadeAgain(t *testing.T) {
 	t.Parallel()
+	testenv.Full(t)
 	s := open(t, dsn(t, newDatabase(t, "")))
-	list := steps(t, s)
+	list := sqltest.Steps(t, s)
 	for i, m := range list {
 		must(t, s.MigrateDown(t.Context(), i))
 		statements := strings.SplitAfter(m.Up, ";\n")
@@ -75,14 +37,14 @@ func TestAStepThatWasCutShortIsMadeAgain(t *testing.T) {
 		}
 	}
 	must(t, s.Migrate(t.Context()))
-	publish(t, s, outgoing(0))
+	sqltest.Publish(t, s, sqltest.Outgoing(0))
 }
 
 // TestAStepBackThatWasCutShortIsMadeAgain: what was dropped is not missed.
 func TestAStepBackThatWasCutShortIsMadeAgain(t *testing.T) {
 	t.Parallel()
 	s := newStore(t)
-	list := steps(t, s)
+	list := sqltest.Steps(t, s)
 	for i := len(list) - 1; i >= 0; i-- {
 		first, _, _ := strings.Cut(list[i].Down, ";\n")
 		must(t, s.DB().Exec(first).Error)
@@ -90,13 +52,6 @@ func TestAStepBackThatWasCutShortIsMadeAgain(t *testing.T) {
 	}
 	must(t, s.Migrate(t.Context()))
 	must(t, s.Check(t.Context()))
-}
-
-func steps(tb testing.TB, s *gormstore.Store) []gormstore.Migration {
-	tb.Helper()
-	list, err := s.Migrations()
-	must(tb, err)
-	return list
 }
 
 // TestAUserWithoutRightsToMakeTables starts where they are there, and is told
@@ -130,7 +85,7 @@ func TestAUserWithoutRightsToMakeTables(t *testing.T) {
 	must(t, open(t, dsn(t, database)).Migrate(t.Context()))
 	must(t, limited.Migrate(t.Context()))
 	must(t, limited.Check(t.Context()))
-	everything(t, limited)
+	sqltest.Exercise(t, limited)
 }
 
 // TestTablesAreNamedAsConfigured, whatever gorm's own naming is, and whoever has
@@ -148,58 +103,15 @@ func TestTablesAreNamedAsConfigured(t *testing.T) {
 			}
 		})
 		must(t, s.Migrate(t.Context()))
-		publish(t, s, outgoing(0))
-		if n := count(t, s, "SELECT count(*) FROM `"+prefix+"published`"); n != 1 {
+		sqltest.Publish(t, s, sqltest.Outgoing(0))
+		if n := sqltest.Count(t, s, "SELECT count(*) FROM `"+prefix+"published`"); n != 1 {
 			t.Errorf("%s: %d rows", prefix, n)
 		}
 		total += 6
-		n := count(t, s, "SELECT count(*) FROM information_schema.tables WHERE table_schema = ?", database)
+		n := sqltest.Count(t, s, "SELECT count(*) FROM information_schema.tables WHERE table_schema = ?", database)
 		if n != total {
 			t.Errorf("%s: %d tables in all, want %d", prefix, n, total)
 		}
-	}
-}
-
-// TestMigrationsAreUndoneByTheirDownTexts, and may be applied by hand.
-func TestMigrationsAreUndoneByTheirDownTexts(t *testing.T) {
-	t.Parallel()
-	s := open(t, dsn(t, newDatabase(t, ""), "multiStatements=true"))
-	list := steps(t, s)
-	for range 2 {
-		for _, m := range list {
-			must(t, s.DB().Exec(m.Up).Error)
-		}
-		must(t, s.Check(t.Context()))
-		must(t, s.Migrate(t.Context()))
-		for i := range list {
-			must(t, s.DB().Exec(list[len(list)-1-i].Down).Error)
-		}
-		if n := count(t, s, "SELECT count(*) FROM information_schema.tables WHERE table_schema = DATABASE()"); n != 1 {
-			t.Errorf("%d tables are left, want that of the steps alone", n)
-		}
-		if n := count(t, s, "SELECT count(*) FROM cap_migrations"); n != 0 {
-			t.Errorf("%d steps are recorded", n)
-		}
-	}
-}
-
-func TestMigrateDownAndUpAgain(t *testing.T) {
-	t.Parallel()
-	s := newStore(t)
-	publish(t, s, outgoing(0))
-	must(t, s.MigrateDown(t.Context(), 1))
-	if err := s.Check(t.Context()); !errors.Is(err, gormstore.ErrSchema) {
-		t.Errorf("check without the last step: %v", err)
-	}
-	must(t, s.Migrate(t.Context()))
-	must(t, s.Check(t.Context()))
-	if n := count(t, s, "SELECT count(*) FROM cap_published"); n != 1 {
-		t.Errorf("%d rows are left", n)
-	}
-	must(t, s.MigrateDown(t.Context(), 0))
-	must(t, s.Migrate(t.Context()))
-	if n := count(t, s, "SELECT count(*) FROM cap_published"); n != 0 {
-		t.Errorf("%d rows are there", n)
 	}
 }
 
@@ -211,42 +123,14 @@ func TestMigrateNeedsADatabase(t *testing.T) {
 	}
 }
 
-// TestMissingTablesAreSaidToBeMissing, and not that the transaction has ended: it
-// may be one of another database.
-func TestMissingTablesAreSaidToBeMissing(t *testing.T) {
-	t.Parallel()
-	s := open(t, dsn(t, newDatabase(t, "")))
-	err := tryToPublish(t.Context(), s, outgoing(0))
-	if !errors.Is(err, gormstore.ErrSchema) || errors.Is(err, storage.ErrTxDone) || !strings.Contains(err.Error(), "Migrate") {
-		t.Errorf("append without tables: %v, want ErrSchema and what makes them", err)
-	}
-}
-
 // TestAStepThatWaitsHoldsUpNobody: a step has to wait for transactions that use
 // the tables, such as a long one of the application. Whoever came after it would
 // wait in the server's queue behind the step, for as long.
 func TestAStepThatWaitsHoldsUpNobody(t *testing.T) {
 	t.Parallel()
 	s := newStore(t)
-	must(t, s.MigrateDown(t.Context(), 2))
-	long := s.DB().Begin()
-	must(t, long.Error)
-	w, err := s.Bind(long)
-	must(t, err)
-	must(t, w.Append(t.Context(), outgoing(0)))
-	applied := make(chan error, 1)
-	go func() { applied <- s.Migrate(t.Context()) }()
-	for waiting := 0; waiting == 0; {
-		waiting = count(t, s, "SELECT COUNT(*) FROM information_schema.processlist WHERE db = DATABASE() AND state LIKE '%metadata lock%'")
-	}
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute) // one that is held up waits for ever
-	defer cancel()
-	if err := tryToPublish(ctx, s, outgoing(0)); err != nil {
-		t.Errorf("a publish while a step waits: %v", err)
-	}
-	must(t, long.Commit().Error)
-	must(t, <-applied)
-	must(t, s.Check(t.Context()))
+	sqltest.BlockedMigration(t, s,
+		"SELECT COUNT(*) FROM information_schema.processlist WHERE db = DATABASE() AND state LIKE '%metadata lock%'")
 	conns, limits := []*sql.Conn{}, map[int]bool{}
 	db, err := s.DB().DB()
 	must(t, err)
@@ -264,4 +148,16 @@ func TestAStepThatWaitsHoldsUpNobody(t *testing.T) {
 	if len(limits) != 1 || limits[1] {
 		t.Errorf("lock_wait_timeout of the connections afterwards: %v", limits)
 	}
+}
+
+func TestMigrations(t *testing.T) {
+	t.Parallel()
+	sqltest.Migrations(t, open(t, dsn(t, newDatabase(t, ""), "multiStatements=true")),
+		"SELECT count(*) FROM information_schema.tables WHERE table_schema = DATABASE() AND table_name <> 'cap_migrations'")
+}
+
+func TestManyStartAtOnceOnAnEmptyDatabase(t *testing.T) {
+	t.Parallel()
+	address := dsn(t, newDatabase(t, ""))
+	sqltest.ConcurrentStarts(t, func(i int) (*gormstore.Store, error) { return mysql.Open(address, mysql.Config{MaxConns: 2 - i%2}) })
 }

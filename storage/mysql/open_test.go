@@ -11,8 +11,10 @@ import (
 	"gorm.io/gorm"
 	"gorm.io/gorm/logger"
 
+	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore"
+	"github.com/capbus/gocap/storage/internal/sqltest"
 	"github.com/capbus/gocap/storage/mysql"
 )
 
@@ -25,7 +27,7 @@ func TestConfigIsChecked(t *testing.T) {
 		"TablePrefix": {TablePrefix: "1"},
 		"Schema":      {Schema: "a`b"},
 	} {
-		if s, err := mysql.Open(server(), cfg); err == nil || s != nil || !strings.Contains(err.Error(), want) {
+		if s, err := mysql.Open(testenv.MySQL(t), cfg); err == nil || s != nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("open with a wrong %s: %v", want, err)
 		}
 	}
@@ -109,7 +111,7 @@ func TestSessionsThatCannotBeUsed(t *testing.T) {
 		isolation(t, "READ-UNCOMMITTED"): "READ UNCOMMITTED",
 	} {
 		s := open(t, dsn(t, newDatabase(t, ""), param))
-		_, join := s.Join(t.Context(), storage.Instance{Box: storage.Outbox, Version: version, Lease: time.Minute})
+		_, join := s.Join(t.Context(), storage.Instance{Box: storage.Outbox, Version: sqltest.Version, Lease: time.Minute})
 		for _, err := range []error{s.Check(t.Context()), s.Migrate(t.Context()), join} {
 			if err == nil || !strings.Contains(err.Error(), want) {
 				t.Errorf("with %s: %v", param, err)
@@ -125,17 +127,17 @@ func TestMomentsAreThoseOfTheServer(t *testing.T) {
 	must(t, open(t, dsn(t, database)).Migrate(t.Context()))
 	east := open(t, dsn(t, database, "time_zone=%27%2B12:00%27", "loc=Asia%2FTokyo"))
 	west := open(t, dsn(t, database, "time_zone=%27-12:00%27", "loc=America%2FNew_York", "interpolateParams=false"))
-	m := join(t, east, storage.Outbox)
+	m := sqltest.Join(t, east, storage.Outbox)
 	at := time.Now().Add(time.Hour).Truncate(time.Microsecond)
-	rec := outgoing(m.Number())
+	rec := sqltest.Outgoing(m.Number())
 	rec.DueAt = at
-	publish(t, west, rec)
+	sqltest.Publish(t, west, rec)
 	recs, _, err := m.Due(t.Context(), storage.Query{IDs: []storage.ID{rec.ID}})
 	must(t, err)
 	if len(recs) != 1 || !recs[0].Position.DueAt.Equal(at) || recs[0].Age > time.Minute {
 		t.Errorf("due at %v, read as %+v", at, recs)
 	}
-	_, next, err := m.Due(t.Context(), outLane(1))
+	_, next, err := m.Due(t.Context(), sqltest.OutLane(1))
 	must(t, err)
 	if next < 59*time.Minute || next > 61*time.Minute {
 		t.Errorf("the next row is due in %v, want an hour", next)

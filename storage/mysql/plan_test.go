@@ -8,11 +8,11 @@ import (
 
 	mysqldriver "github.com/go-sql-driver/mysql"
 	gormmysql "gorm.io/driver/mysql"
-	"gorm.io/gorm"
-	"gorm.io/gorm/logger"
 
+	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore"
+	"github.com/capbus/gocap/storage/internal/sqltest"
 )
 
 // retained is the number of final rows in each table.
@@ -38,21 +38,13 @@ func history(tb testing.TB, db *sql.DB) {
 func inboxHistory(tb testing.TB, db *sql.DB) {
 	tb.Helper()
 	for _, q := range []string{
-		"UPDATE cap_published SET owner = NULL, due_at = NULL, expires_at = 9e18 WHERE owner = 98",
+		"UPDATE cap_published SET owner = NULL, due_at = NULL, expires_at = 9e18 WHERE owner IS NOT NULL",
 		"INSERT INTO cap_received (id, version, group_name, subscriber, name, message_id, status, added_at, updated_at, expires_at, size, headers, body)" +
 			" SELECT id, version, 'g', IF(seq % 2, 's', ''), name, HEX(id), 2, 1, 1, 9e18, 0, '', '' FROM cap_published WHERE due_at IS NULL",
 	} {
 		_, err := db.ExecContext(tb.Context(), q)
 		must(tb, err)
 	}
-}
-
-// plans opens a store with much history on one connection that is recorded.
-func plans(t *testing.T) (*gormstore.Store, *sql.DB, *recorder) {
-	t.Helper()
-	s, pool, rec := recorded(t)
-	history(t, pool)
-	return s, pool, rec
 }
 
 func recorded(t *testing.T) (*gormstore.Store, *sql.DB, *recorder) {
@@ -65,12 +57,7 @@ func recorded(t *testing.T) (*gormstore.Store, *sql.DB, *recorder) {
 	pool := sql.OpenDB(rec)
 	pool.SetMaxOpenConns(1)
 	t.Cleanup(func() { _ = pool.Close() })
-	db, err := gorm.Open(gormmysql.New(gormmysql.Config{Conn: pool}), &gorm.Config{Logger: logger.Discard})
-	must(t, err)
-	s := gormstore.New(db, gormstore.Config{})
-	t.Cleanup(func() { _ = s.Close() })
-	must(t, s.Migrate(t.Context()))
-	return s, pool, rec
+	return sqltest.OnGORM(t, gormmysql.New(gormmysql.Config{Conn: pool}), false), pool, rec
 }
 
 // TestNoStatementScansATable: with much history, before and after an ANALYZE,
@@ -79,11 +66,16 @@ func recorded(t *testing.T) (*gormstore.Store, *sql.DB, *recorder) {
 // sort.) And as plans are estimates: all of them together read but few rows.
 func TestNoStatementScansATable(t *testing.T) {
 	t.Parallel()
-	s, pool, rec := plans(t)
+	testenv.Full(t)
+	s, pool, rec := recorded(t)
+	history(t, pool)
+	readsBacklog(t, s, pool)
 	inboxHistory(t, pool)
+	operatorsReadFewRows(t, s, pool, rec)
+	sqltest.Exec(t, s, "DELETE FROM cap_published WHERE due_at IS NOT NULL", "DELETE FROM cap_received WHERE due_at IS NOT NULL")
 	rec.forget()
 	before := rowsRead(t, pool)
-	everything(t, s)
+	sqltest.Exercise(t, s)
 	if n := rowsRead(t, pool) - before; n > retained/50 {
 		t.Errorf("%d rows were read", n)
 	}
@@ -95,27 +87,6 @@ func TestNoStatementScansATable(t *testing.T) {
 	_, err := pool.ExecContext(t.Context(), "ANALYZE TABLE cap_published, cap_received, cap_instances")
 	must(t, err)
 	checkPlans(t, pool, texts)
-}
-
-// TestABacklogIsReadFromItsBeginning, however long it is.
-func TestABacklogIsReadFromItsBeginning(t *testing.T) {
-	t.Parallel()
-	s, pool, _ := plans(t)
-	m := join(t, s, storage.Outbox)
-	before := rowsRead(t, pool)
-	taken, err := m.TakeOver(t.Context(), outLane(100))
-	must(t, err)
-	if len(taken) != 100 {
-		t.Fatalf("%d rows were taken over", len(taken))
-	}
-	last := taken[99].Position
-	for range 10 {
-		due(t, m, outLane(100))
-		due(t, m, storage.Query{Lanes: []storage.Lane{{Limit: 100, After: last}}})
-	}
-	if n := rowsRead(t, pool) - before; n > 8000 {
-		t.Errorf("%d rows were read of a backlog of %d", n, retained/10)
-	}
 }
 
 // rowsRead is how many rows the connection has read so far, by the server's
@@ -204,4 +175,24 @@ func planOf(t *testing.T, db *sql.DB, text string, args []any) []step {
 	}
 	must(t, rows.Err())
 	return plan
+}
+
+// readsBacklog checks that a fetch reads only the start of a long backlog.
+func readsBacklog(t *testing.T, s *gormstore.Store, pool *sql.DB) {
+	t.Helper()
+	m := sqltest.Join(t, s, storage.Outbox)
+	before := rowsRead(t, pool)
+	taken, err := m.TakeOver(t.Context(), sqltest.OutLane(100))
+	must(t, err)
+	if len(taken) != 100 {
+		t.Fatalf("%d rows were taken over", len(taken))
+	}
+	last := taken[99].Position
+	for range 10 {
+		sqltest.Due(t, m, sqltest.OutLane(100))
+		sqltest.Due(t, m, storage.Query{Lanes: []storage.Lane{{Limit: 100, After: last}}})
+	}
+	if n := rowsRead(t, pool) - before; n > 8000 {
+		t.Errorf("%d rows were read of a backlog of %d", n, retained/10)
+	}
 }

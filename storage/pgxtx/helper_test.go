@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
-	"os"
 	"sync"
 	"testing"
 
@@ -12,11 +11,10 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/pgxtx"
 )
-
-const envDSN = "GOCAP_POSTGRES_DSN"
 
 func must(tb testing.TB, err error) {
 	tb.Helper()
@@ -28,15 +26,10 @@ func must(tb testing.TB, err error) {
 // newDatabase makes a database with a table t, for this test alone.
 func newDatabase(tb testing.TB) *pgx.ConnConfig {
 	tb.Helper()
-	dsn := os.Getenv(envDSN)
-	if dsn == "" {
-		dsn = "postgres://postgres@127.0.0.1:5432/postgres?sslmode=disable"
-	}
+	dsn := testenv.Postgres(tb)
 	ctx := context.WithoutCancel(tb.Context()) // there is a cleanup
 	admin, err := pgx.Connect(ctx, dsn)
-	if err != nil {
-		tb.Fatalf("these tests need PostgreSQL; %s names one: %v", envDSN, err)
-	}
+	must(tb, err)
 	name := fmt.Sprintf("gocap_pgxtx_%x", rand.Uint64()) //nolint:gosec // it need not be secret
 	_, err = admin.Exec(ctx, "CREATE DATABASE "+name)
 	must(tb, err)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore"
+	"github.com/capbus/gocap/storage/internal/sqltest"
 	"github.com/capbus/gocap/storage/postgres"
 )
 
@@ -33,13 +34,13 @@ func BenchmarkModes(b *testing.B) {
 // wayOfRows measures accepting, looking and settling.
 func wayOfRows(b *testing.B, s *gormstore.Store, rows, size int) {
 	b.Helper()
-	m := join(b, s, storage.Inbox)
+	m := sqltest.Join(b, s, storage.Inbox)
 	var accept, look, settle time.Duration
 	for i := 0; b.Loop(); i++ {
 		recs := make([]*storage.Record, rows)
 		done := make([]storage.Outcome, rows)
 		for k := range recs {
-			recs[k] = incoming(fmt.Sprint(m.Number(), " ", i, " ", k))
+			recs[k] = sqltest.Incoming(fmt.Sprint(m.Number(), " ", i, " ", k))
 			recs[k].Body = make([]byte, size)
 			done[k] = storage.Outcome{ID: recs[k].ID, Kind: storage.Succeed, After: time.Hour}
 		}
@@ -47,7 +48,7 @@ func wayOfRows(b *testing.B, s *gormstore.Store, rows, size int) {
 		_, err := m.Accept(b.Context(), recs...)
 		must(b, err)
 		accepted := time.Now()
-		if got := due(b, m, inLane(500)); len(got) != rows {
+		if got := sqltest.Due(b, m, sqltest.InLane(500)); len(got) != rows {
 			b.Fatal(len(got))
 		}
 		looked := time.Now()
@@ -67,16 +68,16 @@ func BenchmarkThrough(b *testing.B) {
 	for name, after := range map[string]time.Duration{"kept": time.Hour, "deleted": -1} {
 		b.Run(name, func(b *testing.B) {
 			s := newStore(b, quiet())
-			m := join(b, s, storage.Outbox)
+			m := sqltest.Join(b, s, storage.Outbox)
 			recs := make([]*storage.Record, 500)
 			done := make([]storage.Outcome, len(recs))
 			for b.Loop() {
 				for k := range recs {
-					recs[k] = outgoing(m.Number())
+					recs[k] = sqltest.Outgoing(m.Number())
 					done[k] = storage.Outcome{ID: recs[k].ID, Kind: storage.Succeed, After: after}
 				}
-				publish(b, s, recs...)
-				if got := due(b, m, outLane(500)); len(got) != len(recs) {
+				sqltest.Publish(b, s, recs...)
+				if got := sqltest.Due(b, m, sqltest.OutLane(500)); len(got) != len(recs) {
 					b.Fatal(len(got))
 				}
 				_, err := m.Settle(b.Context(), done...)
@@ -85,20 +86,20 @@ func BenchmarkThrough(b *testing.B) {
 			b.ReportMetric(float64(b.N*len(recs))/b.Elapsed().Seconds(), "messages/s")
 			start := time.Now()
 			for range 100 {
-				due(b, m, outLane(500))
+				sqltest.Due(b, m, sqltest.OutLane(500))
 			}
 			b.ReportMetric(float64(time.Since(start).Microseconds())/100, "µs/look")
 			start = time.Now()
 			for range 100 {
-				_, err := m.TakeOver(b.Context(), outLane(500))
+				_, err := m.TakeOver(b.Context(), sqltest.OutLane(500))
 				must(b, err)
 			}
 			b.ReportMetric(float64(time.Since(start).Microseconds())/100, "µs/orphans")
 			for _, of := range []string{"", "_due", "_expiry", "_pkey", "_id_key"} {
-				n := count(b, s, `SELECT pg_relation_size(?::regclass)`, "cap_published"+of)
+				n := sqltest.Count(b, s, `SELECT pg_relation_size(?::regclass)`, "cap_published"+of)
 				b.ReportMetric(float64(n)/(1<<20), "MB"+of)
 			}
-			b.ReportMetric(float64(count(b, s, `SELECT autovacuum_count FROM pg_stat_user_tables WHERE relname = 'cap_published'`)), "vacuums")
+			b.ReportMetric(float64(sqltest.Count(b, s, `SELECT autovacuum_count FROM pg_stat_user_tables WHERE relname = 'cap_published'`)), "vacuums")
 		})
 	}
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/storage/internal/sqltest"
 	"github.com/capbus/gocap/storage/postgres"
 )
 
@@ -28,6 +29,7 @@ func behindPgBouncer(t *testing.T, settings ...string) string {
 // transaction another session.
 func TestConformanceBehindPgBouncer(t *testing.T) {
 	t.Parallel()
+	testenv.Full(t)
 	s := open(t, behindPgBouncer(t), quiet())
 	must(t, s.Migrate(t.Context()))
 	runSuite(t, s)
@@ -36,6 +38,7 @@ func TestConformanceBehindPgBouncer(t *testing.T) {
 // TestPgBouncerThatRestarts: connections are lost, and nothing else.
 func TestPgBouncerThatRestarts(t *testing.T) {
 	t.Parallel()
+	testenv.Full(t)
 	dsn := newDatabase(t)
 	b := testenv.StartPgBouncer(t, dsn)
 	u, err := url.Parse(dsn)
@@ -43,11 +46,11 @@ func TestPgBouncerThatRestarts(t *testing.T) {
 	u.Host, u.User, u.RawQuery = b.Addr, url.User("postgres"), "sslmode=disable&default_query_exec_mode=exec"
 	s := open(t, u.String(), quiet())
 	must(t, s.Migrate(t.Context()))
-	m := join(t, s, storage.Outbox)
-	publish(t, s, outgoing(m.Number()))
+	m := sqltest.Join(t, s, storage.Outbox)
+	sqltest.Publish(t, s, sqltest.Outgoing(m.Number()))
 	must(t, b.Restart(t.Context()))
 	for {
-		got, _, err := m.Due(t.Context(), outLane(5))
+		got, _, err := m.Due(t.Context(), sqltest.OutLane(5))
 		if err == nil && len(got) == 1 {
 			break
 		}
@@ -82,9 +85,9 @@ func TestInsertsIntoTheInboxStayPrepared(t *testing.T) {
 			t.Parallel()
 			s := open(t, c.dsn, postgres.Config{MaxConns: 1, GORM: quiet().GORM})
 			must(t, s.Migrate(t.Context()))
-			m := join(t, s, storage.Inbox)
+			m := sqltest.Join(t, s, storage.Inbox)
 			for _, id := range []string{"1", "2"} {
-				_, err := m.Accept(t.Context(), incoming(id))
+				_, err := m.Accept(t.Context(), sqltest.Incoming(id))
 				must(t, err)
 			}
 			pool, err := s.DB().DB()

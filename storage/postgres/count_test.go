@@ -10,6 +10,7 @@ import (
 	"github.com/capbus/gocap/internal/ids"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore"
+	"github.com/capbus/gocap/storage/internal/sqltest"
 )
 
 // TestStatementsDoNotGrowWithTheBatch: an operation on 500 rows sends as many
@@ -19,7 +20,7 @@ func TestStatementsDoNotGrowWithTheBatch(t *testing.T) {
 	rec := &recorder{}
 	s := onPool(t, newDatabase(t), gormstore.Config{Unprepared: pgx.QueryExecModeExec}, rec.trace)
 	must(t, s.Migrate(t.Context()))
-	m := join(t, s, storage.Inbox)
+	m := sqltest.Join(t, s, storage.Inbox)
 	want := map[string]int{
 		"append":    3, // BEGIN, INSERT, COMMIT
 		"accept":    3,
@@ -49,22 +50,22 @@ func counted(t *testing.T, s *gormstore.Store, rec *recorder, m storage.Member, 
 	}
 	var out, in []*storage.Record
 	for i := range rows {
-		out = append(out, outgoing(0))
-		in = append(in, incoming(fmt.Sprint(rows, " ", i)))
+		out = append(out, sqltest.Outgoing(0))
+		in = append(in, sqltest.Incoming(fmt.Sprint(rows, " ", i)))
 	}
-	gone := join(t, s, storage.Inbox)
+	gone := sqltest.Join(t, s, storage.Inbox)
 	rec.taken()
-	note("append", appendTo(t.Context(), s, out...))
+	note("append", sqltest.TryPublish(t.Context(), s, out...))
 	_, err := gone.Accept(t.Context(), in...)
 	note("accept", err)
 	must(t, gone.Leave(t.Context()))
-	run(t, s, `UPDATE cap_instances SET died = true WHERE ended_at IS NOT NULL`)
+	sqltest.Exec(t, s, `UPDATE cap_instances SET died = true WHERE ended_at IS NOT NULL`)
 	rec.taken()
-	taken, err := m.TakeOver(t.Context(), inLane(rows))
+	taken, err := m.TakeOver(t.Context(), sqltest.InLane(rows))
 	note("take over", err)
-	got, _, err := m.Due(t.Context(), inLane(rows))
+	got, _, err := m.Due(t.Context(), sqltest.InLane(rows))
 	note("due", err)
-	_, err = m.(storage.Glancer).Glance(t.Context(), storage.GlanceQuery{Lanes: inLane(rows).Lanes, Keys: inLane(rows).Lanes, Groups: []string{"g"}})
+	_, err = m.(storage.Glancer).Glance(t.Context(), storage.GlanceQuery{Lanes: sqltest.InLane(rows).Lanes, Keys: sqltest.InLane(rows).Lanes, Groups: []string{"g"}})
 	note("glance", err)
 	claimed, err := m.Claim(t.Context(), taken...)
 	note("claim", err)
@@ -86,7 +87,7 @@ func counted(t *testing.T, s *gormstore.Store, rec *recorder, m storage.Member, 
 	}
 	_, err = m.Settle(t.Context(), done...)
 	note("settle", err)
-	_, err = s.Purge(t.Context(), storage.Purge{Box: storage.Inbox, Version: version, Limit: rows})
+	_, err = s.Purge(t.Context(), storage.Purge{Box: storage.Inbox, Version: sqltest.Version, Limit: rows})
 	note("purge", err)
 	return n
 }
@@ -101,16 +102,16 @@ func TestPreparedPublishesAreFew(t *testing.T) {
 	s := newStore(t, cfg)
 	var recs []*storage.Record
 	for range 60 {
-		recs = append(recs, outgoing(0))
+		recs = append(recs, sqltest.Outgoing(0))
 		for _, r := range recs {
 			r.ID = ids.New()
 		}
-		publish(t, s, recs...)
+		sqltest.Publish(t, s, recs...)
 	}
-	if n := count(t, s, `SELECT count(*) FROM cap_published`); n != 60*61/2 {
+	if n := sqltest.Count(t, s, `SELECT count(*) FROM cap_published`); n != 60*61/2 {
 		t.Errorf("%d messages are there", n)
 	}
-	if n := count(t, s, `SELECT count(*) FROM pg_prepared_statements WHERE statement LIKE 'INSERT INTO "cap_published"%'`); n < 1 || n > 7 {
+	if n := sqltest.Count(t, s, `SELECT count(*) FROM pg_prepared_statements WHERE statement LIKE 'INSERT INTO "cap_published"%'`); n < 1 || n > 7 {
 		t.Errorf("%d statements are prepared for 1 to 60 messages, want one for each power of two", n)
 	}
 }

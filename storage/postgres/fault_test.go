@@ -14,6 +14,7 @@ import (
 
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore"
+	"github.com/capbus/gocap/storage/internal/sqltest"
 )
 
 // saboteur is a tracer that does something before the statement of a number.
@@ -59,34 +60,36 @@ type operation struct {
 // operations are all of them, on rows of their own.
 func operations(t *testing.T, s *gormstore.Store) []operation {
 	t.Helper()
-	out, in := join(t, s, storage.Outbox), join(t, s, storage.Inbox)
-	message := incoming("once")
-	row := outgoing(out.Number())
-	publish(t, s, row)
+	out, in := sqltest.Join(t, s, storage.Outbox), sqltest.Join(t, s, storage.Inbox)
+	message := sqltest.Incoming("once")
+	row := sqltest.Outgoing(out.Number())
+	sqltest.Publish(t, s, row)
 	done := storage.Outcome{ID: row.ID, Kind: storage.Retry, Attempt: 1, Error: "no", After: time.Hour}
 	ignore := func(_ any, err error) error { return err }
 	return []operation{
 		{"check", s.Check},
 		{"migrate", s.Migrate},
 		{"join", func(ctx context.Context) error {
-			m, err := s.Join(ctx, storage.Instance{Box: storage.Outbox, Version: version, Lease: time.Minute})
+			m, err := s.Join(ctx, storage.Instance{Box: storage.Outbox, Version: sqltest.Version, Lease: time.Minute})
 			if err == nil {
 				err = m.Leave(ctx)
 			}
 			return err
 		}},
 		{"beat", out.Beat},
-		{"append", func(ctx context.Context) error { return appendTo(ctx, s, outgoing(out.Number()), outgoing(0)) }},
-		{"accept", func(ctx context.Context) error { return ignore(in.Accept(ctx, message, incoming("again"))) }},
+		{"append", func(ctx context.Context) error {
+			return sqltest.TryPublish(ctx, s, sqltest.Outgoing(out.Number()), sqltest.Outgoing(0))
+		}},
+		{"accept", func(ctx context.Context) error { return ignore(in.Accept(ctx, message, sqltest.Incoming("again"))) }},
 		{"due", func(ctx context.Context) error {
-			_, _, err := out.Due(ctx, outLane(5))
+			_, _, err := out.Due(ctx, sqltest.OutLane(5))
 			return err
 		}},
-		{"take over", func(ctx context.Context) error { return ignore(out.TakeOver(ctx, outLane(5))) }},
+		{"take over", func(ctx context.Context) error { return ignore(out.TakeOver(ctx, sqltest.OutLane(5))) }},
 		{"claim", func(ctx context.Context) error { return ignore(out.Claim(ctx, row)) }},
 		{"settle", func(ctx context.Context) error { return ignore(out.Settle(ctx, done)) }},
 		{"purge", func(ctx context.Context) error {
-			return ignore(s.Purge(ctx, storage.Purge{Box: storage.Outbox, Version: version, Limit: 5}))
+			return ignore(s.Purge(ctx, storage.Purge{Box: storage.Outbox, Version: sqltest.Version, Limit: 5}))
 		}},
 		{"handler", func(ctx context.Context) error {
 			tx, err := s.Begin(ctx)
@@ -94,7 +97,7 @@ func operations(t *testing.T, s *gormstore.Store) []operation {
 				return err
 			}
 			defer tx.Rollback() // after a Commit it does nothing
-			if err := tx.Append(ctx, outgoing(0)); err != nil {
+			if err := tx.Append(ctx, sqltest.Outgoing(0)); err != nil {
 				return err
 			}
 			err = tx.Settle(ctx, in, storage.Outcome{ID: message.ID, Kind: storage.Postpone, After: time.Hour})
@@ -221,7 +224,7 @@ func TestADeadlockIsResolved(t *testing.T) {
 	dsn := newDatabase(t)
 	s := open(t, dsn, quiet())
 	must(t, s.Migrate(t.Context()))
-	m := join(t, s, storage.Outbox)
+	m := sqltest.Join(t, s, storage.Outbox)
 	for !resolved(t, s, m) { //nolint:revive // the server has ended the other one
 	}
 }
@@ -230,8 +233,8 @@ func TestADeadlockIsResolved(t *testing.T) {
 // looks for a deadlock once, after a second, and it may not be there yet.
 func resolved(t *testing.T, s *gormstore.Store, m storage.Member) bool {
 	t.Helper()
-	a, b := outgoing(m.Number()), outgoing(m.Number())
-	publish(t, s, a, b)
+	a, b := sqltest.Outgoing(m.Number()), sqltest.Outgoing(m.Number())
+	sqltest.Publish(t, s, a, b)
 	tx := s.DB().Begin()
 	must(t, tx.Error)
 	lock := func(r *storage.Record) error {
@@ -249,9 +252,9 @@ func resolved(t *testing.T, s *gormstore.Store, m storage.Member) bool {
 		}
 		settled <- err
 	}()
-	for waiting := 0; waiting == 0; {
-		waiting = count(t, s, `SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Lock'`)
-	}
+	sqltest.Eventually(t, "a session waits for a lock", func() bool {
+		return sqltest.Count(t, s, `SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Lock'`) > 0
+	})
 	err := lock(a)
 	var ended *pgconn.PgError
 	if err != nil && (!errors.As(err, &ended) || ended.Code != "40P01") {
@@ -272,28 +275,28 @@ func resolved(t *testing.T, s *gormstore.Store, m storage.Member) bool {
 func TestASessionThatIsIdleInATransaction(t *testing.T) {
 	t.Parallel()
 	s := newStore(t, quiet())
-	m := join(t, s, storage.Inbox)
-	in := incoming("1")
+	m := sqltest.Join(t, s, storage.Inbox)
+	in := sqltest.Incoming("1")
 	_, err := m.Accept(t.Context(), in)
 	must(t, err)
 	tx, err := s.Begin(t.Context())
 	must(t, err)
-	must(t, tx.Append(t.Context(), outgoing(0)))
+	must(t, tx.Append(t.Context(), sqltest.Outgoing(0)))
 	var pid int
 	must(t, tx.Value().(*gorm.DB).Raw(`SELECT pg_backend_pid()`).Row().Scan(&pid))
 	// Last, and of this transaction alone: whatever else is slow is not idle.
 	must(t, tx.Value().(*gorm.DB).Exec(`SET LOCAL idle_in_transaction_session_timeout = 50`).Error)
-	for there := 1; there > 0; {
-		there = count(t, s, `SELECT count(*) FROM pg_stat_activity WHERE pid = ?`, pid)
-	}
+	sqltest.Eventually(t, "the session ends", func() bool {
+		return sqltest.Count(t, s, `SELECT count(*) FROM pg_stat_activity WHERE pid = ?`, pid) == 0
+	})
 	if err := tx.Settle(t.Context(), m, storage.Outcome{ID: in.ID, Kind: storage.Succeed}); err == nil || errors.Is(err, storage.ErrLost) {
 		t.Error(err)
 	}
 	_ = tx.Rollback()
-	if n := count(t, s, `SELECT count(*) FROM cap_published`); n != 0 {
+	if n := sqltest.Count(t, s, `SELECT count(*) FROM cap_published`); n != 0 {
 		t.Errorf("%d rows", n)
 	}
-	if got := due(t, m, inLane(5)); len(got) != 1 {
+	if got := sqltest.Due(t, m, sqltest.InLane(5)); len(got) != 1 {
 		t.Error(got)
 	}
 }

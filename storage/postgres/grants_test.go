@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/capbus/gocap/storage/internal/sqltest"
 	"github.com/capbus/gocap/storage/postgres"
 )
 
@@ -49,7 +50,7 @@ func TestAUserWithoutRightsToMakeTables(t *testing.T) {
 	onServer(t, dsn, strings.ReplaceAll(grants, "%role", role))
 	must(t, s.Migrate(t.Context()))
 	must(t, s.Check(t.Context()))
-	everything(t, s)
+	sqltest.Exercise(t, s)
 	must(t, admin.MigrateDown(t.Context(), 1))
 	refused("step 2, lock")
 	must(t, admin.Migrate(t.Context()))

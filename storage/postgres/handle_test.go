@@ -2,44 +2,16 @@ package postgres_test
 
 import (
 	"context"
-	"database/sql"
 	"errors"
 	"testing"
-	"time"
 
 	"github.com/jackc/pgx/v5"
 	"gorm.io/gorm"
 
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore"
+	"github.com/capbus/gocap/storage/internal/sqltest"
 )
-
-// handled runs a handler as the engine does, and returns its error, or that of
-// what follows it.
-func handled(t *testing.T, s *gormstore.Store, h func(context.Context, int) error) error {
-	t.Helper()
-	m := join(t, s, storage.Inbox)
-	in := incoming(time.Now().String())
-	_, err := m.Accept(t.Context(), in)
-	must(t, err)
-	tx, err := s.Begin(t.Context())
-	must(t, err)
-	err = h(storage.ContextWithTx(t.Context(), func() (storage.Tx, error) { return tx, nil }), 7)
-	if err == nil {
-		err = tx.Settle(t.Context(), m, storage.Outcome{ID: in.ID, Kind: storage.Succeed, After: time.Hour})
-	}
-	if err == nil {
-		err = tx.Commit()
-	}
-	if rb := tx.Rollback(); rb != nil && err == nil {
-		t.Error(rb)
-	}
-	settled := count(t, s, `SELECT count(*) FROM cap_received WHERE id = ? AND expires_at IS NOT NULL`, in.ID.String())
-	if (err == nil) != (settled == 1) {
-		t.Errorf("error %v, and %d rows settled", err, settled)
-	}
-	return err
-}
 
 // eachStore runs a test on the stores that differ in how they know of the end of
 // a transaction.
@@ -66,50 +38,10 @@ func eachStore(t *testing.T, f func(t *testing.T, s *gormstore.Store)) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			s := open(t)
-			run(t, s, `CREATE TABLE x (a int)`)
+			sqltest.Exec(t, s, `CREATE TABLE x (a int)`)
 			f(t, s)
 		})
 	}
-}
-
-// TestHandlersWorkInTheInboxTransaction: what they write is there once, and only
-// with the success of their message.
-func TestHandlersWorkInTheInboxTransaction(t *testing.T) {
-	t.Parallel()
-	eachStore(t, func(t *testing.T, s *gormstore.Store) {
-		t.Helper()
-		no := errors.New("no")
-		must(t, handled(t, s, gormstore.Handle(func(ctx context.Context, tx *gorm.DB, msg int) error {
-			w, err := s.Bind(tx) //nolint:contextcheck // it does no I/O
-			must(t, err)
-			must(t, w.Append(ctx, outgoing(0)))
-			err = tx.Transaction(func(tx *gorm.DB) error {
-				must(t, tx.Exec("INSERT INTO x VALUES (0)").Error)
-				return no
-			})
-			if !errors.Is(err, no) {
-				t.Error(err)
-			}
-			return tx.Transaction(func(tx *gorm.DB) error { return tx.Exec("INSERT INTO x VALUES (?)", msg).Error })
-		})))
-		must(t, handled(t, s, gormstore.SQLHandle(func(ctx context.Context, tx *sql.Tx, msg int) error {
-			_, err := tx.ExecContext(ctx, "INSERT INTO x VALUES ($1)", msg)
-			return err
-		})))
-		err := handled(t, s, gormstore.Handle(func(_ context.Context, tx *gorm.DB, _ int) error {
-			must(t, tx.Exec("INSERT INTO x VALUES (1)").Error)
-			return no
-		}))
-		if !errors.Is(err, no) {
-			t.Error(err)
-		}
-		if n := count(t, s, "SELECT count(*) FROM x WHERE a = 7"); n != 2 || count(t, s, "SELECT count(*) FROM x") != 2 {
-			t.Errorf("%d rows", n)
-		}
-		if n := count(t, s, "SELECT count(*) FROM cap_published"); n != 1 {
-			t.Errorf("%d messages", n)
-		}
-	})
 }
 
 // TestAHandlerThatEndsItsTransaction, or lets a statement in it fail, is not
@@ -137,8 +69,8 @@ func TestAHandlerThatEndsItsTransaction(t *testing.T) {
 			"divide and commit": {func(tx *gorm.DB) { exec("SELECT 1/0")(tx); exec("COMMIT")(tx) }, false, 0},
 			"terminated":        {exec("SELECT pg_terminate_backend(pg_backend_pid())"), false, 0},
 		} {
-			run(t, s, "TRUNCATE x")
-			err := handled(t, s, gormstore.Handle(func(_ context.Context, tx *gorm.DB, msg int) error {
+			sqltest.Exec(t, s, "TRUNCATE x")
+			err := sqltest.Handle(t, s, gormstore.Handle(func(_ context.Context, tx *gorm.DB, msg int) error {
 				must(t, tx.Exec("INSERT INTO x VALUES (?)", msg).Error)
 				c.then(tx)
 				return nil
@@ -146,7 +78,7 @@ func TestAHandlerThatEndsItsTransaction(t *testing.T) {
 			if (err == nil) != c.done {
 				t.Errorf("%s: %v", name, err)
 			}
-			if n := count(t, s, "SELECT count(*) FROM x"); n != c.rows {
+			if n := sqltest.Count(t, s, "SELECT count(*) FROM x"); n != c.rows {
 				t.Errorf("%s: %d rows", name, n)
 			}
 			if err != nil && name != "terminated" && !errors.Is(err, storage.ErrTxDone) {
@@ -154,33 +86,6 @@ func TestAHandlerThatEndsItsTransaction(t *testing.T) {
 			}
 		}
 	})
-}
-
-// TestTheContextBoundsATransactionsLife: its end rolls back, and gives the
-// connection free.
-func TestTheContextBoundsATransactionsLife(t *testing.T) {
-	t.Parallel()
-	s := newStore(t, quiet())
-	m := join(t, s, storage.Inbox)
-	ctx, cancel := context.WithCancel(t.Context())
-	tx, err := s.Begin(ctx)
-	must(t, err)
-	w, err := s.Bind(tx.Value())
-	must(t, err)
-	must(t, tx.Append(t.Context(), outgoing(0)))
-	cancel()
-	for !w.(storage.EndProber).Ended() { //nolint:revive // until the rollback has come about
-	}
-	if err := tx.Settle(t.Context(), m, storage.Outcome{Kind: storage.Succeed}); !errors.Is(err, storage.ErrTxDone) {
-		t.Error(err)
-	}
-	if err := tx.Commit(); err == nil {
-		t.Error("committed")
-	}
-	must(t, tx.Rollback())
-	if n := count(t, s, "SELECT count(*) FROM cap_published"); n != 0 {
-		t.Errorf("%d rows", n)
-	}
 }
 
 // TestTransactionsAreReadCommitted, whatever the database's default is.
@@ -193,7 +98,7 @@ func TestTransactionsAreReadCommitted(t *testing.T) {
 		onServer(t, dsn, `ALTER DATABASE `+u.Database+` SET default_transaction_isolation = '`+level+`'`)
 		s := open(t, dsn, quiet())
 		must(t, s.Migrate(t.Context()))
-		everything(t, s)
+		sqltest.Exercise(t, s)
 		tx, err := s.Begin(t.Context())
 		must(t, err)
 		var got string
@@ -203,4 +108,19 @@ func TestTransactionsAreReadCommitted(t *testing.T) {
 			t.Errorf("a handler works in %s", got)
 		}
 	}
+}
+
+func TestHandlersWorkInTheInboxTransaction(t *testing.T) {
+	t.Parallel()
+	eachStore(t, sqltest.Handlers)
+}
+
+func TestTheContextBoundsATransactionsLife(t *testing.T) {
+	t.Parallel()
+	sqltest.CancelledTx(t, newStore(t, quiet()))
+}
+
+func TestTheEndOfATransactionIsTold(t *testing.T) {
+	t.Parallel()
+	sqltest.EndNotified(t, newStore(t, quiet()), false)
 }

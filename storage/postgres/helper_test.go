@@ -4,13 +4,13 @@ import (
 	"context"
 	"crypto/rand"
 	"net/url"
-	"os"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/storage/gormstore"
 	"github.com/capbus/gocap/storage/postgres"
 )
@@ -20,14 +20,6 @@ func must(tb testing.TB, err error) {
 	if err != nil {
 		tb.Fatal(err)
 	}
-}
-
-// serverDSN is that of a server on which tests may make databases.
-func serverDSN() string {
-	if dsn := os.Getenv("GOCAP_POSTGRES_DSN"); dsn != "" {
-		return dsn
-	}
-	return "postgres://postgres@127.0.0.1:5432/postgres?sslmode=disable"
 }
 
 // onServer runs statements outside of the tests' own databases.
@@ -49,9 +41,9 @@ func onServer(tb testing.TB, dsn string, statements ...string) {
 func newDatabase(tb testing.TB, params ...string) string {
 	tb.Helper()
 	name := "gocap_test_" + strings.ToLower(rand.Text()[:12])
-	onServer(tb, serverDSN(), `CREATE DATABASE `+name)
-	tb.Cleanup(func() { onServer(tb, serverDSN(), `DROP DATABASE `+name+` WITH (FORCE)`) })
-	u, err := url.Parse(serverDSN())
+	onServer(tb, testenv.Postgres(tb), `CREATE DATABASE `+name)
+	tb.Cleanup(func() { onServer(tb, testenv.Postgres(tb), `DROP DATABASE `+name+` WITH (FORCE)`) })
+	u, err := url.Parse(testenv.Postgres(tb))
 	must(tb, err)
 	u.Path = "/" + name
 	q := u.Query()

@@ -8,8 +8,10 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore"
+	"github.com/capbus/gocap/storage/internal/sqltest"
 )
 
 // TestHistoryCostsALookNothing: with a hundred times as many retained rows, no
@@ -17,22 +19,23 @@ import (
 // the machine's other work. bench/duelook does it with ten million rows.
 func TestHistoryCostsALookNothing(t *testing.T) {
 	t.Parallel()
+	testenv.Full(t)
 	few, many := withHistory(t, retained/100), withHistory(t, retained)
 	for name, look := range map[string]func(ctx context.Context, m [2]storage.Member) error{
 		"outbox": func(ctx context.Context, m [2]storage.Member) error {
-			_, _, err := m[0].Due(ctx, outLane(100))
+			_, _, err := m[0].Due(ctx, sqltest.OutLane(100))
 			return err
 		},
 		"inbox": func(ctx context.Context, m [2]storage.Member) error {
-			_, _, err := m[1].Due(ctx, inLane(100))
+			_, _, err := m[1].Due(ctx, sqltest.InLane(100))
 			return err
 		},
 		"outbox, orphans": func(ctx context.Context, m [2]storage.Member) error {
-			_, err := m[0].TakeOver(ctx, outLane(100))
+			_, err := m[0].TakeOver(ctx, sqltest.OutLane(100))
 			return err
 		},
 		"inbox, orphans": func(ctx context.Context, m [2]storage.Member) error {
-			_, err := m[1].TakeOver(ctx, inLane(100))
+			_, err := m[1].TakeOver(ctx, sqltest.InLane(100))
 			return err
 		},
 	} {
@@ -59,19 +62,19 @@ func TestHistoryCostsALookNothing(t *testing.T) {
 func withHistory(t *testing.T, rows int) [2]storage.Member {
 	t.Helper()
 	s := newStore(t, quiet())
-	run(t, s, fmt.Sprintf(`INSERT INTO cap_published (id, version, name, status, added_at, updated_at, expires_at, headers, body)
+	sqltest.Exec(t, s, fmt.Sprintf(`INSERT INTO cap_published (id, version, name, status, added_at, updated_at, expires_at, headers, body)
 		SELECT gen_random_uuid(), 'v1', 'old', 2, now(), now(), now() + i * interval '1 s', '{}', '{}' FROM generate_series(1, %d) AS i`, rows),
 		`INSERT INTO cap_received (id, version, group_name, subscriber, name, message_id, status, added_at, updated_at, expires_at,
 		headers, body) SELECT id, version, 'g', 's', name, id::text::bytea, 2, added_at, added_at, expires_at, '{}', '{}' FROM cap_published`)
-	out, in := join(t, s, storage.Outbox), join(t, s, storage.Inbox)
+	out, in := sqltest.Join(t, s, storage.Outbox), sqltest.Join(t, s, storage.Inbox)
 	var sent, came []*storage.Record
 	for i := range 100 {
-		sent, came = append(sent, outgoing(out.Number())), append(came, incoming(fmt.Sprint(i)))
+		sent, came = append(sent, sqltest.Outgoing(out.Number())), append(came, sqltest.Incoming(fmt.Sprint(i)))
 	}
-	publish(t, s, sent...)
+	sqltest.Publish(t, s, sent...)
 	_, err := in.Accept(t.Context(), came...)
 	must(t, err)
-	run(t, s, `ANALYZE`)
+	sqltest.Exec(t, s, `ANALYZE`)
 	return [2]storage.Member{out, in}
 }
 
@@ -80,17 +83,18 @@ func withHistory(t *testing.T, rows int) [2]storage.Member {
 // empty, it reads none of them from one end to the other now that they are not.
 func TestPlansThatAreKeptFitToo(t *testing.T) {
 	t.Parallel()
+	testenv.Full(t)
 	s := onPool(t, newDatabase(t), gormstore.Config{})
 	must(t, s.Migrate(t.Context()))
 	db, err := s.DB().DB()
 	must(t, err)
 	db.SetMaxOpenConns(1) // the plans are of a connection
-	run(t, s, `ALTER TABLE cap_published SET (autovacuum_enabled = false)`, `ALTER TABLE cap_received SET (autovacuum_enabled = false)`)
+	sqltest.Exec(t, s, `ALTER TABLE cap_published SET (autovacuum_enabled = false)`, `ALTER TABLE cap_received SET (autovacuum_enabled = false)`)
 	for range 8 { // five plans are made for the parameters
-		everything(t, s)
-		run(t, s, `DELETE FROM cap_published`, `DELETE FROM cap_received`, `DELETE FROM cap_instances`)
+		sqltest.Exercise(t, s)
+		sqltest.Exec(t, s, `DELETE FROM cap_published`, `DELETE FROM cap_received`, `DELETE FROM cap_instances`)
 	}
-	if n := count(t, s, `SELECT count(*) FROM pg_prepared_statements WHERE generic_plans > 0`); n < 15 {
+	if n := sqltest.Count(t, s, `SELECT count(*) FROM pg_prepared_statements WHERE generic_plans > 0`); n < 15 {
 		t.Errorf("%d plans are kept", n)
 	}
 	for _, q := range history {
@@ -99,8 +103,8 @@ func TestPlansThatAreKeptFitToo(t *testing.T) {
 	}
 	// Sessions tell of their scans when they are idle, or are asked to.
 	read := func() int {
-		run(t, s, `SELECT pg_stat_force_next_flush()`, `SELECT 1`)
-		return count(t, s, `SELECT sum(seq_tup_read) FROM pg_stat_user_tables WHERE relname IN ('cap_published', 'cap_received')`)
+		sqltest.Exec(t, s, `SELECT pg_stat_force_next_flush()`, `SELECT 1`)
+		return sqltest.Count(t, s, `SELECT sum(seq_tup_read) FROM pg_stat_user_tables WHERE relname IN ('cap_published', 'cap_received')`)
 	}
 	before := read()
 	for range 3 {

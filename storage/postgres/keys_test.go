@@ -6,6 +6,7 @@ import (
 
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore"
+	"github.com/capbus/gocap/storage/internal/sqltest"
 	"github.com/capbus/gocap/storage/postgres"
 )
 
@@ -28,35 +29,18 @@ const blockedInbox = `INSERT INTO cap_received (id, version, group_name, subscri
 // counted by the server; clocks tell little on a busy machine.
 func TestABlockedKeyCostsALookNothing(t *testing.T) {
 	t.Parallel()
-	s := newStore(t, postgres.Config{})
+	s := newStore(t, postgres.Config{MaxConns: 1}) // statistics are flushed by session
 	db := s.DB().WithContext(t.Context())
-	join := func(s *gormstore.Store, b storage.Box) storage.Member {
-		m, err := s.Join(t.Context(), storage.Instance{Box: b, Version: "v1", Lease: time.Hour})
-		must(t, err)
-		return m
-	}
-	owner, inOwner := join(s, storage.Outbox), join(s, storage.Inbox)
+	owner, inOwner := sqltest.Join(t, s, storage.Outbox), sqltest.Join(t, s, storage.Inbox)
 	must(t, db.Exec(blocked, owner.Number()).Error)
 	must(t, db.Exec(blockedInbox, inOwner.Number()).Error)
-	for range 1200 { // the server counts late, here the copying
-		if _, read := rowsRead(t, s); read >= blockedRows {
-			break
-		}
-		<-time.After(50 * time.Millisecond)
-	}
 	for _, analyzed := range []bool{false, true} {
 		if analyzed {
 			must(t, db.Exec("ANALYZE").Error)
 		}
 		scans, read := rowsRead(t, s)
 		looks := looksOf(t, owner, inOwner)
-		var now, nowRead int
-		for range 1200 {
-			if now, nowRead = rowsRead(t, s); now >= scans+looks {
-				break
-			}
-			<-time.After(50 * time.Millisecond)
-		}
+		now, nowRead := rowsRead(t, s)
 		if now < scans+looks {
 			t.Fatalf("the server has counted %d scans of %d", now-scans, looks)
 		}
@@ -69,6 +53,7 @@ func TestABlockedKeyCostsALookNothing(t *testing.T) {
 // rowsRead returns how many scans there were of both tables, and what they read.
 func rowsRead(t *testing.T, s *gormstore.Store) (scans, read int) {
 	t.Helper()
+	sqltest.Exec(t, s, `SELECT pg_stat_force_next_flush()`, `SELECT 1`)
 	row := s.DB().WithContext(t.Context()).Raw(`SELECT
 		(SELECT coalesce(sum(idx_scan), 0) FROM pg_stat_user_indexes WHERE relname IN ('cap_published', 'cap_received')),
 		(SELECT coalesce(sum(idx_tup_read), 0) FROM pg_stat_user_indexes WHERE relname IN ('cap_published', 'cap_received')) +

@@ -17,6 +17,7 @@ import (
 
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore"
+	"github.com/capbus/gocap/storage/internal/sqltest"
 	"github.com/capbus/gocap/storage/postgres"
 )
 
@@ -27,7 +28,7 @@ func startAt(ctx context.Context, dsn string) error {
 		return err
 	}
 	if err = s.Migrate(ctx); err == nil {
-		_, err = s.Join(ctx, storage.Instance{Box: storage.Outbox, Version: version, Lease: time.Minute})
+		_, err = s.Join(ctx, storage.Instance{Box: storage.Outbox, Version: sqltest.Version, Lease: time.Minute})
 	}
 	return errors.Join(err, s.Close())
 }
@@ -58,12 +59,12 @@ func TestManyStartAtOnceOnAnEmptyDatabase(t *testing.T) {
 	wg.Wait()
 	s := open(t, dsn, quiet())
 	must(t, s.Check(t.Context()))
-	if n := count(t, s, `SELECT count(*) FROM cap_instances`); n != starters+processes {
+	if n := sqltest.Count(t, s, `SELECT count(*) FROM cap_instances`); n != starters+processes {
 		t.Errorf("%d instances", n)
 	}
 	list, err := s.Migrations()
 	must(t, err)
-	if n := count(t, s, `SELECT count(*) FROM cap_migrations`); n != len(list) {
+	if n := sqltest.Count(t, s, `SELECT count(*) FROM cap_migrations`); n != len(list) {
 		t.Errorf("%d steps", n)
 	}
 }
@@ -118,41 +119,6 @@ func TestThePrintedSQLMakesTheSameTables(t *testing.T) {
 	}
 }
 
-func TestMigrateDownAndUpAgain(t *testing.T) {
-	t.Parallel()
-	s := newStore(t, quiet())
-	publish(t, s, outgoing(0))
-	must(t, s.MigrateDown(t.Context(), 1))
-	if err := s.Check(t.Context()); !errors.Is(err, gormstore.ErrSchema) {
-		t.Errorf("check without the last step: %v", err)
-	}
-	must(t, s.Migrate(t.Context()))
-	must(t, s.Check(t.Context()))
-	if n := count(t, s, "SELECT count(*) FROM cap_published"); n != 1 {
-		t.Errorf("%d rows are left", n)
-	}
-	must(t, s.MigrateDown(t.Context(), 0))
-	must(t, s.Migrate(t.Context()))
-	if n := count(t, s, "SELECT count(*) FROM cap_published"); n != 0 {
-		t.Errorf("%d rows are there", n)
-	}
-}
-
-// TestALaterReleasesStepsAreLeftAlone as long as this one works with them.
-func TestALaterReleasesStepsAreLeftAlone(t *testing.T) {
-	t.Parallel()
-	s := newStore(t, quiet())
-	run(t, s, `INSERT INTO cap_migrations VALUES (99, 'later', 1, now())`)
-	must(t, s.Migrate(t.Context()))
-	must(t, s.Check(t.Context()))
-	run(t, s, `INSERT INTO cap_migrations VALUES (100, 'much_later', 98, now())`)
-	for _, err := range []error{s.Migrate(t.Context()), s.Check(t.Context())} {
-		if !errors.Is(err, gormstore.ErrSchema) || !strings.Contains(err.Error(), "step 100, much_later") {
-			t.Error(err)
-		}
-	}
-}
-
 // TestTablesAreNamedAsConfigured, whatever they are called otherwise and gorm's
 // own naming is; nothing is made elsewhere.
 func TestTablesAreNamedAsConfigured(t *testing.T) {
@@ -183,11 +149,11 @@ func TestTablesAreNamedAsConfigured(t *testing.T) {
 				GORM: &gorm.Config{NamingStrategy: schema.NamingStrategy{TablePrefix: "other_", SingularTable: true}},
 			})
 			must(t, s.Migrate(t.Context()))
-			everything(t, s)
-			if n := count(t, s, `SELECT count(*) FROM pg_tables WHERE schemaname = ? AND starts_with(tablename, ?)`, in, name.prefix); n != 5 {
+			sqltest.Exercise(t, s)
+			if n := sqltest.Count(t, s, `SELECT count(*) FROM pg_tables WHERE schemaname = ? AND starts_with(tablename, ?)`, in, name.prefix); n != 5 {
 				t.Errorf("%d tables", n)
 			}
-			if n := count(t, s, `SELECT count(*) FROM pg_tables WHERE schemaname NOT IN (?, 'pg_catalog', 'information_schema')`, in); n != 0 {
+			if n := sqltest.Count(t, s, `SELECT count(*) FROM pg_tables WHERE schemaname NOT IN (?, 'pg_catalog', 'information_schema')`, in); n != 0 {
 				t.Errorf("%d tables elsewhere", n)
 			}
 			must(t, s.MigrateDown(t.Context(), 0))
@@ -228,44 +194,6 @@ func TestASchemaThatIsNotThereIsNamed(t *testing.T) {
 	}
 }
 
-// TestMissingTablesAreSaidToBeMissing, and not that the transaction has ended: it
-// may be one of another database.
-func TestMissingTablesAreSaidToBeMissing(t *testing.T) {
-	t.Parallel()
-	s := open(t, newDatabase(t), quiet())
-	err := appendTo(t.Context(), s, outgoing(0))
-	if !errors.Is(err, gormstore.ErrSchema) || errors.Is(err, storage.ErrTxDone) || !strings.Contains(err.Error(), "Migrate") {
-		t.Errorf("append without tables: %v, want ErrSchema and what makes them", err)
-	}
-}
-
-// TestAStepThatWaitsHoldsUpNobody: a step has to wait for transactions that use
-// the tables, such as a long one of the application, or a backup. Whoever came
-// after it would wait in the server's queue behind the step, for as long.
-func TestAStepThatWaitsHoldsUpNobody(t *testing.T) {
-	t.Parallel()
-	s := newStore(t, quiet())
-	must(t, s.MigrateDown(t.Context(), 2))
-	long := s.DB().Begin()
-	must(t, long.Error)
-	w, err := s.Bind(long)
-	must(t, err)
-	must(t, w.Append(t.Context(), outgoing(0)))
-	applied := make(chan error, 1)
-	go func() { applied <- s.Migrate(t.Context()) }()
-	for waiting := 0; waiting == 0; {
-		waiting = count(t, s, `SELECT count(*) FROM pg_locks WHERE relation = 'cap_published'::regclass AND NOT granted`)
-	}
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute) // one that is held up waits for ever
-	defer cancel()
-	if err := appendTo(ctx, s, outgoing(0)); err != nil {
-		t.Errorf("a publish while a step waits: %v", err)
-	}
-	must(t, long.Commit().Error)
-	must(t, <-applied)
-	must(t, s.Check(t.Context()))
-}
-
 // TestAStepHasTheTimeThatItTakes: the limits that a session has for the statements
 // of the application would end a step each time, after it has held up all others.
 func TestAStepHasTheTimeThatItTakes(t *testing.T) {
@@ -296,3 +224,14 @@ func (l *stepLimits) TraceQueryStart(ctx context.Context, conn *pgx.Conn, data p
 }
 
 func (l *stepLimits) TraceQueryEnd(context.Context, *pgx.Conn, pgx.TraceQueryEndData) {}
+
+func TestMigrations(t *testing.T) {
+	t.Parallel()
+	sqltest.Migrations(t, open(t, newDatabase(t), quiet()),
+		"SELECT count(*) FROM information_schema.tables WHERE table_schema = 'public' AND table_name <> 'cap_migrations'")
+}
+
+func TestAStepThatWaitsHoldsUpNobody(t *testing.T) {
+	t.Parallel()
+	sqltest.BlockedMigration(t, newStore(t, quiet()), `SELECT count(*) FROM pg_locks WHERE relation = 'cap_published'::regclass AND NOT granted`)
+}

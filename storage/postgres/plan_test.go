@@ -5,89 +5,12 @@ import (
 	"regexp"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore"
+	"github.com/capbus/gocap/storage/internal/sqltest"
 )
-
-// everything runs each operation of the store, on few rows.
-func everything(t *testing.T, s *gormstore.Store) {
-	t.Helper()
-	out, in := join(t, s, storage.Outbox), join(t, s, storage.Inbox)
-	gone, lost := join(t, s, storage.Outbox), join(t, s, storage.Inbox)
-	must(t, s.Check(t.Context()))
-	given := outgoing(gone.Number())
-	given.GivenID = true
-	publish(t, s, given, outgoing(0), outgoing(gone.Number()))
-	unmatched := incoming("u")
-	unmatched.Subscriber = ""
-	for _, r := range []*storage.Record{incoming("1"), incoming("2"), unmatched} {
-		_, err := lost.Accept(t.Context(), r)
-		must(t, err)
-	}
-	must(t, gone.Leave(t.Context()))
-	must(t, lost.Leave(t.Context()))
-	two := storage.Query{Lanes: []storage.Lane{
-		{Group: "g", Subscriber: "s", Limit: 1, After: storage.Position{DueAt: time.Now().Add(-time.Hour), Seq: 1}},
-		{Group: "g", Subscriber: "t", Limit: 1},
-	}}
-	stale := two
-	stale.Stale = time.Microsecond
-	glance(t, out, storage.GlanceQuery{Lanes: outLane(5).Lanes, Keys: outLane(5).Lanes})
-	glance(t, in, storage.GlanceQuery{Lanes: two.Lanes, Keys: two.Lanes, Groups: []string{"g"}})
-	for _, q := range []storage.Query{two, inLane(5), stale, {IDs: []storage.ID{given.ID, given.ID}}} {
-		taken, err := in.TakeOver(t.Context(), q)
-		must(t, err)
-		due(t, in, q)
-		_, err = in.Claim(t.Context(), taken...)
-		must(t, err)
-	}
-	settleAll(t, out)
-	tidy(t, s, in)
-	must(t, out.Beat(t.Context()))
-}
-
-func glance(t *testing.T, m storage.Member, q storage.GlanceQuery) {
-	t.Helper()
-	_, err := m.(storage.Glancer).Glance(t.Context(), q)
-	must(t, err)
-}
-
-func settleAll(t *testing.T, out storage.Member) {
-	t.Helper()
-	taken, err := out.TakeOver(t.Context(), outLane(5))
-	must(t, err)
-	if len(taken) != 3 {
-		t.Fatalf("taken over: %v", taken)
-	}
-	due(t, out, outLane(5))
-	_, err = out.Settle(t.Context(),
-		storage.Outcome{ID: taken[0].ID, Kind: storage.Succeed},
-		storage.Outcome{ID: taken[1].ID, Kind: storage.Succeed, After: -1},
-		storage.Outcome{ID: taken[2].ID, Kind: storage.Fail, Error: "no"})
-	must(t, err)
-}
-
-func tidy(t *testing.T, s *gormstore.Store, in storage.Member) {
-	t.Helper()
-	rows, err := in.Unmatched(t.Context(), []string{"g", "h"}, 0, 5)
-	must(t, err)
-	for _, r := range rows {
-		_, err = in.Split(t.Context(), r, incoming("u"))
-		must(t, err)
-	}
-	for _, b := range []storage.Box{storage.Outbox, storage.Inbox} {
-		_, err = s.Waiting(t.Context(), b, version, 5)
-		must(t, err)
-		_, err = s.Versions(t.Context(), b, 5)
-		must(t, err)
-		_, err = s.Purge(t.Context(), storage.Purge{Box: b, Version: version, Limit: 5})
-		must(t, err)
-	}
-}
 
 // retained is the history of the tests: a fraction of what a service has, enough
 // for the planner to prefer the wrong plans.
@@ -115,7 +38,7 @@ func grown(t *testing.T) (*gormstore.Store, *pgx.Conn, []statement) {
 	s := onPool(t, dsn, gormstore.Config{Unprepared: pgx.QueryExecModeExec}, rec.trace)
 	must(t, s.Migrate(t.Context()))
 	rec.taken()
-	everything(t, s)
+	sqltest.Exercise(t, s)
 	var list []statement
 	texts := make(map[string]bool)
 	for _, q := range rec.taken() {

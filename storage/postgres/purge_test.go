@@ -9,6 +9,7 @@ import (
 
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore"
+	"github.com/capbus/gocap/storage/internal/sqltest"
 )
 
 // expired fills the outbox with so many rows that have expired, and as many of
@@ -22,7 +23,7 @@ const expired = `INSERT INTO cap_published (id, version, name, status, due_at, o
 // purgeAll purges until a batch is not full.
 func purgeAll(ctx context.Context, s *gormstore.Store, limit int) (total int, err error) {
 	for {
-		n, err := s.Purge(ctx, storage.Purge{Box: storage.Outbox, Version: version, Limit: limit})
+		n, err := s.Purge(ctx, storage.Purge{Box: storage.Outbox, Version: sqltest.Version, Limit: limit})
 		if total += n; err != nil || n < limit {
 			return total, err
 		}
@@ -35,7 +36,7 @@ func TestPurgeTakesWhatIsFinalAlone(t *testing.T) {
 	const each, purgers = 2000, 5
 	s := newStore(t, quiet())
 	must(t, s.DB().Exec(expired, each).Error)
-	m := join(t, s, storage.Outbox)
+	m := sqltest.Join(t, s, storage.Outbox)
 	var total atomic.Int64
 	var purging, sending sync.WaitGroup
 	for range purgers {
@@ -51,8 +52,8 @@ func TestPurgeTakesWhatIsFinalAlone(t *testing.T) {
 	sent := 0
 	sending.Go(func() {
 		for {
-			r := outgoing(m.Number())
-			if err := appendTo(t.Context(), s, r); err != nil {
+			r := sqltest.Outgoing(m.Number())
+			if err := sqltest.TryPublish(t.Context(), s, r); err != nil {
 				t.Error(err)
 			}
 			lost, err := m.Settle(t.Context(), storage.Outcome{ID: r.ID, Kind: storage.Succeed, After: time.Hour})
@@ -77,7 +78,7 @@ func TestPurgeTakesWhatIsFinalAlone(t *testing.T) {
 		t.Errorf("%d rows were purged, want %d", n, 2*each)
 	}
 	for kind, want := range map[string]int{"old": 0, "young": each, "open": each, "failed": each, "callback": each, "orders.created": sent} {
-		if n := count(t, s, `SELECT count(*) FROM cap_published WHERE name = ?`, kind); n != want {
+		if n := sqltest.Count(t, s, `SELECT count(*) FROM cap_published WHERE name = ?`, kind); n != want {
 			t.Errorf("%d rows %s, want %d", n, kind, want)
 		}
 	}
@@ -109,7 +110,7 @@ func BenchmarkPurge(b *testing.B) {
 			s := newStore(b, quiet())
 			for b.Loop() {
 				b.StopTimer()
-				run(b, s, `TRUNCATE cap_published`)
+				sqltest.Exec(b, s, `TRUNCATE cap_published`)
 				must(b, s.DB().Exec(`INSERT INTO cap_published (id, version, name, status, added_at, updated_at, expires_at,
 					headers, body) SELECT gen_random_uuid(), 'v1', 'old', 2, now(), now(), now() - i * interval '1 us', '{}',
 					repeat('x', 500)::bytea FROM generate_series(1, ?) AS i`, rows).Error)

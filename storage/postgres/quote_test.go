@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/storage/internal/sqltest"
 	"github.com/capbus/gocap/storage/postgres"
 )
 
@@ -13,9 +14,9 @@ import (
 // something.
 func TestInboxKeepsWhatAnArrayWouldRead(t *testing.T) {
 	t.Parallel()
-	m := join(t, newStore(t, postgres.Config{}), storage.Inbox)
+	m := sqltest.Join(t, newStore(t, postgres.Config{}), storage.Inbox)
 	for _, odd := range []string{`NULL`, `a"b`, `a\b`, `\x61`, `{a,b}`, "a\n b ", `\"`} {
-		a, b := incoming(odd), incoming(odd+"2")
+		a, b := sqltest.Incoming(odd), sqltest.Incoming(odd+"2")
 		for _, r := range []*storage.Record{a, b} {
 			r.Group, r.Subscriber, r.Topic, r.Body = odd, odd, odd, []byte(odd)
 		}
@@ -36,7 +37,7 @@ func TestInboxKeepsWhatAnArrayWouldRead(t *testing.T) {
 				t.Errorf("%q: got %q %q %q %q %q %q", odd, g.Group, g.Subscriber, g.Topic, g.Body, g.MessageID, g.Key)
 			}
 		}
-		again := incoming(odd)
+		again := sqltest.Incoming(odd)
 		again.Group, again.Subscriber, again.Topic, again.Fault, again.FaultExpires = odd, odd, odd, odd, time.Hour // the fault travels too
 		if added, err = m.Accept(t.Context(), again); err != nil || len(added) != 0 {
 			t.Errorf("%q: the same again: %d added, error %v", odd, len(added), err)

@@ -9,8 +9,10 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore"
+	"github.com/capbus/gocap/storage/internal/sqltest"
 	"github.com/capbus/gocap/storage/postgres"
 )
 
@@ -30,13 +32,13 @@ func TestNoSettingOfTheSessionShiftsAMoment(t *testing.T) {
 			t.Parallel()
 			s := open(t, with(t, dsn, session), quiet())
 			other := open(t, dsn, quiet())
-			m := join(t, s, storage.Outbox)
+			m := sqltest.Join(t, s, storage.Outbox)
 			at := time.Now().Add(time.Hour).Truncate(time.Microsecond)
-			now, wait, moment := outgoing(m.Number()), outgoing(m.Number()), outgoing(m.Number())
+			now, wait, moment := sqltest.Outgoing(m.Number()), sqltest.Outgoing(m.Number()), sqltest.Outgoing(m.Number())
 			wait.Delay, moment.DueAt = time.Hour, at
 			now.Body = []byte("\x00\x01\\ \\x27\xff'")
-			publish(t, s, now, wait, moment)
-			got, next, err := m.Due(t.Context(), outLane(5))
+			sqltest.Publish(t, s, now, wait, moment)
+			got, next, err := m.Due(t.Context(), sqltest.OutLane(5))
 			must(t, err)
 			if len(got) != 1 || next > time.Hour || next < time.Hour-time.Minute {
 				t.Fatalf("%d rows, the next in %v", len(got), next)
@@ -44,14 +46,14 @@ func TestNoSettingOfTheSessionShiftsAMoment(t *testing.T) {
 			if !bytes.Equal(got[0].Body, now.Body) || got[0].Age > time.Minute || time.Since(got[0].Position.DueAt).Abs() > time.Minute {
 				t.Errorf("read: %+v", got[0])
 			}
-			off := count(t, other, `SELECT count(*) FROM cap_published WHERE id = ? AND due_at <> ?`, moment.ID.String(), at)
+			off := sqltest.Count(t, other, `SELECT count(*) FROM cap_published WHERE id = ? AND due_at <> ?`, moment.ID.String(), at)
 			if off != 0 {
 				t.Errorf("a moment has been shifted")
 			}
 			// What a look says of a row is where the next one starts.
-			q := outLane(5)
+			q := sqltest.OutLane(5)
 			q.Lanes[0].After = got[0].Position
-			if got := due(t, m, q); len(got) != 0 {
+			if got := sqltest.Due(t, m, q); len(got) != 0 {
 				t.Errorf("the row is behind itself: %+v", got[0])
 			}
 		})
@@ -76,10 +78,10 @@ func with(t *testing.T, dsn, param string) string {
 func TestTheDatabasesClockDecides(t *testing.T) {
 	t.Parallel()
 	s := newStore(t, quiet())
-	m := join(t, s, storage.Outbox)
-	r := outgoing(m.Number())
+	m := sqltest.Join(t, s, storage.Outbox)
+	r := sqltest.Outgoing(m.Number())
 	r.Delay = time.Minute
-	publish(t, s, r)
+	sqltest.Publish(t, s, r)
 	var wait float64
 	must(t, s.DB().Raw(`SELECT extract(epoch FROM due_at - clock_timestamp()) FROM cap_published`).Row().Scan(&wait))
 	if wait > 60 || wait < 30 {
@@ -101,12 +103,12 @@ func TestContentComesBackAsItWas(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			out, in := join(t, s, storage.Outbox), join(t, s, storage.Inbox)
-			sent := outgoing(out.Number())
+			out, in := sqltest.Join(t, s, storage.Outbox), sqltest.Join(t, s, storage.Inbox)
+			sent := sqltest.Outgoing(out.Number())
 			sent.Topic = "заказ.🚚.𠮷"
 			sent.Headers, sent.Body = []byte("{\"ключ 🔑\":\"\x00\xff\"}"), []byte("🚚\x00\xff\\u0000\\ud800")
-			publish(t, s, sent)
-			got := due(t, out, outLane(1))
+			sqltest.Publish(t, s, sent)
+			got := sqltest.Due(t, out, sqltest.OutLane(1))
 			if len(got) != 1 || got[0].Topic != sent.Topic || !bytes.Equal(got[0].Headers, sent.Headers) || !bytes.Equal(got[0].Body, sent.Body) {
 				t.Errorf("read %+v", got)
 			}
@@ -128,7 +130,7 @@ func foreign(t *testing.T, in storage.Member) {
 	}
 	var recs []*storage.Record
 	for _, v := range []string{"", "🚚", "a\x00b", "a\xffb", "\xed\xa0\x80", "'; --", strings.Repeat("x", 300), string(noise)} {
-		topic, id := incoming("topic "+v[:min(len(v), 9)]), incoming(v)
+		topic, id := sqltest.Incoming("topic "+v[:min(len(v), 9)]), sqltest.Incoming(v)
 		topic.Topic = v
 		recs = append(recs, topic, id)
 	}
@@ -142,7 +144,7 @@ func foreign(t *testing.T, in storage.Member) {
 	if len(again) != 0 {
 		t.Errorf("%d are new again", len(again))
 	}
-	got := due(t, in, inLane(100))
+	got := sqltest.Due(t, in, sqltest.InLane(100))
 	if len(got) != len(recs) {
 		t.Errorf("%d of %d are due", len(got), len(recs))
 	}
@@ -152,15 +154,15 @@ func foreign(t *testing.T, in storage.Member) {
 func TestBodiesOfEverySize(t *testing.T) {
 	t.Parallel()
 	s := newStore(t, quiet())
-	out, in := join(t, s, storage.Outbox), join(t, s, storage.Inbox)
+	out, in := sqltest.Join(t, s, storage.Outbox), sqltest.Join(t, s, storage.Inbox)
 	for _, size := range []int{0, 1, 1 << 20, 20 << 20} {
-		a, b := outgoing(out.Number()), incoming(strings.Repeat("i", size%7))
+		a, b := sqltest.Outgoing(out.Number()), sqltest.Incoming(strings.Repeat("i", size%7))
 		a.Body = bytes.Repeat([]byte{0xfe, 0x00, 0x5c}, size/3+1)[:size]
 		b.Body = a.Body
-		publish(t, s, a)
+		sqltest.Publish(t, s, a)
 		_, err := in.Accept(t.Context(), b)
 		must(t, err)
-		for box, got := range map[storage.Member][]*storage.Record{out: due(t, out, outLane(1)), in: due(t, in, inLane(1))} {
+		for box, got := range map[storage.Member][]*storage.Record{out: sqltest.Due(t, out, sqltest.OutLane(1)), in: sqltest.Due(t, in, sqltest.InLane(1))} {
 			if len(got) != 1 || !bytes.Equal(got[0].Body, a.Body) {
 				t.Fatalf("%d B: %d rows", size, len(got))
 			}
@@ -181,7 +183,7 @@ func TestOtherEncodingsAreRefused(t *testing.T) {
 	}
 	c, err := pgx.ParseConfig(dsn)
 	must(t, err)
-	onServer(t, serverDSN(), `DROP DATABASE `+c.Database+` WITH (FORCE)`, `CREATE DATABASE `+c.Database+` TEMPLATE template0 ENCODING 'LATIN1' LC_COLLATE 'C' LC_CTYPE 'C'`)
+	onServer(t, testenv.Postgres(t), `DROP DATABASE `+c.Database+` WITH (FORCE)`, `CREATE DATABASE `+c.Database+` TEMPLATE template0 ENCODING 'LATIN1' LC_COLLATE 'C' LC_CTYPE 'C'`)
 	s = open(t, dsn, quiet())
 	if err := s.Migrate(t.Context()); err == nil || !strings.Contains(err.Error(), "LATIN1") {
 		t.Errorf("of the database: %v", err)
@@ -202,8 +204,8 @@ func TestBytesAsEscapesAreRefused(t *testing.T) {
 	}
 	for _, s := range []*gormstore.Store{open(t, with(t, dsn, "bytea_output=hex"), quiet()), onPool(t, dsn, gormstore.Config{})} {
 		must(t, s.Migrate(t.Context()))
-		everything(t, s)
-		run(t, s, `TRUNCATE cap_published, cap_received`)
+		sqltest.Exercise(t, s)
+		sqltest.Exec(t, s, `TRUNCATE cap_published, cap_received`)
 	}
 }
 
@@ -235,7 +237,7 @@ func TestOneConnectionIsEnough(t *testing.T) {
 		if n := s.MaxTx(); n != 1 {
 			t.Errorf("%d transactions at once", n)
 		}
-		everything(t, s)
+		sqltest.Exercise(t, s)
 		for _, op := range operations(t, s) {
 			if err := op.run(t.Context()); err != nil {
 				t.Errorf("%s: %v", op.name, err)

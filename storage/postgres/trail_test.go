@@ -9,6 +9,7 @@ import (
 
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore"
+	"github.com/capbus/gocap/storage/internal/sqltest"
 	"github.com/capbus/gocap/storage/postgres"
 )
 
@@ -18,8 +19,8 @@ import (
 func TestLateCommitIsTakenWithinABacklog(t *testing.T) {
 	t.Parallel()
 	s := newStore(t, postgres.Config{})
-	m := join(t, s, storage.Outbox)
-	late := outgoing(0)
+	m := sqltest.Join(t, s, storage.Outbox)
+	late := sqltest.Outgoing(0)
 	must(t, s.DB().WithContext(t.Context()).Transaction(func(tx *gorm.DB) error {
 		w, err := s.Bind(tx)
 		if err == nil {
@@ -50,7 +51,7 @@ func TestTakingABacklogGoesOnWhereItEnded(t *testing.T) {
 	rec := &recorder{}
 	s := onPool(t, newDatabase(t), gormstore.Config{}, rec.trace)
 	must(t, s.Migrate(t.Context()))
-	m := join(t, s, storage.Outbox)
+	m := sqltest.Join(t, s, storage.Outbox)
 	backlog(t, s, page*pages)
 	rec.taken()
 	begun := time.Now()
@@ -78,14 +79,14 @@ func backlog(tb testing.TB, s *gormstore.Store, rows int) {
 	tb.Helper()
 	recs := make([]*storage.Record, rows)
 	for i := range recs {
-		recs[i] = outgoing(0)
+		recs[i] = sqltest.Outgoing(0)
 	}
-	publish(tb, s, recs...)
+	sqltest.Publish(tb, s, recs...)
 }
 
 func take(tb testing.TB, m storage.Member, limit int) []*storage.Record {
 	tb.Helper()
-	recs, err := m.TakeOver(tb.Context(), outLane(limit))
+	recs, err := m.TakeOver(tb.Context(), sqltest.OutLane(limit))
 	must(tb, err)
 	return recs
 }

@@ -10,33 +10,34 @@ import (
 	"gorm.io/gorm"
 
 	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/storage/internal/sqltest"
 )
 
 // TestAGivenIDThatExistsInsertsNothing, and leaves the transaction usable.
 func TestAGivenIDThatExistsInsertsNothing(t *testing.T) {
 	t.Parallel()
 	s := newStore(t)
-	old := outgoing(0)
+	old := sqltest.Outgoing(0)
 	old.GivenID = true
-	publish(t, s, old)
+	sqltest.Publish(t, s, old)
 	many := make([]*storage.Record, 1300)
 	for i := range many {
-		many[i] = outgoing(0)
+		many[i] = sqltest.Outgoing(0)
 		many[i].GivenID = i%2 == 0
 	}
-	twice := outgoing(0)
+	twice := sqltest.Outgoing(0)
 	twice.GivenID = true
 	for name, recs := range map[string][]*storage.Record{
 		"alone": {old},
-		"first": {old, outgoing(0)},
-		"last":  {outgoing(0), outgoing(0), old},
+		"first": {old, sqltest.Outgoing(0)},
+		"last":  {sqltest.Outgoing(0), sqltest.Outgoing(0), old},
 		"many":  append(many[:len(many):len(many)], old),
-		"twice": {twice, outgoing(0), twice},
+		"twice": {twice, sqltest.Outgoing(0), twice},
 	} {
 		must(t, s.DB().Transaction(func(tx *gorm.DB) error {
 			w, err := s.Bind(tx)
 			must(t, err)
-			kept := outgoing(0)
+			kept := sqltest.Outgoing(0)
 			kept.Topic = name
 			must(t, w.Append(t.Context(), kept))
 			if err := w.Append(t.Context(), recs...); !errors.Is(err, storage.ErrDuplicate) {
@@ -44,15 +45,15 @@ func TestAGivenIDThatExistsInsertsNothing(t *testing.T) {
 			}
 			return tx.Exec("SELECT 1").Error
 		}))
-		if n := count(t, s, "SELECT count(*) FROM cap_published WHERE name = ?", name); n != 1 {
+		if n := sqltest.Count(t, s, "SELECT count(*) FROM cap_published WHERE name = ?", name); n != 1 {
 			t.Errorf("%s: %d rows of the same transaction", name, n)
 		}
 	}
-	if n := count(t, s, "SELECT count(*) FROM cap_published"); n != 6 {
+	if n := sqltest.Count(t, s, "SELECT count(*) FROM cap_published"); n != 6 {
 		t.Errorf("%d rows", n)
 	}
-	publish(t, s, many...)
-	if n := count(t, s, "SELECT count(*) FROM cap_published"); n != 6+len(many) {
+	sqltest.Publish(t, s, many...)
+	if n := sqltest.Count(t, s, "SELECT count(*) FROM cap_published"); n != 6+len(many) {
 		t.Errorf("%d rows", n)
 	}
 }
@@ -66,12 +67,12 @@ func TestACancelledContextRunsNoStatement(t *testing.T) {
 		must(t, err)
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
-		if err := w.Append(ctx, outgoing(0)); !errors.Is(err, context.Canceled) {
+		if err := w.Append(ctx, sqltest.Outgoing(0)); !errors.Is(err, context.Canceled) {
 			t.Error(err)
 		}
-		return w.Append(t.Context(), outgoing(0))
+		return w.Append(t.Context(), sqltest.Outgoing(0))
 	}))
-	if n := count(t, s, "SELECT count(*) FROM cap_published"); n != 1 {
+	if n := sqltest.Count(t, s, "SELECT count(*) FROM cap_published"); n != 1 {
 		t.Errorf("%d rows", n)
 	}
 }
@@ -107,16 +108,16 @@ func TestNoRowInATransactionThatSQLiteHasRolledBack(t *testing.T) {
 	must(t, tx.Error)
 	w, err := s.Bind(tx)
 	must(t, err)
-	must(t, w.Append(t.Context(), outgoing(0)))
+	must(t, w.Append(t.Context(), sqltest.Outgoing(0)))
 	interrupt(t, tx)
-	if err := w.Append(t.Context(), outgoing(0)); !errors.Is(err, storage.ErrTxDone) {
+	if err := w.Append(t.Context(), sqltest.Outgoing(0)); !errors.Is(err, storage.ErrTxDone) {
 		t.Errorf("append: %v", err)
 	}
 	tx.Rollback()
-	if n := count(t, s, "SELECT count(*) FROM cap_published"); n != 0 {
+	if n := sqltest.Count(t, s, "SELECT count(*) FROM cap_published"); n != 0 {
 		t.Errorf("%d rows of a transaction that was rolled back", n)
 	}
-	publish(t, s, outgoing(0))
+	sqltest.Publish(t, s, sqltest.Outgoing(0))
 }
 
 // TestAHandlersTransactionThatSQLiteHasRolledBackIsNotSettled.
@@ -124,8 +125,8 @@ func TestAHandlersTransactionThatSQLiteHasRolledBackIsNotSettled(t *testing.T) {
 	t.Parallel()
 	s := newStore(t)
 	must(t, s.DB().Exec("CREATE TABLE x (a)").Error)
-	m := join(t, s, storage.Inbox)
-	in := incoming("1")
+	m := sqltest.Join(t, s, storage.Inbox)
+	in := sqltest.Incoming("1")
 	_, err := m.Accept(t.Context(), in)
 	must(t, err)
 	for name, end := range map[string]func(tx *gorm.DB){
@@ -143,7 +144,7 @@ func TestAHandlersTransactionThatSQLiteHasRolledBackIsNotSettled(t *testing.T) {
 		}
 		must(t, tx.Rollback())
 	}
-	if got := due(t, m, inLane(5)); len(got) != 1 {
+	if got := sqltest.Due(t, m, sqltest.InLane(5)); len(got) != 1 {
 		t.Errorf("%d rows are due", len(got))
 	}
 	tx, err := s.Begin(t.Context())
@@ -156,26 +157,26 @@ func TestAHandlersTransactionThatSQLiteHasRolledBackIsNotSettled(t *testing.T) {
 func TestTextsStayAsTheyAre(t *testing.T) {
 	t.Parallel()
 	s := newStore(t)
-	out, in := join(t, s, storage.Outbox), join(t, s, storage.Inbox)
+	out, in := sqltest.Join(t, s, storage.Outbox), sqltest.Join(t, s, storage.Inbox)
 	for _, text := range []string{"2024-01-02", "2024-01-02 03:04:05", "2024-01-02T03:04:05Z", "03:04", "a\x00b", "\xff\xfe", "Ünï", " x "} {
-		msg := outgoing(out.Number())
+		msg := sqltest.Outgoing(out.Number())
 		msg.Topic = text
-		publish(t, s, msg)
-		got := due(t, out, storage.Query{IDs: []storage.ID{msg.ID}})
+		sqltest.Publish(t, s, msg)
+		got := sqltest.Due(t, out, storage.Query{IDs: []storage.ID{msg.ID}})
 		if len(got) != 1 || got[0].Topic != text {
 			t.Errorf("topic %q: %+v", text, got)
 		}
-		rec := incoming(text)
+		rec := sqltest.Incoming(text)
 		rec.Topic, rec.Group, rec.Subscriber = text, text, text
 		_, err := in.Accept(t.Context(), rec)
 		must(t, err)
-		got = due(t, in, storage.Query{Lanes: []storage.Lane{{Group: text, Subscriber: text, Limit: 2}}})
+		got = sqltest.Due(t, in, storage.Query{Lanes: []storage.Lane{{Group: text, Subscriber: text, Limit: 2}}})
 		if len(got) != 1 || got[0].MessageID != text || got[0].Group != text || got[0].Subscriber != text || got[0].Topic != text {
 			t.Errorf("text %q: %+v", text, got)
 		}
 		_, err = in.Settle(t.Context(), storage.Outcome{ID: rec.ID, Kind: storage.Retry, Error: text})
 		must(t, err)
-		got = due(t, in, storage.Query{IDs: []storage.ID{rec.ID}})
+		got = sqltest.Due(t, in, storage.Query{IDs: []storage.ID{rec.ID}})
 		if len(got) != 1 || got[0].LastError != storage.CleanError(text) {
 			t.Errorf("error %q: %+v", text, got)
 		}
@@ -186,18 +187,18 @@ func TestTextsStayAsTheyAre(t *testing.T) {
 func TestLongMessageIDsAreKeptAsTheirHash(t *testing.T) {
 	t.Parallel()
 	s := newStore(t)
-	m := join(t, s, storage.Inbox)
+	m := sqltest.Join(t, s, storage.Inbox)
 	long, longer := strings.Repeat("x", 255), strings.Repeat("x", 256)
-	fresh, err := m.Accept(t.Context(), incoming(long), incoming(longer), incoming(longer+"y"), incoming(longer))
+	fresh, err := m.Accept(t.Context(), sqltest.Incoming(long), sqltest.Incoming(longer), sqltest.Incoming(longer+"y"), sqltest.Incoming(longer))
 	must(t, err)
 	if len(fresh) != 3 {
 		t.Errorf("%d inserted", len(fresh))
 	}
-	n := count(t, s, "SELECT count(*) FROM cap_received WHERE message_id LIKE 'sha256:%' AND length(message_id) = 71")
+	n := sqltest.Count(t, s, "SELECT count(*) FROM cap_received WHERE message_id LIKE 'sha256:%' AND length(message_id) = 71")
 	if n != 2 {
 		t.Errorf("%d hashes", n)
 	}
-	if fresh, err = m.Accept(t.Context(), incoming(longer)); err != nil || len(fresh) != 0 {
+	if fresh, err = m.Accept(t.Context(), sqltest.Incoming(longer)); err != nil || len(fresh) != 0 {
 		t.Error(fresh, err)
 	}
 }
@@ -210,14 +211,14 @@ func TestOneBadRowDoesNotStallItsBatch(t *testing.T) {
 		BEGIN SELECT RAISE(ABORT, 'refused'); END`).Error)
 	must(t, s.DB().Exec(`CREATE TRIGGER text BEFORE UPDATE ON cap_received WHEN NEW.last_error = 'bad text'
 		BEGIN SELECT RAISE(ABORT, 'refused'); END`).Error)
-	m := join(t, s, storage.Inbox)
-	recs := []*storage.Record{incoming("1"), incoming("2"), incoming("bad"), incoming("4"), incoming("5")}
+	m := sqltest.Join(t, s, storage.Inbox)
+	recs := []*storage.Record{sqltest.Incoming("1"), sqltest.Incoming("2"), sqltest.Incoming("bad"), sqltest.Incoming("4"), sqltest.Incoming("5")}
 	fresh, err := m.Accept(t.Context(), recs...)
 	must(t, err)
 	if len(fresh) != 4 {
 		t.Errorf("%d inserted", len(fresh))
 	}
-	got := due(t, m, storage.Query{IDs: []storage.ID{recs[2].ID}})
+	got := sqltest.Due(t, m, storage.Query{IDs: []storage.ID{recs[2].ID}})
 	if len(got) != 1 || !got[0].Final || !strings.Contains(got[0].LastError, "refused") || string(got[0].Body) != string(recs[2].Body) {
 		t.Errorf("%+v", got)
 	}
@@ -228,7 +229,7 @@ func TestOneBadRowDoesNotStallItsBatch(t *testing.T) {
 	if err != nil || len(lost) != 0 {
 		t.Error(lost, err)
 	}
-	got = due(t, m, storage.Query{IDs: []storage.ID{recs[1].ID}})
+	got = sqltest.Due(t, m, storage.Query{IDs: []storage.ID{recs[1].ID}})
 	if len(got) != 1 || got[0].Retries != 1 || got[0].LastError != "" {
 		t.Errorf("%+v", got)
 	}
@@ -238,8 +239,8 @@ func TestOneBadRowDoesNotStallItsBatch(t *testing.T) {
 func TestAnIDThatIsTakenIsNoDuplicate(t *testing.T) {
 	t.Parallel()
 	s := newStore(t)
-	m := join(t, s, storage.Inbox)
-	a, b := incoming("1"), incoming("2")
+	m := sqltest.Join(t, s, storage.Inbox)
+	a, b := sqltest.Incoming("1"), sqltest.Incoming("2")
 	b.ID = a.ID
 	for range 2 {
 		_, err := m.Accept(t.Context(), a)

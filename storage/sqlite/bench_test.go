@@ -11,6 +11,7 @@ import (
 
 	"github.com/capbus/gocap/internal/ids"
 	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/storage/internal/sqltest"
 	"github.com/capbus/gocap/storage/sqlite"
 )
 
@@ -42,7 +43,7 @@ func BenchmarkPublish(b *testing.B) {
 	for _, sync := range []string{"NORMAL", "FULL"} {
 		s := newStore(b, func(c *sqlite.Config) { c.Synchronous = sync })
 		must(b, s.DB().Exec("CREATE TABLE business (id INTEGER PRIMARY KEY, v BLOB)").Error)
-		join(b, s, storage.Outbox)
+		sqltest.Join(b, s, storage.Outbox)
 		body := make([]byte, 256)
 		for _, n := range []int{0, 1} {
 			b.Run(sync+"/sql/messages="+strconv.Itoa(n), func(b *testing.B) {
@@ -81,74 +82,24 @@ func appendOne(s storage.Storage, tx any, body []byte) error {
 		return err
 	}
 	return w.Append(context.Background(), &storage.Record{
-		ID: ids.New(), Version: version, Topic: "orders.created", Owner: 7, Headers: []byte(`{"a":"b"}`), Body: body,
+		ID: ids.New(), Version: sqltest.Version, Topic: "orders.created", Owner: 7, Headers: []byte(`{"a":"b"}`), Body: body,
 	})
 }
 
 const batch = 500
 
-// BenchmarkRelay appends, reads and settles a batch of 500.
-func BenchmarkRelay(b *testing.B) {
-	s := newStore(b)
-	m := join(b, s, storage.Outbox)
-	for b.Loop() {
-		recs := make([]*storage.Record, batch)
-		for i := range recs {
-			recs[i] = outgoing(m.Number())
-			recs[i].Body = make([]byte, 256)
-		}
-		publish(b, s, recs...)
-		got := due(b, m, outLane(batch))
-		outcomes := make([]storage.Outcome, len(got))
-		for i, r := range got {
-			outcomes[i] = storage.Outcome{ID: r.ID, Kind: storage.Succeed, After: time.Hour}
-		}
-		lost, err := m.Settle(b.Context(), outcomes...)
-		if err != nil || len(lost) > 0 || len(got) != batch {
-			b.Fatal(lost, err, len(got))
-		}
-	}
-	b.ReportMetric(float64(b.N*batch)/b.Elapsed().Seconds(), "messages/s")
-}
-
-// BenchmarkReceive accepts, reads and settles a batch of 500.
-func BenchmarkReceive(b *testing.B) {
-	s := newStore(b)
-	m := join(b, s, storage.Inbox)
-	n := 0
-	for b.Loop() {
-		recs := make([]*storage.Record, batch)
-		outcomes := make([]storage.Outcome, len(recs))
-		for i := range recs {
-			n++
-			recs[i] = incoming(strconv.Itoa(n))
-			recs[i].Body = make([]byte, 256)
-			outcomes[i] = storage.Outcome{ID: recs[i].ID, Kind: storage.Succeed, After: time.Hour}
-		}
-		fresh, err := m.Accept(b.Context(), recs...)
-		if err != nil || len(fresh) != batch {
-			b.Fatal(err, len(fresh))
-		}
-		lost, err := m.Settle(b.Context(), outcomes...)
-		if err != nil || len(lost) > 0 {
-			b.Fatal(lost, err)
-		}
-	}
-	b.ReportMetric(float64(b.N*batch)/b.Elapsed().Seconds(), "messages/s")
-}
-
 // BenchmarkIdle is what a member with nothing to do costs.
 func BenchmarkIdle(b *testing.B) {
 	s := newStore(b)
-	m := join(b, s, storage.Outbox)
+	m := sqltest.Join(b, s, storage.Outbox)
 	b.Run("due", func(b *testing.B) {
 		for b.Loop() {
-			due(b, m, outLane(batch))
+			sqltest.Due(b, m, sqltest.OutLane(batch))
 		}
 	})
 	b.Run("takeover", func(b *testing.B) {
 		for b.Loop() {
-			_, err := m.TakeOver(b.Context(), outLane(batch))
+			_, err := m.TakeOver(b.Context(), sqltest.OutLane(batch))
 			must(b, err)
 		}
 	})
@@ -157,13 +108,13 @@ func BenchmarkIdle(b *testing.B) {
 // BenchmarkHandlerTransaction is an inbox transaction with one write in it.
 func BenchmarkHandlerTransaction(b *testing.B) {
 	s := newStore(b)
-	m := join(b, s, storage.Inbox)
+	m := sqltest.Join(b, s, storage.Inbox)
 	must(b, s.DB().Exec("CREATE TABLE business (id INTEGER PRIMARY KEY, v BLOB)").Error)
 	n := 0
 	for b.Loop() {
 		b.StopTimer()
 		n++
-		rec := incoming(strconv.Itoa(n))
+		rec := sqltest.Incoming(strconv.Itoa(n))
 		_, err := m.Accept(b.Context(), rec)
 		must(b, err)
 		b.StartTimer()

@@ -11,6 +11,7 @@ import (
 
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore"
+	"github.com/capbus/gocap/storage/internal/sqltest"
 	"github.com/capbus/gocap/storage/sqlite"
 )
 
@@ -20,15 +21,6 @@ type wrapped struct {
 
 	name string
 }
-
-// execOnly cannot be probed.
-type execOnly struct{ tx *sql.Tx }
-
-func (e execOnly) ExecContext(ctx context.Context, q string, args ...any) (sql.Result, error) {
-	return e.tx.ExecContext(ctx, q, args...)
-}
-func (e execOnly) Commit() error   { return e.tx.Commit() }
-func (e execOnly) Rollback() error { return e.tx.Rollback() }
 
 // foreign is a transaction for which there is a binder.
 type foreign struct{ tx *sql.Tx }
@@ -94,7 +86,7 @@ func flavours() []flavour {
 		{"sql.Tx", ofSQL(func(tx *sql.Tx) any { return tx })},
 		{"wrapper", ofSQL(func(tx *sql.Tx) any { return &wrapped{tx, "w"} })},
 		{"wrapper by value", ofSQL(func(tx *sql.Tx) any { return wrapped{tx, "w"} })},
-		{"cannot be probed", ofSQL(func(tx *sql.Tx) any { return execOnly{tx} })},
+		{"cannot be probed", ofSQL(func(tx *sql.Tx) any { return sqltest.ExecOnly(tx) })},
 		{"binder", ofSQL(func(tx *sql.Tx) any { return foreign{tx} })},
 	}
 }
@@ -107,16 +99,16 @@ func TestARowSharesTheFateOfItsTransaction(t *testing.T) {
 		t.Run(f.name, func(t *testing.T) {
 			t.Parallel()
 			s := newStore(t, func(c *sqlite.Config) { c.Binders = []storage.TxBinder{bindForeign} })
-			join(t, s, storage.Outbox)
+			sqltest.Join(t, s, storage.Outbox)
 			for _, commit := range []bool{false, true} {
 				tx, end := f.begin(s.DB())
 				w, err := s.Bind(tx)
 				must(t, err)
-				must(t, w.Append(t.Context(), outgoing(0)))
+				must(t, w.Append(t.Context(), sqltest.Outgoing(0)))
 				again, err := s.Bind(tx)
 				must(t, err)
-				must(t, again.Append(t.Context(), outgoing(0), outgoing(0)))
-				if n := count(t, s, "SELECT count(*) FROM cap_published"); n != 0 {
+				must(t, again.Append(t.Context(), sqltest.Outgoing(0), sqltest.Outgoing(0)))
+				if n := sqltest.Count(t, s, "SELECT count(*) FROM cap_published"); n != 0 {
 					t.Fatalf("%d rows are seen before the commit", n)
 				}
 				p, probed := w.(storage.EndProber)
@@ -133,7 +125,7 @@ func TestARowSharesTheFateOfItsTransaction(t *testing.T) {
 				if probed && !p.Ended() {
 					t.Fatal("has not ended after its end")
 				}
-				if err := w.Append(t.Context(), outgoing(0)); !errors.Is(err, storage.ErrTxDone) || !errors.Is(err, sql.ErrTxDone) {
+				if err := w.Append(t.Context(), sqltest.Outgoing(0)); !errors.Is(err, storage.ErrTxDone) || !errors.Is(err, sql.ErrTxDone) {
 					t.Errorf("append after the end: %v", err)
 				}
 				_, err = s.Bind(tx)
@@ -141,36 +133,10 @@ func TestARowSharesTheFateOfItsTransaction(t *testing.T) {
 					t.Errorf("bind after the end: %v", err)
 				}
 			}
-			if n := count(t, s, "SELECT count(*) FROM cap_published"); n != 3 {
+			if n := sqltest.Count(t, s, "SELECT count(*) FROM cap_published"); n != 3 {
 				t.Errorf("%d rows", n)
 			}
 		})
-	}
-}
-
-// TestANestedTransactionThatFailsTakesItsRowsAlong.
-func TestANestedTransactionThatFailsTakesItsRowsAlong(t *testing.T) {
-	t.Parallel()
-	for _, prepare := range []bool{false, true} {
-		s := newStore(t)
-		add := func(tx *gorm.DB) error {
-			w, err := s.Bind(tx)
-			if err != nil {
-				return err
-			}
-			return w.Append(t.Context(), outgoing(0))
-		}
-		undo := errors.New("undo")
-		must(t, s.DB().Session(&gorm.Session{PrepareStmt: prepare}).Transaction(func(tx *gorm.DB) error {
-			must(t, add(tx))
-			if err := tx.Transaction(func(tx *gorm.DB) error { return errors.Join(add(tx), undo) }); !errors.Is(err, undo) {
-				return err
-			}
-			return tx.Transaction(add)
-		}))
-		if n := count(t, s, "SELECT count(*) FROM cap_published"); n != 2 {
-			t.Errorf("prepared %v: %d rows", prepare, n)
-		}
 	}
 }
 
@@ -251,4 +217,9 @@ func TestAStoreThatCannotBeUsedSaysSo(t *testing.T) {
 		must(t, s.Close())
 	}
 	must(t, tx.Rollback().Error)
+}
+
+func TestNestedTransactionsOfGorm(t *testing.T) {
+	t.Parallel()
+	sqltest.NestedTx(t, newStore(t))
 }

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/storage/internal/sqltest"
 	"github.com/capbus/gocap/storage/sqlite"
 )
 
@@ -47,7 +48,7 @@ func TestWhatABinderFoundTellsOfItsEnd(t *testing.T) {
 			}
 		}}
 	})
-	join(t, s, storage.Outbox)
+	sqltest.Join(t, s, storage.Outbox)
 	db, err := s.DB().DB()
 	must(t, err)
 	tx, err := db.BeginTx(t.Context(), nil)
@@ -56,7 +57,7 @@ func TestWhatABinderFoundTellsOfItsEnd(t *testing.T) {
 
 	w, err := s.Bind(ownTx{tx, "tells"})
 	must(t, err)
-	must(t, w.Append(t.Context(), outgoing(0)))
+	must(t, w.Append(t.Context(), sqltest.Outgoing(0)))
 	n, ok := w.(storage.EndNotifier)
 	if !ok {
 		t.Fatal("the Writer does not tell of the end")
@@ -75,7 +76,7 @@ func TestWhatABinderFoundTellsOfItsEnd(t *testing.T) {
 
 	w, err = s.Bind(ownTx{tx, "is asked"})
 	must(t, err)
-	must(t, w.Append(t.Context(), outgoing(0)))
+	must(t, w.Append(t.Context(), sqltest.Outgoing(0)))
 	if p, ok := w.(storage.EndProber); !ok || !p.Ended() || p.TxKey() != "key" {
 		t.Error("the Writer does not ask what the binder found")
 	}

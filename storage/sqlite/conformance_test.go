@@ -2,29 +2,29 @@ package sqlite_test
 
 import (
 	"path/filepath"
-	"strconv"
 	"testing"
 
 	"github.com/libtnb/sqlite"
-	"gorm.io/gorm"
-	"gorm.io/gorm/logger"
 
+	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/storage"
-	"github.com/capbus/gocap/storage/gormstore"
+	"github.com/capbus/gocap/storage/internal/sqltest"
 	"github.com/capbus/gocap/storage/storagetest"
 )
 
 func TestConformance(t *testing.T) {
 	t.Parallel()
+	testenv.Slow(t)
 	storagetest.Run(t, func(tb testing.TB) storage.Storage {
 		tb.Helper()
-		return newStore(tb)
+		return newStore(tb, normal)
 	})
 }
 
 // TestConformanceInMemory runs on a single connection for everything.
 func TestConformanceInMemory(t *testing.T) {
 	t.Parallel()
+	testenv.Full(t)
 	storagetest.Run(t, func(tb testing.TB) storage.Storage {
 		tb.Helper()
 		s := open(tb, ":memory:")
@@ -33,35 +33,19 @@ func TestConformanceInMemory(t *testing.T) {
 	})
 }
 
-// TestConformanceOfAnOrdinaryPool: a *gorm.DB that the application opened, with
-// many connections whose transactions are deferred.
-func TestConformanceOfAnOrdinaryPool(t *testing.T) {
-	t.Parallel()
-	for _, prepare := range []bool{false, true} {
-		t.Run("prepared="+strconv.FormatBool(prepare), func(t *testing.T) {
-			t.Parallel()
-			storagetest.Run(t, func(tb testing.TB) storage.Storage {
-				tb.Helper()
-				path := filepath.Join(tb.TempDir(), "cap.db") + "?_pragma=journal_mode(WAL)&_synchronous=NORMAL"
-				db, err := gorm.Open(sqlite.Open(path), &gorm.Config{PrepareStmt: prepare, Logger: logger.Discard})
-				must(tb, err)
-				s := gormstore.New(db, gormstore.Config{})
-				tb.Cleanup(func() {
-					must(tb, s.Close())
-					pool, err := db.DB()
-					must(tb, err)
-					must(tb, pool.Close())
-				})
-				must(tb, s.Migrate(tb.Context()))
-				return s
-			})
-		})
-	}
-}
-
 func BenchmarkStorage(b *testing.B) {
 	storagetest.Bench(b, func(b *testing.B) storage.Storage {
 		b.Helper()
 		return newStore(b)
+	})
+}
+
+func TestConformanceOfAnOrdinaryPool(t *testing.T) {
+	t.Parallel()
+	testenv.Full(t)
+	// Pools without PrepareStmt are covered in integration/drivers.
+	storagetest.Run(t, func(tb testing.TB) storage.Storage {
+		tb.Helper()
+		return sqltest.OnGORM(tb, sqlite.Open(filepath.Join(tb.TempDir(), "cap.db")+"?_pragma=journal_mode(WAL)&_synchronous=NORMAL"), true)
 	})
 }

@@ -14,8 +14,10 @@ import (
 
 	"gorm.io/gorm"
 
+	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore"
+	"github.com/capbus/gocap/storage/internal/sqltest"
 )
 
 // newEnding is a store with tables in which SQLite can be brought to end a
@@ -43,7 +45,7 @@ func newEnding(t *testing.T) (*gormstore.Store, map[string]func(*sql.Tx) error) 
 			var watching sync.WaitGroup
 			watching.Go(func() {
 				for begun := time.Now(); ctx.Err() == nil && written(t, path).Equal(before) && time.Since(begun) < time.Second/2; {
-					<-time.After(time.Millisecond)
+					time.Sleep(time.Millisecond)
 				}
 				cancel()
 			})
@@ -112,7 +114,7 @@ func TestNothingRunsInATransactionThatSQLiteHasEnded(t *testing.T) {
 			"rows":      func() error { return prepared.QueryRowContext(t.Context()).Scan(&a) },
 			"savepoint": func() error { _, err := tx.ExecContext(t.Context(), "SAVEPOINT y"); return err },
 			"begin":     func() error { _, err := tx.ExecContext(t.Context(), "BEGIN"); return err },
-			"append":    func() error { return w.Append(t.Context(), outgoing(0)) },
+			"append":    func() error { return w.Append(t.Context(), sqltest.Outgoing(0)) },
 		} {
 			if err := f(); !errors.Is(err, sql.ErrTxDone) || !strings.Contains(err.Error(), "the database has ended the transaction") {
 				t.Errorf("%s, %s: %v", name, how, err)
@@ -122,7 +124,7 @@ func TestNothingRunsInATransactionThatSQLiteHasEnded(t *testing.T) {
 			t.Errorf("%s, commit: %v", name, err)
 		}
 	}
-	if n := count(t, s, "SELECT count(*) FROM x") + count(t, s, "SELECT count(*) FROM cap_published"); n != 0 {
+	if n := sqltest.Count(t, s, "SELECT count(*) FROM x") + sqltest.Count(t, s, "SELECT count(*) FROM cap_published"); n != 0 {
 		t.Errorf("%d rows of transactions that were rolled back", n)
 	}
 	must(t, s.DB().Transaction(func(tx *gorm.DB) error { return tx.Exec(insert).Error }))
@@ -132,6 +134,7 @@ func TestNothingRunsInATransactionThatSQLiteHasEnded(t *testing.T) {
 // statement, a commit fails, a rollback does not, and the next transaction works.
 func TestTheEndOfATransactionThatSQLiteHasEnded(t *testing.T) {
 	t.Parallel()
+	testenv.Slow(t)
 	s, ends := newEnding(t)
 	for name, end := range ends {
 		for how, f := range map[string]func(tx *sql.Tx){
@@ -154,7 +157,7 @@ func TestTheEndOfATransactionThatSQLiteHasEnded(t *testing.T) {
 				t.Fatalf("%s: no error", name)
 			}
 			f(tx)
-			if n := count(t, s, "SELECT count(*) FROM x"); n != 0 {
+			if n := sqltest.Count(t, s, "SELECT count(*) FROM x"); n != 0 {
 				t.Errorf("%s, %s: %d rows", name, how, n)
 			}
 			must(t, s.DB().Transaction(func(tx *gorm.DB) error { return tx.Exec("INSERT INTO x VALUES (4)").Error }))
@@ -190,7 +193,7 @@ func TestATransactionGoesOnAfterAnErrorThatLeavesIt(t *testing.T) {
 		}
 		return tx.Exec("INSERT INTO x VALUES (4)").Error
 	}))
-	if n := count(t, s, "SELECT count(*) FROM x"); n != 7 {
+	if n := sqltest.Count(t, s, "SELECT count(*) FROM x"); n != 7 {
 		t.Errorf("%d rows", n)
 	}
 }
@@ -203,15 +206,15 @@ func TestAHandlerThatGoesOnAfterAnInterruptedStatementWritesNothing(t *testing.T
 	for _, prepare := range []bool{false, true} {
 		own := gormstore.New(s.DB().Session(&gorm.Session{PrepareStmt: prepare}), gormstore.Config{})
 		t.Cleanup(func() { must(t, own.Close()) })
-		err := handled(t, own, gormstore.Handle(func(_ context.Context, tx *gorm.DB, _ int) error {
+		err := sqltest.Handle(t, own, gormstore.Handle(func(_ context.Context, tx *gorm.DB, _ int) error {
 			interrupt(t, tx) //nolint:contextcheck // its own is short
 			return tx.Exec("INSERT INTO x VALUES (1)").Error
 		}))
 		if !errors.Is(err, sql.ErrTxDone) {
 			t.Errorf("prepared %t: %v", prepare, err)
 		}
-		m := join(t, own, storage.Inbox)
-		in := incoming("careless")
+		m := sqltest.Join(t, own, storage.Inbox)
+		in := sqltest.Incoming("careless")
 		_, err = m.Accept(t.Context(), in)
 		must(t, err)
 		tx, err := own.Begin(t.Context())
@@ -225,7 +228,7 @@ func TestAHandlerThatGoesOnAfterAnInterruptedStatementWritesNothing(t *testing.T
 		}
 		must(t, tx.Rollback())
 	}
-	if n := count(t, s, "SELECT count(*) FROM x"); n != 0 {
+	if n := sqltest.Count(t, s, "SELECT count(*) FROM x"); n != 0 {
 		t.Errorf("%d effects", n)
 	}
 }

@@ -6,11 +6,11 @@ import (
 	"errors"
 	"runtime"
 	"testing"
-	"time"
 
 	"gorm.io/gorm"
 
 	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/storage/internal/sqltest"
 )
 
 // TestStmtContextTellsTheEnd pins what the probe of transactions rests on: for
@@ -41,22 +41,8 @@ func TestStmtContextTellsTheEnd(t *testing.T) {
 				t.Errorf("%s, open: %v", name, err)
 			}
 			f(tx, cancel)
-			eventually(t, name+", "+end, func() bool { return errors.Is(ask(tx), sql.ErrTxDone) })
+			sqltest.Eventually(t, name+", "+end, func() bool { return errors.Is(ask(tx), sql.ErrTxDone) })
 			cancel()
-		}
-	}
-}
-
-func eventually(tb testing.TB, what string, f func() bool) {
-	tb.Helper()
-	deadline, tick := time.NewTimer(20*time.Second), time.NewTicker(time.Millisecond)
-	defer deadline.Stop()
-	defer tick.Stop()
-	for !f() {
-		select {
-		case <-tick.C:
-		case <-deadline.C:
-			tb.Fatalf("not in time: %s", what)
 		}
 	}
 }
@@ -80,7 +66,7 @@ func TestProbingBesideAWorkingTransaction(t *testing.T) {
 		}()
 		for range 20 {
 			must(t, tx.Exec("INSERT INTO x VALUES (1)").Error)
-			must(t, w.Append(t.Context(), outgoing(0)))
+			must(t, w.Append(t.Context(), sqltest.Outgoing(0)))
 		}
 		select {
 		case <-seen:
@@ -109,7 +95,7 @@ func (o *odd) StmtContext(context.Context, *sql.Stmt) *sql.Stmt { return o.answe
 func TestAnOddAnswerCountsAsOpen(t *testing.T) {
 	t.Parallel()
 	s := newStore(t)
-	join(t, s, storage.Outbox)
+	sqltest.Join(t, s, storage.Outbox)
 	db, err := s.DB().DB()
 	must(t, err)
 	tx, err := s.DB().ConnPool.(gorm.TxBeginner).BeginTx(t.Context(), nil)
@@ -121,12 +107,12 @@ func TestAnOddAnswerCountsAsOpen(t *testing.T) {
 	}
 	w, err := s.Bind(&odd{tx, prepared})
 	must(t, err)
-	must(t, w.Append(t.Context(), outgoing(0)))
+	must(t, w.Append(t.Context(), sqltest.Outgoing(0)))
 	if w.(storage.EndProber).Ended() {
 		t.Error("ended")
 	}
 	must(t, tx.Commit())
-	if n := count(t, s, "SELECT count(*) FROM cap_published"); n != 1 {
+	if n := sqltest.Count(t, s, "SELECT count(*) FROM cap_published"); n != 1 {
 		t.Errorf("%d rows", n)
 	}
 	if db.Stats().OpenConnections != 1 {

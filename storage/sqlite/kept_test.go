@@ -12,6 +12,7 @@ import (
 
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore"
+	"github.com/capbus/gocap/storage/internal/sqltest"
 )
 
 func begin(tb testing.TB, s *gormstore.Store) *sql.Tx {
@@ -81,7 +82,7 @@ func TestManyStatements(t *testing.T) {
 	}
 	long := "INSERT INTO x VALUES " + strings.Repeat("(1),", 5000) + "(1)"
 	must(t, errors.Join(s.DB().Exec(long).Error, s.DB().Exec(long).Error))
-	if n := count(t, s, "SELECT count(*) FROM x"); n != 600+2*5001 {
+	if n := sqltest.Count(t, s, "SELECT count(*) FROM x"); n != 600+2*5001 {
 		t.Errorf("%d rows", n)
 	}
 }
@@ -142,9 +143,9 @@ func TestATransactionEndedByATextIsTold(t *testing.T) {
 			tx := begin(t, s)
 			w, err := s.Bind(tx)
 			must(t, err)
-			must(t, w.Append(t.Context(), outgoing(0)))
+			must(t, w.Append(t.Context(), sqltest.Outgoing(0)))
 			must(t, end(tx))
-			if err := w.Append(t.Context(), outgoing(0)); !errors.Is(err, storage.ErrTxDone) {
+			if err := w.Append(t.Context(), sqltest.Outgoing(0)); !errors.Is(err, storage.ErrTxDone) {
 				t.Errorf("%s: append to a transaction that is over: %v", name, err)
 			}
 			_ = tx.Rollback()
@@ -155,7 +156,7 @@ func TestATransactionEndedByATextIsTold(t *testing.T) {
 	must(t, exec("SAVEPOINT a", "INSERT INTO x VALUES (1)", "ROLLBACK TO a", "RELEASE a", "PRAGMA foreign_keys", "CREATE TABLE y (a)")(tx))
 	w, err := s.Bind(tx)
 	must(t, err)
-	must(t, w.Append(t.Context(), outgoing(0)))
+	must(t, w.Append(t.Context(), sqltest.Outgoing(0)))
 	must(t, tx.Commit())
 }
 
@@ -176,7 +177,7 @@ func TestABeginThatIsCutBeginsNothing(t *testing.T) {
 		cancel()
 		must(t, s.DB().Transaction(func(tx *gorm.DB) error { return tx.Exec("DELETE FROM x WHERE a = 2").Error }))
 	}
-	if n := count(t, s, "SELECT count(*) FROM x"); n != 0 {
+	if n := sqltest.Count(t, s, "SELECT count(*) FROM x"); n != 0 {
 		t.Errorf("%d rows of transactions that were rolled back", n)
 	}
 }

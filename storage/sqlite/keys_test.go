@@ -4,8 +4,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore"
+	"github.com/capbus/gocap/storage/internal/sqltest"
 )
 
 // blocked fills both tables with due rows of one key, whose first one waits.
@@ -23,14 +25,15 @@ INSERT INTO "cap_received" (id, version, group_name, subscriber, name, message_i
 // machine's other work.
 func TestABlockedKeyCostsALookNothing(t *testing.T) {
 	t.Parallel()
+	testenv.Slow(t)
 	free, full := newStore(t), newStore(t)
 	var members [2][2]storage.Member
 	var other *storage.Record
 	for i, s := range []*gormstore.Store{free, full} {
-		members[i] = [2]storage.Member{join(t, s, storage.Outbox), join(t, s, storage.Inbox)}
-		other = outgoing(members[i][0].Number())
+		members[i] = [2]storage.Member{sqltest.Join(t, s, storage.Outbox), sqltest.Join(t, s, storage.Inbox)}
+		other = sqltest.Outgoing(members[i][0].Number())
 		other.Key = "other"
-		publish(t, s, other)
+		sqltest.Publish(t, s, other)
 	}
 	out, in := members[1][0], members[1][1]
 	sqlDB, err := full.DB().DB()
@@ -61,12 +64,12 @@ func TestABlockedKeyCostsALookNothing(t *testing.T) {
 func looks(t *testing.T, members [2]storage.Member) {
 	t.Helper()
 	for i, m := range members {
-		q, h := outLane(100), storage.HeadQuery{Limit: 100}
+		q, h := sqltest.OutLane(100), storage.HeadQuery{Limit: 100}
 		if i == 1 {
-			q = inLane(100)
+			q = sqltest.InLane(100)
 			h.Group, h.Subscriber = "g", "s"
 		}
-		due(t, m, q)
+		sqltest.Due(t, m, q)
 		_, err := m.TakeOver(t.Context(), q)
 		must(t, err)
 		_, err = m.Heads(t.Context(), h)

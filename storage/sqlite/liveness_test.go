@@ -5,13 +5,15 @@ import (
 	"testing"
 	"time"
 
+	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore"
+	"github.com/capbus/gocap/storage/internal/sqltest"
 )
 
 func joinFor(tb testing.TB, s *gormstore.Store, lease time.Duration) storage.Member {
 	tb.Helper()
-	m, err := s.Join(tb.Context(), storage.Instance{Box: storage.Outbox, Version: version, Lease: lease})
+	m, err := s.Join(tb.Context(), storage.Instance{Box: storage.Outbox, Version: sqltest.Version, Lease: lease})
 	must(tb, err)
 	return m
 }
@@ -22,13 +24,13 @@ func TestAHeartbeatThatStandsStillIsRunOut(t *testing.T) {
 	t.Parallel()
 	s := newStore(t)
 	dead, heir := joinFor(t, s, 30*time.Millisecond), joinFor(t, s, time.Minute)
-	publish(t, s, outgoing(dead.Number()))
+	sqltest.Publish(t, s, sqltest.Outgoing(dead.Number()))
 	must(t, s.DB().Exec("UPDATE cap_instances SET beat_at = beat_at + 86400000000 WHERE number = ?", dead.Number()).Error)
 	start := time.Now()
 	var got []*storage.Record
-	eventually(t, "its row is taken over", func() bool {
+	sqltest.Eventually(t, "its row is taken over", func() bool {
 		var err error
-		got, err = heir.TakeOver(t.Context(), outLane(5))
+		got, err = heir.TakeOver(t.Context(), sqltest.OutLane(5))
 		must(t, err)
 		return len(got) > 0
 	})
@@ -42,7 +44,7 @@ func TestAHeartbeatThatStandsStillIsRunOut(t *testing.T) {
 		t.Errorf("the dead beats: %v", err)
 	}
 	must(t, dead.Leave(t.Context()))
-	if n := count(t, s, "SELECT died FROM cap_instances WHERE number = ?", dead.Number()); n != 1 {
+	if n := sqltest.Count(t, s, "SELECT died FROM cap_instances WHERE number = ?", dead.Number()); n != 1 {
 		t.Error("leaving changed a death")
 	}
 }
@@ -50,6 +52,7 @@ func TestAHeartbeatThatStandsStillIsRunOut(t *testing.T) {
 // TestAMovingHeartbeatLives, even where the database's clock was set back.
 func TestAMovingHeartbeatLives(t *testing.T) {
 	t.Parallel()
+	testenv.Slow(t)
 	s := newStore(t)
 	heir := joinFor(t, s, time.Hour)
 	for !livesOn(t, s, heir) { //nolint:revive // once more
@@ -63,11 +66,11 @@ func livesOn(t *testing.T, s *gormstore.Store, heir storage.Member) bool {
 	const lease, tick = time.Second, 5 * time.Millisecond
 	beaten := time.Now()
 	alive := joinFor(t, s, lease)
-	publish(t, s, outgoing(alive.Number()))
+	sqltest.Publish(t, s, sqltest.Outgoing(alive.Number()))
 	for range 4 {
 		until, lost := time.Now().Add(lease/2), false
-		eventually(t, "half a lease is over", func() bool {
-			got, err := heir.TakeOver(t.Context(), outLane(5))
+		sqltest.Eventually(t, "half a lease is over", func() bool {
+			got, err := heir.TakeOver(t.Context(), sqltest.OutLane(5))
 			must(t, err)
 			if lost = len(got) > 0; lost && time.Since(beaten) < lease-tick {
 				t.Fatal("a living member's row was taken over")
@@ -89,16 +92,16 @@ func TestAMemberThatIsNotLivingTakesNothing(t *testing.T) {
 	t.Parallel()
 	s := newStore(t)
 	ended, expired := joinFor(t, s, time.Minute), joinFor(t, s, time.Minute)
-	publish(t, s, outgoing(0))
+	sqltest.Publish(t, s, sqltest.Outgoing(0))
 	must(t, ended.Leave(t.Context()))
 	must(t, s.DB().Exec("UPDATE cap_instances SET beat_at = 1 WHERE number = ?", expired.Number()).Error)
 	for _, m := range []storage.Member{ended, expired} {
-		if got, err := m.TakeOver(t.Context(), outLane(5)); !errors.Is(err, storage.ErrLost) || len(got) > 0 {
+		if got, err := m.TakeOver(t.Context(), sqltest.OutLane(5)); !errors.Is(err, storage.ErrLost) || len(got) > 0 {
 			t.Error(got, err)
 		}
 	}
 	must(t, expired.Beat(t.Context()))
-	if got, err := expired.TakeOver(t.Context(), outLane(5)); err != nil || len(got) != 1 {
+	if got, err := expired.TakeOver(t.Context(), sqltest.OutLane(5)); err != nil || len(got) != 1 {
 		t.Error(got, err)
 	}
 }
@@ -108,15 +111,15 @@ func TestAnOwnerWhoseHeartbeatIsGoneDidNotDie(t *testing.T) {
 	t.Parallel()
 	s := newStore(t)
 	gone, heir := joinFor(t, s, time.Minute), joinFor(t, s, time.Minute)
-	publish(t, s, outgoing(gone.Number()))
+	sqltest.Publish(t, s, sqltest.Outgoing(gone.Number()))
 	must(t, gone.Leave(t.Context()))
 	must(t, s.DB().Exec("UPDATE cap_instances SET ended_at = 1 WHERE number = ?", gone.Number()).Error)
-	_, err := s.Purge(t.Context(), storage.Purge{Box: storage.Outbox, Version: version, Limit: 1})
+	_, err := s.Purge(t.Context(), storage.Purge{Box: storage.Outbox, Version: sqltest.Version, Limit: 1})
 	must(t, err)
-	if n := count(t, s, "SELECT count(*) FROM cap_instances"); n != 1 {
+	if n := sqltest.Count(t, s, "SELECT count(*) FROM cap_instances"); n != 1 {
 		t.Errorf("%d heartbeats", n)
 	}
-	if got, err := heir.TakeOver(t.Context(), outLane(5)); err != nil || len(got) != 1 || got[0].Takeovers != 0 {
+	if got, err := heir.TakeOver(t.Context(), sqltest.OutLane(5)); err != nil || len(got) != 1 || got[0].Takeovers != 0 {
 		t.Error(got, err)
 	}
 }
@@ -126,14 +129,14 @@ func TestAnIdleTakeOverDoesNotNeedTheWritingConnection(t *testing.T) {
 	t.Parallel()
 	s := newStore(t)
 	a, b := joinFor(t, s, time.Minute), joinFor(t, s, time.Minute)
-	publish(t, s, outgoing(a.Number()))
+	sqltest.Publish(t, s, sqltest.Outgoing(a.Number()))
 	tx := s.DB().Begin()
 	must(t, tx.Error)
-	for _, q := range []storage.Query{outLane(5), {IDs: []storage.ID{{1}}}} {
+	for _, q := range []storage.Query{sqltest.OutLane(5), {IDs: []storage.ID{{1}}}} {
 		if got, err := b.TakeOver(t.Context(), q); err != nil || len(got) > 0 {
 			t.Error(got, err)
 		}
-		due(t, a, q)
+		sqltest.Due(t, a, q)
 	}
 	must(t, tx.Rollback().Error)
 }
@@ -148,18 +151,18 @@ func TestManyOwnersAndLanes(t *testing.T) {
 		sub := time.Duration(i).String()
 		q.Lanes = append(q.Lanes, storage.Lane{Group: "g", Subscriber: sub, Limit: 2})
 		for j := range 3 {
-			r := incoming(time.Duration(j).String())
+			r := sqltest.Incoming(time.Duration(j).String())
 			r.Subscriber = sub
 			recs = append(recs, r)
 		}
 	}
-	a, heir := join(t, s, storage.Inbox), join(t, s, storage.Inbox)
+	a, heir := sqltest.Join(t, s, storage.Inbox), sqltest.Join(t, s, storage.Inbox)
 	fresh, err := a.Accept(t.Context(), recs...)
 	must(t, err)
 	if len(fresh) != len(recs) {
 		t.Fatalf("%d inserted", len(fresh))
 	}
-	if got := due(t, a, q); len(got) != 80 {
+	if got := sqltest.Due(t, a, q); len(got) != 80 {
 		t.Errorf("%d rows are due", len(got))
 	}
 	must(t, s.DB().Exec("UPDATE cap_received SET owner = 1 + seq % 7").Error)

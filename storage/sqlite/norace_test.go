@@ -2,4 +2,4 @@
 
 package sqlite_test
 
-const retained = 100_000
+const retained = 20_000

@@ -4,35 +4,25 @@ import (
 	"regexp"
 	"strings"
 	"testing"
-	"time"
 
+	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore"
+	"github.com/capbus/gocap/storage/internal/sqltest"
 )
 
 // operating runs each look of an operator.
 func operating(t *testing.T, s *gormstore.Store) {
 	t.Helper()
-	id := incoming("1").ID
+	id := sqltest.Incoming("1").ID
 	for _, b := range []storage.Box{storage.Outbox, storage.Inbox} {
-		for _, f := range []storage.Filter{
-			{},
-			{IDs: []storage.ID{id}},
-			{MessageID: id.String()},
-			{Version: version, TopicPrefix: "o"},
-			{States: []storage.State{storage.StateFailed}},
-			{States: []storage.State{storage.StateDelayed, storage.StateRetrying}, Version: version},
-			{States: []storage.State{storage.StateScheduled}},
-			{States: []storage.State{storage.StateScheduled}, Version: version},
-			{AddedFrom: time.UnixMicro(1), AddedBefore: time.Now()},
-		} {
+		for _, f := range sqltest.Filters(b, id) {
 			for _, oldest := range []bool{false, true} {
-				f.Box = b
 				_, err := s.List(t.Context(), f, storage.Page{Limit: 3, Oldest: oldest, Content: true})
 				must(t, err)
 			}
 		}
-		for _, v := range []string{"", version} {
+		for _, v := range []string{"", sqltest.Version} {
 			_, err := s.Count(t.Context(), storage.CountQuery{Box: b, Version: v, Most: 10})
 			must(t, err)
 		}
@@ -49,10 +39,11 @@ var scanned = regexp.MustCompile(`(?m)^\s*SCAN ("?cap_(published|received)"?|r)(
 
 func TestNoLookOfAnOperatorScansATable(t *testing.T) {
 	t.Parallel()
+	testenv.Slow(t)
 	rec, pool, s := recorded(t)
-	out, in := join(t, s, storage.Outbox), join(t, s, storage.Inbox)
-	publish(t, s, outgoing(out.Number()))
-	_, err := in.Accept(t.Context(), incoming("1"))
+	out, in := sqltest.Join(t, s, storage.Outbox), sqltest.Join(t, s, storage.Inbox)
+	sqltest.Publish(t, s, sqltest.Outgoing(out.Number()))
+	_, err := in.Accept(t.Context(), sqltest.Incoming("1"))
 	must(t, err)
 	rec.texts = make(map[string]bool)
 	operating(t, s)

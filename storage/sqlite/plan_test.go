@@ -13,11 +13,11 @@ import (
 	"time"
 
 	"github.com/libtnb/sqlite"
-	"gorm.io/gorm"
-	"gorm.io/gorm/logger"
 
+	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore"
+	"github.com/capbus/gocap/storage/internal/sqltest"
 )
 
 // recorder notes the statements that a pool runs.
@@ -76,68 +76,13 @@ func (c *noted) QueryContext(ctx context.Context, q string, args []driver.NamedV
 	return c.fullConn.QueryContext(ctx, q, args)
 }
 
-// everything runs each operation of the store, on few rows.
-func everything(t *testing.T, s *gormstore.Store) {
-	t.Helper()
-	out, in := join(t, s, storage.Outbox), join(t, s, storage.Inbox)
-	gone, lost := join(t, s, storage.Outbox), join(t, s, storage.Inbox)
-	must(t, s.Check(t.Context()))
-	given := outgoing(gone.Number())
-	given.GivenID = true
-	publish(t, s, given, outgoing(0), outgoing(gone.Number()))
-	unmatched := incoming("u")
-	unmatched.Subscriber = ""
-	for _, r := range []*storage.Record{incoming("1"), incoming("2"), unmatched} {
-		_, err := lost.Accept(t.Context(), r)
-		must(t, err)
-	}
-	must(t, gone.Leave(t.Context()))
-	must(t, lost.Leave(t.Context()))
-	two := storage.Query{Lanes: []storage.Lane{
-		{Group: "g", Subscriber: "s", Limit: 1, After: storage.Position{DueAt: time.Now().Add(-time.Hour), Seq: 1}},
-		{Group: "g", Subscriber: "t", Limit: 1},
-	}}
-	stale := two
-	stale.Stale = time.Microsecond
-	glance(t, out, storage.GlanceQuery{Lanes: outLane(5).Lanes, Keys: outLane(5).Lanes})
-	glance(t, in, storage.GlanceQuery{Lanes: two.Lanes, Keys: two.Lanes, Groups: []string{"g"}})
-	for _, q := range []storage.Query{two, inLane(5), stale, {IDs: []storage.ID{given.ID, given.ID}}} {
-		taken, err := in.TakeOver(t.Context(), q)
-		must(t, err)
-		due(t, in, q)
-		_, err = in.Claim(t.Context(), taken...)
-		must(t, err)
-	}
-	taken, err := out.TakeOver(t.Context(), outLane(5))
-	must(t, err)
-	if len(taken) != 3 {
-		t.Fatalf("taken over: %v", taken)
-	}
-	due(t, out, outLane(5))
-	_, err = out.Settle(t.Context(),
-		storage.Outcome{ID: taken[0].ID, Kind: storage.Succeed},
-		storage.Outcome{ID: taken[1].ID, Kind: storage.Succeed, After: -1},
-		storage.Outcome{ID: taken[2].ID, Kind: storage.Fail, Error: "no"})
-	must(t, err)
-	tidy(t, s, in)
-	must(t, out.Beat(t.Context()))
-	heads(t, s, out, in)
-}
-
-// heads runs what is about rows with a key.
-func glance(t *testing.T, m storage.Member, q storage.GlanceQuery) {
-	t.Helper()
-	_, err := m.(storage.Glancer).Glance(t.Context(), q)
-	must(t, err)
-}
-
 func heads(t *testing.T, s *gormstore.Store, out, in storage.Member) {
 	t.Helper()
-	gone := join(t, s, storage.Inbox)
+	gone := sqltest.Join(t, s, storage.Inbox)
 	for i, key := range []string{"a", "a", "b"} {
-		o, r := outgoing(0), incoming(key+strconv.Itoa(i))
+		o, r := sqltest.Outgoing(0), sqltest.Incoming(key+strconv.Itoa(i))
 		o.Key, r.Key = key, key
-		publish(t, s, o)
+		sqltest.Publish(t, s, o)
 		_, err := gone.Accept(t.Context(), r)
 		must(t, err)
 	}
@@ -153,10 +98,10 @@ func heads(t *testing.T, s *gormstore.Store, out, in storage.Member) {
 			t.Fatalf("heads: %v, asked for: %v", found, asked)
 		}
 	}
-	q := inLane(5)
+	q := sqltest.InLane(5)
 	q.Stale = time.Microsecond
 	var taken []*storage.Record
-	eventually(t, "both have been due for a while: SQLite knows milliseconds", func() bool {
+	sqltest.Eventually(t, "both have been due for a while: SQLite knows milliseconds", func() bool {
 		recs, err := in.TakeOver(t.Context(), q)
 		must(t, err)
 		taken = append(taken, recs...)
@@ -164,24 +109,6 @@ func heads(t *testing.T, s *gormstore.Store, out, in storage.Member) {
 	})
 	if len(taken) != 2 {
 		t.Fatalf("stale: %v", taken)
-	}
-}
-
-func tidy(t *testing.T, s *gormstore.Store, in storage.Member) {
-	t.Helper()
-	rows, err := in.Unmatched(t.Context(), []string{"g", "h"}, 0, 5)
-	must(t, err)
-	for _, r := range rows {
-		_, err = in.Split(t.Context(), r, incoming("u"))
-		must(t, err)
-	}
-	for _, b := range []storage.Box{storage.Outbox, storage.Inbox} {
-		_, err = s.Waiting(t.Context(), b, version, 5)
-		must(t, err)
-		_, err = s.Versions(t.Context(), b, 5)
-		must(t, err)
-		_, err = s.Purge(t.Context(), storage.Purge{Box: b, Version: version, Limit: 5})
-		must(t, err)
 	}
 }
 
@@ -209,11 +136,7 @@ func recorded(t *testing.T) (*recorder, *sql.DB, *gormstore.Store) {
 	must(t, base.Close())
 	pool := sql.OpenDB(rec)
 	t.Cleanup(func() { _ = pool.Close() })
-	db, err := gorm.Open(sqlite.New(sqlite.Config{Conn: pool}), &gorm.Config{Logger: logger.Discard})
-	must(t, err)
-	s := gormstore.New(db, gormstore.Config{})
-	t.Cleanup(func() { _ = s.Close() })
-	must(t, s.Migrate(t.Context()))
+	s := sqltest.OnGORM(t, sqlite.New(sqlite.Config{Conn: pool}), false)
 	rec.texts = make(map[string]bool)
 	return rec, pool, s
 }
@@ -222,8 +145,11 @@ func recorded(t *testing.T) (*recorder, *sql.DB, *gormstore.Store) {
 // every statement finds its rows through an index, and none sorts.
 func TestNoStatementScansATable(t *testing.T) {
 	t.Parallel()
+	testenv.Slow(t)
 	rec, pool, s := recorded(t)
-	everything(t, s)
+	sqltest.Exercise(t, s)
+	sqltest.Exec(t, s, "UPDATE cap_received SET due_at = NULL, owner = NULL, expires_at = 9e18 WHERE seq > 0")
+	heads(t, s, sqltest.Join(t, s, storage.Outbox), sqltest.Join(t, s, storage.Inbox))
 	texts := rec.texts
 	rec.texts = make(map[string]bool)
 	if len(texts) < 25 {

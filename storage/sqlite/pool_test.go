@@ -15,6 +15,7 @@ import (
 
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore"
+	"github.com/capbus/gocap/storage/internal/sqltest"
 	"github.com/capbus/gocap/storage/sqlite"
 )
 
@@ -24,7 +25,7 @@ func impatient(c *sqlite.Config) { c.BusyTimeout = 50 * time.Millisecond }
 // it back a little after the end of his transaction.
 func whenFree(tb testing.TB, write func() error) {
 	tb.Helper()
-	eventually(tb, "the writing connection is free", func() bool {
+	sqltest.Eventually(tb, "the writing connection is free", func() bool {
 		err := write()
 		if !errors.Is(err, sqlite.ErrBusy) {
 			must(tb, err)
@@ -57,7 +58,7 @@ func TestWaitingForTheWritingConnectionIsBounded(t *testing.T) {
 		},
 		"store": func() error { _, err := s.Begin(t.Context()); return err },
 		"member": func() error {
-			_, err := s.Join(t.Context(), storage.Instance{Box: storage.Outbox, Version: version, Lease: time.Minute})
+			_, err := s.Join(t.Context(), storage.Instance{Box: storage.Outbox, Version: sqltest.Version, Lease: time.Minute})
 			return err
 		},
 	} {
@@ -71,7 +72,7 @@ func TestWaitingForTheWritingConnectionIsBounded(t *testing.T) {
 	}
 	must(t, tx.Commit().Error)
 	whenFree(t, func() error { return db.Exec("INSERT INTO x VALUES (6)").Error })
-	if n := count(t, s, "SELECT count(*) FROM x"); n != 2 {
+	if n := sqltest.Count(t, s, "SELECT count(*) FROM x"); n != 2 {
 		t.Errorf("%d rows", n)
 	}
 }
@@ -152,7 +153,7 @@ func TestReadsDoNotWaitForAWriter(t *testing.T) {
 func TestManyWritersOfOneStore(t *testing.T) {
 	t.Parallel()
 	s := newStore(t, normal)
-	m := join(t, s, storage.Outbox)
+	m := sqltest.Join(t, s, storage.Outbox)
 	const writers, each = 16, 25
 	var wg sync.WaitGroup
 	errs := make(chan error, writers*each)
@@ -164,7 +165,7 @@ func TestManyWritersOfOneStore(t *testing.T) {
 					if err != nil {
 						return err
 					}
-					return w.Append(t.Context(), outgoing(m.Number()))
+					return w.Append(t.Context(), sqltest.Outgoing(m.Number()))
 				})
 			}
 		})
@@ -174,7 +175,7 @@ func TestManyWritersOfOneStore(t *testing.T) {
 	for err := range errs {
 		must(t, err)
 	}
-	if got := due(t, m, outLane(1000)); len(got) != writers*each {
+	if got := sqltest.Due(t, m, sqltest.OutLane(1000)); len(got) != writers*each {
 		t.Errorf("%d rows", len(got))
 	}
 }
@@ -254,15 +255,15 @@ func TestADatabaseInMemory(t *testing.T) {
 	if err := b.Check(t.Context()); err == nil {
 		t.Error("two databases in memory are one")
 	}
-	m := join(t, a, storage.Outbox)
+	m := sqltest.Join(t, a, storage.Outbox)
 	ctx, cancel := context.WithCancel(t.Context())
 	tx := a.DB().WithContext(ctx).Begin()
 	must(t, tx.Error)
 	cancel()
 	for tx.Exec("SELECT 1").Error == nil { //nolint:revive // until the rollback has come about
 	}
-	publish(t, a, outgoing(m.Number()))
-	if got := due(t, m, outLane(9)); len(got) != 1 {
+	sqltest.Publish(t, a, sqltest.Outgoing(m.Number()))
+	if got := sqltest.Due(t, m, sqltest.OutLane(9)); len(got) != 1 {
 		t.Error(got)
 	}
 }
@@ -293,7 +294,7 @@ func TestCloseLeavesWhatNewWasGiven(t *testing.T) {
 	t.Parallel()
 	s := newStore(t)
 	second := gormstore.New(s.DB(), gormstore.Config{})
-	join(t, second, storage.Outbox)
+	sqltest.Join(t, second, storage.Outbox)
 	must(t, second.Close())
 	must(t, second.Close())
 	must(t, s.Check(t.Context()))

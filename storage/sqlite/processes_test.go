@@ -15,8 +15,10 @@ import (
 	"gorm.io/gorm/logger"
 
 	"github.com/capbus/gocap/internal/ids"
+	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore"
+	"github.com/capbus/gocap/storage/internal/sqltest"
 	"github.com/capbus/gocap/storage/sqlite"
 )
 
@@ -30,6 +32,7 @@ const (
 // message is there once.
 func TestTwoProcessesOnOneFile(t *testing.T) {
 	t.Parallel()
+	testenv.Slow(t)
 	path := filepath.Join(t.TempDir(), "cap.db")
 	var wg sync.WaitGroup
 	for range 2 {
@@ -45,13 +48,13 @@ func TestTwoProcessesOnOneFile(t *testing.T) {
 	s := open(t, path)
 	must(t, s.Check(t.Context()))
 	const want = 2 * processWriters * processMessages
-	if n := count(t, s, "SELECT count(*) FROM cap_published WHERE status = 2"); n != want {
+	if n := sqltest.Count(t, s, "SELECT count(*) FROM cap_published WHERE status = 2"); n != want {
 		t.Errorf("%d messages were settled, want %d", n, want)
 	}
-	if n := count(t, s, "SELECT count(*) FROM business"); n != want {
+	if n := sqltest.Count(t, s, "SELECT count(*) FROM business"); n != want {
 		t.Errorf("%d rows of business, want %d", n, want)
 	}
-	if n := count(t, s, "SELECT count(DISTINCT message_id) FROM cap_received"); n != want {
+	if n := sqltest.Count(t, s, "SELECT count(DISTINCT message_id) FROM cap_received"); n != want {
 		t.Errorf("%d messages arrived, want %d", n, want)
 	}
 }
@@ -80,11 +83,11 @@ func publishAndRelay(path string) error {
 	if err := s.DB().Exec("CREATE TABLE IF NOT EXISTS business (id TEXT)").Error; err != nil {
 		return err
 	}
-	out, err := s.Join(ctx, storage.Instance{Box: storage.Outbox, Version: version, Lease: time.Hour})
+	out, err := s.Join(ctx, storage.Instance{Box: storage.Outbox, Version: sqltest.Version, Lease: time.Hour})
 	if err != nil {
 		return err
 	}
-	in, err := s.Join(ctx, storage.Instance{Box: storage.Inbox, Version: version, Lease: time.Hour})
+	in, err := s.Join(ctx, storage.Instance{Box: storage.Inbox, Version: sqltest.Version, Lease: time.Hour})
 	if err != nil {
 		return err
 	}
@@ -116,7 +119,7 @@ func writeMessages(ctx context.Context, s *gormstore.Store, owner int64) error {
 			if err != nil {
 				return err
 			}
-			return w.Append(ctx, outgoing(owner))
+			return w.Append(ctx, sqltest.Outgoing(owner))
 		})
 		if err != nil {
 			return err
@@ -128,14 +131,14 @@ func writeMessages(ctx context.Context, s *gormstore.Store, owner int64) error {
 // relay carries the member's messages into the inbox, until it has had them all.
 func relay(ctx context.Context, s *gormstore.Store, out, in storage.Member) error {
 	for had := 0; had < processWriters*processMessages; {
-		recs, _, err := out.Due(ctx, outLane(50))
+		recs, _, err := out.Due(ctx, sqltest.OutLane(50))
 		if err != nil {
 			return err
 		}
 		var arrived []*storage.Record
 		var done []storage.Outcome
 		for _, r := range recs {
-			arrived = append(arrived, incoming(r.ID.String()))
+			arrived = append(arrived, sqltest.Incoming(r.ID.String()))
 			done = append(done, storage.Outcome{ID: r.ID, Kind: storage.Succeed, After: time.Hour})
 		}
 		fresh, err := in.Accept(ctx, arrived...)
@@ -149,10 +152,10 @@ func relay(ctx context.Context, s *gormstore.Store, out, in storage.Member) erro
 		if err := errors.Join(out.Beat(ctx), in.Beat(ctx)); err != nil {
 			return err
 		}
-		if _, err := s.Purge(ctx, storage.Purge{Box: storage.Inbox, Version: version, Limit: 10}); err != nil {
+		if _, err := s.Purge(ctx, storage.Purge{Box: storage.Inbox, Version: sqltest.Version, Limit: 10}); err != nil {
 			return err
 		}
-		if _, err := in.TakeOver(ctx, inLane(5)); err != nil {
+		if _, err := in.TakeOver(ctx, sqltest.InLane(5)); err != nil {
 			return err
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/internal/leaktest"
+	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/storage"
 )
 
@@ -35,6 +36,7 @@ func quick() config { return config{lease: 30 * time.Millisecond, patience: 700 
 
 func TestBrokenStoresAreRejected(t *testing.T) {
 	t.Parallel()
+	testenv.Slow(t)
 	byName := map[string]testCase{}
 	for _, c := range cases() {
 		byName[c.name] = c
@@ -63,6 +65,7 @@ func TestBrokenStoresAreRejected(t *testing.T) {
 // TestSoundStoreIsAccepted: the wrapper alone makes no case fail.
 func TestSoundStoreIsAccepted(t *testing.T) {
 	t.Parallel()
+	testenv.Slow(t)
 	for _, c := range cases() {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()

@@ -9,6 +9,7 @@ import (
 	"github.com/glebarez/sqlite"
 	"gorm.io/gorm"
 
+	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore"
 	"github.com/capbus/gocap/storage/storagetest"
@@ -16,6 +17,7 @@ import (
 
 func TestConformance(t *testing.T) {
 	t.Parallel()
+	testenv.Full(t)
 	storagetest.Run(t, func(tb testing.TB) storage.Storage {
 		tb.Helper()
 		must := func(err error) {

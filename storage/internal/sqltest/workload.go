@@ -1,0 +1,115 @@
+package sqltest
+
+import (
+	"testing"
+	"time"
+
+	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/storage/gormstore"
+)
+
+// Exercise runs each operation of the store on a few rows.
+func Exercise(t *testing.T, s *gormstore.Store) {
+	t.Helper()
+	out, in := Join(t, s, storage.Outbox), Join(t, s, storage.Inbox)
+	gone, lost := Join(t, s, storage.Outbox), Join(t, s, storage.Inbox)
+	must(t, s.Check(t.Context()))
+	given := Outgoing(gone.Number())
+	given.GivenID = true
+	Publish(t, s, given, Outgoing(0), Outgoing(gone.Number()))
+	unmatched := Incoming("u")
+	unmatched.Subscriber = ""
+	for _, r := range []*storage.Record{Incoming("1"), Incoming("2"), unmatched} {
+		_, err := lost.Accept(t.Context(), r)
+		must(t, err)
+	}
+	_, err := lost.Accept(t.Context(), Incoming("2"), Incoming("3")) // the slow path
+	must(t, err)
+	must(t, gone.Leave(t.Context()))
+	must(t, lost.Leave(t.Context()))
+	two := storage.Query{MaxBytes: 1 << 20, Lanes: []storage.Lane{
+		{Group: "g", Subscriber: "s", Limit: 1, After: storage.Position{DueAt: time.Now().Add(-time.Hour), Seq: 1}},
+		{Group: "g", Subscriber: "t", Limit: 1},
+	}}
+	stale := two
+	stale.Stale = time.Microsecond
+	Glance(t, out, storage.GlanceQuery{Lanes: OutLane(5).Lanes, Keys: OutLane(5).Lanes})
+	Glance(t, in, storage.GlanceQuery{Lanes: two.Lanes, Keys: two.Lanes, Groups: []string{"g"}})
+	for _, q := range []storage.Query{two, InLane(5), stale, {IDs: []storage.ID{given.ID, given.ID}}} {
+		taken, err := in.TakeOver(t.Context(), q)
+		must(t, err)
+		Due(t, in, q)
+		_, err = in.Claim(t.Context(), taken...)
+		must(t, err)
+	}
+	settleEverything(t, out)
+	tidy(t, s, in)
+	must(t, out.Beat(t.Context()))
+}
+
+// Glance checks for pending work.
+func Glance(t *testing.T, m storage.Member, q storage.GlanceQuery) {
+	t.Helper()
+	_, err := m.(storage.Glancer).Glance(t.Context(), q)
+	must(t, err)
+}
+
+func settleEverything(t *testing.T, out storage.Member) {
+	t.Helper()
+	taken, err := out.TakeOver(t.Context(), OutLane(5))
+	must(t, err)
+	if len(taken) != 3 {
+		t.Fatalf("taken over: %v", taken)
+	}
+	Due(t, out, OutLane(5))
+	_, err = out.Claim(t.Context(), taken...)
+	must(t, err)
+	outcomes := []storage.Outcome{
+		{ID: taken[0].ID, Kind: storage.Succeed},
+		{ID: taken[1].ID, Kind: storage.Succeed, After: -1},
+		{ID: taken[2].ID, Kind: storage.Fail, Error: "no"},
+	}
+	for _, o := range outcomes { // some are lost: the slow path
+		_, err = out.Settle(t.Context(), o)
+		must(t, err)
+		_, err = out.Settle(t.Context(), outcomes...)
+		must(t, err)
+	}
+}
+
+func tidy(t *testing.T, s *gormstore.Store, in storage.Member) {
+	t.Helper()
+	rows, err := in.Unmatched(t.Context(), []string{"g", "h"}, 0, 5)
+	must(t, err)
+	for _, r := range rows {
+		_, err = in.Split(t.Context(), r, Incoming("u"))
+		must(t, err)
+	}
+	for _, b := range []storage.Box{storage.Outbox, storage.Inbox} {
+		_, err = s.Waiting(t.Context(), b, Version, 5)
+		must(t, err)
+		_, err = s.Versions(t.Context(), b, 5)
+		must(t, err)
+		_, err = s.Purge(t.Context(), storage.Purge{Box: b, Version: Version, Limit: 5})
+		must(t, err)
+	}
+}
+
+// Filters returns a filter for each access path of List.
+func Filters(b storage.Box, id storage.ID) []storage.Filter {
+	list := []storage.Filter{
+		{},
+		{IDs: []storage.ID{id}},
+		{MessageID: id.String()},
+		{Version: Version, TopicPrefix: "o"},
+		{States: []storage.State{storage.StateFailed}},
+		{States: []storage.State{storage.StateDelayed, storage.StateRetrying}, Version: Version},
+		{States: []storage.State{storage.StateScheduled}},
+		{States: []storage.State{storage.StateScheduled}, Version: Version},
+		{AddedFrom: time.UnixMicro(1), AddedBefore: time.Now()},
+	}
+	for i := range list {
+		list[i].Box = b
+	}
+	return list
+}
