@@ -5,48 +5,48 @@ import (
 	"time"
 )
 
-// Glancer is optional on a Member: one read, in one statement where it can be,
-// that tells an engine which has found nothing for a while whether a look would
-// find something. An engine glances once a PollInterval, and looks when there is
-// something to see; without a Glancer it looks each time.
+// Glancer is optional on a Member. It is a cheap check for pending work, ideally one
+// statement. An idle engine calls it every PollInterval and fetches rows only if it
+// reports work. Without it, the engine runs all its queries on every poll.
 type Glancer interface {
-	// Glance may see more than a look would find, never less; but nothing where all
-	// rows are final, or due later, or owned by other living members. It changes
-	// no row. As with TakeOver, a member that has ended, or finds that its own lease has
-	// run out, gets ErrLost; it need not be told while there is nothing to see.
+	// Glance may report false positives, but must not miss work. It must report no work if
+	// all rows are terminal, due later or owned by other live members. It changes no
+	// message.
+	//
+	// If the member has ended or its lease has expired, Glance returns ErrLost. It may
+	// omit that error while there is no work.
 	Glance(ctx context.Context, q GlanceQuery) (Glance, error)
 }
 
-// GlanceQuery says what to glance at.
+// GlanceQuery selects the work that Glance checks for.
 type GlanceQuery struct {
-	// Lanes are those whose rows without a key are looked for, from the start:
-	// After and Limit are ignored.
+	// Lanes are the queues to check for rows without an ordering key. After and Limit are
+	// ignored.
 	Lanes []Lane
-	// Locked is as in Query: Glance takes and renews the locks of Lanes as TakeOver
-	// does, and sees orphans in those alone whose lock the member holds.
+	// Locked makes Glance acquire and renew the locks of Lanes, as Query.Locked does.
+	// Orphans then covers only the queues whose lock the member holds.
 	Locked bool
-	// Keys are the lanes whose unfinished rows with a key are looked for.
+	// Keys are the queues to check for unfinished rows with an ordering key.
 	Keys []Lane
-	// Groups are those whose unmatched rows are looked for.
+	// Groups are the groups to check for rows that matched no subscription.
 	Groups []string
 }
 
-// Glance is what was seen.
+// Glance reports which kinds of work are pending and when the next owned row is due.
 type Glance struct {
-	// Next is the wait until the first row of the member in the lanes is due; 0:
-	// one is due; negative: the member has none there.
+	// Next is the time until the member's first row in the queues is due. It is 0 if one
+	// is due now, and negative if there is none.
 	Next time.Duration
-	// Orphans: TakeOver of the lanes would take rows, or has an instance to declare
-	// dead.
+	// Orphans reports that TakeOver would take rows or declare an instance dead.
 	Orphans bool
-	// Keys: one of the lanes has an unfinished row with a key, whoever owns it and
-	// whenever it is due.
+	// Keys reports an unfinished row with an ordering key, regardless of its owner and due
+	// time.
 	Keys bool
-	// Unmatched: one of the groups has an unmatched row.
+	// Unmatched reports a row that matched no subscription.
 	Unmatched bool
 }
 
-// Merge adds what another glance has seen.
+// Merge combines other into g.
 func (g *Glance) Merge(other Glance) {
 	if other.Next >= 0 && (g.Next < 0 || other.Next < g.Next) {
 		g.Next = other.Next

@@ -5,38 +5,35 @@ import (
 	"time"
 )
 
-// Inspector is optional on a Storage: it tells what waits in a box, for health
-// checks. It only reads, and takes a few steps in the small indexes for each
-// owner and lane, however many rows there are.
+// Inspector is optional on a Storage. It reports the backlog for health checks. It
+// only reads, at the cost of a few index lookups per owner and queue, regardless of
+// the number of rows.
 type Inspector interface {
-	// Waiting tells of the unfinished rows of a version, an entry for each group
-	// that has some; in the outbox that is one, without a name. Of rows with an
-	// ordering key it may look at the first of each key alone, which the others
-	// wait for, and only at those of some 100 keys of a lane.
+	// Waiting returns an entry for each group with unfinished rows of a version. The
+	// outbox has one unnamed group. For rows with an ordering key, it may examine only the
+	// first row of each key, and only about 100 keys per queue.
 	Waiting(ctx context.Context, b Box, version string, most int) ([]Waiting, error)
 
-	// Versions tells of all versions that have unfinished rows in a box, in the
-	// order of their names.
+	// Versions returns the versions that have unfinished rows in a table, sorted by name.
 	Versions(ctx context.Context, b Box, most int) ([]VersionRows, error)
 }
 
-// Waiting is what waits in a group.
+// Waiting describes the backlog of a group.
 type Waiting struct {
 	Group string
-	// Overdue is how long the row has been due that has been for longest,
-	// whether it is in work or not; 0: none is.
+	// Overdue is how long the earliest due row has been due, even if it is in flight. It
+	// is 0 if no row is due.
 	Overdue time.Duration
-	// Age is the time since that row was added. If none is due, it is that of the
-	// row that will be due next, if that one has failed before; else 0.
+	// Age is the time since that row was added. If no row is due, it is the age of the
+	// next row to become due if that is a retry, and otherwise 0.
 	Age time.Duration
-	// Unmatched rows match no subscription so far. They are counted up to the
-	// number given.
+	// Unmatched counts the rows that match no subscription yet, up to the given limit.
 	Unmatched int
 }
 
-// VersionRows is the unfinished rows of a version.
+// VersionRows counts the unfinished rows of a version.
 type VersionRows struct {
 	Version string
-	Rows    int  // counted up to the number given
-	Living  bool // an instance of this box and version lives
+	Rows    int  // capped at the given limit
+	Living  bool // a live instance serves this table and version
 }

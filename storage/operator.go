@@ -9,44 +9,41 @@ import (
 	"unicode/utf8"
 )
 
-// MaxPage is the most rows, or ids, of one call of an Operator.
+// MaxPage limits the rows or ids of one Operator call.
 const MaxPage = 1000
 
-// MaxPageBytes bounds the headers and bodies of a page: it ends with the row
-// that makes their sum exceed it.
+// MaxPageBytes limits the total size of a page's headers and bodies. The row that
+// exceeds it is the last of the page.
 const MaxPageBytes = 16 << 20
 
-// Operator is optional on a Storage: it is what people who look after the
-// messages need. Its methods may be called concurrently, and beside running
-// engines.
+// Operator is optional on a Storage. It lets administrators list, count and change
+// messages. Its methods may be called concurrently, and while buses are running.
 type Operator interface {
-	// List reads rows that match f, in order of seq, newest first unless p says
-	// otherwise. A call looks at a bounded number of rows, so a page may have
-	// fewer rows than its limit, or none, though more follow: Next tells. Rows
-	// that are added meanwhile change no later page of a listing that is newest
-	// first. Rows with IDs are read whatever else is in the table.
+	// List returns the rows that match f in seq order, newest first unless p.Oldest is
+	// set. Each call scans a bounded number of rows, so a page may be short or empty
+	// although more follow; continue until Next is 0. Concurrent inserts do not affect
+	// later pages of a newest-first listing. Rows selected by f.IDs are found regardless
+	// of the table's size.
 	List(ctx context.Context, f Filter, p Page) (Listing, error)
 
-	// Change does a to the rows f.IDs that match f and allow it, each of them in
-	// one conditional step, and returns their ids. The others stay as they were;
-	// see Row.Refuses.
+	// Change applies a to each row in f.IDs that matches f and allows the action, and
+	// returns their ids. The check and the change are atomic for each row. See
+	// Row.Refuses.
 	Change(ctx context.Context, a Action, f Filter) ([]ID, error)
 
-	// Count counts rows by state. It looks at a bounded number of rows, however
-	// many there are.
+	// Count counts rows by state. It scans a bounded number of rows.
 	Count(ctx context.Context, q CountQuery) (Counts, error)
 }
 
-// State is what an operator calls the state of a row: its status, and whether
-// it is final.
+// State combines a row's Status with whether it is terminal.
 type State uint8
 
 // The states.
 const (
-	StateScheduled State = iota + 1 // to be tried, or being tried
+	StateScheduled State = iota + 1 // waiting or in flight
 	StateDelayed                    // not to be tried before its due time
 	StateRetrying                   // its last attempt failed; there will be another
-	StateFailed                     // failed for good
+	StateFailed                     // failed permanently
 	StateSucceeded                  // sent, or handled
 )
 
@@ -77,10 +74,10 @@ func (s *State) UnmarshalText(text []byte) error {
 			return nil
 		}
 	}
-	return fmt.Errorf("there is no state %q; there are scheduled, delayed, retrying, failed and succeeded", text)
+	return fmt.Errorf("unknown state %q; valid states are scheduled, delayed, retrying, failed and succeeded", text)
 }
 
-// State returns what an operator calls the state of the record.
+// State returns the state of the record.
 func (r *Record) State() State {
 	switch {
 	case r.Status == Failed && r.Final:
@@ -95,21 +92,20 @@ func (r *Record) State() State {
 	return StateScheduled
 }
 
-// Filter says which rows are meant: those for which all that is set holds. Box
-// is required.
+// Filter selects the rows that match all fields that are set. Box is required.
 type Filter struct {
 	Box     Box
 	IDs     []ID    // just these, at most MaxPage
 	Version string  // Options.Version; "": all
 	States  []State // any of these
 	Topic   string
-	// TopicPrefix is the beginning of the topic; not together with Topic.
+	// TopicPrefix matches the start of the topic. It cannot be combined with Topic.
 	TopicPrefix       string
 	Group, Subscriber string // inbox
-	MessageID         string // of an outbox row it is the id
-	// AddedFrom and AddedBefore bound the moment at which the row was added, by
-	// the database's clock: from, inclusive, and before. What was added before is
-	// taken to have a smaller seq, give or take a minute.
+	MessageID         string // in the outbox, the row's id
+	// AddedFrom (inclusive) and AddedBefore (exclusive) bound the insertion time, by the
+	// database's clock. The storage may assume that this time follows seq order to within
+	// a minute.
 	AddedFrom, AddedBefore time.Time
 }
 
@@ -132,21 +128,21 @@ func (f *Filter) Validate() error {
 		{"Version", f.Version}, {"Topic", f.Topic}, {"TopicPrefix", f.TopicPrefix}, {"Group", f.Group}, {"Subscriber", f.Subscriber},
 	} {
 		if !isText(n.name) {
-			errs = append(errs, fmt.Errorf("filter: %s %.60q is not valid UTF-8 without NUL, which every name is", n.what, n.name))
+			errs = append(errs, fmt.Errorf("filter: %s %.60q must be valid UTF-8 without NUL", n.what, n.name))
 		}
 	}
 	for _, s := range f.States {
 		if s < StateScheduled || s > StateSucceeded {
-			errs = append(errs, fmt.Errorf("filter: there is no state %d", s))
+			errs = append(errs, fmt.Errorf("filter: unknown state %d", s))
 		}
 	}
 	return errors.Join(errs...)
 }
 
-// Page says which part of a listing is read.
+// Page selects a part of a listing.
 type Page struct {
 	After  int64 // Listing.Next of the page before; 0: from the start
-	Limit  int   // most rows of the page; 1 to MaxPage
+	Limit  int   // maximum number of rows, 1 to MaxPage
 	Oldest bool  // oldest first
 	// Content asks for headers and bodies, too. Then the page is bounded by
 	// MaxPageBytes.
@@ -159,7 +155,7 @@ func (p *Page) Validate() error {
 	case p.Limit < 1 || p.Limit > MaxPage:
 		return fmt.Errorf("page: the limit is %d; 1 to %d are allowed", p.Limit, MaxPage)
 	case p.After < 0:
-		return fmt.Errorf("page: there is no place %d", p.After)
+		return fmt.Errorf("page: invalid cursor %d", p.After)
 	}
 	return nil
 }
@@ -170,15 +166,15 @@ type Listing struct {
 	Next int64 // Page.After of the next page; 0: there are no more
 }
 
-// Row is a row as an operator sees it. Its Record has Headers and Body only when
-// they were asked for, and Position.DueAt is zero when nothing is due.
+// Row is a listed row. Headers and Body are set only with Page.Content. Position.DueAt
+// is zero if no work remains.
 type Row struct {
 	*Record
 	Bytes       int64         // size of headers and body
 	AddedAt     time.Time     // by the database's clock
-	DueIn       time.Duration // from the database's now, negative when it is due; 0 when nothing is
-	ExpiresAt   time.Time     // zero unless final
-	OwnerLiving bool          // an instance that lives has it
+	DueIn       time.Duration // negative if overdue; 0 if no work remains
+	ExpiresAt   time.Time     // zero unless terminal
+	OwnerLiving bool          // a live instance owns it
 }
 
 // Action is what an operator does to a row.
@@ -186,12 +182,12 @@ type Action uint8
 
 // The actions.
 const (
-	// Requeue makes a row that is final, or due in the future, due now, for
-	// anyone, as if it had never been tried: scheduled, retries and takeovers 0.
+	// Requeue resets a row that is terminal or due in the future: it becomes scheduled,
+	// unowned and due now, with retries and takeovers set to 0.
 	Requeue Action = iota + 1
 	// Cancel deletes a delayed row that is not due yet.
 	Cancel
-	// Delete deletes a final row with nothing more to do.
+	// Delete deletes a terminal row that has no pending callback.
 	Delete
 )
 
@@ -209,21 +205,22 @@ func (a Action) String() string {
 
 // Errors of Row.Refuses.
 var (
-	// ErrInWork: the row is due or in hand, or its callback is; wait until it is
-	// final, or due later.
-	ErrInWork = errors.New("in work: it is due, or in hand, or its FailedThresholdCallback has not returned; try again when it has ended, or waits for its next attempt")
-	// ErrNotDelayed: only a delayed row can be cancelled.
+	// ErrInWork means that the row or its failure callback is due or in flight. Try again
+	// when it is terminal or waiting for a retry.
+	ErrInWork = errors.New("the message is due or in flight, or its FailedThresholdCallback has not returned; try again when it has finished or is waiting for a retry")
+	// ErrNotDelayed is returned for an attempt to cancel a row that is not delayed.
 	ErrNotDelayed = errors.New("not delayed, so there is nothing to cancel")
-	// ErrNotFinal: only a final row can be deleted.
-	ErrNotFinal = errors.New("not final, and will be tried again; a delayed message can be cancelled")
+	// ErrNotFinal is returned for an attempt to delete a row that is not terminal.
+	ErrNotFinal = errors.New("the message has not finished and will be tried again; a delayed message can be cancelled")
 )
 
-// RequeueMargin is how far ahead a row that is not delayed must be due to be
-// requeued: a look that began before may still hand it to its owner.
+// RequeueMargin is how far in the future a row must be due to be requeued, because a
+// poll in progress could still return it to its owner. Delayed rows need no margin:
+// Claim writes to them before they start.
 const RequeueMargin = time.Second
 
-// Refuses says why the row, as it was read, does not allow the action; nil: it
-// does. What an adapter's Change does is conditional on the same.
+// Refuses returns the reason why the row, as it was read, does not allow the action,
+// or nil. Operator.Change must apply the same conditions.
 func (r *Row) Refuses(a Action) error {
 	idle := r.Position.DueAt.IsZero()
 	switch {
@@ -245,7 +242,7 @@ func (r *Row) Refuses(a Action) error {
 type CountQuery struct {
 	Box     Box
 	Version string // Options.Version; "": all
-	Most    int    // of each state; 1 to 100,000
+	Most    int    // limit per state, 1 to MaxCount
 }
 
 // MaxCount is the greatest CountQuery.Most.
@@ -259,17 +256,15 @@ func (q *CountQuery) Validate() error {
 	case q.Most < 1 || q.Most > MaxCount:
 		return fmt.Errorf("count: Most is %d; 1 to %d are allowed", q.Most, MaxCount)
 	case !isText(q.Version):
-		return fmt.Errorf("count: Version %.60q is not valid UTF-8 without NUL, which every name is", q.Version)
+		return fmt.Errorf("count: Version %.60q must be valid UTF-8 without NUL", q.Version)
 	}
 	return nil
 }
 
-// Counts tells how many rows there are. Where there are more than were looked
-// at, it says so.
+// Counts is the result of Operator.Count.
 type Counts struct {
 	States []StateCount // every state, in order
-	// Lines has the same by topic, and group in the inbox, but for succeeded
-	// rows.
+	// Lines breaks the counts down by topic and group. It excludes succeeded rows.
 	Lines []LineCount
 }
 
@@ -287,5 +282,5 @@ type LineCount struct {
 	Rows         int
 }
 
-// isText: PostgreSQL cannot even be asked for anything else.
+// isText reports whether PostgreSQL accepts name as a text parameter.
 func isText(name string) bool { return utf8.ValidString(name) && !strings.ContainsRune(name, 0) }

@@ -5,29 +5,27 @@ import "time"
 // MaxKeyBytes is the longest Record.Key: the width of the column.
 const MaxKeyBytes = 255
 
-// HeadQuery says which keys Heads looks at: those in Keys, or all in the order
-// of their bytes, a page at a time.
+// HeadQuery selects ordering keys for Member.Heads: either those in Keys, or one page
+// of all keys in byte order.
 type HeadQuery struct {
-	// Group and Subscriber are the lane: empty in the outbox, a subscription in
-	// the inbox.
+	// Group and Subscriber identify an inbox subscription. They are empty for the outbox.
 	Group, Subscriber string
 	// Keys, when set, asks for just these; After and Limit are ignored.
 	Keys []string
-	// After is the key behind which the page starts, "" for the first page; Limit
-	// is the most keys in it, at least 1. Fewer than Limit heads: it was the last.
-	// A page costs a step in an index for each key, however many rows a key has.
+	// The page starts after the key After ("" for the first page) and has at most Limit
+	// keys; Limit is at least 1. A shorter page is the last one. Each key should cost one
+	// index lookup, however many rows it has.
 	After string
 	Limit int
 }
 
-// Head is the first unfinished row of a key. To work on it, load it: by
-// Due(IDs) when the asking member owns it, by TakeOver(IDs) when nobody who
-// lives does.
+// Head is the first unfinished row of an ordering key. Load it by id: with Due if the
+// member owns it, or with TakeOver if it has no live owner.
 type Head struct {
 	Key    string
 	ID     ID
-	Owner  int64         // 0: nobody
-	Living bool          // the owner has a heartbeat that has not ended
-	DueIn  time.Duration // until it is due; 0 or less: it is
+	Owner  int64         // 0 if unowned
+	Living bool          // the owner has neither left nor been declared dead
+	DueIn  time.Duration // 0 or less if it is due
 	Bytes  int           // of headers and body
 }

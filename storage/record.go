@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// Box is one of the two tables.
+// Box selects the outbox or the inbox table.
 type Box uint8
 
 // The boxes.
@@ -26,8 +26,8 @@ func (b Box) String() string {
 	return fmt.Sprintf("Box(%d)", uint8(b))
 }
 
-// Status is the state of a row as stored. A failed row is final when it has an
-// expiry, and will be tried again when it has none.
+// Status is the stored status of a row. A failed row is terminal if it has an expiry,
+// and is retried otherwise.
 type Status int16
 
 // The states.
@@ -35,7 +35,7 @@ const (
 	Scheduled Status = iota // to be tried
 	Delayed                 // to be tried, not before its due time; can be cancelled until then
 	Succeeded               // final
-	Failed                  // its last attempt failed; final or due again
+	Failed                  // its last attempt failed; terminal or due again
 )
 
 func (s Status) String() string {
@@ -52,7 +52,7 @@ func (s Status) String() string {
 	return fmt.Sprintf("Status(%d)", int16(s))
 }
 
-// ID is the id of a row: a UUID, version 7 when made here.
+// ID identifies a row. It is a UUID; gocap generates version 7.
 type ID [16]byte
 
 // String returns the canonical form, lower case with dashes.
@@ -79,68 +79,69 @@ func ParseID(s string) (ID, error) {
 	return id, nil
 }
 
-// Record is a row of either table. The fields of the second group are set by
-// the storage when it reads.
+// Record is a row of the outbox or inbox. The storage sets Position and the fields
+// after it when it reads a row.
 type Record struct {
-	ID      ID     // of an outbox row it is the message id
+	ID      ID     // in the outbox, also the message id
 	GivenID bool   // outbox: the id came from the caller and may exist already
 	Version string // Options.Version
-	Topic   string // column name
-	Owner   int64  // outbox: the member that will send it, 0: anyone
+	Topic   string // stored in the column "name"
+	Owner   int64  // outbox: the member that will send it; 0 if unowned
 	Headers []byte // as the engine encoded them; never rewritten
 	Body    []byte // as the codec made it; never rewritten
-	// Delay and DueAt, outbox: not sent before. At most one is set; DueAt is an
-	// instant, compared with the database's clock.
+	// Delay and DueAt set the earliest time to send an outbox row, by the database's
+	// clock. At most one is set.
 	Delay time.Duration
 	DueAt time.Time
-	// Inbox: what the row is for. Subscriber "" matched no subscription.
+	// Group, Subscriber and MessageID are for the inbox. Subscriber is empty if the
+	// message matched no subscription.
 	Group, Subscriber, MessageID string
-	// Key orders the rows that share it, see Member.Heads; at most 255 bytes, ""
-	// for none. Not with Delay or DueAt.
+	// Key is the optional ordering key, of at most 255 bytes; see Member.Heads. It cannot
+	// be combined with Delay or DueAt.
 	Key           string
-	Fault         string // inbox: insert as final failed, for this reason
+	Fault         string // inbox: insert as permanently failed, with this error
 	FaultExpires  time.Duration
-	FaultCallback bool // with Fault: the failed callback is owed
+	FaultCallback bool // with Fault: the failure callback is pending
 
 	Position  Position      // due time and seq, for Lane.After
-	Status    Status        // Failed, but not Final: it will be tried again
-	Final     bool          // expires_at is set
-	Retries   int           // attempts answered with a failure so far
+	Status    Status        // Failed without Final means that it will be retried
+	Final     bool          // terminal: expires_at is set
+	Retries   int           // number of failed attempts
 	Takeovers int           // see Member.TakeOver and Member.Claim
-	LastError string        // the last error that an attempt left
+	LastError string        // error of the last failed attempt
 	Age       time.Duration // since the row was added, by the database's clock
 }
 
-// OutcomeKind says how a row goes on.
+// OutcomeKind is the state transition after an attempt.
 type OutcomeKind uint8
 
 // The outcomes. All but Release set takeovers to 0.
 const (
-	// Succeed: final. After: until it expires; negative: the row is deleted.
+	// Succeed makes the row terminal. It expires after Outcome.After, or is deleted at
+	// once if that is negative.
 	Succeed OutcomeKind = iota + 1
-	// Retry: status failed, due again After; nobody else takes it meanwhile.
+	// Retry marks the row as failed and due after Outcome.After. It keeps its owner.
 	Retry
-	// Postpone: status unchanged, due again After.
+	// Postpone makes the row due after Outcome.After, without changing its status.
 	Postpone
-	// Fail: final failed. After: until it expires. Callback: due now, so that
-	// the callback is made; otherwise nothing more is due.
+	// Fail marks the row as permanently failed, to expire after Outcome.After. With
+	// Outcome.Callback it stays due until its failure callback has run.
 	Fail
-	// CallbackDone: the callback of a final failed row was made.
+	// CallbackDone records that the failure callback has run.
 	CallbackDone
-	// Release: the attempt did not take place. The row stays as it was. Claimed:
-	// what Claim added to Takeovers is taken off, but 1 stays 1: the claim may
-	// not have been written, and the death before it must not be forgotten.
+	// Release records that the attempt never started, and leaves the row unchanged. With
+	// Outcome.Claimed it undoes Claim's increment of Takeovers, but not below 1: the claim
+	// may not have been stored, and the earlier crash must still count.
 	Release
 )
 
-// Outcome is how the work on a row in hand has ended. It may be stored twice, as
-// nobody knows whether a write that failed has taken place: nothing is counted
-// twice then.
+// Outcome is the result of processing a row. Storing it twice must not count anything
+// twice, because the engine repeats a write whose result is unknown.
 type Outcome struct {
 	ID       ID
 	Kind     OutcomeKind
-	Attempt  int           // Retry, Fail: the attempt that was answered, from 1; retries becomes this. 0: none
-	After    time.Duration // from the database's now
+	Attempt  int           // Retry, Fail: the new value of retries; 0 leaves it unchanged
+	After    time.Duration // relative to the database's current time
 	Callback bool          // Fail
 	Claimed  bool          // Release
 	Error    string        // Retry, Fail: cut to 4 KiB and cleaned by the storage; "" keeps the last one

@@ -1,15 +1,19 @@
-// Package storage is the contract between the engines and a database that
-// keeps the outbox and the inbox.
+// Package storage is the contract between gocap's engines and the database that holds
+// the outbox and the inbox. It depends only on the standard library.
 //
-// Required of an adapter: [Storage], the [Writer] and [Tx] it hands out, and
-// [Member]. Optional, found once when a bus is made: [Migrator], [TxLimiter],
-// [Locker] and [Inspector] on the storage; [Glancer] on a Member; [EndProber],
-// with [EndLearner], or [EndNotifier] on a Writer. Optional, for the people who
-// look after the messages: [Operator] on the storage. The package depends on the
-// standard library alone.
+// An adapter implements [Storage], [Writer], [Tx] and [Member]. Its Storage may also
+// implement [Migrator], [TxLimiter], [Locker], [Inspector], [InstanceLister] and
+// [Operator]; its Member, [Glancer]; and its Writer, [EndNotifier], or [EndProber] and
+// [EndLearner].
 //
-// All moments are the database's: a due time or an expiry is given as a
-// duration from the database's now, never as this process's clock.
+// A row is owned by at most one member, a session that holds a lease and renews it
+// with heartbeats. Other members take over its rows when the lease ends. A row is
+// terminal ([Record.Final]) once it has succeeded or failed permanently, and
+// unfinished before that. Each row has a seq, a number that increases with every
+// insert.
+//
+// All times come from the database's clock. Due times and expiries are passed as
+// durations from its current time.
 package storage
 
 import (
@@ -23,60 +27,57 @@ import (
 
 // Errors that adapters return, wrapped.
 var (
-	// ErrNoTx: the value given as a transaction is none (nil, or not begun).
+	// ErrNoTx means that the value is nil or is not in a transaction.
 	ErrNoTx = errors.New("no transaction")
-	// ErrTxDone: the transaction has ended, or is in a failed state.
+	// ErrTxDone means that the transaction has ended or is aborted.
 	ErrTxDone = errors.New("the transaction has already ended")
-	// ErrDuplicate: a record with that id is there already; nothing was
-	// inserted, and the transaction stays usable.
+	// ErrDuplicate means that a record with that id exists. Nothing was inserted, and the
+	// transaction stays usable.
 	ErrDuplicate = errors.New("a message with this id exists already")
-	// ErrLost: the instance is no longer the owner; another may have the row.
+	// ErrLost means that the member has lost its lease or its ownership of the row.
 	ErrLost = errors.New("ownership lost")
 	// ErrUnstorable is returned by Accept when one of the records cannot be stored, not
 	// even as failed, although the database works. The engine stores the others
 	// separately and leaves that message with the broker.
 	ErrUnstorable = errors.New("the message cannot be stored")
-	// ErrDestination: a living instance of this version sends elsewhere.
-	ErrDestination = errors.New("a living instance of this version has another destination")
+	// ErrDestination means that a live instance of this version uses another destination.
+	ErrDestination = errors.New("a live instance of this version has another destination")
 )
 
-// Storage keeps both tables. All methods may be called concurrently. The engine
-// does not close a storage: who opened it closes it, after the bus has stopped.
+// Storage holds the outbox and the inbox. All methods may be called concurrently. The
+// engine never closes it; close it after the bus has stopped.
 type Storage interface {
-	// Bind finds the transaction in tx and returns a writer into it, without
-	// I/O. A tx it cannot use is refused: ErrNoTx (nil, typed nil, a handle
-	// outside a transaction), ErrTxDone, or a *TxTypeError.
+	// Bind returns a Writer for the application's transaction, without I/O. If tx is
+	// unusable, it returns ErrNoTx (nil, a typed nil, or a handle outside a transaction),
+	// ErrTxDone or a *TxTypeError.
 	Bind(tx any) (Writer, error)
 
-	// Begin starts a transaction. The context bounds its whole life: when it
-	// ends, the transaction is rolled back.
+	// Begin starts a transaction, which is rolled back when ctx ends.
 	Begin(ctx context.Context) (Tx, error)
 
-	// Join enters this process as an owner of rows of one box, alive for
-	// in.Lease from now on unless it beats. ErrDestination: see Instance.
+	// Join registers a new owner of rows in one table, with a lease that lasts for
+	// in.Lease unless it is renewed. See Instance for ErrDestination.
 	Join(ctx context.Context, in Instance) (Member, error)
 
-	// Purge deletes up to p.Limit rows of a box that are final, with nothing
-	// more to do, and have expired; and heartbeats that ended over a day ago. It
-	// returns the number of rows deleted, so that a full batch is followed by
-	// the next at once.
+	// Purge deletes up to p.Limit expired terminal rows that have no pending callback, and
+	// returns their number. It also deletes the heartbeats of members that ended over a
+	// day ago.
 	Purge(ctx context.Context, p Purge) (int, error)
 
-	// Check reports whether the storage can be used now: it is reachable and
-	// writable, and its tables are as it needs them.
+	// Check verifies that the storage is reachable and writable, and has a compatible
+	// schema.
 	Check(ctx context.Context) error
 }
 
-// Migrator is optional: a storage that makes its own tables. Migrate may be
-// called by many instances at once and does nothing when there is nothing to do.
+// Migrator is optional on a Storage that creates its own tables. Migrate must be
+// idempotent, and safe for many instances to call at once.
 type Migrator interface {
 	Migrate(ctx context.Context) error
 }
 
-// TxLimiter is optional on a Storage: MaxTx is how many transactions of Begin
-// can be open at once without waiting for each other. An engine begins no more
-// than that; if it is 1, it ends one that is held for long: with one writer,
-// everybody waits for it.
+// TxLimiter is optional on a Storage. MaxTx returns how many transactions from Begin
+// can be open without blocking each other, and the engine opens no more. If it is 1,
+// the engine also aborts a long transaction, which would block every other writer.
 type TxLimiter interface {
 	MaxTx() int
 }
@@ -86,40 +87,41 @@ type Locker interface {
 	CanLock()
 }
 
-// Writer inserts outbox records into somebody's transaction.
+// Writer inserts outbox records in the caller's transaction.
 type Writer interface {
-	// Append inserts all of the records or none. It sets nothing in them, and a
-	// failure undoes no other statement of a transaction that can still commit. A
-	// record whose GivenID is set may exist already: then nothing of the call is
-	// inserted, the error is ErrDuplicate, and the transaction stays usable.
+	// Append inserts all records or none, and does not modify them. If it fails and the
+	// transaction can still commit, no other statement is undone.
+	//
+	// If a record with GivenID exists already, Append inserts nothing and returns
+	// ErrDuplicate. The transaction stays usable.
 	Append(ctx context.Context, recs ...*Record) error
 }
 
-// EndProber is optional on a Writer: it tells, without I/O and from any
-// goroutine, whether the transaction has ended (committed or rolled back).
+// EndProber is optional on a Writer. Ended reports whether the transaction has
+// committed or rolled back. It does no I/O and may be called from any goroutine.
 type EndProber interface {
 	Ended() bool
-	// TxKey identifies the transaction: writers bound to one have equal keys,
-	// so that it is probed once however many messages are published in it.
+	// TxKey returns equal values for all writers of one transaction, so that the engine
+	// polls it only once.
 	TxKey() any
 }
 
-// EndNotifier is optional on a Writer, and preferred over EndProber: f is
-// called once, on any goroutine, soon after the transaction has ended, with
-// false only if it is certain that it was rolled back. It need not be called
-// when a connection is lost and nothing was committed. f does not block.
+// EndNotifier is optional on a Writer, and preferred over EndProber. OnEnd calls f
+// once, on any goroutine, soon after the transaction ends. The argument is false only
+// after a certain rollback. The call may be omitted if the connection is lost and
+// nothing was committed. f does not block.
 type EndNotifier interface {
 	OnEnd(f func(committed bool))
-	// TxValues is one map for all writers bound to a transaction, which others
-	// keep theirs in, so that one f does for however many messages. It lives no
-	// longer than the transaction, also when f is never called.
+	// TxValues returns a map shared by all writers of the transaction, which lets the
+	// engine register one callback for many messages. The map must not outlive the
+	// transaction, even if f is never called.
 	TxValues() *sync.Map
 }
 
-// EndLearner is optional on a Writer that is an EndProber: once it has appended,
-// it may know who tells of the end, which is better than being asked.
+// EndLearner is optional on a Writer that is an EndProber. After Append, it may
+// provide an EndNotifier, which replaces polling for transaction completion.
 type EndLearner interface {
-	// Notifier returns nil if that is not known.
+	// Notifier returns nil if none is available.
 	Notifier() EndNotifier
 }
 
@@ -127,13 +129,12 @@ type EndLearner interface {
 // time.
 type Tx interface {
 	Writer
-	// Value is what application code works with, and what Bind accepts:
-	// *gorm.DB in gormstore.
+	// Value returns the handle for application code, such as a *gorm.DB. Bind must accept
+	// it.
 	Value() any
-	// Settle stores the outcome of an inbox row of the member as the last
-	// statement of the transaction. It first makes sure that the database has
-	// not ended the transaction meanwhile (ErrTxDone). ErrLost: the row is not
-	// the member's, or is final.
+	// Settle records the outcome of an inbox row as the last statement of the transaction.
+	// It returns ErrTxDone if the database has ended the transaction, and ErrLost if the
+	// row is terminal or m does not own it.
 	Settle(ctx context.Context, m Member, o Outcome) error
 	Commit() error
 	// Rollback after Commit or Rollback does nothing.
@@ -144,121 +145,120 @@ type Tx interface {
 type Instance struct {
 	Box     Box
 	Version string
-	// Lease is how long the instance lives without a beat.
+	// Lease is how long the instance stays live without a heartbeat.
 	Lease time.Duration
-	// Transport and Destination: Join is refused with ErrDestination while a
-	// living instance of the same box and version has another pair. Not
-	// compared when Destination is empty.
+	// Join returns ErrDestination if a live instance of the same table and version has a
+	// different Transport or Destination. An empty Destination disables the check.
 	Transport, Destination string
 }
 
-// Member is this process as a living owner of rows of one box. Its methods may
-// be called concurrently. Every change is conditional on the member owning the
-// row, and on the row not being final.
+// Member is an owner session: it holds a lease, and owns rows of one table. Its
+// methods may be called concurrently. A change applies only if the member owns the row
+// and the row is not terminal.
 type Member interface {
-	// Number identifies the member: positive and random, so that a restarted
-	// process is another one. Publishers put it into Record.Owner.
+	// Number returns the owner ID, which publishers put into Record.Owner. It is positive
+	// and random, so that a restarted process gets a new one.
 	Number() int64
 
-	// Accept inserts inbox records, owned by this member unless the record is
-	// unmatched (Subscriber ""; then by nobody), in one transaction. Records that
-	// are there already (version, group, subscriber, topic, message id) are
-	// skipped. Records of one lane with a key get their seq in the order given. It
-	// returns those it inserted, as they were given. Record.Fault set: the record is
-	// inserted final failed, with that text as its error; it waits for no
-	// subscription, so that a callback it owes is always this member's.
+	// Accept inserts inbox records in one transaction, and returns those it inserted,
+	// unmodified. It skips duplicates of (version, group, subscriber, topic, message id).
+	//
+	// The member owns the new rows, except that those with an empty Subscriber are
+	// unowned. Within a queue, records with an ordering key get their seq in the order
+	// given.
+	//
+	// A record with a Fault is inserted as permanently failed. If its failure callback is
+	// pending, the member owns it even without a Subscriber. See also ErrUnstorable.
 	Accept(ctx context.Context, recs ...*Record) (fresh []*Record, err error)
 
-	// Due reads rows of this member that are due, in order of due time, without
-	// changing them. By lanes, unfinished rows with a key are left out: see Heads.
-	// next is the wait until the earliest row of the queried lanes that is not due
-	// yet; negative when there is none. Rows that the caller has in hand are
-	// returned too.
+	// Due returns the member's due rows in order of due time, including those in flight.
+	// It changes nothing. A query by Lanes omits unfinished rows with an ordering key, so
+	// that a blocked key does not slow down polling; see Heads.
+	//
+	// next is the time until the next row in those queues becomes due, or negative if
+	// there is none.
 	Due(ctx context.Context, q Query) (recs []*Record, next time.Duration, err error)
 
-	// TakeOver makes rows that are due and have no living owner this member's,
-	// and returns them as they then are. By lanes, unfinished rows with a key are
-	// left out, unless Stale is set. Taken from an instance that died,
-	// Takeovers 0 becomes 1. It declares instances dead whose lease has run out.
-	// A member that has ended, or finds that its own lease has run out, takes
-	// nothing: ErrLost, when there was something to take.
+	// TakeOver acquires due rows that have no live owner, and returns the updated rows. A
+	// query by Lanes omits unfinished rows with an ordering key, unless Stale is set.
+	//
+	// It declares instances with an expired lease dead. In a row taken from a dead
+	// instance, a Takeovers of 0 becomes 1.
+	//
+	// A member that has ended or whose own lease has expired takes nothing. It must get
+	// ErrLost if there was anything to take.
 	TakeOver(ctx context.Context, q Query) ([]*Record, error)
 
-	// Heads reads, of each key of a lane, the first unfinished row: of all rows
-	// with that key, whoever owns them, the one with the smallest seq that is not
-	// final. A key without unfinished rows has none. It changes nothing.
+	// Heads returns, for each ordering key in a queue, the unfinished row with the
+	// smallest seq, regardless of its owner. It omits keys without unfinished rows, and
+	// changes nothing.
 	Heads(ctx context.Context, q HeadQuery) ([]Head, error)
 
-	// Claim writes, before a row is tried, what must be known if this process
-	// dies: a delayed row becomes scheduled, or stays as it is before it is due; a
-	// row with Takeovers of 1 or more gets one more. It returns the rows changed, as
-	// they then are.
+	// Claim records the start of an attempt where that must survive a crash. A delayed row
+	// becomes scheduled if it is due, and is otherwise left alone. A nonzero Takeovers is
+	// incremented. Claim returns the updated rows.
 	Claim(ctx context.Context, recs ...*Record) ([]*Record, error)
 
-	// Settle stores outcomes. It returns the ids whose row was not this member's
-	// any more, or was final already.
+	// Settle records outcomes. It returns the ids of rows that the member no longer owns
+	// or that were already terminal.
 	Settle(ctx context.Context, outcomes ...Outcome) (lost []ID, err error)
 
-	// Unmatched reads rows of the groups that matched no subscription when they
-	// came, in order of seq, starting behind after. It does not matter who owns
-	// them: who has taken one over may not know.
+	// Unmatched returns rows of the groups that matched no subscription on arrival and
+	// whose seq is greater than after, in seq order. It ignores ownership, because the
+	// owner may lack the subscription.
 	Unmatched(ctx context.Context, groups []string, after int64, limit int) ([]*Record, error)
 
-	// Split replaces an unmatched row by rows for its subscriptions, owned by
-	// this member, in one transaction; rows that are there already are skipped.
-	// It returns those it inserted; none when the row was gone. It does not matter
-	// who owns the unmatched row: it may have been taken over.
+	// Split atomically replaces an unmatched row, regardless of its owner, with a row for
+	// each subscription, owned by this member. It skips duplicates. It returns the records
+	// it inserted, or none if the row no longer exists.
 	Split(ctx context.Context, row *Record, into ...*Record) ([]*Record, error)
 
-	// Beat renews the lease. ErrLost: the member was declared dead or has left;
-	// join again.
+	// Beat renews the lease. It returns ErrLost if the member has left or was declared
+	// dead; the caller must then join again.
 	Beat(ctx context.Context) error
 
-	// Leave ends the member: what it still owns is anyone's, and nothing is
-	// counted as a death. It rewrites no row.
+	// Leave releases the lease without updating any message. Other members can then take
+	// over the rows, which does not count as a crash.
 	Leave(ctx context.Context) error
 }
 
-// Query says what Due and TakeOver look for: either rows by their id, or due
-// rows by lane.
+// Query selects rows for Due and TakeOver, by id or by queue.
 type Query struct {
-	// IDs, when set, asks for just these rows, due or not; the rest is ignored.
-	// TakeOver by ids takes rows that have no living owner.
+	// IDs, if set, selects these rows whether or not they are due, and the other fields
+	// are ignored. TakeOver still takes only rows without a live owner.
 	IDs []ID
-	// Lanes are looked through independently, each by its own limit.
+	// Lanes are the queues to read, each with its own limit.
 	Lanes []Lane
-	// MaxBytes ends the reading of rows with the one that makes the sum of their
-	// headers and bodies exceed it; 0: no limit. So a caller that sums up sees
-	// that there may be more, as with a full lane.
+	// MaxBytes limits the total size of headers and bodies; 0 means no limit. The row that
+	// exceeds it is the last one returned, so the caller can tell that more may follow.
 	MaxBytes int
-	// Stale, in TakeOver, restricts to rows that have been due for so long, and
-	// lets a lane match every subscriber of its group, unmatched rows included. A
-	// subscription of which another living member owns rows is served, and left
-	// alone. Of the rows with a key, the first unfinished one of each key is taken.
+	// Stale restricts TakeOver to rows that have been due for this long, and makes each
+	// Lane cover its whole group, including unmatched rows. Subscriptions in which another
+	// live member owns rows are skipped. For each ordering key, only the first unfinished
+	// row is taken.
 	Stale time.Duration
-	// Locked, in TakeOver by lanes, takes from a lane only while the member holds
-	// the lock of the lane (of its version and box), which TakeOver takes when it
-	// is free and renews. A lock is held for a lease from the database's now, ends
-	// when the member leaves, and is looked at again in the transaction that
-	// takes rows.
+	// Locked makes TakeOver read a queue only while the member holds its lock, which is
+	// specific to the version and table. TakeOver acquires or renews the lock for one
+	// lease, and checks it again in the transaction that takes the rows. Leave releases
+	// it. A query by IDs ignores locks.
 	Locked bool
 }
 
-// Lane is an independent line of due rows: the outbox has one, the zero Lane;
-// in the inbox each subscription is one.
+// Lane selects a queue of due rows. The outbox is one queue, with an empty Group and
+// Subscriber. In the inbox, each subscription is a queue.
 type Lane struct {
 	Group, Subscriber string
-	After             Position // start behind this one; zero: from the start
+	After             Position // exclusive; zero starts at the beginning
 	Limit             int      // at most this many rows; at least 1
 }
 
-// Position is a place in the order of taking.
+// Position is a cursor in a queue, which is ordered by due time and then seq.
 type Position struct {
 	DueAt time.Time
 	Seq   int64
 }
 
-// Purge says what to delete.
+// Purge selects the rows for Storage.Purge.
 type Purge struct {
 	Box     Box
 	Version string
@@ -280,15 +280,14 @@ func (e *TxTypeError) Error() string {
 	return msg
 }
 
-// Execer is what a TxBinder finds in a transaction.
+// Execer runs statements in a transaction.
 type Execer interface {
 	ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error)
 }
 
-// TxBinder teaches a SQL storage a further type of transaction. It reports
-// false for a type that it does not know, and an error for a value of its type
-// that cannot be used.
+// TxBinder adds support for a transaction type to a SQL storage. It returns false for
+// other types, and an error for an unusable value of its type.
 //
-// The Execer may implement [EndNotifier] or [EndProber] too: then the Writer
-// that the storage's Bind returns implements it.
+// If the Execer implements [EndNotifier] or [EndProber], so does the Writer that the
+// storage's Bind returns.
 type TxBinder func(tx any) (e Execer, ok bool, err error)

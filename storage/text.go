@@ -8,8 +8,8 @@ import (
 // MaxErrorBytes is the longest error text that is stored.
 const MaxErrorBytes = 4096
 
-// CleanError makes an error text fit for every database: valid UTF-8 without
-// NUL, at most MaxErrorBytes, cut at a rune.
+// CleanError returns s as valid UTF-8 without NUL, truncated to MaxErrorBytes at a
+// rune boundary, so that every database accepts it.
 func CleanError(s string) string {
 	s = strings.ReplaceAll(strings.ToValidUTF8(s, "\uFFFD"), "\x00", "\uFFFD")
 	if len(s) <= MaxErrorBytes {

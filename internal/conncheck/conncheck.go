@@ -1,6 +1,5 @@
-// Package conncheck finds out, when a connection is taken from a pool, whether it still
-// works. A network that forgets connections without a word makes all of a pool
-// useless at once: each would cost the one that takes it all its time.
+// Package conncheck checks pooled connections before reuse. A network can silently
+// drop all of them at once, and each would then cost a caller its whole timeout.
 package conncheck
 
 import (
@@ -52,7 +51,7 @@ type Pool struct {
 	suspect atomic.Pointer[time.Time] // when a statement last had no answer in time
 }
 
-// Failed is told of each statement that has failed. Where its time was up, the
+// Failed is notified of each statement that has failed. Where its time was up, the
 // connections that are idle by now are asked before they are used, however long
 // they were.
 func (p *Pool) Failed(err error) {
@@ -62,7 +61,7 @@ func (p *Pool) Failed(err error) {
 	}
 }
 
-// Moved is told that the server takes no changes: it is a replica, and the address may
+// Moved is notified that the server takes no changes: it is a replica, and the address may
 // lead to another one since. Connections that are idle by now are not used again.
 func (p *Pool) Moved() {
 	now := time.Now()

@@ -1,7 +1,5 @@
-// Package mysqlpool connects to MySQL and MariaDB with
-// github.com/go-sql-driver/mysql, so that no wait for the server is without end:
-// the driver itself waits for the answers to COMMIT and ROLLBACK as long as the
-// network lets it, whatever the context of the transaction says.
+// Package mysqlpool wraps github.com/go-sql-driver/mysql so that every wait has a
+// deadline. The driver itself ignores the context during COMMIT and ROLLBACK.
 package mysqlpool
 
 import (
@@ -21,7 +19,7 @@ const (
 	// more. The pool opens those that are waited for one after the other: one that
 	// gets no answer must not keep the others for long.
 	connectTimeout = 5 * time.Second
-	// grace is how long the answer to a COMMIT may take once the context of its
+	// grace is how long the reply to a COMMIT may take once the context of its
 	// transaction has ended: one that is on its way is better known than not.
 	grace = time.Second
 	// waitTimeout is after how many seconds without a statement the server ends a
@@ -40,20 +38,9 @@ const (
 	readOnlyMode   = 1836
 )
 
-// Connector returns one for c, the driver's reading of dsn. Unless the DSN says
-// otherwise it sets
-//   - interpolateParams=true, without which every statement takes three round
-//     trips instead of one;
-//   - parseTime=true, as gorm expects it (our own tables hold no such times);
-//   - timeout=5s, for dialling and, here, what the server says then;
-//   - maxAllowedPacket=0: the driver asks the server for its limit, and refuses
-//     what is larger, where the server would close the connection, and with it
-//     end the transaction;
-//   - wait_timeout=900: a session that says nothing for 15 minutes has ended, also
-//     in a transaction.
-//
-// A connection that was idle is asked, at its next use, whether it still works. None
-// is used again whose server has become read-only.
+// Connector returns a connector for c, the parsed dsn, with the defaults documented at
+// Open in storage/mysql. It pings idle connections before reuse, and discards those
+// whose server has become read-only.
 func Connector(dsn string, c *mysql.Config) (driver.Connector, error) {
 	return newConnector(dsn, c, new(conncheck.Pool))
 }
@@ -113,7 +100,7 @@ func (c connector) Connect(ctx context.Context) (driver.Conn, error) {
 	}
 	mc, ok := inner.(driverConn)
 	if !ok {
-		return nil, errors.Join(errors.New("mysqlpool: the driver's connections are not as they were"), inner.Close())
+		return nil, errors.Join(errors.New("mysqlpool: unsupported driver connection"), inner.Close())
 	}
 	return &conn{driverConn: mc, pool: c.pool}, nil
 }

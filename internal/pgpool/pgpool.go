@@ -1,7 +1,5 @@
-// Package pgpool connects to PostgreSQL with pgx, so that the server soon knows
-// when a client is gone without a word: as its machine is, or the network between.
-// Until then it keeps the locks of the client's transaction. Its own defaults are
-// those of its system, mostly two hours.
+// Package pgpool opens pgx connections with TCP keepalives, so that the server soon
+// releases the locks of a vanished client. The default is usually two hours.
 package pgpool
 
 import (

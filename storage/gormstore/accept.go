@@ -13,11 +13,12 @@ import (
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )
 
-// refusedExpires is how long a refused record is kept when it does not say.
+// refusedExpires is the default retention of a rejected record.
 const refusedExpires = 15 * 24 * time.Hour
 
-// Accept implements storage.Member. A record that the database refuses for its
-// data is stored as failed, so that it does not hold up the others.
+// Accept implements storage.Member. A record that the database rejects is stored as
+// failed, so that it does not block the others. If that fails too, the error wraps
+// storage.ErrUnstorable.
 func (m *member) Accept(ctx context.Context, recs ...*storage.Record) ([]*storage.Record, error) {
 	if len(recs) == 0 {
 		return nil, nil
@@ -33,9 +34,8 @@ func (m *member) Accept(ctx context.Context, recs ...*storage.Record) ([]*storag
 	return among(recs, inserted), nil
 }
 
-// insertAll inserts in the order of the unique key, so that two who insert the
-// same do not wait for each other crosswise; but records with an ordering key in
-// the order given. That is the same for all who get them: one queue's.
+// insertAll sorts by the unique key, so that concurrent inserts do not deadlock.
+// Records with an ordering key keep the order of their queue.
 func (m *member) insertAll(ctx context.Context, tx dialect.Conn, recs []*storage.Record, inserted dialect.IDSet) error {
 	recs = slices.Clone(recs)
 	slices.SortStableFunc(recs, func(a, b *storage.Record) int {
@@ -59,7 +59,7 @@ func orderOfKeys(a, b *storage.Record) int {
 	return 0
 }
 
-// insert halves a batch that is refused for its data down to the culprit.
+// insert bisects a rejected batch to find the bad record.
 func (m *member) insert(ctx context.Context, tx dialect.Conn, recs []*storage.Record, inserted dialect.IDSet) error {
 	rows := make([]dialect.InboxRow, len(recs))
 	for i, r := range recs {
@@ -90,7 +90,7 @@ func (m *member) refuse(ctx context.Context, tx dialect.Conn, refused storage.Re
 	if err := m.insert(ctx, tx, []*storage.Record{&refused}, inserted); err != nil {
 		return errors.Join(why, err)
 	}
-	// It is not to be handled: Due shows it as final, with its callback owed.
+	// It must not be handled. Due returns it for its failure callback.
 	delete(inserted, refused.ID)
 	return nil
 }
@@ -129,7 +129,7 @@ func (m *member) Unmatched(ctx context.Context, groups []string, after int64, li
 	for _, g := range groups {
 		err := m.fetch(ctx, &r, m.s.d.Unmatched(m.version, g, after, max(limit, 1)))
 		if err != nil {
-			return nil, m.failed("unmatched", err)
+			return nil, m.failed("fetch unmatched rows of", err)
 		}
 	}
 	slices.SortFunc(r.Records, func(a, b *storage.Record) int { return cmp.Compare(a.Position.Seq, b.Position.Seq) })
@@ -139,7 +139,7 @@ func (m *member) Unmatched(ctx context.Context, groups []string, after int64, li
 // Split implements storage.Member.
 func (m *member) Split(ctx context.Context, row *storage.Record, into ...*storage.Record) ([]*storage.Record, error) {
 	if len(into) == 0 {
-		return nil, m.failed("split", errors.New("there is nothing to put in the place of the row"))
+		return nil, m.failed("split", errors.New("no replacement records"))
 	}
 	inserted := make(dialect.IDSet, len(into))
 	err := m.s.inTx(ctx, func(ctx context.Context, tx dialect.Conn) error {

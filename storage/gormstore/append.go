@@ -19,8 +19,8 @@ type writer struct {
 	exec storage.Execer
 }
 
-// Append implements storage.Writer. On SQLite the context is looked at before
-// the first statement, not during one: it would end the whole transaction.
+// Append implements storage.Writer. On SQLite it checks ctx only at the start, because
+// an interrupted statement would roll the transaction back.
 func (w *writer) Append(ctx context.Context, recs ...*storage.Record) error {
 	if err := ctx.Err(); err != nil {
 		return fmt.Errorf("gormstore: append: %w", err)
@@ -77,7 +77,7 @@ func (w *writer) append(ctx context.Context, recs []*storage.Record) error {
 	return nil
 }
 
-// checkTopics refuses, in every database alike, what some would cut.
+// checkTopics rejects topics that some databases would truncate.
 func checkTopics(recs []*storage.Record) error {
 	for _, r := range recs {
 		if len(r.Topic) > dialect.MaxName {
@@ -87,15 +87,15 @@ func checkTopics(recs []*storage.Record) error {
 	return nil
 }
 
-// txError marks an error that says that the transaction has ended, or that its
-// database has no tables, and explains that of a connection in use.
+// txError wraps ErrSchema or ErrTxDone where they apply, and explains a busy
+// connection.
 func (s *Store) txError(err error) error {
 	if s.d.IsMissingTable(err) {
-		return fmt.Errorf("%w: one is missing in the database of this transaction; "+
-			"Start, or Migrate, of a bus makes them in that of its storage (%w)", ErrSchema, err)
+		return fmt.Errorf("%w: a table is missing in this transaction's database; "+
+			"Start or Migrate creates the tables in the storage's database (%w)", ErrSchema, err)
 	}
 	if errors.Is(err, driver.ErrBadConn) {
-		return fmt.Errorf("%w; it is lost, or rows of a query in this transaction are still open: close them before", err)
+		return fmt.Errorf("%w; the connection is lost, or rows of a query in this transaction are still open: close them first", err)
 	}
 	if errors.Is(err, storage.ErrTxDone) || !dialect.IsTxDone(err) && !s.d.IsTxEnded(err) {
 		return err

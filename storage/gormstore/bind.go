@@ -16,7 +16,7 @@ import (
 
 var _ storage.EndProber = (*probedWriter)(nil)
 
-// What a binder found tells of its end itself.
+// These writers expose the optional interfaces of a binder's Execer.
 type (
 	notifyingWriter struct {
 		*writer
@@ -34,10 +34,10 @@ type execTx interface {
 	gorm.TxCommitter
 }
 
-// Bind implements storage.Storage. It accepts a *gorm.DB that is in a
-// transaction, *sql.Tx, whatever else has ExecContext, Commit and Rollback, and
-// what Config.Binders know. Where a type embeds a *sql.Tx, as *sqlx.Tx and bun.Tx
-// do, that one is used: hooks of the type do not see the statement.
+// Bind implements storage.Storage. It accepts a *gorm.DB in a transaction, a *sql.Tx,
+// any other type with ExecContext, Commit and Rollback, and the types of
+// Config.Binders. If a type embeds a *sql.Tx, as *sqlx.Tx and bun.Tx do, statements
+// run directly on that and bypass the type's hooks.
 func (s *Store) Bind(tx any) (storage.Writer, error) {
 	if s.err != nil {
 		return nil, s.err
@@ -99,7 +99,7 @@ func embedded[T sql.Tx | sql.DB](v reflect.Value) *T {
 func accepted(binders bool) []string {
 	a := []string{"*gorm.DB in a transaction", "*sql.Tx", "a type with ExecContext, Commit and Rollback"}
 	if binders {
-		a = append(a, "what Config.Binders know")
+		a = append(a, "a type supported by Config.Binders")
 	}
 	return a
 }
@@ -115,13 +115,12 @@ func (s *Store) hint(tx any) string {
 	}
 	if t := reflect.TypeOf(tx); s.db.Name() == "postgres" && t.Kind() == reflect.Pointer &&
 		strings.Contains(t.Elem().PkgPath(), "github.com/jackc/pgx/") {
-		return "for a pgx.Tx, let Config.Binders have pgxtx.Bind, of storage/pgxtx"
+		return "for a pgx.Tx, add pgxtx.Bind to Config.Binders"
 	}
 	return ""
 }
 
-// otherKind tells a *gorm.DB of another kind of database than the store's, before a
-// statement runs in it. Of other transactions only the database's answer tells.
+// otherKind detects a *gorm.DB of another dialect before a statement runs on it.
 func (s *Store) otherKind(db *gorm.DB) (string, bool) {
 	if db.Config == nil || db.Dialector == nil {
 		return "", false
@@ -130,7 +129,7 @@ func (s *Store) otherKind(db *gorm.DB) (string, bool) {
 	if of == own || !slices.Contains(dialects(), of) { // a name that we do not know may be a wrapper's
 		return "", false
 	}
-	return fmt.Sprintf("it is one on %s, and the bus keeps its messages on %s: publish in a transaction of the database of its storage", of, own), true
+	return fmt.Sprintf("the transaction is on %s, but the bus stores its messages on %s: publish in a transaction of the storage's database", of, own), true
 }
 
 // gormTx finds the transaction in a *gorm.DB.
@@ -151,7 +150,7 @@ func gormTx(db *gorm.DB) (execTx, error) {
 	}
 	tx, ok := pool.(execTx)
 	if ok && begins(pool) {
-		// A plugin's, with the methods of both; it says nothing of what it stands before.
+		// A plugin's wrapper has the methods of both a pool and a transaction.
 		inner := embedded[sql.Tx](reflect.ValueOf(pool))
 		tx, ok = inner, inner != nil
 	}
@@ -162,7 +161,7 @@ func gormTx(db *gorm.DB) (execTx, error) {
 	return tx, nil
 }
 
-// begins tells a pool: a transaction of gorm cannot begin one.
+// begins reports whether pool can begin a transaction.
 func begins(pool any) bool {
 	switch pool.(type) {
 	case gorm.TxBeginner, gorm.ConnPoolBeginner:
@@ -202,7 +201,7 @@ func (s *Store) writerOn(e storage.Execer) (storage.Writer, error) {
 	case txEnded:
 		return nil, fmt.Errorf("gormstore: %w (%w)", storage.ErrTxDone, sql.ErrTxDone)
 	case txBroken:
-		return nil, fmt.Errorf("gormstore: %w: the %T holds none", storage.ErrNoTx, e)
+		return nil, fmt.Errorf("gormstore: %w: the %T wraps no transaction", storage.ErrNoTx, e)
 	case txOpen, txUnknown:
 	}
 	return pw, nil
@@ -217,7 +216,7 @@ type txState int
 
 const (
 	txOpen    txState = iota
-	txUnknown         // an answer that we do not know: the engine looks into the table
+	txUnknown         // the engine polls the table instead
 	txEnded
 	txBroken // it panics: a wrapper around nothing
 )
@@ -242,9 +241,8 @@ func (w *probedWriter) TxKey() any {
 	return w
 }
 
-// state asks for a statement of another database. database/sql refuses it
-// before it touches the connection, and says first, when it is so, that the
-// transaction has ended. A zero Stmt belongs to no database, so to another.
+// state binds a statement of no database to the transaction. database/sql rejects that
+// without I/O, and with sql.ErrTxDone if the transaction has ended.
 func (w *probedWriter) state() (st txState) {
 	defer func() {
 		if recover() != nil {

@@ -55,7 +55,7 @@ func (s *Store) checkSchema(ctx context.Context) error {
 		return err
 	}
 	if len(todo) > 0 && len(diff.conflicts) == 0 {
-		step := fmt.Sprintf("step %d, %s, is not applied (Migrate applies it; Migrations returns its SQL)", todo[0].Number, todo[0].Name)
+		step := fmt.Sprintf("migration %d, %s, is not applied (Migrate applies it; Migrations returns its SQL)", todo[0].Number, todo[0].Name)
 		return schemaError(slices.Concat([]string{step}, diff.missing, diff.slow))
 	}
 	return schemaError(slices.Concat(diff.conflicts, diff.missing))

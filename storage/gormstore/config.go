@@ -11,62 +11,56 @@ import (
 	"github.com/capbus/gocap/storage"
 )
 
-// DefaultPrefix begins the names of all tables unless Config says otherwise.
+// DefaultPrefix is the default of Config.TablePrefix.
 const DefaultPrefix = "cap_"
 
 // maxPrefix leaves room for the longest of our names within the 63 bytes that
 // PostgreSQL, the strictest, keeps of an identifier.
 const maxPrefix = 32
 
-// Config configures a Store. The zero value is good.
+// Config configures a Store. The zero value uses the defaults.
 type Config struct {
-	// TablePrefix begins the names of all tables and indexes: letters, digits
-	// and underscores, not a digit first, at most 32 bytes. It is used exactly
-	// as given, in quotes. Defaults to "cap_".
+	// TablePrefix starts the names of all tables and indexes. It has at most 32 letters,
+	// digits and underscores, does not start with a digit, and is always quoted. Defaults
+	// to "cap_".
 	TablePrefix string
 
-	// Schema is where the tables are: a schema in PostgreSQL, a database of the
-	// server in MySQL and MariaDB. It must be there. It is used exactly as given,
-	// in quotes, so that upper case, dashes and reserved words are well; at most
-	// 63 bytes, without quotes, backticks and control characters. SQLite has none.
-	// Name it where a transaction, or a session of the pool, may choose another one (SET
-	// search_path, USE), as those of tenants do: what is not named is looked for there,
-	// and a message can land in tables of the same name that nobody sends from. Defaults
-	// to what the connection says (search_path, or its database).
+	// Schema is an existing PostgreSQL schema or MySQL database that holds the tables;
+	// leave it empty on SQLite. It is always quoted. It has at most 63 bytes and no
+	// quotes, backticks or control characters. Defaults to the connection's search_path or
+	// database.
+	//
+	// Set it if the application switches schemas (SET search_path, USE), for example per
+	// tenant. Otherwise a message can land in a table of the same name that no bus reads.
 	Schema string
 
-	// Unprepared, when set, is given to the driver as the first argument of the
-	// store's own statements: for pgx it is pgx.QueryExecModeCacheDescribe, so that
-	// PostgreSQL plans them for the size that the tables have at that moment, and
-	// they need no session. Without it, plans are kept as the driver likes, which
-	// is well, too. Defaults to none; package postgres sets it.
+	// Unprepared, if set, is passed to the driver as the first argument of the store's own
+	// statements. Package postgres sets pgx.QueryExecModeCacheDescribe, so that they are
+	// planned for the current table sizes and need no session state. By default the driver
+	// may cache plans, which also works.
 	Unprepared any
 
-	// Keeps, when set, reports whether connections keep statements prepared now. Then
-	// the insert of messages that came in is run as the driver runs statements,
-	// whatever Unprepared says: its plan depends on no table, and making it takes as
-	// long as the rest of the insert of one message. Defaults to none; package postgres
-	// sets it. It is called concurrently.
+	// Keeps, if set, reports whether connections currently retain prepared statements. If
+	// so, the inbox insert ignores Unprepared, because its plan does not depend on table
+	// sizes. It is called concurrently. Defaults to nil; package postgres sets it.
 	Keeps func() bool
 
-	// InTx, when set, is given to the driver as an argument before those of the
-	// statement that settles a message in its handler's transaction: for pgx it is
-	// a pgx.QueryRewriter that returns an error, with SQLSTATE 25P01, when the
-	// connection is in no transaction. So a handler that has sent a COMMIT by itself
-	// is found out without asking the server; without it, PostgreSQL is asked once
-	// a transaction. Defaults to none; package postgres sets it.
+	// InTx, if set, is passed to the driver as the first argument of the statement that
+	// records an outcome in a handler's transaction. Package postgres sets a
+	// pgx.QueryRewriter that fails with SQLSTATE 25P01 outside a transaction, which
+	// detects a handler's own COMMIT. By default that check costs a round trip.
 	InTx any
 
 	// TellsEnd says that the connections of the pool call TellEnd. Defaults to
 	// false; packages postgres and sqlite set it.
 	TellsEnd bool
 
-	// Binders teach Bind further types of transaction; they are asked, in
-	// order, before the types that it knows itself. Defaults to none.
+	// Binders add transaction types to Bind. They are tried in order, before the built-in
+	// types. Defaults to none.
 	Binders []storage.TxBinder
 
-	// Closer is what Store.Close closes: set by packages whose Open made the
-	// *gorm.DB. Defaults to nil: Close leaves the *gorm.DB alone.
+	// Closer is closed by Store.Close. The Open functions set it to their pool. Defaults
+	// to nil, which leaves the *gorm.DB open.
 	Closer io.Closer
 }
 

@@ -9,28 +9,26 @@ import (
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )
 
-// cursorLife bounds how long looks go on from where the last one ended: then one
-// starts anew, and finds what has been committed behind the mark, and the rows
-// of other owners.
+// cursorLife limits the use of a cursor. A scan from the start then finds late commits
+// and the rows of other owners.
 const cursorLife = time.Second
 
-// cursors remember how far the taking of a large backlog has come, for each lane.
-// The rows taken are still in the index on due times until a VACUUM, and a look
-// from the start walks past all of them: the more have been taken, the longer.
+// cursors track the takeover of a large backlog in each queue. Taken rows stay in the
+// index until a VACUUM, so scans from the start would keep getting slower.
 type cursors struct {
 	mu sync.Mutex
 	of map[subscription]cursor
 }
 
-// cursor says that this owner has more due rows in a lane, behind the mark.
+// cursor marks the position after which an owner has more due rows.
 type cursor struct {
 	owner int64
 	mark  storage.Position
 	ends  time.Time
 }
 
-// follow gives the lanes with a trail its mark, and returns where they lead; the
-// rest has none.
+// follow applies the cursors to lanes. It also returns their owners, and the indexes
+// of the queues without a cursor.
 func (t *cursors) follow(lanes []storage.Lane) (marked []storage.Lane, on []dialect.LaneOwner, rest []int) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -49,9 +47,8 @@ func (t *cursors) follow(lanes []storage.Lane) (marked []storage.Lane, on []dial
 	return marked, on, rest
 }
 
-// note leaves a trail in each lane that was filled by what was seen, and ends it
-// in the others. marked is what follow made of the lanes given; kept, in order,
-// is what is taken.
+// note sets a cursor for each queue that reached its limit, and clears the others.
+// marked comes from follow; kept holds the taken rows in order.
 func (t *cursors) note(given, marked []storage.Lane, seen []int, kept []candidate) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -77,8 +74,8 @@ func (t *cursors) note(given, marked []storage.Lane, seen []int, kept []candidat
 	}
 }
 
-// fromCursors is candidates of lanes by their due times: first along their trails,
-// and from the start in lanes that have none, or whose trail has ended.
+// fromCursors finds candidates after each queue's cursor, and from the start if it has
+// none or is exhausted.
 func (m *member) fromCursors(ctx context.Context, db dialect.Querier, q storage.Query, some bool) ([]candidate, error) {
 	given := q.Lanes
 	marked, on, rest := m.cursors.follow(given)
@@ -122,7 +119,7 @@ func (m *member) fromCursors(ctx context.Context, db dialect.Querier, q storage.
 	return kept, nil
 }
 
-// orphans is orphanage of some of the lanes.
+// orphans runs findOrphans on a subset of the queues.
 func (m *member) orphans(ctx context.Context, db dialect.Querier, lanes []storage.Lane, which []int) ([]dialect.LaneOwner, error) {
 	part := make([]storage.Lane, len(which))
 	for i, lane := range which {

@@ -17,12 +17,12 @@ func (m *member) Due(ctx context.Context, q storage.Query) ([]*storage.Record, t
 	r := dialect.Reader{Next: -1}
 	if len(q.IDs) > 0 {
 		if err := m.dueByID(ctx, &r, q.IDs); err != nil {
-			return nil, -1, m.failed("due", err)
+			return nil, -1, m.failed("fetch due rows of", err)
 		}
 		return r.Records, -1, nil
 	}
 	if err := checkLanes(m.box, q.Lanes); err != nil {
-		return nil, -1, m.failed("due", err)
+		return nil, -1, m.failed("fetch due rows of", err)
 	}
 	r.Limit = q.MaxBytes
 	lanes := q.Lanes
@@ -36,7 +36,7 @@ func (m *member) Due(ctx context.Context, q storage.Query) ([]*storage.Record, t
 		return m.fetch(ctx, &r, m.s.d.Due(m.box, m.version, m.owner, part, q.MaxBytes))
 	})
 	if err != nil {
-		return nil, -1, m.failed("due", err)
+		return nil, -1, m.failed("fetch due rows of", err)
 	}
 	sortByPosition(r.Records)
 	return r.Records, r.Next, nil
@@ -65,8 +65,7 @@ func (m *member) fetch(ctx context.Context, r *dialect.Reader, q dialect.Query) 
 	})
 }
 
-// rotated starts at a random lane, so that a limit of bytes cuts now one lane,
-// now another.
+// rotated starts at a random queue, so that the byte limit starves none.
 func rotated(lanes []storage.Lane) []storage.Lane {
 	k := rand.IntN(len(lanes)) //nolint:gosec // fairness
 	return append(slices.Clone(lanes[k:]), lanes[:k]...)
@@ -76,15 +75,15 @@ func checkLanes(b storage.Box, lanes []storage.Lane) error {
 	for _, l := range lanes {
 		switch {
 		case l.Limit < 1:
-			return errors.New("a lane's limit is not positive")
+			return errors.New("the value of Lane.Limit is not positive")
 		case b == storage.Outbox && (l.Group != "" || l.Subscriber != ""):
-			return errors.New("the outbox has but one lane, without group and subscriber")
+			return errors.New("an outbox Lane must have no Group or Subscriber")
 		}
 	}
 	return nil
 }
 
-// sortByPosition sorts by the order of taking.
+// sortByPosition sorts by due time and seq.
 func sortByPosition(recs []*storage.Record) {
 	slices.SortFunc(recs, func(a, b *storage.Record) int {
 		return cmp.Or(a.Position.DueAt.Compare(b.Position.DueAt), cmp.Compare(a.Position.Seq, b.Position.Seq))

@@ -13,8 +13,8 @@ var (
 	_ storage.EndNotifier = (*inboxTx)(nil)
 )
 
-// TxEnd is a storage.EndNotifier: whoever ends the transaction calls Tell. The
-// zero value is ready.
+// TxEnd implements storage.EndNotifier. The code that ends the transaction calls Tell.
+// The zero value is ready to use.
 type TxEnd struct {
 	values sync.Map
 
@@ -24,7 +24,8 @@ type TxEnd struct {
 	funcs     []func(committed bool)
 }
 
-// OnEnd implements storage.EndNotifier: f is called by Tell, or at once.
+// OnEnd implements storage.EndNotifier. Tell calls f; if it has already run, f is
+// called immediately.
 func (e *TxEnd) OnEnd(f func(committed bool)) {
 	e.mu.Lock()
 	ended := e.ended
@@ -40,8 +41,8 @@ func (e *TxEnd) OnEnd(f func(committed bool)) {
 // TxValues implements storage.EndNotifier.
 func (e *TxEnd) TxValues() *sync.Map { return &e.values }
 
-// Tell tells that the transaction is over; committed is false only if it is
-// certain that it was rolled back. Only the first call counts.
+// Tell reports the end of the transaction. Pass false only after a certain rollback.
+// Later calls do nothing.
 func (e *TxEnd) Tell(committed bool) {
 	e.mu.Lock()
 	funcs := e.funcs
@@ -54,19 +55,18 @@ func (e *TxEnd) Tell(committed bool) {
 	}
 }
 
-// endKey is where the context of a statement that publishes has its *notifierRequest.
+// endKey is the context key of a publishing statement's *notifierRequest.
 type endKey struct{}
 
-// notifierRequest asks who tells of the end of the transaction.
+// notifierRequest receives the notifier of a transaction from TellEnd.
 type notifierRequest struct{ notifier storage.EndNotifier }
 
-// TellEnd is called by connections that know when their transactions end
-// (Config.TellsEnd), with the context of each statement in one. If a Store asks,
-// it gets what n returns; nil: that is not known.
+// TellEnd lets a connection provide the notifier of its current transaction; see
+// Config.TellsEnd. Call it with the context of each statement in a transaction. It
+// calls n only if a Store is publishing; n may return nil.
 //
-// A *sql.Tx tells nobody of its end. To ask it, now and then, whether it has
-// ended costs a message half a millisecond and more, and the answer comes when
-// the commit begins, so that the row may not be there yet.
+// Without a notifier the engine polls the *sql.Tx, which delays each message by half a
+// millisecond or more.
 func TellEnd(ctx context.Context, n func() storage.EndNotifier) {
 	if ask, _ := ctx.Value(endKey{}).(*notifierRequest); ask != nil {
 		ask.notifier = n()

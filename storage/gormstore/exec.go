@@ -12,12 +12,11 @@ import (
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )
 
-// busyBudget bounds how long a transaction of the store's own is tried again
-// while other connections are in the way.
+// busyBudget limits the retries after transient errors.
 const busyBudget = 5 * time.Second
 
-// inTx runs f in a transaction of the store's own, and again while the database
-// is busy: f must not keep what it did in an earlier run.
+// inTx runs f in a transaction and retries transient errors, so f must reset its state
+// on each call.
 func (s *Store) inTx(ctx context.Context, f func(ctx context.Context, tx dialect.Conn) error) error {
 	return s.retryTransient(ctx, func() error {
 		err := s.once(ctx, f)
@@ -25,7 +24,7 @@ func (s *Store) inTx(ctx context.Context, f func(ctx context.Context, tx dialect
 	})
 }
 
-// retrySlowPath makes the careful run that err asks for.
+// retrySlowPath runs f again on the slow path if err requests that.
 func (s *Store) retrySlowPath(ctx context.Context, err error, f func(ctx context.Context, tx dialect.Conn) error) error {
 	if again := (*dialect.SlowPathError)(nil); errors.As(err, &again) {
 		return s.once(ctx, func(ctx context.Context, tx dialect.Conn) error { return f(ctx, &dialect.SlowPathTx{Conn: tx}) })
@@ -33,9 +32,8 @@ func (s *Store) retrySlowPath(ctx context.Context, err error, f func(ctx context
 	return err
 }
 
-// inOne is as inTx, for an f that may be a single statement, which goes without
-// a transaction where that is possible: it is a third of the round trips, and a
-// process that freezes holds no lock on its rows.
+// inOne is inTx, but runs a single statement in autocommit mode where possible. That
+// saves two round trips, and a frozen process holds no row locks.
 func (s *Store) inOne(ctx context.Context, single bool, f func(ctx context.Context, tx dialect.Conn) error) error {
 	if !single || !s.caps.Autocommit || !s.caps.Returning {
 		return s.inTx(ctx, f)
@@ -69,7 +67,7 @@ const (
 	endGrace = 2 * time.Second
 )
 
-// commit waits for the answer not much longer than ctx lasts.
+// commit stops waiting for the reply soon after ctx ends.
 func (s *Store) commit(ctx context.Context, tx gorm.TxCommitter) error {
 	return s.end(ctx, tx.Commit)
 }
@@ -83,8 +81,8 @@ func (s *Store) rollback(ctx context.Context, tx gorm.TxCommitter) error {
 	return s.end(ctx, tx.Rollback)
 }
 
-// end waits for f, which ends a transaction. What does not answer keeps its
-// connection until the network gives up.
+// end waits for f, which ends a transaction. Without a reply, f keeps its connection
+// until the network times out.
 func (s *Store) end(ctx context.Context, f func() error) error {
 	if !s.caps.CommitIgnoresContext {
 		return f()
@@ -107,12 +105,12 @@ func await(ctx context.Context, extra time.Duration, f func() error) error {
 	case err := <-answer:
 		return err
 	case <-grace.C:
-		return fmt.Errorf("no answer from the database: %w", context.Cause(ctx))
+		return fmt.Errorf("no reply from the database: %w", context.Cause(ctx))
 	}
 }
 
-// recoverable runs one statement of several in a transaction, whose refusal for its
-// data must not end the transaction.
+// recoverable runs a statement so that a data error does not abort the transaction.
+// Only the slow path pays for a savepoint.
 func (s *Store) recoverable(ctx context.Context, tx dialect.Conn, f func() error) error {
 	if !s.caps.ErrorAbortsTx {
 		return f()

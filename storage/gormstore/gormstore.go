@@ -1,12 +1,9 @@
 // Package gormstore keeps the outbox and the inbox in a SQL database that the
-// application reaches through gorm. It runs on SQLite (3.35 or later; tested
-// with 3.54 through modernc.org/sqlite, and with mattn/go-sqlite3),
-// PostgreSQL (13 or later; tested with 15 and 18
-// through pgx and lib/pq), MariaDB (10.6 or later; tested with 10.11) and MySQL (8.0 or
-// later; tested with 9.7), and imports no driver.
+// application opens with gorm. It supports SQLite 3.35, PostgreSQL 13, MariaDB 10.6,
+// MySQL 8.0 and their later versions, and imports no driver.
 //
-// Its statements are fixed texts that run on the connection pool itself, past
-// gorm's callbacks, hooks and logger.
+// Its statements run directly on the connection pool, bypassing gorm's callbacks,
+// hooks and logger.
 package gormstore
 
 import (
@@ -39,10 +36,10 @@ func newDialect(name string, cfg Config) (dialect.Dialect, error) {
 	case "mysql":
 		return mysqlsql.New(set), nil
 	}
-	return nil, fmt.Errorf("gormstore: there is no dialect for %q; there are some for %s", name, strings.Join(dialects(), ", "))
+	return nil, fmt.Errorf("gormstore: unsupported dialect %q; supported: %s", name, strings.Join(dialects(), ", "))
 }
 
-// dialects are the names of the databases that there is a dialect for.
+// dialects returns the names of the supported databases.
 func dialects() []string { return []string{"sqlite", "postgres", "mysql"} }
 
 var (
@@ -51,24 +48,22 @@ var (
 	_ storage.TxLimiter = (*Store)(nil)
 )
 
-// ReadPooler is implemented by a gorm.ConnPool that has a pool of its own for
-// statements that only read, as package sqlite's has. The Store uses it for its
-// looks, and the ConnPool itself for what it writes.
+// ReadPooler is implemented by a gorm.ConnPool with a separate pool for reads, as in
+// package sqlite. The Store polls on that pool and writes on the ConnPool.
 type ReadPooler interface {
 	ReadPool() *sql.DB
 }
 
-// Urgenter is implemented by a gorm.ConnPool whose writers wait in a queue, as
-// those of package sqlite do: what is begun with the context that Urgent returns
-// goes before the others. The Store marks its heartbeats so: an application that
-// writes a lot must not cost it its rows.
+// Urgenter is implemented by a gorm.ConnPool that can prioritize writes, as in package
+// sqlite. A write with the context from Urgent goes to the front of the queue. The
+// Store uses it for heartbeats, so that a busy application cannot make the lease
+// expire.
 type Urgenter interface {
 	Urgent(ctx context.Context) context.Context
 }
 
-// StatementKeeper is implemented by a gorm.ConnPool whose connections, those of
-// its ReadPool too, keep statements prepared by themselves, as those of package
-// sqlite do.
+// StatementKeeper is implemented by a gorm.ConnPool whose connections, including those
+// of its ReadPool, cache prepared statements. The Store then disables its own cache.
 type StatementKeeper interface {
 	KeepsStatements() bool
 }
@@ -98,41 +93,34 @@ type Store struct {
 	closeErr error
 }
 
-// New returns a Store on the tables that db can reach. It does not connect, and
-// does not fail: Validate, and every other method, reports what is wrong with
-// db or cfg. The *gorm.DB stays the caller's. Its pool may be a wrapper that is a
-// gorm.TxBeginner or a gorm.ConnPoolBeginner. Unless that embeds the *sql.DB or has
-// GetDBConn, the Store cannot reserve connections for heartbeats and polling.
+// New returns a Store on db, which the caller continues to own. It does not connect or
+// fail: Validate and all other methods report problems with db or cfg.
 //
-// Where package sqlite does not open it, an ordinary *gorm.DB lacks this:
-//   - SQLite rolls a transaction back by itself when a statement that writes in
-//     it is interrupted (its context ends), and for some errors, such as a full
-//     disk. database/sql does not notice, and commits what follows one by one.
-//     The Store notices before it publishes or settles in the transaction, but
-//     what the application goes on to write stays, and is there twice when the
-//     message is handled again. So let no statement of a transaction have a
-//     context shorter than the transaction's, and return every error.
-//   - Transactions do not take the write lock when they begin, unless the DSN
-//     says so: one that reads first can fail with SQLITE_BUSY.
-//   - Waiting for a connection is not bounded, and is in no order: a write past
-//     a transaction that holds the only one hangs, and so can heartbeats behind
-//     an application that writes a lot.
-//   - Reads wait for writes where there is a single connection.
-//   - Statements are parsed each time, except some of the Store's own.
+// The pool may be a wrapper that implements gorm.TxBeginner or gorm.ConnPoolBeginner.
+// Unless it embeds the *sql.DB or has GetDBConn, the Store cannot reserve connections
+// for heartbeats and polling.
 //
-// On SQLite and PostgreSQL, what packages sqlite and postgres do and an ordinary
-// pool does not: its connections do not tell when a transaction ends
-// (Config.TellsEnd), so the engine asks a *sql.Tx now and then, and a message
-// leaves a millisecond or so later.
+// Compared with sqlite.Open, an ordinary SQLite pool has these drawbacks:
+//   - SQLite rolls back after a cancelled write or errors such as a full disk, and
+//     database/sql runs later statements in autocommit mode. The Store detects that,
+//     but the application's writes persist and are repeated on retry. Use the
+//     transaction's context for all its statements, and return every error.
+//   - Unless the DSN makes transactions immediate, one that reads before it writes can
+//     fail with SQLITE_BUSY.
+//   - Waiting for a connection has no timeout or priority. A write outside the
+//     transaction that holds the only connection hangs, and heartbeats can starve.
+//   - With a single connection, reads wait for writes.
+//   - Most statements are parsed on every call.
 //
-// On MySQL and MariaDB, what package mysql sets in a DSN and an application may
-// not have set:
-//   - Without interpolateParams=true each statement takes three round trips.
-//   - With a maxAllowedPacket larger than the server's, as the driver's default
-//     may be, the server closes the connection for a statement that is too
-//     large. The Store knows the limit; the application's own statements do not.
-//   - clientFoundRows=true makes storing received messages take four statements
-//     a batch instead of one.
+// Unlike those of sqlite.Open and postgres.Open, an ordinary pool does not report the
+// end of a transaction. The engine polls for it, which adds about a millisecond.
+//
+// On MySQL and MariaDB, check these DSN settings:
+//   - Without interpolateParams=true, each statement takes three round trips.
+//   - If maxAllowedPacket exceeds the server's limit, as the default may, an oversized
+//     statement of the application closes its connection.
+//   - With clientFoundRows=true, storing a received batch takes four statements
+//     instead of one.
 func New(db *gorm.DB, cfg Config) *Store {
 	s := &Store{db: db, cfg: cfg}
 	s.expected = sync.OnceValues(s.expectedSchema)
@@ -191,9 +179,9 @@ func (s *Store) Validate() error { return s.err }
 // DB returns the *gorm.DB of the store.
 func (s *Store) DB() *gorm.DB { return s.db }
 
-// Close closes Config.Closer: what an Open function opened. A *gorm.DB given to
-// New stays open. Close may be called again, and then returns the same.
-// It waits less than a second for a server that does not reply.
+// Close closes Config.Closer, which is the pool if an Open function created the store.
+// A *gorm.DB given to New stays open. Later calls return the same result. Close waits
+// less than a second for a server that does not reply.
 func (s *Store) Close() error {
 	s.closing.Do(func() {
 		if s.caps.Embedded {
@@ -219,8 +207,8 @@ func (s *Store) closeAll() (err error) {
 	return err
 }
 
-// MaxTx implements storage.TxLimiter: one on SQLite, elsewhere two less than the
-// pool may have connections, which are left to the engines.
+// MaxTx implements storage.TxLimiter. It is 1 on SQLite, and otherwise the pool's
+// limit minus two connections for the engines.
 func (s *Store) MaxTx() int {
 	if s.err != nil {
 		return 1

@@ -11,22 +11,20 @@ import (
 	"github.com/capbus/gocap/storage"
 )
 
-// Handle makes a handler for messages of type T out of a function that works in
-// the inbox transaction: what it writes through tx, what it publishes and the
-// success of its message are committed together, or not at all. tx carries ctx.
-// The function neither commits nor rolls back: it returns nil or an error.
+// Handle adapts fn to a handler that runs in the inbox transaction. Its writes through
+// tx, its publishes and the success of its message commit atomically. tx carries ctx.
+// fn must not commit or roll back; it returns nil or an error.
 //
-// The transaction is open from the beginning of fn to its end. On SQLite it is
-// the only one: everybody else's writes wait, and fail after BusyTimeout, so keep
-// it to milliseconds; an attempt that takes half of Options.FallbackWindow fails.
-// What takes long, such as a call over the network, goes before it, in a plain
-// handler that asks for cap.TxFromContext afterwards.
+// The transaction is open while fn runs. On SQLite it blocks all other writes, which
+// fail after BusyTimeout, so keep it to milliseconds; an attempt fails after half of
+// Options.FallbackWindow. For slow work such as a network call, write a plain handler
+// that calls cap.TxFromContext afterwards.
 //
-// Outside a handler of a running bus the error is storage.ErrNoTx; it is an
-// error, too, when the bus keeps its inbox in another kind of storage.
+// The handler returns storage.ErrNoTx outside a running bus, and also fails if the bus
+// uses another kind of storage.
 func Handle[T any](fn func(ctx context.Context, tx *gorm.DB, msg T) error) func(context.Context, T) error {
 	if fn == nil {
-		return nil // who registers it is told
+		return nil // the subscription reports it
 	}
 	return func(ctx context.Context, msg T) error {
 		db, err := txFromContext(ctx)
@@ -37,10 +35,10 @@ func Handle[T any](fn func(ctx context.Context, tx *gorm.DB, msg T) error) func(
 	}
 }
 
-// SQLHandle is as Handle, but for functions that work with a *sql.Tx.
+// SQLHandle is like Handle, for functions that use a *sql.Tx.
 func SQLHandle[T any](fn func(ctx context.Context, tx *sql.Tx, msg T) error) func(context.Context, T) error {
 	if fn == nil {
-		return nil // who registers it is told
+		return nil // the subscription reports it
 	}
 	return func(ctx context.Context, msg T) error {
 		db, err := txFromContext(ctx)
@@ -62,12 +60,12 @@ func SQLHandle[T any](fn func(ctx context.Context, tx *sql.Tx, msg T) error) fun
 func txFromContext(ctx context.Context) (*gorm.DB, error) {
 	tx, err := storage.TxFromContext(ctx)
 	if err != nil {
-		return nil, fmt.Errorf("the context has no inbox transaction; it is there while a bus runs the handler: %w", err)
+		return nil, fmt.Errorf("the context has no inbox transaction; one exists only while a bus runs the handler: %w", err)
 	}
 	db, ok := tx.Value().(*gorm.DB)
 	if !ok {
 		return nil, fmt.Errorf("the bus keeps its inbox elsewhere: its transaction is a %T, not a *gorm.DB; "+
-			"let Options.Storage be a store of gorm (in a test, with captest.NewWith)", tx.Value())
+			"set Options.Storage to a gormstore.Store (in a test, with captest.NewWith)", tx.Value())
 	}
 	return db, nil
 }

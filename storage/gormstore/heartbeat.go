@@ -10,23 +10,22 @@ import (
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )
 
-// heartbeatConn keeps a connection for heartbeats alone while there are members: behind
-// an application that uses the whole pool they would come too late, and the
-// rows would be lost to others.
+// heartbeatConn reserves a connection for heartbeats while there are members, so that
+// an exhausted pool cannot make their leases expire.
 type heartbeatConn struct {
-	db *sql.DB // nil: a pool whose writers wait in a queue has a way of its own
+	db *sql.DB // nil on SQLite, which prioritizes writes instead
 
-	mu       sync.Mutex // before that of rooms
+	mu       sync.Mutex // locked before reservations.mu
 	members  int
-	reserved bool      // is counted in rooms
+	reserved bool      // counted in reservations
 	conn     *sql.Conn // nil: none, or it is in use
 }
 
-// connsPerReservation is how large a pool must be for each connection that only beats.
+// connsPerReservation is the pool size needed for each reserved connection.
 const connsPerReservation = 4
 
-// reservationCounts counts, of each pool, the stores that keep a connection: together
-// they must not take all of it.
+// reservationCounts counts the reserved connections of each pool, so that several
+// stores cannot exhaust it.
 type reservationCounts struct {
 	mu sync.Mutex
 	of map[*sql.DB]int
@@ -35,8 +34,8 @@ type reservationCounts struct {
 //nolint:gochecknoglobals // stores on one pool know nothing of each other
 var reservations = reservationCounts{of: make(map[*sql.DB]int)}
 
-// take counts one who wants a connection, where the pool allows it, and no
-// longer counts one that had it.
+// take releases a previous reservation, and makes a new one if it is wanted and the
+// pool is large enough.
 func (r *reservationCounts) take(db *sql.DB, had, wants bool) bool {
 	most := db.Stats().MaxOpenConnections
 	r.mu.Lock()
@@ -62,8 +61,8 @@ func newHeartbeatConn(db *sql.DB, d dialect.Dialect) *heartbeatConn {
 	return &heartbeatConn{db: db}
 }
 
-// dedicated reports whether heartbeats have a connection of their own. An application
-// may make its pool smaller at any time: one that has no room gets it back.
+// dedicated reports whether a connection is reserved. It returns the connection if the
+// application has shrunk the pool.
 func (h *heartbeatConn) dedicated() bool {
 	if h.db == nil {
 		return false
@@ -78,8 +77,8 @@ func (h *heartbeatConn) dedicated() bool {
 	return room
 }
 
-// reserve finds out whether there is room, and returns the connection if there is
-// none any more; h.mu is held.
+// reserve updates the reservation, and returns the connection if it was lost. The
+// caller holds h.mu.
 func (h *heartbeatConn) reserve() (unwanted *sql.Conn) {
 	if h.db == nil {
 		return nil
@@ -108,7 +107,7 @@ func (h *heartbeatConn) leave() error {
 	return conn.Close()
 }
 
-// close ends the keeping, whoever has not left.
+// close releases the connection even if members remain.
 func (h *heartbeatConn) close() error {
 	h.mu.Lock()
 	h.members = -1 << 31
@@ -146,8 +145,8 @@ func (h *heartbeatConn) beat(ctx context.Context, q dialect.Query) (int64, error
 	return n, nil
 }
 
-// first leaves half of the time to another connection: a network may have
-// forgotten this one.
+// first leaves half of the time for a retry, in case the network has silently dropped
+// this connection.
 func (h *heartbeatConn) first(ctx context.Context, q dialect.Query, conn *sql.Conn) (int64, error) {
 	if end, ok := ctx.Deadline(); ok {
 		half, cancel := context.WithTimeout(ctx, time.Until(end)/2)

@@ -29,8 +29,8 @@ func (s *Store) Waiting(ctx context.Context, b storage.Box, version string, most
 	return waitingOf(firsts, most), nil
 }
 
-// waitingOf puts the rows of each group together. Each that tells of unmatched
-// rows has counted those of its group.
+// waitingOf merges the rows of each group. Their unmatched counts already cover the
+// whole group.
 func waitingOf(firsts []dialect.FirstRow, most int) []storage.Waiting {
 	slices.SortFunc(firsts, func(a, b dialect.FirstRow) int {
 		return cmp.Or(cmp.Compare(a.Group, b.Group), cmp.Compare(a.DueIn, b.DueIn))
@@ -74,13 +74,13 @@ func versionsOf(found []storage.VersionRows, most int) []storage.VersionRows {
 	return list
 }
 
-// inspect reads, and again while the database is busy.
+// inspect validates its arguments and calls read, retrying transient errors.
 func inspect[T any](ctx context.Context, s *Store, b storage.Box, most int, read func() ([]T, error)) (found []T, err error) {
 	switch {
 	case s.err != nil:
 		return nil, s.err
 	case b != storage.Outbox && b != storage.Inbox:
-		return nil, fmt.Errorf("there is no box %s", b)
+		return nil, fmt.Errorf("unknown table %s", b)
 	case most < 1:
 		return nil, fmt.Errorf("the limit %d is not positive", most)
 	}

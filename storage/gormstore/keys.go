@@ -11,7 +11,7 @@ import (
 // Heads implements storage.Member.
 func (m *member) Heads(ctx context.Context, q storage.HeadQuery) ([]storage.Head, error) {
 	if len(q.Keys) == 0 && q.Limit < 1 {
-		return nil, m.failed("heads", errors.New("the limit is not positive"))
+		return nil, m.failed("read ordering keys of", errors.New("the limit is not positive"))
 	}
 	var found []dialect.Head
 	err := m.s.retryTransient(ctx, func() (err error) {
@@ -19,7 +19,7 @@ func (m *member) Heads(ctx context.Context, q storage.HeadQuery) ([]storage.Head
 		return err
 	})
 	if err != nil {
-		return nil, m.failed("heads", err)
+		return nil, m.failed("read ordering keys of", err)
 	}
 	heads := make([]storage.Head, len(found))
 	for i, h := range found {
@@ -42,11 +42,11 @@ func (m *member) heads(ctx context.Context, db dialect.Querier, q storage.HeadQu
 	return all, err
 }
 
-// staleKeys is how many keys of a subscription one look for stale rows sees.
+// staleKeys is how many keys of a subscription one poll for stale rows sees.
 const staleKeys = 1000
 
-// staleHeads finds heads that have been due for q.Stale, have no living owner,
-// and belong to subscriptions that no other living member works on.
+// staleHeads finds heads that have been due for q.Stale, have no live owner,
+// and belong to subscriptions that no other live member works on.
 func (m *member) staleHeads(ctx context.Context, db dialect.Querier, q storage.Query) ([]candidate, error) {
 	var found []candidate
 	var busy map[subscription]bool // by rows without a key
@@ -84,7 +84,7 @@ func (m *member) staleHeads(ctx context.Context, db dialect.Querier, q storage.Q
 	return found, nil
 }
 
-// keysServed reports whether another living member owns rows with a key of a
+// keysServed reports whether another live member owns rows with a key of a
 // subscription.
 func (m *member) keysServed(ctx context.Context, db dialect.Querier, group, subscriber string) (bool, error) {
 	numbers, err := dialect.ReadAll[int64](ctx, db, m.s.d.OtherOwners(m.box, m.version, m.owner))

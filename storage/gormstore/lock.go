@@ -15,9 +15,8 @@ var _ storage.Locker = (*Store)(nil)
 // CanLock implements storage.Locker.
 func (*Store) CanLock() {}
 
-// lockName names the lock of a lane. No name has the separator in it twice with
-// the same neighbours: versions have no such character, and a group or
-// subscriber with one would only share a lock.
+// lockName names the lock of a queue. A separator inside a name can only make two
+// queues share a lock.
 func (m *member) lockName(l storage.Lane) string {
 	const sep = "\x1f"
 	name := m.version + sep + m.box.String()
@@ -27,9 +26,8 @@ func (m *member) lockName(l storage.Lane) string {
 	return name
 }
 
-// hold takes or renews the locks of lanes, and returns those that the member
-// holds. It writes when a lock is free, or half of its time is over: it is set
-// to the lease from now, never to more.
+// hold returns the queues whose lock the member holds. It writes only to acquire a
+// free lock or to renew one that is half expired.
 func (m *member) hold(ctx context.Context, lanes []storage.Lane) ([]storage.Lane, error) {
 	names := make([]string, len(lanes))
 	for i, l := range lanes {
@@ -75,7 +73,7 @@ func (m *member) acquire(ctx context.Context, tx dialect.Conn, names []string) e
 	return err
 }
 
-// held returns the lanes whose lock is the member's.
+// held returns the queues whose lock is the member's.
 func (m *member) held(lanes []storage.Lane, left map[string]lockState) []storage.Lane {
 	var mine []storage.Lane
 	for _, l := range lanes {

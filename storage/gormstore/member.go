@@ -13,7 +13,7 @@ import (
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )
 
-// member is this process as an owner of rows of one box.
+// member is an owner session.
 type member struct {
 	s       *Store
 	owner   int64
@@ -31,7 +31,7 @@ func (s *Store) Join(ctx context.Context, in storage.Instance) (storage.Member, 
 		return nil, s.err
 	}
 	if in.Box != storage.Outbox && in.Box != storage.Inbox {
-		return nil, fmt.Errorf("gormstore: join: there is no box %s", in.Box)
+		return nil, fmt.Errorf("gormstore: join: unknown table %s", in.Box)
 	}
 	if in.Lease < time.Millisecond {
 		return nil, fmt.Errorf("gormstore: join: a lease of %v is too short", in.Lease)
@@ -67,8 +67,8 @@ func (s *Store) register(ctx context.Context, number int64, in storage.Instance)
 	})
 }
 
-// prepareHot prepares what runs for every message; not to have it costs time
-// alone.
+// prepareHot prepares the statements that run for every message. A failure only costs
+// speed.
 func (s *Store) prepareHot(ctx context.Context, b storage.Box) {
 	if !s.caps.CacheStatements {
 		return
@@ -92,7 +92,7 @@ func (s *Store) prepareAppend(ctx context.Context) {
 	}
 }
 
-// checkDestination looks for a living instance that sends elsewhere.
+// checkDestination looks for a live instance that sends elsewhere.
 func (s *Store) checkDestination(ctx context.Context, tx dialect.Conn, in storage.Instance) error {
 	if in.Destination == "" {
 		return nil
@@ -121,11 +121,11 @@ func (m *member) Number() int64 { return m.owner }
 func (m *member) Beat(ctx context.Context) error {
 	n, err := m.s.beat(ctx, m.s.d.Heartbeat(m.owner))
 	if err != nil {
-		return m.failed("beat", err)
+		return m.failed("renew lease on", err)
 	}
 	if n == 0 {
 		m.left.Do(func() { err = m.s.heartbeat.leave() })
-		return m.failed("beat", errors.Join(storage.ErrLost, err))
+		return m.failed("renew lease on", errors.Join(storage.ErrLost, err))
 	}
 	return nil
 }

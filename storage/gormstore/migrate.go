@@ -14,28 +14,25 @@ import (
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )
 
-// ErrSchema says that the tables are not those that this release works with.
+// ErrSchema means that the database schema is incompatible with this release.
 var ErrSchema = dialect.ErrSchema
 
-// Migration is one numbered step of the tables.
+// Migration is one numbered schema change.
 type Migration struct {
 	Number int
 	Name   string
-	// Oldest is the lowest number of a step whose release still works with the
-	// tables after this one. A release refuses to run on tables with a step that
-	// it does not know, unless its own last step is not older than that.
+	// Oldest is the migration that a release must know, at least, to work with the schema
+	// after this one. Older releases refuse to start.
 	Oldest   int
 	Up, Down string // SQL with schema and table prefix filled in; a statement ends with ";\n"
 }
 
-// oldestWith is Migration.Oldest of a step. All steps so far only add, so that
-// every release works on; one that does not gets a case of its own.
+// oldestWith returns Migration.Oldest. All migrations so far are backward compatible.
 func oldestWith(int) int { return 1 }
 
-// Migrations returns the steps that Migrate applies, in order, as SQL for those
-// who make the tables by other means. The text of a step records it as applied,
-// so that Migrate goes on where the other means left off. The dialect is
-// "sqlite", "postgres" or "mysql" (MariaDB, too).
+// Migrations returns the SQL that Migrate applies, in order, for use with other
+// migration tools. Each script records itself as applied, so Migrate can continue from
+// there. The dialect is "sqlite", "postgres" or "mysql" (also for MariaDB).
 func Migrations(dialect string, cfg Config) ([]Migration, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
@@ -47,7 +44,7 @@ func Migrations(dialect string, cfg Config) ([]Migration, error) {
 	return migrations(d)
 }
 
-// Migrations is as the function Migrations, for the database of the store.
+// Migrations returns the migrations for the store's dialect and Config.
 func (s *Store) Migrations() ([]Migration, error) {
 	if s.err != nil {
 		return nil, s.err
@@ -87,14 +84,13 @@ func migrations(d dialect.Dialect) ([]Migration, error) {
 	return list, nil
 }
 
-// Migrate implements storage.Migrator. It writes nothing when every step is
-// recorded as applied. Instances that start at the same moment wait for the one
-// that applies the steps. A user without the right to make tables needs them to
-// be there; the error names the step to apply. ErrSchema: the tables are of a
-// later release, which this one does not work with, or differ from ours.
+// Migrate implements storage.Migrator. It applies the missing migrations while other
+// instances wait. If the user lacks the privileges, the error names the migration to
+// apply. It returns ErrSchema if the tables belong to an incompatible later release or
+// have conflicting definitions.
 //
-// Tables that exist without a record of their steps, as after a schema-only
-// restore, are compared with what the steps create, completed and recorded.
+// Existing tables without a migration history, as after a schema-only restore, are
+// verified, completed and recorded.
 func (s *Store) Migrate(ctx context.Context) error {
 	list, err := s.Migrations()
 	if err != nil {
@@ -152,11 +148,11 @@ func (s *Store) apply(ctx context.Context, db dialect.Conn, list []Migration) er
 		}
 		err := run(ctx, db, text)
 		if s.d.IsDenied(err) {
-			return fmt.Errorf("step %d, %s, is not applied and could not be; "+
-				"if this user may not, have another apply it (Store.Migrations returns its SQL): %w", m.Number, m.Name, err)
+			return fmt.Errorf("migration %d, %s, could not be applied; "+
+				"apply it as a user with more privileges (Store.Migrations returns its SQL): %w", m.Number, m.Name, err)
 		}
 		if err != nil {
-			return fmt.Errorf("step %d, %s, is not applied and could not be: %w", m.Number, m.Name, err)
+			return fmt.Errorf("migration %d, %s, could not be applied: %w", m.Number, m.Name, err)
 		}
 	}
 	return nil
@@ -177,15 +173,15 @@ func repeatable(step string) string {
 	return dropStatement.ReplaceAllString(createStatement.ReplaceAllString(step, `$1 IF NOT EXISTS "`), `DROP INDEX IF EXISTS "`)
 }
 
-// MigrateDown takes back the steps above the given number; 0 deletes the tables
-// with all messages in them. No bus may be running.
+// MigrateDown reverts the migrations above number; 0 drops the tables with all their
+// messages. No bus may be running.
 func (s *Store) MigrateDown(ctx context.Context, number int) error {
 	list, err := s.Migrations()
 	if err != nil {
 		return err
 	}
 	if number < 0 || number > len(list) {
-		return fmt.Errorf("gormstore: migrate down: there is no step %d; the last one is %d", number, len(list))
+		return fmt.Errorf("gormstore: migrate down: there is no migration %d; the last one is %d", number, len(list))
 	}
 	err = s.d.WithMigrationLock(ctx, s.database(), func(ctx context.Context, db dialect.Conn) error {
 		done, err := s.applied(ctx, db)
@@ -197,7 +193,7 @@ func (s *Store) MigrateDown(ctx context.Context, number int) error {
 				continue
 			}
 			if err := run(ctx, db, m.Down); err != nil {
-				return fmt.Errorf("step %d, %s: %w", m.Number, m.Name, err)
+				return fmt.Errorf("migration %d, %s: %w", m.Number, m.Name, err)
 			}
 		}
 		return nil
@@ -230,7 +226,7 @@ func (s *Store) unapplied(ctx context.Context, q dialect.Querier, list []Migrati
 	last := list[len(list)-1].Number
 	for _, m := range done {
 		if m.Number > last && m.Oldest > last {
-			return nil, fmt.Errorf("%w: they have step %d, %s, of a later release; this one knows %d steps, "+
+			return nil, fmt.Errorf("%w: it has migration %d, %s, of a later release; this one knows %d migrations, "+
 				"and at least %d are needed: use the later release", ErrSchema, m.Number, m.Name, last, m.Oldest)
 		}
 	}

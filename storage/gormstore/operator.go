@@ -15,9 +15,10 @@ import (
 
 var _ storage.Operator = (*Store)(nil)
 
-// How much a call looks at.
+// Limits of a List call. Rare filters scan in growing windows, because an index for
+// each would slow every publish.
 const (
-	firstWindow = 512    // rows of its first look
+	firstWindow = 512    // rows in the first window
 	maxScanned  = 20_000 // rows in all
 
 	// skew is how far the order of seq may be from that of added_at: clocks step.
@@ -28,8 +29,8 @@ func (s *Store) operatorSQL(b storage.Box) dialect.OperatorSQL {
 	return dialect.OperatorSQL{Builder: s.d.Builder(b), Box: b}
 }
 
-// List implements storage.Operator. Content is read by a second statement, so
-// rows that go away meanwhile are left out.
+// List implements storage.Operator. One call scans at most 20,000 rows. Content is
+// read by a second statement, which omits rows deleted in between.
 func (s *Store) List(ctx context.Context, f storage.Filter, p storage.Page) (l storage.Listing, err error) {
 	if err := cmp.Or(s.err, f.Validate(), p.Validate()); err != nil {
 		return l, err
@@ -74,7 +75,7 @@ func (s *Store) list(ctx context.Context, f storage.Filter, p storage.Page) (sto
 	}
 }
 
-// view decides where to look; none: there can be nothing.
+// view chooses the access path. none means that no row can match.
 func (s *Store) view(ctx context.Context, f storage.Filter, p storage.Page) (v dialect.View, none bool, err error) {
 	v = dialect.View{Filter: f, Low: 0, High: math.MaxInt64, Oldest: p.Oldest, Window: max(firstWindow, p.Limit)}
 	if p.After > 0 {
@@ -106,8 +107,7 @@ func (s *Store) view(ctx context.Context, f storage.Filter, p storage.Page) (v d
 	return v, false, err
 }
 
-// unfinished looks whether there are few of such rows, and in what parts of the
-// indexes.
+// unfinished chooses the indexes of unfinished rows if there are few enough to sort.
 func (s *Store) unfinished(ctx context.Context, f storage.Filter) (dialect.Source, dialect.Ranges, error) {
 	in, err := s.d.Ranges(ctx, s.reader, f.Box, f.Version)
 	if err != nil {
@@ -120,7 +120,7 @@ func (s *Store) unfinished(ctx context.Context, f storage.Filter) (dialect.Sourc
 	return dialect.InDue, in, err
 }
 
-// kinds tells whether all of the states are of rows that are not final, and
+// kinds reports whether all of the states are of rows that are not terminal, and
 // whether all have an index of their own.
 func kinds(states []storage.State) (unfinished, held bool) {
 	unfinished, held = len(states) > 0, len(states) > 0
@@ -131,8 +131,8 @@ func kinds(states []storage.State) (unfinished, held bool) {
 	return unfinished, held
 }
 
-// lanes returns all places in which a message id is unique; none, if there are
-// too many.
+// lanes returns the prefixes of the inbox's unique index, or nil if there are too
+// many.
 func (s *Store) lanes(ctx context.Context) ([]dialect.MessageLane, error) {
 	var list []dialect.MessageLane
 	for at := (dialect.MessageLane{}); ; {
@@ -150,8 +150,7 @@ func (s *Store) lanes(ctx context.Context) ([]dialect.MessageLane, error) {
 	}
 }
 
-// bound finds the places between which rows were added in the time of the
-// filter.
+// bound converts the filter's time range into a range of seq.
 func (s *Store) bound(ctx context.Context, v *dialect.View) error {
 	if from := v.Filter.AddedFrom; !from.IsZero() {
 		first, err := s.firstSince(ctx, v.Filter.Box, from.Add(-skew))
@@ -170,8 +169,8 @@ func (s *Store) bound(ctx context.Context, v *dialect.View) error {
 	return nil
 }
 
-// firstSince halves the range of seq until it has the first row added at t or
-// later: its seq, or one behind the last row.
+// firstSince bisects to the seq of the first row added at or after t, or one past the
+// last row.
 func (s *Store) firstSince(ctx context.Context, b storage.Box, t time.Time) (int64, error) {
 	var low, high int64
 	err := s.operatorSQL(b).SeqRange().Each(ctx, s.reader, func(rows *sql.Rows) error { return rows.Scan(&low, &high) })
@@ -237,7 +236,7 @@ func scanListed(rows *sql.Rows, looked *int, last *int64) (*storage.Row, error) 
 	return row, nil
 }
 
-// fill reads headers and bodies of a page, as far as it may have them.
+// fill loads the headers and bodies of a page, up to storage.MaxPageBytes.
 func (s *Store) fill(ctx context.Context, b storage.Box, l *storage.Listing) error {
 	sum := int64(0)
 	keys := make(map[int64]*storage.Row)
@@ -281,7 +280,7 @@ func (s *Store) Change(ctx context.Context, a storage.Action, f storage.Filter) 
 		return nil, err
 	}
 	if a < storage.Requeue || a > storage.Delete {
-		return nil, fmt.Errorf("gormstore: there is no %s", a)
+		return nil, fmt.Errorf("gormstore: unknown action %s", a)
 	}
 	given := unique(f.IDs)
 	if f.Box == storage.Outbox && f.MessageID != "" {

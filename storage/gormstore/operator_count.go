@@ -18,8 +18,8 @@ type counter struct {
 	lines   map[storage.LineCount]int
 }
 
-// Count implements storage.Operator: five walks, each of at most q.Most rows and
-// one.
+// Count implements storage.Operator with five index scans of at most q.Most+1 rows
+// each.
 func (s *Store) Count(ctx context.Context, q storage.CountQuery) (storage.Counts, error) {
 	if err := cmp.Or(s.err, q.Validate()); err != nil {
 		return storage.Counts{}, err

@@ -11,13 +11,13 @@ import (
 var _ storage.Glancer = (*member)(nil)
 
 // Glance implements storage.Glancer. It is storage.ErrLost when the member has
-// ended, or its own lease has run out.
+// ended, or its own lease has expired.
 func (m *member) Glance(ctx context.Context, q storage.GlanceQuery) (storage.Glance, error) {
 	orphans := q.Lanes
 	if q.Locked {
 		var err error
 		if orphans, err = m.hold(ctx, q.Lanes); err != nil {
-			return storage.Glance{}, m.failed("glance", err)
+			return storage.Glance{}, m.failed("check for pending work in", err)
 		}
 	}
 	all := dialect.PendingQuery{Own: q.Lanes, Orphans: orphans, Keys: q.Keys, Groups: q.Groups}
@@ -32,7 +32,7 @@ func (m *member) Glance(ctx context.Context, q storage.GlanceQuery) (storage.Gla
 			return err
 		})
 		if err != nil {
-			return storage.Glance{}, m.failed("glance", err)
+			return storage.Glance{}, m.failed("check for pending work in", err)
 		}
 	}
 	return seen, nil

@@ -44,21 +44,20 @@ func (m *member) Settle(ctx context.Context, outcomes ...storage.Outcome) ([]sto
 		return err
 	})
 	if err != nil {
-		return nil, m.failed("settle", err)
+		return nil, m.failed("record outcomes in", err)
 	}
 	return lost, nil
 }
 
-// inOneStatement tells that settleIn takes a single statement: successes that
-// expire equally late.
+// inOneStatement reports whether settleIn needs only one statement.
 func inOneStatement(outcomes []storage.Outcome) bool {
 	first := outcomes[0]
 	return len(outcomes) <= dialect.MaxRows && (len(outcomes) == 1 || first.Kind == storage.Succeed &&
 		!slices.ContainsFunc(outcomes, func(o storage.Outcome) bool { return o.Kind != first.Kind || o.After != first.After }))
 }
 
-// settleIn stores outcomes in a transaction: one statement for the successes
-// that expire equally late, one for those deleted at once, one for the rest.
+// settleIn records outcomes with one statement per retention time, one for deletions
+// and one for the rest.
 func (s *Store) settleIn(
 	ctx context.Context, tx dialect.Conn, to dialect.Completion, outcomes []storage.Outcome,
 ) ([]storage.ID, error) {
@@ -99,8 +98,7 @@ func (s *Store) settleIn(
 	return missing(outcomes, to.Done), nil
 }
 
-// byOutcomes calls f with parts in which no id is twice: what is stored of one
-// row goes by its own order.
+// byOutcomes splits at repeated ids, so that a row's outcomes apply in order.
 func (s *Store) byOutcomes(rest []storage.Outcome, f func(part []storage.Outcome) error) error {
 	for len(rest) > 0 {
 		seen := make(dialect.IDSet, len(rest))
@@ -117,8 +115,8 @@ func (s *Store) byOutcomes(rest []storage.Outcome, f func(part []storage.Outcome
 	return nil
 }
 
-// settleRest halves a batch that is refused for its data, and stores the
-// culprit without its error text.
+// settleRest bisects a rejected batch, and stores the bad outcome without its error
+// text.
 func (s *Store) settleRest(ctx context.Context, tx dialect.Conn, to dialect.Completion, part []storage.Outcome) error {
 	list := make([]dialect.OutcomeRow, len(part))
 	for i, o := range part {

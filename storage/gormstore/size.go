@@ -49,12 +49,12 @@ func (s *Store) batchLen(recs []*storage.Record) int {
 	return min(len(recs), dialect.MaxRows)
 }
 
-// fits refuses a record that the server would not take, before SQL: the server
-// might close the connection, and with it the caller's transaction.
+// fits rejects an oversized record before the server can close the caller's
+// connection.
 func (s *Store) fits(recs []*storage.Record) error {
 	for _, r := range recs {
 		if most := s.d.MaxBytes(); most > 0 && dialect.Size(r) > most {
-			return fmt.Errorf("message %s of %d bytes is larger than the server takes (%s)", r.ID, len(r.Headers)+len(r.Body), s.d.SizeHint())
+			return fmt.Errorf("message %s of %d bytes exceeds the server's size limit (%s)", r.ID, len(r.Headers)+len(r.Body), s.d.SizeHint())
 		}
 	}
 	return nil

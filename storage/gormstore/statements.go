@@ -30,12 +30,12 @@ type statements struct {
 	byText map[string]*sql.Stmt // nil once closed
 }
 
-// newStatements: what keeps statements itself need not be helped.
+// newStatements disables the cache if the pool has its own.
 func newStatements(db pool, d dialect.Dialect, kept bool) *statements {
 	return &statements{db: db, keep: d.Capabilities().CacheStatements && !kept, answered: d.IsServerError, byText: make(map[string]*sql.Stmt)}
 }
 
-// QueryContext is as that of *sql.DB.
+// QueryContext behaves like that of *sql.DB.
 func (s *statements) QueryContext(ctx context.Context, query string, args ...any) (*sql.Rows, error) {
 	stmt, err := s.prepared(ctx, query) //nolint:sqlclosecheck // close does
 	if err != nil {
@@ -74,9 +74,7 @@ func (s *statements) prepared(ctx context.Context, query string) (*sql.Stmt, err
 	return stmt, err
 }
 
-// on returns a transaction whose statements run prepared where they have been;
-// it must have QueryContext when rows are asked for. Only of a plain transaction
-// it is known what it does with a statement.
+// on wraps tx to use cached statements, if it is a plain *sql.Tx.
 func (s *statements) on(tx storage.Execer) dialect.Conn {
 	own, _ := tx.(*sql.Tx)
 	return &preparedTx{tx: tx, own: own, from: s}
@@ -101,7 +99,7 @@ func (t *preparedTx) stmt(ctx context.Context, text string) *sql.Stmt {
 	return t.own.StmtContext(ctx, stmt)
 }
 
-// ExecContext is as that of *sql.Tx.
+// ExecContext behaves like that of *sql.Tx.
 func (t *preparedTx) ExecContext(ctx context.Context, text string, args ...any) (sql.Result, error) {
 	if stmt := t.stmt(ctx, text); stmt != nil { //nolint:sqlclosecheck // the end of the transaction closes it
 		res, err := stmt.ExecContext(ctx, args...)
@@ -112,7 +110,7 @@ func (t *preparedTx) ExecContext(ctx context.Context, text string, args ...any) 
 	return t.tx.ExecContext(ctx, text, args...)
 }
 
-// QueryContext is as that of *sql.Tx.
+// QueryContext behaves like that of *sql.Tx.
 func (t *preparedTx) QueryContext(ctx context.Context, text string, args ...any) (*sql.Rows, error) {
 	if stmt := t.stmt(ctx, text); stmt != nil { //nolint:sqlclosecheck // as in ExecContext
 		rows, err := stmt.QueryContext(ctx, args...)
@@ -127,8 +125,7 @@ func (t *preparedTx) QueryContext(ctx context.Context, text string, args ...any)
 	return q.QueryContext(ctx, text, args...)
 }
 
-// elsewhere tells that a statement may not have reached the database: the
-// transaction is one of another pool than the statement.
+// elsewhere reports whether err may mean that the transaction belongs to another pool.
 func (s *statements) elsewhere(err error) bool {
 	return !s.answered(err) && !dialect.IsTxDone(err) && !errors.Is(err, context.Canceled) && !errors.Is(err, context.DeadlineExceeded)
 }

@@ -17,10 +17,8 @@ type candidate struct {
 	seq, due, bytes int64
 }
 
-// TakeOver implements storage.Member. It is storage.ErrLost when the member has
-// ended, or its own lease has run out. An idle look reads only; the taking is
-// one transaction that has the write lock from its beginning, looks again, and
-// reads the living numbers after the candidates.
+// TakeOver implements storage.Member. An idle poll only reads. Otherwise one
+// transaction finds the candidates again, and checks their owners' leases after that.
 func (m *member) TakeOver(ctx context.Context, q storage.Query) ([]*storage.Record, error) {
 	if len(q.IDs) == 0 {
 		if err := checkLanes(m.box, q.Lanes); err != nil {
@@ -59,7 +57,7 @@ func (m *member) failedIf(what string, err error) error {
 	return m.failed(what, err)
 }
 
-// nothingToTake looks without a write lock.
+// nothingToTake checks without a write lock.
 func (m *member) nothingToTake(ctx context.Context, q storage.Query) (bool, error) {
 	dead, err := m.s.expiredLeases(ctx, m.s.reads, m.owner)
 	if err != nil || len(dead) > 0 {
@@ -109,7 +107,7 @@ func (m *member) takeOver(ctx context.Context, tx dialect.Conn, q storage.Query)
 	return r.Records, nil
 }
 
-// DeclareDead ends the heartbeats that have run out.
+// declareDead ends the instances whose leases have expired.
 func (m *member) declareDead(ctx context.Context, tx dialect.Conn) error {
 	out, err := m.s.expiredLeases(ctx, tx, m.owner)
 	if err != nil {
@@ -123,8 +121,8 @@ func (m *member) declareDead(ctx context.Context, tx dialect.Conn) error {
 	return nil
 }
 
-// candidates finds rows without a living owner, as many as the query has room
-// for; with some, it may stop at the first sign of one.
+// candidates finds rows without a live owner, up to the query's limits. With some, it
+// may stop at the first.
 func (m *member) candidates(ctx context.Context, db dialect.Querier, q storage.Query, some bool) ([]candidate, error) {
 	var found []candidate
 	if len(q.IDs) > 0 {
@@ -155,15 +153,15 @@ func (m *member) candidates(ctx context.Context, db dialect.Querier, q storage.Q
 	return withinLimits(found, q), err
 }
 
-// walk reads the due rows of each pair, as many as its lane has room for.
+// walk reads the due rows of each pair, up to its queue's limit.
 func (m *member) walk(ctx context.Context, db dialect.Querier, found *[]candidate, q storage.Query, pairs []dialect.LaneOwner) error {
 	return dialect.Batches(pairs, dialect.MaxLanes, func(part []dialect.LaneOwner) error {
 		return readCandidates(ctx, db, found, m.s.d.Candidates(m.box, m.version, q, part))
 	})
 }
 
-// withinLimits keeps the earliest of each lane, of all owners together, and not
-// much more than MaxBytes of all lanes together.
+// withinLimits keeps the earliest of each queue, of all owners together, and not
+// much more than MaxBytes of all queues together.
 func withinLimits(found []candidate, q storage.Query) []candidate {
 	slices.SortFunc(found, func(a, b candidate) int {
 		return cmp.Or(cmp.Compare(a.due, b.due), cmp.Compare(a.seq, b.seq))
@@ -216,7 +214,7 @@ func ownersOf(found []candidate) []int64 {
 	return owners
 }
 
-// findOrphans finds the lanes, and owners in them, with something to take.
+// findOrphans finds the queues, and owners in them, with something to take.
 func (m *member) findOrphans(ctx context.Context, db dialect.Querier, q storage.Query) ([]dialect.LaneOwner, error) {
 	var pairs []dialect.LaneOwner
 	first := 0
@@ -233,7 +231,8 @@ func (m *member) findOrphans(ctx context.Context, db dialect.Querier, q storage.
 	return pairs, err
 }
 
-// withSubscribers makes of each pair one for every subscriber of the group.
+// withSubscribers expands each pair to the group's subscribers that no live member
+// serves.
 func (m *member) withSubscribers(ctx context.Context, db dialect.Querier, q storage.Query, pairs []dialect.LaneOwner) ([]dialect.LaneOwner, error) {
 	if len(pairs) == 0 {
 		return nil, nil
@@ -263,10 +262,9 @@ func (m *member) withSubscribers(ctx context.Context, db dialect.Querier, q stor
 	return out, nil
 }
 
-// subscription is a subscription of a group.
 type subscription struct{ group, subscriber string }
 
-// served finds the subscriptions that another living member works on: it owns
+// served finds the subscriptions that another live member works on: it owns
 // unfinished rows of them, without a key.
 func (m *member) served(ctx context.Context, db dialect.Querier, q storage.Query) (map[subscription]bool, error) {
 	numbers, err := dialect.ReadAll[int64](ctx, db, m.s.d.OtherOwners(m.box, m.version, m.owner))

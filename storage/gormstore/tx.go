@@ -22,9 +22,9 @@ type inboxTx struct {
 	ctx context.Context //nolint:containedctx // as database/sql does
 }
 
-// Begin implements storage.Storage. On SQLite the transaction has the only write
-// lock from here on; on MySQL and MariaDB it is READ COMMITTED, whatever the
-// server's default. Value is a *gorm.DB as db.Begin returns it.
+// Begin implements storage.Storage. On SQLite the transaction takes the write lock at
+// once. Elsewhere it is READ COMMITTED, regardless of the server's default. Its Value
+// is a *gorm.DB.
 func (s *Store) Begin(ctx context.Context) (storage.Tx, error) {
 	if s.err != nil {
 		return nil, s.err
@@ -74,25 +74,24 @@ func (s *Store) beginOptions() []*sql.TxOptions {
 // Value implements storage.Tx.
 func (t *inboxTx) Value() any { return t.db }
 
-// Settle implements storage.Tx. Releasing the savepoint fails when the database,
-// or the handler, has ended the transaction meanwhile; without that the settling
-// statement would be committed alone.
+// Settle implements storage.Tx. The guard keeps the outcome from being committed alone
+// after the database or the handler has ended the transaction.
 func (t *inboxTx) Settle(ctx context.Context, m storage.Member, o storage.Outcome) error {
 	if err := ctx.Err(); err != nil {
-		return fmt.Errorf("gormstore: settle %s: %w", o.ID, err)
+		return fmt.Errorf("gormstore: record outcome of %s: %w", o.ID, err)
 	}
 	if t.s.caps.CancelAbortsTx {
 		ctx = context.WithoutCancel(ctx)
 	}
 	if _, err := t.s.d.CheckGuard().Affected(ctx, t.tx); err != nil {
-		return fmt.Errorf("gormstore: settle %s: %w: %w", o.ID, storage.ErrTxDone, err)
+		return fmt.Errorf("gormstore: record outcome of %s: %w: %w", o.ID, storage.ErrTxDone, err)
 	}
 	lost, err := t.s.settleIn(ctx, t.tx, dialect.Completion{Box: storage.Inbox, Owner: m.Number(), InTx: true}, []storage.Outcome{o})
 	if err != nil {
-		return fmt.Errorf("gormstore: settle %s: %w", o.ID, t.s.txError(err))
+		return fmt.Errorf("gormstore: record outcome of %s: %w", o.ID, t.s.txError(err))
 	}
 	if len(lost) > 0 {
-		return fmt.Errorf("gormstore: settle %s: %w", o.ID, storage.ErrLost)
+		return fmt.Errorf("gormstore: record outcome of %s: %w", o.ID, storage.ErrLost)
 	}
 	return nil
 }
@@ -100,7 +99,7 @@ func (t *inboxTx) Settle(ctx context.Context, m storage.Member, o storage.Outcom
 // Commit implements storage.Tx.
 func (t *inboxTx) Commit() error {
 	err := t.s.commit(t.ctx, t.exec.(gorm.TxCommitter))
-	t.Tell(true) // with an error, nobody knows
+	t.Tell(true) // after an error it may have committed
 	switch {
 	case err == nil:
 		return nil

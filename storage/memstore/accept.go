@@ -11,7 +11,7 @@ import (
 )
 
 // Accept implements storage.Member. The records that it returns are those it
-// was given, unchanged. A faulty record whose callback is owed is always owned
+// was given, unchanged. A faulty record whose callback is pending is always owned
 // by this member: it waits for no subscription.
 func (m *member) Accept(ctx context.Context, recs ...*storage.Record) ([]*storage.Record, error) {
 	if err := ctx.Err(); err != nil {
@@ -45,7 +45,7 @@ func (m *member) accept(recs []*storage.Record) ([]*storage.Record, error) {
 			r.Version = m.in.Version
 		}
 		if r.Version != m.in.Version {
-			return nil, fmt.Errorf("record %v is of version %q, the member of %q", r.ID, r.Version, m.in.Version)
+			return nil, fmt.Errorf("record %v has version %q, but the member has %q", r.ID, r.Version, m.in.Version)
 		}
 		if m.t.keys[r.key()] != nil || seen[r.key()] {
 			continue
@@ -64,7 +64,7 @@ func (m *member) accept(recs []*storage.Record) ([]*storage.Record, error) {
 	return fresh, nil
 }
 
-// own gives a new row its owner, or makes it final.
+// own gives a new row its owner, or makes it terminal.
 func (m *member) own(r *row, rec *storage.Record, now time.Duration) {
 	r.Owner = m.number
 	switch {
@@ -84,7 +84,7 @@ func (m *member) Split(ctx context.Context, unmatched *storage.Record, into ...*
 		return nil, err
 	}
 	if len(into) == 0 {
-		return nil, fmt.Errorf("memstore: split %v: into nothing", unmatched.ID)
+		return nil, fmt.Errorf("memstore: split %v: no replacement records", unmatched.ID)
 	}
 	m.s.mu.Lock()
 	defer m.s.mu.Unlock()

@@ -23,7 +23,7 @@ func (m *member) Glance(ctx context.Context, q storage.GlanceQuery) (storage.Gla
 	now := s.now()
 	s.bury(now)
 	if m.ended {
-		return g, fmt.Errorf("memstore: glance: member %d: %w", m.number, storage.ErrLost)
+		return g, fmt.Errorf("memstore: check for pending work: member %d: %w", m.number, storage.ErrLost)
 	}
 	for _, lane := range q.Lanes {
 		key := laneKey{m.in.Version, lane.Group, lane.Subscriber}

@@ -66,7 +66,7 @@ func (m *member) staleHeads(l *look, lane storage.Lane, limit int, take func(*ro
 	}
 }
 
-// ordered reports whether another living member owns rows with a key of a
+// ordered reports whether another live member owns rows with a key of a
 // subscription.
 func (m *member) ordered(key laneKey) bool {
 	for _, o := range m.t.keyed[key] {

@@ -69,7 +69,7 @@ func (t *table) unfinished() iter.Seq2[laneKey, *order] {
 	}
 }
 
-// waiting tells of a group whose earliest row is r.
+// waiting reports a group whose earliest row is r.
 func waiting(group string, r *row, now time.Duration) storage.Waiting {
 	w := storage.Waiting{Group: group, Overdue: max(0, now-r.due)}
 	if r.due <= now || r.Status == storage.Failed {
@@ -98,7 +98,7 @@ func (s *Store) Versions(ctx context.Context, b storage.Box, most int) ([]storag
 	return list, nil
 }
 
-// served reports whether an instance of a box and version lives.
+// served reports whether an instance of a table and version lives.
 func (s *Store) served(b storage.Box, version string) bool {
 	now := s.now()
 	for _, m := range s.members {

@@ -23,7 +23,7 @@ type lock struct {
 	until  time.Duration
 }
 
-// lock takes or renews the lock of a lane, unless another has it.
+// lock takes or renews the lock of a queue, unless another has it.
 func (m *member) lock(lane storage.Lane, now time.Duration) bool {
 	key := laneLock{m.t.inbox, laneKey{m.in.Version, lane.Group, lane.Subscriber}}
 	if l := m.s.locks[key]; l.holder != m.number && l.until > now {

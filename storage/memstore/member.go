@@ -64,7 +64,7 @@ func differ(a, b storage.Instance) bool {
 // Number implements storage.Member.
 func (m *member) Number() int64 { return m.number }
 
-// Beat implements storage.Member. A lease that has run out can be renewed until
+// Beat implements storage.Member. A lease that has expired can be renewed until
 // somebody has declared the member dead.
 func (m *member) Beat(ctx context.Context) error {
 	if err := ctx.Err(); err != nil {
@@ -73,7 +73,7 @@ func (m *member) Beat(ctx context.Context) error {
 	m.s.mu.Lock()
 	defer m.s.mu.Unlock()
 	if m.ended {
-		return fmt.Errorf("memstore: beat: member %d: %w", m.number, storage.ErrLost)
+		return fmt.Errorf("memstore: renew lease: member %d: %w", m.number, storage.ErrLost)
 	}
 	m.until = plus(m.s.now(), m.in.Lease)
 	return nil
@@ -93,7 +93,7 @@ func (m *member) Leave(ctx context.Context) error {
 	return nil
 }
 
-// bury declares the members dead whose lease has run out.
+// bury declares the members dead whose lease has expired.
 func (s *Store) bury(now time.Duration) {
 	for _, m := range s.members {
 		if !m.ended && now >= m.until {

@@ -1,17 +1,14 @@
-// Package memstore keeps the outbox and the inbox in the memory of the process,
-// for tests and for development. Nothing is durable: what is in it ends with
-// the process.
+// Package memstore keeps the outbox and the inbox in memory, for tests and
+// development. Nothing is durable.
 //
-// Apart from that it behaves as a database does. Several members, of several
-// buses, may share one [Store]; they own rows, lose them and take them over as
-// they would in a table. Its clock is monotonic, and it has no goroutines and
-// no timers of its own, so that it works inside a testing/synctest bubble (make
-// the store inside the bubble, too).
+// Otherwise it behaves like a database: several buses may share a [Store] and take
+// over each other's rows. It uses the monotonic clock and has no goroutines or timers,
+// so it works in a testing/synctest bubble if it is created there.
 //
-// Two things a database does by locks are decided at Commit here: [Tx.Commit].
+// It has no row locks; [Tx.Commit] detects conflicts instead.
 //
-// The slices Headers and Body of the records that it returns are shared between
-// readers and must not be written to; everything else in them is a copy.
+// Returned records are copies, except that Headers and Body are shared and must not be
+// modified.
 package memstore
 
 import (
@@ -70,7 +67,7 @@ func (s *Store) table(box storage.Box) (*table, error) {
 	case storage.Inbox:
 		return s.inbox, nil
 	}
-	return nil, fmt.Errorf("memstore: no such box: %v", box)
+	return nil, fmt.Errorf("memstore: unknown table %v", box)
 }
 
 // Purge implements storage.Storage. Heartbeats are not counted.
@@ -105,11 +102,11 @@ func (s *Store) Purge(ctx context.Context, p storage.Purge) (int, error) {
 	return deleted, nil
 }
 
-// Check implements storage.Storage: memory is always there.
+// Check implements storage.Storage.
 func (s *Store) Check(ctx context.Context) error { return ctx.Err() }
 
-// Records returns a copy of every committed row of a box, in order of their
-// insertion: what a SELECT of the whole table shows, for tests and debugging.
+// Records returns a copy of every committed row of a table in insertion order, for
+// tests and debugging.
 func (s *Store) Records(box storage.Box) []*storage.Record {
 	t, err := s.table(box)
 	if err != nil {

@@ -39,7 +39,7 @@ func (s *Store) List(ctx context.Context, f storage.Filter, p storage.Page) (sto
 	return s.page(rows, p, now), nil
 }
 
-// boxes is as table, of a box that is known to be one.
+// boxes is as table, of a table that is known to be one.
 func (s *Store) boxes(box storage.Box) *table {
 	if box == storage.Inbox {
 		return s.inbox
@@ -100,7 +100,7 @@ func (s *Store) Change(ctx context.Context, a storage.Action, f storage.Filter) 
 		return nil, fmt.Errorf("memstore: %s: %w", a, err)
 	}
 	if a < storage.Requeue || a > storage.Delete {
-		return nil, fmt.Errorf("memstore: there is no %s", a)
+		return nil, fmt.Errorf("memstore: unknown action %s", a)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -68,13 +68,13 @@ func (m *member) Settle(ctx context.Context, outcomes ...storage.Outcome) ([]sto
 
 func checkOutcome(o storage.Outcome) error {
 	if o.Kind < storage.Succeed || o.Kind > storage.Release {
-		return fmt.Errorf("memstore: settle %v: no such outcome: %d", o.ID, o.Kind)
+		return fmt.Errorf("memstore: record outcome of %v: no such outcome: %d", o.ID, o.Kind)
 	}
 	return nil
 }
 
 // owns says whether an outcome may be stored: the row is this member's and not
-// final. Of a final row whose callback is owed, only that may go on.
+// terminal. Of a terminal row whose callback is pending, only that may go on.
 func (m *member) owns(o storage.Outcome) bool {
 	r := m.t.rows[o.ID]
 	switch {

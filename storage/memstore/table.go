@@ -27,7 +27,7 @@ type groupKey struct{ version, group string }
 type inboxKey struct{ version, group, subscriber, topic, message string }
 
 // table is one box. Everything is reached through an index that holds just the
-// rows it is for, so that finished rows cost a look nothing.
+// rows it is for, so that finished rows cost a poll nothing.
 type table struct {
 	inbox    bool
 	rows     map[storage.ID]*row
@@ -77,7 +77,7 @@ func (r *row) key() inboxKey {
 	return inboxKey{r.Version, r.Group, r.Subscriber, r.Topic, r.MessageID}
 }
 
-// finish makes a row final. With a callback owed it stays its owner's and due.
+// finish makes a row terminal. With a callback owed it stays its owner's and due.
 func (r *row) finish(st storage.Status, now, keep time.Duration, callback bool) {
 	r.Status, r.Final, r.expires = st, true, plus(now, keep)
 	r.open, r.due = callback, now

@@ -9,8 +9,8 @@ import (
 	"github.com/capbus/gocap/storage"
 )
 
-// Tx is a transaction of a [Store]. What is appended and settled in it happens
-// at Commit. Like any transaction it is used by one goroutine at a time.
+// Tx is a transaction of a [Store]. Its changes take effect at Commit. Use it from one
+// goroutine at a time.
 type Tx struct {
 	s    *Store
 	ctx  context.Context //nolint:containedctx // bounds the life of the transaction, as in database/sql
@@ -47,7 +47,7 @@ func (s *Store) Bind(tx any) (storage.Writer, error) {
 	case !ok:
 		return nil, refused
 	case t.s != s:
-		refused.Hint = "it is of another store"
+		refused.Hint = "it belongs to another store"
 		return nil, refused
 	}
 	s.mu.Lock()
@@ -132,26 +132,24 @@ func (t *Tx) Settle(ctx context.Context, m storage.Member, o storage.Outcome) er
 	}
 	own, ok := m.(*member)
 	if !ok || own.s != t.s || !own.t.inbox {
-		return fmt.Errorf("memstore: settle %v: %T is no member of the inbox of this store", o.ID, m)
+		return fmt.Errorf("memstore: record outcome of %v: %T is not an inbox member of this store", o.ID, m)
 	}
 	t.s.mu.Lock()
 	defer t.s.mu.Unlock()
 	if err := t.usable(ctx); err != nil {
-		return fmt.Errorf("memstore: settle %v: %w", o.ID, err)
+		return fmt.Errorf("memstore: record outcome of %v: %w", o.ID, err)
 	}
 	if !own.owns(o) {
 		t.lost = true
-		return fmt.Errorf("memstore: settle %v: %w", o.ID, storage.ErrLost)
+		return fmt.Errorf("memstore: record outcome of %v: %w", o.ID, storage.ErrLost)
 	}
 	t.settles = append(t.settles, settlement{own, o})
 	return nil
 }
 
-// Commit implements storage.Tx. Two things are looked at once more, because
-// nothing is locked before; the transaction is then rolled back as a whole:
-// storage.ErrDuplicate, when another transaction has committed a record of the
-// same id since Append; storage.ErrLost, when the settled row has got another
-// owner, or has become final, since Settle.
+// Commit implements storage.Tx. It rolls back and returns storage.ErrDuplicate if
+// another transaction has committed the same id since Append, or storage.ErrLost if
+// the row has changed owner or become terminal since Settle.
 func (t *Tx) Commit() error {
 	t.stop()
 	t.s.mu.Lock()

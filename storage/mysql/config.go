@@ -14,7 +14,7 @@ import (
 // DefaultMaxConns is the default of Config.MaxConns.
 const DefaultMaxConns = 20
 
-// Config configures Open. The zero value is good.
+// Config configures Open. The zero value uses the defaults.
 type Config struct {
 	// TablePrefix, Schema and Binders are as in gormstore.Config. Schema is
 	// another database of the same server; a transaction reaches both.
@@ -22,8 +22,8 @@ type Config struct {
 	Schema      string
 	Binders     []storage.TxBinder
 
-	// MaxConns is the most connections of the pool. Those that are not used are
-	// kept for three minutes. Defaults to 20.
+	// MaxConns limits the size of the pool. Idle connections are closed after three
+	// minutes. Defaults to 20.
 	MaxConns int
 
 	// GORM is the configuration of the *gorm.DB; its ConnPool and Dialector are
@@ -41,7 +41,7 @@ func (c Config) Validate() error {
 		errs = append(errs, fmt.Errorf("mysql: Config.MaxConns is %d, less than 0", c.MaxConns))
 	}
 	if c.GORM != nil && (c.GORM.ConnPool != nil || c.GORM.Dialector != nil) {
-		errs = append(errs, errors.New("mysql: Config.GORM has a ConnPool or a Dialector; Open makes them"))
+		errs = append(errs, errors.New("mysql: Config.GORM has a ConnPool or a Dialector; Open sets them"))
 	}
 	if c.GORM != nil && c.GORM.DryRun {
 		errs = append(errs, errors.New("mysql: Config.GORM is in DryRun mode"))

@@ -76,10 +76,10 @@ func TestAUserWithoutRightsToMakeTables(t *testing.T) {
 	must(t, err)
 	c.User, c.Passwd = user, "secret"
 	limited := open(t, c.FormatDSN())
-	if err := limited.Migrate(t.Context()); err == nil || !strings.Contains(err.Error(), "step 1, messages") {
+	if err := limited.Migrate(t.Context()); err == nil || !strings.Contains(err.Error(), "migration 1, messages") {
 		t.Errorf("migrate without rights: %v", err)
 	}
-	if err := limited.Check(t.Context()); !errors.Is(err, gormstore.ErrSchema) || !strings.Contains(err.Error(), "step 1, messages") {
+	if err := limited.Check(t.Context()); !errors.Is(err, gormstore.ErrSchema) || !strings.Contains(err.Error(), "migration 1, messages") {
 		t.Errorf("check without tables: %v", err)
 	}
 	must(t, open(t, dsn(t, database)).Migrate(t.Context()))

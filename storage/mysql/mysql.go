@@ -1,16 +1,14 @@
-// Package mysql opens a gormstore.Store on MySQL 8.0 or later, or MariaDB 10.6
-// or later. Tested with MariaDB 10.11 and MySQL 9.7.
+// Package mysql opens a gormstore.Store on MySQL 8.0 or later, or MariaDB 10.6 or
+// later. Tested with MariaDB 10.11 and MySQL 9.7.
 //
-// MySQL and MariaDB end a transaction by themselves when it is the victim of a
-// deadlock. Where the application overlooks the error, and goes on, each
-// statement that follows is committed alone. A publish then fails with
-// storage.ErrTxDone. On MySQL it takes a round trip more to notice it.
+// The server rolls back the victim of a deadlock. If the application ignores that
+// error, its later statements run in autocommit mode. A publish then fails with
+// storage.ErrTxDone. On MySQL this check costs one extra round trip.
 //
-// InnoDB shows a commit to other sessions before it is on the disk, unless the
-// server has a binary log (log_bin, sync_binlog=1: the default of MySQL 8, not of
-// MariaDB). When the server crashes in between, a message may have been sent
-// whose transaction is gone; that transaction's COMMIT has not succeeded for the
-// application either. Switch the binary log on where that matters.
+// InnoDB makes a commit visible before it is durable, unless the binary log is on
+// (log_bin and sync_binlog=1, the default of MySQL 8 but not of MariaDB). If the
+// server crashes in between, a message may have been sent for a transaction whose
+// COMMIT failed. Enable the binary log to prevent that.
 package mysql
 
 import (
@@ -28,29 +26,23 @@ import (
 	"github.com/capbus/gocap/storage/gormstore"
 )
 
-// Open connects to the server of a DSN of github.com/go-sql-driver/mysql, such
-// as "user:password@tcp(host:3306)/shop". It makes no tables: Migrate, or the
-// start of a bus, does. The store's Close closes the connections.
+// Open connects with a DSN of github.com/go-sql-driver/mysql, such as
+// "user:password@tcp(host:3306)/shop". It creates no tables; Migrate or the start of a
+// bus does. Closing the store closes the pool.
 //
-// Unless the DSN says otherwise, Open sets
-//   - interpolateParams=true, without which every statement takes three round
-//     trips instead of one;
-//   - parseTime=true, as gorm expects it (our own tables hold no such times);
-//   - timeout=5s, for opening a connection;
-//   - maxAllowedPacket=0: the driver asks the server for its limit, and refuses
-//     what is larger, where the server would close the connection, and with it
-//     end the transaction;
-//   - wait_timeout=900: the server ends a session that has said nothing for 15
-//     minutes, and with it a transaction, whose locks it would keep for 8 hours if
-//     the client's machine, or the network between, is gone without a word. A
-//     handler that works for longer between two statements of its transaction needs
-//     more.
+// Unless the DSN overrides them, Open sets:
+//   - interpolateParams=true, so that a statement takes one round trip instead of
+//     three.
+//   - parseTime=true, which gorm expects.
+//   - timeout=5s, for opening a connection.
+//   - maxAllowedPacket=0, so that the driver rejects an oversized statement before the
+//     server closes the connection.
+//   - wait_timeout=900, so that the server releases the locks of a vanished client
+//     after 15 minutes instead of 8 hours. Raise it if a handler pauses longer between
+//     two statements of its transaction.
 //
-// COMMIT is waited for as long as the context of its transaction lasts, and a
-// second; the driver by itself would wait as long as the network does.
-//
-// A session with autocommit=0, or that reads what is not committed, is refused
-// when the store is first used.
+// COMMIT waits until one second after the transaction's context ends. Sessions with
+// autocommit=0 or READ UNCOMMITTED are rejected on first use.
 func Open(dsn string, cfg Config) (*gormstore.Store, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
@@ -84,11 +76,10 @@ func openPool(dsn string, cfg Config) (*sql.DB, error) {
 	return db, nil
 }
 
-var errDSN = errors.New("the DSN is not one such as user:password@tcp(host:3306)/database")
+var errDSN = errors.New("invalid DSN; expected user:password@tcp(host:3306)/database")
 
-// parse is that of the driver. Where a DSN is wrong, the driver's error may quote
-// the password as what it took for something else: only what it says of the part
-// behind the user is told.
+// parse parses a DSN. The driver's error may quote the password, so only errors about
+// the part after the credentials are passed on.
 func parse(dsn string) (*mysql.Config, error) {
 	c, err := mysql.ParseDSN(dsn)
 	if err == nil {

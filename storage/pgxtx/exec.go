@@ -14,8 +14,8 @@ import (
 
 var (
 	_ storage.Execer      = execer{}
-	_ storage.Execer      = toldExecer{}
-	_ storage.EndNotifier = toldExecer{}
+	_ storage.Execer      = notifyingExecer{}
+	_ storage.EndNotifier = notifyingExecer{}
 )
 
 // inFailedTransaction is the SQLSTATE of a statement in an aborted transaction.
@@ -26,14 +26,14 @@ const (
 	closed  = "it was committed or rolled back"
 	aborted = "an error has aborted it; it can only be rolled back"
 	lost    = "its connection is closed"
-	none    = "its connection is in none, so that the statement would be committed by itself"
+	none    = "its connection is not in a transaction, so the statement would autocommit"
 )
 
 // execer runs statements in a transaction of pgx.
 type execer struct{ tx pgx.Tx }
 
-// toldExecer can tell when its transaction has ended.
-type toldExecer struct {
+// notifyingExecer reports the end of its transaction.
+type notifyingExecer struct {
 	execer
 	*watch
 }

@@ -1,16 +1,14 @@
-// Package pgxtx lets messages be published in a transaction of pgx.
+// Package pgxtx supports publishing in a pgx transaction.
 //
 //	store, err := postgres.Open(dsn, postgres.Config{Binders: []storage.TxBinder{pgxtx.Bind}})
 //	...
 //	err = cap.Publish(ctx, tx, "order.placed", order) // tx is a pgx.Tx
 //
-// [Bind] goes into the Binders of a storage for PostgreSQL. [Tracer] goes into
-// the config of the application's pool and is optional: with it a message
-// leaves as soon as its transaction is committed; without it the engine looks
-// for the rows some 5 to 50 ms apart, for 10 seconds.
+// Add [Bind] to the Binders of a PostgreSQL storage. Optionally add [Tracer] to the
+// application's pool, so that a message is sent as soon as it commits. Without it,
+// the engine polls for the row every 5 to 50 ms, for 10 seconds.
 //
-// A *sql.Tx over pgx (its package stdlib) needs neither: every SQL storage
-// knows that type.
+// A *sql.Tx from pgx's stdlib package needs neither.
 //
 // Tested with PostgreSQL 15 and pgx 5.13.
 package pgxtx
@@ -28,23 +26,22 @@ import (
 
 var _ storage.TxBinder = Bind
 
-// The states of a connection, as the server tells them with every answer.
+// The transaction states that the server reports with every reply.
 const (
 	idle   = 'I' // in no transaction
 	failed = 'E' // in one that an error has aborted
 )
 
-// Bind implements storage.TxBinder for pgx.Tx: that of a connection, that of a
-// pool, and those nested in them, which are savepoints. It does no I/O, and is
-// called by the goroutine that uses the transaction.
+// Bind implements storage.TxBinder for a pgx.Tx of a connection or a pool, including
+// nested transactions (savepoints). It does no I/O. Call it from the goroutine that
+// uses the transaction.
 //
-// It refuses nil (storage.ErrNoTx); a transaction that has ended, whose
-// connection is closed, or that an error has aborted (storage.ErrTxDone); and
-// pools and connections (*storage.TxTypeError).
+// It returns storage.ErrNoTx for nil, storage.ErrTxDone if the transaction has ended
+// or aborted or its connection is closed, and a *storage.TxTypeError for a pool or
+// connection.
 //
-// What it returns implements storage.EndNotifier if the connection has a
-// Tracer. It tells of the end of the outermost transaction: the commit of a
-// nested one commits nothing.
+// If the connection has a Tracer, the result implements storage.EndNotifier for the
+// outermost transaction.
 func Bind(tx any) (e storage.Execer, ok bool, err error) {
 	switch v := tx.(type) {
 	case nil:
@@ -79,7 +76,7 @@ func bind(tx pgx.Tx) (e storage.Execer, err error) {
 	}
 	defer func() {
 		if r := recover(); r != nil { // a wrapper around nothing, such as a zero pgxpool.Tx
-			e, err = nil, fmt.Errorf("pgxtx: %w: the %T holds none", storage.ErrNoTx, tx)
+			e, err = nil, fmt.Errorf("pgxtx: %w: the %T wraps no transaction", storage.ErrNoTx, tx)
 		}
 	}()
 	ctx := context.Background() //nolint:forbidigo // nothing is waited for
@@ -94,16 +91,15 @@ func bind(tx pgx.Tx) (e storage.Execer, err error) {
 		return nil, ended(aborted, nil)
 	}
 	if w := watchOf(conn); w != nil {
-		return toldExecer{execer{tx}, w}, nil
+		return notifyingExecer{execer{tx}, w}, nil
 	}
 	return execer{tx}, nil
 }
 
 // usable finds out whether statements of tx run in a transaction.
 func usable(ctx context.Context, tx pgx.Tx) error {
-	// Nothing is sent for a batch of nothing; but a transaction that was
-	// committed or rolled back says so. It has to be asked first: its connection
-	// may be in other hands by now.
+	// An empty batch sends nothing, but fails if the transaction has ended. Check that
+	// first: the connection may have another user by now.
 	if res := tx.SendBatch(ctx, &pgx.Batch{}); res != nil {
 		if err := res.Close(); isClosed(err) {
 			return ended(closed, err)

@@ -18,19 +18,17 @@ var (
 	_ pgxpool.ReleaseTracer = Tracer{}
 )
 
-// Tracer sees when transactions end that Bind was given. It belongs into the
-// config of the pool, or of the connection, before that is made:
+// Tracer reports the end of transactions passed to Bind. Set it before creating the
+// pool or connection:
 //
 //	cfg.ConnConfig.Tracer = pgxtx.Tracer{}
 //
-// It works as well as one of several tracers in pgx's multitracer. It keeps
-// nothing itself: its copies are the same. It costs some 20 ns a query. What is
-// sent beside pgx.Conn, through its PgConn, it sees later: at the next command,
-// or when the pool gets the connection back.
+// It is stateless and also works inside pgx's multitracer. If a transaction ends
+// directly through PgConn, Tracer notices at the next command or when the connection
+// returns to the pool.
 type Tracer struct {
-	// Next is a tracer that is told of everything too, as far as it implements
-	// the interfaces of pgx and pgxpool. Its context is the one that goes on.
-	// Defaults to none.
+	// Next also receives every event whose pgx or pgxpool interface it implements. The
+	// context that it returns is passed on. Defaults to none.
 	Next pgx.QueryTracer
 }
 

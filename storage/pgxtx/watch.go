@@ -11,9 +11,8 @@ import (
 	"github.com/capbus/gocap/storage"
 )
 
-// dataKey is where a traced connection keeps its state: in itself, so that
-// there is no list of connections to be looked after. What is bound in a
-// transaction is gone with its connection.
+// dataKey locates the state in a connection's custom data. Keeping it there needs no
+// lock across connections and no cleanup.
 const dataKey = "github.com/capbus/gocap/storage/pgxtx"
 
 // state is what a Tracer knows of a connection.
@@ -21,7 +20,7 @@ type state struct {
 	open atomic.Pointer[watch] // of the transaction that the connection is in; nil: nobody watches
 }
 
-// watch is a transaction whose end somebody wants to know.
+// watch holds the callbacks for the end of a transaction.
 type watch struct {
 	// several: there may have been statements whose tags were not seen, so that
 	// the last one does not tell what became of the transaction.
@@ -34,7 +33,8 @@ type watch struct {
 	funcs     []func(committed bool)
 }
 
-// stateOf returns nil for a connection that no Tracer has seen.
+// stateOf returns nil for a connection that no Tracer has seen. Unlike a check of the
+// config's type, this also works for a wrapped Tracer.
 func stateOf(conn *pgx.Conn) *state {
 	s, _ := conn.PgConn().CustomData()[dataKey].(*state)
 	return s
@@ -59,7 +59,7 @@ func watchOf(conn *pgx.Conn) *watch {
 // the transaction, before its Commit or Rollback has returned; at once, if it
 // has ended already. committed is false only if it is certain that it was
 // rolled back. f is not called if the connection is closed by hand and neither
-// its pool nor a further call on it tells of that: then nothing was committed.
+// its pool nor a further call on it reports that: then nothing was committed.
 func (w *watch) OnEnd(f func(committed bool)) {
 	w.mu.Lock()
 	done := w.ended
@@ -88,9 +88,9 @@ func (s *state) end(w *watch, committed bool) {
 	}
 }
 
-// EndOf returns what tells of the end of the transaction that conn is in; nil if
-// it is in none, or has no Tracer. It is for code that has a connection and no
-// pgx.Tx, as a tracer has, and is called by the goroutine that uses conn.
+// EndOf returns the notifier for conn's current transaction, or nil if conn has no
+// transaction or no Tracer. It is for code that has no pgx.Tx, such as a tracer. Call
+// it from the goroutine that uses conn.
 func EndOf(conn *pgx.Conn) storage.EndNotifier {
 	if s := conn.PgConn().TxStatus(); s == idle {
 		return nil
@@ -110,7 +110,7 @@ func watched(conn *pgx.Conn) (s *state, w *watch) {
 	return s, w
 }
 
-// before is told of a command that is about to be sent.
+// before is notified of a command that is about to be sent.
 func before(conn *pgx.Conn, text string) {
 	s, w := watched(conn)
 	switch {
@@ -122,7 +122,7 @@ func before(conn *pgx.Conn, text string) {
 	}
 }
 
-// beforeBatch is told of a batch that is about to be sent.
+// beforeBatch is notified of a batch that is about to be sent.
 func beforeBatch(conn *pgx.Conn, b *pgx.Batch) {
 	if _, w := watched(conn); w == nil {
 		return
@@ -132,7 +132,7 @@ func beforeBatch(conn *pgx.Conn, b *pgx.Batch) {
 	}
 }
 
-// afterBatch is told that a batch is over. With an error, answers to parts of
+// afterBatch is notified that a batch is over. With an error, answers to parts of
 // it may have been left out.
 func afterBatch(conn *pgx.Conn, err error) {
 	if _, w := watched(conn); w != nil && err != nil {
@@ -141,7 +141,7 @@ func afterBatch(conn *pgx.Conn, err error) {
 	after(conn, pgconn.CommandTag{}, err)
 }
 
-// after is told of the answer to a command.
+// after is notified of the reply to a command.
 func after(conn *pgx.Conn, tag pgconn.CommandTag, err error) {
 	s, w := watched(conn)
 	pg := conn.PgConn()
@@ -158,7 +158,7 @@ func after(conn *pgx.Conn, tag pgconn.CommandTag, err error) {
 	}
 }
 
-// released is told that a pool gets conn back. One that is in a transaction is
+// released is notified that a pool gets conn back. One that is in a transaction is
 // closed by the pool, which rolls back.
 func released(conn *pgx.Conn) {
 	if s, w := watched(conn); w != nil {

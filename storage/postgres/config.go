@@ -17,19 +17,18 @@ const (
 	DefaultConnMaxIdleTime = 5 * time.Minute
 )
 
-// Config configures Open. The zero value is good.
+// Config configures Open. The zero value uses the defaults.
 type Config struct {
 	// Schema, TablePrefix and Binders are as in gormstore.Config.
 	Schema, TablePrefix string
 	Binders             []storage.TxBinder
 
-	// MaxConns bounds the connections of the pool, which stay open while they
-	// are in use now and then. Handlers with a transaction, and the application's
-	// own use of Store.DB, share them. Negative: no bound. Defaults to 20.
+	// MaxConns limits the size of the pool, which handler transactions share with the
+	// application's use of Store.DB. A negative value means no limit. Defaults to 20.
 	MaxConns int
 
-	// ConnMaxIdleTime is how long a connection may be idle before it is closed.
-	// Negative: for ever. Defaults to 5 min.
+	// ConnMaxIdleTime is how long a connection may be idle before it is closed. A negative
+	// value means no limit. Defaults to 5 min.
 	ConnMaxIdleTime time.Duration
 
 	// GORM is the configuration of the *gorm.DB; its ConnPool and Dialector are
@@ -44,7 +43,7 @@ func (c Config) Validate() error {
 		errs = append(errs, err)
 	}
 	if c.GORM != nil && (c.GORM.ConnPool != nil || c.GORM.Dialector != nil) {
-		errs = append(errs, errors.New("postgres: Config.GORM has a ConnPool or a Dialector; Open makes them"))
+		errs = append(errs, errors.New("postgres: Config.GORM has a ConnPool or a Dialector; Open sets them"))
 	}
 	if c.GORM != nil && c.GORM.DryRun {
 		errs = append(errs, errors.New("postgres: Config.GORM is in DryRun mode"))

@@ -43,7 +43,7 @@ func TestAUserWithoutRightsToMakeTables(t *testing.T) {
 	}
 	refused("schema app")
 	onServer(t, dsn, `GRANT USAGE ON SCHEMA app TO `+role)
-	refused("step 1, messages")
+	refused("migration 1, messages")
 	admin := open(t, dsn, cfg)
 	must(t, admin.Migrate(t.Context()))
 	refused("cap_migrations")
@@ -52,7 +52,7 @@ func TestAUserWithoutRightsToMakeTables(t *testing.T) {
 	must(t, s.Check(t.Context()))
 	sqltest.Exercise(t, s)
 	must(t, admin.MigrateDown(t.Context(), 1))
-	refused("step 2, lock")
+	refused("migration 2, lock")
 	must(t, admin.Migrate(t.Context()))
 	if err := s.Check(t.Context()); err == nil || !strings.Contains(err.Error(), "cap_lock") {
 		t.Errorf("check of a table without rights: %v", err)

@@ -114,7 +114,7 @@ func TestThePrintedSQLMakesTheSameTables(t *testing.T) {
 			t.Errorf("left: %q", rest)
 		}
 	}
-	if err := s.Check(t.Context()); !errors.Is(err, gormstore.ErrSchema) || !strings.Contains(err.Error(), "step 1, messages") {
+	if err := s.Check(t.Context()); !errors.Is(err, gormstore.ErrSchema) || !strings.Contains(err.Error(), "migration 1, messages") {
 		t.Errorf("check without tables: %v", err)
 	}
 }

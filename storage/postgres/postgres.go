@@ -1,10 +1,9 @@
-// Package postgres opens a gormstore.Store on PostgreSQL 13 or later, through
-// pgx.
+// Package postgres opens a gormstore.Store on PostgreSQL 13 or later, through pgx.
 //
-// An error ends a transaction on PostgreSQL, and a publish in it fails with
-// storage.ErrTxDone. What a *sql.Tx does not show is that COMMIT or ROLLBACK was
-// run in it as a statement: what follows is then committed by itself, a publish
-// too. End it by its methods.
+// After an error has aborted a transaction, a publish in it fails with
+// storage.ErrTxDone. Always end a *sql.Tx through its methods: it does not notice a
+// COMMIT or ROLLBACK statement, and later statements, including a publish, then run in
+// autocommit mode.
 package postgres
 
 import (
@@ -24,26 +23,24 @@ import (
 // errDSN says what a DSN looks like, and not what this one does.
 var errDSN = errors.New("postgres: open: the DSN cannot be used; it is a URL such as " +
 	"postgres://user:password@host:5432/database?sslmode=require, with reserved characters escaped, or pairs such as " +
-	"host=… password='…', and each setting has a value that it can have")
+	"host=… password='…', with a valid value for each setting")
 
-// Open makes a store on the database of the DSN, a URL or key=value pairs as for
-// libpq. It does not connect: the start of a bus does, and makes the tables;
-// until then, Migrate does. The store's Close closes the connections.
+// Open returns a store for a DSN, which is a URL or libpq key=value pairs. It does not
+// connect or create tables; Migrate or the start of a bus does. Closing the store
+// closes the pool.
 //
-// The server asks after 15 s of silence whether the client is still there, and ends
-// the session 15 s later, unless the DSN sets tcp_keepalives_idle,
-// tcp_keepalives_interval, tcp_keepalives_count and tcp_user_timeout otherwise: until
-// it knows that a machine is gone it keeps the locks of its transactions. Opening a
-// connection may take 5 s, unless the DSN has another connect_timeout.
+// Open enables TCP keepalives, so that the server releases the locks of a vanished
+// client after 30 s. The DSN can override tcp_keepalives_idle,
+// tcp_keepalives_interval, tcp_keepalives_count and tcp_user_timeout. The default
+// connect_timeout is 5 s.
 //
-// Behind PgBouncer in transaction mode, before its version 1.21, the DSN needs
-// default_query_exec_mode=exec, for what the application does on Store.DB and
-// for publishing: prepared statements are of a connection. The store's own
-// statements need no session behind a pooler, which shows itself as a connection
-// opens.
+// Behind PgBouncer older than 1.21 in transaction mode, add
+// default_query_exec_mode=exec to the DSN, because publishing and the application's
+// queries on Store.DB use prepared statements. The store detects a pooler and prepares
+// none of its other statements there.
 //
-// A user without the right to make tables needs USAGE on the schema, SELECT,
-// INSERT, UPDATE and DELETE on the tables, and SELECT on cap_migrations.
+// A user who cannot create tables needs USAGE on the schema, SELECT, INSERT, UPDATE
+// and DELETE on the tables, and SELECT on cap_migrations.
 func Open(dsn string, cfg Config) (*gormstore.Store, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err

@@ -10,8 +10,8 @@ import (
 	"github.com/capbus/gocap/storage/pgxtx"
 )
 
-// tracer sees when the transactions of the pool end, and tells who publishes in
-// them: a *sql.Tx does not.
+// tracer notifies publishers of the end of their transaction, which a *sql.Tx cannot
+// do.
 type tracer struct{ pgxtx.Tracer }
 
 // TraceQueryStart implements pgx.QueryTracer.

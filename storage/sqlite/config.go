@@ -17,22 +17,20 @@ const (
 	DefaultReaders     = 4
 )
 
-// Config configures Open. The zero value is good.
+// Config configures Open. The zero value uses the defaults.
 type Config struct {
 	// TablePrefix and Binders are as in gormstore.Config.
 	TablePrefix string
 	Binders     []storage.TxBinder
 
-	// BusyTimeout is how long a statement waits for a lock that another process
-	// holds, and how long a write or a begin waits for the one writing
-	// connection of this process, before it fails. Defaults to 5 s.
+	// BusyTimeout limits the wait for a lock held by another process, and the wait for
+	// this process's single write connection. Defaults to 5 s.
 	BusyTimeout time.Duration
 
-	// Synchronous is "FULL" or "NORMAL". With FULL every commit is on the disk
-	// when it returns. With NORMAL commits are about three times as fast, the
-	// file is never damaged, but the last commits before a power cut (not before
-	// a mere crash of the process) may be gone: for messages that have been
-	// acknowledged to a broker this is a loss. Defaults to "FULL".
+	// Synchronous is "FULL" or "NORMAL". With FULL every commit is durable. NORMAL commits
+	// about three times as fast and never corrupts the file, but a power failure can lose
+	// the last commits, including messages already acknowledged to the broker. Defaults to
+	// "FULL".
 	Synchronous string
 
 	// Readers is the number of connections for reading. Defaults to 4.
@@ -67,7 +65,7 @@ func (c Config) Validate() error {
 		refuse("Config.Readers is %d, less than 0", c.Readers)
 	}
 	if c.GORM != nil && (c.GORM.ConnPool != nil || c.GORM.Dialector != nil) {
-		refuse("Config.GORM has a ConnPool or a Dialector; Open makes them")
+		refuse("Config.GORM has a ConnPool or a Dialector; Open sets them")
 	}
 	if c.GORM != nil && c.GORM.DryRun {
 		refuse("Config.GORM is in DryRun mode")

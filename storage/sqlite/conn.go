@@ -30,7 +30,7 @@ func (c connector) Connect(ctx context.Context) (driver.Conn, error) {
 	}
 	inner, ok := raw.(driverConn)
 	if !ok {
-		return nil, errors.Join(fmt.Errorf("sqlite: the connection of the driver, a %T, is not of the kind expected", raw), raw.Close())
+		return nil, errors.Join(fmt.Errorf("sqlite: unsupported driver connection %T", raw), raw.Close())
 	}
 	return &conn{driverConn: inner, begin: c.begin}, nil
 }
@@ -52,19 +52,18 @@ type driverConn interface {
 	driver.Validator
 }
 
-// conn is a connection that lets nothing run in a transaction that SQLite has
-// rolled back behind the back of database/sql: it does so when a statement that
-// writes is interrupted (its context has ended), and for some errors, such as a
-// full disk. It is in autocommit mode then, and what is thought to belong to
-// the transaction would be committed statement by statement.
+// conn rejects statements in a transaction that SQLite has rolled back, as it does
+// after an interrupted write or a full disk. database/sql does not notice that, and
+// would run them in autocommit mode. Ignoring cancellation instead would not cover
+// full disks or RAISE(ROLLBACK).
 //
-// Whether that has happened is asked only after an error, and only when the
-// transaction goes on. database/sql makes one call on a connection at a time.
+// The check runs only before a statement that follows an error. database/sql makes one
+// call on a connection at a time.
 type conn struct {
 	driverConn
 
-	begin string
-	kept  kept
+	begin     string
+	stmtCache stmtCache
 
 	inTx   bool
 	opaque bool             // a statement of the transaction may have ended it without an error
@@ -83,8 +82,8 @@ func (c *conn) Unwrap() driver.Conn {
 
 // Close implements driver.Conn.
 func (c *conn) Close() error {
-	defer c.tell(true)
-	return errors.Join(c.kept.close(), c.driverConn.Close())
+	defer c.notifyEnd(true)
+	return errors.Join(c.stmtCache.close(), c.driverConn.Close())
 }
 
 // PrepareContext implements driver.ConnPrepareContext.
@@ -114,8 +113,8 @@ func (c *conn) ExecContext(ctx context.Context, query string, args []driver.Name
 		}
 		return c.driverConn.ExecContext(ctx, query, args)
 	}
-	c.asked(ctx)
-	s, err := c.keptStmt(ctx, query)
+	c.offerNotifier(ctx)
+	s, err := c.cachedStmt(ctx, query)
 	switch {
 	case err != nil:
 	case s != nil:
@@ -135,12 +134,12 @@ func (c *conn) QueryContext(ctx context.Context, query string, args []driver.Nam
 	if err := c.check(ctx); err != nil {
 		return nil, err
 	}
-	s, err := c.keptStmt(ctx, query)
+	s, err := c.cachedStmt(ctx, query)
 	switch {
 	case err != nil:
 		return nil, c.failed(err)
 	case s != nil:
-		return c.keptRows(ctx, s, args)
+		return c.cachedRows(ctx, s, args)
 	}
 	c.sees(query)
 	return c.rows(c.driverConn.QueryContext(ctx, query, args))
@@ -171,7 +170,7 @@ func (c *conn) rows(inner driver.Rows, err error) (driver.Rows, error) {
 // is the text that gormstore asks with.
 const probe = "BEGIN DEFERRED"
 
-// isGeneric tells SQLITE_ERROR: the answer to a begin inside a transaction, and
+// isGeneric tells SQLITE_ERROR: the reply to a begin inside a transaction, and
 // to a rollback outside of one.
 func isGeneric(err error) bool {
 	var e interface{ Code() int }
@@ -202,7 +201,7 @@ func (c *conn) check(ctx context.Context) error {
 			return nil
 		}
 		// Rows that are open keep an interrupt alive: ask again the next time.
-		return fmt.Errorf("sqlite: whether the transaction goes on after %q is not known: %w", c.doubt.Error(), err)
+		return fmt.Errorf("sqlite: transaction state unknown after %q: %w", c.doubt.Error(), err)
 	}
 	// The error is not wrapped: of the end of a short context, for one, it must
 	// not be said again.
@@ -215,7 +214,7 @@ func (c *conn) check(ctx context.Context) error {
 }
 
 func errKind(s driver.Stmt) error {
-	return fmt.Errorf("sqlite: the statement of the driver, a %T, is not of the kind expected", s)
+	return fmt.Errorf("sqlite: unsupported driver statement %T", s)
 }
 
 // driverStmt is what database/sql finds in a statement of the driver.

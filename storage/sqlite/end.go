@@ -7,8 +7,8 @@ import (
 	"github.com/capbus/gocap/storage/gormstore"
 )
 
-// asked tells who publishes in the transaction of the end of it.
-func (c *conn) asked(ctx context.Context) {
+// offerNotifier gives a publisher the notifier of the current transaction.
+func (c *conn) offerNotifier(ctx context.Context) {
 	if !c.inTx {
 		return
 	}
@@ -20,9 +20,9 @@ func (c *conn) asked(ctx context.Context) {
 	})
 }
 
-// tell tells that the transaction is over; committed is false only if that is
-// certain.
-func (c *conn) tell(committed bool) {
+// notifyEnd reports the end of the transaction. committed is false only after a
+// certain rollback.
+func (c *conn) notifyEnd(committed bool) {
 	if e := c.end; e != nil {
 		c.end = nil
 		e.Tell(committed)

@@ -15,8 +15,8 @@ import (
 	"github.com/capbus/gocap/storage/gormstore"
 )
 
-// ErrBusy means that the one writing connection of this process was not free
-// within Config.BusyTimeout. It is a time-out, and has the method Timeout.
+// ErrBusy means that the single write connection was not free within
+// Config.BusyTimeout. Its Timeout method returns true.
 var ErrBusy error = busyError{}
 
 type busyError struct{}
@@ -36,7 +36,7 @@ var (
 )
 
 // pool is the gorm.ConnPool over a writing connection and some reading ones. The
-// store's own looks have connections to themselves: rows that the application
+// store's own polls have connections to themselves: rows that the application
 // reads slowly must not hold up messages. A database in memory has one
 // connection for all.
 type pool struct {
@@ -144,7 +144,7 @@ func (p *pool) PrepareContext(ctx context.Context, query string) (*sql.Stmt, err
 	return stmt, err
 }
 
-// writing is the writing connection in the hands of one who waited for his turn.
+// writing is the write connection while a caller holds it.
 type writing struct {
 	*sql.Conn
 	turns *turns
@@ -177,11 +177,11 @@ func (p *pool) conn(ctx context.Context) (writing, error) {
 }
 
 func (p *pool) busy() error {
-	return fmt.Errorf("sqlite: %w for more than %v: does the caller hold a transaction, or rows that are not closed? "+
-		"then use that transaction; do very many write at once? then raise Config.BusyTimeout", ErrBusy, p.wait)
+	return fmt.Errorf("sqlite: %w for more than %v: if the caller holds a transaction, use it, and close any open rows; "+
+		"with many concurrent writers, raise Config.BusyTimeout", ErrBusy, p.wait)
 }
 
-// onlyReads tells that a statement only reads.
+// onlyReads reports that a statement only reads.
 func onlyReads(query string) bool {
 	const word = "SELECT"
 	query = strings.TrimLeft(query, " \t\r\n")
@@ -189,7 +189,7 @@ func onlyReads(query string) bool {
 		strings.IndexByte(" \t\r\n*('\"`", query[len(word)]) >= 0
 }
 
-// rowOf makes a row that answers with err. Only a *sql.DB can make one.
+// rowOf makes a row that returns err. Only a *sql.DB can make one.
 func rowOf(ctx context.Context, err error) *sql.Row {
 	db := sql.OpenDB(failing{err})
 	defer db.Close() //nolint:errcheck // it has no connection

@@ -1,10 +1,9 @@
-// Package sqlite opens a gormstore.Store on a SQLite file, without cgo. Tested
-// with SQLite 3.54 (modernc.org/sqlite through github.com/libtnb/sqlite).
+// Package sqlite opens a gormstore.Store on a SQLite file, without cgo. Tested with
+// SQLite 3.54 (modernc.org/sqlite through github.com/libtnb/sqlite).
 //
-// SQLite has one writer at a time. Open therefore makes one connection that
-// writes, whose transactions take the write lock when they begin, and a few
-// that only read; the file is in WAL mode, in which neither waits for the
-// other. Several processes may have the file open.
+// SQLite allows one writer at a time. Open therefore creates one write connection,
+// whose transactions take the write lock when they begin, and a few read connections.
+// In WAL mode they do not block each other. Several processes may open the same file.
 package sqlite
 
 import (
@@ -27,32 +26,28 @@ import (
 // memory is the path of a database that lives in this process alone.
 const memory = ":memory:"
 
-// Open opens the file at path, which it creates unless it is there; its folder
-// must be there. It makes no tables: Migrate, or the start of a bus, does. The
-// store's Close closes the connections.
+// Open opens or creates the file at path, whose directory must exist. It creates no
+// tables; Migrate or the start of a bus does. Closing the store closes the
+// connections.
 //
-// The *gorm.DB of the store (DB) sends a statement that begins with SELECT,
-// outside a transaction, to the reading connections, as it does a transaction
-// with sql.TxOptions.ReadOnly, and everything else to the writing one, in the
-// order in which it is asked for; the heartbeats of the store go first. What it
-// cannot see is that a temporary table, or an attached database, is there on just
-// one of them: use those in a transaction. A begin, or a write outside a
-// transaction, that cannot have the writing connection within BusyTimeout fails
-// with ErrBusy: most often the caller itself holds a transaction, and should have
-// used that one.
+// Store.DB routes read-only transactions, and statements outside a transaction that
+// start with SELECT, to the read connections. Everything else queues for the write
+// connection in FIFO order, except that heartbeats go first. Temporary tables and
+// attached databases exist on one connection only, so use them in a transaction. A
+// caller that waits longer than BusyTimeout gets ErrBusy. Usually it already holds a
+// transaction and should use that.
 //
-// SQLite ends a transaction by itself when a statement that writes is interrupted
-// in it (its context ends), and for some errors, such as a full disk. From then
-// on every statement of the transaction, and Commit, fails with sql.ErrTxDone.
-// Only a transaction that was begun with a statement, on a *sql.Conn, is not
-// watched. What Raw of such a Conn gives has Unwrap for the driver's connection.
+// SQLite rolls a transaction back when a write in it is cancelled, and after errors
+// such as a full disk. Every later statement in it, and Commit, then fails with
+// sql.ErrTxDone. This does not cover a transaction started by a BEGIN statement on a
+// *sql.Conn. The value passed to Conn.Raw has an Unwrap method that returns the
+// driver's connection.
 //
-// A connection keeps the statements prepared that it ran last, also those of the
-// application, if they read or write rows and are not long. Texts with values
-// written into them are parsed each time, as ever.
+// Each connection caches recently used statements that read or write rows, including
+// the application's, unless they are very long.
 //
-// The path ":memory:" is a database of this store's own on a single connection,
-// gone with Close: for tests. URIs ("file:…") are refused.
+// The path ":memory:" opens a private database on a single connection, for tests. URIs
+// ("file:…") are rejected.
 func Open(path string, cfg Config) (*gormstore.Store, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
@@ -98,9 +93,8 @@ func checkPath(path string) error {
 	return nil
 }
 
-// lookers is the number of connections for the looks of the store: one for each
-// box.
-const lookers = 2
+// pollConns is the number of connections for polling: one for each table.
+const pollConns = 2
 
 func openPool(path string, cfg Config) (*pool, error) {
 	write, err := openDB(path, cfg, 1, false)
@@ -119,7 +113,7 @@ func openPool(path string, cfg Config) (*pool, error) {
 	if err != nil {
 		return nil, errors.Join(err, write.Close())
 	}
-	look, err := openDB(path, cfg, lookers, true)
+	look, err := openDB(path, cfg, pollConns, true)
 	if err != nil {
 		return nil, errors.Join(err, read.Close(), write.Close())
 	}

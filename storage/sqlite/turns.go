@@ -6,9 +6,8 @@ import (
 	"sync"
 )
 
-// turns hands the writing connection round in the order in which it is asked
-// for, which the waiting in database/sql does not; those who are urgent go
-// before the others.
+// turns grants the write connection in FIFO order, which database/sql does not.
+// Heartbeats go first, or a long queue of writers would let the lease expire.
 type turns struct {
 	mu     sync.Mutex
 	taken  bool

@@ -39,7 +39,7 @@ const (
 
 // control runs one of them.
 func (c *conn) control(ctx context.Context, text string) error {
-	s := c.kept.controls[text]
+	s := c.stmtCache.controls[text]
 	if s == nil {
 		inner, err := c.driverConn.PrepareContext(ctx, text)
 		if err != nil {
@@ -49,10 +49,10 @@ func (c *conn) control(ctx context.Context, text string) error {
 		if s, ok = inner.(driverStmt); !ok {
 			return errors.Join(errKind(inner), inner.Close())
 		}
-		if c.kept.controls == nil {
-			c.kept.controls = map[string]driverStmt{}
+		if c.stmtCache.controls == nil {
+			c.stmtCache.controls = map[string]driverStmt{}
 		}
-		c.kept.controls[text] = s
+		c.stmtCache.controls[text] = s
 	}
 	_, err := s.ExecContext(ctx, nil)
 	return err
@@ -74,7 +74,7 @@ func (t *tx) Commit() error {
 		return errors.Join(err, t.Rollback())
 	}
 	t.c.inTx = false
-	defer t.c.tell(true)
+	defer t.c.notifyEnd(true)
 	if t.inner != nil {
 		return t.inner.Commit()
 	}
@@ -90,7 +90,7 @@ func (t *tx) Rollback() error {
 	c := t.c
 	ended, doubt := c.ended, c.doubt
 	c.inTx, c.doubt, c.ended = false, nil, nil
-	defer c.tell(c.opaque || c.lent)
+	defer c.notifyEnd(c.opaque || c.lent)
 	if ended != nil {
 		return nil
 	}

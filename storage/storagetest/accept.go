@@ -9,12 +9,12 @@ import (
 )
 
 func acceptCases() []testCase {
-	const dedup = "Records that are there already (version, group, subscriber, topic, message id) are skipped. It returns those it inserted."
+	const dedup = "Records that already exist (version, group, subscriber, topic, message id) are skipped. It returns those it inserted."
 	return []testCase{
 		{"accept/insert", "Accept inserts inbox records, owned by this member.", acceptInsert},
 		{"accept/dedup", dedup, acceptDedup},
 		{"accept/dedup-same-call", dedup, acceptDedupSameCall},
-		{"accept/dedup-repeated", "A call whose answer was lost is repeated with the same records: " + dedup, acceptRepeated},
+		{"accept/dedup-repeated", "A call whose reply was lost is repeated with the same records: " + dedup, acceptRepeated},
 		{"accept/key", dedup, acceptKey},
 		{"accept/bytes", "unique (version, group_name, subscriber, name, message_id), compared as bytes.", acceptBytes},
 		{"accept/any-bytes", "unique (version, group_name, subscriber, name, message_id), compared as bytes.", acceptAnyBytes},

@@ -13,12 +13,12 @@ import (
 func appendCases() []testCase {
 	const duplicate = "A record whose GivenID is set may exist already: then nothing of the call is inserted, the error is ErrDuplicate, and the transaction stays usable."
 	return []testCase{
-		{"append/many", "Append inserts the records with one statement. It sets nothing in them.", appendMany},
-		{"append/none", "Append inserts the records: of no records, none.", appendNone},
-		{"append/order", "seq is given by the database at INSERT: the order.", appendOrder},
+		{"append/many", "Append inserts all records and does not modify them.", appendMany},
+		{"append/none", "Append without records does nothing.", appendNone},
+		{"append/order", "The database assigns seq in insertion order.", appendOrder},
 		{"append/delay", "Delay and DueAt: not sent before.", appendDelay},
 		{"append/due-at", "DueAt is an instant: no zone, and no change to or from summer time, moves it.", appendDueAt},
-		{"append/owner", "Owner: the member that will send it, 0: anyone.", appendOwner},
+		{"append/owner", "Owner is the member that will send the row, or 0 if it is unowned.", appendOwner},
 		{"append/duplicate-committed", duplicate, appendDuplicateCommitted},
 		{"append/duplicate-own", duplicate, appendDuplicateOwn},
 		{"append/duplicate-same-call", duplicate, appendDuplicateSameCall},

@@ -7,9 +7,8 @@ import (
 	"github.com/capbus/gocap/storage"
 )
 
-// Bench measures what the engines do with a storage, so that storages, and
-// changes of one, can be compared. Each operation is on a batch, and reports
-// rows a second; figures of different machines or moments mean little.
+// Bench measures the batch operations that the engines use, in rows per second.
+// Compare only results from the same machine under the same load.
 func Bench(b *testing.B, open func(b *testing.B) storage.Storage) {
 	b.Helper()
 	for _, batch := range []int{1, 500} {

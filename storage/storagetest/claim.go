@@ -8,16 +8,16 @@ import (
 )
 
 func claimCases() []testCase {
-	const why = "Claim writes, before a row is tried, what must be known if this process dies: "
+	const why = "Claim records the start of an attempt where that must survive a crash: "
 	return []testCase{
 		{"claim/delayed", why + "a delayed row that is due becomes scheduled.", claimDelayed},
-		{"claim/takeovers", why + "a row with Takeovers of 1 or more gets one more. It returns the rows changed, as they then are.", claimTakeovers},
+		{"claim/takeovers", why + "a nonzero Takeovers is incremented. It returns the updated rows.", claimTakeovers},
 		{"claim/nothing-to-write", "It returns the rows changed.", claimNothing},
-		{"claim/not-owned", "Every change is conditional on the member owning the row, and on the row not being final.", claimNotOwned},
+		{"claim/not-owned", "Every change is conditional on the member owning the row, and on the row not being terminal.", claimNotOwned},
 		{"claim/once", why + "a delayed row that is due becomes scheduled.", claimOnce},
-		{"claim/survives-death", "Takeovers counts the tries that ended with the process.", claimSurvives},
-		{"claim/release-of-first", "Release, Claimed: what Claim added to Takeovers is taken off, but 1 stays 1.", claimReleaseFirst},
-		{"claim/release", "Release: the attempt did not take place. The row stays as it was; what Claim added to Takeovers is taken off (Claimed).", claimRelease},
+		{"claim/survives-death", "Takeovers counts the attempts that ended in a crash.", claimSurvives},
+		{"claim/release-of-first", "Release with Claimed undoes Claim's increment of Takeovers, but not below 1.", claimReleaseFirst},
+		{"claim/release", "Release leaves the row unchanged. With Claimed it undoes Claim's increment of Takeovers.", claimRelease},
 	}
 }
 

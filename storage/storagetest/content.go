@@ -12,10 +12,10 @@ import (
 
 func contentCases() []testCase {
 	return []testCase{
-		{"content/fields", "A Record is a row of either table; the fields of the second group are set by the storage when it reads.", contentFields},
+		{"content/fields", "The storage sets Position and the fields after it when it reads a row.", contentFields},
 		{"content/bytes", "Headers and Body are bytes as the codec made them, written once, never again.", contentBytes},
 		{"content/names", "Names are at most 255 bytes, of any UTF-8.", contentNames},
-		{"content/large-batch", "Append inserts the records with one statement.", contentLargeBatch},
+		{"content/large-batch", "Append inserts all records or none.", contentLargeBatch},
 	}
 }
 

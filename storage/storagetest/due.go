@@ -8,12 +8,12 @@ import (
 )
 
 func dueCases() []testCase {
-	const next = "next is the wait until the earliest row of the queried lanes that is not due yet; negative when there is none."
+	const next = "next is the wait until the earliest row of the queried queues that is not due yet; negative when there is none."
 	return []testCase{
 		{"due/order", "Due reads rows of this member that are due, in order of due time.", dueOrder},
-		{"due/unchanged", "Due reads rows without changing them. Rows that the caller has in hand are returned too.", dueUnchanged},
+		{"due/unchanged", "Due reads rows without changing them. Rows that the caller has in flight are returned too.", dueUnchanged},
 		{"due/own", "Due reads rows of this member.", dueOwn},
-		{"due/lanes", "In the inbox each subscription is a lane.", dueLanes},
+		{"due/lanes", "In the inbox each subscription is a queue.", dueLanes},
 		{"due/version", "version isolates services that share tables.", dueVersion},
 		{"due/next", next, dueNext},
 		{"due/next-of-lanes", next, dueNextOfLanes},

@@ -128,7 +128,7 @@ func (e *env) begin() storage.Tx {
 	return tx
 }
 
-// allOf asks for up to 10,000 rows of a lane.
+// allOf asks for up to 10,000 rows of a queue.
 func allOf(group, subscriber string) storage.Query {
 	return storage.Query{Lanes: []storage.Lane{{Group: group, Subscriber: subscriber, Limit: 10_000}}}
 }

@@ -8,13 +8,13 @@ import (
 )
 
 func faultCases() []testCase {
-	const why = "Record.Fault set: the record is inserted final failed, with that text as its error. "
+	const why = "A record with a Fault is inserted as permanently failed, with that error. "
 	return []testCase{
 		{"fault/final", why, faultFinal},
-		{"fault/callback", why + "FaultCallback: the failed callback is owed.", faultCallback},
-		{"fault/unmatched", why + "It waits for no subscription, so that a callback it owes is always this member's.", faultUnmatched},
+		{"fault/callback", why + "FaultCallback: the failed callback is pending.", faultCallback},
+		{"fault/unmatched", why + "If its callback is pending, the member owns it even without a Subscriber.", faultUnmatched},
 		{"fault/expires", why + "FaultExpires: until it expires.", faultExpires},
-		{"fault/dedup", "Records that are there already are skipped.", faultDedup},
+		{"fault/dedup", "Records that already exist are skipped.", faultDedup},
 	}
 }
 

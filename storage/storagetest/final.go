@@ -7,16 +7,16 @@ import (
 )
 
 func finalCases() []testCase {
-	const why = "A final state is left only by an operator."
+	const why = "A terminal state is left only by an operator."
 	return []testCase{
 		{"final/succeeded", why, finalSucceeded},
 		{"final/failed", why, finalFailed},
-		{"final/callback-owed", "Every change is conditional on the row not being final.", finalCallbackOwed},
-		{"final/not-yet", "CallbackDone: the callback of a final failed row was made.", finalNotYet},
+		{"final/callback-owed", "Every change is conditional on the row not being terminal.", finalCallbackOwed},
+		{"final/not-yet", "CallbackDone: the callback of a permanently failed row was made.", finalNotYet},
 	}
 }
 
-// outcomesOf returns every outcome that a row which is not final may have.
+// outcomesOf returns every outcome that a row which is not terminal may have.
 func outcomesOf(rec *storage.Record) []storage.Outcome {
 	var all []storage.Outcome
 	for kind := storage.Succeed; kind <= storage.Fail; kind++ {
@@ -25,7 +25,7 @@ func outcomesOf(rec *storage.Record) []storage.Outcome {
 	return append(all, storage.Outcome{ID: rec.ID, Kind: storage.Succeed, After: -1})
 }
 
-// staysFinal checks that nothing changes a final row with nothing more to do.
+// staysFinal checks that nothing changes a terminal row with nothing more to do.
 func (e *env) staysFinal(m storage.Member, rec *storage.Record) {
 	e.Helper()
 	for _, o := range append(outcomesOf(rec), storage.Outcome{ID: rec.ID, Kind: storage.CallbackDone}) {

@@ -11,26 +11,26 @@ import (
 
 func glanceCases() []testCase {
 	const (
-		never   = "Glance may see more than a look would find, never less. "
-		nothing = "Glance sees nothing where all rows are final, or due later, or owned by other living members."
+		never   = "Glance may report false positives, but must not miss work. "
+		nothing = "Glance sees nothing where all rows are terminal, or due later, or owned by other live members."
 	)
 	return []testCase{
 		{"glance/nothing", nothing, glanceNothing},
-		{"glance/next", never + "Next is the wait until the first row of the member in the lanes is due; 0: one is due.", glanceNext},
-		{"glance/orphans", never + "Orphans: TakeOver of the lanes would take rows. It changes no row.", glanceOrphans},
+		{"glance/next", never + "Next is the wait until the first row of the member in the queues is due; 0: one is due.", glanceNext},
+		{"glance/orphans", never + "Orphans: TakeOver of the queues would take rows. It changes no row.", glanceOrphans},
 		{"glance/owners", never + "Rows of an owner that was not known are seen, too.", glanceOwners},
 		{"glance/crowd", never + "However many owners there are, it is no error.", glanceCrowd},
 		{"glance/dead", "Orphans: TakeOver has an instance to declare dead.", glanceDead},
-		{"glance/locked", "Glance takes and renews the locks of Lanes as TakeOver does, and sees orphans in those alone whose lock the member holds.", glanceLocked},
-		{"glance/locks", "Glance takes and renews the locks of Lanes as TakeOver does: of all, whatever it sees.", glanceLocks},
-		{"glance/keys", "Keys: one of the lanes has an unfinished row with a key, whoever owns it and whenever it is due.", glanceKeys},
+		{"glance/locked", "With Locked, Glance acquires and renews locks, and Orphans covers only the queues whose lock the member holds.", glanceLocked},
+		{"glance/locks", "With Locked, Glance acquires and renews the locks of all Lanes, whatever it finds.", glanceLocks},
+		{"glance/keys", "Keys: one of the queues has an unfinished row with a key, whoever owns it and whenever it is due.", glanceKeys},
 		{"glance/unmatched", "Unmatched: one of the groups has an unmatched row.", glanceUnmatched},
-		{"glance/many", never + "It looks at all lanes and groups that it is asked for.", glanceMany},
+		{"glance/many", never + "It looks at all queues and groups that it is asked for.", glanceMany},
 		{"glance/lost", "A member that has ended gets ErrLost.", glanceLost},
 	}
 }
 
-// laneOf is a lane as a glance is asked for it.
+// laneOf is a queue as a glance is asked for it.
 func laneOf(group, subscriber string) []storage.Lane {
 	return []storage.Lane{{Group: group, Subscriber: subscriber}}
 }

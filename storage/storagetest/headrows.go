@@ -60,7 +60,7 @@ func headsAccepted(e *env) {
 		}
 	}
 	e.accept(m, recs[:10]...)
-	e.accept(m, recs...) // some are there already
+	e.accept(m, recs...) // some already exist
 	last := map[string]int64{}
 	for _, r := range recs {
 		if r.Key == "" {

@@ -10,22 +10,22 @@ import (
 )
 
 func headCases() []testCase {
-	const first = "Heads reads, of each key of a lane, the first unfinished row: of all rows with that key, whoever owns them, the one with the smallest seq that is not final."
-	const lanes = "By lanes, unfinished rows with a key are left out."
+	const first = "Heads returns, for each ordering key in a queue, the unfinished row with the smallest seq, regardless of its owner."
+	const lanes = "A query by Lanes omits unfinished rows with an ordering key."
 	return []testCase{
 		{"heads/first", first, headsFirst},
 		{"heads/whoever-owns", first, headsOfOthers},
-		{"heads/unfinished", "A key without unfinished rows has none.", headsUnfinished},
+		{"heads/unfinished", "Heads omits keys without unfinished rows.", headsUnfinished},
 		{"heads/failed-again", first, headsRetried},
 		{"heads/fields", "Head: Owner, Living: the owner has a heartbeat that has not ended; DueIn; Bytes.", headsFields},
-		{"heads/lanes", "Group and Subscriber are the lane; version isolates services that share tables.", headsLanes},
-		{"heads/pages", "A page has the keys behind After in the order of their bytes, at most Limit. Fewer than Limit heads: it was the last.", headsPages},
+		{"heads/lanes", "Group and Subscriber are the queue; version isolates services that share tables.", headsLanes},
+		{"heads/pages", "A page has the keys after After in the order of their bytes, at most Limit. Fewer than Limit heads: it was the last.", headsPages},
 		{"heads/keys", "Keys asks for just these.", headsKeys},
 		{"heads/bytes-of-keys", "Keys are compared as bytes; at most 255 of them.", headsBytes},
 		{"heads/not-by-lane", lanes, headsNotByLane},
-		{"heads/by-id", "To work on a head, load it: by Due(IDs) when the asking member owns it, by TakeOver(IDs) when nobody who lives does.", headsByID},
-		{"heads/owed-callback", "unfinished rows with a key are left out: one that is final and owes its callback is found by its lane.", headsOwed},
-		{"heads/order-of-accept", "Records of one lane with a key get their seq in the order given.", headsAccepted},
+		{"heads/by-id", "A head is loaded by id: with Due if the member owns it, or with TakeOver if it has no live owner.", headsByID},
+		{"heads/owed-callback", "unfinished rows with a key are left out: one that is terminal and has a pending callback is found by its queue.", headsOwed},
+		{"heads/order-of-accept", "Records of one queue with a key get their seq in the order given.", headsAccepted},
 		{"heads/stale", "Stale: of the rows with a key, the first unfinished one of each key is taken.", headsStale},
 	}
 }
@@ -55,7 +55,7 @@ func (e *env) heads(m storage.Member, q storage.HeadQuery) []storage.Head {
 	return heads
 }
 
-// allHeads is the first page of a lane.
+// allHeads is the first page of a queue.
 func (e *env) allHeads(m storage.Member, group, subscriber string) []storage.Head {
 	e.Helper()
 	return e.heads(m, storage.HeadQuery{Group: group, Subscriber: subscriber, Limit: 1000})

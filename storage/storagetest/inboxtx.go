@@ -9,7 +9,7 @@ import (
 
 func inboxTxCases() []testCase {
 	const why = "Settle stores the outcome of an inbox row of the member as the last statement of the transaction. "
-	const lost = "ErrLost: the row is not the member's, or is final."
+	const lost = "ErrLost: the row is not the member's, or is terminal."
 	return []testCase{
 		{"inboxtx/commit", why + "The handler's publishes and the row's success commit in it.", inboxTxCommit},
 		{"inboxtx/rollback", why + "What is rolled back has not happened.", inboxTxRollback},

@@ -8,20 +8,20 @@ import (
 )
 
 func inspectCases() []testCase {
-	const why = "Waiting tells of the unfinished rows of a version, an entry for each group that has some. "
-	const versions = "Versions tells of all versions that have unfinished rows in a box, in the order of their names. "
+	const why = "Waiting reports the unfinished rows of a version, an entry for each group that has some. "
+	const versions = "Versions reports all versions that have unfinished rows in a table, in the order of their names. "
 	return []testCase{
-		{"inspect/outbox", why + "In the outbox that is one, without a name.", inspectOutbox},
+		{"inspect/outbox", why + "The outbox has one unnamed group.", inspectOutbox},
 		{"inspect/groups", why, inspectGroups},
-		{"inspect/owners", why + "Overdue is how long the row has been due that has been for longest.", inspectOwners},
-		{"inspect/later", "Age: if none is due, it is that of the row that will be due next, if that one has failed before; else 0.", inspectLater},
+		{"inspect/owners", why + "Overdue is how long the earliest due row has been due.", inspectOwners},
+		{"inspect/later", "If no row is due, Age is that of the next row to become due if that is a retry, and otherwise 0.", inspectLater},
 		{"inspect/unmatched", "Unmatched rows match no subscription so far. They are counted up to the number given.", inspectUnmatched},
 		{"inspect/keys", why + "Of rows with an ordering key it may look at the first of each key alone.", inspectKeys},
 		{"inspect/keys-unmatched", "Unmatched rows are counted whether they have a key or not.", inspectKeysUnmatched},
 		{"inspect/keys-versions", versions + "Rows with an ordering key are counted, too.", inspectKeysVersions},
-		{"inspect/finished", why + "Finished rows are none of them.", inspectFinished},
+		{"inspect/finished", why + "Finished rows are not counted.", inspectFinished},
 		{"inspect/versions", versions, inspectVersions},
-		{"inspect/versions-living", versions + "Living: an instance of this box and version lives.", inspectLiving},
+		{"inspect/versions-living", versions + "Living reports a live instance of this table and version.", inspectLiving},
 	}
 }
 
@@ -174,7 +174,7 @@ func inspectFinished(e *env) {
 	}
 }
 
-// versionRows returns what is told of the case's version; the zero value if it
+// versionRows returns what is notified of the case's version; the zero value if it
 // is not among them.
 func (e *env) versionRows(b storage.Box, most int) storage.VersionRows {
 	e.Helper()

@@ -9,19 +9,19 @@ import (
 )
 
 func limitCases() []testCase {
-	const bytesWhy = "MaxBytes ends the reading of rows with the one that makes the sum of their headers and bodies exceed it; 0: no limit."
+	const bytesWhy = "MaxBytes limits the total size of headers and bodies. The row that exceeds it is the last one returned."
 	return []testCase{
-		{"limits/lane", "Limit: at most this many rows. Lanes are looked through independently, each by its own limit.", limitLane},
-		{"limits/after", "After: start behind this one; zero: from the start.", limitAfter},
-		{"limits/after-moves-on", "A scan goes on behind (due_at, seq) of its last row.", limitAfterMovesOn},
-		{"limits/takeover-lane", "Lanes are looked through independently, each by its own limit.", limitTakeOverLane},
-		{"limits/takeover-after", "After: start behind this one; zero: from the start.", limitTakeOverAfter},
+		{"limits/lane", "Limit: at most this many rows. Lanes are read independently, each by its own limit.", limitLane},
+		{"limits/after", "After: start after this one; zero: from the start.", limitAfter},
+		{"limits/after-moves-on", "A scan goes on after (due_at, seq) of its last row.", limitAfterMovesOn},
+		{"limits/takeover-lane", "Lanes are read independently, each by its own limit.", limitTakeOverLane},
+		{"limits/takeover-after", "After: start after this one; zero: from the start.", limitTakeOverAfter},
 		{"limits/bytes", bytesWhy, limitBytes},
 		{"limits/takeover-bytes", bytesWhy, limitTakeOverBytes},
 	}
 }
 
-// threeLanes accepts rows in lanes of 5, 3 and 1 rows, and returns a query with
+// threeLanes accepts rows in queues of 5, 3 and 1 rows, and returns a query with
 // limits of 2, 10 and 1.
 func (e *env) threeLanes(m storage.Member) (lanes [][]*storage.Record, q storage.Query) {
 	e.Helper()

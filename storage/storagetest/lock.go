@@ -8,15 +8,15 @@ import (
 )
 
 func lockCases() []testCase {
-	const why = "Locked, in TakeOver by lanes, takes from a lane only while the member holds the lock of the lane (of its version and box), which TakeOver takes when it is free and renews."
-	const until = "A lock is held for a lease from the database's now, and ends when the member leaves."
+	const why = "With Locked, TakeOver reads a queue only while the member holds its lock, which is specific to the version and table. It acquires or renews the lock."
+	const until = "A lock is held for a lease from the database's current time, and ends when the member leaves."
 	return []testCase{
 		{"lock/one", why, lockOne},
 		{"lock/lanes", why, lockLanes},
 		{"lock/others", why, lockOthers},
-		{"lock/without", "Locked, in TakeOver by lanes: a look without it, and one by ids, is not bound by locks.", lockWithout},
+		{"lock/without", "A query without Locked, or by IDs, ignores locks.", lockWithout},
 		{"lock/left", until, lockLeft},
-		{"lock/late", until + " One that has ended gets none.", lockLate},
+		{"lock/late", until + " A member that has ended gets no lock.", lockLate},
 		{"lock/run-out", until, lockRunOut},
 		{"lock/renewed", until, lockRenewed},
 	}
@@ -34,7 +34,7 @@ func locked(group, subscriber string) storage.Query {
 	return q
 }
 
-// left makes rows of the lane that have no living owner.
+// left makes rows of the queue that have no live owner.
 func (e *env) left(n int, group, subscriber string) []*storage.Record {
 	e.Helper()
 	m := e.join(storage.Inbox)
@@ -136,7 +136,7 @@ func lockRunOut(e *env) {
 	}
 }
 
-// holder returns a member with this lease that had the lock of a lane: on a slow
+// holder returns a member with this lease that had the lock of a queue: on a slow
 // machine the lease of one may be over before.
 func (e *env) holder(lease time.Duration) storage.Member {
 	e.Helper()

@@ -9,13 +9,13 @@ import (
 )
 
 func memberCases() []testCase {
-	const destination = "Join is refused with ErrDestination while a living instance of the same box and version has another pair. Not compared when Destination is empty."
+	const destination = "Join is refused with ErrDestination while a live instance of the same table and version has another pair. Not compared when Destination is empty."
 	return []testCase{
 		{"members/number", "Number identifies the member: positive and random.", memberNumber},
 		{"members/beat", "Beat renews the lease.", memberBeat},
 		{"members/beat-after-leave", "ErrLost: the member was declared dead or has left; join again.", memberBeatLeft},
-		{"members/beat-after-death", "An ended number never lives again. ErrLost: the member was declared dead.", memberBeatDead},
-		{"members/leave", "Leave ends the member: what it still owns is anyone's. It rewrites no row.", memberLeave},
+		{"members/beat-after-death", "A member that was declared dead cannot renew its lease: Beat returns ErrLost.", memberBeatDead},
+		{"members/leave", "Leave ends the member: what it still owns can be taken over. It rewrites no row.", memberLeave},
 		{"members/settle-after-leave", "Every change is conditional on the member owning the row.", memberSettleLeft},
 		{"members/several", "Its methods may be called concurrently.", memberSeveral},
 		{"members/destination", destination, memberDestination},

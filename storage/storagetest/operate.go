@@ -11,18 +11,18 @@ import (
 )
 
 func operateCases() []testCase {
-	const requeue = "Requeue makes a row that is final, or due in the future, due now, for anyone, as if it had never been tried: scheduled, retries and takeovers 0. "
-	const change = "Change does a to the rows f.IDs that match f and allow it, and returns their ids. The others stay as they were. "
+	const requeue = "Requeue resets a row that is terminal or due in the future: it becomes scheduled, unowned and due now, with retries and takeovers 0. "
+	const change = "Change applies the action to the rows in f.IDs that match f and allow it, and returns their ids. Other rows are unchanged. "
 	return []testCase{
 		{"operate/requeue", requeue, operateRequeue},
 		{"operate/requeue-inbox", requeue, operateRequeueInbox},
 		{"operate/requeue-waiting", requeue, operateRequeueWaiting},
-		{"operate/requeued-settle", requeue + "What its owner says late changes nothing.", operateLate},
+		{"operate/requeued-settle", requeue + "A late outcome from its former owner changes nothing.", operateLate},
 		{"operate/requeue-unmatched", requeue + "One that matched no subscription waits for one again.", operateUnmatched},
-		{"operate/in-work", change + "A row that is due or in hand is refused, and so is a final one that owes its callback.", operateInWork},
+		{"operate/in-work", change + "A row that is due or in flight is refused, and so is a terminal one that has a pending callback.", operateInWork},
 		{"operate/cancel", "Cancel deletes a delayed row that is not due yet.", operateCancel},
 		{"operate/cancel-race", "Cancel deletes a delayed row that is not due yet: it is claimed or cancelled, never both.", operateRace},
-		{"operate/delete", "Delete deletes a final row with nothing more to do.", operateDelete},
+		{"operate/delete", "Delete deletes a terminal row with nothing more to do.", operateDelete},
 		{"operate/filter", change, operateFilter},
 		{"operate/refuses", "Row.Refuses: what an adapter's Change does is conditional on the same.", operateRefuses},
 	}

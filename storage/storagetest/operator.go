@@ -12,18 +12,18 @@ func operatorCases() []testCase {
 	const list = "List reads rows that match f, in order of seq, newest first unless p says otherwise. "
 	return []testCase{
 		{"operator/row", "Row is a row as an operator sees it: its Record has Headers and Body only when they were asked for.", operatorRow},
-		{"operator/states", "What an operator calls the state of a row: its status, and whether it is final.", operatorStates},
-		{"operator/pages", list + "Next tells where to go on.", operatorPages},
+		{"operator/states", "State combines a row's Status with whether it is terminal.", operatorStates},
+		{"operator/pages", list + "Next is the cursor of the next page.", operatorPages},
 		{"operator/stable", list + "Rows that are added meanwhile change no later page of a listing that is newest first.", operatorStable},
-		{"operator/filter", "Filter says which rows are meant: those for which all that is set holds.", operatorFilter},
+		{"operator/filter", "Filter selects the rows that match all fields that are set.", operatorFilter},
 		{"operator/message-id", "Filter.MessageID: of an outbox row it is the id.", operatorMessageID},
 		{"operator/version", "Filter.Version: \"\" is all.", operatorVersion},
 		{"operator/added", "AddedFrom and AddedBefore bound the moment at which the row was added, by the database's clock: from, inclusive, and before.", operatorAdded},
 		{"operator/bytes", "Content asks for headers and bodies: then the page ends with the row that makes their sum exceed MaxPageBytes.", operatorBytes},
-		{"operator/count", "Count counts rows by state. Where there are more than were looked at, it says so.", operatorCount},
-		{"operator/keys", list + "So it does those with an ordering key.", operatorKeys},
+		{"operator/count", "Count counts rows by state, and sets More if it reached its limit.", operatorCount},
+		{"operator/keys", list + "That includes rows with an ordering key.", operatorKeys},
 		{"operator/keys-count", "Count counts rows by state, with an ordering key or without.", operatorKeysCount},
-		{"operator/invalid", "A filter or a page that cannot be meant is refused.", operatorInvalid},
+		{"operator/invalid", "An invalid filter or page is rejected.", operatorInvalid},
 	}
 }
 
@@ -123,8 +123,8 @@ func operatorRow(e *env) {
 	}
 }
 
-// inEveryState returns an outbox row in each state, then a final one whose
-// callback is owed.
+// inEveryState returns an outbox row in each state, then a terminal one whose
+// callback is pending.
 func (e *env) inEveryState(m storage.Member) map[storage.State]*storage.Record {
 	e.Helper()
 	recs := e.messages(5, m)

@@ -7,10 +7,10 @@ import (
 )
 
 func purgeCases() []testCase {
-	const why = "Purge deletes up to p.Limit rows of a box that are final, with nothing more to do, and have expired. "
+	const why = "Purge deletes up to p.Limit rows of a table that are terminal, with nothing more to do, and have expired. "
 	return []testCase{
 		{"purge/exactly", why, purgeExactly},
-		{"purge/callback-owed", why + "failed, final, due is not gone before its callback was made.", purgeCallback},
+		{"purge/callback-owed", why + "A row with a pending failure callback is kept.", purgeCallback},
 		{"purge/limit", why + "It returns the number of rows deleted, so that a full batch is followed by the next at once.", purgeLimit},
 		{"purge/box-and-version", why, purgeScope},
 	}

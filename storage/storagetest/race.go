@@ -9,10 +9,10 @@ import (
 )
 
 func raceCases() []testCase {
-	const why = "Every change is conditional (id, owner, not final)."
+	const why = "Every change is conditional (id, owner, not terminal)."
 	return []testCase{
-		{"race/settle-or-takeover", why + " A row is settled by its old owner or taken over, never both.", raceSettleTakeOver},
-		{"race/settle-or-settle", why + " Of two final outcomes one is stored.", raceSettleSettle},
+		{"race/settle-or-takeover", why + " Either the old owner records an outcome or the row is taken over, never both.", raceSettleTakeOver},
+		{"race/settle-or-settle", why + " Of two terminal outcomes one is stored.", raceSettleSettle},
 		{"race/tx-or-takeover", why + " A handler's transaction takes effect, or another has the row, never both.", raceTxTakeOver},
 	}
 }

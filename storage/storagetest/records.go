@@ -75,7 +75,7 @@ func (e *env) accept(m storage.Member, recs ...*storage.Record) []*storage.Recor
 	return fresh
 }
 
-// accepted accepts one record of lane g, s and returns it.
+// accepted accepts one record of queue g, s and returns it.
 func (e *env) accepted(m storage.Member) *storage.Record {
 	e.Helper()
 	rec := e.delivery("g", "s")

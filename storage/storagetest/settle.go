@@ -12,20 +12,20 @@ import (
 func settleCases() []testCase {
 	const errorWhy = `Error: cut to 4 KiB and cleaned by the storage; "" keeps the last one.`
 	return []testCase{
-		{"settle/succeed", "Succeed: final. After: until it expires.", settleSucceed},
+		{"settle/succeed", "Succeed: terminal. After: until it expires.", settleSucceed},
 		{"settle/succeed-deleted", "Succeed: After negative: the row is deleted.", settleDeleted},
 		{"settle/retry", "Retry: status failed, due again After; nobody else takes it meanwhile. Attempt: retries becomes this; 0: nothing is counted.", settleRetry},
 		{"settle/twice", "An outcome may be stored twice: nothing is counted twice then. Attempt: retries becomes this.", settleTwice},
 		{"settle/retry-at-once", "Retry: status failed, due again After.", settleRetryNow},
 		{"settle/postpone", "Postpone: status unchanged, due again After.", settlePostpone},
-		{"settle/fail", "Fail: final failed. Nothing more is due.", settleFail},
-		{"settle/fail-callback", "Fail: final failed. Callback: due now, so that the callback is made. CallbackDone: the callback of a final failed row was made.", settleCallback},
+		{"settle/fail", "Fail: permanently failed. Nothing more is due.", settleFail},
+		{"settle/fail-callback", "Fail: permanently failed. Callback: due now, so that the callback is made. CallbackDone: the callback of a permanently failed row was made.", settleCallback},
 		{"settle/takeovers", "All but Release set takeovers to 0.", settleTakeovers},
 		{"settle/error-clean", errorWhy, settleErrorClean},
 		{"settle/error-kept", errorWhy, settleErrorKept},
-		{"settle/not-owned", "It returns the ids whose row was not this member's any more, or was final already.", settleNotOwned},
-		{"settle/mixed-batch", "It returns the ids whose row was not this member's any more, or was final already.", settleMixed},
-		{"settle/none", "Settle stores outcomes: of none, nothing.", settleNone},
+		{"settle/not-owned", "It returns the ids whose row was not this member's any more, or was terminal already.", settleNotOwned},
+		{"settle/mixed-batch", "It returns the ids whose row was not this member's any more, or was terminal already.", settleMixed},
+		{"settle/none", "Settle without outcomes does nothing.", settleNone},
 	}
 }
 

@@ -8,8 +8,8 @@ import (
 )
 
 func splitCases() []testCase {
-	const unmatched = "Unmatched reads rows of the groups that matched no subscription when they came, in order of seq, starting behind after."
-	const split = "Split replaces an unmatched row by rows for its subscriptions, owned by this member, in one transaction; rows that are there already are skipped. It returns those it inserted; none when the row was gone."
+	const unmatched = "Unmatched returns rows of the groups that matched no subscription and whose seq is greater than after, in seq order."
+	const split = "Split replaces an unmatched row by rows for its subscriptions, owned by this member, in one transaction; rows that already exist are skipped. It returns those it inserted; none when the row was gone."
 	return []testCase{
 		{"unmatched/order", unmatched, unmatchedOrder},
 		{"unmatched/groups", unmatched, unmatchedGroups},

@@ -7,12 +7,12 @@ import (
 )
 
 func staleCases() []testCase {
-	const why = "Stale, in TakeOver, restricts to rows that have been due for so long, and lets a lane match every subscriber of its group, unmatched rows included."
+	const why = "Stale, in TakeOver, restricts to rows that have been due for so long, and lets a queue match every subscriber of its group, unmatched rows included."
 	return []testCase{
 		{"stale/age", why, staleAge},
 		{"stale/group", why, staleGroup},
-		{"stale/served", "A subscription of which another living member owns rows is served, and left alone.", staleServed},
-		{"stale/lane-without", "Each subscription is a lane: without Stale a lane matches its subscriber alone.", staleWithout},
+		{"stale/served", "A subscription of which another live member owns rows is served, and left alone.", staleServed},
+		{"stale/lane-without", "Each subscription is a queue: without Stale a queue matches its subscriber alone.", staleWithout},
 	}
 }
 

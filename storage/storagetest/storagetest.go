@@ -16,9 +16,9 @@ import (
 	"github.com/capbus/gocap/storage"
 )
 
-// Opener returns a storage that is ready to be used: its tables are there. It
-// is called once a case and may return the same storage each time, because
-// every case works under a version of its own. It cleans up by tb.Cleanup.
+// Opener returns a migrated storage and registers its cleanup with tb.Cleanup. It is
+// called for each case, and may return the same storage each time, because each case
+// uses its own version.
 type Opener func(tb testing.TB) storage.Storage
 
 // Option changes how the suite runs.
@@ -29,12 +29,12 @@ type config struct {
 	patience time.Duration // for what must happen in the end
 }
 
-// WithLease sets the lease of the members that the suite lets die. Defaults to
+// WithLease sets the duration of the leases that the suite lets expire. Defaults to
 // 100 ms.
 func WithLease(d time.Duration) Option { return func(c *config) { c.lease = d } }
 
-// WithPatience sets how long a case waits for what must happen in the end, and
-// for a single call. Defaults to 20 s.
+// WithPatience sets the timeout for each call and each awaited condition. Defaults to
+// 20 s.
 func WithPatience(d time.Duration) Option { return func(c *config) { c.patience = d } }
 
 // Run runs the suite, a subtest for each case, in parallel.

@@ -11,23 +11,23 @@ import (
 
 func takeOverCases() []testCase {
 	const count = "Taken from an instance that died, Takeovers 0 becomes 1."
-	const nobody = "An owner that is not living is nobody, whether its heartbeat row is ended, run out or gone."
+	const nobody = "A row has no live owner if the owner's lease has ended or expired, or its heartbeat is gone."
 	return []testCase{
-		{"takeover/dead", count + " It declares instances dead whose lease has run out.", takeOverDead},
+		{"takeover/dead", count + " It declares instances dead whose lease has expired.", takeOverDead},
 		{"takeover/dead-again", count + " It changes no other value.", takeOverDeadAgain},
-		{"takeover/left", "Leave: what it still owns is anyone's, and nothing is counted as a death.", takeOverLeft},
+		{"takeover/left", "Leave: what it still owns can be taken over, and nothing is counted as a crash.", takeOverLeft},
 		{"takeover/never-known", nobody, takeOverNeverKnown},
-		{"takeover/owner-null", "Rows with owner NULL go the same way.", takeOverFree},
+		{"takeover/owner-null", "Unowned rows are taken over too.", takeOverFree},
 		{"takeover/unchanged", "Taking a row raises takeovers from 0 to 1 and changes no other value.", takeOverUnchanged},
-		{"takeover/living", "TakeOver makes rows that have no living owner this member's.", takeOverLiving},
+		{"takeover/living", "TakeOver makes rows that have no live owner this member's.", takeOverLiving},
 		{"takeover/beating", "An instance lives while it renews its lease.", takeOverBeating},
-		{"takeover/by-id", "TakeOver by ids takes rows that have no living owner, due or not.", takeOverByID},
-		{"takeover/final", "Every change is conditional on the row not being final.", takeOverFinal},
-		{"takeover/callback-owed", "failed, final, due: owned and taken over like any row, so it runs again if the process dies.", takeOverCallback},
+		{"takeover/by-id", "TakeOver by ids takes rows that have no live owner, due or not.", takeOverByID},
+		{"takeover/final", "Every change is conditional on the row not being terminal.", takeOverFinal},
+		{"takeover/callback-owed", "A row with a pending failure callback is taken over like any other, so the callback survives a crash.", takeOverCallback},
 		{"takeover/version", "version isolates services that share tables.", takeOverVersion},
-		{"takeover/lost-to-heir", "A settle under the old number changes nothing once another has the row.", takeOverSettleLate},
-		{"takeover/by-the-ended", "A member that has ended, or finds that its own lease has run out, takes nothing: ErrLost, when there was something to take.", takeOverByEnded},
-		{"takeover/shared", "A dead owner's backlog is shared by all who look: no row is taken by two.", takeOverShared},
+		{"takeover/lost-to-heir", "An outcome from the former owner changes nothing after a takeover.", takeOverSettleLate},
+		{"takeover/by-the-ended", "A member that has ended, or finds that its own lease has expired, takes nothing: ErrLost, when there was something to take.", takeOverByEnded},
+		{"takeover/shared", "Members share a dead owner's backlog, and no row is taken twice.", takeOverShared},
 	}
 }
 
@@ -139,7 +139,7 @@ func takeOverLiving(e *env) {
 }
 
 // takeOverBeating takes a take-over for wrong only while the lease, counted
-// from before the last renewal, cannot have run out.
+// from before the last renewal, cannot have expired.
 func takeOverBeating(e *env) {
 	lease := 4 * e.cfg.lease
 	begun := time.Now()
@@ -162,7 +162,7 @@ func takeOverBeating(e *env) {
 			m = e.joinFor(storage.Outbox, lease)
 			rec, renewed = e.published(m), begun
 		}
-		return before.Sub(begun) > 3*lease // there was a look after them
+		return before.Sub(begun) > 3*lease // there was a poll after them
 	})
 }
 

@@ -10,8 +10,8 @@ import (
 
 func txCases() []testCase {
 	return []testCase{
-		{"tx/invisible", "A committed message leaves, one that is not committed never does: rows of an open transaction are seen by nobody.", txInvisible},
-		{"tx/rollback", "A message never leaves although the transaction rolled back.", txRollback},
+		{"tx/invisible", "Rows of an open transaction are invisible to others.", txInvisible},
+		{"tx/rollback", "A message is never sent if its transaction rolled back.", txRollback},
 		{"tx/rollback-after-commit", "Rollback after Commit or Rollback does nothing.", txRollbackAfterCommit},
 		{"tx/ended", "ErrTxDone: the transaction has ended.", txEnded},
 		{"tx/context", "The context bounds its whole life: when it ends, the transaction is rolled back.", txContext},

@@ -53,7 +53,7 @@ func byHand(t *testing.T, s *gormstore.Store, objects string) {
 			t.Errorf("%d steps are recorded", n)
 		}
 	}
-	if err := s.Check(t.Context()); err == nil || !errors.Is(err, gormstore.ErrSchema) || !strings.Contains(err.Error(), "step 1, messages") {
+	if err := s.Check(t.Context()); err == nil || !errors.Is(err, gormstore.ErrSchema) || !strings.Contains(err.Error(), "migration 1, messages") {
 		t.Errorf("check without tables: %v", err)
 	}
 }
@@ -94,7 +94,7 @@ func laterRelease(t *testing.T, s *gormstore.Store) {
 	}
 	must(t, s.DB().Exec("INSERT INTO cap_migrations SELECT 100, 'much_later', 98, max(applied_at) FROM cap_migrations").Error)
 	for _, err := range []error{s.Migrate(t.Context()), s.Check(t.Context())} {
-		if !errors.Is(err, gormstore.ErrSchema) || !strings.Contains(err.Error(), "step 100, much_later") {
+		if !errors.Is(err, gormstore.ErrSchema) || !strings.Contains(err.Error(), "migration 100, much_later") {
 			t.Error(err)
 		}
 	}

@@ -12,10 +12,9 @@ import (
 	"github.com/capbus/gocap/storage"
 )
 
-// Dialect is the SQL of one database, and the meaning of its errors. What runs
-// statements does it in the transaction that it is given; a query that is
-// returned is run by the caller. Changes of rows are conditional as in
-// storage.Member.
+// Dialect is the SQL of one database. A method either runs statements on the given
+// connection or returns a Query for the caller to run. Writes have the conditions
+// described in storage.Member.
 type Dialect interface {
 	Errors
 	Transactions
@@ -59,55 +58,54 @@ type Pool interface {
 	Session(ctx context.Context) (c gorm.ConnPool, release func() error, err error)
 }
 
+// Errors classifies driver errors.
 type Errors interface {
-	// IsTransient: others were in the way; the transaction may be tried again.
+	// IsTransient reports a conflict after which the transaction may be retried.
 	IsTransient(err error) bool
-	// IsBadData: the statement was refused for the values in it.
+	// IsBadData reports that a statement's values were rejected.
 	IsBadData(err error) bool
-	// IsDuplicate: the id of an outbox row exists already, and the transaction goes on.
+	// IsDuplicate reports an existing outbox id; the transaction stays usable.
 	IsDuplicate(err error) bool
-	// IsServerError: the database itself has refused the statement.
+	// IsServerError reports that the error came from the database.
 	IsServerError(err error) bool
-	// IsTxEnded: the database has ended the transaction, or lets it do nothing more.
+	// IsTxEnded reports that the transaction has ended or is aborted.
 	IsTxEnded(err error) bool
-	// IsMissingTable: a table is not there, or what it is in.
+	// IsMissingTable reports a missing table or schema.
 	IsMissingTable(err error) bool
 	// IsDenied reports whether the user lacks a privilege, or may only read.
 	IsDenied(err error) bool
 }
 
+// Transactions holds the rules and limits of transactions.
 type Transactions interface {
 	// TxOptions are those of the store's own transactions.
 	TxOptions() *sql.TxOptions
-	// MaxTx is the most transactions that do not wait for each other, given the
-	// most connections of the pool (0: no bound); 0: no bound.
+	// MaxTx implements storage.TxLimiter for a pool size. For both, 0 means no limit.
 	MaxTx(conns int) int
-	// WriteLock makes a transaction of the store's own the writer before it has read
-	// anything, where that must be.
+	// WriteLock takes the database's write lock before the first read, if it has one.
 	WriteLock() Query
-	// BeginGuard begins what release, before the last statement, needs to tell that
-	// the database has ended the transaction meanwhile.
+	// BeginGuard starts a handler's transaction. CheckGuard fails if that transaction has
+	// ended since.
 	BeginGuard() Query
 	CheckGuard() Query
-	// CheckTx returns an error that is ended when the database has ended the
-	// transaction behind the back of the library that holds it, unless the
-	// statements that follow tell by themselves.
+	// CheckTx fails if the database has silently ended the transaction. It may leave that
+	// check to the next statement.
 	CheckTx(ctx context.Context, tx storage.Execer) error
 	// LearnLimit asks the server for MaxBytes if it is unknown and matters for recs.
 	LearnLimit(ctx context.Context, tx storage.Execer, recs []*storage.Record) error
-	// MaxBytes is the most bytes of values in one statement; 0: no bound.
+	// MaxBytes limits the size of one statement's values; 0 means no limit.
 	MaxBytes() int
 	// SizeHint names the setting that MaxBytes comes from.
 	SizeHint() string
 }
 
+// Schema holds migrations and schema checks.
 type Schema interface {
-	// Name is that of the folder with the migrations.
+	// Name is gorm's name for the dialect.
 	Name() string
-	// CheckServer asks the server what the dialect must know of it, and refuses one
-	// that cannot be used.
+	// CheckServer loads the server's settings and rejects unsupported ones.
 	CheckServer(ctx context.Context, db RowQuerier) error
-	// CheckQueries reads nothing from every table.
+	// CheckQueries verify that each table is readable, without returning rows.
 	CheckQueries() []Query
 	// CheckWritable fails if the database is read-only. It changes no row.
 	CheckWritable(ctx context.Context, db Pool) error
@@ -117,71 +115,66 @@ type Schema interface {
 	// CatalogIndexes returns table, index, whether it enforces uniqueness over all
 	// rows, and its columns separated by commas.
 	CatalogIndexes(tables []string) Query
-	// WithMigrationLock runs f alone among all instances.
+	// WithMigrationLock runs f in one instance at a time.
 	WithMigrationLock(ctx context.Context, db Pool, f func(ctx context.Context, db Conn) error) error
 	MigrationFiles() embed.FS // holds the directory "migrations"
 	HasMigrationTable() Query // answers with a count
 	Applied() Query           // answers with number, name, oldest
 	RecordMigration(number int, name string, oldest int) string
 	ForgetMigration(number int) string
-	// Expand replaces what stands for names in the text of a migration.
+	// Expand fills in the schema and prefix of a migration.
 	Expand(text string) string
 }
 
+// Leases holds the statements for heartbeats and queue locks.
 type Leases interface {
 	LockJoin() Query
 	OtherDestination(in storage.Instance) Query
 	Join(number int64, in storage.Instance) Query
 	Heartbeat(number int64) Query
 	Leave(number int64) Query
-	// LockLive answers with a row if an instance has not ended nor run out, and keeps
-	// it from ending until the end of the transaction.
+	// LockLive selects and locks an instance's row if its lease is valid.
 	LockLive(number int64) Query
-	// LockStates answers with name, holder and microseconds left, of the locks
+	// LockStates returns name, holder and microseconds left, of the locks
 	// that there are.
 	LockStates(names []string) Query
-	// Acquire takes the locks that are free or the holder's, for so many
-	// microseconds.
+	// Acquire takes or renews locks for ttl microseconds.
 	Acquire(names []string, holder, ttl int64) Query
 	Unlock(holder int64) Query
-	// Heartbeats answers with number, beat, lease, and whether it has run out, of
-	// the heartbeats that have not ended.
+	// Heartbeats selects the fields of Heartbeat for all instances that have not ended.
 	Heartbeats() Query
-	// DeclareDead ends a heartbeat that still is as it was seen, or that has run
-	// out by the database's clock.
+	// DeclareDead ends an instance whose heartbeat is unchanged or has expired.
 	DeclareDead(b Heartbeat) Query
-	// OwnerStates answers with number, whether it has not ended, and whether it died.
+	// OwnerStates returns number, whether it has not ended, and whether it died.
 	OwnerStates(numbers []int64) Query
 	PurgeInstances() Query
-	// OtherOwners answers with the numbers that live, but for the one given.
+	// OtherOwners selects the IDs of the other live instances.
 	OtherOwners(b storage.Box, version string, number int64) Query
 }
 
-// Reads only read. Rows are answered as reader.scan reads them,
-// candidates as readCandidates does.
+// Reads are the polling queries. They select messages in the columns of Reader, and
+// candidates as queue index, seq, owner, due time and size.
 type Reads interface {
-	// Due walks the lanes along the index on due times: the rows that are due,
-	// and how long it is until the next. The wait is read first, so that a row
-	// that falls due in between is in both, never in neither.
-	// Rows behind the one that makes the sum of headers and bodies exceed most
-	// (0: no limit) need not be answered.
+	// Due selects the time until the next row is due, and then the due rows, so that a row
+	// that becomes due in between is not missed. It may stop after the row that exceeds
+	// most bytes; 0 means no limit.
 	Due(b storage.Box, version string, owner int64, lanes []storage.Lane, most int) Query
 	ByID(b storage.Box, ids []storage.ID, owner int64) Query
 	Unmatched(version, group string, after int64, limit int) Query
-	// FindOrphans finds where there are due rows without a living owner: pairs of
-	// an index into lanes and an owner (0: anyone). It hops over the owners, one
-	// step in the index for each, however many rows they have.
+	// FindOrphans reports each queue index and owner (0 if unowned) that has due rows and
+	// no lease. It costs one index lookup per owner.
 	FindOrphans(ctx context.Context, db Querier, b storage.Box, version string, q storage.Query, found func(lane int, owner int64)) error
-	// Pending answers what Glance asks of one box, in one statement; k is what
-	// former ones have learned. See PendingHeartbeat.
+	// Pending implements storage.Glancer, usually in one statement. k caches owners
+	// between calls.
 	Pending(ctx context.Context, db Querier, at Scope, k *KnownOwners, g PendingQuery) (Pending, error)
-	// Candidates walks one owner's due rows of a lane, for each pair.
+	// Candidates selects the due rows of each queue and owner.
 	Candidates(b storage.Box, version string, q storage.Query, ps []LaneOwner) Query
 	CandidatesByID(b storage.Box, version string, ids []storage.ID) Query
-	// Subscribers hops over the subscribers of one owner's rows in a group.
+	// Subscribers skip-scans the subscribers of one owner's rows in a group.
 	Subscribers(ctx context.Context, db Querier, version, group string, owner int64) ([]string, error)
 }
 
+// Writes holds the statements that change messages.
 type Writes interface {
 	// InsertOutbox inserts nothing if the id of one of recs exists. It may also
 	// check the ids of later, the rest of the call. Only a duplicate that another
@@ -195,45 +188,43 @@ type Writes interface {
 	RemoveUnmatched(version string, id storage.ID) Query
 	// Take makes rows of one owner the member's, and reads them.
 	Take(ctx context.Context, tx Conn, r *Reader, t Takeover) error
-	// Claim counts rows as begun, and reads them.
+	// Claim implements storage.Member.Claim.
 	Claim(ctx context.Context, tx Conn, r *Reader, b storage.Box, number int64, ids []storage.ID) error
-	// Succeed stores successes that expire equally late, and notes the ids of the
-	// rows changed; so do remove, for those that are deleted, and settle, for all
-	// other outcomes.
+	// Succeed records successes with equal retention, Remove deletes rows, and Settle
+	// records all other outcomes. Each adds the changed ids to s.Done.
 	Succeed(ctx context.Context, tx Conn, s Completion, ids []storage.ID, keep int64) error
 	Remove(ctx context.Context, tx Conn, s Completion, ids []storage.ID) error
 	Settle(ctx context.Context, tx Conn, s Completion, outcomes []OutcomeRow) error
 	Purge(ctx context.Context, tx Conn, p storage.Purge) (int64, error)
 }
 
+// Operator supports storage.Operator.
 type Operator interface {
-	// Builder begins a statement of an operator. What it says is in OperatorSQL.
+	// Builder starts one statement for OperatorSQL.
 	Builder(b storage.Box) Builder
-	// Ranges finds where indexes can be walked, in a version or, given none, in all.
+	// Ranges finds the index ranges of a version, or of all if it is empty.
 	Ranges(ctx context.Context, db Querier, b storage.Box, version string) (Ranges, error)
 }
 
-// Health only reads, along the indexes on due times and on keys. A
-// database that cannot hop in one statement takes one for each step.
+// Health holds the queries of storage.Inspector.
 type Health interface {
 	// Waiting finds the first row of each owner, group and subscriber.
 	Waiting(ctx context.Context, db Querier, b storage.Box, version string, most int) ([]FirstRow, error)
-	// WaitingKeys finds those of the keys of each group and subscriber.
+	// WaitingKeys finds the first row of each ordering key.
 	WaitingKeys(ctx context.Context, db Querier, b storage.Box, version string, most int) ([]FirstRow, error)
-	// Versions finds those that have unfinished rows: one may be there more than
-	// once, for each index that has some of its rows.
+	// Versions counts unfinished rows. A version may appear once per index.
 	Versions(ctx context.Context, db Querier, b storage.Box, most int) ([]storage.VersionRows, error)
 }
 
-// Keys only read. Heads are answered as ReadHeads reads them.
+// Keys holds the queries for ordering keys.
 type Keys interface {
-	// Heads finds the heads of keys, or hops over the keys of a lane: one step in
-	// the index on keys for each, however many rows it has.
+	// Heads costs one index lookup per key, however many rows the key has.
 	Heads(ctx context.Context, db Querier, b storage.Box, version string, q storage.HeadQuery) ([]Head, error)
-	// KeySubscribers hops over the subscribers of unfinished rows with a key.
+	// KeySubscribers skip-scans the subscribers of unfinished rows with a key.
 	KeySubscribers(ctx context.Context, db Querier, version, group string) ([]string, error)
-	// KeysOwned answers with a row if one of the numbers owns unfinished rows with
-	// a key of a subscription. It may have to read all of them.
+	// KeysOwned selects a row if one of the owners has unfinished keyed rows in a
+	// subscription. It may scan them all: it runs rarely, and an index would slow every
+	// insert.
 	KeysOwned(version, group, subscriber string, numbers []int64) Query
 }
 

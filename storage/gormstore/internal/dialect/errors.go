@@ -29,8 +29,7 @@ func ErrorStructs(err error) []reflect.Value {
 	return found
 }
 
-// SlowPathTx is the transaction of a second run, which takes the slow and safe
-// way: the first one found that the fast one does not do.
+// SlowPathTx marks the retry of a transaction after a SlowPathError.
 type SlowPathTx struct{ Conn }
 
 func IsSlowPath(tx Conn) bool {
@@ -38,20 +37,19 @@ func IsSlowPath(tx Conn) bool {
 	return ok
 }
 
-// SlowPathError asks for a second, careful run of a transaction.
+// SlowPathError requests a retry with slower statements that handle partial results.
 type SlowPathError struct{ Reason string }
 
-func (e *SlowPathError) Error() string { return "a careful run is needed: " + e.Reason }
+func (e *SlowPathError) Error() string { return "retry on the slow path: " + e.Reason }
 
 // ErrSchema is gormstore.ErrSchema.
 var ErrSchema = errors.New("database schema is incompatible with this release")
 
-// A step waits for those who use its tables, and whoever comes to use them
-// meanwhile waits behind it: a server lets nobody pass. So it waits for MigrationLockWait,
-// and lets all others through for migrationPause, until the moment has come.
+// While a migration waits for a table lock, all other users of the table queue behind
+// it. So it waits only for MigrationLockWait, and then pauses to let them through.
 const MigrationLockWait, migrationPause = time.Second, time.Second
 
-// RetryMigration repeats f while others are in the way, for as long as ctx lasts.
+// RetryMigration repeats f after lock conflicts, until ctx ends.
 func RetryMigration(ctx context.Context, d Errors, f func() error) error {
 	pause := time.NewTimer(0)
 	defer pause.Stop()
@@ -64,7 +62,7 @@ func RetryMigration(ctx context.Context, d Errors, f func() error) error {
 		select {
 		case <-pause.C:
 		case <-ctx.Done():
-			return fmt.Errorf("%w: transactions that last long, as of a backup, use the tables: %w", ctx.Err(), err)
+			return fmt.Errorf("%w: a long transaction, such as a backup, is using the tables: %w", ctx.Err(), err)
 		}
 	}
 }

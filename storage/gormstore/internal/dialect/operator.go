@@ -11,43 +11,41 @@ import (
 	"github.com/capbus/gocap/storage"
 )
 
-// Builder are the words of one statement of an operator, on one table, in which
-// databases differ.
+// Builder provides the database-specific fragments of one operator statement, and
+// collects its arguments.
 type Builder interface {
 	// Add makes a parameter of a value, of PostgreSQL's type bigint, text or bytea.
 	Add(v any, typ string) string
-	// Table and heartbeats are names of tables.
+	// Table and InstanceTable return quoted names.
 	Table() string
 	InstanceTable() string
 	// Now is the moment at which the statement began.
 	Now() string
-	// Timestamp makes one of microseconds since 1970; micros is the inverse, and
-	// until how many microseconds there are to a moment from when a row is looked
-	// at: a change may have waited for another one.
+	// Timestamp converts Unix microseconds, and Micros is its inverse. Until gives the
+	// microseconds left when a row is evaluated, which may be after a lock wait.
 	Timestamp(micros string) string
 	Micros(moment string) string
 	Until(moment string) string
-	// ID is the column as bytes, and text a column of names as reader.scan wants it.
+	// ID and Text select a column in a form that can be scanned.
 	ID() string
 	Text(column string) string
 	// Size is how many bytes headers and body have.
 	Size() string
-	// IDIn, begins and behind are conditions; values in several columns are behind
-	// others if they come later in an index.
+	// IDIn, HasPrefix and After return conditions. After compares in index order.
 	IDIn(ids []storage.ID) string
 	HasPrefix(column, prefix string) string
 	After(columns []string, values ...string) string
-	// From is rows as they are read along an index; along is the condition that the
-	// index is made for, in the given parts, and its order.
+	// From returns the table with an index hint. IndexScan returns the condition and order
+	// that select the index.
 	From(ix Index) string
 	IndexScan(ix Index, in Ranges) (where, order string)
 	Query(text string) Query
-	// Change sets values in rows, or deletes them if none are set, and notes the
-	// ids of those that it has changed. The condition names the given ids, too.
+	// Change updates rows, or deletes them if set is empty, and adds their ids to done.
+	// The condition already includes ids.
 	Change(ctx context.Context, tx Conn, set string, ids []storage.ID, where string, done IDSet) error
 }
 
-// Index is an index that is walked.
+// Index identifies an index to scan.
 type Index uint8
 
 const (
@@ -61,8 +59,8 @@ const (
 	ByMessage
 )
 
-// Ranges are those of the indexes that begin with a version: the zero value is
-// all of each, in databases whose indexes have just the rows that they are for.
+// Ranges restrict the indexes that start with the version. The zero value covers a
+// whole partial index.
 type Ranges struct {
 	Versions []string
 	Lanes    []KeyedLane // of ByKey
@@ -71,18 +69,18 @@ type Ranges struct {
 // KeyedLane is where unfinished rows with a key are.
 type KeyedLane struct{ Version, Group, Subscriber string }
 
-// Source says in which rows those of a listing are looked for.
+// Source is the access path of a listing.
 type Source uint8
 
 const (
 	InAll      Source = iota // all, in order of seq
 	InStates                 // those of some states, in order of seq
-	InDue                    // those that are in work or will be, if there are few
+	InDue                    // unfinished rows, if there are few
 	InIDs                    // those of the filter
 	InMessages               // those of a message id
 )
 
-// View is one look of a listing.
+// View is one scan window of a listing.
 type View struct {
 	Filter    storage.Filter
 	Source    Source
@@ -105,8 +103,8 @@ type OperatorSQL struct {
 	Box storage.Box
 }
 
-// Listing answers with the number of rows looked at, the last one, and the
-// columns that operated reads of each that matches, NULL if none does.
+// Listing selects the number of scanned rows, the last seq, and the columns of each
+// match, which are NULL if there is none.
 func (o OperatorSQL) Listing(v View) Query {
 	dir, last := ` DESC`, `min(k)`
 	if v.Oldest {
@@ -149,8 +147,8 @@ func (o OperatorSQL) scan(v View, dir string) string {
 	return walk(BySeq)
 }
 
-// unfinished is a part of InDue. MySQL's index on keys has more than rows with a
-// key, which are left out when all is read: else there were no bound.
+// unfinished scans one index for InDue. MySQL's key index also holds rows without a
+// key; filtering them after the LIMIT keeps the scan bounded.
 func (o OperatorSQL) unfinished(ix Index, v View) string {
 	head := `SELECT k, hit FROM (SELECT seq AS k, (` + o.matching(v.Filter) + `) AS hit, ordering_key IS NOT NULL AS keyed FROM ` + o.From(ix)
 	where, order := o.IndexScan(ix, v.Ranges)
@@ -241,7 +239,7 @@ func stateIs(s storage.State) string {
 	return `status = 0`
 }
 
-// columns lists what operated reads.
+// columns lists the columns of a listed row.
 func (o OperatorSQL) columns() string {
 	names := `'', '', ''`
 	if o.Box == storage.Inbox {
@@ -255,7 +253,7 @@ func (o OperatorSQL) columns() string {
 		o.Until(`beat_at`) + ` + lease > 0)`
 }
 
-// Contents answers with seq, headers and body.
+// Contents returns seq, headers and body.
 func (o OperatorSQL) Contents(keys []int64) Query {
 	list := make([]string, len(keys))
 	for i, k := range keys {
@@ -264,7 +262,7 @@ func (o OperatorSQL) Contents(keys []int64) Query {
 	return o.Query(`SELECT seq, headers, body FROM ` + o.From(BySeq) + ` WHERE seq IN (` + strings.Join(list, `,`) + `)`)
 }
 
-// DueCount answers with the number of unfinished rows, of each index at most one
+// DueCount returns the number of unfinished rows, of each index at most one
 // more than InDue takes.
 func (o OperatorSQL) DueCount(in Ranges) Query {
 	some := func(ix Index) string {
@@ -275,7 +273,7 @@ func (o OperatorSQL) DueCount(in Ranges) Query {
 	return o.Query(`SELECT ` + some(ByDue) + ` + ` + some(ByKey))
 }
 
-// NextLane answers with the place of the inbox's unique index behind one.
+// NextLane selects the next prefix of the inbox's unique index.
 func (o OperatorSQL) NextLane(l MessageLane) Query {
 	key := []string{`version`, `group_name`, `subscriber`, `name`}
 	return o.Query(`SELECT ` + o.Text(`version`) + `, ` + o.Text(`group_name`) + `, ` + o.Text(`subscriber`) + `, ` + o.Text(`name`) +
@@ -283,20 +281,20 @@ func (o OperatorSQL) NextLane(l MessageLane) Query {
 		` ORDER BY ` + strings.Join(key, `, `) + ` LIMIT 1`)
 }
 
-// SeqRange answers with the least and the greatest seq. One SELECT for both would
+// SeqRange returns the least and the greatest seq. One SELECT for both would
 // scan the table in SQLite.
 func (o OperatorSQL) SeqRange() Query {
 	return o.Query(`SELECT coalesce((SELECT min(seq) FROM ` + o.Table() + `), 0), coalesce((SELECT max(seq) FROM ` + o.Table() + `), 0)`)
 }
 
-// AddedAt answers with the first seq from the given one on, and when it was added.
+// AddedAt returns the first seq from the given one on, and when it was added.
 func (o OperatorSQL) AddedAt(seq int64) Query {
 	return o.Query(`SELECT seq, ` + o.Micros(`added_at`) + ` FROM ` + o.From(BySeq) + ` WHERE seq >= ` + o.Add(seq, "bigint") +
 		` ORDER BY seq LIMIT 1`)
 }
 
-// Count looks at so many rows along an index, and answers with version, group,
-// topic, status, whether final, whether there is a key, and a number of rows.
+// Count looks at so many rows along an index, and returns version, group,
+// topic, status, whether terminal, whether there is a key, and a number of rows.
 func (o OperatorSQL) Count(ix Index, in Ranges, most int) Query {
 	group := `''`
 	if o.Box == storage.Inbox {
@@ -308,7 +306,7 @@ func (o OperatorSQL) Count(ix Index, in Ranges, most int) Query {
 		` LIMIT ` + o.Add(most, "bigint") + `) AS c GROUP BY v, g, n, st, fin, keyed`)
 }
 
-// Action is what an action sets, and the condition by which it changes rows.
+// Action returns the assignments and the condition of an action.
 func (o OperatorSQL) Action(a storage.Action, f storage.Filter) (set, where string) {
 	if a == storage.Requeue {
 		set = `status = 0, retries = 0, takeovers = 0, owner = NULL, expires_at = NULL, due_at = ` +
@@ -327,7 +325,7 @@ func (o OperatorSQL) Action(a storage.Action, f storage.Filter) (set, where stri
 	return set, where
 }
 
-// RowAfter is Builder.behind for databases that compare rows along an index.
+// RowAfter implements Builder.After with a row comparison.
 func RowAfter(w Builder, columns []string, values []string) string {
 	list := make([]string, len(values))
 	for i, v := range values {
@@ -336,7 +334,7 @@ func RowAfter(w Builder, columns []string, values []string) string {
 	return `(` + strings.Join(columns, `, `) + `) > (` + strings.Join(list, `, `) + `)`
 }
 
-// UpdateOrDelete is the statement of Builder.change.
+// UpdateOrDelete returns the statement of Builder.Change.
 func UpdateOrDelete(table, set, where string) string {
 	if set == "" {
 		return `DELETE FROM ` + table + ` WHERE ` + where

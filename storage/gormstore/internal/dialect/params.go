@@ -16,7 +16,8 @@ func (s IDSet) Add(ids []storage.ID) {
 	}
 }
 
-// Completion says whose rows are settled; done takes the ids that were.
+// Completion identifies the owner that records outcomes. Done receives the changed
+// ids.
 type Completion struct {
 	Box   storage.Box
 	Owner int64
@@ -24,22 +25,23 @@ type Completion struct {
 	Done  IDSet
 }
 
-// Takeover says which rows are taken from whom.
+// Takeover describes a transfer of rows between owners.
 type Takeover struct {
 	Box       storage.Box
-	To        int64 // who takes
-	From      int64 // from whom; 0: nobody
+	To        int64
+	From      int64 // 0 for unowned rows
 	Died      bool
-	Seqs      []int64 // seq
+	Seqs      []int64
 	MustBeDue bool
 }
 
-// InboxRow holds the values of an inbox record, moments in microseconds.
+// InboxRow adds the column values that the store derives from an inbox record. Its
+// fields must not shadow those of Record. Keep is in microseconds.
 type InboxRow struct {
 	*storage.Record
 
 	RowVersion, ShortID string
-	RowOwner            int64 // 0: nobody
+	RowOwner            int64 // 0 if unowned
 	RowStatus           storage.Status
 	RowError            string
 	Due                 bool
@@ -54,7 +56,7 @@ type OutcomeRow struct {
 	Text string
 }
 
-// NotNull makes an empty value of a missing one: the columns are NOT NULL.
+// NotNull replaces nil with an empty value.
 func NotNull(b []byte) []byte {
 	if b == nil {
 		return []byte{}
@@ -62,7 +64,7 @@ func NotNull(b []byte) []byte {
 	return b
 }
 
-// NullableKey makes NULL of no key.
+// NullableKey maps an empty key to NULL.
 func NullableKey(key string) any {
 	if key == "" {
 		return nil
@@ -70,13 +72,13 @@ func NullableKey(key string) any {
 	return []byte(key)
 }
 
-// HasKeys reports whether a record has a key. A statement names the column only
-// then: publishing without keys costs what it did.
+// HasKeys reports whether any record has an ordering key. Inserts omit the column
+// otherwise.
 func HasKeys(recs []*storage.Record) bool {
 	return slices.ContainsFunc(recs, func(r *storage.Record) bool { return r.Key != "" })
 }
 
-// NullableOwner makes NULL of nobody.
+// NullableOwner maps 0 to NULL.
 func NullableOwner(n int64) any {
 	if n == 0 {
 		return nil
@@ -84,7 +86,7 @@ func NullableOwner(n int64) any {
 	return n
 }
 
-// MaxName is the most bytes of a topic, and of every other name.
+// MaxName is the maximum length of a topic or other name, in bytes.
 const MaxName = 255
 
 // GivenIDs returns the ids that came from the caller and so may exist already.
@@ -98,8 +100,8 @@ func GivenIDs(recs []*storage.Record) []storage.ID {
 	return given
 }
 
-// InitialState tells the first state of a record: when it is due, as a moment (nil:
-// none given) and a wait, both in microseconds.
+// InitialState returns a record's status, due time (or nil) and delay, in
+// microseconds.
 func InitialState(r *storage.Record) (st storage.Status, due any, wait int64) {
 	switch {
 	case !r.DueAt.IsZero():
@@ -122,28 +124,26 @@ func MicrosUp(d time.Duration) int64 {
 	return us
 }
 
-// KeysInspected is of how many keys of a lane the first row is looked at. Those
-// behind it wait for it.
+// KeysInspected limits the ordering keys per queue that a health check examines.
 const KeysInspected = 100
 
 // Heartbeat is a row of instances that has not ended.
 type Heartbeat struct {
-	Owner, At, Lease int64 // beat and lease in microseconds
+	Owner, At, Lease int64 // At and Lease are in microseconds
 	Expired          bool  // run out by the database's clock
 }
 
-// LaneOwner is a lane in which an owner who is not living has due rows; owner 0 is
-// nobody.
+// LaneOwner pairs a queue index with a former owner, or 0 for unowned rows.
 type LaneOwner struct {
 	Lane       int
 	Owner      int64
 	Subscriber string
 }
 
-// NoLane stands for a lane that only fills up a text.
+// NoLane marks padding in a list of queues.
 const NoLane = -1
 
-// EverySubscriber tells that a lane means all of its group.
+// EverySubscriber reports whether each Lane of q covers its whole group.
 func EverySubscriber(b storage.Box, q storage.Query) bool { return b == storage.Inbox && q.Stale > 0 }
 
 // rowOverhead is what a row adds to a statement beside its headers and body.

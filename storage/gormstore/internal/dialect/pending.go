@@ -9,30 +9,30 @@ import (
 	"github.com/capbus/gocap/storage"
 )
 
-// PendingQuery is what one statement looks for. An empty list is not looked for.
+// PendingQuery lists the queues and groups to check for each kind of work.
 type PendingQuery struct {
 	Own, Orphans, Keys []storage.Lane
 	Groups             []string
 }
 
-// Scope says where, and for whom.
+// Scope identifies the member that checks for work.
 type Scope struct {
 	Box     storage.Box
 	Version string
 	Owner   int64
 }
 
-// A glance answers with rows of five numbers, the first of which is one of:
+// A pending-work query returns rows of five numbers. The first is the kind of row.
 const (
-	PendingHeartbeat = iota // number, beat, lease, 1 if it has run out: a heartbeat
+	PendingHeartbeat = iota // number, beat, lease, 1 if it has expired: a heartbeat
 	PendingOwn              // microseconds until the first row of the member is due
-	PendingOrphan           // an owner who does not live and has a due row; 0: nobody
-	PendingBetween          // an owner between the known ones, see known
+	PendingOrphan           // a former owner with a due row; 0 if unowned
+	PendingBetween          // an owner missing from KnownOwners
 	PendingKey              // a row with a key
 	PendingUnmatched        // an unmatched row
 )
 
-// Pending is what the statements of a glance have seen.
+// Pending is the result of a pending-work query.
 type Pending struct {
 	storage.Glance
 
@@ -56,7 +56,7 @@ func front[T any](list *[]T, n int) []T {
 	return first
 }
 
-// Pending reads the answer of a glance.
+// Pending runs a pending-work query.
 func (q Query) Pending(ctx context.Context, db Querier) (Pending, error) {
 	s := Pending{Glance: storage.Glance{Next: -1}}
 	err := q.Each(ctx, db, func(rows *sql.Rows) error {
@@ -84,18 +84,18 @@ func (q Query) Pending(ctx context.Context, db Querier) (Pending, error) {
 	return s, err
 }
 
-// KnownOwners are owners of rows that former glances have seen, for a database that
-// cannot hop over the living in one statement: it looks between these.
+// KnownOwners caches owners for MySQL, which cannot skip-scan in one statement and
+// searches the gaps between them instead.
 type KnownOwners struct {
 	mu    sync.Mutex
-	alive []int64 // lived when they were seen
-	gone  []int64 // did not: their rows are looked at
+	alive []int64 // live when last seen
+	gone  []int64 // their rows are checked for due times
 }
 
 // maxKnown bounds the text of a statement.
 const maxKnown = 64
 
-// Get returns all of them, sorted, and those whose rows are looked at.
+// Get returns all owners in order, and those that have ended.
 func (k *KnownOwners) Get() (all, gone []int64) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -104,8 +104,7 @@ func (k *KnownOwners) Get() (all, gone []int64) {
 	return all, slices.Clone(k.gone)
 }
 
-// Learn notes who lives, and who was found between the known ones. It reports
-// whether there is nothing that the next statement would see beyond this one.
+// Learn updates the cache, and reports whether the query's result was complete.
 func (k *KnownOwners) Learn(beats []Heartbeat, between []int64) (all bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()

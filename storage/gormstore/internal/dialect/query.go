@@ -10,13 +10,13 @@ import (
 	"github.com/capbus/gocap/storage"
 )
 
-// Most rows, or ids, and most lanes in one statement.
+// Limits of one statement.
 const (
 	MaxRows  = 512
 	MaxLanes = 32
 )
 
-// Query is a text with its arguments; one without a text does nothing.
+// Query is a statement with its arguments. Affected skips an empty one.
 type Query struct {
 	Text string
 	Args []any
@@ -40,7 +40,7 @@ func (q Query) Affected(ctx context.Context, db storage.Execer) (int64, error) {
 	return res.RowsAffected()
 }
 
-// Each calls f with every row of the answer.
+// Each calls f with every row of the reply.
 func (q Query) Each(ctx context.Context, db Querier, f func(rows *sql.Rows) error) error {
 	rows, err := db.QueryContext(ctx, q.Text, q.Args...)
 	if err != nil {
@@ -55,7 +55,7 @@ func (q Query) Each(ctx context.Context, db Querier, f func(rows *sql.Rows) erro
 	return rows.Err()
 }
 
-// ReadAll reads an answer of one column.
+// ReadAll reads a result of one column.
 func ReadAll[T any](ctx context.Context, db Querier, q Query) ([]T, error) {
 	var list []T
 	err := q.Each(ctx, db, func(rows *sql.Rows) error {
@@ -67,7 +67,7 @@ func ReadAll[T any](ctx context.Context, db Querier, q Query) ([]T, error) {
 	return list, err
 }
 
-// Into reads the rows of the answer that r wants.
+// Into scans the result into r.
 func (q Query) Into(ctx context.Context, db Querier, r *Reader) error {
 	rows, err := db.QueryContext(ctx, q.Text, q.Args...)
 	if err != nil {
@@ -111,8 +111,8 @@ type Tx interface {
 	gorm.TxCommitter
 }
 
-// Padded rounds a number of ids or lanes up, so that there are few texts of
-// looks, and they stay prepared.
+// Padded rounds n up to a power of two, so that few distinct statements need
+// preparing.
 func Padded(n, most int) int {
 	return min(1<<bits.Len(uint(n-1)), most)
 }

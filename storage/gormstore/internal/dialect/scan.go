@@ -8,13 +8,13 @@ import (
 	"github.com/capbus/gocap/storage"
 )
 
-// The first column of a look says what a row of its answer is.
+// The first column of a fetch is the kind of row.
 const (
 	kindRow  = 0
 	kindNext = 1 // the wait until the next row is due, in the place of the age
 )
 
-// Reader collects the answer to a look.
+// Reader collects fetched records.
 type Reader struct {
 	Records []*storage.Record
 	Next    time.Duration // until the next row is due; negative: none
@@ -23,7 +23,7 @@ type Reader struct {
 	to      *scanned      // made by the first row
 }
 
-// read takes the rows in, and closes them.
+// read scans and closes rows.
 func (r *Reader) read(rows *sql.Rows) error {
 	defer rows.Close()
 	for !r.Full() && rows.Next() {
@@ -37,7 +37,7 @@ func (r *Reader) read(rows *sql.Rows) error {
 	return rows.Err()
 }
 
-// Append takes in what another reader has read.
+// Append adds the records of another Reader.
 func (r *Reader) Append(more Reader) {
 	r.Records = append(r.Records, more.Records...)
 	r.bytes += more.bytes
@@ -87,7 +87,7 @@ func (r *Reader) scan(rows *sql.Rows) error {
 	return nil
 }
 
-// IDs notes the ids that a statement answers with.
+// IDs notes the ids that a statement returns.
 func (q Query) IDs(ctx context.Context, db Querier, into IDSet) error {
 	var b []byte
 	return q.Each(ctx, db, func(rows *sql.Rows) error {
@@ -104,7 +104,7 @@ func Micros(n int64) time.Duration {
 	return time.Duration(min(max(n, -most), most)) * time.Microsecond
 }
 
-// FirstRow is the first of the rows of an owner in a lane.
+// FirstRow is the first of the rows of an owner in a queue.
 type FirstRow struct {
 	Group      string
 	DueIn, Age int64 // microseconds until it is due, and since it was added
@@ -112,7 +112,7 @@ type FirstRow struct {
 	Unmatched  int
 }
 
-// FirstRows reads an answer of group, microseconds until it is due, microseconds
+// FirstRows reads a result of group, microseconds until it is due, microseconds
 // since it was added, status, and number of unmatched rows.
 func (q Query) FirstRows(ctx context.Context, db Querier) ([]FirstRow, error) {
 	var firsts []FirstRow
@@ -125,7 +125,7 @@ func (q Query) FirstRows(ctx context.Context, db Querier) ([]FirstRow, error) {
 	return firsts, err
 }
 
-// VersionRows reads an answer of version, number of rows, and whether an instance
+// VersionRows reads a result of version, number of rows, and whether an instance
 // lives.
 func (q Query) VersionRows(ctx context.Context, db Querier) ([]storage.VersionRows, error) {
 	var list []storage.VersionRows
@@ -138,7 +138,7 @@ func (q Query) VersionRows(ctx context.Context, db Querier) ([]storage.VersionRo
 	return list, err
 }
 
-// Head is a head as a row of the table.
+// Head adds the row's position to storage.Head.
 type Head struct {
 	storage.Head
 
@@ -177,7 +177,7 @@ func (r *Reader) LoadChunks(ctx context.Context, d Chunker, db Querier) error {
 	return nil
 }
 
-// PackedIDs notes the ids that pgChanged answers with.
+// PackedIDs collects ids that are concatenated into one value.
 func (q Query) PackedIDs(ctx context.Context, db Querier, into IDSet) error {
 	return q.Each(ctx, db, func(rows *sql.Rows) error {
 		var all sql.RawBytes
@@ -191,7 +191,7 @@ func (q Query) PackedIDs(ctx context.Context, db Querier, into IDSet) error {
 	})
 }
 
-// LaneOwners calls found with each answer of an index into lanes and an owner.
+// LaneOwners calls found with each selected queue index and owner.
 func (q Query) LaneOwners(ctx context.Context, db Querier, found func(lane int, owner int64)) error {
 	return q.Each(ctx, db, func(rows *sql.Rows) error {
 		var lane int

@@ -13,11 +13,11 @@ const (
 	LockColumns     = `name, holder, held_until`
 )
 
-// DueIndexFilter is the condition for rows that are looked for by due time; in these
-// words it is that of the index. Unfinished rows with a key are not.
+// DueIndexFilter must match the predicate of the due-time index. It excludes
+// unfinished rows with an ordering key.
 const DueIndexFilter = ` AND (ordering_key IS NULL OR expires_at IS NOT NULL)`
 
-// KeyIndexFilter is the condition for those, and of the index on keys.
+// KeyIndexFilter must match the predicate of the ordering-key index.
 const KeyIndexFilter = `ordering_key IS NOT NULL AND expires_at IS NULL`
 
 // StaleMicros is how long rows must have been due, in microseconds.
@@ -59,7 +59,7 @@ func TxLimit(conns int) int {
 	return max(conns-2, 1)
 }
 
-// OneVersion is the parts of one, or all.
+// OneVersion returns the ranges of a version, or of all if it is empty.
 func OneVersion(version string) Ranges {
 	if version == "" {
 		return Ranges{}
@@ -67,7 +67,7 @@ func OneVersion(version string) Ranges {
 	return Ranges{Versions: []string{version}}
 }
 
-// PartialIndexScan is Builder.along for databases with partial indexes.
+// PartialIndexScan implements Builder.IndexScan for databases with partial indexes.
 func PartialIndexScan(w Builder, b storage.Box, ix Index, in Ranges) (where, order string) {
 	if len(in.Versions) > 0 && (ix == ByDue || ix == ByKey || ix == ByExpiry) {
 		where = `version = ` + w.Add(in.Versions[0], "text") + ` AND `

@@ -77,7 +77,7 @@ func (d *mysql) fillChunks(ctx context.Context, tx dialect.Conn, row dialect.Inb
 			_, err := tx.ExecContext(ctx, "INSERT INTO "+d.chunks+" (id, number, version, group_name, message_id, content) VALUES (?,?,?,?,?,?)",
 				row.ID[:], number, []byte(row.RowVersion), []byte(row.Group), []byte(row.ShortID), piece)
 			if d.noChunks(err) {
-				return fmt.Errorf("%w: %w: apply step 4, chunks, and grant access to its table, or raise max_allowed_packet: %w",
+				return fmt.Errorf("%w: %w: apply migration 4, chunks, and grant access to its table, or raise max_allowed_packet: %w",
 					storage.ErrUnstorable, dialect.ErrSchema, err)
 			}
 			if err != nil {

@@ -12,14 +12,17 @@ import (
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )
 
-// mysqlNow is the server's clock in microseconds of Unix time. No time zone of a
-// session, and nothing that the driver is told, shifts it. Within a statement it
-// stands still, and it is the same in all parts of one.
+// mysqlNow is the server's clock in Unix microseconds. It is independent of time
+// zones, and constant within a statement.
 const mysqlNow = `TIMESTAMPDIFF(MICROSECOND,'1970-01-01',UTC_TIMESTAMP(6))`
 
-// mysql is the dialect of MySQL 8 and MariaDB 10.6, or later. Names are bytes in
-// the tables, and are given as bytes, so that no character set of a connection
-// changes one.
+// mysql is the dialect of MySQL and MariaDB. Names are stored and bound as bytes, so
+// that no character set changes them.
+//
+// The generated columns free_owner, open_key and held emulate partial indexes: they
+// are NULL in rows that the index should exclude. They are STORED because indexes on
+// virtual columns have had bugs in both servers. The size column avoids LENGTH(body),
+// which reads the body's pages.
 type mysql struct {
 	published, received, instances, chunks, locks, migrated string // table names, quoted
 	schema, prefix                                          string
@@ -63,8 +66,8 @@ func (d *mysql) table(b storage.Box) string {
 	return d.published
 }
 
-// TxOptions: REPEATABLE READ, the default, locks gaps between rows, so that
-// inserts wait for looks, and would not see what others have committed meanwhile.
+// TxOptions avoids REPEATABLE READ, whose gap locks block inserts and whose snapshot
+// hides instances that have just joined.
 func (d *mysql) TxOptions() *sql.TxOptions { return &sql.TxOptions{Isolation: sql.LevelReadCommitted} }
 
 func (d *mysql) MaxTx(conns int) int { return dialect.TxLimit(conns) }
@@ -98,10 +101,9 @@ func (d *mysql) CheckTx(ctx context.Context, tx storage.Execer) error {
 	return err
 }
 
-// inTransaction is an expression of the given value that fails outside a
-// transaction. The server ends a transaction by itself for a deadlock; a caller
-// who goes on regardless would commit what follows piece by piece. Only MariaDB
-// can tell; see probe.
+// inTransaction wraps value in an expression that overflows outside a transaction, in
+// every sql_mode. That stops a publish after an ignored deadlock, without a round
+// trip. Only MariaDB supports it; see CheckTx.
 func (d *mysql) inTransaction(value string) string {
 	if has := d.hasInTransaction.Load(); has == nil || !*has {
 		return value

@@ -34,9 +34,8 @@ const (
 	mysqlRolledBackInGroup = 3101 // by another member of a replication group
 )
 
-// mysqlError finds the server's answer in an error: its number and SQLSTATE. It
-// goes by the shape of the driver's type, which has no method that tells the
-// number: to import the driver would link it into every user's program.
+// mysqlError extracts the error number and SQLSTATE by reflection, because importing
+// the driver would link it into every user's program.
 func mysqlError(err error) (number uint64, state string, ok bool) {
 	for _, v := range dialect.ErrorStructs(err) {
 		n, s := v.FieldByName("Number"), v.FieldByName("SQLState")
@@ -55,8 +54,8 @@ func (d *mysql) IsTransient(err error) bool {
 	return false
 }
 
-// lengthError is a value that does not fit its column: a server in a lax sql_mode
-// would cut it, and take two messages for one.
+// lengthError reports a value that is too long. A lax sql_mode would truncate it,
+// making different messages look like duplicates.
 type lengthError struct {
 	column      string
 	bytes, most int

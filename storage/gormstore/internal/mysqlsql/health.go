@@ -9,7 +9,7 @@ import (
 )
 
 // Waiting takes a statement for each owner, group and subscriber: MySQL cannot
-// hop in one.
+// skip-scan in one.
 func (d *mysql) Waiting(ctx context.Context, db dialect.Querier, b storage.Box, version string, most int) ([]dialect.FirstRow, error) {
 	columns, names := []string{"free_owner"}, "'', ''"
 	at := []any{int64(-1)}

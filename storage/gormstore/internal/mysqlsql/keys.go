@@ -14,7 +14,7 @@ import (
 // mysqlStep is how many entries of the index on keys one statement reads.
 const mysqlStep = 256
 
-// keyLane is the condition for the unfinished rows with a key of a lane; the
+// keyLane is the condition for the unfinished rows with a key of a queue; the
 // empty open_key is that of rows which matched no subscription.
 func (d *mysql) keyLane(b storage.Box, version, group, subscriber string) (string, []any) {
 	if b == storage.Inbox {
@@ -29,12 +29,9 @@ type keyPosition struct {
 	seq int64
 }
 
-// Heads: MySQL cannot hop in one statement (a range that begins at a value of
-// the step before is no range to it). So one reads a stretch of the index and
-// goes on behind its last key: few statements where keys have few rows, one a
-// key where they have many. Another statement loads what was found. A row that
-// has become final in between must not look like the end: a short page is taken
-// for the last one, and a key without a head for one that has no rows.
+// Heads reads the index in stretches, because MySQL cannot skip-scan in one statement,
+// and then loads the rows. If a row became terminal in between, it finds the key's
+// next row: a short page would be taken for the last one.
 func (d *mysql) Heads(ctx context.Context, db dialect.Querier, b storage.Box, version string, q storage.HeadQuery) ([]dialect.Head, error) {
 	var all []dialect.Head
 	for limit := q.Limit; ; q.Limit = limit - len(all) {
@@ -72,8 +69,7 @@ func (d *mysql) positions(
 	return list, len(list) >= q.Limit, err
 }
 
-// load reads the rows at places, and returns the keys of those that are final by
-// now, or gone.
+// load reads the rows, and returns the keys of those that are now terminal or deleted.
 func (d *mysql) load(ctx context.Context, db dialect.Querier, b storage.Box, places []keyPosition, all *[]dialect.Head) ([]string, error) {
 	there := make(map[int64]bool, len(places))
 	err := dialect.Batches(places, dialect.MaxRows, func(part []keyPosition) error {
@@ -144,9 +140,8 @@ func (d *mysql) positionsAfter(ctx context.Context, db dialect.Querier, b storag
 	}
 }
 
-// KeySubscribers asks for each subscriber there is whether it has such rows: the
-// index has all rows in it, and a search for one that has would read what is kept
-// of the others.
+// KeySubscribers checks each subscriber separately. A single search would scan the
+// retained rows, which are in the index too.
 func (d *mysql) KeySubscribers(ctx context.Context, db dialect.Querier, version, group string) ([]string, error) {
 	var found []string
 	last := []byte{} // rows that matched none have the empty one
@@ -177,8 +172,8 @@ func (d *mysql) KeysOwned(version, group, subscriber string, numbers []int64) di
 
 // keyedLanes finds where a version may have unfinished rows with a key, at most
 // MaxScannedLanes. Rows that match no subscription have an empty open_key whether they
-// have a key or not, so their lane is among these with any of them. It asks each
-// lane there is, as KeySubscribers does.
+// have a key or not, so their queue is among these with any of them. It asks each
+// queue there is, as KeySubscribers does.
 func (d *mysql) keyedLanes(ctx context.Context, db dialect.Querier, b storage.Box, version string) ([]dialect.KeyedLane, error) {
 	var found []dialect.KeyedLane
 	at := dialect.KeyedLane{Version: version}
@@ -204,7 +199,7 @@ func (d *mysql) keyedLanes(ctx context.Context, db dialect.Querier, b storage.Bo
 	return found, nil
 }
 
-// NextLane goes on to the next lane that has rows, finished or not.
+// nextLane advances to the next queue that has any rows.
 func (d *mysql) nextLane(ctx context.Context, db dialect.Querier, at *dialect.KeyedLane) (found bool, err error) {
 	behind, args := rowAfter([]string{"group_name", "subscriber"}, byteArgs([]string{at.Group, at.Subscriber}))
 	err = dialect.SQL("SELECT group_name, subscriber FROM "+d.received+mysqlByKey+" WHERE version = ? AND "+behind+
@@ -216,7 +211,7 @@ func (d *mysql) nextLane(ctx context.Context, db dialect.Querier, at *dialect.Ke
 	return found, err
 }
 
-// DueIndexFilter is the condition for the rows that the index on keys is for.
+// inLanes returns the condition for unfinished keyed rows in the queues.
 func (d *mysql) inLanes(b storage.Box, lanes []dialect.KeyedLane) (string, []any) {
 	if len(lanes) == 0 {
 		return "version IN (NULL)", nil
@@ -230,7 +225,7 @@ func (d *mysql) inLanes(b storage.Box, lanes []dialect.KeyedLane) (string, []any
 	return "(" + strings.Join(list, " OR ") + ")", args
 }
 
-// WaitingKeys takes some statements for each lane, see heads. Of a lane of rows
+// WaitingKeys takes some statements for each queue, see heads. Of a queue of rows
 // that match no subscription it is the first row.
 func (d *mysql) WaitingKeys(ctx context.Context, db dialect.Querier, b storage.Box, version string, most int) ([]dialect.FirstRow, error) {
 	lanes, err := d.keyedLanes(ctx, db, b, version)

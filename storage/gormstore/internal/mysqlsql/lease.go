@@ -6,8 +6,7 @@ import (
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )
 
-// LockJoin holds one row until the end of the transaction, so that of two that
-// join at once the second sees the first.
+// LockJoin locks one row, which serializes joins.
 func (d *mysql) LockJoin() dialect.Query {
 	return dialect.SQL("INSERT INTO " + d.locks + " (name, holder, held_until) VALUES ('join', 0, 0) ON DUPLICATE KEY UPDATE name = name")
 }
@@ -20,7 +19,7 @@ func (d *mysql) OtherDestination(in storage.Instance) dialect.Query {
 		[]byte(in.Box.String()), []byte(in.Version), transport, destination)
 }
 
-// placeOf is where an instance sends to, in the form that is stored.
+// placeOf returns an instance's transport and destination as stored.
 func placeOf(in storage.Instance) (transport, destination []byte) {
 	return []byte(ids.Short(in.Transport)), []byte(ids.Short(in.Destination))
 }

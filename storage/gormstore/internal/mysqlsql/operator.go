@@ -18,8 +18,8 @@ type builder struct {
 
 func (d *mysql) Builder(b storage.Box) dialect.Builder { return &builder{d: d, b: b} }
 
-// Ranges: rows that an index is not for come first in each version of it, and in
-// each lane of the one on keys.
+// Ranges lists versions and queues, so that scans can skip the NULL entries at the
+// start of each.
 func (d *mysql) Ranges(ctx context.Context, db dialect.Querier, b storage.Box, version string) (in dialect.Ranges, err error) {
 	if in = dialect.OneVersion(version); version == "" {
 		if in.Versions, err = d.allVersions(ctx, db, b); err != nil {
@@ -148,8 +148,8 @@ func (w *builder) IndexScan(ix dialect.Index, in dialect.Ranges) (where, order s
 	return "1 = 1", "seq"
 }
 
-// Change locks the rows before it looks which may be changed: the clock stands
-// still within a statement, however long that waits for others.
+// Change locks the rows before it evaluates the condition, because a statement's clock
+// does not advance during a lock wait.
 func (w *builder) Change(ctx context.Context, tx dialect.Conn, set string, ids []storage.ID, where string, done dialect.IDSet) error {
 	find := "SELECT id FROM " + w.From(dialect.ByID) + " WHERE "
 	if err := (dialect.Query{Text: find + "id IN (" + dialect.Placeholders(len(ids)) + ") FOR UPDATE", Args: dialect.IDArgs(ids)}).IDs(ctx, tx, make(dialect.IDSet)); err != nil {

@@ -6,12 +6,10 @@ import (
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )
 
-// maxPendingQueries is how many statements a glance takes at most, when owners appear
-// that the last one did not know.
+// maxPendingQueries limits the repeats of a check that keeps finding new owners.
 const maxPendingQueries = 8
 
-// Pending: MySQL cannot hop over the living numbers in one statement, so it looks
-// between those that it knew before.
+// Pending searches the gaps between known owners, and repeats if it finds new ones.
 func (d *mysql) Pending(ctx context.Context, db dialect.Querier, at dialect.Scope, k *dialect.KnownOwners, g dialect.PendingQuery) (s dialect.Pending, err error) {
 	for range maxPendingQueries {
 		all, gone := k.Get()
@@ -20,7 +18,7 @@ func (d *mysql) Pending(ctx context.Context, db dialect.Querier, at dialect.Scop
 			return s, err
 		}
 	}
-	s.Orphans = true // a look will tell
+	s.Orphans = true // TakeOver will find out
 	return s, nil
 }
 

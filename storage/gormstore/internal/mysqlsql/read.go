@@ -11,7 +11,7 @@ import (
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )
 
-// columns lists what reader.scan reads.
+// columns lists what dialect.Reader reads.
 func (d *mysql) columns(b storage.Box) string {
 	const common = "seq, id, version, name, owner, headers, body, status, retries, takeovers, last_error, due_at, " +
 		mysqlNow + " - added_at, expires_at IS NOT NULL, ordering_key"
@@ -21,9 +21,8 @@ func (d *mysql) columns(b storage.Box) string {
 	return common + ", '', '', ''"
 }
 
-// The optimizer scans a table that it takes for small, or most of which it
-// expects to need. Rows that others have locked would then be waited for, so
-// every statement names its index.
+// Every statement names its index. The optimizer would scan a small table, and then
+// wait for unrelated row locks.
 const (
 	mysqlByID      = " FORCE INDEX (by_id)"
 	mysqlByDue     = " FORCE INDEX (by_due)"
@@ -54,10 +53,9 @@ func (u *union) text() string {
 
 func (u *union) query() dialect.Query { return dialect.Query{Text: u.text(), Args: u.args} }
 
-// Due: all parts of the statement see the same moment. The lanes are united as
-// places of rows, before the rows themselves are read: a union of bodies is made
-// through a table on the disk, even when there are none. For the same reason it
-// is the places that know how many bytes are ahead of them.
+// Due combines the positions of all queues, applies the byte limit, and only then
+// joins the rows. A UNION of BLOB columns creates a temporary table on disk, even if
+// it is empty.
 func (d *mysql) Due(b storage.Box, version string, owner int64, lanes []storage.Lane, most int) dialect.Query {
 	var u union
 	for _, l := range lanes {
@@ -89,7 +87,7 @@ func (d *mysql) Due(b storage.Box, version string, owner int64, lanes []storage.
 		within + " ORDER BY k.kind DESC, k.lane, k.due, k.place", Args: u.args}
 }
 
-// lane is the condition for an owner's rows of a lane; owner 0 is nobody.
+// lane is the condition for an owner's rows of a queue; owner 0 means unowned.
 func (d *mysql) lane(b storage.Box, version string, owner int64, group, subscriber string) (string, []any) {
 	if b == storage.Inbox {
 		return "version = ? AND free_owner = ? AND group_name = ? AND subscriber = ?",
@@ -98,10 +96,8 @@ func (d *mysql) lane(b storage.Box, version string, owner int64, group, subscrib
 	return "version = ? AND free_owner = ?", []any{[]byte(version), owner}
 }
 
-// walk answers with the places of one owner's due rows of a lane, out of the
-// index alone, behind columns of the caller's. Behind a position it has two
-// ranges, the rest of its moment and what is later: a comparison of both columns
-// as one would not use the index.
+// walk selects the positions of an owner's due rows from the index alone. It resumes
+// with two ranges, because a row comparison would not use the index.
 func (d *mysql) walk(columns string, b storage.Box, version string, owner int64, l storage.Lane, stale int64) dialect.Query {
 	where, args := d.lane(b, version, owner, l.Group, l.Subscriber)
 	from := "seq AS place, due_at AS due FROM " + d.table(b) + mysqlByDue + " WHERE " + where + " AND due_at <= " + mysqlNow + " - ?"
@@ -121,14 +117,14 @@ func (d *mysql) ByID(b storage.Box, ids []storage.ID, owner int64) dialect.Query
 		" WHERE id IN (" + dialect.Placeholders(len(ids)) + ") AND owner = ? AND due_at IS NOT NULL", Args: append(dialect.IDArgs(ids), owner)}
 }
 
-// Unmatched: such a row has an empty open_key until it is final.
+// Unmatched: such a row has an empty open_key until it is terminal.
 func (d *mysql) Unmatched(version, group string, after int64, most int) dialect.Query {
 	return dialect.SQL("SELECT 0, "+d.columns(storage.Inbox)+" FROM "+d.received+mysqlByKey+
 		" WHERE version = ? AND group_name = ? AND subscriber = '' AND open_key = ''"+
 		" AND seq > ? ORDER BY seq LIMIT ?", []byte(version), []byte(group), after, most)
 }
 
-// Subscribers takes a statement for each: MySQL cannot hop in one.
+// Subscribers takes a statement for each: MySQL cannot skip-scan in one.
 func (d *mysql) Subscribers(ctx context.Context, db dialect.Querier, version, group string, owner int64) ([]string, error) {
 	var found []string
 	behind, last := "", []byte(nil)
@@ -147,9 +143,8 @@ func (d *mysql) Subscribers(ctx context.Context, db dialect.Querier, version, gr
 	}
 }
 
-// FindOrphans looks for owners in the ranges between the living numbers, a
-// statement for each that it finds: MySQL cannot hop in one. Then it looks where
-// those, and nobody, have rows that are due.
+// FindOrphans searches the gaps between live owner IDs, with one statement for each
+// owner it finds. It then checks those owners, and unowned rows, for due work.
 func (d *mysql) FindOrphans(
 	ctx context.Context, db dialect.Querier, b storage.Box, version string, q storage.Query, found func(lane int, owner int64),
 ) error {

@@ -33,10 +33,8 @@ func (d *mysql) CheckQueries() []dialect.Query {
 	}
 }
 
-// WithMigrationLock holds a named lock of the server: no transaction could, because each
-// statement that makes a table commits. The lock belongs to a connection, and is
-// free when that is lost. A step that was cut short is made again from its
-// beginning, so its statements do nothing where they have been carried out.
+// WithMigrationLock uses GET_LOCK, because DDL commits implicitly. An interrupted
+// migration restarts from its first statement.
 func (d *mysql) WithMigrationLock(ctx context.Context, db dialect.Pool, f func(ctx context.Context, db dialect.Conn) error) (err error) {
 	c, release, err := db.Session(ctx)
 	if err != nil {
@@ -83,12 +81,10 @@ func shortLockWait(ctx context.Context, c gorm.ConnPool) (was int64, err error) 
 	return was, err
 }
 
-// idempotentConn is a connection on which a step is made again that was cut short: what
-// it has added or dropped already is not an error. There is no IF NOT EXISTS for
-// columns in MySQL.
+// idempotentConn ignores errors for DDL that was already applied. MySQL has no IF NOT
+// EXISTS for columns.
 type idempotentConn struct{ dialect.Conn }
 
-// ExecContext is as that of *sql.Conn.
 func (r *idempotentConn) ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error) {
 	res, err := r.Conn.ExecContext(ctx, query, args...)
 	switch number, _, _ := mysqlError(err); number {
@@ -125,7 +121,7 @@ func takeNamedLock(ctx context.Context, q dialect.RowQuerier, name string) error
 		err := q.QueryRowContext(ctx, "SELECT GET_LOCK(?, ?)", name, int(namedLockWait/time.Second)).Scan(&got)
 		switch {
 		case err != nil:
-			return fmt.Errorf("wait for the instance that applies the steps: %w", err)
+			return fmt.Errorf("wait for the instance that applies the migrations: %w", err)
 		case !got.Valid:
 			return errors.New("GET_LOCK: the server could not take the lock")
 		case got.Int64 == 1:

@@ -15,7 +15,7 @@ import (
 // mysqlServer is what the dialect knows of the server.
 type mysqlServer struct {
 	version          string
-	mariaDB          bool // it is MariaDB: has @@in_transaction
+	mariaDB          bool // detected by @@in_transaction; the version string is configurable
 	maxPacket        int
 	autocommit       bool
 	readsUncommitted bool // by its default isolation
@@ -113,13 +113,13 @@ func (d *mysql) CheckServer(ctx context.Context, db dialect.RowQuerier) error {
 	s := d.server.Load()
 	switch {
 	case !s.autocommit:
-		return errors.New("autocommit is off, so that every look would leave a transaction open; " +
+		return errors.New("autocommit is off, so every poll would leave a transaction open; " +
 			"take autocommit=0 out of the DSN, or the server's configuration")
 	case s.readsUncommitted:
 		return errors.New("the isolation is READ UNCOMMITTED, so that messages would be sent before they are committed; " +
 			"take it out of the DSN, or the server's configuration")
 	case s.statementLog:
-		return errors.New("binlog_format is STATEMENT, which takes no transactions with READ COMMITTED; set it to ROW or MIXED")
+		return errors.New("binlog_format is STATEMENT, which does not support READ COMMITTED; set it to ROW or MIXED")
 	}
 	return nil
 }
@@ -143,6 +143,6 @@ func (d *mysql) SizeHint() string {
 	if s := d.server.Load(); s != nil {
 		return fmt.Sprintf("its max_allowed_packet is %d, of which a message may take half; raise it in the server's configuration", s.maxPacket)
 	}
-	return fmt.Sprintf("its max_allowed_packet could not be asked for in this kind of transaction, and is taken for %d: call Check on the store before",
+	return fmt.Sprintf("its max_allowed_packet cannot be read through this transaction type and is assumed to be %d: call Check on the store first",
 		unknownPacket)
 }

@@ -11,10 +11,8 @@ import (
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )
 
-// The inserts use VALUES alone: for a SELECT the server may lock the counter of
-// the table until the end of the statement. A row names the clock once, and
-// takes the value from the column after that: to parse it takes a fifth of the
-// time of a batch otherwise.
+// Inserts use VALUES, because INSERT ... SELECT may lock the auto-increment counter.
+// Each row names the clock once, because the expression is slow to parse.
 
 func (d *mysql) InsertOutbox(recs []*storage.Record, _ ...*storage.Record) dialect.Query {
 	var sb strings.Builder
@@ -51,9 +49,8 @@ func (d *mysql) DeleteAppended(ids []storage.ID) dialect.Query {
 		d.inTransaction("1"), Args: dialect.IDArgs(ids)}
 }
 
-// InsertInbox counts: when as many rows were inserted as were given, all are
-// new. Otherwise the careful run looks which. (INSERT IGNORE would cut what does
-// not fit.)
+// InsertInbox relies on the affected-row count. If some rows exist, the slow path
+// finds out which. INSERT IGNORE would truncate values.
 func (d *mysql) InsertInbox(ctx context.Context, tx dialect.Conn, rows []dialect.InboxRow, inserted dialect.IDSet) error {
 	for _, r := range rows {
 		if err := checkLengths(r); err != nil {
@@ -159,8 +156,8 @@ func checkLengths(r dialect.InboxRow) error {
 	return nil
 }
 
-// countsExactly finds out, once, whether the driver leaves rows out that an
-// INSERT finds and does not change. With clientFoundRows in the DSN it does not.
+// countsExactly checks once whether affected-row counts exclude unchanged rows. With
+// clientFoundRows they do not.
 func (d *mysql) countsExactly(ctx context.Context, tx dialect.Conn) (bool, error) {
 	if found := d.foundRows.Load(); found != nil {
 		return !*found, nil
@@ -249,8 +246,7 @@ func (d *mysql) Claim(ctx context.Context, tx dialect.Conn, r *dialect.Reader, b
 	return r.LoadChunks(ctx, d, tx)
 }
 
-// Purge deletes by key what it has locked, so that several who purge at once do
-// not wait for each other.
+// Purge skips locked rows, so that concurrent purges do not block each other.
 func (d *mysql) Purge(ctx context.Context, tx dialect.Conn, p storage.Purge) (int64, error) {
 	t := d.table(p.Box)
 	keys, err := dialect.ReadAll[int64](ctx, tx, dialect.SQL("SELECT seq FROM "+t+mysqlByExpiry+
@@ -269,9 +265,8 @@ func (d *mysql) Purge(ctx context.Context, tx dialect.Conn, p storage.Purge) (in
 	return deleted, err
 }
 
-// change runs a statement that changes, or deletes, rows of the given ids. It
-// counts: when fewer were changed, the careful run first finds and locks those
-// that will be. A single row that was not changed is lost, without more ado.
+// change relies on the affected-row count, because there is no RETURNING. If only part
+// of a batch changes, the slow path selects and locks the rows first.
 func (d *mysql) change(ctx context.Context, tx dialect.Conn, s dialect.Completion, ids []storage.ID, find, change dialect.Query) error {
 	if dialect.IsSlowPath(tx) {
 		if err := find.IDs(ctx, tx, s.Done); err != nil {
@@ -287,7 +282,7 @@ func (d *mysql) change(ctx context.Context, tx dialect.Conn, s dialect.Completio
 	case n == int64(len(ids)):
 		s.Done.Add(ids)
 	case len(ids) > 1:
-		return &dialect.SlowPathError{Reason: "some rows are another's"}
+		return &dialect.SlowPathError{Reason: "some rows have another owner"}
 	}
 	return nil
 }

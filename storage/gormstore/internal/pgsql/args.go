@@ -28,8 +28,8 @@ func (a *pgArgs) add(v any, typ string) string {
 	return `$` + strconv.Itoa(len(a.args)) + `::` + typ
 }
 
-// among is the rest of a condition on ids. Of an array PostgreSQL expects more rows
-// than one, and so would not keep a plan but make one each time.
+// among compares with ids. A single id avoids the array, for which PostgreSQL would
+// replan each time.
 func (a *pgArgs) among(ids []storage.ID) string {
 	if len(ids) == 1 {
 		return `= ` + a.add(ids[0].String(), "uuid")

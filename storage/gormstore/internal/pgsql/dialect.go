@@ -58,8 +58,7 @@ func (d *postgres) table(b storage.Box) string {
 	return d.published
 }
 
-// replanned is a statement of the store's own. Its plan should be made for the size
-// that the tables have now.
+// replanned returns a statement that is planned for the current table sizes.
 func (d *postgres) replanned(text string, a pgArgs) dialect.Query {
 	if d.unprepared != nil {
 		return dialect.Query{Text: text, Args: append([]any{d.unprepared}, a.args...)}
@@ -67,7 +66,7 @@ func (d *postgres) replanned(text string, a pgArgs) dialect.Query {
 	return dialect.Query{Text: text, Args: a.args}
 }
 
-// cached is as own, of a statement whose plan depends on no table.
+// cached returns a statement whose plan does not depend on table sizes.
 func (d *postgres) cached(text string, a pgArgs) dialect.Query {
 	if d.keeps != nil && d.keeps() {
 		return dialect.Query{Text: text, Args: a.args}
@@ -75,10 +74,9 @@ func (d *postgres) cached(text string, a pgArgs) dialect.Query {
 	return d.replanned(text, a)
 }
 
-// outcomeQuery is as own, of a statement that settles. In a handler's transaction it
-// must not be run outside of it, and is run as the driver runs the handler's own
-// statements: it finds one row by its id, for which a plan that was kept does, and
-// making one takes as long as the rest of the transaction.
+// outcomeQuery returns a statement that records outcomes. In a handler's transaction
+// it updates one row by id, so a cached plan is safe, and it must fail if the
+// transaction has ended.
 func (d *postgres) outcomeQuery(s dialect.Completion, text string, a pgArgs) dialect.Query {
 	switch {
 	case !s.InTx:
@@ -101,16 +99,15 @@ func (d *postgres) MaxBytes() int { return 256 << 20 }
 
 func (d *postgres) LearnLimit(context.Context, storage.Execer, []*storage.Record) error { return nil }
 
-func (d *postgres) SizeHint() string { return "a value has at most 1 GB, which is never near" }
+func (d *postgres) SizeHint() string { return "a published message may have at most 256 MiB" }
 
 func (d *postgres) WriteLock() dialect.Query { return dialect.Query{} }
 
-// BeginGuard: after an error a transaction does nothing more, and says so.
+// BeginGuard is empty, because an aborted transaction rejects all statements.
 func (d *postgres) BeginGuard() dialect.Query { return dialect.Query{} }
 
-// CheckGuard is an error outside of a transaction: a handler may have sent a COMMIT
-// by itself. Inside it takes the lock that the next statement takes anyway. A
-// savepoint would tell as well, but take two numbers of transactions for each.
+// CheckGuard fails if the handler has run COMMIT. It takes a lock that the next
+// statement needs anyway; a savepoint would cost a subtransaction ID.
 func (d *postgres) CheckGuard() dialect.Query {
 	if d.inTx != nil {
 		return dialect.Query{}

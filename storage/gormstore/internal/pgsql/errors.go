@@ -25,8 +25,8 @@ func (d *postgres) IsTransient(err error) bool {
 	case "40001", "40P01", "55P03": // serialization failure, deadlock, lock not available
 		return true
 	case "23505":
-		// The inserts skip what is there: it is a row's number that is taken, since
-		// their sequence was set back. Each try takes further ones.
+		// Inserts skip duplicates, so the sequence was set back and seq is taken. A retry
+		// draws new values.
 		return !d.userConstraint(err)
 	}
 	return false

@@ -7,10 +7,8 @@ import (
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )
 
-// Waiting hops from the first row of one owner, group and subscriber to that of
-// the next: it is found by its place in the index, and known by its seq. Rows
-// are ordered by their owner even where it is NULL in all: PostgreSQL takes no
-// column that IS NULL for a constant, and would sort them.
+// Waiting skip-scans to the first row of each owner, group and subscriber. It orders
+// by owner even where that is NULL, or the planner would sort the rows.
 func (d *postgres) Waiting(ctx context.Context, db dialect.Querier, b storage.Box, version string, most int) ([]dialect.FirstRow, error) {
 	var a pgArgs
 	table := d.table(b)
@@ -34,8 +32,8 @@ func (d *postgres) Waiting(ctx context.Context, db dialect.Querier, b storage.Bo
 		` FROM (SELECT seq FROM hop UNION ALL SELECT seq FROM free) AS f`+pgRow(table, `r`, `f`), a).FirstRows(ctx, db)
 }
 
-// pgRow joins the row of a seq by its primary key: PostgreSQL takes a hop for many
-// rows, and would read the table for them.
+// pgRow forces a primary-key lookup. The planner overestimates recursive queries and
+// would scan the table.
 func pgRow(table, name, of string) string {
 	return ` CROSS JOIN LATERAL (SELECT * FROM ` + table + ` WHERE seq = ` + of + `.seq LIMIT 1) AS ` + name
 }
@@ -53,7 +51,7 @@ func (d *postgres) firsts(a *pgArgs, b storage.Box, once string, most int) strin
 	return ` SELECT ` + group + `, ` + pgMicros("r.due_at - "+pgNow) + `, ` + pgMicros(pgNow+" - r.added_at") + `, r.status, ` + unmatched
 }
 
-// WaitingKeys hops from lane to lane, and in each from key to key.
+// WaitingKeys skips from queue to queue, and in each from key to key.
 func (d *postgres) WaitingKeys(ctx context.Context, db dialect.Querier, b storage.Box, version string, most int) ([]dialect.FirstRow, error) {
 	var a pgArgs
 	table := d.table(b)

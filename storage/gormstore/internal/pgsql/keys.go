@@ -10,7 +10,7 @@ import (
 // pgHead lists what the steps of a walk over heads carry.
 const pgHead = `seq, ordering_key, id, owner, due_at, octet_length(headers) + octet_length(body) AS size`
 
-// keyLane is the condition for the unfinished rows with a key of a lane.
+// keyLane is the condition for the unfinished rows with a key of a queue.
 func (a *pgArgs) keyLane(b storage.Box, version string, q storage.HeadQuery) string {
 	where := `expires_at IS NULL AND version = ` + a.add(version, "text")
 	if b == storage.Inbox {
@@ -19,9 +19,8 @@ func (a *pgArgs) keyLane(b storage.Box, version string, q storage.HeadQuery) str
 	return where
 }
 
-// Heads: each step has the order of the index on keys, which no other index can
-// give; with ordering_key = k, in order of seq, the primary key could, by
-// reading the table from its start.
+// Heads uses BETWEEN and orders by key, which only the key index can satisfy. With
+// ordering_key = k, the planner might scan the primary key.
 func (d *postgres) Heads(ctx context.Context, db dialect.Querier, b storage.Box, version string, q storage.HeadQuery) ([]dialect.Head, error) {
 	var a pgArgs
 	lane := a.keyLane(b, version, q)

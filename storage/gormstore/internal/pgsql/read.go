@@ -9,7 +9,7 @@ import (
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )
 
-// pgColumns lists what reader.scan reads.
+// pgColumns lists what dialect.Reader reads.
 func pgColumns(b storage.Box) string {
 	common := `seq, uuid_send(id), version, name, owner, headers, body, status, retries, takeovers, last_error, ` +
 		pgMicros("due_at") + `, ` + pgMicros(pgNow+" - added_at") + `, expires_at IS NOT NULL, ordering_key`
@@ -19,7 +19,7 @@ func pgColumns(b storage.Box) string {
 	return common + `, ''::text, ''::text, ''::bytea`
 }
 
-// pgLane is a lane, or a pair of a lane and an owner, as an element of a list
+// pgLane is a queue, or a pair of a queue and an owner, as an element of a list
 // that is one parameter, whatever its length.
 type pgLane struct {
 	I     int    `json:"i"`
@@ -40,9 +40,8 @@ func pgLaneOf(i int, owner int64, subscriber string, l storage.Lane) pgLane {
 	return p
 }
 
-// lanes is the list of lanes as a table. Its LIMIT tells the planner how long it
-// is: of a function it expects a hundred rows, and plans, and compiles, for as
-// many looks into the index.
+// lanes returns the queues as a table. Without the LIMIT the planner assumes 100 rows,
+// which can trigger JIT compilation.
 func (a *pgArgs) lanes(list []pgLane) string {
 	text, err := json.Marshal(list)
 	if err != nil {
@@ -52,7 +51,7 @@ func (a *pgArgs) lanes(list []pgLane) string {
 		`) AS j(i int, o bigint, g text, s text, at bigint, q bigint, n int) LIMIT ` + a.add(len(list), "bigint") + `) AS l`
 }
 
-// most is the limit of each lane: a number, for the planner, where they are all
+// most is the limit of each queue: a number, for the planner, where they are all
 // the same.
 func (a *pgArgs) most(list []pgLane) string {
 	for _, l := range list {
@@ -63,7 +62,7 @@ func (a *pgArgs) most(list []pgLane) string {
 	return a.add(list[0].Limit, "bigint")
 }
 
-// inLane is the condition for the rows of a lane, whoever owns them.
+// inLane is the condition for the rows of a queue, whoever owns them.
 func (a *pgArgs) inLane(b storage.Box, version string) string {
 	where := `version = ` + a.add(version, "text")
 	if b == storage.Inbox {
@@ -72,7 +71,7 @@ func (a *pgArgs) inLane(b storage.Box, version string) string {
 	return where + dialect.DueIndexFilter
 }
 
-// afterPosition is the condition for rows behind the position of a lane.
+// afterPosition is the condition for rows behind the position of a queue.
 const afterPosition = `(due_at, seq) > (coalesce('epoch'::timestamptz + l.at * interval '1 microsecond', '-infinity'), l.q)`
 
 func (d *postgres) Due(b storage.Box, version string, owner int64, lanes []storage.Lane, most int) dialect.Query {
@@ -133,8 +132,7 @@ func (d *postgres) FindOrphans(
 	return d.replanned(with+` SELECT l.i, orphan.o`+from, a).LaneOwners(ctx, db, found)
 }
 
-// orphans is pairs of a lane, l, and an owner, orphan, who is not living and has
-// rows there. It hops over the owners.
+// orphans joins each queue, l, with the former owners, orphan, that have rows in it.
 func (d *postgres) orphans(a *pgArgs, b storage.Box, version string, q storage.Query) (with, from string) {
 	list := make([]pgLane, len(q.Lanes))
 	for i, l := range q.Lanes {
@@ -153,10 +151,9 @@ func (d *postgres) orphans(a *pgArgs, b storage.Box, version string, q storage.Q
 			lane += ` AND subscriber = l.s`
 		}
 	}
-	// A subquery with LIMIT is looked up row by row; EXISTS might be hashed, for
-	// which the whole table is read. In the order of the index: the planner expects
-	// nearly all rows to have no owner, and to find one by reading the table; there
-	// are as many, but they are final.
+	// EXISTS might be hashed, which scans the table; a subquery with LIMIT is not. The
+	// ORDER BY forces the index: the planner knows that most rows are unowned, but not
+	// that those are terminal.
 	order := ` ORDER BY owner, due_at LIMIT 1)`
 	if b == storage.Inbox {
 		order = ` ORDER BY owner, group_name, subscriber, due_at LIMIT 1)`
@@ -164,8 +161,8 @@ func (d *postgres) orphans(a *pgArgs, b storage.Box, version string, q storage.Q
 	has := func(owner string) string {
 		return `(SELECT true FROM ` + table + ` WHERE ` + lane + ` AND owner ` + owner + due + order
 	}
-	// The ranges between the living numbers: their own rows come and go, and what
-	// is left of them in the index until a VACUUM is not to be walked through.
+	// Scan only the gaps between live owners, whose own ranges are full of dead tuples
+	// until a VACUUM.
 	hop := func(above, below string) string {
 		return `(SELECT min(owner) FROM ` + table + ` WHERE ` + inVersion + dialect.DueIndexFilter + ` AND due_at IS NOT NULL AND owner > ` + above +
 			` AND owner < ` + below + `)`
@@ -193,8 +190,8 @@ func (d *postgres) Candidates(b storage.Box, version string, q storage.Query, ps
 	rows := `SELECT seq, due_at, octet_length(headers) + octet_length(body) AS size FROM ` + d.table(b) + ` WHERE ` +
 		a.inLane(b, version) + ` AND due_at <= ` + pgNow + ` - ` + pgSpan(a.add(dialect.StaleMicros(q), "bigint")) + ` AND ` + afterPosition
 	limit := ` LIMIT ` + a.most(list) + `)`
-	// That all owners are NULL does not tell the planner that the index has their
-	// rows in order of due_at; ordered by what is the same in all of them, it does.
+	// The planner does not treat owner IS NULL as a constant, so the order must name all
+	// columns of the index.
 	unowned := ` ORDER BY owner, due_at, seq`
 	if b == storage.Inbox {
 		unowned = ` ORDER BY owner, group_name, subscriber, due_at, seq`

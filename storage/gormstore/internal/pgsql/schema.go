@@ -33,7 +33,7 @@ func (d *postgres) CheckServer(ctx context.Context, db dialect.RowQuerier) error
 		return fmt.Errorf("the encoding of the connection, client_encoding, is %s; it must be UTF8", client)
 	case output != "hex" && d.unprepared != nil:
 		// What is not prepared may be answered as text, of which pgx reads this form.
-		return fmt.Errorf("bytea_output is %s; it must be hex, which a parameter of the DSN, bytea_output=hex, can say", output)
+		return fmt.Errorf("bytea_output is %s; add bytea_output=hex to the DSN", output)
 	}
 	return nil
 }
@@ -48,9 +48,9 @@ func (d *postgres) CheckQueries() []dialect.Query {
 	}
 }
 
-// WithMigrationLock has no limits but ctx while it waits for its turn, and while a step
-// works: those of a session are for the application's statements. What a step has
-// locked is given back before it waits for another second; its turn is not.
+// WithMigrationLock disables the session's timeouts, which would abort a long index
+// build on every start. After a lock timeout it rolls back to a savepoint, which
+// releases table locks but keeps the advisory lock.
 func (d *postgres) WithMigrationLock(ctx context.Context, db dialect.Pool, f func(ctx context.Context, db dialect.Conn) error) error {
 	const unlimited = `SELECT set_config('lock_timeout', '0', true), set_config('statement_timeout', '0', true),` +
 		` set_config('idle_in_transaction_session_timeout', '0', true)`
@@ -83,8 +83,9 @@ func (d *postgres) makeMigrated() string {
 		` (number integer PRIMARY KEY, name text NOT NULL, oldest integer NOT NULL, applied_at timestamptz NOT NULL)`
 }
 
-// HasMigrationTable names a table, and so takes a lock on it: with to_regclass alone,
-// a session that waited for another's migration goes by what it knew before.
+// HasMigrationTable reads pg_class, which refreshes the catalog cache. With
+// to_regclass alone, a session that waited for another's migration would miss the new
+// table.
 func (d *postgres) HasMigrationTable() dialect.Query {
 	return dialect.SQL(`SELECT count(*) FROM pg_catalog.pg_class WHERE oid = to_regclass($1::text)`, d.migrated)
 }

@@ -13,8 +13,8 @@ import (
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )
 
-// InsertOutbox is run in the application's transaction, so as its driver runs
-// statements.
+// InsertOutbox runs in the application's transaction, and so in its driver's query
+// mode.
 func (d *postgres) InsertOutbox(recs []*storage.Record, later ...*storage.Record) dialect.Query {
 	q, given := d.insertOne(recs[0]), append(dialect.GivenIDs(recs), dialect.GivenIDs(later)...)
 	if len(recs)+len(later) > 1 {
@@ -46,8 +46,7 @@ func (d *postgres) DeleteAppended(ids []storage.ID) dialect.Query {
 		` AND CASE WHEN id = ANY($1::uuid[]) THEN pg_xact_status(`+creator+`) = 'in progress' END`, pgIDs(ids))
 }
 
-// insertOne takes server and client a twentieth less of a small transaction than
-// insertMany with one row.
+// insertOne is cheaper than insertMany with one row.
 func (d *postgres) insertOne(r *storage.Record) dialect.Query {
 	var a pgArgs
 	columns, values := `id, version, name, owner, headers, body`, a.add(r.ID.String(), "uuid")+`, `+a.add(r.Version, "text")+`, `+
@@ -66,9 +65,9 @@ func (d *postgres) insertOne(r *storage.Record) dialect.Query {
 		values + `, ` + start + `, ` + pgClock + `, ` + pgClock + `)`, Args: a.args}
 }
 
-// insertMany has few texts: most drivers keep a text prepared, which takes the server
-// kilobytes for each row in it. So what is the same in all rows, as most is, stands
-// beside them, and there are few numbers of rows: the last ones may be empty.
+// insertMany pads the rows to a power of two and binds common values once. Drivers
+// prepare each distinct statement, which costs the server kilobytes per row. Not every
+// driver or wrapper can send arrays.
 func (d *postgres) insertMany(recs []*storage.Record) dialect.Query {
 	type value = func(r *storage.Record) any
 	var a pgArgs
@@ -116,9 +115,8 @@ func (d *postgres) insertMany(recs []*storage.Record) dialect.Query {
 		` FROM (VALUES ` + strings.Join(rows, `, `) + `) AS r(` + strings.Join(names, `, `) + `) WHERE id IS NOT NULL`, Args: a.args}
 }
 
-// InsertInbox gives a column one parameter: to read one for each value takes the
-// server longer than to store the rows. What is the same in all rows, as most is,
-// is no column of the list.
+// InsertInbox binds one array per column, or one value if all rows share it. A
+// parameter per value would cost more than the insert.
 func (d *postgres) InsertInbox(ctx context.Context, tx dialect.Conn, rows []dialect.InboxRow, inserted dialect.IDSet) error {
 	var a pgArgs
 	var names, lists []string
@@ -156,8 +154,7 @@ func (d *postgres) InsertInbox(ctx context.Context, tx dialect.Conn, rows []dial
 		` ON CONFLICT (version, group_name, subscriber, name, message_id) DO NOTHING RETURNING id`), a).PackedIDs(ctx, tx, inserted)
 }
 
-// column is a value that all rows have, as one parameter, or else a column of the
-// list.
+// column binds a value that all rows share, or otherwise an array.
 func column[T string | int64 | bool](a *pgArgs, list func(name, array, typ string) string, rows []dialect.InboxRow, name, typ string, of func(dialect.InboxRow) T) string {
 	all := make([]T, len(rows))
 	same := true
@@ -188,15 +185,14 @@ func bytesColumn(a *pgArgs, list func(name, array, typ string) string, rows []di
 		list(name+"_start", pgNumbers(starts), "int") + `, ` + list(name+"_length", pgNumbers(lengths), "int") + `)`
 }
 
-// pgChanged is a change that returns id, as a statement with one answer: all ids
-// in one value, which takes both sides less than a row for each.
+// pgChanged aggregates the returned ids into one value, which is cheaper than a row
+// for each.
 func pgChanged(change string) string {
 	return `WITH changed AS (` + change + `) SELECT string_agg(uuid_send(id), ''::bytea) FROM changed`
 }
 
-// pgText makes a topic from outside fit for a text in an index: a broker delivers
-// any bytes, and as many as it likes. What is too long keeps its beginning, and
-// what tells it from others that begin so.
+// pgText makes a received topic valid text that fits an index entry. A long one keeps
+// its prefix and gets a hash.
 func pgText(s string) string {
 	const most = 255
 	if clean := storage.CleanError(s); len(clean) <= most {
@@ -229,8 +225,7 @@ func (d *postgres) Take(ctx context.Context, tx dialect.Conn, r *dialect.Reader,
 		where += ` AND due_at IS NOT NULL`
 	}
 	table := d.table(t.Box)
-	// One by one, so that also a plan that was kept since the table was empty looks
-	// them up by key.
+	// LATERAL keeps this an index lookup in a plan cached while the table was empty.
 	return d.replanned(`WITH free AS MATERIALIZED (SELECT r.seq AS key FROM unnest(`+keys+`) AS k(v) CROSS JOIN LATERAL (SELECT seq FROM `+
 		table+` WHERE `+where+` LIMIT 1 FOR UPDATE SKIP LOCKED) AS r)`+` UPDATE `+table+` SET owner = `+a.add(t.To, "bigint")+`, updated_at = `+pgClock+
 		`, takeovers = CASE WHEN takeovers = 0 AND `+a.add(t.Died, "boolean")+` THEN 1 ELSE takeovers END`+

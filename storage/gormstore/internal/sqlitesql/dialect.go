@@ -65,9 +65,8 @@ func (d *sqlite) LearnLimit(context.Context, storage.Execer, []*storage.Record) 
 
 func (d *sqlite) SizeHint() string { return "" }
 
-// WriteLock makes a transaction the writer before it has read anything, also where
-// it was not begun as IMMEDIATE: a transaction that reads first and writes
-// later fails when another has written in between.
+// WriteLock takes the write lock even in a deferred transaction, which would otherwise
+// fail if another writer committed after its first read.
 func (d *sqlite) WriteLock() dialect.Query {
 	return dialect.SQL(`DELETE FROM ` + d.instances + ` WHERE number < 0`)
 }
@@ -76,11 +75,9 @@ func (d *sqlite) BeginGuard() dialect.Query { return dialect.SQL(`SAVEPOINT cap_
 
 func (d *sqlite) CheckGuard() dialect.Query { return dialect.SQL(`RELEASE SAVEPOINT cap_inbox`) }
 
-// CheckTx tries to begin, which fails inside a transaction, without harm to it, and
-// succeeds outside of one. SQLite ends a transaction by itself when a statement
-// in it is interrupted, and for some errors; what follows would then commit
-// alone. The word DEFERRED is the default, and no other database knows it: a BEGIN
-// alone would commit a transaction of MySQL that was given by mistake.
+// CheckTx runs BEGIN, which fails harmlessly inside a transaction. DEFERRED makes it a
+// syntax error on MySQL, where a plain BEGIN would commit a transaction passed by
+// mistake.
 func (d *sqlite) CheckTx(ctx context.Context, tx storage.Execer) error {
 	_, err := tx.ExecContext(ctx, `BEGIN DEFERRED`)
 	if err == nil {
@@ -102,10 +99,8 @@ func paddedArgs(list []storage.ID) []any {
 	return args
 }
 
-// inPowersOfTwo calls f with parts of list whose lengths are powers of two: there are
-// few texts then, and each is worth keeping prepared. The longest parts are not
-// long: SQLite takes a time to parse a statement that grows with the square of
-// its terms.
+// inPowersOfTwo splits list so that few distinct statements need preparing. Parts are
+// short, because parsing time is quadratic.
 func inPowersOfTwo[T any](list []T, f func(part []T) error) error {
 	const most = 32
 	for n := most; len(list) > 0; {

@@ -7,8 +7,7 @@ import (
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )
 
-// Waiting hops from the first row of one owner, group and subscriber to that of
-// the next: it is found by its place in the index, and known by its seq.
+// Waiting skip-scans to the first row of each owner, group and subscriber.
 func (d *sqlite) Waiting(ctx context.Context, db dialect.Querier, b storage.Box, version string, most int) ([]dialect.FirstRow, error) {
 	table := d.table(b)
 	lane := ``
@@ -47,7 +46,7 @@ func (d *sqlite) firsts(b storage.Box, once string) string {
 	return ` SELECT ` + group + `, r.due_at - ` + sqliteNow + `, ` + sqliteNow + ` - r.added_at, r.status, ` + unmatched
 }
 
-// WaitingKeys hops from lane to lane, and in each from key to key.
+// WaitingKeys skips from queue to queue, and in each from key to key.
 func (d *sqlite) WaitingKeys(ctx context.Context, db dialect.Querier, b storage.Box, version string, most int) ([]dialect.FirstRow, error) {
 	table := d.table(b)
 	first := func(where, order string) string {

@@ -7,7 +7,7 @@ import (
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )
 
-// keyLane is the condition for the unfinished rows with a key of a lane, whose
+// keyLane is the condition for the unfinished rows with a key of a queue, whose
 // arguments are the first of the statement.
 func (d *sqlite) keyLane(b storage.Box, version string, q storage.HeadQuery) (string, []any) {
 	const where = `version = ?1 AND expires_at IS NULL`

@@ -5,7 +5,6 @@ import (
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )
 
-// LockJoin: lock does.
 func (d *sqlite) LockJoin() dialect.Query { return d.WriteLock() }
 
 func (d *sqlite) OtherDestination(in storage.Instance) dialect.Query {

@@ -10,8 +10,8 @@ import (
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )
 
-// sqliteColumns lists what reader.scan reads. Texts are read as bytes: the driver takes
-// a text of an expression that looks like a date for one, and rewrites it.
+// sqliteColumns lists the columns of dialect.Reader. Text is read as bytes, because
+// the driver rewrites text that resembles a date.
 func sqliteColumns(b storage.Box) string {
 	const common = `seq, id, CAST(version AS BLOB), CAST(name AS BLOB), owner, headers, body, status, retries,` +
 		` takeovers, CAST(last_error AS BLOB), due_at, ` + sqliteNow + ` - added_at, expires_at IS NOT NULL, ordering_key`
@@ -52,7 +52,7 @@ func (d *sqlite) Due(b storage.Box, version string, owner int64, lanes []storage
 	return dialect.Query{Text: sb.String(), Args: args}
 }
 
-// laneOf is the condition for the rows of a lane, whoever owns them.
+// laneOf is the condition for the rows of a queue, whoever owns them.
 func laneOf(b storage.Box, version string, l storage.Lane) (string, []any) {
 	if b == storage.Inbox {
 		return `version = ? AND group_name = ? AND subscriber = ?`, []any{version, l.Group, l.Subscriber}
@@ -60,7 +60,7 @@ func laneOf(b storage.Box, version string, l storage.Lane) (string, []any) {
 	return `version = ?`, []any{version}
 }
 
-// walk is one walk along the index on due times, to at most lane.Limit rows.
+// walk is one walk along the index on due times, to at most queue.Limit rows.
 type walk struct {
 	columns, where string
 	args           []any
@@ -68,11 +68,9 @@ type walk struct {
 	stale          time.Duration
 }
 
-// walk writes the SELECT. It has two ranges, which SQLite merges without a sort:
-// the rest of the moment of the position, and what is later. (A comparison of
-// (due_at, seq) as one value would start at the moment's first row each time,
-// and a requeue gives thousands one moment.) The text is the same from the
-// start, so that there are few texts to prepare.
+// walk writes a SELECT of two ranges, which SQLite merges without sorting. A row
+// comparison would rescan all rows with the cursor's due time, and a requeue gives
+// thousands the same one.
 func (d *sqlite) walk(sb *strings.Builder, args []any, b storage.Box, w walk) []any {
 	from := `SELECT ` + w.columns + ` FROM ` + d.table(b) + ` WHERE ` + w.where +
 		` AND due_at <= ` + sqliteNow + ` - ?` + dialect.DueIndexFilter
@@ -131,7 +129,7 @@ func (d *sqlite) FindOrphans(
 	return dialect.Query{Text: sb.String(), Args: append([]any{version, dialect.StaleMicros(q)}, args...)}.LaneOwners(ctx, db, found)
 }
 
-// sqliteLanes is a list of lanes as a table of that name.
+// sqliteLanes is a list of queues as a table of that name.
 func sqliteLanes(name string, lanes []storage.Lane) (text string, args []any) {
 	n := dialect.Padded(len(lanes), dialect.MaxLanes)
 	for i, l := range lanes {
@@ -143,8 +141,8 @@ func sqliteLanes(name string, lanes []storage.Lane) (text string, args []any) {
 	return name + `(i, g, s) AS (VALUES ` + dialect.Tuples(n, `(?,?,?)`) + `)`, args
 }
 
-// orphans is a table of the owners who have rows in the version ?1 and are not
-// living; NULL, nobody, is always one. It hops over the owners.
+// orphans defines a table of the former owners with rows in version ?1. It always
+// includes NULL.
 func (d *sqlite) orphans(b storage.Box) string {
 	table := d.table(b)
 	return `hop(o) AS (SELECT min(owner) FROM ` + table +

@@ -11,9 +11,8 @@ import (
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )
 
-// leaseWatch remembers since when heartbeats have stood still by this process's own
-// monotonic clock: the database's clock may be set back, and would then keep a
-// dead instance alive for as long.
+// leaseWatch times unchanged heartbeats with the local monotonic clock, so that a
+// lease still expires if the database's clock is set back.
 type leaseWatch struct {
 	mu   sync.Mutex
 	seen map[int64]observation
@@ -45,8 +44,8 @@ func (w *leaseWatch) expired(beats []dialect.Heartbeat, before, after time.Time)
 	return out
 }
 
-// expiredLeases looks for heartbeats that have run out. It is storage.ErrLost when the
-// looker's own has ended or run out: others may have its rows.
+// expiredLeases returns the expired leases of other members, or storage.ErrLost if the
+// caller's own has ended or expired.
 func (s *Store) expiredLeases(ctx context.Context, q dialect.Querier, own int64) ([]dialect.Heartbeat, error) {
 	before := time.Now()
 	beats, err := s.heartbeats(ctx, q)
@@ -56,8 +55,7 @@ func (s *Store) expiredLeases(ctx context.Context, q dialect.Querier, own int64)
 	return s.checkLeases(beats, own, before, time.Now())
 }
 
-// checkLeases tells which heartbeats, read between the two moments, have run out; see
-// expired.
+// checkLeases is expiredLeases for heartbeats read between before and after.
 func (s *Store) checkLeases(beats []dialect.Heartbeat, own int64, before, after time.Time) ([]dialect.Heartbeat, error) {
 	i := slices.IndexFunc(beats, func(b dialect.Heartbeat) bool { return b.Owner == own })
 	if i < 0 || beats[i].Expired {
@@ -77,7 +75,7 @@ func (s *Store) heartbeats(ctx context.Context, q dialect.Querier) ([]dialect.He
 	return beats, err
 }
 
-// ending says how an instance ended; a gone heartbeat has none.
+// ending is the state of an owner. It is zero if the heartbeat was purged.
 type ending struct{ living, died bool }
 
 func (s *Store) endings(ctx context.Context, q dialect.Querier, numbers []int64) (map[int64]ending, error) {

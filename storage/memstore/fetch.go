@@ -57,7 +57,7 @@ func (l *look) lane(orders []*order, from pos, limit int, add func(*row)) {
 	}
 }
 
-// from turns the cursor of a lane into a place.
+// from turns the cursor of a queue into a place.
 func (s *Store) from(p storage.Position) pos {
 	if p == (storage.Position{}) {
 		return start
@@ -65,7 +65,7 @@ func (s *Store) from(p storage.Position) pos {
 	return pos{at: s.moment(p.DueAt), seq: p.Seq}
 }
 
-// records makes records of rows, in order of due time over all lanes.
+// records makes records of rows, in order of due time over all queues.
 func (l *look) records(s *Store) []*storage.Record {
 	slices.SortStableFunc(l.rows, func(a, b *row) int {
 		return cmp.Or(cmp.Compare(a.due, b.due), cmp.Compare(a.seq, b.seq))
@@ -80,7 +80,7 @@ func (l *look) records(s *Store) []*storage.Record {
 func checkLanes(q storage.Query) error {
 	for _, lane := range q.Lanes {
 		if lane.Limit < 1 {
-			return fmt.Errorf("memstore: lane of group %q: %w", lane.Group, errLimit)
+			return fmt.Errorf("memstore: queue of group %q: %w", lane.Group, errLimit)
 		}
 	}
 	return nil
@@ -170,7 +170,7 @@ func (m *member) take(r *row) {
 	})
 }
 
-// orphans returns the rows of a lane that have no living owner, an order each
+// orphans returns the rows of a queue that have no live owner, an order each
 // owner. With group, of every subscriber of its group.
 func (m *member) orphans(lane storage.Lane, group bool) []*order {
 	want := laneKey{m.in.Version, lane.Group, lane.Subscriber}
@@ -194,7 +194,7 @@ func (m *member) orphans(lane storage.Lane, group bool) []*order {
 	return orders
 }
 
-// served reports whether another living member works on a subscription.
+// served reports whether another live member works on a subscription.
 func (m *member) served(key laneKey, owners map[int64]*order) bool {
 	if key.subscriber == "" {
 		return false

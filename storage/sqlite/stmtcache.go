@@ -8,24 +8,23 @@ import (
 )
 
 const (
-	// maxKept is how many prepared statements a connection keeps; maxKeptText is
-	// the longest text of one. What is longer is seldom run twice, and takes room.
-	maxKept     = 128
-	maxKeptText = 16 << 10
+	// maxCached limits a connection's prepared statements. Texts longer than maxCachedText
+	// rarely repeat and are not cached.
+	maxCached     = 128
+	maxCachedText = 16 << 10
 )
 
-// kept are the prepared statements of a connection, by their text. SQLite takes
-// longer to parse a statement and to plan it than to carry it out, and
-// database/sql keeps only what it was told to prepare. SQLite prepares a kept
-// one again by itself when the schema has changed.
-type kept struct {
-	byText   map[string]*keptStmt
-	recent   list.List             // of *keptStmt, the one used last in front
+// stmtCache holds a connection's prepared statements by text, because SQLite takes
+// longer to parse and plan than to execute. SQLite prepares them again after a schema
+// change.
+type stmtCache struct {
+	byText   map[string]*cachedStmt
+	recent   list.List             // of *cachedStmt, the one used last in front
 	controls map[string]driverStmt // of transactions
 }
 
-// keptStmt is one of them. It is in use while its rows are open.
-type keptStmt struct {
+// cachedStmt is one of them. It is in use while its rows are open.
+type cachedStmt struct {
 	driverStmt
 
 	text  string
@@ -35,21 +34,21 @@ type keptStmt struct {
 
 // repeats tells a statement that is worth keeping: one that reads or writes rows.
 func repeats(text string) bool {
-	if len(text) > maxKeptText {
+	if len(text) > maxCachedText {
 		return false
 	}
 	k := kindOf(text)
 	return k == reads || k == writes
 }
 
-// keptStmt returns the statement of a text, prepared now unless it is there; nil: it
+// cachedStmt returns the statement of a text, prepared now unless it is there; nil: it
 // is not of the kind that is kept, or in use.
-func (c *conn) keptStmt(ctx context.Context, text string) (*keptStmt, error) {
-	if s := c.kept.byText[text]; s != nil {
+func (c *conn) cachedStmt(ctx context.Context, text string) (*cachedStmt, error) {
+	if s := c.stmtCache.byText[text]; s != nil {
 		if s.inUse {
 			return nil, nil
 		}
-		c.kept.recent.MoveToFront(s.place)
+		c.stmtCache.recent.MoveToFront(s.place)
 		return s, nil
 	}
 	if !repeats(text) {
@@ -63,27 +62,27 @@ func (c *conn) keptStmt(ctx context.Context, text string) (*keptStmt, error) {
 	if !ok {
 		return nil, inner.Close()
 	}
-	return c.kept.add(text, s), c.kept.shrink()
+	return c.stmtCache.add(text, s), c.stmtCache.shrink()
 }
 
-func (k *kept) add(text string, inner driverStmt) *keptStmt {
+func (k *stmtCache) add(text string, inner driverStmt) *cachedStmt {
 	text = strings.Clone(text)
-	s := &keptStmt{driverStmt: inner, text: text}
+	s := &cachedStmt{driverStmt: inner, text: text}
 	s.place = k.recent.PushFront(s)
 	if k.byText == nil {
-		k.byText = map[string]*keptStmt{}
+		k.byText = map[string]*cachedStmt{}
 	}
 	k.byText[text] = s
 	return s
 }
 
 // shrink closes the one that was not used for longest.
-func (k *kept) shrink() error {
-	if len(k.byText) <= maxKept {
+func (k *stmtCache) shrink() error {
+	if len(k.byText) <= maxCached {
 		return nil
 	}
 	for e := k.recent.Back(); e != nil; e = e.Prev() {
-		if s, _ := e.Value.(*keptStmt); !s.inUse {
+		if s, _ := e.Value.(*cachedStmt); !s.inUse {
 			k.recent.Remove(e)
 			delete(k.byText, s.text)
 			return s.Close()
@@ -93,7 +92,7 @@ func (k *kept) shrink() error {
 }
 
 // close closes all.
-func (k *kept) close() (err error) {
+func (k *stmtCache) close() (err error) {
 	for _, s := range k.byText {
 		if e := s.Close(); err == nil {
 			err = e
@@ -143,28 +142,28 @@ func kindOf(text string) kind {
 	return other
 }
 
-// keptRows asks a kept statement.
-func (c *conn) keptRows(ctx context.Context, s *keptStmt, args []driver.NamedValue) (driver.Rows, error) {
+// cachedRows asks a kept statement.
+func (c *conn) cachedRows(ctx context.Context, s *cachedStmt, args []driver.NamedValue) (driver.Rows, error) {
 	inner, err := s.QueryContext(ctx, args)
 	if err != nil {
 		return nil, c.failed(err)
 	}
 	s.inUse = true
 	if r, ok := inner.(driverRows); ok {
-		return &keptRows{rows{r, c}, s}, nil
+		return &cachedRows{rows{r, c}, s}, nil
 	}
 	return inner, nil
 }
 
-// keptRows are rows of a kept statement.
-type keptRows struct {
+// cachedRows are rows of a kept statement.
+type cachedRows struct {
 	rows
 
-	from *keptStmt
+	from *cachedStmt
 }
 
 // Close implements driver.Rows.
-func (r *keptRows) Close() error {
+func (r *cachedRows) Close() error {
 	r.from.inUse = false
 	return r.driverRows.Close()
 }
