@@ -48,13 +48,13 @@ func TestRefuses(t *testing.T) {
 func TestFiltersAreChecked(t *testing.T) {
 	t.Parallel()
 	for want, f := range map[string]storage.Filter{
-		"Box":      {},
-		"ids":      {Box: storage.Inbox, IDs: make([]storage.ID, storage.MaxPage+1)},
-		"exclude":  {Box: storage.Inbox, Topic: "a", TopicPrefix: "b"},
-		"no group": {Box: storage.Outbox, Group: "g"},
-		"Topic":    {Box: storage.Outbox, Topic: "a\x00"},
-		"Group":    {Box: storage.Inbox, Group: "\xff"},
-		"no state": {Box: storage.Inbox, States: []storage.State{6}},
+		"Box":           {},
+		"ids":           {Box: storage.Inbox, IDs: make([]storage.ID, storage.MaxPage+1)},
+		"exclude":       {Box: storage.Inbox, Topic: "a", TopicPrefix: "b"},
+		"no group":      {Box: storage.Outbox, Group: "g"},
+		"Topic":         {Box: storage.Outbox, Topic: "a\x00"},
+		"Group":         {Box: storage.Inbox, Group: "\xff"},
+		"unknown state": {Box: storage.Inbox, States: []storage.State{6}},
 	} {
 		if err := f.Validate(); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%+v: %v, want %q in it", f, err, want)

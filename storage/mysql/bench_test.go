@@ -6,11 +6,7 @@ import (
 	"strconv"
 	"sync/atomic"
 	"testing"
-	"time"
 
-	"gorm.io/gorm"
-
-	"github.com/capbus/gocap/internal/ids"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore"
 	"github.com/capbus/gocap/storage/internal/sqltest"
@@ -78,40 +74,6 @@ func publishOne(pool *sql.DB, s storage.Storage, body []byte, messages int) erro
 	return tx.Commit()
 }
 
-const batch = 500
+func BenchmarkIdle(b *testing.B) { sqltest.BenchIdle(b, newStore(b)) }
 
-// BenchmarkIdle is what a member with nothing to do costs.
-func BenchmarkIdle(b *testing.B) {
-	s := newStore(b)
-	m := sqltest.Join(b, s, storage.Outbox)
-	b.Run("due", func(b *testing.B) {
-		for b.Loop() {
-			sqltest.Due(b, m, sqltest.OutLane(batch))
-		}
-	})
-	b.Run("takeover", func(b *testing.B) {
-		for b.Loop() {
-			_, err := m.TakeOver(b.Context(), sqltest.OutLane(batch))
-			must(b, err)
-		}
-	})
-}
-
-// BenchmarkHandlerTransaction is an inbox transaction with one write in it.
-func BenchmarkHandlerTransaction(b *testing.B) {
-	s := newStore(b)
-	m := sqltest.Join(b, s, storage.Inbox)
-	must(b, s.DB().Exec("CREATE TABLE business (id BIGINT AUTO_INCREMENT PRIMARY KEY, v BLOB)").Error)
-	for b.Loop() {
-		b.StopTimer()
-		rec := sqltest.Incoming(storage.ID(ids.New()).String())
-		_, err := m.Accept(b.Context(), rec)
-		must(b, err)
-		b.StartTimer()
-		tx, err := s.Begin(b.Context())
-		must(b, err)
-		must(b, tx.Value().(*gorm.DB).Exec("INSERT INTO business (v) VALUES (x'00')").Error)
-		must(b, tx.Settle(b.Context(), m, storage.Outcome{ID: rec.ID, Kind: storage.Succeed, After: time.Hour}))
-		must(b, tx.Commit())
-	}
-}
+func BenchmarkHandlerTransaction(b *testing.B) { sqltest.BenchHandlerTransaction(b, newStore(b)) }

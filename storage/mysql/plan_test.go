@@ -2,9 +2,11 @@ package mysql_test
 
 import (
 	"database/sql"
+	"fmt"
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 
 	mysqldriver "github.com/go-sql-driver/mysql"
 	gormmysql "gorm.io/driver/mysql"
@@ -13,6 +15,7 @@ import (
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore"
 	"github.com/capbus/gocap/storage/internal/sqltest"
+	"github.com/capbus/gocap/storage/mysql"
 )
 
 // retained is the number of final rows in each table.
@@ -47,13 +50,13 @@ func inboxHistory(tb testing.TB, db *sql.DB) {
 	}
 }
 
-func recorded(t *testing.T) (*gormstore.Store, *sql.DB, *recorder) {
+func recorded(t *testing.T) (*gormstore.Store, *sql.DB, *sqltest.Recorder) {
 	t.Helper()
 	c, err := mysqldriver.ParseDSN(dsn(t, newDatabase(t, ""), "interpolateParams=true"))
 	must(t, err)
 	connector, err := mysqldriver.NewConnector(c)
 	must(t, err)
-	rec := &recorder{Connector: connector, texts: make(map[string][]any)}
+	rec := &sqltest.Recorder{Connector: connector}
 	pool := sql.OpenDB(rec)
 	pool.SetMaxOpenConns(1)
 	t.Cleanup(func() { _ = pool.Close() })
@@ -73,13 +76,13 @@ func TestNoStatementScansATable(t *testing.T) {
 	inboxHistory(t, pool)
 	operatorsReadFewRows(t, s, pool, rec)
 	sqltest.Exec(t, s, "DELETE FROM cap_published WHERE due_at IS NOT NULL", "DELETE FROM cap_received WHERE due_at IS NOT NULL")
-	rec.forget()
+	rec.Take()
 	before := rowsRead(t, pool)
 	sqltest.Exercise(t, s)
 	if n := rowsRead(t, pool) - before; n > retained/50 {
 		t.Errorf("%d rows were read", n)
 	}
-	texts := rec.forget()
+	texts := rec.Take()
 	if len(texts) < 50 {
 		t.Fatalf("only %d statements were seen", len(texts))
 	}
@@ -195,4 +198,126 @@ func readsBacklog(t *testing.T, s *gormstore.Store, pool *sql.DB) {
 	if n := rowsRead(t, pool) - before; n > 8000 {
 		t.Errorf("%d rows were read of a backlog of %d", n, retained/10)
 	}
+}
+
+// operatorsReadFewRows of much history, which no filter of this test matches
+// but those for all.
+func operatorsReadFewRows(t *testing.T, s *gormstore.Store, pool *sql.DB, rec *sqltest.Recorder) {
+	t.Helper()
+	id := sqltest.Incoming("1").ID
+	sqltest.Publish(t, s, sqltest.Outgoing(1), sqltest.Outgoing(0))
+	_, err := sqltest.Join(t, s, storage.Inbox).Accept(t.Context(), sqltest.Incoming("1"))
+	must(t, err)
+	rec.Take()
+	for _, b := range []storage.Box{storage.Outbox, storage.Inbox} {
+		for i, f := range sqltest.Filters(b, id) {
+			for _, oldest := range []bool{false, true} {
+				reads(t, pool, fmt.Sprint("list ", b, i), 9*512, func() error {
+					_, err := s.List(t.Context(), f, storage.Page{Limit: 3, Oldest: oldest, Content: true})
+					return err
+				})
+			}
+		}
+		for a := storage.Requeue; a <= storage.Delete; a++ {
+			reads(t, pool, fmt.Sprint(a, b), 20, func() error {
+				_, err := s.Change(t.Context(), a, storage.Filter{Box: b, IDs: []storage.ID{id}})
+				return err
+			})
+		}
+		inspects(t, s, pool, b)
+	}
+	checkPlans(t, pool, rec.Take())
+}
+
+// inspects counts rows, and asks for the health.
+func inspects(t *testing.T, s *gormstore.Store, pool *sql.DB, b storage.Box) {
+	t.Helper()
+	for _, v := range []string{"", sqltest.Version} {
+		reads(t, pool, fmt.Sprint("count ", b, v), 200, func() error {
+			_, err := s.Count(t.Context(), storage.CountQuery{Box: b, Version: v, Most: 10})
+			return err
+		})
+	}
+	reads(t, pool, fmt.Sprint("waiting ", b), 50, func() error {
+		_, err := s.Waiting(t.Context(), b, sqltest.Version, 100)
+		return err
+	})
+	reads(t, pool, fmt.Sprint("versions ", b), 50, func() error {
+		_, err := s.Versions(t.Context(), b, 100)
+		return err
+	})
+}
+
+// reads checks how many rows the server reads for f.
+func reads(t *testing.T, pool *sql.DB, what string, most int, f func() error) {
+	t.Helper()
+	before := rowsRead(t, pool)
+	must(t, f())
+	if n := rowsRead(t, pool) - before; n > most {
+		t.Errorf("%s: %d rows were read, at most %d are well", what, n, most)
+	}
+}
+
+// TestAGlanceIsOneStatement, whoever has rows: those who live, and those who have
+// left them for later. It takes more only when somebody is new.
+func TestAGlanceIsOneStatement(t *testing.T) {
+	t.Parallel()
+	s, _, rec := recorded(t)
+	m := sqltest.Join(t, s, storage.Inbox)
+	q := storage.GlanceQuery{Lanes: sqltest.InLane(1).Lanes, Keys: sqltest.InLane(1).Lanes, Groups: []string{"g"}}
+	for name, leaves := range map[string]bool{"living": false, "gone": true} {
+		other := sqltest.Join(t, s, storage.Inbox)
+		row := sqltest.Incoming(name)
+		_, err := other.Accept(t.Context(), row)
+		must(t, err)
+		_, err = other.Settle(t.Context(), storage.Outcome{ID: row.ID, Kind: storage.Retry, Attempt: 1, After: time.Hour})
+		must(t, err)
+		if leaves {
+			must(t, other.Leave(t.Context()))
+		}
+		sqltest.Glance(t, m, q)
+	}
+	rec.Take()
+	for range 10 {
+		sqltest.Glance(t, m, q)
+	}
+	if texts := rec.Take(); len(texts) != 1 {
+		t.Errorf("a glance is %d statements, want 1:\n%v", len(texts), texts)
+	}
+}
+
+// TestRowsBehindMaxBytesAreNotSent: the driver would read every one of them from
+// the connection, only to drop it.
+func TestRowsBehindMaxBytesAreNotSent(t *testing.T) {
+	t.Parallel()
+	const size = 1 << 20
+	s := newStore(t, func(c *mysql.Config) { c.MaxConns = 1 })
+	out, in := sqltest.Join(t, s, storage.Outbox), sqltest.Join(t, s, storage.Inbox)
+	for i := range 20 {
+		sent, received := sqltest.Outgoing(out.Number()), sqltest.Incoming(string(rune('a'+i)))
+		sent.Body, received.Body = make([]byte, size), make([]byte, size)
+		sqltest.Publish(t, s, sent)
+		_, err := in.Accept(t.Context(), received)
+		must(t, err)
+	}
+	for m, q := range map[storage.Member]storage.Query{out: sqltest.OutLane(100), in: sqltest.InLane(100)} {
+		q.MaxBytes = 2 * size
+		before := bytesSent(t, s)
+		// Headers make the second body exceed the limit.
+		if recs := sqltest.Due(t, m, q); len(recs) != 2 {
+			t.Errorf("%d rows are due", len(recs))
+		}
+		if n := bytesSent(t, s) - before; n > 3*size {
+			t.Errorf("the server sent %d bytes", n)
+		}
+	}
+}
+
+// bytesSent is how much the server has sent on the only connection.
+func bytesSent(tb testing.TB, s *gormstore.Store) int {
+	tb.Helper()
+	var name string
+	var n int
+	must(tb, s.DB().Raw("SHOW SESSION STATUS LIKE 'Bytes\\_sent'").Row().Scan(&name, &n))
+	return n
 }

@@ -3,14 +3,17 @@ package postgres_test
 import (
 	"context"
 	"errors"
+	"strings"
 	"testing"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
 	"gorm.io/gorm"
 
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore"
 	"github.com/capbus/gocap/storage/internal/sqltest"
+	"github.com/capbus/gocap/storage/postgres"
 )
 
 // eachStore runs a test on the stores that differ in how they know of the end of
@@ -123,4 +126,16 @@ func TestTheContextBoundsATransactionsLife(t *testing.T) {
 func TestTheEndOfATransactionIsTold(t *testing.T) {
 	t.Parallel()
 	sqltest.EndNotified(t, newStore(t, quiet()), false)
+}
+
+// Who gives a transaction of pgx to a store that knows none is told what makes it
+// know them.
+func TestAStoreWithoutBinderNamesThatOfPgx(t *testing.T) {
+	t.Parallel()
+	s := open(t, "postgres://nobody@127.0.0.1:1/none", postgres.Config{})
+	for tx, want := range map[any]bool{&pgxpool.Tx{}: true, 5: false} {
+		if _, err := s.Bind(tx); err == nil || strings.Contains(err.Error(), "pgxtx.Bind") != want {
+			t.Errorf("%T: %v; it names pgxtx.Bind: want %t", tx, err, want)
+		}
+	}
 }

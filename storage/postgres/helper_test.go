@@ -3,13 +3,17 @@ package postgres_test
 import (
 	"context"
 	"crypto/rand"
+	"flag"
+	"fmt"
 	"net/url"
+	"os"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/capbus/gocap/internal/leaktest"
 	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/storage/gormstore"
 	"github.com/capbus/gocap/storage/postgres"
@@ -75,4 +79,23 @@ func newStore(tb testing.TB, cfg postgres.Config, params ...string) *gormstore.S
 	s := open(tb, newDatabase(tb, params...), cfg)
 	must(tb, s.Migrate(tb.Context()))
 	return s
+}
+
+// childDSN makes this program another instance, which starts on that database.
+const childDSN = "GOCAP_TEST_CHILD_DSN"
+
+func TestMain(m *testing.M) {
+	// The tests wait for the server and for leases, not for this processor.
+	flag.Parse()
+	if err := flag.Set("test.parallel", "8"); err != nil {
+		panic(err)
+	}
+	if dsn := os.Getenv(childDSN); dsn != "" {
+		if err := startAt(context.Background(), dsn); err != nil {
+			fmt.Fprintln(os.Stderr, err)
+			os.Exit(1)
+		}
+		return
+	}
+	leaktest.Main(m)
 }

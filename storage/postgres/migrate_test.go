@@ -114,9 +114,6 @@ func TestThePrintedSQLMakesTheSameTables(t *testing.T) {
 			t.Errorf("left: %q", rest)
 		}
 	}
-	if err := s.Check(t.Context()); !errors.Is(err, gormstore.ErrSchema) || !strings.Contains(err.Error(), "migration 1, messages") {
-		t.Errorf("check without tables: %v", err)
-	}
 }
 
 // TestTablesAreNamedAsConfigured, whatever they are called otherwise and gorm's

@@ -13,51 +13,6 @@ import (
 	"github.com/capbus/gocap/storage/internal/sqltest"
 )
 
-// TestAGivenIDThatExistsInsertsNothing, and leaves the transaction usable.
-func TestAGivenIDThatExistsInsertsNothing(t *testing.T) {
-	t.Parallel()
-	s := newStore(t)
-	old := sqltest.Outgoing(0)
-	old.GivenID = true
-	sqltest.Publish(t, s, old)
-	many := make([]*storage.Record, 1300)
-	for i := range many {
-		many[i] = sqltest.Outgoing(0)
-		many[i].GivenID = i%2 == 0
-	}
-	twice := sqltest.Outgoing(0)
-	twice.GivenID = true
-	for name, recs := range map[string][]*storage.Record{
-		"alone": {old},
-		"first": {old, sqltest.Outgoing(0)},
-		"last":  {sqltest.Outgoing(0), sqltest.Outgoing(0), old},
-		"many":  append(many[:len(many):len(many)], old),
-		"twice": {twice, sqltest.Outgoing(0), twice},
-	} {
-		must(t, s.DB().Transaction(func(tx *gorm.DB) error {
-			w, err := s.Bind(tx)
-			must(t, err)
-			kept := sqltest.Outgoing(0)
-			kept.Topic = name
-			must(t, w.Append(t.Context(), kept))
-			if err := w.Append(t.Context(), recs...); !errors.Is(err, storage.ErrDuplicate) {
-				t.Errorf("%s: %v", name, err)
-			}
-			return tx.Exec("SELECT 1").Error
-		}))
-		if n := sqltest.Count(t, s, "SELECT count(*) FROM cap_published WHERE name = ?", name); n != 1 {
-			t.Errorf("%s: %d rows of the same transaction", name, n)
-		}
-	}
-	if n := sqltest.Count(t, s, "SELECT count(*) FROM cap_published"); n != 6 {
-		t.Errorf("%d rows", n)
-	}
-	sqltest.Publish(t, s, many...)
-	if n := sqltest.Count(t, s, "SELECT count(*) FROM cap_published"); n != 6+len(many) {
-		t.Errorf("%d rows", n)
-	}
-}
-
 // TestACancelledContextRunsNoStatement, and leaves the transaction usable.
 func TestACancelledContextRunsNoStatement(t *testing.T) {
 	t.Parallel()

@@ -2,10 +2,8 @@ package sqlite_test
 
 import (
 	"context"
-	"database/sql"
 	"strconv"
 	"testing"
-	"time"
 
 	"gorm.io/gorm"
 
@@ -86,43 +84,6 @@ func appendOne(s storage.Storage, tx any, body []byte) error {
 	})
 }
 
-const batch = 500
+func BenchmarkIdle(b *testing.B) { sqltest.BenchIdle(b, newStore(b)) }
 
-// BenchmarkIdle is what a member with nothing to do costs.
-func BenchmarkIdle(b *testing.B) {
-	s := newStore(b)
-	m := sqltest.Join(b, s, storage.Outbox)
-	b.Run("due", func(b *testing.B) {
-		for b.Loop() {
-			sqltest.Due(b, m, sqltest.OutLane(batch))
-		}
-	})
-	b.Run("takeover", func(b *testing.B) {
-		for b.Loop() {
-			_, err := m.TakeOver(b.Context(), sqltest.OutLane(batch))
-			must(b, err)
-		}
-	})
-}
-
-// BenchmarkHandlerTransaction is an inbox transaction with one write in it.
-func BenchmarkHandlerTransaction(b *testing.B) {
-	s := newStore(b)
-	m := sqltest.Join(b, s, storage.Inbox)
-	must(b, s.DB().Exec("CREATE TABLE business (id INTEGER PRIMARY KEY, v BLOB)").Error)
-	n := 0
-	for b.Loop() {
-		b.StopTimer()
-		n++
-		rec := sqltest.Incoming(strconv.Itoa(n))
-		_, err := m.Accept(b.Context(), rec)
-		must(b, err)
-		b.StartTimer()
-		tx, err := s.Begin(b.Context())
-		must(b, err)
-		_, err = tx.Value().(*gorm.DB).Statement.ConnPool.(*sql.Tx).Exec("INSERT INTO business (v) VALUES (x'00')")
-		must(b, err)
-		must(b, tx.Settle(b.Context(), m, storage.Outcome{ID: rec.ID, Kind: storage.Succeed, After: time.Hour}))
-		must(b, tx.Commit())
-	}
-}
+func BenchmarkHandlerTransaction(b *testing.B) { sqltest.BenchHandlerTransaction(b, newStore(b)) }

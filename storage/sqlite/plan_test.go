@@ -8,7 +8,6 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -19,62 +18,6 @@ import (
 	"github.com/capbus/gocap/storage/gormstore"
 	"github.com/capbus/gocap/storage/internal/sqltest"
 )
-
-// recorder notes the statements that a pool runs.
-type recorder struct {
-	base driver.Driver
-	dsn  string
-
-	mu    sync.Mutex
-	texts map[string]bool
-}
-
-func (r *recorder) note(text string) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.texts[text] = true
-}
-
-func (r *recorder) Driver() driver.Driver { return r.base }
-
-func (r *recorder) Connect(context.Context) (driver.Conn, error) {
-	c, err := r.base.Open(r.dsn)
-	if err != nil {
-		return nil, err
-	}
-	return &noted{c.(fullConn), r}, nil
-}
-
-type fullConn interface {
-	driver.Conn
-	driver.ConnBeginTx
-	driver.ConnPrepareContext
-	driver.ExecerContext
-	driver.QueryerContext
-	driver.SessionResetter
-	driver.Validator
-}
-
-type noted struct {
-	fullConn
-
-	r *recorder
-}
-
-func (c *noted) PrepareContext(ctx context.Context, q string) (driver.Stmt, error) {
-	c.r.note(q)
-	return c.fullConn.PrepareContext(ctx, q)
-}
-
-func (c *noted) ExecContext(ctx context.Context, q string, args []driver.NamedValue) (driver.Result, error) {
-	c.r.note(q)
-	return c.fullConn.ExecContext(ctx, q, args)
-}
-
-func (c *noted) QueryContext(ctx context.Context, q string, args []driver.NamedValue) (driver.Rows, error) {
-	c.r.note(q)
-	return c.fullConn.QueryContext(ctx, q, args)
-}
 
 func heads(t *testing.T, s *gormstore.Store, out, in storage.Member) {
 	t.Helper()
@@ -124,20 +67,17 @@ INSERT INTO "cap_received" (id, version, group_name, subscriber, name, message_i
   SELECT id, version, 'g', 's', name, hex(id), 2, 1, 1, 9e18, x'', x'' FROM "cap_published" LIMIT ?1`
 
 // recorded opens a store with its tables, whose statements are noted from now on.
-func recorded(t *testing.T) (*recorder, *sql.DB, *gormstore.Store) {
+func recorded(t *testing.T) (*sqltest.Recorder, *sql.DB, *gormstore.Store) {
 	t.Helper()
-	rec := &recorder{
-		dsn:   "file:" + filepath.Join(t.TempDir(), "cap.db") + "?_txlock=immediate&_busy_timeout=5000&_journal_mode=WAL",
-		texts: make(map[string]bool),
-	}
-	base, err := sql.Open(sqlite.DriverName, rec.dsn)
+	dsn := "file:" + filepath.Join(t.TempDir(), "cap.db") + "?_txlock=immediate&_busy_timeout=5000&_journal_mode=WAL"
+	base, err := sql.Open(sqlite.DriverName, dsn)
 	must(t, err)
-	rec.base = base.Driver()
+	rec := &sqltest.Recorder{Connector: connector{base.Driver(), dsn}}
 	must(t, base.Close())
 	pool := sql.OpenDB(rec)
 	t.Cleanup(func() { _ = pool.Close() })
 	s := sqltest.OnGORM(t, sqlite.New(sqlite.Config{Conn: pool}), false)
-	rec.texts = make(map[string]bool)
+	rec.Take()
 	return rec, pool, s
 }
 
@@ -150,17 +90,20 @@ func TestNoStatementScansATable(t *testing.T) {
 	sqltest.Exercise(t, s)
 	sqltest.Exec(t, s, "UPDATE cap_received SET due_at = NULL, owner = NULL, expires_at = 9e18 WHERE seq > 0")
 	heads(t, s, sqltest.Join(t, s, storage.Outbox), sqltest.Join(t, s, storage.Inbox))
-	texts := rec.texts
-	rec.texts = make(map[string]bool)
+	texts := rec.Take()
+	operating(t, s)
+	operator := rec.Take()
 	if len(texts) < 25 {
 		t.Fatalf("only %d statements were seen", len(texts))
 	}
 	_, err := pool.ExecContext(t.Context(), history, retained)
 	must(t, err)
 	checkPlans(t, pool, texts)
+	checkOperatorPlans(t, pool, operator)
 	_, err = pool.ExecContext(t.Context(), "ANALYZE")
 	must(t, err)
 	checkPlans(t, pool, texts)
+	checkOperatorPlans(t, pool, operator)
 }
 
 // A scan of the heartbeats, or of what a statement has made itself, is well.
@@ -169,7 +112,7 @@ var (
 	sorts = regexp.MustCompile(`USE TEMP B-TREE|SCAN .*AUTOMATIC`)
 )
 
-func checkPlans(t *testing.T, db *sql.DB, texts map[string]bool) {
+func checkPlans(t *testing.T, db *sql.DB, texts map[string][]any) {
 	t.Helper()
 	for text := range texts {
 		word, _, _ := strings.Cut(text, " ")
@@ -197,4 +140,56 @@ func planOf(t *testing.T, db *sql.DB, text string) string {
 	}
 	must(t, rows.Err())
 	return strings.Join(plan, "\n  ")
+}
+
+type connector struct {
+	base driver.Driver
+	dsn  string
+}
+
+func (c connector) Driver() driver.Driver                        { return c.base }
+func (c connector) Connect(context.Context) (driver.Conn, error) { return c.base.Open(c.dsn) }
+
+// operating runs each look of an operator.
+func operating(t *testing.T, s *gormstore.Store) {
+	t.Helper()
+	id := sqltest.Incoming("1").ID
+	for _, b := range []storage.Box{storage.Outbox, storage.Inbox} {
+		for _, f := range sqltest.Filters(b, id) {
+			for _, oldest := range []bool{false, true} {
+				_, err := s.List(t.Context(), f, storage.Page{Limit: 3, Oldest: oldest, Content: true})
+				must(t, err)
+			}
+		}
+		for _, v := range []string{"", sqltest.Version} {
+			_, err := s.Count(t.Context(), storage.CountQuery{Box: b, Version: v, Most: 10})
+			must(t, err)
+		}
+		for a := storage.Requeue; a <= storage.Delete; a++ {
+			_, err := s.Change(t.Context(), a, storage.Filter{Box: b, IDs: []storage.ID{id}, States: []storage.State{storage.StateFailed}})
+			must(t, err)
+		}
+	}
+}
+
+// scanned: what an operator looks at is bounded, so all may be in order of an
+// index from its start, but no table without a bound.
+var scanned = regexp.MustCompile(`(?m)^\s*SCAN ("?cap_(published|received)"?|r)( USING (COVERING )?INDEX \S+_(due|expiry|key))?$`)
+
+func checkOperatorPlans(t *testing.T, pool *sql.DB, texts map[string][]any) {
+	t.Helper()
+	for text := range texts {
+		if !regexp.MustCompile(`^(SELECT|WITH|UPDATE|DELETE)`).MatchString(text) {
+			continue
+		}
+		plan := planOf(t, pool, text)
+		if strings.Contains(plan, "TERMS OF ORDER BY") {
+			t.Errorf("a part of an index is sorted by %s:\n  %s", text, plan)
+		}
+		for _, line := range scanned.FindAllStringSubmatch(plan, -1) {
+			if line[3] == "" {
+				t.Errorf("plan of %s:\n  %s", text, plan)
+			}
+		}
+	}
 }

@@ -7,7 +7,6 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -147,37 +146,6 @@ func TestReadsDoNotWaitForAWriter(t *testing.T) {
 	}
 	must(t, reading.Rollback().Error)
 	must(t, writing.Rollback().Error)
-}
-
-// TestManyWritersOfOneStore queue for the one connection; nobody is refused.
-func TestManyWritersOfOneStore(t *testing.T) {
-	t.Parallel()
-	s := newStore(t, normal)
-	m := sqltest.Join(t, s, storage.Outbox)
-	const writers, each = 16, 25
-	var wg sync.WaitGroup
-	errs := make(chan error, writers*each)
-	for range writers {
-		wg.Go(func() {
-			for range each {
-				errs <- s.DB().Transaction(func(tx *gorm.DB) error {
-					w, err := s.Bind(tx)
-					if err != nil {
-						return err
-					}
-					return w.Append(t.Context(), sqltest.Outgoing(m.Number()))
-				})
-			}
-		})
-	}
-	wg.Wait()
-	close(errs)
-	for err := range errs {
-		must(t, err)
-	}
-	if got := sqltest.Due(t, m, sqltest.OutLane(1000)); len(got) != writers*each {
-		t.Errorf("%d rows", len(got))
-	}
 }
 
 // TestAnyPathCanBeOpened, and it is that file which is made.

@@ -57,7 +57,7 @@ func dueUnchanged(e *env) {
 	for i := range second {
 		if a, b := first[i], second[i]; a.Status != b.Status || !a.Position.DueAt.Equal(b.Position.DueAt) ||
 			a.Position.Seq != b.Position.Seq || a.Takeovers != b.Takeovers || a.Owner != b.Owner || a.Retries != b.Retries {
-			e.Errorf("a look changed a row: %+v, was %+v", *b, *a)
+			e.Errorf("a poll changed a row: %+v, was %+v", *b, *a)
 		}
 	}
 }

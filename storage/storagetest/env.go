@@ -180,7 +180,7 @@ func (e *env) takeOver(m storage.Member, q storage.Query) []*storage.Record {
 func (e *env) inherit(m storage.Member, recs ...*storage.Record) []*storage.Record {
 	e.Helper()
 	got := map[storage.ID]*storage.Record{}
-	e.eventually("rows without a living owner are taken over", func() bool {
+	e.eventually("rows without a live owner are taken over", func() bool {
 		for _, rec := range e.takeOver(m, byID(recs...)) {
 			got[rec.ID] = rec
 		}

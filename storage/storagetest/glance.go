@@ -113,7 +113,7 @@ func glanceOrphans(e *env) {
 	e.wantGlance("rows of one that has left", m, q, seen)
 	e.wantGlance("seen once more", m, q, seen)
 	taken := e.takeOver(m, allOf("g", "s"))
-	e.wantSet("left to the look", taken, recs...)
+	e.wantSet("left to the poll", taken, recs...)
 	e.wantGlance("its own now", m, q, storage.Glance{})
 	for _, rec := range taken {
 		e.mustSettle(m, succeed(rec))
@@ -136,7 +136,7 @@ func glanceOwners(e *env) {
 		e.wantGlance(fmt.Sprint("delayed rows of ", i+1, " owners"), m, q, storage.Glance{Next: -1})
 		e.published(e.join(storage.Outbox))
 	}
-	e.wantGlance("those of the living", m, q, storage.Glance{Next: -1})
+	e.wantGlance("those of the live", m, q, storage.Glance{Next: -1})
 	last := e.join(storage.Outbox)
 	e.published(last)
 	e.wantGlance("one that lives", m, q, storage.Glance{Next: -1})
@@ -171,7 +171,7 @@ func glanceDead(e *env) {
 		}
 		return len(left) > 0
 	})
-	e.wantSet("left to the look", left, rec)
+	e.wantSet("left to the poll", left, rec)
 }
 
 func glanceLocked(e *env) {

@@ -29,7 +29,7 @@ func headsByID(e *env) {
 	e.keyed(1, other, "b")
 	h := e.allHeads(m, "", "")
 	e.wantRows("its own", e.due(m, storage.Query{IDs: []storage.ID{h[0].ID, h[1].ID}}), recs[0])
-	e.wantRows("of the living", e.takeOver(heir, storage.Query{IDs: []storage.ID{h[0].ID}}))
+	e.wantRows("of the live", e.takeOver(heir, storage.Query{IDs: []storage.ID{h[0].ID}}))
 	e.leave(m)
 	e.wantRows("of nobody", e.takeOver(heir, storage.Query{IDs: []storage.ID{h[0].ID}}), recs[0])
 	h = e.allHeads(heir, "", "")
@@ -98,7 +98,7 @@ func headsStale(e *env) {
 	e.wantRows("the next of its key", e.takeOver(heir, q), second)
 	e.leave(serves)
 	got = nil
-	e.eventually("the other subscription has no living owner", func() bool {
+	e.eventually("the other subscription has no live owner", func() bool {
 		got = append(got, e.takeOver(heir, q)...)
 		return len(got) >= 2
 	})

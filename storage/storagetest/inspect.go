@@ -235,7 +235,7 @@ func inspectLiving(e *env) {
 	e.leave(m)
 	living(false, "it has left")
 	e.mortal(storage.Outbox)
-	e.eventually("an instance whose lease has run out is not living", func() bool {
+	e.eventually("an instance whose lease has run out is not live", func() bool {
 		return !e.versionRows(storage.Outbox, 10).Living
 	})
 }

@@ -93,8 +93,8 @@ func limitTakeOverLane(e *env) {
 	e.wantSet("lane of 5, limit 2", ofLane(got, "a"), lanes[0][:2]...)
 	e.wantSet("lane of 3, limit 10", ofLane(got, "b"), lanes[1]...)
 	e.wantSet("lane of 1, limit 1", ofLane(got, "c"), lanes[2]...)
-	e.wantSet("the next look", e.takeOver(heir, q), lanes[0][2:4]...)
-	e.wantSet("the last look", e.takeOver(heir, q), lanes[0][4])
+	e.wantSet("the next poll", e.takeOver(heir, q), lanes[0][2:4]...)
+	e.wantSet("the last poll", e.takeOver(heir, q), lanes[0][4])
 	e.wantSet("nothing is left", e.takeOver(heir, q))
 }
 
@@ -171,7 +171,7 @@ func limitTakeOverBytes(e *env) {
 	for len(taken) < len(want) {
 		got := e.takeOver(heir, storage.Query{Lanes: []storage.Lane{{Limit: 100}}, MaxBytes: maxBytes})
 		e.checkCut(got, len(want)-len(taken), maxBytes)
-		e.wantSet("owned after a look that was cut", e.due(heir, allOf("", "")), append(slices.Clone(taken), got...)...)
+		e.wantSet("owned after a poll that was cut", e.due(heir, allOf("", "")), append(slices.Clone(taken), got...)...)
 		taken = append(taken, got...)
 	}
 	e.wantSet("taken over piece by piece", taken, want...)

@@ -114,7 +114,7 @@ func lockLate(e *env) {
 	if late, err := a.TakeOver(e.op(), locked("g", "s")); len(late) > 0 || !errors.Is(err, storage.ErrLost) {
 		e.Errorf("a member that has left takes %d rows, %v", len(late), err)
 	}
-	e.wantSet("after a late look of one that has left", e.takeOver(b, locked("g", "s")), recs...)
+	e.wantSet("after a late poll of one that has left", e.takeOver(b, locked("g", "s")), recs...)
 }
 
 func lockRunOut(e *env) {

@@ -72,7 +72,7 @@ func staleServed(e *env) {
 	e.wantSet("of the subscription that nobody serves", got, gone)
 	e.leave(serves)
 	got = nil
-	e.eventually("the others have no living owner", func() bool {
+	e.eventually("the others have no live owner", func() bool {
 		got = append(got, e.takeOver(heir, q)...)
 		return len(got) >= 2
 	})

@@ -132,7 +132,7 @@ func takeOverLiving(e *env) {
 	stale := allOf("g", "s")
 	stale.Stale = time.Microsecond
 	for _, q := range []storage.Query{allOf("g", "s"), byID(rec), stale} {
-		e.wantRows("taken from a living owner", e.takeOver(looker, q))
+		e.wantRows("taken from a live owner", e.takeOver(looker, q))
 		e.wantRows("taken from oneself", e.takeOver(m, q))
 	}
 	e.wantTakeovers("still", e.mustRow(m, rec), m, 0)
@@ -248,7 +248,7 @@ func takeOverByEnded(e *env) {
 			e.wantRows("taken by a member that has ended", got)
 		}
 	}
-	e.wantRows("taken by the living", e.takeOver(heir, byID(free)), free)
+	e.wantRows("taken by the live", e.takeOver(heir, byID(free)), free)
 }
 
 func takeOverShared(e *env) {
