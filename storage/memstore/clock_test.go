@@ -92,7 +92,7 @@ func TestLeaseEndsWithTheFakeClock(t *testing.T) {
 		if recs, err := heir.TakeOver(t.Context(), lane(9)); err != nil || len(recs) != 0 {
 			t.Errorf("a nanosecond before the end of the lease: %d rows, %v", len(recs), err)
 		}
-		time.Sleep(1)
+		time.Sleep(time.Nanosecond)
 		recs, err := heir.TakeOver(t.Context(), lane(9))
 		if err != nil || len(recs) != 1 || recs[0].Takeovers != 1 {
 			t.Errorf("at the end of the lease: %d rows, %v", len(recs), err)
@@ -188,7 +188,7 @@ func TestContextRollsBackAndTells(t *testing.T) {
 		if len(told) != 0 {
 			t.Error("told before the end")
 		}
-		time.Sleep(1)
+		time.Sleep(time.Nanosecond)
 		synctest.Wait()
 		select {
 		case committed := <-told:

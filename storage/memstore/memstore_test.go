@@ -13,9 +13,15 @@ func TestMain(m *testing.M) { leaktest.Main(m) }
 
 func TestConformance(t *testing.T) {
 	t.Parallel()
-	// The tests of storagetest run the suite with a store for each case.
-	store := memstore.New(memstore.Config{})
-	storagetest.Run(t, func(testing.TB) storage.Storage { return store })
+	t.Run("a store each", func(t *testing.T) {
+		t.Parallel()
+		storagetest.Run(t, func(testing.TB) storage.Storage { return memstore.New(memstore.Config{}) })
+	})
+	t.Run("one store for all", func(t *testing.T) {
+		t.Parallel()
+		store := memstore.New(memstore.Config{})
+		storagetest.Run(t, func(testing.TB) storage.Storage { return store })
+	})
 }
 
 func BenchmarkStorage(b *testing.B) {

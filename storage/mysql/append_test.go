@@ -35,8 +35,7 @@ func TestAppendThatIsCutShort(t *testing.T) {
 	t.Parallel()
 	s := newStore(t)
 	must(t, s.DB().Exec("CREATE TABLE business (id INT PRIMARY KEY)").Error)
-	pool, err := s.DB().DB()
-	must(t, err)
+	pool := sqltest.Pool(t, s)
 	rec := sqltest.Outgoing(0)
 	rec.GivenID = true
 	first, second, w := blocked(t, s, pool, rec)
@@ -74,8 +73,7 @@ func TestAppendThatWaitsTooLong(t *testing.T) {
 	s := open(t, dsn(t, newDatabase(t, ""), "innodb_lock_wait_timeout=1"))
 	must(t, s.Migrate(t.Context()))
 	must(t, s.DB().Exec("CREATE TABLE business (id INT PRIMARY KEY)").Error)
-	pool, err := s.DB().DB()
-	must(t, err)
+	pool := sqltest.Pool(t, s)
 	rec := sqltest.Outgoing(0)
 	rec.GivenID = true
 	first, second, w := blocked(t, s, pool, rec)
@@ -100,15 +98,13 @@ func TestPublishNeedsNoOtherConnection(t *testing.T) {
 	database := newDatabase(t, "")
 	must(t, open(t, dsn(t, database)).Migrate(t.Context()))
 	s := open(t, dsn(t, database))
-	pool, err := s.DB().DB()
-	must(t, err)
+	pool := sqltest.Pool(t, s)
 	pool.SetMaxOpenConns(1)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	tx, err := pool.BeginTx(ctx, nil)
 	must(t, err)
-	w, err := s.Bind(tx)
-	must(t, err)
+	w := sqltest.Bind(t, s, tx)
 	must(t, w.Append(ctx, sqltest.Outgoing(0), sqltest.Outgoing(0)))
 	must(t, tx.Commit())
 }
@@ -120,8 +116,7 @@ func TestPublishInATransactionThatCannotBeAsked(t *testing.T) {
 	database := newDatabase(t, "")
 	must(t, open(t, dsn(t, database)).Migrate(t.Context()))
 	s := open(t, dsn(t, database))
-	pool, err := s.DB().DB()
-	must(t, err)
+	pool := sqltest.Pool(t, s)
 	large := sqltest.Outgoing(0)
 	large.Body = make([]byte, 3<<20)
 	for _, asked := range []bool{false, true} {
@@ -130,8 +125,7 @@ func TestPublishInATransactionThatCannotBeAsked(t *testing.T) {
 		}
 		tx, err := pool.BeginTx(t.Context(), nil)
 		must(t, err)
-		w, err := s.Bind(sqltest.ExecOnly(tx))
-		must(t, err)
+		w := sqltest.Bind(t, s, sqltest.ExecOnly(tx))
 		must(t, w.Append(t.Context(), sqltest.Outgoing(0)))
 		if err := w.Append(t.Context(), large); (err == nil) != asked {
 			t.Errorf("append of 3 MiB, the server was asked %t: %v", asked, err)

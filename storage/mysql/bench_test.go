@@ -31,8 +31,7 @@ func BenchmarkPublish(b *testing.B) {
 
 func publishMany(b *testing.B, s *gormstore.Store, writers, messages int) {
 	b.Helper()
-	pool, err := s.DB().DB()
-	must(b, err)
+	pool := sqltest.Pool(b, s)
 	body := make([]byte, 256)
 	b.SetParallelism(max(writers/2, 1)) // of two CPUs
 	var busy atomic.Int64

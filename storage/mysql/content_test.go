@@ -59,8 +59,7 @@ func TestNamesThatDoNotFit(t *testing.T) {
 		out := sqltest.Outgoing(0)
 		out.Topic = long.Topic
 		must(t, s.DB().Transaction(func(tx *gorm.DB) error {
-			w, err := s.Bind(tx)
-			must(t, err)
+			w := sqltest.Bind(t, s, tx)
 			if err := w.Append(t.Context(), out); err == nil {
 				t.Errorf("%s: a topic of 256 bytes was published", mode)
 			}
@@ -128,8 +127,7 @@ func refusesBody(t *testing.T, s *gormstore.Store) {
 	large, small := sqltest.Outgoing(0), sqltest.Outgoing(0)
 	large.Body = bytes.Repeat([]byte{0}, 2<<20)
 	must(t, s.DB().Transaction(func(tx *gorm.DB) error {
-		w, err := s.Bind(tx)
-		must(t, err)
+		w := sqltest.Bind(t, s, tx)
 		if err := w.Append(t.Context(), large); err == nil || !strings.Contains(err.Error(), "max_allowed_packet") {
 			t.Errorf("append of a large body: %v", err)
 		}

@@ -46,8 +46,7 @@ func business(t *testing.T, s *gormstore.Store) *sql.DB {
 	} {
 		must(t, s.DB().Exec(q).Error)
 	}
-	pool, err := s.DB().DB()
-	must(t, err)
+	pool := sqltest.Pool(t, s)
 	return pool
 }
 
@@ -67,8 +66,7 @@ func TestPublishAfterADeadlock(t *testing.T) {
 			must(t, err)
 			var writers []storage.Writer
 			for _, as := range []any{sqltest.ExecOnly(tx), tx} { // the mute one first: then nothing is known of the server
-				w, err := s.Bind(as)
-				must(t, err)
+				w := sqltest.Bind(t, s, as)
 				writers = append(writers, w)
 			}
 			ended(t, pool, tx)
@@ -94,8 +92,7 @@ func TestADeadlockInAppendItself(t *testing.T) {
 	given.GivenID = true
 	tx, err := pool.BeginTx(t.Context(), nil)
 	must(t, err)
-	w, err := s.Bind(tx)
-	must(t, err)
+	w := sqltest.Bind(t, s, tx)
 	other, err := pool.BeginTx(t.Context(), nil)
 	must(t, err)
 	defer func() { must(t, other.Rollback()) }()
@@ -146,8 +143,7 @@ func TestATransactionThatIsNone(t *testing.T) {
 	s := newStore(t)
 	err := s.DB().Transaction(func(tx *gorm.DB) error {
 		must(t, tx.Exec("COMMIT").Error)
-		w, err := s.Bind(tx)
-		must(t, err)
+		w := sqltest.Bind(t, s, tx)
 		return w.Append(t.Context(), sqltest.Outgoing(0))
 	})
 	if !errors.Is(err, storage.ErrTxDone) {

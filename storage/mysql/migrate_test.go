@@ -132,8 +132,7 @@ func TestAStepThatWaitsHoldsUpNobody(t *testing.T) {
 	sqltest.BlockedMigration(t, s,
 		"SELECT COUNT(*) FROM information_schema.processlist WHERE db = DATABASE() AND state LIKE '%metadata lock%'")
 	conns, limits := []*sql.Conn{}, map[int]bool{}
-	db, err := s.DB().DB()
-	must(t, err)
+	db := sqltest.Pool(t, s)
 	for range db.Stats().OpenConnections {
 		c, err := db.Conn(t.Context())
 		must(t, err)

@@ -6,7 +6,6 @@ import (
 	"testing"
 	"time"
 
-	driver "github.com/go-sql-driver/mysql"
 	gormmysql "gorm.io/driver/mysql"
 	"gorm.io/gorm"
 	"gorm.io/gorm/logger"
@@ -153,14 +152,7 @@ func TestMaxTxLeavesConnections(t *testing.T) {
 			t.Errorf("of %d connections %d may be in transactions, want %d", conns, n, want)
 		}
 	}
-	c, err := driver.ParseDSN(dsn(t, ""))
-	must(t, err)
-	db, err := gorm.Open(gormmysql.Open(c.FormatDSN()), &gorm.Config{Logger: logger.Discard})
-	must(t, err)
-	pool, err := db.DB()
-	must(t, err)
-	t.Cleanup(func() { must(t, pool.Close()) })
-	if n := gormstore.New(db, gormstore.Config{}).MaxTx(); n != 0 {
+	if n := sqltest.OnGORM(t, gormmysql.Open(dsn(t, newDatabase(t, ""))), false).MaxTx(); n != 0 {
 		t.Errorf("of a pool without a bound %d", n)
 	}
 }

@@ -90,8 +90,7 @@ func TestInsertsIntoTheInboxStayPrepared(t *testing.T) {
 				_, err := m.Accept(t.Context(), sqltest.Incoming(id))
 				must(t, err)
 			}
-			pool, err := s.DB().DB()
-			must(t, err)
+			pool := sqltest.Pool(t, s)
 			var n int
 			must(t, pool.QueryRowContext(t.Context(),
 				"SELECT count(*) FROM pg_prepared_statements WHERE statement LIKE '%INSERT INTO%received%'", pgx.QueryExecModeSimpleProtocol).Scan(&n))

@@ -4,7 +4,6 @@ import (
 	"database/sql"
 	"testing"
 
-	"github.com/jackc/pgx/v5/stdlib"
 	driver "gorm.io/driver/postgres"
 	"gorm.io/gorm"
 	"gorm.io/gorm/logger"
@@ -56,8 +55,6 @@ func TestConformanceOfAnOrdinaryPool(t *testing.T) {
 	must(t, s.Migrate(t.Context()))
 	runSuite(t, s)
 }
-
-var _ = stdlib.GetDefaultDriver // its import names the driver "pgx"
 
 func BenchmarkStorage(b *testing.B) {
 	storagetest.Bench(b, func(b *testing.B) storage.Storage {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore"
+	"github.com/capbus/gocap/storage/internal/sqltest"
 	"github.com/capbus/gocap/storage/postgres"
 )
 
@@ -42,8 +43,7 @@ func TestHeartbeatsLeaveASmallPoolItsConnections(t *testing.T) {
 func TestHeartbeatsOfManyStoresLeaveRoom(t *testing.T) {
 	t.Parallel()
 	opened := newStore(t, postgres.Config{MaxConns: 8})
-	db, err := opened.DB().DB()
-	must(t, err)
+	db := sqltest.Pool(t, opened)
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
 	var stores []*gormstore.Store

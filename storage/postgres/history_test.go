@@ -86,8 +86,7 @@ func TestPlansThatAreKeptFitToo(t *testing.T) {
 	testenv.Full(t)
 	s := onPool(t, newDatabase(t), gormstore.Config{})
 	must(t, s.Migrate(t.Context()))
-	db, err := s.DB().DB()
-	must(t, err)
+	db := sqltest.Pool(t, s)
 	db.SetMaxOpenConns(1) // the plans are of a connection
 	sqltest.Exec(t, s, `ALTER TABLE cap_published SET (autovacuum_enabled = false)`, `ALTER TABLE cap_received SET (autovacuum_enabled = false)`)
 	for range 8 { // five plans are made for the parameters

@@ -89,7 +89,6 @@ func TestTheDatabasesClockDecides(t *testing.T) {
 	}
 }
 
-// TestContentComesBackAsItWas.
 func TestContentComesBackAsItWas(t *testing.T) {
 	t.Parallel()
 	for name, s := range map[string]*gormstore.Store{

@@ -18,8 +18,7 @@ func TestACancelledContextRunsNoStatement(t *testing.T) {
 	t.Parallel()
 	s := newStore(t)
 	must(t, s.DB().Transaction(func(tx *gorm.DB) error {
-		w, err := s.Bind(tx)
-		must(t, err)
+		w := sqltest.Bind(t, s, tx)
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
 		if err := w.Append(ctx, sqltest.Outgoing(0)); !errors.Is(err, context.Canceled) {
@@ -61,8 +60,7 @@ func TestNoRowInATransactionThatSQLiteHasRolledBack(t *testing.T) {
 	must(t, s.DB().Exec("CREATE TABLE x (a)").Error)
 	tx := s.DB().Begin()
 	must(t, tx.Error)
-	w, err := s.Bind(tx)
-	must(t, err)
+	w := sqltest.Bind(t, s, tx)
 	must(t, w.Append(t.Context(), sqltest.Outgoing(0)))
 	interrupt(t, tx)
 	if err := w.Append(t.Context(), sqltest.Outgoing(0)); !errors.Is(err, storage.ErrTxDone) {
@@ -75,7 +73,6 @@ func TestNoRowInATransactionThatSQLiteHasRolledBack(t *testing.T) {
 	sqltest.Publish(t, s, sqltest.Outgoing(0))
 }
 
-// TestAHandlersTransactionThatSQLiteHasRolledBackIsNotSettled.
 func TestAHandlersTransactionThatSQLiteHasRolledBackIsNotSettled(t *testing.T) {
 	t.Parallel()
 	s := newStore(t)

@@ -20,8 +20,7 @@ func normal(c *sqlite.Config) { c.Synchronous = "NORMAL" }
 func BenchmarkBegin(b *testing.B) {
 	s := newStore(b, normal)
 	pool := s.DB().ConnPool.(gorm.TxBeginner)
-	plain, err := s.DB().DB()
-	must(b, err)
+	plain := sqltest.Pool(b, s)
 	for _, c := range []struct {
 		name string
 		pool gorm.TxBeginner

@@ -102,11 +102,9 @@ func TestARowSharesTheFateOfItsTransaction(t *testing.T) {
 			sqltest.Join(t, s, storage.Outbox)
 			for _, commit := range []bool{false, true} {
 				tx, end := f.begin(s.DB())
-				w, err := s.Bind(tx)
-				must(t, err)
+				w := sqltest.Bind(t, s, tx)
 				must(t, w.Append(t.Context(), sqltest.Outgoing(0)))
-				again, err := s.Bind(tx)
-				must(t, err)
+				again := sqltest.Bind(t, s, tx)
 				must(t, again.Append(t.Context(), sqltest.Outgoing(0), sqltest.Outgoing(0)))
 				if n := sqltest.Count(t, s, "SELECT count(*) FROM cap_published"); n != 0 {
 					t.Fatalf("%d rows are seen before the commit", n)
@@ -128,7 +126,7 @@ func TestARowSharesTheFateOfItsTransaction(t *testing.T) {
 				if err := w.Append(t.Context(), sqltest.Outgoing(0)); !errors.Is(err, storage.ErrTxDone) || !errors.Is(err, sql.ErrTxDone) {
 					t.Errorf("append after the end: %v", err)
 				}
-				_, err = s.Bind(tx)
+				_, err := s.Bind(tx)
 				if probed && (!errors.Is(err, storage.ErrTxDone) || !errors.Is(err, sql.ErrTxDone)) {
 					t.Errorf("bind after the end: %v", err)
 				}

@@ -166,7 +166,6 @@ func TestTheEndOfATransactionThatSQLiteHasEnded(t *testing.T) {
 	}
 }
 
-// TestATransactionGoesOnAfterAnErrorThatLeavesIt.
 func TestATransactionGoesOnAfterAnErrorThatLeavesIt(t *testing.T) {
 	t.Parallel()
 	s, _ := newEnding(t)
@@ -237,8 +236,7 @@ func TestAHandlerThatGoesOnAfterAnInterruptedStatementWritesNothing(t *testing.T
 func TestTheConnectionOfTheDriverCanBeReached(t *testing.T) {
 	t.Parallel()
 	s := newStore(t)
-	db, err := s.DB().DB()
-	must(t, err)
+	db := sqltest.Pool(t, s)
 	must(t, db.PingContext(t.Context()))
 	conn, err := db.Conn(t.Context())
 	must(t, err)

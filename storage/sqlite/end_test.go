@@ -24,8 +24,7 @@ import (
 func TestStmtContextTellsTheEnd(t *testing.T) {
 	t.Parallel()
 	s, other := newStore(t), newStore(t)
-	otherDB, err := other.DB().DB()
-	must(t, err)
+	otherDB := sqltest.Pool(t, other)
 	prepared, err := otherDB.PrepareContext(t.Context(), "SELECT 1")
 	must(t, err)
 	t.Cleanup(func() { _ = prepared.Close() })
@@ -59,8 +58,7 @@ func TestProbingBesideAWorkingTransaction(t *testing.T) {
 	for i := range 4 {
 		tx := s.DB().Begin()
 		must(t, tx.Error)
-		w, err := s.Bind(tx)
-		must(t, err)
+		w := sqltest.Bind(t, s, tx)
 		seen := make(chan struct{})
 		go func() {
 			for !w.(storage.EndProber).Ended() {
@@ -100,8 +98,7 @@ func TestAnOddAnswerCountsAsOpen(t *testing.T) {
 	t.Parallel()
 	s := newStore(t)
 	sqltest.Join(t, s, storage.Outbox)
-	db, err := s.DB().DB()
-	must(t, err)
+	db := sqltest.Pool(t, s)
 	tx, err := s.DB().ConnPool.(gorm.TxBeginner).BeginTx(t.Context(), nil)
 	must(t, err)
 	prepared := func() *sql.Stmt {
@@ -109,8 +106,7 @@ func TestAnOddAnswerCountsAsOpen(t *testing.T) {
 		must(t, err)
 		return stmt
 	}
-	w, err := s.Bind(&odd{tx, prepared})
-	must(t, err)
+	w := sqltest.Bind(t, s, &odd{tx, prepared})
 	must(t, w.Append(t.Context(), sqltest.Outgoing(0)))
 	if w.(storage.EndProber).Ended() {
 		t.Error("ended")
@@ -136,8 +132,7 @@ func TestAnotherPoolDoesNotTell(t *testing.T) {
 	tx, err := other.BeginTx(t.Context(), nil)
 	must(t, err)
 	defer func() { _ = tx.Rollback() }()
-	w, err := s.Bind(tx)
-	must(t, err)
+	w := sqltest.Bind(t, s, tx)
 	must(t, w.Append(t.Context(), sqltest.Outgoing(0)))
 	if w.(storage.EndLearner).Notifier() != nil {
 		t.Error("who would tell?")
@@ -188,8 +183,7 @@ func TestWhatABinderFoundTellsOfItsEnd(t *testing.T) {
 		}}
 	})
 	sqltest.Join(t, s, storage.Outbox)
-	db, err := s.DB().DB()
-	must(t, err)
+	db := sqltest.Pool(t, s)
 	tx, err := db.BeginTx(t.Context(), nil)
 	must(t, err)
 	defer func() { _ = tx.Rollback() }()

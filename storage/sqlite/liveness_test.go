@@ -106,7 +106,6 @@ func TestAMemberThatIsNotLivingTakesNothing(t *testing.T) {
 	}
 }
 
-// TestAnOwnerWhoseHeartbeatIsGoneDidNotDie.
 func TestAnOwnerWhoseHeartbeatIsGoneDidNotDie(t *testing.T) {
 	t.Parallel()
 	s := newStore(t)
@@ -124,7 +123,6 @@ func TestAnOwnerWhoseHeartbeatIsGoneDidNotDie(t *testing.T) {
 	}
 }
 
-// TestAnIdleTakeOverDoesNotNeedTheWritingConnection.
 func TestAnIdleTakeOverDoesNotNeedTheWritingConnection(t *testing.T) {
 	t.Parallel()
 	s := newStore(t)

@@ -120,8 +120,7 @@ func TestAConnectionIsGivenBack(t *testing.T) {
 		must(t, s.DB().Raw("INSERT INTO x VALUES (3), (4) RETURNING a").Scan(&[]int{}).Error)
 		cancel()
 	}
-	db, err := s.DB().DB()
-	must(t, err)
+	db := sqltest.Pool(t, s)
 	if open := db.Stats().OpenConnections; open > 1 {
 		t.Errorf("%d writing connections", open)
 	}

@@ -141,8 +141,7 @@ func TestATransactionEndedByATextIsTold(t *testing.T) {
 	} {
 		for range 2 { // also once all is kept
 			tx := begin(t, s)
-			w, err := s.Bind(tx)
-			must(t, err)
+			w := sqltest.Bind(t, s, tx)
 			must(t, w.Append(t.Context(), sqltest.Outgoing(0)))
 			must(t, end(tx))
 			if err := w.Append(t.Context(), sqltest.Outgoing(0)); !errors.Is(err, storage.ErrTxDone) {
@@ -154,8 +153,7 @@ func TestATransactionEndedByATextIsTold(t *testing.T) {
 	// What cannot end it does not make it over.
 	tx := begin(t, s)
 	must(t, exec("SAVEPOINT a", "INSERT INTO x VALUES (1)", "ROLLBACK TO a", "RELEASE a", "PRAGMA foreign_keys", "CREATE TABLE y (a)")(tx))
-	w, err := s.Bind(tx)
-	must(t, err)
+	w := sqltest.Bind(t, s, tx)
 	must(t, w.Append(t.Context(), sqltest.Outgoing(0)))
 	must(t, tx.Commit())
 }

@@ -130,6 +130,14 @@ func Pool(tb testing.TB, s *gormstore.Store) *sql.DB {
 	return db
 }
 
+// Bind returns a writer for tx.
+func Bind(tb testing.TB, s storage.Storage, tx any) storage.Writer {
+	tb.Helper()
+	w, err := s.Bind(tx)
+	must(tb, err)
+	return w
+}
+
 // ExecOnly hides all methods of a transaction that Bind does not require.
 func ExecOnly(tx *sql.Tx) any {
 	type minimal interface {

@@ -88,8 +88,7 @@ func CancelledTx(t *testing.T, s *gormstore.Store) {
 	ctx, cancel := context.WithCancel(t.Context())
 	tx, err := s.Begin(ctx)
 	must(t, err)
-	w, err := s.Bind(tx.Value())
-	must(t, err)
+	w := Bind(t, s, tx.Value())
 	must(t, tx.Append(t.Context(), Outgoing(0)))
 	cancel()
 	Eventually(t, "the transaction is rolled back", w.(storage.EndProber).Ended)
@@ -133,8 +132,7 @@ func EndNotified(t *testing.T, s *gormstore.Store, onCancel bool) {
 		must(t, err)
 		var told []storage.EndNotifier
 		for range 2 {
-			w, err := s.Bind(tx)
-			must(t, err)
+			w := Bind(t, s, tx)
 			l := w.(storage.EndLearner)
 			if l.Notifier() != nil {
 				t.Errorf("%s: known before anything is appended", name)

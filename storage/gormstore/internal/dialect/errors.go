@@ -9,6 +9,7 @@ import (
 	"time"
 )
 
+// IsTxDone reports whether database/sql considers the transaction ended.
 func IsTxDone(err error) bool { return errors.Is(err, sql.ErrTxDone) }
 
 // ErrorStructs returns the structs among err and the errors it wraps, so that the
@@ -32,6 +33,7 @@ func ErrorStructs(err error) []reflect.Value {
 // SlowPathTx marks the retry of a transaction after a SlowPathError.
 type SlowPathTx struct{ Conn }
 
+// IsSlowPath reports whether tx is a SlowPathTx.
 func IsSlowPath(tx Conn) bool {
 	_, ok := tx.(*SlowPathTx)
 	return ok
@@ -45,8 +47,8 @@ func (e *SlowPathError) Error() string { return "retry on the slow path: " + e.R
 // ErrSchema is gormstore.ErrSchema.
 var ErrSchema = errors.New("database schema is incompatible with this release")
 
-// While a migration waits for a table lock, all other users of the table queue behind
-// it. So it waits only for MigrationLockWait, and then pauses to let them through.
+// MigrationLockWait limits a wait for a table lock, because all other users of the
+// table queue behind it. The migration then pauses to let them through.
 const MigrationLockWait, migrationPause = time.Second, time.Second
 
 // RetryMigration repeats f after lock conflicts, until ctx ends.

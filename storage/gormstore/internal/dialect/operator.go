@@ -48,6 +48,7 @@ type Builder interface {
 // Index identifies an index to scan.
 type Index uint8
 
+// The indexes.
 const (
 	BySeq Index = iota
 	ByDelayed
@@ -72,6 +73,7 @@ type KeyedLane struct{ Version, Group, Subscriber string }
 // Source is the access path of a listing.
 type Source uint8
 
+// The access paths.
 const (
 	InAll      Source = iota // all, in order of seq
 	InStates                 // those of some states, in order of seq
@@ -349,6 +351,7 @@ func (o OperatorSQL) LiveInstances(version string) Query {
 		` AND ended_at IS NULL AND ` + o.Until(`beat_at`) + ` + lease > 0`)
 }
 
+// Advance moves the window past a seq.
 func (v *View) Advance(after int64) {
 	if v.Oldest {
 		v.Low = max(v.Low, after)

@@ -10,6 +10,7 @@ import (
 // IDSet holds ids of rows that a statement has changed.
 type IDSet map[storage.ID]bool
 
+// Add inserts ids.
 func (s IDSet) Add(ids []storage.ID) {
 	for _, id := range ids {
 		s[id] = true
@@ -149,4 +150,5 @@ func EverySubscriber(b storage.Box, q storage.Query) bool { return b == storage.
 // rowOverhead is what a row adds to a statement beside its headers and body.
 const rowOverhead = 2 << 10
 
+// Size estimates the bytes that a record adds to a statement.
 func Size(r *storage.Record) int { return rowOverhead + len(r.Headers) + len(r.Body) + len(r.Fault) }

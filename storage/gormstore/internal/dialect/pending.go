@@ -40,6 +40,7 @@ type Pending struct {
 	Between []int64
 }
 
+// Any reports whether anything is left to check.
 func (g *PendingQuery) Any() bool {
 	return len(g.Own)+len(g.Orphans)+len(g.Keys)+len(g.Groups) > 0
 }

@@ -22,8 +22,10 @@ type Query struct {
 	Args []any
 }
 
+// SQL returns a Query.
 func SQL(text string, args ...any) Query { return Query{text, args} }
 
+// Exec runs the statement.
 func (q Query) Exec(ctx context.Context, db storage.Execer) (sql.Result, error) {
 	return db.ExecContext(ctx, q.Text, q.Args...)
 }

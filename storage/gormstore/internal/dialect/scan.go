@@ -43,6 +43,7 @@ func (r *Reader) Append(more Reader) {
 	r.bytes += more.bytes
 }
 
+// Full reports whether the byte limit is exceeded.
 func (r *Reader) Full() bool { return r.Limit > 0 && r.bytes > r.Limit }
 
 // scanned is where a row is read to.
@@ -99,6 +100,7 @@ func (q Query) IDs(ctx context.Context, db Querier, into IDSet) error {
 	})
 }
 
+// Micros converts microseconds to a duration, saturating on overflow.
 func Micros(n int64) time.Duration {
 	const most = int64(1<<63-1) / int64(time.Microsecond)
 	return time.Duration(min(max(n, -most), most)) * time.Microsecond

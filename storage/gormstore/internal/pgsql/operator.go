@@ -24,7 +24,7 @@ func (w *builder) Add(v any, typ string) string {
 	if m, ok := v.(dialect.MessageBytes); ok {
 		v = []byte(m)
 	}
-	return w.pgArgs.add(v, typ)
+	return w.add(v, typ)
 }
 
 func (w *builder) Table() string { return w.d.table(w.b) }
