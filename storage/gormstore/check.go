@@ -28,12 +28,12 @@ func (s *Store) check(ctx context.Context) error {
 	if err := s.checkSchema(ctx); err != nil {
 		return err
 	}
-	for _, q := range s.d.check() {
-		if err := q.each(ctx, s.reader, func(*sql.Rows) error { return nil }); err != nil {
+	for _, q := range s.d.CheckQueries() {
+		if err := q.Each(ctx, s.reader, func(*sql.Rows) error { return nil }); err != nil {
 			return fmt.Errorf("the tables cannot be read: %w", err)
 		}
 	}
-	if err := s.d.checkWritable(ctx, s); err != nil {
+	if err := s.d.CheckWritable(ctx, s.database()); err != nil {
 		return fmt.Errorf("the database cannot be written: %w", err)
 	}
 	return nil
@@ -55,7 +55,7 @@ func (s *Store) checkSchema(ctx context.Context) error {
 		return err
 	}
 	if len(todo) > 0 && len(diff.conflicts) == 0 {
-		step := fmt.Sprintf("step %d, %s, is not applied (Migrate applies it; Migrations returns its SQL)", todo[0].Number, todo[0].Name)
+		step := fmt.Sprintf("migration %d, %s, is not applied (Migrate applies it; Migrations returns its SQL)", todo[0].Number, todo[0].Name)
 		return schemaError(slices.Concat([]string{step}, diff.missing, diff.slow))
 	}
 	return schemaError(slices.Concat(diff.conflicts, diff.missing))

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )
 
 var _ storage.Locker = (*Store)(nil)
@@ -14,9 +15,8 @@ var _ storage.Locker = (*Store)(nil)
 // CanLock implements storage.Locker.
 func (*Store) CanLock() {}
 
-// lockName names the lock of a lane. No name has the separator in it twice with
-// the same neighbours: versions have no such character, and a group or
-// subscriber with one would only share a lock.
+// lockName names the lock of a queue. A separator inside a name can only make two
+// queues share a lock.
 func (m *member) lockName(l storage.Lane) string {
 	const sep = "\x1f"
 	name := m.version + sep + m.box.String()
@@ -26,28 +26,27 @@ func (m *member) lockName(l storage.Lane) string {
 	return name
 }
 
-// hold takes or renews the locks of lanes, and returns those that the member
-// holds. It writes when a lock is free, or half of its time is over: it is set
-// to the lease from now, never to more.
+// hold returns the queues whose lock the member holds. It writes only to acquire a
+// free lock or to renew one that is half expired.
 func (m *member) hold(ctx context.Context, lanes []storage.Lane) ([]storage.Lane, error) {
 	names := make([]string, len(lanes))
 	for i, l := range lanes {
 		names[i] = m.lockName(l)
 	}
-	left, err := m.locks(ctx, m.s.looks, names)
+	left, err := m.locks(ctx, m.s.reads, names)
 	if err != nil {
 		return nil, err
 	}
 	var want []string
 	for _, name := range names {
 		l, known := left[name]
-		if !known || l.left <= 0 || l.holder == m.number && l.left < m.lease/2 {
+		if !known || l.left <= 0 || l.holder == m.owner && l.left < m.lease/2 {
 			want = append(want, name)
 		}
 	}
 	if len(want) > 0 {
 		slices.Sort(want)
-		err = m.s.inTx(ctx, func(ctx context.Context, tx conn) error {
+		err = m.s.inTx(ctx, func(ctx context.Context, tx dialect.Conn) error {
 			if err := m.acquire(ctx, tx, slices.Compact(want)); err != nil {
 				return err
 			}
@@ -59,26 +58,26 @@ func (m *member) hold(ctx context.Context, lanes []storage.Lane) ([]storage.Lane
 }
 
 // acquire gives no lock to a member that has ended: nobody would release it.
-func (m *member) acquire(ctx context.Context, tx conn, names []string) error {
-	if _, err := m.s.d.lock().changed(ctx, tx); err != nil {
+func (m *member) acquire(ctx context.Context, tx dialect.Conn, names []string) error {
+	if _, err := m.s.d.WriteLock().Affected(ctx, tx); err != nil {
 		return err
 	}
-	living, err := readAll[int64](ctx, tx, m.s.d.lives(m.number))
+	living, err := dialect.ReadAll[int64](ctx, tx, m.s.d.LockLive(m.owner))
 	switch {
 	case err != nil:
 		return err
 	case len(living) == 0:
 		return storage.ErrLost
 	}
-	_, err = m.s.d.acquire(names, m.number, m.lease.Microseconds()).changed(ctx, tx)
+	_, err = m.s.d.Acquire(names, m.owner, m.lease.Microseconds()).Affected(ctx, tx)
 	return err
 }
 
-// held returns the lanes whose lock is the member's.
+// held returns the queues whose lock is the member's.
 func (m *member) held(lanes []storage.Lane, left map[string]lockState) []storage.Lane {
 	var mine []storage.Lane
 	for _, l := range lanes {
-		if s := left[m.lockName(l)]; s.holder == m.number && s.left > 0 {
+		if s := left[m.lockName(l)]; s.holder == m.owner && s.left > 0 {
 			mine = append(mine, l)
 		}
 	}
@@ -91,14 +90,14 @@ type lockState struct {
 	left   time.Duration
 }
 
-func (m *member) locks(ctx context.Context, db querier, names []string) (map[string]lockState, error) {
+func (m *member) locks(ctx context.Context, db dialect.Querier, names []string) (map[string]lockState, error) {
 	found := make(map[string]lockState, len(names))
-	err := batches(names, rowsPer, func(part []string) error {
-		return m.s.d.lockStates(part).each(ctx, db, func(rows *sql.Rows) error {
+	err := dialect.Batches(names, dialect.MaxRows, func(part []string) error {
+		return m.s.d.LockStates(part).Each(ctx, db, func(rows *sql.Rows) error {
 			var name string
 			var holder, left int64
 			err := rows.Scan(&name, &holder, &left)
-			found[name] = lockState{holder, micros(left)}
+			found[name] = lockState{holder, dialect.Micros(left)}
 			return err
 		})
 	})

@@ -3,45 +3,36 @@ package gormstore
 import (
 	"context"
 	"database/sql"
-	"embed"
-	"errors"
 	"fmt"
-	"io/fs"
 	"path"
 	"regexp"
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 
 	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )
 
-//go:embed migrations
-var migrationFiles embed.FS
+// ErrSchema means that the database schema is incompatible with this release.
+var ErrSchema = dialect.ErrSchema
 
-// ErrSchema says that the tables are not those that this release works with.
-var ErrSchema = errors.New("the tables do not fit this release")
-
-// Migration is one numbered step of the tables.
+// Migration is one numbered schema change.
 type Migration struct {
 	Number int
 	Name   string
-	// Oldest is the lowest number of a step whose release still works with the
-	// tables after this one. A release refuses to run on tables with a step that
-	// it does not know, unless its own last step is not older than that.
+	// Oldest is the migration that a release must know, at least, to work with the schema
+	// after this one. Older releases refuse to start.
 	Oldest   int
 	Up, Down string // SQL with schema and table prefix filled in; a statement ends with ";\n"
 }
 
-// oldestWith is Migration.Oldest of a step. All steps so far only add, so that
-// every release works on; one that does not gets a case of its own.
+// oldestWith returns Migration.Oldest. All migrations so far are backward compatible.
 func oldestWith(int) int { return 1 }
 
-// Migrations returns the steps that Migrate applies, in order, as SQL for those
-// who make the tables by other means. The text of a step records it as applied,
-// so that Migrate goes on where the other means left off. The dialect is
-// "sqlite", "postgres" or "mysql" (MariaDB, too).
+// Migrations returns the SQL that Migrate applies, in order, for use with other
+// migration tools. Each script records itself as applied, so Migrate can continue from
+// there. The dialect is "sqlite", "postgres" or "mysql" (also for MariaDB).
 func Migrations(dialect string, cfg Config) ([]Migration, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
@@ -53,7 +44,7 @@ func Migrations(dialect string, cfg Config) ([]Migration, error) {
 	return migrations(d)
 }
 
-// Migrations is as the function Migrations, for the database of the store.
+// Migrations returns the migrations for the store's dialect and Config.
 func (s *Store) Migrations() ([]Migration, error) {
 	if s.err != nil {
 		return nil, s.err
@@ -61,9 +52,9 @@ func (s *Store) Migrations() ([]Migration, error) {
 	return migrations(s.d)
 }
 
-func migrations(d dialect) ([]Migration, error) {
-	dir := path.Join("migrations", d.name())
-	files, err := fs.ReadDir(migrationFiles, dir)
+func migrations(d dialect.Dialect) ([]Migration, error) {
+	const dir = "migrations"
+	files, err := d.MigrationFiles().ReadDir(dir)
 	if err != nil {
 		return nil, fmt.Errorf("gormstore: migrations: %w", err)
 	}
@@ -80,27 +71,26 @@ func migrations(d dialect) ([]Migration, error) {
 		}
 		m := Migration{Number: n, Name: name, Oldest: oldestWith(n)}
 		for suffix, text := range map[string]*string{".up.sql": &m.Up, ".down.sql": &m.Down} {
-			b, err := migrationFiles.ReadFile(path.Join(dir, base+suffix))
+			b, err := d.MigrationFiles().ReadFile(path.Join(dir, base+suffix))
 			if err != nil {
 				return nil, fmt.Errorf("gormstore: migrations: %w", err)
 			}
-			*text = d.fill(string(b))
+			*text = d.Expand(string(b))
 		}
-		m.Up += d.recordMigration(m)
-		m.Down += d.forgetMigration(m)
+		m.Up += d.RecordMigration(m.Number, m.Name, m.Oldest)
+		m.Down += d.ForgetMigration(m.Number)
 		list = append(list, m)
 	}
 	return list, nil
 }
 
-// Migrate implements storage.Migrator. It writes nothing when every step is
-// recorded as applied. Instances that start at the same moment wait for the one
-// that applies the steps. A user without the right to make tables needs them to
-// be there; the error names the step to apply. ErrSchema: the tables are of a
-// later release, which this one does not work with, or differ from ours.
+// Migrate implements storage.Migrator. It applies the missing migrations while other
+// instances wait. If the user lacks the privileges, the error names the migration to
+// apply. It returns ErrSchema if the tables belong to an incompatible later release or
+// have conflicting definitions.
 //
-// Tables that exist without a record of their steps, as after a schema-only
-// restore, are compared with what the steps create, completed and recorded.
+// Existing tables without a migration history, as after a schema-only restore, are
+// verified, completed and recorded.
 func (s *Store) Migrate(ctx context.Context) error {
 	list, err := s.Migrations()
 	if err != nil {
@@ -118,34 +108,28 @@ func (s *Store) migrate(ctx context.Context, list []Migration) error {
 		return err
 	}
 	var todo []Migration
-	err := s.untilFree(ctx, func() (err error) {
+	err := s.retryTransient(ctx, func() (err error) {
 		todo, err = s.unapplied(ctx, s.reader, list)
 		return err
 	})
 	if err == nil && len(todo) > 0 {
-		err = s.d.migrating(ctx, s, func(ctx context.Context, db conn) error { return s.apply(ctx, db, list) })
+		err = s.d.WithMigrationLock(ctx, s.database(), func(ctx context.Context, db dialect.Conn) error { return s.apply(ctx, db, list) })
 		// A user who may not record steps, or apply an optional one, can still work.
-		if denied(err) && s.checkSchema(ctx) == nil {
+		if s.d.IsDenied(err) && s.checkSchema(ctx) == nil {
 			err = nil
 		}
 	}
-	if d, ok := s.d.(sequencer); ok && err == nil {
+	if d, ok := s.d.(dialect.Sequencer); ok && err == nil {
 		// This is for programs that only publish. Check and Join report a refusal.
-		if err := d.alignSequence(ctx, s, storage.Outbox); !s.d.answered(err) {
+		if err := d.AlignSequence(ctx, s.database(), storage.Outbox); !s.d.IsServerError(err) {
 			return err
 		}
 	}
 	return err
 }
 
-// denied reports whether the user lacks a privilege, or may only read.
-func denied(err error) bool {
-	number, _, _ := mysqlError(err)
-	return number == mysqlTableDenied || number == mysqlReadOnly || number == mysqlReadOnlyTx || sqlState(err) == pgDenied
-}
-
 // apply runs the steps that are not recorded, skipping what exists already.
-func (s *Store) apply(ctx context.Context, db conn, list []Migration) error {
+func (s *Store) apply(ctx context.Context, db dialect.Conn, list []Migration) error {
 	todo, err := s.unapplied(ctx, db, list)
 	if err != nil || len(todo) == 0 {
 		return err
@@ -160,15 +144,15 @@ func (s *Store) apply(ctx context.Context, db conn, list []Migration) error {
 	for _, m := range todo {
 		text := repeatable(m.Up)
 		if diff.none() && !optional(m) {
-			text = s.d.recordMigration(m)
+			text = s.d.RecordMigration(m.Number, m.Name, m.Oldest)
 		}
 		err := run(ctx, db, text)
-		if denied(err) {
-			return fmt.Errorf("step %d, %s, is not applied and could not be; "+
-				"if this user may not, have another apply it (Store.Migrations returns its SQL): %w", m.Number, m.Name, err)
+		if s.d.IsDenied(err) {
+			return fmt.Errorf("migration %d, %s, could not be applied; "+
+				"apply it as a user with more privileges (Store.Migrations returns its SQL): %w", m.Number, m.Name, err)
 		}
 		if err != nil {
-			return fmt.Errorf("step %d, %s, is not applied and could not be: %w", m.Number, m.Name, err)
+			return fmt.Errorf("migration %d, %s, could not be applied: %w", m.Number, m.Name, err)
 		}
 	}
 	return nil
@@ -189,40 +173,17 @@ func repeatable(step string) string {
 	return dropStatement.ReplaceAllString(createStatement.ReplaceAllString(step, `$1 IF NOT EXISTS "`), `DROP INDEX IF EXISTS "`)
 }
 
-// A step waits for those who use its tables, and whoever comes to use them
-// meanwhile waits behind it: a server lets nobody pass. So it waits for stepWait,
-// and lets all others through for stepPause, until the moment has come.
-const stepWait, stepPause = time.Second, time.Second
-
-// betweenOthers repeats f while others are in the way, for as long as ctx lasts.
-func (s *Store) betweenOthers(ctx context.Context, f func() error) error {
-	pause := time.NewTimer(0)
-	defer pause.Stop()
-	for {
-		err := f()
-		if !s.d.transient(err) {
-			return err
-		}
-		pause.Reset(stepPause)
-		select {
-		case <-pause.C:
-		case <-ctx.Done():
-			return fmt.Errorf("%w: transactions that last long, as of a backup, use the tables: %w", ctx.Err(), err)
-		}
-	}
-}
-
-// MigrateDown takes back the steps above the given number; 0 deletes the tables
-// with all messages in them. No bus may be running.
+// MigrateDown reverts the migrations above number; 0 drops the tables with all their
+// messages. No bus may be running.
 func (s *Store) MigrateDown(ctx context.Context, number int) error {
 	list, err := s.Migrations()
 	if err != nil {
 		return err
 	}
 	if number < 0 || number > len(list) {
-		return fmt.Errorf("gormstore: migrate down: there is no step %d; the last one is %d", number, len(list))
+		return fmt.Errorf("gormstore: migrate down: there is no migration %d; the last one is %d", number, len(list))
 	}
-	err = s.d.migrating(ctx, s, func(ctx context.Context, db conn) error {
+	err = s.d.WithMigrationLock(ctx, s.database(), func(ctx context.Context, db dialect.Conn) error {
 		done, err := s.applied(ctx, db)
 		if err != nil {
 			return err
@@ -232,7 +193,7 @@ func (s *Store) MigrateDown(ctx context.Context, number int) error {
 				continue
 			}
 			if err := run(ctx, db, m.Down); err != nil {
-				return fmt.Errorf("step %d, %s: %w", m.Number, m.Name, err)
+				return fmt.Errorf("migration %d, %s: %w", m.Number, m.Name, err)
 			}
 		}
 		return nil
@@ -244,7 +205,7 @@ func (s *Store) MigrateDown(ctx context.Context, number int) error {
 }
 
 // run runs the statements of a text one by one: not every driver takes several.
-func run(ctx context.Context, db conn, text string) error {
+func run(ctx context.Context, db dialect.Conn, text string) error {
 	for _, q := range strings.Split(text, ";\n") {
 		if strings.TrimSpace(q) == "" {
 			continue
@@ -256,14 +217,8 @@ func run(ctx context.Context, db conn, text string) error {
 	return nil
 }
 
-// rowQuerier is a pool or a transaction.
-type rowQuerier interface {
-	querier
-	QueryRowContext(ctx context.Context, query string, args ...any) *sql.Row
-}
-
 // unapplied returns the steps that are not recorded as applied.
-func (s *Store) unapplied(ctx context.Context, q querier, list []Migration) ([]Migration, error) {
+func (s *Store) unapplied(ctx context.Context, q dialect.Querier, list []Migration) ([]Migration, error) {
 	done, err := s.applied(ctx, q)
 	if err != nil {
 		return nil, err
@@ -271,7 +226,7 @@ func (s *Store) unapplied(ctx context.Context, q querier, list []Migration) ([]M
 	last := list[len(list)-1].Number
 	for _, m := range done {
 		if m.Number > last && m.Oldest > last {
-			return nil, fmt.Errorf("%w: they have step %d, %s, of a later release; this one knows %d steps, "+
+			return nil, fmt.Errorf("%w: it has migration %d, %s, of a later release; this one knows %d migrations, "+
 				"and at least %d are needed: use the later release", ErrSchema, m.Number, m.Name, last, m.Oldest)
 		}
 	}
@@ -285,13 +240,13 @@ func (s *Store) unapplied(ctx context.Context, q querier, list []Migration) ([]M
 }
 
 // applied reads which steps are recorded.
-func (s *Store) applied(ctx context.Context, q querier) (map[int]Migration, error) {
-	there, err := readAll[int](ctx, q, s.d.hasMigrated())
+func (s *Store) applied(ctx context.Context, q dialect.Querier) (map[int]Migration, error) {
+	there, err := dialect.ReadAll[int](ctx, q, s.d.HasMigrationTable())
 	if err != nil || len(there) == 0 || there[0] == 0 {
 		return nil, err
 	}
 	done := make(map[int]Migration)
-	err = s.d.applied().each(ctx, q, func(rows *sql.Rows) error {
+	err = s.d.Applied().Each(ctx, q, func(rows *sql.Rows) error {
 		var m Migration
 		err := rows.Scan(&m.Number, &m.Name, &m.Oldest)
 		done[m.Number] = m

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/storage/internal/sqltest"
 )
 
 // blocked is a transaction that has published a message, and a second one that
@@ -34,9 +35,8 @@ func TestAppendThatIsCutShort(t *testing.T) {
 	t.Parallel()
 	s := newStore(t)
 	must(t, s.DB().Exec("CREATE TABLE business (id INT PRIMARY KEY)").Error)
-	pool, err := s.DB().DB()
-	must(t, err)
-	rec := outgoing(0)
+	pool := sqltest.Pool(t, s)
+	rec := sqltest.Outgoing(0)
 	rec.GivenID = true
 	first, second, w := blocked(t, s, pool, rec)
 	var connection int
@@ -51,7 +51,8 @@ func TestAppendThatIsCutShort(t *testing.T) {
 	go func() { appended <- w.Append(ctx, rec) }()
 	// A context that ends before the server has the statement cuts nothing.
 	for waiting := 0; waiting == 0; {
-		waiting = count(t, s, fmt.Sprintf(waits, connection))
+		time.Sleep(150 * time.Millisecond) // InnoDB refreshes the table only after 100 ms without a reader
+		waiting = sqltest.Count(t, s, fmt.Sprintf(waits, connection))
 	}
 	cancel()
 	if err := <-appended; !errors.Is(err, context.Canceled) {
@@ -61,7 +62,7 @@ func TestAppendThatIsCutShort(t *testing.T) {
 		t.Error("the transaction was committed")
 	}
 	must(t, first.Commit())
-	if n := count(t, s, "SELECT count(*) FROM business"); n != 0 {
+	if n := sqltest.Count(t, s, "SELECT count(*) FROM business"); n != 0 {
 		t.Errorf("%d rows of it are there", n)
 	}
 }
@@ -72,9 +73,8 @@ func TestAppendThatWaitsTooLong(t *testing.T) {
 	s := open(t, dsn(t, newDatabase(t, ""), "innodb_lock_wait_timeout=1"))
 	must(t, s.Migrate(t.Context()))
 	must(t, s.DB().Exec("CREATE TABLE business (id INT PRIMARY KEY)").Error)
-	pool, err := s.DB().DB()
-	must(t, err)
-	rec := outgoing(0)
+	pool := sqltest.Pool(t, s)
+	rec := sqltest.Outgoing(0)
 	rec.GivenID = true
 	first, second, w := blocked(t, s, pool, rec)
 	if err := w.Append(t.Context(), rec); err == nil || errors.Is(err, storage.ErrTxDone) || errors.Is(err, storage.ErrDuplicate) {
@@ -84,9 +84,9 @@ func TestAppendThatWaitsTooLong(t *testing.T) {
 	if err := w.Append(t.Context(), rec); !errors.Is(err, storage.ErrDuplicate) {
 		t.Errorf("append after that: %v, want ErrDuplicate", err)
 	}
-	must(t, w.Append(t.Context(), outgoing(0)))
+	must(t, w.Append(t.Context(), sqltest.Outgoing(0)))
 	must(t, second.Commit())
-	if n := count(t, s, "SELECT count(*) FROM cap_published JOIN business"); n != 2 {
+	if n := sqltest.Count(t, s, "SELECT count(*) FROM cap_published JOIN business"); n != 2 {
 		t.Errorf("%d messages, want both", n)
 	}
 }
@@ -98,27 +98,16 @@ func TestPublishNeedsNoOtherConnection(t *testing.T) {
 	database := newDatabase(t, "")
 	must(t, open(t, dsn(t, database)).Migrate(t.Context()))
 	s := open(t, dsn(t, database))
-	pool, err := s.DB().DB()
-	must(t, err)
+	pool := sqltest.Pool(t, s)
 	pool.SetMaxOpenConns(1)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	tx, err := pool.BeginTx(ctx, nil)
 	must(t, err)
-	w, err := s.Bind(tx)
-	must(t, err)
-	must(t, w.Append(ctx, outgoing(0), outgoing(0)))
+	w := sqltest.Bind(t, s, tx)
+	must(t, w.Append(ctx, sqltest.Outgoing(0), sqltest.Outgoing(0)))
 	must(t, tx.Commit())
 }
-
-// onlyExec is a transaction that cannot be asked.
-type onlyExec struct{ tx *sql.Tx }
-
-func (e onlyExec) ExecContext(ctx context.Context, q string, args ...any) (sql.Result, error) {
-	return e.tx.ExecContext(ctx, q, args...)
-}
-func (e onlyExec) Commit() error   { return e.tx.Commit() }
-func (e onlyExec) Rollback() error { return e.tx.Rollback() }
 
 // TestPublishInATransactionThatCannotBeAsked: what is known of the server then
 // is what the store has asked before.
@@ -127,9 +116,8 @@ func TestPublishInATransactionThatCannotBeAsked(t *testing.T) {
 	database := newDatabase(t, "")
 	must(t, open(t, dsn(t, database)).Migrate(t.Context()))
 	s := open(t, dsn(t, database))
-	pool, err := s.DB().DB()
-	must(t, err)
-	large := outgoing(0)
+	pool := sqltest.Pool(t, s)
+	large := sqltest.Outgoing(0)
 	large.Body = make([]byte, 3<<20)
 	for _, asked := range []bool{false, true} {
 		if asked {
@@ -137,9 +125,8 @@ func TestPublishInATransactionThatCannotBeAsked(t *testing.T) {
 		}
 		tx, err := pool.BeginTx(t.Context(), nil)
 		must(t, err)
-		w, err := s.Bind(onlyExec{tx})
-		must(t, err)
-		must(t, w.Append(t.Context(), outgoing(0)))
+		w := sqltest.Bind(t, s, sqltest.ExecOnly(tx))
+		must(t, w.Append(t.Context(), sqltest.Outgoing(0)))
 		if err := w.Append(t.Context(), large); (err == nil) != asked {
 			t.Errorf("append of 3 MiB, the server was asked %t: %v", asked, err)
 		}

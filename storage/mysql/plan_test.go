@@ -2,17 +2,20 @@ package mysql_test
 
 import (
 	"database/sql"
+	"fmt"
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 
 	mysqldriver "github.com/go-sql-driver/mysql"
 	gormmysql "gorm.io/driver/mysql"
-	"gorm.io/gorm"
-	"gorm.io/gorm/logger"
 
+	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore"
+	"github.com/capbus/gocap/storage/internal/sqltest"
+	"github.com/capbus/gocap/storage/mysql"
 )
 
 // retained is the number of final rows in each table.
@@ -38,7 +41,7 @@ func history(tb testing.TB, db *sql.DB) {
 func inboxHistory(tb testing.TB, db *sql.DB) {
 	tb.Helper()
 	for _, q := range []string{
-		"UPDATE cap_published SET owner = NULL, due_at = NULL, expires_at = 9e18 WHERE owner = 98",
+		"UPDATE cap_published SET owner = NULL, due_at = NULL, expires_at = 9e18 WHERE owner IS NOT NULL",
 		"INSERT INTO cap_received (id, version, group_name, subscriber, name, message_id, status, added_at, updated_at, expires_at, size, headers, body)" +
 			" SELECT id, version, 'g', IF(seq % 2, 's', ''), name, HEX(id), 2, 1, 1, 9e18, 0, '', '' FROM cap_published WHERE due_at IS NULL",
 	} {
@@ -47,30 +50,17 @@ func inboxHistory(tb testing.TB, db *sql.DB) {
 	}
 }
 
-// plans opens a store with much history on one connection that is recorded.
-func plans(t *testing.T) (*gormstore.Store, *sql.DB, *recorder) {
-	t.Helper()
-	s, pool, rec := recorded(t)
-	history(t, pool)
-	return s, pool, rec
-}
-
-func recorded(t *testing.T) (*gormstore.Store, *sql.DB, *recorder) {
+func recorded(t *testing.T) (*gormstore.Store, *sql.DB, *sqltest.Recorder) {
 	t.Helper()
 	c, err := mysqldriver.ParseDSN(dsn(t, newDatabase(t, ""), "interpolateParams=true"))
 	must(t, err)
 	connector, err := mysqldriver.NewConnector(c)
 	must(t, err)
-	rec := &recorder{Connector: connector, texts: make(map[string][]any)}
+	rec := &sqltest.Recorder{Connector: connector}
 	pool := sql.OpenDB(rec)
 	pool.SetMaxOpenConns(1)
 	t.Cleanup(func() { _ = pool.Close() })
-	db, err := gorm.Open(gormmysql.New(gormmysql.Config{Conn: pool}), &gorm.Config{Logger: logger.Discard})
-	must(t, err)
-	s := gormstore.New(db, gormstore.Config{})
-	t.Cleanup(func() { _ = s.Close() })
-	must(t, s.Migrate(t.Context()))
-	return s, pool, rec
+	return sqltest.OnGORM(t, gormmysql.New(gormmysql.Config{Conn: pool}), false), pool, rec
 }
 
 // TestNoStatementScansATable: with much history, before and after an ANALYZE,
@@ -79,15 +69,20 @@ func recorded(t *testing.T) (*gormstore.Store, *sql.DB, *recorder) {
 // sort.) And as plans are estimates: all of them together read but few rows.
 func TestNoStatementScansATable(t *testing.T) {
 	t.Parallel()
-	s, pool, rec := plans(t)
+	testenv.Full(t)
+	s, pool, rec := recorded(t)
+	history(t, pool)
+	readsBacklog(t, s, pool)
 	inboxHistory(t, pool)
-	rec.forget()
+	operatorsReadFewRows(t, s, pool, rec)
+	sqltest.Exec(t, s, "DELETE FROM cap_published WHERE due_at IS NOT NULL", "DELETE FROM cap_received WHERE due_at IS NOT NULL")
+	rec.Take()
 	before := rowsRead(t, pool)
-	everything(t, s)
+	sqltest.Exercise(t, s)
 	if n := rowsRead(t, pool) - before; n > retained/50 {
 		t.Errorf("%d rows were read", n)
 	}
-	texts := rec.forget()
+	texts := rec.Take()
 	if len(texts) < 50 {
 		t.Fatalf("only %d statements were seen", len(texts))
 	}
@@ -95,27 +90,6 @@ func TestNoStatementScansATable(t *testing.T) {
 	_, err := pool.ExecContext(t.Context(), "ANALYZE TABLE cap_published, cap_received, cap_instances")
 	must(t, err)
 	checkPlans(t, pool, texts)
-}
-
-// TestABacklogIsReadFromItsBeginning, however long it is.
-func TestABacklogIsReadFromItsBeginning(t *testing.T) {
-	t.Parallel()
-	s, pool, _ := plans(t)
-	m := join(t, s, storage.Outbox)
-	before := rowsRead(t, pool)
-	taken, err := m.TakeOver(t.Context(), outLane(100))
-	must(t, err)
-	if len(taken) != 100 {
-		t.Fatalf("%d rows were taken over", len(taken))
-	}
-	last := taken[99].Position
-	for range 10 {
-		due(t, m, outLane(100))
-		due(t, m, storage.Query{Lanes: []storage.Lane{{Limit: 100, After: last}}})
-	}
-	if n := rowsRead(t, pool) - before; n > 8000 {
-		t.Errorf("%d rows were read of a backlog of %d", n, retained/10)
-	}
 }
 
 // rowsRead is how many rows the connection has read so far, by the server's
@@ -204,4 +178,146 @@ func planOf(t *testing.T, db *sql.DB, text string, args []any) []step {
 	}
 	must(t, rows.Err())
 	return plan
+}
+
+// readsBacklog checks that a fetch reads only the start of a long backlog.
+func readsBacklog(t *testing.T, s *gormstore.Store, pool *sql.DB) {
+	t.Helper()
+	m := sqltest.Join(t, s, storage.Outbox)
+	before := rowsRead(t, pool)
+	taken, err := m.TakeOver(t.Context(), sqltest.OutLane(100))
+	must(t, err)
+	if len(taken) != 100 {
+		t.Fatalf("%d rows were taken over", len(taken))
+	}
+	last := taken[99].Position
+	for range 10 {
+		sqltest.Due(t, m, sqltest.OutLane(100))
+		sqltest.Due(t, m, storage.Query{Lanes: []storage.Lane{{Limit: 100, After: last}}})
+	}
+	if n := rowsRead(t, pool) - before; n > 8000 {
+		t.Errorf("%d rows were read of a backlog of %d", n, retained/10)
+	}
+}
+
+// operatorsReadFewRows of much history, which no filter of this test matches
+// but those for all.
+func operatorsReadFewRows(t *testing.T, s *gormstore.Store, pool *sql.DB, rec *sqltest.Recorder) {
+	t.Helper()
+	id := sqltest.Incoming("1").ID
+	sqltest.Publish(t, s, sqltest.Outgoing(1), sqltest.Outgoing(0))
+	_, err := sqltest.Join(t, s, storage.Inbox).Accept(t.Context(), sqltest.Incoming("1"))
+	must(t, err)
+	rec.Take()
+	for _, b := range []storage.Box{storage.Outbox, storage.Inbox} {
+		for i, f := range sqltest.Filters(b, id) {
+			for _, oldest := range []bool{false, true} {
+				reads(t, pool, fmt.Sprint("list ", b, i), 9*512, func() error {
+					_, err := s.List(t.Context(), f, storage.Page{Limit: 3, Oldest: oldest, Content: true})
+					return err
+				})
+			}
+		}
+		for a := storage.Requeue; a <= storage.Delete; a++ {
+			reads(t, pool, fmt.Sprint(a, b), 20, func() error {
+				_, err := s.Change(t.Context(), a, storage.Filter{Box: b, IDs: []storage.ID{id}})
+				return err
+			})
+		}
+		inspects(t, s, pool, b)
+	}
+	checkPlans(t, pool, rec.Take())
+}
+
+// inspects counts rows, and asks for the health.
+func inspects(t *testing.T, s *gormstore.Store, pool *sql.DB, b storage.Box) {
+	t.Helper()
+	for _, v := range []string{"", sqltest.Version} {
+		reads(t, pool, fmt.Sprint("count ", b, v), 200, func() error {
+			_, err := s.Count(t.Context(), storage.CountQuery{Box: b, Version: v, Most: 10})
+			return err
+		})
+	}
+	reads(t, pool, fmt.Sprint("waiting ", b), 50, func() error {
+		_, err := s.Waiting(t.Context(), b, sqltest.Version, 100)
+		return err
+	})
+	reads(t, pool, fmt.Sprint("versions ", b), 50, func() error {
+		_, err := s.Versions(t.Context(), b, 100)
+		return err
+	})
+}
+
+// reads checks how many rows the server reads for f.
+func reads(t *testing.T, pool *sql.DB, what string, most int, f func() error) {
+	t.Helper()
+	before := rowsRead(t, pool)
+	must(t, f())
+	if n := rowsRead(t, pool) - before; n > most {
+		t.Errorf("%s: %d rows were read, at most %d are well", what, n, most)
+	}
+}
+
+// TestAGlanceIsOneStatement, whoever has rows: those who live, and those who have
+// left them for later. It takes more only when somebody is new.
+func TestAGlanceIsOneStatement(t *testing.T) {
+	t.Parallel()
+	s, _, rec := recorded(t)
+	m := sqltest.Join(t, s, storage.Inbox)
+	q := storage.GlanceQuery{Lanes: sqltest.InLane(1).Lanes, Keys: sqltest.InLane(1).Lanes, Groups: []string{"g"}}
+	for name, leaves := range map[string]bool{"living": false, "gone": true} {
+		other := sqltest.Join(t, s, storage.Inbox)
+		row := sqltest.Incoming(name)
+		_, err := other.Accept(t.Context(), row)
+		must(t, err)
+		_, err = other.Settle(t.Context(), storage.Outcome{ID: row.ID, Kind: storage.Retry, Attempt: 1, After: time.Hour})
+		must(t, err)
+		if leaves {
+			must(t, other.Leave(t.Context()))
+		}
+		sqltest.Glance(t, m, q)
+	}
+	rec.Take()
+	for range 10 {
+		sqltest.Glance(t, m, q)
+	}
+	if texts := rec.Take(); len(texts) != 1 {
+		t.Errorf("a glance is %d statements, want 1:\n%v", len(texts), texts)
+	}
+}
+
+// TestRowsBehindMaxBytesAreNotSent: the driver would read every one of them from
+// the connection, only to drop it.
+func TestRowsBehindMaxBytesAreNotSent(t *testing.T) {
+	t.Parallel()
+	const size = 1 << 20
+	s := newStore(t, func(c *mysql.Config) { c.MaxConns = 1 })
+	out, in := sqltest.Join(t, s, storage.Outbox), sqltest.Join(t, s, storage.Inbox)
+	for i := range 20 {
+		sent, received := sqltest.Outgoing(out.Number()), sqltest.Incoming(string(rune('a'+i)))
+		sent.Body, received.Body = make([]byte, size), make([]byte, size)
+		sqltest.Publish(t, s, sent)
+		_, err := in.Accept(t.Context(), received)
+		must(t, err)
+	}
+	for m, q := range map[storage.Member]storage.Query{out: sqltest.OutLane(100), in: sqltest.InLane(100)} {
+		q.MaxBytes = 2 * size
+		before := bytesSent(t, s)
+		// Headers make the second body exceed the limit.
+		if recs := sqltest.Due(t, m, q); len(recs) != 2 {
+			t.Errorf("%d rows are due", len(recs))
+		}
+		if n := bytesSent(t, s) - before; n > 3*size {
+			t.Errorf("the server sent %d bytes", n)
+		}
+	}
+}
+
+// bytesSent is how much the server has sent on the only connection.
+func bytesSent(tb testing.TB, s *gormstore.Store) int {
+	tb.Helper()
+	var name string
+	var n int
+	must(tb, s.DB().Raw("SHOW SESSION STATUS LIKE 'Bytes\\_sent'").Row().Scan(&name, &n))
+	return n
 }

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/capbus/gocap/storage/internal/sqltest"
 	"github.com/capbus/gocap/storage/postgres"
 )
 
@@ -42,16 +43,16 @@ func TestAUserWithoutRightsToMakeTables(t *testing.T) {
 	}
 	refused("schema app")
 	onServer(t, dsn, `GRANT USAGE ON SCHEMA app TO `+role)
-	refused("step 1, messages")
+	refused("migration 1, messages")
 	admin := open(t, dsn, cfg)
 	must(t, admin.Migrate(t.Context()))
 	refused("cap_migrations")
 	onServer(t, dsn, strings.ReplaceAll(grants, "%role", role))
 	must(t, s.Migrate(t.Context()))
 	must(t, s.Check(t.Context()))
-	everything(t, s)
+	sqltest.Exercise(t, s)
 	must(t, admin.MigrateDown(t.Context(), 1))
-	refused("step 2, lock")
+	refused("migration 2, lock")
 	must(t, admin.Migrate(t.Context()))
 	if err := s.Check(t.Context()); err == nil || !strings.Contains(err.Error(), "cap_lock") {
 		t.Errorf("check of a table without rights: %v", err)

@@ -3,6 +3,8 @@ package postgres_test
 import (
 	"context"
 	"crypto/rand"
+	"flag"
+	"fmt"
 	"net/url"
 	"os"
 	"strings"
@@ -11,6 +13,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/capbus/gocap/internal/leaktest"
+	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/storage/gormstore"
 	"github.com/capbus/gocap/storage/postgres"
 )
@@ -20,14 +24,6 @@ func must(tb testing.TB, err error) {
 	if err != nil {
 		tb.Fatal(err)
 	}
-}
-
-// serverDSN is that of a server on which tests may make databases.
-func serverDSN() string {
-	if dsn := os.Getenv("GOCAP_POSTGRES_DSN"); dsn != "" {
-		return dsn
-	}
-	return "postgres://postgres@127.0.0.1:5432/postgres?sslmode=disable"
 }
 
 // onServer runs statements outside of the tests' own databases.
@@ -49,9 +45,9 @@ func onServer(tb testing.TB, dsn string, statements ...string) {
 func newDatabase(tb testing.TB, params ...string) string {
 	tb.Helper()
 	name := "gocap_test_" + strings.ToLower(rand.Text()[:12])
-	onServer(tb, serverDSN(), `CREATE DATABASE `+name)
-	tb.Cleanup(func() { onServer(tb, serverDSN(), `DROP DATABASE `+name+` WITH (FORCE)`) })
-	u, err := url.Parse(serverDSN())
+	onServer(tb, testenv.Postgres(tb), `CREATE DATABASE `+name)
+	tb.Cleanup(func() { onServer(tb, testenv.Postgres(tb), `DROP DATABASE `+name+` WITH (FORCE)`) })
+	u, err := url.Parse(testenv.Postgres(tb))
 	must(tb, err)
 	u.Path = "/" + name
 	q := u.Query()
@@ -83,4 +79,23 @@ func newStore(tb testing.TB, cfg postgres.Config, params ...string) *gormstore.S
 	s := open(tb, newDatabase(tb, params...), cfg)
 	must(tb, s.Migrate(tb.Context()))
 	return s
+}
+
+// childDSN makes this program another instance, which starts on that database.
+const childDSN = "GOCAP_TEST_CHILD_DSN"
+
+func TestMain(m *testing.M) {
+	// The tests wait for the server and for leases, not for this processor.
+	flag.Parse()
+	if err := flag.Set("test.parallel", "8"); err != nil {
+		panic(err)
+	}
+	if dsn := os.Getenv(childDSN); dsn != "" {
+		if err := startAt(context.Background(), dsn); err != nil {
+			fmt.Fprintln(os.Stderr, err)
+			os.Exit(1)
+		}
+		return
+	}
+	leaktest.Main(m)
 }

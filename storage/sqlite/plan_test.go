@@ -8,136 +8,24 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
 	"github.com/libtnb/sqlite"
-	"gorm.io/gorm"
-	"gorm.io/gorm/logger"
 
+	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore"
+	"github.com/capbus/gocap/storage/internal/sqltest"
 )
-
-// recorder notes the statements that a pool runs.
-type recorder struct {
-	base driver.Driver
-	dsn  string
-
-	mu    sync.Mutex
-	texts map[string]bool
-}
-
-func (r *recorder) note(text string) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.texts[text] = true
-}
-
-func (r *recorder) Driver() driver.Driver { return r.base }
-
-func (r *recorder) Connect(context.Context) (driver.Conn, error) {
-	c, err := r.base.Open(r.dsn)
-	if err != nil {
-		return nil, err
-	}
-	return &noted{c.(fullConn), r}, nil
-}
-
-type fullConn interface {
-	driver.Conn
-	driver.ConnBeginTx
-	driver.ConnPrepareContext
-	driver.ExecerContext
-	driver.QueryerContext
-	driver.SessionResetter
-	driver.Validator
-}
-
-type noted struct {
-	fullConn
-
-	r *recorder
-}
-
-func (c *noted) PrepareContext(ctx context.Context, q string) (driver.Stmt, error) {
-	c.r.note(q)
-	return c.fullConn.PrepareContext(ctx, q)
-}
-
-func (c *noted) ExecContext(ctx context.Context, q string, args []driver.NamedValue) (driver.Result, error) {
-	c.r.note(q)
-	return c.fullConn.ExecContext(ctx, q, args)
-}
-
-func (c *noted) QueryContext(ctx context.Context, q string, args []driver.NamedValue) (driver.Rows, error) {
-	c.r.note(q)
-	return c.fullConn.QueryContext(ctx, q, args)
-}
-
-// everything runs each operation of the store, on few rows.
-func everything(t *testing.T, s *gormstore.Store) {
-	t.Helper()
-	out, in := join(t, s, storage.Outbox), join(t, s, storage.Inbox)
-	gone, lost := join(t, s, storage.Outbox), join(t, s, storage.Inbox)
-	must(t, s.Check(t.Context()))
-	given := outgoing(gone.Number())
-	given.GivenID = true
-	publish(t, s, given, outgoing(0), outgoing(gone.Number()))
-	unmatched := incoming("u")
-	unmatched.Subscriber = ""
-	for _, r := range []*storage.Record{incoming("1"), incoming("2"), unmatched} {
-		_, err := lost.Accept(t.Context(), r)
-		must(t, err)
-	}
-	must(t, gone.Leave(t.Context()))
-	must(t, lost.Leave(t.Context()))
-	two := storage.Query{Lanes: []storage.Lane{
-		{Group: "g", Subscriber: "s", Limit: 1, After: storage.Position{DueAt: time.Now().Add(-time.Hour), Seq: 1}},
-		{Group: "g", Subscriber: "t", Limit: 1},
-	}}
-	stale := two
-	stale.Stale = time.Microsecond
-	glance(t, out, storage.GlanceQuery{Lanes: outLane(5).Lanes, Keys: outLane(5).Lanes})
-	glance(t, in, storage.GlanceQuery{Lanes: two.Lanes, Keys: two.Lanes, Groups: []string{"g"}})
-	for _, q := range []storage.Query{two, inLane(5), stale, {IDs: []storage.ID{given.ID, given.ID}}} {
-		taken, err := in.TakeOver(t.Context(), q)
-		must(t, err)
-		due(t, in, q)
-		_, err = in.Claim(t.Context(), taken...)
-		must(t, err)
-	}
-	taken, err := out.TakeOver(t.Context(), outLane(5))
-	must(t, err)
-	if len(taken) != 3 {
-		t.Fatalf("taken over: %v", taken)
-	}
-	due(t, out, outLane(5))
-	_, err = out.Settle(t.Context(),
-		storage.Outcome{ID: taken[0].ID, Kind: storage.Succeed},
-		storage.Outcome{ID: taken[1].ID, Kind: storage.Succeed, After: -1},
-		storage.Outcome{ID: taken[2].ID, Kind: storage.Fail, Error: "no"})
-	must(t, err)
-	tidy(t, s, in)
-	must(t, out.Beat(t.Context()))
-	heads(t, s, out, in)
-}
-
-// heads runs what is about rows with a key.
-func glance(t *testing.T, m storage.Member, q storage.GlanceQuery) {
-	t.Helper()
-	_, err := m.(storage.Glancer).Glance(t.Context(), q)
-	must(t, err)
-}
 
 func heads(t *testing.T, s *gormstore.Store, out, in storage.Member) {
 	t.Helper()
-	gone := join(t, s, storage.Inbox)
+	gone := sqltest.Join(t, s, storage.Inbox)
 	for i, key := range []string{"a", "a", "b"} {
-		o, r := outgoing(0), incoming(key+strconv.Itoa(i))
+		o, r := sqltest.Outgoing(0), sqltest.Incoming(key+strconv.Itoa(i))
 		o.Key, r.Key = key, key
-		publish(t, s, o)
+		sqltest.Publish(t, s, o)
 		_, err := gone.Accept(t.Context(), r)
 		must(t, err)
 	}
@@ -153,10 +41,10 @@ func heads(t *testing.T, s *gormstore.Store, out, in storage.Member) {
 			t.Fatalf("heads: %v, asked for: %v", found, asked)
 		}
 	}
-	q := inLane(5)
+	q := sqltest.InLane(5)
 	q.Stale = time.Microsecond
 	var taken []*storage.Record
-	eventually(t, "both have been due for a while: SQLite knows milliseconds", func() bool {
+	sqltest.Eventually(t, "both have been due for a while: SQLite knows milliseconds", func() bool {
 		recs, err := in.TakeOver(t.Context(), q)
 		must(t, err)
 		taken = append(taken, recs...)
@@ -164,24 +52,6 @@ func heads(t *testing.T, s *gormstore.Store, out, in storage.Member) {
 	})
 	if len(taken) != 2 {
 		t.Fatalf("stale: %v", taken)
-	}
-}
-
-func tidy(t *testing.T, s *gormstore.Store, in storage.Member) {
-	t.Helper()
-	rows, err := in.Unmatched(t.Context(), []string{"g", "h"}, 0, 5)
-	must(t, err)
-	for _, r := range rows {
-		_, err = in.Split(t.Context(), r, incoming("u"))
-		must(t, err)
-	}
-	for _, b := range []storage.Box{storage.Outbox, storage.Inbox} {
-		_, err = s.Waiting(t.Context(), b, version, 5)
-		must(t, err)
-		_, err = s.Versions(t.Context(), b, 5)
-		must(t, err)
-		_, err = s.Purge(t.Context(), storage.Purge{Box: b, Version: version, Limit: 5})
-		must(t, err)
 	}
 }
 
@@ -197,24 +67,17 @@ INSERT INTO "cap_received" (id, version, group_name, subscriber, name, message_i
   SELECT id, version, 'g', 's', name, hex(id), 2, 1, 1, 9e18, x'', x'' FROM "cap_published" LIMIT ?1`
 
 // recorded opens a store with its tables, whose statements are noted from now on.
-func recorded(t *testing.T) (*recorder, *sql.DB, *gormstore.Store) {
+func recorded(t *testing.T) (*sqltest.Recorder, *sql.DB, *gormstore.Store) {
 	t.Helper()
-	rec := &recorder{
-		dsn:   "file:" + filepath.Join(t.TempDir(), "cap.db") + "?_txlock=immediate&_busy_timeout=5000&_journal_mode=WAL",
-		texts: make(map[string]bool),
-	}
-	base, err := sql.Open(sqlite.DriverName, rec.dsn)
+	dsn := "file:" + filepath.Join(t.TempDir(), "cap.db") + "?_txlock=immediate&_busy_timeout=5000&_journal_mode=WAL"
+	base, err := sql.Open(sqlite.DriverName, dsn)
 	must(t, err)
-	rec.base = base.Driver()
+	rec := &sqltest.Recorder{Connector: connector{base.Driver(), dsn}}
 	must(t, base.Close())
 	pool := sql.OpenDB(rec)
 	t.Cleanup(func() { _ = pool.Close() })
-	db, err := gorm.Open(sqlite.New(sqlite.Config{Conn: pool}), &gorm.Config{Logger: logger.Discard})
-	must(t, err)
-	s := gormstore.New(db, gormstore.Config{})
-	t.Cleanup(func() { _ = s.Close() })
-	must(t, s.Migrate(t.Context()))
-	rec.texts = make(map[string]bool)
+	s := sqltest.OnGORM(t, sqlite.New(sqlite.Config{Conn: pool}), false)
+	rec.Take()
 	return rec, pool, s
 }
 
@@ -222,19 +85,25 @@ func recorded(t *testing.T) (*recorder, *sql.DB, *gormstore.Store) {
 // every statement finds its rows through an index, and none sorts.
 func TestNoStatementScansATable(t *testing.T) {
 	t.Parallel()
+	testenv.Slow(t)
 	rec, pool, s := recorded(t)
-	everything(t, s)
-	texts := rec.texts
-	rec.texts = make(map[string]bool)
+	sqltest.Exercise(t, s)
+	sqltest.Exec(t, s, "UPDATE cap_received SET due_at = NULL, owner = NULL, expires_at = 9e18 WHERE seq > 0")
+	heads(t, s, sqltest.Join(t, s, storage.Outbox), sqltest.Join(t, s, storage.Inbox))
+	texts := rec.Take()
+	operating(t, s)
+	operator := rec.Take()
 	if len(texts) < 25 {
 		t.Fatalf("only %d statements were seen", len(texts))
 	}
 	_, err := pool.ExecContext(t.Context(), history, retained)
 	must(t, err)
 	checkPlans(t, pool, texts)
+	checkOperatorPlans(t, pool, operator)
 	_, err = pool.ExecContext(t.Context(), "ANALYZE")
 	must(t, err)
 	checkPlans(t, pool, texts)
+	checkOperatorPlans(t, pool, operator)
 }
 
 // A scan of the heartbeats, or of what a statement has made itself, is well.
@@ -243,7 +112,7 @@ var (
 	sorts = regexp.MustCompile(`USE TEMP B-TREE|SCAN .*AUTOMATIC`)
 )
 
-func checkPlans(t *testing.T, db *sql.DB, texts map[string]bool) {
+func checkPlans(t *testing.T, db *sql.DB, texts map[string][]any) {
 	t.Helper()
 	for text := range texts {
 		word, _, _ := strings.Cut(text, " ")
@@ -271,4 +140,56 @@ func planOf(t *testing.T, db *sql.DB, text string) string {
 	}
 	must(t, rows.Err())
 	return strings.Join(plan, "\n  ")
+}
+
+type connector struct {
+	base driver.Driver
+	dsn  string
+}
+
+func (c connector) Driver() driver.Driver                        { return c.base }
+func (c connector) Connect(context.Context) (driver.Conn, error) { return c.base.Open(c.dsn) }
+
+// operating runs each look of an operator.
+func operating(t *testing.T, s *gormstore.Store) {
+	t.Helper()
+	id := sqltest.Incoming("1").ID
+	for _, b := range []storage.Box{storage.Outbox, storage.Inbox} {
+		for _, f := range sqltest.Filters(b, id) {
+			for _, oldest := range []bool{false, true} {
+				_, err := s.List(t.Context(), f, storage.Page{Limit: 3, Oldest: oldest, Content: true})
+				must(t, err)
+			}
+		}
+		for _, v := range []string{"", sqltest.Version} {
+			_, err := s.Count(t.Context(), storage.CountQuery{Box: b, Version: v, Most: 10})
+			must(t, err)
+		}
+		for a := storage.Requeue; a <= storage.Delete; a++ {
+			_, err := s.Change(t.Context(), a, storage.Filter{Box: b, IDs: []storage.ID{id}, States: []storage.State{storage.StateFailed}})
+			must(t, err)
+		}
+	}
+}
+
+// scanned: what an operator looks at is bounded, so all may be in order of an
+// index from its start, but no table without a bound.
+var scanned = regexp.MustCompile(`(?m)^\s*SCAN ("?cap_(published|received)"?|r)( USING (COVERING )?INDEX \S+_(due|expiry|key))?$`)
+
+func checkOperatorPlans(t *testing.T, pool *sql.DB, texts map[string][]any) {
+	t.Helper()
+	for text := range texts {
+		if !regexp.MustCompile(`^(SELECT|WITH|UPDATE|DELETE)`).MatchString(text) {
+			continue
+		}
+		plan := planOf(t, pool, text)
+		if strings.Contains(plan, "TERMS OF ORDER BY") {
+			t.Errorf("a part of an index is sorted by %s:\n  %s", text, plan)
+		}
+		for _, line := range scanned.FindAllStringSubmatch(plan, -1) {
+			if line[3] == "" {
+				t.Errorf("plan of %s:\n  %s", text, plan)
+			}
+		}
+	}
 }

@@ -128,7 +128,7 @@ func (e *env) begin() storage.Tx {
 	return tx
 }
 
-// allOf asks for up to 10,000 rows of a lane.
+// allOf asks for up to 10,000 rows of a queue.
 func allOf(group, subscriber string) storage.Query {
 	return storage.Query{Lanes: []storage.Lane{{Group: group, Subscriber: subscriber, Limit: 10_000}}}
 }
@@ -180,7 +180,7 @@ func (e *env) takeOver(m storage.Member, q storage.Query) []*storage.Record {
 func (e *env) inherit(m storage.Member, recs ...*storage.Record) []*storage.Record {
 	e.Helper()
 	got := map[storage.ID]*storage.Record{}
-	e.eventually("rows without a living owner are taken over", func() bool {
+	e.eventually("rows without a live owner are taken over", func() bool {
 		for _, rec := range e.takeOver(m, byID(recs...)) {
 			got[rec.ID] = rec
 		}

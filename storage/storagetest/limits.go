@@ -9,19 +9,19 @@ import (
 )
 
 func limitCases() []testCase {
-	const bytesWhy = "MaxBytes ends the reading of rows with the one that makes the sum of their headers and bodies exceed it; 0: no limit."
+	const bytesWhy = "MaxBytes limits the total size of headers and bodies. The row that exceeds it is the last one returned."
 	return []testCase{
-		{"limits/lane", "Limit: at most this many rows. Lanes are looked through independently, each by its own limit.", limitLane},
-		{"limits/after", "After: start behind this one; zero: from the start.", limitAfter},
-		{"limits/after-moves-on", "A scan goes on behind (due_at, seq) of its last row.", limitAfterMovesOn},
-		{"limits/takeover-lane", "Lanes are looked through independently, each by its own limit.", limitTakeOverLane},
-		{"limits/takeover-after", "After: start behind this one; zero: from the start.", limitTakeOverAfter},
+		{"limits/lane", "Limit: at most this many rows. Lanes are read independently, each by its own limit.", limitLane},
+		{"limits/after", "After: start after this one; zero: from the start.", limitAfter},
+		{"limits/after-moves-on", "A scan goes on after (due_at, seq) of its last row.", limitAfterMovesOn},
+		{"limits/takeover-lane", "Lanes are read independently, each by its own limit.", limitTakeOverLane},
+		{"limits/takeover-after", "After: start after this one; zero: from the start.", limitTakeOverAfter},
 		{"limits/bytes", bytesWhy, limitBytes},
 		{"limits/takeover-bytes", bytesWhy, limitTakeOverBytes},
 	}
 }
 
-// threeLanes accepts rows in lanes of 5, 3 and 1 rows, and returns a query with
+// threeLanes accepts rows in queues of 5, 3 and 1 rows, and returns a query with
 // limits of 2, 10 and 1.
 func (e *env) threeLanes(m storage.Member) (lanes [][]*storage.Record, q storage.Query) {
 	e.Helper()
@@ -93,8 +93,8 @@ func limitTakeOverLane(e *env) {
 	e.wantSet("lane of 5, limit 2", ofLane(got, "a"), lanes[0][:2]...)
 	e.wantSet("lane of 3, limit 10", ofLane(got, "b"), lanes[1]...)
 	e.wantSet("lane of 1, limit 1", ofLane(got, "c"), lanes[2]...)
-	e.wantSet("the next look", e.takeOver(heir, q), lanes[0][2:4]...)
-	e.wantSet("the last look", e.takeOver(heir, q), lanes[0][4])
+	e.wantSet("the next poll", e.takeOver(heir, q), lanes[0][2:4]...)
+	e.wantSet("the last poll", e.takeOver(heir, q), lanes[0][4])
 	e.wantSet("nothing is left", e.takeOver(heir, q))
 }
 
@@ -171,7 +171,7 @@ func limitTakeOverBytes(e *env) {
 	for len(taken) < len(want) {
 		got := e.takeOver(heir, storage.Query{Lanes: []storage.Lane{{Limit: 100}}, MaxBytes: maxBytes})
 		e.checkCut(got, len(want)-len(taken), maxBytes)
-		e.wantSet("owned after a look that was cut", e.due(heir, allOf("", "")), append(slices.Clone(taken), got...)...)
+		e.wantSet("owned after a poll that was cut", e.due(heir, allOf("", "")), append(slices.Clone(taken), got...)...)
 		taken = append(taken, got...)
 	}
 	e.wantSet("taken over piece by piece", taken, want...)

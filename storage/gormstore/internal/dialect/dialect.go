@@ -1,0 +1,247 @@
+// Package dialect defines what gormstore needs from a database, and holds the query
+// building and row scanning that the implementations share.
+package dialect
+
+import (
+	"context"
+	"database/sql"
+	"embed"
+
+	"gorm.io/gorm"
+
+	"github.com/capbus/gocap/storage"
+)
+
+// Dialect is the SQL of one database. A method either runs statements on the given
+// connection or returns a Query for the caller to run. Writes have the conditions
+// described in storage.Member.
+type Dialect interface {
+	Errors
+	Transactions
+	Schema
+	Leases
+	Reads
+	Keys
+	Writes
+	Operator
+	Health
+
+	Capabilities() Capabilities
+}
+
+// Capabilities are the constant properties of a database and its drivers.
+type Capabilities struct {
+	Autocommit           bool // a single write needs no explicit transaction
+	Returning            bool // each write is one statement that returns the rows it changed
+	ErrorAbortsTx        bool // a failed statement aborts the transaction
+	CancelAbortsTx       bool // an interrupted statement silently rolls the transaction back
+	CommitIgnoresContext bool // the driver waits for the reply to COMMIT after the context ends
+	CacheStatements      bool // parsing costs more than running, so the store prepares statements
+	ForcesIndexes        bool // statements name their indexes and fail if one is missing
+	Embedded             bool // the database runs in this process
+}
+
+// Settings are the fields of gormstore.Config that dialects need, already validated.
+type Settings struct {
+	Schema, Prefix   string
+	Unprepared, InTx any
+	Keeps            func() bool
+}
+
+// Pool is the store's write pool, for methods that manage connections themselves.
+type Pool interface {
+	Conn
+	Begin(ctx context.Context) (Tx, error)
+	// InTx runs f in a transaction, and again after a transient error.
+	InTx(ctx context.Context, f func(ctx context.Context, tx Conn) error) error
+	// Session reserves one connection until release is called.
+	Session(ctx context.Context) (c gorm.ConnPool, release func() error, err error)
+}
+
+// Errors classifies driver errors.
+type Errors interface {
+	// IsTransient reports a conflict after which the transaction may be retried.
+	IsTransient(err error) bool
+	// IsBadData reports that a statement's values were rejected.
+	IsBadData(err error) bool
+	// IsDuplicate reports an existing outbox id; the transaction stays usable.
+	IsDuplicate(err error) bool
+	// IsServerError reports that the error came from the database.
+	IsServerError(err error) bool
+	// IsTxEnded reports that the transaction has ended or is aborted.
+	IsTxEnded(err error) bool
+	// IsMissingTable reports a missing table or schema.
+	IsMissingTable(err error) bool
+	// IsDenied reports whether the user lacks a privilege, or may only read.
+	IsDenied(err error) bool
+}
+
+// Transactions holds the rules and limits of transactions.
+type Transactions interface {
+	// TxOptions are those of the store's own transactions.
+	TxOptions() *sql.TxOptions
+	// MaxTx implements storage.TxLimiter for a pool size. For both, 0 means no limit.
+	MaxTx(conns int) int
+	// WriteLock takes the database's write lock before the first read, if it has one.
+	WriteLock() Query
+	// BeginGuard starts a handler's transaction. CheckGuard fails if that transaction has
+	// ended since.
+	BeginGuard() Query
+	CheckGuard() Query
+	// CheckTx fails if the database has silently ended the transaction. It may leave that
+	// check to the next statement.
+	CheckTx(ctx context.Context, tx storage.Execer) error
+	// LearnLimit asks the server for MaxBytes if it is unknown and matters for recs.
+	LearnLimit(ctx context.Context, tx storage.Execer, recs []*storage.Record) error
+	// MaxBytes limits the size of one statement's values; 0 means no limit.
+	MaxBytes() int
+	// SizeHint names the setting that MaxBytes comes from.
+	SizeHint() string
+}
+
+// Schema holds migrations and schema checks.
+type Schema interface {
+	// Name is gorm's name for the dialect.
+	Name() string
+	// CheckServer loads the server's settings and rejects unsupported ones.
+	CheckServer(ctx context.Context, db RowQuerier) error
+	// CheckQueries verify that each table is readable, without returning rows.
+	CheckQueries() []Query
+	// CheckWritable fails if the database is read-only. It changes no row.
+	CheckWritable(ctx context.Context, db Pool) error
+	// CatalogColumns returns table, column, type, and whether an INSERT must give
+	// a value. Tables are named without the prefix.
+	CatalogColumns(tables []string) Query
+	// CatalogIndexes returns table, index, whether it enforces uniqueness over all
+	// rows, and its columns separated by commas.
+	CatalogIndexes(tables []string) Query
+	// WithMigrationLock runs f in one instance at a time.
+	WithMigrationLock(ctx context.Context, db Pool, f func(ctx context.Context, db Conn) error) error
+	MigrationFiles() embed.FS // holds the directory "migrations"
+	HasMigrationTable() Query // answers with a count
+	Applied() Query           // answers with number, name, oldest
+	RecordMigration(number int, name string, oldest int) string
+	ForgetMigration(number int) string
+	// Expand fills in the schema and prefix of a migration.
+	Expand(text string) string
+}
+
+// Leases holds the statements for heartbeats and queue locks.
+type Leases interface {
+	LockJoin() Query
+	OtherDestination(in storage.Instance) Query
+	Join(number int64, in storage.Instance) Query
+	Heartbeat(number int64) Query
+	Leave(number int64) Query
+	// LockLive selects and locks an instance's row if its lease is valid.
+	LockLive(number int64) Query
+	// LockStates returns name, holder and microseconds left, of the locks
+	// that there are.
+	LockStates(names []string) Query
+	// Acquire takes or renews locks for ttl microseconds.
+	Acquire(names []string, holder, ttl int64) Query
+	Unlock(holder int64) Query
+	// Heartbeats selects the fields of Heartbeat for all instances that have not ended.
+	Heartbeats() Query
+	// DeclareDead ends an instance whose heartbeat is unchanged or has expired.
+	DeclareDead(b Heartbeat) Query
+	// OwnerStates returns number, whether it has not ended, and whether it died.
+	OwnerStates(numbers []int64) Query
+	PurgeInstances() Query
+	// OtherOwners selects the IDs of the other live instances.
+	OtherOwners(b storage.Box, version string, number int64) Query
+}
+
+// Reads are the polling queries. They select messages in the columns of Reader, and
+// candidates as queue index, seq, owner, due time and size.
+type Reads interface {
+	// Due selects the time until the next row is due, and then the due rows, so that a row
+	// that becomes due in between is not missed. It may stop after the row that exceeds
+	// most bytes; 0 means no limit.
+	Due(b storage.Box, version string, owner int64, lanes []storage.Lane, most int) Query
+	ByID(b storage.Box, ids []storage.ID, owner int64) Query
+	Unmatched(version, group string, after int64, limit int) Query
+	// FindOrphans reports each queue index and owner (0 if unowned) that has due rows and
+	// no lease. It costs one index lookup per owner.
+	FindOrphans(ctx context.Context, db Querier, b storage.Box, version string, q storage.Query, found func(lane int, owner int64)) error
+	// Pending implements storage.Glancer, usually in one statement. k caches owners
+	// between calls.
+	Pending(ctx context.Context, db Querier, at Scope, k *KnownOwners, g PendingQuery) (Pending, error)
+	// Candidates selects the due rows of each queue and owner.
+	Candidates(b storage.Box, version string, q storage.Query, ps []LaneOwner) Query
+	CandidatesByID(b storage.Box, version string, ids []storage.ID) Query
+	// Subscribers skip-scans the subscribers of one owner's rows in a group.
+	Subscribers(ctx context.Context, db Querier, version, group string, owner int64) ([]string, error)
+}
+
+// Writes holds the statements that change messages.
+type Writes interface {
+	// InsertOutbox inserts nothing if the id of one of recs exists. It may also
+	// check the ids of later, the rest of the call. Only a duplicate that another
+	// transaction commits during the statement can cause a partial insert.
+	InsertOutbox(recs []*storage.Record, later ...*storage.Record) Query
+	// DeleteAppended deletes what InsertOutbox has inserted, given the ids of
+	// statements that inserted at least one row.
+	DeleteAppended(ids []storage.ID) Query
+	// InsertInbox inserts rows that are not there, and notes their ids.
+	InsertInbox(ctx context.Context, tx Conn, rows []InboxRow, inserted IDSet) error
+	RemoveUnmatched(version string, id storage.ID) Query
+	// Take makes rows of one owner the member's, and reads them.
+	Take(ctx context.Context, tx Conn, r *Reader, t Takeover) error
+	// Claim implements storage.Member.Claim.
+	Claim(ctx context.Context, tx Conn, r *Reader, b storage.Box, number int64, ids []storage.ID) error
+	// Succeed records successes with equal retention, Remove deletes rows, and Settle
+	// records all other outcomes. Each adds the changed ids to s.Done.
+	Succeed(ctx context.Context, tx Conn, s Completion, ids []storage.ID, keep int64) error
+	Remove(ctx context.Context, tx Conn, s Completion, ids []storage.ID) error
+	Settle(ctx context.Context, tx Conn, s Completion, outcomes []OutcomeRow) error
+	Purge(ctx context.Context, tx Conn, p storage.Purge) (int64, error)
+}
+
+// Operator supports storage.Operator.
+type Operator interface {
+	// Builder starts one statement for OperatorSQL.
+	Builder(b storage.Box) Builder
+	// Ranges finds the index ranges of a version, or of all if it is empty.
+	Ranges(ctx context.Context, db Querier, b storage.Box, version string) (Ranges, error)
+}
+
+// Health holds the queries of storage.Inspector.
+type Health interface {
+	// Waiting finds the first row of each owner, group and subscriber.
+	Waiting(ctx context.Context, db Querier, b storage.Box, version string, most int) ([]FirstRow, error)
+	// WaitingKeys finds the first row of each ordering key.
+	WaitingKeys(ctx context.Context, db Querier, b storage.Box, version string, most int) ([]FirstRow, error)
+	// Versions counts unfinished rows. A version may appear once per index.
+	Versions(ctx context.Context, db Querier, b storage.Box, most int) ([]storage.VersionRows, error)
+}
+
+// Keys holds the queries for ordering keys.
+type Keys interface {
+	// Heads costs one index lookup per key, however many rows the key has.
+	Heads(ctx context.Context, db Querier, b storage.Box, version string, q storage.HeadQuery) ([]Head, error)
+	// KeySubscribers skip-scans the subscribers of unfinished rows with a key.
+	KeySubscribers(ctx context.Context, db Querier, version, group string) ([]string, error)
+	// KeysOwned selects a row if one of the owners has unfinished keyed rows in a
+	// subscription. It may scan them all: it runs rarely, and an index would slow every
+	// insert.
+	KeysOwned(version, group, subscriber string, numbers []int64) Query
+}
+
+// Chunker is a dialect whose statements are too small for some received messages.
+type Chunker interface {
+	// InsertLarge is InsertInbox for a row above MaxBytes. It needs a transaction.
+	InsertLarge(ctx context.Context, tx Conn, row InboxRow, inserted IDSet) error
+	// LoadChunks completes a record whose content is stored outside its row.
+	LoadChunks(ctx context.Context, db Querier, rec *storage.Record) error
+	// PurgeChunks deletes content whose rows are gone.
+	PurgeChunks(ctx context.Context, db Conn) error
+}
+
+// Sequencer is a dialect in which the counter for seq can fall behind the rows, as
+// it does after logical replication. New rows would then collide with old ones, or
+// overtake those with the same ordering key.
+type Sequencer interface {
+	// AlignSequence advances a counter that is behind, or says how to.
+	AlignSequence(ctx context.Context, db Pool, b storage.Box) error
+}

@@ -1,0 +1,112 @@
+// Package mysqlsql holds the SQL and the migrations of gormstore for MySQL and MariaDB.
+package mysqlsql
+
+import (
+	"context"
+	"database/sql"
+	"fmt"
+	"strings"
+	"sync/atomic"
+
+	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
+)
+
+// mysqlNow is the server's clock in Unix microseconds. It is independent of time
+// zones, and constant within a statement.
+const mysqlNow = `TIMESTAMPDIFF(MICROSECOND,'1970-01-01',UTC_TIMESTAMP(6))`
+
+// mysql is the dialect of MySQL and MariaDB. Names are stored and bound as bytes, so
+// that no character set changes them.
+//
+// The generated columns free_owner, open_key and held emulate partial indexes: they
+// are NULL in rows that the index should exclude. They are STORED because indexes on
+// virtual columns have had bugs in both servers. The size column avoids LENGTH(body),
+// which reads the body's pages.
+type mysql struct {
+	published, received, instances, chunks, locks, migrated string // table names, quoted
+	schema, prefix                                          string
+	names                                                   *strings.Replacer
+
+	server           atomic.Pointer[mysqlServer] // nil: not asked yet
+	hasInTransaction atomic.Pointer[bool]        // nil: not asked yet; see inTransaction
+	foundRows        atomic.Pointer[bool]        // nil: not tried yet; see countsExactly
+}
+
+// New returns the dialect for the given tables.
+func New(cfg dialect.Settings) dialect.Dialect {
+	schema := ""
+	if cfg.Schema != "" {
+		schema = "`" + cfg.Schema + "`."
+	}
+	quoted := func(name string) string { return schema + "`" + cfg.Prefix + name + "`" }
+	return &mysql{
+		published: quoted("published"),
+		received:  quoted("received"),
+		instances: quoted("instances"),
+		chunks:    quoted("chunks"),
+		locks:     quoted("lock"),
+		migrated:  quoted("migrations"),
+		schema:    cfg.Schema,
+		prefix:    cfg.Prefix,
+		names:     strings.NewReplacer("{schema}", schema, "{prefix}", cfg.Prefix),
+	}
+}
+
+func (d *mysql) Name() string { return "mysql" }
+
+func (d *mysql) Capabilities() dialect.Capabilities {
+	return dialect.Capabilities{Autocommit: true, CommitIgnoresContext: true, ForcesIndexes: true}
+}
+
+func (d *mysql) table(b storage.Box) string {
+	if b == storage.Inbox {
+		return d.received
+	}
+	return d.published
+}
+
+// TxOptions avoids REPEATABLE READ, whose gap locks block inserts and whose snapshot
+// hides instances that have just joined.
+func (d *mysql) TxOptions() *sql.TxOptions { return &sql.TxOptions{Isolation: sql.LevelReadCommitted} }
+
+func (d *mysql) MaxTx(conns int) int { return dialect.TxLimit(conns) }
+
+func (d *mysql) WriteLock() dialect.Query { return dialect.Query{} }
+
+func (d *mysql) BeginGuard() dialect.Query { return dialect.SQL("SAVEPOINT cap_inbox") }
+
+func (d *mysql) CheckGuard() dialect.Query { return dialect.SQL("RELEASE SAVEPOINT cap_inbox") }
+
+// CheckTx leaves the check to inTransaction where the server supports that. Other
+// servers are asked for something that they refuse in a transaction.
+func (d *mysql) CheckTx(ctx context.Context, tx storage.Execer) error {
+	if d.hasInTransaction.Load() == nil {
+		_, err := tx.ExecContext(ctx, "DO @@in_transaction")
+		if number, _, _ := mysqlError(err); err != nil && number != mysqlUnknownVariable {
+			return err
+		}
+		d.hasInTransaction.Store(new(err == nil))
+	}
+	if *d.hasInTransaction.Load() {
+		return nil
+	}
+	_, err := tx.ExecContext(ctx, "SET TRANSACTION READ WRITE")
+	if err == nil {
+		return fmt.Errorf("%w: the server has ended it, for a deadlock perhaps", storage.ErrTxDone)
+	}
+	if number, _, _ := mysqlError(err); number == mysqlInTransaction {
+		return nil
+	}
+	return err
+}
+
+// inTransaction wraps value in an expression that overflows outside a transaction, in
+// every sql_mode. That stops a publish after an ignored deadlock, without a round
+// trip. Only MariaDB supports it; see CheckTx.
+func (d *mysql) inTransaction(value string) string {
+	if has := d.hasInTransaction.Load(); has == nil || !*has {
+		return value
+	}
+	return "IF(@@in_transaction, " + value + ", ~0 + 1)"
+}
