@@ -1,7 +1,6 @@
 package cap_test
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -225,24 +224,10 @@ func (r *rig) withFaults(t *testing.T, opts cap.Options, subs ...subscribe.Subsc
 	return r.again(t, opts, subs...), f
 }
 
-// logCapture collects log lines.
-type logCapture struct {
-	mu  sync.Mutex
-	buf bytes.Buffer
-}
+func (b *lockedBuffer) logger() *slog.Logger { return slog.New(slog.NewTextHandler(b, nil)) }
 
-func (l *logCapture) Write(p []byte) (int, error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.buf.Write(p)
-}
-
-func (l *logCapture) logger() *slog.Logger { return slog.New(slog.NewTextHandler(l, nil)) }
-
-func (l *logCapture) has(parts ...string) bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return anyHas(strings.Split(l.buf.String(), "\n"), parts...)
+func (b *lockedBuffer) has(parts ...string) bool {
+	return anyHas(strings.Split(b.String(), "\n"), parts...)
 }
 
 // anyHas reports whether one of the lines contains all parts.

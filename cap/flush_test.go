@@ -146,7 +146,7 @@ func TestStopDoesNotWaitForASilentBroker(t *testing.T) {
 func TestStopKeepsItsDeadlineWithALargeBacklog(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		var log logCapture
+		var log lockedBuffer
 		r := running(t, cap.Options{StopTimeout: 5 * time.Second, BatchSize: 1, AllowUnroutable: true, Logger: log.logger()})
 		r.queue.SetFaults(memqueue.Faults{SendDelay: 200 * time.Millisecond})
 		publishAll(t, r, "t", names("m", 300)...)

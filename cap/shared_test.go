@@ -23,7 +23,7 @@ func TestStartWarnsWhenServicesShareTablesButNotTheirMemqueue(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				var log logCapture
+				var log lockedBuffer
 				first := running(t, cap.Options{}, subscribe.To("order", alwaysFails))
 				opts := cap.Options{Logger: log.logger(), Version: c.version}
 				if !c.sameQueue {

@@ -186,7 +186,7 @@ func TestHealthReportsHandlersThatHangOrKeepFailing(t *testing.T) {
 func TestAnUnrecordedOutcomeIsLoggedWithItsMessageID(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		var log logCapture
+		var log lockedBuffer
 		r, f := newRig(t, cap.Options{}).withFaults(t, cap.Options{Logger: log.logger()}, subscribe.To("t", newJournal().handler))
 		mustDo(t, r.Start(t.Context()))
 		f.set(errInjected, "Settle")
