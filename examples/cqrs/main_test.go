@@ -5,12 +5,14 @@ import (
 	"testing"
 
 	"github.com/capbus/gocap/internal/leaktest"
+	"github.com/capbus/gocap/internal/testenv"
 )
 
 func TestMain(m *testing.M) { leaktest.Main(m) }
 
 func TestOnlyBookingsThatCommittedAreTold(t *testing.T) {
 	t.Parallel()
+	testenv.Slow(t)
 	var out strings.Builder
 	if err := run(t.Context(), &out, t.TempDir()); err != nil {
 		t.Fatal(err)

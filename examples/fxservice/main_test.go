@@ -33,6 +33,7 @@ func TestOnServers(t *testing.T) {
 
 func TestOnFiles(t *testing.T) {
 	t.Parallel()
+	testenv.Slow(t)
 	tell(t, services.Files(t.TempDir()))
 }
 

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/capbus/gocap/internal/leaktest"
+	"github.com/capbus/gocap/internal/testenv"
 )
 
 func TestMain(m *testing.M) { leaktest.Main(m) }
@@ -15,6 +16,7 @@ func TestMain(m *testing.M) { leaktest.Main(m) }
 // gone ten times, so that the deliveries are really repeated.
 func TestBalances(t *testing.T) {
 	t.Parallel()
+	testenv.Slow(t)
 	balances, err := run(t.Context(), filepath.Join(t.TempDir(), "books.db"))
 	if err != nil {
 		t.Fatal(err)

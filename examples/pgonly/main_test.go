@@ -2,7 +2,6 @@ package main
 
 import (
 	"bufio"
-	"cmp"
 	"context"
 	"crypto/rand"
 	"net/url"
@@ -14,12 +13,14 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+
+	"github.com/capbus/gocap/internal/testenv"
 )
 
 // newDatabase makes a database that is dropped after the test.
 func newDatabase(t *testing.T) string {
 	t.Helper()
-	server := cmp.Or(os.Getenv("GOCAP_POSTGRES_DSN"), "postgres://postgres@127.0.0.1:5432/postgres?sslmode=disable")
+	server := testenv.Postgres(t)
 	name := "gocap_test_" + strings.ToLower(rand.Text()[:12])
 	run := func(ctx context.Context, q string) {
 		conn, err := pgx.Connect(ctx, server)
@@ -48,7 +49,7 @@ func TestItNeedsNothingButPostgreSQL(t *testing.T) {
 	dsn := newDatabase(t)
 	bin := filepath.Join(t.TempDir(), "pgonly")
 	//nolint:gosec // a folder of the test
-	if out, err := exec.CommandContext(t.Context(), "go", "build", "-o", bin, ".").CombinedOutput(); err != nil {
+	if out, err := exec.CommandContext(t.Context(), "go", "build", "-ldflags=-s -w", "-o", bin, ".").CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
 	cmd := exec.CommandContext(t.Context(), bin) //nolint:gosec // built above

@@ -10,11 +10,14 @@ import (
 	"sync"
 	"syscall"
 	"testing"
+
+	"github.com/capbus/gocap/internal/testenv"
 )
 
 //nolint:paralleltest // the stories are parallel, where the linter does not look
 func TestQuickstart(t *testing.T) {
 	t.Parallel()
+	testenv.Slow(t)
 	s := stories{bin: build(t)}
 	t.Run("tables stay in step, and SIGTERM ends it cleanly", s.stayInStep)
 	t.Run("what a crash left behind is sent by the next start", s.crashAndRestart)

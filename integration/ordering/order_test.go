@@ -6,7 +6,6 @@ import (
 	"fmt"
 	mrand "math/rand/v2"
 	"net/url"
-	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -14,6 +13,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/storage"
 )
 
@@ -32,11 +32,13 @@ func sizeOf(tb testing.TB, s size) size {
 
 func TestNoInversionOnSQLite(t *testing.T) {
 	t.Parallel()
+	testenv.Full(t)
 	run(t, filepath.Join(t.TempDir(), "order.db"), sizeOf(t, size{messages: 500, keys: 50, instances: 3, batch: 25, every: 3500}))
 }
 
 func TestNoInversionOnPostgres(t *testing.T) {
 	t.Parallel()
+	testenv.Full(t)
 	run(t, newDatabase(t), sizeOf(t, size{messages: 10_000, keys: 100, instances: 3, batch: 50, every: 3500}))
 }
 
@@ -191,10 +193,7 @@ func must(tb testing.TB, err error) {
 // newDatabase makes a database that is dropped after the test.
 func newDatabase(tb testing.TB) string {
 	tb.Helper()
-	server := os.Getenv("GOCAP_POSTGRES_DSN")
-	if server == "" {
-		server = "postgres://postgres@127.0.0.1:5432/postgres?sslmode=disable"
-	}
+	server := testenv.Postgres(tb)
 	name := "gocap_order_" + strings.ToLower(rand.Text()[:12])
 	onServer := func(q string) {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(tb.Context()), 30*time.Second)

@@ -6,6 +6,8 @@ import (
 	"os"
 	"testing"
 	"time"
+
+	"github.com/capbus/gocap/internal/testenv"
 )
 
 // The safeguards that an instance can have switched off.
@@ -72,6 +74,7 @@ func brokenBuilds() []broken {
 // otherwise two that chance has picked.
 func TestBroken(t *testing.T) {
 	t.Parallel()
+	testenv.Full(t)
 	builds := brokenBuilds()
 	seed := fromEnv(t, "GOCAP_TORTURE_SEED", time.Now().UnixNano())
 	which := cmp.Or(os.Getenv("GOCAP_TORTURE_BROKEN"), "some")

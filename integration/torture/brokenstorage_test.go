@@ -132,7 +132,7 @@ func (t *apartTx) Commit() error {
 	if err := t.Tx.Commit(); err != nil || t.after == nil {
 		return err
 	}
-	<-time.After(30 * time.Millisecond) // a kill comes in between
+	time.Sleep(30 * time.Millisecond) // a kill comes in between
 	return t.after()
 }
 

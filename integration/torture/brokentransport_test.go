@@ -32,7 +32,7 @@ func (b *brokenTransport) Send(ctx context.Context, msgs []*transport.Message) [
 		return make([]error, len(msgs))
 	case noConfirms:
 		go func() {
-			<-time.After(50 * time.Millisecond) // a kill comes in between
+			time.Sleep(50 * time.Millisecond) // a kill comes in between
 			b.Transport.Send(context.WithoutCancel(ctx), msgs)
 		}()
 		return make([]error, len(msgs))
@@ -48,7 +48,7 @@ func (b *brokenTransport) Receive(ctx context.Context, src transport.Source, del
 		for _, d := range batch {
 			_ = d.Ack()
 		}
-		<-time.After(50 * time.Millisecond) // a kill comes in between
+		time.Sleep(50 * time.Millisecond) // a kill comes in between
 		deliver(ctx, batch)
 	})
 }

@@ -26,7 +26,7 @@ import (
 // A broker is what the instances talk over.
 type broker struct {
 	name   string
-	server func() string // the tests' own; nil: it is in the process, or in the database
+	server func(testing.TB) string // the tests' own; nil: it is in the process, or in the database
 	own    func(tb testing.TB, settings ...string) *testenv.Server
 	// open opens it. Via, unless "", is dialled instead of the host in addr.
 	open func(addr, via string) (tr transport.Transport, end func() error, err error)

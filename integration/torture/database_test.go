@@ -23,7 +23,7 @@ import (
 // A database is one that several processes work on.
 type database struct {
 	name   string
-	server func() string                                           // the tests' own; nil: a file
+	server func(testing.TB) string                                 // the tests' own; nil: a file
 	own    func(tb testing.TB, settings ...string) *testenv.Server // one that may be restarted
 	named  func(server, name string) (addr string)
 	host   func(addr string) string

@@ -21,7 +21,7 @@ func (a *arena) end() verdicts {
 	began := time.Now()
 	v := a.verdict()
 	for (v.open() || !a.fleet.quiet()) && time.Since(began) < a.o.rest {
-		<-time.After(500 * time.Millisecond) // other processes' work
+		time.Sleep(500 * time.Millisecond) // other processes' work
 		v = a.verdict()
 	}
 	t.Logf("at rest after %.1f s", time.Since(began).Seconds())

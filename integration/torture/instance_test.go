@@ -77,10 +77,10 @@ func instance(text string) error {
 			break
 		}
 		c.notes.add("start", err.Error())
-		<-time.After(100 * time.Millisecond) // the database may be away
+		time.Sleep(100 * time.Millisecond) // the database may be away
 	}
 	for c.ReadyWhenReceiving && !c.receives(ctx) {
-		<-time.After(20 * time.Millisecond) // the broker tells nobody
+		time.Sleep(20 * time.Millisecond) // the broker tells nobody
 	}
 	loading, quiet := context.WithCancel(ctx)
 	defer quiet()
@@ -155,7 +155,7 @@ func (c *child) open() (end func() error, err error) {
 	for c.store == nil {
 		if c.store, err = c.db.open(c.DB, c.ViaDB); err != nil { // gorm's dialect of MySQL asks the server
 			c.note(err)
-			<-time.After(100 * time.Millisecond) // the database may be away
+			time.Sleep(100 * time.Millisecond) // the database may be away
 		}
 	}
 	tr, closeTransport, err := kind.open(c.Queue, c.ViaQueue)

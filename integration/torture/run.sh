@@ -11,6 +11,7 @@
 # Of a run that finds something the logs stay, in a folder that it names; the
 # seed repeats its plan: see docs/fault-testing.md.
 set -uo pipefail
+export GOCAP_FULL=1
 cd "$(dirname "$0")" || exit 1
 results=$(cd ../.. && pwd)/docs/torture/results.jsonl
 doc=../../docs/fault-testing.md

@@ -123,10 +123,10 @@ func (a *arena) prepare() {
 	}
 	server, queue := "", ""
 	if a.db.server != nil {
-		server = a.db.server()
+		server = a.db.server(t)
 	}
 	if a.broker.server != nil {
-		queue = a.broker.server()
+		queue = a.broker.server(t)
 	}
 	if a.o.size.restarts > 0 {
 		if a.db.own != nil {
@@ -183,7 +183,7 @@ func (a *arena) prepare() {
 func (a *arena) torture() {
 	var under sync.WaitGroup
 	for _, e := range planned(a.o.seed, a.o.size, len(a.fleet.slots), a.broker.shared) {
-		<-time.After(e.after) // the plan's moment
+		time.Sleep(e.after) // the plan's moment
 		if e.kind == freeze && a.o.long {
 			e.lasts = max(e.lasts, 2*lease)
 		}

@@ -4,6 +4,8 @@ import (
 	"os"
 	"testing"
 	"time"
+
+	"github.com/capbus/gocap/internal/testenv"
 )
 
 // short is what CI does of each pair.
@@ -23,6 +25,7 @@ func short(pair string) ordeal {
 // it large.
 func TestTorture(t *testing.T) {
 	t.Parallel()
+	testenv.Full(t)
 	pairs := []string{"postgres+rabbitmq", "sqlite+memqueue"}
 	if pair := os.Getenv("GOCAP_TORTURE_PAIR"); pair != "" {
 		pairs = []string{pair}

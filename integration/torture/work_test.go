@@ -138,7 +138,7 @@ func (c *child) place(ctx context.Context, rng *rand.Rand) error {
 
 // cancel takes a message back, at about the moment when it is due.
 func (c *child) cancel(id string, at time.Time) {
-	<-time.After(time.Until(at))
+	time.Sleep(time.Until(at))
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()
 	c.notes.add("cancel", id)
@@ -174,7 +174,7 @@ func (c *child) noted(fn func(context.Context, message) error) func(context.Cont
 		about := c.about(ctx, m)
 		c.notes.add("run", about)
 		if c.Slow > 0 {
-			<-time.After(c.Slow) // whatever its context says
+			time.Sleep(c.Slow) // whatever its context says
 		}
 		if c.Broken == settleAnyhow {
 			ctx = context.WithoutCancel(ctx)
@@ -269,7 +269,7 @@ func (c *child) callback(_ context.Context, info cap.FailedInfo) {
 	group, _, _ := strings.Cut(info.Group, ".")
 	c.notes.add("callback", group, info.Message.Topic, m.ID)
 	if c.Slow > 0 {
-		<-time.After(c.Slow) // a kill comes in between, and others are to come
+		time.Sleep(c.Slow) // a kill comes in between, and others are to come
 	}
 }
 

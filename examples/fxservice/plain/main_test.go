@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/examples/fxservice/services"
+	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/storage/gormstore"
 )
 
@@ -13,6 +14,7 @@ import (
 // when they end.
 func TestWithoutFx(t *testing.T) {
 	t.Parallel()
+	testenv.Slow(t)
 	ctx, end := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer end()
 	opened := map[string]*gormstore.Store{}

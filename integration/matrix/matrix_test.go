@@ -1,0 +1,139 @@
+package matrix
+
+import (
+	"errors"
+	"os"
+	"testing"
+	_ "time/tzdata"
+
+	"github.com/ThreeDotsLabs/watermill"
+	wmamqp "github.com/ThreeDotsLabs/watermill-amqp/v3/pkg/amqp"
+	"github.com/ThreeDotsLabs/watermill/message"
+	amqp091 "github.com/rabbitmq/amqp091-go"
+
+	"github.com/capbus/gocap/integration/internal/harness"
+	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/storage/memstore"
+	"github.com/capbus/gocap/transport"
+	"github.com/capbus/gocap/transport/memqueue"
+	"github.com/capbus/gocap/transport/rabbitmq"
+	"github.com/capbus/gocap/transport/sqlqueue"
+	"github.com/capbus/gocap/transport/sqlqueue/mysqlqueue"
+	"github.com/capbus/gocap/transport/sqlqueue/pgqueue"
+	"github.com/capbus/gocap/transport/wmadapter"
+)
+
+type matrixTransport struct {
+	name  string
+	place func(t *testing.T, version string) (addr string) // what it makes is gone after the test
+	open  func(addr, version string) (tr transport.Transport, end func() error, err error)
+}
+
+// matrixGroup is the only group.
+const matrixGroup = "matrix"
+
+func matrixTransports() []matrixTransport {
+	inRabbit := func(t *testing.T, version string) string {
+		t.Helper()
+		t.Cleanup(func() { deleteFromRabbit(t, version) })
+		return testenv.RabbitMQ(t)
+	}
+	return []matrixTransport{{
+		name:  "rabbitmq",
+		place: inRabbit,
+		open: func(addr, _ string) (transport.Transport, func() error, error) {
+			tr := rabbitmq.New(rabbitmq.Config{URL: addr, Exchange: "gocap-matrix"})
+			return tr, tr.Close, nil
+		},
+	}, {
+		name:  "memqueue",
+		place: func(*testing.T, string) string { return "" },
+		open: func(string, string) (transport.Transport, func() error, error) {
+			return memqueue.New(memqueue.Config{}), nothing, nil
+		},
+	}, {
+		name:  "sqlqueue",
+		place: func(t *testing.T, _ string) string { t.Helper(); return harness.NewPostgres(t) },
+		open: func(addr, _ string) (transport.Transport, func() error, error) {
+			tr := sqlqueue.New(sqlqueue.Config{Driver: pgqueue.Driver(), DSN: addr})
+			return tr, tr.Close, nil
+		},
+	}, {
+		name:  "watermill-amqp",
+		place: inRabbit,
+		open:  openWatermillAMQP,
+	}, {
+		name:  "sqlqueue-mariadb",
+		place: func(t *testing.T, _ string) string { t.Helper(); return harness.NewMariaDB(t).FormatDSN() },
+		open: func(addr, _ string) (transport.Transport, func() error, error) {
+			tr := sqlqueue.New(sqlqueue.Config{Driver: mysqlqueue.Driver(), DSN: addr})
+			return tr, tr.Close, nil
+		},
+	}}
+}
+
+// openWatermillAMQP has one queue a group, with the names of transport/rabbitmq.
+func openWatermillAMQP(addr, version string) (transport.Transport, func() error, error) {
+	exchange, queue := "gocap-matrix."+version, matrixGroup+"."+version
+	cfg := wmamqp.NewDurableTopicConfig(addr, exchange, queue)
+	cfg.Exchange.Durable, cfg.Publish.ConfirmDelivery = true, true
+	cfg.Queue.GenerateName = func(string) string { return queue }
+	conn, err := wmamqp.NewConnection(cfg.Connection, watermill.NopLogger{})
+	if err != nil {
+		return nil, nil, err
+	}
+	pub, err := wmamqp.NewPublisherWithConnection(cfg, watermill.NopLogger{}, conn)
+	if err != nil {
+		return nil, nil, errors.Join(err, conn.Close())
+	}
+	tr := wmadapter.New(wmadapter.Config{
+		Name: "watermill-amqp", Destination: exchange, Wildcards: true, Publisher: pub,
+		Subscriber: func(string) (message.Subscriber, error) {
+			return wmamqp.NewSubscriberWithConnection(cfg, watermill.NopLogger{}, conn)
+		},
+	})
+	return tr, func() error { return errors.Join(tr.Close(), conn.Close()) }, nil
+}
+
+func nothing() error { return nil }
+
+func deleteFromRabbit(t *testing.T, version string) {
+	t.Helper()
+	(&harness.Rabbit{URL: testenv.RabbitMQ(t)}).WithChannel(t, func(ch *amqp091.Channel) {
+		_, err := ch.QueueDelete(matrixGroup+"."+version, false, false, false)
+		harness.Must(t, err)
+		harness.Must(t, ch.ExchangeDelete("gocap-matrix."+version, false, false))
+	})
+}
+
+// TestMatrix: storages and transports are swapped freely. With GOCAP_MATRIX=all
+// every pair goes through the scenario, otherwise so many that each storage and
+// each transport is among them: the first with the first, and what is left over
+// with the last.
+func TestMatrix(t *testing.T) {
+	t.Parallel()
+	testenv.Slow(t)
+	storages, transports := append([]string{"memstore"}, harness.Kinds()...), matrixTransports()
+	for i, s := range storages {
+		for j, tr := range transports {
+			n := min(len(storages), len(transports))
+			if os.Getenv("GOCAP_MATRIX") != "all" && min(i, n-1) != min(j, n-1) {
+				continue
+			}
+			t.Run(s+"+"+tr.name, func(t *testing.T) {
+				t.Parallel()
+				runMatrix(t, s, tr)
+			})
+		}
+	}
+}
+
+// openStorage opens memstore or one of harness.Kinds.
+func openStorage(kind, dsn string) (s storage.Storage, end func() error, err error) {
+	if kind == "memstore" {
+		return memstore.New(memstore.Config{}), nothing, nil
+	}
+	store, err := harness.Open(kind, dsn, 6)
+	return store, store.Close, err
+}

@@ -1,0 +1,185 @@
+package schema
+
+import (
+	"context"
+	"log/slog"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+	_ "time/tzdata"
+
+	"gorm.io/gorm"
+
+	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/integration/internal/harness"
+	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/storage/gormstore"
+	"github.com/capbus/gocap/subscribe"
+	"github.com/capbus/gocap/transport/memqueue"
+)
+
+// TestC145OthersMakeTheTables: the operator applies the texts, and the bus makes
+// nothing. What is missing is named, and what is not needed is not missed.
+func TestC145OthersMakeTheTables(t *testing.T) {
+	t.Parallel()
+	testenv.Slow(t)
+	byHand := func(t *testing.T, store *gormstore.Store) {
+		t.Helper()
+		list, err := store.Migrations()
+		harness.Must(t, err)
+		for _, m := range list {
+			harness.Must(t, store.DB().Exec(m.Up).Error)
+		}
+	}
+	for name, c := range map[string]struct {
+		none bool
+		then string
+		says string // the error of Start; "": it starts
+		logs string
+	}{
+		"all there":      {},
+		"no table":       {none: true, says: "step 1, messages"},
+		"no inbox":       {then: "DROP TABLE cap_received", says: "cap_received"},
+		"no heartbeats":  {then: "DROP TABLE cap_instances", says: "cap_instances"},
+		"a column less":  {then: "ALTER TABLE cap_published DROP COLUMN takeovers", says: "takeovers"},
+		"an index less":  {then: "DROP INDEX cap_published_due"},
+		"no deleting":    {then: "CREATE TRIGGER keep BEFORE DELETE ON cap_published BEGIN SELECT RAISE(ABORT, 'DELETE denied'); END", logs: "DELETE denied"},
+		"a column added": {then: "ALTER TABLE cap_published ADD COLUMN note TEXT"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			store := harness.OpenSQLite(t, harness.SQLitePath(t))
+			if !c.none {
+				byHand(t, store)
+			}
+			if c.then != "" {
+				harness.Must(t, store.DB().Exec(c.then).Error)
+			}
+			var j harness.Journal
+			var log harness.LogBuffer
+			bus := harness.NewBus(t, store, memqueue.New(memqueue.Config{}), harness.WithSubscriptions(harness.Subscribe("t", j.Handle)), harness.WithLog(&log, slog.LevelWarn), func(o *cap.Options) {
+				o.SkipMigrations, o.SucceedMessageExpiredAfter, o.CollectorCleaningInterval = true, 10*time.Millisecond, 20*time.Millisecond
+			})
+			if c.says != "" {
+				if err := bus.Start(t.Context()); err == nil || !strings.Contains(err.Error(), c.says) {
+					t.Errorf("Start: %v, want an error that names %s", err, c.says)
+				}
+				return
+			}
+			harness.Start(t, bus)
+			j.WaitExactly(t, store.DB(), harness.PublishRange(t, bus, "t", 0, 5))
+			if c.logs != "" {
+				harness.Eventually(t, "it is logged", func() bool { return strings.Contains(log.String(), c.logs) })
+			}
+		})
+	}
+}
+
+// TestC149Lengths: names that are too long are refused where they are given,
+// before the transaction is touched, with the limit; all others arrive whole.
+func TestC149Lengths(t *testing.T) {
+	t.Parallel()
+	testenv.Slow(t)
+	const limit = 255
+	var j harness.Journal
+	var subs []subscribe.Subscription
+	var topics []string
+	store, q := harness.OpenSQLite(t, harness.SQLitePath(t)), memqueue.New(memqueue.Config{})
+	start := func(prefix string, subs ...subscribe.Subscription) error {
+		bus, err := cap.New(harness.Options(store, q, harness.WithSubscriptions(subs...), func(o *cap.Options) { o.TopicNamePrefix, o.GroupNamePrefix = prefix, prefix }))
+		if err == nil {
+			err = bus.Start(t.Context())
+		}
+		if err == nil {
+			harness.Must(t, bus.Stop(t.Context()))
+		}
+		return err
+	}
+	handler := func(ctx context.Context, _ string) error {
+		info, _ := cap.InfoFromContext(ctx)
+		return j.Handle(ctx, info.Message.Topic)
+	}
+	for _, bytes := range []int{1, 50, 51, 199, 200, 201, 255, 256, 1000} {
+		for _, char := range []string{"t", "世"} {
+			name := strings.Repeat(char, max(1, bytes/len(char)))
+			sub := subscribe.To(name, handler, subscribe.Group("g"))
+			if len(name) <= limit && !slices.Contains(topics, name) {
+				topics, subs = append(topics, name), append(subs, sub)
+			} else if len(name) > limit {
+				if err := start("", sub); err == nil || !strings.Contains(err.Error(), "at most 255") {
+					t.Errorf("a topic of %d bytes: %v", len(name), err)
+				}
+			}
+			tooLong := len(name)+len(".v1") > limit // the name of the queue
+			if err := start("", subscribe.To("t", handler, subscribe.Group(name))); tooLong != (err != nil) || tooLong && !strings.Contains(err.Error(), "at most 255") {
+				t.Errorf("a group of %d bytes: %v", len(name), err)
+			}
+			tooLong = len(name)+len("pre..v1") > limit
+			if err := start("pre", subscribe.To(name, handler, subscribe.Group(name))); tooLong != (err != nil) {
+				t.Errorf("a topic and group of %d bytes with a prefix: %v", len(name), err)
+			}
+		}
+	}
+	bus := harness.StartBus(t, store, q, harness.WithSubscriptions(subs...))
+	harness.Must(t, store.DB().Transaction(func(tx *gorm.DB) error {
+		for _, long := range []string{strings.Repeat("t", 256), strings.Repeat("世", 86), strings.Repeat("t", 1000)} {
+			if err := bus.Publish(t.Context(), tx, long, "x"); err == nil || !strings.Contains(err.Error(), "at most 255") {
+				t.Errorf("publish to a topic of %d bytes: %v", len(long), err)
+			}
+		}
+		for _, topic := range topics {
+			if err := bus.Publish(t.Context(), tx, topic, "x"); err != nil {
+				return err
+			}
+		}
+		return nil
+	}))
+	harness.WaitIdle(t, store.DB())
+	j.Exactly(t, topics)
+}
+
+// groupProgram prints its default group.
+const groupProgram = `package main
+
+import "github.com/capbus/gocap"
+
+func main() { print(gocap.Options{}.WithDefaults().DefaultGroupName) }
+`
+
+// TestC188DefaultGroup: it is that of the program's package, whatever the binary
+// is called, and there is none where the build does not tell.
+func TestC188DefaultGroup(t *testing.T) {
+	t.Parallel()
+	testenv.Full(t)
+	// Within the module, and where no test sees it that looks at all of its packages.
+	dir, err := os.MkdirTemp(".", "_group-") //nolint:usetesting // as above
+	harness.Must(t, err)
+	dir = filepath.Base(dir)
+	t.Cleanup(func() { _ = os.RemoveAll(dir) })
+	source := filepath.Join(dir, "main.go")
+	harness.Must(t, os.WriteFile(source, []byte(groupProgram), 0o600))
+	run := func(name string, args ...string) string {
+		out, err := exec.CommandContext(t.Context(), name, args...).CombinedOutput() //nolint:gosec // paths of the test's own
+		if err != nil {
+			t.Fatalf("%s %q: %v: %s", name, args, err, out)
+		}
+		return string(out)
+	}
+	bin := t.TempDir()
+	for _, name := range []string{"main-1", "__debug_bin123"} {
+		run("go", "build", "-o", filepath.Join(bin, name), "./"+dir)
+		if got, want := run(filepath.Join(bin, name)), "cap.queue.github.com/capbus/gocap/integration/schema/"+dir; got != want {
+			t.Errorf("%s: default group %q, want %q", name, got, want)
+		}
+	}
+	if got := run("go", "run", "./"+dir); !strings.HasSuffix(got, dir) {
+		t.Errorf("go run of a package: default group %q", got)
+	}
+	if got := run("go", "run", source); got != "" {
+		t.Errorf("go run of a file: default group %q, want none, so that Start refuses", got)
+	}
+}
