@@ -22,8 +22,8 @@ import (
 	"github.com/capbus/gocap/transport/rabbitmq"
 )
 
-// TestBrokerRetryOnRabbitMQ: what fails comes again and is parked; the callback
-// tells of it once; who sends it back has it handled.
+// TestBrokerRetryOnRabbitMQ: a failing message is retried, then parked with one
+// callback, and handled after Unpark.
 func TestBrokerRetryOnRabbitMQ(t *testing.T) {
 	t.Parallel()
 	testenv.Slow(t)
@@ -132,7 +132,7 @@ func TestBrokerRetryLosesNothing(t *testing.T) {
 	harness.Eventually(t, "all are handled", func() bool { ids, _ := count(); return ids == n })
 	ids, runs := count()
 	t.Logf("%d messages handled in %d runs", ids, runs)
-	if runs > n+100 { // the cut may repeat what was in hand
+	if runs > n+100 { // the cut may repeat what was in flight
 		t.Errorf("%d runs of %d messages", runs, n)
 	}
 	harness.Must(t, bus.Stop(context.WithoutCancel(t.Context())))
@@ -211,7 +211,7 @@ func TestACAPPeerGetsItsAnswer(t *testing.T) {
 				h := d.Headers
 				_, again := h[transport.HeaderReplyTo]
 				if string(d.Body) != `{"ID":"7 placed"}` || d.RoutingKey != to || h[transport.HeaderTopic] != to ||
-					h[transport.HeaderCorrelationID] != fmt.Sprint(to) || h[transport.HeaderCorrelation] != "1" || h[transport.HeaderType] != "order" || again {
+					h[transport.HeaderCorrelationID] != fmt.Sprint(to) || h[transport.HeaderCorrelation] != "1" || h[transport.HeaderType] != "Order" || again {
 					t.Errorf("answer %s at %s with %v", d.Body, d.RoutingKey, h)
 				}
 			}
@@ -225,8 +225,8 @@ func TestACAPPeerGetsItsAnswer(t *testing.T) {
 	}
 }
 
-// TestAnswersWithoutAnInbox: the delivery comes again as its ack is lost, and the
-// answer is in the outbox once all the same.
+// TestAnswersWithoutAnInbox: a message that is redelivered after a lost ack gets only
+// one reply.
 func TestAnswersWithoutAnInbox(t *testing.T) {
 	t.Parallel()
 	testenv.Slow(t)
@@ -237,7 +237,7 @@ func TestAnswersWithoutAnInbox(t *testing.T) {
 		runs.Add(o.ID)
 		return o, nil
 	}, subscribe.Group("third"), subscribe.BrokerRetry(0, 0))), func(o *cap.Options) {
-		// Between answer and ack, the first two times, the connection is cut.
+		// Cut the connection between reply and ack, the first two times.
 		o.HandleTrace = &subscribe.Trace{Handle: func(ctx context.Context, _ subscribe.Info) (context.Context, func(error)) {
 			return ctx, func(err error) {
 				if err == nil && runs.Len() <= 2 {
@@ -274,8 +274,8 @@ func inQueues(t *testing.T, r *harness.Rabbit) (n int) {
 	return n
 }
 
-// requestAsCAP sends a message as .NET CAP does, and then gives what comes for an answer
-// until it has been enough.
+// requestAsCAP sends a request as .NET CAP does, and collects replies until enough
+// returns true.
 func requestAsCAP(t *testing.T, r *harness.Rabbit, topic string, headers amqp091.Table, enough func(answers []amqp091.Delivery) bool) {
 	t.Helper()
 	r.WithChannel(t, func(ch *amqp091.Channel) {

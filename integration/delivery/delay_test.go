@@ -182,7 +182,7 @@ func sendAllAtOnce(t *testing.T, instances int, open harness.StartInstance) {
 	var services []*harness.Service
 	for range instances {
 		services = append(services, open(harness.WithSubscriptions(harness.Subscribe("t", j.Handle)), func(o *cap.Options) {
-			o.SendWindow, o.BatchSize, o.PollInterval = 10, 10, 20*time.Millisecond // few at once, many looks
+			o.SendWindow, o.BatchSize, o.PollInterval = 10, 10, 20*time.Millisecond // small batches, many polls
 		}))
 	}
 	const all = 400

@@ -29,7 +29,7 @@ func TestC040EachServesItsOwn(t *testing.T) {
 	harness.EachDeployment(t, func(t *testing.T, open harness.StartInstance) {
 		t.Helper()
 		topics := []string{"a", "b", "c"}
-		const lease = 3 * harness.ShortLease // rows without a subscription are looked for three times in it
+		const lease = 3 * harness.ShortLease // unmatched rows are checked three times per lease
 		var done harness.Journal
 		run := func(topic string) *harness.Service {
 			return open(harness.WithSubscriptions(harness.Subscribe(topic, func(ctx context.Context, id string) error {
@@ -60,7 +60,7 @@ func TestC040EachServesItsOwn(t *testing.T) {
 		publish(0, 10)
 		done.Wait(t, 30)
 		end(b)
-		// It was killed, so that others look at what it left.
+		// Mark it as crashed, so that the others inspect its rows.
 		harness.Must(t, a.Store.DB().Exec("UPDATE cap_instances SET died = (1 = 1) WHERE ended_at IS NOT NULL").Error)
 		publish(10, 20)
 		done.Wait(t, 50)
@@ -92,7 +92,7 @@ func TestC048LongHandler(t *testing.T) {
 	harness.EachDeployment(t, func(t *testing.T, open harness.StartInstance) {
 		t.Helper()
 		var long, quick harness.Journal
-		const lease = 4 * harness.ShortLease // it must not be lost, though the machine stands still
+		const lease = 4 * harness.ShortLease // long enough for a busy machine
 		lasting := func(o *cap.Options) { o.FallbackWindow = lease }
 		subs := harness.WithSubscriptions(harness.Subscribe("long", func(ctx context.Context, id string) error {
 			long.Add(id)

@@ -97,10 +97,9 @@ func TestC104ManyStartTogether(t *testing.T) {
 	}
 }
 
-// TestC105OrderOfDeclarations, and case C090: whoever comes first, publisher or
-// groups. What nobody takes waits for the first group; each group gets what is
-// published after its first start, also while it is away, whoever was there
-// before.
+// TestC105OrderOfDeclarations, and case C090: an unroutable message waits for the
+// first group. Each group gets what is published after its first start, even while it
+// is stopped.
 func TestC105OrderOfDeclarations(t *testing.T) {
 	t.Parallel()
 	testenv.Slow(t)
@@ -269,8 +268,8 @@ func TestOneGroupWithManyPatterns(t *testing.T) {
 	j.Exactly(t, want)
 }
 
-// TestRabbitMQ is the whole way: the broker is away at the start, the network is
-// cut while messages are under way, and everything is done once.
+// TestRabbitMQ runs the shop end to end. The broker is unreachable at the start,
+// connections are cut with messages in flight, and each effect happens once.
 func TestRabbitMQ(t *testing.T) {
 	t.Parallel()
 	testenv.Slow(t)

@@ -34,7 +34,7 @@ func TestC028NoTransactionWhileSending(t *testing.T) {
 		q := memqueue.New(memqueue.Config{})
 		var fast, slow harness.Journal
 		bus := harness.StartBus(t, store, q, harness.WithSubscriptions(harness.Subscribe("fast", fast.Handle), harness.Subscribe("slow", slow.Handle)), func(o *cap.Options) {
-			o.PollInterval = 2 * time.Second // between the looks there is none, also where each takes long
+			o.PollInterval = 2 * time.Second // leaves idle time between slow polls
 		})
 		hang := make(chan struct{})
 		release := sync.OnceFunc(func() { close(hang) })
@@ -58,8 +58,11 @@ func TestC028NoTransactionWhileSending(t *testing.T) {
 			"mysql":    "SELECT count(*) FROM information_schema.innodb_trx t JOIN information_schema.processlist p ON p.id = t.trx_mysql_thread_id WHERE p.db = database() AND t.trx_started < now() - interval 1 second",
 		}[store.DB().Name()]; query != "" {
 			time.Sleep(1500 * time.Millisecond)
-			// A look may be as slow; a transaction around a send stays.
-			harness.Eventually(t, "no transaction is open for more than a second", func() bool { return harness.Int(t, store.DB(), query) == 0 })
+			// A slow poll ends eventually; a transaction around a send would not.
+			harness.Eventually(t, "no transaction is open for more than a second", func() bool {
+				time.Sleep(200 * time.Millisecond) // innodb_trx is refreshed only after 100 ms without a read
+				return harness.Int(t, store.DB(), query) == 0
+			})
 		}
 		release()
 		slow.WaitFor(t, stuck)
@@ -214,8 +217,7 @@ func TestC178LargeBodies(t *testing.T) {
 	}
 }
 
-// largeBacklog inserts so many rows with bodies of twice so many bytes, as a
-// process leaves them that had failed to handle them.
+// largeBacklog inserts inbox rows that await a retry, with bodies of 2*half bytes.
 func largeBacklog(db *gorm.DB, rows, half int) error {
 	const columns = "INSERT INTO cap_received (id, version, group_name, subscriber, name, status, retries, message_id, due_at, added_at, updated_at, headers, body"
 	switch db.Name() {
@@ -227,7 +229,7 @@ func largeBacklog(db *gorm.DB, rows, half int) error {
 			`concat('"', repeat('AA', ?), '"'), 2 * ? + 2 FROM (SELECT seq FROM seq_1_to_1000000 LIMIT ?) AS s`, half, half, rows).Error
 	}
 	return db.Exec(columns+") WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < ?) "+
-		`SELECT randomblob(16), 'v1', 'g', 't', 't', 3, 1, i, 1, 1, 1, x'', CAST('"' || replace(hex(zeroblob(?)), '00', 'AA') || '"' AS BLOB) FROM n`, rows, half).Error
+		`SELECT randomblob(16), 'v1', 'g', 't', 't', 3, 1, i, 1, 1, 1, x'', CAST('"' || hex(zeroblob(?)) || '"' AS BLOB) FROM n`, rows, half).Error
 }
 
 func handleLarge(t *testing.T, store *gormstore.Store) {
@@ -258,7 +260,7 @@ func handleLarge(t *testing.T, store *gormstore.Store) {
 	})))
 	t.Cleanup(release)
 	harness.Eventually(t, "all workers are busy", func() bool { return handled.Load() == 4 })
-	time.Sleep(2 * time.Second)            // many more looks
+	time.Sleep(2 * time.Second)            // many more polls
 	grown := int64(heap()) - int64(before) //nolint:gosec // far below
 	t.Logf("the heap has grown by %d MiB for %d rows of a MiB", grown>>20, rows)
 	if grown > int64(rows)*body/2 {

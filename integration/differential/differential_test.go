@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore"
@@ -24,21 +25,16 @@ import (
 func TestStoragesAreAlike(t *testing.T) {
 	t.Parallel()
 	testenv.Slow(t)
-	seed, steps := fromEnv(t, "GOCAP_ALIKE_SEED", time.Now().UnixNano()), fromEnv(t, "GOCAP_ALIKE_STEPS", 150)
-	for name, open := range databases() {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			store, err := open(t)
-			must(t, err)
-			t.Cleanup(func() { must(t, store.Close()) })
-			must(t, store.Migrate(t.Context()))
-			var all sync.WaitGroup
-			for i := range int64(4) { // they wait for the deaths of their members
-				all.Go(func() { alike(t, store, seed+i, int(steps)) })
-			}
-			all.Wait()
-		})
-	}
+	seed, steps := harness.EnvInt(t, "GOCAP_ALIKE_SEED", time.Now().UnixNano()), harness.EnvInt(t, "GOCAP_ALIKE_STEPS", 150)
+	harness.EachStore(t, func(t *testing.T, store *gormstore.Store) {
+		t.Helper()
+		harness.Must(t, store.Migrate(t.Context()))
+		var all sync.WaitGroup
+		for i := range int64(4) { // they wait for the deaths of their members
+			all.Go(func() { alike(t, store, seed+i, int(steps)) })
+		}
+		all.Wait()
+	})
 }
 
 // errSlow is a member that died before its time: this process was held up.

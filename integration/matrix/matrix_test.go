@@ -107,10 +107,8 @@ func deleteFromRabbit(t *testing.T, version string) {
 	})
 }
 
-// TestMatrix: storages and transports are swapped freely. With GOCAP_MATRIX=all
-// every pair goes through the scenario, otherwise so many that each storage and
-// each transport is among them: the first with the first, and what is left over
-// with the last.
+// TestMatrix runs the scenario with each storage and each transport at least once, or
+// on every pair with GOCAP_MATRIX=all.
 func TestMatrix(t *testing.T) {
 	t.Parallel()
 	testenv.Slow(t)

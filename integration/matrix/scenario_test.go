@@ -194,7 +194,7 @@ func (p *pair) transaction(t *testing.T) {
 	for what, end := range map[string]error{"committed": nil, "rolled back": changed} {
 		err := p.bus.InTx(t.Context(), func(ctx context.Context, tx cap.Tx) error {
 			harness.Must(t, p.bus.Publish(ctx, tx, "matrix.placed", what))
-			time.Sleep(300 * time.Millisecond) // three looks
+			time.Sleep(300 * time.Millisecond) // three polls
 			if p.seen.Count(what) > 0 {
 				t.Errorf("%s was handled before its transaction has ended", what)
 			}

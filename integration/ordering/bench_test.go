@@ -12,6 +12,7 @@ import (
 	"gorm.io/gorm"
 
 	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport/memqueue"
 )
@@ -31,11 +32,11 @@ func throughput(b *testing.B, on string, keys int) {
 	b.Helper()
 	db := filepath.Join(b.TempDir(), "order.db")
 	if on == "postgres" {
-		db = newDatabase(b)
+		db = harness.NewPostgres(b)
 	}
 	store, err := open(db)
-	must(b, err)
-	defer func() { must(b, store.Close()) }()
+	harness.Must(b, err)
+	defer func() { harness.Must(b, store.Close()) }()
 	var handled atomic.Int64
 	all := make(chan struct{})
 	var opts []subscribe.Option
@@ -52,8 +53,8 @@ func throughput(b *testing.B, on string, keys int) {
 		}, append(opts, subscribe.Group("ordering"))...)},
 		Logger: slog.New(slog.DiscardHandler), Concurrency: 8,
 	})
-	must(b, err)
-	must(b, bus.Migrate(b.Context()))
+	harness.Must(b, err)
+	harness.Must(b, bus.Migrate(b.Context()))
 	for n := 0; n < b.N; n += 500 {
 		msgs := make([]cap.Outgoing, min(500, b.N-n))
 		for i := range msgs {
@@ -62,14 +63,14 @@ func throughput(b *testing.B, on string, keys int) {
 				msgs[i].Opts = []cap.PublishOption{cap.WithKey(fmt.Sprint((n + i) % keys))}
 			}
 		}
-		must(b, store.DB().WithContext(b.Context()).Transaction(func(tx *gorm.DB) error { return bus.PublishMany(b.Context(), tx, msgs...) }))
+		harness.Must(b, store.DB().WithContext(b.Context()).Transaction(func(tx *gorm.DB) error { return bus.PublishMany(b.Context(), tx, msgs...) }))
 	}
 	b.ResetTimer()
-	must(b, bus.Start(b.Context()))
+	harness.Must(b, bus.Start(b.Context()))
 	<-all
 	b.StopTimer()
 	b.ReportMetric(float64(b.N)/b.Elapsed().Seconds(), "msg/s")
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(b.Context()), 20*time.Second)
 	defer cancel()
-	must(b, bus.Stop(ctx))
+	harness.Must(b, bus.Stop(ctx))
 }

@@ -4,8 +4,6 @@ import (
 	"bufio"
 	"context"
 	"errors"
-	"fmt"
-	"io"
 	"log/slog"
 	"math/rand/v2"
 	"os"
@@ -18,6 +16,7 @@ import (
 	"gorm.io/gorm/logger"
 
 	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/storage/gormstore"
 	"github.com/capbus/gocap/storage/postgres"
@@ -76,7 +75,7 @@ func instance(db string) error {
 		Storage: store, Transport: memqueue.New(memqueue.Config{}), Registry: &subscribe.Registry{},
 		Subscriptions: []subscribe.Subscription{subscribe.To("turn", gormstore.Handle(handle),
 			subscribe.Ordered(), subscribe.Group("ordering"))},
-		Logger:         slog.New(slog.NewTextHandler(logs(), &slog.HandlerOptions{Level: slog.LevelWarn})),
+		Logger:         slog.New(slog.NewTextHandler(harness.LogOutput(), &slog.HandlerOptions{Level: slog.LevelWarn})),
 		FallbackWindow: lease, PollInterval: 200 * time.Millisecond, FailedRetryInterval: 100 * time.Millisecond,
 		ImmediateRetries: 1, Concurrency: 8, SkipMigrations: true,
 	})
@@ -86,7 +85,7 @@ func instance(db string) error {
 	if err != nil {
 		return err
 	}
-	say("ready")
+	harness.Println("ready")
 	in := bufio.NewScanner(os.Stdin)
 	in.Buffer(nil, 1<<20)
 	var under sync.WaitGroup
@@ -95,22 +94,14 @@ func instance(db string) error {
 		under.Go(func() {
 			id, batch := parse(line)
 			if err := publish(ctx, store, bus, batch); err != nil {
-				say("failed", id, strings.ReplaceAll(err.Error(), "\n", " "))
+				harness.Println("failed", id, strings.ReplaceAll(err.Error(), "\n", " "))
 				return
 			}
-			say("done", id)
+			harness.Println("done", id)
 		})
 	}
 	under.Wait()
 	return errors.Join(bus.Stop(ctx), store.Close())
-}
-
-// logs are for whoever looks into a failure.
-func logs() io.Writer {
-	if os.Getenv("GOCAP_TEST_LOG") != "" {
-		return os.Stderr
-	}
-	return io.Discard
 }
 
 // handle notes the message in its transaction. Some runs fail, before or after.
@@ -168,12 +159,3 @@ func parse(line string) (id string, batch []turn) {
 
 //nolint:gochecknoglobals // the output of an instance
 var output sync.Mutex
-
-// say writes a line that the parent reads.
-func say(words ...any) {
-	output.Lock()
-	defer output.Unlock()
-	if _, err := fmt.Fprintln(os.Stdout, words...); err != nil {
-		os.Exit(4)
-	}
-}

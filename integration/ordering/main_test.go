@@ -3,9 +3,9 @@ package ordering
 import (
 	"fmt"
 	"os"
-	"strconv"
 	"testing"
 
+	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/internal/leaktest"
 )
 
@@ -26,13 +26,5 @@ func TestMain(m *testing.M) {
 // fromEnv reads a number of the environment.
 func fromEnv(tb testing.TB, name string, otherwise int) int {
 	tb.Helper()
-	text := os.Getenv(name)
-	if text == "" {
-		return otherwise
-	}
-	n, err := strconv.Atoi(text)
-	if err != nil {
-		tb.Fatalf("%s: %v", name, err)
-	}
-	return n
+	return int(harness.EnvInt(tb, name, int64(otherwise)))
 }

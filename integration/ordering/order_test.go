@@ -2,17 +2,13 @@ package ordering
 
 import (
 	"context"
-	"crypto/rand"
 	"fmt"
 	mrand "math/rand/v2"
-	"net/url"
 	"path/filepath"
-	"strings"
 	"testing"
 	"time"
 
-	"github.com/jackc/pgx/v5"
-
+	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/storage"
 )
@@ -39,17 +35,17 @@ func TestNoInversionOnSQLite(t *testing.T) {
 func TestNoInversionOnPostgres(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
-	run(t, newDatabase(t), sizeOf(t, size{messages: 10_000, keys: 100, instances: 3, batch: 50, every: 3500}))
+	run(t, harness.NewPostgres(t), sizeOf(t, size{messages: 10_000, keys: 100, instances: 3, batch: 50, every: 3500}))
 }
 
 // run publishes, disturbs, waits until everything is handled, and checks.
 func run(t *testing.T, db string, s size) {
 	t.Helper()
 	store, err := open(db)
-	must(t, err)
-	t.Cleanup(func() { must(t, store.Close()) })
-	must(t, store.Migrate(t.Context()))
-	must(t, tables(store.DB()))
+	harness.Must(t, err)
+	t.Cleanup(func() { harness.Must(t, store.Close()) })
+	harness.Must(t, store.Migrate(t.Context()))
+	harness.Must(t, tables(store.DB()))
 	seed := fromEnv(t, "GOCAP_ORDER_SEED", int(time.Now().UnixNano()))
 	t.Logf("GOCAP_ORDER_SEED=%d: %d messages over %d keys", seed, s.messages, s.keys)
 	f := &fleet{
@@ -124,7 +120,7 @@ func (f *fleet) finish(disturb <-chan time.Time) {
 func (f *fleet) count(query string) int {
 	f.tb.Helper()
 	var n int
-	must(f.tb, f.look.Raw(query).Scan(&n).Error)
+	harness.Must(f.tb, f.look.Raw(query).Scan(&n).Error)
 	return n
 }
 
@@ -134,12 +130,12 @@ func (f *fleet) count(query string) int {
 func (f *fleet) check(s size) string {
 	f.tb.Helper()
 	rows, err := f.look.Raw(`SELECT k, n FROM handled ORDER BY k, seq`).Rows()
-	must(f.tb, err)
+	harness.Must(f.tb, err)
 	defer rows.Close()
 	back, gaps, repeats, handled, key, last := 0, 0, 0, 0, "", 0
 	for rows.Next() {
 		var m turn
-		must(f.tb, rows.Scan(&m.Key, &m.N))
+		harness.Must(f.tb, rows.Scan(&m.Key, &m.N))
 		if m.Key != key {
 			key, last = m.Key, 0
 		}
@@ -160,7 +156,7 @@ func (f *fleet) check(s size) string {
 		}
 		last = max(last, m.N)
 	}
-	must(f.tb, rows.Err())
+	harness.Must(f.tb, rows.Err())
 	rejected := 0
 	for n := 1; n <= f.each; n++ {
 		if (turn{N: n}).rejected() {
@@ -181,33 +177,4 @@ func (f *fleet) check(s size) string {
 	}
 	retried := f.count(`SELECT count(*) FROM cap_received WHERE retries > 0`)
 	return fmt.Sprintf("%d handled, %d inversions, %d gaps, %d repeats, %d failed for good, %d failed at least once", handled, back, gaps, repeats, rejected, retried)
-}
-
-func must(tb testing.TB, err error) {
-	tb.Helper()
-	if err != nil {
-		tb.Fatal(err)
-	}
-}
-
-// newDatabase makes a database that is dropped after the test.
-func newDatabase(tb testing.TB) string {
-	tb.Helper()
-	server := testenv.Postgres(tb)
-	name := "gocap_order_" + strings.ToLower(rand.Text()[:12])
-	onServer := func(q string) {
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(tb.Context()), 30*time.Second)
-		defer cancel()
-		conn, err := pgx.Connect(ctx, server)
-		must(tb, err)
-		defer conn.Close(ctx) //nolint:errcheck // it is not used any more
-		_, err = conn.Exec(ctx, q)
-		must(tb, err)
-	}
-	onServer(`CREATE DATABASE ` + name)
-	tb.Cleanup(func() { onServer(`DROP DATABASE ` + name + ` WITH (FORCE)`) })
-	u, err := url.Parse(server)
-	must(tb, err)
-	u.Path = "/" + name
-	return u.String()
 }

@@ -90,9 +90,8 @@ func TestPostgresRestartsUnderLoad(t *testing.T) {
 	restarted(t, server, harness.OpenStore(t, "postgres", server.DSN, 0), 5*time.Second)
 }
 
-// restarted kills the server, and shuts it down, while orders are placed and
-// handled. The bus goes on by itself soon after the server answers an independent
-// client again, and every order that was committed has its effect once.
+// restarted kills and stops the server under load. The bus resumes within limit, and
+// each committed order has one effect.
 func restarted(t *testing.T, server *testenv.Server, store *gormstore.Store, limit time.Duration) {
 	t.Helper()
 	harness.WithOrderTables(t, store)
@@ -292,8 +291,8 @@ func ofApplication(t *testing.T, dsn string) (*gormstore.Store, error) {
 	return gormstore.New(db, gormstore.Config{}), nil
 }
 
-// throughHole returns a way to a database that can swallow everything, with the time
-// that a connection has by itself to be made.
+// throughHole returns a DSN that goes through a testenv.Hole, with the default connect
+// timeout.
 func throughHole(t *testing.T, dsn string) (h *testenv.Hole, way string) {
 	t.Helper()
 	if c, err := mysqldriver.ParseDSN(dsn); err == nil {

@@ -252,8 +252,8 @@ func placeOrNot(ctx context.Context, s *harness.Service, id string, how int) {
 	}
 }
 
-// TestMessageThatKillsItsProcess: such a message ends failed after five deaths,
-// with its callback, and its neighbours are handled.
+// TestMessageThatKillsItsProcess: a poison message fails after five crashes, with its
+// callback, and the other messages are handled.
 func TestMessageThatKillsItsProcess(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
@@ -272,7 +272,7 @@ func TestMessageThatKillsItsProcess(t *testing.T) {
 			t.Fatal("the message goes on killing")
 		}
 	}
-	// One that stood still for longer than its lease counts, too.
+	// A stall longer than the lease counts as a crash too.
 	if said != "done" || deaths < 4 || deaths > 5 {
 		t.Errorf("the last child said %q; %d deaths, want 5", said, deaths)
 	}

@@ -50,8 +50,7 @@ func auditing(db *gorm.DB) (list []string) {
 	return list
 }
 
-// declareDead is the statement that takes a third of the living instances for
-// dead.
+// declareDead returns SQL that marks a third of the live instances as crashed.
 func declareDead(db *gorm.DB) string {
 	some := map[string]string{"postgres": "floor(random() * 3)", "mysql": "floor(rand() * 3)", "sqlite": "abs(random()) % 3"}[db.Name()]
 	return "UPDATE cap_instances SET ended_at = beat_at, died = (1 = 1) WHERE ended_at IS NULL AND number % 3 = " + some
@@ -116,7 +115,7 @@ func TestC039FinalStatesStay(t *testing.T) {
 		harness.WhileProgressing(t, "most are handled", handled, func() bool { return handled() > len(want)*3/4 })
 		close(ended)
 		killer.Wait()
-		harness.WaitIdle(t, db) // what has seen two deaths is tried alone, a window after the last one
+		harness.WaitIdle(t, db)
 		if got := harness.Strings(t, db, "SELECT concat(box, ' ', id) FROM left_final"); len(got) > 0 {
 			t.Errorf("final states were left: %q", got)
 		}
@@ -137,7 +136,7 @@ func TestC039FinalStatesStay(t *testing.T) {
 	})
 }
 
-// seenDeaths is the most deaths that a message has seen which is not handled yet.
+// seenDeaths returns the highest takeover count of any message.
 const seenDeaths = "SELECT coalesce(max(takeovers), 0) FROM (SELECT takeovers FROM cap_published UNION ALL SELECT takeovers FROM cap_received) AS r"
 
 func locking(o *cap.Options) { o.UseStorageLock, o.PollInterval = true, 20*time.Millisecond }

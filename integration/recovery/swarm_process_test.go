@@ -73,9 +73,8 @@ func exclusively(ctx context.Context, s *harness.Service, db swarmDB, id string,
 	if err == nil {
 		err = f()
 	}
-	// Also when it was cut: with its lease lost, another may have the order, and
-	// have begun before this one knew. What was cut while it began may have begun. A
-	// process that stood still hears of its lease a moment after it goes on.
+	// Excuse a run that was cancelled or slow: it may have lost its lease, and another
+	// process may have started the order before this one noticed.
 	free := s.Store.DB().WithContext(context.WithoutCancel(ctx))
 	if ctx.Err() != nil || time.Since(begun) > swarmWindow/6 {
 		err = errors.Join(err, free.Exec("INSERT INTO cut VALUES (?, ?)", id, os.Getpid()).Error)
@@ -156,7 +155,7 @@ var errSwarm = errors.New("swarm")
 // before it, not that of a takeover.
 const swarmBacklog = 300
 
-// alive reports whether a process is there, and does not stand still.
+// alive reports whether a process exists and is not stopped.
 func alive(pid int) bool {
 	stat, err := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/stat")
 	return err == nil && !strings.Contains(string(stat), ") Z ") && !strings.Contains(string(stat), ") T ")

@@ -135,9 +135,9 @@ func newSwarm(t *testing.T, db swarmDB, processes int, env ...string) (*swarm, *
 	return s, store
 }
 
-// TestFrozenPastItsLease: a process stands still past its lease under load,
-// while others take its rows over, and wakes up. What it then tries to store of
-// its old work changes nothing, with and without locks in the storage.
+// TestFrozenPastItsLease: a process is frozen under load while others take its rows
+// over. After it resumes, its stale outcomes change nothing, with and without storage
+// locks.
 func TestFrozenPastItsLease(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)

@@ -171,7 +171,7 @@ func TestC188DefaultGroup(t *testing.T) {
 	}
 	bin := t.TempDir()
 	for _, name := range []string{"main-1", "__debug_bin123"} {
-		run("go", "build", "-o", filepath.Join(bin, name), "./"+dir)
+		run("go", "build", "-ldflags=-s -w", "-o", filepath.Join(bin, name), "./"+dir)
 		if got, want := run(filepath.Join(bin, name)), "cap.queue.github.com/capbus/gocap/integration/schema/"+dir; got != want {
 			t.Errorf("%s: default group %q, want %q", name, got, want)
 		}

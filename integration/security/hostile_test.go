@@ -81,13 +81,11 @@ func heapPeak() (peak func() int) {
 	}
 }
 
-// TestHostileMessages: one at a time they come among others, on memqueue and over
-// a broker. They cost a bounded amount of memory, are handled or fail for good,
-// and what comes behind is handled. Not parallel: it measures the heap of the
-// process.
+// TestHostileMessages: each costs bounded memory, is handled or fails permanently, and
+// blocks no other message. Not parallel: it measures the heap.
 func TestHostileMessages(t *testing.T) { //nolint:paralleltest // see above
 	testenv.Full(t)
-	// What nobody has any more is no growth.
+	// Keep garbage from counting as growth.
 	defer debug.SetGCPercent(debug.SetGCPercent(20))
 	t.Run("memqueue", func(t *testing.T) { //nolint:paralleltest // as above
 		q := memqueue.New(memqueue.Config{})

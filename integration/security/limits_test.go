@@ -205,12 +205,11 @@ func publishLimits(t *testing.T, p limitSite) {
 type foreignCase struct {
 	name    string
 	headers map[string]string
-	says    string // the error that it fails with for good; "": it is handled
+	says    string // part of its terminal error; "" if it is handled
 }
 
-// foreignCases have ids, topics, keys and headers of any length and any bytes. Where
-// they are routed, a topic of which nobody has heard gives way to the one by which the
-// message came.
+// foreignCases have IDs, topics, keys and headers of any length and content. If
+// routed, the routing key overrides an unknown topic header.
 func foreignCases(routed bool) (all []foreignCase) {
 	odd := map[string]string{
 		"empty": "", "longest": strings.Repeat("x", 255), "one byte more": strings.Repeat("x", 256), "huge": strings.Repeat("世", 20_000),
@@ -243,10 +242,8 @@ func foreignCases(routed bool) (all []foreignCase) {
 	return all
 }
 
-// TestLimitsOfForeignMessages: whatever a sender puts into its headers, on every
-// storage and transport alike: the message is handled, or fails for good at once,
-// with one callback that says why; nothing is delivered again and again, and what
-// comes behind is handled.
+// TestLimitsOfForeignMessages: whatever its headers, a message is handled or fails
+// permanently with one callback. It is not redelivered and blocks no other message.
 func TestLimitsOfForeignMessages(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)

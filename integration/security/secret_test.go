@@ -70,7 +70,7 @@ func (s *leakCheck) note(what string, v any) {
 	s.texts = append(s.texts, fmt.Sprintf("%s: %v %+v", what, v, v))
 }
 
-// gate is a way to a server that can be shut.
+// gate is a TCP proxy that can be shut.
 type gate struct {
 	l      net.Listener
 	target string
@@ -269,8 +269,7 @@ func (s *leakCheck) fails(store *gormstore.Store, err error) {
 	s.note("close", store.Close())
 }
 
-// check looks for the secrets in all that was said. Bodies and headers are in the
-// statements of nobody's log.
+// check searches all logs and collected texts for the secrets.
 func (s *leakCheck) check() {
 	s.t.Helper()
 	s.note("store", s.store)

@@ -217,7 +217,7 @@ func (a *arena) do(e event) {
 		s.start(s.stop(patience))
 	case fullPages, fullFile:
 		s := a.fleet.slots[e.slot]
-		s.disturb(func() { s.tell(e.kind); <-time.After(e.lasts); s.tell("free") })
+		s.disturb(func() { s.tell(e.kind); time.Sleep(e.lasts); s.tell("free") })
 	default:
 		a.network(e)
 	}

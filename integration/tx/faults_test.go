@@ -186,7 +186,7 @@ func (c *txCase) deadlock(h appTx) {
 		return h.exec(ctx, fmt.Sprintf("UPDATE locks SET v = 1 WHERE n = %d", row))
 	}
 	c.s.exec(c, fmt.Sprintf("INSERT INTO locks VALUES (%d, 0), (%d, 0)", c.n, c.n+1))
-	for i := range 10 { // the one that has changed less is the victim, where it is not the one that looks
+	for i := range 10 { // MariaDB picks the transaction with fewer changes as the victim
 		harness.Must(c, o.exec(ctx, fmt.Sprintf("INSERT INTO orders VALUES ('weight %s %d')", c.id, i)))
 	}
 	if c.s.deadlocks != "" {

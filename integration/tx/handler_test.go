@@ -77,8 +77,7 @@ func TestC133HandlerInTransaction(t *testing.T) {
 const deferred = `CREATE TABLE parents (id TEXT PRIMARY KEY);
 	CREATE TABLE children (id TEXT, parent TEXT REFERENCES parents(id) DEFERRABLE INITIALLY DEFERRED)`
 
-// ends is what a handler does after its work, at the first attempt: hows says
-// the ways.
+// ends ends a handler's first attempt in one of the ways that hows lists.
 func ends(ctx context.Context, tx *gorm.DB, how string) error {
 	if info, _ := cap.InfoFromContext(ctx); info.Attempt > 1 {
 		return nil
@@ -208,8 +207,8 @@ func firstEnds() map[string]func(ctx context.Context, tx *gorm.DB) error {
 	}
 }
 
-// worker writes, publishes and answers in the inbox transaction; its first run
-// then ends as it may.
+// worker writes, publishes and replies in the inbox transaction. Its first attempt
+// then calls end.
 func worker(how string, end func(ctx context.Context, tx *gorm.DB) error) subscribe.Subscription {
 	opts := []subscribe.Option{subscribe.Group("g")}
 	if timed(how) {
@@ -232,12 +231,12 @@ func worker(how string, end func(ctx context.Context, tx *gorm.DB) error) subscr
 	}, opts...)
 }
 
-// timed are the ways whose later runs may end so, too, on a slow machine.
+// timed reports whether the handler has a timeout, which later attempts may also hit
+// on a slow machine.
 func timed(how string) bool { return how == "time-out" || how == "late" }
 
-// TestAHandlersTransaction: what the first run writes, publishes and answers is
-// gone when that run fails, whichever way; what the second one does is there
-// once, and leaves at once.
+// TestAHandlersTransaction: a failed attempt leaves no write, message or reply. Those
+// of the successful attempt are stored once and sent without a poll.
 func TestAHandlersTransaction(t *testing.T) {
 	t.Parallel()
 	testenv.Slow(t)
@@ -319,7 +318,7 @@ func TestALostLeaseTakesAllBack(t *testing.T) {
 		subs := []subscribe.Subscription{harness.Subscribe("made.*", s.note), subscribe.Reply("work", func(ctx context.Context, _ string) (int, error) {
 			run := fmt.Sprint("run ", len(s.handled.of("run")))
 			if s.handled.add("run"); run == "run 0" {
-				// As by a takeover; nobody's rows are looked for once a poll.
+				// Simulate a takeover. Unowned rows are found only by a poll.
 				harness.Must(t, s.store.DB().Exec("UPDATE cap_received SET owner = NULL WHERE name = ?", "work").Error)
 			}
 			tx, err := cap.TxFromContext(ctx)

@@ -32,10 +32,10 @@ type flavour struct {
 	nests bool          // the library has transactions in transactions
 	flat  bool          // and these are not savepoints
 	blind bool          // a server's session that has left the transaction does not show
-	poll  time.Duration // apart, where the end is not told
+	poll  time.Duration // the polling interval, if completion is not notified
 }
 
-// appTx is a transaction in the hands of an application.
+// appTx is an application's transaction.
 type appTx struct {
 	tx                    any // what is given to Publish
 	exec                  func(ctx context.Context, query string) error

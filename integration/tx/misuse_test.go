@@ -23,9 +23,9 @@ import (
 	"github.com/capbus/gocap/transport/memqueue"
 )
 
-// slowly makes one INSERT into the outbox take seconds, unless it is interrupted.
+// slowly makes one INSERT into the outbox take about a second, unless it is interrupted.
 const slowly = `CREATE TRIGGER slowly BEFORE INSERT ON cap_published WHEN NEW.name = 'slow' BEGIN
-	SELECT max(x) FROM (WITH RECURSIVE c(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM c WHERE x < 10000000) SELECT x FROM c); END`
+	SELECT max(x) FROM (WITH RECURSIVE c(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM c WHERE x < 2000000) SELECT x FROM c); END`
 
 // TestC013ContextEndsAtABadMoment: a message is sent if, and only if, the row of
 // its transaction is there, whatever the commit returned.

@@ -24,8 +24,7 @@ import (
 	"github.com/capbus/gocap/transport/memqueue"
 )
 
-// ordinary is a store on a pool that the application has opened by itself, of so
-// many connections.
+// ordinary returns a store on an application's own pool of conns connections.
 func ordinary(tb testing.TB, conns int, prepare bool) *gormstore.Store {
 	tb.Helper()
 	dsn := "file:" + harness.SQLitePath(tb) + "?_txlock=immediate&_busy_timeout=60000&_journal_mode=WAL&_synchronous=NORMAL"

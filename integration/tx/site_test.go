@@ -62,7 +62,7 @@ type site struct {
 
 	// Statements.
 	slow      string // takes long, and can be interrupted
-	backend   string // tells who the connection is; "": there is none
+	backend   string // returns the connection's ID; "" without a server
 	kill      string // ends that connection
 	waits     string // counts whether that connection waits for a lock; "": need not be known
 	deferred  string // makes the commit fail; "": there is nothing like it
@@ -127,8 +127,8 @@ func onPostgres(tb testing.TB) *site {
 	return s
 }
 
-// settles is as settled, where the bus polls rarely: it is told of what it has missed, as
-// a commit took longer than a second.
+// settles is WaitIdle for a bus that does not poll. It wakes the bus after a while, in
+// case a slow commit was missed.
 func (s *site) settles(tb testing.TB) {
 	tb.Helper()
 	defer time.AfterFunc(10*time.Second, s.bus.Wake).Stop()

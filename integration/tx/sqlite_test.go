@@ -69,7 +69,7 @@ func busyChild() {
 	for end := time.Now(); ; time.Sleep(20 * time.Millisecond) {
 		var left int64
 		harness.Check(s.Store.DB().Raw(harness.PendingRowsSQL).Scan(&left).Error)
-		if left < least { // a machine with much to do may be slow, but must not stand still
+		if left < least { // the deadline moves with each step of progress
 			least, end = left, time.Now().Add(2*harness.Timeout)
 		}
 		if left == 0 || time.Now().After(end) {

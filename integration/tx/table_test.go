@@ -18,8 +18,8 @@ import (
 	"github.com/capbus/gocap/storage"
 )
 
-// timeUntil is as eventually, where the bus is to notice something by itself, and returns how
-// long that took. What it has missed it is told of after the limit, to be measured again.
+// timeUntil returns how long cond takes to hold. After limit it wakes the bus, so that
+// the caller can measure again.
 func timeUntil(tb testing.TB, bus *cap.Bus, what string, limit time.Duration, cond func() bool) time.Duration {
 	tb.Helper()
 	since := time.Now()

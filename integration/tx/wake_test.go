@@ -18,7 +18,7 @@ import (
 	"github.com/capbus/gocap/transport"
 )
 
-// sinkTransport is a broker that takes everything, and tells when.
+// sinkTransport accepts every message and records when.
 type sinkTransport struct {
 	mu      sync.Mutex
 	count   map[string]int
@@ -38,7 +38,7 @@ func (o *sinkTransport) Send(_ context.Context, msgs []*transport.Message) []err
 	return make([]error, len(msgs))
 }
 
-// waiter is where the first message of a topic is told.
+// waiter returns the channel that gets the time of a topic's first message.
 func (o *sinkTransport) waiter(topic string) chan time.Time {
 	if o.waiters == nil {
 		o.count, o.waiters = map[string]int{}, map[string]chan time.Time{}
@@ -70,8 +70,8 @@ func (*sinkTransport) Check(context.Context) error { return nil }
 
 func (*sinkTransport) Traits() transport.Traits { return transport.Traits{Name: "outlet"} }
 
-// wakeFlavours are those of which each tells of its end in a way of its own:
-// asked, told, and not at all.
+// wakeFlavours has one flavour for each way of detecting a commit: probing,
+// notification and polling.
 func (s *site) wakeFlavours(tb testing.TB) []*flavour {
 	tb.Helper()
 	list := []*flavour{gormFlavour("gorm", s.openGORM(tb, gorm.Config{}))}
@@ -102,9 +102,8 @@ func (s *site) lengths() lengths {
 	return l
 }
 
-// wakes commits transactions and measures the time from then until their
-// messages are in the hands of the transport. Beside that, a plain query shows
-// how long anything takes on this machine, now.
+// wakes measures the time from commit to transport, and that of a plain query as a
+// baseline.
 func (s *site) wakes(tb testing.TB, f *flavour, o *sinkTransport, n int, long time.Duration) (took, plain []time.Duration) {
 	tb.Helper()
 	var mu sync.Mutex
@@ -130,7 +129,7 @@ func (s *site) wakes(tb testing.TB, f *flavour, o *sinkTransport, n int, long ti
 			tb.Error(err)
 		}
 		at := time.Now()
-		defer time.AfterFunc(promptly, s.bus.Wake).Stop() // tells it of what it has missed
+		defer time.AfterFunc(promptly, s.bus.Wake).Stop() // in case the commit was missed
 		select {
 		case arrived := <-o.wait(topic):
 			mu.Lock()
@@ -242,7 +241,7 @@ func (s *site) publishMany(t *testing.T, f *flavour, topic string, many int) {
 	t.Helper()
 	h, err := f.begin(t.Context())
 	harness.Must(t, err)
-	if f.poll > 0 { // it is looked for, for ten seconds, from the publish on
+	if f.poll > 0 { // polling lasts ten seconds from the publish
 		harness.Must(t, s.bus.PublishMany(t.Context(), h.tx, slices.Repeat([]cap.Outgoing{{Topic: topic, Msg: harness.Order{ID: "1"}}}, many)...))
 	} else {
 		for range many {

@@ -1,13 +1,14 @@
 package main
 
 import (
+	"os"
 	"testing"
 
 	"github.com/capbus/gocap/internal/testenv"
 )
 
 func TestStory(t *testing.T) {
-	t.Parallel()
+	t.Setenv("GOFLAGS", os.Getenv("GOFLAGS")+" -ldflags=-s") // the story links three programs
 	if err := run(t.Context(), testenv.RabbitMQ(t)); err != nil {
 		t.Fatal(err)
 	}

@@ -26,15 +26,15 @@ func Must(tb testing.TB, err error) {
 var ErrRollback = errors.New("rolled back on purpose")
 
 // EnvInt reads an integer from the environment, with a default.
-func EnvInt(t *testing.T, name string, otherwise int64) int64 {
-	t.Helper()
+func EnvInt(tb testing.TB, name string, otherwise int64) int64 {
+	tb.Helper()
 	text := os.Getenv(name)
 	if text == "" {
 		return otherwise
 	}
 	n, err := strconv.ParseInt(text, 10, 64)
 	if err != nil {
-		t.Fatalf("%s: %v", name, err)
+		tb.Fatalf("%s: %v", name, err)
 	}
 	return n
 }
