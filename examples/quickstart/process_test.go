@@ -13,17 +13,21 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/capbus/gocap/internal/testenv"
 )
 
 // patience bounds every wait of the tests.
 const patience = 3 * time.Minute
 
-// build builds the program as a newcomer's machine would: with Go alone.
+// build builds the program. The full tier checks that this needs no C compiler.
 func build(t *testing.T) string {
 	t.Helper()
 	bin := filepath.Join(t.TempDir(), "quickstart.exe")
 	cmd := exec.CommandContext(t.Context(), "go", "build", "-ldflags=-s -w", "-o", bin, ".") //nolint:gosec // a path of the test's own
-	cmd.Env = append(os.Environ(), "CGO_ENABLED=0")
+	if testenv.IsFull() {                                                                    // it recompiles most dependencies
+		cmd.Env = append(os.Environ(), "CGO_ENABLED=0")
+	}
 	if text, err := cmd.CombinedOutput(); err != nil {
 		t.Fatalf("%s: %v\n%s", cmd, err, text)
 	}

@@ -34,7 +34,8 @@ func TestC028NoTransactionWhileSending(t *testing.T) {
 		q := memqueue.New(memqueue.Config{})
 		var fast, slow harness.Journal
 		bus := harness.StartBus(t, store, q, harness.WithSubscriptions(harness.Subscribe("fast", fast.Handle), harness.Subscribe("slow", slow.Handle)), func(o *cap.Options) {
-			o.PollInterval = 2 * time.Second // leaves idle time between slow polls
+			o.PollInterval = 2 * time.Second     // leaves idle time between slow polls
+			o.FallbackWindow = 2 * harness.Never // the first heartbeat would reserve a connection
 		})
 		hang := make(chan struct{})
 		release := sync.OnceFunc(func() { close(hang) })

@@ -25,7 +25,11 @@ import (
 func TestStoragesAreAlike(t *testing.T) {
 	t.Parallel()
 	testenv.Slow(t)
-	seed, steps := harness.EnvInt(t, "GOCAP_ALIKE_SEED", time.Now().UnixNano()), harness.EnvInt(t, "GOCAP_ALIKE_STEPS", 150)
+	steps := int64(50)
+	if testenv.IsFull() {
+		steps = 150
+	}
+	seed, steps := harness.EnvInt(t, "GOCAP_ALIKE_SEED", time.Now().UnixNano()), harness.EnvInt(t, "GOCAP_ALIKE_STEPS", steps)
 	harness.EachStore(t, func(t *testing.T, store *gormstore.Store) {
 		t.Helper()
 		harness.Must(t, store.Migrate(t.Context()))

@@ -329,6 +329,11 @@ func (s *leakCheck) run() {
 	_, err = op.List(ctx, operator.Filter{Box: operator.Received}, operator.Page{})
 	s.note("operator", err)
 	harness.Eventually(s.t, "it is seen that something is away", func() bool { return !s.health(bus).OK })
+	pool, err := s.store.DB().DB()
+	harness.Must(s.t, err)
+	if s.store.DB().Name() != "sqlite" {
+		pool.SetMaxIdleConns(0) // so that the queries below get no connection that was cut
+	}
 	s.away(false)
 	harness.Eventually(s.t, "all is well again", func() bool {
 		s.note("publish", bus.Publish(ctx, cap.NoTx, "well", secretBody))

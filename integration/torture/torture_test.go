@@ -23,8 +23,7 @@ func short(pair string) ordeal {
 // lost, made up, done twice, out of order, left over or miscounted. The seed in
 // the log repeats the plan, not the scheduling; docs/fault-testing.md says how to run
 // it large.
-func TestTorture(t *testing.T) {
-	t.Parallel()
+func TestTorture(t *testing.T) { //nolint:paralleltest // beside TestBroken, its proxies are too slow for the short lease
 	testenv.Full(t)
 	pairs := []string{"postgres+rabbitmq", "sqlite+memqueue"}
 	if pair := os.Getenv("GOCAP_TORTURE_PAIR"); pair != "" {
