@@ -10,7 +10,6 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
-	_ "time/tzdata"
 
 	amqp091 "github.com/rabbitmq/amqp091-go"
 

@@ -7,7 +7,6 @@ import (
 	"sync"
 	"testing"
 	"time"
-	_ "time/tzdata"
 
 	"gorm.io/gorm"
 

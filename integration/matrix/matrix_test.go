@@ -4,7 +4,6 @@ import (
 	"errors"
 	"os"
 	"testing"
-	_ "time/tzdata"
 
 	"github.com/ThreeDotsLabs/watermill"
 	wmamqp "github.com/ThreeDotsLabs/watermill-amqp/v3/pkg/amqp"

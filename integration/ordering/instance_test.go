@@ -156,6 +156,3 @@ func parse(line string) (id string, batch []turn) {
 	}
 	return id, batch
 }
-
-//nolint:gochecknoglobals // the output of an instance
-var output sync.Mutex

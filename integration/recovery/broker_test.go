@@ -7,7 +7,6 @@ import (
 	"strings"
 	"testing"
 	"time"
-	_ "time/tzdata"
 
 	amqp091 "github.com/rabbitmq/amqp091-go"
 

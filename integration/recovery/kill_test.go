@@ -11,7 +11,6 @@ import (
 	"syscall"
 	"testing"
 	"time"
-	_ "time/tzdata"
 
 	"gorm.io/gorm"
 
@@ -227,7 +226,7 @@ func crashChild() {
 // crashLoad places orders; a third of them is rolled back, by an error, a panic or
 // a context that ends.
 func crashLoad(ctx context.Context, s *harness.Service, prefix string) {
-	for n := 0; ; n++ {
+	for n := 0; ctx.Err() == nil; n++ {
 		placeOrNot(ctx, s, fmt.Sprintf("%s-%d", prefix, n), n%9)
 		time.Sleep(time.Duration(rand.IntN(8)) * time.Millisecond) //nolint:gosec // load
 	}

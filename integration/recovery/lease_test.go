@@ -12,7 +12,6 @@ import (
 	"syscall"
 	"testing"
 	"time"
-	_ "time/tzdata"
 
 	"gorm.io/gorm"
 

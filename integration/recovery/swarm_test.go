@@ -6,7 +6,6 @@ import (
 	"syscall"
 	"testing"
 	"time"
-	_ "time/tzdata"
 
 	"gorm.io/gorm"
 

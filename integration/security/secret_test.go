@@ -14,7 +14,6 @@ import (
 	"sync"
 	"testing"
 	"time"
-	_ "time/tzdata"
 
 	mysqldriver "github.com/go-sql-driver/mysql"
 	"gorm.io/gorm"

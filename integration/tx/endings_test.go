@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"slices"
-	_ "time/tzdata"
 
 	"github.com/capbus/gocap/integration/internal/harness"
 )

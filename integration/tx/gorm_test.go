@@ -5,7 +5,6 @@ import (
 	"database/sql"
 	"errors"
 	"testing"
-	_ "time/tzdata"
 
 	"gorm.io/gorm"
 

@@ -3,7 +3,6 @@ package tx
 
 import (
 	"testing"
-	_ "time/tzdata"
 
 	"github.com/capbus/gocap/integration/internal/harness"
 )

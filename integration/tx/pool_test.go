@@ -8,7 +8,6 @@ import (
 	"sync"
 	"testing"
 	"time"
-	_ "time/tzdata"
 
 	gormsqlite "github.com/libtnb/sqlite"
 	"gorm.io/gorm"

@@ -9,7 +9,6 @@ import (
 	"strconv"
 	"sync"
 	"testing"
-	_ "time/tzdata"
 
 	"gorm.io/gorm"
 )

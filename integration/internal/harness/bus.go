@@ -12,7 +12,6 @@ import (
 	"sync"
 	"testing"
 	"time"
-	_ "time/tzdata"
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/internal/testenv"

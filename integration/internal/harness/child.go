@@ -10,7 +10,6 @@ import (
 	"slices"
 	"testing"
 	"time"
-	_ "time/tzdata"
 
 	mysqldriver "github.com/go-sql-driver/mysql"
 

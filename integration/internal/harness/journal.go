@@ -6,7 +6,6 @@ import (
 	"slices"
 	"sync"
 	"testing"
-	_ "time/tzdata"
 
 	"gorm.io/gorm"
 )

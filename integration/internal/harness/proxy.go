@@ -6,7 +6,6 @@ import (
 	"strconv"
 	"sync"
 	"testing"
-	_ "time/tzdata"
 )
 
 // After one of these statements, Proxy cuts the connection at its next COMMIT.

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"slices"
 	"testing"
-	_ "time/tzdata"
 
 	"gorm.io/gorm"
 

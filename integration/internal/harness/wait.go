@@ -4,7 +4,6 @@ import (
 	"runtime/pprof"
 	"testing"
 	"time"
-	_ "time/tzdata"
 
 	"gorm.io/gorm"
 )
