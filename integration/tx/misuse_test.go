@@ -208,7 +208,7 @@ func (s *site) refusesGormOf(t *testing.T, other *site, what string) {
 		harness.Must(t, tx.Exec(insertOf(what+" 2")).Error)
 		return err
 	})
-	says := "it is one on " + other.store.DB().Name() + ", and the bus keeps its messages on " + s.store.DB().Name()
+	says := "the transaction is on " + other.store.DB().Name() + ", but the bus stores its messages on " + s.store.DB().Name()
 	if err == nil || !strings.Contains(err.Error(), says) {
 		t.Errorf("%s: %v, want an error that says %q", what, err, says)
 	}

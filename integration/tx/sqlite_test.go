@@ -184,7 +184,7 @@ func TestHandlerThatWaitsForItself(t *testing.T) {
 	publishWhenFree(t, bus, cap.Outgoing{Topic: "t", Msg: 1})
 	select {
 	case info := <-told:
-		if info.Attempts != 2 || !strings.Contains(info.LastError, "does the caller hold a transaction") {
+		if info.Attempts != 2 || !strings.Contains(info.LastError, "if the caller holds a transaction") {
 			t.Errorf("after %d attempts: %s", info.Attempts, info.LastError)
 		}
 	case <-time.After(2 * harness.Timeout):
