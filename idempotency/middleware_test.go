@@ -222,7 +222,7 @@ func TestAKeyInProgressCostsNoAttempt(t *testing.T) {
 			if n := work.of("7"); n != 0 {
 				t.Fatal("handled while its key is in progress")
 			}
-			<-time.After(1100 * time.Millisecond)
+			time.Sleep(1100 * time.Millisecond)
 		}
 		captest.Drain(t, bus)
 		if n := work.of("7"); n != 1 {

@@ -31,9 +31,7 @@ func poisoning(t *testing.T, in *inbox, names ...string) *cap.Bus {
 	}
 	bus := running(t, subs...)
 	pq, err := middleware.PoisonQueue(capwm.NewPublisher(bus), "poison")
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	mw = capwm.Middleware(pq)
 	return bus
 }
@@ -49,9 +47,7 @@ func TestPoisonQueuePassesAllHeadersOn(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				var in inbox
 				bus := poisoning(t, &in, "a")
-				if err := bus.Publish(t.Context(), cap.NoTx, "t", "hello", opt); err != nil {
-					t.Fatal(err)
-				}
+				must(t, bus.Publish(t.Context(), cap.NoTx, "t", "hello", opt))
 				if got := in.messages(); len(got) != 1 {
 					t.Errorf("%d messages are poisoned", len(got))
 				}
@@ -66,9 +62,7 @@ func TestPoisonQueueOfTwoSubscriptions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var in inbox
 		bus := poisoning(t, &in, "a", "b")
-		if err := bus.Publish(t.Context(), cap.NoTx, "t", "hello"); err != nil {
-			t.Fatal(err)
-		}
+		must(t, bus.Publish(t.Context(), cap.NoTx, "t", "hello"))
 		reasons := map[string]int{}
 		for _, m := range in.messages() {
 			reasons[m.Headers[middleware.ReasonForPoisonedKey]]++

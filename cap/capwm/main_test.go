@@ -40,7 +40,7 @@ func (i *inbox) messages() []*cap.Message {
 
 // pass lets fake time pass.
 func pass(d time.Duration) {
-	<-time.After(d)
+	time.Sleep(d)
 	synctest.Wait()
 }
 
@@ -52,16 +52,17 @@ func running(t *testing.T, subs ...subscribe.Subscription) *cap.Bus {
 		Registry: &subscribe.Registry{}, Subscriptions: subs, DefaultGroupName: "test",
 		FailedRetryCount: 2, Logger: slog.New(slog.DiscardHandler),
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := bus.Start(t.Context()); err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
+	must(t, bus.Start(t.Context()))
 	t.Cleanup(func() {
-		if err := bus.Stop(context.WithoutCancel(t.Context())); err != nil {
-			t.Error(err)
-		}
+		must(t, bus.Stop(context.WithoutCancel(t.Context())))
 	})
 	return bus
+}
+
+func must(tb testing.TB, err error) {
+	tb.Helper()
+	if err != nil {
+		tb.Fatal(err)
+	}
 }

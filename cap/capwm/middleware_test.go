@@ -27,14 +27,10 @@ func handled(t *testing.T, h func(context.Context, *cap.Message) error, mw ...me
 		with = append(with, capwm.Middleware(m))
 	}
 	bus := running(t, subscribe.To("t", h, subscribe.With(with...), subscribe.FailedRetryCount(1)))
-	if err := bus.Publish(t.Context(), cap.NoTx, "t", "hello"); err != nil {
-		t.Fatal(err)
-	}
+	must(t, bus.Publish(t.Context(), cap.NoTx, "t", "hello"))
 	pass(10 * time.Second)
 	op, err := bus.Operator()
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	page, err := op.List(t.Context(), operator.Filter{Box: operator.Received}, operator.Page{Limit: 10})
 	if err != nil || len(page.Messages) == 0 {
 		t.Fatalf("%d rows, %v", len(page.Messages), err)
@@ -127,14 +123,10 @@ func TestPoisonQueuePublishesWithTheMessage(t *testing.T) {
 			subscribe.To("t", func(context.Context, string) error { return errors.New("bad") }, subscribe.With(later)),
 			subscribe.To("poison", poisoned.handle))
 		pq, err := middleware.PoisonQueue(capwm.NewPublisher(bus), "poison")
-		if err != nil {
-			t.Fatal(err)
-		}
+		must(t, err)
 		mw = capwm.Middleware(pq)
 		id := cap.NewID()
-		if err := bus.Publish(t.Context(), cap.NoTx, "t", "hello", cap.WithID(id)); err != nil {
-			t.Fatal(err)
-		}
+		must(t, bus.Publish(t.Context(), cap.NoTx, "t", "hello", cap.WithID(id)))
 		got := poisoned.messages()
 		if len(got) != 1 {
 			t.Fatalf("%d messages are poisoned", len(got))

@@ -52,16 +52,12 @@ func TestPublishWithoutATransaction(t *testing.T) {
 		if err := capwm.NewPublisher(bus).Publish("t", wm); !errors.Is(err, cap.ErrNoTx) {
 			t.Errorf("got %v, want cap.ErrNoTx", err)
 		}
-		if err := capwm.NewPublisher(bus, capwm.NoTx()).Publish("t", wm); err != nil {
-			t.Error(err)
-		}
+		must(t, capwm.NewPublisher(bus, capwm.NoTx()).Publish("t", wm))
 		// With NoTx, a transaction in the context is used all the same.
 		_ = bus.InTx(t.Context(), func(ctx context.Context, _ cap.Tx) error {
 			other := message.NewMessage(cap.NewID(), nil)
 			other.SetContext(ctx)
-			if err := capwm.NewPublisher(bus, capwm.NoTx()).Publish("t", other); err != nil {
-				t.Error(err)
-			}
+			must(t, capwm.NewPublisher(bus, capwm.NoTx()).Publish("t", other))
 			return errors.New("no")
 		})
 		if got := in.messages(); len(got) != 1 || got[0].ID != wm.UUID {
@@ -81,9 +77,7 @@ func TestWhatAMessageBecomes(t *testing.T) {
 			"name": "shop.Deleted", "Mixed": "grün", transport.HeaderKey: "7", transport.HeaderType: "Deleted",
 			transport.HeaderSentTime: "never", transport.HeaderGroup: "other",
 		}
-		if err := pub.Publish("t", wm); err != nil {
-			t.Fatal(err)
-		}
+		must(t, pub.Publish("t", wm))
 		got := in.messages()
 		if len(got) != 1 {
 			t.Fatalf("%d messages came", len(got))
@@ -112,9 +106,7 @@ func TestWhatAMessageBecomes(t *testing.T) {
 		if err := pub.Publish("t", wm); err == nil || !strings.Contains(err.Error(), "MaxBodySize") {
 			t.Errorf("a body that is too large: %v", err)
 		}
-		if err := pub.Close(); err != nil {
-			t.Error(err)
-		}
+		must(t, pub.Close())
 	})
 }
 

@@ -32,12 +32,12 @@ func TestAKeyIsNewAgainAfterRetention(t *testing.T) {
 			}
 		}
 		once()
-		<-time.After(time.Hour - 1)
+		time.Sleep(time.Hour - 1)
 		once()
 		if runs != 1 {
 			t.Fatalf("%d runs within Retention, want 1", runs)
 		}
-		<-time.After(1)
+		time.Sleep(1)
 		if done, err := tracker.HasProcessed(t.Context(), "a"); done || err != nil {
 			t.Errorf("after Retention it is done: %v, %v", done, err)
 		}

@@ -19,9 +19,10 @@ import (
 
 func TestMain(m *testing.M) { leaktest.Main(m) }
 
-// config has names of the test's own, which end with it.
-func config(tb testing.TB, client redis.UniversalClient) redistracker.Config {
+// shared returns a client of the shared server and a prefix that is cleaned up.
+func shared(tb testing.TB) (*redis.Client, redistracker.Config) {
 	tb.Helper()
+	client := connect(tb, testenv.Redis(tb))
 	prefix := "gocap-test:" + rand.Text() + ":"
 	tb.Cleanup(func() {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(tb.Context()), time.Minute)
@@ -34,28 +35,23 @@ func config(tb testing.TB, client redis.UniversalClient) redistracker.Config {
 			tb.Error(err)
 		}
 	})
-	return redistracker.Config{Prefix: prefix}
+	return client, redistracker.Config{Prefix: prefix}
 }
 
 func connect(tb testing.TB, address string) *redis.Client {
 	tb.Helper()
 	opts, err := redis.ParseURL(address)
-	if err != nil {
-		tb.Fatal(err)
-	}
+	must(tb, err)
 	client := redis.NewClient(opts)
 	tb.Cleanup(func() {
-		if err := client.Close(); err != nil {
-			tb.Error(err)
-		}
+		must(tb, client.Close())
 	})
 	return client
 }
 
 func TestConformance(t *testing.T) {
 	t.Parallel()
-	client := connect(t, testenv.Redis(t))
-	cfg := config(t, client)
+	client, cfg := shared(t)
 	trackertest.Run(t, func(testing.TB) idempotency.Tracker { return redistracker.New(client, cfg) })
 }
 
@@ -63,17 +59,14 @@ func nothing(context.Context) error { return nil }
 
 func TestAKeyIsNewAgainAfterRetention(t *testing.T) {
 	t.Parallel()
-	client := connect(t, testenv.Redis(t))
-	cfg := config(t, client)
+	client, cfg := shared(t)
 	cfg.Retention = 50 * time.Millisecond
 	tracker := redistracker.New(client, cfg)
 	for name, mark := range map[string]func(key string) error{
 		"marked": func(key string) error { return tracker.MarkAsProcessed(t.Context(), key) },
 		"once":   func(key string) error { return tracker.Once(t.Context(), key, nothing) },
 	} {
-		if err := mark(name); err != nil {
-			t.Fatal(err)
-		}
+		must(t, mark(name))
 		eventually(t, "a key of "+name+" is forgotten", func() bool {
 			done, err := tracker.HasProcessed(t.Context(), name)
 			return !done && err == nil
@@ -95,8 +88,7 @@ func eventually(t *testing.T, what string, f func() bool) {
 // What a process that died has claimed is in progress until its claim ends.
 func TestADeadProcessHoldsItsKeyForItsClaim(t *testing.T) {
 	t.Parallel()
-	client := connect(t, testenv.Redis(t))
-	cfg := config(t, client)
+	client, cfg := shared(t)
 	living := redistracker.New(client, cfg)
 	cfg.Claim = time.Second
 	dead := redistracker.New(deaf{client}, cfg)
@@ -129,8 +121,7 @@ func (deaf) Eval(ctx context.Context, _ string, _ []string, _ ...any) *redis.Cmd
 
 func TestTheContextOfFnEndsBeforeItsClaim(t *testing.T) {
 	t.Parallel()
-	client := connect(t, testenv.Redis(t))
-	cfg := config(t, client)
+	client, cfg := shared(t)
 	err := redistracker.New(client, cfg).Once(t.Context(), "a", func(ctx context.Context) error {
 		keys, err := client.Keys(ctx, cfg.Prefix+"*").Result()
 		if err != nil || len(keys) != 1 {
@@ -150,8 +141,7 @@ func TestTheContextOfFnEndsBeforeItsClaim(t *testing.T) {
 
 func TestAnFnThatTakesTooLongIsCut(t *testing.T) {
 	t.Parallel()
-	client := connect(t, testenv.Redis(t))
-	cfg := config(t, client)
+	client, cfg := shared(t)
 	next := redistracker.New(client, cfg)
 	cfg.Claim = 300 * time.Millisecond
 	err := redistracker.New(client, cfg).Once(t.Context(), "a", func(ctx context.Context) error {
@@ -161,16 +151,13 @@ func TestAnFnThatTakesTooLongIsCut(t *testing.T) {
 	if !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), "Config.Claim") {
 		t.Errorf("error %v", err)
 	}
-	if err := next.Once(t.Context(), "a", nothing); err != nil {
-		t.Errorf("afterwards: %v", err)
-	}
+	must(t, next.Once(t.Context(), "a", nothing))
 }
 
 // A claim that was lost meanwhile is no success: another may have the key.
 func TestALostClaimIsAnError(t *testing.T) {
 	t.Parallel()
-	client := connect(t, testenv.Redis(t))
-	cfg := config(t, client)
+	client, cfg := shared(t)
 	tracker := redistracker.New(client, cfg)
 	err := tracker.Once(t.Context(), "a", func(ctx context.Context) error {
 		keys, err := client.Keys(ctx, cfg.Prefix+"*").Result()
@@ -190,8 +177,8 @@ func TestALostClaimIsAnError(t *testing.T) {
 // The client repeats a command when the connection breaks before the answer.
 func TestARepeatedCommandIsNoOthersClaim(t *testing.T) {
 	t.Parallel()
-	client := connect(t, testenv.Redis(t))
-	tracker := redistracker.New(repeating{client}, config(t, client))
+	client, cfg := shared(t)
+	tracker := redistracker.New(repeating{client}, cfg)
 	runs := 0
 	for range 2 {
 		if err := tracker.Once(t.Context(), "a", func(context.Context) error { runs++; return nil }); err != nil {
@@ -219,14 +206,11 @@ func (r repeating) Eval(ctx context.Context, script string, keys []string, args 
 // A claim whose answer is lost belongs to nobody: the next try does not wait for its end.
 func TestAClaimWithoutAnAnswerIsGivenBack(t *testing.T) {
 	t.Parallel()
-	client := connect(t, testenv.Redis(t))
-	cfg := config(t, client)
+	client, cfg := shared(t)
 	if err := redistracker.New(mute{client}, cfg).Once(t.Context(), "a", nothing); !errors.Is(err, errLost) {
 		t.Fatal(err)
 	}
-	if err := redistracker.New(client, cfg).Once(t.Context(), "a", nothing); err != nil {
-		t.Error(err)
-	}
+	must(t, redistracker.New(client, cfg).Once(t.Context(), "a", nothing))
 }
 
 var errLost = errors.New("the answer was lost")
@@ -242,15 +226,12 @@ func (m mute) SetNX(ctx context.Context, key string, value any, d time.Duration)
 
 func TestWhileRedisIsAwayNothingRuns(t *testing.T) {
 	t.Parallel()
+	testenv.Full(t)
 	server := testenv.StartRedis(t)
 	client := connect(t, server.DSN)
 	tracker := redistracker.New(client, redistracker.Config{})
-	if err := tracker.Once(t.Context(), "a", nothing); err != nil {
-		t.Fatal(err)
-	}
-	if err := server.Kill(); err != nil {
-		t.Fatal(err)
-	}
+	must(t, tracker.Once(t.Context(), "a", nothing))
+	must(t, server.Kill())
 	_, has := tracker.HasProcessed(t.Context(), "a")
 	once := tracker.Once(t.Context(), "b", func(context.Context) error { t.Error("fn ran"); return nil })
 	for _, err := range []error{has, once, tracker.MarkAsProcessed(t.Context(), "c")} {
@@ -258,17 +239,13 @@ func TestWhileRedisIsAwayNothingRuns(t *testing.T) {
 			t.Errorf("without a server: error %v", err)
 		}
 	}
-	if err := server.Restart(t.Context()); err != nil {
-		t.Fatal(err)
-	}
+	must(t, server.Restart(t.Context()))
 	// The client remembers for a second that it could not connect.
 	eventually(t, "the client has the server again", func() bool { return client.Ping(t.Context()).Err() == nil })
 	if done, err := tracker.HasProcessed(t.Context(), "a"); !done || err != nil {
 		t.Errorf("after the restart: done %v, %v", done, err)
 	}
-	if err := tracker.Once(t.Context(), "b", nothing); err != nil {
-		t.Errorf("after the restart: %v", err)
-	}
+	must(t, tracker.Once(t.Context(), "b", nothing))
 }
 
 func TestBadSettingsAreReported(t *testing.T) {
@@ -287,5 +264,12 @@ func TestBadSettingsAreReported(t *testing.T) {
 				t.Errorf("error %v does not say %q", err, want)
 			}
 		}
+	}
+}
+
+func must(tb testing.TB, err error) {
+	tb.Helper()
+	if err != nil {
+		tb.Fatal(err)
 	}
 }

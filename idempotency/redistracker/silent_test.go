@@ -16,10 +16,8 @@ import (
 func TestSilentRedisDoesNotOutlastTheContext(t *testing.T) {
 	t.Parallel()
 	address, err := url.Parse(testenv.Redis(t))
-	if err != nil {
-		t.Fatal(err)
-	}
-	cfg := config(t, connect(t, testenv.Redis(t)))
+	must(t, err)
+	_, cfg := shared(t)
 	hole := testenv.NewHole(t, address.Host)
 	address.Host, address.RawQuery = hole.Addr, "read_timeout=30s"
 	tracker := redistracker.New(connect(t, address.String()), cfg)
@@ -48,14 +46,13 @@ type suspended struct{ redis.UniversalClient }
 
 func (s suspended) SetNX(ctx context.Context, key string, value any, ttl time.Duration) *redis.BoolCmd {
 	reply := s.UniversalClient.SetNX(ctx, key, value, ttl)
-	<-time.After(ttl)
+	time.Sleep(ttl)
 	return reply
 }
 
 func TestExpiredClaimStartsNothing(t *testing.T) {
 	t.Parallel()
-	client := connect(t, testenv.Redis(t))
-	cfg := config(t, client)
+	client, cfg := shared(t)
 	cfg.Claim = 20 * time.Millisecond
 	err := redistracker.New(suspended{client}, cfg).Once(t.Context(), "a", func(context.Context) error {
 		t.Error("fn ran although another instance may hold the key")

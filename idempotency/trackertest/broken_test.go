@@ -164,7 +164,7 @@ func lookThenMark(b *broken) {
 		if err := fn(ctx); err != nil {
 			return err
 		}
-		<-time.After(time.Millisecond)
+		time.Sleep(time.Millisecond)
 		return b.Tracker.MarkAsProcessed(ctx, key)
 	}
 }

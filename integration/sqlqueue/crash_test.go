@@ -6,10 +6,11 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
-	"sync"
+	"slices"
 	"testing"
 	"time"
 
+	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/transport"
 	"github.com/capbus/gocap/transport/sqlqueue"
 )
@@ -74,200 +75,180 @@ const takeover = lease + 500*time.Millisecond
 // slack is for a machine that has other things to do.
 const slack = 8 * time.Second
 
-func TestAKilledConsumer(t *testing.T) { t.Parallel(); onEach(t, testAKilledConsumer) }
-
-func testAKilledConsumer(t *testing.T, k kind) {
-	t.Helper()
-	dsn := k.newDatabase(t)
-	tr := open(t, sqlqueue.Config{Driver: k.driver, DSN: dsn, Lease: lease})
-	declare(t, tr, "g")
-	send(t, tr, messages("m", "a.b", 50)...)
-	cmd := consumer(t, dsn, false, 50)
-	in := receive(t, tr, source("g", 100))
-	send(t, tr, messages("n", "a.b", 10)...)
-	in.ids(10) // it does not stand still meanwhile
-	killed := kill(t, cmd)
-	ids := in.ids(50)
-	if took := time.Since(killed); took > takeover+slack {
-		t.Errorf("the last message came %v after the kill, at most %v is promised", took, takeover)
-	}
-	for _, m := range messages("m", "a.b", 50) {
-		if ids[m.ID] != 1 {
-			t.Errorf("message %s came %d times", m.ID, ids[m.ID])
+func TestAKilledConsumer(t *testing.T) {
+	t.Parallel()
+	testenv.Full(t)
+	inEachSchema(t, func(t *testing.T, _ kind, dsn string) {
+		t.Helper()
+		tr := open(t, sqlqueue.Config{DSN: dsn, Lease: lease})
+		declare(t, tr, "g")
+		send(t, tr, messages("m", "a.b", 50)...)
+		cmd := consumer(t, dsn, false, 50)
+		in := receive(t, tr, source("g", 100))
+		send(t, tr, messages("n", "a.b", 10)...)
+		in.ids(10) // it does not stand still meanwhile
+		killed := kill(t, cmd)
+		ids := in.ids(50)
+		if took := time.Since(killed); took > takeover+slack {
+			t.Errorf("the last message came %v after the kill, at most %v is promised", took, takeover)
 		}
-	}
+		for _, m := range messages("m", "a.b", 50) {
+			if ids[m.ID] != 1 {
+				t.Errorf("message %s came %d times", m.ID, ids[m.ID])
+			}
+		}
+	})
 }
 
 // TestAKilledConsumerOfAnOrderedGroup: the next one gets first what it had.
 func TestAKilledConsumerOfAnOrderedGroup(t *testing.T) {
 	t.Parallel()
-	onEach(t, testAKilledConsumerOfAnOrderedGroup)
-}
-
-func testAKilledConsumerOfAnOrderedGroup(t *testing.T, k kind) {
-	t.Helper()
-	dsn := k.newDatabase(t)
-	tr := open(t, sqlqueue.Config{Driver: k.driver, DSN: dsn, Lease: lease})
-	src := source("g", 20)
-	src.Ordered = true
-	must(t, tr.Declare(t.Context(), src))
-	send(t, tr, messages("m", "a.b", 80)...)
-	cmd := consumer(t, dsn, true, 50)
-	in := receive(t, tr, src)
-	killed := kill(t, cmd)
-	for i := range 80 {
-		d := in.next()
-		if want := fmt.Sprint("m", i); d.Message().ID != want {
-			t.Fatalf("message %s in the place of %s", d.Message().ID, want)
+	testenv.Full(t)
+	inEachSchema(t, func(t *testing.T, _ kind, dsn string) {
+		t.Helper()
+		tr := open(t, sqlqueue.Config{DSN: dsn, Lease: lease})
+		src := orderedSource(20)
+		must(t, tr.Declare(t.Context(), src))
+		send(t, tr, messages("m", "a.b", 80)...)
+		cmd := consumer(t, dsn, true, 50)
+		in := receive(t, tr, src)
+		killed := kill(t, cmd)
+		for i := range 80 {
+			d := in.next()
+			if want := fmt.Sprint("m", i); d.Message().ID != want {
+				t.Fatalf("message %s in the place of %s", d.Message().ID, want)
+			}
+			must(t, d.Ack())
 		}
-		must(t, d.Ack())
-	}
-	if took := time.Since(killed); took > takeover+slack {
-		t.Errorf("it took %v, at most %v is promised", took, takeover)
-	}
+		if took := time.Since(killed); took > takeover+slack {
+			t.Errorf("it took %v, at most %v is promised", took, takeover)
+		}
+	})
 }
 
 // TestALostLease: what others may have by now is not its own any more, and it finds
 // out.
-func TestALostLease(t *testing.T) { t.Parallel(); onEach(t, testALostLease) }
-
-func testALostLease(t *testing.T, k kind) {
-	t.Helper()
-	dsn := k.newDatabase(t)
-	tr := open(t, sqlqueue.Config{Driver: k.driver, DSN: dsn, Lease: lease})
-	declare(t, tr, "g")
-	in := receive(t, tr, source("g", 10))
-	send(t, tr, messages("m", "a.b", 3)...)
-	old := []transport.Delivery{in.next(), in.next(), in.next()}
-	run(t, dsn, `UPDATE cap_queue_receivers SET lives_until = lives_until - `+k.hour)
-	t.Log(in.lost())
-	if err := old[0].Ack(); err == nil {
-		t.Error("an ack was taken after the lease was lost")
-	}
-	if ids := in.ids(3); len(ids) != 3 {
-		t.Errorf("got %v", ids)
-	}
+func TestALostLease(t *testing.T) {
+	t.Parallel()
+	inEachSchema(t, func(t *testing.T, k kind, dsn string) {
+		t.Helper()
+		tr := open(t, sqlqueue.Config{DSN: dsn, Lease: lease})
+		declare(t, tr, "g")
+		in := receive(t, tr, source("g", 10))
+		send(t, tr, messages("m", "a.b", 3)...)
+		old := []transport.Delivery{in.next(), in.next(), in.next()}
+		run(t, dsn, `UPDATE cap_queue_receivers SET lives_until = lives_until - `+k.hour)
+		t.Log(in.lost())
+		if err := old[0].Ack(); err == nil {
+			t.Error("an ack was taken after the lease was lost")
+		}
+		if ids := in.ids(3); len(ids) != 3 {
+			t.Errorf("got %v", ids)
+		}
+	})
 }
 
 // TestShortCut: a connection that is lost takes nothing out of anybody's hands.
-func TestShortCut(t *testing.T) { t.Parallel(); onEach(t, testShortCut) }
-
-func testShortCut(t *testing.T, k kind) {
-	t.Helper()
-	dsn := k.newDatabase(t)
-	tr := open(t, sqlqueue.Config{Driver: k.driver, DSN: dsn, MaxConns: 2}) // an answer is written by the third try
-	declare(t, tr, "g")
-	in := receive(t, tr, source("g", 3))
-	send(t, tr, messages("m", "a.b", 3)...)
-	inHand := []transport.Delivery{in.next(), in.next(), in.next()} // the window is full: it does not look
-	cut(t, dsn)
-	for _, d := range inHand {
-		must(t, d.Ack())
-	}
-	eventually(t, "a message is sent", func() bool { return tr.Send(t.Context(), messages("n", "a.b", 1))[0] == nil })
-	if ids := in.ids(1); ids["n0"] != 1 {
-		t.Errorf("got %v", ids)
-	}
-	select {
-	case err := <-in.errs:
-		t.Errorf("the receiver was lost: %v", err)
-	default:
-	}
+func TestShortCut(t *testing.T) {
+	t.Parallel()
+	inEachSchema(t, func(t *testing.T, _ kind, dsn string) {
+		t.Helper()
+		tr := open(t, sqlqueue.Config{DSN: dsn, MaxConns: 2}) // an answer is written by the third try
+		declare(t, tr, "g")
+		in := receive(t, tr, source("g", 3))
+		send(t, tr, messages("m", "a.b", 3)...)
+		inHand := []transport.Delivery{in.next(), in.next(), in.next()} // the window is full: it does not look
+		cut(t, dsn)
+		for _, d := range inHand {
+			must(t, d.Ack())
+		}
+		eventually(t, "a message is sent", func() bool { return tr.Send(t.Context(), messages("n", "a.b", 1))[0] == nil })
+		if ids := in.ids(1); ids["n0"] != 1 {
+			t.Errorf("got %v", ids)
+		}
+		in.neverLost()
+	})
 }
 
 // TestDatabaseRestarts stops and kills the server under load: what was reported as
 // stored arrives in each group.
-func TestDatabaseRestarts(t *testing.T) { t.Parallel(); onEach(t, testDatabaseRestarts) }
-
-func testDatabaseRestarts(t *testing.T, k kind) {
-	t.Helper()
-	server, dsn := k.server(t)
-	tr := open(t, sqlqueue.Config{Driver: k.driver, DSN: dsn, Lease: lease})
-	declare(t, tr, "g", "h")
-	tallies := []*tally{tallyOf(receive(t, tr, source("g", 20))), tallyOf(receive(t, tr, source("h", 20)))}
-	ctx, stop := context.WithCancel(t.Context())
-	stored := make(chan []string)
-	go func() {
-		var ids []string
-		for round := 0; ctx.Err() == nil; round++ {
-			msgs := messages(fmt.Sprintf("m%d.", round), "a.b", 10)
-			for i, err := range tr.Send(t.Context(), msgs) { //nolint:contextcheck // ctx ends the loop, not a Send
-				if err == nil {
-					ids = append(ids, msgs[i].ID)
+func TestDatabaseRestarts(t *testing.T) {
+	t.Parallel()
+	testenv.Full(t)
+	onEach(t, func(t *testing.T, k kind) {
+		t.Helper()
+		server, dsn := k.server(t)
+		tr := open(t, sqlqueue.Config{DSN: dsn, Lease: lease})
+		declare(t, tr, "g", "h")
+		tallies := []*tally{tallyOf(receive(t, tr, source("g", 20))), tallyOf(receive(t, tr, source("h", 20)))}
+		ctx, stop := context.WithCancel(t.Context())
+		stored := make(chan []string)
+		go func() {
+			var ids []string
+			for round := 0; ctx.Err() == nil; round++ {
+				msgs := messages(fmt.Sprintf("m%d.", round), "a.b", 10)
+				for i, err := range tr.Send(t.Context(), msgs) { //nolint:contextcheck // ctx ends the loop, not a Send
+					if err == nil {
+						ids = append(ids, msgs[i].ID)
+					}
 				}
 			}
+			stored <- ids
+		}()
+		for _, end := range []func() error{server.Stop, server.Kill} {
+			for _, y := range tallies {
+				y.await(t, len(y.counts())+300)
+			}
+			must(t, end())
+			must(t, server.Start(t.Context()))
+			began := time.Now()
+			for _, y := range tallies {
+				y.await(t, len(y.counts())+300)
+			}
+			t.Logf("600 messages %v after the server answered", time.Since(began))
 		}
-		stored <- ids
-	}()
-	for _, end := range []func() error{server.Stop, server.Kill} {
+		stop()
+		ids := <-stored
 		for _, y := range tallies {
-			y.grows(t, 300)
+			dwindles(t, "all that was stored has come", func() int {
+				got := y.counts()
+				return len(slices.DeleteFunc(slices.Clone(ids), func(id string) bool { return got[id] > 0 }))
+			})
 		}
-		must(t, end())
-		must(t, server.Start(t.Context()))
-		began := time.Now()
-		for _, y := range tallies {
-			y.grows(t, 300)
-		}
-		t.Logf("600 messages %v after the server answered", time.Since(began))
-	}
-	stop()
-	ids := <-stored
-	for _, y := range tallies {
-		dwindles(t, "all that was stored has come", func() int { return y.missing(ids) })
-	}
+	})
 }
 
-// tally counts ids.
-type tally struct {
-	mu  sync.Mutex
-	ids map[string]int
-}
+// TestMoreGroupsThanConnections: however slow looks are, and however many, leases are
+// renewed.
+func TestMoreGroupsThanConnections(t *testing.T) {
+	t.Parallel()
+	testenv.Full(t)
+	inEachSchema(t, func(t *testing.T, k kind, dsn string) {
+		t.Helper()
+		tr := open(t, sqlqueue.Config{DSN: dsn, MaxConns: 2, Lease: lease, RequestTimeout: wait})
+		groups := []string{"a", "b", "c", "d"}
+		declare(t, tr, groups...)
+		send(t, tr, newMessage("1", "a.b"))
+		all, had := make([]*inbox, len(groups)), make([]transport.Delivery, len(groups))
+		for i, g := range groups {
+			all[i] = receive(t, tr, source(g, 10))
+			had[i] = all[i].next()
+		}
 
-// tallyOf acks what comes to an inbox, and keeps the ids.
-func tallyOf(in *inbox) *tally {
-	y := &tally{ids: map[string]int{}}
-	go func() {
-		for {
-			select {
-			case d := <-in.got:
-				_ = d.Ack()
-				y.add(d.Message().ID)
-			case <-in.done:
-				return
+		slow, err := db(t, dsn).Conn(t.Context())
+		must(t, err)
+		defer func() { must(t, slow.Close()) }()
+		for _, q := range k.lockTable {
+			_, err := slow.ExecContext(t.Context(), q)
+			must(t, err)
+		}
+		time.Sleep(lease * 5 / 4) // an unrenewed lease expires
+		_, err = slow.ExecContext(t.Context(), k.unlockTable)
+		must(t, err)
+		for i, d := range had {
+			if err := d.Ack(); err != nil || len(all[i].errs) > 0 {
+				t.Errorf("group %s has lost what it had: %v", groups[i], err)
 			}
 		}
-	}()
-	return y
-}
-
-func (y *tally) add(id string) {
-	y.mu.Lock()
-	defer y.mu.Unlock()
-	y.ids[id]++
-}
-
-func (y *tally) size() int {
-	y.mu.Lock()
-	defer y.mu.Unlock()
-	return len(y.ids)
-}
-
-// grows waits until n more have come.
-func (y *tally) grows(t *testing.T, n int) {
-	t.Helper()
-	was := y.size()
-	eventually(t, fmt.Sprintf("%d more messages have come", n), func() bool { return y.size() >= was+n })
-}
-
-func (y *tally) missing(ids []string) int {
-	y.mu.Lock()
-	defer y.mu.Unlock()
-	n := 0
-	for _, id := range ids {
-		if y.ids[id] == 0 {
-			n++
-		}
-	}
-	return n
+	})
 }

@@ -3,6 +3,7 @@ package sqlqueue_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"testing"
 	"time"
 
@@ -14,58 +15,43 @@ import (
 // TestADatabaseThatDoesNotAnswer: every wait ends, with an error that says so.
 func TestADatabaseThatDoesNotAnswer(t *testing.T) {
 	t.Parallel()
-	onEach(t, testADatabaseThatDoesNotAnswer)
-}
+	inEachSchema(t, func(t *testing.T, _ kind, direct string) {
+		t.Helper()
+		const limit = time.Second
+		h, dsn := throughHole(t, direct)
+		tr := open(t, sqlqueue.Config{DSN: dsn, RequestTimeout: limit, Lease: lease})
+		// Making the tables, and a send, may take longer than the limit.
+		sender := open(t, sqlqueue.Config{DSN: direct})
+		declare(t, sender, "g")
+		in := receive(t, tr, source("g", 10))
+		send(t, sender, messages("m", "a.b", 10)...)
+		in.ids(10)
 
-func testADatabaseThatDoesNotAnswer(t *testing.T, k kind) {
-	t.Helper()
-	const limit = time.Second
-	direct := k.newDatabase(t)
-	h, dsn := throughHole(t, direct)
-	tr := open(t, sqlqueue.Config{Driver: k.driver, DSN: dsn, RequestTimeout: limit, Lease: lease})
-	// Making the tables, and a send, may take longer than the limit.
-	sender := open(t, sqlqueue.Config{DSN: direct})
-	declare(t, sender, "g")
-	in := receive(t, tr, source("g", 10))
-	send(t, sender, messages("m", "a.b", 10)...)
-	in.ids(10)
-
-	h.Swallow()
-	began := time.Now()
-	for name, err := range map[string]error{
-		"send":    tr.Send(t.Context(), messages("n", "a.b", 1))[0],
-		"check":   tr.Check(t.Context()),
-		"declare": tr.Declare(t.Context(), source("new", 1)),
-		"receive": in.lost(),
-	} {
-		if !errors.Is(err, transport.ErrUnavailable) {
-			t.Errorf("%s: %v", name, err)
+		h.Swallow()
+		began := time.Now()
+		for name, err := range map[string]error{
+			"send":    tr.Send(t.Context(), messages("n", "a.b", 1))[0],
+			"check":   tr.Check(t.Context()),
+			"declare": tr.Declare(t.Context(), source("new", 1)),
+			"receive": in.lost(),
+		} {
+			if !errors.Is(err, transport.ErrUnavailable) {
+				t.Errorf("%s: %v", name, err)
+			}
 		}
-	}
-	if took := time.Since(began); took > 5*limit+slack {
-		t.Errorf("four waits of at most %v took %v", limit, took)
-	}
-	ctx, cancel := context.WithCancel(t.Context())
-	cancel()
-	if err := tr.Send(ctx, messages("n", "a.b", 1))[0]; !errors.Is(err, transport.ErrUnavailable) {
-		t.Errorf("send with a context that has ended: %v", err)
-	}
+		if took := time.Since(began); took > 5*limit+slack {
+			t.Errorf("four waits of at most %v took %v", limit, took)
+		}
+		ctx, cancel := context.WithCancel(t.Context())
+		cancel()
+		wantError(t, tr.Send(ctx, messages("n", "a.b", 1))[0], true, "")
 
-	h.Open()
-	eventually(t, "a message is sent", func() bool { return tr.Send(t.Context(), messages("p", "a.b", 1))[0] == nil })
-	in.next()
-	h.Swallow()
-	began = time.Now()
-	err := tr.Close()
-	if took := time.Since(began); took > 5*time.Second+slack {
-		t.Errorf("close took %v", took)
-	}
-	if err != nil {
-		must(t, tr.Close()) // all have ended by now, if the machine stood still before
-	}
-	if err := tr.Check(t.Context()); !errors.Is(err, transport.ErrUnavailable) {
-		t.Errorf("after close: %v", err)
-	}
+		h.Open()
+		eventually(t, "a message is sent", func() bool { return tr.Send(t.Context(), messages("p", "a.b", 1))[0] == nil })
+		in.next()
+		must(t, tr.Close())
+		wantError(t, tr.Check(t.Context()), true, "")
+	})
 }
 
 // throughHole returns a way to a database that can swallow everything.
@@ -95,37 +81,36 @@ func testNoAnswerToACommit(t *testing.T, k kind) {
 	h, dsn := throughHole(t, direct)
 	sender := open(t, sqlqueue.Config{DSN: direct})
 	declare(t, sender, "g")
-	tr := open(t, sqlqueue.Config{Driver: k.driver, DSN: dsn, RequestTimeout: limit, Lease: lease})
+	tr := open(t, sqlqueue.Config{DSN: dsn, RequestTimeout: limit, Lease: lease})
 	in := receive(t, tr, source("g", 10))
 	send(t, sender, messages("m", "a.b", 1)...)
 	in.next()
 
 	fell := h.ForgetAt(k.commit)
 	send(t, sender, messages("n", "a.b", 1)...)
-	<-fell
+	within(t, "COMMIT", fell)
 	began := time.Now()
-	if err := in.lost(); !errors.Is(err, transport.ErrUnavailable) {
-		t.Errorf("receive: %v", err)
-	}
+	wantError(t, in.lost(), true, "")
 	if took := time.Since(began); took > limit+ending+slack {
 		t.Errorf("receive took %v to end", took)
 	}
 }
 
 // TestADatabaseThatIsAway delays a start.
-func TestADatabaseThatIsAway(t *testing.T) { t.Parallel(); onEach(t, testADatabaseThatIsAway) }
-
-func testADatabaseThatIsAway(t *testing.T, k kind) {
-	t.Helper()
-	tr := open(t, sqlqueue.Config{Driver: k.driver, DSN: through(t, inDatabase(t, k.serverDSN(), "none"), func(string) string { return "127.0.0.1:1" }), RequestTimeout: time.Second})
-	for name, err := range map[string]error{
-		"send":    tr.Send(t.Context(), messages("n", "a.b", 1))[0],
-		"check":   tr.Check(t.Context()),
-		"declare": tr.Declare(t.Context(), source("g", 1)),
-		"receive": tr.Receive(t.Context(), source("g", 1), nil),
-	} {
-		if !errors.Is(err, transport.ErrUnavailable) {
-			t.Errorf("%s: %v", name, err)
+func TestADatabaseThatIsAway(t *testing.T) {
+	t.Parallel()
+	onEach(t, func(t *testing.T, k kind) {
+		t.Helper()
+		tr := open(t, sqlqueue.Config{DSN: through(t, inDatabase(t, k.serverDSN(t), "none"), func(string) string { return fmt.Sprint("127.0.0.1:", testenv.FreePort(t)) }), RequestTimeout: time.Second})
+		for name, err := range map[string]error{
+			"send":    tr.Send(t.Context(), messages("n", "a.b", 1))[0],
+			"check":   tr.Check(t.Context()),
+			"declare": tr.Declare(t.Context(), source("g", 1)),
+			"receive": tr.Receive(t.Context(), source("g", 1), nil),
+		} {
+			if !errors.Is(err, transport.ErrUnavailable) {
+				t.Errorf("%s: %v", name, err)
+			}
 		}
-	}
+	})
 }

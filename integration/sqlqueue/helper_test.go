@@ -5,6 +5,7 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+	"maps"
 	"sync"
 	"testing"
 	"time"
@@ -33,9 +34,7 @@ func send(tb testing.TB, tr transport.Transport, msgs ...*transport.Message) {
 	tb.Helper()
 	ctx, cancel := context.WithTimeout(tb.Context(), wait)
 	defer cancel()
-	for _, err := range tr.Send(ctx, msgs) {
-		must(tb, err)
-	}
+	must(tb, errors.Join(tr.Send(ctx, msgs)...))
 }
 
 // inbox is a receiver that keeps what it gets.
@@ -71,11 +70,7 @@ func receive(tb testing.TB, tr transport.Transport, src transport.Source) *inbox
 				case in.errs <- err:
 				default: // the database is away for long
 				}
-				again := time.NewTimer(20 * time.Millisecond)
-				select {
-				case <-again.C:
-				case <-ctx.Done():
-				}
+				time.Sleep(20 * time.Millisecond)
 			}
 		}
 	}()
@@ -83,39 +78,20 @@ func receive(tb testing.TB, tr transport.Transport, src transport.Source) *inbox
 	return in
 }
 
-func (in *inbox) end() {
-	in.tb.Helper()
-	in.stop()
+// within returns the next value of c, or fails the test.
+func within[T any](tb testing.TB, what string, c <-chan T) (v T) {
+	tb.Helper()
 	select {
-	case <-in.done:
+	case v = <-c:
 	case <-time.After(wait):
-		in.tb.Errorf("receive did not end within %v", wait)
+		tb.Fatalf("no %s within %v", what, wait)
 	}
+	return v
 }
 
-// next returns the next delivery.
-func (in *inbox) next() transport.Delivery {
-	in.tb.Helper()
-	select {
-	case d := <-in.got:
-		return d
-	case <-time.After(wait):
-		in.tb.Fatalf("no delivery within %v", wait)
-		return nil
-	}
-}
-
-// lost waits until a Receive has ended with an error.
-func (in *inbox) lost() error {
-	in.tb.Helper()
-	select {
-	case err := <-in.errs:
-		return err
-	case <-time.After(wait):
-		in.tb.Fatalf("receive was not lost within %v", wait)
-		return nil
-	}
-}
+func (in *inbox) end()                     { in.tb.Helper(); in.stop(); within(in.tb, "end of Receive", in.done) }
+func (in *inbox) next() transport.Delivery { in.tb.Helper(); return within(in.tb, "delivery", in.got) }
+func (in *inbox) lost() error              { in.tb.Helper(); return within(in.tb, "error of Receive", in.errs) }
 
 // ids acks deliveries until n different messages have come.
 func (in *inbox) ids(n int) map[string]int {
@@ -148,5 +124,64 @@ func declare(tb testing.TB, tr *sqlqueue.Transport, groups ...string) {
 	tb.Helper()
 	for _, g := range groups {
 		must(tb, tr.Declare(tb.Context(), source(g, 1)))
+	}
+}
+
+// tally counts the deliveries of each id.
+type tally struct {
+	mu      sync.Mutex
+	ids     map[string]int
+	repeats int
+}
+
+// tallyOf counts and acks everything that the receivers get.
+func tallyOf(receivers ...*inbox) *tally {
+	y := &tally{ids: map[string]int{}}
+	for _, in := range receivers {
+		go func() {
+			for {
+				select {
+				case d := <-in.got:
+					y.add(d.Message().ID)
+					_ = d.Ack() // a failed ack shows as a repeat
+				case <-in.done:
+					return
+				}
+			}
+		}()
+	}
+	return y
+}
+
+func (y *tally) add(id string) {
+	y.mu.Lock()
+	defer y.mu.Unlock()
+	y.repeats += min(y.ids[id], 1)
+	y.ids[id]++
+}
+
+func (y *tally) counts() map[string]int {
+	y.mu.Lock()
+	defer y.mu.Unlock()
+	return maps.Clone(y.ids)
+}
+
+// await waits for n different ids and returns the number of repeated deliveries.
+func (y *tally) await(t *testing.T, n int) (repeats int) {
+	t.Helper()
+	dwindles(t, "all messages arrive", func() int {
+		y.mu.Lock()
+		defer y.mu.Unlock()
+		repeats = y.repeats
+		return n - len(y.ids)
+	})
+	return repeats
+}
+
+// neverLost fails the test if a Receive has ended with an error.
+func (in *inbox) neverLost() {
+	in.tb.Helper()
+	if len(in.errs) > 0 {
+		in.tb.Errorf("the receiver was lost: %v", <-in.errs)
 	}
 }

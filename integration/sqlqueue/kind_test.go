@@ -1,12 +1,10 @@
 package sqlqueue_test
 
 import (
-	"cmp"
 	"context"
 	"crypto/rand"
 	"database/sql"
 	"net/url"
-	"os"
 	"strings"
 	"testing"
 
@@ -50,8 +48,9 @@ func postgres() kind {
 			SELECT 'a.b', 'foreign', 'no json', 'body', ARRAY[id] FROM cap_queue_groups RETURNING seq, groups)
 			INSERT INTO cap_queue_deliveries (group_id, seq, size) SELECT groups[1], seq, 4 FROM m`},
 		commit: "COMMIT\x00", // looks set "synchronous_commit"
-		cut:    `SELECT pid FROM pg_stat_activity WHERE datname = current_database() AND pid <> pg_backend_pid()`,
-		kill:   `SELECT pg_terminate_backend(%d)`,
+		cut: `SELECT pid FROM pg_stat_activity WHERE datname = current_database() AND pid <> pg_backend_pid()
+			AND application_name = current_setting('application_name')`,
+		kill: `SELECT pg_terminate_backend(%d)`,
 		waiting: `SELECT count(*) FROM pg_stat_activity
 			WHERE datname = current_database() AND wait_event_type = 'Lock' AND state_change < clock_timestamp() - interval '2 s'`,
 		hold: []string{
@@ -119,6 +118,12 @@ func onEach(t *testing.T, f func(*testing.T, kind)) {
 	}
 }
 
+// inEachSchema is onEach with an empty schema.
+func inEachSchema(t *testing.T, f func(t *testing.T, k kind, dsn string)) {
+	t.Helper()
+	onEach(t, func(t *testing.T, k kind) { t.Helper(); f(t, k, k.newSchema(t)) })
+}
+
 // kindOf is that of a DSN.
 func kindOf(dsn string) kind {
 	if strings.Contains(dsn, "@tcp(") {
@@ -127,13 +132,28 @@ func kindOf(dsn string) kind {
 	return postgres()
 }
 
-// serverDSN is that of a server on which tests may make databases.
-func (k kind) serverDSN() string {
+// serverDSN is the shared server, on which tests may create databases.
+func (k kind) serverDSN(tb testing.TB) string {
+	tb.Helper()
 	if k.driver.Kind() == sqlqueue.MySQL {
-		return cmp.Or(os.Getenv("GOCAP_MYSQL_DSN"), "root@tcp(127.0.0.1:3306)/")
+		return testenv.MySQL(tb)
 	}
-	return cmp.Or(os.Getenv("GOCAP_POSTGRES_DSN"), "postgres://postgres@127.0.0.1:5432/postgres?sslmode=disable")
+	return testenv.Postgres(tb)
 }
+
+// newSchema is like newDatabase, but much cheaper on PostgreSQL.
+func (k kind) newSchema(tb testing.TB) string {
+	tb.Helper()
+	if k.driver.Kind() == sqlqueue.MySQL {
+		return k.newDatabase(tb)
+	}
+	server, name := k.serverDSN(tb), newName()
+	run(tb, server, `CREATE SCHEMA `+name)
+	tb.Cleanup(func() { run(tb, server, `DROP SCHEMA `+name+` CASCADE`) })
+	return with(tb, server, "", "search_path="+name, "application_name="+name)
+}
+
+func newName() string { return "gocap_test_" + strings.ToLower(rand.Text()[:12]) }
 
 // server starts one of its own, and returns the DSN of a database on it.
 func (k kind) server(t *testing.T) (*testenv.Server, string) {
@@ -150,14 +170,10 @@ func (k kind) server(t *testing.T) (*testenv.Server, string) {
 // newDatabase makes a database that is dropped after the test, and returns its DSN.
 func (k kind) newDatabase(tb testing.TB) string {
 	tb.Helper()
-	name := "gocap_test_" + strings.ToLower(rand.Text()[:12])
-	run(tb, k.serverDSN(), `CREATE DATABASE `+name)
-	force := ""
-	if k.driver.Kind() == sqlqueue.PostgreSQL {
-		force = " WITH (FORCE)"
-	}
-	tb.Cleanup(func() { run(tb, k.serverDSN(), `DROP DATABASE `+name+force) })
-	return inDatabase(tb, k.serverDSN(), name)
+	name := newName()
+	run(tb, k.serverDSN(tb), `CREATE DATABASE `+name)
+	tb.Cleanup(func() { run(tb, k.serverDSN(tb), `DROP DATABASE `+name+k.pick(" WITH (FORCE)", "")) })
+	return inDatabase(tb, k.serverDSN(tb), name)
 }
 
 func inDatabase(tb testing.TB, dsn, name string) string {
@@ -171,7 +187,7 @@ func inDatabase(tb testing.TB, dsn, name string) string {
 // isMariaDB is false for MySQL.
 func isMariaDB(tb testing.TB) bool {
 	tb.Helper()
-	return number(tb, db(tb, mariaDB().serverDSN()), "SELECT VERSION() LIKE '%MariaDB%'") == 1
+	return number(tb, db(tb, mariaDB().serverDSN(tb)), "SELECT VERSION() LIKE '%MariaDB%'") == 1
 }
 
 // isolationVariable is what MariaDB, or MySQL, calls it.

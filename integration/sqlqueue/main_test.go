@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"database/sql"
-	"fmt"
 	"net/url"
 	"os"
 	"strings"
@@ -13,8 +12,8 @@ import (
 
 	mydriver "github.com/go-sql-driver/mysql"
 
-	"github.com/capbus/gocap/internal/ids"
 	"github.com/capbus/gocap/internal/leaktest"
+	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/transport"
 	"github.com/capbus/gocap/transport/sqlqueue"
 	"github.com/capbus/gocap/transport/transporttest"
@@ -37,11 +36,6 @@ func must(tb testing.TB, err error) {
 	if err != nil {
 		tb.Fatal(err)
 	}
-}
-
-func newID() string {
-	id := ids.New()
-	return fmt.Sprintf("%x", id[:])
 }
 
 // run runs statements on a connection of its own.
@@ -99,9 +93,7 @@ func db(tb testing.TB, dsn string) *sql.DB {
 
 func count(tb testing.TB, d *sql.DB, table string) int {
 	tb.Helper()
-	var n int
-	must(tb, d.QueryRowContext(tb.Context(), `SELECT count(*) FROM `+table).Scan(&n))
-	return n
+	return number(tb, d, `SELECT count(*) FROM `+table)
 }
 
 // eventually waits for a condition that no event tells of.
@@ -131,35 +123,39 @@ func dwindles(tb testing.TB, what string, left func() int) {
 	}
 }
 
-// TestConformance runs each case in a database of its own.
-func TestConformance(t *testing.T) { t.Parallel(); onEach(t, testConformance) }
-
-func testConformance(t *testing.T, k kind) {
-	t.Helper()
-	for name, given := range map[string]bool{"own pool": false, "given pool": true} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			transporttest.Suite{
-				Open: func(t *testing.T) transport.Transport {
-					t.Helper()
-					dsn := k.newDatabase(t)
-					cfg := sqlqueue.Config{DSN: dsn}
-					if given {
-						cfg = sqlqueue.Config{DB: db(t, dsn), Driver: k.driver}
-						cfg.DB.SetMaxOpenConns(4)
-					}
-					return placed{open(t, cfg), dsn}
-				},
-				// A network that is away for longer than a lease. A shorter cut takes
-				// nothing out of a receiver's hands, see TestShortCut.
-				Cut: func(t *testing.T, tr transport.Transport) {
-					t.Helper()
-					run(t, tr.(placed).dsn, `DELETE FROM cap_queue_receivers`)
-					cut(t, tr.(placed).dsn)
-				},
-			}.Run(t)
-		})
-	}
+// TestConformance runs each case in its own schema.
+func TestConformance(t *testing.T) {
+	t.Parallel()
+	onEach(t, func(t *testing.T, k kind) {
+		t.Helper()
+		for name, given := range map[string]bool{"own pool": false, "given pool": true} {
+			t.Run(name, func(t *testing.T) {
+				t.Parallel()
+				if given {
+					testenv.Full(t)
+				}
+				transporttest.Suite{
+					Open: func(t *testing.T) transport.Transport {
+						t.Helper()
+						dsn := k.newSchema(t)
+						cfg := sqlqueue.Config{DSN: dsn}
+						if given {
+							cfg = sqlqueue.Config{DB: db(t, dsn), Driver: k.driver}
+							cfg.DB.SetMaxOpenConns(4)
+						}
+						return placed{open(t, cfg), dsn}
+					},
+					// A network that is away for longer than a lease. A shorter cut takes
+					// nothing out of a receiver's hands, see TestShortCut.
+					Cut: func(t *testing.T, tr transport.Transport) {
+						t.Helper()
+						run(t, tr.(placed).dsn, `DELETE FROM cap_queue_receivers`)
+						cut(t, tr.(placed).dsn)
+					},
+				}.Run(t)
+			})
+		}
+	})
 }
 
 // placed is a Transport whose database is known.

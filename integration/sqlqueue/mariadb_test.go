@@ -8,6 +8,7 @@ import (
 
 	mydriver "github.com/go-sql-driver/mysql"
 
+	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/transport"
 	"github.com/capbus/gocap/transport/sqlqueue"
 	"github.com/capbus/gocap/transport/sqlqueue/mysqlqueue"
@@ -95,9 +96,7 @@ func TestSessionsThatAreRefused(t *testing.T) {
 	t.Parallel()
 	dsn := mariaDB().newDatabase(t)
 	for _, params := range []string{"autocommit=0", isolationVariable(t) + "='READ-UNCOMMITTED'", "no_such_setting=1", "sql_mode='none'"} {
-		if err := open(t, sqlqueue.Config{DSN: dsn + "?" + params}).Check(t.Context()); err == nil || errors.Is(err, transport.ErrUnavailable) {
-			t.Errorf("%s: Check says %v; somebody has to do something about that", params, err)
-		}
+		wantError(t, open(t, sqlqueue.Config{DSN: dsn + "?" + params}).Check(t.Context()), false, "")
 	}
 }
 
@@ -105,6 +104,7 @@ func TestSessionsThatAreRefused(t *testing.T) {
 // them, and above it refused for good.
 func TestLargeBodies(t *testing.T) {
 	t.Parallel()
+	testenv.Full(t)
 	dsn := mariaDB().newDatabase(t)
 	packet := number(t, db(t, dsn), "SELECT @@max_allowed_packet")
 	for name, d := range map[string]string{"text": dsn, "prepared": dsn + "?interpolateParams=false"} {
@@ -162,23 +162,16 @@ func TestARightlessUserOfMariaDB(t *testing.T) {
 	dsn := mariaDB().newDatabase(t)
 	c, err := mydriver.ParseDSN(dsn)
 	must(t, err)
-	user := "gocap_" + newID()[20:]
+	user := newName()
 	run(t, dsn, "CREATE USER "+user+" IDENTIFIED BY 'x'")
-	t.Cleanup(func() { run(t, mariaDB().serverDSN(), "DROP USER "+user) })
+	t.Cleanup(func() { run(t, mariaDB().serverDSN(t), "DROP USER "+user) })
 	cfg := sqlqueue.Config{Driver: mysqlqueue.Driver(), DSN: changed(t, dsn, func(c *mydriver.Config) { c.User, c.Passwd = user, "x" })}
-	if err := open(t, cfg).Check(t.Context()); err == nil || errors.Is(err, transport.ErrUnavailable) {
-		t.Errorf("without any right, Check says %v; somebody has to do something about that", err)
-	}
+	wantError(t, open(t, cfg).Check(t.Context()), false, "")
 	script := changed(t, dsn, func(c *mydriver.Config) { c.MultiStatements = true })
 	run(t, script, sqlqueue.SetupSQL(cfg), sqlqueue.SetupSQL(cfg),
 		"GRANT SELECT, INSERT, UPDATE, DELETE ON "+c.DBName+".* TO "+user)
 	for _, skip := range []bool{false, true} {
 		cfg.SkipSetup = skip
-		tr := open(t, cfg)
-		in := receive(t, tr, source("g", 1))
-		declare(t, tr, "g")
-		send(t, tr, newMessage("1", "a.b"))
-		in.ids(1)
-		in.end()
+		roundTrip(t, open(t, cfg), "g")
 	}
 }

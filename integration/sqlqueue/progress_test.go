@@ -4,7 +4,10 @@ import (
 	"bytes"
 	"context"
 	"fmt"
+	"io"
+	"net"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -15,9 +18,8 @@ import (
 // The server aborts a result that the client does not read in time.
 func TestStatementTimeoutInTheMiddleOfAResult(t *testing.T) {
 	t.Parallel()
-	onEach(t, func(t *testing.T, k kind) {
+	inEachSchema(t, func(t *testing.T, k kind, dsn string) {
 		t.Helper()
-		dsn := k.newDatabase(t)
 		sender := open(t, sqlqueue.Config{DSN: dsn})
 		must(t, sender.Declare(t.Context(), orderedSource(1)))
 		msgs := messages("m", "a.b", 100)
@@ -46,9 +48,8 @@ func TestStatementTimeoutInTheMiddleOfAResult(t *testing.T) {
 // A row that is missing because an operator deleted the message is no truncated result.
 func TestDeletedMessageBlocksNothing(t *testing.T) {
 	t.Parallel()
-	onEach(t, func(t *testing.T, k kind) {
+	inEachSchema(t, func(t *testing.T, _ kind, dsn string) {
 		t.Helper()
-		dsn := k.newDatabase(t)
 		tr, msgs := open(t, sqlqueue.Config{DSN: dsn}), messages("m", "a.b", 3)
 		declare(t, tr, "g")
 		send(t, tr, msgs...)
@@ -88,9 +89,8 @@ func TestLargeMessagesOnAGivenMariaDBPool(t *testing.T) {
 
 func TestReceiveWithoutProgressFails(t *testing.T) {
 	t.Parallel()
-	onEach(t, func(t *testing.T, k kind) {
+	inEachSchema(t, func(t *testing.T, k kind, dsn string) {
 		t.Helper()
-		dsn := k.newDatabase(t)
 		tr := open(t, sqlqueue.Config{DSN: dsn})
 		declare(t, tr, "g")
 		send(t, tr, newMessage("1", "a.b"))
@@ -120,7 +120,7 @@ func TestSilentDatabaseDelaysNoShutdown(t *testing.T) {
 
 func testSilentDatabaseDelaysNoShutdown(t *testing.T, k kind, given bool) {
 	t.Helper()
-	hole, dsn := throughHole(t, k.newDatabase(t))
+	hole, dsn := throughHole(t, k.newSchema(t))
 	defer hole.Open()
 	cfg := sqlqueue.Config{DSN: dsn, MaxConns: 10}
 	if given {
@@ -142,7 +142,7 @@ func testSilentDatabaseDelaysNoShutdown(t *testing.T, k kind, given bool) {
 	ctx, cancel := context.WithCancel(t.Context())
 	silent, declared := hole.ForgetAt(k.pick(k.commit, "\x03COMMIT")), make(chan error)
 	go func() { declared <- tr.Declare(ctx, source("i", 1)) }()
-	<-silent
+	within(t, "COMMIT", silent)
 	cancel()
 	prompt("Declare during its commit", func() { wantError(t, <-declared, true, "") })
 	hole.Open()
@@ -169,4 +169,40 @@ func testSilentDatabaseDelaysNoShutdown(t *testing.T, k kind, given bool) {
 		wantError(t, <-sent, true, "")
 		wantError(t, h.lost(), true, "")
 	})
+}
+
+// stallingProxy forwards connections to addr and returns its own address. The first
+// connection that has read so many bytes from the server pauses once.
+func stallingProxy(t *testing.T, addr string, after int64, pause time.Duration) string {
+	t.Helper()
+	l, err := (&net.ListenConfig{}).Listen(t.Context(), "tcp", "127.0.0.1:0")
+	must(t, err)
+	var all sync.WaitGroup
+	stall := sync.OnceFunc(func() { time.Sleep(pause) })
+	forward := func(client net.Conn) {
+		defer func() { _ = client.Close() }()
+		server, err := (&net.Dialer{}).DialContext(context.WithoutCancel(t.Context()), "tcp", addr)
+		if err != nil {
+			return
+		}
+		_ = server.(*net.TCPConn).SetReadBuffer(256 << 10) // or the kernel may buffer the whole result
+		all.Go(func() {
+			_, _ = io.Copy(server, client)
+			_ = server.Close()
+		})
+		if _, err := io.CopyN(client, server, after); err == nil {
+			stall()
+			_, _ = io.Copy(client, server)
+		}
+	}
+	all.Go(func() {
+		for client, err := l.Accept(); err == nil; client, err = l.Accept() {
+			all.Go(func() { forward(client) })
+		}
+	})
+	t.Cleanup(func() {
+		_ = l.Close()
+		all.Wait()
+	})
+	return l.Addr().String()
 }

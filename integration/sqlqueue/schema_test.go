@@ -48,7 +48,7 @@ func roundTrip(t *testing.T, tr *sqlqueue.Transport, group string) {
 // withoutDDL returns the DSN of a PostgreSQL role that may only read and write rows.
 func withoutDDL(t *testing.T, dsn string) string {
 	t.Helper()
-	role := "gocap_" + newID()[20:]
+	role := newName()
 	run(t, dsn, `CREATE ROLE `+role, `GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA public TO `+role)
 	t.Cleanup(func() { run(t, dsn, `DROP OWNED BY `+role, `DROP ROLE `+role) })
 	return with(t, dsn, "", "options=-crole="+role)
@@ -116,9 +116,8 @@ func truncateAll(t *testing.T, k kind, dsn string) {
 
 func TestEmptiedTables(t *testing.T) {
 	t.Parallel()
-	onEach(t, func(t *testing.T, k kind) {
+	inEachSchema(t, func(t *testing.T, k kind, dsn string) {
 		t.Helper()
-		dsn := k.newDatabase(t)
 		declare(t, open(t, sqlqueue.Config{DSN: dsn}), "g")
 
 		t.Log("before the start")
@@ -148,9 +147,8 @@ func TestEmptiedTables(t *testing.T) {
 // A receiver that outlives a reset must not take the messages of a group declared after it.
 func TestGroupIDsAreNotReused(t *testing.T) {
 	t.Parallel()
-	onEach(t, func(t *testing.T, k kind) {
+	inEachSchema(t, func(t *testing.T, k kind, dsn string) {
 		t.Helper()
-		dsn := k.newDatabase(t)
 		ids := map[int]bool{}
 		for _, group := range []string{"g", "h"} {
 			declare(t, open(t, sqlqueue.Config{DSN: dsn}), group)
@@ -165,9 +163,8 @@ func TestGroupIDsAreNotReused(t *testing.T) {
 
 func TestSchemaDifferencesAreNamed(t *testing.T) {
 	t.Parallel()
-	onEach(t, func(t *testing.T, k kind) {
+	inEachSchema(t, func(t *testing.T, k kind, dsn string) {
 		t.Helper()
-		dsn := k.newDatabase(t)
 		running := open(t, sqlqueue.Config{DSN: dsn})
 		declare(t, running, "g")
 		run(t, dsn, "ALTER TABLE cap_queue_messages ADD note int", "CREATE INDEX extra ON cap_queue_messages (added_at)")
@@ -195,9 +192,8 @@ func TestSchemaDifferencesAreNamed(t *testing.T) {
 
 func TestReadOnlyDatabase(t *testing.T) {
 	t.Parallel()
-	onEach(t, func(t *testing.T, k kind) {
+	inEachSchema(t, func(t *testing.T, k kind, dsn string) {
 		t.Helper()
-		dsn := k.newDatabase(t)
 		declare(t, open(t, sqlqueue.Config{DSN: dsn}), "g")
 		if k.driver.Kind() == sqlqueue.MySQL {
 			dsn += "?" + strings.Replace(isolationVariable(t), "isolation", "read_only=1", 1)
@@ -208,5 +204,26 @@ func TestReadOnlyDatabase(t *testing.T) {
 		wantError(t, tr.Check(t.Context()), true, text)
 		wantError(t, tr.Send(t.Context(), messages("m", "a.b", 1))[0], true, text)
 		wantError(t, tr.Receive(t.Context(), source("g", 1), nil), true, text)
+	})
+}
+
+// TestTablesThatWereSetBack, as by a backup or by a standby that had not got the
+// last commits: what a sender remembers of the groups before is not taken for what
+// is so now, however often they have changed since.
+func TestTablesThatWereSetBack(t *testing.T) {
+	t.Parallel()
+	onEach(t, func(t *testing.T, k kind) {
+		t.Helper()
+		dsn := k.newDatabase(t)
+		sender := open(t, sqlqueue.Config{DSN: dsn})
+		declare(t, sender, "g")
+		send(t, sender, newMessage("1", "a.b"))
+		run(t, dsn, `DROP TABLE cap_queue_deliveries, cap_queue_bindings, cap_queue_receivers, cap_queue_groups, cap_queue_messages, cap_queue_state`)
+		other := open(t, sqlqueue.Config{DSN: dsn})
+		must(t, other.Declare(t.Context(), transport.Source{Group: "h", Topics: []string{"b.#"}, Window: 1}))
+		if err := sender.Send(t.Context(), messages("2", "a.b", 1))[0]; !errors.Is(err, transport.ErrUnroutable) {
+			t.Errorf("nobody takes the topic, and Send says %v", err)
+		}
+		send(t, sender, newMessage("3", "b.c"))
 	})
 }

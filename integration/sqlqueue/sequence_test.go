@@ -50,9 +50,8 @@ func TestMessageSequenceSetBack(t *testing.T) {
 
 func TestReceiverSequenceSetBack(t *testing.T) {
 	t.Parallel()
-	onEach(t, func(t *testing.T, k kind) {
+	inEachSchema(t, func(t *testing.T, k kind, dsn string) {
 		t.Helper()
-		dsn := k.newDatabase(t)
 		tr, d := open(t, sqlqueue.Config{DSN: dsn}), db(t, dsn)
 		must(t, tr.Declare(t.Context(), orderedSource(1)))
 		msgs := messages("m", "a.b", 3)
@@ -76,9 +75,8 @@ func TestReceiverSequenceSetBack(t *testing.T) {
 // The servers report an exhausted sequence with the codes of invalid data.
 func TestExhaustedSequenceCostsNoAttempt(t *testing.T) {
 	t.Parallel()
-	onEach(t, func(t *testing.T, k kind) {
+	inEachSchema(t, func(t *testing.T, k kind, dsn string) {
 		t.Helper()
-		dsn := k.newDatabase(t)
 		tr := open(t, sqlqueue.Config{DSN: dsn})
 		declare(t, tr, "g")
 		run(t, dsn, "ALTER TABLE cap_queue_messages "+k.pick("ALTER seq RESTART", "AUTO_INCREMENT =")+" 9223372036854775807")

@@ -64,12 +64,8 @@ func TestABusinessKeyFindsTheSameEventUnderNewIDs(t *testing.T) {
 				}
 				must(t, bus.Publish(t.Context(), cap.NoTx, "paid", payment{"order 8"}))
 				eventually(t, "all are handled", func() bool { return handled(t, store.DB()) == copies+1 })
-				if n := effects(t, store.DB(), "order 7"); n != c.want {
-					t.Errorf("charged %d times, want %d", n, c.want)
-				}
-				if n := effects(t, store.DB(), "order 8"); n != 1 {
-					t.Errorf("another order is charged %d times, want 1", n)
-				}
+				wantEffects(t, store.DB(), "order 7", c.want)
+				wantEffects(t, store.DB(), "order 8", 1)
 			})
 		})
 	}

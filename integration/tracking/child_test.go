@@ -117,14 +117,8 @@ func newWorker(kind string) (*worker, error) {
 		}
 		return &worker{
 			tracker: gormtracker.New(store.DB(), gormtracker.Config{}),
-			effect: func(ctx context.Context, key string) error {
-				tx, ok := gormtracker.TxFromContext(ctx)
-				if !ok {
-					return errors.New("no transaction in the context of fn")
-				}
-				return write(tx, key)
-			},
-			close: store.Close,
+			effect:  writeOnce,
+			close:   store.Close,
 		}, nil
 	}
 	return nil, errors.New("there is no kind " + kind)

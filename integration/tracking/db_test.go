@@ -3,6 +3,7 @@ package tracking
 import (
 	"context"
 	"crypto/rand"
+	"errors"
 	"net/url"
 	"path/filepath"
 	"strings"
@@ -125,5 +126,31 @@ func each(t *testing.T, f func(t *testing.T, d database)) {
 			t.Parallel()
 			f(t, d)
 		})
+	}
+}
+
+// eachTracker runs a test with a default tracker on every database.
+func eachTracker(t *testing.T, f func(t *testing.T, db *gorm.DB, tr *gormtracker.Tracker)) {
+	t.Helper()
+	each(t, func(t *testing.T, d database) {
+		t.Helper()
+		db := d.openNew(t).DB()
+		f(t, db, tracker(t, db, gormtracker.Config{}))
+	})
+}
+
+// writeOnce is a function for Once that writes an effect in the tracker's transaction.
+func writeOnce(ctx context.Context, id string) error {
+	tx, ok := gormtracker.TxFromContext(ctx)
+	if !ok {
+		return errors.New("no transaction in the context of fn")
+	}
+	return write(tx, id)
+}
+
+func wantEffects(t *testing.T, db *gorm.DB, id string, want int) {
+	t.Helper()
+	if got := effects(t, db, id); got != want {
+		t.Errorf("%q had %d effects, want %d", id, got, want)
 	}
 }

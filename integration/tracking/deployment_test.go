@@ -86,10 +86,8 @@ func TestConformanceOnAWrappedPool(t *testing.T) {
 // nil. The transaction must not commit without that key.
 func TestFailedOnceDoesNotSilentlyUndoAnotherCall(t *testing.T) {
 	t.Parallel()
-	each(t, func(t *testing.T, d database) {
+	eachTracker(t, func(t *testing.T, db *gorm.DB, tr *gormtracker.Tracker) {
 		t.Helper()
-		db := d.openNew(t).DB()
-		tr := tracker(t, db, gormtracker.Config{})
 		for name, other := range map[string]func(tx *gorm.DB) error{
 			"Once":            func(tx *gorm.DB) error { return tr.In(tx).Once(t.Context(), "b", nothing) },
 			"MarkAsProcessed": func(tx *gorm.DB) error { return tr.In(tx).MarkAsProcessed(t.Context(), "b") },

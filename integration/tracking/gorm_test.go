@@ -22,59 +22,37 @@ func TestConformance(t *testing.T) {
 	t.Parallel()
 	each(t, func(t *testing.T, d database) {
 		t.Helper()
-		tr := tracker(t, d.openNew(t).DB(), gormtracker.Config{})
-		trackertest.Run(t, func(testing.TB) idempotency.Tracker { return tr }, trackertest.WithPatience(2*time.Minute))
-	})
-}
-
-// In gorm's prepared-statement mode the tracker's statements go past its cache.
-func TestConformancePrepared(t *testing.T) {
-	t.Parallel()
-	each(t, func(t *testing.T, d database) {
-		t.Helper()
-		db := d.openNew(t).DB().Session(&gorm.Session{PrepareStmt: true})
-		tr := tracker(t, db, gormtracker.Config{})
-		trackertest.Run(t, func(testing.TB) idempotency.Tracker { return tr }, trackertest.WithPatience(2*time.Minute))
+		db := d.openNew(t).DB()
+		for _, prepared := range []bool{false, true} { // the tracker bypasses gorm's statement cache
+			tr := tracker(t, db.Session(&gorm.Session{PrepareStmt: prepared}), gormtracker.Config{})
+			trackertest.Run(t, func(testing.TB) idempotency.Tracker { return tr }, trackertest.WithPatience(2*time.Minute))
+		}
 	})
 }
 
 // What fn writes in the transaction of Once, and the key, are one.
 func TestTheWritesOfFnShareTheFateOfTheKey(t *testing.T) {
 	t.Parallel()
-	each(t, func(t *testing.T, d database) {
+	eachTracker(t, func(t *testing.T, db *gorm.DB, tr *gormtracker.Tracker) {
 		t.Helper()
-		db := d.openNew(t).DB()
-		tr := tracker(t, db, gormtracker.Config{})
 		write := func(answer error) error {
-			return tr.Once(t.Context(), "a", func(ctx context.Context) error {
-				tx, ok := gormtracker.TxFromContext(ctx)
-				if !ok {
-					t.Fatal("there is no transaction in the context of fn")
-				}
-				return errors.Join(write(tx, "a"), answer)
-			})
+			return tr.Once(t.Context(), "a", func(ctx context.Context) error { return errors.Join(writeOnce(ctx, "a"), answer) })
 		}
 		if err := write(errNo); !errors.Is(err, errNo) {
 			t.Fatal(err)
 		}
-		if n := effects(t, db, "a"); n != 0 {
-			t.Fatalf("%d effects of an fn that failed", n)
-		}
+		wantEffects(t, db, "a", 0)
 		must(t, write(nil))
 		must(t, write(nil))
-		if n := effects(t, db, "a"); n != 1 {
-			t.Errorf("%d effects, want 1", n)
-		}
+		wantEffects(t, db, "a", 1)
 	})
 }
 
 // In: the caller's transaction decides.
 func TestInTheCallersTransaction(t *testing.T) {
 	t.Parallel()
-	each(t, func(t *testing.T, d database) {
+	eachTracker(t, func(t *testing.T, db *gorm.DB, tr *gormtracker.Tracker) {
 		t.Helper()
-		db := d.openNew(t).DB()
-		tr := tracker(t, db, gormtracker.Config{})
 		inTx := func(outcome error) error {
 			return db.Transaction(func(tx *gorm.DB) error {
 				in := tr.In(tx)
@@ -106,9 +84,7 @@ func TestInTheCallersTransaction(t *testing.T) {
 		must(t, inTx(nil))
 		wantKeys(t, tr, map[string]bool{"a": true, "b": true, "c": true, "bad": false})
 		for id, want := range map[string]int{"outer": 1, "a": 1, "bad": 0} {
-			if n := effects(t, db, id); n != want {
-				t.Errorf("%d effects %s, want %d", n, id, want)
-			}
+			wantEffects(t, db, id, want)
 		}
 	})
 }
@@ -149,10 +125,8 @@ func wantKeys(t *testing.T, tr *gormtracker.Tracker, keys map[string]bool) {
 // A panic in fn leaves the caller's transaction as before Once.
 func TestAPanicInTheCallersTransaction(t *testing.T) {
 	t.Parallel()
-	each(t, func(t *testing.T, d database) {
+	eachTracker(t, func(t *testing.T, db *gorm.DB, tr *gormtracker.Tracker) {
 		t.Helper()
-		db := d.openNew(t).DB()
-		tr := tracker(t, db, gormtracker.Config{})
 		must(t, db.Transaction(func(tx *gorm.DB) error {
 			func() {
 				defer func() { _ = recover() }()
@@ -174,10 +148,8 @@ func TestAPanicInTheCallersTransaction(t *testing.T) {
 // makes nothing of it, Once has not succeeded.
 func TestATransactionThatHasEndedInFnIsNoSuccess(t *testing.T) {
 	t.Parallel()
-	each(t, func(t *testing.T, d database) {
+	eachTracker(t, func(t *testing.T, db *gorm.DB, tr *gormtracker.Tracker) {
 		t.Helper()
-		db := d.openNew(t).DB()
-		tr := tracker(t, db, gormtracker.Config{})
 		fn := func(ctx context.Context) error {
 			tx, _ := gormtracker.TxFromContext(ctx)
 			_ = tx.Exec("ROLLBACK").Error
@@ -201,10 +173,8 @@ func TestATransactionThatHasEndedInFnIsNoSuccess(t *testing.T) {
 // the key if the first rolls back.
 func TestATransactionThatRollsBackGivesTheKeyBack(t *testing.T) {
 	t.Parallel()
-	each(t, func(t *testing.T, d database) {
+	eachTracker(t, func(t *testing.T, db *gorm.DB, tr *gormtracker.Tracker) {
 		t.Helper()
-		db := d.openNew(t).DB()
-		tr := tracker(t, db, gormtracker.Config{})
 		tx := db.Begin()
 		must(t, tx.Error)
 		must(t, tr.In(tx).Once(t.Context(), "a", func(context.Context) error { return nil }))
@@ -212,65 +182,39 @@ func TestATransactionThatRollsBackGivesTheKeyBack(t *testing.T) {
 		var wg sync.WaitGroup
 		for range waiters {
 			wg.Go(func() {
-				if err := untilDone(t.Context(), tr, "a", func(ctx context.Context) error {
-					tx, _ := gormtracker.TxFromContext(ctx)
-					return write(tx, "a")
-				}); err != nil {
+				if err := untilDone(t.Context(), tr, "a", func(ctx context.Context) error { return writeOnce(ctx, "a") }); err != nil {
 					t.Error(err)
 				}
 			})
 		}
-		<-time.After(100 * time.Millisecond) // so that they wait, mostly
+		time.Sleep(100 * time.Millisecond) // so that they wait, mostly
 		must(t, tx.Rollback().Error)
 		wg.Wait()
-		if n := effects(t, db, "a"); n != 1 {
-			t.Errorf("%d effects, want 1", n)
-		}
+		wantEffects(t, db, "a", 1)
 	})
 }
 
 func TestPurgeDeletesWhatIsOld(t *testing.T) {
 	t.Parallel()
-	each(t, func(t *testing.T, d database) {
+	eachTracker(t, func(t *testing.T, db *gorm.DB, tr *gormtracker.Tracker) {
 		t.Helper()
-		db := d.openNew(t).DB()
-		tr := tracker(t, db, gormtracker.Config{})
 		short := gormtracker.New(db, gormtracker.Config{Retention: time.Microsecond})
-		for range 2 {
-			must(t, tr.MarkAsProcessed(t.Context(), "a"))
-			must(t, tr.MarkAsProcessed(t.Context(), "b"))
+		for _, keys := range []int{2, 2500} { // a batch is 1,000
+			must(t, db.Transaction(func(tx *gorm.DB) error {
+				for i := range keys {
+					must(t, tr.In(tx).MarkAsProcessed(t.Context(), fmt.Sprint(i)))
+				}
+				return nil
+			}))
 			if n, err := tr.Purge(t.Context()); n != 0 || err != nil {
 				t.Fatalf("Purge deleted %d keys of this moment, %v", n, err)
 			}
-			wantKeys(t, tr, map[string]bool{"a": true, "b": true})
-			<-time.After(5 * time.Millisecond) // the clock goes on
-			if n, err := short.Purge(t.Context()); n != 2 || err != nil {
-				t.Fatalf("Purge deleted %d keys, %v; want 2", n, err)
+			wantKeys(t, tr, map[string]bool{"0": true, "1": true})
+			time.Sleep(5 * time.Millisecond) // the clock goes on
+			if n, err := short.Purge(t.Context()); n != keys || err != nil {
+				t.Fatalf("Purge deleted %d keys, %v; want %d", n, err, keys)
 			}
-			wantKeys(t, tr, map[string]bool{"a": false, "b": false})
-		}
-	})
-}
-
-// A thousand a batch, and all of them.
-func TestPurgeDeletesMoreThanABatch(t *testing.T) {
-	t.Parallel()
-	each(t, func(t *testing.T, d database) {
-		t.Helper()
-		db := d.openNew(t).DB()
-		tr := tracker(t, db, gormtracker.Config{Retention: time.Microsecond})
-		const keys = 2500
-		must(t, db.Transaction(func(tx *gorm.DB) error {
-			for i := range keys {
-				if err := tr.In(tx).MarkAsProcessed(t.Context(), fmt.Sprint(i)); err != nil {
-					return err
-				}
-			}
-			return nil
-		}))
-		<-time.After(5 * time.Millisecond)
-		if n, err := tr.Purge(t.Context()); n != keys || err != nil {
-			t.Errorf("Purge deleted %d keys, %v; want %d", n, err, keys)
+			wantKeys(t, tr, map[string]bool{"0": false, "1": false})
 		}
 	})
 }

@@ -26,6 +26,7 @@ const rounds = 5
 // TestOneEffectOfManyProcesses: whatever wants a key, its effect is there once.
 func TestOneEffectOfManyProcesses(t *testing.T) {
 	t.Parallel()
+	testenv.Slow(t)
 	each(t, func(t *testing.T, d database) {
 		t.Helper()
 		dsn := d.create(t)
@@ -55,6 +56,7 @@ func TestOneEffectOfManyProcesses(t *testing.T) {
 // A process that is killed in fn leaves neither a key nor an effect.
 func TestAKilledProcessLeavesTheKey(t *testing.T) {
 	t.Parallel()
+	testenv.Slow(t)
 	each(t, func(t *testing.T, d database) {
 		t.Helper()
 		dsn := d.create(t)
@@ -63,13 +65,8 @@ func TestAKilledProcessLeavesTheKey(t *testing.T) {
 		child := start(t, childEnv+"="+d.name, dsnEnv+"="+dsn, hangEnv+"=1")
 		child.hears(t, "hangs")
 		must(t, child.cmd.Process.Kill())
-		must(t, untilDone(t.Context(), tr, keyOf(0), func(ctx context.Context) error {
-			tx, _ := gormtracker.TxFromContext(ctx)
-			return write(tx, keyOf(0))
-		}))
-		if n := effects(t, db, keyOf(0)); n != 1 {
-			t.Errorf("%d effects, want that of the second process alone", n)
-		}
+		must(t, untilDone(t.Context(), tr, keyOf(0), func(ctx context.Context) error { return writeOnce(ctx, keyOf(0)) }))
+		wantEffects(t, db, keyOf(0), 1)
 	})
 }
 

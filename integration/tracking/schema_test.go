@@ -52,7 +52,7 @@ func TestPrefixAndSchema(t *testing.T) {
 			quoted := `"` + cfg.Schema + `"`
 			if d.name == "mariadb" {
 				quoted = "`" + cfg.Schema + "`"
-				t.Cleanup(func() { onDatabase(t, d, db, "DROP DATABASE "+quoted) })
+				t.Cleanup(func() { must(t, db.Exec("DROP DATABASE "+quoted).Error) })
 			}
 			must(t, db.Exec("CREATE SCHEMA "+quoted).Error)
 		}
@@ -67,13 +67,6 @@ func TestPrefixAndSchema(t *testing.T) {
 		}
 		must(t, special.Once(t.Context(), "a", func(context.Context) error { t.Error("fn ran again"); return nil }))
 	})
-}
-
-func onDatabase(t *testing.T, d database, db *gorm.DB, statement string) {
-	t.Helper()
-	if err := db.WithContext(context.WithoutCancel(t.Context())).Exec(statement).Error; err != nil {
-		t.Errorf("%s: %v", d.name, err)
-	}
 }
 
 // What Schema prints, applied by other means, is what the tracker works with.
@@ -97,18 +90,14 @@ func TestTheTableMadeByOtherMeans(t *testing.T) {
 // clientFoundRows makes the driver count rows that are found, not changed.
 func TestFoundRowsAreNoNewKeys(t *testing.T) {
 	t.Parallel()
-	for _, d := range databases() {
-		if d.name != "mariadb" {
-			continue
-		}
-		dsn, err := driver.ParseDSN(d.create(t))
-		must(t, err)
-		dsn.ClientFoundRows = true
-		tr := tracker(t, d.openAt(t, dsn.FormatDSN()).DB(), gormtracker.Config{})
-		must(t, tr.Once(t.Context(), "a", nothing))
-		for range 3 {
-			must(t, tr.Once(t.Context(), "a", func(context.Context) error { t.Error("fn ran again"); return nil }))
-		}
+	d := databases()[2]
+	dsn, err := driver.ParseDSN(d.create(t))
+	must(t, err)
+	dsn.ClientFoundRows = true
+	tr := tracker(t, d.openAt(t, dsn.FormatDSN()).DB(), gormtracker.Config{})
+	must(t, tr.Once(t.Context(), "a", nothing))
+	for range 3 {
+		must(t, tr.Once(t.Context(), "a", func(context.Context) error { t.Error("fn ran again"); return nil }))
 	}
 }
 

@@ -29,7 +29,7 @@ func must(t *testing.T, err error) {
 
 func eventually(t *testing.T, what string, is func() bool) {
 	t.Helper()
-	for deadline := time.Now().Add(wait); !is(); <-time.After(25 * time.Millisecond) {
+	for deadline := time.Now().Add(wait); !is(); time.Sleep(25 * time.Millisecond) {
 		if time.Now().After(deadline) {
 			t.Fatalf("not within %v: %s", wait, what)
 		}

@@ -14,6 +14,7 @@ import (
 
 	"github.com/capbus/gocap/integration/upgrade/service"
 	"github.com/capbus/gocap/internal/leaktest"
+	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/operator"
 )
 
@@ -58,13 +59,13 @@ func buildReleased(t *testing.T) string {
 		return nil
 	}
 	if err := run("../..", "git", "archive", "-o", filepath.Join(dir, "source.tar"), released); err != nil {
-		t.Fatalf("the upgrade tests need commit %.7s: use a git clone, and run `git fetch --unshallow` if it is shallow: %v", released, err)
+		t.Log(err)
+		testenv.Missing(t, fmt.Sprintf("the upgrade tests need commit %.7s: use a git clone, and run `git fetch --unshallow` if it is shallow", released))
 	}
 	must(t, run(dir, "tar", "-xf", "source.tar"))
 	must(t, os.CopyFS(filepath.Join(dir, "upgrade", "service"), os.DirFS("service")))
 	must(t, os.WriteFile(filepath.Join(dir, "upgrade", "main.go"), []byte(releasedMain), 0o600))
-	// Without -trimpath, the temporary directory would be part of the build cache's keys.
-	must(t, run(dir, "go", "build", "-trimpath", "-buildvcs=false", "-ldflags=-s -w", "-o", "released.exe", "./upgrade"))
+	must(t, run(dir, "go", "build", "-buildvcs=false", "-ldflags=-s -w", "-o", "released.exe", "./upgrade"))
 	return filepath.Join(dir, "released.exe")
 }
 

@@ -8,11 +8,13 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/integration/upgrade/service"
+	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/operator"
 )
 
 func TestUpgrade(t *testing.T) {
 	t.Parallel()
+	testenv.Full(t)
 	oldProgram := buildReleased(t)
 	newProgram, err := os.Executable()
 	must(t, err)

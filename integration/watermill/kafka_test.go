@@ -10,11 +10,13 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/twmb/franz-go/pkg/kfake"
 
+	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/transport/wmadapter"
 )
 
 func TestKafka(t *testing.T) {
 	t.Parallel()
+	testenv.Slow(t)
 	suite(t, openKafka, false)
 }
 

@@ -14,6 +14,7 @@ import (
 // stored arrives, by the same receiver.
 func TestBrokerDiesAndComesBack(t *testing.T) {
 	t.Parallel()
+	testenv.Full(t)
 	server := testenv.StartNATS(t)
 	tr := start(t, openNATSAt(t, server.DSN))
 	got := make(chan string, 1000)

@@ -26,7 +26,9 @@ import (
 // and given again.
 const ackDeadline = time.Second
 
-func TestPostgreSQL(t *testing.T) { // not beside others: it is slow enough
+func TestPostgreSQL(t *testing.T) {
+	t.Parallel()
+	testenv.Full(t)
 	suite(t, openPostgreSQL(t), true)
 }
 
@@ -35,19 +37,22 @@ func BenchmarkPostgreSQL(b *testing.B) { bench(b, openPostgreSQL(b)) }
 func openPostgreSQL(tb testing.TB) func(testing.TB) wmadapter.Config {
 	tb.Helper()
 	db := pool(tb, "pgx", testenv.StartPostgres(tb, "max_connections=450").DSN)
-	return func(testing.TB) wmadapter.Config {
+	return func(tb testing.TB) wmadapter.Config {
+		tb.Helper()
 		id := unit()
 		offsets := wmsql.DefaultPostgreSQLOffsetsAdapter{
 			GenerateMessagesOffsetsTableName: func(topic string) string { return fmt.Sprintf(`"o%s_%s"`, id, topic) },
 		}
-		return overSQL(db, wmsql.DefaultPostgreSQLSchema{
+		return overSQL(tb, db, wmsql.DefaultPostgreSQLSchema{
 			GenerateMessagesTableName: func(topic string) string { return fmt.Sprintf(`"m%s_%s"`, id, topic) },
 			GeneratePayloadType:       func(string) string { return "BYTEA" },
 		}, offsets)
 	}
 }
 
-func TestMariaDB(t *testing.T) { // not beside others
+func TestMariaDB(t *testing.T) {
+	t.Parallel()
+	testenv.Full(t)
 	suite(t, openMariaDB(t), true)
 }
 
@@ -60,9 +65,10 @@ func openMariaDB(tb testing.TB) func(testing.TB) wmadapter.Config {
 	_, err := admin.ExecContext(tb.Context(), "CREATE DATABASE w CHARACTER SET utf8mb4 COLLATE utf8mb4_bin") // else groups "a" and "A" share a place
 	check(tb, err)
 	db := pool(tb, "mysql", strings.TrimSuffix(s.DSN, "/")+"/w?interpolateParams=true&maxAllowedPacket=0")
-	return func(testing.TB) wmadapter.Config {
+	return func(tb testing.TB) wmadapter.Config {
+		tb.Helper()
 		id := unit()
-		return overSQL(db, wmsql.DefaultMySQLSchema{
+		return overSQL(tb, db, wmsql.DefaultMySQLSchema{
 			GenerateMessagesTableName: func(topic string) string { return fmt.Sprintf("`m%s_%s`", id, topic) },
 			GeneratePayloadType:       func(string) string { return "LONGBLOB" },
 		}, wmsql.DefaultMySQLOffsetsAdapter{
@@ -73,13 +79,15 @@ func openMariaDB(tb testing.TB) func(testing.TB) wmadapter.Config {
 
 // overSQL lets subscribers alone make tables: a topic without a table is one that
 // nobody takes.
-func overSQL(db *sql.DB, schema wmsql.SchemaAdapter, offsets wmsql.OffsetsAdapter) wmadapter.Config {
+func overSQL(tb testing.TB, db *sql.DB, schema wmsql.SchemaAdapter, offsets wmsql.OffsetsAdapter) wmadapter.Config {
+	tb.Helper()
 	deadline := ackDeadline
 	pub, err := wmsql.NewPublisher(db, wmsql.PublisherConfig{SchemaAdapter: schema}, nil)
+	check(tb, err)
 	return wmadapter.Config{
 		Name: "watermill-sql", Destination: "its own database",
 		TopicName: wmadapter.Names("-.", 45),
-		Publisher: failing{pub, err},
+		Publisher: pub,
 		Subscriber: func(group string) (message.Subscriber, error) {
 			return wmsql.NewSubscriber(db, wmsql.SubscriberConfig{
 				ConsumerGroup: group, SchemaAdapter: schema, OffsetsAdapter: offsets, InitializeSchema: true,
@@ -88,20 +96,6 @@ func overSQL(db *sql.DB, schema wmsql.SchemaAdapter, offsets wmsql.OffsetsAdapte
 		},
 		HoldsUp: true, Routing: true, Outcome: sqlOutcome, Check: db.PingContext,
 	}
-}
-
-// failing is a Publisher, or why there is none.
-type failing struct {
-	message.Publisher
-
-	err error
-}
-
-func (f failing) Publish(topic string, messages ...*message.Message) error {
-	if f.err != nil {
-		return f.err
-	}
-	return f.Publisher.Publish(topic, messages...)
 }
 
 // sqlOutcome knows the errors of both drivers for a table that is not there.

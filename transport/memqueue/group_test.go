@@ -16,11 +16,9 @@ func TestLastReceiverLeavingFreesTheSends(t *testing.T) {
 		a, b := receive(t, q, "a", "t"), receive(t, q, "b", "t")
 		res := send(t.Context(), q, message("t", "1"))
 		onlyA := send(t.Context(), q, message("t", "2"))
-		ack(t, a.next(t))
+		must(t, a.next(t).Ack())
 		held := b.next(t)
-		if err := b.end(); err != nil {
-			t.Errorf("receive: %v", err)
-		}
+		must(t, b.end())
 		(<-res).want(t, 0, transport.ErrUnavailable)
 		(<-onlyA).want(t, 0, transport.ErrUnavailable)
 		if held.Ack() == nil {
@@ -38,16 +36,14 @@ func TestOneOfTwoReceiversLeavingFreesNobody(t *testing.T) {
 		res := send(t.Context(), q, message("t", "1"))
 		lost := first.next(t)
 		second := receive(t, q, "a", "t")
-		if err := first.end(); err != nil {
-			t.Errorf("receive: %v", err)
-		}
+		must(t, first.end())
 		pending(t, res)
 		again := second.next(t)
 		if lost.Ack() == nil || lost.Nack(0) == nil {
 			t.Error("an answer to a delivery that is in other hands was accepted")
 		}
 		pending(t, res)
-		ack(t, again)
+		must(t, again.Ack())
 		(<-res).want(t, 0, nil)
 	})
 }
@@ -60,16 +56,16 @@ func TestSendsWaitForAGroupThatRestarts(t *testing.T) {
 		b := receive(t, q, "b", "t")
 		_ = a.end()
 		res := send(t.Context(), q, message("t", "1"))
-		ack(t, b.next(t))
-		pass(4 * time.Second)
+		must(t, b.next(t).Ack())
+		time.Sleep(4 * time.Second)
 		pending(t, res)
 		a = receive(t, q, "a", "t")
-		ack(t, a.next(t))
+		must(t, a.next(t).Ack())
 		(<-res).want(t, 4*time.Second, nil)
 
-		pass(time.Minute) // its receiver is back: it lives on, with all its patterns
+		time.Sleep(time.Minute) // its receiver is back: it lives on, with all its patterns
 		res = send(t.Context(), q, message("u", "2"))
-		ack(t, a.next(t))
+		must(t, a.next(t).Ack())
 		(<-res).want(t, 0, nil)
 	})
 }
@@ -80,12 +76,12 @@ func TestGroupIsForgottenAfterLinger(t *testing.T) {
 		q := memqueue.New(memqueue.Config{})
 		a, b := receive(t, q, "a", "t", "u"), receive(t, q, "b", "t")
 		_ = a.end()
-		pass(2 * time.Second)
+		time.Sleep(2 * time.Second)
 		res := send(t.Context(), q, message("t", "1"), message("u", "2"))
-		ack(t, b.next(t))
+		must(t, b.next(t).Ack())
 		(<-res).want(t, 3*time.Second, transport.ErrUnavailable, transport.ErrUnavailable)
 		res = send(t.Context(), q, message("t", "1"), message("u", "2"))
-		ack(t, b.next(t))
+		must(t, b.next(t).Ack())
 		(<-res).want(t, 0, nil, transport.ErrUnroutable)
 		receive(t, q, "a", "t", "u").nothing(t)
 	})
@@ -96,13 +92,11 @@ func TestNegativeLinger(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		q := memqueue.New(memqueue.Config{Linger: -1})
 		src := transport.Source{Group: "a", Topics: []string{"t"}}
-		if err := q.Declare(t.Context(), src); err != nil {
-			t.Fatal(err)
-		}
-		pass(time.Hour)
+		must(t, q.Declare(t.Context(), src))
+		time.Sleep(time.Hour)
 		res := send(t.Context(), q, message("t", "1"))
 		a := receive(t, q, "a", "t")
-		ack(t, a.next(t))
+		must(t, a.next(t).Ack())
 		(<-res).want(t, 0, nil)
 		_ = a.end()
 		(<-send(t.Context(), q, message("t", "2"))).want(t, 0, transport.ErrUnroutable)
@@ -113,9 +107,7 @@ func TestDeclaredGroupWithoutReceiverCostsNoAttempt(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		q := memqueue.New(memqueue.Config{Linger: time.Hour})
-		if err := q.Declare(t.Context(), transport.Source{Group: "a", Topics: []string{"t"}}); err != nil {
-			t.Fatal(err)
-		}
+		must(t, q.Declare(t.Context(), transport.Source{Group: "a", Topics: []string{"t"}}))
 		(<-send(t.Context(), q, message("t", "1"))).want(t, 30*time.Second, transport.ErrBusy)
 		receive(t, q, "a", "t").nothing(t)
 	})
@@ -132,9 +124,7 @@ func TestInjectedWaitsForARestart(t *testing.T) {
 		if n := q.Inject(&transport.Message{Topic: "nobody"}); n != 0 {
 			t.Errorf("%d groups took a topic of nobody", n)
 		}
-		if err := q.InjectTo("a", &transport.Message{Topic: "other"}); err != nil {
-			t.Error(err)
-		}
+		must(t, q.InjectTo("a", &transport.Message{Topic: "other"}))
 		if err := q.InjectTo("b", &transport.Message{}); err == nil {
 			t.Error("there is no group b")
 		}
@@ -145,13 +135,13 @@ func TestInjectedWaitsForARestart(t *testing.T) {
 		if got := m.Message(); got.ID != "" || got.Headers != nil || string(got.Body) != "raw" {
 			t.Errorf("got %+v", got)
 		}
-		ack(t, m)
+		must(t, m.Ack())
 		other := a.next(t)
 		if topic := other.Message().Topic; topic != "other" {
 			t.Errorf("topic is %q", topic)
 		}
 		_ = a.end()
-		pass(time.Minute)
+		time.Sleep(time.Minute)
 		receive(t, q, "a", "t").nothing(t)
 	})
 }

@@ -31,9 +31,6 @@ func BenchmarkTransport(b *testing.B) {
 	transporttest.Bench(b, func(*testing.B) transport.Transport { return memqueue.New(memqueue.Config{}) })
 }
 
-// pass lets fake time pass.
-func pass(d time.Duration) { <-time.After(d) }
-
 func message(topic, id string) *transport.Message {
 	return &transport.Message{ID: id, Topic: topic, Headers: map[string]string{transport.HeaderID: id}, Body: []byte(id)}
 }
@@ -146,9 +143,9 @@ func (c *consumer) nothing(t *testing.T) {
 	}
 }
 
-func ack(t *testing.T, d transport.Delivery) {
-	t.Helper()
-	if err := d.Ack(); err != nil {
-		t.Errorf("ack: %v", err)
+func must(tb testing.TB, err error) {
+	tb.Helper()
+	if err != nil {
+		tb.Fatal(err)
 	}
 }

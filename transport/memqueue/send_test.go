@@ -17,10 +17,10 @@ func TestStoredMeansAckedByEveryGroup(t *testing.T) {
 		q := memqueue.New(memqueue.Config{})
 		a, b := receive(t, q, "a", "t.*"), receive(t, q, "b", "t.x")
 		res := send(t.Context(), q, message("t.x", "1"))
-		ack(t, a.next(t))
+		must(t, a.next(t).Ack())
 		pending(t, res)
-		pass(time.Second)
-		ack(t, b.next(t))
+		time.Sleep(time.Second)
+		must(t, b.next(t).Ack())
 		(<-res).want(t, time.Second, nil)
 	})
 }
@@ -33,11 +33,11 @@ func TestBatchWaitsForItsSlowestAndKeepsTheRest(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
 		defer cancel()
 		res := send(ctx, q, message("t.x", "1"), message("other", "2"), message("t.y", "3"))
-		ack(t, a.next(t))
+		must(t, a.next(t).Ack())
 		held := a.next(t)
 		(<-res).want(t, 3*time.Second, nil, transport.ErrUnroutable, transport.ErrUnavailable)
 		// Too late for the Send, but the delivery is valid: it is stored here.
-		ack(t, held)
+		must(t, held.Ack())
 	})
 }
 
@@ -54,9 +54,7 @@ func TestBusyGroupCostsNoAttempt(t *testing.T) {
 		// What nobody waits for is withdrawn from the queue, and dropped when it
 		// is given back.
 		for range 10 {
-			if err := a.next(t).Nack(0); err != nil {
-				t.Errorf("nack: %v", err)
-			}
+			must(t, a.next(t).Nack(0))
 		}
 		a.nothing(t)
 	})
@@ -68,11 +66,9 @@ func TestNackedIsDroppedOnceItsSendHasEnded(t *testing.T) {
 		q := memqueue.New(memqueue.Config{ConfirmTimeout: time.Second})
 		a := receive(t, q, "a", "t")
 		res := send(t.Context(), q, message("t", "1"))
-		if err := a.next(t).Nack(2 * time.Second); err != nil {
-			t.Errorf("nack: %v", err)
-		}
+		must(t, a.next(t).Nack(2*time.Second))
 		(<-res).want(t, time.Second, transport.ErrBusy)
-		pass(5 * time.Second)
+		time.Sleep(5 * time.Second)
 		a.nothing(t)
 	})
 }
@@ -83,14 +79,12 @@ func TestNackWaitsExactly(t *testing.T) {
 		q := memqueue.New(memqueue.Config{})
 		a := receive(t, q, "a", "t")
 		res := send(t.Context(), q, message("t", "1"), message("t", "2"))
-		if err := a.next(t).Nack(time.Second); err != nil {
-			t.Errorf("nack: %v", err)
-		}
-		ack(t, a.next(t))
-		pass(time.Second - 1)
+		must(t, a.next(t).Nack(time.Second))
+		must(t, a.next(t).Ack())
+		time.Sleep(time.Second - 1)
 		a.nothing(t)
-		pass(1)
-		ack(t, a.next(t))
+		time.Sleep(1)
+		must(t, a.next(t).Ack())
 		(<-res).want(t, time.Second, nil, nil)
 	})
 }
@@ -106,20 +100,16 @@ func TestGivenBackGoesToItsOldPlace(t *testing.T) {
 		}
 		res := send(t.Context(), q, msgs...)
 		for range 5 {
-			ack(t, first.next(t))
+			must(t, first.next(t).Ack())
 		}
-		if err := first.next(t).Nack(0); err != nil {
-			t.Errorf("nack: %v", err)
-		}
+		must(t, first.next(t).Nack(0))
 		second := receive(t, q, "a", "t")
-		if err := first.end(); err != nil {
-			t.Errorf("receive: %v", err)
-		}
+		must(t, first.end())
 		var order strings.Builder
 		for range 10 {
 			d := second.next(t)
 			order.WriteString(d.Message().ID)
-			ack(t, d)
+			must(t, d.Ack())
 		}
 		if order.String() != "fghijklmno" {
 			t.Errorf("they came as %s", order.String())
@@ -157,9 +147,7 @@ func TestReceiveRefusesBadSources(t *testing.T) {
 
 func TestValidate(t *testing.T) {
 	t.Parallel()
-	if err := memqueue.New(memqueue.Config{}).Validate(); err != nil {
-		t.Errorf("the zero configuration: %v", err)
-	}
+	must(t, memqueue.New(memqueue.Config{}).Validate())
 	if err := memqueue.New(memqueue.Config{ConfirmTimeout: -1}).Validate(); err == nil {
 		t.Error("a negative ConfirmTimeout was accepted")
 	}

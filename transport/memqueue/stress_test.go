@@ -30,9 +30,7 @@ func TestNothingStoredIsLostUnderFaults(t *testing.T) {
 		var receivers, senders sync.WaitGroup
 		for _, group := range []string{"a", "a", "b", "b", "c"} {
 			src := transport.Source{Group: group, Topics: []string{"t.*"}, Window: 1 + dice(8)}
-			if err := q.Declare(ctx, src); err != nil {
-				t.Fatal(err)
-			}
+			must(t, q.Declare(ctx, src))
 			receivers.Go(func() { s.receive(ctx, src) })
 		}
 		receivers.Go(func() { s.disturb(ctx) })
@@ -55,7 +53,7 @@ func (s *stress) receive(ctx context.Context, src transport.Source) {
 			}
 		})
 		cancel()
-		pass(time.Duration(dice(100)) * time.Millisecond)
+		time.Sleep(time.Duration(dice(100)) * time.Millisecond)
 	}
 }
 
@@ -82,15 +80,15 @@ func (s *stress) answer(group string, d transport.Delivery) {
 
 func (s *stress) disturb(ctx context.Context) {
 	for ctx.Err() == nil {
-		pass(time.Duration(dice(3000)) * time.Millisecond)
+		time.Sleep(time.Duration(dice(3000)) * time.Millisecond)
 		switch dice(3) {
 		case 0:
 			s.q.Disconnect()
-			pass(time.Duration(dice(500)) * time.Millisecond)
+			time.Sleep(time.Duration(dice(500)) * time.Millisecond)
 			s.q.Reconnect()
 		case 1:
 			release := s.q.HoldConfirms()
-			pass(time.Duration(dice(500)) * time.Millisecond)
+			time.Sleep(time.Duration(dice(500)) * time.Millisecond)
 			release()
 		default:
 			s.q.SetFaults(memqueue.Faults{
@@ -119,7 +117,7 @@ func (s *stress) send(t *testing.T, sender string) {
 				s.wantAcked(t, left[i].ID)
 			}
 			left = again
-			pass(10 * time.Millisecond)
+			time.Sleep(10 * time.Millisecond)
 		}
 	}
 }

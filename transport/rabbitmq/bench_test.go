@@ -26,11 +26,9 @@ func BenchmarkPublish(b *testing.B) {
 
 func benchQueue(b *testing.B, kind rabbitmq.QueueKind) (*tidy, string) {
 	b.Helper()
-	exchange := "gocap-test-" + newID()
+	exchange := newName()
 	tr := open(b, rabbitmq.Config{Queue: kind, Exchange: exchange})
-	if err := tr.Declare(b.Context(), transport.Source{Group: "gocap-test-" + newID(), Topics: []string{"bench"}}); err != nil {
-		b.Fatal(err)
-	}
+	must(b, tr.Declare(b.Context(), transport.Source{Group: newName(), Topics: []string{"bench"}}))
 	return tr, exchange
 }
 
@@ -69,8 +67,7 @@ func benchPublish(b *testing.B, kind rabbitmq.QueueKind, batch, senders int) {
 func benchRaw(b *testing.B, kind rabbitmq.QueueKind, batch int) {
 	b.Helper()
 	_, exchange := benchQueue(b, kind)
-	r := rawDial(b, brokerURL())
-	defer r.close()
+	r := client(b)
 	body := make([]byte, 256)
 	r.on(func(ch *amqp091.Channel) error {
 		if err := ch.Confirm(false); err != nil {

@@ -12,6 +12,7 @@ import (
 	wmamqp "github.com/ThreeDotsLabs/watermill-amqp/v3/pkg/amqp"
 	amqp091 "github.com/rabbitmq/amqp091-go"
 
+	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/transport"
 	"github.com/capbus/gocap/transport/rabbitmq"
 )
@@ -46,9 +47,7 @@ func TestValidateNamesEverything(t *testing.T) {
 			t.Errorf("TLS without amqps://: %v", err)
 		}
 		cfg.URL = "amqps://rabbit/"
-		if err := rabbitmq.New(cfg).Validate(); err != nil {
-			t.Error(err)
-		}
+		must(t, rabbitmq.New(cfg).Validate())
 	}
 	quorum := wmamqp.NewNonDurableTopicConfig("", "x", "q")
 	if err := rabbitmq.New(rabbitmq.FromWatermill(quorum)).Validate(); err == nil || !strings.Contains(err.Error(), "durable") {
@@ -68,10 +67,10 @@ func TestNoSecretGetsOut(t *testing.T) {
 	var log bytes.Buffer
 	logger := slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelDebug}))
 	for _, url := range []string{
-		"amqp://guest:" + secret + "@127.0.0.1:1/",                           // nobody listens
-		strings.Replace(brokerURL(), "guest:guest@", "guest:"+secret+"@", 1), // refused
+		"amqp://guest:" + secret + "@" + closedPort(t) + "/",                         // nobody listens
+		strings.Replace(testenv.RabbitMQ(t), "guest:guest@", "guest:"+secret+"@", 1), // refused
 		"amqp://guest:" + secret + "@ho st/", "amqp://guest:" + secret + "@host:port/", "amqp://gu%est:" + secret + "@host/",
-		"amqps://guest:" + secret + "@127.0.0.1:1/?heartbeat=" + secret,
+		"amqps://guest:" + secret + "@" + closedPort(t) + "/?heartbeat=" + secret,
 	} {
 		cfg := rabbitmq.Config{URL: url, Logger: logger}
 		tr := rabbitmq.New(cfg)

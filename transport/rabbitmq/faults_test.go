@@ -1,6 +1,7 @@
 package rabbitmq_test
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"os"
@@ -10,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/transport"
 	"github.com/capbus/gocap/transport/rabbitmq"
 )
@@ -22,22 +24,16 @@ func load(t *testing.T, n int) int {
 		return n
 	}
 	n, err := strconv.Atoi(text)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	return n
 }
 
 // onNode returns a transport on a node of the test's own.
 func onNode(t *testing.T, n *node, cfg rabbitmq.Config) *rabbitmq.Transport {
 	t.Helper()
-	if cfg.URL == "" {
-		cfg.URL = n.url()
-	}
+	cfg.URL = cmp.Or(cfg.URL, n.url())
 	tr := rabbitmq.New(cfg)
-	if err := tr.Validate(); err != nil {
-		t.Fatal(err)
-	}
+	must(t, tr.Validate())
 	t.Cleanup(func() { _ = tr.Close() })
 	return tr
 }
@@ -78,12 +74,8 @@ func faultAbsent(t *testing.T, n *node) {
 	t.Helper()
 	tr := onNode(t, n, rabbitmq.Config{})
 	f := newTraffic(t, tr)
-	if err := tr.Declare(t.Context(), f.source()); !errors.Is(err, transport.ErrUnavailable) {
-		t.Errorf("declare without a broker: %v, want ErrUnavailable", err)
-	}
-	if err := tr.Check(t.Context()); !errors.Is(err, transport.ErrUnavailable) {
-		t.Errorf("check without a broker: %v, want ErrUnavailable", err)
-	}
+	wantError(t, tr.Declare(t.Context(), f.source()), transport.ErrUnavailable)
+	wantError(t, tr.Check(t.Context()), transport.ErrUnavailable)
 	all := load(t, 500)
 	f.send(all, 50)
 	f.until("a send has failed", func() bool { return f.errs[transport.ErrUnavailable.Error()] > 100 })
@@ -96,10 +88,7 @@ func faultRestart(t *testing.T, n *node) {
 	t.Helper()
 	for _, kind := range []rabbitmq.QueueKind{rabbitmq.Quorum, rabbitmq.Classic} {
 		f := newTraffic(t, onNode(t, n, rabbitmq.Config{Queue: kind}))
-		each := load(t, 12000) / 3
-		for range 3 {
-			f.send(each, 100)
-		}
+		f.flood(12000)
 		f.untilGot(1000)
 		n.signal(syscall.SIGTERM)
 		n.boot()
@@ -114,10 +103,7 @@ func faultRestart(t *testing.T, n *node) {
 func faultKill(t *testing.T, n *node) {
 	t.Helper()
 	f := newTraffic(t, onNode(t, n, rabbitmq.Config{Queue: rabbitmq.Classic}))
-	each := load(t, 12000) / 3
-	for range 3 {
-		f.send(each, 100)
-	}
+	f.flood(12000)
 	f.untilGot(1000)
 	n.signal(syscall.SIGKILL)
 	n.boot()
@@ -127,15 +113,12 @@ func faultKill(t *testing.T, n *node) {
 
 func faultCut(t *testing.T, n *node) {
 	t.Helper()
-	c := newCutter(t, n.host())
-	f := newTraffic(t, onNode(t, n, rabbitmq.Config{URL: "amqp://guest:guest@" + c.addr() + "/"}))
-	each := load(t, 12000) / 3
-	for range 3 {
-		f.send(each, 100)
-	}
+	c := testenv.NewHole(t, n.host())
+	f := newTraffic(t, onNode(t, n, rabbitmq.Config{URL: "amqp://guest:guest@" + c.Addr + "/"}))
+	f.flood(12000)
 	for i := range 5 {
 		f.untilGot(1000 * (i + 1))
-		c.cut()
+		cut(c)
 		f.resumed(n)
 	}
 	f.complete()
@@ -144,10 +127,7 @@ func faultCut(t *testing.T, n *node) {
 func faultClosed(t *testing.T, n *node) {
 	t.Helper()
 	f := newTraffic(t, onNode(t, n, rabbitmq.Config{}))
-	each := load(t, 18000) / 3
-	for range 3 {
-		f.send(each, 100)
-	}
+	f.flood(18000)
 	f.untilGot(1000)
 	n.ctl("close_all_connections", "test")
 	f.resumed(n)
@@ -160,10 +140,7 @@ func faultExchange(t *testing.T, n *node) {
 	t.Helper()
 	tr := onNode(t, n, rabbitmq.Config{RefreshInterval: 300 * time.Millisecond})
 	f := newTraffic(t, tr)
-	each := load(t, 12000) / 3
-	for range 3 {
-		f.send(each, 100)
-	}
+	f.flood(12000)
 	r := rawDial(t, n.url())
 	defer r.close()
 	for i := range 4 {
@@ -209,13 +186,9 @@ func faultTimeout(t *testing.T, n *node) {
 	f := newTraffic(t, tr)
 	ctx, cancel := context.WithTimeout(t.Context(), wait)
 	defer cancel()
-	src := transport.Source{Group: "gocap-test-" + newID(), Topics: []string{"slow"}, Window: 1}
-	if err := tr.Declare(ctx, src); err != nil {
-		t.Fatal(err)
-	}
-	if err := tr.Send(ctx, []*transport.Message{message("slow", "")})[0]; err != nil {
-		t.Fatal(err)
-	}
+	src := transport.Source{Group: newName(), Topics: []string{"slow"}, Window: 1}
+	must(t, tr.Declare(ctx, src))
+	must(t, tr.Send(ctx, []*transport.Message{message("slow", "")})[0])
 	all := load(t, 2000)
 	f.send(all, 20)
 	var late transport.Delivery
@@ -252,26 +225,17 @@ func faultAlarm(t *testing.T, n *node) {
 	t.Helper()
 	tr := onNode(t, n, rabbitmq.Config{})
 	f := newTraffic(t, tr)
-	each := load(t, 12000) / 3
-	for range 3 {
-		f.send(each, 100)
-	}
+	f.flood(12000)
 	f.untilGot(1000)
 	n.ctl("set_vm_memory_high_watermark", "absolute", "1")
-	for range 3 {
-		f.send(each, 100)
-	}
+	f.flood(12000)
 	f.until("sends fail because the broker blocks", func() bool { return f.errs[transport.ErrUnavailable.Error()] > 200 })
-	if err := tr.Check(t.Context()); !errors.Is(err, transport.ErrUnavailable) {
-		t.Errorf("check while blocked: %v, want ErrUnavailable", err)
-	}
+	wantError(t, tr.Check(t.Context()), transport.ErrUnavailable)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 	defer cancel()
 	begun := time.Now()
 	m := &transport.Message{ID: newID(), Topic: f.topic, Body: make([]byte, 8<<20)}
-	if err := tr.Send(ctx, []*transport.Message{m, m, m})[0]; !errors.Is(err, transport.ErrUnavailable) {
-		t.Errorf("send while blocked: %v, want ErrUnavailable", err)
-	}
+	wantError(t, tr.Send(ctx, []*transport.Message{m, m, m})[0], transport.ErrUnavailable)
 	if took := time.Since(begun); took > 10*time.Second { // a write that hangs has 20 s
 		t.Errorf("a send whose context ended after 1s took %v", took)
 	}

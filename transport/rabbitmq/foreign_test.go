@@ -6,6 +6,7 @@ import (
 	wmamqp "github.com/ThreeDotsLabs/watermill-amqp/v3/pkg/amqp"
 	amqp091 "github.com/rabbitmq/amqp091-go"
 
+	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/transport"
 	"github.com/capbus/gocap/transport/rabbitmq"
 )
@@ -58,7 +59,9 @@ func TestWatermillMessagesKeepTopicAndID(t *testing.T) {
 	r, src := newGroup(t)
 	topic := src.Group + "-topic"
 	src.Topics = []string{topic}
-	tr := &tidy{Transport: rabbitmq.New(rabbitmq.FromWatermill(wmamqp.NewDurablePubSubConfig(brokerURL(), nil)))}
+	cfg := rabbitmq.FromWatermill(wmamqp.NewDurablePubSubConfig(testenv.RabbitMQ(t), nil))
+	cfg.DialTimeout = wait
+	tr := &tidy{Transport: rabbitmq.New(cfg)}
 	t.Cleanup(func() {
 		_ = tr.Close()
 		for _, suffix := range []string{"", ".retry", ".dlq"} {
@@ -67,8 +70,12 @@ func TestWatermillMessagesKeepTopicAndID(t *testing.T) {
 		r.deleteExchange(topic)
 	})
 	c := receive(t, tr, src)
+	if tr.Traits().Wildcards {
+		t.Error("fanout exchanges claim wildcards")
+	}
+	c.nothing(tr, topic) // its own messages arrive, too
 	pub, err := wmamqp.DefaultMarshaler{}.Marshal(watermillMessage("7", "body"))
-	noError(t, err)
+	must(t, err)
 	r.put(topic, "", pub)
 	c.failUntilParked(tr, src.Group, topic, "7")
 }

@@ -2,6 +2,9 @@ package rabbitmq_test
 
 import (
 	"context"
+	"errors"
+	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -33,9 +36,7 @@ func receive(t *testing.T, tr *tidy, src transport.Source) *consumer {
 	if src.Window == 0 {
 		src.Window = 50
 	}
-	if err := tr.Declare(t.Context(), src); err != nil {
-		t.Fatal(err)
-	}
+	must(t, tr.Declare(t.Context(), src))
 	ctx, cancel := context.WithCancel(t.Context())
 	c := &consumer{t: t, got: make(chan transport.Delivery, 1000), done: make(chan error, 1)}
 	go func() {
@@ -101,19 +102,13 @@ func stored(t *testing.T, errs []error) {
 func (r *raw) get(queue string) amqp091.Delivery {
 	r.tb.Helper()
 	var d amqp091.Delivery
-	deadline := time.Now().Add(wait)
-	for time.Now().Before(deadline) {
-		found := false
+	until(r.tb, "a message is in queue "+queue, func() (found bool) {
 		r.on(func(ch *amqp091.Channel) (err error) {
 			d, found, err = ch.Get(queue, true)
 			return err
 		})
-		if found {
-			return d
-		}
-		pause()
-	}
-	r.tb.Fatalf("nothing came to queue %q", queue)
+		return found
+	})
 	return d
 }
 
@@ -134,4 +129,28 @@ func (r *raw) put(exchange, key string, p amqp091.Publishing) {
 
 func watermillMessage(id, payload string) *wm.Message {
 	return wm.NewMessage(id, []byte(payload))
+}
+
+func must(tb testing.TB, err error) {
+	tb.Helper()
+	if err != nil {
+		tb.Fatal(err)
+	}
+}
+
+// wantError checks that err wraps target and mentions each text.
+func wantError(t *testing.T, err, target error, texts ...string) {
+	t.Helper()
+	if !errors.Is(err, target) || slices.ContainsFunc(texts, func(s string) bool { return !strings.Contains(err.Error(), s) }) {
+		t.Errorf("got %v, want %q with %q", err, target, texts)
+	}
+}
+
+func until(tb testing.TB, what string, is func() bool) {
+	tb.Helper()
+	for end := time.Now().Add(wait); !is(); pause() {
+		if time.Now().After(end) {
+			tb.Fatalf("not in time: %s", what)
+		}
+	}
 }

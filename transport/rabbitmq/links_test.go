@@ -13,7 +13,7 @@ import (
 	"math/big"
 	"net"
 	"path/filepath"
-	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -29,32 +29,26 @@ import (
 // TestHostsAreTriedInTurn: of a cluster whose first node is away.
 func TestHostsAreTriedInTurn(t *testing.T) {
 	t.Parallel()
-	u, err := amqp091.ParseURI(brokerURL())
-	if err != nil {
-		t.Fatal(err)
-	}
-	u.Host, u.Port = "127.0.0.1", 1 // nobody listens
-	tr := open(t, rabbitmq.Config{URL: u.String(), Hosts: []string{"127.0.0.1:2", brokerHost(t)}})
-	if err := tr.Check(t.Context()); err != nil {
-		t.Errorf("check: %v", err)
-	}
-	alone := rabbitmq.New(rabbitmq.Config{URL: u.String(), Hosts: []string{"127.0.0.1:2"}})
-	defer func() { _ = alone.Close() }()
-	err = alone.Check(t.Context())
-	for _, host := range []string{"127.0.0.1:1", "127.0.0.1:2"} {
-		if !errors.Is(err, transport.ErrUnavailable) || !strings.Contains(err.Error(), host) {
-			t.Errorf("check: %v, want ErrUnavailable naming %s", err, host)
-		}
-	}
+	down := []string{closedPort(t), closedPort(t)}
+	must(t, open(t, rabbitmq.Config{URL: urlAt(t, down[0]), Hosts: []string{down[1], brokerHost(t)}}).Check(t.Context()))
+	wantError(t, open(t, rabbitmq.Config{URL: urlAt(t, down[0]), Hosts: down[1:]}).Check(t.Context()), transport.ErrUnavailable, down...)
+}
+
+// counting returns settings that count the connections.
+func counting(dials *atomic.Int32) wmamqp.ConnectionConfig {
+	return wmamqp.ConnectionConfig{AmqpConfig: &amqp091.Config{Dial: func(network, addr string) (net.Conn, error) {
+		dials.Add(1)
+		return net.Dial(network, addr)
+	}}}
 }
 
 // TestTwoConnections, however many groups receive and Sends run.
 func TestTwoConnections(t *testing.T) {
 	t.Parallel()
-	c := newCutter(t, brokerHost(t))
-	tr := open(t, rabbitmq.Config{URL: through(t, c)})
+	var dials atomic.Int32
+	tr := open(t, rabbitmq.Config{AMQP: wmamqp.Config{Connection: counting(&dials)}})
 	for range 10 {
-		receive(t, tr, transport.Source{Group: "gocap-test-" + newID(), Topics: []string{"a"}})
+		receive(t, tr, transport.Source{Group: newName(), Topics: []string{"a"}})
 	}
 	done := make(chan []error)
 	for range 20 {
@@ -63,7 +57,7 @@ func TestTwoConnections(t *testing.T) {
 	for range 20 {
 		stored(t, <-done)
 	}
-	if n := c.made(); n != 2 {
+	if n := dials.Load(); n != 2 {
 		t.Errorf("%d connections were made, want 2", n)
 	}
 }
@@ -72,14 +66,12 @@ func TestTwoConnections(t *testing.T) {
 // from a context that has ended.
 func TestBrokerThatDoesNotAnswer(t *testing.T) {
 	t.Parallel()
-	c := newCutter(t, brokerHost(t))
-	tr := open(t, rabbitmq.Config{URL: through(t, c), ConfirmTimeout: time.Second})
-	src := transport.Source{Group: "gocap-test-" + newID(), Topics: []string{"a"}, Window: 1}
-	if err := tr.Declare(t.Context(), src); err != nil { // nobody receives: the test is about requests
-		t.Fatal(err)
-	}
+	c, address := proxied(t)
+	tr := open(t, rabbitmq.Config{URL: address, ConfirmTimeout: time.Second})
+	src := transport.Source{Group: newName(), Topics: []string{"a"}, Window: 1}
+	must(t, tr.Declare(t.Context(), src)) // nobody receives: the test is about requests
 	until(t, "a message is stored", func() bool { return tr.Send(t.Context(), []*transport.Message{message("a", "")})[0] == nil })
-	c.hold()
+	c.Swallow()
 	begun := time.Now()
 	err := tr.Send(t.Context(), []*transport.Message{message("a", "")})[0]
 	if !errors.Is(err, transport.ErrBusy) {
@@ -96,9 +88,7 @@ func TestBrokerThatDoesNotAnswer(t *testing.T) {
 			t.Errorf("%s: %v, want ErrUnavailable", name, err)
 		}
 	}
-	if err := tr.Close(); err != nil {
-		t.Error(err)
-	}
+	must(t, tr.Close())
 	if took := time.Since(begun); took > 20*time.Second { // half of it, unless the machine stands still
 		t.Errorf("it took %v", took)
 	}
@@ -123,31 +113,23 @@ func TestTLS(t *testing.T) {
 	f.complete()
 	f.stop()
 	stranger := onNode(t, n, rabbitmq.Config{URL: url})
-	if err := stranger.Check(t.Context()); !errors.Is(err, transport.ErrUnavailable) || !strings.Contains(err.Error(), "certificate") {
-		t.Errorf("a certificate that nobody vouches for: %v", err)
-	}
+	wantError(t, stranger.Check(t.Context()), transport.ErrUnavailable, "certificate")
 }
 
 // certificate writes one for 127.0.0.1, and its key.
 func certificate(t *testing.T, dir string) *x509.CertPool {
 	t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	template := &x509.Certificate{
 		SerialNumber: big.NewInt(1), NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(time.Hour),
 		IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)}, IsCA: true, BasicConstraintsValid: true,
 		KeyUsage: x509.KeyUsageDigitalSignature | x509.KeyUsageCertSign,
 	}
 	der, err := x509.CreateCertificate(rand.Reader, template, template, &key.PublicKey, key)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	secret, err := x509.MarshalPKCS8PrivateKey(key)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	cert := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})
 	write(t, filepath.Join(dir, "cert.pem"), string(cert))
 	write(t, filepath.Join(dir, "key.pem"), string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: secret})))
@@ -175,11 +157,11 @@ func (s *stuck) BuildTopology(ch *amqp091.Channel, p wmamqp.BuildTopologyParams,
 // TestOneQueueThatHangs does not take the connection from the others.
 func TestOneQueueThatHangs(t *testing.T) {
 	t.Parallel()
-	s := &stuck{queue: "gocap-test-" + newID(), until: make(chan struct{})}
-	c := newCutter(t, brokerHost(t))
-	tr := open(t, rabbitmq.Config{URL: through(t, c), AMQP: wmamqp.Config{TopologyBuilder: s}})
+	s := &stuck{queue: newName(), until: make(chan struct{})}
+	var dials atomic.Int32
+	tr := open(t, rabbitmq.Config{AMQP: wmamqp.Config{Connection: counting(&dials), TopologyBuilder: s}})
 	t.Cleanup(func() { close(s.until) })
-	other := receive(t, tr, transport.Source{Group: "gocap-test-" + newID(), Topics: []string{"a"}})
+	other := receive(t, tr, transport.Source{Group: newName(), Topics: []string{"a"}})
 	for range 3 {
 		ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 		begun := time.Now()
@@ -191,7 +173,7 @@ func TestOneQueueThatHangs(t *testing.T) {
 		stored(t, tr.Send(t.Context(), []*transport.Message{message("a", "")}))
 		other.nextAcked()
 	}
-	if n := c.made(); n != 2 {
+	if n := dials.Load(); n != 2 {
 		t.Errorf("%d connections were made, want 2", n)
 	}
 }

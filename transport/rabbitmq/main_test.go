@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"net"
 	"net/url"
-	"os"
 	"sync"
 	"testing"
 	"time"
@@ -15,6 +14,7 @@ import (
 
 	"github.com/capbus/gocap/internal/ids"
 	"github.com/capbus/gocap/internal/leaktest"
+	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/transport"
 	"github.com/capbus/gocap/transport/rabbitmq"
 	"github.com/capbus/gocap/transport/transporttest"
@@ -25,31 +25,43 @@ const wait = 30 * time.Second
 
 func TestMain(m *testing.M) { leaktest.Main(m) }
 
-// brokerURL is the broker that all tests share. They leave nothing there, and
-// never stop it or make it raise an alarm.
-func brokerURL() string {
-	return cmp.Or(os.Getenv("GOCAP_RABBITMQ_URL"), "amqp://guest:guest@127.0.0.1:5672/")
-}
-
 func brokerHost(tb testing.TB) string {
 	tb.Helper()
-	u, err := amqp091.ParseURI(brokerURL())
-	if err != nil {
-		tb.Fatal(err)
-	}
+	u, err := amqp091.ParseURI(testenv.RabbitMQ(tb))
+	must(tb, err)
 	return net.JoinHostPort(u.Host, fmt.Sprint(u.Port))
 }
 
-// through is the address of the shared broker by way of a cutter.
-func through(tb testing.TB, c *cutter) string {
-	tb.Helper()
-	u, err := url.Parse(brokerURL())
-	if err != nil {
-		tb.Fatal(err)
-	}
-	u.Host = c.addr()
+// proxied returns a proxy to the shared broker, and its URL.
+func proxied(t *testing.T) (*testenv.Hole, string) {
+	t.Helper()
+	proxy := testenv.NewHole(t, brokerHost(t))
+	return proxy, urlAt(t, proxy.Addr)
+}
+
+// urlAt is the URL of the shared broker with another host.
+func urlAt(t *testing.T, host string) string {
+	t.Helper()
+	u, err := url.Parse(testenv.RabbitMQ(t))
+	must(t, err)
+	u.Host = host
 	return u.String()
 }
+
+// cut closes every connection of a proxy, whatever is in transit.
+func cut(proxy *testenv.Hole) {
+	proxy.Forget()
+	proxy.Drop()
+	proxy.Open()
+}
+
+// closedPort is a reserved address on which nothing listens.
+func closedPort(t *testing.T) string {
+	t.Helper()
+	return fmt.Sprint("127.0.0.1:", testenv.FreePort(t))
+}
+
+func newName() string { return "gocap-test-" + newID() }
 
 func newID() string {
 	id := ids.New()
@@ -61,19 +73,22 @@ func TestConformance(t *testing.T) {
 	for name, kind := range map[string]rabbitmq.QueueKind{"quorum": rabbitmq.Quorum, "classic": rabbitmq.Classic} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			cutters := sync.Map{}
+			if kind == rabbitmq.Classic {
+				testenv.Full(t)
+			}
+			proxies := sync.Map{}
 			transporttest.Suite{
 				Open: func(t *testing.T) transport.Transport {
 					t.Helper()
-					c := newCutter(t, brokerHost(t))
-					tr := open(t, rabbitmq.Config{Queue: kind, URL: through(t, c)})
-					cutters.Store(transport.Transport(tr), c)
+					c, address := proxied(t)
+					tr := open(t, rabbitmq.Config{Queue: kind, URL: address})
+					proxies.Store(transport.Transport(tr), c)
 					return tr
 				},
 				Cut: func(t *testing.T, tr transport.Transport) {
 					t.Helper()
-					c, _ := cutters.Load(tr)
-					c.(*cutter).cut()
+					c, _ := proxies.Load(tr)
+					cut(c.(*testenv.Hole))
 				},
 			}.Run(t)
 		})
@@ -112,18 +127,16 @@ func (t *tidy) Declare(ctx context.Context, src transport.Source) error {
 // unless cfg says where.
 func open(tb testing.TB, cfg rabbitmq.Config) *tidy {
 	tb.Helper()
-	cfg.URL = cmp.Or(cfg.URL, brokerURL())
-	cfg.Exchange = cmp.Or(cfg.Exchange, "gocap-test-"+newID())
+	cfg.URL = cmp.Or(cfg.URL, testenv.RabbitMQ(tb))
+	cfg.Exchange = cmp.Or(cfg.Exchange, newName())
 	cfg.DialTimeout = cmp.Or(cfg.DialTimeout, wait/2) // not each test tries again
 	tr := &tidy{Transport: rabbitmq.New(cfg)}
-	if err := tr.Validate(); err != nil {
-		tb.Fatal(err)
-	}
+	must(tb, tr.Validate())
 	tb.Cleanup(func() {
 		if err := tr.Close(); err != nil {
 			tb.Errorf("close: %v", err)
 		}
-		raw := rawDial(tb, brokerURL())
+		raw := rawDial(tb, testenv.RabbitMQ(tb))
 		defer raw.close()
 		tr.groups.Range(func(group, _ any) bool {
 			for _, suffix := range []string{"", ".retry", ".wait", ".dlq"} {
@@ -142,12 +155,18 @@ type raw struct {
 	conn *amqp091.Connection
 }
 
+// client connects to the shared broker until the test ends.
+func client(tb testing.TB) *raw {
+	tb.Helper()
+	r := rawDial(tb, testenv.RabbitMQ(tb))
+	tb.Cleanup(r.close)
+	return r
+}
+
 func rawDial(tb testing.TB, url string) *raw {
 	tb.Helper()
 	c, err := amqp091.Dial(url)
-	if err != nil {
-		tb.Fatalf("RabbitMQ is needed at GOCAP_RABBITMQ_URL: %v", err)
-	}
+	must(tb, err)
 	return &raw{tb: tb, conn: c}
 }
 

@@ -6,6 +6,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -36,8 +37,14 @@ type node struct {
 // from start on.
 func newNode(t *testing.T, conf ...string) *node {
 	t.Helper()
+	testenv.Full(t)
+	kinds := testenv.Kinds()
+	bin, err := kinds[slices.IndexFunc(kinds, func(k testenv.Kind) bool { return k.Name == "RabbitMQ" })].Binaries()
+	if err != nil {
+		testenv.Missing(t, "cannot start a private RabbitMQ node: install the package rabbitmq-server, or set GOCAP_RABBITMQ_BIN")
+	}
 	dir := t.TempDir()
-	n := &node{t: t, name: "gocap-" + newID()[20:] + "@localhost", dir: dir, port: fmt.Sprint(testenv.FreePort(t)), bin: binaries(t)}
+	n := &node{t: t, name: "gocap-" + newID()[20:] + "@localhost", dir: dir, port: fmt.Sprint(testenv.FreePort(t)), bin: bin}
 	write(t, filepath.Join(dir, "plugins"), "[].")
 	write(t, filepath.Join(dir, "env.conf"), "")
 	n.configure(conf...)
@@ -48,7 +55,7 @@ func newNode(t *testing.T, conf ...string) *node {
 		"RABBITMQ_MNESIA_BASE="+filepath.Join(dir, "mnesia"), "RABBITMQ_LOG_BASE="+filepath.Join(dir, "log"),
 		"RABBITMQ_CONFIG_FILE="+filepath.Join(dir, "rabbitmq"), "RABBITMQ_CONF_ENV_FILE="+filepath.Join(dir, "env.conf"),
 		"RABBITMQ_ENABLED_PLUGINS_FILE="+filepath.Join(dir, "plugins"), "RABBITMQ_PID_FILE="+filepath.Join(dir, "pid"),
-		"RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS=-kernel inet_dist_use_interface {127,0,0,1}",
+		"RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS=+S 2:2 +sbwt none -kernel inet_dist_use_interface {127,0,0,1}",
 		"RABBITMQ_ADVANCED_CONFIG_FILE="+filepath.Join(dir, "advanced.config"),
 	)
 	t.Cleanup(func() { n.signal(syscall.SIGKILL) })
@@ -74,13 +81,9 @@ func (n *node) boot() {
 	n.cmd.Env, n.cmd.Dir = n.env, n.dir
 	n.cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
 	log, err := os.OpenFile(filepath.Join(n.dir, "out"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
-	if err != nil {
-		n.t.Fatal(err)
-	}
+	must(n.t, err)
 	n.cmd.Stdout, n.cmd.Stderr = log, log
-	if err := n.cmd.Start(); err != nil {
-		n.t.Fatal(err)
-	}
+	must(n.t, n.cmd.Start())
 	n.exited = make(chan struct{})
 	go func(cmd *exec.Cmd, exited chan struct{}) {
 		defer close(exited)
@@ -161,30 +164,10 @@ func (n *node) ctl(args ...string) string {
 	return string(out)
 }
 
-// binaries is the folder of the server's own scripts, GOCAP_RABBITMQ_BIN if it is set:
-// those in the path of Debian change to another user.
-func binaries(t *testing.T) string {
-	t.Helper()
-	if dir := os.Getenv("GOCAP_RABBITMQ_BIN"); dir != "" {
-		return dir
-	}
-	const debian = "/usr/lib/rabbitmq/bin"
-	if _, err := os.Stat(filepath.Join(debian, "rabbitmq-server")); err == nil {
-		return debian
-	}
-	path, err := exec.LookPath("rabbitmq-server")
-	if err != nil {
-		t.Fatalf("a test that stops its broker needs the program rabbitmq-server: %v", err)
-	}
-	return filepath.Dir(path)
-}
-
 func write(t *testing.T, file, text string) {
 	t.Helper()
-	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	must(t, os.WriteFile(file, []byte(text), 0o600))
 }
 
 // pause lies between two tries of a thing that may need some.
-func pause() { <-time.After(20 * time.Millisecond) }
+func pause() { time.Sleep(20 * time.Millisecond) }

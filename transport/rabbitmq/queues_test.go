@@ -21,9 +21,8 @@ const retryWait = 50 * time.Millisecond
 // newGroup returns an independent client and a source with three attempts.
 func newGroup(t *testing.T) (*raw, transport.Source) {
 	t.Helper()
-	r := rawDial(t, brokerURL())
-	t.Cleanup(r.close)
-	return r, retrySource("gocap-test-" + newID())
+	r := client(t)
+	return r, retrySource(newName())
 }
 
 func retrySource(group string) transport.Source {
@@ -76,14 +75,7 @@ func (c *consumer) failUntilParked(tr *tidy, group, topic, id string) {
 	if p, err := tr.Unpark(t.Context(), group, id); err != nil || p.Attempts != 3 {
 		t.Fatalf("unpark: %+v, %v", p, err)
 	}
-	noError(t, next(1).Ack())
-}
-
-func noError(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, next(1).Ack())
 }
 
 func sendOne(t *testing.T, tr *tidy) (id string) {
@@ -131,6 +123,7 @@ func TestRetryAndParkingQueuesAreRestored(t *testing.T) {
 			if kind == rabbitmq.AsIs {
 				r.declare(src.Group, nil)
 			}
+			src.Retry.Attempts = 2
 			tr := open(t, rabbitmq.Config{Queue: kind, RefreshInterval: time.Hour})
 			c := receive(t, tr, src)
 			r.put("", src.Group, amqp091.Publishing{MessageId: "7", Expiration: "3600000"})
@@ -139,10 +132,10 @@ func TestRetryAndParkingQueuesAreRestored(t *testing.T) {
 			fail(t, d, false)
 			d = c.nextTry(2)
 			r.deleteQueue(src.Group + ".dlq")
-			if err := d.Park(t.Context(), errHandler); !errors.Is(err, transport.ErrUnroutable) {
+			if parked, err := d.Fail(t.Context(), errHandler); parked || !errors.Is(err, transport.ErrUnroutable) {
 				t.Fatalf("park without a queue: %v", err)
 			}
-			noError(t, c.nextTry(2).Park(t.Context(), errHandler))
+			must(t, c.nextTry(2).Park(t.Context(), errHandler))
 			if parked := r.get(src.Group + ".dlq"); parked.MessageId != "7" || parked.Expiration != "" {
 				t.Errorf("parked %q with expiration %q", parked.MessageId, parked.Expiration)
 			}
@@ -193,7 +186,7 @@ func TestDeliveryLimitDropsNothing(t *testing.T) {
 		c := receive(t, tr, src)
 		id := sendOne(t, tr)
 		for range 8 {
-			noError(t, c.next().Nack(0))
+			must(t, c.next().Nack(0))
 		}
 		if m := c.nextAcked(); m.ID != id || m.Topic != "a" {
 			t.Errorf("got %+v", m)
@@ -227,7 +220,7 @@ func snoozeParkAndSearch(t *testing.T, tr *tidy, src transport.Source, n int) {
 	id := sendOne(t, tr)
 	fail(t, c.nextTry(1), false)
 	for range n {
-		noError(t, c.nextTry(2).Nack(time.Millisecond))
+		must(t, c.nextTry(2).Nack(time.Millisecond))
 	}
 	fail(t, c.nextTry(2), false)
 	fail(t, c.nextTry(3), true)
@@ -240,7 +233,7 @@ func snoozeParkAndSearch(t *testing.T, tr *tidy, src transport.Source, n int) {
 		p, err := tr.Unpark(t.Context(), src.Group, id)
 		return err == nil && p.Attempts == 3
 	})
-	noError(t, c.nextTry(1).Ack())
+	must(t, c.nextTry(1).Ack())
 	c.nothing(tr, "last")
 }
 
@@ -249,12 +242,12 @@ func snoozeParkAndSearch(t *testing.T, tr *tidy, src transport.Source, n int) {
 func TestClassicQueuesHaveAnExplicitType(t *testing.T) {
 	t.Parallel()
 	r, src := newGroup(t)
-	noError(t, open(t, rabbitmq.Config{Queue: rabbitmq.Classic}).Declare(t.Context(), src))
+	must(t, open(t, rabbitmq.Config{Queue: rabbitmq.Classic}).Declare(t.Context(), src))
 	retry := deadLettering("quorum", src.Group)
 	retry["x-message-ttl"] = retryWait.Milliseconds()
 	for suffix, args := range map[string]amqp091.Table{"": deadLettering("quorum", src.Group+".retry"), ".retry": retry, ".dlq": {"x-queue-type": "quorum"}} {
 		ch, err := r.conn.Channel()
-		noError(t, err)
+		must(t, err)
 		if _, err = ch.QueueDeclare(src.Group+suffix, true, false, false, false, args); err == nil || !strings.Contains(err.Error(), "'classic'") {
 			t.Errorf("queue %q: %v, want it to be classic", suffix, err)
 		}
@@ -281,13 +274,13 @@ func TestReceiveReportsABindingThatCannotBeRestored(t *testing.T) {
 		return ch.ExchangeDeclare(src.Group, "topic", true, false, false, false, nil)
 	})
 	tr := open(t, rabbitmq.Config{Exchange: src.Group, ExchangeAsIs: true, RefreshInterval: 20 * time.Millisecond})
-	noError(t, tr.Declare(t.Context(), src))
+	must(t, tr.Declare(t.Context(), src))
 	sendOne(t, tr)
 	ctx, cancel := context.WithTimeout(t.Context(), wait)
 	defer cancel()
 	err := tr.Receive(ctx, src, func(_ context.Context, batch []transport.Delivery) {
 		r.deleteExchange(src.Group)
-		noError(t, batch[0].Ack())
+		must(t, batch[0].Ack())
 	})
 	if err == nil || !strings.Contains(err.Error(), "no exchange") {
 		t.Errorf("got %v", err)
@@ -317,7 +310,7 @@ func faultPermissions(t *testing.T, n *node) {
 	c := receive(t, tr, transport.Source{Group: "restricted-limited"})
 	r.put("", "restricted-limited", amqp091.Publishing{})
 	for range 3 {
-		noError(t, c.next().Nack(0))
+		must(t, c.next().Nack(0))
 	}
 	c.nextAcked()
 

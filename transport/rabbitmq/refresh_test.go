@@ -76,7 +76,7 @@ func TestDeclaringAgainHoldsUpNoDelivery(t *testing.T) {
 		asked <- struct{}{}
 		return true
 	})})
-	c := receive(t, tr, transport.Source{Group: "gocap-test-" + newID(), Topics: []string{"a"}})
+	c := receive(t, tr, transport.Source{Group: newName(), Topics: []string{"a"}})
 	stored(t, tr.Send(t.Context(), []*transport.Message{message("a", "")}))
 	c.nextAcked() // it receives
 	slow.Store(true)
@@ -95,10 +95,8 @@ func TestDeclaringAgainHoldsUpNoDelivery(t *testing.T) {
 func TestAForgottenConsumer(t *testing.T) {
 	t.Parallel()
 	tr := open(t, rabbitmq.Config{RefreshInterval: 100 * time.Millisecond, AMQP: deafTo(func(method uint32) bool { return method == basicCancel })})
-	src := transport.Source{Group: "gocap-test-" + newID(), Topics: []string{"a"}, Window: 5}
-	if err := tr.Declare(t.Context(), src); err != nil {
-		t.Fatal(err)
-	}
+	src := transport.Source{Group: newName(), Topics: []string{"a"}, Window: 5}
+	must(t, tr.Declare(t.Context(), src))
 	ctx, cancel := context.WithTimeout(t.Context(), wait)
 	defer cancel()
 	got, ended := make(chan string, 10), make(chan error, 1)
@@ -113,8 +111,7 @@ func TestAForgottenConsumer(t *testing.T) {
 	go receive()
 	stored(t, tr.Send(ctx, []*transport.Message{message("a", "before")}))
 	<-got
-	r := rawDial(t, brokerURL())
-	defer r.close()
+	r := client(t)
 	r.deleteQueue(src.Group)
 	var err error
 	for lost := false; !lost; { // the receiver declares the queue again
@@ -133,7 +130,5 @@ func TestAForgottenConsumer(t *testing.T) {
 		t.Errorf("got %q", body)
 	}
 	cancel()
-	if err := <-ended; err != nil {
-		t.Error(err)
-	}
+	must(t, <-ended)
 }

@@ -11,6 +11,7 @@ import (
 	wmmessage "github.com/ThreeDotsLabs/watermill/message"
 	amqp091 "github.com/rabbitmq/amqp091-go"
 
+	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/transport"
 	"github.com/capbus/gocap/transport/rabbitmq"
 )
@@ -35,24 +36,12 @@ func (o odd) Marshal(m *wmmessage.Message) (amqp091.Publishing, error) {
 	return p, err
 }
 
-func TestUnroutableSaysWhere(t *testing.T) {
-	t.Parallel()
-	exchange := "gocap-test-" + newID()
-	tr := open(t, rabbitmq.Config{Exchange: exchange})
-	err := tr.Send(t.Context(), []*transport.Message{message("nobody.takes", "")})[0]
-	for _, want := range []string{exchange, "nobody.takes", "312"} {
-		if !errors.Is(err, transport.ErrUnroutable) || !strings.Contains(err.Error(), want) {
-			t.Errorf("got %v, want ErrUnroutable with %q", err, want)
-		}
-	}
-}
-
 // TestManyUnroutable has far more returns under way than any buffer of a
 // connection, and one stored message among them.
 func TestManyUnroutable(t *testing.T) {
 	t.Parallel()
 	tr := open(t, rabbitmq.Config{Window: 100})
-	c := receive(t, tr, transport.Source{Group: "gocap-test-" + newID(), Topics: []string{"taken"}})
+	c := receive(t, tr, transport.Source{Group: newName(), Topics: []string{"taken"}})
 	msgs := make([]*transport.Message, 1000)
 	for i := range msgs {
 		msgs[i] = message(fmt.Sprintf("nobody.%d", i%7), "")
@@ -69,12 +58,11 @@ func TestManyUnroutable(t *testing.T) {
 // TestUnroutableGoesOutWhenTheQueueIsThere is what the engine relies on.
 func TestUnroutableGoesOutWhenTheQueueIsThere(t *testing.T) {
 	t.Parallel()
-	tr := open(t, rabbitmq.Config{})
+	exchange := newName()
+	tr := open(t, rabbitmq.Config{Exchange: exchange})
 	m := message("later", "x")
-	if err := tr.Send(t.Context(), []*transport.Message{m})[0]; !errors.Is(err, transport.ErrUnroutable) {
-		t.Errorf("got %v, want ErrUnroutable", err)
-	}
-	c := receive(t, tr, transport.Source{Group: "gocap-test-" + newID(), Topics: []string{"later"}})
+	wantError(t, tr.Send(t.Context(), []*transport.Message{m})[0], transport.ErrUnroutable, exchange, "later", "312")
+	c := receive(t, tr, transport.Source{Group: newName(), Topics: []string{"later"}})
 	stored(t, tr.Send(t.Context(), []*transport.Message{m}))
 	c.nextAcked()
 }
@@ -100,7 +88,7 @@ func TestWithoutExchange(t *testing.T) {
 func TestClosedForCauseFindsTheCulprits(t *testing.T) {
 	t.Parallel()
 	tr := open(t, rabbitmq.Config{AMQP: wmamqp.Config{Marshaler: odd{}}})
-	c := receive(t, tr, transport.Source{Group: "gocap-test-" + newID(), Topics: []string{"a"}, Window: 500})
+	c := receive(t, tr, transport.Source{Group: newName(), Topics: []string{"a"}, Window: 500})
 	msgs := make([]*transport.Message, 300)
 	for i := range msgs {
 		msgs[i] = message("a", "good")
@@ -124,7 +112,7 @@ func TestClosedForCauseFindsTheCulprits(t *testing.T) {
 func TestCheckedBeforeTheWire(t *testing.T) {
 	t.Parallel()
 	tr := open(t, rabbitmq.Config{AMQP: wmamqp.Config{Marshaler: odd{}}, MaxMessageBytes: 1000})
-	c := receive(t, tr, transport.Source{Group: "gocap-test-" + newID(), Topics: []string{"a"}})
+	c := receive(t, tr, transport.Source{Group: newName(), Topics: []string{"a"}})
 	long := strings.Repeat("x", 256)
 	withHeader := func(k, v string) *transport.Message {
 		m := message("a", "")
@@ -151,9 +139,7 @@ func TestCheckedBeforeTheWire(t *testing.T) {
 	// An id is made where there is none, so that a return can be told.
 	none := message("nobody", "no id")
 	none.ID = ""
-	if err := tr.Send(t.Context(), []*transport.Message{none})[0]; !errors.Is(err, transport.ErrUnroutable) {
-		t.Errorf("without an id: %v, want ErrUnroutable", err)
-	}
+	wantError(t, tr.Send(t.Context(), []*transport.Message{none})[0], transport.ErrUnroutable)
 }
 
 // TestFullQueueNacks: a nack is an answer of the message it is for, and no attempt: the
@@ -163,9 +149,7 @@ func TestFullQueueNacks(t *testing.T) {
 	tr := open(t, rabbitmq.Config{Queue: rabbitmq.Classic, AMQP: wmamqp.Config{Queue: wmamqp.QueueConfig{
 		Arguments: amqp091.Table{"x-max-length": int64(1), "x-overflow": "reject-publish"},
 	}}})
-	if err := tr.Declare(t.Context(), transport.Source{Group: "gocap-test-" + newID(), Topics: []string{"a"}}); err != nil {
-		t.Fatal(err)
-	}
+	must(t, tr.Declare(t.Context(), transport.Source{Group: newName(), Topics: []string{"a"}}))
 	errs := tr.Send(t.Context(), []*transport.Message{message("a", "1"), message("nobody", "2"), message("a", "3")})
 	for i, want := range []error{nil, transport.ErrUnroutable, transport.ErrBusy} {
 		if !errors.Is(errs[i], want) {
@@ -179,11 +163,9 @@ func TestFullQueueNacks(t *testing.T) {
 
 func TestClosedTransportIsUnavailable(t *testing.T) {
 	t.Parallel()
-	tr := rabbitmq.New(rabbitmq.Config{URL: brokerURL()})
+	tr := rabbitmq.New(rabbitmq.Config{URL: testenv.RabbitMQ(t)})
 	for range 2 {
-		if err := tr.Close(); err != nil {
-			t.Error(err)
-		}
+		must(t, tr.Close())
 	}
 	src := transport.Source{Group: "g", Topics: []string{"a"}, Window: 1}
 	for name, err := range map[string]error{

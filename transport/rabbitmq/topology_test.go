@@ -14,6 +14,7 @@ import (
 	wmmessage "github.com/ThreeDotsLabs/watermill/message"
 	amqp091 "github.com/rabbitmq/amqp091-go"
 
+	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/transport"
 	"github.com/capbus/gocap/transport/rabbitmq"
 )
@@ -22,12 +23,10 @@ import (
 // says that waiting does not help.
 func TestExistingWithOtherSettings(t *testing.T) {
 	t.Parallel()
-	exchange, group := "gocap-test-"+newID(), "gocap-test-"+newID()
+	exchange, group := newName(), newName()
 	src := transport.Source{Group: group, Topics: []string{"a"}}
 	classic := open(t, rabbitmq.Config{Exchange: exchange, Queue: rabbitmq.Classic})
-	if err := classic.Declare(t.Context(), src); err != nil {
-		t.Fatal(err)
-	}
+	must(t, classic.Declare(t.Context(), src))
 	quorum := open(t, rabbitmq.Config{Exchange: exchange})
 	err := quorum.Declare(t.Context(), src)
 	for _, want := range []string{group, "x-queue-type", "'quorum'", "current is ", "AsIs"} {
@@ -38,7 +37,7 @@ func TestExistingWithOtherSettings(t *testing.T) {
 	fanout := open(t, rabbitmq.Config{Exchange: exchange, AMQP: wmamqp.Config{Exchange: wmamqp.ExchangeConfig{
 		GenerateName: wmamqp.GenerateExchangeNameConstant(exchange), Type: "fanout", Durable: true,
 	}}})
-	for name, err := range map[string]error{"declare": fanout.Declare(t.Context(), transport.Source{Group: "gocap-test-" + newID(), Topics: []string{"a"}}), "check": fanout.Check(t.Context())} {
+	for name, err := range map[string]error{"declare": fanout.Declare(t.Context(), transport.Source{Group: newName(), Topics: []string{"a"}}), "check": fanout.Check(t.Context())} {
 		for _, want := range []string{exchange, "fanout", "topic", "ExchangeAsIs"} {
 			if err == nil || errors.Is(err, transport.ErrUnavailable) || !strings.Contains(err.Error(), want) {
 				t.Errorf("%s with an exchange of another type: %v, want %q in it", name, err, want)
@@ -46,21 +45,18 @@ func TestExistingWithOtherSettings(t *testing.T) {
 		}
 	}
 	// What is sent meanwhile is kept, and goes out when this is put right.
-	if err := fanout.Send(t.Context(), []*transport.Message{message("a", "")})[0]; !errors.Is(err, transport.ErrUnavailable) {
-		t.Errorf("send to an exchange of another type: %v, want ErrUnavailable", err)
-	}
+	wantError(t, fanout.Send(t.Context(), []*transport.Message{message("a", "")})[0], transport.ErrUnavailable)
 }
 
 func TestAsIs(t *testing.T) {
 	t.Parallel()
-	exchange, group := "gocap-test-"+newID(), "gocap-test-"+newID()
+	exchange, group := newName(), newName()
 	tr := open(t, rabbitmq.Config{Exchange: exchange, Queue: rabbitmq.AsIs, ExchangeAsIs: true})
 	src := transport.Source{Group: group, Topics: []string{"a"}}
 	if err := tr.Declare(t.Context(), src); err == nil || errors.Is(err, transport.ErrUnavailable) || !strings.Contains(err.Error(), group) {
 		t.Errorf("a queue that is not there: %v", err)
 	}
-	r := rawDial(t, brokerURL())
-	defer r.close()
+	r := client(t)
 	r.on(func(ch *amqp091.Channel) error {
 		if err := ch.ExchangeDeclare(exchange, "topic", false, true, false, false, nil); err != nil {
 			return err
@@ -76,20 +72,14 @@ func TestAsIs(t *testing.T) {
 // TestBindingsAreOnlyAdded by a start, and taken away by Unbind.
 func TestBindingsAreOnlyAdded(t *testing.T) {
 	t.Parallel()
-	group := "gocap-test-" + newID()
+	group := newName()
 	tr := open(t, rabbitmq.Config{})
 	c := receive(t, tr, transport.Source{Group: group, Topics: []string{"a", "b", "last"}})
-	if err := tr.Declare(t.Context(), transport.Source{Group: group, Topics: []string{"b"}}); err != nil {
-		t.Fatal(err)
-	}
+	must(t, tr.Declare(t.Context(), transport.Source{Group: group, Topics: []string{"b"}}))
 	stored(t, tr.Send(t.Context(), []*transport.Message{message("a", "x")}))
 	c.nextAcked()
-	if err := tr.Unbind(t.Context(), group, "a", "never bound"); err != nil {
-		t.Fatal(err)
-	}
-	if err := tr.Send(t.Context(), []*transport.Message{message("a", "x")})[0]; !errors.Is(err, transport.ErrUnroutable) {
-		t.Errorf("sent after Unbind: %v, want ErrUnroutable", err)
-	}
+	must(t, tr.Unbind(t.Context(), group, "a", "never bound"))
+	wantError(t, tr.Send(t.Context(), []*transport.Message{message("a", "x")})[0], transport.ErrUnroutable)
 	if err := tr.Unbind(t.Context(), group+".v1", "b"); !errors.Is(err, rabbitmq.ErrNoGroup) || errors.Is(err, transport.ErrUnavailable) {
 		t.Errorf("a group that is not there: %v, want ErrNoGroup", err)
 	}
@@ -102,19 +92,14 @@ func TestBindingsAreOnlyAdded(t *testing.T) {
 func TestNoMessageIsGivenBackTooOften(t *testing.T) {
 	t.Parallel()
 	tr := open(t, rabbitmq.Config{})
-	inbox, none := "gocap-test-"+newID(), "gocap-test-"+newID()
+	inbox, none := newName(), newName()
 	for group, retry := range map[string]*transport.BrokerRetry{inbox: nil, none: {}} {
-		if err := tr.Declare(t.Context(), transport.Source{Group: group, Topics: []string{"a"}, Retry: retry}); err != nil {
-			t.Fatal(err)
-		}
+		must(t, tr.Declare(t.Context(), transport.Source{Group: group, Topics: []string{"a"}, Retry: retry}))
 	}
-	r := rawDial(t, brokerURL())
-	defer r.close()
+	r := client(t)
 	for _, queue := range []string{inbox, none + ".dlq"} {
 		ch, err := r.conn.Channel()
-		if err != nil {
-			t.Fatal(err)
-		}
+		must(t, err)
 		_, err = ch.QueueDeclare(queue, true, false, false, false, amqp091.Table{"x-queue-type": "quorum", "x-delivery-limit": int64(20)})
 		if err == nil || !strings.Contains(err.Error(), "2147483647") {
 			t.Errorf("queue %q: %v, want another x-delivery-limit", queue, err)
@@ -125,13 +110,9 @@ func TestNoMessageIsGivenBackTooOften(t *testing.T) {
 // TestAQueueWithoutALimitIsTaken as it is: watermill-amqp makes such ones.
 func TestAQueueWithoutALimitIsTaken(t *testing.T) {
 	t.Parallel()
-	group := "gocap-test-" + newID()
-	r := rawDial(t, brokerURL())
-	defer r.close()
-	r.on(func(ch *amqp091.Channel) error {
-		_, err := ch.QueueDeclare(group, true, false, false, false, amqp091.Table{"x-queue-type": "quorum"})
-		return err
-	})
+	group := newName()
+	r := client(t)
+	r.declare(group, amqp091.Table{"x-queue-type": "quorum"})
 	var log bytes.Buffer
 	tr := open(t, rabbitmq.Config{Logger: slog.New(slog.NewTextHandler(&log, nil)), RefreshInterval: 10 * time.Millisecond})
 	c := receive(t, tr, transport.Source{Group: group, Topics: []string{"a"}})
@@ -147,11 +128,9 @@ func TestAQueueWithoutALimitIsTaken(t *testing.T) {
 
 func TestGroupsDoNotShareAQueue(t *testing.T) {
 	t.Parallel()
-	queue := "gocap-test-" + newID()
+	queue := newName()
 	tr := open(t, rabbitmq.Config{AMQP: wmamqp.Config{Queue: wmamqp.QueueConfig{GenerateName: wmamqp.GenerateQueueNameConstant(queue), Durable: true}}})
-	if err := tr.Declare(t.Context(), transport.Source{Group: queue, Topics: []string{"a"}}); err != nil {
-		t.Fatal(err)
-	}
+	must(t, tr.Declare(t.Context(), transport.Source{Group: queue, Topics: []string{"a"}}))
 	if err := tr.Transport.Declare(t.Context(), transport.Source{Group: "other", Topics: []string{"a"}}); err == nil || !strings.Contains(err.Error(), queue) {
 		t.Errorf("two groups on one queue: %v", err)
 	}
@@ -173,22 +152,19 @@ func (b *builder) BuildTopology(ch *amqp091.Channel, p wmamqp.BuildTopologyParam
 // send with its Marshaler arrives.
 func TestWatermillConfig(t *testing.T) {
 	t.Parallel()
-	exchange, group := "gocap-test-"+newID(), "gocap-test-"+newID()
+	exchange, group := newName(), newName()
 	b := &builder{built: make(chan wmamqp.BuildTopologyParams, 10)}
-	whole := wmamqp.NewDurableTopicConfig(brokerURL(), exchange, "")
+	whole := wmamqp.NewDurableTopicConfig(testenv.RabbitMQ(t), exchange, "")
 	whole.Queue.GenerateName = wmamqp.GenerateQueueNameTopicNameWithSuffix("x")
 	whole.TopologyBuilder = b
 	cfg := rabbitmq.FromWatermill(whole)
 	cfg.Exchange = "" // its own GenerateName is used
 	cfg.DialTimeout = wait
 	tr := &tidy{Transport: rabbitmq.New(cfg)}
-	if err := tr.Validate(); err != nil {
-		t.Fatal(err)
-	}
+	must(t, tr.Validate())
 	t.Cleanup(func() {
 		_ = tr.Close()
-		r := rawDial(t, brokerURL())
-		defer r.close()
+		r := client(t)
 		r.deleteQueue(group + "_x")
 		r.deleteExchange(exchange)
 	})
@@ -198,60 +174,23 @@ func TestWatermillConfig(t *testing.T) {
 	}
 	msg := watermillMessage(newID(), "payload")
 	msg.Metadata["k"] = "v"
-	if err := tr.Publish("a.b", msg); err != nil {
-		t.Fatal(err)
-	}
+	must(t, tr.Publish("a.b", msg))
 	if m := c.nextAcked(); m.ID != msg.UUID || m.Topic != "a.b" || string(m.Body) != "payload" || m.Headers["k"] != "v" {
 		t.Errorf("message is %+v", m)
 	}
-	if err := tr.Publish("nobody", msg); !errors.Is(err, transport.ErrUnroutable) || !strings.Contains(err.Error(), msg.UUID) {
-		t.Errorf("publish to a topic that nobody takes: %v", err)
-	}
+	wantError(t, tr.Publish("nobody", msg), transport.ErrUnroutable, msg.UUID)
 	passedOn := watermillMessage(newID(), "payload")
 	passedOn.Metadata = wmmessage.Metadata{transport.HeaderID: msg.UUID, transport.HeaderTopic: "a.b"}
-	if err := tr.Publish("a.d", passedOn); err != nil {
-		t.Fatal(err)
-	}
+	must(t, tr.Publish("a.d", passedOn))
 	if m := c.nextAcked(); m.ID != passedOn.UUID || m.Topic != "a.d" {
 		t.Errorf("what was passed on has the id %s and the topic %s, want %s and a.d", m.ID, m.Topic, passedOn.UUID)
 	}
 	// A foreign message that its Marshaler cannot read (a header that is no
 	// string) arrives all the same.
-	r := rawDial(t, brokerURL())
-	defer r.close()
+	r := client(t)
 	r.put(exchange, "a.c", amqp091.Publishing{MessageId: "7", Headers: amqp091.Table{"n": int32(1)}})
 	if m := c.nextAcked(); m.ID != "7" || m.Topic != "a.c" || m.Headers["n"] != "1" {
 		t.Errorf("message is %+v", m)
-	}
-}
-
-// TestExchangePerTopic is the shape of NewDurablePubSubConfig: fanout exchanges
-// named after the topic, no routing keys.
-func TestExchangePerTopic(t *testing.T) {
-	t.Parallel()
-	topic := "gocap-test-" + newID()
-	cfg := rabbitmq.FromWatermill(wmamqp.NewDurablePubSubConfig(brokerURL(), nil))
-	cfg.DialTimeout = wait
-	tr := &tidy{Transport: rabbitmq.New(cfg)}
-	if tr.Traits().Wildcards {
-		t.Error("fanout exchanges claim wildcards")
-	}
-	group := "gocap-test-" + newID()
-	t.Cleanup(func() {
-		_ = tr.Close()
-		r := rawDial(t, brokerURL())
-		defer r.close()
-		r.deleteQueue(group)
-		r.deleteExchange(topic)
-	})
-	c := receive(t, tr, transport.Source{Group: group, Topics: []string{topic}})
-	stored(t, tr.Send(t.Context(), []*transport.Message{message(topic, "x")}))
-	c.nextAcked()
-	r := rawDial(t, brokerURL())
-	defer r.close()
-	r.put(topic, "", amqp091.Publishing{MessageId: "7"})
-	if m := c.nextAcked(); m.Topic != topic {
-		t.Errorf("topic is %q, want that of the exchange", m.Topic)
 	}
 }
 
@@ -269,11 +208,9 @@ func (wild) BuildTopology(*amqp091.Channel, wmamqp.BuildTopologyParams, wmamqp.C
 // TestPanicsOfTheUsersCode lose nothing and leave nothing behind.
 func TestPanicsOfTheUsersCode(t *testing.T) {
 	t.Parallel()
-	src := transport.Source{Group: "gocap-test-" + newID(), Topics: []string{"a"}, Window: 5}
+	src := transport.Source{Group: newName(), Topics: []string{"a"}, Window: 5}
 	tr := open(t, rabbitmq.Config{AMQP: wmamqp.Config{Marshaler: wild{}}})
-	if err := tr.Declare(t.Context(), src); err != nil {
-		t.Fatal(err)
-	}
+	must(t, tr.Declare(t.Context(), src))
 	m := message("a", "x")
 	stored(t, tr.Send(t.Context(), []*transport.Message{m}))
 	func() {

@@ -36,7 +36,7 @@ func newTraffic(t *testing.T, tr transport.Transport) *traffic {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
 	f := &traffic{
-		t: t, tr: tr, topic: "traffic." + newID(), group: "gocap-test-" + newID(), end: cancel,
+		t: t, tr: tr, topic: "traffic." + newID(), group: newName(), end: cancel,
 		stored: map[string]bool{}, got: map[string]int{}, errs: map[string]int{}, moved: make(chan struct{}),
 	}
 	f.loops.Go(func() { f.receive(ctx) })
@@ -73,6 +73,13 @@ func (f *traffic) receive(ctx context.Context) {
 	}
 }
 
+// flood starts three senders that share n messages.
+func (f *traffic) flood(n int) {
+	for range 3 {
+		f.send(load(f.t, n)/3, 100)
+	}
+}
+
 // send starts a sender of n messages in batches.
 func (f *traffic) send(n, batch int) {
 	f.change(func() { f.asked += n })
@@ -80,11 +87,7 @@ func (f *traffic) send(n, batch int) {
 		for ; n > 0; n -= batch {
 			var msgs []*transport.Message
 			for range min(n, batch) {
-				id := newID()
-				msgs = append(msgs, &transport.Message{
-					ID: id, Topic: f.topic, Body: []byte(id),
-					Headers: map[string]string{transport.HeaderID: id, transport.HeaderTopic: f.topic},
-				})
+				msgs = append(msgs, message(f.topic, newID()))
 			}
 			f.sendUntilStored(msgs)
 		}

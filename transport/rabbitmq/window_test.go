@@ -23,9 +23,7 @@ type holder struct {
 
 func hold(t *testing.T, tr *tidy, src transport.Source) *holder {
 	t.Helper()
-	if err := tr.Declare(t.Context(), src); err != nil {
-		t.Fatal(err)
-	}
+	must(t, tr.Declare(t.Context(), src))
 	h := &holder{held: map[string]transport.Delivery{}, got: map[string]bool{}}
 	ctx, cancel := context.WithCancel(t.Context())
 	var all sync.WaitGroup
@@ -71,16 +69,6 @@ func (h *holder) counts() (held, got, ends int) {
 	return len(h.held), len(h.got), h.ends
 }
 
-func until(t *testing.T, what string, is func() bool) {
-	t.Helper()
-	for end := time.Now().Add(wait); !is(); {
-		if time.Now().After(end) {
-			t.Fatalf("not in time: %s", what)
-		}
-		<-time.After(10 * time.Millisecond)
-	}
-}
-
 // TestLargeBodiesMakeTheWindowSmaller: a backlog of them before slow consumers is
 // not in memory as a whole, all are delivered, and small ones get a large window
 // again.
@@ -92,9 +80,7 @@ func TestLargeBodiesMakeTheWindowSmaller(t *testing.T) {
 			const large, small = 60, 300
 			tr := open(t, rabbitmq.Config{WindowBytes: 1 << 20, RefreshInterval: 300 * time.Millisecond})
 			src := transport.Source{Group: "g." + newID(), Topics: []string{"t"}, Window: 200, Ordered: ordered}
-			if err := tr.Declare(t.Context(), src); err != nil {
-				t.Fatal(err)
-			}
+			must(t, tr.Declare(t.Context(), src))
 			var msgs []*transport.Message
 			for i := range large {
 				msgs = append(msgs, message("t", string(rune('A'+i))+strings.Repeat("x", 100<<10)))
@@ -102,7 +88,7 @@ func TestLargeBodiesMakeTheWindowSmaller(t *testing.T) {
 			stored(t, tr.Send(t.Context(), msgs))
 			h := hold(t, tr, src)
 			until(t, "the window is full", func() bool { held, _, ends := h.counts(); return held == 10 && ends > 0 })
-			<-time.After(time.Second) // what more would come has come
+			time.Sleep(time.Second) // what more would come has come
 			if held, _, _ := h.counts(); held > 11 {
 				t.Errorf("%d bodies of 100 KiB are held, want what makes a MiB", held)
 			}

@@ -2,6 +2,7 @@ package rabbitmq_test
 
 import (
 	"encoding/hex"
+	"errors"
 	"maps"
 	"slices"
 	"strings"
@@ -19,19 +20,16 @@ import (
 // the codec made it.
 func TestWireIsThatOfCAP(t *testing.T) {
 	t.Parallel()
-	exchange, group := "gocap-test-"+newID(), "gocap-test-"+newID()+".v1"
+	exchange, group := newName(), newName()+".v1"
 	tr := open(t, rabbitmq.Config{Exchange: exchange, Queue: rabbitmq.Classic}) // a quorum queue counts deliveries in a header
-	if err := tr.Declare(t.Context(), transport.Source{Group: group, Topics: []string{"product.deleted"}}); err != nil {
-		t.Fatal(err)
-	}
+	must(t, tr.Declare(t.Context(), transport.Source{Group: group, Topics: []string{"product.deleted"}}))
 	m := message("product.deleted", `{"id":7}`)
 	maps.Copy(m.Headers, map[string]string{
 		transport.HeaderType: "ProductDeleted", transport.HeaderSentTime: "2026-01-02T03:04:05Z",
 		transport.HeaderCorrelationID: m.ID, transport.HeaderCorrelation: "0", transport.HeaderReplyTo: "",
 	})
 	stored(t, tr.Send(t.Context(), []*transport.Message{m}))
-	r := rawDial(t, brokerURL())
-	defer r.close()
+	r := client(t)
 	d := r.get(group)
 	if d.Exchange != exchange || d.RoutingKey != "product.deleted" || d.MessageId != m.ID || d.DeliveryMode != amqp091.Persistent || d.ContentType != "" {
 		t.Errorf("delivery is %+v", d)
@@ -50,18 +48,6 @@ func TestWireIsThatOfCAP(t *testing.T) {
 	r.on(func(ch *amqp091.Channel) error {
 		return ch.ExchangeDeclare(exchange, "topic", true, false, false, false, nil)
 	})
-}
-
-func TestExchangeHasTheVersion(t *testing.T) {
-	t.Parallel()
-	tr := rabbitmq.New(rabbitmq.Config{URL: "amqp://rabbit/shop"})
-	for version, want := range map[string]string{
-		"v1": "rabbit:5672 shop cap.default.router", "v2": "rabbit:5672 shop cap.default.router.v2",
-	} {
-		if got := tr.ForVersion(version).Traits().Destination; got != want {
-			t.Errorf("version %s goes to %q, want %q", version, got, want)
-		}
-	}
 }
 
 // TestTheSameBrokerByAnotherAddress: an instance that is encrypted, say, starts beside
@@ -83,11 +69,10 @@ func TestTheSameBrokerByAnotherAddress(t *testing.T) {
 // every AMQP type.
 func TestReadsWhatCAPSends(t *testing.T) {
 	t.Parallel()
-	exchange := "gocap-test-" + newID()
+	exchange := newName()
 	tr := open(t, rabbitmq.Config{Exchange: exchange})
-	c := receive(t, tr, transport.Source{Group: "gocap-test-" + newID(), Topics: []string{"product.deleted"}})
-	r := rawDial(t, brokerURL())
-	defer r.close()
+	c := receive(t, tr, transport.Source{Group: newName(), Topics: []string{"product.deleted"}})
+	r := client(t)
 	at := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
 	r.put(exchange, "product.deleted", amqp091.Publishing{
 		MessageId: "1234567890123456789", DeliveryMode: 2, Body: []byte(`{"Id":7}`),
@@ -117,36 +102,14 @@ func TestReadsWhatCAPSends(t *testing.T) {
 	}
 }
 
-// TestPassedOnByOthers: a service that sends what it got to another topic, as a
-// poison queue does, leaves the headers as they were. The group gets it for the topic
-// that it was sent to, also if it takes the other one: there it is known.
-func TestPassedOnByOthers(t *testing.T) {
-	t.Parallel()
-	exchange := "gocap-test-" + newID()
-	tr := open(t, rabbitmq.Config{Exchange: exchange})
-	r := rawDial(t, brokerURL())
-	defer r.close()
-	for _, topics := range [][]string{{"poison.*"}, {"poison.*", "order.#"}} {
-		c := receive(t, tr, transport.Source{Group: "gocap-test-" + newID(), Topics: topics})
-		r.put(exchange, "poison.orders", amqp091.Publishing{
-			MessageId: "7", Headers: amqp091.Table{transport.HeaderID: "7", transport.HeaderTopic: "order.paid"},
-		})
-		if m := c.nextAcked(); m.Topic != "poison.orders" || m.Headers[transport.HeaderTopic] != m.Topic {
-			t.Errorf("%v: topic %q, header %q, want poison.orders", topics, m.Topic, m.Headers[transport.HeaderTopic])
-		}
-		c.stop()
-	}
-}
-
 // TestForeignMessages arrive once each, whatever they are: with what routing key
 // and message-id say, or with the queue name as their topic.
 func TestForeignMessages(t *testing.T) {
 	t.Parallel()
-	exchange, group := "gocap-test-"+newID(), "gocap-test-"+newID()
+	exchange, group := newName(), newName()
 	tr := open(t, rabbitmq.Config{Exchange: exchange})
 	c := receive(t, tr, transport.Source{Group: group, Topics: []string{"#"}})
-	r := rawDial(t, brokerURL())
-	defer r.close()
+	r := client(t)
 	many := amqp091.Table{}
 	for i := range 100 { // as much as a frame holds
 		many[strings.Repeat("k", 100)+hex.EncodeToString([]byte{byte(i)})] = strings.Repeat("v", 1000)
@@ -170,4 +133,43 @@ func TestForeignMessages(t *testing.T) {
 		}
 	}
 	c.nothing(tr, "last")
+}
+
+// TestHeadersThatTheBrokerReads: CC and BCC are headers as any others. The broker would
+// close the channel for text in them, and deliver a list to further queues.
+func TestHeadersThatTheBrokerReads(t *testing.T) {
+	t.Parallel()
+	exchange, group, other := newName(), newName(), newName()
+	tr := open(t, rabbitmq.Config{Exchange: exchange})
+	c := receive(t, tr, transport.Source{Group: group, Topics: []string{"mail.sent"}, Retry: &transport.BrokerRetry{Attempts: 1, Wait: time.Second}})
+	bystander := receive(t, tr, transport.Source{Group: other, Topics: []string{"other"}})
+	m := message("mail.sent", "x")
+	want := map[string]string{"CC": "a@example.org", "BCC": "b@example.org", "x-death": "never"}
+	maps.Copy(m.Headers, want)
+	stored(t, tr.Send(t.Context(), []*transport.Message{m}))
+	check := func(what string, m *transport.Message) {
+		t.Helper()
+		for name, value := range want {
+			if got := m.Headers[name]; got != value {
+				t.Errorf("%s: header %s is %q, want %q", what, name, got, value)
+			}
+		}
+	}
+	d := c.next()
+	check("delivered", d.Message())
+
+	// What another sender lists there is for the exchange, not for where it is parked.
+	stored(t, []error{d.Ack()})
+	r := client(t)
+	r.put(exchange, "mail.sent", amqp091.Publishing{MessageId: "7", Headers: amqp091.Table{"CC": []any{other}}})
+	parked, err := c.next().(transport.Retrier).Fail(t.Context(), errors.New("no"))
+	if err != nil || !parked {
+		t.Fatalf("parked: %t, %v", parked, err)
+	}
+	back, err := tr.Unpark(t.Context(), group, "7")
+	must(t, err)
+	want = map[string]string{"CC": `["` + other + `"]`}
+	check("parked", back.Message)
+	check("delivered again", c.nextAcked())
+	bystander.nothing(tr, "other")
 }

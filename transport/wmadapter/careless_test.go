@@ -80,7 +80,7 @@ func TestSlowFailuresCostNoAttempts(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		tr := over(&foreign{publish: func(string, ...*message.Message) error {
-			<-time.After(700 * time.Millisecond)
+			time.Sleep(700 * time.Millisecond)
 			return errors.New("connection refused")
 		}})
 		attempts := 0
@@ -92,7 +92,7 @@ func TestSlowFailuresCostNoAttempts(t *testing.T) {
 		if attempts > 0 {
 			t.Errorf("%d of 100 messages count as attempts", attempts)
 		}
-		<-time.After(time.Second) // for the last call to return
+		time.Sleep(time.Second) // for the last call to return
 	})
 }
 

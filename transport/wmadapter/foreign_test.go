@@ -162,14 +162,14 @@ func TestALateSubscriberIsClosed(t *testing.T) {
 		var closed atomic.Int32
 		late := &foreign{close: func() error { closed.Add(1); return nil }}
 		tr := wmadapter.New(wmadapter.Config{Subscriber: func(string) (message.Subscriber, error) {
-			<-time.After(time.Minute)
+			time.Sleep(time.Minute)
 			return late, nil
 		}})
 		err := tr.Receive(t.Context(), transport.Source{Group: "g", Topics: []string{"t"}, Window: 1}, nil)
 		if !errors.Is(err, transport.ErrUnavailable) {
 			t.Errorf("got %v, want ErrUnavailable", err)
 		}
-		<-time.After(time.Minute)
+		time.Sleep(time.Minute)
 		synctest.Wait()
 		if closed.Load() != 1 {
 			t.Errorf("it was closed %d times", closed.Load())
