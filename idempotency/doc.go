@@ -1,17 +1,13 @@
-// Package idempotency keeps a handler from having its effect twice where the
-// inbox transaction cannot: when the effect is in another system, or when the
-// same event is published again under a new id.
+// Package idempotency prevents duplicate effects that the inbox transaction cannot:
+// effects in other systems, and events that are published again under a new id.
 //
-// A [Tracker] remembers which keys are done. [Middleware] asks it for every
-// message; a handler may as well call [Tracker.Once] itself. Trackers:
+// A [Tracker] records processed keys. Use it through [Middleware] or [Tracker.Once].
 //
-//   - idempotency/gormtracker: a table. The key and what the handler writes in the
-//     same transaction are one: exactly once.
-//   - idempotency/redistracker: Redis. At least once: a process that dies between
-//     the effect and its record has it again.
-//   - idempotency/memtracker: this process alone, for tests and single instances.
+//   - gormtracker commits the key with the handler's writes: exactly once.
+//   - redistracker is at least once: a crash before the key is stored repeats the
+//     effect.
+//   - memtracker is for tests and single instances.
 //
-// A handler that works in the inbox transaction (gormstore.Handle) needs none of
-// them for repeats of one message: the inbox knows its id. If it has one all the
-// same, that must be gormtracker in the inbox transaction, see [Middleware].
+// The inbox already drops redeliveries of a message. A handler that uses both the inbox
+// transaction and a tracker must use gormtracker in that transaction; see [Middleware].
 package idempotency

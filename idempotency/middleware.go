@@ -14,20 +14,17 @@ import (
 // try.
 const progressWait = time.Second
 
-// KeyFunc returns the key of a message. An error is that of the attempt.
+// KeyFunc returns the idempotency key of a message. An error fails the attempt.
 type KeyFunc func(ctx context.Context, m *transport.Message) (string, error)
 
-// Middleware runs a handler once for each key: where the key is done, the message
-// counts as handled without it. Each group and subscriber has keys of its own, so
-// they may share a tracker; a subscription that is renamed begins anew. A message
-// whose key is in progress is snoozed for a second, which is no attempt. An empty
-// key ends the message as failed for good, with ErrNoKey.
+// Middleware skips the handler if the message's key was already processed. Keys are
+// scoped to group and subscriber, so subscriptions can share a tracker, and a renamed
+// one starts empty. A key in progress snoozes the message for a second without counting
+// an attempt. An empty key fails it permanently with ErrNoKey.
 //
-// The key is done when the handler has returned nil, and the inbox transaction
-// commits after that. A handler that writes or publishes in it, or answers
-// (subscribe.Reply), needs a tracker whose key is committed with it: gormtracker
-// with Config.Tx. With another one a commit that fails takes those writes back,
-// and the next attempt finds the key done: they are lost.
+// A handler that writes, publishes or replies in the inbox transaction needs gormtracker
+// with Config.Tx. Any other tracker keeps the key when the commit fails, so the retry is
+// skipped and the writes are lost.
 //
 //	subscribe.With(idempotency.Middleware(tracker, idempotency.MessageID))
 func Middleware(t Tracker, key KeyFunc) subscribe.Middleware {
@@ -59,8 +56,8 @@ func scoped(ctx context.Context, key string) string {
 	return fmt.Sprintf("%d:%s%d:%s%s", len(info.Group), info.Group, len(info.Subscriber), info.Subscriber, key)
 }
 
-// MessageID is the KeyFunc of repeats of one message: its topic and id. The same
-// event that is published again has a new id, and is new to it; see JSONKey.
+// MessageID is a KeyFunc that uses the topic and id. It does not detect an event that is
+// published again under a new id; see JSONKey.
 func MessageID(_ context.Context, m *transport.Message) (string, error) {
 	if m.ID == "" {
 		return "", nil
@@ -68,10 +65,9 @@ func MessageID(_ context.Context, m *transport.Message) (string, error) {
 	return fmt.Sprintf("%d:%s%s", len(m.Topic), m.Topic, m.ID), nil
 }
 
-// JSONKey is the KeyFunc of a business key, such as the number of the order, in a
-// body of JSON. It finds the same event again whoever has published it, under
-// whatever id. The topic is no part of it. A body that cannot be decoded as T
-// ends the message as failed for good.
+// JSONKey returns a KeyFunc that reads a business key, such as an order number, from a
+// JSON body. Topic and id are not part of the key. A body that does not decode as T
+// fails the message permanently.
 func JSONKey[T any](key func(body T) string) KeyFunc {
 	if key == nil {
 		return nil

@@ -7,36 +7,29 @@ import (
 
 // Errors that callers can tell apart with errors.Is.
 var (
-	// ErrInProgress: another call of Once with the key has begun and not ended.
-	// Whether it will succeed is not known yet; try again later.
+	// ErrInProgress means that another Once holds the key. Retry later.
 	ErrInProgress = errors.New("the key is in progress elsewhere")
-	// ErrNoKey: the key is empty. All messages would have the same.
+	// ErrNoKey means that the key is empty.
 	ErrNoKey = errors.New("the key is empty")
 )
 
-// Tracker remembers which keys are done. A key is any bytes but none, of any
-// length; keys are the same if they are the same bytes. How long a key is
-// remembered is said by each tracker. Methods may be called concurrently.
+// Tracker records processed keys. Keys are non-empty strings of any length, compared as
+// bytes. Retention depends on the implementation. It is safe for concurrent use.
 //
-// Of HasProcessed and MarkAsProcessed a handler can make what Once does, but not
-// atomically: two that run at once both find the key new. They are for reading,
-// and for marking what was done in another way.
+// Only Once is atomic: two callers of HasProcessed can both find a key unprocessed.
 type Tracker interface {
-	// HasProcessed reports whether the key is done. In progress is not done.
+	// HasProcessed reports whether the key was processed; false while it is in progress.
 	HasProcessed(ctx context.Context, key string) (bool, error)
 
-	// MarkAsProcessed notes that the key is done. One that is done already stays
-	// so, without an error.
+	// MarkAsProcessed records the key as processed. It is idempotent.
 	MarkAsProcessed(ctx context.Context, key string) error
 
-	// Once takes the key, runs fn, and notes that the key is done if fn returns
-	// nil. A key that is done is nil, without running fn. After an error or a
-	// panic of fn the key is as if never taken, and the error is returned as fn
-	// made it. A key in progress is ErrInProgress, or the call waits for the
-	// other's end; it is never nil. So is that of an enclosing Once, if fn passes
-	// its context on. fn must use the context that it gets: it may carry a
-	// transaction, and ends when the key cannot be kept any longer.
+	// Once claims the key, runs fn, and records the key if fn returns nil. For a processed
+	// key it returns nil without running fn. If fn fails or panics, the key is released and
+	// fn's error is returned unchanged. After any other error, fn may have run.
 	//
-	// An error that is not fn's leaves open whether fn has run.
+	// If the key is in progress, Once waits or returns ErrInProgress. A nested call for the
+	// same key gets ErrInProgress. fn must use the given context, which may carry a
+	// transaction and ends before the claim expires.
 	Once(ctx context.Context, key string, fn func(ctx context.Context) error) error
 }

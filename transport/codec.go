@@ -12,18 +12,15 @@ import (
 // Codec turns values into bodies and back. It must be safe for concurrent use.
 type Codec interface {
 	Encode(v any) ([]byte, error)
-	// Decode fills the value that v points to. An error ends the message as
-	// failed for good, with its body kept; its text is logged and stored, so it
-	// should not quote the body.
+	// Decode fills the value that v points to. An error fails the message permanently. Its
+	// text is logged and stored, so it should not quote the body.
 	Decode(body []byte, v any) error
 }
 
-// JSON is the default codec: the body is the JSON of the value alone; a
-// json.RawMessage is the body, byte for byte. An empty body decodes as null,
-// because .NET CAP sends null that way. A number decodes into an any as a
-// json.Number, which keeps all its digits. Fields that a struct has not are left
-// out: who needs them takes a map, a json.RawMessage or a *Message. Text that is not
-// UTF-8 loses the bytes that are wrong, as encoding/json has it: Bytes keeps them.
+// JSON is the default codec. It adds no envelope and passes a json.RawMessage through
+// unchanged. An empty body decodes as null, which .NET CAP sends that way. Numbers
+// decode into an any as json.Number. As in encoding/json, unknown fields are ignored and
+// invalid UTF-8 is replaced; use a json.RawMessage or Bytes to keep them.
 var JSON Codec = jsonCodec{}
 
 type jsonCodec struct{}
@@ -44,15 +41,15 @@ func (jsonCodec) Decode(body []byte, v any) error {
 	err := d.Decode(v)
 	if err == nil {
 		if _, more := d.Token(); !errors.Is(more, io.EOF) {
-			return fmt.Errorf("json: something follows the value (byte %d)", d.InputOffset())
+			return fmt.Errorf("json: unexpected data after the value (byte %d)", d.InputOffset())
 		}
 		return nil
 	}
 	return &jsonError{err}
 }
 
-// Bytes is the codec for bodies that are ready: []byte and string, as they are. A
-// handler takes one of these, an any (a []byte), or a *Message.
+// Bytes is a codec that passes []byte and string through unchanged. A handler takes one
+// of these, an any (which gets a []byte), or a *Message.
 var Bytes Codec = bytesCodec{}
 
 type bytesCodec struct{}
@@ -76,7 +73,7 @@ func (bytesCodec) Decode(body []byte, v any) error {
 	case *string:
 		*p = string(body)
 	default:
-		return fmt.Errorf("transport.Bytes gives a []byte or a string, not a %s", strings.TrimPrefix(fmt.Sprintf("%T", v), "*"))
+		return fmt.Errorf("transport.Bytes decodes into a []byte or a string, not a %s", strings.TrimPrefix(fmt.Sprintf("%T", v), "*"))
 	}
 	return nil
 }
@@ -92,7 +89,7 @@ func (e *jsonError) Error() string {
 	var kind *json.UnmarshalTypeError
 	switch {
 	case errors.Is(e.err, io.ErrUnexpectedEOF):
-		return "json: the body ends before the value does"
+		return "json: unexpected end of the body"
 	case errors.As(e.err, &syntax):
 		return fmt.Sprintf("json: %v (byte %d)", syntax, syntax.Offset)
 	case errors.As(e.err, &kind):
@@ -102,5 +99,5 @@ func (e *jsonError) Error() string {
 		}
 		return fmt.Sprintf("json: cannot unmarshal %s into Go value of type %s (byte %d)", what, kind.Type, kind.Offset)
 	}
-	return fmt.Sprintf("json: %T of a type that decodes itself", e.err)
+	return fmt.Sprintf("json: %T from a custom unmarshaler", e.err)
 }

@@ -2,8 +2,7 @@ package transport
 
 import "maps"
 
-// Names of the headers that this framework sets and reads. They are those of
-// the .NET library CAP, so that both can talk over one broker.
+// Header names. They match the .NET library CAP, so both can share a broker.
 const (
 	HeaderID            = "cap-msg-id"
 	HeaderTopic         = "cap-msg-name"
@@ -13,20 +12,19 @@ const (
 	HeaderCorrelation   = "cap-corr-seq"
 	HeaderReplyTo       = "cap-callback-name"
 	HeaderKey           = "cap-key"
-	HeaderGroup         = "cap-msg-group" // ignored when it comes from outside
+	HeaderGroup         = "cap-msg-group" // ignored on incoming messages
 )
 
 // MaxTopicBytes is the longest topic and group name: the width of the table
 // columns and of AMQP short strings.
 const MaxTopicBytes = 255
 
-// Message is what travels: a topic, headers and a body. A Message is not safe
-// for concurrent changes.
+// Message is a message on the wire. It is not safe for concurrent modification.
 type Message struct {
 	ID      string            // header cap-msg-id
 	Topic   string            // header cap-msg-name
-	Headers map[string]string // all of them, those above included
-	Body    []byte            // as the codec made it
+	Headers map[string]string // including the two above
+	Body    []byte            // encoded by the codec
 }
 
 // Clone returns a deep copy.

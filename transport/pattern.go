@@ -54,8 +54,8 @@ func IsPattern(topic string) bool {
 	return false
 }
 
-// CheckTopic returns why a topic cannot be published to, or nil: it must be 1
-// to 255 bytes of valid UTF-8 without NUL and without wildcard words.
+// CheckTopic validates a topic for publishing: it must be 1 to 255 bytes of valid UTF-8
+// without NUL and without wildcard words.
 func CheckTopic(topic string) error {
 	if err := CheckPattern(topic); err != nil {
 		return err
@@ -66,7 +66,7 @@ func CheckTopic(topic string) error {
 	return nil
 }
 
-// CheckPattern is as CheckTopic, but allows wildcard words.
+// CheckPattern is like CheckTopic, but allows wildcard words.
 func CheckPattern(topic string) error {
 	switch {
 	case topic == "":

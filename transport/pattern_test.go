@@ -125,7 +125,7 @@ func TestMatchIsNeverSlow(t *testing.T) {
 			t.Fatal("it does not match")
 		}
 	}
-	if took := time.Since(began); took > 10*time.Second { // exponential would be for ever
+	if took := time.Since(began); took > 10*time.Second { // exponential would be forever
 		t.Errorf("100 matches took %v", took)
 	}
 }

@@ -1,9 +1,7 @@
-// Package capwm joins a bus to programs that are built on Watermill: the bus is a
-// message.Publisher with an outbox, and Watermill's middleware works on
-// subscriptions of the bus.
+// Package capwm connects a bus to Watermill programs: the bus becomes a
+// message.Publisher with an outbox, and Watermill middleware works on subscriptions.
 //
-// An application on Watermill's CQRS gets an outbox by one changed line, the
-// publisher of its event bus:
+// A CQRS application only has to replace the publisher of its event bus:
 //
 //	events, err := cqrs.NewEventBusWithConfig(capwm.NewPublisher(bus), config)
 //	…

@@ -17,32 +17,26 @@ type messageKey struct{}
 
 // errNoContext: without it the handler would run outside of the inbox transaction,
 // and no stop would reach it.
-var errNoContext = errors.New("capwm: the middleware passed on a message without the context of the one that it got; after Copy, use SetContext")
+var errNoContext = errors.New("capwm: the middleware passed on a message without its context; after Copy, use SetContext")
 
 // Middleware adapts Watermill middleware for use on a subscription:
 //
 //	subscribe.With(capwm.Middleware(middleware.Recoverer))
 //
-// It sees each message as Watermill's: UUID is the id, metadata the headers,
-// payload the body; what it changes of metadata and payload, and the context that
-// it sets, are what the handler gets. Its error is a failed attempt, nil is
-// success. Some things are worth knowing:
+// The handler gets the metadata, payload and context that the middleware passes on. An
+// error is a failed attempt. These things differ from Watermill's Router:
 //
-//   - Ack and Nack of the message do nothing; InstantAck has no effect.
-//   - A copy of the message needs its context (SetContext), which Copy leaves out: it
-//     holds the inbox transaction. Without it the attempt fails.
-//   - A middleware that returns messages is an error: a subscription has no topic
-//     to publish them to. The handler publishes with cap.Publish.
-//   - Retry calls the handler again within one delivery; the bus counts all calls
-//     as one attempt. Give it a ShouldRetry that lets errors of subscribe.Reject
-//     and the like pass.
-//   - One that turns an error into nil (PoisonQueue, IgnoreErrors) ends the message
-//     as a success, and commits what the handler had written in the inbox
-//     transaction before it failed. PoisonQueue on NewPublisher publishes in the
-//     same transaction. The names of topic, handler and subscriber that it notes
-//     are empty: Watermill's Router alone can set them.
-//   - Deduplicator marks before the handler has run: what failed once counts as
-//     done. The inbox makes it unnecessary.
+//   - Ack, Nack and InstantAck have no effect.
+//   - After Copy, call SetContext, or the attempt fails: the context holds the inbox
+//     transaction.
+//   - Returning messages is an error. Publish them in the handler with cap.Publish.
+//   - All calls made by Retry count as one attempt. Give it a ShouldRetry that excludes
+//     control errors such as subscribe.Reject.
+//   - PoisonQueue and IgnoreErrors turn an error into a success, which commits what the
+//     failed handler wrote in the inbox transaction. PoisonQueue on NewPublisher
+//     publishes in that transaction, with empty topic, handler and subscriber names.
+//   - Deduplicator marks a message before the handler runs, so it drops retries. The
+//     inbox makes it unnecessary.
 func Middleware(m message.HandlerMiddleware) subscribe.Middleware {
 	return func(next subscribe.Handler) subscribe.Handler {
 		handle := m(func(wm *message.Message) ([]*message.Message, error) {

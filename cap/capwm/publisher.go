@@ -14,37 +14,30 @@ import (
 	"github.com/capbus/gocap/transport"
 )
 
-// HeaderUUID carries the UUID of a Watermill message whose id had to be another
-// one. Watermill's own adapters use the same name.
+// HeaderUUID carries the original UUID of a message that was given a derived id.
+// Watermill's own adapters use the same name.
 const HeaderUUID = "_watermill_message_uuid"
 
 // Option is a setting of a Publisher.
 type Option func(*publisher)
 
-// NoTx lets the Publisher publish in a transaction of the storage's own where the
-// message's context carries none. Without it that is cap.ErrNoTx, so that
-// atomicity is never lost by accident.
+// NoTx allows publishing without a transaction in the message's context. By default that
+// returns cap.ErrNoTx, so that atomicity is never lost by accident.
 func NoTx() Option { return func(p *publisher) { p.noTx = true } }
 
-// NewPublisher returns the bus as a publisher of Watermill. Publish writes each
-// message into the outbox, in the transaction that its context carries
-// (cap.ContextWithTx, or the inbox transaction of the handler that runs with it);
-// it leaves after the commit. It may be called concurrently. Of several messages
-// the first ones may be written when it returns an error: roll back.
+// NewPublisher returns a Watermill publisher that writes to the outbox, in the
+// transaction of each message's context (cap.ContextWithTx, or a handler's inbox
+// transaction). It is safe for concurrent use. Errors are those of Bus.Publish; roll
+// back after one, because some messages may have been written. Close does nothing.
 //
-// The payload is the body, byte for byte; no codec sees it. Metadata are the
-// headers. The UUID is the message id, so the same UUID twice is cap.ErrDuplicate;
-// without one the message gets an id. Two kinds of messages get an id that is made
-// of UUID and topic, the same one each time, and keep the UUID in HeaderUUID: those
-// whose UUID is no UUID (a ULID, say), and those that came from a bus and are
-// passed on, because the id of the message that came is taken; a handler's group
-// and subscription go into the latter, so that each can pass on the same message.
-// Metadata with names of headers that the bus sets (cap-msg-id and the like) are
-// left out; cap-key is the key of cap.WithKey, cap-callback-name the topic of
-// cap.WithReplyTo.
+// The payload bypasses the codec. Metadata become headers, except those that the bus
+// sets, such as cap-msg-id. The entries cap-key and cap-callback-name act like
+// cap.WithKey and cap.WithReplyTo.
 //
-// Errors are those of Bus.Publish. Close does nothing: the bus is stopped by its
-// owner.
+// The UUID is the message id, so repeating it returns cap.ErrDuplicate; an empty one is
+// generated. If it is not a valid UUID, or the message is forwarded from a bus, the id
+// is derived from UUID and topic, and HeaderUUID keeps the original. A forwarded id also
+// depends on the group and subscription, so each can forward the same message.
 func NewPublisher(bus *cap.Bus, opts ...Option) message.Publisher {
 	p := &publisher{bus: bus}
 	for _, opt := range opts {

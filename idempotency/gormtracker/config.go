@@ -23,30 +23,25 @@ const (
 	maxSchema = 63
 )
 
-// Config configures a Tracker. The zero value is good.
+// Config configures a Tracker. The zero value is ready to use.
 type Config struct {
-	// TablePrefix begins the name of the table, which ends in "processed":
-	// letters, digits and underscores, not a digit first, at most 32 bytes. It is
-	// used exactly as given, in quotes. Defaults to "cap_".
+	// TablePrefix precedes "processed" in the quoted table name: at most 32 letters, digits
+	// and underscores, not starting with a digit. Defaults to "cap_".
 	TablePrefix string
 
-	// Schema is where the table is: a schema in PostgreSQL, a database of the
-	// server in MySQL and MariaDB. It must be there. It is used exactly as given,
-	// in quotes; at most 63 bytes, without quotes, backticks and control
-	// characters. SQLite has none. Defaults to what the connection says.
+	// Schema is an existing PostgreSQL schema or MySQL database; SQLite has none. It is
+	// quoted, and has at most 63 bytes without quotes, backticks or control characters.
+	// Defaults to that of the connection.
 	Schema string
 
-	// Tx finds the transaction in which the methods work, a *gorm.DB: with
-	// cap.TxFromContext it is the inbox transaction of the handler that runs, if
-	// the inbox is in the same database. Key, writes and the message's success are
-	// then committed together. Its error is that of the method. Defaults to nil:
-	// Once has a transaction of its own, see TxFromContext; the others have none.
+	// Tx returns the transaction to work in, as a *gorm.DB. With cap.TxFromContext and an
+	// inbox in the same database, the key commits with the handler's writes and outcome. Its
+	// error fails the call. By default Once opens a transaction; see TxFromContext.
 	Tx func(ctx context.Context) (any, error)
 
-	// Retention is how old a key must be for Purge to delete it. What may come
-	// again later than that is handled again: a message that has failed for good
-	// can be requeued for Options.FailedMessageExpiredAfter (15 days). Defaults to
-	// 30 days.
+	// Retention is the age at which Purge deletes a key. Keep it above
+	// Options.FailedMessageExpiredAfter (15 days), during which a failed message can be
+	// requeued. Defaults to 30 days.
 	Retention time.Duration
 }
 

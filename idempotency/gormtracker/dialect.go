@@ -71,7 +71,7 @@ func newDialect(name string, c Config) (*dialect, error) {
 		d = sqlite()
 		d.describeArgs = []any{table, table}
 	default:
-		return nil, fmt.Errorf("gormtracker: there is no dialect %q; there are sqlite, postgres and mysql", name)
+		return nil, fmt.Errorf("gormtracker: unknown dialect %q; use sqlite, postgres or mysql", name)
 	}
 	d.table = where
 	for _, text := range []*string{&d.check, &d.take, &d.seen, &d.purge} {

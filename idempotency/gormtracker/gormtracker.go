@@ -1,11 +1,8 @@
-// Package gormtracker is an idempotency.Tracker in a table of a SQL database that
-// the application reaches through gorm: SQLite, PostgreSQL, MariaDB and MySQL
-// (tested with SQLite 3.54, PostgreSQL 15 and MariaDB 10.11; not with MySQL yet).
-// It imports no driver.
+// Package gormtracker is an idempotency.Tracker in a table of SQLite, PostgreSQL,
+// MariaDB or MySQL (the last is untested). It uses gorm and imports no driver.
 //
-// The key is inserted in a transaction, and what is written in that transaction
-// is committed with it or not at all: exactly once. Effects elsewhere are at
-// least once, because the process may die before the commit.
+// Writes in the key's transaction happen exactly once. Other effects happen at least
+// once, because the process may crash before the commit.
 package gormtracker
 
 import (
@@ -22,11 +19,8 @@ import (
 	"github.com/capbus/gocap/idempotency"
 )
 
-// Tracker keeps keys in a table: Migrate makes it. Its methods may be called
-// concurrently.
-//
-// A key is remembered until Purge deletes it. Call Purge now and then, such as
-// once an hour; nothing does so by itself.
+// Tracker stores keys in a table that Migrate creates. It is safe for concurrent use.
+// Keys do not expire automatically: call Purge periodically, for example hourly.
 type Tracker struct {
 	db   *gorm.DB
 	cfg  Config
@@ -38,9 +32,8 @@ type Tracker struct {
 
 var _ idempotency.Tracker = (*Tracker)(nil)
 
-// New returns a Tracker on the table that db can reach. It does not connect, and
-// does not fail: Validate, and every other method, reports what is wrong with db
-// or cfg.
+// New returns a Tracker without connecting. Validate and every other method report an
+// invalid db or cfg.
 func New(db *gorm.DB, cfg Config) *Tracker {
 	t := &Tracker{db: db, cfg: cfg}
 	if cfg.Retention == 0 {
@@ -83,14 +76,12 @@ func checkDB(db *gorm.DB) error {
 // does not connect.
 func (t *Tracker) Validate() error { return t.err }
 
-// In returns a Tracker that works in the caller's transaction tx, and is of no
-// use after it. Once then commits nothing: its key, and what fn writes in tx, are
-// there when tx commits. What has failed in fn is undone up to where Once began
-// (by a savepoint), so that tx can go on.
+// In returns a Tracker bound to the caller's transaction. Keys commit with tx. A failed
+// Once rolls back to a savepoint, so tx remains usable.
 //
-// Every statement on tx counts as fn's while fn runs, so other goroutines must not use
-// tx then. If a Once fails that overlapped another Once or MarkAsProcessed on tx, it
-// rolls back all of tx, because its savepoint may include the other call's writes.
+// Other goroutines must not use tx while Once runs. If a failed Once overlapped another
+// Once or MarkAsProcessed, it rolls back all of tx, because its savepoint may include
+// the other call's writes.
 func (t *Tracker) In(tx *gorm.DB) *Tracker {
 	in := *t
 	in.tx = tx
@@ -131,8 +122,8 @@ func (t *Tracker) MarkAsProcessed(ctx context.Context, key string) error {
 	return nil
 }
 
-// Purge deletes the keys that are older than Config.Retention, a thousand at a
-// time, past any transaction, and returns how many they were.
+// Purge deletes keys older than Config.Retention and returns their number. It works in
+// batches of 1,000, outside the caller's transaction.
 func (t *Tracker) Purge(ctx context.Context) (int, error) {
 	const batch = 1000
 	if t.err != nil {
@@ -153,8 +144,8 @@ func (t *Tracker) Purge(ctx context.Context) (int, error) {
 	}
 }
 
-// Schema returns the SQL that makes the table, for those who make it by other
-// means. The dialect is "sqlite", "postgres" or "mysql" (MariaDB, too).
+// Schema returns the SQL that creates the table, for external migration tools. The
+// dialect is "sqlite", "postgres" or "mysql" (also for MariaDB).
 func Schema(dialect string, cfg Config) (string, error) {
 	if err := cfg.Validate(); err != nil {
 		return "", err

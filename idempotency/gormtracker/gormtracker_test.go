@@ -57,7 +57,7 @@ func TestBadSettingsAreReported(t *testing.T) {
 			t.Errorf("New does not report all: %v", err)
 		}
 	}
-	if _, err := gormtracker.Schema("oracle", gormtracker.Config{}); err == nil || !strings.Contains(err.Error(), `no dialect "oracle"`) {
+	if _, err := gormtracker.Schema("oracle", gormtracker.Config{}); err == nil || !strings.Contains(err.Error(), `unknown dialect "oracle"`) {
 		t.Errorf("error %v", err)
 	}
 	if _, err := gormtracker.Schema("sqlite", gormtracker.Config{Schema: "a"}); err == nil || !strings.Contains(err.Error(), "no schemas") {

@@ -30,7 +30,7 @@ func (t *Tracker) migrate(ctx context.Context) error {
 			failed = errors.Join(failed, err) // harmless if another instance was faster
 		}
 		if columns, err = t.readColumns(ctx); failed != nil && len(columns) == 0 {
-			return fmt.Errorf("this user could not make the table: have it made (gormtracker.Schema returns its SQL): %w", failed)
+			return fmt.Errorf("creating the table failed; run the SQL of gormtracker.Schema as a user with DDL rights: %w", failed)
 		}
 	}
 	if err != nil {

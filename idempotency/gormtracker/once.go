@@ -13,20 +13,17 @@ import (
 	"github.com/capbus/gocap/idempotency/internal/await"
 )
 
-// Once implements idempotency.Tracker. A key in progress it waits for, as long as
-// ctx and the database allow: when that lets nobody wait any longer
-// (innodb_lock_wait_timeout, lock_timeout, a deadlock) it is ErrInProgress. In a
-// transaction of the caller's (In, Config.Tx) such an error may have ended that:
-// return it, and let the transaction be rolled back. A Once within fn, with its
-// context, joins the transaction of the outer one; like all that is done in a
-// transaction, it must not run beside anything else there.
+// Once implements idempotency.Tracker. It waits for a key that is in progress, and
+// returns ErrInProgress after a lock timeout or deadlock. That may have aborted the
+// caller's transaction, so roll it back. A nested Once that gets fn's context joins the
+// outer transaction and must not run concurrently with other statements in it.
 func (t *Tracker) Once(ctx context.Context, key string, fn func(ctx context.Context) error) error {
 	if err := t.usable(ctx, key); err != nil {
 		return err
 	}
 	hash := hashOf(key)
 	if t.isRunning(ctx, hash) {
-		return idempotency.ErrInProgress // its row is there, or would be waited for for ever
+		return idempotency.ErrInProgress // its row is there, or would be waited for forever
 	}
 	tx, err := t.caller(ctx)
 	if err != nil {
@@ -148,7 +145,7 @@ func (t *Tracker) undo(ctx context.Context, c gorm.ConnPool, name string) error 
 	defer context.AfterFunc(t.statement(ctx), func() { time.AfterFunc(await.Grace, cancel) })()
 	for _, q := range []string{"ROLLBACK TO SAVEPOINT ", "RELEASE SAVEPOINT "} {
 		if _, err := c.ExecContext(limited, q+name); err != nil {
-			return fmt.Errorf("gormtracker: the caller's transaction cannot go on, roll it back: %w", err)
+			return fmt.Errorf("gormtracker: the caller's transaction is unusable; roll it back: %w", err)
 		}
 	}
 	return nil
@@ -256,8 +253,8 @@ func (t *Tracker) isRunning(ctx context.Context, hash []byte) bool {
 	return false
 }
 
-// TxFromContext returns the transaction of the innermost Once whose fn runs with
-// ctx: what fn writes in it is committed with the key. False outside.
+// TxFromContext returns the transaction of the innermost running Once, or false if there
+// is none. Writes in it commit with the key.
 func TxFromContext(ctx context.Context) (*gorm.DB, bool) {
 	r := runningIn(ctx)
 	if r == nil {

@@ -5,14 +5,13 @@ import (
 	"time"
 )
 
-// DefaultRetention is Config.Retention where it is 0.
+// DefaultRetention is the default of Config.Retention.
 const DefaultRetention = 24 * time.Hour
 
-// Config configures a Tracker. The zero value is good.
+// Config configures a Tracker. The zero value is ready to use.
 type Config struct {
-	// Retention is how long a key that is done is remembered; then it is new
-	// again. Each takes its own length and some 100 bytes meanwhile. Defaults to
-	// 24 h.
+	// Retention is how long a processed key is kept. Each uses its length plus about 100
+	// bytes. Defaults to 24 h.
 	Retention time.Duration
 }
 

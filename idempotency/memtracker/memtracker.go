@@ -1,6 +1,5 @@
-// Package memtracker is an idempotency.Tracker in the memory of the process, for
-// tests, and for services of one instance that may forget with a restart. It
-// works inside a testing/synctest bubble.
+// Package memtracker is an in-memory idempotency.Tracker for tests, and for single
+// instances that can afford to lose their keys on restart. It works under synctest.
 package memtracker
 
 import (
@@ -11,8 +10,7 @@ import (
 	"github.com/capbus/gocap/idempotency"
 )
 
-// Tracker remembers keys in memory. Make one with New; its methods may be called
-// concurrently. It has no goroutine.
+// Tracker is created by New. It is safe for concurrent use and starts no goroutine.
 type Tracker struct {
 	cfg Config
 	err error // why it cannot be used

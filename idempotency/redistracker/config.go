@@ -13,21 +13,18 @@ const (
 	DefaultRetention = 30 * 24 * time.Hour
 )
 
-// Config configures a Tracker. The zero value is good.
+// Config configures a Tracker. The zero value is ready to use.
 type Config struct {
-	// Prefix begins the names of all keys in Redis; the rest is the SHA-256 of the
-	// key, in hexadecimal. Defaults to "cap:processed:".
+	// Prefix precedes the hexadecimal SHA-256 of each key. Defaults to "cap:processed:".
 	Prefix string
 
-	// Claim is how long a key in progress is kept: the context of fn ends a tenth
-	// before, and the attempt fails. When a process dies, its key is in progress for
-	// as long. Whole milliseconds, at least 10. Defaults to 5 min.
+	// Claim is the lease on a key in progress. It is not renewed: fn's context ends after
+	// 90% of it. After a crash the key is blocked until it expires. Whole milliseconds, at
+	// least 10. Defaults to 5 min.
 	Claim time.Duration
 
-	// Retention is how long a key that is done is remembered; then it is new
-	// again. A message that has failed for good can be requeued for
-	// Options.FailedMessageExpiredAfter (15 days). Whole milliseconds. Defaults to
-	// 30 days.
+	// Retention is how long a processed key is kept, in whole milliseconds. Keep it above
+	// Options.FailedMessageExpiredAfter (15 days). Defaults to 30 days.
 	Retention time.Duration
 }
 

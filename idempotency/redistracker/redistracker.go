@@ -1,12 +1,10 @@
-// Package redistracker is an idempotency.Tracker in Redis (tested with 7.0), for
-// instances that share no database, or for effects outside one.
+// Package redistracker is an idempotency.Tracker in Redis (tested with 7.0).
 //
-// It is at least once, and cannot be more: a process that dies after the effect
-// and before its record, or that cannot reach Redis then, leaves a key that is
-// new again after Config.Claim. A Redis that evicts keys (maxmemory-policy other
-// than noeviction), loses its memory, or fails over before its replica has a key,
-// forgets. While two are alive, one key is never in work by both: the context of
-// fn ends before its claim does. Whoever needs more than that takes gormtracker.
+// Effects happen at least once. If the process crashes or loses Redis before it records
+// a success, the effect is repeated after Config.Claim. Keys are also lost by eviction
+// (use maxmemory-policy noeviction), a restart without persistence, or a failover. Calls
+// for one key do not overlap as long as fn respects its context. For exactly-once
+// writes, use gormtracker.
 package redistracker
 
 import (
@@ -44,10 +42,8 @@ const (
 // settleTime bounds how long the end of a Once is written, after its context.
 const settleTime = 5 * time.Second
 
-// settle replaces a claim, if it is still ours, by what is given (for
-// milliseconds), or deletes it. It is a script because a claim may run out
-// between a look and a write. What is there already is not asked whose it was:
-// the client sends the script again when no answer came.
+// settle atomically replaces or deletes our claim. It is idempotent, because the client
+// resends a command whose reply was lost.
 const settle = `
 local value = redis.call('GET', KEYS[1])
 if value == ARGV[2] then return 1 end
@@ -56,8 +52,8 @@ if ARGV[2] == '' then return redis.call('DEL', KEYS[1]) end
 redis.call('SET', KEYS[1], ARGV[2], 'PX', ARGV[3])
 return 1`
 
-// New returns a Tracker. It does not connect, and does not fail: Validate, and
-// every other method, reports what is wrong. The client stays the caller's.
+// New returns a Tracker without connecting. Validate and every other method report
+// invalid arguments. The caller closes the client.
 func New(client redis.UniversalClient, cfg Config) *Tracker {
 	t := &Tracker{client: client, cfg: cfg.withDefaults(), err: cfg.Validate()}
 	if client == nil {
@@ -82,8 +78,8 @@ func (t *Tracker) HasProcessed(ctx context.Context, key string) (bool, error) {
 	return value == done, nil
 }
 
-// MarkAsProcessed implements idempotency.Tracker. A Once of the key that is in
-// progress goes on. Retention begins anew.
+// MarkAsProcessed implements idempotency.Tracker. It restarts the key's retention and
+// does not interrupt a running Once.
 func (t *Tracker) MarkAsProcessed(ctx context.Context, key string) error {
 	if err := t.usable(ctx, key); err != nil {
 		return err
@@ -95,10 +91,9 @@ func (t *Tracker) MarkAsProcessed(ctx context.Context, key string) error {
 	return nil
 }
 
-// Once implements idempotency.Tracker. It does not wait: a key in progress is
-// ErrInProgress. The context that fn gets ends before the claim does, with a
-// cause that says so. An error after fn has returned nil says that its success
-// is not recorded: after Config.Claim the key is new again.
+// Once implements idempotency.Tracker. It returns ErrInProgress without waiting. The
+// context of fn ends before the claim expires. An error after fn has succeeded means
+// that the key may not be recorded, so fn may run again after Config.Claim.
 func (t *Tracker) Once(ctx context.Context, key string, fn func(ctx context.Context) error) error {
 	if err := t.usable(ctx, key); err != nil {
 		return err
@@ -174,10 +169,10 @@ func (t *Tracker) run(ctx context.Context, key, mine string, fn func() error) (e
 	ok = true
 	kept, err := finish(done)
 	if err != nil {
-		return fmt.Errorf("redistracker: once: done, but not recorded: it may be done again: %w", err)
+		return fmt.Errorf("redistracker: once: fn succeeded but the key was not recorded, so it may run again: %w", err)
 	}
 	if !kept {
-		return errors.New("redistracker: once: done, but the claim of the key was lost meanwhile: it may be done again")
+		return errors.New("redistracker: once: fn succeeded but the claim of the key was lost, so it may run again")
 	}
 	return nil
 }

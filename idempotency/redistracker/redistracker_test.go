@@ -95,7 +95,7 @@ func TestADeadProcessHoldsItsKeyForItsClaim(t *testing.T) {
 	start := time.Now()
 	if err := dead.Once(t.Context(), "a", nothing); err == nil {
 		t.Fatal("the end was not recorded, and Once returned nil")
-	} else if !strings.Contains(err.Error(), "done, but not recorded") {
+	} else if !strings.Contains(err.Error(), "fn succeeded but") {
 		t.Fatalf("error %v does not say that fn has succeeded", err)
 	}
 	var err error

@@ -1,12 +1,9 @@
-// Package trackertest is the conformance suite of idempotency.Tracker. The test
-// of a tracker is
+// Package trackertest is the conformance suite for idempotency.Tracker. A failing case
+// prints the rule that it checks.
 //
 //	func TestConformance(t *testing.T) {
 //		trackertest.Run(t, func(tb testing.TB) idempotency.Tracker { return open(tb) })
 //	}
-//
-// Every case quotes the sentence of the contract that it checks, and prints it
-// when it fails.
 package trackertest
 
 import (
@@ -20,8 +17,8 @@ import (
 	"github.com/capbus/gocap/idempotency"
 )
 
-// Opener returns a tracker that is ready to be used. It may be the same each
-// time: every case has keys of its own. It cleans up by tb.Cleanup.
+// Opener returns a usable tracker and registers its cleanup with tb. It may return the
+// same one each time, because every case uses its own keys.
 type Opener func(tb testing.TB) idempotency.Tracker
 
 // Option changes how the suite runs.
@@ -32,8 +29,7 @@ type config struct {
 	moment   time.Duration // in which a call that does not wait has returned
 }
 
-// WithPatience sets how long a case waits for what must happen in the end, and
-// for a single call. Defaults to 30 s.
+// WithPatience sets the timeout for each call and expected event. Defaults to 30 s.
 func WithPatience(d time.Duration) Option { return func(c *config) { c.patience = d } }
 
 // Run runs the suite, a subtest for each case, in parallel.

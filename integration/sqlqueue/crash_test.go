@@ -37,7 +37,7 @@ func child(dsn string) {
 	panic(err)
 }
 
-// consumer starts a child and waits until it has n messages in hand.
+// consumer starts a child and waits until it has n messages in flight.
 func consumer(t *testing.T, dsn string, ordered bool, n int) *exec.Cmd {
 	t.Helper()
 	self, err := os.Executable()
@@ -69,7 +69,7 @@ func kill(t *testing.T, cmd *exec.Cmd) time.Time {
 }
 
 // takeover bounds how long a killed consumer's messages are nobody's: its lease,
-// and the next look of another.
+// and the next poll of another.
 const takeover = lease + 500*time.Millisecond
 
 // slack is for a machine that has other things to do.
@@ -157,7 +157,7 @@ func TestShortCut(t *testing.T) {
 		declare(t, tr, "g")
 		in := receive(t, tr, source("g", 3))
 		send(t, tr, messages("m", "a.b", 3)...)
-		inHand := []transport.Delivery{in.next(), in.next(), in.next()} // the window is full: it does not look
+		inHand := []transport.Delivery{in.next(), in.next(), in.next()} // the window is full: it does not poll
 		cut(t, dsn)
 		for _, d := range inHand {
 			must(t, d.Ack())
@@ -218,7 +218,7 @@ func TestDatabaseRestarts(t *testing.T) {
 	})
 }
 
-// TestMoreGroupsThanConnections: however slow looks are, and however many, leases are
+// TestMoreGroupsThanConnections: however slow polls are, and however many, leases are
 // renewed.
 func TestMoreGroupsThanConnections(t *testing.T) {
 	t.Parallel()

@@ -65,7 +65,7 @@ func throughHole(t *testing.T, dsn string) (h *testenv.Hole, way string) {
 }
 
 // TestNoAnswerToACommit: a receiver whose database says nothing more to the COMMIT
-// of a look ends, and so do the others that wait for one.
+// of a poll ends, and so do the others that wait for one.
 func TestNoAnswerToACommit(t *testing.T) {
 	t.Parallel()
 	onEach(t, testNoAnswerToACommit)

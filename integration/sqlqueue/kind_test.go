@@ -34,7 +34,7 @@ type kind struct {
 	unlock    string
 	lockWaits string // how many wait for it
 
-	lockTable   []string // looks wait until unlockTable
+	lockTable   []string // polls wait until unlockTable
 	unlockTable string
 
 	dawdle string // a send takes up to 60 ms more between its statements and its commit; one in eight, on MariaDB of its deliveries, rolls it back
@@ -47,7 +47,7 @@ func postgres() kind {
 		foreign: []string{`WITH m AS (INSERT INTO cap_queue_messages (topic, message_id, headers, body, groups)
 			SELECT 'a.b', 'foreign', 'no json', 'body', ARRAY[id] FROM cap_queue_groups RETURNING seq, groups)
 			INSERT INTO cap_queue_deliveries (group_id, seq, size) SELECT groups[1], seq, 4 FROM m`},
-		commit: "COMMIT\x00", // looks set "synchronous_commit"
+		commit: "COMMIT\x00", // polls set "synchronous_commit"
 		cut: `SELECT pid FROM pg_stat_activity WHERE datname = current_database() AND pid <> pg_backend_pid()
 			AND application_name = current_setting('application_name')`,
 		kill: `SELECT pg_terminate_backend(%d)`,

@@ -13,7 +13,7 @@ import (
 
 // TestNoLateCommitIsPassedOver: many transactions that overlap, of random length,
 // some rolled back, so that numbers become visible in another order than they were
-// given out, while several receivers of two groups look. Each message that was
+// given out, while several receivers of two groups poll. Each message that was
 // stored comes to each group, in the ordered one once and only to its one receiver,
 // and none of those that were not.
 func TestNoLateCommitIsPassedOver(t *testing.T) {

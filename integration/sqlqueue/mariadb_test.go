@@ -101,7 +101,7 @@ func TestSessionsThatAreRefused(t *testing.T) {
 }
 
 // TestLargeBodies are taken up to the server's max_allowed_packet, whatever is in
-// them, and above it refused for good.
+// them, and above it refused permanently.
 func TestLargeBodies(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)

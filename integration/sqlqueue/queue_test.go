@@ -41,7 +41,7 @@ func TestAForeignTransactionStopsNobody(t *testing.T) {
 	})
 }
 
-// TestAHandlerBlocksNobody: while a group has all that its window takes in hand,
+// TestAHandlerBlocksNobody: while a group has all that its window takes in flight,
 // sends go on, and other groups receive.
 func TestAHandlerBlocksNobody(t *testing.T) {
 	t.Parallel()

@@ -48,7 +48,7 @@ func TestOldMessagesAreDeleted(t *testing.T) {
 }
 
 // TestLeftoversAreDeleted, of a group that was dropped, and of a receiver that was
-// killed between its two looks, long before they are too old.
+// killed between its two polls, long before they are too old.
 func TestLeftoversAreDeleted(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)

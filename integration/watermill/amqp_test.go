@@ -19,7 +19,7 @@ func TestAMQP(t *testing.T) {
 
 func BenchmarkAMQP(b *testing.B) { bench(b, openAMQP) }
 
-// openAMQP has an exchange of its own and one queue a group, whatever its topics:
+// openAMQP has an exchange of its own and one queue per group, whatever its topics:
 // so patterns work, and a message that matches several comes once.
 func openAMQP(tb testing.TB) wmadapter.Config {
 	tb.Helper()
@@ -28,7 +28,7 @@ func openAMQP(tb testing.TB) wmadapter.Config {
 		c := wmamqp.NewDurableTopicConfig(testenv.RabbitMQ(tb), exchange, exchange+"."+wmadapter.Names(".-", 200)(group))
 		c.Exchange.Durable = true
 		c.Publish.ConfirmDelivery = true
-		c.Publish.ChannelPoolSize = 0 // with a pool, publishers block for ever after a lost connection
+		c.Publish.ChannelPoolSize = 0 // with a pool, publishers block forever after a lost connection
 		return c
 	}
 	conn, err := wmamqp.NewConnection(cfg("").Connection, watermill.NopLogger{})

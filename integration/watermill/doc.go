@@ -3,5 +3,5 @@
 // who uses wmadapter need not download all their clients.
 //
 // What each test sets up is the smallest step around what stands in the way;
-// docs/transports.md tells what that is.
+// docs/watermill.md tells what that is.
 package watermill

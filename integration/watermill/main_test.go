@@ -66,7 +66,7 @@ func pool(tb testing.TB, driver, dsn string) *sql.DB {
 	tb.Helper()
 	db, err := sql.Open(driver, dsn)
 	check(tb, err)
-	// A message in hand holds a connection.
+	// A message in flight holds a connection.
 	db.SetMaxOpenConns(400)
 	db.SetMaxIdleConns(50)
 	tb.Cleanup(func() { check(tb, db.Close()) })

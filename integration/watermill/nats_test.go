@@ -65,7 +65,7 @@ func openNATSAt(tb testing.TB, url string) wmadapter.Config {
 			_, err := js.AddConsumer(stream, &nats.ConsumerConfig{
 				Durable: name, DeliverSubject: "gocap-deliver." + id + "." + name, DeliverGroup: name, FilterSubject: subject,
 				DeliverPolicy: nats.DeliverAllPolicy, AckPolicy: nats.AckExplicitPolicy, AckWait: ackWait,
-				MaxAckPending: 1, // more would be pushed to who has one in hand
+				MaxAckPending: 1, // more would be pushed to who has one in flight
 			})
 			if err != nil {
 				return nil, err

@@ -19,10 +19,10 @@ import (
 	"github.com/capbus/gocap/transport/wmadapter"
 )
 
-// A server of one's own each: a message in hand holds a connection, and in
+// A server of one's own each: a message in flight holds a connection, and in
 // PostgreSQL it holds up what others of the cluster have published since.
 
-// ackDeadline is how long a message in hand holds up others: then it is taken back
+// ackDeadline is how long a message in flight holds up others: then it is taken back
 // and given again.
 const ackDeadline = time.Second
 

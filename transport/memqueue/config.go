@@ -7,13 +7,11 @@ import (
 
 // Config configures a Queue. The zero value is ready to use.
 type Config struct {
-	// ConfirmTimeout bounds how long Send waits for the groups, see Send.
-	// Defaults to 30 s.
+	// ConfirmTimeout bounds how long Send waits for acks. Defaults to 30 s.
 	ConfirmTimeout time.Duration
-	// Linger is how long a group outlives its last receiver, so that a restart
-	// of its consumers misses nothing: meanwhile Sends wait for a receiver to
-	// come back. Negative: a group ends with its last receiver, and a declared
-	// one waits for its first. Defaults to 5 s.
+	// Linger is how long a group outlives its last receiver. Sends wait meanwhile, so a
+	// restarting consumer misses nothing. If negative, a group ends with its last receiver,
+	// and a declared group waits indefinitely for its first. Defaults to 5 s.
 	Linger time.Duration
 }
 

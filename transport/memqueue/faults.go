@@ -10,14 +10,13 @@ import (
 
 // Faults make a Queue misbehave, for tests. The zero value is a healthy broker.
 type Faults struct {
-	// Refuse is asked for every message of a Send; what it returns is the
-	// message's result, and nil lets it through. It may wait; it must not
-	// change the message.
+	// Refuse is called for every sent message; an error becomes that message's result. It
+	// may block, and must not modify the message.
 	Refuse func(m *transport.Message) error
-	// SendDelay passes before the messages of a Send reach their groups.
+	// SendDelay delays messages before they reach their groups.
 	SendDelay time.Duration
-	// ConfirmDelay passes between the last ack of a message and its
-	// confirmation. A Send that ends meanwhile does not know the outcome.
+	// ConfirmDelay delays the confirmation after the last ack. A Send that ends meanwhile
+	// has an unknown outcome.
 	ConfirmDelay time.Duration
 }
 
@@ -29,7 +28,7 @@ func (q *Queue) SetFaults(f Faults) {
 }
 
 // beforeRouting applies the faults that come before the groups see anything,
-// and returns one error a message.
+// and returns one error per message.
 func (f Faults) beforeRouting(ctx context.Context, s *sending, msgs []*transport.Message) []error {
 	refused := make([]error, len(msgs))
 	if f.SendDelay > 0 {
@@ -49,9 +48,8 @@ func (f Faults) beforeRouting(ctx context.Context, s *sending, msgs []*transport
 	return refused
 }
 
-// HoldConfirms withholds the confirmation of every message that is acked from
-// now on, until release is called: the messages are delivered and stored, but
-// their senders do not learn it.
+// HoldConfirms withholds confirmations from senders until release is called. Messages
+// are still delivered.
 func (q *Queue) HoldConfirms() (release func()) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -75,10 +73,9 @@ func (q *Queue) releaseConfirms() {
 	}
 }
 
-// Disconnect cuts everyone off, until Reconnect. Sends end with ErrUnavailable
-// for what is unanswered; Receives return it; an Ack or Nack fails. Groups and
-// the copies in them are kept as by a real broker, so what a sender does not
-// know may be delivered all the same, and what was in hand is delivered again.
+// Disconnect simulates an outage until Reconnect: Send and Receive return
+// ErrUnavailable, and Ack and Nack fail. As on a real broker, queues are kept, so
+// unconfirmed messages may still arrive and unacknowledged ones are redelivered.
 func (q *Queue) Disconnect() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -113,9 +110,7 @@ func (m *sent) keep() {
 	}
 }
 
-// Reconnect ends what Disconnect began. Receivers come back when their owners
-// call Receive again, however long that takes: the groups that were there at
-// Disconnect do not end before they have had a receiver.
+// Reconnect ends the outage. Existing groups are kept until Receive is called again.
 func (q *Queue) Reconnect() {
 	q.mu.Lock()
 	defer q.mu.Unlock()

@@ -77,7 +77,7 @@ func (q *Queue) add(g *group, it *item) {
 	g.notify()
 }
 
-// unanswered returns what the group holds and nobody has in hand.
+// unanswered returns what the group holds and nobody has in flight.
 func (g *group) unanswered() []*item {
 	items := slices.Collect(maps.Keys(g.waiting))
 	for it := g.queue.first; it != nil; it = it.next {
@@ -86,8 +86,7 @@ func (g *group) unanswered() []*item {
 	return items
 }
 
-// giveBack takes everything out of a receiver's hands, the newest first: so
-// each finds its place at the front.
+// giveBack requeues a receiver's deliveries, newest first, so each goes to the front.
 func (r *receiver) giveBack() {
 	items := slices.SortedFunc(maps.Keys(r.inHand), func(a, b *item) int { return cmp.Compare(b.seq, a.seq) })
 	for _, it := range items {

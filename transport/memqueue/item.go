@@ -6,9 +6,8 @@ import (
 	"github.com/capbus/gocap/transport"
 )
 
-// item is the copy of a message in the queue of one group. Everything in it is
-// guarded by the Queue's mutex. It is in one of four places: queued, waiting
-// (for the time of a nack), in a receiver's hands, or gone.
+// item is a group's copy of a message, guarded by the Queue's mutex. It is queued,
+// waiting after a nack, in flight, or removed.
 type item struct {
 	msg   *transport.Message // shared by the groups; never changed
 	group *group
@@ -19,7 +18,7 @@ type item struct {
 	kept bool
 
 	place      place
-	holder     *receiver // in hand
+	holder     *receiver // in flight
 	tag        uint64    // number of the delivery that is valid
 	timer      *time.Timer
 	prev, next *item // queued

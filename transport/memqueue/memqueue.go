@@ -1,41 +1,28 @@
-// Package memqueue is a broker within the process: for services that talk to
-// themselves, and for tests.
+// Package memqueue is an in-process broker for single-process services and tests.
+// Several buses may share a [Queue].
 //
-// Several buses of one process may share a [Queue]. It keeps messages in memory
-// only, and yet nothing is lost when the process dies, because Send does not
-// report a message as stored before every group that takes it has acked it,
-// which is when its inbox row is committed. Until then the outbox row of the
-// sender stays due.
+// A crash loses nothing: Send confirms a message only after every matching group has
+// acked it, that is, committed its inbox row. Until then it stays in the outbox.
 //
 // # Groups
 //
-// A group is there from its first Receive or Declare until Config.Linger after
-// its last receiver has left; its patterns are all those that its receivers
-// asked for meanwhile. What that means for a Send:
+// A group exists from its first Receive or Declare until Config.Linger after its last
+// receiver leaves. It has the patterns of all its receivers.
 //
-//   - No group takes the topic: ErrUnroutable. A group that is only there later
-//     gets the message when it is sent again.
-//   - The last receiver of a group leaves: the Sends that wait for this group
-//     get ErrUnavailable at once and its copies are dropped, so that stopping a
-//     bus never waits for acks that cannot come.
-//   - A Send that begins while a group lingers waits for a receiver to come
-//     back. When none does, the group is forgotten and the Send gets
-//     ErrUnavailable; sent again, the message goes to the groups that are left.
-//   - A group does not ack within Config.ConfirmTimeout, such as one with a
-//     backlog in front of slow handlers: ErrBusy, so the message waits
-//     in its outbox and no attempt is counted.
-//   - A group with an ordered Source delivers to the receiver that came first,
-//     until that one has left.
-//   - A message published while a group is not there is not for that group. A
-//     process of several buses that must not miss one calls Declare for all
-//     groups first and chooses Linger to cover its start.
+//   - If no group matches the topic, Send returns ErrUnroutable.
+//   - When the last receiver leaves, waiting Sends get ErrUnavailable at once and the
+//     group's copies are dropped, so a stop is not delayed.
+//   - While a group lingers, Send waits for a receiver. If none comes, it returns
+//     ErrUnavailable, and the retry goes to the remaining groups.
+//   - If a group does not ack within Config.ConfirmTimeout, Send returns ErrBusy.
+//   - An ordered group delivers only to its oldest receiver.
+//   - A group misses messages sent while it does not exist. With several buses, Declare
+//     all groups first and set Linger to cover the startup.
 //
 // # Memory
 //
-// There is no bound on the length of a queue, because none is needed: a copy
-// is kept only as long as its Send waits (or a receiver has it in hand), and
-// what may be in flight is bounded by who sends. Only Inject and Disconnect,
-// which are for tests, leave copies behind that nobody waits for.
+// Queues need no length limit: a copy is kept only while its Send waits or it is in
+// flight. The test helpers Inject and Disconnect are the exceptions.
 package memqueue
 
 import (
@@ -91,9 +78,8 @@ func (q *Queue) Check(context.Context) error {
 	return nil
 }
 
-// Traits implements transport.Transport. The destination is the same in every
-// process: a process that starts again after a crash is no stranger to the
-// heartbeat it left behind.
+// Traits implements transport.Transport. The destination is the same in every process,
+// so a restarted process does not conflict with its previous heartbeat.
 func (q *Queue) Traits() transport.Traits {
 	return transport.Traits{
 		Name:         "memqueue",

@@ -27,17 +27,16 @@ func (r *recorder) newest() []*transport.Message {
 	return r.msgs[len(r.msgs)-min(len(r.msgs), r.max):]
 }
 
-// Record makes the queue remember the last n messages that reach it, and
-// forgets those before; 0 turns it off, as it is at first. For tests.
+// Record clears the record and keeps the last n sent messages from now on, for tests.
+// Zero, the default, turns recording off.
 func (q *Queue) Record(n int) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.record = recorder{max: n}
 }
 
-// Sent returns the recorded messages in the order in which Send brought them,
-// a repeated one each time; also those that were refused or unroutable, but
-// none that met a disconnected queue.
+// Sent returns the recorded messages in order. It includes repeated, refused and
+// unroutable messages, but not those sent while disconnected.
 func (q *Queue) Sent() []*transport.Message {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -49,10 +48,8 @@ func (q *Queue) Sent() []*transport.Message {
 	return msgs
 }
 
-// Inject brings a message as a foreign producer would, without any check: it
-// may have no id and no headers. Each group that takes its topic gets a copy,
-// which stays until it is acked or the group is forgotten; their number is
-// returned. Nobody waits for it. For tests.
+// Inject simulates a foreign producer, for tests. It queues the message, unvalidated,
+// for each matching group and returns their number without waiting for acks.
 func (q *Queue) Inject(m *transport.Message) int {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -67,8 +64,7 @@ func (q *Queue) Inject(m *transport.Message) int {
 	return n
 }
 
-// InjectTo is as Inject, but puts the message straight into one group's queue,
-// whatever its topic. An unknown group is an error.
+// InjectTo is like Inject for one group, whatever the topic. The group must exist.
 func (q *Queue) InjectTo(group string, m *transport.Message) error {
 	q.mu.Lock()
 	defer q.mu.Unlock()

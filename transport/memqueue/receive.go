@@ -21,10 +21,8 @@ type receiver struct {
 	inHand map[*item]struct{}
 }
 
-// Declare makes a group and its patterns known ahead of its receivers: Sends
-// wait for them, as for receivers that have just left. Without it a message
-// that is sent while a bus starts could reach one of its groups and miss
-// another. It fails with ErrUnavailable while disconnected.
+// Declare creates a group before its first Receive, so that Sends wait for it. It
+// returns ErrUnavailable while disconnected.
 func (q *Queue) Declare(_ context.Context, src transport.Source) error {
 	if err := checkSource(src); err != nil {
 		return err
@@ -38,8 +36,8 @@ func (q *Queue) Declare(_ context.Context, src transport.Source) error {
 	return nil
 }
 
-// Receive delivers what the group gets; receivers of one group compete. It
-// returns an error that wraps ErrUnavailable when disconnected.
+// Receive delivers the group's messages; its receivers compete. It returns
+// ErrUnavailable when disconnected.
 func (q *Queue) Receive(ctx context.Context, src transport.Source, deliver func(context.Context, []transport.Delivery)) error {
 	if err := checkSource(src); err != nil {
 		return err
@@ -119,7 +117,7 @@ func (q *Queue) leave(r *receiver) {
 	g.notify() // it may be another's turn
 }
 
-// take puts what is queued into the receiver's hands, as far as its window goes.
+// take moves queued items in flight, up to the receiver's window.
 func (q *Queue) take(r *receiver) []transport.Delivery {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -148,7 +146,6 @@ func (r *receiver) notify() {
 	}
 }
 
-// delivery is one item in the hands of a receiver.
 type delivery struct {
 	q   *Queue
 	it  *item
@@ -160,7 +157,6 @@ type delivery struct {
 
 func (d *delivery) Message() *transport.Message { return d.msg }
 
-// Ack may be called any number of times; the first answer counts.
 func (d *delivery) Ack() error {
 	return d.answer(func() {
 		d.it.detach()
@@ -170,8 +166,6 @@ func (d *delivery) Ack() error {
 	})
 }
 
-// Nack may be called any number of times; the first answer counts. A wait of
-// zero or less means at once.
 func (d *delivery) Nack(after time.Duration) error {
 	return d.answer(func() {
 		if after <= 0 || !d.it.wanted() {
@@ -189,7 +183,7 @@ func (d *delivery) answer(do func()) error {
 		return nil
 	}
 	if d.it.place != inHand || d.it.tag != d.tag {
-		return errNotInHand
+		return errNotInFlight
 	}
 	d.answered = true
 	do()

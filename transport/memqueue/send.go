@@ -26,11 +26,8 @@ type sent struct {
 	timer    *time.Timer // a late confirmation
 }
 
-// Send routes messages to their groups and waits until each group has acked
-// its copy, at most Config.ConfirmTimeout. See the package comment for a group
-// that has no receiver. A message that a group has not acked by then gets
-// ErrBusy, which costs no attempt. The same id sent
-// twice is two messages.
+// Send waits until every matching group has acked each message, and returns ErrBusy
+// after Config.ConfirmTimeout. It does not deduplicate ids.
 func (q *Queue) Send(ctx context.Context, msgs []*transport.Message) []error {
 	wait, cancel := context.WithTimeoutCause(ctx, q.cfg.ConfirmTimeout, errNotConfirmed)
 	defer cancel()
@@ -143,7 +140,7 @@ func (m *sent) explain(err error) error {
 	return err
 }
 
-// answer settles a message once; copies that nobody has in hand are withdrawn.
+// answer settles a message once; copies that nobody has in flight are withdrawn.
 func (m *sent) answer(err error) {
 	if m.answered {
 		return

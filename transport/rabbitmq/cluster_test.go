@@ -22,7 +22,7 @@ func TestCluster(t *testing.T) {
 	f.untilGot(100)
 
 	// The transport is connected with it. A channel that is opened before the queue has
-	// another leader nacks all that it is given, for ever (RabbitMQ 3.10).
+	// another leader nacks all that it is given, forever (RabbitMQ 3.10).
 	nodes[0].signal(syscall.SIGKILL)
 	f.send(1000, 100)
 	f.complete()

@@ -30,8 +30,7 @@ const (
 	abandonGrace = 3 * time.Second
 )
 
-// conn is one connection. It is never repaired: when it is lost, its link makes
-// another.
+// conn is one connection. When it is lost, its link opens another.
 type conn struct {
 	*amqp091.Connection
 
@@ -184,11 +183,10 @@ func (c *conn) blockedErr() error {
 // answer gets an error.
 func (c *conn) kill() { _ = c.raw.Close() }
 
-// do runs a request that has no bound of its own. When it takes too long, or its
-// caller leaves and it does not end soon, do returns without it: one queue that
-// hangs must not take the connection from the others. The request then ends when
-// the broker answers, or with the connection, and undo (may be nil) puts right
-// what it has done; nothing that it writes to may be read after such an error.
+// do bounds a request that takes no context. A request that hangs, as on a quorum queue
+// without a leader, is abandoned: closing the connection would interrupt all groups. If
+// it finishes later, undo (optional) reverts it. After an error, the caller must not
+// read what the request writes.
 func (c *conn) do(ctx context.Context, f func() error, undo func()) error {
 	done := make(chan error)
 	left := make(chan struct{})

@@ -33,10 +33,8 @@ func deaths(h amqp091.Table) []amqp091.Table {
 	return all
 }
 
-// failures is how often the message was rejected in this queue; what happened to
-// it in queues of others does not count. A sender can write what it likes there:
-// a count that is negative, or makes the sum so, would have the message tried for
-// ever.
+// failures counts the rejections in this queue. Negative counts from a sender are
+// ignored, because they would cause endless retries.
 func failures(h amqp091.Table, queue string) int {
 	n := int64(0)
 	for _, d := range deaths(h) {

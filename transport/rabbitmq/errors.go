@@ -15,13 +15,12 @@ var (
 	errClosed = fmt.Errorf("rabbitmq: the transport is closed: %w", transport.ErrUnavailable)
 	// errNotConfirmed: a quorum queue without a majority does not answer.
 	errNotConfirmed = fmt.Errorf("rabbitmq: %w: the broker did not confirm within Config.ConfirmTimeout", transport.ErrBusy)
-	// errNotInHand answers an Ack or Nack that came too late.
-	errNotInHand = errors.New("rabbitmq: the delivery was requeued because its receiver ended or lost its connection")
-	errURL       = errors.New("the URL is not an AMQP address; see Validate")
-	errNoAnswer  = errors.New("the broker did not respond in time")
+	// errNotInFlight is returned by a late Ack or Nack.
+	errNotInFlight = errors.New("rabbitmq: the delivery was requeued because its receiver ended or lost its connection")
+	errURL         = errors.New("the URL is not an AMQP address; see Validate")
+	errNoAnswer    = errors.New("the broker did not respond in time")
 )
 
-// unavailable is for what a later call may find well again.
 func unavailable(err error) error {
 	if errors.Is(err, transport.ErrUnavailable) {
 		return err
@@ -29,7 +28,7 @@ func unavailable(err error) error {
 	return fmt.Errorf("rabbitmq: %w: %w", transport.ErrUnavailable, err)
 }
 
-// refused is an answer that the same message would get for ever.
+// refused rejects a message permanently.
 func refused(err error) error {
 	return fmt.Errorf("rabbitmq: %w: %w: %w", transport.ErrRejected, transport.ErrPermanent, err)
 }

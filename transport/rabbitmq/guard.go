@@ -11,9 +11,8 @@ import (
 	"slices"
 )
 
-// What the client library reads of headers. It answers more by closing the
-// connection; the broker, which takes more, would deliver the message again at
-// once, and for ever, to all consumers.
+// amqp091 closes the connection on headers beyond these limits. The broker accepts them,
+// and would redeliver the message to every consumer in turn.
 const (
 	maxFieldDepth = 32
 	maxFields     = 8192
@@ -23,10 +22,8 @@ const (
 // they cannot be read.
 const headerCut = "cap-headers-cut"
 
-// guard is the way from the broker. Of headers that the client could not read it
-// leaves out what makes them so: single ones that are nested too deep, the last of
-// too many, and the largest of those that do not fit into a frame. All else passes
-// as it is.
+// guard filters the stream from the broker. It drops headers that are too deeply nested,
+// too many or too large for amqp091.
 type guard struct {
 	net.Conn
 
@@ -241,12 +238,12 @@ func cutTable(b []byte) []byte {
 			rest = skipped(b[key:])
 		}
 		b = rest
-		room := &others
+		free := &others
 		if kept(field) {
-			room = &ours
+			free = &ours
 		}
-		if ok && *room > 0 {
-			*room--
+		if ok && *free > 0 {
+			*free--
 			all = append(all, field[:len(field)-len(rest)]...)
 		}
 	}

@@ -34,11 +34,9 @@ func (c Config) incoming(queue string, d amqp091.Delivery) *transport.Message {
 	return m
 }
 
-// forGroup is as incoming, for a group that takes the patterns. Who sends on what he
-// got, or makes new messages with its headers, leaves the name and the id of the first
-// one there. Such a message is for the topic by which it came, if the group takes that,
-// and has the id of its own properties: else it would have no handler, or be dropped as
-// one that is known.
+// forGroup is like incoming, but detects a forwarded message that still has the topic
+// and id headers of the original. It gets those of its route and properties instead;
+// otherwise it would have no handler, or be dropped as a duplicate.
 func (c Config) forGroup(queue string, patterns []string, d amqp091.Delivery) *transport.Message {
 	m := c.incoming(queue, d)
 	delete(m.Headers, headerRetryState) // a handler may pass its headers on

@@ -10,8 +10,7 @@ import (
 	"github.com/capbus/gocap/internal/backoff"
 )
 
-// link keeps one connection: who needs it gets the living one, or makes it,
-// together with all who ask meanwhile. Nothing runs while nobody asks.
+// link opens one connection on demand. Concurrent callers share the attempt.
 type link struct {
 	cfg  Config
 	name string // for what it is used

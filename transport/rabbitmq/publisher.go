@@ -8,27 +8,25 @@ import (
 	amqp091 "github.com/rabbitmq/amqp091-go"
 )
 
-// publisher sends over a few lanes of one connection.
+// publisher sends over a pool of channels on one connection.
 type publisher struct {
 	cfg  Config
 	link *link
-	free chan struct{} // a token a lane
+	free chan struct{} // one token per channel
 
 	mu       sync.Mutex
-	idle     []*lane
+	idle     []*confirmChannel
 	declared map[string]*conn // exchanges, and on which connection
 	closed   bool
-	closing  sync.WaitGroup // lanes on their way out, begun under mu
+	closing  sync.WaitGroup // channels being closed; added under mu
 }
 
 func newPublisher(cfg Config, l *link) *publisher {
 	return &publisher{cfg: cfg, link: l, free: make(chan struct{}, max(1, cfg.Channels)), declared: map[string]*conn{}}
 }
 
-// send answers each message that has no answer. After a channel was closed for a
-// cause, the messages that it leaves open go again in halves, so that the one at
-// fault is found; alone in its window, a message is rejected with the cause.
-// Each declares its exchange where that is needed (declare).
+// send gives each pending message an outcome. If the broker closes the channel, the
+// unconfirmed messages are bisected to find the one at fault.
 func (p *publisher) send(ctx context.Context, all []*outgoing, declare exchanges) {
 	var windows [][]*outgoing
 	for left := open(all); len(left) > 0; {
@@ -101,21 +99,21 @@ func (p *publisher) sendWindow(ctx context.Context, w []*outgoing, declare excha
 	return cause
 }
 
-// acquire waits for a lane. It has a living connection that is not blocked.
-func (p *publisher) acquire(ctx context.Context) (*lane, error) {
+// acquire waits for a channel on an open, unblocked connection.
+func (p *publisher) acquire(ctx context.Context) (*confirmChannel, error) {
 	select {
 	case p.free <- struct{}{}:
 	case <-ctx.Done():
 		return nil, context.Cause(ctx)
 	}
-	l, err := p.lane(ctx)
+	l, err := p.confirmChannel(ctx)
 	if err != nil {
 		<-p.free
 	}
 	return l, err
 }
 
-func (p *publisher) lane(ctx context.Context) (*lane, error) {
+func (p *publisher) confirmChannel(ctx context.Context) (*confirmChannel, error) {
 	c, err := p.link.get(ctx)
 	if err != nil {
 		return nil, err
@@ -125,23 +123,22 @@ func (p *publisher) lane(ctx context.Context) (*lane, error) {
 	}
 	for {
 		p.mu.Lock()
-		var l *lane
+		var l *confirmChannel
 		if n := len(p.idle); n > 0 {
 			l, p.idle = p.idle[n-1], p.idle[:n-1]
 		}
 		p.mu.Unlock()
 		switch {
 		case l == nil:
-			return openLane(ctx, c, p.cfg.Window)
+			return openConfirmChannel(ctx, c, p.cfg.Window)
 		case l.conn == c && !l.ch.IsClosed():
 			return l, nil
 		}
 	}
 }
 
-// release keeps a lane that is as good as new. Another one is closed without
-// making the Send wait for it.
-func (p *publisher) release(ctx context.Context, l *lane) {
+// release reuses a healthy channel and closes any other in the background.
+func (p *publisher) release(ctx context.Context, l *confirmChannel) {
 	p.mu.Lock()
 	switch {
 	case l.ch.IsClosed() || p.closed:

@@ -20,8 +20,8 @@ const (
 	argDeadLetterKey      = "x-dead-letter-routing-key"
 )
 
-// noLimit replaces the default delivery limit of quorum queues, which is 20 from
-// RabbitMQ 4 on.
+// noLimit replaces the default delivery limit of quorum queues, 20 from RabbitMQ 4 on.
+// It is set on every version, so the arguments still match after a broker upgrade.
 const noLimit = int64(math.MaxInt32)
 
 var errNoQueue = errors.New("the queue does not exist and is configured to be used as is; create it")
@@ -61,7 +61,8 @@ func (k QueueKind) variants() []variant {
 	}
 }
 
-// arguments are those of a queue that dead-letters to the given queue, if any.
+// arguments are those of a queue that dead-letters to the given queue, if any. Dead
+// letters use the default exchange, so no other group sees them.
 func (v variant) arguments(deadLetterTo string) amqp091.Table {
 	args := amqp091.Table{}
 	if v.queueType != "" {

@@ -1,6 +1,6 @@
 // Package rabbitmq is a transport for RabbitMQ with the wire format of the .NET
 // library CAP: a topic exchange, one queue per group and string headers. It is tested
-// with RabbitMQ 3.10 and 4.2.
+// with RabbitMQ 3.10 and 4.3.
 //
 // FromWatermill accepts a watermill-amqp configuration with its names, arguments,
 // Marshaler and TopologyBuilder, and a Transport is also a message.Publisher. The
@@ -100,8 +100,7 @@ func New(cfg Config) *Transport {
 	}}
 }
 
-// ForVersion returns the Transport whose exchange is that of a version. It shares
-// the connections, and is closed with the one it is made from.
+// ForVersion implements transport.Versioned. Each version has its own exchange.
 func (t *Transport) ForVersion(version string) transport.Transport {
 	return &Transport{cfg: t.given.withDefaults().forVersion(version), given: t.given, shared: t.shared}
 }
@@ -109,7 +108,7 @@ func (t *Transport) ForVersion(version string) transport.Transport {
 // Validate returns every problem of the configuration.
 func (t *Transport) Validate() error { return t.given.validate() }
 
-// Traits returns what the configuration makes possible.
+// Traits implements transport.Transport. They depend on the configuration.
 func (t *Transport) Traits() transport.Traits {
 	return transport.Traits{
 		Name:         "rabbitmq",

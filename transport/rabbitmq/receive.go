@@ -72,7 +72,7 @@ func (t *Transport) receive(ctx context.Context, src transport.Source, deliver f
 	queue, most := t.cfg.queueName(src.Group), src.Window
 	src.Window = t.shared.window(queue, most)
 	r := &receiver{
-		t: t, conn: c, src: src, most: most, queue: queue, hand: newHand(),
+		t: t, conn: c, src: src, most: most, queue: queue, inFlight: newInFlight(),
 		arrived: make(chan struct{}, 1), end: make(chan struct{}), cut: make(chan struct{}), gone: make(chan struct{}),
 	}
 	r.queues.Store(queues)
@@ -91,19 +91,19 @@ func (t *Transport) receive(ctx context.Context, src transport.Source, deliver f
 	return unavailable(fmt.Errorf("group %q: %w", src.Group, err))
 }
 
-// run delivers until it is over, then has the last answers told and closes the
-// channel, which gives back what has no answer; so also when deliver panics.
+// run shuts down in this order, also after a panic: deliver returns, no more outcomes
+// are accepted, the last ones are flushed, and closing the channel requeues the rest.
 func (r *receiver) run(ctx context.Context, deliver func(context.Context, []transport.Delivery)) {
 	r.requeues = newRequeues(ctx)
 	var loops sync.WaitGroup
 	loops.Go(r.pump)
-	loops.Go(r.tell)
+	loops.Go(r.flushLoop)
 	refreshing, stop := context.WithCancel(ctx)
 	loops.Go(func() { r.refresh(refreshing) })
 	defer func() {
 		stop()
 		r.requeues.stop()
-		r.hand.close()
+		r.inFlight.close()
 		close(r.end)
 		last, cancel := context.WithTimeout(context.WithoutCancel(ctx), closeTimeout)
 		defer cancel()
@@ -140,16 +140,16 @@ func (t *Transport) checkSource(src transport.Source) error {
 
 // receiver is one call of Receive, on a channel of its own.
 type receiver struct {
-	t      *Transport
-	conn   *conn
-	ch     *amqp091.Channel
-	src    transport.Source
-	most   int // the window that was asked for
-	queue  string
-	tag    string // of the consumer
-	in     <-chan amqp091.Delivery
-	closes chan *amqp091.Error
-	hand   *hand
+	t        *Transport
+	conn     *conn
+	ch       *amqp091.Channel
+	src      transport.Source
+	most     int // the window that was asked for
+	queue    string
+	tag      string // of the consumer
+	in       <-chan amqp091.Delivery
+	closes   chan *amqp091.Error
+	inFlight *inFlight
 
 	queues      atomic.Pointer[groupQueues]
 	parkingLost atomic.Bool // the last parked copy was unroutable
@@ -157,7 +157,7 @@ type receiver struct {
 
 	arrived chan struct{} // has a token when there is something in queued
 	end     chan struct{} // closed when no answer comes any more
-	cut     chan struct{} // closed when all answers are told
+	cut     chan struct{} // closed when all outcomes are flushed
 	gone    chan struct{} // closed when the channel is, or does not answer
 
 	lose    context.CancelCauseFunc // ends the receiver, and what it delivers
@@ -166,7 +166,7 @@ type receiver struct {
 
 	mu          sync.Mutex
 	queued      []amqp091.Delivery
-	redelivered []amqp091.Delivery // already known to hand
+	redelivered []amqp091.Delivery // already in flight
 	over        bool
 	weights     weights
 }
@@ -197,11 +197,9 @@ func (r *receiver) consume(ctx context.Context) error {
 	})
 }
 
-// pump takes deliveries off the channel while others are being stored, so that
-// the next batch is all that came meanwhile: at most a window, which is what the
-// broker leaves unanswered. It ends with the consumer: when the channel is lost,
-// what was delivered belongs to others again, so deliver is to stop. When the
-// queue is gone, what has come is nowhere else, so it is still delivered.
+// pump reads ahead while a batch is being stored. A lost channel cancels deliver,
+// because the broker has requeued the batch. After a queue was deleted, the messages
+// exist nowhere else, so they are still delivered.
 func (r *receiver) pump() {
 	for r.more() {
 	}
@@ -261,15 +259,15 @@ func (r *receiver) loop(ctx context.Context, deliver func(context.Context, []tra
 	}
 }
 
-// refresh declares the group again now and then, beside the deliveries: who deletes an
-// exchange takes its bindings along.
+// refresh redeclares the group periodically, because deleting an exchange silently
+// deletes its bindings. It never unbinds first, which would briefly lose the route.
 func (r *receiver) refresh(ctx context.Context) {
 	for backoff.Sleep(ctx, r.t.cfg.RefreshInterval) {
 		r.grow()
 		err := r.redeclare(ctx)
 		switch silent := r.silent.Swap(true); {
 		case ctx.Err() != nil:
-		case err != nil && silent && r.hand.empty():
+		case err != nil && silent && r.inFlight.empty():
 			// Nothing arrives, and this may be why. A receiver that has work goes on.
 			r.lose(err)
 		case err != nil:
@@ -303,8 +301,8 @@ func (r *receiver) ensureQueues(ctx context.Context, needed ...queueSpec) error 
 	return nil
 }
 
-// forgotten reports whether messages wait in the queue, though nobody consumes from it,
-// or this receiver has room and got none. An ordered group delivers to another one then.
+// forgotten reports whether messages are queued although the queue has no consumer, or
+// this receiver is idle. The latter is normal for a standby of an ordered group.
 func (r *receiver) forgotten(ctx context.Context) bool {
 	var q amqp091.Queue
 	o := r.t.cfg.AMQP.Queue
@@ -312,7 +310,7 @@ func (r *receiver) forgotten(ctx context.Context) bool {
 		q, err = ch.QueueDeclarePassive(r.queue, o.Durable, o.AutoDelete, o.Exclusive, false, nil)
 		return err
 	})
-	return err == nil && q.Messages > 0 && (q.Consumers == 0 || !r.src.Ordered && r.hand.empty()) && r.silent.Load()
+	return err == nil && q.Messages > 0 && (q.Consumers == 0 || !r.src.Ordered && r.inFlight.empty()) && r.silent.Load()
 }
 
 // batch makes deliveries of what is queued; over: nothing more will come.
@@ -322,7 +320,7 @@ func (r *receiver) batch() (batch []transport.Delivery, over bool) {
 	r.queued, r.redelivered = nil, nil
 	r.mu.Unlock()
 	for range raws {
-		r.hand.add()
+		r.inFlight.add()
 	}
 	batch = make([]transport.Delivery, 0, len(raws)+len(redelivered))
 	for _, raw := range append(raws, redelivered...) {
@@ -335,12 +333,12 @@ func (r *receiver) batch() (batch []transport.Delivery, over bool) {
 	return batch, over
 }
 
-// tell writes answers to the broker; what comes while it writes goes together.
-func (r *receiver) tell() {
+// flushLoop writes outcomes to the broker in batches.
+func (r *receiver) flushLoop() {
 	defer close(r.cut)
 	for {
 		select {
-		case <-r.hand.wake:
+		case <-r.inFlight.wake:
 			r.flush()
 		case <-r.end:
 			r.flush()
@@ -351,7 +349,7 @@ func (r *receiver) tell() {
 
 // flush ignores errors: the channel is lost then, and pump says so.
 func (r *receiver) flush() {
-	for _, a := range r.hand.take() {
+	for _, a := range r.inFlight.take() {
 		switch a.kind {
 		case acked:
 			_ = r.ch.Ack(a.tag, a.multiple)
@@ -361,16 +359,15 @@ func (r *receiver) flush() {
 	}
 }
 
-// delivery is one message in the hands of a receiver.
 type delivery struct {
-	hand *hand
-	tag  uint64
-	msg  *transport.Message
+	inFlight *inFlight
+	tag      uint64
+	msg      *transport.Message
 }
 
 // delivery also returns how long it is until the message is due.
 func (r *receiver) delivery(raw amqp091.Delivery) (transport.Delivery, time.Duration) {
-	d := &delivery{hand: r.hand, tag: raw.DeliveryTag, msg: r.t.cfg.forGroup(r.queue, r.src.Topics, raw)}
+	d := &delivery{inFlight: r.inFlight, tag: raw.DeliveryTag, msg: r.t.cfg.forGroup(r.queue, r.src.Topics, raw)}
 	if r.src.Retry == nil && !r.requeuesByCopy(raw) {
 		return d, 0
 	}
@@ -389,5 +386,5 @@ func (d *delivery) Ack() error { return d.answer(acked, 0) }
 func (d *delivery) Nack(after time.Duration) error { return d.answer(nacked, after) }
 
 func (d *delivery) answer(kind answerKind, after time.Duration) error {
-	return d.hand.answer(d.tag, kind, after)
+	return d.inFlight.answer(d.tag, kind, after)
 }

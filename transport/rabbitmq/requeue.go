@@ -41,7 +41,7 @@ func (d *copyable) reserve() (bool, error) {
 	if d.reserved.Swap(true) {
 		return false, nil
 	}
-	first, err := d.hand.reserve(d.tag)
+	first, err := d.inFlight.reserve(d.tag)
 	if err != nil {
 		d.reserved.Store(false) // later calls report the error, too
 	}
@@ -52,7 +52,7 @@ func (d *copyable) Ack() error {
 	if first, err := d.reserve(); !first {
 		return err
 	}
-	return d.hand.resolve(d.tag, acked, 0)
+	return d.inFlight.resolve(d.tag, acked, 0)
 }
 
 func (d *copyable) Nack(after time.Duration) error {
@@ -66,7 +66,7 @@ func (d *copyable) Nack(after time.Duration) error {
 func (d *copyable) requeue(after time.Duration) error {
 	r := d.r
 	if !r.requeuesByCopy(d.raw) {
-		return d.hand.resolve(d.tag, nacked, after)
+		return d.inFlight.resolve(d.tag, nacked, after)
 	}
 	return r.requeues.start(func(waiting, publishing context.Context) {
 		if after > 0 && !backoff.Sleep(waiting, after) {
@@ -74,7 +74,7 @@ func (d *copyable) requeue(after time.Duration) error {
 		}
 		err := d.publishCopy(publishing, r.queue, retryStateOf(d.raw.Headers, r.queue), "")
 		if err == nil {
-			_ = d.hand.resolve(d.tag, acked, 0) // if it is too late, the message is duplicated
+			_ = d.inFlight.resolve(d.tag, acked, 0) // if it is too late, the message is duplicated
 			return
 		}
 		if backoff.Sleep(waiting, copyRetryWait) {
@@ -107,7 +107,7 @@ func (r *receiver) requeuesByCopy(raw amqp091.Delivery) bool {
 
 // redeliver hands a reserved delivery to the consumer again, without the broker.
 func (r *receiver) redeliver(raw amqp091.Delivery) {
-	r.hand.release(raw.DeliveryTag)
+	r.inFlight.release(raw.DeliveryTag)
 	r.mu.Lock()
 	r.redelivered = append(r.redelivered, raw)
 	r.mu.Unlock()
@@ -135,7 +135,7 @@ func (q *requeues) start(f func(waiting, publishing context.Context)) error {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if q.waiting.Err() != nil {
-		return errNotInHand
+		return errNotInFlight
 	}
 	q.running.Go(func() { f(q.waiting, q.publishing) })
 	return nil

@@ -78,7 +78,7 @@ func (d *retried) move(secure func() (answerKind, error)) (bool, error) {
 	if err != nil {
 		return false, errors.Join(err, d.requeue(copyRetryWait))
 	}
-	return true, d.hand.resolve(d.tag, kind, 0)
+	return true, d.inFlight.resolve(d.tag, kind, 0)
 }
 
 // scheduleRetry prepares the next attempt and returns how to release the delivery.

@@ -109,7 +109,7 @@ func TestBrokerRetryOfForeignMessages(t *testing.T) {
 func TestAMessageWithoutRoomIsParked(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
-		attempts, room int
+		attempts, free int
 		cut, said      bool // its largest header is left out; attempts and reason are there
 	}{
 		{1, 0, true, true},
@@ -119,14 +119,14 @@ func TestAMessageWithoutRoomIsParked(t *testing.T) {
 		{2, 60, true, true},
 		{2, 3000, false, true},
 	} {
-		t.Run(fmt.Sprintf("%d attempts, room for %d bytes", c.attempts, c.room), func(t *testing.T) {
+		t.Run(fmt.Sprintf("%d attempts, room for %d bytes", c.attempts, c.free), func(t *testing.T) {
 			t.Parallel()
 			exchange := newName()
 			tr, consumer, group := retrying(t, rabbitmq.Quorum, exchange, transport.BrokerRetry{Attempts: c.attempts, Wait: 50 * time.Millisecond})
 			r := rawDial(t, testenv.RabbitMQ(t))
 			const most = 131072 - 8 - 14 - 4 - 2 - 4 - 1 - 11 // less what a frame has beside the text
 			r.put(exchange, "retry.a", amqp091.Publishing{
-				Headers: amqp091.Table{"small": int32(7), "k": strings.Repeat("v", most-c.room)}, Body: []byte("full"),
+				Headers: amqp091.Table{"small": int32(7), "k": strings.Repeat("v", most-c.free)}, Body: []byte("full"),
 			})
 			r.close()
 			for attempt := 1; attempt < c.attempts; attempt++ {
@@ -156,7 +156,7 @@ func TestAMessageWithoutRoomIsParked(t *testing.T) {
 }
 
 // TestAMessageThatFillsAFrameIsDeliveredAgain: the broker makes it larger than the
-// client would take, which would cut off all consumers of the process for ever.
+// client would take, which would cut off all consumers of the process forever.
 func TestAMessageThatFillsAFrameIsDeliveredAgain(t *testing.T) {
 	t.Parallel()
 	exchange := newName()

@@ -84,7 +84,8 @@ func (c Config) bind(ctx context.Context, co *conn, queue queueSpec, all []strin
 	return nil
 }
 
-// lasting tells an error that needs somebody to act from one that may pass.
+// lasting separates errors that need an operator from transient ones. A failed login is
+// transient, because users and virtual hosts may be created after the service starts.
 func lasting(err error) error {
 	if err == nil {
 		return nil

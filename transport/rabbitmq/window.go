@@ -5,10 +5,8 @@ import (
 	"fmt"
 )
 
-// A prefetch counts messages. What the client library has taken off the wire is in
-// memory, so a window of hundreds of the largest bodies would take gigabytes; a
-// process that dies of it would get the same again. So the window of a queue
-// becomes smaller when the bodies are large, and larger again when they are not.
+// Prefetch counts messages, not bytes, and amqp091 buffers all of them. Large bodies
+// could exhaust memory again after every restart, so the window adapts to their size.
 
 // errResized ends a receiver whose window is to be another one.
 var errResized = errors.New("the prefetch window was resized to fit the message sizes")
@@ -80,9 +78,9 @@ func (r *receiver) grow() {
 	}
 }
 
-// resize has the broker send nothing more. What has come is still delivered, unless
-// there is an order: the next of those who wait would get what follows while this
-// is being stored.
+// resize cancels the consumer, because a new prefetch applies only to a new one.
+// Buffered messages are still delivered, except in an ordered group, where the next
+// consumer would overtake them.
 func (r *receiver) resize(window int) {
 	r.resized.Do(func() {
 		r.t.shared.windows.Store(r.queue, window)

@@ -20,7 +20,7 @@ type schema struct{}
 // core.setUp.
 func (schema) SchemaInitializingQueries(string) []wmsql.Query { return nil }
 
-// SubscribeIsolationLevel is what looks rely on, whatever the session's default.
+// SubscribeIsolationLevel is what polls rely on, whatever the session's default.
 func (schema) SubscribeIsolationLevel() sql.IsolationLevel { return sql.LevelReadCommitted }
 
 // insertion is the wmsql.SchemaAdapter of one Publish: it knows to which groups
@@ -84,8 +84,8 @@ func publish(in *insertion, e executor) error {
 	return p.Publish(queue, msgs...)
 }
 
-// noOffsets is the wmsql.OffsetsAdapter: a group's place is the deliveries that
-// are there, and taking them is part of the look.
+// noOffsets disables watermill-sql's offsets. An offset must either wait for every older
+// transaction or skip late commits, and allows only one reader; delivery rows do not.
 type noOffsets struct{}
 
 func (noOffsets) AckMessageQuery(string, wmsql.Row, string) wmsql.Query { return wmsql.Query{} }

@@ -14,61 +14,52 @@ import (
 	"github.com/capbus/gocap/transport"
 )
 
-// DefaultPrefix begins the names of the tables; Config.TablePrefix changes it.
+// DefaultPrefix is the default of Config.TablePrefix.
 const DefaultPrefix = "cap_"
 
 // Config configures a Transport. It needs a Driver, and one of DSN and DB.
 type Config struct {
-	// Driver is pgqueue.Driver() for PostgreSQL, mysqlqueue.Driver() for MariaDB
-	// and MySQL.
+	// Driver is pgqueue.Driver() or mysqlqueue.Driver().
 	Driver Driver
-	// DSN is the database, as the driver writes it. The Transport has a pool of its
-	// own then, which Close closes.
+	// DSN is the connection string. The Transport opens and closes its own pool, so handlers
+	// cannot starve its lease renewals of connections.
 	DSN string
-	// DB is a pool made with the same driver instead, which the Transport shares and
-	// does not close. See the package comment for the connections it uses.
+	// DB is an existing pool of the same driver. The Transport does not close it.
 	DB *sql.DB
 	// MaxConns bounds the connections of the pool made for DSN. Defaults to 10.
 	MaxConns int
 
-	// Schema is where the tables are; it must be there. With MySQL it is a database
-	// of the same server. It is used exactly as given, in quotes; at most 63 bytes,
-	// without quotes and control characters. Defaults to what the connection says
-	// (search_path, the database of the DSN).
+	// Schema is an existing PostgreSQL schema or MySQL database. It is quoted, and has at
+	// most 63 bytes without quotes or control characters. Defaults to that of the
+	// connection.
 	Schema string
-	// TablePrefix begins the names of the tables: letters, digits and
-	// underscores, not a digit first, at most 32 bytes. Defaults to "cap_".
+	// TablePrefix has at most 32 letters, digits and underscores, and does not start with a
+	// digit. Defaults to "cap_".
 	TablePrefix string
-	// SkipSetup: the tables are there, see SetupSQL. Defaults to false: they are
-	// made when they are first needed.
+	// SkipSetup disables creating the tables on first use; see SetupSQL.
 	SkipSetup bool
 
-	// Destination names where messages go, for other instances: Start refuses beside
-	// a living one that goes elsewhere. To change the address of the same database
-	// one instance at a time, give what it was; the error says it. Defaults to
-	// address, tables and version.
+	// Destination identifies the queue to other instances: Start fails while a live instance
+	// has a different one. To change the address in a rolling deployment, set it to the
+	// previous value, which the error shows. Defaults to address, tables and version.
 	Destination string
 
-	// PollInterval bounds how long a message waits for a receiver that has
-	// nothing to do. Messages sent by the same Transport wait for none of it, nor
-	// do those that follow others closely. Defaults to 500 ms.
+	// PollInterval is the longest pause between polls of an idle receiver. A Send on the
+	// same Transport wakes receivers at once. Defaults to 500 ms.
 	PollInterval time.Duration
-	// Lease is how long a receiver that was killed keeps what it had in hand
-	// from others of its group. A receiver that cannot renew it ends with an
-	// error. At least 1 s. Defaults to 10 s.
+	// Lease is how long the in-flight messages of a crashed receiver stay claimed. Receive
+	// fails if it cannot renew the lease. At least 1 s. Defaults to 10 s.
 	Lease time.Duration
 	// RequestTimeout bounds each statement. Defaults to 10 s.
 	RequestTimeout time.Duration
-	// MaxMessageBytes is the largest body that is sent. At most 256 MiB. Defaults
-	// to 16 MiB. MySQL and MariaDB take no message of more than their
-	// max_allowed_packet: it is refused as one of more than MaxMessageBytes.
+	// MaxMessageBytes is the largest body, at most 256 MiB. On MySQL and MariaDB,
+	// max_allowed_packet also applies. Defaults to 16 MiB.
 	MaxMessageBytes int
-	// MaxAge is how long a message is kept for groups that do not take it; then
-	// it is deleted by any Receive that runs, with a Warn that counts. It is for
-	// all groups and versions on the tables, whoever serves them: the shortest
-	// one counts. Zero: for ever.
+	// MaxAge is the age at which a running Receive deletes unconsumed messages, with a
+	// warning. It affects all groups and versions in the tables, so the shortest setting of
+	// any service wins. Defaults to no limit.
 	MaxAge time.Duration
-	// Logger gets what no call can return. Defaults to slog.Default().
+	// Logger receives background warnings. Defaults to slog.Default().
 	Logger *slog.Logger
 }
 
@@ -95,7 +86,7 @@ func (c Config) validate() error {
 			errs = append(errs, fmt.Errorf("sqlqueue: "+format, args...))
 		}
 	}
-	bad((c.DSN == "") == (c.DB == nil), "give one of DSN and DB")
+	bad((c.DSN == "") == (c.DB == nil), "set exactly one of DSN and DB")
 	if _, isNone := c.Driver.(noDriver); isNone {
 		errs = append(errs, errNoDriver)
 	} else if c.DSN != "" {
@@ -103,7 +94,7 @@ func (c Config) validate() error {
 			errs = append(errs, fmt.Errorf("sqlqueue: DSN %w", err))
 		}
 	}
-	bad(c.DB != nil && given.MaxConns != 0, "MaxConns is for a pool made for DSN; bound DB by its SetMaxOpenConns")
+	bad(c.DB != nil && given.MaxConns != 0, "MaxConns applies only to DSN; limit DB with SetMaxOpenConns")
 	bad(c.MaxConns < 0, "MaxConns is negative")
 	if err := checkSchema(c.Schema); err != nil {
 		errs = append(errs, err)
@@ -112,10 +103,10 @@ func (c Config) validate() error {
 		errs = append(errs, err)
 	}
 	for name, d := range map[string]time.Duration{"PollInterval": c.PollInterval, "RequestTimeout": c.RequestTimeout} {
-		bad(d < 0, "%s is negative; every wait has a limit here", name)
+		bad(d < 0, "%s is negative; use a positive duration, or zero for the default", name)
 	}
 	bad(c.Lease < time.Second, "Lease is %v; less than 1s cannot be renewed in time", c.Lease)
-	bad(c.MaxAge < 0, "MaxAge is negative; leave it out to keep messages until their groups have them")
+	bad(c.MaxAge < 0, "MaxAge is negative; use zero to keep messages until they are consumed")
 	bad(c.MaxMessageBytes < 0 || c.MaxMessageBytes > 256<<20, "MaxMessageBytes is %d; 1 to 256 MiB are allowed", c.MaxMessageBytes)
 	return errors.Join(errs...)
 }
@@ -181,10 +172,10 @@ func (c Config) LogValue() slog.Value {
 	)
 }
 
-// String is as LogValue, so that printing a Config shows no password.
+// String formats LogValue, so printing a Config shows no password.
 func (c Config) String() string { return c.LogValue().String() }
 
-// GoString is as String.
+// GoString is like String.
 func (c Config) GoString() string { return "sqlqueue.Config" + c.String() }
 
 func checkSource(src transport.Source) error {
@@ -195,7 +186,7 @@ func checkSource(src transport.Source) error {
 		return fmt.Errorf("sqlqueue: group %.60q must be valid UTF-8 without NUL, of at most 2000 bytes", src.Group)
 	}
 	if src.Retry != nil {
-		return fmt.Errorf("sqlqueue: group %q asks for broker retry, which this transport has not; give the group an inbox", src.Group)
+		return fmt.Errorf("sqlqueue: group %q asks for broker retry, which this transport does not support; give the group an inbox", src.Group)
 	}
 	for _, p := range src.Topics {
 		if err := transport.CheckPattern(p); err != nil {

@@ -26,9 +26,8 @@ type core struct {
 
 	// pollBytes limits the size of a poll's result, see adaptPollBytes.
 	pollBytes atomic.Int64
-	// turns has a token for each look and each statement of answers that runs; nil: any
-	// number may. They leave a connection for what renews leases, however many groups
-	// there are.
+	// turns limits concurrent polls and flushes, to leave one connection for lease renewals.
+	// It is nil for an unlimited pool.
 	turns chan struct{}
 
 	sweeping atomic.Bool  // one receiver does at a time
@@ -63,7 +62,8 @@ func (c *core) leave(r *receiver) {
 	c.ended.Done()
 }
 
-// wake lets the receivers of these groups look now.
+// wake makes the local receivers of these groups poll now. NOTIFY is not used: it
+// serializes the commits of senders and needs a listening connection.
 func (c *core) wake(groups map[int64]struct{}) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -232,7 +232,7 @@ func (c *core) failed(err error) error {
 	return err
 }
 
-// signal puts a token into a channel that has room for one.
+// signal sends on a channel without blocking.
 func signal(c chan struct{}) {
 	select {
 	case c <- struct{}{}:

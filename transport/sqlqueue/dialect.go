@@ -32,9 +32,9 @@ type dialect interface {
 	// enter adds a row for a receiver of the group: none if the group has gone.
 	enter(ctx context.Context, group int64) (ids []int64, err error)
 	renew(ctx context.Context, r *receiver) (rows int64, err error)
-	// begin does the first part of a look in its transaction, query is the last.
-	begin(ctx context.Context, tx *sql.Tx, l *looks) error
-	query(l *looks) wmsql.Query
+	// begin does the first part of a poll in its transaction, query is the last.
+	begin(ctx context.Context, tx *sql.Tx, l *poller) error
+	query(l *poller) wmsql.Query
 	// scan leaves the topic empty if the message of the delivery has been deleted.
 	scan(row wmsql.Scanner, d *delivery, headers *[]byte) error
 

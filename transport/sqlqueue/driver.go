@@ -8,7 +8,7 @@ import (
 	"reflect"
 )
 
-// Kind is the SQL that a database speaks.
+// Kind is an SQL dialect.
 type Kind int
 
 const (
@@ -18,28 +18,22 @@ const (
 	MySQL
 )
 
-// Driver is a driver of database/sql, and what this package must know of it: it
-// imports none itself, so that a program links the one that it uses. Packages
-// pgqueue and mysqlqueue have one each. Its methods may be called concurrently.
+// Driver adapts a database/sql driver, so that a program links only the one it uses. See
+// pgqueue and mysqlqueue. It must be safe for concurrent use.
 type Driver interface {
-	// Kind is that of the databases.
+	// Kind returns the dialect.
 	Kind() Kind
-	// Connector opens connections to what a DSN says. Its error does not show the
-	// DSN, which may have a password in it.
+	// Connector parses a DSN. Its error must not quote the DSN, which may hold a password.
 	Connector(dsn string) (driver.Connector, error)
-	// Address is what of a DSN may be shown: host, port and database.
+	// Address returns the host, port and database of a DSN, without credentials.
 	Address(dsn string) string
-	// Args is what stands for the arguments of a statement that is not to be
-	// prepared for longer than its run.
+	// Args adapts a statement's arguments so that no prepared statement outlives it.
 	Args(args []any) []any
-	// Code is the answer of the server that an error is made of, or empty: an
-	// SQLSTATE of PostgreSQL, a number of MySQL.
+	// Code returns the SQLSTATE or MySQL number of a server error, or "".
 	Code(err error) string
-	// Connecting reports whether an error is that of a connection that could not be
-	// made.
+	// Connecting reports whether the error occurred while connecting.
 	Connecting(err error) bool
-	// Lost reports whether a statement that does no harm when it is run twice may be
-	// run again because its connection had gone.
+	// Lost reports whether the connection broke, so an idempotent statement may be retried.
 	Lost(err error) bool
 }
 

@@ -7,21 +7,21 @@ import (
 	"github.com/capbus/gocap/transport"
 )
 
-// ErrNoGroup is the answer to an operator who names a group that is not there.
-var ErrNoGroup = errors.New("there is no such group; its name is the full one, with version, such as coupon.v1")
+// ErrNoGroup is returned by Unbind and DropGroup for an unknown group.
+var ErrNoGroup = errors.New("no such group; use the full name including the version, such as coupon.v1")
 
 var (
 	errClosed = fmt.Errorf("sqlqueue: the transport is closed: %w", transport.ErrUnavailable)
-	// errNotInHand answers an Ack or Nack that came too late.
-	errNotInHand = errors.New("sqlqueue: the delivery was given back: its receiver had ended or was lost")
-	errLeaseLost = fmt.Errorf("sqlqueue: the receiver could not renew its lease in time, others may have its messages: %w", transport.ErrUnavailable)
-	errNoAnswer  = fmt.Errorf("sqlqueue: the database did not answer within Config.RequestTimeout: %w", transport.ErrUnavailable)
-	errUnsettled = fmt.Errorf("sqlqueue: groups and topics are changing all the time: %w", transport.ErrUnavailable)
-	errNoTables  = errors.New("the tables are not there, and Config.SkipSetup is set; see SetupSQL")
-	errSchema    = errors.New("database schema is incompatible with this release")
-	errStateRow  = errors.New("the state table must have exactly one row")
-	errTruncated = errors.New("the result of a poll was incomplete; its messages will be delivered again")
-	errDSN       = errors.New("the DSN is not an address; see Validate")
+	// errNotInFlight is returned by a late Ack or Nack.
+	errNotInFlight = errors.New("sqlqueue: the delivery was requeued because its receiver ended or lost its lease")
+	errLeaseLost   = fmt.Errorf("sqlqueue: the receiver could not renew its lease in time; its messages may be redelivered: %w", transport.ErrUnavailable)
+	errNoAnswer    = fmt.Errorf("sqlqueue: the database did not reply within Config.RequestTimeout: %w", transport.ErrUnavailable)
+	errUnsettled   = fmt.Errorf("sqlqueue: bindings changed during every attempt to send: %w", transport.ErrUnavailable)
+	errNoTables    = errors.New("the tables do not exist and Config.SkipSetup is set; see SetupSQL")
+	errSchema      = errors.New("database schema is incompatible with this release")
+	errStateRow    = errors.New("the state table must have exactly one row")
+	errTruncated   = errors.New("the result of a poll was incomplete; its messages will be delivered again")
+	errDSN         = errors.New("the DSN is invalid; see Validate")
 )
 
 // serverError is a setting of the server, the session or the pool that somebody has
@@ -39,12 +39,11 @@ func errUnroutable(topic string) error {
 	return fmt.Errorf("sqlqueue: topic %q: %w", topic, transport.ErrUnroutable)
 }
 
-// refused is an answer that the same message would get for ever.
+// refused rejects a message permanently.
 func refused(err error) error {
 	return fmt.Errorf("sqlqueue: %w: %w: %w", transport.ErrRejected, transport.ErrPermanent, err)
 }
 
-// unavailable is for what a later call may find well again.
 func unavailable(err error) error {
 	if errors.Is(err, transport.ErrUnavailable) {
 		return err
@@ -52,9 +51,8 @@ func unavailable(err error) error {
 	return fmt.Errorf("sqlqueue: %w: %w", transport.ErrUnavailable, err)
 }
 
-// lasting keeps errors that somebody has to do something about as they are: a
-// wrong password, a database, schema or right that is missing. All others may pass
-// by themselves; tables that are gone are made again.
+// lasting wraps an error in ErrUnavailable unless it needs an operator, like a wrong
+// password or a missing database, schema or privilege.
 func (c *core) lasting(err error) error {
 	if err == nil {
 		return nil
@@ -78,9 +76,7 @@ func (c *core) noTable(err error) bool {
 	return code != "" && c.dialect.saysNoTable(code)
 }
 
-// again repeats a statement that does no harm when it is run twice, if the server
-// took it back because of others (a deadlock) or the connection had gone while it
-// was idle.
+// again retries an idempotent statement after a deadlock or a broken connection.
 func (c *core) again(f func() error) error {
 	return repeat(f, func(err error) bool { return c.takenBack(err) || c.cfg.Driver.Lost(err) })
 }

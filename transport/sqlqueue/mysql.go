@@ -14,10 +14,8 @@ import (
 	"github.com/capbus/gocap/transport"
 )
 
-// mysql is the dialect of MySQL and MariaDB. What changes rows is a transaction
-// with READ COMMITTED, whatever the session's default: so no gap between rows is
-// ever locked, and nobody who sends waits for one who takes. Texts are given as
-// bytes, so that no charset changes them, and numbers stand in the statement.
+// mysql is the dialect of MySQL and MariaDB. Writes use READ COMMITTED and primary keys,
+// so no gap lock blocks a sender. Text is bound as bytes to avoid charset conversion.
 type mysql struct {
 	*core
 

@@ -132,7 +132,7 @@ func (m *mysql) create(ctx context.Context) error {
 		return err
 	}
 	if got.Int64 != 1 {
-		return errors.New("another one is making the tables, and does not end")
+		return errors.New("timed out waiting for another instance to create the tables")
 	}
 	for _, q := range m.tables.mysqlSetup() {
 		if _, err = conn.ExecContext(ctx, q); err != nil {
@@ -202,7 +202,7 @@ func checkVariables(is map[string]string, packet int) error {
 	case is["tx_isolation"] == "READ-UNCOMMITTED" || is["transaction_isolation"] == "READ-UNCOMMITTED":
 		return errors.New("the isolation is READ UNCOMMITTED; take it out of the DSN, or the server's configuration")
 	case on("log_bin") && is["binlog_format"] == "STATEMENT":
-		return errors.New("binlog_format is STATEMENT, which takes no transactions with READ COMMITTED; set it to ROW or MIXED")
+		return errors.New("binlog_format is STATEMENT, which does not support READ COMMITTED; set it to ROW or MIXED")
 	}
 	return nil
 }

@@ -153,21 +153,17 @@ func (p *postgres) renew(ctx context.Context, r *receiver) (int64, error) {
 	WHERE id = $1 AND group_id = $2 AND lives_until > clock_timestamp()`, r.id, r.group.id, p.cfg.Lease.Microseconds())
 }
 
-// begin tells the server what is good for a look. It walks along an index and
-// stops: a plan that sorts the backlog first, as it suits a table that was small
-// when it was last analyzed, would make a backlog slower with its size. And taking
-// need not survive a crash of the server, as no receiver would either, so nobody
-// waits for the disk.
-func (p *postgres) begin(ctx context.Context, tx *sql.Tx, _ *looks) error {
+// begin forces an index scan: with stale statistics, every poll would sort the backlog.
+// Claims need not survive a server crash, so the commit is asynchronous.
+func (p *postgres) begin(ctx context.Context, tx *sql.Tx, _ *poller) error {
 	_, err := tx.ExecContext(ctx, `SELECT set_config(name, 'off', true) FROM unnest(ARRAY['synchronous_commit', 'jit',
 	'enable_seqscan', 'enable_bitmapscan', 'enable_hashjoin', 'enable_mergejoin']) AS name`, p.cfg.Driver.Args(nil)...)
 	return err
 }
 
-// query takes deliveries. A receiver that is not living takes nothing, and in an
-// ordered group nobody but the oldest one. What a receiver that is not living has
-// is free.
-func (p *postgres) query(l *looks) wmsql.Query {
+// query claims deliveries that have no live receiver. Only a live receiver may claim,
+// and in an ordered group only the oldest.
+func (p *postgres) query(l *poller) wmsql.Query {
 	t := p.tables
 	locked := "SKIP LOCKED"
 	if l.r.group.ordered {
@@ -197,13 +193,10 @@ func (*postgres) scan(row wmsql.Scanner, d *delivery, headers *[]byte) error {
 	return row.Scan(&d.seq, &d.msg.Topic, &d.msg.ID, headers, &d.msg.Body)
 }
 
-// ack deletes deliveries, and the messages that have no other one. Two groups that
-// ack the same message at once each see the delivery of the other: so messages
-// that seem to be needed are looked at once more, after the commit. Whoever
-// commits last then finds no delivery.
-//
-// An ack that a crash of the server takes back lets the message come again, as one
-// that did not arrive: so nobody waits for the disk.
+// ack deletes deliveries, and messages that have none left. Groups that ack concurrently
+// see each other's rows, so it checks again after the commit; a lock would make them
+// wait, and a counter would rewrite the body. The commit is asynchronous, because a lost
+// ack only causes a redelivery.
 func (p *postgres) ack(ctx context.Context, r *receiver, acks []ack) error {
 	t := p.tables
 	seqs := make([]int64, len(acks))

@@ -9,9 +9,8 @@ import (
 	"strconv"
 )
 
-// postgresRandom is a generation. It is no count: tables that a backup or a standby
-// has set back, or that were made anew, would come to the same number again, with
-// other groups.
+// postgresRandom is a new generation. A counter could repeat a cached value after a
+// restore or failover.
 const postgresRandom = `(pg_catalog.random() * 9e15)::bigint`
 
 // postgresLockTimeout limits the wait for a table lock, because every other statement on

@@ -17,11 +17,11 @@ import (
 type receiver struct {
 	*core
 
-	group  group
-	id     int64 // in the table of receivers
-	window int
-	hand   *hand
-	wake   chan struct{} // has a token when there may be something new
+	group    group
+	id       int64 // in the table of receivers
+	window   int
+	inFlight *inFlight
+	wake     chan struct{} // has a token when there may be something new
 	// lose ends the receiver before its time: what it has is delivered again.
 	lose func(cause error)
 	// delivering is set while the caller's deliver function runs.
@@ -38,9 +38,8 @@ type receiver struct {
 	queued chan struct{}        // has a token when there is something in the queue
 }
 
-// Receive delivers what the group gets; receivers of one group compete, over all
-// processes. It returns an error that wraps transport.ErrUnavailable when the
-// database is lost or the lease could not be renewed. It also returns an error when
+// Receive delivers the group's messages; its receivers compete across processes. It
+// returns transport.ErrUnavailable if the database or the lease is lost, and an error if
 // polls or acks keep failing.
 func (t *Transport) Receive(ctx context.Context, src transport.Source, deliver func(context.Context, []transport.Delivery)) error {
 	if src.Window < 1 {
@@ -49,12 +48,12 @@ func (t *Transport) Receive(ctx context.Context, src transport.Source, deliver f
 	rctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	r := &receiver{
-		core: t.core, window: src.Window, hand: newHand(), wake: make(chan struct{}, 1), queued: make(chan struct{}, 1), born: time.Now(),
+		core: t.core, window: src.Window, inFlight: newInFlight(), wake: make(chan struct{}, 1), queued: make(chan struct{}, 1), born: time.Now(),
 	}
 	r.lose = func(cause error) {
 		if rctx.Err() == nil { // else what is answered while it ends still counts
 			cancel(cause)
-			r.hand.close()
+			r.inFlight.close()
 		}
 	}
 	err := r.enter(rctx, t, src)
@@ -79,7 +78,7 @@ func (r *receiver) enter(ctx context.Context, t *Transport, src transport.Source
 	sent := time.Now()
 	ids, err := r.dialect.enter(ctx, r.group.id)
 	if err == nil && len(ids) != 1 {
-		err = unavailable(fmt.Errorf("group %q was dropped while it was declared", src.Group))
+		err = unavailable(fmt.Errorf("group %q was dropped while it was being declared", src.Group))
 	}
 	if err != nil {
 		return r.lasting(err)
@@ -116,7 +115,7 @@ func (r *receiver) releaseStaleClaims(ctx context.Context) error {
 // run delivers until the context ends. Then it stores what was answered, and gives
 // back the rest.
 func (r *receiver) run(ctx context.Context, deliver func(context.Context, []transport.Delivery)) {
-	l := &looks{r: r, done: ctx.Done()}
+	l := &poller{r: r, done: ctx.Done()}
 	l.begin(r.window)
 	sub, msgs, err := r.subscribe(ctx, l)
 	if err != nil {
@@ -125,8 +124,8 @@ func (r *receiver) run(ctx context.Context, deliver func(context.Context, []tran
 	var work sync.WaitGroup
 	last, giveUp := context.WithCancel(context.WithoutCancel(ctx))
 	open, end := context.WithCancel(last)
-	work.Go(func() { r.tellAll(last, open.Done()) })
-	work.Go(func() { r.beat(open) })
+	work.Go(func() { r.flushLoop(last, open.Done()) })
+	work.Go(func() { r.heartbeat(open) })
 	work.Go(func() { r.sweepNowAndThen(open) })
 	var polling sync.WaitGroup
 	polling.Go(func() {
@@ -140,7 +139,7 @@ func (r *receiver) run(ctx context.Context, deliver func(context.Context, []tran
 	})
 	defer func() { // also when deliver panics
 		r.delivering.Store(false)
-		r.hand.close()
+		r.inFlight.close()
 		end()
 		finishesWithin(endWait, func() {
 			defer giveUp()
@@ -159,7 +158,7 @@ func (r *receiver) run(ctx context.Context, deliver func(context.Context, []tran
 	}
 }
 
-func (r *receiver) subscribe(ctx context.Context, l *looks) (*wmsql.Subscriber, <-chan *message.Message, error) {
+func (r *receiver) subscribe(ctx context.Context, l *poller) (*wmsql.Subscriber, <-chan *message.Message, error) {
 	deadline := r.cfg.RequestTimeout
 	none := make(chan *message.Message)
 	close(none)
@@ -184,13 +183,13 @@ func (r *receiver) goAway(ctx context.Context) {
 		return err
 	})
 	if err != nil {
-		r.cfg.Logger.Warn("receiver not ended; others get what it had when its lease has run out", "transport", "sqlqueue", "err", err)
+		r.cfg.Logger.Warn("releasing the receiver's lease failed; its messages are redelivered after the lease expires", "transport", "sqlqueue", "err", err)
 	}
 }
 
-// pass queues what a look has taken.
+// pass queues what a poll has taken.
 func (r *receiver) pass(taken []*delivery) {
-	r.hand.add(taken)
+	r.inFlight.add(taken)
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, d := range taken {

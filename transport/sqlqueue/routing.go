@@ -16,9 +16,8 @@ const maxRoutes = 10_000
 // noLimit overrides MySQL's sql_select_limit, which truncates results without an error.
 const noLimit = " LIMIT 1000000000"
 
-// routing remembers which groups take what, of each version. Every statement that
-// sends compares the generation, so that nothing is sent by what is not so any
-// more: patterns are matched here alone, by transport.Match.
+// routing caches the bindings of each version, so that transport.Match does all
+// matching. Every insert checks the generation, so a stale cache stores nothing.
 type routing struct {
 	mu       sync.Mutex
 	versions map[string]*routes
@@ -128,7 +127,7 @@ type group struct {
 	ordered bool
 }
 
-// Declare makes a group and its patterns known: it gets what is sent from then on.
+// Declare creates a group and adds its patterns. It gets the messages sent afterwards.
 func (t *Transport) Declare(ctx context.Context, src transport.Source) error {
 	_, err := t.declare(ctx, src)
 	return err
@@ -150,7 +149,7 @@ func (t *Transport) declare(ctx context.Context, src transport.Source) (group, e
 		}
 	}
 	if errors.Is(err, sql.ErrNoRows) {
-		err = unavailable(fmt.Errorf("group %q was dropped while it was declared", src.Group))
+		err = unavailable(fmt.Errorf("group %q was dropped while it was being declared", src.Group))
 	}
 	if err == nil {
 		t.remember(src)
@@ -184,11 +183,9 @@ func (t *Transport) find(ctx context.Context, src transport.Source) (group, erro
 	return g, nil
 }
 
-// Unbind takes patterns away from a group, which a start never does: an instance
-// cannot know what others of the group subscribe to. Messages that the group has
-// already stay. The group is the full name, with version ("coupon.v1"); for a
-// version other than v1, ask the Transport of ForVersion. A pattern that is not
-// there is no error; a group that is not is ErrNoGroup.
+// Unbind removes patterns from a group; starting a bus only adds them. Queued messages
+// stay. The group is the full name ("coupon.v1"); use ForVersion for versions other than
+// v1. An unknown pattern is ignored, and an unknown group returns ErrNoGroup.
 func (t *Transport) Unbind(ctx context.Context, group string, patterns ...string) error {
 	return t.remove(ctx, group, func(exec executing) error {
 		for _, p := range patterns {
@@ -202,10 +199,8 @@ func (t *Transport) Unbind(ctx context.Context, group string, patterns ...string
 	})
 }
 
-// DropGroup forgets a group. What it has not taken is deleted little by little,
-// while receivers of other groups run. A receiver of it that runs is lost, and
-// makes the group anew. The group is named as for Unbind, and one that is not there
-// is ErrNoGroup.
+// DropGroup deletes a group, named as for Unbind, or returns ErrNoGroup. Receivers of
+// other groups delete its messages gradually. A running consumer recreates the group.
 func (t *Transport) DropGroup(ctx context.Context, group string) error {
 	return t.remove(ctx, group, func(exec executing) error {
 		return exec(`DELETE FROM `+t.tables.groups+` WHERE version = ? AND name = ?`, t.version, group)
@@ -223,7 +218,7 @@ func (t *Transport) remove(ctx context.Context, group string, f func(executing) 
 		return t.lasting(err)
 	}
 	if len(ids) == 0 {
-		return fmt.Errorf("sqlqueue: group %q of version %s: %w; %s has the names", group, t.version, ErrNoGroup, t.tables.groups)
+		return fmt.Errorf("sqlqueue: group %q of version %s: %w; table %s lists the groups", group, t.version, ErrNoGroup, t.tables.groups)
 	}
 	t.forget(group)
 	return t.lasting(t.change(ctx, f))

@@ -33,10 +33,9 @@ func (c Config) tableName(name string) string {
 	return quote(c.Schema) + "." + quote(name)
 }
 
-// SetupSQL returns the script that creates or upgrades the tables, for services
-// without DDL rights. It may be run again, with PostgreSQL by many at once. What a
-// service needs then is SELECT, INSERT, UPDATE and DELETE on the tables, and with
-// PostgreSQL USAGE on the schema.
+// SetupSQL returns an idempotent script that creates or upgrades the tables; on
+// PostgreSQL it may run concurrently. A service then needs only SELECT, INSERT, UPDATE
+// and DELETE on the tables, and on PostgreSQL USAGE on the schema.
 func SetupSQL(cfg Config) string {
 	cfg = cfg.withDefaults()
 	t := cfg.tables()

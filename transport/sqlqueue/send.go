@@ -31,13 +31,11 @@ type sending struct {
 	err error
 }
 
-// Send stores messages, with a delivery for each group that takes the topic, some
-// hundreds in a statement. What is stored when it returns nil is committed. A
-// topic that no group takes is transport.ErrUnroutable. The same id sent twice is
-// two messages.
+// Send commits messages in batches, with a delivery row for each matching group. Without
+// such a group the result is transport.ErrUnroutable. Ids are not deduplicated.
 //
-// A message is rejected only for its own size or encoding. Every error of the database
-// is transport.ErrUnavailable, and no later message of the call is stored after one.
+// A message is rejected only for its own size or encoding. Every database error is
+// transport.ErrUnavailable, and no later message of the call is stored after one.
 func (t *Transport) Send(ctx context.Context, msgs []*transport.Message) []error {
 	all := make([]*sending, len(msgs))
 	var good []*sending
@@ -177,10 +175,9 @@ func (e executor) ExecContext(_ context.Context, query string, args ...any) (sql
 	return e.exec(query, args)
 }
 
-// Publish implements message.Publisher of Watermill: it returns when all messages
-// are stored, or an error that joins what became of the others and names their
-// ids. A message's context ends the wait for all of the call. The UUID is the id,
-// and the topic the one given here, whatever the metadata say.
+// Publish implements Watermill's message.Publisher. It returns nil when all messages are
+// stored, and otherwise the joined errors with their ids. It stops waiting when the
+// context of any message ends. The UUID and the given topic override the metadata.
 func (t *Transport) Publish(topic string, messages ...*message.Message) error {
 	if len(messages) == 0 {
 		return nil

@@ -1,45 +1,26 @@
-// Package sqlqueue makes a database the broker, for services that have nothing
-// else: PostgreSQL 13 or later with encoding UTF8 (see pgqueue), MariaDB 10.6 or
-// later, or MySQL 8.0 or later (see mysqlqueue). Tested with PostgreSQL 15 and
-// MariaDB 10.11.
-//
-// It stands on watermill-sql: sending goes through its Publisher, receiving
-// through its Subscriber, with schema and offset adapters of this package.
+// Package sqlqueue uses PostgreSQL, MariaDB or MySQL as the broker. It is built on
+// watermill-sql, and needs a driver from pgqueue or mysqlqueue.
 //
 // # Tables
 //
-// A message is one row, and one narrow row for each group that takes its topic
-// (a delivery). Both are written by one transaction, so that it is known
-// whether anybody takes the message, and a group has its own place without an
-// offset: what is there is what it has not acked. An ack deletes the delivery, and
-// with the last one the message. A transaction that commits later than another,
-// or stays open, here or elsewhere, hides nothing and stops nobody.
+// A message is one row, plus a delivery row for each matching group, written in one
+// transaction. An ack deletes the delivery, and the last ack deletes the message. There
+// are no offsets, so long or late transactions neither block nor hide messages.
 //
-// Groups and the patterns that they take are rows, too. A start only adds to
-// them: Unbind and DropGroup are for the operator. A group that nobody serves
-// keeps what it takes, see Config.MaxAge.
+// Starting a bus only adds groups and bindings; see Unbind and DropGroup. A group
+// without consumers keeps its messages; see Config.MaxAge.
 //
 // # Receivers
 //
-// A call of Receive is a row with a lease. It takes deliveries by writing its
-// number into them, so that receivers of a group compete, and nothing is locked
-// while a handler runs. When it ends its row goes, and when its process is killed
-// the row runs out (Config.Lease): what it had not acked is then free for others.
-//
-// A receiver looks for messages when a Send of the same Transport has stored some
-// for its group, shortly after it has found some, and else after waits that double
-// up to Config.PollInterval. Nobody is notified through the database.
+// Each Receive holds a lease and claims deliveries under its ID, so no lock is held
+// while a handler runs. Its claims are released when it returns or the lease expires. It
+// polls after a local Send, and otherwise with a backoff up to Config.PollInterval.
 //
 // # Connections
 //
-// No connection is held while nobody works. A Send uses one for each statement,
-// a Receive at most three at one moment: to look, to store answers, to renew the
-// lease; and now and then one Receive of a Transport another one, to delete what
-// nobody needs. They come from a pool of its own (Config.DSN, at most
-// Config.MaxConns) or from a given one (Config.DB); with fewer, even with one, they
-// wait for each other, and leases may run out when the pool is shared with what
-// keeps its connections for long. Statements keep nothing in a session, so PgBouncer
-// in transaction mode may be in between.
+// A Send uses one connection, a Receive up to three (polls, acks, lease renewal), and
+// the periodic cleanup one. None is held while idle, and a pool of one is enough. Leases
+// can expire if long transactions exhaust a shared pool (Config.DB).
 package sqlqueue
 
 import (
@@ -66,8 +47,8 @@ const (
 	closeWait  = 750 * time.Millisecond
 )
 
-// Transport is a database that is connected to when it is needed. All methods may
-// be called concurrently. Close it after the bus has stopped.
+// Transport connects to the database on demand. It is safe for concurrent use. Close it
+// after the bus has stopped.
 type Transport struct {
 	*core
 
@@ -81,9 +62,8 @@ var (
 	_ message.Publisher   = (*Transport)(nil)
 )
 
-// New returns a Transport for version v1; a bus of another version makes its own
-// of it (ForVersion). It does not check the configuration, see Validate, and
-// opens nothing.
+// New returns a Transport for version v1; a bus of another version calls ForVersion. New
+// opens no connection and does not check the configuration; see Validate.
 func New(cfg Config) *Transport {
 	c := &core{
 		cfg: cfg.withDefaults(), given: cfg, setupLock: make(chan struct{}, 1),
@@ -96,8 +76,8 @@ func New(cfg Config) *Transport {
 	return &Transport{core: c, version: defaultVersion}
 }
 
-// ForVersion returns the Transport whose messages go to groups of that version
-// alone. It shares pool and tables, and is closed with the one it is made from.
+// ForVersion implements transport.Versioned. Versions share the pool and the tables, but
+// not their messages.
 func (t *Transport) ForVersion(version string) transport.Transport {
 	if version == "" {
 		version = defaultVersion
@@ -108,7 +88,7 @@ func (t *Transport) ForVersion(version string) transport.Transport {
 // Validate returns every problem of the configuration.
 func (t *Transport) Validate() error { return t.given.validate() }
 
-// Traits returns those of every Transport.
+// Traits implements transport.Transport.
 func (t *Transport) Traits() transport.Traits {
 	return transport.Traits{
 		Name:         "sqlqueue",
@@ -156,7 +136,7 @@ func (t *Transport) Close() error {
 	defer c.mu.Unlock()
 	for r := range c.receivers {
 		if r.delivering.Load() {
-			return errors.New("sqlqueue: close: a Receive has not ended: its deliver does not return")
+			return errors.New("sqlqueue: close: a Receive is blocked in its deliver callback")
 		}
 	}
 	return nil
@@ -174,10 +154,10 @@ func (c *core) closePool() error {
 // LogValue shows the settings without user and password.
 func (t *Transport) LogValue() slog.Value { return t.given.LogValue() }
 
-// String is as LogValue.
+// String formats LogValue.
 func (t *Transport) String() string {
 	return fmt.Sprintf("sqlqueue %s", t.cfg.destination(t.version))
 }
 
-// GoString is as String.
+// GoString is like String.
 func (t *Transport) GoString() string { return t.String() }

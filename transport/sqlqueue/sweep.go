@@ -15,9 +15,8 @@ const (
 	sweepRows  = 1000
 )
 
-// sweepEvery is how often a receiver looks for messages that nobody needs: those
-// too old for Config.MaxAge, those of groups that were dropped, and what a receiver
-// left that was killed between its two looks (see receiver.ack).
+// sweepEvery is the interval for deleting expired messages, those of dropped groups, and
+// those orphaned by a crash during an ack.
 func (c Config) sweepEvery() time.Duration {
 	if c.MaxAge > 0 {
 		return max(min(sweepInterval, c.MaxAge/4), c.Lease/4)
@@ -35,7 +34,7 @@ func (r *receiver) sweepNowAndThen(ctx context.Context) {
 	}
 }
 
-// sweep deletes what is too old, which comes first, however much it is. Then it looks
+// sweep deletes what is too old, which comes first, however much it is. Then it polls
 // at the next messages in their order.
 func (r *receiver) sweep(ctx context.Context) error {
 	if !r.sweeping.CompareAndSwap(false, true) {
@@ -45,7 +44,7 @@ func (r *receiver) sweep(ctx context.Context) error {
 	deleted := int64(0)
 	defer func() {
 		if deleted > 0 {
-			r.cfg.Logger.Warn("messages deleted that a group has not taken within Config.MaxAge", "transport", "sqlqueue", "count", deleted)
+			r.cfg.Logger.Warn("deleted unconsumed messages older than Config.MaxAge", "transport", "sqlqueue", "count", deleted)
 		}
 	}()
 	for from, more := int64(0), r.cfg.MaxAge > 0; more; {

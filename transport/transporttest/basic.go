@@ -13,7 +13,7 @@ func basicCases() []testCase {
 	return []testCase{
 		{
 			name: "traits are named and do not change",
-			why:  "Traits says what the transport can do. It does not change.",
+			why:  "Traits do not change.",
 			run:  checkTraits,
 		},
 		{
@@ -23,12 +23,12 @@ func basicCases() []testCase {
 		},
 		{
 			name: "what is sent arrives",
-			why:  "Send hands messages to the broker …; nil means stored by the broker.",
+			why:  "Send publishes messages; nil means stored by the broker.",
 			run:  checkArrival,
 		},
 		{
 			name: "a send of nothing returns nothing",
-			why:  "It returns one error a message, in the same order.",
+			why:  "It returns one error per message, in the same order.",
 			run: func(e *env) {
 				if errs := e.try(e.Context()).wait(); len(errs) != 0 {
 					e.Errorf("a send of no messages returned %v", errs)
@@ -48,7 +48,7 @@ func basicCases() []testCase {
 		},
 		{
 			name: "a send ends with its context",
-			why:  "Send returns when ctx ends, with ErrUnavailable for what is then unanswered.",
+			why:  "Send returns when ctx ends, with ErrUnavailable for unconfirmed messages.",
 			run:  checkSendEnds,
 		},
 	}

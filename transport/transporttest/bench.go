@@ -9,9 +9,8 @@ import (
 	"github.com/capbus/gocap/transport"
 )
 
-// Bench measures a transport: messages a second from Send to Ack, by the number
-// of messages in one Send and of Sends at once. The receiver acks at once. Open
-// is as in Suite.
+// Bench measures messages per second from Send to Ack, for several batch sizes and
+// numbers of senders. See Suite.Open for the argument.
 func Bench(b *testing.B, open func(b *testing.B) transport.Transport) {
 	b.Helper()
 	for _, load := range []struct{ batch, senders int }{{1, 1}, {100, 1}, {100, 4}} {

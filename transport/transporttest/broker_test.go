@@ -45,9 +45,9 @@ type wrong struct {
 	receiveFails bool // returns the context's error
 	sendIgnores  bool // ctx
 	noDeclare    bool
-	cutDrops     bool // what was in hand at a cut
+	cutDrops     bool // what was in flight at a cut
 	cutDeaf      bool // a Receive does not notice a cut, and gets nothing more
-	cutMixes     bool // late answers count for what others have in hand
+	cutMixes     bool // late answers count for what others have in flight
 	failAtOnce   bool
 	failToAll    bool // what fails goes to all groups
 	failForever  bool // nothing is parked
@@ -245,7 +245,7 @@ type breceiver struct {
 	held   []*bdelivery
 	again  []*transport.Message // comes again although it was acked
 	left   bool
-	// dropped: what is in hand at the end is lost
+	// dropped: what is in flight at the end is lost
 	dropped bool
 }
 
@@ -302,7 +302,7 @@ func (r *breceiver) leave() {
 	r.q.put()
 }
 
-// bdelivery is one message in hand.
+// bdelivery is one message in flight.
 type bdelivery struct {
 	r           *breceiver
 	msg, stored *transport.Message

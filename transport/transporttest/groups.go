@@ -11,28 +11,28 @@ func groupCases() []testCase {
 	return []testCase{
 		{
 			name: "every group gets its copy",
-			why:  "Source: one queue a group, which takes every message whose topic matches one of the patterns.",
+			why:  "Source: one queue per group, which takes every message whose topic matches one of the patterns.",
 			run:  checkFanOut,
 		},
 		{
 			name: "patterns that overlap give one copy",
-			why:  "Source: one queue a group, which takes every message whose topic matches one of the patterns.",
+			why:  "Source: one queue per group, which takes every message whose topic matches one of the patterns.",
 			run:  checkOverlap,
 		},
 		{
 			name:  "instances of a group compete",
-			why:   "Source names what a consumer wants: one queue a group.",
+			why:   "Source names what a consumer wants: one queue per group.",
 			needs: claims(claimsQueue, claimsInFlight(2)),
 			run:   checkCompeting,
 		},
 		{
 			name: "instances add to the topics of their group",
-			why:  "Source: one queue a group, which takes every message whose topic matches one of the patterns.",
+			why:  "Source: one queue per group, which takes every message whose topic matches one of the patterns.",
 			run:  checkUnion,
 		},
 		{
 			name: "a group that does not answer stops no other",
-			why:  "Source: one queue a group.",
+			why:  "Source: one queue per group.",
 			run:  checkSlowGroup,
 		},
 		{

@@ -11,24 +11,24 @@ func outcomeCases() []testCase {
 	return []testCase{
 		{
 			name:  "a topic that nobody takes is unroutable",
-			why:   "ErrUnroutable is an answer: the broker took part, but no queue takes the topic now. The message is sent again later.",
+			why:   "ErrUnroutable means that no queue is bound to the topic. The message is sent again later.",
 			needs: claimsRouting,
 			run:   checkUnroutable,
 		},
 		{
 			name:  "each message of a batch has its own outcome",
-			why:   "It returns one error a message, in the same order.",
+			why:   "It returns one error per message, in the same order.",
 			needs: claimsRouting,
 			run:   checkOutcomes,
 		},
 		{
 			name: "a name that cannot be sent harms no other message",
-			why:  "ErrRejected is an answer: the broker will not take this message (invalid name). One error a message.",
+			why:  "ErrRejected means that the message itself is at fault (invalid name). One error per message.",
 			run:  checkBadNames,
 		},
 		{
 			name: "a message that is too large is refused alone",
-			why:  "MaxMessage is the broker's limit in bytes. ErrPermanent, joined to ErrRejected, says that the same message would be refused for ever (its size).",
+			why:  "MaxMessage is the broker's limit in bytes. ErrPermanent, joined to ErrRejected, fails the message without further attempts.",
 			needs: func(tr transport.Transport) bool {
 				m := tr.Traits().MaxMessage
 				return m > 0 && m <= 1<<26

@@ -106,7 +106,7 @@ func (r *receiver) run() {
 	r.e.Cleanup(r.stop)
 }
 
-// lost forgets what was in hand: it comes again.
+// lost forgets what was in flight: it comes again.
 func (r *receiver) lost() {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -19,7 +19,7 @@ func reconnectCases() []testCase {
 		},
 		{
 			name:  "an answer from before a cut harms nothing",
-			why:   "An answer after Receive has returned is too late: it may be an error, and the message comes again.",
+			why:   "After Receive has returned, Ack and Nack may fail, and the message is redelivered.",
 			needs: claimsInFlight(6),
 			cuts:  true,
 			run:   checkCutAnswers,

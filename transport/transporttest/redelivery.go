@@ -49,7 +49,7 @@ func redeliveryCases() []testCase {
 		},
 		{
 			name: "the first answer counts",
-			why:  "Ack and Nack may be called more than once, from any goroutine; the first answer counts.",
+			why:  "Ack and Nack may be called more than once, from any goroutine; the first call counts.",
 			run:  checkAnswers,
 		},
 	}

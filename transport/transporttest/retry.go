@@ -24,13 +24,13 @@ func retryCases() []testCase {
 		},
 		{
 			name:  "a message can be parked at its first attempt",
-			why:   "Park is as Fail after the last attempt, whichever it is.",
+			why:   "Park parks the message at once, whatever attempts remain.",
 			needs: claimsRetry,
 			run:   checkParksAtOnce,
 		},
 		{
 			name:  "a nack is no attempt",
-			why:   "A Nack says that the attempt was none (the consumer stops).",
+			why:   "Nack redelivers without counting an attempt.",
 			needs: claimsRetry,
 			run: func(e *env) {
 				r := e.receiveRetry("g", transport.BrokerRetry{Attempts: 2, Wait: pause}, "retry.a")

@@ -24,7 +24,7 @@ func stopCases() []testCase {
 		},
 		{
 			name: "a group goes on after a stop",
-			why:  "The engine calls Receive again; one queue a group.",
+			why:  "The engine calls Receive again; one queue per group.",
 			run:  checkGroupGoesOn,
 		},
 	}

@@ -1,13 +1,10 @@
-// Package transporttest is the conformance suite for transports: an adapter that
-// passes it may be used by the engines.
+// Package transporttest is the conformance suite for transports.
 //
 //	func TestConformance(t *testing.T) {
 //		transporttest.Run(t, func(t *testing.T) transport.Transport { … })
 //	}
 //
-// Each case quotes the sentence of the contract that it checks. What a transport
-// does not claim in its Traits is not asked of it. Nothing here sleeps: the
-// cases wait for events, and say what did not come when they give up.
+// A failing case prints the rule that it checks.
 package transporttest
 
 import (
@@ -23,29 +20,25 @@ const DefaultWait = 20 * time.Second
 
 // Suite is the conformance suite with its settings.
 type Suite struct {
-	// Open returns a transport on an empty broker, or on an empty part of one
-	// (an exchange, a prefix of its tables): cases use the same topics. Group
-	// names are unique. What it opens it closes with t.Cleanup. Required.
+	// Open returns a transport in an empty namespace, such as a new exchange, because cases
+	// reuse topics. Group names are unique. It cleans up with t.Cleanup. Required.
 	Open func(t *testing.T) transport.Transport
-	// Cut loses every connection of a transport at once, as a network that fails
-	// does; it may be connected again when Cut returns, or a little later. Nil:
-	// the cases about reconnecting are left out.
+	// Cut breaks all connections of a transport; reconnecting must be possible soon
+	// afterwards. If it is nil, the reconnection cases are omitted.
 	Cut func(t *testing.T, tr transport.Transport)
 	// Wait is how long a case waits for one event. Defaults to DefaultWait.
 	Wait time.Duration
-	// Serial runs the cases one after another: for a transport on which users of one
-	// broker hold up each other.
+	// Serial runs the cases sequentially, for brokers whose clients block each other.
 	Serial bool
 }
 
-// Run checks the transports that open returns, one a case; see Suite.
+// Run runs the Suite with default settings.
 func Run(t *testing.T, open func(t *testing.T) transport.Transport) {
 	t.Helper()
 	Suite{Open: open}.Run(t)
 }
 
-// Run runs each case as a subtest, but for those about an ability that
-// the transport does not claim.
+// Run runs each case that applies to the transport's Traits as a subtest.
 func (s Suite) Run(t *testing.T) {
 	t.Helper()
 	if s.Wait == 0 {

@@ -30,7 +30,7 @@ func TestNoSubscriberAndNoError(t *testing.T) {
 	}
 }
 
-// A subscription without a channel would be silent for ever.
+// A subscription without a channel would be silent forever.
 func TestNoChannelAndNoError(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

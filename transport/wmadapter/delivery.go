@@ -43,9 +43,8 @@ func (it *item) key() string {
 // nothing.
 func (it *item) lost() bool { return it.wm.Context().Err() != nil }
 
-// returned deals with a message that the subscriber had taken back, because its
-// time for acks was over, and now gives again: what is still in hand here is not
-// delivered once more, and what has been acked meanwhile is acked now.
+// returned handles a redelivery after the subscriber's ack deadline. A message that is
+// still in flight is not delivered twice, and one that was acked meanwhile is acked now.
 func (r *receiver) returned(topic string, wm *message.Message) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -106,8 +105,7 @@ func (it *item) again() {
 	}
 }
 
-// delivery is one item in the hands of a consumer. A nacked item comes in a new
-// one.
+// delivery is one delivery of an item. A nacked item gets a new one.
 type delivery struct {
 	it  *item
 	msg *transport.Message
@@ -117,8 +115,7 @@ type delivery struct {
 
 func (d *delivery) Message() *transport.Message { return d.msg }
 
-// Ack may be called any number of times; the first answer counts. When the
-// subscriber has taken the message back, the ack is kept for when it comes again.
+// Ack is remembered for the redelivery if the subscriber's deadline has expired.
 func (d *delivery) Ack() error {
 	return d.answer(func() error {
 		it := d.it
@@ -132,16 +129,14 @@ func (d *delivery) Ack() error {
 			return nil
 		}
 		if idOf(it.wm) == "" || len(it.r.owed) >= maxOwed {
-			return errNotInHand
+			return errNotInFlight
 		}
 		it.r.owed[key] = struct{}{}
 		return nil
 	})
 }
 
-// Nack may be called any number of times; the first answer counts. The message
-// keeps its place in the window until its wait is over, so that a group which can
-// take nothing gets nothing more.
+// Nack keeps the message's slot during the wait, so a stalled group gets no more.
 func (d *delivery) Nack(after time.Duration) error {
 	return d.answer(func() error {
 		if after <= 0 {
@@ -164,7 +159,7 @@ func (d *delivery) answer(do func() error) error {
 		return nil
 	}
 	if r.closed {
-		return errNotInHand
+		return errNotInFlight
 	}
 	d.answered = true
 	return do()
@@ -195,7 +190,7 @@ func (r *receiver) end(ctx context.Context, cancel context.CancelFunc) {
 		}
 	}
 	limit.Reset(r.t.cfg.CloseTimeout)
-	// Close before the context ends: it lets some subscribers finish.
+	// Close before cancelling, or watermill-sql rolls back the last acks.
 	_ = r.t.call(ctx, r.t.cfg.CloseTimeout, "close subscriber", func() error { return r.sub.Close() })
 	cancel()
 	ended := make(chan struct{})

@@ -10,11 +10,11 @@ import (
 var (
 	errClosed       = fmt.Errorf("wmadapter: the transport is closed: %w", transport.ErrUnavailable)
 	errNotPublished = errors.New("wmadapter: Publish did not return within Config.SendTimeout")
-	// errNotInHand answers an Ack or Nack that came too late.
-	errNotInHand = errors.New("wmadapter: the message will be redelivered because its receiver ended or its ack deadline expired")
-	errEnded     = errors.New("the subscription closed unexpectedly")
-	errTimeout   = errors.New("the call did not return in time")
-	errExited    = errors.New("the call exited its goroutine (runtime.Goexit)")
+	// errNotInFlight is returned by a late Ack or Nack.
+	errNotInFlight = errors.New("wmadapter: the message will be redelivered because its receiver ended or its ack deadline expired")
+	errEnded       = errors.New("the subscription closed unexpectedly")
+	errTimeout     = errors.New("the call did not return in time")
+	errExited      = errors.New("the call exited its goroutine (runtime.Goexit)")
 )
 
 // panicError is a panic of foreign code.
@@ -25,7 +25,6 @@ type panicError struct {
 
 func (e *panicError) Error() string { return fmt.Sprintf("panicked: %v\n%s", e.value, e.stack) }
 
-// unavailable is for what a later call may find well again.
 func unavailable(err error) error {
 	if errors.Is(err, transport.ErrUnavailable) {
 		return err
@@ -33,7 +32,7 @@ func unavailable(err error) error {
 	return fmt.Errorf("wmadapter: %w: %w", transport.ErrUnavailable, err)
 }
 
-// refused is an answer that the same message would get for ever.
+// refused rejects a message permanently.
 func refused(err error) error {
 	return fmt.Errorf("wmadapter: %w: %w: %w", transport.ErrRejected, transport.ErrPermanent, err)
 }

@@ -13,7 +13,7 @@ import (
 const maxStrays = 100
 
 // call runs foreign code in a goroutine of its own and waits for it, until ctx or
-// the time is over. Then it is a stray: it may go on for ever, and is counted for
+// the time is over. Then it is a stray: it may go on forever, and is counted for
 // as long as it does. A panic is an error.
 func (t *Transport) call(ctx context.Context, limit time.Duration, what string, f func() error) error {
 	if n := t.strays.Add(1); n > maxStrays {

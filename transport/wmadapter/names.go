@@ -11,12 +11,11 @@ import (
 // bits.
 const hashBytes = 16
 
-// Names returns a Config.TopicName for brokers that take few characters or short
-// names: letters, digits and what is in allowed stay as they are, every other byte
-// becomes "_" and its value in two hexadecimal digits, so does "_" itself, and a
-// dot at an end or beside another one. A name of more than most bytes is cut, and
-// "__" and a hash stand for the rest. Different topics get different names. It
-// panics if most is less than 40, too little for a hash.
+// Names returns a Config.TopicName for brokers with restricted names. Letters, digits
+// and the allowed characters are kept. Other bytes, "_", and leading, trailing or
+// adjacent dots are escaped as "_" and two hexadecimal digits. A name longer than most
+// bytes is truncated and ends in "__" and a hash. Different topics get different names.
+// Names panics if most is less than 40.
 //
 //	watermill-sql:   Names("-.", 45)  // with "watermill_offsets_" 63 bytes, as PostgreSQL takes
 //	watermill-kafka: Names("-.", 249)

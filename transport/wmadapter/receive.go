@@ -15,9 +15,8 @@ import (
 	"github.com/capbus/gocap/transport"
 )
 
-// Receive subscribes to the topics of the source and delivers. Each call has a
-// subscriber of its own. It returns an error that wraps transport.ErrUnavailable
-// when a subscription cannot be made, or ends.
+// Receive opens a subscriber and delivers the source's topics. It returns
+// transport.ErrUnavailable when a subscription fails or closes.
 func (t *Transport) Receive(ctx context.Context, src transport.Source, deliver func(context.Context, []transport.Delivery)) error {
 	if err := t.checkSource(src); err != nil {
 		return err

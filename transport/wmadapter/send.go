@@ -116,8 +116,8 @@ func (t *Transport) checkMessage(m *transport.Message) error {
 	return nil
 }
 
-// publish publishes a batch, or its halves when Publish returns an error: nobody
-// says which message was at fault.
+// publish bisects a failed batch, because Publish does not say which message failed.
+// Always sending singly would be many times slower with watermill-sql.
 func (s *sending) publish(ctx context.Context, b batch) {
 	err := s.publishOnce(ctx, b)
 	for _, i := range b.places {

@@ -1,6 +1,6 @@
 // Package wmadapter turns any Watermill message.Publisher and message.Subscriber into
 // a transport. It is tested with gochannel, watermill-amqp, watermill-sql,
-// watermill-nats and watermill-kafka; docs/transports.md lists the limits of each.
+// watermill-nats and watermill-kafka; docs/watermill.md lists the limits of each.
 //
 // Prefer a native transport where this module has one. Watermill's interfaces do not
 // report whether a message was routed, rejected or lost, and most subscribers deliver
@@ -46,8 +46,8 @@ import (
 	"github.com/capbus/gocap/transport"
 )
 
-// Transport is a Publisher and Subscribers as a transport. All methods may be
-// called concurrently. Close it after the bus has stopped.
+// Transport wraps a Watermill Publisher and Subscribers. It is safe for concurrent use.
+// Close it after the bus has stopped.
 type Transport struct {
 	cfg       Config
 	given     Config
@@ -60,8 +60,7 @@ type Transport struct {
 
 var _ transport.Transport = (*Transport)(nil)
 
-// New returns a Transport. It does not check the configuration, see Validate, and
-// calls nothing.
+// New returns a Transport. It does not check the configuration; see Validate.
 func New(cfg Config) *Transport {
 	full := cfg.withDefaults()
 	return &Transport{cfg: full, given: cfg, slots: make(chan struct{}, max(full.Publishers, 1))}
@@ -70,11 +69,11 @@ func New(cfg Config) *Transport {
 // Validate returns every problem of the configuration.
 func (t *Transport) Validate() error { return t.given.validate() }
 
-// Traits returns what the configuration says. They have no Ordered and no
-// SingleActive, whatever the broker can: each topic has a subscription of its own.
+// Traits reflects the configuration. Ordered and SingleActive are always false, because
+// each topic has its own subscription.
 func (t *Transport) Traits() transport.Traits { return t.cfg.traits() }
 
-// Check asks Config.Check, within ctx and Config.SubscribeTimeout.
+// Check calls Config.Check, bounded by ctx and Config.SubscribeTimeout.
 func (t *Transport) Check(ctx context.Context) error {
 	if t.closed.Load() {
 		return errClosed
@@ -104,5 +103,5 @@ func (t *Transport) Close() error {
 // String names technology and destination.
 func (t *Transport) String() string { return fmt.Sprintf("%s %s", t.cfg.Name, t.cfg.Destination) }
 
-// GoString is as String, so that printing shows nothing of Publisher.
+// GoString is like String, so printing does not expose the Publisher's settings.
 func (t *Transport) GoString() string { return t.String() }

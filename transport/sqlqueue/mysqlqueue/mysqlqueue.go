@@ -1,6 +1,5 @@
-// Package mysqlqueue is the driver that sqlqueue reaches MariaDB 10.6 or later and
-// MySQL 8.0 or later with: github.com/go-sql-driver/mysql. Tested with MariaDB
-// 10.11 and MySQL 9.7.
+// Package mysqlqueue connects sqlqueue to MariaDB 10.6+ and MySQL 8.0+ through
+// github.com/go-sql-driver/mysql.
 package mysqlqueue
 
 import (
@@ -14,22 +13,18 @@ import (
 	"github.com/capbus/gocap/transport/sqlqueue"
 )
 
-// Driver is for sqlqueue.Config. A DSN is as the driver's: for instance
-// "user:password@tcp(host:3306)/shop". Unless the DSN says otherwise, these settings
-// are added:
-//   - interpolateParams=true: one round trip a statement instead of three;
-//   - timeout=5s, for opening a connection;
-//   - maxAllowedPacket=0: the driver asks the server for its limit;
-//   - wait_timeout=900: after so many seconds the server ends a session whose client
-//     has gone without a word, and frees its locks.
+// Driver returns the driver for sqlqueue.Config. A DSN has the form
+// "user:password@tcp(host:3306)/shop" and gets these defaults:
 //
-// Give them to a pool of your own (Config.DB), too, and two more. readTimeout bounds
-// the wait for the answer to a COMMIT: the driver itself waits as long as the network
-// does. With rejectReadOnly=true the pool leaves a server that has become a replica.
-// Pools that are opened here do both by themselves.
+//   - interpolateParams=true: one round trip per statement instead of three;
+//   - timeout=5s, for connecting;
+//   - maxAllowedPacket=0: use the server's limit;
+//   - wait_timeout=900: the server frees the locks of a vanished client.
 //
-// The server must have autocommit on, and an isolation other than READ
-// UNCOMMITTED; other settings do not matter.
+// Set them on your own pool (Config.DB) too. Also set readTimeout, which bounds COMMIT,
+// and rejectReadOnly=true, which drops connections to a demoted primary.
+//
+// Autocommit must be on, and the isolation level must not be READ UNCOMMITTED.
 func Driver() sqlqueue.Driver { return mysqlDriver{} }
 
 type mysqlDriver struct{}

@@ -16,21 +16,21 @@ const someDSN = "postgres://shop:secret-word@db/shop" //nolint:gosec // what mus
 func TestValidate(t *testing.T) {
 	t.Parallel()
 	for name, cfg := range map[string]sqlqueue.Config{
-		"one of DSN and DB":      {},
-		"give one":               {DSN: someDSN, DB: new(sql.DB)},
-		"MaxConns is for a pool": {DB: new(sql.DB), MaxConns: 3},
-		"DSN is not":             {DSN: "postgres://shop:secret-word%@db"}, //nolint:gosec // what must not be shown
-		"MaxConns":               {DSN: someDSN, MaxConns: -1},
-		"Schema":                 {DSN: someDSN, Schema: `a"b`},
-		"at most 63 bytes":       {DSN: someDSN, Schema: strings.Repeat("s", 64)},
-		"TablePrefix":            {DSN: someDSN, TablePrefix: "a-b"},
-		"begin with a digit":     {DSN: someDSN, TablePrefix: "1a"},
-		"at most 32 letters":     {DSN: someDSN, TablePrefix: strings.Repeat("p", 33)},
-		"PollInterval":           {DSN: someDSN, PollInterval: -1},
-		"RequestTimeout":         {DSN: someDSN, RequestTimeout: -1},
-		"Lease":                  {DSN: someDSN, Lease: time.Millisecond},
-		"MaxAge":                 {DSN: someDSN, MaxAge: -1},
-		"MaxMessageBytes":        {DSN: someDSN, MaxMessageBytes: 1 << 30},
+		"one of DSN and DB":     {},
+		"exactly one":           {DSN: someDSN, DB: new(sql.DB)},
+		"MaxConns applies only": {DB: new(sql.DB), MaxConns: 3},
+		"DSN is not":            {DSN: "postgres://shop:secret-word%@db"}, //nolint:gosec // what must not be shown
+		"MaxConns":              {DSN: someDSN, MaxConns: -1},
+		"Schema":                {DSN: someDSN, Schema: `a"b`},
+		"at most 63 bytes":      {DSN: someDSN, Schema: strings.Repeat("s", 64)},
+		"TablePrefix":           {DSN: someDSN, TablePrefix: "a-b"},
+		"begin with a digit":    {DSN: someDSN, TablePrefix: "1a"},
+		"at most 32 letters":    {DSN: someDSN, TablePrefix: strings.Repeat("p", 33)},
+		"PollInterval":          {DSN: someDSN, PollInterval: -1},
+		"RequestTimeout":        {DSN: someDSN, RequestTimeout: -1},
+		"Lease":                 {DSN: someDSN, Lease: time.Millisecond},
+		"MaxAge":                {DSN: someDSN, MaxAge: -1},
+		"MaxMessageBytes":       {DSN: someDSN, MaxMessageBytes: 1 << 30},
 	} {
 		cfg.Driver = pgqueue.Driver()
 		err := sqlqueue.New(cfg).Validate()

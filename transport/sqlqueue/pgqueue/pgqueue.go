@@ -1,7 +1,5 @@
-// Package pgqueue is the driver that sqlqueue reaches PostgreSQL with: pgx.
-// PostgreSQL 13 or later is needed, with encoding UTF8; tested with PostgreSQL 15.
-// Statements keep nothing in a session, so PgBouncer in transaction mode may be in
-// between.
+// Package pgqueue connects sqlqueue to PostgreSQL 13+ through pgx. The encoding must be
+// UTF8. PgBouncer in transaction mode is supported.
 package pgqueue
 
 import (
@@ -18,8 +16,8 @@ import (
 	"github.com/capbus/gocap/transport/sqlqueue"
 )
 
-// Driver is for sqlqueue.Config. A DSN is a URL or key=value pairs as for libpq; a
-// pool (Config.DB) is made with pgx's stdlib.
+// Driver returns the driver for sqlqueue.Config. A DSN is a libpq URL or key=value
+// string. Config.DB must be opened with pgx's stdlib.
 func Driver() sqlqueue.Driver { return pgxDriver{} }
 
 type pgxDriver struct{}
@@ -46,9 +44,8 @@ func (pgxDriver) Address(dsn string) string {
 	return net.JoinHostPort(conn.Host, strconv.Itoa(int(conn.Port))) + " " + cmp.Or(conn.Database, conn.User)
 }
 
-// Args has pgx send a text with its parameters at once: plans are made for the
-// tables as they are, which grow from nothing to millions of rows and back, and no
-// session is needed.
+// Args avoids prepared statements: they need a session, and their plans go stale as the
+// tables grow and shrink. Cached descriptions still allow binary transfer.
 func (pgxDriver) Args(args []any) []any {
 	return append([]any{pgx.QueryExecModeCacheDescribe}, args...)
 }

@@ -82,16 +82,16 @@ func parked(raw amqp091.Delivery, id identity, queue string, attempt int, reason
 	h := withoutDeaths(raw.Headers)
 	pub := publishing(raw, h)
 	require(&pub, id.headers(raw), frameMax)
-	room := func() int { return freeBytes(&pub, frameMax) }
+	free := func() int { return freeBytes(&pub, frameMax) }
 	add := func(name string, value any, bytes int) {
-		if len(name)+2+bytes <= room()-brokerBytes {
+		if len(name)+2+bytes <= free()-brokerBytes {
 			h[name] = value
 		}
 	}
 	add(headerParkAttempt, int64(attempt), 9)
 	add(headerParkQueue, queue, 4+len(queue))
 	text := reasonText(reason)
-	text = cutText(text, max(0, room()-brokerBytes-len(headerParkReason)-2-4))
+	text = cutText(text, max(0, free()-brokerBytes-len(headerParkReason)-2-4))
 	add(headerParkReason, text, 4+len(text))
 	return pub
 }

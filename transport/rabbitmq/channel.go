@@ -11,9 +11,9 @@ import (
 // writeGrace is what a write that hangs gets when its Send must end.
 const writeGrace = 250 * time.Millisecond
 
-// lane is a channel in confirm mode. One Send has it at a time; a lane on which
-// anything went wrong is thrown away.
-type lane struct {
+// confirmChannel is used by one Send at a time, so a failure affects only one window. It
+// is discarded after any failure.
+type confirmChannel struct {
 	conn    *conn
 	ch      *amqp091.Channel
 	returns chan amqp091.Return
@@ -22,15 +22,13 @@ type lane struct {
 	lost    bool // a write has failed
 }
 
-// openLane opens one that can hold a window of messages.
-func openLane(ctx context.Context, c *conn, window int) (*lane, error) {
-	l := &lane{conn: c}
+func openConfirmChannel(ctx context.Context, c *conn, window int) (*confirmChannel, error) {
+	l := &confirmChannel{conn: c}
 	err := c.do(ctx, func() (err error) {
 		if l.ch, err = c.Channel(); err != nil {
 			return err
 		}
-		// A return that nobody reads would stop the connection, so there is
-		// room for all; so many messages are under way at most.
+		// An unread return blocks the connection, so the buffer holds a whole window.
 		l.returns = l.ch.NotifyReturn(make(chan amqp091.Return, window))
 		l.closes = l.ch.NotifyClose(make(chan *amqp091.Error, 1))
 		return l.ch.Confirm(false)
@@ -48,7 +46,7 @@ func openLane(ctx context.Context, c *conn, window int) (*lane, error) {
 // run publishes a window and waits for its confirmations. What has no answer
 // when it returns is left to the caller: the channel was closed for the
 // returned cause.
-func (l *lane) run(ctx context.Context, window []*outgoing, timeout time.Duration) (cause *amqp091.Error) {
+func (l *confirmChannel) run(ctx context.Context, window []*outgoing, timeout time.Duration) (cause *amqp091.Error) {
 	l.publish(ctx, window)
 	l.await(ctx, window, timeout)
 	l.match(window)
@@ -57,7 +55,7 @@ func (l *lane) run(ctx context.Context, window []*outgoing, timeout time.Duratio
 
 // publish writes the window. A write may hang when the broker has an alarm; when
 // ctx ends meanwhile, the connection is cut, so that nobody writes on.
-func (l *lane) publish(ctx context.Context, window []*outgoing) {
+func (l *confirmChannel) publish(ctx context.Context, window []*outgoing) {
 	written := make(chan struct{})
 	stop := context.AfterFunc(ctx, func() {
 		t := time.NewTimer(writeGrace)
@@ -92,7 +90,7 @@ func (l *lane) publish(ctx context.Context, window []*outgoing) {
 	}
 }
 
-func (l *lane) await(ctx context.Context, window []*outgoing, timeout time.Duration) {
+func (l *confirmChannel) await(ctx context.Context, window []*outgoing, timeout time.Duration) {
 	t := time.NewTimer(timeout)
 	defer t.Stop()
 	for _, o := range window {
@@ -116,7 +114,7 @@ func (l *lane) await(ctx context.Context, window []*outgoing, timeout time.Durat
 
 // match finds the messages that were returned. The broker returns a message
 // before it confirms it, so whatever belongs to a confirmation is there by now.
-func (l *lane) match(window []*outgoing) {
+func (l *confirmChannel) match(window []*outgoing) {
 	at := 0 // they come in the order of sending
 	for {
 		select {
@@ -145,7 +143,7 @@ func (o *outgoing) is(r amqp091.Return) bool {
 }
 
 // settle answers what can be answered.
-func (l *lane) settle(ctx context.Context, window []*outgoing) (cause *amqp091.Error) {
+func (l *confirmChannel) settle(ctx context.Context, window []*outgoing) (cause *amqp091.Error) {
 	var asked bool
 	for _, o := range window {
 		if o.done {
@@ -157,7 +155,7 @@ func (l *lane) settle(ctx context.Context, window []*outgoing) (cause *amqp091.E
 				continue
 			}
 			if !l.ch.IsClosed() {
-				l.broken = true // it may nack for ever what another channel gets through
+				l.broken = true // after a leader change, RabbitMQ 3.10 may nack everything on this channel
 				o.answer(errNacked())
 				continue
 			}
@@ -183,7 +181,7 @@ func confirmed(dc *amqp091.DeferredConfirmation) bool {
 }
 
 // cause is why the broker closed the channel, and only the channel; else nil.
-func (l *lane) cause() *amqp091.Error {
+func (l *confirmChannel) cause() *amqp091.Error {
 	if l.lost || !l.ch.IsClosed() {
 		return nil
 	}
@@ -201,7 +199,7 @@ func (l *lane) cause() *amqp091.Error {
 }
 
 // unanswered says what became of a message without an answer.
-func (l *lane) unanswered(ctx context.Context) error {
+func (l *confirmChannel) unanswered(ctx context.Context) error {
 	switch {
 	case ctx.Err() != nil:
 		return unavailable(context.Cause(ctx))
@@ -217,6 +215,6 @@ func (l *lane) unanswered(ctx context.Context) error {
 }
 
 // close ends the channel, when it is not closed already.
-func (l *lane) close(ctx context.Context) {
+func (l *confirmChannel) close(ctx context.Context) {
 	_ = l.conn.do(ctx, l.ch.Close, nil)
 }

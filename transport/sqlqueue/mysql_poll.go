@@ -13,17 +13,13 @@ import (
 	wmsql "github.com/ThreeDotsLabs/watermill-sql/v3/pkg/sql"
 )
 
-// candidate is a delivery that a look may take.
+// candidate is a delivery that a poll may take.
 type candidate struct{ seq, size, receiver int64 }
 
-// begin takes deliveries: it finds and locks those that are free, and writes the
-// receiver's number into them. A receiver that is not living takes nothing, and in
-// an ordered group nobody but the oldest one.
-//
-// Who is living is read again after the rows are locked: one that has come since
-// may have taken some of them in between. Its own row was there before that, so
-// this time it is seen.
-func (m *mysql) begin(ctx context.Context, tx *sql.Tx, l *looks) error {
+// begin locks and claims free deliveries. Only a live receiver may claim, and in an
+// ordered group only the oldest. Live receivers are read again after locking, because a
+// new one may have claimed some of the rows meanwhile.
+func (m *mysql) begin(ctx context.Context, tx *sql.Tx, l *poller) error {
 	l.taking = nil
 	g := l.r.group
 	living, err := m.living(ctx, tx, g.id)
@@ -77,14 +73,9 @@ func (m *mysql) living(ctx context.Context, tx *sql.Tx, group int64) ([]int64, e
 	return living, rows.Err()
 }
 
-// free locks deliveries that are nobody's, in their order. What others have locked
-// is passed over: they are taking it, or it is not committed yet; a later look
-// finds it if not.
-//
-// In an ordered group what a receiver that was lost is just taking comes first. So
-// rows are looked for without locks, which sees no row that is not committed, and
-// then waited for.
-func (m *mysql) free(ctx context.Context, tx *sql.Tx, l *looks, living []int64) ([]candidate, error) {
+// free locks unclaimed deliveries in order, skipping locked rows. An ordered group must
+// not skip any, so it finds committed rows without locks and then waits for them.
+func (m *mysql) free(ctx context.Context, tx *sql.Tx, l *poller, living []int64) ([]candidate, error) {
 	text := "SELECT seq, size, receiver FROM " + m.tables.deliveries + byPrimary
 	free := fmt.Sprintf(" WHERE group_id = %d AND seq > %d AND due_at <= %s AND receiver NOT IN (%s) ORDER BY group_id, seq LIMIT %d",
 		l.r.group.id, l.from, mysqlNow, list(living), l.limit)
@@ -133,7 +124,7 @@ func deleteByPrimary(table string) string {
 
 // query returns exactly one row for each claimed delivery, even if its message has been
 // deleted, so that a missing row proves that the result was truncated.
-func (m *mysql) query(l *looks) wmsql.Query {
+func (m *mysql) query(l *poller) wmsql.Query {
 	if len(l.taking) == 0 {
 		return wmsql.Query{Query: "SELECT 1 LIMIT 0"}
 	}

@@ -11,18 +11,18 @@ import (
 // maxAnswers bounds one statement.
 const maxAnswers = 1000
 
-// tellAll stores answers until the receiver has ended, and then the last of them.
-func (r *receiver) tellAll(ctx context.Context, end <-chan struct{}) {
+// flushLoop stores acks and nacks, including those left when the receiver ends.
+func (r *receiver) flushLoop(ctx context.Context, end <-chan struct{}) {
 	for {
 		select {
-		case <-r.hand.tell:
-			if _, err := r.tell(ctx); err != nil {
+		case <-r.inFlight.flush:
+			if _, err := r.flush(ctx); err != nil {
 				r.lose(unavailable(err))
 			}
 		case <-end:
 			for more := true; more; {
 				var err error
-				if more, err = r.tell(ctx); err != nil {
+				if more, err = r.flush(ctx); err != nil {
 					return // they come again
 				}
 			}
@@ -31,13 +31,13 @@ func (r *receiver) tellAll(ctx context.Context, end <-chan struct{}) {
 	}
 }
 
-// tell stores the next answers. It reports whether there were any.
-func (r *receiver) tell(ctx context.Context) (bool, error) {
+// flush stores one batch of outcomes and reports whether there were any.
+func (r *receiver) flush(ctx context.Context) (bool, error) {
 	if !r.takeTurn(ctx.Done()) {
 		return false, ctx.Err()
 	}
 	defer r.endTurn()
-	acks, nacks := r.hand.take(maxAnswers)
+	acks, nacks := r.inFlight.take(maxAnswers)
 	var err error
 	if len(acks) > 0 {
 		err = r.again(func() error { return r.dialect.ack(ctx, r, acks) })
@@ -67,8 +67,9 @@ func (r *receiver) nack(ctx context.Context, nacks []nack) error {
 	return nil
 }
 
-// beat renews the lease, until the context ends or the lease is lost.
-func (r *receiver) beat(ctx context.Context) {
+// heartbeat renews the one lease that covers all claims of the receiver. A session lock
+// would instead need a connection per receiver, and rule out PgBouncer.
+func (r *receiver) heartbeat(ctx context.Context) {
 	for backoff.Sleep(ctx, r.cfg.Lease/4) {
 		if err := r.renew(ctx); err != nil {
 			if ctx.Err() == nil {

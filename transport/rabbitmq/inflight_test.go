@@ -6,16 +6,16 @@ import (
 	"testing"
 )
 
-// TestHandTellsEachAnswerOnce plays a broker: whatever the order of answers, each
+// TestEachOutcomeIsFlushedOnce plays a broker: whatever the order of answers, each
 // delivery is settled once and as it was answered, and acks without a gap go
 // together.
-func TestHandTellsEachAnswerOnce(t *testing.T) {
+func TestEachOutcomeIsFlushedOnce(t *testing.T) {
 	t.Parallel()
 	for range 300 {
-		h := newHand()
+		h := newInFlight()
 		want := map[uint64]answerKind{}
 		open := map[uint64]bool{} // what the broker waits for
-		tell := func() {
+		flush := func() {
 			for _, a := range h.take() {
 				settle(t, open, want, a)
 			}
@@ -37,10 +37,10 @@ func TestHandTellsEachAnswerOnce(t *testing.T) {
 				}
 			}
 			if rand.IntN(5) == 0 { //nolint:gosec // a test
-				tell()
+				flush()
 			}
 		}
-		tell()
+		flush()
 		for tag := uint64(1); tag <= 60; tag++ {
 			if open[tag] != (want[tag] == unanswered) {
 				t.Fatalf("delivery %d: answered %v, told: %t", tag, want[tag], !open[tag])
@@ -49,7 +49,7 @@ func TestHandTellsEachAnswerOnce(t *testing.T) {
 	}
 }
 
-func settle(t *testing.T, open map[uint64]bool, want map[uint64]answerKind, a telling) {
+func settle(t *testing.T, open map[uint64]bool, want map[uint64]answerKind, a ackFrame) {
 	t.Helper()
 	if !open[a.tag] || want[a.tag] != a.kind {
 		t.Fatalf("delivery %d: told %v, answered %v, the broker waits for it: %t", a.tag, a.kind, want[a.tag], open[a.tag])
@@ -64,23 +64,23 @@ func settle(t *testing.T, open map[uint64]bool, want map[uint64]answerKind, a te
 	}
 }
 
-func TestHandGathersAcks(t *testing.T) {
+func TestAcksAreBatched(t *testing.T) {
 	t.Parallel()
-	h := newHand()
+	h := newInFlight()
 	for tag := uint64(1); tag <= 500; tag++ {
 		h.add()
 		if err := h.answer(tag, acked, 0); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if told := h.take(); len(told) != 1 || told[0] != (telling{tag: 500, kind: acked, multiple: true}) {
-		t.Errorf("500 acks are told as %v, want one frame", told)
+	if flushed := h.take(); len(flushed) != 1 || flushed[0] != (ackFrame{tag: 500, kind: acked, multiple: true}) {
+		t.Errorf("500 acks are told as %v, want one frame", flushed)
 	}
 }
 
-func TestHandIsEmptyAfterTheEnd(t *testing.T) {
+func TestNoOutcomeAfterClose(t *testing.T) {
 	t.Parallel()
-	h := newHand()
+	h := newInFlight()
 	for range 3 {
 		h.add()
 	}
@@ -94,13 +94,13 @@ func TestHandIsEmptyAfterTheEnd(t *testing.T) {
 		t.Errorf("reserved after an ack: %t, %v", first, err)
 	}
 	h.close()
-	if err := h.answer(3, acked, 0); !errors.Is(err, errNotInHand) {
+	if err := h.answer(3, acked, 0); !errors.Is(err, errNotInFlight) {
 		t.Errorf("an ack after the end: %v", err)
 	}
-	if first, err := h.reserve(3); first || !errors.Is(err, errNotInHand) {
+	if first, err := h.reserve(3); first || !errors.Is(err, errNotInFlight) {
 		t.Errorf("reserved after the end: %t, %v", first, err)
 	}
-	if told := h.take(); len(told) != 1 || told[0].tag != 1 {
-		t.Errorf("told %v, want the ack alone", told)
+	if flushed := h.take(); len(flushed) != 1 || flushed[0].tag != 1 {
+		t.Errorf("told %v, want the ack alone", flushed)
 	}
 }

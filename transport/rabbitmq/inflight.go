@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// answerKind is what becomes of a delivery.
+// answerKind is the outcome of a delivery.
 type answerKind uint8
 
 const (
@@ -14,42 +14,40 @@ const (
 	acked
 	nacked   // back to the queue
 	rejected // to the retry queue
-	told     // the broker knows
+	flushed  // written to the broker
 )
 
-// hand is what a receiver has from the broker, by delivery tag, and the answers
-// that the broker has not been told of.
-type hand struct {
-	wake chan struct{} // has a token when there are answers to tell
+// inFlight holds a receiver's deliveries by tag until their outcomes are flushed.
+type inFlight struct {
+	wake chan struct{} // signals outcomes to flush
 
 	mu     sync.Mutex
-	base   uint64 // tag of the first of kinds; what is below has been told
+	base   uint64 // tag of kinds[0]; lower tags are flushed
 	kinds  []answerKind
 	timers map[uint64]*time.Timer
 	closed bool
 }
 
-func newHand() *hand {
-	return &hand{wake: make(chan struct{}, 1), base: 1, timers: map[uint64]*time.Timer{}}
+func newInFlight() *inFlight {
+	return &inFlight{wake: make(chan struct{}, 1), base: 1, timers: map[uint64]*time.Timer{}}
 }
 
 // add is called for each delivery, in the order of tags.
-func (h *hand) add() {
+func (h *inFlight) add() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.kinds = append(h.kinds, unanswered)
 }
 
-// empty reports whether the broker knows the answer to all that came.
-func (h *hand) empty() bool {
+// empty reports whether every outcome is flushed.
+func (h *inFlight) empty() bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return len(h.kinds) == 0
 }
 
-// answer keeps the first answer. It reports errNotInHand when the receiver has
-// ended.
-func (h *hand) answer(tag uint64, kind answerKind, after time.Duration) error {
+// answer records the first outcome. It fails after the receiver has ended.
+func (h *inFlight) answer(tag uint64, kind answerKind, after time.Duration) error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.answeredLocked(tag) {
@@ -58,37 +56,36 @@ func (h *hand) answer(tag uint64, kind answerKind, after time.Duration) error {
 	return h.setLocked(tag, kind, after)
 }
 
-// reserve takes the place of the first answer, which resolve gives. It reports
-// whether nobody has answered.
-func (h *hand) reserve(tag uint64) (bool, error) {
+// reserve claims the right to resolve a delivery, unless it has an outcome already.
+func (h *inFlight) reserve(tag uint64) (bool, error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.answeredLocked(tag) {
 		return false, nil
 	}
 	if h.closed {
-		return false, errNotInHand
+		return false, errNotInFlight
 	}
 	h.kinds[tag-h.base] = waiting
 	return true, nil
 }
 
 // release undoes reserve.
-func (h *hand) release(tag uint64) {
+func (h *inFlight) release(tag uint64) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.kinds[tag-h.base] = unanswered
 }
 
-func (h *hand) resolve(tag uint64, kind answerKind, after time.Duration) error {
+func (h *inFlight) resolve(tag uint64, kind answerKind, after time.Duration) error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.setLocked(tag, kind, after)
 }
 
-func (h *hand) setLocked(tag uint64, kind answerKind, after time.Duration) error {
+func (h *inFlight) setLocked(tag uint64, kind answerKind, after time.Duration) error {
 	if h.closed {
-		return errNotInHand
+		return errNotInFlight
 	}
 	if kind == nacked && after > 0 {
 		h.kinds[tag-h.base] = waiting
@@ -100,7 +97,7 @@ func (h *hand) setLocked(tag uint64, kind answerKind, after time.Duration) error
 	return nil
 }
 
-func (h *hand) due(tag uint64) {
+func (h *inFlight) due(tag uint64) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.closed || tag < h.base || h.kinds[tag-h.base] != waiting {
@@ -111,30 +108,29 @@ func (h *hand) due(tag uint64) {
 	h.signal()
 }
 
-func (h *hand) answeredLocked(tag uint64) bool {
+func (h *inFlight) answeredLocked(tag uint64) bool {
 	return tag < h.base || h.kinds[tag-h.base] != unanswered
 }
 
-func (h *hand) signal() {
+func (h *inFlight) signal() {
 	select {
 	case h.wake <- struct{}{}:
 	default:
 	}
 }
 
-// telling is one frame to the broker.
-type telling struct {
+// ackFrame is one ack, nack or reject.
+type ackFrame struct {
 	tag      uint64
 	kind     answerKind
 	multiple bool
 }
 
-// take returns what to tell the broker: one ack for all deliveries from the
-// first on without a gap, and one answer for each of the others.
-func (h *hand) take() []telling {
+// take returns the frames to write. Leading consecutive acks share one frame.
+func (h *inFlight) take() []ackFrame {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	var out []telling
+	var out []ackFrame
 	last := -1 // the last ack of those without a gap
 	n := 0
 	for ; n < len(h.kinds) && h.kinds[n] >= acked; n++ {
@@ -145,23 +141,22 @@ func (h *hand) take() []telling {
 	for i, k := range h.kinds {
 		switch {
 		case k == nacked || k == rejected || k == acked && i > last:
-			out = append(out, telling{tag: h.base + uint64(i), kind: k})
-			h.kinds[i] = told
+			out = append(out, ackFrame{tag: h.base + uint64(i), kind: k})
+			h.kinds[i] = flushed
 		case k == acked:
-			h.kinds[i] = told
+			h.kinds[i] = flushed
 		}
 	}
 	if last >= 0 { // after the nacks below it, which it would ack too
-		out = append(out, telling{tag: h.base + uint64(last), kind: acked, multiple: true})
+		out = append(out, ackFrame{tag: h.base + uint64(last), kind: acked, multiple: true})
 	}
 	h.base += uint64(n)
 	h.kinds = append(h.kinds[:0], h.kinds[n:]...)
 	return out
 }
 
-// close gives back what has no answer; the broker learns it from the closing of
-// the channel.
-func (h *hand) close() {
+// close accepts no more outcomes. Closing the channel requeues the rest.
+func (h *inFlight) close() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.closed = true

@@ -18,72 +18,69 @@ import (
 )
 
 const (
-	// firstPause is the wait after a look that found something; it doubles up to
+	// firstPause is the wait after a poll that found something; it doubles up to
 	// Config.PollInterval.
 	firstPause = 5 * time.Millisecond
-	// maxTake bounds what one look takes, in messages and in bytes.
+	// maxTake bounds what one poll takes, in messages and in bytes.
 	maxTake      = 500
 	maxTakeBytes = 8 << 20
-	// maxFailed bounds the looks in a row that fail without an end of the receiver.
+	// maxFailed bounds the polls in a row that fail without an end of the receiver.
 	maxFailed = 3
-	// gather is how long a look waits for more room when there is little.
+	// gather is how long a poll waits for more free slots when there are few.
 	gather = 2 * time.Millisecond
 )
 
-// looks is what Watermill's Subscriber asks of a receiver: the statement of a
-// look (it is the wmsql.SchemaAdapter), the wait for the next one
-// (wmsql.BackoffManager), and where to log (watermill.LoggerAdapter). All of it
-// runs in the Subscriber's one goroutine.
+// poller is the SchemaAdapter, BackoffManager and logger of watermill-sql's Subscriber,
+// and runs in its goroutine.
 //
-// The Subscriber hands messages out one by one in the transaction of the look, and
-// waits for the answer to each. Here each is acked when it comes, because the
-// select has taken it already. What was taken is passed on once HandleError is
-// called, which is after the commit.
-type looks struct {
+// The Subscriber keeps its transaction open until each message is acked. So the query
+// claims the rows itself, they are acked to the Subscriber at once, and HandleError
+// passes the batch on after the commit.
+type poller struct {
 	schema
 
 	r    *receiver
 	done <-chan struct{} // the receiver ends
 
-	limit   int       // of the look that is next, or under way
-	from    int64     // it takes what is behind that
+	limit   int       // of the poll that is next, or under way
+	from    int64     // it claims rows after this seq
 	began   time.Time // when
 	timer   *time.Timer
 	turn    bool    // it has one
-	taking  []int64 // seqs that the transaction of the look has taken, if it knows them
+	taking  []int64 // seqs that the transaction of the poll has taken, if it knows them
 	taken   []*delivery
 	result  interface{ Err() error } // of the poll; nil until it has returned a row
 	rows    int                      // read from the result
 	bytes   int64                    // of their headers and bodies
 	failure error                    // of the commit: the Subscriber only logs it
-	failed  int                      // looks in a row
+	failed  int                      // polls in a row
 
 	last     int64     // highest seq of the latest poll that found something
-	full     time.Time // when the last look from the start began
+	full     time.Time // when the last poll from the start began
 	nextFull time.Time // when the next one may
 	pause    time.Duration
 	again    time.Time // when what was given back with a wait is due
 }
 
 var (
-	_ wmsql.SchemaAdapter     = (*looks)(nil)
-	_ wmsql.BackoffManager    = (*looks)(nil)
-	_ watermill.LoggerAdapter = (*looks)(nil)
+	_ wmsql.SchemaAdapter     = (*poller)(nil)
+	_ wmsql.BackoffManager    = (*poller)(nil)
+	_ watermill.LoggerAdapter = (*poller)(nil)
 )
 
 // InsertQuery is for publishers.
-func (*looks) InsertQuery(string, message.Messages) (wmsql.Query, error) { return wmsql.Query{}, nil }
+func (*poller) InsertQuery(string, message.Messages) (wmsql.Query, error) { return wmsql.Query{}, nil }
 
-// SelectQuery is the last statement of a look.
-func (l *looks) SelectQuery(string, string, wmsql.OffsetsAdapter) wmsql.Query {
+// SelectQuery is the last statement of a poll.
+func (l *poller) SelectQuery(string, string, wmsql.OffsetsAdapter) wmsql.Query {
 	return l.r.dialect.query(l)
 }
 
-// beginner begins the transactions of looks.
+// beginner begins the transactions of polls.
 type beginner struct {
 	*sql.DB
 
-	looks *looks
+	poller *poller
 }
 
 // BeginTx also does what comes before the last statement.
@@ -92,7 +89,7 @@ func (b beginner) BeginTx(ctx context.Context, opts *sql.TxOptions) (*sql.Tx, er
 	if err != nil {
 		return nil, err
 	}
-	if err := b.looks.r.dialect.begin(ctx, tx, b.looks); err != nil {
+	if err := b.poller.r.dialect.begin(ctx, tx, b.poller); err != nil {
 		return nil, errors.Join(err, tx.Rollback())
 	}
 	return tx, nil
@@ -100,8 +97,8 @@ func (b beginner) BeginTx(ctx context.Context, opts *sql.TxOptions) (*sql.Tx, er
 
 // UnmarshalMessage keeps a delivery. Without an Offset the Subscriber writes
 // nothing more before it commits.
-func (l *looks) UnmarshalMessage(row wmsql.Scanner) (wmsql.Row, error) {
-	d := &delivery{hand: l.r.hand, msg: &transport.Message{}}
+func (l *poller) UnmarshalMessage(row wmsql.Scanner) (wmsql.Row, error) {
+	d := &delivery{inFlight: l.r.inFlight, msg: &transport.Message{}}
 	var headers []byte
 	if err := l.r.dialect.scan(row, d, &headers); err != nil {
 		return wmsql.Row{}, err
@@ -111,7 +108,7 @@ func (l *looks) UnmarshalMessage(row wmsql.Scanner) (wmsql.Row, error) {
 	l.bytes += int64(len(headers) + len(d.msg.Body))
 	var err error
 	if d.msg.Headers, err = wire.DecodeHeaders(headers); err != nil {
-		d.msg.Headers = map[string]string{} // written by another hand; an error would stop the group
+		d.msg.Headers = map[string]string{} // a foreign row; an error would block the group
 	}
 	if d.msg.Topic != "" {
 		l.taken = append(l.taken, d)
@@ -119,14 +116,14 @@ func (l *looks) UnmarshalMessage(row wmsql.Scanner) (wmsql.Row, error) {
 	return wmsql.Row{Msg: message.NewMessage(d.msg.ID, nil)}, nil
 }
 
-// begin sets the next look up: it takes at most half of the window, so that there
-// is one to take while the other is being stored. A look that takes too long ends
-// the receiver; the wait for its turn does not count.
-func (l *looks) begin(room int) {
+// begin prepares a poll of at most half the window, so that fetching and storing
+// overlap. A poll that times out ends the receiver; waiting for a turn does not count.
+func (l *poller) begin(freed int) {
 	l.turn = l.r.takeTurn(l.done)
 	now := time.Now()
-	l.limit, l.from, l.began = min(room, maxTake, (l.r.window+1)/2), l.last, now
-	// In an ordered group what commits late comes before what was sent after it.
+	l.limit, l.from, l.began = min(freed, maxTake, (l.r.window+1)/2), l.last, now
+	// Resuming after the last seq avoids dead index entries, but misses late commits until
+	// the next full poll. An ordered group therefore always polls from the start.
 	if l.last == 0 || l.r.group.ordered || !now.Before(l.nextFull) && (l.pause > 0 || now.Sub(l.full) >= l.r.cfg.PollInterval) {
 		l.from, l.full = 0, now
 	}
@@ -136,8 +133,8 @@ func (l *looks) begin(room int) {
 	l.timer = time.AfterFunc(l.r.cfg.RequestTimeout, func() { l.r.lose(errNoAnswer) })
 }
 
-// end is called when a look is over, and when none comes any more.
-func (l *looks) end() {
+// end is called when a poll is over, and when none comes any more.
+func (l *poller) end() {
 	l.timer.Stop()
 	if l.turn {
 		l.r.endTurn()
@@ -148,7 +145,7 @@ func (l *looks) end() {
 // truncated reports a result that ended early. The Subscriber does not check rows.Err
 // and commits regardless. On PostgreSQL that commit fails. On MySQL it succeeds, with
 // claims on messages that were never read, so the rows are counted too.
-func (l *looks) truncated() error {
+func (l *poller) truncated() error {
 	if l.result != nil && l.result.Err() != nil {
 		return fmt.Errorf("%w: %w", errTruncated, l.result.Err())
 	}
@@ -160,7 +157,7 @@ func (l *looks) truncated() error {
 
 // adaptPollBytes shrinks polls after a truncated result and lets them grow back slowly.
 // Otherwise a statement timeout on a slow link would cut the same batch every time.
-func (l *looks) adaptPollBytes(truncated bool) {
+func (l *poller) adaptPollBytes(truncated bool) {
 	switch limit := l.r.pollBytes.Load(); {
 	case truncated:
 		l.r.pollBytes.Store(min(limit, l.bytes)/2 + 1)
@@ -169,12 +166,10 @@ func (l *looks) adaptPollBytes(truncated bool) {
 	}
 }
 
-// HandleError is called when a look is over: it passes on what was taken, and
-// returns when it is time for the next one. A look that failed before its commit
-// has taken nothing, and is made again a few times, as the connection may have
-// gone while it was idle. A truncated result or a failed commit ends the receiver,
-// which releases all of its claims.
-func (l *looks) HandleError(_ watermill.LoggerAdapter, _ bool, err error) time.Duration {
+// HandleError runs after each poll. It passes the batch on and blocks until the next
+// poll is due. A failure before the commit is retried a few times. A truncated result or
+// a failed commit ends the receiver, which releases all its claims.
+func (l *poller) HandleError(_ watermill.LoggerAdapter, _ bool, err error) time.Duration {
 	l.end()
 	taken, fatal := l.taken, l.failure
 	if err == nil {
@@ -205,15 +200,15 @@ func (l *looks) HandleError(_ watermill.LoggerAdapter, _ bool, err error) time.D
 		l.last = taken[n-1].seq
 		l.r.pass(taken)
 	}
-	if l.from == 0 { // looks from the start take at most a tenth of the time
+	if l.from == 0 { // polls from the start take at most a tenth of the time
 		l.nextFull = time.Now().Add(9 * time.Since(l.began))
 	}
 	l.wait(len(taken))
 	return 0
 }
 
-// wait returns when there is room and a reason to look, or the receiver ends.
-func (l *looks) wait(found int) {
+// wait blocks until the window has free slots and a poll is due, or the receiver ends.
+func (l *poller) wait(found int) {
 	switch {
 	case found == l.limit:
 		l.pause = 0 // there may be more
@@ -226,17 +221,17 @@ func (l *looks) wait(found int) {
 		l.sleep()
 	}
 	for {
-		room := l.r.hand.free(l.r.window)
-		if room > 0 && room < l.r.window/4 {
+		freed := l.r.inFlight.free(l.r.window)
+		if freed > 0 && freed < l.r.window/4 {
 			l.until(nil, gather)
-			room = l.r.hand.free(l.r.window)
+			freed = l.r.inFlight.free(l.r.window)
 		}
-		if room > 0 {
-			l.begin(room)
+		if freed > 0 {
+			l.begin(freed)
 			return
 		}
 		select {
-		case <-l.r.hand.room:
+		case <-l.r.inFlight.freed:
 		case <-l.done:
 			return
 		}
@@ -245,7 +240,7 @@ func (l *looks) wait(found int) {
 
 // sleep waits for the pause, for a message sent here, or for one that is to come
 // again.
-func (l *looks) sleep() {
+func (l *poller) sleep() {
 	pause := l.pause
 	if at := l.r.nackedUntil(); !at.IsZero() {
 		l.again = at
@@ -259,7 +254,7 @@ func (l *looks) sleep() {
 }
 
 // until reports whether a token came within d.
-func (l *looks) until(token <-chan struct{}, d time.Duration) bool {
+func (l *poller) until(token <-chan struct{}, d time.Duration) bool {
 	t := time.NewTimer(d)
 	defer t.Stop()
 	select {
@@ -272,11 +267,13 @@ func (l *looks) until(token <-chan struct{}, d time.Duration) bool {
 }
 
 // Error keeps what the Subscriber only logs: that the commit has failed.
-func (l *looks) Error(_ string, err error, _ watermill.LogFields) { l.failure = cmp.Or(l.failure, err) }
+func (l *poller) Error(_ string, err error, _ watermill.LogFields) {
+	l.failure = cmp.Or(l.failure, err)
+}
 
 // Info, Debug and Trace log nothing; With returns the same.
-func (*looks) Info(string, watermill.LogFields)  {}
-func (*looks) Debug(string, watermill.LogFields) {}
-func (*looks) Trace(string, watermill.LogFields) {}
+func (*poller) Info(string, watermill.LogFields)  {}
+func (*poller) Debug(string, watermill.LogFields) {}
+func (*poller) Trace(string, watermill.LogFields) {}
 
-func (l *looks) With(watermill.LogFields) watermill.LoggerAdapter { return l }
+func (l *poller) With(watermill.LogFields) watermill.LoggerAdapter { return l }
