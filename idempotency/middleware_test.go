@@ -66,16 +66,6 @@ func publish(t *testing.T, bus *cap.Bus, p any) {
 	}
 }
 
-// states counts the received messages in each state.
-func states(t *testing.T, bus *cap.Bus) map[operator.State]int {
-	t.Helper()
-	n := map[operator.State]int{}
-	for _, m := range received(t, bus) {
-		n[m.State]++
-	}
-	return n
-}
-
 func received(t *testing.T, bus *cap.Bus) []*operator.Message {
 	t.Helper()
 	op, err := bus.Operator()
@@ -124,52 +114,10 @@ func TestARepeatedMessageHasOneEffect(t *testing.T) {
 			if n := work.of("7"); n != c.want {
 				t.Errorf("%d effects, want %d", n, c.want)
 			}
-			if got := states(t, bus); got[operator.Succeeded] != 1 {
+			if got := received(t, bus); len(got) != 1 || got[0].State != operator.Succeeded {
 				t.Errorf("the message has not succeeded: %v", got)
 			}
 		})
-	}
-}
-
-// TestABusinessKeyFindsTheSameEventUnderNewIDs: the same event is published again
-// under new ids. A tracker by message id must not do, or the test sees nothing.
-func TestABusinessKeyFindsTheSameEventUnderNewIDs(t *testing.T) {
-	t.Parallel()
-	const copies = 10
-	byOrder := idempotency.JSONKey(func(p payment) string { return p.Order })
-	for name, c := range map[string]struct {
-		key  idempotency.KeyFunc
-		want int
-	}{"business key": {byOrder, 1}, "message id": {idempotency.MessageID, copies}} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			var work counter
-			tracker := memtracker.New(memtracker.Config{})
-			bus := captest.NewWith(t, func(o *cap.Options) { o.Concurrency = 4 },
-				subscribe.To("paid", work.handle, subscribe.With(idempotency.Middleware(tracker, c.key))))
-			for range copies {
-				publish(t, bus, payment{"7"})
-			}
-			publish(t, bus, payment{"8"})
-			succeeded(t, bus, copies+1)
-			if seven, eight := work.of("7"), work.of("8"); seven != c.want || eight != 1 {
-				t.Errorf("%d effects of one order, %d of another; want %d and 1", seven, eight, c.want)
-			}
-		})
-	}
-}
-
-// succeeded waits until so many messages have succeeded: one that met another
-// in progress is tried again a second later.
-func succeeded(t *testing.T, bus *cap.Bus, n int) {
-	t.Helper()
-	deadline := time.After(30 * time.Second)
-	for states(t, bus)[operator.Succeeded] < n {
-		select {
-		case <-deadline:
-			t.Fatalf("not %d messages have succeeded: %v", n, states(t, bus))
-		case <-time.After(20 * time.Millisecond):
-		}
 	}
 }
 

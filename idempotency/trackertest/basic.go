@@ -11,10 +11,10 @@ import (
 
 func basicCases() []testCase {
 	return []testCase{
-		{"once", "Once runs fn, and notes that the key is done if fn returns nil. A key that is done is nil, without running fn.", onceCase},
-		{"marked", "MarkAsProcessed notes that the key is done. One that is done already stays so, without an error.", markedCase},
+		{"once", "Once runs fn, and records the key if fn returns nil. For a processed key it returns nil without running fn.", onceCase},
+		{"marked", "MarkAsProcessed records the key as processed. It is idempotent.", markedCase},
 		{"bytes", "A key is any bytes, of any length; keys are the same if they are the same bytes.", bytesCase},
-		{"no key", "A key is any bytes but none: ErrNoKey.", noKeyCase},
+		{"no key", "An empty key returns ErrNoKey.", noKeyCase},
 		{"ended context", "With a context that has ended nothing is done.", endedCase},
 	}
 }

@@ -7,9 +7,9 @@ import (
 )
 
 func failureCases() []testCase {
-	const asNew = "After an error or a panic of fn the key is as if never taken"
+	const asNew = "After an error or a panic of fn the key is released"
 	return []testCase{
-		{"error", asNew + ", and the error is returned as fn made it.", errorCase},
+		{"error", asNew + ", and the error is returned unchanged.", errorCase},
 		{"panic", asNew + ".", panicCase},
 		{"goexit", asNew + "; a goroutine that ends in fn is no success either.", goexitCase},
 		{"cut", "When the context ends while fn runs, the key is done if and only if Once returns nil.", cutCase},

@@ -16,9 +16,9 @@ func togetherCases() []testCase {
 	return []testCase{
 		{"in progress", never, func(e *env) { progressCase(e, nil) }},
 		{"in progress and failing", never, func(e *env) { progressCase(e, errNo) }},
-		{"nested", "So is that of an enclosing Once, if fn passes its context on.", nestedCase},
+		{"nested", "A nested call for the same key gets ErrInProgress.", nestedCase},
 		{"many", "Once takes the key: of many at once, one runs fn.", manyCase},
-		{"others", "Keys do not wait for each other for good.", othersCase},
+		{"others", "Keys do not block each other indefinitely.", othersCase},
 	}
 }
 

@@ -163,9 +163,7 @@ func TestShortCut(t *testing.T) {
 			must(t, d.Ack())
 		}
 		eventually(t, "a message is sent", func() bool { return tr.Send(t.Context(), messages("n", "a.b", 1))[0] == nil })
-		if ids := in.ids(1); ids["n0"] != 1 {
-			t.Errorf("got %v", ids)
-		}
+		in.inOrder([]*transport.Message{newMessage("n0", "a.b")})
 		in.neverLost()
 	})
 }

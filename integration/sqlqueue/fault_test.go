@@ -2,13 +2,11 @@ package sqlqueue_test
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"testing"
 	"time"
 
 	"github.com/capbus/gocap/internal/testenv"
-	"github.com/capbus/gocap/transport"
 	"github.com/capbus/gocap/transport/sqlqueue"
 )
 
@@ -29,16 +27,10 @@ func TestADatabaseThatDoesNotAnswer(t *testing.T) {
 
 		h.Swallow()
 		began := time.Now()
-		for name, err := range map[string]error{
-			"send":    tr.Send(t.Context(), messages("n", "a.b", 1))[0],
-			"check":   tr.Check(t.Context()),
-			"declare": tr.Declare(t.Context(), source("new", 1)),
-			"receive": in.lost(),
-		} {
-			if !errors.Is(err, transport.ErrUnavailable) {
-				t.Errorf("%s: %v", name, err)
-			}
-		}
+		wantError(t, tr.Send(t.Context(), messages("n", "a.b", 1))[0], true, "")
+		wantError(t, tr.Check(t.Context()), true, "")
+		wantError(t, tr.Declare(t.Context(), source("new", 1)), true, "")
+		wantError(t, in.lost(), true, "")
 		if took := time.Since(began); took > 5*limit+slack {
 			t.Errorf("four waits of at most %v took %v", limit, took)
 		}
@@ -102,15 +94,9 @@ func TestADatabaseThatIsAway(t *testing.T) {
 	onEach(t, func(t *testing.T, k kind) {
 		t.Helper()
 		tr := open(t, sqlqueue.Config{DSN: through(t, inDatabase(t, k.serverDSN(t), "none"), func(string) string { return fmt.Sprint("127.0.0.1:", testenv.FreePort(t)) }), RequestTimeout: time.Second})
-		for name, err := range map[string]error{
-			"send":    tr.Send(t.Context(), messages("n", "a.b", 1))[0],
-			"check":   tr.Check(t.Context()),
-			"declare": tr.Declare(t.Context(), source("g", 1)),
-			"receive": tr.Receive(t.Context(), source("g", 1), nil),
-		} {
-			if !errors.Is(err, transport.ErrUnavailable) {
-				t.Errorf("%s: %v", name, err)
-			}
-		}
+		wantError(t, tr.Send(t.Context(), messages("n", "a.b", 1))[0], true, "")
+		wantError(t, tr.Check(t.Context()), true, "")
+		wantError(t, tr.Declare(t.Context(), source("g", 1)), true, "")
+		wantError(t, tr.Receive(t.Context(), source("g", 1), nil), true, "")
 	})
 }

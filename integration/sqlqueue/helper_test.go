@@ -185,3 +185,10 @@ func (in *inbox) neverLost() {
 		in.tb.Errorf("the receiver was lost: %v", <-in.errs)
 	}
 }
+
+func wantUnroutable(t *testing.T, tr transport.Transport, topic string) {
+	t.Helper()
+	if err := tr.Send(t.Context(), messages("x", topic, 1))[0]; !errors.Is(err, transport.ErrUnroutable) {
+		t.Errorf("topic %q: got %v, want ErrUnroutable", topic, err)
+	}
+}

@@ -110,11 +110,9 @@ func eventually(tb testing.TB, what string, is func() bool) {
 // dwindles waits until nothing is left, for as long as it becomes less.
 func dwindles(tb testing.TB, what string, left func() int) {
 	tb.Helper()
-	tick := time.NewTicker(20 * time.Millisecond)
-	defer tick.Stop()
 	last, since := left(), time.Now()
 	for last > 0 {
-		<-tick.C
+		time.Sleep(20 * time.Millisecond)
 		if n := left(); n < last {
 			last, since = n, time.Now()
 		} else if time.Since(since) > wait {
@@ -142,6 +140,9 @@ func TestConformance(t *testing.T) {
 						if given {
 							cfg = sqlqueue.Config{DB: db(t, dsn), Driver: k.driver}
 							cfg.DB.SetMaxOpenConns(4)
+						}
+						if !strings.Contains(t.Name(), "cut") { // a cut is noticed at the next renewal
+							cfg.Lease = 2 * wait // over 40 receivers share four connections
 						}
 						return placed{open(t, cfg), dsn}
 					},

@@ -37,6 +37,9 @@ func TestOddSessions(t *testing.T) {
 	for name, params := range sessions {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
+			if name != "modes" {
+				testenv.Full(t)
+			}
 			dsn, sep := mariaDB().newDatabase(t), "?"
 			run(t, dsn, "ALTER DATABASE CHARACTER SET latin1 COLLATE latin1_swedish_ci")
 			for k, v := range params {
@@ -65,9 +68,7 @@ func odd(t *testing.T, tr *sqlqueue.Transport) {
 		{ID: "2", Topic: "a.É", Body: bytes.Repeat([]byte{0}, 100_000)},
 	}
 	send(t, tr, sent...)
-	if err := tr.Send(t.Context(), messages("x", "a.e", 1))[0]; !errors.Is(err, transport.ErrUnroutable) {
-		t.Errorf("nobody takes a.e, and Send says %v", err)
-	}
+	wantUnroutable(t, tr, "a.e")
 	for _, g := range groups {
 		in := receive(t, tr, transport.Source{Group: g, Topics: []string{"a.é"}, Window: 2})
 		for _, want := range sent {
@@ -135,6 +136,7 @@ func TestLargeBodies(t *testing.T) {
 // What is acked, or too old, is deleted there, too.
 func TestAnotherDatabase(t *testing.T) {
 	t.Parallel()
+	testenv.Full(t)
 	for _, name := range []string{"", "information_schema"} {
 		dsn := mariaDB().newDatabase(t)
 		d := db(t, dsn)

@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/transport"
 	"github.com/capbus/gocap/transport/sqlqueue"
 )
@@ -74,6 +75,7 @@ func TestSelectLimitHidesNoGroup(t *testing.T) {
 // The driver of this pool escapes parameters and does not know the server's packet limit.
 func TestLargeMessagesOnAGivenMariaDBPool(t *testing.T) {
 	t.Parallel()
+	testenv.Full(t)
 	tr := open(t, sqlqueue.Config{
 		Driver: mariaDB().driver, DB: db(t, mariaDB().newDatabase(t)+"?interpolateParams=true"), RequestTimeout: wait,
 	})

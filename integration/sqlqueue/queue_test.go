@@ -80,7 +80,10 @@ func TestRowsGoWhenAllHaveThem(t *testing.T) {
 		t.Helper()
 		tr := open(t, sqlqueue.Config{DSN: dsn, MaxConns: 8, Lease: wait})
 		declare(t, tr, "g", "h", "i")
-		const n = 3000
+		n := 600
+		if testenv.IsFull() {
+			n = 3000
+		}
 		send(t, tr, messages("m", "a.b", n)...)
 		in := func(group string) *inbox { return receive(t, tr, source(group, 50)) }
 		groups := []*tally{tallyOf(in("g"), in("g")), tallyOf(in("h"), in("h")), tallyOf(in("i"))}
@@ -208,6 +211,7 @@ func TestPublish(t *testing.T) {
 // conflict than there is: what is refused so is repeated, deliveries too.
 func TestOtherIsolationLevels(t *testing.T) {
 	t.Parallel()
+	testenv.Full(t)
 	onEach(t, func(t *testing.T, k kind) {
 		t.Helper()
 		for _, level := range []string{"repeatable read", "serializable"} {

@@ -221,9 +221,7 @@ func TestTablesThatWereSetBack(t *testing.T) {
 		run(t, dsn, `DROP TABLE cap_queue_deliveries, cap_queue_bindings, cap_queue_receivers, cap_queue_groups, cap_queue_messages, cap_queue_state`)
 		other := open(t, sqlqueue.Config{DSN: dsn})
 		must(t, other.Declare(t.Context(), transport.Source{Group: "h", Topics: []string{"b.#"}, Window: 1}))
-		if err := sender.Send(t.Context(), messages("2", "a.b", 1))[0]; !errors.Is(err, transport.ErrUnroutable) {
-			t.Errorf("nobody takes the topic, and Send says %v", err)
-		}
+		wantUnroutable(t, sender, "a.b")
 		send(t, sender, newMessage("3", "b.c"))
 	})
 }

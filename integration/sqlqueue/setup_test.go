@@ -3,9 +3,7 @@ package sqlqueue_test
 import (
 	"database/sql"
 	"errors"
-	"strings"
 	"testing"
-	"time"
 
 	"github.com/capbus/gocap/transport"
 	"github.com/capbus/gocap/transport/sqlqueue"
@@ -55,25 +53,27 @@ func TestARightlessUser(t *testing.T) {
 	}
 }
 
-// TestTablesThatWereDropped come again, as an empty database does.
-func TestTablesThatWereDropped(t *testing.T) {
+// A running consumer recreates its group, and the tables.
+func TestDroppedGroupAndTablesComeAgain(t *testing.T) {
 	t.Parallel()
 	inEachSchema(t, func(t *testing.T, _ kind, dsn string) {
 		t.Helper()
 		tr := open(t, sqlqueue.Config{DSN: dsn})
 		declare(t, tr, "g")
 		in := receive(t, tr, source("g", 10))
-		send(t, tr, newMessage("1", "a.b"))
-		in.ids(1)
-		gone(t, db(t, dsn)) // else an ack could be what fails, and say less
+		works := func() {
+			eventually(t, "a message is sent", func() bool { return tr.Send(t.Context(), messages("m", "a.b", 1))[0] == nil })
+			in.ids(1)
+			gone(t, db(t, dsn)) // so that no ack is what fails next
+		}
+		works()
 		for _, table := range []string{"deliveries", "bindings", "receivers", "groups", "messages", "state"} {
 			run(t, dsn, `DROP TABLE IF EXISTS cap_queue_`+table)
 		}
-		if !strings.Contains(in.lost().Error(), "cap_queue") {
-			t.Error("the error does not name the table")
-		}
-		eventually(t, "a message is sent", func() bool { return tr.Send(t.Context(), messages("2", "a.b", 1))[0] == nil })
-		in.ids(1)
+		wantError(t, in.lost(), true, "cap_queue")
+		works()
+		must(t, tr.DropGroup(t.Context(), "g"))
+		works()
 	})
 }
 
@@ -87,19 +87,13 @@ func TestVersionsAreApart(t *testing.T) {
 			t.Error("both versions have the same destination")
 		}
 		declare(t, v1, "g")
-		if err := v2.Send(t.Context(), messages("x", "a.b", 1))[0]; !errors.Is(err, transport.ErrUnroutable) {
-			t.Errorf("a message of v2 went to v1: %v", err)
-		}
+		wantUnroutable(t, v2, "a.b")
 		one, two := receive(t, v1, source("g", 1)), receive(t, v2, source("g", 1))
 		must(t, v2.(transport.Declarer).Declare(t.Context(), source("g", 1)))
 		send(t, v1, newMessage("1", "a.b"))
 		send(t, v2, newMessage("2", "a.b"))
-		if ids := one.ids(1); ids["1"] != 1 {
-			t.Errorf("v1 got %v", ids)
-		}
-		if ids := two.ids(1); ids["2"] != 1 {
-			t.Errorf("v2 got %v", ids)
-		}
+		one.inOrder([]*transport.Message{newMessage("1", "a.b")})
+		two.inOrder([]*transport.Message{newMessage("2", "a.b")})
 	})
 }
 
@@ -121,26 +115,7 @@ func TestUnbindAndDrop(t *testing.T) {
 				t.Errorf("a group that is not there: %v, want ErrNoGroup", err)
 			}
 		}
-		if err := tr.Send(t.Context(), messages("2", "a.b", 1))[0]; !errors.Is(err, transport.ErrUnroutable) {
-			t.Errorf("nobody takes the topic, and Send says %v", err)
-		}
-	})
-}
-
-// TestADroppedGroupComesAgain while its receiver runs.
-func TestADroppedGroupComesAgain(t *testing.T) {
-	t.Parallel()
-	inEachSchema(t, func(t *testing.T, _ kind, dsn string) {
-		t.Helper()
-		tr := open(t, sqlqueue.Config{DSN: dsn, Lease: time.Second})
-		declare(t, tr, "g")
-		in := receive(t, tr, source("g", 1))
-		send(t, tr, newMessage("1", "a.b"))
-		in.ids(1)
-		must(t, tr.DropGroup(t.Context(), "g"))
-		t.Log(in.lost())
-		eventually(t, "a message is sent", func() bool { return tr.Send(t.Context(), messages("2", "a.b", 1))[0] == nil })
-		in.ids(1)
+		wantUnroutable(t, tr, "a.b")
 	})
 }
 
@@ -150,10 +125,7 @@ func TestAnAddressThatTheServerRefuses(t *testing.T) {
 	t.Parallel()
 	dsn := postgres().newDatabase(t)
 	wrong := with(t, dsn, "", "timezone=Mars")
-	err := open(t, sqlqueue.Config{DSN: wrong}).Send(t.Context(), messages("1", "a.b", 1))[0]
-	if !errors.Is(err, transport.ErrUnavailable) || errors.Is(err, transport.ErrRejected) {
-		t.Errorf("Send says %v", err)
-	}
+	wantError(t, open(t, sqlqueue.Config{DSN: wrong}).Send(t.Context(), messages("1", "a.b", 1))[0], true, "")
 }
 
 // TestAPoolOfAnotherDriver is an error that says so, and not a database that is away.
@@ -165,9 +137,7 @@ func TestAPoolOfAnotherDriver(t *testing.T) {
 		t.Cleanup(func() { must(t, pool.Close()) })
 		tr := open(t, sqlqueue.Config{Driver: k.driver, DB: pool})
 		for _, err := range []error{tr.Check(t.Context()), tr.Declare(t.Context(), source("g", 1))} {
-			if err == nil || errors.Is(err, transport.ErrUnavailable) || !strings.Contains(err.Error(), "Config.DB was opened with the driver") {
-				t.Errorf("a pool of %s for %s: %v", given, k.name, err)
-			}
+			wantError(t, err, false, "Config.DB was opened with the driver")
 		}
 	}
 }

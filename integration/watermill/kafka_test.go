@@ -16,7 +16,7 @@ import (
 
 func TestKafka(t *testing.T) {
 	t.Parallel()
-	testenv.Slow(t)
+	testenv.Full(t)
 	suite(t, openKafka, false)
 }
 

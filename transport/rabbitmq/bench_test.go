@@ -1,6 +1,7 @@
 package rabbitmq_test
 
 import (
+	"errors"
 	"fmt"
 	"sync"
 	"testing"
@@ -47,10 +48,8 @@ func benchPublish(b *testing.B, kind rabbitmq.QueueKind, batch, senders int) {
 					id := newID()
 					msgs[i] = &transport.Message{ID: id, Topic: "bench", Headers: map[string]string{transport.HeaderID: id, transport.HeaderTopic: "bench"}, Body: body}
 				}
-				for _, err := range tr.Send(b.Context(), msgs) {
-					if err != nil {
-						b.Error(err)
-					}
+				if err := errors.Join(tr.Send(b.Context(), msgs)...); err != nil {
+					b.Error(err)
 				}
 			}
 		})

@@ -30,33 +30,23 @@ func TestValidateNamesEverything(t *testing.T) {
 			Consume: wmamqp.ConsumeConfig{NoRequeueOnNack: true, NoWait: true},
 		},
 	}).Validate()
-	for _, want := range []string{
+	wantSetupError(t, err,
 		"URL", "Hosts", "Exchange", "Queue", "Channels", "Window", "MaxMessageBytes", "WindowBytes", "ConfirmTimeout", "DialTimeout",
 		"RefreshInterval", "Immediate", "Transactional", "NoRequeueOnNack", "NoWait", "RetryQueueAsIs",
-	} {
-		if err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%s is not named in: %v", want, err)
-		}
-	}
+	)
 	for _, cfg := range []rabbitmq.Config{
 		{URL: "amqp://rabbit/", TLS: &tls.Config{MinVersion: tls.VersionTLS12}},
 		{AMQP: wmamqp.Config{Connection: wmamqp.ConnectionConfig{TLSConfig: &tls.Config{MinVersion: tls.VersionTLS12}}}},
 		{AMQP: wmamqp.Config{Connection: wmamqp.ConnectionConfig{AmqpConfig: &amqp091.Config{TLSClientConfig: &tls.Config{MinVersion: tls.VersionTLS12}}}}},
 	} {
-		if err := rabbitmq.New(cfg).Validate(); err == nil || !strings.Contains(err.Error(), "amqps://") {
-			t.Errorf("TLS without amqps://: %v", err)
-		}
+		wantSetupError(t, rabbitmq.New(cfg).Validate(), "amqps://")
 		cfg.URL = "amqps://rabbit/"
 		must(t, rabbitmq.New(cfg).Validate())
 	}
 	quorum := wmamqp.NewNonDurableTopicConfig("", "x", "q")
-	if err := rabbitmq.New(rabbitmq.FromWatermill(quorum)).Validate(); err == nil || !strings.Contains(err.Error(), "durable") {
-		t.Errorf("a quorum queue that is not durable: %v", err)
-	}
+	wantSetupError(t, rabbitmq.New(rabbitmq.FromWatermill(quorum)).Validate(), "durable")
 	unnamed := wmamqp.NewDurableQueueConfig("")
-	if err := rabbitmq.New(rabbitmq.FromWatermill(unnamed)).Validate(); err == nil || !strings.Contains(err.Error(), "default exchange") {
-		t.Errorf("the default exchange: %v", err)
-	}
+	wantSetupError(t, rabbitmq.New(rabbitmq.FromWatermill(unnamed)).Validate(), "default exchange")
 }
 
 // TestNoSecretGetsOut: whatever is printed, logged or returned, the password is

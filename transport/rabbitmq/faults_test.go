@@ -50,8 +50,9 @@ func TestFaults(t *testing.T) {
 		run  func(t *testing.T, n *node)
 	}{
 		{"broker absent at start", faultAbsent},
-		{"broker restarted", faultRestart},
-		{"broker killed", faultKill},
+		{"broker restarted", faultRestart(syscall.SIGTERM, rabbitmq.Quorum, rabbitmq.Classic)},
+		// On RabbitMQ 3.10, a new single-member quorum queue finds no leader after a kill.
+		{"broker killed", faultRestart(syscall.SIGKILL, rabbitmq.Classic)},
 		{"connection cut", faultCut},
 		{"connections closed by the broker", faultClosed},
 		{"exchange deleted", faultExchange},
@@ -84,31 +85,21 @@ func faultAbsent(t *testing.T, n *node) {
 	f.complete()
 }
 
-func faultRestart(t *testing.T, n *node) {
-	t.Helper()
-	for _, kind := range []rabbitmq.QueueKind{rabbitmq.Quorum, rabbitmq.Classic} {
-		f := newTraffic(t, onNode(t, n, rabbitmq.Config{Queue: kind}))
-		f.flood(12000)
-		f.untilGot(1000)
-		n.signal(syscall.SIGTERM)
-		n.boot()
-		f.resumed(n)
-		f.complete()
-		f.stop()
+// faultRestart ends the broker with a signal under load and starts it again.
+func faultRestart(signal syscall.Signal, kinds ...rabbitmq.QueueKind) func(*testing.T, *node) {
+	return func(t *testing.T, n *node) {
+		t.Helper()
+		for _, kind := range kinds {
+			f := newTraffic(t, onNode(t, n, rabbitmq.Config{Queue: kind}))
+			f.flood(12000)
+			f.untilGot(1000)
+			n.signal(signal)
+			n.boot()
+			f.resumed(n)
+			f.complete()
+			f.stop()
+		}
 	}
-}
-
-// faultKill has no quorum queue: killed soon after its declaration, the only
-// member of one finds no leader any more with RabbitMQ 3.10, whoever asks.
-func faultKill(t *testing.T, n *node) {
-	t.Helper()
-	f := newTraffic(t, onNode(t, n, rabbitmq.Config{Queue: rabbitmq.Classic}))
-	f.flood(12000)
-	f.untilGot(1000)
-	n.signal(syscall.SIGKILL)
-	n.boot()
-	f.resumed(n)
-	f.complete()
 }
 
 func faultCut(t *testing.T, n *node) {

@@ -154,3 +154,12 @@ func until(tb testing.TB, what string, is func() bool) {
 		}
 	}
 }
+
+// wantSetupError checks for an error that needs an operator and mentions each text.
+func wantSetupError(t *testing.T, err error, texts ...string) {
+	t.Helper()
+	if err == nil || errors.Is(err, transport.ErrUnavailable) {
+		t.Fatalf("got %v, want an error that is not transient", err)
+	}
+	wantError(t, err, err, texts...)
+}

@@ -73,10 +73,7 @@ func TestBrokerThatDoesNotAnswer(t *testing.T) {
 	until(t, "a message is stored", func() bool { return tr.Send(t.Context(), []*transport.Message{message("a", "")})[0] == nil })
 	c.Swallow()
 	begun := time.Now()
-	err := tr.Send(t.Context(), []*transport.Message{message("a", "")})[0]
-	if !errors.Is(err, transport.ErrBusy) {
-		t.Errorf("not confirmed in time: %v, want ErrBusy", err)
-	}
+	wantError(t, tr.Send(t.Context(), []*transport.Message{message("a", "")})[0], transport.ErrBusy)
 	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 	defer cancel()
 	for name, call := range map[string]func() error{

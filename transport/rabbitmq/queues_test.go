@@ -237,21 +237,28 @@ func snoozeParkAndSearch(t *testing.T, tr *tidy, src transport.Source, n int) {
 	c.nothing(tr, "last")
 }
 
-// The broker names the current type in its refusal; RabbitMQ 3.10 says "none" for a
-// queue that was declared without one.
-func TestClassicQueuesHaveAnExplicitType(t *testing.T) {
+// New queues must not depend on the broker's default type or delivery limit. The broker
+// names the current value when it refuses a different declaration.
+func TestQueuesHaveAnExplicitTypeAndLimit(t *testing.T) {
 	t.Parallel()
-	r, src := newGroup(t)
-	must(t, open(t, rabbitmq.Config{Queue: rabbitmq.Classic}).Declare(t.Context(), src))
-	retry := deadLettering("quorum", src.Group)
-	retry["x-message-ttl"] = retryWait.Milliseconds()
-	for suffix, args := range map[string]amqp091.Table{"": deadLettering("quorum", src.Group+".retry"), ".retry": retry, ".dlq": {"x-queue-type": "quorum"}} {
+	r, classic := newGroup(t)
+	quorum, inbox := retrySource(newName()), transport.Source{Group: newName()}
+	must(t, open(t, rabbitmq.Config{Queue: rabbitmq.Classic}).Declare(t.Context(), classic))
+	tr := open(t, rabbitmq.Config{})
+	must(t, errors.Join(tr.Declare(t.Context(), quorum), tr.Declare(t.Context(), inbox)))
+	has := func(queue, want string, other amqp091.Table) {
 		ch, err := r.conn.Channel()
 		must(t, err)
-		if _, err = ch.QueueDeclare(src.Group+suffix, true, false, false, false, args); err == nil || !strings.Contains(err.Error(), "'classic'") {
-			t.Errorf("queue %q: %v, want it to be classic", suffix, err)
-		}
+		_, err = ch.QueueDeclare(queue, true, false, false, false, other)
+		wantSetupError(t, err, want)
 	}
+	retry, limited := deadLettering("quorum", classic.Group), amqp091.Table{"x-queue-type": "quorum", "x-delivery-limit": int64(20)}
+	retry["x-message-ttl"] = retryWait.Milliseconds()
+	has(classic.Group, "'classic'", deadLettering("quorum", classic.Group+".retry"))
+	has(classic.Group+".retry", "'classic'", retry)
+	has(classic.Group+".dlq", "'classic'", amqp091.Table{"x-queue-type": "quorum"})
+	has(inbox.Group, "2147483647", limited)
+	has(quorum.Group+".dlq", "2147483647", limited)
 }
 
 func TestClassicOpensAQueueWithoutAType(t *testing.T) {

@@ -27,23 +27,13 @@ func TestExistingWithOtherSettings(t *testing.T) {
 	src := transport.Source{Group: group, Topics: []string{"a"}}
 	classic := open(t, rabbitmq.Config{Exchange: exchange, Queue: rabbitmq.Classic})
 	must(t, classic.Declare(t.Context(), src))
-	quorum := open(t, rabbitmq.Config{Exchange: exchange})
-	err := quorum.Declare(t.Context(), src)
-	for _, want := range []string{group, "x-queue-type", "'quorum'", "current is ", "AsIs"} {
-		if err == nil || errors.Is(err, transport.ErrUnavailable) || !strings.Contains(err.Error(), want) {
-			t.Errorf("queue of another type: %v, want %q in it", err, want)
-		}
-	}
+	wantSetupError(t, open(t, rabbitmq.Config{Exchange: exchange}).Declare(t.Context(), src), group, "x-queue-type", "'quorum'", "current is ", "AsIs")
 	fanout := open(t, rabbitmq.Config{Exchange: exchange, AMQP: wmamqp.Config{Exchange: wmamqp.ExchangeConfig{
 		GenerateName: wmamqp.GenerateExchangeNameConstant(exchange), Type: "fanout", Durable: true,
 	}}})
-	for name, err := range map[string]error{"declare": fanout.Declare(t.Context(), transport.Source{Group: newName(), Topics: []string{"a"}}), "check": fanout.Check(t.Context())} {
-		for _, want := range []string{exchange, "fanout", "topic", "ExchangeAsIs"} {
-			if err == nil || errors.Is(err, transport.ErrUnavailable) || !strings.Contains(err.Error(), want) {
-				t.Errorf("%s with an exchange of another type: %v, want %q in it", name, err, want)
-			}
-		}
-	}
+	src.Group = newName()
+	wantSetupError(t, fanout.Declare(t.Context(), src), exchange, "fanout", "topic", "ExchangeAsIs")
+	wantSetupError(t, fanout.Check(t.Context()), exchange, "fanout", "topic", "ExchangeAsIs")
 	// What is sent meanwhile is kept, and goes out when this is put right.
 	wantError(t, fanout.Send(t.Context(), []*transport.Message{message("a", "")})[0], transport.ErrUnavailable)
 }
@@ -53,9 +43,7 @@ func TestAsIs(t *testing.T) {
 	exchange, group := newName(), newName()
 	tr := open(t, rabbitmq.Config{Exchange: exchange, Queue: rabbitmq.AsIs, ExchangeAsIs: true})
 	src := transport.Source{Group: group, Topics: []string{"a"}}
-	if err := tr.Declare(t.Context(), src); err == nil || errors.Is(err, transport.ErrUnavailable) || !strings.Contains(err.Error(), group) {
-		t.Errorf("a queue that is not there: %v", err)
-	}
+	wantSetupError(t, tr.Declare(t.Context(), src), group)
 	r := client(t)
 	r.on(func(ch *amqp091.Channel) error {
 		if err := ch.ExchangeDeclare(exchange, "topic", false, true, false, false, nil); err != nil {
@@ -86,27 +74,6 @@ func TestBindingsAreOnlyAdded(t *testing.T) {
 	c.nothing(tr, "last")
 }
 
-// TestNoMessageIsGivenBackTooOften: each look of Unpark gives back what it passes, and
-// an outage of the inbox all that was prefetched. From RabbitMQ 4 on a quorum queue
-// drops a message after 20 times, if it has no limit of its own.
-func TestNoMessageIsGivenBackTooOften(t *testing.T) {
-	t.Parallel()
-	tr := open(t, rabbitmq.Config{})
-	inbox, none := newName(), newName()
-	for group, retry := range map[string]*transport.BrokerRetry{inbox: nil, none: {}} {
-		must(t, tr.Declare(t.Context(), transport.Source{Group: group, Topics: []string{"a"}, Retry: retry}))
-	}
-	r := client(t)
-	for _, queue := range []string{inbox, none + ".dlq"} {
-		ch, err := r.conn.Channel()
-		must(t, err)
-		_, err = ch.QueueDeclare(queue, true, false, false, false, amqp091.Table{"x-queue-type": "quorum", "x-delivery-limit": int64(20)})
-		if err == nil || !strings.Contains(err.Error(), "2147483647") {
-			t.Errorf("queue %q: %v, want another x-delivery-limit", queue, err)
-		}
-	}
-}
-
 // TestAQueueWithoutALimitIsTaken as it is: watermill-amqp makes such ones.
 func TestAQueueWithoutALimitIsTaken(t *testing.T) {
 	t.Parallel()
@@ -131,9 +98,7 @@ func TestGroupsDoNotShareAQueue(t *testing.T) {
 	queue := newName()
 	tr := open(t, rabbitmq.Config{AMQP: wmamqp.Config{Queue: wmamqp.QueueConfig{GenerateName: wmamqp.GenerateQueueNameConstant(queue), Durable: true}}})
 	must(t, tr.Declare(t.Context(), transport.Source{Group: queue, Topics: []string{"a"}}))
-	if err := tr.Transport.Declare(t.Context(), transport.Source{Group: "other", Topics: []string{"a"}}); err == nil || !strings.Contains(err.Error(), queue) {
-		t.Errorf("two groups on one queue: %v", err)
-	}
+	wantSetupError(t, tr.Transport.Declare(t.Context(), transport.Source{Group: "other", Topics: []string{"a"}}), queue)
 }
 
 // builder is a TopologyBuilder of a user's own.

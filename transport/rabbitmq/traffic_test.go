@@ -28,7 +28,6 @@ type traffic struct {
 	errs     map[string]int
 	lastSend time.Time
 	lastGot  time.Time
-	moved    chan struct{} // replaced at each change
 }
 
 // newTraffic starts a receiver of a new group and returns when it gets messages.
@@ -37,7 +36,7 @@ func newTraffic(t *testing.T, tr transport.Transport) *traffic {
 	ctx, cancel := context.WithCancel(t.Context())
 	f := &traffic{
 		t: t, tr: tr, topic: "traffic." + newID(), group: newName(), end: cancel,
-		stored: map[string]bool{}, got: map[string]int{}, errs: map[string]int{}, moved: make(chan struct{}),
+		stored: map[string]bool{}, got: map[string]int{}, errs: map[string]int{},
 	}
 	f.loops.Go(func() { f.receive(ctx) })
 	t.Cleanup(f.stop)
@@ -97,20 +96,13 @@ func (f *traffic) send(n, batch int) {
 func (f *traffic) sendUntilStored(msgs []*transport.Message) {
 	for len(msgs) > 0 && f.t.Context().Err() == nil {
 		var left []*transport.Message
-		errs := f.tr.Send(f.t.Context(), msgs)
-		f.change(func() {
-			for i, err := range errs {
-				if err == nil {
-					f.stored[msgs[i].ID] = true
-					f.lastSend = time.Now()
-				}
-			}
-		})
-		for i, err := range errs {
+		for i, err := range f.tr.Send(f.t.Context(), msgs) {
 			if err != nil {
 				f.note(err)
 				left = append(left, msgs[i])
+				continue
 			}
+			f.change(func() { f.stored[msgs[i].ID], f.lastSend = true, time.Now() })
 		}
 		if msgs = left; len(left) > 0 {
 			pause()
@@ -122,8 +114,6 @@ func (f *traffic) change(do func()) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	do()
-	close(f.moved)
-	f.moved = make(chan struct{})
 }
 
 // note counts what went wrong, by kind.
@@ -137,25 +127,16 @@ func (f *traffic) note(err error) {
 	f.change(func() { f.errs[kind]++ })
 }
 
-// until waits for a condition, which is looked at when anything moves.
+// until polls a condition under the mutex.
 func (f *traffic) until(what string, is func() bool) {
 	f.t.Helper()
-	overdue := time.NewTimer(slowly + time.Duration(load(f.t, 0))*time.Millisecond*5)
-	defer overdue.Stop()
-	for {
-		f.mu.Lock()
-		ok, moved := is(), f.moved
-		f.mu.Unlock()
-		if ok {
-			return
-		}
-		select {
-		case <-moved:
-		case <-overdue.C:
-			f.mu.Lock()
-			defer f.mu.Unlock()
-			f.t.Fatalf("waited in vain until %s; stored %d, got %d, errors %v", what, len(f.stored), len(f.got), f.errs)
-		}
+	deadline := time.Now().Add(slowly + time.Duration(load(f.t, 0))*time.Millisecond*5)
+	for done := false; !done; time.Sleep(2 * time.Millisecond) {
+		f.change(func() {
+			if done = is(); !done && time.Now().After(deadline) {
+				f.t.Fatalf("timed out until %s; stored %d, got %d, errors %v", what, len(f.stored), len(f.got), f.errs)
+			}
+		})
 	}
 }
 

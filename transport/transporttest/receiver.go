@@ -27,11 +27,11 @@ type receiver struct {
 	// again: the source may be lost, and is asked for again.
 	again bool
 
-	mu     sync.Mutex
-	queue  []*delivery
-	arrive chan struct{} // has a token when something came
-	inHand int
-	lives  int // Receives that were lost
+	mu       sync.Mutex
+	queue    []*delivery
+	arrive   chan struct{} // has a token when something came
+	inFlight int
+	lives    int // Receives that were lost
 }
 
 // delivery is one that waits for the case's answer.
@@ -110,7 +110,7 @@ func (r *receiver) run() {
 func (r *receiver) lost() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.inHand = 0
+	r.inFlight = 0
 	r.queue = nil
 	r.lives++
 }
@@ -134,10 +134,10 @@ func (r *receiver) deliver(ctx context.Context, batch []transport.Delivery) {
 
 func (r *receiver) take(ctx context.Context, d *delivery) {
 	r.mu.Lock()
-	r.inHand++
+	r.inFlight++
 	d.life = r.lives
-	if r.inHand > r.src.Window {
-		r.e.Errorf("%d deliveries are unanswered, the window is %d", r.inHand, r.src.Window)
+	if r.inFlight > r.src.Window {
+		r.e.Errorf("%d deliveries are unanswered, the window is %d", r.inFlight, r.src.Window)
 	}
 	if r.inDeliver == nil {
 		r.queue = append(r.queue, d)
@@ -168,12 +168,12 @@ func (r *receiver) sync() {
 	r.e.Helper()
 	deadline := time.NewTimer(r.e.wait)
 	defer deadline.Stop()
-	for tries := 1; ; tries++ {
+	for wait := pause; ; wait = min(2*wait, time.Second) { // frequent probes would swamp a slow broker
 		m := r.e.message(r.probe, "")
 		seen := make(chan struct{})
 		r.e.probes.Store(r.src.Group+m.ID, seen)
 		res := r.e.try(r.e.Context(), m)
-		again := time.NewTimer(time.Duration(tries) * pause)
+		again := time.NewTimer(wait)
 		select {
 		case <-seen:
 			again.Stop()
@@ -281,6 +281,6 @@ func (d *delivery) answered() {
 	d.r.mu.Lock()
 	defer d.r.mu.Unlock()
 	if d.life == d.r.lives {
-		d.r.inHand--
+		d.r.inFlight--
 	}
 }

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"runtime"
 	"strconv"
-	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -24,10 +23,7 @@ func TestNoSubscriberAndNoError(t *testing.T) {
 	tr := wmadapter.New(wmadapter.Config{Subscriber: wmadapter.PerTopic(func(string, string) (message.Subscriber, error) {
 		return nil, nil //nolint:nilnil // the careless user
 	})})
-	err := tr.Receive(t.Context(), transport.Source{Group: "g", Topics: []string{"t"}, Window: 1}, nil)
-	if !errors.Is(err, transport.ErrUnavailable) || !strings.Contains(err.Error(), "returned nil") {
-		t.Errorf("got %v", err)
-	}
+	wantError(t, tr.Receive(t.Context(), transport.Source{Group: "g", Topics: []string{"t"}, Window: 1}, nil), transport.ErrUnavailable, "returned nil")
 }
 
 // A subscription without a channel would be silent forever.
@@ -35,15 +31,7 @@ func TestNoChannelAndNoError(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		_, done := receiveFrom(t, nil)
-		synctest.Wait()
-		select {
-		case err := <-done:
-			if !errors.Is(err, transport.ErrUnavailable) || !strings.Contains(err.Error(), "no channel") {
-				t.Errorf("got %v", err)
-			}
-		default:
-			t.Error("Receive goes on, and nothing can come")
-		}
+		wantError(t, <-done, transport.ErrUnavailable, "no channel")
 	})
 }
 
@@ -83,14 +71,8 @@ func TestSlowFailuresCostNoAttempts(t *testing.T) {
 			time.Sleep(700 * time.Millisecond)
 			return errors.New("connection refused")
 		}})
-		attempts := 0
 		for _, err := range tr.Send(t.Context(), many("t", 100)) {
-			if !errors.Is(err, transport.ErrUnavailable) {
-				attempts++
-			}
-		}
-		if attempts > 0 {
-			t.Errorf("%d of 100 messages count as attempts", attempts)
+			wantError(t, err, transport.ErrUnavailable, "")
 		}
 		time.Sleep(time.Second) // for the last call to return
 	})
@@ -105,9 +87,7 @@ func TestAfterTheEndNothingIsPublished(t *testing.T) {
 	ctx, end := context.WithCancel(t.Context())
 	end()
 	for _, err := range tr.Send(ctx, many("t", 40)) {
-		if !errors.Is(err, transport.ErrUnavailable) {
-			t.Errorf("got %v", err)
-		}
+		wantError(t, err, transport.ErrUnavailable, "")
 	}
 	if calls.Load() != 0 {
 		t.Errorf("%d calls of Publish", calls.Load())
@@ -119,21 +99,12 @@ func TestOneUUIDForManyMessages(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		in := make(chan *message.Message)
-		give := func(id string) context.CancelFunc {
-			wm := message.NewMessage("1", nil)
-			wm.Metadata.Set(transport.HeaderID, id)
-			ctx, cancel := context.WithCancel(t.Context())
-			wm.SetContext(ctx)
-			in <- wm
-			synctest.Wait()
-			return cancel
-		}
 		got, _ := receiveFrom(t, in)
-		takeBack := give("a")
+		_, takeBack := offer(t, in, message.Metadata{transport.HeaderID: "a"})
 		d := <-got
 		takeBack()
 		check(t, d.Ack())
-		defer give("b")()
+		offer(t, in, message.Metadata{transport.HeaderID: "b"})
 		select {
 		case d := <-got:
 			check(t, d.Ack())

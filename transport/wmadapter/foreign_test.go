@@ -3,6 +3,7 @@ package wmadapter_test
 import (
 	"context"
 	"errors"
+	"maps"
 	"net"
 	"runtime"
 	"strings"
@@ -93,20 +94,16 @@ func TestErrorsOfPublish(t *testing.T) {
 	t.Parallel()
 	failed := errors.New("no")
 	tr := over(&foreign{publish: func(string, ...*message.Message) error { return failed }})
-	if err := tr.Send(t.Context(), []*transport.Message{msg("t", "1")})[0]; !errors.Is(err, transport.ErrUnavailable) || !errors.Is(err, failed) {
+	if err := tr.Send(t.Context(), many("t", 1))[0]; !errors.Is(err, transport.ErrUnavailable) || !errors.Is(err, failed) {
 		t.Errorf("when nothing gets through: %v, want ErrUnavailable", err)
 	}
 	tr = over(&foreign{publish: func(string, ...*message.Message) error { return failed }}, func(c *wmadapter.Config) {
 		c.Outcome = func(error) error { return transport.ErrUnroutable }
 		c.Routing = true
 	})
-	if err := tr.Send(t.Context(), []*transport.Message{msg("t", "1")})[0]; !errors.Is(err, transport.ErrUnroutable) {
-		t.Errorf("with an Outcome: %v", err)
-	}
+	wantError(t, tr.Send(t.Context(), many("t", 1))[0], transport.ErrUnroutable, "")
 	tr = over(&foreign{publish: func(string, ...*message.Message) error { return transport.ErrBusy }})
-	if err := tr.Send(t.Context(), []*transport.Message{msg("t", "1")})[0]; !errors.Is(err, transport.ErrBusy) {
-		t.Errorf("an error of the contract: %v", err)
-	}
+	wantError(t, tr.Send(t.Context(), many("t", 1))[0], transport.ErrBusy, "")
 	tr = over(&foreign{publish: func(string, ...*message.Message) error { return nil }}, func(c *wmadapter.Config) { c.MaxTopic, c.MaxMessage = 5, 5 })
 	errs := tr.Send(t.Context(), []*transport.Message{msg("t", "123456"), msg("123456", ""), msg("t", "1")})
 	if !errors.Is(errs[0], transport.ErrPermanent) || !errors.Is(errs[1], transport.ErrPermanent) || errs[2] != nil {
@@ -128,29 +125,20 @@ func TestWhatHangsIsBounded(t *testing.T) {
 		}, func(c *wmadapter.Config) { c.Publishers = 2 })
 		began := time.Now()
 		for range 2 {
-			if err := tr.Send(t.Context(), []*transport.Message{msg("t", "1")})[0]; !errors.Is(err, transport.ErrUnavailable) {
-				t.Errorf("a Publish that hangs: %v, want ErrUnavailable", err)
-			}
+			wantError(t, tr.Send(t.Context(), many("t", 1))[0], transport.ErrUnavailable, "")
 		}
-		if err := tr.Send(t.Context(), []*transport.Message{msg("t", "1")})[0]; !errors.Is(err, transport.ErrUnavailable) {
-			t.Errorf("all places are taken: %v, want ErrUnavailable", err)
-		}
+		wantError(t, tr.Send(t.Context(), many("t", 1))[0], transport.ErrUnavailable, "")
 		if took := time.Since(began); took != 90*time.Second || calls.Load() != 2 {
 			t.Errorf("three Sends took %v and %d calls", took, calls.Load())
 		}
-		err := tr.Receive(t.Context(), transport.Source{Group: "g", Topics: []string{"t"}, Window: 1}, nil)
-		if !errors.Is(err, transport.ErrUnavailable) {
-			t.Errorf("a Subscribe that hangs: %v", err)
-		}
+		wantError(t, tr.Receive(t.Context(), transport.Source{Group: "g", Topics: []string{"t"}, Window: 1}, nil), transport.ErrUnavailable, "")
 		if err := tr.Close(); err == nil || !strings.Contains(err.Error(), "did not return in time") {
 			t.Errorf("a Close that hangs: %v", err)
 		}
 		if took := time.Since(began); took != 90*time.Second+30*time.Second+2*800*time.Millisecond {
 			t.Errorf("all took %v", took)
 		}
-		if err := tr.Send(t.Context(), []*transport.Message{msg("t", "1")})[0]; !errors.Is(err, transport.ErrUnavailable) {
-			t.Errorf("after Close: %v", err)
-		}
+		wantError(t, tr.Send(t.Context(), many("t", 1))[0], transport.ErrUnavailable, "")
 		close(free)
 	})
 }
@@ -165,10 +153,7 @@ func TestALateSubscriberIsClosed(t *testing.T) {
 			time.Sleep(time.Minute)
 			return late, nil
 		}})
-		err := tr.Receive(t.Context(), transport.Source{Group: "g", Topics: []string{"t"}, Window: 1}, nil)
-		if !errors.Is(err, transport.ErrUnavailable) {
-			t.Errorf("got %v, want ErrUnavailable", err)
-		}
+		wantError(t, tr.Receive(t.Context(), transport.Source{Group: "g", Topics: []string{"t"}, Window: 1}, nil), transport.ErrUnavailable, "")
 		time.Sleep(time.Minute)
 		synctest.Wait()
 		if closed.Load() != 1 {
@@ -227,23 +212,15 @@ func TestTakenBackAndGivenAgain(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		in := make(chan *message.Message)
-		give := func() (*message.Message, context.CancelFunc) {
-			wm := message.NewMessage("1", nil)
-			ctx, cancel := context.WithCancel(t.Context())
-			wm.SetContext(ctx)
-			in <- wm
-			synctest.Wait()
-			return wm, cancel
-		}
 		got, _ := receiveFrom(t, in)
-		_, takeBack := give()
+		_, takeBack := offer(t, in, nil)
 		d := <-got
 		takeBack()
-		_, takeBack = give()
+		_, takeBack = offer(t, in, nil)
 		takeBack()
 		synctest.Wait()
 		check(t, d.Ack())
-		wm, end := give()
+		wm, end := offer(t, in, nil)
 		select {
 		case <-wm.Acked():
 		default:
@@ -264,9 +241,7 @@ func TestASubscriptionThatEndsIsALostSource(t *testing.T) {
 		in := make(chan *message.Message)
 		_, done := receiveFrom(t, in)
 		close(in)
-		if err := <-done; !errors.Is(err, transport.ErrUnavailable) {
-			t.Errorf("got %v", err)
-		}
+		wantError(t, <-done, transport.ErrUnavailable, "")
 	})
 }
 
@@ -356,4 +331,23 @@ func TestALateAckDoesNotCoverAnotherTopic(t *testing.T) {
 			check(t, (<-got).Ack())
 		}
 	})
+}
+
+// offer delivers a message with the UUID "1". Cancelling it ends its ack deadline.
+func offer(t *testing.T, in chan<- *message.Message, metadata message.Metadata) (*message.Message, context.CancelFunc) {
+	t.Helper()
+	wm := message.NewMessage("1", nil)
+	maps.Copy(wm.Metadata, metadata)
+	ctx, cancel := context.WithCancel(t.Context())
+	wm.SetContext(ctx)
+	in <- wm
+	synctest.Wait()
+	return wm, cancel
+}
+
+func wantError(t *testing.T, err, target error, text string) {
+	t.Helper()
+	if !errors.Is(err, target) || !strings.Contains(err.Error(), text) {
+		t.Errorf("got %v, want %q with %q", err, target, text)
+	}
 }

@@ -73,9 +73,7 @@ func TestReceiveReportsAnOutageThatTheSubscriberHides(t *testing.T) {
 		}}, func(c *wmadapter.Config) { c.Check = func(context.Context) error { return errOpaque } })
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
-		if err := tr.Receive(ctx, transport.Source{Group: "g", Topics: []string{"t"}, Window: 1}, nil); !errors.Is(err, errOpaque) {
-			t.Errorf("got %v", err)
-		}
+		wantError(t, tr.Receive(ctx, transport.Source{Group: "g", Topics: []string{"t"}, Window: 1}, nil), errOpaque, "")
 	})
 }
 
