@@ -37,7 +37,7 @@ func TestAKeyIsNewAgainAfterRetention(t *testing.T) {
 		if runs != 1 {
 			t.Fatalf("%d runs within Retention, want 1", runs)
 		}
-		time.Sleep(1)
+		time.Sleep(time.Nanosecond)
 		if done, err := tracker.HasProcessed(t.Context(), "a"); done || err != nil {
 			t.Errorf("after Retention it is done: %v, %v", done, err)
 		}

@@ -89,9 +89,11 @@ func within[T any](tb testing.TB, what string, c <-chan T) (v T) {
 	return v
 }
 
-func (in *inbox) end()                     { in.tb.Helper(); in.stop(); within(in.tb, "end of Receive", in.done) }
+func (in *inbox) end() { in.tb.Helper(); in.stop(); within(in.tb, "end of Receive", in.done) }
+
 func (in *inbox) next() transport.Delivery { in.tb.Helper(); return within(in.tb, "delivery", in.got) }
-func (in *inbox) lost() error              { in.tb.Helper(); return within(in.tb, "error of Receive", in.errs) }
+
+func (in *inbox) lost() error { in.tb.Helper(); return within(in.tb, "error of Receive", in.errs) }
 
 // ids acks deliveries until n different messages have come.
 func (in *inbox) ids(n int) map[string]int {

@@ -83,7 +83,7 @@ func TestNackWaitsExactly(t *testing.T) {
 		must(t, a.next(t).Ack())
 		time.Sleep(time.Second - 1)
 		a.nothing(t)
-		time.Sleep(1)
+		time.Sleep(time.Nanosecond)
 		must(t, a.next(t).Ack())
 		(<-res).want(t, time.Second, nil, nil)
 	})
