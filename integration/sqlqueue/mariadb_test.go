@@ -8,6 +8,7 @@ import (
 
 	mydriver "github.com/go-sql-driver/mysql"
 
+	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/transport"
 	"github.com/capbus/gocap/transport/sqlqueue"
 	"github.com/capbus/gocap/transport/sqlqueue/mysqlqueue"
@@ -36,6 +37,9 @@ func TestOddSessions(t *testing.T) {
 	for name, params := range sessions {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
+			if name != "modes" {
+				testenv.Full(t)
+			}
 			dsn, sep := mariaDB().newDatabase(t), "?"
 			run(t, dsn, "ALTER DATABASE CHARACTER SET latin1 COLLATE latin1_swedish_ci")
 			for k, v := range params {
@@ -64,9 +68,7 @@ func odd(t *testing.T, tr *sqlqueue.Transport) {
 		{ID: "2", Topic: "a.É", Body: bytes.Repeat([]byte{0}, 100_000)},
 	}
 	send(t, tr, sent...)
-	if err := tr.Send(t.Context(), messages("x", "a.e", 1))[0]; !errors.Is(err, transport.ErrUnroutable) {
-		t.Errorf("nobody takes a.e, and Send says %v", err)
-	}
+	wantUnroutable(t, tr, "a.e")
 	for _, g := range groups {
 		in := receive(t, tr, transport.Source{Group: g, Topics: []string{"a.é"}, Window: 2})
 		for _, want := range sent {
@@ -95,16 +97,15 @@ func TestSessionsThatAreRefused(t *testing.T) {
 	t.Parallel()
 	dsn := mariaDB().newDatabase(t)
 	for _, params := range []string{"autocommit=0", isolationVariable(t) + "='READ-UNCOMMITTED'", "no_such_setting=1", "sql_mode='none'"} {
-		if err := open(t, sqlqueue.Config{DSN: dsn + "?" + params}).Check(t.Context()); err == nil || errors.Is(err, transport.ErrUnavailable) {
-			t.Errorf("%s: Check says %v; somebody has to do something about that", params, err)
-		}
+		wantError(t, open(t, sqlqueue.Config{DSN: dsn + "?" + params}).Check(t.Context()), false, "")
 	}
 }
 
 // TestLargeBodies are taken up to the server's max_allowed_packet, whatever is in
-// them, and above it refused for good.
+// them, and above it refused permanently.
 func TestLargeBodies(t *testing.T) {
 	t.Parallel()
+	testenv.Full(t)
 	dsn := mariaDB().newDatabase(t)
 	packet := number(t, db(t, dsn), "SELECT @@max_allowed_packet")
 	for name, d := range map[string]string{"text": dsn, "prepared": dsn + "?interpolateParams=false"} {
@@ -135,6 +136,7 @@ func TestLargeBodies(t *testing.T) {
 // What is acked, or too old, is deleted there, too.
 func TestAnotherDatabase(t *testing.T) {
 	t.Parallel()
+	testenv.Full(t)
 	for _, name := range []string{"", "information_schema"} {
 		dsn := mariaDB().newDatabase(t)
 		d := db(t, dsn)
@@ -162,23 +164,16 @@ func TestARightlessUserOfMariaDB(t *testing.T) {
 	dsn := mariaDB().newDatabase(t)
 	c, err := mydriver.ParseDSN(dsn)
 	must(t, err)
-	user := "gocap_" + newID()[20:]
+	user := newName()
 	run(t, dsn, "CREATE USER "+user+" IDENTIFIED BY 'x'")
-	t.Cleanup(func() { run(t, mariaDB().serverDSN(), "DROP USER "+user) })
+	t.Cleanup(func() { run(t, mariaDB().serverDSN(t), "DROP USER "+user) })
 	cfg := sqlqueue.Config{Driver: mysqlqueue.Driver(), DSN: changed(t, dsn, func(c *mydriver.Config) { c.User, c.Passwd = user, "x" })}
-	if err := open(t, cfg).Check(t.Context()); err == nil || errors.Is(err, transport.ErrUnavailable) {
-		t.Errorf("without any right, Check says %v; somebody has to do something about that", err)
-	}
+	wantError(t, open(t, cfg).Check(t.Context()), false, "")
 	script := changed(t, dsn, func(c *mydriver.Config) { c.MultiStatements = true })
 	run(t, script, sqlqueue.SetupSQL(cfg), sqlqueue.SetupSQL(cfg),
 		"GRANT SELECT, INSERT, UPDATE, DELETE ON "+c.DBName+".* TO "+user)
 	for _, skip := range []bool{false, true} {
 		cfg.SkipSetup = skip
-		tr := open(t, cfg)
-		in := receive(t, tr, source("g", 1))
-		declare(t, tr, "g")
-		send(t, tr, newMessage("1", "a.b"))
-		in.ids(1)
-		in.end()
+		roundTrip(t, open(t, cfg), "g")
 	}
 }

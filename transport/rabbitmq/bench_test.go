@@ -1,6 +1,7 @@
 package rabbitmq_test
 
 import (
+	"errors"
 	"fmt"
 	"sync"
 	"testing"
@@ -26,11 +27,9 @@ func BenchmarkPublish(b *testing.B) {
 
 func benchQueue(b *testing.B, kind rabbitmq.QueueKind) (*tidy, string) {
 	b.Helper()
-	exchange := "gocap-test-" + newID()
+	exchange := newName()
 	tr := open(b, rabbitmq.Config{Queue: kind, Exchange: exchange})
-	if err := tr.Declare(b.Context(), transport.Source{Group: "gocap-test-" + newID(), Topics: []string{"bench"}}); err != nil {
-		b.Fatal(err)
-	}
+	must(b, tr.Declare(b.Context(), transport.Source{Group: newName(), Topics: []string{"bench"}}))
 	return tr, exchange
 }
 
@@ -49,10 +48,8 @@ func benchPublish(b *testing.B, kind rabbitmq.QueueKind, batch, senders int) {
 					id := newID()
 					msgs[i] = &transport.Message{ID: id, Topic: "bench", Headers: map[string]string{transport.HeaderID: id, transport.HeaderTopic: "bench"}, Body: body}
 				}
-				for _, err := range tr.Send(b.Context(), msgs) {
-					if err != nil {
-						b.Error(err)
-					}
+				if err := errors.Join(tr.Send(b.Context(), msgs)...); err != nil {
+					b.Error(err)
 				}
 			}
 		})
@@ -69,8 +66,7 @@ func benchPublish(b *testing.B, kind rabbitmq.QueueKind, batch, senders int) {
 func benchRaw(b *testing.B, kind rabbitmq.QueueKind, batch int) {
 	b.Helper()
 	_, exchange := benchQueue(b, kind)
-	r := rawDial(b, brokerURL())
-	defer r.close()
+	r := client(b)
 	body := make([]byte, 256)
 	r.on(func(ch *amqp091.Channel) error {
 		if err := ch.Confirm(false); err != nil {
