@@ -15,7 +15,8 @@ import (
 // childEnv makes this binary an instance; it holds its settings.
 const childEnv = "GOCAP_TORTURE_CHILD"
 
-// cutShort is the exit code of an instance whose stop left messages in work. It may,
+// cutShort is the exit code of an instance whose stop left messages in flight, or timed
+// out releasing its lease. It may,
 // after a fault: on a connection that is forgotten, say, confirmations take longer
 // to be given up than a stop.
 const cutShort = 2
@@ -25,7 +26,8 @@ func TestMain(m *testing.M) {
 	if settings := os.Getenv(childEnv); settings != "" {
 		if err := instance(settings); err != nil {
 			fmt.Fprintln(os.Stderr, "instance:", err)
-			if strings.Contains(err.Error(), "were in flight at the stop deadline") {
+			if strings.Contains(err.Error(), "were in flight at the stop deadline") ||
+				strings.HasPrefix(err.Error(), "cap: stop: gormstore: leave") && strings.Contains(err.Error(), "timeout") {
 				os.Exit(cutShort)
 			}
 			os.Exit(1)

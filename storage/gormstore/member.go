@@ -55,16 +55,29 @@ func (s *Store) register(ctx context.Context, number int64, in storage.Instance)
 			return err
 		}
 	}
-	return s.inTx(s.urgent(ctx), func(ctx context.Context, tx dialect.Conn) error {
-		if _, err := s.d.LockJoin().Affected(ctx, tx); err != nil {
-			return err
-		}
+	insert := func(ctx context.Context, tx dialect.Conn) error {
 		if err := s.checkDestination(ctx, tx, in); err != nil {
 			return err
 		}
 		_, err := s.d.Join(number, in).Affected(ctx, tx)
 		return err
+	}
+	timedOut := false
+	err := s.inTx(s.urgent(ctx), func(ctx context.Context, tx dialect.Conn) error {
+		wait, cancel := context.WithTimeout(ctx, max(in.Lease/5, 500*time.Millisecond))
+		defer cancel()
+		if _, err := s.d.LockJoin().Affected(wait, tx); err != nil {
+			timedOut = wait.Err() != nil
+			return err
+		}
+		return insert(ctx, tx)
 	})
+	if err == nil || !timedOut || ctx.Err() != nil {
+		return err
+	}
+	// The lock only keeps instances with different destinations from joining at the same
+	// moment. A holder that is frozen or cut off must not keep every instance out.
+	return s.inTx(s.urgent(ctx), insert)
 }
 
 // prepareHot prepares the statements that run for every message. A failure only costs
