@@ -100,28 +100,6 @@ func (b *Bus) Start(ctx context.Context) error {
 	return nil
 }
 
-// Flush waits until the broker has confirmed the messages that this bus committed
-// before the call, and those that stopped instances have left in the outbox. Call it
-// before a cron job exits or a serverless function returns. It does not wait for
-// handlers, open transactions, delayed messages that are not due, or messages that
-// another live instance has taken over.
-//
-// It returns an error if a message is unroutable or waiting for a retry, or has
-// failed permanently since the previous Flush. It waits for an unavailable broker or
-// database until ctx ends; if ctx has no deadline, until nothing has been sent for
-// Options.StopTimeout. Unsent messages stay in the outbox. A bus that is not running
-// returns ErrNotRunning.
-func (b *Bus) Flush(ctx context.Context) error {
-	e := b.engines.Load()
-	if e == nil {
-		return fmt.Errorf("cap: flush: %w; call Start first", ErrNotRunning)
-	}
-	if err := e.dispatcher.Flush(ctx, b.opts.StopTimeout); err != nil {
-		return fmt.Errorf("cap: flush: not all messages were sent: %w", err)
-	}
-	return nil
-}
-
 // Stop starts no more handlers, waits for those that are running, and sends the
 // messages that this bus has committed. It does not wait for a broker that is down:
 // unsent messages stay in the outbox for the next instance, which is logged and is no

@@ -122,7 +122,10 @@ func (b *Bus) join(ctx context.Context, e *engines, subs []subscribe.Subscriptio
 func (b *Bus) check(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, replyTimeout)
 	defer cancel()
-	if err := b.opts.Storage.Check(ctx); err != nil {
+	err := b.opts.Storage.Check(ctx)
+	if errors.Is(err, storage.ErrNotWritable) { // a service that only consumes may lack the privilege
+		b.log.Warn(ctx, "the outbox cannot be written; publishing will fail", "", slog.Any("err", err))
+	} else if err != nil {
 		return fmt.Errorf("storage: %w", err)
 	}
 	return nil

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -192,5 +193,30 @@ func TestFlushWaitsOutAnOutageLongerThanTheLease(t *testing.T) {
 			cancel()
 		}
 		r.wantConfirmed(t, 10)
+	})
+}
+
+func TestFlushReportsWhatAnEarlierRunFailedToSend(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		first := running(t, cap.Options{})
+		publishAll(t, first, "t", "m")
+		mustDo(t, first.Stop(t.Context()))
+		if err := first.again(t, cap.Options{}).start(t).Flush(t.Context()); !strings.Contains(fmt.Sprint(err), transport.ErrUnroutable.Error()) {
+			t.Errorf("Flush returned %v, want the unroutable message", err)
+		}
+	})
+}
+
+func TestFlushNamesTheStalledStage(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r, f := newRig(t, cap.Options{}).withFaults(t, cap.Options{AllowUnroutable: true})
+		defer f.clear()
+		f.set(errInjected, "Settle")
+		publishAll(t, r.start(t), "t", "m")
+		if err := r.Flush(t.Context()); !strings.Contains(fmt.Sprint(err), "outcomes in the outbox: injected fault") {
+			t.Errorf("Flush returned %v, want the stage and its error", err)
+		}
 	})
 }

@@ -206,3 +206,12 @@ func TestAnUnrecordedOutcomeIsLoggedWithItsMessageID(t *testing.T) {
 		}
 	})
 }
+
+func TestABusThatCannotPublishStartsButIsNotReady(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r, f := newRig(t, cap.Options{}).withFaults(t, cap.Options{})
+		f.set(storage.ErrNotWritable, "Storage.Check")
+		wantHealth(t, "after Start", r.start(t).Health(t.Context()), false, true, false, "cannot be written")
+	})
+}

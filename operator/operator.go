@@ -18,7 +18,8 @@ type (
 	Box = storage.Box
 	// State is the state of a message; its text is its name, such as "retrying".
 	State = storage.State
-	// Filter says which messages are meant.
+	// Filter selects messages by box, id, state, topic, group or time. For its fields,
+	// see [storage.Filter].
 	Filter = storage.Filter
 	// Counts tells how many messages there are.
 	Counts = storage.Counts

@@ -36,6 +36,9 @@ var (
 	ErrDuplicate = errors.New("a message with this id exists already")
 	// ErrLost means that the member has lost its lease or its ownership of the row.
 	ErrLost = errors.New("ownership lost")
+	// ErrNotWritable is returned by Check when the tables can be read, but publishing
+	// would fail. The bus is then not ready; it still starts if Join succeeds.
+	ErrNotWritable = errors.New("the database cannot be written")
 	// ErrUnstorable is returned by Accept when one of the records cannot be stored, not
 	// even as failed, although the database works. The engine stores the others
 	// separately and leaves that message with the broker.

@@ -45,6 +45,16 @@ func TestCheckFailsOnAReadOnlyDatabase(t *testing.T) {
 	}, pgxDriver, libpq, mattn)
 }
 
+func TestCheckNeedsThePrivilegeToPublish(t *testing.T) {
+	t.Parallel()
+	s := pgxDriver.site(t)
+	with := func(privileges string) *gormstore.Store {
+		return pgxDriver.store(t, pgxDriver.pool(t, s.role(t, privileges+" ON ALL TABLES IN SCHEMA public")))
+	}
+	must(t, with("SELECT, INSERT").Check(t.Context()))
+	wantReadOnly(t, with("SELECT, UPDATE, DELETE"))
+}
+
 func TestCheckFollowsReadOnlyOfMariaDB(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)

@@ -27,7 +27,7 @@ func TestMain(m *testing.M) {
 		if err := instance(settings); err != nil {
 			fmt.Fprintln(os.Stderr, "instance:", err)
 			if strings.Contains(err.Error(), "were in flight at the stop deadline") ||
-				strings.HasPrefix(err.Error(), "cap: stop: gormstore: leave") && strings.Contains(err.Error(), "timeout") {
+				strings.HasPrefix(err.Error(), "cap: stop: gormstore: release lease") && strings.Contains(err.Error(), "timeout") {
 				os.Exit(cutShort)
 			}
 			os.Exit(1)

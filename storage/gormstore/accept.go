@@ -29,7 +29,7 @@ func (m *member) Accept(ctx context.Context, recs ...*storage.Record) ([]*storag
 		return m.insertAll(ctx, tx, recs, inserted)
 	})
 	if err != nil {
-		return nil, m.failed("accept", err)
+		return nil, m.failed("insert into", err)
 	}
 	return among(recs, inserted), nil
 }
@@ -139,7 +139,7 @@ func (m *member) Unmatched(ctx context.Context, groups []string, after int64, li
 // Split implements storage.Member.
 func (m *member) Split(ctx context.Context, row *storage.Record, into ...*storage.Record) ([]*storage.Record, error) {
 	if len(into) == 0 {
-		return nil, m.failed("split", errors.New("no replacement records"))
+		return nil, m.failed("replace an unmatched row in", errors.New("no replacement records"))
 	}
 	inserted := make(dialect.IDSet, len(into))
 	err := m.s.inTx(ctx, func(ctx context.Context, tx dialect.Conn) error {
@@ -151,7 +151,7 @@ func (m *member) Split(ctx context.Context, row *storage.Record, into ...*storag
 		return m.insertAll(ctx, tx, into, inserted)
 	})
 	if err != nil {
-		return nil, m.failed("split", err)
+		return nil, m.failed("replace an unmatched row in", err)
 	}
 	return among(into, inserted), nil
 }

@@ -5,11 +5,13 @@ import (
 	"database/sql"
 	"fmt"
 	"slices"
+
+	"github.com/capbus/gocap/storage"
 )
 
 // Check implements storage.Storage. It fails with ErrSchema, and names the
-// differences, if the tables are not what the store needs. It also fails on a
-// read-only database, where the methods of storage.Operator that read still work.
+// differences, if the tables are not what the store needs. It also fails if the
+// outbox cannot be written, although the methods of storage.Operator that read still work.
 // Its cost does not depend on the number of messages.
 func (s *Store) Check(ctx context.Context) error {
 	if s.err != nil {
@@ -34,7 +36,7 @@ func (s *Store) check(ctx context.Context) error {
 		}
 	}
 	if err := s.d.CheckWritable(ctx, s.database()); err != nil {
-		return fmt.Errorf("the database cannot be written: %w", err)
+		return fmt.Errorf("%w: %w", storage.ErrNotWritable, err)
 	}
 	return nil
 }

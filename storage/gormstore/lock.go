@@ -29,6 +29,7 @@ func (m *member) lockName(l storage.Lane) string {
 // hold returns the queues whose lock the member holds. It writes only to acquire a
 // free lock or to renew one that is half expired.
 func (m *member) hold(ctx context.Context, lanes []storage.Lane) ([]storage.Lane, error) {
+	m.usesLocks.Store(true)
 	names := make([]string, len(lanes))
 	for i, l := range lanes {
 		names[i] = m.lockName(l)

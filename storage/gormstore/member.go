@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/capbus/gocap/internal/ids"
@@ -23,6 +24,8 @@ type member struct {
 	left    sync.Once
 	cursors cursors
 	known   dialect.KnownOwners
+
+	usesLocks atomic.Bool // it has tried to take a queue's lock
 }
 
 // Join implements storage.Storage.
@@ -156,8 +159,12 @@ func (s *Store) beat(ctx context.Context, q dialect.Query) (n int64, err error) 
 
 // Leave implements storage.Member. A member that was declared dead stays so.
 func (m *member) Leave(ctx context.Context) error {
+	queries := []dialect.Query{m.s.d.Leave(m.owner)}
+	if m.usesLocks.Load() { // on MySQL, Unlock also waits for the join lock
+		queries = append(queries, m.s.d.Unlock(m.owner))
+	}
 	err := m.s.inTx(m.s.urgent(ctx), func(ctx context.Context, tx dialect.Conn) error {
-		for _, q := range []dialect.Query{m.s.d.Leave(m.owner), m.s.d.Unlock(m.owner)} {
+		for _, q := range queries {
 			if _, err := q.Affected(ctx, tx); err != nil {
 				return err
 			}
@@ -166,11 +173,15 @@ func (m *member) Leave(ctx context.Context) error {
 	})
 	m.left.Do(func() { err = errors.Join(err, m.s.heartbeat.leave()) })
 	if err != nil {
-		return m.failed("leave", err)
+		return m.failed("release lease on", err)
 	}
 	return nil
 }
 
 func (m *member) failed(what string, err error) error {
-	return fmt.Errorf("gormstore: %s %s: %w", what, m.box, err)
+	table := "inbox"
+	if m.box == storage.Outbox {
+		table = "outbox"
+	}
+	return fmt.Errorf("gormstore: %s the %s: %w", what, table, err)
 }

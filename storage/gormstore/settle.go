@@ -27,7 +27,7 @@ func (m *member) Claim(ctx context.Context, recs ...*storage.Record) ([]*storage
 		})
 	})
 	if err != nil {
-		return nil, m.failed("claim", err)
+		return nil, m.failed("claim rows of", err)
 	}
 	sortByPosition(r.Records)
 	return r.Records, nil

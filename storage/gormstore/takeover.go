@@ -22,13 +22,13 @@ type candidate struct {
 func (m *member) TakeOver(ctx context.Context, q storage.Query) ([]*storage.Record, error) {
 	if len(q.IDs) == 0 {
 		if err := checkLanes(m.box, q.Lanes); err != nil {
-			return nil, m.failed("take over", err)
+			return nil, m.failed("take over rows of", err)
 		}
 	}
 	if q.Locked = q.Locked && len(q.IDs) == 0; q.Locked {
 		var err error
 		if q.Lanes, err = m.hold(ctx, q.Lanes); err != nil || len(q.Lanes) == 0 {
-			return nil, m.failedIf("take over", err)
+			return nil, m.failedIf("take over rows of", err)
 		}
 	}
 	var idle bool
@@ -37,7 +37,7 @@ func (m *member) TakeOver(ctx context.Context, q storage.Query) ([]*storage.Reco
 		return err
 	})
 	if err != nil || idle {
-		return nil, m.failedIf("take over", err)
+		return nil, m.failedIf("take over rows of", err)
 	}
 	var taken []*storage.Record
 	err = m.s.inTx(ctx, func(ctx context.Context, tx dialect.Conn) (err error) {
@@ -45,7 +45,7 @@ func (m *member) TakeOver(ctx context.Context, q storage.Query) ([]*storage.Reco
 		return err
 	})
 	if err != nil {
-		return nil, m.failed("take over", err)
+		return nil, m.failed("take over rows of", err)
 	}
 	return taken, nil
 }

@@ -1,5 +1,6 @@
 // Command product owns the products. Its lesson: what is deleted in seven tables
-// and the message that tells of it are one transaction.
+// and the message that tells of it are one transaction. After the action that its
+// flags ask for, it keeps running until Ctrl-C.
 //
 //	go run ./examples/product/product -seed 5
 //	go run ./examples/product/product -delete 2
@@ -45,8 +46,8 @@ func main() { setup.Main(run) }
 func run() (err error) {
 	s := setup.Flags("product")
 	seed := flag.Int("seed", 0, "make products 1 to `n`, unless they are there")
-	del := flag.Int("delete", 0, "delete product `id`, and tell")
-	recall := flag.Int("recall", 0, "tell of the recall of product `id`")
+	del := flag.Int("delete", 0, "delete product `id` and publish the event")
+	recall := flag.Int("recall", 0, "publish the recall of product `id`")
 	flag.Parse()
 	tables := []any{&ProductImage{}, &ProductPrice{}, &ProductStock{}, &ProductReview{}, &ProductCategory{}, &ProductTranslation{}, &Product{}}
 	if err := s.Open(cap.Options{}, tables...); err != nil {

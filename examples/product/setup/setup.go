@@ -46,7 +46,7 @@ func Flags(name string) *Service {
 	s := &Service{name: name}
 	flag.StringVar(&s.db, "db", name+".db", "SQLite `file`, or the address of a server: postgres://… or mysql://user:password@tcp(host:3306)/name")
 	flag.StringVar(&s.url, "rabbitmq", cmp.Or(os.Getenv("GOCAP_RABBITMQ_URL"), "amqp://guest:guest@127.0.0.1:5672/"), "`address` of the broker")
-	flag.StringVar(&s.Version, "version", "v1", "`name` behind those of exchange and queues; programs of one version hear each other")
+	flag.StringVar(&s.Version, "version", "v1", "`suffix` of the exchange and queue names; only programs with the same one exchange messages")
 	return s
 }
 

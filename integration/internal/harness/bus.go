@@ -71,7 +71,7 @@ func Stop(tb testing.TB, bus *cap.Bus) {
 	tb.Helper()
 	err := bus.Stop(context.WithoutCancel(tb.Context()))
 	var late interface{ Timeout() bool }
-	if err != nil && (!errors.As(err, &late) || !late.Timeout() || !strings.HasPrefix(err.Error(), "cap: stop: gormstore: leave")) {
+	if err != nil && (!errors.As(err, &late) || !late.Timeout() || !strings.HasPrefix(err.Error(), "cap: stop: gormstore: release lease")) {
 		tb.Error(err)
 	}
 }

@@ -187,8 +187,8 @@ func (d *mysql) catalog(tables []string, selection, grouping string) dialect.Que
 	return u.query()
 }
 
-// CheckWritable tries a write, because read_only does not apply to every user.
+// CheckWritable inserts no rows into the outbox, because read_only does not apply to every user.
 func (d *mysql) CheckWritable(ctx context.Context, db dialect.Pool) error {
-	_, err := db.ExecContext(ctx, "UPDATE "+d.instances+" SET lease = lease WHERE number = 0 LIMIT 0")
+	_, err := db.ExecContext(ctx, "INSERT IGNORE INTO "+d.published+" (status) SELECT 0 FROM DUAL WHERE false")
 	return err
 }

@@ -135,9 +135,10 @@ func (d *postgres) catalogArgs(tables []string) pgArgs {
 	return pgArgs{[]any{d.schema + `"` + d.prefix, pgArray(tables)}}
 }
 
-// CheckWritable tries a write instead of reading a setting: the refusal also makes
+// CheckWritable inserts no rows into the outbox, which needs what Publish needs.
+// Unlike reading a setting, the refusal also makes
 // the pool of package postgres reconnect, which finds the primary after a failover.
 func (d *postgres) CheckWritable(ctx context.Context, db dialect.Pool) error {
-	_, err := d.replanned(`UPDATE `+d.instances+` SET lease = lease WHERE false`, pgArgs{}).Exec(ctx, db)
+	_, err := d.replanned(`INSERT INTO `+d.published+` (status) SELECT 0 WHERE false`, pgArgs{}).Exec(ctx, db)
 	return err
 }
