@@ -167,7 +167,7 @@ func (j *journal) wait(t *testing.T, n int) []string {
 }
 
 // pause waits, in a synctest bubble.
-func pause(d time.Duration) { time.Sleep(d) }
+func pause(d time.Duration) { <-time.After(d) }
 
 // elapse is as pause, for the goroutine of the test: it then waits until
 // everything else in the bubble does, and sees what that has written.

@@ -158,6 +158,7 @@ func TestAFailedRowIsTriedWhenItIsDue(t *testing.T) {
 		})
 		s.start()
 		time.Sleep(25 * time.Second)
+		synctest.Wait()
 		if len(tries) != 3 || tries[1] != 10*time.Second || tries[2] != 20*time.Second {
 			t.Errorf("tries after %v", tries)
 		}

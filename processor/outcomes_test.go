@@ -294,6 +294,7 @@ func TestEachSendHasTheSameMessage(t *testing.T) {
 		id := s.publish(1, "a")[0]
 		s.start()
 		time.Sleep(time.Minute)
+		synctest.Wait()
 		if len(seen) != 3 {
 			t.Fatalf("%d sends, want 3", len(seen))
 		}

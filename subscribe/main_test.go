@@ -200,7 +200,7 @@ func elapse(d time.Duration) {
 }
 
 // pause waits, in a synctest bubble.
-func pause(d time.Duration) { time.Sleep(d) }
+func pause(d time.Duration) { <-time.After(d) }
 
 // tally counts what was handled, by what.
 type tally struct {

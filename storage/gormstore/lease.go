@@ -76,7 +76,7 @@ func (s *Store) heartbeats(ctx context.Context, q dialect.Querier) ([]dialect.He
 }
 
 // ending is the state of an owner. It is zero if the heartbeat was purged.
-type ending struct{ living, died bool }
+type ending struct{ live, died bool }
 
 func (s *Store) endings(ctx context.Context, q dialect.Querier, numbers []int64) (map[int64]ending, error) {
 	found := make(map[int64]ending, len(numbers))
@@ -84,7 +84,7 @@ func (s *Store) endings(ctx context.Context, q dialect.Querier, numbers []int64)
 		return s.d.OwnerStates(part).Each(ctx, q, func(rows *sql.Rows) error {
 			var n int64
 			var e ending
-			err := rows.Scan(&n, &e.living, &e.died)
+			err := rows.Scan(&n, &e.live, &e.died)
 			found[n] = e
 			return err
 		})

@@ -63,11 +63,11 @@ func (m *member) acquire(ctx context.Context, tx dialect.Conn, names []string) e
 	if _, err := m.s.d.WriteLock().Affected(ctx, tx); err != nil {
 		return err
 	}
-	living, err := dialect.ReadAll[int64](ctx, tx, m.s.d.LockLive(m.owner))
+	live, err := dialect.ReadAll[int64](ctx, tx, m.s.d.LockLive(m.owner))
 	switch {
 	case err != nil:
 		return err
-	case len(living) == 0:
+	case len(live) == 0:
 		return storage.ErrLost
 	}
 	_, err = m.s.d.Acquire(names, m.owner, m.lease.Microseconds()).Affected(ctx, tx)

@@ -211,11 +211,11 @@ func scanListed(rows *sql.Rows, looked *int, last *int64) (*storage.Row, error) 
 		end, seq, owner, due, wait, added, age, expires, bytes sql.NullInt64
 		status, retries, takeovers                             sql.NullInt32
 		version, topic, group, subscriber, message, lastError  sql.NullString
-		living                                                 sql.NullBool
+		live                                                   sql.NullBool
 		id, key                                                []byte
 	)
 	err := rows.Scan(looked, &end, &seq, &id, &version, &topic, &group, &subscriber, &message, &key, &owner, &status, &retries,
-		&takeovers, &lastError, &due, &wait, &added, &age, &expires, &bytes, &living)
+		&takeovers, &lastError, &due, &wait, &added, &age, &expires, &bytes, &live)
 	*last = end.Int64
 	if err != nil || !seq.Valid {
 		return nil, err
@@ -226,7 +226,7 @@ func scanListed(rows *sql.Rows, looked *int, last *int64) (*storage.Row, error) 
 		Position: storage.Position{Seq: seq.Int64}, Status: storage.Status(status.Int32), Final: expires.Valid, //nolint:gosec // it is a smallint
 		Retries: int(retries.Int32), Takeovers: int(takeovers.Int32), LastError: lastError.String, Age: max(dialect.Micros(-age.Int64), 0),
 	}
-	row := &storage.Row{Record: rec, Bytes: bytes.Int64, AddedAt: time.UnixMicro(added.Int64).UTC(), OwnerLiving: living.Bool}
+	row := &storage.Row{Record: rec, Bytes: bytes.Int64, AddedAt: time.UnixMicro(added.Int64).UTC(), OwnerLiving: live.Bool}
 	if due.Valid {
 		rec.Position.DueAt, row.DueIn = time.UnixMicro(due.Int64).UTC(), dialect.Micros(wait.Int64)
 	}

@@ -96,7 +96,7 @@ func (m *member) takeOver(ctx context.Context, tx dialect.Conn, q storage.Query)
 	r := dialect.Reader{Next: -1}
 	for _, owner := range owners {
 		e := endings[owner]
-		if e.living {
+		if e.live {
 			continue
 		}
 		if err := m.take(ctx, tx, &r, q, owner, e.died, found); err != nil {

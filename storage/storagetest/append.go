@@ -121,7 +121,7 @@ func appendOwner(e *env) {
 	if r := e.mustRow(m, mine); r.Owner != m.Number() {
 		e.Errorf("owner %d, want %d", r.Owner, m.Number())
 	}
-	e.wantRows("rows of nobody", e.takeOver(m, allOf("", "")), free)
+	e.wantRows("unowned rows", e.takeOver(m, allOf("", "")), free)
 }
 
 // given marks a record's id as the caller's.

@@ -121,7 +121,7 @@ func glanceOrphans(e *env) {
 	e.wantGlance("when they are final", m, q, storage.Glance{Next: -1})
 	out := e.join(storage.Outbox)
 	e.published(nil)
-	e.wantGlance("a row of nobody", out, storage.GlanceQuery{Lanes: laneOf("", "")}, seen)
+	e.wantGlance("an unowned row", out, storage.GlanceQuery{Lanes: laneOf("", "")}, seen)
 }
 
 func glanceOwners(e *env) {
@@ -216,7 +216,7 @@ func glanceKeys(e *env) {
 	rec = e.message(nil)
 	rec.Key = "k"
 	e.publish(rec)
-	e.wantGlance("of nobody", out, storage.GlanceQuery{Lanes: laneOf("", ""), Keys: laneOf("", "")}, storage.Glance{Next: -1, Keys: true})
+	e.wantGlance("unowned", out, storage.GlanceQuery{Lanes: laneOf("", ""), Keys: laneOf("", "")}, storage.Glance{Next: -1, Keys: true})
 }
 
 func glanceUnmatched(e *env) {

@@ -31,7 +31,7 @@ func headsByID(e *env) {
 	e.wantRows("its own", e.due(m, storage.Query{IDs: []storage.ID{h[0].ID, h[1].ID}}), recs[0])
 	e.wantRows("of the live", e.takeOver(heir, storage.Query{IDs: []storage.ID{h[0].ID}}))
 	e.leave(m)
-	e.wantRows("of nobody", e.takeOver(heir, storage.Query{IDs: []storage.ID{h[0].ID}}), recs[0])
+	e.wantRows("unowned", e.takeOver(heir, storage.Query{IDs: []storage.ID{h[0].ID}}), recs[0])
 	h = e.allHeads(heir, "", "")
 	if h[0].ID != recs[0].ID || h[0].Owner != heir.Number() || !h[0].Living {
 		e.Errorf("after it was taken over the head is %+v", h[0])

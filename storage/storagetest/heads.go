@@ -86,7 +86,7 @@ func headsFirst(e *env) {
 	e.mustSettle(m, succeed(a[0]))
 	e.wantHeads("after the first of a", e.allHeads(m, "", ""), a[1], b[0])
 	e.mustSettle(m, storage.Outcome{ID: b[0].ID, Kind: storage.Fail, After: time.Hour})
-	e.wantHeads("after the first of b has failed for good", e.allHeads(m, "", ""), a[1], b[1])
+	e.wantHeads("after the first of b has failed permanently", e.allHeads(m, "", ""), a[1], b[1])
 	e.mustSettle(m, succeed(a[2]))
 	e.wantHeads("after one out of order", e.allHeads(m, "", ""), a[1], b[1])
 }

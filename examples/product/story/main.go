@@ -48,7 +48,7 @@ func run(ctx context.Context, url string) (err error) {
 		{"thirdparty starts and gets it; its first attempt fails, the broker tries again", late},
 		{"a product is deleted: seven tables, coupons and listing", deleted},
 		{"thirdparty is broken: the message is parked, the others do not notice", broken},
-		{"thirdparty is mended, and what was parked goes back", mended},
+		{"thirdparty is fixed, and what was parked goes back", mended},
 	} {
 		fmt.Println("\n#", chapter.name)
 		if err := chapter.tell(ctx, s); err != nil {

@@ -148,11 +148,11 @@ func (d *mysql) Subscribers(ctx context.Context, db dialect.Querier, version, gr
 func (d *mysql) FindOrphans(
 	ctx context.Context, db dialect.Querier, b storage.Box, version string, q storage.Query, found func(lane int, owner int64),
 ) error {
-	living, err := dialect.ReadAll[int64](ctx, db, d.OtherOwners(b, version, 0))
+	live, err := dialect.ReadAll[int64](ctx, db, d.OtherOwners(b, version, 0))
 	if err != nil {
 		return err
 	}
-	owners, err := d.ownersBetween(ctx, db, b, version, living)
+	owners, err := d.ownersBetween(ctx, db, b, version, live)
 	if err != nil {
 		return err
 	}

@@ -66,3 +66,14 @@ func pgArray[T string | int64 | bool](list []T) string {
 	}
 	return `{` + strings.Join(parts, ",") + `}`
 }
+
+// idIn is the condition for rows with these ids. On a pool that prepares statements, a
+// generic plan made for a small table would keep scanning it as it grows. The subquery
+// never runs; its estimated cost, which only a generic plan has, prevents that plan.
+func (d *postgres) idIn(a *pgArgs, ids []storage.ID) string {
+	list := a.add(pgIDs(ids), "uuid[]")
+	if d.unprepared != nil {
+		return `id = ANY(` + list + `)`
+	}
+	return `id = ANY(` + list + `) AND (` + list + ` IS NOT NULL OR (SELECT count(*) FROM generate_series(1, 1000000)) > 0)`
+}

@@ -99,8 +99,8 @@ func (d *postgres) Due(b storage.Box, version string, owner int64, lanes []stora
 
 func (d *postgres) ByID(b storage.Box, ids []storage.ID, owner int64) dialect.Query {
 	var a pgArgs
-	return d.replanned(`SELECT 0, `+pgColumns(b)+` FROM `+d.table(b)+` WHERE id = ANY(`+a.add(pgIDs(ids), "uuid[]")+
-		`) AND owner = `+a.add(owner, "bigint")+` AND due_at IS NOT NULL`, a)
+	return d.replanned(`SELECT 0, `+pgColumns(b)+` FROM `+d.table(b)+` WHERE `+d.idIn(&a, ids)+
+		` AND owner = `+a.add(owner, "bigint")+` AND due_at IS NOT NULL`, a)
 }
 
 func (d *postgres) Unmatched(version, group string, after int64, most int) dialect.Query {
@@ -207,7 +207,7 @@ func (d *postgres) Candidates(b storage.Box, version string, q storage.Query, ps
 func (d *postgres) CandidatesByID(b storage.Box, version string, ids []storage.ID) dialect.Query {
 	var a pgArgs
 	return d.replanned(`SELECT 0, seq, coalesce(owner, 0), `+pgMicros("due_at")+`, octet_length(headers) + octet_length(body) FROM (SELECT * FROM `+
-		d.table(b)+` WHERE id = ANY(`+a.add(pgIDs(ids), "uuid[]")+`) OFFSET 0) AS r WHERE version = `+a.add(version, "text")+
+		d.table(b)+` WHERE `+d.idIn(&a, ids)+` OFFSET 0) AS r WHERE version = `+a.add(version, "text")+
 		` AND due_at IS NOT NULL AND (owner IS NULL OR (SELECT true FROM `+d.instances+
 		` WHERE number = r.owner AND ended_at IS NULL LIMIT 1) IS NULL)`, a)
 }

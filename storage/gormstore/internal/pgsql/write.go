@@ -235,8 +235,8 @@ func (d *postgres) Take(ctx context.Context, tx dialect.Conn, r *dialect.Reader,
 func (d *postgres) Claim(ctx context.Context, tx dialect.Conn, r *dialect.Reader, b storage.Box, number int64, ids []storage.ID) error {
 	var a pgArgs
 	return d.replanned(`UPDATE `+d.table(b)+` SET updated_at = `+pgClock+`, status = CASE status WHEN 1 THEN 0 ELSE status END`+
-		`, takeovers = CASE WHEN takeovers > 0 THEN takeovers + 1 ELSE 0 END WHERE id = ANY(`+a.add(pgIDs(ids), "uuid[]")+
-		`) AND owner = `+a.add(number, "bigint")+` AND CASE status WHEN 1 THEN due_at <= `+pgNow+
+		`, takeovers = CASE WHEN takeovers > 0 THEN takeovers + 1 ELSE 0 END WHERE `+d.idIn(&a, ids)+
+		` AND owner = `+a.add(number, "bigint")+` AND CASE status WHEN 1 THEN due_at <= `+pgNow+
 		` ELSE takeovers > 0 AND due_at IS NOT NULL END RETURNING 0, `+pgColumns(b), a).Into(ctx, tx, r)
 }
 
@@ -249,8 +249,8 @@ func (d *postgres) Succeed(ctx context.Context, tx dialect.Conn, s dialect.Compl
 
 func (d *postgres) Remove(ctx context.Context, tx dialect.Conn, s dialect.Completion, ids []storage.ID) error {
 	var a pgArgs
-	return d.outcomeQuery(s, pgChanged(`DELETE FROM `+d.table(s.Box)+` WHERE id = ANY(`+a.add(pgIDs(ids), "uuid[]")+
-		`) AND owner = `+a.add(s.Owner, "bigint")+` AND expires_at IS NULL RETURNING id`), a).PackedIDs(ctx, tx, s.Done)
+	return d.outcomeQuery(s, pgChanged(`DELETE FROM `+d.table(s.Box)+` WHERE `+d.idIn(&a, ids)+
+		` AND owner = `+a.add(s.Owner, "bigint")+` AND expires_at IS NULL RETURNING id`), a).PackedIDs(ctx, tx, s.Done)
 }
 
 // Settle: the kinds are those of storage.OutcomeKind.
