@@ -298,6 +298,8 @@ func TestReceiveReportsABindingThatCannotBeRestored(t *testing.T) {
 // publish through the default exchange. A policy dead-letters elsewhere.
 func faultPermissions(t *testing.T, n *node) {
 	t.Helper()
+	// This case holds a delivery for longer than the node's short acknowledgement timeout.
+	n.ctl("eval", "application:set_env(rabbit, consumer_timeout, 1800000).")
 	r := rawDial(t, n.url())
 	defer r.close()
 	r.declare("restricted-limited", amqp091.Table{"x-queue-type": "quorum", "x-delivery-limit": 1})
