@@ -45,12 +45,18 @@ func (b *Bus) leftoverRetry(ctx context.Context) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, replyTimeout)
 	defer cancel()
-	l, err := op.List(ctx, storage.Filter{Box: storage.Outbox, Version: b.opts.Version, States: []storage.State{storage.StateRetrying}},
-		storage.Page{Limit: storage.MaxPage})
-	for _, row := range l.Rows {
-		if !row.OwnerLiving {
-			return fmt.Errorf("message %s of topic %s, left by a stopped instance, is waiting for a retry: %s", row.ID, row.Topic, row.LastError)
+	retrying := storage.Filter{Box: storage.Outbox, Version: b.opts.Version, States: []storage.State{storage.StateRetrying}}
+	page := storage.Page{Limit: storage.MaxPage}
+	for {
+		l, err := op.List(ctx, retrying, page)
+		for _, row := range l.Rows {
+			if !row.OwnerLiving {
+				return fmt.Errorf("message %s of topic %s, left by a stopped instance, is waiting for a retry: %s", row.ID, row.Topic, row.LastError)
+			}
 		}
+		if err != nil || l.Next == 0 {
+			return err
+		}
+		page.After = l.Next
 	}
-	return err
 }

@@ -208,6 +208,21 @@ func TestFlushReportsWhatAnEarlierRunFailedToSend(t *testing.T) {
 	})
 }
 
+func TestFlushFindsAnEarlierRunsRetryBehindALiveInstancesBacklog(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		first := running(t, cap.Options{})
+		live := first.again(t, cap.Options{}).start(t)
+		publishAll(t, first, "leftover", "m")
+		publishAll(t, live, "t", names("m", storage.MaxPage)...)
+		elapse(100 * time.Millisecond)
+		mustDo(t, first.Stop(t.Context()))
+		if err := first.again(t, cap.Options{}).start(t).Flush(t.Context()); !strings.Contains(fmt.Sprint(err), "leftover") {
+			t.Errorf("Flush returned %v, want the stopped instance's message", err)
+		}
+	})
+}
+
 func TestFlushNamesTheStalledStage(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
