@@ -81,7 +81,7 @@ func TestWhoFoundNothingGlances(t *testing.T) {
 			t.Fatalf("%d rows were found within a PollInterval, want 1", len(got))
 		}
 		was := g.count()
-		time.Sleep(10 * time.Second) // it is in hand
+		time.Sleep(10 * time.Second) // it is in flight
 		if n := g.count(); n != was {
 			t.Errorf("%d glances while looks find something", n-was)
 		}

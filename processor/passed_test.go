@@ -29,7 +29,7 @@ func TestRowPassedWhileInHand(t *testing.T) {
 		if _, err := k.renewer.Current().Settle(t.Context(), retry); err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(20 * time.Millisecond) // due again, and still in hand
+		time.Sleep(20 * time.Millisecond) // due again, and still in flight
 		k.publish(1, "quick")
 		k.retry.Kick()
 		time.Sleep(time.Minute)

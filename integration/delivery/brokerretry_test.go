@@ -28,7 +28,7 @@ func TestBrokerRetryOnRabbitMQ(t *testing.T) {
 	testenv.Slow(t)
 	r := harness.NewRabbit(t)
 	var failed, seen harness.Journal
-	var mended atomic.Bool
+	var fixed atomic.Bool
 	note := func(what string) subscribe.Middleware {
 		return func(next subscribe.Handler) subscribe.Handler {
 			return subscribe.HandlerFunc(func(ctx context.Context, m *cap.Message) error {
@@ -49,7 +49,7 @@ func TestBrokerRetryOnRabbitMQ(t *testing.T) {
 			if err := cap.Publish(ctx, nil, "later", harness.Order{}); !errors.Is(err, cap.ErrNoTx) {
 				t.Errorf("publish in the inbox transaction: %v", err)
 			}
-			if mended.Load() {
+			if fixed.Load() {
 				return nil
 			}
 			return errors.New("out of order")
@@ -70,7 +70,7 @@ func TestBrokerRetryOnRabbitMQ(t *testing.T) {
 	wantSame(t, &seen, "broken 1, broken 2, flaky 1, flaky 2, refused 1")
 	wantSame(t, &failed, "subscribe broken third 2 out of order, subscribe refused.x.y third 1 never")
 
-	mended.Store(true)
+	fixed.Store(true)
 	p, err := r.ForVersion(r.Version).(*rabbitmq.Transport).Unpark(t.Context(), r.Queue("third"), broken)
 	harness.Must(t, err)
 	if p.Attempts != 2 || p.Reason != "out of order" || p.Message.Topic != "broken" {
@@ -256,7 +256,7 @@ func TestAnswersWithoutAnInbox(t *testing.T) {
 	})
 	harness.WaitIdle(t, store.DB())
 	if n := harness.Int(t, store.DB(), "SELECT count(*) FROM cap_published"); n != 1 || failed.Len() != 0 {
-		t.Errorf("%d answers, failed for good: %v", n, failed.Sorted())
+		t.Errorf("%d replies, failed permanently: %v", n, failed.Sorted())
 	}
 }
 

@@ -106,7 +106,7 @@ func TestManyDeadOwners(t *testing.T) {
 		}
 		sqltest.Publish(t, s, rec)
 	}
-	recs = append(recs, sqltest.Outgoing(ids.Number()), sqltest.Outgoing(0)) // of an owner that is forgotten, and of nobody
+	recs = append(recs, sqltest.Outgoing(ids.Number()), sqltest.Outgoing(0)) // one row of a removed owner, one unowned
 	sqltest.Publish(t, s, recs[len(recs)-2:]...)
 	got, err := m.TakeOver(t.Context(), sqltest.OutLane(200))
 	must(t, err)

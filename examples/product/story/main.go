@@ -48,7 +48,7 @@ func run(ctx context.Context, url string) (err error) {
 		{"thirdparty starts and gets it; its first attempt fails, the broker tries again", late},
 		{"a product is deleted: seven tables, coupons and listing", deleted},
 		{"thirdparty is broken: the message is parked, the others do not notice", broken},
-		{"thirdparty is fixed, and what was parked goes back", mended},
+		{"thirdparty is fixed, and what was parked goes back", retryParked},
 	} {
 		fmt.Println("\n#", chapter.name)
 		if err := chapter.tell(ctx, s); err != nil {
@@ -92,7 +92,7 @@ func broken(ctx context.Context, s *stage) error {
 	return errors.Join(s.gone(ctx, "product", 3), s.gone(ctx, "coupon", 3), s.parked(ctx, 1), s.attempts(3, 3))
 }
 
-func mended(ctx context.Context, s *stage) error {
+func retryParked(ctx context.Context, s *stage) error {
 	if err := s.start(ctx, "thirdparty", "-ttl", "500ms", "-unpark"); err != nil {
 		return err
 	}
