@@ -15,6 +15,8 @@
 //   - a container of docker compose;
 //   - on Debian as root: what apt-get installs, then as above.
 //
+// On Debian as root, it also installs the missing programs of testenv.Tools.
+//
 // If a server is neither reachable nor installed, the tests that need it are
 // skipped; in CI that is an error. "services -probe KIND" checks the address on its
 // standard input. With
@@ -60,6 +62,7 @@ func run() int {
 	if self, err := os.Executable(); err == nil {
 		_ = os.Setenv(testenv.CommandVariable, self) // without it, probes use go run
 	}
+	installTools(ctx, testenv.Tools(), installDebianTool)
 	code, err := runWith(ctx, thisMachine(), os.Args[1:])
 	if err != nil {
 		say("%v", err)
