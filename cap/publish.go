@@ -87,7 +87,7 @@ func (b *Bus) PublishMany(ctx context.Context, tx Tx, msgs ...Outgoing) error {
 	return nil
 }
 
-func (b *Bus) publish(ctx context.Context, tx Tx, msgs []Outgoing) error {
+func (b *Bus) publish(ctx context.Context, tx Tx, msgs []Outgoing) (err error) {
 	if len(msgs) == 0 {
 		return nil
 	}
@@ -103,8 +103,10 @@ func (b *Bus) publish(ctx context.Context, tx Tx, msgs []Outgoing) error {
 	owner := b.owner()
 	recs := make([]*storage.Record, len(msgs))
 	written := processor.Written{Owner: owner}
+	var traces publishTraces
+	defer func() { traces.end(ctx, b.log, err) }()
 	for i, m := range msgs {
-		rec, err := b.record(ctx, m, owner)
+		rec, err := b.record(ctx, m, owner, &traces)
 		if err != nil && len(msgs) > 1 {
 			err = fmt.Errorf("message %d (%s): %w", i, m.Topic, err)
 		}
@@ -185,7 +187,7 @@ func (b *Bus) writer(ctx context.Context, tx Tx) (storage.Writer, error) {
 }
 
 // record checks a message and makes its row.
-func (b *Bus) record(ctx context.Context, m Outgoing, owner int64) (*storage.Record, error) {
+func (b *Bus) record(ctx context.Context, m Outgoing, owner int64, traces *publishTraces) (*storage.Record, error) {
 	topic := m.Topic
 	if b.opts.TopicNamePrefix != "" && topic != "" {
 		topic = b.opts.TopicNamePrefix + "." + topic
@@ -220,7 +222,7 @@ func (b *Bus) record(ctx context.Context, m Outgoing, owner int64) (*storage.Rec
 		return nil, err
 	}
 	headers := o.headersOf(topic, typeName(m.Msg), time.Now())
-	if err := b.tracePublish(ctx, &transport.Message{ID: o.id.String(), Topic: topic, Headers: headers, Body: body}); err != nil {
+	if err := b.tracePublish(ctx, traces, &transport.Message{ID: o.id.String(), Topic: topic, Headers: headers, Body: body}); err != nil {
 		return nil, err
 	}
 	if n := wire.Size(headers); n > b.opts.MaxHeaderBytes {
@@ -233,11 +235,12 @@ func (b *Bus) record(ctx context.Context, m Outgoing, owner int64) (*storage.Rec
 }
 
 // tracePublish lets the hook add headers, and checks them.
-func (b *Bus) tracePublish(ctx context.Context, m *transport.Message) error {
+func (b *Bus) tracePublish(ctx context.Context, traces *publishTraces, m *transport.Message) error {
 	if b.opts.SendTrace == nil {
 		return nil
 	}
 	processor.TracePublish(ctx, b.opts.SendTrace, b.log, m)
+	traces.begin(ctx, b.log, b.opts.SendTrace, m)
 	for key, value := range m.Headers {
 		if err := checkHeader(key, value); err != nil {
 			return fmt.Errorf("trace hook Publish: %w", err)

@@ -8,7 +8,7 @@ import (
 )
 
 // Trace holds hooks for incoming messages, under the same rules as processor.Trace.
-// Groups with BrokerRetry call only Handle.
+// Groups with BrokerRetry call only Handle and Parked.
 type Trace struct {
 	// Stored is called after deliveries were stored in the inbox. Each adds one row per
 	// matching subscription, except for duplicates.
@@ -21,13 +21,16 @@ type Trace struct {
 	Settled func(rec *storage.Record, o storage.Outcome, stored bool)
 	// TakenOver is called when this instance takes over rows without a live owner.
 	TakenOver func(ctx context.Context, recs []*storage.Record)
+	// Parked is called after a message of a group with BrokerRetry has failed permanently
+	// and the broker has parked it.
+	Parked func(ctx context.Context, group, topic, messageID string)
 }
 
 func (t *Trace) internal() *consumer.Trace {
 	if t == nil {
 		return nil
 	}
-	hooks := &consumer.Trace{Stored: t.Stored, Settled: t.Settled, TakenOver: t.TakenOver}
+	hooks := &consumer.Trace{Stored: t.Stored, Settled: t.Settled, TakenOver: t.TakenOver, Parked: t.Parked}
 	if t.Handle != nil {
 		hooks.Handle = func(ctx context.Context, info consumer.Info) (context.Context, func(error)) {
 			return t.Handle(ctx, Info(info))

@@ -50,3 +50,15 @@ func asControl(err error) *control {
 	}
 	return nil
 }
+
+// IsSnooze reports whether a handler's error came from Snooze.
+func IsSnooze(err error) bool {
+	c := asControl(err)
+	return c != nil && c.verb == snooze
+}
+
+// IsReject reports whether a handler's error came from Reject.
+func IsReject(err error) bool {
+	c := asControl(err)
+	return c != nil && c.verb == reject
+}

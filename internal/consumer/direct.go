@@ -74,6 +74,9 @@ func (rt *route) noInbox() (storage.Tx, error) {
 // finish replies to the broker, and calls the failure callback for a parked message.
 func (d *direct) finish(ctx, work context.Context, rt *route, r *engine.Row, err error) {
 	parked, err := d.reply(ctx, work, rt, r, err)
+	if parked {
+		rt.group.c.cfg.Trace.parked(work, rt.group.c.cfg.Log, r.Record)
+	}
 	if f := rt.group.c.cfg.Callback; parked && f != nil {
 		rec := *r.Record
 		rec.Final, rec.Status, rec.Retries, rec.LastError = true, storage.Failed, r.Retries+1, err.Error()

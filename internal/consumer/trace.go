@@ -13,6 +13,13 @@ type Trace struct {
 	Handle    func(ctx context.Context, info Info) (handling context.Context, done func(err error))
 	Settled   func(rec *storage.Record, o storage.Outcome, stored bool)
 	TakenOver func(ctx context.Context, recs []*storage.Record)
+	Parked    func(ctx context.Context, group, topic, messageID string)
+}
+
+func (t *Trace) parked(ctx context.Context, log *ratelog.Logger, rec *storage.Record) {
+	if t != nil && t.Parked != nil {
+		log.Guard(ctx, "Parked", func() { t.Parked(ctx, rec.Group, rec.Topic, rec.MessageID) })
+	}
 }
 
 func (t *Trace) stored(ctx context.Context, log *ratelog.Logger, group string, deliveries, rows int) {
