@@ -1,0 +1,262 @@
+// Package compare runs our bus beside peers on the same work: watermill-sql with
+// its forwarder and watermill-amqp, River, a naive outbox that does one message at
+// a time, and raw, code written by hand to be as fast as the services allow with
+// the same guarantees, the limit that ratios are of.
+//
+//	go -C bench run . compare -stages all -runs 5
+//	go -C bench run . compare -list
+//
+// The variants of a row take turns within each run, each in tables and queues of
+// its own, which are removed afterwards; a figure is the median of the runs, and a
+// ratio the median of the ratios to raw in the same turn. The table is printed, and
+// the figures are merged into the file of results: what is not measured anew stays
+// there.
+package compare
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"io"
+	"log/slog"
+	"os"
+	"runtime/pprof"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/capbus/gocap/bench/internal/cli"
+)
+
+// options are the flags.
+type options struct {
+	postgres, mysql, amqp, queue string
+	stages, only, out, profile   string
+	variants                     string
+	payloads                     string
+	runs                         int
+	each, budget                 time.Duration
+	scale                        float64
+	smoke, list, markdown        bool
+
+	payload int           // of now
+	share   time.Duration // of the budget
+}
+
+// Run runs the subcommand.
+func Run(ctx context.Context, args []string) error {
+	flags := flag.NewFlagSet("compare", flag.ExitOnError)
+	var o options
+	flags.StringVar(&o.postgres, "postgres", or("GOCAP_POSTGRES_DSN", "postgres://postgres@127.0.0.1:5432/postgres?sslmode=disable"), "URL of PostgreSQL; each variant has a schema of its own")
+	flags.StringVar(&o.mysql, "mysql", or("GOCAP_MYSQL_DSN", "root@tcp(127.0.0.1:3306)/"), "DSN of MariaDB or MySQL, without a database: each variant has its own")
+	flags.StringVar(&o.amqp, "amqp", or("GOCAP_RABBITMQ_URL", "amqp://guest:guest@127.0.0.1:5672/"), "URL of RabbitMQ")
+	flags.StringVar(&o.queue, "queue", "classic", "classic or quorum, for all variants")
+	flags.StringVar(&o.stages, "stages", "all", "stages to measure, with commas between")
+	flags.StringVar(&o.only, "only", "", "just the rows whose stage and storage contain this")
+	flags.StringVar(&o.variants, "variants", "", "just those whose name contains this; for profiles: nothing is kept")
+	flags.StringVar(&o.payloads, "payloads", "256", "bytes of a body, several with commas between")
+	flags.StringVar(&o.out, "out", "results.json", "file of results")
+	flags.StringVar(&o.profile, "cpuprofile", "", "file for a CPU profile of this process")
+	flags.IntVar(&o.runs, "runs", 5, "runs of each variant")
+	flags.DurationVar(&o.each, "each", 500*time.Millisecond, "how long one run of publishing takes")
+	flags.DurationVar(&o.budget, "budget", 3*time.Minute, "about how long a stage may take: it makes fewer runs on a busy machine")
+	flags.Float64Var(&o.scale, "scale", 1, "share of the usual number of messages")
+	flags.BoolVar(&o.smoke, "smoke", false, "one tiny run of all that needs just PostgreSQL and RabbitMQ; writes no results")
+	flags.BoolVar(&o.markdown, "markdown", false, "print the tables of the file of results, for docs/benchmarks.md")
+	flags.BoolVar(&o.list, "list", false, "list the stages")
+	if err := cli.Parse(flags, args); err != nil {
+		return err
+	}
+	slog.SetDefault(slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelError})))
+	return run(ctx, o)
+}
+
+// or is a variable of the environment, if it is set; the tests read the same.
+func or(variable, otherwise string) string { return cmp.Or(os.Getenv(variable), otherwise) }
+
+// stage is rows of the table that are measured together.
+type stage struct {
+	name, what string
+	rows       func(o options) []scenario
+	smoke      bool // it needs just PostgreSQL and RabbitMQ, and little time
+	apart      bool // not among all: it takes long
+}
+
+func stages() []stage {
+	return []stage{
+		{name: "publish-postgres", what: "a message in a business transaction, PostgreSQL", rows: publishPostgres, smoke: true},
+		{name: "publish-mariadb", what: "the same, MariaDB", rows: publishMariaDB},
+		{name: "publish-sqlite", what: "the same, SQLite", rows: publishSQLite},
+		{name: "relay", what: "a backlog in PostgreSQL to RabbitMQ", rows: relayRabbit, smoke: true},
+		{name: "sink", what: "a backlog in PostgreSQL to a transport that takes everything", rows: relaySink, smoke: true},
+		{name: "consume", what: "a queue of RabbitMQ through the inbox to a handler", rows: consume, smoke: true},
+		{name: "transaction", what: "the same, the handler writes one row in its transaction", rows: transaction, smoke: true},
+		{name: "latency", what: "commit to handler in one process", rows: latencyDirect, smoke: true},
+		{name: "latency-rabbitmq", what: "commit to handler through RabbitMQ", rows: latencyRabbit, smoke: true},
+		{name: "whole", what: "8 publishers to handlers, PostgreSQL and RabbitMQ", rows: whole, smoke: true},
+		{name: "whole-sqlite", what: "the same, SQLite and memqueue", rows: wholeSQLite},
+		{name: "idle", what: "what an instance costs that has nothing to do", rows: idle, smoke: true},
+		{name: "backlog", what: "200,000 and 1,000,000 rows to a sink and to RabbitMQ, and the memory for it", rows: backlog, apart: true},
+	}
+}
+
+func run(ctx context.Context, o options) (err error) {
+	if o.profile != "" {
+		f, err := os.Create(o.profile)
+		if err != nil {
+			return err
+		}
+		defer f.Close() //nolint:errcheck // a profile that is cut off shows when it is read
+		if err := pprof.StartCPUProfile(f); err != nil {
+			return err
+		}
+		defer pprof.StopCPUProfile()
+	}
+	if o.smoke {
+		o.runs, o.each, o.scale, o.out = 1, 20*time.Millisecond, 0.01, ""
+	}
+	if o.variants != "" {
+		o.out = ""
+	}
+	all := stages()
+	if o.list {
+		for _, s := range all {
+			fmt.Printf("%-18s %s\n", s.name, s.what)
+		}
+		return nil
+	}
+	names := strings.Split(o.stages, ",")
+	for _, name := range names {
+		if name != "all" && !slices.ContainsFunc(all, func(s stage) bool { return s.name == name }) {
+			return fmt.Errorf("there is no stage %q; -list tells them", name)
+		}
+	}
+	book := results{file: o.out}
+	if err := book.load(); err != nil {
+		return err
+	}
+	if o.markdown {
+		book.print(os.Stdout)
+		return nil
+	}
+	for _, text := range strings.Split(o.payloads, ",") {
+		if o.payload, err = strconv.Atoi(text); err != nil || o.payload < 64 {
+			return fmt.Errorf("-payloads has %q; give numbers of at least 64", text)
+		}
+		for _, s := range all {
+			if !slices.Contains(names, s.name) && (!slices.Contains(names, "all") || s.apart) || o.smoke && !s.smoke {
+				continue
+			}
+			rows := s.rows(o)
+			o.share = o.budget / time.Duration(max(len(rows), 1))
+			for _, sc := range rows {
+				if !strings.Contains(sc.stage+" "+sc.storage+" "+sc.transport+" "+strconv.Itoa(sc.workers), o.only) {
+					continue
+				}
+				if o.variants != "" {
+					sc.variants = slices.DeleteFunc(sc.variants, func(v variant) bool { return !strings.Contains(v.name, o.variants) })
+				}
+				if err := sc.measure(ctx, o, &book); err != nil {
+					return fmt.Errorf("%s: %w", sc.stage, err)
+				}
+			}
+		}
+	}
+	return nil
+}
+
+// scenario is one piece of work that several variants do: rows of the table that
+// can be compared.
+type scenario struct {
+	stage, storage, transport string
+	workers                   int
+	variants                  []variant
+	keep                      bool // the variants are set up once, not for each run
+	most                      int  // runs, where fewer are enough; 0: as many as asked for
+}
+
+// variant is one way to do the work.
+type variant struct {
+	name     string
+	messages int // 0: as many as there is time for
+	// setup prepares all in places of s, and returns the measured part.
+	setup func(ctx context.Context, s *site) (func(ctx context.Context) (measure, error), error)
+}
+
+// raw is the name of the variant that ratios are of.
+const raw = "raw"
+
+// measure is what one run had.
+type measure struct {
+	messages   int
+	rate       float64 // messages a second
+	p50, p99   time.Duration
+	cpu        time.Duration // of this process a message
+	statements float64       // a second
+	busy       float64       // milliseconds of processor a second
+	growth     float64       // MiB of memory
+}
+
+// measure lets the variants take turns, prints the medians, and keeps them.
+func (sc scenario) measure(ctx context.Context, o options, book *results) (err error) {
+	runs := o.runs
+	if sc.most > 0 {
+		runs = min(runs, sc.most)
+	}
+	got := make(map[string][]measure)
+	kept := make([]func(context.Context) (measure, error), len(sc.variants))
+	rest := make([][]func(), len(sc.variants))
+	var sites []*site
+	closeAll := func() {
+		for _, s := range slices.Backward(sites) {
+			err = errors.Join(err, s.close(context.WithoutCancel(ctx)))
+		}
+		sites = nil
+	}
+	defer closeAll()
+	begun, made := time.Now(), 0
+	for ; made < runs && (made == 0 || time.Since(begun)*time.Duration(made+1)/time.Duration(made) < o.share); made++ {
+		for n := range sc.variants {
+			i := (n + made) % len(sc.variants) // nobody is always the first
+			v, do := sc.variants[i], kept[i]
+			if do == nil {
+				s := newSite(o, sc, v)
+				sites = append(sites, s)
+				if do, err = v.setup(ctx, s); err != nil {
+					return fmt.Errorf("%s: set up: %w", v.name, err)
+				}
+				rest[i] = s.rest
+			}
+			m, err := do(ctx)
+			if err != nil {
+				return fmt.Errorf("%s: %w", v.name, err)
+			}
+			got[v.name] = append(got[v.name], m)
+			if sc.keep {
+				kept[i] = do
+				for _, f := range rest[i] {
+					f()
+				}
+			} else if closeAll(); err != nil {
+				return err
+			}
+		}
+	}
+	list := sc.entries(o.payload, made, got)
+	sc.print(os.Stdout, o.payload, list)
+	return book.put(list)
+}
+
+func (sc scenario) print(w io.Writer, payload int, list []entry) {
+	fmt.Fprintf(w, "\n%s, %s", sc.stage, sc.storage)
+	if sc.transport != "" {
+		fmt.Fprintf(w, " → %s", sc.transport)
+	}
+	fmt.Fprintf(w, ", %d workers, %d B, load %.1f\n", sc.workers, payload, loadAverage())
+	for _, e := range list {
+		fmt.Fprintln(w, "  "+e.String())
+	}
+}

@@ -1,0 +1,203 @@
+package compare
+
+import (
+	"context"
+	"encoding/binary"
+	"encoding/json"
+	"errors"
+	"io"
+	"net"
+	"net/url"
+	"sync/atomic"
+	"time"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/jackc/pgx/v5"
+	"github.com/riverqueue/river"
+
+	"github.com/capbus/gocap/storage/postgres"
+	"github.com/capbus/gocap/subscribe"
+	"github.com/capbus/gocap/transport"
+	"github.com/capbus/gocap/transport/memqueue"
+)
+
+// idle: what an instance sends to the database, and uses of the processor, while
+// there is nothing to do. Raw waits for a notification.
+func idle(options) []scenario {
+	return []scenario{{stage: "idle", storage: "postgres", workers: 1, most: 3, variants: []variant{
+		{"listen", 0, idleRun(idleListen)},
+		{"gocap", 0, idleRun(idleOurs)},
+		{"river", 0, idleRun(idleRiver(false))},
+		{"watermill-sql", 0, idleRun(idleWatermill(false))},
+		{"watermill-sql tuned", 0, idleRun(idleWatermill(true))},
+	}}}
+}
+
+func idleRun(start func(ctx context.Context, s *site, dsn string) error) setup {
+	return func(ctx context.Context, s *site) (func(context.Context) (measure, error), error) {
+		dsn, err := s.postgres(ctx)
+		if err != nil {
+			return nil, err
+		}
+		dsn, seen, err := s.watched(dsn)
+		if err != nil {
+			return nil, err
+		}
+		if err := start(ctx, s, dsn); err != nil {
+			return nil, err
+		}
+		settle, long := 3*time.Second, 10*time.Second
+		if s.o.smoke {
+			settle, long = 100*time.Millisecond, 300*time.Millisecond
+		}
+		return func(ctx context.Context) (measure, error) {
+			if err := rest(ctx, settle); err != nil { // it has found that there is nothing
+				return measure{}, err
+			}
+			n, cpu, begun := seen.Load(), processorTime(), time.Now()
+			if err := rest(ctx, long); err != nil {
+				return measure{}, err
+			}
+			took := time.Since(begun).Seconds()
+			return measure{statements: float64(seen.Load()-n) / took, busy: float64((processorTime() - cpu).Microseconds()) / 1000 / took}, nil
+		}, nil
+	}
+}
+
+func rest(ctx context.Context, d time.Duration) error {
+	select {
+	case <-time.After(d):
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+func idleListen(ctx context.Context, s *site, dsn string) error {
+	c, err := pgx.Connect(ctx, dsn)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	done := make(chan struct{})
+	s.later(func(ctx context.Context) error { cancel(); <-done; return c.Close(ctx) })
+	_, err = c.Exec(ctx, "LISTEN compare")
+	go func() {
+		defer close(done)
+		_, _ = c.WaitForNotification(ctx) //nolint:errcheck // it ends with its context
+	}()
+	return err
+}
+
+func idleOurs(ctx context.Context, s *site, dsn string) error {
+	store, err := postgres.Open(dsn, postgres.Config{})
+	if err != nil {
+		return err
+	}
+	s.later(func(context.Context) error { return store.Close() })
+	t := transport.Transport(memqueue.New(memqueue.Config{}))
+	_, err = s.start(ctx, busOptions(store, t, subscribe.To(topic, func(context.Context, json.RawMessage) error { return nil })))
+	return err
+}
+
+func idleRiver(tuned bool) func(context.Context, *site, string) error {
+	return func(ctx context.Context, s *site, dsn string) error {
+		r, err := s.river(ctx, dsn, tuned, func(context.Context, *river.Job[job]) error { return nil })
+		if err != nil {
+			return err
+		}
+		return r.start(ctx, s)
+	}
+}
+
+func idleWatermill(tuned bool) func(context.Context, *site, string) error {
+	return func(ctx context.Context, s *site, dsn string) error {
+		run, err := s.forwarder(dsn, takesAll{}, tuned)
+		if err != nil {
+			return err
+		}
+		run(ctx)
+		return nil
+	}
+}
+
+type takesAll struct{}
+
+func (takesAll) Publish(string, ...*message.Message) error { return nil }
+
+func (takesAll) Close() error { return nil }
+
+// watched is a way to the same database that counts the statements.
+func (s *site) watched(dsn string) (string, *atomic.Int64, error) {
+	u, err := url.Parse(dsn)
+	if err != nil {
+		return "", nil, err
+	}
+	target := u.Host
+	if u.Port() == "" {
+		target = net.JoinHostPort(u.Hostname(), "5432")
+	}
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		return "", nil, err
+	}
+	s.later(func(context.Context) error { return l.Close() })
+	seen := new(atomic.Int64)
+	go func() {
+		for {
+			c, err := l.Accept()
+			if err != nil {
+				return
+			}
+			go pass(c, target, seen)
+		}
+	}()
+	u.Host = l.Addr().String()
+	q := u.Query()
+	q.Set("sslmode", "disable")
+	u.RawQuery = q.Encode()
+	return u.String(), seen, nil
+}
+
+// pass copies both ways, and counts what runs a statement: Query and Execute.
+func pass(client net.Conn, target string, seen *atomic.Int64) {
+	defer client.Close() //nolint:errcheck // the end is the end
+	server, err := net.Dial("tcp", target)
+	if err != nil {
+		return
+	}
+	defer server.Close()                           //nolint:errcheck // as before
+	go func() { _, _ = io.Copy(client, server) }() //nolint:errcheck // as before
+	head := make([]byte, 5)
+	for first := true; ; first = false {
+		kind := head[:1]
+		if first {
+			kind = nil // the first message has no kind
+		}
+		size := head[1:5]
+		if err := read(client, kind, size); err != nil {
+			return
+		}
+		rest := make([]byte, int(binary.BigEndian.Uint32(size))-4)
+		if err := read(client, rest); err != nil {
+			return
+		}
+		if !first && (head[0] == 'Q' || head[0] == 'E') {
+			seen.Add(1)
+		}
+		for _, part := range [][]byte{kind, size, rest} {
+			if _, err := server.Write(part); err != nil {
+				return
+			}
+		}
+	}
+}
+
+func read(from io.Reader, parts ...[]byte) error {
+	var errs []error
+	for _, p := range parts {
+		_, err := io.ReadFull(from, p)
+		errs = append(errs, err)
+	}
+	return errors.Join(errs...)
+}

@@ -1,0 +1,58 @@
+// Command bench runs gocap's benchmarks. See docs/benchmarks.md.
+//
+//	go -C bench run . <subcommand> [flags]
+package main
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"os/signal"
+	"slices"
+	"syscall"
+
+	"github.com/capbus/gocap/bench/internal/compare"
+	"github.com/capbus/gocap/bench/internal/delay"
+	"github.com/capbus/gocap/bench/internal/drain"
+	"github.com/capbus/gocap/bench/internal/fair"
+	"github.com/capbus/gocap/bench/internal/history"
+	"github.com/capbus/gocap/bench/internal/idle"
+)
+
+// subcommand is a benchmark. Each has its package under internal.
+type subcommand struct {
+	name, summary string
+	run           func(ctx context.Context, args []string) error
+}
+
+func subcommands() []subcommand {
+	return []subcommand{
+		{"compare", "throughput and latency against a hand-written baseline, Watermill and River", compare.Run},
+		{"delay", "lateness of delayed messages", delay.Run},
+		{"drain", "relay throughput by backlog size, SendWindow and BatchSize", drain.Run},
+		{"fair", "effect of failing messages on the others", fair.Run},
+		{"history", "effect of retained rows on polling", history.Run},
+		{"idle", "statements per table and CPU time of an idle bus", idle.Run},
+	}
+}
+
+func main() { os.Exit(run(os.Args[1:])) }
+
+func run(args []string) int {
+	all := subcommands()
+	i := slices.IndexFunc(all, func(c subcommand) bool { return len(args) > 0 && c.name == args[0] })
+	if i < 0 {
+		fmt.Fprint(os.Stderr, "usage: go -C bench run . <subcommand> [flags]\n\n")
+		for _, c := range all {
+			fmt.Fprintf(os.Stderr, "  %-10s %s\n", c.name, c.summary)
+		}
+		return 2
+	}
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	defer stop()
+	if err := all[i].run(ctx, args[1:]); err != nil {
+		fmt.Fprintf(os.Stderr, "bench %s: %v\n", args[0], err)
+		return 1
+	}
+	return 0
+}
