@@ -6,6 +6,8 @@ import (
 	"context"
 	"database/sql/driver"
 	"errors"
+	"fmt"
+	"net"
 	"strings"
 	"time"
 
@@ -95,6 +97,9 @@ func (c connector) Connect(ctx context.Context) (driver.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, c.timeout)
 	defer cancel()
 	inner, err := c.Connector.Connect(ctx)
+	if errors.As(err, new(net.UnknownNetworkError)) { // without the @, the password is read as the network
+		return nil, fmt.Errorf("the DSN %w: unknown network", errDSN)
+	}
 	if err != nil {
 		return nil, err
 	}

@@ -15,6 +15,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgtype"
 	"github.com/jackc/pgx/v5/stdlib"
 
 	"github.com/capbus/gocap/internal/conncheck"
@@ -45,8 +46,9 @@ func settings() map[string]string {
 type Connector struct {
 	driver.Connector
 
-	set  string // statements for a new connection
-	keep bool   // the driver prepares statements
+	set  string         // statements for a new connection
+	keep bool           // the driver prepares statements
+	zone *time.Location // of timestamp columns; nil means UTC
 
 	found, pooled atomic.Bool // a connection of the server itself; one of a pooler
 }
@@ -134,6 +136,9 @@ func missing(given map[string]string) string {
 // number of the session tells a pooler, which gives the client one of its own.
 func (c *Connector) begin(ctx context.Context, conn *pgx.Conn) error {
 	conn.PgConn().CustomData()[born] = time.Now()
+	if c.zone != nil {
+		conn.TypeMap().RegisterType(&pgtype.Type{Name: "timestamp", OID: pgtype.TimestampOID, Codec: &pgtype.TimestampCodec{ScanLocation: c.zone}})
+	}
 	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
 	defer cancel()
 	results, err := conn.PgConn().Exec(ctx, c.set+"SELECT pg_backend_pid()").ReadAll()

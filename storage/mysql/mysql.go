@@ -15,10 +15,8 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
-	"strings"
 	"time"
 
-	"github.com/go-sql-driver/mysql"
 	gormmysql "gorm.io/driver/mysql"
 	"gorm.io/gorm"
 
@@ -27,7 +25,8 @@ import (
 )
 
 // Open connects with a DSN of github.com/go-sql-driver/mysql, such as
-// "user:password@tcp(host:3306)/shop". It creates no tables; Migrate or the start of a
+// "user:password@tcp(host:3306)/shop", or a URL such as
+// "mysql://user:password@host:3306/shop". It creates no tables; Migrate or the start of a
 // bus does. Closing the store closes the pool.
 //
 // Unless the DSN overrides them, Open sets:
@@ -60,9 +59,9 @@ func Open(dsn string, cfg Config) (*gormstore.Store, error) {
 }
 
 func openPool(dsn string, cfg Config) (*sql.DB, error) {
-	c, err := parse(dsn)
+	dsn, c, err := mysqlpool.Parse(dsn)
 	if err != nil {
-		return nil, err
+		return nil, fmt.Errorf("the DSN %w", err)
 	}
 	connector, err := mysqlpool.Connector(dsn, c)
 	if err != nil {
@@ -74,23 +73,6 @@ func openPool(dsn string, cfg Config) (*sql.DB, error) {
 	db.SetConnMaxLifetime(connLifetime)
 	db.SetConnMaxIdleTime(connIdleTime)
 	return db, nil
-}
-
-var errDSN = errors.New("invalid DSN; expected user:password@tcp(host:3306)/database")
-
-// parse parses a DSN. The driver's error may quote the password, so only errors about
-// the part after the credentials are passed on.
-func parse(dsn string) (*mysql.Config, error) {
-	c, err := mysql.ParseDSN(dsn)
-	if err == nil {
-		return c, nil
-	}
-	if i := strings.LastIndexByte(dsn, '@'); i >= 0 {
-		if _, err := mysql.ParseDSN(dsn[i:]); err != nil {
-			return nil, fmt.Errorf("%w: %w", errDSN, err)
-		}
-	}
-	return nil, errDSN
 }
 
 // Connections are closed by us before the server or a proxy between closes them.

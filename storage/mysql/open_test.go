@@ -48,7 +48,7 @@ func TestErrorsHideThePassword(t *testing.T) {
 			t.Errorf("open %s: %v", text, err)
 		}
 	}
-	_, err = mysql.Open("mysql://user:geheim@127.0.0.1:3306/x", mysql.Config{})
+	_, err = mysql.Open("postgres://user:geheim@"+nobody+"/x", mysql.Config{})
 	if err == nil || strings.Contains(err.Error(), "geheim") || !strings.Contains(err.Error(), "user:password@tcp(host:3306)/database") {
 		t.Errorf("an address as of other databases: %v; want how it is written", err)
 	}

@@ -4,8 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/jackc/pgx/v5"
-
+	"github.com/capbus/gocap/internal/pgpool"
 	"github.com/capbus/gocap/storage/postgres"
 )
 
@@ -35,7 +34,7 @@ func FuzzDSN(f *testing.F) {
 		if err := s.Close(); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := pgx.ParseConfig(dsn); err != nil {
+		if _, err := pgpool.Parse(dsn); err != nil {
 			t.Fatalf("%q is taken, and is wrong: %v", dsn, err)
 		}
 	})

@@ -20,14 +20,11 @@ import (
 	"github.com/capbus/gocap/storage/pgxtx"
 )
 
-// errDSN says what a DSN looks like, and not what this one does.
-var errDSN = errors.New("postgres: open: the DSN cannot be used; it is a URL such as " +
-	"postgres://user:password@host:5432/database?sslmode=require, with reserved characters escaped, or pairs such as " +
-	"host=… password='…', with a valid value for each setting")
-
 // Open returns a store for a DSN, which is a URL or libpq key=value pairs. It does not
 // connect or create tables; Migrate or the start of a bus does. Closing the store
 // closes the pool.
+//
+// With TimeZone in the DSN, timestamp columns are read in that zone, as by gorm's driver.
 //
 // Open enables TCP keepalives, so that the server releases the locks of a vanished
 // client after 30 s. The DSN can override tcp_keepalives_idle,
@@ -46,11 +43,11 @@ func Open(dsn string, cfg Config) (*gormstore.Store, error) {
 		return nil, err
 	}
 	cfg = cfg.withDefaults()
-	conn, err := pgx.ParseConfig(dsn)
-	if err != nil { // it may quote the password, as what it took for something else
-		return nil, errDSN
+	conn, err := pgpool.Parse(dsn)
+	if err != nil {
+		return nil, fmt.Errorf("postgres: open: the DSN %w", err)
 	}
-	connector := pgpool.New(conn, func(next pgx.QueryTracer) pgx.QueryTracer { return tracer{pgxtx.Tracer{Next: next}} })
+	connector := conn.Connector(func(next pgx.QueryTracer) pgx.QueryTracer { return tracer{pgxtx.Tracer{Next: next}} })
 	pool := sql.OpenDB(connector)
 	pool.SetMaxOpenConns(cfg.MaxConns)
 	pool.SetMaxIdleConns(max(cfg.MaxConns, DefaultMaxConns))

@@ -10,6 +10,8 @@ import (
 
 	"gorm.io/gorm"
 	"gorm.io/gorm/logger"
+
+	"github.com/capbus/gocap/internal/address"
 )
 
 // FuzzURI: the URI of a path is that of this path, with our own parameters.
@@ -46,7 +48,10 @@ func FuzzFile(f *testing.F) {
 			return // not a name in this folder
 		}
 		dir := t.TempDir()
-		s, err := Open(filepath.Join(dir, name), Config{TablePrefix: prefix, Synchronous: "NORMAL", GORM: &gorm.Config{Logger: logger.Discard}})
+		if _, err := address.SQLite("file:" + url.PathEscape(filepath.Join(dir, name))); err != nil {
+			return // it looks like a mistyped address
+		}
+		s, err := Open("file:"+url.PathEscape(filepath.Join(dir, name)), Config{TablePrefix: prefix, Synchronous: "NORMAL", GORM: &gorm.Config{Logger: logger.Discard}})
 		if err != nil {
 			if (Config{TablePrefix: prefix}).Validate() == nil {
 				t.Fatal(err)

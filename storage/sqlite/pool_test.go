@@ -182,7 +182,7 @@ func TestOpenRefuses(t *testing.T) {
 	must(t, os.WriteFile(filepath.Join(dir, "file"), []byte("text, and more of it, so that it is no database"), 0o600))
 	for path, want := range map[string]string{
 		"":                                 "empty",
-		"file:x.db":                        "URI",
+		"file:x.db?mode=ro":                `"mode" is unsupported`,
 		filepath.Join(dir, "no", "x.db"):   "does not exist",
 		filepath.Join(dir, "file", "x.db"): "not a",
 		dir:                                "folder",

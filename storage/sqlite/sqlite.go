@@ -46,9 +46,17 @@ const memory = ":memory:"
 // Each connection caches recently used statements that read or write rows, including
 // the application's, unless they are very long.
 //
-// The path ":memory:" opens a private database on a single connection, for tests. URIs
-// ("file:…") are rejected.
+// The path ":memory:" opens a private database on a single connection, for tests.
+//
+// The path may also be written as "sqlite://a.db", "sqlite:a.db", "file:a.db" or
+// "Data Source=a.db". Surrounding spaces and quotes are ignored. Parameters may set
+// busy_timeout and synchronous, or repeat what Open sets anyway; others are an error. If a
+// file has the whole text as its name, Open uses that file and warns on slog.Default().
 func Open(path string, cfg Config) (*gormstore.Store, error) {
+	path, err := cfg.resolve(path)
+	if err != nil {
+		return nil, fmt.Errorf("sqlite: open: %w", err)
+	}
 	if err := cfg.Validate(); err != nil {
 		return nil, err
 	}
@@ -69,12 +77,8 @@ func Open(path string, cfg Config) (*gormstore.Store, error) {
 
 func checkPath(path string) error {
 	switch {
-	case path == "":
-		return errors.New(`sqlite: open: the path is empty; ":memory:" is a database in memory`)
 	case path == memory:
 		return nil
-	case strings.HasPrefix(path, "file:"):
-		return fmt.Errorf("sqlite: open: %q is a URI; give the plain path, and options in Config", path)
 	case strings.ContainsRune(path, 0):
 		return errors.New("sqlite: open: the path contains a NUL")
 	}

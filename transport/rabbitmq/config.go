@@ -38,11 +38,16 @@ const (
 	// AsIs uses an existing queue with any arguments and adds bindings to it. For broker
 	// retry, the retry and parking queues are created if they are missing.
 	AsIs
+	// DotNetCAP declares queues as .NET CAP does by default, so that a Go service and a CAP
+	// service can share a group, whichever starts first. The queues have the broker's default
+	// type, and drop messages that wait for more than ten days. If CAP's settings differ, repeat
+	// them in AMQP.Queue.Arguments. Ordered and broker retry subscriptions are refused.
+	DotNetCAP
 )
 
 // String is the name of the constant, in lower case.
 func (k QueueKind) String() string {
-	names := []string{"quorum", "classic", "as is"}
+	names := []string{"quorum", "classic", "as is", ".net cap"}
 	if k < 0 || int(k) >= len(names) {
 		return fmt.Sprintf("QueueKind(%d)", int(k))
 	}
@@ -52,7 +57,8 @@ func (k QueueKind) String() string {
 // Config configures a Transport. The zero value talks to DefaultURL as the .NET
 // library CAP does.
 type Config struct {
-	// URL is amqp:// or amqps://, with user, password, host and virtual host.
+	// URL is amqp:// or amqps://, with user, password, host and virtual host. The hosts of a
+	// cluster, or their URLs, may be separated by commas.
 	// Defaults to AMQP.Connection.AmqpURI, and that to DefaultURL.
 	URL string
 	// Hosts are further addresses ("host:port") of the same cluster, tried in turn when a
@@ -107,6 +113,10 @@ type Config struct {
 	// AMQP is a watermill-amqp configuration, which overrides the defaults of this
 	// package. See FromWatermill for the meaning of each part.
 	AMQP wmamqp.Config
+
+	// Set by normalizeAddress.
+	addressErr error
+	ambiguous  bool
 }
 
 // FromWatermill returns a Config for an existing watermill-amqp configuration. Its
@@ -134,6 +144,7 @@ func (c Config) withDefaults() Config {
 	if c.URL == "" {
 		c.URL = cmp.Or(a.Connection.AmqpURI, DefaultURL)
 	}
+	c.normalizeAddress()
 	a.Connection.AmqpURI = c.URL
 	if c.TLS == nil {
 		c.TLS = a.Connection.TLSConfig
@@ -193,18 +204,12 @@ func (c Config) validate() error {
 			errs = append(errs, fmt.Errorf("rabbitmq: "+format, args...))
 		}
 	}
-	_, err := amqp091.ParseURI(c.URL)
-	// The error of ParseURI may quote the address, password included.
-	bad(err != nil, "URL is not an address such as amqps://user:password@host:5671/vhost; escape reserved characters in user and password")
+	errs = append(errs, c.addressErr)
 	raw := c.AMQP.Connection.AmqpConfig
-	bad(err == nil && !c.encrypted() && (c.TLS != nil || raw != nil && raw.TLSClientConfig != nil),
+	bad(c.addressErr == nil && !c.encrypted() && (c.TLS != nil || raw != nil && raw.TLSClientConfig != nil),
 		"TLS is set but URL does not begin with amqps://, so nothing would be encrypted; use amqps:// and the TLS port, usually 5671")
-	for _, h := range c.Hosts {
-		_, _, err := net.SplitHostPort(h)
-		bad(err != nil || strings.Contains(h, "@"), "Hosts has an entry that is not host:port; user and password belong in URL")
-	}
 	bad(len(c.Exchange) > transport.MaxTopicBytes-21, "Exchange has %d bytes; at most %d are allowed, to leave space for the version suffix", len(c.Exchange), transport.MaxTopicBytes-21)
-	bad(c.Queue < Quorum || c.Queue > AsIs, "Queue is %v; it is one of Quorum, Classic, AsIs", c.Queue)
+	bad(c.Queue < Quorum || c.Queue > DotNetCAP, "Queue is %v; it is one of Quorum, Classic, AsIs, DotNetCAP", c.Queue)
 	bad(c.RetryQueueAsIs && c.Queue != AsIs, "RetryQueueAsIs requires Queue to be AsIs")
 	if f := c.forVersion("").AMQP.Exchange.GenerateName; f("topic") == "" {
 		errs = append(errs, errors.New("rabbitmq: AMQP.Exchange.GenerateName returns the default exchange, which cannot route by topic; use a named exchange"))
@@ -280,7 +285,7 @@ func (c Config) wildcards() bool {
 func (c Config) LogValue() slog.Value {
 	c = c.withDefaults().forVersion("")
 	return slog.GroupValue(
-		slog.String("destination", c.destination()),
+		slog.String("destination", c.shownDestination()),
 		slog.Bool("tls", c.encrypted()),
 		slog.String("queue", c.Queue.String()),
 		slog.Int("channels", c.Channels),

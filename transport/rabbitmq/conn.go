@@ -63,6 +63,9 @@ func dial(ctx context.Context, c Config, host, name string) (*conn, error) {
 		return nil, errURL // err quotes it, password included
 	}
 	address.Host = host
+	if _, err := amqp091.ParseURI(address.String()); err != nil {
+		return nil, errURL
+	}
 	co := &conn{done: make(chan struct{})}
 	cfg := c.settings(name)
 	custom := cfg.Dial

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/capbus/gocap/internal/address"
 	"github.com/capbus/gocap/internal/backoff"
 )
 
@@ -112,6 +113,9 @@ func (l *link) dialAny(ctx context.Context, first int) (*conn, error) {
 			return c, nil
 		}
 		errs = append(errs, fmt.Errorf("connect to %s: %w", host, err))
+	}
+	if l.cfg.ambiguous {
+		return nil, address.Conceal(errors.Join(errs...))
 	}
 	return nil, errors.Join(errs...)
 }

@@ -26,6 +26,12 @@ const noLimit = int64(math.MaxInt32)
 
 var errNoQueue = errors.New("the queue does not exist and is configured to be used as is; create it")
 
+// dotNetTTL is the default message TTL of .NET CAP: ten days, in milliseconds.
+const dotNetTTL = int32(864_000_000)
+
+var errNotSharable = errors.New("subscribe.Ordered and subscribe.BrokerRetry need queue arguments that .NET CAP does not declare; " +
+	"remove the option, or serve the group from a bus whose Config.Queue is not DotNetCAP")
+
 // queueSpec is a queue and the arguments that the broker has accepted for it.
 type queueSpec struct {
 	name string
@@ -56,6 +62,8 @@ func (k QueueKind) variants() []variant {
 		return quorum
 	case Classic:
 		return classic
+	case DotNetCAP:
+		return []variant{{}, {queueType: "classic"}}
 	default:
 		return append(quorum, classic...)
 	}
@@ -122,6 +130,12 @@ func (c Config) declareMain(ctx context.Context, co *conn, src transport.Source)
 		return c.openAsIs(ctx, co, name)
 	}
 	extra, deadLetterTo := amqp091.Table{}, ""
+	if c.Queue == DotNetCAP {
+		if src.Ordered || src.Retry != nil {
+			return queueSpec{}, errQueue(name, errNotSharable)
+		}
+		extra["x-message-ttl"] = dotNetTTL
+	}
 	if src.Ordered {
 		extra["x-single-active-consumer"] = true
 	}
@@ -228,7 +242,7 @@ func errQueue(name string, err error) error {
 		return nil
 	case hasCode(err, amqp091.PreconditionFailed):
 		return fmt.Errorf("queue %q exists with different settings; match them in Config.Queue, Config.AMQP.Queue and the subscription options, "+
-			"or set Config.Queue to AsIs, which keeps the queue's own TTL and length limits: %w", name, err)
+			"set Config.Queue to DotNetCAP if .NET CAP declared it, or to AsIs, which keeps the queue's own TTL and length limits: %w", name, err)
 	}
 	return fmt.Errorf("queue %q: %w", name, err)
 }

@@ -175,7 +175,7 @@ func (t *Transport) Close() error {
 func (t *Transport) LogValue() slog.Value { return t.given.LogValue() }
 
 // String names the destination, without credentials.
-func (t *Transport) String() string { return fmt.Sprintf("rabbitmq %s", t.cfg.destination()) }
+func (t *Transport) String() string { return fmt.Sprintf("rabbitmq %s", t.cfg.shownDestination()) }
 
 // GoString is like String.
 func (t *Transport) GoString() string { return t.String() }

@@ -90,7 +90,7 @@ func lasting(err error) error {
 	if err == nil {
 		return nil
 	}
-	if hasCode(err, amqp091.PreconditionFailed, amqp091.AccessRefused, amqp091.NotAllowed) || errors.Is(err, errNoQueue) || errors.Is(err, ErrNoGroup) {
+	if hasCode(err, amqp091.PreconditionFailed, amqp091.AccessRefused, amqp091.NotAllowed) || errors.Is(err, errNoQueue) || errors.Is(err, errNotSharable) || errors.Is(err, ErrNoGroup) {
 		return fmt.Errorf("rabbitmq: %w", err)
 	}
 	if errors.Is(err, transport.ErrUnavailable) {

@@ -57,6 +57,27 @@ func TestAsIs(t *testing.T) {
 	c.nextAcked()
 }
 
+func TestGroupSharedWithDotNetCAP(t *testing.T) {
+	t.Parallel()
+	for _, dotNetFirst := range []bool{true, false} {
+		tr := open(t, rabbitmq.Config{Exchange: newName(), Queue: rabbitmq.DotNetCAP})
+		must(t, tr.Validate())
+		src := transport.Source{Group: newName(), Topics: []string{"a"}}
+		if !dotNetFirst {
+			must(t, tr.Declare(t.Context(), src))
+		}
+		client(t).on(func(ch *amqp091.Channel) error { // the declaration of CAP 10
+			_, err := ch.QueueDeclare(src.Group, true, false, false, false, amqp091.Table{"x-message-ttl": int32(864000000)})
+			return err
+		})
+		c := receive(t, tr, src)
+		stored(t, tr.Send(t.Context(), []*transport.Message{message("a", "x")}))
+		c.nextAcked()
+		src.Ordered = true
+		wantSetupError(t, tr.Declare(t.Context(), src), "Ordered", "DotNetCAP")
+	}
+}
+
 // TestBindingsAreOnlyAdded by a start, and taken away by Unbind.
 func TestBindingsAreOnlyAdded(t *testing.T) {
 	t.Parallel()

@@ -5,8 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/go-sql-driver/mysql"
-
+	"github.com/capbus/gocap/internal/mysqlpool"
 	"github.com/capbus/gocap/transport/sqlqueue"
 	"github.com/capbus/gocap/transport/sqlqueue/mysqlqueue"
 )
@@ -26,7 +25,7 @@ func FuzzDSN(f *testing.F) {
 		}
 		c := sqlqueue.Config{Driver: mysqlqueue.Driver(), DSN: strings.Replace(pattern, "%s", secret, 1)}
 		tr := sqlqueue.New(c)
-		conn, err := mysql.ParseDSN(c.DSN)
+		_, conn, err := mysqlpool.Parse(c.DSN)
 		if bad := c.DSN == "" || err != nil; bad != (tr.Validate() != nil) {
 			t.Fatalf("%q: %v, want %v", c.DSN, tr.Validate(), err)
 		}

@@ -13,7 +13,7 @@ import (
 	"github.com/capbus/gocap/transport/sqlqueue"
 )
 
-// Driver returns the driver for sqlqueue.Config. A DSN has the form
+// Driver returns the driver for sqlqueue.Config. A DSN is a mysql:// URL or has the form
 // "user:password@tcp(host:3306)/shop" and gets these defaults:
 //
 //   - interpolateParams=true: one round trip per statement instead of three;
@@ -31,19 +31,16 @@ type mysqlDriver struct{}
 
 func (mysqlDriver) Kind() sqlqueue.Kind { return sqlqueue.MySQL }
 
-// errDSN stands for the error of ParseDSN.
-var errDSN = errors.New("is not an address such as user:password@tcp(host:3306)/database")
-
 func (mysqlDriver) Connector(dsn string) (driver.Connector, error) {
-	c, err := mysql.ParseDSN(dsn)
+	dsn, c, err := mysqlpool.Parse(dsn)
 	if err != nil {
-		return nil, errDSN
+		return nil, err
 	}
 	return mysqlpool.Connector(dsn, c)
 }
 
 func (mysqlDriver) Address(dsn string) string {
-	c, err := mysql.ParseDSN(dsn)
+	_, c, err := mysqlpool.Parse(dsn)
 	if err != nil {
 		return "a database"
 	}

@@ -5,8 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/jackc/pgx/v5"
-
+	"github.com/capbus/gocap/internal/pgpool"
 	"github.com/capbus/gocap/transport/sqlqueue"
 	"github.com/capbus/gocap/transport/sqlqueue/pgqueue"
 )
@@ -26,7 +25,7 @@ func FuzzDSN(f *testing.F) {
 		}
 		c := sqlqueue.Config{Driver: pgqueue.Driver(), DSN: strings.Replace(pattern, "%s", secret, 1)}
 		tr := sqlqueue.New(c)
-		conn, err := pgx.ParseConfig(c.DSN)
+		conn, err := pgpool.Parse(c.DSN)
 		if bad := c.DSN == "" || err != nil; bad != (tr.Validate() != nil) {
 			t.Fatalf("%q: %v, want %v", c.DSN, tr.Validate(), err)
 		}

@@ -24,20 +24,16 @@ type pgxDriver struct{}
 
 func (pgxDriver) Kind() sqlqueue.Kind { return sqlqueue.PostgreSQL }
 
-// errDSN stands for the error of ParseConfig, which may quote the address, password
-// included.
-var errDSN = errors.New("is not an address such as postgres://user:password@host:5432/database; escape reserved characters in user and password")
-
 func (pgxDriver) Connector(dsn string) (driver.Connector, error) {
-	conn, err := pgx.ParseConfig(dsn)
+	conn, err := pgpool.Parse(dsn)
 	if err != nil {
-		return nil, errDSN
+		return nil, err
 	}
-	return pgpool.New(conn, nil), nil
+	return conn.Connector(nil), nil
 }
 
 func (pgxDriver) Address(dsn string) string {
-	conn, err := pgx.ParseConfig(dsn)
+	conn, err := pgpool.Parse(dsn)
 	if err != nil {
 		return "a database"
 	}

@@ -1,0 +1,88 @@
+package pgpool
+
+import (
+	"context"
+	"database/sql/driver"
+	"errors"
+	"fmt"
+	"log/slog"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/capbus/gocap/internal/address"
+)
+
+// Config is a parsed DSN.
+type Config struct {
+	*pgx.ConnConfig
+
+	ambiguous bool   // see address.URL
+	zone      string // from the DSN only: gorm ignores PGTZ
+}
+
+var errDSN = errors.New("is not an address such as postgres://user:password@host:5432/database?sslmode=require, " +
+	"or pairs such as host=… password='…', with a valid value for each setting")
+
+var zoneSetting = regexp.MustCompile(`(?:^|[\s?&])(TimeZone|timezone)=`)
+
+// Parse reads a DSN. Its error continues the word "DSN", and quotes no part of it.
+func Parse(dsn string) (Config, error) {
+	dsn, ambiguous, err := address.Postgres(dsn)
+	if err != nil {
+		return Config{}, fmt.Errorf("%w: %w", errDSN, err)
+	}
+	conn, err := pgx.ParseConfig(dsn)
+	if err != nil {
+		return Config{}, errDSN
+	}
+	if misplacedPassword(conn) {
+		return Config{}, fmt.Errorf("%w: the host, user or database contains credentials; check for an empty value or a wrong separator", errDSN)
+	}
+	c := Config{ConnConfig: conn, ambiguous: ambiguous}
+	if m := zoneSetting.FindStringSubmatch(dsn); m != nil {
+		c.zone = conn.RuntimeParams[m[1]]
+	}
+	return c, nil
+}
+
+// misplacedPassword reports credentials in a setting that connection errors show.
+func misplacedPassword(conn *pgx.ConnConfig) bool {
+	hosts := []string{conn.Host}
+	for _, f := range conn.Fallbacks {
+		hosts = append(hosts, f.Host)
+	}
+	return address.HasPassword(conn.User+" "+conn.Database) || slices.ContainsFunc(hosts, func(host string) bool {
+		return address.HasPassword(host) || strings.Index(host, "@") > 0 && host[0] != '/'
+	})
+}
+
+// Connector is New for a parsed DSN. Like gorm's driver, it reads timestamp columns in the
+// DSN's time zone.
+func (c Config) Connector(trace func(next pgx.QueryTracer) pgx.QueryTracer) *Connector {
+	connector := New(c.ConnConfig, trace)
+	if c.ambiguous {
+		connector.Connector = concealing{connector.Connector}
+	}
+	if c.zone != "" {
+		var err error
+		if connector.zone, err = time.LoadLocation(c.zone); err != nil {
+			slog.Warn("the TimeZone of the PostgreSQL DSN is unknown to Go, so timestamp columns are read as UTC; " +
+				"use a name such as Asia/Shanghai, and import time/tzdata if the system has no zone database")
+		}
+	}
+	return connector
+}
+
+type concealing struct{ driver.Connector }
+
+func (c concealing) Connect(ctx context.Context) (driver.Conn, error) {
+	conn, err := c.Connector.Connect(ctx)
+	if err != nil {
+		return nil, address.Conceal(err)
+	}
+	return conn, nil
+}
