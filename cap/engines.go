@@ -40,6 +40,7 @@ type engines struct {
 	waker                  *processor.Waker
 	watchVersions          func(context.Context)
 	collector              *processor.Collector
+	reporter               *reporter
 	release                func()     // the registry
 	local                  localQueue // zero unless the transport is in process
 	backlogs               backlogs
@@ -114,6 +115,10 @@ func (b *Bus) join(ctx context.Context, e *engines, subs []subscribe.Subscriptio
 	}
 	if err := e.handling.Join(ctx); err != nil {
 		return fmt.Errorf("storage: %w", err)
+	}
+	e.reporter = b.newReporter(e)
+	if err := e.reporter.start(ctx); err != nil {
+		return fmt.Errorf("storage: read the paused groups: %w", err)
 	}
 	b.warnOfSharedTables(ctx, e)
 	return nil
@@ -217,6 +222,7 @@ func (e *engines) run(root context.Context) {
 	keep, e.endKeep = context.WithCancelCause(root)
 	e.keep.Go(func() { e.sending.Run(keep) })
 	e.keep.Go(func() { e.handling.Run(keep) })
+	e.keep.Go(func() { e.reporter.run(take) })
 	for _, a := range e.others {
 		e.keep.Go(func() { a.renewer.Run(keep) })
 	}

@@ -123,6 +123,7 @@ func addWaiting(h *gocap.Health, w waiting) {
 // health adds the in-memory state of the engines.
 func (e *engines) health(h *gocap.Health) {
 	h.Running = true
+	h.Notes = append(h.Notes, e.reporter.notes()...)
 	h.Sending = engineHealth(e.sending, e.dispatcher.Hand())
 	h.Handling = engineHealth(e.handling, e.consumer.Hand())
 	h.BrokerAway, h.BrokerError = wall(e.dispatcher.BrokerAway()), errText(e.dispatcher.BrokerError())

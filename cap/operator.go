@@ -3,14 +3,30 @@ package cap
 import (
 	"context"
 	"fmt"
+	"maps"
+	"slices"
 
 	"github.com/capbus/gocap/operator"
+	"github.com/capbus/gocap/transport"
 )
 
 // Operator returns the operator of the bus's storage, or operator.ErrUnsupported. The
 // bus need not be running; if it is, retried messages are processed at once.
 func (b *Bus) Operator() (*operator.Operator, error) {
-	o, err := operator.New(b.opts.Storage, operator.Config{Wake: b.Wake})
+	cfg := operator.Config{Wake: func() {
+		b.Wake()
+		if e := b.engines.Load(); e != nil {
+			e.reporter.kick()
+		}
+	}}
+	if p, ok := b.opts.Transport.(transport.Parking); ok {
+		cfg.Parking = parking{bus: b, broker: p}
+	}
+	return b.newOperator(cfg)
+}
+
+func (b *Bus) newOperator(cfg operator.Config) (*operator.Operator, error) {
+	o, err := operator.New(b.opts.Storage, cfg)
 	if err != nil {
 		return nil, fmt.Errorf("cap: %w", err)
 	}
@@ -19,9 +35,10 @@ func (b *Bus) Operator() (*operator.Operator, error) {
 
 // Cancel deletes a delayed message, by the id of WithID. If it returns nil, the
 // message is never sent. For a message that is already due it returns
-// operator.ErrInWork, operator.ErrNotDelayed or operator.ErrNotFound.
+// operator.ErrInWork, operator.ErrNotDelayed or operator.ErrNotFound. Like Publish, it
+// is part of the application's own work and is not in the audit log.
 func (b *Bus) Cancel(ctx context.Context, id string) error {
-	o, err := b.Operator()
+	o, err := b.newOperator(operator.Config{AuditRetention: -1})
 	if err != nil {
 		return err
 	}
@@ -33,4 +50,32 @@ func (b *Bus) Cancel(ctx context.Context, id string) error {
 		return fmt.Errorf("cap: cancel %s: %w", id, err)
 	}
 	return nil
+}
+
+// parking translates the names of a bus's groups to those of their broker queues.
+type parking struct {
+	bus    *Bus
+	broker transport.Parking
+}
+
+func (p parking) queues() map[string]string {
+	queues := map[string]string{}
+	if e := p.bus.engines.Load(); e != nil {
+		for _, rt := range e.consumer.Routes() {
+			if rt.Retry != nil {
+				queues[rt.Group] = rt.Queue
+			}
+		}
+	}
+	return queues
+}
+
+func (p parking) Groups() []string { return slices.Sorted(maps.Keys(p.queues())) }
+
+func (p parking) ListParked(ctx context.Context, group string, limit int) ([]transport.ParkedMessage, int, error) {
+	return p.broker.ListParked(ctx, p.queues()[group], limit)
+}
+
+func (p parking) RetryParked(ctx context.Context, group, id string) (bool, error) {
+	return p.broker.RetryParked(ctx, p.queues()[group], id)
 }

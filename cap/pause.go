@@ -25,7 +25,8 @@ func (b *Bus) Pause(group string) error {
 	return nil
 }
 
-// Resume ends a pause. It does nothing if the group is not paused.
+// Resume ends a Pause, if there is one. A group that Operator.Pause has paused on all
+// instances stays paused.
 // Errors are those of Pause.
 func (b *Bus) Resume(group string) error {
 	e := b.engines.Load()
@@ -35,7 +36,12 @@ func (b *Bus) Resume(group string) error {
 	if err := e.consumer.Resume(group); err != nil {
 		return fmt.Errorf("cap: resume: %w", err)
 	}
+	e.resumed()
+	return nil
+}
+
+// resumed polls for the messages that have waited during a pause.
+func (e *engines) resumed() {
 	e.handleRetry.Kick()
 	e.handleOrder.Kick()
-	return nil
 }

@@ -109,6 +109,6 @@ func failureNote(box storage.Box, l storage.Listing) string {
 	if box == storage.Inbox {
 		group = ", group " + newest.Group
 	}
-	return fmt.Sprintf("%d%s %s messages have failed permanently (newest: %s, topic %s%s); fix the cause and call Operator.RetryMatching, or delete them",
+	return fmt.Sprintf("%d%s %s messages have failed permanently (newest: %s, topic %s%s); fix the cause and retry them (dashboard, `gocap retry` or Operator.RetryMatching), or delete them",
 		len(l.Rows), more, box, cmp.Or(newest.MessageID, newest.ID.String()), newest.Topic, group)
 }

@@ -68,7 +68,11 @@ func (e *engines) stop(ctx context.Context, end ending, drain func(context.Conte
 	left := make(chan error, 1)
 	go func() {
 		e.keep.Wait()
-		left <- e.leave(lctx)
+		err := e.leave(lctx)
+		if err == nil {
+			e.reporter.finish(lctx)
+		}
+		left <- err
 	}()
 	select {
 	case gone := <-left:

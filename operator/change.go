@@ -19,6 +19,10 @@ type Result struct {
 	Replayed int `json:"replayed,omitempty"`
 	// Refusals are the first 100 refused messages.
 	Refusals []Refusal `json:"refusals,omitempty"`
+	// AuditID is the ID of the change's AuditEntry. AuditError is set if the change was
+	// made, but could not be recorded, or not completely.
+	AuditID    string `json:"audit_id,omitempty"`
+	AuditError string `json:"audit_error,omitempty"`
 }
 
 // Refusal is a message that was left as it was. Err is ErrInWork, ErrNotFound,
@@ -58,19 +62,19 @@ func (r *Result) refuse(id storage.ID, why error) {
 // Refusals are in the Result. The error is ErrInvalid or a database error, after which
 // some messages may have been changed.
 func (o *Operator) Requeue(ctx context.Context, box Box, ids ...string) (Result, error) {
-	return o.byID(ctx, storage.Requeue, Filter{Box: box}, ids)
+	return o.byID(ctx, ActionRequeue, Filter{Box: box}, ids)
 }
 
 // Cancel deletes delayed messages that are not yet due, so that they are never sent.
 // Errors are as for Requeue.
 func (o *Operator) Cancel(ctx context.Context, ids ...string) (Result, error) {
-	return o.byID(ctx, storage.Cancel, Filter{Box: Published}, ids)
+	return o.byID(ctx, ActionCancel, Filter{Box: Published}, ids)
 }
 
 // Delete deletes succeeded or permanently failed messages. A deleted received message
 // is no longer detected as a duplicate. Errors are as for Requeue.
 func (o *Operator) Delete(ctx context.Context, box Box, ids ...string) (Result, error) {
-	return o.byID(ctx, storage.Delete, Filter{Box: box}, ids)
+	return o.byID(ctx, ActionDelete, Filter{Box: box}, ids)
 }
 
 // Bulk says how messages that match a filter are changed.
@@ -79,43 +83,72 @@ type Bulk struct {
 	DryRun bool
 	// Most is how many are changed at most, oldest first. Defaults to all.
 	Most int
+	// ConfirmReplay allows Replay to repeat work that has succeeded.
+	ConfirmReplay bool
+	// Progress, if set, receives the result so far before each batch.
+	Progress Progress
 }
 
+// Progress observes a bulk change. To stop the change, cancel its context.
+type Progress interface{ Report(soFar Result) }
+
+// ProgressFunc is a Progress.
+type ProgressFunc func(soFar Result)
+
+// Report calls f.
+func (f ProgressFunc) Report(soFar Result) { f(soFar) }
+
 // RequeueMatching is like Requeue, for the messages that match f. They are changed
-// in batches, the oldest first; each only if it still matches then.
+// in batches, the oldest first; each only if it still matches then. Messages that are
+// added after the call has begun are left alone.
 //
 // A filter without States also matches groups in which the message succeeded, and
 // their handlers run again. To repair failures, use RetryMatching.
 func (o *Operator) RequeueMatching(ctx context.Context, f Filter, b Bulk) (Result, error) {
-	return o.matching(ctx, storage.Requeue, f, b)
+	return o.matching(ctx, ActionRequeue, f, b)
 }
 
 // CancelMatching is like Cancel, for the messages that match f, as RequeueMatching.
 func (o *Operator) CancelMatching(ctx context.Context, f Filter, b Bulk) (Result, error) {
-	return o.matching(ctx, storage.Cancel, f, b)
+	return o.matching(ctx, ActionCancel, f, b)
 }
 
 // DeleteMatching is like Delete, for the messages that match f, as RequeueMatching.
 func (o *Operator) DeleteMatching(ctx context.Context, f Filter, b Bulk) (Result, error) {
-	return o.matching(ctx, storage.Delete, f, b)
+	return o.matching(ctx, ActionDelete, f, b)
 }
 
-func (o *Operator) byID(ctx context.Context, a storage.Action, f Filter, texts []string) (Result, error) {
-	var r Result
+// onRow returns what an action on messages does to each row.
+func (a Action) onRow() storage.Action {
+	switch a {
+	case ActionCancel:
+		return storage.Cancel
+	case ActionDelete:
+		return storage.Delete
+	}
+	return storage.Requeue
+}
+
+func (o *Operator) byID(ctx context.Context, a Action, f Filter, texts []string) (Result, error) {
 	ids, err := parsed(texts...)
 	if err != nil {
-		return r, fmt.Errorf("operator: %s: %w", a, err)
+		return Result{}, fmt.Errorf("operator: %s: %w", a, err)
 	}
-	for part := range slices.Chunk(ids, storage.MaxPage) {
-		f.IDs = part
-		if err := f.Validate(); err != nil {
-			return r, fmt.Errorf("operator: %s: %w: %w", a, ErrInvalid, err)
-		}
-		if err := o.part(ctx, a, f, &r); err != nil {
-			return r, fmt.Errorf("operator: %s: %w", a, err)
-		}
+	if len(ids) == 0 {
+		return Result{}, nil
 	}
-	return r, nil
+	if err := f.Validate(); err != nil {
+		return Result{}, fmt.Errorf("operator: %s: %w: %w", a, ErrInvalid, err)
+	}
+	return o.audited(ctx, a, describe(Filter{Box: f.Box, IDs: ids}), func(r *Result, checkpoint func()) error {
+		for f.IDs = range slices.Chunk(ids, storage.MaxPage) {
+			checkpoint()
+			if err := o.part(ctx, a.onRow(), f, r); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
 }
 
 // part changes the messages of a filter with ids, and says why not.
@@ -155,7 +188,7 @@ func (o *Operator) change(ctx context.Context, a storage.Action, f Filter, r *Re
 	}
 	r.Done += len(done)
 	if a == storage.Requeue && len(done) > 0 {
-		o.wake()
+		o.cfg.Wake()
 	}
 	return done, err
 }
@@ -163,21 +196,42 @@ func (o *Operator) change(ctx context.Context, a storage.Action, f Filter, r *Re
 // bulkPage is how many messages are changed by one statement.
 const bulkPage = 500
 
-func (o *Operator) matching(ctx context.Context, a storage.Action, f Filter, b Bulk) (Result, error) {
-	var r Result
+func (o *Operator) matching(ctx context.Context, a Action, f Filter, b Bulk) (r Result, err error) {
 	if err := errors.Join(f.Validate(), b.validate(f)); err != nil {
 		return r, fmt.Errorf("operator: %s: %w: %w", a, ErrInvalid, err)
 	}
+	if !b.DryRun {
+		return o.audited(ctx, a, describe(f), func(r *Result, checkpoint func()) error { return o.batches(ctx, a.onRow(), f, b, r, checkpoint) })
+	}
+	if err := o.batches(ctx, a.onRow(), f, b, &r, func() {}); err != nil {
+		return r, fmt.Errorf("operator: %s: %w", a, err)
+	}
+	return r, nil
+}
+
+// batches stops at the row that was the newest at its start. A replay would otherwise
+// follow live traffic and run new messages twice.
+func (o *Operator) batches(ctx context.Context, a storage.Action, f Filter, b Bulk, r *Result, checkpoint func()) error {
+	newest, err := o.edgeSeq(ctx, f.Box, false)
+	if err != nil {
+		return err
+	}
 	for p := (storage.Page{Limit: bulkPage, Oldest: true}); ; {
-		l, err := o.store.List(ctx, f, p)
+		if checkpoint(); b.Progress != nil {
+			b.Progress.Report(*r)
+		}
+		l, err := o.list(ctx, f, p)
+		if i := slices.IndexFunc(l.Rows, func(row *storage.Row) bool { return row.Position.Seq > newest }); i >= 0 {
+			l.Rows, l.Next = l.Rows[:i], 0
+		}
 		if err == nil {
-			err = o.bulk(ctx, a, f, b, l.Rows, &r)
+			err = o.bulk(ctx, a, f, b, l.Rows, r)
 		}
 		switch {
 		case err != nil:
-			return r, fmt.Errorf("operator: %s: after %d messages: %w", a, r.Done, err)
+			return fmt.Errorf("after %d messages: %w", r.Done, err)
 		case l.Next == 0, b.Most > 0 && r.Done >= b.Most:
-			return r, nil
+			return nil
 		}
 		p.After = l.Next
 	}
@@ -189,8 +243,7 @@ func (b Bulk) validate(f Filter) error {
 	switch {
 	case b.Most < 0:
 		return fmt.Errorf("Bulk.Most is %d; 0 is no bound", b.Most)
-	case len(f.IDs)+len(f.States) == 0 && f.Version+f.Topic+f.TopicPrefix+f.Group+f.Subscriber+f.MessageID == "" &&
-		f.AddedFrom.IsZero() && f.AddedBefore.IsZero():
+	case describe(f) == f.Box.String():
 		return errors.New("the filter matches every message; name at least the states")
 	}
 	return nil

@@ -1,14 +1,19 @@
-// Package operator lists, reads, retries, requeues, cancels, deletes and counts stored
-// messages. It needs only the storage, not a running bus. Access control is up to the
-// caller.
+// Package operator finds, repairs and counts stored messages, pauses groups, and records
+// each change in an audit log. It needs only the storage, not a running bus. Access
+// control is up to the caller.
 package operator
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"os"
+	"path/filepath"
 	"strconv"
+	"time"
 
+	"github.com/capbus/gocap/internal/metadata"
 	"github.com/capbus/gocap/internal/wire"
 	"github.com/capbus/gocap/storage"
 )
@@ -45,7 +50,15 @@ var (
 	ErrInvalid = errors.New("not valid")
 	// ErrNotFound means that the message does not exist.
 	ErrNotFound = errors.New("no such message; it may have been sent and deleted, or expired; " +
-		"a received message is addressed by its row id; use Filter.MessageID to find it by message id")
+		"a received message is changed by its row id, which Find or Filter.MessageID gives for a message id")
+	// ErrAmbiguous means that a message id belongs to several rows.
+	ErrAmbiguous = errors.New("several subscriptions received this message; give the id of one row")
+	// ErrUnknownGroup means that nothing is known of a group.
+	ErrUnknownGroup = errors.New("unknown group")
+	// ErrNotConfirmed means that Replay was called without Bulk.ConfirmReplay.
+	ErrNotConfirmed = errors.New("a replay repeats the effects of handlers that have succeeded; count them with Bulk.DryRun, then set Bulk.ConfirmReplay")
+	// ErrNoMetadata means that pauses, history and the audit log are not available.
+	ErrNoMetadata = storage.ErrNoMetadata
 	// ErrChanged means that the message changed during the call. Try again.
 	ErrChanged = errors.New("it was changed meanwhile; try again")
 	// ErrNotFailed means that Retry was given a message that has not failed permanently.
@@ -61,13 +74,26 @@ type Config struct {
 	// Wake is called after messages were requeued; set it to Bus.Wake to process them at
 	// once. Otherwise they wait for the next poll. Defaults to nil.
 	Wake func()
+	// Actor is the name under which changes are recorded; see also Operator.As. Defaults
+	// to the program and its host.
+	Actor string
+	// AuditRetention is how long changes stay in the audit log. Defaults to 365 days. If
+	// it is negative, they are not recorded.
+	AuditRetention time.Duration
+	// Parking gives access to messages parked in the broker. Bus.Operator sets it.
+	Parking Parking
 }
 
 // Operator manages the messages of a storage. It is safe for concurrent use, also
 // beside running buses.
 type Operator struct {
-	store storage.Operator
-	wake  func()
+	store   storage.Operator
+	storage storage.Storage
+	cfg     Config
+
+	audit     metadata.Table[AuditEntry]
+	pauses    metadata.Table[Pause]
+	instances metadata.Table[Instance]
 }
 
 // New returns the Operator of a storage. It does not connect. ErrUnsupported:
@@ -80,7 +106,18 @@ func New(store storage.Storage, cfg Config) (*Operator, error) {
 	if cfg.Wake == nil {
 		cfg.Wake = func() {}
 	}
-	return &Operator{store: o, wake: cfg.Wake}, nil
+	if cfg.Actor == "" {
+		host, _ := os.Hostname()
+		program, _ := os.Executable()
+		cfg.Actor = filepath.Base(program) + "@" + host
+	}
+	cfg.AuditRetention = cmp.Or(cfg.AuditRetention, defaultAuditRetention)
+	return &Operator{
+		store: o, storage: store, cfg: cfg,
+		audit:     metadata.Open[AuditEntry](store, metadata.Audit),
+		pauses:    metadata.Open[Pause](store, metadata.Pauses),
+		instances: metadata.Open[Instance](store, metadata.Instances),
+	}, nil
 }
 
 // DefaultLimit is Page.Limit where it is 0.
@@ -125,7 +162,7 @@ func (o *Operator) List(ctx context.Context, f Filter, p Page) (Listing, error) 
 	if err := errors.Join(f.Validate(), sp.Validate()); err != nil {
 		return Listing{}, fmt.Errorf("operator: list: %w: %w", ErrInvalid, err)
 	}
-	l, err := o.store.List(ctx, f, sp)
+	l, err := o.list(ctx, f, sp)
 	if err != nil {
 		return Listing{}, fmt.Errorf("operator: list: %w", err)
 	}
@@ -137,23 +174,6 @@ func (o *Operator) List(ctx context.Context, f Filter, p Page) (Listing, error) 
 		out.Next = strconv.FormatInt(l.Next, 10)
 	}
 	return out, nil
-}
-
-// Read reads a message with its headers and body by the id of its row:
-// Message.ID. ErrNotFound: there is none.
-func (o *Operator) Read(ctx context.Context, box Box, id string) (*Message, error) {
-	ids, err := parsed(id)
-	if err != nil {
-		return nil, fmt.Errorf("operator: read: %w", err)
-	}
-	l, err := o.List(ctx, Filter{Box: box, IDs: ids}, Page{Limit: 1, Content: true})
-	if err != nil {
-		return nil, err
-	}
-	if len(l.Messages) == 0 {
-		return nil, fmt.Errorf("operator: read %s: %w", id, ErrNotFound)
-	}
-	return l.Messages[0], nil
 }
 
 // MostCounted is how many messages of a state Count counts.

@@ -12,7 +12,7 @@ import (
 // row ids (Message.ID). A message in any other state is refused with ErrNotFailed,
 // so Retry never repeats work that has succeeded. Errors are as for Requeue.
 func (o *Operator) Retry(ctx context.Context, box Box, ids ...string) (Result, error) {
-	return o.byID(ctx, storage.Requeue, Filter{Box: box, States: []State{Failed}}, ids)
+	return o.byID(ctx, ActionRetry, Filter{Box: box, States: []State{Failed}}, ids)
 }
 
 // RetryMatching is Retry for the permanently failed messages that match f. If
@@ -21,11 +21,27 @@ func (o *Operator) Retry(ctx context.Context, box Box, ids ...string) (Result, e
 func (o *Operator) RetryMatching(ctx context.Context, f Filter, b Bulk) (Result, error) {
 	for _, s := range f.States {
 		if s != Failed {
-			return Result{}, fmt.Errorf("operator: retry: %w: only failed messages can be retried; use RequeueMatching for %s ones", ErrInvalid, s)
+			return Result{}, fmt.Errorf("operator: retry: %w: only failed messages can be retried; use Replay or RequeueMatching for %s ones", ErrInvalid, s)
 		}
 	}
 	f.States = []State{Failed}
-	return o.matching(ctx, storage.Requeue, f, b)
+	return o.matching(ctx, ActionRetry, f, b)
+}
+
+// Replay runs the succeeded messages that match f again, for example all since
+// f.AddedFrom. Handlers repeat their effects, so it returns ErrNotConfirmed unless
+// b.ConfirmReplay or b.DryRun is set. A published message is sent again with its id,
+// which only inboxes that no longer have it, or never had it, accept.
+// f.States may be empty; any state but Succeeded in it is ErrInvalid.
+func (o *Operator) Replay(ctx context.Context, f Filter, b Bulk) (Result, error) {
+	if slices.ContainsFunc(f.States, func(s State) bool { return s != Succeeded }) {
+		return Result{}, fmt.Errorf("operator: replay: %w: only succeeded messages can be replayed", ErrInvalid)
+	}
+	if !b.DryRun && !b.ConfirmReplay {
+		return Result{}, fmt.Errorf("operator: replay: %w", ErrNotConfirmed)
+	}
+	f.States = []State{Succeeded}
+	return o.matching(ctx, ActionReplay, f, b)
 }
 
 // requeue changes succeeded rows in a statement of their own, so that

@@ -107,6 +107,21 @@ type Filter struct {
 	// database's clock. The storage may assume that this time follows seq order to within
 	// a minute.
 	AddedFrom, AddedBefore time.Time
+
+	// Key matches the ordering key or the header cap-key, and CorrelationID the header
+	// cap-corr-id. ErrorText matches a part of the last error, ignoring the case of ASCII
+	// letters. They have no index, and need a Searcher.
+	Key, CorrelationID, ErrorText string
+	// Cause matches rows whose last error has this operator.Cause. Package operator applies
+	// it to listed rows; storages ignore it.
+	Cause string
+}
+
+// Searcher is optional on an Operator.
+type Searcher interface {
+	// CanSearch reports whether List and Change apply Filter.Key, CorrelationID and
+	// ErrorText. Without it, such filters are refused instead of matching too much.
+	CanSearch() bool
 }
 
 // Validate reports what is wrong with the filter.
@@ -126,6 +141,7 @@ func (f *Filter) Validate() error {
 	}
 	for _, n := range []struct{ what, name string }{
 		{"Version", f.Version}, {"Topic", f.Topic}, {"TopicPrefix", f.TopicPrefix}, {"Group", f.Group}, {"Subscriber", f.Subscriber},
+		{"CorrelationID", f.CorrelationID}, {"ErrorText", f.ErrorText},
 	} {
 		if !isText(n.name) {
 			errs = append(errs, fmt.Errorf("filter: %s %.60q must be valid UTF-8 without NUL", n.what, n.name))

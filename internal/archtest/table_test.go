@@ -64,7 +64,8 @@ func table() []row {
 		engine("processor"),
 
 		// What people do to messages, on the storage alone.
-		{pkg: "operator", ours: []string{"storage", "internal/*"}, testOurs: []string{"storage/memstore"}},
+		{pkg: "internal/metadata", ours: []string{"storage"}},
+		{pkg: "operator", ours: []string{"storage", "transport", "internal/*", "internal/metadata"}, testOurs: []string{"storage/memstore"}},
 
 		// Options, and the facade.
 		{pkg: ".", ours: library()},
@@ -73,7 +74,7 @@ func table() []row {
 			// driver is downloaded by every user's go mod tidy (348 MB instead of
 			// 19 MB, measured with SQLite).
 			pkg:      "cap",
-			ours:     append([]string{".", "operator"}, library()...),
+			ours:     append([]string{".", "operator", "internal/metadata"}, library()...),
 			testOurs: []string{"storage/memstore", "transport/memqueue"},
 			files:    []fileRow{{names: []string{"fx.go", "*fx*_test.go"}, mods: []string{modFx}}},
 		},

@@ -90,7 +90,9 @@ func (d *direct) finish(ctx, work context.Context, rt *route, r *engine.Row, err
 // the receiver is not counted.
 func (d *direct) reply(ctx, work context.Context, rt *route, r *engine.Row, err error) (parked bool, reason error) {
 	defer d.s.replied()
+	totals := rt.group.c.cfg.Renewer.Totals()
 	if err == nil {
+		totals.Count(storage.Succeed)
 		rt.running.Record(nil, 0)
 		if err := d.track(rt.group.acking, d.Ack()); err != nil { // delivered again
 			d.warn(ctx, r, "delivery not acked", err)
@@ -123,7 +125,10 @@ func (d *direct) reply(ctx, work context.Context, rt *route, r *engine.Row, err 
 		d.warn(ctx, r, "reporting a failed attempt failed; the broker will redeliver the message", errors.Join(err, told))
 		return false, err
 	}
-	if !parked {
+	if parked {
+		totals.Count(storage.Fail)
+	} else {
+		totals.Count(storage.Retry)
 		rt.running.Record(err, rt.group.source.Retry.Wait)
 	}
 	rt.log(ctx, r, parked, err)

@@ -14,7 +14,7 @@ func (c *Consumer) Pause(name string) error {
 	if err != nil {
 		return err
 	}
-	g.setPaused(true)
+	g.setPaused(&g.pause.local, true)
 	g.releaseQueued()
 	return nil
 }
@@ -25,8 +25,19 @@ func (c *Consumer) Resume(name string) error {
 	if err != nil {
 		return err
 	}
-	g.setPaused(false)
+	g.setPaused(&g.pause.local, false)
 	return nil
+}
+
+// SetOperatorPause sets or ends the pause that an operator has stored for one of Groups,
+// and reports whether that is a change. It is independent of Pause and Resume.
+func (c *Consumer) SetOperatorPause(name string, paused bool) bool {
+	g := c.group(name)
+	changed := g.setPaused(&g.pause.operator, paused)
+	if changed && paused {
+		g.releaseQueued()
+	}
+	return changed
 }
 
 // named finds a group by its whole name, or by that without the prefix.
@@ -59,13 +70,18 @@ func (c *Consumer) active() []string {
 type pausing struct {
 	since   time.Time     // zero: it is not
 	changed chan struct{} // closed at every change
+
+	local, operator bool // who has paused it
 }
 
-func (g *group) setPaused(paused bool) {
+// setPaused sets one of the causes of a pause, and reports whether that has changed.
+func (g *group) setPaused(cause *bool, value bool) (changed bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
+	changed, *cause = *cause != value, value
+	paused := g.pause.local || g.pause.operator
 	if paused == !g.pause.since.IsZero() {
-		return
+		return changed
 	}
 	g.pause.since, g.active = time.Time{}, time.Now()
 	if paused {
@@ -74,6 +90,7 @@ func (g *group) setPaused(paused bool) {
 	close(g.pause.changed)
 	g.pause.changed = make(chan struct{})
 	g.free.Broadcast()
+	return changed
 }
 
 func (g *group) isPaused() bool {

@@ -38,6 +38,9 @@ type receiving struct {
 // receiver is a call of Receive.
 type receiver struct{ since time.Time }
 
+// Routes returns the subscriptions. The caller must not change them.
+func (c *Consumer) Routes() []Route { return c.cfg.Routes }
+
 // States returns the state of each group.
 func (c *Consumer) States() []GroupState {
 	now := time.Now()

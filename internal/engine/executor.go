@@ -301,8 +301,11 @@ func (d *Executor) left(r *Row, in time.Duration) {
 	}
 }
 
-// tell calls the hook.
+// tell counts an outcome and calls the hook.
 func (d *Executor) tell(r *Row, o storage.Outcome, stored bool) {
+	if stored {
+		r.Lease.renewer.totals.Count(o.Kind)
+	}
 	if d.cfg.Settled != nil && o.Kind != storage.Release {
 		d.cfg.Settled(r.Record, o, stored)
 	}

@@ -60,6 +60,7 @@ type Renewer struct {
 	log          *ratelog.Logger
 	watchdog     *Watchdog
 	progress     *Progress
+	totals       Totals
 	patient      bool         // set by Patient
 	pendingQuery pendingQuery // set by Ask and OnKeys
 

@@ -248,6 +248,9 @@ func (s *Store) Purge(ctx context.Context, p storage.Purge) (int, error) {
 	if err == nil {
 		_, err = s.execOne(ctx, s.d.PurgeInstances())
 	}
+	if err == nil && p.Box == storage.Inbox && deleted < int64(p.Limit) {
+		err = s.purgeMetadata(ctx)
+	}
 	if d, ok := s.d.(dialect.Chunker); ok && err == nil && p.Box == storage.Inbox && deleted < int64(p.Limit) {
 		err = s.retryTransient(ctx, func() error { return d.PurgeChunks(ctx, s.pool) })
 	}

@@ -158,9 +158,9 @@ func (s *Store) apply(ctx context.Context, db dialect.Conn, list []Migration) er
 	return nil
 }
 
-// optional reports whether the store can start without a step. Only messages
-// larger than MySQL's max_allowed_packet need the table of chunks.
-func optional(m Migration) bool { return m.Name == "chunks" }
+// optional reports whether the store can start without a step. Only messages larger
+// than MySQL's max_allowed_packet need the chunks, and only operators the metadata.
+func optional(m Migration) bool { return m.Name == "chunks" || m.Name == "metadata" }
 
 var (
 	createStatement = regexp.MustCompile(`(?m)^(CREATE (?:TABLE|INDEX|UNIQUE INDEX)) "`)

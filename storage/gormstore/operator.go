@@ -29,6 +29,9 @@ func (s *Store) operatorSQL(b storage.Box) dialect.OperatorSQL {
 	return dialect.OperatorSQL{Builder: s.d.Builder(b), Box: b}
 }
 
+// CanSearch implements storage.Searcher.
+func (s *Store) CanSearch() bool { return true }
+
 // List implements storage.Operator. One call scans at most 20,000 rows. Content is
 // read by a second statement, which omits rows deleted in between.
 func (s *Store) List(ctx context.Context, f storage.Filter, p storage.Page) (l storage.Listing, err error) {
@@ -309,9 +312,9 @@ var _ storage.InstanceLister = (*Store)(nil)
 func (s *Store) Instances(ctx context.Context, b storage.Box, version string) ([]storage.Instance, error) {
 	live, err := inspect(ctx, s, b, 1, func() (live []storage.Instance, err error) {
 		err = s.operatorSQL(b).LiveInstances(version).Each(ctx, s.reader, func(rows *sql.Rows) error {
-			in := storage.Instance{Box: b, Version: version}
+			in := storage.Instance{Box: b}
 			var lease int64
-			err := rows.Scan(&in.Transport, &in.Destination, &lease)
+			err := rows.Scan(&in.Version, &in.Transport, &in.Destination, &lease)
 			in.Lease = dialect.Micros(lease)
 			live = append(live, in)
 			return err

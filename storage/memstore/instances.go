@@ -17,7 +17,7 @@ func (s *Store) Instances(ctx context.Context, b storage.Box, version string) ([
 	defer s.mu.Unlock()
 	var live []storage.Instance
 	for _, m := range s.members {
-		if m.in.Box == b && m.in.Version == version && !m.ended && s.now() < m.until {
+		if m.in.Box == b && (version == "" || m.in.Version == version) && !m.ended && s.now() < m.until {
 			live = append(live, m.in)
 		}
 	}

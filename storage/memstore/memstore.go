@@ -15,6 +15,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -35,6 +36,7 @@ type Store struct {
 	inbox   *table
 	members map[int64]*member
 	locks   map[laneLock]lock
+	entries map[entryKey]entry
 }
 
 var _ storage.Storage = (*Store)(nil)
@@ -47,6 +49,7 @@ func New(_ Config) *Store {
 		inbox:   newTable(true),
 		members: map[int64]*member{},
 		locks:   map[laneLock]lock{},
+		entries: map[entryKey]entry{},
 	}
 }
 
@@ -94,6 +97,7 @@ func (s *Store) Purge(ctx context.Context, p storage.Purge) (int, error) {
 		t.remove(n.row)
 	}
 	t.shrink()
+	maps.DeleteFunc(s.entries, func(_ entryKey, e entry) bool { return e.expired(now) })
 	for number, m := range s.members {
 		if m.ended && now-m.endedAt > heartbeatKept {
 			delete(s.members, number)

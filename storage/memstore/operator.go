@@ -1,6 +1,7 @@
 package memstore
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"fmt"
@@ -9,10 +10,14 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/internal/ids"
+	"github.com/capbus/gocap/internal/wire"
 	"github.com/capbus/gocap/storage"
 )
 
 var _ storage.Operator = (*Store)(nil)
+
+// CanSearch implements storage.Searcher.
+func (s *Store) CanSearch() bool { return true }
 
 // List implements storage.Operator. It looks at every row.
 func (s *Store) List(ctx context.Context, f storage.Filter, p storage.Page) (storage.Listing, error) {
@@ -91,6 +96,9 @@ func (s *Store) matches(f *storage.Filter, r *row) bool {
 		(len(f.States) == 0 || slices.Contains(f.States, r.State())) &&
 		is(f.Version, r.Version) && is(f.Topic, r.Topic) && is(f.Group, r.Group) && is(f.Subscriber, r.Subscriber) &&
 		is(message, id) && strings.HasPrefix(r.Topic, f.TopicPrefix) &&
+		(f.Key == "" || r.Key == ids.Short(f.Key) || bytes.Contains(r.Headers, wire.KeyHeader(f.Key))) &&
+		(f.CorrelationID == "" || bytes.Contains(r.Headers, wire.CorrelationHeader(f.CorrelationID))) &&
+		strings.Contains(strings.ToLower(r.LastError), strings.ToLower(f.ErrorText)) &&
 		!added.Before(f.AddedFrom) && (f.AddedBefore.IsZero() || added.Before(f.AddedBefore))
 }
 

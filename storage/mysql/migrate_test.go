@@ -107,7 +107,7 @@ func TestTablesAreNamedAsConfigured(t *testing.T) {
 		if n := sqltest.Count(t, s, "SELECT count(*) FROM `"+prefix+"published`"); n != 1 {
 			t.Errorf("%s: %d rows", prefix, n)
 		}
-		total += 6
+		total += 7
 		n := sqltest.Count(t, s, "SELECT count(*) FROM information_schema.tables WHERE table_schema = ?", database)
 		if n != total {
 			t.Errorf("%s: %d tables in all, want %d", prefix, n, total)

@@ -147,7 +147,7 @@ func TestTablesAreNamedAsConfigured(t *testing.T) {
 			})
 			must(t, s.Migrate(t.Context()))
 			sqltest.Exercise(t, s)
-			if n := sqltest.Count(t, s, `SELECT count(*) FROM pg_tables WHERE schemaname = ? AND starts_with(tablename, ?)`, in, name.prefix); n != 5 {
+			if n := sqltest.Count(t, s, `SELECT count(*) FROM pg_tables WHERE schemaname = ? AND starts_with(tablename, ?)`, in, name.prefix); n != 6 {
 				t.Errorf("%d tables", n)
 			}
 			if n := sqltest.Count(t, s, `SELECT count(*) FROM pg_tables WHERE schemaname NOT IN (?, 'pg_catalog', 'information_schema')`, in); n != 0 {

@@ -69,7 +69,7 @@ func FuzzFile(f *testing.F) {
 		if err := s.DB().Raw(`SELECT name FROM sqlite_master WHERE type = 'table' AND name NOT LIKE 'sqlite\_%' ESCAPE '\' ORDER BY name`).Scan(&tables).Error; err != nil {
 			t.Fatal(err)
 		}
-		want := []string{prefix + "instances", prefix + "lock", prefix + "migrations", prefix + "published", prefix + "received"}
+		want := []string{prefix + "bus_metadata", prefix + "instances", prefix + "lock", prefix + "migrations", prefix + "published", prefix + "received"}
 		if !slices.Equal(tables, want) {
 			t.Errorf("tables are %q, want %q", tables, want)
 		}

@@ -16,6 +16,7 @@ func operatorCases() []testCase {
 		{"operator/pages", list + "Next is the cursor of the next page.", operatorPages},
 		{"operator/stable", list + "Rows that are added meanwhile change no later page of a listing that is newest first.", operatorStable},
 		{"operator/filter", "Filter selects the rows that match all fields that are set.", operatorFilter},
+		{"operator/search", "A Searcher applies Filter.Key, CorrelationID and ErrorText in List and Change.", operatorSearch},
 		{"operator/message-id", "Filter.MessageID: of an outbox row it is the id.", operatorMessageID},
 		{"operator/version", "Filter.Version: \"\" is all.", operatorVersion},
 		{"operator/added", "AddedFrom and AddedBefore bound the moment at which the row was added, by the database's clock: from, inclusive, and before.", operatorAdded},

@@ -29,9 +29,82 @@ var ErrNotParked = errors.New("no parked message has this id")
 // ErrNotParked. After transport.ErrUnavailable the message is still parked, and may
 // also have been returned.
 func (t *Transport) Unpark(ctx context.Context, group, id string) (*Parked, error) {
-	co, err := t.shared.consume.get(ctx)
+	return t.unpark(ctx, group, id, id == "")
+}
+
+var _ transport.Parking = (*Transport)(nil)
+
+// RetryParked implements transport.Parking. Unlike in Unpark, an empty id selects a
+// message without an id.
+func (t *Transport) RetryParked(ctx context.Context, group, id string) (bool, error) {
+	_, err := t.unpark(ctx, group, id, false)
+	if errors.Is(err, ErrNotParked) {
+		return false, nil
+	}
+	return err == nil, err
+}
+
+// ListParked implements transport.Parking. AMQP can only browse a queue by fetching and
+// requeueing, which counts towards a delivery limit that any policy may set. A message
+// that has been counted is therefore replaced by a copy at the end of the queue.
+func (t *Transport) ListParked(ctx context.Context, group string, limit int) (msgs []transport.ParkedMessage, total int, err error) {
+	queue := t.cfg.queueName(group)
+	name := parkedQueue(queue)
+	err = t.onChannel(ctx, func(co *conn, ch *amqp091.Channel) error {
+		for len(msgs) < limit {
+			d, ok, err := fetchParked(ctx, co, ch, name)
+			if !ok {
+				return err
+			}
+			if len(msgs) == 0 {
+				total = int(d.MessageCount) + 1
+				limit = min(limit, total) // stop before the copies
+			}
+			msgs = append(msgs, transport.ParkedMessage(t.parked(queue, d)))
+			if counted(d) {
+				if err := t.repark(ctx, co, name, d); err != nil {
+					return err
+				}
+			}
+		}
+		return nil
+	})
+	return msgs, total, err
+}
+
+func (t *Transport) unpark(ctx context.Context, group, id string, first bool) (*Parked, error) {
+	var p Parked
+	queue := t.cfg.queueName(group)
+	err := t.onChannel(ctx, func(co *conn, ch *amqp091.Channel) error {
+		d, err := t.findParked(ctx, co, ch, queue, id, first)
+		if err != nil {
+			return err
+		}
+		p = t.parked(queue, d)
+		if err := t.sendTo(ctx, queue, publishing(d, withoutDeaths(d.Headers))); err != nil {
+			return err
+		}
+		if err := co.do(ctx, func() error { return d.Ack(false) }, nil); err != nil {
+			return unavailable(err)
+		}
+		return nil
+	})
 	if err != nil {
 		return nil, err
+	}
+	return &p, nil
+}
+
+func (t *Transport) parked(queue string, d amqp091.Delivery) Parked {
+	attempts, _ := d.Headers[headerParkAttempt].(int64)
+	return Parked{Message: t.cfg.incoming(queue, d), Attempts: int(attempts), Reason: text(d.Headers[headerParkReason])}
+}
+
+// onChannel runs f on a new channel. Closing it requeues what f has not acknowledged.
+func (t *Transport) onChannel(ctx context.Context, f func(*conn, *amqp091.Channel) error) error {
+	co, err := t.shared.consume.get(ctx)
+	if err != nil {
+		return err
 	}
 	var ch *amqp091.Channel
 	err = co.do(ctx, func() (err error) {
@@ -43,52 +116,45 @@ func (t *Transport) Unpark(ctx context.Context, group, id string) (*Parked, erro
 		}
 	})
 	if err != nil {
-		return nil, unavailable(err)
+		return unavailable(err)
 	}
-	// Closing the channel requeues the messages that the search has passed over.
 	defer func() { _ = co.do(ctx, ch.Close, nil) }()
-	queue := t.cfg.queueName(group)
-	d, err := t.findParked(ctx, co, ch, queue, id)
+	return f(co, ch)
+}
+
+func fetchParked(ctx context.Context, co *conn, ch *amqp091.Channel, name string) (amqp091.Delivery, bool, error) {
+	if ctx.Err() != nil {
+		return amqp091.Delivery{}, false, unavailable(context.Cause(ctx))
+	}
+	var d amqp091.Delivery
+	var ok bool
+	err := co.do(ctx, func() (err error) {
+		d, ok, err = ch.Get(name, false)
+		return err
+	}, nil)
 	if err != nil {
-		return nil, err
+		return amqp091.Delivery{}, false, lasting(errQueue(name, err))
 	}
-	m := t.cfg.incoming(queue, d)
-	if err := t.sendTo(ctx, queue, publishing(d, withoutDeaths(d.Headers))); err != nil {
-		return nil, err
-	}
-	attempts, _ := d.Headers[headerParkAttempt].(int64)
-	p := &Parked{Message: m, Attempts: int(attempts), Reason: text(d.Headers[headerParkReason])}
-	if err := co.do(ctx, func() error { return d.Ack(false) }, nil); err != nil {
-		return nil, unavailable(err)
-	}
-	return p, nil
+	return d, ok, nil
 }
 
 // findParked fetches parked messages until it has the one with the id. If the queue
 // may have a delivery limit, repeated searches would drop the others, so they are
 // replaced by copies at the end of the queue.
-func (t *Transport) findParked(ctx context.Context, co *conn, ch *amqp091.Channel, queue, id string) (amqp091.Delivery, error) {
+func (t *Transport) findParked(ctx context.Context, co *conn, ch *amqp091.Channel, queue, id string, first bool) (amqp091.Delivery, error) {
 	name := parkedQueue(queue)
 	limited := sync.OnceValue(func() bool {
 		return t.cfg.verifyQueues(ctx, co, queueSpec{name: name, args: Quorum.variants()[0].arguments("")}) != nil
 	})
 	for left := uint32(math.MaxUint32); left > 0; {
-		if ctx.Err() != nil {
-			return amqp091.Delivery{}, unavailable(context.Cause(ctx))
-		}
-		var d amqp091.Delivery
-		var ok bool
-		err := co.do(ctx, func() (err error) {
-			d, ok, err = ch.Get(name, false)
-			return err
-		}, nil)
+		d, ok, err := fetchParked(ctx, co, ch, name)
 		if err != nil {
-			return amqp091.Delivery{}, lasting(errQueue(name, err))
+			return amqp091.Delivery{}, err
 		}
 		if !ok {
 			break
 		}
-		if id == "" || t.cfg.incoming(queue, d).ID == id {
+		if first || t.cfg.incoming(queue, d).ID == id {
 			return d, nil
 		}
 		left--

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/internal/ids"
+	"github.com/capbus/gocap/internal/wire"
 	"github.com/capbus/gocap/storage"
 )
 
@@ -19,6 +20,10 @@ type Builder interface {
 	// Table and InstanceTable return quoted names.
 	Table() string
 	InstanceTable() string
+	// MetadataTable returns a quoted name, and MetadataUpsert the clause that makes an
+	// INSERT into it replace an existing entry.
+	MetadataTable() string
+	MetadataUpsert() string
 	// Now is the moment at which the statement began.
 	Now() string
 	// Timestamp converts Unix microseconds, and Micros is its inverse. Until gives the
@@ -35,6 +40,9 @@ type Builder interface {
 	IDIn(ids []storage.ID) string
 	HasPrefix(column, prefix string) string
 	After(columns []string, values ...string) string
+	// HeadersContain and ErrorContains return conditions. The latter ignores case.
+	HeadersContain(part []byte) string
+	ErrorContains(part string) string
 	// From returns the table with an index hint. IndexScan returns the condition and order
 	// that select the index.
 	From(ix Index) string
@@ -210,6 +218,15 @@ func (o OperatorSQL) matching(f storage.Filter) string {
 			conds = append(conds, `message_id = `+o.Add(MessageBytes(ids.Short(f.MessageID)), "bytea"))
 		}
 	}
+	if f.Key != "" {
+		conds = append(conds, `(ordering_key = `+o.Add([]byte(ids.Short(f.Key)), "bytea")+` OR `+o.HeadersContain(wire.KeyHeader(f.Key))+`)`)
+	}
+	if f.CorrelationID != "" {
+		conds = append(conds, o.HeadersContain(wire.CorrelationHeader(f.CorrelationID)))
+	}
+	if f.ErrorText != "" {
+		conds = append(conds, o.ErrorContains(f.ErrorText))
+	}
 	if len(f.States) > 0 {
 		var states []string
 		for _, s := range f.States {
@@ -344,10 +361,13 @@ func UpdateOrDelete(table, set, where string) string {
 	return `UPDATE ` + table + ` SET ` + set + ` WHERE ` + where
 }
 
-// LiveInstances selects the transport, destination and lease of live instances.
+// LiveInstances selects the version, transport, destination and lease of live instances.
 func (o OperatorSQL) LiveInstances(version string) Query {
-	return o.Query(`SELECT ` + o.Text(`transport`) + `, ` + o.Text(`destination`) + `, lease FROM ` + o.InstanceTable() +
-		` WHERE box = ` + o.Add(o.Box.String(), "text") + ` AND version = ` + o.Add(version, "text") +
+	where := ` WHERE box = ` + o.Add(o.Box.String(), "text")
+	if version != "" {
+		where += ` AND version = ` + o.Add(version, "text")
+	}
+	return o.Query(`SELECT ` + o.Text(`version`) + `, ` + o.Text(`transport`) + `, ` + o.Text(`destination`) + `, lease FROM ` + o.InstanceTable() + where +
 		` AND ended_at IS NULL AND ` + o.Until(`beat_at`) + ` + lease > 0`)
 }
 

@@ -170,3 +170,17 @@ func (w *builder) Change(ctx context.Context, tx dialect.Conn, set string, ids [
 	done.Add(list)
 	return nil
 }
+
+func (w *builder) HeadersContain(part []byte) string {
+	return "INSTR(headers, " + w.Add(part, "bytea") + ") > 0"
+}
+
+func (w *builder) ErrorContains(part string) string {
+	return "INSTR(CAST(LOWER(CONVERT(last_error USING utf8mb4)) AS BINARY), " + w.Add(strings.ToLower(part), "text") + ") > 0"
+}
+
+func (w *builder) MetadataTable() string { return w.d.Expand("{schema}`{prefix}bus_metadata`") }
+
+func (w *builder) MetadataUpsert() string {
+	return " ON DUPLICATE KEY UPDATE content = VALUES(content), expires_at = VALUES(expires_at)"
+}

@@ -78,3 +78,15 @@ func (w *builder) IndexScan(ix dialect.Index, in dialect.Ranges) (where, order s
 func (w *builder) Change(ctx context.Context, tx dialect.Conn, set string, _ []storage.ID, where string, done dialect.IDSet) error {
 	return w.Query(dialect.UpdateOrDelete(w.Table(), set, where)+` RETURNING id`).IDs(ctx, tx, done)
 }
+
+func (w *builder) HeadersContain(part []byte) string {
+	return `instr(headers, ` + w.Add(part, "bytea") + `) > 0`
+}
+
+func (w *builder) ErrorContains(part string) string {
+	return `instr(lower(last_error), lower(` + w.Add(part, "text") + `)) > 0`
+}
+
+func (w *builder) MetadataTable() string { return w.d.Expand(`"{prefix}bus_metadata"`) }
+
+func (w *builder) MetadataUpsert() string { return dialect.MetadataUpsert }

@@ -1,0 +1,210 @@
+package cap
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/capbus/gocap/internal/metadata"
+	"github.com/capbus/gocap/internal/ratelog"
+	"github.com/capbus/gocap/operator"
+	"github.com/capbus/gocap/storage"
+)
+
+const (
+	describeInterval = 30 * time.Second
+	// noMetadataInterval limits the errors in the log of a database without the table.
+	noMetadataInterval = time.Minute
+)
+
+// reporter connects a running bus to operators in other processes. It applies their
+// pauses, and stores the instance's description and throughput.
+type reporter struct {
+	e         *engines
+	log       *ratelog.Logger
+	pauses    metadata.Table[operator.Pause]
+	instances metadata.Table[operator.Instance]
+	history   []*metadata.Recorder
+	self      operator.Instance // as last stored
+	wake      chan struct{}
+	applied   atomic.Pointer[[]operator.Pause]
+}
+
+func (b *Bus) newReporter(e *engines) *reporter {
+	o := b.opts
+	host, _ := os.Hostname()
+	program, _ := os.Executable()
+	self := operator.Instance{
+		ID: NewID(), Host: host, Program: filepath.Base(program), PID: os.Getpid(), StartedAt: time.Now().UTC(),
+		Version: o.Version, AlsoVersions: o.AlsoVersions, Transport: o.Transport.Traits().Name,
+	}
+	for _, rt := range e.consumer.Routes() {
+		s := operator.Subscription{Group: rt.Group, Name: rt.Name, Topic: rt.Topic, Concurrency: rt.Concurrency, Ordered: rt.Ordered, BrokerRetry: rt.Retry != nil}
+		if s.Concurrency == 0 {
+			s.Concurrency = o.Concurrency
+		}
+		self.Subscriptions = append(self.Subscriptions, s)
+	}
+	return &reporter{
+		e: e, log: b.log, self: self, wake: make(chan struct{}, 1),
+		pauses:    metadata.Open[operator.Pause](o.Storage, metadata.Pauses),
+		instances: metadata.Open[operator.Instance](o.Storage, metadata.Instances),
+		history: []*metadata.Recorder{
+			metadata.NewRecorder(metadata.Live(), o.Storage, self.ID), metadata.NewRecorder(metadata.Day(), o.Storage, self.ID),
+		},
+	}
+}
+
+// start applies the pauses before any handler can run.
+func (r *reporter) start(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, replyTimeout)
+	defer cancel()
+	err := r.applyPauses(ctx)
+	if err == nil {
+		_ = r.describe(ctx) // run repeats it, and logs a failure
+	}
+	if errors.Is(err, storage.ErrNoMetadata) {
+		r.log.Log.LogAttrs(ctx, slog.LevelInfo, "no metadata table; this instance ignores Operator.Pause and reports no throughput", slog.Any("err", err))
+		return nil
+	}
+	return err
+}
+
+func (r *reporter) kick() {
+	select {
+	case r.wake <- struct{}{}:
+	default:
+	}
+}
+
+func (r *reporter) run(ctx context.Context) {
+	tick := time.NewTicker(metadata.SyncInterval)
+	defer tick.Stop()
+	var pausesAfter, reportAfter time.Time
+	for {
+		select {
+		case <-tick.C:
+			r.collect()
+		case <-r.wake:
+			pausesAfter = time.Time{}
+		case <-ctx.Done():
+			return
+		}
+		r.try(ctx, &pausesAfter, "reading the paused groups failed; retrying", r.applyPauses)
+		r.try(ctx, &reportAfter, "reporting the instance's state failed; retrying", func(ctx context.Context) error {
+			return errors.Join(r.describe(ctx), r.flush(ctx))
+		})
+	}
+}
+
+// try runs a step, unless it has recently found the table missing.
+func (r *reporter) try(ctx context.Context, after *time.Time, warning string, step func(context.Context) error) {
+	if time.Now().Before(*after) {
+		return
+	}
+	bounded, cancel := context.WithTimeout(ctx, replyTimeout)
+	defer cancel()
+	if err := step(bounded); errors.Is(err, storage.ErrNoMetadata) {
+		*after = time.Now().Add(noMetadataInterval)
+	} else if err != nil && ctx.Err() == nil {
+		r.log.Warn(ctx, warning, "", slog.Any("err", err))
+	}
+}
+
+// applyPauses leaves the groups as they are if the pauses cannot be read.
+func (r *reporter) applyPauses(ctx context.Context) error {
+	groups := r.e.consumer.Groups()
+	if len(groups) == 0 {
+		return nil
+	}
+	pauses, err := r.pauses.All(ctx)
+	if err != nil {
+		return err
+	}
+	pauses = slices.DeleteFunc(pauses, func(p operator.Pause) bool { return !slices.Contains(groups, p.Group) })
+	r.applied.Store(&pauses)
+	for _, group := range groups {
+		paused := slices.ContainsFunc(pauses, func(p operator.Pause) bool { return p.Group == group })
+		switch changed := r.e.consumer.SetOperatorPause(group, paused); {
+		case changed && paused:
+			r.log.Log.LogAttrs(ctx, slog.LevelWarn, "group paused by an operator", slog.String("group", group))
+		case changed:
+			r.log.Log.LogAttrs(ctx, slog.LevelInfo, "group resumed by an operator", slog.String("group", group))
+			r.e.resumed()
+		}
+	}
+	return nil
+}
+
+// notes describes the pauses for Health, so that none goes unnoticed.
+func (r *reporter) notes() (notes []string) {
+	if pauses := r.applied.Load(); pauses != nil {
+		for _, p := range *pauses {
+			notes = append(notes, fmt.Sprintf("group %s was paused by %s at %s; `gocap resume` or the dashboard resumes it", p.Group, p.Actor, p.Since.Format(time.RFC3339)))
+		}
+	}
+	return notes
+}
+
+// describe stores the description when it has changed or is halfway to its expiry.
+func (r *reporter) describe(ctx context.Context) error {
+	self := r.self
+	self.Paused, self.ReportedAt = nil, time.Now()
+	for _, g := range r.e.consumer.States() {
+		if !g.Paused.IsZero() {
+			self.Paused = append(self.Paused, g.Name)
+		}
+	}
+	if slices.Equal(self.Paused, r.self.Paused) && time.Since(r.self.ReportedAt) < describeInterval {
+		return nil
+	}
+	err := r.instances.Put(ctx, self.ID, self, 2*describeInterval)
+	if err == nil {
+		r.self = self
+	}
+	return err
+}
+
+func (r *reporter) collect() {
+	var sum metadata.Counts
+	for _, k := range append(r.e.otherRenewers(storage.Outbox), r.e.sending) {
+		sent, retried, failed := k.Totals().Take()
+		sum = sum.Plus(metadata.Counts{Sent: sent, Retried: retried, Failed: failed})
+	}
+	for _, k := range append(r.e.otherRenewers(storage.Inbox), r.e.handling) {
+		handled, retried, failed := k.Totals().Take()
+		sum = sum.Plus(metadata.Counts{Handled: handled, Retried: retried, Failed: failed})
+	}
+	for _, h := range r.history {
+		h.Add(time.Now(), sum)
+	}
+}
+
+func (r *reporter) flush(ctx context.Context) error {
+	for _, h := range r.history {
+		if err := h.Flush(ctx); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// finish runs after run has returned. Its errors do not fail a Stop: the description
+// expires by itself, and the history misses a few seconds.
+func (r *reporter) finish(ctx context.Context) {
+	if r.self.ReportedAt.IsZero() {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, inspectTimeout)
+	defer cancel()
+	r.collect()
+	if r.instances.Delete(ctx, r.self.ID) == nil {
+		_ = r.flush(ctx)
+	}
+}

@@ -1,0 +1,79 @@
+// Package metadata stores JSON values in storage.Metadata. Running buses and
+// operators exchange their state through it.
+package metadata
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"time"
+
+	"github.com/capbus/gocap/storage"
+)
+
+// The kinds of entries. They are part of the stored format.
+const (
+	Pauses    = "pause"
+	Instances = "instance"
+	Audit     = "audit"
+)
+
+// SyncInterval is how often a bus reads the paused groups and reports its throughput.
+const SyncInterval = 5 * time.Second
+
+// MaxEntries bounds the entries of one kind that are read at once.
+const MaxEntries = 10_000
+
+// Table holds the values of one kind. Its methods return storage.ErrNoMetadata if the
+// storage cannot keep them.
+type Table[T any] struct {
+	store storage.Metadata
+	kind  string
+}
+
+// Open returns the table of a kind. It does not connect.
+func Open[T any](store storage.Storage, kind string) Table[T] {
+	m, _ := store.(storage.Metadata)
+	return Table[T]{store: m, kind: kind}
+}
+
+// Put inserts or replaces a value. A ttl of 0 keeps it until it is deleted.
+func (t Table[T]) Put(ctx context.Context, name string, v T, ttl time.Duration) error {
+	if t.store == nil {
+		return storage.ErrNoMetadata
+	}
+	value, err := json.Marshal(v)
+	if err != nil {
+		return err
+	}
+	return t.store.PutEntry(ctx, storage.Entry{Kind: t.kind, Name: name, Value: value}, ttl)
+}
+
+// Delete deletes a value if it exists.
+func (t Table[T]) Delete(ctx context.Context, name string) error {
+	if t.store == nil {
+		return storage.ErrNoMetadata
+	}
+	return t.store.DeleteEntry(ctx, t.kind, name)
+}
+
+// List returns the values with names below before, in descending order of name.
+func (t Table[T]) List(ctx context.Context, before string, limit int) ([]T, error) {
+	if t.store == nil {
+		return nil, storage.ErrNoMetadata
+	}
+	entries, err := t.store.Entries(ctx, storage.EntryQuery{Kind: t.kind, Before: before, Limit: limit})
+	if err != nil {
+		return nil, err
+	}
+	values := make([]T, len(entries))
+	for i, e := range entries {
+		if err := json.Unmarshal(e.Value, &values[i]); err != nil {
+			return nil, fmt.Errorf("metadata entry %s %q is damaged: %w", t.kind, e.Name, err)
+		}
+	}
+	return values, nil
+}
+
+// All returns up to MaxEntries values.
+func (t Table[T]) All(ctx context.Context) ([]T, error) { return t.List(ctx, "", MaxEntries) }

@@ -1,0 +1,14 @@
+package wire
+
+// KeyHeader returns the bytes that encoded headers contain if they have this key.
+func KeyHeader(key string) []byte { return member("cap-key", key) }
+
+// CorrelationHeader returns the bytes that encoded headers contain if they have this
+// correlation id.
+func CorrelationHeader(id string) []byte { return member("cap-corr-id", id) }
+
+// member cannot occur inside a value, where quotes are escaped.
+func member(name, value string) []byte {
+	object := EncodeHeaders(map[string]string{name: value})
+	return object[1 : len(object)-1]
+}

@@ -1,0 +1,164 @@
+package operator
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/capbus/gocap/storage"
+)
+
+// Action is a kind of change in the audit log.
+type Action string
+
+// The actions.
+const (
+	ActionRetry   Action = "retry"
+	ActionReplay  Action = "replay"
+	ActionRequeue Action = "requeue"
+	ActionCancel  Action = "cancel"
+	ActionDelete  Action = "delete"
+	ActionPause   Action = "pause"
+	ActionResume  Action = "resume"
+	ActionUnpark  Action = "unpark"
+)
+
+// AuditEntry records one change. It is written before the change, and updated while
+// the change runs and after it. Times are by the clock of the process that made it.
+type AuditEntry struct {
+	ID     string    `json:"id"`
+	Time   time.Time `json:"time"`
+	Actor  string    `json:"actor"`
+	Action Action    `json:"action"`
+	// Target describes the ids, filter or group.
+	Target string `json:"target"`
+	Result Result `json:"result"`
+	// Finished is false while the change runs, and stays false if its process was
+	// killed. Result is then a lower bound, as of UpdatedAt.
+	Finished  bool      `json:"finished"`
+	UpdatedAt time.Time `json:"updated_at"`
+	Error     string    `json:"error,omitempty"`
+}
+
+const (
+	defaultAuditRetention = 365 * 24 * time.Hour
+	// unchangedRetention keeps a script that polls for failures from filling the log.
+	unchangedRetention = time.Hour
+	auditInterval      = 500 * time.Millisecond
+	auditTimeout       = 5 * time.Second
+	maxAuditedIDs      = 100
+)
+
+// As returns an Operator whose changes are recorded under the name of actor.
+func (o *Operator) As(actor string) *Operator {
+	named := *o
+	named.cfg.Actor = actor
+	return &named
+}
+
+// Audit returns up to limit entries of the audit log, newest first. before is the ID of
+// the last entry of the previous page, or empty. It can fail with ErrNoMetadata.
+func (o *Operator) Audit(ctx context.Context, before string, limit int) ([]AuditEntry, error) {
+	if limit < 1 || limit > storage.MaxPage {
+		return nil, fmt.Errorf("operator: audit log: %w: the limit is %d; 1 to %d are allowed", ErrInvalid, limit, storage.MaxPage)
+	}
+	entries, err := o.audit.List(ctx, before, limit)
+	if err != nil {
+		return nil, fmt.Errorf("operator: audit log: %w", err)
+	}
+	return entries, nil
+}
+
+// AuditEntry returns the entry with an id, such as Result.AuditID.
+func (o *Operator) AuditEntry(ctx context.Context, id string) (e AuditEntry, found bool, err error) {
+	entries, err := o.Audit(ctx, id+" ", 1)
+	if err != nil || len(entries) == 0 || entries[0].ID != id {
+		return AuditEntry{}, false, err
+	}
+	return entries[0], true, nil
+}
+
+// audited runs a change and records it. A long change calls checkpoint between batches.
+// A storage without metadata still allows changes; any other failure to write the first
+// record prevents the change.
+func (o *Operator) audited(ctx context.Context, a Action, target string, change func(r *Result, checkpoint func()) error) (Result, error) {
+	now := time.Now().UTC()
+	e := AuditEntry{
+		ID: fmt.Sprintf("%016x%s", now.UnixNano(), rand.Text()[:8]), Time: now,
+		Actor: storage.CleanError(o.cfg.Actor), Action: a, Target: storage.CleanError(target),
+	}
+	r, retention := &e.Result, o.cfg.AuditRetention
+	save := func(ctx context.Context) error {
+		e.UpdatedAt = time.Now().UTC()
+		return o.audit.Put(ctx, e.ID, e, retention)
+	}
+	if retention > 0 {
+		switch err := save(ctx); {
+		case err == nil:
+			r.AuditID = e.ID
+		case errors.Is(err, ErrNoMetadata):
+			r.AuditError = err.Error()
+		default:
+			return Result{}, fmt.Errorf("operator: %s: nothing was changed, because the audit log cannot be written: %w", a, err)
+		}
+	}
+	err := change(r, func() {
+		if r.AuditID != "" && time.Since(e.UpdatedAt) >= auditInterval {
+			_ = save(ctx) // the last write reports a lasting failure
+		}
+	})
+	if err != nil {
+		e.Error = storage.CleanError(err.Error())
+		err = fmt.Errorf("operator: %s: %w", a, err)
+	} else if r.Done == 0 {
+		retention = min(retention, unchangedRetention)
+	}
+	if e.Finished = true; r.AuditID != "" {
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), auditTimeout)
+		defer cancel()
+		if err := save(ctx); err != nil {
+			r.AuditError = err.Error()
+		}
+	}
+	return *r, err
+}
+
+// describe returns AuditEntry.Target for a filter. It is the name of the box alone if
+// the filter matches every message.
+func describe(f Filter) string {
+	parts := []string{f.Box.String()}
+	add := func(name, value string) {
+		if value != "" {
+			parts = append(parts, fmt.Sprintf("%s=%q", name, value))
+		}
+	}
+	for _, s := range f.States {
+		add("state", s.String())
+	}
+	add("version", f.Version)
+	add("topic", f.Topic)
+	add("topic_prefix", f.TopicPrefix)
+	add("group", f.Group)
+	add("subscriber", f.Subscriber)
+	add("message_id", f.MessageID)
+	add("key", f.Key)
+	add("correlation_id", f.CorrelationID)
+	add("error", f.ErrorText)
+	add("cause", f.Cause)
+	if !f.AddedFrom.IsZero() {
+		add("from", f.AddedFrom.UTC().Format(time.RFC3339))
+	}
+	if !f.AddedBefore.IsZero() {
+		add("before", f.AddedBefore.UTC().Format(time.RFC3339))
+	}
+	for _, id := range f.IDs[:min(len(f.IDs), maxAuditedIDs)] {
+		parts = append(parts, id.String())
+	}
+	if more := len(f.IDs) - maxAuditedIDs; more > 0 {
+		parts = append(parts, fmt.Sprintf("and %d more", more))
+	}
+	return strings.Join(parts, " ")
+}

@@ -1,0 +1,78 @@
+package operator
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/capbus/gocap/storage"
+)
+
+// Instance is a running bus. One that was killed stays listed for up to a minute.
+type Instance struct {
+	// Unreported marks an instance that holds a lease but does not describe itself,
+	// because it runs an older release or cannot access the metadata table. It ignores
+	// Operator.Pause. Only Version is set.
+	Unreported bool `json:"unreported,omitempty"`
+
+	ID            string         `json:"id,omitempty"`
+	Host          string         `json:"host,omitempty"`
+	Program       string         `json:"program,omitempty"`
+	PID           int            `json:"pid,omitempty"`
+	Version       string         `json:"version"` // Options.Version
+	AlsoVersions  []string       `json:"also_versions,omitempty"`
+	Transport     string         `json:"transport,omitempty"`
+	StartedAt     time.Time      `json:"started_at,omitzero"`
+	ReportedAt    time.Time      `json:"reported_at,omitzero"`
+	Subscriptions []Subscription `json:"subscriptions,omitempty"`
+	// Paused lists the groups that the instance has paused, for Bus.Pause or Operator.Pause.
+	Paused []string `json:"paused,omitempty"`
+}
+
+// Subscription is a handler of an instance.
+type Subscription struct {
+	Group       string `json:"group"`
+	Name        string `json:"name"`  // Message.Subscriber
+	Topic       string `json:"topic"` // may be a pattern
+	Concurrency int    `json:"concurrency"`
+	Ordered     bool   `json:"ordered,omitempty"`
+	BrokerRetry bool   `json:"broker_retry,omitempty"`
+}
+
+// Serves reports whether the instance has a subscription in a group.
+func (in Instance) Serves(group string) bool {
+	return slices.ContainsFunc(in.Subscriptions, func(s Subscription) bool { return s.Group == group })
+}
+
+// Instances returns the buses that run on this storage, oldest first.
+func (o *Operator) Instances(ctx context.Context) ([]Instance, error) {
+	list, err := o.instances.All(ctx)
+	if err != nil && !errors.Is(err, ErrNoMetadata) {
+		return nil, fmt.Errorf("operator: instances: %w", err)
+	}
+	slices.SortFunc(list, func(a, b Instance) int { return cmp.Or(a.StartedAt.Compare(b.StartedAt), cmp.Compare(a.ID, b.ID)) })
+	lister, ok := o.store.(storage.InstanceLister)
+	if !ok {
+		return list, nil
+	}
+	leases, err := lister.Instances(ctx, Received, "")
+	if err != nil {
+		return nil, fmt.Errorf("operator: instances: %w", err)
+	}
+	reported := map[string]int{}
+	for _, in := range list {
+		reported[in.Version]++
+		for _, v := range in.AlsoVersions {
+			reported[v]++
+		}
+	}
+	for _, lease := range leases {
+		if reported[lease.Version]--; reported[lease.Version] < 0 {
+			list = append(list, Instance{Unreported: true, Version: lease.Version})
+		}
+	}
+	return list, nil
+}

@@ -1,0 +1,72 @@
+package operator
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/capbus/gocap/transport"
+)
+
+// Parking gives an Operator the messages that subscribe.BrokerRetry has parked in the
+// broker. Its groups are named as in Message.Group.
+type Parking interface {
+	transport.Parking
+	// Groups returns the groups that can have parked messages.
+	Groups() []string
+}
+
+// ParkedGroups returns the running bus's groups with subscribe.BrokerRetry. It is empty
+// for an Operator without a bus.
+func (o *Operator) ParkedGroups() []string {
+	if o.cfg.Parking == nil {
+		return nil
+	}
+	return o.cfg.Parking.Groups()
+}
+
+func (o *Operator) checkParkedGroup(group string) error {
+	if groups := o.ParkedGroups(); !slices.Contains(groups, group) {
+		return fmt.Errorf("operator: parked messages of %.255q: %w; groups with BrokerRetry: %q", group, ErrUnknownGroup, groups)
+	}
+	return nil
+}
+
+// Parked returns up to limit parked messages of a group, with content, and the number
+// of all. They have no row, so their ID and times are empty. Reading can reorder them.
+func (o *Operator) Parked(ctx context.Context, group string, limit int) (msgs []*Message, total int, err error) {
+	if err := o.checkParkedGroup(group); err != nil {
+		return nil, 0, err
+	}
+	if limit < 1 {
+		return nil, 0, fmt.Errorf("operator: parked messages: %w: the limit %d is not positive", ErrInvalid, limit)
+	}
+	parked, total, err := o.cfg.Parking.ListParked(ctx, group, limit)
+	if err != nil {
+		return nil, 0, fmt.Errorf("operator: parked messages of %s: %w", group, err)
+	}
+	for _, p := range parked {
+		msgs = append(msgs, &Message{
+			MessageID: p.Message.ID, Box: Received.String(), Topic: p.Message.Topic, Group: group, State: Failed,
+			Attempts: p.Attempts, LastError: p.Reason, Headers: p.Message.Headers, Body: p.Message.Body,
+		})
+	}
+	return msgs, total, nil
+}
+
+// RetryParked returns a parked message to its group, with all its attempts. A message
+// that is not parked is refused with ErrNotFound.
+func (o *Operator) RetryParked(ctx context.Context, group, messageID string) (Result, error) {
+	if err := o.checkParkedGroup(group); err != nil {
+		return Result{}, err
+	}
+	return o.audited(ctx, ActionUnpark, fmt.Sprintf("group=%q message_id=%q", group, messageID), func(r *Result, _ func()) error {
+		found, err := o.cfg.Parking.RetryParked(ctx, group, messageID)
+		if found {
+			r.Done = 1
+		} else if err == nil {
+			r.Refused, r.Refusals = 1, []Refusal{{ID: messageID, Err: ErrNotFound, Why: "no parked message has this id"}}
+		}
+		return err
+	})
+}

@@ -1,0 +1,155 @@
+package operator
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/transport"
+)
+
+// Found is the result of a search in both boxes. Its messages have no content.
+type Found struct {
+	Messages []*Message `json:"messages"`
+	// Partial means that the search reached its limit, so there may be more. List can
+	// page through all rows.
+	Partial bool `json:"partial,omitempty"`
+}
+
+// list is Operator.List of the storage, with the parts of a filter that it may lack.
+func (o *Operator) list(ctx context.Context, f Filter, p storage.Page) (storage.Listing, error) {
+	if f.Key != "" || f.CorrelationID != "" || f.ErrorText != "" {
+		if s, ok := o.store.(storage.Searcher); !ok || !s.CanSearch() {
+			return storage.Listing{}, fmt.Errorf("%w for searching by key, correlation id or error text", ErrUnsupported)
+		}
+	}
+	if f.Cause == "" {
+		return o.store.List(ctx, f, p)
+	}
+	limit := p.Limit
+	p.Limit = storage.MaxPage
+	l, err := o.store.List(ctx, f, p)
+	l.Rows = slices.DeleteFunc(l.Rows, func(r *storage.Row) bool { return Cause(r.LastError) != f.Cause })
+	if len(l.Rows) > limit {
+		l.Rows, l.Next = l.Rows[:limit], l.Rows[limit-1].Position.Seq
+	}
+	return l, err
+}
+
+func (o *Operator) search(ctx context.Context, p Page, filters ...Filter) (Found, error) {
+	var found Found
+	for _, f := range filters {
+		l, err := o.List(ctx, f, p)
+		if err != nil {
+			return Found{}, err
+		}
+		found.Partial = found.Partial || l.Next != ""
+		for _, m := range l.Messages {
+			if !slices.ContainsFunc(found.Messages, func(seen *Message) bool { return seen.ID == m.ID }) {
+				found.Messages = append(found.Messages, m)
+			}
+		}
+	}
+	return found, nil
+}
+
+// Find returns the rows for an id from a log or a listing. For a message id, these are
+// the published message and its copy for each subscription. For the id of an inbox
+// row, it is that row.
+func (o *Operator) Find(ctx context.Context, id string) (Found, error) {
+	if id == "" {
+		return Found{}, fmt.Errorf("operator: find: %w: the id is empty", ErrInvalid)
+	}
+	filters := []Filter{{Box: Published, MessageID: id}, {Box: Received, MessageID: id}}
+	if row, err := storage.ParseID(id); err == nil {
+		filters = append(filters, Filter{Box: Received, IDs: []storage.ID{row}})
+		if row.String() != id {
+			filters = append(filters, Filter{Box: Received, MessageID: row.String()})
+		}
+	}
+	return o.search(ctx, Page{}, filters...)
+}
+
+// Read returns a message with its headers and body. The id is that of its row
+// (Message.ID) or the message id that logs print. If several subscriptions received the
+// message, the latter is ErrAmbiguous; Find returns all their rows.
+func (o *Operator) Read(ctx context.Context, box Box, id string) (*Message, error) {
+	var filters []Filter
+	ids, notRowID := parsed(id)
+	if notRowID == nil {
+		filters = append(filters, Filter{Box: box, IDs: ids})
+	}
+	if box == Received && id != "" {
+		filters = append(filters, Filter{Box: box, MessageID: id})
+	}
+	for _, f := range filters {
+		l, err := o.List(ctx, f, Page{Content: true})
+		switch {
+		case err != nil:
+			return nil, err
+		case len(l.Messages) == 1:
+			return l.Messages[0], nil
+		case len(l.Messages) > 1:
+			var rows []string
+			for _, m := range l.Messages {
+				rows = append(rows, fmt.Sprintf("%s (group %s, %s)", m.ID, m.Group, m.State))
+			}
+			return nil, fmt.Errorf("operator: read %.255q: %w: %s", id, ErrAmbiguous, strings.Join(rows, ", "))
+		}
+	}
+	return nil, fmt.Errorf("operator: read %.255q: %w", id, errors.Join(ErrNotFound, notRowID))
+}
+
+// Related returns, oldest first, the replies to m, the message that m replies to, and
+// the messages that share its correlation id. m must have its headers. Correlation ids
+// have no index, so the search covers a bounded number of rows. In a large table,
+// these are the rows added around the time of m.
+func (o *Operator) Related(ctx context.Context, m *Message) (Found, error) {
+	correlation := cmp.Or(storage.CleanError(m.Headers[transport.HeaderCorrelationID]), m.MessageID)
+	var filters []Filter
+	partial := false
+	for _, box := range []Box{Published, Received} {
+		from, err := o.searchStart(ctx, box, m.AddedAt)
+		if err != nil {
+			return Found{}, fmt.Errorf("operator: related messages: %w", err)
+		}
+		partial = partial || !from.IsZero()
+		filters = append(filters, Filter{Box: box, CorrelationID: storage.CleanError(m.MessageID), AddedFrom: from})
+		if correlation != m.MessageID {
+			filters = append(filters, Filter{Box: box, MessageID: correlation}, Filter{Box: box, CorrelationID: correlation, AddedFrom: from})
+		}
+	}
+	found, err := o.search(ctx, Page{Oldest: true}, filters...)
+	found.Partial = found.Partial || partial
+	found.Messages = slices.DeleteFunc(found.Messages, func(r *Message) bool { return r.MessageID == m.MessageID })
+	slices.SortStableFunc(found.Messages, func(a, b *Message) int { return a.AddedAt.Compare(b.AddedAt) })
+	return found, err
+}
+
+// searchStart returns the zero time for a box that is small enough to search whole.
+func (o *Operator) searchStart(ctx context.Context, box Box, around time.Time) (time.Time, error) {
+	const smallBox, margin = 20_000, 10 * time.Second
+	first, err := o.edgeSeq(ctx, box, true)
+	if err != nil {
+		return time.Time{}, err
+	}
+	last, err := o.edgeSeq(ctx, box, false)
+	if err != nil || last-first < smallBox {
+		return time.Time{}, err
+	}
+	return around.Add(-margin), nil
+}
+
+// edgeSeq returns the seq of the oldest or newest row, or 0 in an empty box.
+func (o *Operator) edgeSeq(ctx context.Context, box Box, oldest bool) (int64, error) {
+	l, err := o.store.List(ctx, Filter{Box: box}, storage.Page{Limit: 1, Oldest: oldest})
+	if err != nil || len(l.Rows) == 0 {
+		return 0, err
+	}
+	return l.Rows[0].Position.Seq, nil
+}

@@ -1,0 +1,184 @@
+package operator
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/capbus/gocap/internal/metadata"
+	"github.com/capbus/gocap/storage"
+)
+
+// Stats summarizes the messages that have not succeeded, over all versions.
+type Stats struct {
+	Outbox Backlog `json:"outbox"`
+	// Groups are those with such messages, a running instance or a pause, sorted by name.
+	Groups    []GroupStats `json:"groups"`
+	Instances []Instance   `json:"instances"`
+}
+
+// Backlog counts the messages of the outbox or of a group by state.
+type Backlog struct {
+	Scheduled Amount `json:"scheduled"`
+	Delayed   Amount `json:"delayed"`
+	Retrying  Amount `json:"retrying"`
+	Failed    Amount `json:"failed"`
+	// Age is that of the oldest message that is due or waits for a retry, and Overdue is
+	// how long it has been due. Both are nanoseconds in JSON.
+	Age     time.Duration `json:"age"`
+	Overdue time.Duration `json:"overdue"`
+}
+
+// Amount is a count that stops at MostCounted messages per box and state.
+type Amount struct {
+	Count int  `json:"count"`
+	More  bool `json:"more,omitempty"` // Count is a lower bound
+}
+
+// String returns the count, followed by "+" if it is a lower bound.
+func (a Amount) String() string {
+	if a.More {
+		return fmt.Sprintf("%d+", a.Count)
+	}
+	return fmt.Sprint(a.Count)
+}
+
+// GroupStats is the backlog of a group.
+type GroupStats struct {
+	Name string `json:"name"`
+	Backlog
+	// Instances is how many instances report a subscription in the group.
+	Instances int    `json:"instances"`
+	Pause     *Pause `json:"pause,omitempty"`
+}
+
+// Stats reads the backlog of the outbox and of each group. Its cost is bounded.
+func (o *Operator) Stats(ctx context.Context) (s Stats, err error) {
+	if s.Instances, err = o.Instances(ctx); err != nil {
+		return Stats{}, err
+	}
+	pauses, err := o.Pauses(ctx)
+	if err != nil && !errors.Is(err, ErrNoMetadata) {
+		return Stats{}, err
+	}
+	outbox, inbox := groupSet{"": {}}, groupSet{}
+	for _, p := range pauses {
+		inbox.get(p.Group).Pause = &p
+	}
+	for _, in := range s.Instances {
+		served := map[string]bool{}
+		for _, sub := range in.Subscriptions {
+			served[sub.Group] = true
+		}
+		for name := range served {
+			inbox.get(name).Instances++
+		}
+	}
+	for box, groups := range map[Box]groupSet{Published: outbox, Received: inbox} {
+		if err := o.addAges(ctx, box, groups); err != nil {
+			return Stats{}, fmt.Errorf("operator: stats: %w", err)
+		}
+		counts, err := o.Count(ctx, box, "")
+		if err != nil {
+			return Stats{}, err
+		}
+		groups.addCounts(counts)
+	}
+	s.Outbox, s.Groups = outbox[""].Backlog, []GroupStats{}
+	for _, name := range slices.Sorted(maps.Keys(inbox)) {
+		s.Groups = append(s.Groups, *inbox[name])
+	}
+	return s, nil
+}
+
+type groupSet map[string]*GroupStats
+
+func (set groupSet) get(name string) *GroupStats {
+	if set[name] == nil {
+		set[name] = &GroupStats{Name: name}
+	}
+	return set[name]
+}
+
+func (set groupSet) addCounts(c Counts) {
+	for _, line := range c.Lines {
+		if a := set.get(line.Group).amount(line.State); a != nil {
+			a.Count += line.Rows
+		}
+	}
+	for _, g := range set {
+		for _, state := range c.States {
+			if a := g.amount(state.State); a != nil {
+				a.More = state.More
+			}
+		}
+	}
+}
+
+func (b *Backlog) amount(s State) *Amount {
+	return map[State]*Amount{Scheduled: &b.Scheduled, Delayed: &b.Delayed, Retrying: &b.Retrying, Failed: &b.Failed}[s]
+}
+
+func (o *Operator) addAges(ctx context.Context, box Box, groups groupSet) error {
+	inspector, ok := o.store.(storage.Inspector)
+	if !ok {
+		return nil
+	}
+	versions, err := inspector.Versions(ctx, box, 1)
+	if err != nil {
+		return err
+	}
+	for _, v := range versions {
+		waiting, err := inspector.Waiting(ctx, box, v.Version, 1)
+		if err != nil {
+			return err
+		}
+		for _, w := range waiting {
+			g := groups.get(w.Group)
+			g.Age, g.Overdue = max(g.Age, w.Age), max(g.Overdue, w.Overdue)
+		}
+	}
+	return nil
+}
+
+// History is the throughput of all instances, which report it every five seconds by
+// their own clocks. It does not depend on how long messages are retained.
+type History struct {
+	Live []Sample `json:"live"` // ten minutes in steps of 10 seconds
+	Day  []Sample `json:"day"`  // 24 hours in steps of 15 minutes
+}
+
+// Sample counts the outcomes in one step. The last step of a series is still in progress.
+type Sample struct {
+	Start   time.Time `json:"start"`
+	Sent    int64     `json:"sent"`
+	Handled int64     `json:"handled"`
+	Retried int64     `json:"retried"` // failed attempts that will be repeated
+	Failed  int64     `json:"failed"`  // permanent failures
+}
+
+// History reads the throughput history. It can fail with ErrNoMetadata.
+func (o *Operator) History(ctx context.Context) (h History, err error) {
+	if h.Live, err = o.samples(ctx, metadata.Live()); err == nil {
+		h.Day, err = o.samples(ctx, metadata.Day())
+	}
+	return h, err
+}
+
+func (o *Operator) samples(ctx context.Context, s metadata.Series) ([]Sample, error) {
+	steps, err := s.Read(ctx, o.storage)
+	if err != nil {
+		return nil, fmt.Errorf("operator: history: %w", err)
+	}
+	samples := make([]Sample, s.Length/s.Step)
+	at := time.Now().UTC().Truncate(s.Step).Add(-s.Length)
+	for i := range samples {
+		at = at.Add(s.Step)
+		c := steps[at.Unix()]
+		samples[i] = Sample{Start: at, Sent: c.Sent, Handled: c.Handled, Retried: c.Retried, Failed: c.Failed}
+	}
+	return samples, nil
+}

@@ -1,0 +1,45 @@
+package dialect
+
+import (
+	"time"
+
+	"github.com/capbus/gocap/storage"
+)
+
+// MetadataUpsert implements Builder.MetadataUpsert for databases with ON CONFLICT.
+const MetadataUpsert = ` ON CONFLICT (kind, name) DO UPDATE SET content = excluded.content, expires_at = excluded.expires_at`
+
+// MetadataSQL makes one statement of storage.Metadata, for every dialect.
+type MetadataSQL struct{ Builder }
+
+func (m MetadataSQL) bytes(s string) string { return m.Add([]byte(s), "bytea") }
+
+// Put inserts or replaces an entry.
+func (m MetadataSQL) Put(e storage.Entry, ttl time.Duration) Query {
+	values := m.bytes(e.Kind) + `, ` + m.bytes(e.Name) + `, ` + m.Add(NotNull(e.Value), "bytea")
+	expires := `NULL`
+	if ttl != 0 {
+		expires = m.Timestamp(m.Micros(m.Now()) + ` + ` + m.Add(ttl.Microseconds(), "bigint"))
+	}
+	return m.Query(`INSERT INTO ` + m.MetadataTable() + ` (kind, name, content, expires_at) VALUES (` + values + `, ` + expires + `)` + m.MetadataUpsert())
+}
+
+// Delete deletes an entry.
+func (m MetadataSQL) Delete(kind, name string) Query {
+	return m.Query(`DELETE FROM ` + m.MetadataTable() + ` WHERE kind = ` + m.bytes(kind) + ` AND name = ` + m.bytes(name))
+}
+
+// List selects the name and value of unexpired entries.
+func (m MetadataSQL) List(q storage.EntryQuery) Query {
+	where := `kind = ` + m.bytes(q.Kind)
+	if q.Before != "" {
+		where += ` AND name < ` + m.bytes(q.Before)
+	}
+	return m.Query(`SELECT name, content FROM ` + m.MetadataTable() + ` WHERE ` + where +
+		` AND (expires_at IS NULL OR expires_at > ` + m.Now() + `) ORDER BY name DESC LIMIT ` + m.Add(q.Limit, "bigint"))
+}
+
+// Purge deletes expired entries.
+func (m MetadataSQL) Purge() Query {
+	return m.Query(`DELETE FROM ` + m.MetadataTable() + ` WHERE expires_at <= ` + m.Now())
+}

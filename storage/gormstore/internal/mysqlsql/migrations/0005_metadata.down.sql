@@ -1,0 +1,1 @@
+DROP TABLE IF EXISTS {schema}`{prefix}bus_metadata`;

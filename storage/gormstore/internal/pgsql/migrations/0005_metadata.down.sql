@@ -1,0 +1,1 @@
+DROP TABLE {schema}"{prefix}bus_metadata";

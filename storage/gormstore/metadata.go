@@ -1,0 +1,72 @@
+package gormstore
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
+)
+
+var _ storage.Metadata = (*Store)(nil)
+
+func (s *Store) metadataSQL() dialect.MetadataSQL {
+	return dialect.MetadataSQL{Builder: s.d.Builder(storage.Outbox)}
+}
+
+// PutEntry implements storage.Metadata.
+func (s *Store) PutEntry(ctx context.Context, e storage.Entry, ttl time.Duration) error {
+	if s.err != nil {
+		return s.err
+	}
+	_, err := s.execOne(ctx, s.metadataSQL().Put(e, ttl))
+	return s.metadataError("write", err)
+}
+
+// DeleteEntry implements storage.Metadata.
+func (s *Store) DeleteEntry(ctx context.Context, kind, name string) error {
+	if s.err != nil {
+		return s.err
+	}
+	_, err := s.execOne(ctx, s.metadataSQL().Delete(kind, name))
+	return s.metadataError("delete", err)
+}
+
+// Entries implements storage.Metadata.
+func (s *Store) Entries(ctx context.Context, q storage.EntryQuery) (found []storage.Entry, err error) {
+	if s.err != nil {
+		return nil, s.err
+	}
+	err = s.retryTransient(ctx, func() error {
+		found = nil
+		return s.metadataSQL().List(q).Each(ctx, s.reader, func(rows *sql.Rows) error {
+			e := storage.Entry{Kind: q.Kind}
+			err := rows.Scan(&e.Name, &e.Value)
+			found = append(found, e)
+			return err
+		})
+	})
+	return found, s.metadataError("read", err)
+}
+
+func (s *Store) purgeMetadata(ctx context.Context) error {
+	_, err := s.execOne(ctx, s.metadataSQL().Purge())
+	if errors.Is(s.metadataError("purge", err), storage.ErrNoMetadata) {
+		return nil
+	}
+	return err
+}
+
+func (s *Store) metadataError(verb string, err error) error {
+	switch {
+	case err == nil:
+		return nil
+	case s.d.IsMissingTable(err), s.d.IsDenied(err):
+		return fmt.Errorf("gormstore: %s metadata: %w; apply the migrations and grant access to %sbus_metadata: %w",
+			verb, storage.ErrNoMetadata, s.cfg.prefix(), err)
+	}
+	return fmt.Errorf("gormstore: %s metadata: %w", verb, err)
+}

@@ -1,0 +1,65 @@
+package memstore
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"slices"
+	"time"
+
+	"github.com/capbus/gocap/storage"
+)
+
+var _ storage.Metadata = (*Store)(nil)
+
+type entryKey struct{ kind, name string }
+
+type entry struct {
+	value   []byte
+	expires time.Duration // 0 means never
+}
+
+func (e entry) expired(now time.Duration) bool { return e.expires != 0 && e.expires <= now }
+
+// PutEntry implements storage.Metadata.
+func (s *Store) PutEntry(ctx context.Context, e storage.Entry, ttl time.Duration) error {
+	if err := ctx.Err(); err != nil {
+		return err
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	stored := entry{value: bytes.Clone(e.Value)}
+	if ttl != 0 {
+		stored.expires = max(ttl, s.now()+ttl) // the sum can overflow
+	}
+	s.entries[entryKey{e.Kind, e.Name}] = stored
+	return nil
+}
+
+// DeleteEntry implements storage.Metadata.
+func (s *Store) DeleteEntry(ctx context.Context, kind, name string) error {
+	if err := ctx.Err(); err != nil {
+		return err
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	delete(s.entries, entryKey{kind, name})
+	return nil
+}
+
+// Entries implements storage.Metadata.
+func (s *Store) Entries(ctx context.Context, q storage.EntryQuery) ([]storage.Entry, error) {
+	if err := ctx.Err(); err != nil {
+		return nil, err
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	var found []storage.Entry
+	for k, e := range s.entries {
+		if k.kind == q.Kind && (q.Before == "" || k.name < q.Before) && !e.expired(s.now()) {
+			found = append(found, storage.Entry{Kind: k.kind, Name: k.name, Value: bytes.Clone(e.value)})
+		}
+	}
+	slices.SortFunc(found, func(a, b storage.Entry) int { return cmp.Compare(b.Name, a.Name) })
+	return found[:min(len(found), q.Limit)], nil
+}

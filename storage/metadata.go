@@ -1,0 +1,38 @@
+package storage
+
+import (
+	"context"
+	"errors"
+	"time"
+)
+
+// ErrNoMetadata means that a storage cannot keep metadata: it does not implement
+// Metadata, or its table is missing or not accessible. Messages are not affected.
+var ErrNoMetadata = errors.New("the storage has no accessible metadata table")
+
+// Metadata is optional on a Storage. It is a small key-value table for paused groups,
+// instance descriptions, throughput history and the audit log. Storage.Purge deletes
+// its expired entries without counting them.
+type Metadata interface {
+	// PutEntry inserts or replaces an entry. It expires after ttl, by the database's
+	// clock, or never if ttl is 0.
+	PutEntry(ctx context.Context, e Entry, ttl time.Duration) error
+	// DeleteEntry deletes an entry if it exists.
+	DeleteEntry(ctx context.Context, kind, name string) error
+	// Entries returns unexpired entries in descending byte order of their names.
+	Entries(ctx context.Context, q EntryQuery) ([]Entry, error)
+}
+
+// Entry is a value in Metadata.
+type Entry struct {
+	Kind  string // at most 20 bytes
+	Name  string // unique within the kind; at most 255 bytes
+	Value []byte
+}
+
+// EntryQuery selects entries of one kind.
+type EntryQuery struct {
+	Kind   string
+	Before string // only names below this one; empty for all
+	Limit  int    // at least 1
+}

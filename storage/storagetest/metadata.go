@@ -1,0 +1,49 @@
+package storagetest
+
+import (
+	"slices"
+	"time"
+
+	"github.com/capbus/gocap/storage"
+)
+
+func metadataCases() []testCase {
+	return []testCase{{"metadata/entries", "Entries returns unexpired entries in descending byte order of their names.", metadataEntries}}
+}
+
+func metadataEntries(e *env) {
+	m, ok := e.store.(storage.Metadata)
+	if !ok {
+		return
+	}
+	put := func(kind, name, value string, ttl time.Duration) {
+		e.must(m.PutEntry(e.op(), storage.Entry{Kind: kind, Name: name, Value: []byte(value)}, ttl), "put %s", name)
+	}
+	read := func(before string, limit int) (pairs []string) {
+		entries, err := m.Entries(e.op(), storage.EntryQuery{Kind: e.version, Before: before, Limit: limit})
+		e.must(err, "entries")
+		for _, entry := range entries {
+			pairs = append(pairs, entry.Name+"="+string(entry.Value))
+		}
+		return pairs
+	}
+	put(e.version, "a", "old", time.Millisecond)
+	put(e.version, "a", "new", 0)
+	put(e.version, "A", "upper", time.Hour)
+	put(e.version, "订单", "\x00\xff", time.Hour)
+	put(e.version, "deleted", "x", 0)
+	put(e.version, "expired", "x", time.Millisecond)
+	put(e.other().version, "b", "other kind", 0)
+	for range 2 {
+		e.must(m.DeleteEntry(e.op(), e.version, "deleted"), "delete")
+	}
+	want := []string{"订单=\x00\xff", "a=new", "A=upper"}
+	e.eventually("only the unexpired entries are listed", func() bool { return slices.Equal(read("", 10), want) })
+	e.purge(storage.Inbox, 10)
+	if got := read("", 10); !slices.Equal(got, want) {
+		e.Errorf("after a purge: %q, want %q", got, want)
+	}
+	if got := read("订单", 1); !slices.Equal(got, want[1:2]) {
+		e.Errorf("the second page is %q, want %q", got, want[1:2])
+	}
+}

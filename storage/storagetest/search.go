@@ -1,0 +1,44 @@
+package storagetest
+
+import (
+	"time"
+
+	"github.com/capbus/gocap/internal/wire"
+	"github.com/capbus/gocap/storage"
+)
+
+func operatorSearch(e *env) {
+	o := e.operator()
+	if s, ok := o.(storage.Searcher); !ok || !s.CanSearch() {
+		return
+	}
+	m := e.join(storage.Outbox)
+	recs := e.messages(3, m)
+	recs[0].Headers = wire.EncodeHeaders(map[string]string{"cap-key": `订单"<1>`, "cap-corr-id": "c1"})
+	recs[1].Headers = wire.EncodeHeaders(map[string]string{"cap-corr-id": "c10", "note": `"cap-corr-id":"c1"`})
+	recs[2].Key = "k"
+	e.publish(recs...)
+	for i, text := range []string{"Card DECLINED: 余额不足", "disk is 100% full", "timeout"} {
+		e.mustSettle(m, storage.Outcome{ID: recs[i].ID, Kind: storage.Fail, Attempt: 1, After: time.Hour, Error: text})
+	}
+	for _, c := range []struct {
+		filter storage.Filter
+		want   []*storage.Record
+	}{
+		{storage.Filter{Key: `订单"<1>`}, recs[:1]},
+		{storage.Filter{Key: "k"}, recs[2:]},
+		{storage.Filter{Key: "K"}, nil},
+		{storage.Filter{CorrelationID: "c1"}, recs[:1]},
+		{storage.Filter{CorrelationID: "C1"}, nil},
+		{storage.Filter{ErrorText: "CARD declined: 余额"}, recs[:1]},
+		{storage.Filter{ErrorText: "%"}, recs[1:2]},
+		{storage.Filter{ErrorText: "timeout", CorrelationID: "c1"}, nil},
+	} {
+		f := c.filter
+		f.Box = storage.Outbox
+		e.wantRows("search for "+f.Key+f.CorrelationID+f.ErrorText, e.all(o, f), c.want...)
+	}
+	deleted, err := o.Change(e.op(), storage.Delete, storage.Filter{Box: storage.Outbox, IDs: idsOf(recs), CorrelationID: "c10"})
+	e.must(err, "delete")
+	e.wantIDs("deleted by correlation id", deleted, recs[1].ID)
+}
