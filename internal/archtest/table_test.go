@@ -99,6 +99,10 @@ func table() []row {
 			testOurs: []string{"operator", "storage/memstore", "transport/memqueue"},
 		},
 
+		// Their tests are in integration/telemetry, which keeps the SDK out of this module.
+		{pkg: "cap/capotel", ours: append([]string{".", "cap", "operator"}, library()...), mods: []string{"go.opentelemetry.io/otel"}},
+		{pkg: "cap/caphealth", ours: []string{"cap"}},
+
 		// Conformance suites.
 		{pkg: "transport/transporttest", ours: []string{"transport", "internal/*"}},
 		{pkg: "storage/storagetest", ours: []string{"storage", "internal/*"}, testOurs: []string{"storage/memstore"}},

@@ -1,0 +1,156 @@
+package capotel
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"sync"
+
+	"go.opentelemetry.io/otel/attribute"
+	"go.opentelemetry.io/otel/metric"
+	semconv "go.opentelemetry.io/otel/semconv/v1.44.0"
+	"go.opentelemetry.io/otel/trace"
+
+	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/internal/consumer"
+	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/transport"
+)
+
+// Attributes that the semantic conventions do not define.
+const (
+	attemptKey    = attribute.Key("gocap.attempt")
+	subscriberKey = attribute.Key("gocap.subscriber")
+	snoozedKey    = attribute.Key("gocap.snoozed")
+	boxKey        = attribute.Key("gocap.box")
+	stateKey      = attribute.Key("gocap.state")
+	checkKey      = attribute.Key("gocap.check")
+)
+
+// otherTopic replaces the topics beyond Config.MaxTopics.
+const otherTopic = "_other"
+
+// operation is a value of messaging.operation.name and messaging.operation.type.
+type operation string
+
+const (
+	opCreate  operation = "create"
+	opSend    operation = "send"
+	opProcess operation = "process"
+)
+
+func (o operation) spanKind() trace.SpanKind {
+	switch o {
+	case opCreate:
+		return trace.SpanKindProducer
+	case opSend:
+		return trace.SpanKindClient
+	}
+	return trace.SpanKindConsumer
+}
+
+// seriesKey identifies a set of attributes. Fields with the zero value are left out.
+type seriesKey struct {
+	operation               operation
+	box                     storage.Box
+	topic, group, errorType string
+}
+
+// series holds the options for one set of attributes, so that they are not built
+// again for every message.
+type series struct {
+	spanName string
+	span     []trace.SpanStartOption
+	add      []metric.AddOption
+	record   []metric.RecordOption
+}
+
+// seriesCache limits the number of topics. The other parts of a key come from the
+// program, not from messages, and need no limit.
+type seriesCache struct {
+	common    []attribute.KeyValue
+	maxTopics int
+
+	mu     sync.RWMutex
+	topics map[string]bool
+	series map[seriesKey]*series
+}
+
+func (c *seriesCache) get(key seriesKey) *series {
+	c.mu.RLock()
+	s := c.series[c.limited(key)]
+	c.mu.RUnlock()
+	if s != nil {
+		return s
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	key = c.limited(key)
+	key.topic = strings.Clone(key.topic) // it may be part of a message's headers
+	s = c.build(key)
+	c.topics[key.topic], c.series[key] = true, s
+	return s
+}
+
+func (c *seriesCache) limited(key seriesKey) seriesKey {
+	if len(c.topics) >= c.maxTopics && !c.topics[key.topic] {
+		key.topic = otherTopic
+	}
+	return key
+}
+
+func (c *seriesCache) build(key seriesKey) *series {
+	topic := validText(key.topic)
+	attrs := append(slices.Clone(c.common), semconv.MessagingDestinationName(topic))
+	if op := string(key.operation); op != "" {
+		attrs = append(attrs, semconv.MessagingOperationName(op), semconv.MessagingOperationTypeKey.String(op))
+	}
+	if key.box != 0 {
+		attrs = append(attrs, boxKey.String(key.box.String()))
+	}
+	if key.group != "" {
+		attrs = append(attrs, semconv.MessagingConsumerGroupName(key.group))
+	}
+	if key.errorType != "" {
+		attrs = append(attrs, semconv.ErrorTypeKey.String(key.errorType))
+	}
+	name := string(key.operation)
+	if topic != otherTopic {
+		name += " " + topic
+	}
+	set := metric.WithAttributes(attrs...)
+	return &series{
+		spanName: name,
+		span:     []trace.SpanStartOption{trace.WithSpanKind(key.operation.spanKind()), trace.WithAttributes(attrs...)},
+		add:      []metric.AddOption{set},
+		record:   []metric.RecordOption{set},
+	}
+}
+
+// validText cleans text that comes from a message. Exporters reject a whole batch for
+// one invalid UTF-8 string.
+func validText(s string) string { return storage.CleanError(s) }
+
+// errorType returns one of a fixed set of values for error.type, or "" for nil.
+func errorType(err error) string {
+	switch {
+	case err == nil:
+		return ""
+	case consumer.IsReject(err), errors.Is(err, transport.ErrRejected), errors.Is(err, transport.ErrPermanent):
+		return "rejected"
+	case errors.Is(err, transport.ErrUnavailable):
+		return "unavailable"
+	case errors.Is(err, transport.ErrUnroutable):
+		return "unroutable"
+	case errors.Is(err, transport.ErrBusy):
+		return "busy"
+	case errors.Is(err, cap.ErrDuplicate):
+		return "duplicate"
+	case errors.Is(err, context.DeadlineExceeded):
+		return "timeout"
+	case errors.Is(err, context.Canceled):
+		return "canceled"
+	}
+	return semconv.ErrorTypeOther.Value.AsString()
+}

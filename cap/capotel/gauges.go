@@ -1,0 +1,175 @@
+package capotel
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"go.opentelemetry.io/otel"
+	"go.opentelemetry.io/otel/attribute"
+	"go.opentelemetry.io/otel/metric"
+	semconv "go.opentelemetry.io/otel/semconv/v1.44.0"
+
+	"github.com/capbus/gocap"
+	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/operator"
+)
+
+// countTimeout keeps a collection, including Bus.Health, within the 10 seconds that
+// Prometheus allows by default.
+const countTimeout = 3 * time.Second
+
+// gauges reports the state of a bus when metrics are collected.
+type gauges struct {
+	bus      *cap.Bus
+	operator *operator.Operator // nil if the storage has none
+	version  string
+	cfg      Config
+
+	health, stalls, unroutable, paused, messages metric.Int64ObservableGauge
+	age, overdue                                 metric.Float64ObservableGauge
+
+	mu        sync.Mutex
+	counts    map[queue]map[operator.State]int64
+	countedAt time.Time
+}
+
+// queue is the outbox, or one group's part of the inbox.
+type queue struct {
+	box   operator.Box
+	group string
+}
+
+func registerGauges(bus *cap.Bus, cfg Config, meter metric.Meter) (metric.Registration, error) {
+	op, err := bus.Operator()
+	if err != nil && !errors.Is(err, operator.ErrUnsupported) {
+		return nil, err
+	}
+	var errs []error
+	var all []metric.Observable
+	number := func(name, description string) metric.Int64ObservableGauge {
+		g, err := meter.Int64ObservableGauge(name, metric.WithDescription(description))
+		all, errs = append(all, g), append(errs, err)
+		return g
+	}
+	seconds := func(name, description string) metric.Float64ObservableGauge {
+		g, err := meter.Float64ObservableGauge(name, metric.WithUnit("s"), metric.WithDescription(description))
+		all, errs = append(all, g), append(errs, err)
+		return g
+	}
+	g := &gauges{
+		bus: bus, operator: op, version: bus.Options().Version, cfg: cfg,
+		health:     number("gocap.health", "1 if the check passes, otherwise 0."),
+		stalls:     number("gocap.stalls", "Stages that have pending work and make no progress."),
+		unroutable: number("gocap.unroutable.topics", "Topics whose messages no queue accepts."),
+		paused:     number("gocap.group.paused", "1 if the group is paused, otherwise 0."),
+		messages:   number("gocap.messages", "Stored messages that have not succeeded, for all instances."),
+		age:        seconds("gocap.backlog.age", "Time since the oldest unsent or unhandled message was stored."),
+		overdue:    seconds("gocap.backlog.overdue", "Time that the oldest due message has been due."),
+	}
+	if err := errors.Join(errs...); err != nil {
+		return nil, err
+	}
+	return meter.RegisterCallback(g.observe, all...)
+}
+
+// observe leaves out what it cannot read, because zero would resolve an alert. It
+// returns no error, so that the other metrics are still exported during an outage.
+func (g *gauges) observe(ctx context.Context, o metric.Observer) error {
+	h := g.bus.Health(ctx)
+	for check, ok := range map[string]bool{
+		"ok": h.OK, "alive": h.Alive, "ready": h.Ready,
+		"storage": h.Storage == "", "transport": h.Transport == "" && h.BrokerAway.IsZero(),
+	} {
+		o.ObserveInt64(g.health, oneIf(ok), g.attributes(checkKey.String(check)))
+	}
+	o.ObserveInt64(g.stalls, int64(len(h.Stalls)), g.attributes())
+	o.ObserveInt64(g.unroutable, int64(len(h.Untaken)), g.attributes())
+	backlogs := map[queue]gocap.Backlog{{box: operator.Published}: h.Unsent}
+	for _, group := range h.Groups {
+		backlogs[queue{operator.Received, group.Name}] = group.Unhandled
+		if group.Served {
+			o.ObserveInt64(g.paused, oneIf(!group.Paused.IsZero()), g.attributes(semconv.MessagingConsumerGroupName(group.Name)))
+		}
+	}
+	if h.Waiting != "" {
+		return nil
+	}
+	for q, backlog := range backlogs {
+		o.ObserveFloat64(g.age, backlog.Age.Seconds(), g.queueAttributes(q))
+		o.ObserveFloat64(g.overdue, backlog.Overdue.Seconds(), g.queueAttributes(q))
+	}
+	if g.operator == nil {
+		return nil
+	}
+	counts, err := g.cachedCounts(ctx)
+	if err != nil {
+		otel.Handle(fmt.Errorf("capotel: %w", err))
+		return nil
+	}
+	for q, states := range counts {
+		g.observeCounts(o, q, states)
+	}
+	for q := range backlogs {
+		if counts[q] == nil {
+			g.observeCounts(o, q, nil)
+		}
+	}
+	return nil
+}
+
+func (g *gauges) observeCounts(o metric.Observer, q queue, counts map[operator.State]int64) {
+	for _, state := range []operator.State{operator.Scheduled, operator.Delayed, operator.Retrying, operator.Failed} {
+		o.ObserveInt64(g.messages, counts[state], g.queueAttributes(q, stateKey.String(state.String())))
+	}
+}
+
+func (g *gauges) cachedCounts(ctx context.Context) (map[queue]map[operator.State]int64, error) {
+	g.mu.Lock()
+	counts, fresh := g.counts, time.Since(g.countedAt) < g.cfg.CountInterval
+	g.mu.Unlock()
+	if fresh {
+		return counts, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, countTimeout)
+	defer cancel()
+	counts = map[queue]map[operator.State]int64{}
+	for _, box := range []operator.Box{operator.Published, operator.Received} {
+		c, err := g.operator.Count(ctx, box, g.version)
+		if err != nil {
+			return nil, err
+		}
+		for _, line := range c.Lines {
+			q := queue{box, line.Group}
+			if counts[q] == nil {
+				counts[q] = map[operator.State]int64{}
+			}
+			counts[q][line.State] += int64(line.Rows)
+		}
+	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.counts, g.countedAt = counts, time.Now()
+	return counts, nil
+}
+
+func (g *gauges) attributes(more ...attribute.KeyValue) metric.ObserveOption {
+	return metric.WithAttributes(slices.Concat(g.cfg.Attributes, more)...)
+}
+
+func (g *gauges) queueAttributes(q queue, more ...attribute.KeyValue) metric.ObserveOption {
+	if q.group != "" {
+		more = append(more, semconv.MessagingConsumerGroupName(q.group))
+	}
+	return g.attributes(append(more, boxKey.String(q.box.String()))...)
+}
+
+func oneIf(condition bool) int64 {
+	if condition {
+		return 1
+	}
+	return 0
+}

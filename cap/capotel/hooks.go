@@ -1,0 +1,228 @@
+package capotel
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"go.opentelemetry.io/otel/attribute"
+	"go.opentelemetry.io/otel/codes"
+	"go.opentelemetry.io/otel/metric"
+	"go.opentelemetry.io/otel/propagation"
+	semconv "go.opentelemetry.io/otel/semconv/v1.44.0"
+	"go.opentelemetry.io/otel/trace"
+
+	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/internal/consumer"
+	"github.com/capbus/gocap/internal/wire"
+	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/transport"
+)
+
+// hooks records spans and metrics on a message's path.
+type hooks struct {
+	tracer         trace.Tracer
+	propagator     propagation.TextMapPropagator
+	series         seriesCache
+	maxHeaderBytes int
+
+	operationDuration, processDuration           metric.Float64Histogram
+	sent, consumed, retries, failures, takeovers metric.Int64Counter
+}
+
+func newHooks(opts cap.Options, cfg Config, meter metric.Meter) (*hooks, error) {
+	system := "gocap"
+	if opts.Transport != nil {
+		system = cmp.Or(opts.Transport.Traits().Name, system)
+	}
+	var errs []error
+	counter := func(name, description string) metric.Int64Counter {
+		c, err := meter.Int64Counter(name, metric.WithUnit("{message}"), metric.WithDescription(description))
+		errs = append(errs, err)
+		return c
+	}
+	histogram := func(name, description string) metric.Float64Histogram {
+		h, err := meter.Float64Histogram(name, metric.WithUnit("s"), metric.WithDescription(description),
+			metric.WithExplicitBucketBoundaries(.001, .005, .01, .025, .05, .075, .1, .25, .5, .75, 1, 2.5, 5, 7.5, 10, 60, 300))
+		errs = append(errs, err)
+		return h
+	}
+	h := &hooks{
+		tracer:         cfg.TracerProvider.Tracer(ScopeName, trace.WithSchemaURL(semconv.SchemaURL)),
+		propagator:     cfg.Propagator,
+		maxHeaderBytes: opts.MaxHeaderBytes,
+		series: seriesCache{
+			common:    append([]attribute.KeyValue{semconv.MessagingSystemKey.String(system)}, cfg.Attributes...),
+			maxTopics: cfg.MaxTopics, topics: map[string]bool{}, series: map[seriesKey]*series{},
+		},
+		operationDuration: histogram("messaging.client.operation.duration", "Time to store a message in the outbox or to send a batch."),
+		processDuration:   histogram("messaging.process.duration", "Time of one attempt of a handler."),
+		sent:              counter("messaging.client.sent.messages", "Attempts to send a message to the broker."),
+		consumed:          counter("messaging.client.consumed.messages", "Messages passed to a handler, including retries."),
+		retries:           counter("gocap.retries", "Failed attempts that were stored for a retry."),
+		failures:          counter("gocap.failures", "Messages that failed permanently."),
+		takeovers:         counter("gocap.takeovers", "Messages taken over because they had no live owner."),
+	}
+	return h, errors.Join(errs...)
+}
+
+// create traces the write to the outbox, and stores its context in the headers.
+func (h *hooks) create(ctx context.Context, m *transport.Message) func(error) {
+	start := time.Now()
+	if !trace.SpanContextFromContext(ctx).IsValid() {
+		ctx = h.extract(ctx, m) // a forwarded message continues its trace
+	}
+	key := seriesKey{operation: opCreate, topic: m.Topic}
+	s := h.series.get(key)
+	ctx, span := h.startSpan(ctx, s, m)
+	h.propagator.Inject(ctx, boundedCarrier{MapCarrier: m.Headers, maxBytes: h.maxHeaderBytes})
+	return func(err error) {
+		h.operationDuration.Record(ctx, time.Since(start).Seconds(), h.withError(s, key, err).record...)
+		endSpan(span, err)
+	}
+}
+
+// send traces a batch. Its messages belong to different traces, so each sampled one
+// gets its own span.
+func (h *hooks) send(ctx context.Context, msgs []*transport.Message) (context.Context, func([]error)) {
+	start := time.Now()
+	key := seriesKey{operation: opSend, topic: msgs[0].Topic} // a batch has one topic
+	s := h.series.get(key)
+	spans := make([]trace.Span, len(msgs))
+	for i, m := range msgs {
+		parent := h.extract(ctx, m)
+		if creation := trace.SpanContextFromContext(parent); creation.IsSampled() {
+			_, spans[i] = h.startSpan(parent, s, m)
+			spans[i].AddLink(trace.Link{SpanContext: creation})
+			if len(msgs) > 1 {
+				spans[i].SetAttributes(semconv.MessagingBatchMessageCount(len(msgs)))
+			}
+		}
+	}
+	return ctx, func(errs []error) {
+		var confirmed int64
+		batch := s
+		for i, err := range errs {
+			if err == nil {
+				confirmed++
+			} else {
+				batch = h.withError(s, key, err)
+				h.sent.Add(ctx, 1, batch.add...)
+			}
+			if spans[i] != nil {
+				endSpan(spans[i], err)
+			}
+		}
+		h.sent.Add(ctx, confirmed, s.add...)
+		h.operationDuration.Record(ctx, time.Since(start).Seconds(), batch.record...)
+	}
+}
+
+// process traces one attempt of a handler.
+func (h *hooks) process(ctx context.Context, info cap.Info) (context.Context, func(error)) {
+	start := time.Now()
+	key := seriesKey{operation: opProcess, topic: info.Message.Topic, group: info.Group}
+	s := h.series.get(key)
+	parent := h.extract(ctx, info.Message)
+	ctx, span := h.startSpan(parent, s, info.Message)
+	if span.IsRecording() {
+		span.AddLink(trace.LinkFromContext(parent))
+		span.SetAttributes(attemptKey.Int(info.Attempt), subscriberKey.String(info.Subscriber))
+	}
+	h.consumed.Add(ctx, 1, s.add...)
+	return ctx, func(err error) {
+		switch {
+		case err == nil:
+		case consumer.IsSnooze(err):
+			span.SetAttributes(snoozedKey.Bool(true))
+			err = nil
+		case errors.Is(err, context.Canceled) && ctx.Err() != nil:
+			err = fmt.Errorf("%w (%w)", err, context.Cause(ctx)) // tells a timeout from a shutdown
+		}
+		h.processDuration.Record(ctx, time.Since(start).Seconds(), h.withError(s, key, err).record...)
+		endSpan(span, err)
+	}
+}
+
+func (h *hooks) settled(box storage.Box) func(*storage.Record, storage.Outcome, bool) {
+	return func(rec *storage.Record, o storage.Outcome, stored bool) {
+		ctx := context.Background() //nolint:forbidigo // outcomes are stored in batches, without a request
+		switch {
+		case stored && o.Kind == storage.Retry:
+			h.count(ctx, h.retries, box, rec.Group, rec.Topic)
+		case stored && o.Kind == storage.Fail:
+			h.count(ctx, h.failures, box, rec.Group, rec.Topic)
+		}
+	}
+}
+
+func (h *hooks) parked(ctx context.Context, group, topic, _ string) {
+	h.count(ctx, h.failures, storage.Inbox, group, topic)
+}
+
+func (h *hooks) takenOver(box storage.Box) func(context.Context, []*storage.Record) {
+	return func(ctx context.Context, recs []*storage.Record) {
+		for _, rec := range recs {
+			h.count(ctx, h.takeovers, box, rec.Group, rec.Topic)
+		}
+	}
+}
+
+func (h *hooks) count(ctx context.Context, counter metric.Int64Counter, box storage.Box, group, topic string) {
+	counter.Add(ctx, 1, h.series.get(seriesKey{box: box, group: group, topic: topic}).add...)
+}
+
+// withError returns the series for the result of an operation.
+func (h *hooks) withError(success *series, key seriesKey, err error) *series {
+	if err == nil {
+		return success
+	}
+	key.errorType = errorType(err)
+	return h.series.get(key)
+}
+
+// extract returns ctx with the message's trace context. The engines' contexts inherit
+// the span that was active at Start, which must not become the parent of a message
+// that has none.
+func (h *hooks) extract(ctx context.Context, m *transport.Message) context.Context {
+	if trace.SpanContextFromContext(ctx).IsValid() {
+		ctx = trace.ContextWithSpanContext(ctx, trace.SpanContext{})
+	}
+	return h.propagator.Extract(ctx, propagation.MapCarrier(m.Headers))
+}
+
+func (h *hooks) startSpan(ctx context.Context, s *series, m *transport.Message) (context.Context, trace.Span) {
+	ctx, span := h.tracer.Start(ctx, s.spanName, s.span...)
+	if span.IsRecording() {
+		span.SetAttributes(semconv.MessagingDestinationName(validText(m.Topic)),
+			semconv.MessagingMessageID(validText(m.ID)), semconv.MessagingMessageBodySize(len(m.Body)))
+		if id := m.Headers[transport.HeaderCorrelationID]; id != "" {
+			span.SetAttributes(semconv.MessagingMessageConversationID(validText(id)))
+		}
+	}
+	return ctx, span
+}
+
+func endSpan(span trace.Span, err error) {
+	if err != nil && span.IsRecording() {
+		span.SetAttributes(semconv.ErrorTypeKey.String(errorType(err)))
+		span.SetStatus(codes.Error, validText(err.Error()))
+	}
+	span.End()
+}
+
+// boundedCarrier leaves out headers that would exceed Options.MaxHeaderBytes, so that a
+// client's baggage cannot make Publish fail.
+type boundedCarrier struct {
+	propagation.MapCarrier
+
+	maxBytes int
+}
+
+func (c boundedCarrier) Set(key, value string) {
+	if wire.Size(c.MapCarrier)+len(key)+len(value) <= c.maxBytes {
+		c.MapCarrier[key] = value
+	}
+}

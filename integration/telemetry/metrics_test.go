@@ -1,0 +1,99 @@
+package telemetry
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"go.opentelemetry.io/otel/attribute"
+
+	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/cap/capotel"
+	"github.com/capbus/gocap/cap/captest"
+	"github.com/capbus/gocap/subscribe"
+	"github.com/capbus/gocap/transport/memqueue"
+)
+
+func TestMetricsOfEachOutcome(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s := start(t, options(
+			subscribe.To("slow", func(context.Context, int) error { time.Sleep(2 * time.Second); return nil }),
+			subscribe.To("failing", func(context.Context, int) error { return errors.New("declined") }, subscribe.FailedRetryCount(3)),
+			subscribe.To("rejected", func(context.Context, int) error { return subscribe.Reject(nil) }),
+			subscribe.To("snoozed", func(context.Context, int) error { return subscribe.Snooze(time.Hour) }),
+			subscribe.To("hanging", func(ctx context.Context, _ int) error { <-ctx.Done(); return ctx.Err() },
+				subscribe.Timeout(time.Second), subscribe.FailedRetryCount(1)),
+		), capotel.Config{Attributes: []attribute.KeyValue{attribute.String("bus", "main")}})
+		for _, topic := range []string{"slow", "slow", "failing", "rejected", "snoozed", "hanging", "unknown"} {
+			must(t, s.Publish(t.Context(), cap.NoTx, topic, 1))
+		}
+		must(t, s.Publish(t.Context(), cap.NoTx, "slow", 1, cap.WithDelay(time.Hour)))
+		time.Sleep(time.Minute)
+		s.wantMetrics(t, map[string]float64{
+			`messaging_client_operation_duration_seconds_count "slow" "create"`: 3,
+			`messaging_client_sent_messages_total "slow" bus="main"`:            2,
+			`messaging_client_consumed_messages_total "failing"`:                3,
+			`messaging_process_duration_seconds_sum "slow"`:                     4,
+			`messaging_process_duration_seconds_count error_type="_OTHER"`:      3,
+			`messaging_process_duration_seconds_count error_type="rejected"`:    1,
+			`messaging_process_duration_seconds_count error_type="timeout"`:     1,
+			`gocap_retries_total "failing"`:                                     2,
+			`gocap_failures_total "failing"`:                                    1,
+			`gocap_messages "billing" "failed" bus="main"`:                      3,
+			`gocap_messages "published" "failed"`:                               0,
+			`gocap_messages "published" "delayed"`:                              1,
+			`gocap_unroutable_topics`:                                           1,
+		})
+		wantAttributes(t, s.spans(t, "process snoozed", 1)[0], map[attribute.Key]string{"gocap.snoozed": "true", "error.type": ""})
+	})
+}
+
+func TestGaugesFollowAnOutage(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		release := make(chan struct{})
+		opts := options(subscribe.To("order", func(context.Context, int) error { <-release; return nil }))
+		s, broker := start(t, opts, capotel.Config{}), opts.Transport.(*memqueue.Queue)
+		must(t, s.Publish(t.Context(), cap.NoTx, "order", 1))
+		time.Sleep(10 * time.Second)
+		broker.Disconnect()
+		must(t, s.Publish(t.Context(), cap.NoTx, "order", 2))
+		time.Sleep(20 * time.Second)
+		s.wantMetrics(t, map[string]float64{
+			`gocap_backlog_age_seconds "published"`: 20, `gocap_backlog_overdue_seconds "billing"`: 30,
+			`gocap_messages "published" "scheduled"`: 1, `gocap_messages "billing" "scheduled"`: 1,
+			`gocap_health "ok"`: 0, `gocap_health "transport"`: 0, `gocap_health "ready"`: 1, `gocap_group_paused`: 0,
+		})
+		close(release)
+		broker.Reconnect()
+		time.Sleep(2 * time.Minute)
+		must(t, s.Pause("billing"))
+		s.wantMetrics(t, map[string]float64{
+			`gocap_backlog_age_seconds "published"`: 0, `gocap_messages "billing" "scheduled"`: 0, `gocap_health "ok"`: 1, `gocap_group_paused`: 1,
+		})
+		must(t, s.gauges.Unregister())
+		if got := s.values(t, "gocap_health"); got != nil {
+			t.Errorf("gauges after Unregister: %v", got)
+		}
+	})
+}
+
+func TestTopicLabelsAreBounded(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s := start(t, options(subscribe.To("#", succeed)), capotel.Config{MaxTopics: 3})
+		for i := range 50 {
+			must(t, s.Publish(t.Context(), cap.NoTx, fmt.Sprint("user.", i), i))
+		}
+		captest.Drain(t, s.Bus)
+		if got := s.values(t, "messaging_process_duration_seconds_count"); len(got) != 4 {
+			t.Errorf("series: %v, want three topics and _other", got)
+		}
+		s.wantMetrics(t, map[string]float64{`messaging_client_sent_messages_total "_other"`: 47})
+		wantAttributes(t, s.spans(t, "create", 47)[0], map[attribute.Key]string{"messaging.destination.name": "user.3"})
+	})
+}
