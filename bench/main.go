@@ -33,6 +33,7 @@ func subcommands() []subcommand {
 		{"fair", "effect of failing messages on the others", fair.Run},
 		{"history", "effect of retained rows on polling", history.Run},
 		{"idle", "statements per table and CPU time of an idle bus", idle.Run},
+		{"otel", "throughput with and without OpenTelemetry", compare.RunOtel},
 	}
 }
 

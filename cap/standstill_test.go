@@ -143,7 +143,7 @@ func TestALookThatNeverReturnsLeavesTheRowsToOthers(t *testing.T) {
 			}
 			h := a.Health(t.Context())
 			stuck := map[storage.Box]string{storage.Outbox: h.Sending.Stuck, storage.Inbox: h.Handling.Stuck}
-			if h.Alive || stuck[box] != "reading due rows" || strings.Count(log.String(), standsStill) != 1 {
+			if h.Alive || a.Alive() || stuck[box] != "reading due rows" || strings.Count(log.String(), standsStill) != 1 {
 				t.Errorf("%s: health %+v, log:\n%s", box, h, log.String())
 			}
 			store.deaf.Store(false)

@@ -30,6 +30,7 @@ const (
 	modFx     = "go.uber.org/fx"
 	modGoleak = "go.uber.org/goleak"
 	modGorm   = "gorm.io/gorm"
+	modOtel   = "go.opentelemetry.io/otel"
 	modSQLite = "github.com/libtnb/sqlite"
 	modModern = "modernc.org/sqlite"
 	modWM     = "github.com/ThreeDotsLabs/watermill"
@@ -100,7 +101,7 @@ func table() []row {
 		},
 
 		// Their tests are in integration/telemetry, which keeps the SDK out of this module.
-		{pkg: "cap/capotel", ours: append([]string{".", "cap", "operator"}, library()...), mods: []string{"go.opentelemetry.io/otel"}},
+		{pkg: "cap/capotel", ours: append([]string{".", "cap", "operator"}, library()...), mods: []string{modOtel, modOtel + "/metric", modOtel + "/trace"}},
 		{pkg: "cap/caphealth", ours: []string{"cap"}},
 
 		// Conformance suites.

@@ -99,6 +99,7 @@ func stages() []stage {
 		{name: "whole", what: "8 publishers to handlers, PostgreSQL and RabbitMQ", rows: whole, smoke: true},
 		{name: "whole-sqlite", what: "the same, SQLite and memqueue", rows: wholeSQLite},
 		{name: "idle", what: "what an instance costs that has nothing to do", rows: idle, smoke: true},
+		{name: "otel", what: "publishers to handlers with and without OpenTelemetry", rows: otelOverhead, apart: true},
 		{name: "backlog", what: "200,000 and 1,000,000 rows to a sink and to RabbitMQ, and the memory for it", rows: backlog, apart: true},
 	}
 }

@@ -21,6 +21,8 @@ import (
 	"gorm.io/gorm"
 
 	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/cap/caphealth"
+	"github.com/capbus/gocap/cap/capotel"
 	"github.com/capbus/gocap/cap/captest"
 	"github.com/capbus/gocap/cap/capwm"
 	"github.com/capbus/gocap/idempotency"
