@@ -120,6 +120,8 @@ func table() []row {
 		adapter("storage/gormstore/*", "storage/storagetest", modGorm),
 
 		// Programs, and tests across adapters. Nothing imports them.
+		{pkg: "cmd/*", ours: []string{"internal/cli"}, mods: []string{"*"}},
+		{pkg: "internal/cli", ours: []string{"*"}, mods: []string{"*"}},
 		{pkg: "examples/*", ours: []string{"*"}, mods: []string{"*"}},
 		{pkg: "integration/*", ours: []string{"*"}, mods: []string{"*"}},
 	}

@@ -1,0 +1,192 @@
+package cli
+
+import (
+	"bytes"
+	"context"
+	"database/sql"
+	"fmt"
+	"net/url"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	mysqldriver "github.com/go-sql-driver/mysql"
+
+	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/integration/internal/harness"
+	"github.com/capbus/gocap/internal/cli"
+	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/transport"
+)
+
+// wantNoTables runs the commands that must fail without creating anything.
+func (s shell) wantNoTables(explanation string) {
+	s.t.Helper()
+	for _, command := range []string{"stats", "list", "show x", "export", "failures", "instances", "audit", "reconcile", "retry --all", "pause g"} {
+		s.run(cli.ExitFailure, command).has(explanation)
+	}
+	s.run(cli.ExitProblems, "doctor").has(explanation)
+}
+
+func TestMigrations(t *testing.T) {
+	t.Parallel()
+	harness.EachKind(t, func(t *testing.T, kind string) { //nolint:thelper // the test itself
+		s := shell{t: t, dsn: harness.NewDSN(t, kind)}
+		store := harness.OpenStore(t, kind, s.dsn, 2)
+		s.wantNoTables("gocap migrate up")
+		s.run(cli.ExitProblems, "migrate status").has("2 lock pending")
+		script := s.run(0, "migrate sql").stdout
+		if tables, err := store.DB().Migrator().GetTables(); err != nil || len(tables) > 0 {
+			t.Fatalf("tables after read commands: %v, %v", tables, err)
+		}
+		if (shell{t: t}).run(0, "migrate sql --dialect", store.DB().Name()).stdout != script {
+			t.Error("--dialect prints other SQL")
+		}
+		for statement := range strings.SplitSeq(strings.TrimSpace(script), ";\n") {
+			_, err := store.DB().ConnPool.ExecContext(t.Context(), statement)
+			harness.Must(t, err)
+		}
+		s.run(0, "migrate status").has("2 lock applied")
+
+		harness.Must(t, store.MigrateDown(t.Context(), 4)) // an earlier release's tables
+		s.run(0, "stats")
+		s.run(0, "doctor").has("migration 5, metadata, is pending")
+		s.run(cli.ExitFailure, "pause --force g")
+		s.run(0, "migrate up").has("metadata applied")
+
+		s.run(cli.ExitFailure, "stats --table-prefix other_")
+		s.run(0, "migrate up --table-prefix other_")
+		s.run(0, "doctor --table-prefix other_").has("ok schema", "no instance is running")
+	})
+}
+
+func TestReadCommandsLeaveSQLiteFilesAlone(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	s := shell{t: t, dsn: filepath.Join(dir, "my 100% #1.db")}
+	s.wantNoTables("does not exist")
+	s.run(cli.ExitFailure, "migrate status")
+	if files, err := os.ReadDir(dir); err != nil || len(files) > 0 {
+		t.Fatalf("files after read commands: %v, %v", files, err)
+	}
+	s.run(0, "migrate up")
+	s.run(0, "stats")
+
+	path := filepath.Join(dir, "unrelated.db")
+	db, err := sql.Open("sqlite", path)
+	harness.Must(t, err)
+	_, err = db.ExecContext(t.Context(), "CREATE TABLE notes (text)")
+	harness.Must(t, err)
+	harness.Must(t, db.Close())
+	before, err := os.ReadFile(filepath.Clean(path))
+	harness.Must(t, err)
+	shell{t: t, dsn: "sqlite:" + path}.wantNoTables("gocap migrate up")
+	if after, err := os.ReadFile(filepath.Clean(path)); err != nil || !bytes.Equal(before, after) {
+		t.Errorf("another program's file was changed (%v)", err)
+	}
+}
+
+func TestDoctorsGrantsRepairAReadOnlyUser(t *testing.T) {
+	t.Parallel()
+	for _, kind := range []string{"postgres", "mariadb"} {
+		t.Run(kind, func(t *testing.T) {
+			t.Parallel()
+			admin, name := startService(t, kind, newQueue()), "cli_"+cap.NewID()[24:]
+			exec := func(statement string) { harness.Must(t, admin.store.DB().Exec(statement).Error) }
+			var address *url.URL
+			if kind == "postgres" {
+				exec("CREATE ROLE " + name + " LOGIN PASSWORD 'pw'")
+				t.Cleanup(func() { exec("DROP OWNED BY " + name); exec("DROP ROLE " + name) })
+				exec("GRANT SELECT ON ALL TABLES IN SCHEMA public TO " + name)
+				var err error
+				address, err = url.Parse(admin.dsn)
+				harness.Must(t, err)
+			} else {
+				cfg, err := mysqldriver.ParseDSN(admin.dsn)
+				harness.Must(t, err)
+				for _, account := range []string{name + "@'%'", name + "@localhost"} {
+					exec("CREATE USER " + account + " IDENTIFIED BY 'pw'")
+					t.Cleanup(func() { exec("DROP USER " + account) })
+					exec("GRANT SELECT ON " + cfg.DBName + ".* TO " + account)
+				}
+				address = &url.URL{Scheme: "mysql", Host: cfg.Addr, Path: "/" + cfg.DBName}
+			}
+			address.User = url.UserPassword(name, "pw")
+			s := shell{t: t, dsn: address.String()}
+			for _, command := range []string{"stats", "export", "audit", "migrate status", "retry --all --dry-run"} {
+				s.run(0, command)
+			}
+			o := s.run(cli.ExitProblems, "doctor --json")
+			o.has("INSERT, UPDATE, DELETE is denied", "cap_published", "cap_received", "cap_instances", "cap_lock", "cap_bus_metadata")
+			if o.contains("cap_migrations") {
+				t.Error("doctor asks for write access to the migration table")
+			}
+			for _, finding := range decode[[]struct{ Check, Remedy string }](o) {
+				if finding.Check == "privileges" {
+					exec(finding.Remedy)
+				}
+			}
+			s.run(0, "doctor").has("ok privileges")
+			s.run(0, "pause --force g")
+		})
+	}
+}
+
+func TestDoctorFindsStuckWork(t *testing.T) {
+	t.Parallel()
+	harness.EachKind(t, func(t *testing.T, kind string) { //nolint:thelper // the test itself
+		queue := newQueue()
+		s := startService(t, kind, queue, harness.Subscribe("order", func(context.Context, int) error { <-t.Context().Done(); return nil }))
+		s.publish("order", 1)
+		s.publish("misspelled", 1)
+		harness.Must(t, queue.InjectTo("g.v1", &transport.Message{ID: cap.NewID(), Topic: "removed"}))
+		s.run(0, "doctor")
+		old := harness.NewBus(t, s.store, nil, func(o *cap.Options) { o.Version = "v0" })
+		harness.Must(t, old.Publish(t.Context(), cap.NoTx, "order", 1))
+		for _, finding := range []string{
+			"group g has a message that has been due", "the outbox has a message that has been due", "published messages of version v0",
+			"does not accept messages of topic misspelled", "no subscription for its messages of topic removed",
+		} {
+			s.waitFor("doctor --stuck-after 1ms", finding)
+		}
+		s.run(cli.ExitProblems, "doctor --stuck-after 1ms")
+	})
+}
+
+func TestUsageErrors(t *testing.T) {
+	t.Parallel()
+	s := shell{t: t}
+	for line, explanation := range map[string]string{
+		"stats":                           "GOCAP_DB",
+		"stat":                            "Did you mean this? stats",
+		"stats --db oracle://127.0.0.1/x": "postgres://",
+		"show":                            "accepts 1 arg",
+		"migrate":                         "status, up or sql",
+		"migrate down":                    "unknown command",
+		"migrate sql --dialect oracle":    "oracle",
+		"list --state dead":               "valid states",
+		"list --box sent":                 "published or received",
+		"list --limit 0":                  "must be positive",
+		"list --since yesterday":          "give an age",
+		"list --since 1h --until 2h":      "must be before",
+		"delete --yes":                    "say what to delete",
+		"delete --topic t --group=":       "--group is empty",
+		"retry --group a --group b":       "only once",
+		"retry --all --state succeeded":   "applies to failed",
+	} {
+		s.run(cli.ExitUsage, line).has(explanation)
+	}
+}
+
+func TestPasswordsAreNotPrinted(t *testing.T) {
+	t.Parallel()
+	for _, scheme := range []string{"postgres", "mysql"} {
+		s := shell{t: t, dsn: fmt.Sprintf("%s://shop:hunter2@127.0.0.1:%d/shop", scheme, testenv.FreePort(t))}
+		for line, code := range map[string]int{"stats": cli.ExitFailure, "doctor": cli.ExitProblems, "--help": 0, "stats " + s.dsn: cli.ExitUsage} {
+			if s.run(code, line).contains("hunter2") {
+				t.Errorf("gocap %s prints the password", line)
+			}
+		}
+	}
+}

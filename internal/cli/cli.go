@@ -1,0 +1,173 @@
+// Package cli implements the gocap command on top of package operator.
+package cli
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"runtime/debug"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/capbus/gocap/internal/address"
+	"github.com/capbus/gocap/operator"
+)
+
+// Env is the environment of one invocation.
+type Env struct {
+	Stdin          io.Reader
+	Stdout, Stderr io.Writer
+	Getenv         func(string) string
+	Interactive    bool // Stdin is a terminal
+}
+
+// The exit codes other than 0.
+const (
+	ExitFailure      = 1
+	ExitUsage        = 2
+	ExitProblems     = 3 // a check found problems, or messages were refused
+	ExitNotFound     = 4
+	ExitNotConfirmed = 5
+	ExitInterrupted  = 130
+)
+
+// exitError is an error with a specific exit code.
+type exitError struct {
+	code int
+	text string
+}
+
+func (e exitError) Error() string { return e.text }
+
+func exitf(code int, format string, args ...any) error {
+	return exitError{code: code, text: fmt.Sprintf(format, args...)}
+}
+
+// app holds the global flags and the output of one invocation.
+type app struct {
+	env Env
+	// out keeps the first write error, which Run reports when it flushes.
+	out *bufio.Writer
+
+	location location
+	json     bool
+	actor    string
+	timeout  time.Duration
+	started  bool // the arguments were accepted
+}
+
+// Run executes a command line and returns its exit code.
+func Run(ctx context.Context, args []string, env Env) int {
+	a := &app{env: env, out: bufio.NewWriter(env.Stdout)}
+	root := a.rootCommand() //nolint:contextcheck // cobra passes the context on
+	root.SetArgs(append([]string{}, args...))
+	cmd, err := root.ExecuteContextC(ctx)
+	if err = cmp.Or(err, a.out.Flush()); err == nil {
+		return 0
+	}
+	text := err.Error()
+	for _, arg := range args { // an address in the wrong place is quoted in the error
+		if kind := address.Detect(arg); kind == address.KindPostgres || kind == address.KindMySQL {
+			text = strings.ReplaceAll(text, arg, address.Redact(arg))
+		}
+	}
+	for line := range strings.SplitSeq("gocap: "+strings.TrimSpace(text), "\n") {
+		a.notef("%s", strings.ReplaceAll(line, "\t", "  "))
+	}
+	code := a.exitCode(ctx, err)
+	if code == ExitUsage {
+		a.notef("See '%s --help'.", cmd.CommandPath())
+	}
+	return code
+}
+
+func (a *app) exitCode(ctx context.Context, err error) int {
+	var exit exitError
+	switch {
+	case ctx.Err() != nil:
+		return ExitInterrupted
+	case errors.As(err, &exit):
+		return exit.code
+	case errors.Is(err, operator.ErrNotFound):
+		return ExitNotFound
+	case !a.started, errors.Is(err, operator.ErrInvalid):
+		return ExitUsage
+	}
+	return ExitFailure
+}
+
+func (a *app) rootCommand() *cobra.Command {
+	root := &cobra.Command{
+		Use:   "gocap",
+		Short: "Inspect and repair the messages in a gocap database",
+		Long: `Inspect and repair the messages in a gocap database.
+
+Exit codes: 0 success, 1 failure, 2 wrong usage, 3 problems found or messages refused,
+4 not found, 5 not confirmed, 130 interrupted.`,
+		Example: `  export GOCAP_DB=postgres://shop@localhost/shop
+  gocap doctor
+  gocap failures
+  gocap retry --group billing --error timeout`,
+		SilenceErrors: true,
+		SilenceUsage:  true,
+	}
+	if info, ok := debug.ReadBuildInfo(); ok {
+		root.Version = info.Main.Version
+	}
+	root.SetOut(a.out)
+	root.SetErr(a.env.Stderr)
+	flags := root.PersistentFlags()
+	flags.StringVar(&a.location.address, "db", "", "PostgreSQL or MySQL URL, or SQLite path (or GOCAP_DB)")
+	flags.StringVar(&a.location.schema, "schema", "", "schema of the tables (or GOCAP_SCHEMA)")
+	flags.StringVar(&a.location.prefix, "table-prefix", "", "prefix of the tables, if not cap_ (or GOCAP_TABLE_PREFIX)")
+	flags.StringVar(&a.actor, "actor", "", "name in the audit log (or GOCAP_ACTOR; default user@host)")
+	flags.BoolVar(&a.json, "json", false, "print JSON")
+	flags.DurationVar(&a.timeout, "timeout", 0, "give up after this long (default no limit)")
+	group := func(title string, commands ...*cobra.Command) {
+		root.AddGroup(&cobra.Group{ID: title, Title: title + ":"})
+		for _, cmd := range commands {
+			cmd.GroupID = title
+			root.AddCommand(cmd)
+		}
+	}
+	group("Inspect", a.statsCommand(), a.failuresCommand(), a.listCommand(), a.showCommand(), a.exportCommand(),
+		a.instancesCommand(), a.auditCommand(), a.doctorCommand(), a.reconcileCommand())
+	group("Change", a.retryCommand(), a.replayCommand(), a.cancelCommand(), a.deleteCommand(), a.pauseCommand(), a.resumeCommand(), a.migrateCommand())
+	return root
+}
+
+// run adapts a command's function. It rejects empty values, because an unset shell
+// variable must not widen a filter or select another database.
+func (a *app) run(f func(ctx context.Context, args []string) error) func(*cobra.Command, []string) error {
+	return func(cmd *cobra.Command, args []string) (err error) {
+		cmd.Flags().Visit(func(flag *pflag.Flag) {
+			value, kind := flag.Value.String(), flag.Value.Type()
+			if value == "" {
+				err = fmt.Errorf("--%s is empty", flag.Name)
+			} else if (kind == "int" || kind == "duration") && (value[0] == '-' || value == "0" || value == "0s") {
+				err = fmt.Errorf("--%s is %s; it must be positive", flag.Name, value)
+			}
+		})
+		if slices.Contains(args, "") {
+			err = errors.New("an argument is empty")
+		}
+		if err != nil {
+			return err
+		}
+		a.started = true
+		ctx := cmd.Context()
+		if a.timeout > 0 {
+			var cancel context.CancelFunc
+			ctx, cancel = context.WithTimeout(ctx, a.timeout)
+			defer cancel()
+		}
+		return f(ctx, args)
+	}
+}

@@ -1,0 +1,247 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/capbus/gocap/operator"
+	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/storage/gormstore"
+)
+
+type severity string
+
+const (
+	severityOK      severity = "ok"
+	severityWarning severity = "warning"
+	severityProblem severity = "problem"
+)
+
+// finding is one result of a check.
+type finding struct {
+	Check  string   `json:"check"`
+	Status severity `json:"status"`
+	Detail string   `json:"detail"`
+	Remedy string   `json:"remedy,omitempty"`
+}
+
+func warning(detail, remedy string) finding {
+	return finding{Status: severityWarning, Detail: detail, Remedy: remedy}
+}
+
+func problem(detail, remedy string) finding {
+	return finding{Status: severityProblem, Detail: detail, Remedy: remedy}
+}
+
+func (a *app) doctorCommand() *cobra.Command {
+	cmd := &cobra.Command{
+		Use: "doctor", Short: "Check the connection, privileges, schema and stuck work", Args: cobra.NoArgs,
+		Long: `Check the connection, privileges, schema and stuck work, and give a remedy for each finding.
+
+It changes nothing. Connect as the service's database user to check its privileges.
+Problems make the exit code 3; warnings do not.`,
+	}
+	stuckAfter := cmd.Flags().Duration("stuck-after", 5*time.Minute, "report messages that have waited this long")
+	cmd.RunE = a.run(func(ctx context.Context, _ []string) error {
+		db, err := a.connect(ctx, a.configuredLocation())
+		if errors.As(err, new(exitError)) {
+			return err
+		} else if err != nil {
+			return a.printFindings([]finding{{
+				Check: "connection", Status: severityProblem, Detail: err.Error(),
+				Remedy: "Check the address, user and password in --db or GOCAP_DB, and that the database is reachable from here.",
+			}})
+		}
+		defer db.close()
+		return a.printFindings(doctor{db, *stuckAfter}.examine(ctx))
+	})
+	return cmd
+}
+
+func (a *app) printFindings(findings []finding) (err error) {
+	var t table
+	problems := 0
+	for _, f := range findings {
+		t.add(string(f.Status), f.Check, strings.Join(strings.Fields(f.Detail), " "))
+		if f.Remedy != "" {
+			t.add(" ", " ", "→ "+f.Remedy)
+		}
+		if f.Status == severityProblem {
+			problems++
+		}
+	}
+	if err = a.print(findings, t); err == nil && problems > 0 {
+		err = exitf(ExitProblems, "found %s", plural(problems, "problem"))
+	}
+	return err
+}
+
+type doctor struct {
+	db         database
+	stuckAfter time.Duration
+}
+
+func (d doctor) examine(ctx context.Context) []finding {
+	all := []finding{{Check: "connection", Status: severityOK, Detail: "connected to " + d.db.store.DB().Name()}}
+	for _, check := range []struct {
+		name, passed string
+		run          func(context.Context) ([]finding, error)
+	}{
+		{"privileges", "none is missing", d.checkPrivileges},
+		{"schema", "the tables are up to date and writable", d.checkSchema},
+		{"instances", "running for every version that has work", d.checkInstances},
+		{"messages", "nothing is stuck, paused or failed", d.checkMessages},
+	} {
+		findings, err := check.run(ctx)
+		if err != nil {
+			findings = append(findings, problem("the check failed: "+err.Error(), "Fix this and the problems above, then run 'gocap doctor' again."))
+		}
+		if len(findings) == 0 {
+			findings = []finding{{Status: severityOK, Detail: check.passed}}
+		}
+		for _, f := range findings {
+			f.Check = check.name
+			if all = append(all, f); f.Remedy == schemaRemedy {
+				return all // the remaining checks need the tables
+			}
+		}
+	}
+	return all
+}
+
+func (d doctor) checkPrivileges(ctx context.Context) (findings []finding, err error) {
+	grants, err := d.db.store.MissingGrants(ctx)
+	if err != nil || len(grants) == 0 {
+		return nil, err
+	}
+	query := "SELECT quote_ident(current_user)"
+	if d.db.store.DB().Name() == "mysql" {
+		query = "SELECT CONCAT(QUOTE(REGEXP_REPLACE(CURRENT_USER(), '@[^@]*$', '')), '@', QUOTE(SUBSTRING_INDEX(CURRENT_USER(), '@', -1)))"
+	}
+	var account string
+	if err := d.db.store.DB().ConnPool.QueryRowContext(ctx, query).Scan(&account); err != nil {
+		return nil, err
+	}
+	for _, g := range grants {
+		list := strings.Join(g.Privileges, ", ")
+		findings = append(findings, problem(fmt.Sprintf("%s is denied on %s", list, g.Table), fmt.Sprintf("GRANT %s ON %s TO %s;", list, g.Table, account)))
+	}
+	return findings, nil
+}
+
+func (d doctor) checkSchema(ctx context.Context) (findings []finding, err error) {
+	switch err := d.db.store.Check(ctx); {
+	case errors.Is(err, gormstore.ErrSchema):
+		return []finding{problem(err.Error(), schemaRemedy)}, nil
+	case errors.Is(err, storage.ErrNotWritable):
+		findings = append(findings, problem(err.Error(), "Connect to the primary, as a user that may write."))
+	case err != nil:
+		return nil, err
+	}
+	pending, err := d.db.store.PendingMigrations(ctx)
+	for _, m := range pending {
+		findings = append(findings, warning(fmt.Sprintf("migration %d, %s, is pending", m.Number, m.Name), "Run: gocap migrate up"))
+	}
+	return findings, err
+}
+
+func (d doctor) checkInstances(ctx context.Context) (findings []finding, err error) {
+	instances, err := d.db.Instances(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if len(instances) == 0 {
+		return []finding{warning("no instance is running", "Start the service; nothing is sent or handled until then.")}, nil
+	}
+	if slices.ContainsFunc(instances, func(in operator.Instance) bool { return in.Unreported }) {
+		findings = append(findings, warning(unreportedInstances, "Upgrade them, and run 'gocap doctor' as their database user."))
+	}
+	for _, box := range []operator.Box{operator.Published, operator.Received} {
+		versions, err := d.db.store.Versions(ctx, box, 1)
+		if err != nil {
+			return nil, err
+		}
+		for _, v := range versions {
+			// An instance releases its outbox lease while the broker is down.
+			serves := func(in operator.Instance) bool {
+				return in.Version == v.Version || slices.Contains(in.AlsoVersions, v.Version)
+			}
+			if !v.Living && !slices.ContainsFunc(instances, serves) {
+				findings = append(findings, problem(fmt.Sprintf("no instance serves the unfinished %s messages of version %s", box, v.Version),
+					"Start an instance of that version, or add it to Options.AlsoVersions."))
+			}
+		}
+	}
+	return findings, nil
+}
+
+func (d doctor) checkMessages(ctx context.Context) ([]finding, error) {
+	stats, err := d.db.Stats(ctx)
+	if err != nil {
+		return nil, err
+	}
+	findings := d.checkBacklog("the outbox", "--box published", stats.Outbox, "Check that an instance is running and can reach the broker.")
+	for _, g := range stats.Groups {
+		name, remedy := shellQuote(g.Name), "Look for a slow or hanging handler in the logs, or add instances or concurrency."
+		if g.Instances == 0 {
+			remedy = "No instance reports this group. Start one, or restore the group's name if it was renamed."
+		}
+		if g.Pause != nil {
+			g.Overdue, g.Age = 0, 0 // waiting is intended
+			findings = append(findings, warning(fmt.Sprintf("group %s is paused %s", g.Name, describePause(g.Pause)), "When it is safe, run: gocap resume "+name))
+		}
+		findings = append(findings, d.checkBacklog("group "+g.Name, "--group "+name, g.Backlog, remedy)...)
+	}
+	postponed, err := d.checkPostponed(ctx)
+	return append(findings, postponed...), err
+}
+
+func (d doctor) checkBacklog(subject, selector string, b operator.Backlog, stuckRemedy string) (findings []finding) {
+	if b.Overdue > d.stuckAfter {
+		findings = append(findings, problem(fmt.Sprintf("%s has a message that has been due for %s", subject, formatDuration(b.Overdue)), stuckRemedy))
+	}
+	if b.Retrying.Count > 0 && b.Age > d.stuckAfter {
+		findings = append(findings, warning(fmt.Sprintf("%s has messages that keep failing: %s", subject, b.Retrying),
+			"See why with: gocap failures --state retrying "+selector))
+	}
+	if b.Failed.Count > 0 {
+		findings = append(findings, problem(fmt.Sprintf("%s has permanently failed messages: %s", subject, b.Failed),
+			fmt.Sprintf("See why with: gocap failures %s. After the fix, run: gocap retry --all %[1]s", selector)))
+	}
+	return findings
+}
+
+// checkPostponed looks among the oldest messages for those that are put off again and
+// again without a failed attempt, and so are never overdue.
+func (d doctor) checkPostponed(ctx context.Context) (findings []finding, err error) {
+	old := operator.Filter{States: []operator.State{operator.Scheduled, operator.Retrying}, AddedBefore: time.Now().Add(-d.stuckAfter)}
+	for _, f := range perBox(old) {
+		listing, err := d.db.List(ctx, f, operator.Page{Oldest: true, Limit: storage.MaxPage})
+		if err != nil {
+			return nil, err
+		}
+		for _, m := range listing.Messages {
+			var found finding
+			switch {
+			case f.Box == operator.Published && m.Attempts == 0 && (m.State == operator.Retrying || m.DueAt.After(time.Now())):
+				found = problem("the broker does not accept messages of topic "+m.Topic,
+					"Start a subscriber of the topic, correct its spelling, or free the full queue.")
+			case f.Box == operator.Received && m.Subscriber == "":
+				found = problem(fmt.Sprintf("group %s has no subscription for its messages of topic %s", m.Group, m.Topic),
+					"Deploy a handler for the topic, or unbind it from the group's queue.")
+			default:
+				continue
+			}
+			if !slices.Contains(findings, found) {
+				findings = append(findings, found)
+			}
+		}
+	}
+	return findings, nil
+}

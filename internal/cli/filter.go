@@ -1,0 +1,147 @@
+package cli
+
+import (
+	"context"
+	"iter"
+	"slices"
+
+	"github.com/spf13/cobra"
+
+	"github.com/capbus/gocap/operator"
+	"github.com/capbus/gocap/storage"
+)
+
+// addFilterFlags defines the flags that select messages. The values in f are the
+// defaults; a Box of zero means both.
+func (a *app) addFilterFlags(cmd *cobra.Command, f *operator.Filter) {
+	flags := cmd.Flags()
+	flags.Var((*boxFlag)(&f.Box), "box", "only published (the outbox) or received (the inbox) messages")
+	flags.Var(&statesFlag{states: &f.States}, "state", "scheduled, delayed, retrying, failed or succeeded, separated by commas")
+	flags.Var((*onceFlag)(&f.Topic), "topic", "exact topic")
+	flags.Var((*onceFlag)(&f.TopicPrefix), "topic-prefix", "start of the topic")
+	flags.Var((*onceFlag)(&f.Group), "group", "consumer group")
+	flags.Var((*onceFlag)(&f.Subscriber), "subscriber", "name of the subscription")
+	flags.Var((*onceFlag)(&f.MessageID), "message-id", "message id, as logged in msg_id")
+	flags.Var((*onceFlag)(&f.Key), "key", "ordering key")
+	flags.Var((*onceFlag)(&f.CorrelationID), "correlation-id", "correlation id")
+	flags.Var((*onceFlag)(&f.ErrorText), "error", "part of the last error")
+	flags.Var((*onceFlag)(&f.Cause), "cause", "cause, as printed by 'gocap failures'")
+	flags.Var((*onceFlag)(&f.Version), "bus-version", "Options.Version of the bus")
+	flags.Var((*timeFlag)(&f.AddedFrom), "since", "added at or after this time or age, such as 2026-03-01T14:30Z or 2h")
+	flags.Var((*timeFlag)(&f.AddedBefore), "until", "added before this time or age")
+	completeFlag(cmd, "box", choices("published", "received"))
+	completeFlag(cmd, "state", choices("scheduled", "delayed", "retrying", "failed", "succeeded"))
+	completeFlag(cmd, "group", a.completeGroups)
+	cmd.ValidArgsFunction = cobra.NoFileCompletions
+	cmd.PreRunE = func(*cobra.Command, []string) error { return checkPeriod(*f) }
+}
+
+func checkPeriod(f operator.Filter) error {
+	if !f.AddedBefore.IsZero() && !f.AddedFrom.Before(f.AddedBefore) {
+		return exitf(ExitUsage, "--since (%s) must be before --until (%s)", formatTime(f.AddedFrom), formatTime(f.AddedBefore))
+	}
+	return nil
+}
+
+// perBox returns a copy of f for each box that it can match.
+func perBox(f operator.Filter) []operator.Filter {
+	if f.Box != 0 {
+		return []operator.Filter{f}
+	}
+	published, received := f, f
+	published.Box, received.Box = operator.Published, operator.Received
+	if f.Group != "" || f.Subscriber != "" {
+		return []operator.Filter{received}
+	}
+	return []operator.Filter{published, received}
+}
+
+func boxOf(m *operator.Message) operator.Box {
+	if m.Box == operator.Published.String() {
+		return operator.Published
+	}
+	return operator.Received
+}
+
+// messages yields all that match f, box after box, following the pages to the end.
+func (db database) messages(ctx context.Context, f operator.Filter, first operator.Page) iter.Seq2[*operator.Message, error] {
+	return func(yield func(*operator.Message, error) bool) {
+		for _, f := range perBox(f) {
+			for page, more := first, true; more; {
+				listing, err := db.List(ctx, f, page)
+				if err != nil {
+					yield(nil, err)
+					return
+				}
+				for _, m := range listing.Messages {
+					if !yield(m, nil) {
+						return
+					}
+				}
+				page.After, more = listing.Next, listing.Next != ""
+			}
+		}
+	}
+}
+
+// find returns every row for a row id or message id. It continues where Find reaches
+// its limit.
+func (db database) find(ctx context.Context, id string) ([]*operator.Message, error) {
+	found, err := db.Find(ctx, id)
+	if err != nil {
+		return nil, err
+	}
+	rows := found.Messages
+	if found.Partial {
+		for m, err := range db.messages(ctx, operator.Filter{Box: operator.Received, MessageID: id}, operator.Page{}) {
+			if err != nil {
+				return nil, err
+			}
+			if !slices.ContainsFunc(rows, func(seen *operator.Message) bool { return seen.ID == m.ID }) {
+				rows = append(rows, m)
+			}
+		}
+	}
+	if len(rows) == 0 {
+		return nil, exitf(ExitNotFound, "no message has the id %s; it may have expired, or be in another service's database", id)
+	}
+	return rows, nil
+}
+
+// restrictToIDs returns filters for the rows of the ids that match f. Every id must have
+// such a row.
+func (db database) restrictToIDs(ctx context.Context, f operator.Filter, ids []string) (filters []operator.Filter, err error) {
+	selected, seen := map[operator.Box][]storage.ID{}, map[string]bool{}
+	for _, id := range ids {
+		rows, err := db.find(ctx, id)
+		if err != nil {
+			return nil, err
+		}
+		matched := false
+		for _, row := range rows {
+			rowID, err := storage.ParseID(row.ID)
+			if err != nil {
+				return nil, err
+			}
+			f.IDs = []storage.ID{rowID}
+			for m, err := range db.messages(ctx, f, operator.Page{}) {
+				if err != nil {
+					return nil, err
+				}
+				if matched = true; !seen[m.ID] {
+					seen[m.ID], selected[boxOf(m)] = true, append(selected[boxOf(m)], rowID)
+				}
+			}
+		}
+		if !matched {
+			return nil, exitf(ExitProblems, "nothing was changed: message %s is not in state %s, or the filters exclude it; see: gocap show %s",
+				id, joinStates(f.States, " or "), shellQuote(id))
+		}
+	}
+	for _, f := range perBox(f) {
+		for f.IDs = range slices.Chunk(selected[f.Box], storage.MaxPage) {
+			filters = append(filters, f)
+		}
+	}
+	return filters, nil
+}

@@ -1,0 +1,124 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+
+	"github.com/spf13/cobra"
+
+	"github.com/capbus/gocap/storage/gormstore"
+)
+
+func (a *app) migrateCommand() *cobra.Command {
+	cmd := &cobra.Command{
+		Use: "migrate", Short: "Show, apply or print schema migrations", Args: cobra.NoArgs,
+		RunE: func(*cobra.Command, []string) error { return errors.New("give a subcommand: status, up or sql") },
+	}
+	cmd.AddCommand(&cobra.Command{
+		Use: "status", Short: "List the migrations; exit with 3 if any is pending", Args: cobra.NoArgs,
+		RunE: a.run(func(ctx context.Context, _ []string) error { return a.migrate(ctx, false) }),
+	}, &cobra.Command{
+		Use: "up", Short: "Create or upgrade the tables", Args: cobra.NoArgs,
+		RunE: a.run(func(ctx context.Context, _ []string) error { return a.migrate(ctx, true) }),
+	}, a.migrateSQLCommand())
+	return cmd
+}
+
+type migration struct {
+	Number int    `json:"number"`
+	Name   string `json:"name"`
+	Status string `json:"status,omitempty"`
+	SQL    string `json:"sql,omitempty"`
+}
+
+// migrate prints the status of each migration, after applying them if asked to.
+func (a *app) migrate(ctx context.Context, apply bool) error {
+	loc := a.configuredLocation()
+	loc.create = apply
+	db, err := a.connect(ctx, loc)
+	if err != nil {
+		return err
+	}
+	defer db.close()
+	remedy := "run: gocap migrate up"
+	if apply {
+		if err := db.store.Migrate(ctx); err != nil {
+			return err
+		}
+		// Migrate skips optional migrations that the user may not apply.
+		remedy = "this user lacks the privileges; 'gocap migrate sql' prints the statements"
+	}
+	all, err := db.store.Migrations()
+	if err != nil {
+		return err
+	}
+	pending, err := db.store.PendingMigrations(ctx)
+	if err != nil {
+		return err
+	}
+	var list []migration
+	t := table{{"NUMBER", "NAME", "STATUS"}}
+	for _, m := range all {
+		status := "applied"
+		if slices.Contains(pending, m) {
+			status = "pending"
+		}
+		list = append(list, migration{Number: m.Number, Name: m.Name, Status: status})
+		t.add(strconv.Itoa(m.Number), m.Name, status)
+	}
+	if len(pending) > 0 {
+		err = exitf(ExitProblems, "%s; %s", plural(len(pending), "pending migration"), remedy)
+	}
+	return cmp.Or(a.print(list, t), err)
+}
+
+func (a *app) migrateSQLCommand() *cobra.Command {
+	cmd := &cobra.Command{
+		Use: "sql", Short: "Print the SQL of the pending migrations", Args: cobra.NoArgs,
+		Example: "  gocap migrate sql > upgrade.sql\n  gocap migrate sql --dialect postgres --schema cap",
+	}
+	dialect := cmd.Flags().String("dialect", "", "print all migrations for postgres, mysql or sqlite, without connecting")
+	completeFlag(cmd, "dialect", choices("postgres", "mysql", "sqlite"))
+	cmd.RunE = a.run(func(ctx context.Context, _ []string) error {
+		steps, err := a.migrationsToPrint(ctx, *dialect)
+		if err != nil {
+			return err
+		}
+		if a.json {
+			list := []migration{}
+			for _, m := range steps {
+				list = append(list, migration{Number: m.Number, Name: m.Name, SQL: m.Up})
+			}
+			return a.printJSON(list)
+		}
+		if len(steps) == 0 {
+			a.notef("No migration is pending; --dialect prints all of them.")
+		}
+		for _, m := range steps {
+			_, _ = fmt.Fprintf(a.out, "-- Migration %d: %s\n%s\n", m.Number, m.Name, m.Up)
+		}
+		return nil
+	})
+	return cmd
+}
+
+func (a *app) migrationsToPrint(ctx context.Context, dialect string) ([]gormstore.Migration, error) {
+	loc := a.configuredLocation()
+	if dialect != "" {
+		steps, err := gormstore.Migrations(dialect, gormstore.Config{Schema: loc.schema, TablePrefix: loc.prefix})
+		if err != nil {
+			return nil, exitf(ExitUsage, "%v", err)
+		}
+		return steps, nil
+	}
+	db, err := a.connect(ctx, loc)
+	if err != nil {
+		return nil, err
+	}
+	defer db.close()
+	return db.store.PendingMigrations(ctx)
+}

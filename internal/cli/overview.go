@@ -1,0 +1,121 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strconv"
+
+	"github.com/spf13/cobra"
+
+	"github.com/capbus/gocap/operator"
+)
+
+func (a *app) statsCommand() *cobra.Command {
+	return &cobra.Command{
+		Use: "stats", Short: "Show the backlog of the outbox and of each group", Args: cobra.NoArgs,
+		RunE: a.withDatabase(func(ctx context.Context, db database, _ []string) error {
+			stats, err := db.Stats(ctx)
+			if err != nil {
+				return err
+			}
+			stats.Instances = nonNil(stats.Instances)
+			t := table{{"GROUP", "SCHEDULED", "DELAYED", "RETRYING", "FAILED", "OLDEST", "INSTANCES", "PAUSED"}}
+			outbox := operator.GroupStats{Name: "(outbox)", Backlog: stats.Outbox, Instances: len(stats.Instances)}
+			for _, g := range append([]operator.GroupStats{outbox}, stats.Groups...) {
+				t.add(g.Name, g.Scheduled.String(), g.Delayed.String(), g.Retrying.String(), g.Failed.String(),
+					formatDuration(g.Age), strconv.Itoa(g.Instances), describePause(g.Pause))
+			}
+			return a.print(stats, t)
+		}),
+	}
+}
+
+func describePause(p *operator.Pause) string {
+	if p == nil {
+		return ""
+	}
+	text := fmt.Sprintf("since %s by %s", formatTime(p.Since), p.Actor)
+	if p.Reason != "" {
+		text += " (" + p.Reason + ")"
+	}
+	return text
+}
+
+func (a *app) failuresCommand() *cobra.Command {
+	f := operator.Filter{States: []operator.State{operator.Failed}}
+	cmd := &cobra.Command{Use: "failures", Short: "Group failed messages by topic, group and cause", Args: cobra.NoArgs}
+	a.addFilterFlags(cmd, &f)
+	cmd.RunE = a.withDatabase(func(ctx context.Context, db database, _ []string) error {
+		all := operator.Failures{Groups: []*operator.FailureGroup{}}
+		for _, f := range perBox(f) {
+			failures, err := db.Failures(ctx, f)
+			if err != nil {
+				return err
+			}
+			all.Groups, all.Partial = append(all.Groups, failures.Groups...), all.Partial || failures.Partial
+		}
+		if all.Partial {
+			defer a.notef("Only the newest failures were examined, so there may be more.")
+		}
+		t := table{{"COUNT", "BOX", "TOPIC", "GROUP", "OLDEST", "EXAMPLE", "CAUSE"}}
+		for _, g := range all.Groups {
+			t.add(strconv.Itoa(g.Count), g.Newest.Box, g.Topic, g.Group, formatTime(g.Oldest), g.Newest.MessageID, g.Cause)
+		}
+		return a.print(all, t)
+	})
+	return cmd
+}
+
+func (a *app) instancesCommand() *cobra.Command {
+	return &cobra.Command{
+		Use: "instances", Short: "List running instances and their subscriptions", Args: cobra.NoArgs,
+		RunE: a.withDatabase(func(ctx context.Context, db database, _ []string) error {
+			instances, err := db.Instances(ctx)
+			if err != nil {
+				return err
+			}
+			t := table{{"INSTANCE", "VERSION", "STARTED", "GROUP", "TOPIC", "PAUSED"}}
+			for _, in := range instances {
+				name := fmt.Sprintf("%s on %s, pid %d", in.Program, in.Host, in.PID)
+				if in.Unreported {
+					name = "(does not report)"
+				}
+				if len(in.Subscriptions) == 0 {
+					t.add(name, in.Version, formatTime(in.StartedAt), "", "", "")
+				}
+				for _, sub := range in.Subscriptions {
+					t.add(name, in.Version, formatTime(in.StartedAt), sub.Group, sub.Topic, strconv.FormatBool(slices.Contains(in.Paused, sub.Group)))
+				}
+			}
+			return a.print(nonNil(instances), t)
+		}),
+	}
+}
+
+func (a *app) auditCommand() *cobra.Command {
+	cmd := &cobra.Command{Use: "audit", Short: "List who changed what, newest first", Args: cobra.NoArgs}
+	limit := cmd.Flags().Int("limit", 50, "list at most this many")
+	cmd.RunE = a.withDatabase(func(ctx context.Context, db database, _ []string) error {
+		var entries []operator.AuditEntry
+		for before := ""; len(entries) < *limit; before = entries[len(entries)-1].ID {
+			page, err := db.Audit(ctx, before, min(*limit-len(entries), operator.DefaultLimit))
+			if err != nil {
+				return err
+			}
+			if len(page) == 0 {
+				break
+			}
+			entries = append(entries, page...)
+		}
+		t := table{{"TIME", "ACTOR", "ACTION", "CHANGED", "REFUSED", "ERROR", "TARGET"}}
+		for _, e := range entries {
+			if !e.Finished {
+				e.Error = "not finished"
+			}
+			t.add(formatTime(e.Time), e.Actor, string(e.Action), strconv.Itoa(e.Result.Done), strconv.Itoa(e.Result.Refused), shorten(e.Error), e.Target)
+		}
+		return a.print(nonNil(entries), t)
+	})
+	return cmd
+}

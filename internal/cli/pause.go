@@ -1,0 +1,72 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/spf13/cobra"
+
+	"github.com/capbus/gocap/operator"
+)
+
+func (a *app) pauseCommand() *cobra.Command {
+	var opts operator.PauseOptions
+	cmd := &cobra.Command{
+		Use: "pause GROUP", Short: "Stop a group on all instances until it is resumed", Args: cobra.ExactArgs(1), ValidArgsFunction: a.completeGroups,
+		Example: "  gocap pause billing --reason 'payment provider is down'",
+	}
+	cmd.Flags().StringVar(&opts.Reason, "reason", "", "tell other operators why")
+	cmd.Flags().BoolVar(&opts.Force, "force", false, "accept a group that has no instance and no messages yet")
+	cmd.RunE = a.withDatabase(func(ctx context.Context, db database, args []string) error {
+		instances, err := db.Instances(ctx)
+		if err != nil {
+			return err
+		}
+		result, err := db.Pause(ctx, args[0], opts)
+		if errors.Is(err, operator.ErrUnknownGroup) {
+			return exitf(ExitNotFound, "unknown group %s; 'gocap stats' lists the groups, and --force pauses it anyway", args[0])
+		} else if err != nil {
+			return err
+		}
+		text := "Paused group %s. Instances notice within five seconds; 'gocap instances' shows which have."
+		if result.Done == 0 {
+			text = "Group %s was already paused."
+		}
+		if err := a.printGroupChange(result, text, args[0]); err != nil {
+			return err
+		}
+		if slices.ContainsFunc(instances, func(in operator.Instance) bool { return in.Unreported }) {
+			return exitf(ExitProblems, unreportedInstances)
+		}
+		return nil
+	})
+	return cmd
+}
+
+const unreportedInstances = "some instances ignore pauses, because they run an older release or cannot use the metadata table"
+
+func (a *app) resumeCommand() *cobra.Command {
+	return &cobra.Command{
+		Use: "resume GROUP", Short: "Resume a paused group", Args: cobra.ExactArgs(1), ValidArgsFunction: a.completeGroups,
+		RunE: a.withDatabase(func(ctx context.Context, db database, args []string) error {
+			result, err := db.Resume(ctx, args[0])
+			if err != nil {
+				return err
+			}
+			if result.Done == 0 { // a typing mistake must not look like success
+				return exitf(ExitNotFound, "group %s is not paused; 'gocap stats' shows which are", args[0])
+			}
+			return a.printGroupChange(result, "Resumed group %s.", args[0])
+		}),
+	}
+}
+
+func (a *app) printGroupChange(result operator.Result, format, group string) error {
+	a.warnOfAuditError(result.AuditError)
+	if a.json {
+		return a.printJSON(result)
+	}
+	a.linef(format, group)
+	return nil
+}
