@@ -8,6 +8,7 @@ import (
 	"net/url"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -188,5 +189,19 @@ func TestPasswordsAreNotPrinted(t *testing.T) {
 				t.Errorf("gocap %s prints the password", line)
 			}
 		}
+	}
+}
+
+// Without a database, a valid command line gets as far as asking for one.
+func TestTheRunbooksCommandsAreValid(t *testing.T) {
+	t.Parallel()
+	text, err := os.ReadFile("../../docs/operating.md")
+	harness.Must(t, err)
+	commands := regexp.MustCompile("`gocap ([^`>]+)").FindAllStringSubmatch(string(text), -1)
+	if len(commands) < 20 {
+		t.Fatalf("found only %d commands", len(commands))
+	}
+	for _, command := range commands {
+		shell{t: t}.run(cli.ExitUsage, command[1]).has("no database is given")
 	}
 }

@@ -49,7 +49,7 @@ func TestAlertRules(t *testing.T) {
 	t.Parallel()
 	promtool(t, "", "test", "rules", alertTests)
 	for _, alert := range regexp.MustCompile(`Gocap\w+`).FindAllString(read(t, alertsFile), -1) {
-		for _, file := range []string{alertTests} {
+		for _, file := range []string{alertTests, "../../docs/operating.md"} {
 			if !strings.Contains(read(t, file), alert) {
 				t.Errorf("%s is missing from %s", alert, file)
 			}
