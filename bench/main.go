@@ -17,6 +17,7 @@ import (
 	"github.com/capbus/gocap/bench/internal/fair"
 	"github.com/capbus/gocap/bench/internal/history"
 	"github.com/capbus/gocap/bench/internal/idle"
+	"github.com/capbus/gocap/bench/internal/pages"
 )
 
 // subcommand is a benchmark. Each has its package under internal.
@@ -28,6 +29,7 @@ type subcommand struct {
 func subcommands() []subcommand {
 	return []subcommand{
 		{"compare", "throughput and latency against a hand-written baseline, Watermill and River", compare.Run},
+		{"dashboard", "page latency with ten million retained rows, and the cost for publishing", pages.Run},
 		{"delay", "lateness of delayed messages", delay.Run},
 		{"drain", "relay throughput by backlog size, SendWindow and BatchSize", drain.Run},
 		{"fair", "effect of failing messages on the others", fair.Run},

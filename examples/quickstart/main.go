@@ -1,6 +1,6 @@
 // Command quickstart is a shop with two helpers, coupon and files, that learn of
 // its products by messages: on SQLite, in one process, without a server. Its page
-// shows what happens to each message.
+// shows what happens to each message, and /dashboard/ has a failed one to repair.
 //
 // What to read: shop.go publishes, handlers.go subscribes, run below puts it
 // together. The rest is an HTTP service, and what it takes to look inside.
@@ -25,6 +25,7 @@ import (
 	"gorm.io/gorm/logger"
 
 	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/dashboard"
 	"github.com/capbus/gocap/storage/gormstore"
 	"github.com/capbus/gocap/storage/sqlite"
 	"github.com/capbus/gocap/transport/memqueue"
@@ -75,6 +76,7 @@ func run(addr, file string, crash bool) (err error) {
 	}
 	subscribeCoupon()
 	subscribeFiles(store.DB())
+	subscribeMail(store.DB())
 	status := monitor{db: store.DB(), started: time.Now().UTC(), crash: crash}
 	handler := routes(shop{db: store.DB()}, status)
 	if crash {
@@ -89,8 +91,22 @@ func run(addr, file string, crash bool) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, bus.Stop(context.WithoutCancel(ctx))) }()
+	if !crash {
+		if err := writeNewsletter(ctx, store.DB()); err != nil {
+			return err
+		}
+	}
+
+	board, err := dashboard.New(dashboard.Config{Bus: bus, Title: "quickstart", Authorizer: dashboard.AuthorizerFunc(localUser)})
+	if err != nil {
+		return err
+	}
+	defer board.Close()
+	mux := http.NewServeMux()
+	mux.Handle("/dashboard/", board)
+	mux.Handle("/", handler)
 	welcome("http://"+listener.Addr().String(), file, status)
-	return serve(ctx, listener, handler)
+	return serve(ctx, listener, mux)
 }
 
 // openStore opens the database and makes the tables of the shop and its helpers.
@@ -103,7 +119,7 @@ func openStore(file string) (*gormstore.Store, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := store.DB().AutoMigrate(&Product{}, &Coupon{}, &File{}); err != nil {
+	if err := store.DB().AutoMigrate(&Product{}, &Coupon{}, &File{}, &Newsletter{}); err != nil {
 		return nil, errors.Join(fmt.Errorf("tables in %s: %w", file, err), store.Close())
 	}
 	return store, nil

@@ -23,6 +23,7 @@ func TestQuickstart(t *testing.T) {
 	t.Run("what a crash left behind is sent by the next start", s.crashAndRestart)
 	t.Run("a kill amid the handlers loses and repeats nothing", s.killAmidHandlers)
 	t.Run("bad requests get a clear answer and change nothing", s.badRequests)
+	t.Run("the failed message is repaired in the dashboard", s.repair)
 	t.Run("a taken port is told, with the flag that changes it", s.takenPort)
 }
 

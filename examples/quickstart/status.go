@@ -73,10 +73,10 @@ func (m monitor) show(w http.ResponseWriter, r *http.Request) error {
 		(SELECT count(*) FROM products) AS products,
 		(SELECT count(*) FROM coupons) AS coupons,
 		(SELECT count(*) FROM files WHERE NOT removed) AS files,
-		(SELECT count(*) FROM cap_published) AS published,
-		(SELECT count(*) FROM cap_published WHERE status = @done) AS sent,
-		(SELECT count(*) FROM cap_received) AS received,
-		(SELECT count(*) FROM cap_received WHERE status = @done) AS handled`,
+		(SELECT count(*) FROM cap_published WHERE name LIKE 'product.%') AS published,
+		(SELECT count(*) FROM cap_published WHERE name LIKE 'product.%' AND status = @done) AS sent,
+		(SELECT count(*) FROM cap_received WHERE name LIKE 'product.%') AS received,
+		(SELECT count(*) FROM cap_received WHERE name LIKE 'product.%' AND status = @done) AS handled`,
 		map[string]any{"done": storage.Succeeded}).Scan(&out.Tables).Error
 	if err != nil {
 		return err
@@ -111,7 +111,7 @@ const columns = `status, retries, last_error, added_at, updated_at, due_at, expi
 
 func (m monitor) messages(db *gorm.DB) ([]message, error) {
 	var outbox, inbox []row
-	err := db.Raw(`SELECT id, name, body, ` + columns + ` FROM cap_published ORDER BY seq DESC LIMIT 50`).Scan(&outbox).Error
+	err := db.Raw(`SELECT id, name, body, ` + columns + ` FROM cap_published WHERE name LIKE 'product.%' ORDER BY seq DESC LIMIT 50`).Scan(&outbox).Error
 	if err != nil {
 		return nil, err
 	}

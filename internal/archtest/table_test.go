@@ -84,6 +84,13 @@ func table() []row {
 			ours: append([]string{".", "cap", "operator", "storage/memstore", "transport/memqueue"}, library()...),
 		},
 
+		{
+			pkg:      "dashboard",
+			ours:     []string{".", "cap", "operator", "storage"},
+			testOurs: []string{"subscribe", "storage/memstore", "transport/memqueue"},
+			files:    []fileRow{{names: []string{"fx.go", "fx_test.go"}, mods: []string{modFx}}},
+		},
+
 		// Effects past the inbox. The trackers know their client library alone, and
 		// the tests of those on databases stand in integration/tracking/.
 		{

@@ -229,6 +229,12 @@ func snoozeParkAndSearch(t *testing.T, tr *tidy, src transport.Source, n int) {
 			t.Fatal(err)
 		}
 	}
+	for range n {
+		until(t, "the message is listed", func() bool {
+			listed, total, err := tr.ListParked(t.Context(), src.Group, 10)
+			return err == nil && total == 1 && len(listed) == 1 && listed[0].Message.ID == id && listed[0].Attempts == 3
+		})
+	}
 	until(t, "the message is unparked", func() bool { // the broker requeues asynchronously
 		p, err := tr.Unpark(t.Context(), src.Group, id)
 		return err == nil && p.Attempts == 3

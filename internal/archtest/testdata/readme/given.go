@@ -8,6 +8,8 @@ import (
 	"encoding/json"
 	"errors"
 	"net/http"
+	"os"
+	"strings"
 	"testing"
 	"time"
 
@@ -25,6 +27,7 @@ import (
 	"github.com/capbus/gocap/cap/capotel"
 	"github.com/capbus/gocap/cap/captest"
 	"github.com/capbus/gocap/cap/capwm"
+	"github.com/capbus/gocap/dashboard"
 	"github.com/capbus/gocap/idempotency"
 	"github.com/capbus/gocap/idempotency/gormtracker"
 	"github.com/capbus/gocap/operator"
@@ -99,3 +102,9 @@ func newStore() (*gormstore.Store, error) { return nil, nil }
 func newQueue() *memqueue.Queue           { return nil }
 func configOf(group string) amqp.Config   { return amqp.Config{} }
 func check(err error)                     {}
+
+var (
+	auth        dashboard.Authorizer
+	mux         *http.ServeMux
+	staffMember func(*http.Request) (name string, ok bool)
+)

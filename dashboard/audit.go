@@ -1,0 +1,62 @@
+package dashboard
+
+import (
+	"context"
+	"net/http"
+	"strconv"
+	"time"
+
+	"github.com/capbus/gocap/operator"
+)
+
+type auditPage struct {
+	Entries []changePage
+	Next    string
+}
+
+func (d *Dashboard) audit(ctx context.Context, r *request) error {
+	entries, err := d.op.Audit(ctx, r.Form.Get("after"), pageSize+1)
+	if err != nil {
+		return err
+	}
+	var p auditPage
+	if len(entries) > pageSize {
+		entries, p.Next = entries[:pageSize], entries[pageSize-1].ID
+	}
+	for _, e := range entries {
+		p.Entries = append(p.Entries, changePage{AuditEntry: e})
+	}
+	return render(d, r, "audit", p)
+}
+
+type changePage struct {
+	operator.AuditEntry
+
+	Expected int // 0 if unknown
+}
+
+// Status is running, finished, refused or interrupted.
+func (p changePage) Status() string {
+	switch {
+	case p.Error != "", !p.Finished && time.Since(p.UpdatedAt) > requestTimeout:
+		return "interrupted"
+	case !p.Finished:
+		return "running"
+	case p.Result.Done == 0 && p.Result.Refused > 0:
+		return "refused"
+	}
+	return "finished"
+}
+
+// change reads the progress from the audit log, so any replica can show it.
+func (d *Dashboard) change(ctx context.Context, r *request) error {
+	e, found, err := d.op.AuditEntry(ctx, r.Form.Get("id"))
+	if err != nil {
+		return err
+	}
+	if !found {
+		return &statusError{http.StatusNotFound, "the audit log has no such entry"}
+	}
+	expected, _ := strconv.Atoi(r.Form.Get("expected"))
+	return render(d, r, "change", changePage{e, expected})
+}

@@ -1,0 +1,94 @@
+package dashboard
+
+import (
+	"crypto/sha256"
+	"crypto/subtle"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+)
+
+// Role says what a user may do.
+type Role int
+
+// The roles.
+const (
+	Denied   Role = iota // no access
+	Viewer               // reads every page
+	Operator             // also retries, replays, cancels, deletes, pauses and resumes
+)
+
+// User is the sender of a request.
+type User struct {
+	Name string // recorded in the audit log
+	Role Role
+}
+
+// Authorizer identifies the sender of a request. The zero User refuses it.
+type Authorizer interface {
+	Authorize(r *http.Request) User
+}
+
+// AuthorizerFunc is an Authorizer, for example one that reads the application's session.
+// To redirect to a login page, wrap the Dashboard in the application's middleware.
+type AuthorizerFunc func(r *http.Request) User
+
+// Authorize calls f.
+func (f AuthorizerFunc) Authorize(r *http.Request) User { return f(r) }
+
+// Account is a login of BasicAuth. All its fields are required.
+type Account struct {
+	Name, Password string
+	Role           Role
+}
+
+// BasicAuth returns an Authorizer for HTTP basic authentication. Browsers send the
+// password with every request, so use it over TLS or on loopback.
+func BasicAuth(accounts ...Account) Authorizer { return basicAuth(slices.Clone(accounts)) }
+
+type basicAuth []Account
+
+func (accounts basicAuth) Authorize(r *http.Request) (user User) {
+	name, password, _ := r.BasicAuth()
+	given := sha256.Sum256([]byte(name + ":" + password))
+	for _, a := range accounts {
+		want := sha256.Sum256([]byte(a.Name + ":" + a.Password))
+		if subtle.ConstantTimeCompare(given[:], want[:]) == 1 && a.Password != "" {
+			user = User{Name: a.Name, Role: a.Role}
+		}
+	}
+	return user
+}
+
+func validateAuthorizer(a Authorizer) error {
+	if f, isFunc := a.(AuthorizerFunc); a == nil || isFunc && f == nil {
+		return errors.New("Config.Authorizer is required; use dashboard.BasicAuth or dashboard.AuthorizerFunc")
+	}
+	accounts, isBasic := a.(basicAuth)
+	if isBasic && len(accounts) == 0 {
+		return errors.New("BasicAuth needs at least one account")
+	}
+	for i, a := range accounts {
+		if a.Name == "" || strings.Contains(a.Name, ":") || a.Password == "" || a.Role != Viewer && a.Role != Operator {
+			return fmt.Errorf("BasicAuth: account %d needs a name without a colon, a password, and the role Viewer or Operator", i+1)
+		}
+	}
+	return nil
+}
+
+// authorize replies to a refused request itself.
+func (d *Dashboard) authorize(w http.ResponseWriter, r *http.Request) (User, bool) {
+	user := d.cfg.Authorizer.Authorize(r)
+	if user.Role == Viewer || user.Role == Operator {
+		return user, true
+	}
+	status := http.StatusForbidden
+	if _, isBasic := d.cfg.Authorizer.(basicAuth); isBasic {
+		w.Header().Set("WWW-Authenticate", `Basic realm="gocap", charset="UTF-8"`)
+		status = http.StatusUnauthorized
+	}
+	http.Error(w, http.StatusText(status), status)
+	return User{}, false
+}

@@ -1,0 +1,54 @@
+package dashboard
+
+import (
+	"bytes"
+	"encoding/hex"
+	"encoding/json"
+	"strings"
+	"unicode"
+	"unicode/utf8"
+)
+
+const (
+	maxTextBytes   = 128 << 10
+	maxBinaryBytes = 8 << 10
+	// maxIndentDepth bounds the indentation, which grows with the square of the depth.
+	maxIndentDepth = 32
+)
+
+type body struct {
+	Text              string
+	Format            string // JSON, text or hex
+	Size              int
+	Hidden, Truncated bool
+}
+
+// formatBody never decodes JSON values, so numbers keep all their digits.
+func formatBody(b []byte) body {
+	head := b[:min(len(b), maxTextBytes)]
+	isControl := func(r rune) bool { return unicode.IsControl(r) && !unicode.IsSpace(r) }
+	var indented bytes.Buffer
+	switch {
+	case !utf8.Valid(b) || bytes.ContainsFunc(head, isControl):
+		return body{Text: hex.Dump(b[:min(len(b), maxBinaryBytes)]), Format: "hex", Size: len(b), Truncated: len(b) > maxBinaryBytes}
+	case len(b) <= maxTextBytes && shallow(b) && json.Indent(&indented, b, "", "  ") == nil:
+		return body{Text: indented.String(), Format: "JSON", Size: len(b)}
+	}
+	return body{Text: strings.ToValidUTF8(string(head), ""), Format: "text", Size: len(b), Truncated: len(b) > len(head)}
+}
+
+func shallow(b []byte) bool {
+	dec := json.NewDecoder(bytes.NewReader(b))
+	dec.UseNumber()
+	for depth := 0; depth <= maxIndentDepth; {
+		switch token, err := dec.Token(); {
+		case err != nil:
+			return true
+		case token == json.Delim('{'), token == json.Delim('['):
+			depth++
+		case token == json.Delim('}'), token == json.Delim(']'):
+			depth--
+		}
+	}
+	return false
+}

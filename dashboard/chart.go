@@ -1,0 +1,40 @@
+package dashboard
+
+import (
+	"time"
+
+	"github.com/capbus/gocap/operator"
+)
+
+// chart is a bar chart of two series: sent and handled messages, or failed attempts and
+// permanent failures. Each sample is one unit wide, and Max is the height.
+type chart struct {
+	Live, Failures bool
+	Bars           []bar // only samples that are not zero
+	Width          int
+	Max            int64
+	TotalA, TotalB int64
+	Step           time.Duration
+}
+
+type bar struct {
+	X     int
+	Start time.Time
+	A, B  int64
+}
+
+func newChart(samples []operator.Sample, live, failures bool) chart {
+	c := chart{Live: live, Failures: failures, Width: len(samples), Step: samples[1].Start.Sub(samples[0].Start)}
+	for i, s := range samples {
+		b := bar{X: i, Start: s.Start, A: s.Sent, B: s.Handled}
+		if failures {
+			b.A, b.B = s.Retried, s.Failed
+		}
+		if b.A+b.B > 0 {
+			c.Bars = append(c.Bars, b)
+			c.Max, c.TotalA, c.TotalB = max(c.Max, b.A, b.B), c.TotalA+b.A, c.TotalB+b.B
+		}
+	}
+	c.Max = max(c.Max, 1)
+	return c
+}

@@ -1,0 +1,169 @@
+// Package dashboard is a web interface for finding and repairing messages. It is a thin
+// layer over package operator, with embedded assets.
+//
+//	auth := dashboard.BasicAuth(dashboard.Account{Name: "ops", Password: password, Role: dashboard.Operator})
+//	d, err := dashboard.New(dashboard.Config{Bus: bus, Authorizer: auth})
+//	mux.Handle("/dashboard/", d)
+//
+// All its links are relative, so it works under any path prefix and behind a proxy
+// that rewrites paths.
+package dashboard
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"net/url"
+	"path"
+	"strings"
+	"time"
+
+	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/operator"
+	"github.com/capbus/gocap/storage"
+)
+
+// Config configures a Dashboard. Authorizer and one of Bus and Storage are required.
+type Config struct {
+	// Bus provides the storage, its own health and the messages parked in the broker.
+	Bus *cap.Bus
+	// Storage is for a dashboard that runs outside the service.
+	Storage storage.Storage
+	// Authorizer is asked for every request.
+	Authorizer Authorizer
+	// HideBody reports whether a user must not see or download a message's body. Headers
+	// and error texts stay visible. Defaults to hiding nothing.
+	HideBody func(User, *operator.Message) bool
+	// Title names the service or environment on every page.
+	Title string
+	// TrustedOrigins may send changes, such as "http://ops.internal". It is needed only
+	// behind a plain HTTP proxy that replaces the Host header.
+	TrustedOrigins []string
+	// Logger receives server errors. Defaults to slog.Default().
+	Logger *slog.Logger
+}
+
+// Dashboard is an http.Handler. Mount it at a path that ends in a slash.
+type Dashboard struct {
+	cfg       Config
+	op        *operator.Operator
+	origins   *http.CrossOriginProtection
+	languages map[string]*language
+	pages     map[string]func(context.Context, *request) error
+	jobs      jobs
+}
+
+// New returns a Dashboard. It does not connect.
+func New(cfg Config) (*Dashboard, error) {
+	cfg.Logger = cmp.Or(cfg.Logger, slog.Default())
+	d := &Dashboard{cfg: cfg, origins: http.NewCrossOriginProtection()}
+	var opErr, languageErr error
+	switch {
+	case (cfg.Bus == nil) == (cfg.Storage == nil):
+		opErr = errors.New("set exactly one of Config.Bus and Config.Storage")
+	case cfg.Bus != nil:
+		d.op, opErr = cfg.Bus.Operator()
+	default:
+		d.op, opErr = operator.New(cfg.Storage, operator.Config{})
+	}
+	d.languages, languageErr = loadLanguages()
+	errs := []error{validateAuthorizer(cfg.Authorizer), opErr, languageErr}
+	for _, origin := range cfg.TrustedOrigins {
+		errs = append(errs, d.origins.AddTrustedOrigin(origin))
+	}
+	if err := errors.Join(errs...); err != nil {
+		return nil, fmt.Errorf("dashboard: %w", err)
+	}
+	d.pages = map[string]func(context.Context, *request) error{
+		"": d.overview, "failures": d.failures, "messages": d.messages, "message": d.message, "body": d.download,
+		"search": d.search, "parked": d.parked, "subscriptions": d.subscriptions, "instances": d.instances,
+		"audit": d.audit, "change": d.change, "confirm": d.confirm, "apply": d.apply,
+		"app.css": serveAsset, "app.js": serveAsset, "icon.svg": serveAsset,
+	}
+	return d, nil
+}
+
+// Close stops the bulk changes that are still running and waits until the audit log has
+// their counts. Call it before closing the storage.
+func (d *Dashboard) Close() { d.jobs.close() }
+
+const (
+	requestTimeout = time.Minute
+	maxFormBytes   = 1 << 20
+	contentPolicy  = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; " +
+		"form-action 'self'; base-uri 'none'; frame-ancestors 'none'"
+)
+
+// request is an authorized request.
+type request struct {
+	*http.Request
+
+	w    http.ResponseWriter
+	page string // the last segment of the path
+	user User
+	lang *language
+}
+
+// ServeHTTP implements http.Handler.
+func (d *Dashboard) ServeHTTP(w http.ResponseWriter, hr *http.Request) {
+	w.Header().Set("Content-Security-Policy", contentPolicy)
+	w.Header().Set("X-Content-Type-Options", "nosniff")
+	w.Header().Set("Referrer-Policy", "same-origin")
+	w.Header().Set("Cache-Control", "no-store")
+	user, ok := d.authorize(w, hr)
+	if !ok {
+		return
+	}
+	r := &request{Request: hr, w: w, page: lastSegment(hr), user: user, lang: d.chooseLanguage(w, hr)}
+	ctx, cancel := context.WithTimeout(hr.Context(), requestTimeout)
+	defer cancel()
+	if err := d.route(ctx, r); err != nil {
+		d.renderError(ctx, r, err)
+	}
+}
+
+func lastSegment(r *http.Request) string {
+	p := r.URL.Path
+	if p == "" { // http.StripPrefix has removed all of it
+		p, _, _ = strings.Cut(r.RequestURI, "?")
+	}
+	_, last := path.Split(p)
+	return last
+}
+
+func (d *Dashboard) route(ctx context.Context, r *request) error {
+	allowed, ok := "GET, HEAD", r.Method == http.MethodGet || r.Method == http.MethodHead
+	if r.page == "apply" {
+		allowed, ok = http.MethodPost, r.Method == http.MethodPost
+	}
+	serve := d.pages[r.page]
+	switch {
+	case !ok:
+		r.w.Header().Set("Allow", allowed)
+		return &statusError{http.StatusMethodNotAllowed, "allowed methods: " + allowed}
+	case d.origins.Check(r.Request) != nil:
+		return &statusError{http.StatusForbidden, "cross-origin changes are refused; behind a proxy, forward the Host header or set Config.TrustedOrigins"}
+	case (r.page == "apply" || r.page == "confirm") && r.user.Role != Operator:
+		return &statusError{http.StatusForbidden, "changes need the operator role"}
+	case serve == nil && strings.Contains(r.page, "."):
+		return &statusError{http.StatusNotFound, "no such file"}
+	case serve == nil: // the mount point, without the slash that relative links need
+		return r.redirect(url.PathEscape(r.page) + "/")
+	}
+	r.Body = http.MaxBytesReader(r.w, r.Body, maxFormBytes)
+	if err := r.ParseForm(); err != nil {
+		return badRequest("%v", err)
+	}
+	return serve(ctx, r)
+}
+
+// redirect avoids http.Redirect, which would resolve the target against a path that a
+// proxy may have rewritten.
+func (r *request) redirect(target string) error {
+	r.w.Header().Set("Location", "./"+target)
+	r.w.WriteHeader(http.StatusSeeOther)
+	return nil
+}

@@ -1,0 +1,83 @@
+package dashboard
+
+import (
+	"net/url"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/capbus/gocap/operator"
+	"github.com/capbus/gocap/storage"
+)
+
+// parseFilter reads a filter from parameters. It refuses any other parameter that is
+// not in extra, because ignoring a misspelled one would select too many messages.
+func parseFilter(form url.Values, extra ...string) (f operator.Filter, err error) {
+	texts := map[string]*string{
+		"topic": &f.Topic, "group": &f.Group, "subscriber": &f.Subscriber, "version": &f.Version, "message_id": &f.MessageID,
+		"key": &f.Key, "correlation_id": &f.CorrelationID, "error": &f.ErrorText, "cause": &f.Cause,
+	}
+	times := map[string]*time.Time{"from": &f.AddedFrom, "before": &f.AddedBefore}
+	if f.Box, err = parseBox(form.Get("box")); err != nil {
+		return f, err
+	}
+	for name, values := range form {
+		if len(values) > 1 && name != "id" {
+			return f, badRequest("the parameter %.50q is given twice", name)
+		}
+		switch value := form.Get(name); {
+		case name == "id":
+			f.IDs, err = parseIDs(values)
+		case value == "", name == "box", name == "lang", slices.Contains(extra, name):
+		case name == "state":
+			f.States = make([]operator.State, 1)
+			err = f.States[0].UnmarshalText([]byte(value))
+		case texts[name] != nil:
+			*texts[name] = value
+		case times[name] != nil:
+			*times[name], err = parseTime(value)
+		default:
+			return f, badRequest("unknown parameter %.50q", name)
+		}
+		if err != nil {
+			return f, badRequest("%s: %v", name, err)
+		}
+	}
+	if prefix, ok := strings.CutSuffix(f.Topic, "*"); ok {
+		f.Topic, f.TopicPrefix = "", prefix
+	}
+	if err := f.Validate(); err != nil {
+		return f, badRequest("%v", err)
+	}
+	return f, nil
+}
+
+func parseBox(name string) (operator.Box, error) {
+	switch name {
+	case "", "received":
+		return operator.Received, nil
+	case "published":
+		return operator.Published, nil
+	}
+	return 0, badRequest("box must be published or received")
+}
+
+func parseIDs(texts []string) (ids []storage.ID, err error) {
+	ids = make([]storage.ID, len(texts))
+	for i, text := range texts {
+		if ids[i], err = storage.ParseID(text); err != nil {
+			return nil, err
+		}
+	}
+	return ids, nil
+}
+
+// parseTime reads a time without a zone, as the browser's date picker sends it, as UTC.
+func parseTime(text string) (time.Time, error) {
+	for _, layout := range []string{time.RFC3339, "2006-01-02T15:04:05", "2006-01-02T15:04", time.DateOnly} {
+		if t, err := time.Parse(layout, text); err == nil && t.Unix() >= 0 {
+			return t, nil
+		}
+	}
+	return time.Time{}, badRequest("%.50q is not a time such as 2026-03-04T10:20", text)
+}

@@ -1,0 +1,96 @@
+package dashboard
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"html/template"
+	"net/http"
+	"strings"
+	"time"
+)
+
+// language holds the templates of one language. The English text is the key of its
+// translation.
+type language struct {
+	tag   string
+	texts map[string]string
+	pages map[string]*template.Template
+}
+
+func loadLanguages() (map[string]*language, error) {
+	all := map[string]*language{"en": {tag: "en"}, "zh": {tag: "zh-CN"}}
+	chinese, err := files.ReadFile("zh.json")
+	if err != nil {
+		return nil, err
+	}
+	if err := json.Unmarshal(chinese, &all["zh"].texts); err != nil {
+		return nil, err
+	}
+	entries, err := files.ReadDir("templates")
+	if err != nil {
+		return nil, err
+	}
+	for _, l := range all {
+		l.pages = map[string]*template.Template{}
+		for _, e := range entries {
+			page, err := template.New("layout.html").Funcs(l.funcs()).ParseFS(files, "templates/layout.html", "templates/parts.html", "templates/"+e.Name())
+			if err != nil {
+				return nil, err
+			}
+			l.pages[strings.TrimSuffix(e.Name(), ".html")] = page
+		}
+	}
+	return all, nil
+}
+
+func (l *language) funcs() template.FuncMap {
+	return template.FuncMap{
+		"lang": func() string { return l.tag },
+		"t":    l.translate, "duration": l.duration, "relative": l.relative,
+		"utc":  func(t time.Time) string { return t.UTC().Format("2006-01-02 15:04:05 UTC") },
+		"link": link, "messageLink": messageLink, "words": strings.Fields,
+	}
+}
+
+func (l *language) translate(text string, args ...any) string {
+	if text = cmp.Or(l.texts[text], text); len(args) == 0 {
+		return text
+	}
+	return fmt.Sprintf(text, args...)
+}
+
+func (l *language) duration(d time.Duration) string {
+	switch {
+	case d < 2*time.Minute:
+		return l.translate("%d s", int(d.Seconds()))
+	case d < 2*time.Hour:
+		return l.translate("%d min", int(d.Minutes()))
+	case d < 48*time.Hour:
+		return l.translate("%d h", int(d.Hours()))
+	}
+	return l.translate("%d days", int(d.Hours()/24))
+}
+
+func (l *language) relative(t time.Time) string {
+	if d := time.Until(t); d > time.Second {
+		return l.translate("in %s", l.duration(d))
+	}
+	return l.translate("%s ago", l.duration(time.Since(t)))
+}
+
+// chooseLanguage prefers the parameter lang, which it remembers, to the browser's setting.
+func (d *Dashboard) chooseLanguage(w http.ResponseWriter, r *http.Request) *language {
+	const cookie, year = "gocap_lang", 365 * 24 * 60 * 60
+	if name := r.URL.Query().Get("lang"); d.languages[name] != nil {
+		http.SetCookie(w, &http.Cookie{Name: cookie, Value: name, MaxAge: year, HttpOnly: true, SameSite: http.SameSiteLaxMode}) //nolint:gosec // a preference, also over plain HTTP
+		return d.languages[name]
+	}
+	if c, err := r.Cookie(cookie); err == nil && d.languages[c.Value] != nil {
+		return d.languages[c.Value]
+	}
+	if strings.HasPrefix(r.Header.Get("Accept-Language"), "zh") {
+		return d.languages["zh"]
+	}
+	return d.languages["en"]
+}

@@ -1,0 +1,9 @@
+package dashboard_test
+
+import (
+	"testing"
+
+	"github.com/capbus/gocap/internal/leaktest"
+)
+
+func TestMain(m *testing.M) { leaktest.Main(m) }

@@ -1,0 +1,64 @@
+package dashboard
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"time"
+
+	"github.com/capbus/gocap"
+	"github.com/capbus/gocap/operator"
+)
+
+// overdueLimit is how long a message may be due before the overview warns.
+const overdueLimit = 5 * time.Minute
+
+type overviewPage struct {
+	Health    *gocap.Health // nil without a bus
+	Instances int
+	Queues    []queueRow // the outbox, then the groups
+	Total     operator.Backlog
+	Attention bool
+	Charts    []chart // empty without a metadata table
+}
+
+type queueRow struct {
+	operator.GroupStats
+
+	Box  string
+	Late bool
+}
+
+func (d *Dashboard) overview(ctx context.Context, r *request) error {
+	var p overviewPage
+	var health sync.WaitGroup
+	if d.cfg.Bus != nil {
+		health.Go(func() { p.Health = new(d.cfg.Bus.Health(ctx)) })
+	}
+	stats, err := d.op.Stats(ctx)
+	if health.Wait(); err != nil {
+		return err
+	}
+	p.Instances, p.Attention = len(stats.Instances), len(stats.Instances) == 0
+	p.addQueue(operator.Published, operator.GroupStats{Backlog: stats.Outbox, Instances: p.Instances})
+	for _, g := range stats.Groups {
+		p.addQueue(operator.Received, g)
+	}
+	if h, err := d.op.History(ctx); err == nil {
+		p.Charts = []chart{newChart(h.Live, true, false), newChart(h.Day, false, false), newChart(h.Live, true, true), newChart(h.Day, false, true)}
+	} else if !errors.Is(err, operator.ErrNoMetadata) {
+		return err
+	}
+	return render(d, r, "overview", p)
+}
+
+func (p *overviewPage) addQueue(box operator.Box, g operator.GroupStats) {
+	row := queueRow{GroupStats: g, Box: box.String(), Late: g.Overdue > overdueLimit && g.Pause == nil}
+	p.Queues = append(p.Queues, row)
+	p.Attention = p.Attention || row.Late || g.Pause != nil || g.Failed.Count > 0
+	t := &p.Total
+	for total, a := range map[*operator.Amount]operator.Amount{&t.Scheduled: g.Scheduled, &t.Retrying: g.Retrying, &t.Failed: g.Failed} {
+		total.Count, total.More = total.Count+a.Count, total.More || a.More
+	}
+	t.Age = max(t.Age, g.Age)
+}

@@ -1,0 +1,63 @@
+package dashboard
+
+import (
+	"io/fs"
+	"net/url"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"unicode/utf8"
+)
+
+func TestEveryTextIsTranslated(t *testing.T) {
+	t.Parallel()
+	languages, err := loadLanguages()
+	if err != nil {
+		t.Fatal(err)
+	}
+	call, verb := regexp.MustCompile(`[({ ]t "([^"]+)"`), regexp.MustCompile(`%\w`)
+	names, _ := fs.Glob(files, "templates/*")
+	for _, name := range names {
+		source, _ := files.ReadFile(name)
+		calls := call.FindAllStringSubmatch(string(source), -1)
+		if len(calls) == 0 {
+			t.Errorf("no texts found in %s", name)
+		}
+		for _, m := range calls {
+			if zh := languages["zh"].texts[m[1]]; zh == "" || !slices.Equal(verb.FindAllString(zh, -1), verb.FindAllString(m[1], -1)) {
+				t.Errorf("%s: %q is translated as %q", name, m[1], zh)
+			}
+		}
+	}
+}
+
+func TestFormatBody(t *testing.T) {
+	t.Parallel()
+	deep := strings.Repeat("[", 5000) + strings.Repeat("]", 5000)
+	for given, want := range map[string]string{
+		`{"id":9223372036854775807,"sum":0.10}`: "{\n  \"id\": 9223372036854775807,\n  \"sum\": 0.10\n}",
+		"\x08\x96\x01":                          "00000000  08 96 01                                          |...|\n",
+		"订单 {":                                  "订单 {",
+		deep:                                    deep,
+		strings.Repeat("订", maxTextBytes):       strings.Repeat("订", maxTextBytes/3),
+	} {
+		if got := formatBody([]byte(given)); got.Text != want || got.Truncated != (len(given) > maxTextBytes) {
+			t.Errorf("%.40q is shown as %.80q, truncated: %t", given, got.Text, got.Truncated)
+		}
+	}
+}
+
+func FuzzInput(f *testing.F) {
+	f.Add(`{"a":[1,"\u0000"]}`)
+	f.Add("box=published&state=failed&topic=a.*&from=2026-03-04T10:20")
+	f.Fuzz(func(t *testing.T, text string) {
+		if shown := formatBody([]byte(text)).Text; !utf8.ValidString(shown) {
+			t.Errorf("invalid text %q", shown)
+		}
+		form, _ := url.ParseQuery(text)
+		if filter, err := parseFilter(form); err == nil && (filter.Validate() != nil || len(filter.IDs) != len(form["id"])) {
+			t.Errorf("%q gives %+v", text, filter)
+		}
+	})
+}

@@ -1,0 +1,88 @@
+package browser
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/go-rod/rod"
+	"github.com/go-rod/rod/lib/launcher"
+	"github.com/go-rod/rod/lib/proto"
+
+	"github.com/capbus/gocap/integration/internal/harness"
+	"github.com/capbus/gocap/internal/testenv"
+)
+
+// tab is a browser tab. Its lookups wait until they match.
+type tab struct {
+	*rod.Page
+
+	t    *testing.T
+	base string
+}
+
+// recordProblems keeps script errors and policy violations across navigations.
+const recordProblems = `for (const kind of ["error", "unhandledrejection", "securitypolicyviolation"])
+	addEventListener(kind, (e) => { sessionStorage.problem = kind + ": " + (e.message ?? e.reason ?? e.violatedDirective) })`
+
+func openBrowser(t *testing.T, base string) *tab {
+	t.Helper()
+	l := launcher.New().Bin(testenv.Program(t, "chromium")).Leakless(false).NoSandbox(os.Geteuid() == 0).
+		Set("disable-gpu").Set("disable-quic").Set("disable-component-update").Set("hide-scrollbars").
+		Set("host-resolver-rules", "MAP * ~NOTFOUND, EXCLUDE 127.0.0.1")
+	address, err := l.Launch()
+	harness.Must(t, err)
+	t.Cleanup(func() {
+		l.Kill()
+		l.Cleanup()
+	})
+	fail := func(cause any) { t.Fatal(cause) }
+	page := rod.New().ControlURL(address).WithPanic(fail).MustConnect().MustPage().Timeout(5 * time.Minute)
+	page.MustEvalOnNewDocument(recordProblems)
+	return &tab{Page: page.MustSetViewport(1240, 720, 1, false), t: t, base: base}
+}
+
+func (b *tab) visit(path string) { b.MustNavigate(b.base + path).MustWaitLoad() }
+
+// leave runs an action that loads another page.
+func (b *tab) leave(action func()) {
+	wait := b.WaitNavigation(proto.PageLifecycleEventNameLoad)
+	action()
+	wait()
+}
+
+// follow finds and clicks an element in one step, because a page can refresh in between.
+func (b *tab) follow(selector, text string) {
+	b.t.Helper()
+	b.see(selector, text)
+	b.leave(func() {
+		b.MustEval(`(s, text) => { setTimeout(() => [...document.querySelectorAll(s)].find((e) => e.textContent.includes(text)).click()) }`, selector, text)
+	})
+}
+
+func (b *tab) see(selector, text string) {
+	b.t.Helper()
+	harness.Eventually(b.t, selector+" shows "+text, func() bool {
+		return strings.Contains(b.MustEval(`(s) => [...document.querySelectorAll(s)].map((e) => e.textContent).join()`, selector).Str(), text)
+	})
+}
+
+// inspect checks the page at the widths of a phone and a desktop. GOCAP_SCREENSHOTS
+// names a directory for pictures of both.
+func (b *tab) inspect(name string) {
+	b.t.Helper()
+	for i, width := range []int{375, 1240} {
+		b.MustSetViewport(width, 560, 1, false)
+		if got := b.MustEval(`() => document.documentElement.scrollWidth`).Int(); got > width {
+			b.t.Errorf("%s is %d pixels wide on a screen of %d", name, got, width)
+		}
+		if dir := os.Getenv("GOCAP_SCREENSHOTS"); dir != "" {
+			b.MustScreenshotFullPage(filepath.Join(dir, name+[]string{"-phone.png", ".png"}[i]))
+		}
+	}
+	if problem := b.MustEval(`() => sessionStorage.problem ?? ""`).Str(); problem != "" {
+		b.t.Fatalf("%s: %s", name, problem)
+	}
+}
