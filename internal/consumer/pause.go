@@ -109,7 +109,10 @@ func (g *group) pauseState() (paused bool, changed <-chan struct{}) {
 func (g *group) untilPaused(ctx context.Context) (until context.Context, cancel context.CancelFunc, ok bool) {
 	for {
 		paused, changed := g.pauseState()
-		if !paused {
+		g.mu.Lock()
+		local := g.pause.local
+		g.mu.Unlock()
+		if !paused || !local && g.receivesWhilePaused() {
 			until, cancel = context.WithCancel(ctx)
 			go func() {
 				select {
@@ -126,4 +129,11 @@ func (g *group) untilPaused(ctx context.Context) (until context.Context, cancel 
 			return nil, nil, false
 		}
 	}
+}
+
+// receivesWhilePaused reports that the transport keeps nothing for a group without a
+// receiver, so its messages must wait in the inbox.
+func (g *group) receivesWhilePaused() bool {
+	t := g.c.cfg.Transport.Traits()
+	return g.source.Retry == nil && (t.LocalQueue != "" || t.NoQueue)
 }
