@@ -22,7 +22,8 @@ type Health struct {
 	// Reasons explain why OK is false.
 	Reasons []string `json:"reasons,omitempty"`
 	// Notes need attention but leave OK true: unroutable or permanently failed messages,
-	// and messages without a subscription or of an unserved version.
+	// and messages without a subscription or of an unserved version. They also repeat the
+	// warnings about probable mistakes in options, subscriptions and published values.
 	Notes []string `json:"notes,omitempty"`
 	// Stalls are the stages that have pending work and make no progress, oldest
 	// first and at most 100. Each is also in Reasons.

@@ -50,6 +50,8 @@ func (o Options) LogValue() slog.Value {
 		slog.Int("MaxBodySize", o.MaxBodySize),
 		slog.Int("MaxHeaders", o.MaxHeaders),
 		slog.Int("MaxHeaderBytes", o.MaxHeaderBytes),
+		slog.Int("MaxReceivedBodySize", o.MaxReceivedBodySize),
+		slog.Int("MaxReceivedHeaders", o.MaxReceivedHeaders),
 	)
 }
 

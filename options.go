@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"math"
 	"reflect"
 	"runtime"
 	"runtime/debug"
@@ -22,15 +23,18 @@ import (
 // Options configures a bus. Storage and Transport are required. The zero value of
 // every other field means its default. A negative value means "off" where the
 // field says so; everywhere else it is an error.
+//
+// Load and LoadEnv read options from a file and from the environment. The "ignored" tags
+// keep kelseyhightower/envconfig from filling fields that can only be set in code.
 type Options struct {
 	// Storage keeps the outbox and the inbox. Required.
-	Storage storage.Storage
+	Storage storage.Storage `ignored:"true"`
 	// Transport moves the messages. It may be nil in a bus that only publishes
 	// and is never started. Required.
-	Transport transport.Transport
+	Transport transport.Transport `ignored:"true"`
 	// Registry holds the subscriptions made with cap.Subscribe. Defaults to
 	// subscribe.Default.
-	Registry *subscribe.Registry
+	Registry *subscribe.Registry `ignored:"true"`
 	// Subscriptions are served in addition to those of Registry. Defaults to none.
 	Subscriptions []subscribe.Subscription
 	// Middleware wraps every handler, outside of the middleware of subscribe.With;
@@ -38,10 +42,10 @@ type Options struct {
 	Middleware []subscribe.Middleware
 	// Codec encodes and decodes bodies, unless cap.WithCodec or subscribe.Codec
 	// names another one. Defaults to transport.JSON.
-	Codec transport.Codec
+	Codec transport.Codec `ignored:"true"`
 	// Logger gets the log lines of the bus; bodies are never logged. Defaults to
 	// slog.Default().
-	Logger *slog.Logger
+	Logger *slog.Logger `ignored:"true"`
 
 	// Version isolates services that share tables or a broker: it is the suffix
 	// of queue names. At most 20 bytes of [A-Za-z0-9._-]. Defaults to v1.
@@ -106,9 +110,9 @@ type Options struct {
 	// instances, and is not needed for correctness. Defaults to false.
 	UseStorageLock bool
 	// SendTrace holds hooks for published messages. Defaults to none.
-	SendTrace *processor.Trace
+	SendTrace *processor.Trace `ignored:"true"`
 	// HandleTrace holds hooks for received messages. Defaults to none.
-	HandleTrace *subscribe.Trace
+	HandleTrace *subscribe.Trace `ignored:"true"`
 
 	// FallbackWindow is the lease of an instance: when an instance is killed, others
 	// take over its rows within this time and 2 s. On SQLite it must exceed the
@@ -173,6 +177,13 @@ type Options struct {
 	// names and values together. RabbitMQ accepts a little less than its frame_max,
 	// by default 128 KiB. Defaults to 65536.
 	MaxHeaderBytes int
+	// MaxReceivedBodySize is the largest body that is handled. A larger message fails
+	// permanently and is kept whole, so it can be retried with a higher limit. The default is
+	// never below MaxBodySize. Defaults to 67108864.
+	MaxReceivedBodySize int
+	// MaxReceivedHeaders is like MaxReceivedBodySize, for the number of headers. The default is
+	// never below twice MaxHeaders. Defaults to 4096.
+	MaxReceivedHeaders int
 }
 
 // FieldError is a problem of one field of Options.
@@ -186,7 +197,9 @@ func (o Options) WithDefaults() Options {
 	if o.Codec == nil {
 		o.Codec = transport.JSON
 	}
-	o.Logger = cmp.Or(o.Logger, slog.Default())
+	if o.Logger == nil || o.Logger.Handler() == nil { // configuration libraries allocate empty loggers
+		o.Logger = slog.Default()
+	}
 	o.Version = cmp.Or(o.Version, "v1")
 	o.DefaultGroupName = cmp.Or(o.DefaultGroupName, defaultGroup())
 	o.FailedRetryCount = cmp.Or(o.FailedRetryCount, 50)
@@ -211,6 +224,8 @@ func (o Options) WithDefaults() Options {
 	o.MaxBodySize = cmp.Or(o.MaxBodySize, 16<<20)
 	o.MaxHeaders = cmp.Or(o.MaxHeaders, 256)
 	o.MaxHeaderBytes = cmp.Or(o.MaxHeaderBytes, 64<<10)
+	o.MaxReceivedBodySize = cmp.Or(o.MaxReceivedBodySize, max(64<<20, o.MaxBodySize))
+	o.MaxReceivedHeaders = cmp.Or(o.MaxReceivedHeaders, max(4096, 2*min(o.MaxHeaders, math.MaxInt/2)))
 	return o
 }
 
@@ -241,7 +256,8 @@ func (o Options) Validate() error {
 	for i, mw := range o.Middleware {
 		v.check(mw != nil, fmt.Sprintf("Middleware[%d]", i), "is nil")
 	}
-	v.check(validVersion(o.Version), "Version", fmt.Sprintf("%q is not 1 to 20 bytes of letters, digits, '.', '_' and '-'", o.Version))
+	v.adapter("Codec", o.Codec)
+	v.check(validVersion(o.Version), "Version", fmt.Sprintf("%.40q is not 1 to 20 bytes of letters, digits, '.', '_' and '-'", o.Version))
 	o.checkAlsoVersions(v)
 	v.group("DefaultGroupName", o.DefaultGroupName)
 	v.group("GroupNamePrefix", o.GroupNamePrefix)
@@ -267,14 +283,15 @@ func (o Options) checkEngines(v *validation) {
 		v.check(can, "UseStorageLock", fmt.Sprintf("%T has no locks; leave it false (it is not needed against double work)", o.Storage))
 	}
 	v.duration("FallbackWindow", o.FallbackWindow)
+	v.check(o.FallbackWindow <= maxLease, "FallbackWindow", fmt.Sprintf("%s is more than a year; the messages of a crashed instance wait that long", o.FallbackWindow))
 	v.duration("StallTimeout", o.StallTimeout)
 	v.duration("UnhandledAfter", o.UnhandledAfter)
 	v.duration("PollInterval", o.PollInterval)
 	if o.PollInterval > 0 && o.FallbackWindow > 0 {
 		v.check(o.PollInterval < o.FallbackWindow, "PollInterval", fmt.Sprintf("%s is not less than FallbackWindow (%s)", o.PollInterval, o.FallbackWindow))
 	}
-	v.count("ConsumerCount", o.ConsumerCount)
-	v.count("Concurrency", o.Concurrency)
+	v.goroutines("ConsumerCount", o.ConsumerCount, maxConsumers)
+	v.goroutines("Concurrency", o.Concurrency, subscribe.MaxConcurrency)
 	v.count("SendWindow", o.SendWindow)
 	v.count("BatchSize", o.BatchSize)
 	v.check(o.HandlerTimeout >= 0, "HandlerTimeout", fmt.Sprintf("%s is negative; 0 means none", o.HandlerTimeout))
@@ -286,7 +303,14 @@ func (o Options) checkEngines(v *validation) {
 	v.count("MaxBodySize", o.MaxBodySize)
 	v.count("MaxHeaders", o.MaxHeaders)
 	v.count("MaxHeaderBytes", o.MaxHeaderBytes)
+	v.count("MaxReceivedBodySize", o.MaxReceivedBodySize)
+	v.count("MaxReceivedHeaders", o.MaxReceivedHeaders)
 }
+
+const (
+	maxConsumers = 10_000
+	maxLease     = 365 * 24 * time.Hour
+)
 
 type validation struct{ errs []error }
 
@@ -300,6 +324,11 @@ func (v *validation) count(field string, n int) {
 	v.check(n > 0, field, fmt.Sprintf("%d is negative; 0 means the default", n))
 }
 
+func (v *validation) goroutines(field string, n, limit int) {
+	v.count(field, n)
+	v.check(n <= limit, field, fmt.Sprintf("%d is more than %d; each one is a goroutine in every group", n, limit))
+}
+
 func (v *validation) duration(field string, d time.Duration) {
 	v.check(d > 0, field, fmt.Sprintf("%s is negative; 0 means the default", d))
 }
@@ -308,7 +337,7 @@ func (v *validation) duration(field string, d time.Duration) {
 // queue of another name for one with control characters.
 func (v *validation) group(field, s string) {
 	v.name(field, s)
-	v.check(!strings.ContainsFunc(s, unicode.IsControl), field, fmt.Sprintf("%q has a control character; leave it out", s))
+	v.check(!strings.ContainsFunc(s, unicode.IsControl), field, fmt.Sprintf("%.255q has a control character; leave it out", s))
 }
 
 // name looks at a name or prefix, which may be empty.

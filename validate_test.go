@@ -3,6 +3,7 @@ package gocap_test
 import (
 	"context"
 	"errors"
+	"math"
 	"slices"
 	"strings"
 	"testing"
@@ -112,6 +113,7 @@ func badOptions() []struct {
 		{"PollInterval", "FallbackWindow (15s)", func(o *gocap.Options) { o.PollInterval = 15 * time.Second }},
 		{"ConsumerCount", "-2", func(o *gocap.Options) { o.ConsumerCount = -2 }},
 		{"Concurrency", "-3", func(o *gocap.Options) { o.Concurrency = -3 }},
+		{"Concurrency", "more than 100000", func(o *gocap.Options) { o.Concurrency = math.MaxInt }},
 		{"SendWindow", "-4", func(o *gocap.Options) { o.SendWindow = -4 }},
 		{"BatchSize", "-5", func(o *gocap.Options) { o.BatchSize = -5 }},
 		{"HandlerTimeout", "-1s", func(o *gocap.Options) { o.HandlerTimeout = -time.Second }},

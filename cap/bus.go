@@ -8,6 +8,8 @@ import (
 	"sync/atomic"
 
 	"github.com/capbus/gocap"
+	"github.com/capbus/gocap/internal/advice"
+	"github.com/capbus/gocap/internal/clip"
 	"github.com/capbus/gocap/internal/ratelog"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/subscribe"
@@ -18,6 +20,8 @@ type (
 	// Options configures a bus; see gocap.Options. Storage and Transport are
 	// required.
 	Options = gocap.Options
+	// Settings is a section of a configuration file, for Options.Load.
+	Settings = gocap.Settings
 	// FailedInfo describes a permanently failed message; see
 	// Options.FailedThresholdCallback.
 	FailedInfo = gocap.FailedInfo
@@ -25,10 +29,16 @@ type (
 	Message = transport.Message
 )
 
+// maxBatch lets math.MaxInt mean "as many as possible" without overflowing in the engines.
+const maxBatch = 1 << 20
+
 // Bus publishes and consumes. Its methods may be called concurrently.
 type Bus struct {
 	opts Options
 	log  *ratelog.Logger
+	// advice holds the warnings about probable mistakes.
+	advice        advice.Notes
+	intervalGiven bool // Options.FailedRetryInterval was set
 	// byDefault: this bus serves cap.Subscribe, so it may be the default one.
 	byDefault bool
 
@@ -53,11 +63,17 @@ func New(opts Options) (*Bus, error) {
 		return nil, fmt.Errorf("cap: %w", err)
 	}
 	byDefault := opts.Registry == nil
+	intervalGiven := opts.FailedRetryInterval != 0
 	opts = opts.WithDefaults()
+	for _, n := range []*int{&opts.BatchSize, &opts.SendWindow, &opts.CollectorBatchSize} {
+		*n = min(*n, maxBatch)
+	}
+	opts.Logger = clip.Logger(opts.Logger)
 	if v, ok := opts.Transport.(transport.Versioned); ok {
 		opts.Transport = v.ForVersion(opts.Version)
 	}
 	b := &Bus{opts: opts, log: &ratelog.Logger{Log: opts.Logger}, byDefault: byDefault, life: make(chan struct{}, 1)}
+	b.advice.Log, b.intervalGiven = opts.Logger, intervalGiven
 	b.offer()
 	return b, nil
 }
@@ -86,6 +102,7 @@ func (b *Bus) Start(ctx context.Context) error {
 	if b.engines.Load() != nil {
 		return fmt.Errorf("cap: start: %w", ErrStarted)
 	}
+	b.adviseOnOptions()
 	e, err := b.prepare(ctx)
 	if err != nil {
 		return fmt.Errorf("cap: start: %w", err)

@@ -150,6 +150,7 @@ func (b *Bus) assemble(e *engines, subs []subscribe.Subscription) error {
 	c, err := subscribe.NewConsumer(subscribe.ConsumerConfig{
 		Storage: o.Storage, Transport: o.Transport, Keeper: e.handling, Also: e.otherRenewers(storage.Inbox), Log: b.log,
 		Codec: o.Codec, Subscriptions: subs, Middleware: o.Middleware,
+		Advice: &b.advice, MaxBodySize: o.MaxReceivedBodySize, MaxHeaders: o.MaxReceivedHeaders,
 		Version: o.Version, DefaultGroup: o.DefaultGroupName, GroupPrefix: o.GroupNamePrefix, TopicPrefix: o.TopicNamePrefix,
 		Policy: policy, Callback: b.callback(gocap.Subscribe), KeepDone: keepDone,
 		Context: b.handlerContext, Reply: b.reply, AllowedReplies: o.AllowedReplyTopics,
@@ -206,7 +207,7 @@ func (b *Bus) callback(kind gocap.Kind) func(context.Context, *storage.Record, *
 		}()
 		f(b.handlerContext(ctx), FailedInfo{
 			Kind: kind, Message: m, Group: rec.Group, Subscriber: rec.Subscriber,
-			Attempts: rec.Retries, LastError: rec.LastError, FailedAt: time.Now().UTC(),
+			Attempts: rec.Retries, LastError: storage.CleanError(rec.LastError), FailedAt: time.Now().UTC(),
 		})
 	}
 }

@@ -9,10 +9,8 @@ import (
 	"go.uber.org/fx"
 
 	"github.com/capbus/gocap/cap"
-	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/memstore"
 	"github.com/capbus/gocap/subscribe"
-	"github.com/capbus/gocap/transport"
 	"github.com/capbus/gocap/transport/memqueue"
 )
 
@@ -30,9 +28,9 @@ func ExampleModule() {
 	app := fx.New(
 		fx.NopLogger,
 		fx.Supply(cap.Options{DefaultGroupName: "files", Registry: &subscribe.Registry{}, Logger: quietLogger()}),
+		cap.ProvideStorage(memstore.New, memstore.Config{}),
+		cap.ProvideTransport(memqueue.New, memqueue.Config{}),
 		fx.Provide(
-			func() storage.Storage { return memstore.New(memstore.Config{}) },
-			func() transport.Transport { return memqueue.New(memqueue.Config{}) },
 			func() *Files { return &Files{deleted: make(chan int)} },
 			cap.Module,
 		),
@@ -63,9 +61,9 @@ func ExampleHandlers() {
 	app := fx.New(
 		fx.NopLogger,
 		fx.Supply(cap.Options{Registry: &subscribe.Registry{}, Logger: quietLogger()}),
+		cap.ProvideStorage(memstore.New, memstore.Config{}),
+		cap.ProvideTransport(memqueue.New, memqueue.Config{}),
 		fx.Provide(
-			func() storage.Storage { return memstore.New(memstore.Config{}) },
-			func() transport.Transport { return memqueue.New(memqueue.Config{}) },
 			NewCoupons,
 			cap.Module,
 		),
@@ -91,9 +89,9 @@ func ExampleHandlers() {
 func ExampleModule_private() {
 	module := func(name string, handlers ...any) fx.Option {
 		return fx.Module(name,
+			cap.ProvideStorage(memstore.New, memstore.Config{}, fx.Private),
 			fx.Provide(
 				func() cap.Options { return cap.Options{DefaultGroupName: name, Registry: &subscribe.Registry{}} },
-				func() storage.Storage { return memstore.New(memstore.Config{}) },
 				cap.Module,
 				fx.Private,
 			),
@@ -108,7 +106,8 @@ func ExampleModule_private() {
 	handled := make(chan string)
 	app := fx.New(
 		fx.NopLogger,
-		fx.Provide(quietLogger, func() transport.Transport { return memqueue.New(memqueue.Config{}) }),
+		fx.Provide(quietLogger),
+		cap.ProvideTransport(memqueue.New, memqueue.Config{}),
 		module("orders"),
 		module("billing", func() subscribe.Subscription {
 			return subscribe.To("order.placed", func(_ context.Context, id string) error {

@@ -19,10 +19,8 @@ import (
 )
 
 // ModuleParams is what Module takes from the container. Provide Storage, Transport
-// and Logger either here or in Options. fx matches by type, so provide an adapter as
-// its interface:
-//
-//	fx.Annotate(newStore, fx.As(fx.Self()), fx.As(new(storage.Storage)))
+// and Logger either here or in Options. ProvideStorage and ProvideTransport put an
+// adapter into the container.
 //
 // fx silently omits an optional value whose constructor has a missing dependency, so
 // prefer a constructor of Options without parameters.
@@ -112,9 +110,9 @@ func required(v any, field, typ string) error {
 	if v != nil {
 		return nil
 	}
-	return &FieldError{Field: field, Problem: fmt.Sprintf("is required: give it in Options.%s, or provide a %s; a constructor that returns another type "+
-		"provides one by fx.Provide(fx.Annotate(constructor, fx.As(fx.Self()), fx.As(new(%s)))), "+
-		"and fx silently omits a constructor that has a missing dependency", field, typ, typ)}
+	return &FieldError{Field: field, Problem: fmt.Sprintf("is required: give it in Options.%s, or provide a %s; "+
+		"cap.Provide%s(constructor, args...) does that, "+
+		"and fx silently omits a constructor that has a missing dependency", field, typ, field)}
 }
 
 // hook lets the bus start at this place in the order of the application, and stop

@@ -47,12 +47,12 @@ func TestWhatIsMissingOrGivenTwiceIsNamed(t *testing.T) {
 		},
 		"storage of its own type": { // the container does not see that it is a storage.Storage
 			[]fx.Option{fx.Provide(newStore), as[transport.Transport](newQueue)},
-			[]string{"Options.Storage: is required", storageSays, "fx.As(new(storage.Storage))"},
+			[]string{"Options.Storage: is required", storageSays, "cap.ProvideStorage("},
 			[]string{"Options.Transport"},
 		},
 		"transport of its own type": {
 			[]fx.Option{as[storage.Storage](newStore), fx.Provide(newQueue)},
-			[]string{"Options.Transport: is required", transportSays, "fx.As(new(transport.Transport))"},
+			[]string{"Options.Transport: is required", transportSays, "cap.ProvideTransport("},
 			[]string{"Options.Storage"},
 		},
 		"a storage that needs what nobody provides": {

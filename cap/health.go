@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap"
+	"github.com/capbus/gocap/internal/clip"
 	"github.com/capbus/gocap/internal/engine"
 	"github.com/capbus/gocap/storage"
 )
@@ -52,6 +53,7 @@ func (b *Bus) Health(ctx context.Context) gocap.Health {
 	}
 	b.judge(&h)
 	h.Notes = append(h.Notes, w.notes...)
+	h.Notes = append(h.Notes, b.advice.All()...)
 	return h
 }
 
@@ -59,7 +61,7 @@ func errText(err error) string {
 	if err == nil {
 		return ""
 	}
-	return err.Error()
+	return clip.Error(err).Error()
 }
 
 func (b *Bus) checkStorage(ctx context.Context) error {

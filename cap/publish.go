@@ -9,6 +9,7 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"github.com/capbus/gocap/internal/clip"
 	"github.com/capbus/gocap/internal/ids"
 	"github.com/capbus/gocap/internal/wire"
 	"github.com/capbus/gocap/processor"
@@ -47,7 +48,7 @@ type Outgoing struct {
 func Publish(ctx context.Context, tx Tx, topic string, msg any, opts ...PublishOption) error {
 	b, err := busFrom(ctx)
 	if err != nil {
-		return fmt.Errorf("cap: publish %s: %w", topic, err)
+		return fmt.Errorf("cap: publish %.255s: %w", topic, err)
 	}
 	return b.Publish(ctx, tx, topic, msg, opts...)
 }
@@ -80,9 +81,9 @@ func (b *Bus) Publish(ctx context.Context, tx Tx, topic string, msg any, opts ..
 func (b *Bus) PublishMany(ctx context.Context, tx Tx, msgs ...Outgoing) error {
 	if err := b.publish(ctx, tx, msgs); err != nil {
 		if len(msgs) == 1 {
-			return fmt.Errorf("cap: publish %s: %w", msgs[0].Topic, err)
+			return fmt.Errorf("cap: publish %.255s: %w", msgs[0].Topic, clip.Error(err))
 		}
-		return fmt.Errorf("cap: publish %d messages: %w", len(msgs), err)
+		return fmt.Errorf("cap: publish %d messages: %w", len(msgs), clip.Error(err))
 	}
 	return nil
 }
@@ -108,7 +109,7 @@ func (b *Bus) publish(ctx context.Context, tx Tx, msgs []Outgoing) (err error) {
 	for i, m := range msgs {
 		rec, err := b.record(ctx, m, owner, &traces)
 		if err != nil && len(msgs) > 1 {
-			err = fmt.Errorf("message %d (%s): %w", i, m.Topic, err)
+			err = fmt.Errorf("message %d (%.255s): %w", i, m.Topic, err)
 		}
 		if err != nil {
 			return err
@@ -221,6 +222,7 @@ func (b *Bus) record(ctx context.Context, m Outgoing, owner int64, traces *publi
 	if err != nil {
 		return nil, err
 	}
+	b.adviseOnBody(m, body)
 	headers := o.headersOf(topic, typeName(m.Msg), time.Now())
 	if err := b.tracePublish(ctx, traces, &transport.Message{ID: o.id.String(), Topic: topic, Headers: headers, Body: body}); err != nil {
 		return nil, err

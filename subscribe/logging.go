@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"time"
 
+	"github.com/capbus/gocap/internal/clip"
 	"github.com/capbus/gocap/transport"
 )
 
@@ -18,6 +19,7 @@ func Logging(log *slog.Logger, level slog.Level) Middleware {
 	if log == nil {
 		log = slog.Default()
 	}
+	log = clip.Logger(log)
 	return func(next Handler) Handler {
 		return HandlerFunc(func(ctx context.Context, m *transport.Message) error {
 			begun, err := time.Now(), errNotReturned

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"time"
 )
 
 // ErrRegistryInUse is returned while a running bus serves the registry.
@@ -16,10 +17,12 @@ type Registry struct {
 	mu    sync.Mutex
 	subs  []Subscription
 	inUse bool
+	// accounted is how many of subs a bus has taken or a warning has reported.
+	accounted int
 }
 
 // Default is the registry of cap.Subscribe, and of every bus whose Options name
-// no other.
+// no other. If no bus starts within five seconds of an Add, it warns on slog.Default().
 var Default = &Registry{}
 
 // Add adds all of the subscriptions or none. It fails with ErrRegistryInUse, for an
@@ -39,6 +42,9 @@ func (r *Registry) Add(subs ...Subscription) error {
 		return err
 	}
 	r.subs = all
+	if r == Default {
+		time.AfterFunc(unservedAfter, r.warnIfUnserved)
+	}
 	return nil
 }
 
@@ -50,7 +56,7 @@ func (r *Registry) Use() (subs []Subscription, release func(), err error) {
 	if r.inUse {
 		return nil, nil, ErrRegistryInUse
 	}
-	r.inUse = true
+	r.inUse, r.accounted = true, len(r.subs)
 	return append([]Subscription(nil), r.subs...), func() {
 		r.mu.Lock()
 		defer r.mu.Unlock()

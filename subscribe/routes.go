@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"log/slog"
 	"slices"
 
 	"github.com/capbus/gocap/internal/consumer"
@@ -40,7 +39,7 @@ func (c *ConsumerConfig) routes() ([]consumer.Route, error) {
 			errs = append(errs, err)
 			continue
 		}
-		c.warnOfInterval(s)
+		c.advise(s)
 		routes[i] = consumer.Route{
 			Group: s.group, Queue: c.queueName(s.group), Name: s.name, Topic: s.topic, Handle: h.Handle, Policy: c.policyOf(s),
 			Timeout: cmp.Or(s.timeout, c.Timeout), Concurrency: s.concurrency, Ordered: s.ordered, Replies: s.replies, Retry: s.retry,
@@ -83,7 +82,7 @@ func (c *ConsumerConfig) handlerOf(s Subscription) (Handler, error) {
 			return nil, fmt.Errorf("subscription %s: middleware %d, counted from the outermost, returned a nil Handler", s, i+1)
 		}
 	}
-	return h, nil
+	return c.limited(h), nil
 }
 
 // policyOf is the bus's policy with what the subscription says itself.
@@ -99,16 +98,4 @@ func (c *ConsumerConfig) policyOf(s Subscription) engine.Policy {
 		p.Backoff = s.backoff
 	}
 	return p
-}
-
-// warnOfInterval warns when all attempts are immediate, so that the subscription's
-// retry interval never applies.
-func (c *ConsumerConfig) warnOfInterval(s Subscription) {
-	p := c.policyOf(s)
-	if s.retryInterval == 0 || p.Backoff != nil || p.Count == 1 || p.Count > p.Immediate+1 {
-		return
-	}
-	c.Log.Log.Warn("FailedRetryInterval of a subscription never applies, because all of its retries are immediate; "+
-		"set Options.ImmediateRetries to -1, or give subscribe.RetryBackoff instead",
-		slog.String("subscription", s.String()), slog.Int("attempts", p.Count), slog.Duration("interval", s.retryInterval))
 }

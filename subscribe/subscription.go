@@ -18,7 +18,8 @@ import (
 type Subscription struct {
 	topic, group, name string
 	build              func(transport.Codec) Handler
-	where              string // file:line of the registration
+	message            reflect.Type // what the handler takes
+	where              string       // file:line of the registration
 	concurrency        int
 	timeout            time.Duration
 	retryCount         int
@@ -36,7 +37,7 @@ type Subscription struct {
 // of transport.Match. The body is decoded into T by the codec; with
 // T = *transport.Message the handler gets the message itself.
 func To[T any](topic string, fn func(context.Context, T) error, opts ...Option) Subscription {
-	s := Subscription{topic: topic, where: callSite()}
+	s := Subscription{topic: topic, message: reflect.TypeFor[T](), where: callSite()}
 	if fn == nil {
 		s.errs = append(s.errs, errors.New("the handler is nil"))
 	}
@@ -91,6 +92,7 @@ func Name(name string) Option {
 func Concurrency(n int) Option {
 	return func(s *Subscription) {
 		s.check(n > 0, fmt.Sprintf("Concurrency: %d is not at least 1", n))
+		s.check(n <= MaxConcurrency, fmt.Sprintf("Concurrency: %d is more than %d", n, MaxConcurrency))
 		s.concurrency = n
 	}
 }
@@ -201,12 +203,12 @@ func (s Subscription) Validate() error {
 
 // String names the subscription and where it was made.
 func (s Subscription) String() string {
-	text := fmt.Sprintf("%q", s.topic)
+	text := fmt.Sprintf("%.255q", s.topic)
 	if s.group != "" {
-		text += fmt.Sprintf(" of group %q", s.group)
+		text += fmt.Sprintf(" of group %.255q", s.group)
 	}
 	if s.name != "" {
-		text += fmt.Sprintf(" named %q", s.name)
+		text += fmt.Sprintf(" named %.255q", s.name)
 	}
 	if s.where != "" {
 		text += " at " + s.where

@@ -2,8 +2,10 @@ package subscribe
 
 import (
 	"context"
+	"log/slog"
 	"time"
 
+	"github.com/capbus/gocap/internal/advice"
 	"github.com/capbus/gocap/internal/consumer"
 	"github.com/capbus/gocap/internal/engine"
 	"github.com/capbus/gocap/internal/ratelog"
@@ -54,6 +56,10 @@ type ConsumerConfig struct {
 	// TxHold is how long a handler may hold the inbox transaction where there is
 	// one at a time (storage.TxLimiter), as all others wait for it; 0: no bound.
 	TxHold time.Duration
+	// MaxBodySize and MaxHeaders limit the messages that are handled; 0 means no limit.
+	MaxBodySize, MaxHeaders int
+	// Advice collects warnings about the subscriptions; may be nil.
+	Advice *advice.Notes
 }
 
 // Consumer receives messages into the inbox and runs their handlers.
@@ -65,6 +71,12 @@ type Consumer struct{ *consumer.Consumer }
 //
 // Deprecated: This is internal wiring. Use cap.New.
 func NewConsumer(cfg ConsumerConfig) (*Consumer, error) {
+	if cfg.Advice == nil {
+		cfg.Advice = &advice.Notes{Log: slog.Default()}
+		if cfg.Log != nil {
+			cfg.Advice.Log = cfg.Log.Log
+		}
+	}
 	routes, err := cfg.routes()
 	if err != nil {
 		return nil, err

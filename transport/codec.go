@@ -6,7 +6,10 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"reflect"
 	"strings"
+
+	"github.com/capbus/gocap/internal/jsonbody"
 )
 
 // Codec turns values into bodies and back. It must be safe for concurrent use.
@@ -21,21 +24,47 @@ type Codec interface {
 // unchanged. An empty body decodes as null, which .NET CAP sends that way. Numbers
 // decode into an any as json.Number. As in encoding/json, unknown fields are ignored and
 // invalid UTF-8 is replaced; use a json.RawMessage or Bytes to keep them.
+//
+// It also reads a byte order mark, and times with an offset such as +0000. For other forms
+// that .NET and Java services send, see package codec/interopjson.
 var JSON Codec = jsonCodec{}
 
 type jsonCodec struct{}
 
 func (jsonCodec) Encode(v any) ([]byte, error) {
-	if raw, ok := v.(json.RawMessage); ok && json.Valid(raw) {
-		return bytes.Clone(raw), nil // Marshal would write it anew
+	if raw, ok := v.(json.RawMessage); ok && json.Valid(jsonbody.TrimBOM(raw)) {
+		return bytes.Clone(jsonbody.TrimBOM(raw)), nil // Marshal would write it anew
 	}
-	return json.Marshal(v)
+	body, err := json.Marshal(v)
+	if err != nil {
+		return nil, err
+	}
+	return body, jsonbody.CheckDepth(body)
 }
 
 func (jsonCodec) Decode(body []byte, v any) error {
-	if len(bytes.TrimSpace(body)) == 0 {
-		body = []byte("null")
+	body, err := jsonbody.Prepare(body)
+	if err != nil {
+		return err
 	}
+	target := reflect.Indirect(reflect.ValueOf(v))
+	wasZero := target.CanSet() && target.IsZero()
+	if err = decodeJSON(body, v); err == nil {
+		return nil
+	}
+	if repaired := jsonbody.RepairTimes(body, reflect.TypeOf(v)); repaired != nil {
+		if wasZero {
+			target.SetZero() // discard the first attempt
+		}
+		body, err = repaired, decodeJSON(repaired, v)
+	}
+	if failed, ok := errors.AsType[*jsonError](err); ok {
+		failed.problem = jsonbody.Explain(body, reflect.TypeOf(v))
+	}
+	return err
+}
+
+func decodeJSON(body []byte, v any) error {
 	d := json.NewDecoder(bytes.NewReader(body))
 	d.UseNumber()
 	err := d.Decode(v)
@@ -45,7 +74,7 @@ func (jsonCodec) Decode(body []byte, v any) error {
 		}
 		return nil
 	}
-	return &jsonError{err}
+	return &jsonError{err: err}
 }
 
 // Bytes is a codec that passes []byte and string through unchanged. A handler takes one
@@ -80,7 +109,10 @@ func (bytesCodec) Decode(body []byte, v any) error {
 
 // jsonError says what is wrong with a body without quoting it, as the errors of
 // encoding/json, and of types that decode themselves, do.
-type jsonError struct{ err error }
+type jsonError struct {
+	err     error
+	problem string // the field and its expected form, if known
+}
 
 func (e *jsonError) Unwrap() error { return e.err }
 
@@ -92,12 +124,14 @@ func (e *jsonError) Error() string {
 		return "json: unexpected end of the body"
 	case errors.As(e.err, &syntax):
 		return fmt.Sprintf("json: %v (byte %d)", syntax, syntax.Offset)
-	case errors.As(e.err, &kind):
+	case errors.As(e.err, &kind) && kind.Type != nil:
 		what, _, _ := strings.Cut(kind.Value, " ") // "number 5"
 		if kind.Field != "" {
-			return fmt.Sprintf("json: cannot unmarshal %s into field %s of type %s (byte %d)", what, kind.Field, kind.Type, kind.Offset)
+			return fmt.Sprintf("json: cannot unmarshal %s into field %.200s of type %s (byte %d); expected %s", what, kind.Field, kind.Type, kind.Offset, jsonbody.Expected(kind.Type))
 		}
-		return fmt.Sprintf("json: cannot unmarshal %s into Go value of type %s (byte %d)", what, kind.Type, kind.Offset)
+		return fmt.Sprintf("json: cannot unmarshal %s into Go value of type %s (byte %d); expected %s", what, kind.Type, kind.Offset, jsonbody.Expected(kind.Type))
+	case e.problem != "":
+		return e.problem
 	}
 	return fmt.Sprintf("json: %T from a custom unmarshaler", e.err)
 }

@@ -23,6 +23,7 @@ func FuzzJSON(f *testing.F) {
 	f.Fuzz(func(t *testing.T, body []byte) {
 		var v any
 		err := transport.JSON.Decode(body, &v)
+		body = bytes.TrimPrefix(body, []byte("\uFEFF"))
 		blank := len(bytes.TrimSpace(body)) == 0
 		if valid := json.Valid(body) || blank; valid != (err == nil) {
 			t.Fatalf("valid: %t, decoded with %v", valid, err)

@@ -205,7 +205,7 @@ func TestJSONTakesAnEmptyBodyForNull(t *testing.T) {
 
 func TestJSONRefusesWhatIsNoJSON(t *testing.T) {
 	t.Parallel()
-	for _, body := range []string{"{", "nul", "{} {}", "1 x", "[1]]", "\x00", "'a'", `"a`, "\xef\xbb\xbf{}"} {
+	for _, body := range []string{"{", "nul", "{} {}", "1 x", "[1]]", "\x00", "'a'", `"a`, "\xff\xfe{}"} {
 		var v any
 		if err := transport.JSON.Decode([]byte(body), &v); err == nil {
 			t.Errorf("%q was decoded as %v", body, v)

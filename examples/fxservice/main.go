@@ -17,7 +17,6 @@ import (
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/examples/fxservice/services"
-	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore"
 	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport"
@@ -34,10 +33,7 @@ func main() {
 func application(place services.Place) fx.Option {
 	return fx.Options(
 		fx.Supply(place),
-		fx.Provide(fx.Annotate(
-			func(p services.Place) transport.Transport { return p.Transport },
-			fx.OnStop(func(p services.Place) error { return p.Close() }),
-		)),
+		cap.ProvideTransport(func(p services.Place) transport.Transport { return p.Transport }),
 		service("shop", fx.Provide(services.NewShop), cap.Handlers(
 			func(s *services.Shop) ([]subscribe.Subscription, error) { return subscribe.Tagged(s) },
 		)),
@@ -51,8 +47,7 @@ func application(place services.Place) fx.Option {
 // of it sees. An application with one bus needs neither module nor fx.Private.
 func service(name string, opts ...fx.Option) fx.Option {
 	open := func(p services.Place) (*gormstore.Store, error) { return p.Open(name) }
-	return fx.Module(name, append(opts, fx.Provide(
-		fx.Annotate(open, fx.As(fx.Self()), fx.As(new(storage.Storage)), fx.OnStop((*gormstore.Store).Close)),
+	return fx.Module(name, append(opts, cap.ProvideStorage(open, fx.Private), fx.Provide(
 		func(p services.Place) cap.Options {
 			return cap.Options{DefaultGroupName: name, Version: p.Version, Registry: &subscribe.Registry{}}
 		},

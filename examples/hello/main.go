@@ -25,7 +25,9 @@ func main() {
 	})
 
 	fx.New(
-		fx.Provide(newStore, newOptions),
+		cap.ProvideStorage(sqlite.Open, "hello.db", sqlite.Config{}),
+		cap.ProvideTransport(memqueue.New, memqueue.Config{}),
+		fx.Supply(cap.Options{DefaultGroupName: "shop"}),
 		fx.Provide(cap.Module),
 		// Depending on *cap.Bus makes fx start the bus, before this hook.
 		fx.Invoke(func(lc fx.Lifecycle, _ *cap.Bus, store *gormstore.Store) {
@@ -35,6 +37,9 @@ func main() {
 }
 
 func addProduct(ctx context.Context, db *gorm.DB) error {
+	if err := db.AutoMigrate(&Product{}); err != nil {
+		return err
+	}
 	return db.Transaction(func(tx *gorm.DB) error {
 		p := Product{ID: cap.NewID(), Name: "lamp"}
 		if err := tx.Create(&p).Error; err != nil {
@@ -42,17 +47,4 @@ func addProduct(ctx context.Context, db *gorm.DB) error {
 		}
 		return cap.Publish(ctx, tx, "product.added", p) // sent only if tx commits
 	})
-}
-
-func newOptions(store *gormstore.Store) cap.Options {
-	return cap.Options{Storage: store, Transport: memqueue.New(memqueue.Config{}), DefaultGroupName: "shop"}
-}
-
-func newStore(lc fx.Lifecycle) (*gormstore.Store, error) {
-	store, err := sqlite.Open("hello.db", sqlite.Config{})
-	if err != nil {
-		return nil, err
-	}
-	lc.Append(fx.StopHook(store.Close))
-	return store, store.DB().AutoMigrate(&Product{})
 }

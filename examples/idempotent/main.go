@@ -20,10 +20,8 @@ import (
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/idempotency"
 	"github.com/capbus/gocap/idempotency/gormtracker"
-	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore"
 	"github.com/capbus/gocap/subscribe"
-	"github.com/capbus/gocap/transport"
 	"github.com/capbus/gocap/transport/memqueue"
 )
 
@@ -76,23 +74,22 @@ func run(ctx context.Context, file string) (balances map[string]int, err error) 
 		}
 	}
 	var bus *cap.Bus
-	queue := memqueue.New(memqueue.Config{})
+	var queue *memqueue.Queue
 	app := fx.New(
 		fx.NopLogger,
 		fx.Supply(cap.Options{
 			Registry: &subscribe.Registry{}, ImmediateRetries: times,
 			Logger: slog.New(slog.DiscardHandler), // most attempts fail, on purpose
-		}, store, fx.Annotate(tracker, fx.As(new(idempotency.Tracker)))),
-		fx.Provide(
-			func(s *gormstore.Store) storage.Storage { return s },
-			func() transport.Transport { return queue },
-			NewTill, cap.Module,
-		),
+		}, fx.Annotate(tracker, fx.As(new(idempotency.Tracker)))),
+		fx.Supply(store.DB()), // the application's own *gorm.DB, which stays open
+		cap.ProvideStorage(gormstore.New, gormstore.Config{}),
+		cap.ProvideTransport(memqueue.New, memqueue.Config{}),
+		fx.Provide(NewTill, cap.Module),
 		cap.Handlers(
 			subscriptions,
 			func(t *Till) ([]subscribe.Subscription, error) { return subscribe.Tagged(t, subscribe.With(lossy)) },
 		),
-		fx.Populate(&bus),
+		fx.Populate(&bus, &queue),
 	)
 	if err := app.Start(ctx); err != nil {
 		return nil, err

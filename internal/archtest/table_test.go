@@ -45,8 +45,8 @@ const leaktest = "internal/leaktest"
 // internal/engine with it: a package belongs to the most exact row.
 func table() []row {
 	return []row{
-		// Contracts. They do not know each other, nor anything else.
-		{pkg: "transport"},
+		// Contracts. They do not know each other, nor any engine or adapter.
+		{pkg: "transport", ours: []string{"internal/*"}},
 		{pkg: "storage"},
 
 		// Mechanics. Those of the rows are for the engines only, else a
@@ -77,7 +77,7 @@ func table() []row {
 			pkg:      "cap",
 			ours:     append([]string{".", "operator", "internal/metadata"}, library()...),
 			testOurs: []string{"storage/memstore", "transport/memqueue"},
-			files:    []fileRow{{names: []string{"fx.go", "*fx*_test.go"}, mods: []string{modFx}}},
+			files:    []fileRow{{names: []string{"fx.go", "fx_adapter.go", "*fx*_test.go"}, mods: []string{modFx}}},
 		},
 		{
 			pkg:  "cap/captest",
@@ -110,6 +110,9 @@ func table() []row {
 		// Their tests are in integration/telemetry, which keeps the SDK out of this module.
 		{pkg: "cap/capotel", ours: append([]string{".", "cap", "operator"}, library()...), mods: []string{modOtel, modOtel + "/metric", modOtel + "/trace"}},
 		{pkg: "cap/caphealth", ours: []string{"cap"}},
+
+		// Codecs with a library of their own. No other package links them.
+		{pkg: "codec/*", ours: []string{"transport", "codec/*", "internal/*"}, mods: []string{"*"}},
 
 		// Conformance suites.
 		{pkg: "transport/transporttest", ours: []string{"transport", "internal/*"}},

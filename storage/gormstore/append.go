@@ -91,8 +91,9 @@ func checkTopics(recs []*storage.Record) error {
 // connection.
 func (s *Store) txError(err error) error {
 	if s.d.IsMissingTable(err) {
-		return fmt.Errorf("%w: a table is missing in this transaction's database; "+
-			"Start or Migrate creates the tables in the storage's database (%w)", ErrSchema, err)
+		// %.0w wraps ErrSchema without its text, which would suggest a version conflict.
+		return fmt.Errorf("%.0wthe outbox table does not exist in this transaction's database; "+
+			"call Migrate or Start before publishing, and use a transaction of the storage's database (%w)", ErrSchema, err)
 	}
 	if errors.Is(err, driver.ErrBadConn) {
 		return fmt.Errorf("%w; the connection is lost, or rows of a query in this transaction are still open: close them first", err)

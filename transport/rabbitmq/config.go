@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"time"
+	"unicode/utf8"
 
 	"github.com/ThreeDotsLabs/watermill"
 	wmamqp "github.com/ThreeDotsLabs/watermill-amqp/v3/pkg/amqp"
@@ -24,6 +25,11 @@ const DefaultURL = "amqp://localhost:5672/"
 // DefaultExchange is the exchange of the .NET library CAP. For versions other than v1,
 // a dot and the version are appended.
 const DefaultExchange = "cap.default.router"
+
+const (
+	maxWindow      = 1 << 20              // each channel allocates a buffer of that many entries
+	maxDialTimeout = 365 * 24 * time.Hour // it is multiplied by the number of hosts
+)
 
 // QueueKind says how the queue of a group is declared.
 type QueueKind int
@@ -209,6 +215,9 @@ func (c Config) validate() error {
 	bad(c.addressErr == nil && !c.encrypted() && (c.TLS != nil || raw != nil && raw.TLSClientConfig != nil),
 		"TLS is set but URL does not begin with amqps://, so nothing would be encrypted; use amqps:// and the TLS port, usually 5671")
 	bad(len(c.Exchange) > transport.MaxTopicBytes-21, "Exchange has %d bytes; at most %d are allowed, to leave space for the version suffix", len(c.Exchange), transport.MaxTopicBytes-21)
+	bad(strings.ContainsAny(c.Exchange, "\r\n") || !utf8.ValidString(c.Exchange), "Exchange %.60q has a line end or invalid UTF-8; remove it", c.Exchange)
+	bad(c.Window > maxWindow, "Window is %d; at most %d are allowed", c.Window, maxWindow)
+	bad(c.DialTimeout > maxDialTimeout, "DialTimeout is %v, more than a year", c.DialTimeout)
 	bad(c.Queue < Quorum || c.Queue > DotNetCAP, "Queue is %v; it is one of Quorum, Classic, AsIs, DotNetCAP", c.Queue)
 	bad(c.RetryQueueAsIs && c.Queue != AsIs, "RetryQueueAsIs requires Queue to be AsIs")
 	if f := c.forVersion("").AMQP.Exchange.GenerateName; f("topic") == "" {

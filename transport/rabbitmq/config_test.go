@@ -43,6 +43,7 @@ func TestValidateNamesEverything(t *testing.T) {
 		cfg.URL = "amqps://rabbit/"
 		must(t, rabbitmq.New(cfg).Validate())
 	}
+	wantSetupError(t, rabbitmq.New(rabbitmq.Config{Exchange: "a\n", Window: 1 << 30, DialTimeout: 1 << 62}).Validate(), "Exchange", "Window", "DialTimeout")
 	quorum := wmamqp.NewNonDurableTopicConfig("", "x", "q")
 	wantSetupError(t, rabbitmq.New(rabbitmq.FromWatermill(quorum)).Validate(), "durable")
 	unnamed := wmamqp.NewDurableQueueConfig("")

@@ -44,7 +44,7 @@ type Service struct {
 // Flags adds the flags that every program has. flag.Parse comes after.
 func Flags(name string) *Service {
 	s := &Service{name: name}
-	flag.StringVar(&s.db, "db", name+".db", "SQLite `file`, or the address of a server: postgres://… or mysql://user:password@tcp(host:3306)/name")
+	flag.StringVar(&s.db, "db", name+".db", "SQLite `file`, or the address of a server: postgres://… or mysql://user:password@host:3306/name")
 	flag.StringVar(&s.url, "rabbitmq", cmp.Or(os.Getenv("GOCAP_RABBITMQ_URL"), "amqp://guest:guest@127.0.0.1:5672/"), "`address` of the broker")
 	flag.StringVar(&s.Version, "version", "v1", "`suffix` of the exchange and queue names; only programs with the same one exchange messages")
 	return s
@@ -54,9 +54,9 @@ func Flags(name string) *Service {
 // Those of the bus are made when it starts.
 func (s *Service) Open(opts cap.Options, tables ...any) (err error) {
 	silent := &gorm.Config{Logger: logger.Discard}
-	switch dsn, isMySQL := strings.CutPrefix(s.db, "mysql://"); {
-	case isMySQL:
-		s.Store, err = mysql.Open(dsn, mysql.Config{GORM: silent})
+	switch {
+	case strings.HasPrefix(s.db, "mysql://"):
+		s.Store, err = mysql.Open(s.db, mysql.Config{GORM: silent})
 	case strings.Contains(s.db, "://"):
 		s.Store, err = postgres.Open(s.db, postgres.Config{GORM: silent})
 	default:

@@ -27,7 +27,8 @@ func Migrations(t *testing.T, s *gormstore.Store, objects string) {
 func missingTables(t *testing.T, s *gormstore.Store) {
 	t.Helper()
 	err := TryPublish(t.Context(), s, Outgoing(0))
-	if !errors.Is(err, gormstore.ErrSchema) || errors.Is(err, storage.ErrTxDone) || !strings.Contains(err.Error(), "Migrate") {
+	if !errors.Is(err, gormstore.ErrSchema) || errors.Is(err, storage.ErrTxDone) || !strings.Contains(err.Error(), "Migrate") ||
+		!strings.Contains(err.Error(), "append: the outbox table does not exist") {
 		t.Errorf("append without tables: %v, want ErrSchema and what makes them", err)
 	}
 }

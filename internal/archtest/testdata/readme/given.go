@@ -27,6 +27,7 @@ import (
 	"github.com/capbus/gocap/cap/capotel"
 	"github.com/capbus/gocap/cap/captest"
 	"github.com/capbus/gocap/cap/capwm"
+	"github.com/capbus/gocap/codec/interopjson"
 	"github.com/capbus/gocap/dashboard"
 	"github.com/capbus/gocap/idempotency"
 	"github.com/capbus/gocap/idempotency/gormtracker"
@@ -108,3 +109,6 @@ var (
 	mux         *http.ServeMux
 	staffMember func(*http.Request) (name string, ok bool)
 )
+
+// yaml stands for a library that this module does not require.
+var yaml struct{ Unmarshal func([]byte, any) error }

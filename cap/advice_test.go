@@ -1,0 +1,56 @@
+package cap_test
+
+import (
+	"context"
+	"encoding/json"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/subscribe"
+)
+
+type lowerCase struct{ id int }
+
+func discard[T any](context.Context, T) error { return nil }
+
+func TestProbableMistakesAreLoggedAndNoted(t *testing.T) {
+	t.Parallel()
+	plain := subscribe.To("order.*", discard[struct{}])
+	for _, c := range []struct {
+		want string // empty if nothing is wrong
+		opts cap.Options
+		sub  subscribe.Subscription
+		msg  any
+	}{
+		{"60 * time.Second", cap.Options{FailedRetryInterval: 60}, plain, nil},
+		{"86400 * time.Second", cap.Options{SucceedMessageExpiredAfter: 24 * 3600}, plain, nil},
+		{"1296000 * time.Second", cap.Options{FailedMessageExpiredAfter: 15 * 24 * 3600}, plain, nil},
+		{"ImmediateRetries to -1", cap.Options{FailedRetryCount: 3, FailedRetryInterval: time.Minute}, plain, nil},
+		{"white space", cap.Options{DefaultGroupName: "shop "}, plain, nil},
+		{"30 * time.Second", cap.Options{}, subscribe.To("a", discard[int], subscribe.Timeout(30)), nil},
+		{"order.*", cap.Options{}, subscribe.To("order*", discard[int]), nil},
+		{"no exported fields", cap.Options{}, subscribe.To("a", discard[*lowerCase]), nil},
+		{"no exported fields", cap.Options{}, plain, lowerCase{id: 1}},
+		{"json.RawMessage", cap.Options{}, plain, []byte(`{"ID":1}`)},
+		{"", cap.Options{FailedRetryCount: 3, SucceedMessageExpiredAfter: -1}, plain, struct{}{}},
+		{"", cap.Options{FailedRetryCount: 4, FailedRetryInterval: time.Millisecond}, subscribe.To("a", discard[time.Time]), []byte("{binary")},
+		{"", cap.Options{}, subscribe.To("a", discard[*cap.Message]), json.RawMessage(`{}`)},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			var log lockedBuffer
+			c.opts.Logger, c.opts.AllowUnroutable = log.logger(), true
+			r := running(t, c.opts, c.sub)
+			for range 2 {
+				if err := r.Publish(t.Context(), cap.NoTx, "other", c.msg); err != nil {
+					t.Fatal(err)
+				}
+			}
+			notes := r.Health(t.Context()).Notes
+			if len(notes) != min(1, len(c.want)) || c.want != "" && (!anyHas(notes, c.want) || !log.has("WARN", c.want)) {
+				t.Errorf("want %q once in the log and in the notes %q", c.want, notes)
+			}
+		})
+	}
+}

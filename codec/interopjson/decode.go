@@ -1,0 +1,106 @@
+package interopjson
+
+import (
+	stdjson "encoding/json"
+	"errors"
+	"fmt"
+	"reflect"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/go-json-experiment/json"
+	"github.com/go-json-experiment/json/jsontext"
+	jsonv1 "github.com/go-json-experiment/json/v1"
+
+	"github.com/capbus/gocap/internal/jsonbody"
+)
+
+// Decode implements transport.Codec.
+func (c Codec) Decode(body []byte, v any) error {
+	body, err := jsonbody.Prepare(body)
+	if err = errors.Join(err, c.Validate()); err != nil {
+		return err
+	}
+	err = json.Unmarshal(body, v, jsonv1.DefaultOptionsV1(), jsonv1.MatchCaseSensitiveDelimiter(false),
+		jsonv1.ReportErrorsWithLegacySemantics(false), json.WithUnmarshalers(json.UnmarshalFromFunc(c.decodeValue)))
+	if err != nil {
+		return explain(err, reflect.TypeOf(v))
+	}
+	return nil
+}
+
+// decodeValue decodes times and numbers. errors.ErrUnsupported selects the default.
+func (c Codec) decodeValue(dec *jsontext.Decoder, p any) error {
+	kind := dec.PeekKind()
+	if kind != '"' && kind != '0' {
+		return errors.ErrUnsupported
+	}
+	when, isTime := p.(*time.Time)
+	untyped, isAny := p.(*any)
+	if ours := isTime || isAny && kind == '0' || isNumber(reflect.ValueOf(p).Elem()); !ours {
+		return errors.ErrUnsupported
+	}
+	token, err := dec.ReadToken()
+	if err != nil {
+		return err
+	}
+	switch text := strings.TrimSpace(token.String()); {
+	case isTime && kind == '0':
+		*when, err = c.parseEpoch(text)
+	case isTime:
+		*when, err = c.parseTime(text)
+	case isAny:
+		*untyped = stdjson.Number(text)
+	case text == "null" || stdjson.Unmarshal([]byte(text), p) != nil:
+		err = expectedError(jsonbody.Expected(reflect.TypeOf(p)))
+	}
+	return err
+}
+
+func isNumber(v reflect.Value) bool {
+	return v.Type() == reflect.TypeFor[stdjson.Number]() || (v.CanInt() || v.CanUint() || v.CanFloat()) && !jsonbody.DecodesItself(v.Type())
+}
+
+// expectedError describes the form that a value should have had.
+type expectedError string
+
+func (e expectedError) Error() string { return string(e) }
+
+// explain replaces the library's error, which quotes the body.
+func explain(err error, target reflect.Type) error {
+	if syntax, ok := errors.AsType[*jsontext.SyntacticError](err); ok {
+		return fmt.Errorf("json: the body is invalid or nested too deeply (byte %d)", syntax.ByteOffset)
+	}
+	semantic, ok := errors.AsType[*json.SemanticError](err)
+	if !ok || semantic.GoType == nil {
+		return fmt.Errorf("json: cannot decode into %v", target)
+	}
+	expected := expectedError(jsonbody.Expected(semantic.GoType))
+	errors.As(err, &expected)
+	return errors.New(jsonbody.Problem(fieldPath(semantic.JSONPointer, target), string(expected)))
+}
+
+// fieldPath returns the steps of a pointer, without map keys, which are data.
+func fieldPath(pointer jsontext.Pointer, t reflect.Type) (path []string) {
+	plain := strings.NewReplacer("_", "", "-", "").Replace
+	for step := range pointer.Tokens() {
+		switch t = jsonbody.Indirect(t); t.Kind() {
+		case reflect.Slice, reflect.Array:
+			t = t.Elem()
+		case reflect.Map:
+			t, step = t.Elem(), "*"
+		case reflect.Struct:
+			fields := jsonbody.Fields(t)
+			i := slices.IndexFunc(fields, func(f jsonbody.Field) bool { return strings.EqualFold(plain(f.Name), plain(step)) })
+			if i < 0 {
+				return path
+			}
+			t = fields[i].Type
+		default:
+			return path
+		}
+		path = append(path, step)
+	}
+	return path
+}

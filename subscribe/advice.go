@@ -1,0 +1,49 @@
+package subscribe
+
+import (
+	"log/slog"
+	"strings"
+	"time"
+
+	"github.com/capbus/gocap/transport"
+)
+
+// advise warns of settings that are valid, but hardly what was meant.
+func (c *ConsumerConfig) advise(s Subscription) {
+	of := " of subscription " + s.String()
+	c.Advice.Name("topic"+of, s.topic)
+	c.Advice.Duration("Timeout"+of, s.timeout)
+	c.Advice.Duration("FailedRetryInterval"+of, s.retryInterval)
+	if s.retry != nil {
+		c.Advice.Duration("BrokerRetry"+of, s.retry.Wait)
+	}
+	if s.codec == transport.JSON || s.codec == nil && c.Codec == transport.JSON {
+		c.Advice.MessageType(s.message)
+	}
+	for word := range strings.SplitSeq(s.topic, ".") {
+		if len(word) > 1 && strings.ContainsAny(word, "*#") {
+			c.Advice.Warn("a wildcard inside a word matches only itself; separate it with a dot, as in order.* or order.#",
+				slog.String("subscription", s.String()))
+		}
+	}
+	if p := c.policyOf(s); s.retryInterval > 0 && p.Backoff == nil && p.Count > 1 && p.Count-1 <= p.Immediate {
+		c.Advice.Warn("FailedRetryInterval of a subscription never applies, because all of its retries are immediate; "+
+			"set Options.ImmediateRetries to -1, or give subscribe.RetryBackoff instead",
+			slog.String("subscription", s.String()), slog.Int("attempts", p.Count), slog.Duration("interval", s.retryInterval))
+	}
+}
+
+// unservedAfter is how long subscriptions in Default may wait for a bus without a warning.
+// Only a timer can notice, because fx never calls a constructor that nothing depends on.
+const unservedAfter = 5 * time.Second
+
+func (r *Registry) warnIfUnserved() {
+	r.mu.Lock()
+	waiting := r.subs[r.accounted:]
+	r.accounted = len(r.subs)
+	r.mu.Unlock()
+	if len(waiting) > 0 {
+		slog.Warn("no bus serves the subscriptions of cap.Subscribe yet; with fx, add fx.Invoke(func(*cap.Bus) {}); "+
+			"otherwise start a bus whose Options.Registry is nil", slog.Int("subscriptions", len(waiting)), slog.String("first", waiting[0].String()))
+	}
+}
