@@ -29,9 +29,6 @@ type (
 	Message = transport.Message
 )
 
-// maxBatch lets math.MaxInt mean "as many as possible" without overflowing in the engines.
-const maxBatch = 1 << 20
-
 // Bus publishes and consumes. Its methods may be called concurrently.
 type Bus struct {
 	opts Options
@@ -65,9 +62,7 @@ func New(opts Options) (*Bus, error) {
 	byDefault := opts.Registry == nil
 	intervalGiven := opts.FailedRetryInterval != 0
 	opts = opts.WithDefaults()
-	for _, n := range []*int{&opts.BatchSize, &opts.SendWindow, &opts.CollectorBatchSize} {
-		*n = min(*n, maxBatch)
-	}
+	saturate(&opts)
 	opts.Logger = clip.Logger(opts.Logger)
 	if v, ok := opts.Transport.(transport.Versioned); ok {
 		opts.Transport = v.ForVersion(opts.Version)

@@ -41,7 +41,7 @@ func jsonCodecs() []transport.Codec { return []transport.Codec{transport.JSON, i
 func TestByteOrderMarkAndCompactOffsets(t *testing.T) {
 	t.Parallel()
 	const stamp = "2026-03-04T10:20:30+0000"
-	body := "\uFEFF" + strings.ReplaceAll(`{"at": "*", "buyer_note":"*", "x":["*"], "Lines":[null,{"At":"2026-03-04T18:20:30.0\u002B0800"}], "Due":{"k":"*"}}`, "*", stamp)
+	body := "\uFEFF" + strings.ReplaceAll(`{"at": "*", "buyer_note":"*", "x":["*"], "Lines":[null,{"At":"2026-03-04T18:20:30.0\u002B0800"}], "Due":{"k":"2026-03-04 10:20:30Z"}}`, "*", stamp)
 	want := time.Date(2026, 3, 4, 10, 20, 30, 0, time.UTC)
 	for _, c := range jsonCodecs() {
 		var o order
@@ -118,7 +118,7 @@ func TestInteropNumbersKeepTheirDigits(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, body := range []string{string(own), `{"Id":"9007199254740993","Amount":"0.10","BuyerNote":"007","count":2,"extra":[1.50,"2"]}`} {
+	for _, body := range []string{string(own), `{"Id":"9007199254740993","Amount":"0.10","BuyerNote":"007","count":2.0,"extra":[1.50,"2"]}`} {
 		var got order
 		if err := (interopjson.Codec{}).Decode([]byte(body), &got); err != nil || !reflect.DeepEqual(got, want) {
 			t.Errorf("%s: %+v, %v", body, got, err)

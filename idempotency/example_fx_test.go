@@ -12,10 +12,8 @@ import (
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/idempotency"
 	"github.com/capbus/gocap/idempotency/memtracker"
-	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/memstore"
 	"github.com/capbus/gocap/subscribe"
-	"github.com/capbus/gocap/transport"
 	"github.com/capbus/gocap/transport/memqueue"
 )
 
@@ -57,9 +55,9 @@ func Example_fx() {
 	app := fx.New(
 		fx.NopLogger,
 		fx.Supply(cap.Options{Registry: &subscribe.Registry{}, Logger: slog.New(slog.DiscardHandler)}),
+		cap.ProvideStorage(memstore.New, memstore.Config{}),
+		cap.ProvideTransport(memqueue.New, memqueue.Config{}),
 		fx.Provide(
-			func() storage.Storage { return memstore.New(memstore.Config{}) },
-			func() transport.Transport { return memqueue.New(memqueue.Config{}) },
 			func() idempotency.Tracker { return memtracker.New(memtracker.Config{}) },
 			NewMailer, cap.Module,
 		),

@@ -52,10 +52,19 @@ func (c Codec) decodeValue(dec *jsontext.Decoder, p any) error {
 		*when, err = c.parseTime(text)
 	case isAny:
 		*untyped = stdjson.Number(text)
-	case text == "null" || stdjson.Unmarshal([]byte(text), p) != nil:
+	case !parseNumber(text, p):
 		err = expectedError(jsonbody.Expected(reflect.TypeOf(p)))
 	}
 	return err
+}
+
+// parseNumber also accepts 12.0 for an integer, which is how a decimal or double is written.
+func parseNumber(text string, p any) bool {
+	if stdjson.Unmarshal([]byte(text), p) == nil {
+		return text != "null"
+	}
+	whole, fraction, _ := strings.Cut(text, ".")
+	return strings.Trim(fraction, "0") == "" && whole != "null" && stdjson.Unmarshal([]byte(whole), p) == nil
 }
 
 func isNumber(v reflect.Value) bool {

@@ -17,8 +17,8 @@ import (
 
 var compactOffset = regexp.MustCompile(`^(".*:[\d.]+[+-]\d\d)(\d\d)"$`)
 
-// RepairTimes rewrites the offset +0000 as +00:00 where t has a time.Time. It returns nil
-// if there is nothing to rewrite.
+// RepairTimes rewrites the offset +0000 as +00:00, and a space after the date as T, where t
+// has a time.Time. It returns nil if there is nothing to rewrite.
 func RepairTimes(body []byte, t reflect.Type) (repaired []byte) {
 	copied := 0
 	_ = walk(body, t, func(w *walker, f Field, raw []byte) error { // decoding reports invalid bodies
@@ -27,7 +27,7 @@ func RepairTimes(body []byte, t reflect.Type) (repaired []byte) {
 			return nil
 		}
 		// time.Time also refuses escapes, such as .NET's \u002B for the plus sign.
-		if fixed := compactOffset.ReplaceAllString(`"`+text+`"`, `$1:$2"`); fixed != string(raw) && new(time.Time).UnmarshalJSON([]byte(fixed)) == nil {
+		if fixed := compactOffset.ReplaceAllString(`"`+strings.Replace(text, " ", "T", 1)+`"`, `$1:$2"`); fixed != string(raw) && new(time.Time).UnmarshalJSON([]byte(fixed)) == nil {
 			end := int(w.InputOffset())
 			repaired = append(append(repaired, body[copied:end-len(raw)]...), fixed...)
 			copied = end
