@@ -45,13 +45,15 @@ const leaktest = "internal/leaktest"
 // internal/engine with it: a package belongs to the most exact row.
 func table() []row {
 	return []row{
-		// Contracts. They do not know each other, nor any engine or adapter.
-		{pkg: "transport", ours: []string{"internal/*"}},
+		// Contracts. They do not know each other, nor anything else but the helpers of
+		// the default codec.
+		{pkg: "transport", ours: []string{"internal/jsonbody"}},
+		{pkg: "internal/jsonbody"},
 		{pkg: "storage"},
 
 		// Mechanics. Those of the rows are for the engines only, else a
 		// transport could reach storage through them.
-		{pkg: "internal/*", ours: []string{"internal/*"}},
+		{pkg: "internal/*", ours: []string{"internal/*", "internal/jsonbody"}},
 		{pkg: leaktest, mods: []string{modGoleak}},
 		{pkg: "internal/pgpool", ours: []string{"internal/*"}, mods: []string{"*"}},
 		{pkg: "internal/mysqlpool", ours: []string{"internal/*"}, mods: []string{"*"}},
@@ -112,7 +114,7 @@ func table() []row {
 		{pkg: "cap/caphealth", ours: []string{"cap"}},
 
 		// Codecs with a library of their own. No other package links them.
-		{pkg: "codec/*", ours: []string{"transport", "codec/*", "internal/*"}, mods: []string{"*"}},
+		{pkg: "codec/*", ours: []string{"transport", "codec/*", "internal/*", "internal/jsonbody"}, mods: []string{"*"}},
 
 		// Conformance suites.
 		{pkg: "transport/transporttest", ours: []string{"transport", "internal/*"}},

@@ -11,8 +11,6 @@ import (
 	"strconv"
 	"strings"
 	"time"
-
-	"github.com/capbus/gocap/internal/clip"
 )
 
 var compactOffset = regexp.MustCompile(`^(".*:[\d.]+[+-]\d\d)(\d\d)"$`)
@@ -64,7 +62,7 @@ func Problem(path []string, expected string) string {
 	if len(path) == 0 {
 		return "json: expected " + expected
 	}
-	return fmt.Sprintf("json: field %s: expected %s", clip.Text(strings.Join(path, "."), 200), expected)
+	return fmt.Sprintf("json: field %.200s: expected %s", strings.Join(path, "."), expected)
 }
 
 // A visitor gets each value that is not null and is decoded as a whole.
