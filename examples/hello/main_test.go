@@ -5,6 +5,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -25,6 +26,11 @@ func TestREADMEShowsThisProgram(t *testing.T) {
 	_, code, _ := strings.Cut(string(program), "\npackage main")
 	if !strings.Contains(string(readme), "```go\npackage main"+code+"```") {
 		t.Error("README.md does not show examples/hello/main.go")
+	}
+	chinese, err := os.ReadFile("../../README.zh-CN.md")
+	comments := regexp.MustCompile(`//.*`)
+	if err != nil || !strings.Contains(comments.ReplaceAllString(string(chinese), ""), comments.ReplaceAllString(code, "")) {
+		t.Errorf("README.zh-CN.md does not show examples/hello/main.go (%v)", err)
 	}
 }
 

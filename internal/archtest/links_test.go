@@ -24,7 +24,7 @@ func TestLinksInTheDocsLead(t *testing.T) {
 		t.Fatal(err)
 	}
 	found := 0
-	for _, doc := range append(docs, "README.md") {
+	for _, doc := range append(docs, "README.md", "README.zh-CN.md") {
 		text, err := fs.ReadFile(files, doc)
 		if err != nil {
 			t.Fatal(err)

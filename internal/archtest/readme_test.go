@@ -38,7 +38,7 @@ func TestCodeInTheDocsCompiles(t *testing.T) {
 		t.Fatal(err)
 	}
 	sources := map[string][]byte{"given.go": head}
-	for _, doc := range append(docs, "README.md") {
+	for _, doc := range append(docs, "README.md", "README.zh-CN.md") {
 		text, err := fs.ReadFile(files, doc)
 		if err != nil {
 			t.Fatal(err)
