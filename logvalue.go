@@ -42,6 +42,8 @@ func (o Options) LogValue() slog.Value {
 		slog.Int("Concurrency", o.Concurrency),
 		slog.Int("SendWindow", o.SendWindow),
 		slog.Int("BatchSize", o.BatchSize),
+		slog.Int("MaxInboxBacklog", o.MaxInboxBacklog),
+		slog.Int("MaxInFlightBytes", o.MaxInFlightBytes),
 		slog.Duration("HandlerTimeout", o.HandlerTimeout),
 		slog.Duration("StopTimeout", o.StopTimeout),
 		slog.Duration("StallTimeout", o.StallTimeout),

@@ -107,7 +107,8 @@ type Options struct {
 	// UseStorageLock lets only one instance at a time poll for rows without a live owner.
 	// There is one lock for the outbox and one per subscription, held for FallbackWindow
 	// by the database's clock and released by Stop. It saves queries with very many
-	// instances, and is not needed for correctness. Defaults to false.
+	// instances, and is not needed for correctness. With it, a received message stays with
+	// the instance that received it, and MaxInboxBacklog has no effect. Defaults to false.
 	UseStorageLock bool
 	// SendTrace holds hooks for published messages. Defaults to none.
 	SendTrace *processor.Trace `ignored:"true"`
@@ -142,6 +143,15 @@ type Options struct {
 	// BatchSize is the most rows in one statement, or messages in one send.
 	// Defaults to 500.
 	BatchSize int
+	// MaxInboxBacklog is how many messages of a subscription may wait in the inbox, where
+	// any instance can take them, before its group stops receiving. It does not count
+	// retries without a key, and applies to messages with a key only while they keep all
+	// workers busy. Defaults to 20000.
+	MaxInboxBacklog int
+	// MaxInFlightBytes is the size of the headers and bodies in memory at which the outbox,
+	// and each group, stops loading messages. A single larger message is still processed.
+	// The transport's prefetch is separate. Defaults to 33554432.
+	MaxInFlightBytes int
 	// HandlerTimeout ends the context of a handler after this time. The wait for the
 	// inbox transaction does not count. Without a timeout, a handler that hangs keeps
 	// its message and its worker for as long as it hangs, for example in a statement
@@ -216,6 +226,8 @@ func (o Options) WithDefaults() Options {
 	o.Concurrency = cmp.Or(o.Concurrency, runtime.NumCPU())
 	o.SendWindow = cmp.Or(o.SendWindow, 2000)
 	o.BatchSize = cmp.Or(o.BatchSize, 500)
+	o.MaxInboxBacklog = cmp.Or(o.MaxInboxBacklog, 20000)
+	o.MaxInFlightBytes = cmp.Or(o.MaxInFlightBytes, 32<<20)
 	o.StallTimeout = cmp.Or(o.StallTimeout, 5*time.Minute)
 	o.StopTimeout = cmp.Or(o.StopTimeout, 25*time.Second)
 	if len(o.AllowedReplyTopics) == 0 {
@@ -294,6 +306,8 @@ func (o Options) checkEngines(v *validation) {
 	v.goroutines("Concurrency", o.Concurrency, subscribe.MaxConcurrency)
 	v.count("SendWindow", o.SendWindow)
 	v.count("BatchSize", o.BatchSize)
+	v.count("MaxInboxBacklog", o.MaxInboxBacklog)
+	v.count("MaxInFlightBytes", o.MaxInFlightBytes)
 	v.check(o.HandlerTimeout >= 0, "HandlerTimeout", fmt.Sprintf("%s is negative; 0 means none", o.HandlerTimeout))
 	v.duration("StopTimeout", o.StopTimeout)
 	for _, topic := range o.AllowedReplyTopics {

@@ -156,8 +156,8 @@ func (b *Bus) assemble(e *engines, subs []subscribe.Subscription) error {
 		Context: b.handlerContext, Reply: b.reply, AllowedReplies: o.AllowedReplyTopics,
 		Receivers: o.ConsumerCount, Concurrency: o.Concurrency, BatchSize: o.BatchSize, Timeout: o.HandlerTimeout,
 		UnhandledAfter: o.UnhandledAfter, AdoptInterval: o.FallbackWindow / 3,
-		Probation: o.FallbackWindow, TxHold: o.FallbackWindow / 2,
-		MaxBytes: engine.MaxPollBytes, Locked: o.UseStorageLock, Trace: o.HandleTrace,
+		Probation: o.FallbackWindow, TxHold: o.FallbackWindow / 2, MaxInFlightBytes: o.MaxInFlightBytes,
+		MaxBytes: engine.PollBytes(o.MaxInFlightBytes), Locked: o.UseStorageLock, Trace: o.HandleTrace,
 	})
 	if err != nil {
 		return err
@@ -165,20 +165,24 @@ func (b *Bus) assemble(e *engines, subs []subscribe.Subscription) error {
 	e.consumer = c.Consumer
 	e.handleRetry = processor.NewNeedRetry(processor.NeedRetryConfig{
 		Keeper: e.handling, Hand: e.consumer.Hand(), Taker: e.consumer, Log: b.log,
-		PollInterval: o.PollInterval, BatchSize: o.BatchSize, MaxBytes: engine.MaxPollBytes, Locked: o.UseStorageLock,
+		PollInterval: o.PollInterval, BatchSize: o.BatchSize, MaxBytes: engine.PollBytes(o.MaxInFlightBytes), Locked: o.UseStorageLock,
 		TakenOver: subscribe.TraceTakenOver(o.HandleTrace, b.log),
+		Behind:    e.consumer.SetBehind,
 	})
+	if !o.UseStorageLock { // only the holder of the lock would handle shared rows
+		e.consumer.Share(consumer.Sharing{MaxBacklog: o.MaxInboxBacklog, Poll: e.handleRetry.ExpectUnowned})
+	}
 	e.consumer.OnLater(e.handleRetry.Later)
 	e.handleOrder = processor.NewOrder(processor.OrderConfig{
-		Keeper: e.handling, Hand: e.consumer.Hand(), Taker: keyTaker{e.consumer}, Log: b.log,
-		PollInterval: o.PollInterval, BatchSize: o.BatchSize, MaxBytes: engine.MaxPollBytes,
+		Keeper: e.handling, Hand: e.consumer.Hand(), Taker: keyTaker{e.consumer, e.consumer.KeyRoom}, Log: b.log,
+		PollInterval: o.PollInterval, BatchSize: o.BatchSize, MaxBytes: engine.PollBytes(o.MaxInFlightBytes),
 	})
 	e.consumer.OnKeys(e.handleOrder)
 	e.sender = &declaring{Transport: o.Transport, srcs: e.consumer.Sources()}
 	e.dispatcher, e.sendRetry = processor.NewDispatcher(processor.DispatcherConfig{
 		Transport: e.sender, Log: b.log, Policy: policy, Callback: b.callback(gocap.Publish),
 		KeepSent: o.SucceedMessageExpiredAfter, AllowUnroutable: o.AllowUnroutable,
-		SendWindow: o.SendWindow, BatchSize: o.BatchSize, SendTimeout: sendTimeout,
+		SendWindow: o.SendWindow, BatchSize: o.BatchSize, SendTimeout: sendTimeout, MaxInFlightBytes: o.MaxInFlightBytes,
 		Probation: o.FallbackWindow, Locked: o.UseStorageLock, Trace: o.SendTrace, Also: e.otherRenewers(storage.Outbox),
 	}, e.sending, o.PollInterval)
 	e.waker = processor.NewWaker(e.sending, e.dispatcher, e.sendRetry, b.log)

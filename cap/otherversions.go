@@ -3,6 +3,7 @@ package cap
 import (
 	"slices"
 
+	"github.com/capbus/gocap/internal/consumer"
 	"github.com/capbus/gocap/internal/engine"
 	"github.com/capbus/gocap/processor"
 	"github.com/capbus/gocap/storage"
@@ -38,15 +39,15 @@ func (b *Bus) instance(box storage.Box, version string) storage.Instance {
 
 // feedOtherVersions makes what finds the rows of the other versions.
 func (b *Bus) feedOtherVersions(e *engines) {
-	o := b.opts
+	o, inbox := b.opts, consumer.OtherVersions{Consumer: e.consumer}
 	for _, a := range e.others {
 		cfg := processor.NeedRetryConfig{
-			Hand: e.consumer.Hand(), Taker: e.consumer, Log: b.log,
-			PollInterval: o.PollInterval, BatchSize: o.BatchSize, MaxBytes: engine.MaxPollBytes, Locked: o.UseStorageLock,
+			Hand: e.consumer.Hand(), Taker: inbox, Log: b.log,
+			PollInterval: o.PollInterval, BatchSize: o.BatchSize, MaxBytes: engine.PollBytes(o.MaxInFlightBytes), Locked: o.UseStorageLock,
 		}
 		keys := processor.OrderConfig{
-			Hand: cfg.Hand, Taker: keyTaker{e.consumer}, Log: b.log,
-			PollInterval: o.PollInterval, BatchSize: o.BatchSize, MaxBytes: engine.MaxPollBytes,
+			Hand: cfg.Hand, Taker: keyTaker{e.consumer, inbox.KeyRoom}, Log: b.log,
+			PollInterval: o.PollInterval, BatchSize: o.BatchSize, MaxBytes: engine.PollBytes(o.MaxInFlightBytes),
 		}
 		onKeys := e.consumer.OnAlsoKeys
 		if a.box == storage.Outbox {

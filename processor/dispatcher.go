@@ -1,6 +1,7 @@
 package processor
 
 import (
+	"cmp"
 	"context"
 	"sync"
 	"sync/atomic"
@@ -48,6 +49,8 @@ type DispatcherConfig struct {
 	Probation time.Duration
 	// Also holds the leases of additional versions, which share the main watchdog.
 	Also []*engine.Renewer
+	// MaxInFlightBytes limits the headers and bodies in flight; 0 means the default.
+	MaxInFlightBytes int
 }
 
 // Dispatcher sends the rows of the outbox that it is given.
@@ -77,6 +80,7 @@ type Dispatcher struct {
 // NewDispatcher returns a Dispatcher and the NeedRetry that feeds it; the Run
 // of each does the work.
 func NewDispatcher(cfg DispatcherConfig, renewer *engine.Renewer, poll time.Duration) (*Dispatcher, *NeedRetry) {
+	cfg.MaxInFlightBytes = cmp.Or(cfg.MaxInFlightBytes, engine.MaxInFlightBytes)
 	d := &Dispatcher{cfg: cfg, renewer: renewer, freed: make(chan struct{}, 1), keyFree: make(chan struct{}, 1), topics: map[string]int{}}
 	d.unroutableLog = &ratelog.Logger{Log: cfg.Log.Log, Every: time.Minute}
 	d.queue = engine.NewQueue(func(string) int { return perTopic })
@@ -96,11 +100,11 @@ func NewDispatcher(cfg DispatcherConfig, renewer *engine.Renewer, poll time.Dura
 	}
 	d.retry = NewNeedRetry(NeedRetryConfig{
 		Keeper: renewer, Hand: &d.executor.InFlight, Taker: d, Log: cfg.Log,
-		PollInterval: poll, BatchSize: cfg.BatchSize, MaxBytes: engine.MaxPollBytes, Locked: cfg.Locked, TakenOver: cfg.Trace.takenOver(cfg.Log),
+		PollInterval: poll, BatchSize: cfg.BatchSize, MaxBytes: engine.PollBytes(cfg.MaxInFlightBytes), Locked: cfg.Locked, TakenOver: cfg.Trace.takenOver(cfg.Log),
 	})
 	d.order = NewOrder(OrderConfig{
 		Keeper: renewer, Hand: &d.executor.InFlight, Taker: d, Log: cfg.Log,
-		PollInterval: poll, BatchSize: cfg.BatchSize, MaxBytes: engine.MaxPollBytes,
+		PollInterval: poll, BatchSize: cfg.BatchSize, MaxBytes: engine.PollBytes(cfg.MaxInFlightBytes),
 	})
 	d.executor.AddKeyListener(d.order)
 	check := func(ctx context.Context) error {
@@ -148,7 +152,7 @@ func (d *Dispatcher) Room() []storage.Lane {
 
 // free is how many rows more may be in flight.
 func (d *Dispatcher) free() int {
-	if d.bytes.Load() > engine.MaxInFlightBytes || d.breaker.isOpen() || d.executor.Draining() {
+	if d.bytes.Load() > int64(d.cfg.MaxInFlightBytes) || d.breaker.isOpen() || d.executor.Draining() {
 		return 0
 	}
 	return d.cfg.SendWindow - (d.executor.InFlight.Len() - int(d.keyed.Load()))
@@ -222,7 +226,7 @@ func (d *Dispatcher) KeyRoom() []KeyLane {
 		return nil
 	}
 	free := d.cfg.SendWindow - int(d.keyed.Load())
-	if d.bytes.Load() > engine.MaxInFlightBytes {
+	if d.bytes.Load() > int64(d.cfg.MaxInFlightBytes) {
 		free = 0
 	}
 	return []KeyLane{{Limit: free}}

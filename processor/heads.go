@@ -2,6 +2,7 @@ package processor
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/capbus/gocap/internal/engine"
@@ -17,7 +18,7 @@ func (o *Order) pollRequested(ctx context.Context, t *engine.Lease, lanes []KeyL
 		o.mu.Lock()
 		var list []*request
 		if s := o.lanes[key]; s != nil {
-			list = s.requests.due(time.Now(), min(l.Limit, o.cfg.BatchSize))
+			list = s.requests.due(time.Now(), pageFor(l.Limit, o.cfg.BatchSize))
 		}
 		o.mu.Unlock()
 		if len(list) == 0 {
@@ -72,70 +73,74 @@ func (o *Order) requestAgain(lane queueKey, list []*request, found map[string]fi
 			again = false
 		}
 		if again {
-			s.requests.put(next)
+			s.requests.putWithin(next, maxRequests+o.cfg.BatchSize)
 		}
 	}
 }
 
-// scan reads a page of each queue that is not read to its end.
-func (o *Order) scan(ctx context.Context, t *engine.Lease, lanes []KeyLane) error {
-	if len(o.cursors) == 0 {
-		return nil
-	}
-	begun := time.Now()
-	there := map[queueKey]bool{}
-	for i := range lanes {
-		l := &lanes[i]
+// scannable returns the queues in which a scan can continue now. It is called before
+// requested keys use up the capacity, so that they cannot starve the other keys.
+func (o *Order) scannable(lanes []KeyLane) (open []*KeyLane) {
+	for i, l := range lanes {
 		key := queueKey{l.Group, l.Subscriber}
-		there[key] = true
-		after, some := o.cursors[key]
-		if !some || l.Limit <= 0 {
+		if _, some := o.cursors[key]; some && l.Limit > 0 {
+			open = append(open, &lanes[i])
+		}
+	}
+	return open
+}
+
+// scan reads a page of each queue. It ends when no queue can continue; one without
+// capacity keeps its cursor and does not delay the next scan of the others.
+func (o *Order) scan(ctx context.Context, t *engine.Lease, lanes []*KeyLane) error {
+	begun, more := time.Now(), false
+	for _, l := range lanes {
+		key := queueKey{l.Group, l.Subscriber}
+		if l.Limit <= 0 && o.crowded(key) {
 			continue
 		}
-		found, err := o.poll(ctx, t, l, storage.HeadQuery{Group: l.Group, Subscriber: l.Subscriber, After: after, Limit: o.cfg.BatchSize}, nil)
+		found, err := o.poll(ctx, t, l, storage.HeadQuery{Group: l.Group, Subscriber: l.Subscriber, After: o.cursors[key], Limit: o.cfg.BatchSize}, nil)
 		if err != nil {
 			return err
 		}
-		o.proceed(key, found)
-	}
-	for key := range o.cursors {
-		if !there[key] {
-			delete(o.cursors, key)
-		}
+		more = o.proceed(key, found) || more
 	}
 	o.spent += time.Since(begun)
-	if len(o.cursors) == 0 {
+	if o.scanning && !more {
 		o.end()
 	}
 	return nil
 }
 
-// proceed moves the cursor of a queue to the last key before the first one that
-// there was no capacity for, and expects rows that will be due.
-func (o *Order) proceed(lane queueKey, found map[string]finding) {
-	last, stop := o.cursors[lane], ""
-	for key, f := range found {
-		if f.what == noCapacity && (stop == "" || key < stop) {
-			stop = key
-		}
-	}
+// crowded reports whether a queue has too many requests to add a page of keys.
+func (o *Order) crowded(lane queueKey) bool {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return len(o.state(lane).requests.order) > maxRequests
+}
+
+// proceed requests the keys of a page that could not start, moves the queue's cursor
+// past them, and reports whether another page follows.
+func (o *Order) proceed(lane queueKey, found map[string]finding) (more bool) {
+	last, now := o.cursors[lane], time.Now()
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	s := o.state(lane)
 	for key, f := range found {
-		if stop != "" && key >= stop {
-			continue
-		}
 		last = max(last, key)
-		if f.what == notYet {
+		switch f.what {
+		case notYet:
 			s.requests.put(request{key: key, at: f.at})
+		case noCapacity: // above maxRequests, so that new rows cannot keep old ones out
+			s.requests.putWithin(request{key: key, at: now}, maxRequests+o.cfg.BatchSize)
 		}
 	}
-	if stop == "" && len(found) < o.cfg.BatchSize {
+	if len(found) < o.cfg.BatchSize {
 		delete(o.cursors, lane)
-		return
+		return false
 	}
 	o.cursors[lane] = last
+	return true
 }
 
 // finding is what a poll has found of a key.
@@ -164,6 +169,7 @@ func (o *Order) poll(ctx context.Context, t *engine.Lease, l *KeyLane, q storage
 	if err != nil {
 		return nil, err
 	}
+	inRequestOrder(heads, q.Keys)
 	found, own, orphans := o.sort(t.Number(), l, heads)
 	var recs []*storage.Record
 	if len(own) > 0 {
@@ -194,6 +200,15 @@ func (o *Order) poll(ctx context.Context, t *engine.Lease, l *KeyLane, q storage
 	l.Limit -= len(admitted)
 	o.cfg.Taker.Admit(t, admitted)
 	return found, nil
+}
+
+// inRequestOrder sorts heads like keys, so that the longest wait ends first.
+func inRequestOrder(heads []storage.Head, keys []string) {
+	rank := make(map[string]int, len(keys))
+	for i, key := range keys {
+		rank[key] = i
+	}
+	slices.SortStableFunc(heads, func(a, b storage.Head) int { return rank[a.Key] - rank[b.Key] })
 }
 
 // sort classifies heads, taking as many as the capacity and MaxBytes allow.

@@ -37,6 +37,8 @@ type NeedRetryConfig struct {
 	TakenOver func(ctx context.Context, recs []*storage.Record)
 	// Locked polls for unowned rows only while holding the storage's lock.
 	Locked bool
+	// Behind is told after a takeover whether a queue may have more such rows; may be nil.
+	Behind func(group, subscriber string, behind bool)
 }
 
 // NeedRetry polls one table for this instance's due rows and for rows without a live
@@ -50,19 +52,19 @@ type NeedRetry struct {
 	// Used only by Run.
 	lease    *engine.Lease
 	lanes    map[queueKey]*queueState
-	start    time.Time     // when the next scan from the start is due
-	took     time.Duration // of the last scan from the start
-	earliest time.Time     // the next scan does not begin before then
-	rest     time.Time     // after an error: no poll before
-	orphan   bool          // the last takeover came back full
-	quiet    bool          // the last scan from the start has found nothing
-	timed    time.Time     // when a due time last triggered a poll
-	turn     int           // alternates an odd slot between owned and unowned rows
+	start    time.Time         // when the next scan from the start is due
+	took     time.Duration     // of the last scan from the start
+	earliest time.Time         // the next scan does not begin before then
+	rest     time.Time         // after an error: no poll before
+	unowned  map[queueKey]bool // queues that may have rows without a live owner
+	quiet    bool              // the last scan from the start has found nothing
+	timed    time.Time         // when a due time last triggered a poll
 	backoff  backoff.Backoff
 
-	mu     sync.Mutex
-	kicked bool
-	due    time.Time // the next known due time, or zero
+	mu        sync.Mutex
+	kicked    bool
+	announced map[queueKey]bool // by ExpectUnowned
+	due       time.Time         // the next known due time, or zero
 }
 
 type queueKey struct{ group, subscriber string }
@@ -72,15 +74,17 @@ func keyOf(l storage.Lane) queueKey { return queueKey{l.Group, l.Subscriber} }
 func keyOfRow(rec *storage.Record) queueKey { return queueKey{rec.Group, rec.Subscriber} }
 
 type queueState struct {
-	after storage.Position
-	read  bool // the last poll has read all that was due
-	owed  owed
+	after  storage.Position
+	read   bool // the last poll has read all that was due
+	owed   owed
+	rescan bool // it has missed a scan from the start
+	turn   int  // alternates an odd slot between owned and unowned rows
 }
 
 // NewNeedRetry returns a NeedRetry that is idle until Run.
 func NewNeedRetry(cfg NeedRetryConfig) *NeedRetry {
 	return &NeedRetry{
-		cfg: cfg, wake: make(chan struct{}, 1),
+		cfg: cfg, wake: make(chan struct{}, 1), unowned: map[queueKey]bool{}, announced: map[queueKey]bool{},
 		backoff: backoff.Backoff{Min: 200 * time.Millisecond, Max: 500 * time.Millisecond},
 	}
 }
@@ -129,7 +133,7 @@ func (n *NeedRetry) Run(ctx context.Context) {
 // round polls the queues that have capacity and returns how long to wait.
 func (n *NeedRetry) round(ctx context.Context, t *engine.Lease) time.Duration {
 	if n.lease != t {
-		n.lease, n.lanes, n.start, n.orphan, n.quiet = t, map[queueKey]*queueState{}, time.Time{}, false, false
+		n.lease, n.lanes, n.start, n.quiet = t, map[queueKey]*queueState{}, time.Time{}, false
 	}
 	if rest := time.Until(n.rest); rest > 0 {
 		return rest
@@ -164,7 +168,10 @@ func (n *NeedRetry) round(ctx context.Context, t *engine.Lease) time.Duration {
 
 // poll fetches rows up to the capacity.
 func (n *NeedRetry) poll(ctx context.Context, t *engine.Lease, capacity []storage.Lane, fromStart bool) error {
-	own, orphans := true, fromStart || n.orphan
+	own, orphans := true, fromStart
+	if fromStart {
+		n.deferScan(capacity)
+	}
 	if fromStart && n.quiet {
 		var err error
 		if own, orphans, err = n.checkPending(ctx, t, capacity); err != nil {
@@ -173,14 +180,33 @@ func (n *NeedRetry) poll(ctx context.Context, t *engine.Lease, capacity []storag
 		}
 	}
 	n.quiet = n.quiet || fromStart
-	var lost, err error
+	n.noteAnnounced()
 	if orphans {
-		n.orphan, lost = n.orphans(ctx, t, capacity)
+		for _, lane := range capacity {
+			n.unowned[keyOf(lane)] = true
+		}
 	}
+	err := n.takeUnowned(ctx, t, capacity, fromStart)
 	if own {
-		err = n.own(ctx, t, capacity, fromStart)
+		err = errors.Join(err, n.own(ctx, t, capacity, fromStart))
 	}
-	return errors.Join(lost, err)
+	return err
+}
+
+// deferScan makes the queues that have no capacity for a scan from the start catch up
+// on it when they have some.
+func (n *NeedRetry) deferScan(capacity []storage.Lane) {
+	for _, s := range n.lanes {
+		s.rescan = true
+	}
+	for _, lane := range capacity {
+		n.lane(keyOf(lane)).rescan = false
+	}
+	for key, s := range n.lanes {
+		if s.rescan {
+			n.unowned[key] = true
+		}
+	}
 }
 
 // fromStart reports whether a scan from the start is to begin.
@@ -196,11 +222,8 @@ func (n *NeedRetry) fromStart(now time.Time) bool {
 
 // wait returns how long nothing is to be done.
 func (n *NeedRetry) wait(capacity []storage.Lane) time.Duration {
-	if n.orphan {
-		return 0
-	}
 	for _, lane := range capacity {
-		if !n.lane(keyOf(lane)).read {
+		if !n.lane(keyOf(lane)).read || n.unowned[keyOf(lane)] {
 			return 0
 		}
 	}
@@ -225,14 +248,14 @@ func (n *NeedRetry) own(ctx context.Context, t *engine.Lease, capacity []storage
 	for _, lane := range capacity {
 		s := n.lane(keyOf(lane))
 		after := s.after
-		if fromStart {
-			after = storage.Position{}
+		if fromStart || s.rescan {
+			after, s.rescan = storage.Position{}, false
 			if !s.owed.passing(begun) {
-				*s = queueState{}
+				*s = queueState{turn: s.turn}
 			}
 		}
 		if !s.read && lane.Limit > 0 {
-			lanes = append(lanes, storage.Lane{Group: lane.Group, Subscriber: lane.Subscriber, After: after, Limit: n.cfg.BatchSize})
+			lanes = append(lanes, storage.Lane{Group: lane.Group, Subscriber: lane.Subscriber, After: after, Limit: pageFor(lane.Limit, n.cfg.BatchSize)})
 		}
 	}
 	if len(lanes) == 0 {
@@ -360,7 +383,6 @@ func (n *NeedRetry) checkPending(ctx context.Context, t *engine.Lease, capacity 
 	for _, lane := range capacity {
 		*n.lane(keyOf(lane)) = queueState{read: true}
 	}
-	n.orphan = false
 	return false, g.Orphans, nil
 }
 
@@ -369,53 +391,6 @@ func (n *NeedRetry) unread() {
 	for _, s := range n.lanes {
 		s.read = false
 	}
-}
-
-// orphans takes over rows without a live owner, using at most half of the capacity so
-// that owned rows do not starve. It reports whether there may be more.
-func (n *NeedRetry) orphans(ctx context.Context, t *engine.Lease, capacity []storage.Lane) (more bool, err error) {
-	var lanes []storage.Lane
-	for _, lane := range capacity {
-		if limit := min((lane.Limit+n.turn)/2, n.cfg.BatchSize); limit > 0 {
-			lanes = append(lanes, storage.Lane{Group: lane.Group, Subscriber: lane.Subscriber, Limit: limit})
-		}
-	}
-	n.turn = 1 - n.turn
-	if len(lanes) == 0 {
-		return true, nil
-	}
-	ctx, cancel := pollContext(ctx, t)
-	defer cancel()
-	poll := n.cfg.Hand.Begin()
-	defer poll.End()
-	recs, err := t.TakeOver(ctx, storage.Query{Lanes: lanes, MaxBytes: n.cfg.MaxBytes, Locked: n.cfg.Locked})
-	if err != nil {
-		return n.orphan, err
-	}
-	if n.cfg.TakenOver != nil && len(recs) > 0 {
-		n.cfg.TakenOver(ctx, recs)
-	}
-	n.quiet = n.quiet && len(recs) == 0
-	var admitted []*storage.Record
-	read, used := map[queueKey]int{}, map[queueKey]int{}
-	for _, rec := range recs {
-		read[keyOfRow(rec)]++
-		if poll.Take(rec.ID) {
-			used[keyOfRow(rec)]++
-			admitted = append(admitted, rec)
-		} else {
-			n.Kick() // still in flight under the previous lease
-		}
-	}
-	more = n.cut(recs)
-	for _, lane := range lanes {
-		more = more || read[keyOf(lane)] >= lane.Limit
-	}
-	for i, lane := range capacity {
-		capacity[i].Limit -= used[keyOf(lane)]
-	}
-	n.cfg.Taker.Admit(t, admitted)
-	return more, nil
 }
 
 // owed limits the cost of scanning past rows that only wait for their failure

@@ -69,6 +69,7 @@ type Order struct {
 	earliest time.Time     // before that none is begun
 	rest     time.Time     // after an error: no poll before
 	rounds   int
+	scanning bool
 	must     bool                // the next scan was asked for
 	cursors  map[queueKey]string // of the queues that the scan has not read to the end
 	backoff  backoff.Backoff
@@ -178,6 +179,7 @@ func (o *Order) Run(ctx context.Context) {
 func (o *Order) round(ctx context.Context, t *engine.Lease) time.Duration {
 	if o.lease != t {
 		o.lease, o.start, o.earliest = t, time.Time{}, time.Time{}
+		o.scanning = false
 		clear(o.cursors)
 	}
 	if rest := time.Until(o.rest); rest > 0 {
@@ -190,9 +192,10 @@ func (o *Order) round(ctx context.Context, t *engine.Lease) time.Duration {
 	o.begin(lanes)
 	stage := o.cfg.Keeper.Stage("polling for ordered messages in")
 	stage.Begin()
+	open := o.scannable(lanes)
 	err := o.pollRequested(ctx, t, lanes)
 	if err == nil {
-		err = o.scan(ctx, t, lanes)
+		err = o.scan(ctx, t, open)
 	}
 	stage.End(err, o.backoff.Max)
 	switch {
@@ -216,23 +219,22 @@ func (o *Order) begin(lanes []KeyLane) {
 	o.kicked = false
 	o.mu.Unlock()
 	now := time.Now()
-	if len(o.cursors) > 0 || now.Before(o.start) {
+	if o.scanning || now.Before(o.start) {
 		return
 	}
 	if until, none := o.nothing(lanes); none && !o.must {
 		o.start = until // there is a newer pending-work check by then, or a scan
 		return
 	}
-	o.must = false
+	o.must, o.scanning = false, true
 	o.begun, o.spent = now, 0
 	for _, l := range lanes {
-		if !l.Rare || o.rounds%rarely == 0 {
-			o.cursors[queueKey{l.Group, l.Subscriber}] = ""
+		key := queueKey{l.Group, l.Subscriber}
+		if _, open := o.cursors[key]; !open && (!l.Rare || o.rounds%rarely == 0) {
+			o.cursors[key] = ""
 		}
 	}
-	if o.rounds++; len(o.cursors) == 0 {
-		o.end()
-	}
+	o.rounds++
 }
 
 // nothing reports that a pending-work check has just seen no keys.
@@ -244,10 +246,10 @@ func (o *Order) nothing(capacity []KeyLane) (until time.Time, ok bool) {
 	return o.lease.NoKeys(lanes)
 }
 
-// end ends a scan that has read every queue.
+// end ends a scan and schedules the next.
 func (o *Order) end() {
 	o.earliest = o.begun.Add(o.spent + 9*min(o.spent, o.took)) // a single slow scan does not delay the next
-	o.took = o.spent
+	o.took, o.scanning = o.spent, false
 	o.start = later(o.earliest, o.begun.Add(o.cfg.PollInterval))
 }
 
@@ -256,9 +258,6 @@ func (o *Order) wait(lanes []KeyLane) time.Duration {
 	next := o.start
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if len(o.cursors) > 0 { // of queues without capacity
-		next = time.Now().Add(o.cfg.PollInterval)
-	}
 	for _, l := range lanes {
 		key := queueKey{l.Group, l.Subscriber}
 		if _, some := o.cursors[key]; some && l.Limit > 0 {
@@ -293,7 +292,9 @@ type requests struct {
 
 // put adds a request or merges it with an existing one. It reports false if there are
 // too many.
-func (s *requests) put(a request) bool {
+func (s *requests) put(a request) bool { return s.putWithin(a, maxRequests) }
+
+func (s *requests) putWithin(a request, limit int) bool {
 	if was := s.byKey[a.key]; was != nil {
 		if a.ends.After(was.ends) {
 			was.ends, was.wait, was.most = a.ends, a.wait, a.most
@@ -305,7 +306,7 @@ func (s *requests) put(a request) bool {
 		}
 		return true
 	}
-	if len(s.order) >= maxRequests {
+	if len(s.order) >= limit {
 		return false
 	}
 	if s.byKey == nil {

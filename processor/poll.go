@@ -42,3 +42,12 @@ func pollLoop(ctx context.Context, k *engine.Renewer, freed, wake <-chan struct{
 		}
 	}
 }
+
+// pageFor returns how many rows or keys to read in order to fill a capacity. Some of
+// them will be in flight already, here or in another instance.
+func pageFor(capacity, batchSize int) int {
+	if capacity <= 0 {
+		return 0
+	}
+	return min(2*capacity+16, batchSize)
+}

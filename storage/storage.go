@@ -3,7 +3,7 @@
 //
 // An adapter implements [Storage], [Writer], [Tx] and [Member]. Its Storage may also
 // implement [Migrator], [TxLimiter], [Locker], [Inspector], [InstanceLister] and
-// [Operator]; its Member, [Glancer]; and its Writer, [EndNotifier], or [EndProber] and
+// [Operator]; its Member, [Glancer] and [Sharer]; and its Writer, [EndNotifier], or [EndProber] and
 // [EndLearner].
 //
 // A row is owned by at most one member, a session that holds a lease and renews it

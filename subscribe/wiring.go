@@ -60,6 +60,8 @@ type ConsumerConfig struct {
 	MaxBodySize, MaxHeaders int
 	// Advice collects warnings about the subscriptions; may be nil.
 	Advice *advice.Notes
+	// MaxInFlightBytes limits the headers and bodies in flight per group; 0 means the default.
+	MaxInFlightBytes int
 }
 
 // Consumer receives messages into the inbox and runs their handlers.
@@ -87,6 +89,7 @@ func NewConsumer(cfg ConsumerConfig) (*Consumer, error) {
 		Policy: cfg.Policy, Callback: cfg.Callback, Context: cfg.Context, Reply: cfg.Reply, AllowedReplies: cfg.AllowedReplies,
 		Receivers: cfg.Receivers, Concurrency: cfg.Concurrency, BatchSize: cfg.BatchSize, MaxBytes: cfg.MaxBytes, Locked: cfg.Locked,
 		KeepDone: cfg.KeepDone, UnhandledAfter: cfg.UnhandledAfter, AdoptInterval: cfg.AdoptInterval, Probation: cfg.Probation, TxHold: cfg.TxHold,
+		MaxInFlightBytes: cfg.MaxInFlightBytes,
 	})}, nil
 }
 

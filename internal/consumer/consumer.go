@@ -3,6 +3,7 @@
 package consumer
 
 import (
+	"cmp"
 	"context"
 	"sync"
 	"time"
@@ -32,9 +33,9 @@ type Config struct {
 	Reply          func(ctx context.Context, out Outgoing) error
 	AllowedReplies []string
 
-	Receivers, Concurrency, BatchSize, MaxBytes                int
-	KeepDone, UnhandledAfter, AdoptInterval, Probation, TxHold time.Duration
-	Locked                                                     bool
+	Receivers, Concurrency, BatchSize, MaxBytes, MaxInFlightBytes int
+	KeepDone, UnhandledAfter, AdoptInterval, Probation, TxHold    time.Duration
+	Locked                                                        bool
 }
 
 // Route is a validated subscription with its defaults, prefixes and middleware applied.
@@ -62,6 +63,8 @@ type Consumer struct {
 	freed          chan struct{}
 	later          func(in time.Duration, passed bool)
 	keys           Keys
+	sharing        *Sharing // nil if rows stay with their receiver
+	maxBytes       int64    // in flight per group
 	// keyFree is signalled when a row with a key is no longer in flight.
 	keyFree      chan struct{}
 	reassigners  []*reassigner
@@ -74,7 +77,8 @@ type queueKey struct{ group, subscriber string }
 func New(cfg Config) *Consumer {
 	c := &Consumer{
 		cfg: cfg, queues: map[queueKey]*route{}, slots: newTxSlots(cfg.Storage, cfg.TxHold),
-		freed: make(chan struct{}, 1), keyFree: make(chan struct{}, 1), later: func(time.Duration, bool) {},
+		maxBytes: int64(cmp.Or(cfg.MaxInFlightBytes, engine.MaxInFlightBytes)),
+		freed:    make(chan struct{}, 1), keyFree: make(chan struct{}, 1), later: func(time.Duration, bool) {},
 	}
 	for _, r := range cfg.Routes {
 		g := c.group(r.Group)
@@ -163,6 +167,7 @@ func (c *Consumer) Run(take, receive, work, last context.Context) {
 				g.receive(receive, work)
 			})
 		}
+		loops.Go(func() { g.shareSurplus(take) })
 		for range g.workers {
 			var worker func()
 			worker = func() { g.work(take, work, func() { workers.Go(worker) }) }
@@ -194,26 +199,6 @@ func (c *Consumer) releaseQueued() {
 	}
 }
 
-// Room returns the subscriptions with capacity for polled rows. New deliveries have a
-// separate window.
-func (c *Consumer) Room() []storage.Lane {
-	if c.executor.Draining() {
-		return nil
-	}
-	var queues []storage.Lane
-	for _, g := range c.groups {
-		if g.bytes.Load() > engine.MaxInFlightBytes || g.isPaused() {
-			continue
-		}
-		for _, rt := range g.routes {
-			if free := g.window - int(rt.polled.Load()); free >= max(1, g.window/4) {
-				queues = append(queues, storage.Lane{Group: g.name, Subscriber: rt.Name, Limit: free})
-			}
-		}
-	}
-	return queues
-}
-
 // Freed is signalled when capacity has appeared.
 func (c *Consumer) Freed() <-chan struct{} { return c.freed }
 
@@ -224,6 +209,10 @@ func (c *Consumer) Admit(t *engine.Lease, recs []*storage.Record) {
 		if rt != nil {
 			rt.inFlightCount(rec).Add(1)
 			rt.group.bytes.Add(engine.Size(rec))
+			rt.reserved.remove(rec.ID)
+			if rec.Version != c.cfg.Version {
+				rt.otherVersions.Add(1)
+			}
 		}
 		if rt == nil && !rec.Final {
 			c.unserved(t.Context(), t, rec, noSubscription)
@@ -237,6 +226,7 @@ func (c *Consumer) Admit(t *engine.Lease, recs []*storage.Record) {
 func (c *Consumer) start(r *engine.Row) {
 	rt := c.queues[queueKey{r.Group, r.Subscriber}]
 	rt.group.queue.Add(rt, r)
+	signal(rt.group.holding)
 }
 
 func (c *Consumer) onFreed(rs []*engine.Row) {
@@ -246,8 +236,17 @@ func (c *Consumer) onFreed(rs []*engine.Row) {
 			c.unservedQueues.add(unservedQueue{r.Version, r.Group, r.Subscriber})
 			continue
 		}
-		if !r.Fresh {
+		if r.Key != "" {
+			rt.keyedRowLeaves()
+			rt.reserved.remove(r.ID) // a poll may have started it before it was reserved
+		}
+		if r.Fresh {
+			rt.fresh.Add(-1)
+		} else {
 			rt.inFlightCount(r.Record).Add(-1)
+			if r.Version != c.cfg.Version {
+				rt.otherVersions.Add(-1)
+			}
 		}
 		if r.Key != "" {
 			signal(c.keyFree)

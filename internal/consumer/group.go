@@ -29,9 +29,10 @@ type group struct {
 	queue          *engine.Queue[*route]
 	workers        int
 	window         int
-	bytes          atomic.Int64 // of headers and bodies in flight
-	direct         atomic.Int64 // deliveries in flight, without an inbox
-	unmatchedRoute *route       // handles those that match no subscription
+	bytes          atomic.Int64  // of headers and bodies in flight
+	direct         atomic.Int64  // deliveries in flight, without an inbox
+	unmatchedRoute *route        // handles those that match no subscription
+	holding        chan struct{} // signalled when a row starts to wait in this instance
 
 	storing, isolating, acking, retrying *engine.Stage
 
@@ -48,9 +49,18 @@ type group struct {
 type route struct {
 	Route
 
-	group  *group
-	polled atomic.Int64 // polled rows in flight
-	keyed  atomic.Int64 // rows with a key in flight
+	group         *group
+	polled        atomic.Int64 // polled rows in flight
+	keyed         atomic.Int64 // rows with a key in flight
+	fresh         atomic.Int64 // rows from the transport in flight
+	otherVersions atomic.Int64 // polled rows of additional versions in flight
+
+	duration meanDuration              // of an attempt
+	behind   atomic.Bool               // unowned rows without a key are waiting
+	lastBusy atomic.Pointer[time.Time] // see busyWithKeys
+	reserved reservations
+
+	keyedBacklog, unkeyedBacklog backlog
 
 	running, committing *engine.Stage
 }
@@ -69,12 +79,7 @@ func newGroup(c *Consumer, name, queue string) *group {
 	g.free = sync.NewCond(&g.mu)
 	g.pause.changed, g.receivers.begun, g.runs = make(chan struct{}), map[*receiver]struct{}{}, map[*Run]bool{}
 	g.unmatchedRoute = &route{group: g, Route: Route{Handle: unmatchedRoute}}
-	g.queue = engine.NewQueue(func(rt *route) int {
-		if rt.Concurrency > 0 {
-			return rt.Concurrency
-		}
-		return g.workers
-	})
+	g.queue, g.holding = engine.NewQueue((*route).workers), make(chan struct{}, 1)
 	return g
 }
 
@@ -150,18 +155,20 @@ func (g *group) receiveOnce(take context.Context, deliver func(context.Context, 
 
 var errSourceEnded = errors.New("the transport stopped receiving, without an error")
 
-// waitCapacity blocks while the group has its window full of rows from the
-// transport, so that receiving pauses when handlers are slow.
-func (g *group) waitCapacity(ctx context.Context) bool {
-	stop := context.AfterFunc(ctx, func() {
-		g.mu.Lock()
-		defer g.mu.Unlock()
-		g.free.Broadcast()
-	})
+func (g *group) wakeReceivers() {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.free.Broadcast()
+}
+
+// waitWhile blocks a receiver while full, which is called with g.mu held. It reports
+// false if ctx has ended.
+func (g *group) waitWhile(ctx context.Context, full func() bool) bool {
+	stop := context.AfterFunc(ctx, g.wakeReceivers)
 	defer stop()
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	for g.fullLocked() && ctx.Err() == nil {
+	for full() && ctx.Err() == nil {
 		g.free.Wait()
 	}
 	return ctx.Err() == nil
@@ -175,7 +182,7 @@ func (g *group) full() bool {
 }
 
 func (g *group) fullLocked() bool {
-	return g.fresh >= g.window || g.bytes.Load() > engine.MaxInFlightBytes
+	return g.fresh >= g.window || g.outOfBytes()
 }
 
 // addFresh is called when rows from the transport are in flight.
@@ -186,6 +193,7 @@ func (g *group) addFresh(recs []*storage.Record) {
 		if rec.Subscriber != "" {
 			g.bytes.Add(engine.Size(rec))
 			g.fresh++
+			g.c.queues[queueKey{rec.Group, rec.Subscriber}].fresh.Add(1)
 		}
 	}
 }

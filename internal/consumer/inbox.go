@@ -36,7 +36,7 @@ func (g *group) deliver(ctx, work context.Context, batch []transport.Delivery) {
 // store retries until the records are stored. The deliveries stay unacknowledged
 // meanwhile, which stops the broker from sending more.
 func (g *group) store(ctx, work context.Context, batch []transport.Delivery, recs []*storage.Record) {
-	if !g.waitCapacity(ctx) {
+	if !g.place(ctx, recs) {
 		g.releaseUnstored(batch)
 		return
 	}
@@ -86,12 +86,15 @@ func (g *group) isolate(ctx, work context.Context, batch []transport.Delivery, c
 func (g *group) together(recs []*storage.Record) int {
 	var bytes int64
 	for n, rec := range recs {
-		if bytes += engine.Size(rec); n >= max(maxRows, g.c.cfg.BatchSize) || n > 0 && bytes > engine.MaxPollBytes {
+		if bytes += engine.Size(rec); n >= max(maxRows, g.c.cfg.BatchSize) || n > 0 && bytes > g.c.insertBytes() {
 			return n
 		}
 	}
 	return len(recs)
 }
+
+// insertBytes is the size at which an insert is split.
+func (c *Consumer) insertBytes() int64 { return int64(engine.PollBytes(int(c.maxBytes))) }
 
 // storedPart is what one insert has stored.
 type storedPart struct {
@@ -104,7 +107,7 @@ type storedPart struct {
 func (g *group) storePart(ctx, work context.Context, recs []*storage.Record) (s storedPart, err error) {
 	s.held = make([]storage.ID, 0, len(recs))
 	for _, rec := range recs {
-		if !inOrder(rec) { // those are found by a poll
+		if !inOrder(rec) && !rec.Shared { // the others are found by a poll
 			s.held = append(s.held, rec.ID)
 		}
 	}
@@ -169,9 +172,16 @@ func (g *group) acceptOnce(ctx context.Context, t *engine.Lease, recs []*storage
 // the in-flight set.
 func (g *group) admitFresh(s storedPart) {
 	mine := make(map[storage.ID]bool, len(s.fresh))
+	shared := map[*route]bool{}
 	for _, rec := range s.fresh {
 		switch {
 		case inOrder(rec):
+			if !rec.Shared && rec.Version == g.c.cfg.Version && g.c.shares(s.lease) {
+				g.c.queues[queueKey{rec.Group, rec.Subscriber}].reserved.add(rec)
+				signal(g.holding)
+			}
+		case rec.Shared:
+			shared[g.c.queues[queueKey{rec.Group, rec.Subscriber}]] = true
 		case rec.Fault != "":
 			rec.Final, rec.Status, rec.LastError = true, storage.Failed, rec.Fault
 			mine[rec.ID] = rec.FaultCallback
@@ -193,6 +203,9 @@ func (g *group) admitFresh(s storedPart) {
 	g.addFresh(admitted)
 	g.c.executor.Admit(s.lease, true, admitted...)
 	g.c.pollKeys(s.fresh)
+	for rt := range shared {
+		rt.pollShared()
+	}
 }
 
 // releaseUnstored returns deliveries when the receiver ends. An ordered group leaves

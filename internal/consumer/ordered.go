@@ -30,28 +30,6 @@ func (c *Consumer) OnKeys(k Keys) {
 // OnAlsoKeys adds a listener for rows with a key. It is called before Run.
 func (c *Consumer) OnAlsoKeys(k engine.Keyed) { c.executor.AddKeyListener(k) }
 
-// KeyRoom returns each active subscription's capacity for rows with a key.
-func (c *Consumer) KeyRoom() []KeyRoom {
-	if c.executor.Draining() {
-		return nil
-	}
-	var capacity []KeyRoom
-	for _, g := range c.groups {
-		if g.isPaused() {
-			continue
-		}
-		full := g.bytes.Load() > engine.MaxInFlightBytes
-		for _, rt := range g.routes {
-			r := KeyRoom{Group: g.name, Subscriber: rt.Name, Ordered: rt.Ordered}
-			if !full {
-				r.Limit = max(0, g.window-int(rt.keyed.Load()))
-			}
-			capacity = append(capacity, r)
-		}
-	}
-	return capacity
-}
-
 // KeysFreed is signalled when capacity for rows with a key has appeared.
 func (c *Consumer) KeysFreed() <-chan struct{} { return c.keyFree }
 

@@ -12,7 +12,7 @@ import (
 )
 
 // records builds one record per delivery and matching subscription, or an unmatched
-// one. It stops after n deliveries, on reaching BatchSize, engine.MaxPollBytes or
+// one. It stops after n deliveries, on reaching BatchSize, insertBytes or
 // maxRows.
 func (g *group) records(batch []transport.Delivery) (recs []*storage.Record, n int) {
 	var bytes int64
@@ -31,7 +31,7 @@ func (g *group) records(batch []transport.Delivery) (recs []*storage.Record, n i
 			recs = append(recs, base)
 			bytes += engine.Size(base)
 		}
-		if n++; n >= max(1, g.c.cfg.BatchSize) || bytes > engine.MaxPollBytes || len(recs) >= maxRows {
+		if n++; n >= max(1, g.c.cfg.BatchSize) || bytes > g.c.insertBytes() || len(recs) >= maxRows {
 			break
 		}
 	}

@@ -33,7 +33,11 @@ func (g *group) workOnce(next, work context.Context) bool {
 	if !ok {
 		return false
 	}
-	defer g.queue.Done(rt)
+	begun := time.Now()
+	defer func() {
+		g.queue.Done(rt)
+		rt.attempted(time.Since(begun))
+	}()
 	rt.run(work, rs[0])
 	return true
 }

@@ -3,11 +3,14 @@ package engine
 import (
 	"container/list"
 	"context"
+	"slices"
 	"sync"
+	"time"
 )
 
-// Queue holds in-flight rows until a worker is free, in one line per key. Lines are
-// served round-robin, and retries alternate with first attempts, so nothing starves.
+// Queue holds in-flight rows until a worker is free, in one line per key. The line with
+// the fewest runs goes next, so a slow one cannot keep all workers. Equal lines take
+// turns, and retries alternate with first attempts, so nothing starves.
 // Rows recovered from a crash go first: they are already claimed, and would be blamed
 // for an unrelated crash while they wait. It is safe for concurrent use.
 type Queue[K comparable] struct {
@@ -25,6 +28,7 @@ type line[K comparable] struct {
 	fresh, again []*Row
 	turn         bool // a retry goes next
 	running      int
+	moved        time.Time     // when the line was created or a run last ended
 	slot         *list.Element // in the ring; nil: no rows wait
 }
 
@@ -42,7 +46,7 @@ func (q *Queue[K]) Add(key K, r *Row) {
 	defer q.mu.Unlock()
 	l := q.lines[key]
 	if l == nil {
-		l = &line[K]{key: key}
+		l = &line[K]{key: key, moved: time.Now()}
 		q.lines[key] = l
 	}
 	if r.claim >= suspect {
@@ -112,7 +116,7 @@ func (q *Queue[K]) free() *line[K] {
 		if len(l.suspects) > 0 {
 			return l
 		}
-		if first == nil {
+		if first == nil || l.running < first.running {
 			first = l
 		}
 	}
@@ -148,6 +152,7 @@ func (q *Queue[K]) Done(key K) {
 	defer q.mu.Unlock()
 	l := q.lines[key]
 	l.running--
+	l.moved = time.Now()
 	if l.running == 0 && l.slot == nil {
 		delete(q.lines, key)
 	}
@@ -166,6 +171,49 @@ func (q *Queue[K]) Empty() []*Row {
 		q.ring.Remove(e)
 		if l.running == 0 {
 			delete(q.lines, l.key)
+		}
+	}
+	return rs
+}
+
+// Load describes a line.
+type Load struct {
+	Rows    int           // waiting rows and runs
+	Stalled time.Duration // how long it has had rows without completing a run
+	Others  int           // other lines that have rows
+}
+
+// Load returns the state of a line.
+func (q *Queue[K]) Load(key K) Load {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	l := q.lines[key]
+	if l == nil {
+		return Load{Others: len(q.lines)}
+	}
+	return Load{Rows: len(l.suspects) + len(l.fresh) + len(l.again) + l.running, Stalled: time.Since(l.moved), Others: len(q.lines) - 1}
+}
+
+// Trim takes up to n waiting rows of a lease off the end of a line, first attempts
+// before retries. Rows recovered from a crash stay, because they are claimed.
+func (q *Queue[K]) Trim(key K, t *Lease, n int) (rs []*Row) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	l := q.lines[key]
+	if l == nil || l.slot == nil {
+		return nil
+	}
+	for _, from := range []*[]*Row{&l.fresh, &l.again} {
+		for i := len(*from) - 1; i >= 0 && len(rs) < n; i-- {
+			if r := (*from)[i]; r.Lease == t {
+				rs, *from = append(rs, r), slices.Delete(*from, i, i+1)
+			}
+		}
+	}
+	if len(l.suspects)+len(l.fresh)+len(l.again) == 0 {
+		q.ring.Remove(l.slot)
+		if l.slot = nil; l.running == 0 {
+			delete(q.lines, key)
 		}
 	}
 	return rs

@@ -198,3 +198,21 @@ func (t *Lease) Split(ctx context.Context, row *storage.Record, into ...*storage
 	defer t.watchdog.Enter(ctx, "splitting an unmatched row")()
 	return t.Member.Split(ctx, row, into...)
 }
+
+// CanShare reports whether the storage supports Share and Backlog.
+func (t *Lease) CanShare() bool {
+	_, ok := t.Member.(storage.Sharer)
+	return ok
+}
+
+// Share implements storage.Sharer. It requires CanShare.
+func (t *Lease) Share(ctx context.Context, ids ...storage.ID) error {
+	defer t.watchdog.Enter(ctx, "sharing rows")()
+	return t.Member.(storage.Sharer).Share(ctx, ids...)
+}
+
+// Backlog implements storage.Sharer. It requires CanShare.
+func (t *Lease) Backlog(ctx context.Context, q storage.BacklogQuery) (int, error) {
+	defer t.watchdog.Enter(ctx, "counting the backlog")()
+	return t.Member.(storage.Sharer).Backlog(ctx, q)
+}

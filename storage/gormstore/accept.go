@@ -100,7 +100,7 @@ func (m *member) inboxRow(r *storage.Record) dialect.InboxRow {
 		Record: r, RowVersion: m.version, ShortID: ids.Short(r.MessageID),
 		RowOwner: m.owner, RowStatus: storage.Scheduled, Due: true, Keep: -1,
 	}
-	if r.Subscriber == "" {
+	if r.Subscriber == "" || r.Shared {
 		row.RowOwner = 0
 	}
 	if r.Fault != "" {

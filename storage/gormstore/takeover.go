@@ -5,6 +5,7 @@ import (
 	"context"
 	"database/sql"
 	"slices"
+	"time"
 
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
@@ -31,22 +32,33 @@ func (m *member) TakeOver(ctx context.Context, q storage.Query) ([]*storage.Reco
 			return nil, m.failedIf("take over rows of", err)
 		}
 	}
-	var idle bool
+	var found []candidate
+	var expired bool
 	err := m.s.retryTransient(ctx, func() (err error) {
-		idle, err = m.nothingToTake(ctx, q)
+		found, expired, err = m.preview(ctx, q)
 		return err
 	})
-	if err != nil || idle {
+	if err != nil || len(found) == 0 && !expired {
 		return nil, m.failedIf("take over rows of", err)
 	}
 	var taken []*storage.Record
-	err = m.s.inTx(ctx, func(ctx context.Context, tx dialect.Conn) (err error) {
-		taken, err = m.takeOver(ctx, tx, q)
-		return err
-	})
+	if len(q.IDs) > 0 && slices.Equal(ownersOf(found), []int64{0}) { // there is no lease to check
+		err = m.s.inOne(ctx, len(found) <= dialect.MaxRows, func(ctx context.Context, tx dialect.Conn) error {
+			r := dialect.Reader{Next: -1}
+			err := m.take(ctx, tx, &r, q, 0, false, found)
+			taken = r.Records
+			return err
+		})
+	} else {
+		err = m.s.inTx(ctx, func(ctx context.Context, tx dialect.Conn) (err error) {
+			taken, err = m.takeOver(ctx, tx, q)
+			return err
+		})
+	}
 	if err != nil {
 		return nil, m.failed("take over rows of", err)
 	}
+	sortByPosition(taken)
 	return taken, nil
 }
 
@@ -57,14 +69,15 @@ func (m *member) failedIf(what string, err error) error {
 	return m.failed(what, err)
 }
 
-// nothingToTake checks without a write lock.
-func (m *member) nothingToTake(ctx context.Context, q storage.Query) (bool, error) {
+// preview checks without a write lock whether a lease has expired, and otherwise for
+// candidates. They are complete only for a query by id.
+func (m *member) preview(ctx context.Context, q storage.Query) (found []candidate, expired bool, err error) {
 	dead, err := m.s.expiredLeases(ctx, m.s.reads, m.owner)
 	if err != nil || len(dead) > 0 {
-		return false, err
+		return nil, len(dead) > 0, err
 	}
-	found, err := m.candidates(ctx, m.s.reads, q, true)
-	return len(found) == 0, err
+	found, err = m.candidates(ctx, m.s.reads, q, true)
+	return found, false, err
 }
 
 func (m *member) takeOver(ctx context.Context, tx dialect.Conn, q storage.Query) ([]*storage.Record, error) {
@@ -84,27 +97,70 @@ func (m *member) takeOver(ctx context.Context, tx dialect.Conn, q storage.Query)
 	if err := m.declareDead(ctx, tx); err != nil {
 		return nil, err
 	}
-	found, err := m.candidates(ctx, tx, q, false)
-	if err != nil || len(found) == 0 {
-		return nil, err
-	}
-	owners := ownersOf(found)
-	endings, err := m.s.endings(ctx, tx, owners)
-	if err != nil {
-		return nil, err
-	}
 	r := dialect.Reader{Next: -1}
-	for _, owner := range owners {
-		e := endings[owner]
-		if e.live {
-			continue
-		}
-		if err := m.take(ctx, tx, &r, q, owner, e.died, found); err != nil {
+	for range takeRounds {
+		found, err := m.candidates(ctx, tx, q, false)
+		if err != nil {
 			return nil, err
 		}
+		before := len(r.Records)
+		if err := m.takeAll(ctx, tx, &r, q, found); err != nil {
+			return nil, err
+		}
+		if len(q.IDs) > 0 || q.Stale > 0 {
+			break
+		}
+		if q = remainder(q, found, r.Records[before:]); len(q.Lanes) == 0 {
+			break
+		}
 	}
-	sortByPosition(r.Records)
 	return r.Records, nil
+}
+
+// takeRounds limits how often a takeover continues after rows that others took first.
+const takeRounds = 8
+
+// remainder returns the query that replaces the candidates which another instance took
+// first. Without it, the caller would mistake a short result for an empty queue.
+func remainder(q storage.Query, found []candidate, taken []*storage.Record) storage.Query {
+	got, bytes := make(map[int64]bool, len(taken)), 0
+	for _, rec := range taken {
+		got[rec.Position.Seq] = true
+		bytes += len(rec.Headers) + len(rec.Body)
+	}
+	if q.MaxBytes > 0 {
+		if q.MaxBytes -= bytes; q.MaxBytes <= 0 {
+			return storage.Query{}
+		}
+	}
+	lanes := make([]storage.Lane, len(q.Lanes))
+	for _, c := range found { // in order of position
+		l := &lanes[c.Lane]
+		l.Group, l.Subscriber = q.Lanes[c.Lane].Group, q.Lanes[c.Lane].Subscriber
+		l.After = storage.Position{DueAt: time.UnixMicro(c.due), Seq: c.seq}
+		if !got[c.seq] {
+			l.Limit++
+		}
+	}
+	q.Lanes = slices.DeleteFunc(lanes, func(l storage.Lane) bool { return l.Limit == 0 })
+	return q
+}
+
+// takeAll takes the candidates whose owner is not live.
+func (m *member) takeAll(ctx context.Context, tx dialect.Conn, r *dialect.Reader, q storage.Query, found []candidate) error {
+	owners := ownersOf(found)
+	endings, err := m.s.endings(ctx, tx, slices.DeleteFunc(slices.Clone(owners), func(owner int64) bool { return owner == 0 }))
+	if err != nil {
+		return err
+	}
+	for _, owner := range owners {
+		if e := endings[owner]; !e.live {
+			if err := m.take(ctx, tx, r, q, owner, e.died, found); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
 }
 
 // declareDead ends the instances whose leases have expired.

@@ -71,7 +71,7 @@ func (m *member) own(r *row, rec *storage.Record, now time.Duration) {
 	case rec.Fault != "":
 		r.LastError = storage.CleanError(rec.Fault)
 		r.finish(storage.Failed, now, rec.FaultExpires, rec.FaultCallback)
-	case rec.Subscriber == "":
+	case rec.Subscriber == "" || rec.Shared:
 		r.Owner = 0
 	}
 }

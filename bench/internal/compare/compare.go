@@ -53,10 +53,10 @@ func Run(ctx context.Context, args []string) error {
 	flags.StringVar(&o.postgres, "postgres", or("GOCAP_POSTGRES_DSN", "postgres://postgres@127.0.0.1:5432/postgres?sslmode=disable"), "URL of PostgreSQL; each variant has a schema of its own")
 	flags.StringVar(&o.mysql, "mysql", or("GOCAP_MYSQL_DSN", "root@tcp(127.0.0.1:3306)/"), "DSN of MariaDB or MySQL, without a database: each variant has its own")
 	flags.StringVar(&o.amqp, "amqp", or("GOCAP_RABBITMQ_URL", "amqp://guest:guest@127.0.0.1:5672/"), "URL of RabbitMQ")
-	flags.StringVar(&o.queue, "queue", "classic", "classic or quorum, for all variants")
+	flags.StringVar(&o.queue, "queue", "quorum", "classic or quorum, for all variants")
 	flags.StringVar(&o.stages, "stages", "all", "stages to measure, with commas between")
 	flags.StringVar(&o.only, "only", "", "just the rows whose stage and storage contain this")
-	flags.StringVar(&o.variants, "variants", "", "just those whose name contains this; for profiles: nothing is kept")
+	flags.StringVar(&o.variants, "variants", "", "just those whose name contains one of these, with commas between; for profiles: nothing is kept")
 	flags.StringVar(&o.payloads, "payloads", "256", "bytes of a body, several with commas between")
 	flags.StringVar(&o.out, "out", "results.json", "file of results")
 	flags.StringVar(&o.profile, "cpuprofile", "", "file for a CPU profile of this process")
@@ -100,6 +100,13 @@ func stages() []stage {
 		{name: "whole-sqlite", what: "the same, SQLite and memqueue", rows: wholeSQLite},
 		{name: "idle", what: "what an instance costs that has nothing to do", rows: idle, smoke: true},
 		{name: "otel", what: "publishers to handlers with and without OpenTelemetry", rows: otelOverhead, apart: true},
+		{name: "whole-distant", what: "whole, with 2 ms of round-trip delay to both servers", rows: wholeDistant, smoke: true},
+		{name: "ordered", what: "an Ordered 20 ms handler on one instance and on four", rows: orderedInstances, smoke: true},
+		{name: "scale-out", what: "three instances join one that has a backlog", rows: scaleOut, smoke: true},
+		{name: "slow-neighbor", what: "one message behind 10,000 for a slow subscription of its group", rows: slowNeighbor, smoke: true},
+		{name: "keys", what: "batches to an Ordered handler, by the number of keys", rows: orderedKeys, smoke: true},
+		{name: "large", what: "peak heap for a backlog of 1 MiB messages", rows: largeMessages, smoke: true},
+		{name: "fleet", what: "200 subscriptions on 20 instances, idle and busy", rows: fleet, smoke: true},
 		{name: "backlog", what: "200,000 and 1,000,000 rows to a sink and to RabbitMQ, and the memory for it", rows: backlog, apart: true},
 	}
 }
@@ -158,7 +165,9 @@ func run(ctx context.Context, o options) (err error) {
 					continue
 				}
 				if o.variants != "" {
-					sc.variants = slices.DeleteFunc(sc.variants, func(v variant) bool { return !strings.Contains(v.name, o.variants) })
+					sc.variants = slices.DeleteFunc(sc.variants, func(v variant) bool {
+						return !slices.ContainsFunc(strings.Split(o.variants, ","), func(part string) bool { return strings.Contains(v.name, part) })
+					})
 				}
 				if err := sc.measure(ctx, o, &book); err != nil {
 					return fmt.Errorf("%s: %w", sc.stage, err)
@@ -175,8 +184,9 @@ type scenario struct {
 	stage, storage, transport string
 	workers                   int
 	variants                  []variant
-	keep                      bool // the variants are set up once, not for each run
-	most                      int  // runs, where fewer are enough; 0: as many as asked for
+	baseline                  string // the variant that ratios refer to; defaults to raw
+	keep                      bool   // the variants are set up once, not for each run
+	most                      int    // runs, where fewer are enough; 0: as many as asked for
 }
 
 // variant is one way to do the work.
@@ -199,6 +209,7 @@ type measure struct {
 	statements float64       // a second
 	busy       float64       // milliseconds of processor a second
 	growth     float64       // MiB of memory
+	heap       float64       // peak, in MiB
 }
 
 // measure lets the variants take turns, prints the medians, and keeps them.

@@ -1,13 +1,13 @@
 package compare
 
 import (
+	"bufio"
 	"context"
 	"encoding/binary"
 	"encoding/json"
 	"errors"
 	"io"
 	"net"
-	"net/url"
 	"sync/atomic"
 	"time"
 
@@ -24,7 +24,7 @@ import (
 // idle: what an instance sends to the database, and uses of the processor, while
 // there is nothing to do. Raw waits for a notification.
 func idle(options) []scenario {
-	return []scenario{{stage: "idle", storage: "postgres", workers: 1, most: 3, variants: []variant{
+	return []scenario{{stage: "idle", storage: "postgres", workers: 1, most: 1, variants: []variant{
 		{"listen", 0, idleRun(idleListen)},
 		{"gocap", 0, idleRun(idleOurs)},
 		{"river", 0, idleRun(idleRiver(false))},
@@ -46,22 +46,25 @@ func idleRun(start func(ctx context.Context, s *site, dsn string) error) setup {
 		if err := start(ctx, s, dsn); err != nil {
 			return nil, err
 		}
-		settle, long := 3*time.Second, 10*time.Second
+		settle, long := 2*time.Second, 5*time.Second
 		if s.o.smoke {
 			settle, long = 100*time.Millisecond, 300*time.Millisecond
 		}
 		return func(ctx context.Context) (measure, error) {
-			if err := rest(ctx, settle); err != nil { // it has found that there is nothing
-				return measure{}, err
-			}
-			n, cpu, begun := seen.Load(), processorTime(), time.Now()
-			if err := rest(ctx, long); err != nil {
-				return measure{}, err
-			}
-			took := time.Since(begun).Seconds()
-			return measure{statements: float64(seen.Load()-n) / took, busy: float64((processorTime() - cpu).Microseconds()) / 1000 / took}, nil
+			return idleCost(ctx, seen, settle, long)
 		}, nil
 	}
+}
+
+// idleCost waits for settle, and then measures statements and CPU time for long.
+func idleCost(ctx context.Context, seen *atomic.Int64, settle, long time.Duration) (measure, error) {
+	if err := rest(ctx, settle); err != nil {
+		return measure{}, err
+	}
+	n, cpu, begun := seen.Load(), processorTime(), time.Now()
+	err := rest(ctx, long)
+	took := time.Since(begun).Seconds()
+	return measure{statements: float64(seen.Load()-n) / took, busy: float64((processorTime() - cpu).Microseconds()) / 1000 / took}, err
 }
 
 func rest(ctx context.Context, d time.Duration) error {
@@ -129,30 +132,11 @@ func (takesAll) Close() error { return nil }
 
 // watched is a way to the same database that counts the statements.
 func (s *site) watched(dsn string) (string, *atomic.Int64, error) {
-	u, err := url.Parse(dsn)
-	if err != nil {
-		return "", nil, err
-	}
-	target := u.Host
-	if u.Port() == "" {
-		target = net.JoinHostPort(u.Hostname(), "5432")
-	}
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		return "", nil, err
-	}
-	s.later(func(context.Context) error { return l.Close() })
 	seen := new(atomic.Int64)
-	go func() {
-		for {
-			c, err := l.Accept()
-			if err != nil {
-				return
-			}
-			go pass(c, target, seen)
-		}
-	}()
-	u.Host = l.Addr().String()
+	u, err := s.proxy(dsn, "5432", func(client, server net.Conn) { pass(client, server, seen) })
+	if err != nil {
+		return "", nil, err
+	}
 	q := u.Query()
 	q.Set("sslmode", "disable")
 	u.RawQuery = q.Encode()
@@ -160,14 +144,9 @@ func (s *site) watched(dsn string) (string, *atomic.Int64, error) {
 }
 
 // pass copies both ways, and counts what runs a statement: Query and Execute.
-func pass(client net.Conn, target string, seen *atomic.Int64) {
-	defer client.Close() //nolint:errcheck // the end is the end
-	server, err := net.Dial("tcp", target)
-	if err != nil {
-		return
-	}
-	defer server.Close()                           //nolint:errcheck // as before
-	go func() { _, _ = io.Copy(client, server) }() //nolint:errcheck // as before
+func pass(client, server net.Conn, seen *atomic.Int64) {
+	go func() { _, _ = io.Copy(client, server) }()
+	requests := bufio.NewReader(io.TeeReader(client, server))
 	head := make([]byte, 5)
 	for first := true; ; first = false {
 		kind := head[:1]
@@ -175,20 +154,15 @@ func pass(client net.Conn, target string, seen *atomic.Int64) {
 			kind = nil // the first message has no kind
 		}
 		size := head[1:5]
-		if err := read(client, kind, size); err != nil {
+		if err := read(requests, kind, size); err != nil {
 			return
 		}
 		rest := make([]byte, int(binary.BigEndian.Uint32(size))-4)
-		if err := read(client, rest); err != nil {
+		if err := read(requests, rest); err != nil {
 			return
 		}
 		if !first && (head[0] == 'Q' || head[0] == 'E') {
 			seen.Add(1)
-		}
-		for _, part := range [][]byte{kind, size, rest} {
-			if _, err := server.Write(part); err != nil {
-				return
-			}
 		}
 	}
 }

@@ -1,6 +1,7 @@
 package compare
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -35,15 +36,16 @@ type entry struct {
 	Statements float64 `json:"statements_per_s,omitempty"`    // idle
 	Busy       float64 `json:"client_cpu_ms_per_s,omitempty"` // idle
 	Growth     float64 `json:"rss_growth_mib,omitempty"`      // backlog
-	P99Ratio   float64 `json:"p99_ratio_to_raw,omitempty"`    // where ratio_to_raw is of p50
-	Load       float64 `json:"load_average"`                  // of the last minute of it, its own included
+	Heap       float64 `json:"peak_heap_mib,omitempty"`
+	P99Ratio   float64 `json:"p99_ratio_to_raw,omitempty"` // where ratio_to_raw is of p50
+	Load       float64 `json:"load_average"`               // of the last minute of it, its own included
 	When       string  `json:"when"`
 }
 
 // entries makes the medians.
 func (sc scenario) entries(payload, runs int, got map[string][]measure) []entry {
 	var list []entry
-	base := got[raw]
+	base := got[cmp.Or(sc.baseline, raw)]
 	for _, v := range sc.variants {
 		all := got[v.name]
 		of := func(f func(measure) float64) float64 {
@@ -71,6 +73,7 @@ func (sc scenario) entries(payload, runs int, got map[string][]measure) []entry 
 			CPU:        round(of(func(m measure) float64 { return micros(m.cpu) }), 1),
 			Statements: round(of(func(m measure) float64 { return m.statements }), 2), Busy: round(of(func(m measure) float64 { return m.busy }), 2),
 			Growth: round(of(func(m measure) float64 { return m.growth }), 1),
+			Heap:   round(of(func(m measure) float64 { return m.heap }), 0),
 			Load:   round(loadAverage(), 1), When: time.Now().UTC().Format(time.RFC3339),
 		}
 		switch {
@@ -97,7 +100,10 @@ func (e entry) String() string {
 		add("%8.0f/s (%.0f to %.0f)", e.Rate, e.Lowest, e.Highest)
 	}
 	if e.P50 > 0 {
-		add("p50 %.2f ms, p99 %.2f ms", e.P50/1000, e.P99/1000)
+		add("p50 %.2f ms", e.P50/1000)
+	}
+	if e.P99 > 0 {
+		add("p99 %.2f ms", e.P99/1000)
 	}
 	if e.RatioToRaw > 0 {
 		add("ratio %.2f", e.RatioToRaw)
@@ -110,6 +116,9 @@ func (e entry) String() string {
 	}
 	if e.Busy > 0 || e.Statements > 0 {
 		add("%.2f statements/s, %.2f ms CPU/s", e.Statements, e.Busy)
+	}
+	if e.Heap > 0 {
+		add("peak heap %.0f MiB", e.Heap)
 	}
 	if e.Growth != 0 {
 		add("%.1f MiB more", e.Growth)

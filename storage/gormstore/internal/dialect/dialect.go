@@ -170,6 +170,8 @@ type Reads interface {
 	// Candidates selects the due rows of each queue and owner.
 	Candidates(b storage.Box, version string, q storage.Query, ps []LaneOwner) Query
 	CandidatesByID(b storage.Box, version string, ids []storage.ID) Query
+	// Backlog selects the count of storage.Sharer.Backlog.
+	Backlog(version string, q storage.BacklogQuery) Query
 	// Subscribers skip-scans the subscribers of one owner's rows in a group.
 	Subscribers(ctx context.Context, db Querier, version, group string, owner int64) ([]string, error)
 }
@@ -188,6 +190,8 @@ type Writes interface {
 	RemoveUnmatched(version string, id storage.ID) Query
 	// Take makes rows of one owner the member's, and reads them.
 	Take(ctx context.Context, tx Conn, r *Reader, t Takeover) error
+	// Share makes unfinished inbox rows of an owner unowned.
+	Share(owner int64, ids []storage.ID) Query
 	// Claim implements storage.Member.Claim.
 	Claim(ctx context.Context, tx Conn, r *Reader, b storage.Box, number int64, ids []storage.ID) error
 	// Succeed records successes with equal retention, Remove deletes rows, and Settle

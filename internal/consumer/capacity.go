@@ -1,0 +1,190 @@
+package consumer
+
+import (
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/capbus/gocap/storage"
+)
+
+const (
+	// horizon is how much work an instance keeps waiting for a subscription's workers.
+	horizon = 500 * time.Millisecond
+	// orderedHorizon is shorter, because a waiting row keeps its whole key from the other
+	// instances.
+	orderedHorizon = 75 * time.Millisecond
+	// stallAfter is how long a subscription must complete nothing before that time counts
+	// as the duration of its handler. A shorter gap may be a scheduling delay.
+	stallAfter = 100 * time.Millisecond
+	// meanOf is the number of recent attempts that dominate the mean duration.
+	meanOf = 32
+)
+
+// meanDuration is a moving average. It is safe for concurrent use.
+type meanDuration struct {
+	mu      sync.Mutex
+	mean    time.Duration
+	samples int
+}
+
+func (m *meanDuration) add(d time.Duration) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.samples = min(m.samples+1, meanOf)
+	m.mean += (d - m.mean) / time.Duration(m.samples)
+}
+
+func (m *meanDuration) get() (mean time.Duration, known bool) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.mean, m.samples > 0
+}
+
+// capacity is a snapshot of what a subscription holds, and should hold, in this
+// instance.
+type capacity struct {
+	load     int  // rows that run or wait for a worker
+	workers  int  // the most that can run
+	ahead    int  // how many more are expected to start within the horizon
+	measured bool // ahead comes from observed attempts
+	slow     bool // the workers need longer than the horizon for the group's window
+}
+
+func (c capacity) window() int { return c.workers + c.ahead }
+
+func (c capacity) free() int { return max(0, c.window()-c.load) }
+
+func (rt *route) workers() int {
+	if rt.Concurrency > 0 {
+		return rt.Concurrency
+	}
+	return rt.group.workers
+}
+
+func (rt *route) capacity() capacity {
+	g := rt.group
+	load := g.queue.Load(rt)
+	cost, measured := rt.duration.get()
+	if load.Stalled >= stallAfter {
+		cost, measured = max(cost, load.Stalled), true
+	}
+	span := horizon
+	if rt.Ordered {
+		span = orderedHorizon
+	}
+	c := capacity{load: max(0, load.Rows-int(rt.otherVersions.Load())), workers: rt.workers(), measured: measured}
+	// Busy subscriptions divide the group's workers among themselves.
+	workerTime := min(span*time.Duration(c.workers), span*time.Duration(g.workers)/time.Duration(load.Others+1))
+	c.ahead = int(min(workerTime/max(cost, 1), time.Duration(g.window)))
+	c.slow = c.window() < g.window
+	return c
+}
+
+// lowOnBytes reports that slow subscriptions must leave the rest of the group's memory
+// to the others.
+func (g *group) lowOnBytes() bool { return g.bytes.Load() > g.c.maxBytes/2 }
+
+func (g *group) outOfBytes() bool { return g.bytes.Load() > g.c.maxBytes }
+
+// pollLimit returns how many rows a poll may add to those that inFlight counts.
+type pollLimit func(rt *route, inFlight *atomic.Int64) int
+
+// windowLimit is the pollLimit where rows are not shared.
+func (rt *route) windowLimit(inFlight *atomic.Int64) int {
+	return max(0, rt.group.window-int(inFlight.Load()))
+}
+
+// sharedLimit is the pollLimit that leaves to other instances what cannot start soon.
+func (rt *route) sharedLimit(inFlight *atomic.Int64) int {
+	c := rt.capacity()
+	switch {
+	case !c.measured:
+		c.ahead = c.workers
+	case !c.slow:
+		return rt.windowLimit(inFlight)
+	case rt.group.lowOnBytes():
+		c.ahead = 0
+	}
+	if c.free() < c.ahead/2 && inFlight.Load() > 0 {
+		return 0 // wait until a poll is worth its statements
+	}
+	return min(c.free(), rt.windowLimit(inFlight))
+}
+
+// otherVersionLimit is the pollLimit for additional versions. Their pollers are not
+// woken by free capacity, so they have their own, for several horizons.
+func (rt *route) otherVersionLimit(inFlight *atomic.Int64) int {
+	return min(max(0, 4*rt.capacity().window()-int(rt.otherVersions.Load())), rt.windowLimit(inFlight))
+}
+
+// ifSharing returns limit, or windowLimit where rows are not shared.
+func (c *Consumer) ifSharing(limit pollLimit) pollLimit {
+	if c.shares(c.cfg.Renewer.Current()) {
+		return limit
+	}
+	return (*route).windowLimit
+}
+
+// Room returns the subscriptions with capacity for polled rows without a key.
+func (c *Consumer) Room() []storage.Lane { return c.room(c.ifSharing((*route).sharedLimit)) }
+
+// KeyRoom returns each active subscription's capacity for rows with a key.
+func (c *Consumer) KeyRoom() []KeyRoom { return c.keyRoom(c.ifSharing((*route).sharedLimit)) }
+
+// OtherVersions is a Consumer as the pollers of additional versions see it.
+type OtherVersions struct{ *Consumer }
+
+// Room is Consumer.Room for additional versions.
+func (o OtherVersions) Room() []storage.Lane { return o.room(o.ifSharing((*route).otherVersionLimit)) }
+
+// KeyRoom is Consumer.KeyRoom for additional versions.
+func (o OtherVersions) KeyRoom() []KeyRoom { return o.keyRoom(o.ifSharing((*route).otherVersionLimit)) }
+
+func (c *Consumer) room(limit pollLimit) []storage.Lane {
+	if c.executor.Draining() {
+		return nil
+	}
+	queues := make([]storage.Lane, 0, len(c.queues))
+	for _, g := range c.groups {
+		if g.outOfBytes() || g.isPaused() {
+			continue
+		}
+		for _, rt := range g.routes {
+			if free := limit(rt, &rt.polled); free > 0 && rt.windowLimit(&rt.polled) >= g.window/4 {
+				queues = append(queues, storage.Lane{Group: g.name, Subscriber: rt.Name, Limit: free})
+			}
+		}
+	}
+	return queues
+}
+
+func (c *Consumer) keyRoom(limit pollLimit) []KeyRoom {
+	if c.executor.Draining() {
+		return nil
+	}
+	queues := make([]KeyRoom, 0, len(c.queues))
+	for _, g := range c.groups {
+		if g.isPaused() {
+			continue
+		}
+		for _, rt := range g.routes {
+			r := KeyRoom{Group: g.name, Subscriber: rt.Name, Ordered: rt.Ordered}
+			if !g.outOfBytes() {
+				r.Limit = limit(rt, &rt.keyed)
+			}
+			queues = append(queues, r)
+		}
+	}
+	return queues
+}
+
+// attempted is called when a worker has finished an attempt and left the queue.
+func (rt *route) attempted(took time.Duration) {
+	_, known := rt.duration.get()
+	rt.duration.add(took)
+	if c := rt.group.c; c.sharing != nil && (!known || rt.capacity().slow) {
+		signal(c.freed)
+		signal(c.keyFree)
+	}
+}

@@ -1,0 +1,236 @@
+package consumer
+
+import (
+	"context"
+	"log/slog"
+	"sync"
+	"time"
+
+	"github.com/capbus/gocap/internal/backoff"
+	"github.com/capbus/gocap/internal/engine"
+	"github.com/capbus/gocap/storage"
+)
+
+const (
+	// surplusCheck is the interval of the check for surplus rows, while any are held.
+	surplusCheck = stallAfter / 2
+	// reserveFor is how long a row with a key stays with its receiver without starting.
+	reserveFor = 2 * time.Second
+	// reservedWindows limits those rows, as a multiple of the group's window.
+	reservedWindows = 8
+)
+
+// Sharing makes the inbox a queue for all instances, if the storage is a
+// storage.Sharer. Rows that cannot start here soon are left unowned.
+type Sharing struct {
+	// MaxBacklog is the number of a subscription's waiting rows at which receiving pauses.
+	MaxBacklog int
+	// Poll requests a poll for a subscription's unowned rows. It must not block.
+	Poll func(group, subscriber string)
+}
+
+// Share enables sharing. It is called before Run.
+func (c *Consumer) Share(s Sharing) { c.sharing = &s }
+
+// SetBehind records whether a poll has left unowned rows of a subscription in the table.
+func (c *Consumer) SetBehind(group, subscriber string, behind bool) {
+	if rt := c.queues[queueKey{group, subscriber}]; rt != nil {
+		rt.behind.Store(behind)
+	}
+}
+
+func (c *Consumer) shares(t *engine.Lease) bool { return c.sharing != nil && t != nil && t.CanShare() }
+
+// place waits until received records may be stored, and marks those that are to be
+// shared. It reports false if ctx ends first.
+func (g *group) place(ctx context.Context, recs []*storage.Record) bool {
+	t, err := g.c.cfg.Renewer.Wait(ctx)
+	if err != nil {
+		return false
+	}
+	if !g.c.shares(t) {
+		return g.waitWhile(ctx, g.fullLocked)
+	}
+	byRoute := map[*route][]*storage.Record{}
+	for _, rec := range recs {
+		if rt := g.c.queues[queueKey{rec.Group, rec.Subscriber}]; rt != nil {
+			byRoute[rt] = append(byRoute[rt], rec)
+		}
+	}
+	for rt, recs := range byRoute {
+		// A short wait for a fast subscription is cheaper than a second write per row.
+		if !g.waitWhile(ctx, func() bool { return g.outOfBytes() || int(rt.fresh.Load()) >= g.window && !rt.capacity().slow }) {
+			return false
+		}
+		if rt.markShared(recs); !rt.waitBacklog(ctx, recs) {
+			return false
+		}
+	}
+	return ctx.Err() == nil
+}
+
+// markShared marks the records for which this instance has no capacity.
+func (rt *route) markShared(recs []*storage.Record) {
+	g, c, reserved := rt.group, rt.capacity(), rt.reserved.count()
+	unkeyed, keyed := len(recs), reservedWindows*g.window-reserved
+	if c.slow {
+		if g.lowOnBytes() {
+			c.ahead = 0
+		}
+		unkeyed, keyed = min(c.free(), rt.windowLimit(&rt.fresh)), c.free()-reserved
+		if rt.behind.Load() {
+			unkeyed = 0 // older rows go first
+		}
+	}
+	for _, rec := range recs {
+		free := &unkeyed
+		if rec.Key != "" {
+			free = &keyed
+		}
+		rec.Shared = *free <= 0
+		*free--
+	}
+}
+
+// pollShared requests a poll after rows without a key were shared.
+func (rt *route) pollShared() {
+	rt.behind.Store(true)
+	rt.group.c.sharing.Poll(rt.group.name, rt.Name)
+}
+
+// reservations are the rows with a key that this instance has stored as its own and
+// not yet started. They wait in the table. It is safe for concurrent use.
+type reservations struct {
+	mu   sync.Mutex
+	rows map[storage.ID]reservation
+}
+
+type reservation struct {
+	key   string
+	since time.Time
+}
+
+func (r *reservations) add(rec *storage.Record) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.rows == nil {
+		r.rows = map[storage.ID]reservation{}
+	}
+	r.rows[rec.ID] = reservation{rec.Key, time.Now()}
+}
+
+func (r *reservations) remove(id storage.ID) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	delete(r.rows, id)
+}
+
+func (r *reservations) count() int {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return len(r.rows)
+}
+
+// expire removes the reservations of at least the given age, and returns those that it
+// could add to the in-flight set.
+func (r *reservations) expire(age time.Duration, inFlight *engine.InFlight) (ids []storage.ID, keys []string) {
+	poll := inFlight.Begin()
+	defer poll.End()
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	now := time.Now()
+	for id, row := range r.rows {
+		if now.Sub(row.since) < age {
+			continue
+		}
+		if delete(r.rows, id); poll.Take(id) {
+			ids, keys = append(ids, id), append(keys, row.key)
+		}
+	}
+	return ids, keys
+}
+
+// shareSurplus gives up rows that the group took before its handlers turned out to be
+// slow, until take ends. It sleeps while no row waits.
+func (g *group) shareSurplus(take context.Context) {
+	for {
+		select {
+		case <-g.holding:
+		case <-take.Done():
+			return
+		}
+		if !backoff.Sleep(take, surplusCheck) {
+			return
+		}
+		t, err := g.c.cfg.Renewer.Wait(take)
+		if err != nil || !g.c.shares(t) {
+			return
+		}
+		for _, rt := range g.routes {
+			if rt.shareSurplus(take, t) {
+				signal(g.holding)
+			}
+		}
+		g.wakeReceivers() // a subscription may have become slow
+	}
+}
+
+// shareSurplus reports whether the subscription has to be checked again. Rows stay in
+// the in-flight set until they are unowned, so that no poll starts them meanwhile.
+func (rt *route) shareSurplus(ctx context.Context, t *engine.Lease) (again bool) {
+	g, c, reserved := rt.group, rt.capacity(), rt.reserved.count()
+	if c.load <= c.workers && reserved == 0 {
+		return false
+	}
+	if c.slow && g.outOfBytes() {
+		c.ahead = 0
+	}
+	var queued []*engine.Row
+	age := reserveFor
+	if c.slow && c.load+reserved > c.window()+c.ahead { // the margin absorbs changes of the estimate
+		queued, age = g.queue.Trim(rt, t, c.load-c.window()), 0
+	}
+	ids, keys := rt.reserved.expire(age, &g.c.executor.InFlight)
+	expired, unkeyed := len(ids), false
+	for _, r := range queued {
+		if ids = append(ids, r.ID); r.Key != "" {
+			keys = append(keys, r.Key)
+		} else {
+			unkeyed = true
+		}
+	}
+	if len(ids) == 0 {
+		return true
+	}
+	g.share(ctx, t, ids)
+	g.c.executor.InFlight.Leave(ids[:expired]...)
+	for _, r := range queued {
+		g.c.executor.Release(r)
+	}
+	if unkeyed {
+		rt.pollShared()
+	}
+	if len(keys) > 0 {
+		g.c.keys.Ask(g.name, rt.Name, keys...)
+	}
+	return true
+}
+
+// share retries until the rows are unowned, or until they can no longer start under
+// this lease. After an error, it is unknown who owns them.
+func (g *group) share(take context.Context, t *engine.Lease, ids []storage.ID) {
+	wait := backoff.Backoff{Min: 50 * time.Millisecond, Max: acceptRetry}
+	stage := g.c.cfg.Renewer.Stage("sharing messages of group " + g.name + " in")
+	for !t.Over() {
+		ctx, cancel := context.WithTimeout(take, acceptTimeout)
+		stage.Begin()
+		err := t.Share(ctx, ids...)
+		stage.End(err, acceptRetry)
+		cancel()
+		if err == nil || take.Err() != nil {
+			return
+		}
+		g.c.cfg.Log.Warn(take, "sharing waiting messages with other instances failed; retrying", g.name, slog.String("group", g.name), slog.Any("err", err))
+		wait.Sleep(take)
+	}
+}

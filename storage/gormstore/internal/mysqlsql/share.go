@@ -1,0 +1,20 @@
+package mysqlsql
+
+import (
+	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
+)
+
+func (d *mysql) Share(owner int64, ids []storage.ID) dialect.Query {
+	where, args := d.unfinished(dialect.Completion{Owner: owner}, ids)
+	return dialect.Query{Text: "UPDATE " + d.received + mysqlByID + " SET owner = NULL, updated_at = " + mysqlNow + where, Args: args}
+}
+
+func (d *mysql) Backlog(version string, q storage.BacklogQuery) dialect.Query {
+	lane, args := d.keyLane(storage.Inbox, version, q.Group, q.Subscriber)
+	rows := mysqlByDue + " WHERE free_owner = 0 AND "
+	if q.Keyed {
+		rows = mysqlByKey + " WHERE open_key > '' AND "
+	}
+	return dialect.Query{Text: "SELECT COUNT(*) FROM (SELECT 1 FROM " + d.received + rows + lane + " LIMIT ?) AS r", Args: append(args, q.Limit)}
+}
