@@ -165,8 +165,8 @@ func TestHealthTellsWhatRunsAndWaits(t *testing.T) {
 		if a, b := h.Groups[0], h.Groups[1]; a.Handlers != 2 || a.Unhandled.Overdue < 59*time.Second || b.Handlers != 0 || b.Unhandled.Overdue != 0 {
 			t.Errorf("groups %+v", h.Groups)
 		}
-		if h.Handling.InHand != 5 {
-			t.Errorf("%d in hand, want 5", h.Handling.InHand)
+		if h.Handling.InHand != 2 { // the others wait in the table, for any instance
+			t.Errorf("%d in hand, want 2", h.Handling.InHand)
 		}
 		text, err := json.Marshal(h)
 		mustDo(t, err)

@@ -122,6 +122,7 @@ func (b *Bus) publish(ctx context.Context, tx Tx, msgs []Outgoing) (err error) {
 			written.Keys = append(written.Keys, rec.Key)
 		default:
 			written.IDs = append(written.IDs, rec.ID)
+			written.Largest = max(written.Largest, len(rec.Headers)+len(rec.Body))
 		}
 	}
 	b.published.Store(true)

@@ -164,7 +164,7 @@ func TestAlsoVersionsLeavesRowsOfTheLivingAlone(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		a, b := newJournal(), newJournal()
-		old := running(t, cap.Options{PollInterval: 5 * time.Second}, subscribe.To("t", func(ctx context.Context, s string) error {
+		old := running(t, cap.Options{PollInterval: 5 * time.Second, Concurrency: 3}, subscribe.To("t", func(ctx context.Context, s string) error {
 			pause(10 * time.Minute)
 			return a.handler(ctx, s)
 		}))

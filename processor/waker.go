@@ -159,7 +159,8 @@ func (w *Waker) poll(ctx context.Context) {
 func (w *Waker) due(limit int) (batch []*lookup, missed bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	now, n := time.Now(), 0
+	now, n, bytes := time.Now(), 0, 0
+	maxBytes := engine.PollBytes(w.d.cfg.MaxInFlightBytes)
 	rest := w.fetches[:0:0]
 	for _, l := range w.fetches {
 		if l.next.After(now) {
@@ -170,15 +171,16 @@ func (w *Waker) due(limit int) (batch []*lookup, missed bool) {
 			missed = true
 			continue
 		}
-		if len(l.ids) > limit {
-			l.sample(limit)
+		if most := min(limit, max(1, maxBytes/max(1, l.largest))); len(l.ids) > most {
+			l.sample(most)
 		}
-		if n+len(l.ids) > limit {
+		if n+len(l.ids) > limit || bytes > maxBytes {
 			rest = append(rest, l)
 			continue
 		}
 		batch = append(batch, l)
 		n += len(l.ids)
+		bytes += len(l.ids) * l.largest
 	}
 	w.fetches = rest
 	return batch, missed
@@ -254,18 +256,22 @@ const (
 
 // Written is what one Publish wrote into a transaction.
 type Written struct {
-	Owner int64        // the owner ID of the rows
-	IDs   []storage.ID // of rows without a key
-	Keys  []string     // of the others
+	Owner   int64        // the owner ID of the rows
+	IDs     []storage.ID // of rows without a key
+	Keys    []string     // of the others
+	Largest int          // the most bytes of headers and body in one of IDs; 0 if unknown
 }
 
-func (x Written) lookup() lookup { return lookup{owner: x.Owner, ids: x.IDs, keys: x.Keys} }
+func (x Written) lookup() lookup {
+	return lookup{owner: x.Owner, ids: x.IDs, keys: x.Keys, largest: x.Largest}
+}
 
 // lookup holds rows of one owner ID that may have been committed.
 type lookup struct {
 	owner      int64
 	ids        []storage.ID
 	keys       []string
+	largest    int
 	more       bool // ids are a sample: when one shows, the table is scanned
 	next, ends time.Time
 	wait, most time.Duration
@@ -279,6 +285,7 @@ func (l *lookup) add(x Written) {
 		l.keys = append(l.keys, x.Keys[:min(capacity, len(x.Keys))]...)
 	}
 	ids := x.IDs
+	l.largest = max(l.largest, x.Largest)
 	switch {
 	case len(ids) == 0:
 	case l.more:

@@ -73,11 +73,11 @@ func instance(db string) error {
 	}
 	bus, err := cap.New(cap.Options{
 		Storage: store, Transport: memqueue.New(memqueue.Config{}), Registry: &subscribe.Registry{},
-		Subscriptions: []subscribe.Subscription{subscribe.To("turn", gormstore.Handle(handle),
+		Subscriptions: []subscribe.Subscription{subscribe.To("turn", sometimesSlow(gormstore.Handle(handle)),
 			subscribe.Ordered(), subscribe.Group("ordering"))},
 		Logger:         slog.New(slog.NewTextHandler(harness.LogOutput(), &slog.HandlerOptions{Level: slog.LevelWarn})),
 		FallbackWindow: lease, PollInterval: 200 * time.Millisecond, FailedRetryInterval: 100 * time.Millisecond,
-		ImmediateRetries: 1, Concurrency: 8, SkipMigrations: true,
+		ImmediateRetries: 1, Concurrency: 8, MaxInboxBacklog: 2000, SkipMigrations: true,
 	})
 	if err == nil {
 		err = testenv.Started(ctx, bus)
@@ -102,6 +102,18 @@ func instance(db string) error {
 	}
 	under.Wait()
 	return errors.Join(bus.Stop(ctx), store.Close())
+}
+
+// sometimesSlow makes a handler wait during one of every four seconds of its process, so
+// that the instance shares rows which it had kept while it was fast.
+func sometimesSlow(next func(context.Context, turn) error) func(context.Context, turn) error {
+	begun := time.Now()
+	return func(ctx context.Context, m turn) error {
+		if time.Since(begun)/time.Second%4 == 1 {
+			time.Sleep(150 * time.Millisecond)
+		}
+		return next(ctx, m)
+	}
 }
 
 // handle notes the message in its transaction. Some runs fail, before or after.

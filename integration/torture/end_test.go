@@ -60,6 +60,7 @@ func (a *arena) verdict() verdicts {
 	}
 	a.fleet.mu.Unlock()
 	a.done.Messages, a.done.Again = len(f.Placed), 0
+	a.done.Shared = countShared(f.Lives)
 	for _, n := range seen {
 		a.done.Again += n - 1
 	}
@@ -79,6 +80,7 @@ type result struct {
 	Faults   map[string]int `json:"faults"`
 	Messages int            `json:"messages"`
 	Again    int            `json:"again"` // what the independent consumer saw more than once
+	Shared   map[string]int `json:"shared"`
 	Verdicts map[string]int `json:"verdicts"`
 }
 

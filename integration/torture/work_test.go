@@ -160,9 +160,9 @@ func (c *child) subscriptions() []subscribe.Subscription {
 		subscribe.To(taken, c.noted(gormstore.Handle(c.effect)), books),
 		subscribe.To(chain, c.noted(gormstore.Handle(c.link)), books),
 		subscribe.To(done, c.noted(gormstore.Handle(c.effect)), books),
-		subscribe.To(turn, c.noted(gormstore.Handle(c.moody)), turns, subscribe.Ordered()),
+		subscribe.To(turn, c.noted(gormstore.Handle(c.moody)), turns, subscribe.Ordered(), subscribe.Concurrency(2)),
 		subscribe.To(plain, c.noted(c.try), told),
-		subscribe.To(failing, c.noted(c.try), told),
+		subscribe.To(failing, c.noted(c.try), told, subscribe.Concurrency(1)),
 		subscribe.To(refused, c.noted(c.refuse), told),
 	}
 }

@@ -23,6 +23,10 @@ func TestUpgrade(t *testing.T) {
 			t.Parallel()
 			testStoredData(t, newDeployment(t, database), oldProgram, newProgram)
 		})
+		t.Run(database+"/shared backlog", func(t *testing.T) {
+			t.Parallel()
+			testSharedBacklog(t, newDeployment(t, database), oldProgram, newProgram)
+		})
 		t.Run(database+"/side by side", func(t *testing.T) {
 			t.Parallel()
 			testSideBySide(t, newDeployment(t, database), oldProgram, newProgram)
@@ -146,6 +150,27 @@ func testSideBySide(t *testing.T, d *deployment, oldProgram, newProgram string) 
 	traffic(old, current)
 	current.kill() // a rollback: the release takes over what the new version leaves
 	traffic(old)
+	wantOneEffectEach(t, events, d.drain())
+	old.stop()
+}
+
+// testSharedBacklog has the release handle rows that a live new instance has shared.
+func testSharedBacklog(t *testing.T, d *deployment, oldProgram, newProgram string) {
+	t.Helper()
+	old, cfg := launch(t, oldProgram, "old", d.cfg), d.cfg
+	cfg.Slow = time.Hour
+	current := launch(t, newProgram, "new", cfg)
+	current.do("start")
+	var events []service.Event
+	for i := range 20 {
+		events = append(events, service.Event{Name: fmt.Sprint("plain-", i)}, service.Event{Name: fmt.Sprint("keyed-", i), Key: fmt.Sprint(i % 10)})
+	}
+	current.do("publish", events...)
+	eventually(t, "all are received", func() bool { return d.count(d.db.Table("cap_received")) == len(events) })
+	old.do("start")
+	const held = 3 + 3*2 // three workers per group, and two events per key
+	eventually(t, "the release handles the backlog", func() bool { return d.count(d.db.Model(&service.Effect{})) >= len(events)-held })
+	current.kill()
 	wantOneEffectEach(t, events, d.drain())
 	old.stop()
 }

@@ -35,8 +35,9 @@ type Config struct {
 	Instance string // recorded with each effect
 	Database string // sqlite, postgres or mariadb
 	DSN      string
-	QueueDSN string // MariaDB for mariadb, otherwise PostgreSQL
-	Faulty   bool   // events fail as their names say, see faults.go
+	QueueDSN string        // MariaDB for mariadb, otherwise PostgreSQL
+	Slow     time.Duration // added to each handler run
+	Faulty   bool          // events fail as their names say, see faults.go
 }
 
 // Command is a request on standard input. Each gets a Reply on standard output.
@@ -202,6 +203,7 @@ func (s *service) list(ctx context.Context) ([]*operator.Message, error) {
 }
 
 func (s *service) handle(ctx context.Context, e Event) error {
+	time.Sleep(s.Slow)
 	if s.Faulty {
 		if err := handlerFault(ctx, e); err != nil {
 			return err

@@ -42,6 +42,11 @@ func Exercise(t *testing.T, s *gormstore.Store) {
 		_, err = in.Claim(t.Context(), taken...)
 		must(t, err)
 	}
+	must(t, in.(storage.Sharer).Share(t.Context(), given.ID))
+	for _, keyed := range []bool{false, true} {
+		_, err = in.(storage.Sharer).Backlog(t.Context(), storage.BacklogQuery{Group: "g", Subscriber: "s", Keyed: keyed, Limit: 5})
+		must(t, err)
+	}
 	settleEverything(t, out)
 	tidy(t, s, in)
 	must(t, out.Beat(t.Context()))

@@ -1,0 +1,110 @@
+package storagetest
+
+import (
+	"slices"
+
+	"github.com/capbus/gocap/storage"
+)
+
+func shareCases() []testCase {
+	return []testCase{
+		{"share/accept", "The Accept method of a Sharer inserts a Shared record without an owner.", withSharer(shareAccept)},
+		{"share/rows", "Share makes the member's unfinished rows unowned, changes nothing else in them, and skips other ids.", withSharer(shareRows)},
+		{"share/backlog", "Backlog counts a subscription's unowned rows without a key, or its unfinished rows with one.", withSharer(shareBacklog)},
+		{"share/race", "Each shared row is acquired by exactly one member.", withSharer(shareRace)},
+	}
+}
+
+type sharingMember interface {
+	storage.Member
+	storage.Sharer
+}
+
+// withSharer runs a case only if the storage has the optional interface.
+func withSharer(run func(e *env, m sharingMember)) func(*env) {
+	return func(e *env) {
+		if m, ok := e.join(storage.Inbox).(sharingMember); ok {
+			run(e, m)
+		}
+	}
+}
+
+// acceptShared inserts n unowned rows into the subscription "s" of group "g".
+func (e *env) acceptShared(m storage.Member, n int, key string) []*storage.Record {
+	recs := e.deliveries(n, "g", "s")
+	for _, rec := range recs {
+		rec.Shared, rec.Key = true, key
+	}
+	e.wantSet("inserted", e.accept(m, recs...), recs...)
+	return recs
+}
+
+func shareAccept(e *env, m sharingMember) {
+	recs := e.deliveries(2, "g", "s")
+	recs[1].Shared = true
+	e.wantSet("inserted", e.accept(m, recs...), recs...)
+	e.wantSet("duplicate", e.accept(m, again(recs[1])))
+	e.wantSet("owned", e.due(m, allOf("g", "s")), recs[0])
+	e.wantSet("taken", e.takeOver(e.join(storage.Inbox), allOf("g", "s")), recs[1])
+}
+
+func shareRows(e *env, m sharingMember) {
+	other, recs := e.join(storage.Inbox), e.deliveries(4, "g", "s")
+	retried, keyed, failed, foreign := recs[0], recs[1], recs[2], recs[3]
+	keyed.Key = "k"
+	e.accept(m, retried, keyed, failed)
+	e.accept(other, foreign)
+	e.mustSettle(m, storage.Outcome{ID: retried.ID, Kind: storage.Retry, Attempt: 2, Error: "no"},
+		storage.Outcome{ID: failed.ID, Kind: storage.Fail, Callback: true})
+	before := e.mustRow(m, retried)
+	e.must(m.Share(e.op(), idsOf(recs)...), "share")
+	e.wantSet("still owned", e.due(m, byID(recs...)), failed)
+	e.wantIDs("outcome of a shared row", e.settle(m, succeed(keyed)), keyed.ID)
+	e.wantSet("taken", e.takeOver(other, byID(recs...)), retried, keyed)
+	e.must(m.Share(e.op(), idsOf(recs)...), "share again")
+	got := e.mustRow(other, retried)
+	if got.Retries != 2 || got.Takeovers != 0 || got.LastError != "no" || !got.Position.DueAt.Equal(before.Position.DueAt) {
+		e.Errorf("the row changed from %+v to %+v", before, got)
+	}
+}
+
+func shareBacklog(e *env, m sharingMember) {
+	e.accept(m, e.delivery("g", "s"))
+	unkeyed, keyed := e.acceptShared(m, 4, ""), e.acceptShared(m, 6, "k")
+	e.takeOver(m, byID(unkeyed[0], keyed[0], keyed[1]))
+	e.mustSettle(m, succeed(unkeyed[0]), succeed(keyed[0]))
+	for q, want := range map[storage.BacklogQuery]int{
+		{Group: "g", Subscriber: "s", Limit: 9}:              3,
+		{Group: "g", Subscriber: "s", Limit: 2}:              2,
+		{Group: "g", Subscriber: "t", Limit: 9}:              0,
+		{Group: "g", Subscriber: "s", Limit: 9, Keyed: true}: 5,
+		{Group: "g", Subscriber: "s", Limit: 2, Keyed: true}: 2,
+		{Group: "h", Subscriber: "s", Limit: 9, Keyed: true}: 0,
+	} {
+		if got, err := m.Backlog(e.op(), q); err != nil || got != want {
+			e.Errorf("%+v: %d, %v; want %d", q, got, err, want)
+		}
+	}
+}
+
+func shareRace(e *env, m sharingMember) {
+	recs := e.acceptShared(m, 60, "")
+	members := []storage.Member{m, e.join(storage.Inbox), e.join(storage.Inbox), e.join(storage.Inbox)}
+	taken, errs := make([][]*storage.Record, len(members)), make([]error, len(members))
+	ctx := e.op()
+	together(len(members), func(i int) {
+		q := byID(recs[:20]...)
+		if i%2 == 0 {
+			q = storage.Query{Lanes: []storage.Lane{{Group: "g", Subscriber: "s", Limit: 20}}}
+		}
+		errs[i] = patiently(func() (err error) {
+			taken[i], err = members[i].TakeOver(ctx, q)
+			return err
+		})
+	})
+	for i, member := range members {
+		e.must(errs[i], "take over")
+		e.wantSet("owned", e.due(member, allOf("g", "s")), taken[i]...)
+	}
+	e.wantSet("taken", append(slices.Concat(taken...), e.takeOver(m, byID(recs...))...), recs...)
+}
