@@ -28,7 +28,7 @@ type line[K comparable] struct {
 	fresh, again []*Row
 	turn         bool // a retry goes next
 	running      int
-	moved        time.Time     // when the line was created or a run last ended
+	moved        time.Time     // when a run last ended, or began with no other running
 	slot         *list.Element // in the ring; nil: no rows wait
 }
 
@@ -46,7 +46,7 @@ func (q *Queue[K]) Add(key K, r *Row) {
 	defer q.mu.Unlock()
 	l := q.lines[key]
 	if l == nil {
-		l = &line[K]{key: key, moved: time.Now()}
+		l = &line[K]{key: key}
 		q.lines[key] = l
 	}
 	if r.claim >= suspect {
@@ -97,7 +97,9 @@ func (q *Queue[K]) next(ctx context.Context, n int) (key K, rs []*Row, ok bool) 
 
 func (q *Queue[K]) begin(l *line[K], n int) []*Row {
 	rs := l.take(n)
-	l.running++
+	if l.running++; l.running == 1 {
+		l.moved = time.Now()
+	}
 	q.ring.MoveToBack(l.slot)
 	if len(l.suspects)+len(l.fresh)+len(l.again) == 0 {
 		q.ring.Remove(l.slot)
@@ -179,7 +181,7 @@ func (q *Queue[K]) Empty() []*Row {
 // Load describes a line.
 type Load struct {
 	Rows    int           // waiting rows and runs
-	Stalled time.Duration // how long it has had rows without completing a run
+	Stalled time.Duration // how long it has had runs without completing one
 	Others  int           // other lines that have rows
 }
 
@@ -191,7 +193,11 @@ func (q *Queue[K]) Load(key K) Load {
 	if l == nil {
 		return Load{Others: len(q.lines)}
 	}
-	return Load{Rows: len(l.suspects) + len(l.fresh) + len(l.again) + l.running, Stalled: time.Since(l.moved), Others: len(q.lines) - 1}
+	load := Load{Rows: len(l.suspects) + len(l.fresh) + len(l.again) + l.running, Others: len(q.lines) - 1}
+	if l.running > 0 {
+		load.Stalled = time.Since(l.moved)
+	}
+	return load
 }
 
 // Trim takes up to n waiting rows of a lease off the end of a line, first attempts
