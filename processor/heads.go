@@ -2,6 +2,7 @@ package processor
 
 import (
 	"context"
+	"maps"
 	"slices"
 	"time"
 
@@ -24,7 +25,10 @@ func (o *Order) pollRequested(ctx context.Context, t *engine.Lease, lanes []KeyL
 		if len(list) == 0 {
 			continue
 		}
-		q := storage.HeadQuery{Group: l.Group, Subscriber: l.Subscriber}
+		if list = o.admitReadAhead(t, l, list); len(list) == 0 {
+			continue
+		}
+		q := storage.HeadQuery{Group: l.Group, Subscriber: l.Subscriber, Depth: min(readAheadDepth, min(l.Limit, o.cfg.BatchSize)/len(list))}
 		for _, a := range list {
 			q.Keys = append(q.Keys, a.key)
 		}
@@ -164,16 +168,18 @@ func (o *Order) poll(ctx context.Context, t *engine.Lease, l *KeyLane, q storage
 	ctx, cancel := pollContext(ctx, t)
 	defer cancel()
 	poll := o.cfg.Hand.Begin()
-	defer poll.End()
+	var recs []*storage.Record
+	var before map[storage.ID]storage.ID
+	defer func() { o.ahead.keep(poll, recs, before) }()
 	heads, err := t.Heads(ctx, q)
 	if err != nil {
 		return nil, err
 	}
 	inRequestOrder(heads, q.Keys)
-	found, own, orphans := o.sort(t.Number(), l, heads)
-	var recs []*storage.Record
+	found, own, orphans := o.sort(t.Number(), l, firstOfEachKey(heads))
+	before = successors(heads, own, t.Number(), o.cfg.MaxBytes-o.ahead.bytes)
 	if len(own) > 0 {
-		if recs, _, err = t.Due(ctx, storage.Query{IDs: own}); err != nil {
+		if recs, _, err = t.Due(ctx, storage.Query{IDs: slices.AppendSeq(own, maps.Keys(before))}); err != nil {
 			return nil, err
 		}
 	}
@@ -188,7 +194,7 @@ func (o *Order) poll(ctx context.Context, t *engine.Lease, l *KeyLane, q storage
 	o.mu.Lock()
 	s := o.state(queueKey{l.Group, l.Subscriber})
 	for _, rec := range recs {
-		if rec.Key != "" && !rec.Final && poll.Take(rec.ID) {
+		if _, waits := before[rec.ID]; !waits && rec.Key != "" && !rec.Final && poll.Take(rec.ID) {
 			s.busy[rec.Key] = rec.ID
 			if rec.Takeovers == 1 && untried[rec.Key] {
 				rec.Takeovers = 0 // it was never attempted, so it is no suspect

@@ -1,6 +1,7 @@
 package processor
 
 import (
+	"cmp"
 	"container/heap"
 	"context"
 	"log/slog"
@@ -68,6 +69,7 @@ type Order struct {
 	took     time.Duration // the last one
 	earliest time.Time     // before that none is begun
 	rest     time.Time     // after an error: no poll before
+	ahead    readAhead
 	rounds   int
 	scanning bool
 	must     bool                // the next scan was asked for
@@ -89,6 +91,7 @@ type keyState struct {
 func NewOrder(cfg OrderConfig) *Order {
 	o := &Order{
 		cfg: cfg, wake: make(chan struct{}, 1), lanes: map[queueKey]*keyState{}, cursors: map[queueKey]string{},
+		ahead:   readAhead{next: map[storage.ID]aheadRow{}},
 		backoff: backoff.Backoff{Min: 200 * time.Millisecond, Max: 2 * time.Second},
 	}
 	cfg.Keeper.OnKeys(o.Kick)
@@ -136,6 +139,9 @@ func (o *Order) Final(r *engine.Row) {
 	if o.free(r) {
 		a := requestNow()
 		a.next = true
+		if r.Succeeded {
+			a.succeeded = r.ID
+		}
 		o.request(keyOfRow(r.Record), a, r.Key)
 	}
 }
@@ -171,6 +177,7 @@ func (o *Order) state(lane queueKey) *keyState {
 
 // Run works until ctx ends.
 func (o *Order) Run(ctx context.Context) {
+	defer o.ahead.clear()
 	pollLoop(ctx, o.cfg.Keeper, o.cfg.Taker.KeysFreed(), o.wake, o.round)
 }
 
@@ -181,7 +188,9 @@ func (o *Order) round(ctx context.Context, t *engine.Lease) time.Duration {
 		o.lease, o.start, o.earliest = t, time.Time{}, time.Time{}
 		o.scanning = false
 		clear(o.cursors)
+		o.ahead.clear()
 	}
+	o.ahead.expire(time.Now())
 	if rest := time.Until(o.rest); rest > 0 {
 		return rest
 	}
@@ -280,8 +289,9 @@ type request struct {
 	wait, most time.Duration
 	ends       time.Time
 	// next means that the previous row has just completed, so the head is untried.
-	next  bool
-	index int // in the heap
+	next      bool
+	succeeded storage.ID // the previous row, if its success is stored
+	index     int        // in the heap
 }
 
 // requests holds the scheduled polls of a queue, earliest first.
@@ -300,6 +310,7 @@ func (s *requests) putWithin(a request, limit int) bool {
 			was.ends, was.wait, was.most = a.ends, a.wait, a.most
 		}
 		was.missing, was.next = was.missing || a.missing, was.next || a.next
+		was.succeeded = cmp.Or(a.succeeded, was.succeeded)
 		if a.at.Before(was.at) {
 			was.at = a.at
 			heap.Fix(&s.order, was.index)

@@ -2,6 +2,7 @@ package processor_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"testing"
 	"testing/synctest"
@@ -169,4 +170,60 @@ func TestAFailedRowIsTriedWhenItIsDue(t *testing.T) {
 			t.Errorf("%d callbacks were made", len(s.callbacks()))
 		}
 	})
+}
+
+func TestBusyKeyIsReadAhead(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s := newSender(t, time.Second, nil)
+		list := s.keyed(160, "k", s.number())
+		s.start()
+		time.Sleep(500 * time.Millisecond)
+		s.wantSent(list...)
+		if n := len(s.seen()); n > 20 {
+			t.Errorf("%d reads for %d rows", n, len(list))
+		}
+	})
+}
+
+// TestReadAheadWaitsForEveryEarlierRow: the rows in memory do not start behind one that
+// waits for a retry, belongs to another instance, or was lost to one while being sent.
+func TestReadAheadWaitsForEveryEarlierRow(t *testing.T) {
+	t.Parallel()
+	for _, obstacle := range []string{"retry", "foreign", "lost"} {
+		t.Run(obstacle, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				s := newSender(t, time.Second, nil)
+				other, err := s.Store.Join(t.Context(), storage.Instance{Box: storage.Outbox, Version: "v1", Lease: time.Hour})
+				if err != nil {
+					t.Fatal(err)
+				}
+				owner := s.number()
+				if obstacle == "foreign" {
+					owner = other.Number()
+				}
+				before, middle, behind := s.keyed(3, "k", s.number()), s.keyed(1, "k", owner), s.keyed(3, "k", s.number())
+				s.b.set(func(b *broker) {
+					b.answer = func(ctx context.Context, m *transport.Message) error {
+						if m.ID == behind[0].String() {
+							t.Error("a row overtook an unfinished one")
+						}
+						if m.ID != middle[0].String() {
+							return nil
+						}
+						if obstacle == "retry" {
+							return transport.ErrRejected
+						}
+						left := s.members[0].Leave(ctx)
+						_, err := other.TakeOver(ctx, storage.Query{IDs: middle})
+						return errors.Join(left, err)
+					}
+				})
+				s.start()
+				time.Sleep(3 * time.Second)
+				s.wantSent(before...)
+			})
+		})
+	}
 }

@@ -17,6 +17,10 @@ type HeadQuery struct {
 	// index lookup, however many rows it has.
 	After string
 	Limit int
+	// Depth allows a query by Keys to return up to this many unfinished rows of each key.
+	// They must be its first ones, adjacent, in seq order and from one snapshot. A storage
+	// may ignore Depth, which makes a busy key slower.
+	Depth int
 }
 
 // Head is the first unfinished row of an ordering key. Load it by id: with Due if the

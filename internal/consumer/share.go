@@ -58,6 +58,12 @@ func (g *group) place(ctx context.Context, recs []*storage.Record) bool {
 		}
 	}
 	for rt, recs := range byRoute {
+		if g.isPaused() { // see receivesWhilePaused; Resume polls for them
+			for _, rec := range recs {
+				rec.Shared = true
+			}
+			continue
+		}
 		// A short wait for a fast subscription is cheaper than a second write per row.
 		if !g.waitWhile(ctx, func() bool { return g.outOfBytes() || int(rt.fresh.Load()) >= g.window && !rt.capacity().slow }) {
 			return false

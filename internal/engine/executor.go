@@ -21,6 +21,8 @@ type Row struct {
 	Lease *Lease // under which the row is owned
 	Fresh bool   // inserted by this process, not found by a poll
 	Note  any    // for the caller's use
+	// Succeeded is set when the row's success is stored.
+	Succeeded bool
 
 	claim claim
 	slot  *slot // set once the gate has admitted the row
@@ -227,6 +229,7 @@ func (d *Executor) succeeded(list []completion) {
 	ids, rs := make([]storage.ID, len(list)), make([]*Row, len(list))
 	for i, x := range list {
 		ids[i], rs[i] = x.row.ID, x.row
+		x.row.Succeeded = true
 		d.gate.ended(x.row)
 		d.tell(x.row, x.outcome, true)
 	}
@@ -313,6 +316,7 @@ func (d *Executor) tell(r *Row, o storage.Outcome, stored bool) {
 
 // Committed completes a row whose success was stored in its handler's transaction.
 func (d *Executor) Committed(r *Row, o storage.Outcome) {
+	r.Succeeded = true
 	d.tell(r, o, true)
 	d.Done(r)
 }

@@ -1,8 +1,10 @@
 package gormstore
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"slices"
 
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
@@ -20,6 +22,9 @@ func (m *member) Heads(ctx context.Context, q storage.HeadQuery) ([]storage.Head
 	})
 	if err != nil {
 		return nil, m.failed("read ordering keys of", err)
+	}
+	if q.Depth > 1 {
+		slices.SortFunc(found, func(a, b dialect.Head) int { return cmp.Or(cmp.Compare(a.Key, b.Key), cmp.Compare(a.Seq, b.Seq)) })
 	}
 	heads := make([]storage.Head, len(found))
 	for i, h := range found {

@@ -21,22 +21,17 @@ func (m *member) Heads(ctx context.Context, q storage.HeadQuery) ([]storage.Head
 	defer m.s.mu.Unlock()
 	now := m.s.now()
 	orders := m.t.keyed[laneKey{m.in.Version, q.Group, q.Subscriber}]
-	keys, limit := unique(q.Keys), len(q.Keys)
+	keys, limit, depth := unique(q.Keys), len(q.Keys), max(1, q.Depth)
 	if limit == 0 {
-		keys, limit = behind(orders, q.After), q.Limit
+		keys, limit, depth = behind(orders, q.After), q.Limit, 1
 	}
 	heads := make([]storage.Head, 0, min(limit, len(keys)))
-	for _, key := range keys {
-		n := orders[key].first()
-		if n == nil {
-			continue
+	for _, key := range keys[:min(limit, len(keys))] {
+		for i, n := 0, orders[key].first(); n != nil && i < depth; i, n = i+1, n.next[0] {
+			heads = append(heads, storage.Head{
+				Key: key, ID: n.row.ID, Owner: n.row.Owner, Living: m.s.lives(n.row.Owner), DueIn: n.row.due - now, Bytes: n.row.size(),
+			})
 		}
-		if len(heads) == limit {
-			break
-		}
-		heads = append(heads, storage.Head{
-			Key: key, ID: n.row.ID, Owner: n.row.Owner, Living: m.s.lives(n.row.Owner), DueIn: n.row.due - now, Bytes: n.row.size(),
-		})
 	}
 	return heads, nil
 }

@@ -13,6 +13,7 @@ func headCases() []testCase {
 	const first = "Heads returns, for each ordering key in a queue, the unfinished row with the smallest seq, regardless of its owner."
 	const lanes = "A query by Lanes omits unfinished rows with an ordering key."
 	return []testCase{
+		{"heads/depth", "With Depth, the rows of a key are its first unfinished ones, adjacent and in seq order.", headsDepth},
 		{"heads/first", first, headsFirst},
 		{"heads/whoever-owns", first, headsOfOthers},
 		{"heads/unfinished", "Heads omits keys without unfinished rows.", headsUnfinished},
@@ -222,5 +223,29 @@ func headsBytes(e *env) {
 		if r := e.mustRow(m, want[i]); r.Key != key {
 			e.Errorf("key is %q, want %q", r.Key, key)
 		}
+	}
+}
+
+func headsDepth(e *env) {
+	m, recs := e.join(storage.Inbox), e.deliveries(10, "g", "s")
+	keys, want := []string{"b", "a"}, map[string][]storage.ID{}
+	for i, rec := range recs {
+		if rec.Key = keys[i%2]; i != 2 {
+			want[rec.Key] = append(want[rec.Key], rec.ID)
+		}
+	}
+	e.accept(m, recs...)
+	e.mustSettle(m, succeed(recs[2]))
+	rows, err := m.Heads(e.op(), storage.HeadQuery{Group: "g", Subscriber: "s", Keys: keys, Depth: 3})
+	e.must(err, "heads")
+	seen := map[string]int{}
+	for i, h := range rows {
+		if n := seen[h.Key]; n >= 3 || h.ID != want[h.Key][n] || n > 0 && rows[i-1].Key != h.Key {
+			e.Fatalf("row %d is out of place in %+v", i, rows)
+		}
+		seen[h.Key]++
+	}
+	if len(seen) != len(keys) {
+		e.Errorf("rows by key: %v", seen)
 	}
 }

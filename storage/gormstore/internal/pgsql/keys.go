@@ -31,7 +31,9 @@ func (d *postgres) Heads(ctx context.Context, db dialect.Querier, b storage.Box,
 		pgMicros("due_at - "+pgNow) + `, size FROM `
 	if len(q.Keys) > 0 {
 		keys := a.names(q.Keys)
-		return dialect.ReadHeads(ctx, db, d.replanned(answer+keys+` CROSS JOIN LATERAL (`+step+`BETWEEN n.name AND n.name`+first+`) AS h`, a))
+		text := answer + keys + ` CROSS JOIN LATERAL (` + step + `BETWEEN n.name AND n.name` +
+			` ORDER BY ordering_key, seq LIMIT ` + a.add(max(1, q.Depth), "bigint") + `) AS h`
+		return dialect.ReadHeads(ctx, db, d.replanned(text, a))
 	}
 	return dialect.ReadHeads(ctx, db, d.replanned(`WITH RECURSIVE hop AS ((SELECT 1 AS n, h.* FROM (`+step+`> `+a.add(dialect.NotNull([]byte(q.After)), "bytea")+first+
 		`) AS h) UNION ALL SELECT hop.n + 1, h.* FROM hop CROSS JOIN LATERAL (`+step+`> hop.ordering_key`+first+

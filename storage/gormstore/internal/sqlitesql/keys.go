@@ -32,8 +32,8 @@ func (d *sqlite) Heads(ctx context.Context, db dialect.Querier, b storage.Box, v
 			args = append(args, nil) // no key
 		}
 		return dialect.ReadHeads(ctx, db, dialect.Query{Text: first + `k(key) AS (VALUES ` + dialect.Tuples(n, `(?)`) + `) ` + columns + ` FROM k CROSS JOIN ` + table +
-			` AS t ON t.seq = (SELECT seq FROM ` + table + ` WHERE ` + lane +
-			` AND ordering_key = k.key ORDER BY seq LIMIT 1)`, Args: args})
+			` AS t ON t.seq IN (SELECT seq FROM ` + table + ` WHERE ` + lane +
+			` AND ordering_key = k.key ORDER BY seq LIMIT ?)`, Args: append(args, max(1, q.Depth))})
 	}
 	next := `(SELECT seq FROM ` + table + ` WHERE ` + lane + ` AND ordering_key > `
 	const end = ` ORDER BY ordering_key, seq LIMIT 1)`

@@ -1,0 +1,119 @@
+package processor
+
+import (
+	"slices"
+	"time"
+
+	"github.com/capbus/gocap/internal/engine"
+	"github.com/capbus/gocap/storage"
+)
+
+const (
+	// readAheadDepth is the most rows of one key that a poll reads.
+	readAheadDepth = 16
+	// readAheadFor is how long they can start without another poll.
+	readAheadFor = 250 * time.Millisecond
+)
+
+// readAhead holds owned rows that a poll saw directly behind the head of their key. Each
+// is the head once its predecessor has succeeded, which saves two queries per row.
+type readAhead struct {
+	polls []aheadPoll             // oldest first
+	next  map[storage.ID]aheadRow // by the id of the predecessor
+	bytes int
+}
+
+// aheadPoll stays open, so that it refuses rows that were started or shared since.
+type aheadPoll struct {
+	poll  *engine.Poll
+	ends  time.Time
+	after []storage.ID
+}
+
+type aheadRow struct {
+	rec  *storage.Record
+	poll *engine.Poll
+}
+
+// firstOfEachKey returns the heads among the rows of a query with a Depth.
+func firstOfEachKey(rows []storage.Head) []storage.Head {
+	return slices.CompactFunc(slices.Clone(rows), func(a, b storage.Head) bool { return a.Key == b.Key })
+}
+
+// successors selects the due, owned rows that follow the given heads without a gap, up
+// to maxBytes. It maps their ids to those of their predecessors.
+func successors(rows []storage.Head, heads []storage.ID, owner int64, maxBytes int) map[storage.ID]storage.ID {
+	selected, before := make(map[storage.ID]bool, len(heads)), map[storage.ID]storage.ID{}
+	for _, id := range heads {
+		selected[id] = true
+	}
+	for i := 1; i < len(rows); i++ {
+		if prev, r := rows[i-1], rows[i]; r.Key == prev.Key && selected[prev.ID] && r.Owner == owner && r.DueIn <= 0 && r.Bytes <= maxBytes {
+			selected[r.ID], before[r.ID] = true, prev.ID
+			maxBytes -= r.Bytes
+		}
+	}
+	return before
+}
+
+// keep stores the successors among recs, and takes over ending the poll.
+func (a *readAhead) keep(poll *engine.Poll, recs []*storage.Record, before map[storage.ID]storage.ID) {
+	p := aheadPoll{poll: poll, ends: time.Now().Add(readAheadFor)}
+	for _, rec := range recs {
+		if prev, ok := before[rec.ID]; ok && !rec.Final {
+			a.remove(prev)
+			a.next[prev], p.after = aheadRow{rec, poll}, append(p.after, prev)
+			a.bytes += int(engine.Size(rec))
+		}
+	}
+	if len(p.after) == 0 {
+		poll.End()
+		return
+	}
+	a.polls = append(a.polls, p)
+}
+
+func (a *readAhead) remove(prev storage.ID) (row aheadRow, ok bool) {
+	if row, ok = a.next[prev]; ok {
+		delete(a.next, prev)
+		a.bytes -= int(engine.Size(row.rec))
+	}
+	return row, ok
+}
+
+// expire drops the rows of the polls that have ended by the given time.
+func (a *readAhead) expire(now time.Time) {
+	for ; len(a.polls) > 0 && !a.polls[0].ends.After(now); a.polls = a.polls[1:] {
+		p := a.polls[0]
+		for _, prev := range p.after {
+			if a.next[prev].poll == p.poll {
+				a.remove(prev)
+			}
+		}
+		p.poll.End()
+	}
+}
+
+func (a *readAhead) clear() { a.expire(time.Now().Add(readAheadFor)) }
+
+// admitReadAhead starts the requested keys whose next row is in memory, and returns the
+// requests that need a poll.
+func (o *Order) admitReadAhead(t *engine.Lease, l *KeyLane, list []*request) (rest []*request) {
+	var admitted []*storage.Record
+	o.mu.Lock()
+	s := o.state(queueKey{l.Group, l.Subscriber})
+	for _, a := range list {
+		if _, busy := s.busy[a.key]; busy {
+			continue // requested again when its row is terminal
+		}
+		if row, ok := o.ahead.remove(a.succeeded); ok && l.Limit > 0 && row.poll.Take(row.rec.ID) {
+			s.busy[a.key], admitted = row.rec.ID, append(admitted, row.rec)
+			l.Limit--
+			continue
+		}
+		rest = append(rest, a)
+	}
+	o.mu.Unlock()
+	o.cfg.Taker.Admit(t, admitted)
+	return rest
+}
