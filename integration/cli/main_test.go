@@ -12,6 +12,7 @@ import (
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/internal/cli"
+	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/storage/gormstore"
 	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport/memqueue"
@@ -23,11 +24,12 @@ func TestMain(m *testing.M) { harness.Main(m, nil) }
 type shell struct {
 	t        *testing.T
 	dsn      string
+	password string    // of the dashboard
 	terminal io.Reader // nil in a script
 }
 
 func (s shell) env(stdout, stderr io.Writer) cli.Env {
-	vars := map[string]string{"GOCAP_DB": s.dsn, "GOCAP_ACTOR": "alice"}
+	vars := map[string]string{"GOCAP_DB": s.dsn, "GOCAP_ACTOR": "alice", "GOCAP_DASHBOARD_PASSWORD": s.password}
 	return cli.Env{Stdin: s.terminal, Interactive: s.terminal != nil, Stdout: stdout, Stderr: stderr, Getenv: func(name string) string { return vars[name] }}
 }
 
@@ -101,6 +103,7 @@ func newQueue() *memqueue.Queue { return memqueue.New(memqueue.Config{}) }
 
 func startService(t *testing.T, kind string, queue *memqueue.Queue, subs ...subscribe.Subscription) service {
 	t.Helper()
+	testenv.Slow(t)
 	s := service{shell: shell{t: t, dsn: harness.NewDSN(t, kind)}}
 	s.store = harness.OpenStore(t, kind, s.dsn, 4)
 	s.bus = harness.StartBus(t, s.store, queue, harness.WithSubscriptions(subs...))

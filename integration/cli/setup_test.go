@@ -24,7 +24,7 @@ import (
 // wantNoTables runs the commands that must fail without creating anything.
 func (s shell) wantNoTables(explanation string) {
 	s.t.Helper()
-	for _, command := range []string{"stats", "list", "show x", "export", "failures", "instances", "audit", "reconcile", "retry --all", "pause g"} {
+	for _, command := range []string{"stats", "list", "show x", "export", "failures", "instances", "audit", "reconcile", "dashboard", "retry --all", "pause g"} {
 		s.run(cli.ExitFailure, command).has(explanation)
 	}
 	s.run(cli.ExitProblems, "doctor").has(explanation)

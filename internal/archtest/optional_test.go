@@ -16,6 +16,7 @@ func TestOptionalDependenciesAreNotLinked(t *testing.T) {
 		"go.opentelemetry.io/": {"cap/capotel"},
 		"github.com/go-logr/":  {"cap/capotel"},
 		"github.com/spf13/":    {"cmd/gocap", "internal/cli"},
+		module + "/dashboard":  {"cmd/gocap", "internal/cli"},
 	}
 	cmd := exec.CommandContext(t.Context(), "go", "list", "-f", `{{.ImportPath}} {{join .Deps " "}}`, "./...")
 	cmd.Dir = moduleRoot(t)

@@ -83,13 +83,15 @@ func (a *app) connect(ctx context.Context, loc location) (db database, err error
 		return db, err
 	}
 	if err = db.store.DB().WithContext(ctx).Exec("SELECT 1").Error; err == nil {
-		db.Operator, err = operator.New(db.store, operator.Config{Actor: cmp.Or(a.actor, a.env.Getenv("GOCAP_ACTOR"), localUser())})
+		db.Operator, err = operator.New(db.store, operator.Config{Actor: a.actorName()})
 	}
 	if err != nil {
 		db.close()
 	}
 	return db, err
 }
+
+func (a *app) actorName() string { return cmp.Or(a.actor, a.env.Getenv("GOCAP_ACTOR"), localUser()) }
 
 func localUser() string {
 	name := fmt.Sprint("uid ", os.Getuid())
