@@ -62,6 +62,19 @@ func (h *holder) ack(t *testing.T) {
 	}
 }
 
+// ackLarge acknowledges large messages that were redelivered after a resize. While they
+// are held, the window rightly stays small.
+func (h *holder) ackLarge() {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for id, d := range h.held {
+		if len(d.Message().Body) > 1 {
+			_ = d.Ack()
+			delete(h.held, id)
+		}
+	}
+}
+
 // counts are those that are held, that came at all, and the receivers that ended.
 func (h *holder) counts() (held, got, ends int) {
 	h.mu.Lock()
@@ -104,7 +117,7 @@ func TestLargeBodiesMakeTheWindowSmaller(t *testing.T) {
 				msgs = append(msgs, message("t", "s"))
 			}
 			stored(t, tr.Send(t.Context(), msgs))
-			until(t, "the window is as it was", func() bool { held, _, _ := h.counts(); return held == 200 })
+			until(t, "the window is as it was", func() bool { h.ackLarge(); held, _, _ := h.counts(); return held == 200 })
 			until(t, "all small ones come", func() bool { h.ack(t); _, got, _ := h.counts(); return got == large+small })
 		})
 	}
