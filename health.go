@@ -55,6 +55,17 @@ type Health struct {
 	LongestRun *RunHealth `json:"longest_run,omitempty"`
 	// Versions are other versions that have unfinished rows in these tables.
 	Versions []VersionHealth `json:"versions,omitempty"`
+	// Sagas are those that this bus coordinates.
+	Sagas []SagaHealth `json:"sagas,omitempty"`
+}
+
+// SagaHealth counts the sagas of a name that cannot continue, up to 100 each.
+type SagaHealth struct {
+	Name string `json:"name"`
+	// NeedAttention wait for an operator.
+	NeedAttention int `json:"need_attention"`
+	// Overdue have had an unprocessed deadline for Options.StallTimeout.
+	Overdue int `json:"overdue"`
 }
 
 // Stall is a step on a message's path that has pending work and makes no progress.

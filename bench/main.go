@@ -18,6 +18,7 @@ import (
 	"github.com/capbus/gocap/bench/internal/history"
 	"github.com/capbus/gocap/bench/internal/idle"
 	"github.com/capbus/gocap/bench/internal/pages"
+	"github.com/capbus/gocap/bench/internal/sagas"
 )
 
 // subcommand is a benchmark. Each has its package under internal.
@@ -36,6 +37,7 @@ func subcommands() []subcommand {
 		{"history", "effect of retained rows on polling", history.Run},
 		{"idle", "statements per table and CPU time of an idle bus", idle.Run},
 		{"otel", "throughput with and without OpenTelemetry", compare.RunOtel},
+		{"saga", "a three-step saga against the same messages chained by hand", sagas.Run},
 	}
 }
 

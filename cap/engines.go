@@ -13,6 +13,7 @@ import (
 	"github.com/capbus/gocap"
 	"github.com/capbus/gocap/internal/consumer"
 	"github.com/capbus/gocap/internal/engine"
+	"github.com/capbus/gocap/internal/extension"
 	"github.com/capbus/gocap/processor"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/subscribe"
@@ -40,6 +41,8 @@ type engines struct {
 	waker                  *processor.Waker
 	watchVersions          func(context.Context)
 	collector              *processor.Collector
+	extensions             []extension.Extension
+	extensionLoops         []func(context.Context)
 	reporter               *reporter
 	release                func()     // the registry
 	local                  localQueue // zero unless the transport is in process
@@ -101,6 +104,9 @@ func (b *Bus) join(ctx context.Context, e *engines, subs []subscribe.Subscriptio
 	e.handling = engine.NewRenewer(b.opts.Storage, b.instance(storage.Inbox, b.opts.Version), b.opts.Logger)
 	b.makeOtherVersions(e)
 	if err := b.assemble(e, subs); err != nil { //nolint:contextcheck // the hook of outcomes belongs to no call
+		return err
+	}
+	if err := b.prepareExtensions(ctx, e); err != nil {
 		return err
 	}
 	if err := b.declare(ctx, e); err != nil {
@@ -244,7 +250,7 @@ func (e *engines) run(root context.Context) {
 	for _, a := range e.others {
 		loops = append(loops, a.retry.Run, a.order.Run)
 	}
-	for _, loop := range loops {
+	for _, loop := range append(loops, e.extensionLoops...) {
 		e.work.Go(func() { loop(take) })
 	}
 }

@@ -25,6 +25,7 @@ type waiting struct {
 	outbox, inbox []storage.Waiting
 	versions      []gocap.VersionHealth
 	notes         []string
+	sagas         []gocap.SagaHealth
 }
 
 // Health reports the state of the bus, also before Start and after Stop. It returns
@@ -91,6 +92,9 @@ func (b *Bus) readWaiting(ctx context.Context) (w waiting, err error) {
 	} else if shared {
 		w.notes = append(w.notes, sharedTablesWarning)
 	}
+	if err := b.inspectSagas(ctx, &w); err != nil {
+		return waiting{}, err
+	}
 	ins, ok := b.opts.Storage.(storage.Inspector)
 	if !ok {
 		return w, nil
@@ -119,7 +123,7 @@ func addWaiting(h *gocap.Health, w waiting) {
 		h.Groups[i].Unhandled, h.Groups[i].Unmatched = gocap.Backlog{Overdue: in.Overdue, Age: in.Age}, in.Unmatched
 	}
 	slices.SortFunc(h.Groups, func(a, b gocap.GroupHealth) int { return cmp.Compare(a.Name, b.Name) })
-	h.Versions = w.versions
+	h.Versions, h.Sagas = w.versions, w.sagas
 }
 
 // health adds the in-memory state of the engines.

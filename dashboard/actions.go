@@ -71,12 +71,18 @@ func (d *Dashboard) confirm(ctx context.Context, r *request) error {
 func (d *Dashboard) apply(ctx context.Context, r *request) (err error) {
 	op, group := d.op.As(cmp.Or(r.user.Name, "unnamed user")+" (dashboard)"), r.Form.Get("group")
 	var result operator.Result
-	next := "subscriptions"
+	next, name, id := "subscriptions", r.Form.Get("name"), r.Form.Get("id")
 	switch a := r.action(); {
 	case a == operator.ActionPause:
 		result, err = op.Pause(ctx, group, operator.PauseOptions{Reason: r.Form.Get("reason")})
 	case a == operator.ActionResume:
 		result, err = op.Resume(ctx, group)
+	case a == operator.ActionRetrySaga:
+		result, err = op.RetrySaga(ctx, name, id)
+		next = link("saga", "name", name, "id", id)
+	case a == operator.ActionResolveSaga:
+		result, err = op.ResolveSaga(ctx, name, id, r.Form.Get("step"), r.Form.Get("note"))
+		next = link("saga", "name", name, "id", id)
 	case a == operator.ActionUnpark:
 		result, err = op.RetryParked(ctx, group, r.Form.Get("message_id"))
 		next = link("parked", "group", group)
@@ -86,7 +92,7 @@ func (d *Dashboard) apply(ctx context.Context, r *request) (err error) {
 			return filterErr
 		}
 		result, err = op.Retry(ctx, f.Box, r.Form["id"]...)
-		next = link("message", "box", f.Box.String(), "id", r.Form.Get("id"))
+		next = link("message", "box", f.Box.String(), "id", id)
 	default:
 		return d.applyBulk(ctx, r, op)
 	}

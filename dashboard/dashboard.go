@@ -35,7 +35,8 @@ type Config struct {
 	// Authorizer is asked for every request.
 	Authorizer Authorizer
 	// HideBody reports whether a user must not see or download a message's body. Headers
-	// and error texts stay visible. Defaults to hiding nothing.
+	// and error texts stay visible. A saga's data is passed as a message with the topic
+	// "saga.NAME". Defaults to hiding nothing.
 	HideBody func(User, *operator.Message) bool
 	// Title names the service or environment on every page.
 	Title string
@@ -80,7 +81,7 @@ func New(cfg Config) (*Dashboard, error) {
 	d.pages = map[string]func(context.Context, *request) error{
 		"": d.overview, "failures": d.failures, "messages": d.messages, "message": d.message, "body": d.download,
 		"search": d.search, "parked": d.parked, "subscriptions": d.subscriptions, "instances": d.instances,
-		"audit": d.audit, "change": d.change, "confirm": d.confirm, "apply": d.apply,
+		"audit": d.audit, "change": d.change, "confirm": d.confirm, "apply": d.apply, "sagas": d.sagas, "saga": d.saga,
 		"app.css": serveAsset, "app.js": serveAsset, "icon.svg": serveAsset,
 	}
 	return d, nil

@@ -88,13 +88,12 @@ func (d *Dashboard) search(ctx context.Context, r *request) error {
 	}
 	var results []searchResult
 	for _, s := range []struct {
-		field, state string
-		filter       operator.Filter
+		field  string
+		filter operator.Filter
 	}{
-		{"error", "failed", operator.Filter{ErrorText: text, States: []operator.State{operator.Failed}}},
-		{"error", "retrying", operator.Filter{ErrorText: text, States: []operator.State{operator.Retrying}}},
-		{"key", "", operator.Filter{Key: text}},
-		{"correlation_id", "", operator.Filter{CorrelationID: text}},
+		{"error", operator.Filter{ErrorText: text, States: []operator.State{operator.Failed, operator.Retrying}}},
+		{"key", operator.Filter{Key: text}},
+		{"correlation_id", operator.Filter{CorrelationID: text}},
 	} {
 		for _, box := range []operator.Box{operator.Received, operator.Published} {
 			s.filter.Box = box
@@ -102,8 +101,14 @@ func (d *Dashboard) search(ctx context.Context, r *request) error {
 			if err != nil {
 				return err
 			}
+			state := "" // a list has one state, which also selects the index of failures
+			if s.field == "error" && len(l.Messages) > 0 {
+				state = l.Messages[0].State.String()
+			} else if s.field == "error" {
+				state = operator.Failed.String()
+			}
 			if len(l.Messages) > 0 || l.Next != "" {
-				results = append(results, searchResult{l, box.String(), s.field, link("messages", "box", box.String(), "state", s.state, s.field, text)})
+				results = append(results, searchResult{l, box.String(), s.field, link("messages", "box", box.String(), "state", state, s.field, text)})
 			}
 		}
 	}

@@ -8,18 +8,20 @@ import (
 
 	"github.com/capbus/gocap"
 	"github.com/capbus/gocap/operator"
+	"github.com/capbus/gocap/saga/sagastate"
 )
 
 // overdueLimit is how long a message may be due before the overview warns.
 const overdueLimit = 5 * time.Minute
 
 type overviewPage struct {
-	Health    *gocap.Health // nil without a bus
-	Instances int
-	Queues    []queueRow // the outbox, then the groups
-	Total     operator.Backlog
-	Attention bool
-	Charts    []chart // empty without a metadata table
+	Health     *gocap.Health // nil without a bus
+	Instances  int
+	Queues     []queueRow // the outbox, then the groups
+	Total      operator.Backlog
+	Attention  bool
+	StuckSagas bool
+	Charts     []chart // empty without a metadata table
 }
 
 type queueRow struct {
@@ -39,7 +41,11 @@ func (d *Dashboard) overview(ctx context.Context, r *request) error {
 	if health.Wait(); err != nil {
 		return err
 	}
-	p.Instances, p.Attention = len(stats.Instances), len(stats.Instances) == 0
+	if p.Health == nil || len(p.Health.Sagas) > 0 {
+		stuck, err := d.op.Sagas(ctx, operator.SagaFilter{Status: sagastate.NeedsAttention, Limit: 1})
+		p.StuckSagas = err == nil && len(stuck) > 0 // the page of the sagas shows the error
+	}
+	p.Instances, p.Attention = len(stats.Instances), len(stats.Instances) == 0 || p.StuckSagas
 	p.addQueue(operator.Published, operator.GroupStats{Backlog: stats.Outbox, Instances: p.Instances})
 	for _, g := range stats.Groups {
 		p.addQueue(operator.Received, g)

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/operator"
+	"github.com/capbus/gocap/saga/sagastate"
 )
 
 //go:embed templates assets zh.json
@@ -89,7 +90,7 @@ func (d *Dashboard) renderError(ctx context.Context, r *request, err error) {
 	case errors.As(err, &e):
 	case errors.Is(err, operator.ErrNotFound):
 		e = &statusError{http.StatusNotFound, fmt.Sprintf("no message has the id %.255q", r.Form.Get("id"))}
-	case errors.Is(err, operator.ErrUnknownGroup):
+	case errors.Is(err, operator.ErrUnknownGroup), errors.Is(err, sagastate.ErrNotFound):
 		e.Status = http.StatusNotFound
 	case errors.Is(err, operator.ErrInvalid), errors.Is(err, operator.ErrNotConfirmed):
 		e.Status = http.StatusBadRequest

@@ -10,6 +10,7 @@ import (
 	"time"
 	"unicode"
 
+	"github.com/capbus/gocap/internal/extension"
 	"github.com/capbus/gocap/transport"
 )
 
@@ -28,6 +29,7 @@ type Subscription struct {
 	middleware         []Middleware
 	codec              transport.Codec // nil: the bus's
 	ordered            bool
+	extensions         []extension.Extension
 	replies            bool
 	retry              *transport.BrokerRetry // nil: the group has an inbox
 	errs               []error                // of options

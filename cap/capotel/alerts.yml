@@ -91,3 +91,10 @@ groups:
         annotations:
           summary: "Messages of {{ $labels.job }} failed permanently in the last 15 minutes."
           runbook_url: https://github.com/capbus/gocap/blob/main/docs/operating.md#messages-fail
+
+      - alert: GocapStuckSagas
+        expr: max by (job, gocap_saga, gocap_state) (gocap_sagas_stuck) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "Sagas named {{ $labels.gocap_saga }} cannot continue."
+          runbook_url: https://github.com/capbus/gocap/blob/main/docs/operating.md#messages-fail

@@ -29,8 +29,8 @@ type gauges struct {
 	version  string
 	cfg      Config
 
-	health, stalls, unroutable, paused, messages metric.Int64ObservableGauge
-	age, overdue                                 metric.Float64ObservableGauge
+	health, stalls, unroutable, paused, messages, sagas metric.Int64ObservableGauge
+	age, overdue                                        metric.Float64ObservableGauge
 
 	mu        sync.Mutex
 	counts    map[queue]map[operator.State]int64
@@ -67,6 +67,7 @@ func registerGauges(bus *cap.Bus, cfg Config, meter metric.Meter) (metric.Regist
 		unroutable: number("gocap.unroutable.topics", "Topics whose messages no queue accepts."),
 		paused:     number("gocap.group.paused", "1 if the group is paused, otherwise 0."),
 		messages:   number("gocap.messages", "Stored messages that have not succeeded, for all instances."),
+		sagas:      number("gocap.sagas.stuck", "Sagas that need attention or are overdue, up to 100 each."),
 		age:        seconds("gocap.backlog.age", "Time since the oldest unsent or unhandled message was stored."),
 		overdue:    seconds("gocap.backlog.overdue", "Time that the oldest due message has been due."),
 	}
@@ -101,6 +102,11 @@ func (g *gauges) observe(ctx context.Context, o metric.Observer) error {
 	for q, backlog := range backlogs {
 		o.ObserveFloat64(g.age, backlog.Age.Seconds(), g.queueAttributes(q))
 		o.ObserveFloat64(g.overdue, backlog.Overdue.Seconds(), g.queueAttributes(q))
+	}
+	for _, s := range h.Sagas {
+		name := attribute.String("gocap.saga", s.Name)
+		o.ObserveInt64(g.sagas, int64(s.NeedAttention), g.attributes(name, stateKey.String("attention")))
+		o.ObserveInt64(g.sagas, int64(s.Overdue), g.attributes(name, stateKey.String("overdue")))
 	}
 	if g.operator == nil {
 		return nil

@@ -57,12 +57,13 @@ func TestFromFailureToSuccess(t *testing.T) {
 			return nil
 		}
 	}
+	var checkout harness.StuckSaga
 	store, rabbit := harness.NewStore(t, "postgres"), harness.NewRabbit(t)
-	bus := harness.StartBus(t, store, nil, rabbit.Options, harness.WithSubscriptions(
+	bus := harness.StartBus(t, store, nil, rabbit.Options, harness.WithSubscriptions(append(checkout.Subscriptions(),
 		harness.Subscribe("order.placed", handler(&charged)),
 		harness.Subscribe("order.*", func(context.Context, order) error { return nil }, subscribe.Group("other")),
 		harness.Subscribe("order.shipped", handler(&unparked), subscribe.Group("retried"), subscribe.BrokerRetry(1, time.Second)),
-	))
+	)...))
 	publish := func(topic string, id int64, opts ...cap.PublishOption) {
 		harness.Must(t, bus.Publish(t.Context(), cap.NoTx, topic, order{id, "Leave at the door"}, opts...))
 	}
@@ -116,12 +117,29 @@ func TestFromFailureToSuccess(t *testing.T) {
 	b.follow("main button", "Retry")
 	harness.Eventually(t, "the parked message is handled", func() bool { return unparked.Load() == 1 })
 
+	// One saga is retried, and another is resolved.
+	checkout.Start(t, bus, "order-1")
+	checkout.Start(t, bus, "order-2")
+	checkout.Fixed.Store(true)
+	b.visit("")
+	b.follow("main a", "Sagas need attention")
+	b.inspect("sagas")
+	b.follow("main a", "order-1")
+	b.see(".timeline tr:has(svg.refused)", "card declined")
+	b.inspect("saga")
+	b.follow("main button", "Retry")
+	b.see("h1 .badge", "compensated")
+	b.visit("saga?name=checkout&id=order-2")
+	b.MustEval(`() => { document.querySelector("[name=note]").value = "restocked" }`)
+	b.follow("main button", "Confirm")
+	b.see(".timeline", "resolved")
+
 	background := func() string { return b.MustEval(`() => getComputedStyle(document.body).backgroundColor`).Str() }
 	before := background()
 	b.MustElement("#theme").MustClick()
 	for name, path := range map[string]string{
 		"messages": "messages", "delayed": "messages?box=published&state=delayed", "subscriptions": "subscriptions", "instances": "instances",
-		"audit": "audit", "search": "search?q=customer-7", "error": "message?id=unknown", "empty": "failures", "replay": "confirm?action=replay&group=g",
+		"audit": "audit", "search": "search?q=customer-7", "error": "message?id=unknown", "empty": "failures?state=retrying", "replay": "confirm?action=replay&group=g",
 	} {
 		b.visit(path)
 		b.inspect(name)

@@ -9,7 +9,7 @@ import (
 
 	driver "github.com/go-sql-driver/mysql"
 
-	"github.com/capbus/gocap/internal/leaktest"
+	"github.com/capbus/gocap/integration/internal/harness"
 )
 
 // childEnv makes this binary an instance; it holds its settings.
@@ -34,7 +34,7 @@ func TestMain(m *testing.M) {
 		}
 		return
 	}
-	leaktest.Main(m)
+	harness.Main(m, map[string]func(){"bank": runBank})
 }
 
 func must(tb testing.TB, err error) {

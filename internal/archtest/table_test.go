@@ -68,7 +68,7 @@ func table() []row {
 
 		// What people do to messages, on the storage alone.
 		{pkg: "internal/metadata", ours: []string{"storage"}},
-		{pkg: "operator", ours: []string{"storage", "transport", "internal/*", "internal/metadata"}, testOurs: []string{"storage/memstore"}},
+		{pkg: "operator", ours: []string{"storage", "transport", "internal/*", "internal/metadata", "saga/sagastate"}, testOurs: []string{"storage/memstore"}},
 
 		// Options, and the facade.
 		{pkg: ".", ours: library()},
@@ -88,9 +88,16 @@ func table() []row {
 
 		{
 			pkg:      "dashboard",
-			ours:     []string{".", "cap", "operator", "storage"},
+			ours:     []string{".", "cap", "operator", "storage", "saga/sagastate"},
 			testOurs: []string{"subscribe", "storage/memstore", "transport/memqueue"},
 			files:    []fileRow{{names: []string{"fx.go", "fx_test.go"}, mods: []string{modFx}}},
+		},
+
+		{pkg: "saga/sagastate", ours: []string{"storage"}},
+		{
+			pkg:      "saga",
+			ours:     append([]string{"cap", "saga/sagastate"}, library()...),
+			testOurs: []string{"cap/captest", "operator", "storage/memstore", "transport/memqueue"},
 		},
 
 		// Effects past the inbox. The trackers know their client library alone, and

@@ -18,6 +18,7 @@ import (
 
 	"github.com/capbus/gocap/internal/address"
 	"github.com/capbus/gocap/operator"
+	"github.com/capbus/gocap/saga/sagastate"
 )
 
 // Env is the environment of one invocation.
@@ -95,7 +96,7 @@ func (a *app) exitCode(ctx context.Context, err error) int {
 		return ExitInterrupted
 	case errors.As(err, &exit):
 		return exit.code
-	case errors.Is(err, operator.ErrNotFound):
+	case errors.Is(err, operator.ErrNotFound), errors.Is(err, sagastate.ErrNotFound):
 		return ExitNotFound
 	case !a.started, errors.Is(err, operator.ErrInvalid):
 		return ExitUsage
@@ -139,7 +140,7 @@ Exit codes: 0 success, 1 failure, 2 wrong usage, 3 problems found or messages re
 	}
 	group("Inspect", a.statsCommand(), a.failuresCommand(), a.listCommand(), a.showCommand(), a.exportCommand(),
 		a.instancesCommand(), a.auditCommand(), a.doctorCommand(), a.reconcileCommand(), a.dashboardCommand())
-	group("Change", a.retryCommand(), a.replayCommand(), a.cancelCommand(), a.deleteCommand(), a.pauseCommand(), a.resumeCommand(), a.migrateCommand())
+	group("Change", a.retryCommand(), a.replayCommand(), a.cancelCommand(), a.deleteCommand(), a.pauseCommand(), a.resumeCommand(), a.sagaCommand(), a.migrateCommand())
 	return root
 }
 

@@ -97,6 +97,7 @@ func (d doctor) examine(ctx context.Context) []finding {
 		{"schema", "the tables are up to date and writable", d.checkSchema},
 		{"instances", "running for every version that has work", d.checkInstances},
 		{"messages", "nothing is stuck, paused or failed", d.checkMessages},
+		{"sagas", "none needs attention", d.checkSagas},
 	} {
 		findings, err := check.run(ctx)
 		if err != nil {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/internal/engine"
+	"github.com/capbus/gocap/internal/extension"
 	"github.com/capbus/gocap/internal/ratelog"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/transport"
@@ -48,6 +49,7 @@ type Route struct {
 	Concurrency  int           // 0 means that of the group
 	Ordered      bool
 	Replies      bool
+	Extensions   []extension.Extension
 	Retry        *transport.BrokerRetry // nil if the group has an inbox
 }
 

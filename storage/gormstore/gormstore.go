@@ -75,6 +75,7 @@ type Store struct {
 	cfg    Config
 	d      dialect.Dialect
 	caps   dialect.Capabilities
+	sagas  dialect.SagaSyntax
 	pool   gorm.ConnPool // for writes
 	reader gorm.ConnPool
 	sqlDB  *sql.DB     // below pool; nil if a wrapper hides it
@@ -145,6 +146,7 @@ func (s *Store) usePool() error {
 		return err
 	}
 	s.caps = s.d.Capabilities()
+	s.sagas = s.d.Sagas()
 	pool := s.db.Statement.ConnPool
 	if p, ok := pool.(*gorm.PreparedStmtDB); ok {
 		pool = p.ConnPool

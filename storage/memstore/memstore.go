@@ -5,7 +5,7 @@
 // over each other's rows. It uses the monotonic clock and has no goroutines or timers,
 // so it works in a testing/synctest bubble if it is created there.
 //
-// It has no row locks; [Tx.Commit] detects conflicts instead.
+// Messages have no row locks; [Tx.Commit] detects conflicts instead.
 //
 // Returned records are copies, except that Headers and Body are shared and must not be
 // modified.
@@ -37,6 +37,9 @@ type Store struct {
 	members map[int64]*member
 	locks   map[laneLock]lock
 	entries map[entryKey]entry
+
+	sagas     map[storage.SagaKey]*sagaRow
+	sagaLocks map[storage.SagaKey]*sagaLock
 }
 
 var _ storage.Storage = (*Store)(nil)
@@ -50,6 +53,9 @@ func New(_ Config) *Store {
 		members: map[int64]*member{},
 		locks:   map[laneLock]lock{},
 		entries: map[entryKey]entry{},
+
+		sagas:     map[storage.SagaKey]*sagaRow{},
+		sagaLocks: map[storage.SagaKey]*sagaLock{},
 	}
 }
 

@@ -20,7 +20,8 @@ type Tx struct {
 	rows      []*row
 	ids       map[storage.ID]bool
 	settles   []settlement
-	lost      bool // a Settle has failed: it can only be rolled back
+	sagaKeys  []storage.SagaKey // locked
+	lost      bool              // a Settle has failed: it can only be rolled back
 	done      bool
 	committed bool
 	onEnd     []func(committed bool)
@@ -233,6 +234,7 @@ func (t *Tx) end(committed bool) func() {
 		return func() {}
 	}
 	t.done, t.committed = true, committed
+	t.unlockSagas()
 	told := t.onEnd
 	t.rows, t.ids, t.settles, t.onEnd = nil, nil, nil, nil
 	return func() {

@@ -70,7 +70,7 @@ func cases() []testCase {
 		bindCases(), appendCases(), txCases(), contentCases(), dueCases(), limitCases(),
 		takeOverCases(), staleCases(), headCases(), lockCases(), glanceCases(), claimCases(), settleCases(), finalCases(),
 		acceptCases(), faultCases(), splitCases(), purgeCases(), memberCases(), inspectCases(),
-		inboxTxCases(), raceCases(), shareCases(), operatorCases(), operateCases(), metadataCases(),
+		inboxTxCases(), raceCases(), shareCases(), operatorCases(), operateCases(), metadataCases(), sagaCases(),
 	} {
 		all = append(all, area...)
 	}

@@ -164,3 +164,16 @@ tests:
               summary: Messages of shop failed permanently in the last 15 minutes.
               runbook_url: https://github.com/capbus/gocap/blob/main/docs/operating.md#messages-fail
       - {eval_time: 60m, alertname: GocapNewFailures, exp_alerts: []}
+
+  - interval: 1m
+    input_series:
+      - {series: 'gocap_sagas_stuck{job="shop",instance="a",gocap_saga="checkout",gocap_state="attention"}', values: 0 2}
+    alert_rule_test:
+      - {eval_time: 0m, alertname: GocapStuckSagas, exp_alerts: []}
+      - eval_time: 1m
+        alertname: GocapStuckSagas
+        exp_alerts:
+          - exp_labels: {severity: critical, job: shop, gocap_saga: checkout, gocap_state: attention}
+            exp_annotations:
+              summary: Sagas named checkout cannot continue.
+              runbook_url: https://github.com/capbus/gocap/blob/main/docs/operating.md#messages-fail

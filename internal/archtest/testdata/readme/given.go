@@ -11,6 +11,7 @@ import (
 	"os"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill"
@@ -33,6 +34,7 @@ import (
 	"github.com/capbus/gocap/idempotency/gormtracker"
 	"github.com/capbus/gocap/operator"
 	"github.com/capbus/gocap/processor"
+	"github.com/capbus/gocap/saga"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore"
 	"github.com/capbus/gocap/storage/pgxtx"

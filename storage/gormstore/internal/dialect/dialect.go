@@ -27,6 +27,7 @@ type Dialect interface {
 	Health
 
 	Capabilities() Capabilities
+	Sagas() SagaSyntax
 }
 
 // Capabilities are the constant properties of a database and its drivers.

@@ -17,11 +17,7 @@ func (m MetadataSQL) bytes(s string) string { return m.Add([]byte(s), "bytea") }
 // Put inserts or replaces an entry.
 func (m MetadataSQL) Put(e storage.Entry, ttl time.Duration) Query {
 	values := m.bytes(e.Kind) + `, ` + m.bytes(e.Name) + `, ` + m.Add(NotNull(e.Value), "bytea")
-	expires := `NULL`
-	if ttl != 0 {
-		expires = m.Timestamp(m.Micros(m.Now()) + ` + ` + m.Add(ttl.Microseconds(), "bigint"))
-	}
-	return m.Query(`INSERT INTO ` + m.MetadataTable() + ` (kind, name, content, expires_at) VALUES (` + values + `, ` + expires + `)` + m.MetadataUpsert())
+	return m.Query(`INSERT INTO ` + m.MetadataTable() + ` (kind, name, content, expires_at) VALUES (` + values + `, ` + expiry(m.Builder, ttl) + `)` + m.MetadataUpsert())
 }
 
 // Delete deletes an entry.
@@ -42,4 +38,12 @@ func (m MetadataSQL) List(q storage.EntryQuery) Query {
 // Purge deletes expired entries.
 func (m MetadataSQL) Purge() Query {
 	return m.Query(`DELETE FROM ` + m.MetadataTable() + ` WHERE expires_at <= ` + m.Now())
+}
+
+// expiry is the database's time after ttl, or NULL if that is 0.
+func expiry(b Builder, ttl time.Duration) string {
+	if ttl == 0 {
+		return `NULL`
+	}
+	return b.Timestamp(b.Micros(b.Now()) + ` + ` + b.Add(ttl.Microseconds(), "bigint"))
 }

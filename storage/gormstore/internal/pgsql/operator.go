@@ -79,7 +79,7 @@ func (w *builder) HeadersContain(part []byte) string {
 }
 
 func (w *builder) ErrorContains(part string) string {
-	return `strpos(lower(last_error), lower(` + w.Add(part, "text") + `)) > 0`
+	return `strpos(lower(last_error COLLATE "C"), lower(` + w.Add(part, "text") + ` COLLATE "C")) > 0`
 }
 
 func (w *builder) MetadataTable() string { return w.d.Expand(`{schema}"{prefix}bus_metadata"`) }

@@ -1,0 +1,105 @@
+// Command saga runs a checkout across three services: order, stock and payment. One order
+// succeeds, one is refused and one times out. order.go defines the saga.
+//
+//	go run ./examples/saga
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log"
+	"log/slog"
+	"os"
+	"time"
+
+	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/saga"
+	"github.com/capbus/gocap/storage/memstore"
+	"github.com/capbus/gocap/subscribe"
+	"github.com/capbus/gocap/transport/memqueue"
+)
+
+func main() {
+	if err := run(context.Background(), os.Stdout); err != nil {
+		log.Fatal(err)
+	}
+}
+
+// services returns the subscriptions of each service. With a database, wrap the handlers
+// in gormstore.Handle to get the transaction.
+func services(out *log.Logger) map[string][]subscribe.Subscription {
+	say := func(format string) func(context.Context, string) error {
+		return func(_ context.Context, what string) error {
+			out.Printf(format, what)
+			return nil
+		}
+	}
+	reserve := func(_ context.Context, order string) (warehouse string, err error) {
+		out.Printf("  stock: reserved for %s", order)
+		return "north", nil
+	}
+	charge := func(_ context.Context, card string) error {
+		switch card {
+		case "expired":
+			return saga.Refuse("card declined")
+		case "offline":
+			return subscribe.RetryAfter(time.Minute, errors.New("the bank does not reply"))
+		}
+		out.Print("  payment: charged")
+		return nil
+	}
+	return map[string][]subscribe.Subscription{
+		"order": {checkout().Coordinator()},
+		"stock": {
+			saga.ParticipantWithResult("stock.reserve", reserve),
+			saga.Participant("stock.release", say("  stock: released for %s")),
+			saga.Participant("stock.ship", say("  stock: shipped from warehouse %s")),
+		},
+		"payment": {saga.Participant("payment.charge", charge), saga.Participant("payment.refund", say("  payment: refunded %s"))},
+	}
+}
+
+func run(ctx context.Context, w io.Writer) (err error) {
+	out, broker, buses := log.New(w, "", 0), memqueue.New(memqueue.Config{}), map[string]*cap.Bus{}
+	defer func() {
+		for _, bus := range buses {
+			err = errors.Join(err, bus.Stop(ctx))
+		}
+	}()
+	for name, subs := range services(out) {
+		bus, err := cap.New(cap.Options{
+			Storage: memstore.New(memstore.Config{}), Transport: broker, DefaultGroupName: name, Subscriptions: subs,
+			Registry: &subscribe.Registry{}, Logger: slog.New(slog.DiscardHandler),
+		})
+		if err != nil {
+			return err
+		}
+		if err := bus.Start(ctx); err != nil {
+			return err
+		}
+		buses[name] = bus
+	}
+
+	bus := buses["order"]
+	for i, card := range []string{"valid", "expired", "offline"} {
+		order := Order{ID: fmt.Sprint("order-", i+1), Card: card}
+		out.Printf("%s, %s card", order.ID, card)
+		err := bus.InTx(ctx, func(ctx context.Context, tx cap.Tx) error {
+			_, err := checkout().Start(ctx, bus, tx, order.ID, order) // beside the service's own writes
+			return err
+		})
+		if err != nil {
+			return err
+		}
+		end, err := checkout().Wait(ctx, bus, order.ID)
+		if err != nil {
+			return err
+		}
+		if out.Printf("  => %s", end.Status); end.Reason != "" {
+			out.Printf("     %s", end.Reason)
+		}
+	}
+	return nil
+}

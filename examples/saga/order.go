@@ -1,0 +1,33 @@
+package main
+
+import (
+	"time"
+
+	"github.com/capbus/gocap/saga"
+)
+
+// Order is the saga's data. Steps read it and add their results.
+type Order struct {
+	ID, Card, Warehouse string
+}
+
+func checkout() saga.Definition[Order] {
+	id := func(o Order) string { return o.ID }
+	return saga.Definition[Order]{Name: "checkout", Steps: []saga.Step[Order]{
+		{
+			Name:       "stock",
+			Action:     saga.Call("stock.reserve", id, func(o *Order, warehouse string) { o.Warehouse = warehouse }),
+			Compensate: saga.Send("stock.release", id),
+		},
+		{
+			Name:       "payment",
+			Action:     saga.Send("payment.charge", func(o Order) string { return o.Card }),
+			Compensate: saga.Send("payment.refund", id),
+			Timeout:    2 * time.Second,
+		},
+		{
+			Name:   "shipping",
+			Action: saga.Send("stock.ship", func(o Order) string { return o.Warehouse }),
+		},
+	}}
+}

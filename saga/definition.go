@@ -1,0 +1,177 @@
+// Package saga runs an operation across services so that it ends all done or all undone.
+// It needs no server of its own: commands and replies are ordinary messages, and the
+// state commits with them.
+//
+// The coordinating service subscribes [Definition.Coordinator] and calls
+// [Definition.Start]. Each other service subscribes its handlers with [Participant].
+// A saga gives no isolation: others see the effect of a step that is later compensated.
+package saga
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"regexp"
+	"time"
+
+	"github.com/capbus/gocap/transport"
+)
+
+// Definition describes a saga whose data has the type D, which is stored as JSON. It is a
+// plain value without state.
+type Definition[D any] struct {
+	// Name must be unique among the services on a broker: up to 100 letters, digits, "-" and "_".
+	Name string
+	// Version must change when the steps, their topics or the fields of D change. Keep the
+	// old definition's Coordinator until its sagas have finished. Defaults to 1.
+	Version int
+	Steps   []Step[D]
+
+	// FinishedTopic, if set, receives the final State[D] of each saga.
+	FinishedTopic string
+	// OnAttention is called, at least once, when a saga starts to need attention. It runs as
+	// a handler, so an error causes a retry.
+	OnAttention func(context.Context, State[D]) error
+	// AttentionAfter is how long a command that must succeed, such as a compensation, may
+	// stay without a reply before the saga needs attention. Defaults to an hour.
+	AttentionAfter time.Duration
+	// Retention is how long finished sagas and the participants' markers are kept. An older
+	// command is rejected, because it could be a duplicate. Defaults to 30 days.
+	Retention time.Duration
+}
+
+// Step is one participant's part of a saga.
+type Step[D any] struct {
+	Name   string
+	Action Command[D]
+	// Compensate undoes the action after a later refusal, or after its own timeout. Its
+	// handler must use the same database as the action's. Without it, a timeout asks the
+	// participant to cancel the action; if that has already run, the saga continues.
+	Compensate Command[D]
+	// Confirm is sent once every action of the saga has succeeded.
+	Confirm Command[D]
+	// Timeout limits the wait for the action's reply. Defaults to five minutes. After the
+	// point of no return it replaces AttentionAfter instead.
+	Timeout time.Duration
+	// WithPrevious runs the step in parallel with the one before it.
+	WithPrevious bool
+	// PointOfNoReturn means that once this step has succeeded, nothing is compensated.
+	// Later actions are retried even if they refuse.
+	PointOfNoReturn bool
+}
+
+// Command is a message to a participant. Make it with Send or Call. Their functions run
+// inside a transaction and may run again, so they must only compute.
+type Command[D any] struct {
+	topic   string
+	payload func(D) ([]byte, error)
+	apply   func(*D, []byte) error
+}
+
+// Send returns a command whose payload is built from the saga's data.
+func Send[D, P any](topic string, payload func(D) P) Command[D] {
+	c := Command[D]{topic: topic}
+	if payload != nil {
+		c.payload = func(data D) ([]byte, error) { return transport.JSON.Encode(payload(data)) }
+	}
+	return c
+}
+
+// Call is Send for an action with a result, which keep stores in the data for later steps.
+func Call[D, P, R any](topic string, payload func(D) P, keep func(*D, R)) Command[D] {
+	if keep == nil {
+		return Command[D]{topic: topic} // Validate reports it
+	}
+	c := Send(topic, payload)
+	c.apply = func(data *D, encoded []byte) error {
+		if len(encoded) == 0 {
+			return errors.New("the reply has no result; use saga.ParticipantWithResult")
+		}
+		var result R
+		err := transport.JSON.Decode(encoded, &result)
+		if err == nil {
+			keep(data, result)
+		}
+		return err
+	}
+	return c
+}
+
+func (c Command[D]) isSet() bool { return c.topic != "" || c.payload != nil }
+
+const defaultTimeout = 5 * time.Minute
+
+func (d Definition[D]) attentionAfter() time.Duration { return cmp.Or(d.AttentionAfter, time.Hour) }
+func (d Definition[D]) retention() time.Duration      { return cmp.Or(d.Retention, 30*24*time.Hour) }
+func (d Definition[D]) version() string               { return fmt.Sprint("v", cmp.Or(d.Version, 1)) }
+func (d Definition[D]) replyTopic() string            { return "saga." + d.Name + "." + d.version() }
+
+var validName = regexp.MustCompile(`^[\w-]{1,100}$`)
+
+// Validate reports every problem of the definition. Starting its bus or a saga calls it.
+func (d Definition[D]) Validate() error {
+	var errs []error
+	at := "saga " + d.Name
+	check := func(ok bool, problem string) {
+		if !ok {
+			errs = append(errs, fmt.Errorf("%s: %s", at, problem))
+		}
+	}
+	checkErr := func(what string, err error) {
+		if err != nil {
+			errs = append(errs, fmt.Errorf("%s: %s: %w", at, what, err))
+		}
+	}
+	checkDuration := func(what string, v time.Duration) {
+		check(v == 0 || v >= time.Millisecond && v <= 10*365*24*time.Hour, what+" must be between a millisecond and ten years, such as 30*time.Second")
+	}
+	const badName = `Name must have 1 to 100 letters, digits, "-" or "_"`
+	check(validName.MatchString(d.Name), badName)
+	check(d.Version >= 0, "Version is negative")
+	check(len(d.Steps) > 0, "there are no Steps")
+	checkDuration("AttentionAfter", d.AttentionAfter)
+	checkDuration("Retention", d.Retention)
+	_, err := dataShape[D]()
+	checkErr("the data cannot be stored", err)
+	if d.FinishedTopic != "" {
+		checkErr("FinishedTopic", transport.CheckTopic(d.FinishedTopic))
+	}
+	names := map[string]bool{}
+	for i, s := range d.Steps {
+		at = fmt.Sprintf("saga %s: step %d (%s)", d.Name, i+1, s.Name)
+		check(validName.MatchString(s.Name), badName)
+		check(!names[s.Name], "another step has this Name")
+		names[s.Name] = true
+		check(s.Action.isSet(), "Action is required")
+		for _, c := range []Command[D]{s.Action, s.Compensate, s.Confirm} {
+			if c.isSet() {
+				checkErr("topic", transport.CheckTopic(c.topic))
+				check(c.payload != nil, "a function of Send or Call is nil")
+			}
+		}
+		check(s.Compensate.apply == nil && s.Confirm.apply == nil, "only an Action has a result; use saga.Send")
+		checkDuration("Timeout", s.Timeout)
+		check(cmp.Or(s.Timeout, defaultTimeout) <= d.retention()/2, "Retention must be at least twice the Timeout")
+		check(i > 0 || !s.WithPrevious, "the first step cannot have WithPrevious")
+		check(i == 0 || !s.WithPrevious || !s.PointOfNoReturn && !d.Steps[i-1].PointOfNoReturn, "the point of no return cannot run in parallel")
+		check(!d.forwardOnly(i) || !s.Compensate.isSet() && !s.PointOfNoReturn, "a step after the point of no return cannot have Compensate or PointOfNoReturn")
+	}
+	return errors.Join(errs...)
+}
+
+// forwardOnly reports whether a step comes after the point of no return.
+func (d Definition[D]) forwardOnly(step int) bool {
+	for _, s := range d.Steps[:step] {
+		if s.PointOfNoReturn {
+			return true
+		}
+	}
+	return false
+}
+
+func decodeData[D any](stored json.RawMessage) (data D, err error) {
+	err = transport.JSON.Decode(stored, &data)
+	return data, err
+}

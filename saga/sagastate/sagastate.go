@@ -1,0 +1,221 @@
+// Package sagastate is the stored state of a saga, which can be read without its
+// definition. Packages saga and operator share it. Its JSON form is a stored format.
+package sagastate
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/capbus/gocap/storage"
+)
+
+// ErrNotFound means that a saga was never started, is not committed yet, or has expired.
+var ErrNotFound = errors.New("no such saga")
+
+// Status is the state of a saga as a whole.
+type Status string
+
+// The statuses. Completed and Compensated are terminal.
+const (
+	Running        Status = "running"
+	Compensating   Status = "compensating"
+	NeedsAttention Status = "attention"
+	Completed      Status = "completed"
+	Compensated    Status = "compensated"
+)
+
+// Statuses returns every status.
+func Statuses() []Status {
+	return []Status{NeedsAttention, Running, Compensating, Completed, Compensated}
+}
+
+// Finished reports whether the status is terminal.
+func (s Status) Finished() bool { return s == Completed || s == Compensated }
+
+// Op is what a command asks of a participant.
+type Op string
+
+// The operations.
+const (
+	Action     Op = "action"
+	Compensate Op = "compensate"
+	Confirm    Op = "confirm"
+	// Cancel follows the timeout of an action that has no compensation. It blocks the action
+	// unless that has run, and its outcome is the action's.
+	Cancel Op = "cancel"
+)
+
+// Outcome is how a call ended.
+type Outcome string
+
+// The outcomes. After Failed and TimedOut, an action may or may not have had its effect.
+const (
+	Succeeded Outcome = "succeeded"
+	Refused   Outcome = "refused"
+	Failed    Outcome = "failed"
+	TimedOut  Outcome = "timed out"
+	Resolved  Outcome = "resolved" // by an operator
+)
+
+// Repair is an operator's decision on a call that needs attention.
+type Repair string
+
+// The repairs.
+const (
+	Retry   Repair = "retry"
+	Resolve Repair = "resolve"
+)
+
+// Saga is one execution of a definition. Its times are by the coordinators' clocks.
+type Saga struct {
+	Name string `json:"name"`
+	ID   string `json:"id"` // the business id
+	// Run is unique, and is the correlation id of the saga's messages.
+	Run string `json:"run"`
+	// Definition is the version and the checksum of the definition, such as "v1-9f86d081884c".
+	Definition string `json:"definition"`
+	Status     Status `json:"status"`
+	// Reason says why the saga is compensated. It is empty while the saga goes forward.
+	Reason    string            `json:"reason,omitempty"`
+	Data      json.RawMessage   `json:"data"`
+	Steps     []Step            `json:"steps"`
+	StartedAt time.Time         `json:"started_at"`
+	EndedAt   time.Time         `json:"ended_at,omitzero"`
+	Due       time.Time         `json:"due,omitzero"` // when a coordinator next checks its deadlines
+	Trace     map[string]string `json:"trace,omitempty"`
+}
+
+// Step is the history of a step. Only its last call can be in flight.
+type Step struct {
+	Name  string `json:"name"`
+	Calls []Call `json:"calls,omitempty"`
+}
+
+// Call is a command and its reply.
+type Call struct {
+	Op        Op        `json:"op"`
+	StartedAt time.Time `json:"started_at"`
+	// ValidUntil is the least time for which the participant remembers the command.
+	ValidUntil time.Time `json:"valid_until,omitzero"`
+	Deadline   time.Time `json:"deadline,omitzero"`
+	EndedAt    time.Time `json:"ended_at,omitzero"`
+	Outcome    Outcome   `json:"outcome,omitempty"` // empty while in flight
+	Error      string    `json:"error,omitempty"`
+	// Stuck means that the call needs attention. Repair replaces it, from an operator's
+	// request until a coordinator applies that.
+	Stuck  bool   `json:"stuck,omitempty"`
+	Repair Repair `json:"repair,omitempty"`
+}
+
+// State returns the outcome for display, or "running" or "attention" if there is none.
+func (c Call) State() string {
+	switch {
+	case c.Stuck:
+		return string(NeedsAttention)
+	case c.Outcome == "":
+		return string(Running)
+	}
+	return string(c.Outcome)
+}
+
+// InFlight returns the call that awaits its reply, or nil.
+func (s Step) InFlight() *Call {
+	if n := len(s.Calls); n > 0 && s.Calls[n-1].Outcome == "" {
+		return &s.Calls[n-1]
+	}
+	return nil
+}
+
+// Problem describes the first call that needs attention, or is empty.
+func (s *Saga) Problem() string {
+	for _, step := range s.Steps {
+		if c := step.InFlight(); c != nil && c.Stuck {
+			return fmt.Sprintf("step %s, %s: %s", step.Name, c.Op, c.Error)
+		}
+	}
+	return ""
+}
+
+// ActiveStatus returns the status of a saga that has calls in flight.
+func (s *Saga) ActiveStatus() Status {
+	switch {
+	case s.Problem() != "":
+		return NeedsAttention
+	case s.Reason != "":
+		return Compensating
+	}
+	return Running
+}
+
+// Record encodes the saga for the storage.
+func (s *Saga) Record() (storage.SagaRecord, error) {
+	content, err := json.Marshal(s)
+	return storage.SagaRecord{
+		SagaKey: storage.SagaKey{Name: s.Name, ID: s.ID}, Run: s.Run, Definition: s.Definition, Status: string(s.Status), Content: content, Due: s.Due,
+	}, err
+}
+
+func decode(content []byte) (*Saga, error) {
+	s := new(Saga)
+	if err := json.Unmarshal(content, s); err != nil {
+		return nil, fmt.Errorf("the stored state of a saga is damaged: %w", err)
+	}
+	return s, nil
+}
+
+// Store reads sagas from a storage.
+type Store struct{ storage.SagaStore }
+
+// Open fails with storage.ErrNoSagas if the storage does not support sagas.
+func Open(s storage.Storage) (Store, error) {
+	sagas, ok := s.(storage.SagaStore)
+	if !ok {
+		return Store{}, fmt.Errorf("%w: %T does not implement storage.SagaStore", storage.ErrNoSagas, s)
+	}
+	return Store{sagas}, nil
+}
+
+// List returns the sagas that match, newest first.
+func (s Store) List(ctx context.Context, q storage.SagaQuery) ([]*Saga, error) {
+	contents, err := s.Sagas(ctx, q)
+	if err != nil {
+		return nil, err
+	}
+	sagas := make([]*Saga, len(contents))
+	for i, content := range contents {
+		if sagas[i], err = decode(content); err != nil {
+			return nil, err
+		}
+	}
+	return sagas, nil
+}
+
+// Get returns a saga or ErrNotFound.
+func (s Store) Get(ctx context.Context, name, id string) (*Saga, error) {
+	if name == "" || id == "" {
+		return nil, ErrNotFound
+	}
+	found, err := s.List(ctx, storage.SagaQuery{SagaKey: storage.SagaKey{Name: name, ID: id}, Limit: 1})
+	if err != nil {
+		return nil, err
+	}
+	if len(found) == 0 || found[0].Run == "" {
+		return nil, ErrNotFound
+	}
+	return found[0], nil
+}
+
+// Lock is Get, and locks the saga until tx ends.
+func (s Store) Lock(ctx context.Context, tx storage.Tx, name, id string) (*Saga, error) {
+	content, err := s.LockSaga(ctx, tx, storage.SagaKey{Name: name, ID: id})
+	if err != nil {
+		return nil, err
+	}
+	if content == nil {
+		return nil, ErrNotFound
+	}
+	return decode(content)
+}

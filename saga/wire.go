@@ -1,0 +1,101 @@
+package saga
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/saga/sagastate"
+	"github.com/capbus/gocap/transport"
+)
+
+// The messages are specified in docs/sagas.md.
+
+const (
+	// opResolve makes a participant record an operation as done without running it.
+	opResolve sagastate.Op = "resolve"
+	// opAttention is the coordinator's message to itself that calls OnAttention.
+	opAttention sagastate.Op = "attention"
+)
+
+// Info identifies a command, and the reply to it.
+type Info struct {
+	Saga string       `json:"saga"`
+	ID   string       `json:"id"` // the business id
+	Run  string       `json:"run"`
+	Step string       `json:"step"`
+	Op   sagastate.Op `json:"op"`
+}
+
+type command struct {
+	Info
+
+	ReplyTo         string          `json:"reply_to"`
+	ValidUntil      time.Time       `json:"valid_until"`
+	MustSucceed     bool            `json:"must_succeed,omitempty"`
+	ActionSucceeded bool            `json:"action_succeeded,omitempty"`
+	Resolves        sagastate.Op    `json:"resolves,omitempty"`
+	Payload         json.RawMessage `json:"payload,omitempty"`
+}
+
+// operation returns the operation that the command runs or resolves.
+func (c command) operation() sagastate.Op {
+	if c.Op == opResolve {
+		return c.Resolves
+	}
+	return c.Op
+}
+
+func isStepOp(op sagastate.Op) bool {
+	return slices.Contains([]sagastate.Op{sagastate.Action, sagastate.Cancel, sagastate.Compensate, sagastate.Confirm}, op)
+}
+
+func (c command) validate() error {
+	if !validName.MatchString(c.Run) || !validName.MatchString(c.Step) || c.ValidUntil.IsZero() || transport.CheckTopic(c.ReplyTo) != nil {
+		return errors.New("saga: the message is not a command: it needs run, step, reply_to and valid_until")
+	}
+	if !isStepOp(c.operation()) {
+		return fmt.Errorf("saga: unknown op %.40q", c.operation())
+	}
+	return nil
+}
+
+type reply struct {
+	Info
+
+	Outcome sagastate.Outcome `json:"outcome,omitempty"`
+	Result  json.RawMessage   `json:"result,omitempty"`
+	Reason  string            `json:"reason,omitempty"`
+}
+
+func (r reply) validate() error {
+	if r.ID == "" || r.Run == "" || r.Step == "" || !isStepOp(r.Op) {
+		return errors.New("saga: the message is not a reply: it needs the id, run, step and op of its command")
+	}
+	if r.Outcome != sagastate.Succeeded && r.Outcome != sagastate.Refused && r.Outcome != sagastate.Failed {
+		return fmt.Errorf("saga: the reply has the outcome %.40q instead of succeeded, refused or failed", r.Outcome)
+	}
+	return nil
+}
+
+// publishOptions returns the options of every message of a run.
+func publishOptions(run string, headers map[string]string) []cap.PublishOption {
+	opts := []cap.PublishOption{cap.WithCodec(transport.JSON), cap.WithHeader(transport.HeaderCorrelationID, run)}
+	for name, value := range headers {
+		opts = append(opts, cap.WithHeader(name, value))
+	}
+	return opts
+}
+
+func traceHeaders(headers map[string]string) map[string]string {
+	trace := map[string]string{}
+	for _, name := range []string{"traceparent", "tracestate"} {
+		if value := headers[name]; value != "" {
+			trace[name] = value
+		}
+	}
+	return trace
+}

@@ -1,0 +1,139 @@
+package dialect
+
+import (
+	"database/sql"
+	"strings"
+
+	"github.com/capbus/gocap/storage"
+)
+
+// SagaSyntax is what differs between databases in the statements of storage.SagaStore.
+type SagaSyntax struct {
+	Table, Create string
+	OnConflict    string // makes an INSERT skip an existing key
+	ForUpdate     string
+	DeleteLimit   bool // DELETE takes a LIMIT
+
+	// The functions may be nil.
+	IsDuplicate func(error) bool            // where there is no OnConflict
+	InTx        func(value string) string   // makes a statement fail outside a transaction
+	ByKey       func(Builder, string) Query // Builder.Query for a plan that may be cached
+}
+
+// SagaSchema returns SagaSyntax.Create, with placeholders, for databases with partial
+// indexes. due_micros is by the coordinator's clock.
+func SagaSchema(table, bytes, timestamp string) string {
+	return strings.NewReplacer("{table}", table, "{bytes}", bytes, "{timestamp}", timestamp).Replace(`CREATE TABLE IF NOT EXISTS {table} (
+  name       {bytes} NOT NULL,
+  id         {bytes} NOT NULL,
+  run        {bytes},
+  definition {bytes},
+  status     {bytes},
+  due_micros bigint,
+  expires_at {timestamp},
+  content    {bytes} NOT NULL,
+  PRIMARY KEY (name, id)
+);
+CREATE INDEX IF NOT EXISTS "{prefix}sagas_status" ON {table} (status, run) WHERE status IS NOT NULL;
+CREATE INDEX IF NOT EXISTS "{prefix}sagas_due" ON {table} (due_micros) WHERE due_micros IS NOT NULL;
+CREATE INDEX IF NOT EXISTS "{prefix}sagas_expiry" ON {table} (expires_at) WHERE expires_at IS NOT NULL;
+`)
+}
+
+// SagaSQL makes one statement of storage.SagaStore, for every dialect.
+type SagaSQL struct {
+	Builder
+
+	Syntax SagaSyntax
+}
+
+func (s SagaSQL) bytes(value string) string {
+	if value == "" {
+		return `NULL`
+	}
+	return s.Add([]byte(value), "bytea")
+}
+
+func (s SagaSQL) whereKey(k storage.SagaKey) string {
+	return ` WHERE name = ` + s.bytes(k.Name) + ` AND id = ` + s.bytes(k.ID)
+}
+
+func (s SagaSQL) due(r storage.SagaRecord) string {
+	return s.Add(sql.NullInt64{Int64: r.Due.UnixMicro(), Valid: !r.Due.IsZero()}, "bigint")
+}
+
+func (s SagaSQL) byKey(text string) Query {
+	if s.Syntax.ByKey != nil {
+		return s.Syntax.ByKey(s.Builder, text)
+	}
+	return s.Query(text)
+}
+
+// guardedDue keeps a write from committing by itself after the server has ended the
+// transaction.
+func (s SagaSQL) guardedDue(r storage.SagaRecord) string {
+	if s.Syntax.InTx != nil {
+		return s.Syntax.InTx(s.due(r))
+	}
+	return s.due(r)
+}
+
+// Insert inserts a record unless its key exists.
+func (s SagaSQL) Insert(r storage.SagaRecord) Query {
+	return s.byKey(`INSERT INTO ` + s.Syntax.Table + ` (name, id, run, definition, status, due_micros, expires_at, content) VALUES (` +
+		s.bytes(r.Name) + `, ` + s.bytes(r.ID) + `, ` + s.bytes(r.Run) + `, ` + s.bytes(r.Definition) + `, ` + s.bytes(r.Status) + `, ` +
+		s.guardedDue(r) + `, ` + expiry(s.Builder, r.Keep) + `, ` + s.Add(r.Content, "bytea") + `)` + s.Syntax.OnConflict)
+}
+
+// Lock selects and locks the content of a record.
+func (s SagaSQL) Lock(k storage.SagaKey) Query {
+	return s.byKey(`SELECT content FROM ` + s.Syntax.Table + s.whereKey(k) + s.Syntax.ForUpdate)
+}
+
+// Update changes a record.
+func (s SagaSQL) Update(r storage.SagaRecord) Query {
+	return s.byKey(`UPDATE ` + s.Syntax.Table + ` SET status = ` + s.bytes(r.Status) + `, due_micros = ` + s.guardedDue(r) +
+		`, expires_at = ` + expiry(s.Builder, r.Keep) + `, content = ` + s.Add(r.Content, "bytea") + s.whereKey(r.SagaKey))
+}
+
+func (s SagaSQL) where(q storage.SagaQuery) string {
+	where := ` WHERE 1 = 1`
+	and := func(comparison, value string) {
+		if value != "" {
+			where += ` AND ` + comparison + s.bytes(value)
+		}
+	}
+	if q.ID != "" {
+		and(`name = `, q.Name)
+	} else { // the expression keeps planners from scanning all sagas of a name
+		and(`coalesce(name, id) = `, q.Name)
+	}
+	and(`id = `, q.ID)
+	and(`definition = `, q.Definition)
+	and(`status = `, q.Status)
+	and(`run < `, q.BeforeRun)
+	if !q.DueBy.IsZero() {
+		where += ` AND due_micros BETWEEN 0 AND ` + s.Add(q.DueBy.UnixMicro(), "bigint")
+	}
+	return where
+}
+
+// List selects contents.
+func (s SagaSQL) List(q storage.SagaQuery) Query {
+	return s.Query(`SELECT content FROM ` + s.Syntax.Table + s.where(q) + ` ORDER BY run DESC LIMIT ` + s.Add(q.Limit, "bigint"))
+}
+
+// Definitions selects distinct definitions.
+func (s SagaSQL) Definitions(q storage.SagaQuery) Query {
+	return s.Query(`SELECT DISTINCT definition FROM ` + s.Syntax.Table + s.where(q))
+}
+
+// Purge deletes expired records. The outer condition is evaluated again after a lock wait.
+func (s SagaSQL) Purge(limit int) Query {
+	expired := ` FROM ` + s.Syntax.Table + ` WHERE expires_at <= ` + s.Now()
+	first := expired + ` ORDER BY expires_at LIMIT ` + s.Add(limit, "bigint")
+	if s.Syntax.DeleteLimit {
+		return s.Query(`DELETE` + first)
+	}
+	return s.Query(`DELETE` + expired + ` AND (name, id) IN (SELECT name, id` + first + `)`)
+}

@@ -1,0 +1,104 @@
+package storagetest
+
+import (
+	"bytes"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/capbus/gocap/storage"
+)
+
+func sagaCases() []testCase {
+	with := func(run func(*env, storage.SagaStore)) func(*env) {
+		return func(e *env) {
+			if s, ok := e.store.(storage.SagaStore); ok {
+				e.must(patiently(func() error { return s.MigrateSagas(e.op()) }), "create the saga table")
+				run(e, s)
+			}
+		}
+	}
+	return []testCase{
+		{"saga/records", "Sagas returns the committed records that match. InsertSaga of an existing key leaves the transaction usable.", with(sagaRecords)},
+		{"saga/lock", "LockSaga returns the latest content, and blocks other calls for the record until the transaction ends.", with(sagaLock)},
+	}
+}
+
+func (e *env) saga(id string) storage.SagaRecord {
+	return storage.SagaRecord{SagaKey: storage.SagaKey{Name: e.version, ID: id}, Run: id, Definition: "v1", Status: "running", Content: []byte(id)}
+}
+
+func (e *env) insertSaga(s storage.SagaStore, tx storage.Tx, r storage.SagaRecord, want bool) {
+	e.Helper()
+	if inserted, err := s.InsertSaga(e.op(), tx.Value(), r); err != nil || inserted != want {
+		e.Fatalf("insert %s: %t, %v; want %t", r.ID, inserted, err, want)
+	}
+}
+
+func (e *env) sagas(s storage.SagaStore, q storage.SagaQuery) string {
+	e.Helper()
+	q.Name, q.Limit = e.version, 3
+	contents, err := s.Sagas(e.op(), q)
+	e.must(err, "list sagas")
+	return string(bytes.Join(contents, []byte(" ")))
+}
+
+func sagaRecords(e *env, s storage.SagaStore) {
+	tx := e.begin()
+	e.insertSaga(s, tx, e.saga("z"), true)
+	e.must(tx.Rollback(), "rollback")
+
+	now, due, later, expired := time.Now().Truncate(time.Second), e.saga("b"), e.saga("c"), e.saga("d")
+	due.Due, later.Due, later.Definition, later.Keep, expired.Keep = now, now.Add(time.Second), "v2", time.Hour, time.Millisecond
+	tx = e.begin()
+	for _, r := range []storage.SagaRecord{e.saga("a"), e.saga("A"), due, later, expired} {
+		e.insertSaga(s, tx, r, true)
+		e.insertSaga(s, tx, r, false)
+	}
+	e.must(tx.Commit(), "commit")
+	e.eventually("only the expired record is purged", func() bool {
+		_, err := s.PurgeSagas(e.op(), 10)
+		return err == nil && e.sagas(s, storage.SagaQuery{Status: "running"}) == "c b a"
+	})
+	for want, q := range map[string]storage.SagaQuery{
+		"A": {SagaKey: storage.SagaKey{ID: "A"}}, "b": {DueBy: now}, "c": {DueBy: later.Due, Definition: "v2"},
+		"a A": {Status: "running", BeforeRun: "b"}, "": {Status: "completed"},
+	} {
+		if got := e.sagas(s, q); got != want {
+			e.Errorf("%+v: got %q, want %q", q, got, want)
+		}
+	}
+	definitions, err := s.SagaDefinitions(e.op(), e.version, "running")
+	if slices.Sort(definitions); err != nil || !slices.Equal(definitions, []string{"v1", "v2"}) {
+		e.Errorf("definitions: %q, %v", definitions, err)
+	}
+}
+
+func sagaLock(e *env, s storage.SagaStore) {
+	tx := e.begin()
+	e.insertSaga(s, tx, e.saga("a"), true)
+	e.must(tx.Commit(), "commit")
+	increment := func() error {
+		ctx, r := e.op(), e.saga("a")
+		tx, err := e.store.Begin(ctx)
+		if err != nil {
+			return err
+		}
+		defer tx.Rollback()
+		content, err := s.LockSaga(ctx, tx, r.SagaKey)
+		if err != nil {
+			return err
+		}
+		r.Status, r.Content = "completed", append(content, '+')
+		if err := s.UpdateSaga(ctx, tx, r); err != nil {
+			return err
+		}
+		return tx.Commit()
+	}
+	errs := make([]error, 4)
+	together(len(errs), func(i int) { errs[i] = patiently(increment) })
+	e.must(errors.Join(errs...), "update")
+	if got := e.sagas(s, storage.SagaQuery{Status: "completed"}); got != "a++++" {
+		e.Errorf("after four updates: %q", got)
+	}
+}
