@@ -85,6 +85,10 @@ linters:
       # complains where it is imported, not about the package itself.
       - source: '"github\.com/capbus/gocap/cap"$'
         linters: [predeclared]
+      # The types of package processor are deprecated for applications; the bus wires them.
+      - path: ^(cap|internal)/
+        linters: [staticcheck]
+        text: "SA1019: .*processor\\."
       # Programs print, and are where contexts begin.
       - path: ^(examples|internal/cmd)/
         linters: [forbidigo]

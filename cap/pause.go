@@ -10,7 +10,7 @@ var errNotRunning = fmt.Errorf("%w; a group can be paused between Start and Stop
 // handler. Handlers that run finish. Messages that have not started stay in the
 // table, or with the broker, until Resume. Other instances go on with the messages
 // that they receive, but do not take the rows of this process. With memqueue,
-// messages for a paused group stay in the outbox.
+// or another transport without queues, the group keeps storing messages in the inbox.
 //
 // The group is named as in its subscriptions. Pause lasts until Resume or Stop, and
 // may be repeated. Error: the bus does not run, or has no such group.

@@ -64,7 +64,7 @@ func TestAPausedGroupStartsNothing(t *testing.T) {
 		}
 		h := r.Health(t.Context())
 		i := slices.IndexFunc(h.Groups, func(g gocap.GroupHealth) bool { return g.Name == "slow" })
-		if g := h.Groups[i]; g.Paused.IsZero() || g.Receivers != 0 || g.Unhandled.Overdue < time.Hour || !h.OK {
+		if g := h.Groups[i]; g.Paused.IsZero() || g.Handlers != 0 || g.Unhandled.Overdue < time.Hour || !h.OK {
 			t.Errorf("health of the paused group: %+v; %v", g, h.Reasons)
 		}
 		mustDo(t, r.Resume("slow"))
@@ -236,6 +236,27 @@ func TestPausingAndResumingLosesNothing(t *testing.T) {
 		elapse(time.Minute)
 		if got := j.sorted(); !slices.Equal(got, names("m", 150)) {
 			t.Errorf("%d handled, %d different, want 150 once each", len(got), len(slices.Compact(got)))
+		}
+	})
+}
+
+// memqueue removes a group without a receiver, and would confirm a send to the others alone.
+func TestAPausedGroupMissesNothingInProcess(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		paused, other := newJournal(), newJournal()
+		r := running(t, cap.Options{}, subscribe.To("t", paused.handler), subscribe.To("t", other.handler, subscribe.Group("other")))
+		mustDo(t, r.Pause("test"))
+		elapse(time.Minute)
+		publishAll(t, r, "t", "m")
+		elapse(time.Second)
+		if len(paused.all()) != 0 || len(other.all()) != 1 {
+			t.Errorf("during the pause: %v and %v", paused.all(), other.all())
+		}
+		mustDo(t, r.Resume("test"))
+		elapse(time.Second)
+		if len(paused.all()) != 1 {
+			t.Errorf("after the pause: %v", paused.all())
 		}
 	})
 }

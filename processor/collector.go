@@ -16,6 +16,8 @@ import (
 const purgeTimeout = time.Minute
 
 // Collector deletes expired terminal rows. Its fields are required unless noted.
+//
+// Deprecated: This is internal wiring. Use cap.New.
 type Collector struct {
 	Storage   storage.Storage
 	Log       *ratelog.Logger

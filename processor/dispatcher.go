@@ -27,6 +27,8 @@ const (
 )
 
 // DispatcherConfig configures a Dispatcher. All fields are required unless noted.
+//
+// Deprecated: This is internal wiring. Use cap.New.
 type DispatcherConfig struct {
 	Transport transport.Transport
 	Log       *ratelog.Logger
@@ -54,6 +56,8 @@ type DispatcherConfig struct {
 }
 
 // Dispatcher sends the rows of the outbox that it is given.
+//
+// Deprecated: This is internal wiring. Use cap.New.
 type Dispatcher struct {
 	cfg           DispatcherConfig
 	executor      *engine.Executor
@@ -79,6 +83,8 @@ type Dispatcher struct {
 
 // NewDispatcher returns a Dispatcher and the NeedRetry that feeds it; the Run
 // of each does the work.
+//
+// Deprecated: This is internal wiring. Use cap.New.
 func NewDispatcher(cfg DispatcherConfig, renewer *engine.Renewer, poll time.Duration) (*Dispatcher, *NeedRetry) {
 	cfg.MaxInFlightBytes = cmp.Or(cfg.MaxInFlightBytes, engine.MaxInFlightBytes)
 	d := &Dispatcher{cfg: cfg, renewer: renewer, freed: make(chan struct{}, 1), keyFree: make(chan struct{}, 1), topics: map[string]int{}}

@@ -15,6 +15,8 @@ import (
 
 // Taker is the engine that works on the rows which NeedRetry finds: the
 // Dispatcher for the outbox, the consumer for the inbox.
+//
+// Deprecated: This is internal wiring. Use cap.New.
 type Taker interface {
 	// Room returns the queues that can take rows now, each with its Limit.
 	Room() []storage.Lane
@@ -25,6 +27,8 @@ type Taker interface {
 }
 
 // NeedRetryConfig configures a NeedRetry. All fields are required unless noted.
+//
+// Deprecated: This is internal wiring. Use cap.New.
 type NeedRetryConfig struct {
 	Keeper       *engine.Renewer
 	Hand         *engine.InFlight
@@ -45,6 +49,8 @@ type NeedRetryConfig struct {
 // owner. A full batch is followed by the next at once. A scan from the start runs
 // every PollInterval or on request, and uses at most a tenth of the time. After an
 // empty scan, a cheaper pending-work check replaces it.
+//
+// Deprecated: This is internal wiring. Use cap.New.
 type NeedRetry struct {
 	cfg  NeedRetryConfig
 	wake chan struct{}
@@ -82,6 +88,8 @@ type queueState struct {
 }
 
 // NewNeedRetry returns a NeedRetry that is idle until Run.
+//
+// Deprecated: This is internal wiring. Use cap.New.
 func NewNeedRetry(cfg NeedRetryConfig) *NeedRetry {
 	return &NeedRetry{
 		cfg: cfg, wake: make(chan struct{}, 1), unowned: map[queueKey]bool{}, announced: map[queueKey]bool{},

@@ -7,12 +7,16 @@ import (
 
 // NewAlso returns a NeedRetry for an additional version, with the same taker and
 // in-flight set. It notices free capacity only every PollInterval.
+//
+// Deprecated: This is internal wiring. Use cap.New.
 func NewAlso(cfg NeedRetryConfig, renewer *engine.Renewer) *NeedRetry {
 	cfg.Keeper, cfg.Taker = renewer, unsignalled{cfg.Taker}
 	return NewNeedRetry(cfg)
 }
 
 // NewAlsoOrder is like NewAlso, for rows with a key.
+//
+// Deprecated: This is internal wiring. Use cap.New.
 func NewAlsoOrder(cfg OrderConfig, renewer *engine.Renewer) *Order {
 	cfg.Keeper, cfg.Taker = renewer, unsignalledKeys{cfg.Taker}
 	return NewOrder(cfg)

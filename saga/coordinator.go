@@ -147,6 +147,12 @@ func (t *transition[D]) publish(ctx context.Context, bus *cap.Bus, tx cap.Tx) er
 	return bus.PublishMany(ctx, tx, t.out...)
 }
 
+// withoutValues hides the span in which the bus was started, so that commands continue
+// the trace of their saga.
+type withoutValues struct{ context.Context } //nolint:containedctx // it is a context
+
+func (withoutValues) Value(any) any { return nil }
+
 // Run polls for sagas with an expired deadline or a requested repair.
 func (c *coordinator[D]) Run(ctx context.Context) {
 	s := sessionOf(ctx)
@@ -164,7 +170,7 @@ func (c *coordinator[D]) Run(ctx context.Context) {
 		cancel()
 		warn("", err)
 		for _, saga := range due {
-			warn(saga.ID, s.inTx(ctx, func(ctx context.Context, tx storage.Tx) error {
+			warn(saga.ID, s.inTx(withoutValues{ctx}, func(ctx context.Context, tx storage.Tx) error {
 				return c.change(ctx, s, tx, saga.ID, saga.Run, func(t *transition[D]) bool {
 					t.tick()
 					return true

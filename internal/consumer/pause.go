@@ -107,12 +107,13 @@ func (g *group) pauseState() (paused bool, changed <-chan struct{}) {
 // untilPaused waits until the group is not paused, and returns a context that ends at
 // the next pause. ok is false if ctx ended first.
 func (g *group) untilPaused(ctx context.Context) (until context.Context, cancel context.CancelFunc, ok bool) {
+	if g.receivesWhilePaused() {
+		until, cancel = context.WithCancel(ctx)
+		return until, cancel, true
+	}
 	for {
 		paused, changed := g.pauseState()
-		g.mu.Lock()
-		local := g.pause.local
-		g.mu.Unlock()
-		if !paused || !local && g.receivesWhilePaused() {
+		if !paused {
 			until, cancel = context.WithCancel(ctx)
 			go func() {
 				select {
