@@ -86,30 +86,26 @@ func (d *Dashboard) search(ctx context.Context, r *request) error {
 		unfinished := slices.IndexFunc(found.Messages, func(m *operator.Message) bool { return m.State != operator.Succeeded })
 		return r.redirect(messageLink(found.Messages[max(unfinished, 0)]))
 	}
+	var filters []operator.Filter
+	fields := []string{"error", "key", "correlation_id"}
+	for _, box := range []operator.Box{operator.Received, operator.Published} {
+		filters = append(filters, operator.Filter{Box: box, ErrorText: text, States: []operator.State{operator.Failed, operator.Retrying}},
+			operator.Filter{Box: box, Key: text}, operator.Filter{Box: box, CorrelationID: text})
+	}
+	listings, err := d.op.ListEach(ctx, operator.Page{Limit: 10}, filters...)
+	if err != nil {
+		return err
+	}
 	var results []searchResult
-	for _, s := range []struct {
-		field  string
-		filter operator.Filter
-	}{
-		{"error", operator.Filter{ErrorText: text, States: []operator.State{operator.Failed, operator.Retrying}}},
-		{"key", operator.Filter{Key: text}},
-		{"correlation_id", operator.Filter{CorrelationID: text}},
-	} {
-		for _, box := range []operator.Box{operator.Received, operator.Published} {
-			s.filter.Box = box
-			l, err := d.op.List(ctx, s.filter, operator.Page{Limit: 10})
-			if err != nil {
-				return err
-			}
-			state := "" // a list has one state, which also selects the index of failures
-			if s.field == "error" && len(l.Messages) > 0 {
+	for i, l := range listings {
+		box, field, state := filters[i].Box.String(), fields[i%len(fields)], ""
+		if field == "error" { // a list has one state, which selects the index of failures
+			if state = operator.Failed.String(); len(l.Messages) > 0 {
 				state = l.Messages[0].State.String()
-			} else if s.field == "error" {
-				state = operator.Failed.String()
 			}
-			if len(l.Messages) > 0 || l.Next != "" {
-				results = append(results, searchResult{l, box.String(), s.field, link("messages", "box", box.String(), "state", state, s.field, text)})
-			}
+		}
+		if len(l.Messages) > 0 || l.Next != "" {
+			results = append(results, searchResult{l, box, field, link("messages", "box", box, "state", state, field, text)})
 		}
 	}
 	return render(d, r, "search", results)

@@ -11,7 +11,7 @@ import (
 )
 
 // MaxGrouped is how many of the newest failures of a box Failures examines.
-const MaxGrouped = 5 * storage.MaxPage
+const MaxGrouped = 2 * storage.MaxPage
 
 // FailureGroup is the set of messages with one topic, group and cause.
 type FailureGroup struct {

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/capbus/gocap/storage"
@@ -41,13 +42,29 @@ func (o *Operator) list(ctx context.Context, f Filter, p storage.Page) (storage.
 	return l, err
 }
 
-func (o *Operator) search(ctx context.Context, p Page, filters ...Filter) (Found, error) {
-	var found Found
-	for _, f := range filters {
-		l, err := o.List(ctx, f, p)
-		if err != nil {
-			return Found{}, err
-		}
+// ListEach is List for several filters. It reads the two boxes at the same time.
+func (o *Operator) ListEach(ctx context.Context, p Page, filters ...Filter) ([]Listing, error) {
+	listings, errs := make([]Listing, len(filters)), make([]error, len(filters))
+	var boxes sync.WaitGroup
+	for _, outbox := range []bool{true, false} {
+		boxes.Go(func() {
+			for i, f := range filters {
+				if (f.Box == Published) == outbox {
+					listings[i], errs[i] = o.List(ctx, f, p)
+				}
+			}
+		})
+	}
+	boxes.Wait()
+	return listings, cmp.Or(errs...)
+}
+
+func (o *Operator) search(ctx context.Context, p Page, filters ...Filter) (found Found, err error) {
+	listings, err := o.ListEach(ctx, p, filters...)
+	if err != nil {
+		return found, err
+	}
+	for _, l := range listings {
 		found.Partial = found.Partial || l.Next != ""
 		for _, m := range l.Messages {
 			if !slices.ContainsFunc(found.Messages, func(seen *Message) bool { return seen.ID == m.ID }) {

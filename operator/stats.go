@@ -32,7 +32,8 @@ type Backlog struct {
 	Overdue time.Duration `json:"overdue"`
 }
 
-// Amount is a count that stops at MostCounted messages per box and state.
+// Amount is a count that stops at MostCounted scheduled messages per box, and may stop at
+// MaxGrouped in another state.
 type Amount struct {
 	Count int  `json:"count"`
 	More  bool `json:"more,omitempty"` // Count is a lower bound
@@ -81,9 +82,9 @@ func (o *Operator) Stats(ctx context.Context) (s Stats, err error) {
 		if err := o.addAges(ctx, box, groups); err != nil {
 			return Stats{}, fmt.Errorf("operator: stats: %w", err)
 		}
-		counts, err := o.Count(ctx, box, "")
+		counts, err := o.store.Count(ctx, storage.CountQuery{Box: box, Most: MostCounted, MostOthers: MaxGrouped})
 		if err != nil {
-			return Stats{}, err
+			return Stats{}, fmt.Errorf("operator: stats: %w", err)
 		}
 		groups.addCounts(counts)
 	}

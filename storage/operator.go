@@ -259,6 +259,9 @@ type CountQuery struct {
 	Box     Box
 	Version string // Options.Version; "": all
 	Most    int    // limit per state, 1 to MaxCount
+	// MostOthers, if positive, lets the storage stop earlier for every state but scheduled.
+	// Their rows lie scattered over the table, so each costs a page read.
+	MostOthers int
 }
 
 // MaxCount is the greatest CountQuery.Most.

@@ -20,6 +20,8 @@ var _ storage.Operator = (*Store)(nil)
 const (
 	firstWindow = 512    // rows in the first window
 	maxScanned  = 20_000 // rows in all
+	// maxScattered applies to a search among failed rows, where each costs a page read.
+	maxScattered = 2500
 
 	// skew is how far the order of seq may be from that of added_at: clocks step.
 	skew = time.Minute
@@ -54,7 +56,11 @@ func (s *Store) list(ctx context.Context, f storage.Filter, p storage.Page) (sto
 		return storage.Listing{}, err
 	}
 	var l storage.Listing
-	for left := maxScanned; ; {
+	left := maxScanned
+	if v.Source == dialect.InStates && f.Key+f.CorrelationID+f.ErrorText != "" {
+		left = maxScattered
+	}
+	for {
 		v.Window, v.Limit = min(v.Window, left), p.Limit-len(l.Rows)
 		looked, last, err := s.scanWindow(ctx, v, &l.Rows)
 		switch {

@@ -57,6 +57,9 @@ func (s *Store) Count(ctx context.Context, q storage.CountQuery) (storage.Counts
 func (c *counter) along(
 	ctx context.Context, s *Store, q storage.CountQuery, ix dialect.Index, in dialect.Ranges, states []storage.State,
 ) error {
+	if q.MostOthers > 0 && states[0] != storage.StateScheduled {
+		q.Most = min(q.Most, q.MostOthers)
+	}
 	looked := 0
 	err := s.operatorSQL(q.Box).Count(ix, in, q.Most+1).Each(ctx, s.reader, func(rows *sql.Rows) error {
 		var version string

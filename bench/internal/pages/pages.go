@@ -93,13 +93,13 @@ func get(ctx context.Context, d http.Handler, page string) error {
 func measurePages(ctx context.Context, d http.Handler, rows, runs int) error {
 	middle := fmt.Sprintf("00000000-0000-0000-0000-%012x", rows/2|1)
 	earlier := time.Now().UTC().Add(-12 * time.Hour).Format(time.RFC3339)
-	fmt.Printf("%9s %9s  page\n", "median", "slowest")
+	fmt.Printf("%9s %9s %9s  page\n", "first", "median", "slowest")
 	for _, page := range []string{
 		"", "failures", "failures?group=none", "messages", "messages?state=failed", "messages?state=scheduled", "messages?box=published&state=delayed",
 		"messages?key=none", "messages?error=none", "messages?topic=none&before=" + earlier, "message?id=" + middle,
-		"search?q=" + middle, "search?q=none", "confirm?action=retry", "confirm?action=replay&key=none", "subscriptions", "instances", "audit",
+		"search?q=" + middle, "search?q=none", "confirm?action=retry", "confirm?action=replay&key=none", "subscriptions", "instances", "audit", "sagas",
 	} {
-		took := make([]time.Duration, runs)
+		took := make([]time.Duration, 1+runs) // the first request may read from disk
 		for i := range took {
 			start := time.Now()
 			if err := get(ctx, d, page); err != nil {
@@ -107,8 +107,8 @@ func measurePages(ctx context.Context, d http.Handler, rows, runs int) error {
 			}
 			took[i] = time.Since(start)
 		}
-		slices.Sort(took)
-		fmt.Printf("%6d ms %6d ms  /%s\n", took[runs/2].Milliseconds(), took[runs-1].Milliseconds(), page)
+		slices.Sort(took[1:])
+		fmt.Printf("%6d ms %6d ms %6d ms  /%s\n", took[0].Milliseconds(), took[1+runs/2].Milliseconds(), took[runs].Milliseconds(), page)
 	}
 	return nil
 }

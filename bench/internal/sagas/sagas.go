@@ -88,6 +88,9 @@ func (b *benchmark) run(ctx context.Context, db *gorm.DB) error {
 	if err := db.Exec(addWaiting, time.Now().Add(24*time.Hour).UnixMicro(), b.waiting).Error; err != nil {
 		return err
 	}
+	if err := db.Exec("VACUUM ANALYZE cap_sagas").Error; err != nil { // or autovacuum would run during a round
+		return err
+	}
 	return b.compare(ctx, b.waiting)
 }
 
