@@ -170,7 +170,7 @@ func (c *coordinator[D]) Run(ctx context.Context) {
 		cancel()
 		warn("", err)
 		for _, saga := range due {
-			warn(saga.ID, s.inTx(withoutValues{ctx}, func(ctx context.Context, tx storage.Tx) error {
+			warn(saga.ID, s.inTx(withoutValues{ctx}, func(ctx context.Context, tx storage.Tx) error { //nolint:contextcheck // it wraps ctx
 				return c.change(ctx, s, tx, saga.ID, saga.Run, func(t *transition[D]) bool {
 					t.tick()
 					return true

@@ -105,8 +105,10 @@ const defaultTimeout = 5 * time.Minute
 
 func (d Definition[D]) attentionAfter() time.Duration { return cmp.Or(d.AttentionAfter, time.Hour) }
 func (d Definition[D]) retention() time.Duration      { return cmp.Or(d.Retention, 30*24*time.Hour) }
-func (d Definition[D]) version() string               { return fmt.Sprint("v", cmp.Or(d.Version, 1)) }
-func (d Definition[D]) replyTopic() string            { return "saga." + d.Name + "." + d.version() }
+
+func (d Definition[D]) version() string { return fmt.Sprint("v", cmp.Or(d.Version, 1)) }
+
+func (d Definition[D]) replyTopic() string { return "saga." + d.Name + "." + d.version() }
 
 var validName = regexp.MustCompile(`^[\w-]{1,100}$`)
 

@@ -140,8 +140,13 @@ func (f *Filter) Validate() error {
 		errs = append(errs, errors.New("filter: rows of the outbox have no group and no subscriber"))
 	}
 	for _, n := range []struct{ what, name string }{
-		{"Version", f.Version}, {"Topic", f.Topic}, {"TopicPrefix", f.TopicPrefix}, {"Group", f.Group}, {"Subscriber", f.Subscriber},
-		{"CorrelationID", f.CorrelationID}, {"ErrorText", f.ErrorText},
+		{"Version", f.Version},
+		{"Topic", f.Topic},
+		{"TopicPrefix", f.TopicPrefix},
+		{"Group", f.Group},
+		{"Subscriber", f.Subscriber},
+		{"CorrelationID", f.CorrelationID},
+		{"ErrorText", f.ErrorText},
 	} {
 		if !isText(n.name) {
 			errs = append(errs, fmt.Errorf("filter: %s %.60q must be valid UTF-8 without NUL", n.what, n.name))

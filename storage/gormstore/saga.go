@@ -39,7 +39,7 @@ func (w *writer) execer() storage.Execer { return w.exec }
 
 // inSagaTx runs a statement in a transaction, under the same rules as Append.
 func (s *Store) inSagaTx(ctx context.Context, tx any, f func(context.Context, dialect.Conn) error) error {
-	w, err := s.Bind(tx)
+	w, err := s.Bind(tx) //nolint:contextcheck // Bind does no I/O
 	if err != nil {
 		return err
 	}
