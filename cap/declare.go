@@ -35,23 +35,34 @@ type declaring struct {
 }
 
 func (d *declaring) declare(ctx context.Context) error {
-	dc, ok := d.Transport.(transport.Declarer)
-	if !ok || d.done.Load() {
+	if d.done.Load() {
 		return nil
 	}
-	for _, src := range d.srcs { // by many at once, perhaps: it may be repeated
-		dctx, cancel := context.WithTimeout(ctx, replyTimeout)
-		_, err := safeerr.Error(dc.Declare(dctx, src))
-		if err != nil && ctx.Err() == nil && dctx.Err() != nil {
-			err = fmt.Errorf("%w: no reply within %s: %w", transport.ErrUnavailable, replyTimeout, err)
+	if v, ok := d.Transport.(transport.Verifier); ok {
+		if err := callBroker(ctx, v.Verify); err != nil {
+			return err
 		}
-		cancel()
-		if err != nil {
-			return fmt.Errorf("queue %s: %w", src.Group, err)
+	}
+	if dc, ok := d.Transport.(transport.Declarer); ok {
+		for _, src := range d.srcs { // by many at once, perhaps: it may be repeated
+			if err := callBroker(ctx, func(ctx context.Context) error { return dc.Declare(ctx, src) }); err != nil {
+				return fmt.Errorf("queue %s: %w", src.Group, err)
+			}
 		}
 	}
 	d.done.Store(true)
 	return nil
+}
+
+// callBroker treats a call that exceeds replyTimeout as an outage.
+func callBroker(ctx context.Context, call func(context.Context) error) error {
+	limited, cancel := context.WithTimeout(ctx, replyTimeout)
+	defer cancel()
+	_, err := safeerr.Error(call(limited))
+	if err != nil && ctx.Err() == nil && limited.Err() != nil {
+		return fmt.Errorf("%w: no reply within %s: %w", transport.ErrUnavailable, replyTimeout, err)
+	}
+	return err
 }
 
 // Check is the probe of the circuit breaker, which stays open until it succeeds.

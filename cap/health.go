@@ -12,12 +12,14 @@ import (
 	"github.com/capbus/gocap/internal/clip"
 	"github.com/capbus/gocap/internal/engine"
 	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/transport"
 )
 
 // probes are what Health asks of others.
 type probes struct {
 	storage, transport probe[struct{}]
 	waiting            probe[waiting]
+	audit              probe[transport.Findings]
 }
 
 // waiting is what waits in the tables.
@@ -43,6 +45,7 @@ func (b *Bus) Health(ctx context.Context) gocap.Health {
 		w, err = b.probes.waiting.ask(ctx, b.readWaiting)
 		h.Waiting = errText(err)
 	})
+	all.Go(func() { b.auditTransport(ctx, &h) })
 	all.Wait()
 	e := b.engines.Load()
 	if e != nil {
@@ -80,6 +83,22 @@ func (b *Bus) checkTransport(ctx context.Context) error {
 		return struct{}{}, b.opts.Transport.Check(ctx)
 	})
 	return err
+}
+
+// auditTransport adds the broker's unsafe settings to the notes, and its losses to the reasons.
+func (b *Bus) auditTransport(ctx context.Context, h *gocap.Health) {
+	auditor, ok := b.opts.Transport.(transport.Auditor)
+	if !ok {
+		return
+	}
+	findings, err := b.probes.audit.ask(ctx, func(ctx context.Context) (transport.Findings, error) {
+		return auditor.Audit(ctx), nil
+	})
+	if err != nil {
+		h.Notes = append(h.Notes, "the broker's durability could not be checked: "+errText(err))
+	}
+	h.Notes = append(h.Notes, findings.Risks...)
+	h.Reasons = append(h.Reasons, findings.Losses...)
 }
 
 // readWaiting reads what a storage can tell.

@@ -231,6 +231,11 @@ func (b *Bus) record(ctx context.Context, m Outgoing, owner int64, traces *publi
 	if n := wire.Size(headers); n > b.opts.MaxHeaderBytes {
 		return nil, fmt.Errorf("headers have %d bytes, names and values together; at most %d are allowed (Options.MaxHeaderBytes)", n, b.opts.MaxHeaderBytes)
 	}
+	if v, ok := b.opts.Transport.(transport.Validator); ok {
+		if err := v.Validate(&transport.Message{ID: headers[transport.HeaderID], Topic: topic, Headers: headers, Body: body}); err != nil {
+			return nil, fmt.Errorf("transport %s: %w", b.opts.Transport.Traits().Name, err)
+		}
+	}
 	return &storage.Record{
 		ID: o.id, GivenID: o.given, Version: b.opts.Version, Topic: topic, Owner: owner,
 		Headers: wire.EncodeHeaders(headers), Body: body, Delay: o.delay, DueAt: o.dueAt, Key: o.key,

@@ -62,7 +62,7 @@ func (c *ConsumerConfig) checkQueue(s Subscription) error {
 	switch {
 	case transport.IsPattern(s.topic) && !traits.Wildcards:
 		return fmt.Errorf("subscription %s: transport %s has no wildcards", s, traits.Name)
-	case s.ordered && !traits.SingleActive:
+	case s.ordered && !traits.SingleActive && !traits.Partitioned:
 		return fmt.Errorf("subscription %s: Ordered needs a queue that delivers to one consumer at a time, which transport %s has not; "+
 			"take another transport, or leave Ordered out", s, traits.Name)
 	case s.retry != nil && !traits.BrokerRetry:

@@ -146,7 +146,7 @@ func RetryBackoff(f func(attempt int) time.Duration) Option {
 //
 // The whole group then has one receiver at a time in all instances together, and the
 // instance that receives a message also handles it. The transport must support this
-// (Traits.SingleActive), otherwise the bus does not start.
+// (Traits.SingleActive or Partitioned), otherwise the bus does not start.
 func Ordered() Option { return func(s *Subscription) { s.ordered = true } }
 
 // Codec decodes bodies for this subscription, such as transport.Bytes. Defaults

@@ -95,7 +95,7 @@ type Source struct {
 	// Ordered delivers in sending order to a single active receiver across all processes.
 	// Its successor gets the unacknowledged messages first. The bus never nacks them,
 	// because a requeue can reorder. The queue may stay ordered permanently. It requires
-	// Traits.SingleActive.
+	// Traits.SingleActive, or Traits.Partitioned, with which all this holds per key.
 	Ordered bool
 }
 
@@ -150,4 +150,10 @@ type Traits struct {
 	// LocalQueue is set by a transport that delivers only within this process. It is
 	// a short id that differs between queues.
 	LocalQueue string
+	// Partitioned means that the messages of a key arrive in order, at one receiver of the
+	// group at a time. This supports Source.Ordered without SingleActive. Receivers share
+	// partitions rather than single messages, and may get only their own Source's topics.
+	Partitioned bool
+	// OrderPerTopic limits Ordered and Partitioned to messages of the same topic.
+	OrderPerTopic bool
 }

@@ -20,6 +20,9 @@ type Tool struct {
 func Tools() []Tool {
 	return []Tool{
 		{Name: "prometheus", Package: "prometheus", Service: "prometheus"},
+		{Name: "kcat", Package: "kcat"},
+		{Name: "redis-cli", Package: "redis-tools"},
+		{Name: "redis-server", Package: "redis-server", Service: "redis-server"},
 		{Name: "promtool", Package: "prometheus"},
 		{Name: "chromium", Aliases: []string{"google-chrome", "chromium-browser"}, Package: "chromium"},
 	}

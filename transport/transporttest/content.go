@@ -132,7 +132,7 @@ func checkOddTopics(e *env) {
 		strings.Repeat("a.", most/2) + "b",
 	}
 	var odd []string
-	for _, topic := range topics {
+	for _, topic := range e.supported(topics) {
 		if len(topic) <= most {
 			odd = append(odd, topic)
 		}

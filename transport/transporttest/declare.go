@@ -27,7 +27,7 @@ func declareCases() []testCase {
 		{
 			name:  "declaring takes nothing from a receiver",
 			why:   why + " It consumes nothing, and may be repeated.",
-			needs: claimsDeclare,
+			needs: claims(claimsDeclare, sharesTopics),
 			run: func(e *env) {
 				r := e.receive("g", 10, "declare.a")
 				e.declare("g", "declare.b")

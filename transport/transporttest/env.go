@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -22,6 +23,8 @@ type env struct {
 	wait time.Duration
 	unit string // unique, the prefix of group names
 	cut  func() // see Suite.Cut
+
+	omitTopic func(string) bool // see Suite.OmitTopic
 
 	probes sync.Map // group and id to chan struct{}, closed when the group gets it
 }
@@ -164,4 +167,12 @@ func (e *env) closed(c <-chan struct{}) bool {
 	case <-t.C:
 		return false
 	}
+}
+
+// supported removes the topics that the broker cannot have.
+func (e *env) supported(topics []string) []string {
+	v, validates := e.tr.(transport.Validator)
+	return slices.DeleteFunc(topics, func(topic string) bool {
+		return e.omitTopic != nil && e.omitTopic(topic) || validates && v.Validate(e.message(topic, "")) != nil
+	})
 }

@@ -22,7 +22,7 @@ func groupCases() []testCase {
 		{
 			name:  "instances of a group compete",
 			why:   "Source names what a consumer wants: one queue per group.",
-			needs: claims(claimsQueue, claimsInFlight(2)),
+			needs: claims(claimsQueue, claimsInFlight(2), sharesMessages),
 			run:   checkCompeting,
 		},
 		{

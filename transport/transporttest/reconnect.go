@@ -16,6 +16,8 @@ func reconnectCases() []testCase {
 			needs: claimsInFlight(3),
 			cuts:  true,
 			run:   checkCutInHand,
+
+			losesDeliveries: true,
 		},
 		{
 			name:  "an answer from before a cut harms nothing",
@@ -23,6 +25,8 @@ func reconnectCases() []testCase {
 			needs: claimsInFlight(6),
 			cuts:  true,
 			run:   checkCutAnswers,
+
+			losesDeliveries: true,
 		},
 	}
 }

@@ -30,6 +30,12 @@ type Suite struct {
 	Wait time.Duration
 	// Serial runs the cases sequentially, for brokers whose clients block each other.
 	Serial bool
+	// SurvivesCut means that deliveries stay valid while the client reconnects. The cases
+	// that expect a redelivery after Cut are omitted.
+	SurvivesCut bool
+	// OmitTopic, if set, excludes unusual topics that the broker refuses only in combination.
+	// Topics that a transport.Validator refuses are always excluded.
+	OmitTopic func(topic string) bool
 }
 
 // Run runs the Suite with default settings.
@@ -46,7 +52,7 @@ func (s Suite) Run(t *testing.T) {
 	}
 	first := s.Open(t)
 	for _, c := range cases() {
-		if c.needs != nil && !c.needs(first) || c.cuts && s.Cut == nil {
+		if c.needs != nil && !c.needs(first) || c.cuts && s.Cut == nil || c.losesDeliveries && s.SurvivesCut {
 			t.Logf("not claimed: %s", c.name)
 			continue
 		}
@@ -55,6 +61,7 @@ func (s Suite) Run(t *testing.T) {
 				t.Parallel()
 			}
 			tr := s.Open(t)
+			c.omitTopic = s.OmitTopic
 			c.check(t, tr, s.Wait, func() { s.Cut(t, tr) })
 		})
 	}
@@ -79,6 +86,9 @@ type testCase struct {
 	needs func(transport.Transport) bool
 	cuts  bool // needs Suite.Cut
 	run   func(e *env)
+
+	losesDeliveries bool // see Suite.SurvivesCut
+	omitTopic       func(string) bool
 }
 
 // check runs the case and prints, if it failed, what the contract says.
@@ -90,7 +100,7 @@ func (c testCase) check(tb TB, tr transport.Transport, wait time.Duration, cut f
 		}
 	})
 	e := newEnv(tb, tr, wait)
-	e.cut = cut
+	e.cut, e.omitTopic = cut, c.omitTopic
 	c.run(e)
 }
 
@@ -110,6 +120,7 @@ func cases() []testCase {
 		reconnectCases(),
 		retryCases(),
 		orderedCases(),
+		partitionCases(),
 	} {
 		all = append(all, topic...)
 	}

@@ -23,7 +23,7 @@ func wildcardCases() []testCase {
 			name: "topics without wildcards are literal",
 			why:  whyMatch,
 			run: func(e *env) {
-				topics := literalTopics()
+				topics := e.supported(literalTopics())
 				if e.tr.Traits().HoldsUp { // each group holds up all others
 					topics = topics[len(topics)-4:]
 				}
@@ -73,15 +73,15 @@ func checkMatching(e *env, patterns []string) {
 	for i, p := range patterns {
 		groups[i] = e.receive(fmt.Sprintf("g%d", i), 100, p)
 	}
-	all := e.receive("all", 100, literalTopics()...) // so that every topic is taken
+	all := e.receive("all", 100, e.supported(literalTopics())...) // so that every topic is taken
 	var msgs []*transport.Message
 	for range 2 {
-		for _, topic := range literalTopics() {
+		for _, topic := range e.supported(literalTopics()) {
 			msgs = append(msgs, e.message(topic, ""))
 		}
 	}
 	res := e.send(msgs...)
-	e.compareWithMatch(all, literalTopics(), msgs)
+	e.compareWithMatch(all, e.supported(literalTopics()), msgs)
 	for i, p := range patterns {
 		if !e.Failed() { // else each group could take all its time
 			e.compareWithMatch(groups[i], []string{p}, msgs)

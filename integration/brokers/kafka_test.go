@@ -1,0 +1,167 @@
+package brokers
+
+import (
+	"context"
+	"errors"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kfake"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kversion"
+	"github.com/twmb/franz-go/pkg/sasl/scram"
+
+	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/integration/internal/harness"
+	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/transport"
+	"github.com/capbus/gocap/transport/kafka"
+)
+
+func startKafka(t *testing.T, opts ...kfake.Opt) *kfake.Cluster {
+	t.Helper()
+	testenv.Slow(t)
+	cluster, err := kfake.NewCluster(append([]kfake.Opt{kfake.NumBrokers(1)}, opts...)...)
+	harness.Must(t, err)
+	t.Cleanup(cluster.Close)
+	return cluster
+}
+
+// kafkaConfig returns an empty namespace on GOCAP_KAFKA_BROKERS, or else on kfake.
+func kafkaConfig(t *testing.T) (kafka.Config, *kadm.Client) {
+	t.Helper()
+	testenv.Slow(t)
+	cfg := kafka.Config{Brokers: os.Getenv("GOCAP_KAFKA_BROKERS"), Prefix: uniqueName() + ".", Partitions: 2, RefreshInterval: 2 * refresh, SessionTimeout: lease}
+	if cfg.Brokers == "" {
+		cfg.Brokers = startKafka(t).ListenAddrs()[0]
+	}
+	admin, err := kadm.NewOptClient(kgo.SeedBrokers(strings.Split(cfg.Brokers, ",")...))
+	harness.Must(t, err)
+	t.Cleanup(func() {
+		defer admin.Close()
+		ctx := context.WithoutCancel(t.Context())
+		topics, err := admin.ListTopics(ctx)
+		harness.Must(t, err)
+		_, err = admin.DeleteTopics(ctx, slices.DeleteFunc(topics.Names(), func(name string) bool { return !strings.HasPrefix(name, cfg.Prefix) })...)
+		harness.Must(t, err)
+	})
+	return cfg, admin
+}
+
+func kafkaLayout(name, topic string) layout {
+	return layout{name, func(t *testing.T) func(*network) adapter {
+		t.Helper()
+		cfg, _ := kafkaConfig(t)
+		return func(n *network) adapter {
+			cfg.Topic, cfg.Options = topic, []kgo.Opt{kgo.Dialer(n.dial)}
+			return closing(t, kafka.New(cfg))
+		}
+	}}
+}
+
+func TestKafkaTLSAndSASL(t *testing.T) {
+	t.Parallel()
+	serverTLS, clientTLS := certificates()
+	addr := startKafka(t, kfake.TLS(serverTLS), kfake.EnableSASL(), kfake.Superuser("SCRAM-SHA-256", "app", secret)).ListenAddrs()[0]
+	open := func(password string, dial kgo.Opt) adapter {
+		login := kgo.SASL(scram.Auth{User: "app", Pass: password}.AsSha256Mechanism())
+		return kafka.New(kafka.Config{Brokers: addr, RefreshInterval: refresh, Options: []kgo.Opt{dial, login}})
+	}
+	roundTrip(t, open(secret, kgo.DialTLSConfig(clientTLS)))
+	wantRefusal(t, open(secret, kgo.DialTLS()), "certificate")
+	if closing(t, open("wrong", kgo.DialTLSConfig(clientTLS))).Check(t.Context()) == nil {
+		t.Error("Check succeeded with a wrong password")
+	}
+}
+
+func TestKafkaOldVersion(t *testing.T) {
+	t.Parallel()
+	addr := startKafka(t, kfake.MaxVersions(kversion.V2_3_0())).ListenAddrs()[0]
+	wantRefusal(t, kafka.New(kafka.Config{Brokers: addr}), "2.4 or newer")
+}
+
+// C089. kcat is built on librdkafka, as .NET CAP is.
+func TestKafkaWithKcat(t *testing.T) {
+	t.Parallel()
+	cfg, _ := kafkaConfig(t)
+	cfg.DotNetCAP, cfg.Partitions = true, 7
+	tr := closing(t, kafka.New(cfg))
+	kcat := func(stdin string, args ...string) string {
+		return run(t, stdin, "kcat", append([]string{"-q", "-b", cfg.Brokers, "-t", cfg.Prefix + "order.placed"}, args...)...)
+	}
+	ours := message("order.placed", "ours")
+	ours.Headers[transport.HeaderKey] = "account-7"
+	harness.Must(t, tr.Send(t.Context(), []*transport.Message{ours})[0])
+	kcat("account-7:garbage\naccount-7:\naccount-7:\"bare\"\n", "-P", "-K:", "-Z")
+	kcat(`"cap"`, "-P", "-k", "account-7", "-H", "cap-msg-id=42", "-H", "cap-msg-name=order.placed", "-H", "cap-callback-name")
+	lines := strings.Split(strings.TrimSpace(kcat("", "-C", "-c", "5", "-f", `%o %k %s %h\n`)), "\n")
+	if !strings.HasPrefix(lines[0], `0 account-7 "ours" `) || !strings.Contains(lines[0], "cap-msg-id="+ours.ID) || !strings.HasPrefix(lines[4], "4 ") {
+		t.Errorf("kcat read %q, want ours first and all in one partition", lines)
+	}
+	first, again := peek(t, tr, "order.placed", 5), peek(t, tr, "order.placed", 5)
+	if first[3].ID != again[3].ID || first[3].ID == first[2].ID || first[4].ID != "42" || first[3].Headers[transport.HeaderKey] != "account-7" {
+		t.Errorf("received %+v and %+v, then %+v", first[3], first[4], again[3])
+	}
+	_, seen := listen(t, tr, "order.placed")
+	seen.WaitFor(t, []string{"ours", "bare", "cap"})
+}
+
+// C090, C092: a topic appears after the start, and then gets more partitions.
+func TestKafkaNewTopicAndPartitions(t *testing.T) {
+	t.Parallel()
+	cfg, admin := kafkaConfig(t)
+	_, seen := listen(t, closing(t, kafka.New(cfg)), "order.*")
+	send(t, closing(t, kafka.New(cfg)), "order.placed", "first")
+	seen.Wait(t, 1)
+	_, err := admin.UpdatePartitions(t.Context(), 6, cfg.Prefix+"order.placed")
+	harness.Must(t, err)
+	run(t, `"second"`, "kcat", "-P", "-b", cfg.Brokers, "-t", cfg.Prefix+"order.placed", "-p", "5")
+	seen.WaitFor(t, []string{"second"})
+}
+
+func TestKafkaReportsLoss(t *testing.T) {
+	t.Parallel()
+	cluster := startKafka(t)
+	tr := closing(t, kafka.New(kafka.Config{Brokers: cluster.ListenAddrs()[0], Partitions: 1, RefreshInterval: refresh}))
+	declare(t, tr, "g", "order.placed")
+	send(t, tr, "order.placed", "deleted", "kept")
+	harness.Must(t, cluster.DeleteRecords("order.placed", 0, 1))
+	bus, seen := listen(t, tr, "order.placed")
+	seen.WaitFor(t, []string{"kept"})
+	wantLoss(t, bus, "deleted records of topic order.placed")
+	wantNote(t, bus, "retention.ms")
+
+	harness.Must(t, cluster.DeleteTopic("order.placed"))
+	send(t, tr, "order.placed", "recreated")
+	seen.WaitFor(t, []string{"recreated"})
+	wantLoss(t, bus, "was deleted")
+}
+
+func TestKafkaRejectsOnlyTheBadMessage(t *testing.T) {
+	t.Parallel()
+	cfg, _ := kafkaConfig(t)
+	cfg.Partitions, cfg.TopicConfigs = 1, map[string]string{"max.message.bytes": "2000"}
+	cfg.Options = []kgo.Opt{kgo.ProducerBatchCompression(kgo.NoCompression())}
+	tr := closing(t, kafka.New(cfg))
+	errs := tr.Send(t.Context(), []*transport.Message{message("a.b", "1"), message("a.b", strings.Repeat("x", 3000)), message("a_b", "collides"), message("a.b", "2")})
+	if errs[0] != nil || !errors.Is(errs[1], transport.ErrRejected) || !errors.Is(errs[2], transport.ErrRejected) || errs[3] != nil {
+		t.Errorf("Send returned %v", errs)
+	}
+	if err := newBus(t, tr).Publish(t.Context(), cap.NoTx, strings.Repeat("x", 250), ""); err == nil || !strings.Contains(err.Error(), "249") {
+		t.Errorf("Publish with a long topic returned %v", err)
+	}
+}
+
+func TestKafkaLeaderChanges(t *testing.T) {
+	t.Parallel()
+	cluster := startKafka(t, kfake.NumBrokers(3))
+	bus, seen := listen(t, closing(t, kafka.New(kafka.Config{Brokers: strings.Join(cluster.ListenAddrs(), ", ")})), "order.placed")
+	for round := range 3 {
+		ids := harness.PublishRange(t, bus, "order.placed", round*50, round*50+50)
+		cluster.ShufflePartitionLeaders()
+		seen.WaitFor(t, ids)
+	}
+}

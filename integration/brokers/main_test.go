@@ -1,0 +1,216 @@
+// Package brokers tests the Kafka, NATS and Redis transports. It is a module of its own to
+// keep kfake and nats-server out of the library's dependencies.
+package brokers
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"io"
+	"log/slog"
+	"net"
+	"net/http/httptest"
+	"os"
+	"os/exec"
+	"slices"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/integration/internal/harness"
+	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/storage/memstore"
+	"github.com/capbus/gocap/subscribe"
+	"github.com/capbus/gocap/transport"
+)
+
+func TestMain(m *testing.M) {
+	slog.SetDefault(slog.New(slog.NewTextHandler(harness.LogOutput(), nil)))
+	harness.Main(m, nil)
+}
+
+// adapter is what all three transports implement.
+type adapter interface {
+	transport.Transport
+	transport.Declarer
+	transport.Versioned
+	transport.Validator
+	transport.Verifier
+	transport.Auditor
+	io.Closer
+}
+
+// A layout is a transport with one way of mapping topics.
+type layout struct {
+	name string
+	// prepare creates an empty namespace, and returns a function that opens transports in it.
+	prepare func(t *testing.T) func(*network) adapter
+}
+
+func layouts() []layout {
+	return []layout{kafkaLayout("kafka", ""), kafkaLayout("kafka-shared", "all"), natsLayout(), redisLayout("redis", ""), redisLayout("redis-shared", "all")}
+}
+
+func eachLayout(t *testing.T, test func(t *testing.T, open func(*network) adapter)) {
+	t.Helper()
+	testenv.Slow(t)
+	for _, l := range layouts() {
+		t.Run(l.name, func(t *testing.T) {
+			t.Parallel()
+			test(t, l.prepare(t))
+		})
+	}
+}
+
+// network dials connections that a test can cut. A nil network only dials.
+type network struct {
+	mu    sync.Mutex
+	conns []net.Conn
+	down  bool
+}
+
+func (n *network) Dial(kind, addr string) (net.Conn, error) {
+	return n.dial(context.Background(), kind, addr)
+}
+
+func (n *network) dial(ctx context.Context, kind, addr string) (net.Conn, error) {
+	conn, err := new(net.Dialer).DialContext(ctx, kind, addr)
+	if n == nil || err != nil {
+		return conn, err
+	}
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.down {
+		_ = conn.Close()
+		return nil, &net.OpError{Op: "dial", Net: kind, Err: os.NewSyscallError("connect", syscall.ECONNREFUSED)}
+	}
+	n.conns = append(n.conns, conn)
+	return conn, nil
+}
+
+// cut closes all connections, and sets whether new ones fail.
+func (n *network) cut(down bool) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	for _, conn := range n.conns {
+		_ = conn.Close()
+	}
+	n.conns, n.down = nil, down
+}
+
+const refresh = 100 * time.Millisecond
+
+func uniqueName() string { return "t" + cap.NewID()[24:] }
+
+func closing(t *testing.T, tr adapter) adapter {
+	t.Helper()
+	t.Cleanup(func() { harness.Must(t, tr.Close()) })
+	return tr
+}
+
+func newBus(t *testing.T, tr transport.Transport, subs ...subscribe.Subscription) *cap.Bus {
+	t.Helper()
+	return harness.NewBus(t, memstore.New(memstore.Config{}), tr, harness.WithSubscriptions(subs...))
+}
+
+// listen starts a bus whose group "g" records the bodies of a topic.
+func listen(t *testing.T, tr transport.Transport, topic string, opts ...subscribe.Option) (*cap.Bus, *harness.Journal) {
+	t.Helper()
+	seen := new(harness.Journal)
+	return harness.Start(t, newBus(t, tr, harness.Subscribe(topic, seen.Handle, opts...))), seen
+}
+
+func message(topic, text string) *transport.Message {
+	return &transport.Message{ID: cap.NewID(), Topic: topic, Headers: map[string]string{}, Body: []byte(`"` + text + `"`)}
+}
+
+// send retries until the broker has stored each text.
+func send(t *testing.T, tr transport.Transport, topic string, texts ...string) {
+	t.Helper()
+	for _, text := range texts {
+		msgs := []*transport.Message{message(topic, text)}
+		harness.Eventually(t, "the message is sent", func() bool { return tr.Send(t.Context(), msgs)[0] == nil })
+	}
+}
+
+func declare(t *testing.T, tr adapter, group string, topics ...string) {
+	t.Helper()
+	harness.Must(t, tr.Declare(t.Context(), transport.Source{Group: group + ".v1", Topics: topics}))
+}
+
+// peek receives n messages without acknowledging them.
+func peek(t *testing.T, tr transport.Transport, topic string, n int) (msgs []*transport.Message) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), harness.Timeout)
+	defer cancel()
+	harness.Must(t, tr.Receive(ctx, transport.Source{Group: "g.v1", Topics: []string{topic}, Window: n}, func(_ context.Context, batch []transport.Delivery) {
+		for _, d := range batch {
+			msgs = append(msgs, d.Message())
+		}
+		if len(msgs) == n {
+			cancel()
+		}
+	}))
+	if len(msgs) != n {
+		t.Fatalf("received %d messages, want %d", len(msgs), n)
+	}
+	return msgs
+}
+
+func roundTrip(t *testing.T, tr adapter) {
+	t.Helper()
+	bus, seen := listen(t, closing(t, tr), "order.*", subscribe.Ordered())
+	seen.WaitFor(t, harness.PublishRange(t, bus, "order.placed", 0, 3))
+}
+
+const secret = "s3cr,et"
+
+// wantRefusal checks that a bus without subscriptions does not start.
+func wantRefusal(t *testing.T, tr adapter, want string) {
+	t.Helper()
+	bus := newBus(t, closing(t, tr))
+	err := bus.Start(t.Context())
+	if err == nil {
+		harness.Stop(t, bus)
+	}
+	if err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error()+tr.Traits().Destination, secret[:4]) {
+		t.Errorf("Start returned %v, want an error with %q and without the password", err, want)
+	}
+}
+
+func mentions(texts []string, part string) bool {
+	return slices.ContainsFunc(texts, func(text string) bool { return strings.Contains(text, part) })
+}
+
+func wantLoss(t *testing.T, bus *cap.Bus, part string) {
+	t.Helper()
+	harness.Eventually(t, "Health reports: "+part, func() bool { h := bus.Health(t.Context()); return !h.OK && mentions(h.Reasons, part) })
+}
+
+func wantNote(t *testing.T, bus *cap.Bus, part string) {
+	t.Helper()
+	harness.Eventually(t, "Health notes: "+part, func() bool { return mentions(bus.Health(t.Context()).Notes, part) })
+}
+
+func run(t *testing.T, stdin, program string, args ...string) string {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), harness.Timeout)
+	defer cancel()
+	cmd := exec.CommandContext(ctx, testenv.Program(t, program), args...) //nolint:gosec // the tests choose the arguments
+	cmd.Stdin, cmd.Stderr = strings.NewReader(stdin), t.Output()
+	out, err := cmd.Output()
+	harness.Must(t, err)
+	return string(out)
+}
+
+// certificates returns matching TLS settings for 127.0.0.1.
+func certificates() (server, client *tls.Config) {
+	source := httptest.NewTLSServer(nil)
+	defer source.Close()
+	roots := x509.NewCertPool()
+	roots.AddCert(source.Certificate())
+	return &tls.Config{Certificates: source.TLS.Certificates}, &tls.Config{RootCAs: roots}
+}

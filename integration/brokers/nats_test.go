@@ -1,0 +1,218 @@
+package brokers
+
+import (
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats-server/v2/server"
+	natsgo "github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/integration/internal/harness"
+	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/subscribe"
+	"github.com/capbus/gocap/transport"
+	"github.com/capbus/gocap/transport/nats"
+)
+
+// startNATS embeds a server, because distributions ship versions that are too old.
+func startNATS(t *testing.T, change func(*server.Options)) *server.Server {
+	t.Helper()
+	testenv.Slow(t)
+	opts := &server.Options{Host: "127.0.0.1", Port: server.RANDOM_PORT, JetStream: true, StoreDir: t.TempDir(), NoSigs: true}
+	if change != nil {
+		change(opts)
+	}
+	s, err := server.NewServer(opts)
+	harness.Must(t, err)
+	s.Start()
+	t.Cleanup(func() { s.Shutdown(); s.WaitForShutdown() })
+	if !s.ReadyForConnections(harness.Timeout) {
+		t.Fatal("the NATS server did not start")
+	}
+	return s
+}
+
+func natsConfig(t *testing.T) (nats.Config, jetstream.JetStream) {
+	t.Helper()
+	url := startNATS(t, nil).ClientURL()
+	conn, err := natsgo.Connect(url)
+	harness.Must(t, err)
+	t.Cleanup(conn.Close)
+	js, err := jetstream.New(conn)
+	harness.Must(t, err)
+	return nats.Config{URL: url, RefreshInterval: refresh / 2}, js
+}
+
+func natsLayout() layout {
+	return layout{"nats", func(t *testing.T) func(*network) adapter {
+		t.Helper()
+		url := startNATS(t, nil).ClientURL()
+		return func(n *network) adapter {
+			return closing(t, nats.New(nats.Config{URL: url, AckWait: lease, Options: []natsgo.Option{natsgo.SetCustomDialer(n)}}))
+		}
+	}}
+}
+
+func TestNATSTLSAndPassword(t *testing.T) {
+	t.Parallel()
+	serverTLS, clientTLS := certificates()
+	s := startNATS(t, func(o *server.Options) {
+		o.TLSConfig, o.TLSTimeout, o.Username, o.Password = serverTLS, 30, "app", secret
+	})
+	open := func(password string, opts ...natsgo.Option) adapter {
+		return nats.New(nats.Config{URL: fmt.Sprintf(" tls://app:%s@%s\n", password, s.Addr()), Options: append(opts, natsgo.Timeout(harness.Timeout))})
+	}
+	roundTrip(t, open(secret, natsgo.Secure(clientTLS)))
+	wantRefusal(t, open(secret+"x", natsgo.Secure(clientTLS)), "uthorization")
+	wantRefusal(t, open(secret), "certificate")
+}
+
+func TestNATSUnsupportedServers(t *testing.T) {
+	t.Parallel()
+	wantRefusal(t, nats.New(nats.Config{URL: startNATS(t, func(o *server.Options) { o.JetStream = false }).ClientURL()}), "jetstream not enabled")
+	wantRefusal(t, nats.New(nats.Config{URL: startNATS(t, nil).ClientURL(), Replicas: 3}), "replicas")
+	old := natsgo.SetCustomDialer(rewriter{`"version":"` + server.VERSION[:4], `"version":"2.09`})
+	wantRefusal(t, nats.New(nats.Config{URL: startNATS(t, nil).ClientURL(), Options: []natsgo.Option{old}}), "2.10 or newer")
+}
+
+// rewriter dials connections that replace a text from the server with one of the same length.
+type rewriter struct{ from, to string }
+
+func (r rewriter) Dial(kind, addr string) (net.Conn, error) {
+	conn, err := net.Dial(kind, addr)
+	return rewrittenConn{conn, r}, err
+}
+
+type rewrittenConn struct {
+	net.Conn
+	rewriter
+}
+
+func (c rewrittenConn) Read(p []byte) (int, error) {
+	n, err := c.Conn.Read(p)
+	return copy(p, strings.ReplaceAll(string(p[:n]), c.from, c.to)), err
+}
+
+// The stream is the one that a .NET CAP subscriber creates.
+func TestNATSWithPlainClient(t *testing.T) {
+	t.Parallel()
+	cfg, js := natsConfig(t)
+	cfg.Stream, cfg.Subjects = "order", []string{"order.>"}
+	stream, err := js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "order", Subjects: []string{"order.placed"}, Storage: jetstream.MemoryStorage})
+	harness.Must(t, err)
+	tr := closing(t, nats.New(cfg))
+	ours := message("order.placed", "ours")
+	if errs := tr.Send(t.Context(), []*transport.Message{ours, message("user.created", "")}); errs[0] != nil || !errors.Is(errs[1], transport.ErrUnroutable) {
+		t.Fatalf("Send returned %v", errs)
+	}
+	raw, err := stream.GetLastMsgForSubject(t.Context(), "order.placed")
+	harness.Must(t, err)
+	if string(raw.Data) != `"ours"` || raw.Header.Get("cap-msg-id") != ours.ID || raw.Header.Get("cap-msg-name") != "order.placed" {
+		t.Errorf("stored %+v", raw)
+	}
+	for _, header := range []natsgo.Header{nil, {"cap-msg-id": {"42"}, "Nats-Msg-Id": {"42"}, "cap-callback-name": {""}}} {
+		_, err := js.PublishMsg(t.Context(), &natsgo.Msg{Subject: "order.placed", Header: header, Data: fmt.Appendf(nil, `"%d headers"`, len(header))})
+		harness.Must(t, err)
+	}
+	if got := peek(t, tr, "order.placed", 3); !strings.HasPrefix(got[1].ID, "order/2/") || got[2].ID != "42" {
+		t.Errorf("received %+v and %+v", got[1], got[2])
+	}
+	bus, seen := listen(t, tr, "order.placed", subscribe.Ordered())
+	seen.WaitFor(t, []string{"ours", "0 headers", "3 headers"})
+	wantNote(t, bus, "memory storage")
+	if err := tr.Declare(t.Context(), transport.Source{Group: "g", Topics: []string{"user.*"}}); err == nil || errors.Is(err, transport.ErrUnavailable) {
+		t.Errorf("Declare of a topic outside the stream returned %v", err)
+	}
+}
+
+func TestNATSTrimsOnlyAcknowledged(t *testing.T) {
+	t.Parallel()
+	cfg, js := natsConfig(t)
+	cfg.Retention = time.Millisecond
+	tr := closing(t, nats.New(cfg))
+	declare(t, tr, "paused", "*.paid")
+	_, err := js.CreateConsumer(t.Context(), "gocap", jetstream.ConsumerConfig{Durable: "foreign", FilterSubject: "gocap.order.shipped"})
+	harness.Must(t, err)
+	for _, topic := range []string{"order.placed", "order.paid", "order.shipped", "no.group", "order.placed"} {
+		send(t, tr, topic, topic)
+	}
+	bus, _ := listen(t, tr, "order.*")
+	stream, err := js.Stream(t.Context(), "gocap")
+	harness.Must(t, err)
+	harness.Eventually(t, "only order.placed is trimmed", func() bool {
+		info, err := stream.Info(t.Context(), jetstream.WithSubjectFilter(">"))
+		return err == nil && info.State.Msgs == 3 && info.State.Subjects["gocap.order.placed"] == 0
+	})
+	_, seen := listen(t, tr, "*.paid", subscribe.Group("paused"))
+	seen.Wait(t, 1)
+	if h := bus.Health(t.Context()); mentions(h.Reasons, "deleted") {
+		t.Errorf("trimming was reported as a loss: %q", h.Reasons)
+	}
+}
+
+func TestNATSReportsLoss(t *testing.T) {
+	t.Parallel()
+	cfg, js := natsConfig(t)
+	limited := jetstream.StreamConfig{Name: "gocap", Subjects: []string{"gocap.>"}, MaxMsgs: 1}
+	_, err := js.CreateStream(t.Context(), limited)
+	harness.Must(t, err)
+	tr := closing(t, nats.New(cfg))
+	declare(t, tr, "g", "order.placed")
+	send(t, tr, "order.placed", "deleted", "kept")
+	bus, seen := listen(t, tr, "order.placed")
+	seen.WaitFor(t, []string{"kept"})
+	wantLoss(t, bus, "group g.v1 may not have received")
+	wantNote(t, bus, "discard policy")
+
+	limited.Discard = jetstream.DiscardNew
+	_, err = js.UpdateStream(t.Context(), limited)
+	harness.Must(t, err)
+	if err := tr.Send(t.Context(), []*transport.Message{message("order.placed", "")})[0]; !errors.Is(err, transport.ErrBusy) {
+		t.Errorf("Send to a full stream returned %v", err)
+	}
+
+	harness.Must(t, js.DeleteStream(t.Context(), "gocap"))
+	send(t, tr, "order.placed", "recreated")
+	seen.WaitFor(t, []string{"recreated"})
+	wantLoss(t, bus, "was deleted")
+}
+
+func TestNATSClusterFailover(t *testing.T) {
+	t.Parallel()
+	testenv.Full(t)
+	ports := []int{testenv.FreePort(t), testenv.FreePort(t), testenv.FreePort(t)}
+	routes := fmt.Sprintf("nats://127.0.0.1:%d,nats://127.0.0.1:%d,nats://127.0.0.1:%d", ports[0], ports[1], ports[2])
+	var nodes []*server.Server
+	var urls []string
+	for _, port := range ports {
+		node := startNATS(t, func(o *server.Options) {
+			o.ServerName, o.Routes = fmt.Sprint("node", port), server.RoutesFromStr(routes)
+			o.Cluster = server.ClusterOpts{Name: "test", Host: "127.0.0.1", Port: port}
+		})
+		nodes, urls = append(nodes, node), append(urls, node.ClientURL())
+	}
+	harness.Eventually(t, "the cluster has formed", func() bool {
+		return slices.ContainsFunc(nodes, func(s *server.Server) bool { return len(s.JetStreamClusterPeers()) == len(nodes) })
+	})
+	tr := closing(t, nats.New(nats.Config{URL: strings.Join(urls, ","), Replicas: 3}))
+	bus, seen := listen(t, tr, "order.placed", subscribe.Ordered())
+	var want []string
+	for i := range 200 {
+		want = append(want, fmt.Sprint(i))
+		harness.Must(t, bus.Publish(t.Context(), cap.NoTx, "order.placed", want[i], cap.WithKey("k")))
+	}
+	seen.Wait(t, 1)
+	leader := slices.IndexFunc(nodes, func(s *server.Server) bool { return s.JetStreamIsStreamLeader(server.DEFAULT_GLOBAL_ACCOUNT, "gocap") })
+	nodes[max(leader, 0)].Shutdown()
+	seen.WaitFor(t, want)
+	if losses := tr.Audit(t.Context()).Losses; !slices.Equal(seen.Entries(), want) || len(losses) > 0 {
+		t.Errorf("handled %q, with the losses %q", seen.Entries(), losses)
+	}
+}

@@ -1,0 +1,32 @@
+package transport
+
+import "context"
+
+// Validator is an optional interface for limits that Traits cannot express. Publish calls
+// it inside the caller's transaction, so it must not use the network.
+type Validator interface {
+	// Validate returns an error if the broker can never accept the message.
+	Validate(m *Message) error
+}
+
+// Verifier is an optional interface that lets Start refuse a configuration or a server,
+// even on a bus without subscriptions.
+type Verifier interface {
+	// Verify returns an error if the transport cannot work. ErrUnavailable is not fatal:
+	// the bus calls Verify again before it sends.
+	Verify(ctx context.Context) error
+}
+
+// Auditor is an optional interface that adds the broker's durability to Health.
+type Auditor interface {
+	// Audit inspects the broker. It also returns earlier losses while the broker is down.
+	Audit(ctx context.Context) Findings
+}
+
+// Findings is the result of an audit, as sentences for an operator.
+type Findings struct {
+	// Risks are settings that can lose messages. They become Health.Notes.
+	Risks []string
+	// Losses describe messages that the broker has dropped. They become Health.Reasons.
+	Losses []string
+}

@@ -1,0 +1,140 @@
+package broker
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/capbus/gocap/transport"
+)
+
+// StopTimeout bounds the last exchange with the broker when a receiver ends.
+const StopTimeout = 2 * time.Second
+
+// Receiver implements Transport.Receive on a broker whose records have type R. It keeps the
+// window, batches acknowledgements and redelivers nacked messages. An error from any of
+// its functions ends it.
+type Receiver[R any] struct {
+	// Fetch waits for about limit records. It may return none.
+	Fetch func(ctx context.Context, limit int) ([]R, error)
+	// Decode returns a message that shares no memory with the record.
+	Decode func(R) *transport.Message
+	// Patterns reads the patterns of all instances of the group. If it is set, records
+	// that match none are acknowledged without being delivered.
+	Patterns func(ctx context.Context) ([]string, error)
+	// Log, if set, makes acknowledgements cumulative within the log that it names: Ack gets
+	// a record only once all earlier ones are acknowledged, and may not get those.
+	Log func(R) string
+	// Ack acknowledges records at the broker.
+	Ack func(ctx context.Context, records []R) error
+	// Renew, if set, is called every RenewInterval with the unacknowledged records.
+	Renew         func(ctx context.Context, held []R) error
+	RenewInterval time.Duration
+	// Maintain is called every MaintainInterval.
+	Maintain         func(ctx context.Context) error
+	MaintainInterval time.Duration
+	// Release is called last, with the unacknowledged records.
+	Release func(ctx context.Context, held []R)
+}
+
+// Run delivers until ctx ends or an error occurs, and returns the cause.
+func (r Receiver[R]) Run(ctx context.Context, src transport.Source, deliver func(context.Context, []transport.Delivery)) error {
+	w := newWindow[R](max(1, src.Window), r.Log)
+	running, stop := context.WithCancelCause(ctx)
+	var loops sync.WaitGroup
+	defer func() {
+		stop(nil)
+		w.close()
+		loops.Wait()
+		last, cancel := context.WithTimeout(context.WithoutCancel(ctx), StopTimeout)
+		defer cancel()
+		_ = r.flush(last, w) // on failure the broker redelivers
+		r.Release(last, w.unacknowledged())
+	}()
+	loop := func(step func() error) {
+		loops.Go(func() {
+			for running.Err() == nil {
+				if err := step(); err != nil {
+					stop(err)
+				}
+			}
+		})
+	}
+	every := func(interval time.Duration, f func(context.Context) error) {
+		loop(func() error {
+			if err := Sleep(running, interval); err != nil {
+				return err
+			}
+			return Within(running, f)
+		})
+	}
+	loop(func() error { return r.fetch(running, w, src.Topics) })
+	loop(func() error {
+		await(running, w.ackable)
+		return Within(running, func(ctx context.Context) error { return r.flush(ctx, w) })
+	})
+	every(r.MaintainInterval, r.Maintain)
+	if r.Renew != nil {
+		every(r.RenewInterval, func(ctx context.Context) error { return r.Renew(ctx, w.unacknowledged()) })
+	}
+	for running.Err() == nil {
+		if batch := w.take(r.Decode); len(batch) > 0 {
+			deliver(running, batch)
+		} else {
+			await(running, w.deliverable)
+		}
+	}
+	return context.Cause(running)
+}
+
+func (r Receiver[R]) fetch(ctx context.Context, w *window[R], patterns []string) error {
+	limit := w.capacity()
+	if limit <= 0 {
+		await(ctx, w.fetchable)
+		return nil
+	}
+	records, err := r.Fetch(ctx, limit)
+	if err != nil {
+		return err
+	}
+	entries := make([]*entry[R], len(records))
+	for i, record := range records {
+		entries[i] = &entry[R]{record: record, message: r.Decode(record)}
+	}
+	unwanted := func(e *entry[R]) bool { return r.Patterns != nil && !MatchAny(patterns, e.message.Topic) }
+	if slices.ContainsFunc(entries, unwanted) {
+		// During a deployment, another instance may just have subscribed to the topic.
+		err := Within(ctx, func(ctx context.Context) error {
+			all, err := r.Patterns(ctx)
+			patterns = Union(patterns, all)
+			return err
+		})
+		if err != nil {
+			w.hold(entries)
+			return err
+		}
+	}
+	w.add(entries, unwanted)
+	return nil
+}
+
+func (r Receiver[R]) flush(ctx context.Context, w *window[R]) error {
+	records := w.pendingAcks()
+	if len(records) == 0 || ctx.Err() != nil {
+		return nil
+	}
+	if err := r.Ack(ctx, records); err != nil {
+		return fmt.Errorf("acknowledge: %w", err)
+	}
+	w.confirmAcks(len(records))
+	return nil
+}
+
+func await(ctx context.Context, event <-chan struct{}) {
+	select {
+	case <-event:
+	case <-ctx.Done():
+	}
+}

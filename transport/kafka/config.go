@@ -1,0 +1,127 @@
+package kafka
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"log/slog"
+	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/capbus/gocap/internal/address"
+	"github.com/capbus/gocap/transport/internal/broker"
+)
+
+// DefaultBrokers is the address of a local broker.
+const DefaultBrokers = "localhost:9092"
+
+// Config configures a Transport. Zero values select the defaults.
+type Config struct {
+	// Brokers lists host:port of some brokers, separated by commas. Defaults to DefaultBrokers.
+	Brokers string
+	// Options are passed to every franz-go client, for TLS, SASL and tuning. They must not
+	// select topics, a group or a transaction, and cannot weaken acknowledgements.
+	Options []kgo.Opt
+	// Prefix is put before the name of every Kafka topic.
+	Prefix string
+	// Topic, if set, is one Kafka topic for all topics, which keeps the order of a key across
+	// them. By default each topic has a Kafka topic of its own.
+	Topic string
+	// DotNetCAP chooses keys, partitions and the group protocol as .NET CAP does, and leaves
+	// the bus version out of topic names.
+	DotNetCAP bool
+	// Partitions is the number of partitions of created topics. Defaults to 6.
+	Partitions int32
+	// Replicas is the replication factor of created topics. Defaults to the broker's.
+	Replicas int16
+	// TopicConfigs are settings of created topics, such as "retention.ms".
+	TopicConfigs map[string]string
+	// SessionTimeout is how long the partitions of a crashed receiver wait for another.
+	// Defaults to 10 s; brokers usually require at least 6 s.
+	SessionTimeout time.Duration
+	// RefreshInterval is how often new topics, new partitions and losses are detected.
+	// Defaults to 5 s.
+	RefreshInterval time.Duration
+	// MaxMessageBytes limits a record with its key and headers, before compression. Keep it
+	// within the topics' max.message.bytes. Defaults to 1,000,000.
+	MaxMessageBytes int32
+	// Logger reports lost messages and group errors. Defaults to slog.Default().
+	Logger *slog.Logger
+}
+
+func (c Config) withDefaults() Config {
+	c.Brokers = cmp.Or(address.Trim(c.Brokers), DefaultBrokers)
+	c.Partitions = cmp.Or(c.Partitions, 6)
+	c.SessionTimeout = cmp.Or(c.SessionTimeout, 10*time.Second)
+	c.RefreshInterval = cmp.Or(c.RefreshInterval, 5*time.Second)
+	c.MaxMessageBytes = cmp.Or(c.MaxMessageBytes, 1_000_000)
+	c.Logger = cmp.Or(c.Logger, slog.Default())
+	return c
+}
+
+func (c Config) validate() error {
+	errs := []error{
+		broker.CheckDuration("SessionTimeout", c.SessionTimeout, time.Second),
+		broker.CheckDuration("RefreshInterval", c.RefreshInterval, 100*time.Millisecond),
+	}
+	refuse := func(bad bool, text string) {
+		if bad {
+			errs = append(errs, errors.New(text))
+		}
+	}
+	hosts, err := address.Hosts(c.Brokers)
+	refuse(err != nil || slices.Contains(hosts, ""), "Config.Brokers must have the form host:port,host:port; set TLS and credentials in Config.Options")
+	refuse(c.Partitions < 0 || c.Replicas < 0, "Config.Partitions or Config.Replicas is negative")
+	refuse(c.MaxMessageBytes < 1024, "Config.MaxMessageBytes must be at least 1024")
+	refuse(escape(c.Prefix+c.Topic) != c.Prefix+c.Topic, "Config.Prefix and Config.Topic may contain only ASCII letters, digits, dots, hyphens and underscores")
+	refuse(c.DotNetCAP && c.Topic != "", "Config.DotNetCAP excludes Config.Topic: CAP has one Kafka topic per topic")
+	refuse(slices.Contains(c.Options, nil), "Config.Options contains nil")
+	return errors.Join(errs...)
+}
+
+// newClient applies our defaults, then the user's options, then those that must hold.
+func (c Config) newClient(required ...kgo.Opt) (*kgo.Client, error) {
+	hosts, err := address.Hosts(c.Brokers)
+	if err != nil {
+		return nil, err
+	}
+	defaults := []kgo.Opt{
+		kgo.SeedBrokers(hosts...),
+		kgo.ClientID("gocap"),
+		kgo.RetryBackoffFn(func(failures int) time.Duration { return time.Duration(min(failures, 5)) * 50 * time.Millisecond }),
+		kgo.MetadataMinAge(min(250*time.Millisecond, c.RefreshInterval/10)),
+		kgo.MetadataMaxAge(c.RefreshInterval),
+		kgo.ProducerLinger(0), // the relay already batches
+		kgo.FetchMaxWait(min(500*time.Millisecond, c.RefreshInterval)),
+		kgo.FetchIsolationLevel(kgo.ReadCommitted()),
+		kgo.SessionTimeout(c.SessionTimeout),
+		kgo.RebalanceTimeout(c.SessionTimeout + 2*broker.StopTimeout),
+		kgo.HeartbeatInterval(min(c.SessionTimeout/10, c.RefreshInterval)),
+	}
+	if c.DotNetCAP {
+		partition := func(key []byte, n int) int { return int(int64(crc32.ChecksumIEEE(key)) % int64(n)) }
+		defaults = append(defaults, kgo.Balancers(kgo.RangeBalancer()), kgo.RecordPartitioner(kgo.StickyKeyPartitioner(partition)))
+	}
+	return kgo.NewClient(slices.Concat(defaults, c.Options, required)...)
+}
+
+// newProducer returns the client that sends and administers.
+func (c Config) newProducer() (*kgo.Client, error) {
+	if err := c.validate(); err != nil {
+		return nil, err
+	}
+	client, err := c.newClient(
+		kgo.RequiredAcks(kgo.AllISRAcks()), kgo.AllowIdempotentProduceCancellation(), kgo.ProducerBatchMaxBytes(c.MaxMessageBytes),
+	)
+	if err != nil {
+		return nil, fmt.Errorf("invalid Config.Options: %w", err)
+	}
+	if client.OptValue(kgo.ConsumerGroup) != "" || len(client.GetConsumeTopics()) > 0 {
+		client.Close()
+		return nil, errors.New("a group or topics are set in Config.Options; they come from the subscriptions")
+	}
+	return client, nil
+}

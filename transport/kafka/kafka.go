@@ -1,0 +1,135 @@
+// Package kafka is a transport on Apache Kafka 2.4 or newer, using franz-go.
+//
+//	tr := kafka.New(kafka.Config{Brokers: "localhost:9092"})
+//	defer tr.Close()
+//
+// Each topic is a Kafka topic, each group a consumer group, and a message's key selects its
+// partition. See docs/kafka.md.
+package kafka
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/capbus/gocap/transport"
+	"github.com/capbus/gocap/transport/internal/broker"
+)
+
+// Transport is a transport.Transport on Kafka.
+type Transport struct {
+	cfg     Config
+	client  *kgo.Client
+	invalid error // of the configuration; client is nil if it is set
+	closing *sync.Once
+	auditor *broker.Auditor
+
+	topics  sync.Map // set of the names of Kafka topics in use that are known to exist
+	sources sync.Map // group name to its declared transport.Source
+	starts  sync.Map // groupPartition to the log's start offset at the last check
+}
+
+// New returns a transport without connecting. Starting the bus reports an invalid Config.
+func New(cfg Config) *Transport {
+	t := newTransport(cfg.withDefaults())
+	if t.client, t.invalid = t.cfg.newProducer(); t.invalid != nil {
+		t.invalid = fmt.Errorf("kafka: %w", t.invalid)
+	}
+	return t
+}
+
+func newTransport(cfg Config) *Transport {
+	return &Transport{cfg: cfg, closing: new(sync.Once), auditor: &broker.Auditor{Logger: cfg.Logger, Interval: cfg.RefreshInterval}}
+}
+
+// ForVersion implements transport.Versioned. A version other than v1 is added to the prefix.
+func (t *Transport) ForVersion(version string) transport.Transport {
+	if version == broker.DefaultVersion || t.cfg.DotNetCAP {
+		return t
+	}
+	v := newTransport(t.cfg)
+	v.cfg.Prefix += reservedPrefix + broker.Escape(version, escapeMarker, broker.IsWordByte) + "."
+	v.client, v.invalid, v.closing = t.client, t.invalid, t.closing
+	return v
+}
+
+// Traits implements transport.Transport.
+func (t *Transport) Traits() transport.Traits {
+	var seeds []string
+	if t.client != nil {
+		seeds, _ = t.client.OptValue(kgo.SeedBrokers).([]string)
+	}
+	return transport.Traits{
+		Name: "kafka", Destination: "kafka://" + strings.Join(slices.Sorted(slices.Values(seeds)), ",") + "/" + t.cfg.Prefix + t.cfg.Topic,
+		Partitioned: true, OrderPerTopic: t.cfg.Topic == "", Wildcards: true, MaxMessage: int(t.cfg.MaxMessageBytes),
+	}
+}
+
+// Check implements transport.Transport.
+func (t *Transport) Check(ctx context.Context) error {
+	if t.invalid != nil {
+		return t.invalid
+	}
+	return classify(t.client.Ping(ctx))
+}
+
+// Verify implements transport.Verifier. It refuses brokers older than Kafka 2.4.
+func (t *Transport) Verify(ctx context.Context) error {
+	if err := t.Check(ctx); err != nil {
+		return err
+	}
+	request := kmsg.NewPtrApiVersionsRequest()
+	request.ClientSoftwareName, request.ClientSoftwareVersion = "gocap", "1"
+	versions, err := request.RequestWith(ctx, t.client)
+	if err != nil {
+		return classify(err)
+	}
+	for _, api := range versions.ApiKeys {
+		if api.ApiKey == kmsg.CreateTopics.Int16() && api.MaxVersion < 4 { // has no default replication factor
+			return errors.New("kafka: the broker is too old; 2.4 or newer is needed")
+		}
+	}
+	return nil
+}
+
+// Close closes the connections. Call it after the bus has stopped.
+func (t *Transport) Close() error {
+	if t.client != nil {
+		t.closing.Do(t.client.Close)
+	}
+	return nil
+}
+
+func (t *Transport) admin() *kadm.Client { return kadm.NewClient(t.client) }
+
+// classify marks every error as an outage, except those that need an operator.
+func classify(err error) error {
+	if err == nil {
+		return nil
+	}
+	if !needsOperator(err) {
+		err = broker.Unavailable(err)
+	}
+	return fmt.Errorf("kafka: %w", err)
+}
+
+func needsOperator(err error) bool {
+	if code, ok := errors.AsType[*kerr.Error](err); ok {
+		return !code.Retriable && !isAny(err, kerr.UnknownMemberID, kerr.IllegalGeneration, kerr.RebalanceInProgress)
+	}
+	_, untrusted := errors.AsType[*tls.CertificateVerificationError](err)
+	return untrusted || errors.Is(err, kgo.ErrClientClosed)
+}
+
+func isAny(err error, targets ...error) bool {
+	return slices.ContainsFunc(targets, func(target error) bool { return errors.Is(err, target) })
+}

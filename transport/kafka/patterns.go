@@ -1,0 +1,72 @@
+package kafka
+
+import (
+	"cmp"
+	"context"
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/capbus/gocap/transport"
+	"github.com/capbus/gocap/transport/internal/broker"
+)
+
+// With Config.Topic, a receiver skips the records of other topics. During a deployment it
+// must not skip those that only newer instances subscribe to, so all patterns of all groups
+// are kept as the keys of a compacted topic.
+
+func (t *Transport) patternsTopic() string {
+	return t.cfg.Prefix + reservedPrefix + t.cfg.Topic + "--patterns"
+}
+
+func patternKey(group, pattern string) string { return group + "\x00" + pattern }
+
+func (t *Transport) storePatterns(ctx context.Context, src transport.Source) error {
+	if err := t.createTopic(ctx, t.patternsTopic(), 1, map[string]string{"cleanup.policy": "compact"}); err != nil {
+		return err
+	}
+	records := make([]*kgo.Record, len(src.Topics))
+	for i, pattern := range src.Topics {
+		records[i] = &kgo.Record{Topic: t.patternsTopic(), Key: []byte(patternKey(src.Group, pattern)), Value: []byte{}}
+	}
+	return cmp.Or(t.produce(ctx, records)...)
+}
+
+// patternReader follows the patterns of one group.
+type patternReader struct {
+	transport *Transport
+	group     string
+	offset    int64
+	patterns  []string
+}
+
+// read returns all patterns that were stored before the call.
+func (p *patternReader) read(ctx context.Context) ([]string, error) {
+	name := p.transport.patternsTopic()
+	ends, err := p.transport.admin().ListEndOffsets(ctx, name)
+	if err := cmp.Or(err, ends.Error()); err != nil {
+		return nil, err
+	}
+	end := ends[name][0].Offset
+	if p.offset >= end {
+		return p.patterns, nil
+	}
+	client, err := p.transport.cfg.newClient(kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{name: {0: kgo.NewOffset().At(p.offset)}}))
+	if err != nil {
+		return nil, err
+	}
+	defer client.Close()
+	for p.offset < end {
+		fetches := client.PollFetches(ctx)
+		if err := fetches.Err(); err != nil {
+			return nil, err
+		}
+		for r := range fetches.RecordsAll() {
+			if pattern, ok := strings.CutPrefix(string(r.Key), patternKey(p.group, "")); ok {
+				p.patterns = broker.Union(p.patterns, []string{pattern})
+			}
+			p.offset = r.Offset + 1
+		}
+	}
+	return p.patterns, nil
+}

@@ -1,0 +1,112 @@
+package kafka
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/capbus/gocap/transport"
+	"github.com/capbus/gocap/transport/internal/broker"
+)
+
+var errUnconfirmed = errors.New("the broker did not confirm the record in time")
+
+// Send implements transport.Transport. It waits for all in-sync replicas.
+func (t *Transport) Send(ctx context.Context, msgs []*transport.Message) []error {
+	if err := cmp.Or(t.invalid, ctx.Err()); err != nil {
+		return broker.AllUnavailable(len(msgs), err)
+	}
+	reachable := sync.OnceValue(func() error {
+		ctx, cancel := context.WithTimeout(ctx, broker.StopTimeout)
+		defer cancel()
+		return cmp.Or(ctx.Err(), t.client.Ping(ctx))
+	})
+	sending, cancel := context.WithTimeout(ctx, broker.Timeout)
+	defer cancel()
+	errs := make([]error, len(msgs))
+	records, indexes := make([]*kgo.Record, 0, len(msgs)), make([]int, 0, len(msgs))
+	topicErrs := map[string]error{}
+	for i, m := range msgs {
+		if err := t.Validate(m); err != nil {
+			errs[i] = broker.Permanent(err)
+			continue
+		}
+		r := t.encode(m)
+		if _, ok := topicErrs[r.Topic]; !ok {
+			topicErrs[r.Topic] = sendError(t.ensureTopic(sending, r.Topic), reachable)
+		}
+		if errs[i] = topicErrs[r.Topic]; errs[i] == nil {
+			records, indexes = append(records, r), append(indexes, i)
+		}
+	}
+	for n, err := range t.produce(sending, records) {
+		m := msgs[indexes[n]]
+		if isRejection(err) { // the broker refuses a whole batch for one record
+			err = t.produce(sending, []*kgo.Record{t.encode(m)})[0]
+		}
+		if err == nil {
+			continue
+		}
+		name := t.kafkaTopic(m.Topic)
+		if isDeleted(err) {
+			t.forgetTopic(name)
+		}
+		errs[indexes[n]] = sendError(fmt.Errorf("topic %s: %w", name, err), reachable)
+	}
+	return errs
+}
+
+// forgetTopic makes the next Send or Declare create a topic again.
+func (t *Transport) forgetTopic(name string) {
+	if _, known := t.topics.LoadAndDelete(name); known {
+		t.client.PurgeTopicsFromClient(name)
+	}
+}
+
+// produce returns one error per record. Unlike ProduceSync, it returns as soon as ctx ends.
+func (t *Transport) produce(ctx context.Context, records []*kgo.Record) []error {
+	type result struct {
+		index int
+		err   error
+	}
+	results := make(chan result, len(records))
+	for i, r := range records {
+		t.client.Produce(ctx, r, func(_ *kgo.Record, err error) { results <- result{i, err} })
+	}
+	errs := slices.Repeat([]error{errUnconfirmed}, len(records))
+	for range records {
+		select {
+		case r := <-results:
+			errs[r.index] = r.err
+		case <-ctx.Done():
+			return errs
+		}
+	}
+	return errs
+}
+
+// sendError tells an outage from the failure of one topic or partition, which must not
+// open the circuit breaker.
+func sendError(err error, reachable func() error) error {
+	switch {
+	case err == nil:
+		return nil
+	case isRejection(err):
+		return broker.Rejected(err)
+	case reachable() != nil:
+		return broker.Unavailable(fmt.Errorf("%w: %w", err, reachable()))
+	}
+	return broker.Busy(err)
+}
+
+func isRejection(err error) bool {
+	return isAny(err, kerr.MessageTooLarge, kerr.RecordListTooLarge, kerr.InvalidRecord, kerr.InvalidTopicException)
+}
+
+func isDeleted(err error) bool { return isAny(err, kerr.UnknownTopicOrPartition, kerr.UnknownTopicID) }

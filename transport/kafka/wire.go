@@ -1,0 +1,102 @@
+package kafka
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/hex"
+	"fmt"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/capbus/gocap/transport"
+	"github.com/capbus/gocap/transport/internal/broker"
+)
+
+const (
+	maxNameBytes = 249
+	escapeMarker = "--"
+	// reservedPrefix starts the names of topics of other versions, which wildcards must not match.
+	reservedPrefix = "gocap--."
+	// internalPrefix starts the names of the broker's own topics.
+	internalPrefix = "__"
+	headerCAPKey   = "cap-kafka-key"
+	// Upper bounds for the framing of a batch with one record, and of each header.
+	recordOverhead, headerOverhead = 128, 10
+)
+
+func escape(s string) string {
+	return broker.Escape(s, escapeMarker, func(b byte) bool { return b == '.' || broker.IsWordByte(b) })
+}
+
+// kafkaTopic returns the name of the Kafka topic that carries a topic.
+func (t *Transport) kafkaTopic(topic string) string {
+	name := cmp.Or(t.cfg.Topic, escape(topic))
+	if name == "." || name == ".." || strings.HasPrefix(name, reservedPrefix) || strings.HasPrefix(name, internalPrefix) {
+		name = fmt.Sprintf("%s%02X%s", escapeMarker, name[0], name[1:])
+	}
+	return t.cfg.Prefix + name
+}
+
+// topicOf reverses kafkaTopic.
+func (t *Transport) topicOf(name string) string {
+	return broker.Unescape(strings.TrimPrefix(name, t.cfg.Prefix), escapeMarker)
+}
+
+func (t *Transport) checkName(topic string) error {
+	if n := len(t.kafkaTopic(topic)); n > maxNameBytes {
+		return fmt.Errorf("topic %q has %d bytes with its prefix and escapes; Kafka allows %d", topic, n, maxNameBytes)
+	}
+	return nil
+}
+
+// Validate implements transport.Validator.
+func (t *Transport) Validate(m *transport.Message) error {
+	size := recordOverhead + len(t.key(m)) + len(m.Body) + broker.HeaderBytes(broker.Headers(m), headerOverhead)
+	return cmp.Or(transport.CheckTopic(m.Topic), t.checkName(m.Topic), broker.CheckSize(size, int(t.cfg.MaxMessageBytes)))
+}
+
+func (t *Transport) key(m *transport.Message) string {
+	if t.cfg.DotNetCAP {
+		return cmp.Or(m.Headers[transport.HeaderKey], m.Headers[headerCAPKey], m.ID)
+	}
+	return m.Headers[transport.HeaderKey]
+}
+
+func (t *Transport) encode(m *transport.Message) *kgo.Record {
+	headers := broker.Headers(m)
+	r := &kgo.Record{
+		Topic:   t.kafkaTopic(m.Topic),
+		Value:   append([]byte{}, m.Body...), // nil would be a tombstone
+		Headers: make([]kgo.RecordHeader, 0, len(headers)),
+	}
+	if key := t.key(m); key != "" {
+		r.Key = []byte(key)
+	}
+	for name, value := range headers {
+		r.Headers = append(r.Headers, kgo.RecordHeader{Key: name, Value: []byte(value)})
+	}
+	return r
+}
+
+func (t *Transport) decode(r record) *transport.Message {
+	headers := make(map[string]string, len(r.Headers))
+	for _, h := range r.Headers {
+		headers[h.Key] = string(h.Value)
+	}
+	if headers[transport.HeaderKey] == "" && len(r.Key) > 0 && string(r.Key) != headers[transport.HeaderID] {
+		headers[transport.HeaderKey] = string(r.Key)
+		if !utf8.Valid(r.Key) || bytes.IndexByte(r.Key, 0) >= 0 {
+			headers[transport.HeaderKey] = hex.EncodeToString(r.Key)
+		}
+	}
+	topic := t.topicOf(r.Topic)
+	if t.cfg.Topic != "" {
+		topic = cmp.Or(headers[transport.HeaderTopic], topic)
+	}
+	return broker.Incoming(topic, headers, bytes.Clone(r.Value), func() string {
+		// The time distinguishes the records of a topic that was deleted and created again.
+		return fmt.Sprintf("%s/%d/%d/%d", r.Topic, r.Partition, r.Offset, r.Timestamp.UnixMilli())
+	})
+}

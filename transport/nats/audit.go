@@ -1,0 +1,47 @@
+package nats
+
+import (
+	"context"
+
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/capbus/gocap/transport"
+)
+
+// Audit implements transport.Auditor.
+func (t *Transport) Audit(ctx context.Context) transport.Findings {
+	return t.auditor.Audit(ctx, t.inspect)
+}
+
+func (t *Transport) inspect(ctx context.Context) (risks []string, _ error) {
+	js, err := t.conn.get(ctx)
+	if err != nil {
+		return nil, err
+	}
+	stream, err := t.ensureStream(ctx, js)
+	if err != nil {
+		return nil, err
+	}
+	cfg := stream.CachedInfo().Config
+	risk := func(present bool, text string) {
+		if present {
+			risks = append(risks, "NATS stream "+cfg.Name+" "+text)
+		}
+	}
+	risk(cfg.Storage == jetstream.MemoryStorage, "has memory storage, so a restart loses its messages")
+	risk(cfg.Replicas < 2, "has one replica, so a power failure can lose the latest messages unless the server has sync_interval: always")
+	risk(cfg.Retention == jetstream.InterestPolicy, "has interest retention, which discards messages that have no consumer yet")
+	risk(cfg.MaxAge > 0, "deletes messages after max_age "+cfg.MaxAge.String()+", even if they are unread")
+	risk(cfg.Discard == jetstream.DiscardOld && (cfg.MaxMsgs > 0 || cfg.MaxBytes > 0) || cfg.MaxMsgsPerSubject > 0 && !cfg.DiscardNewPerSubject,
+		"deletes unread messages when it reaches a limit; set its discard policy to new")
+	for name := range t.groups.Range {
+		g, err := t.openGroup(ctx, js, name.(string))
+		if err == nil {
+			err = g.checkpoint(ctx)
+		}
+		if err != nil {
+			return risks, err
+		}
+	}
+	return risks, nil
+}

@@ -1,0 +1,97 @@
+package nats
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"time"
+
+	natsgo "github.com/nats-io/nats.go"
+
+	"github.com/capbus/gocap/internal/address"
+	"github.com/capbus/gocap/transport/internal/broker"
+)
+
+// DefaultURL is the address of a local server.
+const DefaultURL = "nats://localhost:4222"
+
+// Config configures a Transport. Zero values select the defaults.
+type Config struct {
+	// URL is nats://user:password@host:4222, or tls:// for TLS. Separate the hosts of a
+	// cluster by commas. Defaults to DefaultURL.
+	URL string
+	// Options are passed to nats.Connect, for certificates, credentials files and tuning.
+	Options []natsgo.Option
+	// Stream names the stream, and is the first word of its subjects. A missing stream is
+	// created; an existing one is never changed. Defaults to "gocap".
+	Stream string
+	// Subjects, if set, are the subjects of the stream, such as "order.>". Topics are then
+	// used as subjects without the stream's name or the bus version, as .NET CAP does.
+	Subjects []string
+	// Replicas is the number of copies of a created stream. Defaults to 1; use 3 in a cluster.
+	Replicas int
+	// Retention is the age at which a message that all its groups have acknowledged is deleted.
+	// It applies only to a stream that this package has created. Defaults to one hour; a
+	// negative value keeps all messages.
+	Retention time.Duration
+	// AckWait is how long the messages of a crashed receiver wait for another. It does not
+	// limit handlers. Defaults to 10 s.
+	AckWait time.Duration
+	// RefreshInterval is how often a group's position is saved and checked for losses.
+	// Defaults to 5 s.
+	RefreshInterval time.Duration
+	// MaxMessageBytes limits the body and headers together. Defaults to 1 MiB, as does the
+	// server's max_payload.
+	MaxMessageBytes int
+	// Logger reports lost messages and connection errors. Defaults to slog.Default().
+	Logger *slog.Logger
+}
+
+func (c Config) withDefaults() Config {
+	c.URL = cmp.Or(address.Trim(c.URL), DefaultURL)
+	c.Stream = cmp.Or(c.Stream, "gocap")
+	c.Retention = cmp.Or(c.Retention, time.Hour)
+	c.AckWait = cmp.Or(c.AckWait, 10*time.Second)
+	c.RefreshInterval = cmp.Or(c.RefreshInterval, 5*time.Second)
+	c.MaxMessageBytes = cmp.Or(c.MaxMessageBytes, 1<<20)
+	c.Logger = cmp.Or(c.Logger, slog.Default())
+	return c
+}
+
+// servers validates the configuration and returns one URL per host.
+func (c Config) servers() (urls []string, _ error) {
+	errs := []error{
+		broker.CheckDuration("AckWait", c.AckWait, time.Second),
+		broker.CheckDuration("RefreshInterval", c.RefreshInterval, 10*time.Millisecond),
+	}
+	refuse := func(bad bool, text string) {
+		if bad {
+			errs = append(errs, errors.New(text))
+		}
+	}
+	refuse(broker.Escape(c.Stream, "%", broker.IsWordByte) != c.Stream, "Config.Stream may contain only ASCII letters, digits, hyphens and underscores")
+	refuse(c.Replicas < 0 || c.Replicas > 5, "Config.Replicas must be between 1 and 5")
+	refuse(c.MaxMessageBytes < 0, "Config.MaxMessageBytes is negative")
+	u, err := address.ParseURL(c.URL)
+	if u.Ambiguous {
+		err = address.ErrAmbiguous
+	}
+	if err != nil {
+		return nil, errors.Join(append(errs, fmt.Errorf("invalid Config.URL, expected nats://host:port: %w", err))...)
+	}
+	refuse(!slices.Contains([]string{"nats", "tls", "ws", "wss"}, u.Scheme), "Config.URL must start with nats://, tls://, ws:// or wss://")
+	refuse(u.Query != "", "Config.URL takes no parameters; use Config.Options")
+	for _, host := range u.Hosts {
+		urls = append(urls, u.WithHost(host))
+	}
+	return urls, errors.Join(errs...)
+}
+
+func (c Config) subjectPrefix() string {
+	if len(c.Subjects) > 0 {
+		return ""
+	}
+	return c.Stream + "."
+}

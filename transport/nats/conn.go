@@ -1,0 +1,162 @@
+package nats
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"log/slog"
+	"math"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	natsgo "github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/capbus/gocap/transport/internal/broker"
+)
+
+// connection connects on first use. From then on, nats.go reconnects.
+type connection struct {
+	options    natsgo.Options
+	invalid    error // of the configuration
+	maxPayload atomic.Int64
+
+	lock   chan struct{} // a mutex that can be waited for with a context
+	js     jetstream.JetStream
+	closed bool
+}
+
+func newConnection(cfg Config) *connection {
+	c := &connection{options: natsgo.GetDefaultOptions(), lock: make(chan struct{}, 1)}
+	o := &c.options
+	o.Servers, c.invalid = cfg.servers()
+	o.Name, o.MaxReconnect = "gocap", -1
+	o.ReconnectWait, o.ReconnectJitterTLS = 200*time.Millisecond, o.ReconnectJitter
+	o.PingInterval, o.FlusherTimeout = 3*time.Second, broker.Timeout
+	o.AsyncErrorCB = func(_ *natsgo.Conn, _ *natsgo.Subscription, err error) {
+		cfg.Logger.Warn("NATS reported an error", slog.Any("err", err))
+	}
+	for _, option := range cfg.Options {
+		if option != nil {
+			c.invalid = errors.Join(c.invalid, option(o))
+		}
+	}
+	o.ReconnectBufSize, o.RetryOnFailedConnect = -1, false // the outbox buffers, and the bus retries
+	return c
+}
+
+// get returns the client if it is connected to a supported server.
+func (c *connection) get(ctx context.Context) (jetstream.JetStream, error) {
+	if c.invalid != nil {
+		return nil, setupError{c.invalid}
+	}
+	select {
+	case c.lock <- struct{}{}:
+		defer func() { <-c.lock }()
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+	if c.closed {
+		return nil, setupError{broker.ErrClosed}
+	}
+	if c.js == nil || c.js.Conn().IsClosed() {
+		if err := c.connect(); err != nil {
+			return nil, err
+		}
+	}
+	if !c.js.Conn().IsConnected() {
+		return nil, natsgo.ErrDisconnected
+	}
+	c.maxPayload.Store(c.js.Conn().MaxPayload())
+	return c.js, ctx.Err()
+}
+
+func (c *connection) connect() error {
+	conn, err := c.options.Connect()
+	if err != nil {
+		return err
+	}
+	var major, minor int
+	version := conn.ConnectedServerVersion()
+	if _, err := fmt.Sscanf(version, "%d.%d", &major, &minor); err == nil && (major < 2 || major == 2 && minor < 10) {
+		conn.Close()
+		return setupError{fmt.Errorf("the server has version %s; 2.10 or newer is needed", version)}
+	}
+	c.js, err = jetstream.New(conn, jetstream.WithPublishAsyncTimeout(broker.Timeout), jetstream.WithPublishAsyncMaxPending(math.MaxInt32))
+	if err != nil {
+		conn.Close()
+	}
+	return err
+}
+
+func (c *connection) close() {
+	c.lock <- struct{}{}
+	defer func() { <-c.lock }()
+	c.closed = true
+	if c.js != nil {
+		c.js.Conn().Close()
+	}
+}
+
+// whileConnected returns a context that ends with the current connection. Requests in flight
+// would otherwise wait for their deadline, long after the server is back.
+func whileConnected(ctx context.Context, conn *natsgo.Conn) (context.Context, func()) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	changed := conn.StatusChanged(natsgo.RECONNECTING, natsgo.DISCONNECTED, natsgo.CLOSED)
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		defer conn.RemoveStatusListener(changed)
+		select {
+		case <-changed:
+			cancel(natsgo.ErrDisconnected)
+		case <-ctx.Done():
+		}
+	}()
+	return ctx, func() { cancel(nil); <-done }
+}
+
+// setupError is an error that only an operator can fix.
+type setupError struct{ error }
+
+func (e setupError) Unwrap() error { return e.error }
+
+// classify marks every error as an outage, except those that need an operator.
+func classify(err error) error {
+	if err == nil {
+		return nil
+	}
+	_, setup := errors.AsType[setupError](err)
+	_, untrusted := errors.AsType[*tls.CertificateVerificationError](err)
+	for _, target := range []error{
+		natsgo.ErrAuthorization, natsgo.ErrAuthExpired, natsgo.ErrSecureConnWanted,
+		jetstream.ErrJetStreamNotEnabled, jetstream.ErrJetStreamNotEnabledForAccount,
+	} {
+		setup = setup || errors.Is(err, target)
+	}
+	if !setup && !untrusted && !hasCode(err, codeInvalidStream, codeSubjectOverlap, codeReplicasUnsupported) {
+		err = broker.Unavailable(err)
+	}
+	return fmt.Errorf("nats: %w", err)
+}
+
+// Error codes of the JetStream API.
+const (
+	codeInvalidStream       = 10052
+	codeMessageTooLarge     = 10054
+	codeSubjectOverlap      = 10065
+	codeWrongRevision       = 10071
+	codeReplicasUnsupported = 10074
+	codeHeadersTooLarge     = 10097
+	codeConcurrentRevision  = 10164
+)
+
+func hasCode(err error, codes ...jetstream.ErrorCode) bool {
+	api, ok := errors.AsType[*jetstream.APIError](err)
+	return ok && slices.Contains(codes, api.ErrorCode)
+}
+
+// isConflict reports whether another client has changed a key first.
+func isConflict(err error) bool { return hasCode(err, codeWrongRevision, codeConcurrentRevision) }

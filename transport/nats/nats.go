@@ -1,0 +1,141 @@
+// Package nats is a transport on NATS JetStream, for servers of version 2.10 or newer.
+//
+//	tr := nats.New(nats.Config{URL: "nats://localhost:4222"})
+//	defer tr.Close()
+//
+// Each topic is a subject of one stream, and each group a durable pull consumer. See
+// docs/nats.md.
+package nats
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"strings"
+	"sync"
+	"sync/atomic"
+
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/capbus/gocap/internal/address"
+	"github.com/capbus/gocap/transport"
+	"github.com/capbus/gocap/transport/internal/broker"
+)
+
+// Transport is a transport.Transport on NATS JetStream.
+type Transport struct {
+	cfg       Config
+	conn      *connection
+	auditor   *broker.Auditor
+	receivers broker.ReceiverIDs
+	groups    sync.Map               // set of the names of declared groups
+	streamID  atomic.Pointer[string] // nil until the stream is known to exist
+	trimmedAt atomic.Int64           // Unix nanoseconds
+}
+
+// New returns a transport without connecting. Starting the bus reports an invalid Config.
+func New(cfg Config) *Transport {
+	cfg = cfg.withDefaults()
+	return newTransport(cfg, newConnection(cfg))
+}
+
+func newTransport(cfg Config, conn *connection) *Transport {
+	return &Transport{cfg: cfg, conn: conn, auditor: &broker.Auditor{Logger: cfg.Logger, Interval: cfg.RefreshInterval}}
+}
+
+// ForVersion implements transport.Versioned. A version other than v1 has its own stream.
+func (t *Transport) ForVersion(version string) transport.Transport {
+	if version == broker.DefaultVersion || len(t.cfg.Subjects) > 0 {
+		return t
+	}
+	cfg := t.cfg
+	cfg.Stream += "_" + broker.Escape(version, "--", broker.IsWordByte)
+	return newTransport(cfg, t.conn)
+}
+
+// Traits implements transport.Transport.
+func (t *Transport) Traits() transport.Traits {
+	return transport.Traits{
+		Name: "nats", Destination: strings.TrimSuffix(address.Redact(t.cfg.URL), "/") + "/" + t.cfg.Stream,
+		Ordered: true, SingleActive: true, Wildcards: true, MaxMessage: t.cfg.MaxMessageBytes,
+	}
+}
+
+// Check implements transport.Transport. It creates the stream if that is missing.
+func (t *Transport) Check(ctx context.Context) error {
+	return t.connected(ctx, func(ctx context.Context, js jetstream.JetStream) error {
+		_, err := t.ensureStream(ctx, js)
+		return err
+	})
+}
+
+// Verify implements transport.Verifier. It refuses servers older than 2.10 or without JetStream.
+func (t *Transport) Verify(ctx context.Context) error {
+	return t.connected(ctx, func(ctx context.Context, js jetstream.JetStream) error {
+		if _, err := js.AccountInfo(ctx); err != nil {
+			return err
+		}
+		_, err := t.ensureStream(ctx, js)
+		return err
+	})
+}
+
+// Close closes the connection. Call it after the bus has stopped.
+func (t *Transport) Close() error {
+	t.conn.close()
+	return nil
+}
+
+// connected calls f with a context that ends if the connection is lost.
+func (t *Transport) connected(ctx context.Context, f func(context.Context, jetstream.JetStream) error) error {
+	js, err := t.conn.get(ctx)
+	if err == nil {
+		ctx, stop := whileConnected(ctx, js.Conn())
+		defer stop()
+		if err = f(ctx, js); err != nil {
+			err = cmp.Or(context.Cause(ctx), err)
+		}
+	}
+	return classify(err)
+}
+
+// metadataID marks a stream that this package has created.
+const metadataID = "gocap-id"
+
+// streamID changes when a stream is created again, which restarts its sequence numbers.
+func streamID(info *jetstream.StreamInfo) string {
+	return cmp.Or(info.Config.Metadata[metadataID], fmt.Sprint(info.Created.Unix()))
+}
+
+func (t *Transport) ensureStream(ctx context.Context, js jetstream.JetStream) (jetstream.Stream, error) {
+	stream, err := js.Stream(ctx, t.cfg.Stream)
+	if errors.Is(err, jetstream.ErrStreamNotFound) {
+		subjects := t.cfg.Subjects
+		if len(subjects) == 0 {
+			subjects = []string{t.cfg.subjectPrefix() + ">"}
+		}
+		stream, err = js.CreateStream(ctx, jetstream.StreamConfig{
+			Name: t.cfg.Stream, Subjects: subjects, Replicas: t.cfg.Replicas,
+			Storage: jetstream.FileStorage, Discard: jetstream.DiscardNew, Metadata: map[string]string{metadataID: rand.Text()},
+		})
+		if err != nil {
+			if other, lookupErr := js.Stream(ctx, t.cfg.Stream); lookupErr == nil { // another instance was first
+				stream, err = other, nil
+			}
+		}
+	}
+	if err != nil {
+		return nil, fmt.Errorf("stream %s: %w", t.cfg.Stream, err)
+	}
+	id := streamID(stream.CachedInfo())
+	if previous := t.streamID.Swap(&id); previous != nil && *previous != id {
+		t.reportReset(ctx)
+	}
+	return stream, nil
+}
+
+func (t *Transport) reportReset(ctx context.Context) {
+	t.auditor.Lost(ctx, "stream %s was deleted or rolled back; its unread messages are lost", t.cfg.Stream)
+}

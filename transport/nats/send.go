@@ -1,0 +1,67 @@
+package nats
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+
+	natsgo "github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/capbus/gocap/transport"
+	"github.com/capbus/gocap/transport/internal/broker"
+)
+
+// Send implements transport.Transport. It waits for the stream's acknowledgements.
+func (t *Transport) Send(ctx context.Context, msgs []*transport.Message) []error {
+	js, err := t.conn.get(ctx)
+	if err == nil && t.streamID.Load() == nil {
+		err = t.Check(ctx)
+	}
+	if err != nil {
+		return broker.AllUnavailable(len(msgs), err)
+	}
+	check := sync.OnceValue(func() error { return broker.Within(ctx, t.Check) })
+	errs := make([]error, len(msgs))
+	futures := make([]jetstream.PubAckFuture, len(msgs))
+	for i, m := range msgs {
+		msg, err := t.encode(m)
+		if err != nil {
+			errs[i] = broker.Permanent(err)
+			continue
+		}
+		futures[i], err = js.PublishMsgAsync(msg, jetstream.WithRetryAttempts(0))
+		errs[i] = broker.Unavailable(err)
+	}
+	for i, future := range futures {
+		if errs[i] != nil {
+			continue
+		}
+		select {
+		case <-future.Ok():
+		case err := <-future.Err():
+			errs[i] = t.sendError(future.Msg().Subject, err, check)
+		case <-ctx.Done():
+			errs[i] = broker.Unavailable(ctx.Err())
+		}
+	}
+	return errs
+}
+
+// sendError tells an outage from a full stream or a missing permission, which must not open
+// the circuit breaker.
+func (t *Transport) sendError(subject string, err error, check func() error) error {
+	err = fmt.Errorf("nats: subject %s: %w", subject, err)
+	switch {
+	case hasCode(err, codeMessageTooLarge, codeHeadersTooLarge):
+		return broker.Permanent(err)
+	case errors.Is(err, natsgo.ErrDisconnected) || check() != nil:
+		return broker.Unavailable(err)
+	case !errors.Is(err, jetstream.ErrNoStreamResponse):
+		return broker.Busy(err)
+	case len(t.cfg.Subjects) > 0:
+		return fmt.Errorf("%w: %w", transport.ErrUnroutable, err)
+	}
+	return broker.Unavailable(err) // the stream was missing, or is electing a leader
+}
