@@ -2,6 +2,8 @@ package brokers
 
 import (
 	"context"
+	"os/exec"
+	"path/filepath"
 	"strings"
 	"sync"
 	"testing"
@@ -29,6 +31,9 @@ func TestConformance(t *testing.T) {
 	for _, l := range layouts() {
 		t.Run(l.name, func(t *testing.T) {
 			t.Parallel()
+			if strings.HasSuffix(l.name, "-shared") {
+				testenv.Full(t)
+			}
 			var networks sync.Map
 			transporttest.Suite{
 				Open: func(t *testing.T) transport.Transport {
@@ -162,7 +167,7 @@ func TestOutageCostsNoAttempt(t *testing.T) {
 		ids := harness.PublishRange(t, bus, "order.placed", 1, 10)
 		harness.Eventually(t, "Health reports the outage", func() bool {
 			h := bus.Health(t.Context())
-			return h.Transport != "" && (!h.BrokerAway.IsZero() || !testenv.IsFull()) // Kafka retries for 10 s first
+			return h.Transport != "" && !h.BrokerAway.IsZero()
 		})
 		n.cut(false)
 		back := time.Now()
@@ -225,6 +230,25 @@ func TestProvideTransport(t *testing.T) {
 		app.RequireStop()
 		if tr.Check(t.Context()) == nil {
 			t.Errorf("%s was not closed", tr.Traits().Name)
+		}
+	}
+}
+
+//nolint:gosec // it runs the program that it has built
+func TestExample(t *testing.T) {
+	t.Parallel()
+	testenv.Full(t)
+	program := filepath.Join(t.TempDir(), "brokers")
+	if out, err := exec.CommandContext(t.Context(), "go", "-C", "../..", "build", "-ldflags=-s -w", "-o", program, "./examples/brokers").CombinedOutput(); err != nil {
+		t.Fatalf("%v\n%s", err, out)
+	}
+	for name, address := range map[string]string{
+		"memory": "", "kafka": startKafka(t).ListenAddrs()[0], "nats": startNATS(t, nil).ClientURL(), "redis": "redis://" + runRedis(t, "port", ""),
+	} {
+		cmd := exec.CommandContext(t.Context(), program, "-transport", name, "-address", address, "-db", harness.SQLitePath(t))
+		cmd.Stderr = t.Output()
+		if out, err := cmd.Output(); err != nil || string(out) != "order placed\norder paid\norder shipped\n" {
+			t.Errorf("%s printed %q and ended with %v", name, out, err)
 		}
 	}
 }

@@ -92,7 +92,7 @@ func TestKafkaWithKcat(t *testing.T) {
 	kcat := func(stdin string, args ...string) string {
 		return run(t, stdin, "kcat", append([]string{"-q", "-b", cfg.Brokers, "-t", cfg.Prefix + "order.placed"}, args...)...)
 	}
-	ours := message("order.placed", "ours")
+	ours := newMessage("order.placed", "ours")
 	ours.Headers[transport.HeaderKey] = "account-7"
 	harness.Must(t, tr.Send(t.Context(), []*transport.Message{ours})[0])
 	kcat("account-7:garbage\naccount-7:\naccount-7:\"bare\"\n", "-P", "-K:", "-Z")
@@ -146,7 +146,7 @@ func TestKafkaRejectsOnlyTheBadMessage(t *testing.T) {
 	cfg.Partitions, cfg.TopicConfigs = 1, map[string]string{"max.message.bytes": "2000"}
 	cfg.Options = []kgo.Opt{kgo.ProducerBatchCompression(kgo.NoCompression())}
 	tr := closing(t, kafka.New(cfg))
-	errs := tr.Send(t.Context(), []*transport.Message{message("a.b", "1"), message("a.b", strings.Repeat("x", 3000)), message("a_b", "collides"), message("a.b", "2")})
+	errs := tr.Send(t.Context(), []*transport.Message{newMessage("a.b", "1"), newMessage("a.b", strings.Repeat("x", 3000)), newMessage("a_b", "collides"), newMessage("a.b", "2")})
 	if errs[0] != nil || !errors.Is(errs[1], transport.ErrRejected) || !errors.Is(errs[2], transport.ErrRejected) || errs[3] != nil {
 		t.Errorf("Send returned %v", errs)
 	}

@@ -1,5 +1,6 @@
-// Package brokers tests the Kafka, NATS and Redis transports. It is a module of its own to
-// keep kfake and nats-server out of the library's dependencies.
+// Package brokers tests the Kafka, NATS and Redis transports, and one scenario on pairs of
+// storage and transport. It is a module of its own to keep kfake and nats-server out of
+// the library's dependencies.
 package brokers
 
 import (
@@ -29,7 +30,7 @@ import (
 
 func TestMain(m *testing.M) {
 	slog.SetDefault(slog.New(slog.NewTextHandler(harness.LogOutput(), nil)))
-	harness.Main(m, nil)
+	harness.Main(m, map[string]func(){"matrix": matrixChild})
 }
 
 // adapter is what all three transports implement.
@@ -123,7 +124,7 @@ func listen(t *testing.T, tr transport.Transport, topic string, opts ...subscrib
 	return harness.Start(t, newBus(t, tr, harness.Subscribe(topic, seen.Handle, opts...))), seen
 }
 
-func message(topic, text string) *transport.Message {
+func newMessage(topic, text string) *transport.Message {
 	return &transport.Message{ID: cap.NewID(), Topic: topic, Headers: map[string]string{}, Body: []byte(`"` + text + `"`)}
 }
 
@@ -131,7 +132,7 @@ func message(topic, text string) *transport.Message {
 func send(t *testing.T, tr transport.Transport, topic string, texts ...string) {
 	t.Helper()
 	for _, text := range texts {
-		msgs := []*transport.Message{message(topic, text)}
+		msgs := []*transport.Message{newMessage(topic, text)}
 		harness.Eventually(t, "the message is sent", func() bool { return tr.Send(t.Context(), msgs)[0] == nil })
 	}
 }

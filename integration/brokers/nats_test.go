@@ -108,8 +108,8 @@ func TestNATSWithPlainClient(t *testing.T) {
 	stream, err := js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "order", Subjects: []string{"order.placed"}, Storage: jetstream.MemoryStorage})
 	harness.Must(t, err)
 	tr := closing(t, nats.New(cfg))
-	ours := message("order.placed", "ours")
-	if errs := tr.Send(t.Context(), []*transport.Message{ours, message("user.created", "")}); errs[0] != nil || !errors.Is(errs[1], transport.ErrUnroutable) {
+	ours := newMessage("order.placed", "ours")
+	if errs := tr.Send(t.Context(), []*transport.Message{ours, newMessage("user.created", "")}); errs[0] != nil || !errors.Is(errs[1], transport.ErrUnroutable) {
 		t.Fatalf("Send returned %v", errs)
 	}
 	raw, err := stream.GetLastMsgForSubject(t.Context(), "order.placed")
@@ -174,7 +174,7 @@ func TestNATSReportsLoss(t *testing.T) {
 	limited.Discard = jetstream.DiscardNew
 	_, err = js.UpdateStream(t.Context(), limited)
 	harness.Must(t, err)
-	if err := tr.Send(t.Context(), []*transport.Message{message("order.placed", "")})[0]; !errors.Is(err, transport.ErrBusy) {
+	if err := tr.Send(t.Context(), []*transport.Message{newMessage("order.placed", "")})[0]; !errors.Is(err, transport.ErrBusy) {
 		t.Errorf("Send to a full stream returned %v", err)
 	}
 

@@ -206,7 +206,7 @@ func TestRedisFullServerStillDelivers(t *testing.T) {
 	tr := closing(t, redis.New(redis.Config{URL: url}))
 	send(t, tr, "order.placed", "stored")
 	harness.Must(t, redisClient(t, url).ConfigSet(t.Context(), "maxmemory", "1").Err())
-	if err := tr.Send(t.Context(), []*transport.Message{message("order.placed", "")})[0]; !errors.Is(err, transport.ErrBusy) {
+	if err := tr.Send(t.Context(), []*transport.Message{newMessage("order.placed", "")})[0]; !errors.Is(err, transport.ErrBusy) {
 		t.Errorf("Send returned %v", err)
 	}
 	_, seen := listen(t, tr, "order.placed", subscribe.Ordered())

@@ -26,8 +26,8 @@ func guarantees() []guarantee {
 			shown(),
 		),
 		carrier: [4]proof{
-			shown("integration/matrix.TestMatrix/sqlite+memqueue"), shown("integration/matrix.TestMatrix/memstore+rabbitmq", "integration/delivery.TestRabbitMQ"),
-			shown("integration/matrix.TestMatrix/mariadb+watermill-amqp"), shown("integration/matrix.TestMatrix/postgres+sqlqueue", "integration/matrix.TestMatrix/mariadb+sqlqueue-mariadb"),
+			shown("integration/brokers.TestMatrix/sqlite+memqueue"), shown("integration/brokers.TestMatrix/memstore+rabbitmq", "integration/delivery.TestRabbitMQ"),
+			shown("integration/brokers.TestMatrix/mariadb+watermill-amqp"), shown("integration/brokers.TestMatrix/postgres+sqlqueue", "integration/brokers.TestMatrix/mariadb+sqlqueue-mariadb"),
 		},
 	}, {
 		title: "Duplicates are dropped",
@@ -46,7 +46,7 @@ func guarantees() []guarantee {
 		),
 		carrier: [4]proof{
 			shown("integration/tx.TestC133HandlerInTransaction"), shown("integration/recovery.TestSwarm", "integration/delivery.TestRabbitMQ"),
-			shown("integration/matrix.TestMatrix/mariadb+watermill-amqp"), shown("integration/matrix.TestMatrix/postgres+sqlqueue", "integration/matrix.TestMatrix/mariadb+sqlqueue-mariadb"),
+			shown("integration/brokers.TestMatrix/mariadb+watermill-amqp"), shown("integration/brokers.TestMatrix/postgres+sqlqueue", "integration/brokers.TestMatrix/mariadb+sqlqueue-mariadb"),
 		},
 	}, {
 		title: "Order of a key",
@@ -66,7 +66,7 @@ func guarantees() []guarantee {
 			shown("integration/recovery.TestSwarm/postgres", "integration/recovery.TestMessageThatKillsItsProcess"),
 			shown("integration/recovery.TestSwarm/mariadb"), proof{never: "it ends with its process: nobody is left to take over"}),
 		carrier: with(carried("the next receiver gets what the last one had in hand"),
-			shown(), shown("integration/recovery.TestSwarm"), shown("integration/matrix.TestMatrix/mariadb+watermill-amqp"), shown("integration/sqlqueue.TestAKilledConsumer")),
+			shown(), shown("integration/recovery.TestSwarm"), shown("integration/brokers.TestMatrix/mariadb+watermill-amqp"), shown("integration/sqlqueue.TestAKilledConsumer")),
 	}}, moreGuarantees()...)
 }
 

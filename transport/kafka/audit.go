@@ -108,5 +108,5 @@ func (t *Transport) detectLoss(ctx context.Context, group string, names []string
 			t.auditor.Lost(ctx, "Kafka deleted records of topic %s that group %s had not acknowledged", start.Topic, group)
 		}
 	})
-	return nil
+	return starts.Error()
 }

@@ -48,6 +48,9 @@ type Config struct {
 	// MaxMessageBytes limits a record with its key and headers, before compression. Keep it
 	// within the topics' max.message.bytes. Defaults to 1,000,000.
 	MaxMessageBytes int32
+	// Destination replaces the address in Traits.Destination, on which the instances of a
+	// service must agree. Set it to the previous value when only the address changes.
+	Destination string
 	// Logger reports lost messages and group errors. Defaults to slog.Default().
 	Logger *slog.Logger
 }

@@ -8,6 +8,7 @@
 package kafka
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -69,7 +70,8 @@ func (t *Transport) Traits() transport.Traits {
 		seeds, _ = t.client.OptValue(kgo.SeedBrokers).([]string)
 	}
 	return transport.Traits{
-		Name: "kafka", Destination: "kafka://" + strings.Join(slices.Sorted(slices.Values(seeds)), ",") + "/" + t.cfg.Prefix + t.cfg.Topic,
+		Name:        "kafka",
+		Destination: cmp.Or(t.cfg.Destination, "kafka://"+strings.Join(slices.Sorted(slices.Values(seeds)), ",")+"/"+t.cfg.Prefix+t.cfg.Topic),
 		Partitioned: true, OrderPerTopic: t.cfg.Topic == "", Wildcards: true, MaxMessage: int(t.cfg.MaxMessageBytes),
 	}
 }

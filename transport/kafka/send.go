@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -27,8 +28,8 @@ func (t *Transport) Send(ctx context.Context, msgs []*transport.Message) []error
 		defer cancel()
 		return cmp.Or(ctx.Err(), t.client.Ping(ctx))
 	})
-	sending, cancel := context.WithTimeout(ctx, broker.Timeout)
-	defer cancel()
+	sending, stop := t.untilOutage(ctx)
+	defer stop()
 	errs := make([]error, len(msgs))
 	records, indexes := make([]*kgo.Record, 0, len(msgs)), make([]int, 0, len(msgs))
 	topicErrs := map[string]error{}
@@ -60,6 +61,21 @@ func (t *Transport) Send(ctx context.Context, msgs []*transport.Message) []error
 		errs[indexes[n]] = sendError(fmt.Errorf("topic %s: %w", name, err), reachable)
 	}
 	return errs
+}
+
+// untilOutage returns the context of a send. It ends early if no broker can be reached, because
+// franz-go would retry until the deadline, which delays Stop and the circuit breaker.
+func (t *Transport) untilOutage(ctx context.Context) (_ context.Context, stop func()) {
+	ctx, cancel := context.WithTimeout(ctx, broker.Timeout)
+	var watcher sync.WaitGroup
+	watcher.Go(func() {
+		for broker.Sleep(ctx, time.Second) == nil {
+			if t.client.Ping(ctx) != nil {
+				cancel()
+			}
+		}
+	})
+	return ctx, func() { cancel(); watcher.Wait() }
 }
 
 // forgetTopic makes the next Send or Declare create a topic again.

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
@@ -46,7 +47,11 @@ func (t *Transport) declare(ctx context.Context, src transport.Source) (names []
 		return nil, classify(err)
 	}
 	t.sources.Store(src.Group, src)
-	if err := t.detectLoss(ctx, src.Group, names); needsOperator(err) { // a partition without a leader must not stop the others
+	err = t.detectLoss(ctx, src.Group, names)
+	for tries := 0; isDeleted(err) && tries < 20 && broker.Sleep(ctx, 50*time.Millisecond) == nil; tries++ {
+		err = t.detectLoss(ctx, src.Group, names) // a new topic takes a moment to appear in the metadata
+	}
+	if needsOperator(err) { // a partition without a leader must not stop the others
 		return nil, classify(err)
 	}
 	return names, nil

@@ -45,6 +45,9 @@ type Config struct {
 	// MaxMessageBytes limits the body and headers together. Defaults to 1 MiB, as does the
 	// server's max_payload.
 	MaxMessageBytes int
+	// Destination replaces the address in Traits.Destination, on which the instances of a
+	// service must agree. Set it to the previous value when only the address changes.
+	Destination string
 	// Logger reports lost messages and connection errors. Defaults to slog.Default().
 	Logger *slog.Logger
 }

@@ -58,8 +58,9 @@ func (t *Transport) ForVersion(version string) transport.Transport {
 // Traits implements transport.Transport.
 func (t *Transport) Traits() transport.Traits {
 	return transport.Traits{
-		Name: "nats", Destination: strings.TrimSuffix(address.Redact(t.cfg.URL), "/") + "/" + t.cfg.Stream,
-		Ordered: true, SingleActive: true, Wildcards: true, MaxMessage: t.cfg.MaxMessageBytes,
+		Name:        "nats",
+		Destination: cmp.Or(t.cfg.Destination, strings.TrimSuffix(address.Redact(t.cfg.URL), "/")+"/"+t.cfg.Stream),
+		Ordered:     true, SingleActive: true, Wildcards: true, MaxMessage: t.cfg.MaxMessageBytes,
 	}
 }
 

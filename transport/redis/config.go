@@ -46,6 +46,9 @@ type Config struct {
 	// MaxMessageBytes limits the body and headers together. Defaults to 512 MiB, as does the
 	// server's proto-max-bulk-len.
 	MaxMessageBytes int
+	// Destination replaces the address in Traits.Destination, on which the instances of a
+	// service must agree. Set it to the previous value when only the address changes.
+	Destination string
 	// Logger reports lost messages. Defaults to slog.Default().
 	Logger *slog.Logger
 }

@@ -61,8 +61,9 @@ func (t *Transport) ForVersion(version string) transport.Transport {
 // Traits implements transport.Transport.
 func (t *Transport) Traits() transport.Traits {
 	return transport.Traits{
-		Name: "redis", Destination: "redis://" + t.address + "/" + t.cfg.Prefix + t.cfg.Stream,
-		Ordered: true, SingleActive: true, OrderPerTopic: t.cfg.Stream == "", Wildcards: true,
+		Name:        "redis",
+		Destination: cmp.Or(t.cfg.Destination, "redis://"+t.address+"/"+t.cfg.Prefix+t.cfg.Stream),
+		Ordered:     true, SingleActive: true, OrderPerTopic: t.cfg.Stream == "", Wildcards: true,
 		MaxMessage: t.cfg.MaxMessageBytes,
 	}
 }

@@ -71,7 +71,12 @@ func literalTopics() []string {
 func checkMatching(e *env, patterns []string) {
 	groups := make([]*receiver, len(patterns))
 	for i, p := range patterns {
-		groups[i] = e.receive(fmt.Sprintf("g%d", i), 100, p)
+		groups[i] = e.start(fmt.Sprintf("g%d", i), 100, nil, p)
+		if !claimsDeclare(e.tr) || !e.tr.Traits().Partitioned {
+			groups[i].sync()
+		} else { // waiting for each group's rebalance would take long
+			e.declare(fmt.Sprintf("g%d", i), p)
+		}
 	}
 	all := e.receive("all", 100, e.supported(literalTopics())...) // so that every topic is taken
 	var msgs []*transport.Message

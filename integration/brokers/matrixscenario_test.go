@@ -1,4 +1,4 @@
-package matrix
+package brokers
 
 import (
 	"context"
@@ -278,6 +278,9 @@ func (p *pair) takeover(t *testing.T, args []string) {
 	p.once(t, "in work")
 	p.once(t, "not sent")
 	took, limit := time.Since(killed), harness.ShortLease+2*time.Second
+	if p.transport.Traits().Partitioned {
+		limit += lease // the broker reassigns partitions after the session timeout
+	}
 	t.Logf("taken over within %v", took)
 	if os.Getenv("GOCAP_MATRIX") != "all" {
 		limit = harness.Timeout // beside other tests, everything takes longer

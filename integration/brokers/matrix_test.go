@@ -1,4 +1,4 @@
-package matrix
+package brokers
 
 import (
 	"errors"
@@ -15,8 +15,11 @@ import (
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/memstore"
 	"github.com/capbus/gocap/transport"
+	"github.com/capbus/gocap/transport/kafka"
 	"github.com/capbus/gocap/transport/memqueue"
+	"github.com/capbus/gocap/transport/nats"
 	"github.com/capbus/gocap/transport/rabbitmq"
+	"github.com/capbus/gocap/transport/redis"
 	"github.com/capbus/gocap/transport/sqlqueue"
 	"github.com/capbus/gocap/transport/sqlqueue/mysqlqueue"
 	"github.com/capbus/gocap/transport/sqlqueue/pgqueue"
@@ -67,6 +70,27 @@ func matrixTransports() []matrixTransport {
 		place: func(t *testing.T, _ string) string { t.Helper(); return harness.NewMariaDB(t).FormatDSN() },
 		open: func(addr, _ string) (transport.Transport, func() error, error) {
 			tr := sqlqueue.New(sqlqueue.Config{Driver: mysqlqueue.Driver(), DSN: addr})
+			return tr, tr.Close, nil
+		},
+	}, {
+		name:  "kafka",
+		place: func(t *testing.T, _ string) string { t.Helper(); return startKafka(t).ListenAddrs()[0] },
+		open: func(addr, _ string) (transport.Transport, func() error, error) {
+			tr := kafka.New(kafka.Config{Brokers: addr, SessionTimeout: lease})
+			return tr, tr.Close, nil
+		},
+	}, {
+		name:  "nats",
+		place: func(t *testing.T, _ string) string { t.Helper(); return startNATS(t, nil).ClientURL() },
+		open: func(addr, _ string) (transport.Transport, func() error, error) {
+			tr := nats.New(nats.Config{URL: addr})
+			return tr, tr.Close, nil
+		},
+	}, {
+		name:  "redis",
+		place: func(t *testing.T, _ string) string { t.Helper(); return "redis://" + runRedis(t, "port", "") },
+		open: func(addr, _ string) (transport.Transport, func() error, error) {
+			tr := redis.New(redis.Config{URL: addr})
 			return tr, tr.Close, nil
 		},
 	}}

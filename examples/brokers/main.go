@@ -1,0 +1,99 @@
+// Command brokers runs the same business code on the transport that a flag selects.
+//
+//	go run ./examples/brokers -transport redis -address redis://localhost:6379
+package main
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"io"
+	"log"
+	"os"
+	"os/signal"
+
+	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/storage/sqlite"
+	"github.com/capbus/gocap/subscribe"
+	"github.com/capbus/gocap/transport"
+	"github.com/capbus/gocap/transport/kafka"
+	"github.com/capbus/gocap/transport/memqueue"
+	"github.com/capbus/gocap/transport/nats"
+	"github.com/capbus/gocap/transport/rabbitmq"
+	"github.com/capbus/gocap/transport/redis"
+)
+
+func main() {
+	name := flag.String("transport", "memory", "memory, kafka, nats, rabbitmq or redis")
+	address := flag.String("address", "", "the broker's address (default: its usual port on localhost)")
+	database := flag.String("db", "brokers.db", "the SQLite file")
+	flag.Parse()
+	if err := run(*name, *address, *database); err != nil {
+		log.Fatal(err)
+	}
+}
+
+// newTransport is the only code that depends on the broker.
+func newTransport(name, address string) (transport.Transport, error) {
+	switch name {
+	case "memory":
+		return memqueue.New(memqueue.Config{}), nil
+	case "kafka":
+		return kafka.New(kafka.Config{Brokers: address}), nil
+	case "nats":
+		return nats.New(nats.Config{URL: address}), nil
+	case "rabbitmq":
+		return rabbitmq.New(rabbitmq.Config{URL: address}), nil
+	case "redis":
+		return redis.New(redis.Config{URL: address}), nil
+	}
+	return nil, fmt.Errorf("unknown transport %q; use memory, kafka, nats, rabbitmq or redis", name)
+}
+
+type statusChange struct{ OrderID, Status string }
+
+func run(name, address, database string) (err error) {
+	ctx, finish := signal.NotifyContext(context.Background(), os.Interrupt)
+	defer finish()
+	tr, err := newTransport(name, address)
+	if err != nil {
+		return err
+	}
+	if closer, ok := tr.(io.Closer); ok {
+		defer func() { err = errors.Join(err, closer.Close()) }()
+	}
+	store, err := sqlite.Open(database, sqlite.Config{})
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, store.Close()) }()
+
+	orderID := cap.NewID()
+	cap.Subscribe("order.changed", func(_ context.Context, change statusChange) error {
+		fmt.Println("order", change.Status)
+		if change == (statusChange{orderID, "shipped"}) {
+			finish()
+		}
+		return nil
+	}, subscribe.Ordered())
+
+	bus, err := cap.New(cap.Options{Storage: store, Transport: tr, DefaultGroupName: "tracking"})
+	if err != nil {
+		return err
+	}
+	if err := bus.Start(ctx); err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, bus.Stop(context.WithoutCancel(ctx))) }()
+	for _, status := range []string{"placed", "paid", "shipped"} {
+		err := bus.InTx(ctx, func(ctx context.Context, tx cap.Tx) error {
+			return bus.Publish(ctx, tx, "order.changed", statusChange{orderID, status}, cap.WithKey(orderID))
+		})
+		if err != nil {
+			return err
+		}
+	}
+	<-ctx.Done()
+	return nil
+}
