@@ -9,8 +9,10 @@ import (
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/kversion"
 	"github.com/twmb/franz-go/pkg/sasl/scram"
 
@@ -131,13 +133,13 @@ func TestKafkaReportsLoss(t *testing.T) {
 	harness.Must(t, cluster.DeleteRecords("order.placed", 0, 1))
 	bus, seen := listen(t, tr, "order.placed")
 	seen.WaitFor(t, []string{"kept"})
-	wantLoss(t, bus, "deleted records of topic order.placed")
+	wantReason(t, bus, "deleted records of topic order.placed")
 	wantNote(t, bus, "retention.ms")
 
 	harness.Must(t, cluster.DeleteTopic("order.placed"))
 	send(t, tr, "order.placed", "recreated")
 	seen.WaitFor(t, []string{"recreated"})
-	wantLoss(t, bus, "was deleted")
+	wantReason(t, bus, "was deleted")
 }
 
 func TestKafkaRejectsOnlyTheBadMessage(t *testing.T) {
@@ -164,4 +166,19 @@ func TestKafkaLeaderChanges(t *testing.T) {
 		cluster.ShufflePartitionLeaders()
 		seen.WaitFor(t, ids)
 	}
+}
+
+// A single broker with the default offsets.topic.replication.factor has no coordinator.
+func TestKafkaWithoutCoordinator(t *testing.T) {
+	t.Parallel()
+	testenv.Full(t)
+	cluster := startKafka(t)
+	cluster.ControlKey(kmsg.FindCoordinator.Int16(), func(request kmsg.Request) (kmsg.Response, error, bool) {
+		cluster.KeepControl()
+		response := request.ResponseKind().(*kmsg.FindCoordinatorResponse)
+		response.Coordinators = []kmsg.FindCoordinatorResponseCoordinator{{Key: "g.v1", ErrorCode: kerr.CoordinatorNotAvailable.Code}}
+		return response, nil, true
+	})
+	bus, _ := listen(t, closing(t, kafka.New(kafka.Config{Brokers: cluster.ListenAddrs()[0], Options: []kgo.Opt{kgo.RequestRetries(1)}})), "order.placed")
+	wantReason(t, bus, "coordinator")
 }

@@ -186,7 +186,7 @@ func mentions(texts []string, part string) bool {
 	return slices.ContainsFunc(texts, func(text string) bool { return strings.Contains(text, part) })
 }
 
-func wantLoss(t *testing.T, bus *cap.Bus, part string) {
+func wantReason(t *testing.T, bus *cap.Bus, part string) {
 	t.Helper()
 	harness.Eventually(t, "Health reports: "+part, func() bool { h := bus.Health(t.Context()); return !h.OK && mentions(h.Reasons, part) })
 }

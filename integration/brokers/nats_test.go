@@ -168,7 +168,7 @@ func TestNATSReportsLoss(t *testing.T) {
 	send(t, tr, "order.placed", "deleted", "kept")
 	bus, seen := listen(t, tr, "order.placed")
 	seen.WaitFor(t, []string{"kept"})
-	wantLoss(t, bus, "group g.v1 may not have received")
+	wantReason(t, bus, "group g.v1 may not have received")
 	wantNote(t, bus, "discard policy")
 
 	limited.Discard = jetstream.DiscardNew
@@ -181,7 +181,7 @@ func TestNATSReportsLoss(t *testing.T) {
 	harness.Must(t, js.DeleteStream(t.Context(), "gocap"))
 	send(t, tr, "order.placed", "recreated")
 	seen.WaitFor(t, []string{"recreated"})
-	wantLoss(t, bus, "was deleted")
+	wantReason(t, bus, "was deleted")
 }
 
 func TestNATSClusterFailover(t *testing.T) {

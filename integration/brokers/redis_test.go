@@ -186,7 +186,7 @@ func TestRedisReportsLoss(t *testing.T) {
 	harness.Must(t, client.XTrimMaxLen(t.Context(), "order.placed", 1).Err())
 	bus, seen := listen(t, tr, "order.placed")
 	seen.Wait(t, 1)
-	wantLoss(t, bus, "group g.v1 may not have received")
+	wantReason(t, bus, "group g.v1 may not have received")
 	wantNote(t, bus, "appendonly")
 	wantNote(t, bus, "allkeys-lru")
 
@@ -197,7 +197,7 @@ func TestRedisReportsLoss(t *testing.T) {
 	send(t, tr, "order.placed", "flushed")
 	seen.Wait(t, 3)
 	seen.Exactly(t, []string{"kept", "rewound", "flushed"})
-	wantLoss(t, bus, "disappeared")
+	wantReason(t, bus, "disappeared")
 }
 
 func TestRedisFullServerStillDelivers(t *testing.T) {

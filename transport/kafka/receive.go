@@ -25,6 +25,8 @@ const (
 	// revokeWait is how long a rebalance waits for fetched records to be acknowledged. The
 	// next owner of the partition receives the others again.
 	revokeWait = time.Second
+	// maxRefreshFailures limits how long a missing leader or coordinator goes unreported.
+	maxRefreshFailures = 4
 )
 
 type partition struct {
@@ -51,6 +53,7 @@ type member struct {
 	src        transport.Source
 	consumer   *kgo.Client
 	subscribed []string
+	failures   int // consecutive ones, of refresh
 	commitErr  atomic.Pointer[error]
 
 	mu          sync.Mutex
@@ -73,6 +76,10 @@ func (t *Transport) Receive(ctx context.Context, src transport.Source, deliver f
 }
 
 func (m *member) run(ctx context.Context, deliver func(context.Context, []transport.Delivery)) (err error) {
+	// franz-go would wait silently for a coordinator that never comes.
+	if err := broker.Within(ctx, m.findCoordinator); err != nil {
+		return fmt.Errorf("find the coordinator of group %s: %w", m.src.Group, err)
+	}
 	lifetime, abort := context.WithCancel(context.WithoutCancel(ctx))
 	defer abort()
 	m.consumer, err = m.cfg.newClient(
@@ -96,6 +103,10 @@ func (m *member) run(ctx context.Context, deliver func(context.Context, []transp
 		receiver.Patterns = (&patternReader{transport: m.Transport, group: m.src.Group}).read
 	}
 	return receiver.Run(ctx, m.src, deliver)
+}
+
+func (m *member) findCoordinator(ctx context.Context) error {
+	return m.admin().FindGroupCoordinators(ctx, m.src.Group).Error()
 }
 
 func (m *member) fetch(ctx context.Context, limit int) ([]record, error) {
@@ -132,7 +143,7 @@ func (m *member) fetchError(ctx context.Context, failure kgo.FetchError) error {
 	_, session := errors.AsType[*kgo.ErrGroupSession](err)
 	_, network := errors.AsType[*net.OpError](err)
 	if (session || network) && !needsOperator(err) {
-		m.cfg.Logger.DebugContext(ctx, "Kafka group session interrupted; rejoining", slog.String("group", m.src.Group), slog.Any("err", err))
+		m.cfg.Logger.WarnContext(ctx, "Kafka group session interrupted; rejoining", slog.String("group", m.src.Group), slog.Any("err", err))
 		return nil
 	}
 	if isDeleted(err) {
@@ -217,6 +228,10 @@ func (m *member) refresh(ctx context.Context) error {
 	if err := m.commitErr.Load(); err != nil {
 		return fmt.Errorf("commit offsets: %w", *err)
 	}
+	if m.Check(ctx) != nil {
+		m.failures = 0
+		return nil // Health reports an outage, and leaving the group would delay the recovery
+	}
 	names, err := m.sourceTopics(ctx, m.src)
 	if err == nil {
 		if !slices.Equal(names, m.subscribed) {
@@ -225,7 +240,9 @@ func (m *member) refresh(ctx context.Context) error {
 		}
 		err = m.detectLoss(ctx, m.src.Group, names)
 	}
-	if needsOperator(err) {
+	if err == nil {
+		m.failures = 0
+	} else if m.failures++; needsOperator(err) || m.failures >= maxRefreshFailures {
 		return err
 	}
 	return nil

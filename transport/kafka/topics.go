@@ -47,6 +47,8 @@ func (t *Transport) declare(ctx context.Context, src transport.Source) (names []
 		return nil, classify(err)
 	}
 	t.sources.Store(src.Group, src)
+	ctx, cancelCheck := context.WithTimeout(ctx, broker.Timeout/2)
+	defer cancelCheck()
 	err = t.detectLoss(ctx, src.Group, names)
 	for tries := 0; isDeleted(err) && tries < 20 && broker.Sleep(ctx, 50*time.Millisecond) == nil; tries++ {
 		err = t.detectLoss(ctx, src.Group, names) // a new topic takes a moment to appear in the metadata

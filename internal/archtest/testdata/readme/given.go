@@ -99,7 +99,7 @@ var (
 	shop struct {
 		PayBack func(context.Context, OrderCancelled) error
 	}
-	kafka struct {
+	kafkaPublisher struct {
 		NewSubscriber func(amqp.Config, watermill.LoggerAdapter) (message.Subscriber, error)
 	}
 )
