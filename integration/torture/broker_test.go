@@ -40,7 +40,7 @@ type broker struct {
 const exchange = "gocap-torture"
 
 func brokers() []broker {
-	return []broker{{
+	return append([]broker{{
 		name: "rabbitmq", server: testenv.RabbitMQ, own: testenv.StartRabbitMQ, shared: true,
 		open: func(addr, via string) (transport.Transport, func() error, error) {
 			cfg := rabbitmq.Config{URL: addr, Exchange: exchange, RefreshInterval: time.Second, ConfirmTimeout: 20 * time.Second}
@@ -74,7 +74,7 @@ func brokers() []broker {
 			return tr, func() error { _ = tr.Close(); return db.Close() }, nil
 		},
 		listen: listenSQL,
-	}}
+	}}, logBrokers()...)
 }
 
 // raw is what an independent consumer has seen.

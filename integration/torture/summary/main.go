@@ -27,6 +27,9 @@ func goals() []goal {
 		{"sqlite+memqueue", 1000, 0},
 		{"mariadb+rabbitmq", 300, 50},
 		{"postgres+sqlqueue", 300, 50},
+		{"postgres+kafka", 300, 50},
+		{"postgres+nats", 300, 50},
+		{"postgres+redis", 300, 50},
 	}
 }
 
