@@ -90,7 +90,7 @@ linters:
         linters: [staticcheck]
         text: "SA1019: .*processor\\."
       # Programs print, and are where contexts begin.
-      - path: ^(examples|internal/cmd)/
+      - path: ^(bench|examples|internal/cmd)/
         linters: [forbidigo]
         text: (fmt\.Print|context\.Background)
       # Examples and benchmarks have no t.Context(); where a test has one,

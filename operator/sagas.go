@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/capbus/gocap/saga/sagastate"
@@ -68,6 +69,31 @@ func (o *Operator) Saga(ctx context.Context, name, id string) (s *sagastate.Saga
 	return s, nil
 }
 
+// UnservedSagaVersions returns the versions of a definition that have sagas in progress
+// but no running coordinator. It reads all those sagas.
+func (o *Operator) UnservedSagaVersions(ctx context.Context, name string) (versions []string, err error) {
+	store, err := sagastate.Open(o.storage)
+	if err != nil {
+		return nil, fmt.Errorf("operator: sagas: %w", err)
+	}
+	definitions, err := store.UnfinishedDefinitions(ctx, name)
+	if err != nil {
+		return nil, fmt.Errorf("operator: sagas: %w", err)
+	}
+	instances, err := o.Instances(ctx)
+	if err != nil {
+		return nil, err
+	}
+	for _, definition := range definitions {
+		version, _, _ := strings.Cut(definition, "-")
+		coordinates := func(s Subscription) bool { return strings.HasSuffix(s.Topic, sagastate.ReplyTopic(name, version)) }
+		if !slices.ContainsFunc(instances, func(in Instance) bool { return in.Unreported || slices.ContainsFunc(in.Subscriptions, coordinates) }) {
+			versions = append(versions, version)
+		}
+	}
+	return slices.Compact(versions), nil
+}
+
 // RetrySaga sends the commands that need attention again. A coordinator does so at its
 // next poll.
 func (o *Operator) RetrySaga(ctx context.Context, name, id string) (Result, error) {
@@ -76,7 +102,7 @@ func (o *Operator) RetrySaga(ctx context.Context, name, id string) (Result, erro
 
 // ResolveSaga declares that a step's command, which needs attention, has been carried out
 // by hand, so the saga continues without it. For a cancel command, it declares that the
-// action has no effect. The note is kept in the audit log.
+// action has no effect. A resolved action has no result. The note is kept in the audit log.
 func (o *Operator) ResolveSaga(ctx context.Context, name, id, step, note string) (Result, error) {
 	if step == "" || note == "" {
 		return Result{}, fmt.Errorf("operator: resolve saga: %w: name the step, and note what was done", ErrInvalid)

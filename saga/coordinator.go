@@ -44,13 +44,9 @@ func (c *coordinator[D]) Prepare(ctx context.Context) error {
 	if err := c.def.Validate(); err != nil {
 		return err
 	}
-	var unfinished []string
-	for _, status := range []Status{Running, Compensating, NeedsAttention} {
-		stored, err := sessionOf(ctx).store.SagaDefinitions(ctx, c.def.Name, string(status))
-		if err != nil {
-			return fmt.Errorf("saga %s: %w", c.def.Name, err)
-		}
-		unfinished = append(unfinished, stored...)
+	unfinished, err := sessionOf(ctx).store.UnfinishedDefinitions(ctx, c.def.Name)
+	if err != nil {
+		return fmt.Errorf("saga %s: %w", c.def.Name, err)
 	}
 	// If a rolling deployment has left sagas of two definitions, each must be able to start.
 	sameVersion := func(identity string) bool { return strings.HasPrefix(identity, c.def.version()+"-") }
@@ -69,11 +65,15 @@ func (c *coordinator[D]) handle(ctx context.Context, r reply) error {
 	if err := r.validate(); err != nil {
 		return subscribe.Reject(err)
 	}
+	step := slices.IndexFunc(c.def.Steps, func(s Step[D]) bool { return s.Name == r.Step })
+	if step < 0 {
+		return subscribe.Reject(fmt.Errorf("saga %s has no step %.100q", c.def.Name, r.Step))
+	}
 	tx, err := storage.TxFromContext(ctx)
 	if err != nil {
 		return err
 	}
-	return c.change(ctx, s, tx, r.ID, r.Run, func(t *transition[D]) bool { return t.reply(r) })
+	return c.change(ctx, s, tx, r.ID, r.Run, func(t *transition[D]) bool { return t.reply(step, r) })
 }
 
 func (c *coordinator[D]) notify(ctx context.Context, s session, r reply) error {
@@ -162,6 +162,7 @@ func (c *coordinator[D]) Run(ctx context.Context) {
 			log.Warn(ctx, "checking saga deadlines failed; retrying", "", slog.String("saga", c.def.Name), slog.String("id", id), slog.Any("err", err))
 		}
 	}
+	warn("", c.warnOfUnservedVersions(ctx, s))
 	q := storage.SagaQuery{SagaKey: storage.SagaKey{Name: c.def.Name}, Definition: c.identity, Limit: pollBatch}
 	for q.BeforeRun != "" || backoff.Sleep(ctx, s.bus.Options().PollInterval) {
 		q.DueBy = time.Now()
@@ -181,6 +182,21 @@ func (c *coordinator[D]) Run(ctx context.Context) {
 			q.BeforeRun = due[pollBatch-1].Run
 		}
 	}
+}
+
+func (c *coordinator[D]) warnOfUnservedVersions(ctx context.Context, s session) error {
+	ctx, cancel := context.WithTimeout(ctx, storageTimeout)
+	defer cancel()
+	op, err := s.bus.Operator()
+	if err != nil {
+		return nil // Health still reports overdue sagas
+	}
+	versions, err := op.UnservedSagaVersions(ctx, c.def.Name)
+	if len(versions) > 0 {
+		s.bus.Options().Logger.LogAttrs(ctx, slog.LevelWarn, "unfinished sagas have no running coordinator; deploy the definition that started them",
+			slog.String("saga", c.def.Name), slog.Any("versions", versions))
+	}
+	return err
 }
 
 // Inspect covers every version of the definition, so it finds those that are not deployed.

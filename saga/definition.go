@@ -16,6 +16,7 @@ import (
 	"regexp"
 	"time"
 
+	"github.com/capbus/gocap/saga/sagastate"
 	"github.com/capbus/gocap/transport"
 )
 
@@ -108,7 +109,7 @@ func (d Definition[D]) retention() time.Duration      { return cmp.Or(d.Retentio
 
 func (d Definition[D]) version() string { return fmt.Sprint("v", cmp.Or(d.Version, 1)) }
 
-func (d Definition[D]) replyTopic() string { return "saga." + d.Name + "." + d.version() }
+func (d Definition[D]) replyTopic() string { return sagastate.ReplyTopic(d.Name, d.version()) }
 
 var validName = regexp.MustCompile(`^[\w-]{1,100}$`)
 

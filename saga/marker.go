@@ -30,6 +30,9 @@ type marker struct {
 	Reason      string            `json:"reason,omitempty"`
 	RefusedIn   string            `json:"refused_in,omitempty"` // the id of the message that got the refusal
 	ValidUntil  time.Time         `json:"valid_until"`
+	// Failed holds the retries of the last command of each operation that failed
+	// permanently. Only a command with more may run.
+	Failed map[sagastate.Op]int `json:"failed,omitempty"`
 }
 
 // after returns the marker after a command has succeeded, and whether its handler runs.
@@ -62,20 +65,24 @@ func (m marker) reply(c command) reply {
 	return r
 }
 
+func (c command) markerKey() storage.SagaKey {
+	return storage.SagaKey{Name: markerName, ID: c.Run + "/" + c.Step}
+}
+
 func (m marker) record(c command) (storage.SagaRecord, error) {
 	content, err := json.Marshal(m)
 	return storage.SagaRecord{
-		SagaKey: storage.SagaKey{Name: markerName, ID: c.Run + "/" + c.Step}, Content: content,
+		SagaKey: c.markerKey(), Content: content,
 		Keep: max(time.Until(m.ValidUntil.Add(clockMargin)), clockMargin),
 	}, err
 }
 
-func (s session) insertMarker(ctx context.Context, tx storage.Tx, c command, m marker) (key storage.SagaKey, inserted bool, err error) {
+func (s session) insertMarker(ctx context.Context, tx storage.Tx, c command, m marker) (inserted bool, err error) {
 	record, err := m.record(c)
 	if err == nil {
 		inserted, err = s.store.InsertSaga(ctx, tx.Value(), record)
 	}
-	return record.SagaKey, inserted, err
+	return inserted, err
 }
 
 func (s session) updateMarker(ctx context.Context, tx storage.Tx, c command, m marker) error {
@@ -90,21 +97,49 @@ func (s session) updateMarker(ctx context.Context, tx storage.Tx, c command, m m
 // first command of a step costs one statement.
 func (s session) mark(ctx context.Context, tx storage.Tx, c command) (m marker, run bool, err error) {
 	m, run = marker{}.after(c)
-	key, inserted, err := s.insertMarker(ctx, tx, c, m)
+	inserted, err := s.insertMarker(ctx, tx, c, m)
 	if inserted && time.Now().After(c.ValidUntil) {
 		err = subscribe.Reject(errors.New("saga: the command is older than the saga's Retention, so it may have run already; check the step and resolve it by hand"))
 	}
 	if err != nil || inserted {
 		return m, run, err
 	}
-	content, err := s.store.LockSaga(ctx, tx, key)
+	content, err := s.store.LockSaga(ctx, tx, c.markerKey())
 	if err != nil {
 		return m, false, err
 	}
 	var stored marker
 	if err := json.Unmarshal(content, &stored); err != nil {
-		return m, false, fmt.Errorf("saga: the marker %s is damaged or has just expired: %w", key.ID, err)
+		return m, false, fmt.Errorf("saga: the marker %s is damaged or has just expired: %w", c.markerKey().ID, err)
 	}
 	m, run = stored.after(c)
+	if retries, failed := m.Failed[c.Op]; run && failed && c.Retries <= retries {
+		return m, false, subscribe.Reject(errAwaitsOperator)
+	}
 	return m, run, s.updateMarker(ctx, tx, c, m)
+}
+
+var errAwaitsOperator = errors.New("saga: this command has failed permanently and may have been done by hand; " +
+	"retry or resolve the saga on its coordinator (gocap saga retry) instead of retrying this message")
+
+// markFailed keeps a command that must succeed from running again until the coordinator
+// repeats it. An operator can then do its work by hand without racing a retry of its message.
+func (s session) markFailed(ctx context.Context, tx storage.Tx, c command) error {
+	m := marker{ValidUntil: c.ValidUntil, Failed: map[sagastate.Op]int{}}
+	if (c.MustSucceed || c.ActionSucceeded) && time.Now().Before(c.ValidUntil) {
+		if _, err := s.insertMarker(ctx, tx, c, m); err != nil {
+			return err
+		}
+	}
+	content, err := s.store.LockSaga(ctx, tx, c.markerKey())
+	if err != nil || content == nil { // the step has had no effect, or the command has expired
+		return err
+	}
+	if err := json.Unmarshal(content, &m); err != nil {
+		return err
+	}
+	if m.Failed[c.Op] = max(m.Failed[c.Op], c.Retries); c.ValidUntil.After(m.ValidUntil) {
+		m.ValidUntil = c.ValidUntil
+	}
+	return s.updateMarker(ctx, tx, c, m)
 }

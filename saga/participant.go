@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"runtime/debug"
 	"slices"
 
 	"github.com/capbus/gocap/cap"
@@ -95,8 +96,8 @@ func (p participant[P]) handle(ctx context.Context, c command) error {
 		return err
 	}
 	s := sessionOf(ctx)
-	if err = p.run(ctx, s, tx, c); err == nil {
-		return nil
+	if err = p.run(ctx, s, tx, c); err == nil || errors.Is(err, errAwaitsOperator) {
+		return err
 	}
 	_ = tx.Rollback() // what follows must outlast the handler's work
 	refusal, refused := errors.AsType[*refusalError](err)
@@ -106,15 +107,24 @@ func (p participant[P]) handle(ctx context.Context, c command) error {
 		return s.refuse(ctx, c, refusal.reason)
 	}
 	// If this reply is lost, the coordinator's deadline has the same effect.
-	if info, _ := cap.InfoFromContext(ctx); ctx.Err() == nil && consumer.FailsPermanently(err, info.Attempt >= extension.MaxAttempts(ctx)) {
-		return errors.Join(err, s.inTx(ctx, func(ctx context.Context, tx storage.Tx) error {
+	interrupted := ctx.Err() != nil && !errors.Is(context.Cause(ctx), context.DeadlineExceeded)
+	if info, _ := cap.InfoFromContext(ctx); !interrupted && consumer.FailsPermanently(err, info.Attempt >= extension.MaxAttempts(ctx)) {
+		return errors.Join(err, s.inTx(context.WithoutCancel(ctx), func(ctx context.Context, tx storage.Tx) error {
+			if err := s.markFailed(ctx, tx, c); err != nil {
+				return err
+			}
 			return s.reply(ctx, tx, c, reply{Info: c.Info, Outcome: sagastate.Failed, Reason: storage.CleanError(err.Error())})
 		}))
 	}
 	return err
 }
 
-func (p participant[P]) run(ctx context.Context, s session, tx storage.Tx, c command) error {
+func (p participant[P]) run(ctx context.Context, s session, tx storage.Tx, c command) (err error) {
+	defer func() {
+		if v := recover(); v != nil { // the coordinator must learn of this failure too
+			err = fmt.Errorf("handler panicked: %v\n%s", v, debug.Stack())
+		}
+	}()
 	m, run, err := s.mark(ctx, tx, c)
 	if info, _ := cap.InfoFromContext(ctx); err != nil || m.RefusedIn == info.Message.ID {
 		return err
@@ -143,7 +153,7 @@ func (s session) refuse(ctx context.Context, c command, reason string) error {
 	info, _ := cap.InfoFromContext(ctx)
 	m := marker{Action: sagastate.Refused, Reason: reason, RefusedIn: info.Message.ID, ValidUntil: c.ValidUntil}
 	err := s.inTx(ctx, func(ctx context.Context, tx storage.Tx) error {
-		if _, inserted, err := s.insertMarker(ctx, tx, c, m); err != nil || !inserted {
+		if inserted, err := s.insertMarker(ctx, tx, c, m); err != nil || !inserted {
 			return err
 		}
 		return s.reply(ctx, tx, c, m.reply(c))

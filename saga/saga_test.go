@@ -149,6 +149,8 @@ func TestAFailedCompensationNeedsAttention(t *testing.T) {
 				w.Errorf("%+v, %v", r, err)
 			}
 			w.returns("undo-b", 0, nil)
+			w.repeatMessages() // an operator may be doing the work by hand
+			w.after(time.Second, saga.NeedsAttention, "do-a do-b")
 			effects := "do-a do-b undo-b undo-a"
 			var err error
 			if resolve {
@@ -163,6 +165,36 @@ func TestAFailedCompensationNeedsAttention(t *testing.T) {
 			w.after(time.Minute, saga.Compensated, effects)
 		})
 	}
+}
+
+func TestAFailedForwardStepRunsOnlyWhenTheSagaIsRetried(t *testing.T) {
+	t.Parallel()
+	def := definition{Name: "order", Steps: []step{final("a"), final("b")}}
+	def.Steps[0].PointOfNoReturn, def.Steps[1].Timeout = true, 0
+	inWorld(t, def, func(w *world) {
+		w.on("do-b", func(context.Context) error { panic("broken") })
+		w.start("1")
+		w.after(5*time.Minute, saga.NeedsAttention, "do-a")
+		w.returns("do-b", 0, nil)
+		w.repeatMessages()
+		w.after(time.Second, saga.NeedsAttention, "do-a")
+		_, err := w.operator(w.coordinator).RetrySaga(w.Context(), "order", "1")
+		w.must(err)
+		w.after(10*time.Second, saga.Completed, "do-a do-b")
+	})
+}
+
+func TestAMalformedReplyFailsVisibly(t *testing.T) {
+	t.Parallel()
+	inWorld(t, abc(), func(w *world) {
+		for step, outcome := range map[string]string{"A": "succeeded", "a": "ok"} {
+			w.must(w.other.Publish(w.Context(), cap.NoTx, "saga.order.v1", map[string]string{"id": "1", "run": "r", "op": "action", "step": step, "outcome": outcome}))
+		}
+		time.Sleep(time.Second)
+		if f, err := w.operator(w.coordinator).Failures(w.Context(), operator.Filter{Box: operator.Received}); err != nil || len(f.Groups) != 2 {
+			w.Errorf("%+v, %v", f, err)
+		}
+	})
 }
 
 func TestAPanicInTheDefinitionNeedsAttention(t *testing.T) {

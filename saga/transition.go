@@ -24,12 +24,8 @@ type transition[D any] struct {
 	newlyStuck bool
 }
 
-// reply applies a reply, and reports false for one that is late or a duplicate.
-func (t *transition[D]) reply(r reply) bool {
-	i := slices.IndexFunc(t.saga.Steps, func(s sagastate.Step) bool { return s.Name == r.Step })
-	if i < 0 {
-		return false
-	}
+// reply applies the reply to a step, and reports false for one that is late or a duplicate.
+func (t *transition[D]) reply(i int, r reply) bool {
 	call := t.saga.Steps[i].InFlight()
 	if call == nil || call.Op != r.Op {
 		return false
@@ -57,6 +53,7 @@ func (t *transition[D]) tick() {
 		switch call := step.InFlight(); {
 		case call == nil:
 		case call.Repair == sagastate.Retry:
+			call.Retries++
 			t.send(i, call)
 		case call.Repair == sagastate.Resolve:
 			t.resolve(i, call)
@@ -113,7 +110,7 @@ func (t *transition[D]) abort(i int, call *sagastate.Call) {
 }
 
 func (t *transition[D]) end(call *sagastate.Call, outcome sagastate.Outcome, reason string) {
-	*call = sagastate.Call{Op: call.Op, StartedAt: call.StartedAt, ValidUntil: call.ValidUntil, EndedAt: t.now, Outcome: outcome, Error: reason}
+	*call = sagastate.Call{Op: call.Op, StartedAt: call.StartedAt, ValidUntil: call.ValidUntil, Retries: call.Retries, EndedAt: t.now, Outcome: outcome, Error: reason}
 }
 
 // stick leaves the call in flight, so that a late success still continues the saga.
@@ -235,7 +232,7 @@ func (s Step[D]) command(op sagastate.Op) Command[D] {
 func (t *transition[D]) command(i int, call *sagastate.Call) command {
 	return command{
 		Info:    Info{Saga: t.saga.Name, ID: t.saga.ID, Run: t.saga.Run, Step: t.def.Steps[i].Name, Op: call.Op},
-		ReplyTo: t.def.replyTopic(), ValidUntil: call.ValidUntil,
+		ReplyTo: t.def.replyTopic(), ValidUntil: call.ValidUntil, Retries: call.Retries,
 		MustSucceed: call.Op == sagastate.Action && t.def.forwardOnly(i), ActionSucceeded: t.actionSucceeded(i),
 	}
 }

@@ -35,6 +35,7 @@ type command struct {
 
 	ReplyTo         string          `json:"reply_to"`
 	ValidUntil      time.Time       `json:"valid_until"`
+	Retries         int             `json:"retries,omitempty"`
 	MustSucceed     bool            `json:"must_succeed,omitempty"`
 	ActionSucceeded bool            `json:"action_succeeded,omitempty"`
 	Resolves        sagastate.Op    `json:"resolves,omitempty"`

@@ -18,10 +18,20 @@ func TestSagasAreRetriedAndResolved(t *testing.T) {
 		if s.store.DB().Migrator().HasTable("cap_sagas") {
 			t.Error("a service without sagas has their table")
 		}
+		s.run(0, "migrate sagas --sql").has("CREATE TABLE", "cap_sagas")
+		s.run(0, "migrate sagas")
+		if !s.store.DB().Migrator().HasTable("cap_sagas") {
+			t.Error("the table was not created")
+		}
 		bus := harness.StartBus(t, s.store, queue, harness.WithSubscriptions(checkout.Subscriptions()...))
 		checkout.Start(t, bus, "first")
 		checkout.Start(t, bus, "second")
-		s.run(cli.ExitProblems, "doctor").has("sagas need attention")
+		if s.run(cli.ExitProblems, "doctor").contains("no running coordinator") {
+			t.Error("the coordinator was not found")
+		}
+		harness.Stop(t, bus)
+		s.run(cli.ExitProblems, "doctor").has("sagas need attention", "checkout v1 have no running coordinator")
+		harness.Must(t, bus.Start(t.Context()))
 		s.run(0, "saga list --status attention").has("first", "second", "the warehouse is closed")
 		s.run(0, "saga show checkout first").has("stock compensate attention", "payment action refused", "not started")
 		s.run(cli.ExitNotFound, "saga retry checkout third")

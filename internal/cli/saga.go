@@ -4,12 +4,14 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/capbus/gocap/operator"
 	"github.com/capbus/gocap/saga/sagastate"
+	"github.com/capbus/gocap/storage"
 )
 
 func (a *app) sagaCommand() *cobra.Command {
@@ -79,7 +81,8 @@ func (a *app) sagaResolveCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "resolve NAME ID STEP --note TEXT", Short: "Continue a saga after doing a step's work by hand", Args: cobra.ExactArgs(3),
 		Long: `Declare that the step's command, which needs attention, has been carried out by hand.
-For a cancel command, declare that the step's action has no effect.`,
+For a cancel command, declare that the step's action has no effect.
+A resolved action has no result, so later steps see empty values in its place.`,
 		Example: "  gocap saga resolve checkout order-17 payment --note 'refunded by bank transfer'",
 	}
 	note := cmd.Flags().String("note", "", "what was done, for the audit log (required)")
@@ -99,10 +102,44 @@ func (a *app) printSagaRepair(result operator.Result, err error) error {
 	return a.print(result, table{{"Recorded. The saga continues at its coordinator's next poll."}})
 }
 
-func (d doctor) checkSagas(ctx context.Context) ([]finding, error) {
-	stuck, err := d.db.Sagas(ctx, operator.SagaFilter{Status: sagastate.NeedsAttention, Limit: 1})
-	if len(stuck) == 0 {
-		return nil, err
+func (d doctor) checkSagas(ctx context.Context) (findings []finding, err error) {
+	var names []string
+	for _, status := range []sagastate.Status{sagastate.NeedsAttention, sagastate.Running, sagastate.Compensating} {
+		sagas, err := d.db.Sagas(ctx, operator.SagaFilter{Status: status, Limit: storage.MaxPage})
+		if err != nil {
+			return findings, err
+		}
+		for _, s := range sagas {
+			names = append(names, s.Name)
+		}
+		if status == sagastate.NeedsAttention && len(sagas) > 0 {
+			findings = append(findings, problem("sagas need attention, such as "+sagas[0].Name+" "+sagas[0].ID,
+				"Run 'gocap saga list --status attention', then retry or resolve each."))
+		}
 	}
-	return []finding{problem("sagas need attention, such as "+stuck[0].Name+" "+stuck[0].ID, "Run 'gocap saga list --status attention', then retry or resolve each.")}, nil
+	slices.Sort(names)
+	for _, name := range slices.Compact(names) {
+		versions, err := d.db.UnservedSagaVersions(ctx, name)
+		if err != nil {
+			return findings, err
+		}
+		for _, version := range versions {
+			findings = append(findings, problem("unfinished sagas of "+name+" "+version+" have no running coordinator", "Deploy the Coordinator of that version."))
+		}
+	}
+	return findings, nil
+}
+
+func (a *app) migrateSagasCommand() *cobra.Command {
+	cmd := &cobra.Command{Use: "sagas", Short: "Create the table for a saga coordinator or participant", Args: cobra.NoArgs}
+	printSQL := cmd.Flags().Bool("sql", false, "print the SQL instead")
+	cmd.RunE = a.withDatabase(func(ctx context.Context, db database, _ []string) error {
+		if !*printSQL {
+			return db.store.MigrateSagas(ctx)
+		}
+		schema, err := db.store.SagaSchema()
+		_, _ = fmt.Fprint(a.out, schema)
+		return err
+	})
+	return cmd
 }

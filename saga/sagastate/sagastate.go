@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/capbus/gocap/storage"
@@ -104,6 +105,7 @@ type Call struct {
 	EndedAt    time.Time `json:"ended_at,omitzero"`
 	Outcome    Outcome   `json:"outcome,omitempty"` // empty while in flight
 	Error      string    `json:"error,omitempty"`
+	Retries    int       `json:"retries,omitempty"` // by operators
 	// Stuck means that the call needs attention. Repair replaces it, from an operator's
 	// request until a coordinator applies that.
 	Stuck  bool   `json:"stuck,omitempty"`
@@ -219,3 +221,19 @@ func (s Store) Lock(ctx context.Context, tx storage.Tx, name, id string) (*Saga,
 	}
 	return decode(content)
 }
+
+// UnfinishedDefinitions returns the definitions of a name that have sagas in progress.
+func (s Store) UnfinishedDefinitions(ctx context.Context, name string) (all []string, err error) {
+	for _, status := range []Status{Running, Compensating, NeedsAttention} {
+		definitions, err := s.SagaDefinitions(ctx, name, string(status))
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, definitions...)
+	}
+	slices.Sort(all)
+	return slices.Compact(all), nil
+}
+
+// ReplyTopic is the topic of the coordinator for a version, such as "v1".
+func ReplyTopic(name, version string) string { return "saga." + name + "." + version }

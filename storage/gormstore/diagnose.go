@@ -39,6 +39,10 @@ func (s *Store) MissingGrants(ctx context.Context) ([]Grant, error) {
 	if err != nil || s.d.Name() == "sqlite" {
 		return nil, err
 	}
+	// MySQL denies access to a table that does not exist, and hides one without any grant.
+	if s.d.Name() != "mysql" {
+		list = append(list, Migration{Up: s.sagas.Create})
+	}
 	var missing []Grant
 	for _, m := range list {
 		// The migration table is only read, which Check verifies.
