@@ -1,6 +1,7 @@
 package consumer
 
 import (
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -127,10 +128,20 @@ func (c *Consumer) ifSharing(limit pollLimit) pollLimit {
 }
 
 // Room returns the subscriptions with capacity for polled rows without a key.
-func (c *Consumer) Room() []storage.Lane { return c.room(c.ifSharing((*route).sharedLimit)) }
+func (c *Consumer) Room() []storage.Lane {
+	c.pollerWaits.Store(true) // first, so that capacity freed meanwhile is signalled
+	queues := c.room(c.ifSharing((*route).sharedLimit))
+	c.pollerWaits.Store(len(queues) < len(c.queues))
+	return queues
+}
 
 // KeyRoom returns each active subscription's capacity for rows with a key.
-func (c *Consumer) KeyRoom() []KeyRoom { return c.keyRoom(c.ifSharing((*route).sharedLimit)) }
+func (c *Consumer) KeyRoom() []KeyRoom {
+	c.keyPollerWaits.Store(true)
+	queues := c.keyRoom(c.ifSharing((*route).sharedLimit))
+	c.keyPollerWaits.Store(slices.ContainsFunc(queues, func(q KeyRoom) bool { return q.Limit == 0 }))
+	return queues
+}
 
 // OtherVersions is a Consumer as the pollers of additional versions see it.
 type OtherVersions struct{ *Consumer }
@@ -179,12 +190,13 @@ func (c *Consumer) keyRoom(limit pollLimit) []KeyRoom {
 	return queues
 }
 
-// attempted is called when a worker has finished an attempt and left the queue.
-func (rt *route) attempted(took time.Duration) {
-	_, known := rt.duration.get()
-	rt.duration.add(took)
-	if c := rt.group.c; c.sharing != nil && (!known || rt.capacity().slow) {
+// capacityFreed wakes the pollers that lacked capacity. Waking them for every message
+// would cost a pass over all subscriptions each time.
+func (c *Consumer) capacityFreed() {
+	if c.pollerWaits.Load() {
 		signal(c.freed)
+	}
+	if c.keyPollerWaits.Load() {
 		signal(c.keyFree)
 	}
 }

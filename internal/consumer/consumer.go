@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"context"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/capbus/gocap/internal/engine"
@@ -71,6 +72,8 @@ type Consumer struct {
 	keyFree      chan struct{}
 	reassigners  []*reassigner
 	handlersDone chan struct{}
+
+	pollerWaits, keyPollerWaits atomic.Bool // see capacityFreed
 }
 
 type queueKey struct{ group, subscriber string }
@@ -255,7 +258,7 @@ func (c *Consumer) onFreed(rs []*engine.Row) {
 		}
 		rt.group.leave(r)
 	}
-	signal(c.freed)
+	c.capacityFreed()
 }
 
 // WithPrefix prepends a configured prefix to a group or topic name.

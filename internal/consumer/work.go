@@ -36,7 +36,8 @@ func (g *group) workOnce(next, work context.Context) bool {
 	begun := time.Now()
 	defer func() {
 		g.queue.Done(rt)
-		rt.attempted(time.Since(begun))
+		rt.duration.add(time.Since(begun))
+		g.c.capacityFreed()
 	}()
 	rt.run(work, rs[0])
 	return true

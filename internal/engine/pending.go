@@ -23,13 +23,18 @@ type pendingWork struct {
 type pendingQuery struct {
 	storage.GlanceQuery
 
-	keysSeen func() // may be nil
+	keyed    map[queueKey]bool // the queues of Keys
+	keysSeen func()            // may be nil
 }
 
 // Ask sets the queues to check for rows with a key, and the groups to check for
 // unmatched rows. It is called before Run.
 func (k *Renewer) Ask(keys []storage.Lane, groups []string) {
 	k.pendingQuery.GlanceQuery = storage.GlanceQuery{Keys: keys, Groups: groups}
+	k.pendingQuery.keyed = make(map[queueKey]bool, len(keys))
+	for _, l := range keys {
+		k.pendingQuery.keyed[queueKey{group: l.Group, subscriber: l.Subscriber}] = true
+	}
 }
 
 // OnKeys registers f to be called when rows with a key appear. f must not block. It is
@@ -65,7 +70,7 @@ func (t *Lease) Glance(ctx context.Context, lanes []storage.Lane, locked bool, h
 func (t *Lease) NoKeys(lanes []storage.Lane) (until time.Time, ok bool) {
 	s := &t.pendingWork
 	for _, l := range lanes {
-		if !slices.ContainsFunc(s.pendingQuery.Keys, func(k storage.Lane) bool { return k.Group == l.Group && k.Subscriber == l.Subscriber }) {
+		if !s.pendingQuery.keyed[queueKey{group: l.Group, subscriber: l.Subscriber}] {
 			return time.Time{}, false
 		}
 	}

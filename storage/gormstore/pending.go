@@ -23,7 +23,7 @@ func (m *member) Glance(ctx context.Context, q storage.GlanceQuery) (storage.Gla
 	all := dialect.PendingQuery{Own: q.Lanes, Orphans: orphans, Keys: q.Keys, Groups: q.Groups}
 	seen := storage.Glance{Next: -1}
 	for all.Any() {
-		part := all.Cut(dialect.MaxLanes)
+		part := all.Cut(max(dialect.MaxLanes, m.s.caps.PendingLanes))
 		err := m.s.retryTransient(ctx, func() error {
 			g, err := m.glance(ctx, part)
 			if err == nil {

@@ -3,6 +3,7 @@ package postgres_test
 import (
 	"context"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -41,6 +42,8 @@ func grown(t *testing.T) (*gormstore.Store, *pgx.Conn, []statement) {
 	s := onPool(t, dsn, gormstore.Config{Unprepared: pgx.QueryExecModeExec}, rec.trace)
 	must(t, s.Migrate(t.Context()))
 	rec.taken()
+	many := slices.Repeat(sqltest.InLane(1).Lanes, 256) // their estimated cost must not trigger JIT compilation
+	sqltest.Glance(t, sqltest.Join(t, s, storage.Inbox), storage.GlanceQuery{Lanes: many, Keys: many})
 	sqltest.Exercise(t, s)
 	var list []statement
 	texts := make(map[string]bool)

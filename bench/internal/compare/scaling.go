@@ -11,6 +11,9 @@ import (
 	"sync/atomic"
 	"time"
 
+	"gorm.io/gorm"
+	"gorm.io/gorm/logger"
+
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/storage/gormstore"
 	"github.com/capbus/gocap/storage/postgres"
@@ -175,7 +178,7 @@ func largeMessages(o options) []scenario {
 		if err := s.fillOutbox(ctx, s.dsn, s.messages, 0); err != nil {
 			return measure{}, err
 		}
-		db := s.tables.DB().WithContext(ctx)
+		db := s.tables.DB().Session(&gorm.Session{Context: ctx, Logger: logger.Discard})
 		if err := db.Exec(`UPDATE cap_published SET body = ? WHERE seq = 1`, payloadOf(1<<20)).Error; err != nil {
 			return measure{}, err
 		}

@@ -40,6 +40,7 @@ type Capabilities struct {
 	CacheStatements      bool // parsing costs more than running, so the store prepares statements
 	ForcesIndexes        bool // statements name their indexes and fail if one is missing
 	Embedded             bool // the database runs in this process
+	PendingLanes         int  // queues per pending-work check, if more than MaxLanes
 }
 
 // Settings are the fields of gormstore.Config that dialects need, already validated.

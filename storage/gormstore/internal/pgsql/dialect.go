@@ -48,7 +48,7 @@ func New(cfg dialect.Settings) dialect.Dialect {
 func (d *postgres) Name() string { return "postgres" }
 
 func (d *postgres) Capabilities() dialect.Capabilities {
-	return dialect.Capabilities{Autocommit: true, Returning: true, ErrorAbortsTx: true}
+	return dialect.Capabilities{Autocommit: true, Returning: true, ErrorAbortsTx: true, PendingLanes: 256}
 }
 
 func (d *postgres) table(b storage.Box) string {
