@@ -19,7 +19,8 @@ type Trace struct {
 	// Settled is called after the outcome of a row was recorded. stored is false if this
 	// instance no longer owned the row.
 	Settled func(rec *storage.Record, o storage.Outcome, stored bool)
-	// TakenOver is called when this instance takes over rows without a live owner.
+	// TakenOver is called when this instance takes over rows without a live owner,
+	// including those that waited for an instance with capacity.
 	TakenOver func(ctx context.Context, recs []*storage.Record)
 	// Parked is called after a message of a group with BrokerRetry has failed permanently
 	// and the broker has parked it.

@@ -110,7 +110,7 @@ type Config struct {
 	// must not be less. Defaults to 16 MiB.
 	MaxMessageBytes int
 	// WindowBytes limits the total size of a receiver's unacknowledged messages, estimated
-	// from recent bodies. The prefetch window shrinks to fit. Defaults to 64 MiB.
+	// from recent bodies. The prefetch window shrinks to fit. Defaults to 32 MiB.
 	WindowBytes int
 	// Logger receives warnings about queues and the output of a custom TopologyBuilder.
 	// Defaults to slog.Default().
@@ -180,7 +180,7 @@ func (c Config) withDefaults() Config {
 	c.DialTimeout = cmp.Or(c.DialTimeout, 5*time.Second)
 	c.RefreshInterval = cmp.Or(c.RefreshInterval, 30*time.Second)
 	c.MaxMessageBytes = cmp.Or(c.MaxMessageBytes, 16<<20)
-	c.WindowBytes = cmp.Or(c.WindowBytes, 64<<20)
+	c.WindowBytes = cmp.Or(c.WindowBytes, 32<<20)
 	if c.Logger == nil {
 		c.Logger = slog.Default()
 	}

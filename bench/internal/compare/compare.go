@@ -36,7 +36,7 @@ type options struct {
 	postgres, mysql, amqp, queue string
 	stages, only, out, profile   string
 	variants                     string
-	payloads                     string
+	payloads, chart              string
 	runs                         int
 	each, budget                 time.Duration
 	scale                        float64
@@ -66,6 +66,7 @@ func Run(ctx context.Context, args []string) error {
 	flags.Float64Var(&o.scale, "scale", 1, "share of the usual number of messages")
 	flags.BoolVar(&o.smoke, "smoke", false, "one tiny run of all that needs just PostgreSQL and RabbitMQ; writes no results")
 	flags.BoolVar(&o.markdown, "markdown", false, "print the tables of the file of results, for docs/benchmarks.md")
+	flags.StringVar(&o.chart, "chart", "", "measure nothing, and draw the file of results into this SVG file")
 	flags.BoolVar(&o.list, "list", false, "list the stages")
 	if err := cli.Parse(flags, args); err != nil {
 		return err
@@ -145,6 +146,9 @@ func run(ctx context.Context, o options) (err error) {
 	book := results{file: o.out}
 	if err := book.load(); err != nil {
 		return err
+	}
+	if o.chart != "" {
+		return book.writeChart(o.chart)
 	}
 	if o.markdown {
 		book.print(os.Stdout)
