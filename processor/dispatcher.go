@@ -92,8 +92,8 @@ func NewDispatcher(cfg DispatcherConfig, renewer *engine.Renewer, poll time.Dura
 	d.queue = engine.NewQueue(func(string) int { return perTopic })
 	dc := engine.Config{
 		Log: cfg.Log, Policy: cfg.Policy, Batch: cfg.BatchSize, Suspects: suspects, Probation: cfg.Probation,
-		Waiting: max(1, min(maxWaiting, cfg.SendWindow/8)),
-		Start:   func(r *engine.Row) { d.queue.Add(r.Topic, r) }, Freed: d.onFreed, Settled: cfg.Trace.settled(cfg.Log),
+		Waiting: max(1, min(maxWaiting, cfg.SendWindow/8)), Gather: min(cfg.BatchSize, cfg.SendWindow/4) / 2,
+		Start: func(r *engine.Row) { d.queue.Add(r.Topic, r) }, Freed: d.onFreed, Settled: cfg.Trace.settled(cfg.Log),
 		Later: func(in time.Duration, passed bool) { d.retry.Later(in, passed) },
 	}
 	if cfg.Callback != nil {

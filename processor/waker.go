@@ -24,6 +24,9 @@ const (
 	// fetchGap is the least time from one poll to the next, so that under load one
 	// poll finds several rows.
 	fetchGap = 500 * time.Microsecond
+	// After a small poll for several transactions, the gap is a multiple of its duration,
+	// up to a limit. The larger batches save work at every later stage.
+	busyGapFactor, busyGapLimit = 8, 6 * time.Millisecond
 
 	maxWatched = 10000 // limits the watched transactions and pending fetches
 )
@@ -33,12 +36,12 @@ const (
 //
 // Deprecated: This is internal wiring. Use cap.New.
 type Waker struct {
-	renewer *engine.Renewer
-	d       *Dispatcher
-	retry   *NeedRetry
-	log     *ratelog.Logger
-	wake    chan struct{}
-	polled  time.Time // when the last poll began
+	renewer  *engine.Renewer
+	d        *Dispatcher
+	retry    *NeedRetry
+	log      *ratelog.Logger
+	wake     chan struct{}
+	earliest time.Time // of the next poll
 
 	mu      sync.Mutex
 	open    openTxs
@@ -123,14 +126,14 @@ func (w *Waker) next() (wait time.Duration, some bool) {
 		wait = min(wait, probeFirst)
 	}
 	for _, l := range w.fetches {
-		wait = min(wait, max(l.next.Sub(now), w.polled.Add(fetchGap).Sub(now)))
+		wait = min(wait, max(l.next.Sub(now), w.earliest.Sub(now)))
 	}
 	return max(0, wait), len(w.open.order)+len(w.open.queue)+len(w.fetches) > 0
 }
 
 // poll runs the fetches that are due.
 func (w *Waker) poll(ctx context.Context) {
-	if time.Since(w.polled) < fetchGap {
+	if time.Now().Before(w.earliest) {
 		return // next comes back
 	}
 	t := w.renewer.Current()
@@ -147,8 +150,12 @@ func (w *Waker) poll(ctx context.Context) {
 	if len(batch) == 0 {
 		return
 	}
-	w.polled = time.Now()
+	begun, gap := time.Now(), fetchGap
 	seen, err := w.admit(ctx, t, batch)
+	if len(batch) > 1 && len(seen) > 1 && len(seen) < limit/4 {
+		gap = max(gap, min(busyGapFactor*time.Since(begun), busyGapLimit))
+	}
+	w.earliest = begun.Add(gap)
 	if err != nil {
 		if ctx.Err() == nil {
 			w.log.Warn(ctx, "committed rows not read", "", slog.Any("err", err))

@@ -98,6 +98,7 @@ func New(cfg Config) *Consumer {
 	}
 	dc := engine.Config{
 		Log: cfg.Log, Policy: cfg.Policy, Batch: cfg.BatchSize, Suspects: max(1, cfg.Concurrency), Probation: cfg.Probation,
+		Gather:  min(cfg.BatchSize, minWindow) / 2,
 		Settled: cfg.Trace.settled(cfg.Log), Start: c.start, Freed: c.onFreed, Later: func(in time.Duration, passed bool) { c.later(in, passed) },
 	}
 	if cfg.Callback != nil {

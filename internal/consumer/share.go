@@ -64,8 +64,9 @@ func (g *group) place(ctx context.Context, recs []*storage.Record) bool {
 			}
 			continue
 		}
-		// A short wait for a fast subscription is cheaper than a second write per row.
-		if !g.waitWhile(ctx, func() bool { return g.outOfBytes() || int(rt.fresh.Load()) >= g.window && !rt.capacity().slow }) {
+		// A short wait for a fast subscription is cheaper than a second write per row. One
+		// window can be handled while the outcomes of another are recorded.
+		if !g.waitWhile(ctx, func() bool { return g.outOfBytes() || int(rt.fresh.Load()) >= 2*g.window && !rt.capacity().slow }) {
 			return false
 		}
 		if rt.markShared(recs); !rt.waitBacklog(ctx, recs) {

@@ -66,6 +66,9 @@ type Config struct {
 	// Batch limits the outcomes in one write. Suspects limits the rows recovered from
 	// crashed instances that each subscription runs at once.
 	Batch, Suspects int
+	// Gather is the number of successes below which a write waits briefly for more. It
+	// must be well below the limit of rows in flight. 0 means no wait.
+	Gather int
 	// Probation is the uptime required before retrying a row that saw several crashes. It
 	// is also how long a recovered row runs before it frees its slot.
 	Probation time.Duration
@@ -111,6 +114,7 @@ func NewExecutor(cfg Config) *Executor {
 	}
 	d := &Executor{cfg: cfg, closing: make(chan struct{})}
 	d.recorder = newRecorder(cfg.Log, cfg.Batch)
+	d.recorder.enough, d.recorder.inFlight = cfg.Gather, &d.InFlight
 	d.recorder.succeeded, d.onSettled = d.succeeded, d.settled
 	d.gate = gate{executor: d, wake: make(chan struct{}, 1), queues: map[queueKey]*recoveryQueue{}, under: map[*Row]struct{}{}}
 	d.callbacks = callbacks{executor: d, wake: make(chan struct{}, 1)}

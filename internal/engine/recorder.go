@@ -40,15 +40,18 @@ type recorder struct {
 	log      *ratelog.Logger
 	activity string // names its stage
 	batch    int
+	enough   int // see Config.Gather
+	inFlight *InFlight
 	wake     chan struct{}
 	late     *recorder // nil in the late recorder itself
 	// succeeded, if set, receives a batch's successes in place of their done functions.
 	succeeded func([]completion)
 
-	mu     sync.Mutex
-	queue  []completion
-	closed bool // nothing more will come: run ends when the queue is empty
-	ended  bool // run has returned; further outcomes are dropped
+	mu        sync.Mutex
+	queue     []completion
+	gathering gathering // what was queued since the queue was last empty
+	closed    bool      // nothing more will come: run ends when the queue is empty
+	ended     bool      // run has returned; further outcomes are dropped
 }
 
 func newRecorder(log *ratelog.Logger, batch int) *recorder {
@@ -68,6 +71,9 @@ func (s *recorder) add(xs ...completion) {
 	ended := s.ended
 	if !ended {
 		s.queue = append(s.queue, xs...)
+		for _, x := range xs {
+			s.gathering.add(x)
+		}
 	}
 	s.mu.Unlock()
 	if ended {
@@ -94,10 +100,14 @@ func (s *recorder) run(ctx context.Context) {
 		defer late.Wait()
 		defer s.late.close()
 	}
+	var took time.Duration
 	for {
+		s.gather(took)
 		batch, closed := s.next()
 		if len(batch) > 0 {
+			begun := time.Now()
 			s.write(ctx, batch)
+			took = time.Since(begun)
 			continue
 		}
 		if closed {
@@ -121,7 +131,7 @@ func (s *recorder) next() (batch []completion, closed bool) {
 	}
 	batch = s.queue[:n:n]
 	if s.queue = s.queue[n:]; len(s.queue) == 0 {
-		s.queue = nil
+		s.queue, s.gathering = nil, gathering{}
 	}
 	return batch, s.closed
 }

@@ -241,15 +241,25 @@ func (r *receiver) signal() {
 	}
 }
 
+// batchInterval spaces small batches that follow each other closely. Each costs the
+// inbox a commit and the broker an acknowledgement, whatever its size.
+const batchInterval = 5 * time.Millisecond
+
 // loop delivers until ctx ends or nothing more comes.
 func (r *receiver) loop(ctx context.Context, deliver func(context.Context, []transport.Delivery)) {
+	var idleSince time.Time
 	for ctx.Err() == nil {
 		select {
 		case <-r.arrived:
 			batch, over := r.batch()
 			if len(batch) > 0 {
 				r.silent.Store(false)
+				begun := time.Now()
 				deliver(ctx, batch)
+				if r.src.Retry == nil && len(batch) < r.src.Window/16 && begun.Sub(idleSince) < batchInterval/2 {
+					backoff.Sleep(ctx, batchInterval-time.Since(begun))
+				}
+				idleSince = time.Now()
 			}
 			if over {
 				return
