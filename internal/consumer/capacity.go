@@ -32,6 +32,9 @@ type meanDuration struct {
 func (m *meanDuration) add(d time.Duration) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	if m.samples > 0 && d < stallAfter { // a scheduling delay must not make a fast handler look slow
+		d = min(d, max(meanOf*m.mean, time.Millisecond))
+	}
 	m.samples = min(m.samples+1, meanOf)
 	m.mean += (d - m.mean) / time.Duration(m.samples)
 }
