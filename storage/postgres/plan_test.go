@@ -43,7 +43,11 @@ func grown(t *testing.T) (*gormstore.Store, *pgx.Conn, []statement) {
 	must(t, s.Migrate(t.Context()))
 	rec.taken()
 	many := slices.Repeat(sqltest.InLane(1).Lanes, 256) // their estimated cost must not trigger JIT compilation
-	sqltest.Glance(t, sqltest.Join(t, s, storage.Inbox), storage.GlanceQuery{Lanes: many, Keys: many})
+	in := sqltest.Join(t, s, storage.Inbox)
+	sqltest.Glance(t, in, storage.GlanceQuery{Lanes: many, Keys: many})
+	if _, err := in.TakeOver(t.Context(), storage.Query{Lanes: many}); err != nil {
+		t.Fatal(err)
+	}
 	sqltest.Exercise(t, s)
 	var list []statement
 	texts := make(map[string]bool)

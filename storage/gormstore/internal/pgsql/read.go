@@ -167,12 +167,14 @@ func (d *postgres) orphans(a *pgArgs, b storage.Box, version string, q storage.Q
 		return `(SELECT min(owner) FROM ` + table + ` WHERE ` + inVersion + dialect.DueIndexFilter + ` AND due_at IS NOT NULL AND owner > ` + above +
 			` AND owner < ` + below + `)`
 	}
-	with = `WITH RECURSIVE living AS (SELECT number FROM ` + d.instances + ` WHERE ended_at IS NULL),` +
+	// The arrays hide their sizes from the planner. It would expect 100 former owners per
+	// live one, and with many instances or queues JIT-compile every poll.
+	with = `WITH RECURSIVE living(number) AS (SELECT unnest(ARRAY(SELECT number FROM ` + d.instances + ` WHERE ended_at IS NULL))),` +
 		` gap(lo, hi) AS (SELECT coalesce(lag(number) OVER (ORDER BY number), 0), number FROM living` +
 		` UNION ALL SELECT coalesce(max(number), 0), ` + pgMost + ` FROM living),` +
 		` hop(o, hi) AS (SELECT ` + hop("lo", "hi") + `, hi FROM gap UNION ALL SELECT ` + hop("hop.o", "hop.hi") +
 		`, hop.hi FROM hop WHERE hop.o IS NOT NULL),` +
-		` orphan(o) AS (SELECT o FROM hop WHERE o IS NOT NULL UNION ALL SELECT NULL)`
+		` orphan(o) AS (SELECT unnest(ARRAY(SELECT o FROM hop WHERE o IS NOT NULL)) UNION ALL SELECT NULL)`
 	return with, ` FROM orphan CROSS JOIN ` + a.lanes(list) +
 		` WHERE CASE WHEN orphan.o IS NULL THEN ` + has(`IS NULL`) + ` ELSE ` + has(`= orphan.o`) + ` END`
 }
