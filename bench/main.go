@@ -29,6 +29,7 @@ type subcommand struct {
 
 func subcommands() []subcommand {
 	return []subcommand{
+		{"brokers", "Kafka, NATS and Redis against a hand-written baseline and Watermill", compare.RunBrokers},
 		{"compare", "throughput and latency against a hand-written baseline, Watermill and River", compare.Run},
 		{"dashboard", "page latency with ten million retained rows, and the cost for publishing", pages.Run},
 		{"delay", "lateness of delayed messages", delay.Run},

@@ -100,6 +100,7 @@ func stages() []stage {
 		{name: "whole", what: "8 publishers to handlers, PostgreSQL and RabbitMQ", rows: whole, smoke: true},
 		{name: "whole-sqlite", what: "the same, SQLite and memqueue", rows: wholeSQLite},
 		{name: "idle", what: "what an instance costs that has nothing to do", rows: idle, smoke: true},
+		{name: "brokers", what: "relay and consume on Kafka, NATS and Redis", rows: logBrokers, apart: true},
 		{name: "otel", what: "publishers to handlers with and without OpenTelemetry", rows: otelOverhead, apart: true},
 		{name: "whole-distant", what: "whole, with 2 ms of round-trip delay to both servers", rows: wholeDistant, smoke: true},
 		{name: "ordered", what: "an Ordered 20 ms handler on one instance and on four", rows: orderedInstances, smoke: true},

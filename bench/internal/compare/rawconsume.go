@@ -176,9 +176,7 @@ func (in *inbox) gather(ctx context.Context, most int) ([]amqp091.Delivery, erro
 
 // insert stores a batch in the inbox by one statement.
 func (in *inbox) insert(ctx context.Context, list []amqp091.Delivery) ([][16]byte, error) {
-	rows := make([][16]byte, len(list))
-	messages, headers, bodies := make([][]byte, len(list)), make([][]byte, len(list)), make([][]byte, len(list))
-	topics := make([]string, len(list))
+	lines := make([]line, len(list))
 	for i, d := range list {
 		h := make(map[string]string, len(d.Headers))
 		for k, v := range d.Headers {
@@ -188,11 +186,22 @@ func (in *inbox) insert(ctx context.Context, list []amqp091.Delivery) ([][16]byt
 			}
 			h[k] = s
 		}
+		lines[i] = line{headers: h, body: d.Body}
+	}
+	return in.insertLines(ctx, lines)
+}
+
+func (in *inbox) insertLines(ctx context.Context, list []line) ([][16]byte, error) {
+	rows := make([][16]byte, len(list))
+	messages, headers, bodies := make([][]byte, len(list)), make([][]byte, len(list)), make([][]byte, len(list))
+	topics := make([]string, len(list))
+	for i, l := range list {
+		h := l.headers
 		text, err := json.Marshal(h)
 		if err != nil {
 			return nil, err
 		}
-		rows[i], messages[i], headers[i], bodies[i], topics[i] = ids.New(), []byte(h["cap-msg-id"]), text, d.Body, h["cap-msg-name"]
+		rows[i], messages[i], headers[i], bodies[i], topics[i] = ids.New(), []byte(h["cap-msg-id"]), text, l.body, h["cap-msg-name"]
 	}
 	tag, err := in.storer.Exec(ctx, `INSERT INTO cap_received (id, version, group_name, subscriber, name, message_id, owner, headers, body,
 			status, due_at, added_at, updated_at)
