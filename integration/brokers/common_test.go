@@ -60,7 +60,7 @@ func TestLateAndPausedGroups(t *testing.T) {
 	eachLayout(t, func(t *testing.T, open func(*network) adapter) {
 		t.Helper()
 		tr := open(nil)
-		send(t, tr, "order.placed", "early")
+		send(t, tr.ForVersion("v2").(adapter).ForVersion("v1"), "order.placed", "early")
 		send(t, tr.ForVersion("v2"), "order.placed", "other version")
 		bus, seen := listen(t, open(nil), "#")
 		seen.Wait(t, 1)

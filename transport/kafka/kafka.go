@@ -28,6 +28,7 @@ import (
 
 // Transport is a transport.Transport on Kafka.
 type Transport struct {
+	origin  *Transport // set on a result of ForVersion
 	cfg     Config
 	client  *kgo.Client
 	invalid error // of the configuration; client is nil if it is set
@@ -54,12 +55,14 @@ func newTransport(cfg Config) *Transport {
 
 // ForVersion implements transport.Versioned. A version other than v1 is added to the prefix.
 func (t *Transport) ForVersion(version string) transport.Transport {
+	t = cmp.Or(t.origin, t)
 	if version == broker.DefaultVersion || t.cfg.DotNetCAP {
 		return t
 	}
 	v := newTransport(t.cfg)
 	v.cfg.Prefix += reservedPrefix + broker.Escape(version, escapeMarker, broker.IsWordByte) + "."
 	v.client, v.invalid, v.closing = t.client, t.invalid, t.closing
+	v.origin = t
 	return v
 }
 

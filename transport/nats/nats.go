@@ -26,6 +26,7 @@ import (
 
 // Transport is a transport.Transport on NATS JetStream.
 type Transport struct {
+	origin    *Transport // set on a result of ForVersion
 	cfg       Config
 	conn      *connection
 	auditor   *broker.Auditor
@@ -47,12 +48,15 @@ func newTransport(cfg Config, conn *connection) *Transport {
 
 // ForVersion implements transport.Versioned. A version other than v1 has its own stream.
 func (t *Transport) ForVersion(version string) transport.Transport {
+	t = cmp.Or(t.origin, t)
 	if version == broker.DefaultVersion || len(t.cfg.Subjects) > 0 {
 		return t
 	}
 	cfg := t.cfg
 	cfg.Stream += "_" + broker.Escape(version, "--", broker.IsWordByte)
-	return newTransport(cfg, t.conn)
+	v := newTransport(cfg, t.conn)
+	v.origin = t
+	return v
 }
 
 // Traits implements transport.Transport.

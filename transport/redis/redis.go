@@ -24,6 +24,7 @@ import (
 
 // Transport is a transport.Transport on Redis Streams.
 type Transport struct {
+	origin  *Transport // set on a result of ForVersion
 	cfg     Config
 	client  goredis.UniversalClient
 	address string
@@ -49,12 +50,14 @@ func newTransport(cfg Config) *Transport {
 
 // ForVersion implements transport.Versioned. A version other than v1 is added to the prefix.
 func (t *Transport) ForVersion(version string) transport.Transport {
+	t = cmp.Or(t.origin, t)
 	if version == broker.DefaultVersion || t.cfg.DotNetCAP {
 		return t
 	}
 	v := newTransport(t.cfg)
 	v.cfg.Prefix += version + ":"
 	v.client, v.address, v.invalid = t.client, t.address, t.invalid
+	v.origin = t
 	return v
 }
 

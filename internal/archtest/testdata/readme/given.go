@@ -99,9 +99,6 @@ var (
 	shop struct {
 		PayBack func(context.Context, OrderCancelled) error
 	}
-	kafkaPublisher struct {
-		NewSubscriber func(amqp.Config, watermill.LoggerAdapter) (message.Subscriber, error)
-	}
 )
 
 func newStore() (*gormstore.Store, error) { return nil, nil }
