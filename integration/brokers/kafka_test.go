@@ -58,7 +58,7 @@ func kafkaLayout(name, topic string) layout {
 		t.Helper()
 		cfg, _ := kafkaConfig(t)
 		return func(n *network) adapter {
-			cfg.Topic, cfg.Options = topic, []kgo.Opt{kgo.Dialer(n.dial)}
+			cfg.Topic, cfg.Options = topic, []kgo.Opt{kgo.Dialer(n.dial), kgo.FetchMaxWait(refresh / 2)}
 			return closing(t, kafka.New(cfg))
 		}
 	}}

@@ -144,6 +144,9 @@ func TestMatrix(t *testing.T) {
 			}
 			t.Run(s+"+"+tr.name, func(t *testing.T) {
 				t.Parallel()
+				if tr.name == "kafka" || tr.name == "nats" || tr.name == "redis" {
+					testenv.Full(t) // the other tests of this package cover them
+				}
 				runMatrix(t, s, tr)
 			})
 		}

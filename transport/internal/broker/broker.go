@@ -77,7 +77,7 @@ func CheckSource(src transport.Source) error {
 // CheckDuration returns an error if a setting is below its minimum.
 func CheckDuration(name string, value, minimum time.Duration) error {
 	if value < minimum {
-		return fmt.Errorf("Config.%s is %s; it must be at least %s", name, value, minimum)
+		return fmt.Errorf("invalid Config.%s: %s is below the minimum of %s", name, value, minimum)
 	}
 	return nil
 }
