@@ -136,13 +136,13 @@ func TestC105OrderOfDeclarations(t *testing.T) {
 	}
 }
 
-// TestC084Prefetch: an instance whose handlers are slow takes as much as it can
-// work on soon, and leaves the rest in the queue to others.
+// TestC084Prefetch: an instance whose handlers are slow fills its inbox up to
+// MaxInboxBacklog, and leaves the rest in the queue to others.
 func TestC084Prefetch(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
 	r := harness.NewRabbit(t)
-	const all = 3000
+	const all = 6000
 	var a, b atomic.Int64
 	hold := make(chan struct{})
 	store := harness.NewStore(t, "postgres")
@@ -157,7 +157,8 @@ func TestC084Prefetch(t *testing.T) {
 			return nil
 		}
 	}
-	one := harness.StartBus(t, store, nil, r.Options, harness.WithSubscriptions(harness.Subscribe("t", slow(&a))))
+	one := harness.StartBus(t, store, nil, r.Options, harness.WithSubscriptions(harness.Subscribe("t", slow(&a))),
+		func(o *cap.Options) { o.MaxInboxBacklog = 500 })
 	harness.PublishRange(t, one, "t", 0, all)
 	harness.Eventually(t, "all are in the queue or taken", func() bool {
 		return harness.Int(t, store.DB(), "SELECT count(*) FROM cap_published WHERE status <> 2") == 0
@@ -171,7 +172,7 @@ func TestC084Prefetch(t *testing.T) {
 		return time.Since(since) > time.Second
 	})
 	t.Logf("%d of %d were taken", last, all)
-	if last > all*2/3 { // two batches of 500 in the inbox, and 750 on the way there
+	if last > all*2/3 { // the bound in docs/sizing.md, and a prefetch of 750
 		t.Errorf("%d of %d messages were taken by an instance that does not handle any", last, all)
 	}
 	other := harness.NewStore(t, "mariadb")

@@ -109,7 +109,7 @@ func TestHostileMessages(t *testing.T) { //nolint:paralleltest // see above
 		}
 		deaths := []any{amqp091.Table{"queue": r.Queue("g"), "reason": "rejected", "count": int64(-1 << 63)}}
 		all := append(hostiles()[:3],
-			hostile{name: "more headers than the client reads", raw: many, body: []byte("1"), handled: true, most: 64},
+			hostile{name: "more headers than MaxReceivedHeaders", raw: many, body: []byte("1"), most: 64},
 			hostile{name: "nested headers", raw: amqp091.Table{"n": nested}, body: []byte("1"), handled: true, most: 64},
 			hostile{name: "deaths of its own", raw: amqp091.Table{"x-death": deaths}, body: []byte("1"), handled: true, most: 64},
 		)
