@@ -61,6 +61,22 @@ services:
       <<: *often
       test: ["CMD", "wget", "--quiet", "--spider", "http://127.0.0.1:8222/healthz"]
 
+  kafka:
+    image: apache/kafka:3.8.0
+    environment:
+      KAFKA_NODE_ID: "1"
+      KAFKA_PROCESS_ROLES: broker,controller
+      # The broker cannot reach its published port, so it has an internal listener too.
+      KAFKA_LISTENERS: HOST://:9092,CONTROLLER://:9093,INTERNAL://:9094
+      KAFKA_ADVERTISED_LISTENERS: HOST://127.0.0.1:${GOCAP_PORT:-0},INTERNAL://localhost:9094
+      KAFKA_LISTENER_SECURITY_PROTOCOL_MAP: HOST:PLAINTEXT,CONTROLLER:PLAINTEXT,INTERNAL:PLAINTEXT
+      KAFKA_INTER_BROKER_LISTENER_NAME: INTERNAL
+      KAFKA_CONTROLLER_LISTENER_NAMES: CONTROLLER
+      KAFKA_CONTROLLER_QUORUM_VOTERS: 1@localhost:9093
+      KAFKA_OFFSETS_TOPIC_REPLICATION_FACTOR: "1"
+      KAFKA_GROUP_INITIAL_REBALANCE_DELAY_MS: "0"
+    ports: ["127.0.0.1:${GOCAP_PORT:-0}:9092"]
+
   # In the network of the machine, to reach a PostgreSQL server that listens on
   # its loopback alone.
   pgbouncer:

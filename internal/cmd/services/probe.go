@@ -14,6 +14,7 @@ import (
 	"github.com/nats-io/nats.go"
 	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/redis/go-redis/v9"
+	"github.com/twmb/franz-go/pkg/kgo"
 )
 
 const probeTimeout = 5 * time.Second
@@ -40,6 +41,13 @@ func probe(ctx context.Context, kind, address string) error {
 		}
 		client := redis.NewClient(opts)
 		return errors.Join(client.Ping(ctx).Err(), client.Close())
+	case "Kafka":
+		client, err := kgo.NewClient(kgo.SeedBrokers(address))
+		if err != nil {
+			return err
+		}
+		defer client.Close()
+		return client.Ping(ctx)
 	case "NATS":
 		return probeNATS(ctx, address)
 	}

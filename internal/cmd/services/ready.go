@@ -33,8 +33,8 @@ func (r *readier) ready(ctx context.Context) ([]string, error) {
 	for i, k := range kinds {
 		wg.Go(func() { env[i], errs[i] = r.environment(ctx, k) })
 	}
+	all, kafkaErr := r.kafka(ctx)
 	wg.Wait()
-	var all []string
 	var missing []string
 	for i, e := range env {
 		all = append(all, e...)
@@ -43,7 +43,17 @@ func (r *readier) ready(ctx context.Context) ([]string, error) {
 			missing, errs[i] = append(missing, kinds[i].Name), nil
 		}
 	}
-	return append(all, testenv.MissingVariable+"="+strings.Join(missing, ",")), errors.Join(errs...)
+	return append(all, testenv.MissingVariable+"="+strings.Join(missing, ",")), errors.Join(append(errs, kafkaErr)...)
+}
+
+// kafka starts a real broker for the full tier if Docker is available, and returns its setting.
+func (r *readier) kafka(ctx context.Context) ([]string, error) {
+	k := testenv.Kafka()
+	if r.machine.getenv("GOCAP_FULL") != "1" || r.machine.getenv(k.Variable) != "" || r.machine.compose() != nil {
+		return nil, nil
+	}
+	address, err := r.launch(ctx, k, r.machine.container)
+	return []string{k.Variable + "=" + address}, err
 }
 
 // provide sees to it that each server can be run on this machine. That some
