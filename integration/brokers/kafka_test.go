@@ -74,8 +74,8 @@ func TestKafkaTLSAndSASL(t *testing.T) {
 	}
 	roundTrip(t, open(secret, kgo.DialTLSConfig(clientTLS)))
 	wantRefusal(t, open(secret, kgo.DialTLS()), "certificate")
-	if closing(t, open("wrong", kgo.DialTLSConfig(clientTLS))).Check(t.Context()) == nil {
-		t.Error("Check succeeded with a wrong password")
+	if err := closing(t, open("wrong", kgo.DialTLSConfig(clientTLS))).Check(t.Context()); err == nil || !strings.Contains(err.Error(), "SASL") {
+		t.Errorf("Check with a wrong password returned %v", err)
 	}
 }
 
@@ -181,4 +181,17 @@ func TestKafkaWithoutCoordinator(t *testing.T) {
 	})
 	bus, _ := listen(t, closing(t, kafka.New(kafka.Config{Brokers: cluster.ListenAddrs()[0], Options: []kgo.Opt{kgo.RequestRetries(1)}})), "order.placed")
 	wantReason(t, bus, "coordinator")
+}
+
+func TestKafkaPrefixesHaveSeparateGroups(t *testing.T) {
+	t.Parallel()
+	outer, _ := kafkaConfig(t)
+	inner := outer
+	inner.Prefix += "eu."
+	send(t, closing(t, kafka.New(inner)), "order.placed", "inner")
+	bus, seen := listen(t, closing(t, kafka.New(outer)), "#")
+	seen.Wait(t, 1)
+	harness.Stop(t, bus)
+	_, seen = listen(t, closing(t, kafka.New(inner)), "order.placed")
+	seen.WaitFor(t, []string{"inner"})
 }

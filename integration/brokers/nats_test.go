@@ -4,14 +4,18 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/nats-io/jwt/v2"
 	"github.com/nats-io/nats-server/v2/server"
 	natsgo "github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
+	"github.com/nats-io/nkeys"
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/integration/internal/harness"
@@ -72,6 +76,45 @@ func TestNATSTLSAndPassword(t *testing.T) {
 	roundTrip(t, open(secret, natsgo.Secure(clientTLS)))
 	wantRefusal(t, open(secret+"x", natsgo.Secure(clientTLS)), "uthorization")
 	wantRefusal(t, open(secret), "certificate")
+}
+
+func TestNATSCredentialsFile(t *testing.T) {
+	t.Parallel()
+	newKey := func(kind nkeys.PrefixByte) (nkeys.KeyPair, string) {
+		pair, err := nkeys.CreatePair(kind)
+		harness.Must(t, err)
+		public, err := pair.PublicKey()
+		harness.Must(t, err)
+		return pair, public
+	}
+	sign := func(claims jwt.Claims, issuer nkeys.KeyPair) string {
+		token, err := claims.Encode(issuer)
+		harness.Must(t, err)
+		return token
+	}
+	operator, operatorID := newKey(nkeys.PrefixByteOperator)
+	_, systemID := newKey(nkeys.PrefixByteAccount)
+	account, accountID := newKey(nkeys.PrefixByteAccount)
+	user, userID := newKey(nkeys.PrefixByteUser)
+	claims, accounts := jwt.NewAccountClaims(accountID), new(server.MemAccResolver)
+	claims.Limits.DiskStorage = jwt.NoLimit
+	harness.Must(t, accounts.Store(accountID, sign(claims, operator)))
+	harness.Must(t, accounts.Store(systemID, sign(jwt.NewAccountClaims(systemID), operator)))
+	url := startNATS(t, func(o *server.Options) {
+		o.TrustedKeys, o.AccountResolver, o.SystemAccount, o.AuthTimeout = []string{operatorID}, accounts, systemID, 30
+	}).ClientURL()
+
+	seed, err := user.Seed()
+	harness.Must(t, err)
+	credentials, err := jwt.FormatUserConfig(sign(jwt.NewUserClaims(userID), account), seed)
+	harness.Must(t, err)
+	file := filepath.Join(t.TempDir(), "app.creds")
+	harness.Must(t, os.WriteFile(file, credentials, 0o600))
+
+	patient := natsgo.Timeout(harness.Timeout)
+	roundTrip(t, nats.New(nats.Config{URL: url, Options: []natsgo.Option{patient, natsgo.UserCredentials(file)}}))
+	wantRefusal(t, nats.New(nats.Config{URL: url, Options: []natsgo.Option{patient}}), "uthorization")
+	wantRefusal(t, nats.New(nats.Config{URL: url, Options: []natsgo.Option{natsgo.UserCredentials(file + ".missing")}}), "app.creds.missing")
 }
 
 func TestNATSUnsupportedServers(t *testing.T) {

@@ -16,6 +16,7 @@ import (
 
 	goredis "github.com/redis/go-redis/v9"
 
+	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/subscribe"
@@ -211,4 +212,24 @@ func TestRedisFullServerStillDelivers(t *testing.T) {
 	}
 	_, seen := listen(t, tr, "order.placed", subscribe.Ordered())
 	seen.Wait(t, 1)
+}
+
+// C094, with a limit that only the server has.
+func TestRedisServerSizeLimit(t *testing.T) {
+	t.Parallel()
+	large := strings.Repeat("x", 3<<20)
+	for _, setting := range []string{"proto-max-bulk-len", "client-query-buffer-limit"} {
+		url := "redis://" + runRedis(t, "port", setting+" 2mb")
+		bus, seen := listen(t, closing(t, redis.New(redis.Config{URL: url})), "t")
+		if err := bus.Publish(t.Context(), cap.NoTx, "t", large); err == nil || !strings.Contains(err.Error(), setting) {
+			t.Errorf("%s: Publish returned %v", setting, err)
+		}
+
+		uninformed := closing(t, redis.New(redis.Config{URL: url}))
+		errs := uninformed.Send(t.Context(), []*transport.Message{newMessage("t", "1"), newMessage("t", large), newMessage("t", "2"), newMessage("t", large[:1<<20])})
+		if !errors.Is(errs[1], transport.ErrRejected) || errors.Join(errs[0], errs[2], errs[3]) != nil {
+			t.Fatalf("%s: Send returned %v", setting, errs)
+		}
+		seen.Wait(t, 3)
+	}
 }

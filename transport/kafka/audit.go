@@ -86,7 +86,7 @@ func (t *Transport) detectLoss(ctx context.Context, group string, names []string
 	if err != nil {
 		return err
 	}
-	commits, err := t.admin().FetchOffsets(ctx, group)
+	commits, err := t.admin().FetchOffsets(ctx, t.consumerGroup(group))
 	if err != nil && !errors.Is(err, kerr.GroupIDNotFound) {
 		return fmt.Errorf("group %s: %w", group, err)
 	}

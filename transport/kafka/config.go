@@ -25,7 +25,8 @@ type Config struct {
 	// Options are passed to every franz-go client, for TLS, SASL and tuning. They must not
 	// select topics, a group or a transaction, and cannot weaken acknowledgements.
 	Options []kgo.Opt
-	// Prefix is put before the name of every Kafka topic.
+	// Prefix is put before the name of every Kafka topic and consumer group. Wildcards match
+	// all topics that start with it, so one deployment's prefix must not start another's.
 	Prefix string
 	// Topic, if set, is one Kafka topic for all topics, which keeps the order of a key across
 	// them. By default each topic has a Kafka topic of its own.

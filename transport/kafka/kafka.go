@@ -13,6 +13,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"io"
 	"slices"
 	"strings"
 	"sync"
@@ -120,6 +121,9 @@ func (t *Transport) admin() *kadm.Client { return kadm.NewClient(t.client) }
 func classify(err error) error {
 	if err == nil {
 		return nil
+	}
+	if errors.Is(err, io.EOF) {
+		err = fmt.Errorf("the broker closed the connection; if that persists, check the TLS and SASL settings: %w", err)
 	}
 	if !needsOperator(err) {
 		err = broker.Unavailable(err)

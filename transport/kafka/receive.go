@@ -83,7 +83,7 @@ func (m *member) run(ctx context.Context, deliver func(context.Context, []transp
 	lifetime, abort := context.WithCancel(context.WithoutCancel(ctx))
 	defer abort()
 	m.consumer, err = m.cfg.newClient(
-		kgo.WithContext(lifetime), kgo.ConsumerGroup(m.src.Group), kgo.ConsumeTopics(m.subscribed...),
+		kgo.WithContext(lifetime), kgo.ConsumerGroup(m.consumerGroup(m.src.Group)), kgo.ConsumeTopics(m.subscribed...),
 		kgo.AutoCommitMarks(), kgo.AutoCommitInterval(commitInterval), kgo.AutoCommitCallback(m.committed),
 		kgo.BlockRebalanceOnPoll(), kgo.OnPartitionsRevoked(m.revoked), kgo.OnPartitionsLost(m.lost),
 	)
@@ -106,7 +106,7 @@ func (m *member) run(ctx context.Context, deliver func(context.Context, []transp
 }
 
 func (m *member) findCoordinator(ctx context.Context) error {
-	return m.admin().FindGroupCoordinators(ctx, m.src.Group).Error()
+	return m.admin().FindGroupCoordinators(ctx, m.consumerGroup(m.src.Group)).Error()
 }
 
 func (m *member) fetch(ctx context.Context, limit int) ([]record, error) {

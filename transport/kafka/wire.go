@@ -39,6 +39,12 @@ func (t *Transport) kafkaTopic(topic string) string {
 	return t.cfg.Prefix + name
 }
 
+// consumerGroup returns the Kafka name of a group, which already contains the version. Without
+// the prefix, separate deployments would share partitions that both their wildcards match.
+func (t *Transport) consumerGroup(group string) string {
+	return cmp.Or(t.origin, t).cfg.Prefix + group
+}
+
 // topicOf reverses kafkaTopic.
 func (t *Transport) topicOf(name string) string {
 	return broker.Unescape(strings.TrimPrefix(name, t.cfg.Prefix), escapeMarker)

@@ -69,6 +69,7 @@ func (t *Transport) inspect(ctx context.Context) (risks []string, err error) {
 	if err != nil {
 		return nil, err
 	}
+	t.readSizeLimit(ctx)
 	if policy := info["maxmemory_policy"]; strings.HasPrefix(policy, "allkeys") && info["maxmemory"] != "0" {
 		risks = append(risks, "Redis can evict streams with maxmemory-policy "+policy+"; set it to noeviction")
 	}

@@ -15,6 +15,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 
 	goredis "github.com/redis/go-redis/v9"
 
@@ -33,6 +34,8 @@ type Transport struct {
 	auditor   *broker.Auditor
 	receivers broker.ReceiverIDs
 	declared  sync.Map // set of streamGroup
+
+	serverLimit atomic.Int64 // on the size of a message; zero if unknown
 }
 
 // New returns a transport without connecting. Starting the bus reports an invalid Config.
@@ -91,6 +94,7 @@ func (t *Transport) Verify(ctx context.Context) error {
 	if err != nil {
 		return classify(err)
 	}
+	t.readSizeLimit(ctx)
 	major, _, _ := strings.Cut(info["redis_version"], ".")
 	if n, err := strconv.Atoi(major); err == nil && n < 7 {
 		return fmt.Errorf("redis: the server has version %s; 7.0 or newer is needed", info["redis_version"])

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 
 	goredis "github.com/redis/go-redis/v9"
 
@@ -11,13 +12,39 @@ import (
 	"github.com/capbus/gocap/transport/internal/broker"
 )
 
-// Send implements transport.Transport with one pipeline of XADD commands.
+// Send implements transport.Transport with pipelines of XADD commands. A large message goes
+// alone, because Redis closes the connection if it is above the server's limit.
 func (t *Transport) Send(ctx context.Context, msgs []*transport.Message) []error {
+	ctx, cancel := context.WithTimeout(ctx, broker.Timeout)
+	defer cancel()
+	errs := make([]error, 0, len(msgs))
+	for {
+		large := slices.IndexFunc(msgs, mayExceedLimit)
+		if large < 0 {
+			return append(errs, t.sendPipeline(ctx, msgs)...)
+		}
+		errs = append(errs, t.sendPipeline(ctx, msgs[:large])...)
+		errs = append(errs, t.sendLarge(ctx, msgs[large]))
+		msgs = msgs[large+1:]
+	}
+}
+
+// sendLarge rejects a message if a server that answers other commands closes the connection
+// for it twice. Once could be the end of an outage.
+func (t *Transport) sendLarge(ctx context.Context, m *transport.Message) error {
+	for range 2 {
+		if err := t.sendPipeline(ctx, []*transport.Message{m})[0]; !closedByServer(err) || t.Check(ctx) != nil {
+			return err
+		}
+	}
+	return broker.Rejected(fmt.Errorf(
+		"redis: the server closes the connection for a body of %d bytes; check its proto-max-bulk-len and client-query-buffer-limit", len(m.Body)))
+}
+
+func (t *Transport) sendPipeline(ctx context.Context, msgs []*transport.Message) []error {
 	if err := cmp.Or(t.invalid, ctx.Err()); err != nil {
 		return broker.AllUnavailable(len(msgs), err)
 	}
-	ctx, cancel := context.WithTimeout(ctx, broker.Timeout)
-	defer cancel()
 	errs := make([]error, len(msgs))
 	added := make([]*goredis.StringCmd, len(msgs))
 	registered := map[string]*goredis.IntCmd{}

@@ -39,7 +39,7 @@ func (t *Transport) Validate(m *transport.Message) error {
 	if t.cfg.DotNetCAP {
 		size = base64.StdEncoding.EncodedLen(size)
 	}
-	return broker.CheckSize(size+broker.HeaderBytes(m.Headers, len(`"":"",`)), t.cfg.MaxMessageBytes)
+	return t.checkSize(size + broker.HeaderBytes(m.Headers, len(`"":"",`)))
 }
 
 func checkReserved(topic string) error {
