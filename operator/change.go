@@ -212,7 +212,7 @@ func (o *Operator) matching(ctx context.Context, a Action, f Filter, b Bulk) (r 
 // batches stops at the row that was the newest at its start. A replay would otherwise
 // follow live traffic and run new messages twice.
 func (o *Operator) batches(ctx context.Context, a storage.Action, f Filter, b Bulk, r *Result, checkpoint func()) error {
-	newest, err := o.edgeSeq(ctx, f.Box, false)
+	newest, _, err := o.firstRow(ctx, f.Box, storage.Page{})
 	if err != nil {
 		return err
 	}

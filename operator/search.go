@@ -8,10 +8,8 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"time"
 
 	"github.com/capbus/gocap/storage"
-	"github.com/capbus/gocap/transport"
 )
 
 // Found is the result of a search in both boxes. Its messages have no content.
@@ -65,14 +63,22 @@ func (o *Operator) search(ctx context.Context, p Page, filters ...Filter) (found
 		return found, err
 	}
 	for _, l := range listings {
-		found.Partial = found.Partial || l.Next != ""
-		for _, m := range l.Messages {
+		found = merge(found, Found{Messages: l.Messages, Partial: l.Next != ""})
+	}
+	return found, nil
+}
+
+// merge combines results without repeating a row.
+func merge(results ...Found) (found Found) {
+	for _, r := range results {
+		found.Partial = found.Partial || r.Partial
+		for _, m := range r.Messages {
 			if !slices.ContainsFunc(found.Messages, func(seen *Message) bool { return seen.ID == m.ID }) {
 				found.Messages = append(found.Messages, m)
 			}
 		}
 	}
-	return found, nil
+	return found
 }
 
 // Find returns the rows for an id from a log or a listing. For a message id, these are
@@ -120,53 +126,4 @@ func (o *Operator) Read(ctx context.Context, box Box, id string) (*Message, erro
 		}
 	}
 	return nil, fmt.Errorf("operator: read %.255q: %w", id, errors.Join(ErrNotFound, notRowID))
-}
-
-// Related returns, oldest first, the replies to m, the message that m replies to, and
-// the messages that share its correlation id. m must have its headers. Correlation ids
-// have no index, so the search covers a bounded number of rows. In a large table,
-// these are the rows added around the time of m.
-func (o *Operator) Related(ctx context.Context, m *Message) (Found, error) {
-	correlation := cmp.Or(storage.CleanError(m.Headers[transport.HeaderCorrelationID]), m.MessageID)
-	var filters []Filter
-	partial := false
-	for _, box := range []Box{Published, Received} {
-		from, err := o.searchStart(ctx, box, m.AddedAt)
-		if err != nil {
-			return Found{}, fmt.Errorf("operator: related messages: %w", err)
-		}
-		partial = partial || !from.IsZero()
-		filters = append(filters, Filter{Box: box, CorrelationID: storage.CleanError(m.MessageID), AddedFrom: from})
-		if correlation != m.MessageID {
-			filters = append(filters, Filter{Box: box, MessageID: correlation}, Filter{Box: box, CorrelationID: correlation, AddedFrom: from})
-		}
-	}
-	found, err := o.search(ctx, Page{Oldest: true}, filters...)
-	found.Partial = found.Partial || partial
-	found.Messages = slices.DeleteFunc(found.Messages, func(r *Message) bool { return r.MessageID == m.MessageID })
-	slices.SortStableFunc(found.Messages, func(a, b *Message) int { return a.AddedAt.Compare(b.AddedAt) })
-	return found, err
-}
-
-// searchStart returns the zero time for a box that is small enough to search whole.
-func (o *Operator) searchStart(ctx context.Context, box Box, around time.Time) (time.Time, error) {
-	const smallBox, margin = 20_000, 10 * time.Second
-	first, err := o.edgeSeq(ctx, box, true)
-	if err != nil {
-		return time.Time{}, err
-	}
-	last, err := o.edgeSeq(ctx, box, false)
-	if err != nil || last-first < smallBox {
-		return time.Time{}, err
-	}
-	return around.Add(-margin), nil
-}
-
-// edgeSeq returns the seq of the oldest or newest row, or 0 in an empty box.
-func (o *Operator) edgeSeq(ctx context.Context, box Box, oldest bool) (int64, error) {
-	l, err := o.store.List(ctx, Filter{Box: box}, storage.Page{Limit: 1, Oldest: oldest})
-	if err != nil || len(l.Rows) == 0 {
-		return 0, err
-	}
-	return l.Rows[0].Position.Seq, nil
 }

@@ -20,6 +20,8 @@ var _ storage.Operator = (*Store)(nil)
 const (
 	firstWindow = 512    // rows in the first window
 	maxScanned  = 20_000 // rows in all
+	// maxHeaderScans applies to a search by correlation id, which reads the headers.
+	maxHeaderScans = 10_000
 	// maxScattered applies to a search among failed rows, where each costs a page read.
 	maxScattered = 2500
 
@@ -59,6 +61,8 @@ func (s *Store) list(ctx context.Context, f storage.Filter, p storage.Page) (sto
 	left := maxScanned
 	if v.Source == dialect.InStates && f.Key+f.CorrelationID+f.ErrorText != "" {
 		left = maxScattered
+	} else if f.CorrelationID != "" {
+		left = maxHeaderScans
 	}
 	for {
 		v.Window, v.Limit = min(v.Window, left), p.Limit-len(l.Rows)
