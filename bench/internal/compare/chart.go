@@ -49,6 +49,6 @@ func (r *results) writeChart(file string) error {
 	if y == 0 {
 		return errors.New("no results to draw; measure relay, consume, whole or ordered with quorum queues and 256-byte bodies")
 	}
-	return os.WriteFile(file, fmt.Appendf(nil, "<svg xmlns='http://www.w3.org/2000/svg' width='%d' height='%d' font-family='sans-serif' font-size='13'>\n"+
+	return os.WriteFile(file, fmt.Appendf(nil, "<svg xmlns='http://www.w3.org/2000/svg' width='%d' height='%d' font-family='sans-serif' font-size='13'>\n"+ //nolint:gosec // the chart is public
 		"<rect width='100%%' height='100%%' fill='white'/>\n%s</svg>\n", width, y+line, body.String()), 0o644)
 }

@@ -141,7 +141,7 @@ func readAll(ctx context.Context, c *pgx.Conn, size int, to chan<- []line) error
 
 func readSome(ctx context.Context, c *pgx.Conn, size int, at *time.Time, seq *int64) ([]line, error) {
 	rows, err := c.Query(ctx, `SELECT id, headers, body, due_at, seq FROM cap_published WHERE version = 'v1' AND owner IS NULL
-		AND ordering_key IS NULL AND due_at <= now() AND (due_at, seq) > ($1, $2) ORDER BY due_at, seq LIMIT $3`, pgx.QueryExecModeCacheDescribe, *at, *seq, size)
+		AND ordering_key IS NULL AND due_at <= now() AND (due_at, seq) > ($1, $2) ORDER BY owner, due_at, seq LIMIT $3`, pgx.QueryExecModeCacheDescribe, *at, *seq, size)
 	if err != nil {
 		return nil, err
 	}
