@@ -69,6 +69,9 @@ func decodeJSON(body []byte, v any) error {
 	d.UseNumber()
 	err := d.Decode(v)
 	if err == nil {
+		if d.InputOffset() == int64(len(body)) {
+			return nil // Token would grow the decoder's buffer to find the end
+		}
 		if _, more := d.Token(); !errors.Is(more, io.EOF) {
 			return fmt.Errorf("json: unexpected data after the value (byte %d)", d.InputOffset())
 		}

@@ -41,8 +41,8 @@ type Config struct {
 	Unprepared any
 
 	// Keeps, if set, reports whether connections currently retain prepared statements. If
-	// so, the inbox insert ignores Unprepared, because its plan does not depend on table
-	// sizes. It is called concurrently. Defaults to nil; package postgres sets it.
+	// so, the statements whose plans do not depend on table sizes ignore Unprepared.
+	// It is called concurrently. Defaults to nil; package postgres sets it.
 	Keeps func() bool
 
 	// InTx, if set, is passed to the driver as the first argument of the statement that

@@ -95,6 +95,28 @@ func TestNoStatementScansATable(t *testing.T) {
 	checkPlans(t, conn, list, "analyzed without a backlog")
 }
 
+// The plan for fetching by id is cached, so one made for a single row must suit any table.
+func TestFetchByIDUsesTheIndexOfATinyTable(t *testing.T) {
+	t.Parallel()
+	dsn, rec := newDatabase(t), &recorder{}
+	s := onPool(t, dsn, gormstore.Config{Unprepared: pgx.QueryExecModeExec}, rec.trace)
+	must(t, s.Migrate(t.Context()))
+	conn, err := pgx.Connect(t.Context(), dsn)
+	must(t, err)
+	t.Cleanup(func() { must(t, conn.Close(context.WithoutCancel(t.Context()))) })
+	_, err = conn.Exec(t.Context(), history[0], 1)
+	must(t, err)
+	_, err = conn.Exec(t.Context(), `VACUUM ANALYZE cap_published`)
+	must(t, err)
+	out := sqltest.Join(t, s, storage.Outbox)
+	rec.taken()
+	_, _, err = out.Due(t.Context(), storage.Query{IDs: []storage.ID{{1}}})
+	must(t, err)
+	if plan := planOf(t, conn, rec.taken()[0]); !strings.Contains(plan, "Index Scan using cap_published_id_key") {
+		t.Errorf("the plan is:\n%s", plan)
+	}
+}
+
 // A scan of the heartbeats, or of what a statement has made itself, is well. So
 // is a sort of those, and of rows found by their keys.
 var sorts = regexp.MustCompile(`Sort Key:.*(due_at|expires_at|owner|subscriber)`)

@@ -28,13 +28,10 @@ func (a *pgArgs) add(v any, typ string) string {
 	return `$` + strconv.Itoa(len(a.args)) + `::` + typ
 }
 
-// among compares with ids. A single id avoids the array, for which PostgreSQL would
-// replan each time.
-func (a *pgArgs) among(ids []storage.ID) string {
-	if len(ids) == 1 {
-		return `= ` + a.add(ids[0].String(), "uuid")
-	}
-	return `= ANY(` + a.add(pgIDs(ids), "uuid[]") + `)`
+// opaqueIDs is an array whose length the planner cannot see, and takes for ten. For hundreds of
+// ids it would scan a table of tens of thousands of rows, which is slower than the index.
+func (a *pgArgs) opaqueIDs(ids []storage.ID) string {
+	return `(SELECT ` + a.add(pgIDs(ids), "uuid[]") + `)::uuid[]`
 }
 
 // pgIDs is a list of ids as the text of an array, which every driver sends.
@@ -71,9 +68,18 @@ func pgArray[T string | int64 | bool](list []T) string {
 // generic plan made for a small table would keep scanning it as it grows. The subquery
 // never runs; its estimated cost, which only a generic plan has, prevents that plan.
 func (d *postgres) idIn(a *pgArgs, ids []storage.ID) string {
-	list := a.add(pgIDs(ids), "uuid[]")
 	if d.unprepared != nil {
-		return `id = ANY(` + list + `)`
+		return `id = ANY(` + a.opaqueIDs(ids) + `)`
 	}
+	list := a.add(pgIDs(ids), "uuid[]")
 	return `id = ANY(` + list + `) AND (` + list + ` IS NOT NULL OR (SELECT count(*) FROM generate_series(1, 1000000)) > 0)`
+}
+
+// idAmong is idIn, but avoids the array for a single id, so that a handler's transaction can
+// reuse its plan.
+func (d *postgres) idAmong(a *pgArgs, ids []storage.ID) string {
+	if len(ids) == 1 {
+		return `id = ` + a.add(ids[0].String(), "uuid")
+	}
+	return d.idIn(a, ids)
 }

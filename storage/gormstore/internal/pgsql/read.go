@@ -97,10 +97,14 @@ func (d *postgres) Due(b storage.Box, version string, owner int64, lanes []stora
 		` UNION ALL SELECT 0, `+pgColumns(b)+` FROM (`+rows+`) r WHERE before <= `+a.add(limit, "bigint"), a)
 }
 
+// ByID follows every commit, and planning it would take longer than running it. Its plan can be
+// cached because it uses the index even on a table of one page: the series makes LIMIT 1 a tiny
+// share of the rows, so the planner avoids the sort that a table scan needs.
 func (d *postgres) ByID(b storage.Box, ids []storage.ID, owner int64) dialect.Query {
 	var a pgArgs
-	return d.replanned(`SELECT 0, `+pgColumns(b)+` FROM `+d.table(b)+` WHERE `+d.idIn(&a, ids)+
-		` AND owner = `+a.add(owner, "bigint")+` AND due_at IS NOT NULL`, a)
+	return d.cached(`SELECT 0, `+pgColumns(b)+` FROM unnest(`+a.opaqueIDs(ids)+`) AS k(v) CROSS JOIN LATERAL`+
+		` (SELECT *, generate_series(1, 1000) FROM `+d.table(b)+` WHERE id BETWEEN k.v AND k.v ORDER BY id LIMIT 1) AS r`+
+		` WHERE owner = `+a.add(owner, "bigint")+` AND due_at IS NOT NULL`, a)
 }
 
 func (d *postgres) Unmatched(version, group string, after int64, most int) dialect.Query {

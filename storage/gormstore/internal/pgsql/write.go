@@ -229,7 +229,7 @@ func (d *postgres) Take(ctx context.Context, tx dialect.Conn, r *dialect.Reader,
 	return d.replanned(`WITH free AS MATERIALIZED (SELECT r.seq AS key FROM unnest(`+keys+`) AS k(v) CROSS JOIN LATERAL (SELECT seq FROM `+
 		table+` WHERE `+where+` LIMIT 1 FOR UPDATE SKIP LOCKED) AS r)`+` UPDATE `+table+` SET owner = `+a.add(t.To, "bigint")+`, updated_at = `+pgClock+
 		`, takeovers = CASE WHEN takeovers = 0 AND `+a.add(t.Died, "boolean")+` THEN 1 ELSE takeovers END`+
-		` FROM free WHERE seq = free.key RETURNING 0, `+pgColumns(t.Box), a).Into(ctx, tx, r)
+		` WHERE seq = ANY(ARRAY(SELECT key FROM free)) RETURNING 0, `+pgColumns(t.Box), a).Into(ctx, tx, r)
 }
 
 func (d *postgres) Claim(ctx context.Context, tx dialect.Conn, r *dialect.Reader, b storage.Box, number int64, ids []storage.ID) error {
@@ -243,7 +243,7 @@ func (d *postgres) Claim(ctx context.Context, tx dialect.Conn, r *dialect.Reader
 func (d *postgres) Succeed(ctx context.Context, tx dialect.Conn, s dialect.Completion, ids []storage.ID, keep int64) error {
 	var a pgArgs
 	return d.outcomeQuery(s, pgChanged(`UPDATE `+d.table(s.Box)+` SET status = 2, takeovers = 0, due_at = NULL, owner = NULL, updated_at = `+pgClock+
-		`, expires_at = `+pgClock+` + `+pgSpan(a.add(keep, "bigint"))+` WHERE id `+a.among(ids)+
+		`, expires_at = `+pgClock+` + `+pgSpan(a.add(keep, "bigint"))+` WHERE `+d.idAmong(&a, ids)+
 		` AND owner = `+a.add(s.Owner, "bigint")+` AND expires_at IS NULL RETURNING id`), a).PackedIDs(ctx, tx, s.Done)
 }
 
