@@ -231,5 +231,9 @@ func TestRedisServerSizeLimit(t *testing.T) {
 			t.Fatalf("%s: Send returned %v", setting, errs)
 		}
 		seen.Wait(t, 3)
+
+		harness.Must(t, redisClient(t, url).ConfigSet(t.Context(), setting, "8mb").Err())
+		harness.Eventually(t, "the raised limit applies", func() bool { return bus.Publish(t.Context(), cap.NoTx, "t", large) == nil })
+		seen.Wait(t, 4)
 	}
 }

@@ -36,6 +36,7 @@ type Transport struct {
 	declared  sync.Map // set of streamGroup
 
 	serverLimit atomic.Int64 // on the size of a message; zero if unknown
+	refreshing  *sync.Mutex  // held during refreshSizeLimit, so that Close waits for it
 }
 
 // New returns a transport without connecting. Starting the bus reports an invalid Config.
@@ -48,7 +49,7 @@ func New(cfg Config) *Transport {
 }
 
 func newTransport(cfg Config) *Transport {
-	return &Transport{cfg: cfg, auditor: &broker.Auditor{Logger: cfg.Logger, Interval: maintenanceIntervals * cfg.RefreshInterval}}
+	return &Transport{cfg: cfg, refreshing: new(sync.Mutex), auditor: &broker.Auditor{Logger: cfg.Logger, Interval: maintenanceIntervals * cfg.RefreshInterval}}
 }
 
 // ForVersion implements transport.Versioned. A version other than v1 is added to the prefix.
@@ -60,7 +61,7 @@ func (t *Transport) ForVersion(version string) transport.Transport {
 	v := newTransport(t.cfg)
 	v.cfg.Prefix += version + ":"
 	v.client, v.address, v.invalid = t.client, t.address, t.invalid
-	v.origin = t
+	v.origin, v.refreshing = t, t.refreshing
 	return v
 }
 
@@ -110,6 +111,8 @@ func (t *Transport) Close() error {
 	if t.client == nil {
 		return nil
 	}
+	t.refreshing.Lock()
+	defer t.refreshing.Unlock()
 	if err := t.client.Close(); !errors.Is(err, goredis.ErrClosed) {
 		return err
 	}

@@ -32,6 +32,9 @@ func (t *Transport) Send(ctx context.Context, msgs []*transport.Message) []error
 // sendLarge rejects a message if a server that answers other commands closes the connection
 // for it twice. Once could be the end of an outage.
 func (t *Transport) sendLarge(ctx context.Context, m *transport.Message) error {
+	if t.serverLimit.Load() > 0 {
+		t.readSizeLimit(ctx) // an outdated limit would fail the message permanently
+	}
 	for range 2 {
 		if err := t.sendPipeline(ctx, []*transport.Message{m})[0]; !closedByServer(err) || t.Check(ctx) != nil {
 			return err
@@ -50,7 +53,7 @@ func (t *Transport) sendPipeline(ctx context.Context, msgs []*transport.Message)
 	registered := map[string]*goredis.IntCmd{}
 	pipe := t.client.Pipeline()
 	for i, m := range msgs {
-		if err := t.Validate(m); err != nil {
+		if err := t.Validate(m); err != nil { //nolint:contextcheck // the interface has no context
 			errs[i] = broker.Permanent(err)
 			continue
 		}
@@ -71,7 +74,8 @@ func (t *Transport) sendPipeline(ctx context.Context, msgs []*transport.Message)
 	case <-ctx.Done():
 		return broker.AllUnavailable(len(msgs), ctx.Err())
 	}
-	for i, cmd := range added {
+	for i, m := range msgs {
+		cmd := added[i]
 		if cmd == nil || failure == nil {
 			continue
 		}
@@ -79,11 +83,11 @@ func (t *Transport) sendPipeline(ctx context.Context, msgs []*transport.Message)
 		if cmd.Val() == "" {
 			err = cmp.Or(err, failure)
 		}
-		if registration := registered[msgs[i].Topic]; registration != nil {
+		if registration := registered[m.Topic]; registration != nil {
 			err = cmp.Or(err, registration.Err())
 		}
 		if hasCode(err, "OOM", "NOPERM", "WRONGTYPE") {
-			errs[i] = broker.Busy(fmt.Errorf("redis: stream %s: %w", t.streamKey(msgs[i].Topic), err))
+			errs[i] = broker.Busy(fmt.Errorf("redis: stream %s: %w", t.streamKey(m.Topic), err))
 		} else {
 			errs[i] = broker.Unavailable(err)
 		}

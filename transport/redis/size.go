@@ -39,8 +39,23 @@ func (t *Transport) readSizeLimit(ctx context.Context) {
 	t.serverLimit.Store(limit)
 }
 
+// refreshSizeLimit notices a raised limit in the background, because Validate must not wait for
+// the network.
+func (t *Transport) refreshSizeLimit() {
+	if !t.refreshing.TryLock() {
+		return
+	}
+	go func() {
+		defer t.refreshing.Unlock()
+		ctx, cancel := context.WithTimeout(context.Background(), broker.StopTimeout) //nolint:forbidigo // Validate has no context
+		defer cancel()
+		t.readSizeLimit(ctx)
+	}()
+}
+
 func (t *Transport) checkSize(size int) error {
 	if limit := t.serverLimit.Load(); limit > 0 && int64(size) > limit && size <= t.cfg.MaxMessageBytes {
+		t.refreshSizeLimit()
 		return fmt.Errorf("message has %d bytes with its headers; the server's proto-max-bulk-len or client-query-buffer-limit is %d", size, limit)
 	}
 	return broker.CheckSize(size, t.cfg.MaxMessageBytes)
