@@ -73,10 +73,11 @@ func (a *app) printReconciliation(r reconciliation) error {
 	}
 	a.notef("Compared %s that the outbox holds from %s to %s: %d fully handled.", plural(r.Compared, "message"), formatTime(r.Since), formatTime(r.Until), r.Handled)
 	advice := map[differenceKind]string{
-		notSent:     "run 'gocap doctor' on the publisher's database.",
-		notHandled:  "run 'gocap doctor' on the consumer's database.",
-		notReceived: fmt.Sprintf("lost or still in the broker, if the inbox keeps messages for %s. To send one again: gocap replay --box published ID", r.Retention.Round(time.Second)),
-		unknown:     "they may have been handled and have expired from the inbox, so sending them again can repeat their effects.",
+		notSent:    "run 'gocap doctor' on the publisher's database.",
+		notHandled: "run 'gocap doctor' on the consumer's database.",
+		notReceived: fmt.Sprintf("they wait in the broker or were lost (assuming that inbox rows are kept for %s). "+
+			"Run 'gocap doctor' on the consumer's database to find a paused group. To send one again: gocap replay --box published ID", r.Retention.Round(time.Second)),
+		unknown: "they may have been handled and have expired from the inbox, so sending them again can repeat their effects.",
 	}
 	for _, kind := range slices.Sorted(maps.Keys(counts)) {
 		a.notef("%d %s: %s", counts[kind], kind, advice[kind])
