@@ -15,7 +15,7 @@ func TestOptionalDependenciesAreNotLinked(t *testing.T) {
 	allowed := map[string][]string{
 		"go.opentelemetry.io/": {"cap/capotel"},
 		"github.com/go-logr/":  {"cap/capotel"},
-		"github.com/twmb/":     {"transport/kafka", "examples/"},
+		"github.com/twmb/":     {"transport/kafka", "internal/cmd/", "examples/"},
 		"github.com/nats-io/":  {"transport/nats", "idempotency/nats", "internal/cmd/", "examples/"},
 		"github.com/redis/":    {"transport/redis", "idempotency/redis", "internal/cmd/", "examples/"},
 		"github.com/spf13/":    {"cmd/gocap", "internal/cli"},
