@@ -203,6 +203,8 @@ func TestNATSTrimsOnlyAcknowledged(t *testing.T) {
 func TestNATSReportsLoss(t *testing.T) {
 	t.Parallel()
 	cfg, js := natsConfig(t)
+	n := new(network)
+	cfg.Options = []natsgo.Option{natsgo.SetCustomDialer(n)}
 	limited := jetstream.StreamConfig{Name: "gocap", Subjects: []string{"gocap.>"}, MaxMsgs: 1}
 	_, err := js.CreateStream(t.Context(), limited)
 	harness.Must(t, err)
@@ -221,7 +223,9 @@ func TestNATSReportsLoss(t *testing.T) {
 		t.Errorf("Send to a full stream returned %v", err)
 	}
 
+	n.cut(true) // a stream that is created again during its deletion may never confirm; see docs/nats.md
 	harness.Must(t, js.DeleteStream(t.Context(), "gocap"))
+	n.cut(false)
 	send(t, tr, "order.placed", "recreated")
 	seen.WaitFor(t, []string{"recreated"})
 	wantReason(t, bus, "was deleted")
