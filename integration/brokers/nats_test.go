@@ -203,8 +203,6 @@ func TestNATSTrimsOnlyAcknowledged(t *testing.T) {
 func TestNATSReportsLoss(t *testing.T) {
 	t.Parallel()
 	cfg, js := natsConfig(t)
-	n := new(network)
-	cfg.Options = []natsgo.Option{natsgo.SetCustomDialer(n)}
 	limited := jetstream.StreamConfig{Name: "gocap", Subjects: []string{"gocap.>"}, MaxMsgs: 1}
 	_, err := js.CreateStream(t.Context(), limited)
 	harness.Must(t, err)
@@ -223,12 +221,16 @@ func TestNATSReportsLoss(t *testing.T) {
 		t.Errorf("Send to a full stream returned %v", err)
 	}
 
-	n.cut(true) // a stream that is created again during its deletion may never confirm; see docs/nats.md
+	deleted := time.Now()
 	harness.Must(t, js.DeleteStream(t.Context(), "gocap"))
-	n.cut(false)
 	send(t, tr, "order.placed", "recreated")
 	seen.WaitFor(t, []string{"recreated"})
 	wantReason(t, bus, "was deleted")
+	stream, err := js.Stream(t.Context(), "gocap")
+	harness.Must(t, err)
+	if gap := stream.CachedInfo().Created.Sub(deleted); gap < time.Second {
+		t.Errorf("the stream was created again after %s, while the server may still have been deleting it", gap)
+	}
 }
 
 func TestNATSClusterFailover(t *testing.T) {

@@ -10,12 +10,10 @@ package nats
 import (
 	"cmp"
 	"context"
-	"crypto/rand"
-	"errors"
-	"fmt"
 	"strings"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
 
@@ -31,9 +29,10 @@ type Transport struct {
 	conn      *connection
 	auditor   *broker.Auditor
 	receivers broker.ReceiverIDs
-	groups    sync.Map               // set of the names of declared groups
-	streamID  atomic.Pointer[string] // nil until the stream is known to exist
-	trimmedAt atomic.Int64           // Unix nanoseconds
+	groups    sync.Map                  // set of the names of declared groups
+	streamID  atomic.Pointer[string]    // nil until the stream is known to exist
+	missingAt atomic.Pointer[time.Time] // when a known stream was first found missing
+	trimmedAt atomic.Int64              // Unix nanoseconds
 }
 
 // New returns a transport without connecting. Starting the bus reports an invalid Config.
@@ -104,43 +103,4 @@ func (t *Transport) connected(ctx context.Context, f func(context.Context, jetst
 		}
 	}
 	return classify(err)
-}
-
-// metadataID marks a stream that this package has created.
-const metadataID = "gocap-id"
-
-// streamID changes when a stream is created again, which restarts its sequence numbers.
-func streamID(info *jetstream.StreamInfo) string {
-	return cmp.Or(info.Config.Metadata[metadataID], fmt.Sprint(info.Created.Unix()))
-}
-
-func (t *Transport) ensureStream(ctx context.Context, js jetstream.JetStream) (jetstream.Stream, error) {
-	stream, err := js.Stream(ctx, t.cfg.Stream)
-	if errors.Is(err, jetstream.ErrStreamNotFound) {
-		subjects := t.cfg.Subjects
-		if len(subjects) == 0 {
-			subjects = []string{t.cfg.subjectPrefix() + ">"}
-		}
-		stream, err = js.CreateStream(ctx, jetstream.StreamConfig{
-			Name: t.cfg.Stream, Subjects: subjects, Replicas: t.cfg.Replicas,
-			Storage: jetstream.FileStorage, Discard: jetstream.DiscardNew, Metadata: map[string]string{metadataID: rand.Text()},
-		})
-		if err != nil {
-			if other, lookupErr := js.Stream(ctx, t.cfg.Stream); lookupErr == nil { // another instance was first
-				stream, err = other, nil
-			}
-		}
-	}
-	if err != nil {
-		return nil, fmt.Errorf("stream %s: %w", t.cfg.Stream, err)
-	}
-	id := streamID(stream.CachedInfo())
-	if previous := t.streamID.Swap(&id); previous != nil && *previous != id {
-		t.reportReset(ctx)
-	}
-	return stream, nil
-}
-
-func (t *Transport) reportReset(ctx context.Context) {
-	t.auditor.Lost(ctx, "stream %s was deleted or rolled back; its unread messages are lost", t.cfg.Stream)
 }
