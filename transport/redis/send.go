@@ -32,13 +32,14 @@ func (t *Transport) Send(ctx context.Context, msgs []*transport.Message) []error
 // sendLarge rejects a message if a server that answers other commands closes the connection
 // for it twice. Once could be the end of an outage.
 func (t *Transport) sendLarge(ctx context.Context, m *transport.Message) error {
-	if t.serverLimit.Load() > 0 {
+	if limit := t.serverLimit.Load(); limit > 0 && int64(t.size(m)) > limit {
 		t.readSizeLimit(ctx) // an outdated limit would fail the message permanently
 	}
 	for range 2 {
 		if err := t.sendPipeline(ctx, []*transport.Message{m})[0]; !closedByServer(err) || t.Check(ctx) != nil {
 			return err
 		}
+		t.readSizeLimit(ctx) // it may have been lowered
 	}
 	return broker.Rejected(fmt.Errorf(
 		"redis: the server closes the connection for a body of %d bytes; check its proto-max-bulk-len and client-query-buffer-limit", len(m.Body)))

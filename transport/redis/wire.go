@@ -35,11 +35,16 @@ func (t *Transport) Validate(m *transport.Message) error {
 	if err := checkReserved(m.Topic); err != nil {
 		return err
 	}
+	return t.checkSize(t.size(m))
+}
+
+// size estimates the bytes of a message's entry.
+func (t *Transport) size(m *transport.Message) int {
 	size := len(m.Body)
 	if t.cfg.DotNetCAP {
 		size = base64.StdEncoding.EncodedLen(size)
 	}
-	return t.checkSize(size + broker.HeaderBytes(m.Headers, len(`"":"",`)))
+	return size + broker.HeaderBytes(m.Headers, len(`"":"",`))
 }
 
 func checkReserved(topic string) error {
