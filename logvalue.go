@@ -43,6 +43,7 @@ func (o Options) LogValue() slog.Value {
 		slog.Int("SendWindow", o.SendWindow),
 		slog.Int("BatchSize", o.BatchSize),
 		slog.Int("MaxInboxBacklog", o.MaxInboxBacklog),
+		slog.Int("MaxOrderedBacklog", o.MaxOrderedBacklog),
 		slog.Int("MaxInFlightBytes", o.MaxInFlightBytes),
 		slog.Duration("HandlerTimeout", o.HandlerTimeout),
 		slog.Duration("StopTimeout", o.StopTimeout),

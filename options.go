@@ -108,7 +108,7 @@ type Options struct {
 	// There is one lock for the outbox and one per subscription, held for FallbackWindow
 	// by the database's clock and released by Stop. It saves queries with very many
 	// instances, and is not needed for correctness. With it, a received message stays with
-	// the instance that received it, and MaxInboxBacklog has no effect. Defaults to false.
+	// the instance that received it, and the backlog limits have no effect. Defaults to false.
 	UseStorageLock bool
 	// SendTrace holds hooks for published messages. Defaults to none.
 	SendTrace *processor.Trace `ignored:"true"`
@@ -148,6 +148,11 @@ type Options struct {
 	// retries without a key, and applies to messages with a key only while they keep all
 	// workers busy. Defaults to 20000.
 	MaxInboxBacklog int
+	// MaxOrderedBacklog is how many messages with a key may wait for an Ordered subscription
+	// even while its workers are idle, as they are behind a few blocked keys. Then its group
+	// stops receiving, and Health reports a stall. A negative value means no limit. Defaults
+	// to 200000, or to MaxInboxBacklog if that is larger.
+	MaxOrderedBacklog int
 	// MaxInFlightBytes is the size of the headers and bodies in memory at which the outbox,
 	// and each group, stops loading messages. A single larger message is still processed.
 	// The transport's prefetch is separate. Defaults to 33554432.
@@ -227,6 +232,7 @@ func (o Options) WithDefaults() Options {
 	o.SendWindow = cmp.Or(o.SendWindow, 2000)
 	o.BatchSize = cmp.Or(o.BatchSize, 500)
 	o.MaxInboxBacklog = cmp.Or(o.MaxInboxBacklog, 20000)
+	o.MaxOrderedBacklog = cmp.Or(o.MaxOrderedBacklog, max(200000, o.MaxInboxBacklog))
 	o.MaxInFlightBytes = cmp.Or(o.MaxInFlightBytes, 32<<20)
 	o.StallTimeout = cmp.Or(o.StallTimeout, 5*time.Minute)
 	o.StopTimeout = cmp.Or(o.StopTimeout, 25*time.Second)

@@ -176,7 +176,7 @@ func (b *Bus) assemble(e *engines, subs []subscribe.Subscription) error {
 		Behind:    e.consumer.SetBehind,
 	})
 	if !o.UseStorageLock { // only the holder of the lock would handle shared rows
-		e.consumer.Share(consumer.Sharing{MaxBacklog: o.MaxInboxBacklog, Poll: e.handleRetry.ExpectUnowned})
+		e.consumer.Share(consumer.Sharing{MaxBacklog: o.MaxInboxBacklog, MaxOrderedBacklog: o.MaxOrderedBacklog, Poll: e.handleRetry.ExpectUnowned})
 	}
 	e.consumer.OnLater(e.handleRetry.Later)
 	e.handleOrder = processor.NewOrder(processor.OrderConfig{

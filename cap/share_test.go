@@ -144,6 +144,35 @@ func TestBlockedKeyAboveTheBacklogLimitStopsNoOtherKey(t *testing.T) {
 	})
 }
 
+func TestBacklogBehindABlockedKeyIsBounded(t *testing.T) {
+	t.Parallel()
+	const n, batch = 200, 10
+	for limit, want := range map[int]int{50: 50, -1: n} {
+		synctest.Test(t, func(t *testing.T) {
+			j, repaired := newJournal(), time.Now().Add(time.Minute)
+			r := running(t, cap.Options{MaxOrderedBacklog: limit, BatchSize: batch}, subscribe.To("t", func(ctx context.Context, s string) error {
+				if time.Now().Before(repaired) {
+					return subscribe.Snooze(time.Second)
+				}
+				return j.handler(ctx, s)
+			}, subscribe.Ordered()))
+			reported := func() bool {
+				return strings.Contains(strings.Join(r.Health(t.Context()).Reasons, " "), "MaxOrderedBacklog")
+			}
+			publishNumbers(t, r, "t", n, 1)
+			elapse(50 * time.Second)
+			if stored := len(r.store.Records(storage.Inbox)); stored < want || stored > want+batch || reported() != (limit > 0) {
+				t.Errorf("limit %d: %d messages in the inbox, reported in Health: %t", limit, stored, reported())
+			}
+			elapse(30 * time.Second)
+			wantNumbers(t, j, n, 1)
+			if reported() {
+				t.Error("Health still reports the limit")
+			}
+		})
+	}
+}
+
 func TestHangingInstanceKeepsOnlyItsRunningMessages(t *testing.T) {
 	t.Parallel()
 	withAndWithoutKeys(t, func(t *testing.T, keys int, opts ...subscribe.Option) {

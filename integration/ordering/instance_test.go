@@ -77,7 +77,7 @@ func instance(db string) error {
 			subscribe.Ordered(), subscribe.Group("ordering"))},
 		Logger:         slog.New(slog.NewTextHandler(harness.LogOutput(), &slog.HandlerOptions{Level: slog.LevelWarn})),
 		FallbackWindow: lease, PollInterval: 200 * time.Millisecond, FailedRetryInterval: 100 * time.Millisecond,
-		ImmediateRetries: 1, Concurrency: 8, MaxInboxBacklog: 2000, SkipMigrations: true,
+		ImmediateRetries: 1, Concurrency: 8, MaxInboxBacklog: 2000, MaxOrderedBacklog: 4000, SkipMigrations: true,
 	})
 	if err == nil {
 		err = testenv.Started(ctx, bus)

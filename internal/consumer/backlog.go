@@ -2,6 +2,8 @@ package consumer
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"log/slog"
 	"sync/atomic"
 	"time"
@@ -18,8 +20,9 @@ const (
 	busyFor = time.Second
 )
 
-// backlog enforces Sharing.MaxBacklog for a subscription's rows with a key, or for
-// those without.
+var errBacklogFull = errors.New("the inbox backlog is full")
+
+// backlog enforces one limit on a subscription's waiting rows.
 type backlog struct {
 	// allowance is how many rows may be added before the next count. It is at most a tenth
 	// of the limit, because other instances add rows too.
@@ -29,22 +32,29 @@ type backlog struct {
 // waitBacklog blocks while the records would add to a full backlog. It reports false
 // if ctx ends first.
 func (rt *route) waitBacklog(ctx context.Context, recs []*storage.Record) bool {
-	var keyed, unkeyed int64
+	var ordered, keyed, unkeyed int64
 	for _, rec := range recs {
+		if rec.Key != "" {
+			ordered++
+		}
 		if rec.Shared && rec.Key != "" {
 			keyed++
 		} else if rec.Shared {
 			unkeyed++
 		}
 	}
+	limit := rt.group.c.sharing.MaxBacklog
 	wait := backoff.Backoff{Min: 20 * time.Millisecond, Max: backlogRecheck}
 	// Rows with a key may all be behind a blocked one. While a worker is idle, receiving
-	// continues so that it gets other keys.
-	for unkeyed > 0 && rt.backlogFull(ctx, &rt.unkeyedBacklog) || keyed > 0 && rt.busyWithKeys() && rt.backlogFull(ctx, &rt.keyedBacklog) {
+	// continues up to the higher limit, so that it gets other keys.
+	for unkeyed > 0 && rt.checkBacklog(ctx, &rt.unkeyedBacklog, limit) != nil ||
+		keyed > 0 && rt.busyWithKeys() && rt.checkBacklog(ctx, &rt.keyedBacklog, limit) != nil ||
+		ordered > 0 && rt.orderedBacklogFull(ctx) {
 		if !wait.Sleep(ctx) {
 			return false
 		}
 	}
+	rt.orderedBacklog.allowance.Add(-ordered)
 	rt.unkeyedBacklog.allowance.Add(-unkeyed)
 	rt.keyedBacklog.allowance.Add(-keyed)
 	return true
@@ -63,28 +73,51 @@ func (rt *route) keyedRowLeaves() {
 	}
 }
 
-// backlogFull counts the backlog if its allowance is used up. One that cannot be
-// counted is treated as full.
-func (rt *route) backlogFull(ctx context.Context, b *backlog) bool {
-	if b.allowance.Load() > 0 {
+// orderedBacklogFull enforces Sharing.MaxOrderedBacklog. One blocked key then stops the whole
+// group, which shows as a stall.
+func (rt *route) orderedBacklogFull(ctx context.Context) bool {
+	g, limit := rt.group, rt.group.c.sharing.MaxOrderedBacklog
+	if limit < 0 || rt.orderedBacklog.allowance.Load() > 0 {
 		return false
 	}
-	g, limit := rt.group, rt.group.c.sharing.MaxBacklog
-	t := g.c.cfg.Renewer.Current()
-	if t == nil {
-		return true
+	stage := g.c.cfg.Renewer.Progress().Stage("receiving for subscription " + rt.Name + " of group " + g.name)
+	begun := time.Now()
+	err := rt.checkBacklog(ctx, &rt.orderedBacklog, limit)
+	switch {
+	case err == nil:
+		stage.Record(nil, 0)
+	case errors.Is(err, errBacklogFull):
+		rest := 9 * time.Since(begun) // counting uses at most a tenth of the time
+		stage.Record(fmt.Errorf("%w (MaxOrderedBacklog, %d); repair the messages that block their keys, or raise the limit", err, limit), rest+backlogRecheck)
+		g.c.cfg.Log.Warn(ctx, "MaxOrderedBacklog reached; receiving paused", g.name, slog.String("group", g.name), slog.String("subscriber", rt.Name))
+		backoff.Sleep(ctx, rest)
+	}
+	return err != nil
+}
+
+// checkBacklog counts a backlog if its allowance is used up. It returns nil if rows may be added.
+func (rt *route) checkBacklog(ctx context.Context, b *backlog, limit int) error {
+	if b.allowance.Load() > 0 {
+		return nil
+	}
+	g := rt.group
+	t, err := g.c.cfg.Renewer.Wait(ctx)
+	if err != nil {
+		return err
 	}
 	count, cancel := context.WithTimeout(ctx, acceptTimeout)
 	defer cancel()
-	n, err := t.Backlog(count, storage.BacklogQuery{Group: g.name, Subscriber: rt.Name, Keyed: b == &rt.keyedBacklog, Limit: limit})
+	n, err := t.Backlog(count, storage.BacklogQuery{Group: g.name, Subscriber: rt.Name, Keyed: b != &rt.unkeyedBacklog, Limit: limit})
 	if ctx.Err() != nil {
-		return true
+		return ctx.Err()
 	}
 	g.c.cfg.Renewer.Stage("counting the backlog of group "+g.name+" in").Record(err, backlogRecheck+acceptTimeout)
 	if err != nil {
 		g.c.cfg.Log.Warn(ctx, "counting the inbox backlog failed; receiving paused", g.name, slog.String("group", g.name), slog.Any("err", err))
-		return true
+		return err
 	}
-	b.allowance.Store(int64(min(limit-n, limit/10)))
-	return n >= limit
+	if b.allowance.Store(int64(min(limit-n, limit/10))); n >= limit {
+		return errBacklogFull
+	}
+	return nil
 }

@@ -60,7 +60,8 @@ type route struct {
 	lastBusy atomic.Pointer[time.Time] // see busyWithKeys
 	reserved reservations
 
-	keyedBacklog, unkeyedBacklog backlog
+	keyedBacklog, unkeyedBacklog backlog // for Sharing.MaxBacklog
+	orderedBacklog               backlog // for Sharing.MaxOrderedBacklog
 
 	running, committing *engine.Stage
 }
