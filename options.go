@@ -150,8 +150,8 @@ type Options struct {
 	MaxInboxBacklog int
 	// MaxOrderedBacklog is how many messages with a key may wait for an Ordered subscription
 	// even while its workers are idle, as they are behind a few blocked keys. Then its group
-	// stops receiving, and Health reports a stall. A negative value means no limit. Defaults
-	// to 200000, or to MaxInboxBacklog if that is larger.
+	// stops receiving, and Health reports a stall. A negative value means no limit, and the
+	// default grows with a larger MaxInboxBacklog. Defaults to 200000.
 	MaxOrderedBacklog int
 	// MaxInFlightBytes is the size of the headers and bodies in memory at which the outbox,
 	// and each group, stops loading messages. A single larger message is still processed.

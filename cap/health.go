@@ -186,6 +186,22 @@ func wall(t time.Time) time.Time {
 	return t.UTC().Round(0)
 }
 
+// progressReasons describes what keeps messages from being sent, received or handled.
+func progressReasons(h *gocap.Health) (reasons []string) {
+	if !h.BrokerAway.IsZero() {
+		reasons = append(reasons, fmt.Sprintf("the broker has been unavailable since %s: %s", h.BrokerAway.Format(time.RFC3339), h.BrokerError))
+	}
+	for _, s := range h.Stalls {
+		reasons = append(reasons, fmt.Sprintf("%s has made no progress since %s: %s", s.Stage, s.Since.Format(time.RFC3339), s.LastError))
+	}
+	for _, g := range h.Groups {
+		if !g.Failing.IsZero() {
+			reasons = append(reasons, fmt.Sprintf("group %s receives nothing since %s: %s", g.Name, g.Failing.Format(time.RFC3339), g.LastError))
+		}
+	}
+	return reasons
+}
+
 // judge draws the verdicts.
 func (b *Bus) judge(h *gocap.Health) {
 	reason := func(bad bool, format string, args ...any) {
@@ -200,19 +216,15 @@ func (b *Bus) judge(h *gocap.Health) {
 	reason(h.Storage != "", "storage: %s", h.Storage)
 	reason(h.Transport != "", "transport: %s", h.Transport)
 	reason(h.Waiting != "" && h.Storage == "", "the backlog could not be read: %s", h.Waiting)
-	reason(!h.BrokerAway.IsZero(), "the broker has been unavailable since %s: %s", h.BrokerAway.Format(time.RFC3339), h.BrokerError)
+	h.Reasons = append(h.Reasons, progressReasons(h)...)
 	for what, e := range map[string]gocap.EngineHealth{"sending": h.Sending, "handling": h.Handling} {
 		reason(e.Stuck != "", "%s has been stalled since %s: %s does not return; restart the process", what, e.Since.Format(time.RFC3339), e.Stuck)
 		reason(h.Running && !e.Living && !e.Resting, "%s has no lease: no work starts until the heartbeat can be written", what)
-	}
-	for _, s := range h.Stalls {
-		reason(true, "%s has made no progress since %s: %s", s.Stage, s.Since.Format(time.RFC3339), s.LastError)
 	}
 	for _, topic := range h.Untaken {
 		h.Notes = append(h.Notes, fmt.Sprintf("messages of topic %s are unroutable and kept in the outbox: no subscriber has started yet, or the topic is misspelled", topic))
 	}
 	for _, g := range h.Groups {
-		reason(!g.Failing.IsZero(), "group %s receives nothing since %s: %s", g.Name, g.Failing.Format(time.RFC3339), g.LastError)
 		if g.Unmatched > 0 {
 			h.Notes = append(h.Notes, fmt.Sprintf("%d messages of group %s have no subscription", g.Unmatched, g.Name))
 		}

@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/capbus/gocap"
 	"github.com/capbus/gocap/internal/metadata"
 	"github.com/capbus/gocap/internal/ratelog"
 	"github.com/capbus/gocap/operator"
@@ -26,14 +27,15 @@ const (
 // reporter connects a running bus to operators in other processes. It applies their
 // pauses, and stores the instance's description and throughput.
 type reporter struct {
-	e         *engines
-	log       *ratelog.Logger
-	pauses    metadata.Table[operator.Pause]
-	instances metadata.Table[operator.Instance]
-	history   []*metadata.Recorder
-	self      operator.Instance // as last stored
-	wake      chan struct{}
-	applied   atomic.Pointer[[]operator.Pause]
+	e          *engines
+	stallAfter time.Duration // Options.StallTimeout
+	log        *ratelog.Logger
+	pauses     metadata.Table[operator.Pause]
+	instances  metadata.Table[operator.Instance]
+	history    []*metadata.Recorder
+	self       operator.Instance // as last stored
+	wake       chan struct{}
+	applied    atomic.Pointer[[]operator.Pause]
 }
 
 func (b *Bus) newReporter(e *engines) *reporter {
@@ -52,7 +54,7 @@ func (b *Bus) newReporter(e *engines) *reporter {
 		self.Subscriptions = append(self.Subscriptions, s)
 	}
 	return &reporter{
-		e: e, log: b.log, self: self, wake: make(chan struct{}, 1),
+		e: e, stallAfter: o.StallTimeout, log: b.log, self: self, wake: make(chan struct{}, 1),
 		pauses:    metadata.Open[operator.Pause](o.Storage, metadata.Pauses),
 		instances: metadata.Open[operator.Instance](o.Storage, metadata.Instances),
 		history: []*metadata.Recorder{
@@ -155,13 +157,13 @@ func (r *reporter) notes() (notes []string) {
 // describe stores the description when it has changed or is halfway to its expiry.
 func (r *reporter) describe(ctx context.Context) error {
 	self := r.self
-	self.Paused, self.ReportedAt = nil, time.Now()
+	self.Paused, self.Problems, self.ReportedAt = nil, r.problems(), time.Now()
 	for _, g := range r.e.consumer.States() {
 		if !g.Paused.IsZero() {
 			self.Paused = append(self.Paused, g.Name)
 		}
 	}
-	if slices.Equal(self.Paused, r.self.Paused) && time.Since(r.self.ReportedAt) < describeInterval {
+	if slices.Equal(self.Paused, r.self.Paused) && slices.Equal(self.Problems, r.self.Problems) && time.Since(r.self.ReportedAt) < describeInterval {
 		return nil
 	}
 	err := r.instances.Put(ctx, self.ID, self, 2*describeInterval)
@@ -169,6 +171,15 @@ func (r *reporter) describe(ctx context.Context) error {
 		r.self = self
 	}
 	return err
+}
+
+// problems returns the reasons of Health that need no call to the database or the broker.
+func (r *reporter) problems() []string {
+	h := gocap.Health{Stalls: r.e.stalledStages(r.stallAfter, r.self.Version)}
+	r.e.health(&h)
+	reasons := progressReasons(&h)
+	slices.Sort(reasons)
+	return reasons[:min(len(reasons), maxReported)]
 }
 
 func (r *reporter) collect() {

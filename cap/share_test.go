@@ -279,7 +279,7 @@ func TestSharingWithUnknownResultRepeatsNoMessage(t *testing.T) {
 		j, base := newJournal(), newRig(t, cap.Options{})
 		sub, store := subscribe.To("t", j.taking(time.Second), opts...), &sharingStore{Store: base.store}
 		store.failing.Store(true)
-		r := base.again(t, cap.Options{Storage: store}, sub).start(t)
+		r := base.again(t, cap.Options{Storage: store, MaxOrderedBacklog: -1}, sub).start(t) // a limit would stop at the first count
 		publishNumbers(t, r, "t", 200, keys)
 		elapse(time.Second)
 		base.again(t, cap.Options{}, sub).start(t)

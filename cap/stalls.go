@@ -19,15 +19,7 @@ const maxReported = 100
 // have its backlogs already.
 func (b *Bus) stalls(e *engines, h *gocap.Health) []gocap.Stall {
 	limit := b.opts.StallTimeout
-	var all []gocap.Stall
-	for _, k := range e.allRenewers() {
-		for _, s := range k.Progress().Stalls(limit) {
-			if k.Version() != b.opts.Version {
-				s.Stage += " (version " + k.Version() + ")"
-			}
-			all = append(all, gocap.Stall{Stage: s.Stage, Since: wall(s.Since), LastError: s.Err})
-		}
-	}
+	all := e.stalledStages(limit, b.opts.Version)
 	// The tables also show work that no stage of this process has picked up.
 	backlog := func(stage string, overdue time.Duration, active time.Time) {
 		if since := e.backlogs.idleSince(stage, overdue, active); time.Since(since) >= limit {
@@ -45,6 +37,20 @@ func (b *Bus) stalls(e *engines, h *gocap.Health) []gocap.Stall {
 	}
 	slices.SortFunc(all, func(a, b gocap.Stall) int { return cmp.Or(a.Since.Compare(b.Since), cmp.Compare(a.Stage, b.Stage)) })
 	return all[:min(len(all), maxReported)]
+}
+
+// stalledStages returns the stalls that the engines know without reading the tables.
+func (e *engines) stalledStages(limit time.Duration, version string) []gocap.Stall {
+	var all []gocap.Stall
+	for _, k := range e.allRenewers() {
+		for _, s := range k.Progress().Stalls(limit) {
+			if k.Version() != version {
+				s.Stage += " (version " + k.Version() + ")"
+			}
+			all = append(all, gocap.Stall{Stage: s.Stage, Since: wall(s.Since), LastError: s.Err})
+		}
+	}
+	return all
 }
 
 // backlogs detects the progress of other instances: the due time of the oldest

@@ -126,8 +126,23 @@ func (o *Operator) audited(ctx context.Context, a Action, target string, change 
 	return *r, err
 }
 
-// describe returns AuditEntry.Target for a filter. It is the name of the box alone if
-// the filter matches every message.
+// target returns AuditEntry.Target for a filter. For inbox rows that it names, it adds the
+// message ids, which are what logs print.
+func (o *Operator) target(ctx context.Context, f Filter) string {
+	if f.Box != Received || len(f.IDs) == 0 {
+		return describe(f)
+	}
+	named := Filter{Box: f.Box, IDs: f.IDs[:min(len(f.IDs), maxAuditedIDs)]}
+	l, _ := o.store.List(ctx, named, storage.Page{Limit: maxAuditedIDs}) // the change itself reports a failing database
+	parts := []string{describe(f)}
+	for _, row := range l.Rows {
+		parts = append(parts, fmt.Sprintf("message_id=%q", row.MessageID))
+	}
+	return strings.Join(parts, " ")
+}
+
+// describe lists the conditions of a filter. It returns the name of the box alone if the
+// filter matches every message.
 func describe(f Filter) string {
 	parts := []string{f.Box.String()}
 	add := func(name, value string) {

@@ -140,7 +140,7 @@ func (o *Operator) byID(ctx context.Context, a Action, f Filter, texts []string)
 	if err := f.Validate(); err != nil {
 		return Result{}, fmt.Errorf("operator: %s: %w: %w", a, ErrInvalid, err)
 	}
-	return o.audited(ctx, a, describe(Filter{Box: f.Box, IDs: ids}), func(r *Result, checkpoint func()) error {
+	return o.audited(ctx, a, o.target(ctx, Filter{Box: f.Box, IDs: ids}), func(r *Result, checkpoint func()) error {
 		for f.IDs = range slices.Chunk(ids, storage.MaxPage) {
 			checkpoint()
 			if err := o.part(ctx, a.onRow(), f, r); err != nil {
@@ -201,7 +201,7 @@ func (o *Operator) matching(ctx context.Context, a Action, f Filter, b Bulk) (r 
 		return r, fmt.Errorf("operator: %s: %w: %w", a, ErrInvalid, err)
 	}
 	if !b.DryRun {
-		return o.audited(ctx, a, describe(f), func(r *Result, checkpoint func()) error { return o.batches(ctx, a.onRow(), f, b, r, checkpoint) })
+		return o.audited(ctx, a, o.target(ctx, f), func(r *Result, checkpoint func()) error { return o.batches(ctx, a.onRow(), f, b, r, checkpoint) })
 	}
 	if err := o.batches(ctx, a.onRow(), f, b, &r, func() {}); err != nil {
 		return r, fmt.Errorf("operator: %s: %w", a, err)

@@ -102,5 +102,5 @@ func inWord(r rune) bool {
 }
 
 func precedesCode(word string) bool {
-	return slices.Contains([]string{"status", "code", "http", "sqlstate", "error"}, strings.ToLower(word))
+	return slices.Contains([]string{"status", "code", "http", "smtp", "sqlstate", "error"}, strings.ToLower(word))
 }

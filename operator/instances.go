@@ -30,6 +30,9 @@ type Instance struct {
 	Subscriptions []Subscription `json:"subscriptions,omitempty"`
 	// Paused lists the groups that the instance has paused, for Bus.Pause or Operator.Pause.
 	Paused []string `json:"paused,omitempty"`
+	// Problems are the broker errors and stalls that the instance has met. An instance that
+	// neither sends nor receives does not notice a broker outage.
+	Problems []string `json:"problems,omitempty"`
 }
 
 // Subscription is a handler of an instance.

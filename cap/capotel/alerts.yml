@@ -81,12 +81,11 @@ groups:
           summary: "{{ $labels.job }} holds permanently failed messages."
           runbook_url: https://github.com/capbus/gocap/blob/main/docs/operating.md#messages-fail
 
-      # Also covers messages parked in the broker. increase() misses the first value of a series.
+      # Also covers messages parked in the broker. It uses a timestamp, because increase() misses
+      # a counter's first value. The range keeps it firing when the process restarts.
       - alert: GocapNewFailures
         expr: |
-          sum by (job, gocap_box, messaging_consumer_group_name) (
-            (gocap_failures_total unless gocap_failures_total offset 15m) or increase(gocap_failures_total[15m])
-          ) > 0
+          time() - max by (job, gocap_box, messaging_consumer_group_name) (max_over_time(gocap_last_failure_time_seconds[15m])) < 900
         labels: {severity: critical}
         annotations:
           summary: "Messages of {{ $labels.job }} failed permanently in the last 15 minutes."

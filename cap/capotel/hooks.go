@@ -30,6 +30,7 @@ type hooks struct {
 
 	operationDuration, processDuration           metric.Float64Histogram
 	sent, consumed, retries, failures, takeovers metric.Int64Counter
+	lastFailure                                  metric.Float64Gauge
 }
 
 func newHooks(opts cap.Options, cfg Config, meter metric.Meter) (*hooks, error) {
@@ -49,7 +50,11 @@ func newHooks(opts cap.Options, cfg Config, meter metric.Meter) (*hooks, error) 
 		errs = append(errs, err)
 		return h
 	}
+	lastFailure, err := meter.Float64Gauge("gocap.last_failure.time", metric.WithUnit("s"),
+		metric.WithDescription("Unix time of the latest permanent failure in this process."))
+	errs = append(errs, err)
 	h := &hooks{
+		lastFailure:    lastFailure,
 		tracer:         cfg.TracerProvider.Tracer(ScopeName, trace.WithSchemaURL(semconv.SchemaURL)),
 		propagator:     cfg.Propagator,
 		maxHeaderBytes: opts.MaxHeaderBytes,
@@ -153,13 +158,19 @@ func (h *hooks) settled(box storage.Box) func(*storage.Record, storage.Outcome, 
 		case stored && o.Kind == storage.Retry:
 			h.count(ctx, h.retries, box, rec.Group, rec.Topic)
 		case stored && o.Kind == storage.Fail:
-			h.count(ctx, h.failures, box, rec.Group, rec.Topic)
+			h.failed(ctx, box, rec.Group, rec.Topic)
 		}
 	}
 }
 
 func (h *hooks) parked(ctx context.Context, group, topic, _ string) {
-	h.count(ctx, h.failures, storage.Inbox, group, topic)
+	h.failed(ctx, storage.Inbox, group, topic)
+}
+
+func (h *hooks) failed(ctx context.Context, box storage.Box, group, topic string) {
+	s := h.series.get(seriesKey{box: box, group: group, topic: topic})
+	h.failures.Add(ctx, 1, s.add...)
+	h.lastFailure.Record(ctx, float64(time.Now().Unix()), s.record...)
 }
 
 func (h *hooks) takenOver(box storage.Box) func(context.Context, []*storage.Record) {

@@ -76,10 +76,15 @@ func TestFromFailureToRepair(t *testing.T) {
 		s.run(0, "cancel --yes", delayed).has("Cancelled 1 delayed message")
 		s.run(cli.ExitNotFound, "show", delayed)
 		s.run(0, "audit").has("alice cancel 1", "alice replay 1", "alice delete 1", "alice retry 1")
+		if got := decode[[]operator.AuditEntry](s.run(0, "audit --json", ids[3])); len(got) != 1 || got[0].Action != operator.ActionDelete {
+			t.Errorf("audit entries of the deleted message: %+v", got)
+		}
 
 		s.run(cli.ExitNotFound, "pause biling")
 		s.run(0, "pause billing --reason outage")
 		s.run(0, "doctor").has("by alice (outage)", "gocap resume billing")
+		s.run(0, "stats").has("wait in the broker")
+		s.run(cli.ExitNotFound, "resume biling")
 		harness.Stop(t, s.bus)
 		harness.Start(t, s.bus)
 		s.waitFor("instances", "billing order true")

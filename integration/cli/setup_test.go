@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -18,6 +19,8 @@ import (
 	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/internal/cli"
 	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/operator"
+	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport"
 )
 
@@ -153,6 +156,27 @@ func TestDoctorFindsStuckWork(t *testing.T) {
 		}
 		s.run(cli.ExitProblems, "doctor --stuck-after 1ms")
 	})
+}
+
+func TestDoctorShowsABrokerOutage(t *testing.T) {
+	t.Parallel()
+	queue := newQueue()
+	s := startService(t, "sqlite", queue)
+	queue.Disconnect()
+	s.publish("order", 1)
+	s.waitFor("doctor", "the broker has been unavailable since")
+	s.run(cli.ExitProblems, "doctor")
+	queue.Reconnect()
+	s.waitFor("doctor", "none reports a problem")
+}
+
+func TestDoctorAdmitsUncountedFailures(t *testing.T) {
+	t.Parallel()
+	reject := func(context.Context, int) error { return subscribe.Reject(nil) }
+	s := startService(t, "sqlite", newQueue(), subscribe.To("mail", reject, subscribe.Group("mail")), subscribe.To("order", reject, subscribe.Group("billing")))
+	harness.Must(t, s.bus.PublishMany(t.Context(), cap.NoTx, slices.Repeat([]cap.Outgoing{{Topic: "mail", Msg: 1}}, operator.MaxGrouped+1)...))
+	s.waitIdle()
+	s.run(cli.ExitProblems, "doctor").has("group mail has permanently failed", "gocap failures --group billing")
 }
 
 func TestUsageErrors(t *testing.T) {

@@ -43,6 +43,7 @@ func TestMetricsOfEachOutcome(t *testing.T) {
 			`messaging_process_duration_seconds_count error_type="timeout"`:     1,
 			`gocap_retries_total "failing"`:                                     2,
 			`gocap_failures_total "failing"`:                                    1,
+			`gocap_last_failure_time_seconds "rejected"`:                        float64(time.Now().Add(-time.Minute).Unix()),
 			`gocap_messages "billing" "failed" bus="main"`:                      3,
 			`gocap_messages "published" "failed"`:                               0,
 			`gocap_messages "published" "delayed"`:                              1,

@@ -142,6 +142,9 @@ func (a *app) runChange(ctx context.Context, db database, c *change, ids []strin
 			break
 		}
 	}
+	if err != nil && total.Done == 0 {
+		return err
+	}
 	return cmp.Or(err, a.printChange(c, total))
 }
 

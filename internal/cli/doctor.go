@@ -95,7 +95,7 @@ func (d doctor) examine(ctx context.Context) []finding {
 	}{
 		{"privileges", "none is missing", d.checkPrivileges},
 		{"schema", "the tables are up to date and writable", d.checkSchema},
-		{"instances", "running for every version that has work", d.checkInstances},
+		{"instances", "running for every version that has work, and none reports a problem", d.checkInstances},
 		{"messages", "nothing is stuck, paused or failed", d.checkMessages},
 		{"sagas", "none needs attention", d.checkSagas},
 	} {
@@ -163,6 +163,12 @@ func (d doctor) checkInstances(ctx context.Context) (findings []finding, err err
 	if slices.ContainsFunc(instances, func(in operator.Instance) bool { return in.Unreported }) {
 		findings = append(findings, warning(unreportedInstances, "Upgrade them, and run 'gocap doctor' as their database user."))
 	}
+	for _, in := range instances {
+		for _, text := range in.Problems {
+			findings = append(findings, problem(fmt.Sprintf("%s: %s", describeInstance(in), text),
+				"Fix the cause; the instance then resumes without a restart. Its log has the details."))
+		}
+	}
 	for _, box := range []operator.Box{operator.Published, operator.Received} {
 		versions, err := d.db.store.Versions(ctx, box, 1)
 		if err != nil {
@@ -195,7 +201,8 @@ func (d doctor) checkMessages(ctx context.Context) ([]finding, error) {
 		}
 		if g.Pause != nil {
 			g.Overdue, g.Age = 0, 0 // waiting is intended
-			findings = append(findings, warning(fmt.Sprintf("group %s is paused %s", g.Name, describePause(g.Pause)), "When it is safe, run: gocap resume "+name))
+			findings = append(findings, warning(fmt.Sprintf("group %s is paused %s; %s", g.Name, describePause(g.Pause), pausedBacklog),
+				"When it is safe, run: gocap resume "+name))
 		}
 		findings = append(findings, d.checkBacklog("group "+g.Name, "--group "+name, g.Backlog, remedy)...)
 	}
@@ -214,6 +221,8 @@ func (d doctor) checkBacklog(subject, selector string, b operator.Backlog, stuck
 	if b.Failed.Count > 0 {
 		findings = append(findings, problem(fmt.Sprintf("%s has permanently failed messages: %s", subject, b.Failed),
 			fmt.Sprintf("See why with: gocap failures %s. After the fix, run: gocap retry --all %[1]s", selector)))
+	} else if b.Failed.More {
+		findings = append(findings, warning(subject+" may have failed messages too; there are too many to count them all", "Check with: gocap failures "+selector))
 	}
 	return findings
 }

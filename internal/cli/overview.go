@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -26,9 +27,21 @@ func (a *app) statsCommand() *cobra.Command {
 				t.add(g.Name, g.Scheduled.String(), g.Delayed.String(), g.Retrying.String(), g.Failed.String(),
 					formatDuration(g.Age), strconv.Itoa(g.Instances), describePause(g.Pause))
 			}
+			if slices.ContainsFunc(stats.Groups, func(g operator.GroupStats) bool { return g.Pause != nil }) {
+				defer a.notef("While a group is paused, %s.", pausedBacklog)
+			}
 			return a.print(stats, t)
 		}),
 	}
+}
+
+const pausedBacklog = "its new messages wait in the broker and are not counted here"
+
+func describeInstance(in operator.Instance) string {
+	if in.Unreported {
+		return "(does not report)"
+	}
+	return fmt.Sprintf("%s on %s, pid %d", in.Program, in.Host, in.PID)
 }
 
 func describePause(p *operator.Pause) string {
@@ -77,10 +90,7 @@ func (a *app) instancesCommand() *cobra.Command {
 			}
 			t := table{{"INSTANCE", "VERSION", "STARTED", "GROUP", "TOPIC", "PAUSED"}}
 			for _, in := range instances {
-				name := fmt.Sprintf("%s on %s, pid %d", in.Program, in.Host, in.PID)
-				if in.Unreported {
-					name = "(does not report)"
-				}
+				name := describeInstance(in)
 				if len(in.Subscriptions) == 0 {
 					t.add(name, in.Version, formatTime(in.StartedAt), "", "", "")
 				}
@@ -94,19 +104,16 @@ func (a *app) instancesCommand() *cobra.Command {
 }
 
 func (a *app) auditCommand() *cobra.Command {
-	cmd := &cobra.Command{Use: "audit", Short: "List who changed what, newest first", Args: cobra.NoArgs}
+	cmd := &cobra.Command{
+		Use: "audit [TEXT]", Short: "List who changed what, newest first", Args: cobra.MaximumNArgs(1),
+		Long: "List who changed what, newest first.\n\nTEXT, such as a message id or a group, selects the entries whose target contains it.\n" +
+			"A change by filter records the filter, not each message.",
+	}
 	limit := cmd.Flags().Int("limit", 50, "list at most this many")
-	cmd.RunE = a.withDatabase(func(ctx context.Context, db database, _ []string) error {
-		var entries []operator.AuditEntry
-		for before := ""; len(entries) < *limit; before = entries[len(entries)-1].ID {
-			page, err := db.Audit(ctx, before, min(*limit-len(entries), operator.DefaultLimit))
-			if err != nil {
-				return err
-			}
-			if len(page) == 0 {
-				break
-			}
-			entries = append(entries, page...)
+	cmd.RunE = a.withDatabase(func(ctx context.Context, db database, args []string) error {
+		entries, err := db.searchAudit(ctx, strings.Join(args, ""), *limit)
+		if err != nil {
+			return err
 		}
 		t := table{{"TIME", "ACTOR", "ACTION", "CHANGED", "REFUSED", "ERROR", "TARGET"}}
 		for _, e := range entries {
@@ -118,4 +125,18 @@ func (a *app) auditCommand() *cobra.Command {
 		return a.print(nonNil(entries), t)
 	})
 	return cmd
+}
+
+// searchAudit returns the newest entries whose target contains text.
+func (db database) searchAudit(ctx context.Context, text string, limit int) (entries []operator.AuditEntry, err error) {
+	for before := ""; len(entries) < limit; {
+		page, err := db.Audit(ctx, before, operator.DefaultLimit)
+		if err != nil || len(page) == 0 {
+			return entries, err
+		}
+		before = page[len(page)-1].ID
+		page = slices.DeleteFunc(page, func(e operator.AuditEntry) bool { return !strings.Contains(e.Target, text) })
+		entries = append(entries, page[:min(len(page), limit-len(entries))]...)
+	}
+	return entries, nil
 }

@@ -51,7 +51,7 @@ func (a *app) resumeCommand() *cobra.Command {
 		Use: "resume GROUP", Short: "Resume a paused group", Args: cobra.ExactArgs(1), ValidArgsFunction: a.completeGroups,
 		RunE: a.withDatabase(func(ctx context.Context, db database, args []string) error {
 			result, err := db.Resume(ctx, args[0])
-			if err != nil {
+			if err != nil && !errors.Is(err, operator.ErrUnknownGroup) {
 				return err
 			}
 			if result.Done == 0 { // a typing mistake must not look like success

@@ -145,24 +145,22 @@ tests:
 
   - interval: 1m
     input_series:
-      - {series: 'gocap_failures_total{job="shop",instance="a",messaging_consumer_group_name="billing",gocap_box="received"}', values: _x10 1x29 2x30}
+      # A failure at 10m, a missed scrape at 30m, and a restart at 40m that a failure at 43m and another restart follow.
+      - series: 'gocap_last_failure_time_seconds{job="shop",instance="a",messaging_consumer_group_name="billing",gocap_box="received"}'
+        values: _x10 600x19 stale 600x8 stale _ _ 2580 stale
     alert_rule_test:
       - {eval_time: 9m, alertname: GocapNewFailures, exp_alerts: []}
       - eval_time: 12m
         alertname: GocapNewFailures
-        exp_alerts:
+        exp_alerts: &new_failures
           - exp_labels: {severity: critical, job: shop, messaging_consumer_group_name: billing, gocap_box: received}
             exp_annotations:
               summary: Messages of shop failed permanently in the last 15 minutes.
               runbook_url: https://github.com/capbus/gocap/blob/main/docs/operating.md#messages-fail
-      - {eval_time: 30m, alertname: GocapNewFailures, exp_alerts: []}
-      - eval_time: 42m
-        alertname: GocapNewFailures
-        exp_alerts:
-          - exp_labels: {severity: critical, job: shop, messaging_consumer_group_name: billing, gocap_box: received}
-            exp_annotations:
-              summary: Messages of shop failed permanently in the last 15 minutes.
-              runbook_url: https://github.com/capbus/gocap/blob/main/docs/operating.md#messages-fail
+      - {eval_time: 26m, alertname: GocapNewFailures, exp_alerts: []}
+      - {eval_time: 31m, alertname: GocapNewFailures, exp_alerts: []}
+      - {eval_time: 43m, alertname: GocapNewFailures, exp_alerts: *new_failures}
+      - {eval_time: 55m, alertname: GocapNewFailures, exp_alerts: *new_failures}
       - {eval_time: 60m, alertname: GocapNewFailures, exp_alerts: []}
 
   - interval: 1m
