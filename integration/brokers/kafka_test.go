@@ -142,6 +142,20 @@ func TestKafkaReportsLoss(t *testing.T) {
 	wantReason(t, bus, "was deleted")
 }
 
+func TestKafkaRecreatesTheSharedTopicAndItsPatterns(t *testing.T) {
+	t.Parallel()
+	cluster := startKafka(t)
+	tr := closing(t, kafka.New(kafka.Config{Brokers: cluster.ListenAddrs()[0], Topic: "all", Partitions: 1, RefreshInterval: refresh}))
+	_, seen := listen(t, tr, "order.placed")
+	send(t, tr, "order.placed", "before")
+	seen.Wait(t, 1)
+	harness.Must(t, cluster.DeleteTopic("gocap--.all--patterns"))
+	harness.Must(t, cluster.DeleteTopic("all"))
+	send(t, tr, "other", "skipped")
+	send(t, tr, "order.placed", "after")
+	seen.WaitFor(t, []string{"after"})
+}
+
 func TestKafkaRejectsOnlyTheBadMessage(t *testing.T) {
 	t.Parallel()
 	cfg, _ := kafkaConfig(t)

@@ -3,8 +3,10 @@ package kafka
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"strings"
 
+	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/capbus/gocap/transport"
@@ -29,13 +31,21 @@ func (t *Transport) storePatterns(ctx context.Context, src transport.Source) err
 	for i, pattern := range src.Topics {
 		records[i] = &kgo.Record{Topic: t.patternsTopic(), Key: []byte(patternKey(src.Group, pattern)), Value: []byte{}}
 	}
-	return cmp.Or(t.produce(ctx, records)...)
+	err := cmp.Or(t.produce(ctx, records)...)
+	if isDeleted(err) {
+		t.client.PurgeTopicsFromClient(t.patternsTopic()) // or it keeps the id of the deleted topic
+	}
+	if err != nil {
+		return fmt.Errorf("topic %s: %w", t.patternsTopic(), err)
+	}
+	return nil
 }
 
 // patternReader follows the patterns of one group.
 type patternReader struct {
 	transport *Transport
 	group     string
+	topicID   kadm.TopicID // that offset refers to
 	offset    int64
 	patterns  []string
 }
@@ -47,7 +57,14 @@ func (p *patternReader) read(ctx context.Context) ([]string, error) {
 	if err := cmp.Or(err, ends.Error()); err != nil {
 		return nil, err
 	}
+	topics, err := p.transport.admin().ListTopics(ctx, name)
+	if err != nil {
+		return nil, err
+	}
 	end := ends[name][0].Offset
+	if id := topics[name].ID; id != p.topicID || end < p.offset { // brokers before 2.8 have no topic ids
+		p.topicID, p.offset = id, 0
+	}
 	if p.offset >= end {
 		return p.patterns, nil
 	}

@@ -106,6 +106,9 @@ func (t *Transport) createTopic(ctx context.Context, name string, partitions int
 		configs[setting] = &value
 	}
 	created, err := t.admin().CreateTopic(ctx, partitions, cmp.Or(t.cfg.Replicas, -1), configs, name)
+	if errors.Is(err, kerr.InvalidTopicException) {
+		return fmt.Errorf("create topic %s: %w %s (names that differ only in dots and underscores collide)", name, err, created.ErrMessage)
+	}
 	if err != nil && !errors.Is(err, kerr.TopicAlreadyExists) {
 		return fmt.Errorf("create topic %s: %w %s", name, err, created.ErrMessage)
 	}
