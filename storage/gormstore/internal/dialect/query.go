@@ -20,10 +20,12 @@ const (
 type Query struct {
 	Text string
 	Args []any
+	// Scanner, if set, replaces the standard columns of a statement that returns records.
+	Scanner RecordScanner
 }
 
 // SQL returns a Query.
-func SQL(text string, args ...any) Query { return Query{text, args} }
+func SQL(text string, args ...any) Query { return Query{Text: text, Args: args} }
 
 // Exec runs the statement.
 func (q Query) Exec(ctx context.Context, db storage.Execer) (sql.Result, error) {
@@ -75,7 +77,10 @@ func (q Query) Into(ctx context.Context, db Querier, r *Reader) error {
 	if err != nil {
 		return err
 	}
-	return r.read(rows)
+	if q.Scanner == nil {
+		q.Scanner = new(columnScanner)
+	}
+	return r.read(rows, q.Scanner)
 }
 
 // Querier is a pool or a transaction.

@@ -20,15 +20,20 @@ type Reader struct {
 	Next    time.Duration // until the next row is due; negative: none
 	bytes   int           // of headers and bodies so far
 	Limit   int           // ends the reading when there are more; 0: none
-	to      *scanned      // made by the first row
 }
 
 // read scans and closes rows.
-func (r *Reader) read(rows *sql.Rows) error {
+func (r *Reader) read(rows *sql.Rows, s RecordScanner) error {
 	defer rows.Close()
 	for !r.Full() && rows.Next() {
-		if err := r.scan(rows); err != nil {
+		switch rec, wait, err := s.Scan(rows); {
+		case err != nil:
 			return err
+		case rec != nil:
+			r.bytes += len(rec.Headers) + len(rec.Body)
+			r.Records = append(r.Records, rec)
+		case r.Next < 0 || wait < r.Next:
+			r.Next = max(wait, 0)
 		}
 	}
 	if r.Full() {
@@ -46,8 +51,16 @@ func (r *Reader) Append(more Reader) {
 // Full reports whether the byte limit is exceeded.
 func (r *Reader) Full() bool { return r.Limit > 0 && r.bytes > r.Limit }
 
-// scanned is where a row is read to.
-type scanned struct {
+// RecordScanner reads the rows of one fetch.
+type RecordScanner interface {
+	// Scan returns the current row's record or, if it has none, the wait until the next
+	// record is due.
+	Scan(rows *sql.Rows) (*storage.Record, time.Duration, error)
+}
+
+// columnScanner reads the standard columns: the kind of row, and those of sqliteColumns or
+// mysql.columns.
+type columnScanner struct {
 	rec      storage.Record
 	kind     int
 	id, key  sql.RawBytes
@@ -56,36 +69,29 @@ type scanned struct {
 	dest     []any
 }
 
-// scan reads a row: its kind, and the columns that the dialect lists (sqliteColumns,
-// pgColumns, mysql.columns).
-func (r *Reader) scan(rows *sql.Rows) error {
-	if r.to == nil {
-		r.to = &scanned{}
-		rec := &r.to.rec
-		r.to.dest = []any{
-			&r.to.kind, &rec.Position.Seq, &r.to.id, &rec.Version, &rec.Topic, &r.to.owner, &rec.Headers, &rec.Body,
-			&rec.Status, &rec.Retries, &rec.Takeovers, &rec.LastError, &r.to.due, &r.to.age, &rec.Final, &r.to.key,
+// Scan implements RecordScanner.
+func (s *columnScanner) Scan(rows *sql.Rows) (*storage.Record, time.Duration, error) {
+	if s.dest == nil {
+		rec := &s.rec
+		s.dest = []any{
+			&s.kind, &rec.Position.Seq, &s.id, &rec.Version, &rec.Topic, &s.owner, &rec.Headers, &rec.Body,
+			&rec.Status, &rec.Retries, &rec.Takeovers, &rec.LastError, &s.due, &s.age, &rec.Final, &s.key,
 			&rec.Group, &rec.Subscriber, &rec.MessageID,
 		}
 	}
-	if err := rows.Scan(r.to.dest...); err != nil {
-		return err
+	if err := rows.Scan(s.dest...); err != nil {
+		return nil, 0, err
 	}
-	if r.to.kind == kindNext {
-		if wait := max(Micros(r.to.age), 0); r.Next < 0 || wait < r.Next {
-			r.Next = wait
-		}
-		return nil
+	if s.kind == kindNext {
+		return nil, Micros(s.age), nil
 	}
-	rec := r.to.rec // its bytes are its own
-	copy(rec.ID[:], r.to.id)
-	rec.Key = string(r.to.key)
-	rec.Owner = r.to.owner.Int64
-	rec.Position.DueAt = time.UnixMicro(r.to.due).UTC()
-	rec.Age = max(Micros(r.to.age), 0)
-	r.bytes += len(rec.Headers) + len(rec.Body)
-	r.Records = append(r.Records, &rec)
-	return nil
+	rec := s.rec // its bytes are its own
+	copy(rec.ID[:], s.id)
+	rec.Key = string(s.key)
+	rec.Owner = s.owner.Int64
+	rec.Position.DueAt = time.UnixMicro(s.due).UTC()
+	rec.Age = max(Micros(s.age), 0)
+	return &rec, 0, nil
 }
 
 // IDs notes the ids that a statement returns.

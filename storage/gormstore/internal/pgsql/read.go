@@ -9,16 +9,6 @@ import (
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )
 
-// pgColumns lists what dialect.Reader reads.
-func pgColumns(b storage.Box) string {
-	common := `seq, uuid_send(id), version, name, owner, headers, body, status, retries, takeovers, last_error, ` +
-		pgMicros("due_at") + `, ` + pgMicros(pgNow+" - added_at") + `, expires_at IS NOT NULL, ordering_key`
-	if b == storage.Inbox {
-		return common + `, group_name, subscriber, message_id`
-	}
-	return common + `, ''::text, ''::text, ''::bytea`
-}
-
 // pgLane is a queue, or a pair of a queue and an owner, as an element of a list
 // that is one parameter, whatever its length.
 type pgLane struct {
@@ -83,18 +73,17 @@ func (d *postgres) Due(b storage.Box, version string, owner int64, lanes []stora
 	from := a.lanes(list)
 	where := a.inLane(b, version) + ` AND owner = ` + a.add(owner, "bigint")
 	rows := `SELECT r.*, sum(octet_length(headers) + octet_length(body)) OVER (ROWS UNBOUNDED PRECEDING)` +
-		` - octet_length(headers) - octet_length(body) AS before FROM ` + from + ` CROSS JOIN LATERAL (SELECT * FROM ` +
+		` - octet_length(headers) - octet_length(body) AS before FROM ` + from + ` CROSS JOIN LATERAL (SELECT ` + pgColumns(b) + ` FROM ` +
 		d.table(b) + ` WHERE ` + where + ` AND due_at <= ` + pgNow + ` AND ` + afterPosition +
 		` ORDER BY due_at, seq LIMIT ` + a.most(list) + `) r`
 	limit := int64(math.MaxInt64)
 	if most > 0 {
 		limit = int64(most)
 	}
-	return d.replanned(`SELECT 1, 0::bigint, ''::bytea, '', '', 0::bigint, ''::bytea, ''::bytea, 0::smallint, 0, 0::smallint, '',`+
-		` 0::bigint, `+pgMicros("min(r.due_at) - "+pgNow)+`, false, NULL::bytea, '', '', ''::bytea FROM `+from+
+	return fetching(d.replanned(`SELECT `+pgWait("min(r.due_at)")+` FROM `+from+
 		` CROSS JOIN LATERAL (SELECT due_at FROM `+d.table(b)+` WHERE `+where+` AND due_at > `+pgNow+
 		` ORDER BY due_at LIMIT 1) r HAVING min(r.due_at) IS NOT NULL`+
-		` UNION ALL SELECT 0, `+pgColumns(b)+` FROM (`+rows+`) r WHERE before <= `+a.add(limit, "bigint"), a)
+		` UNION ALL SELECT fields, headers, body FROM (`+rows+`) r WHERE before <= `+a.add(limit, "bigint"), a))
 }
 
 // ByID follows every commit, and planning it would take longer than running it. Its plan can be
@@ -102,16 +91,16 @@ func (d *postgres) Due(b storage.Box, version string, owner int64, lanes []stora
 // share of the rows, so the planner avoids the sort that a table scan needs.
 func (d *postgres) ByID(b storage.Box, ids []storage.ID, owner int64) dialect.Query {
 	var a pgArgs
-	return d.cached(`SELECT 0, `+pgColumns(b)+` FROM unnest(`+a.opaqueIDs(ids)+`) AS k(v) CROSS JOIN LATERAL`+
+	return fetching(d.cached(`SELECT `+pgColumns(b)+` FROM unnest(`+a.opaqueIDs(ids)+`) AS k(v) CROSS JOIN LATERAL`+
 		` (SELECT *, generate_series(1, 1000) FROM `+d.table(b)+` WHERE id BETWEEN k.v AND k.v ORDER BY id LIMIT 1) AS r`+
-		` WHERE owner = `+a.add(owner, "bigint")+` AND due_at IS NOT NULL`, a)
+		` WHERE owner = `+a.add(owner, "bigint")+` AND due_at IS NOT NULL`, a))
 }
 
 func (d *postgres) Unmatched(version, group string, after int64, most int) dialect.Query {
 	var a pgArgs
-	return d.replanned(`SELECT 0, `+pgColumns(storage.Inbox)+` FROM `+d.received+` WHERE version = `+a.add(version, "text")+
+	return fetching(d.replanned(`SELECT `+pgColumns(storage.Inbox)+` FROM `+d.received+` WHERE version = `+a.add(version, "text")+
 		` AND group_name = `+a.add(group, "text")+` AND subscriber = '' AND expires_at IS NULL`+
-		` AND seq > `+a.add(after, "bigint")+` ORDER BY seq LIMIT `+a.add(most, "bigint"), a)
+		` AND seq > `+a.add(after, "bigint")+` ORDER BY seq LIMIT `+a.add(most, "bigint"), a))
 }
 
 func (d *postgres) Subscribers(ctx context.Context, db dialect.Querier, version, group string, owner int64) ([]string, error) {

@@ -226,18 +226,18 @@ func (d *postgres) Take(ctx context.Context, tx dialect.Conn, r *dialect.Reader,
 	}
 	table := d.table(t.Box)
 	// LATERAL keeps this an index lookup in a plan cached while the table was empty.
-	return d.replanned(`WITH free AS MATERIALIZED (SELECT r.seq AS key FROM unnest(`+keys+`) AS k(v) CROSS JOIN LATERAL (SELECT seq FROM `+
+	return fetching(d.replanned(`WITH free AS MATERIALIZED (SELECT r.seq AS key FROM unnest(`+keys+`) AS k(v) CROSS JOIN LATERAL (SELECT seq FROM `+
 		table+` WHERE `+where+` LIMIT 1 FOR UPDATE SKIP LOCKED) AS r)`+` UPDATE `+table+` SET owner = `+a.add(t.To, "bigint")+`, updated_at = `+pgClock+
 		`, takeovers = CASE WHEN takeovers = 0 AND `+a.add(t.Died, "boolean")+` THEN 1 ELSE takeovers END`+
-		` WHERE seq = ANY(ARRAY(SELECT key FROM free)) RETURNING 0, `+pgColumns(t.Box), a).Into(ctx, tx, r)
+		` WHERE seq = ANY(ARRAY(SELECT key FROM free)) RETURNING `+pgColumns(t.Box), a)).Into(ctx, tx, r)
 }
 
 func (d *postgres) Claim(ctx context.Context, tx dialect.Conn, r *dialect.Reader, b storage.Box, number int64, ids []storage.ID) error {
 	var a pgArgs
-	return d.replanned(`UPDATE `+d.table(b)+` SET updated_at = `+pgClock+`, status = CASE status WHEN 1 THEN 0 ELSE status END`+
+	return fetching(d.replanned(`UPDATE `+d.table(b)+` SET updated_at = `+pgClock+`, status = CASE status WHEN 1 THEN 0 ELSE status END`+
 		`, takeovers = CASE WHEN takeovers > 0 THEN takeovers + 1 ELSE 0 END WHERE `+d.idIn(&a, ids)+
 		` AND owner = `+a.add(number, "bigint")+` AND CASE status WHEN 1 THEN due_at <= `+pgNow+
-		` ELSE takeovers > 0 AND due_at IS NOT NULL END RETURNING 0, `+pgColumns(b), a).Into(ctx, tx, r)
+		` ELSE takeovers > 0 AND due_at IS NOT NULL END RETURNING `+pgColumns(b), a)).Into(ctx, tx, r)
 }
 
 func (d *postgres) Succeed(ctx context.Context, tx dialect.Conn, s dialect.Completion, ids []storage.ID, keep int64) error {
