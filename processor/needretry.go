@@ -69,6 +69,7 @@ type NeedRetry struct {
 
 	mu        sync.Mutex
 	kicked    bool
+	skipped   bool              // see expectSkipped
 	announced map[queueKey]bool // by ExpectUnowned
 	due       time.Time         // the next known due time, or zero
 }
@@ -120,6 +121,16 @@ func (n *NeedRetry) Later(d time.Duration, passed bool) {
 	if passed && d <= pollTimeout {
 		n.Kick()
 	}
+}
+
+// expectSkipped reports committed rows for which there was no capacity. Their transactions
+// may have committed after the cursor passed them, so a scan from the start follows once
+// the backlog is read.
+func (n *NeedRetry) expectSkipped() {
+	n.mu.Lock()
+	n.skipped = true
+	n.mu.Unlock()
+	n.Expect(0)
 }
 
 // expectAt reports whether that is earlier than what was known.
@@ -238,6 +249,10 @@ func (n *NeedRetry) wait(capacity []storage.Lane) time.Duration {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	next := n.start
+	if n.skipped {
+		n.skipped, n.kicked = false, true
+		return 0
+	}
 	if due := later(n.due, n.timed.Add(duePace)); !n.due.IsZero() && due.Before(next) {
 		next = due
 	}

@@ -145,7 +145,7 @@ func (w *Waker) poll(ctx context.Context) {
 	limit := min(w.d.free(), w.d.cfg.BatchSize)
 	batch, missed := w.due(limit)
 	if missed {
-		w.retry.Expect(0) // finds them, in their order, when there is capacity
+		w.retry.expectSkipped()
 	}
 	if len(batch) == 0 {
 		return
@@ -229,13 +229,20 @@ func (w *Waker) admit(ctx context.Context, t *engine.Lease, batch []*lookup) (ma
 	}
 	seen := make(map[storage.ID]bool, len(recs))
 	var admitted []*storage.Record
+	skipped := false
 	for _, rec := range recs {
 		seen[rec.ID] = true
-		if rec.Status != storage.Failed && w.d.wants(rec) && poll.Take(rec.ID) {
+		switch {
+		case rec.Status == storage.Failed:
+		case !w.d.wants(rec):
+			skipped = true
+		case poll.Take(rec.ID):
 			admitted = append(admitted, rec)
 		}
 	}
-	w.d.Admit(t, admitted)
+	if w.d.Admit(t, admitted); skipped {
+		w.retry.expectSkipped()
+	}
 	return seen, nil
 }
 
