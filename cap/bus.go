@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"sync"
 	"sync/atomic"
 
 	"github.com/capbus/gocap"
@@ -33,6 +34,8 @@ type (
 type Bus struct {
 	opts Options
 	log  *ratelog.Logger
+	// traits returns those of the transport, which may be costly to compute for every message.
+	traits func() transport.Traits
 	// advice holds the warnings about probable mistakes.
 	advice        advice.Notes
 	intervalGiven bool // Options.FailedRetryInterval was set
@@ -69,6 +72,7 @@ func New(opts Options) (*Bus, error) {
 	}
 	b := &Bus{opts: opts, log: &ratelog.Logger{Log: opts.Logger}, byDefault: byDefault, life: make(chan struct{}, 1)}
 	b.advice.Log, b.intervalGiven = opts.Logger, intervalGiven
+	b.traits = sync.OnceValue(func() transport.Traits { return b.opts.Transport.Traits() })
 	b.offer()
 	return b, nil
 }

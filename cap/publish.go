@@ -233,7 +233,7 @@ func (b *Bus) record(ctx context.Context, m Outgoing, owner int64, traces *publi
 	}
 	if v, ok := b.opts.Transport.(transport.Validator); ok {
 		if err := v.Validate(&transport.Message{ID: headers[transport.HeaderID], Topic: topic, Headers: headers, Body: body}); err != nil {
-			return nil, fmt.Errorf("transport %s: %w", b.opts.Transport.Traits().Name, err)
+			return nil, fmt.Errorf("transport %s: %w", b.traits().Name, err)
 		}
 	}
 	return &storage.Record{
@@ -264,7 +264,7 @@ func (b *Bus) checkTopic(topic string) error {
 	if b.opts.Transport == nil {
 		return nil
 	}
-	if t := b.opts.Transport.Traits(); t.MaxTopic > 0 && len(topic) > t.MaxTopic {
+	if t := b.traits(); t.MaxTopic > 0 && len(topic) > t.MaxTopic {
 		return fmt.Errorf("topic has %d bytes; transport %s allows %d", len(topic), t.Name, t.MaxTopic)
 	}
 	return nil
@@ -290,7 +290,7 @@ func (b *Bus) encode(msg any, codec transport.Codec) (body []byte, err error) {
 	}
 	limit, by := b.opts.MaxBodySize, "Options.MaxBodySize"
 	if b.opts.Transport != nil {
-		if t := b.opts.Transport.Traits(); t.MaxMessage > 0 && t.MaxMessage < limit {
+		if t := b.traits(); t.MaxMessage > 0 && t.MaxMessage < limit {
 			limit, by = t.MaxMessage, "transport "+t.Name
 		}
 	}

@@ -190,7 +190,7 @@ func (d *Dispatcher) Admit(t *engine.Lease, recs []*storage.Record) {
 		}
 	}
 	d.mu.Unlock()
-	d.executor.Admit(t, false, recs...)
+	d.queue.Together(func() { d.executor.Admit(t, false, recs...) })
 }
 
 func (d *Dispatcher) onFreed(rs []*engine.Row) {

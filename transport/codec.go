@@ -47,6 +47,10 @@ func (jsonCodec) Decode(body []byte, v any) error {
 	if err != nil {
 		return err
 	}
+	if raw, ok := v.(*json.RawMessage); ok && raw != nil && json.Valid(body) { // a decoder would scan it twice
+		*raw = append((*raw)[:0], bytes.TrimSpace(body)...)
+		return nil
+	}
 	target := reflect.Indirect(reflect.ValueOf(v))
 	wasZero := target.CanSet() && target.IsZero()
 	if err = decodeJSON(body, v); err == nil {

@@ -20,6 +20,7 @@ type Queue[K comparable] struct {
 	some  *sync.Cond
 	lines map[K]*line[K]
 	ring  *list.List // lines that have rows
+	held  int        // running calls of Together
 }
 
 type line[K comparable] struct {
@@ -59,7 +60,24 @@ func (q *Queue[K]) Add(key K, r *Row) {
 	if l.slot == nil {
 		l.slot = q.ring.PushBack(l)
 	}
-	q.some.Signal()
+	if q.held == 0 {
+		q.some.Signal()
+	}
+}
+
+// Together runs add, and only then wakes a worker for each line, so that the rows which it adds
+// are taken as whole batches.
+func (q *Queue[K]) Together(add func()) {
+	q.mu.Lock()
+	q.held++
+	q.mu.Unlock()
+	add()
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.held--
+	for range q.ring.Len() {
+		q.some.Signal()
+	}
 }
 
 // Next waits for rows and takes up to n of one line and one lease. The run

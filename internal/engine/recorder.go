@@ -6,6 +6,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/capbus/gocap/internal/backoff"
@@ -100,17 +101,29 @@ func (s *recorder) run(ctx context.Context) {
 		defer late.Wait()
 		defer s.late.close()
 	}
+	var second sync.WaitGroup // of the concurrent write
+	var secondBusy atomic.Bool
+	defer second.Wait()
 	var took time.Duration
 	for {
 		s.gather(took)
+		busy := secondBusy.Load() // before next, because that write may queue outcomes again
 		batch, closed := s.next()
-		if len(batch) > 0 {
+		switch {
+		case !busy && isBulk(batch):
+			secondBusy.Store(true)
+			second.Go(func() {
+				s.write(ctx, batch)
+				secondBusy.Store(false)
+				signal(s.wake)
+			})
+			continue
+		case len(batch) > 0:
 			begun := time.Now()
 			s.write(ctx, batch)
 			took = time.Since(begun)
 			continue
-		}
-		if closed {
+		case closed && !busy:
 			return
 		}
 		select {
@@ -119,6 +132,16 @@ func (s *recorder) run(ctx context.Context) {
 			return
 		}
 	}
+}
+
+// minBulk is the number of successes from which one statement keeps a database core busy for
+// long enough to be worth a second one beside it.
+const minBulk = 200
+
+// isBulk reports whether a batch is written concurrently with the next ones. Successes are
+// the last outcomes of their rows, so later batches may overtake them.
+func isBulk(batch []completion) bool {
+	return len(batch) >= minBulk && !slices.ContainsFunc(batch, func(x completion) bool { return x.early || x.outcome.Kind != storage.Succeed })
 }
 
 // next takes the longest run of outcomes of one lease and kind, up to a batch.

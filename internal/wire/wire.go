@@ -53,7 +53,7 @@ func encodePlain(h map[string]string) []byte {
 // have.
 func escaped(s string) bool {
 	for i := range len(s) {
-		if c := s[i]; !plain(c) || c == '<' || c == '>' || c == '&' {
+		if byteClasses[s[i]] != alwaysPlain {
 			return true
 		}
 	}
@@ -112,18 +112,30 @@ func plainString(text string) (s, rest string, ok bool) {
 		return "", "", false
 	}
 	for i := 1; i < len(text); i++ {
-		if text[i] == '"' {
-			return text[1:i], text[i+1:], true
-		}
-		if !plain(text[i]) {
-			break
+		if byteClasses[text[i]] == special {
+			return text[1:i], text[i+1:], text[i] == '"'
 		}
 	}
 	return "", "", false
 }
 
-// plain reports a byte that stands for itself in a string of JSON.
-func plain(c byte) bool { return c >= ' ' && c < 0x7f && c != '"' && c != '\\' }
+// byteClass is what a byte means in a JSON string.
+type byteClass uint8
+
+const (
+	special   byteClass = iota // quotes, backslashes, control characters and non-ASCII bytes
+	htmlPlain                  // stands for itself, but encoding/json escapes it
+	alwaysPlain
+)
+
+var byteClasses = func() (classes [256]byteClass) { //nolint:gochecknoglobals // a constant table
+	for c := ' '; c < 0x7f; c++ {
+		classes[c] = alwaysPlain
+	}
+	classes['"'], classes['\\'] = special, special
+	classes['<'], classes['>'], classes['&'] = htmlPlain, htmlPlain, htmlPlain
+	return classes
+}()
 
 // Size is the number of bytes of names and values.
 func Size(h map[string]string) int {

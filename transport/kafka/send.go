@@ -32,35 +32,51 @@ func (t *Transport) Send(ctx context.Context, msgs []*transport.Message) []error
 	defer stop()
 	errs := make([]error, len(msgs))
 	records, indexes := make([]*kgo.Record, 0, len(msgs)), make([]int, 0, len(msgs))
-	topicErrs := map[string]error{}
+	targets := map[string]target{} // by the topic of the message
 	for i, m := range msgs {
-		if err := t.Validate(m); err != nil {
+		to, known := targets[m.Topic]
+		if !known {
+			to = t.prepareTarget(sending, m.Topic, reachable)
+			targets[m.Topic] = to
+		}
+		if err := t.checkSize(m); err != nil {
 			errs[i] = broker.Permanent(err)
-			continue
-		}
-		r := t.encode(m)
-		if _, ok := topicErrs[r.Topic]; !ok {
-			topicErrs[r.Topic] = sendError(t.ensureTopic(sending, r.Topic), reachable)
-		}
-		if errs[i] = topicErrs[r.Topic]; errs[i] == nil {
-			records, indexes = append(records, r), append(indexes, i)
+		} else if errs[i] = to.err; errs[i] == nil {
+			records, indexes = append(records, t.encode(to.name, m)), append(indexes, i)
 		}
 	}
 	for n, err := range t.produce(sending, records) {
+		if err == nil {
+			continue
+		}
 		m := msgs[indexes[n]]
+		name := targets[m.Topic].name
 		if isRejection(err) { // the broker refuses a whole batch for one record
-			err = t.produce(sending, []*kgo.Record{t.encode(m)})[0]
+			err = t.produce(sending, []*kgo.Record{t.encode(name, m)})[0]
 		}
 		if err == nil {
 			continue
 		}
-		name := t.kafkaTopic(m.Topic)
 		if isDeleted(err) {
 			t.forgetTopic(name)
 		}
 		errs[indexes[n]] = sendError(fmt.Errorf("topic %s: %w", name, err), reachable)
 	}
 	return errs
+}
+
+// target is the Kafka topic for a message, or why there is none.
+type target struct {
+	name string
+	err  error
+}
+
+func (t *Transport) prepareTarget(ctx context.Context, topic string, reachable func() error) target {
+	if err := t.checkTopic(topic); err != nil {
+		return target{err: broker.Permanent(err)}
+	}
+	name := t.kafkaTopic(topic)
+	return target{name, sendError(t.ensureTopic(ctx, name), reachable)}
 }
 
 // untilOutage returns the context of a send. It ends early if no broker can be reached, because

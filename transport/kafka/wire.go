@@ -5,11 +5,13 @@ import (
 	"cmp"
 	"encoding/hex"
 	"fmt"
+	"slices"
 	"strings"
 	"unicode/utf8"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/capbus/gocap/internal/wire"
 	"github.com/capbus/gocap/transport"
 	"github.com/capbus/gocap/transport/internal/broker"
 )
@@ -59,8 +61,16 @@ func (t *Transport) checkName(topic string) error {
 
 // Validate implements transport.Validator.
 func (t *Transport) Validate(m *transport.Message) error {
+	return cmp.Or(t.checkTopic(m.Topic), t.checkSize(m))
+}
+
+func (t *Transport) checkTopic(topic string) error {
+	return cmp.Or(transport.CheckTopic(topic), t.checkName(topic))
+}
+
+func (t *Transport) checkSize(m *transport.Message) error {
 	size := recordOverhead + len(t.key(m)) + len(m.Body) + broker.HeaderBytes(broker.Headers(m), headerOverhead)
-	return cmp.Or(transport.CheckTopic(m.Topic), t.checkName(m.Topic), broker.CheckSize(size, int(t.cfg.MaxMessageBytes)))
+	return broker.CheckSize(size, int(t.cfg.MaxMessageBytes))
 }
 
 func (t *Transport) key(m *transport.Message) string {
@@ -70,18 +80,17 @@ func (t *Transport) key(m *transport.Message) string {
 	return m.Headers[transport.HeaderKey]
 }
 
-func (t *Transport) encode(m *transport.Message) *kgo.Record {
+// encode copies the body, because the client may still hold the record after Send has returned.
+func (t *Transport) encode(topic string, m *transport.Message) *kgo.Record {
 	headers := broker.Headers(m)
-	r := &kgo.Record{
-		Topic:   t.kafkaTopic(m.Topic),
-		Value:   append([]byte{}, m.Body...), // nil would be a tombstone
-		Headers: make([]kgo.RecordHeader, 0, len(headers)),
-	}
+	data := append(make([]byte, 0, len(m.Body)+wire.Size(headers)), m.Body...) // never nil, which would be a tombstone
+	r := &kgo.Record{Topic: topic, Value: slices.Clip(data), Headers: make([]kgo.RecordHeader, 0, len(headers))}
 	if key := t.key(m); key != "" {
 		r.Key = []byte(key)
 	}
 	for name, value := range headers {
-		r.Headers = append(r.Headers, kgo.RecordHeader{Key: name, Value: []byte(value)})
+		data = append(data[len(data):], value...)
+		r.Headers = append(r.Headers, kgo.RecordHeader{Key: name, Value: slices.Clip(data)})
 	}
 	return r
 }

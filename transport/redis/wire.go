@@ -54,12 +54,13 @@ func checkReserved(topic string) error {
 	return nil
 }
 
-func (t *Transport) encode(m *transport.Message) []string {
-	headers := string(wire.EncodeHeaders(broker.Headers(m)))
+// encode returns the arguments of XADD in the form that go-redis need not convert.
+func (t *Transport) encode(m *transport.Message) []any {
+	headers := wire.EncodeHeaders(broker.Headers(m))
 	if t.cfg.DotNetCAP {
-		return []string{fieldHeaders, headers, fieldCAPBody, `"` + base64.StdEncoding.EncodeToString(m.Body) + `"`}
+		return []any{fieldHeaders, headers, fieldCAPBody, `"` + base64.StdEncoding.EncodeToString(m.Body) + `"`}
 	}
-	return []string{fieldHeaders, headers, fieldData, string(m.Body)}
+	return []any{fieldHeaders, headers, fieldData, string(m.Body)}
 }
 
 func (t *Transport) decode(r record) *transport.Message {

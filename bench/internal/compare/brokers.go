@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/capbus/gocap/storage/gormstore"
 	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport"
 )
@@ -158,7 +159,20 @@ func relayByBus(ctx context.Context, s *site, b logBroker) (func() error, error)
 		bus.Wake()
 		close(g.open)
 		return t.wait(ctx)
-	}, errors.Join(err, s.fillOutbox(ctx, dsn, s.messages, owner))
+	}, errors.Join(err, s.fillOutbox(ctx, dsn, s.messages, owner), warmPool(ctx, store, 1+markers))
+}
+
+// warmPool opens n connections before the measurement, as the baseline does.
+func warmPool(ctx context.Context, store *gormstore.Store, n int) error {
+	pool, err := store.DB().DB()
+	if err != nil || n == 0 {
+		return err
+	}
+	c, err := pool.Conn(ctx)
+	if err != nil {
+		return err
+	}
+	return errors.Join(warmPool(ctx, store, n-1), c.Close())
 }
 
 // fixedTopic publishes everything to one topic.

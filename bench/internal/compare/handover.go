@@ -99,7 +99,7 @@ func rawThrough(ctx context.Context, s *site, c *clock) (*sql.DB, func(context.C
 	if err != nil {
 		return nil, nil, nil, err
 	}
-	if err := s.rawInbox(ctx, dsn, s.messages+early, 0, c.arrived); err != nil {
+	if err := s.rawInbox(ctx, dsn, s.messages+s.warmUp(), 0, c.arrived); err != nil {
 		return nil, nil, nil, err
 	}
 	db, err := s.sqlPool(dsn, 4)

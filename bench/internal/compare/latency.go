@@ -19,19 +19,19 @@ import (
 	"github.com/capbus/gocap/transport/memqueue"
 )
 
-const (
-	pace  = 10 * time.Millisecond // 100 messages a second
-	early = 20                    // messages that do not count
-)
+const pace = 10 * time.Millisecond // 100 messages a second
+
+// warmUp is the number of messages that precede the measured ones.
+func (s *site) warmUp() int { return s.messages / 10 }
 
 // latencyDirect: from just before COMMIT is sent until the handler is called, in
 // one process, at 100 messages a second.
 func latencyDirect(options) []scenario {
 	return []scenario{{stage: "latency", storage: "postgres", transport: "in process", workers: 1, variants: []variant{
-		{raw, 300, latent(rawDirect(false))},
-		{"raw with an inbox", 300, latent(rawDirect(true))},
-		{"gocap", 300, latent(ourLatency(func(*site) (transport.Transport, error) { return memqueue.New(memqueue.Config{}), nil }))},
-		{"river tuned", 300, latent(riverLatency(true, false))},
+		{raw, 1000, latent(rawDirect(false))},
+		{"raw with an inbox", 1000, latent(rawDirect(true))},
+		{"gocap", 1000, latent(ourLatency(func(*site) (transport.Transport, error) { return memqueue.New(memqueue.Config{}), nil }))},
+		{"river tuned", 1000, latent(riverLatency(true, false))},
 		{"river", 300, latent(riverLatency(false, false))},
 		{"watermill-sql tuned", 300, latent(wmDirect(true))},
 		{"watermill-sql", 300, latent(wmDirect(false))},
@@ -92,7 +92,7 @@ type path = func(ctx context.Context, s *site, c *clock) (db *sql.DB, publish fu
 
 func latent(p path) setup {
 	return func(ctx context.Context, s *site) (func(context.Context) (measure, error), error) {
-		n := s.messages + early
+		n := s.messages + s.warmUp()
 		c := &clock{make([]atomic.Int64, n), make([]atomic.Int64, n), newTally(n)}
 		db, publish, after, err := p(ctx, s, c)
 		if err != nil {
@@ -125,7 +125,7 @@ func latent(p path) setup {
 			}
 			all := make([]time.Duration, s.messages)
 			for i := range all {
-				all[i] = time.Duration(c.took[i+early].Load())
+				all[i] = time.Duration(c.took[i+s.warmUp()].Load())
 			}
 			m := measure{messages: s.messages, cpu: (processorTime() - cpu) / time.Duration(n)}
 			m.p50, m.p99 = quantiles(all)
