@@ -2,6 +2,7 @@ package compare
 
 import (
 	"context"
+	"database/sql"
 	"encoding/json"
 	"fmt"
 	"slices"
@@ -14,6 +15,7 @@ import (
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/cap/capotel"
+	"github.com/capbus/gocap/processor"
 	"github.com/capbus/gocap/subscribe"
 )
 
@@ -26,19 +28,44 @@ func RunOtel(ctx context.Context, args []string) error {
 // otelOverhead runs from publishers to handlers. The baseline is a bus without
 // instrumentation.
 func otelOverhead(o options) []scenario {
-	row := func(perTx, messages int) scenario {
+	row := func(name string, messages int, w otelWork) scenario {
 		return scenario{
-			stage: fmt.Sprintf("OpenTelemetry, %d per transaction", perTx), storage: "postgres", transport: "rabbitmq " + o.queue,
+			stage: "OpenTelemetry, " + name, storage: "postgres", transport: "rabbitmq " + o.queue,
 			workers: publishers, keep: true,
-			variants: []variant{{raw, messages, otelBus(perTx, false)}, {"metrics, 1% sampling", messages, otelBus(perTx, true)}},
+			variants: []variant{
+				{raw, messages, otelBus(w, func(*site, *cap.Bus) error { return nil })},
+				{"traceparent header alone", messages, otelBus(w, addFixedTraceparent)},
+				{"metrics, 1% sampling", messages, otelBus(w, (*site).instrument)},
+			},
 		}
 	}
-	return []scenario{row(1, 400), row(100, 2400)}
+	return []scenario{
+		row("in a business transaction", 400, otelWork{perTx: 1, business: true}),
+		row("1 per transaction", 400, otelWork{perTx: 1}), row("100 per transaction", 2400, otelWork{perTx: 100}),
+	}
 }
 
-func otelBus(perTx int, instrumented bool) setup {
+// otelWork is what each transaction of a publisher does.
+type otelWork struct {
+	perTx    int  // messages
+	business bool // it also inserts an order, as in the stage "whole"
+}
+
+// addFixedTraceparent shows what carrying a W3C header costs without any instrumentation.
+func addFixedTraceparent(_ *site, bus *cap.Bus) error {
+	return bus.AddTrace(&processor.Trace{Publish: func(_ context.Context, m *cap.Message) {
+		m.Headers["traceparent"] = "00-0123456789abcdef0123456789abcdef-0123456789abcdef-00"
+	}}, nil)
+}
+
+func otelBus(w otelWork, instrument func(*site, *cap.Bus) error) setup {
 	return func(ctx context.Context, s *site) (func(context.Context) (measure, error), error) {
-		store, _, err := s.store(ctx)
+		e, perTx := postgresEngine(), w.perTx
+		store, err := e.open(ctx, s)
+		if err != nil {
+			return nil, err
+		}
+		pool, err := store.DB().DB()
 		if err != nil {
 			return nil, err
 		}
@@ -53,14 +80,18 @@ func otelBus(perTx int, instrumented bool) setup {
 		}))
 		o.DefaultGroupName = s.group()
 		bus, err := cap.New(o)
-		if err == nil && instrumented {
-			err = s.instrument(bus)
+		if err == nil {
+			err = instrument(s, bus)
 		}
 		if err != nil {
 			return nil, err
 		}
 		s.later(bus.Stop)
 		msgs := slices.Repeat([]cap.Outgoing{{Topic: topic, Msg: json.RawMessage(s.body())}}, perTx)
+		publish := func(ctx context.Context) error { return bus.PublishMany(ctx, cap.NoTx, msgs...) }
+		if w.business {
+			publish = inSQL(func(ctx context.Context, tx *sql.Tx) error { return bus.PublishMany(ctx, tx, msgs...) }).business(pool, e.insertOrder)
+		}
 		rounds := max(1, s.messages/perTx/publishers)
 		total := rounds * perTx * publishers
 		return func(ctx context.Context) (measure, error) {
@@ -68,7 +99,7 @@ func otelBus(perTx int, instrumented bool) setup {
 			return timed(total, func() error {
 				if err := work(publishers, func() (err error) {
 					for i := 0; i < rounds && err == nil; i++ {
-						err = bus.PublishMany(ctx, cap.NoTx, msgs...)
+						err = publish(ctx)
 					}
 					return err
 				}); err != nil {
