@@ -21,6 +21,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 	"github.com/ThreeDotsLabs/watermill/pubsub/gochannel"
 	"gorm.io/gorm"
+	"gorm.io/gorm/logger"
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/cap/capwm"
@@ -51,7 +52,7 @@ func main() {
 }
 
 func run(ctx context.Context, out io.Writer, dir string) (err error) {
-	store, err := sqlite.Open(filepath.Join(dir, "hotel.db"), sqlite.Config{})
+	store, err := sqlite.Open(filepath.Join(dir, "hotel.db"), sqlite.Config{GORM: &gorm.Config{Logger: logger.Discard}})
 	if err != nil {
 		return err
 	}

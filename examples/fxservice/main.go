@@ -1,9 +1,8 @@
 //go:build !capnofx
 
 // Command fxservice runs a shop and its coupons, wired with fx: two services in
-// one application, each a module with a database and a bus of its own. One line
-// below says whether they use PostgreSQL and RabbitMQ, or SQLite and a queue in
-// this process.
+// one application, each a module with a database and a bus of its own. They use
+// SQLite and a queue in this process or, with -servers, PostgreSQL and RabbitMQ.
 //
 //	go run ./examples/fxservice
 //
@@ -23,9 +22,7 @@ import (
 )
 
 func main() {
-	place := services.Servers("postgres://postgres@127.0.0.1:5432/postgres?sslmode=disable", "amqp://guest:guest@127.0.0.1:5672/")
-	// place := services.Files(".") // the same without any server
-
+	place := services.FromFlags()
 	fx.New(application(place), fx.Invoke(demo)).Run()
 }
 

@@ -1,5 +1,5 @@
 // Command pgonly is a service that needs nothing but its PostgreSQL: the database
-// keeps its tables, the outbox, the inbox, and is the broker.
+// keeps its tables, the outbox, the inbox, and is the broker. DATABASE_URL names it.
 package main
 
 import (
@@ -40,6 +40,7 @@ func main() {
 	store, err := postgres.Open(dsn, postgres.Config{})
 	check(err)
 	defer func() { check(store.Close()) }()
+	log.Println("using the database in DATABASE_URL, by default on localhost")
 	check(store.DB().AutoMigrate(&Order{}, &Charge{}))
 
 	cap.Subscribe("order.placed", gormstore.Handle(func(_ context.Context, tx *gorm.DB, o OrderPlaced) error {

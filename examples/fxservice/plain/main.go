@@ -18,9 +18,7 @@ import (
 )
 
 func main() {
-	place := services.Servers("postgres://postgres@127.0.0.1:5432/postgres?sslmode=disable", "amqp://guest:guest@127.0.0.1:5672/")
-	// place := services.Files(".") // the same without any server
-
+	place := services.FromFlags()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	defer stop()
 	if err := run(ctx, place, services.Demo); err != nil {

@@ -1,6 +1,7 @@
 package services
 
 import (
+	"flag"
 	"net/url"
 	"path/filepath"
 
@@ -21,6 +22,19 @@ type Place struct {
 	Transport transport.Transport
 	Close     func() error // of the transport
 	Version   string       // goes behind the names of queues and exchange; v1 if it is empty
+}
+
+// FromFlags parses the command line. It selects Files in the current folder, unless
+// -servers is given.
+func FromFlags() Place {
+	servers := flag.Bool("servers", false, "use PostgreSQL and RabbitMQ instead of SQLite files")
+	dsn := flag.String("postgres", "postgres://postgres@127.0.0.1:5432/postgres?sslmode=disable", "database for -servers")
+	amqp := flag.String("rabbitmq", "amqp://guest:guest@127.0.0.1:5672/", "broker for -servers")
+	flag.Parse()
+	if *servers {
+		return Servers(*dsn, *amqp)
+	}
+	return Files(".")
 }
 
 // Servers is a PostgreSQL database, in which each service has a schema of its
