@@ -1,11 +1,13 @@
 package operator
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"maps"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/capbus/gocap/internal/metadata"
@@ -78,21 +80,28 @@ func (o *Operator) Stats(ctx context.Context) (s Stats, err error) {
 			inbox.get(name).Instances++
 		}
 	}
-	for box, groups := range map[Box]groupSet{Published: outbox, Received: inbox} {
-		if err := o.addAges(ctx, box, groups); err != nil {
-			return Stats{}, fmt.Errorf("operator: stats: %w", err)
-		}
-		counts, err := o.store.Count(ctx, storage.CountQuery{Box: box, Most: MostCounted, MostOthers: MaxGrouped})
-		if err != nil {
-			return Stats{}, fmt.Errorf("operator: stats: %w", err)
-		}
-		groups.addCounts(counts)
+	var outboxErr error
+	var reading sync.WaitGroup
+	reading.Go(func() { outboxErr = o.addBacklog(ctx, Published, outbox) })
+	err = o.addBacklog(ctx, Received, inbox)
+	reading.Wait()
+	if err := cmp.Or(outboxErr, err); err != nil {
+		return Stats{}, fmt.Errorf("operator: stats: %w", err)
 	}
 	s.Outbox, s.Groups = outbox[""].Backlog, []GroupStats{}
 	for _, name := range slices.Sorted(maps.Keys(inbox)) {
 		s.Groups = append(s.Groups, *inbox[name])
 	}
 	return s, nil
+}
+
+func (o *Operator) addBacklog(ctx context.Context, box Box, groups groupSet) error {
+	if err := o.addAges(ctx, box, groups); err != nil {
+		return err
+	}
+	counts, err := o.store.Count(ctx, storage.CountQuery{Box: box, Most: MostCounted, MostOthers: MaxGrouped})
+	groups.addCounts(counts)
+	return err
 }
 
 type groupSet map[string]*GroupStats
