@@ -86,4 +86,9 @@ if [[ -s $GOCAP_SKIP_LOG ]]; then
 	echo "test.sh: skipped on this machine (number of tests, reason and remedy):"
 	sort "$GOCAP_SKIP_LOG" | uniq -c
 fi
+if ((status == 0)); then
+	echo "test.sh: passed"
+else
+	echo "test.sh: FAILED; see the output above"
+fi
 exit "$status"

@@ -36,6 +36,8 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/redis/go-redis/v9/logging"
+
 	"github.com/capbus/gocap/internal/testenv"
 )
 
@@ -49,6 +51,7 @@ func run() int {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	if len(os.Args) == 3 && os.Args[1] == "-probe" {
+		logging.Disable() // go-redis would log every refused connection
 		address, err := io.ReadAll(os.Stdin)
 		if err == nil {
 			err = probe(ctx, os.Args[2], string(address))
