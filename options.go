@@ -29,8 +29,8 @@ import (
 type Options struct {
 	// Storage keeps the outbox and the inbox. Required.
 	Storage storage.Storage `ignored:"true"`
-	// Transport moves the messages. It may be nil in a bus that only publishes
-	// and is never started. Required.
+	// Transport moves the messages. Only a bus that publishes and is never started can
+	// do without one. Required.
 	Transport transport.Transport `ignored:"true"`
 	// Registry holds the subscriptions made with cap.Subscribe. Defaults to
 	// subscribe.Default.
@@ -149,7 +149,7 @@ type Options struct {
 	// workers busy. Defaults to 20000.
 	MaxInboxBacklog int
 	// MaxOrderedBacklog is how many messages with a key may wait for an Ordered subscription
-	// even while its workers are idle, as they are behind a few blocked keys. Then its group
+	// even if its workers are idle, which happens when a few keys are blocked. Then its group
 	// stops receiving, and Health reports a stall. A negative value means no limit, and the
 	// default grows with a larger MaxInboxBacklog. Defaults to 200000.
 	MaxOrderedBacklog int

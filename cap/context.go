@@ -34,7 +34,7 @@ func TxFromContext(ctx context.Context) (Tx, error) {
 	}
 	tx, err := storage.TxFromContext(ctx)
 	if errors.Is(err, ErrNoTx) {
-		return nil, fmt.Errorf("cap: %w in the context: it is neither that of a handler in a group with an inbox, nor of ContextWithTx", err)
+		return nil, fmt.Errorf("cap: %w in the context; use the context of a handler whose group has an inbox, or ContextWithTx", err)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("cap: %w", err)

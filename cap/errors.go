@@ -17,9 +17,9 @@ var (
 	// nothing, and the transaction stays usable.
 	ErrDuplicate = storage.ErrDuplicate
 	// ErrStarted is returned by Start if the bus is running.
-	ErrStarted = errors.New("the bus is running already")
+	ErrStarted = errors.New("the bus is already running")
 	// ErrNotRunning is returned by Flush, Pause and Resume before Start and after Stop.
-	ErrNotRunning = errors.New("the bus does not run")
+	ErrNotRunning = errors.New("the bus is not running")
 	// ErrStopping is the cause by which the context of a handler ends when the bus
 	// stops and the handler has not returned in time.
 	ErrStopping = errors.New("the bus is stopping")

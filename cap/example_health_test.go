@@ -44,6 +44,6 @@ func ExampleBus_Health() {
 	fmt.Println("running:", ask("/livez"), ask("/readyz"), ask("/health"))
 	_ = bus.Stop(context.Background())
 	// Output:
-	// before Start: 200 503 [the bus does not run]
+	// before Start: 200 503 [the bus is not running]
 	// running: 200 200 200
 }

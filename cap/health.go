@@ -212,7 +212,7 @@ func (b *Bus) judge(h *gocap.Health) {
 	publishes := b.opts.Transport == nil // and no more: it is never started
 	h.Ready = h.Storage == "" && (h.Running || publishes)
 	h.Alive = h.Sending.Stuck == "" && h.Handling.Stuck == ""
-	reason(!h.Running && !publishes, "the bus does not run")
+	reason(!h.Running && !publishes, "the bus is not running")
 	reason(h.Storage != "", "storage: %s", h.Storage)
 	reason(h.Transport != "", "transport: %s", h.Transport)
 	reason(h.Waiting != "" && h.Storage == "", "the backlog could not be read: %s", h.Waiting)
@@ -235,7 +235,7 @@ func (b *Bus) judge(h *gocap.Health) {
 	}
 	for _, v := range h.Versions {
 		if !v.Served {
-			h.Notes = append(h.Notes, fmt.Sprintf("%d rows %s of version %s, which no instance serves (Options.AlsoVersions takes them over)", v.Rows, v.Box, v.Version))
+			h.Notes = append(h.Notes, fmt.Sprintf("%d unfinished %s messages have version %s, which no instance serves (Options.AlsoVersions takes them over)", v.Rows, v.Box, v.Version))
 		}
 	}
 	slices.Sort(h.Reasons)

@@ -42,7 +42,7 @@ func TestHealthThroughALife(t *testing.T) {
 		j := newJournal()
 		store := &unruly{Storage: memstore.New(memstore.Config{})}
 		r := newRig(t, cap.Options{Storage: store}, subscribe.To("t", j.handler))
-		wantHealth(t, "before Start", r.Health(t.Context()), false, true, false, "does not run")
+		wantHealth(t, "before Start", r.Health(t.Context()), false, true, false, "is not running")
 		mustDo(t, r.Start(t.Context()))
 		elapse(time.Second)
 		h := r.Health(t.Context())
@@ -54,7 +54,7 @@ func TestHealthThroughALife(t *testing.T) {
 		wantHealth(t, "no database", r.Health(t.Context()), false, true, false, "storage: no database")
 		failing(&store.check, nil)
 		mustDo(t, r.Stop(t.Context()))
-		wantHealth(t, "after Stop", r.Health(t.Context()), false, true, false, "does not run")
+		wantHealth(t, "after Stop", r.Health(t.Context()), false, true, false, "is not running")
 	})
 }
 

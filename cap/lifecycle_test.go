@@ -276,7 +276,7 @@ func TestStartRefusesSubscriptionsThatCannotBeServedNamingThemAll(t *testing.T) 
 	if err == nil {
 		t.Fatal("Start: no error")
 	}
-	for _, text := range []string{"is there already", "lifecycle_test.go:", "has 256 bytes; at most 255"} {
+	for _, text := range []string{"is already registered", "lifecycle_test.go:", "has 256 bytes; at most 255"} {
 		if !strings.Contains(err.Error(), text) {
 			t.Errorf("%v does not say %q", err, text)
 		}

@@ -13,7 +13,7 @@ var errNotRunning = fmt.Errorf("%w; a group can be paused between Start and Stop
 // or another transport without queues, the group keeps storing messages in the inbox.
 //
 // The group is named as in its subscriptions. Pause lasts until Resume or Stop, and
-// may be repeated. Error: the bus does not run, or has no such group.
+// may be repeated. It fails if the bus is not running or has no such group.
 func (b *Bus) Pause(group string) error {
 	e := b.engines.Load()
 	if e == nil {

@@ -187,7 +187,7 @@ func TestPauseOfWhatIsNotThere(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nop := func(context.Context, string) error { return nil }
 		r := newRig(t, cap.Options{GroupNamePrefix: "shop"}, subscribe.To("t", nop, subscribe.Group("files")), subscribe.To("t", nop, subscribe.Group("coupon")))
-		if err := r.Pause("files"); err == nil || !strings.Contains(err.Error(), "does not run") {
+		if err := r.Pause("files"); err == nil || !strings.Contains(err.Error(), "is not running") {
 			t.Errorf("before Start: %v", err)
 		}
 		r.start(t)

@@ -44,7 +44,7 @@ type Outgoing struct {
 }
 
 // Publish is Bus.Publish on the bus whose handler runs with ctx, else on the
-// default one. Error: ErrNoBus, or as Bus.Publish.
+// default one. It returns ErrNoBus if there is none.
 func Publish(ctx context.Context, tx Tx, topic string, msg any, opts ...PublishOption) error {
 	b, err := busFrom(ctx)
 	if err != nil {
@@ -54,7 +54,7 @@ func Publish(ctx context.Context, tx Tx, topic string, msg any, opts ...PublishO
 }
 
 // PublishMany is Bus.PublishMany on the bus whose handler runs with ctx, else on
-// the default one. Error: ErrNoBus, or as Bus.PublishMany.
+// the default one. It returns ErrNoBus if there is none.
 func PublishMany(ctx context.Context, tx Tx, msgs ...Outgoing) error {
 	b, err := busFrom(ctx)
 	if err != nil {

@@ -155,8 +155,8 @@ func WithKey(key string) PublishOption {
 	}
 }
 
-// WithCodec encodes this message, such as transport.Bytes. Its handlers need the
-// same (subscribe.Codec): nothing on the wire says which it was.
+// WithCodec sets the codec for this message, such as transport.Bytes. Its handlers need
+// the same one (subscribe.Codec), because no header names it.
 func WithCodec(c transport.Codec) PublishOption {
 	return func(o *publishOptions) {
 		if c == nil {

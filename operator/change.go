@@ -242,7 +242,7 @@ func (o *Operator) batches(ctx context.Context, a storage.Action, f Filter, b Bu
 func (b Bulk) validate(f Filter) error {
 	switch {
 	case b.Most < 0:
-		return fmt.Errorf("Bulk.Most is %d; 0 is no bound", b.Most)
+		return fmt.Errorf("Bulk.Most is %d; it must not be negative, and 0 means no limit", b.Most)
 	case describe(f) == f.Box.String():
 		return errors.New("the filter matches every message; name at least the states")
 	}

@@ -171,7 +171,7 @@ func (n *NeedRetry) round(ctx context.Context, t *engine.Lease) time.Duration {
 	case ctx.Err() != nil || t.Over():
 		return n.cfg.PollInterval
 	case err != nil:
-		n.cfg.Log.Warn(ctx, "due rows not read, trying again", "", slog.Any("err", err))
+		n.cfg.Log.Warn(ctx, "polling for due messages failed; retrying", "", slog.Any("err", err))
 		n.rest = time.Now().Add(n.backoff.Next())
 		return time.Until(n.rest)
 	}

@@ -221,7 +221,7 @@ func (o *Order) round(ctx context.Context, t *engine.Lease) time.Duration {
 	case ctx.Err() != nil || t.Over():
 		return o.cfg.PollInterval
 	case err != nil:
-		o.cfg.Log.Warn(ctx, "rows with a key not read, trying again", "", slog.Any("err", err))
+		o.cfg.Log.Warn(ctx, "polling for messages with a key failed; retrying", "", slog.Any("err", err))
 		o.rest = time.Now().Add(o.backoff.Next())
 		return time.Until(o.rest)
 	}

@@ -158,7 +158,7 @@ func (w *Waker) poll(ctx context.Context) {
 	w.earliest = begun.Add(gap)
 	if err != nil {
 		if ctx.Err() == nil {
-			w.log.Warn(ctx, "committed rows not read", "", slog.Any("err", err))
+			w.log.Warn(ctx, "fetching committed messages failed; the next poll finds them", "", slog.Any("err", err))
 		}
 		return
 	}

@@ -1,10 +1,10 @@
-// Package storage is the contract between gocap's engines and the database that holds
+// Package storage is the contract between the bus and the database that holds
 // the outbox and the inbox. It depends only on the standard library.
 //
 // An adapter implements [Storage], [Writer], [Tx] and [Member]. Its Storage may also
-// implement [Migrator], [TxLimiter], [Locker], [Inspector], [InstanceLister] and
-// [Operator]; its Member, [Glancer] and [Sharer]; and its Writer, [EndNotifier], or [EndProber] and
-// [EndLearner].
+// implement [Migrator], [TxLimiter], [Locker], [Inspector], [InstanceLister], [Operator],
+// [Searcher], [Metadata] and [SagaStore]; its Member, [Glancer] and [Sharer]; and its
+// Writer, [EndNotifier], or [EndProber] and [EndLearner].
 //
 // A row is owned by at most one member, a session that holds a lease and renews it
 // with heartbeats. Other members take over its rows when the lease ends. A row is

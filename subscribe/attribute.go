@@ -170,7 +170,7 @@ func (s *tagged) field(f reflect.StructField, v reflect.Value) {
 	switch {
 	case err != nil:
 	case len(f.Index) > 1:
-		err = errors.New("it is in an embedded struct; give that to Tagged by itself")
+		err = errors.New("it is in an embedded struct; pass that struct to Tagged separately")
 	case !handler:
 		err = fmt.Errorf("it has a cap tag, but its type %s is not a subscribe.On", f.Type)
 	case !ok:

@@ -165,7 +165,7 @@ func wrongStructs() map[string]struct {
 		"name in a class": {struct {
 			subscribe.Class `cap:"p,name=n"`
 			A               subscribe.On[string] `cap:"t"`
-		}{A: on}, []string{"struct.Class (", "name is for one handler"}},
+		}{A: on}, []string{"struct.Class (", "name is only valid in the tag of a handler"}},
 		"dot behind the prefix": {struct {
 			subscribe.Class `cap:"p."`
 			A               subscribe.On[string] `cap:"t"`
@@ -177,12 +177,12 @@ func wrongStructs() map[string]struct {
 		"two handlers of one name": {struct {
 			A subscribe.On[string] `cap:"t,group=g"`
 			B subscribe.On[string] `cap:"t,group=g"`
-		}{on, on}, []string{"struct.A (", "struct.B (", "is there already", "subscribe.Name"}},
+		}{on, on}, []string{"struct.A (", "struct.B (", "is already registered", "subscribe.Name"}},
 		"several": {struct {
 			A subscribe.On[string] `cap:"t,speed=1"`
 			B subscribe.On[string] `cap:""`
 			C subscribe.On[string] `cap:"t"`
-		}{A: on, B: on}, []string{"struct.A (", `no key "speed"`, "struct.B (", "no topic", "struct.C (", "not assigned"}},
+		}{A: on, B: on}, []string{"struct.A (", `unknown key "speed"`, "struct.B (", "no topic", "struct.C (", "not assigned"}},
 	}
 }
 
@@ -220,11 +220,11 @@ func TestWrongTagsAreRefused(t *testing.T) {
 	for tag, says := range map[string]string{
 		"":                           "no topic",
 		",group=g":                   "no topic",
-		"t,":                         `no key ""`,
-		"t,Concurrency=4":            `no key "Concurrency"; there are group, name, concurrency, timeout, retries, interval, ordered and brokerretry`,
-		"t, concurrency=4":           `blanks around " concurrency=4"`,
-		"t ,concurrency=4":           `blanks around "t "`,
-		"t,group= g":                 "blanks",
+		"t,":                         `unknown key ""`,
+		"t,Concurrency=4":            `unknown key "Concurrency"; valid keys are group, name, concurrency, timeout, retries, interval, ordered and brokerretry`,
+		"t, concurrency=4":           `spaces around " concurrency=4"`,
+		"t ,concurrency=4":           `spaces around "t "`,
+		"t,group= g":                 "spaces",
 		"t,concurrency":              "concurrency needs a value",
 		"t,concurrency=":             "concurrency needs a value",
 		"t,concurrency=four":         "concurrency: strconv.Atoi",
@@ -235,8 +235,8 @@ func TestWrongTagsAreRefused(t *testing.T) {
 		"t,interval=x":               "interval: time: invalid duration",
 		"t,group=":                   "group needs a value",
 		"t,name=":                    "name needs a value",
-		"t,ordered=yes":              "ordered has no value",
-		"t,group=a,group=b":          "group is there twice",
+		"t,ordered=yes":              "ordered takes no value",
+		"t,group=a,group=b":          "group appears twice",
 		"t,brokerretry":              "brokerretry needs a value",
 		"t,brokerretry=3":            "brokerretry: time",
 		"t,brokerretry=x/1m":         "brokerretry: strconv",

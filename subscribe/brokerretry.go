@@ -73,10 +73,10 @@ func (s Subscription) together(other Subscription) error {
 		if a == nil {
 			with, without = other, s
 		}
-		return fmt.Errorf("subscription %s has BrokerRetry, and subscription %s has not: a group has an inbox or not; "+
-			"give both the option, or one of them another subscribe.Group", with, without)
+		return fmt.Errorf("subscription %s has BrokerRetry, and subscription %s does not; all subscriptions of a group must use it, or none: "+
+			"add it to both, or move one to another subscribe.Group", with, without)
 	case *a != *b:
-		return fmt.Errorf("subscription %s has BrokerRetry(%d, %s), and subscription %s has BrokerRetry(%d, %s): a group has one queue for what is tried again",
+		return fmt.Errorf("subscription %s has BrokerRetry(%d, %s), and subscription %s has BrokerRetry(%d, %s): a group has one retry queue, so the settings must match",
 			s, a.Attempts, a.Wait, other, b.Attempts, b.Wait)
 	case overlap(strings.Split(s.topic, "."), strings.Split(other.topic, ".")):
 		return fmt.Errorf("subscriptions %s and %s overlap: with BrokerRetry a message has one handler in a group; "+

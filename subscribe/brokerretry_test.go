@@ -211,7 +211,7 @@ func TestBrokerRetryIsRefused(t *testing.T) {
 	}{
 		"half a group": {
 			[]subscribe.Subscription{subscribe.To("a.one", h, g), subscribe.To("b.two", h, g, quick())},
-			[]string{`"b.two" of group "g"`, "has BrokerRetry, and", `"a.one" of group "g"`, "has not", "brokerretry_test.go:"},
+			[]string{`"b.two" of group "g"`, "has BrokerRetry, and", `"a.one" of group "g"`, "does not", "brokerretry_test.go:"},
 		},
 		"two values": {
 			[]subscribe.Subscription{subscribe.To("a.one", h, g, quick()), subscribe.To("b.two", h, g, subscribe.BrokerRetry(4, time.Second))},
@@ -235,7 +235,7 @@ func TestBrokerRetryIsRefused(t *testing.T) {
 			}
 		})
 	}
-	if err := refused(t, nil, subscribe.To("a", h, quick())); !strings.Contains(err.Error(), "transport memqueue cannot try a message again") {
+	if err := refused(t, nil, subscribe.To("a", h, quick())); !strings.Contains(err.Error(), "transport memqueue does not support BrokerRetry") {
 		t.Errorf("on a transport that cannot: %v", err)
 	}
 }

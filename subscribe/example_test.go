@@ -59,7 +59,7 @@ func ExampleRegistry_Add() {
 	}
 	fmt.Println(shortly(registry.Add(subs...)))
 	// Output:
-	// subscription "order.paid" of group "billing" at subscribe_test.Billing.Paid (example_test.go) is there already: "order.paid" of group "billing" at example_test.go; give one of them another subscribe.Group or subscribe.Name
+	// subscription "order.paid" of group "billing" at subscribe_test.Billing.Paid (example_test.go) is already registered: "order.paid" of group "billing" at example_test.go; give one of them another subscribe.Group or subscribe.Name
 }
 
 var errSoldOut = errors.New("sold out")

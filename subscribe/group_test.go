@@ -201,7 +201,7 @@ func TestWhatCannotBeServedIsRefusedAllAtOnce(t *testing.T) {
 	if err == nil {
 		t.Fatal("no error")
 	}
-	for _, text := range []string{"no.group", "has no group", "subscribe.Group", "has 256 bytes", "is there already", "group_test.go:"} {
+	for _, text := range []string{"no.group", "has no group", "subscribe.Group", "has 256 bytes", "is already registered", "group_test.go:"} {
 		if !strings.Contains(err.Error(), text) {
 			t.Errorf("%v does not say %q", err, text)
 		}

@@ -73,7 +73,7 @@ func duplicates(subs []Subscription) error {
 	for _, s := range subs {
 		k := key{s.group, s.key()}
 		if first, ok := seen[k]; ok {
-			errs = append(errs, fmt.Errorf("subscription %s is there already: %s; give one of them another subscribe.Group or subscribe.Name", s, first))
+			errs = append(errs, fmt.Errorf("subscription %s is already registered: %s; give one of them another subscribe.Group or subscribe.Name", s, first))
 			continue
 		}
 		seen[k] = s

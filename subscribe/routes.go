@@ -20,7 +20,7 @@ func (c *ConsumerConfig) routes() ([]consumer.Route, error) {
 			s.group = c.DefaultGroup
 		}
 		if s.group == "" {
-			errs = append(errs, fmt.Errorf("subscription %s has no group, and Options.DefaultGroupName is not set and cannot be found out; use subscribe.Group", s))
+			errs = append(errs, fmt.Errorf("subscription %s has no group, and Options.DefaultGroupName is not set and cannot be derived from the main package; use subscribe.Group", s))
 			continue
 		}
 		s.group = consumer.WithPrefix(c.GroupPrefix, s.group)
@@ -63,11 +63,11 @@ func (c *ConsumerConfig) checkQueue(s Subscription) error {
 	case transport.IsPattern(s.topic) && !traits.Wildcards:
 		return fmt.Errorf("subscription %s: transport %s has no wildcards", s, traits.Name)
 	case s.ordered && !traits.SingleActive && !traits.Partitioned:
-		return fmt.Errorf("subscription %s: Ordered needs a queue that delivers to one consumer at a time, which transport %s has not; "+
-			"take another transport, or leave Ordered out", s, traits.Name)
+		return fmt.Errorf("subscription %s: Ordered needs a queue that delivers to one consumer at a time, which transport %s does not support; "+
+			"use another transport, or remove Ordered", s, traits.Name)
 	case s.retry != nil && !traits.BrokerRetry:
-		return fmt.Errorf("subscription %s: transport %s cannot try a message again by itself; "+
-			"leave BrokerRetry out, and the group has an inbox", s, traits.Name)
+		return fmt.Errorf("subscription %s: transport %s does not support BrokerRetry; "+
+			"remove the option to retry from the inbox", s, traits.Name)
 	}
 	return nil
 }

@@ -44,7 +44,7 @@ func To[T any](topic string, fn func(context.Context, T) error, opts ...Option) 
 		s.errs = append(s.errs, errors.New("the handler is nil"))
 	}
 	if reflect.TypeFor[T]() == reflect.TypeFor[transport.Message]() { // it would get what the body has under these names
-		s.errs = append(s.errs, errors.New("the handler takes a Message as a value, which is no body; let it take a pointer, *cap.Message"))
+		s.errs = append(s.errs, errors.New("the handler must take a pointer, *cap.Message, not a cap.Message"))
 	}
 	s.build = func(codec transport.Codec) Handler {
 		return HandlerFunc(func(ctx context.Context, m *transport.Message) error {

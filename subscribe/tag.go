@@ -30,12 +30,12 @@ func parseTag(tag string, not ...string) (topic string, opts []Option, err error
 		key, value, has := strings.Cut(part, "=")
 		switch {
 		case strings.TrimSpace(part) != part || strings.TrimSpace(value) != value || strings.TrimSpace(key) != key:
-			errs = append(errs, fmt.Errorf("there are blanks around %q", part))
+			errs = append(errs, fmt.Errorf("there are spaces around %q", part))
 		case i == 0:
 		case seen[key]:
-			errs = append(errs, fmt.Errorf("%s is there twice", key))
+			errs = append(errs, fmt.Errorf("%s appears twice", key))
 		case slices.Contains(not, key):
-			errs = append(errs, fmt.Errorf("%s is for one handler; put it into the tag of that", key))
+			errs = append(errs, fmt.Errorf("%s is only valid in the tag of a handler field", key))
 		default:
 			opt, err := tagOption(key, value, has)
 			opts, errs = append(opts, opt), append(errs, err)
@@ -53,7 +53,7 @@ func tagOption(key, value string, has bool) (Option, error) {
 	switch key {
 	case "ordered":
 		if has {
-			return nil, errors.New("ordered has no value")
+			return nil, errors.New("ordered takes no value")
 		}
 		return Ordered(), nil
 	case "group", "name", "concurrency", "timeout", "retries", "interval", "brokerretry":
@@ -82,7 +82,7 @@ func tagOption(key, value string, has bool) (Option, error) {
 		}
 		return parsed(key, ttl, time.ParseDuration, func(d time.Duration) Option { return BrokerRetry(n, d) })
 	}
-	return nil, fmt.Errorf("there is no key %q; there are group, name, concurrency, timeout, retries, interval, ordered and brokerretry", key)
+	return nil, fmt.Errorf("unknown key %q; valid keys are group, name, concurrency, timeout, retries, interval, ordered and brokerretry", key)
 }
 
 func parsed[V any](key, value string, parse func(string) (V, error), option func(V) Option) (Option, error) {

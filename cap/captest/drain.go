@@ -37,7 +37,7 @@ func Drain(tb testing.TB, bus *cap.Bus) {
 			return
 		}
 		if wait == drainStep && !bus.Health(context.WithoutCancel(tb.Context())).Running {
-			tb.Fatalf("captest: the bus does not run, and this is due:%s", now)
+			tb.Fatalf("captest: the bus is not running, and this is due:%s", now)
 		}
 		if time.Now().After(deadline) {
 			tb.Fatalf("captest: not done within %s:%s", drainTime, now)

@@ -130,7 +130,7 @@ func TestDrainOfABusThatDoesNotRun(t *testing.T) {
 		captest.Drain(tb, bus) // nothing is due
 		publish(tb, bus, "placed", order{7})
 		captest.Drain(tb, bus)
-	}).wantFatal(t, "the bus does not run", `published`, `topic "placed"`)
+	}).wantFatal(t, "the bus is not running", `published`, `topic "placed"`)
 }
 
 // What waits behind a message of its key that is due later is due later, too.

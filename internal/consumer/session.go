@@ -114,7 +114,7 @@ func (s *session) deliver(ctx context.Context, batch []transport.Delivery) {
 	for _, d := range batch {
 		r, ok := d.(transport.Retrier)
 		if !ok {
-			s.g.c.cfg.Log.Warn(ctx, "the transport does not retry, though its traits say so", s.g.name, slog.String("group", s.g.name))
+			s.g.c.cfg.Log.Warn(ctx, "the transport declares Traits.BrokerRetry, but its deliveries do not implement Retrier", s.g.name, slog.String("group", s.g.name))
 			_ = d.Nack(drainWait)
 			continue
 		}

@@ -47,7 +47,7 @@ func (c *Consumer) adopt(ctx context.Context, k *engine.Renewer) {
 				}
 			}
 			if err = errors.Join(err, c.pollUnserved(ctx, t, k.Version())); err != nil && ctx.Err() == nil {
-				c.cfg.Log.Warn(ctx, "rows without a subscription not read", "", slog.Any("err", err))
+				c.cfg.Log.Warn(ctx, "polling for messages without a subscription failed", "", slog.Any("err", err))
 			}
 			if err != nil || !skipped {
 				k.Stage("finding subscriptions for unmatched messages in").Record(err, 2*c.cfg.AdoptInterval+adoptTimeout)

@@ -163,7 +163,7 @@ func (g *gate) claim(ctx context.Context, batch []*Row) {
 	stage.End(err, renewer.Lease()/3)
 	cancel()
 	if err != nil && ctx.Err() == nil {
-		g.executor.cfg.Log.Warn(ctx, "rows not claimed, trying again", "", slog.Int("rows", len(batch)), slog.Any("err", err))
+		g.executor.cfg.Log.Warn(ctx, "claiming messages failed; retrying", "", slog.Int("rows", len(batch)), slog.Any("err", err))
 		backoff.Sleep(ctx, 100*time.Millisecond)
 	}
 	now := make(map[storage.ID]*storage.Record, len(claimed))

@@ -21,7 +21,7 @@ func Error(err error) (whole bool, safe error) {
 	}
 	defer func() {
 		if p := recover(); p != nil {
-			whole, safe = false, fmt.Errorf("an error of type %T, which panics when it is looked into: %v", err, p)
+			whole, safe = false, fmt.Errorf("an error of type %T, whose methods panic: %v", err, p)
 		}
 	}()
 	_ = err.Error()

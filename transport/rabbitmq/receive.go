@@ -17,7 +17,7 @@ import (
 )
 
 // errForgotten: nobody told the consumer. Brokers have done so after failovers.
-var errForgotten = errors.New("queued messages are not being delivered: the broker has forgotten the consumer")
+var errForgotten = errors.New("queued messages are not being delivered: the consumer is no longer registered on the broker")
 
 // errCancelled: someone has deleted the queue, or its node has gone.
 var errCancelled = errors.New("the broker cancelled the consumer: its queue was deleted or cannot be reached")

@@ -122,7 +122,7 @@ func TestAForgottenConsumer(t *testing.T) {
 		case <-time.After(20 * time.Millisecond):
 		}
 	}
-	if !errors.Is(err, transport.ErrUnavailable) || !strings.Contains(err.Error(), "forgotten") {
+	if !errors.Is(err, transport.ErrUnavailable) || !strings.Contains(err.Error(), "no longer registered") {
 		t.Fatalf("receive: %v, want ErrUnavailable", err)
 	}
 	go receive()

@@ -35,7 +35,7 @@ func pgLaneOf(i int, owner int64, subscriber string, l storage.Lane) pgLane {
 func (a *pgArgs) lanes(list []pgLane) string {
 	text, err := json.Marshal(list)
 	if err != nil {
-		panic("gormstore: lanes as JSON: " + err.Error()) // it has strings and numbers only
+		panic("gormstore: encode the queues as JSON: " + err.Error()) // it has strings and numbers only
 	}
 	return `(SELECT * FROM json_to_recordset(` + a.add(string(text), "json") +
 		`) AS j(i int, o bigint, g text, s text, at bigint, q bigint, n int) LIMIT ` + a.add(len(list), "bigint") + `) AS l`
