@@ -4,7 +4,9 @@ import (
 	"errors"
 	"math/rand/v2"
 	"net"
+	"runtime"
 	"strconv"
+	"syscall"
 	"testing"
 )
 
@@ -25,16 +27,22 @@ func FreePort(tb testing.TB) int {
 func freePort() (int, error) {
 	for range 100 {
 		port := 20000 + rand.IntN(12000) //nolint:gosec // a secret is not wanted
-		if !claim(port) {
-			continue
+		if claim(port) && canListen(port) {
+			return port, nil
 		}
-		l, err := net.Listen("tcp", loopback(port))
-		if err != nil {
-			continue
-		}
-		return port, l.Close()
 	}
 	return 0, errors.New("testenv: found no free port between 20000 and 32000")
+}
+
+// canListen keeps processes from being forked meanwhile. A child would hold a copy of the
+// listener until its exec, so that the caller could not bind the port.
+func canListen(port int) bool {
+	if runtime.GOOS == "linux" { // elsewhere, net.Listen may take this lock itself
+		syscall.ForkLock.RLock()
+		defer syscall.ForkLock.RUnlock()
+	}
+	l, err := net.Listen("tcp", loopback(port))
+	return err == nil && l.Close() == nil
 }
 
 func loopback(port int) string { return net.JoinHostPort("127.0.0.1", strconv.Itoa(port)) }

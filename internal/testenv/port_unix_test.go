@@ -2,7 +2,13 @@
 
 package testenv
 
-import "testing"
+import (
+	"context"
+	"net"
+	"os/exec"
+	"sync"
+	"testing"
+)
 
 // TestPortsAreTakenOnce: a server that is down for a moment keeps its port.
 func TestPortsAreTakenOnce(t *testing.T) {
@@ -10,5 +16,29 @@ func TestPortsAreTakenOnce(t *testing.T) {
 	port := FreePort(t)
 	if claim(port) {
 		t.Errorf("port %d is taken twice", port)
+	}
+}
+
+func TestAFreePortCanBeBoundWhileProcessesStart(t *testing.T) {
+	t.Parallel()
+	ctx, cancel := context.WithCancel(t.Context())
+	var starting sync.WaitGroup
+	defer starting.Wait()
+	defer cancel()
+	for range 4 {
+		starting.Go(func() {
+			for ctx.Err() == nil {
+				_ = exec.CommandContext(ctx, "true").Run() // only the fork matters
+			}
+		})
+	}
+	for range 50 {
+		l, err := net.Listen("tcp", loopback(FreePort(t)))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := l.Close(); err != nil {
+			t.Fatal(err)
+		}
 	}
 }
