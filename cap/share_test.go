@@ -164,6 +164,13 @@ func TestBacklogBehindABlockedKeyIsBounded(t *testing.T) {
 			if stored := len(r.store.Records(storage.Inbox)); stored < want || stored > want+batch || reported() != (limit > 0) {
 				t.Errorf("limit %d: %d messages in the inbox, reported in Health: %t", limit, stored, reported())
 			}
+			op, err := r.Operator()
+			mustDo(t, err)
+			instances, err := op.Instances(t.Context())
+			mustDo(t, err)
+			if problems := strings.Join(instances[0].Problems, " "); strings.Contains(problems, "MaxOrderedBacklog") != (limit > 0) {
+				t.Errorf("limit %d: the instance reports %q to operators", limit, problems)
+			}
 			elapse(30 * time.Second)
 			wantNumbers(t, j, n, 1)
 			if reported() {

@@ -35,7 +35,7 @@ func (a *app) statsCommand() *cobra.Command {
 	}
 }
 
-const pausedBacklog = "its new messages wait in the broker and are not counted here"
+const pausedBacklog = "new messages that wait in the broker are not counted here"
 
 func describeInstance(in operator.Instance) string {
 	if in.Unreported {

@@ -25,7 +25,7 @@ const (
 type Sharing struct {
 	// MaxBacklog is the number of a subscription's waiting rows at which receiving pauses.
 	MaxBacklog int
-	// MaxOrderedBacklog replaces it for rows with a key while a worker is idle. Negative means
+	// MaxOrderedBacklog limits rows with a key even while a worker is idle. Negative means
 	// no limit.
 	MaxOrderedBacklog int
 	// Poll requests a poll for a subscription's unowned rows. It must not block.
