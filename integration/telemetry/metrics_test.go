@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -20,10 +21,14 @@ import (
 func TestMetricsOfEachOutcome(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
+		var rejectedAt atomic.Int64 // the handler may have to wait for a worker
 		s := start(t, options(
 			subscribe.To("slow", func(context.Context, int) error { time.Sleep(2 * time.Second); return nil }),
 			subscribe.To("failing", func(context.Context, int) error { return errors.New("declined") }, subscribe.FailedRetryCount(3)),
-			subscribe.To("rejected", func(context.Context, int) error { return subscribe.Reject(nil) }),
+			subscribe.To("rejected", func(context.Context, int) error {
+				rejectedAt.Store(time.Now().Unix())
+				return subscribe.Reject(nil)
+			}),
 			subscribe.To("snoozed", func(context.Context, int) error { return subscribe.Snooze(time.Hour) }),
 			subscribe.To("hanging", func(ctx context.Context, _ int) error { <-ctx.Done(); return ctx.Err() },
 				subscribe.Timeout(time.Second), subscribe.FailedRetryCount(1)),
@@ -43,7 +48,7 @@ func TestMetricsOfEachOutcome(t *testing.T) {
 			`messaging_process_duration_seconds_count error_type="timeout"`:     1,
 			`gocap_retries_total "failing"`:                                     2,
 			`gocap_failures_total "failing"`:                                    1,
-			`gocap_last_failure_time_seconds "rejected"`:                        float64(time.Now().Add(-time.Minute).Unix()),
+			`gocap_last_failure_time_seconds "rejected"`:                        float64(rejectedAt.Load()),
 			`gocap_messages "billing" "failed" bus="main"`:                      3,
 			`gocap_messages "published" "failed"`:                               0,
 			`gocap_messages "published" "delayed"`:                              1,
