@@ -58,6 +58,25 @@ func TestATopicThatHangsDoesNotHoldUpOthers(t *testing.T) {
 	}
 }
 
+func TestPolledRowsAreSentAsWholeBatches(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s := newSender(t, time.Second, nil)
+		var sends atomic.Int64
+		s.b.send = func(_ context.Context, msgs []*transport.Message) []error {
+			sends.Add(1)
+			return make([]error, len(msgs))
+		}
+		s.start()
+		synctest.Wait() // all senders wait for rows
+		s.publish(500, "a")
+		time.Sleep(5 * time.Second)
+		if n := s.b.count("a"); n != 500 || sends.Load() != 1 {
+			t.Errorf("%d messages in %d sends, want 500 in one", n, sends.Load())
+		}
+	})
+}
+
 // TestShutdownCountsNothing: what was on the wire is due as before.
 func TestShutdownCountsNothing(t *testing.T) {
 	t.Parallel()
