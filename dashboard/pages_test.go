@@ -12,6 +12,7 @@ import (
 	"github.com/capbus/gocap/dashboard"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/memstore"
+	"github.com/capbus/gocap/transport/memqueue"
 )
 
 func TestRetryAllChangesOneCauseAndTheConfirmedCount(t *testing.T) {
@@ -55,6 +56,7 @@ func TestReplayCancelDeleteAndPause(t *testing.T) {
 		s.open("POST", "apply?action=pause&group=mail&reason=maintenance", "paused on 1 of 1", "maintenance")
 		s.publish(order{})
 		s.wantRuns(2, 2)
+		s.get("", "mail was paused by ops", "wait in the broker are not counted here")
 		s.open("POST", "apply?action=resume&group=mail")
 		s.wantRuns(2, 3)
 	})
@@ -152,6 +154,23 @@ func TestStorageProblemsAreExplained(t *testing.T) {
 		s.get("instances", "ignores pauses")
 		s.open("POST", "apply?action=retry&most=1", "not recorded in the audit log")
 		s.wantRuns(1, 1)
+	})
+}
+
+func TestInstancesShowTheirProblems(t *testing.T) {
+	t.Parallel()
+	inSite(t, func(s *site) {
+		const problem = `<small class="alarm">`
+		broker := s.bus.Options().Transport.(*memqueue.Queue)
+		broker.Disconnect()
+		s.publish(order{})
+		time.Sleep(time.Minute)
+		s.get("instances", problem, "broker")
+		broker.Reconnect()
+		time.Sleep(time.Minute)
+		if page := s.get("instances"); strings.Contains(page, problem) {
+			s.Errorf("a problem is shown after the outage:\n%s", page)
+		}
 	})
 }
 

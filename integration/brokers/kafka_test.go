@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -19,6 +20,7 @@ import (
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/storage/memstore"
 	"github.com/capbus/gocap/transport"
 	"github.com/capbus/gocap/transport/kafka"
 )
@@ -154,6 +156,32 @@ func TestKafkaRecreatesTheSharedTopicAndItsPatterns(t *testing.T) {
 	send(t, tr, "other", "skipped")
 	send(t, tr, "order.placed", "after")
 	seen.WaitFor(t, []string{"after"})
+}
+
+// The new pattern gets an offset that the old instance has already read in the deleted topic.
+func TestKafkaReadsRecreatedPatternsFromTheStart(t *testing.T) {
+	t.Parallel()
+	cluster := startKafka(t)
+	open := func() adapter {
+		return closing(t, kafka.New(kafka.Config{Brokers: cluster.ListenAddrs()[0], Topic: "all", Partitions: 1, RefreshInterval: time.Hour}))
+	}
+	store := memstore.New(memstore.Config{})
+	var seen harness.Journal
+	start := func(topic string) *cap.Bus {
+		return harness.StartBus(t, store, open(), harness.WithSubscriptions(harness.Subscribe(topic, seen.Handle)))
+	}
+	old, tr := start("order.placed"), open()
+	send(t, tr, "other", "skipped")
+	send(t, tr, "order.placed", "before")
+	seen.Wait(t, 1)
+	harness.Must(t, cluster.DeleteTopic("gocap--.all--patterns"))
+	declare(t, tr, "g", "order.paid")
+	send(t, tr, "order.paid", "paid")
+	send(t, tr, "order.placed", "after")
+	seen.WaitFor(t, []string{"after"})
+	harness.Stop(t, old)
+	start("order.paid")
+	seen.WaitFor(t, []string{"paid"})
 }
 
 func TestKafkaRejectsOnlyTheBadMessage(t *testing.T) {

@@ -237,3 +237,18 @@ func TestRedisServerSizeLimit(t *testing.T) {
 		seen.Wait(t, 4)
 	}
 }
+
+func TestRedisSendFollowsAChangedSizeLimit(t *testing.T) {
+	t.Parallel()
+	sendAfterChange := func(from, to string) error {
+		url := "redis://" + runRedis(t, "port", "proto-max-bulk-len "+from)
+		tr := closing(t, redis.New(redis.Config{URL: url}))
+		harness.Must(t, tr.Verify(t.Context()))
+		harness.Must(t, redisClient(t, url).ConfigSet(t.Context(), "proto-max-bulk-len", to).Err())
+		return tr.Send(t.Context(), []*transport.Message{newMessage("t", strings.Repeat("x", 3<<20))})[0]
+	}
+	if err := sendAfterChange("8mb", "2mb"); !errors.Is(err, transport.ErrPermanent) || !strings.Contains(err.Error(), "is 2097152") {
+		t.Errorf("after lowering the limit, Send returned %v", err)
+	}
+	harness.Must(t, sendAfterChange("2mb", "8mb"))
+}
