@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"math"
 	"math/rand/v2"
 	"slices"
 	"time"
@@ -25,21 +26,46 @@ func (m *member) Due(ctx context.Context, q storage.Query) ([]*storage.Record, t
 		return nil, -1, m.failed("fetch due rows of", err)
 	}
 	r.Limit = q.MaxBytes
-	lanes := q.Lanes
-	if q.MaxBytes > 0 && len(lanes) > 1 {
-		lanes = rotated(lanes)
+	var err error
+	if d, ok := m.s.d.(dialect.SmallRowPoller); ok && m.box == storage.Outbox && len(q.Lanes) == 1 {
+		err = m.dueIfSmall(ctx, &r, d, q)
+	} else {
+		err = m.dueInLanes(ctx, &r, q)
 	}
-	err := dialect.Batches(lanes, dialect.MaxLanes, func(part []storage.Lane) error {
-		if r.Full() {
-			return nil
-		}
-		return m.fetch(ctx, &r, m.s.d.Due(m.box, m.version, m.owner, part, q.MaxBytes))
-	})
 	if err != nil {
 		return nil, -1, m.failed("fetch due rows of", err)
 	}
 	sortByPosition(r.Records)
 	return r.Records, r.Next, nil
+}
+
+func (m *member) dueInLanes(ctx context.Context, r *dialect.Reader, q storage.Query) error {
+	lanes := q.Lanes
+	if q.MaxBytes > 0 && len(lanes) > 1 {
+		lanes = rotated(lanes)
+	}
+	return dialect.Batches(lanes, dialect.MaxLanes, func(part []storage.Lane) error {
+		if r.Full() {
+			return nil
+		}
+		return m.fetch(ctx, r, m.s.d.Due(m.box, m.version, m.owner, part, q.MaxBytes))
+	})
+}
+
+// dueIfSmall tries the faster poll, unless the previous one has read a large row.
+func (m *member) dueIfSmall(ctx context.Context, r *dialect.Reader, d dialect.SmallRowPoller, q storage.Query) error {
+	rowBytes := math.MaxInt32
+	if q.MaxBytes > 0 {
+		rowBytes = q.MaxBytes / q.Lanes[0].Limit
+	}
+	if !m.largeRows.Load() {
+		if err := m.fetch(ctx, r, d.DueSmall(m.version, m.owner, q.Lanes[0], rowBytes)); !errors.Is(err, dialect.ErrLargeRow) {
+			return err
+		}
+	}
+	err := m.dueInLanes(ctx, r, q)
+	m.largeRows.Store(slices.ContainsFunc(r.Records, func(rec *storage.Record) bool { return len(rec.Headers)+len(rec.Body) > rowBytes }))
+	return err
 }
 
 func (m *member) dueByID(ctx context.Context, r *dialect.Reader, list []storage.ID) error {

@@ -26,6 +26,7 @@ type member struct {
 	known   dialect.KnownOwners
 
 	usesLocks atomic.Bool // it has tried to take a queue's lock
+	largeRows atomic.Bool // the previous poll could not have used DueSmall
 }
 
 // Join implements storage.Storage.

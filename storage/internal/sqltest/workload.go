@@ -67,6 +67,7 @@ func settleEverything(t *testing.T, out storage.Member) {
 		t.Fatalf("taken over: %v", taken)
 	}
 	Due(t, out, OutLane(5))
+	Due(t, out, storage.Query{Lanes: OutLane(5).Lanes, MaxBytes: 1}) // every row counts as large
 	_, err = out.Claim(t.Context(), taken...)
 	must(t, err)
 	outcomes := []storage.Outcome{

@@ -5,6 +5,7 @@ package dialect
 import (
 	"context"
 	"database/sql"
+	"errors"
 	"embed"
 
 	"gorm.io/gorm"
@@ -233,6 +234,16 @@ type Keys interface {
 	// insert.
 	KeysOwned(version, group, subscriber string, numbers []int64) Query
 }
+
+// SmallRowPoller is a dialect with a faster poll for the outbox, where it need not add up sizes.
+type SmallRowPoller interface {
+	// DueSmall is Due for one queue. Reading it fails with ErrLargeRow if the headers and body
+	// of a selected row exceed rowBytes.
+	DueSmall(version string, owner int64, lane storage.Lane, rowBytes int) Query
+}
+
+// ErrLargeRow means that Due must be used instead of DueSmall.
+var ErrLargeRow = errors.New("a row exceeds its share of the poll's bytes")
 
 // Chunker is a dialect whose statements are too small for some received messages.
 type Chunker interface {

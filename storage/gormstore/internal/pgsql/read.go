@@ -62,7 +62,12 @@ func (a *pgArgs) inLane(b storage.Box, version string) string {
 }
 
 // afterPosition is the condition for rows behind the position of a queue.
-const afterPosition = `(due_at, seq) > (coalesce('epoch'::timestamptz + l.at * interval '1 microsecond', '-infinity'), l.q)`
+func afterPosition() string { return `(due_at, seq) > (` + dueAtOrStart("l.at") + `, l.q)` }
+
+// dueAtOrStart converts pgLane.At to a timestamp.
+func dueAtOrStart(at string) string {
+	return `coalesce('epoch'::timestamptz + ` + at + ` * interval '1 microsecond', '-infinity')`
+}
 
 func (d *postgres) Due(b storage.Box, version string, owner int64, lanes []storage.Lane, most int) dialect.Query {
 	var a pgArgs
@@ -74,7 +79,7 @@ func (d *postgres) Due(b storage.Box, version string, owner int64, lanes []stora
 	where := a.inLane(b, version) + ` AND owner = ` + a.add(owner, "bigint")
 	rows := `SELECT r.*, sum(octet_length(headers) + octet_length(body)) OVER (ROWS UNBOUNDED PRECEDING)` +
 		` - octet_length(headers) - octet_length(body) AS before FROM ` + from + ` CROSS JOIN LATERAL (SELECT ` + pgColumns(b) + ` FROM ` +
-		d.table(b) + ` WHERE ` + where + ` AND due_at <= ` + pgNow + ` AND ` + afterPosition +
+		d.table(b) + ` WHERE ` + where + ` AND due_at <= ` + pgNow + ` AND ` + afterPosition() +
 		` ORDER BY due_at, seq LIMIT ` + a.most(list) + `) r`
 	limit := int64(math.MaxInt64)
 	if most > 0 {
@@ -183,7 +188,7 @@ func (d *postgres) Candidates(b storage.Box, version string, q storage.Query, ps
 	}
 	from := a.lanes(list)
 	rows := `SELECT seq, due_at, octet_length(headers) + octet_length(body) AS size FROM ` + d.table(b) + ` WHERE ` +
-		a.inLane(b, version) + ` AND due_at <= ` + pgNow + ` - ` + pgSpan(a.add(dialect.StaleMicros(q), "bigint")) + ` AND ` + afterPosition
+		a.inLane(b, version) + ` AND due_at <= ` + pgNow + ` - ` + pgSpan(a.add(dialect.StaleMicros(q), "bigint")) + ` AND ` + afterPosition()
 	limit := ` LIMIT ` + a.most(list) + `)`
 	// The planner does not treat owner IS NULL as a constant, so the order must name all
 	// columns of the index.

@@ -13,12 +13,14 @@ import (
 // pgColumns selects a record as the columns fields, headers and body. The small columns are
 // packed in PostgreSQL's binary row format, which halves the cost of a fetch in the server
 // and in the driver.
-func pgColumns(b storage.Box) string {
+func pgColumns(b storage.Box) string { return pgFields(b) + ` AS fields, headers, body` }
+
+func pgFields(b storage.Box) string {
 	fields := `seq, id, version, name, owner, status, retries, takeovers, last_error, due_at, added_at, ` + pgNow + `, expires_at, ordering_key`
 	if b == storage.Inbox {
 		fields += `, group_name, subscriber, message_id`
 	}
-	return `record_send(ROW(` + fields + `)) AS fields, headers, body`
+	return `record_send(ROW(` + fields + `))`
 }
 
 // pgWait selects, in the shape of pgColumns, the time until a row is due.
@@ -47,10 +49,14 @@ type recordScanner struct {
 
 // Scan implements dialect.RecordScanner.
 func (s *recordScanner) Scan(rows *sql.Rows) (*storage.Record, time.Duration, error) {
+	return s.scan(rows, s.unpack)
+}
+
+func (s *recordScanner) scan(rows *sql.Rows, unpack func([]byte) (*storage.Record, time.Duration, error)) (*storage.Record, time.Duration, error) {
 	if err := rows.Scan(&s.fields, &s.headers, &s.body); err != nil {
 		return nil, 0, err
 	}
-	rec, wait, err := s.unpack(s.fields)
+	rec, wait, err := unpack(s.fields)
 	if rec != nil {
 		content := append(append(make([]byte, 0, len(s.headers)+len(s.body)), s.headers...), s.body...)
 		rec.Headers, rec.Body = content[:len(s.headers):len(s.headers)], content[len(s.headers):]
@@ -70,7 +76,7 @@ func (s *recordScanner) unpack(packed []byte) (*storage.Record, time.Duration, e
 	rec := &storage.Record{
 		ID: storage.ID(f[1]), Version: reuse(&s.last.Version, f[2]), Topic: reuse(&s.last.Topic, f[3]), Owner: integer(f[4]),
 		Status: storage.Status(integer(f[5])), Retries: int(integer(f[6])), Takeovers: int(integer(f[7])), LastError: string(f[8]), //nolint:gosec // status is a smallint
-		Position: storage.Position{Seq: integer(f[0]), DueAt: time.UnixMicro(integer(f[9]) + pgEpoch).UTC()},
+		Position: storage.Position{Seq: integer(f[0]), DueAt: timestamp(f[9])},
 		Age:      max(dialect.Micros(integer(f[11])-integer(f[10])), 0), Final: f[12] != nil, Key: string(f[13]),
 	}
 	if len(f) == inboxFields {
@@ -114,6 +120,8 @@ func integer(b []byte) int64 {
 	}
 	return 0
 }
+
+func timestamp(b []byte) time.Time { return time.UnixMicro(integer(b) + pgEpoch).UTC() }
 
 func reuse(last *string, b []byte) string {
 	if *last != string(b) {

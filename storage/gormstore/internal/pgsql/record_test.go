@@ -2,6 +2,7 @@ package pgsql
 
 import (
 	"encoding/hex"
+	"strings"
 	"testing"
 	"time"
 )
@@ -31,12 +32,12 @@ func FuzzUnpack(f *testing.F) {
 	for range outboxFields - 2 {
 		outboxRow += null
 	}
-	for _, seed := range []string{waitRow, outboxRow} {
+	for _, seed := range []string{waitRow, outboxRow, "ff" + strings.Repeat("01", newRowBytes)} {
 		row, _ := hex.DecodeString(seed)
 		f.Add(row)
 	}
 	f.Fuzz(func(t *testing.T, row []byte) {
-		rec, _, err := new(recordScanner).unpack(row)
+		rec, _, err := new(smallRowScanner).unpackSmall(row)
 		if rec != nil && (err != nil || rec.Age < 0 || len(rec.Topic)+len(rec.Key)+len(rec.LastError) > len(row)) {
 			t.Errorf("unpack returned %+v, %v", rec, err)
 		}
