@@ -138,7 +138,7 @@ type Options struct {
 	// CPUs.
 	Concurrency int
 	// SendWindow is the most messages that are being sent at once. Messages with a
-	// key have a window of their own, of the same size. Defaults to 2000.
+	// key have a window of their own, of the same size. Defaults to 4000.
 	SendWindow int
 	// BatchSize is the most rows in one statement, or messages in one send.
 	// Defaults to 500.
@@ -229,7 +229,7 @@ func (o Options) WithDefaults() Options {
 	o.PollInterval = cmp.Or(o.PollInterval, time.Second)
 	o.ConsumerCount = cmp.Or(o.ConsumerCount, 1)
 	o.Concurrency = cmp.Or(o.Concurrency, runtime.NumCPU())
-	o.SendWindow = cmp.Or(o.SendWindow, 2000)
+	o.SendWindow = cmp.Or(o.SendWindow, 4000)
 	o.BatchSize = cmp.Or(o.BatchSize, 500)
 	o.MaxInboxBacklog = cmp.Or(o.MaxInboxBacklog, 20000)
 	o.MaxOrderedBacklog = cmp.Or(o.MaxOrderedBacklog, max(200000, o.MaxInboxBacklog))

@@ -6,7 +6,6 @@ import (
 	"math/rand/v2"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/capbus/gocap/internal/backoff"
@@ -101,26 +100,28 @@ func (s *recorder) run(ctx context.Context) {
 		defer late.Wait()
 		defer s.late.close()
 	}
-	var second sync.WaitGroup // of the concurrent write
-	var secondBusy atomic.Bool
-	defer second.Wait()
+	var bulk sync.WaitGroup
+	defer bulk.Wait()
+	writes := make(chan struct{}, maxWrites) // has an element for each running write
 	var took time.Duration
 	for {
 		s.gather(took)
-		busy := secondBusy.Load() // before next, because that write may queue outcomes again
+		writes <- struct{}{}
+		busy := len(writes) > 1 // before next, because that write may queue outcomes again
 		batch, closed := s.next()
-		switch {
-		case !busy && isBulk(batch):
-			secondBusy.Store(true)
-			second.Go(func() {
+		if isBulk(batch) {
+			bulk.Go(func() {
 				s.write(ctx, batch)
-				secondBusy.Store(false)
+				<-writes
 				signal(s.wake)
 			})
 			continue
+		}
+		begun := time.Now()
+		s.write(ctx, batch)
+		<-writes
+		switch {
 		case len(batch) > 0:
-			begun := time.Now()
-			s.write(ctx, batch)
 			took = time.Since(begun)
 			continue
 		case closed && !busy:
@@ -133,6 +134,9 @@ func (s *recorder) run(ctx context.Context) {
 		}
 	}
 }
+
+// maxWrites is the number of batches that are written at once.
+const maxWrites = 2
 
 // minBulk is the number of successes from which one statement keeps a database core busy for
 // long enough to be worth a second one beside it.
