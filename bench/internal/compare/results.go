@@ -37,6 +37,8 @@ type entry struct {
 	Busy       float64 `json:"client_cpu_ms_per_s,omitempty"` // idle
 	Growth     float64 `json:"rss_growth_mib,omitempty"`      // backlog
 	Heap       float64 `json:"peak_heap_mib,omitempty"`
+	RatioLow   float64 `json:"ratio_low,omitempty"` // with RatioHigh, the 95 % confidence interval of a ratio of rates
+	RatioHigh  float64 `json:"ratio_high,omitempty"`
 	P99Ratio   float64 `json:"p99_ratio_to_raw,omitempty"` // where ratio_to_raw is of p50
 	Load       float64 `json:"load_average"`               // of the last minute of it, its own included
 	When       string  `json:"when"`
@@ -55,16 +57,16 @@ func (sc scenario) entries(payload, runs int, got map[string][]measure) []entry 
 			}
 			return median(values)
 		}
-		// ratio is the median of those to raw in the same turn.
-		ratio := func(f func(measure) float64) float64 {
-			var values []float64
+		// ratios are to raw in the same turn.
+		ratios := func(f func(measure) float64) (values []float64) {
 			for i := range min(len(all), len(base)) {
 				if b := f(base[i]); b > 0 {
 					values = append(values, f(all[i])/b)
 				}
 			}
-			return round(median(values), 3)
+			return values
 		}
+		ratio := func(f func(measure) float64) float64 { return round(median(ratios(f)), 3) }
 		e := entry{
 			Stage: sc.stage, Variant: v.name, Storage: sc.storage, Transport: sc.transport, Workers: sc.workers, Payload: payload,
 			Messages: int(of(func(m measure) float64 { return float64(m.messages) })), Runs: runs,
@@ -79,6 +81,7 @@ func (sc scenario) entries(payload, runs int, got map[string][]measure) []entry 
 		switch {
 		case e.Rate > 0:
 			e.RatioToRaw = ratio(func(m measure) float64 { return m.rate })
+			e.RatioLow, e.RatioHigh = medianInterval(ratios(func(m measure) float64 { return m.rate }))
 			rates := make([]float64, len(all))
 			for i, m := range all {
 				rates[i] = m.rate
@@ -91,6 +94,18 @@ func (sc scenario) entries(payload, runs int, got map[string][]measure) []entry 
 		list = append(list, e)
 	}
 	return list
+}
+
+// medianInterval returns a 95 % confidence interval of the median, from the order statistics.
+// It returns zeros if there are too few values.
+func medianInterval(values []float64) (low, high float64) {
+	n := float64(len(values))
+	rank := int((n + 1 - 1.96*math.Sqrt(n)) / 2) // the normal approximation of the binomial distribution
+	if n == 0 || rank < 1 {
+		return 0, 0
+	}
+	slices.Sort(values)
+	return round(values[rank-1], 3), round(values[len(values)-rank], 3)
 }
 
 func (e entry) String() string {
@@ -107,6 +122,9 @@ func (e entry) String() string {
 	}
 	if e.RatioToRaw > 0 {
 		add("ratio %.2f", e.RatioToRaw)
+	}
+	if e.RatioLow < e.RatioHigh {
+		add("95%% interval %.3f to %.3f", e.RatioLow, e.RatioHigh)
 	}
 	if e.P99Ratio > 0 {
 		add("of p99 %.2f", e.P99Ratio)
