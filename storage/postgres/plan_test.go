@@ -121,7 +121,7 @@ func TestFetchByIDUsesTheIndexOfATinyTable(t *testing.T) {
 // is a sort of those, and of rows found by their keys.
 var sorts = regexp.MustCompile(`Sort Key:.*(due_at|expires_at|owner|subscriber)`)
 
-var scans = regexp.MustCompile(`Seq Scan on cap_(published|received)|Bitmap Index Scan on cap_(published|received)_(due|expiry|key|unmatched)|JIT`)
+var scans = regexp.MustCompile(`Seq Scan on cap_(published|received)|Bitmap Index Scan on cap_(published|received)_(due|expiry|key|unmatched|held)|JIT`)
 
 func checkPlans(t *testing.T, conn *pgx.Conn, list []statement, state string) {
 	t.Helper()
@@ -218,4 +218,28 @@ func looksOf(t *testing.T, members ...storage.Member) (looks int) {
 		}
 	}
 	return looks
+}
+
+// A bitmap scan reads its whole index before the limit applies, and leaves the entries of
+// completed rows for the next scan to read again.
+func TestOperatorsReadIndexesInOrder(t *testing.T) {
+	t.Parallel()
+	_, conn, _ := grown(t)
+	rec := &recorder{}
+	s := onPool(t, conn.Config().ConnString(), gormstore.Config{Unprepared: pgx.QueryExecModeExec}, rec.trace)
+	for _, box := range []storage.Box{storage.Outbox, storage.Inbox} {
+		for _, version := range []string{"", "v1"} {
+			_, err := s.Count(t.Context(), storage.CountQuery{Box: box, Version: version, Most: 10_000})
+			must(t, err)
+			for state := storage.StateScheduled; state <= storage.StateSucceeded; state++ {
+				_, err = s.List(t.Context(), storage.Filter{Box: box, Version: version, States: []storage.State{state}, Topic: "none"}, storage.Page{Limit: 1})
+				must(t, err)
+			}
+		}
+	}
+	list := rec.taken()
+	checkPlans(t, conn, list, "never analyzed")
+	_, err := conn.Exec(t.Context(), `ANALYZE`)
+	must(t, err)
+	checkPlans(t, conn, list, "analyzed")
 }

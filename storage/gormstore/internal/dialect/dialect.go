@@ -5,8 +5,8 @@ package dialect
 import (
 	"context"
 	"database/sql"
-	"errors"
 	"embed"
+	"errors"
 
 	"gorm.io/gorm"
 

@@ -47,6 +47,8 @@ type Builder interface {
 	// that select the index.
 	From(ix Index) string
 	IndexScan(ix Index, in Ranges) (where, order string)
+	// FirstRows limits a SELECT that ends with the order of IndexScan.
+	FirstRows(ordered string, n int) string
 	Query(text string) Query
 	// Change updates rows, or deletes them if set is empty, and adds their ids to done.
 	// The condition already includes ids.
@@ -137,8 +139,8 @@ func (o OperatorSQL) scan(v View, dir string) string {
 	walk := func(ix Index) string {
 		head := columns(ix)
 		where, _ := o.IndexScan(ix, Ranges{})
-		return `SELECT * FROM (` + head + ` WHERE ` + where + ` AND seq > ` + o.Add(v.Low, "bigint") + ` AND seq < ` +
-			o.Add(v.High, "bigint") + ` ORDER BY seq` + dir + ` LIMIT ` + o.Add(v.Window, "bigint") + `) AS w`
+		return `SELECT * FROM (` + o.FirstRows(head+` WHERE `+where+` AND seq > `+o.Add(v.Low, "bigint")+` AND seq < `+
+			o.Add(v.High, "bigint")+` ORDER BY seq`+dir, v.Window) + `) AS w`
 	}
 	switch v.Source {
 	case InStates:
@@ -160,9 +162,9 @@ func (o OperatorSQL) scan(v View, dir string) string {
 // unfinished scans one index for InDue. MySQL's key index also holds rows without a
 // key; filtering them after the LIMIT keeps the scan bounded.
 func (o OperatorSQL) unfinished(ix Index, v View) string {
-	head := `SELECT k, hit FROM (SELECT seq AS k, (` + o.matching(v.Filter) + `) AS hit, ordering_key IS NOT NULL AS keyed FROM ` + o.From(ix)
+	head := `SELECT seq AS k, (` + o.matching(v.Filter) + `) AS hit, ordering_key IS NOT NULL AS keyed FROM ` + o.From(ix)
 	where, order := o.IndexScan(ix, v.Ranges)
-	text := head + ` WHERE ` + where + ` ORDER BY ` + order + ` LIMIT ` + o.Add(MaxSorted, "bigint") + `) AS ` + partNames[ix]
+	text := `SELECT k, hit FROM (` + o.FirstRows(head+` WHERE `+where+` ORDER BY `+order, MaxSorted) + `) AS ` + partNames[ix]
 	if ix == ByKey {
 		text += ` WHERE keyed`
 	}
@@ -286,8 +288,7 @@ func (o OperatorSQL) Contents(keys []int64) Query {
 func (o OperatorSQL) DueCount(in Ranges) Query {
 	some := func(ix Index) string {
 		where, order := o.IndexScan(ix, in)
-		return `(SELECT count(*) FROM (SELECT seq FROM ` + o.From(ix) + ` WHERE ` + where + ` ORDER BY ` + order + ` LIMIT ` +
-			o.Add(MaxSorted+1, "bigint") + `) AS ` + partNames[ix] + `)`
+		return `(SELECT count(*) FROM (` + o.FirstRows(`SELECT seq FROM `+o.From(ix)+` WHERE `+where+` ORDER BY `+order, MaxSorted+1) + `) AS ` + partNames[ix] + `)`
 	}
 	return o.Query(`SELECT ` + some(ByDue) + ` + ` + some(ByKey))
 }
@@ -320,9 +321,9 @@ func (o OperatorSQL) Count(ix Index, in Ranges, most int) Query {
 		group = `group_name`
 	}
 	where, order := o.IndexScan(ix, in)
-	return o.Query(`SELECT ` + o.Text(`v`) + `, ` + o.Text(`g`) + `, ` + o.Text(`n`) + `, st, fin, keyed, count(*) FROM (SELECT version AS v, ` +
-		group + ` AS g, name AS n, status AS st, expires_at IS NOT NULL AS fin, ordering_key IS NOT NULL AS keyed FROM ` + o.From(ix) + ` WHERE ` + where + ` ORDER BY ` + order +
-		` LIMIT ` + o.Add(most, "bigint") + `) AS c GROUP BY v, g, n, st, fin, keyed`)
+	rows := o.FirstRows(`SELECT version AS v, `+group+` AS g, name AS n, status AS st, expires_at IS NOT NULL AS fin, ordering_key IS NOT NULL AS keyed FROM `+
+		o.From(ix)+` WHERE `+where+` ORDER BY `+order, most)
+	return o.Query(`SELECT ` + o.Text(`v`) + `, ` + o.Text(`g`) + `, ` + o.Text(`n`) + `, st, fin, keyed, count(*) FROM (` + rows + `) AS c GROUP BY v, g, n, st, fin, keyed`)
 }
 
 // Action returns the assignments and the condition of an action.

@@ -74,9 +74,9 @@ func PartialIndexScan(w Builder, b storage.Box, ix Index, in Ranges) (where, ord
 	}
 	switch ix {
 	case ByDelayed:
-		return `status IN (1, 3) AND status = 1`, `seq`
+		return `status = 1`, `seq`
 	case ByFailed:
-		return `status IN (1, 3) AND status = 3`, `seq`
+		return `status = 3`, `seq`
 	case ByDue:
 		if order = `version, owner, due_at, seq`; b == storage.Inbox {
 			order = `version, owner, group_name, subscriber, due_at, seq`

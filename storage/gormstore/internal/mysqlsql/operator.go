@@ -110,6 +110,10 @@ func rowAfter(columns []string, values []any) (string, []any) {
 	return "(" + strings.Join(parts, " OR ") + ")", args
 }
 
+func (w *builder) FirstRows(ordered string, n int) string {
+	return ordered + ` LIMIT ` + w.Add(n, "bigint")
+}
+
 func (w *builder) From(ix dialect.Index) string {
 	return w.Table() + map[dialect.Index]string{
 		dialect.BySeq: mysqlBySeq, dialect.ByDelayed: mysqlByHeld, dialect.ByFailed: mysqlByHeld, dialect.ByDue: mysqlByDue, dialect.ByKey: mysqlByKey, dialect.ByExpiry: mysqlByExpiry,

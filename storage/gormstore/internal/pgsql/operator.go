@@ -70,6 +70,14 @@ func (w *builder) IndexScan(ix dialect.Index, in dialect.Ranges) (where, order s
 	return dialect.PartialIndexScan(w, w.b, ix, in)
 }
 
+// FirstRows hides the limit from the planner, which then assumes a tenth of the rows and reads
+// the index in order. If it expected fewer rows than the limit, it would choose a bitmap scan of
+// all that there really are. The outer limit keeps the estimated cost too low for JIT compilation.
+func (w *builder) FirstRows(ordered string, n int) string {
+	limit := w.Add(n, "bigint")
+	return `SELECT * FROM (` + ordered + ` LIMIT (SELECT ` + limit + `)) AS f LIMIT ` + limit
+}
+
 func (w *builder) Change(ctx context.Context, tx dialect.Conn, set string, _ []storage.ID, where string, done dialect.IDSet) error {
 	return w.Query(dialect.UpdateOrDelete(w.Table(), set, where)+` RETURNING uuid_send(id)`).IDs(ctx, tx, done)
 }

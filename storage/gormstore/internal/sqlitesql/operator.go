@@ -69,10 +69,18 @@ func (w *builder) After(columns []string, values ...string) string {
 	return dialect.RowAfter(w, columns, values)
 }
 
+func (w *builder) FirstRows(ordered string, n int) string {
+	return ordered + ` LIMIT ` + w.Add(n, "bigint")
+}
+
 func (w *builder) From(dialect.Index) string { return w.Table() }
 
 func (w *builder) IndexScan(ix dialect.Index, in dialect.Ranges) (where, order string) {
-	return dialect.PartialIndexScan(w, w.b, ix, in)
+	where, order = dialect.PartialIndexScan(w, w.b, ix, in)
+	if ix == dialect.ByDelayed || ix == dialect.ByFailed {
+		where = `status IN (1, 3) AND ` + where // SQLite needs the index's condition literally
+	}
+	return where, order
 }
 
 func (w *builder) Change(ctx context.Context, tx dialect.Conn, set string, _ []storage.ID, where string, done dialect.IDSet) error {
