@@ -42,7 +42,7 @@ type confirmPage struct {
 // confirm counts the messages that a change would affect.
 func (d *Dashboard) confirm(ctx context.Context, r *request) error {
 	f, filterErr := parseFilter(r.Form, "action", "exact")
-	run, err := bulkAction(d.op, r.action())
+	run, err := bulkAction(d.scanner(r), r.action())
 	if err := cmp.Or(filterErr, err); err != nil {
 		return err
 	}

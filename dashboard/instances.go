@@ -21,7 +21,7 @@ type subscriptionsPage struct {
 }
 
 func (d *Dashboard) subscriptions(ctx context.Context, r *request) error {
-	stats, err := d.op.Stats(ctx)
+	stats, err := d.quick.Stats(ctx)
 	if err != nil {
 		return err
 	}

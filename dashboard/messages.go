@@ -7,6 +7,8 @@ import (
 	"net/http"
 	"slices"
 	"strings"
+	"sync"
+	"time"
 
 	"github.com/capbus/gocap/operator"
 )
@@ -29,7 +31,7 @@ func (d *Dashboard) messages(ctx context.Context, r *request) error {
 	if err != nil {
 		return err
 	}
-	l, err := d.op.List(ctx, f, operator.Page{Limit: pageSize, After: r.Form.Get("after")})
+	l, err := d.quick.List(ctx, f, operator.Page{Limit: pageSize, After: r.Form.Get("after")})
 	if err != nil {
 		return err
 	}
@@ -40,10 +42,12 @@ type failuresPage struct {
 	operator.Failures
 
 	State string
+	// OutOfTime means that a request without the time limit may examine more failures.
+	OutOfTime bool
 }
 
 func (d *Dashboard) failures(ctx context.Context, r *request) error {
-	f, err := parseFilter(r.Form)
+	f, err := parseFilter(r.Form, "exact")
 	if err != nil {
 		return err
 	}
@@ -52,13 +56,21 @@ func (d *Dashboard) failures(ctx context.Context, r *request) error {
 		boxes = append(boxes, operator.Published)
 	}
 	p := failuresPage{State: cmp.Or(r.Form.Get("state"), operator.Failed.String())}
-	for _, f.Box = range boxes {
-		found, err := d.op.Failures(ctx, f)
-		if err != nil {
-			return err
-		}
+	results, errs, start := make([]operator.Failures, len(boxes)), make([]error, len(boxes)), time.Now()
+	var reading sync.WaitGroup
+	for i, box := range boxes {
+		f := f
+		f.Box = box
+		reading.Go(func() { results[i], errs[i] = d.scanner(r).Failures(ctx, f) })
+	}
+	reading.Wait()
+	if err := cmp.Or(errs...); err != nil {
+		return err
+	}
+	for _, found := range results {
 		p.Groups, p.Partial = append(p.Groups, found.Groups...), p.Partial || found.Partial
 	}
+	p.OutOfTime = p.Partial && !r.Form.Has("exact") && time.Since(start) >= scanTime
 	slices.SortStableFunc(p.Groups, func(a, b *operator.FailureGroup) int { return cmp.Compare(b.Count, a.Count) })
 	if len(p.Groups) > pageSize {
 		p.Groups, p.Partial = p.Groups[:pageSize], true
@@ -92,7 +104,7 @@ func (d *Dashboard) search(ctx context.Context, r *request) error {
 		filters = append(filters, operator.Filter{Box: box, ErrorText: text, States: []operator.State{operator.Failed, operator.Retrying}},
 			operator.Filter{Box: box, Key: text}, operator.Filter{Box: box, CorrelationID: text})
 	}
-	listings, err := d.op.ListEach(ctx, operator.Page{Limit: 10}, filters...)
+	listings, err := d.quick.ListEach(ctx, operator.Page{Limit: 10}, filters...)
 	if err != nil {
 		return err
 	}

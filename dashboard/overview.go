@@ -33,12 +33,15 @@ type queueRow struct {
 
 func (d *Dashboard) overview(ctx context.Context, r *request) error {
 	var p overviewPage
-	var health sync.WaitGroup
+	var reading sync.WaitGroup
+	var history operator.History
+	var historyErr error
+	reading.Go(func() { history, historyErr = d.op.History(ctx) })
 	if d.cfg.Bus != nil {
-		health.Go(func() { p.Health = new(d.cfg.Bus.Health(ctx)) })
+		reading.Go(func() { p.Health = new(d.cfg.Bus.Health(ctx)) })
 	}
-	stats, err := d.op.Stats(ctx)
-	if health.Wait(); err != nil {
+	stats, err := d.quick.Stats(ctx)
+	if reading.Wait(); err != nil {
 		return err
 	}
 	if p.Health == nil || len(p.Health.Sagas) > 0 {
@@ -50,10 +53,10 @@ func (d *Dashboard) overview(ctx context.Context, r *request) error {
 	for _, g := range stats.Groups {
 		p.addQueue(operator.Received, g)
 	}
-	if h, err := d.op.History(ctx); err == nil {
+	if h := history; historyErr == nil {
 		p.Charts = []chart{newChart(h.Live, true, false), newChart(h.Day, false, false), newChart(h.Live, true, true), newChart(h.Day, false, true)}
-	} else if !errors.Is(err, operator.ErrNoMetadata) {
-		return err
+	} else if !errors.Is(historyErr, operator.ErrNoMetadata) {
+		return historyErr
 	}
 	return render(d, r, "overview", p)
 }
@@ -61,7 +64,7 @@ func (d *Dashboard) overview(ctx context.Context, r *request) error {
 func (p *overviewPage) addQueue(box operator.Box, g operator.GroupStats) {
 	row := queueRow{GroupStats: g, Box: box.String(), Late: g.Overdue > overdueLimit && g.Pause == nil}
 	p.Queues = append(p.Queues, row)
-	p.Attention = p.Attention || row.Late || g.Pause != nil || g.Failed.Count > 0
+	p.Attention = p.Attention || row.Late || g.Pause != nil || g.Failed.Count > 0 || g.Failed.More
 	t := &p.Total
 	for total, a := range map[*operator.Amount]operator.Amount{&t.Scheduled: g.Scheduled, &t.Retrying: g.Retrying, &t.Failed: g.Failed} {
 		total.Count, total.More = total.Count+a.Count, total.More || a.More

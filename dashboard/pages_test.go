@@ -129,7 +129,10 @@ func TestLongWorkIsBoundedAndShowsProgress(t *testing.T) {
 		s.fixed.Store(true)
 		s.configure(dashboard.Config{Storage: slowStore{Store: s.store}})
 		s.get("messages?error=declined", "limited number of messages")
-		s.get("failures", "lower bounds")
+		failures := s.get("failures", "lower bounds", `class="count alarm">1<`)
+		more := s.get(s.find(failures, "failures?exact"), `class="count alarm">2<`)
+		s.get(s.find(more, "messages?"))
+		s.get(s.find(more, "confirm?"), `id="count">1+<`)
 		s.get(s.find(s.get("confirm?action=retry", `id="count">1+<`), "confirm?action=retry&amp;exact"), `id="count">20<`)
 
 		progress := s.do("ops", "POST", "apply?action=retry&most=20").Header().Get("Location")
@@ -171,6 +174,23 @@ func TestInstancesShowTheirProblems(t *testing.T) {
 		if page := s.get("instances"); strings.Contains(page, problem) {
 			s.Errorf("a problem is shown after the outage:\n%s", page)
 		}
+	})
+}
+
+// uncountedStore has too many retrying messages to reach the permanent failures.
+type uncountedStore struct{ *memstore.Store }
+
+func (uncountedStore) Count(context.Context, storage.CountQuery) (storage.Counts, error) {
+	return storage.Counts{States: []storage.StateCount{{State: storage.StateRetrying, Rows: 256, More: true}, {State: storage.StateFailed, More: true}}}, nil
+}
+
+func TestUncountedFailuresNeedAttention(t *testing.T) {
+	t.Parallel()
+	inSite(t, func(s *site) {
+		time.Sleep(time.Minute)
+		s.get("", "No problems found")
+		s.configure(dashboard.Config{Storage: uncountedStore{s.store}})
+		s.get("", "Needs attention", "to count the permanent failures")
 	})
 }
 

@@ -42,7 +42,7 @@ func (o *Operator) Failures(ctx context.Context, f Filter) (Failures, error) {
 	type key struct{ topic, group, cause string }
 	var out Failures
 	groups := map[key]*FailureGroup{}
-	p := Page{Limit: storage.MaxPage}
+	p, start := Page{Limit: storage.MaxPage}, time.Now()
 	for range MaxGrouped / storage.MaxPage {
 		l, err := o.List(ctx, f, p)
 		if err != nil {
@@ -57,7 +57,7 @@ func (o *Operator) Failures(ctx context.Context, f Filter) (Failures, error) {
 			}
 			g.Count, g.Oldest = g.Count+1, m.AddedAt
 		}
-		if p.After = l.Next; p.After == "" {
+		if p.After = l.Next; p.After == "" || o.scanTime > 0 && time.Since(start) >= o.scanTime {
 			break
 		}
 	}

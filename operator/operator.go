@@ -91,6 +91,8 @@ type Operator struct {
 	storage storage.Storage
 	cfg     Config
 
+	scanTime time.Duration // see WithScanTime
+
 	audit     metadata.Table[AuditEntry]
 	pauses    metadata.Table[Pause]
 	instances metadata.Table[Instance]
@@ -118,6 +120,16 @@ func New(store storage.Storage, cfg Config) (*Operator, error) {
 		pauses:    metadata.Open[Pause](store, metadata.Pauses),
 		instances: metadata.Open[Instance](store, metadata.Instances),
 	}, nil
+}
+
+// WithScanTime returns a copy for interactive use, whose scans also end after about the given
+// time, such as when rows must be read from disk. It reports that as it does the limits on rows:
+// with Listing.Next, a field Partial or Amount.More. Count has no time limit, and neither has a
+// copy whose limit is not positive.
+func (o *Operator) WithScanTime(limit time.Duration) *Operator {
+	limited := *o
+	limited.scanTime = limit
+	return &limited
 }
 
 // DefaultLimit is Page.Limit where it is 0.

@@ -35,7 +35,7 @@ type Backlog struct {
 }
 
 // Amount is a count that stops at MostCounted scheduled messages per box, and may stop at
-// MaxGrouped in another state.
+// MaxGrouped in another state, or earlier under WithScanTime.
 type Amount struct {
 	Count int  `json:"count"`
 	More  bool `json:"more,omitempty"` // Count is a lower bound
@@ -99,7 +99,7 @@ func (o *Operator) addBacklog(ctx context.Context, box Box, groups groupSet) err
 	if err := o.addAges(ctx, box, groups); err != nil {
 		return err
 	}
-	counts, err := o.store.Count(ctx, storage.CountQuery{Box: box, Most: MostCounted, MostOthers: MaxGrouped})
+	counts, err := o.store.Count(ctx, storage.CountQuery{Box: box, Most: MostCounted, MostOthers: MaxGrouped, TimeLimit: o.scanTime})
 	groups.addCounts(counts)
 	return err
 }

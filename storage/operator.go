@@ -168,6 +168,9 @@ type Page struct {
 	// Content asks for headers and bodies, too. Then the page is bounded by
 	// MaxPageBytes.
 	Content bool
+	// TimeLimit, if positive, lets the storage end the page after about this time. It always
+	// examines some rows, so Listing.Next advances.
+	TimeLimit time.Duration
 }
 
 // Validate reports what is wrong with the page.
@@ -267,6 +270,9 @@ type CountQuery struct {
 	// MostOthers, if positive, lets the storage stop earlier for every state but scheduled.
 	// Their rows lie scattered over the table, so each costs a page read.
 	MostOthers int
+	// TimeLimit, if positive, lets the storage stop counting those states after about this
+	// time. StateCount.More reports it.
+	TimeLimit time.Duration
 }
 
 // MaxCount is the greatest CountQuery.Most.

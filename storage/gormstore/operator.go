@@ -22,8 +22,11 @@ const (
 	maxScanned  = 20_000 // rows in all
 	// maxHeaderScans applies to a search by correlation id, which reads the headers.
 	maxHeaderScans = 10_000
-	// maxScattered applies to a search among failed rows, where each costs a page read.
-	maxScattered = 2500
+	// Among failed rows, each costs a page read. These apply to the first window and to a search.
+	firstScattered, maxScattered = 64, 2500
+
+	// With a time limit, rows are read in steps that take at most about 50 ms from disk.
+	scatteredStep, contiguousStep = 256, 2048
 
 	// skew is how far the order of seq may be from that of added_at: clocks step.
 	skew = time.Minute
@@ -53,6 +56,7 @@ func (s *Store) List(ctx context.Context, f storage.Filter, p storage.Page) (l s
 }
 
 func (s *Store) list(ctx context.Context, f storage.Filter, p storage.Page) (storage.Listing, error) {
+	outOfTime := timeLimit(p.TimeLimit)
 	v, none, err := s.view(ctx, f, p)
 	if err != nil || none {
 		return storage.Listing{}, err
@@ -64,8 +68,14 @@ func (s *Store) list(ctx context.Context, f storage.Filter, p storage.Page) (sto
 	} else if f.CorrelationID != "" {
 		left = maxHeaderScans
 	}
+	step := maxScanned
+	if p.TimeLimit > 0 && v.Source == dialect.InStates {
+		step = scatteredStep
+	} else if p.TimeLimit > 0 && v.Source == dialect.InAll {
+		step = contiguousStep
+	}
 	for {
-		v.Window, v.Limit = min(v.Window, left), p.Limit-len(l.Rows)
+		v.Window, v.Limit = min(v.Window, step, left), p.Limit-len(l.Rows)
 		looked, last, err := s.scanWindow(ctx, v, &l.Rows)
 		switch {
 		case err != nil:
@@ -73,7 +83,7 @@ func (s *Store) list(ctx context.Context, f storage.Filter, p storage.Page) (sto
 		case len(l.Rows) == p.Limit:
 			l.Next = l.Rows[p.Limit-1].Position.Seq
 		case looked < v.Window:
-		case left == looked:
+		case left == looked || outOfTime():
 			l.Next = last
 		default:
 			left -= looked
@@ -86,6 +96,12 @@ func (s *Store) list(ctx context.Context, f storage.Filter, p storage.Page) (sto
 		}
 		return l, err
 	}
+}
+
+// timeLimit returns a function that reports whether a positive limit has passed.
+func timeLimit(limit time.Duration) (passed func() bool) {
+	start := time.Now()
+	return func() bool { return limit > 0 && time.Since(start) >= limit }
 }
 
 // view chooses the access path. none means that no row can match.
@@ -110,7 +126,7 @@ func (s *Store) view(ctx context.Context, f storage.Filter, p storage.Page) (v d
 			v.Source = dialect.InAll
 		}
 	case held:
-		v.Source = dialect.InStates
+		v.Source, v.Window = dialect.InStates, max(firstScattered, p.Limit)
 	case unfinished:
 		v.Source, v.Ranges, err = s.unfinished(ctx, f)
 	}

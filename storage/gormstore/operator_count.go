@@ -16,6 +16,8 @@ type counter struct {
 	version string
 	states  map[storage.State]*storage.StateCount
 	lines   map[storage.LineCount]int
+
+	outOfTime func() bool
 }
 
 // Count implements storage.Operator with five index scans of at most q.Most+1 rows
@@ -25,23 +27,27 @@ func (s *Store) Count(ctx context.Context, q storage.CountQuery) (storage.Counts
 		return storage.Counts{}, err
 	}
 	var c counter
+	outOfTime := timeLimit(q.TimeLimit)
 	err := s.retryTransient(ctx, func() error {
 		in, err := s.d.Ranges(ctx, s.reader, q.Box, q.Version)
 		if err != nil {
 			return err
 		}
-		c = counter{version: q.Version, states: map[storage.State]*storage.StateCount{}, lines: map[storage.LineCount]int{}}
+		c = counter{version: q.Version, states: map[storage.State]*storage.StateCount{}, lines: map[storage.LineCount]int{}, outOfTime: outOfTime}
 		for st := storage.StateScheduled; st <= storage.StateSucceeded; st++ {
 			c.states[st] = &storage.StateCount{State: st}
 		}
-		for ix, states := range map[dialect.Index][]storage.State{
-			dialect.ByDue:     {storage.StateScheduled},
-			dialect.ByKey:     {storage.StateScheduled},
-			dialect.ByDelayed: {storage.StateDelayed},
-			dialect.ByFailed:  {storage.StateRetrying, storage.StateFailed},
-			dialect.ByExpiry:  {storage.StateSucceeded},
+		for _, scan := range []struct {
+			ix     dialect.Index
+			states []storage.State
+		}{
+			{dialect.ByDue, []storage.State{storage.StateScheduled}},
+			{dialect.ByKey, []storage.State{storage.StateScheduled}},
+			{dialect.ByFailed, []storage.State{storage.StateRetrying, storage.StateFailed}},
+			{dialect.ByDelayed, []storage.State{storage.StateDelayed}},
+			{dialect.ByExpiry, []storage.State{storage.StateSucceeded}},
 		} {
-			if err := c.along(ctx, s, q, ix, in, states); err != nil {
+			if err := c.along(ctx, s, q, scan.ix, in, scan.states); err != nil {
 				return err
 			}
 		}
@@ -57,37 +63,60 @@ func (s *Store) Count(ctx context.Context, q storage.CountQuery) (storage.Counts
 func (c *counter) along(
 	ctx context.Context, s *Store, q storage.CountQuery, ix dialect.Index, in dialect.Ranges, states []storage.State,
 ) error {
-	if q.MostOthers > 0 && states[0] != storage.StateScheduled {
+	scattered := states[0] != storage.StateScheduled
+	if q.MostOthers > 0 && scattered {
 		q.Most = min(q.Most, q.MostOthers)
 	}
-	looked := 0
-	err := s.operatorSQL(q.Box).Count(ix, in, q.Most+1).Each(ctx, s.reader, func(rows *sql.Rows) error {
-		var version string
-		var l storage.LineCount
-		var rec storage.Record
-		var keyed bool
-		var n int
-		if err := rows.Scan(&version, &l.Group, &l.Topic, &rec.Status, &rec.Final, &keyed, &n); err != nil {
+	step := q.Most
+	if q.TimeLimit > 0 && scattered {
+		step = firstScattered
+	}
+	var groups []countedGroup
+	most, more := 0, true
+	for more && most < q.Most && (most == 0 || !c.outOfTime()) { // each step finds the earlier rows cached
+		most, step = min(most+step, q.Most), scatteredStep
+		var err error
+		if groups, more, err = s.countFirst(ctx, q.Box, ix, in, most); err != nil {
 			return err
 		}
-		looked += n
-		l.State = rec.State()
-		count := c.states[l.State]
-		if !slices.Contains(states, l.State) || ix == dialect.ByKey && !keyed || c.version != "" && version != c.version {
-			return nil
+	}
+	for _, g := range groups {
+		if !slices.Contains(states, g.line.State) || ix == dialect.ByKey && !g.keyed || c.version != "" && g.version != c.version {
+			continue
 		}
-		count.Rows += n
-		if l.State != storage.StateSucceeded {
-			c.lines[l] += n
+		c.states[g.line.State].Rows += g.rows
+		if g.line.State != storage.StateSucceeded {
+			c.lines[g.line] += g.rows
 		}
-		return nil
-	})
+	}
 	for _, st := range states {
 		n := c.states[st]
-		n.More = n.More || looked > q.Most || n.Rows > q.Most
-		n.Rows = min(n.Rows, q.Most)
+		n.More = n.More || more || n.Rows > most
+		n.Rows = min(n.Rows, most)
 	}
-	return err
+	return nil
+}
+
+// countedGroup is a number of rows that are alike.
+type countedGroup struct {
+	version string
+	line    storage.LineCount // without Rows
+	keyed   bool
+	rows    int
+}
+
+// countFirst groups up to most+1 rows of an index, and reports whether it has more than most.
+func (s *Store) countFirst(ctx context.Context, b storage.Box, ix dialect.Index, in dialect.Ranges, most int) (groups []countedGroup, more bool, err error) {
+	examined := 0
+	err = s.operatorSQL(b).Count(ix, in, most+1).Each(ctx, s.reader, func(rows *sql.Rows) error {
+		var g countedGroup
+		var rec storage.Record
+		err := rows.Scan(&g.version, &g.line.Group, &g.line.Topic, &rec.Status, &rec.Final, &g.keyed, &g.rows)
+		g.line.State = rec.State()
+		groups, examined = append(groups, g), examined+g.rows
+		return err
+	})
+	return groups, examined > most, err
 }
 
 func (c *counter) counts() storage.Counts {
