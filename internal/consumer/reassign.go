@@ -120,8 +120,29 @@ func (r *reassigner) page(ctx context.Context, t *engine.Lease) error {
 			return err
 		}
 	}
+	if r.after == 0 && l.Next != 0 { // the scan may have to read the whole table
+		if unknown, err := r.mayHaveUnknownSubscriber(ctx); err != nil || !unknown {
+			return err
+		}
+	}
 	r.after = l.Next
 	return nil
+}
+
+func (r *reassigner) mayHaveUnknownSubscriber(ctx context.Context) (bool, error) {
+	lister, ok := r.store.(storage.SubscriberLister)
+	if !ok {
+		return true, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, adoptTimeout)
+	defer cancel()
+	for _, g := range r.c.groups {
+		names, err := lister.Subscribers(ctx, r.renewer.Version(), g.name)
+		if err != nil || slices.ContainsFunc(names, func(name string) bool { return r.c.queues[queueKey{g.name, name}] == nil }) {
+			return true, err
+		}
+	}
+	return false, nil
 }
 
 func (r *reassigner) list(ctx context.Context, f storage.Filter, p storage.Page) (storage.Listing, error) {

@@ -1,6 +1,7 @@
 package sqltest
 
 import (
+	"slices"
 	"testing"
 	"time"
 
@@ -25,6 +26,7 @@ func Exercise(t *testing.T, s *gormstore.Store) {
 	}
 	_, err := lost.Accept(t.Context(), Incoming("2"), Incoming("3")) // the slow path
 	must(t, err)
+	wantSubscribers(t, s)
 	must(t, gone.Leave(t.Context()))
 	must(t, lost.Leave(t.Context()))
 	two := storage.Query{MaxBytes: 1 << 20, Lanes: []storage.Lane{
@@ -50,6 +52,17 @@ func Exercise(t *testing.T, s *gormstore.Store) {
 	settleEverything(t, out)
 	tidy(t, s, in)
 	must(t, out.Beat(t.Context()))
+}
+
+// wantSubscribers expects rows of the subscriber s and unmatched ones, all in the group g.
+func wantSubscribers(t *testing.T, s *gormstore.Store) {
+	t.Helper()
+	for scope, want := range map[[2]string][]string{{Version, "g"}: {"s"}, {Version, "f"}: nil, {"other", "g"}: nil} {
+		got, err := s.Subscribers(t.Context(), scope[0], scope[1])
+		if err != nil || !slices.Equal(got, want) {
+			t.Errorf("subscribers of %q: %q, want %q; %v", scope, got, want, err)
+		}
+	}
 }
 
 // Glance checks for pending work.

@@ -301,6 +301,12 @@ func (o OperatorSQL) NextLane(l MessageLane) Query {
 		` ORDER BY ` + strings.Join(key, `, `) + ` LIMIT 1`)
 }
 
+// NextSubscriber selects the next subscriber of a group in the inbox's unique index.
+func (o OperatorSQL) NextSubscriber(version, group, after string) Query {
+	return o.Query(`SELECT ` + o.Text(`subscriber`) + ` FROM (` + o.FirstRows(`SELECT subscriber FROM `+o.From(ByMessage)+` WHERE version = `+o.Add(version, "text")+
+		` AND group_name = `+o.Add(group, "text")+` AND subscriber > `+o.Add(after, "text")+` ORDER BY subscriber`, 1) + `) AS s`)
+}
+
 // SeqRange returns the least and the greatest seq. One SELECT for both would
 // scan the table in SQLite.
 func (o OperatorSQL) SeqRange() Query {

@@ -1,0 +1,58 @@
+package subscribe_test
+
+import (
+	"context"
+	"fmt"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/storage/memstore"
+	"github.com/capbus/gocap/subscribe"
+)
+
+// pagedStore lists one row per page, and counts the pages after the first.
+type pagedStore struct {
+	*memstore.Store
+
+	subscribers []string
+	laterPages  atomic.Int64
+}
+
+func (s *pagedStore) List(ctx context.Context, f storage.Filter, p storage.Page) (storage.Listing, error) {
+	if p.Limit = 1; p.After != 0 {
+		s.laterPages.Add(1)
+	}
+	return s.Store.List(ctx, f, p)
+}
+
+func (s *pagedStore) Subscribers(context.Context, string, string) ([]string, error) {
+	return s.subscribers, nil
+}
+
+func TestALongBacklogIsSearchedOnlyForUnknownSubscribers(t *testing.T) {
+	t.Parallel()
+	for name, wantSearch := range map[string]bool{"old": false, "renamed": true} {
+		synctest.Test(t, func(t *testing.T) {
+			first := newRig(t, shared{}, nil, subscribe.To("t", func(context.Context, string) error { return subscribe.Snooze(time.Minute) }, subscribe.Name("old")))
+			stop := first.startUntil()
+			for i := range 5 {
+				first.send("t", fmt.Sprint(i), `"m"`)
+			}
+			elapse(time.Second)
+			stop()
+
+			var handled atomic.Int64
+			store := &pagedStore{Store: first.store, subscribers: []string{"old"}}
+			newRig(t, shared{first.store, first.queue}, func(c *subscribe.ConsumerConfig) {
+				c.Storage, c.UnhandledAfter, c.AdoptInterval = store, time.Hour, time.Second
+			}, subscribe.To("t", func(context.Context, string) error { handled.Add(1); return nil }, subscribe.Name(name))).start()
+			elapse(2 * time.Minute)
+			if searched := store.laterPages.Load() > 0; searched != wantSearch || handled.Load() != 5 {
+				t.Errorf("subscription %s: searched is %t, and %d of 5 messages were handled", name, searched, handled.Load())
+			}
+		})
+	}
+}
