@@ -304,7 +304,7 @@ func checkHeader(key, value string) error {
 	switch {
 	case key == "" || len(key) > transport.MaxTopicBytes:
 		return fmt.Errorf("a header name has %d bytes; 1 to %d are allowed", len(key), transport.MaxTopicBytes)
-	case !utf8.ValidString(key) || !utf8.ValidString(value) || strings.ContainsRune(key+value, 0):
+	case !utf8.ValidString(key) || !utf8.ValidString(value) || strings.IndexByte(key, 0) >= 0 || strings.IndexByte(value, 0) >= 0:
 		return fmt.Errorf("header %q is not valid UTF-8 without NUL", key)
 	}
 	return nil

@@ -3,9 +3,11 @@ package capotel
 import (
 	"context"
 	"errors"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 
 	"go.opentelemetry.io/otel/attribute"
 	"go.opentelemetry.io/otel/metric"
@@ -60,10 +62,12 @@ type seriesKey struct {
 // series holds the options for one set of attributes, so that they are not built
 // again for every message.
 type series struct {
-	spanName string
-	span     []trace.SpanStartOption
-	add      []metric.AddOption
-	record   []metric.RecordOption
+	spanName   string
+	span       []trace.SpanStartOption
+	attributes metric.MeasurementOption
+	record     []metric.RecordOption
+
+	messages atomic.Int64 // sent or consumed; see registerCounters
 }
 
 // seriesCache limits the number of topics. The other parts of a key come from the
@@ -88,9 +92,16 @@ func (c *seriesCache) get(key seriesKey) *series {
 	defer c.mu.Unlock()
 	key = c.limited(key)
 	key.topic = strings.Clone(key.topic) // it may be part of a message's headers
-	s = c.build(key)
-	c.topics[key.topic], c.series[key] = true, s
-	return s
+	if c.series[key] == nil {            // a concurrent call may have built it, and counted in it
+		c.topics[key.topic], c.series[key] = true, c.build(key)
+	}
+	return c.series[key]
+}
+
+func (c *seriesCache) snapshot() map[seriesKey]*series {
+	c.mu.RLock()
+	defer c.mu.RUnlock()
+	return maps.Clone(c.series)
 }
 
 func (c *seriesCache) limited(key seriesKey) seriesKey {
@@ -121,10 +132,10 @@ func (c *seriesCache) build(key seriesKey) *series {
 	}
 	set := metric.WithAttributes(attrs...)
 	return &series{
-		spanName: name,
-		span:     []trace.SpanStartOption{trace.WithSpanKind(key.operation.spanKind()), trace.WithAttributes(attrs...)},
-		add:      []metric.AddOption{set},
-		record:   []metric.RecordOption{set},
+		spanName:   name,
+		span:       []trace.SpanStartOption{trace.WithSpanKind(key.operation.spanKind()), trace.WithAttributes(attrs...)},
+		attributes: set,
+		record:     []metric.RecordOption{set},
 	}
 }
 

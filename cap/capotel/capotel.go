@@ -67,9 +67,6 @@ func (c Config) withDefaults() Config {
 	if c.MeterProvider == nil {
 		c.MeterProvider = otel.GetMeterProvider()
 	}
-	if c.Propagator == nil {
-		c.Propagator = propagation.NewCompositeTextMapPropagator(propagation.TraceContext{}, propagation.Baggage{})
-	}
 	c.Attributes = slices.Clone(c.Attributes)
 	c.MaxTopics = cmp.Or(c.MaxTopics, 100)
 	c.CountInterval = cmp.Or(c.CountInterval, 30*time.Second)

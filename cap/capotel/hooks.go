@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"go.opentelemetry.io/otel/attribute"
@@ -25,12 +26,13 @@ import (
 type hooks struct {
 	tracer         trace.Tracer
 	propagator     propagation.TextMapPropagator
+	w3c            bool // propagator is the default one
 	series         seriesCache
 	maxHeaderBytes int
 
-	operationDuration, processDuration           metric.Float64Histogram
-	sent, consumed, retries, failures, takeovers metric.Int64Counter
-	lastFailure                                  metric.Float64Gauge
+	operationDuration, processDuration metric.Float64Histogram
+	retries, failures, takeovers       metric.Int64Counter
+	lastFailure                        metric.Float64Gauge
 }
 
 func newHooks(opts cap.Options, cfg Config, meter metric.Meter) (*hooks, error) {
@@ -57,6 +59,7 @@ func newHooks(opts cap.Options, cfg Config, meter metric.Meter) (*hooks, error) 
 		lastFailure:    lastFailure,
 		tracer:         cfg.TracerProvider.Tracer(ScopeName, trace.WithSchemaURL(semconv.SchemaURL)),
 		propagator:     cfg.Propagator,
+		w3c:            cfg.Propagator == nil,
 		maxHeaderBytes: opts.MaxHeaderBytes,
 		series: seriesCache{
 			common:    append([]attribute.KeyValue{semconv.MessagingSystemKey.String(system)}, cfg.Attributes...),
@@ -64,13 +67,14 @@ func newHooks(opts cap.Options, cfg Config, meter metric.Meter) (*hooks, error) 
 		},
 		operationDuration: histogram("messaging.client.operation.duration", "Time to store a message in the outbox or to send a batch."),
 		processDuration:   histogram("messaging.process.duration", "Time of one attempt of a handler."),
-		sent:              counter("messaging.client.sent.messages", "Attempts to send a message to the broker."),
-		consumed:          counter("messaging.client.consumed.messages", "Messages passed to a handler, including retries."),
 		retries:           counter("gocap.retries", "Failed attempts that were stored for a retry."),
 		failures:          counter("gocap.failures", "Messages that failed permanently."),
 		takeovers:         counter("gocap.takeovers", "Messages taken over because they had no live owner."),
 	}
-	return h, errors.Join(errs...)
+	if h.w3c {
+		h.propagator = propagation.NewCompositeTextMapPropagator(propagation.TraceContext{}, propagation.Baggage{})
+	}
+	return h, errors.Join(errors.Join(errs...), registerCounters(meter, &h.series))
 }
 
 // create traces the write to the outbox, and stores its context in the headers.
@@ -97,6 +101,9 @@ func (h *hooks) send(ctx context.Context, msgs []*transport.Message) (context.Co
 	s := h.series.get(key)
 	spans := make([]trace.Span, len(msgs))
 	for i, m := range msgs {
+		if h.w3c && isUnsampled(m.Headers["traceparent"]) {
+			continue
+		}
 		parent := h.extract(ctx, m)
 		if creation := trace.SpanContextFromContext(parent); creation.IsSampled() {
 			_, spans[i] = h.startSpan(parent, s, m)
@@ -114,15 +121,21 @@ func (h *hooks) send(ctx context.Context, msgs []*transport.Message) (context.Co
 				confirmed++
 			} else {
 				batch = h.withError(s, key, err)
-				h.sent.Add(ctx, 1, batch.add...)
+				batch.messages.Add(1)
 			}
 			if spans[i] != nil {
 				endSpan(spans[i], err)
 			}
 		}
-		h.sent.Add(ctx, confirmed, s.add...)
+		s.messages.Add(confirmed)
 		h.operationDuration.Record(ctx, time.Since(start).Seconds(), batch.record...)
 	}
+}
+
+// isUnsampled reports whether a traceparent header certainly has no sampled flag, which is
+// cheaper than parsing it.
+func isUnsampled(traceparent string) bool {
+	return len(traceparent) == 55 && strings.IndexByte("02468ace", traceparent[54]) >= 0
 }
 
 // process traces one attempt of a handler.
@@ -136,7 +149,7 @@ func (h *hooks) process(ctx context.Context, info cap.Info) (context.Context, fu
 		span.AddLink(trace.LinkFromContext(parent))
 		span.SetAttributes(attemptKey.Int(info.Attempt), subscriberKey.String(info.Subscriber))
 	}
-	h.consumed.Add(ctx, 1, s.add...)
+	s.messages.Add(1)
 	return ctx, func(err error) {
 		switch {
 		case err == nil:
@@ -169,7 +182,7 @@ func (h *hooks) parked(ctx context.Context, group, topic, _ string) {
 
 func (h *hooks) failed(ctx context.Context, box storage.Box, group, topic string) {
 	s := h.series.get(seriesKey{box: box, group: group, topic: topic})
-	h.failures.Add(ctx, 1, s.add...)
+	h.failures.Add(ctx, 1, s.attributes)
 	h.lastFailure.Record(ctx, float64(time.Now().Unix()), s.record...)
 }
 
@@ -182,7 +195,7 @@ func (h *hooks) takenOver(box storage.Box) func(context.Context, []*storage.Reco
 }
 
 func (h *hooks) count(ctx context.Context, counter metric.Int64Counter, box storage.Box, group, topic string) {
-	counter.Add(ctx, 1, h.series.get(seriesKey{box: box, group: group, topic: topic}).add...)
+	counter.Add(ctx, 1, h.series.get(seriesKey{box: box, group: group, topic: topic}).attributes)
 }
 
 // withError returns the series for the result of an operation.

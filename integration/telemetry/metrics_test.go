@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -85,6 +86,22 @@ func TestGaugesFollowAnOutage(t *testing.T) {
 		if got := s.values(t, "gocap_health"); got != nil {
 			t.Errorf("gauges after Unregister: %v", got)
 		}
+		s.wantMetrics(t, map[string]float64{`messaging_client_consumed_messages_total "order"`: 2})
+	})
+}
+
+func TestConcurrentHandlersAreAllCounted(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s := start(t, options(subscribe.To("#", succeed, subscribe.Concurrency(16))), capotel.Config{})
+		want := map[string]float64{}
+		for i := range 20 {
+			topic := fmt.Sprint("topic.", i)
+			must(t, s.PublishMany(t.Context(), cap.NoTx, slices.Repeat([]cap.Outgoing{{Topic: topic, Msg: 1}}, 16)...))
+			want[`messaging_client_consumed_messages_total "`+topic+`"`], want[`messaging_client_sent_messages_total "`+topic+`"`] = 16, 16
+		}
+		captest.Drain(t, s.Bus)
+		s.wantMetrics(t, want)
 	})
 }
 

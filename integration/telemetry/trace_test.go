@@ -132,6 +132,34 @@ func TestC165ParentAndSamplingDecision(t *testing.T) {
 	})
 }
 
+// prefixedPropagator is W3C Trace Context under other header names.
+type prefixedPropagator struct{ propagation.TraceContext }
+
+func (p prefixedPropagator) Inject(ctx context.Context, to propagation.TextMapCarrier) {
+	standard := propagation.MapCarrier{}
+	p.TraceContext.Inject(ctx, standard)
+	to.Set("x-traceparent", standard["traceparent"])
+}
+
+func (p prefixedPropagator) Extract(ctx context.Context, from propagation.TextMapCarrier) context.Context {
+	return p.TraceContext.Extract(ctx, propagation.MapCarrier{"traceparent": from.Get("x-traceparent")})
+}
+
+func TestACustomPropagatorDecidesAlone(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s := start(t, options(subscribe.To("order", succeed)), capotel.Config{Propagator: prefixedPropagator{}})
+		must(t, s.Publish(t.Context(), cap.NoTx, "order", 1, cap.WithHeader("traceparent", unsampled)))
+		captest.Drain(t, s.Bus)
+		create := s.spans(t, "create order", 1)[0].SpanContext()
+		for _, name := range []string{"send order", "process order"} {
+			if parent := s.spans(t, name, 1)[0].Parent(); parent.SpanID() != create.SpanID() {
+				t.Errorf("the parent of %q is %v", name, parent)
+			}
+		}
+	})
+}
+
 func TestAMessageWithoutAValidContextStartsATrace(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

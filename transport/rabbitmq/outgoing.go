@@ -60,7 +60,7 @@ func (c Config) outgoing(m *transport.Message, frameMax int) *outgoing {
 // publishing marshals a message.
 func (c Config) publishing(m *transport.Message) (amqp091.Publishing, error) {
 	if _, own := c.AMQP.Marshaler.(Marshaler); own { // the same, without a message of Watermill's between
-		h := make(amqp091.Table, len(m.Headers)+2)
+		h := make(amqp091.Table, len(m.Headers))
 		for k, v := range m.Headers {
 			h[k] = v
 		}

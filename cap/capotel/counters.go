@@ -1,0 +1,34 @@
+package capotel
+
+import (
+	"context"
+	"errors"
+
+	"go.opentelemetry.io/otel/metric"
+)
+
+// registerCounters reports the counters that change with every message. They are kept in the
+// series and read at collection, because each Add of the SDK checks the attributes again.
+//
+// The callback stays registered, so that the last export has the final counts.
+func registerCounters(meter metric.Meter, cache *seriesCache) error {
+	sent, sentErr := meter.Int64ObservableCounter("messaging.client.sent.messages", metric.WithUnit("{message}"),
+		metric.WithDescription("Attempts to send a message to the broker."))
+	consumed, consumedErr := meter.Int64ObservableCounter("messaging.client.consumed.messages", metric.WithUnit("{message}"),
+		metric.WithDescription("Messages passed to a handler, including retries."))
+	if err := errors.Join(sentErr, consumedErr); err != nil {
+		return err
+	}
+	_, err := meter.RegisterCallback(func(_ context.Context, o metric.Observer) error {
+		for key, s := range cache.snapshot() {
+			switch {
+			case key.operation == opSend:
+				o.ObserveInt64(sent, s.messages.Load(), s.attributes)
+			case key.operation == opProcess && key.errorType == "":
+				o.ObserveInt64(consumed, s.messages.Load(), s.attributes)
+			}
+		}
+		return nil
+	}, sent, consumed)
+	return err
+}
