@@ -62,6 +62,7 @@ type seriesKey struct {
 // series holds the options for one set of attributes, so that they are not built
 // again for every message.
 type series struct {
+	key        seriesKey
 	spanName   string
 	span       []trace.SpanStartOption
 	attributes metric.MeasurementOption
@@ -132,6 +133,7 @@ func (c *seriesCache) build(key seriesKey) *series {
 	}
 	set := metric.WithAttributes(attrs...)
 	return &series{
+		key:        key,
 		spanName:   name,
 		span:       []trace.SpanStartOption{trace.WithSpanKind(key.operation.spanKind()), trace.WithAttributes(attrs...)},
 		attributes: set,

@@ -83,12 +83,11 @@ func (h *hooks) create(ctx context.Context, m *transport.Message) func(error) {
 	if !trace.SpanContextFromContext(ctx).IsValid() {
 		ctx = h.extract(ctx, m) // a forwarded message continues its trace
 	}
-	key := seriesKey{operation: opCreate, topic: m.Topic}
-	s := h.series.get(key)
+	s := h.series.get(seriesKey{operation: opCreate, topic: m.Topic})
 	ctx, span := h.startSpan(ctx, s, m)
 	h.propagator.Inject(ctx, boundedCarrier{MapCarrier: m.Headers, maxBytes: h.maxHeaderBytes})
 	return func(err error) {
-		h.operationDuration.Record(ctx, time.Since(start).Seconds(), h.withError(s, key, err).record...)
+		h.operationDuration.Record(ctx, time.Since(start).Seconds(), h.withError(s, err).record...)
 		endSpan(span, err)
 	}
 }
@@ -97,8 +96,7 @@ func (h *hooks) create(ctx context.Context, m *transport.Message) func(error) {
 // gets its own span.
 func (h *hooks) send(ctx context.Context, msgs []*transport.Message) (context.Context, func([]error)) {
 	start := time.Now()
-	key := seriesKey{operation: opSend, topic: msgs[0].Topic} // a batch has one topic
-	s := h.series.get(key)
+	s := h.series.get(seriesKey{operation: opSend, topic: msgs[0].Topic}) // a batch has one topic
 	spans := make([]trace.Span, len(msgs))
 	for i, m := range msgs {
 		if h.w3c && isUnsampled(m.Headers["traceparent"]) {
@@ -120,7 +118,7 @@ func (h *hooks) send(ctx context.Context, msgs []*transport.Message) (context.Co
 			if err == nil {
 				confirmed++
 			} else {
-				batch = h.withError(s, key, err)
+				batch = h.withError(s, err)
 				batch.messages.Add(1)
 			}
 			if spans[i] != nil {
@@ -141,8 +139,7 @@ func isUnsampled(traceparent string) bool {
 // process traces one attempt of a handler.
 func (h *hooks) process(ctx context.Context, info cap.Info) (context.Context, func(error)) {
 	start := time.Now()
-	key := seriesKey{operation: opProcess, topic: info.Message.Topic, group: info.Group}
-	s := h.series.get(key)
+	s := h.series.get(seriesKey{operation: opProcess, topic: info.Message.Topic, group: info.Group})
 	parent := h.extract(ctx, info.Message)
 	ctx, span := h.startSpan(parent, s, info.Message)
 	if span.IsRecording() {
@@ -159,7 +156,7 @@ func (h *hooks) process(ctx context.Context, info cap.Info) (context.Context, fu
 		case errors.Is(err, context.Canceled) && ctx.Err() != nil:
 			err = fmt.Errorf("%w (%w)", err, context.Cause(ctx)) // tells a timeout from a shutdown
 		}
-		h.processDuration.Record(ctx, time.Since(start).Seconds(), h.withError(s, key, err).record...)
+		h.processDuration.Record(ctx, time.Since(start).Seconds(), h.withError(s, err).record...)
 		endSpan(span, err)
 	}
 }
@@ -199,10 +196,11 @@ func (h *hooks) count(ctx context.Context, counter metric.Int64Counter, box stor
 }
 
 // withError returns the series for the result of an operation.
-func (h *hooks) withError(success *series, key seriesKey, err error) *series {
+func (h *hooks) withError(success *series, err error) *series {
 	if err == nil {
 		return success
 	}
+	key := success.key
 	key.errorType = errorType(err)
 	return h.series.get(key)
 }
