@@ -191,6 +191,7 @@ type scenario struct {
 	variants                  []variant
 	baseline                  string // the variant that ratios refer to; defaults to raw
 	keep                      bool   // the variants are set up once, not for each run
+	connected                 bool   // with keep: their database connections stay open between turns, too
 	most                      int    // runs, where fewer are enough; 0: as many as asked for
 }
 

@@ -72,7 +72,7 @@ func (s *site) ready(ctx context.Context, store *gormstore.Store, orders string)
 	s.later(func(context.Context) error { return store.Close() })
 	if db, err := store.DB().DB(); err != nil {
 		return nil, err
-	} else if s.sc.keep && !strings.HasPrefix(s.sc.storage, "sqlite") { // its pool keeps one for writing
+	} else if s.sc.keep && !s.sc.connected && !strings.HasPrefix(s.sc.storage, "sqlite") { // its pool keeps one for writing
 		s.rests(db, s.sc.workers+4)
 	}
 	return store, errors.Join(store.Migrate(ctx), store.DB().WithContext(ctx).Exec(orders).Error)

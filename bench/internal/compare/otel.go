@@ -22,7 +22,7 @@ import (
 // RunOtel measures the overhead of capotel. It takes the flags of Run. Many short
 // turns are needed to resolve a difference of a few percent.
 func RunOtel(ctx context.Context, args []string) error {
-	return Run(ctx, append([]string{"-stages=otel", "-runs=200", "-budget=100s", "-out="}, args...))
+	return Run(ctx, append([]string{"-stages=otel", "-runs=2000", "-budget=10m", "-out="}, args...))
 }
 
 // otelOverhead runs from publishers to handlers. The baseline is a bus without
@@ -31,7 +31,7 @@ func otelOverhead(o options) []scenario {
 	row := func(name string, messages int, w otelWork) scenario {
 		return scenario{
 			stage: "OpenTelemetry, " + name, storage: "postgres", transport: "rabbitmq " + o.queue,
-			workers: publishers, keep: true,
+			workers: publishers, keep: true, connected: true,
 			variants: []variant{
 				{raw, messages, otelBus(w, func(*site, *cap.Bus) error { return nil })},
 				{"traceparent header alone", messages, otelBus(w, addFixedTraceparent)},
