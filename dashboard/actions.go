@@ -42,7 +42,8 @@ type confirmPage struct {
 // confirm counts the messages that a change would affect.
 func (d *Dashboard) confirm(ctx context.Context, r *request) error {
 	f, filterErr := parseFilter(r.Form, "action", "exact")
-	run, err := bulkAction(d.scanner(r), r.action())
+	op, _ := d.scanner(ctx, r)
+	run, err := bulkAction(op, r.action())
 	if err := cmp.Or(filterErr, err); err != nil {
 		return err
 	}

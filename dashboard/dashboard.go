@@ -19,6 +19,7 @@ import (
 	"net/url"
 	"path"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/capbus/gocap/cap"
@@ -51,11 +52,11 @@ type Config struct {
 type Dashboard struct {
 	cfg       Config
 	op        *operator.Operator
-	quick     *operator.Operator // op with scanTime
 	origins   *http.CrossOriginProtection
 	languages map[string]*language
 	pages     map[string]func(context.Context, *request) error
 	jobs      jobs
+	near      atomic.Bool // see databaseIsNear
 }
 
 // New returns a Dashboard. It does not connect.
@@ -79,7 +80,6 @@ func New(cfg Config) (*Dashboard, error) {
 	if err := errors.Join(errs...); err != nil {
 		return nil, fmt.Errorf("dashboard: %w", err)
 	}
-	d.quick = d.op.WithScanTime(scanTime)
 	d.pages = map[string]func(context.Context, *request) error{
 		"": d.overview, "failures": d.failures, "messages": d.messages, "message": d.message, "body": d.download,
 		"search": d.search, "parked": d.parked, "subscriptions": d.subscriptions, "instances": d.instances,
@@ -92,17 +92,6 @@ func New(cfg Config) (*Dashboard, error) {
 // Close stops the bulk changes that are still running and waits until the audit log has
 // their counts. Call it before closing the storage.
 func (d *Dashboard) Close() { d.jobs.close() }
-
-// scanTime limits each scan of a page, so that pages also answer quickly from a cold cache.
-const scanTime = 40 * time.Millisecond
-
-// scanner returns the Operator for a page whose partial result links to a fuller one.
-func (d *Dashboard) scanner(r *request) *operator.Operator {
-	if r.Form.Has("exact") {
-		return d.op
-	}
-	return d.quick
-}
 
 const (
 	requestTimeout = time.Minute

@@ -30,8 +30,7 @@ func parseFilter(form url.Values, extra ...string) (f operator.Filter, err error
 			f.IDs, err = parseIDs(values)
 		case value == "", name == "box", name == "lang", slices.Contains(extra, name):
 		case name == "state":
-			f.States = make([]operator.State, 1)
-			err = f.States[0].UnmarshalText([]byte(value))
+			f.States, err = parseStates(value)
 		case texts[name] != nil:
 			*texts[name] = value
 		case times[name] != nil:
@@ -60,6 +59,20 @@ func parseBox(name string) (operator.Box, error) {
 		return operator.Published, nil
 	}
 	return 0, badRequest("box must be published or received")
+}
+
+// parseStates reads names that are separated by commas.
+func parseStates(names string) (states []operator.State, err error) {
+	for name := range strings.SplitSeq(names, ",") {
+		var state operator.State
+		if err := state.UnmarshalText([]byte(name)); err != nil {
+			return nil, err
+		}
+		if !slices.Contains(states, state) {
+			states = append(states, state)
+		}
+	}
+	return states, nil
 }
 
 func parseIDs(texts []string) (ids []storage.ID, err error) {

@@ -21,7 +21,8 @@ type subscriptionsPage struct {
 }
 
 func (d *Dashboard) subscriptions(ctx context.Context, r *request) error {
-	stats, err := d.quick.Stats(ctx)
+	op, _ := d.scanner(ctx, r)
+	stats, err := op.Stats(ctx)
 	if err != nil {
 		return err
 	}

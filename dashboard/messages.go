@@ -7,8 +7,6 @@ import (
 	"net/http"
 	"slices"
 	"strings"
-	"sync"
-	"time"
 
 	"github.com/capbus/gocap/operator"
 )
@@ -31,51 +29,12 @@ func (d *Dashboard) messages(ctx context.Context, r *request) error {
 	if err != nil {
 		return err
 	}
-	l, err := d.quick.List(ctx, f, operator.Page{Limit: pageSize, After: r.Form.Get("after")})
+	op, _ := d.scanner(ctx, r)
+	l, err := op.List(ctx, f, operator.Page{Limit: pageSize, After: r.Form.Get("after")})
 	if err != nil {
 		return err
 	}
 	return render(d, r, "messages", messagesPage{Listing: l, Box: f.Box.String(), Bounded: l.Next != "" && len(l.Messages) < pageSize})
-}
-
-type failuresPage struct {
-	operator.Failures
-
-	State string
-	// OutOfTime means that a request without the time limit may examine more failures.
-	OutOfTime bool
-}
-
-func (d *Dashboard) failures(ctx context.Context, r *request) error {
-	f, err := parseFilter(r.Form, "exact")
-	if err != nil {
-		return err
-	}
-	boxes := []operator.Box{f.Box}
-	if r.Form.Get("box")+f.Group+f.Subscriber == "" {
-		boxes = append(boxes, operator.Published)
-	}
-	p := failuresPage{State: cmp.Or(r.Form.Get("state"), operator.Failed.String())}
-	results, errs, start := make([]operator.Failures, len(boxes)), make([]error, len(boxes)), time.Now()
-	var reading sync.WaitGroup
-	for i, box := range boxes {
-		f := f
-		f.Box = box
-		reading.Go(func() { results[i], errs[i] = d.scanner(r).Failures(ctx, f) })
-	}
-	reading.Wait()
-	if err := cmp.Or(errs...); err != nil {
-		return err
-	}
-	for _, found := range results {
-		p.Groups, p.Partial = append(p.Groups, found.Groups...), p.Partial || found.Partial
-	}
-	p.OutOfTime = p.Partial && !r.Form.Has("exact") && time.Since(start) >= scanTime
-	slices.SortStableFunc(p.Groups, func(a, b *operator.FailureGroup) int { return cmp.Compare(b.Count, a.Count) })
-	if len(p.Groups) > pageSize {
-		p.Groups, p.Partial = p.Groups[:pageSize], true
-	}
-	return render(d, r, "failures", p)
 }
 
 // searchResult is the messages of a box that match the search text in one field.
@@ -104,17 +63,16 @@ func (d *Dashboard) search(ctx context.Context, r *request) error {
 		filters = append(filters, operator.Filter{Box: box, ErrorText: text, States: []operator.State{operator.Failed, operator.Retrying}},
 			operator.Filter{Box: box, Key: text}, operator.Filter{Box: box, CorrelationID: text})
 	}
-	listings, err := d.quick.ListEach(ctx, operator.Page{Limit: 10}, filters...)
+	op, _ := d.scanner(ctx, r)
+	listings, err := op.ListEach(ctx, operator.Page{Limit: 10}, filters...)
 	if err != nil {
 		return err
 	}
 	var results []searchResult
 	for i, l := range listings {
 		box, field, state := filters[i].Box.String(), fields[i%len(fields)], ""
-		if field == "error" { // a list has one state, which selects the index of failures
-			if state = operator.Failed.String(); len(l.Messages) > 0 {
-				state = l.Messages[0].State.String()
-			}
+		if field == "error" {
+			state = "failed,retrying"
 		}
 		if len(l.Messages) > 0 || l.Next != "" {
 			results = append(results, searchResult{l, box, field, link("messages", "box", box, "state", state, field, text)})

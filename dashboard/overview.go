@@ -15,13 +15,15 @@ import (
 const overdueLimit = 5 * time.Minute
 
 type overviewPage struct {
-	Health     *gocap.Health // nil without a bus
-	Instances  int
-	Queues     []queueRow // the outbox, then the groups
-	Total      operator.Backlog
-	Attention  bool
-	StuckSagas bool
-	Charts     []chart // empty without a metadata table
+	Health      *gocap.Health // nil without a bus
+	Instances   int
+	Queues      []queueRow // the outbox, then the groups
+	Total       operator.Backlog
+	Attention   bool
+	StuckSagas  bool
+	LowerBounds bool    // of some counts
+	Limited     bool    // by time, so counting without that limit may get further
+	Charts      []chart // empty without a metadata table
 }
 
 type queueRow struct {
@@ -33,6 +35,7 @@ type queueRow struct {
 
 func (d *Dashboard) overview(ctx context.Context, r *request) error {
 	var p overviewPage
+	op, limited := d.scanner(ctx, r)
 	var reading sync.WaitGroup
 	var history operator.History
 	var historyErr error
@@ -40,7 +43,7 @@ func (d *Dashboard) overview(ctx context.Context, r *request) error {
 	if d.cfg.Bus != nil {
 		reading.Go(func() { p.Health = new(d.cfg.Bus.Health(ctx)) })
 	}
-	stats, err := d.quick.Stats(ctx)
+	stats, err := op.Stats(ctx)
 	if reading.Wait(); err != nil {
 		return err
 	}
@@ -53,6 +56,7 @@ func (d *Dashboard) overview(ctx context.Context, r *request) error {
 	for _, g := range stats.Groups {
 		p.addQueue(operator.Received, g)
 	}
+	p.Limited = limited
 	if h := history; historyErr == nil {
 		p.Charts = []chart{newChart(h.Live, true, false), newChart(h.Day, false, false), newChart(h.Live, true, true), newChart(h.Day, false, true)}
 	} else if !errors.Is(historyErr, operator.ErrNoMetadata) {
@@ -65,6 +69,7 @@ func (p *overviewPage) addQueue(box operator.Box, g operator.GroupStats) {
 	row := queueRow{GroupStats: g, Box: box.String(), Late: g.Overdue > overdueLimit && g.Pause == nil}
 	p.Queues = append(p.Queues, row)
 	p.Attention = p.Attention || row.Late || g.Pause != nil || g.Failed.Count > 0 || g.Failed.More
+	p.LowerBounds = p.LowerBounds || g.Scheduled.More || g.Delayed.More || g.Failed.More
 	t := &p.Total
 	for total, a := range map[*operator.Amount]operator.Amount{&t.Scheduled: g.Scheduled, &t.Retrying: g.Retrying, &t.Failed: g.Failed} {
 		total.Count, total.More = total.Count+a.Count, total.More || a.More

@@ -89,7 +89,10 @@ func TestSearchAndRelatedMessages(t *testing.T) {
 		}
 		s.get("search?q=+"+strings.ToUpper(reply), "Card declined")
 		s.get("search?q=customer-7", request)
-		s.get("search?q=card+DECLINED", request)
+		list := s.find(s.get("search?q=card+DECLINED", request), "messages?box=received&amp;error")
+		if s.get(list, request, `value="failed,retrying" selected`); !strings.Contains(list, "failed%2Cretrying") {
+			s.Errorf("the search continues at %s, which leaves out a state", list)
+		}
 		s.get("search?q=checkout-1", other)
 		s.get("search?q=nothing", "No messages match")
 	})
@@ -129,10 +132,7 @@ func TestLongWorkIsBoundedAndShowsProgress(t *testing.T) {
 		s.fixed.Store(true)
 		s.configure(dashboard.Config{Storage: slowStore{Store: s.store}})
 		s.get("messages?error=declined", "limited number of messages")
-		failures := s.get("failures", "lower bounds", `class="count alarm">1<`)
-		more := s.get(s.find(failures, "failures?exact"), `class="count alarm">2<`)
-		s.get(s.find(more, "messages?"))
-		s.get(s.find(more, "confirm?"), `id="count">1+<`)
+		s.get("failures", "lower bounds")
 		s.get(s.find(s.get("confirm?action=retry", `id="count">1+<`), "confirm?action=retry&amp;exact"), `id="count">20<`)
 
 		progress := s.do("ops", "POST", "apply?action=retry&most=20").Header().Get("Location")
@@ -174,23 +174,6 @@ func TestInstancesShowTheirProblems(t *testing.T) {
 		if page := s.get("instances"); strings.Contains(page, problem) {
 			s.Errorf("a problem is shown after the outage:\n%s", page)
 		}
-	})
-}
-
-// uncountedStore has too many retrying messages to reach the permanent failures.
-type uncountedStore struct{ *memstore.Store }
-
-func (uncountedStore) Count(context.Context, storage.CountQuery) (storage.Counts, error) {
-	return storage.Counts{States: []storage.StateCount{{State: storage.StateRetrying, Rows: 256, More: true}, {State: storage.StateFailed, More: true}}}, nil
-}
-
-func TestUncountedFailuresNeedAttention(t *testing.T) {
-	t.Parallel()
-	inSite(t, func(s *site) {
-		time.Sleep(time.Minute)
-		s.get("", "No problems found")
-		s.configure(dashboard.Config{Storage: uncountedStore{s.store}})
-		s.get("", "Needs attention", "to count the permanent failures")
 	})
 }
 

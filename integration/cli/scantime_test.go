@@ -1,11 +1,11 @@
-package postgres_test
+package cli
 
 import (
 	"testing"
 	"time"
 
+	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/operator"
-	"github.com/capbus/gocap/storage/postgres"
 )
 
 // Of 3,000 rows, every fifth has failed.
@@ -15,10 +15,11 @@ const someFailures = `INSERT INTO cap_published (id, version, name, status, last
 
 func TestScanTime(t *testing.T) {
 	t.Parallel()
-	s := newStore(t, postgres.Config{})
-	must(t, s.DB().WithContext(t.Context()).Exec(someFailures).Error)
+	s := harness.NewStore(t, "postgres")
+	harness.Must(t, s.Migrate(t.Context()))
+	harness.Must(t, s.DB().WithContext(t.Context()).Exec(someFailures).Error)
 	unlimited, err := operator.New(s, operator.Config{})
-	must(t, err)
+	harness.Must(t, err)
 	failed := operator.Filter{Box: operator.Published, States: []operator.State{operator.Failed}}
 	for limit, want := range map[time.Duration]struct {
 		counted, grouped        string
@@ -30,9 +31,9 @@ func TestScanTime(t *testing.T) {
 	} {
 		op := unlimited.WithScanTime(limit)
 		stats, err := op.Stats(t.Context())
-		must(t, err)
+		harness.Must(t, err)
 		causes, err := op.Failures(t.Context(), failed)
-		must(t, err)
+		harness.Must(t, err)
 		grouped := operator.Amount{Count: causes.Groups[0].Count, More: causes.Partial}
 		if stats.Outbox.Failed.String() != want.counted || grouped.String() != want.grouped {
 			t.Errorf("limit %s: %s failures are counted and %s grouped, want %+v", limit, stats.Outbox.Failed, grouped, want)
@@ -56,7 +57,7 @@ func listAll(t *testing.T, op *operator.Operator, f operator.Filter) (messages, 
 	seen := map[string]bool{}
 	for p := (operator.Page{Limit: 1000}); pages == 0 || p.After != ""; pages++ {
 		l, err := op.List(t.Context(), f, p)
-		must(t, err)
+		harness.Must(t, err)
 		for _, m := range l.Messages {
 			seen[m.ID] = true
 		}

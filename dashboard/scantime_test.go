@@ -1,0 +1,69 @@
+package dashboard_test
+
+import (
+	"context"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/capbus/gocap/dashboard"
+	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/storage/memstore"
+)
+
+// coldStore scans two rows per second. Under a time limit, it counts no failed row.
+type coldStore struct {
+	*memstore.Store
+
+	roundTrip time.Duration
+}
+
+func (s coldStore) List(ctx context.Context, f storage.Filter, p storage.Page) (storage.Listing, error) {
+	if time.Sleep(s.roundTrip); len(f.IDs) == 0 {
+		time.Sleep(time.Second)
+		p.Limit = 2
+	}
+	return s.Store.List(ctx, f, p)
+}
+
+func (s coldStore) Count(ctx context.Context, q storage.CountQuery) (storage.Counts, error) {
+	if q.TimeLimit > 0 {
+		return storage.Counts{States: []storage.StateCount{{State: storage.StateRetrying, More: true}, {State: storage.StateFailed, More: true}}}, nil
+	}
+	return s.Store.Count(ctx, q)
+}
+
+func (s *site) failOnColdStore(roundTrip time.Duration) {
+	s.Helper()
+	s.publish(order{Error: "expired"})
+	for range 4 {
+		s.publish(order{Error: "declined"})
+	}
+	s.configure(dashboard.Config{Storage: coldStore{s.store, roundTrip}})
+}
+
+func TestPagesThatRunOutOfTimeLeadToTheRest(t *testing.T) {
+	t.Parallel()
+	inSite(t, func(s *site) {
+		s.failOnColdStore(time.Millisecond)
+		overview := s.get("", "Needs attention", "some may be permanent", "Counting stopped early", "failures?box=received&amp;group=billing")
+		s.get(s.find(overview, "./?exact"), "Permanently failed messages: 5.")
+
+		first := s.get("failures", `class="count alarm">2<`, "Examine more")
+		more := s.get(s.find(first, "failures?exact"), `class="count alarm">4<`, "lower bounds")
+		s.get(s.find(more, "messages?box=received"), "declined")
+		s.get(s.find(more, "confirm?"), "Count all first")
+		if older := s.get(s.find(more, "failures?before"), "expired"); strings.Contains(older, "declined") {
+			s.Errorf("the older failures repeat newer ones:\n%s", older)
+		}
+	})
+}
+
+func TestADistantDatabaseHasNoTimeLimit(t *testing.T) {
+	t.Parallel()
+	inSite(t, func(s *site) {
+		s.failOnColdStore(15 * time.Millisecond)
+		s.get("", "Permanently failed messages: 5.")
+		s.get("failures", `class="count alarm">4<`)
+	})
+}
