@@ -34,8 +34,8 @@ type queueRow struct {
 }
 
 func (d *Dashboard) overview(ctx context.Context, r *request) error {
-	var p overviewPage
 	op, limited := d.scanner(ctx, r)
+	p := overviewPage{Limited: limited}
 	var reading sync.WaitGroup
 	var history operator.History
 	var historyErr error
@@ -56,9 +56,8 @@ func (d *Dashboard) overview(ctx context.Context, r *request) error {
 	for _, g := range stats.Groups {
 		p.addQueue(operator.Received, g)
 	}
-	p.Limited = limited
-	if h := history; historyErr == nil {
-		p.Charts = []chart{newChart(h.Live, true, false), newChart(h.Day, false, false), newChart(h.Live, true, true), newChart(h.Day, false, true)}
+	if historyErr == nil {
+		p.Charts = []chart{newChart(history.Live, true, false), newChart(history.Day, false, false), newChart(history.Live, true, true), newChart(history.Day, false, true)}
 	} else if !errors.Is(historyErr, operator.ErrNoMetadata) {
 		return historyErr
 	}

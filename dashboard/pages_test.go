@@ -93,6 +93,8 @@ func TestSearchAndRelatedMessages(t *testing.T) {
 		if s.get(list, request, `value="failed,retrying" selected`); !strings.Contains(list, "failed%2Cretrying") {
 			s.Errorf("the search continues at %s, which leaves out a state", list)
 		}
+		s.get(s.find(s.get(list), "confirm?action=retry"), `id="count">1<`)
+		s.get(list+"&after=1", "No older messages match")
 		s.get("search?q=checkout-1", other)
 		s.get("search?q=nothing", "No messages match")
 	})

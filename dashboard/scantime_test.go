@@ -2,6 +2,8 @@ package dashboard_test
 
 import (
 	"context"
+	"errors"
+	"net/http"
 	"strings"
 	"testing"
 	"time"
@@ -56,6 +58,37 @@ func TestPagesThatRunOutOfTimeLeadToTheRest(t *testing.T) {
 		if older := s.get(s.find(more, "failures?before"), "expired"); strings.Contains(older, "declined") {
 			s.Errorf("the older failures repeat newer ones:\n%s", older)
 		}
+	})
+}
+
+// timedStore refuses scans without a time limit.
+type timedStore struct{ *memstore.Store }
+
+var errNoTimeLimit = errors.New("the scan has no time limit")
+
+func (s timedStore) List(ctx context.Context, f storage.Filter, p storage.Page) (storage.Listing, error) {
+	if lookup := len(f.IDs) > 0 || f.MessageID != "" || p.Limit == 1; !lookup && p.TimeLimit <= 0 {
+		return storage.Listing{}, errNoTimeLimit
+	}
+	return s.Store.List(ctx, f, p)
+}
+
+func (s timedStore) Count(ctx context.Context, q storage.CountQuery) (storage.Counts, error) {
+	if q.TimeLimit <= 0 {
+		return storage.Counts{}, errNoTimeLimit
+	}
+	return s.Store.Count(ctx, q)
+}
+
+func TestPagesScanWithATimeLimit(t *testing.T) {
+	t.Parallel()
+	inSite(t, func(s *site) {
+		s.publish(order{Error: "declined"})
+		s.configure(dashboard.Config{Storage: timedStore{s.store}})
+		for _, page := range []string{"", "subscriptions", "failures", "messages", "search?q=declined", "confirm?action=retry"} {
+			s.get(page)
+		}
+		s.wantStatus(s.do("ops", "GET", "failures?exact=1"), http.StatusServiceUnavailable, "a page without the limit")
 	})
 }
 

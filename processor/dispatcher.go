@@ -181,9 +181,6 @@ func (d *Dispatcher) wants(rec *storage.Record) bool {
 
 // Admit implements Taker.
 func (d *Dispatcher) Admit(t *engine.Lease, recs []*storage.Record) {
-	if len(recs) == 0 {
-		return // an empty poll must not wake a sender while another poll adds its batch
-	}
 	d.mu.Lock()
 	for _, rec := range recs {
 		d.bytes.Add(engine.Size(rec))

@@ -74,7 +74,7 @@ func newHooks(opts cap.Options, cfg Config, meter metric.Meter) (*hooks, error) 
 	if h.w3c {
 		h.propagator = propagation.NewCompositeTextMapPropagator(propagation.TraceContext{}, propagation.Baggage{})
 	}
-	return h, errors.Join(errors.Join(errs...), registerCounters(meter, &h.series))
+	return h, errors.Join(append(errs, registerCounters(meter, &h.series))...)
 }
 
 // create traces the write to the outbox, and stores its context in the headers.

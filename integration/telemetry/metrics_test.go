@@ -75,6 +75,7 @@ func TestGaugesFollowAnOutage(t *testing.T) {
 			`gocap_messages "published" "scheduled"`: 1, `gocap_messages "billing" "scheduled"`: 1,
 			`gocap_health "ok"`: 0, `gocap_health "transport"`: 0, `gocap_health "ready"`: 1, `gocap_group_paused`: 0,
 		})
+		s.wantMetrics(t, map[string]float64{`messaging_client_sent_messages_total error_type="unavailable"`: 1})
 		close(release)
 		broker.Reconnect()
 		time.Sleep(2 * time.Minute)

@@ -2,6 +2,7 @@ package engine_test
 
 import (
 	"context"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -21,14 +22,38 @@ func TestOnlyLargeBatchesAreRecordedConcurrently(t *testing.T) {
 			begun := time.Now()
 			o.Succeeded(time.Hour, o.take()...)
 			o.shut()
-			// The second writer may be skipped when both finish at the same instant.
-			if took := time.Since(begun); took < want || took > want*3/2 || batch == 100 && took != want {
+			if took := time.Since(begun); took != want {
 				t.Errorf("four writes of %d rows took %s, want %s", batch, took, want)
 			}
 			for id, rec := range o.table() {
 				if rec.Status != storage.Succeeded {
 					t.Fatalf("row %s was not recorded before the executor ended", id)
 				}
+			}
+		})
+	}
+}
+
+func TestASlowWriteLeavesTheOtherWriterBusy(t *testing.T) {
+	t.Parallel()
+	for slow := range int64(2) {
+		synctest.Test(t, func(t *testing.T) {
+			o := open(t, func(c *engine.Config) { c.Batch = 500 })
+			var writes atomic.Int64
+			o.s.onSettle = func(context.Context, []storage.Outcome) error {
+				if writes.Add(1) == slow+1 {
+					time.Sleep(2 * time.Second)
+				}
+				time.Sleep(time.Second)
+				return nil
+			}
+			o.insert(2000, 0, 0)
+			o.admit()
+			begun := time.Now()
+			o.Succeeded(time.Hour, o.take()...)
+			o.shut()
+			if took := time.Since(begun); took != 3*time.Second {
+				t.Errorf("one write of 3 s and three of 1 s took %s, want 3 s", took)
 			}
 		})
 	}
@@ -48,6 +73,7 @@ func TestRowsAddedTogetherAreTakenAsOneBatch(t *testing.T) {
 		q.Together(func() {
 			for i := range 20 {
 				q.Add([]string{"a", "b"}[i%2], row("", i, 0))
+				q.Together(func() {}) // an overlapping call, such as for an empty poll
 				synctest.Wait()
 			}
 		})

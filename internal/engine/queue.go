@@ -74,7 +74,9 @@ func (q *Queue[K]) Together(add func()) {
 	add()
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.held--
+	if q.held--; q.held > 0 {
+		return // the last of the overlapping calls wakes them
+	}
 	for range q.ring.Len() {
 		q.some.Signal()
 	}

@@ -21,7 +21,7 @@ type counter struct {
 }
 
 // Count implements storage.Operator with five index scans of at most q.Most+1 rows
-// each.
+// each. Under q.TimeLimit, it repeats some of them with a growing limit.
 func (s *Store) Count(ctx context.Context, q storage.CountQuery) (storage.Counts, error) {
 	if err := cmp.Or(s.err, q.Validate()); err != nil {
 		return storage.Counts{}, err

@@ -11,7 +11,7 @@ import (
 var _ dialect.SmallRowPoller = (*postgres)(nil)
 
 // A new row is one that was never attempted. It is packed as a marker, seq, id, due time, age
-// and topic. Each value costs the server about as much as the row's content.
+// and topic. The server's cost grows with the number of packed values.
 const (
 	newRowMarker = 0xff // no row in the format of pgColumns starts with it
 	newRowFields = `decode('ff', 'hex') || int8send(seq) || uuid_send(id) || timestamptz_send(due_at) || interval_send(` + pgNow + ` - added_at) || textsend(name)`
@@ -19,7 +19,7 @@ const (
 	newRowBytes  = 1 + 8 + 16 + 8 + 16 // without the topic
 )
 
-// DueSmall takes half the time of Due, which keeps a running total of the bytes.
+// DueSmall is cheaper than Due, which packs every column and keeps a running total of the bytes.
 func (d *postgres) DueSmall(version string, owner int64, lane storage.Lane, rowBytes int) dialect.Query {
 	var a pgArgs
 	from := ` FROM ` + d.published + ` WHERE ` + a.inLane(storage.Outbox, version) + ` AND owner = ` + a.add(owner, "bigint")
