@@ -152,6 +152,10 @@ func TestFrozenPastItsLease(t *testing.T) {
 				const dead = "SELECT count(*) FROM cap_instances WHERE died"
 				for range 2 {
 					grow(50)
+					// A process that has not joined again since it resumed has no lease to lose.
+					harness.Eventually(t, "every process has both its leases", func() bool {
+						return harness.Int(t, store.DB(), "SELECT count(*) FROM cap_instances WHERE ended_at IS NULL") == 2*len(s.children)
+					})
 					before := harness.Int(t, store.DB(), dead)
 					s.children[0].Signal(syscall.SIGSTOP)
 					harness.Eventually(t, "the others take it for dead", func() bool { return harness.Int(t, store.DB(), dead) > before })

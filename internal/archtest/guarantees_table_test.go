@@ -63,10 +63,10 @@ func guarantees() []guarantee {
 		bus:   []string{"processor.TestRowsOfADeadInstanceAreTakenOverInTime", "integration/delivery.TestC048LongHandler", "integration/delivery.TestC019ClockStepsBack", "cap.TestASendThatNeverReturnsLeavesTheRowsToOthers", "internal/engine.TestFiveDeathsAreTheEnd"},
 		storage: with(stored("takeover/dead", "takeover/living", "takeover/shared"),
 			shown("integration/recovery.TestKilledAtRandomMoments", "integration/tx.TestC020TwoProcesses"),
-			shown("integration/recovery.TestSwarm/postgres", "integration/recovery.TestMessageThatKillsItsProcess"),
-			shown("integration/recovery.TestSwarm/mariadb"), proof{never: "it ends with its process: nobody is left to take over"}),
+			shown("integration/recovery.TestSwarm/postgres", "integration/recovery.TestMessageThatKillsItsProcess", "integration/drivers.TestAFrozenInstanceBlocksNoLeaseOrQueueLock"),
+			shown("integration/recovery.TestSwarm/mariadb", "integration/drivers.TestAFrozenInstanceBlocksNoLeaseOrQueueLock"), proof{never: "it ends with its process: nobody is left to take over"}),
 		carrier: with(carried("the next receiver gets what the last one had in hand"),
-			shown(), shown("integration/recovery.TestSwarm"), shown("integration/brokers.TestMatrix/mariadb+watermill-amqp"), shown("integration/sqlqueue.TestAKilledConsumer")),
+			shown(), shown("integration/recovery.TestSwarm"), shown("integration/brokers.TestMatrix/mariadb+watermill-amqp"), shown("integration/sqlqueue.TestAKilledConsumer", "integration/sqlqueue.TestPostgreSQLReleasesTheLocksOfAFrozenClient")),
 	}}, moreGuarantees()...)
 }
 

@@ -52,6 +52,12 @@ func (s *Store) once(ctx context.Context, f func(ctx context.Context, tx dialect
 			_ = s.rollback(ctx, tx)
 		}
 	}()
+	// A frozen process cannot roll back at its deadline, so the server has to.
+	if deadline, ok := ctx.Deadline(); ok {
+		if _, err := s.d.LimitIdleTime(time.Until(deadline)).Affected(ctx, tx); err != nil {
+			return err
+		}
+	}
 	if err := f(ctx, tx); err != nil {
 		return err
 	}

@@ -248,7 +248,7 @@ func (s *Store) Purge(ctx context.Context, p storage.Purge) (int, error) {
 		return err
 	})
 	if err == nil {
-		_, err = s.execOne(ctx, s.d.PurgeInstances())
+		err = s.purgeInstances(ctx)
 	}
 	if err == nil && p.Box == storage.Inbox && deleted < int64(p.Limit) {
 		err = s.purgeMetadata(ctx)

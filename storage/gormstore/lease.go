@@ -75,6 +75,33 @@ func (s *Store) heartbeats(ctx context.Context, q dialect.Querier) ([]dialect.He
 	return beats, err
 }
 
+// declareDead ends instances whose leases have expired.
+func (s *Store) declareDead(ctx context.Context, expired []dialect.Heartbeat) error {
+	for _, b := range expired {
+		if _, err := s.execOne(ctx, s.d.DeclareDead(b)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// purgeInstances deletes by key, because a scanning DELETE on MySQL would wait for an
+// unfinished Join while it holds locks on the rows of live instances.
+func (s *Store) purgeInstances(ctx context.Context) error {
+	var old []int64
+	err := s.retryTransient(ctx, func() (err error) {
+		old, err = dialect.ReadAll[int64](ctx, s.reads, s.d.OldInstances())
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	return dialect.Batches(old, dialect.MaxRows, func(part []int64) error {
+		_, err := s.execOne(ctx, s.d.DeleteInstances(part))
+		return err
+	})
+}
+
 // ending is the state of an owner. It is zero if the heartbeat was purged.
 type ending struct{ live, died bool }
 

@@ -3,7 +3,9 @@ package gormstore
 import (
 	"context"
 	"database/sql"
+	"maps"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/capbus/gocap/storage"
@@ -29,7 +31,6 @@ func (m *member) lockName(l storage.Lane) string {
 // hold returns the queues whose lock the member holds. It writes only to acquire a
 // free lock or to renew one that is half expired.
 func (m *member) hold(ctx context.Context, lanes []storage.Lane) ([]storage.Lane, error) {
-	m.usesLocks.Store(true)
 	names := make([]string, len(lanes))
 	for i, l := range lanes {
 		names[i] = m.lockName(l)
@@ -47,31 +48,58 @@ func (m *member) hold(ctx context.Context, lanes []storage.Lane) ([]storage.Lane
 	}
 	if len(want) > 0 {
 		slices.Sort(want)
-		err = m.s.inTx(ctx, func(ctx context.Context, tx dialect.Conn) error {
-			if err := m.acquire(ctx, tx, slices.Compact(want)); err != nil {
-				return err
-			}
-			left, err = m.locks(ctx, tx, names)
-			return err
-		})
+		if err := m.acquire(ctx, slices.Compact(want)); err != nil {
+			return nil, err
+		}
+		left, err = m.locks(ctx, m.s.reads, names)
 	}
 	return m.held(lanes, left), err
 }
 
-// acquire gives no lock to a member that has ended: nobody would release it.
-func (m *member) acquire(ctx context.Context, tx dialect.Conn, names []string) error {
-	if _, err := m.s.d.WriteLock().Affected(ctx, tx); err != nil {
-		return err
-	}
-	live, err := dialect.ReadAll[int64](ctx, tx, m.s.d.LockLive(m.owner))
+// acquire takes or renews locks. It returns storage.ErrLost if the lease has ended.
+func (m *member) acquire(ctx context.Context, names []string) error {
+	live, err := dialect.ReadAll[int64](ctx, m.s.reads, m.s.d.Live(m.owner))
 	switch {
 	case err != nil:
 		return err
 	case len(live) == 0:
 		return storage.ErrLost
 	}
-	_, err = m.s.d.Acquire(names, m.owner, m.lease.Microseconds()).Affected(ctx, tx)
+	m.requestedLocks.add(names)
+	_, err = m.s.execOne(ctx, m.s.d.Acquire(names, m.owner, m.lease.Microseconds()))
 	return err
+}
+
+// unlock releases the member's locks. It deletes by name, because a scanning DELETE on
+// MySQL would wait for the join lock.
+func (m *member) unlock(ctx context.Context) error {
+	return dialect.Batches(m.requestedLocks.sorted(), dialect.MaxRows, func(part []string) error {
+		_, err := m.s.execOne(ctx, m.s.d.Unlock(part, m.owner))
+		return err
+	})
+}
+
+// lockNames is a set that is safe for concurrent use.
+type lockNames struct {
+	mu    sync.Mutex
+	names map[string]struct{}
+}
+
+func (l *lockNames) add(names []string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.names == nil {
+		l.names = make(map[string]struct{}, len(names))
+	}
+	for _, name := range names {
+		l.names[name] = struct{}{}
+	}
+}
+
+func (l *lockNames) sorted() []string {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return slices.Sorted(maps.Keys(l.names))
 }
 
 // held returns the queues whose lock is the member's.

@@ -25,8 +25,8 @@ type member struct {
 	cursors cursors
 	known   dialect.KnownOwners
 
-	usesLocks atomic.Bool // it has tried to take a queue's lock
-	largeRows atomic.Bool // the previous poll could not have used DueSmall
+	requestedLocks lockNames
+	largeRows      atomic.Bool // the previous poll could not have used DueSmall
 }
 
 // Join implements storage.Storage.
@@ -160,18 +160,11 @@ func (s *Store) beat(ctx context.Context, q dialect.Query) (n int64, err error) 
 
 // Leave implements storage.Member. A member that was declared dead stays so.
 func (m *member) Leave(ctx context.Context) error {
-	queries := []dialect.Query{m.s.d.Leave(m.owner)}
-	if m.usesLocks.Load() { // on MySQL, Unlock also waits for the join lock
-		queries = append(queries, m.s.d.Unlock(m.owner))
+	ctx = m.s.urgent(ctx)
+	_, err := m.s.execOne(ctx, m.s.d.Leave(m.owner))
+	if err == nil {
+		err = m.unlock(ctx)
 	}
-	err := m.s.inTx(m.s.urgent(ctx), func(ctx context.Context, tx dialect.Conn) error {
-		for _, q := range queries {
-			if _, err := q.Affected(ctx, tx); err != nil {
-				return err
-			}
-		}
-		return nil
-	})
 	m.left.Do(func() { err = errors.Join(err, m.s.heartbeat.leave()) })
 	if err != nil {
 		return m.failed("release lease on", err)

@@ -32,12 +32,7 @@ func (m *member) TakeOver(ctx context.Context, q storage.Query) ([]*storage.Reco
 			return nil, m.failedIf("take over rows of", err)
 		}
 	}
-	var found []candidate
-	var expired bool
-	err := m.s.retryTransient(ctx, func() (err error) {
-		found, expired, err = m.preview(ctx, q)
-		return err
-	})
+	found, expired, err := m.preview(ctx, q)
 	if err != nil || len(found) == 0 && !expired {
 		return nil, m.failedIf("take over rows of", err)
 	}
@@ -69,15 +64,22 @@ func (m *member) failedIf(what string, err error) error {
 	return m.failed(what, err)
 }
 
-// preview checks without a write lock whether a lease has expired, and otherwise for
-// candidates. They are complete only for a query by id.
+// preview ends the instances whose leases have expired. If there are none, it reads
+// candidates, which are complete only for a query by id.
 func (m *member) preview(ctx context.Context, q storage.Query) (found []candidate, expired bool, err error) {
-	dead, err := m.s.expiredLeases(ctx, m.s.reads, m.owner)
-	if err != nil || len(dead) > 0 {
-		return nil, len(dead) > 0, err
-	}
-	found, err = m.candidates(ctx, m.s.reads, q, true)
-	return found, false, err
+	err = m.s.retryTransient(ctx, func() error {
+		dead, err := m.s.expiredLeases(ctx, m.s.reads, m.owner)
+		if err != nil {
+			return err
+		}
+		if len(dead) > 0 {
+			expired = true
+			return m.s.declareDead(ctx, dead)
+		}
+		found, err = m.candidates(ctx, m.s.reads, q, true)
+		return err
+	})
+	return found, expired, err
 }
 
 func (m *member) takeOver(ctx context.Context, tx dialect.Conn, q storage.Query) ([]*storage.Record, error) {
@@ -93,9 +95,6 @@ func (m *member) takeOver(ctx context.Context, tx dialect.Conn, q storage.Query)
 		if q.Lanes = m.held(q.Lanes, left); err != nil || len(q.Lanes) == 0 {
 			return nil, err
 		}
-	}
-	if err := m.declareDead(ctx, tx); err != nil {
-		return nil, err
 	}
 	r := dialect.Reader{Next: -1}
 	for range takeRounds {
@@ -158,20 +157,6 @@ func (m *member) takeAll(ctx context.Context, tx dialect.Conn, r *dialect.Reader
 			if err := m.take(ctx, tx, r, q, owner, e.died, found); err != nil {
 				return err
 			}
-		}
-	}
-	return nil
-}
-
-// declareDead ends the instances whose leases have expired.
-func (m *member) declareDead(ctx context.Context, tx dialect.Conn) error {
-	out, err := m.s.expiredLeases(ctx, tx, m.owner)
-	if err != nil {
-		return err
-	}
-	for _, b := range out {
-		if _, err := m.s.d.DeclareDead(b).Affected(ctx, tx); err != nil {
-			return err
 		}
 	}
 	return nil

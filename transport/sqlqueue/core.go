@@ -188,7 +188,13 @@ func (c *core) inTx(ctx context.Context, f func(ctx context.Context, tx *sql.Tx)
 	if err != nil {
 		return err
 	}
-	if err := f(ctx, tx); err != nil {
+	if limit := c.dialect.limitIdleTime(); limit != "" {
+		_, err = tx.ExecContext(ctx, limit, c.cfg.Driver.Args(nil)...)
+	}
+	if err == nil {
+		err = f(ctx, tx)
+	}
+	if err != nil {
 		_ = await(ctx, tx.Rollback)
 		return c.failed(err)
 	}

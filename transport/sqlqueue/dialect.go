@@ -18,6 +18,10 @@ type dialect interface {
 
 	// maxBytes bounds the bodies of one statement.
 	maxBytes() int
+	// limitIdleTime returns a statement that has the server end the transaction if its
+	// client is silent for RequestTimeout, so that a frozen process keeps no locks. It is
+	// empty if the database has no such setting for one transaction.
+	limitIdleTime() string
 	// insert reports false if the bindings are of another generation: nothing is
 	// stored then.
 	insert(ctx context.Context, in *insertion) (bool, error)

@@ -29,6 +29,8 @@ const byPrimary = " FORCE INDEX (PRIMARY)"
 // maxBytes: a value may take twice its size in the text of a statement.
 func (m *mysql) maxBytes() int { return int(min(maxBytes, m.packet.Load()/4)) }
 
+func (*mysql) limitIdleTime() string { return "" }
+
 func (*mysql) bind(text string, args []any) (string, []any) {
 	given := make([]any, len(args))
 	for i, a := range args {

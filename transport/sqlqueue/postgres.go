@@ -4,6 +4,7 @@ import (
 	"context"
 	"database/sql"
 	"fmt"
+	"math"
 	"strconv"
 	"strings"
 	"sync"
@@ -153,11 +154,19 @@ func (p *postgres) renew(ctx context.Context, r *receiver) (int64, error) {
 	WHERE id = $1 AND group_id = $2 AND lives_until > clock_timestamp()`, r.id, r.group.id, p.cfg.Lease.Microseconds())
 }
 
+// limitIdleTime keeps a shorter limit that the session already has.
+func (p *postgres) limitIdleTime() string {
+	const setting = `'idle_in_transaction_session_timeout'`
+	limit := `'` + strconv.FormatInt(min(p.cfg.RequestTimeout.Milliseconds()+1, math.MaxInt32), 10) + `ms'`
+	return `SELECT set_config(` + setting + `, ` + limit + `, true) WHERE current_setting(` + setting +
+		`)::interval NOT BETWEEN interval '1ms' AND interval ` + limit
+}
+
 // begin forces an index scan: with stale statistics, every poll would sort the backlog.
 // Claims need not survive a server crash, so the commit is asynchronous.
 func (p *postgres) begin(ctx context.Context, tx *sql.Tx, _ *poller) error {
 	_, err := tx.ExecContext(ctx, `SELECT set_config(name, 'off', true) FROM unnest(ARRAY['synchronous_commit', 'jit',
-	'enable_seqscan', 'enable_bitmapscan', 'enable_hashjoin', 'enable_mergejoin']) AS name`, p.cfg.Driver.Args(nil)...)
+	'enable_seqscan', 'enable_bitmapscan', 'enable_hashjoin', 'enable_mergejoin']) AS name UNION ALL `+p.limitIdleTime(), p.cfg.Driver.Args(nil)...)
 	return err
 }
 

@@ -7,6 +7,7 @@ import (
 	"database/sql"
 	"embed"
 	"errors"
+	"time"
 
 	"gorm.io/gorm"
 
@@ -85,6 +86,9 @@ type Transactions interface {
 	TxOptions() *sql.TxOptions
 	// MaxTx implements storage.TxLimiter for a pool size. For both, 0 means no limit.
 	MaxTx(conns int) int
+	// LimitIdleTime makes the server end the current transaction if its client sends
+	// nothing for d. It is empty if the database has no such setting for one transaction.
+	LimitIdleTime(d time.Duration) Query
 	// WriteLock takes the database's write lock before the first read, if it has one.
 	WriteLock() Query
 	// BeginGuard starts a handler's transaction. CheckGuard fails if that transaction has
@@ -129,28 +133,32 @@ type Schema interface {
 	Expand(text string) string
 }
 
-// Leases holds the statements for heartbeats and queue locks.
+// Leases holds the statements for heartbeats and queue locks. Except for a join, each write
+// commits by itself, so that a frozen process holds no lock that others must wait for.
 type Leases interface {
 	LockJoin() Query
 	OtherDestination(in storage.Instance) Query
 	Join(number int64, in storage.Instance) Query
 	Heartbeat(number int64) Query
 	Leave(number int64) Query
-	// LockLive selects and locks an instance's row if its lease is valid.
-	LockLive(number int64) Query
+	// Live selects an instance's number if its lease is valid.
+	Live(number int64) Query
 	// LockStates returns name, holder and microseconds left, of the locks
 	// that there are.
 	LockStates(names []string) Query
-	// Acquire takes or renews locks for ttl microseconds.
+	// Acquire takes or renews locks for ttl microseconds, if the holder's lease is valid.
+	// It locks the holder's row, so that it cannot take effect after Leave.
 	Acquire(names []string, holder, ttl int64) Query
-	Unlock(holder int64) Query
+	Unlock(names []string, holder int64) Query
 	// Heartbeats selects the fields of Heartbeat for all instances that have not ended.
 	Heartbeats() Query
 	// DeclareDead ends an instance whose heartbeat is unchanged or has expired.
 	DeclareDead(b Heartbeat) Query
 	// OwnerStates returns number, whether it has not ended, and whether it died.
 	OwnerStates(numbers []int64) Query
-	PurgeInstances() Query
+	// OldInstances selects the numbers of instances that ended over a day ago.
+	OldInstances() Query
+	DeleteInstances(numbers []int64) Query
 	// OtherOwners selects the IDs of the other live instances.
 	OtherOwners(b storage.Box, version string, number int64) Query
 }

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"strings"
 	"sync/atomic"
+	"time"
 
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
@@ -71,6 +72,9 @@ func (d *mysql) table(b storage.Box) string {
 func (d *mysql) TxOptions() *sql.TxOptions { return &sql.TxOptions{Isolation: sql.LevelReadCommitted} }
 
 func (d *mysql) MaxTx(conns int) int { return dialect.TxLimit(conns) }
+
+// LimitIdleTime is empty: the settings of MySQL and MariaDB apply to the whole session.
+func (d *mysql) LimitIdleTime(time.Duration) dialect.Query { return dialect.Query{} }
 
 func (d *mysql) WriteLock() dialect.Query { return dialect.Query{} }
 

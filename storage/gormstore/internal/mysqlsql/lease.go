@@ -1,6 +1,9 @@
 package mysqlsql
 
 import (
+	"slices"
+	"strings"
+
 	"github.com/capbus/gocap/internal/ids"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
@@ -43,9 +46,11 @@ func (d *mysql) Leave(number int64) dialect.Query {
 	return dialect.SQL("UPDATE "+d.instances+" SET ended_at = "+mysqlNow+" WHERE number = ? AND ended_at IS NULL", number)
 }
 
-func (d *mysql) LockLive(number int64) dialect.Query {
-	return dialect.SQL("SELECT number FROM "+d.instances+" WHERE number = ? AND ended_at IS NULL AND beat_at + lease > "+mysqlNow+" FOR UPDATE", number)
+func (d *mysql) Live(number int64) dialect.Query {
+	return dialect.SQL("SELECT number FROM "+d.instances+mysqlWhereLive, number)
 }
+
+const mysqlWhereLive = " WHERE number = ? AND ended_at IS NULL AND beat_at + lease > " + mysqlNow
 
 func (d *mysql) Heartbeats() dialect.Query {
 	return dialect.SQL("SELECT number, beat_at, lease, beat_at + lease <= " + mysqlNow +
@@ -62,8 +67,13 @@ func (d *mysql) OwnerStates(numbers []int64) dialect.Query {
 		" WHERE number IN ("+dialect.Placeholders(len(numbers))+")", dialect.Args(numbers)...)
 }
 
-func (d *mysql) PurgeInstances() dialect.Query {
-	return dialect.SQL("DELETE FROM " + d.instances + " WHERE ended_at <= " + mysqlNow + " - 86400000000")
+func (d *mysql) OldInstances() dialect.Query {
+	return dialect.SQL("SELECT number FROM " + d.instances + " WHERE ended_at <= " + mysqlNow + " - 86400000000")
+}
+
+func (d *mysql) DeleteInstances(numbers []int64) dialect.Query {
+	return dialect.SQL("DELETE i FROM "+d.instances+" AS i FORCE INDEX (PRIMARY) WHERE number IN ("+dialect.Placeholders(len(numbers))+")",
+		dialect.Args(numbers)...)
 }
 
 func (d *mysql) OtherOwners(b storage.Box, version string, number int64) dialect.Query {
@@ -80,18 +90,16 @@ func (d *mysql) LockStates(names []string) dialect.Query {
 // Acquire: assignments take place in the order of their writing, so the second
 // condition sees the new holder.
 func (d *mysql) Acquire(names []string, holder, ttl int64) dialect.Query {
-	var args []any
-	for _, n := range names {
-		args = append(args, []byte(n), holder, ttl)
-	}
-	return dialect.Query{Text: "INSERT INTO " + d.locks + " (" + dialect.LockColumns + ") VALUES " +
-		dialect.Tuples(len(names), "(?, ?, "+mysqlNow+" + ?)") + " ON DUPLICATE KEY UPDATE" +
+	wanted := "SELECT CAST(? AS BINARY) AS wanted" + strings.Repeat(" UNION ALL SELECT CAST(? AS BINARY)", len(names)-1)
+	return dialect.Query{Text: "INSERT INTO " + d.locks + " (" + dialect.LockColumns + ") SELECT wanted, number, " + mysqlNow + " + ?" +
+		" FROM (" + wanted + ") AS w CROSS JOIN " + d.instances + mysqlWhereLive + " FOR UPDATE ON DUPLICATE KEY UPDATE" +
 		" holder = IF(holder = VALUES(holder) OR held_until <= " + mysqlNow + ", VALUES(holder), holder)," +
-		" held_until = IF(holder = VALUES(holder), VALUES(held_until), held_until)", Args: args}
+		" held_until = IF(holder = VALUES(holder), VALUES(held_until), held_until)", Args: slices.Concat([]any{ttl}, byteArgs(names), []any{holder})}
 }
 
-func (d *mysql) Unlock(holder int64) dialect.Query {
-	return dialect.SQL("DELETE FROM "+d.locks+" WHERE holder = ?", holder)
+func (d *mysql) Unlock(names []string, holder int64) dialect.Query {
+	return dialect.SQL("DELETE l FROM "+d.locks+" AS l FORCE INDEX (PRIMARY) WHERE name IN ("+dialect.Placeholders(len(names))+") AND holder = ?",
+		append(byteArgs(names), holder)...)
 }
 
 func byteArgs(list []string) []any {

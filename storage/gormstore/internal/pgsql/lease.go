@@ -36,10 +36,14 @@ func (d *postgres) Leave(number int64) dialect.Query {
 		` AND ended_at IS NULL`, a)
 }
 
-func (d *postgres) LockLive(number int64) dialect.Query {
+func (d *postgres) Live(number int64) dialect.Query {
 	var a pgArgs
-	return d.replanned(`SELECT number FROM `+d.instances+` WHERE number = `+a.add(number, "bigint")+
-		` AND ended_at IS NULL AND beat_at + `+pgSpan("lease")+` > `+pgNow+` FOR UPDATE`, a)
+	text := d.live(a.add(number, "bigint"))
+	return d.replanned(text, a)
+}
+
+func (d *postgres) live(number string) string {
+	return `SELECT number FROM ` + d.instances + ` WHERE number = ` + number + ` AND ended_at IS NULL AND beat_at + ` + pgSpan("lease") + ` > ` + pgNow
 }
 
 func (d *postgres) Heartbeats() dialect.Query {
@@ -60,8 +64,13 @@ func (d *postgres) OwnerStates(numbers []int64) dialect.Query {
 		` WHERE number = ANY(`+a.add(pgNumbers(numbers), "bigint[]")+`)`, a)
 }
 
-func (d *postgres) PurgeInstances() dialect.Query {
-	return d.replanned(`DELETE FROM `+d.instances+` WHERE ended_at <= `+pgNow+` - interval '1 day'`, pgArgs{})
+func (d *postgres) OldInstances() dialect.Query {
+	return d.replanned(`SELECT number FROM `+d.instances+` WHERE ended_at <= `+pgNow+` - interval '1 day'`, pgArgs{})
+}
+
+func (d *postgres) DeleteInstances(numbers []int64) dialect.Query {
+	var a pgArgs
+	return d.replanned(`DELETE FROM `+d.instances+` WHERE number = ANY(`+a.add(pgNumbers(numbers), "bigint[]")+`)`, a)
 }
 
 func (d *postgres) OtherOwners(b storage.Box, version string, number int64) dialect.Query {
@@ -78,13 +87,14 @@ func (d *postgres) LockStates(names []string) dialect.Query {
 
 func (d *postgres) Acquire(names []string, holder, ttl int64) dialect.Query {
 	var a pgArgs
-	until := pgClock + ` + ` + pgSpan(a.add(ttl, "bigint"))
-	return d.replanned(`INSERT INTO `+d.locks+` AS l (`+dialect.LockColumns+`) SELECT n.name, `+a.add(holder, "bigint")+`, `+until+
-		` FROM `+a.names(names)+` ON CONFLICT (name) DO UPDATE SET holder = excluded.holder, held_until = excluded.held_until`+
+	number, until := a.add(holder, "bigint"), pgClock+` + `+pgSpan(a.add(ttl, "bigint"))
+	return d.replanned(`INSERT INTO `+d.locks+` AS l (`+dialect.LockColumns+`) SELECT n.name, `+number+`, `+until+
+		` FROM `+a.names(names)+` WHERE EXISTS (`+d.live(number)+` FOR UPDATE)`+
+		` ON CONFLICT (name) DO UPDATE SET holder = excluded.holder, held_until = excluded.held_until`+
 		` WHERE l.holder = excluded.holder OR l.held_until <= `+pgClock, a)
 }
 
-func (d *postgres) Unlock(holder int64) dialect.Query {
+func (d *postgres) Unlock(names []string, holder int64) dialect.Query {
 	var a pgArgs
-	return d.replanned(`DELETE FROM `+d.locks+` WHERE holder = `+a.add(holder, "bigint"), a)
+	return d.replanned(`DELETE FROM `+d.locks+` AS l USING `+a.names(names)+` WHERE l.name = n.name AND l.holder = `+a.add(holder, "bigint"), a)
 }

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"time"
 
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
@@ -64,6 +65,8 @@ func (d *sqlite) MaxBytes() int { return 0 }
 func (d *sqlite) LearnLimit(context.Context, storage.Execer, []*storage.Record) error { return nil }
 
 func (d *sqlite) SizeHint() string { return "" }
+
+func (d *sqlite) LimitIdleTime(time.Duration) dialect.Query { return dialect.Query{} }
 
 // WriteLock takes the write lock even in a deferred transaction, which would otherwise
 // fail if another writer committed after its first read.

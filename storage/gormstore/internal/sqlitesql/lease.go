@@ -29,8 +29,7 @@ func (d *sqlite) Leave(number int64) dialect.Query {
 	return dialect.SQL(`UPDATE `+d.instances+` SET ended_at = `+sqliteNow+` WHERE number = ? AND ended_at IS NULL`, number)
 }
 
-// LockLive: there is no other writer.
-func (d *sqlite) LockLive(number int64) dialect.Query {
+func (d *sqlite) Live(number int64) dialect.Query {
 	return dialect.SQL(`SELECT number FROM `+d.instances+` WHERE number = ? AND ended_at IS NULL AND beat_at + lease > `+sqliteNow, number)
 }
 
@@ -49,8 +48,12 @@ func (d *sqlite) OwnerStates(numbers []int64) dialect.Query {
 		` WHERE number IN (`+dialect.Placeholders(len(numbers))+`)`, dialect.Args(numbers)...)
 }
 
-func (d *sqlite) PurgeInstances() dialect.Query {
-	return dialect.SQL(`DELETE FROM ` + d.instances + ` WHERE ended_at <= ` + sqliteNow + ` - 86400000000`)
+func (d *sqlite) OldInstances() dialect.Query {
+	return dialect.SQL(`SELECT number FROM ` + d.instances + ` WHERE ended_at <= ` + sqliteNow + ` - 86400000000`)
+}
+
+func (d *sqlite) DeleteInstances(numbers []int64) dialect.Query {
+	return dialect.SQL(`DELETE FROM `+d.instances+` WHERE number IN (`+dialect.Placeholders(len(numbers))+`)`, dialect.Args(numbers)...)
 }
 
 func (d *sqlite) OtherOwners(b storage.Box, version string, number int64) dialect.Query {
@@ -68,12 +71,13 @@ func (d *sqlite) Acquire(names []string, holder, ttl int64) dialect.Query {
 	for _, n := range names {
 		args = append(args, n, holder, ttl)
 	}
+	live := d.Live(holder)
 	return dialect.SQL(`WITH v(name, holder, ttl) AS (VALUES `+dialect.Tuples(len(names), `(?,?,?)`)+`) INSERT INTO `+d.locks+
-		` (`+dialect.LockColumns+`) SELECT name, holder, `+sqliteNow+` + ttl FROM v WHERE true ON CONFLICT (name) DO UPDATE`+
+		` (`+dialect.LockColumns+`) SELECT name, holder, `+sqliteNow+` + ttl FROM v WHERE EXISTS (`+live.Text+`) ON CONFLICT (name) DO UPDATE`+
 		` SET holder = excluded.holder, held_until = excluded.held_until`+
-		` WHERE holder = excluded.holder OR held_until <= `+sqliteNow, args...)
+		` WHERE holder = excluded.holder OR held_until <= `+sqliteNow, append(args, live.Args...)...)
 }
 
-func (d *sqlite) Unlock(holder int64) dialect.Query {
-	return dialect.SQL(`DELETE FROM `+d.locks+` WHERE holder = ?`, holder)
+func (d *sqlite) Unlock(names []string, holder int64) dialect.Query {
+	return dialect.SQL(`DELETE FROM `+d.locks+` WHERE name IN (`+dialect.Placeholders(len(names))+`) AND holder = ?`, append(dialect.Args(names), holder)...)
 }
