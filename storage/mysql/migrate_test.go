@@ -129,8 +129,10 @@ func TestMigrateNeedsADatabase(t *testing.T) {
 func TestAStepThatWaitsHoldsUpNobody(t *testing.T) {
 	t.Parallel()
 	s := newStore(t)
+	// MySQL cannot read information_schema.processlist while a statement with binary values runs.
+	const processlist = "/*!80022 performance_schema.*//*M! information_schema.*/processlist"
 	sqltest.BlockedMigration(t, s,
-		"SELECT COUNT(*) FROM information_schema.processlist WHERE db = DATABASE() AND state LIKE '%metadata lock%'")
+		"SELECT COUNT(*) FROM "+processlist+" WHERE db = DATABASE() AND state LIKE '%metadata lock%'")
 	conns, limits := []*sql.Conn{}, map[int]bool{}
 	db := sqltest.Pool(t, s)
 	for range db.Stats().OpenConnections {

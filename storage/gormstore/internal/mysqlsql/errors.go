@@ -65,15 +65,16 @@ func (e *lengthError) Error() string {
 	return fmt.Sprintf("%s has %d bytes, at most %d fit", e.column, e.bytes, e.most)
 }
 
-// IsBadData: SQLSTATE classes 22 and 23, and texts in another encoding than said.
+// IsBadData matches SQLSTATE classes 22 and 23, and the data errors that have the general
+// state HY000: a wrong encoding, and on MySQL a violated CHECK constraint.
 func (d *mysql) IsBadData(err error) bool {
 	if e := (*lengthError)(nil); errors.As(err, &e) {
 		return true
 	}
-	const wrongEncoding, wrongValue = 1300, 1366
+	const wrongEncoding, wrongValue, checkViolated = 1300, 1366, 3819
 	number, state, ok := mysqlError(err)
 	return ok && (strings.HasPrefix(state, "22") || strings.HasPrefix(state, "23") ||
-		number == wrongEncoding || number == wrongValue)
+		number == wrongEncoding || number == wrongValue || number == checkViolated)
 }
 
 // IsDuplicate: a statement that fails for it is undone alone.
