@@ -38,6 +38,11 @@ type Config struct {
 	// Propagator writes and reads message headers. Defaults to W3C Trace Context and
 	// Baggage, regardless of the global propagator.
 	Propagator propagation.TextMapPropagator
+	// SampledOnly stores a trace context only with sampled messages, which makes the others
+	// cheaper to store and send. Baggage is always stored. A received message without a
+	// trace context then counts as unsampled instead of starting a trace, so set this in
+	// consumers too. Metrics cover all messages.
+	SampledOnly bool
 	// Attributes are added to every span and metric. Buses that share a MeterProvider need
 	// different ones, or their gauges overwrite each other.
 	Attributes []attribute.KeyValue

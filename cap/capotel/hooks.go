@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 	"time"
 
 	"go.opentelemetry.io/otel/attribute"
@@ -17,7 +16,6 @@ import (
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/internal/consumer"
-	"github.com/capbus/gocap/internal/wire"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/transport"
 )
@@ -27,6 +25,7 @@ type hooks struct {
 	tracer         trace.Tracer
 	propagator     propagation.TextMapPropagator
 	w3c            bool // propagator is the default one
+	sampledOnly    bool
 	series         seriesCache
 	maxHeaderBytes int
 
@@ -60,6 +59,7 @@ func newHooks(opts cap.Options, cfg Config, meter metric.Meter) (*hooks, error) 
 		tracer:         cfg.TracerProvider.Tracer(ScopeName, trace.WithSchemaURL(semconv.SchemaURL)),
 		propagator:     cfg.Propagator,
 		w3c:            cfg.Propagator == nil,
+		sampledOnly:    cfg.SampledOnly,
 		maxHeaderBytes: opts.MaxHeaderBytes,
 		series: seriesCache{
 			common:    append([]attribute.KeyValue{semconv.MessagingSystemKey.String(system)}, cfg.Attributes...),
@@ -85,7 +85,7 @@ func (h *hooks) create(ctx context.Context, m *transport.Message) func(error) {
 	}
 	s := h.series.get(seriesKey{operation: opCreate, topic: m.Topic})
 	ctx, span := h.startSpan(ctx, s, m)
-	h.propagator.Inject(ctx, boundedCarrier{MapCarrier: m.Headers, maxBytes: h.maxHeaderBytes})
+	h.inject(ctx, m)
 	return func(err error) {
 		h.operationDuration.Record(ctx, time.Since(start).Seconds(), h.withError(s, err).record...)
 		endSpan(span, err)
@@ -130,22 +130,11 @@ func (h *hooks) send(ctx context.Context, msgs []*transport.Message) (context.Co
 	}
 }
 
-// isUnsampled reports whether a traceparent header certainly has no sampled flag, which is
-// cheaper than parsing it.
-func isUnsampled(traceparent string) bool {
-	return len(traceparent) == 55 && strings.IndexByte("02468ace", traceparent[54]) >= 0
-}
-
 // process traces one attempt of a handler.
 func (h *hooks) process(ctx context.Context, info cap.Info) (context.Context, func(error)) {
 	start := time.Now()
 	s := h.series.get(seriesKey{operation: opProcess, topic: info.Message.Topic, group: info.Group})
-	parent := h.extract(ctx, info.Message)
-	ctx, span := h.startSpan(parent, s, info.Message)
-	if span.IsRecording() {
-		span.AddLink(trace.LinkFromContext(parent))
-		span.SetAttributes(attemptKey.Int(info.Attempt), subscriberKey.String(info.Subscriber))
-	}
+	ctx, span := h.startProcessSpan(h.extract(ctx, info.Message), s, info)
 	s.messages.Add(1)
 	return ctx, func(err error) {
 		switch {
@@ -159,6 +148,19 @@ func (h *hooks) process(ctx context.Context, info cap.Info) (context.Context, fu
 		h.processDuration.Record(ctx, time.Since(start).Seconds(), h.withError(s, err).record...)
 		endSpan(span, err)
 	}
+}
+
+func (h *hooks) startProcessSpan(parent context.Context, s *series, info cap.Info) (context.Context, trace.Span) {
+	if h.sampledOnly && !trace.SpanContextFromContext(parent).IsValid() {
+		ctx := withUnsampledTrace(parent)
+		return ctx, trace.SpanFromContext(ctx)
+	}
+	ctx, span := h.startSpan(parent, s, info.Message)
+	if span.IsRecording() {
+		span.AddLink(trace.LinkFromContext(parent))
+		span.SetAttributes(attemptKey.Int(info.Attempt), subscriberKey.String(info.Subscriber))
+	}
+	return ctx, span
 }
 
 func (h *hooks) settled(box storage.Box) func(*storage.Record, storage.Outcome, bool) {
@@ -205,16 +207,6 @@ func (h *hooks) withError(success *series, err error) *series {
 	return h.series.get(key)
 }
 
-// extract returns ctx with the message's trace context. The engines' contexts inherit
-// the span that was active at Start, which must not become the parent of a message
-// that has none.
-func (h *hooks) extract(ctx context.Context, m *transport.Message) context.Context {
-	if trace.SpanContextFromContext(ctx).IsValid() {
-		ctx = trace.ContextWithSpanContext(ctx, trace.SpanContext{})
-	}
-	return h.propagator.Extract(ctx, propagation.MapCarrier(m.Headers))
-}
-
 func (h *hooks) startSpan(ctx context.Context, s *series, m *transport.Message) (context.Context, trace.Span) {
 	ctx, span := h.tracer.Start(ctx, s.spanName, s.span...)
 	if span.IsRecording() {
@@ -233,18 +225,4 @@ func endSpan(span trace.Span, err error) {
 		span.SetStatus(codes.Error, validText(err.Error()))
 	}
 	span.End()
-}
-
-// boundedCarrier leaves out headers that would exceed Options.MaxHeaderBytes, so that a
-// client's baggage cannot make Publish fail.
-type boundedCarrier struct {
-	propagation.MapCarrier
-
-	maxBytes int
-}
-
-func (c boundedCarrier) Set(key, value string) {
-	if wire.Size(c.MapCarrier)+len(key)+len(value) <= c.maxBytes {
-		c.MapCarrier[key] = value
-	}
 }

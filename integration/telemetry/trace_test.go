@@ -132,6 +132,50 @@ func TestC165ParentAndSamplingDecision(t *testing.T) {
 	})
 }
 
+func TestSampledOnlyOmitsTheContextOfUnsampledMessages(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var s *service
+		headers, traces := map[string]map[string]string{}, map[string]trace.SpanContext{}
+		s = start(t, options(subscribe.To("#", func(ctx context.Context, _ int) error {
+			info, _ := cap.InfoFromContext(ctx)
+			topic := info.Message.Topic
+			headers[topic], traces[topic] = info.Message.Headers, trace.SpanContextFromContext(ctx)
+			if got := baggage.FromContext(ctx).String(); got != "tenant=acme" {
+				t.Errorf("the handler of %s has baggage %q", topic, got)
+			}
+			_, query := s.tracer.Start(ctx, "query "+topic)
+			query.End()
+			if strings.HasSuffix(topic, ".next") {
+				return nil
+			}
+			return s.Publish(ctx, nil, topic+".next", 1)
+		})), capotel.Config{SampledOnly: true})
+		for topic, traceparent := range map[string]string{"sampled": sampled, "unsampled": unsampled} {
+			must(t, s.Publish(request(t.Context(), traceparent, "acme"), cap.NoTx, topic, 1))
+			captest.Drain(t, s.Bus)
+		}
+
+		for _, topic := range []string{"sampled", "sampled.next"} {
+			create := s.spans(t, "create "+topic, 1)[0].SpanContext()
+			wantChild(t, s.spans(t, "send "+topic, 1)[0], trace.SpanKindClient, create)
+			wantChild(t, s.spans(t, "process "+topic, 1)[0], trace.SpanKindConsumer, create)
+			if got := s.spans(t, "query "+topic, 1)[0].SpanContext().TraceID().String(); got != traceID {
+				t.Errorf("the handler of %s runs in trace %s", topic, got)
+			}
+		}
+		for _, topic := range []string{"unsampled", "unsampled.next"} {
+			for _, operation := range []string{"create", "send", "process", "query"} {
+				s.spans(t, operation+" "+topic, 0)
+			}
+			if h, got := headers[topic], traces[topic]; h["traceparent"]+h["tracestate"] != "" || !got.IsValid() || got.IsSampled() {
+				t.Errorf("%s arrives with the headers %v in trace %v", topic, h, got)
+			}
+			s.wantMetrics(t, map[string]float64{`messaging_process_duration_seconds_count messaging_destination_name="` + topic + `"`: 1})
+		}
+	})
+}
+
 // prefixedPropagator is W3C Trace Context under other header names.
 type prefixedPropagator struct{ propagation.TraceContext }
 

@@ -35,7 +35,8 @@ func otelOverhead(o options) []scenario {
 			variants: []variant{
 				{raw, messages, otelBus(w, func(*site, *cap.Bus) error { return nil })},
 				{"traceparent header alone", messages, otelBus(w, addFixedTraceparent)},
-				{"metrics, 1% sampling", messages, otelBus(w, (*site).instrument)},
+				{"metrics, 1% sampling", messages, otelBus(w, withOtel(capotel.Config{}))},
+				{"metrics, SampledOnly", messages, otelBus(w, withOtel(capotel.Config{SampledOnly: true}))},
 			},
 		}
 	}
@@ -111,9 +112,13 @@ func otelBus(w otelWork, instrument func(*site, *cap.Bus) error) setup {
 	}
 }
 
+func withOtel(cfg capotel.Config) func(*site, *cap.Bus) error {
+	return func(s *site, bus *cap.Bus) error { return s.instrument(bus, cfg) }
+}
+
 // instrument uses the SDK, but exports nothing. Gauges cost time per collection, not
 // per message, so one collection is timed separately at the end.
-func (s *site) instrument(bus *cap.Bus) error {
+func (s *site) instrument(bus *cap.Bus, cfg capotel.Config) error {
 	reader := sdkmetric.NewManualReader()
 	traces := sdktrace.NewTracerProvider(sdktrace.WithBatcher(tracetest.NewNoopExporter()),
 		sdktrace.WithSampler(sdktrace.ParentBased(sdktrace.TraceIDRatioBased(0.01))))
@@ -123,6 +128,7 @@ func (s *site) instrument(bus *cap.Bus) error {
 		fmt.Printf("  one collection of all metrics: %.0f ms\n", 1000/m.rate)
 		return err
 	})
-	_, err := capotel.Instrument(bus, capotel.Config{TracerProvider: traces, MeterProvider: sdkmetric.NewMeterProvider(sdkmetric.WithReader(reader))})
+	cfg.TracerProvider, cfg.MeterProvider = traces, sdkmetric.NewMeterProvider(sdkmetric.WithReader(reader))
+	_, err := capotel.Instrument(bus, cfg)
 	return err
 }
