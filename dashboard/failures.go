@@ -5,23 +5,40 @@ import (
 	"context"
 	"slices"
 	"sync"
-	"time"
 
 	"github.com/capbus/gocap/operator"
 )
+
+// The parameters that continue the failures of each box. They are not part of the filter,
+// so "Retry all" covers a cause on all pages.
+const (
+	afterReceived  = "after_received"
+	afterPublished = "after_published"
+)
+
+func cursorParameter(box operator.Box) string {
+	if box == operator.Published {
+		return afterPublished
+	}
+	return afterReceived
+}
 
 type failuresPage struct {
 	operator.Failures
 
 	State string
+	// Filter holds the page's parameters without those for paging.
+	Filter query
+	// After holds the cursor at which each box starts on this page. It is empty on the first.
+	After map[string]string
+	// Older links to the next page, if there is one.
+	Older string
 	// OutOfTime means that a request without the time limit may examine more failures.
 	OutOfTime bool
-	// Horizon is the time before which some failures were not examined, or zero.
-	Horizon time.Time
 }
 
 func (d *Dashboard) failures(ctx context.Context, r *request) error {
-	f, err := parseFilter(r.Form, "exact")
+	f, err := parseFilter(r.Form, "exact", afterReceived, afterPublished)
 	if err != nil {
 		return err
 	}
@@ -30,19 +47,35 @@ func (d *Dashboard) failures(ctx context.Context, r *request) error {
 		f.Box = operator.Published
 		filters = append(filters, f)
 	}
+	if r.Form.Get(afterReceived)+r.Form.Get(afterPublished) != "" { // a box without a cursor has ended
+		filters = slices.DeleteFunc(filters, func(f operator.Filter) bool { return r.Form.Get(cursorParameter(f.Box)) == "" })
+	}
 	op, limited := d.scanner(ctx, r)
 	results, errs := make([]operator.Failures, len(filters)), make([]error, len(filters))
 	var reading sync.WaitGroup
 	for i, f := range filters {
-		reading.Go(func() { results[i], errs[i] = op.Failures(ctx, f) })
+		reading.Go(func() { results[i], errs[i] = op.FailuresAfter(ctx, f, r.Form.Get(cursorParameter(f.Box))) })
 	}
 	reading.Wait()
 	if err := cmp.Or(errs...); err != nil {
 		return err
 	}
-	p := failuresPage{State: cmp.Or(r.Form.Get("state"), operator.Failed.String())}
-	for _, found := range results {
+	p := failuresPage{
+		State:  cmp.Or(r.Form.Get("state"), operator.Failed.String()),
+		Filter: query(r.Form).without("exact", afterReceived, afterPublished),
+		After:  map[string]string{},
+	}
+	older := []string{"exact", r.Form.Get("exact")}
+	for i, found := range results {
+		parameter := cursorParameter(filters[i].Box)
+		if after := r.Form.Get(parameter); after != "" {
+			p.After[filters[i].Box.String()] = after
+		}
 		p.add(found, limited)
+		older = append(older, parameter, found.Next)
+	}
+	if p.Partial {
+		p.Older = p.Filter.Link("failures", older...)
 	}
 	slices.SortStableFunc(p.Groups, func(a, b *operator.FailureGroup) int { return cmp.Compare(b.Count, a.Count) })
 	if len(p.Groups) > pageSize {
@@ -57,14 +90,9 @@ func (p *failuresPage) add(found operator.Failures, limited bool) {
 	if !found.Partial {
 		return
 	}
-	examined, oldest := 0, time.Time{}
+	examined := 0
 	for _, g := range found.Groups {
-		if examined += g.Count; oldest.IsZero() || g.Oldest.Before(oldest) {
-			oldest = g.Oldest
-		}
+		examined += g.Count
 	}
 	p.Partial, p.OutOfTime = true, p.OutOfTime || limited && examined < operator.MaxGrouped
-	if oldest.After(p.Horizon) {
-		p.Horizon = oldest
-	}
 }

@@ -58,27 +58,36 @@ func (d *Dashboard) search(ctx context.Context, r *request) error {
 		return r.redirect(messageLink(found.Messages[max(unfinished, 0)]))
 	}
 	var filters []operator.Filter
-	fields := []string{"error", "key", "correlation_id"}
+	var results []searchResult
+	failing := []operator.State{operator.Failed, operator.Retrying}
 	for _, box := range []operator.Box{operator.Received, operator.Published} {
-		filters = append(filters, operator.Filter{Box: box, ErrorText: text, States: []operator.State{operator.Failed, operator.Retrying}},
-			operator.Filter{Box: box, Key: text}, operator.Filter{Box: box, CorrelationID: text})
+		add := func(field string, f operator.Filter) {
+			f.Box = box
+			filters, results = append(filters, f), append(results, searchResult{Box: box.String(), Field: field})
+		}
+		add("error", operator.Filter{ErrorText: text, States: failing})
+		if strings.Contains(text, "*") { // it may be copied from the failures page
+			add("cause", operator.Filter{Cause: text, States: failing})
+		}
+		add("key", operator.Filter{Key: text})
+		add("correlation_id", operator.Filter{CorrelationID: text})
 	}
 	op, _ := d.scanner(ctx, r)
 	listings, err := op.ListEach(ctx, operator.Page{Limit: 10}, filters...)
 	if err != nil {
 		return err
 	}
-	var results []searchResult
 	for i, l := range listings {
-		box, field, state := filters[i].Box.String(), fields[i%len(fields)], ""
-		if field == "error" {
+		result, state, after := &results[i], "", ""
+		if len(filters[i].States) > 0 {
 			state = "failed,retrying"
 		}
-		if len(l.Messages) > 0 || l.Next != "" {
-			results = append(results, searchResult{l, box, field, link("messages", "box", box, "state", state, field, text)})
+		if len(l.Messages) == 0 {
+			after = l.Next
 		}
+		result.Listing, result.Link = l, link("messages", "box", result.Box, "state", state, result.Field, text, "after", after)
 	}
-	return render(d, r, "search", results)
+	return render(d, r, "search", slices.DeleteFunc(results, func(s searchResult) bool { return len(s.Messages) == 0 && s.Next == "" }))
 }
 
 // content is a message with its body prepared for display.

@@ -69,6 +69,14 @@ func (q query) Link(page string, pairs ...string) string {
 	return page + "?" + v.Encode()
 }
 
+func (q query) without(names ...string) query {
+	rest := maps.Clone(q)
+	for _, name := range names {
+		delete(rest, name)
+	}
+	return rest
+}
+
 func link(page string, pairs ...string) string { return query(nil).Link(page, pairs...) }
 
 func messageLink(m *operator.Message) string { return link("message", "box", m.Box, "id", m.ID) }

@@ -51,13 +51,40 @@ func TestPagesThatRunOutOfTimeLeadToTheRest(t *testing.T) {
 		overview := s.get("", "Needs attention", "some may be permanent", "Counting stopped early", "failures?box=received&amp;group=billing")
 		s.get(s.find(overview, "./?exact"), "Permanently failed messages: 5.")
 
-		first := s.get("failures", `class="count alarm">2<`, "Examine more")
-		more := s.get(s.find(first, "failures?exact"), `class="count alarm">4<`, "lower bounds")
+		first := s.get("failures", `class="count alarm">2+<`, "Examine more")
+		more := s.get(s.find(first, "failures?exact"), `class="count alarm">4+<`, "lower bounds")
 		s.get(s.find(more, "messages?box=received"), "declined")
 		s.get(s.find(more, "confirm?"), "Count all first")
-		if older := s.get(s.find(more, "failures?before"), "expired"); strings.Contains(older, "declined") {
+		if older := s.get(s.find(more, "failures?after_received"), "expired"); strings.Contains(older, "declined") {
 			s.Errorf("the older failures repeat newer ones:\n%s", older)
 		}
+	})
+}
+
+func TestAnOlderPageOfFailuresSaysSoAndRetriesTheWholeCause(t *testing.T) {
+	t.Parallel()
+	inSite(t, func(s *site) {
+		s.failOnColdStore(time.Millisecond)
+		second := s.get(s.find(s.get("failures"), "failures?after_received"), `class="count alarm">2+<`, "older failures only", ">Newest<")
+		if tab := s.find(second, "failures?state=retrying"); tab != "failures?state=retrying" {
+			s.Errorf("the other tab starts at %s", tab)
+		}
+		s.get(s.find(second, "messages?after="), "declined", ">Newest<")
+		s.get(s.find(second, "confirm?")+"&exact=1", `id="count">4<`)
+	})
+}
+
+func TestASearchWithoutAMatchSoFarContinuesWhereItStopped(t *testing.T) {
+	t.Parallel()
+	inSite(t, func(s *site) {
+		old := s.publish(order{Error: "order 123456 has expired"})
+		for range 2 {
+			s.publish(order{Error: "declined"})
+		}
+		const search = "search?q=order+*+has+expired" // as the failures page shows it
+		s.get(search, old)
+		s.configure(dashboard.Config{Storage: coldStore{s.store, time.Millisecond}})
+		s.get(s.find(s.get(search, "No match among the newest"), "messages?after="), old)
 	})
 }
 
@@ -97,6 +124,6 @@ func TestADistantDatabaseHasNoTimeLimit(t *testing.T) {
 	inSite(t, func(s *site) {
 		s.failOnColdStore(15 * time.Millisecond)
 		s.get("", "Permanently failed messages: 5.")
-		s.get("failures", `class="count alarm">4<`)
+		s.get("failures", `class="count alarm">4+<`)
 	})
 }

@@ -31,18 +31,26 @@ type Failures struct {
 	Groups []*FailureGroup `json:"groups"` // the largest first
 	// Partial means that older failures were not examined, so counts are lower bounds.
 	Partial bool `json:"partial,omitempty"`
+	// Next is set with Partial. Pass it to FailuresAfter for the older failures.
+	Next string `json:"-"`
 }
 
 // Failures groups the messages that match f by topic, group and cause. f.States defaults
 // to Failed.
 func (o *Operator) Failures(ctx context.Context, f Filter) (Failures, error) {
+	return o.FailuresAfter(ctx, f, "")
+}
+
+// FailuresAfter is Failures for the messages that an earlier call did not examine. after is
+// that call's Next.
+func (o *Operator) FailuresAfter(ctx context.Context, f Filter, after string) (Failures, error) {
 	if len(f.States) == 0 {
 		f.States = []State{Failed}
 	}
 	type key struct{ topic, group, cause string }
 	var out Failures
 	groups := map[key]*FailureGroup{}
-	p, start := Page{Limit: storage.MaxPage}, time.Now()
+	p, start := Page{Limit: storage.MaxPage, After: after}, time.Now()
 	for range MaxGrouped / storage.MaxPage {
 		l, err := o.List(ctx, f, p)
 		if err != nil {
@@ -61,7 +69,7 @@ func (o *Operator) Failures(ctx context.Context, f Filter) (Failures, error) {
 			break
 		}
 	}
-	out.Partial = p.After != ""
+	out.Partial, out.Next = p.After != "", p.After
 	slices.SortStableFunc(out.Groups, func(a, b *FailureGroup) int { return cmp.Compare(b.Count, a.Count) })
 	return out, nil
 }

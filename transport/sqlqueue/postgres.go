@@ -165,8 +165,9 @@ func (p *postgres) limitIdleTime() string {
 // begin forces an index scan: with stale statistics, every poll would sort the backlog.
 // Claims need not survive a server crash, so the commit is asynchronous.
 func (p *postgres) begin(ctx context.Context, tx *sql.Tx, _ *poller) error {
-	_, err := tx.ExecContext(ctx, `SELECT set_config(name, 'off', true) FROM unnest(ARRAY['synchronous_commit', 'jit',
-	'enable_seqscan', 'enable_bitmapscan', 'enable_hashjoin', 'enable_mergejoin']) AS name UNION ALL `+p.limitIdleTime(), p.cfg.Driver.Args(nil)...)
+	const settings = `SELECT set_config(name, 'off', true) FROM unnest(ARRAY['synchronous_commit', 'jit',
+	'enable_seqscan', 'enable_bitmapscan', 'enable_hashjoin', 'enable_mergejoin']) AS name`
+	_, err := tx.ExecContext(ctx, settings+` UNION ALL `+p.limitIdleTime(), p.cfg.Driver.Args(nil)...) //nolint:gosec // only a number varies
 	return err
 }
 
