@@ -167,7 +167,7 @@ func (p *postgres) limitIdleTime() string {
 func (p *postgres) begin(ctx context.Context, tx *sql.Tx, _ *poller) error {
 	const settings = `SELECT set_config(name, 'off', true) FROM unnest(ARRAY['synchronous_commit', 'jit',
 	'enable_seqscan', 'enable_bitmapscan', 'enable_hashjoin', 'enable_mergejoin']) AS name`
-	_, err := tx.ExecContext(ctx, settings+` UNION ALL `+p.limitIdleTime(), p.cfg.Driver.Args(nil)...) //nolint:gosec // only a number varies
+	_, err := tx.ExecContext(ctx, settings+` UNION ALL `+p.limitIdleTime(), p.cfg.Driver.Args(nil)...)
 	return err
 }
 
