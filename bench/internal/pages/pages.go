@@ -97,7 +97,8 @@ func measurePages(ctx context.Context, d http.Handler, rows, runs int) error {
 	for _, page := range []string{
 		"", "failures", "failures?group=none", "messages", "messages?state=failed", "messages?state=scheduled", "messages?box=published&state=delayed",
 		"messages?key=none", "messages?error=none", "messages?topic=none&before=" + earlier, "message?id=" + middle,
-		"search?q=" + middle, "search?q=none", "confirm?action=retry", "confirm?action=replay&key=none", "subscriptions", "instances", "audit", "sagas",
+		"search?q=" + middle, "search?q=none", "search?q=no+*+cause",
+		"confirm?action=retry", "confirm?action=replay&key=none", "subscriptions", "instances", "audit", "sagas",
 	} {
 		took := make([]time.Duration, 1+runs) // the first request may read from disk
 		for i := range took {
