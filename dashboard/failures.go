@@ -9,19 +9,9 @@ import (
 	"github.com/capbus/gocap/operator"
 )
 
-// The parameters that continue the failures of each box. They are not part of the filter,
-// so "Retry all" covers a cause on all pages.
-const (
-	afterReceived  = "after_received"
-	afterPublished = "after_published"
-)
-
-func cursorParameter(box operator.Box) string {
-	if box == operator.Published {
-		return afterPublished
-	}
-	return afterReceived
-}
+// cursorParameter names the parameter that continues the failures of a box. It is not part
+// of the filter, so "Retry all" covers a cause on all pages.
+func cursorParameter(box operator.Box) string { return "after_" + box.String() }
 
 type failuresPage struct {
 	operator.Failures
@@ -38,6 +28,7 @@ type failuresPage struct {
 }
 
 func (d *Dashboard) failures(ctx context.Context, r *request) error {
+	afterReceived, afterPublished := cursorParameter(operator.Received), cursorParameter(operator.Published)
 	f, err := parseFilter(r.Form, "exact", afterReceived, afterPublished)
 	if err != nil {
 		return err

@@ -71,6 +71,7 @@ func TestAnOlderPageOfFailuresSaysSoAndRetriesTheWholeCause(t *testing.T) {
 		}
 		s.get(s.find(second, "messages?after="), "declined", ">Newest<")
 		s.get(s.find(second, "confirm?")+"&exact=1", `id="count">4<`)
+		s.get("failures?after_published=1", "No older messages match") // the inbox has ended and does not start again
 	})
 }
 

@@ -74,16 +74,20 @@ func join(t *testing.T, s storage.Storage, b storage.Box) storage.Member {
 	return m
 }
 
+// epoch is the SQL for a time long ago.
+func (d driver) epoch() string {
+	if d == goMySQL {
+		return "0"
+	}
+	return "'epoch'"
+}
+
 // expire lets the lease and the queue locks of a member run out.
 func (s site) expire(ctx context.Context, t *testing.T, d driver, m storage.Member) {
 	t.Helper()
-	past := "'epoch'"
-	if d == goMySQL {
-		past = "0"
-	}
 	for _, q := range []string{
 		fmt.Sprintf("UPDATE cap_instances SET lease = 0 WHERE number = %d", m.Number()),
-		fmt.Sprintf("UPDATE cap_lock SET held_until = %s WHERE name = 'v1\x1f%s' AND holder = %d", past, storage.Outbox, m.Number()),
+		fmt.Sprintf("UPDATE cap_lock SET held_until = %s WHERE name = 'v1\x1f%s' AND holder = %d", d.epoch(), storage.Outbox, m.Number()),
 	} {
 		if _, err := s.db.ExecContext(ctx, q); err != nil {
 			t.Fatalf("%q waits for the frozen instance: %v", q, err)

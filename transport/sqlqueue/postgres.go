@@ -4,7 +4,6 @@ import (
 	"context"
 	"database/sql"
 	"fmt"
-	"math"
 	"strconv"
 	"strings"
 	"sync"
@@ -12,6 +11,7 @@ import (
 
 	wmsql "github.com/ThreeDotsLabs/watermill-sql/v3/pkg/sql"
 
+	"github.com/capbus/gocap/internal/pgidle"
 	"github.com/capbus/gocap/transport"
 )
 
@@ -154,12 +154,8 @@ func (p *postgres) renew(ctx context.Context, r *receiver) (int64, error) {
 	WHERE id = $1 AND group_id = $2 AND lives_until > clock_timestamp()`, r.id, r.group.id, p.cfg.Lease.Microseconds())
 }
 
-// limitIdleTime keeps a shorter limit that the session already has.
 func (p *postgres) limitIdleTime() string {
-	const setting = `'idle_in_transaction_session_timeout'`
-	limit := `'` + strconv.FormatInt(min(p.cfg.RequestTimeout.Milliseconds()+1, math.MaxInt32), 10) + `ms'`
-	return `SELECT set_config(` + setting + `, ` + limit + `, true) WHERE current_setting(` + setting +
-		`)::interval NOT BETWEEN interval '1ms' AND interval ` + limit
+	return pgidle.Limit(`'` + pgidle.Value(p.cfg.RequestTimeout) + `'`)
 }
 
 // begin forces an index scan: with stale statistics, every poll would sort the backlog.

@@ -5,10 +5,10 @@ import (
 	"context"
 	"database/sql"
 	"hash/fnv"
-	"math"
 	"strconv"
 	"time"
 
+	"github.com/capbus/gocap/internal/pgidle"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )
@@ -103,13 +103,9 @@ func (d *postgres) LearnLimit(context.Context, storage.Execer, []*storage.Record
 
 func (d *postgres) SizeHint() string { return "a published message may have at most 256 MiB" }
 
-// LimitIdleTime keeps a shorter limit that the session already has.
 func (d *postgres) LimitIdleTime(limit time.Duration) dialect.Query {
-	const setting = `'idle_in_transaction_session_timeout'`
 	var a pgArgs
-	value := a.add(strconv.FormatInt(min(max(limit.Milliseconds(), 0)+1, math.MaxInt32), 10)+"ms", "text")
-	return d.cached(`SELECT set_config(`+setting+`, `+value+`, true) WHERE current_setting(`+setting+
-		`)::interval NOT BETWEEN interval '1ms' AND `+value+`::interval`, a)
+	return d.cached(pgidle.Limit(a.add(pgidle.Value(limit), "text")), a)
 }
 
 func (d *postgres) WriteLock() dialect.Query { return dialect.Query{} }
