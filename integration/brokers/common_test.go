@@ -153,6 +153,18 @@ func TestTakeover(t *testing.T) {
 	})
 }
 
+func TestClosingAfterLostConnectionsIsNoError(t *testing.T) {
+	t.Parallel()
+	eachLayout(t, func(t *testing.T, open func(*network) adapter) {
+		t.Helper()
+		n := &network{}
+		tr := open(n)
+		harness.Eventually(t, "the transport is connected", func() bool { return tr.Check(t.Context()) == nil })
+		n.cut(false)
+		harness.Must(t, tr.Close())
+	})
+}
+
 // lease outlasts the pauses of a busy test machine.
 const lease = 6 * time.Second
 

@@ -12,6 +12,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"net"
 	"strconv"
 	"strings"
 	"sync"
@@ -113,7 +114,8 @@ func (t *Transport) Close() error {
 	}
 	t.refreshing.Lock()
 	defer t.refreshing.Unlock()
-	if err := t.client.Close(); !errors.Is(err, goredis.ErrClosed) {
+	// The client also reports pooled connections that were already closed.
+	if err := t.client.Close(); !errors.Is(err, goredis.ErrClosed) && !errors.Is(err, net.ErrClosed) {
 		return err
 	}
 	return nil
