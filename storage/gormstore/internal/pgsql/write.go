@@ -1,7 +1,6 @@
 package pgsql
 
 import (
-	"bytes"
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
@@ -18,14 +17,7 @@ import (
 func (d *postgres) InsertOutbox(recs []*storage.Record, later ...*storage.Record) dialect.Query {
 	q, given := d.insertOne(recs[0]), append(dialect.GivenIDs(recs), dialect.GivenIDs(later)...)
 	if len(recs)+len(later) > 1 {
-		q = d.insertMany(recs)
-		if len(given) > 0 {
-			a := pgArgs{q.Args}
-			// LATERAL keeps this an index lookup in a plan cached while the table was empty.
-			q.Text += ` AND NOT EXISTS (SELECT FROM unnest(` + a.add(pgIDs(given), "uuid[]") + `) AS g(id) CROSS JOIN LATERAL` +
-				` (SELECT FROM ` + d.published + ` AS p WHERE p.id = g.id LIMIT 1) AS found)`
-			q.Args = a.args
-		}
+		q = d.insertMany(recs, given)
 	}
 	if len(given) > 0 {
 		q.Text += ` ON CONFLICT (id) DO NOTHING`
@@ -65,124 +57,70 @@ func (d *postgres) insertOne(r *storage.Record) dialect.Query {
 		values + `, ` + start + `, ` + pgClock + `, ` + pgClock + `)`, Args: a.args}
 }
 
-// insertMany pads the rows to a power of two and binds common values once. Drivers
-// prepare each distinct statement, which costs the server kilobytes per row. Not every
-// driver or wrapper can send arrays.
-func (d *postgres) insertMany(recs []*storage.Record) dialect.Query {
-	type value = func(r *storage.Record) any
-	var a pgArgs
-	var names, types []string
-	var listed []value
-	list := func(name, typ string, of value) string {
-		names, types, listed = append(names, name), append(types, typ), append(listed, of)
-		return name
+// insertMany inserts recs in order, or nothing if one of the given ids exists.
+func (d *postgres) insertMany(recs []*storage.Record, given []storage.ID) dialect.Query {
+	type row = *storage.Record
+	c := columnArgs[row]{rows: recs}
+	where := ``
+	if len(given) > 0 {
+		// LATERAL keeps this an index lookup in a plan cached while the table was empty.
+		where = ` WHERE NOT EXISTS (SELECT FROM unnest(` + c.add(pgIDs(given), "uuid[]") + `) AS g(id) CROSS JOIN LATERAL` +
+			` (SELECT FROM ` + d.published + ` AS p WHERE p.id = g.id LIMIT 1) AS found)`
 	}
-	same := func(name, typ string, of value) string {
-		first := of(recs[0])
-		if slices.ContainsFunc(recs, func(r *storage.Record) bool { return of(r) != first }) {
-			return list(name, typ, of)
+	// A row is due at a given time, or else some microseconds from now.
+	dueFrom := `CASE WHEN ` + c.boolean("timed", func(r row) bool { return !r.DueAt.IsZero() }) + ` THEN 'epoch'::timestamptz ELSE ` + pgClock + ` END`
+	dueAfter := c.number("due", func(r row) int64 {
+		if r.DueAt.IsZero() {
+			return dialect.MicrosUp(r.Delay)
 		}
-		return a.add(first, typ)
-	}
-	due := same("due", "bigint", func(r *storage.Record) any { _, due, _ := dialect.InitialState(r); return due })
-	wait := same("wait", "bigint", func(r *storage.Record) any { _, _, wait := dialect.InitialState(r); return wait })
-	columns, values := `id, version, name, owner, headers, body, status, due_at, added_at, updated_at`, []string{
-		list("id", "uuid", func(r *storage.Record) any { return r.ID.String() }),
-		same("version", "text", func(r *storage.Record) any { return r.Version }),
-		same("name", "text", func(r *storage.Record) any { return r.Topic }),
-		same("owner", "bigint", func(r *storage.Record) any { return dialect.NullableOwner(r.Owner) }),
-		list("headers", "bytea", func(r *storage.Record) any { return dialect.NotNull(r.Headers) }),
-		list("body", "bytea", func(r *storage.Record) any { return dialect.NotNull(r.Body) }),
-		same("status", "smallint", func(r *storage.Record) any { status, _, _ := dialect.InitialState(r); return int64(status) }),
-		`coalesce('epoch'::timestamptz + ` + pgSpan(due) + `, ` + pgClock + ` + ` + pgSpan(wait) + `)`, pgClock, pgClock,
-	}
+		return r.DueAt.UnixMicro()
+	})
+	keyColumn, key := ``, ``
 	if dialect.HasKeys(recs) {
-		columns, values = columns+`, ordering_key`, append(values, list("okey", "bytea", func(r *storage.Record) any { return dialect.NullableKey(r.Key) }))
-	}
-	rows := make([]string, dialect.Padded(len(recs), dialect.MaxRows))
-	for i := range rows {
-		row := make([]string, len(listed))
-		for j, of := range listed {
-			var v any
-			if i < len(recs) {
-				v = of(recs[i])
-			}
-			row[j] = a.add(v, types[j])
-		}
-		rows[i] = `(` + strings.Join(row, `, `) + `)`
-	}
-	return dialect.Query{Text: `INSERT INTO ` + d.published + ` (` + columns + `) SELECT ` + strings.Join(values, `, `) +
-		` FROM (VALUES ` + strings.Join(rows, `, `) + `) AS r(` + strings.Join(names, `, `) + `) WHERE id IS NOT NULL`, Args: a.args}
-}
-
-// InsertInbox binds one array per column, or one value if all rows share it. A
-// parameter per value would cost more than the insert.
-func (d *postgres) InsertInbox(ctx context.Context, tx dialect.Conn, rows []dialect.InboxRow, inserted dialect.IDSet) error {
-	var a pgArgs
-	var names, lists []string
-	list := func(name, array, typ string) string {
-		names, lists = append(names, name), append(lists, a.add(array, typ+"[]"))
-		return name
-	}
-	ids := make([]storage.ID, len(rows))
-	for i, r := range rows {
-		ids[i] = r.ID
-	}
-	keep, key := column(&a, list, rows, "keep", "bigint", func(r dialect.InboxRow) int64 { return r.Keep }), `NULL::bytea`
-	if slices.ContainsFunc(rows, func(r dialect.InboxRow) bool { return r.Key != "" }) {
-		key = `nullif(` + bytesColumn(&a, list, rows, "okey", func(r dialect.InboxRow) []byte { return []byte(r.Key) }) + `, ''::bytea)`
+		keyColumn, key = `, ordering_key`, `, nullif(`+c.bytes("okey", func(r row) []byte { return []byte(r.Key) })+`, ''::bytea)`
 	}
 	values := []string{
-		list("id", pgIDs(ids), "uuid"),
-		column(&a, list, rows, "ver", "text", func(r dialect.InboxRow) string { return r.RowVersion }),
-		column(&a, list, rows, "grp", "text", func(r dialect.InboxRow) string { return r.Group }),
-		column(&a, list, rows, "sub", "text", func(r dialect.InboxRow) string { return r.Subscriber }),
-		column(&a, list, rows, "topic", "text", func(r dialect.InboxRow) string { return pgText(r.Topic) }),
-		bytesColumn(&a, list, rows, "mid", func(r dialect.InboxRow) []byte { return []byte(r.ShortID) }),
-		`nullif(` + column(&a, list, rows, "owner", "bigint", func(r dialect.InboxRow) int64 { return r.RowOwner }) + `, 0)`,
-		bytesColumn(&a, list, rows, "headers", func(r dialect.InboxRow) []byte { return r.Headers }),
-		bytesColumn(&a, list, rows, "body", func(r dialect.InboxRow) []byte { return r.Body }),
-		column(&a, list, rows, "status", "bigint", func(r dialect.InboxRow) int64 { return int64(r.RowStatus) }),
-		column(&a, list, rows, "fault", "text", func(r dialect.InboxRow) string { return r.RowError }),
-		`CASE WHEN ` + column(&a, list, rows, "due", "boolean", func(r dialect.InboxRow) bool { return r.Due }) + ` THEN ` + pgClock + ` END`,
+		c.ids(func(r row) storage.ID { return r.ID }),
+		c.text("ver", func(r row) string { return r.Version }),
+		c.text("topic", func(r row) string { return r.Topic }),
+		`nullif(` + c.number("owner", func(r row) int64 { return r.Owner }) + `, 0)`,
+		c.bytes("headers", func(r row) []byte { return r.Headers }),
+		c.bytes("body", func(r row) []byte { return r.Body }),
+		c.number("status", func(r row) int64 { status, _, _ := dialect.InitialState(r); return int64(status) }),
+		dueFrom + ` + ` + pgSpan(dueAfter), pgClock, pgClock,
+	}
+	text := `INSERT INTO ` + d.published + ` (id, version, name, owner, headers, body, status, due_at, added_at, updated_at` + keyColumn +
+		`) SELECT ` + strings.Join(values, `, `) + key + c.from() + where
+	return dialect.Query{Text: text, Args: c.args}
+}
+
+func (d *postgres) InsertInbox(ctx context.Context, tx dialect.Conn, rows []dialect.InboxRow, inserted dialect.IDSet) error {
+	type row = dialect.InboxRow
+	c := columnArgs[row]{rows: rows}
+	keep, key := c.number("keep", func(r row) int64 { return r.Keep }), `NULL::bytea`
+	if slices.ContainsFunc(rows, func(r row) bool { return r.Key != "" }) {
+		key = `nullif(` + c.bytes("okey", func(r row) []byte { return []byte(r.Key) }) + `, ''::bytea)`
+	}
+	values := []string{
+		c.ids(func(r row) storage.ID { return r.ID }),
+		c.text("ver", func(r row) string { return r.RowVersion }),
+		c.text("grp", func(r row) string { return r.Group }),
+		c.text("sub", func(r row) string { return r.Subscriber }),
+		c.text("topic", func(r row) string { return pgText(r.Topic) }),
+		c.bytes("mid", func(r row) []byte { return []byte(r.ShortID) }),
+		`nullif(` + c.number("owner", func(r row) int64 { return r.RowOwner }) + `, 0)`,
+		c.bytes("headers", func(r row) []byte { return r.Headers }),
+		c.bytes("body", func(r row) []byte { return r.Body }),
+		c.number("status", func(r row) int64 { return int64(r.RowStatus) }),
+		c.text("fault", func(r row) string { return r.RowError }),
+		`CASE WHEN ` + c.boolean("due", func(r row) bool { return r.Due }) + ` THEN ` + pgClock + ` END`,
 		`CASE WHEN ` + keep + ` >= 0 THEN ` + pgClock + ` + ` + pgSpan(keep) + ` END`,
 		pgClock, pgClock, key,
 	}
-	return d.cached(pgChanged(`INSERT INTO `+d.received+` (id, version, group_name, subscriber, name, message_id, owner, headers, body,`+
-		` status, last_error, due_at, expires_at, added_at, updated_at, ordering_key) SELECT `+strings.Join(values, ", ")+
-		` FROM unnest(`+strings.Join(lists, ", ")+`) AS r(`+strings.Join(names, ", ")+`)`+
-		` ON CONFLICT (version, group_name, subscriber, name, message_id) DO NOTHING RETURNING id`), a).PackedIDs(ctx, tx, inserted)
-}
-
-// column binds a value that all rows share, or otherwise an array.
-func column[T string | int64 | bool](a *pgArgs, list func(name, array, typ string) string, rows []dialect.InboxRow, name, typ string, of func(dialect.InboxRow) T) string {
-	all := make([]T, len(rows))
-	same := true
-	for i, r := range rows {
-		all[i] = of(r)
-		same = same && all[i] == all[0]
-	}
-	if same {
-		return a.add(all[0], typ)
-	}
-	return list(name, pgArray(all), typ)
-}
-
-// bytesColumn sends the values of all rows as one bytea, which the server slices.
-// Only pgx can send a bytea[] in binary, and its text form is twice as large.
-func bytesColumn(a *pgArgs, list func(name, array, typ string) string, rows []dialect.InboxRow, name string, of func(dialect.InboxRow) []byte) string {
-	if len(rows) == 1 {
-		return a.add(dialect.NotNull(of(rows[0])), "bytea")
-	}
-	values, starts, lengths := make([][]byte, len(rows)), make([]int64, len(rows)), make([]int64, len(rows))
-	next := int64(1)
-	for i, r := range rows {
-		values[i] = of(r)
-		starts[i], lengths[i] = next, int64(len(values[i]))
-		next += lengths[i]
-	}
-	return `substr(` + a.add(dialect.NotNull(bytes.Join(values, nil)), "bytea") + `, ` +
-		list(name+"_start", pgNumbers(starts), "int") + `, ` + list(name+"_length", pgNumbers(lengths), "int") + `)`
+	text := pgChanged(`INSERT INTO ` + d.received + ` (id, version, group_name, subscriber, name, message_id, owner, headers, body,` +
+		` status, last_error, due_at, expires_at, added_at, updated_at, ordering_key) SELECT ` + strings.Join(values, ", ") + c.from() +
+		` ON CONFLICT (version, group_name, subscriber, name, message_id) DO NOTHING RETURNING id`)
+	return d.cached(text, c.pgArgs).PackedIDs(ctx, tx, inserted)
 }
 
 // pgChanged aggregates the returned ids into one value, which is cheaper than a row
