@@ -37,6 +37,7 @@ func fill(ctx context.Context, store *gormstore.Store, rows int) error {
 		fmt.Sprintf(insertDay, "published", "", "", rows, 1, "now() + interval '30 days'"),
 		fmt.Sprintf(insertDay, "received", ", group_name, subscriber, message_id", ", 'group' || i % 5, 'handler', convert_to(id::text, 'UTF8')", rows, 0, "added"),
 		`VACUUM ANALYZE bench_pages_published, bench_pages_received`,
+		`CHECKPOINT`, // otherwise the first pages compete with the writes of the fill
 	} {
 		if err := db.Exec(statement).Error; err != nil {
 			return err
