@@ -28,12 +28,14 @@ func RunOtel(ctx context.Context, args []string) error {
 // otelOverhead runs from publishers to handlers. The baseline is a bus without
 // instrumentation.
 func otelOverhead(o options) []scenario {
+	plain := func(*site, *cap.Bus) error { return nil }
 	row := func(name string, messages int, w otelWork) scenario {
 		return scenario{
 			stage: "OpenTelemetry, " + name, storage: "postgres", transport: "rabbitmq " + o.queue,
 			workers: publishers, keep: true, connected: true,
 			variants: []variant{
-				{raw, messages, otelBus(w, func(*site, *cap.Bus) error { return nil })},
+				{raw, messages, otelBus(w, plain)},
+				{"control", messages, otelBus(w, plain)}, // a ratio other than 1 is noise or bias
 				{"traceparent header alone", messages, otelBus(w, addFixedTraceparent)},
 				{"metrics, 1% sampling", messages, otelBus(w, withOtel(capotel.Config{}))},
 				{"metrics, SampledOnly", messages, otelBus(w, withOtel(capotel.Config{SampledOnly: true}))},
