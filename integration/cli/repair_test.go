@@ -2,6 +2,7 @@ package cli
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -90,6 +91,24 @@ func TestFromFailureToRepair(t *testing.T) {
 		s.waitFor("instances", "billing order true")
 		s.run(0, "resume billing")
 		s.run(cli.ExitNotFound, "resume billing")
+	})
+}
+
+func TestAuditFindsACauseWithEscapedCharacters(t *testing.T) {
+	t.Parallel()
+	harness.EachKind(t, func(t *testing.T, kind string) { //nolint:thelper // the test itself
+		const cause = `field "card" matches \d`
+		s := startService(t, kind, newQueue(), subscribe.To("order", func(context.Context, string) error {
+			return subscribe.Reject(errors.New(cause))
+		}))
+		s.publish("order", "1")
+		s.waitIdle()
+		s.run(0, "delete --yes --cause", cause).has("Deleted 1 failed message.")
+		for text, want := range map[string]int{cause: 1, `cause="field`: 1, `field "name"`: 0} {
+			if got := decode[[]operator.AuditEntry](s.run(0, "audit --json", text)); len(got) != want {
+				t.Errorf("audit %s: %d entries, want %d", text, len(got), want)
+			}
+		}
 	})
 }
 

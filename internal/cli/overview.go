@@ -127,15 +127,20 @@ func (a *app) auditCommand() *cobra.Command {
 	return cmd
 }
 
-// searchAudit returns the newest entries whose target contains text.
+// searchAudit returns the newest entries whose target contains text, as it is or escaped like
+// the quoted values of a target.
 func (db database) searchAudit(ctx context.Context, text string, limit int) (entries []operator.AuditEntry, err error) {
+	quoted := strconv.Quote(text)
+	escaped := quoted[1 : len(quoted)-1]
 	for before := ""; len(entries) < limit; {
 		page, err := db.Audit(ctx, before, operator.DefaultLimit)
 		if err != nil || len(page) == 0 {
 			return entries, err
 		}
 		before = page[len(page)-1].ID
-		page = slices.DeleteFunc(page, func(e operator.AuditEntry) bool { return !strings.Contains(e.Target, text) })
+		page = slices.DeleteFunc(page, func(e operator.AuditEntry) bool {
+			return !strings.Contains(e.Target, text) && !strings.Contains(e.Target, escaped)
+		})
 		entries = append(entries, page[:min(len(page), limit-len(entries))]...)
 	}
 	return entries, nil
