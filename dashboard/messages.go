@@ -87,6 +87,7 @@ func (d *Dashboard) search(ctx context.Context, r *request) error {
 		}
 		result.Listing, result.Link = l, link("messages", "box", result.Box, "state", state, result.Field, text, "after", after)
 	}
+	slices.SortStableFunc(results, func(a, b searchResult) int { return cmp.Compare(len(b.Messages), len(a.Messages)) })
 	return render(d, r, "search", slices.DeleteFunc(results, func(s searchResult) bool { return len(s.Messages) == 0 && s.Next == "" }))
 }
 

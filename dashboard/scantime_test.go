@@ -89,6 +89,28 @@ func TestASearchWithoutAMatchSoFarContinuesWhereItStopped(t *testing.T) {
 	})
 }
 
+// endlessErrorSearch never finds an error text, and always has older rows.
+type endlessErrorSearch struct{ *memstore.Store }
+
+func (s endlessErrorSearch) List(ctx context.Context, f storage.Filter, p storage.Page) (storage.Listing, error) {
+	if f.ErrorText != "" {
+		return storage.Listing{Next: 1}, nil
+	}
+	return s.Store.List(ctx, f, p)
+}
+
+func TestASearchShowsMatchesBeforeUnfinishedScans(t *testing.T) {
+	t.Parallel()
+	inSite(t, func(s *site) {
+		id := s.publish(order{Error: "order 123456 has expired"})
+		s.configure(dashboard.Config{Storage: endlessErrorSearch{s.store}})
+		const unfinished = "No match among the newest"
+		if above, _, _ := strings.Cut(s.get("search?q=order+*+has+expired", unfinished), unfinished); !strings.Contains(above, id) {
+			s.Errorf("the match is not shown first:\n%s", above)
+		}
+	})
+}
+
 // timedStore refuses scans without a time limit.
 type timedStore struct{ *memstore.Store }
 
