@@ -64,7 +64,7 @@ type Config struct {
 	Routing bool
 	// Check reports whether the broker is usable. An idle Receive also calls it every
 	// 10 s and returns its error, because most subscribers hide a lost connection.
-	// Defaults to a check that always succeeds.
+	// ctx always has a deadline. Defaults to a check that always succeeds.
 	Check func(ctx context.Context) error
 
 	// Publishers limits concurrent calls of Publish, including calls that have timed

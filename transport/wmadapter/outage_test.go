@@ -77,6 +77,34 @@ func TestReceiveReportsAnOutageThatTheSubscriberHides(t *testing.T) {
 	})
 }
 
+// Some clients, such as nats.go in FlushWithContext, refuse a context without a deadline.
+func TestAnIdleReceiverGivesCheckADeadline(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const timeout = 7 * time.Second
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		limit := make(chan time.Duration, 1)
+		tr := over(&foreign{subscribe: func(context.Context, string) (<-chan *message.Message, error) {
+			return make(chan *message.Message), nil
+		}}, func(c *wmadapter.Config) {
+			c.SubscribeTimeout = timeout
+			c.Check = func(checking context.Context) error {
+				deadline, _ := checking.Deadline()
+				limit <- time.Until(deadline)
+				cancel()
+				return nil
+			}
+		})
+		if err := tr.Receive(ctx, transport.Source{Group: "g", Topics: []string{"t"}, Window: 1}, nil); err != nil {
+			t.Fatal(err)
+		}
+		if got := <-limit; got != timeout {
+			t.Errorf("the deadline of Check is in %v, want %v", got, timeout)
+		}
+	})
+}
+
 func TestSilentBroker(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

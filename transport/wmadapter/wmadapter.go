@@ -81,6 +81,8 @@ func (t *Transport) Check(ctx context.Context) error {
 	if t.cfg.Check == nil {
 		return nil
 	}
+	ctx, cancel := context.WithTimeoutCause(ctx, t.cfg.SubscribeTimeout, errTimeout)
+	defer cancel()
 	if err := t.call(ctx, t.cfg.SubscribeTimeout, "check", func() error { return t.cfg.Check(ctx) }); err != nil {
 		return unavailable(err)
 	}
