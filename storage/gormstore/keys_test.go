@@ -18,7 +18,11 @@ func TestPublishingWithoutKeysNamesNoKey(t *testing.T) {
 		}
 		plain := d.InsertOutbox([]*storage.Record{{}, {}})
 		keyed := d.InsertOutbox([]*storage.Record{{}, {Key: "k"}})
-		if strings.Contains(plain.Text, "ordering_key") || !strings.Contains(keyed.Text, "ordering_key") || len(keyed.Args) <= len(plain.Args) {
+		keyArgs := 2 // one for each row
+		if name == "postgres" {
+			keyArgs = 3 // the packed keys, their starts and their lengths
+		}
+		if strings.Contains(plain.Text, "ordering_key") || !strings.Contains(keyed.Text, "ordering_key") || len(keyed.Args) != len(plain.Args)+keyArgs {
 			t.Errorf("%s: %s\n%s", name, plain.Text, keyed.Text)
 		}
 	}

@@ -92,9 +92,8 @@ func counted(t *testing.T, s *gormstore.Store, rec *recorder, m storage.Member, 
 	return n
 }
 
-// TestPreparedPublishesAreFew: the driver keeps each text prepared, which takes the
-// server kilobytes for each row in it. With a text for each number of messages, up to
-// 400, that was 430 MB for each connection.
+// TestPreparedPublishesAreFew: the driver keeps each text prepared in the server's memory,
+// for each connection, so the text must not depend on the number of messages.
 func TestPreparedPublishesAreFew(t *testing.T) {
 	t.Parallel()
 	cfg := quiet()

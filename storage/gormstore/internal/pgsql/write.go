@@ -15,9 +15,12 @@ import (
 // InsertOutbox runs in the application's transaction, and so in its driver's query
 // mode.
 func (d *postgres) InsertOutbox(recs []*storage.Record, later ...*storage.Record) dialect.Query {
-	q, given := d.insertOne(recs[0]), append(dialect.GivenIDs(recs), dialect.GivenIDs(later)...)
+	var q dialect.Query
+	given := append(dialect.GivenIDs(recs), dialect.GivenIDs(later)...)
 	if len(recs)+len(later) > 1 {
 		q = d.insertMany(recs, given)
+	} else {
+		q = d.insertOne(recs[0])
 	}
 	if len(given) > 0 {
 		q.Text += ` ON CONFLICT (id) DO NOTHING`
@@ -68,12 +71,14 @@ func (d *postgres) insertMany(recs []*storage.Record, given []storage.ID) dialec
 			` (SELECT FROM ` + d.published + ` AS p WHERE p.id = g.id LIMIT 1) AS found)`
 	}
 	// A row is due at a given time, or else some microseconds from now.
-	dueFrom := `CASE WHEN ` + c.boolean("timed", func(r row) bool { return !r.DueAt.IsZero() }) + ` THEN 'epoch'::timestamptz ELSE ` + pgClock + ` END`
+	dueFrom := `CASE WHEN ` + c.boolean("timed", func(r row) bool { _, due, _ := dialect.InitialState(r); return due != nil }) +
+		` THEN 'epoch'::timestamptz ELSE ` + pgClock + ` END`
 	dueAfter := c.number("due", func(r row) int64 {
-		if r.DueAt.IsZero() {
-			return dialect.MicrosUp(r.Delay)
+		_, due, wait := dialect.InitialState(r)
+		if at, timed := due.(int64); timed {
+			return at
 		}
-		return r.DueAt.UnixMicro()
+		return wait
 	})
 	keyColumn, key := ``, ``
 	if dialect.HasKeys(recs) {
