@@ -66,16 +66,17 @@ type series struct {
 	spanName   string
 	span       []trace.SpanStartOption
 	attributes metric.MeasurementOption
-	record     []metric.RecordOption
 
-	messages atomic.Int64 // sent or consumed; see registerCounters
+	messages  atomic.Int64 // sent or consumed; see registerCounters
+	durations durations
 }
 
 // seriesCache limits the number of topics. The other parts of a key come from the
 // program, not from messages, and need no limit.
 type seriesCache struct {
-	common    []attribute.KeyValue
-	maxTopics int
+	common                             []attribute.KeyValue
+	maxTopics                          int
+	operationDuration, processDuration metric.Float64Histogram
 
 	mu     sync.RWMutex
 	topics map[string]bool
@@ -131,13 +132,17 @@ func (c *seriesCache) build(key seriesKey) *series {
 	if topic != otherTopic {
 		name += " " + topic
 	}
+	histogram := c.operationDuration
+	if key.operation == opProcess {
+		histogram = c.processDuration
+	}
 	set := metric.WithAttributes(attrs...)
 	return &series{
 		key:        key,
 		spanName:   name,
 		span:       []trace.SpanStartOption{trace.WithSpanKind(key.operation.spanKind()), trace.WithAttributes(attrs...)},
 		attributes: set,
-		record:     []metric.RecordOption{set},
+		durations:  durations{histogram: histogram, options: []metric.RecordOption{set}},
 	}
 }
 

@@ -10,8 +10,9 @@ import (
 // registerCounters reports the counters that change with every message. They are kept in the
 // series and read at collection, because each Add of the SDK checks the attributes again.
 //
-// The callback stays registered, so that the last export has the final counts.
-func registerCounters(meter metric.Meter, cache *seriesCache) error {
+// The callback also flushes the buffered durations, before the SDK reads its histograms. It stays
+// registered, so that the last export has the final counts.
+func (h *hooks) registerCounters(meter metric.Meter) error {
 	sent, sentErr := meter.Int64ObservableCounter("messaging.client.sent.messages", metric.WithUnit("{message}"),
 		metric.WithDescription("Attempts to send a message to the broker."))
 	consumed, consumedErr := meter.Int64ObservableCounter("messaging.client.consumed.messages", metric.WithUnit("{message}"),
@@ -20,7 +21,9 @@ func registerCounters(meter metric.Meter, cache *seriesCache) error {
 		return err
 	}
 	_, err := meter.RegisterCallback(func(_ context.Context, o metric.Observer) error {
-		for key, s := range cache.snapshot() {
+		h.collected.Store(true)
+		for key, s := range h.series.snapshot() {
+			s.durations.flush()
 			switch {
 			case key.operation == opSend:
 				o.ObserveInt64(sent, s.messages.Load(), s.attributes)

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync/atomic"
 	"time"
 
 	"go.opentelemetry.io/otel/attribute"
@@ -28,10 +29,10 @@ type hooks struct {
 	sampledOnly    bool
 	series         seriesCache
 	maxHeaderBytes int
+	collected      atomic.Bool // metrics have been collected at least once
 
-	operationDuration, processDuration metric.Float64Histogram
-	retries, failures, takeovers       metric.Int64Counter
-	lastFailure                        metric.Float64Gauge
+	retries, failures, takeovers metric.Int64Counter
+	lastFailure                  metric.Float64Gauge
 }
 
 func newHooks(opts cap.Options, cfg Config, meter metric.Meter) (*hooks, error) {
@@ -64,30 +65,30 @@ func newHooks(opts cap.Options, cfg Config, meter metric.Meter) (*hooks, error) 
 		series: seriesCache{
 			common:    append([]attribute.KeyValue{semconv.MessagingSystemKey.String(system)}, cfg.Attributes...),
 			maxTopics: cfg.MaxTopics, topics: map[string]bool{}, series: map[seriesKey]*series{},
+			operationDuration: histogram("messaging.client.operation.duration", "Time to store a message in the outbox or to send a batch."),
+			processDuration:   histogram("messaging.process.duration", "Time of one attempt of a handler."),
 		},
-		operationDuration: histogram("messaging.client.operation.duration", "Time to store a message in the outbox or to send a batch."),
-		processDuration:   histogram("messaging.process.duration", "Time of one attempt of a handler."),
-		retries:           counter("gocap.retries", "Failed attempts that were stored for a retry."),
-		failures:          counter("gocap.failures", "Messages that failed permanently."),
-		takeovers:         counter("gocap.takeovers", "Messages taken over because they had no live owner."),
+		retries:   counter("gocap.retries", "Failed attempts that were stored for a retry."),
+		failures:  counter("gocap.failures", "Messages that failed permanently."),
+		takeovers: counter("gocap.takeovers", "Messages taken over because they had no live owner."),
 	}
 	if h.w3c {
 		h.propagator = propagation.NewCompositeTextMapPropagator(propagation.TraceContext{}, propagation.Baggage{})
 	}
-	return h, errors.Join(append(errs, registerCounters(meter, &h.series))...)
+	return h, errors.Join(append(errs, h.registerCounters(meter))...)
 }
 
 // create traces the write to the outbox, and stores its context in the headers.
 func (h *hooks) create(ctx context.Context, m *transport.Message) func(error) {
 	start := time.Now()
-	if !trace.SpanContextFromContext(ctx).IsValid() {
+	if h.mayHaveContext(m) && !trace.SpanContextFromContext(ctx).IsValid() {
 		ctx = h.extract(ctx, m) // a forwarded message continues its trace
 	}
 	s := h.series.get(seriesKey{operation: opCreate, topic: m.Topic})
 	ctx, span := h.startSpan(ctx, s, m)
-	h.inject(ctx, m)
+	h.inject(ctx, span.SpanContext(), m)
 	return func(err error) {
-		h.operationDuration.Record(ctx, time.Since(start).Seconds(), h.withError(s, err).record...)
+		h.recordDuration(ctx, span, h.withError(s, err), start)
 		endSpan(span, err)
 	}
 }
@@ -99,7 +100,7 @@ func (h *hooks) send(ctx context.Context, msgs []*transport.Message) (context.Co
 	s := h.series.get(seriesKey{operation: opSend, topic: msgs[0].Topic}) // a batch has one topic
 	spans := make([]trace.Span, len(msgs))
 	for i, m := range msgs {
-		if h.w3c && isUnsampled(m.Headers["traceparent"]) {
+		if h.w3c && isUnsampled(m.Headers[headerTraceparent]) {
 			continue
 		}
 		parent := h.extract(ctx, m)
@@ -126,7 +127,7 @@ func (h *hooks) send(ctx context.Context, msgs []*transport.Message) (context.Co
 			}
 		}
 		s.messages.Add(confirmed)
-		h.operationDuration.Record(ctx, time.Since(start).Seconds(), batch.record...)
+		h.bufferDuration(batch, start)
 	}
 }
 
@@ -145,7 +146,7 @@ func (h *hooks) process(ctx context.Context, info cap.Info) (context.Context, fu
 		case errors.Is(err, context.Canceled) && ctx.Err() != nil:
 			err = fmt.Errorf("%w (%w)", err, context.Cause(ctx)) // tells a timeout from a shutdown
 		}
-		h.processDuration.Record(ctx, time.Since(start).Seconds(), h.withError(s, err).record...)
+		h.recordDuration(ctx, span, h.withError(s, err), start)
 		endSpan(span, err)
 	}
 }
@@ -182,7 +183,7 @@ func (h *hooks) parked(ctx context.Context, group, topic, _ string) {
 func (h *hooks) failed(ctx context.Context, box storage.Box, group, topic string) {
 	s := h.series.get(seriesKey{box: box, group: group, topic: topic})
 	h.failures.Add(ctx, 1, s.attributes)
-	h.lastFailure.Record(ctx, float64(time.Now().Unix()), s.record...)
+	h.lastFailure.Record(ctx, float64(time.Now().Unix()), s.attributes)
 }
 
 func (h *hooks) takenOver(box storage.Box) func(context.Context, []*storage.Record) {

@@ -3,9 +3,11 @@ package capotel
 import (
 	"context"
 	"encoding/binary"
+	"encoding/hex"
 	"math/rand/v2"
 	"strings"
 
+	"go.opentelemetry.io/otel/baggage"
 	"go.opentelemetry.io/otel/propagation"
 	"go.opentelemetry.io/otel/trace"
 
@@ -13,12 +15,44 @@ import (
 	"github.com/capbus/gocap/transport"
 )
 
-// inject stores the trace context and baggage of ctx in the message's headers.
-func (h *hooks) inject(ctx context.Context, m *transport.Message) {
-	if h.sampledOnly && !trace.SpanContextFromContext(ctx).IsSampled() {
+// Headers of the W3C propagators.
+const (
+	headerTraceparent = "traceparent"
+	headerBaggage     = "baggage"
+)
+
+const traceparentLength = 55
+
+// inject stores the baggage of ctx and its span's context in the message's headers.
+func (h *hooks) inject(ctx context.Context, span trace.SpanContext, m *transport.Message) {
+	carrier := boundedCarrier{MapCarrier: m.Headers, maxBytes: h.maxHeaderBytes}
+	omitSpan := h.sampledOnly && !span.IsSampled()
+	if h.w3c && span.TraceState().Len() == 0 && baggage.FromContext(ctx).Len() == 0 {
+		// The usual case needs one header, at half the cost of the propagators.
+		if span.IsValid() && !omitSpan {
+			carrier.Set(headerTraceparent, traceparent(span))
+		}
+		return
+	}
+	if omitSpan {
 		ctx = trace.ContextWithSpanContext(ctx, trace.SpanContext{})
 	}
-	h.propagator.Inject(ctx, boundedCarrier{MapCarrier: m.Headers, maxBytes: h.maxHeaderBytes})
+	h.propagator.Inject(ctx, carrier)
+}
+
+// traceparent formats version 0 of the W3C header.
+func traceparent(span trace.SpanContext) string {
+	traceID, spanID := span.TraceID(), span.SpanID()
+	flags := span.TraceFlags() & (trace.FlagsSampled | trace.FlagsRandom)
+	text := append(make([]byte, 0, traceparentLength), "00-"...)
+	text = append(hex.AppendEncode(text, traceID[:]), '-')
+	text = append(hex.AppendEncode(text, spanID[:]), '-')
+	return string(hex.AppendEncode(text, []byte{byte(flags)}))
+}
+
+// mayHaveContext reports whether extract could find anything in the message's headers.
+func (h *hooks) mayHaveContext(m *transport.Message) bool {
+	return !h.w3c || m.Headers[headerTraceparent] != "" || m.Headers[headerBaggage] != ""
 }
 
 // extract returns ctx with the message's trace context. The engines' contexts inherit
@@ -33,8 +67,8 @@ func (h *hooks) extract(ctx context.Context, m *transport.Message) context.Conte
 
 // isUnsampled reports whether a traceparent header certainly has no sampled flag, which is
 // cheaper than parsing it.
-func isUnsampled(traceparent string) bool {
-	return traceparent == "" || len(traceparent) == 55 && strings.IndexByte("02468ace", traceparent[54]) >= 0
+func isUnsampled(header string) bool {
+	return header == "" || len(header) == traceparentLength && strings.IndexByte("02468ace", header[traceparentLength-1]) >= 0
 }
 
 // withUnsampledTrace replaces the context that Config.SampledOnly has left out. Without

@@ -28,7 +28,7 @@ func RunOtel(ctx context.Context, args []string) error {
 // otelOverhead runs from publishers to handlers. The baseline is a bus without
 // instrumentation.
 func otelOverhead(o options) []scenario {
-	plain := func(*site, *cap.Bus) error { return nil }
+	plain := func(context.Context, *site, *cap.Bus) error { return nil }
 	row := func(name string, messages int, w otelWork) scenario {
 		return scenario{
 			stage: "OpenTelemetry, " + name, storage: "postgres", transport: "rabbitmq " + o.queue,
@@ -55,13 +55,13 @@ type otelWork struct {
 }
 
 // addFixedTraceparent shows what carrying a W3C header costs without any instrumentation.
-func addFixedTraceparent(_ *site, bus *cap.Bus) error {
+func addFixedTraceparent(_ context.Context, _ *site, bus *cap.Bus) error {
 	return bus.AddTrace(&processor.Trace{Publish: func(_ context.Context, m *cap.Message) {
 		m.Headers["traceparent"] = "00-0123456789abcdef0123456789abcdef-0123456789abcdef-00"
 	}}, nil)
 }
 
-func otelBus(w otelWork, instrument func(*site, *cap.Bus) error) setup {
+func otelBus(w otelWork, instrument func(context.Context, *site, *cap.Bus) error) setup {
 	return func(ctx context.Context, s *site) (func(context.Context) (measure, error), error) {
 		e, perTx := postgresEngine(), w.perTx
 		store, err := e.open(ctx, s)
@@ -84,7 +84,7 @@ func otelBus(w otelWork, instrument func(*site, *cap.Bus) error) setup {
 		o.DefaultGroupName = s.group()
 		bus, err := cap.New(o)
 		if err == nil {
-			err = instrument(s, bus)
+			err = instrument(ctx, s, bus)
 		}
 		if err != nil {
 			return nil, err
@@ -114,13 +114,14 @@ func otelBus(w otelWork, instrument func(*site, *cap.Bus) error) setup {
 	}
 }
 
-func withOtel(cfg capotel.Config) func(*site, *cap.Bus) error {
-	return func(s *site, bus *cap.Bus) error { return s.instrument(bus, cfg) }
+func withOtel(cfg capotel.Config) func(context.Context, *site, *cap.Bus) error {
+	return func(ctx context.Context, s *site, bus *cap.Bus) error { return s.instrument(ctx, bus, cfg) }
 }
 
 // instrument uses the SDK, but exports nothing. Gauges cost time per collection, not
-// per message, so one collection is timed separately at the end.
-func (s *site) instrument(bus *cap.Bus, cfg capotel.Config) error {
+// per message, so metrics are collected only before the first turn, which puts capotel
+// in its steady state, and after the last, where the collection is timed.
+func (s *site) instrument(ctx context.Context, bus *cap.Bus, cfg capotel.Config) error {
 	reader := sdkmetric.NewManualReader()
 	traces := sdktrace.NewTracerProvider(sdktrace.WithBatcher(tracetest.NewNoopExporter()),
 		sdktrace.WithSampler(sdktrace.ParentBased(sdktrace.TraceIDRatioBased(0.01))))
@@ -131,6 +132,8 @@ func (s *site) instrument(bus *cap.Bus, cfg capotel.Config) error {
 		return err
 	})
 	cfg.TracerProvider, cfg.MeterProvider = traces, sdkmetric.NewMeterProvider(sdkmetric.WithReader(reader))
-	_, err := capotel.Instrument(bus, cfg)
-	return err
+	if _, err := capotel.Instrument(bus, cfg); err != nil {
+		return err
+	}
+	return reader.Collect(ctx, &metricdata.ResourceMetrics{})
 }

@@ -1,0 +1,61 @@
+package capotel
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"go.opentelemetry.io/otel/metric"
+	"go.opentelemetry.io/otel/trace"
+)
+
+// durationBatch is the size of a series' buffer.
+const durationBatch = 64
+
+// durations records one series of a histogram in batches. Between database calls, the SDK's
+// code is rarely in the CPU's caches, so a batch costs much less than its values one by one.
+type durations struct {
+	histogram metric.Float64Histogram
+	options   []metric.RecordOption
+
+	mu      sync.Mutex
+	seconds []float64
+}
+
+// recordDuration records the time since start. The duration of a sampled span skips the
+// buffer, because it may become an exemplar, which is taken from the context.
+func (h *hooks) recordDuration(ctx context.Context, span trace.Span, s *series, start time.Time) {
+	if !span.SpanContext().IsSampled() {
+		h.bufferDuration(s, start)
+		return
+	}
+	s.durations.histogram.Record(ctx, time.Since(start).Seconds(), s.durations.options...)
+}
+
+// bufferDuration records the time since start without an exemplar. Buffering starts with the
+// first collection, which shows that buffers get flushed: the SDK never calls a callback whose
+// instruments are all dropped by views.
+func (h *hooks) bufferDuration(s *series, start time.Time) {
+	seconds, d := time.Since(start).Seconds(), &s.durations
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.seconds = append(d.seconds, seconds)
+	if len(d.seconds) >= durationBatch || !h.collected.Load() {
+		d.flushLocked()
+	}
+}
+
+func (d *durations) flush() {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.flushLocked()
+}
+
+func (d *durations) flushLocked() {
+	ctx := context.Background() //nolint:forbidigo // the values belong to no sampled trace
+	batch := d.seconds
+	d.seconds = batch[:0]
+	for _, seconds := range batch {
+		d.histogram.Record(ctx, seconds, d.options...)
+	}
+}
