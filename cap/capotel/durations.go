@@ -51,8 +51,9 @@ func (d *durations) flush() {
 	d.flushLocked()
 }
 
+//nolint:contextcheck // the caller's span must not become the exemplar of other messages
 func (d *durations) flushLocked() {
-	ctx := context.Background() //nolint:forbidigo // the values belong to no sampled trace
+	ctx := context.Background() //nolint:forbidigo // as above
 	batch := d.seconds
 	d.seconds = batch[:0]
 	for _, seconds := range batch {
