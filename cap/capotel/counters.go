@@ -20,10 +20,10 @@ func (h *hooks) registerCounters(meter metric.Meter) error {
 	if err := errors.Join(sentErr, consumedErr); err != nil {
 		return err
 	}
-	_, err := meter.RegisterCallback(func(_ context.Context, o metric.Observer) error {
+	_, err := meter.RegisterCallback(func(ctx context.Context, o metric.Observer) error {
 		h.collected.Store(true)
 		for key, s := range h.series.snapshot() {
-			s.durations.flush()
+			s.durations.flush(ctx)
 			switch {
 			case key.operation == opSend:
 				o.ObserveInt64(sent, s.messages.Load(), s.attributes)

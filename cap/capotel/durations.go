@@ -26,7 +26,7 @@ type durations struct {
 // buffer, because it may become an exemplar, which is taken from the context.
 func (h *hooks) recordDuration(ctx context.Context, span trace.Span, s *series, start time.Time) {
 	if !span.SpanContext().IsSampled() {
-		h.bufferDuration(s, start)
+		h.bufferDuration(ctx, s, start)
 		return
 	}
 	s.durations.histogram.Record(ctx, time.Since(start).Seconds(), s.durations.options...)
@@ -35,25 +35,26 @@ func (h *hooks) recordDuration(ctx context.Context, span trace.Span, s *series, 
 // bufferDuration records the time since start without an exemplar. Buffering starts with the
 // first collection, which shows that buffers get flushed: the SDK never calls a callback whose
 // instruments are all dropped by views.
-func (h *hooks) bufferDuration(s *series, start time.Time) {
+func (h *hooks) bufferDuration(ctx context.Context, s *series, start time.Time) {
 	seconds, d := time.Since(start).Seconds(), &s.durations
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.seconds = append(d.seconds, seconds)
 	if len(d.seconds) >= durationBatch || !h.collected.Load() {
-		d.flushLocked()
+		d.flushLocked(ctx)
 	}
 }
 
-func (d *durations) flush() {
+func (d *durations) flush(ctx context.Context) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.flushLocked()
+	d.flushLocked(ctx)
 }
 
-//nolint:contextcheck // the caller's span must not become the exemplar of other messages
-func (d *durations) flushLocked() {
-	ctx := context.Background() //nolint:forbidigo // as above
+func (d *durations) flushLocked(ctx context.Context) {
+	if trace.SpanContextFromContext(ctx).IsSampled() { // it would become the exemplar of other messages
+		ctx = trace.ContextWithSpanContext(ctx, trace.SpanContext{})
+	}
 	batch := d.seconds
 	d.seconds = batch[:0]
 	for _, seconds := range batch {

@@ -127,7 +127,7 @@ func (h *hooks) send(ctx context.Context, msgs []*transport.Message) (context.Co
 			}
 		}
 		s.messages.Add(confirmed)
-		h.bufferDuration(batch, start)
+		h.bufferDuration(ctx, batch, start)
 	}
 }
 

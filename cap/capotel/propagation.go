@@ -28,7 +28,7 @@ func (h *hooks) inject(ctx context.Context, span trace.SpanContext, m *transport
 	carrier := boundedCarrier{MapCarrier: m.Headers, maxBytes: h.maxHeaderBytes}
 	omitSpan := h.sampledOnly && !span.IsSampled()
 	if h.w3c && span.TraceState().Len() == 0 && baggage.FromContext(ctx).Len() == 0 {
-		// The usual case needs one header, at half the cost of the propagators.
+		// The usual case needs one header, which is cheaper to write without the propagators.
 		if span.IsValid() && !omitSpan {
 			carrier.Set(headerTraceparent, traceparent(span))
 		}
