@@ -121,7 +121,7 @@ func (e entry) String() string {
 		add("p99 %.2f ms", e.P99/1000)
 	}
 	if e.RatioToRaw > 0 {
-		add("ratio %.2f", e.RatioToRaw)
+		add("ratio %.3f", e.RatioToRaw)
 	}
 	if e.RatioLow < e.RatioHigh {
 		add("95%% interval %.3f to %.3f", e.RatioLow, e.RatioHigh)
