@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"strings"
 	"testing"
 
 	"go.opentelemetry.io/otel/propagation"
@@ -11,6 +12,7 @@ import (
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/cap/capotel"
+	"github.com/capbus/gocap/internal/wire"
 	"github.com/capbus/gocap/processor"
 )
 
@@ -61,5 +63,37 @@ func TestDefaultHeadersEqualThoseOfTheW3CPropagators(t *testing.T) {
 		if got := publishedHeaders(ctx, t, capotel.Config{SampledOnly: true}); !maps.Equal(got, want) {
 			t.Errorf("with SampledOnly, a request with %v publishes %v, want %v", incoming, got, want)
 		}
+	}
+}
+
+func TestAForwardedMessageKeepsItsOwnBaggage(t *testing.T) {
+	t.Parallel()
+	ctx := propagation.Baggage{}.Extract(t.Context(), propagation.MapCarrier{"baggage": "tenant=forwarder"})
+	if got := publishedHeaders(ctx, t, capotel.Config{}, cap.WithHeader("baggage", "tenant=acme")); got["baggage"] != "tenant=acme" {
+		t.Errorf("the message is forwarded with %v", got)
+	}
+}
+
+func TestAForwardedMessageContinuesTheTraceOfACustomPropagator(t *testing.T) {
+	t.Parallel()
+	s := newService(t, options(), capotel.Config{Propagator: prefixedPropagator{}})
+	must(t, s.Publish(t.Context(), cap.NoTx, "order", 1, cap.WithHeader("x-traceparent", sampled)))
+	if got := s.spans(t, "create order", 1)[0].Parent().TraceID().String(); got != traceID {
+		t.Errorf("the message is forwarded in trace %s", got)
+	}
+}
+
+func TestATraceparentThatDoesNotFitIsLeftOut(t *testing.T) {
+	t.Parallel()
+	var headers map[string]string
+	opts := options()
+	opts.MaxHeaderBytes = 1024
+	opts.SendTrace = &processor.Trace{Publish: func(_ context.Context, m *cap.Message) {
+		headers = m.Headers
+		headers["padding"] = strings.Repeat("x", opts.MaxHeaderBytes-wire.Size(headers)-len("padding"))
+	}}
+	must(t, newService(t, opts, capotel.Config{}).Publish(t.Context(), cap.NoTx, "order", 1))
+	if headers["padding"] == "" || headers["traceparent"] != "" {
+		t.Errorf("headers: %v", headers)
 	}
 }
