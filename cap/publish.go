@@ -5,16 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"reflect"
-	"strings"
 	"time"
-	"unicode/utf8"
 
 	"github.com/capbus/gocap/internal/clip"
-	"github.com/capbus/gocap/internal/ids"
-	"github.com/capbus/gocap/internal/wire"
 	"github.com/capbus/gocap/processor"
 	"github.com/capbus/gocap/storage"
-	"github.com/capbus/gocap/transport"
 )
 
 // Tx is the caller's transaction. With gormstore it is a *gorm.DB in a transaction, a
@@ -102,19 +97,20 @@ func (b *Bus) publish(ctx context.Context, tx Tx, msgs []Outgoing) (err error) {
 		tx = carried
 	}
 	owner := b.owner()
-	recs := make([]*storage.Record, len(msgs))
-	written := processor.Written{Owner: owner}
-	var traces publishTraces
-	defer func() { traces.end(ctx, b.log, err) }()
+	recs, drafts := make([]*storage.Record, len(msgs)), make([]Message, len(msgs))
 	for i, m := range msgs {
-		rec, err := b.record(ctx, m, owner, &traces)
-		if err != nil && len(msgs) > 1 {
-			err = fmt.Errorf("message %d (%.255s): %w", i, m.Topic, err)
+		if recs[i], drafts[i], err = b.draft(m, owner); err != nil {
+			return messageError(msgs, i, err)
 		}
-		if err != nil {
-			return err
+	}
+	if done := b.tracePublish(ctx, drafts); done != nil {
+		defer b.log.Guard(ctx, "Publishing", func() { done(err) })
+	}
+	written := processor.Written{Owner: owner}
+	for i, rec := range recs {
+		if rec.Headers, err = b.encodeHeaders(&drafts[i]); err != nil {
+			return messageError(msgs, i, err)
 		}
-		recs[i] = rec
 		switch wait := untilDue(rec); {
 		case wait > 0:
 			b.expect(wait)
@@ -141,6 +137,14 @@ func (b *Bus) publish(ctx context.Context, tx Tx, msgs []Outgoing) (err error) {
 	}
 	b.watch(w, written)
 	return nil
+}
+
+// messageError names the message of a batch that caused err.
+func messageError(msgs []Outgoing, i int, err error) error {
+	if len(msgs) == 1 {
+		return err
+	}
+	return fmt.Errorf("message %d (%.255s): %w", i, msgs[i].Topic, err)
 }
 
 // untilDue estimates when to poll for a record. The database's clock decides when it
@@ -186,147 +190,6 @@ func (b *Bus) writer(ctx context.Context, tx Tx) (storage.Writer, error) {
 		given = fmt.Sprintf("a nil %T", tx)
 	}
 	return nil, fmt.Errorf("%w: the transaction is %s, and the context carries none; give the transaction, or cap.NoTx to publish without one", ErrNoTx, given)
-}
-
-// record checks a message and makes its row.
-func (b *Bus) record(ctx context.Context, m Outgoing, owner int64, traces *publishTraces) (*storage.Record, error) {
-	topic := m.Topic
-	if b.opts.TopicNamePrefix != "" && topic != "" {
-		topic = b.opts.TopicNamePrefix + "." + topic
-	}
-	if err := b.checkTopic(topic); err != nil {
-		return nil, err
-	}
-	o := publishOptions{id: ids.New()}
-	for _, opt := range m.Opts {
-		if opt == nil {
-			return nil, errors.New("a PublishOption is nil")
-		}
-		opt(&o)
-	}
-	if o.delay > 0 && !o.dueAt.IsZero() {
-		o.fail("WithDelay and WithDueAt exclude each other")
-	}
-	if o.key != "" && (o.delay > 0 || !o.dueAt.IsZero()) {
-		o.fail("WithKey excludes WithDelay and WithDueAt: one delayed message would hold up all that follow with its key")
-	}
-	if len(o.headers) > b.opts.MaxHeaders {
-		o.fail("message has %d headers; at most %d are allowed (Options.MaxHeaders)", len(o.headers), b.opts.MaxHeaders)
-	}
-	if len(o.errs) > 0 {
-		return nil, errors.Join(o.errs...)
-	}
-	if o.codec == nil {
-		o.codec = b.opts.Codec
-	}
-	body, err := b.encode(m.Msg, o.codec)
-	if err != nil {
-		return nil, err
-	}
-	b.adviseOnBody(m, body)
-	headers := o.headersOf(topic, typeName(m.Msg), time.Now())
-	if err := b.tracePublish(ctx, traces, &transport.Message{ID: o.id.String(), Topic: topic, Headers: headers, Body: body}); err != nil {
-		return nil, err
-	}
-	if n := wire.Size(headers); n > b.opts.MaxHeaderBytes {
-		return nil, fmt.Errorf("headers have %d bytes, names and values together; at most %d are allowed (Options.MaxHeaderBytes)", n, b.opts.MaxHeaderBytes)
-	}
-	if v, ok := b.opts.Transport.(transport.Validator); ok {
-		if err := v.Validate(&transport.Message{ID: headers[transport.HeaderID], Topic: topic, Headers: headers, Body: body}); err != nil {
-			return nil, fmt.Errorf("transport %s: %w", b.traits().Name, err)
-		}
-	}
-	return &storage.Record{
-		ID: o.id, GivenID: o.given, Version: b.opts.Version, Topic: topic, Owner: owner,
-		Headers: wire.EncodeHeaders(headers), Body: body, Delay: o.delay, DueAt: o.dueAt, Key: o.key,
-	}, nil
-}
-
-// tracePublish lets the hook add headers, and checks them.
-func (b *Bus) tracePublish(ctx context.Context, traces *publishTraces, m *transport.Message) error {
-	if b.opts.SendTrace == nil {
-		return nil
-	}
-	processor.TracePublish(ctx, b.opts.SendTrace, b.log, m)
-	traces.begin(ctx, b.log, b.opts.SendTrace, m)
-	for key, value := range m.Headers {
-		if err := checkHeader(key, value); err != nil {
-			return fmt.Errorf("trace hook Publish: %w", err)
-		}
-	}
-	return nil
-}
-
-func (b *Bus) checkTopic(topic string) error {
-	if err := transport.CheckTopic(topic); err != nil {
-		return err
-	}
-	if b.opts.Transport == nil {
-		return nil
-	}
-	if t := b.traits(); t.MaxTopic > 0 && len(topic) > t.MaxTopic {
-		return fmt.Errorf("topic has %d bytes; transport %s allows %d", len(topic), t.Name, t.MaxTopic)
-	}
-	return nil
-}
-
-// encode makes the body. A panic of a type's own encoder is an error.
-func (b *Bus) encode(msg any, codec transport.Codec) (body []byte, err error) {
-	defer func() {
-		if p := recover(); p != nil {
-			err = fmt.Errorf("encode %T: panic: %v", msg, p)
-		}
-	}()
-	switch m := msg.(type) {
-	case *Message, Message:
-		return nil, fmt.Errorf("%T is not a value to publish; to pass a message on, give json.RawMessage(m.Body)", msg)
-	case wire.Raw:
-		body = m.Body
-	default:
-		body, err = codec.Encode(msg)
-	}
-	if err != nil {
-		return nil, fmt.Errorf("encode %T: %w", msg, err)
-	}
-	limit, by := b.opts.MaxBodySize, "Options.MaxBodySize"
-	if b.opts.Transport != nil {
-		if t := b.traits(); t.MaxMessage > 0 && t.MaxMessage < limit {
-			limit, by = t.MaxMessage, "transport "+t.Name
-		}
-	}
-	if len(body) > limit {
-		return nil, fmt.Errorf("body has %d bytes; at most %d are allowed (%s)", len(body), limit, by)
-	}
-	return body, nil
-}
-
-func checkHeader(key, value string) error {
-	switch {
-	case key == "" || len(key) > transport.MaxTopicBytes:
-		return fmt.Errorf("a header name has %d bytes; 1 to %d are allowed", len(key), transport.MaxTopicBytes)
-	case !utf8.ValidString(key) || !utf8.ValidString(value) || strings.IndexByte(key, 0) >= 0 || strings.IndexByte(value, 0) >= 0:
-		return fmt.Errorf("header %q is not valid UTF-8 without NUL", key)
-	}
-	return nil
-}
-
-// typeName is the name of the value's type without its package.
-func typeName(v any) string {
-	if v == nil {
-		return ""
-	}
-	if raw, ok := v.(wire.Raw); ok {
-		return raw.Type
-	}
-	t := reflect.TypeOf(v)
-	for t.Kind() == reflect.Pointer {
-		t = t.Elem()
-	}
-	name := t.Name()
-	if i := strings.IndexByte(name, '['); i > 0 {
-		name = name[:i] // type arguments carry package paths
-	}
-	return name
 }
 
 // isNil reports whether v is nil or a nil pointer in an interface.

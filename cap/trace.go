@@ -35,18 +35,13 @@ func joinSendTraces(log *ratelog.Logger, outer, inner *processor.Trace) *process
 		return cmp.Or(outer, inner)
 	}
 	return &processor.Trace{
-		Publish: join2(outer.Publish, inner.Publish),
-		Publishing: func(ctx context.Context, m *Message) func(error) {
-			var traces publishTraces
-			traces.begin(ctx, log, outer, m)
-			traces.begin(ctx, log, inner, m)
-			return func(err error) { traces.end(ctx, log, err) }
-		},
-		Send:      nest(log, "Send", outer.Send, inner.Send),
-		Settled:   join3(outer.Settled, inner.Settled),
-		TakenOver: join2(outer.TakenOver, inner.TakenOver),
-		Breaker:   join2(outer.Breaker, inner.Breaker),
-		Collected: join3(outer.Collected, inner.Collected),
+		Publish:    join2(outer.Publish, inner.Publish),
+		Publishing: nestPublishing(log, outer.Publishing, inner.Publishing),
+		Send:       nest(log, "Send", outer.Send, inner.Send),
+		Settled:    join3(outer.Settled, inner.Settled),
+		TakenOver:  join2(outer.TakenOver, inner.TakenOver),
+		Breaker:    join2(outer.Breaker, inner.Breaker),
+		Collected:  join3(outer.Collected, inner.Collected),
 	}
 }
 
@@ -126,22 +121,39 @@ func nest[In, Result any](log *ratelog.Logger, name string, outer, inner aroundH
 	}
 }
 
-// publishTraces collects the completion callbacks of the Publishing hook.
-type publishTraces []func(error)
-
-func (p *publishTraces) begin(ctx context.Context, log *ratelog.Logger, t *processor.Trace, m *Message) {
-	if t.Publishing == nil {
-		return
-	}
-	log.Guard(ctx, "Publishing", func() {
-		if done := t.Publishing(ctx, m); done != nil {
-			*p = append(*p, done)
+// nestPublishing is nest for hooks that return no context.
+func nestPublishing(log *ratelog.Logger, outer, inner publishingHook) publishingHook {
+	around := func(hook publishingHook) aroundHook[[]*Message, error] {
+		if hook == nil {
+			return nil
 		}
-	})
+		return func(ctx context.Context, msgs []*Message) (context.Context, func(error)) {
+			return ctx, hook(ctx, msgs)
+		}
+	}
+	both := nest(log, "Publishing", around(outer), around(inner))
+	return func(ctx context.Context, msgs []*Message) func(error) {
+		_, done := both(ctx, msgs)
+		return done
+	}
 }
 
-func (p *publishTraces) end(ctx context.Context, log *ratelog.Logger, err error) {
-	for _, done := range slices.Backward(*p) {
-		log.Guard(ctx, "Publishing", func() { done(err) })
+type publishingHook = func(context.Context, []*Message) func(error)
+
+// tracePublish lets the hooks add headers, and returns the callback of Publishing, if any.
+// The hooks get copies, which share only the header maps and bodies with drafts.
+func (b *Bus) tracePublish(ctx context.Context, drafts []Message) (done func(error)) {
+	hooks := b.opts.SendTrace
+	if hooks == nil {
+		return nil
 	}
+	copies, msgs := slices.Clone(drafts), make([]*Message, len(drafts))
+	for i := range copies {
+		msgs[i] = &copies[i]
+		processor.TracePublish(ctx, hooks, b.log, msgs[i])
+	}
+	if hooks.Publishing != nil {
+		b.log.Guard(ctx, "Publishing", func() { done = hooks.Publishing(ctx, msgs) })
+	}
+	return done
 }

@@ -15,9 +15,10 @@ type Trace struct {
 	// Publish is called for each message, in order, before it is stored. It may add to
 	// m.Headers, which are validated afterwards.
 	Publish func(ctx context.Context, m *transport.Message)
-	// Publishing is like Publish and is called after it. done, if not nil, receives the
-	// result of storing the message. The caller's transaction may still roll back.
-	Publishing func(ctx context.Context, m *transport.Message) (done func(err error))
+	// Publishing is called after Publish, once for all messages that are stored together, and
+	// may also add headers. done, if not nil, receives the result of storing them. The caller's
+	// transaction may still roll back.
+	Publishing func(ctx context.Context, msgs []*transport.Message) (done func(err error))
 	// Send is called before a batch is sent, and returns the context for the send. done,
 	// if not nil, receives one result per message; nil means confirmed.
 	Send func(ctx context.Context, msgs []*transport.Message) (sending context.Context, done func(errs []error))

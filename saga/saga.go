@@ -122,7 +122,7 @@ func beginTrace(ctx context.Context, bus *cap.Bus, topic, run string) map[string
 			hooks.Publish(ctx, m)
 		}
 		if hooks.Publishing != nil {
-			if done := hooks.Publishing(ctx, m); done != nil {
+			if done := hooks.Publishing(ctx, []*cap.Message{m}); done != nil {
 				done(nil)
 			}
 		}

@@ -67,7 +67,7 @@ type series struct {
 	span       []trace.SpanStartOption
 	attributes metric.MeasurementOption
 
-	messages  atomic.Int64 // sent or consumed; see registerCounters
+	messages  atomic.Int64 // published, sent or consumed; see registerCounters
 	durations durations
 }
 
@@ -77,6 +77,8 @@ type seriesCache struct {
 	common                             []attribute.KeyValue
 	maxTopics                          int
 	operationDuration, processDuration metric.Float64Histogram
+
+	lastProcess atomic.Pointer[series]
 
 	mu     sync.RWMutex
 	topics map[string]bool
@@ -98,6 +100,16 @@ func (c *seriesCache) get(key seriesKey) *series {
 		c.topics[key.topic], c.series[key] = true, c.build(key)
 	}
 	return c.series[key]
+}
+
+// getProcess is get for a handler. Consecutive messages often share their series.
+func (c *seriesCache) getProcess(topic, group string) *series {
+	s := c.lastProcess.Load()
+	if s == nil || s.key.topic != topic || s.key.group != group {
+		s = c.get(seriesKey{operation: opProcess, topic: topic, group: group})
+		c.lastProcess.Store(s)
+	}
+	return s
 }
 
 func (c *seriesCache) snapshot() map[seriesKey]*series {

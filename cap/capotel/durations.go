@@ -29,7 +29,7 @@ func (h *hooks) recordDuration(ctx context.Context, span trace.Span, s *series, 
 		h.bufferDuration(ctx, s, start)
 		return
 	}
-	s.durations.histogram.Record(ctx, time.Since(start).Seconds(), s.durations.options...)
+	s.durations.histogram.Record(trace.ContextWithSpan(ctx, span), time.Since(start).Seconds(), s.durations.options...)
 }
 
 // bufferDuration records the time since start without an exemplar. Buffering starts with the

@@ -65,7 +65,7 @@ func newHooks(opts cap.Options, cfg Config, meter metric.Meter) (*hooks, error) 
 		series: seriesCache{
 			common:    append([]attribute.KeyValue{semconv.MessagingSystemKey.String(system)}, cfg.Attributes...),
 			maxTopics: cfg.MaxTopics, topics: map[string]bool{}, series: map[seriesKey]*series{},
-			operationDuration: histogram("messaging.client.operation.duration", "Time to store a message in the outbox or to send a batch."),
+			operationDuration: histogram("messaging.client.operation.duration", "Time to store messages in the outbox or to send a batch."),
 			processDuration:   histogram("messaging.process.duration", "Time of one attempt of a handler."),
 		},
 		retries:   counter("gocap.retries", "Failed attempts that were stored for a retry."),
@@ -76,21 +76,6 @@ func newHooks(opts cap.Options, cfg Config, meter metric.Meter) (*hooks, error) 
 		h.propagator = propagation.NewCompositeTextMapPropagator(propagation.TraceContext{}, propagation.Baggage{})
 	}
 	return h, errors.Join(append(errs, h.registerCounters(meter))...)
-}
-
-// create traces the write to the outbox, and stores its context in the headers.
-func (h *hooks) create(ctx context.Context, m *transport.Message) func(error) {
-	start := time.Now()
-	if h.mayHaveContext(m) && !trace.SpanContextFromContext(ctx).IsValid() {
-		ctx = h.extract(ctx, m) // a forwarded message continues its trace
-	}
-	s := h.series.get(seriesKey{operation: opCreate, topic: m.Topic})
-	ctx, span := h.startSpan(ctx, s, m)
-	h.inject(ctx, span.SpanContext(), m)
-	return func(err error) {
-		h.recordDuration(ctx, span, h.withError(s, err), start)
-		endSpan(span, err)
-	}
 }
 
 // send traces a batch. Its messages belong to different traces, so each sampled one
@@ -134,7 +119,7 @@ func (h *hooks) send(ctx context.Context, msgs []*transport.Message) (context.Co
 // process traces one attempt of a handler.
 func (h *hooks) process(ctx context.Context, info cap.Info) (context.Context, func(error)) {
 	start := time.Now()
-	s := h.series.get(seriesKey{operation: opProcess, topic: info.Message.Topic, group: info.Group})
+	s := h.series.getProcess(info.Message.Topic, info.Group)
 	ctx, span := h.startProcessSpan(h.extract(ctx, info.Message), s, info)
 	s.messages.Add(1)
 	return ctx, func(err error) {

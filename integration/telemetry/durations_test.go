@@ -2,7 +2,6 @@ package telemetry
 
 import (
 	"context"
-	"slices"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -56,7 +55,8 @@ func startWithReaders(t *testing.T, providerOptions ...sdkmetric.Option) *cap.Bu
 
 func TestEachCollectionHasAllDurations(t *testing.T) {
 	t.Parallel()
-	dropCounters := sdkmetric.NewView(sdkmetric.Instrument{Name: "messaging.client.*.messages"}, sdkmetric.Stream{Aggregation: sdkmetric.AggregationDrop{}})
+	dropCounters := sdkmetric.NewView(sdkmetric.Instrument{Kind: sdkmetric.InstrumentKindObservableCounter},
+		sdkmetric.Stream{Aggregation: sdkmetric.AggregationDrop{}})
 	for name, views := range map[string][]sdkmetric.View{"all metrics": nil, "counters dropped": {dropCounters}} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -116,7 +116,9 @@ func TestDurationsDoNotPileUpWhenCollectionsStop(t *testing.T) {
 		histograms(t.Context(), t, reader)
 		recorded.Store(0)
 		const messages = 640
-		must(t, bus.PublishMany(request(t.Context(), unsampled, "acme"), cap.NoTx, slices.Repeat([]cap.Outgoing{{Topic: "order", Msg: 1}}, messages)...))
+		for range messages {
+			must(t, bus.Publish(request(t.Context(), unsampled, "acme"), cap.NoTx, "order", 1))
+		}
 		captest.Drain(t, bus)
 		if got := recorded.Load(); got < 2*messages {
 			t.Errorf("the SDK has received %d durations, want those of creating and processing %d messages", got, messages)

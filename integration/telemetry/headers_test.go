@@ -22,8 +22,8 @@ func publishedHeaders(ctx context.Context, t *testing.T, cfg capotel.Config, pub
 	t.Helper()
 	var headers map[string]string
 	opts := options()
-	opts.SendTrace = &processor.Trace{Publishing: func(_ context.Context, m *cap.Message) func(error) {
-		headers = maps.Clone(m.Headers)
+	opts.SendTrace = &processor.Trace{Publishing: func(_ context.Context, msgs []*cap.Message) func(error) {
+		headers = maps.Clone(msgs[0].Headers)
 		return nil
 	}}
 	bus, err := cap.New(opts)

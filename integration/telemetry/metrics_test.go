@@ -41,6 +41,7 @@ func TestMetricsOfEachOutcome(t *testing.T) {
 		time.Sleep(time.Minute)
 		s.wantMetrics(t, map[string]float64{
 			`messaging_client_operation_duration_seconds_count "slow" "create"`: 3,
+			`gocap_published_total "slow"`:                                      3,
 			`messaging_client_sent_messages_total "slow" bus="main"`:            2,
 			`messaging_client_consumed_messages_total "failing"`:                3,
 			`messaging_process_duration_seconds_sum "slow"`:                     4,

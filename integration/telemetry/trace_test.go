@@ -235,7 +235,10 @@ func TestAFailedPublishEndsAllItsSpans(t *testing.T) {
 			t.Errorf("status %v, want an error", span.Status())
 		}
 	}
-	s.wantMetrics(t, map[string]float64{`messaging_client_operation_duration_seconds_count error_type="_OTHER"`: 2})
+	s.wantMetrics(t, map[string]float64{
+		`messaging_client_operation_duration_seconds_count error_type="_OTHER"`: 1,
+		`gocap_published_total error_type="_OTHER"`:                             2,
+	})
 }
 
 func TestOwnHooksRunAndOversizedBaggageIsLeftOut(t *testing.T) {

@@ -33,18 +33,20 @@ func (t *Trace) handle(ctx context.Context, log *ratelog.Logger, info Info) (con
 	if t == nil || t.Handle == nil {
 		return ctx, none
 	}
-	handling, done := ctx, none
-	log.Guard(ctx, "Handle", func() {
-		if c, f := t.Handle(ctx, info); f != nil {
-			handling, done = c, f
-		} else {
-			handling = c
-		}
-	})
-	if handling == nil {
-		handling = ctx
+	handling, done := t.begin(ctx, log, info)
+	if done == nil {
+		return handling, none
 	}
 	return handling, func(err error) { log.Guard(ctx, "Handle", func() { done(err) }) }
+}
+
+// begin calls the hook Handle. It is apart from handle so that done does not move to the heap.
+func (t *Trace) begin(ctx context.Context, log *ratelog.Logger, info Info) (handling context.Context, done func(err error)) {
+	log.Guard(ctx, "Handle", func() { handling, done = t.Handle(ctx, info) })
+	if handling == nil {
+		return ctx, done
+	}
+	return handling, done
 }
 
 // GuardedTakenOver returns the TakenOver hook, guarded against panics, or nil.

@@ -9,7 +9,7 @@ import (
 
 // EncodeHeaders returns the headers as a JSON object, keys sorted.
 func EncodeHeaders(h map[string]string) []byte {
-	if b := encodePlain(h); b != nil {
+	if b := EncodePlain(h); b != nil {
 		return b
 	}
 	b, err := json.Marshal(h)
@@ -19,14 +19,17 @@ func EncodeHeaders(h map[string]string) []byte {
 	return b
 }
 
-// encodePlain is EncodeHeaders where no character needs an escape, as in nearly
-// all messages; else nil.
-func encodePlain(h map[string]string) []byte {
+// maxName is the longest valid header name, in bytes.
+const maxName = 255
+
+// EncodePlain is EncodeHeaders for the usual headers, which are valid without a further check:
+// printable ASCII that needs no escape, with names of 1 to 255 bytes. For others it returns nil.
+func EncodePlain(h map[string]string) []byte {
 	var few [16]string
 	keys := few[:0]
 	size := 2
 	for k, v := range h {
-		if escaped(k) || escaped(v) {
+		if k == "" || len(k) > maxName || escaped(k) || escaped(v) {
 			return nil
 		}
 		keys = append(keys, k)

@@ -1,0 +1,157 @@
+package cap
+
+import (
+	"errors"
+	"fmt"
+	"reflect"
+	"strings"
+	"time"
+	"unicode/utf8"
+
+	"github.com/capbus/gocap/internal/ids"
+	"github.com/capbus/gocap/internal/wire"
+	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/transport"
+)
+
+// draft checks a message and returns its row without headers, because hooks may still add to
+// those of the returned message.
+func (b *Bus) draft(m Outgoing, owner int64) (*storage.Record, Message, error) {
+	topic := m.Topic
+	if b.opts.TopicNamePrefix != "" && topic != "" {
+		topic = b.opts.TopicNamePrefix + "." + topic
+	}
+	if err := b.checkTopic(topic); err != nil {
+		return nil, Message{}, err
+	}
+	o := publishOptions{id: ids.New()}
+	for _, opt := range m.Opts {
+		if opt == nil {
+			return nil, Message{}, errors.New("a PublishOption is nil")
+		}
+		opt(&o)
+	}
+	if o.delay > 0 && !o.dueAt.IsZero() {
+		o.fail("WithDelay and WithDueAt exclude each other")
+	}
+	if o.key != "" && (o.delay > 0 || !o.dueAt.IsZero()) {
+		o.fail("WithKey excludes WithDelay and WithDueAt: one delayed message would hold up all that follow with its key")
+	}
+	if len(o.headers) > b.opts.MaxHeaders {
+		o.fail("message has %d headers; at most %d are allowed (Options.MaxHeaders)", len(o.headers), b.opts.MaxHeaders)
+	}
+	if len(o.errs) > 0 {
+		return nil, Message{}, errors.Join(o.errs...)
+	}
+	if o.codec == nil {
+		o.codec = b.opts.Codec
+	}
+	body, err := b.encode(m.Msg, o.codec)
+	if err != nil {
+		return nil, Message{}, err
+	}
+	b.adviseOnBody(m, body)
+	headers := o.headersOf(topic, typeName(m.Msg), time.Now())
+	rec := &storage.Record{
+		ID: o.id, GivenID: o.given, Version: b.opts.Version, Topic: topic, Owner: owner,
+		Body: body, Delay: o.delay, DueAt: o.dueAt, Key: o.key,
+	}
+	return rec, Message{ID: headers[transport.HeaderID], Topic: topic, Headers: headers, Body: body}, nil
+}
+
+// encodeHeaders checks the final headers of a message, and returns them as they are stored.
+func (b *Bus) encodeHeaders(m *Message) ([]byte, error) {
+	encoded := wire.EncodePlain(m.Headers)
+	if encoded == nil && b.opts.SendTrace != nil { // plain headers are valid, and so are those of options
+		for key, value := range m.Headers {
+			if err := checkHeader(key, value); err != nil {
+				return nil, fmt.Errorf("trace hook Publish: %w", err)
+			}
+		}
+	}
+	if n := wire.Size(m.Headers); n > b.opts.MaxHeaderBytes {
+		return nil, fmt.Errorf("headers have %d bytes, names and values together; at most %d are allowed (Options.MaxHeaderBytes)", n, b.opts.MaxHeaderBytes)
+	}
+	if v, ok := b.opts.Transport.(transport.Validator); ok {
+		m.ID = m.Headers[transport.HeaderID]
+		if err := v.Validate(m); err != nil {
+			return nil, fmt.Errorf("transport %s: %w", b.traits().Name, err)
+		}
+	}
+	if encoded == nil {
+		encoded = wire.EncodeHeaders(m.Headers)
+	}
+	return encoded, nil
+}
+
+func (b *Bus) checkTopic(topic string) error {
+	if err := transport.CheckTopic(topic); err != nil {
+		return err
+	}
+	if b.opts.Transport == nil {
+		return nil
+	}
+	if t := b.traits(); t.MaxTopic > 0 && len(topic) > t.MaxTopic {
+		return fmt.Errorf("topic has %d bytes; transport %s allows %d", len(topic), t.Name, t.MaxTopic)
+	}
+	return nil
+}
+
+// encode makes the body. A panic of a type's own encoder is an error.
+func (b *Bus) encode(msg any, codec transport.Codec) (body []byte, err error) {
+	defer func() {
+		if p := recover(); p != nil {
+			err = fmt.Errorf("encode %T: panic: %v", msg, p)
+		}
+	}()
+	switch m := msg.(type) {
+	case *Message, Message:
+		return nil, fmt.Errorf("%T is not a value to publish; to pass a message on, give json.RawMessage(m.Body)", msg)
+	case wire.Raw:
+		body = m.Body
+	default:
+		body, err = codec.Encode(msg)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("encode %T: %w", msg, err)
+	}
+	limit, by := b.opts.MaxBodySize, "Options.MaxBodySize"
+	if b.opts.Transport != nil {
+		if t := b.traits(); t.MaxMessage > 0 && t.MaxMessage < limit {
+			limit, by = t.MaxMessage, "transport "+t.Name
+		}
+	}
+	if len(body) > limit {
+		return nil, fmt.Errorf("body has %d bytes; at most %d are allowed (%s)", len(body), limit, by)
+	}
+	return body, nil
+}
+
+func checkHeader(key, value string) error {
+	switch {
+	case key == "" || len(key) > transport.MaxTopicBytes:
+		return fmt.Errorf("a header name has %d bytes; 1 to %d are allowed", len(key), transport.MaxTopicBytes)
+	case !utf8.ValidString(key) || !utf8.ValidString(value) || strings.IndexByte(key, 0) >= 0 || strings.IndexByte(value, 0) >= 0:
+		return fmt.Errorf("header %q is not valid UTF-8 without NUL", key)
+	}
+	return nil
+}
+
+// typeName is the name of the value's type without its package.
+func typeName(v any) string {
+	if v == nil {
+		return ""
+	}
+	if raw, ok := v.(wire.Raw); ok {
+		return raw.Type
+	}
+	t := reflect.TypeOf(v)
+	for t.Kind() == reflect.Pointer {
+		t = t.Elem()
+	}
+	name := t.Name()
+	if i := strings.IndexByte(name, '['); i > 0 {
+		name = name[:i] // type arguments carry package paths
+	}
+	return name
+}
