@@ -51,6 +51,9 @@ func TestHeadersAddedByPublishingAreChecked(t *testing.T) {
 		{longest + "n", "x", false},
 		{"nul", "\x00", false},
 		{"utf8", "\xff", false},
+		{transport.HeaderID, "other", false},
+		{transport.HeaderTopic, "other", false},
+		{transport.HeaderKey, "other", false},
 		{"large", strings.Repeat("x", 1024), false},
 	} {
 		var result error
@@ -60,7 +63,7 @@ func TestHeadersAddedByPublishingAreChecked(t *testing.T) {
 				return func(err error) { result = err }
 			},
 		}})
-		err := r.PublishMany(t.Context(), cap.NoTx, cap.Outgoing{Topic: "a", Msg: 1}, cap.Outgoing{Topic: "b", Msg: 2})
+		err := r.PublishMany(t.Context(), cap.NoTx, cap.Outgoing{Topic: "a", Msg: 1}, cap.Outgoing{Topic: "b", Msg: 2, Opts: []cap.PublishOption{cap.WithKey("k")}})
 		rows := r.store.Records(storage.Outbox)
 		if !c.valid {
 			if err == nil || !strings.Contains(err.Error(), "message 1 (b)") || !errors.Is(err, result) || len(rows) != 0 {
@@ -74,6 +77,14 @@ func TestHeadersAddedByPublishingAreChecked(t *testing.T) {
 		if stored, err := wire.DecodeHeaders(rows[1].Headers); err != nil || stored[c.name] != c.value {
 			t.Errorf("header %q: stored %v, %v", c.name, stored, err)
 		}
+	}
+}
+
+func TestAHookMayAddAKeyHeader(t *testing.T) {
+	t.Parallel()
+	r := newRig(t, cap.Options{SendTrace: &processor.Trace{Publish: func(_ context.Context, m *cap.Message) { m.Headers[transport.HeaderKey] = "k" }}})
+	if err := r.Publish(t.Context(), cap.NoTx, "order", 1); err != nil {
+		t.Error(err)
 	}
 }
 
@@ -92,16 +103,18 @@ func TestAPublishHookCannotReplaceAMessage(t *testing.T) {
 	}
 }
 
-// refusingTransport refuses every message, and names its id.
+// refusingTransport refuses every message, and names its header "tenant".
 type refusingTransport struct{ transport.Transport }
 
-func (refusingTransport) Validate(m *transport.Message) error { return errors.New("refused " + m.ID) }
+func (refusingTransport) Validate(m *transport.Message) error {
+	return errors.New("refused " + m.Headers["tenant"])
+}
 
 func TestTheTransportValidatesAMessageAfterTheHooks(t *testing.T) {
 	t.Parallel()
 	r := newRig(t, cap.Options{
 		Transport: refusingTransport{memqueue.New(memqueue.Config{})},
-		SendTrace: &processor.Trace{Publish: func(_ context.Context, m *cap.Message) { m.Headers[transport.HeaderID] = "from-hook" }},
+		SendTrace: &processor.Trace{Publish: func(_ context.Context, m *cap.Message) { m.Headers["tenant"] = "from-hook" }},
 	})
 	err := r.Publish(t.Context(), cap.NoTx, "order", 1)
 	if rows := r.store.Records(storage.Outbox); err == nil || !strings.Contains(err.Error(), "refused from-hook") || len(rows) != 0 {

@@ -108,7 +108,7 @@ func (b *Bus) publish(ctx context.Context, tx Tx, msgs []Outgoing) (err error) {
 	}
 	written := processor.Written{Owner: owner}
 	for i, rec := range recs {
-		if rec.Headers, err = b.encodeHeaders(&drafts[i]); err != nil {
+		if rec.Headers, err = b.encodeHeaders(&drafts[i], rec.Key); err != nil {
 			return messageError(msgs, i, err)
 		}
 		switch wait := untilDue(rec); {

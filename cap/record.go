@@ -60,20 +60,17 @@ func (b *Bus) draft(m Outgoing, owner int64) (*storage.Record, Message, error) {
 }
 
 // encodeHeaders checks the final headers of a message, and returns them as they are stored.
-func (b *Bus) encodeHeaders(m *Message) ([]byte, error) {
+func (b *Bus) encodeHeaders(m *Message, key string) ([]byte, error) {
 	encoded := wire.EncodePlain(m.Headers)
-	if encoded == nil && b.opts.SendTrace != nil { // plain headers are valid, and so are those of options
-		for key, value := range m.Headers {
-			if err := checkHeader(key, value); err != nil {
-				return nil, fmt.Errorf("trace hook Publish: %w", err)
-			}
+	if b.opts.SendTrace != nil { // the headers of options are already checked
+		if err := checkAfterHooks(m, key, encoded != nil); err != nil {
+			return nil, fmt.Errorf("trace hook Publish or Publishing: %w", err)
 		}
 	}
 	if n := wire.Size(m.Headers); n > b.opts.MaxHeaderBytes {
 		return nil, fmt.Errorf("headers have %d bytes, names and values together; at most %d are allowed (Options.MaxHeaderBytes)", n, b.opts.MaxHeaderBytes)
 	}
 	if v, ok := b.opts.Transport.(transport.Validator); ok {
-		m.ID = m.Headers[transport.HeaderID]
 		if err := v.Validate(m); err != nil {
 			return nil, fmt.Errorf("transport %s: %w", b.traits().Name, err)
 		}
@@ -82,6 +79,27 @@ func (b *Bus) encodeHeaders(m *Message) ([]byte, error) {
 		encoded = wire.EncodeHeaders(m.Headers)
 	}
 	return encoded, nil
+}
+
+// checkAfterHooks refuses invalid headers, and those that no longer agree with the message's row.
+// With another id, for example, a receiver could drop the message as a duplicate.
+func checkAfterHooks(m *Message, key string, plain bool) error {
+	for _, h := range [...]struct{ name, want string }{
+		{transport.HeaderID, m.ID}, {transport.HeaderTopic, m.Topic}, {transport.HeaderKey, key},
+	} {
+		if h.want != "" && m.Headers[h.name] != h.want {
+			return fmt.Errorf("header %s is set by the framework and must not be changed", h.name)
+		}
+	}
+	if plain {
+		return nil
+	}
+	for name, value := range m.Headers {
+		if err := checkHeader(name, value); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func (b *Bus) checkTopic(topic string) error {
