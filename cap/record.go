@@ -61,14 +61,14 @@ func (b *Bus) draft(m Outgoing, owner int64) (*storage.Record, Message, error) {
 
 // encodeHeaders checks the final headers of a message, and returns them as they are stored.
 func (b *Bus) encodeHeaders(m *Message, key string) ([]byte, error) {
+	if n := wire.Size(m.Headers); n > b.opts.MaxHeaderBytes {
+		return nil, fmt.Errorf("headers have %d bytes, names and values together; at most %d are allowed (Options.MaxHeaderBytes)", n, b.opts.MaxHeaderBytes)
+	}
 	encoded := wire.EncodePlain(m.Headers)
 	if b.opts.SendTrace != nil { // the headers of options are already checked
 		if err := checkAfterHooks(m, key, encoded != nil); err != nil {
 			return nil, fmt.Errorf("trace hook Publish or Publishing: %w", err)
 		}
-	}
-	if n := wire.Size(m.Headers); n > b.opts.MaxHeaderBytes {
-		return nil, fmt.Errorf("headers have %d bytes, names and values together; at most %d are allowed (Options.MaxHeaderBytes)", n, b.opts.MaxHeaderBytes)
 	}
 	if v, ok := b.opts.Transport.(transport.Validator); ok {
 		if err := v.Validate(m); err != nil {

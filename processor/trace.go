@@ -13,7 +13,8 @@ import (
 // They must not modify their arguments unless noted. A panic is logged and ignored.
 type Trace struct {
 	// Publish is called for each message, in order, before it is stored. It may add to
-	// m.Headers, which are validated afterwards. Changing the id, topic or key is an error.
+	// m.Headers, which are validated afterwards. Changing the header of the id, topic or
+	// key makes the call fail.
 	Publish func(ctx context.Context, m *transport.Message)
 	// Publishing is called after Publish, once for all messages that are stored together, and
 	// may also add headers. done, if not nil, receives the result of storing them. The caller's

@@ -19,7 +19,8 @@ func EncodeHeaders(h map[string]string) []byte {
 	return b
 }
 
-// maxName is the longest valid header name, in bytes.
+// maxName is the longest valid header name, in bytes. It repeats transport.MaxTopicBytes,
+// which this package may not import.
 const maxName = 255
 
 // EncodePlain is EncodeHeaders for the usual headers, which are valid without a further check:
