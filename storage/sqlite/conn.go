@@ -11,33 +11,6 @@ import (
 	"github.com/capbus/gocap/storage/gormstore"
 )
 
-// connector makes connections that notice when SQLite ends a transaction by
-// itself.
-type connector struct {
-	driver driver.Driver
-	dsn    string
-	begin  string // how transactions begin
-}
-
-// Connect implements driver.Connector.
-func (c connector) Connect(ctx context.Context) (driver.Conn, error) {
-	if err := ctx.Err(); err != nil {
-		return nil, err
-	}
-	raw, err := c.driver.Open(c.dsn)
-	if err != nil {
-		return nil, err
-	}
-	inner, ok := raw.(driverConn)
-	if !ok {
-		return nil, errors.Join(fmt.Errorf("sqlite: unsupported driver connection %T", raw), raw.Close())
-	}
-	return &conn{driverConn: inner, begin: c.begin}, nil
-}
-
-// Driver implements driver.Connector.
-func (c connector) Driver() driver.Driver { return c.driver }
-
 // driverConn is what database/sql finds in a connection of the driver. To pass
 // on less would change how it uses the connection: without SessionResetter and
 // Validator, for one, it would drop the connection after a cancelled transaction.
@@ -170,12 +143,21 @@ func (c *conn) rows(inner driver.Rows, err error) (driver.Rows, error) {
 // is the text that gormstore asks with.
 const probe = "BEGIN DEFERRED"
 
+// Primary result codes of SQLite.
+const (
+	codeError = 1 // SQLITE_ERROR
+	codeBusy  = 5 // SQLITE_BUSY
+)
+
+// hasCode reports whether err has the primary result code.
+func hasCode(err error, code int) bool {
+	var e interface{ Code() int }
+	return errors.As(err, &e) && e.Code()&0xff == code
+}
+
 // isGeneric tells SQLITE_ERROR: the reply to a begin inside a transaction, and
 // to a rollback outside of one.
-func isGeneric(err error) bool {
-	var e interface{ Code() int }
-	return errors.As(err, &e) && e.Code()&0xff == 1
-}
+func isGeneric(err error) bool { return hasCode(err, codeError) }
 
 // errInTx is SQLite's answer to a begin inside a transaction, where it need not
 // be asked.
@@ -186,7 +168,7 @@ type inTxError struct{}
 func (inTxError) Error() string { return "sqlite: cannot start a transaction within a transaction" }
 
 // Code is SQLITE_ERROR.
-func (inTxError) Code() int { return 1 }
+func (inTxError) Code() int { return codeError }
 
 // check is called before a statement.
 func (c *conn) check(ctx context.Context) error {

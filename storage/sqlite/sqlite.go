@@ -134,7 +134,7 @@ func openDB(path string, cfg Config, conns int, reading bool) (*sql.DB, error) {
 	if reading {
 		begin = beginToRead
 	}
-	db := sql.OpenDB(connector{plain.Driver(), dsn(path, cfg, reading), begin})
+	db := sql.OpenDB(connector{plain.Driver(), dsn(path, cfg, reading), begin, cfg.BusyTimeout})
 	if err := plain.Close(); err != nil {
 		return nil, errors.Join(err, db.Close())
 	}
