@@ -30,7 +30,7 @@ func (t *Tracker) migrate(ctx context.Context) error {
 			failed = errors.Join(failed, err) // harmless if another instance was faster
 		}
 		if columns, err = t.readColumns(ctx); failed != nil && len(columns) == 0 {
-			return fmt.Errorf("creating the table failed; run the SQL of gormtracker.Schema as a user with DDL rights: %w", failed)
+			return fmt.Errorf("creating the table failed: %w; if this user lacks DDL rights, run the SQL of gormtracker.Schema as one that has them", failed)
 		}
 	}
 	if err != nil {
