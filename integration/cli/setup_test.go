@@ -170,6 +170,45 @@ func TestDoctorShowsABrokerOutage(t *testing.T) {
 	s.waitFor("doctor", "none reports a problem")
 }
 
+func TestDoctorFindsAHeldSQLiteWriteLock(t *testing.T) {
+	t.Parallel()
+	testenv.Slow(t)
+	s := shell{t: t, dsn: harness.NewDSN(t, "sqlite")}
+	s.run(0, "migrate up")
+	tx := harness.OpenStore(t, "sqlite", s.dsn, 1).DB().Begin()
+	harness.Must(t, tx.Error)
+	o := s.try("doctor --timeout 1h")
+	harness.Must(t, tx.Rollback().Error)
+	o.has("warning schema other connections have kept the write lock for 5s", "End the open transaction")
+	s.run(0, "doctor").has("ok schema")
+}
+
+func TestAnEmptyResultHintsAtAMistypedName(t *testing.T) {
+	t.Parallel()
+	const hint = "No message matches"
+	reject := func(context.Context, int) error { return subscribe.Reject(nil) }
+	s := startService(t, "sqlite", newQueue(), subscribe.To("order", reject, subscribe.Group("billing")))
+	id := s.publish("order", 1)
+	s.waitIdle()
+	for _, command := range []string{"list", "export", "failures --json", "retry --dry-run", "delete --dry-run"} {
+		for filter, wantHint := range map[string]bool{
+			"--group biling": true, "--topic oder": true, "--message-id nope": true,
+			"--group billing": false, "--until 1d": false,
+		} {
+			o := s.run(0, command+" "+filter)
+			if strings.Contains(o.stderr, hint) != wantHint || strings.Contains(o.stdout, hint) {
+				t.Errorf("gocap %s %s: want a hint on stderr: %t; got %q and %q", command, filter, wantHint, o.stdout, o.stderr)
+			}
+		}
+	}
+	s.run(0, "retry --yes --group biling").has("Retried 0", hint)
+	s.run(0, "retry --yes --group billing").has("Retried 1")
+	s.run(0, "audit", id).has("No entry matches")
+	if s.run(0, "audit billing").contains("No entry matches") {
+		t.Error("audit prints the hint beside a matching entry")
+	}
+}
+
 func TestDoctorAdmitsUncountedFailures(t *testing.T) {
 	t.Parallel()
 	reject := func(context.Context, int) error { return subscribe.Reject(nil) }

@@ -118,6 +118,7 @@ func (a *app) runChange(ctx context.Context, db database, c *change, ids []strin
 		return err
 	}
 	if c.dryRun || planned.Done == 0 {
+		defer a.noteNoMatch(c.filter, planned.Done+planned.Refused)
 		return a.printChange(c, planned)
 	}
 	if !c.yes && (len(ids) == 0 || c.warning != "") {

@@ -13,6 +13,7 @@ import (
 	"github.com/capbus/gocap/operator"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore"
+	"github.com/capbus/gocap/storage/sqlite"
 )
 
 type severity string
@@ -144,12 +145,35 @@ func (d doctor) checkSchema(ctx context.Context) (findings []finding, err error)
 		findings = append(findings, problem(err.Error(), "Connect to the primary, as a user that may write."))
 	case err != nil:
 		return nil, err
+	case d.db.store.DB().Name() == "sqlite":
+		if findings, err = d.checkWriteLock(ctx); err != nil {
+			return nil, err
+		}
 	}
 	pending, err := d.db.store.PendingMigrations(ctx)
 	for _, m := range pending {
 		findings = append(findings, warning(fmt.Sprintf("migration %d, %s, is pending", m.Number, m.Name), "Run: gocap migrate up"))
 	}
 	return findings, err
+}
+
+// checkWriteLock waits for SQLite's write lock as long as a service does by default.
+// Store.Check does not wait for it, and a blocked instance cannot report its problem.
+func (d doctor) checkWriteLock(ctx context.Context) ([]finding, error) {
+	const sqliteBusy = 5
+	wait := sqlite.DefaultBusyTimeout
+	if deadline, ok := ctx.Deadline(); ok {
+		// SQLite's wait cannot be interrupted, and the other checks need time too.
+		wait = min(wait, time.Until(deadline)/2).Truncate(time.Millisecond)
+	}
+	probe := fmt.Sprintf("PRAGMA busy_timeout = %d; BEGIN IMMEDIATE; ROLLBACK", wait.Milliseconds())
+	_, err := d.db.store.DB().ConnPool.ExecContext(ctx, probe)
+	var cause interface{ Code() int }
+	if !errors.As(err, &cause) || cause.Code()&0xff != sqliteBusy {
+		return nil, err
+	}
+	return []finding{warning(fmt.Sprintf("other connections have kept the write lock for %v; nothing is published or handled while one holds it", wait),
+		"End the open transaction, for example in a sqlite3 shell, a frozen process or a slow handler.")}, nil
 }
 
 func (d doctor) checkInstances(ctx context.Context) (findings []finding, err error) {

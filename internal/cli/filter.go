@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"iter"
 	"slices"
@@ -41,6 +42,13 @@ func checkPeriod(f operator.Filter) error {
 		return exitf(ExitUsage, "--since (%s) must be before --until (%s)", formatTime(f.AddedFrom), formatTime(f.AddedBefore))
 	}
 	return nil
+}
+
+// noteNoMatch explains an empty result if a mistyped name or id may be the cause.
+func (a *app) noteNoMatch(f operator.Filter, matches int) {
+	if matches == 0 && cmp.Or(f.Topic, f.TopicPrefix, f.Group, f.Subscriber, f.MessageID, f.Key, f.CorrelationID, f.Version) != "" {
+		a.notef("No message matches. Names and ids must match exactly; 'gocap instances' lists the groups and topics in use.")
+	}
 }
 
 // perBox returns a copy of f for each box that it can match.

@@ -49,6 +49,7 @@ func (a *app) listCommand() *cobra.Command {
 			list = list[:*limit]
 			defer a.notef("More messages match; raise --limit, or use 'gocap export'.")
 		}
+		defer a.noteNoMatch(f, len(list))
 		t := table{{"MESSAGE ID", "BOX", "STATE", "TOPIC", "GROUP", "ADDED", "FAILURES", "LAST ERROR"}}
 		for _, m := range list {
 			t.add(m.MessageID, m.Box, m.State.String(), m.Topic, m.Group, formatTime(m.AddedAt), strconv.Itoa(m.Attempts), shorten(m.LastError))
@@ -81,6 +82,7 @@ func (a *app) exportCommand() *cobra.Command {
 	}
 	a.addFilterFlags(cmd, &f)
 	cmd.RunE = a.withDatabase(func(ctx context.Context, db database, _ []string) error {
+		exported := 0
 		for m, err := range db.messages(ctx, f, operator.Page{Limit: storage.MaxPage, Oldest: true, Content: true}) {
 			if err == nil {
 				err = a.printJSON(withBodyJSON(m))
@@ -88,7 +90,9 @@ func (a *app) exportCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
+			exported++
 		}
+		a.noteNoMatch(f, exported)
 		return nil
 	})
 	return cmd

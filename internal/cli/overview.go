@@ -71,6 +71,7 @@ func (a *app) failuresCommand() *cobra.Command {
 		if all.Partial {
 			defer a.notef("Only the newest failures were examined, so there may be more.")
 		}
+		defer a.noteNoMatch(f, len(all.Groups))
 		t := table{{"COUNT", "BOX", "TOPIC", "GROUP", "OLDEST", "EXAMPLE", "CAUSE"}}
 		for _, g := range all.Groups {
 			t.add(strconv.Itoa(g.Count), g.Newest.Box, g.Topic, g.Group, formatTime(g.Oldest), g.Newest.MessageID, g.Cause)
@@ -114,6 +115,9 @@ func (a *app) auditCommand() *cobra.Command {
 		entries, err := db.searchAudit(ctx, strings.Join(args, ""), *limit)
 		if err != nil {
 			return err
+		}
+		if len(entries) == 0 && len(args) > 0 {
+			defer a.notef("No entry matches. A change by filter does not record message ids; 'gocap audit' lists all changes.")
 		}
 		t := table{{"TIME", "ACTOR", "ACTION", "CHANGED", "REFUSED", "ERROR", "TARGET"}}
 		for _, e := range entries {
