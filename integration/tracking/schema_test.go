@@ -3,15 +3,19 @@ package tracking
 import (
 	"context"
 	"errors"
+	"path/filepath"
+	"regexp"
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	driver "github.com/go-sql-driver/mysql"
 	"gorm.io/gorm"
 
 	"github.com/capbus/gocap/idempotency"
 	"github.com/capbus/gocap/idempotency/gormtracker"
+	"github.com/capbus/gocap/storage/sqlite"
 )
 
 func nothing(context.Context) error { return nil }
@@ -38,6 +42,26 @@ func TestManyMigrateAtOnce(t *testing.T) {
 			t.Error(err)
 		}
 	})
+}
+
+func TestMigrateOnALockedFileGivesTheCauseBeforeTheRemedy(t *testing.T) {
+	t.Parallel()
+	path := filepath.Join(t.TempDir(), "cap.db")
+	open := func(busyTimeout time.Duration) *gorm.DB {
+		store, err := sqlite.Open(path, sqlite.Config{BusyTimeout: busyTimeout})
+		must(t, err)
+		t.Cleanup(func() { must(t, store.Close()) })
+		return store.DB()
+	}
+	db := open(10 * time.Millisecond)
+	writer := open(time.Minute).Begin()
+	must(t, writer.Error)
+	err := gormtracker.New(db, gormtracker.Config{}).Migrate(t.Context())
+	must(t, writer.Rollback().Error)
+	want := regexp.MustCompile(`(?s)creating the table failed: .*; if this user lacks DDL rights`)
+	if err == nil || !want.MatchString(err.Error()) {
+		t.Errorf("got %v, want a match of %s", err, want)
+	}
 }
 
 // A prefix and a schema that nobody could write without quotes.

@@ -157,15 +157,20 @@ func (d doctor) checkSchema(ctx context.Context) (findings []finding, err error)
 	return findings, err
 }
 
-// checkWriteLock waits for SQLite's write lock as long as a service does by default.
-// Store.Check does not wait for it, and a blocked instance cannot report its problem.
+// writeLockWait is a service's default wait, but at most half the remaining time:
+// SQLite's wait cannot be interrupted, and the other checks need time too.
+func writeLockWait(ctx context.Context) time.Duration {
+	if deadline, ok := ctx.Deadline(); ok {
+		return min(sqlite.DefaultBusyTimeout, time.Until(deadline)/2).Truncate(time.Millisecond)
+	}
+	return sqlite.DefaultBusyTimeout
+}
+
+// checkWriteLock waits for SQLite's write lock. Store.Check does not, and a blocked
+// instance cannot report its problem.
 func (d doctor) checkWriteLock(ctx context.Context) ([]finding, error) {
 	const sqliteBusy = 5
-	wait := sqlite.DefaultBusyTimeout
-	if deadline, ok := ctx.Deadline(); ok {
-		// SQLite's wait cannot be interrupted, and the other checks need time too.
-		wait = min(wait, time.Until(deadline)/2).Truncate(time.Millisecond)
-	}
+	wait := writeLockWait(ctx)
 	probe := fmt.Sprintf("PRAGMA busy_timeout = %d; BEGIN IMMEDIATE; ROLLBACK", wait.Milliseconds())
 	_, err := d.db.store.DB().ConnPool.ExecContext(ctx, probe)
 	var cause interface{ Code() int }
