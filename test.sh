@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs the tests and sets up the servers that they need (see docs/development.md).
+# Runs the tests and sets up the servers that they need (see CONTRIBUTING.md).
 #
 #   ./test.sh                          every adapter on its real server
 #   ./test.sh -full                    adds restarts, clusters, swarms, torture and -race
