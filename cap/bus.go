@@ -5,8 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"reflect"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/capbus/gocap"
 	"github.com/capbus/gocap/internal/advice"
@@ -224,3 +226,21 @@ func (b *Bus) lock(ctx context.Context) error {
 func (b *Bus) unlock() { <-b.life }
 
 var errNoTransport = errors.New("Options.Transport is required to start a bus; without one it can only publish")
+
+const (
+	maxBatch    = 1 << 20
+	maxDuration = 100 * 365 * 24 * time.Hour
+)
+
+// saturate lets the largest value of an option mean "no limit", without overflowing when
+// the engines add to it.
+func saturate(o *Options) {
+	for _, n := range []*int{&o.BatchSize, &o.SendWindow, &o.CollectorBatchSize} {
+		*n = min(*n, maxBatch)
+	}
+	for _, field := range reflect.ValueOf(o).Elem().Fields() {
+		if d, ok := field.Addr().Interface().(*time.Duration); ok {
+			*d = min(*d, maxDuration)
+		}
+	}
+}

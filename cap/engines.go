@@ -169,21 +169,7 @@ func (b *Bus) assemble(e *engines, subs []subscribe.Subscription) error {
 		return err
 	}
 	e.consumer = c.Consumer
-	e.handleRetry = processor.NewNeedRetry(processor.NeedRetryConfig{
-		Keeper: e.handling, Hand: e.consumer.Hand(), Taker: e.consumer, Log: b.log,
-		PollInterval: o.PollInterval, BatchSize: o.BatchSize, MaxBytes: engine.PollBytes(o.MaxInFlightBytes), Locked: o.UseStorageLock,
-		TakenOver: subscribe.TraceTakenOver(o.HandleTrace, b.log),
-		Behind:    e.consumer.SetBehind,
-	})
-	if !o.UseStorageLock { // only the holder of the lock would handle shared rows
-		e.consumer.Share(consumer.Sharing{MaxBacklog: o.MaxInboxBacklog, MaxOrderedBacklog: o.MaxOrderedBacklog, Poll: e.handleRetry.ExpectUnowned})
-	}
-	e.consumer.OnLater(e.handleRetry.Later)
-	e.handleOrder = processor.NewOrder(processor.OrderConfig{
-		Keeper: e.handling, Hand: e.consumer.Hand(), Taker: keyTaker{e.consumer, e.consumer.KeyRoom}, Log: b.log,
-		PollInterval: o.PollInterval, BatchSize: o.BatchSize, MaxBytes: engine.PollBytes(o.MaxInFlightBytes),
-	})
-	e.consumer.OnKeys(e.handleOrder)
+	b.pollInbox(e)
 	e.sender = &declaring{Transport: o.Transport, srcs: e.consumer.Sources()}
 	e.dispatcher, e.sendRetry = processor.NewDispatcher(processor.DispatcherConfig{
 		Transport: e.sender, Log: b.log, Policy: policy, Callback: b.callback(gocap.Publish),
@@ -196,7 +182,7 @@ func (b *Bus) assemble(e *engines, subs []subscribe.Subscription) error {
 		Storage: o.Storage, Log: b.log, Version: o.Version, Also: o.AlsoVersions,
 		Interval: o.CollectorCleaningInterval, BatchSize: o.CollectorBatchSize, Trace: o.SendTrace, Progress: e.sending.Progress(),
 	}
-	b.feedOtherVersions(e)
+	b.pollOtherVersions(e)
 	e.watchVersions = b.watchVersions
 	return nil
 }

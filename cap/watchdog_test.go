@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -12,6 +13,8 @@ import (
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/memstore"
 	"github.com/capbus/gocap/subscribe"
+	"github.com/capbus/gocap/transport"
+	"github.com/capbus/gocap/transport/memqueue"
 )
 
 const standsStill = "engine stalled"
@@ -199,4 +202,171 @@ func TestAHandlerThatRunsCountsAsMoving(t *testing.T) {
 			t.Error(err)
 		}
 	})
+}
+
+func TestNothingThatIsSlowOrIdleStandsStill(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		opts cap.Options
+		do   func(t *testing.T, r *rig)
+	}{
+		"idle":       {do: func(*testing.T, *rig) {}},
+		"broker":     {do: func(_ *testing.T, r *rig) { r.queue.Disconnect() }},
+		"blocked":    {opts: cap.Options{Transport: slow{memqueue.New(memqueue.Config{}), 59 * time.Second}}},
+		"slow reads": {opts: cap.Options{Storage: &slowStore{memstore.New(memstore.Config{}), 9 * time.Second}}},
+		"paused": {do: func(t *testing.T, r *rig) {
+			t.Helper()
+			if err := r.Pause("test"); err != nil {
+				t.Error(err)
+			}
+		}},
+		"handler": {},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			log := &lockedBuffer{}
+			opts := c.opts
+			opts.Logger, opts.PollInterval = logTo(log), 5*time.Second
+			r := &rig{store: memstore.New(memstore.Config{}), queue: memqueue.New(memqueue.Config{})}
+			if s, ok := opts.Transport.(slow); ok { // made in the bubble
+				opts.Transport = slow{r.queue, s.wait}
+			}
+			if s, ok := opts.Storage.(*slowStore); ok {
+				opts.Storage = &slowStore{r.store, s.wait}
+			}
+			var cut sync.Map
+			r = r.again(t, opts, subscribe.To("t", func(ctx context.Context, _ string) error {
+				select {
+				case <-time.After(50 * time.Minute):
+				case <-ctx.Done():
+					cut.Store(context.Cause(ctx).Error(), true)
+				}
+				return nil
+			}))
+			if err := r.Start(t.Context()); err != nil {
+				t.Fatal(err)
+			}
+			elapse(time.Second)
+			if c.do != nil {
+				c.do(t, r)
+			}
+			if name != "idle" {
+				for range 5 {
+					if err := r.Publish(t.Context(), cap.NoTx, "t", "m"); err != nil {
+						t.Fatal(err)
+					}
+				}
+			}
+			elapse(time.Hour)
+			if h := r.Health(t.Context()); !h.Alive {
+				t.Errorf("%s: %v", name, h.Reasons)
+			}
+			if s := log.String(); strings.Contains(s, standsStill) || strings.Contains(s, "lease lost") {
+				t.Errorf("%s: %s", name, s)
+			}
+			cut.Range(func(why, _ any) bool {
+				t.Errorf("%s: a handler was cut: %v", name, why)
+				return true
+			})
+			_ = r.Stop(t.Context()) // it cuts handlers
+			elapse(time.Minute)     // the slow calls end
+		})
+	}
+}
+
+// TestWhatIsPublishedWhileTheBrokerIsAwayIsAnyones: the number is given up when
+// the broker has been away for a FallbackWindow and nothing is in hand.
+func TestWhatIsPublishedWhileTheBrokerIsAwayIsAnyones(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r := running(t, cap.Options{})
+		r.queue.Disconnect()
+		publish := func() int64 {
+			t.Helper()
+			id := cap.NewID()
+			if err := r.Publish(t.Context(), cap.NoTx, "t", "m", cap.WithID(id)); err != nil {
+				t.Fatal(err)
+			}
+			for _, rec := range r.store.Records(storage.Outbox) {
+				if rec.ID.String() == id {
+					return rec.Owner
+				}
+			}
+			return -1
+		}
+		if publish() == 0 {
+			t.Error("published before as nobody's")
+		}
+		elapse(14 * time.Second)
+		if publish() == 0 {
+			t.Error("published within a FallbackWindow as nobody's")
+		}
+		elapse(4 * time.Second)
+		if h := r.Health(t.Context()); publish() != 0 || !h.Sending.Resting || h.Sending.Living || h.BrokerAway.IsZero() || h.OK || !h.Alive || !h.Ready {
+			t.Errorf("not given up: %+v", h)
+		}
+		r.queue.Reconnect()
+		elapse(3 * time.Second)
+		if h := r.Health(t.Context()); publish() == 0 || !h.Sending.Living || !h.OK {
+			t.Errorf("not taken up again: %+v", h)
+		}
+	})
+}
+
+// unanswered is a storage, or a transport, that does not answer at one place.
+func unanswered(ctx context.Context) error {
+	<-ctx.Done()
+	return ctx.Err()
+}
+
+type uncheckedStore struct{ *memstore.Store }
+
+func (uncheckedStore) Check(ctx context.Context) error { return unanswered(ctx) }
+
+type unjoinedStore struct{ *memstore.Store }
+
+func (unjoinedStore) Join(ctx context.Context, _ storage.Instance) (storage.Member, error) {
+	return nil, unanswered(ctx)
+}
+
+type undeclared struct{ *memqueue.Queue }
+
+func (undeclared) Declare(ctx context.Context, _ transport.Source) error { return unanswered(ctx) }
+
+// TestAStartThatGetsNoAnswerEnds, whatever time it has: a database must answer, a
+// broker may be away.
+func TestAStartThatGetsNoAnswerEnds(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		store storage.Storage
+		tr    transport.Transport
+		want  error
+		after time.Duration
+	}{
+		"check":   {uncheckedStore{memstore.New(memstore.Config{})}, memqueue.New(memqueue.Config{}), context.DeadlineExceeded, 10 * time.Second},
+		"join":    {unjoinedStore{memstore.New(memstore.Config{})}, memqueue.New(memqueue.Config{}), context.DeadlineExceeded, 3 * time.Second},
+		"declare": {memstore.New(memstore.Config{}), undeclared{memqueue.New(memqueue.Config{})}, nil, 10 * time.Second},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				bus, err := cap.New(cap.Options{
+					Storage: c.store, Transport: c.tr, Registry: &subscribe.Registry{}, FallbackWindow: 3 * time.Second,
+					Subscriptions: []subscribe.Subscription{subscribe.To("t", func(context.Context, string) error { return nil }, subscribe.Group("g"))},
+				})
+				if err != nil {
+					t.Fatal(err)
+				}
+				began := time.Now()
+				if err := bus.Start(context.WithoutCancel(t.Context())); !errors.Is(err, c.want) {
+					t.Error(err)
+				}
+				if took := time.Since(began).Truncate(time.Second); took != c.after {
+					t.Errorf("it took %s, want %s", took, c.after)
+				}
+				if err := bus.Stop(t.Context()); err != nil {
+					t.Error(err)
+				}
+			})
+		})
+	}
 }

@@ -1,0 +1,178 @@
+package cap_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/storage/memstore"
+	"github.com/capbus/gocap/subscribe"
+	"github.com/capbus/gocap/transport"
+)
+
+// TestSlowGroupHoldsUpNoOther: a topic whose consumers are slow, with a backlog
+// over the whole window, does not hold up the messages of another.
+func TestSlowGroupHoldsUpNoOther(t *testing.T) {
+	t.Parallel()
+	for name, limit := range map[string]time.Duration{"slow": time.Second, "hung": 24 * time.Hour} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				end := make(chan struct{})
+				quick := newJournal()
+				r := running(t, cap.Options{Concurrency: 2},
+					subscribe.To("slow", func(context.Context, string) error {
+						select {
+						case <-time.After(limit):
+						case <-end:
+						}
+						return nil
+					}, subscribe.Group("slow")),
+					subscribe.To("quick", quick.handler, subscribe.Group("quick")))
+				for i := range 6000 {
+					if err := r.Publish(t.Context(), cap.NoTx, "slow", fmt.Sprint(i)); err != nil {
+						t.Fatal(err)
+					}
+				}
+				elapse(5 * time.Second)
+				begun := time.Now()
+				for i := range 10 {
+					if err := r.Publish(t.Context(), cap.NoTx, "quick", fmt.Sprint(i)); err != nil {
+						t.Fatal(err)
+					}
+				}
+				for time.Since(begun) < time.Hour && len(quick.all()) < 10 {
+					elapse(100 * time.Millisecond)
+				}
+				if took := time.Since(begun); took > 2*time.Second {
+					t.Errorf("%d of 10 messages of the other topic were handled after %s", len(quick.all()), took)
+				}
+				close(end)
+			})
+		})
+	}
+}
+
+// TestOwedCallbacksHoldUpNoRetry: far more messages fail for good than callbacks can
+// be made for, and wait, due, in the table; another one of the same subscription has
+// its next attempt in time all the same.
+func TestOwedCallbacksHoldUpNoRetry(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var again time.Time
+		callbacks := 0
+		base := newRig(t, cap.Options{})
+		r := base.again(t, cap.Options{
+			Storage: &slowStore{base.store, 20 * time.Millisecond}, BatchSize: 10,
+			FailedThresholdCallback: func(context.Context, cap.FailedInfo) { callbacks++; pause(200 * time.Millisecond) },
+		}, subscribe.To("t", func(ctx context.Context, s string) error {
+			if s == "bad" {
+				return subscribe.Reject(errors.New("no"))
+			}
+			if info, _ := cap.InfoFromContext(ctx); info.Attempt == 2 {
+				again = time.Now()
+				return nil
+			}
+			return subscribe.RetryAfter(10*time.Second, errors.New("later"))
+		}, subscribe.Concurrency(20))).start(t)
+		for range 1000 {
+			if err := r.Publish(t.Context(), cap.NoTx, "t", "bad"); err != nil {
+				t.Fatal(err)
+			}
+		}
+		elapse(10 * time.Second)
+		begun, before := time.Now(), callbacks
+		if err := r.Publish(t.Context(), cap.NoTx, "t", "good"); err != nil {
+			t.Fatal(err)
+		}
+		elapse(20 * time.Second)
+		if d := again.Sub(begun); d < 10*time.Second || d > 12*time.Second {
+			t.Errorf("the second attempt came after %s, want 10 s", d)
+		}
+		if n := callbacks - before; n < 90 {
+			t.Errorf("%d callbacks in 20 s, want 100", n)
+		}
+	})
+}
+
+func TestAnUnstorableMessageBlocksNoOther(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		j := newJournal()
+		r, f := newRig(t, cap.Options{}).withFaults(t, cap.Options{Concurrency: 1}, subscribe.To("t", j.handler))
+		f.set(storage.ErrUnstorable, `Accept "bad"`)
+		r.start(t)
+		for _, body := range []string{"a", "bad", "b", "c"} {
+			mustDo(t, r.queue.InjectTo("test.v1", &transport.Message{ID: body, Topic: "t", Body: []byte(strconv.Quote(body))}))
+		}
+		elapse(45 * time.Second)
+		publishAll(t, r, "t", "d")
+		elapse(time.Second)
+		j.want(t, "a", "b", "c", "d")
+		wantHealth(t, "while it is refused", r.Health(t.Context()), false, true, true, "message bad")
+		f.clear()
+		elapse(time.Minute)
+		j.want(t, "a", "b", "c", "d", "bad")
+		wantHealth(t, "afterwards", r.Health(t.Context()), true, true, true)
+	})
+}
+
+func TestADamagedInboxRowFailsWithoutRunningItsHandler(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		j := newJournal()
+		r := running(t, cap.Options{}, subscribe.To("t", j.handler))
+		r.addUnmatched(t, "not JSON", `"m"`)
+		elapse(10 * time.Second)
+		j.want(t)
+		if rec := r.row(t, storage.Inbox); rec.State() != storage.StateFailed || !strings.Contains(rec.LastError, "stored headers") {
+			t.Errorf("the row is %s: %s", rec.State(), rec.LastError)
+		}
+	})
+}
+
+// probedStore binds transactions that do not announce their end, like a *sql.Tx.
+type probedStore struct{ *memstore.Store }
+
+func (probedStore) Bind(tx any) (storage.Writer, error) { return tx.(*probedTx), nil }
+
+type probedTx struct {
+	storage.Writer
+
+	ended func() bool
+}
+
+func (tx *probedTx) Ended() bool { return tx.ended() }
+func (tx *probedTx) TxKey() any  { return tx }
+
+// Asking a cancelled *sql.Tx whether it has ended blocks while its statement runs.
+func TestBlockedTransactionsDelayNoOtherMessage(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		j, base, statement := newJournal(), newRig(t, cap.Options{}), make(chan struct{})
+		defer close(statement)
+		r := base.again(t, cap.Options{Storage: probedStore{base.store}}, subscribe.To("t", j.handler)).start(t)
+		synctest.Wait()
+		for range 100 {
+			blocked := &probedTx{r.begin(t.Context(), t), func() bool { <-statement; return true }}
+			mustDo(t, r.Publish(t.Context(), blocked, "t", "cancelled"))
+		}
+		var committed atomic.Bool
+		tx := r.begin(t.Context(), t)
+		mustDo(t, r.Publish(t.Context(), &probedTx{tx, committed.Load}, "t", "committed"))
+		elapse(time.Millisecond)
+		mustDo(t, tx.Commit())
+		committed.Store(true)
+		elapse(10 * time.Millisecond)
+		j.want(t, "committed")
+		mustDo(t, r.Stop(t.Context()))
+	})
+}
