@@ -79,7 +79,7 @@ if [[ $packages == given ]]; then
 	bin/services "${test[@]}" || status=$?
 else
 	# shellcheck disable=SC2016 # the inner shell expands them
-	bin/services bash -c 'trap "exit 130" INT; bad=0; for m in go.mod integration/*/go.mod; do (cd "$(dirname "$m")" && "$@" ./...) || bad=1; done; exit "$bad"' \
+	bin/services bash -c 'trap "exit 130" INT; bad=0; for m in go.mod integration/go.mod; do (cd "$(dirname "$m")" && "$@" ./...) || bad=1; done; exit "$bad"' \
 		test.sh "${test[@]}" || status=$?
 fi
 if [[ -s $GOCAP_SKIP_LOG ]]; then

@@ -146,7 +146,7 @@ func indexTests(t *testing.T, root string) testIndex {
 		}
 		rel = filepath.ToSlash(rel)
 		if d.IsDir() {
-			if filepath.Dir(rel) == "integration" { // including the separate modules
+			if rel == "integration" { // a module of its own
 				return nil
 			}
 			return skipForeign(name, rel)

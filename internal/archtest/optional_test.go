@@ -28,7 +28,7 @@ func TestOptionalDependenciesAreNotLinked(t *testing.T) {
 		t.Fatalf("%s: %v", cmd, err)
 	}
 	for dependency, users := range allowed {
-		users = append(users, "examples/quickstart", "integration/")
+		users = append(users, "examples/quickstart")
 		if !strings.Contains(string(out), " "+dependency) {
 			t.Errorf("no package links %s; is the path still right?", dependency)
 		}

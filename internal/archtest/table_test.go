@@ -138,11 +138,10 @@ func table() []row {
 		adapter("idempotency/memtracker", "idempotency/trackertest"),
 		adapter("storage/gormstore/*", "storage/storagetest", modGorm),
 
-		// Programs, and tests across adapters. Nothing imports them.
+		// Programs. Nothing imports them.
 		{pkg: "cmd/*", ours: []string{"internal/cli"}, mods: []string{"*"}},
 		{pkg: "internal/cli", ours: []string{"*"}, mods: []string{"*"}},
 		{pkg: "examples/*", ours: []string{"*"}, mods: []string{"*"}},
-		{pkg: "integration/*", ours: []string{"*"}, mods: []string{"*"}},
 	}
 }
 
