@@ -131,10 +131,11 @@ func (t *Tx) Settle(ctx context.Context, m storage.Member, o storage.Outcome) er
 	if err := checkOutcome(o); err != nil {
 		return err
 	}
-	own, ok := m.(*member)
-	if !ok || own.s != t.s || !own.t.inbox {
-		return fmt.Errorf("memstore: record outcome of %v: %T is not an inbox member of this store", o.ID, m)
+	if isNil(m) {
+		return fmt.Errorf("memstore: record outcome of %v: the member is nil", o.ID)
 	}
+	// Only the number counts, as in the SQL storages, so that a member may be wrapped.
+	own := &member{s: t.s, t: t.s.inbox, number: m.Number()}
 	t.s.mu.Lock()
 	defer t.s.mu.Unlock()
 	if err := t.usable(ctx); err != nil {

@@ -187,3 +187,24 @@ func TestOnEndMayUseTheStore(t *testing.T) {
 		t.Errorf("commit: %v, rows seen when told: %d", err, seen)
 	}
 }
+
+func TestTxSettleIdentifiesAMemberByItsNumber(t *testing.T) {
+	t.Parallel()
+	type wrapped struct{ storage.Member }
+	s := memstore.New(memstore.Config{})
+	owner := join(t, s, storage.Inbox)
+	success := storage.Outcome{ID: accepted(t, owner).ID, Kind: storage.Succeed, After: time.Hour}
+	if err := begin(t, s).Settle(t.Context(), wrapped{join(t, s, storage.Inbox)}, success); !errors.Is(err, storage.ErrLost) {
+		t.Errorf("Settle for another member: %v, want ErrLost", err)
+	}
+	if err := begin(t, s).Settle(t.Context(), nil, success); err == nil {
+		t.Error("Settle without a member: no error")
+	}
+	tx := begin(t, s)
+	if err := errors.Join(tx.Settle(t.Context(), wrapped{owner}, success), tx.Commit()); err != nil {
+		t.Fatal(err)
+	}
+	if rec := s.Records(storage.Inbox)[0]; rec.Status != storage.Succeeded {
+		t.Errorf("the row is %v, want it succeeded", rec.Status)
+	}
+}
