@@ -41,6 +41,9 @@ const (
 // needs nothing but the standard library, and comes along with fx's tests anyway.
 const leaktest = "internal/leaktest"
 
+// faultstore is for the tests of the packages that use a storage.
+const faultstore = "internal/faultstore"
+
 // table is the dependency rule. A row that names "internal/*" does not get
 // internal/engine with it: a package belongs to the most exact row.
 func table() []row {
@@ -58,7 +61,8 @@ func table() []row {
 		{pkg: "internal/pgpool", ours: []string{"internal/*"}, mods: []string{"*"}},
 		{pkg: "internal/mysqlpool", ours: []string{"internal/*"}, mods: []string{"*"}},
 		{pkg: "internal/cmd/*", ours: []string{"internal/*"}, mods: []string{"*"}},
-		{pkg: "internal/engine", ours: []string{"storage", "internal/*"}, testOurs: []string{"storage/memstore"}},
+		{pkg: "internal/engine", ours: []string{"storage", "internal/*"}, testOurs: []string{"storage/memstore", faultstore}},
+		{pkg: faultstore, ours: []string{"storage"}, testOurs: []string{"storage/memstore"}},
 
 		// Engines. They do not know each other. Their tests run on the memory
 		// adapters, which import no module of others.
@@ -78,12 +82,13 @@ func table() []row {
 			// 19 MB, measured with SQLite).
 			pkg:      "cap",
 			ours:     append([]string{".", "operator", "internal/metadata"}, library()...),
-			testOurs: []string{"storage/memstore", "transport/memqueue"},
+			testOurs: []string{"storage/memstore", "transport/memqueue", faultstore},
 			files:    []fileRow{{names: []string{"fx.go", "fx_adapter.go", "*fx*_test.go"}, mods: []string{modFx}}},
 		},
 		{
-			pkg:  "cap/captest",
-			ours: append([]string{".", "cap", "operator", "storage/memstore", "transport/memqueue"}, library()...),
+			pkg:      "cap/captest",
+			ours:     append([]string{".", "cap", "operator", "storage/memstore", "transport/memqueue"}, library()...),
+			testOurs: []string{faultstore},
 		},
 
 		{
@@ -125,7 +130,7 @@ func table() []row {
 
 		// Conformance suites.
 		{pkg: "transport/transporttest", ours: []string{"transport", "internal/*"}},
-		{pkg: "storage/storagetest", ours: []string{"storage", "internal/*"}, testOurs: []string{"storage/memstore"}},
+		{pkg: "storage/storagetest", ours: []string{"storage", "internal/*"}, testOurs: []string{"storage/memstore", faultstore}},
 		{pkg: "idempotency/trackertest", ours: []string{"idempotency", "internal/*"}, testOurs: []string{"idempotency/memtracker"}},
 
 		// Adapters know their own kind and any client library. Those in memory have
@@ -149,7 +154,7 @@ func engine(pkg string, more ...string) row {
 	return row{
 		pkg:      pkg,
 		ours:     append(more, "transport", "storage", "internal/*", "internal/engine"),
-		testOurs: []string{"storage/memstore", "transport/memqueue"},
+		testOurs: []string{"storage/memstore", "transport/memqueue", faultstore},
 	}
 }
 

@@ -1,0 +1,104 @@
+// Package faultstore wraps a storage so that a test can observe, delay, fail or replace
+// its calls.
+//
+// A fake that embeds storage.Member hides the member's optional interfaces, so the engine
+// falls back to code that no shipped storage runs. The storage, members, transactions and
+// writers of this package implement exactly the optional interfaces of what they wrap,
+// less those in Hooks.Hide.
+package faultstore
+
+import (
+	"context"
+	"time"
+
+	"github.com/capbus/gocap/storage"
+)
+
+// Hooks selects the faults. Each method that can fail has a hook, which is called instead
+// of the method unless it is nil. Hooks are called concurrently.
+type Hooks struct {
+	// Hide lists the optional interfaces that are not forwarded.
+	Hide Interfaces
+
+	// Before is called first in each method that has a hook, except Bind and Rollback. If
+	// it returns an error, the method returns that and has no effect. For Commit, ctx is
+	// the context of the transaction.
+	Before func(ctx context.Context, c Call) error
+
+	// The hooks of the storage have the signatures of its methods. The results of Bind,
+	// Begin and Join are wrapped in turn.
+	Bind            func(tx any) (storage.Writer, error)
+	Begin           func(ctx context.Context) (storage.Tx, error)
+	Join            func(ctx context.Context, in storage.Instance) (storage.Member, error)
+	Purge           func(ctx context.Context, p storage.Purge) (int, error)
+	Check           func(ctx context.Context) error
+	Migrate         func(ctx context.Context) error
+	Waiting         func(ctx context.Context, b storage.Box, version string, limit int) ([]storage.Waiting, error)
+	Versions        func(ctx context.Context, b storage.Box, limit int) ([]storage.VersionRows, error)
+	Instances       func(ctx context.Context, b storage.Box, version string) ([]storage.Instance, error)
+	List            func(ctx context.Context, f storage.Filter, p storage.Page) (storage.Listing, error)
+	Change          func(ctx context.Context, a storage.Action, f storage.Filter) ([]storage.ID, error)
+	Count           func(ctx context.Context, q storage.CountQuery) (storage.Counts, error)
+	Subscribers     func(ctx context.Context, version, group string) ([]string, error)
+	PutEntry        func(ctx context.Context, e storage.Entry, ttl time.Duration) error
+	DeleteEntry     func(ctx context.Context, kind, name string) error
+	Entries         func(ctx context.Context, q storage.EntryQuery) ([]storage.Entry, error)
+	MigrateSagas    func(ctx context.Context) error
+	InsertSaga      func(ctx context.Context, tx any, r storage.SagaRecord) (bool, error)
+	LockSaga        func(ctx context.Context, tx storage.Tx, key storage.SagaKey) ([]byte, error)
+	UpdateSaga      func(ctx context.Context, tx storage.Tx, r storage.SagaRecord) error
+	Sagas           func(ctx context.Context, q storage.SagaQuery) ([][]byte, error)
+	SagaDefinitions func(ctx context.Context, name, status string) ([]string, error)
+	PurgeSagas      func(ctx context.Context, limit int) (int, error)
+
+	// The hooks of a member also receive the wrapped member, whose methods call no hook.
+	Accept    func(ctx context.Context, m Member, recs []*storage.Record) ([]*storage.Record, error)
+	Due       func(ctx context.Context, m Member, q storage.Query) ([]*storage.Record, time.Duration, error)
+	TakeOver  func(ctx context.Context, m Member, q storage.Query) ([]*storage.Record, error)
+	Heads     func(ctx context.Context, m Member, q storage.HeadQuery) ([]storage.Head, error)
+	Claim     func(ctx context.Context, m Member, recs []*storage.Record) ([]*storage.Record, error)
+	Settle    func(ctx context.Context, m Member, outcomes []storage.Outcome) ([]storage.ID, error)
+	Unmatched func(ctx context.Context, m Member, groups []string, after int64, limit int) ([]*storage.Record, error)
+	Split     func(ctx context.Context, m Member, row *storage.Record, into []*storage.Record) ([]*storage.Record, error)
+	Beat      func(ctx context.Context, m Member) error
+	Leave     func(ctx context.Context, m Member) error
+	Glance    func(ctx context.Context, m storage.Glancer, q storage.GlanceQuery) (storage.Glance, error)
+	Share     func(ctx context.Context, m storage.Sharer, ids []storage.ID) error
+	Backlog   func(ctx context.Context, m storage.Sharer, q storage.BacklogQuery) (int, error)
+
+	// The hooks of a transaction from Begin also receive the wrapped transaction.
+	Append   func(ctx context.Context, tx storage.Tx, recs []*storage.Record) error
+	SettleTx func(ctx context.Context, tx storage.Tx, m storage.Member, o storage.Outcome) error
+	Commit   func(tx storage.Tx) error
+	Rollback func(tx storage.Tx) error
+
+	// AppendBound is the hook of a writer from Bind.
+	AppendBound func(ctx context.Context, w storage.Writer, recs []*storage.Record) error
+}
+
+// Call describes a call to Hooks.Before.
+type Call struct {
+	Method string      // the name of its hook, such as "Due" or "SettleTx"
+	Box    storage.Box // the table of the member or of the arguments; zero if there is none
+}
+
+// Member is a member of the wrapped storage.
+type Member struct {
+	storage.Member
+
+	Instance storage.Instance // as it was given to Join
+}
+
+// Wrap returns inner with hooks. It panics if it has no type for the resulting combination
+// of optional interfaces; the combinations are listed in interfaces.go.
+func Wrap(inner storage.Storage, hooks Hooks) storage.Storage {
+	s := &store{inner: inner, hooks: &hooks}
+	return s.expose(hooks.forwarded(inner, ofStorage))
+}
+
+func (h *Hooks) before(ctx context.Context, c Call) error {
+	if h.Before == nil {
+		return nil
+	}
+	return h.Before(ctx, c)
+}

@@ -1,0 +1,264 @@
+package faultstore
+
+import (
+	"context"
+	"time"
+
+	"github.com/capbus/gocap/storage"
+)
+
+// store has the methods of a storage with every optional interface. Wrap exposes only
+// those that inner has, so the type assertions cannot fail.
+type store struct {
+	inner storage.Storage
+	hooks *Hooks
+}
+
+func (s *store) CanLock()        {}
+func (s *store) CanSearch() bool { return s.inner.(storage.Searcher).CanSearch() }
+func (s *store) MaxTx() int      { return s.inner.(storage.TxLimiter).MaxTx() }
+
+func (s *store) Bind(tx any) (storage.Writer, error) {
+	bind := s.hooks.Bind
+	if bind == nil {
+		bind = s.inner.Bind
+	}
+	inner, err := bind(tx)
+	if err != nil {
+		return nil, err
+	}
+	w := &writer{txEnd{inner}, s.hooks}
+	return w.expose(s.hooks.forwarded(inner, ofWriter)), nil
+}
+
+func (s *store) Begin(ctx context.Context) (storage.Tx, error) {
+	if err := s.hooks.before(ctx, Call{Method: "Begin"}); err != nil {
+		return nil, err
+	}
+	begin := s.hooks.Begin
+	if begin == nil {
+		begin = s.inner.Begin
+	}
+	inner, err := begin(ctx)
+	if err != nil {
+		return nil, err
+	}
+	t := &transaction{txEnd{inner}, inner, s.hooks, ctx}
+	return t.expose(s.hooks.forwarded(inner, ofWriter)), nil
+}
+
+func (s *store) Join(ctx context.Context, in storage.Instance) (storage.Member, error) {
+	if err := s.hooks.before(ctx, Call{Method: "Join", Box: in.Box}); err != nil {
+		return nil, err
+	}
+	join := s.hooks.Join
+	if join == nil {
+		join = s.inner.Join
+	}
+	inner, err := join(ctx, in)
+	if err != nil {
+		return nil, err
+	}
+	m := &member{Member{inner, in}, s.hooks}
+	return m.expose(s.hooks.forwarded(inner, ofMember)), nil
+}
+
+func (s *store) Purge(ctx context.Context, p storage.Purge) (int, error) {
+	if err := s.hooks.before(ctx, Call{Method: "Purge", Box: p.Box}); err != nil {
+		return 0, err
+	}
+	if hook := s.hooks.Purge; hook != nil {
+		return hook(ctx, p)
+	}
+	return s.inner.Purge(ctx, p)
+}
+
+func (s *store) Check(ctx context.Context) error {
+	if err := s.hooks.before(ctx, Call{Method: "Check"}); err != nil {
+		return err
+	}
+	if hook := s.hooks.Check; hook != nil {
+		return hook(ctx)
+	}
+	return s.inner.Check(ctx)
+}
+
+func (s *store) Migrate(ctx context.Context) error {
+	if err := s.hooks.before(ctx, Call{Method: "Migrate"}); err != nil {
+		return err
+	}
+	if hook := s.hooks.Migrate; hook != nil {
+		return hook(ctx)
+	}
+	return s.inner.(storage.Migrator).Migrate(ctx)
+}
+
+func (s *store) Waiting(ctx context.Context, b storage.Box, version string, limit int) ([]storage.Waiting, error) {
+	if err := s.hooks.before(ctx, Call{Method: "Waiting", Box: b}); err != nil {
+		return nil, err
+	}
+	if hook := s.hooks.Waiting; hook != nil {
+		return hook(ctx, b, version, limit)
+	}
+	return s.inner.(storage.Inspector).Waiting(ctx, b, version, limit)
+}
+
+func (s *store) Versions(ctx context.Context, b storage.Box, limit int) ([]storage.VersionRows, error) {
+	if err := s.hooks.before(ctx, Call{Method: "Versions", Box: b}); err != nil {
+		return nil, err
+	}
+	if hook := s.hooks.Versions; hook != nil {
+		return hook(ctx, b, limit)
+	}
+	return s.inner.(storage.Inspector).Versions(ctx, b, limit)
+}
+
+func (s *store) Instances(ctx context.Context, b storage.Box, version string) ([]storage.Instance, error) {
+	if err := s.hooks.before(ctx, Call{Method: "Instances", Box: b}); err != nil {
+		return nil, err
+	}
+	if hook := s.hooks.Instances; hook != nil {
+		return hook(ctx, b, version)
+	}
+	return s.inner.(storage.InstanceLister).Instances(ctx, b, version)
+}
+
+func (s *store) List(ctx context.Context, f storage.Filter, p storage.Page) (storage.Listing, error) {
+	if err := s.hooks.before(ctx, Call{Method: "List", Box: f.Box}); err != nil {
+		return storage.Listing{}, err
+	}
+	if hook := s.hooks.List; hook != nil {
+		return hook(ctx, f, p)
+	}
+	return s.inner.(storage.Operator).List(ctx, f, p)
+}
+
+func (s *store) Change(ctx context.Context, a storage.Action, f storage.Filter) ([]storage.ID, error) {
+	if err := s.hooks.before(ctx, Call{Method: "Change", Box: f.Box}); err != nil {
+		return nil, err
+	}
+	if hook := s.hooks.Change; hook != nil {
+		return hook(ctx, a, f)
+	}
+	return s.inner.(storage.Operator).Change(ctx, a, f)
+}
+
+func (s *store) Count(ctx context.Context, q storage.CountQuery) (storage.Counts, error) {
+	if err := s.hooks.before(ctx, Call{Method: "Count"}); err != nil {
+		return storage.Counts{}, err
+	}
+	if hook := s.hooks.Count; hook != nil {
+		return hook(ctx, q)
+	}
+	return s.inner.(storage.Operator).Count(ctx, q)
+}
+
+func (s *store) Subscribers(ctx context.Context, version, group string) ([]string, error) {
+	if err := s.hooks.before(ctx, Call{Method: "Subscribers"}); err != nil {
+		return nil, err
+	}
+	if hook := s.hooks.Subscribers; hook != nil {
+		return hook(ctx, version, group)
+	}
+	return s.inner.(storage.SubscriberLister).Subscribers(ctx, version, group)
+}
+
+func (s *store) PutEntry(ctx context.Context, e storage.Entry, ttl time.Duration) error {
+	if err := s.hooks.before(ctx, Call{Method: "PutEntry"}); err != nil {
+		return err
+	}
+	if hook := s.hooks.PutEntry; hook != nil {
+		return hook(ctx, e, ttl)
+	}
+	return s.inner.(storage.Metadata).PutEntry(ctx, e, ttl)
+}
+
+func (s *store) DeleteEntry(ctx context.Context, kind, name string) error {
+	if err := s.hooks.before(ctx, Call{Method: "DeleteEntry"}); err != nil {
+		return err
+	}
+	if hook := s.hooks.DeleteEntry; hook != nil {
+		return hook(ctx, kind, name)
+	}
+	return s.inner.(storage.Metadata).DeleteEntry(ctx, kind, name)
+}
+
+func (s *store) Entries(ctx context.Context, q storage.EntryQuery) ([]storage.Entry, error) {
+	if err := s.hooks.before(ctx, Call{Method: "Entries"}); err != nil {
+		return nil, err
+	}
+	if hook := s.hooks.Entries; hook != nil {
+		return hook(ctx, q)
+	}
+	return s.inner.(storage.Metadata).Entries(ctx, q)
+}
+
+func (s *store) MigrateSagas(ctx context.Context) error {
+	if err := s.hooks.before(ctx, Call{Method: "MigrateSagas"}); err != nil {
+		return err
+	}
+	if hook := s.hooks.MigrateSagas; hook != nil {
+		return hook(ctx)
+	}
+	return s.inner.(storage.SagaStore).MigrateSagas(ctx)
+}
+
+func (s *store) InsertSaga(ctx context.Context, tx any, r storage.SagaRecord) (bool, error) {
+	if err := s.hooks.before(ctx, Call{Method: "InsertSaga"}); err != nil {
+		return false, err
+	}
+	if hook := s.hooks.InsertSaga; hook != nil {
+		return hook(ctx, tx, r)
+	}
+	return s.inner.(storage.SagaStore).InsertSaga(ctx, tx, r)
+}
+
+func (s *store) LockSaga(ctx context.Context, tx storage.Tx, key storage.SagaKey) ([]byte, error) {
+	if err := s.hooks.before(ctx, Call{Method: "LockSaga"}); err != nil {
+		return nil, err
+	}
+	if hook := s.hooks.LockSaga; hook != nil {
+		return hook(ctx, tx, key)
+	}
+	return s.inner.(storage.SagaStore).LockSaga(ctx, tx, key)
+}
+
+func (s *store) UpdateSaga(ctx context.Context, tx storage.Tx, r storage.SagaRecord) error {
+	if err := s.hooks.before(ctx, Call{Method: "UpdateSaga"}); err != nil {
+		return err
+	}
+	if hook := s.hooks.UpdateSaga; hook != nil {
+		return hook(ctx, tx, r)
+	}
+	return s.inner.(storage.SagaStore).UpdateSaga(ctx, tx, r)
+}
+
+func (s *store) Sagas(ctx context.Context, q storage.SagaQuery) ([][]byte, error) {
+	if err := s.hooks.before(ctx, Call{Method: "Sagas"}); err != nil {
+		return nil, err
+	}
+	if hook := s.hooks.Sagas; hook != nil {
+		return hook(ctx, q)
+	}
+	return s.inner.(storage.SagaStore).Sagas(ctx, q)
+}
+
+func (s *store) SagaDefinitions(ctx context.Context, name, status string) ([]string, error) {
+	if err := s.hooks.before(ctx, Call{Method: "SagaDefinitions"}); err != nil {
+		return nil, err
+	}
+	if hook := s.hooks.SagaDefinitions; hook != nil {
+		return hook(ctx, name, status)
+	}
+	return s.inner.(storage.SagaStore).SagaDefinitions(ctx, name, status)
+}
+
+func (s *store) PurgeSagas(ctx context.Context, limit int) (int, error) {
+	if err := s.hooks.before(ctx, Call{Method: "PurgeSagas"}); err != nil {
+		return 0, err
+	}
+	if hook := s.hooks.PurgeSagas; hook != nil {
+		return hook(ctx, limit)
+	}
+	return s.inner.(storage.SagaStore).PurgeSagas(ctx, limit)
+}
