@@ -18,6 +18,7 @@ import (
 
 	"github.com/capbus/gocap/examples/fxservice/services"
 	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/storage/gormstore"
 	"github.com/capbus/gocap/storage/postgres"
 )
@@ -50,13 +51,12 @@ func tell(t *testing.T, place services.Place) {
 	app := fxtest.New(t, application(place), fx.Invoke(demo), fx.StartTimeout(time.Minute), fx.StopTimeout(time.Minute))
 	app.RequireStart()
 	var all []services.Withdrawal
-	tick := time.NewTicker(10 * time.Millisecond)
-	defer tick.Stop()
-	for end := time.Now().Add(time.Minute); len(all) == 0 && time.Now().Before(end); <-tick.C {
+	testwait.Eventually(t, "the shop hears of the withdrawal", func() bool {
 		if err := opened["shop"].DB().Find(&all).Error; err != nil {
 			t.Fatal(err)
 		}
-	}
+		return len(all) > 0
+	})
 	if len(all) != 1 || all[0].Number != 3 {
 		t.Errorf("the shop has heard of %v, want three coupons, once", all)
 	}

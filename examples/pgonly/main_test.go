@@ -10,11 +10,11 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/jackc/pgx/v5"
 
 	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/internal/testwait"
 )
 
 // newDatabase makes a database that is dropped after the test.
@@ -88,10 +88,11 @@ func charges(t *testing.T, dsn string) int {
 	}
 	defer conn.Close(context.WithoutCancel(t.Context())) //nolint:errcheck // it is not used any more
 	n := 0
-	for end := time.Now().Add(time.Minute); n == 0 && time.Now().Before(end); {
+	testwait.Eventually(t, "a charge is stored", func() bool {
 		if err := conn.QueryRow(t.Context(), `SELECT count(*) FROM charges`).Scan(&n); err != nil {
 			t.Fatal(err)
 		}
-	}
+		return n > 0
+	})
 	return n
 }

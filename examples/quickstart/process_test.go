@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/internal/testwait"
 )
 
 // patience bounds every wait of the tests.
@@ -124,19 +125,13 @@ func (p *process) report(t *testing.T) (r report) {
 // both groups.
 func (p *process) settled(t *testing.T, messages int) report {
 	t.Helper()
-	tick := time.NewTicker(50 * time.Millisecond)
-	defer tick.Stop()
-	late := time.NewTimer(patience)
-	defer late.Stop()
-	for {
-		r := p.report(t)
-		if n := r.Tables; n.Published == messages && n.Sent == messages && n.Received == 2*messages && n.Handled == 2*messages {
-			return r
-		}
-		select {
-		case <-tick.C:
-		case <-late.C:
-			t.Fatalf("%d messages should have been sent, and handled by both groups: %+v", messages, r)
-		}
+	var r report
+	if !testwait.NewBudget(patience).Poll(func() bool {
+		r = p.report(t)
+		n := r.Tables
+		return n.Published == messages && n.Sent == messages && n.Received == 2*messages && n.Handled == 2*messages
+	}) {
+		t.Fatalf("%d messages should have been sent, and handled by both groups: %+v", messages, r)
 	}
+	return r
 }

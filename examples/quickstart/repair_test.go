@@ -5,7 +5,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
+
+	"github.com/capbus/gocap/internal/testwait"
 )
 
 func (s stories) repair(t *testing.T) {
@@ -13,12 +14,12 @@ func (s stories) repair(t *testing.T) {
 	p := start(t, s.bin, "-db", filepath.Join(t.TempDir(), "shop.db"))
 	await := func(path, part string) {
 		t.Helper()
-		for deadline := time.Now().Add(time.Minute); ; time.Sleep(20 * time.Millisecond) {
-			if _, page := p.request(t, http.MethodGet, path, ""); strings.Contains(page, part) {
-				return
-			} else if time.Now().After(deadline) {
-				t.Fatalf("%s lacks %q:\n%s", path, part, page)
-			}
+		var page string
+		if !testwait.NewBudget(patience).Poll(func() bool {
+			_, page = p.request(t, http.MethodGet, path, "")
+			return strings.Contains(page, part)
+		}) {
+			t.Fatalf("%s lacks %q:\n%s", path, part, page)
 		}
 	}
 	await("/dashboard/failures", "the mail server refused")

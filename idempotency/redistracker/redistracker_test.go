@@ -15,6 +15,7 @@ import (
 	"github.com/capbus/gocap/idempotency/trackertest"
 	"github.com/capbus/gocap/internal/leaktest"
 	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/internal/testwait"
 )
 
 func TestMain(m *testing.M) { leaktest.Main(m) }
@@ -67,19 +68,10 @@ func TestAKeyIsNewAgainAfterRetention(t *testing.T) {
 		"once":   func(key string) error { return tracker.Once(t.Context(), key, nothing) },
 	} {
 		must(t, mark(name))
-		eventually(t, "a key of "+name+" is forgotten", func() bool {
+		testwait.Eventually(t, "a key of "+name+" is forgotten", func() bool {
 			done, err := tracker.HasProcessed(t.Context(), name)
 			return !done && err == nil
 		})
-	}
-}
-
-func eventually(t *testing.T, what string, f func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(20 * time.Second); !f(); time.Sleep(10 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("not within 20 s: %s", what)
-		}
 	}
 }
 
@@ -97,7 +89,7 @@ func TestADeadProcessHoldsItsKeyForItsClaim(t *testing.T) {
 		t.Fatalf("error %v does not say that fn has succeeded", err)
 	}
 	var err error
-	eventually(t, "the claim ends", func() bool {
+	testwait.Eventually(t, "the claim ends", func() bool {
 		err = living.Once(t.Context(), "a", nothing)
 		return !errors.Is(err, idempotency.ErrInProgress)
 	})
@@ -239,7 +231,7 @@ func TestWhileRedisIsAwayNothingRuns(t *testing.T) {
 	}
 	must(t, server.Restart(t.Context()))
 	// The client remembers for a second that it could not connect.
-	eventually(t, "the client has the server again", func() bool { return client.Ping(t.Context()).Err() == nil })
+	testwait.Eventually(t, "the client has the server again", func() bool { return client.Ping(t.Context()).Err() == nil })
 	if done, err := tracker.HasProcessed(t.Context(), "a"); !done || err != nil {
 		t.Errorf("after the restart: done %v, %v", done, err)
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/operator"
 	"github.com/capbus/gocap/storage/memstore"
 	"github.com/capbus/gocap/subscribe"
@@ -65,7 +66,7 @@ func TestLateAndPausedGroups(t *testing.T) {
 		bus, seen := listen(t, open(nil), "#")
 		seen.Wait(t, 1)
 		harness.Must(t, bus.Pause("g"))
-		harness.Eventually(t, "the receiver ends", func() bool { return bus.Health(t.Context()).Groups[0].Receivers == 0 })
+		testwait.Eventually(t, "the receiver ends", func() bool { return bus.Health(t.Context()).Groups[0].Receivers == 0 })
 		send(t, tr, "order.paid", "paused")
 		harness.Must(t, bus.Resume("g"))
 		seen.Wait(t, 2)
@@ -159,7 +160,7 @@ func TestClosingAfterLostConnectionsIsNoError(t *testing.T) {
 		t.Helper()
 		n := &network{}
 		tr := open(n)
-		harness.Eventually(t, "the transport is connected", func() bool { return tr.Check(t.Context()) == nil })
+		testwait.Eventually(t, "the transport is connected", func() bool { return tr.Check(t.Context()) == nil })
 		n.cut(false)
 		harness.Must(t, tr.Close())
 	})
@@ -177,7 +178,7 @@ func TestOutageCostsNoAttempt(t *testing.T) {
 		seen.WaitFor(t, harness.PublishRange(t, bus, "order.placed", 0, 1))
 		n.cut(true)
 		ids := harness.PublishRange(t, bus, "order.placed", 1, 10)
-		harness.Eventually(t, "Health reports the outage", func() bool {
+		testwait.Eventually(t, "Health reports the outage", func() bool {
 			h := bus.Health(t.Context())
 			return h.Transport != "" && !h.BrokerAway.IsZero()
 		})

@@ -23,6 +23,7 @@ import (
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/storage/memstore"
 	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport"
@@ -133,7 +134,7 @@ func send(t *testing.T, tr transport.Transport, topic string, texts ...string) {
 	t.Helper()
 	for _, text := range texts {
 		msgs := []*transport.Message{newMessage(topic, text)}
-		harness.Eventually(t, "the message is sent", func() bool { return tr.Send(t.Context(), msgs)[0] == nil })
+		testwait.Eventually(t, "the message is sent", func() bool { return tr.Send(t.Context(), msgs)[0] == nil })
 	}
 }
 
@@ -145,7 +146,7 @@ func declare(t *testing.T, tr adapter, group string, topics ...string) {
 // peek receives n messages without acknowledging them.
 func peek(t *testing.T, tr transport.Transport, topic string, n int) (msgs []*transport.Message) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), harness.Timeout)
+	ctx, cancel := context.WithTimeout(t.Context(), testwait.Timeout)
 	defer cancel()
 	harness.Must(t, tr.Receive(ctx, transport.Source{Group: "g.v1", Topics: []string{topic}, Window: n}, func(_ context.Context, batch []transport.Delivery) {
 		for _, d := range batch {
@@ -188,17 +189,17 @@ func mentions(texts []string, part string) bool {
 
 func wantReason(t *testing.T, bus *cap.Bus, part string) {
 	t.Helper()
-	harness.Eventually(t, "Health reports: "+part, func() bool { h := bus.Health(t.Context()); return !h.OK && mentions(h.Reasons, part) })
+	testwait.Eventually(t, "Health reports: "+part, func() bool { h := bus.Health(t.Context()); return !h.OK && mentions(h.Reasons, part) })
 }
 
 func wantNote(t *testing.T, bus *cap.Bus, part string) {
 	t.Helper()
-	harness.Eventually(t, "Health notes: "+part, func() bool { return mentions(bus.Health(t.Context()).Notes, part) })
+	testwait.Eventually(t, "Health notes: "+part, func() bool { return mentions(bus.Health(t.Context()).Notes, part) })
 }
 
 func run(t *testing.T, stdin, program string, args ...string) string {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), harness.Timeout)
+	ctx, cancel := context.WithTimeout(t.Context(), testwait.Timeout)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, testenv.Program(t, program), args...) //nolint:gosec // the tests choose the arguments
 	cmd.Stdin, cmd.Stderr = strings.NewReader(stdin), t.Output()

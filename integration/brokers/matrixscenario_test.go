@@ -14,6 +14,7 @@ import (
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/operator"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/subscribe"
@@ -171,14 +172,14 @@ func (p *pair) publish(tb testing.TB, topic, what string, opts ...cap.PublishOpt
 // once waits until it is handled.
 func (p *pair) once(tb testing.TB, what string) {
 	tb.Helper()
-	harness.Eventually(tb, what, func() bool { return p.seen.Count(what) > 0 })
+	testwait.Eventually(tb, what, func() bool { return p.seen.Count(what) > 0 })
 }
 
 // listens waits until the receivers are there: not every transport keeps what
 // comes before.
 func (p *pair) listens(tb testing.TB) {
 	tb.Helper()
-	for end := time.Now().Add(harness.Timeout); p.seen.Count("ready") == 0; time.Sleep(100 * time.Millisecond) {
+	for end := time.Now().Add(testwait.Timeout); p.seen.Count("ready") == 0; time.Sleep(100 * time.Millisecond) {
 		p.publish(tb, "matrix.ready", "ready")
 		if time.Now().After(end) {
 			tb.Fatal("nothing is received")
@@ -283,7 +284,7 @@ func (p *pair) takeover(t *testing.T, args []string) {
 	}
 	t.Logf("taken over within %v", took)
 	if os.Getenv("GOCAP_MATRIX") != "all" {
-		limit = harness.Timeout // beside other tests, everything takes longer
+		limit = testwait.Timeout // beside other tests, everything takes longer
 	}
 	if took > limit {
 		t.Errorf("taken over within %v, want %v", took, limit)
@@ -305,7 +306,7 @@ func (p *pair) check(t *testing.T) {
 		}
 		return n
 	}
-	harness.Eventually(t, "nothing is left to do", func() bool { return open() == 0 })
+	testwait.Eventually(t, "nothing is left to do", func() bool { return open() == 0 })
 	seen := slices.DeleteFunc(p.seen.Entries(), func(s string) bool { return s == "ready" })
 	slices.Sort(seen)
 	if once := slices.Compact(slices.Clone(seen)); len(once) != len(seen) || slices.Contains(seen, "rolled back") {

@@ -20,6 +20,7 @@ import (
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport"
 	"github.com/capbus/gocap/transport/nats"
@@ -37,7 +38,7 @@ func startNATS(t *testing.T, change func(*server.Options)) *server.Server {
 	harness.Must(t, err)
 	s.Start()
 	t.Cleanup(func() { s.Shutdown(); s.WaitForShutdown() })
-	if !s.ReadyForConnections(harness.Timeout) {
+	if !s.ReadyForConnections(testwait.Timeout) {
 		t.Fatal("the NATS server did not start")
 	}
 	return s
@@ -71,7 +72,7 @@ func TestNATSTLSAndPassword(t *testing.T) {
 		o.TLSConfig, o.TLSTimeout, o.Username, o.Password = serverTLS, 30, "app", secret
 	})
 	open := func(password string, opts ...natsgo.Option) adapter {
-		return nats.New(nats.Config{URL: fmt.Sprintf(" tls://app:%s@%s\n", password, s.Addr()), Options: append(opts, natsgo.Timeout(harness.Timeout))})
+		return nats.New(nats.Config{URL: fmt.Sprintf(" tls://app:%s@%s\n", password, s.Addr()), Options: append(opts, natsgo.Timeout(testwait.Timeout))})
 	}
 	roundTrip(t, open(secret, natsgo.Secure(clientTLS)))
 	wantRefusal(t, open(secret+"x", natsgo.Secure(clientTLS)), "uthorization")
@@ -111,7 +112,7 @@ func TestNATSCredentialsFile(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "app.creds")
 	harness.Must(t, os.WriteFile(file, credentials, 0o600))
 
-	patient := natsgo.Timeout(harness.Timeout)
+	patient := natsgo.Timeout(testwait.Timeout)
 	roundTrip(t, nats.New(nats.Config{URL: url, Options: []natsgo.Option{patient, natsgo.UserCredentials(file)}}))
 	wantRefusal(t, nats.New(nats.Config{URL: url, Options: []natsgo.Option{patient}}), "uthorization")
 	wantRefusal(t, nats.New(nats.Config{URL: url, Options: []natsgo.Option{natsgo.UserCredentials(file + ".missing")}}), "app.creds.missing")
@@ -189,7 +190,7 @@ func TestNATSTrimsOnlyAcknowledged(t *testing.T) {
 	bus, _ := listen(t, tr, "order.*")
 	stream, err := js.Stream(t.Context(), "gocap")
 	harness.Must(t, err)
-	harness.Eventually(t, "only order.placed is trimmed", func() bool {
+	testwait.Eventually(t, "only order.placed is trimmed", func() bool {
 		info, err := stream.Info(t.Context(), jetstream.WithSubjectFilter(">"))
 		return err == nil && info.State.Msgs == 3 && info.State.Subjects["gocap.order.placed"] == 0
 	})
@@ -247,7 +248,7 @@ func TestNATSClusterFailover(t *testing.T) {
 		})
 		nodes, urls = append(nodes, node), append(urls, node.ClientURL())
 	}
-	harness.Eventually(t, "the cluster has formed", func() bool {
+	testwait.Eventually(t, "the cluster has formed", func() bool {
 		return slices.ContainsFunc(nodes, func(s *server.Server) bool { return len(s.JetStreamClusterPeers()) == len(nodes) })
 	})
 	tr := closing(t, nats.New(nats.Config{URL: strings.Join(urls, ","), Replicas: 3}))

@@ -19,6 +19,7 @@ import (
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport"
 	"github.com/capbus/gocap/transport/redis"
@@ -69,7 +70,7 @@ func runRedis(t *testing.T, portSetting, config string, args ...string) (addr st
 	harness.Must(t, cmd.Start())
 	t.Cleanup(func() { _ = cmd.Wait() })
 	addr = fmt.Sprint("127.0.0.1:", port)
-	harness.Eventually(t, "Redis listens", func() bool {
+	testwait.Eventually(t, "Redis listens", func() bool {
 		conn, err := net.Dial("tcp", addr)
 		return err == nil && conn.Close() == nil
 	})
@@ -121,7 +122,7 @@ func TestRedisCluster(t *testing.T) {
 	run(t, "", "redis-cli", append([]string{"--cluster-yes", "--cluster", "create"}, addrs...)...)
 	for _, addr := range addrs {
 		node := redisClient(t, "redis://"+addr)
-		harness.Eventually(t, "the cluster has formed", func() bool { return strings.Contains(node.ClusterInfo(t.Context()).Val(), "state:ok") })
+		testwait.Eventually(t, "the cluster has formed", func() bool { return strings.Contains(node.ClusterInfo(t.Context()).Val(), "state:ok") })
 		wantRefusal(t, redis.New(redis.Config{URL: "redis://" + addr}), "IsClusterMode")
 	}
 	tr := redis.New(redis.Config{RefreshInterval: refresh, Options: &goredis.UniversalOptions{Addrs: addrs}})
@@ -169,7 +170,7 @@ func TestRedisTrimsOnlyAcknowledged(t *testing.T) {
 	send(t, tr, "order.paid", "1", "2", "3")
 	send(t, tr, "order.placed", "4", "5", "6")
 	bus, _ := listen(t, tr, "order.*")
-	harness.Eventually(t, "order.placed is trimmed", func() bool { return client.XLen(t.Context(), cfg.Prefix+"order.placed").Val() == 1 })
+	testwait.Eventually(t, "order.placed is trimmed", func() bool { return client.XLen(t.Context(), cfg.Prefix+"order.placed").Val() == 1 })
 	_, seen := listen(t, tr, "*.paid", subscribe.Group("paused"))
 	seen.WaitFor(t, []string{"1", "2", "3"})
 	if losses := tr.Audit(t.Context()).Losses; len(losses) > 0 {
@@ -233,7 +234,7 @@ func TestRedisServerSizeLimit(t *testing.T) {
 		seen.Wait(t, 3)
 
 		harness.Must(t, redisClient(t, url).ConfigSet(t.Context(), setting, "8mb").Err())
-		harness.Eventually(t, "the raised limit applies", func() bool { return bus.Publish(t.Context(), cap.NoTx, "t", large) == nil })
+		testwait.Eventually(t, "the raised limit applies", func() bool { return bus.Publish(t.Context(), cap.NoTx, "t", large) == nil })
 		seen.Wait(t, 4)
 	}
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/internal/testwait"
 )
 
 // tab is a browser tab. Its lookups wait until they match.
@@ -64,7 +65,7 @@ func (b *tab) follow(selector, text string) {
 
 func (b *tab) see(selector, text string) {
 	b.t.Helper()
-	harness.Eventually(b.t, selector+" shows "+text, func() bool {
+	testwait.Eventually(b.t, selector+" shows "+text, func() bool {
 		return strings.Contains(b.MustEval(`(s) => [...document.querySelectorAll(s)].map((e) => e.textContent).join()`, selector).Str(), text)
 	})
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/dashboard"
 	"github.com/capbus/gocap/integration/internal/harness"
+	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/subscribe"
 )
 
@@ -74,7 +75,7 @@ func TestFromFailureToSuccess(t *testing.T) {
 	}
 	publish("order.shipped", 1, cap.WithHeader("cap-corr-id", logged))
 	publish("order.expired", 1, cap.WithDelay(time.Hour))
-	harness.Eventually(t, "the messages fail", func() bool {
+	testwait.Eventually(t, "the messages fail", func() bool {
 		return harness.Int(t, store.DB(), "SELECT count(*) FROM cap_received WHERE status = 3") == 5 && rabbit.Ready(t, rabbit.Queue("retried")+".dlq") == 1
 	})
 	base, stopService := serve(t, bus)
@@ -107,15 +108,15 @@ func TestFromFailureToSuccess(t *testing.T) {
 	b.follow("main button", "Confirm")
 	b.see("h1 .badge", "finished")
 	b.inspect("progress")
-	harness.Eventually(t, "each order is charged", func() bool { return charged.Load() == 5 })
+	testwait.Eventually(t, "each order is charged", func() bool { return charged.Load() == 5 })
 	b.follow("nav a", "Failures")
 	b.see(".empty", "No failures")
 
 	b.follow("nav a", "Parked")
 	b.inspect("parked")
-	harness.Eventually(t, "the broker has requeued the listed message", func() bool { return rabbit.Ready(t, rabbit.Queue("retried")+".dlq") == 1 })
+	testwait.Eventually(t, "the broker has requeued the listed message", func() bool { return rabbit.Ready(t, rabbit.Queue("retried")+".dlq") == 1 })
 	b.follow("main button", "Retry")
-	harness.Eventually(t, "the parked message is handled", func() bool { return unparked.Load() == 1 })
+	testwait.Eventually(t, "the parked message is handled", func() bool { return unparked.Load() == 1 })
 
 	// One saga is retried, and another is resolved.
 	checkout.Start(t, bus, "order-1")

@@ -13,6 +13,7 @@ import (
 	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/internal/cli"
 	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/storage/gormstore"
 	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport/memqueue"
@@ -68,7 +69,7 @@ func (s shell) run(code int, line string, args ...string) output {
 // waitFor repeats a command until its output has the text.
 func (s shell) waitFor(line, text string) {
 	s.t.Helper()
-	harness.Eventually(s.t, line+" prints "+text, func() bool { return s.try(line).contains(text) })
+	testwait.Eventually(s.t, line+" prints "+text, func() bool { return s.try(line).contains(text) })
 }
 
 // contains ignores the alignment of columns.

@@ -16,6 +16,7 @@ import (
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport"
 	"github.com/capbus/gocap/transport/rabbitmq"
@@ -65,8 +66,8 @@ func TestBrokerRetryOnRabbitMQ(t *testing.T) {
 	harness.Must(t, bus.Publish(t.Context(), cap.NoTx, "broken", harness.Order{ID: "1"}, cap.WithID(broken)))
 	harness.Must(t, bus.Publish(t.Context(), cap.NoTx, "flaky", harness.Order{ID: "2"}))
 	harness.Must(t, bus.Publish(t.Context(), cap.NoTx, "refused.x.y", harness.Order{ID: "3"}))
-	harness.Eventually(t, "two are parked", func() bool { return failed.Len() == 2 })
-	harness.Eventually(t, "all attempts", func() bool { return seen.Len() == 5 })
+	testwait.Eventually(t, "two are parked", func() bool { return failed.Len() == 2 })
+	testwait.Eventually(t, "all attempts", func() bool { return seen.Len() == 5 })
 	wantSame(t, &seen, "broken 1, broken 2, flaky 1, flaky 2, refused 1")
 	wantSame(t, &failed, "subscribe broken third 2 out of order, subscribe refused.x.y third 1 never")
 
@@ -76,7 +77,7 @@ func TestBrokerRetryOnRabbitMQ(t *testing.T) {
 	if p.Attempts != 2 || p.Reason != "out of order" || p.Message.Topic != "broken" {
 		t.Errorf("parked was %+v", p)
 	}
-	harness.Eventually(t, "it is handled", func() bool { return seen.Len() == 6 })
+	testwait.Eventually(t, "it is handled", func() bool { return seen.Len() == 6 })
 	wantSame(t, &seen, "broken 1, broken 1, broken 2, flaky 1, flaky 2, refused 1")
 }
 
@@ -119,7 +120,7 @@ func TestBrokerRetryLosesNothing(t *testing.T) {
 		harness.Must(t, bus.Publish(t.Context(), cap.NoTx, "work", harness.Order{ID: fmt.Sprint(i)}))
 	}
 	for i := range 3 {
-		harness.Eventually(t, "some more are handled", func() bool { ids, _ := count(); return ids >= (i+1)*n/6 })
+		testwait.Eventually(t, "some more are handled", func() bool { ids, _ := count(); return ids >= (i+1)*n/6 })
 		if i == 1 {
 			r.ResetNetwork(true) // what there was is cut
 			continue
@@ -128,7 +129,7 @@ func TestBrokerRetryLosesNothing(t *testing.T) {
 		harness.Must(t, bus.Stop(context.WithoutCancel(t.Context())))
 		bus = next
 	}
-	harness.Eventually(t, "all are handled", func() bool { ids, _ := count(); return ids == n })
+	testwait.Eventually(t, "all are handled", func() bool { ids, _ := count(); return ids == n })
 	ids, runs := count()
 	t.Logf("%d messages handled in %d runs", ids, runs)
 	if runs > n+100 { // the cut may repeat what was in flight
@@ -137,7 +138,7 @@ func TestBrokerRetryLosesNothing(t *testing.T) {
 	harness.Must(t, bus.Stop(context.WithoutCancel(t.Context())))
 	r.WithChannel(t, func(ch *amqp091.Channel) {
 		for _, end := range []string{"", ".retry", ".dlq"} {
-			harness.Eventually(t, "queue third"+end+" has no message and no consumer after the stop", func() bool {
+			testwait.Eventually(t, "queue third"+end+" has no message and no consumer after the stop", func() bool {
 				q, err := ch.QueueDeclarePassive(r.Queue("third")+end, true, false, false, false, nil)
 				harness.Must(t, err)
 				return q.Messages == 0 && q.Consumers == 0
@@ -171,7 +172,7 @@ func TestForeignMessageThroughTheDefaultExchange(t *testing.T) {
 				}, opts...))
 			r.WithChannel(t, func(ch *amqp091.Channel) {
 				harness.Must(t, ch.PublishWithContext(t.Context(), "", r.Queue("third"), false, false, amqp091.Publishing{Body: []byte("{}")}))
-				harness.Eventually(t, "it is handled", func() bool { return seen.Len() == attempts })
+				testwait.Eventually(t, "it is handled", func() bool { return seen.Len() == attempts })
 			})
 			wantSame(t, &seen, r.Queue("third")+strings.Repeat(", "+r.Queue("third"), attempts-1))
 		})
@@ -217,7 +218,7 @@ func TestACAPPeerGetsItsAnswer(t *testing.T) {
 			return len(got) == n
 		})
 	}
-	harness.Eventually(t, "both are stored", func() bool { return harness.Int(t, store.DB(), "SELECT count(*) FROM cap_received") == 2 })
+	testwait.Eventually(t, "both are stored", func() bool { return harness.Int(t, store.DB(), "SELECT count(*) FROM cap_received") == 2 })
 	harness.WaitIdle(t, store.DB())
 	if n := harness.Int(t, store.DB(), "SELECT count(*) FROM cap_published"); n != 1 {
 		t.Errorf("%d answers, want one: the other message wants none", n)
@@ -290,7 +291,7 @@ func requestAsCAP(t *testing.T, r *harness.Rabbit, topic string, headers amqp091
 		}
 		r.Put(t, ch, topic, amqp091.Publishing{Headers: h, Body: []byte(`{"ID":"7"}`)})
 		var got []amqp091.Delivery
-		harness.Eventually(t, "the answer has come", func() bool {
+		testwait.Eventually(t, "the answer has come", func() bool {
 			if d, ok, err := ch.Get(q.Name, true); err == nil && ok {
 				got = append(got, d)
 			}

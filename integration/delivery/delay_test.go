@@ -15,6 +15,7 @@ import (
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/storage/gormstore"
 	"github.com/capbus/gocap/storage/postgres"
 	"github.com/capbus/gocap/subscribe"
@@ -76,7 +77,7 @@ func skewed(t *testing.T, one, two *gormstore.Store, skew string) {
 	harness.StartBus(t, two, q, harness.WithSubscriptions(arrives), settings)
 	about := func(what string, took time.Duration) { // by a wrong clock, it is nothing or an hour
 		t.Helper()
-		if took < 1900*time.Millisecond || took > harness.Timeout {
+		if took < 1900*time.Millisecond || took > testwait.Timeout {
 			t.Errorf("%s took %s, want 2 s", what, took)
 		}
 	}
@@ -91,14 +92,14 @@ func skewed(t *testing.T, one, two *gormstore.Store, skew string) {
 	if n := harness.Int(t, one.DB(), left); n == 0 && time.Since(last) < 4*time.Second {
 		t.Error("rows expired at once")
 	}
-	harness.Eventually(t, "rows expire", func() bool { return harness.Int(t, one.DB(), left) == 0 })
+	testwait.Eventually(t, "rows expire", func() bool { return harness.Int(t, one.DB(), left) == 0 })
 	if n := harness.Int(t, one.DB(), "SELECT count(*) FROM cap_instances WHERE died"); n > 0 {
 		t.Errorf("%d living instances were taken for dead", n)
 	}
 	harness.Must(t, bus.Publish(t.Context(), cap.NoTx, "t", "left", cap.WithDelay(2*time.Second)))
 	harness.Must(t, bus.Stop(t.Context()))
 	since = time.Now()
-	if took := (<-at).Sub(since); took > harness.Timeout {
+	if took := (<-at).Sub(since); took > testwait.Timeout {
 		t.Errorf("what a stopped instance had left was taken over after %s", took)
 	}
 	j.Exactly(t, []string{"delayed", "fails", "left"})
@@ -235,7 +236,7 @@ func TestC072DelayLongerThanExpiry(t *testing.T) {
 		}
 		j.Wait(t, len(want))
 		left := "SELECT (SELECT count(*) FROM cap_published) + (SELECT count(*) FROM cap_received)"
-		harness.Eventually(t, "all rows are removed", func() bool { return harness.Int(t, one.Store.DB(), left) == 0 })
+		testwait.Eventually(t, "all rows are removed", func() bool { return harness.Int(t, one.Store.DB(), left) == 0 })
 		j.Exactly(t, want)
 	})
 }
@@ -275,15 +276,15 @@ func publishFromZone(t *testing.T, zone string) {
 		return nil
 	})), func(o *cap.Options) { o.ImmediateRetries, o.FailedRetryInterval = -1, time.Second })
 	harness.RunChildren(t, 1, "zone", "GOCAP_TEST_DB="+path, "TZ="+zone)
-	harness.Eventually(t, "all have arrived", func() bool { mu.Lock(); defer mu.Unlock(); return len(arrivals) == 3 })
+	testwait.Eventually(t, "all have arrived", func() bool { mu.Lock(); defer mu.Unlock(); return len(arrivals) == 3 })
 	harness.WaitIdle(t, s.Store.DB())
 	for _, a := range arrivals {
 		want := map[string]time.Duration{"now": time.Second, "delayed": 3 * time.Second, "due": 3 * time.Second}[a.topic]
-		if d := a.at.Sub(a.begun); d < want-10*time.Millisecond || d > want+harness.Timeout {
+		if d := a.at.Sub(a.begun); d < want-10*time.Millisecond || d > want+testwait.Timeout {
 			t.Errorf("%s: handled after %s, want %s", a.topic, d, want)
 		}
 		sent, err := time.Parse(time.RFC3339Nano, a.sent)
-		if d := sent.Sub(a.begun).Abs(); err != nil || d > harness.Timeout {
+		if d := sent.Sub(a.begun).Abs(); err != nil || d > testwait.Timeout {
 			t.Errorf("%s: sent at %q, %s from when it was published (%v)", a.topic, a.sent, d, err)
 		}
 	}
@@ -394,7 +395,7 @@ func sendBurst(t *testing.T, store *gormstore.Store, n int, ahead time.Duration)
 	}
 	amidst := harness.StartBus(t, store, c, func(o *cap.Options) { o.FallbackWindow = 20 * time.Second })
 	time.Sleep(time.Until(c.at))
-	harness.Eventually(t, "some are sent", func() bool { return c.sent() > n/10 })
+	testwait.Eventually(t, "some are sent", func() bool { return c.sent() > n/10 })
 	harness.Must(t, amidst.Stop(t.Context()))
 	harness.StartBus(t, store, c, func(o *cap.Options) { o.FallbackWindow = 20 * time.Second })
 	harness.WaitIdle(t, store.DB())
@@ -427,7 +428,7 @@ func TestNoDelayedMessageIsEarlyAfterAKill(t *testing.T) {
 	if n := c.sent(); n > 0 && time.Now().Before(c.at) {
 		t.Errorf("%d were sent at once", n)
 	}
-	harness.Eventually(t, "all are sent", func() bool { return c.sent() == delayed })
+	testwait.Eventually(t, "all are sent", func() bool { return c.sent() == delayed })
 	harness.WaitIdle(t, store.DB())
 	if c.early > 0 {
 		t.Errorf("%d messages were sent before they were due", c.early)

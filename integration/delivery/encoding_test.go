@@ -16,6 +16,7 @@ import (
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/operator"
 	"github.com/capbus/gocap/storage/gormstore"
 	"github.com/capbus/gocap/subscribe"
@@ -87,7 +88,7 @@ func TestC134RoundTrips(t *testing.T) {
 		for _, v := range values() {
 			harness.Must(t, first.Publish(t.Context(), cap.NoTx, v.name, v.msg))
 		}
-		harness.Eventually(t, "all have failed", func() bool { mu.Lock(); defer mu.Unlock(); return len(results) == len(values()) })
+		testwait.Eventually(t, "all have failed", func() bool { mu.Lock(); defer mu.Unlock(); return len(results) == len(values()) })
 		harness.Must(t, first.Stop(t.Context()))
 		mu.Lock()
 		clear(results)
@@ -95,7 +96,7 @@ func TestC134RoundTrips(t *testing.T) {
 		mu.Unlock()
 		second := harness.StartBus(t, store, q, harness.WithSubscriptions(subs...))
 		for _, again := range []bool{true, false} { // from the table; from the operator, whose messages start afresh
-			harness.Eventually(t, "all have been handled", func() bool { mu.Lock(); defer mu.Unlock(); return len(results) == len(values()) })
+			testwait.Eventually(t, "all have been handled", func() bool { mu.Lock(); defer mu.Unlock(); return len(results) == len(values()) })
 			harness.WaitIdle(t, store.DB())
 			mu.Lock()
 			for _, v := range values() {

@@ -10,6 +10,7 @@ import (
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/storage/gormstore"
 	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport"
@@ -87,7 +88,7 @@ func TestRepeatedDeliveries(t *testing.T) {
 		}
 		j.Exactly(t, []string{"a m", "b m"})
 		harness.Must(t, store.DB().Exec("UPDATE cap_received SET expires_at = added_at").Error) // as time does
-		harness.Eventually(t, "the rows have expired", func() bool { return harness.Int(t, store.DB(), rows) == 0 })
+		testwait.Eventually(t, "the rows have expired", func() bool { return harness.Int(t, store.DB(), rows) == 0 })
 		deliver(100)
 		harness.WaitIdle(t, store.DB())
 		j.Exactly(t, []string{"a m", "a m", "b m", "b m"})

@@ -14,6 +14,7 @@ import (
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/operator"
 	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport/memqueue"
@@ -111,7 +112,7 @@ func TestC048LongHandler(t *testing.T) {
 		}
 		quick.Wait(t, 20)
 		finished := "SELECT count(*) FROM cap_received WHERE name = 'long' AND status = 2"
-		harness.Eventually(t, "the long one has finished", func() bool { return harness.Int(t, one.Store.DB(), finished) == 1 })
+		testwait.Eventually(t, "the long one has finished", func() bool { return harness.Int(t, one.Store.DB(), finished) == 1 })
 		if long.Len() != 1 || quick.Len() != 20 {
 			t.Errorf("%d and %d runs, want 1 and 20", long.Len(), quick.Len())
 		}
@@ -166,7 +167,7 @@ func TestAShortJobSendsWhatItCommitted(t *testing.T) {
 	harness.EachDeployment(t, func(t *testing.T, open harness.StartInstance) {
 		t.Helper()
 		for i, finish := range []func(*cap.Bus, context.Context) error{(*cap.Bus).Stop, (*cap.Bus).Flush} {
-			job := open(harness.WithSubscriptions(harness.Subscribe("t", new(harness.Journal).Handle)), func(o *cap.Options) { o.StopTimeout = harness.Timeout })
+			job := open(harness.WithSubscriptions(harness.Subscribe("t", new(harness.Journal).Handle)), func(o *cap.Options) { o.StopTimeout = testwait.Timeout })
 			harness.Must(t, job.Store.DB().Transaction(func(tx *gorm.DB) (err error) {
 				for range 5 {
 					err = errors.Join(err, job.Bus.Publish(t.Context(), tx, "t", "plain"), job.Bus.Publish(t.Context(), tx, "t", "keyed", cap.WithKey("k")))
@@ -196,21 +197,21 @@ func TestMessagesFollowAChangedSubscription(t *testing.T) {
 		all := []string{"failed", "retrying", "keyed"}
 		harness.Must(t, old.Bus.PublishMany(t.Context(), cap.NoTx, cap.Outgoing{Topic: "order.placed", Msg: all[0]}, cap.Outgoing{Topic: "order.placed", Msg: all[1]},
 			cap.Outgoing{Topic: "order.placed", Msg: all[2], Opts: []cap.PublishOption{cap.WithKey("k")}}))
-		harness.Eventually(t, "each has had an attempt", func() bool {
+		testwait.Eventually(t, "each has had an attempt", func() bool {
 			return harness.Int(t, old.Store.DB(), "SELECT count(*) FROM cap_received WHERE status <> 0") == 6
 		})
 		harness.Stop(t, old.Bus)
 
 		s := open(harness.WithSubscriptions(harness.Subscribe("#", kept.Handle), harness.Subscribe("order.*", changed.Handle, subscribe.Ordered())))
 		changed.Wait(t, 2)
-		harness.Eventually(t, "Health notes the failed message", func() bool {
+		testwait.Eventually(t, "Health notes the failed message", func() bool {
 			return strings.Contains(fmt.Sprint(s.Bus.Health(t.Context()).Notes), "1 received messages have failed permanently")
 		})
 		op, err := s.Bus.Operator()
 		harness.Must(t, err)
 		_, err = op.RetryMatching(t.Context(), operator.Filter{Box: operator.Received}, operator.Bulk{})
 		harness.Must(t, err)
-		harness.Eventually(t, "only succeeded rows of today's subscriptions are left", func() bool {
+		testwait.Eventually(t, "only succeeded rows of today's subscriptions are left", func() bool {
 			return harness.Int(t, s.Store.DB(), "SELECT count(*) FROM cap_received WHERE status <> 2 OR subscriber = 'order.placed'") == 0
 		})
 		changed.Exactly(t, all)
@@ -228,8 +229,8 @@ func TestServicesThatShareTablesButNotTheirMemqueueAreNoted(t *testing.T) {
 		noted := func() bool {
 			return strings.Contains(fmt.Sprint(first.Bus.Health(t.Context()).Notes), "shares these tables")
 		}
-		harness.Eventually(t, "the other service is noted", noted)
+		testwait.Eventually(t, "the other service is noted", noted)
 		harness.Stop(t, second.Bus)
-		harness.Eventually(t, "the note is gone", func() bool { return !noted() })
+		testwait.Eventually(t, "the note is gone", func() bool { return !noted() })
 	})
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport"
 	"github.com/capbus/gocap/transport/memqueue"
@@ -41,7 +42,7 @@ func TestC073SentMeansConfirmed(t *testing.T) {
 	unmute := r.Mute()
 	defer unmute()
 	want := harness.PublishRange(t, bus, "t", 0, 50)
-	harness.Eventually(t, "the broker has some", func() bool { return r.Ready(t, other) > 0 })
+	testwait.Eventually(t, "the broker has some", func() bool { return r.Ready(t, other) > 0 })
 	if n := harness.Int(t, store.DB(), "SELECT count(*) FROM cap_published WHERE status = 2"); n != 1 {
 		t.Errorf("%d messages count as sent without a confirm", n-1)
 	}
@@ -78,7 +79,7 @@ func TestC104ManyStartTogether(t *testing.T) {
 				want = append(want, id)
 				harness.Must(t, bus.Publish(t.Context(), cap.NoTx, "t", id))
 			}
-			harness.Eventually(t, "it receives", func() bool {
+			testwait.Eventually(t, "it receives", func() bool {
 				h := bus.Health(t.Context())
 				return len(h.Groups) == 1 && h.Groups[0].Receivers == 1
 			})
@@ -160,12 +161,12 @@ func TestC084Prefetch(t *testing.T) {
 	one := harness.StartBus(t, store, nil, r.Options, harness.WithSubscriptions(harness.Subscribe("t", slow(&a))),
 		func(o *cap.Options) { o.MaxInboxBacklog = 500 })
 	harness.PublishRange(t, one, "t", 0, all)
-	harness.Eventually(t, "all are in the queue or taken", func() bool {
+	testwait.Eventually(t, "all are in the queue or taken", func() bool {
 		return harness.Int(t, store.DB(), "SELECT count(*) FROM cap_published WHERE status <> 2") == 0
 	})
 	taken := func() int { return all - r.Ready(t, r.Queue("g")) }
 	last, since := taken(), time.Now()
-	harness.Eventually(t, "it takes no more", func() bool {
+	testwait.Eventually(t, "it takes no more", func() bool {
 		if n := taken(); n != last {
 			last, since = n, time.Now()
 		}
@@ -177,10 +178,10 @@ func TestC084Prefetch(t *testing.T) {
 	}
 	other := harness.NewStore(t, "mariadb")
 	harness.StartBus(t, other, nil, r.Clone(t).Options, harness.WithSubscriptions(harness.Subscribe("t", slow(&b))))
-	harness.Eventually(t, "the other takes some", func() bool { return harness.Int(t, other.DB(), "SELECT count(*) FROM cap_received") > all/10 })
+	testwait.Eventually(t, "the other takes some", func() bool { return harness.Int(t, other.DB(), "SELECT count(*) FROM cap_received") > all/10 })
 	close(hold)
 	handled := func() int { return int(a.Load() + b.Load()) }
-	harness.WhileProgressing(t, "all are handled", handled, func() bool { return handled() == all })
+	testwait.WhileProgressing(t, "all are handled", handled, func() bool { return handled() == all })
 	if b.Load() < all/10 {
 		t.Errorf("the second instance handled %d of %d", b.Load(), all)
 	}
@@ -221,7 +222,7 @@ func TestC094OversizeOnRabbitMQ(t *testing.T) {
 		if info.Attempts != 1 || !strings.Contains(info.LastError, "65536") {
 			t.Errorf("after %d attempts: %s", info.Attempts, info.LastError)
 		}
-	case <-time.After(harness.Timeout):
+	case <-time.After(testwait.Timeout):
 		t.Fatal("the large message does not end")
 	}
 	harness.WaitIdle(t, store.DB())
@@ -255,7 +256,7 @@ func TestOneGroupWithManyPatterns(t *testing.T) {
 	harness.Must(t, s.Bus.Publish(t.Context(), cap.NoTx, "order.eu-west_1.paid", "1"))
 	harness.Must(t, s.Bus.Publish(t.Context(), cap.NoTx, "order", "2"))
 	harness.Must(t, s.Bus.Publish(t.Context(), cap.NoTx, "order..paid", "3"))
-	harness.Eventually(t, "all are stored", func() bool { return harness.Int(t, s.Store.DB(), "SELECT count(*) FROM cap_received") == 5+2+4 })
+	testwait.Eventually(t, "all are stored", func() bool { return harness.Int(t, s.Store.DB(), "SELECT count(*) FROM cap_received") == 5+2+4 })
 	harness.WaitIdle(t, s.Store.DB())
 	var want []string
 	for pattern, ids := range map[string]string{
@@ -292,7 +293,7 @@ func TestRabbitMQ(t *testing.T) {
 		r.ResetNetwork(true) // what there was is cut
 	}
 	// A message may be settled in the outbox, and be with the broker only.
-	harness.Eventually(t, "all have arrived", func() bool { return harness.Int(t, s.Store.DB(), "SELECT count(*) FROM cap_received") >= 5*n })
+	testwait.Eventually(t, "all have arrived", func() bool { return harness.Int(t, s.Store.DB(), "SELECT count(*) FROM cap_received") >= 5*n })
 	harness.WaitIdle(t, s.Store.DB()) // as slow as the machine is
 	harness.VerifyShop(t, s.Store.DB())
 	if fails := harness.Strings(t, s.Store.DB(), "SELECT last_error FROM cap_published WHERE retries > 0"); len(fails) > 0 {
@@ -320,7 +321,7 @@ func TestRabbitMQForeignMessages(t *testing.T) {
 		put("order.placed", amqp091.Publishing{MessageId: "45", Body: []byte("<xml/>"), ContentType: "application/xml"})
 		put("order.unknown", amqp091.Publishing{MessageId: "46"})
 	})
-	harness.Eventually(t, "all have come", func() bool { // six to one group or more, and three that were charged
+	testwait.Eventually(t, "all have come", func() bool { // six to one group or more, and three that were charged
 		return harness.Int(t, s.Store.DB(), "SELECT count(DISTINCT message_id) FROM cap_received") >= 9
 	})
 	harness.WaitIdle(t, s.Store.DB())
@@ -339,7 +340,7 @@ func TestRabbitMQForeignMessages(t *testing.T) {
 	r.WithChannel(t, func(ch *amqp091.Channel) {
 		for _, group := range []string{"effects", "handled", "retried"} {
 			// A quorum queue hears of the end of a channel after whoever has closed it.
-			harness.Eventually(t, "queue "+group+" has no message and no consumer after the stop", func() bool {
+			testwait.Eventually(t, "queue "+group+" has no message and no consumer after the stop", func() bool {
 				q, err := ch.QueueDeclarePassive(r.Queue(group), true, false, false, false, nil)
 				harness.Must(t, err)
 				return q.Messages == 0 && q.Consumers == 0

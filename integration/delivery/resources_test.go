@@ -16,6 +16,7 @@ import (
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore"
 	"github.com/capbus/gocap/storage/memstore"
@@ -48,18 +49,18 @@ func TestC028NoTransactionWhileSending(t *testing.T) {
 			return nil
 		}})
 		stuck := harness.PublishRange(t, bus, "slow", 0, 10)
-		harness.Eventually(t, "a send hangs", func() bool { return hanging.Load() > 0 })
+		testwait.Eventually(t, "a send hangs", func() bool { return hanging.Load() > 0 })
 		fast.WaitFor(t, harness.PublishRange(t, bus, "fast", 0, 200))
 		pool, err := store.DB().DB()
 		harness.Must(t, err)
-		harness.Eventually(t, "no connection is in use", func() bool { return pool.Stats().InUse == 0 })
+		testwait.Eventually(t, "no connection is in use", func() bool { return pool.Stats().InUse == 0 })
 		if query := map[string]string{
 			"postgres": "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND backend_type = 'client backend' AND xact_start < clock_timestamp() - interval '1 second'",
 			"mysql":    "SELECT count(*) FROM information_schema.innodb_trx t JOIN information_schema.processlist p ON p.id = t.trx_mysql_thread_id WHERE p.db = database() AND t.trx_started < now() - interval 1 second",
 		}[store.DB().Name()]; query != "" {
 			time.Sleep(1500 * time.Millisecond)
 			// A slow poll ends eventually; a transaction around a send would not.
-			harness.Eventually(t, "no transaction is open for more than a second", func() bool {
+			testwait.Eventually(t, "no transaction is open for more than a second", func() bool {
 				time.Sleep(200 * time.Millisecond) // innodb_trx is refreshed only after 100 ms without a read
 				return harness.Int(t, store.DB(), query) == 0
 			})
@@ -153,7 +154,7 @@ func TestC058MemoryUnderCleaning(t *testing.T) {
 		})
 	}
 	all.Wait()
-	harness.Eventually(t, "all are handled and deleted", func() bool {
+	testwait.Eventually(t, "all are handled and deleted", func() bool {
 		return handled.Load() == published.Load() && len(store.Records(storage.Outbox))+len(store.Records(storage.Inbox)) == 0
 	})
 	t.Logf("%d messages", handled.Load())
@@ -194,7 +195,7 @@ func TestC059MemoryIsReleased(t *testing.T) {
 			return nil
 		}))
 	}
-	harness.Eventually(t, "all are handled and deleted", func() bool {
+	testwait.Eventually(t, "all are handled and deleted", func() bool {
 		return handled.Load() == all && len(store.Records(storage.Outbox))+len(store.Records(storage.Inbox)) == 0
 	})
 	if after := heap(); after > before+20<<20 {
@@ -259,7 +260,7 @@ func handleLarge(t *testing.T, store *gormstore.Store) {
 		return nil
 	})))
 	t.Cleanup(release)
-	harness.Eventually(t, "all workers are busy", func() bool { return handled.Load() == 4 })
+	testwait.Eventually(t, "all workers are busy", func() bool { return handled.Load() == 4 })
 	time.Sleep(2 * time.Second)            // many more polls
 	grown := int64(heap()) - int64(before) //nolint:gosec // far below
 	t.Logf("the heap has grown by %d MiB for %d rows of a MiB", grown>>20, rows)
@@ -267,6 +268,6 @@ func handleLarge(t *testing.T, store *gormstore.Store) {
 		t.Errorf("the heap has grown by %d MiB for %d rows of a MiB", grown>>20, rows)
 	}
 	release()
-	harness.WhileProgressing(t, "all are handled", func() int { return int(handled.Load()) }, func() bool { return handled.Load() == int64(rows)+1 })
+	testwait.WhileProgressing(t, "all are handled", func() int { return int(handled.Load()) }, func() bool { return handled.Load() == int64(rows)+1 })
 	harness.WaitIdle(t, store.DB())
 }

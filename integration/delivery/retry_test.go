@@ -11,6 +11,7 @@ import (
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/operator"
 	"github.com/capbus/gocap/processor"
 	"github.com/capbus/gocap/storage/gormstore"
@@ -103,7 +104,7 @@ func TestC139ErrorAsHeader(t *testing.T) {
 	for _, id := range []string{"fails", "succeeds"} {
 		harness.Must(t, s.Queue.InjectTo("g.v1", &cap.Message{ID: id, Topic: "t", Headers: map[string]string{header: "NullReferenceException-->"}, Body: []byte("1")}))
 	}
-	harness.Eventually(t, "both are there", func() bool { return harness.Int(t, s.Store.DB(), "SELECT count(*) FROM cap_received") == 2 })
+	testwait.Eventually(t, "both are there", func() bool { return harness.Int(t, s.Store.DB(), "SELECT count(*) FROM cap_received") == 2 })
 	harness.WaitIdle(t, s.Store.DB())
 	o, err := s.Bus.Operator()
 	harness.Must(t, err)
@@ -178,7 +179,7 @@ func TestC163TraceThroughRetries(t *testing.T) {
 			}
 			harness.Must(t, first.Publish(ctx, cap.NoTx, "asked", "x", cap.WithHeader("tracestate", state), cap.WithHeader("baggage", baggage)))
 		}
-		harness.Eventually(t, "all have failed twice", func() bool {
+		testwait.Eventually(t, "all have failed twice", func() bool {
 			return harness.Int(t, store.DB(), "SELECT count(*) FROM cap_received WHERE retries > 1") == len(spans)
 		})
 		harness.Must(t, first.Stop(context.WithoutCancel(t.Context())))

@@ -11,6 +11,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore"
 	"github.com/capbus/gocap/storage/pgxtx"
@@ -128,9 +129,9 @@ func TestDuplicateCommittedDuringTheInsert(t *testing.T) {
 		must(t, bind(t, s, rival).Append(ctx, theirs...))
 		result := make(chan error, 1)
 		go func() { result <- w.Append(ctx, append(records("ours", size), theirs...)...) }()
-		for waiting := 0; waiting == 0 && len(result) == 0; time.Sleep(5 * time.Millisecond) {
-			waiting = s.count(t, "pg_stat_activity WHERE datname = current_database() AND wait_event = 'transactionid'")
-		}
+		testwait.Eventually(t, "the append waits for its rival", func() bool {
+			return len(result) > 0 || s.count(t, "pg_stat_activity WHERE datname = current_database() AND wait_event = 'transactionid'") > 0
+		})
 		must(t, rival.Commit())
 		wantError(t, <-result, storage.ErrDuplicate)
 	}

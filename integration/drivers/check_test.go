@@ -12,6 +12,7 @@ import (
 	mysqldriver "github.com/go-sql-driver/mysql"
 
 	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore"
 	"github.com/capbus/gocap/storage/sqlite"
@@ -21,8 +22,8 @@ func wantReadOnly(t *testing.T, s *gormstore.Store) {
 	t.Helper()
 	err := s.Check(t.Context())
 	// On SQLite, Check passes if it does not get a connection promptly.
-	for deadline := time.Now().Add(patience); err == nil && s.DB().Name() == "sqlite" && time.Now().Before(deadline); {
-		err = s.Check(t.Context())
+	if err == nil && s.DB().Name() == "sqlite" {
+		testwait.Eventually(t, "Check fails", func() bool { err = s.Check(t.Context()); return err != nil })
 	}
 	if err == nil || !strings.Contains(err.Error(), "cannot be written") {
 		t.Errorf("Check: %v", err)

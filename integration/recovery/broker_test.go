@@ -13,6 +13,7 @@ import (
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/storage/gormstore"
 )
 
@@ -32,13 +33,13 @@ func TestC115BrokerKeepsWhatCannotBeStored(t *testing.T) {
 		harness.Must(t, testenv.Started(t.Context(), one))
 		harness.Must(t, store.DB().Exec("ALTER TABLE cap_received RENAME TO away").Error)
 		want := harness.PublishRange(t, sender, "t", 0, 100)
-		harness.Eventually(t, "storing fails", func() bool { return strings.Contains(log.String(), "cap_received") })
+		testwait.Eventually(t, "storing fails", func() bool { return strings.Contains(log.String(), "cap_received") })
 		time.Sleep(time.Second) // more tries
 		if n := strings.Count(log.String(), "\n"); n > 100 {
 			t.Errorf("%d log lines in a second", n)
 		}
 		harness.Must(t, one.Stop(context.WithoutCancel(t.Context())))
-		harness.Eventually(t, "the broker has all of them", func() bool { return r.Ready(t, r.Queue("g")) >= len(want) }) // some twice, if a confirm was lost
+		testwait.Eventually(t, "the broker has all of them", func() bool { return r.Ready(t, r.Queue("g")) >= len(want) }) // some twice, if a confirm was lost
 		harness.Must(t, store.DB().Exec("ALTER TABLE away RENAME TO cap_received").Error)
 		harness.StartBus(t, store, nil, r.Clone(t).Options, harness.WithSubscriptions(harness.Subscribe("t", j.Handle)))
 		j.WaitExactly(t, store.DB(), want)
@@ -137,7 +138,7 @@ func TestC078TopologyIsDeleted(t *testing.T) {
 		harness.Must(t, bus.Publish(t.Context(), cap.NoTx, "t", id))
 		want = append(want, id)
 		j.Wait(t, len(want)) // nothing is in the queue when it goes
-		harness.Eventually(t, "it is acknowledged", func() bool { return r.Ready(t, r.Queue("g")) == 0 })
+		testwait.Eventually(t, "it is acknowledged", func() bool { return r.Ready(t, r.Queue("g")) == 0 })
 		r.WithChannel(t, func(ch *amqp091.Channel) { harness.Must(t, remove(ch)) })
 		for i := range 10 {
 			id := fmt.Sprint("after ", i, ": ", name)

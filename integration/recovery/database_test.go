@@ -21,6 +21,7 @@ import (
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore"
 	"github.com/capbus/gocap/subscribe"
@@ -103,15 +104,15 @@ func restarted(t *testing.T, server *testenv.Server, store *gormstore.Store, lim
 	for round, end := range []func() error{server.Kill, server.Stop, server.Kill} {
 		harness.WithinLimit(t, fmt.Sprint("round ", round, ": the bus went on after the server"), limit, func() time.Duration {
 			before := placed.Load()
-			harness.Eventually(t, "orders are placed", func() bool { return placed.Load() > before+20 })
+			testwait.Eventually(t, "orders are placed", func() bool { return placed.Load() > before+20 })
 			harness.Must(t, end())
 			harness.Must(t, server.Start(t.Context()))
 			since, id := time.Now(), ""
-			harness.Eventually(t, "an order can be placed", func() bool {
+			testwait.Eventually(t, "an order can be placed", func() bool {
 				id = cap.NewID()
 				return harness.PlaceOrder(t.Context(), bus, store, id) == nil
 			})
-			harness.Eventually(t, "it is handled", func() bool { return told.Count(id) > 0 })
+			testwait.Eventually(t, "it is handled", func() bool { return told.Count(id) > 0 })
 			return time.Since(since)
 		})
 	}
@@ -226,7 +227,7 @@ func forgotten(t *testing.T, h *testenv.Hole, word string, store, direct *gormst
 	for _, id := range others {
 		harness.Must(t, sender.Publish(t.Context(), cap.NoTx, "paid", id))
 	}
-	harness.Eventually(t, "the others have their effects", func() bool {
+	testwait.Eventually(t, "the others have their effects", func() bool {
 		return harness.Int(t, direct.DB(), "SELECT count(*) FROM effects WHERE id <> 'first'") >= len(others)
 	})
 	h.Drop()
@@ -268,7 +269,7 @@ func TestALeaseOutlivesItsConnections(t *testing.T) {
 			harness.Must(t, direct.DB().Exec("CREATE TABLE forgotten AS SELECT max(beat_at) AS at FROM cap_instances").Error)
 			harness.Must(t, sender.Publish(t.Context(), cap.NoTx, "paid", "after"))
 			j.Wait(t, 2)
-			harness.Eventually(t, "both members have renewed their leases", func() bool {
+			testwait.Eventually(t, "both members have renewed their leases", func() bool {
 				return harness.Int(t, direct.DB(), "SELECT count(*) FROM cap_instances WHERE beat_at > (SELECT at FROM forgotten)") >= 2
 			})
 			if now := members(); !slices.Equal(now, joined) {

@@ -17,6 +17,7 @@ import (
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/storage/sqlite"
 	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport/memqueue"
@@ -323,11 +324,11 @@ func poisonChild() {
 		if info.Message.Topic != "poison" || info.Attempts != 0 {
 			harness.Println("wrong callback:", info)
 		}
-	case <-time.After(2 * harness.Timeout): // this end would count as a death
+	case <-time.After(2 * testwait.Timeout): // this end would count as a death
 		harness.Check(fmt.Errorf("neither killed nor done"))
 	}
 	var left int64
-	for end := time.Now().Add(harness.Timeout); ; time.Sleep(20 * time.Millisecond) {
+	for end := time.Now().Add(testwait.Timeout); ; time.Sleep(20 * time.Millisecond) {
 		harness.Check(store.DB().Raw(harness.PendingRowsSQL).Scan(&left).Error)
 		if left == 0 || time.Now().After(end) {
 			break

@@ -18,6 +18,7 @@ import (
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/storage/gormstore"
 	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport/memqueue"
@@ -111,7 +112,7 @@ func TestC039FinalStatesStay(t *testing.T) {
 			harness.Must(t, services[i%3].Bus.Publish(t.Context(), cap.NoTx, "t", fmt.Sprint(i)))
 		}
 		handled := func() int { return harness.Int(t, db, "SELECT count(*) FROM effects") }
-		harness.WhileProgressing(t, "most are handled", handled, func() bool { return handled() > len(want)*3/4 })
+		testwait.WhileProgressing(t, "most are handled", handled, func() bool { return handled() > len(want)*3/4 })
 		close(ended)
 		killer.Wait()
 		harness.WaitIdle(t, db)
@@ -170,7 +171,7 @@ func TestC053LockTableIsBroken(t *testing.T) {
 		if n := j.Len(); n != 10+len(own) {
 			t.Errorf("%d rows without an owner were taken without a lock", n-10-len(own))
 		}
-		harness.Eventually(t, "it is logged", func() bool { return strings.Count(log.String(), "\n") > before })
+		testwait.Eventually(t, "it is logged", func() bool { return strings.Count(log.String(), "\n") > before })
 		if n := strings.Count(log.String(), "\n") - before; n > 20 {
 			t.Errorf("%d log lines in %s:\n%s", n, broken, log.String())
 		}
@@ -203,7 +204,7 @@ func TestC047LockIsHeldForALease(t *testing.T) {
 		tick := time.NewTicker(50 * time.Millisecond)
 		defer tick.Stop()
 		end := time.Now().Add(lease)
-		for b := harness.NewBudget(harness.Timeout); time.Now().Before(end) || renewals < 3 && !b.Spent(); <-tick.C {
+		for b := testwait.NewBudget(testwait.Timeout); time.Now().Before(end) || renewals < 3 && !b.Spent(); <-tick.C {
 			us := microseconds(t, store.DB(), left)
 			if us > last {
 				renewals++

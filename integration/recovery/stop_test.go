@@ -14,6 +14,7 @@ import (
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/storage/gormstore"
 	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport/memqueue"
@@ -83,7 +84,7 @@ func TestC085StopWhileTheBrokerIsMute(t *testing.T) {
 	unmute := r.Mute()
 	defer unmute()
 	want := append(harness.PublishRange(t, bus, "t", 0, 200), "first")
-	harness.Eventually(t, "they wait for an answer", func() bool { return bus.Health(t.Context()).Sending.InHand > 0 })
+	testwait.Eventually(t, "they wait for an answer", func() bool { return bus.Health(t.Context()).Sending.InHand > 0 })
 	begun := time.Now()
 	if err := bus.Stop(context.WithoutCancel(t.Context())); err != nil {
 		t.Log(err)
@@ -203,7 +204,7 @@ func TestStoppedUnderLoad(t *testing.T) {
 				t.Errorf("round %d: Stop took %v", round, took)
 			}
 			// The load was cut in transactions, which database/sql ends by and by.
-			harness.Eventually(t, "no connection is in use", func() bool { return pool.Stats().InUse == 0 })
+			testwait.Eventually(t, "no connection is in use", func() bool { return pool.Stats().InUse == 0 })
 		}
 		last := stoppable(t, store)
 		harness.Must(t, testenv.Started(t.Context(), last.Bus))
@@ -250,7 +251,7 @@ func stoppable(t *testing.T, store *gormstore.Store) *harness.Service {
 func moved(t *testing.T, db *gorm.DB, n int) {
 	t.Helper()
 	goal := harness.Int(t, db, "SELECT count(*) FROM effects") + n
-	harness.Eventually(t, "messages are handled", func() bool { return harness.Int(t, db, "SELECT count(*) FROM effects") >= goal })
+	testwait.Eventually(t, "messages are handled", func() bool { return harness.Int(t, db, "SELECT count(*) FROM effects") >= goal })
 }
 
 func orderUntil(ctx context.Context, s *harness.Service, prefix string) {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/storage/gormstore"
 )
 
@@ -104,7 +105,7 @@ func runSwarm(t *testing.T, db swarmDB) {
 	kills, most := 0, int(harness.EnvInt(t, "GOCAP_SWARM_KILLS", 0))
 	for kills < most || harness.Int(t, store.DB(), "SELECT count(*) FROM orders") < orders {
 		goal := harness.Int(t, store.DB(), effects) + swarmBetween
-		harness.WhileProgressing(t, "orders have their effect", func() int { return harness.Int(t, store.DB(), effects) }, func() bool {
+		testwait.WhileProgressing(t, "orders have their effect", func() int { return harness.Int(t, store.DB(), effects) }, func() bool {
 			time.Sleep(time.Duration(100+rng.IntN(900)) * time.Millisecond) // the moment of the kill
 			return harness.Int(t, store.DB(), effects) >= goal
 		})
@@ -147,18 +148,18 @@ func TestFrozenPastItsLease(t *testing.T) {
 				s, store := newSwarm(t, db, 3, "GOCAP_SWARM_LOCK="+lock)
 				grow := func(n int) {
 					goal := harness.Int(t, store.DB(), "SELECT count(*) FROM orders") + n
-					harness.Eventually(t, "orders are placed", func() bool { return harness.Int(t, store.DB(), "SELECT count(*) FROM orders") >= goal })
+					testwait.Eventually(t, "orders are placed", func() bool { return harness.Int(t, store.DB(), "SELECT count(*) FROM orders") >= goal })
 				}
 				const dead = "SELECT count(*) FROM cap_instances WHERE died"
 				for range 2 {
 					grow(50)
 					// A process that has not joined again since it resumed has no lease to lose.
-					harness.Eventually(t, "every process has both its leases", func() bool {
+					testwait.Eventually(t, "every process has both its leases", func() bool {
 						return harness.Int(t, store.DB(), "SELECT count(*) FROM cap_instances WHERE ended_at IS NULL") == 2*len(s.children)
 					})
 					before := harness.Int(t, store.DB(), dead)
 					s.children[0].Signal(syscall.SIGSTOP)
-					harness.Eventually(t, "the others take it for dead", func() bool { return harness.Int(t, store.DB(), dead) > before })
+					testwait.Eventually(t, "the others take it for dead", func() bool { return harness.Int(t, store.DB(), dead) > before })
 					time.Sleep(swarmWindow) // while they take its rows over
 					s.children[0].Signal(syscall.SIGCONT)
 					grow(50)

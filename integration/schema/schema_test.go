@@ -16,6 +16,7 @@ import (
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/storage/gormstore"
 	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport/memqueue"
@@ -72,7 +73,7 @@ func TestC145OthersMakeTheTables(t *testing.T) {
 			harness.Start(t, bus)
 			j.WaitExactly(t, store.DB(), harness.PublishRange(t, bus, "t", 0, 5))
 			if c.logs != "" {
-				harness.Eventually(t, "it is logged", func() bool { return strings.Contains(log.String(), c.logs) })
+				testwait.Eventually(t, "it is logged", func() bool { return strings.Contains(log.String(), c.logs) })
 			}
 		})
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/subscribe"
 )
 
@@ -45,7 +46,7 @@ func TestExtremeOptionsWorkOrAreRefused(t *testing.T) {
 				harness.Must(t, bus.Publish(t.Context(), cap.NoTx, "t", body, cap.WithKey(body)))
 				harness.Must(t, bus.Publish(t.Context(), cap.NoTx, "t", body))
 			}
-			harness.Eventually(t, "every outcome is stored", func() bool {
+			testwait.Eventually(t, "every outcome is stored", func() bool {
 				h := bus.Health(t.Context())
 				return runs.Count("succeeds") == 2 && runs.Count("fails") == 2 && runs.Count("waits") == 4 && h.OK && h.Handling.InHand+h.Sending.InHand == 0
 			})

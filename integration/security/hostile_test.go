@@ -15,6 +15,7 @@ import (
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/storage/memstore"
 	"github.com/capbus/gocap/transport"
 	"github.com/capbus/gocap/transport/memqueue"
@@ -149,7 +150,7 @@ func endure(t *testing.T, tr transport.Transport, version string, all []hostile,
 			}
 			send(m, what)
 		}
-		harness.Eventually(t, h.name+": it is handled or refused, and so are those beside it", func() bool {
+		testwait.Eventually(t, h.name+": it is handled or refused, and so are those beside it", func() bool {
 			return got.Count(before) == 1 && got.Count(after) == 1 && got.Count(id)+failed.Count(id) == 1
 		})
 		grown := peak()

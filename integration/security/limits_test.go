@@ -17,6 +17,7 @@ import (
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/memstore"
 	"github.com/capbus/gocap/subscribe"
@@ -163,7 +164,7 @@ func publishLimits(t *testing.T, p limitSite) {
 	bus := harness.StartBus(t, p.store, nil, p.change, harness.WithSubscriptions(subs...), func(o *cap.Options) {
 		o.MaxBodySize, o.MaxHeaders, o.MaxHeaderBytes = limitBody, limitHeaders+1, limitBytes
 	})
-	harness.Eventually(t, "it receives", func() bool {
+	testwait.Eventually(t, "it receives", func() bool {
 		h := bus.Health(t.Context())
 		return len(h.Groups) == 1 && h.Groups[0].Receivers > 0
 	})
@@ -184,7 +185,7 @@ func publishLimits(t *testing.T, p limitSite) {
 	}))
 	for _, c := range cases {
 		if len(c.says) == 0 {
-			harness.Eventually(t, c.name+" is handled", func() bool { return len(seen.of(c.name)) > 0 })
+			testwait.Eventually(t, c.name+" is handled", func() bool { return len(seen.of(c.name)) > 0 })
 		}
 	}
 	for _, c := range cases {
@@ -283,7 +284,7 @@ func takeForeign(t *testing.T, p limitSite, group string, opts ...subscribe.Opti
 			failed[string(info.Message.Body)] = append(failed[string(info.Message.Body)], info)
 		}
 	})
-	harness.Eventually(t, "it receives", func() bool {
+	testwait.Eventually(t, "it receives", func() bool {
 		h := bus.Health(t.Context())
 		return len(h.Groups) == 1 && h.Groups[0].Receivers > 0
 	})
@@ -301,9 +302,9 @@ func takeForeign(t *testing.T, p limitSite, group string, opts ...subscribe.Opti
 		defer mu.Unlock()
 		return failed[name]
 	}
-	harness.Eventually(t, "what comes behind is handled", func() bool { return runs.Count("good") == 1 })
+	testwait.Eventually(t, "what comes behind is handled", func() bool { return runs.Count("good") == 1 })
 	for _, c := range cases {
-		harness.Eventually(t, c.name+" has an end", func() bool { return runs.Count(c.name)+len(told(c.name)) > 0 })
+		testwait.Eventually(t, c.name+" has an end", func() bool { return runs.Count(c.name)+len(told(c.name)) > 0 })
 	}
 	for _, c := range cases {
 		infos := told(c.name)

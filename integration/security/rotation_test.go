@@ -20,6 +20,7 @@ import (
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/storage/gormstore"
 	"github.com/capbus/gocap/transport/memqueue"
 )
@@ -49,7 +50,7 @@ func TestC189CredentialsRotate(t *testing.T) {
 			for i := range 20 {
 				id := fmt.Sprint("after ", i)
 				want = append(want, id)
-				harness.Eventually(t, "it is published", func() bool { // the pool may hand out a connection that is cut
+				testwait.Eventually(t, "it is published", func() bool { // the pool may hand out a connection that is cut
 					return bus.Publish(t.Context(), cap.NoTx, "t", id) == nil
 				})
 			}
@@ -93,7 +94,7 @@ func rotatingMariaDB(t *testing.T) (dialector gorm.Dialector, rotate func()) {
 	harness.Must(t, err)
 	admin := sql.OpenDB(connector)
 	exec := func(query string, args ...any) {
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), harness.Timeout)
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), testwait.Timeout)
 		defer cancel()
 		_, err := admin.ExecContext(ctx, fmt.Sprintf(query, args...))
 		harness.Must(t, err)

@@ -23,6 +23,7 @@ import (
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/operator"
 	"github.com/capbus/gocap/storage/gormstore"
 	"github.com/capbus/gocap/storage/mysql"
@@ -231,7 +232,7 @@ func secretRabbitMQ(s *leakCheck) {
 	refused := harness.NewBus(s.t, harness.OpenSQLite(s.t, harness.SQLitePath(s.t)), tr, harness.WithLog(&s.log, slog.LevelDebug), harness.WithSubscriptions(harness.Subscribe("t", func(context.Context, string) error { return nil })))
 	s.note("start", refused.Start(s.t.Context()))
 	harness.Must(s.t, refused.Publish(s.t.Context(), cap.NoTx, "t", secretBody, cap.WithHeader("h", secretHeader)))
-	harness.Eventually(s.t, "the refusal is known", func() bool { return !refused.Health(s.t.Context()).OK })
+	testwait.Eventually(s.t, "the refusal is known", func() bool { return !refused.Health(s.t.Context()).OK })
 	s.note("health", refused.Health(s.t.Context()))
 	s.note("stop", refused.Stop(s.t.Context()))
 	s.note("transport", tr)
@@ -327,14 +328,14 @@ func (s *leakCheck) run() {
 	harness.Must(s.t, err)
 	_, err = op.List(ctx, operator.Filter{Box: operator.Received}, operator.Page{})
 	s.note("operator", err)
-	harness.Eventually(s.t, "it is seen that something is away", func() bool { return !s.health(bus).OK })
+	testwait.Eventually(s.t, "it is seen that something is away", func() bool { return !s.health(bus).OK })
 	pool, err := s.store.DB().DB()
 	harness.Must(s.t, err)
 	if s.store.DB().Name() != "sqlite" {
 		pool.SetMaxIdleConns(0) // so that the queries below get no connection that was cut
 	}
 	s.away(false)
-	harness.Eventually(s.t, "all is well again", func() bool {
+	testwait.Eventually(s.t, "all is well again", func() bool {
 		s.note("publish", bus.Publish(ctx, cap.NoTx, "well", secretBody))
 		return done.Count("well") > 0
 	})

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/transport"
 	"github.com/capbus/gocap/transport/sqlqueue"
 )
@@ -162,7 +163,7 @@ func TestShortCut(t *testing.T) {
 		for _, d := range inHand {
 			must(t, d.Ack())
 		}
-		eventually(t, "a message is sent", func() bool { return tr.Send(t.Context(), messages("n", "a.b", 1))[0] == nil })
+		testwait.Eventually(t, "a message is sent", func() bool { return tr.Send(t.Context(), messages("n", "a.b", 1))[0] == nil })
 		in.inOrder([]*transport.Message{newMessage("n0", "a.b")})
 		in.neverLost()
 	})

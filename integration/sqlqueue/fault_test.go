@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/transport/sqlqueue"
 )
 
@@ -39,7 +40,7 @@ func TestADatabaseThatDoesNotAnswer(t *testing.T) {
 		wantError(t, tr.Send(ctx, messages("n", "a.b", 1))[0], true, "")
 
 		h.Open()
-		eventually(t, "a message is sent", func() bool { return tr.Send(t.Context(), messages("p", "a.b", 1))[0] == nil })
+		testwait.Eventually(t, "a message is sent", func() bool { return tr.Send(t.Context(), messages("p", "a.b", 1))[0] == nil })
 		in.next()
 		must(t, tr.Close())
 		wantError(t, tr.Check(t.Context()), true, "")

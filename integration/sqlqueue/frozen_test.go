@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/transport/sqlqueue"
 )
 
@@ -19,7 +20,7 @@ func TestPostgreSQLReleasesTheLocksOfAFrozenClient(t *testing.T) {
 	ordered := source("g", 10)
 	ordered.Ordered = true
 	must(t, healthy.Declare(t.Context(), ordered))
-	eventually(t, "the group is declared", func() bool { return frozen.Declare(t.Context(), ordered) == nil })
+	testwait.Eventually(t, "the group is declared", func() bool { return frozen.Declare(t.Context(), ordered) == nil })
 
 	t.Log("a poll keeps no message of an ordered group")
 	send(t, healthy, messages("m", "a.b", 3)...)
@@ -31,7 +32,7 @@ func TestPostgreSQLReleasesTheLocksOfAFrozenClient(t *testing.T) {
 
 	t.Log("a declaration blocks no other")
 	silenced = hole.ForgetAt(k.commit)
-	eventually(t, "the COMMIT is lost", func() bool {
+	testwait.Eventually(t, "the COMMIT is lost", func() bool {
 		_ = frozen.Declare(t.Context(), source("lost", 1))
 		select {
 		case <-silenced:
@@ -40,5 +41,5 @@ func TestPostgreSQLReleasesTheLocksOfAFrozenClient(t *testing.T) {
 			return false
 		}
 	})
-	eventually(t, "another group is declared", func() bool { return healthy.Declare(t.Context(), source("new", 1)) == nil })
+	testwait.Eventually(t, "another group is declared", func() bool { return healthy.Declare(t.Context(), source("new", 1)) == nil })
 }

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/transport"
 	"github.com/capbus/gocap/transport/sqlqueue"
 )
@@ -78,7 +79,7 @@ func TestALowerNumberThatCommitsLater(t *testing.T) {
 		ordered, plain := receive(t, tr, orderedSource(10)), receive(t, open(t, sqlqueue.Config{DSN: dsn}), source("plain", 10))
 		late, sent := messages("slow", "a.slow", 3), make(chan []error, 1)
 		go func() { sent <- tr.Send(t.Context(), late) }()
-		eventually(t, "the slow statement waits", func() bool { return number(t, lock, k.lockWaits) == 1 })
+		testwait.Eventually(t, "the slow statement waits", func() bool { return number(t, lock, k.lockWaits) == 1 })
 		for range 3 {
 			send(t, tr, messages("quick", "a.quick", 3)...)
 			ordered.ids(3)

@@ -8,19 +8,19 @@ import (
 	"os"
 	"strings"
 	"testing"
-	"time"
 
 	mydriver "github.com/go-sql-driver/mysql"
 
 	"github.com/capbus/gocap/internal/leaktest"
 	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/transport"
 	"github.com/capbus/gocap/transport/sqlqueue"
 	"github.com/capbus/gocap/transport/transporttest"
 )
 
 // wait bounds every wait of a test for one event.
-const wait = 30 * time.Second
+const wait = testwait.Timeout
 
 func TestMain(m *testing.M) {
 	if dsn := os.Getenv(childDSN); dsn != "" {
@@ -96,29 +96,11 @@ func count(tb testing.TB, d *sql.DB, table string) int {
 	return number(tb, d, `SELECT count(*) FROM `+table)
 }
 
-// eventually waits for a condition that no event tells of.
-func eventually(tb testing.TB, what string, is func() bool) {
-	tb.Helper()
-	dwindles(tb, what, func() int {
-		if is() {
-			return 0
-		}
-		return 1
-	})
-}
-
-// dwindles waits until nothing is left, for as long as it becomes less.
+// dwindles waits until left returns zero, for as long as it keeps decreasing.
 func dwindles(tb testing.TB, what string, left func() int) {
 	tb.Helper()
-	last, since := left(), time.Now()
-	for last > 0 {
-		time.Sleep(20 * time.Millisecond)
-		if n := left(); n < last {
-			last, since = n, time.Now()
-		} else if time.Since(since) > wait {
-			tb.Fatalf("not within %v: %s; %d are left", wait, what, n)
-		}
-	}
+	var n int
+	testwait.WhileProgressing(tb, what, func() int { return -n }, func() bool { n = left(); return n <= 0 })
 }
 
 // TestConformance runs each case in its own schema.

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/transport"
 	"github.com/capbus/gocap/transport/sqlqueue"
 )
@@ -107,7 +108,7 @@ func truncateAll(t *testing.T, k kind, dsn string) {
 		"cap_queue_state", "cap_queue_messages", "cap_queue_deliveries", "cap_queue_bindings", "cap_queue_receivers", "cap_queue_groups",
 	}
 	d := db(t, dsn+k.pick("", "?multiStatements=true&foreign_key_checks=0"))
-	eventually(t, "TRUNCATE does not deadlock with a poll", func() bool {
+	testwait.Eventually(t, "TRUNCATE does not deadlock with a poll", func() bool {
 		_, err := d.ExecContext(t.Context(), k.pick("TRUNCATE "+strings.Join(tables, ", ")+" RESTART IDENTITY",
 			"LOCK TABLES "+strings.Join(tables, " WRITE, ")+" WRITE; TRUNCATE "+strings.Join(tables, "; TRUNCATE ")+"; UNLOCK TABLES"))
 		return err == nil
@@ -129,7 +130,7 @@ func TestEmptiedTables(t *testing.T) {
 		declare(t, tr, "h")
 		g, h := receive(t, tr, source("g", 1)), receive(t, tr, source("h", 1))
 		for _, id := range []string{"before", "after"} {
-			eventually(t, "a message is sent", func() bool {
+			testwait.Eventually(t, "a message is sent", func() bool {
 				err := tr.Send(t.Context(), []*transport.Message{newMessage(id, "a.b")})[0]
 				if err != nil && !errors.Is(err, transport.ErrUnroutable) {
 					wantError(t, err, true, "")
@@ -137,7 +138,7 @@ func TestEmptiedTables(t *testing.T) {
 				return err == nil
 			})
 			for _, in := range []*inbox{g, h} {
-				eventually(t, "it arrives", func() bool { return in.ids(1)[id] == 1 })
+				testwait.Eventually(t, "it arrives", func() bool { return in.ids(1)[id] == 1 })
 			}
 			truncateAll(t, k, dsn)
 		}

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/transport"
 	"github.com/capbus/gocap/transport/sqlqueue"
 )
@@ -65,7 +66,7 @@ func TestReceiverSequenceSetBack(t *testing.T) {
 		t.Log("a new receiver does not displace the active one")
 		run(t, dsn, restart+"1")
 		receive(t, tr, orderedSource(4))
-		eventually(t, "it has started", func() bool { return count(t, d, "cap_queue_receivers") == 2 })
+		testwait.Eventually(t, "it has started", func() bool { return count(t, d, "cap_queue_receivers") == 2 })
 		if first := number(t, d, "SELECT min(id) FROM cap_queue_receivers"); first < 7 {
 			t.Errorf("receiver %d is active", first)
 		}

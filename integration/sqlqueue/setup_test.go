@@ -5,6 +5,7 @@ import (
 	"errors"
 	"testing"
 
+	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/transport"
 	"github.com/capbus/gocap/transport/sqlqueue"
 	"github.com/capbus/gocap/transport/sqlqueue/pgqueue"
@@ -62,7 +63,7 @@ func TestDroppedGroupAndTablesComeAgain(t *testing.T) {
 		declare(t, tr, "g")
 		in := receive(t, tr, source("g", 10))
 		works := func() {
-			eventually(t, "a message is sent", func() bool { return tr.Send(t.Context(), messages("m", "a.b", 1))[0] == nil })
+			testwait.Eventually(t, "a message is sent", func() bool { return tr.Send(t.Context(), messages("m", "a.b", 1))[0] == nil })
 			in.ids(1)
 			gone(t, db(t, dsn)) // so that no ack is what fails next
 		}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/transport/sqlqueue"
 )
 
@@ -40,7 +41,7 @@ func TestOldMessagesAreDeleted(t *testing.T) {
 		}
 		run(t, dsn, k.aged())
 		gone(t, d)
-		eventually(t, "the log says so", func() bool {
+		testwait.Eventually(t, "the log says so", func() bool {
 			said := log.String()
 			return strings.Contains(said, "MaxAge") && strings.Contains(said, "count=")
 		})
@@ -62,7 +63,7 @@ func TestLeftoversAreDeleted(t *testing.T) {
 		must(t, tr.DropGroup(t.Context(), "dropped"))
 		in := receive(t, tr, source("g", 100))
 		in.ids(500)
-		eventually(t, "only what the last group has to get is there", func() bool {
+		testwait.Eventually(t, "only what the last group has to get is there", func() bool {
 			return count(t, d, "cap_queue_deliveries") == 1000 && count(t, d, "cap_queue_messages") == 500
 		})
 		kept := receive(t, tr, source("kept", 100))
@@ -109,7 +110,7 @@ func TestASweepThatIsHeldUp(t *testing.T) {
 		in := receive(t, tr, source("served", 1))
 		in.ids(1)
 		run(t, dsn, k.aged())
-		eventually(t, "a sweep waits for the transaction", func() bool { return number(t, d, k.waiting) > 0 })
+		testwait.Eventually(t, "a sweep waits for the transaction", func() bool { return number(t, d, k.waiting) > 0 })
 		time.Sleep(lease) // an unrenewed lease expires
 		send(t, tr, newMessage("2", "a.b"))
 		in.ids(1)
@@ -137,7 +138,7 @@ func TestManyOldMessages(t *testing.T) {
 		run(t, dsn, k.aged())
 		receive(t, tr, source("served", 1))
 		gone(t, db(t, dsn))
-		eventually(t, "the log says how many are deleted", func() bool { return strings.Contains(log.String(), "count=") })
+		testwait.Eventually(t, "the log says how many are deleted", func() bool { return strings.Contains(log.String(), "count=") })
 		if said := log.String(); !strings.Contains(said, "count=25000") {
 			t.Errorf("the log says %q", said)
 		}

@@ -20,6 +20,7 @@ import (
 	"github.com/capbus/gocap/cap/capotel"
 	"github.com/capbus/gocap/cap/captest"
 	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/subscribe"
 )
 
@@ -165,9 +166,13 @@ func TestDashboardAndAlertsOnPrometheus(t *testing.T) {
 		queries[fmt.Sprintf(`ALERTS{alertname=%q, alertstate="firing"}`, alert)] = []string{"gocap_box", "messaging_consumer_group_name"}
 	}
 	for query, labels := range queries {
-		eventually(t, func() error {
+		var err error
+		if !testwait.NewBudget(testwait.Timeout).Poll(func() bool {
 			traffic()
-			return hasData(server, query, labels)
-		})
+			err = hasData(server, query, labels)
+			return err == nil
+		}) {
+			t.Fatal(err)
+		}
 	}
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/capbus/gocap/cap/capotel"
 	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/storage/postgres"
 	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport/rabbitmq"
@@ -27,7 +28,7 @@ func TestBrokerRetryKeepsTheTraceAndCountsParkedMessages(t *testing.T) {
 	harness.NewRabbit(t).Options(&opts)
 	s := start(t, opts, capotel.Config{})
 	must(t, s.Publish(request(t.Context(), sampled, "acme"), cap.NoTx, "order", 1))
-	harness.Eventually(t, "the message is parked", func() bool { return s.values(t, "gocap_failures_total") != nil })
+	testwait.Eventually(t, "the message is parked", func() bool { return s.values(t, "gocap_failures_total") != nil })
 	s.wantMetrics(t, map[string]float64{`gocap_failures_total "rabbitmq" "g" "order"`: 1})
 	for _, span := range s.spans(t, "process order", 2) {
 		wantChild(t, span, trace.SpanKindConsumer, s.spans(t, "create order", 1)[0].SpanContext())
@@ -47,7 +48,7 @@ func TestC182NoSecretInSpansOrMetrics(t *testing.T) {
 	opts.Transport = broker
 	noBroker := start(t, opts, capotel.Config{})
 	must(t, noBroker.Publish(request(t.Context(), sampled, secret), cap.NoTx, "order", secret, cap.WithHeader("token", secret)))
-	harness.Eventually(t, "a send fails", func() bool {
+	testwait.Eventually(t, "a send fails", func() bool {
 		return noBroker.values(t, `messaging_client_operation_duration_seconds_count "unavailable"`) != nil
 	})
 	opts.Storage = store

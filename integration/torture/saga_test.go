@@ -15,6 +15,7 @@ import (
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/operator"
 	"github.com/capbus/gocap/saga"
 	"github.com/capbus/gocap/storage/gormstore"
@@ -103,7 +104,7 @@ func (r *sagaRun) count(statuses string) int {
 
 // waitUntilActive waits until at most limit sagas are running or compensating.
 func (r *sagaRun) waitUntilActive(limit int) {
-	harness.WhileProgressing(r.t, "sagas finish", func() int { return r.count("'completed', 'compensated'") }, func() bool {
+	testwait.WhileProgressing(r.t, "sagas finish", func() int { return r.count("'completed', 'compensated'") }, func() bool {
 		time.Sleep(100 * time.Millisecond)
 		return r.count("'running', 'compensating'") <= limit
 	})

@@ -13,6 +13,7 @@ import (
 	"github.com/capbus/gocap/cap/captest"
 	"github.com/capbus/gocap/idempotency"
 	"github.com/capbus/gocap/idempotency/gormtracker"
+	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/storage/gormstore"
 	"github.com/capbus/gocap/subscribe"
 )
@@ -63,7 +64,7 @@ func TestABusinessKeyFindsTheSameEventUnderNewIDs(t *testing.T) {
 					must(t, bus.Publish(t.Context(), cap.NoTx, "paid", payment{"order 7"}))
 				}
 				must(t, bus.Publish(t.Context(), cap.NoTx, "paid", payment{"order 8"}))
-				eventually(t, "all are handled", func() bool { return handled(t, store.DB()) == copies+1 })
+				testwait.Eventually(t, "all are handled", func() bool { return handled(t, store.DB()) == copies+1 })
 				wantEffects(t, store.DB(), "order 7", c.want)
 				wantEffects(t, store.DB(), "order 8", 1)
 			})
@@ -78,15 +79,6 @@ func handled(t *testing.T, db *gorm.DB) int {
 	var n int
 	must(t, db.Raw("SELECT count(*) FROM cap_received WHERE expires_at IS NOT NULL").Scan(&n).Error)
 	return n
-}
-
-func eventually(t *testing.T, what string, f func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(time.Minute); !f(); time.Sleep(20 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("not within a minute: %s", what)
-		}
-	}
 }
 
 // A handler outside the bus has no inbox transaction: nothing runs past it.

@@ -9,6 +9,7 @@ import (
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/internal/ids"
+	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/storage"
 )
 
@@ -199,7 +200,7 @@ func (c *txCase) deadlock(h appTx) {
 	done := make(chan error)
 	go func() { done <- lock(o, c.n+1) }()
 	if c.s.waits != "" {
-		harness.Eventually(c, "the other waits", func() bool { return harness.Int(c, c.s.store.DB(), fmt.Sprintf(c.s.waits, id)) > 0 })
+		testwait.Eventually(c, "the other waits", func() bool { return harness.Int(c, c.s.store.DB(), fmt.Sprintf(c.s.waits, id)) > 0 })
 	}
 	c.fails(lock(h, c.n), "the statement that closes the circle")
 	harness.Must(c, <-done)

@@ -17,6 +17,7 @@ import (
 	"github.com/capbus/gocap/cap/captest"
 	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/storage/gormstore"
 	"github.com/capbus/gocap/storage/sqlite"
 	"github.com/capbus/gocap/subscribe"
@@ -166,7 +167,7 @@ func handleInTransaction(t *testing.T, store *gormstore.Store, kind string) {
 	harness.Must(t, bus.Stop(t.Context()))
 	db, err := store.DB().DB()
 	harness.Must(t, err)
-	harness.Eventually(t, "all connections are back", func() bool { return db.Stats().InUse == 0 })
+	testwait.Eventually(t, "all connections are back", func() bool { return db.Stats().InUse == 0 })
 }
 
 // effects is how often there is an effect.
@@ -331,7 +332,7 @@ func TestALostLeaseTakesAllBack(t *testing.T) {
 		}, subscribe.Group("g"))}
 		s.start(t, memqueue.New(memqueue.Config{}), subs...)
 		harness.Must(t, s.bus.Publish(t.Context(), cap.NoTx, "work", "m", cap.WithReplyTo("made.answer")))
-		harness.Eventually(t, "the first run has begun", func() bool { return len(s.handled.of("run")) > 0 })
+		testwait.Eventually(t, "the first run has begun", func() bool { return len(s.handled.of("run")) > 0 })
 		harness.Must(t, s.bus.Stop(t.Context())) // it waits for the run
 		s.start(t, memqueue.New(memqueue.Config{}), subs...)
 		s.settles(t)

@@ -14,6 +14,7 @@ import (
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/storage/gormstore"
 	"github.com/capbus/gocap/storage/mysql"
 	"github.com/capbus/gocap/storage/postgres"
@@ -106,7 +107,7 @@ func workIsolated(t *testing.T, open func(level string) *gormstore.Store, level 
 	if n := harness.Int(t, eyes, "SELECT n FROM total"); n != len(want) || conflicts.Len() > 0 {
 		t.Errorf("%d effects were counted, want %d; conflicts failed %d attempts", n, len(want), conflicts.Len())
 	}
-	harness.Eventually(t, "what has expired is deleted", func() bool {
+	testwait.Eventually(t, "what has expired is deleted", func() bool {
 		return harness.Int(t, eyes, "SELECT (SELECT count(*) FROM cap_published) + (SELECT count(*) FROM cap_received)") == 0
 	})
 }

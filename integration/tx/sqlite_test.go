@@ -15,6 +15,7 @@ import (
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/storage/gormstore"
 	"github.com/capbus/gocap/storage/sqlite"
 	"github.com/capbus/gocap/subscribe"
@@ -64,16 +65,13 @@ func busyChild() {
 	for range busyWriters {
 		harness.Check(<-errs)
 	}
-	least := int64(math.MaxInt64)
-	for end := time.Now(); ; time.Sleep(20 * time.Millisecond) {
-		var left int64
-		harness.Check(s.Store.DB().Raw(harness.PendingRowsSQL).Scan(&left).Error)
-		if left < least { // the deadline moves with each step of progress
-			least, end = left, time.Now().Add(2*harness.Timeout)
-		}
-		if left == 0 || time.Now().After(end) {
-			break
-		}
+	left := int64(math.MaxInt64)
+	for progress := true; progress && left > 0; {
+		before := left
+		progress = testwait.NewBudget(2 * testwait.Timeout).Poll(func() bool {
+			harness.Check(s.Store.DB().Raw(harness.PendingRowsSQL).Scan(&left).Error)
+			return left < before
+		})
 	}
 	harness.Check(s.Bus.Stop(ctx))
 	harness.Check(s.Store.Close())
@@ -106,7 +104,7 @@ func serve(t *testing.T, wait time.Duration, opts cap.Options, subs ...subscribe
 	opts.DefaultGroupName, opts.PollInterval = "g", 50*time.Millisecond
 	bus, err := cap.New(opts)
 	harness.Must(t, err)
-	harness.Eventually(t, "it starts", func() bool {
+	testwait.Eventually(t, "it starts", func() bool {
 		err := bus.Start(t.Context())
 		if err != nil {
 			t.Log(err)
@@ -120,7 +118,7 @@ func serve(t *testing.T, wait time.Duration, opts cap.Options, subs ...subscribe
 // publishWhenFree: the bus itself may write for longer than that.
 func publishWhenFree(t *testing.T, bus *cap.Bus, msgs ...cap.Outgoing) {
 	t.Helper()
-	harness.Eventually(t, "the writer is free", func() bool { return bus.PublishMany(t.Context(), cap.NoTx, msgs...) == nil })
+	testwait.Eventually(t, "the writer is free", func() bool { return bus.PublishMany(t.Context(), cap.NoTx, msgs...) == nil })
 }
 
 // TestWaitingForTheWriterCostsNoAttempt: transactional handlers that are slow
@@ -187,7 +185,7 @@ func TestHandlerThatWaitsForItself(t *testing.T) {
 		if info.Attempts != 2 || !strings.Contains(info.LastError, "if the caller holds a transaction") {
 			t.Errorf("after %d attempts: %s", info.Attempts, info.LastError)
 		}
-	case <-time.After(2 * harness.Timeout):
+	case <-time.After(2 * testwait.Timeout):
 		t.Error("it was tried again and again, and nobody was told")
 	}
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/storage"
 )
 
@@ -22,7 +23,7 @@ import (
 func timeUntil(tb testing.TB, bus *cap.Bus, what string, limit time.Duration, cond func() bool) time.Duration {
 	tb.Helper()
 	since := time.Now()
-	harness.Eventually(tb, what, func() bool {
+	testwait.Eventually(tb, what, func() bool {
 		if time.Since(since) > limit {
 			bus.Wake()
 		}

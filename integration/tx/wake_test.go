@@ -13,6 +13,7 @@ import (
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/storage/pgxtx"
 	"github.com/capbus/gocap/transport"
 )
@@ -139,8 +140,8 @@ func (s *site) wakes(tb testing.TB, f *flavour, o *sinkTransport, n int, long ti
 			mu.Lock()
 			plain = append(plain, time.Since(asked))
 			mu.Unlock()
-		case <-time.After(harness.Timeout):
-			tb.Errorf("%s is not sent within %s", topic, harness.Timeout)
+		case <-time.After(testwait.Timeout):
+			tb.Errorf("%s is not sent within %s", topic, testwait.Timeout)
 		}
 	})
 	slices.Sort(took)

@@ -4,17 +4,17 @@ import (
 	"database/sql"
 	"fmt"
 	"testing"
-	"time"
 
 	"github.com/capbus/gocap/internal/ids"
 	"github.com/capbus/gocap/internal/leaktest"
+	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/transport"
 	"github.com/capbus/gocap/transport/transporttest"
 	"github.com/capbus/gocap/transport/wmadapter"
 )
 
 // wait bounds every wait of a test for one event.
-const wait = time.Minute
+const wait = testwait.Timeout
 
 func TestMain(m *testing.M) { leaktest.Main(m) }
 

@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"gorm.io/gorm"
 
+	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore"
 	"github.com/capbus/gocap/storage/internal/sqltest"
@@ -252,7 +253,7 @@ func resolved(t *testing.T, s *gormstore.Store, m storage.Member) bool {
 		}
 		settled <- err
 	}()
-	sqltest.Eventually(t, "a session waits for a lock", func() bool {
+	testwait.Eventually(t, "a session waits for a lock", func() bool {
 		return sqltest.Count(t, s, `SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Lock'`) > 0
 	})
 	err := lock(a)
@@ -286,7 +287,7 @@ func TestASessionThatIsIdleInATransaction(t *testing.T) {
 	must(t, tx.Value().(*gorm.DB).Raw(`SELECT pg_backend_pid()`).Row().Scan(&pid))
 	// Last, and of this transaction alone: whatever else is slow is not idle.
 	must(t, tx.Value().(*gorm.DB).Exec(`SET LOCAL idle_in_transaction_session_timeout = 50`).Error)
-	sqltest.Eventually(t, "the session ends", func() bool {
+	testwait.Eventually(t, "the session ends", func() bool {
 		return sqltest.Count(t, s, `SELECT count(*) FROM pg_stat_activity WHERE pid = ?`, pid) == 0
 	})
 	if err := tx.Settle(t.Context(), m, storage.Outcome{ID: in.ID, Kind: storage.Succeed}); err == nil || errors.Is(err, storage.ErrLost) {

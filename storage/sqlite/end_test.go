@@ -12,6 +12,7 @@ import (
 	driver "github.com/libtnb/sqlite"
 	"gorm.io/gorm"
 
+	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/internal/sqltest"
 	"github.com/capbus/gocap/storage/sqlite"
@@ -44,7 +45,7 @@ func TestStmtContextTellsTheEnd(t *testing.T) {
 				t.Errorf("%s, open: %v", name, err)
 			}
 			f(tx, cancel)
-			sqltest.Eventually(t, name+", "+end, func() bool { return errors.Is(ask(tx), sql.ErrTxDone) })
+			testwait.Eventually(t, name+", "+end, func() bool { return errors.Is(ask(tx), sql.ErrTxDone) })
 			cancel()
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore"
 	"github.com/capbus/gocap/storage/internal/sqltest"
@@ -28,7 +29,7 @@ func TestAHeartbeatThatStandsStillIsRunOut(t *testing.T) {
 	must(t, s.DB().Exec("UPDATE cap_instances SET beat_at = beat_at + 86400000000 WHERE number = ?", dead.Number()).Error)
 	start := time.Now()
 	var got []*storage.Record
-	sqltest.Eventually(t, "its row is taken over", func() bool {
+	testwait.Eventually(t, "its row is taken over", func() bool {
 		var err error
 		got, err = heir.TakeOver(t.Context(), sqltest.OutLane(5))
 		must(t, err)
@@ -69,7 +70,7 @@ func livesOn(t *testing.T, s *gormstore.Store, heir storage.Member) bool {
 	sqltest.Publish(t, s, sqltest.Outgoing(alive.Number()))
 	for range 4 {
 		until, lost := time.Now().Add(lease/2), false
-		sqltest.Eventually(t, "half a lease is over", func() bool {
+		testwait.Eventually(t, "half a lease is over", func() bool {
 			got, err := heir.TakeOver(t.Context(), sqltest.OutLane(5))
 			must(t, err)
 			if lost = len(got) > 0; lost && time.Since(beaten) < lease-tick {

@@ -14,6 +14,7 @@ import (
 	"github.com/libtnb/sqlite"
 
 	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore"
 	"github.com/capbus/gocap/storage/internal/sqltest"
@@ -44,7 +45,7 @@ func heads(t *testing.T, s *gormstore.Store, out, in storage.Member) {
 	q := sqltest.InLane(5)
 	q.Stale = time.Microsecond
 	var taken []*storage.Record
-	sqltest.Eventually(t, "both have been due for a while: SQLite knows milliseconds", func() bool {
+	testwait.Eventually(t, "both have been due for a while: SQLite knows milliseconds", func() bool {
 		recs, err := in.TakeOver(t.Context(), q)
 		must(t, err)
 		taken = append(taken, recs...)

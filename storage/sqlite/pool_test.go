@@ -12,6 +12,7 @@ import (
 
 	"gorm.io/gorm"
 
+	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore"
 	"github.com/capbus/gocap/storage/internal/sqltest"
@@ -24,7 +25,7 @@ func impatient(c *sqlite.Config) { c.BusyTimeout = 50 * time.Millisecond }
 // it back a little after the end of his transaction.
 func whenFree(tb testing.TB, write func() error) {
 	tb.Helper()
-	sqltest.Eventually(tb, "the writing connection is free", func() bool {
+	testwait.Eventually(tb, "the writing connection is free", func() bool {
 		err := write()
 		if !errors.Is(err, sqlite.ErrBusy) {
 			must(tb, err)

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"path/filepath"
-	"runtime"
 	"slices"
 	"sync"
 	"testing"
@@ -12,6 +11,7 @@ import (
 
 	"gorm.io/gorm"
 
+	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/storage"
 )
 
@@ -24,13 +24,10 @@ func (t *turns) waiting() (urgent, others int) {
 
 func (t *turns) until(tb testing.TB, urgent, others int) {
 	tb.Helper()
-	for begun := time.Now(); time.Since(begun) < 20*time.Second; runtime.Gosched() {
-		if u, o := t.waiting(); u == urgent && o == others {
-			return
-		}
+	var u, o int
+	if !testwait.NewBudget(testwait.Timeout).Poll(func() bool { u, o = t.waiting(); return u == urgent && o == others }) {
+		tb.Errorf("%d urgent ones and %d others wait, want %d and %d", u, o, urgent, others)
 	}
-	u, o := t.waiting()
-	tb.Errorf("%d urgent ones and %d others wait, want %d and %d", u, o, urgent, others)
 }
 
 func check(tb testing.TB, err error) {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/internal/ids"
+	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/storage"
 )
 
@@ -55,16 +56,8 @@ func (e *env) must(err error, format string, args ...any) {
 // eventually polls until f reports true.
 func (e *env) eventually(what string, f func() bool) {
 	e.Helper()
-	deadline := time.NewTimer(e.cfg.patience)
-	defer deadline.Stop()
-	tick := time.NewTicker(5 * time.Millisecond)
-	defer tick.Stop()
-	for !f() {
-		select {
-		case <-tick.C:
-		case <-deadline.C:
-			e.Fatalf("not within %v: %s", e.cfg.patience, what)
-		}
+	if !testwait.NewBudget(e.cfg.patience).Poll(f) {
+		e.Fatalf("not within %v: %s", e.cfg.patience, what)
 	}
 }
 

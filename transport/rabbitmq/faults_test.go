@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/transport"
 	"github.com/capbus/gocap/transport/rabbitmq"
 )
@@ -139,7 +140,7 @@ func faultExchange(t *testing.T, n *node) {
 		r.deleteExchange(rabbitmq.DefaultExchange)
 		if version, _ := r.conn.Properties["version"].(string); strings.HasPrefix(version, "4.") {
 			// It may have kept a binding that does not route. One that is made anew does.
-			until(t, "the exchange is there again", func() bool { return r.hasExchange(rabbitmq.DefaultExchange) })
+			testwait.Eventually(t, "the exchange is there again", func() bool { return r.hasExchange(rabbitmq.DefaultExchange) })
 			_ = tr.Unbind(t.Context(), f.group, f.topic)
 		}
 		f.resumed(n)

@@ -11,6 +11,7 @@ import (
 	wm "github.com/ThreeDotsLabs/watermill/message"
 	amqp091 "github.com/rabbitmq/amqp091-go"
 
+	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/transport"
 )
 
@@ -102,7 +103,7 @@ func stored(t *testing.T, errs []error) {
 func (r *raw) get(queue string) amqp091.Delivery {
 	r.tb.Helper()
 	var d amqp091.Delivery
-	until(r.tb, "a message is in queue "+queue, func() (found bool) {
+	testwait.Eventually(r.tb, "a message is in queue "+queue, func() (found bool) {
 		r.on(func(ch *amqp091.Channel) (err error) {
 			d, found, err = ch.Get(queue, true)
 			return err
@@ -143,15 +144,6 @@ func wantError(t *testing.T, err, target error, texts ...string) {
 	t.Helper()
 	if !errors.Is(err, target) || slices.ContainsFunc(texts, func(s string) bool { return !strings.Contains(err.Error(), s) }) {
 		t.Errorf("got %v, want %q with %q", err, target, texts)
-	}
-}
-
-func until(tb testing.TB, what string, is func() bool) {
-	tb.Helper()
-	for end := time.Now().Add(wait); !is(); pause() {
-		if time.Now().After(end) {
-			tb.Fatalf("not in time: %s", what)
-		}
 	}
 }
 

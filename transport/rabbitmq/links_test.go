@@ -22,6 +22,7 @@ import (
 	amqp091 "github.com/rabbitmq/amqp091-go"
 
 	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/transport"
 	"github.com/capbus/gocap/transport/rabbitmq"
 )
@@ -70,7 +71,7 @@ func TestBrokerThatDoesNotAnswer(t *testing.T) {
 	tr := open(t, rabbitmq.Config{URL: address, ConfirmTimeout: time.Second})
 	src := transport.Source{Group: newName(), Topics: []string{"a"}, Window: 1}
 	must(t, tr.Declare(t.Context(), src)) // nobody receives: the test is about requests
-	until(t, "a message is stored", func() bool { return tr.Send(t.Context(), []*transport.Message{message("a", "")})[0] == nil })
+	testwait.Eventually(t, "a message is stored", func() bool { return tr.Send(t.Context(), []*transport.Message{message("a", "")})[0] == nil })
 	c.Swallow()
 	begun := time.Now()
 	wantError(t, tr.Send(t.Context(), []*transport.Message{message("a", "")})[0], transport.ErrBusy)

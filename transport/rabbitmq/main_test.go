@@ -15,13 +15,14 @@ import (
 	"github.com/capbus/gocap/internal/ids"
 	"github.com/capbus/gocap/internal/leaktest"
 	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/transport"
 	"github.com/capbus/gocap/transport/rabbitmq"
 	"github.com/capbus/gocap/transport/transporttest"
 )
 
 // wait bounds every wait of a test for one event.
-const wait = 30 * time.Second
+const wait = testwait.Timeout
 
 func TestMain(m *testing.M) { leaktest.Main(m) }
 

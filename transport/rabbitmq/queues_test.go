@@ -12,6 +12,7 @@ import (
 	wmamqp "github.com/ThreeDotsLabs/watermill-amqp/v3/pkg/amqp"
 	amqp091 "github.com/rabbitmq/amqp091-go"
 
+	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/transport"
 	"github.com/capbus/gocap/transport/rabbitmq"
 )
@@ -157,7 +158,7 @@ func TestAttemptsAreSharedWithEarlierReleases(t *testing.T) {
 			attempts[1] = 3 // the broker restarts x-death for a copy
 		}
 		for _, attempt := range attempts {
-			until(t, "the old instance rejects the message", func() (found bool) {
+			testwait.Eventually(t, "the old instance rejects the message", func() (found bool) {
 				r.on(func(ch *amqp091.Channel) error {
 					d, ok, err := ch.Get(src.Group, false)
 					if found = ok; !ok {
@@ -230,12 +231,12 @@ func snoozeParkAndSearch(t *testing.T, tr *tidy, src transport.Source, n int) {
 		}
 	}
 	for range n {
-		until(t, "the message is listed", func() bool {
+		testwait.Eventually(t, "the message is listed", func() bool {
 			listed, total, err := tr.ListParked(t.Context(), src.Group, 10)
 			return err == nil && total == 1 && len(listed) == 1 && listed[0].Message.ID == id && listed[0].Attempts == 3
 		})
 	}
-	until(t, "the message is unparked", func() bool { // the broker requeues asynchronously
+	testwait.Eventually(t, "the message is unparked", func() bool { // the broker requeues asynchronously
 		p, err := tr.Unpark(t.Context(), src.Group, id)
 		return err == nil && p.Attempts == 3
 	})

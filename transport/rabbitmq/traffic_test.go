@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/transport"
 )
 
@@ -130,12 +131,10 @@ func (f *traffic) note(err error) {
 // until polls a condition under the mutex.
 func (f *traffic) until(what string, is func() bool) {
 	f.t.Helper()
-	deadline := time.Now().Add(slowly + time.Duration(load(f.t, 0))*time.Millisecond*5)
-	for done := false; !done; time.Sleep(2 * time.Millisecond) {
+	budget := testwait.NewBudget(slowly + time.Duration(load(f.t, 0))*time.Millisecond*5)
+	if !budget.Poll(func() (done bool) { f.change(func() { done = is() }); return done }) {
 		f.change(func() {
-			if done = is(); !done && time.Now().After(deadline) {
-				f.t.Fatalf("timed out until %s; stored %d, got %d, errors %v", what, len(f.stored), len(f.got), f.errs)
-			}
+			f.t.Fatalf("timed out until %s; stored %d, got %d, errors %v", what, len(f.stored), len(f.got), f.errs)
 		})
 	}
 }

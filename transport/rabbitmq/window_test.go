@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/transport"
 	"github.com/capbus/gocap/transport/rabbitmq"
 )
@@ -100,12 +101,12 @@ func TestLargeBodiesMakeTheWindowSmaller(t *testing.T) {
 			}
 			stored(t, tr.Send(t.Context(), msgs))
 			h := hold(t, tr, src)
-			until(t, "the window is full", func() bool { held, _, ends := h.counts(); return held == 10 && ends > 0 })
+			testwait.Eventually(t, "the window is full", func() bool { held, _, ends := h.counts(); return held == 10 && ends > 0 })
 			time.Sleep(time.Second) // what more would come has come
 			if held, _, _ := h.counts(); held > 11 {
 				t.Errorf("%d bodies of 100 KiB are held, want what makes a MiB", held)
 			}
-			until(t, "all large ones come", func() bool { h.ack(t); _, got, _ := h.counts(); return got == large })
+			testwait.Eventually(t, "all large ones come", func() bool { h.ack(t); _, got, _ := h.counts(); return got == large })
 			for i := 1; ordered && i < len(h.order); i++ {
 				if h.order[i] < h.order[i-1] {
 					t.Fatalf("order: %q", h.order)
@@ -117,8 +118,8 @@ func TestLargeBodiesMakeTheWindowSmaller(t *testing.T) {
 				msgs = append(msgs, message("t", "s"))
 			}
 			stored(t, tr.Send(t.Context(), msgs))
-			until(t, "the window is as it was", func() bool { h.ackLarge(); held, _, _ := h.counts(); return held == 200 })
-			until(t, "all small ones come", func() bool { h.ack(t); _, got, _ := h.counts(); return got == large+small })
+			testwait.Eventually(t, "the window is as it was", func() bool { h.ackLarge(); held, _, _ := h.counts(); return held == 200 })
+			testwait.Eventually(t, "all small ones come", func() bool { h.ack(t); _, got, _ := h.counts(); return got == large+small })
 		})
 	}
 }

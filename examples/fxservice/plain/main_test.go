@@ -7,6 +7,7 @@ import (
 
 	"github.com/capbus/gocap/examples/fxservice/services"
 	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/storage/gormstore"
 )
 
@@ -31,15 +32,12 @@ func TestWithoutFx(t *testing.T) {
 		if err := services.Demo(ctx, shop, coupons); err != nil {
 			return err
 		}
-		tick := time.NewTicker(10 * time.Millisecond)
-		defer tick.Stop()
-		for len(all) == 0 && ctx.Err() == nil {
-			<-tick.C
-			if err := opened["shop"].DB().Find(&all).Error; err != nil {
-				return err
-			}
-		}
-		return nil
+		var err error
+		testwait.NewBudget(testwait.Timeout).Poll(func() bool {
+			err = opened["shop"].DB().Find(&all).Error
+			return err != nil || len(all) > 0
+		})
+		return err
 	})
 	if err != nil || len(all) != 1 || all[0].Number != 3 {
 		t.Errorf("the shop has heard of %v, want three coupons, once; %v", all, err)

@@ -14,6 +14,7 @@ import (
 	mysqldriver "github.com/go-sql-driver/mysql"
 
 	"github.com/capbus/gocap/internal/leaktest"
+	"github.com/capbus/gocap/internal/testwait"
 )
 
 // childEnv names the function that a child process runs.
@@ -56,7 +57,7 @@ func StartChild(tb testing.TB, name string, env ...string) *Child {
 
 // Line returns the child's next line of output, or "" once it has exited.
 func (c *Child) Line() string {
-	defer time.AfterFunc(4*Timeout, func() { _ = c.cmd.Process.Kill() }).Stop()
+	defer time.AfterFunc(4*testwait.Timeout, func() { _ = c.cmd.Process.Kill() }).Stop()
 	c.stdout.Scan()
 	return c.stdout.Text()
 }

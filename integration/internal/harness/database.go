@@ -18,6 +18,7 @@ import (
 	"gorm.io/gorm/logger"
 
 	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/storage/gormstore"
 	"github.com/capbus/gocap/storage/mysql"
 	"github.com/capbus/gocap/storage/postgres"
@@ -156,7 +157,7 @@ func NewMariaDB(tb testing.TB) *mysqldriver.Config {
 	cfg.Logger = &mysqldriver.NopLogger{}             // connections are cut on purpose
 	name := fmt.Sprintf("gocap_tx_%x", rand.Uint64()) //nolint:gosec // it need not be secret
 	admin := func(q string) {
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(tb.Context()), Timeout)
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(tb.Context()), testwait.Timeout)
 		defer cancel()
 		connector, err := mysqldriver.NewConnector(cfg.Clone())
 		Must(tb, err)

@@ -8,6 +8,8 @@ import (
 	"testing"
 
 	"gorm.io/gorm"
+
+	"github.com/capbus/gocap/internal/testwait"
 )
 
 // Journal records what handlers received. It is safe for concurrent use.
@@ -65,13 +67,13 @@ func (j *Journal) Count(what string) (n int) {
 // Wait waits for at least n entries.
 func (j *Journal) Wait(tb testing.TB, n int) {
 	tb.Helper()
-	j.until(tb, "enough is handled", func() bool { return j.Len() >= n })
+	testwait.WhileProgressing(tb, "enough is handled", j.Len, func() bool { return j.Len() >= n })
 }
 
 // WaitFor waits until each of ids has been added.
 func (j *Journal) WaitFor(tb testing.TB, ids []string) {
 	tb.Helper()
-	j.until(tb, fmt.Sprint("handled: ", ids), func() bool {
+	testwait.WhileProgressing(tb, fmt.Sprint("handled: ", ids), j.Len, func() bool {
 		for _, id := range ids {
 			if j.Count(id) == 0 {
 				return false
@@ -79,11 +81,6 @@ func (j *Journal) WaitFor(tb testing.TB, ids []string) {
 		}
 		return true
 	})
-}
-
-func (j *Journal) until(tb testing.TB, what string, cond func() bool) {
-	tb.Helper()
-	WhileProgressing(tb, what, j.Len, cond)
 }
 
 // Exactly checks that the entries are those of want, in any order.

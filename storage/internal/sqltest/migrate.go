@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore"
 )
@@ -112,7 +113,7 @@ func BlockedMigration(t *testing.T, s *gormstore.Store, waiters string) {
 	must(t, w.Append(t.Context(), Outgoing(0)))
 	applied := make(chan error, 1)
 	go func() { applied <- s.Migrate(t.Context()) }()
-	Eventually(t, "a session waits for a lock", func() bool {
+	testwait.Eventually(t, "a session waits for a lock", func() bool {
 		return Count(t, s, waiters) > 0
 	})
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute) // one that is held up waits for ever

@@ -99,16 +99,6 @@ func Steps(tb testing.TB, s *gormstore.Store) []gormstore.Migration {
 	return list
 }
 
-// Eventually waits until f returns true.
-func Eventually(tb testing.TB, what string, f func() bool) {
-	tb.Helper()
-	for deadline := time.Now().Add(time.Minute); !f(); time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			tb.Fatalf("timed out: %s", what)
-		}
-	}
-}
-
 // OnGORM returns a store on a pool opened as an application would open it.
 func OnGORM(tb testing.TB, d gorm.Dialector, prepare bool) *gormstore.Store {
 	tb.Helper()

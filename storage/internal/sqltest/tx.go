@@ -9,6 +9,7 @@ import (
 
 	"gorm.io/gorm"
 
+	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore"
 )
@@ -91,7 +92,7 @@ func CancelledTx(t *testing.T, s *gormstore.Store) {
 	w := Bind(t, s, tx.Value())
 	must(t, tx.Append(t.Context(), Outgoing(0)))
 	cancel()
-	Eventually(t, "the transaction is rolled back", w.(storage.EndProber).Ended)
+	testwait.Eventually(t, "the transaction is rolled back", w.(storage.EndProber).Ended)
 	if err := tx.Settle(t.Context(), m, storage.Outcome{Kind: storage.Succeed}); !errors.Is(err, storage.ErrTxDone) {
 		t.Error(err)
 	}
