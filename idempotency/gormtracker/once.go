@@ -10,8 +10,11 @@ import (
 	"gorm.io/gorm"
 
 	"github.com/capbus/gocap/idempotency"
-	"github.com/capbus/gocap/idempotency/internal/await"
+	"github.com/capbus/gocap/internal/await"
 )
+
+// replyGrace is how long a reply may still take after the context has ended.
+const replyGrace = 500 * time.Millisecond
 
 // Once implements idempotency.Tracker. It waits for a key that is in progress, and
 // returns ErrInProgress after a lock timeout or deadlock. That may have aborted the
@@ -48,14 +51,14 @@ func (t *Tracker) inOwnTx(ctx context.Context, hash []byte, fn func(ctx context.
 	committing := false
 	defer func() {
 		if !committing {
-			_ = await.Error(ctx, c.Rollback)
+			_ = await.Error(ctx, replyGrace, c.Rollback)
 		}
 	}()
 	if err := t.guarded(ctx, c, hash, func() error { return t.run(ctx, tx, nil, hash, fn) }); err != nil {
 		return err
 	}
 	committing = true
-	return await.Error(ctx, func() error { return tx.Commit().Error })
+	return await.Error(ctx, replyGrace, func() error { return tx.Commit().Error })
 }
 
 // asMade returns fn's error as fn made it, and others with the operation.
@@ -121,7 +124,7 @@ func (t *Tracker) inside(ctx context.Context, tx *gorm.DB, hash []byte, fn func(
 		// fn has failed, panicked or ended its goroutine.
 		failed := t.undo(ctx, c, savepoint(hash))
 		if call.end() {
-			_ = await.Error(ctx, c.Rollback) // whatever it returns, a commit now fails
+			_ = await.Error(ctx, replyGrace, c.Rollback) // whatever it returns, a commit now fails
 			failed = errOverlap
 		}
 		if failed != nil {
@@ -142,7 +145,7 @@ func (t *Tracker) undo(ctx context.Context, c gorm.ConnPool, name string) error 
 	defer cancel()
 	// The statement is interrupted rather than abandoned, so that it cannot run after the
 	// caller's next one.
-	defer context.AfterFunc(t.statement(ctx), func() { time.AfterFunc(await.Grace, cancel) })()
+	defer context.AfterFunc(t.statement(ctx), func() { time.AfterFunc(replyGrace, cancel) })()
 	for _, q := range []string{"ROLLBACK TO SAVEPOINT ", "RELEASE SAVEPOINT "} {
 		if _, err := c.ExecContext(limited, q+name); err != nil {
 			return fmt.Errorf("gormtracker: the caller's transaction is unusable; roll it back: %w", err)

@@ -19,8 +19,11 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/capbus/gocap/idempotency"
-	"github.com/capbus/gocap/idempotency/internal/await"
+	"github.com/capbus/gocap/internal/await"
 )
+
+// replyGrace is how long a reply may still take after the context has ended.
+const replyGrace = 500 * time.Millisecond
 
 // Tracker keeps keys in Redis. Its methods may be called concurrently. They return
 // at most half a second after their context ends; a command that Redis has not replied
@@ -71,7 +74,7 @@ func (t *Tracker) HasProcessed(ctx context.Context, key string) (bool, error) {
 	if err := t.usable(ctx, key); err != nil {
 		return false, err
 	}
-	value, err := await.Value(ctx, func() (string, error) { return t.value(ctx, key) })
+	value, err := await.Value(ctx, replyGrace, func() (string, error) { return t.value(ctx, key) })
 	if err != nil {
 		return false, fmt.Errorf("redistracker: has processed: %w", err)
 	}
@@ -84,7 +87,7 @@ func (t *Tracker) MarkAsProcessed(ctx context.Context, key string) error {
 	if err := t.usable(ctx, key); err != nil {
 		return err
 	}
-	err := await.Error(ctx, func() error { return t.client.Set(ctx, t.name(key), done, t.cfg.Retention).Err() })
+	err := await.Error(ctx, replyGrace, func() error { return t.client.Set(ctx, t.name(key), done, t.cfg.Retention).Err() })
 	if err != nil {
 		return fmt.Errorf("redistracker: mark as processed: %w", err)
 	}
@@ -103,7 +106,7 @@ func (t *Tracker) Once(ctx context.Context, key string, fn func(ctx context.Cont
 	fctx, cancel := context.WithTimeoutCause(ctx, t.cfg.Claim*9/10,
 		fmt.Errorf("redistracker: fn has not returned within nine tenths of Config.Claim (%s): %w", t.cfg.Claim, context.DeadlineExceeded))
 	defer cancel()
-	fresh, err := await.Value(ctx, func() (bool, error) {
+	fresh, err := await.Value(ctx, replyGrace, func() (bool, error) {
 		fresh, err := t.take(ctx, key, mine)
 		if late := expired(fctx); fresh && late != nil {
 			_, _ = t.settle(ctx, key, mine, "")
@@ -155,7 +158,7 @@ func (t *Tracker) take(ctx context.Context, key, mine string) (fresh bool, err e
 
 func (t *Tracker) run(ctx context.Context, key, mine string, fn func() error) (err error) {
 	finish := func(value string) (bool, error) {
-		return await.Value(ctx, func() (bool, error) { return t.settle(ctx, key, mine, value) })
+		return await.Value(ctx, replyGrace, func() (bool, error) { return t.settle(ctx, key, mine, value) })
 	}
 	ok := false
 	defer func() {

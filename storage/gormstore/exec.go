@@ -9,6 +9,7 @@ import (
 
 	"gorm.io/gorm"
 
+	"github.com/capbus/gocap/internal/await"
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )
 
@@ -93,26 +94,16 @@ func (s *Store) end(ctx context.Context, f func() error) error {
 	if !s.caps.CommitIgnoresContext {
 		return f()
 	}
-	return await(ctx, endGrace, f)
+	return awaitReply(ctx, endGrace, f)
 }
 
-// await runs f and waits for it until the given time after ctx has ended.
-func await(ctx context.Context, extra time.Duration, f func() error) error {
-	answer := make(chan error, 1)
-	go func() { answer <- f() }()
-	select {
-	case err := <-answer:
-		return err
-	case <-ctx.Done():
-	}
-	grace := time.NewTimer(extra)
-	defer grace.Stop()
-	select {
-	case err := <-answer:
-		return err
-	case <-grace.C:
+// awaitReply runs f and waits for it until grace has passed after the end of ctx.
+func awaitReply(ctx context.Context, grace time.Duration, f func() error) error {
+	var err error
+	if !await.Done(ctx, grace, func() { err = f() }) {
 		return fmt.Errorf("no reply from the database: %w", context.Cause(ctx))
 	}
+	return err
 }
 
 // recoverable runs a statement so that a data error does not abort the transaction.
@@ -180,4 +171,4 @@ const cancelGrace = 100 * time.Millisecond
 // promptly runs f and stops waiting for it soon after ctx ends. On a silent server
 // lib/pq ignores the context, and so does a rollback with other drivers; f then
 // ends when its connection does.
-func promptly(ctx context.Context, f func() error) error { return await(ctx, cancelGrace, f) }
+func promptly(ctx context.Context, f func() error) error { return awaitReply(ctx, cancelGrace, f) }

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/capbus/gocap/internal/await"
 	"github.com/capbus/gocap/transport"
 )
 
@@ -194,24 +195,12 @@ func (c *core) inTx(ctx context.Context, f func(ctx context.Context, tx *sql.Tx)
 	if err == nil {
 		err = f(ctx, tx)
 	}
+	// Drivers may ignore the context while they wait for the reply to COMMIT or ROLLBACK.
 	if err != nil {
-		_ = await(ctx, tx.Rollback)
+		_ = await.Error(ctx, 0, tx.Rollback)
 		return c.failed(err)
 	}
-	return await(ctx, tx.Commit)
-}
-
-// await stops waiting for f when ctx ends. Drivers may ignore the context of a
-// transaction while they wait for the reply to COMMIT or ROLLBACK.
-func await(ctx context.Context, f func() error) error {
-	done := make(chan error, 1)
-	go func() { done <- f() }()
-	select {
-	case err := <-done:
-		return err
-	case <-ctx.Done():
-		return ctx.Err()
-	}
+	return await.Error(ctx, 0, tx.Commit)
 }
 
 // finishesWithin runs f and waits for it for at most d. After that, f continues in the
