@@ -53,6 +53,7 @@ func table() []row {
 		{pkg: "transport", ours: []string{"internal/jsonbody"}},
 		{pkg: "internal/jsonbody"},
 		{pkg: "storage"},
+		{pkg: "storage/internal/takeover", ours: []string{"storage"}},
 
 		// Mechanics. Those of the rows are for the engines only, else a
 		// transport could reach storage through them.
@@ -166,6 +167,9 @@ func adapter(pkg, suite string, mods ...string) row {
 	}
 	if pkg == "storage/*" {
 		r.ours = append(r.ours, "storage/gormstore/*")
+	}
+	if contract == "storage" {
+		r.ours = append(r.ours, "storage/internal/takeover")
 	}
 	return r
 }

@@ -2,86 +2,20 @@ package gormstore
 
 import (
 	"context"
-	"sync"
-	"time"
 
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
+	"github.com/capbus/gocap/storage/internal/takeover"
 )
-
-// cursorLife limits the use of a cursor. A scan from the start then finds late commits
-// and the rows of other owners.
-const cursorLife = time.Second
-
-// cursors track the takeover of a large backlog in each queue. Taken rows stay in the
-// index until a VACUUM, so scans from the start would keep getting slower.
-type cursors struct {
-	mu sync.Mutex
-	of map[subscription]cursor
-}
-
-// cursor marks the position after which an owner has more due rows.
-type cursor struct {
-	owner int64
-	mark  storage.Position
-	ends  time.Time
-}
-
-// follow applies the cursors to lanes. It also returns their owners, and the indexes
-// of the queues without a cursor.
-func (t *cursors) follow(lanes []storage.Lane) (marked []storage.Lane, on []dialect.LaneOwner, rest []int) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	marked = make([]storage.Lane, len(lanes))
-	now := time.Now()
-	for i, l := range lanes {
-		marked[i] = l
-		at, ok := t.of[subscription{l.Group, l.Subscriber}]
-		if !ok || l.After != (storage.Position{}) || !now.Before(at.ends) {
-			rest = append(rest, i)
-			continue
-		}
-		marked[i].After = at.mark
-		on = append(on, dialect.LaneOwner{Lane: i, Owner: at.owner, Subscriber: l.Subscriber})
-	}
-	return marked, on, rest
-}
-
-// note sets a cursor for each queue that reached its limit, and clears the others.
-// marked comes from follow; kept holds the taken rows in order.
-func (t *cursors) note(given, marked []storage.Lane, seen []int, kept []candidate) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	last := make(map[int]candidate, len(given))
-	for _, c := range kept {
-		last[c.Lane] = c
-	}
-	for i, l := range given {
-		key := subscription{l.Group, l.Subscriber}
-		c, ok := last[i]
-		if !ok || seen[i] < l.Limit || l.After != (storage.Position{}) {
-			delete(t.of, key)
-			continue
-		}
-		at := cursor{owner: c.Owner, mark: storage.Position{DueAt: time.UnixMicro(c.due), Seq: c.seq}, ends: time.Now().Add(cursorLife)}
-		if marked[i].After != (storage.Position{}) {
-			at.ends = t.of[key].ends
-		}
-		if t.of == nil {
-			t.of = map[subscription]cursor{}
-		}
-		t.of[key] = at
-	}
-}
 
 // fromCursors finds candidates after each queue's cursor, and from the start if it has
 // none or is exhausted.
-func (m *member) fromCursors(ctx context.Context, db dialect.Querier, q storage.Query, some bool) ([]candidate, error) {
+func (m *member) fromCursors(ctx context.Context, db dialect.Querier, q storage.Query, some bool) ([]takeover.Candidate, error) {
 	given := q.Lanes
-	marked, on, rest := m.cursors.follow(given)
-	var found []candidate
+	marked, on, rest := m.cursors.Follow(given)
+	var found []takeover.Candidate
 	if some && len(on) > 0 {
-		return append(found, candidate{LaneOwner: on[0]}), nil
+		return append(found, takeover.Candidate{LaneOwner: on[0]}), nil
 	}
 	seen := make([]int, len(given))
 	q.Lanes = marked
@@ -103,7 +37,7 @@ func (m *member) fromCursors(ctx context.Context, db dialect.Querier, q storage.
 	}
 	if some {
 		for _, p := range pairs {
-			found = append(found, candidate{LaneOwner: p})
+			found = append(found, takeover.Candidate{LaneOwner: p})
 		}
 		return found, nil
 	}
@@ -114,8 +48,8 @@ func (m *member) fromCursors(ctx context.Context, db dialect.Querier, q storage.
 	for _, c := range found[along:] {
 		seen[c.Lane]++
 	}
-	kept := withinLimits(found, q)
-	m.cursors.note(given, marked, seen, kept)
+	kept := takeover.WithinLimits(found, q)
+	m.cursors.Advance(given, marked, seen, kept)
 	return kept, nil
 }
 

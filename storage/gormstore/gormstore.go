@@ -24,6 +24,7 @@ import (
 	"github.com/capbus/gocap/storage/gormstore/internal/mysqlsql"
 	"github.com/capbus/gocap/storage/gormstore/internal/pgsql"
 	"github.com/capbus/gocap/storage/gormstore/internal/sqlitesql"
+	"github.com/capbus/gocap/storage/internal/takeover"
 )
 
 func newDialect(name string, cfg Config) (dialect.Dialect, error) {
@@ -83,7 +84,7 @@ type Store struct {
 	hot    *statements // on pool
 	err    error       // why the store cannot be used
 
-	watch     leaseWatch
+	watch     takeover.LeaseWatch
 	heartbeat *heartbeatConn
 
 	appending txLocks

@@ -8,6 +8,7 @@ import (
 
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
+	"github.com/capbus/gocap/storage/internal/takeover"
 )
 
 // Heads implements storage.Member.
@@ -52,8 +53,8 @@ const staleKeys = 1000
 
 // staleHeads finds heads that have been due for q.Stale, have no live owner,
 // and belong to subscriptions that no other live member works on.
-func (m *member) staleHeads(ctx context.Context, db dialect.Querier, q storage.Query) ([]candidate, error) {
-	var found []candidate
+func (m *member) staleHeads(ctx context.Context, db dialect.Querier, q storage.Query) ([]takeover.Candidate, error) {
+	var found []takeover.Candidate
 	var busy map[subscription]bool // by rows without a key
 	for i, lane := range q.Lanes {
 		subscribers, err := m.s.d.KeySubscribers(ctx, db, m.version, lane.Group)
@@ -65,10 +66,10 @@ func (m *member) staleHeads(ctx context.Context, db dialect.Querier, q storage.Q
 			if err != nil {
 				return nil, err
 			}
-			var stale []candidate
+			var stale []takeover.Candidate
 			for _, h := range heads {
 				if !h.Living && h.DueIn <= -q.Stale && len(stale) < lane.Limit {
-					stale = append(stale, candidate{LaneOwner: dialect.LaneOwner{Lane: i, Owner: h.Owner, Subscriber: sub}, seq: h.Seq, due: h.Due, bytes: int64(h.Bytes)})
+					stale = append(stale, takeover.Candidate{LaneOwner: dialect.LaneOwner{Lane: i, Owner: h.Owner, Subscriber: sub}, Seq: h.Seq, Due: h.Due, Bytes: int64(h.Bytes)})
 				}
 			}
 			if len(stale) == 0 {

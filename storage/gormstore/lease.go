@@ -3,46 +3,10 @@ package gormstore
 import (
 	"context"
 	"database/sql"
-	"slices"
-	"sync"
 	"time"
 
-	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )
-
-// leaseWatch times unchanged heartbeats with the local monotonic clock, so that a
-// lease still expires if the database's clock is set back.
-type leaseWatch struct {
-	mu   sync.Mutex
-	seen map[int64]observation
-}
-
-type observation struct {
-	beat  int64
-	since time.Time
-}
-
-// expired returns the heartbeats, read between the two moments, that have run
-// out by either clock, and remembers the others.
-func (w *leaseWatch) expired(beats []dialect.Heartbeat, before, after time.Time) []dialect.Heartbeat {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	seen := make(map[int64]observation, len(beats))
-	var out []dialect.Heartbeat
-	for _, b := range beats {
-		s, known := w.seen[b.Owner]
-		if !known || s.beat != b.At {
-			s = observation{beat: b.At, since: after}
-		}
-		seen[b.Owner] = s
-		if b.Expired || before.Sub(s.since) > dialect.Micros(b.Lease) {
-			out = append(out, b)
-		}
-	}
-	w.seen = seen
-	return out
-}
 
 // expiredLeases returns the expired leases of other members, or storage.ErrLost if the
 // caller's own has ended or expired.
@@ -52,16 +16,7 @@ func (s *Store) expiredLeases(ctx context.Context, q dialect.Querier, own int64)
 	if err != nil {
 		return nil, err
 	}
-	return s.checkLeases(beats, own, before, time.Now())
-}
-
-// checkLeases is expiredLeases for heartbeats read between before and after.
-func (s *Store) checkLeases(beats []dialect.Heartbeat, own int64, before, after time.Time) ([]dialect.Heartbeat, error) {
-	i := slices.IndexFunc(beats, func(b dialect.Heartbeat) bool { return b.Owner == own })
-	if i < 0 || beats[i].Expired {
-		return nil, storage.ErrLost
-	}
-	return s.watch.expired(slices.Delete(beats, i, i+1), before, after), nil
+	return s.watch.Check(beats, own, before, time.Now())
 }
 
 func (s *Store) heartbeats(ctx context.Context, q dialect.Querier) ([]dialect.Heartbeat, error) {

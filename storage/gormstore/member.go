@@ -12,6 +12,7 @@ import (
 	"github.com/capbus/gocap/internal/ids"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
+	"github.com/capbus/gocap/storage/internal/takeover"
 )
 
 // member is an owner session.
@@ -22,7 +23,7 @@ type member struct {
 	version string
 	lease   time.Duration
 	left    sync.Once
-	cursors cursors
+	cursors takeover.Cursors
 	known   dialect.KnownOwners
 
 	requestedLocks lockNames

@@ -44,7 +44,7 @@ func (m *member) glance(ctx context.Context, g dialect.PendingQuery) (storage.Gl
 	if err != nil {
 		return storage.Glance{}, err
 	}
-	dead, err := m.s.checkLeases(seen.Beats, m.owner, before, time.Now())
+	dead, err := m.s.watch.Check(seen.Beats, m.owner, before, time.Now())
 	seen.Orphans = seen.Orphans || len(g.Orphans) > 0 && len(dead) > 0
 	return seen.Glance, err
 }

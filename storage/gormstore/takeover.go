@@ -1,22 +1,14 @@
 package gormstore
 
 import (
-	"cmp"
 	"context"
 	"database/sql"
 	"slices"
-	"time"
 
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
+	"github.com/capbus/gocap/storage/internal/takeover"
 )
-
-// candidate is a row that may be taken over.
-type candidate struct {
-	dialect.LaneOwner
-
-	seq, due, bytes int64
-}
 
 // TakeOver implements storage.Member. An idle poll only reads. Otherwise one
 // transaction finds the candidates again, and checks their owners' leases after that.
@@ -66,7 +58,7 @@ func (m *member) failedIf(what string, err error) error {
 
 // preview ends the instances whose leases have expired. If there are none, it reads
 // candidates, which are complete only for a query by id.
-func (m *member) preview(ctx context.Context, q storage.Query) (found []candidate, expired bool, err error) {
+func (m *member) preview(ctx context.Context, q storage.Query) (found []takeover.Candidate, expired bool, err error) {
 	err = m.s.retryTransient(ctx, func() error {
 		dead, err := m.s.expiredLeases(ctx, m.s.reads, m.owner)
 		if err != nil {
@@ -109,7 +101,7 @@ func (m *member) takeOver(ctx context.Context, tx dialect.Conn, q storage.Query)
 		if len(q.IDs) > 0 || q.Stale > 0 {
 			break
 		}
-		if q = remainder(q, found, r.Records[before:]); len(q.Lanes) == 0 {
+		if q = takeover.Remainder(q, found, r.Records[before:]); len(q.Lanes) == 0 {
 			break
 		}
 	}
@@ -119,34 +111,8 @@ func (m *member) takeOver(ctx context.Context, tx dialect.Conn, q storage.Query)
 // takeRounds limits how often a takeover continues after rows that others took first.
 const takeRounds = 8
 
-// remainder returns the query that replaces the candidates which another instance took
-// first. Without it, the caller would mistake a short result for an empty queue.
-func remainder(q storage.Query, found []candidate, taken []*storage.Record) storage.Query {
-	got, bytes := make(map[int64]bool, len(taken)), 0
-	for _, rec := range taken {
-		got[rec.Position.Seq] = true
-		bytes += len(rec.Headers) + len(rec.Body)
-	}
-	if q.MaxBytes > 0 {
-		if q.MaxBytes -= bytes; q.MaxBytes <= 0 {
-			return storage.Query{}
-		}
-	}
-	lanes := make([]storage.Lane, len(q.Lanes))
-	for _, c := range found { // in order of position
-		l := &lanes[c.Lane]
-		l.Group, l.Subscriber = q.Lanes[c.Lane].Group, q.Lanes[c.Lane].Subscriber
-		l.After = storage.Position{DueAt: time.UnixMicro(c.due), Seq: c.seq}
-		if !got[c.seq] {
-			l.Limit++
-		}
-	}
-	q.Lanes = slices.DeleteFunc(lanes, func(l storage.Lane) bool { return l.Limit == 0 })
-	return q
-}
-
 // takeAll takes the candidates whose owner is not live.
-func (m *member) takeAll(ctx context.Context, tx dialect.Conn, r *dialect.Reader, q storage.Query, found []candidate) error {
+func (m *member) takeAll(ctx context.Context, tx dialect.Conn, r *dialect.Reader, q storage.Query, found []takeover.Candidate) error {
 	owners := ownersOf(found)
 	endings, err := m.s.endings(ctx, tx, slices.DeleteFunc(slices.Clone(owners), func(owner int64) bool { return owner == 0 }))
 	if err != nil {
@@ -164,8 +130,8 @@ func (m *member) takeAll(ctx context.Context, tx dialect.Conn, r *dialect.Reader
 
 // candidates finds rows without a live owner, up to the query's limits. With some, it
 // may stop at the first.
-func (m *member) candidates(ctx context.Context, db dialect.Querier, q storage.Query, some bool) ([]candidate, error) {
-	var found []candidate
+func (m *member) candidates(ctx context.Context, db dialect.Querier, q storage.Query, some bool) ([]takeover.Candidate, error) {
+	var found []takeover.Candidate
 	if len(q.IDs) > 0 {
 		err := dialect.Batches(unique(q.IDs), dialect.MaxRows, func(part []storage.ID) error {
 			return readCandidates(ctx, db, &found, m.s.d.CandidatesByID(m.box, m.version, part))
@@ -191,50 +157,24 @@ func (m *member) candidates(ctx context.Context, db dialect.Querier, q storage.Q
 		}
 	}
 	err = m.walk(ctx, db, &found, q, pairs)
-	return withinLimits(found, q), err
+	return takeover.WithinLimits(found, q), err
 }
 
 // walk reads the due rows of each pair, up to its queue's limit.
-func (m *member) walk(ctx context.Context, db dialect.Querier, found *[]candidate, q storage.Query, pairs []dialect.LaneOwner) error {
+func (m *member) walk(ctx context.Context, db dialect.Querier, found *[]takeover.Candidate, q storage.Query, pairs []dialect.LaneOwner) error {
 	return dialect.Batches(pairs, dialect.MaxLanes, func(part []dialect.LaneOwner) error {
 		return readCandidates(ctx, db, found, m.s.d.Candidates(m.box, m.version, q, part))
 	})
 }
 
-// withinLimits keeps the earliest of each queue, of all owners together, and not
-// much more than MaxBytes of all queues together.
-func withinLimits(found []candidate, q storage.Query) []candidate {
-	slices.SortFunc(found, func(a, b candidate) int {
-		return cmp.Or(cmp.Compare(a.due, b.due), cmp.Compare(a.seq, b.seq))
-	})
-	room := make([]int, len(q.Lanes))
-	for i, l := range q.Lanes {
-		room[i] = l.Limit
-	}
-	var bytes int64
-	kept, had := found[:0], make(map[int64]bool, len(found))
-	for _, c := range found {
-		if q.MaxBytes > 0 && bytes > int64(q.MaxBytes) {
-			break
-		}
-		if room[c.Lane] > 0 && !had[c.seq] {
-			room[c.Lane]--
-			had[c.seq] = true
-			bytes += c.bytes
-			kept = append(kept, c)
-		}
-	}
-	return kept
-}
-
 // take makes the candidates of one owner this member's.
 func (m *member) take(
-	ctx context.Context, tx dialect.Conn, r *dialect.Reader, q storage.Query, owner int64, died bool, found []candidate,
+	ctx context.Context, tx dialect.Conn, r *dialect.Reader, q storage.Query, owner int64, died bool, found []takeover.Candidate,
 ) error {
 	var keys []int64
 	for _, c := range found {
 		if c.Owner == owner {
-			keys = append(keys, c.seq)
+			keys = append(keys, c.Seq)
 		}
 	}
 	slices.Sort(keys)
@@ -245,7 +185,7 @@ func (m *member) take(
 	})
 }
 
-func ownersOf(found []candidate) []int64 {
+func ownersOf(found []takeover.Candidate) []int64 {
 	var owners []int64
 	for _, c := range found {
 		if !slices.Contains(owners, c.Owner) {
@@ -327,10 +267,10 @@ func (m *member) served(ctx context.Context, db dialect.Querier, q storage.Query
 	return found, nil
 }
 
-func readCandidates(ctx context.Context, db dialect.Querier, into *[]candidate, q dialect.Query) error {
+func readCandidates(ctx context.Context, db dialect.Querier, into *[]takeover.Candidate, q dialect.Query) error {
 	return q.Each(ctx, db, func(rows *sql.Rows) error {
-		var c candidate
-		err := rows.Scan(&c.Lane, &c.seq, &c.Owner, &c.due, &c.bytes)
+		var c takeover.Candidate
+		err := rows.Scan(&c.Lane, &c.Seq, &c.Owner, &c.Due, &c.Bytes)
 		*into = append(*into, c)
 		return err
 	})

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/storage/internal/takeover"
 )
 
 // IDSet holds ids of rows that a statement has changed.
@@ -129,17 +130,10 @@ func MicrosUp(d time.Duration) int64 {
 const KeysInspected = 100
 
 // Heartbeat is a row of instances that has not ended.
-type Heartbeat struct {
-	Owner, At, Lease int64 // At and Lease are in microseconds
-	Expired          bool  // run out by the database's clock
-}
+type Heartbeat = takeover.Heartbeat
 
 // LaneOwner pairs a queue index with a former owner, or 0 for unowned rows.
-type LaneOwner struct {
-	Lane       int
-	Owner      int64
-	Subscriber string
-}
+type LaneOwner = takeover.LaneOwner
 
 // NoLane marks padding in a list of queues.
 const NoLane = -1
