@@ -22,7 +22,7 @@ func TestConformance(t *testing.T) {
 
 func runSuite(t *testing.T, s *gormstore.Store) {
 	t.Helper()
-	storagetest.Run(t, func(testing.TB) storage.Storage { return s })
+	storagetest.Run(t, func(testing.TB) storage.Storage { return s }, storagetest.RequireAll())
 }
 
 // TestConformanceInEveryModeOfTheDriver: what a DSN may ask of pgx.
