@@ -41,8 +41,8 @@ func (l *loader) load(folder string) (*loaded, error) {
 	return p, nil
 }
 
-// loadWith loads a package together with its internal packages, so that values are
-// followed across their boundaries.
+// loadWith loads a package together with internal packages, given relative to its
+// folder, so that values are followed across their boundaries.
 func (l *loader) loadWith(folder string, internal ...string) (*loaded, error) {
 	p, err := l.load(folder)
 	if err != nil {
@@ -50,7 +50,7 @@ func (l *loader) loadWith(folder string, internal ...string) (*loaded, error) {
 	}
 	all := &loaded{p.pkg, p.info, slices.Clone(p.files)}
 	for _, name := range internal {
-		q, err := l.load(folder + "/internal/" + name)
+		q, err := l.load(path.Join(folder, name))
 		if err != nil {
 			return nil, err
 		}

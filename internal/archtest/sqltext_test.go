@@ -22,11 +22,12 @@ func TestSQLIsMadeOfConstants(t *testing.T) {
 		"storage/gormstore", "storage/sqlite", "storage/postgres", "storage/mysql", "storage/pgxtx", "transport/sqlqueue",
 		"idempotency/gormtracker", "idempotency/redistracker",
 	} {
-		var internal []string
+		var internal, shared []string
 		if pkg == "storage/gormstore" {
-			internal = []string{"dialect", "pgsql", "mysqlsql", "sqlitesql"}
+			internal = []string{"internal/dialect", "internal/pgsql", "internal/mysqlsql", "internal/sqlitesql"}
+			shared = []string{"../internal/takeover"}
 		}
-		p, err := l.loadWith(pkg, internal...)
+		p, err := l.loadWith(pkg, append(shared, internal...)...)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -42,7 +43,7 @@ func TestSQLIsMadeOfConstants(t *testing.T) {
 			}
 		}
 		for _, name := range internal {
-			if !reached[name] {
+			if !reached[filepath.Base(name)] {
 				t.Errorf("values are not followed from %s into %s", pkg, name)
 			}
 		}
