@@ -2,11 +2,13 @@ package cap_test
 
 import (
 	"context"
-	"errors"
+	"log/slog"
+	"slices"
 	"sync/atomic"
+	"time"
 
+	"github.com/capbus/gocap/internal/faultstore"
 	"github.com/capbus/gocap/storage"
-	"github.com/capbus/gocap/storage/memstore"
 	"github.com/capbus/gocap/transport"
 	"github.com/capbus/gocap/transport/memqueue"
 )
@@ -18,36 +20,6 @@ func (limited) Traits() transport.Traits {
 	return transport.Traits{Name: "limited", MaxTopic: 10, MaxMessage: 20}
 }
 
-// unruly is a storage whose parts can be made to fail.
-type unruly struct {
-	storage.Storage
-
-	check, join atomic.Pointer[error]
-}
-
-// errWaits comes only when ctx has ended.
-var errWaits = errors.New("no reply in time")
-
-func failing(p *atomic.Pointer[error], err error) { p.Store(&err) }
-
-func (u *unruly) Check(ctx context.Context) error {
-	if err := u.check.Load(); err != nil && *err != nil {
-		return *err
-	}
-	return u.Storage.Check(ctx)
-}
-
-// Join fails for the inbox only, so that the outbox has joined before.
-func (u *unruly) Join(ctx context.Context, in storage.Instance) (storage.Member, error) {
-	if err := u.join.Load(); in.Box == storage.Inbox && err != nil && *err != nil {
-		if errors.Is(*err, errWaits) {
-			<-ctx.Done()
-		}
-		return nil, *err
-	}
-	return u.Storage.Join(ctx, in)
-}
-
 // elsewhere is a transport with another destination.
 type elsewhere struct{ *memqueue.Queue }
 
@@ -57,67 +29,86 @@ func (e elsewhere) Traits() transport.Traits {
 	return t
 }
 
-// frozenStore is a memory store whose members' heartbeats can be stopped, as by a
-// process that does not get any time.
-type frozenStore struct {
-	*memstore.Store
+// deaf is a transport whose Send never returns for a topic, whatever its context
+// says, until release is closed.
+type deaf struct {
+	*memqueue.Queue
 
-	frozen atomic.Bool
+	topic   string // "": every topic
+	release chan struct{}
+	hung    atomic.Int32
 }
 
-func (f *frozenStore) freeze() { f.frozen.Store(true) }
-func (f *frozenStore) thaw()   { f.frozen.Store(false) }
-
-func (f *frozenStore) Join(ctx context.Context, in storage.Instance) (storage.Member, error) {
-	if f.frozen.Load() {
-		return nil, errFrozen
+func (d *deaf) Send(ctx context.Context, msgs []*transport.Message) []error {
+	if d.topic == "" || msgs[0].Topic == d.topic {
+		d.hung.Add(1)
+		<-d.release
+		errs := make([]error, len(msgs))
+		for i := range errs {
+			errs[i] = transport.ErrUnavailable
+		}
+		return errs
 	}
-	m, err := f.Store.Join(ctx, in)
-	return frozenMember{m, f}, err
+	return d.Queue.Send(ctx, msgs)
 }
 
-func (f *frozenStore) Begin(ctx context.Context) (storage.Tx, error) {
-	tx, err := f.Store.Begin(ctx)
-	return frozenTx{tx}, err
+// slow is a transport that takes a while to send.
+type slow struct {
+	*memqueue.Queue
+
+	wait time.Duration
 }
 
-type frozenMember struct {
-	storage.Member
-
-	f *frozenStore
+func (s slow) Send(ctx context.Context, msgs []*transport.Message) []error {
+	pause(s.wait)
+	return s.Queue.Send(ctx, msgs)
 }
 
-var errFrozen = errors.New("no answer")
+// slowStore returns a storage whose Due, Glance and Settle take a while.
+func slowStore(s storage.Storage, wait time.Duration) storage.Storage {
+	return faultstore.Wrap(s, faultstore.Hooks{Before: func(_ context.Context, c faultstore.Call) error {
+		if c.Method == "Due" || c.Method == "Glance" || c.Method == "Settle" {
+			pause(wait)
+		}
+		return nil
+	}})
+}
 
-func (m frozenMember) Beat(ctx context.Context) error {
-	if m.f.frozen.Load() {
-		return errFrozen
+// hang blocks calls while it is on, whatever their context, until release is closed.
+type hang struct {
+	on      atomic.Bool
+	release chan struct{}
+}
+
+func newHang() *hang { return &hang{release: make(chan struct{})} }
+
+func (h *hang) wait() {
+	if h.on.Load() {
+		<-h.release
 	}
-	return m.Member.Beat(ctx)
 }
 
-func (m frozenMember) Leave(ctx context.Context) error {
-	if m.f.frozen.Load() {
-		return errFrozen
+// before returns a hook that blocks the given methods.
+func (h *hang) before(methods ...string) func(context.Context, faultstore.Call) error {
+	return func(_ context.Context, c faultstore.Call) error {
+		if slices.Contains(methods, c.Method) {
+			h.wait()
+		}
+		return nil
 	}
-	return m.Member.Leave(ctx)
 }
 
-// frozenTx settles for the member behind a frozenMember.
-type frozenTx struct{ storage.Tx }
-
-func (t frozenTx) Settle(ctx context.Context, m storage.Member, o storage.Outcome) error {
-	return t.Tx.Settle(ctx, m.(frozenMember).Member, o)
+// polls returns hooks that block the polls of a table, but not the reads by id.
+func (h *hang) polls(box storage.Box) faultstore.Hooks {
+	return faultstore.Hooks{Due: func(ctx context.Context, m faultstore.Member, q storage.Query) (records, time.Duration, error) {
+		if m.Instance.Box == box && len(q.IDs) == 0 {
+			h.wait()
+		}
+		return m.Due(ctx, q)
+	}}
 }
 
-// countingStore counts transactions.
-type countingStore struct {
-	*memstore.Store
-
-	begun atomic.Int32
-}
-
-func (c *countingStore) Begin(ctx context.Context) (storage.Tx, error) {
-	c.begun.Add(1)
-	return c.Store.Begin(ctx)
+// logTo logs warnings and errors.
+func logTo(b *lockedBuffer) *slog.Logger {
+	return slog.New(slog.NewTextHandler(b, &slog.HandlerOptions{Level: slog.LevelWarn}))
 }

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/internal/faultstore"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/memstore"
 	"github.com/capbus/gocap/subscribe"
@@ -23,9 +24,20 @@ var (
 	errInjected = errors.New("injected fault")
 	// errSilent makes a method block until its context ends.
 	errSilent = fmt.Errorf("%w: %w", errInjected, transport.ErrUnavailable)
+	// errTimesOut makes a method block until its context ends, and return the error of that.
+	errTimesOut = errors.New("times out")
+	// errNoRows makes Due succeed without returning the rows that are due.
+	errNoRows = errors.New("no rows")
 )
 
-// faults makes methods of a storage and a transport fail, by name.
+// Special names for faults.set.
+const (
+	anyStorageMethod = "*"
+	joinInbox        = "Join received" // the outbox has joined before
+)
+
+// faults makes methods of a storage and a transport fail, by name. The names of the storage's
+// methods are those of faultstore.Call, optionally followed by a table, as in joinInbox.
 type faults struct{ methods sync.Map }
 
 func (f *faults) set(err error, methods ...string) {
@@ -42,131 +54,56 @@ func (f *faults) on(method string) error {
 	return err
 }
 
-func (f *faults) do(ctx context.Context, method string, call func(context.Context) error) error {
-	err := f.on(method)
-	if errors.Is(err, errSilent) {
-		<-ctx.Done()
+// inject returns the error that is set for the first of the names that has one.
+func (f *faults) inject(ctx context.Context, names ...string) error {
+	for _, name := range names {
+		switch err := f.on(name); {
+		case errors.Is(err, errSilent):
+			<-ctx.Done()
+			return err
+		case errors.Is(err, errTimesOut):
+			<-ctx.Done()
+			return ctx.Err()
+		case err != nil:
+			return err
+		}
 	}
-	if err != nil {
-		return err
-	}
-	return call(ctx)
+	return nil
 }
 
-func inject[T any](ctx context.Context, f *faults, method string, call func() (T, error)) (v T, err error) {
-	err = f.do(ctx, method, func(context.Context) (err error) {
-		v, err = call()
-		return err
+// wrap returns a storage whose methods fail as set. "Accept " followed by a body fails the
+// batches that contain that body.
+func (f *faults) wrap(s storage.Storage) storage.Storage {
+	return faultstore.Wrap(s, faultstore.Hooks{
+		Before: func(ctx context.Context, c faultstore.Call) error {
+			if err := f.inject(ctx, c.Method, c.Method+" "+c.Box.String(), anyStorageMethod); !errors.Is(err, errNoRows) {
+				return err
+			}
+			return nil
+		},
+		Accept: func(ctx context.Context, m faultstore.Member, recs records) (records, error) {
+			for _, rec := range recs {
+				if err := f.on("Accept " + string(rec.Body)); err != nil {
+					return nil, err
+				}
+			}
+			return m.Accept(ctx, recs...)
+		},
+		Due: func(ctx context.Context, m faultstore.Member, q storage.Query) (records, time.Duration, error) {
+			if errors.Is(f.on("Due"), errNoRows) {
+				return nil, -1, nil
+			}
+			return m.Due(ctx, q)
+		},
 	})
-	return v, err
-}
-
-type faultyStore struct {
-	*memstore.Store
-
-	f *faults
-}
-
-func (s faultyStore) Check(ctx context.Context) error {
-	return s.f.do(ctx, "Storage.Check", s.Store.Check)
-}
-
-func (s faultyStore) Migrate(ctx context.Context) error {
-	return s.f.do(ctx, "Migrate", s.Store.Check)
-}
-
-func (s faultyStore) Purge(ctx context.Context, p storage.Purge) (int, error) {
-	return inject(ctx, s.f, "Purge", func() (int, error) { return s.Store.Purge(ctx, p) })
-}
-
-func (s faultyStore) List(ctx context.Context, f storage.Filter, p storage.Page) (storage.Listing, error) {
-	return inject(ctx, s.f, "List", func() (storage.Listing, error) { return s.Store.List(ctx, f, p) })
-}
-
-func (s faultyStore) Begin(ctx context.Context) (storage.Tx, error) {
-	tx, err := inject(ctx, s.f, "Begin", func() (storage.Tx, error) { return s.Store.Begin(ctx) })
-	return faultyTx{tx, s.f}, err
-}
-
-func (s faultyStore) Join(ctx context.Context, in storage.Instance) (storage.Member, error) {
-	m, err := inject(ctx, s.f, "Join", func() (storage.Member, error) { return s.Store.Join(ctx, in) })
-	return faultyMember{m, s.f}, err
-}
-
-type faultyTx struct {
-	storage.Tx
-
-	f *faults
-}
-
-func (tx faultyTx) Settle(ctx context.Context, m storage.Member, o storage.Outcome) error {
-	return tx.f.do(ctx, "Tx.Settle", func(ctx context.Context) error { return tx.Tx.Settle(ctx, m.(faultyMember).Member, o) })
-}
-
-func (tx faultyTx) Commit() error {
-	if err := tx.f.on("Commit"); err != nil {
-		return err
-	}
-	return tx.Tx.Commit()
-}
-
-type faultyMember struct {
-	storage.Member
-
-	f *faults
 }
 
 type records = []*storage.Record
 
-func (m faultyMember) Beat(ctx context.Context) error  { return m.f.do(ctx, "Beat", m.Member.Beat) }
-func (m faultyMember) Leave(ctx context.Context) error { return m.f.do(ctx, "Leave", m.Member.Leave) }
+// migratingStore has a Migrate method, which memstore lacks.
+type migratingStore struct{ *memstore.Store }
 
-func (m faultyMember) Accept(ctx context.Context, recs ...*storage.Record) (records, error) {
-	for _, rec := range recs {
-		if err := m.f.on("Accept " + string(rec.Body)); err != nil {
-			return nil, err
-		}
-	}
-	return inject(ctx, m.f, "Accept", func() (records, error) { return m.Member.Accept(ctx, recs...) })
-}
-
-func (m faultyMember) Due(ctx context.Context, q storage.Query) (recs records, next time.Duration, err error) {
-	err = m.f.do(ctx, "Due", func(ctx context.Context) (err error) {
-		recs, next, err = m.Member.Due(ctx, q)
-		return err
-	})
-	if errors.Is(err, errNoRows) {
-		return nil, -1, nil
-	}
-	return recs, next, err
-}
-
-// errNoRows makes Due succeed without returning the rows that are due.
-var errNoRows = errors.New("no rows")
-
-func (m faultyMember) TakeOver(ctx context.Context, q storage.Query) (records, error) {
-	return inject(ctx, m.f, "TakeOver", func() (records, error) { return m.Member.TakeOver(ctx, q) })
-}
-
-func (m faultyMember) Heads(ctx context.Context, q storage.HeadQuery) ([]storage.Head, error) {
-	return inject(ctx, m.f, "Heads", func() ([]storage.Head, error) { return m.Member.Heads(ctx, q) })
-}
-
-func (m faultyMember) Claim(ctx context.Context, recs ...*storage.Record) (records, error) {
-	return inject(ctx, m.f, "Claim", func() (records, error) { return m.Member.Claim(ctx, recs...) })
-}
-
-func (m faultyMember) Settle(ctx context.Context, outcomes ...storage.Outcome) ([]storage.ID, error) {
-	return inject(ctx, m.f, "Settle", func() ([]storage.ID, error) { return m.Member.Settle(ctx, outcomes...) })
-}
-
-func (m faultyMember) Unmatched(ctx context.Context, groups []string, after int64, limit int) (records, error) {
-	return inject(ctx, m.f, "Unmatched", func() (records, error) { return m.Member.Unmatched(ctx, groups, after, limit) })
-}
-
-func (m faultyMember) Split(ctx context.Context, row *storage.Record, into ...*storage.Record) (records, error) {
-	return inject(ctx, m.f, "Split", func() (records, error) { return m.Member.Split(ctx, row, into...) })
-}
+func (migratingStore) Migrate(ctx context.Context) error { return ctx.Err() }
 
 type faultyQueue struct {
 	*memqueue.Queue
@@ -175,19 +112,24 @@ type faultyQueue struct {
 }
 
 func (q faultyQueue) Check(ctx context.Context) error {
-	return q.f.do(ctx, "Transport.Check", q.Queue.Check)
+	if err := q.f.inject(ctx, "Transport.Check"); err != nil {
+		return err
+	}
+	return q.Queue.Check(ctx)
 }
 
 func (q faultyQueue) Declare(ctx context.Context, src transport.Source) error {
-	return q.f.do(ctx, "Declare", func(ctx context.Context) error { return q.Queue.Declare(ctx, src) })
+	if err := q.f.inject(ctx, "Declare"); err != nil {
+		return err
+	}
+	return q.Queue.Declare(ctx, src)
 }
 
 func (q faultyQueue) Send(ctx context.Context, msgs []*transport.Message) []error {
-	errs, err := inject(ctx, q.f, "Send", func() ([]error, error) { return q.Queue.Send(ctx, msgs), nil })
-	if err != nil {
+	if err := q.f.inject(ctx, "Send"); err != nil {
 		return slices.Repeat([]error{err}, len(msgs))
 	}
-	return errs
+	return q.Queue.Send(ctx, msgs)
 }
 
 func (q faultyQueue) Receive(ctx context.Context, src transport.Source, deliver func(context.Context, []transport.Delivery)) error {
@@ -220,7 +162,10 @@ func (d faultyDelivery) Ack() error {
 func (r *rig) withFaults(t *testing.T, opts cap.Options, subs ...subscribe.Subscription) (*rig, *faults) {
 	t.Helper()
 	f := &faults{}
-	opts.Storage, opts.Transport = faultyStore{r.store, f}, faultyQueue{r.queue, f}
+	if opts.Storage == nil {
+		opts.Storage = migratingStore{r.store}
+	}
+	opts.Storage, opts.Transport = f.wrap(opts.Storage), faultyQueue{r.queue, f}
 	return r.again(t, opts, subs...), f
 }
 

@@ -16,7 +16,7 @@ import (
 
 func TestStartLeavesTimeForOnStopHooks(t *testing.T) {
 	t.Parallel()
-	for silent, starts := range map[string]bool{"Declare": true, "Migrate": false, "Storage.Check": false, "Join": false} {
+	for silent, starts := range map[string]bool{"Declare": true, "Migrate": false, "Check": false, "Join": false} {
 		t.Run(silent, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {

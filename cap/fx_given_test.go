@@ -16,14 +16,12 @@ import (
 	"github.com/capbus/gocap/storage/memstore"
 	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport"
-	"github.com/capbus/gocap/transport/memqueue"
 )
 
 // What the bus is made of is given in Options, or by the container.
 
-func newStore() *memstore.Store { return memstore.New(memstore.Config{}) }
-func newQueue() *memqueue.Queue { return memqueue.New(memqueue.Config{}) }
-func noHandlers() fx.Option     { return cap.Handlers() } // asks for the bus
+func noHandlers() fx.Option { return cap.Handlers() } // asks for the bus
+
 func supply(o cap.Options) fx.Option {
 	o.Registry = &subscribe.Registry{}
 	return fx.Supply(o)

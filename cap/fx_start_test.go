@@ -27,20 +27,22 @@ func TestAFailingStartLeavesNothingRunning(t *testing.T) {
 	fail := fx.Invoke(func(lc fx.Lifecycle) { lc.Append(fx.StartHook(func() error { return broken })) })
 	for name, c := range map[string]struct {
 		before, after fx.Option
-		prepare       func(u *unruly)
+		method        string // of the storage, which fails with err
+		err           error
 		late          bool
 	}{
 		"before the bus":                {before: fail},
 		"after the bus":                 {after: fail},
-		"the bus itself, storage":       {prepare: func(u *unruly) { failing(&u.check, broken) }},
-		"the bus itself, half way":      {prepare: func(u *unruly) { failing(&u.join, broken) }},
-		"the bus itself, as time is up": {prepare: func(u *unruly) { failing(&u.join, errWaits) }, late: true},
+		"the bus itself, storage":       {method: "Check", err: broken},
+		"the bus itself, half way":      {method: joinInbox, err: broken},
+		"the bus itself, as time is up": {method: joinInbox, err: errSilent, late: true},
 		"a constructor":                 {after: fx.Invoke(func() error { return broken })},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				store := &unruly{Storage: newStore()}
+				f := &faults{}
+				store := f.wrap(newStore())
 				queue := newQueue()
 				closed := false
 				var bus *cap.Bus
@@ -59,9 +61,7 @@ func TestAFailingStartLeavesNothingRunning(t *testing.T) {
 						after, fx.Populate(&bus, &j))
 				}
 				none := fx.Options()
-				if c.prepare != nil {
-					c.prepare(store)
-				}
+				f.set(c.err, c.method)
 				first := app(or(c.before, none), or(c.after, none))
 				err := errors.Join(first.Err(), started(first))
 				if err == nil || !c.late && !strings.Contains(err.Error(), broken.Error()) {
@@ -72,8 +72,7 @@ func TestAFailingStartLeavesNothingRunning(t *testing.T) {
 				}
 				synctest.Wait()
 
-				failing(&store.check, nil)
-				failing(&store.join, nil)
+				f.clear()
 				second := app(none, none)
 				if err := started(second); err != nil {
 					t.Fatal(err)

@@ -6,11 +6,13 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/internal/faultstore"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/memstore"
 	"github.com/capbus/gocap/subscribe"
@@ -78,17 +80,17 @@ func TestNothingOfALostRunStays(t *testing.T) {
 			return nil
 		}
 		subs := []subscribe.Subscription{subscribe.To("outer", handler), subscribe.To("nested", j.handler)}
-		frozen := &frozenStore{Store: memstore.New(memstore.Config{})}
-		r := running(t, cap.Options{Storage: frozen}, subs...)
+		store, f := newStore(), &faults{}
+		r := running(t, cap.Options{Storage: f.wrap(store)}, subs...)
 		if err := r.Publish(t.Context(), cap.NoTx, "outer", "m"); err != nil {
 			t.Fatal(err)
 		}
 		runs.wait(t, 1)
-		frozen.freeze() // its heartbeats stop
-		r.again(t, cap.Options{Storage: frozen.Store}, subs...).start(t)
+		f.set(errInjected, "Join", "Beat", "Leave") // its heartbeats stop
+		r.again(t, cap.Options{Storage: store}, subs...).start(t)
 		elapse(17 * time.Second)
 		runs.wait(t, 2)
-		frozen.thaw()
+		f.clear()
 		elapse(5 * time.Minute)
 		if got := j.all(); !slices.Equal(got, []string{"of run 2"}) {
 			t.Errorf("nested messages %v, want only that of the second run", got)
@@ -102,7 +104,12 @@ func TestNothingOfALostRunStays(t *testing.T) {
 func TestTheInboxTransactionBeginsWhenItIsAskedFor(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		counting := &countingStore{Store: memstore.New(memstore.Config{})}
+		var begun atomic.Int32
+		store := newStore()
+		counting := faultstore.Wrap(store, faultstore.Hooks{Begin: func(ctx context.Context) (storage.Tx, error) {
+			begun.Add(1)
+			return store.Begin(ctx)
+		}})
 		var kept context.Context // to be used too late
 		r := running(t, cap.Options{Storage: counting},
 			subscribe.To("plain", func(context.Context, string) error { return nil }),
@@ -121,14 +128,14 @@ func TestTheInboxTransactionBeginsWhenItIsAskedFor(t *testing.T) {
 		if err := r.InTx(t.Context(), func(ctx context.Context, tx cap.Tx) error { return r.Publish(ctx, tx, "plain", 1) }); err == nil {
 			elapse(time.Minute)
 		}
-		if n := counting.begun.Load(); n != 1 {
+		if n := begun.Load(); n != 1 {
 			t.Errorf("%d transactions begun for a handler that does not ask, want that of InTx alone", n)
 		}
 		if err := r.InTx(t.Context(), func(ctx context.Context, tx cap.Tx) error { return r.Publish(ctx, tx, "asks", "m") }); err != nil {
 			t.Fatal(err)
 		}
 		elapse(time.Minute)
-		if n := counting.begun.Load(); n != 3 {
+		if n := begun.Load(); n != 3 {
 			t.Errorf("%d transactions begun, want 3", n)
 		}
 		if _, err := cap.TxFromContext(kept); !errors.Is(err, storage.ErrTxDone) {

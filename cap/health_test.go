@@ -14,6 +14,7 @@ import (
 
 	"github.com/capbus/gocap"
 	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/internal/faultstore"
 	"github.com/capbus/gocap/storage/memstore"
 	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport"
@@ -40,8 +41,8 @@ func TestHealthThroughALife(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		j := newJournal()
-		store := &unruly{Storage: memstore.New(memstore.Config{})}
-		r := newRig(t, cap.Options{Storage: store}, subscribe.To("t", j.handler))
+		f := &faults{}
+		r := newRig(t, cap.Options{Storage: f.wrap(newStore())}, subscribe.To("t", j.handler))
 		wantHealth(t, "before Start", r.Health(t.Context()), false, true, false, "is not running")
 		mustDo(t, r.Start(t.Context()))
 		elapse(time.Second)
@@ -50,9 +51,9 @@ func TestHealthThroughALife(t *testing.T) {
 		if !h.Running || !h.Sending.Living || !h.Handling.Living || len(h.Groups) != 1 || h.Groups[0].Name != "test" || h.Groups[0].Receivers != 1 {
 			t.Errorf("running: %+v", h)
 		}
-		failing(&store.check, errors.New("no database"))
+		f.set(errors.New("no database"), "Check")
 		wantHealth(t, "no database", r.Health(t.Context()), false, true, false, "storage: no database")
-		failing(&store.check, nil)
+		f.clear()
 		mustDo(t, r.Stop(t.Context()))
 		wantHealth(t, "after Stop", r.Health(t.Context()), false, true, false, "is not running")
 	})
@@ -183,35 +184,28 @@ func TestHealthTellsWhatRunsAndWaits(t *testing.T) {
 	})
 }
 
-// hanging is a storage and a transport whose checks do not return before release.
-type hanging struct {
-	*memstore.Store
-
-	calls   atomic.Int32
-	release chan struct{}
-}
-
-func (s *hanging) Check(context.Context) error {
-	s.calls.Add(1)
-	<-s.release
-	return nil
-}
-
-type hangingQueue struct {
+// checkedQueue is a transport with another Check.
+type checkedQueue struct {
 	*memqueue.Queue
 
-	s *hanging
+	check func(context.Context) error
 }
 
-func (q hangingQueue) Check(ctx context.Context) error { return q.s.Check(ctx) }
+func (q checkedQueue) Check(ctx context.Context) error { return q.check(ctx) }
 
 // TestHealthDoesNotHang, whatever its ctx and the adapters do, and does not pile
 // up calls.
 func TestHealthDoesNotHang(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		s := &hanging{Store: memstore.New(memstore.Config{}), release: make(chan struct{})}
-		r := newRig(t, cap.Options{Storage: s, Transport: hangingQueue{memqueue.New(memqueue.Config{}), s}})
+		var calls atomic.Int32
+		release := make(chan struct{})
+		check := func(context.Context) error {
+			calls.Add(1)
+			<-release
+			return nil
+		}
+		r := newRig(t, cap.Options{Storage: faultstore.Wrap(newStore(), faultstore.Hooks{Check: check}), Transport: checkedQueue{newQueue(), check}})
 		for range 3 {
 			begun := time.Now()
 			var all sync.WaitGroup
@@ -234,10 +228,10 @@ func TestHealthDoesNotHang(t *testing.T) {
 		if h := r.Health(ctx); h.OK || time.Since(begun) > 200*time.Millisecond {
 			t.Errorf("a context of 100 ms: %s, %v", time.Since(begun), h.Reasons)
 		}
-		if n := s.calls.Load(); n != 2 {
+		if n := calls.Load(); n != 2 {
 			t.Errorf("%d checks were begun, want one of the storage and one of the transport", n)
 		}
-		close(s.release)
+		close(release)
 		synctest.Wait()
 		if h := r.Health(t.Context()); h.Storage != "" || h.Transport != "" {
 			t.Errorf("when they have returned: %+v", h)
@@ -245,16 +239,12 @@ func TestHealthDoesNotHang(t *testing.T) {
 	})
 }
 
-// moody is a storage whose Check panics.
-type moody struct{ *memstore.Store }
-
-func (moody) Check(context.Context) error { panic("no mood") }
-
 func TestHealthSurvivesAPanicOfAnAdapter(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, cap.Options{Storage: moody{memstore.New(memstore.Config{})}})
-		if h := r.Health(t.Context()); !strings.Contains(h.Storage, "no mood") {
+		store := faultstore.Wrap(newStore(), faultstore.Hooks{Check: func(context.Context) error { panic("on purpose") }})
+		r := newRig(t, cap.Options{Storage: store})
+		if h := r.Health(t.Context()); !strings.Contains(h.Storage, "on purpose") {
 			t.Errorf("storage %q", h.Storage)
 		}
 	})

@@ -8,78 +8,35 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/internal/faultstore"
 	"github.com/capbus/gocap/internal/ids"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/memstore"
 	"github.com/capbus/gocap/subscribe"
 )
 
-// askedStore counts what its members are asked of each box.
-type askedStore struct {
-	*memstore.Store
-
+// callCounter counts the calls that concern each table, by method. Heartbeats do not count.
+type callCounter struct {
 	mu    sync.Mutex
-	asked map[storage.Box]map[string]int
+	calls map[storage.Box]map[string]int
 }
 
-func (s *askedStore) note(box storage.Box, what string) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.asked[box] == nil {
-		s.asked[box] = map[string]int{}
+func (c *callCounter) count(_ context.Context, call faultstore.Call) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if counts := c.calls[call.Box]; counts != nil && call.Method != "Beat" {
+		counts[call.Method]++
 	}
-	s.asked[box][what]++
+	return nil
 }
 
-// taken returns what was counted since the last call.
-func (s *askedStore) taken() map[storage.Box]map[string]int {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	asked := s.asked
-	s.asked = map[storage.Box]map[string]int{}
-	return asked
-}
-
-func (s *askedStore) Join(ctx context.Context, in storage.Instance) (storage.Member, error) {
-	m, err := s.Store.Join(ctx, in)
-	return askedMember{m, s, in.Box}, err
-}
-
-func (s *askedStore) Purge(ctx context.Context, p storage.Purge) (int, error) {
-	s.note(p.Box, "purge")
-	return s.Store.Purge(ctx, p)
-}
-
-type askedMember struct {
-	storage.Member
-
-	s   *askedStore
-	box storage.Box
-}
-
-func (m askedMember) Glance(ctx context.Context, q storage.GlanceQuery) (storage.Glance, error) {
-	m.s.note(m.box, "glance")
-	return m.Member.(storage.Glancer).Glance(ctx, q)
-}
-
-func (m askedMember) Due(ctx context.Context, q storage.Query) ([]*storage.Record, time.Duration, error) {
-	m.s.note(m.box, "due")
-	return m.Member.Due(ctx, q)
-}
-
-func (m askedMember) TakeOver(ctx context.Context, q storage.Query) ([]*storage.Record, error) {
-	m.s.note(m.box, "take over")
-	return m.Member.TakeOver(ctx, q)
-}
-
-func (m askedMember) Heads(ctx context.Context, q storage.HeadQuery) ([]storage.Head, error) {
-	m.s.note(m.box, "heads")
-	return m.Member.Heads(ctx, q)
-}
-
-func (m askedMember) Unmatched(ctx context.Context, groups []string, after int64, limit int) ([]*storage.Record, error) {
-	m.s.note(m.box, "unmatched")
-	return m.Member.Unmatched(ctx, groups, after, limit)
+// reset returns what was counted since the last call.
+func (c *callCounter) reset() map[storage.Box]map[string]int {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	calls := c.calls
+	c.calls = map[storage.Box]map[string]int{storage.Outbox: {}, storage.Inbox: {}}
+	return calls
 }
 
 // TestAnIdleBusAsksOnceAPollInterval: each table, whatever the bus is there for.
@@ -89,24 +46,26 @@ func TestAnIdleBusAsksOnceAPollInterval(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				j, s := newJournal(), &askedStore{Store: memstore.New(memstore.Config{})}
-				s.taken()
-				opts.Storage = s
+				j, counter := newJournal(), &callCounter{}
+				opts.Storage = faultstore.Wrap(newStore(), faultstore.Hooks{Before: counter.count})
 				r := running(t, opts, subscribe.To("a", j.handler), subscribe.To("b.#", j.handler, subscribe.Group("g")),
 					subscribe.To("c", j.handler, subscribe.Group("h"), subscribe.Ordered()))
 				if err := r.Publish(t.Context(), cap.NoTx, "b.c", "later", cap.WithDelay(time.Hour)); err != nil {
 					t.Fatal(err)
 				}
 				elapse(5500 * time.Millisecond)
-				s.taken()
+				counter.reset()
 				elapse(time.Minute)
-				asked := s.taken()
+				asked := counter.reset()
+				if asked[storage.Inbox]["List"] == 1 { // the scan for changed subscriptions, once a minute
+					delete(asked[storage.Inbox], "List")
+				}
 				for _, box := range []storage.Box{storage.Outbox, storage.Inbox} {
 					n := 0
 					for _, times := range asked[box] {
 						n += times
 					}
-					if n > 60 || asked[box]["glance"] < 59 {
+					if n > 60 || asked[box]["Glance"] < 59 {
 						t.Errorf("%v: asked in a minute: %v, want 60 times at most", box, asked[box])
 					}
 				}

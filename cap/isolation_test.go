@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/internal/faultstore"
 	"github.com/capbus/gocap/storage"
-	"github.com/capbus/gocap/storage/memstore"
 	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport"
 )
@@ -71,7 +71,7 @@ func TestOwedCallbacksHoldUpNoRetry(t *testing.T) {
 		callbacks := 0
 		base := newRig(t, cap.Options{})
 		r := base.again(t, cap.Options{
-			Storage: &slowStore{base.store, 20 * time.Millisecond}, BatchSize: 10,
+			Storage: slowStore(base.store, 20*time.Millisecond), BatchSize: 10,
 			FailedThresholdCallback: func(context.Context, cap.FailedInfo) { callbacks++; pause(200 * time.Millisecond) },
 		}, subscribe.To("t", func(ctx context.Context, s string) error {
 			if s == "bad" {
@@ -139,11 +139,7 @@ func TestADamagedInboxRowFailsWithoutRunningItsHandler(t *testing.T) {
 	})
 }
 
-// probedStore binds transactions that do not announce their end, like a *sql.Tx.
-type probedStore struct{ *memstore.Store }
-
-func (probedStore) Bind(tx any) (storage.Writer, error) { return tx.(*probedTx), nil }
-
+// probedTx does not announce its end, like a *sql.Tx.
 type probedTx struct {
 	storage.Writer
 
@@ -159,7 +155,8 @@ func TestBlockedTransactionsDelayNoOtherMessage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		j, base, statement := newJournal(), newRig(t, cap.Options{}), make(chan struct{})
 		defer close(statement)
-		r := base.again(t, cap.Options{Storage: probedStore{base.store}}, subscribe.To("t", j.handler)).start(t)
+		store := faultstore.Wrap(base.store, faultstore.Hooks{Bind: func(tx any) (storage.Writer, error) { return tx.(*probedTx), nil }})
+		r := base.again(t, cap.Options{Storage: store}, subscribe.To("t", j.handler)).start(t)
 		synctest.Wait()
 		for range 100 {
 			blocked := &probedTx{r.begin(t.Context(), t), func() bool { <-statement; return true }}

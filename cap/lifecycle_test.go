@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/internal/faultstore"
 	"github.com/capbus/gocap/storage"
-	"github.com/capbus/gocap/storage/memstore"
 	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport"
 	"github.com/capbus/gocap/transport/memqueue"
@@ -168,18 +168,18 @@ func TestAFailedStartLeavesTheBusAsItWas(t *testing.T) {
 		j := newJournal()
 		away := errors.New("database away")
 		reg := &subscribe.Registry{}
-		u := &unruly{Storage: memstore.New(memstore.Config{})}
-		r := newRig(t, cap.Options{Storage: u, Registry: reg}, subscribe.To("t", j.handler))
-		failing(&u.check, away)
+		f := &faults{}
+		r := newRig(t, cap.Options{Storage: f.wrap(newStore()), Registry: reg}, subscribe.To("t", j.handler))
+		f.set(away, "Check")
 		if err := r.Start(t.Context()); !errors.Is(err, away) || !strings.HasPrefix(err.Error(), "cap: start: storage: ") {
 			t.Errorf("Start: %v, want that of the storage", err)
 		}
-		failing(&u.check, nil)
-		failing(&u.join, away)
+		f.clear()
+		f.set(away, joinInbox)
 		if err := r.Start(t.Context()); !errors.Is(err, away) {
 			t.Errorf("Start: %v, want that of the storage", err)
 		}
-		failing(&u.join, nil)
+		f.clear()
 		if err := reg.Add(subscribe.To("other", j.handler)); err != nil {
 			t.Errorf("the registry was not given back: %v", err)
 		}
@@ -202,48 +202,30 @@ func TestAFailedStartLeavesTheBusAsItWas(t *testing.T) {
 func TestAStartThatIsCutLeavesNoLivingInstance(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		store := memstore.New(memstore.Config{})
 		ctx, cancel := context.WithCancel(t.Context())
-		u := &cutting{Storage: store, cut: cancel}
-		r := newRig(t, cap.Options{Storage: u})
+		left := 0
+		r := newRig(t, cap.Options{Storage: faultstore.Wrap(newStore(), faultstore.Hooks{
+			Before: func(_ context.Context, c faultstore.Call) error {
+				if c.Method == "Join" && c.Box == storage.Inbox { // the outbox has joined before
+					cancel()
+				}
+				return nil
+			},
+			Leave: func(ctx context.Context, m faultstore.Member) error {
+				err := m.Leave(ctx)
+				if err == nil {
+					left++
+				}
+				return err
+			},
+		})})
 		if err := r.Start(ctx); !errors.Is(err, context.Canceled) {
 			t.Fatalf("Start: %v, want context.Canceled", err)
 		}
-		if u.left != 1 {
-			t.Errorf("%d instances left, want the one that had joined", u.left)
+		if left != 1 {
+			t.Errorf("%d instances left, want the one that had joined", left)
 		}
 	})
-}
-
-// cutting cancels the context of a Start when its outbox has joined, and counts
-// who leaves.
-type cutting struct {
-	storage.Storage
-
-	cut  func()
-	left int
-}
-
-type leaver struct {
-	storage.Member
-
-	c *cutting
-}
-
-func (c *cutting) Join(ctx context.Context, in storage.Instance) (storage.Member, error) {
-	if in.Box == storage.Inbox {
-		c.cut()
-	}
-	m, err := c.Storage.Join(ctx, in)
-	return leaver{m, c}, err
-}
-
-func (l leaver) Leave(ctx context.Context) error {
-	err := l.Member.Leave(ctx)
-	if err == nil {
-		l.c.left++
-	}
-	return err
 }
 
 func TestNewReportsEveryProblem(t *testing.T) {

@@ -20,6 +20,9 @@ import (
 
 func TestMain(m *testing.M) { leaktest.Main(m) }
 
+func newStore() *memstore.Store { return memstore.New(memstore.Config{}) }
+func newQueue() *memqueue.Queue { return memqueue.New(memqueue.Config{}) }
+
 // rig is a bus on the memory adapters.
 type rig struct {
 	*cap.Bus

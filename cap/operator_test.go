@@ -11,9 +11,9 @@ import (
 
 	"github.com/capbus/gocap"
 	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/internal/faultstore"
+	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/operator"
-	"github.com/capbus/gocap/storage"
-	"github.com/capbus/gocap/storage/memstore"
 	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport"
 	"github.com/capbus/gocap/transport/memqueue"
@@ -253,7 +253,7 @@ func TestAMessageIsSentOrCancelled(t *testing.T) {
 		})
 	}
 	wg.Wait()
-	await(t, "all that was not cancelled is sent", func() bool { return len(r.sent())+len(cancelled) >= n })
+	testwait.Eventually(t, "all that was not cancelled is sent", func() bool { return len(r.sent())+len(cancelled) >= n })
 	all := append(r.sent(), cancelled...)
 	slices.Sort(all)
 	if len(slices.Compact(all)) != n || len(cancelled)+len(r.sent()) != n {
@@ -268,21 +268,6 @@ func messageIDs(n int) []string {
 		list[i] = cap.NewID()
 	}
 	return list
-}
-
-// await polls until f reports true.
-func await(t *testing.T, what string, f func() bool) {
-	t.Helper()
-	tick := time.NewTicker(5 * time.Millisecond)
-	defer tick.Stop()
-	deadline := time.After(time.Minute)
-	for !f() {
-		select {
-		case <-tick.C:
-		case <-deadline:
-			t.Fatalf("not within a minute: %s", what)
-		}
-	}
 }
 
 func TestCancelSaysWhyNot(t *testing.T) {
@@ -301,12 +286,9 @@ func TestCancelSaysWhyNot(t *testing.T) {
 	}
 }
 
-// plain is a storage that can do what is required, and no more.
-type plain struct{ storage.Storage }
-
 func TestAStorageWithoutOperator(t *testing.T) {
 	t.Parallel()
-	r := newRig(t, cap.Options{Storage: plain{memstore.New(memstore.Config{})}})
+	r := newRig(t, cap.Options{Storage: faultstore.Wrap(newStore(), faultstore.Hooks{Hide: faultstore.Operator})})
 	if _, err := r.Operator(); !errors.Is(err, operator.ErrUnsupported) {
 		t.Errorf("Operator: %v", err)
 	}

@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/internal/faultstore"
 	"github.com/capbus/gocap/storage"
-	"github.com/capbus/gocap/storage/memstore"
 	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport"
 )
@@ -146,37 +146,19 @@ func twice(next subscribe.Handler) subscribe.Handler {
 	})
 }
 
-// doubtful is a storage whose first commit of an inbox transaction fails, and
-// whose second one is made, but reported as failed.
-type doubtful struct {
-	*memstore.Store
-
-	commits int
-}
-
-type doubtfulTx struct {
-	*memstore.Tx
-
-	d *doubtful
-}
-
-func (d *doubtful) Begin(ctx context.Context) (storage.Tx, error) {
-	tx, err := d.Store.Begin(ctx)
-	if err != nil {
-		return nil, err
-	}
-	return doubtfulTx{tx.(*memstore.Tx), d}, nil
-}
-
-func (t doubtfulTx) Commit() error {
-	lost := errors.New("connection lost")
-	switch t.d.commits++; t.d.commits {
-	case 1:
-		return errors.Join(lost, t.Rollback())
-	case 2:
-		return errors.Join(lost, t.Tx.Commit())
-	}
-	return t.Tx.Commit()
+// uncertainCommits returns hooks under which the first commit fails, and the second takes
+// effect but is reported as failed.
+func uncertainCommits() faultstore.Hooks {
+	commits := 0
+	return faultstore.Hooks{Commit: func(tx storage.Tx) error {
+		switch commits++; commits {
+		case 1:
+			return errors.Join(errInjected, tx.Rollback())
+		case 2:
+			return errors.Join(errInjected, tx.Commit())
+		}
+		return tx.Commit()
+	}}
 }
 
 // TestAnswerAndSuccessAreOne, whether the handler has asked for the transaction
@@ -185,8 +167,8 @@ func TestAnswerAndSuccessAreOne(t *testing.T) {
 	t.Parallel()
 	for _, asks := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {
-			runs, store := 0, &doubtful{Store: memstore.New(memstore.Config{})}
-			r := running(t, cap.Options{Storage: store}, subscribe.Reply("ask", func(ctx context.Context, _ string) (int, error) {
+			runs, store := 0, newStore()
+			r := running(t, cap.Options{Storage: faultstore.Wrap(store, uncertainCommits())}, subscribe.Reply("ask", func(ctx context.Context, _ string) (int, error) {
 				runs++
 				if asks {
 					if err := cap.Publish(ctx, nil, "effect", runs); err != nil {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/internal/faultstore"
 	"github.com/capbus/gocap/operator"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/subscribe"
@@ -59,7 +60,8 @@ func TestAChangedSubscriptionWithoutAnOperatorInterface(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		j, old := newJournal(), stoppedWith(t, []string{"m"}, subscribe.To("order.placed", alwaysFails))
-		old.again(t, cap.Options{Storage: &unruly{Storage: old.store}, UnhandledAfter: time.Minute}, subscribe.To("order.*", j.handler)).start(t)
+		store := faultstore.Wrap(old.store, faultstore.Hooks{Hide: faultstore.Operator})
+		old.again(t, cap.Options{Storage: store, UnhandledAfter: time.Minute}, subscribe.To("order.*", j.handler)).start(t)
 		elapse(3 * time.Minute)
 		j.want(t, "m")
 	})

@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/internal/faultstore"
 	"github.com/capbus/gocap/storage"
-	"github.com/capbus/gocap/storage/memstore"
 	"github.com/capbus/gocap/subscribe"
 )
 
@@ -220,61 +220,26 @@ func TestBusyKeysDoNotStarveOthersAfterARestart(t *testing.T) {
 	})
 }
 
-// sharingStore counts the rows that get an extra write, and can make Share and Backlog
-// fail after they took effect.
-type sharingStore struct {
-	*memstore.Store
-
-	taken   atomic.Int64
-	failing atomic.Bool
-}
-
-type sharingMember struct {
-	storage.Member
-
-	s *sharingStore
-}
-
-func (s *sharingStore) Join(ctx context.Context, in storage.Instance) (storage.Member, error) {
-	m, err := s.Store.Join(ctx, in)
-	return sharingMember{m, s}, err
-}
-
-func (s *sharingStore) result(err error) error {
-	if s.failing.Load() {
-		return errors.New("reply lost")
-	}
-	return err
-}
-
-func (m sharingMember) TakeOver(ctx context.Context, q storage.Query) ([]*storage.Record, error) {
-	recs, err := m.Member.TakeOver(ctx, q)
-	m.s.taken.Add(int64(len(recs)))
-	return recs, err
-}
-
-func (m sharingMember) Share(ctx context.Context, ids ...storage.ID) error {
-	return m.s.result(m.Member.(storage.Sharer).Share(ctx, ids...))
-}
-
-func (m sharingMember) Backlog(ctx context.Context, q storage.BacklogQuery) (int, error) {
-	n, err := m.Member.(storage.Sharer).Backlog(ctx, q)
-	return n, m.s.result(err)
-}
-
 func TestInstanceWithCapacityMakesNoExtraWrite(t *testing.T) {
 	t.Parallel()
 	withAndWithoutKeys(t, func(t *testing.T, keys int, opts ...subscribe.Option) {
 		t.Helper()
-		j, store := newJournal(), &sharingStore{Store: memstore.New(memstore.Config{})}
+		var taken atomic.Int64
+		j, store := newJournal(), faultstore.Wrap(newStore(), faultstore.Hooks{
+			TakeOver: func(ctx context.Context, m faultstore.Member, q storage.Query) (records, error) {
+				recs, err := m.TakeOver(ctx, q)
+				taken.Add(int64(len(recs)))
+				return recs, err
+			},
+		})
 		r := running(t, cap.Options{Storage: store}, subscribe.To("fast", j.handler, opts...), subscribe.To("slow", j.taking(time.Second), opts...))
 		publishNumbers(t, r, "fast", 1200, keys)
 		for range 5 {
 			elapse(2 * time.Second)
 			publishNumbers(t, r, "slow", 4, keys)
 		}
-		if j.wait(t, 1220); store.taken.Load() != 0 {
-			t.Errorf("%d rows were taken over", store.taken.Load())
+		if j.wait(t, 1220); taken.Load() != 0 {
+			t.Errorf("%d rows were taken over", taken.Load())
 		}
 	})
 }
@@ -284,8 +249,17 @@ func TestSharingWithUnknownResultRepeatsNoMessage(t *testing.T) {
 	withAndWithoutKeys(t, func(t *testing.T, keys int, opts ...subscribe.Option) {
 		t.Helper()
 		j, base := newJournal(), newRig(t, cap.Options{})
-		sub, store := subscribe.To("t", j.taking(time.Second), opts...), &sharingStore{Store: base.store}
-		store.failing.Store(true)
+		sub, f := subscribe.To("t", j.taking(time.Second), opts...), &faults{}
+		store := faultstore.Wrap(base.store, faultstore.Hooks{ // the calls fail after they took effect
+			Share: func(ctx context.Context, m storage.Sharer, ids []storage.ID) error {
+				return errors.Join(m.Share(ctx, ids...), f.on("reply"))
+			},
+			Backlog: func(ctx context.Context, m storage.Sharer, q storage.BacklogQuery) (int, error) {
+				n, err := m.Backlog(ctx, q)
+				return n, errors.Join(err, f.on("reply"))
+			},
+		})
+		f.set(errInjected, "reply")
 		r := base.again(t, cap.Options{Storage: store, MaxOrderedBacklog: -1}, sub).start(t) // a limit would stop at the first count
 		publishNumbers(t, r, "t", 200, keys)
 		elapse(time.Second)
@@ -294,7 +268,7 @@ func TestSharingWithUnknownResultRepeatsNoMessage(t *testing.T) {
 		if stalls := r.Health(t.Context()).Stalls; len(stalls) == 0 || !strings.HasPrefix(stalls[0].Stage, "sharing") {
 			t.Errorf("stalls: %+v", stalls)
 		}
-		store.failing.Store(false)
+		f.clear()
 		elapse(time.Minute)
 		wantNumbers(t, j, 200, keys)
 	})

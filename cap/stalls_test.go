@@ -6,11 +6,13 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/internal/faultstore"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport"
@@ -25,9 +27,9 @@ func TestHealthReportsEveryFailingMethod(t *testing.T) {
 		err     error
 		stage   string
 	}{
-		{"Storage.Check", errInjected, "storage:"},
+		{"Check", errInjected, "storage:"},
 		{"Begin", errInjected, "committing inbox transactions for subscription t"},
-		{"Tx.Settle", errInjected, "committing inbox transactions for subscription t"},
+		{"SettleTx", errInjected, "committing inbox transactions for subscription t"},
 		{"Commit", errInjected, "committing inbox transactions for subscription t"},
 		{"Purge", errInjected, "deleting expired messages"},
 		{"List", errInjected, "could not be read"},
@@ -52,38 +54,56 @@ func TestHealthReportsEveryFailingMethod(t *testing.T) {
 		{"Receive", errInjected, "group test receives nothing"},
 		{"Ack", errInjected, "acknowledging messages of group test"},
 	} {
-		t.Run(c.methods, func(t *testing.T) {
-			t.Parallel()
-			synctest.Test(t, func(t *testing.T) {
-				j, publisher := newJournal(), newRig(t, cap.Options{})
-				r, f := publisher.withFaults(t, cap.Options{CollectorCleaningInterval: 5 * time.Second}, subscribe.To("t", func(ctx context.Context, s string) error {
-					if _, err := cap.TxFromContext(ctx); err != nil {
-						return err
-					}
-					return j.handler(ctx, s)
-				}))
-				if c.methods == "Receive" || c.methods == "Declare" {
-					f.set(c.err, c.methods)
-				}
-				r.start(t)
-				synctest.Wait()
-				f.set(c.err, strings.Fields(c.methods)...)
-				addEveryKindOfWork(t, publisher)
-				elapse(25 * time.Second)
-				for range 50 {
-					if h := r.Health(t.Context()); h.OK || !h.Alive || !anyHas(h.Reasons, c.stage, errInjected.Error()) {
-						t.Fatalf("at %s: OK %t, Alive %t, reasons %q; want %q with its error", time.Now(), h.OK, h.Alive, h.Reasons, c.stage)
-					}
-					elapse(1300 * time.Millisecond)
-				}
-				f.clear()
-				elapse(3 * time.Minute)
-				wantHealth(t, "after the fault", r.Health(t.Context()), true, true, true)
-				if got, want := slices.Compact(j.sorted()), []string{"delayed", "keyed", "plain", "unmatched"}; !slices.Equal(got, want) {
-					t.Errorf("handled %q, want %q", got, want)
-				}
+		for name, hide := range map[string]faultstore.Interfaces{"": 0, " without Glancer and Sharer": faultstore.Glancer | faultstore.Sharer} {
+			t.Run(c.methods+name, func(t *testing.T) {
+				t.Parallel()
+				synctest.Test(t, func(t *testing.T) { checkFailingMethods(t, hide, c.methods, c.err, c.stage) })
 			})
-		})
+		}
+	}
+}
+
+func checkFailingMethods(t *testing.T, hide faultstore.Interfaces, methods string, fault error, stage string) {
+	t.Helper()
+	// After a pending-work check, Due is called only if the bus owns a row that is due.
+	needsOwnedRows := methods == "Due" && hide&faultstore.Glancer == 0
+	var snoozed atomic.Bool
+	j, publisher := newJournal(), newRig(t, cap.Options{})
+	opts := cap.Options{Storage: faultstore.Wrap(publisher.store, faultstore.Hooks{Hide: hide}), CollectorCleaningInterval: 5 * time.Second}
+	r, f := publisher.withFaults(t, opts, subscribe.To("t", func(ctx context.Context, s string) error {
+		if _, err := cap.TxFromContext(ctx); err != nil {
+			return err
+		}
+		if needsOwnedRows && s == "plain" && !snoozed.Swap(true) {
+			return subscribe.Snooze(time.Second)
+		}
+		return j.handler(ctx, s)
+	}))
+	if methods == "Receive" || methods == "Declare" {
+		f.set(fault, methods)
+	}
+	r.start(t)
+	synctest.Wait()
+	f.set(fault, strings.Fields(methods)...)
+	addEveryKindOfWork(t, publisher)
+	if needsOwnedRows {
+		elapse(2 * time.Second) // until the inbox has its row
+		publishAll(t, r, "t", "plain")
+		elapse(23 * time.Second)
+	} else {
+		elapse(25 * time.Second)
+	}
+	for range 50 {
+		if h := r.Health(t.Context()); h.OK || !h.Alive || !anyHas(h.Reasons, stage, errInjected.Error()) {
+			t.Fatalf("at %s: OK %t, Alive %t, reasons %q; want %q with its error", time.Now(), h.OK, h.Alive, h.Reasons, stage)
+		}
+		elapse(1300 * time.Millisecond)
+	}
+	f.clear()
+	elapse(3 * time.Minute)
+	wantHealth(t, "after the fault", r.Health(t.Context()), true, true, true)
+	if got, want := slices.Compact(j.sorted()), []string{"delayed", "keyed", "plain", "unmatched"}; !slices.Equal(got, want) {
+		t.Errorf("handled %q, want %q", got, want)
 	}
 }
 
@@ -211,7 +231,7 @@ func TestABusThatCannotPublishStartsButIsNotReady(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		r, f := newRig(t, cap.Options{}).withFaults(t, cap.Options{})
-		f.set(storage.ErrNotWritable, "Storage.Check")
+		f.set(storage.ErrNotWritable, "Check")
 		wantHealth(t, "after Start", r.start(t).Health(t.Context()), false, true, false, "cannot be written")
 	})
 }

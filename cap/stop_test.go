@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/internal/faultstore"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport/memqueue"
@@ -336,13 +337,14 @@ func TestStopReturnsInTimeWhateverTheStorageDoes(t *testing.T) {
 	for _, before := range []time.Duration{0, 10 * time.Second} {
 		synctest.Test(t, func(t *testing.T) {
 			base, reg := newRig(t, cap.Options{}), &subscribe.Registry{}
-			store := &muteStore{Store: base.store, release: make(chan struct{})}
+			hung := newHang()
+			store := faultstore.Wrap(base.store, faultstore.Hooks{Before: hung.before("Beat", "Leave")})
 			r := base.again(t, cap.Options{Storage: store, Registry: reg, StopTimeout: 5 * time.Second})
 			if err := r.Start(t.Context()); err != nil {
 				t.Fatal(err)
 			}
 			elapse(time.Second)
-			store.mute.Store(true)
+			hung.on.Store(true)
 			elapse(before)
 			begun := time.Now()
 			err := r.Stop(t.Context())
@@ -350,7 +352,7 @@ func TestStopReturnsInTimeWhateverTheStorageDoes(t *testing.T) {
 				t.Errorf("Stop: %v after %s", err, d)
 			}
 			r.again(t, cap.Options{Registry: reg}).start(t)
-			close(store.release)
+			close(hung.release)
 		})
 	}
 }

@@ -10,10 +10,10 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/internal/faultstore"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/memstore"
 	"github.com/capbus/gocap/subscribe"
-	"github.com/capbus/gocap/transport"
 	"github.com/capbus/gocap/transport/memqueue"
 )
 
@@ -121,7 +121,8 @@ func TestALookThatNeverReturnsLeavesTheRowsToOthers(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			j, log := newJournal(), &lockedBuffer{}
 			r := newRig(t, cap.Options{})
-			store := &deafStore{Store: r.store, box: box, release: make(chan struct{})}
+			hung := newHang()
+			store := faultstore.Wrap(r.store, hung.polls(box))
 			failOnA := func(context.Context, string) error { return subscribe.RetryAfter(time.Minute, errors.New("later")) }
 			subs, delay := []subscribe.Subscription{subscribe.To("t", failOnA)}, time.Duration(0)
 			if box == storage.Outbox { // found by a look when it is due; the other bus receives it
@@ -136,7 +137,7 @@ func TestALookThatNeverReturnsLeavesTheRowsToOthers(t *testing.T) {
 				t.Fatal(err)
 			}
 			elapse(2 * time.Second)
-			store.deaf.Store(true)
+			hung.on.Store(true)
 			b := r.again(t, cap.Options{}, subscribe.To("t", j.handler))
 			elapse(time.Minute)
 			b.start(t)
@@ -149,8 +150,8 @@ func TestALookThatNeverReturnsLeavesTheRowsToOthers(t *testing.T) {
 			if h.Alive || a.Alive() || stuck[box] != "reading due rows" || strings.Count(log.String(), standsStill) != 1 {
 				t.Errorf("%s: health %+v, log:\n%s", box, h, log.String())
 			}
-			store.deaf.Store(false)
-			close(store.release)
+			hung.on.Store(false)
+			close(hung.release)
 			elapse(time.Minute)
 			if h := a.Health(t.Context()); !h.OK {
 				t.Errorf("%s: after it has returned: %v", box, h.Reasons)
@@ -162,13 +163,32 @@ func TestALookThatNeverReturnsLeavesTheRowsToOthers(t *testing.T) {
 	}
 }
 
+func TestHangingPendingCheckStallsTheEngine(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		hung := newHang()
+		r := running(t, cap.Options{Storage: faultstore.Wrap(newStore(), faultstore.Hooks{Before: hung.before("Glance")})},
+			subscribe.To("t", newJournal().handler))
+		hung.on.Store(true)
+		elapse(time.Minute)
+		const stage = "checking for pending work"
+		if h := r.Health(t.Context()); h.Alive || h.Sending.Stuck != stage || h.Handling.Stuck != stage || h.Sending.Living || h.Handling.Living {
+			t.Errorf("while the check hangs: %+v", h)
+		}
+		close(hung.release)
+		elapse(time.Minute)
+		wantHealth(t, "after it has returned", r.Health(t.Context()), true, true, true)
+	})
+}
+
 // TestAHandlerThatRunsCountsAsMoving: it is not cut though a look hangs; once it
 // has ended, the rows are left to others.
 func TestAHandlerThatRunsCountsAsMoving(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		log, done := &lockedBuffer{}, make(chan error, 1)
-		store := &deafStore{Store: memstore.New(memstore.Config{}), box: storage.Inbox, release: make(chan struct{})}
+		hung := newHang()
+		store := faultstore.Wrap(newStore(), hung.polls(storage.Inbox))
 		r := newRig(t, cap.Options{Storage: store, Logger: logTo(log), PollInterval: 5 * time.Second}, subscribe.To("t", func(ctx context.Context, _ string) error {
 			select {
 			case <-ctx.Done():
@@ -184,7 +204,7 @@ func TestAHandlerThatRunsCountsAsMoving(t *testing.T) {
 			t.Fatal(err)
 		}
 		elapse(time.Second)
-		store.deaf.Store(true)
+		hung.on.Store(true)
 		elapse(50 * time.Minute)
 		h := r.Health(t.Context())
 		if h.Alive || !h.Handling.Living || h.LongestRun == nil || h.LongestRun.Topic != "t" {
@@ -197,7 +217,7 @@ func TestAHandlerThatRunsCountsAsMoving(t *testing.T) {
 		if h := r.Health(t.Context()); h.Handling.Living || strings.Count(log.String(), standsStill) != 1 {
 			t.Errorf("after it has ended: %+v, log:\n%s", h, log.String())
 		}
-		close(store.release)
+		close(hung.release)
 		if err := r.Stop(t.Context()); err != nil {
 			t.Error(err)
 		}
@@ -207,13 +227,13 @@ func TestAHandlerThatRunsCountsAsMoving(t *testing.T) {
 func TestNothingThatIsSlowOrIdleStandsStill(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
-		opts cap.Options
-		do   func(t *testing.T, r *rig)
+		sendTime, readTime time.Duration
+		do                 func(t *testing.T, r *rig)
 	}{
 		"idle":       {do: func(*testing.T, *rig) {}},
 		"broker":     {do: func(_ *testing.T, r *rig) { r.queue.Disconnect() }},
-		"blocked":    {opts: cap.Options{Transport: slow{memqueue.New(memqueue.Config{}), 59 * time.Second}}},
-		"slow reads": {opts: cap.Options{Storage: &slowStore{memstore.New(memstore.Config{}), 9 * time.Second}}},
+		"blocked":    {sendTime: 59 * time.Second},
+		"slow reads": {readTime: 9 * time.Second},
 		"paused": {do: func(t *testing.T, r *rig) {
 			t.Helper()
 			if err := r.Pause("test"); err != nil {
@@ -224,14 +244,13 @@ func TestNothingThatIsSlowOrIdleStandsStill(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			log := &lockedBuffer{}
-			opts := c.opts
-			opts.Logger, opts.PollInterval = logTo(log), 5*time.Second
+			opts := cap.Options{Logger: logTo(log), PollInterval: 5 * time.Second}
 			r := &rig{store: memstore.New(memstore.Config{}), queue: memqueue.New(memqueue.Config{})}
-			if s, ok := opts.Transport.(slow); ok { // made in the bubble
-				opts.Transport = slow{r.queue, s.wait}
+			if c.sendTime > 0 {
+				opts.Transport = slow{r.queue, c.sendTime}
 			}
-			if s, ok := opts.Storage.(*slowStore); ok {
-				opts.Storage = &slowStore{r.store, s.wait}
+			if c.readTime > 0 {
+				opts.Storage = slowStore(r.store, c.readTime)
 			}
 			var cut sync.Map
 			r = r.again(t, opts, subscribe.To("t", func(ctx context.Context, _ string) error {
@@ -312,45 +331,25 @@ func TestWhatIsPublishedWhileTheBrokerIsAwayIsAnyones(t *testing.T) {
 	})
 }
 
-// unanswered is a storage, or a transport, that does not answer at one place.
-func unanswered(ctx context.Context) error {
-	<-ctx.Done()
-	return ctx.Err()
-}
-
-type uncheckedStore struct{ *memstore.Store }
-
-func (uncheckedStore) Check(ctx context.Context) error { return unanswered(ctx) }
-
-type unjoinedStore struct{ *memstore.Store }
-
-func (unjoinedStore) Join(ctx context.Context, _ storage.Instance) (storage.Member, error) {
-	return nil, unanswered(ctx)
-}
-
-type undeclared struct{ *memqueue.Queue }
-
-func (undeclared) Declare(ctx context.Context, _ transport.Source) error { return unanswered(ctx) }
-
 // TestAStartThatGetsNoAnswerEnds, whatever time it has: a database must answer, a
 // broker may be away.
 func TestAStartThatGetsNoAnswerEnds(t *testing.T) {
 	t.Parallel()
-	for name, c := range map[string]struct {
-		store storage.Storage
-		tr    transport.Transport
+	for method, c := range map[string]struct {
 		want  error
 		after time.Duration
 	}{
-		"check":   {uncheckedStore{memstore.New(memstore.Config{})}, memqueue.New(memqueue.Config{}), context.DeadlineExceeded, 10 * time.Second},
-		"join":    {unjoinedStore{memstore.New(memstore.Config{})}, memqueue.New(memqueue.Config{}), context.DeadlineExceeded, 3 * time.Second},
-		"declare": {memstore.New(memstore.Config{}), undeclared{memqueue.New(memqueue.Config{})}, nil, 10 * time.Second},
+		"Check":   {context.DeadlineExceeded, 10 * time.Second},
+		"Join":    {context.DeadlineExceeded, 3 * time.Second},
+		"Declare": {nil, 10 * time.Second},
 	} {
-		t.Run(name, func(t *testing.T) {
+		t.Run(method, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
+				f := &faults{}
+				f.set(errTimesOut, method)
 				bus, err := cap.New(cap.Options{
-					Storage: c.store, Transport: c.tr, Registry: &subscribe.Registry{}, FallbackWindow: 3 * time.Second,
+					Storage: f.wrap(newStore()), Transport: faultyQueue{newQueue(), f}, Registry: &subscribe.Registry{}, FallbackWindow: 3 * time.Second,
 					Subscriptions: []subscribe.Subscription{subscribe.To("t", func(context.Context, string) error { return nil }, subscribe.Group("g"))},
 				})
 				if err != nil {

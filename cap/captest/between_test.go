@@ -2,6 +2,7 @@ package captest_test
 
 import (
 	"context"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -9,40 +10,31 @@ import (
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/cap/captest"
+	"github.com/capbus/gocap/internal/faultstore"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/memstore"
 	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport/memqueue"
 )
 
-// sly lets whoever looks at what is due see an empty outbox, and then an empty
-// inbox: it waits until the outbox is sent, and lets a handler run, which
-// publishes, before the inbox is read.
-type sly struct {
-	*memstore.Store
-
-	run chan struct{}
-}
-
-func (s *sly) List(ctx context.Context, f storage.Filter, p storage.Page) (storage.Listing, error) {
-	if len(f.States) > 0 {
-		if f.Box == storage.Inbox && s.unfinished(f.Box) {
-			s.run <- struct{}{}
-		}
-		for s.unfinished(f.Box) {
-			time.Sleep(time.Millisecond)
-		}
+// racingStore returns a storage that lists an empty outbox and then an empty inbox. It waits
+// until the outbox is sent. Before it lists the inbox, it lets a handler run, which publishes.
+func racingStore(run chan<- struct{}) storage.Storage {
+	s := memstore.New(memstore.Config{})
+	unfinished := func(box storage.Box) bool {
+		return slices.ContainsFunc(s.Records(box), func(r *storage.Record) bool { return !r.Final })
 	}
-	return s.Store.List(ctx, f, p)
-}
-
-func (s *sly) unfinished(box storage.Box) bool {
-	for _, r := range s.Records(box) {
-		if !r.Final {
-			return true
+	return faultstore.Wrap(s, faultstore.Hooks{List: func(ctx context.Context, f storage.Filter, p storage.Page) (storage.Listing, error) {
+		if len(f.States) > 0 {
+			if f.Box == storage.Inbox && unfinished(f.Box) {
+				run <- struct{}{}
+			}
+			for unfinished(f.Box) {
+				time.Sleep(time.Millisecond)
+			}
 		}
-	}
-	return false
+		return s.List(ctx, f, p)
+	}})
 }
 
 // Two looks that find nothing due may both have missed what goes round.
@@ -50,13 +42,14 @@ func TestDrainIsNotFooledByWhatGoesRound(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) { // a look that came late would wait for ever
 		const links = 6
-		store := &sly{memstore.New(memstore.Config{}), make(chan struct{})}
+		run := make(chan struct{})
+		store := racingStore(run)
 		queue := memqueue.New(memqueue.Config{})
 		queue.SetFaults(memqueue.Faults{SendDelay: 100 * time.Millisecond}) // meanwhile it is in the outbox alone
 		var handled atomic.Int32
 		bus := captest.NewWith(t, func(o *cap.Options) { o.Storage, o.Transport = store, queue },
 			subscribe.To("link", func(ctx context.Context, n int) error {
-				<-store.run
+				<-run
 				handled.Add(1)
 				if n == links {
 					return nil

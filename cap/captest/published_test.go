@@ -10,7 +10,7 @@ import (
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/cap/captest"
-	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/internal/faultstore"
 	"github.com/capbus/gocap/storage/memstore"
 )
 
@@ -103,10 +103,8 @@ func TestAStorageThatTellsNothingEndsTheTest(t *testing.T) {
 	t.Parallel()
 	observe(t, func(tb testing.TB) {
 		tb.Helper()
-		bus := captest.NewWith(tb, func(o *cap.Options) { o.Storage = silent{memstore.New(memstore.Config{})} })
+		store := faultstore.Wrap(memstore.New(memstore.Config{}), faultstore.Hooks{Hide: faultstore.AllOptional})
+		bus := captest.NewWith(tb, func(o *cap.Options) { o.Storage = store })
 		captest.RequirePublished[order](tb, bus, "placed")
 	}).wantFatal(t, "operator")
 }
-
-// silent has the methods that a storage must have, and no other.
-type silent struct{ storage.Storage }
