@@ -154,7 +154,7 @@ func TestWhoCannotReachTheBrokerLeavesTheRowsToOthers(t *testing.T) {
 		if s.renewer.Current() != nil {
 			t.Fatal("there is a number though the broker has been unavailable for a lease")
 		}
-		other, err := s.Store.Join(t.Context(), storage.Instance{Box: storage.Outbox, Version: "v1", Lease: lease})
+		other, err := s.mem.Join(t.Context(), storage.Instance{Box: storage.Outbox, Version: "v1", Lease: lease})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -6,8 +6,10 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/capbus/gocap/internal/faultstore"
 	"github.com/capbus/gocap/processor"
 	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/storage/memstore"
 )
 
 // purge is one call.
@@ -19,13 +21,13 @@ type purge struct {
 // collect runs a collector on a storage whose Purge is f, for so long.
 func collect(t *testing.T, log *lines, long time.Duration, f func(context.Context, storage.Purge) (int, error)) (calls []purge) {
 	t.Helper()
-	s := &spy{onPurge: func(ctx context.Context, p storage.Purge) (int, error) {
+	s := faultstore.Wrap(memstore.New(memstore.Config{}), faultstore.Hooks{Purge: func(ctx context.Context, p storage.Purge) (int, error) {
 		if p.Version != "v1" || p.Limit != 1000 {
 			t.Errorf("purge of %+v", p)
 		}
 		calls = append(calls, purge{time.Now(), p.Box})
 		return f(ctx, p)
-	}}
+	}})
 	ctx, cancel := context.WithTimeout(t.Context(), long)
 	defer cancel()
 	c := &processor.Collector{Storage: s, Log: quietLog(log), Version: "v1", Interval: 5 * time.Minute, BatchSize: 1000}
@@ -97,7 +99,7 @@ func TestAPurgeThatHangsIsGivenUp(t *testing.T) {
 func TestCollectorDeletesWhatHasExpired(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		s := newTables(t)
+		s := newTables(t, 0)
 		list := s.publish(3, "a")
 		if _, err := s.renewer.Current().Settle(t.Context(),
 			storage.Outcome{ID: list[0], Kind: storage.Succeed, After: time.Minute},
@@ -105,7 +107,7 @@ func TestCollectorDeletesWhatHasExpired(t *testing.T) {
 		); err != nil {
 			t.Fatal(err)
 		}
-		c := &processor.Collector{Storage: s, Log: quietLog(s.log), Version: "v1", Interval: time.Minute, BatchSize: 10}
+		c := &processor.Collector{Storage: s.mem, Log: quietLog(s.log), Version: "v1", Interval: time.Minute, BatchSize: 10}
 		s.background(c.Run)
 		time.Sleep(3 * time.Minute)
 		if s.row(list[0]) != nil || s.row(list[1]) == nil || s.row(list[2]) == nil {

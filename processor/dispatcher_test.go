@@ -45,7 +45,7 @@ func TestATopicThatHangsDoesNotHoldUpOthers(t *testing.T) {
 				}
 				time.Sleep(60 * time.Second)
 				counted := 0
-				for _, rec := range s.Records(storage.Outbox) {
+				for _, rec := range s.mem.Records(storage.Outbox) {
 					if rec.Topic == "slow0" {
 						counted += rec.Retries
 					}
@@ -99,7 +99,7 @@ func TestShutdownCountsNothing(t *testing.T) {
 		if rec := s.row(untried[0]); rec.Retries != 0 || rec.Status != storage.Scheduled {
 			t.Errorf("%d retries, %v", rec.Retries, rec.Status)
 		}
-		for _, rec := range s.Records(storage.Outbox) {
+		for _, rec := range s.mem.Records(storage.Outbox) {
 			if rec.Topic == "c" && rec.Takeovers != 1 {
 				t.Errorf("a clean stop was charged: takeovers %d", rec.Takeovers)
 			}

@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/capbus/gocap/internal/faultstore"
 	"github.com/capbus/gocap/processor"
 	"github.com/capbus/gocap/storage"
 )
@@ -59,10 +60,10 @@ func TestBacklogIsReadOnce(t *testing.T) {
 	})
 }
 
-func TestIdleCostsOneLookAnInterval(t *testing.T) {
+func TestIdleWithoutGlancerPollsOnceAnInterval(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		k := newTaker(t, 2000, nil)
+		k := newTakerOn(newTables(t, faultstore.Glancer), 2000, nil)
 		k.run()
 		time.Sleep(100*time.Second + 500*time.Millisecond)
 		due, over := 0, 0
@@ -230,8 +231,9 @@ func TestKickLooksAtOnce(t *testing.T) {
 // TestScansFromTheStartTakeATenthOfTheTime, however often they are asked for.
 func TestScansFromTheStartTakeATenthOfTheTime(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		k := newTaker(t, 100, nil)
+	withAndWithoutGlancer(t, func(t *testing.T, s *tables) {
+		t.Helper()
+		k := newTakerOn(s, 100, nil)
 		k.fail(func(context.Context, storage.Query) error {
 			time.Sleep(5 * time.Millisecond)
 			return nil

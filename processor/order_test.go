@@ -99,7 +99,7 @@ func TestBehindAnothersRow(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				s := newSender(t, time.Second, nil)
-				other, err := s.Store.Join(t.Context(), storage.Instance{Box: storage.Outbox, Version: "v1", Lease: time.Hour})
+				other, err := s.mem.Join(t.Context(), storage.Instance{Box: storage.Outbox, Version: "v1", Lease: time.Hour})
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -126,7 +126,7 @@ func TestWhatADeadInstanceHadBehindItsFirstRow(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := newSender(t, time.Second, nil)
-		m, err := s.Store.Join(t.Context(), storage.Instance{Box: storage.Outbox, Version: "v1", Lease: time.Second})
+		m, err := s.mem.Join(t.Context(), storage.Instance{Box: storage.Outbox, Version: "v1", Lease: time.Second})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -195,7 +195,7 @@ func TestReadAheadWaitsForEveryEarlierRow(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				s := newSender(t, time.Second, nil)
-				other, err := s.Store.Join(t.Context(), storage.Instance{Box: storage.Outbox, Version: "v1", Lease: time.Hour})
+				other, err := s.mem.Join(t.Context(), storage.Instance{Box: storage.Outbox, Version: "v1", Lease: time.Hour})
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -215,7 +215,7 @@ func TestReadAheadWaitsForEveryEarlierRow(t *testing.T) {
 						if obstacle == "retry" {
 							return transport.ErrRejected
 						}
-						left := s.members[0].Leave(ctx)
+						left := s.lastJoined.Leave(ctx)
 						_, err := other.TakeOver(ctx, storage.Query{IDs: middle})
 						return errors.Join(left, err)
 					}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/capbus/gocap/processor"
@@ -15,8 +14,9 @@ import (
 // waited for a lock, does not put off the next ones.
 func TestOneSlowScanPutsOffNoOther(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		k := newTaker(t, 100, func(cfg *processor.NeedRetryConfig) { cfg.PollInterval = time.Second })
+	withAndWithoutGlancer(t, func(t *testing.T, s *tables) {
+		t.Helper()
+		k := newTakerOn(s, 100, func(cfg *processor.NeedRetryConfig) { cfg.PollInterval = time.Second })
 		var slow atomic.Bool
 		k.fail(func(context.Context, storage.Query) error {
 			if slow.CompareAndSwap(true, false) {

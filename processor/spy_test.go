@@ -7,15 +7,17 @@ import (
 	"sync"
 	"time"
 
+	"github.com/capbus/gocap/internal/faultstore"
 	"github.com/capbus/gocap/internal/ratelog"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/memstore"
 )
 
-// look is one call of Due or TakeOver.
+// look is one call of Due, TakeOver or Glance.
 type look struct {
 	at       time.Time
 	takeOver bool
+	check    bool // a pending-work check, which has no query
 	query    storage.Query
 	found    int
 }
@@ -24,70 +26,88 @@ func (l look) fromStart() bool {
 	return len(l.query.Lanes) > 0 && l.query.Lanes[0].After == storage.Position{}
 }
 
-// spy is a storage that notes what its members are asked, and fails or hangs
-// where a test wants it to.
+// spy records the calls of a storage, and fails or blocks them where a test wants it to.
 type spy struct {
-	*memstore.Store
-	// Asked before the call goes on; an error is its result.
-	onLook  func(context.Context, storage.Query) error
-	onPurge func(context.Context, storage.Purge) (int, error)
+	mem *memstore.Store
 
-	mu      sync.Mutex
-	looks   []look
-	claimed int // rows
-	members []storage.Member
+	mu         sync.Mutex
+	onLook     func(context.Context, storage.Query) error // called first; an error is the result
+	looks      []look
+	claimed    int // rows
+	checks     int // calls of Glance
+	checkErr   error
+	lastJoined storage.Member // of mem
 }
 
-func (s *spy) Join(ctx context.Context, in storage.Instance) (storage.Member, error) {
-	m, err := s.Store.Join(ctx, in)
-	if err != nil {
-		return nil, err
+// wrap returns the storage that the spy observes.
+func (s *spy) wrap(hide faultstore.Interfaces) storage.Storage {
+	return faultstore.Wrap(s.mem, faultstore.Hooks{Hide: hide, Join: s.join, Due: s.due, TakeOver: s.takeOver, Claim: s.claim, Glance: s.glance})
+}
+
+func (s *spy) join(ctx context.Context, in storage.Instance) (storage.Member, error) {
+	m, err := s.mem.Join(ctx, in)
+	if err == nil {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.lastJoined = m
 	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.members = append(s.members, m)
-	return &spyMember{Member: m, s: s}, nil
+	return m, err
 }
 
-func (s *spy) Purge(ctx context.Context, p storage.Purge) (int, error) {
-	if s.onPurge != nil {
-		return s.onPurge(ctx, p)
-	}
-	return s.Store.Purge(ctx, p)
-}
-
-type spyMember struct {
-	storage.Member
-
-	s *spy
-}
-
-func (m *spyMember) Due(ctx context.Context, q storage.Query) ([]*storage.Record, time.Duration, error) {
-	if err := m.s.asked(ctx, q); err != nil {
+func (s *spy) due(ctx context.Context, m faultstore.Member, q storage.Query) ([]*storage.Record, time.Duration, error) {
+	if err := s.before(ctx, q); err != nil {
 		return nil, 0, err
 	}
-	recs, next, err := m.Member.Due(ctx, q)
-	m.s.note(look{at: time.Now(), query: q, found: len(recs)})
+	recs, next, err := m.Due(ctx, q)
+	s.note(look{at: time.Now(), query: q, found: len(recs)})
 	return recs, next, err
 }
 
-func (m *spyMember) TakeOver(ctx context.Context, q storage.Query) ([]*storage.Record, error) {
-	if err := m.s.asked(ctx, q); err != nil {
+func (s *spy) takeOver(ctx context.Context, m faultstore.Member, q storage.Query) ([]*storage.Record, error) {
+	if err := s.before(ctx, q); err != nil {
 		return nil, err
 	}
-	recs, err := m.Member.TakeOver(ctx, q)
-	m.s.note(look{at: time.Now(), takeOver: true, query: q, found: len(recs)})
+	recs, err := m.TakeOver(ctx, q)
+	s.note(look{at: time.Now(), takeOver: true, query: q, found: len(recs)})
 	return recs, err
 }
 
-func (m *spyMember) Claim(ctx context.Context, recs ...*storage.Record) ([]*storage.Record, error) {
-	m.s.mu.Lock()
-	m.s.claimed += len(recs)
-	m.s.mu.Unlock()
-	return m.Member.Claim(ctx, recs...)
+func (s *spy) claim(ctx context.Context, m faultstore.Member, recs []*storage.Record) ([]*storage.Record, error) {
+	s.mu.Lock()
+	s.claimed += len(recs)
+	s.mu.Unlock()
+	return m.Claim(ctx, recs...)
 }
 
-func (s *spy) asked(ctx context.Context, q storage.Query) error {
+// glance fails and blocks like a poll, since a fault of the database affects both.
+func (s *spy) glance(ctx context.Context, m storage.Glancer, q storage.GlanceQuery) (storage.Glance, error) {
+	s.mu.Lock()
+	s.checks++
+	err := s.checkErr
+	s.mu.Unlock()
+	if err == nil {
+		err = s.before(ctx, storage.Query{Lanes: q.Lanes})
+	}
+	if err != nil {
+		return storage.Glance{}, err
+	}
+	s.note(look{at: time.Now(), check: true})
+	return m.Glance(ctx, q)
+}
+
+func (s *spy) pendingChecks() int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.checks
+}
+
+func (s *spy) failPendingChecks(err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.checkErr = err
+}
+
+func (s *spy) before(ctx context.Context, q storage.Query) error {
 	s.mu.Lock()
 	f := s.onLook
 	s.mu.Unlock()

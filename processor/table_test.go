@@ -3,9 +3,11 @@ package processor_test
 import (
 	"context"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/capbus/gocap/internal/engine"
+	"github.com/capbus/gocap/internal/faultstore"
 	"github.com/capbus/gocap/internal/ids"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/memstore"
@@ -22,15 +24,26 @@ type tables struct {
 	renewer *engine.Renewer
 }
 
-func newTables(t *testing.T) *tables {
+func newTables(t *testing.T, hide faultstore.Interfaces) *tables {
 	t.Helper()
-	s := &tables{spy: &spy{Store: memstore.New(memstore.Config{})}, t: t, log: &lines{}}
-	s.renewer = engine.NewRenewer(s, storage.Instance{Box: storage.Outbox, Version: "v1", Lease: lease}, quietLog(s.log).Log)
+	s := &tables{spy: &spy{mem: memstore.New(memstore.Config{})}, t: t, log: &lines{}}
+	s.renewer = engine.NewRenewer(s.wrap(hide), storage.Instance{Box: storage.Outbox, Version: "v1", Lease: lease}, quietLog(s.log).Log)
 	if err := s.renewer.Join(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	s.background(s.renewer.Run)
 	return s
+}
+
+// withAndWithoutGlancer runs a test in a bubble, on each kind of storage.
+func withAndWithoutGlancer(t *testing.T, test func(t *testing.T, s *tables)) {
+	t.Helper()
+	for name, hide := range map[string]faultstore.Interfaces{"with Glancer": 0, "without Glancer": faultstore.Glancer} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) { test(t, newTables(t, hide)) })
+		})
+	}
 }
 
 // background runs f until the test ends, in a bubble.
@@ -54,7 +67,7 @@ func record(topic string, owner int64) *storage.Record {
 // append commits records.
 func (s *tables) append(recs ...*storage.Record) []storage.ID {
 	s.t.Helper()
-	tx, err := s.Begin(s.t.Context())
+	tx, err := s.mem.Begin(s.t.Context())
 	if err == nil {
 		err = tx.Append(s.t.Context(), recs...)
 	}
@@ -84,7 +97,7 @@ func (s *tables) publish(n int, topic string) []storage.ID {
 // strangers commits n rows of an instance that dies after a second.
 func (s *tables) strangers(n int, topic string) []storage.ID {
 	s.t.Helper()
-	m, err := s.Store.Join(s.t.Context(), storage.Instance{Box: storage.Outbox, Version: "v1", Lease: time.Second})
+	m, err := s.mem.Join(s.t.Context(), storage.Instance{Box: storage.Outbox, Version: "v1", Lease: time.Second})
 	if err != nil {
 		s.t.Fatal(err)
 	}
@@ -100,7 +113,7 @@ func (s *tables) row(id storage.ID) *storage.Record { return s.all()[id] }
 
 func (s *tables) all() map[storage.ID]*storage.Record {
 	m := map[storage.ID]*storage.Record{}
-	for _, rec := range s.Records(storage.Outbox) {
+	for _, rec := range s.mem.Records(storage.Outbox) {
 		m[rec.ID] = rec
 	}
 	return m
@@ -109,7 +122,7 @@ func (s *tables) all() map[storage.ID]*storage.Record {
 // unfinished counts the rows that are not final.
 func (s *tables) unfinished() int {
 	n := 0
-	for _, rec := range s.Records(storage.Outbox) {
+	for _, rec := range s.mem.Records(storage.Outbox) {
 		if !rec.Final {
 			n++
 		}
@@ -122,7 +135,7 @@ func (s *tables) lose(ctx context.Context) {
 	s.t.Helper()
 	old := s.renewer.Current()
 	s.mu.Lock()
-	m := s.members[len(s.members)-1]
+	m := s.lastJoined
 	s.mu.Unlock()
 	if err := m.Leave(ctx); err != nil {
 		s.t.Error(err)

@@ -31,7 +31,11 @@ type taker struct {
 // newTaker runs a NeedRetry that feeds a taker, until the test ends.
 func newTaker(t *testing.T, window int, adjust func(*processor.NeedRetryConfig)) *taker {
 	t.Helper()
-	k := &taker{tables: newTables(t), freed: make(chan struct{}, 1), window: window, done: map[string]int{}, times: map[storage.ID]int{}}
+	return newTakerOn(newTables(t, 0), window, adjust)
+}
+
+func newTakerOn(s *tables, window int, adjust func(*processor.NeedRetryConfig)) *taker {
+	k := &taker{tables: s, freed: make(chan struct{}, 1), window: window, done: map[string]int{}, times: map[storage.ID]int{}}
 	cfg := processor.NeedRetryConfig{
 		Keeper: k.renewer, Hand: &k.inFlight, Taker: k, Log: quietLog(k.log),
 		PollInterval: time.Second, BatchSize: 500, MaxBytes: 8 << 20,

@@ -9,7 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/capbus/gocap/storage/memstore"
+	"github.com/capbus/gocap/internal/faultstore"
 	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport"
 )
@@ -51,7 +51,7 @@ func TestAWindowOfLargeMessagesIsStored(t *testing.T) {
 		const n = 30 // of a MiB each, which take a second each
 		var handled atomic.Int64
 		r := running(t, func(c *subscribe.ConsumerConfig) {
-			c.Storage = &thinStore{memstore.New(memstore.Config{})}
+			c.Storage = faultstore.Wrap(c.Storage, faultstore.Hooks{Accept: throttledAccept})
 		}, subscribe.To("t", func(context.Context, *transport.Message) error {
 			handled.Add(1)
 			return nil
@@ -88,7 +88,7 @@ func TestOneMessageOfManySubscriptionsIsStored(t *testing.T) {
 					}, subscribe.Name(strconv.Itoa(i))))
 				}
 				r := running(t, func(cfg *subscribe.ConsumerConfig) {
-					cfg.Storage = &thinStore{memstore.New(memstore.Config{})}
+					cfg.Storage = faultstore.Wrap(cfg.Storage, faultstore.Hooks{Accept: throttledAccept})
 				}, subs...)
 				body := string(bytes.Repeat([]byte("x"), c.bytes))
 				for i := range c.messages {

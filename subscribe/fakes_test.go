@@ -3,42 +3,58 @@ package subscribe_test
 import (
 	"context"
 	"errors"
+	"slices"
 	"sync/atomic"
 	"time"
 
+	"github.com/capbus/gocap/internal/faultstore"
 	"github.com/capbus/gocap/storage"
-	"github.com/capbus/gocap/storage/memstore"
+	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport"
 	"github.com/capbus/gocap/transport/memqueue"
 )
 
-// stubborn is a storage whose inbox takes nothing for a while.
-type stubborn struct {
-	*memstore.Store
+var (
+	errFull = errors.New("disk full")
+	errLost = errors.New("connection lost")
+)
 
-	refuse atomic.Bool
-	tries  atomic.Int32
+type records = []*storage.Record
+
+// withHooks makes a rig use its storage through faultstore.
+func withHooks(hooks faultstore.Hooks) func(*subscribe.ConsumerConfig) {
+	return func(c *subscribe.ConsumerConfig) { c.Storage = faultstore.Wrap(c.Storage, hooks) }
 }
 
-var errFull = errors.New("disk full")
-
-type stubbornMember struct {
-	storage.Member
-
-	s *stubborn
+// outage makes methods of a storage fail while it is on.
+type outage struct {
+	on       atomic.Bool
+	failures atomic.Int32
 }
 
-func (s *stubborn) Join(ctx context.Context, in storage.Instance) (storage.Member, error) {
-	m, err := s.Store.Join(ctx, in)
-	return stubbornMember{m, s}, err
+// wrap returns a storage whose given methods fail with err.
+func (o *outage) wrap(s storage.Storage, err error, methods ...string) storage.Storage {
+	return faultstore.Wrap(s, faultstore.Hooks{Before: func(_ context.Context, c faultstore.Call) error {
+		if !o.on.Load() || !slices.Contains(methods, c.Method) {
+			return nil
+		}
+		o.failures.Add(1)
+		return err
+	}})
 }
 
-func (m stubbornMember) Accept(ctx context.Context, recs ...*storage.Record) ([]*storage.Record, error) {
-	if m.s.refuse.Load() {
-		m.s.tries.Add(1)
-		return nil, errFull
+// throttledAccept stores a MiB, or 250 rows, a second.
+func throttledAccept(ctx context.Context, m faultstore.Member, recs records) (records, error) {
+	bytes := time.Duration(0)
+	for _, r := range recs {
+		bytes += time.Duration(len(r.Body) + 1<<20/250)
 	}
-	return m.Member.Accept(ctx, recs...)
+	select {
+	case <-time.After(bytes * time.Second >> 20):
+		return m.Accept(ctx, recs...)
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
 }
 
 // watched is a transport that counts acks.
@@ -68,57 +84,6 @@ func (d watchedDelivery) Ack() error { d.w.acks.Add(1); return d.Delivery.Ack() 
 func (d watchedDelivery) Nack(after time.Duration) error {
 	d.w.nacks.Add(1)
 	return d.Delivery.Nack(after)
-}
-
-// slowStore answers its inserts late, some of them with an error though they are
-// done: their outcome is unknown.
-type slowStore struct {
-	*memstore.Store
-
-	n atomic.Int32
-}
-
-type slowMember struct {
-	storage.Member
-
-	s *slowStore
-}
-
-func (s *slowStore) Join(ctx context.Context, in storage.Instance) (storage.Member, error) {
-	m, err := s.Store.Join(ctx, in)
-	return slowMember{m, s}, err
-}
-
-func (m slowMember) Accept(ctx context.Context, recs ...*storage.Record) ([]*storage.Record, error) {
-	fresh, err := m.Member.Accept(ctx, recs...)
-	if m.s.n.Add(1)%2 == 1 {
-		<-ctx.Done() // longer than anybody waits
-		return nil, ctx.Err()
-	}
-	return fresh, err
-}
-
-// thinStore has an inbox that takes a MiB, or 250 rows, a second.
-type thinStore struct{ *memstore.Store }
-
-type thinMember struct{ storage.Member }
-
-func (s *thinStore) Join(ctx context.Context, in storage.Instance) (storage.Member, error) {
-	m, err := s.Store.Join(ctx, in)
-	return thinMember{m}, err
-}
-
-func (m thinMember) Accept(ctx context.Context, recs ...*storage.Record) ([]*storage.Record, error) {
-	bytes := time.Duration(0)
-	for _, r := range recs {
-		bytes += time.Duration(len(r.Body) + 1<<20/250)
-	}
-	select {
-	case <-time.After(bytes * time.Second >> 20):
-		return m.Member.Accept(ctx, recs...)
-	case <-ctx.Done():
-		return nil, ctx.Err()
-	}
 }
 
 // wild is a transport whose Receive panics at first.

@@ -4,12 +4,13 @@ import (
 	"context"
 	"fmt"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/capbus/gocap/internal/faultstore"
 	"github.com/capbus/gocap/storage"
-	"github.com/capbus/gocap/storage/memstore"
 	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport"
 	"github.com/capbus/gocap/transport/memqueue"
@@ -149,12 +150,13 @@ func TestWhatCannotBeStoredIsNotAcked(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var seen tally
-		store := &stubborn{Store: memstore.New(memstore.Config{})}
+		var full outage
 		queue := &watched{Queue: memqueue.New(memqueue.Config{})}
-		r := newRig(t, shared{store.Store, queue.Queue}, func(c *subscribe.ConsumerConfig) { c.Storage, c.Transport = store, queue },
-			subscribe.To("t", seen.handler(""))).start()
+		r := newRig(t, shared{queue: queue.Queue}, func(c *subscribe.ConsumerConfig) {
+			c.Storage, c.Transport = full.wrap(c.Storage, errFull, "Accept"), queue
+		}, subscribe.To("t", seen.handler(""))).start()
 		synctest.Wait()
-		store.refuse.Store(true)
+		full.on.Store(true)
 		for i := range 100 {
 			r.queue.Inject(&transport.Message{ID: fmt.Sprint(i), Topic: "t", Body: []byte(fmt.Sprintf(`"%d"`, i))})
 		}
@@ -162,10 +164,10 @@ func TestWhatCannotBeStoredIsNotAcked(t *testing.T) {
 		if acks, nacks := queue.acks.Load(), queue.nacks.Load(); acks != 0 || nacks != 0 {
 			t.Errorf("%d acks and %d nacks while nothing could be stored", acks, nacks)
 		}
-		if n := store.tries.Load(); n < 50 || n > 120 {
+		if n := full.failures.Load(); n < 50 || n > 120 {
 			t.Errorf("%d tries in 30 s", n)
 		}
-		store.refuse.Store(false)
+		full.on.Store(false)
 		elapse(10 * time.Second)
 		for i := range 100 {
 			if n := seen.of(fmt.Sprint(i)); n != 1 {
@@ -192,13 +194,14 @@ func TestWhatCannotBeStoredGoesBackAtTheStop(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				var seen tally
-				store := &stubborn{Store: memstore.New(memstore.Config{})}
+				var full outage
 				queue := &watched{Queue: memqueue.New(memqueue.Config{})}
-				r := newRig(t, shared{store.Store, queue.Queue}, func(c *subscribe.ConsumerConfig) { c.Storage, c.Transport = store, queue },
-					subscribe.To("t", seen.handler(""), c.opts...))
+				r := newRig(t, shared{queue: queue.Queue}, func(c *subscribe.ConsumerConfig) {
+					c.Storage, c.Transport = full.wrap(c.Storage, errFull, "Accept"), queue
+				}, subscribe.To("t", seen.handler(""), c.opts...))
 				stop := r.startUntil()
 				synctest.Wait()
-				store.refuse.Store(true)
+				full.on.Store(true)
 				r.queue.Inject(&transport.Message{ID: "1", Topic: "t", Body: []byte(`"m"`)})
 				elapse(time.Second)
 				stop()
@@ -219,9 +222,17 @@ func TestAnInsertWhoseOutcomeIsUnknownIsHandledOnce(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var seen tally
-		store := &slowStore{Store: memstore.New(memstore.Config{})}
-		r := newRig(t, shared{store: store.Store}, func(c *subscribe.ConsumerConfig) { c.Storage = store },
-			subscribe.To("t", seen.handler(""))).start()
+		var calls atomic.Int32
+		r := running(t, withHooks(faultstore.Hooks{
+			Accept: func(ctx context.Context, m faultstore.Member, recs records) (records, error) {
+				fresh, err := m.Accept(ctx, recs...)
+				if calls.Add(1)%2 == 1 { // every other reply is lost
+					<-ctx.Done()
+					return nil, ctx.Err()
+				}
+				return fresh, err
+			},
+		}), subscribe.To("t", seen.handler("")))
 		for i := range 5 {
 			r.send("t", fmt.Sprint(i), fmt.Sprintf(`"%d"`, i))
 		}

@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/capbus/gocap/internal/faultstore"
 	"github.com/capbus/gocap/internal/ids"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/memstore"
@@ -80,43 +81,19 @@ func TestAnEffectAfterTheTimeoutIsNone(t *testing.T) {
 	})
 }
 
-// uncommitting is a storage whose transactions fail to commit at first; the
-// second kind has committed all the same.
-type uncommitting struct {
-	*memstore.Store
-
-	commits int
-}
-
-type uncommittingTx struct {
-	storage.Tx
-
-	u *uncommitting
-}
-
-var errLost = errors.New("connection lost")
-
-func (u *uncommitting) Begin(ctx context.Context) (storage.Tx, error) {
-	tx, err := u.Store.Begin(ctx)
-	return uncommittingTx{tx, u}, err
-}
-
-func (t uncommittingTx) Commit() error {
-	switch t.u.commits++; t.u.commits {
-	case 1:
-		return errors.Join(errLost, t.Rollback())
-	case 2:
-		return errors.Join(errLost, t.Tx.Commit())
-	}
-	return t.Tx.Commit()
-}
-
 func TestACommitWhoseOutcomeIsUnknownHasItsEffectOnce(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		runs := 0
-		store := &uncommitting{Store: memstore.New(memstore.Config{})}
-		r := newRig(t, shared{store: store.Store}, func(c *subscribe.ConsumerConfig) { c.Storage = store }, subscribe.To("t", func(ctx context.Context, _ string) error {
+		runs, commits := 0, 0
+		r := newRig(t, shared{}, withHooks(faultstore.Hooks{Commit: func(tx storage.Tx) error {
+			switch commits++; commits {
+			case 1:
+				return errors.Join(errLost, tx.Rollback())
+			case 2: // it takes effect, but the reply is lost
+				return errors.Join(errLost, tx.Commit())
+			}
+			return tx.Commit()
+		}}), subscribe.To("t", func(ctx context.Context, _ string) error {
 			runs++
 			write(ctx, t)
 			return nil
@@ -137,8 +114,11 @@ func TestATransactionThatCannotBeginCostsNoAttempt(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var got error
-		store := &unbegun{Store: memstore.New(memstore.Config{})}
-		r := newRig(t, shared{store: store.Store}, func(c *subscribe.ConsumerConfig) { c.Storage, c.Policy.Count = store, 1 }, subscribe.To("t", func(ctx context.Context, _ string) error {
+		var begins outage
+		begins.on.Store(true)
+		r := newRig(t, shared{}, func(c *subscribe.ConsumerConfig) {
+			c.Storage, c.Policy.Count = begins.wrap(c.Storage, errLost, "Begin"), 1
+		}, subscribe.To("t", func(ctx context.Context, _ string) error {
 			_, got = storage.TxFromContext(ctx)
 			return got
 		})).start()
@@ -147,25 +127,12 @@ func TestATransactionThatCannotBeginCostsNoAttempt(t *testing.T) {
 		if rec := r.record(); !errors.Is(got, errLost) || rec.Retries != 0 || rec.Final {
 			t.Errorf("TxFromContext: %v; row with %d failed attempts, %q", got, rec.Retries, rec.LastError)
 		}
-		store.back.Store(true)
+		begins.on.Store(false)
 		elapse(10 * time.Second)
 		if rec := r.record(); rec.Status != storage.Succeeded || rec.Retries != 0 {
 			t.Errorf("row %v with %d failed attempts, want success", rec.Status, rec.Retries)
 		}
 	})
-}
-
-type unbegun struct {
-	*memstore.Store
-
-	back atomic.Bool
-}
-
-func (u *unbegun) Begin(ctx context.Context) (storage.Tx, error) {
-	if u.back.Load() {
-		return u.Store.Begin(ctx)
-	}
-	return nil, errLost
 }
 
 // TestAskingForTheTransactionTooLateIsAFailedAttempt: it would not begin the
@@ -188,16 +155,20 @@ func TestAskingForTheTransactionTooLateIsAFailedAttempt(t *testing.T) {
 	})
 }
 
-// roomy is a storage that has several transactions at once.
-type roomy struct{ *memstore.Store }
+// txLimitedStore is a storage.TxLimiter, which memstore is not.
+type txLimitedStore struct {
+	*memstore.Store
 
-func (roomy) MaxTx() int { return 2 }
+	limit int
+}
+
+func (s txLimitedStore) MaxTx() int { return s.limit }
 
 // TestALongTransactionBesideOthersIsNoFault: nobody waits for it.
 func TestALongTransactionBesideOthersIsNoFault(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		store := roomy{memstore.New(memstore.Config{})}
+		store := txLimitedStore{memstore.New(memstore.Config{}), 2}
 		r := newRig(t, shared{store: store.Store}, func(c *subscribe.ConsumerConfig) { c.Storage, c.TxHold = store, time.Second }, subscribe.To("t", func(ctx context.Context, _ string) error {
 			write(ctx, t)
 			pause(time.Minute)
@@ -211,17 +182,12 @@ func TestALongTransactionBesideOthersIsNoFault(t *testing.T) {
 	})
 }
 
-// single is a storage that has one transaction at a time.
-type single struct{ *memstore.Store }
-
-func (single) MaxTx() int { return 1 }
-
 // TestTheWaitForATransactionTakesNoTimeOfTheHandler: with a time-out shorter than
 // the queue for the transaction, messages were put off for ever.
 func TestTheWaitForATransactionTakesNoTimeOfTheHandler(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		store := single{memstore.New(memstore.Config{})}
+		store := txLimitedStore{memstore.New(memstore.Config{}), 1}
 		runs := 0
 		r := newRig(t, shared{store: store.Store}, func(c *subscribe.ConsumerConfig) { c.Storage, c.Policy.Count = store, 1 }, subscribe.To("t", func(ctx context.Context, _ string) error {
 			if _, err := storage.TxFromContext(ctx); err != nil {
@@ -264,28 +230,12 @@ func TestTheHandlersOwnTimeGoesOn(t *testing.T) {
 	})
 }
 
-// locked is a storage in which another transaction is in the way.
-type locked struct {
-	*memstore.Store
-
-	tries atomic.Int32
-	free  int32 // the try from which on none is
-}
-
-func (l *locked) Begin(ctx context.Context) (storage.Tx, error) {
-	if l.tries.Add(1) >= l.free {
-		return l.Store.Begin(ctx)
-	}
-	<-ctx.Done()
-	return nil, ctx.Err()
-}
-
 // TestAHandlerInItsOwnWayFailsInTheEnd: one that holds, on SQLite, a transaction of
 // its own ran again every second for ever, and nobody was told.
 func TestAHandlerInItsOwnWayFailsInTheEnd(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
-		free    int32
+		free    int32 // the first Begin that is not blocked
 		final   bool
 		retries int
 	}{
@@ -295,8 +245,17 @@ func TestAHandlerInItsOwnWayFailsInTheEnd(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				store := &locked{Store: memstore.New(memstore.Config{}), free: c.free}
-				r := newRig(t, shared{store: store.Store}, func(c *subscribe.ConsumerConfig) { c.Storage, c.Policy.Count = store, 3 }, subscribe.To("t", func(ctx context.Context, _ string) error {
+				var tries atomic.Int32
+				blockBegin := func(ctx context.Context, call faultstore.Call) error {
+					if call.Method != "Begin" || tries.Add(1) >= c.free {
+						return nil
+					}
+					<-ctx.Done()
+					return ctx.Err()
+				}
+				r := newRig(t, shared{}, func(c *subscribe.ConsumerConfig) {
+					c.Storage, c.Policy.Count = faultstore.Wrap(c.Storage, faultstore.Hooks{Before: blockBegin}), 3
+				}, subscribe.To("t", func(ctx context.Context, _ string) error {
 					_, err := storage.TxFromContext(ctx)
 					return err
 				})).start()

@@ -3,7 +3,6 @@ package subscribe_test
 import (
 	"context"
 	"errors"
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -12,34 +11,6 @@ import (
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/subscribe"
 )
-
-// muteStore is a storage whose heartbeats fail while it is told so.
-type muteStore struct {
-	storage.Storage
-
-	mute func() bool
-}
-
-type muteMember struct {
-	storage.Member
-
-	s *muteStore
-}
-
-func (s *muteStore) Join(ctx context.Context, in storage.Instance) (storage.Member, error) {
-	if s.mute() {
-		return nil, errors.New("away")
-	}
-	m, err := s.Storage.Join(ctx, in)
-	return muteMember{m, s}, err
-}
-
-func (m muteMember) Beat(ctx context.Context) error {
-	if m.s.mute() {
-		return errors.New("away")
-	}
-	return m.Member.Beat(ctx)
-}
 
 // TestALostLeaseIsNoAttempt, whatever the handler makes of the end of its context;
 // the message is handled when there is a lease again.
@@ -54,17 +25,17 @@ func TestALostLeaseIsNoAttempt(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				var muted atomic.Bool
+				var heartbeats outage
 				var cause error
 				runs := 0
 				r := running(t, func(c *subscribe.ConsumerConfig) {
-					c.Storage = &muteStore{c.Storage, muted.Load}
+					c.Storage = heartbeats.wrap(c.Storage, errLost, "Join", "Beat")
 					c.Policy.Count = 1
 				}, subscribe.To("t", func(ctx context.Context, _ string) error {
 					if runs++; runs > 1 {
 						return nil
 					}
-					muted.Store(true)
+					heartbeats.on.Store(true)
 					<-ctx.Done()
 					cause = context.Cause(ctx)
 					return answer(ctx)
@@ -74,7 +45,7 @@ func TestALostLeaseIsNoAttempt(t *testing.T) {
 				if rec := r.record(); rec.Final || rec.Retries != 0 || len(r.callbacks()) > 0 || !errors.Is(cause, engine.ErrLeaseLost) {
 					t.Errorf("row: final %t, %d attempts; %d callbacks; cause %v", rec.Final, rec.Retries, len(r.callbacks()), cause)
 				}
-				muted.Store(false)
+				heartbeats.on.Store(false)
 				elapse(time.Minute)
 				if rec := r.record(); runs != 2 || rec.Status != storage.Succeeded || rec.Retries != 0 {
 					t.Errorf("%d runs, row %+v; want it handled in the second", runs, rec)

@@ -8,27 +8,20 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/capbus/gocap/internal/faultstore"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/memstore"
 	"github.com/capbus/gocap/subscribe"
 )
 
-// pagedStore lists one row per page, and counts the pages after the first.
-type pagedStore struct {
+// listingStore is a storage.SubscriberLister, which memstore is not.
+type listingStore struct {
 	*memstore.Store
 
 	subscribers []string
-	laterPages  atomic.Int64
 }
 
-func (s *pagedStore) List(ctx context.Context, f storage.Filter, p storage.Page) (storage.Listing, error) {
-	if p.Limit = 1; p.After != 0 {
-		s.laterPages.Add(1)
-	}
-	return s.Store.List(ctx, f, p)
-}
-
-func (s *pagedStore) Subscribers(context.Context, string, string) ([]string, error) {
+func (s listingStore) Subscribers(context.Context, string, string) ([]string, error) {
 	return s.subscribers, nil
 }
 
@@ -44,13 +37,20 @@ func TestALongBacklogIsSearchedOnlyForUnknownSubscribers(t *testing.T) {
 			elapse(time.Second)
 			stop()
 
-			var handled atomic.Int64
-			store := &pagedStore{Store: first.store, subscribers: []string{"old"}}
+			var handled, laterPages atomic.Int64
+			store := faultstore.Wrap(listingStore{first.store, []string{"old"}}, faultstore.Hooks{
+				List: func(ctx context.Context, f storage.Filter, p storage.Page) (storage.Listing, error) {
+					if p.Limit = 1; p.After != 0 {
+						laterPages.Add(1)
+					}
+					return first.store.List(ctx, f, p)
+				},
+			})
 			newRig(t, shared{first.store, first.queue}, func(c *subscribe.ConsumerConfig) {
 				c.Storage, c.UnhandledAfter, c.AdoptInterval = store, time.Hour, time.Second
 			}, subscribe.To("t", func(context.Context, string) error { handled.Add(1); return nil }, subscribe.Name(name))).start()
 			elapse(2 * time.Minute)
-			if searched := store.laterPages.Load() > 0; searched != wantSearch || handled.Load() != 5 {
+			if searched := laterPages.Load() > 0; searched != wantSearch || handled.Load() != 5 {
 				t.Errorf("subscription %s: searched is %t, and %d of 5 messages were handled", name, searched, handled.Load())
 			}
 		})

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/storage"
-	"github.com/capbus/gocap/storage/memstore"
 	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport"
 )
@@ -87,9 +86,10 @@ func TestMessagesOfTwoTopicsMayShareAnID(t *testing.T) {
 func TestAnAnswerWithoutATransactionCostsNoAttempt(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		store := &unbegun{Store: memstore.New(memstore.Config{})}
+		var begins outage
+		begins.on.Store(true)
 		sent := 0
-		r := newRig(t, shared{store: store.Store}, func(c *subscribe.ConsumerConfig) {
+		r := newRig(t, shared{}, func(c *subscribe.ConsumerConfig) {
 			replying(func(ctx context.Context, _ subscribe.Outgoing) error {
 				_, err := storage.TxFromContext(ctx)
 				if err == nil {
@@ -97,7 +97,7 @@ func TestAnAnswerWithoutATransactionCostsNoAttempt(t *testing.T) {
 				}
 				return err
 			})(c)
-			c.Storage, c.Policy.Count = store, 1
+			c.Storage, c.Policy.Count = begins.wrap(c.Storage, errLost, "Begin"), 1
 		}, subscribe.Reply("t", func(context.Context, string) (int, error) { return 1, nil })).start()
 		if err := r.queue.Send(t.Context(), []*transport.Message{{ID: "1", Topic: "t", Body: []byte(`""`), Headers: wanting("a")}})[0]; err != nil {
 			t.Fatal(err)
@@ -106,7 +106,7 @@ func TestAnAnswerWithoutATransactionCostsNoAttempt(t *testing.T) {
 		if rec := r.record(); rec.Retries != 0 || rec.Final || sent != 0 {
 			t.Errorf("row with %d failed attempts, %q; %d answers", rec.Retries, rec.LastError, sent)
 		}
-		store.back.Store(true)
+		begins.on.Store(false)
 		elapse(10 * time.Second)
 		if rec := r.record(); rec.Status != storage.Succeeded || rec.Retries != 0 || sent != 1 {
 			t.Errorf("row %v with %d failed attempts; %d answers", rec.Status, rec.Retries, sent)

@@ -9,47 +9,42 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/capbus/gocap/internal/faultstore"
 	"github.com/capbus/gocap/storage"
-	"github.com/capbus/gocap/storage/memstore"
 	"github.com/capbus/gocap/subscribe"
 )
 
-// silent is a storage whose first transaction gets no answer when it begins, or when
-// it ends, until its context does.
-type silent struct {
-	*memstore.Store
-
-	atBegin bool
-	begun   int
-}
-
-func (s *silent) Begin(ctx context.Context) (storage.Tx, error) {
-	s.begun++
-	if s.begun == 1 && s.atBegin {
-		<-ctx.Done()
-		return nil, ctx.Err()
-	}
-	tx, err := s.Store.Begin(ctx)
-	if s.begun > 1 {
-		return tx, err
-	}
-	return silentTx{tx, ctx}, err
-}
-
-type silentTx struct {
-	storage.Tx
-
-	ctx context.Context //nolint:containedctx // as a driver does
-}
-
-func (t silentTx) Commit() error {
-	<-t.ctx.Done()
-	return errors.Join(errLost, t.Tx.Rollback())
-}
-
-func (t silentTx) Rollback() error {
-	<-t.ctx.Done()
-	return t.Tx.Rollback()
+// hangFirstTx returns a storage whose first transaction blocks until its context ends, either
+// when it begins or when it ends.
+func hangFirstTx(s storage.Storage, atBegin bool) storage.Storage {
+	var first storage.Tx
+	var ended <-chan struct{} // the context of the first transaction
+	return faultstore.Wrap(s, faultstore.Hooks{
+		Begin: func(ctx context.Context) (_ storage.Tx, err error) {
+			if ended != nil {
+				return s.Begin(ctx)
+			}
+			if ended = ctx.Done(); atBegin {
+				<-ended
+				return nil, ctx.Err()
+			}
+			first, err = s.Begin(ctx)
+			return first, err
+		},
+		Commit: func(tx storage.Tx) error {
+			if tx != first {
+				return tx.Commit()
+			}
+			<-ended
+			return errors.Join(errLost, tx.Rollback())
+		},
+		Rollback: func(tx storage.Tx) error {
+			if tx == first {
+				<-ended
+			}
+			return tx.Rollback()
+		},
+	})
 }
 
 // TestADatabaseThatIsSilent takes the handler's place for 10 s, not for
@@ -69,9 +64,8 @@ func TestADatabaseThatIsSilent(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				var runs atomic.Int32
-				store := &silent{Store: memstore.New(memstore.Config{}), atBegin: name == "begin"}
-				r := newRig(t, shared{store: store.Store}, func(cfg *subscribe.ConsumerConfig) {
-					cfg.Storage, cfg.Concurrency, cfg.Policy.Interval = store, 1, time.Second
+				r := newRig(t, shared{}, func(cfg *subscribe.ConsumerConfig) {
+					cfg.Storage, cfg.Concurrency, cfg.Policy.Interval = hangFirstTx(cfg.Storage, name == "begin"), 1, time.Second
 				}, subscribe.To("t", func(ctx context.Context, _ string) error {
 					first := runs.Add(1) == 1
 					if _, err := storage.TxFromContext(ctx); err != nil {

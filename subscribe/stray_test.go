@@ -7,9 +7,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/capbus/gocap/internal/faultstore"
 	"github.com/capbus/gocap/internal/ids"
 	"github.com/capbus/gocap/storage"
-	"github.com/capbus/gocap/storage/memstore"
 	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport"
 )
@@ -82,23 +82,6 @@ func TestAFloodOfFaultsWaitsInTheTable(t *testing.T) {
 	})
 }
 
-// oneBadSplit is a storage that cannot split the rows of a topic.
-type oneBadSplit struct{ *memstore.Store }
-
-type badSplitMember struct{ storage.Member }
-
-func (s oneBadSplit) Join(ctx context.Context, in storage.Instance) (storage.Member, error) {
-	m, err := s.Store.Join(ctx, in)
-	return badSplitMember{m}, err
-}
-
-func (m badSplitMember) Split(ctx context.Context, row *storage.Record, into ...*storage.Record) ([]*storage.Record, error) {
-	if row.Topic == "new.bad" {
-		return nil, errFull
-	}
-	return m.Member.Split(ctx, row, into...)
-}
-
 // A row that matches but cannot be split, for whatever reason, is old at some time.
 func TestARowThatCannotBeSplitHoldsUpNoOther(t *testing.T) {
 	t.Parallel()
@@ -116,7 +99,15 @@ func TestARowThatCannotBeSplitHoldsUpNoOther(t *testing.T) {
 		}
 		unmatched("bad")
 		newRig(t, shared{r.store, r.queue}, func(c *subscribe.ConsumerConfig) {
-			c.UnhandledAfter, c.Storage = time.Minute, oneBadSplit{r.store}
+			c.UnhandledAfter = time.Minute
+			c.Storage = faultstore.Wrap(c.Storage, faultstore.Hooks{
+				Split: func(ctx context.Context, m faultstore.Member, row *storage.Record, into records) (records, error) {
+					if row.Topic == "new.bad" {
+						return nil, errFull
+					}
+					return m.Split(ctx, row, into...)
+				},
+			})
 		}, subscribe.To("new.*", seen.handler(""))).start()
 		for range 3 {
 			elapse(2 * time.Minute)

@@ -15,7 +15,7 @@ import (
 func (o *fixture) owed(deaths int) {
 	o.t.Helper()
 	for death := range deaths {
-		m, err := o.s.Store.Join(o.t.Context(), storage.Instance{Box: storage.Outbox, Version: "v1", Lease: time.Second})
+		m, err := o.s.mem.Join(o.t.Context(), storage.Instance{Box: storage.Outbox, Version: "v1", Lease: time.Second})
 		if err != nil {
 			o.t.Fatal(err)
 		}

@@ -92,7 +92,7 @@ func TestCallbackThatIsOwedIsMadeByWhoFindsTheRow(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		o := open(t, nil)
-		dead, err := o.s.Store.Join(t.Context(), storage.Instance{Box: storage.Outbox, Version: "v1", Lease: time.Second})
+		dead, err := o.s.mem.Join(t.Context(), storage.Instance{Box: storage.Outbox, Version: "v1", Lease: time.Second})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -188,7 +188,7 @@ func TestSuccessOutlivesTheNumber(t *testing.T) {
 		if recs, err := now.TakeOver(t.Context(), storage.Query{IDs: list[:1]}); err != nil || len(recs) != 1 {
 			t.Fatalf("%d rows taken over, %v", len(recs), err)
 		}
-		other, err := o.s.Store.Join(t.Context(), storage.Instance{Box: storage.Outbox, Version: "v1", Lease: time.Minute})
+		other, err := o.s.mem.Join(t.Context(), storage.Instance{Box: storage.Outbox, Version: "v1", Lease: time.Minute})
 		if err != nil {
 			t.Fatal(err)
 		}

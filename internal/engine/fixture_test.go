@@ -91,7 +91,7 @@ func (o *fixture) insert(n int, owner int64, delay time.Duration) []storage.ID {
 		list[i] = ids.New()
 		recs[i] = &storage.Record{ID: list[i], Version: "v1", Topic: fmt.Sprint("topic", i%3), Owner: owner, Body: []byte("{}"), Delay: delay}
 	}
-	tx, err := o.s.Begin(o.t.Context())
+	tx, err := o.s.mem.Begin(o.t.Context())
 	if err == nil {
 		err = tx.Append(o.t.Context(), recs...)
 	}
@@ -140,7 +140,7 @@ func (o *fixture) orphans(n, deaths int) []storage.ID {
 	o.t.Helper()
 	var list []storage.ID
 	for death := range deaths {
-		m, err := o.s.Store.Join(o.t.Context(), storage.Instance{Box: storage.Outbox, Version: "v1", Lease: time.Second})
+		m, err := o.s.mem.Join(o.t.Context(), storage.Instance{Box: storage.Outbox, Version: "v1", Lease: time.Second})
 		if err != nil {
 			o.t.Fatal(err)
 		}
@@ -164,7 +164,7 @@ func (o *fixture) orphans(n, deaths int) []storage.ID {
 func (o *fixture) lose() {
 	o.t.Helper()
 	old := o.renewer.Current()
-	if err := old.Member.(*spyMember).Member.Leave(o.t.Context()); err != nil {
+	if err := o.s.direct(old).Leave(o.t.Context()); err != nil {
 		o.t.Fatal(err)
 	}
 	<-old.Context().Done()
@@ -183,7 +183,7 @@ func (o *fixture) take() []*engine.Row {
 // rows are the rows of the table.
 func (o *fixture) table() map[storage.ID]*storage.Record {
 	m := map[storage.ID]*storage.Record{}
-	for _, rec := range o.s.Records(storage.Outbox) {
+	for _, rec := range o.s.mem.Records(storage.Outbox) {
 		m[rec.ID] = rec
 	}
 	return m

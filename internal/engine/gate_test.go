@@ -71,7 +71,7 @@ func TestARowThatIsGoneWhenItIsClaimedDoesNotStart(t *testing.T) {
 		o := open(t, nil)
 		list := o.insert(2, o.renewer.Current().Number(), time.Second)
 		o.s.onClaim = func(ctx context.Context, _ []*storage.Record) error {
-			_, err := o.renewer.Current().Member.(*spyMember).Member.Settle(ctx, storage.Outcome{ID: list[0], Kind: storage.Succeed, After: -1})
+			_, err := o.s.direct(o.renewer.Current()).Settle(ctx, storage.Outcome{ID: list[0], Kind: storage.Succeed, After: -1})
 			return err
 		}
 		time.Sleep(time.Second)

@@ -38,7 +38,7 @@ func keep(t *testing.T, s *spy) *engine.Renewer {
 
 func newRenewer(t *testing.T, s *spy) *engine.Renewer {
 	t.Helper()
-	k := engine.NewRenewer(s, storage.Instance{Box: storage.Outbox, Version: "v1", Lease: lease}, logTo(&lines{}))
+	k := engine.NewRenewer(s.wrapped, storage.Instance{Box: storage.Outbox, Version: "v1", Lease: lease}, logTo(&lines{}))
 	if err := k.Join(t.Context()); err != nil {
 		t.Fatal(err)
 	}
@@ -113,7 +113,7 @@ func TestNumberThatWasDeclaredDeadIsGivenUpAtOnce(t *testing.T) {
 		s, begun := newSpy(), time.Now()
 		k := keep(t, s)
 		old := k.Current()
-		if err := old.Member.(*spyMember).Member.Leave(t.Context()); err != nil {
+		if err := s.direct(old).Leave(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 		<-old.Context().Done()
@@ -241,7 +241,7 @@ func TestErrorsOfTheDatabaseAreLoggedSeldom(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s, log := newSpy(), &lines{}
-		k := engine.NewRenewer(s, storage.Instance{Box: storage.Outbox, Version: "v1", Lease: lease}, logTo(log))
+		k := engine.NewRenewer(s.wrapped, storage.Instance{Box: storage.Outbox, Version: "v1", Lease: lease}, logTo(log))
 		if err := k.Join(t.Context()); err != nil {
 			t.Fatal(err)
 		}

@@ -8,31 +8,45 @@ import (
 	"sync"
 	"time"
 
+	"github.com/capbus/gocap/internal/engine"
+	"github.com/capbus/gocap/internal/faultstore"
 	"github.com/capbus/gocap/internal/ratelog"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/memstore"
 )
 
-// spy is a storage that notes what its members are asked, and fails or hangs
-// where a test wants it to.
+// spy records the calls of a storage, and fails or blocks them where a test wants it to.
 type spy struct {
-	*memstore.Store
-	// Asked before the call goes on; an error is its result.
+	mem     *memstore.Store
+	wrapped storage.Storage // mem with the hooks
+
+	// These are called first; an error is the result of the call.
 	onJoin, onBeat, onLeave func(context.Context) error
 	onClaim                 func(context.Context, []*storage.Record) error
 	onSettle                func(context.Context, []storage.Outcome) error
-	// afterClaim is asked when the claim is written.
+	// afterClaim is called when the claim is written.
 	afterClaim func() error
 
 	mu      sync.Mutex
 	joins   int
+	members map[int64]storage.Member // of mem
 	beats   []time.Time
 	left    []int64
 	claims  [][]storage.ID
 	settles [][]storage.Outcome
 }
 
-func newSpy() *spy { return &spy{Store: memstore.New(memstore.Config{})} }
+func newSpy() *spy {
+	s := &spy{mem: memstore.New(memstore.Config{}), members: map[int64]storage.Member{}}
+	s.wrapped = faultstore.Wrap(s.mem, faultstore.Hooks{Join: s.join, Beat: s.beat, Leave: s.leave, Claim: s.claim, Settle: s.settle})
+	return s
+}
+
+// direct returns the member of a lease without the hooks.
+func (s *spy) direct(lease *engine.Lease) (m storage.Member) {
+	s.note(func() { m = s.members[lease.Number()] })
+	return m
+}
 
 func (s *spy) note(f func()) {
 	s.mu.Lock()
@@ -40,70 +54,67 @@ func (s *spy) note(f func()) {
 	f()
 }
 
-func ask(f func(context.Context) error, ctx context.Context) error { //nolint:revive // the context is the argument of f
+func callHook(ctx context.Context, f func(context.Context) error) error {
 	if f == nil {
 		return nil
 	}
 	return f(ctx)
 }
 
-func (s *spy) Join(ctx context.Context, in storage.Instance) (storage.Member, error) {
+func (s *spy) join(ctx context.Context, in storage.Instance) (storage.Member, error) {
 	s.note(func() { s.joins++ })
-	if err := ask(s.onJoin, ctx); err != nil {
+	if err := callHook(ctx, s.onJoin); err != nil {
 		return nil, err
 	}
-	m, err := s.Store.Join(ctx, in)
-	return &spyMember{Member: m, s: s}, err
+	m, err := s.mem.Join(ctx, in)
+	if err == nil {
+		s.note(func() { s.members[m.Number()] = m })
+	}
+	return m, err
 }
 
-type spyMember struct {
-	storage.Member
-
-	s *spy
-}
-
-func (m *spyMember) Beat(ctx context.Context) error {
-	m.s.note(func() { m.s.beats = append(m.s.beats, time.Now()) })
-	if err := ask(m.s.onBeat, ctx); err != nil {
+func (s *spy) beat(ctx context.Context, m faultstore.Member) error {
+	s.note(func() { s.beats = append(s.beats, time.Now()) })
+	if err := callHook(ctx, s.onBeat); err != nil {
 		return err
 	}
-	return m.Member.Beat(ctx)
+	return m.Beat(ctx)
 }
 
-func (m *spyMember) Leave(ctx context.Context) error {
-	if err := ask(m.s.onLeave, ctx); err != nil {
+func (s *spy) leave(ctx context.Context, m faultstore.Member) error {
+	if err := callHook(ctx, s.onLeave); err != nil {
 		return err
 	}
-	m.s.note(func() { m.s.left = append(m.s.left, m.Number()) })
-	return m.Member.Leave(ctx)
+	s.note(func() { s.left = append(s.left, m.Number()) })
+	return m.Leave(ctx)
 }
 
-func (m *spyMember) Claim(ctx context.Context, recs ...*storage.Record) ([]*storage.Record, error) {
+func (s *spy) claim(ctx context.Context, m faultstore.Member, recs []*storage.Record) ([]*storage.Record, error) {
 	ids := make([]storage.ID, len(recs))
 	for i, rec := range recs {
 		ids[i] = rec.ID
 	}
-	m.s.note(func() { m.s.claims = append(m.s.claims, ids) })
-	if m.s.onClaim != nil {
-		if err := m.s.onClaim(ctx, recs); err != nil {
+	s.note(func() { s.claims = append(s.claims, ids) })
+	if s.onClaim != nil {
+		if err := s.onClaim(ctx, recs); err != nil {
 			return nil, err
 		}
 	}
-	claimed, err := m.Member.Claim(ctx, recs...)
-	if err == nil && m.s.afterClaim != nil {
-		err = m.s.afterClaim()
+	claimed, err := m.Claim(ctx, recs...)
+	if err == nil && s.afterClaim != nil {
+		err = s.afterClaim()
 	}
 	return claimed, err
 }
 
-func (m *spyMember) Settle(ctx context.Context, outcomes ...storage.Outcome) ([]storage.ID, error) {
-	m.s.note(func() { m.s.settles = append(m.s.settles, outcomes) })
-	if m.s.onSettle != nil {
-		if err := m.s.onSettle(ctx, outcomes); err != nil {
+func (s *spy) settle(ctx context.Context, m faultstore.Member, outcomes []storage.Outcome) ([]storage.ID, error) {
+	s.note(func() { s.settles = append(s.settles, outcomes) })
+	if s.onSettle != nil {
+		if err := s.onSettle(ctx, outcomes); err != nil {
 			return nil, err
 		}
 	}
-	return m.Member.Settle(ctx, outcomes...)
+	return m.Settle(ctx, outcomes...)
 }
 
 func idOf(n int) (id storage.ID) {

@@ -13,7 +13,7 @@ import (
 // kept runs a keeper that watches the pulse until the test ends.
 func kept(t *testing.T, s *spy, p *engine.Watchdog, log *lines) *engine.Renewer {
 	t.Helper()
-	k := engine.NewRenewer(s, storage.Instance{Box: storage.Outbox, Version: "v1", Lease: lease}, logTo(log))
+	k := engine.NewRenewer(s.wrapped, storage.Instance{Box: storage.Outbox, Version: "v1", Lease: lease}, logTo(log))
 	if p != nil {
 		k.Share(p)
 	}
