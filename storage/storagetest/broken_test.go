@@ -51,7 +51,7 @@ func TestBrokenStoresAreRejected(t *testing.T) {
 			s := observe(t, c, func(testing.TB) storage.Storage {
 				b := newBroken()
 				m.spoil(b)
-				return b
+				return b.wrap()
 			}, quick())
 			if !s.Failed() {
 				t.Errorf("case %s passes with a store that breaks the rule", c.name)
@@ -69,7 +69,7 @@ func TestSoundStoreIsAccepted(t *testing.T) {
 	for _, c := range cases() {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
-			s := observe(t, c, func(testing.TB) storage.Storage { return newBroken() }, configOf(nil))
+			s := observe(t, c, func(testing.TB) storage.Storage { return newBroken().wrap() }, configOf(nil))
 			if s.Failed() {
 				t.Error(s.Text())
 			}

@@ -9,7 +9,7 @@ import (
 // blind changes what a glance is asked for, and what it has seen.
 func blind(ask func(q *storage.GlanceQuery), seen func(g *storage.Glance)) func(b *broken) {
 	return func(b *broken) {
-		b.glance = func(ctx context.Context, m storage.Glancer, q storage.GlanceQuery) (storage.Glance, error) {
+		b.Glance = func(ctx context.Context, m storage.Glancer, q storage.GlanceQuery) (storage.Glance, error) {
 			if ask != nil {
 				ask(&q)
 			}
@@ -34,7 +34,7 @@ func glanceMutants() []mutant {
 		{"glance at no orphans", "glance/orphans", blind(nil, func(g *storage.Glance) { g.Orphans = false })},
 		{"glance at owners as they once were", "glance/owners", blind(nil, sticky(func(g *storage.Glance) *bool { return &g.Orphans }))},
 		{"glance that gives up", "glance/crowd", func(b *broken) {
-			b.glance = func(ctx context.Context, m storage.Glancer, q storage.GlanceQuery) (storage.Glance, error) {
+			b.Glance = func(ctx context.Context, m storage.Glancer, q storage.GlanceQuery) (storage.Glance, error) {
 				if len(b.rows(storage.Outbox)) > 64 {
 					return storage.Glance{}, storage.ErrLost
 				}
@@ -48,7 +48,7 @@ func glanceMutants() []mutant {
 		{"glance at no unmatched row", "glance/unmatched", blind(nil, func(g *storage.Glance) { g.Unmatched = false })},
 		{"glance at the first lanes", "glance/many", blind(func(q *storage.GlanceQuery) { q.Lanes = q.Lanes[:min(1, len(q.Lanes))] }, nil)},
 		{"glance by the ended", "glance/lost", func(b *broken) {
-			b.glance = func(ctx context.Context, m storage.Glancer, q storage.GlanceQuery) (storage.Glance, error) {
+			b.Glance = func(ctx context.Context, m storage.Glancer, q storage.GlanceQuery) (storage.Glance, error) {
 				g, _ := m.Glance(ctx, q)
 				return g, nil
 			}

@@ -14,7 +14,7 @@ type heads = []storage.Head
 // asking changes what Heads is asked for.
 func asking(f func(q *storage.HeadQuery)) func(b *broken) {
 	return func(b *broken) {
-		b.heads = func(ctx context.Context, m member, q storage.HeadQuery) (heads, error) {
+		b.Heads = func(ctx context.Context, m member, q storage.HeadQuery) (heads, error) {
 			f(&q)
 			return m.Heads(ctx, q)
 		}
@@ -24,7 +24,7 @@ func asking(f func(q *storage.HeadQuery)) func(b *broken) {
 // heading changes what Heads answers.
 func heading(f func(b *broken, m member, q storage.HeadQuery, found heads) heads) func(b *broken) {
 	return func(b *broken) {
-		b.heads = func(ctx context.Context, m member, q storage.HeadQuery) (heads, error) {
+		b.Heads = func(ctx context.Context, m member, q storage.HeadQuery) (heads, error) {
 			found, err := m.Heads(ctx, q)
 			return f(b, m, q, found), err
 		}
@@ -102,7 +102,7 @@ func keyLaneMutants() []mutant {
 	}
 	return []mutant{
 		{"due by lane with keys", "heads/not-by-lane", func(b *broken) {
-			b.due = func(ctx context.Context, m member, q query) (records, time.Duration, error) {
+			b.Due = func(ctx context.Context, m member, q query) (records, time.Duration, error) {
 				recs, next, err := m.Due(ctx, q)
 				return append(recs, keyed(ctx, m, q)...), next, err
 			}
@@ -111,20 +111,20 @@ func keyLaneMutants() []mutant {
 			return slices.DeleteFunc(r, func(rec *record) bool { return rec.Key != "" }), next
 		})},
 		{"accepted in the order of ids", "heads/order-of-accept", func(b *broken) {
-			b.accept = func(ctx context.Context, m member, recs records) (records, error) {
+			b.Accept = func(ctx context.Context, m member, recs records) (records, error) {
 				recs = slices.Clone(recs)
 				slices.SortFunc(recs, func(a, b *record) int { return strings.Compare(a.MessageID, b.MessageID) })
 				return m.Accept(ctx, recs...)
 			}
 		}},
 		{"stale rows with a key are left out", "heads/stale", func(b *broken) {
-			b.takeOver = func(ctx context.Context, m member, q query) (records, error) {
+			b.TakeOver = func(ctx context.Context, m member, q query) (records, error) {
 				recs, err := m.TakeOver(ctx, q)
 				return slices.DeleteFunc(recs, func(r *record) bool { return r.Key != "" }), err
 			}
 		}},
 		{"heads of others are not loaded", "heads/by-id", func(b *broken) {
-			b.takeOver = func(ctx context.Context, m member, q query) (records, error) {
+			b.TakeOver = func(ctx context.Context, m member, q query) (records, error) {
 				if len(q.IDs) > 0 {
 					return nil, nil
 				}

@@ -14,7 +14,7 @@ import (
 // acceptedAs accepts records changed by f, and answers with the originals.
 func acceptedAs(f func(*record)) func(b *broken) {
 	return func(b *broken) {
-		b.accept = func(ctx context.Context, m member, recs records) (records, error) {
+		b.Accept = func(ctx context.Context, m member, recs records) (records, error) {
 			fresh, err := m.Accept(ctx, copies(recs, f)...)
 			var out records
 			for _, c := range fresh {
@@ -41,7 +41,7 @@ func inboxMutants() []mutant {
 		{"no dedup of concurrent calls", "accept/concurrent", acceptedAs(unique)},
 		{"check, then insert", "accept/concurrent", checkThenInsert},
 		{"skipped reported as fresh", "accept/dedup", func(b *broken) {
-			b.accept = func(ctx context.Context, m member, recs records) (records, error) {
+			b.Accept = func(ctx context.Context, m member, recs records) (records, error) {
 				_, err := m.Accept(ctx, recs...)
 				return recs, err
 			}
@@ -54,7 +54,7 @@ func keyMutants() []mutant {
 		{"dedup by message id alone", "accept/key", func(b *broken) {
 			var mu sync.Mutex
 			seen := map[string]bool{}
-			b.accept = func(ctx context.Context, m member, recs records) (records, error) {
+			b.Accept = func(ctx context.Context, m member, recs records) (records, error) {
 				mu.Lock()
 				defer mu.Unlock()
 				var some records
@@ -72,7 +72,7 @@ func keyMutants() []mutant {
 		{"ids made valid text", "accept/any-bytes", acceptedAs(func(r *record) { r.MessageID = storage.CleanError(r.MessageID) })},
 		{"long ids cut", "accept/long-id", acceptedAs(func(r *record) { r.MessageID = r.MessageID[:min(len(r.MessageID), 255)] })},
 		{"redelivery becomes another's", "accept/dedup", func(b *broken) {
-			b.accept = func(ctx context.Context, m member, recs records) (records, error) {
+			b.Accept = func(ctx context.Context, m member, recs records) (records, error) {
 				fresh, err := m.Accept(ctx, recs...)
 				if len(fresh) > 0 {
 					return fresh, err
@@ -87,14 +87,14 @@ func keyMutants() []mutant {
 			}
 		}},
 		{"unmatched rows are owned", "accept/unmatched", func(b *broken) {
-			b.accept = func(ctx context.Context, m member, recs records) (records, error) {
+			b.Accept = func(ctx context.Context, m member, recs records) (records, error) {
 				fresh, err := m.Accept(ctx, recs...)
 				_, _ = m.TakeOver(ctx, byID(fresh...))
 				return fresh, err
 			}
 		}},
 		{"accept without context", "accept/cancelled", func(b *broken) {
-			b.accept = func(ctx context.Context, m member, recs records) (records, error) {
+			b.Accept = func(ctx context.Context, m member, recs records) (records, error) {
 				return m.Accept(context.WithoutCancel(ctx), recs...)
 			}
 		}},
@@ -123,7 +123,7 @@ func checkThenInsert(b *broken) {
 	var meeting sync.WaitGroup // two of the callers have looked
 	meeting.Add(2)
 	calls := 0
-	b.accept = func(ctx context.Context, m member, recs records) (records, error) {
+	b.Accept = func(ctx context.Context, m member, recs records) (records, error) {
 		var some records
 		mu.Lock()
 		for _, rec := range recs {
@@ -153,12 +153,12 @@ func checkThenInsert(b *broken) {
 func splitMutants() []mutant {
 	return []mutant{
 		{"split keeps the row", "split/replaces", func(b *broken) {
-			b.split = func(ctx context.Context, m member, _ *record, into records) (records, error) {
+			b.Split = func(ctx context.Context, m member, _ *record, into records) (records, error) {
 				return m.Accept(ctx, into...)
 			}
 		}},
 		{"split twice", "split/once", func(b *broken) {
-			b.split = func(ctx context.Context, m member, row *record, into records) (records, error) {
+			b.Split = func(ctx context.Context, m member, row *record, into records) (records, error) {
 				fresh, err := m.Split(ctx, row, into...)
 				if len(fresh) == 0 && err == nil {
 					return m.Accept(ctx, copies(into, unique)...)
@@ -167,17 +167,17 @@ func splitMutants() []mutant {
 			}
 		}},
 		{"split of a row that is gone", "split/gone", func(b *broken) {
-			b.split = func(ctx context.Context, m member, row *record, into records) (records, error) {
+			b.Split = func(ctx context.Context, m member, row *record, into records) (records, error) {
 				_, _ = m.Split(ctx, row, into...)
 				return m.Accept(ctx, into...)
 			}
 		}},
 		{"split of a failed row", "split/or-failed", func(b *broken) {
-			b.split = func(ctx context.Context, m member, row *record, into records) (records, error) {
+			b.Split = func(ctx context.Context, m member, row *record, into records) (records, error) {
 				_, _ = m.Split(ctx, row, into...)
 				return into, nil
 			}
-			b.settle = func(context.Context, member, []storage.Outcome) ([]storage.ID, error) { return nil, nil }
+			b.Settle = func(context.Context, member, []storage.Outcome) ([]storage.ID, error) { return nil, nil }
 		}},
 	}
 }
@@ -185,7 +185,7 @@ func splitMutants() []mutant {
 func splitWrongMutants() []mutant {
 	return []mutant{
 		{"split of free rows alone", "split/taken-over", func(b *broken) {
-			b.split = func(ctx context.Context, m member, row *record, into records) (records, error) {
+			b.Split = func(ctx context.Context, m member, row *record, into records) (records, error) {
 				if own, _, err := m.Due(ctx, byID(row)); err != nil || len(own) > 0 {
 					return nil, err
 				}
@@ -193,20 +193,20 @@ func splitWrongMutants() []mutant {
 			}
 		}},
 		{"split of a matched row", "split/matched", func(b *broken) {
-			b.split = func(ctx context.Context, m member, row *record, into records) (records, error) {
+			b.Split = func(ctx context.Context, m member, row *record, into records) (records, error) {
 				_, _ = m.Settle(ctx, storage.Outcome{ID: row.ID, Kind: storage.Succeed, After: -1})
 				return m.Accept(ctx, into...)
 			}
 		}},
 		{"split in two transactions", "split/atomic", func(b *broken) {
-			b.split = func(ctx context.Context, m member, row *record, into records) (records, error) {
+			b.Split = func(ctx context.Context, m member, row *record, into records) (records, error) {
 				_, _ = m.TakeOver(context.WithoutCancel(ctx), byID(row))
 				_, _ = m.Settle(context.WithoutCancel(ctx), storage.Outcome{ID: row.ID, Kind: storage.Succeed, After: -1})
 				return m.Accept(ctx, into...)
 			}
 		}},
 		{"split answers with all", "split/skips", func(b *broken) {
-			b.split = func(ctx context.Context, m member, row *record, into records) (records, error) {
+			b.Split = func(ctx context.Context, m member, row *record, into records) (records, error) {
 				_, err := m.Split(ctx, row, into...)
 				return into, err
 			}
@@ -217,23 +217,23 @@ func splitWrongMutants() []mutant {
 func unmatchedMutants() []mutant {
 	return []mutant{
 		{"unmatched from the start", "unmatched/order", func(b *broken) {
-			b.unmatched = func(ctx context.Context, m member, groups []string, _ int64, limit int) (records, error) {
+			b.Unmatched = func(ctx context.Context, m member, groups []string, _ int64, limit int) (records, error) {
 				return m.Unmatched(ctx, groups, 0, limit)
 			}
 		}},
 		{"unmatched without limit", "unmatched/order", func(b *broken) {
-			b.unmatched = func(ctx context.Context, m member, groups []string, after int64, _ int) (records, error) {
+			b.Unmatched = func(ctx context.Context, m member, groups []string, after int64, _ int) (records, error) {
 				return m.Unmatched(ctx, groups, after, 1000)
 			}
 		}},
 		{"unmatched without an owner", "unmatched/taken-over", func(b *broken) {
-			b.unmatched = func(ctx context.Context, m member, groups []string, after int64, limit int) (records, error) {
+			b.Unmatched = func(ctx context.Context, m member, groups []string, after int64, limit int) (records, error) {
 				recs, err := m.Unmatched(ctx, groups, after, limit)
 				return slices.DeleteFunc(recs, func(r *record) bool { return r.Owner != 0 }), err
 			}
 		}},
 		{"unmatched of the first group", "unmatched/groups", func(b *broken) {
-			b.unmatched = func(ctx context.Context, m member, groups []string, after int64, limit int) (records, error) {
+			b.Unmatched = func(ctx context.Context, m member, groups []string, after int64, limit int) (records, error) {
 				return m.Unmatched(ctx, groups[:1], after, limit)
 			}
 		}},

@@ -12,31 +12,31 @@ import (
 // joining changes how members join.
 func joining(f func(in *storage.Instance)) func(b *broken) {
 	return func(b *broken) {
-		b.join = func(ctx context.Context, in storage.Instance) (member, error) {
+		b.Join = func(ctx context.Context, in storage.Instance) (storage.Member, error) {
 			f(&in)
-			return b.Storage.Join(ctx, in)
+			return b.mem.Join(ctx, in)
 		}
 	}
 }
 
 // settlingTx replaces Settle of a transaction.
-func settlingTx(f func(ctx context.Context, tx storage.Tx, m member, o storage.Outcome) error) func(b *broken) {
-	return func(b *broken) { b.settleTx = f }
+func settlingTx(f func(ctx context.Context, tx storage.Tx, m storage.Member, o storage.Outcome) error) func(b *broken) {
+	return func(b *broken) { b.SettleTx = f }
 }
 
 func lifeMutants() []mutant {
 	return append(purgeMutants(), []mutant{
-		{"beat renews nothing", "takeover/beating", func(b *broken) { b.beat = func(context.Context, member) error { return nil } }},
+		{"beat renews nothing", "takeover/beating", func(b *broken) { b.Beat = func(context.Context, member) error { return nil } }},
 		{"the left may beat", "members/beat-after-leave", func(b *broken) {
-			b.beat = func(context.Context, member) error { return nil }
+			b.Beat = func(context.Context, member) error { return nil }
 		}},
 		{"the dead may beat", "members/beat-after-death", func(b *broken) {
-			b.beat = func(ctx context.Context, m member) error { _ = m.Beat(ctx); return nil }
+			b.Beat = func(ctx context.Context, m member) error { _ = m.Beat(ctx); return nil }
 		}},
-		{"leave does nothing", "takeover/left", func(b *broken) { b.leave = func(context.Context, member) error { return nil } }},
+		{"leave does nothing", "takeover/left", func(b *broken) { b.Leave = func(context.Context, member) error { return nil } }},
 		{"leave gives rows away", "members/leave", func(b *broken) {
-			b.leave = func(ctx context.Context, m member) error {
-				heir, err := b.Storage.Join(ctx, storage.Instance{Box: storage.Inbox, Version: b.version(ctx, m), Lease: time.Second})
+			b.Leave = func(ctx context.Context, m member) error {
+				heir, err := b.mem.Join(ctx, storage.Instance{Box: storage.Inbox, Version: b.version(ctx, m), Lease: time.Second})
 				if err != nil {
 					return err
 				}
@@ -65,29 +65,29 @@ func destinationMutants() []mutant {
 
 func handlerMutants() []mutant {
 	return []mutant{
-		{"handler's settle outside", "inboxtx/rollback", settlingTx(func(ctx context.Context, _ storage.Tx, m member, o storage.Outcome) error {
+		{"handler's settle outside", "inboxtx/rollback", settlingTx(func(ctx context.Context, _ storage.Tx, m storage.Member, o storage.Outcome) error {
 			_, err := m.Settle(ctx, o)
 			return err
 		})},
-		{"handler's settle forgotten", "inboxtx/commit", settlingTx(func(context.Context, storage.Tx, member, storage.Outcome) error { return nil })},
-		{"handler's loss not noticed", "inboxtx/lost", settlingTx(func(ctx context.Context, tx storage.Tx, m member, o storage.Outcome) error {
+		{"handler's settle forgotten", "inboxtx/commit", settlingTx(func(context.Context, storage.Tx, storage.Member, storage.Outcome) error { return nil })},
+		{"handler's loss not noticed", "inboxtx/lost", settlingTx(func(ctx context.Context, tx storage.Tx, m storage.Member, o storage.Outcome) error {
 			_ = tx.Settle(ctx, m, o)
 			return nil
 		})},
-		{"handler settles a final row", "inboxtx/final", settlingTx(func(ctx context.Context, tx storage.Tx, m member, o storage.Outcome) error {
+		{"handler settles a final row", "inboxtx/final", settlingTx(func(ctx context.Context, tx storage.Tx, m storage.Member, o storage.Outcome) error {
 			_ = tx.Settle(ctx, m, o)
 			return nil
 		})},
-		{"handler settles after the end", "inboxtx/ended", settlingTx(func(ctx context.Context, tx storage.Tx, m member, o storage.Outcome) error {
+		{"handler settles after the end", "inboxtx/ended", settlingTx(func(ctx context.Context, tx storage.Tx, m storage.Member, o storage.Outcome) error {
 			_ = tx.Settle(ctx, m, o)
 			return nil
 		})},
-		{"handler's outcome always success", "inboxtx/outcomes", settlingTx(func(ctx context.Context, tx storage.Tx, m member, o storage.Outcome) error {
+		{"handler's outcome always success", "inboxtx/outcomes", settlingTx(func(ctx context.Context, tx storage.Tx, m storage.Member, o storage.Outcome) error {
 			o.Kind = storage.Succeed
 			return tx.Settle(ctx, m, o)
 		})},
 		{"handler's publish outside", "inboxtx/bound", func(b *broken) {
-			b.bind = func(any) (storage.Writer, error) { return asideWriter{b}, nil }
+			b.Bind = func(any) (storage.Writer, error) { return asideWriter{b}, nil }
 		}},
 	}
 }
@@ -95,11 +95,11 @@ func handlerMutants() []mutant {
 func raceMutants() []mutant {
 	return []mutant{
 		{"settle and take over both", "race/settle-or-takeover", func(b *broken) {
-			b.settle = func(ctx context.Context, m member, outcomes []storage.Outcome) ([]storage.ID, error) {
+			b.Settle = func(ctx context.Context, m member, outcomes []storage.Outcome) ([]storage.ID, error) {
 				_, err := m.Settle(ctx, outcomes...)
 				return nil, err
 			}
-			b.takeOver = func(ctx context.Context, m member, q query) (records, error) {
+			b.TakeOver = func(ctx context.Context, m member, q query) (records, error) {
 				recs, err := m.TakeOver(ctx, q)
 				for _, r := range b.rows(storage.Inbox) {
 					if len(recs) == 0 && slices.Contains(q.IDs, r.ID) {
@@ -110,38 +110,38 @@ func raceMutants() []mutant {
 			}
 		}},
 		{"every settle succeeds", "race/settle-or-settle", func(b *broken) {
-			b.settle = func(ctx context.Context, m member, outcomes []storage.Outcome) ([]storage.ID, error) {
+			b.Settle = func(ctx context.Context, m member, outcomes []storage.Outcome) ([]storage.ID, error) {
 				_, err := m.Settle(ctx, outcomes...)
 				return nil, err
 			}
 		}},
-		{"handler's writes without its settle", "race/tx-or-takeover", settlingTx(func(context.Context, storage.Tx, member, storage.Outcome) error { return nil })},
+		{"handler's writes without its settle", "race/tx-or-takeover", settlingTx(func(context.Context, storage.Tx, storage.Member, storage.Outcome) error { return nil })},
 	}
 }
 
 func purgeMutants() []mutant {
 	return []mutant{
 		{"purge of unfinished rows", "purge/exactly", func(b *broken) {
-			b.purge = func(ctx context.Context, p storage.Purge) (int, error) {
+			b.Purge = func(ctx context.Context, p storage.Purge) (int, error) {
 				b.endAll(ctx, storage.Outcome{Kind: storage.Succeed, After: -1})
-				return b.Storage.Purge(ctx, p)
+				return b.mem.Purge(ctx, p)
 			}
 		}},
 		{"purge before the callback", "purge/callback-owed", func(b *broken) {
-			b.purge = func(ctx context.Context, p storage.Purge) (int, error) {
+			b.Purge = func(ctx context.Context, p storage.Purge) (int, error) {
 				b.endAll(ctx, storage.Outcome{Kind: storage.CallbackDone})
-				return b.Storage.Purge(ctx, p)
+				return b.mem.Purge(ctx, p)
 			}
 		}},
 		{"purge without limit", "purge/limit", func(b *broken) {
-			b.purge = func(ctx context.Context, p storage.Purge) (int, error) {
+			b.Purge = func(ctx context.Context, p storage.Purge) (int, error) {
 				p.Limit = 1000
-				return b.Storage.Purge(ctx, p)
+				return b.mem.Purge(ctx, p)
 			}
 		}},
 		{"purge counts wrong", "purge/limit", func(b *broken) {
-			b.purge = func(ctx context.Context, p storage.Purge) (int, error) {
-				n, err := b.Storage.Purge(ctx, p)
+			b.Purge = func(ctx context.Context, p storage.Purge) (int, error) {
+				n, err := b.mem.Purge(ctx, p)
 				return min(n, 1), err
 			}
 		}},
@@ -152,10 +152,10 @@ func purgeScopeMutants() []mutant {
 	return []mutant{
 		{"purge before expiry", "purge/exactly", stored(func(o *storage.Outcome) { o.After = min(o.After, time.Millisecond) })},
 		{"purge of the other box", "purge/box-and-version", func(b *broken) {
-			b.purge = func(ctx context.Context, p storage.Purge) (int, error) {
-				n, err := b.Storage.Purge(ctx, p)
+			b.Purge = func(ctx context.Context, p storage.Purge) (int, error) {
+				n, err := b.mem.Purge(ctx, p)
 				p.Box = storage.Outbox + storage.Inbox - p.Box
-				_, _ = b.Storage.Purge(ctx, p)
+				_, _ = b.mem.Purge(ctx, p)
 				return n, err
 			}
 		}},
@@ -167,11 +167,11 @@ func purgeScopeMutants() []mutant {
 				defer mu.Unlock()
 				versions[in.Version] = true
 			})(b)
-			b.purge = func(ctx context.Context, p storage.Purge) (n int, err error) {
+			b.Purge = func(ctx context.Context, p storage.Purge) (n int, err error) {
 				mu.Lock()
 				defer mu.Unlock()
 				for p.Version = range versions {
-					k, e := b.Storage.Purge(ctx, p)
+					k, e := b.mem.Purge(ctx, p)
 					n, err = n+k, e
 				}
 				return n, err
@@ -182,8 +182,8 @@ func purgeScopeMutants() []mutant {
 
 // endAll settles every row of every member.
 func (b *broken) endAll(ctx context.Context, o storage.Outcome) {
-	for _, m := range b.joined(nil) {
-		if m == nil {
+	for _, m := range b.joined(member{}) {
+		if m.Member == nil {
 			continue
 		}
 		for _, q := range []query{allOf("", ""), allOf("g", "s")} {

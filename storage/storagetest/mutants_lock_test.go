@@ -8,7 +8,7 @@ import (
 // needs, and may change what is looked for.
 func lockingBy(may func(b *broken, m member, q *query) bool) func(b *broken) {
 	return func(b *broken) {
-		b.takeOver = func(ctx context.Context, m member, q query) (records, error) {
+		b.TakeOver = func(ctx context.Context, m member, q query) (records, error) {
 			if !may(b, m, &q) {
 				return nil, nil
 			}

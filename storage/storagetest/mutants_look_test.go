@@ -13,7 +13,7 @@ import (
 // asked changes what Due is asked for.
 func asked(f func(q *query)) func(b *broken) {
 	return func(b *broken) {
-		b.due = func(ctx context.Context, m member, q query) (records, time.Duration, error) {
+		b.Due = func(ctx context.Context, m member, q query) (records, time.Duration, error) {
 			q.Lanes = slices.Clone(q.Lanes)
 			f(&q)
 			return m.Due(ctx, q)
@@ -24,7 +24,7 @@ func asked(f func(q *query)) func(b *broken) {
 // taking changes what TakeOver is asked for.
 func taking(f func(q *query)) func(b *broken) {
 	return func(b *broken) {
-		b.takeOver = func(ctx context.Context, m member, q query) (records, error) {
+		b.TakeOver = func(ctx context.Context, m member, q query) (records, error) {
 			q.Lanes = slices.Clone(q.Lanes)
 			f(&q)
 			return m.TakeOver(ctx, q)
@@ -43,7 +43,7 @@ func eachLane(f func(l *storage.Lane)) func(q *query) {
 // answered changes what Due answers.
 func answered(f func(recs records, next time.Duration) (records, time.Duration)) func(b *broken) {
 	return func(b *broken) {
-		b.due = func(ctx context.Context, m member, q query) (records, time.Duration, error) {
+		b.Due = func(ctx context.Context, m member, q query) (records, time.Duration, error) {
 			recs, next, err := m.Due(ctx, q)
 			recs, next = f(recs, next)
 			return recs, next, err
@@ -88,7 +88,7 @@ func nextMutants() []mutant {
 		{"next always negative", "due/next", answered(func(r records, _ time.Duration) (records, time.Duration) { return r, -1 })},
 		{"next zero for none", "due/next-none", answered(func(r records, next time.Duration) (records, time.Duration) { return r, max(next, 0) })},
 		{"next of the last lane", "due/next-of-lanes", func(b *broken) {
-			b.due = func(ctx context.Context, m member, q query) (records, time.Duration, error) {
+			b.Due = func(ctx context.Context, m member, q query) (records, time.Duration, error) {
 				recs, next, err := m.Due(ctx, q)
 				if len(q.Lanes) > 0 {
 					_, next, _ = m.Due(ctx, query{Lanes: q.Lanes[:1]})
@@ -110,7 +110,7 @@ func idMutants() []mutant {
 			}
 		})},
 		{"rows of others", "due/own", func(b *broken) {
-			b.due = func(ctx context.Context, m member, q query) (all records, next time.Duration, err error) {
+			b.Due = func(ctx context.Context, m member, q query) (all records, next time.Duration, err error) {
 				for _, other := range b.joined(m) {
 					recs, n, e := other.Due(ctx, q)
 					all, next, err = append(all, recs...), n, e
@@ -124,7 +124,7 @@ func idMutants() []mutant {
 			}
 		}))},
 		{"look changes the row", "due/unchanged", func(b *broken) {
-			b.due = func(ctx context.Context, m member, q query) (records, time.Duration, error) {
+			b.Due = func(ctx context.Context, m member, q query) (records, time.Duration, error) {
 				recs, next, err := m.Due(ctx, q)
 				for _, r := range recs {
 					_, _ = m.Settle(ctx, storage.Outcome{ID: r.ID, Kind: storage.Retry})
@@ -138,7 +138,7 @@ func idMutants() []mutant {
 func takeOverMutants() []mutant {
 	return append(countMutants(), []mutant{
 		{"taken from the living", "takeover/living", func(b *broken) {
-			b.takeOver = func(ctx context.Context, m member, q query) (records, error) {
+			b.TakeOver = func(ctx context.Context, m member, q query) (records, error) {
 				for _, other := range b.joined(m) {
 					if other != m {
 						_ = other.Leave(ctx)
@@ -148,7 +148,7 @@ func takeOverMutants() []mutant {
 			}
 		}},
 		{"taken by the dead", "takeover/by-the-ended", func(b *broken) {
-			b.takeOver = func(ctx context.Context, m member, q query) (records, error) {
+			b.TakeOver = func(ctx context.Context, m member, q query) (records, error) {
 				recs, err := m.TakeOver(ctx, q)
 				if errors.Is(err, storage.ErrLost) {
 					return b.joined(m)[1].TakeOver(ctx, q)
@@ -157,9 +157,9 @@ func takeOverMutants() []mutant {
 			}
 		}},
 		{"dead never declared", "takeover/dead", func(b *broken) {
-			b.join = func(ctx context.Context, in storage.Instance) (member, error) {
+			b.Join = func(ctx context.Context, in storage.Instance) (storage.Member, error) {
 				in.Lease = longLease
-				return b.Storage.Join(ctx, in)
+				return b.mem.Join(ctx, in)
 			}
 		}},
 	}...)
@@ -171,7 +171,7 @@ func takeOverLimitMutants() []mutant {
 		{"take over without cursor", "limits/takeover-after", taking(eachLane(noCursor))},
 		{"take over without size", "limits/takeover-bytes", taking(func(q *query) { q.MaxBytes = 0 })},
 		{"more taken than returned", "limits/takeover-bytes", func(b *broken) {
-			b.takeOver = func(ctx context.Context, m member, q query) (records, error) {
+			b.TakeOver = func(ctx context.Context, m member, q query) (records, error) {
 				most := q.MaxBytes
 				q.MaxBytes = 0
 				recs, err := m.TakeOver(ctx, q)
@@ -194,7 +194,7 @@ func takeOverLimitMutants() []mutant {
 		{"one row for two", "takeover/shared", func(b *broken) {
 			var mu sync.Mutex
 			var before records
-			b.takeOver = func(ctx context.Context, m member, q query) (records, error) {
+			b.TakeOver = func(ctx context.Context, m member, q query) (records, error) {
 				recs, err := m.TakeOver(ctx, q)
 				mu.Lock()
 				defer mu.Unlock()
@@ -212,7 +212,7 @@ func countMutants() []mutant {
 	// counted changes the takeovers of the rows that are taken over.
 	counted := func(f func(ctx context.Context, m member, r *record)) func(b *broken) {
 		return func(b *broken) {
-			b.takeOver = func(ctx context.Context, m member, q query) (records, error) {
+			b.TakeOver = func(ctx context.Context, m member, q query) (records, error) {
 				recs, err := m.TakeOver(ctx, q)
 				for _, r := range recs {
 					f(ctx, m, r)

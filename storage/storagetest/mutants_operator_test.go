@@ -11,12 +11,12 @@ import (
 // listing changes what is asked for, or answered.
 func listing(ask func(f *storage.Filter, p *storage.Page), answer func(p storage.Page, l *storage.Listing)) func(b *broken) {
 	return func(b *broken) {
-		b.list = func(ctx context.Context, f storage.Filter, p storage.Page) (storage.Listing, error) {
+		b.List = func(ctx context.Context, f storage.Filter, p storage.Page) (storage.Listing, error) {
 			asked := p
 			if ask != nil {
 				ask(&f, &p)
 			}
-			l, err := b.operator().List(ctx, f, p)
+			l, err := b.mem.List(ctx, f, p)
 			if answer != nil {
 				answer(asked, &l)
 			}
@@ -50,10 +50,10 @@ func operatorMutants() []mutant {
 		})},
 		{"always newest first", "operator/pages", listing(func(_ *storage.Filter, p *storage.Page) { p.Oldest = false }, nil)},
 		{"pages by offset", "operator/stable", func(b *broken) {
-			b.list = func(ctx context.Context, f storage.Filter, p storage.Page) (storage.Listing, error) {
+			b.List = func(ctx context.Context, f storage.Filter, p storage.Page) (storage.Listing, error) {
 				offset, limit := int(p.After), p.Limit
 				p.After, p.Limit = 0, storage.MaxPage
-				l, err := b.operator().List(ctx, f, p)
+				l, err := b.mem.List(ctx, f, p)
 				l.Rows = l.Rows[min(offset, len(l.Rows)):]
 				if l.Next = 0; len(l.Rows) > limit {
 					l.Rows, l.Next = l.Rows[:limit], int64(offset+limit)
@@ -77,12 +77,12 @@ func operatorMutants() []mutant {
 			}
 		}, nil)},
 		{"pages of any size", "operator/bytes", func(b *broken) {
-			b.list = func(ctx context.Context, f storage.Filter, p storage.Page) (storage.Listing, error) {
-				l, err := b.operator().List(ctx, f, p)
+			b.List = func(ctx context.Context, f storage.Filter, p storage.Page) (storage.Listing, error) {
+				l, err := b.mem.List(ctx, f, p)
 				for l.Next > 0 && len(l.Rows) < p.Limit {
 					q := p
 					q.After = l.Next
-					more, _ := b.operator().List(ctx, f, q)
+					more, _ := b.mem.List(ctx, f, q)
 					l.Rows, l.Next = append(l.Rows, more.Rows...), more.Next
 				}
 				return l, err
@@ -107,11 +107,11 @@ func operatorMutants() []mutant {
 
 func counting(ask func(q *storage.CountQuery), answer func(c *storage.Counts)) func(b *broken) {
 	return func(b *broken) {
-		b.count = func(ctx context.Context, q storage.CountQuery) (storage.Counts, error) {
+		b.Count = func(ctx context.Context, q storage.CountQuery) (storage.Counts, error) {
 			if ask != nil {
 				ask(&q)
 			}
-			c, err := b.operator().Count(ctx, q)
+			c, err := b.mem.Count(ctx, q)
 			if answer != nil {
 				answer(&c)
 			}
@@ -123,11 +123,11 @@ func counting(ask func(q *storage.CountQuery), answer func(c *storage.Counts)) f
 // changing changes what is done, or said of it.
 func changing(f func(b *broken, a storage.Action, f *storage.Filter) (done []storage.ID, instead bool)) func(b *broken) {
 	return func(b *broken) {
-		b.change = func(ctx context.Context, a storage.Action, filter storage.Filter) ([]storage.ID, error) {
+		b.Change = func(ctx context.Context, a storage.Action, filter storage.Filter) ([]storage.ID, error) {
 			if done, instead := f(b, a, &filter); instead {
 				return done, nil
 			}
-			return b.operator().Change(ctx, a, filter)
+			return b.mem.Change(ctx, a, filter)
 		}
 	}
 }
@@ -153,20 +153,20 @@ func operateMutants() []mutant {
 		{"in work is requeued", "operate/in-work", lying(is(storage.Requeue))},
 		{"in work is deleted", "operate/in-work", lying(is(storage.Delete))},
 		{"cancel requeues", "operate/cancel", func(b *broken) {
-			b.change = func(ctx context.Context, a storage.Action, f storage.Filter) ([]storage.ID, error) {
+			b.Change = func(ctx context.Context, a storage.Action, f storage.Filter) ([]storage.ID, error) {
 				if a == storage.Cancel {
 					a, f.States = storage.Requeue, []storage.State{storage.StateDelayed}
 				}
-				return b.operator().Change(ctx, a, f)
+				return b.mem.Change(ctx, a, f)
 			}
 		}},
 		{"cancel without looking again", "operate/cancel-race", lying(is(storage.Cancel))},
 		{"delete marks only", "operate/delete", lying(is(storage.Delete))},
 		{"delete in both boxes", "operate/delete", func(b *broken) {
-			b.change = func(ctx context.Context, a storage.Action, f storage.Filter) ([]storage.ID, error) {
-				done, err := b.operator().Change(ctx, a, f)
+			b.Change = func(ctx context.Context, a storage.Action, f storage.Filter) ([]storage.ID, error) {
+				done, err := b.mem.Change(ctx, a, f)
 				f.Box = storage.Outbox + storage.Inbox - f.Box
-				more, _ := b.operator().Change(ctx, a, f)
+				more, _ := b.mem.Change(ctx, a, f)
 				return append(done, more...), err
 			}
 		}},

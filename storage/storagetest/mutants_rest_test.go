@@ -25,7 +25,7 @@ func restMutants() []mutant {
 			})(b)
 		}},
 		{"only one of a call inserted", "append/duplicate-same-call", func(b *broken) {
-			b.appendTx = func(ctx context.Context, tx storage.Tx, recs records) error {
+			b.Append = func(ctx context.Context, tx storage.Tx, recs records) error {
 				return tx.Append(ctx, slices.CompactFunc(slices.Clone(recs), func(a, b *record) bool { return a.ID == b.ID })...)
 			}
 		}},
@@ -36,11 +36,11 @@ func restMutants() []mutant {
 				}
 				return err
 			}
-			b.appendTx = func(ctx context.Context, tx storage.Tx, recs records) error { return hide(tx.Append(ctx, recs...)) }
-			b.commit = func(tx storage.Tx) error { return hide(tx.Commit()) }
+			b.Append = func(ctx context.Context, tx storage.Tx, recs records) error { return hide(tx.Append(ctx, recs...)) }
+			b.Commit = func(tx storage.Tx) error { return hide(tx.Commit()) }
 		}},
 		{"duplicate ends the handler's transaction", "inboxtx/duplicate", func(b *broken) {
-			b.appendTx = func(ctx context.Context, tx storage.Tx, recs records) error {
+			b.Append = func(ctx context.Context, tx storage.Tx, recs records) error {
 				if err := tx.Append(ctx, recs...); err != nil {
 					return errors.Join(err, tx.Rollback())
 				}
@@ -53,7 +53,7 @@ func restMutants() []mutant {
 func restLifeMutants() []mutant {
 	return []mutant{
 		{"cursor by row", "limits/after-moves-on", func(b *broken) {
-			b.due = func(ctx context.Context, m member, q query) (records, time.Duration, error) {
+			b.Due = func(ctx context.Context, m member, q query) (records, time.Duration, error) {
 				recs, next, err := m.Due(ctx, q)
 				all, _, _ := m.Due(ctx, allOf("", ""))
 				if len(q.Lanes) == 1 && q.Lanes[0].After.Seq > 0 &&
@@ -66,13 +66,13 @@ func restLifeMutants() []mutant {
 		{"settle refused after leave", "members/settle-after-leave", func(b *broken) {
 			var mu sync.Mutex
 			gone := map[int64]bool{}
-			b.leave = func(ctx context.Context, m member) error {
+			b.Leave = func(ctx context.Context, m member) error {
 				mu.Lock()
 				defer mu.Unlock()
 				gone[m.Number()] = true
 				return m.Leave(ctx)
 			}
-			b.settle = func(ctx context.Context, m member, outcomes []storage.Outcome) ([]storage.ID, error) {
+			b.Settle = func(ctx context.Context, m member, outcomes []storage.Outcome) ([]storage.ID, error) {
 				mu.Lock()
 				defer mu.Unlock()
 				if gone[m.Number()] {
@@ -88,7 +88,7 @@ func restTakeOverMutants() []mutant {
 	// unconditional returns rows of a box that are asked for by id, too.
 	unconditional := func(box storage.Box) func(b *broken) {
 		return func(b *broken) {
-			b.takeOver = func(ctx context.Context, m member, q query) (records, error) {
+			b.TakeOver = func(ctx context.Context, m member, q query) (records, error) {
 				recs, err := m.TakeOver(ctx, q)
 				if len(recs) == 0 {
 					recs = b.stored(box, q.IDs)
@@ -101,13 +101,13 @@ func restTakeOverMutants() []mutant {
 		{"final row taken over", "takeover/final", unconditional(storage.Inbox)},
 		{"row of another version taken over", "takeover/version", unconditional(storage.Outbox)},
 		{"callback lost with its owner", "takeover/callback-owed", func(b *broken) {
-			b.takeOver = func(ctx context.Context, m member, q query) (records, error) {
+			b.TakeOver = func(ctx context.Context, m member, q query) (records, error) {
 				recs, err := m.TakeOver(ctx, q)
 				return slices.DeleteFunc(recs, func(r *record) bool { return r.Final }), err
 			}
 		}},
 		{"loss of a succeeded row not reported", "final/succeeded", func(b *broken) {
-			b.settle = func(ctx context.Context, m member, outcomes []storage.Outcome) ([]storage.ID, error) {
+			b.Settle = func(ctx context.Context, m member, outcomes []storage.Outcome) ([]storage.ID, error) {
 				_, err := m.Settle(ctx, outcomes...)
 				return nil, err
 			}
@@ -123,10 +123,10 @@ func restTakeOverMutants() []mutant {
 func restInboxMutants() []mutant {
 	return []mutant{
 		{"only the first record", "accept/insert", func(b *broken) {
-			b.accept = func(ctx context.Context, m member, recs records) (records, error) { return m.Accept(ctx, recs[:1]...) }
+			b.Accept = func(ctx context.Context, m member, recs records) (records, error) { return m.Accept(ctx, recs[:1]...) }
 		}},
 		{"repeated call refused", "accept/dedup-repeated", func(b *broken) {
-			b.accept = func(ctx context.Context, m member, recs records) (records, error) {
+			b.Accept = func(ctx context.Context, m member, recs records) (records, error) {
 				if len(recs) > 0 && len(b.stored(storage.Inbox, idsOf(recs))) > 0 {
 					return nil, storage.ErrDuplicate
 				}
@@ -148,13 +148,13 @@ func restInboxMutants() []mutant {
 			}
 		})},
 		{"faulty row is nobody's", "fault/unmatched", func(b *broken) {
-			b.due = func(ctx context.Context, m member, q query) (records, time.Duration, error) {
+			b.Due = func(ctx context.Context, m member, q query) (records, time.Duration, error) {
 				recs, next, err := m.Due(ctx, q)
 				return slices.DeleteFunc(recs, func(r *record) bool { return r.Subscriber == "" }), next, err
 			}
 		}},
 		{"matched rows read as unmatched", "unmatched/only", func(b *broken) {
-			b.unmatched = func(ctx context.Context, m member, groups []string, after int64, limit int) (records, error) {
+			b.Unmatched = func(ctx context.Context, m member, groups []string, after int64, limit int) (records, error) {
 				recs, err := m.Unmatched(ctx, groups, after, limit)
 				more, _, _ := m.Due(ctx, allOf(groups[0], "s"))
 				return append(recs, more...), err

@@ -11,7 +11,7 @@ import (
 // stored changes the outcomes that are stored.
 func stored(f func(o *storage.Outcome)) func(b *broken) {
 	return func(b *broken) {
-		b.settle = func(ctx context.Context, m member, outcomes []storage.Outcome) ([]storage.ID, error) {
+		b.Settle = func(ctx context.Context, m member, outcomes []storage.Outcome) ([]storage.ID, error) {
 			outcomes = slices.Clone(outcomes)
 			for i := range outcomes {
 				f(&outcomes[i])
@@ -24,7 +24,7 @@ func stored(f func(o *storage.Outcome)) func(b *broken) {
 // otherwise settles what was lost in another way.
 func otherwise(f func(ctx context.Context, b *broken, m member, o storage.Outcome)) func(b *broken) {
 	return func(b *broken) {
-		b.settle = func(ctx context.Context, m member, outcomes []storage.Outcome) ([]storage.ID, error) {
+		b.Settle = func(ctx context.Context, m member, outcomes []storage.Outcome) ([]storage.ID, error) {
 			lost, err := m.Settle(ctx, outcomes...)
 			for _, o := range outcomes {
 				if slices.Contains(lost, o.ID) {
@@ -49,13 +49,13 @@ func settleMutants() []mutant {
 			}
 		})},
 		{"nothing reported as lost", "settle/mixed-batch", func(b *broken) {
-			b.settle = func(ctx context.Context, m member, outcomes []storage.Outcome) ([]storage.ID, error) {
+			b.Settle = func(ctx context.Context, m member, outcomes []storage.Outcome) ([]storage.ID, error) {
 				_, err := m.Settle(ctx, outcomes...)
 				return nil, err
 			}
 		}},
 		{"all reported as lost", "settle/mixed-batch", func(b *broken) {
-			b.settle = func(ctx context.Context, m member, outcomes []storage.Outcome) (all []storage.ID, err error) {
+			b.Settle = func(ctx context.Context, m member, outcomes []storage.Outcome) (all []storage.ID, err error) {
 				if all, err = m.Settle(ctx, outcomes...); len(all) > 0 {
 					all = nil
 					for _, o := range outcomes {
@@ -74,7 +74,7 @@ func settleMutants() []mutant {
 			}
 		})},
 		{"settled without writing", "settle/succeed", func(b *broken) {
-			b.settle = func(context.Context, member, []storage.Outcome) ([]storage.ID, error) { return nil, nil }
+			b.Settle = func(context.Context, member, []storage.Outcome) ([]storage.ID, error) { return nil, nil }
 		}},
 	}...)
 }
@@ -82,27 +82,27 @@ func settleMutants() []mutant {
 func claimMutants() []mutant {
 	return []mutant{
 		{"claim writes nothing", "claim/delayed", func(b *broken) {
-			b.claim = func(_ context.Context, _ member, recs records) (records, error) { return recs, nil }
+			b.Claim = func(_ context.Context, _ member, recs records) (records, error) { return recs, nil }
 		}},
 		{"claim counts in memory only", "claim/takeovers", func(b *broken) {
-			b.claim = func(_ context.Context, _ member, recs records) (records, error) {
+			b.Claim = func(_ context.Context, _ member, recs records) (records, error) {
 				return copies(recs, func(r *record) { r.Takeovers++ }), nil
 			}
 		}},
 		{"claim counts before a row is due", "claim/takeovers", func(b *broken) {
-			b.claim = func(ctx context.Context, m member, recs records) (records, error) {
+			b.Claim = func(ctx context.Context, m member, recs records) (records, error) {
 				got, err := m.Claim(ctx, recs...)
 				return append(got, slices.DeleteFunc(recs, func(r *record) bool { return r.Status != storage.Delayed })...), err
 			}
 		}},
 		{"claim returns unchanged rows", "claim/nothing-to-write", func(b *broken) {
-			b.claim = func(ctx context.Context, m member, recs records) (records, error) {
+			b.Claim = func(ctx context.Context, m member, recs records) (records, error) {
 				_, err := m.Claim(ctx, recs...)
 				return recs, err
 			}
 		}},
 		{"claim of rows of others", "claim/not-owned", func(b *broken) {
-			b.claim = func(ctx context.Context, m member, recs records) (all records, err error) {
+			b.Claim = func(ctx context.Context, m member, recs records) (all records, err error) {
 				for _, other := range b.joined(m) {
 					got, e := other.Claim(ctx, recs...)
 					all, err = append(all, got...), e
@@ -111,16 +111,16 @@ func claimMutants() []mutant {
 			}
 		}},
 		{"claim won by many", "claim/once", func(b *broken) {
-			b.claim = func(ctx context.Context, m member, recs records) (records, error) {
+			b.Claim = func(ctx context.Context, m member, recs records) (records, error) {
 				_, err := m.Claim(ctx, recs...)
 				return copies(recs, func(r *record) { r.Status = storage.Scheduled }), err
 			}
 		}},
 		{"claim lost by death", "claim/survives-death", func(b *broken) {
-			b.claim = func(_ context.Context, _ member, recs records) (records, error) { return recs, nil }
+			b.Claim = func(_ context.Context, _ member, recs records) (records, error) { return recs, nil }
 		}},
 		{"release takes the first death off", "claim/release-of-first", func(b *broken) {
-			b.settle = func(ctx context.Context, m member, outcomes []storage.Outcome) ([]storage.ID, error) {
+			b.Settle = func(ctx context.Context, m member, outcomes []storage.Outcome) ([]storage.ID, error) {
 				outcomes = slices.Clone(outcomes)
 				for i, o := range outcomes {
 					for _, r := range b.rows(storage.Outbox) {
@@ -148,7 +148,7 @@ func outcomeMutants() []mutant {
 		{"retry never counted", "settle/retry", stored(func(o *storage.Outcome) { o.Attempt = 0 })},
 		{"retry always counted", "settle/retry", stored(func(o *storage.Outcome) { o.Attempt++ })},
 		{"attempts added up", "settle/twice", func(b *broken) {
-			b.settle = func(ctx context.Context, m member, outcomes []storage.Outcome) ([]storage.ID, error) {
+			b.Settle = func(ctx context.Context, m member, outcomes []storage.Outcome) ([]storage.ID, error) {
 				outcomes = slices.Clone(outcomes)
 				for i, o := range outcomes {
 					for _, r := range b.rows(storage.Inbox) {
@@ -177,7 +177,7 @@ func outcomeMutants() []mutant {
 		{"callback dropped", "settle/fail-callback", stored(func(o *storage.Outcome) { o.Callback = false })},
 		{"callback always owed", "settle/fail", stored(func(o *storage.Outcome) { o.Callback = true })},
 		{"callback never done", "settle/fail-callback", func(b *broken) {
-			b.settle = func(ctx context.Context, m member, outcomes []storage.Outcome) ([]storage.ID, error) {
+			b.Settle = func(ctx context.Context, m member, outcomes []storage.Outcome) ([]storage.ID, error) {
 				if len(outcomes) == 1 && outcomes[0].Kind == storage.CallbackDone {
 					return nil, nil
 				}

@@ -24,7 +24,7 @@ func copies(recs records, f func(*record)) records {
 // rewritten appends records changed by f.
 func rewritten(f func(*record)) func(b *broken) {
 	return func(b *broken) {
-		b.appendTx = func(ctx context.Context, tx storage.Tx, recs records) error {
+		b.Append = func(ctx context.Context, tx storage.Tx, recs records) error {
 			return tx.Append(ctx, copies(recs, f)...)
 		}
 	}
@@ -32,7 +32,7 @@ func rewritten(f func(*record)) func(b *broken) {
 
 // aside appends in a transaction of its own.
 func (b *broken) aside(ctx context.Context, recs records) error {
-	tx, err := b.Storage.Begin(ctx)
+	tx, err := b.mem.Begin(ctx)
 	if err != nil {
 		return err
 	}
@@ -57,17 +57,17 @@ func (l liar) TxValues() *sync.Map { return l.Writer.(storage.EndNotifier).TxVal
 func txMutants() []mutant {
 	return append(appendMutants(), []mutant{
 		{"append commits at once", "tx/invisible", func(b *broken) {
-			b.appendTx = func(ctx context.Context, _ storage.Tx, recs records) error { return b.aside(ctx, recs) }
+			b.Append = func(ctx context.Context, _ storage.Tx, recs records) error { return b.aside(ctx, recs) }
 		}},
-		{"rollback commits", "tx/rollback", func(b *broken) { b.rollback = storage.Tx.Commit }},
+		{"rollback commits", "tx/rollback", func(b *broken) { b.Rollback = storage.Tx.Commit }},
 		{"rollback undoes a commit", "tx/rollback-after-commit", func(b *broken) {
-			b.commit = func(storage.Tx) error { return nil }
+			b.Commit = func(storage.Tx) error { return nil }
 		}},
 		{"commit after the end", "tx/ended", func(b *broken) {
-			b.commit = func(tx storage.Tx) error { _ = tx.Commit(); return nil }
+			b.Commit = func(tx storage.Tx) error { _ = tx.Commit(); return nil }
 		}},
 		{"append after the end", "tx/ended", func(b *broken) {
-			b.appendTx = func(ctx context.Context, tx storage.Tx, recs records) error {
+			b.Append = func(ctx context.Context, tx storage.Tx, recs records) error {
 				if err := tx.Append(ctx, recs...); errors.Is(err, storage.ErrTxDone) {
 					return nil
 				}
@@ -75,7 +75,7 @@ func txMutants() []mutant {
 			}
 		}},
 		{"context ignored", "tx/context", func(b *broken) {
-			b.begin = func(ctx context.Context) (storage.Tx, error) { return b.Storage.Begin(context.WithoutCancel(ctx)) }
+			b.Begin = func(ctx context.Context) (storage.Tx, error) { return b.mem.Begin(context.WithoutCancel(ctx)) }
 		}},
 	}...)
 }
@@ -83,19 +83,19 @@ func txMutants() []mutant {
 func bindMutants() []mutant {
 	return []mutant{
 		{"foreign type accepted", "bind/foreign", func(b *broken) {
-			b.bind = func(any) (storage.Writer, error) { return asideWriter{b}, nil }
+			b.Bind = func(any) (storage.Writer, error) { return asideWriter{b}, nil }
 		}},
 		{"nil accepted", "bind/nil", func(b *broken) {
-			b.bind = func(tx any) (storage.Writer, error) {
+			b.Bind = func(tx any) (storage.Writer, error) {
 				if tx == nil || reflect.ValueOf(tx).IsNil() {
 					return asideWriter{b}, nil
 				}
-				return b.Storage.Bind(tx)
+				return b.mem.Bind(tx)
 			}
 		}},
 		{"ended transaction accepted", "bind/ended", func(b *broken) {
-			b.bind = func(tx any) (storage.Writer, error) {
-				w, err := b.Storage.Bind(tx)
+			b.Bind = func(tx any) (storage.Writer, error) {
+				w, err := b.mem.Bind(tx)
 				if errors.Is(err, storage.ErrTxDone) {
 					return asideWriter{b}, nil
 				}
@@ -103,11 +103,11 @@ func bindMutants() []mutant {
 			}
 		}},
 		{"bound writer beside the transaction", "bind/value", func(b *broken) {
-			b.bind = func(any) (storage.Writer, error) { return asideWriter{b}, nil }
+			b.Bind = func(any) (storage.Writer, error) { return asideWriter{b}, nil }
 		}},
 		{"rollback reported as commit", "bind/end", func(b *broken) {
-			b.bind = func(tx any) (storage.Writer, error) {
-				w, err := b.Storage.Bind(tx)
+			b.Bind = func(tx any) (storage.Writer, error) {
+				w, err := b.mem.Bind(tx)
 				return liar{w}, err
 			}
 		}},
@@ -117,7 +117,7 @@ func bindMutants() []mutant {
 func appendMutants() []mutant {
 	return []mutant{
 		{"append changes the records", "append/many", func(b *broken) {
-			b.appendTx = func(ctx context.Context, tx storage.Tx, recs records) error {
+			b.Append = func(ctx context.Context, tx storage.Tx, recs records) error {
 				for _, rec := range recs {
 					rec.Position.Seq = 1
 				}
@@ -125,7 +125,7 @@ func appendMutants() []mutant {
 			}
 		}},
 		{"only the first record", "append/many", func(b *broken) {
-			b.appendTx = func(ctx context.Context, tx storage.Tx, recs records) error { return tx.Append(ctx, recs[:1]...) }
+			b.Append = func(ctx context.Context, tx storage.Tx, recs records) error { return tx.Append(ctx, recs[:1]...) }
 		}},
 		{"due at the time of the day", "append/due-at", rewritten(func(r *record) {
 			if !r.DueAt.IsZero() {
@@ -137,9 +137,9 @@ func appendMutants() []mutant {
 		{"owner ignored", "append/owner", rewritten(func(r *record) { r.Owner = 0 })},
 		{"version ignored", "due/version", func(b *broken) {
 			rewritten(func(r *record) { r.Version = "v" })(b)
-			b.join = func(ctx context.Context, in storage.Instance) (member, error) {
+			b.Join = func(ctx context.Context, in storage.Instance) (storage.Member, error) {
 				in.Version = "v"
-				return b.Storage.Join(ctx, in)
+				return b.mem.Join(ctx, in)
 			}
 		}},
 		{"body cut at a zero byte", "content/bytes", rewritten(func(r *record) {
@@ -159,7 +159,7 @@ func appendMutants() []mutant {
 func duplicateMutants() []mutant {
 	return []mutant{
 		{"duplicate swallowed", "append/duplicate-committed", func(b *broken) {
-			b.appendTx = func(ctx context.Context, tx storage.Tx, recs records) error {
+			b.Append = func(ctx context.Context, tx storage.Tx, recs records) error {
 				if err := tx.Append(ctx, recs...); !errors.Is(err, storage.ErrDuplicate) {
 					return err
 				}
@@ -167,7 +167,7 @@ func duplicateMutants() []mutant {
 			}
 		}},
 		{"duplicate ends the transaction", "append/duplicate-own", func(b *broken) {
-			b.appendTx = func(ctx context.Context, tx storage.Tx, recs records) error {
+			b.Append = func(ctx context.Context, tx storage.Tx, recs records) error {
 				err := tx.Append(ctx, recs...)
 				if errors.Is(err, storage.ErrDuplicate) {
 					_ = tx.Rollback()
@@ -176,7 +176,7 @@ func duplicateMutants() []mutant {
 			}
 		}},
 		{"rest inserted beside a duplicate", "append/duplicate-committed", func(b *broken) {
-			b.appendTx = func(ctx context.Context, tx storage.Tx, recs records) (err error) {
+			b.Append = func(ctx context.Context, tx storage.Tx, recs records) (err error) {
 				for _, rec := range recs {
 					err = errors.Join(err, tx.Append(ctx, rec))
 				}
@@ -185,7 +185,7 @@ func duplicateMutants() []mutant {
 		}},
 		{"ids never given twice are refused", "append/duplicate-after-rollback", func(b *broken) {
 			seen := map[storage.ID]bool{}
-			b.appendTx = func(ctx context.Context, tx storage.Tx, recs records) error {
+			b.Append = func(ctx context.Context, tx storage.Tx, recs records) error {
 				for _, rec := range recs {
 					if seen[rec.ID] {
 						return storage.ErrDuplicate
