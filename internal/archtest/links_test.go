@@ -11,25 +11,54 @@ import (
 
 var (
 	link    = regexp.MustCompile(`\]\(([^)\s]+)\)`)
+	mdCode  = regexp.MustCompile("(?s)```.*?```|`[^`]*`") // f[T](x) in code is no link
 	heading = regexp.MustCompile(`(?m)^#+ (.*)$`)
 	noSlug  = regexp.MustCompile(`[^\p{L}\p{N}_ -]`)
 )
 
-// TestLinksInTheDocsLead to a file that is there, and to a heading in it.
-func TestLinksInTheDocsLead(t *testing.T) {
+// glob returns the files that match any of the patterns. Each must match a file.
+func glob(t *testing.T, files fs.FS, patterns ...string) (names []string) {
+	t.Helper()
+	for _, pattern := range patterns {
+		matches, err := fs.Glob(files, pattern)
+		if err != nil || len(matches) == 0 {
+			t.Fatalf("no file matches %s: %v", pattern, err)
+		}
+		names = append(names, matches...)
+	}
+	return names
+}
+
+func TestIndexListsEveryPage(t *testing.T) {
 	t.Parallel()
+	const index = "docs/README.md"
 	files := os.DirFS(moduleRoot(t))
-	docs, err := fs.Glob(files, "docs/*.md")
+	text, err := fs.ReadFile(files, index)
 	if err != nil {
 		t.Fatal(err)
 	}
+	listed := map[string]bool{index: true}
+	for _, m := range link.FindAllSubmatch(text, -1) {
+		listed[path.Join("docs", string(m[1]))] = true
+	}
+	for _, page := range glob(t, files, "docs/*.md") {
+		if !listed[page] {
+			t.Errorf("%s has no link to %s", index, page)
+		}
+	}
+}
+
+// TestDocLinksResolve checks that each relative link names an existing file and heading.
+func TestDocLinksResolve(t *testing.T) {
+	t.Parallel()
+	files := os.DirFS(moduleRoot(t))
 	found := 0
-	for _, doc := range append(docs, "README.md", "README.zh-CN.md") {
+	for _, doc := range glob(t, files, "*.md", "docs/*.md", "examples/README.md") {
 		text, err := fs.ReadFile(files, doc)
 		if err != nil {
 			t.Fatal(err)
 		}
-		for _, m := range link.FindAllSubmatch(text, -1) {
+		for _, m := range link.FindAllSubmatch(mdCode.ReplaceAll(text, nil), -1) {
 			if to := string(m[1]); !strings.Contains(to, "://") {
 				found++
 				if !leads(files, doc, to) {
@@ -43,7 +72,7 @@ func TestLinksInTheDocsLead(t *testing.T) {
 	}
 }
 
-func TestAWrongLinkLeadsNowhere(t *testing.T) {
+func TestBrokenLinkIsDetected(t *testing.T) {
 	t.Parallel()
 	files := os.DirFS(moduleRoot(t))
 	for to, want := range map[string]bool{

@@ -23,8 +23,8 @@ import (
 
 // TestCodeInTheDocsCompiles checks the types of every block of Go in README.md and
 // docs: what a newcomer copies must be what the packages have. What the blocks take
-// as given stands in testdata/readme. (The block with a whole program is the source
-// of examples/hello, which has a test for that.)
+// as given is in testdata/readme. Whole programs are left to the tests of
+// examples/hello and integration/tutorial.
 func TestCodeInTheDocsCompiles(t *testing.T) {
 	t.Parallel()
 	root := moduleRoot(t)
@@ -33,18 +33,13 @@ func TestCodeInTheDocsCompiles(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	docs, err := fs.Glob(files, "docs/*.md")
-	if err != nil {
-		t.Fatal(err)
-	}
 	sources := map[string][]byte{"given.go": head}
-	for _, doc := range append(docs, "README.md", "README.zh-CN.md") {
+	for _, doc := range glob(t, files, "docs/*.md", "README*.md") {
 		text, err := fs.ReadFile(files, doc)
 		if err != nil {
 			t.Fatal(err)
 		}
-		name := path.Base(doc)
-		sources[name] = programOf(head, name, string(text))
+		sources[doc] = programOf(head, path.Base(doc), string(text))
 	}
 	blocks := 0
 	for _, source := range sources {

@@ -1,5 +1,5 @@
 // Package readme holds what the code blocks of README.md and docs/*.md take as
-// given: names that a reader knows to be his own.
+// given: names that stand for the reader's own code.
 package readme
 
 import (

@@ -1,0 +1,212 @@
+// Package tutorial builds the programs of docs/getting-started.md and replays its console
+// blocks on real servers.
+package tutorial
+
+import (
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strconv"
+	"strings"
+	"syscall"
+	"testing"
+
+	amqp091 "github.com/rabbitmq/amqp091-go"
+
+	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/integration/internal/harness"
+	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/internal/testwait"
+	"github.com/capbus/gocap/transport/rabbitmq"
+)
+
+const root = "../.."
+
+var (
+	sourceFile   = regexp.MustCompile("(?s)Save this as `(\\w+)/main.go`:\n\n```go\n(.*?)```")
+	consoleBlock = regexp.MustCompile("(?s)```console\n(.*?)```")
+)
+
+func TestMain(m *testing.M) { harness.Main(m, nil) }
+
+func TestTutorial(t *testing.T) {
+	t.Parallel()
+	s := newShell(t)
+	text, err := os.ReadFile(root + "/docs/getting-started.md")
+	harness.Must(t, err)
+	page := strings.ReplaceAll(string(text), "localhost:8080", s.addr)
+
+	s.build("gocap", "./cmd/gocap")
+	for _, m := range sourceFile.FindAllStringSubmatch(page, -1) {
+		file := filepath.Join(t.TempDir(), "main.go")
+		harness.Must(t, os.WriteFile(file, []byte(m[2]), 0o600))
+		s.build(m[1], file)
+	}
+
+	billing := harness.OpenStore(t, "postgres", s.billingDB, 2).DB()
+	for _, step := range stepsOf(page) {
+		logged := len(s.log.String())
+		var output string
+		switch {
+		case strings.HasSuffix(step.command, " &"):
+			s.start(strings.TrimSuffix(step.command, " &"))
+		case strings.HasPrefix(step.command, "curl -X POST "):
+			s.waitForConsumer()
+			output = s.post(strings.TrimPrefix(step.command, "curl -X POST "))
+		case strings.HasPrefix(step.command, "bin/gocap "):
+			harness.WaitIdle(t, billing) // an outcome is logged before it is stored
+			fallthrough
+		default:
+			output = s.run(step.command)
+		}
+		for _, line := range step.lines {
+			if strings.HasPrefix(line, "…") {
+				testwait.Eventually(t, "the log has "+line, func() bool { return hasLine(s.log.String()[logged:], line) })
+			} else if !hasLine(output, line) {
+				t.Errorf("%s: the page shows\n%s\nbut the output is\n%s", step.command, line, output)
+			}
+		}
+	}
+
+	charges := harness.Strings(t, billing, "SELECT order_id || ': ' || cents FROM charges")
+	harness.SameElements(t, charges, []string{"1: 4900", "2: 79900"})
+}
+
+// A step is a command of a console block, and the lines that the page shows after it.
+// Those that begin with an ellipsis come from the services' logs.
+type step struct {
+	command string
+	lines   []string
+}
+
+func stepsOf(page string) (steps []step) {
+	for _, block := range consoleBlock.FindAllStringSubmatch(page, -1) {
+		for _, text := range strings.Split("\n"+strings.TrimSpace(block[1]), "\n$ ")[1:] {
+			lines := strings.Split(text, "\n")
+			steps = append(steps, step{lines[0], lines[1:]})
+		}
+	}
+	return steps
+}
+
+// hasLine reports whether output has the line. An ellipsis stands for any text, and the
+// alignment of columns is ignored.
+func hasLine(output, line string) bool {
+	pattern := regexp.QuoteMeta(strings.Join(strings.Fields(line), " "))
+	pattern = strings.NewReplacer("…", ".*", " ", " +").Replace(pattern)
+	return regexp.MustCompile("(?m)^ *" + pattern + " *$").MatchString(output)
+}
+
+// shell stands for the reader's terminal. It has its own databases and port, and a
+// Version that keeps its exchange and queue apart from those of other tests.
+type shell struct {
+	t         *testing.T
+	dir, addr string
+	env       []string
+	billingDB string
+	queue     string
+	broker    *amqp091.Connection
+	log       harness.LogBuffer
+}
+
+func newShell(t *testing.T) *shell {
+	t.Helper()
+	url, version := testenv.RabbitMQ(t), "t"+cap.NewID()[24:]
+	s := &shell{
+		t: t, dir: t.TempDir(), addr: "127.0.0.1:" + strconv.Itoa(testenv.FreePort(t)),
+		billingDB: harness.NewPostgres(t), queue: "billing." + version,
+	}
+	s.env = []string{"ORDERS_DB=" + harness.NewPostgres(t), "BILLING_DB=" + s.billingDB, "AMQP_URL=" + url, "CAP_VERSION=" + version}
+
+	var err error
+	s.broker, err = amqp091.Dial(url)
+	harness.Must(t, err)
+	t.Cleanup(func() {
+		if t.Failed() {
+			t.Logf("the services' log:\n%s", s.log.String())
+		}
+		ch, err := s.broker.Channel()
+		harness.Must(t, err)
+		_, err = ch.QueueDelete(s.queue, false, false, false)
+		harness.Must(t, err)
+		harness.Must(t, ch.ExchangeDelete(rabbitmq.DefaultExchange+"."+version, false, false))
+		harness.Must(t, s.broker.Close())
+	})
+	return s
+}
+
+// build compiles a package or a file to bin/name. It uses this checkout's go.mod in place
+// of the reader's, so it needs no downloads.
+func (s *shell) build(name, source string) {
+	s.t.Helper()
+	cmd := exec.CommandContext(s.t.Context(), "go", "build", "-ldflags=-s -w", "-o", filepath.Join(s.dir, "bin", name), source) //nolint:gosec // the tutorial's code
+	cmd.Dir = root
+	if out, err := cmd.CombinedOutput(); err != nil {
+		s.t.Fatalf("building %s: %v\n%s", name, err, out)
+	}
+}
+
+func (s *shell) command(line string) *exec.Cmd {
+	cmd := exec.CommandContext(s.t.Context(), "sh", "-c", line) //nolint:gosec // the tutorial's commands
+	cmd.Dir, cmd.Env = s.dir, s.env
+	return cmd
+}
+
+func (s *shell) run(line string) string {
+	s.t.Helper()
+	out, err := s.command(line).CombinedOutput()
+	if err != nil {
+		s.t.Fatalf("%s: %v\n%s", line, err, out)
+	}
+	return string(out)
+}
+
+// start runs a service until the test ends. It must then stop cleanly on SIGTERM.
+func (s *shell) start(line string) {
+	s.t.Helper()
+	cmd := s.command("exec " + line)
+	cmd.Stdout, cmd.Stderr = &s.log, &s.log
+	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
+	cmd.WaitDelay = testwait.Timeout
+	harness.Must(s.t, cmd.Start())
+	s.t.Cleanup(func() {
+		if err := cmd.Wait(); !cmd.ProcessState.Success() {
+			s.t.Errorf("%s: %v", line, err)
+		}
+	})
+}
+
+// waitForConsumer waits until billing has bound its queue, which it does in the background.
+// An earlier message would be unroutable, and wait a minute.
+func (s *shell) waitForConsumer() {
+	s.t.Helper()
+	testwait.Eventually(s.t, "billing consumes its queue", func() bool {
+		ch, err := s.broker.Channel()
+		harness.Must(s.t, err)
+		defer func() { _ = ch.Close() }() // the broker closes it if the queue is missing
+		q, err := ch.QueueDeclarePassive(s.queue, true, false, false, false, nil)
+		return err == nil && q.Consumers > 0
+	})
+}
+
+// post replaces curl, which may not be installed.
+func (s *shell) post(target string) string {
+	s.t.Helper()
+	testwait.Eventually(s.t, "orders listens", func() bool {
+		conn, err := new(net.Dialer).DialContext(s.t.Context(), "tcp", s.addr)
+		return err == nil && conn.Close() == nil
+	})
+	req, err := http.NewRequestWithContext(s.t.Context(), http.MethodPost, "http://"+target, nil)
+	harness.Must(s.t, err)
+	req.Close = true
+	resp, err := http.DefaultClient.Do(req)
+	harness.Must(s.t, err)
+	defer func() { _ = resp.Body.Close() }()
+	body, err := io.ReadAll(resp.Body)
+	harness.Must(s.t, err)
+	return string(body)
+}
