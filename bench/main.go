@@ -1,6 +1,6 @@
 // Command bench runs gocap's benchmarks. See docs/benchmarks.md.
 //
-//	go -C bench run . <subcommand> [flags]
+//	./with-servers.sh go -C bench run . <subcommand> [flags]
 package main
 
 import (
@@ -16,7 +16,6 @@ import (
 	"github.com/capbus/gocap/bench/internal/drain"
 	"github.com/capbus/gocap/bench/internal/fair"
 	"github.com/capbus/gocap/bench/internal/history"
-	"github.com/capbus/gocap/bench/internal/idle"
 	"github.com/capbus/gocap/bench/internal/pages"
 	"github.com/capbus/gocap/bench/internal/sagas"
 )
@@ -36,7 +35,6 @@ func subcommands() []subcommand {
 		{"drain", "relay throughput by backlog size, SendWindow and BatchSize", drain.Run},
 		{"fair", "effect of failing messages on the others", fair.Run},
 		{"history", "effect of retained rows on polling", history.Run},
-		{"idle", "statements per table and CPU time of an idle bus", idle.Run},
 		{"otel", "throughput with and without OpenTelemetry", compare.RunOtel},
 		{"saga", "a three-step saga against the same messages chained by hand", sagas.Run},
 	}
@@ -48,7 +46,7 @@ func run(args []string) int {
 	all := subcommands()
 	i := slices.IndexFunc(all, func(c subcommand) bool { return len(args) > 0 && c.name == args[0] })
 	if i < 0 {
-		fmt.Fprint(os.Stderr, "usage: go -C bench run . <subcommand> [flags]\n\n")
+		fmt.Fprint(os.Stderr, "usage: ./with-servers.sh go -C bench run . <subcommand> [flags]\n\n")
 		for _, c := range all {
 			fmt.Fprintf(os.Stderr, "  %-10s %s\n", c.name, c.summary)
 		}

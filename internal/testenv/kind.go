@@ -24,6 +24,14 @@ type Kind struct {
 	config   func(o own) (string, error) // GOCAP_SETTINGS of compose.yaml
 	durable  []string                    // settings for a node that is killed and comes back
 	fast     []string                    // settings for a node that is thrown away
+	binlog   []string                    // what production adds to durable
+}
+
+// Production returns the kind with the settings that the manual asks of a production
+// server, for Installed and Container.
+func (k Kind) Production() Kind {
+	k.fast = slices.Concat(k.durable, k.binlog)
+	return k
 }
 
 // Kinds lists all sorts of servers that tests need.

@@ -29,6 +29,7 @@ func mariaDB() Kind {
 		process:   mariaDBProcess,
 		durable:   []string{"innodb-flush-log-at-trx-commit=1"},
 		fast:      []string{"innodb-flush-log-at-trx-commit=0", "innodb-doublewrite=0", "innodb-flush-method=nosync"},
+		binlog:    []string{"log-bin=binlog", "sync-binlog=1"},
 	}
 }
 

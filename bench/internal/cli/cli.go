@@ -2,9 +2,28 @@
 package cli
 
 import (
+	"cmp"
 	"flag"
 	"fmt"
+	"os"
 )
+
+// Postgres is the default address of PostgreSQL. with-servers.sh sets the variables that
+// this and the next functions read.
+func Postgres() string {
+	return cmp.Or(os.Getenv("GOCAP_POSTGRES_DSN"), "postgres://postgres@127.0.0.1:5432/postgres?sslmode=disable")
+}
+
+// MySQL is the default address of MariaDB or MySQL, without a database.
+func MySQL() string { return cmp.Or(os.Getenv("GOCAP_MYSQL_DSN"), "root@tcp(127.0.0.1:3306)/") }
+
+// RabbitMQ is the default address of RabbitMQ.
+func RabbitMQ() string {
+	return cmp.Or(os.Getenv("GOCAP_RABBITMQ_URL"), "amqp://guest:guest@127.0.0.1:5672/")
+}
+
+// Redis is the address of Redis.
+func Redis() string { return cmp.Or(os.Getenv("GOCAP_REDIS_URL"), "redis://127.0.0.1:6379/0") }
 
 // Parse parses flags and rejects other arguments.
 func Parse(flags *flag.FlagSet, args []string) error {

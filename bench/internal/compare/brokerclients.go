@@ -20,6 +20,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/capbus/gocap/bench/internal/cli"
 	"github.com/capbus/gocap/transport/kafka"
 	"github.com/capbus/gocap/transport/nats"
 	"github.com/capbus/gocap/transport/redis"
@@ -170,7 +171,7 @@ func openNATS(ctx context.Context, s *site) (b logBroker, _ error) {
 }
 
 func openRedis(_ context.Context, s *site) (b logBroker, _ error) {
-	url, prefix := or("GOCAP_REDIS_URL", "redis://127.0.0.1:6379/0"), s.name+":"
+	url, prefix := cli.Redis(), s.name+":"
 	opts, err := goredis.ParseURL(url)
 	if err != nil {
 		return b, err

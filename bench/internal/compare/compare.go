@@ -3,7 +3,7 @@
 // a time, and raw, code written by hand to be as fast as the services allow with
 // the same guarantees, the limit that ratios are of.
 //
-//	go -C bench run . compare -stages all -runs 5
+//	./with-servers.sh go -C bench run . compare -stages all -runs 5
 //	go -C bench run . compare -list
 //
 // The variants of a row take turns within each run, each in tables and queues of
@@ -14,7 +14,6 @@
 package compare
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"flag"
@@ -50,9 +49,9 @@ type options struct {
 func Run(ctx context.Context, args []string) error {
 	flags := flag.NewFlagSet("compare", flag.ExitOnError)
 	var o options
-	flags.StringVar(&o.postgres, "postgres", or("GOCAP_POSTGRES_DSN", "postgres://postgres@127.0.0.1:5432/postgres?sslmode=disable"), "URL of PostgreSQL; each variant has a schema of its own")
-	flags.StringVar(&o.mysql, "mysql", or("GOCAP_MYSQL_DSN", "root@tcp(127.0.0.1:3306)/"), "DSN of MariaDB or MySQL, without a database: each variant has its own")
-	flags.StringVar(&o.amqp, "amqp", or("GOCAP_RABBITMQ_URL", "amqp://guest:guest@127.0.0.1:5672/"), "URL of RabbitMQ")
+	flags.StringVar(&o.postgres, "postgres", cli.Postgres(), "URL of PostgreSQL; each variant has a schema of its own")
+	flags.StringVar(&o.mysql, "mysql", cli.MySQL(), "DSN of MariaDB or MySQL, without a database: each variant has its own")
+	flags.StringVar(&o.amqp, "amqp", cli.RabbitMQ(), "URL of RabbitMQ")
 	flags.StringVar(&o.queue, "queue", "quorum", "classic or quorum, for all variants")
 	flags.StringVar(&o.stages, "stages", "all", "stages to measure, with commas between")
 	flags.StringVar(&o.only, "only", "", "just the rows whose stage and storage contain this")
@@ -74,9 +73,6 @@ func Run(ctx context.Context, args []string) error {
 	slog.SetDefault(slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelError})))
 	return run(ctx, o)
 }
-
-// or is a variable of the environment, if it is set; the tests read the same.
-func or(variable, otherwise string) string { return cmp.Or(os.Getenv(variable), otherwise) }
 
 // stage is rows of the table that are measured together.
 type stage struct {

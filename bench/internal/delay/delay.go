@@ -2,7 +2,7 @@
 // while others are published beside them. It makes tables of its own (a file of
 // its own on SQLite) and drops them.
 //
-//	go -C bench run . delay -postgres 'postgres://postgres@127.0.0.1:5432/bench'
+//	./with-servers.sh go -C bench run . delay
 //	go -C bench run . delay -sqlite /tmp/delay.db
 package delay
 
@@ -38,8 +38,8 @@ type options struct {
 func Run(ctx context.Context, args []string) error {
 	flags := flag.NewFlagSet("delay", flag.ExitOnError)
 	var o options
-	flags.StringVar(&o.postgres, "postgres", "", "DSN of PostgreSQL")
-	flags.StringVar(&o.sqlite, "sqlite", "", "a file that is not there yet")
+	flags.StringVar(&o.postgres, "postgres", cli.Postgres(), "DSN of PostgreSQL")
+	flags.StringVar(&o.sqlite, "sqlite", "", "a file that is not there yet, instead of PostgreSQL")
 	flags.IntVar(&o.messages, "messages", 2000, "delayed messages")
 	flags.DurationVar(&o.over, "over", 30*time.Second, "the span of their due times")
 	flags.IntVar(&o.beside, "beside", 100, "messages a second published beside")
@@ -50,13 +50,10 @@ func Run(ctx context.Context, args []string) error {
 }
 
 func open(o options) (*gormstore.Store, error) {
-	switch {
-	case o.postgres != "":
-		return postgres.Open(o.postgres, postgres.Config{TablePrefix: "delay_"})
-	case o.sqlite != "":
+	if o.sqlite != "" {
 		return sqlite.Open(o.sqlite, sqlite.Config{TablePrefix: "delay_"})
 	}
-	return nil, errors.New("give -postgres or -sqlite")
+	return postgres.Open(o.postgres, postgres.Config{TablePrefix: "delay_"})
 }
 
 func run(ctx context.Context, o options) (err error) {

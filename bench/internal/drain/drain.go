@@ -4,13 +4,13 @@
 // drains it, prints the rates and the ratio of the last to the first, and drops
 // the tables.
 //
-//	go -C bench run . drain -postgres 'postgres://postgres@127.0.0.1:5432/bench' -rows 20000,1000000
+//	./with-servers.sh go -C bench run . drain -rows 20000,1000000
 //
 // With -sweep it drains the first size with each SendWindow/BatchSize, by turns,
 // and prints the medians; with -rabbitmq, into a queue of its own that nobody
 // reads.
 //
-//	go -C bench run . drain -postgres 'postgres://postgres@127.0.0.1:5432/bench' -rows 20000 -sweep 500/100,2000/500,8000/2000 -runs 5
+//	./with-servers.sh go -C bench run . drain -rows 20000 -sweep 500/100,2000/500,8000/2000 -runs 5
 package drain
 
 import (
@@ -36,7 +36,7 @@ import (
 // Run runs the subcommand.
 func Run(ctx context.Context, args []string) error {
 	flags := flag.NewFlagSet("drain", flag.ExitOnError)
-	pg := flags.String("postgres", "", "DSN of PostgreSQL")
+	pg := flags.String("postgres", "", "DSN of PostgreSQL; without this and -mysql, GOCAP_POSTGRES_DSN")
 	my := flags.String("mysql", "", "DSN of MySQL or MariaDB")
 	sizes := flags.String("rows", "20000,1000000", "sizes of the backlogs")
 	bytes := flags.Int("bytes", 256, "bytes of each body")
@@ -45,6 +45,9 @@ func Run(ctx context.Context, args []string) error {
 	broker := flags.String("rabbitmq", "", "URL of RabbitMQ; else into a transport that takes everything")
 	if err := cli.Parse(flags, args); err != nil {
 		return err
+	}
+	if *pg == "" && *my == "" {
+		*pg = cli.Postgres()
 	}
 	d := drainer{pg: *pg, my: *my, broker: *broker, bytes: *bytes}
 	return d.run(ctx, *sizes, *sweep, *runs)

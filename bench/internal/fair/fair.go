@@ -4,8 +4,8 @@
 // (-side send) or by a handler of the same group (-side handle). It makes tables
 // of its own and drops them.
 //
-//	go -C bench run . fair -postgres 'postgres://postgres@127.0.0.1:5432/bench' -side send
-//	go -C bench run . fair -postgres 'postgres://postgres@127.0.0.1:5432/bench' -side handle
+//	./with-servers.sh go -C bench run . fair -side send
+//	./with-servers.sh go -C bench run . fair -side handle
 package fair
 
 import (
@@ -36,7 +36,7 @@ type options struct {
 func Run(ctx context.Context, args []string) error {
 	flags := flag.NewFlagSet("fair", flag.ExitOnError)
 	var o options
-	flags.StringVar(&o.postgres, "postgres", "", "DSN of PostgreSQL")
+	flags.StringVar(&o.postgres, "postgres", cli.Postgres(), "DSN of PostgreSQL")
 	flags.StringVar(&o.side, "side", "send", "send or handle")
 	flags.IntVar(&o.failing, "failing", 10_000, "messages that always fail")
 	flags.DurationVar(&o.interval, "interval", time.Minute, "mean wait between two attempts of one")

@@ -3,7 +3,7 @@
 // of tables, looks into both in turns, prints medians and their ratio, and drops
 // the tables.
 //
-//	go -C bench run . history -postgres 'postgres://postgres@127.0.0.1:5432/bench' -rows 10000000
+//	./with-servers.sh go -C bench run . history -rows 10000000
 //	go -C bench run . history -mysql 'root@tcp(127.0.0.1:3306)/bench' -rows 10000000
 package history
 
@@ -29,7 +29,7 @@ type options struct {
 func Run(ctx context.Context, args []string) error {
 	flags := flag.NewFlagSet("history", flag.ExitOnError)
 	var o options
-	flags.StringVar(&o.postgres, "postgres", "", "DSN of PostgreSQL")
+	flags.StringVar(&o.postgres, "postgres", "", "DSN of PostgreSQL; without this and -mysql, GOCAP_POSTGRES_DSN")
 	flags.StringVar(&o.mysql, "mysql", "", "DSN of MySQL or MariaDB")
 	flags.IntVar(&o.rows, "rows", 10_000_000, "retained rows of each of the large tables")
 	flags.IntVar(&o.few, "few", 10_000, "retained rows of each of the small tables")
@@ -38,6 +38,9 @@ func Run(ctx context.Context, args []string) error {
 	flags.BoolVar(&o.keep, "keep", false, "do not drop the tables")
 	if err := cli.Parse(flags, args); err != nil {
 		return err
+	}
+	if o.postgres == "" && o.mysql == "" {
+		o.postgres = cli.Postgres()
 	}
 	return run(ctx, o)
 }

@@ -28,7 +28,7 @@ import (
 // Run runs the subcommand.
 func Run(ctx context.Context, args []string) (err error) {
 	flags := flag.NewFlagSet("dashboard", flag.ExitOnError)
-	dsn := flags.String("postgres", "postgres://postgres@127.0.0.1:5432/postgres", "DSN of PostgreSQL")
+	dsn := flags.String("postgres", cli.Postgres(), "DSN of PostgreSQL")
 	rows := flags.Int("rows", 10_000_000, "retained rows, half in each table")
 	runs := flags.Int("runs", 10, "requests per page")
 	rounds := flags.Int("rounds", 8, "pairs of five-second publishing runs")

@@ -38,8 +38,8 @@ type benchmark struct {
 func Run(ctx context.Context, args []string) (err error) {
 	b := benchmark{slots: make(chan struct{}, inFlight)}
 	flags := flag.NewFlagSet("saga", flag.ExitOnError)
-	dsn := flags.String("postgres", "postgres://postgres@127.0.0.1:5432/postgres", "URL of PostgreSQL")
-	broker := flags.String("rabbitmq", "amqp://127.0.0.1:5672/", "URL of RabbitMQ")
+	dsn := flags.String("postgres", cli.Postgres(), "URL of PostgreSQL")
+	broker := flags.String("rabbitmq", cli.RabbitMQ(), "URL of RabbitMQ")
 	flags.IntVar(&b.orders, "orders", 1000, "orders per run")
 	flags.IntVar(&b.rounds, "rounds", 5, "pairs of runs")
 	flags.IntVar(&b.waiting, "waiting", 100_000, "sagas that wait for a reply in the second part")

@@ -35,7 +35,15 @@ func (m machine) inCI() bool { return m.getenv("CI") != "" }
 // answers already.
 func (m machine) prefersOwn() bool { return m.getenv("GOCAP_OWN_SERVICES") == "1" }
 
-func thisMachine() machine {
+// startLimit allows for a busy machine, and for a container's image to be pulled.
+const startLimit = 10 * time.Minute
+
+// thisMachine starts servers with production durability if durable is set.
+func thisMachine(durable bool) machine {
+	settings := func(k testenv.Kind) testenv.Kind { return k }
+	if durable {
+		settings = testenv.Kind.Production
+	}
 	m := machine{
 		getenv: os.Getenv,
 		probe: func(ctx context.Context, k testenv.Kind, address string) error {
@@ -45,10 +53,10 @@ func thisMachine() machine {
 		compose:   testenv.ComposeAnswers,
 		install:   installDebian,
 	}
-	m.own = func(k testenv.Kind) (server, error) { return ownServer(k, m.keep()) }
+	m.own = func(k testenv.Kind) (server, error) { return ownServer(settings(k), m.keep()) }
 	m.container = func(k testenv.Kind) (server, error) {
-		s, err := k.Container()
-		return timed{Server: s, limit: 10 * time.Minute}, err // pulls its image first
+		s, err := settings(k).Container()
+		return timed{Server: s}, err
 	}
 	return m
 }
@@ -64,19 +72,18 @@ func ownServer(k testenv.Kind, keep bool) (server, error) {
 		_ = os.RemoveAll(dir) // the error above says more
 		return nil, err
 	}
-	return timed{Server: s, limit: time.Minute, dir: dir}, nil
+	return timed{Server: s, dir: dir}, nil
 }
 
 // A timed server has a time to start in, and maybe a folder of its own.
 type timed struct {
 	*testenv.Server
 
-	limit time.Duration
-	dir   string
+	dir string
 }
 
 func (t timed) Start(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, t.limit)
+	ctx, cancel := context.WithTimeout(ctx, startLimit)
 	defer cancel()
 	return t.Server.Start(ctx)
 }

@@ -17,6 +17,9 @@
 //
 // On Debian as root, it also installs the missing programs of testenv.Tools.
 //
+// The servers that it starts do not wait for the disk. "services -durable COMMAND"
+// starts them with production durability instead, and installs no other programs.
+//
 // If a server is neither reachable nor installed, the tests that need it are
 // skipped; in CI that is an error. "services -probe KIND" checks the address on its
 // standard input. With
@@ -44,7 +47,12 @@ import (
 func main() { os.Exit(run()) }
 
 func run() int {
-	if len(os.Args) < 2 {
+	command := os.Args[1:]
+	durable := len(command) > 0 && command[0] == "-durable"
+	if durable {
+		command = command[1:]
+	}
+	if len(command) == 0 {
 		say("no command is given")
 		return 2
 	}
@@ -65,8 +73,10 @@ func run() int {
 	if self, err := os.Executable(); err == nil {
 		_ = os.Setenv(testenv.CommandVariable, self) // without it, probes use go run
 	}
-	installTools(ctx, testenv.Tools(), installDebianTool)
-	code, err := runWith(ctx, thisMachine(), os.Args[1:])
+	if !durable {
+		installTools(ctx, testenv.Tools(), installDebianTool)
+	}
+	code, err := runWith(ctx, thisMachine(durable), command)
 	if err != nil {
 		say("%v", err)
 		return 1
@@ -96,5 +106,5 @@ func runWith(ctx context.Context, m machine, command []string) (code int, err er
 }
 
 func say(format string, args ...any) {
-	fmt.Fprintf(os.Stderr, "test.sh: "+format+"\n", args...)
+	fmt.Fprintf(os.Stderr, "services: "+format+"\n", args...)
 }

@@ -167,7 +167,7 @@ func (r *readier) launch(ctx context.Context, k testenv.Kind, how func(testenv.K
 	if err := s.Start(ctx); err != nil {
 		return "", err
 	}
-	say("%s: started one for these tests: %s", k.Name, s.Address())
+	say("%s: started at %s", k.Name, s.Address())
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.keep = append(r.keep, fmt.Sprintf("export %s='%s'    # ends with: %s", k.Variable, s.Address(), s.Hint()))
