@@ -2,7 +2,8 @@
 # Runs the tests and sets up the servers that they need (see CONTRIBUTING.md).
 #
 #   ./test.sh                          every adapter on its real server
-#   ./test.sh -full                    adds restarts, clusters, swarms, torture and -race
+#   ./test.sh -full                    adds restarts, clusters, swarms, torture, upgrades,
+#                                      the race detector and the timed tests
 #   ./test.sh -run TestStop ./cap/...  other arguments go to go test
 set -euo pipefail
 cd "$(dirname "$0")"
@@ -54,34 +55,49 @@ fi
 
 # Tests mostly wait for servers, so more run at once than there are cores. Leaving
 # out debug information and vet, which CI runs separately, speeds up the build.
-test=(go test -shuffle=on -vet=off '-ldflags=-s -w' -timeout=18m -parallel=4)
-packages=all
-arguments=()
+go_test=(go test -shuffle=on -vet=off '-ldflags=-s -w' -timeout=18m -parallel=4)
+flags=() root=() integration=() race='' selected=''
 for argument in "$@"; do
 	case $argument in
-	-full)
-		export GOCAP_FULL=1
-		continue
-		;;
-	. | ./*) packages=given ;;
+	-full) export GOCAP_FULL=1 ;;
+	-race) race=1 ;;
+	./...) root+=(./...) integration+=(./...) ;;
+	./integration | ./integration/*) integration+=(".${argument#./integration}") selected=1 ;;
+	. | ./*) root+=("$argument") selected=1 ;;
+	-run | -run=* | -skip | -skip=* | -short) flags+=("$argument") selected=1 ;;
+	*) flags+=("$argument") ;;
 	esac
-	arguments+=("$argument")
 done
-if [[ ${GOCAP_FULL:-} == 1 && $CGO_ENABLED == 1 ]]; then
-	# These two packages are transpiled C, which the race detector slows 3 to 10 times.
-	test+=(-race -gcflags=modernc.org/sqlite/lib=-race=false -gcflags=modernc.org/libc=-race=false)
-fi
-test+=(${arguments[@]+"${arguments[@]}"})
+((${#root[@]} + ${#integration[@]})) || root=(./...) integration=(./...)
 
-go build -o bin/services ./internal/cmd/services
-status=0
-if [[ $packages == given ]]; then
-	bin/services "${test[@]}" || status=$?
-else
-	# shellcheck disable=SC2016 # the inner shell expands them
-	bin/services bash -c 'trap "exit 130" INT; bad=0; for m in go.mod integration/go.mod; do (cd "$(dirname "$m")" && "$@" ./...) || bad=1; done; exit "$bad"' \
-		test.sh "${test[@]}" || status=$?
+commands=()
+# add DIRECTORY ARGUMENT...: adds a go test command. A failure does not stop the next.
+add() {
+	commands+=("$(printf '(cd %q && ' "$1" && printf '%q ' "${@:2}" ${flags[@]+"${flags[@]}"})) || bad=1;")
+}
+
+main=("${go_test[@]}")
+if [[ $race || ${GOCAP_FULL:-} == 1 && $CGO_ENABLED == 1 ]]; then
+	# These two packages are transpiled C, which the race detector slows 3 to 10 times.
+	main+=(-race -gcflags=modernc.org/sqlite/lib=-race=false -gcflags=modernc.org/libc=-race=false)
 fi
+[[ ${GOCAP_TIMED:-} == 1 ]] || main+=('-skip=^TestTimed')
+((${#root[@]} == 0)) || add . "${main[@]}" "${root[@]}"
+((${#integration[@]} == 0)) || add integration "${main[@]}" "${integration[@]}"
+if [[ ${GOCAP_FULL:-} == 1 && ! $selected ]]; then
+	# These measure real time, so they run one by one and without the race detector.
+	# shellcheck disable=SC2046 # package paths have no spaces
+	add integration env GOCAP_TIMED=1 "${go_test[@]}" -p=1 -parallel=1 '-run=^TestTimed' \
+		$(cd integration && grep -rl --include='*_test.go' '^func TestTimed' . | xargs -n 1 dirname | sort -u)
+fi
+
+run=(bash -c "trap 'exit 130' INT; bad=0; ${commands[*]} exit \$bad")
+if [[ " $* " != *" -short "* ]]; then # the short tests need no server
+	go build -o bin/services ./internal/cmd/services
+	run=(bin/services "${run[@]}")
+fi
+status=0
+"${run[@]}" || status=$?
 if [[ -s $GOCAP_SKIP_LOG ]]; then
 	echo "test.sh: skipped on this machine (number of tests, reason and remedy):"
 	sort "$GOCAP_SKIP_LOG" | uniq -c
