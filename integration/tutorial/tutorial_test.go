@@ -43,7 +43,7 @@ func TestTutorial(t *testing.T) {
 	s.build("gocap", "./cmd/gocap")
 	for _, m := range sourceFile.FindAllStringSubmatch(page, -1) {
 		file := filepath.Join(t.TempDir(), "main.go")
-		harness.Must(t, os.WriteFile(file, []byte(m[2]), 0o600))
+		harness.Must(t, os.WriteFile(file, []byte(m[2]), 0o600)) //nolint:gosec // a fixed name in a temporary folder
 		s.build(m[1], file)
 	}
 
