@@ -7,45 +7,53 @@ import (
 	"sync"
 	"time"
 
+	"gorm.io/gorm"
+
+	"github.com/capbus/gocap/internal/faultstore"
 	"github.com/capbus/gocap/storage"
 )
 
-// brokenStorage lacks one safeguard.
+// brokenStorage has the hooks that remove one safeguard from a storage.
 type brokenStorage struct {
-	*watchedStorage
-
-	how string
+	inner storage.Storage
+	db    *gorm.DB
+	how   string
 
 	mu     sync.Mutex
-	joined map[storage.Box]storage.Member // twoHands
+	joined map[storage.Box]storage.Member // for twoHands
 }
 
-func breakStorage(w *watchedStorage) storage.Storage {
-	return &brokenStorage{watchedStorage: w, how: w.c.Broken, joined: map[storage.Box]storage.Member{}}
-}
-
-func (b *brokenStorage) Bind(tx any) (storage.Writer, error) {
-	w, err := b.watchedStorage.Bind(tx)
-	if err != nil {
-		return nil, err
-	}
+func breakStorage(c *child, inner storage.Storage) storage.Storage {
+	b := &brokenStorage{inner: inner, db: c.store.DB(), how: c.Broken, joined: map[storage.Box]storage.Member{}}
+	hooks := faultstore.Hooks{Accept: b.accept, TakeOver: b.takeOver, Settle: b.settle}
 	switch b.how {
 	case publishOutside:
-		return writer(b.appendAlone), nil
+		hooks.AppendBound = func(ctx context.Context, _ storage.Writer, recs []*storage.Record) error {
+			return b.appendAlone(ctx, recs)
+		}
 	case noKeys, noDelays:
-		return writer(func(ctx context.Context, recs ...*storage.Record) error {
+		hooks.AppendBound = func(ctx context.Context, w storage.Writer, recs []*storage.Record) error {
 			for _, r := range recs {
 				b.strip(r)
 			}
 			return w.Append(ctx, recs...)
-		}), nil
+		}
+	case answerApart:
+		hooks.Append = func(ctx context.Context, _ storage.Tx, recs []*storage.Record) error { return b.appendAlone(ctx, recs) }
+	case settleAnyhow:
+		hooks.Begin = func(ctx context.Context) (storage.Tx, error) { return inner.Begin(context.WithoutCancel(ctx)) }
+		hooks.SettleTx = settleWithoutOwnership
+	case settleApart:
+		hooks.SettleTx, hooks.Commit = deferSettle, commitThenSettle
+	case cancelSaid:
+		hooks.Change = func(_ context.Context, _ storage.Action, f storage.Filter) ([]storage.ID, error) { return f.IDs, nil }
+	case noHeartbeat:
+		hooks.Beat = func(context.Context, faultstore.Member) error { return nil }
+	case twoHands:
+		hooks.Join = b.joinOnce
 	}
-	return w, nil
+	return faultstore.Wrap(inner, hooks)
 }
-
-type writer func(ctx context.Context, recs ...*storage.Record) error
-
-func (w writer) Append(ctx context.Context, recs ...*storage.Record) error { return w(ctx, recs...) }
 
 func (b *brokenStorage) strip(r *storage.Record) {
 	if b.how == noKeys {
@@ -56,8 +64,9 @@ func (b *brokenStorage) strip(r *storage.Record) {
 	}
 }
 
-func (b *brokenStorage) appendAlone(ctx context.Context, recs ...*storage.Record) error {
-	tx, err := b.Store.Begin(ctx)
+// appendAlone publishes in a transaction of its own.
+func (b *brokenStorage) appendAlone(ctx context.Context, recs []*storage.Record) error {
+	tx, err := b.inner.Begin(ctx)
 	if err != nil {
 		return err
 	}
@@ -65,161 +74,101 @@ func (b *brokenStorage) appendAlone(ctx context.Context, recs ...*storage.Record
 	return errors.Join(tx.Append(ctx, recs...), tx.Commit())
 }
 
-func (b *brokenStorage) Begin(ctx context.Context) (storage.Tx, error) {
-	if b.how == settleAnyhow {
-		ctx = context.WithoutCancel(ctx)
-	}
-	tx, err := b.watchedStorage.Begin(ctx)
-	if err != nil {
-		return nil, err
-	}
-	switch b.how {
-	case settleAnyhow:
-		return &anyhowTx{tx}, nil
-	case settleApart:
-		return &apartTx{Tx: tx}, nil
-	case answerApart:
-		return &answerTx{tx, b}, nil
-	}
-	return tx, nil
-}
-
-func (b *brokenStorage) Change(ctx context.Context, a storage.Action, f storage.Filter) ([]storage.ID, error) {
-	if b.how == cancelSaid {
-		return f.IDs, nil
-	}
-	return b.watchedStorage.Change(ctx, a, f)
-}
-
-// anyhowTx does not mind who has the row.
-type anyhowTx struct{ storage.Tx }
-
-func (t *anyhowTx) Settle(ctx context.Context, m storage.Member, o storage.Outcome) error {
-	err := t.Tx.Settle(context.WithoutCancel(ctx), m.(*brokenMember).Member, o)
+func settleWithoutOwnership(ctx context.Context, tx storage.Tx, m storage.Member, o storage.Outcome) error {
+	err := tx.Settle(context.WithoutCancel(ctx), m, o)
 	if errors.Is(err, storage.ErrLost) {
 		return nil
 	}
 	return err
 }
 
-// answerTx publishes in a transaction of its own.
-type answerTx struct {
-	storage.Tx
+// settleKey is the key in txValues of the call that deferSettle has postponed.
+type settleKey struct{}
 
-	b *brokenStorage
-}
-
-func (t *answerTx) Append(ctx context.Context, recs ...*storage.Record) error {
-	return t.b.appendAlone(ctx, recs...)
-}
-
-// apartTx commits the effect before the success of its message.
-type apartTx struct {
-	storage.Tx
-
-	after func() error
-}
-
-func (t *apartTx) Settle(ctx context.Context, m storage.Member, o storage.Outcome) error {
-	t.after = func() error {
+func deferSettle(ctx context.Context, tx storage.Tx, m storage.Member, o storage.Outcome) error {
+	txValues(tx).Store(settleKey{}, func() error {
 		_, err := m.Settle(ctx, o)
 		return err
-	}
+	})
 	return nil
 }
 
-func (t *apartTx) Commit() error {
-	if err := t.Tx.Commit(); err != nil || t.after == nil {
+// commitThenSettle commits the effect before the success of its message.
+func commitThenSettle(tx storage.Tx) error {
+	settle, ok := txValues(tx).Load(settleKey{})
+	if err := tx.Commit(); err != nil || !ok {
 		return err
 	}
 	time.Sleep(30 * time.Millisecond) // a kill comes in between
-	return t.after()
+	return settle.(func() error)()
 }
 
-func (b *brokenStorage) Join(ctx context.Context, in storage.Instance) (storage.Member, error) {
+// joinOnce gives every caller the same member of a table.
+func (b *brokenStorage) joinOnce(ctx context.Context, in storage.Instance) (storage.Member, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if m := b.joined[in.Box]; m != nil && b.how == twoHands {
+	if m := b.joined[in.Box]; m != nil {
 		return m, nil
 	}
-	m, err := b.watchedStorage.Join(ctx, in)
-	if err != nil {
-		return nil, err
+	m, err := b.inner.Join(ctx, in)
+	if err == nil {
+		b.joined[in.Box] = m
 	}
-	switch b.how {
-	case settleAnyhow, noDedupe, failuresForgot, noHeartbeat, noTakeover, noKeys, takeFromLiving, failureIsDone, keptShort, callbackForgot, callbackUnowed:
-		m = &brokenMember{Member: m, b: b, in: in}
-	}
-	b.joined[in.Box] = m
-	return m, nil
+	return m, err
 }
 
-type brokenMember struct {
-	storage.Member
-
-	b  *brokenStorage
-	in storage.Instance
-}
-
-func (m *brokenMember) Beat(ctx context.Context) error {
-	if m.b.how == noHeartbeat {
-		return nil
-	}
-	return m.Member.Beat(ctx)
-}
-
-func (m *brokenMember) Accept(ctx context.Context, recs ...*storage.Record) ([]*storage.Record, error) {
+func (b *brokenStorage) accept(ctx context.Context, m faultstore.Member, recs []*storage.Record) ([]*storage.Record, error) {
 	for _, r := range recs {
-		m.b.strip(r)
-		if m.b.how == noDedupe {
+		b.strip(r)
+		if b.how == noDedupe {
 			r.MessageID = rand.Text()
 		}
 	}
-	return m.Member.Accept(ctx, recs...)
+	return m.Accept(ctx, recs...)
 }
 
-func (m *brokenMember) TakeOver(ctx context.Context, q storage.Query) ([]*storage.Record, error) {
+func (b *brokenStorage) takeOver(ctx context.Context, m faultstore.Member, q storage.Query) ([]*storage.Record, error) {
 	switch {
-	case m.b.how == noTakeover:
+	case b.how == noTakeover:
 		return nil, nil
-	case m.b.how == takeFromLiving && len(q.IDs) == 0:
+	case b.how == takeFromLiving && len(q.IDs) == 0:
 		// Whoever has a due row which was not begun a moment ago: nobody is asked
 		// whether its owner lives.
-		table := "cap_" + m.in.Box.String()
-		err := m.b.Store.DB().WithContext(ctx).Exec(`UPDATE `+table+` SET owner = NULL WHERE owner <> ? AND ordering_key IS NULL AND due_at < clock_timestamp()`, m.Number()).Error
+		table := "cap_" + m.Instance.Box.String()
+		err := b.db.WithContext(ctx).Exec(`UPDATE `+table+` SET owner = NULL WHERE owner <> ? AND ordering_key IS NULL AND due_at < clock_timestamp()`, m.Number()).Error
 		if err != nil {
 			return nil, err
 		}
 	}
-	return m.Member.TakeOver(ctx, q)
+	return m.TakeOver(ctx, q)
 }
 
-func (m *brokenMember) Settle(ctx context.Context, outcomes ...storage.Outcome) ([]storage.ID, error) {
+func (b *brokenStorage) settle(ctx context.Context, m faultstore.Member, outcomes []storage.Outcome) ([]storage.ID, error) {
 	kept := outcomes[:0:0]
 	for i := range outcomes {
 		o := &outcomes[i]
 		switch {
-		case m.b.how == failuresForgot && o.Kind == storage.Retry:
+		case b.how == failuresForgot && o.Kind == storage.Retry:
 			o.Attempt--
-		case m.b.how == failureIsDone && o.Kind == storage.Retry:
+		case b.how == failureIsDone && o.Kind == storage.Retry:
 			o.Kind, o.After = storage.Succeed, 48*time.Hour
-		case m.b.how == keptShort && o.Kind == storage.Succeed:
+		case b.how == keptShort && o.Kind == storage.Succeed:
 			o.After = time.Minute
-		case m.b.how == callbackForgot && o.Kind == storage.CallbackDone:
+		case b.how == callbackForgot && o.Kind == storage.CallbackDone:
 			continue
-		case m.b.how == callbackUnowed:
+		case b.how == callbackUnowed:
 			o.Callback = false
 		}
 		kept = append(kept, *o)
 	}
 	outcomes = kept
-	lost, err := m.Member.Settle(ctx, outcomes...)
-	if m.b.how != settleAnyhow || err != nil {
+	lost, err := m.Settle(ctx, outcomes...)
+	if b.how != settleAnyhow || err != nil {
 		return lost, err
 	}
-	table := "cap_" + m.in.Box.String()
+	table := "cap_" + m.Instance.Box.String()
 	for _, id := range lost {
-		err = errors.Join(err, m.b.Store.DB().WithContext(ctx).Exec(`UPDATE `+table+` SET status = ?, due_at = NULL,
+		err = errors.Join(err, b.db.WithContext(ctx).Exec(`UPDATE `+table+` SET status = ?, due_at = NULL,
 			expires_at = clock_timestamp() + interval '1 hour' WHERE id = ?`, storage.Succeeded, id.String()).Error)
 	}
 	return nil, err

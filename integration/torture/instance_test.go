@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/internal/faultstore"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore"
 	"github.com/capbus/gocap/subscribe"
@@ -197,11 +198,11 @@ func (c *child) open() (end func() error, err error) {
 
 // watched is the storage, which notes what explains a second run of an attempt.
 func (c *child) watched() storage.Storage {
-	w := &watchedStorage{Store: c.store, c: c, joins: map[storage.Box]int{}}
+	s := faultstore.Wrap(c.store, (&storageWatcher{c: c, joins: map[storage.Box]int{}}).hooks())
 	if c.Broken == "" {
-		return w
+		return s
 	}
-	return breakStorage(w)
+	return breakStorage(c, s)
 }
 
 func (c *child) sending() transport.Transport {
@@ -213,83 +214,73 @@ func (c *child) sending() transport.Transport {
 
 func find[T any](list []T, is func(T) bool) T { return list[slices.IndexFunc(list, is)] }
 
-// watchedStorage notes when this process has lost a lease, and when the end of an
-// inbox transaction has failed: that is a failed attempt.
-type watchedStorage struct {
-	*gormstore.Store
-
+// storageWatcher notes this process's leases, its shared rows, and the inbox transactions
+// whose end has failed, each of which is a failed attempt.
+type storageWatcher struct {
 	c     *child
 	mu    sync.Mutex
 	joins map[storage.Box]int
 }
 
-func (w *watchedStorage) Join(ctx context.Context, in storage.Instance) (storage.Member, error) {
+func (w *storageWatcher) hooks() faultstore.Hooks {
+	return faultstore.Hooks{
+		Join: w.join, Beat: w.beat, Begin: w.begin, Accept: w.accept, Share: w.share,
+		SettleTx: func(ctx context.Context, tx storage.Tx, m storage.Member, o storage.Outcome) error {
+			return w.ended(tx, tx.Settle(ctx, m, o))
+		},
+		Commit: func(tx storage.Tx) error { return w.ended(tx, tx.Commit()) },
+	}
+}
+
+func (w *storageWatcher) join(ctx context.Context, in storage.Instance) (storage.Member, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.joins[in.Box]++; w.joins[in.Box] > 1 {
 		w.c.notes.add("rejoin", in.Box.String())
 	}
 	begun := time.Now()
-	m, err := w.Store.Join(ctx, in)
-	if err != nil {
-		return nil, err
+	m, err := w.c.store.Join(ctx, in)
+	if err == nil && w.c.Broken != noHeartbeat { // no note may excuse that fault
+		w.renewed(in.Box, begun)
 	}
-	watched := &watchedMember{Member: m, c: w.c, box: in.Box.String()}
-	if w.c.Broken != noHeartbeat { // that nothing is to excuse
-		watched.renewed(begun)
-	}
-	return watched, nil
+	return m, err
 }
 
-// watchedMember notes the leases that it has got: one that ran out before its process
-// was killed explains a second run, too.
-type watchedMember struct {
-	storage.Member
-
-	c   *child
-	box string
-}
-
-func (m *watchedMember) Beat(ctx context.Context) error {
+func (w *storageWatcher) beat(ctx context.Context, m faultstore.Member) error {
 	begun := time.Now()
-	err := m.Member.Beat(ctx)
+	err := m.Beat(ctx)
 	if err == nil {
-		m.renewed(begun)
+		w.renewed(m.Instance.Box, begun)
 	}
 	return err
 }
 
-func (m *watchedMember) renewed(begun time.Time) {
-	m.c.notes.add("lease", m.box, strconv.FormatInt(begun.Add(lease).UnixMicro(), 10))
+// renewed notes when a lease expires. One that expired before its process was killed
+// explains a second run, too.
+func (w *storageWatcher) renewed(box storage.Box, begun time.Time) {
+	w.c.notes.add("lease", box.String(), strconv.FormatInt(begun.Add(lease).UnixMicro(), 10))
 }
 
-func (w *watchedStorage) Begin(ctx context.Context) (storage.Tx, error) {
-	tx, err := w.Store.Begin(ctx)
+// errNoTx means that a handler's transaction could not begin, which is not an attempt.
+var errNoTx = errors.New("no inbox transaction")
+
+func (w *storageWatcher) begin(ctx context.Context) (storage.Tx, error) {
+	tx, err := w.c.store.Begin(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", errNoTx, err)
 	}
-	return &watchedTx{Tx: tx, c: w.c}, nil
+	return tx, nil
 }
 
-// errNoTx: the handler could not begin; that is no attempt.
-var errNoTx = errors.New("no inbox transaction")
+// attemptKey is the key in txValues under which a handler describes its attempt.
+type attemptKey struct{}
 
-type watchedTx struct {
-	storage.Tx
+// txValues returns a map that lasts as long as the transaction.
+func txValues(tx storage.Tx) *sync.Map { return tx.(storage.EndNotifier).TxValues() }
 
-	c     *child
-	about string // set by the handler that works in it
-}
-
-func (w *watchedTx) Settle(ctx context.Context, m storage.Member, o storage.Outcome) error {
-	return w.ended(w.Tx.Settle(ctx, m, o))
-}
-
-func (w *watchedTx) Commit() error { return w.ended(w.Tx.Commit()) }
-
-func (w *watchedTx) ended(err error) error {
-	if err != nil && !errors.Is(err, storage.ErrLost) && w.about != "" {
-		w.c.notes.add("fail", w.about)
+func (w *storageWatcher) ended(tx storage.Tx, err error) error {
+	if attempt, ok := txValues(tx).Load(attemptKey{}); ok && err != nil && !errors.Is(err, storage.ErrLost) {
+		w.c.notes.add("fail", attempt.(string))
 	}
 	return err
 }

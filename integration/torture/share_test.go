@@ -5,6 +5,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/capbus/gocap/internal/faultstore"
 	"github.com/capbus/gocap/storage"
 )
 
@@ -14,23 +15,19 @@ const (
 	sharedLater     = "shared-later"
 )
 
-func (m *watchedMember) Accept(ctx context.Context, recs ...*storage.Record) ([]*storage.Record, error) {
-	fresh, err := m.Member.Accept(ctx, recs...)
+func (w *storageWatcher) accept(ctx context.Context, m faultstore.Member, recs []*storage.Record) ([]*storage.Record, error) {
+	fresh, err := m.Accept(ctx, recs...)
 	for _, rec := range fresh {
 		if rec.Shared {
-			m.c.notes.add(sharedOnArrival, "1")
+			w.c.notes.add(sharedOnArrival, "1")
 		}
 	}
 	return fresh, err
 }
 
-func (m *watchedMember) Share(ctx context.Context, ids ...storage.ID) error {
-	m.c.notes.add(sharedLater, strconv.Itoa(len(ids)))
-	return m.Member.(storage.Sharer).Share(ctx, ids...)
-}
-
-func (m *watchedMember) Backlog(ctx context.Context, q storage.BacklogQuery) (int, error) {
-	return m.Member.(storage.Sharer).Backlog(ctx, q)
+func (w *storageWatcher) share(ctx context.Context, m storage.Sharer, ids []storage.ID) error {
+	w.c.notes.add(sharedLater, strconv.Itoa(len(ids)))
+	return m.Share(ctx, ids...)
 }
 
 // countShared sums the notes of shared rows by kind.

@@ -201,9 +201,7 @@ func (c *child) about(ctx context.Context, m message) string {
 // effect is there twice if it is made twice: the table has no key.
 func (c *child) effect(ctx context.Context, tx *gorm.DB, m message) error {
 	if t, err := storage.TxFromContext(ctx); err == nil {
-		if w, ok := t.(*watchedTx); ok { // not in a broken build
-			w.about = c.about(ctx, m)
-		}
+		txValues(t).Store(attemptKey{}, c.about(ctx, m))
 	}
 	info, _ := cap.InfoFromContext(ctx)
 	err := tx.Exec(`INSERT INTO effects (id, topic, k, n, at) VALUES (?, ?, ?, ?, `+c.db.now+`)`, m.ID, info.Message.Topic, m.Key, m.N).Error
