@@ -7,7 +7,6 @@ import (
 	"regexp"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/capbus/gocap/subscribe"
@@ -24,12 +23,7 @@ type handlers struct {
 	After func()
 }
 
-func newHandlers(t *tally) *handlers {
-	return &handlers{
-		Deleted: t.handler("deleted "), Priced: t.handler("priced "),
-		Plain: func(_ context.Context, n int) error { t.add(fmt.Sprint("plain ", n)); return nil },
-	}
-}
+func newHandlers() *handlers { return &handlers{Deleted: nothing, Priced: nothing, Plain: number} }
 
 // shown is all of a subscription but its place, and where its functions are.
 func shown(s subscribe.Subscription) string {
@@ -40,7 +34,7 @@ func number(context.Context, int) error { return nil }
 
 func TestTaggedIsTheSameAsTo(t *testing.T) {
 	t.Parallel()
-	h := newHandlers(&tally{})
+	h := newHandlers()
 	got, err := subscribe.Tagged(h)
 	if err != nil {
 		t.Fatal(err)
@@ -66,37 +60,6 @@ func TestTaggedIsTheSameAsTo(t *testing.T) {
 	if err != nil || len(byValue) != len(want) {
 		t.Errorf("of the struct itself: %v, %v", byValue, err)
 	}
-}
-
-func TestTaggedHandlersHandle(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		var seen tally
-		var trace []string
-		subs, err := subscribe.Tagged(newHandlers(&seen), subscribe.With(tracing(&trace, "mw")))
-		if err != nil {
-			t.Fatal(err)
-		}
-		r := running(t, nil, subs...)
-		r.send("product.deleted", "1", `"a"`)
-		r.send("product.price.up", "2", `"b"`)
-		r.send("product.plain", "3", `7`)
-		elapse(time.Second)
-		for _, what := range []string{"deleted a", "priced b", "plain 7"} {
-			if seen.of(what) != 1 {
-				t.Errorf("%q handled %d times", what, seen.of(what))
-			}
-		}
-		for _, rec := range r.records() {
-			want := map[string]string{"1": "coupon product.deleted", "2": "price prices", "3": "coupon product.plain"}[rec.MessageID]
-			if got := rec.Group + " " + rec.Subscriber; got != want {
-				t.Errorf("row of %s: %s, want %s", rec.Topic, got, want)
-			}
-		}
-		if len(trace) != 6 {
-			t.Errorf("middleware given to Tagged saw %v", trace)
-		}
-	})
 }
 
 type embedded struct {
@@ -256,28 +219,12 @@ func TestADuplicateOfATaggedHandlerNamesBothPlaces(t *testing.T) {
 	if err := reg.Add(subscribe.To("product.deleted", nothing, subscribe.Group("coupon"))); err != nil {
 		t.Fatal(err)
 	}
-	subs, err := subscribe.Tagged(newHandlers(&tally{}))
+	subs, err := subscribe.Tagged(newHandlers())
 	if err != nil {
 		t.Fatal(err)
 	}
 	err = reg.Add(subs...)
 	if err == nil || !strings.Contains(err.Error(), "at subscribe_test.handlers.Deleted (") || strings.Count(err.Error(), "attribute_test.go:") != 2 {
 		t.Errorf("%v does not name the field and both places", err)
-	}
-}
-
-func TestATagCanSayBrokerRetry(t *testing.T) {
-	t.Parallel()
-	on := subscribe.On[string](nothing)
-	subs, err := subscribe.Tagged(struct {
-		subscribe.Class `cap:"p,brokerretry=2/5s"`
-		A               subscribe.On[string] `cap:"a"`
-		B               subscribe.On[string] `cap:"b,brokerretry=0/0s"`
-	}{A: on, B: on})
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := refused(t, newRetryBroker(), subs...); !strings.Contains(err.Error(), "BrokerRetry(2, 5s)") || !strings.Contains(err.Error(), "BrokerRetry(3, 1m0s)") {
-		t.Errorf("%v does not tell of both values", err)
 	}
 }

@@ -67,9 +67,10 @@ func table() []row {
 
 		// Engines. They do not know each other. Their tests run on the memory
 		// adapters, which import no module of others.
-		engine("internal/consumer"),
+		engine("internal/consumer").withTests("subscribe", "processor"), // its external tests wire it as a bus does
 		engine("subscribe", "internal/consumer"),
 		engine("processor"),
+		{pkg: "subscribe/internal/bustest", testOurs: []string{"cap", "cap/captest", "subscribe", "storage", "transport", "storage/memstore", "transport/memqueue"}},
 
 		// What people do to messages, on the storage alone.
 		{pkg: "internal/metadata", ours: []string{"storage"}},
@@ -157,6 +158,12 @@ func engine(pkg string, more ...string) row {
 		ours:     append(more, "transport", "storage", "internal/*", "internal/engine"),
 		testOurs: []string{"storage/memstore", "transport/memqueue", faultstore},
 	}
+}
+
+// withTests lets the test files of r import more rows.
+func (r row) withTests(rows ...string) row {
+	r.testOurs = append(r.testOurs, rows...)
+	return r
 }
 
 func adapter(pkg, suite string, mods ...string) row {

@@ -1,4 +1,4 @@
-package subscribe_test
+package bustest_test
 
 import (
 	"context"
@@ -12,6 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport"
@@ -105,18 +106,21 @@ func TestWhatCannotBeDecodedFailsAtOnceWithItsBody(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				runs := 0
-				r := running(t, nil, subscribe.To("t", func(context.Context, order) error { runs++; return nil }))
+				var failed []cap.FailedInfo
+				r := running(t, func(o *cap.Options) {
+					o.FailedThresholdCallback = func(_ context.Context, info cap.FailedInfo) { failed = append(failed, info) }
+				}, subscribe.To("t", func(context.Context, order) error { runs++; return nil }))
 				r.send("t", "1", body)
 				elapse(10 * time.Minute)
 				rec := r.record()
 				if !rec.Final || rec.Status != storage.Failed || rec.Retries != 1 || string(rec.Body) != body {
 					t.Errorf("row: final %t, %v, %d attempts, body %q", rec.Final, rec.Status, rec.Retries, rec.Body)
 				}
-				if !strings.Contains(rec.LastError, "body cannot be decoded as subscribe_test.order") {
+				if !strings.Contains(rec.LastError, "body cannot be decoded as bustest_test.order") {
 					t.Errorf("error %q", rec.LastError)
 				}
-				if runs != 0 || len(r.callbacks()) != 1 || string(r.callbacks()[0].m.Body) != body {
-					t.Errorf("%d runs, %d callbacks", runs, len(r.callbacks()))
+				if runs != 0 || len(failed) != 1 || string(failed[0].Message.Body) != body {
+					t.Errorf("%d runs, %d callbacks", runs, len(failed))
 				}
 			})
 		})
@@ -201,7 +205,7 @@ func TestMiddlewareMayReplaceAnswerAndHandle(t *testing.T) {
 			got = append(got, s)
 			return errors.New("no")
 		}
-		r := running(t, func(c *subscribe.ConsumerConfig) { c.Policy.Count = 1 },
+		r := running(t, func(c *cap.Options) { c.FailedRetryCount = 1 },
 			subscribe.To("replace", handler, answering(func(ctx context.Context, m *transport.Message, next subscribe.Handler) error {
 				m = m.Clone()
 				m.Body = []byte(`"another"`)

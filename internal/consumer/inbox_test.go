@@ -1,7 +1,8 @@
-package subscribe_test
+package consumer_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strings"
 	"sync/atomic"
@@ -247,31 +248,36 @@ func TestAnInsertWhoseOutcomeIsUnknownIsHandledOnce(t *testing.T) {
 
 func TestReceivingPausesWhileTheWorkersAreFull(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		var seen tally
-		release := make(chan struct{})
-		r := running(t, func(c *subscribe.ConsumerConfig) { c.BatchSize = 50 }, subscribe.To("t", func(ctx context.Context, s string) error {
-			<-release
-			return seen.handler("")(ctx, s)
-		}))
-		synctest.Wait()
-		const all = 5000
-		for i := range all {
-			r.queue.Inject(&transport.Message{ID: fmt.Sprint(i), Topic: "t", Body: []byte(fmt.Sprintf(`"%d"`, i))})
-		}
-		elapse(5 * time.Second)
-		if n := len(r.records()); n < 4 || n > 600 {
-			t.Errorf("%d rows while the workers are full, want a window of 512 and a batch at most", n)
-		}
-		if n := r.consumer.Hand().Len(); n > 600 {
-			t.Errorf("%d rows in hand while the workers are full", n)
-		}
-		close(release)
-		elapse(30 * time.Second)
-		if n := seen.kinds(); n != all {
-			t.Errorf("%d of %d handled", n, all)
-		}
-	})
+	// With a Sharer, the surplus is stored unowned, up to the backlog limit.
+	for hide, maxRows := range map[faultstore.Interfaces]int{faultstore.Sharer: 600, 0: maxBacklog + 600} {
+		synctest.Test(t, func(t *testing.T) {
+			var seen tally
+			release := make(chan struct{})
+			r := running(t, func(c *subscribe.ConsumerConfig) {
+				c.BatchSize, c.Storage = 50, faultstore.Wrap(c.Storage, faultstore.Hooks{Hide: hide})
+			}, subscribe.To("t", func(ctx context.Context, s string) error {
+				<-release
+				return seen.handler("")(ctx, s)
+			}))
+			synctest.Wait()
+			const all = 5000
+			for i := range all {
+				r.queue.Inject(&transport.Message{ID: fmt.Sprint(i), Topic: "t", Body: []byte(fmt.Sprintf(`"%d"`, i))})
+			}
+			elapse(5 * time.Second)
+			if n := len(r.records()); n < 4 || n > maxRows {
+				t.Errorf("%d rows while the workers are full, want at most %d, which includes a window of 512 and a batch", n, maxRows)
+			}
+			if n := r.consumer.Hand().Len(); n > 600 {
+				t.Errorf("%d rows in hand while the workers are full", n)
+			}
+			close(release)
+			elapse(30 * time.Second)
+			if n := seen.kinds(); n != all {
+				t.Errorf("%d of %d handled", n, all)
+			}
+		})
+	}
 }
 
 func TestReceivingGoesOnAfterTheBrokerWasAway(t *testing.T) {
@@ -303,6 +309,34 @@ func TestAPanicOfTheTransportIsContained(t *testing.T) {
 		elapse(time.Second)
 		if seen.of("m") != 1 {
 			t.Error("the message was not handled")
+		}
+	})
+}
+
+// TestALongIDStaysTheSame: a handler that tells repeats by the id must see in a
+// later attempt, which is read from the inbox, what it saw in the first.
+func TestALongIDStaysTheSame(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		for _, n := range []int{255, 256, 100_000} {
+			ids := map[string]int{}
+			r := running(t, nil, subscribe.To("t", func(ctx context.Context, _ string) error {
+				info, _ := subscribe.InfoFromContext(ctx)
+				if ids[info.Message.ID]++; info.Attempt == 1 {
+					return subscribe.RetryAfter(time.Second, errors.New("not yet"))
+				}
+				return nil
+			}))
+			r.send("t", strings.Repeat("i", n), `"m"`)
+			elapse(5 * time.Second)
+			if len(ids) != 1 {
+				t.Errorf("an id of %d bytes was seen as %d ids", n, len(ids))
+			}
+			for id := range ids {
+				if ids[id] != 2 || len(id) > 255 {
+					t.Errorf("an id of %d bytes: seen %d times, with %d bytes", n, ids[id], len(id))
+				}
+			}
 		}
 	})
 }

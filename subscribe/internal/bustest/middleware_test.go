@@ -1,4 +1,4 @@
-package subscribe_test
+package bustest_test
 
 import (
 	"bytes"
@@ -14,16 +14,19 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/storage/memstore"
 	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport"
+	"github.com/capbus/gocap/transport/memqueue"
 )
 
 func TestMiddlewareOfAllIsOutsideThatOfASubscription(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var trace []string
-		r := running(t, func(c *subscribe.ConsumerConfig) {
+		r := running(t, func(c *cap.Options) {
 			c.Middleware = []subscribe.Middleware{tracing(&trace, "a"), tracing(&trace, "b")}
 		}, subscribe.To("t", nothing, subscribe.With(tracing(&trace, "c"))), subscribe.To("u", nothing))
 		r.send("t", "1", `"m"`)
@@ -76,11 +79,15 @@ func TestMiddlewareMayChangeTheBodyInPlace(t *testing.T) {
 func TestMiddlewareWithoutAHandlerIsRefused(t *testing.T) {
 	t.Parallel()
 	none := func(subscribe.Handler) subscribe.Handler { return nil }
-	r := newRig(t, shared{}, nil)
-	cfg := r.cfg
-	cfg.Middleware = []subscribe.Middleware{func(next subscribe.Handler) subscribe.Handler { return next }}
-	cfg.Subscriptions = []subscribe.Subscription{subscribe.To("t", nothing, subscribe.With(none))}
-	if _, err := subscribe.NewConsumer(cfg); err == nil || !strings.Contains(err.Error(), "middleware_test.go:") || !strings.Contains(err.Error(), "middleware 2") {
+	bus, err := cap.New(cap.Options{
+		Storage: memstore.New(memstore.Config{}), Transport: memqueue.New(memqueue.Config{}), Registry: &subscribe.Registry{}, DefaultGroupName: "test",
+		Middleware:    []subscribe.Middleware{func(next subscribe.Handler) subscribe.Handler { return next }},
+		Subscriptions: []subscribe.Subscription{subscribe.To("t", nothing, subscribe.With(none))},
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := bus.Start(t.Context()); err == nil || !strings.Contains(err.Error(), "middleware_test.go:") || !strings.Contains(err.Error(), "middleware 2") {
 		t.Errorf("%v, want an error that names the subscription and the middleware", err)
 	}
 }
@@ -127,8 +134,21 @@ func TestAPolicyByErrors(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				got, rec := schedule(t, func(c *subscribe.ConsumerConfig) { c.Policy.Count = 3 }, 10*time.Minute,
-					func(int) error { return c.err }, subscribe.With(subscribe.OnError(policy)))
+				var got waits
+				var last time.Time
+				r := running(t, func(o *cap.Options) { o.FailedRetryCount = 3 }, subscribe.To("t", func(context.Context, string) error {
+					if !last.IsZero() {
+						got = append(got, time.Since(last).Truncate(time.Second))
+					}
+					last = time.Now()
+					return c.err
+				}, subscribe.With(subscribe.OnError(policy))))
+				r.send("t", "1", `"m"`)
+				elapse(10 * time.Minute)
+				if last.IsZero() {
+					t.Fatal("the handler did not run")
+				}
+				rec := r.record()
 				if !slices.Equal(got, c.want) || rec.Status != c.status || rec.Retries != c.retries || !rec.Final {
 					t.Errorf("waits %v, row %v, final %t, %d failed attempts; want %v, %v, %d", got, rec.Status, rec.Final, rec.Retries, c.want, c.status, c.retries)
 				}
@@ -173,39 +193,17 @@ func TestAPolicyIsAskedAboutATimeoutAndABodyThatIsNone(t *testing.T) {
 func TestAPolicyIsNotAskedAboutAStop(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, shared{}, nil, subscribe.To("t", func(ctx context.Context, _ string) error {
+		r := running(t, nil, subscribe.To("t", func(ctx context.Context, _ string) error {
 			<-ctx.Done()
 			return fmt.Errorf("call: %w", ctx.Err())
 		}, subscribe.With(subscribe.OnError(func(context.Context, error) error { return nil }))))
-		stop := r.startUntil()
 		r.send("t", "1", `"m"`)
 		elapse(time.Second)
-		stop()
+		if r.Stop(t.Context()) == nil {
+			t.Error("Stop did not report the cancelled handler")
+		}
 		if rec := r.record(); rec.Final || rec.Retries != 0 {
 			t.Errorf("row: %v, final %t, %d failed attempts; want it as it was", rec.Status, rec.Final, rec.Retries)
-		}
-	})
-}
-
-// A group without an inbox has the same middleware: what a policy rejects is set
-// apart at once, what it takes for a success is acked.
-func TestAPolicyWithoutAnInbox(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		b := newRetryBroker()
-		running(t, func(c *subscribe.ConsumerConfig) {
-			c.Transport, c.Middleware = b, []subscribe.Middleware{subscribe.OnError(policy)}
-		}, subscribe.To("t", func(_ context.Context, s string) error {
-			if s == "skip" {
-				return errSkip
-			}
-			return errGone
-		}, quick()))
-		b.send("t", "1", `"skip"`)
-		b.send("t", "2", `"gone"`)
-		elapse(time.Second)
-		if acked, parked := b.ended(); !slices.Equal(acked, []string{"1"}) || len(parked) != 1 || parked[0].failed != 0 || parked[0].reason != "gone" {
-			t.Errorf("acked %v, parked %+v", acked, parked)
 		}
 	})
 }
@@ -234,7 +232,7 @@ func TestLoggingWritesALineForEachRun(t *testing.T) {
 		log := slog.New(slog.NewTextHandler(&out, nil))
 		runs := 0
 		r := running(t, nil, subscribe.To("t", func(context.Context, string) error {
-			pause(20 * time.Millisecond)
+			time.Sleep(20 * time.Millisecond)
 			switch runs++; runs {
 			case 1:
 				return errors.New("no")

@@ -1,4 +1,4 @@
-package subscribe_test
+package consumer_test
 
 import (
 	"context"

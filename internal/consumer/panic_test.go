@@ -1,17 +1,61 @@
-package subscribe_test
+package consumer_test
 
 import (
+	"bytes"
 	"context"
 	"errors"
+	"fmt"
+	"log/slog"
 	"net"
+	"runtime"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/capbus/gocap/internal/ratelog"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/subscribe"
 )
+
+// TestHandlerThatEndsItsGoroutine: as FailNow of a test does. It is a failed
+// attempt, and the worker goes on.
+func TestHandlerThatEndsItsGoroutine(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		runs := 0
+		r := running(t, func(c *subscribe.ConsumerConfig) { c.Concurrency = 1 }, subscribe.To("t", func(context.Context, string) error {
+			if runs++; runs < 3 {
+				runtime.Goexit()
+			}
+			return nil
+		}))
+		r.send("t", "1", `"m"`)
+		synctest.Wait()
+		if rec := r.record(); runs != 3 || rec.Status != storage.Succeeded || rec.Retries != 2 {
+			t.Errorf("%d runs, row %+v; want success at the third", runs, rec)
+		}
+	})
+}
+
+// TestPanicsAreLoggedSeldom: each has a stack, and a mistake in a handler may meet a
+// backlog of a million messages, three times each at once.
+func TestPanicsAreLoggedSeldom(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var buf bytes.Buffer // slog's handler locks it
+		r := running(t, func(c *subscribe.ConsumerConfig) {
+			c.Log = &ratelog.Logger{Log: slog.New(slog.NewTextHandler(&buf, nil))}
+		}, subscribe.To("t", func(context.Context, string) error { panic("ouch") }))
+		for i := range 200 {
+			r.send("t", fmt.Sprint(i), `"m"`)
+		}
+		elapse(5 * time.Second)
+		if n := strings.Count(buf.String(), "handler panicked"); n != 1 && n != 2 {
+			t.Errorf("%d lines of 600 panics within a moment", n)
+		}
+	})
+}
 
 type pointerError struct{ text string }
 
@@ -101,34 +145,6 @@ func TestRejectOfAnErrorThatPanics(t *testing.T) {
 		synctest.Wait()
 		if rec := r.record(); rec.Status != storage.Failed || !rec.Final || rec.Retries != 1 {
 			t.Errorf("row %+v, want it rejected", rec)
-		}
-	})
-}
-
-// TestALongIDStaysTheSame: a handler that tells repeats by the id must see in a
-// later attempt, which is read from the inbox, what it saw in the first.
-func TestALongIDStaysTheSame(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		for _, n := range []int{255, 256, 100_000} {
-			ids := map[string]int{}
-			r := running(t, nil, subscribe.To("t", func(ctx context.Context, _ string) error {
-				info, _ := subscribe.InfoFromContext(ctx)
-				if ids[info.Message.ID]++; info.Attempt == 1 {
-					return subscribe.RetryAfter(time.Second, errors.New("not yet"))
-				}
-				return nil
-			}))
-			r.send("t", strings.Repeat("i", n), `"m"`)
-			elapse(5 * time.Second)
-			if len(ids) != 1 {
-				t.Errorf("an id of %d bytes was seen as %d ids", n, len(ids))
-			}
-			for id := range ids {
-				if ids[id] != 2 || len(id) > 255 {
-					t.Errorf("an id of %d bytes: seen %d times, with %d bytes", n, ids[id], len(id))
-				}
-			}
 		}
 	})
 }

@@ -1,4 +1,4 @@
-package subscribe_test
+package consumer_test
 
 import (
 	"context"
@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"math/rand/v2"
 	"runtime"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -291,5 +292,51 @@ func TestOverlappingTopicsAreFound(t *testing.T) {
 		if got := err != nil && strings.Contains(err.Error(), "overlap"); got != want {
 			t.Errorf("%s and %s: overlap %t, want %t", p, q, got, want)
 		}
+	}
+}
+
+// A group without an inbox has the same middleware: what a policy rejects is set
+// apart at once, what it takes for a success is acked.
+func TestAPolicyWithoutAnInbox(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		errSkip, errGone := errors.New("skip"), errors.New("gone")
+		policy := func(_ context.Context, err error) error {
+			if errors.Is(err, errSkip) {
+				return nil
+			}
+			return subscribe.Reject(err)
+		}
+		b := newRetryBroker()
+		running(t, func(c *subscribe.ConsumerConfig) {
+			c.Transport, c.Middleware = b, []subscribe.Middleware{subscribe.OnError(policy)}
+		}, subscribe.To("t", func(_ context.Context, s string) error {
+			if s == "skip" {
+				return errSkip
+			}
+			return errGone
+		}, quick()))
+		b.send("t", "1", `"skip"`)
+		b.send("t", "2", `"gone"`)
+		elapse(time.Second)
+		if acked, parked := b.ended(); !slices.Equal(acked, []string{"1"}) || len(parked) != 1 || parked[0].failed != 0 || parked[0].reason != "gone" {
+			t.Errorf("acked %v, parked %+v", acked, parked)
+		}
+	})
+}
+
+func TestATagCanSayBrokerRetry(t *testing.T) {
+	t.Parallel()
+	on := subscribe.On[string](nothing)
+	subs, err := subscribe.Tagged(struct {
+		subscribe.Class `cap:"p,brokerretry=2/5s"`
+		A               subscribe.On[string] `cap:"a"`
+		B               subscribe.On[string] `cap:"b,brokerretry=0/0s"`
+	}{A: on, B: on})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := refused(t, newRetryBroker(), subs...); !strings.Contains(err.Error(), "BrokerRetry(2, 5s)") || !strings.Contains(err.Error(), "BrokerRetry(3, 1m0s)") {
+		t.Errorf("%v does not tell of both values", err)
 	}
 }
