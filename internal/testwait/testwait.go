@@ -65,3 +65,26 @@ func WhileProgressing(tb testing.TB, what string, count func() int, cond func() 
 		}
 	}
 }
+
+// Receive returns the next value of c. It fails the test after Timeout.
+func Receive[T any](tb testing.TB, what string, c <-chan T) (v T) {
+	tb.Helper()
+	for b := NewBudget(Timeout); !b.Spent(); {
+		select {
+		case v = <-c:
+			return v
+		case <-time.After(maxCharge):
+		}
+	}
+	tb.Fatalf("timed out after %s waiting for: %s", Timeout, what)
+	return v
+}
+
+// Call returns the result of f, which runs in its own goroutine and so must not end the
+// test. It fails the test if f has not returned after Timeout.
+func Call[T any](tb testing.TB, what string, f func() T) T {
+	tb.Helper()
+	result := make(chan T, 1)
+	go func() { result <- f() }()
+	return Receive(tb, what, result)
+}

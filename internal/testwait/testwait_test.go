@@ -50,6 +50,19 @@ func TestWaits(t *testing.T) {
 			},
 			ends: 2 * long,
 		},
+		"a call that returns": {
+			wait: func(r *recorder, _ func() time.Duration) {
+				if got := testwait.Call(r, "result", func() int { time.Sleep(time.Minute); return 7 }); got != 7 {
+					r.Fatalf("got %d", got)
+				}
+			},
+			ends: time.Minute,
+		},
+		"a value that never comes": {
+			wait:    func(r *recorder, _ func() time.Duration) { testwait.Receive(r, "result", make(chan int)) },
+			failure: "waiting for: result",
+			ends:    testwait.Timeout,
+		},
 		"slow progress": {
 			wait: func(r *recorder, elapsed func() time.Duration) {
 				testwait.WhileProgressing(r, "drained", func() int { return int(elapsed() / time.Minute) }, func() bool { return elapsed() >= long })
