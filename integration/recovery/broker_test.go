@@ -30,14 +30,13 @@ func TestC115BrokerKeepsWhatCannotBeStored(t *testing.T) {
 		var j harness.Journal
 		var log harness.LogBuffer
 		one := harness.NewBus(t, store, nil, r.Options, harness.WithSubscriptions(harness.Subscribe("t", j.Handle)), harness.WithLog(&log, 0))
+		since := time.Now()
 		harness.Must(t, testenv.Started(t.Context(), one))
 		harness.Must(t, store.DB().Exec("ALTER TABLE cap_received RENAME TO away").Error)
 		want := harness.PublishRange(t, sender, "t", 0, 100)
 		testwait.Eventually(t, "storing fails", func() bool { return strings.Contains(log.String(), "cap_received") })
-		time.Sleep(time.Second) // more tries
-		if n := strings.Count(log.String(), "\n"); n > 100 {
-			t.Errorf("%d log lines in a second", n)
-		}
+		time.Sleep(time.Second) // the outage goes on
+		wantPacedLog(t, &log, 0, since, 100)
 		harness.Must(t, one.Stop(context.WithoutCancel(t.Context())))
 		testwait.Eventually(t, "the broker has all of them", func() bool { return r.Ready(t, r.Queue("g")) >= len(want) }) // some twice, if a confirm was lost
 		harness.Must(t, store.DB().Exec("ALTER TABLE away RENAME TO cap_received").Error)

@@ -53,46 +53,62 @@ func TestC038DatabaseAway(t *testing.T) {
 		if err := bus.Publish(t.Context(), cap.NoTx, "t", "lost"); err == nil {
 			t.Error("Publish without a table: no error")
 		}
-		outage, n := time.Since(since), strings.Count(log.String(), "\n")-before
-		t.Logf("%d lines in %s", n, outage)
-		if most := 5 * int(outage/time.Second); n > most || n == 0 {
-			t.Errorf("%d log lines in %s, want at most %d:\n%s", n, outage, most, log.String())
-		}
+		testwait.Eventually(t, "the outage is logged", func() bool { return strings.Count(log.String(), "\n") > before })
+		wantPacedLog(t, &log, before, since, 5)
 		for _, name := range tables {
 			harness.Must(t, store.DB().Exec("ALTER TABLE away_"+name+" RENAME TO cap_"+name).Error)
 		}
 		harness.Must(t, bus.Publish(t.Context(), cap.NoTx, "t", "after"))
-		begun := time.Now()
 		j.Wait(t, 2)
-		if d := time.Since(begun); d > 20*time.Second {
-			t.Errorf("it took %s to recover", d)
-		}
 		harness.WaitIdle(t, store.DB())
 		j.Exactly(t, []string{"before", "after"})
 	})
 }
 
+// wantPacedLog checks the rate of the log lines that follow the first skip.
+func wantPacedLog(t *testing.T, log *harness.LogBuffer, skip int, since time.Time, perSecond int) {
+	t.Helper()
+	text := log.String()
+	n, period := strings.Count(text, "\n")-skip, time.Since(since)
+	if limit := int(float64(perSecond) * period.Seconds()); n > limit {
+		t.Errorf("%d log lines in %s, want at most %d:\n%s", n, period, limit, text)
+	}
+}
+
 func TestMariaDBRestartsUnderLoad(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
+	server, store := privateMariaDB(t)
+	restarted(t, server, store, server.Kill, server.Stop, server.Kill)
+}
+
+func privateMariaDB(t *testing.T) (*testenv.Server, *gormstore.Store) {
+	t.Helper()
 	// Without a binary log, a crash can undo a commit whose message was already sent.
 	server := testenv.StartMariaDB(t, "log-bin=binlog", "sync-binlog=1")
 	admin, err := harness.Open("mariadb", server.DSN, 1)
 	harness.Must(t, err)
 	harness.Must(t, errors.Join(admin.DB().Exec("CREATE DATABASE shop").Error, admin.Close()))
-	restarted(t, server, harness.OpenStore(t, "mariadb", server.DSN+"shop", 0), 10*time.Second)
+	return server, harness.OpenStore(t, "mariadb", server.DSN+"shop", 0)
 }
 
 func TestPostgresRestartsUnderLoad(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
-	server := testenv.StartPostgres(t)
-	restarted(t, server, harness.OpenStore(t, "postgres", server.DSN, 0), 5*time.Second)
+	server, store := privatePostgres(t)
+	restarted(t, server, store, server.Kill, server.Stop, server.Kill)
 }
 
-// restarted kills and stops the server under load. The bus resumes within limit, and
-// each committed order has one effect.
-func restarted(t *testing.T, server *testenv.Server, store *gormstore.Store, limit time.Duration) {
+func privatePostgres(t *testing.T) (*testenv.Server, *gormstore.Store) {
+	t.Helper()
+	server := testenv.StartPostgres(t)
+	return server, harness.OpenStore(t, "postgres", server.DSN, 0)
+}
+
+// restarted ends the server under load in each of the ways, and starts it again. The bus
+// resumes, and each committed order has one effect. It returns the longest time from a
+// start of the server until a new order is handled.
+func restarted(t *testing.T, server *testenv.Server, store *gormstore.Store, ends ...func() error) (slowest time.Duration) {
 	t.Helper()
 	harness.WithOrderTables(t, store)
 	var told harness.Journal
@@ -101,20 +117,18 @@ func restarted(t *testing.T, server *testenv.Server, store *gormstore.Store, lim
 	var placed atomic.Int64
 	stop := load(t, bus, store, &placed)
 	defer stop()
-	for round, end := range []func() error{server.Kill, server.Stop, server.Kill} {
-		harness.WithinLimit(t, fmt.Sprint("round ", round, ": the bus went on after the server"), limit, func() time.Duration {
-			before := placed.Load()
-			testwait.Eventually(t, "orders are placed", func() bool { return placed.Load() > before+20 })
-			harness.Must(t, end())
-			harness.Must(t, server.Start(t.Context()))
-			since, id := time.Now(), ""
-			testwait.Eventually(t, "an order can be placed", func() bool {
-				id = cap.NewID()
-				return harness.PlaceOrder(t.Context(), bus, store, id) == nil
-			})
-			testwait.Eventually(t, "it is handled", func() bool { return told.Count(id) > 0 })
-			return time.Since(since)
+	for _, end := range ends {
+		before := placed.Load()
+		testwait.Eventually(t, "orders are placed", func() bool { return placed.Load() > before+20 })
+		harness.Must(t, end())
+		harness.Must(t, server.Start(t.Context()))
+		since, id := time.Now(), ""
+		testwait.Eventually(t, "an order can be placed", func() bool {
+			id = cap.NewID()
+			return harness.PlaceOrder(t.Context(), bus, store, id) == nil
 		})
+		testwait.Eventually(t, "it is handled", func() bool { return told.Count(id) > 0 })
+		slowest = max(slowest, time.Since(since))
 	}
 	stop()
 	harness.WaitIdle(t, store.DB())
@@ -125,6 +139,7 @@ func restarted(t *testing.T, server *testenv.Server, store *gormstore.Store, lim
 	if n := harness.Int(t, store.DB(), `SELECT count(*) FROM cap_received WHERE retries > 1`); n > 0 {
 		t.Logf("%d rows were tried more than once", n)
 	}
+	return slowest
 }
 
 // load places orders until it is stopped, and counts those that are committed.

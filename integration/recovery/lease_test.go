@@ -160,11 +160,10 @@ func TestC053LockTableIsBroken(t *testing.T) {
 		bus := harness.StartBus(t, store, memqueue.New(memqueue.Config{}), harness.WithSubscriptions(harness.Subscribe("t", j.Handle)), locking, harness.WithLog(&log, slog.LevelWarn))
 		want := leftBehind(t, store, 0, 10)
 		j.Wait(t, len(want))
-		before := strings.Count(log.String(), "\n")
+		before, since := strings.Count(log.String(), "\n"), time.Now()
 		harness.Must(t, store.DB().Exec("ALTER TABLE cap_lock RENAME TO away_lock").Error)
 		want = append(want, leftBehind(t, store, 10, 20)...)
-		const broken = 2 * time.Second
-		end := time.After(broken)
+		end := time.After(2 * time.Second) // a hundred polls
 		own := harness.PublishRange(t, bus, "t", 100, 150)
 		j.Wait(t, 10+len(own))
 		<-end
@@ -172,9 +171,7 @@ func TestC053LockTableIsBroken(t *testing.T) {
 			t.Errorf("%d rows without an owner were taken without a lock", n-10-len(own))
 		}
 		testwait.Eventually(t, "it is logged", func() bool { return strings.Count(log.String(), "\n") > before })
-		if n := strings.Count(log.String(), "\n") - before; n > 20 {
-			t.Errorf("%d log lines in %s:\n%s", n, broken, log.String())
-		}
+		wantPacedLog(t, &log, before, since, 10)
 		harness.Must(t, store.DB().Exec("ALTER TABLE away_lock RENAME TO cap_lock").Error)
 		want = append(want, own...)
 		j.WaitExactly(t, store.DB(), want)
@@ -216,15 +213,9 @@ func TestC047LockIsHeldForALease(t *testing.T) {
 		if renewals < 3 {
 			t.Errorf("%d renewals: the test shows nothing", renewals)
 		}
-		from := 10
-		harness.WithinLimit(t, "the lock has passed on", lease+2*time.Second, func() time.Duration {
-			next := harness.StartBus(t, store, q, harness.WithSubscriptions(harness.Subscribe("t", j.Handle)), locking, short)
-			harness.Must(t, holder.Stop(context.WithoutCancel(t.Context())))
-			since := time.Now()
-			j.WaitFor(t, leftBehind(t, store, from, from+10))
-			holder, from = next, from+10
-			return time.Since(since)
-		})
+		harness.StartBus(t, store, q, harness.WithSubscriptions(harness.Subscribe("t", j.Handle)), locking, short)
+		harness.Must(t, holder.Stop(context.WithoutCancel(t.Context())))
+		j.WaitFor(t, leftBehind(t, store, 10, 20))
 	})
 }
 
@@ -278,17 +269,13 @@ func frozenChild() {
 	})), harness.WithShortLease, func(o *cap.Options) { o.Concurrency = frozenWorkers }))
 	harness.Check(err)
 	harness.Check(testenv.Started(ctx, bus))
-	for sent := 0; sent < frozenMessages || started.Len() < frozenWorkers; time.Sleep(10 * time.Millisecond) {
-		harness.Check(store.DB().Raw(sentRows).Scan(&sent).Error) // memqueue confirms once the inbox has the row
-	}
+	waitInChild("the inbox has all rows", func() bool { // memqueue confirms once it has the row
+		return countInChild(store, sentRows) >= frozenMessages && started.Len() >= frozenWorkers
+	})
 	harness.Println("blocked")
-	for !resumed() {
-		time.Sleep(10 * time.Millisecond)
-	}
+	waitInChild("the process is resumed", resumed)
 	harness.Check(bus.Publish(ctx, cap.NoTx, "t", "marker"))
-	for started.Count("marker") == 0 {
-		time.Sleep(10 * time.Millisecond)
-	}
+	waitInChild("the marker is handled", func() bool { return started.Count("marker") > 0 })
 	harness.Check(bus.Stop(ctx))
 	harness.Println("started", started.Len()-started.Count("marker"))
 }

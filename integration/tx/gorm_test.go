@@ -5,6 +5,7 @@ import (
 	"database/sql"
 	"errors"
 	"testing"
+	"time"
 
 	"gorm.io/gorm"
 
@@ -137,6 +138,7 @@ func TestAReplicaIsNeverUsed(t *testing.T) {
 				}
 				return handled.Handle(ctx, o.ID)
 			}), subscribe.Group("g")))
+		begun := time.Now()
 		harness.Must(t, resolved.Transaction(func(tx *gorm.DB) error {
 			var n int
 			if err := tx.Raw("SELECT count(*) FROM orders").Scan(&n).Error; err != nil {
@@ -144,6 +146,7 @@ func TestAReplicaIsNeverUsed(t *testing.T) {
 			}
 			return s.bus.Publish(t.Context(), tx, "order.placed", harness.Order{ID: "1"})
 		}))
-		timeUntil(t, s.bus, "it is handled", promptly, func() bool { return handled.Len() > 0 })
+		s.wakeIfSlow(begun)
+		handled.Wait(t, 1)
 	})
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/url"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -16,6 +17,7 @@ import (
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/storage/gormstore"
 	"github.com/capbus/gocap/storage/mysql"
 	"github.com/capbus/gocap/storage/postgres"
@@ -26,7 +28,7 @@ import (
 // ordinary returns a store on an application's own pool of conns connections.
 func ordinary(tb testing.TB, conns int, prepare bool) *gormstore.Store {
 	tb.Helper()
-	dsn := "file:" + harness.SQLitePath(tb) + "?_txlock=immediate&_busy_timeout=60000&_journal_mode=WAL&_synchronous=NORMAL"
+	dsn := "file:" + harness.SQLitePath(tb) + "?_txlock=immediate&_busy_timeout=3600000&_journal_mode=WAL&_synchronous=NORMAL"
 	db, err := gorm.Open(gormsqlite.Open(dsn), &gorm.Config{Logger: logger.Discard, PrepareStmt: prepare})
 	harness.Must(tb, err)
 	pool, err := db.DB()
@@ -44,14 +46,15 @@ func TestC011SmallPool(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
 	preparing := func(c *sqlite.Config) { c.GORM.PrepareStmt = true }
+	patient := func(c *sqlite.Config) { c.BusyTimeout = time.Hour } // a wait for a second connection does not end
 	for name, open := range map[string]func(testing.TB) *gormstore.Store{
 		"store": func(tb testing.TB) *gormstore.Store {
 			tb.Helper()
-			return harness.OpenSQLite(tb, harness.SQLitePath(tb))
+			return harness.OpenSQLite(tb, harness.SQLitePath(tb), patient)
 		},
 		"store, prepared": func(tb testing.TB) *gormstore.Store {
 			tb.Helper()
-			return harness.OpenSQLite(tb, harness.SQLitePath(tb), preparing)
+			return harness.OpenSQLite(tb, harness.SQLitePath(tb), preparing, patient)
 		},
 		"two, prepared": func(tb testing.TB) *gormstore.Store { tb.Helper(); return ordinary(tb, 2, true) },
 		"two":           func(tb testing.TB) *gormstore.Store { tb.Helper(); return ordinary(tb, 2, false) },
@@ -68,10 +71,10 @@ func TestC011SmallPool(t *testing.T) {
 			tb.Helper()
 			return pooledMariaDB(tb, harness.NewMariaDB(tb).FormatDSN())
 		},
-		"in memory": func(tb testing.TB) *gormstore.Store { tb.Helper(); return harness.OpenSQLite(tb, ":memory:") },
+		"in memory": func(tb testing.TB) *gormstore.Store { tb.Helper(); return harness.OpenSQLite(tb, ":memory:", patient) },
 		"in memory, preparing": func(tb testing.TB) *gormstore.Store {
 			tb.Helper()
-			return harness.OpenSQLite(tb, ":memory:", preparing)
+			return harness.OpenSQLite(tb, ":memory:", preparing, patient)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -134,6 +137,7 @@ func publishInSmallPool(t *testing.T, store *gormstore.Store) {
 	const workers, each = 4, 15
 	var want []string
 	var all sync.WaitGroup
+	var finished atomic.Int64
 	for w := range workers {
 		for i := range each {
 			want = append(want, fmt.Sprintf("%d-%d", w, i), fmt.Sprintf("%d-%d inner", w, i))
@@ -143,9 +147,11 @@ func publishInSmallPool(t *testing.T, store *gormstore.Store) {
 				if err := publishNested(t.Context(), bus, store.DB(), fmt.Sprintf("%d-%d", w, i)); err != nil {
 					t.Error(err)
 				}
+				finished.Add(1)
 			}
 		})
 	}
+	testwait.WhileProgressing(t, "all transactions have ended", func() int { return int(finished.Load()) }, func() bool { return finished.Load() == workers*each })
 	all.Wait()
 	harness.WaitIdle(t, store.DB())
 	j.Exactly(t, want)
@@ -155,12 +161,8 @@ func publishInSmallPool(t *testing.T, store *gormstore.Store) {
 // that is rolled back.
 func publishNested(ctx context.Context, bus *cap.Bus, db *gorm.DB, id string) error {
 	return db.WithContext(ctx).Transaction(func(tx *gorm.DB) error {
-		begun := time.Now()
 		if err := bus.Publish(ctx, tx, "t", id); err != nil {
 			return err
-		}
-		if d := time.Since(begun); d > 30*time.Second { // in vain it would wait for a minute
-			return fmt.Errorf("publishing took %s", d)
 		}
 		err := tx.Transaction(func(tx *gorm.DB) error { return bus.Publish(ctx, tx, "t", id+" inner") })
 		undone := tx.Transaction(func(tx *gorm.DB) error {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -11,25 +12,23 @@ import (
 
 	"gorm.io/gorm"
 
-	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/storage"
 )
 
-// timeUntil returns how long cond takes to hold. After limit it wakes the bus, so that
-// the caller can measure again.
-func timeUntil(tb testing.TB, bus *cap.Bus, what string, limit time.Duration, cond func() bool) time.Duration {
-	tb.Helper()
-	since := time.Now()
-	testwait.Eventually(tb, what, func() bool {
-		if time.Since(since) > limit {
-			bus.Wake()
-		}
-		return cond()
-	})
-	return time.Since(since)
+// The relay fetches a transaction's rows for one second after its commit has begun, and
+// leaves a slower commit to the next poll. slowCommit is the duration from which a test
+// allows for that.
+const slowCommit = 500 * time.Millisecond
+
+// wakeIfSlow replaces the next poll, if a commit that began after since was slow. The
+// commit must have ended.
+func (s *site) wakeIfSlow(since time.Time) {
+	if time.Since(since) > slowCommit {
+		s.bus.Wake()
+	}
 }
 
 // eachSite runs a test on a site of its own on each of the databases.
@@ -48,7 +47,7 @@ func eachSite(t *testing.T, all []database, f func(t *testing.T, s *site)) {
 // The table of transactions: on each database, in each form that a transaction
 // has in the libraries (flavour), each way to end it (txWay). A row of the
 // application's own is written with each message; where one is, the other must
-// be, and a running bus delivers just those messages, long before its poll.
+// be, and a running bus delivers just those messages, without a poll.
 
 // txWay is a way to end a transaction.
 type txWay struct {
@@ -67,13 +66,10 @@ type txCase struct {
 	w     txWay
 	n     int             // unlike that of any other case of the database
 	want  map[string]bool // by part: whether it is stored
-	over  time.Time
-	parts []string // published, or tried to
-}
+	parts []string        // published, or tried to
 
-// promptly bounds the time from the end of a transaction to the handler, on a
-// machine with much else to do: much less than a poll.
-const promptly = 3 * time.Second
+	published map[string]time.Time // by part
+}
 
 // TestTransactions is the table.
 func TestTransactions(t *testing.T) {
@@ -82,18 +78,26 @@ func TestTransactions(t *testing.T) {
 	eachSite(t, databases(), func(t *testing.T, s *site) {
 		t.Helper()
 		s.serve(t)
-		for i, f := range s.flavours(t) {
+		flavours := s.flavours(t)
+		cases := make([][]*txCase, len(flavours))
+		t.Cleanup(func() { // after all subtests, because a poll would hide a missed commit
+			s.bus.Wake()
+			for _, c := range slices.Concat(cases...) {
+				c.TB = t
+				c.delivered()
+			}
+		})
+		for i, f := range flavours {
 			t.Run(f.name, func(t *testing.T) {
 				t.Parallel()
-				runWays(t, s, f, i)
+				cases[i] = runWays(t, s, f, i)
 			})
 		}
 	})
 }
 
-func runWays(t *testing.T, s *site, f *flavour, at int) {
+func runWays(t *testing.T, s *site, f *flavour, at int) (cases []*txCase) {
 	t.Helper()
-	var cases []*txCase
 	for i, w := range txWays() {
 		if w.on != nil && !w.on(s, f) {
 			continue
@@ -107,26 +111,30 @@ func runWays(t *testing.T, s *site, f *flavour, at int) {
 			}
 		})
 	}
-	for _, c := range cases {
-		c.TB = t
-		harness.WithinLimit(t, c.w.name+", slowest delivery", promptly, func() time.Duration {
-			took := c.delivered()
-			if took > promptly {
-				c.id, c.n, c.parts = c.id+"again", c.n+2, nil
-				c.run()
-			}
-			return took
-		})
-	}
-	t.Logf("%s: %d ways, slowest delivery %s", f.name, len(cases), s.slowest(cases))
+	return cases
 }
 
 func (c *txCase) run() {
 	c.Helper()
-	c.want = map[string]bool{}
+	c.want, c.published = map[string]bool{}, map[string]time.Time{}
 	c.w.run(c)
-	c.over = time.Now()
 	c.rows()
+	ended := time.Now()
+	for _, part := range c.parts {
+		if !c.want[part] {
+			continue
+		}
+		if ended.Sub(c.published[part]) > slowCommit {
+			c.Logf("%s may wait for a poll, because its commit was slow", c.topic(part))
+			continue
+		}
+		c.awaitHandled(part)
+	}
+}
+
+func (c *txCase) awaitHandled(part string) {
+	c.Helper()
+	testwait.Eventually(c, c.topic(part)+" is handled", func() bool { return len(c.s.handled.of(c.topic(part))) > 0 })
 }
 
 func (c *txCase) topic(part string) string { return "order." + c.id + part }
@@ -138,6 +146,7 @@ func (c *txCase) order(ctx context.Context, h appTx, part string) error {
 
 func (c *txCase) publish(ctx context.Context, h appTx, part string) error {
 	c.parts = append(c.parts, part)
+	c.published[part] = time.Now()
 	return c.s.bus.Publish(ctx, h.tx, c.topic(part), harness.Order{ID: c.id + part})
 }
 
@@ -205,13 +214,12 @@ func (c *txCase) rows() {
 	}
 }
 
-// delivered waits for the messages that must be handled, and looks for others. It
-// returns how long they took at most.
-func (c *txCase) delivered() (most time.Duration) {
+// delivered waits for the messages that must be handled, and checks that no others are.
+func (c *txCase) delivered() {
 	c.Helper()
 	for _, part := range c.parts {
 		if c.want[part] {
-			timeUntil(c, c.s.bus, c.topic(part)+" is handled", promptly, func() bool { return len(c.s.handled.of(c.topic(part))) > 0 })
+			c.awaitHandled(part)
 		}
 		at := c.s.handled.of(c.topic(part))
 		switch {
@@ -219,11 +227,8 @@ func (c *txCase) delivered() (most time.Duration) {
 			c.Errorf("%s: a message of what was rolled back was handled", c.topic(part))
 		case len(at) > 1:
 			c.Errorf("%s: handled %d times", c.topic(part), len(at))
-		case len(at) == 1:
-			most = max(most, at[0].Sub(c.over))
 		}
 	}
-	return most
 }
 
 // arrivals notes when handlers got what.
@@ -245,17 +250,6 @@ func (a *arrivals) of(topic string) []time.Time {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.at[topic]
-}
-
-func (s *site) slowest(cases []*txCase) (most time.Duration) {
-	for _, c := range cases {
-		for _, part := range c.parts {
-			for _, at := range s.handled.of(c.topic(part)) {
-				most = max(most, at.Sub(c.over))
-			}
-		}
-	}
-	return most.Round(time.Millisecond)
 }
 
 // count reads beside all transactions.

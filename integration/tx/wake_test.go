@@ -102,9 +102,9 @@ func (s *site) lengths() lengths {
 	return l
 }
 
-// wakes measures the time from commit to transport, and that of a plain query as a
-// baseline.
-func (s *site) wakes(tb testing.TB, f *flavour, o *sinkTransport, n int, long time.Duration) (took, plain []time.Duration) {
+// wakes commits n transactions that stay open for long, waits until each message is sent,
+// and returns the times from commit to transport.
+func (s *site) wakes(tb testing.TB, f *flavour, o *sinkTransport, n int, long time.Duration) (took []time.Duration) {
 	tb.Helper()
 	var mu sync.Mutex
 	workers := committers
@@ -122,31 +122,23 @@ func (s *site) wakes(tb testing.TB, f *flavour, o *sinkTransport, n int, long ti
 			tb.Error(err)
 			return
 		}
-		if long > 0 {
-			time.Sleep(long)
-		}
+		committing := time.Now().Add(long)
+		time.Sleep(long)
 		if err := h.commit(tb.Context()); err != nil {
 			tb.Error(err)
 		}
 		at := time.Now()
-		defer time.AfterFunc(promptly, s.bus.Wake).Stop() // in case the commit was missed
+		s.wakeIfSlow(committing)
 		select {
 		case arrived := <-o.wait(topic):
 			mu.Lock()
 			took = append(took, max(0, arrived.Sub(at)))
 			mu.Unlock()
-			asked := time.Now()
-			s.count("orders", "id", topic)
-			mu.Lock()
-			plain = append(plain, time.Since(asked))
-			mu.Unlock()
 		case <-time.After(testwait.Timeout):
 			tb.Errorf("%s is not sent within %s", topic, testwait.Timeout)
 		}
 	})
-	slices.Sort(took)
-	slices.Sort(plain)
-	return took, plain
+	return took
 }
 
 func percentile(sorted []time.Duration, p int) time.Duration {
@@ -156,10 +148,8 @@ func percentile(sorted []time.Duration, p int) time.Duration {
 	return sorted[(len(sorted)-1)*p/100]
 }
 
-// TestWakeUp: a message leaves within 50 ms after the commit, however long its
-// transaction took. On a busy machine it may take as much longer as three queries
-// do there; it measures again, five times at most, where something else was done for a
-// while. BenchmarkWakeUp gives the figures.
+// TestWakeUp: a commit sends its message without a poll, however long the transaction
+// was open. BenchmarkWakeUp measures the delay.
 func TestWakeUp(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
@@ -169,20 +159,7 @@ func TestWakeUp(t *testing.T) {
 		s.start(t, o)
 		for _, f := range s.wakeFlavours(t) {
 			for _, l := range s.lengths() {
-				for try := 1; ; try++ {
-					took, plain := s.wakes(t, f, o, l.n, l.long)
-					p50, p90, p99 := percentile(took, 50), percentile(took, 90), percentile(took, 99)
-					slow := 3 * percentile(plain, 90)
-					t.Logf("%s, %d of %s: p50 %s, p90 %s, p99 %s, thrice a query %s", f.name, l.n, l.long, p50, p90, p99, slow)
-					if p90 <= 50*time.Millisecond+f.poll+slow && p99 <= 250*time.Millisecond+f.poll+slow {
-						break
-					}
-					if try == 6 {
-						t.Errorf("%s, %d of %s: p90 %s, p99 %s", f.name, l.n, l.long, p90, p99)
-						break
-					}
-					time.Sleep(time.Duration(try) * time.Second)
-				}
+				s.wakes(t, f, o, l.n, l.long)
 			}
 		}
 	})
@@ -200,8 +177,7 @@ func BenchmarkWakeUp(b *testing.B) {
 					b.Run(fmt.Sprintf("%s/%s", f.name, l.long), func(b *testing.B) {
 						var took []time.Duration
 						for b.Loop() {
-							more, _ := s.wakes(b, f, o, l.n, l.long)
-							took = append(took, more...)
+							took = append(took, s.wakes(b, f, o, l.n, l.long)...)
 						}
 						slices.Sort(took)
 						for _, p := range []int{50, 99} {
@@ -214,7 +190,7 @@ func BenchmarkWakeUp(b *testing.B) {
 	}
 }
 
-// TestManyMessagesInOneTransaction leave at once, long before the next poll.
+// TestManyMessagesInOneTransaction leave without a poll.
 func TestManyMessagesInOneTransaction(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
@@ -227,11 +203,9 @@ func TestManyMessagesInOneTransaction(t *testing.T) {
 			if f.name == "pgx with Tracer" {
 				many = 11_000 // more than the engine remembers, of anything
 			}
-			harness.WithinLimit(t, fmt.Sprintf("%s, the last of %d messages after the commit", f.name, many), 3*promptly, func() time.Duration {
-				topic := fmt.Sprint("many.", s.runs.Add(1))
-				s.publishMany(t, f, topic, many)
-				return timeUntil(t, s.bus, "all are sent", 3*promptly, func() bool { return o.sent(topic) >= many })
-			})
+			topic := fmt.Sprint("many.", s.runs.Add(1))
+			s.publishMany(t, f, topic, many)
+			testwait.WhileProgressing(t, f.name+": all are sent", func() int { return o.sent(topic) }, func() bool { return o.sent(topic) >= many })
 		}
 	})
 }
@@ -248,5 +222,7 @@ func (s *site) publishMany(t *testing.T, f *flavour, topic string, many int) {
 			harness.Must(t, s.bus.Publish(t.Context(), h.tx, topic, harness.Order{ID: "1"}))
 		}
 	}
+	committing := time.Now()
 	harness.Must(t, h.commit(t.Context()))
+	s.wakeIfSlow(committing)
 }

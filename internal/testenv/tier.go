@@ -5,11 +5,14 @@ import (
 	"fmt"
 	"os"
 	"testing"
+	"time"
 )
 
 const (
 	// FullVariable is 1 when the full tier runs.
 	FullVariable = "GOCAP_FULL"
+	// TimedVariable is 1 when the timed tests run.
+	TimedVariable = "GOCAP_TIMED"
 	// MissingVariable lists, separated by commas, the shared servers that could not be
 	// provided.
 	MissingVariable = "GOCAP_MISSING"
@@ -35,6 +38,25 @@ func Full(tb testing.TB) {
 	tb.Helper()
 	if !IsFull() {
 		tb.Skip("part of ./test.sh -full")
+	}
+}
+
+// Timed skips the test unless the timed tests run. These alone may put an upper bound on
+// real elapsed time. The full tier runs them last and one at a time, so they are named
+// TestTimed… and do not call Parallel.
+func Timed(tb testing.TB) {
+	tb.Helper()
+	if os.Getenv(TimedVariable) != "1" {
+		tb.Skip("part of the timed tests of ./test.sh -full")
+	}
+}
+
+// WantWithin logs a measurement of a Timed test, and fails the test if it exceeds limit.
+func WantWithin(tb testing.TB, what string, took, limit time.Duration) {
+	tb.Helper()
+	tb.Logf("%s took %s", what, took.Round(time.Millisecond))
+	if took > limit {
+		tb.Errorf("%s took longer than %s", what, limit)
 	}
 }
 

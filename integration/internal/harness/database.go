@@ -129,7 +129,7 @@ func NewPostgres(tb testing.TB) string {
 // ExecPostgres runs SQL on a new connection. It also works during cleanup.
 func ExecPostgres(tb testing.TB, dsn, text string) {
 	tb.Helper()
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(tb.Context()), 30*time.Second)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(tb.Context()), testwait.Timeout)
 	defer cancel()
 	conn, err := pgx.Connect(ctx, dsn)
 	Must(tb, err)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/transport/rabbitmq"
 )
 
@@ -89,7 +90,7 @@ func (r *Rabbit) dial(network, addr string) (net.Conn, error) {
 	if r.away {
 		return nil, errors.New("connection refused")
 	}
-	c, err := net.DialTimeout(network, addr, 5*time.Second)
+	c, err := net.DialTimeout(network, addr, testwait.Timeout)
 	if err != nil {
 		return nil, err
 	}

@@ -10,24 +10,6 @@ import (
 	"github.com/capbus/gocap/internal/testwait"
 )
 
-// WithinLimit checks that measure returns at most limit. It tries up to five times,
-// because the machine may be busy.
-func WithinLimit(tb testing.TB, what string, limit time.Duration, measure func() time.Duration) {
-	tb.Helper()
-	for try := 1; ; try++ {
-		took := measure()
-		tb.Logf("%s: %s", what, took)
-		if took <= limit {
-			return
-		}
-		if try == 5 {
-			tb.Errorf("%s: %s, want at most %s", what, took, limit)
-			return
-		}
-		time.Sleep(time.Duration(try) * 2 * time.Second)
-	}
-}
-
 // PendingRowsSQL counts the outbox and inbox rows that still need work.
 const PendingRowsSQL = "SELECT (SELECT count(*) FROM cap_published WHERE due_at IS NOT NULL) + (SELECT count(*) FROM cap_received WHERE due_at IS NOT NULL)"
 
