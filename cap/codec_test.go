@@ -66,14 +66,14 @@ func TestARawMessageIsTheBodyByteForByte(t *testing.T) {
 	})
 }
 
-// A body that does not decode fails for good, stays as it came, and is handled
-// when it is requeued after the handler was mended.
+// A body that does not decode fails permanently, stays as it came, and is handled
+// when it is requeued after the handler was fixed.
 func TestABodyThatDoesNotDecodeCanBeRequeuedAfterTheFix(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const body = `{"id": "seven", "new": true}`
-		var told []cap.FailedInfo
-		old := newRig(t, cap.Options{FailedThresholdCallback: func(_ context.Context, info cap.FailedInfo) { told = append(told, info) }},
+		var failures []cap.FailedInfo
+		old := newRig(t, cap.Options{FailedThresholdCallback: func(_ context.Context, info cap.FailedInfo) { failures = append(failures, info) }},
 			subscribe.To("t", func(context.Context, ProductDeleted) error { t.Error("it was handled"); return nil }))
 		if err := old.Start(t.Context()); err != nil {
 			t.Fatal(err)
@@ -86,17 +86,17 @@ func TestABodyThatDoesNotDecodeCanBeRequeuedAfterTheFix(t *testing.T) {
 		if !row.Final || row.Status != storage.Failed || row.Retries != 1 || string(row.Body) != body {
 			t.Errorf("row: final %t, %v, %d attempts, body %s", row.Final, row.Status, row.Retries, row.Body)
 		}
-		if len(told) != 1 || string(told[0].Message.Body) != body || strings.Contains(told[0].LastError, "seven") {
-			t.Errorf("told %+v, want it once, with its body, which the error does not quote", told)
+		if len(failures) != 1 || string(failures[0].Message.Body) != body || strings.Contains(failures[0].LastError, "seven") {
+			t.Errorf("callbacks %+v, want one, with its body, which the error does not quote", failures)
 		}
 		if err := old.Stop(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 		j := newJournal()
-		mended := old.again(t, cap.Options{}, subscribe.To("t", func(ctx context.Context, v struct{ ID json.RawMessage }) error {
+		fixed := old.again(t, cap.Options{}, subscribe.To("t", func(ctx context.Context, v struct{ ID json.RawMessage }) error {
 			return j.handler(ctx, string(v.ID))
 		})).start(t)
-		o := mended.operates(t)
+		o := fixed.operates(t)
 		done(t, 1)(o.Requeue(t.Context(), operator.Received, only(t, o, operator.Received, operator.Failed).ID))
 		elapse(time.Second)
 		if got := j.all(); !slices.Equal(got, []string{`"seven"`}) {

@@ -12,7 +12,7 @@ import (
 	"github.com/capbus/gocap/subscribe"
 )
 
-// arrivals tells when, since it was made, each payload was handled.
+// arrivals records when, since it was made, each payload was handled.
 func arrivals(t *testing.T, opts cap.Options) (*rig, *journal, func() []time.Duration) {
 	t.Helper()
 	begun, j := time.Now(), newJournal()

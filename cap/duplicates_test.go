@@ -18,7 +18,7 @@ import (
 // A message that comes a hundred times is one row and one run in each group, for
 // as long as the row is there: when it has expired and is deleted, the message is
 // new again.
-func TestARepeatedMessageIsNewWhenItsRowHasExpired(t *testing.T) {
+func TestDuplicateIsHandledAgainAfterItsRowExpires(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		j := newJournal()

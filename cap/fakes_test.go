@@ -29,9 +29,9 @@ func (e elsewhere) Traits() transport.Traits {
 	return t
 }
 
-// deaf is a transport whose Send never returns for a topic, whatever its context
+// hangingSender is a transport whose Send never returns for a topic, whatever its context
 // says, until release is closed.
-type deaf struct {
+type hangingSender struct {
 	*memqueue.Queue
 
 	topic   string // "": every topic
@@ -39,7 +39,7 @@ type deaf struct {
 	hung    atomic.Int32
 }
 
-func (d *deaf) Send(ctx context.Context, msgs []*transport.Message) []error {
+func (d *hangingSender) Send(ctx context.Context, msgs []*transport.Message) []error {
 	if d.topic == "" || msgs[0].Topic == d.topic {
 		d.hung.Add(1)
 		<-d.release

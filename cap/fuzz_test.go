@@ -63,8 +63,8 @@ func FuzzPublish(f *testing.F) {
 // headersFit is Options.MaxHeaderBytes less what the framework's own take.
 const headersFit = 64<<10 - 1200
 
-func fits(s string, most int) bool {
-	return s != "" && len(s) <= most && utf8.ValidString(s) && !strings.Contains(s, "\x00")
+func fits(s string, limit int) bool {
+	return s != "" && len(s) <= limit && utf8.ValidString(s) && !strings.Contains(s, "\x00")
 }
 
 func ours(name string) bool {

@@ -53,7 +53,7 @@ func TestWhatIsMissingOrGivenTwiceIsNamed(t *testing.T) {
 			[]string{"Options.Transport: is required", transportSays, "cap.ProvideTransport("},
 			[]string{"Options.Storage"},
 		},
-		"a storage that needs what nobody provides": {
+		"a storage with a missing dependency": {
 			[]fx.Option{fx.Provide(func(string) storage.Storage { return newStore() }), as[transport.Transport](newQueue)},
 			[]string{storageSays, "missing dependency"},
 			nil,
@@ -126,7 +126,7 @@ func TestOneValueInBothPlaces(t *testing.T) {
 			}, cap.Module),
 		fx.Populate(&bus, &store))
 	app.RequireStart()
-	if err := bus.Publish(t.Context(), cap.NoTx, "nobody", 1); err != nil {
+	if err := bus.Publish(t.Context(), cap.NoTx, "unrouted", 1); err != nil {
 		t.Fatal(err)
 	}
 	app.RequireStop()
@@ -146,7 +146,7 @@ func TestOptionsAlone(t *testing.T) {
 	app := fxtest.New(t, supply(cap.Options{Storage: store, Transport: newQueue(), Logger: quietLogger()}),
 		fx.Provide(cap.Module), fx.Populate(&bus))
 	app.RequireStart()
-	if err := bus.Publish(t.Context(), cap.NoTx, "nobody", 1); err != nil {
+	if err := bus.Publish(t.Context(), cap.NoTx, "unrouted", 1); err != nil {
 		t.Fatal(err)
 	}
 	app.RequireStop()

@@ -108,9 +108,9 @@ func started(app *fx.App) error {
 	return app.Start(ctx)
 }
 
-// TestABusThatDoesNotStartIsNotTheDefault: nobody would stop it, and package
+// TestABusThatDoesNotStartIsNotTheDefault: nothing would stop it, and package
 // functions would go on to use it.
-func TestABusThatDoesNotStartIsNotTheDefault(t *testing.T) { //nolint:paralleltest // it looks at the default bus
+func TestABusThatDoesNotStartIsNotTheDefault(t *testing.T) { //nolint:paralleltest // it reads the default bus
 	if b := cap.Default(); b != nil {
 		t.Fatalf("there is a default bus already: %p", b)
 	}
@@ -130,9 +130,9 @@ func TestABusThatDoesNotStartIsNotTheDefault(t *testing.T) { //nolint:parallelte
 	}
 }
 
-// TestTimeIsUpInALaterHook: fx then calls no OnStop of anybody. Who goes on all
+// TestStartTimesOutInALaterHook: fx then calls no OnStop of anybody. Who goes on all
 // the same, instead of ending the process as App.Run does, stops the bus.
-func TestTimeIsUpInALaterHook(t *testing.T) {
+func TestStartTimesOutInALaterHook(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var bus *cap.Bus

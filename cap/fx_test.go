@@ -100,14 +100,14 @@ func TestTheBusOutlivesTheStartContextOfFx(t *testing.T) {
 	})
 }
 
-func TestNothingStartsWhenNobodyAsks(t *testing.T) {
+func TestUnusedModuleDoesNotStart(t *testing.T) {
 	t.Parallel()
 	made := false
 	app := fxtest.New(t, options(), fx.Supply(quietLogger()), fx.Provide(cap.Module,
 		func() storage.Storage { made = true; return memstore.New(memstore.Config{}) }))
 	app.RequireStart().RequireStop()
 	if made {
-		t.Error("Module ran though nobody asked for the bus")
+		t.Error("Module ran though nothing depends on the bus")
 	}
 }
 

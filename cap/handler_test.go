@@ -64,7 +64,7 @@ func TestPublishInAHandlerCommitsWithItsSuccess(t *testing.T) {
 
 // A handler whose instance has lost its lease: whoever has the row does it all,
 // and nothing of the first run stays.
-func TestNothingOfALostRunStays(t *testing.T) {
+func TestAttemptThatLostItsRowIsRolledBack(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		j, runs := newJournal(), newJournal()
@@ -204,7 +204,7 @@ func TestTheTransactionOfTheStartIsNotThatOfHandlers(t *testing.T) {
 	})
 }
 
-func TestInfoTellsTheHandlerWhatItHas(t *testing.T) {
+func TestInfoDescribesTheMessage(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var infos []cap.Info

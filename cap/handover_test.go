@@ -34,13 +34,13 @@ func TestPublishDoesNotNeedTheBroker(t *testing.T) {
 			r.queue.Disconnect()
 			for i := range 5 {
 				if err := r.Publish(t.Context(), cap.NoTx, "t", fmt.Sprint(round, i)); err != nil {
-					t.Fatalf("Publish while the broker is away: %v", err)
+					t.Fatalf("Publish while the broker is unavailable: %v", err)
 				}
 				elapse(time.Second)
 			}
 			elapse(10 * time.Minute) // longer than all attempts together
 			if got := len(j.all()); got != round*5 {
-				t.Fatalf("%d handled while the broker is away, want %d", got, round*5)
+				t.Fatalf("%d handled while the broker is unavailable, want %d", got, round*5)
 			}
 			r.queue.Reconnect()
 			elapse(5 * time.Second)
@@ -56,7 +56,7 @@ func TestPublishDoesNotNeedTheBroker(t *testing.T) {
 	})
 }
 
-func TestABrokerThatIsAwayDoesNotFailTheStart(t *testing.T) {
+func TestUnavailableBrokerDoesNotFailStart(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		j := newJournal()
@@ -208,7 +208,7 @@ func TestWakeFindsWhatTheBusDoesNotSee(t *testing.T) {
 
 // Nothing may be sent before all groups of the bus are there: it would reach the
 // one and miss the other.
-func TestEveryGroupGetsWhatWasPublishedWhileTheBrokerWasAway(t *testing.T) {
+func TestEveryGroupGetsMessagesPublishedDuringBrokerOutage(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var subs []subscribe.Subscription

@@ -37,7 +37,7 @@ func wantHealth(t *testing.T, when string, h gocap.Health, ok, alive, ready bool
 	}
 }
 
-func TestHealthThroughALife(t *testing.T) {
+func TestHealthFromStartToStop(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		j := newJournal()
@@ -68,7 +68,7 @@ func TestHealthOfABusThatOnlyPublishes(t *testing.T) {
 	})
 }
 
-func TestABrokerThatIsAwayIsSeenInHealth(t *testing.T) {
+func TestHealthReportsUnavailableBroker(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		r := running(t, cap.Options{}, subscribe.To("t", func(context.Context, string) error { return nil }))
@@ -79,7 +79,7 @@ func TestABrokerThatIsAwayIsSeenInHealth(t *testing.T) {
 		publishAll(t, r, "t", "m")
 		elapse(5 * time.Second)
 		h := r.Health(t.Context())
-		wantHealth(t, "broker away", h, false, true, true, "group test receives nothing since", "the broker has been unavailable since", "transport: ")
+		wantHealth(t, "broker unavailable", h, false, true, true, "group test receives nothing since", "the broker has been unavailable since", "transport: ")
 		if g := h.Groups[0]; g.Failing.Sub(begun) > time.Second || g.LastError == "" || h.BrokerAway.Before(begun) || h.Unsent.Overdue < 5*time.Second || h.Unsent.Age < 5*time.Second {
 			t.Errorf("%+v", h)
 		}
@@ -93,8 +93,8 @@ func TestABrokerThatIsAwayIsSeenInHealth(t *testing.T) {
 	})
 }
 
-// TestTopicsThatNoQueueTakesAreNoted, until one does, or their messages are gone.
-func TestTopicsThatNoQueueTakesAreNoted(t *testing.T) {
+// TestHealthNotesUnroutableTopics, until a queue takes them, or their messages are gone.
+func TestHealthNotesUnroutableTopics(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		queue := memqueue.New(memqueue.Config{})
@@ -105,7 +105,7 @@ func TestTopicsThatNoQueueTakesAreNoted(t *testing.T) {
 		for _, wait := range []time.Duration{time.Second, 10 * time.Minute} {
 			elapse(wait)
 			h := r.Health(t.Context())
-			wantHealth(t, "nobody takes two topics", h, true, true, true)
+			wantHealth(t, "two topics are unroutable", h, true, true, true)
 			if !slices.Equal(h.Untaken, []string{"late", "never"}) || len(h.Notes) != 2 || !strings.Contains(h.Notes[0], "late") {
 				t.Errorf("after %s: %q, notes %q", wait, h.Untaken, h.Notes)
 			}
@@ -117,13 +117,13 @@ func TestTopicsThatNoQueueTakesAreNoted(t *testing.T) {
 		}
 		elapse(time.Hour)
 		if h := r.Health(t.Context()); len(h.Untaken) != 0 || len(h.Notes) != 1 || !anyHas(h.Notes, "1 published", "failed permanently", "topic never") {
-			t.Errorf("when never has failed for good: %q, notes %q", h.Untaken, h.Notes)
+			t.Errorf("when never has failed permanently: %q, notes %q", h.Untaken, h.Notes)
 		}
 	})
 }
 
 // TestAGroupThatWasRenamedIsNoted: a new name of the program is one of its default group,
-// and what the old one had would wait for ever without a word.
+// and what the old one had would wait forever without a word.
 func TestAGroupThatWasRenamedIsNoted(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -146,7 +146,7 @@ func TestAGroupThatWasRenamedIsNoted(t *testing.T) {
 	})
 }
 
-func TestHealthTellsWhatRunsAndWaits(t *testing.T) {
+func TestHealthReportsRunningAndWaitingMessages(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		release := make(chan struct{})
@@ -167,7 +167,7 @@ func TestHealthTellsWhatRunsAndWaits(t *testing.T) {
 			t.Errorf("groups %+v", h.Groups)
 		}
 		if h.Handling.InHand != 2 { // the others wait in the table, for any instance
-			t.Errorf("%d in hand, want 2", h.Handling.InHand)
+			t.Errorf("%d in flight, want 2", h.Handling.InHand)
 		}
 		text, err := json.Marshal(h)
 		mustDo(t, err)

@@ -39,8 +39,8 @@ func (c *callCounter) reset() map[storage.Box]map[string]int {
 	return calls
 }
 
-// TestAnIdleBusAsksOnceAPollInterval: each table, whatever the bus is there for.
-func TestAnIdleBusAsksOnceAPollInterval(t *testing.T) {
+// TestIdleBusQueriesOncePerPollInterval: each table, whatever the bus is there for.
+func TestIdleBusQueriesOncePerPollInterval(t *testing.T) {
 	t.Parallel()
 	for name, opts := range map[string]cap.Options{"plain": {}, "locked": {UseStorageLock: true}} {
 		t.Run(name, func(t *testing.T) {
@@ -78,25 +78,25 @@ func TestAnIdleBusAsksOnceAPollInterval(t *testing.T) {
 	}
 }
 
-// TestAnIdleBusFindsWhatNobodyTellsItOf: rows of a program that only publishes,
+// TestIdleBusFindsUnannouncedRows: rows of a program that only publishes,
 // and of an instance that has died.
-func TestAnIdleBusFindsWhatNobodyTellsItOf(t *testing.T) {
+func TestIdleBusFindsUnannouncedRows(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		row    func(rec *storage.Record)
 		within time.Duration
 	}{
-		"nobody's":             {func(*storage.Record) {}, time.Second},
-		"nobody's, with a key": {func(rec *storage.Record) { rec.Key = "k" }, time.Second},
-		"nobody's, delayed":    {func(rec *storage.Record) { rec.Delay = 700 * time.Millisecond }, 1700 * time.Millisecond},
-		"of one that dies":     {func(rec *storage.Record) { rec.Owner = 1 }, 17 * time.Second},
+		"unowned":             {func(*storage.Record) {}, time.Second},
+		"unowned, with a key": {func(rec *storage.Record) { rec.Key = "k" }, time.Second},
+		"unowned, delayed":    {func(rec *storage.Record) { rec.Delay = 700 * time.Millisecond }, 1700 * time.Millisecond},
+		"of one that dies":    {func(rec *storage.Record) { rec.Owner = 1 }, 17 * time.Second},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				j := newJournal()
 				r := running(t, cap.Options{}, subscribe.To("t", j.handler))
-				for i := range 20 { // at any moment between two glances
+				for i := range 20 { // at any moment between two pending-work checks
 					elapse(10*time.Second + time.Duration(i)*61*time.Millisecond)
 					rec := outboxRecord("t", `"x"`)
 					c.row(rec)
@@ -118,9 +118,9 @@ func TestAnIdleBusFindsWhatNobodyTellsItOf(t *testing.T) {
 	}
 }
 
-// TestAnIdleBusAdoptsWhatMatchedNothing: an unmatched row is split within a third
+// TestIdleBusMatchesUnmatchedRows: an unmatched row is split within a third
 // of a FallbackWindow, and a PollInterval.
-func TestAnIdleBusAdoptsWhatMatchedNothing(t *testing.T) {
+func TestIdleBusMatchesUnmatchedRows(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		j := newJournal()

@@ -61,10 +61,10 @@ func TestSlowGroupHoldsUpNoOther(t *testing.T) {
 	}
 }
 
-// TestOwedCallbacksHoldUpNoRetry: far more messages fail for good than callbacks can
+// TestPendingCallbacksDelayNoRetry: far more messages fail permanently than callbacks can
 // be made for, and wait, due, in the table; another one of the same subscription has
 // its next attempt in time all the same.
-func TestOwedCallbacksHoldUpNoRetry(t *testing.T) {
+func TestPendingCallbacksDelayNoRetry(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var again time.Time

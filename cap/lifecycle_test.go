@@ -54,7 +54,7 @@ func TestStartOfARunningBusIsErrStarted(t *testing.T) {
 	}
 }
 
-func TestStopOfABusThatDoesNotRunIsNothing(t *testing.T) {
+func TestStopOfAStoppedBusDoesNothing(t *testing.T) {
 	t.Parallel()
 	r := newRig(t, cap.Options{})
 	ended, cancel := context.WithCancel(t.Context())
@@ -76,7 +76,7 @@ func TestStopOfABusThatDoesNotRunIsNothing(t *testing.T) {
 	all.Wait()
 }
 
-func TestAllStopsReturnWhenItIsOver(t *testing.T) {
+func TestConcurrentStopsReturnAfterShutdown(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		started, over := make(chan struct{}), false
@@ -166,17 +166,17 @@ func TestAFailedStartLeavesTheBusAsItWas(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		j := newJournal()
-		away := errors.New("database away")
+		errDown := errors.New("database unavailable")
 		reg := &subscribe.Registry{}
 		f := &faults{}
 		r := newRig(t, cap.Options{Storage: f.wrap(newStore()), Registry: reg}, subscribe.To("t", j.handler))
-		f.set(away, "Check")
-		if err := r.Start(t.Context()); !errors.Is(err, away) || !strings.HasPrefix(err.Error(), "cap: start: storage: ") {
+		f.set(errDown, "Check")
+		if err := r.Start(t.Context()); !errors.Is(err, errDown) || !strings.HasPrefix(err.Error(), "cap: start: storage: ") {
 			t.Errorf("Start: %v, want that of the storage", err)
 		}
 		f.clear()
-		f.set(away, joinInbox)
-		if err := r.Start(t.Context()); !errors.Is(err, away) {
+		f.set(errDown, joinInbox)
+		if err := r.Start(t.Context()); !errors.Is(err, errDown) {
 			t.Errorf("Start: %v, want that of the storage", err)
 		}
 		f.clear()
@@ -199,7 +199,7 @@ func TestAFailedStartLeavesTheBusAsItWas(t *testing.T) {
 	})
 }
 
-func TestAStartThatIsCutLeavesNoLivingInstance(t *testing.T) {
+func TestCancelledStartLeavesNoLiveInstance(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())

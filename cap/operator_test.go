@@ -50,7 +50,7 @@ func done(t *testing.T, n int) func(r operator.Result, err error) {
 	}
 }
 
-// TestFailedMessagesAreKeptAndRequeued is the usual way to look after failures:
+// TestFailedMessagesAreKeptAndRequeued is the usual way to deal with failures:
 // after three attempts a message is final, the callback keeps it under its id,
 // and somebody requeues what was kept.
 func TestFailedMessagesAreKeptAndRequeued(t *testing.T) {
@@ -162,7 +162,7 @@ func TestARequeueOfEveryState(t *testing.T) {
 		late := cap.NewID()
 		for _, err := range []error{
 			r.Publish(t.Context(), cap.NoTx, "fast", "again"),
-			r.Publish(t.Context(), cap.NoTx, "slow", "in hand"),
+			r.Publish(t.Context(), cap.NoTx, "slow", "in flight"),
 			r.Publish(t.Context(), cap.NoTx, "fast", "late", cap.WithDelay(time.Hour), cap.WithID(late)),
 		} {
 			if err != nil {
@@ -172,16 +172,16 @@ func TestARequeueOfEveryState(t *testing.T) {
 		elapse(time.Minute)
 		held := only(t, o, operator.Received, operator.Scheduled)
 		if res, err := o.Requeue(t.Context(), operator.Received, held.ID); err != nil || !errors.Is(res.Err(), operator.ErrInWork) {
-			t.Errorf("requeue of a message in hand: %v, %v; want in work", res.Err(), err)
+			t.Errorf("requeue of a message in flight: %v, %v; want in flight", res.Err(), err)
 		}
 		if !held.OwnerLiving || held.Topic != "slow" {
-			t.Errorf("in hand: %+v", held)
+			t.Errorf("in flight: %+v", held)
 		}
 		close(release)
 		done(t, 1)(o.Requeue(t.Context(), operator.Received, only(t, o, operator.Received, operator.Succeeded).ID))
 		done(t, 1)(o.Requeue(t.Context(), operator.Published, late))
 		elapse(time.Minute)
-		if got := j.sorted(); !slices.Equal(got, []string{"again", "again", "in hand", "late"}) {
+		if got := j.sorted(); !slices.Equal(got, []string{"again", "again", "in flight", "late"}) {
 			t.Errorf("handled %v", got)
 		}
 		if m, err := o.Read(t.Context(), operator.Published, late); err != nil || m.State != operator.Succeeded || m.Attempts != 0 {
@@ -270,7 +270,7 @@ func messageIDs(n int) []string {
 	return list
 }
 
-func TestCancelSaysWhyNot(t *testing.T) {
+func TestCancelExplainsRefusal(t *testing.T) {
 	t.Parallel()
 	r, id := newRig(t, cap.Options{}), cap.NewID()
 	for want, id := range map[error]string{operator.ErrNotFound: cap.NewID(), operator.ErrInvalid: "x"} {

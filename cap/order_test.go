@@ -106,7 +106,7 @@ func TestKeysAreHandledInOrderThroughFailures(t *testing.T) {
 }
 
 // TestAKeyThatWaitsHoldsUpNoOther, neither in the outbox nor in the inbox, and
-// goes on when its first message has failed for good.
+// goes on when its first message has failed permanently.
 func TestAKeyThatWaitsHoldsUpNoOther(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -134,7 +134,7 @@ func TestAKeyThatWaitsHoldsUpNoOther(t *testing.T) {
 		}
 		elapse(90 * time.Minute) // three tries at once, and one more in an hour
 		if got := j.all(); len(got) != 55 || got[6] != "blocked2" || got[54] != "blocked50" {
-			t.Errorf("after the first has failed for good: %v", got)
+			t.Errorf("after the first has failed permanently: %v", got)
 		}
 	})
 }
@@ -216,7 +216,7 @@ func TestOrderOverInstances(t *testing.T) {
 	})
 }
 
-// TestKeyedMessagesAreSentAtOnce: without waiting for the next look.
+// TestKeyedMessagesAreSentAtOnce: without waiting for the next poll.
 func TestKeyedMessagesAreSentAtOnce(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -225,7 +225,7 @@ func TestKeyedMessagesAreSentAtOnce(t *testing.T) {
 			j.add("x")
 			return nil
 		}, subscribe.Ordered()))
-		elapse(29 * time.Second) // the next looks are 13 s away
+		elapse(29 * time.Second) // the next polls are in 13 s
 		for n := 1; n <= 20; n++ {
 			r.say(t, "t", turn{"k", n})
 		}
@@ -236,9 +236,9 @@ func TestKeyedMessagesAreSentAtOnce(t *testing.T) {
 	})
 }
 
-// TestASuccessInTheInboxTransactionLetsTheNextOfItsKeyGo at once, as any other
+// TestTransactionalSuccessUnblocksItsKey at once, as any other
 // success does.
-func TestASuccessInTheInboxTransactionLetsTheNextOfItsKeyGo(t *testing.T) {
+func TestTransactionalSuccessUnblocksItsKey(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		j := newJournal()
@@ -247,7 +247,7 @@ func TestASuccessInTheInboxTransactionLetsTheNextOfItsKeyGo(t *testing.T) {
 			j.add("x")
 			return err
 		}, subscribe.Ordered()))
-		elapse(29 * time.Second) // the next looks are 13 s away
+		elapse(29 * time.Second) // the next polls are in 13 s
 		for n := 1; n <= 20; n++ {
 			r.say(t, "t", turn{"k", n})
 		}
@@ -310,7 +310,7 @@ func TestWhatWithKeyRefuses(t *testing.T) {
 	}
 }
 
-func TestOrderedNeedsATransportThatCan(t *testing.T) {
+func TestOrderedRequiresTransportSupport(t *testing.T) {
 	t.Parallel()
 	r := newRig(t, cap.Options{Transport: limited{memqueue.New(memqueue.Config{})}}, subscribe.To("t", func(context.Context, int) error { return nil }, subscribe.Ordered()))
 	if err := r.Start(t.Context()); err == nil || !strings.Contains(err.Error(), "Ordered needs a queue") {

@@ -13,7 +13,7 @@ import (
 	"github.com/capbus/gocap/subscribe"
 )
 
-// What was done while the database was away, for longer than a lease, is not done
+// What was done while the database was unavailable, for longer than a lease, is not done
 // again when it is back: its outcomes are kept until they can be stored.
 func TestAnOutageOfTheDatabaseRepeatsNoRun(t *testing.T) {
 	t.Parallel()

@@ -53,7 +53,7 @@ func TestAPausedGroupStartsNothing(t *testing.T) {
 		mustDo(t, r.Pause("slow"))
 		synctest.Wait()
 		if h := r.Health(t.Context()); h.Handling.InHand != 1 {
-			t.Errorf("%d in hand, want the one that runs", h.Handling.InHand)
+			t.Errorf("%d in flight, want the one that runs", h.Handling.InHand)
 		}
 		elapse(time.Hour)
 		if got := slow.all(); len(got) != 3 {
@@ -76,8 +76,8 @@ func TestAPausedGroupStartsNothing(t *testing.T) {
 	})
 }
 
-// TestAPauseIsOneInstancesOwn, and outlives what happens to the broker.
-func TestAPauseIsOneInstancesOwn(t *testing.T) {
+// TestPauseAffectsOneInstance, and outlives what happens to the broker.
+func TestPauseAffectsOneInstance(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		a, b := newJournal(), newJournal()
@@ -97,7 +97,7 @@ func TestAPauseIsOneInstancesOwn(t *testing.T) {
 			t.Errorf("the paused one handled %d, the other %d; want 0 and 30", len(a.all()), len(b.all()))
 		}
 		mustDo(t, ra.Resume("test"))
-		elapse(time.Second) // in process, a group that nobody receives takes nothing
+		elapse(time.Second) // in process, a group without a receiver takes nothing
 		mustDo(t, rb.Pause("test"))
 		synctest.Wait() // until its receiver has ended: what comes before is its own
 		publishAll(t, ra, "t", names("m", 10)...)
@@ -152,7 +152,7 @@ func TestRowsOfAPausedGroupStayInTheTable(t *testing.T) {
 	})
 }
 
-// TestAPausedGroupTakesNoKeysOver: rows with a key that nobody owns are for those
+// TestAPausedGroupTakesNoKeysOver: unowned rows with a key are for those
 // who go on; and Resume finds its own at once.
 func TestAPausedGroupTakesNoKeysOver(t *testing.T) {
 	t.Parallel()
@@ -182,7 +182,7 @@ func TestAPausedGroupTakesNoKeysOver(t *testing.T) {
 	})
 }
 
-func TestPauseOfWhatIsNotThere(t *testing.T) {
+func TestPauseOfUnknownGroup(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		nop := func(context.Context, string) error { return nil }

@@ -22,7 +22,7 @@ import (
 type quote struct{ Cents int }
 
 // answers returns what was sent to a topic, "" for all topics; each message once,
-// though one that nobody takes is sent again.
+// though an unroutable one is sent again.
 func (r *rig) answers(topic string) (msgs []*transport.Message) {
 	seen := map[string]bool{}
 	for _, m := range r.queue.Sent() {
@@ -43,7 +43,7 @@ func (r *rig) ask(t *testing.T, topic, id string, headers map[string]string) {
 	}
 }
 
-func TestAnAnswerSaysWhatItAnswers(t *testing.T) {
+func TestReplyIdentifiesItsRequest(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		r := running(t, cap.Options{}, subscribe.Reply("quote.wanted", func(context.Context, string) (*quote, error) { return &quote{7}, nil }))
@@ -68,8 +68,8 @@ func TestAnAnswerSaysWhatItAnswers(t *testing.T) {
 	})
 }
 
-// TestOneAnswerForEachSuccess, whatever it is, and none for a failure.
-func TestOneAnswerForEachSuccess(t *testing.T) {
+// TestOneReplyForEachSuccess, whatever it is, and none for a failure.
+func TestOneReplyForEachSuccess(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		fails := func(err error) func(ctx context.Context, _ string) (any, error) {
@@ -161,9 +161,9 @@ func uncertainCommits() faultstore.Hooks {
 	}}
 }
 
-// TestAnswerAndSuccessAreOne, whether the handler has asked for the transaction
+// TestReplyAndSuccessAreAtomic, whether the handler has asked for the transaction
 // or not.
-func TestAnswerAndSuccessAreOne(t *testing.T) {
+func TestReplyAndSuccessAreAtomic(t *testing.T) {
 	t.Parallel()
 	for _, asks := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {
@@ -187,9 +187,9 @@ func TestAnswerAndSuccessAreOne(t *testing.T) {
 	}
 }
 
-// TestAnAnswerAfterTheTimeoutIsNone: the transaction that it needs is gone, and
+// TestReplyAfterTimeoutIsDiscarded: the transaction that it needs is gone, and
 // that is a failed attempt, not the database's fault.
-func TestAnAnswerAfterTheTimeoutIsNone(t *testing.T) {
+func TestReplyAfterTimeoutIsDiscarded(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		r := running(t, cap.Options{FailedRetryCount: 2}, subscribe.Reply("ask", func(context.Context, string) (int, error) {
@@ -204,8 +204,8 @@ func TestAnAnswerAfterTheTimeoutIsNone(t *testing.T) {
 	})
 }
 
-// TestAHandlerSaysWhereItsAnswerGoes, and middleware for it.
-func TestAHandlerSaysWhereItsAnswerGoes(t *testing.T) {
+// TestHandlerChoosesReplyTopic, and middleware for it.
+func TestHandlerChoosesReplyTopic(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		change := func(f func(*cap.Message, *subscribe.Answer)) subscribe.Middleware {

@@ -18,15 +18,15 @@ import (
 	"github.com/capbus/gocap/transport"
 )
 
-// TestAMessageCannotAskForEverything: what it must not have, it gets before any
+// TestReplyTopicMustBeAllowed: what it must not have, it gets before any
 // work is done.
-func TestAMessageCannotAskForEverything(t *testing.T) {
+func TestReplyTopicMustBeAllowed(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		var runs, told atomic.Int64
+		var runs, callbacks atomic.Int64
 		opts := cap.Options{
 			AllowedReplyTopics: []string{"quote.*", "exact"}, TopicNamePrefix: "shop",
-			FailedThresholdCallback: func(context.Context, cap.FailedInfo) { told.Add(1) },
+			FailedThresholdCallback: func(context.Context, cap.FailedInfo) { callbacks.Add(1) },
 		}
 		sub := subscribe.Reply("ask", func(context.Context, string) (int64, error) { return runs.Add(1), nil })
 		r := running(t, opts, sub)
@@ -34,8 +34,8 @@ func TestAMessageCannotAskForEverything(t *testing.T) {
 			r.ask(t, "shop.ask", fmt.Sprint("bad", i), map[string]string{transport.HeaderReplyTo: to})
 		}
 		elapse(time.Hour)
-		if runs.Load() != 0 || told.Load() != 7 || len(r.store.Records(storage.Outbox)) != 0 {
-			t.Errorf("%d runs, %d callbacks, outbox %v", runs.Load(), told.Load(), r.store.Records(storage.Outbox))
+		if runs.Load() != 0 || callbacks.Load() != 7 || len(r.store.Records(storage.Outbox)) != 0 {
+			t.Errorf("%d runs, %d callbacks, outbox %v", runs.Load(), callbacks.Load(), r.store.Records(storage.Outbox))
 		}
 		// Odd numbers and ids are no reason not to answer.
 		for i, seq := range []string{"-3", "many", fmt.Sprint(math.MaxInt64), "99999999999999999999", "7"} {
@@ -52,8 +52,8 @@ func TestAMessageCannotAskForEverything(t *testing.T) {
 	})
 }
 
-// TestARefusedMessageIsAnsweredAfterTheMend: the operator requeues it.
-func TestARefusedMessageIsAnsweredAfterTheMend(t *testing.T) {
+// TestRefusedMessageGetsReplyAfterFix: the operator requeues it.
+func TestRefusedMessageGetsReplyAfterFix(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		sub := subscribe.Reply("ask", func(context.Context, string) (int, error) { return 1, nil })

@@ -111,13 +111,13 @@ func TestInboxBacklogIsBounded(t *testing.T) {
 		publishNumbers(t, r, "t", 8, keys) // the workers are busy, and known to be slow
 		elapse(300 * time.Millisecond)
 		publishNumbers(t, r, "t", n-8, keys)
-		most := 0
+		peak := 0
 		for range 50 {
 			elapse(500 * time.Millisecond)
-			most = max(most, len(r.store.Records(storage.Inbox))-len(j.all()))
+			peak = max(peak, len(r.store.Records(storage.Inbox))-len(j.all()))
 		}
-		if most < limit/2 || most > limit+batch+held || len(j.all()) != n {
-			t.Errorf("up to %d messages waited with a limit of %d; %d of %d handled", most, limit, len(j.all()), n)
+		if peak < limit/2 || peak > limit+batch+held || len(j.all()) != n {
+			t.Errorf("up to %d messages waited with a limit of %d; %d of %d handled", peak, limit, len(j.all()), n)
 		}
 	})
 }

@@ -140,10 +140,10 @@ func TestStopEndsTheContextsOfHandlersAndCountsNothing(t *testing.T) {
 func TestStopReturnsInTimeWhateverAHandlerDoes(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
-		opts  cap.Options
-		ctx   func(t *testing.T) (context.Context, context.CancelFunc)
-		least time.Duration
-		most  time.Duration
+		opts    cap.Options
+		ctx     func(t *testing.T) (context.Context, context.CancelFunc)
+		atLeast time.Duration
+		atMost  time.Duration
 	}{
 		"StopTimeout": {
 			cap.Options{StopTimeout: 10 * time.Second},
@@ -196,8 +196,8 @@ func TestStopReturnsInTimeWhateverAHandlerDoes(t *testing.T) {
 				defer cancel()
 				begun := time.Now()
 				err := r.Stop(ctx)
-				if d := time.Since(begun); d < c.least || d > c.most {
-					t.Errorf("Stop took %s, want %s to %s", d, c.least, c.most)
+				if d := time.Since(begun); d < c.atLeast || d > c.atMost {
+					t.Errorf("Stop took %s, want %s to %s", d, c.atLeast, c.atMost)
 				}
 				if err == nil || !strings.Contains(err.Error(), "1 messages were in flight") || !strings.Contains(err.Error(), "did not return when its context ended") {
 					t.Errorf("Stop: %v, want what was cut", err)
@@ -207,7 +207,7 @@ func TestStopReturnsInTimeWhateverAHandlerDoes(t *testing.T) {
 				if rec := r.row(t, storage.Inbox); rec.Retries != 0 || rec.Takeovers != 0 {
 					t.Errorf("a stop counted: %d retries, %d takeovers", rec.Retries, rec.Takeovers)
 				}
-				// Nobody has settled the row: it is handled again, and found at once.
+				// The row has no outcome: it is handled again, and found at once.
 				j := newJournal()
 				r.again(t, cap.Options{}, subscribe.To("t", j.handler)).start(t)
 				elapse(2 * time.Second)
@@ -242,7 +242,7 @@ func TestStopOfAnIdleBusIsQuick(t *testing.T) {
 	})
 }
 
-func TestStopWhileTheBrokerIsAwayLeavesTheRows(t *testing.T) {
+func TestStopDuringBrokerOutageLeavesRows(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		j := newJournal()
@@ -331,7 +331,7 @@ func TestStopReceivesUntilNothingIsBeingSent(t *testing.T) {
 }
 
 // TestStopReturnsInTimeWhateverTheStorageDoes: a heartbeat that is under way, or the
-// end of the number, does not return.
+// release of the lease, does not return.
 func TestStopReturnsInTimeWhateverTheStorageDoes(t *testing.T) {
 	t.Parallel()
 	for _, before := range []time.Duration{0, 10 * time.Second} {

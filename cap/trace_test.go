@@ -89,7 +89,7 @@ func TestTraceSeesEveryStep(t *testing.T) {
 			return nil
 		}, subscribe.Group("g")))
 		ctx := context.WithValue(t.Context(), spanKey{}, "request")
-		if err := r.Publish(ctx, cap.NoTx, "order.placed", "x"); err != nil { // owned by nobody, so it is taken over
+		if err := r.Publish(ctx, cap.NoTx, "order.placed", "x"); err != nil { // unowned, so it is taken over
 			t.Fatal(err)
 		}
 		r.start(t)

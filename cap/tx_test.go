@@ -15,7 +15,7 @@ import (
 	"github.com/capbus/gocap/subscribe"
 )
 
-// inParallel runs f for every name at once.
+// inParallel runs f forevery name at once.
 func inParallel(names []string, f func(name string)) {
 	var all sync.WaitGroup
 	for _, name := range names {
@@ -47,7 +47,7 @@ func TestOnlyCommittedMessagesLeave(t *testing.T) {
 				if err := r.Publish(ctx, tx, "t", name); err != nil {
 					t.Error(err)
 				}
-				pause(2 * time.Second) // a bus that looked too early would have seen it
+				pause(2 * time.Second) // a bus that polled too early would have seen it
 				return then()
 			})
 		}

@@ -36,15 +36,15 @@ func leftBehind(t *testing.T, n int) *rig {
 	return old
 }
 
-func TestRowsOfAVersionThatIsGoneAreTold(t *testing.T) {
+func TestRowsOfUnservedVersionAreLogged(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		log := &lockedBuffer{}
 		old := leftBehind(t, 3)
 		r := old.again(t, cap.Options{Version: "v2", Logger: logTo(log), PollInterval: 10 * time.Second}).start(t)
 		elapse(time.Second)
-		const told = "rows of a version that no instance serves"
-		if s := log.String(); strings.Count(s, told) != 2 || !strings.Contains(s, "version=v1 box=published rows=3") || !strings.Contains(s, "version=v1 box=received rows=4") {
+		const warning = "rows of a version that no instance serves"
+		if s := log.String(); strings.Count(s, warning) != 2 || !strings.Contains(s, "version=v1 box=published rows=3") || !strings.Contains(s, "version=v1 box=received rows=4") {
 			t.Errorf("at the start the log says\n%s", s)
 		}
 		h := r.Health(t.Context())
@@ -52,8 +52,8 @@ func TestRowsOfAVersionThatIsGoneAreTold(t *testing.T) {
 			t.Errorf("health %+v", h)
 		}
 		elapse(3*time.Hour + time.Minute)
-		if n := strings.Count(log.String(), told); n != 2*4 {
-			t.Errorf("told %d times in 3 hours, want twice an hour", n)
+		if n := strings.Count(log.String(), warning); n != 2*4 {
+			t.Errorf("logged %d times in 3 hours, want twice an hour", n)
 		}
 		old.start(t)
 		elapse(time.Second)
@@ -63,8 +63,8 @@ func TestRowsOfAVersionThatIsGoneAreTold(t *testing.T) {
 			}
 		}
 		elapse(2 * time.Hour)
-		if n := strings.Count(log.String(), told); n != 2*4 {
-			t.Errorf("told while an instance of it lives")
+		if n := strings.Count(log.String(), warning); n != 2*4 {
+			t.Errorf("logged while an instance of that version is live")
 		}
 	})
 }
@@ -103,7 +103,7 @@ func TestAlsoVersionsTakesTheRowsOfOthers(t *testing.T) {
 }
 
 // TestAlsoVersionsTakesRowsWithAKey: those received and those not sent, each in
-// their order, one after another without waiting for a look each.
+// their order, one after another without waiting for a poll each.
 func TestAlsoVersionsTakesRowsWithAKey(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -146,7 +146,7 @@ func TestAlsoVersionsWaitsForInstancesThatSendElsewhere(t *testing.T) {
 		elapse(2 * time.Hour)
 		there.queue.Reconnect()
 		if n := strings.Count(log.String(), "another destination"); n == 0 || n > 6 {
-			t.Errorf("told %d times in two hours:\n%s", n, log.String())
+			t.Errorf("logged %d times in two hours:\n%s", n, log.String())
 		}
 		mustDo(t, there.Stop(t.Context()))
 		publishAll(t, there, "t", "left")
@@ -160,7 +160,7 @@ func TestAlsoVersionsWaitsForInstancesThatSendElsewhere(t *testing.T) {
 	})
 }
 
-func TestAlsoVersionsLeavesRowsOfTheLivingAlone(t *testing.T) {
+func TestAlsoVersionsSkipsRowsOfLiveInstances(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		a, b := newJournal(), newJournal()

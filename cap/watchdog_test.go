@@ -17,17 +17,17 @@ import (
 	"github.com/capbus/gocap/transport/memqueue"
 )
 
-const standsStill = "engine stalled"
+const stalledLog = "engine stalled"
 
-// TestASendThatNeverReturnsLeavesTheRowsToOthers: and the bus that stood still
-// goes on with what it can, and says what stands still.
+// TestASendThatNeverReturnsLeavesTheRowsToOthers: the stalled bus
+// goes on with what it can, and reports what has stalled.
 func TestASendThatNeverReturnsLeavesTheRowsToOthers(t *testing.T) {
 	t.Parallel()
 	for _, topic := range []string{"", "t"} {
 		synctest.Test(t, func(t *testing.T) {
 			j, log := newJournal(), &lockedBuffer{}
 			r := newRig(t, cap.Options{})
-			hung := &deaf{Queue: r.queue, topic: topic, release: make(chan struct{})}
+			hung := &hangingSender{Queue: r.queue, topic: topic, release: make(chan struct{})}
 			a := r.again(t, cap.Options{Transport: hung, Logger: logTo(log)})
 			if err := a.Start(t.Context()); err != nil {
 				t.Fatal(err)
@@ -48,7 +48,7 @@ func TestASendThatNeverReturnsLeavesTheRowsToOthers(t *testing.T) {
 			if h := a.Health(t.Context()); h.Alive || h.OK || h.Sending.Stuck != "sending of topic t" || h.Handling.Stuck != "" {
 				t.Errorf("health %+v", h)
 			}
-			if s := log.String(); strings.Count(s, standsStill) != 1 || !strings.Contains(s, "sending of topic t") || !strings.Contains(s, "lease lost") {
+			if s := log.String(); strings.Count(s, stalledLog) != 1 || !strings.Contains(s, "sending of topic t") || !strings.Contains(s, "lease lost") {
 				t.Errorf("the log says\n%s", s)
 			}
 			elapse(time.Minute)
@@ -57,7 +57,7 @@ func TestASendThatNeverReturnsLeavesTheRowsToOthers(t *testing.T) {
 			}
 			elapse(5 * time.Second)
 			if topic == "t" && len(j.all()) != 2 {
-				t.Errorf("handled %v; another topic waits though only one stands still", j.all())
+				t.Errorf("handled %v; another topic waits though only one stalls", j.all())
 			}
 			if h := a.Health(t.Context()); topic == "t" && !h.Sending.Living {
 				t.Error("it has not joined anew")
@@ -74,13 +74,13 @@ func TestASendThatNeverReturnsLeavesTheRowsToOthers(t *testing.T) {
 	}
 }
 
-// TestAllSendersThatStandStillDoNotJoin: what is published meanwhile is anyone's.
-func TestAllSendersThatStandStillDoNotJoin(t *testing.T) {
+// TestInstanceWithAllSendersStalledDoesNotRejoin: what is published meanwhile is unowned.
+func TestInstanceWithAllSendersStalledDoesNotRejoin(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		j := newJournal()
 		r := newRig(t, cap.Options{})
-		hung := &deaf{Queue: r.queue, release: make(chan struct{})}
+		hung := &hangingSender{Queue: r.queue, release: make(chan struct{})}
 		a := r.again(t, cap.Options{Transport: hung})
 		if err := a.Start(t.Context()); err != nil {
 			t.Fatal(err)
@@ -114,8 +114,8 @@ func TestAllSendersThatStandStillDoNotJoin(t *testing.T) {
 	})
 }
 
-// TestALookThatNeverReturnsLeavesTheRowsToOthers, of either table.
-func TestALookThatNeverReturnsLeavesTheRowsToOthers(t *testing.T) {
+// TestHangingPollLeavesRowsToOthers, of either table.
+func TestHangingPollLeavesRowsToOthers(t *testing.T) {
 	t.Parallel()
 	for _, box := range []storage.Box{storage.Outbox, storage.Inbox} {
 		synctest.Test(t, func(t *testing.T) {
@@ -125,7 +125,7 @@ func TestALookThatNeverReturnsLeavesTheRowsToOthers(t *testing.T) {
 			store := faultstore.Wrap(r.store, hung.polls(box))
 			failOnA := func(context.Context, string) error { return subscribe.RetryAfter(time.Minute, errors.New("later")) }
 			subs, delay := []subscribe.Subscription{subscribe.To("t", failOnA)}, time.Duration(0)
-			if box == storage.Outbox { // found by a look when it is due; the other bus receives it
+			if box == storage.Outbox { // found by a poll when it is due; the other bus receives it
 				subs, delay = nil, time.Minute
 			}
 			a := r.again(t, cap.Options{Storage: store, Logger: logTo(log)}, subs...)
@@ -147,7 +147,7 @@ func TestALookThatNeverReturnsLeavesTheRowsToOthers(t *testing.T) {
 			}
 			h := a.Health(t.Context())
 			stuck := map[storage.Box]string{storage.Outbox: h.Sending.Stuck, storage.Inbox: h.Handling.Stuck}
-			if h.Alive || a.Alive() || stuck[box] != "reading due rows" || strings.Count(log.String(), standsStill) != 1 {
+			if h.Alive || a.Alive() || stuck[box] != "reading due rows" || strings.Count(log.String(), stalledLog) != 1 {
 				t.Errorf("%s: health %+v, log:\n%s", box, h, log.String())
 			}
 			hung.on.Store(false)
@@ -181,9 +181,9 @@ func TestHangingPendingCheckStallsTheEngine(t *testing.T) {
 	})
 }
 
-// TestAHandlerThatRunsCountsAsMoving: it is not cut though a look hangs; once it
+// TestRunningHandlerKeepsTheLease: it is not cut though a poll hangs; once it
 // has ended, the rows are left to others.
-func TestAHandlerThatRunsCountsAsMoving(t *testing.T) {
+func TestRunningHandlerKeepsTheLease(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		log, done := &lockedBuffer{}, make(chan error, 1)
@@ -214,7 +214,7 @@ func TestAHandlerThatRunsCountsAsMoving(t *testing.T) {
 			t.Errorf("the handler was cut: %v", err)
 		}
 		elapse(time.Minute)
-		if h := r.Health(t.Context()); h.Handling.Living || strings.Count(log.String(), standsStill) != 1 {
+		if h := r.Health(t.Context()); h.Handling.Living || strings.Count(log.String(), stalledLog) != 1 {
 			t.Errorf("after it has ended: %+v, log:\n%s", h, log.String())
 		}
 		close(hung.release)
@@ -224,7 +224,7 @@ func TestAHandlerThatRunsCountsAsMoving(t *testing.T) {
 	})
 }
 
-func TestNothingThatIsSlowOrIdleStandsStill(t *testing.T) {
+func TestSlowOrIdleEngineIsNotStalled(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		sendTime, readTime time.Duration
@@ -279,7 +279,7 @@ func TestNothingThatIsSlowOrIdleStandsStill(t *testing.T) {
 			if h := r.Health(t.Context()); !h.Alive {
 				t.Errorf("%s: %v", name, h.Reasons)
 			}
-			if s := log.String(); strings.Contains(s, standsStill) || strings.Contains(s, "lease lost") {
+			if s := log.String(); strings.Contains(s, stalledLog) || strings.Contains(s, "lease lost") {
 				t.Errorf("%s: %s", name, s)
 			}
 			cut.Range(func(why, _ any) bool {
@@ -292,9 +292,9 @@ func TestNothingThatIsSlowOrIdleStandsStill(t *testing.T) {
 	}
 }
 
-// TestWhatIsPublishedWhileTheBrokerIsAwayIsAnyones: the number is given up when
-// the broker has been away for a FallbackWindow and nothing is in hand.
-func TestWhatIsPublishedWhileTheBrokerIsAwayIsAnyones(t *testing.T) {
+// TestRowsPublishedDuringBrokerOutageAreUnowned: the lease is released when
+// the broker has been unavailable for a FallbackWindow and nothing is in flight.
+func TestRowsPublishedDuringBrokerOutageAreUnowned(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		r := running(t, cap.Options{})
@@ -313,15 +313,15 @@ func TestWhatIsPublishedWhileTheBrokerIsAwayIsAnyones(t *testing.T) {
 			return -1
 		}
 		if publish() == 0 {
-			t.Error("published before as nobody's")
+			t.Error("unowned before the outage")
 		}
 		elapse(14 * time.Second)
 		if publish() == 0 {
-			t.Error("published within a FallbackWindow as nobody's")
+			t.Error("unowned within a FallbackWindow")
 		}
 		elapse(4 * time.Second)
 		if h := r.Health(t.Context()); publish() != 0 || !h.Sending.Resting || h.Sending.Living || h.BrokerAway.IsZero() || h.OK || !h.Alive || !h.Ready {
-			t.Errorf("not given up: %+v", h)
+			t.Errorf("the lease was not released: %+v", h)
 		}
 		r.queue.Reconnect()
 		elapse(3 * time.Second)
@@ -331,9 +331,9 @@ func TestWhatIsPublishedWhileTheBrokerIsAwayIsAnyones(t *testing.T) {
 	})
 }
 
-// TestAStartThatGetsNoAnswerEnds, whatever time it has: a database must answer, a
-// broker may be away.
-func TestAStartThatGetsNoAnswerEnds(t *testing.T) {
+// TestStartWithoutReplyTimesOut, whatever time it has: a database must answer, a
+// broker may be unavailable.
+func TestStartWithoutReplyTimesOut(t *testing.T) {
 	t.Parallel()
 	for method, c := range map[string]struct {
 		want  error

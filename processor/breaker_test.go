@@ -12,19 +12,19 @@ import (
 	"github.com/capbus/gocap/transport"
 )
 
-// TestBrokerAwayCostsNoAttempt: nothing is sent meanwhile, the probes are at
+// TestBrokerOutageCostsNoAttempt: nothing is sent meanwhile, the probes are at
 // most a second apart, and what waits leaves when it is back.
-func TestBrokerAwayCostsNoAttempt(t *testing.T) {
+func TestBrokerOutageCostsNoAttempt(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := newSender(t, time.Second, nil)
-		s.b.away(true)
+		s.b.setDown(true)
 		s.publish(1000, "a")
 		s.start()
 		time.Sleep(10 * time.Second)
 		sends := s.b.count("a")
 		if sends == 0 || sends > 1000 {
-			t.Errorf("%d messages were sent to a broker that is away", sends)
+			t.Errorf("%d messages were sent to a broker that is unavailable", sends)
 		}
 		time.Sleep(time.Hour)
 		if n := s.b.count("a"); n != sends {
@@ -40,7 +40,7 @@ func TestBrokerAwayCostsNoAttempt(t *testing.T) {
 		if n := s.log.count(); n > 10 {
 			t.Errorf("%d lines in an hour without the broker", n)
 		}
-		s.b.away(false)
+		s.b.setDown(false)
 		time.Sleep(3 * time.Second)
 		for id, rec := range s.all() {
 			if rec.Status != storage.Succeeded || rec.Retries != 0 {
@@ -72,10 +72,10 @@ func TestAnOutageThatComesAndGoes(t *testing.T) {
 			t.Errorf("the row is %v", rec.Status)
 		}
 		for range 20 {
-			s.b.away(true)
+			s.b.setDown(true)
 			s.publish(1, "a")
 			time.Sleep(2 * time.Second)
-			s.b.away(false)
+			s.b.setDown(false)
 			time.Sleep(3 * time.Second)
 			if n := s.unfinished(); n != 0 {
 				t.Fatalf("%d rows are left though the broker is back", n)
@@ -89,16 +89,16 @@ func TestANewOutageIsProbedSoon(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := newSender(t, time.Second, nil)
-		s.b.away(true)
+		s.b.setDown(true)
 		s.publish(1, "a")
 		s.start()
 		time.Sleep(10 * time.Second)
-		s.b.away(false)
+		s.b.setDown(false)
 		time.Sleep(3 * time.Second)
-		s.b.away(true)
-		s.waker.Committed(processor.Written{Owner: s.number(), IDs: s.publish(1, "b")})
+		s.b.setDown(true)
+		s.waker.Committed(processor.Written{Owner: s.ownerID(), IDs: s.publish(1, "b")})
 		time.Sleep(10 * time.Millisecond)
-		s.b.away(false)
+		s.b.setDown(false)
 		time.Sleep(60 * time.Millisecond)
 		if n := s.unfinished(); n != 0 {
 			t.Error("70 ms after a short outage the message has not left")
@@ -111,7 +111,7 @@ func TestProbeThatPanicsOrHangsDoesNotStallTheBreaker(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := newSender(t, time.Second, nil)
-		s.b.away(true)
+		s.b.setDown(true)
 		calls := 0
 		s.b.set(func(b *broker) {
 			b.check = func(ctx context.Context) error {
@@ -136,23 +136,23 @@ func TestProbeThatPanicsOrHangsDoesNotStallTheBreaker(t *testing.T) {
 	})
 }
 
-// TestWhoCannotReachTheBrokerLeavesTheRowsToOthers: after a lease without it,
-// with nothing in hand, the number is given up; it joins again when the broker
+// TestInstanceWithoutBrokerLeavesRowsToOthers: after a lease without it,
+// with nothing in flight, the lease is released; it joins again when the broker
 // is back.
-func TestWhoCannotReachTheBrokerLeavesTheRowsToOthers(t *testing.T) {
+func TestInstanceWithoutBrokerLeavesRowsToOthers(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := newSender(t, time.Second, nil)
-		s.b.away(true)
+		s.b.setDown(true)
 		list := s.publish(10, "a")
 		s.start()
 		time.Sleep(lease - time.Second)
 		if s.renewer.Current() == nil {
-			t.Error("the number was given up too soon")
+			t.Error("the lease was released too soon")
 		}
 		time.Sleep(3 * time.Second)
 		if s.renewer.Current() != nil {
-			t.Fatal("there is a number though the broker has been unavailable for a lease")
+			t.Fatal("there is a lease though the broker has been unavailable for a lease")
 		}
 		other, err := s.mem.Join(t.Context(), storage.Instance{Box: storage.Outbox, Version: "v1", Lease: lease})
 		if err != nil {
@@ -168,10 +168,10 @@ func TestWhoCannotReachTheBrokerLeavesTheRowsToOthers(t *testing.T) {
 			}
 		}
 		list = append(list, s.append(record("a", 0))...) // published meanwhile
-		s.b.away(false)
+		s.b.setDown(false)
 		time.Sleep(3 * time.Second)
 		if s.renewer.Current() == nil {
-			t.Error("there is no number though the broker is back")
+			t.Error("there is no lease though the broker is back")
 		}
 		for _, id := range list {
 			if rec := s.row(id); rec.Status != storage.Succeeded {
@@ -181,12 +181,12 @@ func TestWhoCannotReachTheBrokerLeavesTheRowsToOthers(t *testing.T) {
 	})
 }
 
-// TestWhatIsOnTheWireKeepsTheNumber: it may still be confirmed.
-func TestWhatIsOnTheWireKeepsTheNumber(t *testing.T) {
+// TestSendInFlightKeepsTheLease: it may still be confirmed.
+func TestSendInFlightKeepsTheLease(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := newSender(t, time.Second, nil)
-		s.b.away(true)
+		s.b.setDown(true)
 		gone := fmt.Errorf("%w: reset", transport.ErrUnavailable)
 		s.b.answer = func(_ context.Context, m *transport.Message) error {
 			if m.Topic == "slow" {
@@ -200,7 +200,7 @@ func TestWhatIsOnTheWireKeepsTheNumber(t *testing.T) {
 		s.start()
 		time.Sleep(45 * time.Second)
 		if s.renewer.Current() == nil {
-			t.Error("the number was given up with a row in hand")
+			t.Error("the lease was released with a row in flight")
 		}
 		time.Sleep(10 * time.Second)
 		if rec := s.row(slow); rec.Status != storage.Succeeded || s.b.count("slow") != 1 {

@@ -93,8 +93,8 @@ func (b *broker) count(topic string) int {
 	return n
 }
 
-// away makes the broker unreachable, or brings it back.
-func (b *broker) away(is bool) {
+// setDown makes the broker unreachable, or brings it back.
+func (b *broker) setDown(is bool) {
 	err := error(nil)
 	if is {
 		err = fmt.Errorf("%w: connection refused", transport.ErrUnavailable)

@@ -26,7 +26,7 @@ func TestAFullQueueIsWaitedFor(t *testing.T) {
 		s.b.set(func(b *broker) { b.answer = nil })
 		time.Sleep(6 * time.Minute)
 		if rec := s.row(id); rec.Status != storage.Succeeded {
-			t.Errorf("when there is room again: %v", rec.Status)
+			t.Errorf("when there is capacity again: %v", rec.Status)
 		}
 	})
 }

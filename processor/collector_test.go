@@ -69,7 +69,7 @@ func TestErrorsOfOneTableDoNotStopTheOther(t *testing.T) {
 		log := &lines{}
 		calls := collect(t, log, time.Hour-time.Second, func(_ context.Context, p storage.Purge) (int, error) {
 			if p.Box == storage.Outbox {
-				return 0, errAway
+				return 0, errUnavailable
 			}
 			return 0, nil
 		})
@@ -79,7 +79,7 @@ func TestErrorsOfOneTableDoNotStopTheOther(t *testing.T) {
 	})
 }
 
-func TestAPurgeThatHangsIsGivenUp(t *testing.T) {
+func TestHangingPurgeTimesOut(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		calls := collect(t, &lines{}, time.Hour, func(ctx context.Context, p storage.Purge) (int, error) {

@@ -105,7 +105,7 @@ func TestShutdownCountsNothing(t *testing.T) {
 			}
 		}
 		if n := s.d.Hand().Len(); n != 0 {
-			t.Errorf("%d rows left in hand", n)
+			t.Errorf("%d rows left in flight", n)
 		}
 	})
 }
@@ -135,9 +135,9 @@ func TestStopWaitsForConfirmations(t *testing.T) {
 	})
 }
 
-// TestALostLeaseCutsTheSend: it counts nothing, and the row is sent under the
-// new number when the first Send has ended.
-func TestALostLeaseCutsTheSend(t *testing.T) {
+// TestLostLeaseCancelsSend: it counts nothing, and the row is sent under the
+// new lease when the first Send has ended.
+func TestLostLeaseCancelsSend(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := newSender(t, time.Second, nil)
@@ -169,7 +169,7 @@ func TestALostLeaseCutsTheSend(t *testing.T) {
 	})
 }
 
-// TestALateConfirmationStillSettles, as long as nobody else has the row.
+// TestALateConfirmationStillSettles, as long as no other instance owns the row.
 func TestALateConfirmationStillSettles(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -181,7 +181,7 @@ func TestALateConfirmationStillSettles(t *testing.T) {
 		id := s.publish(1, "a")[0]
 		s.start()
 		time.Sleep(time.Second)
-		s.fail(func(context.Context, storage.Query) error { return errAway })
+		s.fail(func(context.Context, storage.Query) error { return errUnavailable })
 		s.lose(t.Context())
 		time.Sleep(time.Second)
 		if rec := s.row(id); rec.Status != storage.Succeeded {
@@ -203,25 +203,25 @@ func TestTheWindowIsHonoured(t *testing.T) {
 			s.publish(200, fmt.Sprint("topic", i))
 		}
 		s.start()
-		most := 0
+		peak := 0
 		for range 5000 {
 			time.Sleep(100 * time.Microsecond)
-			most = max(most, s.d.Hand().Len())
+			peak = max(peak, s.d.Hand().Len())
 		}
-		if most > 100 || most < 50 {
-			t.Errorf("%d rows in hand, the window is 100", most)
+		if peak > 100 || peak < 50 {
+			t.Errorf("%d rows in flight, the window is 100", peak)
 		}
 		s.soon(5*time.Second, "all are sent", func() bool { return len(s.b.log()) == 2000 })
 	})
 }
 
-// TestLargeBodiesAreBounded: what is in hand is counted in bytes, too.
+// TestLargeBodiesAreBounded: what is in flight is counted in bytes, too.
 func TestLargeBodiesAreBounded(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const size, n = 4 << 20, 40
 		s := newSender(t, time.Second, func(cfg *processor.DispatcherConfig) { cfg.BatchSize = 1 })
-		var most, now atomic.Int64
+		var peak, now atomic.Int64
 		s.b.answer = func(context.Context, *transport.Message) error {
 			time.Sleep(time.Second)
 			return nil
@@ -236,10 +236,10 @@ func TestLargeBodiesAreBounded(t *testing.T) {
 		for range 60 {
 			time.Sleep(250 * time.Millisecond)
 			now.Store(int64(s.d.Hand().Len()) * size)
-			most.Store(max(most.Load(), now.Load()))
+			peak.Store(max(peak.Load(), now.Load()))
 		}
-		if limit := int64(64<<20 + 8<<20 + size); most.Load() > limit {
-			t.Errorf("%d bytes in hand, want at most %d", most.Load(), limit)
+		if limit := int64(64<<20 + 8<<20 + size); peak.Load() > limit {
+			t.Errorf("%d bytes in flight, want at most %d", peak.Load(), limit)
 		}
 		if got := len(s.b.log()); got != n {
 			t.Errorf("%d of %d messages were sent", got, n)
@@ -266,7 +266,7 @@ func TestFailingRowsDoNotHoldUpFreshOnes(t *testing.T) {
 		s.start()
 		time.Sleep(3 * time.Second)
 		for range 2 {
-			id := s.publish(1, "good")[0] // nobody wakes the engine
+			id := s.publish(1, "good")[0] // the engine is not woken
 			time.Sleep(2500 * time.Millisecond)
 			if rec := s.row(id); rec.Status != storage.Succeeded {
 				t.Errorf("after 2.5 s the fresh row is %v", rec.Status)

@@ -12,19 +12,19 @@ import (
 	"github.com/capbus/gocap/transport"
 )
 
-// TestRowsOfAFormerNumberAreTakenOver: the lease was lost between publish and
+// TestRowsOfFormerLeaseAreTakenOver: the lease was lost between publish and
 // commit.
-func TestRowsOfAFormerNumberAreTakenOver(t *testing.T) {
+func TestRowsOfFormerLeaseAreTakenOver(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s, wr := prompt(t, nil), &probed{}
-		old := s.number()
+		old := s.ownerID()
 		rec := record("a", old)
 		s.waker.Watch(wr, processor.Written{Owner: old, IDs: []storage.ID{rec.ID}})
 		s.lose(t.Context())
 		time.Sleep(time.Second)
-		if s.number() == old {
-			t.Fatal("the number is the same")
+		if s.ownerID() == old {
+			t.Fatal("the owner ID is the same")
 		}
 		s.append(rec)
 		wr.ended.Store(true)
@@ -36,9 +36,9 @@ func TestRowsOfAFormerNumberAreTakenOver(t *testing.T) {
 	})
 }
 
-// TestWithoutRoomRowsAreFoundLater, as soon as there is some, in the order of
-// the table and without a scan for every one of them.
-func TestWithoutRoomRowsAreFoundLater(t *testing.T) {
+// TestWithoutCapacityRowsAreFoundLater, as soon as there is some, in the order of
+// the table and without a scan forevery one of them.
+func TestWithoutCapacityRowsAreFoundLater(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := newSender(t, time.Minute, func(cfg *processor.DispatcherConfig) { cfg.SendWindow, cfg.BatchSize = 20, 20 })
@@ -51,16 +51,16 @@ func TestWithoutRoomRowsAreFoundLater(t *testing.T) {
 		s.start()
 		time.Sleep(time.Second)
 		for _, topic := range []string{"second", "third"} { // the reserve
-			s.waker.Committed(processor.Written{Owner: s.number(), IDs: s.publish(1, topic)})
+			s.waker.Committed(processor.Written{Owner: s.ownerID(), IDs: s.publish(1, topic)})
 		}
 		time.Sleep(time.Second)
 		s.seen()
 		for range 500 {
-			s.waker.Committed(processor.Written{Owner: s.number(), IDs: s.publish(1, "later")})
+			s.waker.Committed(processor.Written{Owner: s.ownerID(), IDs: s.publish(1, "later")})
 			time.Sleep(10 * time.Millisecond)
 		}
 		if n := len(s.seen()); n != 0 {
-			t.Errorf("%d looks though there is no room", n)
+			t.Errorf("%d polls though there is no capacity", n)
 		}
 		close(release)
 		time.Sleep(10 * time.Millisecond)
@@ -69,12 +69,12 @@ func TestWithoutRoomRowsAreFoundLater(t *testing.T) {
 			t.Errorf("%d of 500 messages have left", n)
 		}
 		if n := len(s.seen()); n > 150 {
-			t.Errorf("%d looks for 500 rows in batches of 20", n)
+			t.Errorf("%d polls for 500 rows in batches of 20", n)
 		}
 	})
 }
 
-// TestARowThatWaitsForItsRetryIsLeftAlone: it failed before the waker looked.
+// TestARowThatWaitsForItsRetryIsLeftAlone: it failed before the waker polled.
 func TestARowThatWaitsForItsRetryIsLeftAlone(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -83,8 +83,8 @@ func TestARowThatWaitsForItsRetryIsLeftAlone(t *testing.T) {
 		list := s.publish(1, "a")
 		s.retry.Kick()
 		time.Sleep(time.Millisecond)
-		s.waker.Committed(processor.Written{Owner: s.number(), IDs: list})
-		s.waker.Watch(blindWriter{}, processor.Written{Owner: s.number(), IDs: list})
+		s.waker.Committed(processor.Written{Owner: s.ownerID(), IDs: list})
+		s.waker.Watch(plainWriter{}, processor.Written{Owner: s.ownerID(), IDs: list})
 		time.Sleep(20 * time.Second)
 		if n := s.b.count("a"); n != 1 {
 			t.Errorf("%d attempts, want 1 in the hour", n)
@@ -105,11 +105,11 @@ func TestManyCommitsAtOnceDoNotExceedTheWindow(t *testing.T) {
 			}
 		})
 		for range 20 {
-			s.waker.Committed(processor.Written{Owner: s.number(), IDs: s.publish(30, "a")})
+			s.waker.Committed(processor.Written{Owner: s.ownerID(), IDs: s.publish(30, "a")})
 		}
 		time.Sleep(100 * time.Millisecond)
 		if n := s.d.Hand().Len(); n > 100 || n < 75 {
-			t.Errorf("%d rows in hand, the window is 100", n)
+			t.Errorf("%d rows in flight, the window is 100", n)
 		}
 		close(release)
 		time.Sleep(100 * time.Millisecond)
@@ -124,7 +124,7 @@ func TestAWindowSmallerThanATransaction(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := prompt(t, func(cfg *processor.DispatcherConfig) { cfg.SendWindow = 10 })
-		s.waker.Committed(processor.Written{Owner: s.number(), IDs: s.publish(100, "a")})
+		s.waker.Committed(processor.Written{Owner: s.ownerID(), IDs: s.publish(100, "a")})
 		time.Sleep(10 * time.Millisecond)
 		synctest.Wait()
 		if n := s.b.count("a"); n != 100 {
@@ -138,7 +138,7 @@ func TestAClosedWakerDoesNothing(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s, wr := prompt(t, nil), &probed{}
-		number := s.number()
+		number := s.ownerID()
 		s.waker.Watch(wr, processor.Written{Owner: number, IDs: s.publish(1, "a")})
 		s.endTake()
 		<-s.done
@@ -146,14 +146,14 @@ func TestAClosedWakerDoesNothing(t *testing.T) {
 		for range 10 {
 			wg.Go(func() {
 				s.waker.Watch(&probed{}, processor.Written{Owner: number, IDs: []storage.ID{{1}}})
-				s.waker.Watch(blindWriter{}, processor.Written{Owner: number, IDs: []storage.ID{{2}}})
+				s.waker.Watch(plainWriter{}, processor.Written{Owner: number, IDs: []storage.ID{{2}}})
 				s.waker.Committed(processor.Written{Owner: number, IDs: []storage.ID{{3}}})
 			})
 		}
 		wg.Wait()
 		before := wr.asked.Load()
 		time.Sleep(time.Minute)
-		if wr.asked.Load() != before || s.looksByID() != 0 {
+		if wr.asked.Load() != before || s.pollsByID() != 0 {
 			t.Error("it goes on after its end")
 		}
 	})

@@ -26,7 +26,7 @@ func publishers() map[string]func(s *sender, each func(wr storage.Writer)) (end 
 	}
 }
 
-// TestATransactionWithManyMessages is looked for with few ids, and scanned for
+// TestATransactionWithManyMessages is polled for with few ids, and scanned for
 // when one of them shows: also when it shows after the end was seen.
 func TestATransactionWithManyMessages(t *testing.T) {
 	t.Parallel()
@@ -38,9 +38,9 @@ func TestATransactionWithManyMessages(t *testing.T) {
 				var recs []*storage.Record
 				end := begin(s, func(wr storage.Writer) {
 					for range 20_000 {
-						rec := record("a", s.number())
+						rec := record("a", s.ownerID())
 						recs = append(recs, rec)
-						s.waker.Watch(wr, processor.Written{Owner: s.number(), IDs: []storage.ID{rec.ID}})
+						s.waker.Watch(wr, processor.Written{Owner: s.ownerID(), IDs: []storage.ID{rec.ID}})
 					}
 				})
 				end(true)
@@ -56,7 +56,7 @@ func TestATransactionWithManyMessages(t *testing.T) {
 					ids += len(l.query.IDs)
 				}
 				if ids > 500 {
-					t.Errorf("%d ids were looked for, want some", ids)
+					t.Errorf("%d ids were polled for, want some", ids)
 				}
 			})
 		})
@@ -70,8 +70,8 @@ func TestOneCallbackATransaction(t *testing.T) {
 		s, wr := prompt(t, nil), &notified{}
 		recs := make([]*storage.Record, 900)
 		for i := range recs {
-			recs[i] = record("a", s.number())
-			s.waker.Watch(wr, processor.Written{Owner: s.number(), IDs: []storage.ID{recs[i].ID}})
+			recs[i] = record("a", s.ownerID())
+			s.waker.Watch(wr, processor.Written{Owner: s.ownerID(), IDs: []storage.ID{recs[i].ID}})
 		}
 		s.append(recs...)
 		wr.f(true)
@@ -81,9 +81,9 @@ func TestOneCallbackATransaction(t *testing.T) {
 			t.Errorf("%d of %d messages have left, after %d callbacks", n, len(recs), wr.calls)
 		}
 		// One more, whose publish the end has overtaken.
-		late := record("a", s.number())
+		late := record("a", s.ownerID())
 		s.append(late)
-		s.waker.Watch(wr, processor.Written{Owner: s.number(), IDs: []storage.ID{late.ID}})
+		s.waker.Watch(wr, processor.Written{Owner: s.ownerID(), IDs: []storage.ID{late.ID}})
 		wr.f(true)
 		time.Sleep(time.Millisecond)
 		synctest.Wait()
@@ -93,15 +93,15 @@ func TestOneCallbackATransaction(t *testing.T) {
 	})
 }
 
-// TestASavepointWithTheFirstOfManyIsRolledBack: the latest are looked for too.
+// TestASavepointWithTheFirstOfManyIsRolledBack: the latest are polled for too.
 func TestASavepointWithTheFirstOfManyIsRolledBack(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s, wr := prompt(t, nil), &probed{}
 		for range 5000 {
-			s.waker.Watch(wr, processor.Written{Owner: s.number(), IDs: []storage.ID{record("a", 0).ID}})
+			s.waker.Watch(wr, processor.Written{Owner: s.ownerID(), IDs: []storage.ID{record("a", 0).ID}})
 		}
-		s.waker.Watch(wr, processor.Written{Owner: s.number(), IDs: s.publish(1, "a")})
+		s.waker.Watch(wr, processor.Written{Owner: s.ownerID(), IDs: s.publish(1, "a")})
 		wr.ended.Store(true)
 		time.Sleep(10 * time.Millisecond)
 		synctest.Wait()
@@ -111,9 +111,9 @@ func TestASavepointWithTheFirstOfManyIsRolledBack(t *testing.T) {
 	})
 }
 
-// TestATransactionOutlivesTheNumber: what is published before and after the
-// number changed is found.
-func TestATransactionOutlivesTheNumber(t *testing.T) {
+// TestTransactionOutlivesTheLease: what is published before and after the
+// lease changed is found.
+func TestTransactionOutlivesTheLease(t *testing.T) {
 	t.Parallel()
 	for name, begin := range publishers() {
 		t.Run(name, func(t *testing.T) {
@@ -122,9 +122,9 @@ func TestATransactionOutlivesTheNumber(t *testing.T) {
 				s := prompt(t, nil)
 				var recs []*storage.Record
 				publish := func(wr storage.Writer) {
-					rec := record("a", s.number())
+					rec := record("a", s.ownerID())
 					recs = append(recs, rec)
-					s.waker.Watch(wr, processor.Written{Owner: s.number(), IDs: []storage.ID{rec.ID}})
+					s.waker.Watch(wr, processor.Written{Owner: s.ownerID(), IDs: []storage.ID{rec.ID}})
 				}
 				end := begin(s, func(wr storage.Writer) {
 					publish(wr)
@@ -157,21 +157,21 @@ func TestManyPublishInOneTransactionAtOnce(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s, wr := prompt(t, nil), &probed{}
-		told := &notified{}
+		notifier := &notified{}
 		var all sync.WaitGroup
 		for range 8 {
 			all.Go(func() {
-				s.waker.Watch(told, processor.Written{Owner: s.number(), IDs: s.publish(10, "told")})
-				s.waker.Watch(wr, processor.Written{Owner: s.number(), IDs: s.publish(10, "probed")})
+				s.waker.Watch(notifier, processor.Written{Owner: s.ownerID(), IDs: s.publish(10, "notified")})
+				s.waker.Watch(wr, processor.Written{Owner: s.ownerID(), IDs: s.publish(10, "probed")})
 			})
 		}
 		all.Wait()
-		told.f(true)
+		notifier.f(true)
 		wr.ended.Store(true)
 		time.Sleep(10 * time.Millisecond)
 		synctest.Wait()
-		if s.b.count("told") != 80 || s.b.count("probed") != 80 {
-			t.Errorf("%d and %d of 80 have left", s.b.count("told"), s.b.count("probed"))
+		if s.b.count("notified") != 80 || s.b.count("probed") != 80 {
+			t.Errorf("%d and %d of 80 have left", s.b.count("notified"), s.b.count("probed"))
 		}
 	})
 }

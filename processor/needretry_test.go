@@ -12,9 +12,9 @@ import (
 	"github.com/capbus/gocap/storage"
 )
 
-var errAway = errors.New("database is away")
+var errUnavailable = errors.New("database is unavailable")
 
-// TestBacklogIsReadOnce: each look goes on behind the last row, and what is
+// TestBacklogIsReadOnce: each poll goes on behind the last row, and what is
 // larger than the memory waits in the table.
 func TestBacklogIsReadOnce(t *testing.T) {
 	t.Parallel()
@@ -41,16 +41,16 @@ func TestBacklogIsReadOnce(t *testing.T) {
 		if took > 4100*time.Millisecond {
 			t.Errorf("the engine waited for rows: %s, want 4s", took)
 		}
-		if most := int(took/time.Second) + 2; scans > most {
-			t.Errorf("%d scans from the start in %s, want at most %d", scans, took, most)
+		if limit := int(took/time.Second) + 2; scans > limit {
+			t.Errorf("%d scans from the start in %s, want at most %d", scans, took, limit)
 		}
-		if most := n + 5*window; read > most {
-			t.Errorf("%d rows were read to find %d, want at most %d", read, n, most)
+		if limit := n + 5*window; read > limit {
+			t.Errorf("%d rows were read to find %d, want at most %d", read, n, limit)
 		}
 		k.mu.Lock()
 		defer k.mu.Unlock()
-		if k.most > window {
-			t.Errorf("%d rows at once, want at most %d", k.most, window)
+		if k.peak > window {
+			t.Errorf("%d rows at once, want at most %d", k.peak, window)
 		}
 		for id, times := range k.times {
 			if times != 1 {
@@ -75,13 +75,13 @@ func TestIdleWithoutGlancerPollsOnceAnInterval(t *testing.T) {
 			}
 		}
 		if due > 101 || over > 101 || due < 100 || over < 100 {
-			t.Errorf("in 100 s %d looks for own rows and %d for others', want one a second of each", due, over)
+			t.Errorf("in 100 s %d polls for own rows and %d for others', want one a second of each", due, over)
 		}
 	})
 }
 
-// TestARowIsFoundWhenItIsDue, though the next round is far away: the look says
-// when the next one is, and whoever makes such a row tells.
+// TestARowIsFoundWhenItIsDue, though the next round is much later: the poll says
+// when the next one is, and the writer of such a row notifies the poller.
 func TestARowIsFoundWhenItIsDue(t *testing.T) {
 	t.Parallel()
 	slow := func(cfg *processor.NeedRetryConfig) { cfg.PollInterval = 10 * time.Second }
@@ -101,7 +101,7 @@ func TestARowIsFoundWhenItIsDue(t *testing.T) {
 			t.Errorf("%d rows when one is due", len(got))
 		}
 	}
-	t.Run("seen by a look", func(t *testing.T) {
+	t.Run("seen by a poll", func(t *testing.T) {
 		t.Parallel()
 		synctest.Test(t, func(t *testing.T) {
 			k := newTaker(t, 100, slow)
@@ -110,7 +110,7 @@ func TestARowIsFoundWhenItIsDue(t *testing.T) {
 			arrives(t, k, id, 299*time.Millisecond)
 		})
 	})
-	t.Run("told", func(t *testing.T) {
+	t.Run("notified", func(t *testing.T) {
 		t.Parallel()
 		synctest.Test(t, func(t *testing.T) {
 			k := newTaker(t, 100, slow)
@@ -124,7 +124,7 @@ func TestARowIsFoundWhenItIsDue(t *testing.T) {
 			arrives(t, k, id, 299*time.Millisecond)
 		})
 	})
-	t.Run("told while a look is under way", func(t *testing.T) {
+	t.Run("notified while a poll is under way", func(t *testing.T) {
 		t.Parallel()
 		synctest.Test(t, func(t *testing.T) {
 			k := newTaker(t, 100, slow)
@@ -140,7 +140,7 @@ func TestARowIsFoundWhenItIsDue(t *testing.T) {
 			arrives(t, k, id, 1999*time.Millisecond)
 		})
 	})
-	t.Run("there was no room", func(t *testing.T) {
+	t.Run("there was no capacity", func(t *testing.T) {
 		t.Parallel()
 		synctest.Test(t, func(t *testing.T) {
 			k := newTaker(t, 0, slow)
@@ -151,7 +151,7 @@ func TestARowIsFoundWhenItIsDue(t *testing.T) {
 			k.resize(100)
 			time.Sleep(time.Millisecond)
 			if got := k.take(); len(got) != 1 || got[0].ID != id {
-				t.Errorf("%d rows when there was room again", len(got))
+				t.Errorf("%d rows when there was capacity again", len(got))
 			}
 		})
 	})
@@ -165,7 +165,7 @@ func TestErrorsArePaced(t *testing.T) {
 		calls := 0
 		k.fail(func(context.Context, storage.Query) error {
 			calls++
-			return errAway
+			return errUnavailable
 		})
 		k.publish(1, "a")
 		k.run()
@@ -189,9 +189,9 @@ func TestErrorsArePaced(t *testing.T) {
 	})
 }
 
-// TestALookThatHangsIsGivenUp: a connection that is dead without telling must
+// TestHangingPollTimesOut: a connection that is dead without an error must
 // not stall everything in silence.
-func TestALookThatHangsIsGivenUp(t *testing.T) {
+func TestHangingPollTimesOut(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		k := newTaker(t, 100, nil)
@@ -205,7 +205,7 @@ func TestALookThatHangsIsGivenUp(t *testing.T) {
 		k.fail(nil)
 		time.Sleep(12 * time.Second)
 		if got := k.take(); len(got) != 1 {
-			t.Errorf("%d rows 12 s after a look began to hang, want 1", len(got))
+			t.Errorf("%d rows 12 s after a poll began to hang, want 1", len(got))
 		}
 		if k.log.count() == 0 {
 			t.Error("nothing was logged")
@@ -213,7 +213,7 @@ func TestALookThatHangsIsGivenUp(t *testing.T) {
 	})
 }
 
-func TestKickLooksAtOnce(t *testing.T) {
+func TestKickPollsAtOnce(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		k := newTaker(t, 100, func(cfg *processor.NeedRetryConfig) { cfg.PollInterval = time.Minute })
@@ -244,14 +244,14 @@ func TestScansFromTheStartTakeATenthOfTheTime(t *testing.T) {
 			k.retry.Kick()
 		}
 		if n := len(k.seen()); n > 2*110 {
-			t.Errorf("%d looks of 5 ms in 10 s, want at most a tenth of the time", n)
+			t.Errorf("%d polls of 5 ms in 10 s, want at most a tenth of the time", n)
 		}
 	})
 }
 
-// TestANewNumberStartsFromTheBeginning: nothing that was known of the old one
+// TestNewLeaseScansFromTheStart: nothing that was known of the old one
 // holds.
-func TestANewNumberStartsFromTheBeginning(t *testing.T) {
+func TestNewLeaseScansFromTheStart(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		k := newTaker(t, 100, func(cfg *processor.NeedRetryConfig) { cfg.PollInterval = time.Minute })
@@ -264,7 +264,7 @@ func TestANewNumberStartsFromTheBeginning(t *testing.T) {
 		time.Sleep(time.Second)
 		second := k.take()
 		if len(first) != 10 || len(second) != 1 || second[0].ID != first[0].ID {
-			t.Fatalf("%d rows, then %d; want 10, and the one that is not in hand", len(first), len(second))
+			t.Fatalf("%d rows, then %d; want 10, and the one that is not in flight", len(first), len(second))
 		}
 		if owner := k.row(first[0].ID).Owner; owner != k.renewer.Current().Number() {
 			t.Errorf("its owner is %d, want %d", owner, k.renewer.Current().Number())

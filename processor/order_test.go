@@ -48,12 +48,12 @@ func (s *sender) wantSent(want ...storage.ID) {
 	}
 }
 
-// TestOneOfAKeyIsUnderWay, and other keys do not wait for it.
-func TestOneOfAKeyIsUnderWay(t *testing.T) {
+// TestOneRowPerKeyIsInFlight, and other keys do not wait for it.
+func TestOneRowPerKeyIsInFlight(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := newSender(t, time.Second, nil)
-		slow := s.keyed(3, "slow", s.number())
+		slow := s.keyed(3, "slow", s.ownerID())
 		s.b.set(func(b *broker) {
 			b.answer = func(_ context.Context, m *transport.Message) error {
 				if m.ID == slow[0].String() {
@@ -64,7 +64,7 @@ func TestOneOfAKeyIsUnderWay(t *testing.T) {
 		})
 		s.start()
 		time.Sleep(2 * time.Second)
-		quick := s.keyed(50, "quick", s.number())
+		quick := s.keyed(50, "quick", s.ownerID())
 		time.Sleep(2 * time.Second)
 		s.wantSent(append(slow[:1:1], quick...)...)
 		time.Sleep(8 * time.Second)
@@ -72,15 +72,15 @@ func TestOneOfAKeyIsUnderWay(t *testing.T) {
 	})
 }
 
-// TestMoreKeysThanRoom: the scan goes on where there was no room.
-func TestMoreKeysThanRoom(t *testing.T) {
+// TestMoreKeysThanCapacity: the scan goes on where there was no capacity.
+func TestMoreKeysThanCapacity(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := newSender(t, time.Second, func(cfg *processor.DispatcherConfig) { cfg.SendWindow, cfg.BatchSize = 50, 20 })
 		all := map[string][]storage.ID{}
 		for i := range 500 {
 			key := fmt.Sprintf("k%03d", i)
-			all[key] = s.keyed(2, key, s.number())
+			all[key] = s.keyed(2, key, s.ownerID())
 		}
 		s.start()
 		s.soon(10*time.Second, "1,000 rows are sent", func() bool { return len(s.b.log()) == 1000 })
@@ -90,9 +90,9 @@ func TestMoreKeysThanRoom(t *testing.T) {
 	})
 }
 
-// TestBehindAnothersRow: a row goes soon after the one before it, which another
+// TestRowWaitsBehindHeadOfAnotherOwner: a row goes soon after the one before it, which another
 // instance has; later than a second, within a PollInterval.
-func TestBehindAnothersRow(t *testing.T) {
+func TestRowWaitsBehindHeadOfAnotherOwner(t *testing.T) {
 	t.Parallel()
 	for wait, within := range map[time.Duration]time.Duration{300 * time.Millisecond: 60 * time.Millisecond, 30 * time.Second: 1100 * time.Millisecond} {
 		t.Run(fmt.Sprint(wait), func(t *testing.T) {
@@ -105,8 +105,8 @@ func TestBehindAnothersRow(t *testing.T) {
 				}
 				s.start()
 				theirs := s.keyed(1, "k", other.Number())
-				mine := s.keyed(1, "k", s.number())
-				s.waker.Committed(processor.Written{Owner: s.number(), Keys: []string{"k"}})
+				mine := s.keyed(1, "k", s.ownerID())
+				s.waker.Committed(processor.Written{Owner: s.ownerID(), Keys: []string{"k"}})
 				time.Sleep(wait)
 				if n := len(s.b.log()); n != 0 {
 					t.Fatalf("%d were sent before their turn", n)
@@ -121,8 +121,8 @@ func TestBehindAnothersRow(t *testing.T) {
 	}
 }
 
-// TestWhatADeadInstanceHadBehindItsFirstRow is not suspected: it was not tried.
-func TestWhatADeadInstanceHadBehindItsFirstRow(t *testing.T) {
+// TestOnlyHeadOfDeadInstanceIsClaimed: the rows behind it were not tried.
+func TestOnlyHeadOfDeadInstanceIsClaimed(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := newSender(t, time.Second, nil)
@@ -145,7 +145,7 @@ func TestAFailedRowIsTriedWhenItIsDue(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := newSender(t, time.Second, nil)
-		list := s.keyed(2, "k", s.number())
+		list := s.keyed(2, "k", s.ownerID())
 		var tries []time.Duration
 		begun := time.Now()
 		s.b.set(func(b *broker) {
@@ -176,7 +176,7 @@ func TestBusyKeyIsReadAhead(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := newSender(t, time.Second, nil)
-		list := s.keyed(160, "k", s.number())
+		list := s.keyed(160, "k", s.ownerID())
 		s.start()
 		time.Sleep(500 * time.Millisecond)
 		s.wantSent(list...)
@@ -199,11 +199,11 @@ func TestReadAheadWaitsForEveryEarlierRow(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				owner := s.number()
+				owner := s.ownerID()
 				if obstacle == "foreign" {
 					owner = other.Number()
 				}
-				before, middle, behind := s.keyed(3, "k", s.number()), s.keyed(1, "k", owner), s.keyed(3, "k", s.number())
+				before, middle, behind := s.keyed(3, "k", s.ownerID()), s.keyed(1, "k", owner), s.keyed(3, "k", s.ownerID())
 				s.b.set(func(b *broker) {
 					b.answer = func(ctx context.Context, m *transport.Message) error {
 						if m.ID == behind[0].String() {

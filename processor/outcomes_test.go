@@ -111,12 +111,12 @@ func TestUnroutableCostsNoAttempt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSender(t, time.Second, nil)
 		s.b.answer = func(_ context.Context, m *transport.Message) error {
-			if m.Topic == "nobody" {
+			if m.Topic == "unrouted" {
 				return fmt.Errorf("exchange x: %w", transport.ErrUnroutable)
 			}
 			return nil
 		}
-		id := s.publish(1, "nobody")[0]
+		id := s.publish(1, "unrouted")[0]
 		s.start()
 		time.Sleep(59 * time.Minute)
 		if rec := s.row(id); rec.Final || rec.Retries != 0 || len(s.callbacks()) != 0 {
@@ -218,8 +218,8 @@ func TestASendThatTimesOutCostsNoAttempt(t *testing.T) {
 	})
 }
 
-// TestOneAnswerThatPanicsIsAlone: the others of its batch were sent.
-func TestOneAnswerThatPanicsIsAlone(t *testing.T) {
+// TestPanickingSendErrorAffectsOneMessage: the others of its batch were sent.
+func TestPanickingSendErrorAffectsOneMessage(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := newSender(t, time.Second, nil)
@@ -245,7 +245,7 @@ func TestOneAnswerThatPanicsIsAlone(t *testing.T) {
 }
 
 // TestALostLeaseIsNoAttempt of a send, whatever the transport says of it: another
-// may have the row, and sends it, or this instance does under its next number.
+// may have the row, and sends it, or this instance does under its next lease.
 func TestALostLeaseIsNoAttempt(t *testing.T) {
 	t.Parallel()
 	for name, answer := range map[string]error{

@@ -11,10 +11,10 @@ import (
 	"github.com/capbus/gocap/transport"
 )
 
-// TestRowPassedWhileInHand: on a slow database a row can be due again before the
-// write that says so has returned. A look that passes it then must not make it
+// TestRowSkippedWhileInFlight: on a slow database a row can be due again before the
+// write that says so has returned. A poll that passes it then must not make it
 // wait for the next scan from the start.
-func TestRowPassedWhileInHand(t *testing.T) {
+func TestRowSkippedWhileInFlight(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		k := newTaker(t, 100, func(c *processor.NeedRetryConfig) { c.PollInterval = time.Hour })
@@ -45,7 +45,7 @@ func TestRowPassedWhileInHand(t *testing.T) {
 }
 
 // TestRowsThatFailForAWhileAskForNoScans: they are not due before the cursor,
-// however often a look has passed them.
+// however often a poll has passed them.
 func TestRowsThatFailForAWhileAskForNoScans(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

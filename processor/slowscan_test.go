@@ -10,7 +10,7 @@ import (
 	"github.com/capbus/gocap/storage"
 )
 
-// TestOneSlowScanPutsOffNoOther: a look that took long once, such as one that
+// TestOneSlowScanPutsOffNoOther: a poll that took long once, such as one that
 // waited for a lock, does not put off the next ones.
 func TestOneSlowScanPutsOffNoOther(t *testing.T) {
 	t.Parallel()
@@ -29,12 +29,12 @@ func TestOneSlowScanPutsOffNoOther(t *testing.T) {
 		slow.Store(true)
 		time.Sleep(7 * time.Second) // the slow one is over
 		if slow.Load() {
-			t.Fatal("there was no look")
+			t.Fatal("there was no poll")
 		}
 		k.seen() // those before
 		time.Sleep(5 * time.Second)
 		if n := len(k.seen()); n < 4 {
-			t.Errorf("%d looks in 5 s after a slow one, want one a second", n)
+			t.Errorf("%d polls in 5 s after a slow one, want one a second", n)
 		}
 	})
 }

@@ -13,8 +13,8 @@ import (
 	"github.com/capbus/gocap/storage/memstore"
 )
 
-// look is one call of Due, TakeOver or Glance.
-type look struct {
+// pollCall is one call of Due, TakeOver or Glance.
+type pollCall struct {
 	at       time.Time
 	takeOver bool
 	check    bool // a pending-work check, which has no query
@@ -22,7 +22,7 @@ type look struct {
 	found    int
 }
 
-func (l look) fromStart() bool {
+func (l pollCall) fromStart() bool {
 	return len(l.query.Lanes) > 0 && l.query.Lanes[0].After == storage.Position{}
 }
 
@@ -31,8 +31,8 @@ type spy struct {
 	mem *memstore.Store
 
 	mu         sync.Mutex
-	onLook     func(context.Context, storage.Query) error // called first; an error is the result
-	looks      []look
+	onPoll     func(context.Context, storage.Query) error // called first; an error is the result
+	polls      []pollCall
 	claimed    int // rows
 	checks     int // calls of Glance
 	checkErr   error
@@ -41,7 +41,7 @@ type spy struct {
 
 // wrap returns the storage that the spy observes.
 func (s *spy) wrap(hide faultstore.Interfaces) storage.Storage {
-	return faultstore.Wrap(s.mem, faultstore.Hooks{Hide: hide, Join: s.join, Due: s.due, TakeOver: s.takeOver, Claim: s.claim, Glance: s.glance})
+	return faultstore.Wrap(s.mem, faultstore.Hooks{Hide: hide, Join: s.join, Due: s.due, TakeOver: s.takeOver, Claim: s.claim, Glance: s.checkPending})
 }
 
 func (s *spy) join(ctx context.Context, in storage.Instance) (storage.Member, error) {
@@ -59,7 +59,7 @@ func (s *spy) due(ctx context.Context, m faultstore.Member, q storage.Query) ([]
 		return nil, 0, err
 	}
 	recs, next, err := m.Due(ctx, q)
-	s.note(look{at: time.Now(), query: q, found: len(recs)})
+	s.note(pollCall{at: time.Now(), query: q, found: len(recs)})
 	return recs, next, err
 }
 
@@ -68,7 +68,7 @@ func (s *spy) takeOver(ctx context.Context, m faultstore.Member, q storage.Query
 		return nil, err
 	}
 	recs, err := m.TakeOver(ctx, q)
-	s.note(look{at: time.Now(), takeOver: true, query: q, found: len(recs)})
+	s.note(pollCall{at: time.Now(), takeOver: true, query: q, found: len(recs)})
 	return recs, err
 }
 
@@ -79,8 +79,8 @@ func (s *spy) claim(ctx context.Context, m faultstore.Member, recs []*storage.Re
 	return m.Claim(ctx, recs...)
 }
 
-// glance fails and blocks like a poll, since a fault of the database affects both.
-func (s *spy) glance(ctx context.Context, m storage.Glancer, q storage.GlanceQuery) (storage.Glance, error) {
+// checkPending fails and blocks like a poll, since a fault of the database affects both.
+func (s *spy) checkPending(ctx context.Context, m storage.Glancer, q storage.GlanceQuery) (storage.Glance, error) {
 	s.mu.Lock()
 	s.checks++
 	err := s.checkErr
@@ -91,7 +91,7 @@ func (s *spy) glance(ctx context.Context, m storage.Glancer, q storage.GlanceQue
 	if err != nil {
 		return storage.Glance{}, err
 	}
-	s.note(look{at: time.Now(), check: true})
+	s.note(pollCall{at: time.Now(), check: true})
 	return m.Glance(ctx, q)
 }
 
@@ -109,7 +109,7 @@ func (s *spy) failPendingChecks(err error) {
 
 func (s *spy) before(ctx context.Context, q storage.Query) error {
 	s.mu.Lock()
-	f := s.onLook
+	f := s.onPoll
 	s.mu.Unlock()
 	if f == nil {
 		return nil
@@ -117,26 +117,26 @@ func (s *spy) before(ctx context.Context, q storage.Query) error {
 	return f(ctx, q)
 }
 
-// fail lets every look fail with what f says, from now on.
+// fail lets every poll fail with what f says, from now on.
 func (s *spy) fail(f func(context.Context, storage.Query) error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.onLook = f
+	s.onPoll = f
 }
 
-func (s *spy) note(l look) {
+func (s *spy) note(l pollCall) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.looks = append(s.looks, l)
+	s.polls = append(s.polls, l)
 }
 
-// seen returns the looks since the last call.
-func (s *spy) seen() []look {
+// seen returns the polls since the last call.
+func (s *spy) seen() []pollCall {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	looks := s.looks
-	s.looks = nil
-	return looks
+	polls := s.polls
+	s.polls = nil
+	return polls
 }
 
 // lines counts the lines of a log.

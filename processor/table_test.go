@@ -15,7 +15,7 @@ import (
 
 const lease = 15 * time.Second
 
-// tables is a storage with a number that is kept until the test ends.
+// tables is a storage with a lease that is renewed until the test ends.
 type tables struct {
 	*spy
 
@@ -130,7 +130,7 @@ func (s *tables) unfinished() int {
 	return n
 }
 
-// lose ends the number behind the keeper's back, and waits until it has noticed.
+// lose ends the lease in the storage, and waits until the renewer has noticed.
 func (s *tables) lose(ctx context.Context) {
 	s.t.Helper()
 	old := s.renewer.Current()

@@ -19,7 +19,7 @@ func TestRowsOfADeadInstanceAreTakenOverInTime(t *testing.T) {
 		k.strangers(10, "a") // lives for a second
 		time.Sleep(900 * time.Millisecond)
 		if got := k.take(); len(got) != 0 {
-			t.Errorf("%d rows of a living instance were taken", len(got))
+			t.Errorf("%d rows of a live instance were taken", len(got))
 		}
 		time.Sleep(2100 * time.Millisecond)
 		got := k.take()
@@ -34,9 +34,9 @@ func TestRowsOfADeadInstanceAreTakenOverInTime(t *testing.T) {
 	})
 }
 
-// TestALargeEstateIsTakenBatchByBatch: at full speed, and never more than there
-// is room for, so that others get their share.
-func TestALargeEstateIsTakenBatchByBatch(t *testing.T) {
+// TestLargeBacklogIsTakenOverInBatches: at full speed, and never more than there
+// is capacity for, so that others get their share.
+func TestLargeBacklogIsTakenOverInBatches(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		k := newTaker(t, 400, func(cfg *processor.NeedRetryConfig) { cfg.PollInterval, cfg.BatchSize = 10*time.Second, 100 })
@@ -53,15 +53,15 @@ func TestALargeEstateIsTakenBatchByBatch(t *testing.T) {
 		}
 		k.mu.Lock()
 		defer k.mu.Unlock()
-		if k.most > 400 {
-			t.Errorf("%d rows in hand, there is room for 400", k.most)
+		if k.peak > 400 {
+			t.Errorf("%d rows in flight, there is capacity for 400", k.peak)
 		}
 	})
 }
 
-// TestOwnRowsAndOrphansShareTheRoom: a backlog of the one does not hold up the
-// other, even if there is room for one row only.
-func TestOwnRowsAndOrphansShareTheRoom(t *testing.T) {
+// TestOwnAndUnownedRowsShareCapacity: a backlog of the one does not hold up the
+// other, even if there is capacity for one row only.
+func TestOwnAndUnownedRowsShareCapacity(t *testing.T) {
 	t.Parallel()
 	for _, window := range []int{1, 2, 40} {
 		synctest.Test(t, func(t *testing.T) {
@@ -123,7 +123,7 @@ func TestLargeBodiesAreReadAFewAtATime(t *testing.T) {
 				}
 				for _, l := range k.seen() {
 					if l.found > 3 {
-						t.Errorf("%d rows of 400 bytes in one look of 1000", l.found)
+						t.Errorf("%d rows of 400 bytes in one poll of 1000", l.found)
 					}
 				}
 			})
@@ -137,8 +137,8 @@ func TestOwnRowsAreReadThoughTakingOverFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		k := newTaker(t, 100, nil)
 		k.fail(func(_ context.Context, q storage.Query) error {
-			if q.Lanes[0].Limit < 100 { // half of the room
-				return errAway
+			if q.Lanes[0].Limit < 100 { // half of the capacity
+				return errUnavailable
 			}
 			return nil
 		})
@@ -154,8 +154,8 @@ func TestOwnRowsAreReadThoughTakingOverFails(t *testing.T) {
 	})
 }
 
-// TestNothingIsReadWithoutRoom, and as soon as there is some the work goes on.
-func TestNothingIsReadWithoutRoom(t *testing.T) {
+// TestNothingIsReadWithoutCapacity, and as soon as there is some the work goes on.
+func TestNothingIsReadWithoutCapacity(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		k := newTaker(t, 0, func(cfg *processor.NeedRetryConfig) { cfg.PollInterval = time.Minute })
@@ -164,19 +164,19 @@ func TestNothingIsReadWithoutRoom(t *testing.T) {
 		k.run()
 		time.Sleep(10 * time.Minute)
 		if n := len(k.seen()); n != 0 {
-			t.Errorf("%d looks without room", n)
+			t.Errorf("%d polls without capacity", n)
 		}
 		k.resize(100)
 		time.Sleep(time.Millisecond)
 		if got := k.take(); len(got) != 20 {
-			t.Errorf("%d rows when there was room, want 20", len(got))
+			t.Errorf("%d rows when there was capacity, want 20", len(got))
 		}
 	})
 }
 
-// TestRowsInHandDoNotHideThoseBehindThem: more than a batch of them stand first
+// TestRowsInFlightDoNotHideLaterRows: more than a batch of them stand first
 // in the order.
-func TestRowsInHandDoNotHideThoseBehindThem(t *testing.T) {
+func TestRowsInFlightDoNotHideLaterRows(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		k := newTaker(t, 1000, func(cfg *processor.NeedRetryConfig) { cfg.BatchSize = 50 })
@@ -184,7 +184,7 @@ func TestRowsInHandDoNotHideThoseBehindThem(t *testing.T) {
 		k.run()
 		time.Sleep(time.Second)
 		if got := k.take(); len(got) != 700 {
-			t.Fatalf("%d rows in hand, want 700", len(got))
+			t.Fatalf("%d rows in flight, want 700", len(got))
 		}
 		k.publish(20, "behind")
 		time.Sleep(1100 * time.Millisecond)

@@ -11,8 +11,8 @@ import (
 	"github.com/capbus/gocap/storage"
 )
 
-// taker is an engine with room for so many rows. It keeps what it gets until it
-// is told to finish it.
+// taker is an engine with capacity for so many rows. It keeps what it gets until it
+// is asked to finish it.
 type taker struct {
 	*tables
 
@@ -23,7 +23,7 @@ type taker struct {
 	mu     sync.Mutex
 	window int
 	got    []*storage.Record
-	most   int // in hand at once
+	peak   int // in flight at once
 	done   map[string]int
 	times  map[storage.ID]int
 }
@@ -63,7 +63,7 @@ func (k *taker) Admit(_ *engine.Lease, recs []*storage.Record) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.got = append(k.got, recs...)
-	k.most = max(k.most, k.inFlight.Len())
+	k.peak = max(k.peak, k.inFlight.Len())
 }
 
 func (k *taker) Freed() <-chan struct{} { return k.freed }
@@ -91,7 +91,7 @@ func (k *taker) take() []*storage.Record {
 	return recs
 }
 
-// finish settles rows and takes them out of the hand.
+// finish settles rows and takes them out of the in-flight set.
 func (k *taker) finish(ctx context.Context, kind storage.OutcomeKind, after time.Duration, recs ...*storage.Record) {
 	for _, rec := range recs {
 		if _, err := k.renewer.Current().Settle(context.WithoutCancel(ctx), storage.Outcome{ID: rec.ID, Kind: kind, After: after}); err != nil {

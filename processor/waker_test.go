@@ -13,14 +13,14 @@ import (
 	"github.com/capbus/gocap/storage"
 )
 
-// blindWriter tells nothing of the end of its transaction.
-type blindWriter struct{}
+// plainWriter does not signal the end of its transaction.
+type plainWriter struct{}
 
-func (blindWriter) Append(context.Context, ...*storage.Record) error { return errors.New("not used") }
+func (plainWriter) Append(context.Context, ...*storage.Record) error { return errors.New("not used") }
 
-// probed tells whether it has ended, when it is asked.
+// probed is a storage.EndProber.
 type probed struct {
-	blindWriter
+	plainWriter
 
 	ended atomic.Bool
 	asked atomic.Int64
@@ -37,9 +37,9 @@ func (p *probed) Ended() bool {
 
 func (p *probed) TxKey() any { return p }
 
-// notified tells by itself.
+// notified is a storage.EndNotifier.
 type notified struct {
-	blindWriter
+	plainWriter
 
 	calls  int
 	f      func(committed bool)
@@ -61,10 +61,10 @@ func prompt(t *testing.T, adjust func(*processor.DispatcherConfig)) *sender {
 	return s
 }
 
-func (s *sender) number() int64 { return s.renewer.Current().Number() }
+func (s *sender) ownerID() int64 { return s.renewer.Current().Number() }
 
-// looksByID counts the looks for rows by their id, since the last call.
-func (s *sender) looksByID() int {
+// pollsByID counts the polls for rows by their id, since the last call.
+func (s *sender) pollsByID() int {
 	n := 0
 	for _, l := range s.seen() {
 		if len(l.query.IDs) > 0 {
@@ -74,7 +74,7 @@ func (s *sender) looksByID() int {
 	return n
 }
 
-// learned has come to know who tells of its end.
+// learned is a storage.EndLearner.
 type learned struct {
 	probed
 
@@ -83,17 +83,17 @@ type learned struct {
 
 func (l *learned) Notifier() storage.EndNotifier { return l.from }
 
-// TestWhoTellsIsNotAsked: what a writer has learned goes before asking.
-func TestWhoTellsIsNotAsked(t *testing.T) {
+// TestWakerDoesNotProbeEndNotifier: the notifier of an EndLearner replaces probing.
+func TestWakerDoesNotProbeEndNotifier(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		s, told := prompt(t, nil), &notified{}
-		rec, other := record("a", s.number()), record("a", s.number())
-		wr, unknown := &learned{from: told}, &learned{}
-		s.waker.Watch(wr, processor.Written{Owner: s.number(), IDs: []storage.ID{rec.ID}})
-		s.waker.Watch(unknown, processor.Written{Owner: s.number(), IDs: []storage.ID{other.ID}})
+		s, notifier := prompt(t, nil), &notified{}
+		rec, other := record("a", s.ownerID()), record("a", s.ownerID())
+		wr, unknown := &learned{from: notifier}, &learned{}
+		s.waker.Watch(wr, processor.Written{Owner: s.ownerID(), IDs: []storage.ID{rec.ID}})
+		s.waker.Watch(unknown, processor.Written{Owner: s.ownerID(), IDs: []storage.ID{other.ID}})
 		s.append(rec)
-		told.f(true)
+		notifier.f(true)
 		synctest.Wait()
 		if s.b.count("a") != 1 || wr.asked.Load() != 0 {
 			t.Errorf("%d messages have left, asked %d times", s.b.count("a"), wr.asked.Load())
@@ -103,21 +103,21 @@ func TestWhoTellsIsNotAsked(t *testing.T) {
 		time.Sleep(time.Millisecond)
 		synctest.Wait()
 		if s.b.count("a") != 2 {
-			t.Error("the message of one that nobody tells of has not left")
+			t.Error("the message of a writer without a notifier has not left")
 		}
 	})
 }
 
-// TestManyCommitsAreReadTogether: under load a look finds what was committed
+// TestManyCommitsAreReadTogether: under load a poll finds what was committed
 // within half a millisecond; one commit alone is not waited with.
 func TestManyCommitsAreReadTogether(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := prompt(t, nil)
 		commit := func() {
-			rec := record("a", s.number())
+			rec := record("a", s.ownerID())
 			s.append(rec)
-			s.waker.Committed(processor.Written{Owner: s.number(), IDs: []storage.ID{rec.ID}})
+			s.waker.Committed(processor.Written{Owner: s.ownerID(), IDs: []storage.ID{rec.ID}})
 			synctest.Wait()
 		}
 		commit()
@@ -129,8 +129,8 @@ func TestManyCommitsAreReadTogether(t *testing.T) {
 			commit()
 		}
 		time.Sleep(time.Millisecond)
-		if n, looks := s.b.count("a"), s.looksByID(); n != 101 || looks > 7 {
-			t.Errorf("%d messages have left, with %d looks", n, looks)
+		if n, polls := s.b.count("a"), s.pollsByID(); n != 101 || polls > 7 {
+			t.Errorf("%d messages have left, with %d polls", n, polls)
 		}
 	})
 }
@@ -141,8 +141,8 @@ func TestCommitIsSeenAtOnce(t *testing.T) {
 		t.Parallel()
 		synctest.Test(t, func(t *testing.T) {
 			s, wr := prompt(t, nil), &notified{}
-			rec := record("a", s.number())
-			s.waker.Watch(wr, processor.Written{Owner: s.number(), IDs: []storage.ID{rec.ID}})
+			rec := record("a", s.ownerID())
+			s.waker.Watch(wr, processor.Written{Owner: s.ownerID(), IDs: []storage.ID{rec.ID}})
 			time.Sleep(time.Minute)
 			s.append(rec)
 			wr.f(true)
@@ -157,9 +157,9 @@ func TestCommitIsSeenAtOnce(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			for _, age := range []time.Duration{0, 20 * time.Millisecond, time.Second, 10 * time.Second} {
 				s, wr := prompt(t, nil), &probed{}
-				recs := []*storage.Record{record("a", s.number()), record("a", s.number())}
+				recs := []*storage.Record{record("a", s.ownerID()), record("a", s.ownerID())}
 				for _, rec := range recs { // two publishes in one transaction
-					s.waker.Watch(wr, processor.Written{Owner: s.number(), IDs: []storage.ID{rec.ID}})
+					s.waker.Watch(wr, processor.Written{Owner: s.ownerID(), IDs: []storage.ID{rec.ID}})
 				}
 				time.Sleep(age)
 				s.append(recs...)
@@ -169,17 +169,17 @@ func TestCommitIsSeenAtOnce(t *testing.T) {
 				if n := s.b.count("a"); n != 2 {
 					t.Errorf("of a transaction of %s %d messages have left, want 2", age, n)
 				}
-				if n := s.looksByID(); n != 1 {
-					t.Errorf("%d looks", n)
+				if n := s.pollsByID(); n != 1 {
+					t.Errorf("%d polls", n)
 				}
 			}
 		})
 	})
-	t.Run("told", func(t *testing.T) {
+	t.Run("notified", func(t *testing.T) {
 		t.Parallel()
 		synctest.Test(t, func(t *testing.T) {
 			s := prompt(t, nil)
-			s.waker.Committed(processor.Written{Owner: s.number(), IDs: s.publish(10, "a")})
+			s.waker.Committed(processor.Written{Owner: s.ownerID(), IDs: s.publish(10, "a")})
 			synctest.Wait()
 			if n := s.b.count("a"); n != 10 {
 				t.Errorf("%d messages have left, want 10", n)
@@ -190,8 +190,8 @@ func TestCommitIsSeenAtOnce(t *testing.T) {
 		t.Parallel()
 		synctest.Test(t, func(t *testing.T) {
 			s := prompt(t, nil)
-			rec := record("a", s.number())
-			s.waker.Watch(blindWriter{}, processor.Written{Owner: s.number(), IDs: []storage.ID{rec.ID}})
+			rec := record("a", s.ownerID())
+			s.waker.Watch(plainWriter{}, processor.Written{Owner: s.ownerID(), IDs: []storage.ID{rec.ID}})
 			time.Sleep(3 * time.Second)
 			s.append(rec)
 			time.Sleep(50 * time.Millisecond)
@@ -210,8 +210,8 @@ func TestACommitThatShowsLateIsSeen(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for _, late := range []time.Duration{30 * time.Millisecond, 400 * time.Millisecond, 900 * time.Millisecond} {
 			s := prompt(t, nil)
-			rec := record("a", s.number())
-			s.waker.Committed(processor.Written{Owner: s.number(), IDs: []storage.ID{rec.ID}})
+			rec := record("a", s.ownerID())
+			s.waker.Committed(processor.Written{Owner: s.ownerID(), IDs: []storage.ID{rec.ID}})
 			time.Sleep(late)
 			s.append(rec)
 			time.Sleep(41 * time.Millisecond)
@@ -223,31 +223,31 @@ func TestACommitThatShowsLateIsSeen(t *testing.T) {
 	})
 }
 
-// TestARollbackIsLookedForForASecond, a blind writer for ten, a few times.
-func TestARollbackIsLookedForForASecond(t *testing.T) {
+// TestPossibleRollbackIsPolledForASecond, that of a plainWriter for ten, a few times.
+func TestPossibleRollbackIsPolledForASecond(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s, wr := prompt(t, nil), &probed{}
 		rolledBack := []storage.ID{record("a", 0).ID}
-		s.waker.Watch(wr, processor.Written{Owner: s.number(), IDs: rolledBack})
+		s.waker.Watch(wr, processor.Written{Owner: s.ownerID(), IDs: rolledBack})
 		wr.ended.Store(true)
-		s.waker.Watch(&notified{}, processor.Written{Owner: s.number(), IDs: rolledBack}) // says so: no look at all
+		s.waker.Watch(&notified{}, processor.Written{Owner: s.ownerID(), IDs: rolledBack}) // says so: no poll at all
 		time.Sleep(2 * time.Second)
-		if n := s.looksByID(); n < 5 || n > 35 {
-			t.Errorf("%d looks for a row that was rolled back", n)
+		if n := s.pollsByID(); n < 5 || n > 35 {
+			t.Errorf("%d polls for a row that was rolled back", n)
 		}
 		time.Sleep(time.Minute)
-		if n := s.looksByID(); n != 0 {
-			t.Errorf("%d looks long after the rollback", n)
+		if n := s.pollsByID(); n != 0 {
+			t.Errorf("%d polls long after the rollback", n)
 		}
-		s.waker.Watch(blindWriter{}, processor.Written{Owner: s.number(), IDs: rolledBack})
+		s.waker.Watch(plainWriter{}, processor.Written{Owner: s.ownerID(), IDs: rolledBack})
 		time.Sleep(11 * time.Second)
-		if n := s.looksByID(); n < 150 || n > 250 {
-			t.Errorf("%d looks in 10 s for what may be committed", n)
+		if n := s.pollsByID(); n < 150 || n > 250 {
+			t.Errorf("%d polls in 10 s for what may be committed", n)
 		}
 		time.Sleep(time.Minute)
-		if n := s.looksByID(); n != 0 {
-			t.Errorf("%d looks later", n)
+		if n := s.pollsByID(); n != 0 {
+			t.Errorf("%d polls later", n)
 		}
 	})
 }
@@ -260,7 +260,7 @@ func TestThousandsOfOpenTransactionsStayCheap(t *testing.T) {
 		open := make([]*probed, 1000)
 		for i := range open {
 			open[i] = &probed{}
-			s.waker.Watch(open[i], processor.Written{Owner: s.number(), IDs: s.publish(1, "open")})
+			s.waker.Watch(open[i], processor.Written{Owner: s.ownerID(), IDs: s.publish(1, "open")})
 		}
 		asked := func() (n int64) {
 			for _, p := range open {
@@ -272,7 +272,7 @@ func TestThousandsOfOpenTransactionsStayCheap(t *testing.T) {
 		before := asked()
 		for range 300 { // beside them there is traffic
 			wr := &probed{}
-			s.waker.Watch(wr, processor.Written{Owner: s.number(), IDs: s.publish(1, "short")})
+			s.waker.Watch(wr, processor.Written{Owner: s.ownerID(), IDs: s.publish(1, "short")})
 			wr.ended.Store(true)
 			time.Sleep(time.Millisecond)
 		}
@@ -293,20 +293,20 @@ func TestThousandsOfOpenTransactionsStayCheap(t *testing.T) {
 	})
 }
 
-// TestAnAnswerThatWaitsHoldsUpNoPublisher: database/sql answers when the
+// TestBlockedProbeDelaysNoPublisher: database/sql answers when the
 // statement that runs has ended.
-func TestAnAnswerThatWaitsHoldsUpNoPublisher(t *testing.T) {
+func TestBlockedProbeDelaysNoPublisher(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s, wr := prompt(t, nil), &probed{waits: make(chan struct{})}
-		s.waker.Watch(wr, processor.Written{Owner: s.number(), IDs: s.publish(1, "a")})
+		s.waker.Watch(wr, processor.Written{Owner: s.ownerID(), IDs: s.publish(1, "a")})
 		time.Sleep(10 * time.Millisecond) // the waker asks, and waits
 		done := make(chan struct{})
 		go func() {
 			defer close(done)
-			s.waker.Watch(wr, processor.Written{Owner: s.number(), IDs: s.publish(1, "a")})
-			s.waker.Watch(&probed{}, processor.Written{Owner: s.number(), IDs: nil})
-			s.waker.Committed(processor.Written{Owner: s.number(), IDs: s.publish(1, "b")})
+			s.waker.Watch(wr, processor.Written{Owner: s.ownerID(), IDs: s.publish(1, "a")})
+			s.waker.Watch(&probed{}, processor.Written{Owner: s.ownerID(), IDs: nil})
+			s.waker.Committed(processor.Written{Owner: s.ownerID(), IDs: s.publish(1, "b")})
 		}()
 		synctest.Wait()
 		select {

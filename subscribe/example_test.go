@@ -64,7 +64,7 @@ func ExampleRegistry_Add() {
 
 var errSoldOut = errors.New("sold out")
 
-// What a handler returns can be looked into by whoever wraps it.
+// What a handler returns can be inspected by whoever wraps it.
 func ExampleReject() {
 	err := subscribe.Reject(fmt.Errorf("order 7: %w", errSoldOut))
 	fmt.Println(err, errors.Is(err, errSoldOut))

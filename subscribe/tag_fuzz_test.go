@@ -70,7 +70,7 @@ func write(s Subscription) string {
 	return strings.Join(parts, ",")
 }
 
-// FuzzStructTag: a struct tag that was meant for us and cannot be read is told.
+// FuzzStructTag: a struct tag that was meant for us and cannot be read is reported.
 func FuzzStructTag(f *testing.F) {
 	for _, tag := range []string{`cap:"a"`, `json:"x" cap:"a,b"`, `cap:a`, `cap: "a"`, `cap:"a`, `cap:""`, `xcap:"a"`, `cap:"\x"`} {
 		f.Add(tag)

@@ -37,10 +37,10 @@ func racingStore(run chan<- struct{}) storage.Storage {
 	}})
 }
 
-// Two looks that find nothing due may both have missed what goes round.
-func TestDrainIsNotFooledByWhatGoesRound(t *testing.T) {
+// Two scans that find nothing due may both have missed a message that moved between the tables.
+func TestDrainWaitsForMessagesBetweenTables(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) { // a look that came late would wait for ever
+	synctest.Test(t, func(t *testing.T) { // a late scan would wait forever
 		const links = 6
 		run := make(chan struct{})
 		store := racingStore(run)

@@ -51,7 +51,7 @@ func TestWhatHandlersPublishIsThereAfterDrain(t *testing.T) {
 }
 
 // Each test has a bus of its own, and none is the default one.
-func TestBusesDoNotMeet(t *testing.T) {
+func TestBusesAreIsolated(t *testing.T) {
 	t.Parallel()
 	for i := range 20 {
 		t.Run(fmt.Sprint(i), func(t *testing.T) {
@@ -103,7 +103,7 @@ func TestOptionsAreChanged(t *testing.T) {
 }
 
 // In a bubble days may pass, and what was published is to be there still.
-func TestWhatWasPublishedStays(t *testing.T) {
+func TestPublishedMessagesAreKept(t *testing.T) {
 	t.Parallel()
 	bus := captest.New(t, subscribe.To("placed", forward("charged")))
 	publish(t, bus, "placed", order{7})
@@ -143,7 +143,7 @@ func TestTheBusStopsWithTheTest(t *testing.T) {
 	}
 }
 
-// A handler that hangs is told of, and its late words harm nobody.
+// A handler that hangs is reported, and its later log lines do no harm.
 func TestAHandlerThatDoesNotEndFailsTheTest(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -169,7 +169,7 @@ func TestAHandlerThatDoesNotEndFailsTheTest(t *testing.T) {
 }
 
 // What goes wrong in a handler is in the output of the test.
-func TestTheLogIsTheTests(t *testing.T) {
+func TestLogGoesToTestOutput(t *testing.T) {
 	t.Parallel()
 	s := observe(t, func(tb testing.TB) {
 		tb.Helper()

@@ -13,9 +13,9 @@ import (
 	"github.com/capbus/gocap/subscribe"
 )
 
-// Long chains and many messages: whenever Drain looks, it looks between a sender
+// Long chains and many messages: whenever Drain scans, it does so between a sender
 // and a receiver of something.
-func TestDrainWaitsForAllThatComesOfIt(t *testing.T) {
+func TestDrainWaitsForFollowUpMessages(t *testing.T) {
 	t.Parallel()
 	const chains, links = 20, 10
 	var ended atomic.Int32
@@ -41,12 +41,12 @@ func TestDrainWaitsForAllThatComesOfIt(t *testing.T) {
 func TestDrainWaitsForASlowHandlerAndItsCallback(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		handled, told := false, false
+		handled, calledBack := false, false
 		bus := captest.NewWith(t, func(o *cap.Options) {
 			o.FailedRetryCount = 1
 			o.FailedThresholdCallback = func(context.Context, cap.FailedInfo) {
 				time.Sleep(10 * time.Second)
-				told = true
+				calledBack = true
 			}
 		}, subscribe.To("placed", func(context.Context, order) error {
 			time.Sleep(10 * time.Second)
@@ -55,8 +55,8 @@ func TestDrainWaitsForASlowHandlerAndItsCallback(t *testing.T) {
 		}))
 		publish(t, bus, "placed", order{7})
 		captest.Drain(t, bus)
-		if !handled || !told {
-			t.Errorf("handled %v, callback made %v", handled, told)
+		if !handled || !calledBack {
+			t.Errorf("handled %v, callback made %v", handled, calledBack)
 		}
 	})
 }
@@ -77,7 +77,7 @@ func TestDrainLeavesWhatIsDueLater(t *testing.T) {
 		start := time.Now()
 		publish(t, bus, "placed", order{7})
 		publish(t, bus, "later", order{7}, cap.WithDelay(90*time.Second))
-		publish(t, bus, "nobody", order{7})
+		publish(t, bus, "unrouted", order{7})
 		captest.Drain(t, bus)
 		want := func(a, d int32) {
 			t.Helper()
@@ -98,7 +98,7 @@ func TestDrainLeavesWhatIsDueLater(t *testing.T) {
 	})
 }
 
-func TestDrainSaysWhatIsNotDone(t *testing.T) {
+func TestDrainListsPendingMessages(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		release := make(chan struct{})
@@ -146,7 +146,7 @@ func TestDrainLeavesWhatWaitsBehindItsKey(t *testing.T) {
 			handled.Add(1)
 			return nil
 		}, subscribe.Ordered()))
-		publish(t, bus, "nobody", order{7}, cap.WithKey("b")) // holds up its key in the outbox
+		publish(t, bus, "unrouted", order{7}, cap.WithKey("b")) // holds up its key in the outbox
 		publish(t, bus, "placed", order{7}, cap.WithKey("b"))
 		publish(t, bus, "placed", order{7}, cap.WithKey("a"))
 		publish(t, bus, "placed", order{8}, cap.WithKey("a"))

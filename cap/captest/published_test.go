@@ -14,7 +14,7 @@ import (
 	"github.com/capbus/gocap/storage/memstore"
 )
 
-func TestNothingPublishedNamesWhatWas(t *testing.T) {
+func TestMissingMessageErrorListsPublishedTopics(t *testing.T) {
 	t.Parallel()
 	observe(t, func(tb testing.TB) {
 		tb.Helper()
@@ -31,7 +31,7 @@ func TestNothingPublishedNamesWhatWas(t *testing.T) {
 	}).wantFatal(t, `nothing was published to "order.placed"`, `"audit" (2), "order.paid" (1)`)
 }
 
-func TestMoreThanOneNamesThem(t *testing.T) {
+func TestAmbiguousMatchErrorListsMessages(t *testing.T) {
 	t.Parallel()
 	s := observe(t, func(tb testing.TB) {
 		tb.Helper()
@@ -75,7 +75,7 @@ func TestPublishedKeepsTheOrder(t *testing.T) {
 }
 
 // Only what is committed counts; what is delayed does at once.
-func TestWhatCounts(t *testing.T) {
+func TestOnlyCommittedMessagesCountAsPublished(t *testing.T) {
 	t.Parallel()
 	bus := captest.New(t)
 	undone := errors.New("undone")
@@ -99,7 +99,7 @@ func TestWhatCounts(t *testing.T) {
 }
 
 // A storage without an operator has nothing to read from.
-func TestAStorageThatTellsNothingEndsTheTest(t *testing.T) {
+func TestStorageWithoutOperatorFailsTheTest(t *testing.T) {
 	t.Parallel()
 	observe(t, func(tb testing.TB) {
 		tb.Helper()

@@ -66,7 +66,7 @@ func TestPublishWithoutATransaction(t *testing.T) {
 	})
 }
 
-func TestWhatAMessageBecomes(t *testing.T) {
+func TestMessageConversion(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var in inbox

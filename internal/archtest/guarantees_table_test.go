@@ -3,7 +3,7 @@ package archtest
 func guarantees() []guarantee {
 	return append([]guarantee{{
 		title: "No loss",
-		bus:   []string{"cap.TestPublishBeforeStartAndAfterStopIsSentByTheNextStart", "cap.TestEveryGroupGetsWhatWasPublishedWhileTheBrokerWasAway", "internal/consumer.TestWhatCannotBeStoredIsNotAcked"},
+		bus:   []string{"cap.TestPublishBeforeStartAndAfterStopIsSentByTheNextStart", "cap.TestEveryGroupGetsMessagesPublishedDuringBrokerOutage", "internal/consumer.TestWhatCannotBeStoredIsNotAcked"},
 		storage: [4]proof{
 			shown("integration/recovery.TestKilledAtRandomMoments", "integration/recovery.TestC024KilledBeforeItIsSettled/sqlite away", "integration/recovery.TestC121KilledInAHandler"),
 			shown("integration/recovery.TestSwarm/postgres", "integration/recovery.TestC024KilledBeforeItIsSettled/postgres away", "integration/recovery.TestPostgresRestartsUnderLoad"),
@@ -38,7 +38,7 @@ func guarantees() []guarantee {
 			shown(), shown("transport/rabbitmq.TestReadsWhatCAPSends"), shown("transport/wmadapter.TestOneUUIDForManyMessages"), shown("integration/sqlqueue.TestPublish")),
 	}, {
 		title: "One effect",
-		bus:   []string{"internal/consumer.TestEffectAndSuccessAreOne", "internal/consumer.TestACommitWhoseOutcomeIsUnknownHasItsEffectOnce", "cap.TestPublishInAHandlerCommitsWithItsSuccess", "cap.TestAnswerAndSuccessAreOne", "integration/tracking.TestOneEffectOfManyProcesses"},
+		bus:   []string{"internal/consumer.TestEffectAndSuccessAreAtomic", "internal/consumer.TestACommitWhoseOutcomeIsUnknownHasItsEffectOnce", "cap.TestPublishInAHandlerCommitsWithItsSuccess", "cap.TestReplyAndSuccessAreAtomic", "integration/tracking.TestOneEffectOfManyProcesses"},
 		storage: with(stored("inboxtx/commit", "inboxtx/lost", "race/tx-or-takeover"),
 			shown("integration/tx.TestAHandlersTransaction/sqlite", "integration/tx.TestALostLeaseTakesAllBack/sqlite"),
 			shown("integration/tx.TestAHandlersTransaction/postgres", "integration/tx.TestALostLeaseTakesAllBack/postgres", "storage/postgres.TestAHandlerThatEndsItsTransaction"),
@@ -50,7 +50,7 @@ func guarantees() []guarantee {
 		},
 	}, {
 		title: "Order of a key",
-		bus:   []string{"cap.TestKeysAreHandledInOrderThroughFailures", "cap.TestOrderOverInstances", "cap.TestAKeyThatWaitsHoldsUpNoOther", "cap.TestOrderedNeedsATransportThatCan"},
+		bus:   []string{"cap.TestKeysAreHandledInOrderThroughFailures", "cap.TestOrderOverInstances", "cap.TestAKeyThatWaitsHoldsUpNoOther", "cap.TestOrderedRequiresTransportSupport"},
 		storage: with(stored("heads/first", "heads/order-of-accept"),
 			shown("integration/ordering.TestNoInversionOnSQLite", "integration/delivery.TestC026Order/sqlite"),
 			shown("integration/ordering.TestNoInversionOnPostgres", "integration/delivery.TestC026Order/postgres", "integration/delivery.TestC110LateCommit/postgres"),
@@ -60,7 +60,7 @@ func guarantees() []guarantee {
 			proof{never: "`Ordered` is refused: Watermill does not tell whether there is one receiver"}, shown("integration/sqlqueue.TestAKilledConsumerOfAnOrderedGroup")),
 	}, {
 		title: "Takeover in time",
-		bus:   []string{"processor.TestRowsOfADeadInstanceAreTakenOverInTime", "integration/delivery.TestC048LongHandler", "integration/delivery.TestC019ClockStepsBack", "cap.TestASendThatNeverReturnsLeavesTheRowsToOthers", "internal/engine.TestFiveDeathsAreTheEnd"},
+		bus:   []string{"processor.TestRowsOfADeadInstanceAreTakenOverInTime", "integration/delivery.TestC048LongHandler", "integration/delivery.TestC019ClockStepsBack", "cap.TestASendThatNeverReturnsLeavesTheRowsToOthers", "internal/engine.TestFiveCrashesFailPermanently"},
 		storage: with(stored("takeover/dead", "takeover/living", "takeover/shared"),
 			shown("integration/recovery.TestKilledAtRandomMoments", "integration/tx.TestC020TwoProcesses"),
 			shown("integration/recovery.TestSwarm/postgres", "integration/recovery.TestMessageThatKillsItsProcess", "integration/drivers.TestAFrozenInstanceBlocksNoLeaseOrQueueLock"),
@@ -78,7 +78,7 @@ func moreGuarantees() []guarantee {
 			shown(), shown("integration/recovery.TestFrozenPastItsLease/postgres"), shown("integration/recovery.TestFrozenPastItsLease/mariadb")),
 	}, {
 		title: "Counted attempts",
-		bus:   []string{"processor.TestOutcomesOfASend", "processor.TestBrokerAwayCostsNoAttempt", "internal/consumer.TestAShutdownIsNoAttempt", "internal/consumer.TestALostLeaseIsNoAttempt", "processor.TestALostLeaseIsNoAttempt", "integration/recovery.TestC044RestartsAreNoFailures", "internal/engine.TestAStopChargesNothingThoughAHandlerDoesNotReturn"},
+		bus:   []string{"processor.TestOutcomesOfASend", "processor.TestBrokerOutageCostsNoAttempt", "internal/consumer.TestAShutdownIsNoAttempt", "internal/consumer.TestALostLeaseIsNoAttempt", "processor.TestALostLeaseIsNoAttempt", "integration/recovery.TestC044RestartsAreNoFailures", "internal/engine.TestAStopChargesNothingThoughAHandlerDoesNotReturn"},
 		storage: with(stored("settle/retry", "settle/twice", "claim/release", "takeover/left"),
 			shown("integration/recovery.TestStoppedUnderLoad/sqlite"), shown("integration/recovery.TestStoppedUnderLoad/postgres"), shown("integration/recovery.TestStoppedUnderLoad/mariadb")),
 		carrier: [4]proof{
@@ -102,7 +102,7 @@ func moreGuarantees() []guarantee {
 		bus:   []string{"cap.TestHealthReportsEveryFailingMethod", "cap.TestHealthReportsABacklogThatNothingPicksUp", "cap.TestHealthReportsHandlersThatHangOrKeepFailing"},
 	}, {
 		title: "No stall by dead connections",
-		bus:   []string{"internal/consumer.TestADatabaseThatIsSilent", "cap.TestAStartThatGetsNoAnswerEnds"},
+		bus:   []string{"internal/consumer.TestHangingTransactionTimesOut", "cap.TestStartWithoutReplyTimesOut"},
 		storage: [4]proof{
 			{never: "there is no connection that could die"},
 			shown("integration/recovery.TestConnectionsThatAreForgotten", "integration/recovery.TestALeaseOutlivesItsConnections", "internal/pgpool.TestForgottenConnections", "internal/pgpool.TestAConnectionThatIsNotAnswered", "storage/postgres.TestASessionWithoutAClientEnds"),
@@ -117,7 +117,7 @@ func moreGuarantees() []guarantee {
 		},
 	}, {
 		title: "The committer waits for no broker",
-		bus:   []string{"cap.TestPublishDoesNotNeedTheBroker", "cap.TestABrokerThatIsAwayDoesNotFailTheStart", "cap.TestPublishWhileStoppingLosesNothing"},
+		bus:   []string{"cap.TestPublishDoesNotNeedTheBroker", "cap.TestUnavailableBrokerDoesNotFailStart", "cap.TestPublishWhileStoppingLosesNothing"},
 		storage: [4]proof{
 			shown("integration/delivery.TestC028NoTransactionWhileSending/sqlite"), shown("integration/delivery.TestC028NoTransactionWhileSending/postgres"),
 			shown("integration/delivery.TestC028NoTransactionWhileSending/mariadb"), shown("cap.TestPublishDoesNotNeedTheBroker"),
@@ -128,14 +128,14 @@ func moreGuarantees() []guarantee {
 		},
 	}, {
 		title: "Bounded memory and logs",
-		bus:   []string{"internal/consumer.TestBytesInHandAreBounded", "internal/consumer.TestOneMessageOfManySubscriptionsIsStored", "internal/consumer.TestReceivingPausesWhileTheWorkersAreFull", "processor.TestLargeBodiesAreBounded", "processor.TestErrorsArePaced", "internal/engine.TestErrorsOfTheDatabaseAreLoggedSeldom", "integration/delivery.TestC178LargeBodies", "integration/security.TestHostileMessages/memqueue"},
+		bus:   []string{"internal/consumer.TestBytesInFlightAreBounded", "internal/consumer.TestOneMessageOfManySubscriptionsIsStored", "internal/consumer.TestReceivingPausesWhileTheWorkersAreFull", "processor.TestLargeBodiesAreBounded", "processor.TestErrorsArePaced", "internal/engine.TestErrorsOfTheDatabaseAreLoggedSeldom", "integration/delivery.TestC178LargeBodies", "integration/security.TestHostileMessages/memqueue"},
 		storage: with(stored("limits/bytes", "limits/takeover-bytes"),
 			shown(), shown("storage/postgres.TestHistoryCostsALookNothing"), shown("storage/mysql.TestLargeBodies"), shown("storage/memstore.TestMemoryGoesBackAfterPurge")),
 		carrier: with(carried("the window bounds what is unanswered", "deliver blocks while the workers are full"),
 			shown("integration/security.TestHostileMessages/memqueue"), shown("transport/rabbitmq.TestLargeBodiesMakeTheWindowSmaller", "integration/security.TestHostileMessages/rabbitmq", "integration/delivery.TestC084Prefetch"), shown(), shown("integration/sqlqueue.TestRowsGoWhenAllHaveThem")),
 	}, {
 		title: "One bad message holds up no other",
-		bus:   []string{"internal/consumer.TestAMessageWhoseTopicCannotBeIsStoredAsFailed", "subscribe/internal/bustest.TestWhatCannotBeDecodedFailsAtOnceWithItsBody", "processor.TestOneRefusedMessageOfABatchFailsAlone", "processor.TestUnroutableCostsNoAttempt", "integration/delivery.TestC028NoTransactionWhileSending"},
+		bus:   []string{"internal/consumer.TestMessageWithInvalidTopicIsStoredAsFailed", "subscribe/internal/bustest.TestWhatCannotBeDecodedFailsAtOnceWithItsBody", "processor.TestOneRefusedMessageOfABatchFailsAlone", "processor.TestUnroutableCostsNoAttempt", "integration/delivery.TestC028NoTransactionWhileSending"},
 		storage: with(stored("accept/any-bytes", "accept/long-id"),
 			shown("storage/sqlite.TestOneBadRowDoesNotStallItsBatch"), shown("storage/postgres.TestContentComesBackAsItWas"), shown("storage/mysql.TestNamesThatDoNotFit")),
 		carrier: with(carried("a name that cannot be sent harms no other message", "a message that is too large is refused alone"),
@@ -160,7 +160,7 @@ func moreGuarantees() []guarantee {
 			shown("integration/delivery.TestNoDelayedMessageIsEarlyAfterAKill"), shown("storage/postgres.TestTheDatabasesClockDecides", "integration/delivery.TestC071ClockSkew"), shown("storage/mysql.TestMomentsAreThoseOfTheServer")),
 	}, {
 		title:   "One callback for a failure",
-		bus:     []string{"cap.TestExactlyOneCallbackForEachFailure", "cap.TestCallbacksThatAreOwedOutliveAStop", "cap.TestAnOutageOfTheDatabaseRepeatsNoCallback", "internal/consumer.TestSlowCallbacksOfWhatNobodyServesAreAllMade", "internal/engine.TestCallbackThatKillsItsProcess", "internal/engine.TestCallbackThatAStopCutsIsStillOwed"},
+		bus:     []string{"cap.TestExactlyOneCallbackForEachFailure", "cap.TestPendingCallbacksSurviveStop", "cap.TestAnOutageOfTheDatabaseRepeatsNoCallback", "internal/consumer.TestSlowCallbacksOfRowsWithoutSubscriptionAreAllMade", "internal/engine.TestCallbackThatKillsItsProcess", "internal/engine.TestCallbackCancelledByStopStaysPending"},
 		storage: stored("settle/fail-callback", "takeover/callback-owed", "purge/callback-owed"),
 	}}
 }

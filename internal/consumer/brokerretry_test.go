@@ -38,12 +38,12 @@ func TestWithoutAnInboxAMessageIsAckedWhenItIsHandled(t *testing.T) {
 		b.send("t", "1", `"body"`)
 		elapse(time.Second)
 		if acked, _ := b.ended(); len(acked) != 0 || r.consumer.InWork() != 1 {
-			t.Errorf("acked %v while the handler runs, %d in work", acked, r.consumer.InWork())
+			t.Errorf("acked %v while the handler runs, %d in flight", acked, r.consumer.InWork())
 		}
 		close(release)
 		elapse(time.Second)
 		if acked, _ := b.ended(); len(acked) != 1 || len(r.records()) != 0 || r.consumer.InWork() != 0 {
-			t.Errorf("acked %v, %d rows in the inbox, %d in work", acked, len(r.records()), r.consumer.InWork())
+			t.Errorf("acked %v, %d rows in the inbox, %d in flight", acked, len(r.records()), r.consumer.InWork())
 		}
 		if info.Attempt != 1 || info.Group != "test" || info.Subscriber != "n" || info.Message.ID != "1" {
 			t.Errorf("info %+v", info)
@@ -145,7 +145,7 @@ func TestSnoozeWithoutAnInboxIsNoAttempt(t *testing.T) {
 	})
 }
 
-func TestWhatNobodyTakesIsParked(t *testing.T) {
+func TestMessageWithoutSubscriptionIsParked(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b := newRetryBroker()
@@ -163,7 +163,7 @@ func TestWhatNobodyTakesIsParked(t *testing.T) {
 	})
 }
 
-func TestAFailureThatTheBrokerDoesNotHearIsNoAttempt(t *testing.T) {
+func TestFailureThatMissesTheBrokerIsNoAttempt(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b := newRetryBroker()
@@ -241,7 +241,7 @@ func TestBrokerRetryIsRefused(t *testing.T) {
 	}
 }
 
-func TestOneSourceIsAskedForWithTheDefaults(t *testing.T) {
+func TestBrokerRetrySourceUsesDefaults(t *testing.T) {
 	t.Parallel()
 	h := func(context.Context, string) error { return nil }
 	r := newRig(t, shared{}, func(cfg *subscribe.ConsumerConfig) {
@@ -337,6 +337,6 @@ func TestATagCanSayBrokerRetry(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := refused(t, newRetryBroker(), subs...); !strings.Contains(err.Error(), "BrokerRetry(2, 5s)") || !strings.Contains(err.Error(), "BrokerRetry(3, 1m0s)") {
-		t.Errorf("%v does not tell of both values", err)
+		t.Errorf("%v does not name both values", err)
 	}
 }

@@ -14,9 +14,9 @@ import (
 	"github.com/capbus/gocap/transport"
 )
 
-// TestBytesInHandAreBounded: large messages wait at the broker, or in the table,
+// TestBytesInFlightAreBounded: large messages wait at the broker, or in the table,
 // not in memory; all are handled in the end.
-func TestBytesInHandAreBounded(t *testing.T) {
+func TestBytesInFlightAreBounded(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const n = 40 // of 4 MiB each
@@ -33,7 +33,7 @@ func TestBytesInHandAreBounded(t *testing.T) {
 		}
 		elapse(10 * time.Second)
 		if got := r.consumer.Hand().Len(); got > 24 {
-			t.Errorf("%d messages of 4 MiB in hand, want at most 64 MiB and a delivery or two", got)
+			t.Errorf("%d messages of 4 MiB in flight, want at most 64 MiB and a delivery or two", got)
 		}
 		close(release)
 		elapse(10 * time.Minute)

@@ -24,7 +24,7 @@ type retryBroker struct {
 	cuts    chan struct{} // the same, at each cut
 	parked  []*queued
 	acked   []string      // ids
-	most    int           // unanswered at once
+	peak    int           // unanswered at once
 	kept    time.Duration // the longest wait of a Nack
 	lost    int           // receivers, for being too late
 }
@@ -113,7 +113,7 @@ func (r *retryReceiver) take() (batch []transport.Delivery, changed <-chan struc
 		r.held = append(r.held, q)
 		batch = append(batch, &retryDelivery{r: r, q: q, attempt: q.failed + 1})
 	}
-	r.b.most = max(r.b.most, len(r.held))
+	r.b.peak = max(r.b.peak, len(r.held))
 	return batch, r.b.changed
 }
 
@@ -142,7 +142,7 @@ type retryDelivery struct {
 
 var errTooLate = errors.New("the receiver has left")
 
-// answer takes the delivery out of the receiver's hands, once.
+// answer takes the delivery away from the receiver, once.
 func (d *retryDelivery) answer(f func()) error {
 	d.r.b.mu.Lock()
 	defer d.r.b.mu.Unlock()
@@ -154,7 +154,7 @@ func (d *retryDelivery) answer(f func()) error {
 		return nil
 	}
 	d.r.held = slices.Delete(d.r.held, i, i+1)
-	close(d.r.b.changed) // there is room
+	close(d.r.b.changed) // there is capacity
 	d.r.b.changed = make(chan struct{})
 	f()
 	return nil
@@ -204,7 +204,7 @@ func (b *retryBroker) ended() (acked []string, parked []*queued) {
 	return slices.Clone(b.acked), slices.Clone(b.parked)
 }
 
-// waiting returns how many messages nobody has.
+// waiting returns how many messages no receiver holds.
 func (b *retryBroker) waiting() int {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -18,13 +18,13 @@ import (
 // gauge measures how many runs are under way at once.
 type gauge struct {
 	mu        sync.Mutex
-	now, most int
+	now, peak int
 }
 
 func (g *gauge) handler(context.Context, string) error {
 	g.mu.Lock()
 	g.now++
-	g.most = max(g.most, g.now)
+	g.peak = max(g.peak, g.now)
 	g.mu.Unlock()
 	pause(time.Second)
 	g.mu.Lock()
@@ -64,8 +64,8 @@ func TestConcurrencyIsThatOfTheGroup(t *testing.T) {
 					r.sendMany(topic, 30)
 				}
 				elapse(5 * time.Minute)
-				if one.most != n || two.most != n {
-					t.Errorf("at most %d and %d at once, want %d in each group", one.most, two.most, n)
+				if one.peak != n || two.peak != n {
+					t.Errorf("at most %d and %d at once, want %d in each group", one.peak, two.peak, n)
 				}
 			})
 		})
@@ -84,8 +84,8 @@ func TestConcurrencyOfASubscription(t *testing.T) {
 			r.sendMany(topic, 60)
 		}
 		elapse(5 * time.Minute)
-		if single.most != 1 || free.most != 4 || many.most != 9 {
-			t.Errorf("at most %d, %d and %d at once, want 1, 4 and 9", single.most, free.most, many.most)
+		if single.peak != 1 || free.peak != 4 || many.peak != 9 {
+			t.Errorf("at most %d, %d and %d at once, want 1, 4 and 9", single.peak, free.peak, many.peak)
 		}
 	})
 }

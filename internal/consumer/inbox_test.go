@@ -52,7 +52,7 @@ func TestARepeatedMessageInOneBatchIsHandledOnce(t *testing.T) {
 		}
 		elapse(time.Minute)
 		if seen.of("m") != 1 || r.consumer.Hand().Len() != 0 {
-			t.Errorf("handled %d times; %d rows in hand, want 1 and none", seen.of("m"), r.consumer.Hand().Len())
+			t.Errorf("handled %d times; %d rows in flight, want 1 and none", seen.of("m"), r.consumer.Hand().Len())
 		}
 	})
 }
@@ -111,7 +111,7 @@ func TestForeignMessages(t *testing.T) {
 	})
 }
 
-func TestAMessageWhoseTopicCannotBeIsStoredAsFailed(t *testing.T) {
+func TestMessageWithInvalidTopicIsStoredAsFailed(t *testing.T) {
 	t.Parallel()
 	for name, topic := range map[string]string{"empty": "", "long": strings.Repeat("t", 256), "NUL": "a\x00", "UTF-8": "\xff", "wildcard": "a.*"} {
 		t.Run(name, func(t *testing.T) {
@@ -135,7 +135,7 @@ func TestAMessageWhoseTopicCannotBeIsStoredAsFailed(t *testing.T) {
 					}
 				}
 				if bad == nil || !bad.Final || bad.Status != storage.Failed || string(bad.Body) != `"m"` || !strings.Contains(bad.LastError, "topic") {
-					t.Errorf("row %+v, want it failed for good, with its body", bad)
+					t.Errorf("row %+v, want it failed permanently, with its body", bad)
 				}
 				if len(r.callbacks()) != 1 || r.callbacks()[0].m.ID != "1" || string(r.callbacks()[0].m.Body) != `"m"` {
 					t.Errorf("%d callbacks, want one", len(r.callbacks()))
@@ -269,7 +269,7 @@ func TestReceivingPausesWhileTheWorkersAreFull(t *testing.T) {
 				t.Errorf("%d rows while the workers are full, want at most %d, which includes a window of 512 and a batch", n, maxRows)
 			}
 			if n := r.consumer.Hand().Len(); n > 600 {
-				t.Errorf("%d rows in hand while the workers are full", n)
+				t.Errorf("%d rows in flight while the workers are full", n)
 			}
 			close(release)
 			elapse(30 * time.Second)
@@ -280,7 +280,7 @@ func TestReceivingPausesWhileTheWorkersAreFull(t *testing.T) {
 	}
 }
 
-func TestReceivingGoesOnAfterTheBrokerWasAway(t *testing.T) {
+func TestReceivingResumesAfterBrokerOutage(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var seen tally
@@ -313,7 +313,7 @@ func TestAPanicOfTheTransportIsContained(t *testing.T) {
 	})
 }
 
-// TestALongIDStaysTheSame: a handler that tells repeats by the id must see in a
+// TestALongIDStaysTheSame: a handler that detects duplicates by the id must see in a
 // later attempt, which is read from the inbox, what it saw in the first.
 func TestALongIDStaysTheSame(t *testing.T) {
 	t.Parallel()

@@ -33,7 +33,7 @@ func write(ctx context.Context, t *testing.T) {
 
 func effects(r *rig) int { return len(r.store.Records(storage.Outbox)) }
 
-func TestEffectAndSuccessAreOne(t *testing.T) {
+func TestEffectAndSuccessAreAtomic(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		runs := 0
@@ -61,7 +61,7 @@ func TestEffectAndSuccessAreOne(t *testing.T) {
 }
 
 // The transaction ends with the context of the run.
-func TestAnEffectAfterTheTimeoutIsNone(t *testing.T) {
+func TestEffectAfterTimeoutIsRolledBack(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		runs := 0
@@ -104,7 +104,7 @@ func TestACommitWhoseOutcomeIsUnknownHasItsEffectOnce(t *testing.T) {
 			t.Errorf("%d runs, %d effects, row %v with %d failed attempts, want 2 runs and 1 effect", runs, effects(r), rec.Status, rec.Retries)
 		}
 		if n := r.consumer.Hand().Len(); n != 0 {
-			t.Errorf("%d rows still in hand", n)
+			t.Errorf("%d rows still in flight", n)
 		}
 	})
 }
@@ -164,7 +164,7 @@ type txLimitedStore struct {
 
 func (s txLimitedStore) MaxTx() int { return s.limit }
 
-// TestALongTransactionBesideOthersIsNoFault: nobody waits for it.
+// TestALongTransactionBesideOthersIsNoFault: no other transaction waits for it.
 func TestALongTransactionBesideOthersIsNoFault(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -183,7 +183,7 @@ func TestALongTransactionBesideOthersIsNoFault(t *testing.T) {
 }
 
 // TestTheWaitForATransactionTakesNoTimeOfTheHandler: with a time-out shorter than
-// the queue for the transaction, messages were put off for ever.
+// the queue for the transaction, messages were put off forever.
 func TestTheWaitForATransactionTakesNoTimeOfTheHandler(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -230,9 +230,9 @@ func TestTheHandlersOwnTimeGoesOn(t *testing.T) {
 	})
 }
 
-// TestAHandlerInItsOwnWayFailsInTheEnd: one that holds, on SQLite, a transaction of
-// its own ran again every second for ever, and nobody was told.
-func TestAHandlerInItsOwnWayFailsInTheEnd(t *testing.T) {
+// TestSelfBlockingHandlerEventuallyFails: one that holds, on SQLite, a transaction of
+// its own ran again every second forever, and no failure was reported.
+func TestSelfBlockingHandlerEventuallyFails(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		free    int32 // the first Begin that is not blocked
@@ -303,9 +303,9 @@ func hangFirstTx(s storage.Storage, atBegin bool) storage.Storage {
 	})
 }
 
-// TestADatabaseThatIsSilent takes the handler's place for 10 s, not for
+// TestHangingTransactionTimesOut: it occupies the worker for 10 s, not for
 // ever, although the handler has any time.
-func TestADatabaseThatIsSilent(t *testing.T) {
+func TestHangingTransactionTimesOut(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		end     error // of the handler

@@ -78,7 +78,7 @@ func TestErrorThatPanics(t *testing.T) {
 	})
 }
 
-// oddError panics where errors.Is and errors.As look into it.
+// oddError panics where errors.Is and errors.As inspect it.
 type oddError struct{ unwrap, is, as bool }
 
 func (e *oddError) Error() string { return "odd" }
@@ -104,10 +104,10 @@ func (e *oddError) As(any) bool {
 	return false
 }
 
-// TestErrorThatPanicsWhenItIsLookedInto: a nil *net.OpError says "<nil>", and
+// TestErrorThatPanicsWhenInspected: a nil *net.OpError says "<nil>", and
 // panics in Unwrap. It is a failed attempt, and the process lives; so it is when
 // the attempt's time was up, and where middleware asks.
-func TestErrorThatPanicsWhenItIsLookedInto(t *testing.T) {
+func TestErrorThatPanicsWhenInspected(t *testing.T) {
 	t.Parallel()
 	for name, odd := range map[string]error{
 		"nil OpError": (*net.OpError)(nil), "unwrap": &oddError{unwrap: true}, "is": &oddError{is: true}, "as": &oddError{as: true},

@@ -22,9 +22,9 @@ func wanting(topic string) map[string]string {
 	return map[string]string{transport.HeaderReplyTo: topic}
 }
 
-// TestWithoutAnInboxTheAnswerIsWrittenBeforeTheAck: one that cannot be written is
+// TestWithoutAnInboxTheReplyIsWrittenBeforeTheAck: one that cannot be written is
 // a failed attempt, and all that a message gets have one id.
-func TestWithoutAnInboxTheAnswerIsWrittenBeforeTheAck(t *testing.T) {
+func TestWithoutAnInboxTheReplyIsWrittenBeforeTheAck(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b := newRetryBroker()
@@ -81,8 +81,8 @@ func TestMessagesOfTwoTopicsMayShareAnID(t *testing.T) {
 	})
 }
 
-// TestAnAnswerWithoutATransactionCostsNoAttempt: it is the database's business.
-func TestAnAnswerWithoutATransactionCostsNoAttempt(t *testing.T) {
+// TestReplyWithoutTransactionCostsNoAttempt: it is the database's business.
+func TestReplyWithoutTransactionCostsNoAttempt(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var begins outage

@@ -20,7 +20,7 @@ import (
 )
 
 // schedule lets a message fail and returns the waits between its runs, to the
-// second. A consumer looks every 100 ms.
+// second.
 func schedule(t *testing.T, change func(*subscribe.ConsumerConfig), last time.Duration, how func(run int) error, opts ...subscribe.Option) (waits []time.Duration, rec *storage.Record) {
 	t.Helper()
 	var at []time.Time
@@ -119,7 +119,7 @@ func TestWhenAFailedMessageIsTriedAgain(t *testing.T) {
 					t.Errorf("waits %v, want %v", got, c.want)
 				}
 				if !rec.Final || rec.Status != storage.Failed {
-					t.Errorf("the row is %v, final %t, want failed for good", rec.Status, rec.Final)
+					t.Errorf("the row is %v, final %t, want failed permanently", rec.Status, rec.Final)
 				}
 			})
 		})
@@ -127,15 +127,15 @@ func TestWhenAFailedMessageIsTriedAgain(t *testing.T) {
 }
 
 // Three attempts at an interval are all made at once where the first three are:
-// the message would have failed for good within milliseconds.
-func TestAnIntervalThatIsNeverWaitedIsTold(t *testing.T) {
+// the message would have failed permanently within milliseconds.
+func TestUnusedRetryIntervalIsLogged(t *testing.T) {
 	t.Parallel()
 	every := subscribe.FailedRetryInterval(time.Minute)
 	linear := subscribe.RetryBackoff(func(int) time.Duration { return time.Minute })
 	for name, c := range map[string]struct {
 		immediate, count int
 		opts             []subscribe.Option
-		told             bool
+		logged           bool
 	}{
 		"three":                {2, 50, []subscribe.Option{subscribe.FailedRetryCount(3), every}, true},
 		"three of the bus":     {2, 3, []subscribe.Option{every}, true},
@@ -154,8 +154,8 @@ func TestAnIntervalThatIsNeverWaitedIsTold(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if told := strings.Contains(log.String(), "never applies"); told != c.told {
-			t.Errorf("%s: told: %t, want %t: %s", name, told, c.told, &log)
+		if logged := strings.Contains(log.String(), "never applies"); logged != c.logged {
+			t.Errorf("%s: logged: %t, want %t: %s", name, logged, c.logged, &log)
 		}
 	}
 }

@@ -59,10 +59,10 @@ func TestTheBrokerDeliversNoMoreThanTheWorkersNeed(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b := newRetryBroker()
-		var now, most atomic.Int32
+		var now, peak atomic.Int32
 		handler := func(context.Context, string) error {
-			if n := now.Add(1); n > most.Load() {
-				most.Store(n)
+			if n := now.Add(1); n > peak.Load() {
+				peak.Store(n)
 			}
 			pause(time.Second)
 			now.Add(-1)
@@ -74,8 +74,8 @@ func TestTheBrokerDeliversNoMoreThanTheWorkersNeed(t *testing.T) {
 		}
 		elapse(25*time.Second + time.Millisecond)
 		acked, _ := b.ended()
-		if len(acked) != 100 || most.Load() != 4 || b.most != 8 {
-			t.Errorf("%d acked, %d handlers at once, %d deliveries at once", len(acked), most.Load(), b.most)
+		if len(acked) != 100 || peak.Load() != 4 || b.peak != 8 {
+			t.Errorf("%d acked, %d handlers at once, %d deliveries at once", len(acked), peak.Load(), b.peak)
 		}
 	})
 }
@@ -84,9 +84,9 @@ func TestConcurrencyHoldsWithoutAnInbox(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b := newRetryBroker()
-		var now, most atomic.Int32
+		var now, peak atomic.Int32
 		handler := func(context.Context, string) error {
-			most.Store(max(most.Load(), now.Add(1)))
+			peak.Store(max(peak.Load(), now.Add(1)))
 			pause(time.Second)
 			now.Add(-1)
 			return nil
@@ -96,15 +96,15 @@ func TestConcurrencyHoldsWithoutAnInbox(t *testing.T) {
 			b.send("t", fmt.Sprint(i), `""`)
 		}
 		elapse(5*time.Second + time.Millisecond)
-		if acked, _ := b.ended(); len(acked) != 5 || most.Load() != 1 {
-			t.Errorf("%d acked, %d at once", len(acked), most.Load())
+		if acked, _ := b.ended(); len(acked) != 5 || peak.Load() != 1 {
+			t.Errorf("%d acked, %d at once", len(acked), peak.Load())
 		}
 	})
 }
 
 // A broker takes back all that a receiver has when it waits for one answer for too
 // long. The time of what waits behind slow handlers runs, too; so it goes back before.
-func TestSlowHandlersAreNotCutForWhatWaitsBehindThem(t *testing.T) {
+func TestPrefetchedDeliveriesDoNotCancelSlowHandlers(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		takes time.Duration
@@ -183,7 +183,7 @@ func TestStopAcksWhatRunsAndGivesTheRestBack(t *testing.T) {
 	})
 }
 
-func TestWhatAStopHasCutIsNoAttempt(t *testing.T) {
+func TestHandlerCancelledByStopCostsNoAttempt(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b := newRetryBroker()
@@ -201,8 +201,8 @@ func TestWhatAStopHasCutIsNoAttempt(t *testing.T) {
 	})
 }
 
-// A handler that never returns does not hold the message back for ever.
-func TestAStopLeavesBehindWhoDoesNotReturn(t *testing.T) {
+// A handler that never returns does not hold the message back forever.
+func TestStopAbandonsHangingHandler(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b := newRetryBroker()

@@ -27,7 +27,7 @@ func (r *rig) inject(topic, id, body string) {
 }
 
 // A rolling upgrade: the old instance receives what only the new one can handle.
-func TestAnInstanceThatHasTheSubscriptionAdoptsWhatAnotherReceived(t *testing.T) {
+func TestInstanceWithSubscriptionMatchesRowOfAnother(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var seen tally
@@ -64,7 +64,7 @@ func TestAnInstanceThatHasTheSubscriptionAdoptsWhatAnotherReceived(t *testing.T)
 	})
 }
 
-func TestSeveralInstancesAdoptAMessageOnce(t *testing.T) {
+func TestSeveralInstancesMatchAMessageOnce(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var seen tally
@@ -86,7 +86,7 @@ func TestSeveralInstancesAdoptAMessageOnce(t *testing.T) {
 	})
 }
 
-func TestWhatNobodyServesEndsAfterUnhandledAfter(t *testing.T) {
+func TestUnmatchedRowFailsAfterUnhandledAfter(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var seen tally
@@ -134,7 +134,7 @@ func TestUnhandledAfterCountsFromTheStart(t *testing.T) {
 	})
 }
 
-// Its subscription was removed: the row has a subscriber that nobody is.
+// Its subscription was removed: the row names a subscriber that no instance has.
 func TestARowOfARemovedSubscriptionEndsAfterUnhandledAfter(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -178,7 +178,7 @@ func TestRowsOfOtherGroupsAreLeftAlone(t *testing.T) {
 	})
 }
 
-// A backlog longer than one round adopts is old before its turn comes.
+// A backlog longer than one round matches is old before its turn comes.
 func TestAnOldBacklogThatMatchesIsHandledNotEnded(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -195,7 +195,7 @@ func TestAnOldBacklogThatMatchesIsHandledNotEnded(t *testing.T) {
 		second := newRig(t, shared{old.store, old.queue}, func(c *subscribe.ConsumerConfig) { c.UnhandledAfter = time.Second }, subscribe.To("new", seen.handler(""))).start()
 		elapse(time.Minute)
 		if n := len(second.callbacks()); n > 0 || seen.kinds() != all {
-			t.Errorf("%d messages ended as if nobody served them, %d of %d handled", n, seen.kinds(), all)
+			t.Errorf("%d messages ended as if they had no subscription, %d of %d handled", n, seen.kinds(), all)
 		}
 	})
 }
@@ -213,8 +213,8 @@ func (r *rig) wantOneCallbackEach(n int) {
 }
 
 // More messages of a removed subscription end than callbacks can wait for: those
-// that had to go back to the table belong to no lane that is looked through.
-func TestSlowCallbacksOfWhatNobodyServesAreAllMade(t *testing.T) {
+// that had to go back to the table belong to no queue that is polled.
+func TestSlowCallbacksOfRowsWithoutSubscriptionAreAllMade(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var seen tally

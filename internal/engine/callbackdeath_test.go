@@ -10,9 +10,9 @@ import (
 	"github.com/capbus/gocap/storage"
 )
 
-// owed inserts a row that failed for good and owes a callback, during which so
+// insertPendingCallback inserts a row that failed permanently and has a pending callback, during which so
 // many processes died.
-func (o *fixture) owed(deaths int) {
+func (o *fixture) insertPendingCallback(deaths int) {
 	o.t.Helper()
 	for death := range deaths {
 		m, err := o.s.mem.Join(o.t.Context(), storage.Instance{Box: storage.Outbox, Version: "v1", Lease: time.Second})
@@ -37,13 +37,13 @@ func (o *fixture) owed(deaths int) {
 	}
 }
 
-// TestCallbackThatKillsItsProcess is not made for ever.
+// TestCallbackThatKillsItsProcess is not made forever.
 func TestCallbackThatKillsItsProcess(t *testing.T) {
 	t.Parallel()
 	for deaths, calls := range map[int]int{1: 1, 4: 1, 5: 0} {
 		synctest.Test(t, func(t *testing.T) {
 			o := open(t, nil)
-			o.owed(deaths)
+			o.insertPendingCallback(deaths)
 			o.admit()
 			time.Sleep(time.Minute)
 			o.wantInFlight(0)
@@ -59,8 +59,8 @@ func TestCallbackThatKillsItsProcess(t *testing.T) {
 	}
 }
 
-// TestCallbackThatAStopCutsIsStillOwed: whether it did its work is not known.
-func TestCallbackThatAStopCutsIsStillOwed(t *testing.T) {
+// TestCallbackCancelledByStopStaysPending: whether it did its work is not known.
+func TestCallbackCancelledByStopStaysPending(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		o := open(t, func(cfg *engine.Config) { cfg.Callback = func(ctx context.Context, _ *engine.Row) { <-ctx.Done() } })
@@ -72,7 +72,7 @@ func TestCallbackThatAStopCutsIsStillOwed(t *testing.T) {
 		o.endWork()
 		synctest.Wait()
 		if rec := o.table()[id]; !rec.Final || !isDue(rec) {
-			t.Errorf("final %v, owed %v; want both", rec.Final, isDue(rec))
+			t.Errorf("final %v, pending %v; want both", rec.Final, isDue(rec))
 		}
 	})
 }

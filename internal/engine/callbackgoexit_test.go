@@ -30,15 +30,15 @@ func TestCallbacksGoOnAfterOneThatEndsItsGoroutine(t *testing.T) {
 		}
 		for _, rec := range o.table() {
 			if isDue(rec) {
-				t.Error("one that was made is still owed")
+				t.Error("one that was made is still pending")
 			}
 		}
 		o.shut()
 	})
 }
 
-// TestCallbackThatEndsItsGoroutineAtAStopIsStillOwed, and Run ends.
-func TestCallbackThatEndsItsGoroutineAtAStopIsStillOwed(t *testing.T) {
+// TestCallbackThatEndsItsGoroutineAtStopStaysPending, and Run ends.
+func TestCallbackThatEndsItsGoroutineAtStopStaysPending(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		o := open(t, func(cfg *engine.Config) {
@@ -57,7 +57,7 @@ func TestCallbackThatEndsItsGoroutineAtAStopIsStillOwed(t *testing.T) {
 		<-o.done
 		o.wantInFlight(0)
 		if rec := o.table()[id]; !rec.Final || !isDue(rec) {
-			t.Errorf("final %v, owed %v; want both", rec.Final, isDue(rec))
+			t.Errorf("final %v, pending %v; want both", rec.Final, isDue(rec))
 		}
 	})
 }

@@ -87,8 +87,8 @@ func TestNoCallbackForARowThatAnotherHas(t *testing.T) {
 	})
 }
 
-// TestCallbackThatIsOwedIsMadeByWhoFindsTheRow: its process died before.
-func TestCallbackThatIsOwedIsMadeByWhoFindsTheRow(t *testing.T) {
+// TestPendingCallbackIsMadeAfterTakeover: its process died before.
+func TestPendingCallbackIsMadeAfterTakeover(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		o := open(t, nil)
@@ -109,8 +109,8 @@ func TestCallbackThatIsOwedIsMadeByWhoFindsTheRow(t *testing.T) {
 	})
 }
 
-// TestOwedCallbackIsTakenOffWhereNoneIsConfigured: the row would be due for ever.
-func TestOwedCallbackIsTakenOffWhereNoneIsConfigured(t *testing.T) {
+// TestPendingCallbackIsClearedIfNoneIsConfigured: the row would be due forever.
+func TestPendingCallbackIsClearedIfNoneIsConfigured(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		o := open(t, func(cfg *engine.Config) { cfg.Callback = nil })
@@ -154,9 +154,9 @@ func TestDrainLeavesCallbacksThatWait(t *testing.T) {
 	})
 }
 
-// TestSlowCallbacksDoNotFillTheHand: what waits beyond a bound waits in the
+// TestSlowCallbacksDoNotFillInFlightSet: what waits beyond a bound waits in the
 // table, where it is found again.
-func TestSlowCallbacksDoNotFillTheHand(t *testing.T) {
+func TestSlowCallbacksDoNotFillInFlightSet(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		release := make(chan struct{})

@@ -78,9 +78,9 @@ func TestCloseStoresWhatWasGiven(t *testing.T) {
 	})
 }
 
-// TestOutcomesOfWorkThatWasCutAreStored: what was under way ends when its
+// TestOutcomesOfCancelledWorkAreStored: what was under way ends when its
 // context does, and says so afterwards.
-func TestOutcomesOfWorkThatWasCutAreStored(t *testing.T) {
+func TestOutcomesOfCancelledWorkAreStored(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		o := open(t, nil)
@@ -114,7 +114,7 @@ func TestOutcomesOfWorkThatWasCutAreStored(t *testing.T) {
 func TestRunEndsThoughNothingCanBeStored(t *testing.T) {
 	t.Parallel()
 	for name, settle := range map[string]func(context.Context, []storage.Outcome) error{
-		"errors": func(context.Context, []storage.Outcome) error { return errAway },
+		"errors": func(context.Context, []storage.Outcome) error { return errUnavailable },
 		"hangs":  func(ctx context.Context, _ []storage.Outcome) error { return hang(ctx) },
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -141,9 +141,9 @@ func TestRunEndsThoughNothingCanBeStored(t *testing.T) {
 	}
 }
 
-// TestAnOutcomeThatComesTooLateLeavesNothingInHand: of a handler that did not
-// return when its context ended, or of a look that was under way.
-func TestAnOutcomeThatComesTooLateLeavesNothingInHand(t *testing.T) {
+// TestLateOutcomeLeavesNothingInFlight: of a handler that did not
+// return when its context ended, or of a poll that was under way.
+func TestLateOutcomeLeavesNothingInFlight(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		o := open(t, nil)
@@ -162,7 +162,7 @@ func TestAnOutcomeThatComesTooLateLeavesNothingInHand(t *testing.T) {
 }
 
 // TestDrainInTheMidstOfWork: whatever happens then, Run returns, nothing stays
-// in hand, and every row is either finished or due.
+// in flight, and every row is either finished or due.
 func TestDrainInTheMidstOfWork(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(30) {

@@ -44,12 +44,12 @@ func TestOutcomesAreStoredInBatches(t *testing.T) {
 			}
 		}
 		if o.freed != 251 {
-			t.Errorf("%d rows were told to be free, want 251", o.freed)
+			t.Errorf("%d rows were reported as freed, want 251", o.freed)
 		}
 	})
 }
 
-// TestOutcomesThatCannotBeStoredAreTriedAgain: the row stays in hand, the
+// TestOutcomesThatCannotBeStoredAreTriedAgain: the row stays in flight, the
 // database is not flooded, and neither is the log.
 func TestOutcomesThatCannotBeStoredAreTriedAgain(t *testing.T) {
 	t.Parallel()
@@ -58,7 +58,7 @@ func TestOutcomesThatCannotBeStoredAreTriedAgain(t *testing.T) {
 		begun := time.Now()
 		o.s.onSettle = func(context.Context, []storage.Outcome) error {
 			if time.Since(begun) < time.Minute {
-				return errAway
+				return errUnavailable
 			}
 			return nil
 		}
@@ -80,9 +80,9 @@ func TestOutcomesThatCannotBeStoredAreTriedAgain(t *testing.T) {
 	})
 }
 
-// TestAWriteThatHangsIsGivenUpAndTriedAgain: a connection that is dead without
-// telling must not stall all outcomes.
-func TestAWriteThatHangsIsGivenUpAndTriedAgain(t *testing.T) {
+// TestHangingWriteTimesOutAndIsRetried: a connection that is dead without
+// an error must not stall all outcomes.
+func TestHangingWriteTimesOutAndIsRetried(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		o := open(t, nil)
@@ -101,10 +101,10 @@ func TestAWriteThatHangsIsGivenUpAndTriedAgain(t *testing.T) {
 	})
 }
 
-// TestARowThatSomebodyHasLockedHoldsUpNoOther: its outcome is stored when it is
+// TestLockedRowDelaysNoOther: its outcome is stored when it is
 // free, those of the others at once, and in batches; also where the database gives
 // up waiting before we do (lock_timeout, innodb_lock_wait_timeout).
-func TestARowThatSomebodyHasLockedHoldsUpNoOther(t *testing.T) {
+func TestLockedRowDelaysNoOther(t *testing.T) {
 	t.Parallel()
 	for name, wait := range map[string]func(context.Context) error{
 		"hangs":   hang,
@@ -141,12 +141,12 @@ func TestARowThatSomebodyHasLockedHoldsUpNoOther(t *testing.T) {
 
 var errLocked = errors.New("canceling statement due to lock timeout")
 
-// TestAFailureUnderALostNumberIsGivenUp: it may be the outage's.
-func TestAFailureUnderALostNumberIsGivenUp(t *testing.T) {
+// TestFailureUnderLostLeaseIsDropped: it may be the outage's.
+func TestFailureUnderLostLeaseIsDropped(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		o := open(t, nil)
-		o.s.onSettle = func(context.Context, []storage.Outcome) error { return errAway }
+		o.s.onSettle = func(context.Context, []storage.Outcome) error { return errUnavailable }
 		o.insert(1, o.renewer.Current().Number(), 0)
 		o.admit()
 		o.lose()
@@ -155,22 +155,22 @@ func TestAFailureUnderALostNumberIsGivenUp(t *testing.T) {
 		o.wantInFlight(0)
 		o.s.note(func() {
 			if len(o.s.settles) != 1 {
-				t.Errorf("%d writes under a number that is over, want one try", len(o.s.settles))
+				t.Errorf("%d writes under a lease that has ended, want one try", len(o.s.settles))
 			}
 		})
 	})
 }
 
-// TestSuccessOutlivesTheNumber: of what nobody else has, also if this process has
-// taken it over meanwhile, under its new number.
-func TestSuccessOutlivesTheNumber(t *testing.T) {
+// TestSuccessOutlivesTheLease: of a row that no other instance owns, also if this process has
+// taken it over meanwhile, under its new lease.
+func TestSuccessOutlivesTheLease(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		o := open(t, nil)
 		var back atomic.Bool
 		o.s.onSettle = func(context.Context, []storage.Outcome) error {
 			if !back.Load() {
-				return errAway
+				return errUnavailable
 			}
 			return nil
 		}
@@ -206,7 +206,7 @@ func TestSuccessOutlivesTheNumber(t *testing.T) {
 	})
 }
 
-func TestARowThatAnotherHasLeavesTheHand(t *testing.T) {
+func TestRowOwnedByAnotherLeavesInFlightSet(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		o := open(t, nil)
@@ -222,8 +222,8 @@ func TestARowThatAnotherHasLeavesTheHand(t *testing.T) {
 	})
 }
 
-// TestARetryAtOnceStartsWhenTheFailureIsStored: in the same hands, so that no
-// look starts it too, and as it now stands in the table.
+// TestARetryAtOnceStartsWhenTheFailureIsStored: while it is still in flight, so that no
+// poll starts it too, and as it now stands in the table.
 func TestARetryAtOnceStartsWhenTheFailureIsStored(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -248,7 +248,7 @@ func TestARetryAtOnceStartsWhenTheFailureIsStored(t *testing.T) {
 		o.wantInFlight(1)
 		o.admit()
 		if twice := o.take(); len(twice) != 0 {
-			t.Error("a look started it too")
+			t.Error("a poll started it too")
 		}
 		o.succeed(again...)
 		o.wantInFlight(0)
@@ -258,7 +258,7 @@ func TestARetryAtOnceStartsWhenTheFailureIsStored(t *testing.T) {
 	})
 }
 
-func TestARetryThatWaitsLeavesTheHand(t *testing.T) {
+func TestWaitingRetryLeavesInFlightSet(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		o := open(t, nil)
@@ -270,7 +270,7 @@ func TestARetryThatWaitsLeavesTheHand(t *testing.T) {
 		o.wantInFlight(0)
 		o.note(func() {
 			if len(o.later) != 2 || o.later[0] != time.Millisecond || o.later[1] != 5*time.Second {
-				t.Errorf("told to be due in %v", o.later)
+				t.Errorf("reported as due in %v", o.later)
 			}
 		})
 		time.Sleep(time.Millisecond)
@@ -281,8 +281,8 @@ func TestARetryThatWaitsLeavesTheHand(t *testing.T) {
 	})
 }
 
-// TestNothingStartsUnderALostNumber: what is admitted then goes back, untried.
-func TestNothingStartsUnderALostNumber(t *testing.T) {
+// TestNothingStartsUnderLostLease: what is admitted then goes back, untried.
+func TestNothingStartsUnderLostLease(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		o := open(t, nil)

@@ -13,7 +13,7 @@ import (
 	"github.com/capbus/gocap/storage"
 )
 
-// fixture is a desk on a store of its own, and what it has done.
+// fixture is an executor on a store of its own, and what it has done.
 type fixture struct {
 	*engine.Executor
 
@@ -83,7 +83,7 @@ func (o *fixture) shut() {
 	<-o.done
 }
 
-// insert commits rows of the number owner.
+// insert commits rows with the given owner ID.
 func (o *fixture) insert(n int, owner int64, delay time.Duration) []storage.ID {
 	o.t.Helper()
 	recs, list := make([]*storage.Record, n), make([]storage.ID, n)
@@ -104,7 +104,7 @@ func (o *fixture) insert(n int, owner int64, delay time.Duration) []storage.ID {
 	return list
 }
 
-// admit lets the desk start all that is due, or has no living owner.
+// admit lets the executor start all that is due, or has no live owner.
 func (o *fixture) admit() {
 	o.t.Helper()
 	t, err := o.renewer.Wait(o.t.Context())
@@ -160,7 +160,7 @@ func (o *fixture) orphans(n, deaths int) []storage.ID {
 	return list
 }
 
-// lose ends the number behind the keeper's back, and waits until it has noticed.
+// lose ends the lease in the storage, and waits until the renewer has noticed.
 func (o *fixture) lose() {
 	o.t.Helper()
 	old := o.renewer.Current()
@@ -202,6 +202,6 @@ func (o *fixture) wantInFlight(n int) {
 	o.t.Helper()
 	synctest.Wait()
 	if got := o.InFlight.Len(); got != n {
-		o.t.Errorf("%d rows in hand, want %d", got, n)
+		o.t.Errorf("%d rows in flight, want %d", got, n)
 	}
 }

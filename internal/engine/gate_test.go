@@ -84,9 +84,9 @@ func TestARowThatIsGoneWhenItIsClaimedDoesNotStart(t *testing.T) {
 	})
 }
 
-// TestADelayedRowThatSomebodyHasLockedHoldsUpNoOther: it is due before them all, so
-// it is in the first batch of every look.
-func TestADelayedRowThatSomebodyHasLockedHoldsUpNoOther(t *testing.T) {
+// TestLockedDelayedRowDelaysNoOther: it is due before them all, so
+// it is in the first batch of every poll.
+func TestLockedDelayedRowDelaysNoOther(t *testing.T) {
 	t.Parallel()
 	for name, wait := range map[string]func(context.Context) error{
 		"hangs": hang, "error": func(context.Context) error { return errLocked },
@@ -160,9 +160,9 @@ func TestUntriedRowsOfADeadProcessStartAFewAtOnce(t *testing.T) {
 	})
 }
 
-// TestRowsOfTwoDeathsAreTriedAlone, when this process has lived for a while;
+// TestRowsOfTwoCrashesAreTriedAlone, when this process has lived for a while;
 // others do not wait for them.
-func TestRowsOfTwoDeathsAreTriedAlone(t *testing.T) {
+func TestRowsOfTwoCrashesAreTriedAlone(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		o := open(t, func(cfg *engine.Config) { cfg.Probation = time.Minute })
@@ -193,7 +193,7 @@ func TestRowsOfTwoDeathsAreTriedAlone(t *testing.T) {
 	})
 }
 
-func TestFiveDeathsAreTheEnd(t *testing.T) {
+func TestFiveCrashesFailPermanently(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		o := open(t, nil)
@@ -209,8 +209,8 @@ func TestFiveDeathsAreTheEnd(t *testing.T) {
 	})
 }
 
-// TestGivingBackTakesTheClaimOff: a clean stop charges nothing.
-func TestGivingBackTakesTheClaimOff(t *testing.T) {
+// TestReleaseUndoesTheClaim: a clean stop charges nothing.
+func TestReleaseUndoesTheClaim(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		o := open(t, nil)
@@ -230,9 +230,9 @@ func TestGivingBackTakesTheClaimOff(t *testing.T) {
 	})
 }
 
-// TestAnErrorOfTheDatabaseIsNoDeath: the claim was written, but the answer was
+// TestDatabaseErrorIsNoCrash: the claim was written, but the answer was
 // lost.
-func TestAnErrorOfTheDatabaseIsNoDeath(t *testing.T) {
+func TestDatabaseErrorIsNoCrash(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		o := open(t, nil)
@@ -259,9 +259,9 @@ func TestAnErrorOfTheDatabaseIsNoDeath(t *testing.T) {
 	})
 }
 
-// TestRowsThatAreTriedAloneDoNotFillTheHand: what waits beyond a bound waits in
+// TestRowsTriedAloneDoNotFillInFlightSet: what waits beyond a bound waits in
 // the table.
-func TestRowsThatAreTriedAloneDoNotFillTheHand(t *testing.T) {
+func TestRowsTriedAloneDoNotFillInFlightSet(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		o := open(t, func(cfg *engine.Config) { cfg.Waiting = 5 })

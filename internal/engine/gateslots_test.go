@@ -26,9 +26,9 @@ func (o *fixture) wantSuspects(n int) {
 	}
 }
 
-// TestOwedCallbacksThatArePutOffKeepNoPlace: of rows that were claimed, too,
+// TestPostponedCallbacksHoldNoSlot: of rows that were claimed, too,
 // and found the queue full.
-func TestOwedCallbacksThatArePutOffKeepNoPlace(t *testing.T) {
+func TestPostponedCallbacksHoldNoSlot(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		release := make(chan struct{})
@@ -41,7 +41,7 @@ func TestOwedCallbacksThatArePutOffKeepNoPlace(t *testing.T) {
 		o.admit()
 		o.fail(o.take()...)
 		for range 6 {
-			o.owed(1)
+			o.insertPendingCallback(1)
 			o.admit()
 		}
 		o.wantInFlight(2)
@@ -49,14 +49,14 @@ func TestOwedCallbacksThatArePutOffKeepNoPlace(t *testing.T) {
 	})
 }
 
-// TestCallbacksOfALostNumberKeepNoPlace, whether they wait or run.
-func TestCallbacksOfALostNumberKeepNoPlace(t *testing.T) {
+// TestCallbacksOfLostLeaseHoldNoSlot, whether they wait or run.
+func TestCallbacksOfLostLeaseHoldNoSlot(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		release := make(chan struct{})
 		o := open(t, blocking(release))
 		for range 4 {
-			o.owed(1)
+			o.insertPendingCallback(1)
 		}
 		o.admit()
 		o.wantInFlight(4)
@@ -74,7 +74,7 @@ func TestClaimedCallbacksThatDrainLeavesAreNotCharged(t *testing.T) {
 		release := make(chan struct{})
 		o := open(t, blocking(release))
 		for range 3 {
-			o.owed(1)
+			o.insertPendingCallback(1)
 		}
 		o.admit()
 		o.Drain()
@@ -93,13 +93,13 @@ func TestClaimedCallbacksThatDrainLeavesAreNotCharged(t *testing.T) {
 			}
 		}
 		if waiting != 2 {
-			t.Errorf("%d callbacks are owed, want 2", waiting)
+			t.Errorf("%d callbacks are pending, want 2", waiting)
 		}
 	})
 }
 
-// TestAnOutcomeThatIsNotStoredKeepsNoPlace: the number was lost.
-func TestAnOutcomeThatIsNotStoredKeepsNoPlace(t *testing.T) {
+// TestUnstoredOutcomeHoldsNoSlot: the lease was lost.
+func TestUnstoredOutcomeHoldsNoSlot(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		o := open(t, nil)

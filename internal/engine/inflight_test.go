@@ -10,14 +10,14 @@ import (
 	"github.com/capbus/gocap/storage"
 )
 
-func TestWhatIsInHandIsNotTakenAgain(t *testing.T) {
+func TestRowInFlightIsNotTakenAgain(t *testing.T) {
 	t.Parallel()
 	var h engine.InFlight
 	inserted, read := storage.ID(ids.New()), storage.ID(ids.New())
 	h.Hold(inserted)
 	poll := h.Begin()
 	if poll.Take(inserted) {
-		t.Error("a row was taken that was in hand before its insert")
+		t.Error("a row was taken that was in flight before its insert")
 	}
 	if !poll.Take(read) || poll.Take(read) {
 		t.Error("a row was not taken once")
@@ -26,16 +26,16 @@ func TestWhatIsInHandIsNotTakenAgain(t *testing.T) {
 	later := h.Begin()
 	defer later.End()
 	if later.Take(read) {
-		t.Error("a later look took a row that is in hand")
+		t.Error("a later poll took a row that is in flight")
 	}
 	if n := h.Len(); n != 2 {
-		t.Errorf("%d rows in hand, want 2", n)
+		t.Errorf("%d rows in flight, want 2", n)
 	}
 }
 
-// TestALookOlderThanASettleDoesNotTake: it may have read the row as it was
+// TestPollOlderThanOutcomeDoesNotTakeRow: it may have read the row as it was
 // before, and would start it again.
-func TestALookOlderThanASettleDoesNotTake(t *testing.T) {
+func TestPollOlderThanOutcomeDoesNotTakeRow(t *testing.T) {
 	t.Parallel()
 	var h engine.InFlight
 	id := storage.ID(ids.New())
@@ -43,27 +43,27 @@ func TestALookOlderThanASettleDoesNotTake(t *testing.T) {
 	before, other := h.Begin(), h.Begin()
 	h.Leave(id)
 	after := h.Begin()
-	other.End() // the knowledge must not go with another look
+	other.End() // the knowledge must not go with another poll
 	if before.Take(id) {
-		t.Error("a look that began before the settle took the row")
+		t.Error("a poll that began before the settle took the row")
 	}
 	if !after.Take(id) {
-		t.Error("a look that began after the settle did not take the row")
+		t.Error("a poll that began after the settle did not take the row")
 	}
 	h.Leave(id)
 	if before.Take(id) || after.Take(id) {
-		t.Error("a look took the row again after its second run")
+		t.Error("a poll took the row again after its second run")
 	}
 	before.End()
 	after.End()
 	fresh := h.Begin()
 	defer fresh.End()
 	if !fresh.Take(id) {
-		t.Error("a row that left the hand is never taken again")
+		t.Error("a row that left the in-flight set is never taken again")
 	}
 }
 
-func TestLeavingWithoutHavingBeenInHandChangesNothing(t *testing.T) {
+func TestLeaveOfRowNotInFlightChangesNothing(t *testing.T) {
 	t.Parallel()
 	var h engine.InFlight
 	poll := h.Begin()
@@ -71,19 +71,19 @@ func TestLeavingWithoutHavingBeenInHandChangesNothing(t *testing.T) {
 	id := storage.ID(ids.New())
 	h.Leave(id)
 	if !poll.Take(id) {
-		t.Error("a row that was never in hand counts as settled")
+		t.Error("a row that was never in flight counts as settled")
 	}
 }
 
-// model is the hand with an endless memory.
+// model is an in-flight set that forgets nothing.
 type model struct {
 	now  int
 	held map[storage.ID]bool
 	left map[storage.ID]int
 }
 
-// TestHandModel compares random histories with a model that forgets nothing.
-func TestHandModel(t *testing.T) {
+// TestInFlightMatchesModel compares random histories with a model that forgets nothing.
+func TestInFlightMatchesModel(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(300) {
 		rng := rand.New(rand.NewPCG(seed, 1)) //nolint:gosec // repeatable on purpose
@@ -120,14 +120,14 @@ func TestHandModel(t *testing.T) {
 				}
 			}
 			if h.Len() != len(m.held) {
-				t.Fatalf("seed %d, step %d: %d in hand, want %d", seed, step, h.Len(), len(m.held))
+				t.Fatalf("seed %d, step %d: %d in flight, want %d", seed, step, h.Len(), len(m.held))
 			}
 		}
 	}
 }
 
-// TestARowIsInOneHandAtATime lets looks compete for rows.
-func TestARowIsInOneHandAtATime(t *testing.T) {
+// TestRowIsTakenByOnePollAtATime lets polls compete for rows.
+func TestRowIsTakenByOnePollAtATime(t *testing.T) {
 	t.Parallel()
 	var h engine.InFlight
 	var mu sync.Mutex
@@ -157,6 +157,6 @@ func TestARowIsInOneHandAtATime(t *testing.T) {
 	}
 	wg.Wait()
 	if h.Len() != 0 {
-		t.Errorf("%d rows left in hand", h.Len())
+		t.Errorf("%d rows left in flight", h.Len())
 	}
 }

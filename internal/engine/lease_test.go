@@ -14,9 +14,9 @@ import (
 
 const lease = 15 * time.Second
 
-var errAway = errors.New("database is away")
+var errUnavailable = errors.New("database is unavailable")
 
-// keep joins and runs a keeper until the test ends.
+// keep joins and runs a renewer until the test ends.
 func keep(t *testing.T, s *spy) *engine.Renewer {
 	t.Helper()
 	k := newRenewer(t, s)
@@ -63,13 +63,13 @@ func TestLeaseIsRenewedEveryThirdOfIt(t *testing.T) {
 			}
 		})
 		if c := k.Current(); c == nil || c.Number() != number {
-			t.Error("the number has changed though every beat was written")
+			t.Error("the owner ID has changed though every beat was written")
 		}
 	})
 }
 
 // TestLeaseThatCannotBeRenewedIsLost: the work ends within the lease, counted
-// from before the last beat that was written; the old number is left, so that
+// from before the last beat that was written; the old lease is released, so that
 // nothing is charged, and a new one joins.
 func TestLeaseThatCannotBeRenewedIsLost(t *testing.T) {
 	t.Parallel()
@@ -78,7 +78,7 @@ func TestLeaseThatCannotBeRenewedIsLost(t *testing.T) {
 		const slow = 2 * time.Second
 		s.onBeat = func(context.Context) error {
 			if time.Since(begun) > lease/3 {
-				return errAway
+				return errUnavailable
 			}
 			time.Sleep(slow) // the only one that is written, at 5 s, takes until 7 s
 			return nil
@@ -87,18 +87,18 @@ func TestLeaseThatCannotBeRenewedIsLost(t *testing.T) {
 		old := k.Current()
 		<-old.Context().Done()
 		if got, want := time.Since(begun), lease/3+lease; got != want {
-			t.Errorf("the tenure ended after %s, want %s: from before the beat was sent", got, want)
+			t.Errorf("the lease ended after %s, want %s: from before the beat was sent", got, want)
 		}
 		if cause := context.Cause(old.Context()); !errors.Is(cause, engine.ErrLeaseLost) {
 			t.Errorf("its cause is %v", cause)
 		}
 		fresh, err := k.Wait(t.Context())
 		if err != nil || fresh.Number() == old.Number() {
-			t.Fatalf("number %d after %d, %v", fresh.Number(), old.Number(), err)
+			t.Fatalf("owner ID %d after %d, %v", fresh.Number(), old.Number(), err)
 		}
 		s.note(func() {
 			if len(s.left) != 1 || s.left[0] != old.Number() {
-				t.Errorf("numbers left: %v, want %d", s.left, old.Number())
+				t.Errorf("members that left: %v, want %d", s.left, old.Number())
 			}
 		})
 		if got := time.Since(begun); got > lease/3+lease+time.Second {
@@ -107,7 +107,7 @@ func TestLeaseThatCannotBeRenewedIsLost(t *testing.T) {
 	})
 }
 
-func TestNumberThatWasDeclaredDeadIsGivenUpAtOnce(t *testing.T) {
+func TestLeaseDeclaredDeadEndsAtOnce(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s, begun := newSpy(), time.Now()
@@ -121,7 +121,7 @@ func TestNumberThatWasDeclaredDeadIsGivenUpAtOnce(t *testing.T) {
 			t.Errorf("over after %s by %v; the first beat, after %s, was ErrLost", got, context.Cause(old.Context()), lease/3)
 		}
 		if fresh, err := k.Wait(t.Context()); err != nil || fresh.Number() == old.Number() || time.Since(begun) != lease/3 {
-			t.Errorf("new number %v after %s", err, time.Since(begun))
+			t.Errorf("new lease %v after %s", err, time.Since(begun))
 		}
 	})
 }
@@ -134,7 +134,7 @@ func TestAShortOutageCostsNothing(t *testing.T) {
 		s, begun := newSpy(), time.Now()
 		s.onBeat = func(context.Context) error {
 			if d := time.Since(begun); d < 2*lease/3 {
-				return errAway
+				return errUnavailable
 			}
 			return nil
 		}
@@ -147,9 +147,9 @@ func TestAShortOutageCostsNothing(t *testing.T) {
 	})
 }
 
-// TestABeatWithoutAnAnswerLeavesTimeForAnother: the next one begins with a quarter of
+// TestHangingHeartbeatLeavesTimeForAnother: the next one begins with a quarter of
 // the lease to go.
-func TestABeatWithoutAnAnswerLeavesTimeForAnother(t *testing.T) {
+func TestHangingHeartbeatLeavesTimeForAnother(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := newSpy()
@@ -171,7 +171,7 @@ func TestABeatWithoutAnAnswerLeavesTimeForAnother(t *testing.T) {
 	})
 }
 
-// TestCallsThatHangAreBounded: none of the calls keeps the keeper from going on.
+// TestCallsThatHangAreBounded: none of the calls keeps the renewer from going on.
 func TestCallsThatHangAreBounded(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -195,7 +195,7 @@ func TestCallsThatHangAreBounded(t *testing.T) {
 		old := k.Current()
 		<-old.Context().Done()
 		if got := time.Since(begun); got != lease {
-			t.Errorf("the tenure ended after %s, want %s", got, lease)
+			t.Errorf("the lease ended after %s, want %s", got, lease)
 		}
 		time.Sleep(10 * lease)
 		hung.Store(false)
@@ -215,7 +215,7 @@ func TestCallsThatHangAreBounded(t *testing.T) {
 	})
 }
 
-func TestStopEndsAKeeperThatCannotJoin(t *testing.T) {
+func TestStopEndsRenewerThatCannotJoin(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := newSpy()
@@ -245,7 +245,7 @@ func TestErrorsOfTheDatabaseAreLoggedSeldom(t *testing.T) {
 		if err := k.Join(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		fail := func(context.Context) error { return errAway }
+		fail := func(context.Context) error { return errUnavailable }
 		s.onBeat, s.onJoin, s.onLeave = fail, fail, fail
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
 		defer cancel()
@@ -256,7 +256,7 @@ func TestErrorsOfTheDatabaseAreLoggedSeldom(t *testing.T) {
 	})
 }
 
-func TestLeaveEndsTheTenure(t *testing.T) {
+func TestLeaveEndsLease(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := newSpy()
@@ -266,7 +266,7 @@ func TestLeaveEndsTheTenure(t *testing.T) {
 			t.Fatal(err)
 		}
 		if !old.Over() || k.Current() != nil {
-			t.Error("the tenure goes on after Leave")
+			t.Error("the lease goes on after Leave")
 		}
 		if err := old.Beat(t.Context()); !errors.Is(err, storage.ErrLost) {
 			t.Errorf("beat after Leave: %v", err)
@@ -277,14 +277,14 @@ func TestLeaveEndsTheTenure(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		if _, err := k.Wait(ctx); !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("Wait without a tenure: %v", err)
+			t.Errorf("Wait without a lease: %v", err)
 		}
 	})
 }
 
-// TestNumberIsGivenUpUntilItIsOfUse: Rest leaves it as a clean stop does, Resume
+// TestLeaseIsReleasedUntilItIsNeeded: Rest leaves it as a clean stop does, Resume
 // joins under a new one.
-func TestNumberIsGivenUpUntilItIsOfUse(t *testing.T) {
+func TestLeaseIsReleasedUntilItIsNeeded(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := newSpy()
@@ -293,13 +293,13 @@ func TestNumberIsGivenUpUntilItIsOfUse(t *testing.T) {
 		tries := 0
 		s.onLeave = func(context.Context) error {
 			if tries++; tries == 1 {
-				return errAway
+				return errUnavailable
 			}
 			return nil
 		}
 		k.Rest()
 		if k.Current() != nil || !old.Over() {
-			t.Error("there is a number after Rest")
+			t.Error("there is a lease after Rest")
 		}
 		time.Sleep(2 * lease)
 		s.note(func() {
@@ -314,7 +314,7 @@ func TestNumberIsGivenUpUntilItIsOfUse(t *testing.T) {
 		}
 		time.Sleep(2 * lease)
 		if k.Current() != fresh {
-			t.Error("the new number was not kept")
+			t.Error("the new lease was not kept")
 		}
 	})
 }

@@ -30,7 +30,7 @@ func next(t *testing.T, q *engine.Queue[string], n int) (string, []*engine.Row) 
 	return key, rs
 }
 
-func TestLinesTakeTurns(t *testing.T) {
+func TestQueuesTakeTurns(t *testing.T) {
 	t.Parallel()
 	q := engine.NewQueue(unlimited)
 	for i := range 1000 {
@@ -68,7 +68,7 @@ func TestFailingRowsDoNotHoldUpFreshOnes(t *testing.T) {
 	}
 }
 
-func TestALineIsInOrder(t *testing.T) {
+func TestQueueKeepsOrder(t *testing.T) {
 	t.Parallel()
 	q := engine.NewQueue(unlimited)
 	for i := range 50 {
@@ -84,7 +84,7 @@ func TestALineIsInOrder(t *testing.T) {
 	}
 }
 
-func TestALineHasNoMoreRunsThanItsLimit(t *testing.T) {
+func TestQueueRespectsConcurrencyLimit(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		q := engine.NewQueue(func(key string) int { return map[string]int{"two": 2, "none": 0}[key] })
@@ -116,8 +116,8 @@ func TestALineHasNoMoreRunsThanItsLimit(t *testing.T) {
 	})
 }
 
-// TestABatchIsOfOneTenure: rows of different numbers cannot be sent under one.
-func TestABatchIsOfOneTenure(t *testing.T) {
+// TestBatchHasOneLease: rows of different leases cannot be sent under one.
+func TestBatchHasOneLease(t *testing.T) {
 	t.Parallel()
 	q := engine.NewQueue(unlimited)
 	old, fresh := &engine.Lease{}, &engine.Lease{}
@@ -136,7 +136,7 @@ func TestABatchIsOfOneTenure(t *testing.T) {
 		}
 		for _, r := range rs {
 			if r.Lease != rs[0].Lease {
-				t.Fatal("two tenures in one batch")
+				t.Fatal("two leases in one batch")
 			}
 		}
 		total += len(rs)

@@ -63,14 +63,14 @@ func TestRowsOfADeadProcessDoNotWaitForThoseOfAnotherSubscription(t *testing.T) 
 	})
 }
 
-// TestALongRunFreesItsPlace: it did not kill its process at once. A row that
+// TestLongAttemptFreesItsSlot: it did not kill its process at once. A row that
 // waits for a worker keeps it.
-func TestALongRunFreesItsPlace(t *testing.T) {
+func TestLongAttemptFreesItsSlot(t *testing.T) {
 	t.Parallel()
 	for workers, want := range map[bool]int{true: 2, false: 0} {
 		synctest.Test(t, func(t *testing.T) {
 			o := grouped(t, workers)
-			o.mark = nil // one lane
+			o.mark = nil // one queue
 			o.orphans(10, 1)
 			o.admit()
 			first := o.take()
@@ -92,10 +92,10 @@ func TestALongRunFreesItsPlace(t *testing.T) {
 	}
 }
 
-// TestRowsOfTwoDeathsStartOneAfterAnother, of whatever subscription: else they
+// TestRowsOfTwoCrashesStartOneAfterAnother, of whatever subscription: else they
 // would be charged with each other's deaths. A long one holds up the others for
 // a while only.
-func TestRowsOfTwoDeathsStartOneAfterAnother(t *testing.T) {
+func TestRowsOfTwoCrashesStartOneAfterAnother(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		begun := time.Now()
@@ -154,8 +154,8 @@ func TestRowsTriedAloneAreBoundedForEachSubscription(t *testing.T) {
 	})
 }
 
-// TestOwedCallbacksDoNotHoldUpHandlers: they wait for one another.
-func TestOwedCallbacksDoNotHoldUpHandlers(t *testing.T) {
+// TestPendingCallbacksDoNotDelayHandlers: they wait for one another.
+func TestPendingCallbacksDoNotDelayHandlers(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		o := open(t, func(cfg *engine.Config) {
@@ -163,7 +163,7 @@ func TestOwedCallbacksDoNotHoldUpHandlers(t *testing.T) {
 			cfg.Callback = func(ctx context.Context, _ *engine.Row) { <-ctx.Done() }
 		})
 		for range 6 {
-			o.owed(1)
+			o.insertPendingCallback(1)
 		}
 		o.admit()
 		o.orphans(10, 1)

@@ -10,7 +10,7 @@ import (
 	"github.com/capbus/gocap/storage"
 )
 
-// kept runs a keeper that watches the pulse until the test ends.
+// kept runs a renewer that runs the watchdog until the test ends.
 func kept(t *testing.T, s *spy, p *engine.Watchdog, log *lines) *engine.Renewer {
 	t.Helper()
 	k := engine.NewRenewer(s.wrapped, storage.Instance{Box: storage.Outbox, Version: "v1", Lease: lease}, logTo(log))
@@ -42,9 +42,9 @@ func enter(t *testing.T, p *engine.Watchdog, d time.Duration) (leave func()) {
 	return p.Enter(ctx, "a call")
 }
 
-// TestACallPastItsLimitByALeaseEndsTheTenure, of all keepers that share the
+// TestCallOverdueByALeaseEndsLease, of all renewers that share the
 // pulse; they join again when it has returned.
-func TestACallPastItsLimitByALeaseEndsTheTenure(t *testing.T) {
+func TestCallOverdueByALeaseEndsLease(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		log := &lines{}
@@ -53,15 +53,15 @@ func TestACallPastItsLimitByALeaseEndsTheTenure(t *testing.T) {
 		old := []*engine.Lease{first.Current(), second.Current()}
 		leave := enter(t, first.Pulse(), 10*time.Second)
 		time.Sleep(10*time.Second + lease - time.Second)
-		for _, tenure := range old {
-			if tenure.Over() {
-				t.Error("given up too early")
+		for _, held := range old {
+			if held.Over() {
+				t.Error("the lease ended too early")
 			}
 		}
 		time.Sleep(lease)
-		for _, tenure := range old {
-			if !tenure.Over() || context.Cause(tenure.Context()) != engine.ErrLeaseLost { //nolint:errorlint // the cause itself
-				t.Errorf("not given up: %v", context.Cause(tenure.Context()))
+		for _, held := range old {
+			if !held.Over() || context.Cause(held.Context()) != engine.ErrLeaseLost { //nolint:errorlint // the cause itself
+				t.Errorf("the lease has not ended: %v", context.Cause(held.Context()))
 			}
 		}
 		time.Sleep(10 * lease)
@@ -98,7 +98,7 @@ func TestOneOfManyThatHangsIsLeftToOthersOnce(t *testing.T) {
 		}
 		time.Sleep(10 * lease)
 		if k.Current() != second {
-			t.Error("the same call ended another tenure")
+			t.Error("the same call ended another lease")
 		}
 		two := k.Pulse().EnterOne(10*time.Second, "two")
 		time.Sleep(10*time.Second + 10*lease)
@@ -120,7 +120,7 @@ func TestAProcessThatWasFrozenIsNotStuck(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSpy()
 		s.onBeat = func(context.Context) error {
-			time.Sleep(time.Hour) // the keeper is frozen as all else is
+			time.Sleep(time.Hour) // the renewer is frozen as all else is
 			return nil
 		}
 		k := kept(t, s, nil, &lines{})

@@ -42,11 +42,11 @@ func commit(ctx context.Context, s *memstore.Store, recs ...*storage.Record) err
 	return errors.Join(tx.Append(ctx, recs...), tx.Commit())
 }
 
-func lane(limit int) storage.Query { return storage.Query{Lanes: []storage.Lane{{Limit: limit}}} }
+func queueQuery(limit int) storage.Query { return storage.Query{Lanes: []storage.Lane{{Limit: limit}}} }
 
 func due(t *testing.T, m storage.Member) (int, time.Duration) {
 	t.Helper()
-	recs, next, err := m.Due(t.Context(), lane(1000))
+	recs, next, err := m.Due(t.Context(), queueQuery(1000))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -89,15 +89,15 @@ func TestLeaseEndsWithTheFakeClock(t *testing.T) {
 		publish(t, s, message(m.Number()))
 		time.Sleep(lease - 1)
 		heir := join(t, s, storage.Outbox)
-		if recs, err := heir.TakeOver(t.Context(), lane(9)); err != nil || len(recs) != 0 {
+		if recs, err := heir.TakeOver(t.Context(), queueQuery(9)); err != nil || len(recs) != 0 {
 			t.Errorf("a nanosecond before the end of the lease: %d rows, %v", len(recs), err)
 		}
 		time.Sleep(time.Nanosecond)
-		recs, err := heir.TakeOver(t.Context(), lane(9))
+		recs, err := heir.TakeOver(t.Context(), queueQuery(9))
 		if err != nil || len(recs) != 1 || recs[0].Takeovers != 1 {
 			t.Errorf("at the end of the lease: %d rows, %v", len(recs), err)
 		}
-		if _, err := m.TakeOver(t.Context(), lane(9)); !errors.Is(err, storage.ErrLost) {
+		if _, err := m.TakeOver(t.Context(), queueQuery(9)); !errors.Is(err, storage.ErrLost) {
 			t.Errorf("a dead member takes over: %v, want ErrLost", err)
 		}
 	})
@@ -115,7 +115,7 @@ func TestLateBeatRevivesUnlessDeclaredDead(t *testing.T) {
 			t.Errorf("late beat: %v", err)
 		}
 		heir := join(t, s, storage.Outbox)
-		if recs, err := heir.TakeOver(t.Context(), lane(9)); err != nil || len(recs) != 0 {
+		if recs, err := heir.TakeOver(t.Context(), queueQuery(9)); err != nil || len(recs) != 0 {
 			t.Errorf("taken from one that has beaten late: %d rows, %v", len(recs), err)
 		}
 	})
@@ -141,7 +141,7 @@ func TestHeartbeatsGoAfterADay(t *testing.T) {
 				if n, err := s.Purge(t.Context(), storage.Purge{Box: storage.Inbox, Version: "v1", Limit: 1}); n != 0 || err != nil {
 					t.Errorf("purge: %d, %v", n, err)
 				}
-				recs, err := join(t, s, storage.Outbox).TakeOver(t.Context(), lane(9))
+				recs, err := join(t, s, storage.Outbox).TakeOver(t.Context(), queueQuery(9))
 				if err != nil || len(recs) != 1 || recs[0].Takeovers != c.takeovers {
 					t.Errorf("taken over after %d hours: %d rows, %v, want takeovers %d", c.wait, len(recs), err, c.takeovers)
 				}
@@ -171,7 +171,7 @@ func TestExpiryIsExact(t *testing.T) {
 }
 
 // The end of its context rolls a transaction back, without a call.
-func TestContextRollsBackAndTells(t *testing.T) {
+func TestEndedContextRollsBackAndNotifies(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := memstore.New(memstore.Config{})
@@ -181,22 +181,22 @@ func TestContextRollsBackAndTells(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		told := make(chan bool, 1)
-		tx.(storage.EndNotifier).OnEnd(func(committed bool) { told <- committed })
+		notified := make(chan bool, 1)
+		tx.(storage.EndNotifier).OnEnd(func(committed bool) { notified <- committed })
 		time.Sleep(time.Minute - 1)
 		synctest.Wait()
-		if len(told) != 0 {
-			t.Error("told before the end")
+		if len(notified) != 0 {
+			t.Error("notified before the end")
 		}
 		time.Sleep(time.Nanosecond)
 		synctest.Wait()
 		select {
-		case committed := <-told:
+		case committed := <-notified:
 			if committed {
-				t.Error("told of a commit")
+				t.Error("notified of a commit")
 			}
 		default:
-			t.Error("not told")
+			t.Error("not notified")
 		}
 		if err := tx.Commit(); !errors.Is(err, storage.ErrTxDone) {
 			t.Errorf("commit: %v, want ErrTxDone", err)

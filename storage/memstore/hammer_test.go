@@ -49,8 +49,8 @@ func (w worker) run(ctx context.Context) {
 			return
 		}
 		for range dice(20) {
-			own, _, _ := m.Due(ctx, lane(10))
-			taken, _ := m.TakeOver(ctx, lane(10))
+			own, _, _ := m.Due(ctx, queueQuery(10))
+			taken, _ := m.TakeOver(ctx, queueQuery(10))
 			_, _ = m.Claim(ctx, append(own, taken...)...)
 			ids := map[storage.ID]bool{}
 			var outcomes []storage.Outcome

@@ -87,9 +87,9 @@ func TestNilOrderIsEmpty(t *testing.T) {
 
 func TestPlusDoesNotOverflow(t *testing.T) {
 	t.Parallel()
-	const most, least = time.Duration(1<<63 - 1), time.Duration(-1 << 63)
+	const largest, smallest = time.Duration(1<<63 - 1), time.Duration(-1 << 63)
 	for _, c := range []struct{ a, b, want time.Duration }{
-		{1, 2, 3}, {time.Hour, most, most}, {-time.Hour, least, least}, {-1, -2, -3}, {most, -1, most - 1},
+		{1, 2, 3}, {time.Hour, largest, largest}, {-time.Hour, smallest, smallest}, {-1, -2, -3}, {largest, -1, largest - 1},
 	} {
 		if got := plus(c.a, c.b); got != c.want {
 			t.Errorf("plus(%d, %d) = %d, want %d", c.a, c.b, got, c.want)

@@ -27,8 +27,8 @@ func TestMistakesAreRefused(t *testing.T) {
 		"no box":           func() error { _, err := s.Join(ctx, storage.Instance{Lease: 1}); return err },
 		"purge of no box":  func() error { _, err := s.Purge(ctx, storage.Purge{Limit: 1}); return err },
 		"purge of no rows": func() error { _, err := s.Purge(ctx, storage.Purge{Box: storage.Inbox}); return err },
-		"due of no rows":   func() error { _, _, err := in.Due(ctx, lane(0)); return err },
-		"take no rows":     func() error { _, err := in.TakeOver(ctx, lane(0)); return err },
+		"due of no rows":   func() error { _, _, err := in.Due(ctx, queueQuery(0)); return err },
+		"take no rows":     func() error { _, err := in.TakeOver(ctx, queueQuery(0)); return err },
 		"unmatched none":   func() error { _, err := in.Unmatched(ctx, []string{"g"}, 0, 0); return err },
 		"no outcome":       func() error { _, err := in.Settle(ctx, storage.Outcome{ID: rec.ID}); return err },
 		"unknown outcome":  func() error { _, err := in.Settle(ctx, storage.Outcome{ID: rec.ID, Kind: 99}); return err },
@@ -85,15 +85,15 @@ func TestEndedContextChangesNothing(t *testing.T) {
 	_, joined := s.Join(ctx, storage.Instance{Box: storage.Inbox, Lease: 1})
 	_, purged := s.Purge(ctx, storage.Purge{Box: storage.Inbox, Limit: 1})
 	_, begun := s.Begin(ctx)
-	_, _, looked := m.Due(ctx, lane(1))
-	_, taken := m.TakeOver(ctx, lane(1))
+	_, _, polled := m.Due(ctx, queueQuery(1))
+	_, taken := m.TakeOver(ctx, queueQuery(1))
 	_, claimed := m.Claim(ctx, rec)
 	_, settled := m.Settle(ctx, storage.Outcome{ID: rec.ID, Kind: storage.Succeed})
 	_, unmatched := m.Unmatched(ctx, nil, 0, 1)
 	_, split := m.Split(ctx, rec, rec)
 	_, accepted := m.Accept(ctx, rec)
 	for i, err := range []error{
-		joined, purged, begun, looked, taken, claimed, settled, unmatched, split, accepted,
+		joined, purged, begun, polled, taken, claimed, settled, unmatched, split, accepted,
 		m.Beat(ctx), m.Leave(ctx), s.Check(ctx), tx.Append(ctx, message(0)),
 		tx.Settle(ctx, m, storage.Outcome{ID: rec.ID, Kind: storage.Succeed}),
 	} {
@@ -126,7 +126,7 @@ func TestRecordsAreCopies(t *testing.T) {
 
 func mustDue(t *testing.T, m storage.Member) []*storage.Record {
 	t.Helper()
-	recs, _, err := m.Due(t.Context(), lane(10))
+	recs, _, err := m.Due(t.Context(), queueQuery(10))
 	if err != nil || len(recs) == 0 {
 		t.Fatalf("due: %d rows, %v", len(recs), err)
 	}

@@ -20,7 +20,7 @@ func checkIndexes(t *testing.T, tb *table) {
 		case r.open:
 			open++
 			if n := tb.lanes[r.lane()][r.Owner].behind(pos{r.due, r.seq - 1}); n == nil || n.row != r {
-				t.Errorf("row %d is not in its lane", r.seq)
+				t.Errorf("row %d is not in its queue", r.seq)
 			}
 		case r.Final:
 			expiring++
@@ -48,7 +48,7 @@ func checkIndexes(t *testing.T, tb *table) {
 	unmatched -= counted(tb.waiting)
 	expiring -= counted(tb.expiring)
 	if open != 0 || unmatched != 0 || expiring != 0 || tb.inbox && len(tb.keys) != len(tb.rows) {
-		t.Errorf("rows missing in (or left in, if negative) lanes %d, waiting %d, expiring %d", open, unmatched, expiring)
+		t.Errorf("rows missing in (or left in, if negative) queues %d, waiting %d, expiring %d", open, unmatched, expiring)
 	}
 }
 
@@ -72,17 +72,17 @@ func (c *churn) step() {
 	kinds := []storage.OutcomeKind{storage.Succeed, storage.Retry, storage.Postpone, storage.Fail, storage.CallbackDone, storage.Release}
 	ctx := c.t.Context()
 	m := c.m[c.rnd.IntN(len(c.m))]
-	lanes := []storage.Lane{{Limit: 5}}
+	queues := []storage.Lane{{Limit: 5}}
 	if c.box == storage.Inbox {
-		lanes = []storage.Lane{{Group: "g", Subscriber: "a", Limit: 5}, {Group: "g", Subscriber: "b", Limit: 5}}
+		queues = []storage.Lane{{Group: "g", Subscriber: "a", Limit: 5}, {Group: "g", Subscriber: "b", Limit: 5}}
 	}
-	recs, _, err := m.Due(ctx, storage.Query{Lanes: lanes})
+	recs, _, err := m.Due(ctx, storage.Query{Lanes: queues})
 	c.must(err)
 	switch c.rnd.IntN(8) {
 	case 0, 1, 2:
 		c.must(c.write(ctx, m))
 	case 3:
-		q := storage.Query{Lanes: lanes}
+		q := storage.Query{Lanes: queues}
 		if c.rnd.IntN(4) == 0 {
 			q.Stale = 1
 		}
@@ -204,7 +204,7 @@ func TestNothingIsLeftBehind(t *testing.T) {
 		}
 	}
 	if tb := s.inbox; len(tb.rows)+len(tb.keys)+len(tb.lanes)+len(tb.waiting)+len(tb.expiring) != 0 {
-		t.Errorf("left behind: %d rows, %d keys, %d lanes, %d waiting, %d expiring",
+		t.Errorf("left behind: %d rows, %d keys, %d queues, %d waiting, %d expiring",
 			len(tb.rows), len(tb.keys), len(tb.lanes), len(tb.waiting), len(tb.expiring))
 	}
 }

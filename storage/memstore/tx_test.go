@@ -28,11 +28,11 @@ func TestCommitFindsADuplicate(t *testing.T) {
 	if err := errors.Join(first.Append(t.Context(), rec), second.Append(t.Context(), message(0), rec)); err != nil {
 		t.Fatal(err)
 	}
-	told := 0
+	notified := 0
 	second.OnEnd(func(committed bool) {
-		told++
+		notified++
 		if committed {
-			t.Error("told of a commit")
+			t.Error("notified of a commit")
 		}
 	})
 	if err := first.Commit(); err != nil {
@@ -41,8 +41,8 @@ func TestCommitFindsADuplicate(t *testing.T) {
 	if err := second.Commit(); !errors.Is(err, storage.ErrDuplicate) {
 		t.Errorf("second commit: %v, want ErrDuplicate", err)
 	}
-	if n := len(s.Records(storage.Outbox)); n != 1 || told != 1 {
-		t.Errorf("%d rows, told %d times", n, told)
+	if n := len(s.Records(storage.Outbox)); n != 1 || notified != 1 {
+		t.Errorf("%d rows, notified %d times", n, notified)
 	}
 }
 
@@ -163,7 +163,7 @@ func TestOnEndAfterTheEndIsCalledAtOnce(t *testing.T) {
 		tx.OnEnd(func(committed bool) {
 			calls++
 			if committed != commit {
-				t.Errorf("told committed %t, want %t", committed, commit)
+				t.Errorf("notified committed %t, want %t", committed, commit)
 			}
 		})
 		if calls != 1 {
@@ -184,7 +184,7 @@ func TestOnEndMayUseTheStore(t *testing.T) {
 	seen := 0
 	tx.OnEnd(func(bool) { seen = len(s.Records(storage.Outbox)) })
 	if err := tx.Commit(); err != nil || seen != 1 {
-		t.Errorf("commit: %v, rows seen when told: %d", err, seen)
+		t.Errorf("commit: %v, rows seen by the callback: %d", err, seen)
 	}
 }
 

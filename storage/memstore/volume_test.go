@@ -131,7 +131,7 @@ func BenchmarkDue(b *testing.B) {
 			history(b, m, retained)
 			b.ReportAllocs()
 			for b.Loop() {
-				if _, _, err := m.Due(b.Context(), lane(100)); err != nil {
+				if _, _, err := m.Due(b.Context(), queueQuery(100)); err != nil {
 					b.Fatal(err)
 				}
 			}

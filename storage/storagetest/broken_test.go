@@ -23,11 +23,11 @@ type mutant struct {
 func mutants() []mutant {
 	return slices.Concat(
 		txMutants(), bindMutants(), duplicateMutants(),
-		lookMutants(), nextMutants(), idMutants(), takeOverLimitMutants(),
+		pollMutants(), nextMutants(), idMutants(), takeOverLimitMutants(),
 		settleMutants(), claimMutants(),
 		inboxMutants(), keyMutants(), faultMutants(), splitWrongMutants(), unmatchedMutants(),
 		lifeMutants(), lockMutants(), destinationMutants(), handlerMutants(), raceMutants(), purgeScopeMutants(),
-		inspectMutants(), operatorMutants(), operateMutants(), restMutants(), restLifeMutants(), restTakeOverMutants(), restInboxMutants(), headMutants(), glanceMutants(),
+		inspectMutants(), operatorMutants(), operateMutants(), restMutants(), restLifeMutants(), restTakeOverMutants(), restInboxMutants(), headMutants(), pendingCheckMutants(),
 	)
 }
 

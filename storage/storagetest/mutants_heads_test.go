@@ -65,7 +65,7 @@ func headMutants() []mutant {
 		{"own rows alone", "heads/whoever-owns", outOf(false, func(m member, r *record) bool { return !r.Final && r.Owner == m.Number() })},
 		{"failed rows are passed by", "heads/failed-again", outOf(false, func(_ member, r *record) bool { return !r.Final && r.Status != storage.Failed })},
 		{"everybody lives", "heads/fields", eachHead(func(h *storage.Head) { h.Living = true })},
-		{"nobody lives", "heads/fields", eachHead(func(h *storage.Head) { h.Living = false })},
+		{"no owner is live", "heads/fields", eachHead(func(h *storage.Head) { h.Living = false })},
 		{"no size", "heads/fields", eachHead(func(h *storage.Head) { h.Bytes = 0 })},
 		{"all are due", "heads/failed-again", eachHead(func(h *storage.Head) { h.DueIn = 0 })},
 		{"group ignored", "heads/lanes", asking(func(q *storage.HeadQuery) { q.Group = "g" })},
@@ -101,13 +101,13 @@ func keyLaneMutants() []mutant {
 		return recs
 	}
 	return []mutant{
-		{"due by lane with keys", "heads/not-by-lane", func(b *broken) {
+		{"due by queue with keys", "heads/not-by-lane", func(b *broken) {
 			b.Due = func(ctx context.Context, m member, q query) (records, time.Duration, error) {
 				recs, next, err := m.Due(ctx, q)
 				return append(recs, keyed(ctx, m, q)...), next, err
 			}
 		}},
-		{"owed callbacks with a key are left out", "heads/owed-callback", answered(func(r records, next time.Duration) (records, time.Duration) {
+		{"pending callbacks with a key are left out", "heads/owed-callback", answered(func(r records, next time.Duration) (records, time.Duration) {
 			return slices.DeleteFunc(r, func(rec *record) bool { return rec.Key != "" }), next
 		})},
 		{"accepted in the order of ids", "heads/order-of-accept", func(b *broken) {

@@ -105,7 +105,7 @@ func faultMutants() []mutant {
 	return []mutant{
 		{"fault ignored", "fault/final", acceptedAs(func(r *record) { r.Fault = "" })},
 		{"callback of a fault dropped", "fault/callback", acceptedAs(func(r *record) { r.FaultCallback = false })},
-		{"callback of a fault always owed", "fault/final", acceptedAs(func(r *record) { r.FaultCallback = true })},
+		{"callback of a fault always pending", "fault/final", acceptedAs(func(r *record) { r.FaultCallback = true })},
 		{"fault text lost", "fault/callback", acceptedAs(func(r *record) {
 			if r.Fault != "" {
 				r.Fault = "x"
@@ -115,12 +115,12 @@ func faultMutants() []mutant {
 	}
 }
 
-// checkThenInsert looks for the records first, and inserts them in a second
+// checkThenInsert searches for the records first, and inserts them in a second
 // step, whatever has happened in between.
 func checkThenInsert(b *broken) {
 	var mu sync.Mutex
 	seen := map[string]bool{}
-	var meeting sync.WaitGroup // two of the callers have looked
+	var meeting sync.WaitGroup // two of the callers have searched
 	meeting.Add(2)
 	calls := 0
 	b.Accept = func(ctx context.Context, m member, recs records) (records, error) {

@@ -12,27 +12,27 @@ import (
 const highLimit = 1000
 
 // onWaiting changes the result of Waiting, which f receives without the limit applied.
-func (b *broken) onWaiting(f func(list []storage.Waiting, most int) []storage.Waiting) {
-	b.Waiting = func(ctx context.Context, box storage.Box, version string, most int) ([]storage.Waiting, error) {
+func (b *broken) onWaiting(f func(list []storage.Waiting, limit int) []storage.Waiting) {
+	b.Waiting = func(ctx context.Context, box storage.Box, version string, limit int) ([]storage.Waiting, error) {
 		list, err := b.mem.Waiting(ctx, box, version, highLimit)
-		return f(list, most), err
+		return f(list, limit), err
 	}
 }
 
 // onVersions is like onWaiting, for Versions.
-func (b *broken) onVersions(f func(list []storage.VersionRows, most int) []storage.VersionRows) {
-	b.Versions = func(ctx context.Context, box storage.Box, most int) ([]storage.VersionRows, error) {
+func (b *broken) onVersions(f func(list []storage.VersionRows, limit int) []storage.VersionRows) {
+	b.Versions = func(ctx context.Context, box storage.Box, limit int) ([]storage.VersionRows, error) {
 		list, err := b.mem.Versions(ctx, box, highLimit)
-		return f(list, most), err
+		return f(list, limit), err
 	}
 }
 
-// waitingAs tells each entry wrongly.
+// waitingAs reports each entry wrongly.
 func waitingAs(f func(w *storage.Waiting)) func(b *broken) {
 	return func(b *broken) {
-		b.onWaiting(func(list []storage.Waiting, most int) []storage.Waiting {
+		b.onWaiting(func(list []storage.Waiting, limit int) []storage.Waiting {
 			for i := range list {
-				list[i].Unmatched = min(list[i].Unmatched, most)
+				list[i].Unmatched = min(list[i].Unmatched, limit)
 				f(&list[i])
 			}
 			return list
@@ -40,11 +40,11 @@ func waitingAs(f func(w *storage.Waiting)) func(b *broken) {
 	}
 }
 
-func versionsAs(f func(v *storage.VersionRows, most int)) func(b *broken) {
+func versionsAs(f func(v *storage.VersionRows, limit int)) func(b *broken) {
 	return func(b *broken) {
-		b.onVersions(func(list []storage.VersionRows, most int) []storage.VersionRows {
+		b.onVersions(func(list []storage.VersionRows, limit int) []storage.VersionRows {
 			for i := range list {
-				f(&list[i], most)
+				f(&list[i], limit)
 			}
 			return list
 		})
@@ -102,8 +102,8 @@ func inspectMutants() []mutant {
 			}
 		})},
 		{"those that match none with a key not counted", "inspect/keys-unmatched", waitingAs(func(w *storage.Waiting) { w.Unmatched = min(w.Unmatched, 2) })},
-		{"rows of a version with a key not counted", "inspect/keys-versions", versionsAs(func(v *storage.VersionRows, most int) {
-			v.Rows = min(v.Rows, most, 1)
+		{"rows of a version with a key not counted", "inspect/keys-versions", versionsAs(func(v *storage.VersionRows, limit int) {
+			v.Rows = min(v.Rows, limit, 1)
 		})},
 		{"finished rows wait", "inspect/finished", func(b *broken) {
 			b.onWaiting(func([]storage.Waiting, int) []storage.Waiting { return []storage.Waiting{{Group: "a"}} })
@@ -115,8 +115,8 @@ func inspectMutants() []mutant {
 			})
 		}},
 		{"rows of a version counted without a bound", "inspect/versions", versionsAs(func(*storage.VersionRows, int) {})},
-		{"rows not counted", "inspect/versions", versionsAs(func(v *storage.VersionRows, most int) { v.Rows = min(1, most) })},
-		{"always living", "inspect/versions-living", versionsAs(func(v *storage.VersionRows, _ int) { v.Living = true })},
-		{"never living", "inspect/versions-living", versionsAs(func(v *storage.VersionRows, _ int) { v.Living = false })},
+		{"rows not counted", "inspect/versions", versionsAs(func(v *storage.VersionRows, limit int) { v.Rows = min(1, limit) })},
+		{"always live", "inspect/versions-living", versionsAs(func(v *storage.VersionRows, _ int) { v.Living = true })},
+		{"never live", "inspect/versions-living", versionsAs(func(v *storage.VersionRows, _ int) { v.Living = false })},
 	}
 }

@@ -4,8 +4,8 @@ import (
 	"context"
 )
 
-// lockingBy decides before a look whether the member has the locks that it
-// needs, and may change what is looked for.
+// lockingBy decides before a poll whether the member has the locks that it
+// needs, and may change the query.
 func lockingBy(may func(b *broken, m member, q *query) bool) func(b *broken) {
 	return func(b *broken) {
 		b.TakeOver = func(ctx context.Context, m member, q query) (records, error) {
@@ -46,7 +46,7 @@ func lockMutants() []mutant {
 		{"a lock for the ended", "lock/late", lockingBy(func(b *broken, m member, q *query) bool {
 			return !q.Locked || b.first(m, "s")
 		})},
-		{"a lock for ever", "lock/left", lockingBy(func(b *broken, m member, q *query) bool {
+		{"a lock forever", "lock/left", lockingBy(func(b *broken, m member, q *query) bool {
 			return !q.Locked || len(q.IDs) > 0 || b.first(m, "s")
 		})},
 		{"a lock that does not run out", "lock/run-out", lockingBy(func(b *broken, m member, q *query) bool {

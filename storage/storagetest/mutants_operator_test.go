@@ -150,8 +150,8 @@ func operateMutants() []mutant {
 			return nil, false
 		})},
 		{"a requeued row has its owner still", "operate/requeued-settle", lying(is(storage.Requeue))},
-		{"in work is requeued", "operate/in-work", lying(is(storage.Requeue))},
-		{"in work is deleted", "operate/in-work", lying(is(storage.Delete))},
+		{"a row in flight is requeued", "operate/in-work", lying(is(storage.Requeue))},
+		{"a row in flight is deleted", "operate/in-work", lying(is(storage.Delete))},
 		{"cancel requeues", "operate/cancel", func(b *broken) {
 			b.Change = func(ctx context.Context, a storage.Action, f storage.Filter) ([]storage.ID, error) {
 				if a == storage.Cancel {
@@ -160,7 +160,7 @@ func operateMutants() []mutant {
 				return b.mem.Change(ctx, a, f)
 			}
 		}},
-		{"cancel without looking again", "operate/cancel-race", lying(is(storage.Cancel))},
+		{"cancel without checking again", "operate/cancel-race", lying(is(storage.Cancel))},
 		{"delete marks only", "operate/delete", lying(is(storage.Delete))},
 		{"delete in both boxes", "operate/delete", func(b *broken) {
 			b.Change = func(ctx context.Context, a storage.Action, f storage.Filter) ([]storage.ID, error) {

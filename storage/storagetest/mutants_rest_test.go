@@ -147,7 +147,7 @@ func restInboxMutants() []mutant {
 				r.Fault = ""
 			}
 		})},
-		{"faulty row is nobody's", "fault/unmatched", func(b *broken) {
+		{"faulty row is unowned", "fault/unmatched", func(b *broken) {
 			b.Due = func(ctx context.Context, m member, q query) (records, time.Duration, error) {
 				recs, next, err := m.Due(ctx, q)
 				return slices.DeleteFunc(recs, func(r *record) bool { return r.Subscriber == "" }), next, err

@@ -175,7 +175,7 @@ func outcomeMutants() []mutant {
 			}
 		})},
 		{"callback dropped", "settle/fail-callback", stored(func(o *storage.Outcome) { o.Callback = false })},
-		{"callback always owed", "settle/fail", stored(func(o *storage.Outcome) { o.Callback = true })},
+		{"callback always pending", "settle/fail", stored(func(o *storage.Outcome) { o.Callback = true })},
 		{"callback never done", "settle/fail-callback", func(b *broken) {
 			b.Settle = func(ctx context.Context, m member, outcomes []storage.Outcome) ([]storage.ID, error) {
 				if len(outcomes) == 1 && outcomes[0].Kind == storage.CallbackDone {

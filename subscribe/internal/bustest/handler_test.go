@@ -61,7 +61,7 @@ func TestEveryAttemptGetsTheMessageAsItCame(t *testing.T) {
 		r := running(t, nil, subscribe.To("t", func(_ context.Context, m *transport.Message) error {
 			bodies, headers = append(bodies, string(m.Body)), append(headers, m.Headers[transport.HeaderTopic])
 			m.Body[1], m.Headers[transport.HeaderTopic] = 'x', "x"
-			if len(bodies) < 5 { // in the same hands, and read again from the table
+			if len(bodies) < 5 { // retried in memory, and read again from the table
 				return errors.New("no")
 			}
 			return nil

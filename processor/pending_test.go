@@ -10,16 +10,16 @@ import (
 	"github.com/capbus/gocap/storage"
 )
 
-func TestWhoFoundNothingGlances(t *testing.T) {
+func TestEmptyPollSwitchesToPendingChecks(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		k := newTaker(t, 100, nil)
 		k.run()
 		time.Sleep(100*time.Second + 500*time.Millisecond)
-		if n, polls := k.pendingChecks(), slices.DeleteFunc(k.seen(), func(l look) bool { return l.check }); n != 100 || len(polls) != 2 {
-			t.Errorf("in 100 s %d glances and %d looks, want 100 after the first two", n, len(polls))
+		if n, polls := k.pendingChecks(), slices.DeleteFunc(k.seen(), func(l pollCall) bool { return l.check }); n != 100 || len(polls) != 2 {
+			t.Errorf("in 100 s %d pending-work checks and %d polls, want 100 after the first two", n, len(polls))
 		}
-		k.publish(1, "t") // nobody tells of it
+		k.publish(1, "t") // the engine is not notified
 		time.Sleep(time.Second)
 		got := k.take()
 		if len(got) != 1 {
@@ -28,7 +28,7 @@ func TestWhoFoundNothingGlances(t *testing.T) {
 		was := k.pendingChecks()
 		time.Sleep(10 * time.Second) // it is in flight
 		if n := k.pendingChecks(); n != was {
-			t.Errorf("%d glances while looks find something", n-was)
+			t.Errorf("%d pending-work checks while polls find something", n-was)
 		}
 		k.finish(t.Context(), storage.Retry, 5500*time.Millisecond, got...)
 		k.retry.Later(5500*time.Millisecond, true)
@@ -41,13 +41,13 @@ func TestWhoFoundNothingGlances(t *testing.T) {
 			t.Errorf("%d rows when one is due", len(got))
 		}
 		if k.pendingChecks() == was {
-			t.Error("no glance while it was not due")
+			t.Error("no pending-work check while it was not due")
 		}
 	})
 }
 
-// TestAGlanceThatFailsIsNoLook: after it comes a look, which finds what is there.
-func TestAGlanceThatFailsIsNoLook(t *testing.T) {
+// TestFailedPendingCheckFallsBackToPoll: after it comes a poll, which finds what is there.
+func TestFailedPendingCheckFallsBackToPoll(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		k := newTaker(t, 100, nil)

@@ -9,14 +9,14 @@ import (
 	"github.com/capbus/gocap/storage"
 )
 
-// TestABlindWriterIsLookedAfter at once, and 5, 10, 20, 40, then 50 ms after
-// each look, for 10 seconds. So it is for a pgx.Tx whose pool has no Tracer.
-func TestABlindWriterIsLookedAfter(t *testing.T) {
+// TestRowsOfWriterWithoutEndSignalArePolled at once, and 5, 10, 20, 40, then 50 ms after
+// each poll, for 10 seconds. So it is for a pgx.Tx whose pool has no Tracer.
+func TestRowsOfWriterWithoutEndSignalArePolled(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := prompt(t, nil)
-		rec := record("a", s.number())
-		s.waker.Watch(blindWriter{}, processor.Written{Owner: s.number(), IDs: []storage.ID{rec.ID}})
+		rec := record("a", s.ownerID())
+		s.waker.Watch(plainWriter{}, processor.Written{Owner: s.ownerID(), IDs: []storage.ID{rec.ID}})
 		from := time.Now()
 		time.Sleep(11 * time.Second)
 		var at []time.Duration
@@ -26,30 +26,30 @@ func TestABlindWriterIsLookedAfter(t *testing.T) {
 			}
 		}
 		if len(at) < 6 {
-			t.Fatalf("looked only at %v", at)
+			t.Fatalf("polled only at %v", at)
 		}
 		want, wait := time.Duration(0), 5*time.Millisecond
 		for i, got := range at {
 			if got != want {
-				t.Fatalf("look %d was after %s, want %s", i, got, want)
+				t.Fatalf("poll %d was after %s, want %s", i, got, want)
 			}
 			want, wait = want+wait, min(2*wait, 50*time.Millisecond)
 		}
 		if last := at[len(at)-1]; last < 9900*time.Millisecond || last > 10100*time.Millisecond {
-			t.Errorf("the last look was after %s, want 10s", last)
+			t.Errorf("the last poll was after %s, want 10s", last)
 		}
 	})
 }
 
-// TestABlindWriterIsSeenOnce: its row is not looked for any more when it has
+// TestRowOfWriterWithoutEndSignalIsFetchedOnce: its row is no longer polled for when it has
 // been seen, however often it is published in the transaction.
-func TestABlindWriterIsSeenOnce(t *testing.T) {
+func TestRowOfWriterWithoutEndSignalIsFetchedOnce(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := prompt(t, nil)
-		recs := []*storage.Record{record("a", s.number()), record("a", s.number())}
+		recs := []*storage.Record{record("a", s.ownerID()), record("a", s.ownerID())}
 		for _, rec := range recs {
-			s.waker.Watch(blindWriter{}, processor.Written{Owner: s.number(), IDs: []storage.ID{rec.ID}})
+			s.waker.Watch(plainWriter{}, processor.Written{Owner: s.ownerID(), IDs: []storage.ID{rec.ID}})
 		}
 		time.Sleep(100 * time.Millisecond)
 		s.append(recs...)
@@ -60,8 +60,8 @@ func TestABlindWriterIsSeenOnce(t *testing.T) {
 		}
 		s.seen()
 		time.Sleep(11 * time.Second)
-		if n := s.looksByID(); n != 0 {
-			t.Errorf("%d looks for rows that were seen", n)
+		if n := s.pollsByID(); n != 0 {
+			t.Errorf("%d polls for rows that were seen", n)
 		}
 	})
 }

@@ -45,8 +45,8 @@ func TestAStopChargesNothingThoughAHandlerDoesNotReturn(t *testing.T) {
 	}
 }
 
-// TestAnOutcomeAfterTheCutIsStored: of a handler that finished all the same.
-func TestAnOutcomeAfterTheCutIsStored(t *testing.T) {
+// TestOutcomeAfterCancellationIsStored: of a handler that finished all the same.
+func TestOutcomeAfterCancellationIsStored(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		o := open(t, nil)
@@ -72,8 +72,8 @@ func TestAnOutcomeAfterTheCutIsStored(t *testing.T) {
 	})
 }
 
-// TestACutReleasesOnlyWhatHasNoOutcome: a batch would hold two of one row.
-func TestACutReleasesOnlyWhatHasNoOutcome(t *testing.T) {
+// TestCancellationReleasesOnlyRowsWithoutOutcome: a batch would hold two of one row.
+func TestCancellationReleasesOnlyRowsWithoutOutcome(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		o := open(t, nil)

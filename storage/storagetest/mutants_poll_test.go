@@ -55,14 +55,14 @@ func noLimit(l *storage.Lane) { l.Limit = 1000 }
 
 func noCursor(l *storage.Lane) { l.After = storage.Position{} }
 
-func lookMutants() []mutant {
+func pollMutants() []mutant {
 	return append(takeOverMutants(), []mutant{
 		{"due in reverse order", "due/order", answered(func(r records, next time.Duration) (records, time.Duration) {
 			slices.Reverse(r)
 			return r, next
 		})},
 		{"due without limit", "limits/lane", asked(eachLane(noLimit))},
-		{"limit of the first lane for all", "limits/lane", asked(func(q *query) {
+		{"limit of the first queue for all", "limits/lane", asked(func(q *query) {
 			for i := range q.Lanes {
 				q.Lanes[i].Limit = q.Lanes[0].Limit
 			}
@@ -87,7 +87,7 @@ func nextMutants() []mutant {
 	return []mutant{
 		{"next always negative", "due/next", answered(func(r records, _ time.Duration) (records, time.Duration) { return r, -1 })},
 		{"next zero for none", "due/next-none", answered(func(r records, next time.Duration) (records, time.Duration) { return r, max(next, 0) })},
-		{"next of the last lane", "due/next-of-lanes", func(b *broken) {
+		{"next of the last queue", "due/next-of-lanes", func(b *broken) {
 			b.Due = func(ctx context.Context, m member, q query) (records, time.Duration, error) {
 				recs, next, err := m.Due(ctx, q)
 				if len(q.Lanes) > 0 {
@@ -118,12 +118,12 @@ func idMutants() []mutant {
 				return all, next, err
 			}
 		}},
-		{"lane in lower case", "due/lanes", asked(eachLane(func(l *storage.Lane) {
+		{"queue in lower case", "due/lanes", asked(eachLane(func(l *storage.Lane) {
 			if l.Group == "G1" {
 				l.Group = "g1"
 			}
 		}))},
-		{"look changes the row", "due/unchanged", func(b *broken) {
+		{"poll changes the row", "due/unchanged", func(b *broken) {
 			b.Due = func(ctx context.Context, m member, q query) (records, time.Duration, error) {
 				recs, next, err := m.Due(ctx, q)
 				for _, r := range recs {
@@ -137,7 +137,7 @@ func idMutants() []mutant {
 
 func takeOverMutants() []mutant {
 	return append(countMutants(), []mutant{
-		{"taken from the living", "takeover/living", func(b *broken) {
+		{"taken from live owners", "takeover/living", func(b *broken) {
 			b.TakeOver = func(ctx context.Context, m member, q query) (records, error) {
 				for _, other := range b.joined(m) {
 					if other != m {
@@ -172,11 +172,11 @@ func takeOverLimitMutants() []mutant {
 		{"take over without size", "limits/takeover-bytes", taking(func(q *query) { q.MaxBytes = 0 })},
 		{"more taken than returned", "limits/takeover-bytes", func(b *broken) {
 			b.TakeOver = func(ctx context.Context, m member, q query) (records, error) {
-				most := q.MaxBytes
+				limit := q.MaxBytes
 				q.MaxBytes = 0
 				recs, err := m.TakeOver(ctx, q)
 				for n := range recs {
-					if most > 0 && size(recs[:n]) > most {
+					if limit > 0 && size(recs[:n]) > limit {
 						return recs[:n], err
 					}
 				}

@@ -18,7 +18,7 @@ import (
 	"github.com/capbus/gocap/transport/memqueue"
 )
 
-// failure is a way in which a message fails for good.
+// failure is a way in which a message fails permanently.
 type failure struct {
 	name     string
 	handler  func(context.Context, int) error
@@ -27,12 +27,12 @@ type failure struct {
 	kind     gocap.Kind
 	group    string
 	sub      string
-	attempts func(most int) int
+	attempts func(limit int) int
 	says     string
 }
 
 func failures() []failure {
-	all := func(most int) int { return most }
+	all := func(limit int) int { return limit }
 	n := func(n int) func(int) int { return func(int) int { return n } }
 	return []failure{
 		{
@@ -70,18 +70,18 @@ func failures() []failure {
 func TestExactlyOneCallbackForEachFailure(t *testing.T) {
 	t.Parallel()
 	for _, f := range failures() {
-		for most := 1; most <= 4; most++ {
+		for limit := 1; limit <= 4; limit++ {
 			for _, panics := range []bool{false, true} {
-				t.Run(fmt.Sprintf("%s, %d attempts, callback panics %t", f.name, most, panics), func(t *testing.T) {
+				t.Run(fmt.Sprintf("%s, %d attempts, callback panics %t", f.name, limit, panics), func(t *testing.T) {
 					t.Parallel()
-					synctest.Test(t, func(t *testing.T) { f.run(t, most, panics) })
+					synctest.Test(t, func(t *testing.T) { f.run(t, limit, panics) })
 				})
 			}
 		}
 	}
 }
 
-func (f failure) run(t *testing.T, most int, panics bool) {
+func (f failure) run(t *testing.T, limit int, panics bool) {
 	t.Helper()
 	var infos []cap.FailedInfo
 	runs, handler := 0, f.handler
@@ -93,7 +93,7 @@ func (f failure) run(t *testing.T, most int, panics bool) {
 		topic = "another"
 	}
 	r := running(t, cap.Options{
-		FailedRetryCount: most,
+		FailedRetryCount: limit,
 		PollInterval:     5 * time.Second,
 		FailedThresholdCallback: func(_ context.Context, info cap.FailedInfo) {
 			infos = append(infos, info)
@@ -131,11 +131,11 @@ func (f failure) run(t *testing.T, most int, panics bool) {
 	if info.Kind != f.kind || info.Message.ID != id || info.Message.Topic != "t" || info.Group != f.group || info.Subscriber != f.sub {
 		t.Errorf("FailedInfo: %+v, message %+v", info, info.Message)
 	}
-	if want := f.attempts(most); info.Attempts != want {
+	if want := f.attempts(limit); info.Attempts != want {
 		t.Errorf("FailedInfo says %d attempts, want %d", info.Attempts, want)
 	}
-	if (f.handler != nil || f.refuse) && runs != f.attempts(most) {
-		t.Errorf("%d runs, want %d", runs, f.attempts(most))
+	if (f.handler != nil || f.refuse) && runs != f.attempts(limit) {
+		t.Errorf("%d runs, want %d", runs, f.attempts(limit))
 	}
 	if !strings.Contains(info.LastError, f.says) {
 		t.Errorf("FailedInfo says %q, want %q", info.LastError, f.says)
@@ -150,7 +150,7 @@ func (f failure) run(t *testing.T, most int, panics bool) {
 	if f.refuse {
 		box = storage.Outbox
 	}
-	if rec := r.row(t, box); !rec.Final || rec.Status != storage.Failed || rec.Retries != f.attempts(most) || len(rec.Body) == 0 || !strings.Contains(rec.LastError, f.says) {
+	if rec := r.row(t, box); !rec.Final || rec.Status != storage.Failed || rec.Retries != f.attempts(limit) || len(rec.Body) == 0 || !strings.Contains(rec.LastError, f.says) {
 		t.Errorf("row: final %t, %v, %d retries, body %s, error %q", rec.Final, rec.Status, rec.Retries, rec.Body, rec.LastError)
 	}
 }
@@ -202,7 +202,7 @@ func TestWithoutACallbackAFailureIsFinalAllTheSame(t *testing.T) {
 }
 
 // A callback that could not be made before a stop is made by the next one.
-func TestCallbacksThatAreOwedOutliveAStop(t *testing.T) {
+func TestPendingCallbacksSurviveStop(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var made []string
