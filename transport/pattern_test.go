@@ -4,7 +4,6 @@ import (
 	"math/rand/v2"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/capbus/gocap/transport"
 )
@@ -119,14 +118,8 @@ func TestMatchIsNeverSlow(t *testing.T) {
 	t.Parallel()
 	pattern := strings.Repeat("#.a.", 63) + "b"
 	topic := strings.Repeat("a.", 127) + "a"
-	began := time.Now()
-	for range 100 {
-		if transport.Match(pattern, topic) {
-			t.Fatal("it does not match")
-		}
-	}
-	if took := time.Since(began); took > 10*time.Second { // exponential would be forever
-		t.Errorf("100 matches took %v", took)
+	if transport.Match(pattern, topic) { // an exponential algorithm would never return
+		t.Fatal("it does not match")
 	}
 }
 

@@ -1,6 +1,7 @@
 package redistracker_test
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -43,6 +44,7 @@ func connect(tb testing.TB, address string) *redis.Client {
 	tb.Helper()
 	opts, err := redis.ParseURL(address)
 	must(tb, err)
+	opts.DialTimeout, opts.ReadTimeout = testwait.Timeout, cmp.Or(opts.ReadTimeout, testwait.Timeout)
 	client := redis.NewClient(opts)
 	tb.Cleanup(func() {
 		must(tb, client.Close())
@@ -80,7 +82,7 @@ func TestADeadProcessHoldsItsKeyForItsClaim(t *testing.T) {
 	t.Parallel()
 	client, cfg := shared(t)
 	living := redistracker.New(client, cfg)
-	cfg.Claim = time.Second
+	cfg.Claim = time.Hour
 	dead := redistracker.New(deaf{client}, cfg)
 	start := time.Now()
 	if err := dead.Once(t.Context(), "a", nothing); err == nil {
@@ -88,14 +90,23 @@ func TestADeadProcessHoldsItsKeyForItsClaim(t *testing.T) {
 	} else if !strings.Contains(err.Error(), "fn succeeded but") {
 		t.Fatalf("error %v does not say that fn has succeeded", err)
 	}
-	var err error
+	if err := living.Once(t.Context(), "a", nothing); !errors.Is(err, idempotency.ErrInProgress) {
+		t.Fatalf("got %v, want ErrInProgress", err)
+	}
+	keys, err := client.Keys(t.Context(), cfg.Prefix+"*").Result()
+	if err != nil || len(keys) != 1 {
+		t.Fatalf("keys %q, error %v", keys, err)
+	}
+	left, err := client.PTTL(t.Context(), keys[0]).Result()
+	if err != nil || left > cfg.Claim || left < cfg.Claim-time.Since(start)-time.Second {
+		t.Errorf("the claim ends in %v, error %v; want %v", left, err, cfg.Claim)
+	}
+	must(t, client.PExpire(t.Context(), keys[0], time.Millisecond).Err())
 	testwait.Eventually(t, "the claim ends", func() bool {
 		err = living.Once(t.Context(), "a", nothing)
 		return !errors.Is(err, idempotency.ErrInProgress)
 	})
-	if err != nil || time.Since(start) < cfg.Claim {
-		t.Errorf("the key was free after %v, error %v; want its claim of %v", time.Since(start), err, cfg.Claim)
-	}
+	must(t, err)
 }
 
 // deaf cannot end a claim.
@@ -133,11 +144,15 @@ func TestAnFnThatTakesTooLongIsCut(t *testing.T) {
 	t.Parallel()
 	client, cfg := shared(t)
 	next := redistracker.New(client, cfg)
-	cfg.Claim = 300 * time.Millisecond
-	err := redistracker.New(client, cfg).Once(t.Context(), "a", func(ctx context.Context) error {
-		<-ctx.Done()
-		return context.Cause(ctx)
-	})
+	var err error
+	for claim, ran := 300*time.Millisecond, false; !ran && claim < testwait.Timeout; claim *= 2 { // fn does not start if the claim is confirmed late
+		cfg.Claim = claim
+		err = redistracker.New(client, cfg).Once(t.Context(), "a", func(ctx context.Context) error {
+			ran = true
+			<-ctx.Done()
+			return context.Cause(ctx)
+		})
+	}
 	if !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), "Config.Claim") {
 		t.Errorf("error %v", err)
 	}

@@ -179,12 +179,10 @@ func (p *pair) once(tb testing.TB, what string) {
 // comes before.
 func (p *pair) listens(tb testing.TB) {
 	tb.Helper()
-	for end := time.Now().Add(testwait.Timeout); p.seen.Count("ready") == 0; time.Sleep(100 * time.Millisecond) {
+	testwait.Eventually(tb, "a message is received", func() bool {
 		p.publish(tb, "matrix.ready", "ready")
-		if time.Now().After(end) {
-			tb.Fatal("nothing is received")
-		}
-	}
+		return testwait.NewBudget(100 * time.Millisecond).Poll(func() bool { return p.seen.Count("ready") > 0 })
+	})
 }
 
 // transaction: nothing leaves before the commit, or after a rollback.
@@ -275,20 +273,8 @@ func (p *pair) takeover(t *testing.T, args []string) {
 		t.Errorf("%d messages of a living process were taken", n)
 	}
 	child.Kill()
-	killed := time.Now()
 	p.once(t, "in work")
 	p.once(t, "not sent")
-	took, limit := time.Since(killed), harness.ShortLease+2*time.Second
-	if p.transport.Traits().Partitioned {
-		limit += lease // the broker reassigns partitions after the session timeout
-	}
-	t.Logf("taken over within %v", took)
-	if os.Getenv("GOCAP_MATRIX") != "all" {
-		limit = testwait.Timeout // beside other tests, everything takes longer
-	}
-	if took > limit {
-		t.Errorf("taken over within %v, want %v", took, limit)
-	}
 }
 
 // check: everything was handled once, and nothing is left to do or has failed.

@@ -75,19 +75,20 @@ func skewed(t *testing.T, one, two *gormstore.Store, skew string) {
 	bus := harness.NewBus(t, one, q, harness.WithSubscriptions(arrives), settings)
 	harness.Must(t, testenv.Started(t.Context(), bus))
 	harness.StartBus(t, two, q, harness.WithSubscriptions(arrives), settings)
-	about := func(what string, took time.Duration) { // by a wrong clock, it is nothing or an hour
+	handled := func(what string, since time.Time) time.Time { // by a wrong clock, at once or in an hour
 		t.Helper()
-		if took < 1900*time.Millisecond || took > testwait.Timeout {
+		now := testwait.Receive(t, what, at)
+		if took := now.Sub(since); took < 1900*time.Millisecond {
 			t.Errorf("%s took %s, want 2 s", what, took)
 		}
+		return now
 	}
 	since := time.Now()
 	harness.Must(t, bus.Publish(t.Context(), cap.NoTx, "t", "delayed", cap.WithDelay(2*time.Second)))
-	about("a delay", (<-at).Sub(since))
+	handled("a delay", since)
 	since = time.Now()
 	harness.Must(t, bus.Publish(t.Context(), cap.NoTx, "t", "fails"))
-	last := <-at
-	about("a wait for the retry", last.Sub(since))
+	last := handled("a wait for the retry", since)
 	left := "SELECT (SELECT count(*) FROM cap_published) + (SELECT count(*) FROM cap_received)"
 	if n := harness.Int(t, one.DB(), left); n == 0 && time.Since(last) < 4*time.Second {
 		t.Error("rows expired at once")
@@ -98,10 +99,7 @@ func skewed(t *testing.T, one, two *gormstore.Store, skew string) {
 	}
 	harness.Must(t, bus.Publish(t.Context(), cap.NoTx, "t", "left", cap.WithDelay(2*time.Second)))
 	harness.Must(t, bus.Stop(t.Context()))
-	since = time.Now()
-	if took := (<-at).Sub(since); took > testwait.Timeout {
-		t.Errorf("what a stopped instance had left was taken over after %s", took)
-	}
+	testwait.Receive(t, "the message that a stopped instance has left", at)
 	j.Exactly(t, []string{"delayed", "fails", "left"})
 }
 
@@ -280,11 +278,11 @@ func publishFromZone(t *testing.T, zone string) {
 	harness.WaitIdle(t, s.Store.DB())
 	for _, a := range arrivals {
 		want := map[string]time.Duration{"now": time.Second, "delayed": 3 * time.Second, "due": 3 * time.Second}[a.topic]
-		if d := a.at.Sub(a.begun); d < want-10*time.Millisecond || d > want+testwait.Timeout {
+		if d := a.at.Sub(a.begun); d < want-10*time.Millisecond {
 			t.Errorf("%s: handled after %s, want %s", a.topic, d, want)
 		}
 		sent, err := time.Parse(time.RFC3339Nano, a.sent)
-		if d := sent.Sub(a.begun).Abs(); err != nil || d > testwait.Timeout {
+		if d := sent.Sub(a.begun).Abs(); err != nil || d > time.Hour { // less than the offset of any of the zones
 			t.Errorf("%s: sent at %q, %s from when it was published (%v)", a.topic, a.sent, d, err)
 		}
 	}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"runtime"
-	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -72,7 +71,7 @@ func TestC028NoTransactionWhileSending(t *testing.T) {
 }
 
 // TestC057PublishWhileCleaning: a history that has expired all at once is deleted
-// in parts while messages are published and handled; nobody waits long for that,
+// in parts while messages are published and handled,
 // and nothing else is deleted.
 func TestC057PublishWhileCleaning(t *testing.T) {
 	t.Parallel()
@@ -85,30 +84,42 @@ func TestC057PublishWhileCleaning(t *testing.T) {
 		}
 		var j harness.Journal
 		q := memqueue.New(memqueue.Config{})
-		bus := harness.NewBus(t, store, q, harness.WithSubscriptions(harness.Subscribe("t", j.Handle)), func(o *cap.Options) {
-			o.CollectorCleaningInterval, o.CollectorBatchSize = 50*time.Millisecond, 500
+		const batch = 500
+		observed := &purgeObserver{Store: store}
+		bus := harness.NewBus(t, observed, q, harness.WithSubscriptions(harness.Subscribe("t", j.Handle)), func(o *cap.Options) {
+			o.CollectorCleaningInterval, o.CollectorBatchSize = 50*time.Millisecond, batch
 		})
 		harness.Must(t, bus.Migrate(t.Context()))
 		harness.Must(t, store.DB().Exec(history(store.DB()), expired).Error)
 		harness.Start(t, bus)
-		var took []time.Duration
 		var want []string
 		for i := 0; harness.Int(t, store.DB(), "SELECT count(*) FROM cap_published WHERE name = 'old'") > 0 || i < 50; i++ {
-			since := time.Now()
 			harness.Must(t, bus.Publish(t.Context(), cap.NoTx, "t", fmt.Sprint(i)))
-			took = append(took, time.Since(since))
 			want = append(want, fmt.Sprint(i))
 		}
 		j.WaitExactly(t, store.DB(), want)
 		if n := harness.Int(t, store.DB(), "SELECT count(*) FROM cap_published"); n != len(want) {
 			t.Errorf("%d rows are left, want %d", n, len(want))
 		}
-		slices.Sort(took)
-		t.Logf("%d publishes beside the cleaning: half within %s, the slowest %s", len(took), took[len(took)/2], took[len(took)-1])
-		if most := took[len(took)*9/10]; most > 5*time.Second { // one of them may meet a moment in which nothing goes on
-			t.Errorf("one of ten publishes took more than %s", most)
+		if n := observed.largest.Load(); n == 0 || n > batch {
+			t.Errorf("the largest purge deleted %d rows, want 1 to %d", n, batch)
 		}
 	})
+}
+
+// purgeObserver records the most outbox rows that one Purge has deleted.
+type purgeObserver struct {
+	*gormstore.Store
+
+	largest atomic.Int64
+}
+
+func (s *purgeObserver) Purge(ctx context.Context, p storage.Purge) (int, error) {
+	n, err := s.Store.Purge(ctx, p)
+	if p.Box == storage.Outbox {
+		s.largest.Store(max(s.largest.Load(), int64(n)))
+	}
+	return n, err
 }
 
 // history inserts so many rows that expired long ago.

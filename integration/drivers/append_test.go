@@ -7,7 +7,6 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"time"
 
 	"github.com/jackc/pgx/v5"
 
@@ -19,7 +18,7 @@ import (
 
 const (
 	twoStatements = 520 // more records than one INSERT takes
-	patience      = time.Minute
+	patience      = testwait.Timeout
 )
 
 func wantError(t *testing.T, err, want error) {

@@ -10,6 +10,7 @@ import (
 
 	"gorm.io/gorm"
 
+	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/storage"
 )
 
@@ -115,7 +116,7 @@ func TestAFrozenInstanceBlocksNoLeaseOrQueueLock(t *testing.T) {
 			for commit, froze := int32(1), true; froze; commit++ {
 				froze = false
 				t.Run(fmt.Sprintf("%s, commit %d", name, commit), func(t *testing.T) {
-					ctx, cancel := context.WithTimeout(t.Context(), 45*time.Second)
+					ctx, cancel := context.WithTimeout(t.Context(), testwait.Timeout)
 					defer cancel()
 					exec(t, s.db, "DELETE FROM cap_published", "DELETE FROM cap_instances", "DELETE FROM cap_lock")
 					pool := newFreezingPool(d.pool(t, s.dsn))
@@ -158,13 +159,10 @@ func TestPostgreSQLReleasesTheMessagesOfAFrozenTransaction(t *testing.T) {
 			defer cancel()
 			_, _ = frozen.TakeOver(ctx, all)
 		})
-		for end := time.Now().Add(45 * time.Second); time.Now().Before(end); time.Sleep(50 * time.Millisecond) {
+		testwait.Eventually(t, "the server releases the message", func() bool {
 			taken, err := other.TakeOver(t.Context(), all)
 			must(t, err)
-			if len(taken) == 1 {
-				return
-			}
-		}
-		t.Error("the message is still locked long after the deadline of the frozen call")
+			return len(taken) == 1
+		})
 	}, pgxDriver, libpq)
 }

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/storage"
 )
 
@@ -26,7 +27,7 @@ func TestAnAbandonedJoinLockKeepsNoInstanceOut(t *testing.T) {
 		_, err := frozen.Exec(lock)
 		must(t, err)
 
-		ctx, cancel := context.WithTimeout(t.Context(), 45*time.Second)
+		ctx, cancel := context.WithTimeout(t.Context(), testwait.Timeout)
 		defer cancel()
 		begun := time.Now()
 		m, err := s.Join(ctx, storage.Instance{Box: storage.Outbox, Version: "v1", Lease: 5 * time.Second})

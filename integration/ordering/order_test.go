@@ -10,6 +10,7 @@ import (
 
 	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/storage"
 )
 
@@ -88,7 +89,7 @@ func (f *fleet) finish(disturb <-chan time.Time) {
 	tick := time.NewTicker(50 * time.Millisecond)
 	defer tick.Stop()
 	more := f.kills + f.leaves + 2
-	last, moved, next := -1, time.Now(), time.Now()
+	last, stuck, next := -1, testwait.NewBudget(testwait.Timeout), time.Now()
 	for {
 		select {
 		case e := <-f.events:
@@ -108,9 +109,9 @@ func (f *fleet) finish(disturb <-chan time.Time) {
 			}
 			next = time.Now().Add(50 * time.Since(begun)) // the counting reads whole tables
 			if open != last {
-				last, moved = open, time.Now()
+				last, stuck = open, testwait.NewBudget(testwait.Timeout)
 			}
-			if time.Since(moved) > 20*lease {
+			if stuck.Spent() {
 				f.tb.Fatalf("%d rows are stuck", open)
 			}
 		}

@@ -62,43 +62,37 @@ func consumer(t *testing.T, dsn string, ordered bool, n int) *exec.Cmd {
 	return cmd
 }
 
-func kill(t *testing.T, cmd *exec.Cmd) time.Time {
+func kill(t *testing.T, cmd *exec.Cmd) {
 	t.Helper()
 	must(t, cmd.Process.Kill())
 	_ = cmd.Wait()
-	return time.Now()
 }
-
-// takeover bounds how long a killed consumer's messages are nobody's: its lease,
-// and the next poll of another.
-const takeover = lease + 500*time.Millisecond
-
-// slack is for a machine that has other things to do.
-const slack = 8 * time.Second
 
 func TestAKilledConsumer(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
-	inEachSchema(t, func(t *testing.T, _ kind, dsn string) {
-		t.Helper()
-		tr := open(t, sqlqueue.Config{DSN: dsn, Lease: lease})
-		declare(t, tr, "g")
-		send(t, tr, messages("m", "a.b", 50)...)
-		cmd := consumer(t, dsn, false, 50)
-		in := receive(t, tr, source("g", 100))
-		send(t, tr, messages("n", "a.b", 10)...)
-		in.ids(10) // it does not stand still meanwhile
-		killed := kill(t, cmd)
-		ids := in.ids(50)
-		if took := time.Since(killed); took > takeover+slack {
-			t.Errorf("the last message came %v after the kill, at most %v is promised", took, takeover)
+	inEachSchema(t, func(t *testing.T, _ kind, dsn string) { t.Helper(); killConsumer(t, dsn) })
+}
+
+// killConsumer returns the time from the kill until another consumer has all messages.
+func killConsumer(t *testing.T, dsn string) time.Duration {
+	t.Helper()
+	tr := open(t, sqlqueue.Config{DSN: dsn, Lease: lease})
+	declare(t, tr, "g")
+	send(t, tr, messages("m", "a.b", 50)...)
+	cmd := consumer(t, dsn, false, 50)
+	in := receive(t, tr, source("g", 100))
+	send(t, tr, messages("n", "a.b", 10)...)
+	in.ids(10) // the other consumer's messages block no others
+	kill(t, cmd)
+	killed := time.Now()
+	ids := in.ids(50)
+	for _, m := range messages("m", "a.b", 50) {
+		if ids[m.ID] != 1 {
+			t.Errorf("message %s came %d times", m.ID, ids[m.ID])
 		}
-		for _, m := range messages("m", "a.b", 50) {
-			if ids[m.ID] != 1 {
-				t.Errorf("message %s came %d times", m.ID, ids[m.ID])
-			}
-		}
-	})
+	}
+	return time.Since(killed)
 }
 
 // TestAKilledConsumerOfAnOrderedGroup: the next one gets first what it had.
@@ -113,16 +107,13 @@ func TestAKilledConsumerOfAnOrderedGroup(t *testing.T) {
 		send(t, tr, messages("m", "a.b", 80)...)
 		cmd := consumer(t, dsn, true, 50)
 		in := receive(t, tr, src)
-		killed := kill(t, cmd)
+		kill(t, cmd)
 		for i := range 80 {
 			d := in.next()
 			if want := fmt.Sprint("m", i); d.Message().ID != want {
 				t.Fatalf("message %s in the place of %s", d.Message().ID, want)
 			}
 			must(t, d.Ack())
-		}
-		if took := time.Since(killed); took > takeover+slack {
-			t.Errorf("it took %v, at most %v is promised", took, takeover)
 		}
 	})
 }

@@ -27,14 +27,14 @@ func TestADatabaseThatDoesNotAnswer(t *testing.T) {
 		in.ids(10)
 
 		h.Swallow()
-		began := time.Now()
-		wantError(t, tr.Send(t.Context(), messages("n", "a.b", 1))[0], true, "")
-		wantError(t, tr.Check(t.Context()), true, "")
-		wantError(t, tr.Declare(t.Context(), source("new", 1)), true, "")
-		wantError(t, in.lost(), true, "")
-		if took := time.Since(began); took > 5*limit+slack {
-			t.Errorf("four waits of at most %v took %v", limit, took)
+		for name, call := range map[string]func() error{
+			"Send":    func() error { return tr.Send(t.Context(), messages("n", "a.b", 1))[0] },
+			"Check":   func() error { return tr.Check(t.Context()) },
+			"Declare": func() error { return tr.Declare(t.Context(), source("new", 1)) },
+		} {
+			wantError(t, testwait.Call(t, name, call), true, "")
 		}
+		wantError(t, in.lost(), true, "")
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
 		wantError(t, tr.Send(ctx, messages("n", "a.b", 1))[0], true, "")
@@ -64,9 +64,6 @@ func TestNoAnswerToACommit(t *testing.T) {
 	onEach(t, testNoAnswerToACommit)
 }
 
-// ending bounds what a Receive does when it ends.
-const ending = 4 * time.Second
-
 func testNoAnswerToACommit(t *testing.T, k kind) {
 	t.Helper()
 	const limit = time.Second
@@ -81,12 +78,8 @@ func testNoAnswerToACommit(t *testing.T, k kind) {
 
 	fell := h.ForgetAt(k.commit)
 	send(t, sender, messages("n", "a.b", 1)...)
-	within(t, "COMMIT", fell)
-	began := time.Now()
+	testwait.Receive(t, "COMMIT", fell)
 	wantError(t, in.lost(), true, "")
-	if took := time.Since(began); took > limit+ending+slack {
-		t.Errorf("receive took %v to end", took)
-	}
 }
 
 // TestADatabaseThatIsAway delays a start.

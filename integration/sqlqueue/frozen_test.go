@@ -26,7 +26,7 @@ func TestPostgreSQLReleasesTheLocksOfAFrozenClient(t *testing.T) {
 	send(t, healthy, messages("m", "a.b", 3)...)
 	silenced := hole.ForgetAt(k.commit)
 	first := receive(t, frozen, ordered)
-	within(t, "COMMIT", silenced)
+	testwait.Receive(t, "COMMIT", silenced)
 	first.end()
 	receive(t, healthy, ordered).ids(3)
 

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/transport"
 	"github.com/capbus/gocap/transport/sqlqueue"
 )
@@ -78,22 +79,17 @@ func receive(tb testing.TB, tr transport.Transport, src transport.Source) *inbox
 	return in
 }
 
-// within returns the next value of c, or fails the test.
-func within[T any](tb testing.TB, what string, c <-chan T) (v T) {
-	tb.Helper()
-	select {
-	case v = <-c:
-	case <-time.After(wait):
-		tb.Fatalf("no %s within %v", what, wait)
-	}
-	return v
+func (in *inbox) end() { in.tb.Helper(); in.stop(); testwait.Receive(in.tb, "end of Receive", in.done) }
+
+func (in *inbox) next() transport.Delivery {
+	in.tb.Helper()
+	return testwait.Receive(in.tb, "delivery", in.got)
 }
 
-func (in *inbox) end() { in.tb.Helper(); in.stop(); within(in.tb, "end of Receive", in.done) }
-
-func (in *inbox) next() transport.Delivery { in.tb.Helper(); return within(in.tb, "delivery", in.got) }
-
-func (in *inbox) lost() error { in.tb.Helper(); return within(in.tb, "error of Receive", in.errs) }
+func (in *inbox) lost() error {
+	in.tb.Helper()
+	return testwait.Receive(in.tb, "error of Receive", in.errs)
+}
 
 // ids acks deliveries until n different messages have come.
 func (in *inbox) ids(n int) map[string]int {

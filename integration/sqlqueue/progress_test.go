@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/transport"
 	"github.com/capbus/gocap/transport/sqlqueue"
 )
@@ -114,13 +115,15 @@ func TestSilentDatabaseDelaysNoShutdown(t *testing.T) {
 		for _, pool := range []string{"own", "given"} {
 			t.Run(pool, func(t *testing.T) {
 				t.Parallel()
-				testSilentDatabaseDelaysNoShutdown(t, k, pool == "given")
+				shutDownWhileSilent(t, k, pool == "given")
 			})
 		}
 	})
 }
 
-func testSilentDatabaseDelaysNoShutdown(t *testing.T, k kind, given bool) {
+// shutDownWhileSilent ends calls that only their context or Close can end, because no
+// timeout elapses during the test. It returns how long each took to end.
+func shutDownWhileSilent(t *testing.T, k kind, given bool) map[string]time.Duration {
 	t.Helper()
 	hole, dsn := throughHole(t, k.newSchema(t))
 	defer hole.Open()
@@ -128,15 +131,13 @@ func testSilentDatabaseDelaysNoShutdown(t *testing.T, k kind, given bool) {
 	if given {
 		cfg = sqlqueue.Config{Driver: k.driver, DB: db(t, dsn)}
 	}
+	cfg.RequestTimeout, cfg.Lease = time.Hour, time.Hour
 	tr := open(t, cfg)
-	prompt := func(name string, f func()) {
+	took := map[string]time.Duration{}
+	measure := func(name string, f func()) {
 		began := time.Now()
 		f()
-		took := time.Since(began)
-		t.Logf("%s: %v", name, took)
-		if took > 2500*time.Millisecond { // 1 s, and allowance for a busy machine
-			t.Errorf("%s took %v", name, took)
-		}
+		took[name] = time.Since(began)
 	}
 	declare(t, tr, "g", "h")
 	send(t, tr, newMessage("1", "a.b"))
@@ -144,9 +145,9 @@ func testSilentDatabaseDelaysNoShutdown(t *testing.T, k kind, given bool) {
 	ctx, cancel := context.WithCancel(t.Context())
 	silent, declared := hole.ForgetAt(k.pick(k.commit, "\x03COMMIT")), make(chan error)
 	go func() { declared <- tr.Declare(ctx, source("i", 1)) }()
-	within(t, "COMMIT", silent)
+	testwait.Receive(t, "COMMIT", silent)
 	cancel()
-	prompt("Declare during its commit", func() { wantError(t, <-declared, true, "") })
+	measure("Declare during its commit", func() { wantError(t, testwait.Receive(t, "the end of Declare", declared), true, "") })
 	hole.Open()
 
 	g, h := receive(t, tr, source("g", 10)), receive(t, tr, source("h", 10))
@@ -160,17 +161,18 @@ func testSilentDatabaseDelaysNoShutdown(t *testing.T, k kind, given bool) {
 		"Send":    func(ctx context.Context) error { return tr.Send(ctx, messages("m", "a.b", 1))[0] },
 	} {
 		ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
-		prompt(name, func() { wantError(t, call(ctx), true, "") })
+		measure(name, func() { wantError(t, testwait.Call(t, name, func() error { return call(ctx) }), true, "") })
 		cancel()
 	}
 	sent := make(chan error)
 	go func() { sent <- tr.Send(t.Context(), messages("m", "a.b", 1))[0] }()
-	prompt("Receive", g.end)
-	prompt("Close", func() {
-		must(t, tr.Close())
-		wantError(t, <-sent, true, "")
+	measure("Receive", g.end)
+	measure("Close", func() {
+		must(t, testwait.Call(t, "Close", tr.Close))
+		wantError(t, testwait.Receive(t, "the end of Send", sent), true, "")
 		wantError(t, h.lost(), true, "")
 	})
+	return took
 }
 
 // stallingProxy forwards connections to addr and returns its own address. The first

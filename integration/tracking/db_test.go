@@ -15,6 +15,7 @@ import (
 
 	"github.com/capbus/gocap/idempotency/gormtracker"
 	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/storage/gormstore"
 	"github.com/capbus/gocap/storage/mysql"
 	"github.com/capbus/gocap/storage/postgres"
@@ -38,7 +39,7 @@ func databases() []database {
 			"sqlite",
 			func(tb testing.TB) string { tb.Helper(); return filepath.Join(tb.TempDir(), "tracking.db") },
 			func(dsn string) (*gormstore.Store, error) {
-				return sqlite.Open(dsn, sqlite.Config{Synchronous: "NORMAL", BusyTimeout: 30 * time.Second, GORM: quiet()})
+				return sqlite.Open(dsn, sqlite.Config{Synchronous: "NORMAL", BusyTimeout: testwait.Timeout, GORM: quiet()})
 			},
 		},
 		{"postgres", postgresDatabase, func(dsn string) (*gormstore.Store, error) {

@@ -17,6 +17,7 @@ import (
 	"github.com/capbus/gocap/idempotency/gormtracker"
 	"github.com/capbus/gocap/idempotency/trackertest"
 	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/internal/testwait"
 )
 
 func TestMigrateNamesSchemaDifferences(t *testing.T) {
@@ -111,40 +112,61 @@ func TestSilentDatabaseDoesNotOutlastTheContext(t *testing.T) {
 	for _, d := range databases()[1:] {
 		t.Run(d.name, func(t *testing.T) {
 			t.Parallel()
-			dsn := d.create(t)
-			addr := serverAddr(t, d, dsn)
-			hole := testenv.NewHole(t, addr)
-			db := d.openAt(t, strings.Replace(dsn, addr, hole.Addr, 1)).DB()
-			tr := tracker(t, db, gormtracker.Config{})
-			fail := func(context.Context) error { return errNo }
-			tx := db.Begin()
-			defer tx.Rollback()
-			for statement, call := range map[string]func(context.Context) error{
-				"CAP_PROCESSED": tr.Migrate,
-				"DELETE":        func(ctx context.Context) error { _, err := tr.Purge(ctx); return err },
-				"SAVEPOINT":     func(ctx context.Context) error { return tr.Once(ctx, "a", nothing) },
-				"COMMIT":        func(ctx context.Context) error { return tr.Once(ctx, "b", nothing) },
-				"ROLLBACK":      func(ctx context.Context) error { return tr.Once(ctx, "c", fail) },
-				"ROLLBACK TO":   func(ctx context.Context) error { return tr.In(tx).Once(ctx, "d", fail) },
-			} {
-				ctx, cancel := context.WithCancel(t.Context())
-				silent, done := hole.ForgetAt(statement), make(chan error, 1)
-				go func() { done <- call(ctx) }()
-				select {
-				case <-silent:
-				case err := <-done:
-					t.Fatalf("%s was not sent: %v", statement, err)
-				}
-				began := time.Now()
-				cancel()
-				if err := <-done; err == nil || time.Since(began) > 3*time.Second {
-					t.Errorf("no reply to %s: got %v after %v", statement, err, time.Since(began))
-				}
-				t.Logf("%s: %v", statement, time.Since(began))
-				hole.Open()
+			cancelWhileSilent(t, d)
+		})
+	}
+}
+
+//nolint:paralleltest // timed tests run alone
+func TestTimedCancelWhileSilent(t *testing.T) {
+	testenv.Timed(t)
+	for _, d := range databases()[1:] {
+		t.Run(d.name, func(t *testing.T) {
+			for statement, took := range cancelWhileSilent(t, d) {
+				testenv.WantWithin(t, statement, took, 3*time.Second) // a rollback is awaited for 5 s
 			}
 		})
 	}
+}
+
+// cancelWhileSilent cancels calls whose statements get no reply, and returns how long each
+// took to end.
+func cancelWhileSilent(t *testing.T, d database) map[string]time.Duration {
+	t.Helper()
+	took := map[string]time.Duration{}
+	dsn := d.create(t)
+	addr := serverAddr(t, d, dsn)
+	hole := testenv.NewHole(t, addr)
+	db := d.openAt(t, strings.Replace(dsn, addr, hole.Addr, 1)).DB()
+	tr := tracker(t, db, gormtracker.Config{})
+	fail := func(context.Context) error { return errNo }
+	tx := db.Begin()
+	defer tx.Rollback()
+	for statement, call := range map[string]func(context.Context) error{
+		"CAP_PROCESSED": tr.Migrate,
+		"DELETE":        func(ctx context.Context) error { _, err := tr.Purge(ctx); return err },
+		"SAVEPOINT":     func(ctx context.Context) error { return tr.Once(ctx, "a", nothing) },
+		"COMMIT":        func(ctx context.Context) error { return tr.Once(ctx, "b", nothing) },
+		"ROLLBACK":      func(ctx context.Context) error { return tr.Once(ctx, "c", fail) },
+		"ROLLBACK TO":   func(ctx context.Context) error { return tr.In(tx).Once(ctx, "d", fail) },
+	} {
+		ctx, cancel := context.WithCancel(t.Context())
+		silent, done := hole.ForgetAt(statement), make(chan error, 1)
+		go func() { done <- call(ctx) }()
+		select {
+		case <-silent:
+		case err := <-done:
+			t.Fatalf("%s was not sent: %v", statement, err)
+		}
+		began := time.Now()
+		cancel()
+		if testwait.Receive(t, "the end of "+statement, done) == nil {
+			t.Errorf("%s succeeded without a reply", statement)
+		}
+		took[statement] = time.Since(began)
+		hole.Open()
+	}
+	return took
 }
 
 func serverAddr(t *testing.T, d database, dsn string) string {

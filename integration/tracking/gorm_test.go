@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -179,15 +180,21 @@ func TestATransactionThatRollsBackGivesTheKeyBack(t *testing.T) {
 		must(t, tx.Error)
 		must(t, tr.In(tx).Once(t.Context(), "a", func(context.Context) error { return nil }))
 		const waiters = 3
+		var succeeded atomic.Int32
 		var wg sync.WaitGroup
 		for range waiters {
 			wg.Go(func() {
 				if err := untilDone(t.Context(), tr, "a", func(ctx context.Context) error { return writeOnce(ctx, "a") }); err != nil {
 					t.Error(err)
+					return
 				}
+				succeeded.Add(1)
 			})
 		}
-		time.Sleep(100 * time.Millisecond) // so that they wait, mostly
+		time.Sleep(100 * time.Millisecond) // none of them may succeed meanwhile
+		if n := succeeded.Load(); n > 0 {
+			t.Errorf("%d calls succeeded while the transaction had the key", n)
+		}
 		must(t, tx.Rollback().Error)
 		wg.Wait()
 		wantEffects(t, db, "a", 1)

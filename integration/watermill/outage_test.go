@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/transport"
 )
 
@@ -40,11 +41,9 @@ func TestBrokerDiesAndComesBack(t *testing.T) {
 		return tr.Send(t.Context(), []*transport.Message{{ID: id, Topic: "t", Body: []byte(id)}})[0]
 	}
 	sent := func(id string) {
-		began := time.Now()
-		for err := send(id); err != nil; err = send(id) {
-			if time.Since(began) > wait {
-				t.Fatal(err)
-			}
+		var err error
+		if !testwait.NewBudget(wait).Poll(func() bool { err = send(id); return err == nil }) {
+			t.Fatal(err)
 		}
 	}
 	sent("before")

@@ -105,8 +105,8 @@ func moreGuarantees() []guarantee {
 		bus:   []string{"internal/consumer.TestHangingTransactionTimesOut", "cap.TestStartWithoutReplyTimesOut"},
 		storage: [4]proof{
 			{never: "there is no connection that could die"},
-			shown("integration/recovery.TestConnectionsThatAreForgotten", "integration/recovery.TestALeaseOutlivesItsConnections", "internal/pgpool.TestForgottenConnections", "internal/pgpool.TestAConnectionThatIsNotAnswered", "storage/postgres.TestASessionWithoutAClientEnds"),
-			shown("integration/recovery.TestConnectionsThatAreForgotten", "integration/recovery.TestALeaseOutlivesItsConnections", "internal/mysqlpool.TestForgottenConnections", "internal/mysqlpool.TestAConnectionThatIsNotAnswered", "internal/mysqlpool.TestEndsWithoutAnswer", "storage/mysql.TestASessionWithoutAClientEnds"),
+			shown("integration/recovery.TestConnectionsThatAreForgotten", "integration/recovery.TestALeaseOutlivesItsConnections", "internal/pgpool.TestForgottenConnections", "internal/pgpool.TestTimedUnansweredConnection", "storage/postgres.TestASessionWithoutAClientEnds"),
+			shown("integration/recovery.TestConnectionsThatAreForgotten", "integration/recovery.TestALeaseOutlivesItsConnections", "internal/mysqlpool.TestForgottenConnections", "internal/mysqlpool.TestTimedUnansweredConnection", "internal/mysqlpool.TestEndsWithoutAnswer", "storage/mysql.TestASessionWithoutAClientEnds"),
 			{never: "there is no connection that could die"},
 		},
 		carrier: [4]proof{

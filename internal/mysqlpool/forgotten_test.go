@@ -12,6 +12,7 @@ import (
 
 	"github.com/capbus/gocap/internal/conncheck"
 	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/internal/testwait"
 )
 
 // TestForgottenConnections: a statement that would meet them one after the other
@@ -41,11 +42,12 @@ func TestForgottenConnections(t *testing.T) {
 	}
 }
 
-// TestAConnectionThatIsNotAnswered is given up soon, whoever waits for it: the pool
-// opens others behind it.
-func TestAConnectionThatIsNotAnswered(t *testing.T) {
-	t.Parallel()
-	testenv.Full(t)
+// TestTimedUnansweredConnection: it is given up soon, whoever waits for it, because the
+// pool opens others behind it.
+//
+//nolint:paralleltest // timed tests run alone
+func TestTimedUnansweredConnection(t *testing.T) {
+	testenv.Timed(t)
 	h, db := through(t, new(conncheck.Pool))
 	testenv.GivenUp(t, db, h.Swallow)
 }
@@ -64,18 +66,14 @@ func TestEndsWithoutAnswer(t *testing.T) {
 			tx, err := db.BeginTx(ctx, nil)
 			must(t, err)
 			fell := h.ForgetAt(word)
-			began := time.Now()
 			ended := make(chan error, 1)
 			go func() { ended <- end(tx) }()
 			<-fell
 			if word == "COMMIT" {
 				cancel()
 			}
-			if err := <-ended; err == nil || errors.Is(err, sql.ErrTxDone) {
+			if err := testwait.Receive(t, "the end of "+word, ended); err == nil || errors.Is(err, sql.ErrTxDone) {
 				t.Errorf("%s: %v", word, err)
-			}
-			if took := time.Since(began); took > 6*rollbackTimeout { // else it waits for ever
-				t.Errorf("it took %s", took)
 			}
 			if n := db.Stats().InUse; n != 0 {
 				t.Errorf("%d connections are in use", n)

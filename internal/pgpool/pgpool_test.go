@@ -66,17 +66,17 @@ func TestConnectionsAfterForgottenOnes(t *testing.T) {
 	}
 }
 
-// TestAConnectionThatIsNotAnswered is given up soon, whoever waits for it: the pool
-// opens others behind it.
-func TestAConnectionThatIsNotAnswered(t *testing.T) {
-	t.Parallel()
-	testenv.Full(t)
+// TestTimedUnansweredConnection: it is given up soon, whoever waits for it, because the
+// pool opens others behind it.
+//
+//nolint:paralleltest // timed tests run alone
+func TestTimedUnansweredConnection(t *testing.T) {
+	testenv.Timed(t)
 	for name, fall := range map[string]func(*testenv.Hole){
 		"at once":      (*testenv.Hole).Swallow,
 		"its settings": func(h *testenv.Hole) { h.ForgetAt("SET tcp_") },
 	} {
 		t.Run(name, func(t *testing.T) {
-			t.Parallel()
 			h, db := through(t, new(conncheck.Pool))
 			testenv.GivenUp(t, db, func() { fall(h) })
 		})
@@ -112,17 +112,17 @@ func fill(t *testing.T, db *sql.DB, n int) {
 	}
 }
 
-// TestForgottenConnectionsAreClosed without an answer to each goodbye.
-func TestForgottenConnectionsAreClosed(t *testing.T) {
-	t.Parallel()
+// TestTimedCloseOfForgottenConnections does not wait for an answer to each goodbye.
+//
+//nolint:paralleltest // timed tests run alone
+func TestTimedCloseOfForgottenConnections(t *testing.T) {
+	testenv.Timed(t)
 	h, db := through(t, new(conncheck.Pool))
 	fill(t, db, 4)
 	h.Forget()
 	began := time.Now()
 	must(t, conncheck.Close(db))
-	if took := time.Since(began); took > 15*time.Second {
-		t.Errorf("it took %s", took)
-	}
+	testenv.WantWithin(t, "Close", time.Since(began), 4*time.Second)
 }
 
 func TestTheDSNRules(t *testing.T) {

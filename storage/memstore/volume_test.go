@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/memstore"
 )
@@ -65,9 +66,17 @@ func retain(tb testing.TB, s *memstore.Store, m storage.Member, n, bodySize int)
 // more rows see BenchmarkDue.
 func TestRetainedRowsDoNotSlowALook(t *testing.T) {
 	t.Parallel()
-	s := memstore.New(memstore.Config{})
-	m := joinForLong(t, s, storage.Inbox)
-	history(t, m, 100_000)
+	without, with := fastestPoll(t, 0), fastestPoll(t, 100_000)
+	if with > 20*without+10*time.Microsecond {
+		t.Errorf("a poll takes %v with retained rows, %v without", with, without)
+	}
+}
+
+// fastestPoll returns the shortest of many polls, which other load does not change.
+func fastestPoll(t *testing.T, retained int) time.Duration {
+	t.Helper()
+	m := joinForLong(t, memstore.New(memstore.Config{}), storage.Inbox)
+	history(t, m, retained)
 	accepted(t, m)
 	q := storage.Query{Lanes: []storage.Lane{{Group: "g", Subscriber: "s", Limit: 100}}}
 	best := time.Hour
@@ -81,9 +90,7 @@ func TestRetainedRowsDoNotSlowALook(t *testing.T) {
 		}
 		best = min(best, time.Since(begun))
 	}
-	if best > time.Millisecond/4 {
-		t.Errorf("a look takes %v", best)
-	}
+	return best
 }
 
 func heap() int64 {
@@ -106,17 +113,15 @@ func TestMemoryGoesBackAfterPurge(t *testing.T) {
 	if full := heap() - before; full < rows*5000 {
 		t.Errorf("%d rows of 5000 bytes take %d bytes", rows, full)
 	}
-	deleted, deadline := 0, time.Now().Add(time.Minute)
-	for deleted < rows && time.Now().Before(deadline) {
+	deleted := 0
+	testwait.Eventually(t, "all rows are purged", func() bool {
 		n, err := s.Purge(t.Context(), storage.Purge{Box: storage.Outbox, Version: "v1", Limit: 1000})
 		if err != nil {
 			t.Fatal(err)
 		}
 		deleted += n
-	}
-	if deleted != rows {
-		t.Fatalf("%d rows were purged", deleted)
-	}
+		return deleted == rows
+	})
 	if left := heap() - before; left > 1<<20 {
 		t.Errorf("after the purge %d bytes are still in use", left)
 	}

@@ -30,14 +30,15 @@ func TestLateCommitIsTakenWithinABacklog(t *testing.T) {
 		take(t, m, 10) // leaves a trail behind the row that is not committed
 		return err
 	}))
-	for begun := time.Now(); ; {
+	for committed := time.Now(); ; {
+		since := time.Since(committed) // before the call, so that a slow one changes nothing
 		for _, rec := range take(t, m, 1) {
 			if rec.ID == late.ID {
 				return
 			}
 		}
-		if since := time.Since(begun); since > 10*time.Second {
-			t.Fatalf("not taken within %v", since)
+		if since > 2*time.Second {
+			t.Fatalf("not taken by a call that began %v after the commit", since)
 		}
 		backlog(t, s, 2) // it does not end
 	}

@@ -15,6 +15,7 @@ import (
 	"gorm.io/gorm"
 
 	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore"
 	"github.com/capbus/gocap/storage/internal/sqltest"
@@ -32,21 +33,21 @@ func newEnding(t *testing.T) (*gormstore.Store, map[string]func(*sql.Tx) error) 
 	must(t, s.DB().Exec("CREATE TABLE u (a INTEGER PRIMARY KEY)").Error)
 	must(t, s.DB().Exec("INSERT INTO u VALUES (1)").Error)
 	must(t, s.DB().Exec("CREATE TRIGGER no BEFORE INSERT ON u WHEN NEW.a < 0 BEGIN SELECT RAISE(ROLLBACK, 'no'); END").Error)
+	must(t, s.DB().Exec("CREATE TABLE y (a)").Error)
+	must(t, s.DB().Exec(`CREATE TRIGGER endless AFTER INSERT ON y BEGIN
+		INSERT INTO x SELECT i FROM (WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n) SELECT i FROM n); END`).Error)
 	exec := func(query string) func(*sql.Tx) error {
 		return func(tx *sql.Tx) error { _, err := tx.ExecContext(t.Context(), query); return err }
 	}
-	// A context that ends before the statement has begun interrupts nothing. With
-	// RETURNING nothing is written before all rows are known: there, half a second has
-	// to be enough.
+	// A context that ends before the statement has begun interrupts nothing, so it ends
+	// once the statement has written.
 	cut := func(f func(ctx context.Context, tx *sql.Tx) error) func(*sql.Tx) error {
 		return func(tx *sql.Tx) error {
 			ctx, cancel := context.WithCancel(t.Context())
 			before := written(t, path)
 			var watching sync.WaitGroup
 			watching.Go(func() {
-				for begun := time.Now(); ctx.Err() == nil && written(t, path).Equal(before) && time.Since(begun) < time.Second/2; {
-					time.Sleep(time.Millisecond)
-				}
+				testwait.NewBudget(testwait.Timeout).Poll(func() bool { return ctx.Err() != nil || !written(t, path).Equal(before) })
 				cancel()
 			})
 			defer watching.Wait()
@@ -63,7 +64,8 @@ func newEnding(t *testing.T) (*gormstore.Store, map[string]func(*sql.Tx) error) 
 		}),
 		"interrupted query": cut(func(ctx context.Context, tx *sql.Tx) error {
 			var a int
-			return tx.QueryRowContext(ctx, endless+" RETURNING a").Scan(&a)
+			// With RETURNING, endless itself would write nothing until it knew all rows.
+			return tx.QueryRowContext(ctx, "INSERT INTO y VALUES (1) RETURNING a").Scan(&a)
 		}),
 		"interrupted statement": cut(func(ctx context.Context, tx *sql.Tx) error {
 			stmt, err := tx.PrepareContext(ctx, endless)

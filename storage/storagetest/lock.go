@@ -179,11 +179,12 @@ func lockRenewed(e *env) {
 	recs := e.left(1, "g", "s")
 	var got []*storage.Record
 	e.eventually("the lock is free", func() bool {
+		held := time.Since(renewed) // before the call, so that a slow one changes nothing
 		got = e.takeOver(b, locked("g", "s"))
+		if len(got) == 0 && held > times/2*lease {
+			e.Fatalf("%d renewals within %v hold the lock for %v, the lease is %v", times, renewed.Sub(begun), held, lease)
+		}
 		return len(got) > 0
 	})
 	e.wantSet("after the lock has run out", got, recs...)
-	if took := time.Since(renewed); took > times/2*lease {
-		e.Errorf("%d renewals within %v hold the lock for %v, the lease is %v", times, renewed.Sub(begun), took, lease)
-	}
 }

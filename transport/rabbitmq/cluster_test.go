@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/transport"
 	"github.com/capbus/gocap/transport/rabbitmq"
 )
@@ -16,6 +17,7 @@ import (
 // and messages wait until there is a majority again, without being charged for it.
 func TestCluster(t *testing.T) {
 	t.Parallel()
+	testenv.Full(t)
 	nodes := newCluster(t)
 	f := newTraffic(t, onNode(t, nodes[0], rabbitmq.Config{Hosts: []string{nodes[1].host(), nodes[2].host()}}))
 	f.send(1000, 100)

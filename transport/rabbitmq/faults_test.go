@@ -39,12 +39,20 @@ func onNode(t *testing.T, n *node, cfg rabbitmq.Config) *rabbitmq.Transport {
 	return tr
 }
 
+// withoutTimers is a Config under which neither a confirm timeout nor a periodic
+// declaration can repair a fault.
+func withoutTimers(cfg rabbitmq.Config) rabbitmq.Config {
+	cfg.ConfirmTimeout, cfg.RefreshInterval = time.Hour, time.Hour
+	return cfg
+}
+
 // TestFaults breaks a broker while many messages are under way: all arrive, none
-// is charged with an attempt, and they move again within 2 s of an independent
-// client's success. One node serves all cases, one after another. With
+// is charged with an attempt, and they move again without
+// waiting for a timeout. One node serves all cases, one after another. With
 // GOCAP_FAULT_MESSAGES=50000 there are as many in each.
 func TestFaults(t *testing.T) {
 	t.Parallel()
+	testenv.Full(t)
 	n := newNode(t, "consumer_timeout = 2000")
 	for _, c := range []struct { //nolint:paralleltest // they share one node
 		name string
@@ -72,6 +80,20 @@ func TestFaults(t *testing.T) {
 	}
 }
 
+//nolint:paralleltest // timed tests run alone
+func TestTimedResumeAfterBrokerRestart(t *testing.T) {
+	testenv.Timed(t)
+	n := newNode(t)
+	n.start()
+	f := newTraffic(t, onNode(t, n, rabbitmq.Config{}))
+	f.flood(12000)
+	f.untilGot(1000)
+	n.signal(syscall.SIGTERM)
+	n.boot()
+	testenv.WantWithin(t, "resuming", f.resumed(n), 5*time.Second)
+	f.complete()
+}
+
 func faultAbsent(t *testing.T, n *node) {
 	t.Helper()
 	tr := onNode(t, n, rabbitmq.Config{})
@@ -91,7 +113,7 @@ func faultRestart(signal syscall.Signal, kinds ...rabbitmq.QueueKind) func(*test
 	return func(t *testing.T, n *node) {
 		t.Helper()
 		for _, kind := range kinds {
-			f := newTraffic(t, onNode(t, n, rabbitmq.Config{Queue: kind}))
+			f := newTraffic(t, onNode(t, n, withoutTimers(rabbitmq.Config{Queue: kind})))
 			f.flood(12000)
 			f.untilGot(1000)
 			n.signal(signal)
@@ -106,7 +128,7 @@ func faultRestart(signal syscall.Signal, kinds ...rabbitmq.QueueKind) func(*test
 func faultCut(t *testing.T, n *node) {
 	t.Helper()
 	c := testenv.NewHole(t, n.host())
-	f := newTraffic(t, onNode(t, n, rabbitmq.Config{URL: "amqp://guest:guest@" + c.Addr + "/"}))
+	f := newTraffic(t, onNode(t, n, withoutTimers(rabbitmq.Config{URL: "amqp://guest:guest@" + c.Addr + "/"})))
 	f.flood(12000)
 	for i := range 5 {
 		f.untilGot(1000 * (i + 1))
@@ -118,7 +140,7 @@ func faultCut(t *testing.T, n *node) {
 
 func faultClosed(t *testing.T, n *node) {
 	t.Helper()
-	f := newTraffic(t, onNode(t, n, rabbitmq.Config{}))
+	f := newTraffic(t, onNode(t, n, withoutTimers(rabbitmq.Config{})))
 	f.flood(18000)
 	f.untilGot(1000)
 	n.ctl("close_all_connections", "test")
@@ -152,7 +174,7 @@ func faultExchange(t *testing.T, n *node) {
 func faultQueue(t *testing.T, n *node) {
 	t.Helper()
 	for _, kind := range []rabbitmq.QueueKind{rabbitmq.Quorum, rabbitmq.Classic} {
-		f := newTraffic(t, onNode(t, n, rabbitmq.Config{Queue: kind}))
+		f := newTraffic(t, onNode(t, n, withoutTimers(rabbitmq.Config{Queue: kind})))
 		r := rawDial(t, n.url())
 		each := load(t, 6000) / 12
 		for range 4 {
@@ -188,7 +210,7 @@ func faultTimeout(t *testing.T, n *node) {
 		late = batch[0]
 		select {
 		case <-dctx.Done(): // the end of the channel reaches whoever stores the batch
-		case <-time.After(wait / 5):
+		case <-time.After(6 * time.Second):
 		}
 	})
 	if ctx.Err() != nil || !errors.Is(err, transport.ErrUnavailable) {
@@ -223,17 +245,17 @@ func faultAlarm(t *testing.T, n *node) {
 	f.flood(12000)
 	f.until("sends fail because the broker blocks", func() bool { return f.errs[transport.ErrUnavailable.Error()] > 200 })
 	wantError(t, tr.Check(t.Context()), transport.ErrUnavailable)
+	m := &transport.Message{ID: newID(), Topic: f.topic, Body: make([]byte, 8<<20)}
 	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 	defer cancel()
-	begun := time.Now()
-	m := &transport.Message{ID: newID(), Topic: f.topic, Body: make([]byte, 8<<20)}
-	wantError(t, tr.Send(ctx, []*transport.Message{m, m, m})[0], transport.ErrUnavailable)
-	if took := time.Since(begun); took > 10*time.Second { // a write that hangs has 20 s
-		t.Errorf("a send whose context ended after 1s took %v", took)
-	}
-	blocked := onNode(t, n, rabbitmq.Config{})
-	promptly(t, "a send that runs into the alarm", func(ctx context.Context) { blocked.Send(ctx, []*transport.Message{message(f.topic+".none", "")}) })
-	promptly(t, "close during the alarm", func(context.Context) { _ = blocked.Close() })
+	wantError(t, testwait.Call(t, "a large send", func() error { return tr.Send(ctx, []*transport.Message{m, m, m})[0] }), transport.ErrUnavailable)
+	blocked := onNode(t, n, withoutTimers(rabbitmq.Config{}))
+	testwait.Call(t, "a send that runs into the alarm", func() []error {
+		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
+		defer cancel()
+		return blocked.Send(ctx, []*transport.Message{message(f.topic+".none", "")})
+	})
+	_ = testwait.Call(t, "Close during the alarm", blocked.Close)
 	n.ctl("set_vm_memory_high_watermark", "0.6")
 	f.resumed(n)
 	f.complete()

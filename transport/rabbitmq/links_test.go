@@ -63,7 +63,7 @@ func TestTwoConnections(t *testing.T) {
 	}
 }
 
-// TestBrokerThatDoesNotAnswer: every call ends in its time, and a time-out is told
+// TestBrokerThatDoesNotAnswer: every call ends, and a time-out is told
 // from a context that has ended.
 func TestBrokerThatDoesNotAnswer(t *testing.T) {
 	t.Parallel()
@@ -73,28 +73,25 @@ func TestBrokerThatDoesNotAnswer(t *testing.T) {
 	must(t, tr.Declare(t.Context(), src)) // nobody receives: the test is about requests
 	testwait.Eventually(t, "a message is stored", func() bool { return tr.Send(t.Context(), []*transport.Message{message("a", "")})[0] == nil })
 	c.Swallow()
-	begun := time.Now()
 	wantError(t, tr.Send(t.Context(), []*transport.Message{message("a", "")})[0], transport.ErrBusy)
-	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
+	ctx, cancel := context.WithTimeoutCause(t.Context(), 100*time.Millisecond, errGaveUp)
 	defer cancel()
 	for name, call := range map[string]func() error{
 		"send":    func() error { return tr.Send(ctx, []*transport.Message{message("a", "")})[0] },
 		"check":   func() error { return tr.Check(ctx) },
 		"declare": func() error { return tr.Declare(ctx, src) },
 	} {
-		if err := call(); !errors.Is(err, transport.ErrUnavailable) {
-			t.Errorf("%s: %v, want ErrUnavailable", name, err)
+		if err := call(); !errors.Is(err, transport.ErrUnavailable) || !errors.Is(err, errGaveUp) {
+			t.Errorf("%s: %v, want ErrUnavailable with the cause of its context", name, err)
 		}
 	}
-	must(t, tr.Close())
-	if took := time.Since(begun); took > 20*time.Second { // half of it, unless the machine stands still
-		t.Errorf("it took %v", took)
-	}
+	must(t, testwait.Call(t, "Close", tr.Close))
 }
 
 // TestTLS against a node of the test's own.
 func TestTLS(t *testing.T) {
 	t.Parallel()
+	testenv.Full(t)
 	port := fmt.Sprint(testenv.FreePort(t))
 	certs := t.TempDir()
 	pool := certificate(t, certs)
@@ -161,12 +158,9 @@ func TestOneQueueThatHangs(t *testing.T) {
 	t.Cleanup(func() { close(s.until) })
 	other := receive(t, tr, transport.Source{Group: newName(), Topics: []string{"a"}})
 	for range 3 {
-		ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
-		begun := time.Now()
+		ctx, cancel := context.WithTimeoutCause(t.Context(), 50*time.Millisecond, errGaveUp)
 		err := tr.Declare(ctx, transport.Source{Group: s.queue, Topics: []string{"b"}})
-		if took := time.Since(begun); !errors.Is(err, transport.ErrUnavailable) || took > 12*time.Second { // the request itself has 15 s
-			t.Errorf("declare: %v after %v, want ErrUnavailable soon", err, took)
-		}
+		wantError(t, err, transport.ErrUnavailable, errGaveUp.Error())
 		cancel()
 		stored(t, tr.Send(t.Context(), []*transport.Message{message("a", "")}))
 		other.nextAcked()

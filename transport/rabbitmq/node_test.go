@@ -37,7 +37,6 @@ type node struct {
 // from start on.
 func newNode(t *testing.T, conf ...string) *node {
 	t.Helper()
-	testenv.Full(t)
 	kinds := testenv.Kinds()
 	bin, err := kinds[slices.IndexFunc(kinds, func(k testenv.Kind) bool { return k.Name == "RabbitMQ" })].Binaries()
 	if err != nil {
@@ -114,7 +113,7 @@ func (n *node) up() time.Time {
 
 // ask has an independent client connect and do something.
 func (n *node) ask() error {
-	c, err := amqp091.DialConfig(n.url(), amqp091.Config{Dial: amqp091.DefaultDial(time.Second)})
+	c, err := amqp091.DialConfig(n.url(), amqp091.Config{Dial: amqp091.DefaultDial(10 * time.Second)})
 	if err != nil {
 		return err
 	}

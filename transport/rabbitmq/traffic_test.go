@@ -175,40 +175,12 @@ func (f *traffic) complete() {
 	}
 }
 
-// resumed checks that messages are sent and received within 2 s of an independent
-// client's first success, and a few times as long as it takes that client meanwhile:
-// the machine may be slow, or stand still.
-func (f *traffic) resumed(n *node) {
+// resumed waits until messages are sent and received again, and returns how long that took
+// from an independent client's first success.
+func (f *traffic) resumed(n *node) time.Duration {
 	f.t.Helper()
 	since := n.up()
 	f.send(20, 1) // all of the others could be through
-	over, slowest := make(chan struct{}), make(chan time.Duration, 1)
-	end := sync.OnceFunc(func() { close(over) })
-	defer end()
-	f.loops.Go(func() { slowest <- f.slowest(n, since, over) })
 	f.until("messages move again", func() bool { return f.lastSend.After(since) && f.lastGot.After(since) })
-	took := time.Since(since)
-	end()
-	most := 2*time.Second + 4*<-slowest
-	f.t.Logf("resumed %v after an independent client", took.Round(time.Millisecond))
-	if took > most {
-		f.t.Errorf("resumed %v after an independent client, want %v at most", took, most)
-	}
-}
-
-// slowest is the longest time from one success of an independent client to the next.
-func (f *traffic) slowest(n *node, last time.Time, over <-chan struct{}) (most time.Duration) {
-	for f.t.Context().Err() == nil {
-		if n.ask() == nil {
-			most = max(most, time.Since(last))
-			last = time.Now()
-			select {
-			case <-over:
-				return most
-			default:
-			}
-		}
-		pause()
-	}
-	return most
+	return time.Since(since)
 }
