@@ -1,24 +1,17 @@
 package upgrade
 
 import (
-	"crypto/rand"
-	"net/url"
-	"path/filepath"
-	"strings"
+	"fmt"
 	"testing"
-	"time"
 
-	"github.com/go-sql-driver/mysql"
 	"gorm.io/gorm"
 
+	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/integration/upgrade/service"
-	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/operator"
 	"github.com/capbus/gocap/storage/gormstore"
 )
-
-// wait bounds the wait for one event.
-const wait = time.Minute
 
 func must(t *testing.T, err error) {
 	t.Helper()
@@ -27,21 +20,13 @@ func must(t *testing.T, err error) {
 	}
 }
 
-func eventually(t *testing.T, what string, is func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(wait); !is(); time.Sleep(25 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("not within %v: %s", wait, what)
-		}
-	}
-}
-
-// deployment is the databases that the instances of one test share.
+// deployment is the databases and the broker that the instances of one test share.
 type deployment struct {
 	t         *testing.T
 	cfg       service.Config
 	db, queue *gorm.DB
 	operator  *operator.Operator
+	inspect   func() brokerState
 }
 
 func openStore(t *testing.T, database, dsn string) *gormstore.Store {
@@ -52,41 +37,40 @@ func openStore(t *testing.T, database, dsn string) *gormstore.Store {
 	return store
 }
 
-func newDatabase(t *testing.T, database string) string {
-	t.Helper()
-	name := "gocap_upgrade_" + strings.ToLower(rand.Text()[:12])
-	create := func(dsn, dropOptions string) {
-		server := openStore(t, database, dsn).DB()
-		must(t, server.Exec("CREATE DATABASE "+name).Error)
-		t.Cleanup(func() { must(t, server.Exec("DROP DATABASE "+name+dropOptions).Error) })
-	}
-	if database == "mariadb" {
-		create(testenv.MySQL(t), "")
-		c, err := mysql.ParseDSN(testenv.MySQL(t))
-		must(t, err)
-		c.DBName = name
-		return c.FormatDSN()
-	}
-	create(testenv.Postgres(t), " WITH (FORCE)")
-	u, err := url.Parse(testenv.Postgres(t))
-	must(t, err)
-	u.Path = "/" + name
-	return u.String()
-}
-
+// newDeployment has a SQL queue, in the service's database unless that is SQLite.
 func newDeployment(t *testing.T, database string) *deployment {
 	t.Helper()
-	server := strings.Replace(database, "sqlite", "postgres", 1) // SQLite cannot hold the queue
-	dsn := newDatabase(t, server)
-	cfg := service.Config{Database: database, DSN: dsn, QueueDSN: dsn}
+	d := newService(t, database, harness.NewDSN(t, database))
+	server, dsn := database, d.cfg.DSN
 	if database == "sqlite" {
-		cfg.DSN = filepath.Join(t.TempDir(), "service.db")
+		server, dsn = "postgres", harness.NewDSN(t, "postgres")
 	}
-	store := openStore(t, database, cfg.DSN)
+	d.queue = openStore(t, server, dsn).DB()
+	d.cfg.Broker = service.Broker{Kind: server, Address: dsn}
+	d.inspect = func() brokerState { return brokerState{unacknowledged: d.count(d.queue.Table("cap_queue_deliveries"))} }
+	return d
+}
+
+// newService is a deployment that has no broker yet.
+func newService(t *testing.T, database, dsn string) *deployment {
+	t.Helper()
+	store := openStore(t, database, dsn)
 	must(t, store.DB().AutoMigrate(&service.Effect{}))
 	op, err := operator.New(store, operator.Config{})
 	must(t, err)
-	return &deployment{t, cfg, store.DB(), openStore(t, server, dsn).DB(), op}
+	return &deployment{t: t, cfg: service.Config{Database: database, DSN: dsn, Groups: []string{"plain", "keyed"}}, db: store.DB(), operator: op}
+}
+
+// with returns the configuration of an instance that serves only these groups.
+func (d *deployment) with(groups ...string) service.Config {
+	cfg := d.cfg
+	cfg.Groups = groups
+	return cfg
+}
+
+func (d *deployment) effects() int {
+	d.t.Helper()
+	return d.count(d.db.Model(&service.Effect{}))
 }
 
 func (d *deployment) count(query *gorm.DB) int {
@@ -96,18 +80,20 @@ func (d *deployment) count(query *gorm.DB) int {
 	return int(n)
 }
 
-// drain waits until no message is on its way, and returns the effects in their order.
-func (d *deployment) drain() []service.Effect {
+// drain waits for at least n effects and until no message is on its way. It returns the
+// effects in their order.
+func (d *deployment) drain(n int) []service.Effect {
 	d.t.Helper()
+	testwait.WhileProgressing(d.t, fmt.Sprint(n, " effects"), d.effects, func() bool { return d.effects() >= n })
 	idle := func(box operator.Box) bool {
 		pending := operator.Filter{Box: box, States: []operator.State{operator.Scheduled, operator.Delayed, operator.Retrying}}
 		page, err := d.operator.List(d.t.Context(), pending, operator.Page{Limit: 1})
 		must(d.t, err)
 		return len(page.Messages) == 0
 	}
-	eventually(d.t, "the outbox is drained", func() bool { return idle(operator.Published) })
-	eventually(d.t, "the queue is drained", func() bool { return d.count(d.queue.Table("cap_queue_deliveries")) == 0 })
-	eventually(d.t, "the inbox is drained", func() bool { return idle(operator.Received) })
+	testwait.Eventually(d.t, "the outbox is drained", func() bool { return idle(operator.Published) })
+	testwait.Eventually(d.t, "the queue is drained", func() bool { return d.inspect().unacknowledged == 0 })
+	testwait.Eventually(d.t, "the inbox is drained", func() bool { return idle(operator.Received) })
 	var effects []service.Effect
 	must(d.t, d.db.Order("id").Find(&effects).Error)
 	return effects

@@ -13,41 +13,57 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/integration/upgrade/service"
+	"github.com/capbus/gocap/integration/upgrade/service/format2"
 	"github.com/capbus/gocap/internal/leaktest"
 	"github.com/capbus/gocap/internal/testenv"
-	"github.com/capbus/gocap/operator"
+	"github.com/capbus/gocap/internal/testwait"
 )
 
-// released is the commit whose data and instances must keep working.
-const released = "2e6b0a2ddeffb895ca1cc7984a8e4c9a40e3502c"
+// release is a commit whose data and instances must keep working.
+type release struct {
+	version, commit string
+	format          int
+}
+
+func releases() []release {
+	return []release{
+		{"0.1.0", "2e6b0a2ddeffb895ca1cc7984a8e4c9a40e3502c", 1},
+		{"0.2.0", "caaea31e41d211965f8c332c1fe229b420b7347e", 2},
+	}
+}
 
 // TestMain makes the test binary the service of the working tree.
 func TestMain(m *testing.M) {
 	if os.Getenv(service.ConfigVariable) == "" {
 		leaktest.Main(m)
-	} else if err := service.Run(context.Background()); err != nil {
+	} else if err := service.Run(context.Background(), format2.Extension{}); err != nil {
 		log.Fatal(err)
 	}
 }
 
-const releasedMain = `package main
+// mainSource returns the program's main package, with as much of the service as the
+// release can compile.
+func (r release) mainSource() []byte {
+	const service = "github.com/capbus/gocap/integration/upgrade/service"
+	imports, extension := "", "nil"
+	if r.format >= 2 {
+		imports, extension = `import "`+service+`/format2"`, "format2.Extension{}"
+	}
+	return fmt.Appendf(nil, `package main
 
-import (
-	"context"
-	"log"
-
-	"github.com/capbus/gocap/upgrade/service"
-)
+import ("context"; "log"; %q)
+%s
 
 func main() {
-	if err := service.Run(context.Background()); err != nil {
+	if err := service.Run(context.Background(), %s); err != nil {
 		log.Fatal(err)
 	}
 }
-`
+`, service, imports, extension)
+}
 
-// buildReleased compiles the service against the released commit and returns the program.
-func buildReleased(t *testing.T) string {
+// build compiles the service against the release and returns the program.
+func (r release) build(t *testing.T) string {
 	t.Helper()
 	dir := t.TempDir()
 	run := func(in string, args ...string) error {
@@ -58,14 +74,16 @@ func buildReleased(t *testing.T) string {
 		}
 		return nil
 	}
-	if err := run("../..", "git", "archive", "-o", filepath.Join(dir, "source.tar"), released); err != nil {
+	if err := run("../..", "git", "archive", "-o", filepath.Join(dir, "source.tar"), r.commit); err != nil {
 		t.Log(err)
-		testenv.Missing(t, fmt.Sprintf("the upgrade tests need commit %.7s: use a git clone, and run `git fetch --unshallow` if it is shallow", released))
+		testenv.Missing(t, fmt.Sprintf("the upgrade tests need commit %.7s: use a git clone, and run `git fetch --unshallow` if it is shallow", r.commit))
 	}
 	must(t, run(dir, "tar", "-xf", "source.tar"))
-	must(t, os.CopyFS(filepath.Join(dir, "upgrade", "service"), os.DirFS("service")))
-	must(t, os.WriteFile(filepath.Join(dir, "upgrade", "main.go"), []byte(releasedMain), 0o600))
-	must(t, run(dir, "go", "build", "-buildvcs=false", "-ldflags=-s -w", "-o", "released.exe", "./upgrade"))
+	upgrade := filepath.Join(dir, "integration", "upgrade")
+	must(t, os.RemoveAll(upgrade))
+	must(t, os.CopyFS(filepath.Join(upgrade, "service"), os.DirFS("service")))
+	must(t, os.WriteFile(filepath.Join(upgrade, "main.go"), r.mainSource(), 0o600))
+	must(t, run(dir, "go", "build", "-buildvcs=false", "-ldflags=-s -w", "-o", "released.exe", "./integration/upgrade"))
 	return filepath.Join(dir, "released.exe")
 }
 
@@ -97,9 +115,17 @@ func launch(t *testing.T, program, name string, cfg service.Config) *instance {
 	return in
 }
 
-func (in *instance) do(op string, events ...service.Event) []*operator.Message {
+// start is launch, and starts the bus.
+func start(t *testing.T, program, name string, cfg service.Config) *instance {
+	t.Helper()
+	in := launch(t, program, name, cfg)
+	in.do("start")
+	return in
+}
+
+func (in *instance) do(op string, events ...service.Event) service.Reply {
 	in.t.Helper()
-	defer time.AfterFunc(wait, func() { _ = in.cmd.Process.Kill() }).Stop()
+	defer time.AfterFunc(testwait.Timeout, func() { _ = in.cmd.Process.Kill() }).Stop()
 	must(in.t, json.NewEncoder(in.stdin).Encode(service.Command{Op: op, Events: events}))
 	var reply service.Reply
 	if err := in.replies.Decode(&reply); err != nil {
@@ -108,7 +134,7 @@ func (in *instance) do(op string, events ...service.Event) []*operator.Message {
 	if reply.Error != "" {
 		in.t.Fatalf("%s: %s: %s", in.name, op, reply.Error)
 	}
-	return reply.Rows
+	return reply
 }
 
 func (in *instance) stop() {

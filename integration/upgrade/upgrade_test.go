@@ -9,27 +9,44 @@ import (
 
 	"github.com/capbus/gocap/integration/upgrade/service"
 	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/operator"
 )
+
+// scenario tests a deployment with the programs of a release and of the working tree.
+type scenario func(t *testing.T, d *deployment, oldProgram, newProgram string)
 
 func TestUpgrade(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
-	oldProgram := buildReleased(t)
 	newProgram, err := os.Executable()
 	must(t, err)
-	for _, database := range []string{"sqlite", "postgres", "mariadb"} {
-		t.Run(database+"/stored data", func(t *testing.T) {
+	for _, r := range releases() {
+		t.Run(r.version, func(t *testing.T) {
 			t.Parallel()
-			testStoredData(t, newDeployment(t, database), oldProgram, newProgram)
-		})
-		t.Run(database+"/shared backlog", func(t *testing.T) {
-			t.Parallel()
-			testSharedBacklog(t, newDeployment(t, database), oldProgram, newProgram)
-		})
-		t.Run(database+"/side by side", func(t *testing.T) {
-			t.Parallel()
-			testSideBySide(t, newDeployment(t, database), oldProgram, newProgram)
+			oldProgram := r.build(t)
+			run := func(name string, format int, deploy func(*testing.T) *deployment, test scenario) {
+				if format <= r.format {
+					t.Run(name, func(t *testing.T) {
+						t.Parallel()
+						test(t, deploy(t), oldProgram, newProgram)
+					})
+				}
+			}
+			for _, database := range []string{"sqlite", "postgres", "mariadb"} {
+				deploy := func(t *testing.T) *deployment { t.Helper(); return newDeployment(t, database) }
+				run(database+"/stored data", 1, deploy, testStoredData)
+				run(database+"/shared backlog", 1, deploy, testSharedBacklog)
+				run(database+"/side by side", 1, deploy, testSideBySide)
+				run(database+"/stored sagas", 2, deploy, testStoredSagas)
+				run(database+"/sagas side by side", 2, deploy, testSagasSideBySide)
+				run(database+"/pauses and audit log", 2, deploy, testPausesAndAuditLog)
+			}
+			run("mariadb/chunked bodies", 2, newSmallPacketDeployment, testChunkedBodies)
+			for _, b := range brokers() {
+				run(b.name+"/stored data", b.format, b.deploy, testBrokerData)
+				run(b.name+"/side by side", b.format, b.deploy, testSideBySide)
+			}
 		})
 	}
 }
@@ -46,8 +63,8 @@ func seed(t *testing.T, d *deployment, program string) []service.Event {
 	put := func(e service.Event, box string, states ...operator.State) {
 		events = append(events, e)
 		old.do("publish", e)
-		eventually(t, fmt.Sprintf("%s is %v", e.Name, states), func() bool {
-			row := find(old.do("list"), box, e.Name)
+		testwait.Eventually(t, fmt.Sprintf("%s is %v", e.Name, states), func() bool {
+			row := find(old.do("list").Rows, box, e.Name)
 			return row != nil && slices.Contains(states, row.State)
 		})
 	}
@@ -59,7 +76,7 @@ func seed(t *testing.T, d *deployment, program string) []service.Event {
 	put(service.Event{Name: "key-1", Key: "k"}, "received", operator.Retrying)
 	put(service.Event{Name: "key-2", Key: "k"}, "received", operator.Scheduled)
 	old.do("pause")
-	eventually(t, "the group has paused", func() bool {
+	testwait.Eventually(t, "the group has paused", func() bool {
 		return d.count(d.queue.Table("cap_queue_receivers r, cap_queue_groups g").Where("g.id = r.group_id AND NOT g.ordered")) == 0
 	})
 	put(service.Event{Name: "queued"}, "published", operator.Succeeded)
@@ -80,11 +97,11 @@ func testStoredData(t *testing.T, d *deployment, oldProgram, newProgram string) 
 	unowned := []service.Event{{Name: "outbox-unowned"}, {Name: "key-3", Key: "k"}}
 	old.do("publish", unowned...)
 	events = append(events, unowned...)
-	rows := old.do("list")
+	rows := old.do("list").Rows
 
 	current := launch(t, newProgram, "new", d.cfg)
 	for _, in := range []*instance{current, old} {
-		if before, after := describe(rows), describe(in.do("list")); before != after {
+		if before, after := describe(rows), describe(in.do("list").Rows); before != after {
 			t.Fatalf("before the migration:\n%safter it, read by the %s version:\n%s", before, in.name, after)
 		}
 	}
@@ -100,10 +117,10 @@ func testStoredData(t *testing.T, d *deployment, oldProgram, newProgram string) 
 	// The inbox row of the release must recognize this duplicate.
 	changed(d.operator.Requeue(t.Context(), operator.Published, find(rows, "published", "succeeded").ID))
 	current.do("start")
-	wantOneEffectEach(t, events, d.drain())
+	wantOneEffectEach(t, events, d.drain(len(events)))
 
 	current.do("publish", service.Event{Name: "succeeded"})
-	if repeated := d.drain()[len(events):]; len(repeated) != 1 || repeated[0].First {
+	if repeated := d.drain(len(events) + 1)[len(events):]; len(repeated) != 1 || repeated[0].First {
 		t.Errorf("the tracker does not know a key of the release: %+v", repeated)
 	}
 	current.stop()
@@ -118,7 +135,7 @@ func testSideBySide(t *testing.T, d *deployment, oldProgram, newProgram string) 
 		for _, handler := range running {
 			handled := func() int { return d.count(d.db.Model(&service.Effect{}).Where("instance = ?", handler.name)) }
 			before := handled()
-			eventually(t, handler.name+" handles a message", func() bool {
+			testwait.Eventually(t, handler.name+" handles a message", func() bool {
 				done := handled() > before
 				for _, in := range running {
 					from := len(events)
@@ -131,26 +148,21 @@ func testSideBySide(t *testing.T, d *deployment, oldProgram, newProgram string) 
 			})
 		}
 	}
-	start := func(program, name string) *instance {
-		in := launch(t, program, name, d.cfg)
-		in.do("start")
-		return in
-	}
-	old := start(oldProgram, "old")
+	old := start(t, oldProgram, "old", d.cfg)
 	traffic(old)
-	current := start(newProgram, "new")
-	if d.queue.Name() == "postgres" { // from here on, both versions need the migrated primary key
+	current := start(t, newProgram, "new", d.cfg)
+	if d.queue != nil && d.queue.Name() == "postgres" { // from here on, both versions need the migrated primary key
 		must(t, d.queue.Exec("CREATE PUBLICATION p FOR ALL TABLES").Error)
 		must(t, d.queue.Exec("UPDATE cap_queue_state SET generation = generation + 1").Error)
 	}
 	traffic(old, current)
 	old.stop()
 	traffic(current)
-	old = start(oldProgram, "old, restarted")
+	old = start(t, oldProgram, "old, restarted", d.cfg)
 	traffic(old, current)
 	current.kill() // a rollback: the release takes over what the new version leaves
 	traffic(old)
-	wantOneEffectEach(t, events, d.drain())
+	wantOneEffectEach(t, events, d.drain(len(events)))
 	old.stop()
 }
 
@@ -166,12 +178,12 @@ func testSharedBacklog(t *testing.T, d *deployment, oldProgram, newProgram strin
 		events = append(events, service.Event{Name: fmt.Sprint("plain-", i)}, service.Event{Name: fmt.Sprint("keyed-", i), Key: fmt.Sprint(i % 10)})
 	}
 	current.do("publish", events...)
-	eventually(t, "all are received", func() bool { return d.count(d.db.Table("cap_received")) == len(events) })
+	testwait.Eventually(t, "all are received", func() bool { return d.count(d.db.Table("cap_received")) == len(events) })
 	old.do("start")
 	const held = 3 + 3*2 // three workers per group, and two events per key
-	eventually(t, "the release handles the backlog", func() bool { return d.count(d.db.Model(&service.Effect{})) >= len(events)-held })
+	testwait.Eventually(t, "the release handles the backlog", func() bool { return d.effects() >= len(events)-held })
 	current.kill()
-	wantOneEffectEach(t, events, d.drain())
+	wantOneEffectEach(t, events, d.drain(len(events)))
 	old.stop()
 }
 

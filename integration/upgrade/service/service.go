@@ -1,13 +1,16 @@
-// Package service is the application of the upgrade tests. It is compiled against both
-// the released commit and the working tree, so it may use only the released public API.
+// Package service is the application of the upgrade tests. It is compiled against each
+// release and the working tree, so it may use only the public API of 0.1.0. Package
+// format2 adds what 0.2.0 introduced.
 package service
 
 import (
 	"context"
+	"crypto/sha256"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"os"
 	"time"
 
@@ -22,9 +25,7 @@ import (
 	"github.com/capbus/gocap/storage/postgres"
 	"github.com/capbus/gocap/storage/sqlite"
 	"github.com/capbus/gocap/subscribe"
-	"github.com/capbus/gocap/transport/sqlqueue"
-	"github.com/capbus/gocap/transport/sqlqueue/mysqlqueue"
-	"github.com/capbus/gocap/transport/sqlqueue/pgqueue"
+	"github.com/capbus/gocap/transport"
 )
 
 // ConfigVariable is the environment variable that holds a Config as JSON.
@@ -35,14 +36,15 @@ type Config struct {
 	Instance string // recorded with each effect
 	Database string // sqlite, postgres or mariadb
 	DSN      string
-	QueueDSN string        // MariaDB for mariadb, otherwise PostgreSQL
+	Broker   Broker
+	Groups   []string      // the groups whose subscriptions the instance has
 	Slow     time.Duration // added to each handler run
 	Faulty   bool          // events fail as their names say, see faults.go
 }
 
 // Command is a request on standard input. Each gets a Reply on standard output.
 type Command struct {
-	Op     string // migrate, start, stop, pause, publish or list
+	Op     string // migrate, start, stop, pause, publish, list, or one of the Extension
 	Events []Event
 }
 
@@ -50,6 +52,7 @@ type Command struct {
 type Reply struct {
 	Error string
 	Rows  []*operator.Message
+	State json.RawMessage // from the Extension
 }
 
 // Event is the body of a message. One with a key goes to an ordered group.
@@ -57,6 +60,7 @@ type Event struct {
 	Name  string
 	Key   string
 	Delay time.Duration
+	Text  string
 }
 
 // Effect is written by each successful handler run, in its inbox transaction.
@@ -64,7 +68,20 @@ type Effect struct {
 	ID       int64
 	Name     string
 	Instance string
-	First    bool // the tracker had not seen the name
+	First    bool   // the tracker had not seen the name
+	Sum      string // of the event's Text
+}
+
+// Sum returns the checksum for an Effect.
+func Sum(text string) string { return fmt.Sprintf("%x", sha256.Sum256([]byte(text))) }
+
+// Extension adds the features of a later release.
+type Extension interface {
+	// OpenTransport returns nil for a broker that it does not know.
+	OpenTransport(b Broker) Transport
+	// Subscriptions returns the subscriptions of each group.
+	Subscriptions(c Config) map[string][]subscribe.Subscription
+	Execute(ctx context.Context, bus *cap.Bus, c Command, reply *Reply) error
 }
 
 // OpenStore opens the storage of an instance.
@@ -86,35 +103,43 @@ type service struct {
 	store   *gormstore.Store
 	tracker *gormtracker.Tracker
 	bus     *cap.Bus
+	ext     Extension
 }
 
-// Run serves commands until standard input is closed.
-func Run(ctx context.Context) (err error) {
-	var s service
+// Run serves commands until standard input is closed. ext may be nil.
+func Run(ctx context.Context, ext Extension) (err error) {
+	s := service{ext: ext}
 	if err := json.Unmarshal([]byte(os.Getenv(ConfigVariable)), &s.Config); err != nil {
 		return err
 	}
 	if s.store, err = s.OpenStore(); err != nil {
 		return err
 	}
-	driver := pgqueue.Driver()
-	if s.Database == "mariadb" {
-		driver = mysqlqueue.Driver()
+	tr := s.Broker.open()
+	groups := map[string][]subscribe.Subscription{
+		"plain": {subscribe.To("plain.*", s.handle, subscribe.Group("plain"))},
+		"keyed": {subscribe.To("keyed", s.handle, subscribe.Group("keyed"), subscribe.Ordered())},
 	}
-	const lease, poll = 3 * time.Second, 50 * time.Millisecond
-	queue := sqlqueue.New(sqlqueue.Config{Driver: driver, DSN: s.QueueDSN, MaxConns: 4, Lease: lease, PollInterval: poll})
-	defer func() { err = errors.Join(err, queue.Close(), s.store.Close()) }()
+	if ext != nil {
+		maps.Copy(groups, ext.Subscriptions(s.Config))
+		if tr == nil {
+			tr = ext.OpenTransport(s.Broker)
+		}
+	}
+	if tr == nil {
+		return errors.Join(fmt.Errorf("unknown broker %q", s.Broker.Kind), s.store.Close())
+	}
+	defer func() { err = errors.Join(err, tr.Close(), s.store.Close()) }()
 	s.tracker = gormtracker.New(s.store.DB(), gormtracker.Config{Tx: cap.TxFromContext})
 	opts := cap.Options{
-		Storage: s.store, Transport: queue, FallbackWindow: lease, PollInterval: poll, Concurrency: 3,
+		Storage: s.store, Transport: tr, FallbackWindow: Lease, PollInterval: poll, Concurrency: 3,
 		ImmediateRetries: -1, FailedRetryInterval: time.Second, FailedRetryCount: 1000,
-		Subscriptions: []subscribe.Subscription{
-			subscribe.To("plain", s.handle, subscribe.Group("plain")),
-			subscribe.To("keyed", s.handle, subscribe.Group("keyed"), subscribe.Ordered()),
-		},
+	}
+	for _, group := range s.Groups {
+		opts.Subscriptions = append(opts.Subscriptions, groups[group]...)
 	}
 	if s.Faulty {
-		opts.Transport = faultyQueue{queue, queue}
+		opts.Transport = faultyQueue{tr, tr.(transport.Declarer)}
 	}
 	if s.bus, err = cap.New(opts); err != nil {
 		return err
@@ -156,6 +181,9 @@ func (s *service) execute(ctx context.Context, c Command, reply *Reply) (err err
 		reply.Rows, err = s.list(ctx)
 		return err
 	}
+	if s.ext != nil {
+		return s.ext.Execute(ctx, s.bus, c, reply)
+	}
 	return fmt.Errorf("unknown command %q", c.Op)
 }
 
@@ -171,7 +199,7 @@ func (s *service) start(ctx context.Context) error {
 
 func (s *service) publish(ctx context.Context, tx cap.Tx, events []Event) error {
 	for _, e := range events {
-		topic, opts := "plain", []cap.PublishOption{cap.WithHeader("name", e.Name)}
+		topic, opts := "plain.event", []cap.PublishOption{cap.WithHeader("name", e.Name)}
 		if e.Key != "" {
 			topic, opts = "keyed", append(opts, cap.WithKey(e.Key))
 		}
@@ -210,7 +238,7 @@ func (s *service) handle(ctx context.Context, e Event) error {
 		}
 	}
 	return gormstore.Handle(func(ctx context.Context, tx *gorm.DB, e Event) error {
-		effect := Effect{Name: e.Name, Instance: s.Instance}
+		effect := Effect{Name: e.Name, Instance: s.Instance, Sum: Sum(e.Text)}
 		if err := s.tracker.Once(ctx, e.Name, func(context.Context) error { effect.First = true; return nil }); err != nil {
 			return err
 		}

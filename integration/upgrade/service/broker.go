@@ -1,0 +1,48 @@
+package service
+
+import (
+	"io"
+	"time"
+
+	"github.com/capbus/gocap/transport"
+	"github.com/capbus/gocap/transport/rabbitmq"
+	"github.com/capbus/gocap/transport/sqlqueue"
+	"github.com/capbus/gocap/transport/sqlqueue/mysqlqueue"
+	"github.com/capbus/gocap/transport/sqlqueue/pgqueue"
+)
+
+const (
+	// Lease is how long a killed instance keeps its rows and deliveries.
+	Lease = 3 * time.Second
+
+	poll = 50 * time.Millisecond
+)
+
+// Broker selects the transport.
+type Broker struct {
+	Kind    string // postgres or mariadb for the SQL queue, rabbitmq, or one of the Extension
+	Address string
+	Shared  string // the one Kafka topic or Redis stream that carries everything, if any
+}
+
+// Transport is a transport that the service closes.
+type Transport interface {
+	transport.Transport
+	io.Closer
+}
+
+// open returns nil for an unknown kind.
+func (b Broker) open() Transport {
+	queue := sqlqueue.Config{DSN: b.Address, MaxConns: 4, Lease: Lease, PollInterval: poll}
+	switch b.Kind {
+	case "postgres":
+		queue.Driver = pgqueue.Driver()
+	case "mariadb":
+		queue.Driver = mysqlqueue.Driver()
+	case "rabbitmq":
+		return rabbitmq.New(rabbitmq.Config{URL: b.Address})
+	default:
+		return nil
+	}
+	return sqlqueue.New(queue)
+}
