@@ -3,7 +3,6 @@ package upgrade
 import (
 	"fmt"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
@@ -16,10 +15,12 @@ import (
 	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/integration/upgrade/service"
 	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/internal/testwait"
+	"github.com/capbus/gocap/transport/rabbitmq"
 )
 
 // brokerState is what a broker holds, as its own client reports it.
@@ -33,13 +34,12 @@ type broker struct {
 	name   string
 	format int
 	shared string
-	// start runs a server for one test, so that the default names can be used.
-	start func(t *testing.T) (address string, inspect func() brokerState)
+	start  func(t *testing.T) (service.Broker, func() brokerState)
 }
 
 func brokers() []broker {
 	return []broker{
-		{"rabbitmq", 1, "", startRabbitMQ},
+		{"rabbitmq", 1, "", useRabbitMQ},
 		{"kafka", 2, "", startKafka},
 		{"kafka-shared", 2, "all", startKafka},
 		{"nats", 2, "", startNATS},
@@ -51,8 +51,8 @@ func brokers() []broker {
 func (b broker) deploy(t *testing.T) *deployment {
 	t.Helper()
 	d := newService(t, "postgres", harness.NewDSN(t, "postgres"))
-	d.cfg.Broker = service.Broker{Kind: strings.TrimSuffix(b.name, "-shared"), Shared: b.shared}
-	d.cfg.Broker.Address, d.inspect = b.start(t)
+	d.cfg.Broker, d.inspect = b.start(t)
+	d.cfg.Broker.Shared = b.shared
 	return d
 }
 
@@ -95,16 +95,24 @@ func testBrokerData(t *testing.T, d *deployment, oldProgram, newProgram string) 
 	}
 }
 
-func startRabbitMQ(t *testing.T) (string, func() brokerState) {
+func useRabbitMQ(t *testing.T) (service.Broker, func() brokerState) {
 	t.Helper()
-	url := testenv.StartRabbitMQ(t).DSN
-	conn, err := amqp.Dial(url)
+	b := service.Broker{Kind: "rabbitmq", Address: testenv.RabbitMQ(t), Version: "t" + cap.NewID()[24:]}
+	conn, err := amqp.Dial(b.Address)
 	must(t, err)
 	t.Cleanup(func() { must(t, conn.Close()) })
 	ch, err := conn.Channel()
 	must(t, err)
-	return url, func() brokerState {
-		s := brokerState{names: []string{"plain.v1", "keyed.v1"}}
+	queues := []string{"plain." + b.Version, "keyed." + b.Version}
+	t.Cleanup(func() {
+		for _, name := range queues {
+			_, err := ch.QueueDelete(name, false, false, false)
+			must(t, err)
+		}
+		must(t, ch.ExchangeDelete(rabbitmq.DefaultExchange+"."+b.Version, false, false))
+	})
+	return b, func() brokerState {
+		s := brokerState{names: queues}
 		for _, name := range s.names {
 			q, err := ch.QueueDeclarePassive(name, true, false, false, false, nil)
 			must(t, err)
@@ -114,7 +122,7 @@ func startRabbitMQ(t *testing.T) (string, func() brokerState) {
 	}
 }
 
-func startKafka(t *testing.T) (string, func() brokerState) {
+func startKafka(t *testing.T) (service.Broker, func() brokerState) {
 	t.Helper()
 	cluster, err := kfake.NewCluster(kfake.NumBrokers(1), kfake.GroupMinSessionTimeout(time.Second))
 	must(t, err)
@@ -122,7 +130,7 @@ func startKafka(t *testing.T) (string, func() brokerState) {
 	admin, err := kadm.NewOptClient(kgo.SeedBrokers(cluster.ListenAddrs()...))
 	must(t, err)
 	t.Cleanup(admin.Close)
-	return cluster.ListenAddrs()[0], func() (s brokerState) {
+	return service.Broker{Kind: "kafka", Address: cluster.ListenAddrs()[0]}, func() (s brokerState) {
 		topics, err := admin.ListTopics(t.Context())
 		must(t, err)
 		lags, err := admin.Lag(t.Context(), "plain.v1", "keyed.v1")
@@ -137,7 +145,7 @@ func startKafka(t *testing.T) (string, func() brokerState) {
 	}
 }
 
-func startNATS(t *testing.T) (string, func() brokerState) {
+func startNATS(t *testing.T) (service.Broker, func() brokerState) {
 	t.Helper()
 	node, err := server.NewServer(&server.Options{Host: "127.0.0.1", Port: server.RANDOM_PORT, JetStream: true, StoreDir: t.TempDir(), NoSigs: true})
 	must(t, err)
@@ -151,7 +159,7 @@ func startNATS(t *testing.T) (string, func() brokerState) {
 	t.Cleanup(conn.Close)
 	js, err := jetstream.New(conn, jetstream.WithDefaultTimeout(testwait.Timeout))
 	must(t, err)
-	return node.ClientURL(), func() (s brokerState) {
+	return service.Broker{Kind: "nats", Address: node.ClientURL()}, func() (s brokerState) {
 		stream, err := js.Stream(t.Context(), "gocap")
 		must(t, err)
 		consumers := stream.ListConsumers(t.Context())
@@ -171,12 +179,12 @@ func startNATS(t *testing.T) (string, func() brokerState) {
 	}
 }
 
-func startRedis(t *testing.T) (string, func() brokerState) {
+func startRedis(t *testing.T) (service.Broker, func() brokerState) {
 	t.Helper()
 	node := testenv.StartRedis(t, "appendfsync=no")
 	client := goredis.NewClient(&goredis.Options{Addr: node.Addr, ReadTimeout: testwait.Timeout})
 	t.Cleanup(func() { must(t, client.Close()) })
-	return node.DSN, func() (s brokerState) {
+	return service.Broker{Kind: "redis", Address: node.DSN}, func() (s brokerState) {
 		keys, err := client.Keys(t.Context(), "*").Result()
 		must(t, err)
 		for _, key := range keys {

@@ -45,9 +45,9 @@ type own struct {
 	watch    bool     // end it with this process, however that ends
 }
 
-// startTimeout is long for a slow machine that pulls no image; RabbitMQ takes
-// 5 s on a fast one.
-const startTimeout = 2 * time.Minute
+// startTimeout allows for a busy machine, where RabbitMQ takes minutes instead of
+// seconds.
+const startTimeout = 5 * time.Minute
 
 // StartPostgres runs a PostgreSQL server for one test. Settings are those of
 // postgresql.conf, such as "max_connections=20".

@@ -22,6 +22,7 @@ const (
 type Broker struct {
 	Kind    string // postgres or mariadb for the SQL queue, rabbitmq, or one of the Extension
 	Address string
+	Version string // Options.Version, to keep tests on one server apart
 	Shared  string // the one Kafka topic or Redis stream that carries everything, if any
 }
 

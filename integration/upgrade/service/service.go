@@ -132,7 +132,7 @@ func Run(ctx context.Context, ext Extension) (err error) {
 	defer func() { err = errors.Join(err, tr.Close(), s.store.Close()) }()
 	s.tracker = gormtracker.New(s.store.DB(), gormtracker.Config{Tx: cap.TxFromContext})
 	opts := cap.Options{
-		Storage: s.store, Transport: tr, FallbackWindow: Lease, PollInterval: poll, Concurrency: 3,
+		Storage: s.store, Transport: tr, Version: s.Broker.Version, FallbackWindow: Lease, PollInterval: poll, Concurrency: 3,
 		ImmediateRetries: -1, FailedRetryInterval: time.Second, FailedRetryCount: 1000,
 	}
 	for _, group := range s.Groups {
