@@ -1,11 +1,11 @@
 #!/bin/sh
 # Checks the order of keyed messages at full size, and prints a report:
-# 1,000,000 messages over 1,000 keys on PostgreSQL (GOCAP_POSTGRES_DSN, else the
-# one at 127.0.0.1:5432), an instance killed or replaced every 5 s.
+# 1,000,000 messages over 1,000 keys on PostgreSQL, an instance killed or replaced
+# every 5 s.
 #
-#   ./run.sh                                     # the full size
-#   GOCAP_ORDER_MESSAGES=100000 ./run.sh         # smaller
-#   ON=SQLite GOCAP_ORDER_MESSAGES=50000 ./run.sh
+#   ./with-servers.sh integration/ordering/run.sh
+#   GOCAP_ORDER_MESSAGES=100000 ./with-servers.sh integration/ordering/run.sh
+#   ON=SQLite GOCAP_ORDER_MESSAGES=50000 integration/ordering/run.sh
 #
 # GOCAP_ORDER_SEED repeats the choices of a run (not the scheduling).
 set -eu

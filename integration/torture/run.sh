@@ -1,34 +1,22 @@
 #!/usr/bin/env bash
-# Runs torture until the goals are reached (summary/main.go), or for as long as is
-# wanted: runs of a few minutes, each with a seed of its own, each adding a line to
-# docs/torture/results.jsonl. It goes on where it ended, and prints the sums.
+# Runs torture repeatedly: runs of a few minutes, each with 100 kills and its own seed.
 #
-#   ./run.sh                        # until every pair has reached its goal
-#   ./run.sh 60                     # for an hour at most
-#   PAIR=mariadb+rabbitmq ./run.sh  # that pair alone, ROUNDS (1) runs more
-#   ./run.sh -table                 # only writes the table into docs/fault-testing.md
+#   ./with-servers.sh integration/torture/run.sh      # each pair once
+#   ./with-servers.sh integration/torture/run.sh 60   # the pairs in turn, for 60 minutes
+#   PAIR=mariadb+rabbitmq ROUNDS=3 ./with-servers.sh integration/torture/run.sh
 #
-# Of a run that finds something the logs stay, in a folder that it names; the
-# seed repeats its plan: see docs/fault-testing.md.
+# A run that finds a violation keeps its logs, in a folder that it names. Its seed
+# repeats the plan; see docs/fault-testing.md.
 set -uo pipefail
 export GOCAP_FULL=1
 cd "$(dirname "$0")" || exit 1
-results=$(cd ../.. && pwd)/docs/torture/results.jsonl
-doc=../../docs/fault-testing.md
-mkdir -p "$(dirname "$results")"
-
-sums() {
-	go run ./summary -results "$results" -write "$doc"
-	go run ./summary -results "$results"
-}
-
-if [[ ${1:-} == -table ]]; then
-	sums
-	exit
+if [[ $# -gt 1 || ! ${1:-0}${ROUNDS:-1} =~ ^[0-9]+$ ]]; then
+	echo "usage: [PAIR=STORAGE+TRANSPORT] [ROUNDS=N] $0 [MINUTES]" >&2
+	exit 2
 fi
-minutes=${1:-100000}
+read -ra pairs <<<"${PAIR:-postgres+rabbitmq sqlite+memqueue mariadb+rabbitmq postgres+sqlqueue postgres+kafka postgres+nats postgres+redis}"
 work=$(mktemp -d) || exit 1
-trap 'rm -rf "$work/torture.test"; rmdir "$work" 2>/dev/null; sums' EXIT
+trap 'rm -rf "$work/torture.test"; rmdir "$work" 2>/dev/null' EXIT
 go test -c -o "$work/torture.test" . || exit 1
 
 bad=0
@@ -42,7 +30,7 @@ one() {
 	mkdir -p "$work/logs"
 	if GOCAP_TORTURE_PAIR=$1 GOCAP_TORTURE_KILLS=$2 GOCAP_TORTURE_FAULTS=$3 GOCAP_TORTURE_FREEZES=$(($2 / 10)) \
 		GOCAP_TORTURE_ROLLS=$(($2 / 15)) GOCAP_TORTURE_RESTARTS=$restarts GOCAP_TORTURE_FULL=$full \
-		GOCAP_TORTURE_REPORT=$results GOCAP_TORTURE_DIR=$work/logs \
+		GOCAP_TORTURE_DIR=$work/logs \
 		"$work/torture.test" -test.run 'TestTorture/' -test.v -test.timeout 30m >"$work/run.log" 2>&1; then
 		grep -hE 'GOCAP_TORTURE_SEED|kills,' "$work/run.log"
 		rm -rf "$work/logs" "$work/run.log"
@@ -52,20 +40,14 @@ one() {
 	cat "$work/run.log"
 	mv "$work/run.log" "$work/logs/"
 	mv "$work/logs" "$work/found-$bad"
-	echo "FOUND something: $work/found-$bad"
-	((bad < 5)) # else it is always the same
+	echo "FAILED; the logs are in $work/found-$bad"
+	((bad < 5)) # more runs would only repeat the failure
 }
 
-if [[ -n ${PAIR:-} ]]; then
-	for ((i = 0; i < ${ROUNDS:-1}; i++)); do
-		faults=20
-		[[ $PAIR == *+memqueue ]] && faults=0
-		one "$PAIR" 100 "$faults" || break
-	done
-else
-	while ((SECONDS < minutes * 60)); do
-		read -r pair kills faults < <(go run ./summary -results "$results" -next) || break
-		one "$pair" $((kills > 100 ? 100 : kills)) $((faults > 20 ? 20 : faults)) || break
-	done
-fi
+for ((runs = 0; $# ? SECONDS < ${1:-0} * 60 : runs < ${ROUNDS:-1} * ${#pairs[@]}; )); do
+	pair=${pairs[runs++ % ${#pairs[@]}]} faults=20
+	[[ $pair == *+memqueue ]] && faults=0
+	one "$pair" 100 "$faults" || break
+done
+echo "$runs runs, $bad failed"
 exit "$((bad > 0))"
