@@ -1,3 +1,5 @@
+// The tests across packages. They are a module of their own, so that the library's
+// users do not download the servers, drivers and clients that they need.
 module github.com/capbus/gocap/integration
 
 go 1.26.0

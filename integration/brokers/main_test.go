@@ -1,6 +1,5 @@
 // Package brokers tests the Kafka, NATS and Redis transports, and one scenario on pairs of
-// storage and transport. It is a module of its own to keep kfake and nats-server out of
-// the library's dependencies.
+// storage and transport.
 package brokers
 
 import (

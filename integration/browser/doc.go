@@ -1,3 +1,2 @@
-// Package browser tests the dashboard in Chromium. It is a module of its own, so that
-// users do not download the browser driver.
+// Package browser tests the dashboard in Chromium.
 package browser

@@ -1,8 +1,5 @@
 // Package torture runs publishers, relays and consumers as processes of their own
 // over a storage and a transport, does to them what a seed says, and lets a
 // checker judge what is left in the tables and at the broker. Its test runs
-// small in CI; run.sh runs it large and adds up the results. See docs/fault-testing.md.
-//
-// It is a module of its own because of toxiproxy, which nobody who uses this
-// library should have to download.
+// small in CI; run.sh runs it large. See docs/fault-testing.md.
 package torture
