@@ -37,6 +37,7 @@ func TestConformance(t *testing.T) {
 			}
 			var networks sync.Map
 			transporttest.Suite{
+				Wait: testwait.Timeout,
 				Open: func(t *testing.T) transport.Transport {
 					t.Helper()
 					n := new(network)

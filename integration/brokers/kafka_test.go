@@ -55,12 +55,22 @@ func kafkaConfig(t *testing.T) (kafka.Config, *kadm.Client) {
 	return cfg, admin
 }
 
+// hasManyGroups reports whether t is a conformance case with some forty groups. At the usual
+// short intervals, their polls would use more processor time than a busy machine has.
+func hasManyGroups(t *testing.T) bool {
+	t.Helper()
+	return strings.HasPrefix(t.Name(), "TestConformance/") && strings.Contains(t.Name(), "wildcards")
+}
+
 func kafkaLayout(name, topic string) layout {
 	return layout{name, func(t *testing.T) func(*network) adapter {
 		t.Helper()
 		cfg, _ := kafkaConfig(t)
+		if hasManyGroups(t) {
+			cfg.RefreshInterval = 2 * time.Second
+		}
 		return func(n *network) adapter {
-			cfg.Topic, cfg.Options = topic, []kgo.Opt{kgo.Dialer(n.dial), kgo.FetchMaxWait(refresh / 2)}
+			cfg.Topic, cfg.Options = topic, []kgo.Opt{kgo.Dialer(n.dial), kgo.FetchMaxWait(cfg.RefreshInterval / 4)}
 			return closing(t, kafka.New(cfg))
 		}
 	}}

@@ -6,6 +6,7 @@ import (
 	"io"
 	"strings"
 	"testing"
+	"time"
 	"unicode"
 	"unicode/utf8"
 
@@ -69,7 +70,13 @@ func (s shell) run(code int, line string, args ...string) output {
 // waitFor repeats a command until its output has the text.
 func (s shell) waitFor(line, text string) {
 	s.t.Helper()
-	testwait.Eventually(s.t, line+" prints "+text, func() bool { return s.try(line).contains(text) })
+	testwait.Eventually(s.t, line+" prints "+text, func() bool {
+		if s.try(line).contains(text) {
+			return true
+		}
+		time.Sleep(100 * time.Millisecond) // each run opens the database, which is too costly for a tight loop
+		return false
+	})
 }
 
 // contains ignores the alignment of columns.

@@ -115,6 +115,7 @@ func TestConformance(t *testing.T) {
 					testenv.Full(t)
 				}
 				transporttest.Suite{
+					Wait: wait,
 					Open: func(t *testing.T) transport.Transport {
 						t.Helper()
 						dsn := k.newSchema(t)

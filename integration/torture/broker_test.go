@@ -135,7 +135,7 @@ func listenRabbitMQ(tb testing.TB, addr, version string) *raw {
 	tb.Cleanup(func() { cancel(); all.Wait() })
 	select {
 	case <-ready:
-	case <-time.After(30 * time.Second):
+	case <-time.After(patience):
 		tb.Fatal("RabbitMQ does not let us listen")
 	}
 	return r

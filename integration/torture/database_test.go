@@ -7,7 +7,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	driver "github.com/go-sql-driver/mysql"
 	"gorm.io/gorm"
@@ -101,7 +100,7 @@ func (d database) place(tb testing.TB, server string) (addr string) {
 	must(tb, err)
 	must(tb, store.DB().Exec("CREATE DATABASE "+name).Error)
 	tb.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(tb.Context()), 30*time.Second)
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(tb.Context()), patience)
 		defer cancel()
 		text := "DROP DATABASE " + name
 		if d.name == "postgres" {

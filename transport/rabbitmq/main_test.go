@@ -79,6 +79,7 @@ func TestConformance(t *testing.T) {
 			}
 			proxies := sync.Map{}
 			transporttest.Suite{
+				Wait: wait,
 				Open: func(t *testing.T) transport.Transport {
 					t.Helper()
 					c, address := proxied(t)
