@@ -89,6 +89,10 @@ linters:
       - path: ^(cap|internal)/
         linters: [staticcheck]
         text: "SA1019: .*processor\\."
+      # So is the wiring of package subscribe, which the consumer's tests use as the bus does.
+      - path: ^internal/consumer/.*_test\.go$
+        linters: [staticcheck]
+        text: "SA1019: .*subscribe\\."
       # Programs print, and are where contexts begin.
       - path: ^(bench|examples|internal/cmd)/
         linters: [forbidigo]
