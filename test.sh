@@ -86,9 +86,11 @@ fi
 ((${#integration[@]} == 0)) || add integration "${main[@]}" "${integration[@]}"
 if [[ ${GOCAP_FULL:-} == 1 && ! $selected ]]; then
 	# These measure real time, so they run one by one and without the race detector.
-	# shellcheck disable=SC2046 # package paths have no spaces
-	add integration env GOCAP_TIMED=1 "${go_test[@]}" -p=1 -parallel=1 '-run=^TestTimed' \
-		$(cd integration && grep -rl --include='*_test.go' '^func TestTimed' . | xargs -n 1 dirname | sort -u)
+	for module in . integration; do
+		# shellcheck disable=SC2046 # package paths have no spaces
+		add "$module" env GOCAP_TIMED=1 "${go_test[@]}" -p=1 -parallel=1 '-run=^TestTimed' $(cd "$module" &&
+			grep -rl --include='*_test.go' --exclude-dir=integration '^func TestTimed' . | xargs -n 1 dirname | sort -u)
+	done
 fi
 
 run=(bash -c "trap 'exit 130' INT; bad=0; ${commands[*]} exit \$bad")

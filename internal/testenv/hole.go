@@ -189,21 +189,15 @@ func isOpen(gate chan struct{}) bool {
 }
 
 // GivenUp checks that a pool gives up a connection which fall has silenced, after the 5 s
-// that opening one may take.
+// that opening one may take. It is for Timed tests.
 func GivenUp(tb testing.TB, db *sql.DB, fall func()) {
 	tb.Helper()
-	took := time.Hour
-	for range 3 { // the machine may stand still meanwhile
-		fall()
-		began := time.Now()
-		if err := db.PingContext(tb.Context()); err == nil {
-			tb.Error("it has answered")
-		}
-		if took = time.Since(began); took < 9*time.Second {
-			break
-		}
+	fall()
+	began := time.Now()
+	if err := db.PingContext(tb.Context()); err == nil {
+		tb.Error("it has answered")
 	}
-	if took < 4*time.Second || took > 9*time.Second {
+	if took := time.Since(began); took < 4*time.Second || took > 9*time.Second {
 		tb.Errorf("it took %s", took)
 	}
 }

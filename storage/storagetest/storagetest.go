@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/storage"
 )
 
@@ -36,7 +37,7 @@ type config struct {
 func WithLease(d time.Duration) Option { return func(c *config) { c.lease = d } }
 
 // WithPatience sets the timeout for each call and each awaited condition. Defaults to
-// 20 s.
+// two minutes.
 func WithPatience(d time.Duration) Option { return func(c *config) { c.patience = d } }
 
 // RequireAll fails the suite if the storage lacks one of storage.Locker, Inspector,
@@ -57,7 +58,7 @@ func Run(t *testing.T, open func(t testing.TB) storage.Storage, opts ...Option) 
 }
 
 func configOf(opts []Option) config {
-	cfg := config{lease: 100 * time.Millisecond, patience: 20 * time.Second}
+	cfg := config{lease: 100 * time.Millisecond, patience: testwait.Timeout}
 	for _, o := range opts {
 		o(&cfg)
 	}
