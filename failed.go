@@ -6,7 +6,7 @@ import (
 	"github.com/capbus/gocap/transport"
 )
 
-// Kind says what failed: the sending of a message, or its handling.
+// Kind identifies what failed: the sending of a message, or its handling.
 type Kind uint8
 
 // The kinds.

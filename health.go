@@ -74,7 +74,7 @@ type Stall struct {
 	Stage string `json:"stage"`
 	// Since is when the stage last advanced, or when it got the work.
 	Since time.Time `json:"since"`
-	// LastError is the stage's latest error, or says what it is waiting for.
+	// LastError is the stage's latest error, or describes what it is waiting for.
 	LastError string `json:"last_error"`
 }
 

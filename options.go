@@ -248,7 +248,7 @@ func (o Options) WithDefaults() Options {
 }
 
 // defaultGroup names the group after the package of main, which stays the same
-// whatever the binary is called; "" where the build does not tell.
+// whatever the binary is called; "" if the build information lacks it.
 func defaultGroup() string {
 	info, ok := debug.ReadBuildInfo()
 	if !ok || info.Path == "" || info.Path == "command-line-arguments" {
@@ -285,7 +285,7 @@ func (o Options) Validate() error {
 	return errors.Join(v.errs...)
 }
 
-// checkKeeping looks at how often a message is tried, and how long it stays.
+// checkKeeping validates how often a message is tried, and how long it stays.
 func (o Options) checkKeeping(v *validation) {
 	v.count("FailedRetryCount", o.FailedRetryCount)
 	v.duration("FailedRetryInterval", o.FailedRetryInterval)
@@ -294,7 +294,7 @@ func (o Options) checkKeeping(v *validation) {
 	v.count("CollectorBatchSize", o.CollectorBatchSize)
 }
 
-// checkEngines looks at what runs between Start and Stop, and at the limits.
+// checkEngines validates what runs between Start and Stop, and the limits.
 func (o Options) checkEngines(v *validation) {
 	if o.UseStorageLock && o.Storage != nil {
 		_, can := o.Storage.(storage.Locker)
@@ -353,14 +353,14 @@ func (v *validation) duration(field string, d time.Duration) {
 	v.check(d > 0, field, fmt.Sprintf("%s is negative; 0 means the default", d))
 }
 
-// group looks at a group name or its prefix, which may be empty. RabbitMQ takes a
+// group validates a group name or its prefix, which may be empty. RabbitMQ takes a
 // queue of another name for one with control characters.
 func (v *validation) group(field, s string) {
 	v.name(field, s)
 	v.check(!strings.ContainsFunc(s, unicode.IsControl), field, fmt.Sprintf("%.255q has a control character; leave it out", s))
 }
 
-// name looks at a name or prefix, which may be empty.
+// name validates a name or prefix, which may be empty.
 func (v *validation) name(field, s string) {
 	if s != "" {
 		err := transport.CheckTopic(s)

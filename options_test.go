@@ -18,7 +18,7 @@ import (
 	"github.com/capbus/gocap/transport"
 )
 
-// The adapters of these tests are told apart by their secret alone.
+// The adapters of these tests differ only in their secret.
 type someStorage struct {
 	storage.Storage
 
@@ -98,7 +98,7 @@ func TestEveryOptionHasADefault(t *testing.T) {
 	for i := range v.NumField() {
 		name := v.Type().Field(i).Name
 		switch zero, listed := v.Field(i).IsZero(), slices.Contains(zeroIsDefault(), name); {
-		case zero && !listed && name != "DefaultGroupName": // "" where the build does not tell
+		case zero && !listed && name != "DefaultGroupName": // "" if the build information lacks it
 			t.Errorf("WithDefaults leaves %s zero, and it is not listed as one whose default is zero", name)
 		case !zero && listed:
 			t.Errorf("%s is listed as one whose default is zero, but WithDefaults makes it %v", name, v.Field(i))

@@ -40,8 +40,8 @@ func documented(t *testing.T) map[string]string {
 	return docs
 }
 
-// said is how the comments name defaults that are no plain values.
-func said() map[string]struct {
+// specialDefaults is how the comments name defaults that are no plain values.
+func specialDefaults() map[string]struct {
 	text string
 	is   func(gocap.Options) bool
 } {
@@ -60,7 +60,7 @@ func said() map[string]struct {
 }
 
 // Case C192: what the documentation says of a default is what the code does.
-func TestCommentsOfOptionsSayTheirDefaults(t *testing.T) {
+func TestOptionCommentsStateTheirDefaults(t *testing.T) {
 	t.Parallel()
 	docs, defaults := documented(t), gocap.Options{}.WithDefaults()
 	v := reflect.ValueOf(defaults)
@@ -81,7 +81,7 @@ func TestCommentsOfOptionsSayTheirDefaults(t *testing.T) {
 			t.Errorf("the comment of %s does not end with \"Defaults to X.\" or \"Required.\": %q", name, doc)
 			continue
 		}
-		if special, ok := said()[name]; ok {
+		if special, ok := specialDefaults()[name]; ok {
 			if text != special.text || !special.is(defaults) {
 				t.Errorf("%s is said to default to %s, but it is %v", name, text, v.Field(i))
 			}

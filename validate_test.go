@@ -75,12 +75,12 @@ type refusing struct{ someStorage }
 func (refusing) Validate() error { return errors.New("Prefix: is too long") }
 
 func badOptions() []struct {
-	field, says string
-	set         func(*gocap.Options)
+	field, wantText string
+	set             func(*gocap.Options)
 } {
 	return []struct {
-		field, says string
-		set         func(*gocap.Options)
+		field, wantText string
+		set             func(*gocap.Options)
 	}{
 		{"Storage", "required", func(o *gocap.Options) { o.Storage = nil }},
 		{"Storage", "required", func(o *gocap.Options) { o.Storage = (*someStorage)(nil) }},
@@ -128,13 +128,13 @@ func badOptions() []struct {
 func TestValidateNamesTheField(t *testing.T) {
 	t.Parallel()
 	for _, c := range badOptions() {
-		t.Run(c.field+" "+c.says, func(t *testing.T) {
+		t.Run(c.field+" "+c.wantText, func(t *testing.T) {
 			t.Parallel()
 			o := valid()
 			c.set(&o)
 			fields, all := problems(t, o.Validate())
-			if len(fields) != 1 || fields[0] != c.field || !strings.Contains(all[0].Problem, c.says) {
-				t.Fatalf("Validate: %v, want one problem of %s that says %q", o.Validate(), c.field, c.says)
+			if len(fields) != 1 || fields[0] != c.field || !strings.Contains(all[0].Problem, c.wantText) {
+				t.Fatalf("Validate: %v, want one problem of %s that says %q", o.Validate(), c.field, c.wantText)
 			}
 			if want := "Options." + c.field + ": "; !strings.HasPrefix(all[0].Error(), want) {
 				t.Errorf("the error is %q, want it to begin with %q", all[0].Error(), want)

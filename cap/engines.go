@@ -244,28 +244,28 @@ func (e *engines) run(root context.Context) {
 // owner returns the owner ID for published rows, or 0 (unowned) without a lease.
 func (b *Bus) owner() int64 {
 	if e := b.engines.Load(); e != nil {
-		if t := e.sending.Current(); t != nil {
-			return t.Number()
+		if lease := e.sending.Current(); lease != nil {
+			return lease.Number()
 		}
 	}
 	return 0
 }
 
-// watch tells the engine of rows in a transaction that has not ended.
+// watch notifies the engine of rows in a transaction that has not ended.
 func (b *Bus) watch(w storage.Writer, x processor.Written) {
 	if e := b.engines.Load(); e != nil && x.Owner != 0 && len(x.IDs)+len(x.Keys) > 0 {
 		e.waker.Watch(w, x)
 	}
 }
 
-// committed tells the engine of rows that are committed.
+// committed notifies the engine of rows that are committed.
 func (b *Bus) committed(x processor.Written) {
 	if e := b.engines.Load(); e != nil && x.Owner != 0 && len(x.IDs)+len(x.Keys) > 0 {
 		e.waker.Committed(x)
 	}
 }
 
-// expect tells the engine when a delayed row will be due.
+// expect notifies the engine of the time at which a delayed row will be due.
 func (b *Bus) expect(d time.Duration) {
 	if e := b.engines.Load(); e != nil {
 		e.sendRetry.Expect(d)

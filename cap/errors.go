@@ -28,6 +28,6 @@ var (
 type (
 	// FieldError is a problem of one field of Options.
 	FieldError = gocap.FieldError
-	// TxTypeError says that a value cannot be used as a transaction.
+	// TxTypeError reports that a value cannot be used as a transaction.
 	TxTypeError = storage.TxTypeError
 )

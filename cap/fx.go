@@ -65,7 +65,7 @@ func Module(p ModuleParams) (ModuleResult, error) {
 	if err != nil {
 		return ModuleResult{}, err
 	}
-	defaultBus.CompareAndSwap(bus, nil) // until it starts: nobody stops the bus of an application that does not
+	defaultBus.CompareAndSwap(bus, nil) // until it starts: an application that does not start never stops its bus
 	bus.hook(p.Lifecycle)
 	return ModuleResult{Bus: bus, Publisher: bus}, nil
 }
@@ -171,7 +171,7 @@ func serve(lc fx.Lifecycle, b *Bus, subs []subscribe.Subscription) error {
 	return nil
 }
 
-// isSlice tells whether a constructor returns one subscription or a slice.
+// isSlice reports whether a constructor returns one subscription or a slice.
 func isSlice(ctor any) (bool, error) {
 	t := reflect.TypeOf(ctor)
 	if t == nil || t.Kind() != reflect.Func {

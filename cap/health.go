@@ -102,7 +102,7 @@ func (b *Bus) auditTransport(ctx context.Context, h *gocap.Health) {
 	h.Reasons = append(h.Reasons, findings.Losses...)
 }
 
-// readWaiting reads what a storage can tell.
+// readWaiting reads the backlog from a storage that can report it.
 func (b *Bus) readWaiting(ctx context.Context) (w waiting, err error) {
 	if w.notes, err = b.failureNotes(ctx); err != nil {
 		return waiting{}, err
@@ -119,17 +119,17 @@ func (b *Bus) readWaiting(ctx context.Context) (w waiting, err error) {
 	if !ok {
 		return w, nil
 	}
-	if w.outbox, err = ins.Waiting(ctx, storage.Outbox, b.opts.Version, countMost); err != nil {
+	if w.outbox, err = ins.Waiting(ctx, storage.Outbox, b.opts.Version, countLimit); err != nil {
 		return waiting{}, err
 	}
-	if w.inbox, err = ins.Waiting(ctx, storage.Inbox, b.opts.Version, countMost); err != nil {
+	if w.inbox, err = ins.Waiting(ctx, storage.Inbox, b.opts.Version, countLimit); err != nil {
 		return waiting{}, err
 	}
 	w.versions, err = b.otherVersions(ctx, ins)
 	return w, err
 }
 
-// addWaiting puts what waits beside what the engines tell.
+// addWaiting adds the stored backlog to the state that the engines report.
 func addWaiting(h *gocap.Health, w waiting) {
 	for _, o := range w.outbox {
 		h.Unsent = gocap.Backlog{Overdue: o.Overdue, Age: o.Age}
@@ -170,10 +170,10 @@ func (e *engines) health(h *gocap.Health) {
 	}
 }
 
-func engineHealth(k *engine.Renewer, inFlight *engine.InFlight) gocap.EngineHealth {
+func engineHealth(renewer *engine.Renewer, inFlight *engine.InFlight) gocap.EngineHealth {
 	h := gocap.EngineHealth{InHand: inFlight.Len()}
-	h.Living, h.Resting = k.Living()
-	if s, stuck := k.Pulse().Stuck(); stuck {
+	h.Living, h.Resting = renewer.Living()
+	if s, stuck := renewer.Pulse().Stuck(); stuck {
 		h.Stuck, h.Since = s.What, wall(s.Since)
 	}
 	return h

@@ -25,10 +25,10 @@ type otherVersion struct {
 func (b *Bus) makeOtherVersions(e *engines) {
 	for _, version := range b.opts.AlsoVersions {
 		for box, main := range map[storage.Box]*engine.Renewer{storage.Outbox: e.sending, storage.Inbox: e.handling} {
-			k := engine.NewRenewer(b.opts.Storage, b.instance(box, version), b.opts.Logger)
-			k.Share(main.Pulse())
-			k.Patient()
-			e.others = append(e.others, &otherVersion{box: box, renewer: k})
+			renewer := engine.NewRenewer(b.opts.Storage, b.instance(box, version), b.opts.Logger)
+			renewer.Share(main.Pulse())
+			renewer.Patient()
+			e.others = append(e.others, &otherVersion{box: box, renewer: renewer})
 		}
 	}
 }
@@ -134,9 +134,9 @@ type keyTaker struct {
 // KeyRoom implements processor.KeyTaker.
 func (k keyTaker) KeyRoom() []processor.KeyLane {
 	capacity := k.capacity()
-	lanes := make([]processor.KeyLane, len(capacity))
+	queues := make([]processor.KeyLane, len(capacity))
 	for i, l := range capacity {
-		lanes[i] = processor.KeyLane{Group: l.Group, Subscriber: l.Subscriber, Limit: l.Limit, Rare: !l.Ordered}
+		queues[i] = processor.KeyLane{Group: l.Group, Subscriber: l.Subscriber, Limit: l.Limit, Rare: !l.Ordered}
 	}
-	return lanes
+	return queues
 }

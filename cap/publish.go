@@ -167,7 +167,7 @@ func (b *Bus) publishNow(ctx context.Context, recs []*storage.Record, written pr
 		err = tx.Commit()
 	}
 	if err != nil {
-		_ = tx.Rollback() // the first error says more
+		_ = tx.Rollback() // the first error is more informative
 		return err
 	}
 	b.committed(written)

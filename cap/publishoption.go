@@ -123,7 +123,7 @@ func WithDueAt(t time.Time) PublishOption {
 		switch {
 		case t.IsZero():
 			o.fail("WithDueAt: the time is zero")
-		case t.UTC().Year() > 9999: // what lies further on, no database can tell
+		case t.UTC().Year() > 9999: // no database can represent a later time
 			o.fail("WithDueAt: the year is %d; 9999 is the last", t.UTC().Year())
 		case t.Before(time.Unix(0, 0)): // nor what lies further back
 			o.dueAt = time.Unix(0, 0)

@@ -184,12 +184,12 @@ func (r *reporter) problems() []string {
 
 func (r *reporter) collect() {
 	var sum metadata.Counts
-	for _, k := range append(r.e.otherRenewers(storage.Outbox), r.e.sending) {
-		sent, retried, failed := k.Totals().Take()
+	for _, renewer := range append(r.e.otherRenewers(storage.Outbox), r.e.sending) {
+		sent, retried, failed := renewer.Totals().Take()
 		sum = sum.Plus(metadata.Counts{Sent: sent, Retried: retried, Failed: failed})
 	}
-	for _, k := range append(r.e.otherRenewers(storage.Inbox), r.e.handling) {
-		handled, retried, failed := k.Totals().Take()
+	for _, renewer := range append(r.e.otherRenewers(storage.Inbox), r.e.handling) {
+		handled, retried, failed := renewer.Totals().Take()
 		sum = sum.Plus(metadata.Counts{Handled: handled, Retried: retried, Failed: failed})
 	}
 	for _, h := range r.history {

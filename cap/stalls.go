@@ -42,10 +42,10 @@ func (b *Bus) stalls(e *engines, h *gocap.Health) []gocap.Stall {
 // stalledStages returns the stalls that the engines know without reading the tables.
 func (e *engines) stalledStages(limit time.Duration, version string) []gocap.Stall {
 	var all []gocap.Stall
-	for _, k := range e.allRenewers() {
-		for _, s := range k.Progress().Stalls(limit) {
-			if k.Version() != version {
-				s.Stage += " (version " + k.Version() + ")"
+	for _, renewer := range e.allRenewers() {
+		for _, s := range renewer.Progress().Stalls(limit) {
+			if renewer.Version() != version {
+				s.Stage += " (version " + renewer.Version() + ")"
 			}
 			all = append(all, gocap.Stall{Stage: s.Stage, Since: wall(s.Since), LastError: s.Err})
 		}

@@ -29,7 +29,7 @@ func newEnding(ctx context.Context, timeout time.Duration) ending {
 	return ending{grace: deadline.Add(-reserve), last: deadline.Add(-reserve / 3), deadline: deadline}
 }
 
-// stop ends everything, in the order of end, and says what was cut. When ctx
+// stop ends everything, in the order of end, and reports what was interrupted. When ctx
 // ends meanwhile, it hurries.
 func (e *engines) stop(ctx context.Context, end ending, drain func(context.Context)) error {
 	hurry := ctx.Done()
@@ -130,9 +130,9 @@ func (b *Bus) drain(ctx context.Context, e *engines) {
 func (e *engines) leave(ctx context.Context) error {
 	defer e.release()
 	var errs []error
-	for _, k := range e.allRenewers() {
-		if k != nil {
-			errs = append(errs, k.Leave(ctx))
+	for _, renewer := range e.allRenewers() {
+		if renewer != nil {
+			errs = append(errs, renewer.Leave(ctx))
 		}
 	}
 	return errors.Join(errs...)

@@ -73,20 +73,20 @@ func (b *Bus) warnOfSharedTables(ctx context.Context, e *engines) {
 }
 
 const (
-	// versionsEvery is how often rows that nobody will take are told of.
+	// versionsEvery is the interval between warnings about unserved versions.
 	versionsEvery = time.Hour
 	// inspectTimeout bounds the reading of what waits.
 	inspectTimeout = 5 * time.Second
-	// countMost bounds what is counted for Health and the log.
-	countMost = 1000
+	// countLimit bounds what is counted for Health and the log.
+	countLimit = 1000
 )
 
-// watchVersions says, at the start and every hour, that there are rows of
+// watchVersions warns, at the start and every hour, that there are rows of
 // versions that no instance serves.
 func (b *Bus) watchVersions(ctx context.Context) {
 	wait := backoff.Backoff{Min: time.Second, Max: time.Minute}
 	for {
-		if err := b.tellOfVersions(ctx); err != nil && ctx.Err() == nil {
+		if err := b.warnOfVersions(ctx); err != nil && ctx.Err() == nil {
 			b.log.Warn(ctx, "checking for messages of other versions failed; retrying", "", slog.Any("err", err))
 			if !wait.Sleep(ctx) {
 				return
@@ -100,7 +100,7 @@ func (b *Bus) watchVersions(ctx context.Context) {
 	}
 }
 
-func (b *Bus) tellOfVersions(ctx context.Context) error {
+func (b *Bus) warnOfVersions(ctx context.Context) error {
 	ins, ok := b.opts.Storage.(storage.Inspector)
 	if !ok {
 		return nil
@@ -124,7 +124,7 @@ func (b *Bus) otherVersions(ctx context.Context, ins storage.Inspector) (found [
 	ctx, cancel := context.WithTimeout(ctx, inspectTimeout)
 	defer cancel()
 	for _, box := range []storage.Box{storage.Outbox, storage.Inbox} {
-		list, err := ins.Versions(ctx, box, countMost)
+		list, err := ins.Versions(ctx, box, countLimit)
 		if err != nil {
 			return nil, fmt.Errorf("versions in %s: %w", box, err)
 		}

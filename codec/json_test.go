@@ -70,7 +70,7 @@ func TestDecodingErrorsNameFieldAndForm(t *testing.T) {
 	}
 }
 
-func TestWhatEncodesIsNotTooDeepToDecode(t *testing.T) {
+func TestEncodedJSONIsNeverTooDeepToDecode(t *testing.T) {
 	t.Parallel()
 	var deepest any = 1
 	for range 10000 {

@@ -98,7 +98,7 @@ func TestContentStaysText(t *testing.T) {
 	})
 }
 
-func TestAMountPointWithoutASlashRedirects(t *testing.T) {
+func TestMountPointWithoutASlashRedirects(t *testing.T) {
 	t.Parallel()
 	inSite(t, func(s *site) {
 		for _, h := range []http.Handler{s.dashboard, http.StripPrefix("/admin/bus", s.dashboard)} {

@@ -115,8 +115,8 @@ func (d *Dashboard) applyBulk(ctx context.Context, r *request, op *operator.Oper
 		return err
 	}
 	b := operator.Bulk{ConfirmReplay: r.Form.Get("repeat_effects") == "yes"}
-	if most := r.Form.Get("most"); most != "all" {
-		if b.Most, err = strconv.Atoi(most); err != nil || b.Most < 1 {
+	if limit := r.Form.Get("most"); limit != "all" {
+		if b.Most, err = strconv.Atoi(limit); err != nil || b.Most < 1 {
 			return badRequest(`most must be the confirmed number of messages, or "all"`)
 		}
 	}

@@ -10,7 +10,7 @@ import (
 	"strings"
 )
 
-// Role says what a user may do.
+// Role determines what a user may do.
 type Role int
 
 // The roles.

@@ -61,7 +61,7 @@ func TestPagesThatRunOutOfTimeLeadToTheRest(t *testing.T) {
 	})
 }
 
-func TestAnOlderPageOfFailuresSaysSoAndRetriesTheWholeCause(t *testing.T) {
+func TestOlderFailuresPageIsLabelledAndRetriesTheWholeCause(t *testing.T) {
 	t.Parallel()
 	inSite(t, func(s *site) {
 		s.failOnColdStore(time.Millisecond)
@@ -75,7 +75,7 @@ func TestAnOlderPageOfFailuresSaysSoAndRetriesTheWholeCause(t *testing.T) {
 	})
 }
 
-func TestASearchWithoutAMatchSoFarContinuesWhereItStopped(t *testing.T) {
+func TestSearchWithoutAMatchSoFarContinuesWhereItStopped(t *testing.T) {
 	t.Parallel()
 	inSite(t, func(s *site) {
 		old := s.publish(order{Error: "order 123456 has expired"})
@@ -99,7 +99,7 @@ func (s endlessErrorSearch) List(ctx context.Context, f storage.Filter, p storag
 	return s.Store.List(ctx, f, p)
 }
 
-func TestASearchShowsMatchesBeforeUnfinishedScans(t *testing.T) {
+func TestSearchShowsMatchesBeforeUnfinishedScans(t *testing.T) {
 	t.Parallel()
 	inSite(t, func(s *site) {
 		id := s.publish(order{Error: "order 123456 has expired"})
@@ -142,7 +142,7 @@ func TestPagesScanWithATimeLimit(t *testing.T) {
 	})
 }
 
-func TestADistantDatabaseHasNoTimeLimit(t *testing.T) {
+func TestDistantDatabaseHasNoTimeLimit(t *testing.T) {
 	t.Parallel()
 	inSite(t, func(s *site) {
 		s.failOnColdStore(15 * time.Millisecond)

@@ -95,8 +95,8 @@ func TestMiddlewareNeedsATrackerAndAKey(t *testing.T) {
 }
 
 // A message is handled again, because its success was lost: it has one effect.
-// Without the middleware it has three, which is what this test can tell.
-func TestARepeatedMessageHasOneEffect(t *testing.T) {
+// Without the middleware it has three, which is what this test can observe.
+func TestRepeatedMessageHasOneEffect(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		with []subscribe.Middleware
@@ -156,7 +156,7 @@ func (b *busy) Once(ctx context.Context, key string, fn func(ctx context.Context
 }
 
 // A key in progress is tried again, every second, without costing an attempt.
-func TestAKeyInProgressCostsNoAttempt(t *testing.T) {
+func TestKeyInProgressCostsNoAttempt(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var work counter
@@ -184,7 +184,7 @@ func TestAKeyInProgressCostsNoAttempt(t *testing.T) {
 
 // Without a key there is nothing to tell messages apart by: they are not dropped
 // as repeats, and not handled either.
-func TestAMessageWithoutAKeyFailsForGood(t *testing.T) {
+func TestMessageWithoutKeyFailsPermanently(t *testing.T) {
 	t.Parallel()
 	for body, want := range map[any]string{payment{""}: "the key is empty", 7: "cannot unmarshal number"} {
 		t.Run(want, func(t *testing.T) {
@@ -212,7 +212,7 @@ func TestAMessageWithoutAKeyFailsForGood(t *testing.T) {
 	}
 }
 
-func TestAnErrorOfTheHandlerLeavesTheKey(t *testing.T) {
+func TestHandlerErrorLeavesKeyUnmarked(t *testing.T) {
 	t.Parallel()
 	var attempts atomic.Int32
 	tracker := memtracker.New(memtracker.Config{})

@@ -107,7 +107,7 @@ func (o *Operator) audited(ctx context.Context, a Action, target string, change 
 	}
 	err := change(r, func() {
 		if r.AuditID != "" && time.Since(e.UpdatedAt) >= auditInterval {
-			_ = save(ctx) // the last write reports a lasting failure
+			_ = save(ctx) // the last write reports a persistent failure
 		}
 	})
 	if err != nil {

@@ -16,7 +16,7 @@ import (
 func TestChangesAreAudited(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		d := newDesk(t)
+		d := newFixture(t)
 		d.failed(t, 3, "a")
 		id := d.failed(t, 1, "b")[0].String()
 		f := operator.Filter{Box: operator.Published, Topic: "a"}
@@ -49,7 +49,7 @@ func (unwritableAudit) PutEntry(context.Context, storage.Entry, time.Duration) e
 
 func TestNoChangeWithoutItsAuditEntry(t *testing.T) {
 	t.Parallel()
-	d := newDesk(t)
+	d := newFixture(t)
 	id := d.failed(t, 1, "a")[0].String()
 	op, err := operator.New(unwritableAudit{d.store}, operator.Config{})
 	must(t, err)
@@ -60,7 +60,7 @@ func TestNoChangeWithoutItsAuditEntry(t *testing.T) {
 
 func TestReplayIsConfirmedAndLeavesNewMessagesAlone(t *testing.T) {
 	t.Parallel()
-	d := newDesk(t)
+	d := newFixture(t)
 	succeed := func(operator.Result) {
 		_, err := d.member.Settle(t.Context(), storage.Outcome{ID: d.publish(t, 1, "a", 0)[0], Kind: storage.Succeed, After: time.Hour})
 		must(t, err)

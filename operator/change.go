@@ -33,8 +33,8 @@ type Refusal struct {
 	Why string `json:"why"`
 }
 
-// mostRefusals is how many a Result names.
-const mostRefusals = 100
+// maxRefusals is how many a Result names.
+const maxRefusals = 100
 
 // Err joins the refusals, and is nil if there are none.
 func (r Result) Err() error {
@@ -49,7 +49,7 @@ func (r Result) Err() error {
 }
 
 func (r *Result) refuse(id storage.ID, why error) {
-	if r.Refused++; len(r.Refusals) < mostRefusals {
+	if r.Refused++; len(r.Refusals) < maxRefusals {
 		r.Refusals = append(r.Refusals, Refusal{ID: id.String(), Err: why, Why: why.Error()})
 	}
 }
@@ -77,9 +77,9 @@ func (o *Operator) Delete(ctx context.Context, box Box, ids ...string) (Result, 
 	return o.byID(ctx, ActionDelete, Filter{Box: box}, ids)
 }
 
-// Bulk says how messages that match a filter are changed.
+// Bulk controls how messages that match a filter are changed.
 type Bulk struct {
-	// DryRun changes nothing, and tells what would be done. Defaults to false.
+	// DryRun changes nothing, and reports what would be done. Defaults to false.
 	DryRun bool
 	// Most is how many are changed at most, oldest first. Defaults to all.
 	Most int
@@ -151,7 +151,7 @@ func (o *Operator) byID(ctx context.Context, a Action, f Filter, texts []string)
 	})
 }
 
-// part changes the messages of a filter with ids, and says why not.
+// part changes the messages of a filter with ids, and reports each refusal.
 func (o *Operator) part(ctx context.Context, a storage.Action, f Filter, r *Result) error {
 	done, err := o.change(ctx, a, f, r)
 	if err != nil {

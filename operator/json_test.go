@@ -13,7 +13,7 @@ import (
 // an id that went that way hits its row alone. Numbers that are left are small.
 func TestC156IDsInJSON(t *testing.T) {
 	t.Parallel()
-	d := newDesk(t)
+	d := newFixture(t)
 	d.failed(t, 30, "t")
 	page, err := d.List(t.Context(), operator.Filter{Box: operator.Published}, operator.Page{Limit: 10})
 	must(t, err)

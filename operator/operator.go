@@ -26,7 +26,7 @@ type (
 	// Filter selects messages by box, id, state, topic, group or time. For its fields,
 	// see [storage.Filter].
 	Filter = storage.Filter
-	// Counts tells how many messages there are.
+	// Counts reports how many messages there are.
 	Counts = storage.Counts
 )
 
@@ -135,7 +135,7 @@ func (o *Operator) WithScanTime(limit time.Duration) *Operator {
 // DefaultLimit is Page.Limit where it is 0.
 const DefaultLimit = 100
 
-// Page says which part of a listing is read.
+// Page selects which part of a listing is read.
 type Page struct {
 	// After is Listing.Next of the page before. Defaults to the start.
 	After string
@@ -193,7 +193,7 @@ const MostCounted = 10_000
 
 // Count counts the messages of a box by state, and those that have not
 // succeeded by topic and group as well; version "" counts all versions. It
-// counts up to MostCounted of a state, and says where there are more, so that it
+// counts up to MostCounted of a state, and reports where there are more, so that it
 // costs some ten milliseconds however many there are.
 func (o *Operator) Count(ctx context.Context, box Box, version string) (Counts, error) {
 	q := storage.CountQuery{Box: box, Version: version, Most: MostCounted}

@@ -22,8 +22,8 @@ func must(t *testing.T, err error) {
 	}
 }
 
-// desk is an operator, with rows to operate on.
-type desk struct {
+// fixture is an operator, with rows to operate on.
+type fixture struct {
 	*operator.Operator
 
 	store  *memstore.Store
@@ -31,9 +31,9 @@ type desk struct {
 	woken  int
 }
 
-func newDesk(t *testing.T) *desk {
+func newFixture(t *testing.T) *fixture {
 	t.Helper()
-	d := &desk{store: memstore.New(memstore.Config{})}
+	d := &fixture{store: memstore.New(memstore.Config{})}
 	var err error
 	d.Operator, err = operator.New(d.store, operator.Config{Wake: func() { d.woken++ }})
 	must(t, err)
@@ -43,7 +43,7 @@ func newDesk(t *testing.T) *desk {
 }
 
 // publish adds n messages of a topic, and returns their ids.
-func (d *desk) publish(t *testing.T, n int, topic string, delay time.Duration) []storage.ID {
+func (d *fixture) publish(t *testing.T, n int, topic string, delay time.Duration) []storage.ID {
 	t.Helper()
 	tx, err := d.store.Begin(t.Context())
 	must(t, err)
@@ -59,8 +59,8 @@ func (d *desk) publish(t *testing.T, n int, topic string, delay time.Duration) [
 	return list
 }
 
-// failed is as publish, of messages that have failed for good.
-func (d *desk) failed(t *testing.T, n int, topic string) []storage.ID {
+// failed is as publish, of messages that have failed permanently.
+func (d *fixture) failed(t *testing.T, n int, topic string) []storage.ID {
 	t.Helper()
 	list := d.publish(t, n, topic, 0)
 	for _, id := range list {
@@ -86,7 +86,7 @@ func want(t *testing.T, what string, done, refused int) func(r operator.Result, 
 
 func TestMessagesAreReadable(t *testing.T) {
 	t.Parallel()
-	d := newDesk(t)
+	d := newFixture(t)
 	id := d.failed(t, 1, "orders.created")[0]
 	m, err := d.Read(t.Context(), operator.Published, id.String())
 	must(t, err)
@@ -109,9 +109,9 @@ func TestMessagesAreReadable(t *testing.T) {
 	}
 }
 
-func TestHeadersThatCannotBeRead(t *testing.T) {
+func TestUnreadableHeaders(t *testing.T) {
 	t.Parallel()
-	d := newDesk(t)
+	d := newFixture(t)
 	tx, err := d.store.Begin(t.Context())
 	must(t, err)
 	rec := &storage.Record{ID: ids.New(), Version: "v1", Topic: "t", Headers: []byte("{")}
@@ -126,7 +126,7 @@ func TestHeadersThatCannotBeRead(t *testing.T) {
 
 func TestPages(t *testing.T) {
 	t.Parallel()
-	d := newDesk(t)
+	d := newFixture(t)
 	list := d.publish(t, 250, "t", 0)
 	var got []string
 	var p operator.Page
@@ -151,7 +151,7 @@ func TestPages(t *testing.T) {
 // Cases C157: ids of every kind.
 func TestIDs(t *testing.T) {
 	t.Parallel()
-	d := newDesk(t)
+	d := newFixture(t)
 	list := d.failed(t, 2500, "t")
 	due := d.publish(t, 1, "t", 0)[0]
 	texts := []string{due.String(), storage.ID(ids.New()).String()}
@@ -178,7 +178,7 @@ func TestIDs(t *testing.T) {
 
 func TestMatching(t *testing.T) {
 	t.Parallel()
-	d := newDesk(t)
+	d := newFixture(t)
 	d.failed(t, 1200, "a")
 	d.failed(t, 10, "b")
 	d.publish(t, 3, "a", time.Hour)
@@ -200,9 +200,9 @@ func TestMatching(t *testing.T) {
 	}
 }
 
-func TestWhatCannotBeMeantIsRefused(t *testing.T) {
+func TestInvalidRequestsAreRefused(t *testing.T) {
 	t.Parallel()
-	d := newDesk(t)
+	d := newFixture(t)
 	errOf := func(_ any, err error) error { return err }
 	for what, err := range map[string]error{
 		"everything":  errOf(d.DeleteMatching(t.Context(), operator.Filter{Box: operator.Published}, operator.Bulk{DryRun: true})),
@@ -220,7 +220,7 @@ func TestWhatCannotBeMeantIsRefused(t *testing.T) {
 	}
 }
 
-// meanwhile is a store in which messages change between a look and a change.
+// meanwhile is a store in which messages change between a read and a change.
 type meanwhile struct {
 	*memstore.Store
 
@@ -232,9 +232,9 @@ func (m *meanwhile) Change(ctx context.Context, a storage.Action, f storage.Filt
 	return m.Store.Change(ctx, a, f)
 }
 
-func TestAChangeMeanwhileIsNotOverwritten(t *testing.T) {
+func TestConcurrentChangeIsNotOverwritten(t *testing.T) {
 	t.Parallel()
-	d := newDesk(t)
+	d := newFixture(t)
 	list := d.failed(t, 3, "t")
 	store := &meanwhile{Store: d.store, before: func() {
 		r, err := d.Requeue(t.Context(), operator.Published, list[1].String())
@@ -250,7 +250,7 @@ func TestAChangeMeanwhileIsNotOverwritten(t *testing.T) {
 
 func TestErrorsOfTheDatabaseComeThrough(t *testing.T) {
 	t.Parallel()
-	d := newDesk(t)
+	d := newFixture(t)
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	errOf := func(_ any, err error) error { return err }
@@ -265,7 +265,7 @@ func TestErrorsOfTheDatabaseComeThrough(t *testing.T) {
 	}
 }
 
-func TestAStorageWithoutOperator(t *testing.T) {
+func TestStorageWithoutOperator(t *testing.T) {
 	t.Parallel()
 	if _, err := operator.New(nil, operator.Config{}); !errors.Is(err, operator.ErrUnsupported) {
 		t.Errorf("New(nil): %v", err)

@@ -20,7 +20,7 @@ type Pause struct {
 
 // PauseOptions are the options of Operator.Pause.
 type PauseOptions struct {
-	// Reason tells other operators why the group is paused.
+	// Reason explains to other operators why the group is paused.
 	Reason string
 	// Force accepts a group that has no running instance and no recent message, such as
 	// one that is about to be deployed.

@@ -13,7 +13,7 @@ import (
 
 func TestReadTakesTheLoggedID(t *testing.T) {
 	t.Parallel()
-	d := newDesk(t)
+	d := newFixture(t)
 	inbox, err := d.store.Join(t.Context(), storage.Instance{Box: storage.Inbox, Version: "v1", Lease: time.Hour})
 	must(t, err)
 	receive := func(group, id string) {
@@ -38,7 +38,7 @@ func TestReadTakesTheLoggedID(t *testing.T) {
 // A storage that predates a filter field would ignore it, and a delete would take too much.
 func TestOlderStoragesRefuseNewFilters(t *testing.T) {
 	t.Parallel()
-	d := newDesk(t)
+	d := newFixture(t)
 	d.failed(t, 2, "a")
 	op, err := operator.New(struct {
 		storage.Storage

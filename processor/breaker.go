@@ -69,7 +69,7 @@ func (b *breaker) trip(ctx context.Context, err error) bool {
 	return true
 }
 
-// sent tells that the broker took a message: the next outage starts with the
+// sent records that the broker took a message: the next outage starts with the
 // shortest wait again.
 func (b *breaker) sent() {
 	b.mu.Lock()
@@ -134,10 +134,10 @@ func (d *Dispatcher) BrokerError() error { return d.breaker.cause() }
 
 // onBrokerDown releases the lease after an outage as long as the lease, so that an
 // instance that can reach the broker takes over.
-func (d *Dispatcher) onBrokerDown(away time.Duration) {
-	if away >= d.renewer.Lease() && d.executor.InFlight.Len() == 0 {
-		for _, k := range d.renewers() {
-			k.Rest()
+func (d *Dispatcher) onBrokerDown(outage time.Duration) {
+	if outage >= d.renewer.Lease() && d.executor.InFlight.Len() == 0 {
+		for _, renewer := range d.renewers() {
+			renewer.Rest()
 		}
 	}
 }
@@ -149,8 +149,8 @@ func (d *Dispatcher) renewers() []*engine.Renewer {
 
 func (d *Dispatcher) onBrokerBack(ctx context.Context) {
 	d.cfg.Trace.breaker(ctx, d.cfg.Log, nil)
-	for _, k := range d.renewers() {
-		k.Resume()
+	for _, renewer := range d.renewers() {
+		renewer.Resume()
 	}
 	d.retry.Kick()
 	d.order.Kick()

@@ -24,7 +24,7 @@ type Collector struct {
 	Version   string
 	Also      []string         // other versions whose rows this bus works on; may be empty
 	Interval  time.Duration    // between rounds
-	BatchSize int              // most rows deleted at once
+	BatchSize int              // maximum number of rows deleted at once
 	Trace     *Trace           // may be nil
 	Progress  *engine.Progress // may be nil
 }

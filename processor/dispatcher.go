@@ -101,8 +101,8 @@ func NewDispatcher(cfg DispatcherConfig, renewer *engine.Renewer, poll time.Dura
 	}
 	d.executor = engine.NewExecutor(dc)
 	renewer.Pulse().Many = senders
-	for _, k := range d.renewers() {
-		k.Ask([]storage.Lane{{}}, nil)
+	for _, r := range d.renewers() {
+		r.Ask([]storage.Lane{{}}, nil)
 	}
 	d.retry = NewNeedRetry(NeedRetryConfig{
 		Keeper: renewer, Hand: &d.executor.InFlight, Taker: d, Log: cfg.Log,
@@ -180,7 +180,7 @@ func (d *Dispatcher) wants(rec *storage.Record) bool {
 }
 
 // Admit implements Taker.
-func (d *Dispatcher) Admit(t *engine.Lease, recs []*storage.Record) {
+func (d *Dispatcher) Admit(lease *engine.Lease, recs []*storage.Record) {
 	d.mu.Lock()
 	for _, rec := range recs {
 		d.bytes.Add(engine.Size(rec))
@@ -190,7 +190,7 @@ func (d *Dispatcher) Admit(t *engine.Lease, recs []*storage.Record) {
 		}
 	}
 	d.mu.Unlock()
-	d.queue.Together(func() { d.executor.Admit(t, false, recs...) })
+	d.queue.Together(func() { d.executor.Admit(lease, false, recs...) })
 }
 
 func (d *Dispatcher) onFreed(rs []*engine.Row) {

@@ -34,10 +34,10 @@ var (
 )
 
 // Flush implements cap.Bus.Flush. If ctx has no deadline, it gives up after
-// patience without a confirmed send.
-func (d *Dispatcher) Flush(ctx context.Context, patience time.Duration) error {
+// idleTimeout without a confirmed send.
+func (d *Dispatcher) Flush(ctx context.Context, idleTimeout time.Duration) error {
 	_, bounded := ctx.Deadline()
-	err := d.flush(ctx, pollTimeout, func(idle time.Duration, _ error) bool { return !bounded && idle >= patience })
+	err := d.flush(ctx, pollTimeout, func(idle time.Duration, _ error) bool { return !bounded && idle >= idleTimeout })
 	return errors.Join(err, d.unsent.report())
 }
 
@@ -120,44 +120,44 @@ func (d *Dispatcher) flush(ctx context.Context, timeout time.Duration, giveUp fu
 // is this instance's or has no live owner. The table is asked, because the end of
 // an application's transaction is not always visible to the process.
 func (d *Dispatcher) pending(ctx context.Context, before time.Time) (bool, error) {
-	t := d.renewer.Current()
-	if t == nil {
+	lease := d.renewer.Current()
+	if lease == nil {
 		return false, errNoLease
 	}
 	age := time.Since(before) - clockGrain
 	waits := func(rec *storage.Record) bool { return !rec.Final && rec.Age >= age }
 	// Rows published before Start or under an earlier lease have no live owner. They
 	// are checked first, because a concurrent poll can make them this instance's.
-	taken, err := t.TakeOver(ctx, storage.Query{Lanes: []storage.Lane{{Limit: 1}}, Locked: d.cfg.Locked})
+	taken, err := lease.TakeOver(ctx, storage.Query{Lanes: []storage.Lane{{Limit: 1}}, Locked: d.cfg.Locked})
 	if trace := d.retry.cfg.TakenOver; trace != nil && len(taken) > 0 {
 		trace(ctx, taken)
 	}
 	if err != nil || len(taken) > 0 && taken[0].Age >= age {
 		return err == nil, err
 	}
-	for lane := (storage.Lane{Limit: flushPage}); ; {
-		recs, _, err := t.Due(ctx, storage.Query{Lanes: []storage.Lane{lane}, MaxBytes: engine.MaxPollBytes})
+	for queue := (storage.Lane{Limit: flushPage}); ; {
+		recs, _, err := lease.Due(ctx, storage.Query{Lanes: []storage.Lane{queue}, MaxBytes: engine.MaxPollBytes})
 		if err != nil || slices.ContainsFunc(recs, waits) {
 			return err == nil, err
 		}
-		if len(recs) < lane.Limit && !d.retry.cut(recs) {
-			return d.pendingKeys(ctx, t, waits)
+		if len(recs) < queue.Limit && !d.retry.cut(recs) {
+			return d.pendingKeys(ctx, lease, waits)
 		}
-		lane.After, lane.Limit = recs[len(recs)-1].Position, max(flushPage, d.cfg.BatchSize)
+		queue.After, queue.Limit = recs[len(recs)-1].Position, max(flushPage, d.cfg.BatchSize)
 	}
 }
 
 // pendingKeys is pending for rows with a key. If the only ones left wait behind a
 // retry, the error is errKeyBlocked.
-func (d *Dispatcher) pendingKeys(ctx context.Context, t *engine.Lease, waits func(*storage.Record) bool) (pending bool, blocked error) {
+func (d *Dispatcher) pendingKeys(ctx context.Context, lease *engine.Lease, waits func(*storage.Record) bool) (pending bool, blocked error) {
 	published := d.unsent.byKey()
 	for q := (storage.HeadQuery{Limit: d.cfg.BatchSize}); ; {
-		heads, err := t.Heads(ctx, q)
+		heads, err := lease.Heads(ctx, q)
 		if err != nil {
 			return false, err
 		}
 		for _, h := range heads {
-			waiting, err := keyWaits(ctx, t, h, published[h.Key], waits)
+			waiting, err := keyWaits(ctx, lease, h, published[h.Key], waits)
 			switch {
 			case err != nil || waiting && h.DueIn <= 0:
 				return err == nil, err
@@ -174,15 +174,15 @@ func (d *Dispatcher) pendingKeys(ctx context.Context, t *engine.Lease, waits fun
 
 // keyWaits reports whether a flush must wait for the key whose first row is h.
 // published are rows of the key that this process has written and not yet sent.
-func keyWaits(ctx context.Context, t *engine.Lease, h storage.Head, published []storage.ID, waits func(*storage.Record) bool) (bool, error) {
+func keyWaits(ctx context.Context, lease *engine.Lease, h storage.Head, published []storage.ID, waits func(*storage.Record) bool) (bool, error) {
 	if len(published) == 0 {
-		return h.DueIn <= 0 && (h.Owner == t.Number() || !h.Living), nil
+		return h.DueIn <= 0 && (h.Owner == lease.Number() || !h.Living), nil
 	}
-	if h.Owner == t.Number() && !slices.Contains(published, h.ID) || !h.Living {
+	if h.Owner == lease.Number() && !slices.Contains(published, h.ID) || !h.Living {
 		return true, nil
 	}
 	for ids := range slices.Chunk(published, flushPage) {
-		recs, _, err := t.Due(ctx, storage.Query{IDs: ids})
+		recs, _, err := lease.Due(ctx, storage.Query{IDs: ids})
 		if err != nil || slices.ContainsFunc(recs, waits) {
 			return err == nil, err
 		}

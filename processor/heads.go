@@ -12,27 +12,27 @@ import (
 
 // pollRequested polls the requested keys that are due, and reduces the queues' limits
 // by what it takes.
-func (o *Order) pollRequested(ctx context.Context, t *engine.Lease, lanes []KeyLane) error {
-	for i := range lanes {
-		l := &lanes[i]
+func (o *Order) pollRequested(ctx context.Context, lease *engine.Lease, queues []KeyLane) error {
+	for i := range queues {
+		l := &queues[i]
 		key := queueKey{l.Group, l.Subscriber}
 		o.mu.Lock()
 		var list []*request
-		if s := o.lanes[key]; s != nil {
+		if s := o.queues[key]; s != nil {
 			list = s.requests.due(time.Now(), pageFor(l.Limit, o.cfg.BatchSize))
 		}
 		o.mu.Unlock()
 		if len(list) == 0 {
 			continue
 		}
-		if list = o.admitReadAhead(t, l, list); len(list) == 0 {
+		if list = o.admitReadAhead(lease, l, list); len(list) == 0 {
 			continue
 		}
 		q := storage.HeadQuery{Group: l.Group, Subscriber: l.Subscriber, Depth: min(readAheadDepth, min(l.Limit, o.cfg.BatchSize)/len(list))}
 		for _, a := range list {
 			q.Keys = append(q.Keys, a.key)
 		}
-		found, err := o.poll(ctx, t, l, q, untried(list))
+		found, err := o.poll(ctx, lease, l, q, untried(list))
 		o.requestAgain(key, list, found, err)
 		if err != nil {
 			return err
@@ -54,11 +54,11 @@ func untried(list []*request) map[string]bool {
 }
 
 // requestAgain reschedules the keys that need another poll.
-func (o *Order) requestAgain(lane queueKey, list []*request, found map[string]finding, err error) {
+func (o *Order) requestAgain(queue queueKey, list []*request, found map[string]finding, err error) {
 	now := time.Now()
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	s := o.state(lane)
+	s := o.state(queue)
 	for _, a := range list {
 		if _, busy := s.busy[a.key]; busy {
 			continue // asked again when its row is final
@@ -68,7 +68,7 @@ func (o *Order) requestAgain(lane queueKey, list []*request, found map[string]fi
 		switch {
 		case err != nil || f.what == noCapacity:
 		case !some && a.missing:
-			next, again = a.again(now, 0, a.most)
+			next, again = a.again(now, 0, a.maxWait)
 		case f.what == foreign:
 			next, again = a.again(now, foreignFirst, foreignLast)
 		case f.what == notYet:
@@ -84,11 +84,11 @@ func (o *Order) requestAgain(lane queueKey, list []*request, found map[string]fi
 
 // scannable returns the queues in which a scan can continue now. It is called before
 // requested keys use up the capacity, so that they cannot starve the other keys.
-func (o *Order) scannable(lanes []KeyLane) (open []*KeyLane) {
-	for i, l := range lanes {
+func (o *Order) scannable(queues []KeyLane) (open []*KeyLane) {
+	for i, l := range queues {
 		key := queueKey{l.Group, l.Subscriber}
 		if _, some := o.cursors[key]; some && l.Limit > 0 {
-			open = append(open, &lanes[i])
+			open = append(open, &queues[i])
 		}
 	}
 	return open
@@ -96,14 +96,14 @@ func (o *Order) scannable(lanes []KeyLane) (open []*KeyLane) {
 
 // scan reads a page of each queue. It ends when no queue can continue; one without
 // capacity keeps its cursor and does not delay the next scan of the others.
-func (o *Order) scan(ctx context.Context, t *engine.Lease, lanes []*KeyLane) error {
+func (o *Order) scan(ctx context.Context, lease *engine.Lease, queues []*KeyLane) error {
 	begun, more := time.Now(), false
-	for _, l := range lanes {
+	for _, l := range queues {
 		key := queueKey{l.Group, l.Subscriber}
 		if l.Limit <= 0 && o.crowded(key) {
 			continue
 		}
-		found, err := o.poll(ctx, t, l, storage.HeadQuery{Group: l.Group, Subscriber: l.Subscriber, After: o.cursors[key], Limit: o.cfg.BatchSize}, nil)
+		found, err := o.poll(ctx, lease, l, storage.HeadQuery{Group: l.Group, Subscriber: l.Subscriber, After: o.cursors[key], Limit: o.cfg.BatchSize}, nil)
 		if err != nil {
 			return err
 		}
@@ -117,19 +117,19 @@ func (o *Order) scan(ctx context.Context, t *engine.Lease, lanes []*KeyLane) err
 }
 
 // crowded reports whether a queue has too many requests to add a page of keys.
-func (o *Order) crowded(lane queueKey) bool {
+func (o *Order) crowded(queue queueKey) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	return len(o.state(lane).requests.order) > maxRequests
+	return len(o.state(queue).requests.order) > maxRequests
 }
 
 // proceed requests the keys of a page that could not start, moves the queue's cursor
 // past them, and reports whether another page follows.
-func (o *Order) proceed(lane queueKey, found map[string]finding) (more bool) {
-	last, now := o.cursors[lane], time.Now()
+func (o *Order) proceed(queue queueKey, found map[string]finding) (more bool) {
+	last, now := o.cursors[queue], time.Now()
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	s := o.state(lane)
+	s := o.state(queue)
 	for key, f := range found {
 		last = max(last, key)
 		switch f.what {
@@ -140,10 +140,10 @@ func (o *Order) proceed(lane queueKey, found map[string]finding) (more bool) {
 		}
 	}
 	if len(found) < o.cfg.BatchSize {
-		delete(o.cursors, lane)
+		delete(o.cursors, queue)
 		return false
 	}
-	o.cursors[lane] = last
+	o.cursors[queue] = last
 	return true
 }
 
@@ -164,27 +164,27 @@ const (
 
 // poll reads heads and takes the due ones that are this instance's or have no live
 // owner.
-func (o *Order) poll(ctx context.Context, t *engine.Lease, l *KeyLane, q storage.HeadQuery, untried map[string]bool) (map[string]finding, error) {
-	ctx, cancel := pollContext(ctx, t)
+func (o *Order) poll(ctx context.Context, lease *engine.Lease, l *KeyLane, q storage.HeadQuery, untried map[string]bool) (map[string]finding, error) {
+	ctx, cancel := pollContext(ctx, lease)
 	defer cancel()
 	poll := o.cfg.Hand.Begin()
 	var recs []*storage.Record
 	var before map[storage.ID]storage.ID
 	defer func() { o.ahead.keep(poll, recs, before) }()
-	heads, err := t.Heads(ctx, q)
+	heads, err := lease.Heads(ctx, q)
 	if err != nil {
 		return nil, err
 	}
 	inRequestOrder(heads, q.Keys)
-	found, own, orphans := o.sort(t.Number(), l, firstOfEachKey(heads))
-	before = successors(heads, own, t.Number(), o.cfg.MaxBytes-o.ahead.bytes)
+	found, own, orphans := o.sort(lease.Number(), l, firstOfEachKey(heads))
+	before = successors(heads, own, lease.Number(), o.cfg.MaxBytes-o.ahead.bytes)
 	if len(own) > 0 {
-		if recs, _, err = t.Due(ctx, storage.Query{IDs: slices.AppendSeq(own, maps.Keys(before))}); err != nil {
+		if recs, _, err = lease.Due(ctx, storage.Query{IDs: slices.AppendSeq(own, maps.Keys(before))}); err != nil {
 			return nil, err
 		}
 	}
 	if len(orphans) > 0 {
-		more, err := t.TakeOver(ctx, storage.Query{IDs: orphans}) // no lock: by id, rows are taken by whoever comes first
+		more, err := lease.TakeOver(ctx, storage.Query{IDs: orphans}) // no lock: by id, the first instance takes the rows
 		if err != nil {
 			return nil, err
 		}
@@ -204,7 +204,7 @@ func (o *Order) poll(ctx context.Context, t *engine.Lease, l *KeyLane, q storage
 	}
 	o.mu.Unlock()
 	l.Limit -= len(admitted)
-	o.cfg.Taker.Admit(t, admitted)
+	o.cfg.Taker.Admit(lease, admitted)
 	return found, nil
 }
 

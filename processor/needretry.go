@@ -21,7 +21,7 @@ type Taker interface {
 	// Room returns the queues that can take rows now, each with its Limit.
 	Room() []storage.Lane
 	// Admit starts rows that are already in the in-flight set. It does not block.
-	Admit(t *engine.Lease, recs []*storage.Record)
+	Admit(lease *engine.Lease, recs []*storage.Record)
 	// Freed is signalled when capacity has appeared.
 	Freed() <-chan struct{}
 }
@@ -35,13 +35,13 @@ type NeedRetryConfig struct {
 	Taker        Taker
 	Log          *ratelog.Logger
 	PollInterval time.Duration
-	BatchSize    int // most rows of a queue read at once
-	MaxBytes     int // most bytes of headers and bodies read at once
-	// TakenOver is told of rows that were taken over; may be nil.
+	BatchSize    int // maximum number of rows of a queue read at once
+	MaxBytes     int // maximum bytes of headers and bodies read at once
+	// TakenOver is called with rows that were taken over; may be nil.
 	TakenOver func(ctx context.Context, recs []*storage.Record)
 	// Locked polls for unowned rows only while holding the storage's lock.
 	Locked bool
-	// Behind is told after a takeover whether a queue may have more such rows; may be nil.
+	// Behind is called after a takeover with whether a queue may have more such rows; may be nil.
 	Behind func(group, subscriber string, behind bool)
 }
 
@@ -57,7 +57,7 @@ type NeedRetry struct {
 
 	// Used only by Run.
 	lease    *engine.Lease
-	lanes    map[queueKey]*queueState
+	queues   map[queueKey]*queueState
 	start    time.Time         // when the next scan from the start is due
 	took     time.Duration     // of the last scan from the start
 	earliest time.Time         // the next scan does not begin before then
@@ -81,11 +81,11 @@ func keyOf(l storage.Lane) queueKey { return queueKey{l.Group, l.Subscriber} }
 func keyOfRow(rec *storage.Record) queueKey { return queueKey{rec.Group, rec.Subscriber} }
 
 type queueState struct {
-	after  storage.Position
-	read   bool // the last poll has read all that was due
-	owed   owed
-	rescan bool // it has missed a scan from the start
-	turn   int  // alternates an odd slot between owned and unowned rows
+	after        storage.Position
+	read         bool // the last poll has read all that was due
+	callbackScan callbackScan
+	rescan       bool // it has missed a scan from the start
+	turn         int  // alternates an odd slot between owned and unowned rows
 }
 
 // NewNeedRetry returns a NeedRetry that is idle until Run.
@@ -106,7 +106,7 @@ func (n *NeedRetry) Kick() {
 	signal(n.wake)
 }
 
-// Expect tells that a row will be due in d, so that it is found in time. It
+// Expect announces that a row will be due in d, so that it is found in time. It
 // does not block.
 func (n *NeedRetry) Expect(d time.Duration) {
 	if n.expectAt(time.Now().Add(d)) {
@@ -150,9 +150,9 @@ func (n *NeedRetry) Run(ctx context.Context) {
 }
 
 // round polls the queues that have capacity and returns how long to wait.
-func (n *NeedRetry) round(ctx context.Context, t *engine.Lease) time.Duration {
-	if n.lease != t {
-		n.lease, n.lanes, n.start, n.quiet = t, map[queueKey]*queueState{}, time.Time{}, false
+func (n *NeedRetry) round(ctx context.Context, lease *engine.Lease) time.Duration {
+	if n.lease != lease {
+		n.lease, n.queues, n.start, n.quiet = lease, map[queueKey]*queueState{}, time.Time{}, false
 	}
 	if rest := time.Until(n.rest); rest > 0 {
 		return rest
@@ -165,10 +165,10 @@ func (n *NeedRetry) round(ctx context.Context, t *engine.Lease) time.Duration {
 	fromStart := n.fromStart(begun)
 	stage := n.cfg.Keeper.Stage("polling")
 	stage.Begin()
-	err := n.poll(ctx, t, capacity, fromStart)
+	err := n.poll(ctx, lease, capacity, fromStart)
 	stage.End(err, n.backoff.Max)
 	switch {
-	case ctx.Err() != nil || t.Over():
+	case ctx.Err() != nil || lease.Over():
 		return n.cfg.PollInterval
 	case err != nil:
 		n.cfg.Log.Warn(ctx, "polling for due messages failed; retrying", "", slog.Any("err", err))
@@ -186,14 +186,14 @@ func (n *NeedRetry) round(ctx context.Context, t *engine.Lease) time.Duration {
 }
 
 // poll fetches rows up to the capacity.
-func (n *NeedRetry) poll(ctx context.Context, t *engine.Lease, capacity []storage.Lane, fromStart bool) error {
+func (n *NeedRetry) poll(ctx context.Context, lease *engine.Lease, capacity []storage.Lane, fromStart bool) error {
 	own, orphans := true, fromStart
 	if fromStart {
 		n.deferScan(capacity)
 	}
 	if fromStart && n.quiet {
 		var err error
-		if own, orphans, err = n.checkPending(ctx, t, capacity); err != nil {
+		if own, orphans, err = n.checkPending(ctx, lease, capacity); err != nil {
 			n.quiet = false
 			return err
 		}
@@ -201,13 +201,13 @@ func (n *NeedRetry) poll(ctx context.Context, t *engine.Lease, capacity []storag
 	n.quiet = n.quiet || fromStart
 	n.noteAnnounced()
 	if orphans {
-		for _, lane := range capacity {
-			n.unowned[keyOf(lane)] = true
+		for _, queue := range capacity {
+			n.unowned[keyOf(queue)] = true
 		}
 	}
-	err := n.takeUnowned(ctx, t, capacity, fromStart)
+	err := n.takeUnowned(ctx, lease, capacity, fromStart)
 	if own {
-		err = errors.Join(err, n.own(ctx, t, capacity, fromStart))
+		err = errors.Join(err, n.own(ctx, lease, capacity, fromStart))
 	}
 	return err
 }
@@ -215,13 +215,13 @@ func (n *NeedRetry) poll(ctx context.Context, t *engine.Lease, capacity []storag
 // deferScan makes the queues that have no capacity for a scan from the start catch up
 // on it when they have some.
 func (n *NeedRetry) deferScan(capacity []storage.Lane) {
-	for _, s := range n.lanes {
+	for _, s := range n.queues {
 		s.rescan = true
 	}
-	for _, lane := range capacity {
-		n.lane(keyOf(lane)).rescan = false
+	for _, queue := range capacity {
+		n.queue(keyOf(queue)).rescan = false
 	}
-	for key, s := range n.lanes {
+	for key, s := range n.queues {
 		if s.rescan {
 			n.unowned[key] = true
 		}
@@ -241,8 +241,8 @@ func (n *NeedRetry) fromStart(now time.Time) bool {
 
 // wait returns how long nothing is to be done.
 func (n *NeedRetry) wait(capacity []storage.Lane) time.Duration {
-	for _, lane := range capacity {
-		if !n.lane(keyOf(lane)).read || n.unowned[keyOf(lane)] {
+	for _, queue := range capacity {
+		if !n.queue(keyOf(queue)).read || n.unowned[keyOf(queue)] {
 			return 0
 		}
 	}
@@ -261,34 +261,34 @@ func (n *NeedRetry) wait(capacity []storage.Lane) time.Duration {
 
 // own reads this instance's due rows, of the queues that have capacity and that are
 // known, or suspected, to have some.
-func (n *NeedRetry) own(ctx context.Context, t *engine.Lease, capacity []storage.Lane, fromStart bool) error {
+func (n *NeedRetry) own(ctx context.Context, lease *engine.Lease, capacity []storage.Lane, fromStart bool) error {
 	was, timed := n.takeDue(fromStart)
 	if fromStart || timed {
 		n.unread()
 	}
 	begun := time.Now()
-	var lanes []storage.Lane
-	for _, lane := range capacity {
-		s := n.lane(keyOf(lane))
+	var queues []storage.Lane
+	for _, queue := range capacity {
+		s := n.queue(keyOf(queue))
 		after := s.after
 		if fromStart || s.rescan {
 			after, s.rescan = storage.Position{}, false
-			if !s.owed.passing(begun) {
+			if !s.callbackScan.passing(begun) {
 				*s = queueState{turn: s.turn}
 			}
 		}
-		if !s.read && lane.Limit > 0 {
-			lanes = append(lanes, storage.Lane{Group: lane.Group, Subscriber: lane.Subscriber, After: after, Limit: pageFor(lane.Limit, n.cfg.BatchSize)})
+		if !s.read && queue.Limit > 0 {
+			queues = append(queues, storage.Lane{Group: queue.Group, Subscriber: queue.Subscriber, After: after, Limit: pageFor(queue.Limit, n.cfg.BatchSize)})
 		}
 	}
-	if len(lanes) == 0 {
+	if len(queues) == 0 {
 		return nil
 	}
-	ctx, cancel := pollContext(ctx, t)
+	ctx, cancel := pollContext(ctx, lease)
 	defer cancel()
 	poll := n.cfg.Hand.Begin()
 	defer poll.End()
-	recs, next, err := t.Due(ctx, storage.Query{Lanes: lanes, MaxBytes: n.cfg.MaxBytes})
+	recs, next, err := lease.Due(ctx, storage.Query{Lanes: queues, MaxBytes: n.cfg.MaxBytes})
 	if err != nil {
 		n.expectAt(was)
 		return err
@@ -297,15 +297,15 @@ func (n *NeedRetry) own(ctx context.Context, t *engine.Lease, capacity []storage
 		n.expectAt(time.Now().Add(next))
 	}
 	n.quiet = n.quiet && len(recs) == 0
-	n.take(t, poll, lanes, capacity, recs, time.Since(begun))
+	n.take(lease, poll, queues, capacity, recs, time.Since(begun))
 	return nil
 }
 
 // take advances the cursors and admits new rows up to the capacity.
-func (n *NeedRetry) take(t *engine.Lease, poll *engine.Poll, lanes, capacity []storage.Lane, recs []*storage.Record, took time.Duration) {
+func (n *NeedRetry) take(lease *engine.Lease, poll *engine.Poll, queues, capacity []storage.Lane, recs []*storage.Record, took time.Duration) {
 	left := map[queueKey]int{}
-	for _, lane := range capacity {
-		left[keyOf(lane)] = lane.Limit
+	for _, queue := range capacity {
+		left[keyOf(queue)] = queue.Limit
 	}
 	read, final := map[queueKey]int{}, map[queueKey]int{}
 	var admitted []*storage.Record
@@ -318,7 +318,7 @@ func (n *NeedRetry) take(t *engine.Lease, poll *engine.Poll, lanes, capacity []s
 		if left[key] <= 0 {
 			continue // the cursor stays before it
 		}
-		n.lane(key).proceed(rec.Position)
+		n.queue(key).proceed(rec.Position)
 		if poll.Take(rec.ID) {
 			left[key]--
 			admitted = append(admitted, rec)
@@ -328,16 +328,16 @@ func (n *NeedRetry) take(t *engine.Lease, poll *engine.Poll, lanes, capacity []s
 		n.Kick()
 	}
 	cut := n.cut(recs)
-	for _, lane := range lanes {
-		key := keyOf(lane)
-		s := n.lanes[key]
-		s.read = !cut && left[key] > 0 && read[key] < lane.Limit
+	for _, queue := range queues {
+		key := keyOf(queue)
+		s := n.queues[key]
+		s.read = !cut && left[key] > 0 && read[key] < queue.Limit
 		if final[key] > 0 && final[key] == read[key] {
-			s.owed.spent += took
+			s.callbackScan.spent += took
 		}
-		s.owed.end(s.read)
+		s.callbackScan.end(s.read)
 	}
-	n.cfg.Taker.Admit(t, admitted)
+	n.cfg.Taker.Admit(lease, admitted)
 }
 
 // cut reports whether MaxBytes may have ended the reading.
@@ -349,11 +349,11 @@ func (n *NeedRetry) cut(recs []*storage.Record) bool {
 	return n.cfg.MaxBytes > 0 && bytes > n.cfg.MaxBytes
 }
 
-func (n *NeedRetry) lane(key queueKey) *queueState {
-	s := n.lanes[key]
+func (n *NeedRetry) queue(key queueKey) *queueState {
+	s := n.queues[key]
 	if s == nil {
 		s = &queueState{}
-		n.lanes[key] = s
+		n.queues[key] = s
 	}
 	return s
 }
@@ -389,12 +389,12 @@ func (n *NeedRetry) takeDue(fromStart bool) (was time.Time, timed bool) {
 
 // checkPending asks whether a full scan would find owned or unowned rows, and learns
 // the next due time.
-func (n *NeedRetry) checkPending(ctx context.Context, t *engine.Lease, capacity []storage.Lane) (own, orphans bool, err error) {
-	ctx, cancel := pollContext(ctx, t)
+func (n *NeedRetry) checkPending(ctx context.Context, lease *engine.Lease, capacity []storage.Lane) (own, orphans bool, err error) {
+	ctx, cancel := pollContext(ctx, lease)
 	defer cancel()
 	was, _ := n.takeDue(true)
 	// The result must last until the next check, which may be late on a busy machine.
-	g, ok, err := t.Glance(ctx, capacity, n.cfg.Locked, 2*n.cfg.PollInterval)
+	g, ok, err := lease.Glance(ctx, capacity, n.cfg.Locked, 2*n.cfg.PollInterval)
 	if err != nil || !ok || g.Next == 0 {
 		n.expectAt(was)
 		return true, !ok || g.Orphans, err
@@ -403,34 +403,34 @@ func (n *NeedRetry) checkPending(ctx context.Context, t *engine.Lease, capacity 
 		n.expectAt(time.Now().Add(g.Next))
 	}
 	n.unread()
-	for _, lane := range capacity {
-		*n.lane(keyOf(lane)) = queueState{read: true}
+	for _, queue := range capacity {
+		*n.queue(keyOf(queue)) = queueState{read: true}
 	}
 	return false, g.Orphans, nil
 }
 
 // unread forgets what is read; queues without capacity are read when they have some.
 func (n *NeedRetry) unread() {
-	for _, s := range n.lanes {
+	for _, s := range n.queues {
 		s.read = false
 	}
 }
 
-// owed limits the cost of scanning past rows that only wait for their failure
+// callbackScan limits the cost of scanning past rows that only wait for their failure
 // callback. They sort first, and pile up when callbacks are slow. A scan that meets
 // them restarts only after it has finished and nine times its duration has passed;
 // until then each round reads one page from the start and resumes at the cursor.
-type owed struct {
+type callbackScan struct {
 	spent time.Duration // on polls that found nothing else, since the start
 	rest  time.Time     // when the next scan may begin
 }
 
-func (o *owed) passing(now time.Time) bool { return o.spent > 0 || now.Before(o.rest) }
+func (o *callbackScan) passing(now time.Time) bool { return o.spent > 0 || now.Before(o.rest) }
 
-// end is told whether the scan has come to its end.
-func (o *owed) end(read bool) {
+// end finishes a scan; read is true if it reached the end of the queue.
+func (o *callbackScan) end(read bool) {
 	if read && o.spent > 0 {
-		*o = owed{rest: later(o.rest, time.Now().Add(9*o.spent))}
+		*o = callbackScan{rest: later(o.rest, time.Now().Add(9*o.spent))}
 	}
 }
 

@@ -40,7 +40,7 @@ type KeyTaker interface {
 	// KeyRoom returns all queues with their capacity, or none while the taker is paused.
 	KeyRoom() []KeyLane
 	// Admit starts rows that are already in the in-flight set. It does not block.
-	Admit(t *engine.Lease, recs []*storage.Record)
+	Admit(lease *engine.Lease, recs []*storage.Record)
 	// KeysFreed is signalled when capacity has appeared.
 	KeysFreed() <-chan struct{}
 }
@@ -54,8 +54,8 @@ type OrderConfig struct {
 	Taker        KeyTaker
 	Log          *ratelog.Logger
 	PollInterval time.Duration
-	BatchSize    int // most keys in one query
-	MaxBytes     int // most bytes of headers and bodies read at once
+	BatchSize    int // maximum number of keys in one query
+	MaxBytes     int // maximum bytes of headers and bodies read at once
 }
 
 // Order polls one table for rows with a key. It admits a row only as the first
@@ -85,7 +85,7 @@ type Order struct {
 	backoff  backoff.Backoff
 
 	mu     sync.Mutex
-	lanes  map[queueKey]*keyState
+	queues map[queueKey]*keyState
 	kicked bool
 }
 
@@ -100,7 +100,7 @@ type keyState struct {
 // Deprecated: This is internal wiring. Use cap.New.
 func NewOrder(cfg OrderConfig) *Order {
 	o := &Order{
-		cfg: cfg, wake: make(chan struct{}, 1), lanes: map[queueKey]*keyState{}, cursors: map[queueKey]string{},
+		cfg: cfg, wake: make(chan struct{}, 1), queues: map[queueKey]*keyState{}, cursors: map[queueKey]string{},
 		ahead:   readAhead{next: map[storage.ID]aheadRow{}},
 		backoff: backoff.Backoff{Min: 200 * time.Millisecond, Max: 2 * time.Second},
 	}
@@ -115,18 +115,18 @@ func (o *Order) Ask(group, subscriber string, keys ...string) {
 
 func requestNow() request {
 	now := time.Now()
-	return request{at: now, wait: foreignFirst, most: foreignLast, ends: now.Add(foreignFor)}
+	return request{at: now, wait: foreignFirst, maxWait: foreignLast, ends: now.Add(foreignFor)}
 }
 
 // expect requests polls of outbox keys whose rows may appear within long.
-func (o *Order) expect(keys []string, first, most, long time.Duration) {
+func (o *Order) expect(keys []string, first, maxWait, long time.Duration) {
 	now := time.Now()
-	o.request(queueKey{}, request{at: now, missing: true, wait: first, most: most, ends: now.Add(long)}, keys...)
+	o.request(queueKey{}, request{at: now, missing: true, wait: first, maxWait: maxWait, ends: now.Add(long)}, keys...)
 }
 
-func (o *Order) request(lane queueKey, a request, keys ...string) {
+func (o *Order) request(queue queueKey, a request, keys ...string) {
 	o.mu.Lock()
-	s := o.state(lane)
+	s := o.state(queue)
 	for _, a.key = range keys {
 		if !s.requests.put(a) {
 			o.kicked = true
@@ -176,11 +176,11 @@ func (o *Order) free(r *engine.Row) bool {
 }
 
 // state returns that of a queue; o.mu is held.
-func (o *Order) state(lane queueKey) *keyState {
-	s := o.lanes[lane]
+func (o *Order) state(queue queueKey) *keyState {
+	s := o.queues[queue]
 	if s == nil {
 		s = &keyState{busy: map[string]storage.ID{}}
-		o.lanes[lane] = s
+		o.queues[queue] = s
 	}
 	return s
 }
@@ -193,9 +193,9 @@ func (o *Order) Run(ctx context.Context) {
 
 // round polls the requested keys and one page of a running scan, and returns how long
 // to wait.
-func (o *Order) round(ctx context.Context, t *engine.Lease) time.Duration {
-	if o.lease != t {
-		o.lease, o.start, o.earliest = t, time.Time{}, time.Time{}
+func (o *Order) round(ctx context.Context, lease *engine.Lease) time.Duration {
+	if o.lease != lease {
+		o.lease, o.start, o.earliest = lease, time.Time{}, time.Time{}
 		o.scanning = false
 		clear(o.cursors)
 		o.ahead.clear()
@@ -204,21 +204,21 @@ func (o *Order) round(ctx context.Context, t *engine.Lease) time.Duration {
 	if rest := time.Until(o.rest); rest > 0 {
 		return rest
 	}
-	lanes := o.cfg.Taker.KeyRoom()
-	if len(lanes) == 0 {
+	queues := o.cfg.Taker.KeyRoom()
+	if len(queues) == 0 {
 		return o.cfg.PollInterval
 	}
-	o.begin(lanes)
+	o.begin(queues)
 	stage := o.cfg.Keeper.Stage("polling for ordered messages in")
 	stage.Begin()
-	open := o.scannable(lanes)
-	err := o.pollRequested(ctx, t, lanes)
+	open := o.scannable(queues)
+	err := o.pollRequested(ctx, lease, queues)
 	if err == nil {
-		err = o.scan(ctx, t, open)
+		err = o.scan(ctx, lease, open)
 	}
 	stage.End(err, o.backoff.Max)
 	switch {
-	case ctx.Err() != nil || t.Over():
+	case ctx.Err() != nil || lease.Over():
 		return o.cfg.PollInterval
 	case err != nil:
 		o.cfg.Log.Warn(ctx, "polling for messages with a key failed; retrying", "", slog.Any("err", err))
@@ -226,11 +226,11 @@ func (o *Order) round(ctx context.Context, t *engine.Lease) time.Duration {
 		return time.Until(o.rest)
 	}
 	o.backoff.Reset()
-	return o.wait(lanes)
+	return o.wait(queues)
 }
 
 // begin begins a scan when it is time.
-func (o *Order) begin(lanes []KeyLane) {
+func (o *Order) begin(queues []KeyLane) {
 	o.mu.Lock()
 	if o.must = o.must || o.kicked; o.kicked && o.start.After(o.earliest) {
 		o.start = o.earliest
@@ -241,13 +241,13 @@ func (o *Order) begin(lanes []KeyLane) {
 	if o.scanning || now.Before(o.start) {
 		return
 	}
-	if until, none := o.nothing(lanes); none && !o.must {
+	if until, none := o.nothing(queues); none && !o.must {
 		o.start = until // there is a newer pending-work check by then, or a scan
 		return
 	}
 	o.must, o.scanning = false, true
 	o.begun, o.spent = now, 0
-	for _, l := range lanes {
+	for _, l := range queues {
 		key := queueKey{l.Group, l.Subscriber}
 		if _, open := o.cursors[key]; !open && (!l.Rare || o.rounds%rarely == 0) {
 			o.cursors[key] = ""
@@ -258,11 +258,11 @@ func (o *Order) begin(lanes []KeyLane) {
 
 // nothing reports that a pending-work check has just seen no keys.
 func (o *Order) nothing(capacity []KeyLane) (until time.Time, ok bool) {
-	lanes := make([]storage.Lane, len(capacity))
+	queues := make([]storage.Lane, len(capacity))
 	for i, l := range capacity {
-		lanes[i] = storage.Lane{Group: l.Group, Subscriber: l.Subscriber}
+		queues[i] = storage.Lane{Group: l.Group, Subscriber: l.Subscriber}
 	}
-	return o.lease.NoKeys(lanes)
+	return o.lease.NoKeys(queues)
 }
 
 // end ends a scan and schedules the next.
@@ -273,16 +273,16 @@ func (o *Order) end() {
 }
 
 // wait returns how long nothing is to be done.
-func (o *Order) wait(lanes []KeyLane) time.Duration {
+func (o *Order) wait(queues []KeyLane) time.Duration {
 	next := o.start
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	for _, l := range lanes {
+	for _, l := range queues {
 		key := queueKey{l.Group, l.Subscriber}
 		if _, some := o.cursors[key]; some && l.Limit > 0 {
 			return 0
 		}
-		if s := o.lanes[key]; l.Limit > 0 && s != nil && len(s.requests.order) > 0 && s.requests.order[0].at.Before(next) {
+		if s := o.queues[key]; l.Limit > 0 && s != nil && len(s.requests.order) > 0 && s.requests.order[0].at.Before(next) {
 			next = s.requests.order[0].at
 		}
 	}
@@ -295,9 +295,9 @@ type request struct {
 	at  time.Time // not before
 	// The poll repeats with a backoff until ends, while another instance owns the head or,
 	// if missing is set, while there is none.
-	missing    bool
-	wait, most time.Duration
-	ends       time.Time
+	missing       bool
+	wait, maxWait time.Duration
+	ends          time.Time
 	// next means that the previous row has just completed, so the head is untried.
 	next      bool
 	succeeded storage.ID // the previous row, if its success is stored
@@ -317,7 +317,7 @@ func (s *requests) put(a request) bool { return s.putWithin(a, maxRequests) }
 func (s *requests) putWithin(a request, limit int) bool {
 	if was := s.byKey[a.key]; was != nil {
 		if a.ends.After(was.ends) {
-			was.ends, was.wait, was.most = a.ends, a.wait, a.most
+			was.ends, was.wait, was.maxWait = a.ends, a.wait, a.maxWait
 		}
 		was.missing, was.next = was.missing || a.missing, was.next || a.next
 		was.succeeded = cmp.Or(a.succeeded, was.succeeded)
@@ -350,14 +350,14 @@ func (s *requests) due(now time.Time, n int) []*request {
 }
 
 // again returns the next request of the backoff, unless it has ended.
-func (a *request) again(now time.Time, least, most time.Duration) (request, bool) {
+func (a *request) again(now time.Time, least, maxWait time.Duration) (request, bool) {
 	if now.After(a.ends) {
 		return request{}, false
 	}
 	b := *a
 	b.next = false
-	b.at = now.Add(min(max(a.wait, least), most))
-	b.wait = min(2*a.wait, a.most)
+	b.at = now.Add(min(max(a.wait, least), maxWait))
+	b.wait = min(2*a.wait, a.maxWait)
 	return b, true
 }
 

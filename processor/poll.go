@@ -12,9 +12,9 @@ import (
 const pollTimeout = 10 * time.Second
 
 // pollContext is the context of one reading under a lease.
-func pollContext(ctx context.Context, t *engine.Lease) (context.Context, context.CancelFunc) {
+func pollContext(ctx context.Context, lease *engine.Lease) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
-	stop := context.AfterFunc(t.Context(), cancel)
+	stop := context.AfterFunc(lease.Context(), cancel)
 	return ctx, func() {
 		stop()
 		cancel()
@@ -23,11 +23,11 @@ func pollContext(ctx context.Context, t *engine.Lease) (context.Context, context
 
 // pollLoop calls round under each lease until ctx ends. It waits for as long as
 // round returns, or until capacity is freed or it is woken.
-func pollLoop(ctx context.Context, k *engine.Renewer, freed, wake <-chan struct{}, round func(context.Context, *engine.Lease) time.Duration) {
+func pollLoop(ctx context.Context, renewer *engine.Renewer, freed, wake <-chan struct{}, round func(context.Context, *engine.Lease) time.Duration) {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	for {
-		t, err := k.Wait(ctx)
+		t, err := renewer.Wait(ctx)
 		if err != nil {
 			return
 		}

@@ -98,7 +98,7 @@ func (a *readAhead) clear() { a.expire(time.Now().Add(readAheadFor)) }
 
 // admitReadAhead starts the requested keys whose next row is in memory, and returns the
 // requests that need a poll.
-func (o *Order) admitReadAhead(t *engine.Lease, l *KeyLane, list []*request) (rest []*request) {
+func (o *Order) admitReadAhead(lease *engine.Lease, l *KeyLane, list []*request) (rest []*request) {
 	var admitted []*storage.Record
 	o.mu.Lock()
 	s := o.state(queueKey{l.Group, l.Subscriber})
@@ -114,6 +114,6 @@ func (o *Order) admitReadAhead(t *engine.Lease, l *KeyLane, list []*request) (re
 		rest = append(rest, a)
 	}
 	o.mu.Unlock()
-	o.cfg.Taker.Admit(t, admitted)
+	o.cfg.Taker.Admit(lease, admitted)
 	return rest
 }

@@ -147,7 +147,7 @@ const busyWait = time.Second
 
 func (d *Dispatcher) failed(ctx context.Context, r *engine.Row, o storage.Outcome, err error) {
 	if o.Kind == storage.Fail {
-		d.cfg.Log.Log.LogAttrs(ctx, slog.LevelError, "message not sent, given up", slog.String("topic", r.Topic),
+		d.cfg.Log.Log.LogAttrs(ctx, slog.LevelError, "send failed permanently", slog.String("topic", r.Topic),
 			slog.String("msg_id", r.ID.String()), slog.Int("attempt", r.Retries+1), slog.Any("err", err))
 		return
 	}

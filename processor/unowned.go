@@ -26,35 +26,35 @@ func (n *NeedRetry) noteAnnounced() {
 	clear(n.announced)
 }
 
-// unownedLanes returns the queues that may have rows without a live owner. Those that
+// unownedQueues returns the queues that may have rows without a live owner. Those that
 // may also have owned rows get half of their capacity, so that neither kind starves.
-func (n *NeedRetry) unownedLanes(capacity []storage.Lane, fromStart bool) (lanes []storage.Lane) {
-	for _, lane := range capacity {
-		if !n.unowned[keyOf(lane)] {
+func (n *NeedRetry) unownedQueues(capacity []storage.Lane, fromStart bool) (queues []storage.Lane) {
+	for _, queue := range capacity {
+		if !n.unowned[keyOf(queue)] {
 			continue
 		}
-		if s := n.lane(keyOf(lane)); fromStart || !s.read {
-			lane.Limit = (lane.Limit + s.turn) / 2
+		if s := n.queue(keyOf(queue)); fromStart || !s.read {
+			queue.Limit = (queue.Limit + s.turn) / 2
 			s.turn = 1 - s.turn
 		}
-		if lane.Limit = min(lane.Limit, n.cfg.BatchSize); lane.Limit > 0 {
-			lanes = append(lanes, lane)
+		if queue.Limit = min(queue.Limit, n.cfg.BatchSize); queue.Limit > 0 {
+			queues = append(queues, queue)
 		}
 	}
-	return lanes
+	return queues
 }
 
 // takeUnowned takes over rows without a live owner, and deducts them from the capacity.
-func (n *NeedRetry) takeUnowned(ctx context.Context, t *engine.Lease, capacity []storage.Lane, fromStart bool) error {
-	lanes := n.unownedLanes(capacity, fromStart)
-	if len(lanes) == 0 {
+func (n *NeedRetry) takeUnowned(ctx context.Context, lease *engine.Lease, capacity []storage.Lane, fromStart bool) error {
+	queues := n.unownedQueues(capacity, fromStart)
+	if len(queues) == 0 {
 		return nil
 	}
-	ctx, cancel := pollContext(ctx, t)
+	ctx, cancel := pollContext(ctx, lease)
 	defer cancel()
 	poll := n.cfg.Hand.Begin()
 	defer poll.End()
-	recs, err := t.TakeOver(ctx, storage.Query{Lanes: lanes, MaxBytes: n.cfg.MaxBytes, Locked: n.cfg.Locked})
+	recs, err := lease.TakeOver(ctx, storage.Query{Lanes: queues, MaxBytes: n.cfg.MaxBytes, Locked: n.cfg.Locked})
 	if err != nil {
 		return err
 	}
@@ -74,16 +74,16 @@ func (n *NeedRetry) takeUnowned(ctx context.Context, t *engine.Lease, capacity [
 		}
 	}
 	cut := n.cut(recs)
-	for _, lane := range lanes {
-		more := cut || read[keyOf(lane)] >= lane.Limit
-		n.unowned[keyOf(lane)] = more
+	for _, queue := range queues {
+		more := cut || read[keyOf(queue)] >= queue.Limit
+		n.unowned[keyOf(queue)] = more
 		if n.cfg.Behind != nil {
-			n.cfg.Behind(lane.Group, lane.Subscriber, more)
+			n.cfg.Behind(queue.Group, queue.Subscriber, more)
 		}
 	}
-	for i, lane := range capacity {
-		capacity[i].Limit -= used[keyOf(lane)]
+	for i, queue := range capacity {
+		capacity[i].Limit -= used[keyOf(queue)]
 	}
-	n.cfg.Taker.Admit(t, admitted)
+	n.cfg.Taker.Admit(lease, admitted)
 	return nil
 }

@@ -30,11 +30,11 @@ func (unsignalled) Freed() <-chan struct{} { return nil }
 // Room implements Taker: half of it, so that rows of other versions do not hold
 // up the bus's own.
 func (u unsignalled) Room() []storage.Lane {
-	lanes := u.Taker.Room()
-	for i := range lanes {
-		lanes[i].Limit = (lanes[i].Limit + 1) / 2
+	queues := u.Taker.Room()
+	for i := range queues {
+		queues[i].Limit = (queues[i].Limit + 1) / 2
 	}
-	return lanes
+	return queues
 }
 
 // unsignalledKeys is unsignalled for rows with a key.
@@ -44,9 +44,9 @@ func (unsignalledKeys) KeysFreed() <-chan struct{} { return nil }
 
 // KeyRoom implements KeyTaker: half of it.
 func (u unsignalledKeys) KeyRoom() []KeyLane {
-	lanes := u.KeyTaker.KeyRoom()
-	for i := range lanes {
-		lanes[i].Limit = (lanes[i].Limit + 1) / 2
+	queues := u.KeyTaker.KeyRoom()
+	for i := range queues {
+		queues[i].Limit = (queues[i].Limit + 1) / 2
 	}
-	return lanes
+	return queues
 }

@@ -67,9 +67,9 @@ func (w *Waker) Committed(x Written) {
 
 // scheduleFetch schedules fetching rows by id. Beyond the limit it leaves them to
 // NeedRetry.
-func (w *Waker) scheduleFetch(l lookup, first, most, long time.Duration) {
+func (w *Waker) scheduleFetch(l lookup, first, maxWait, long time.Duration) {
 	if len(l.keys) > 0 {
-		w.d.order.expect(l.keys, first, most, long)
+		w.d.order.expect(l.keys, first, maxWait, long)
 	}
 	if len(l.ids) == 0 {
 		return
@@ -84,7 +84,7 @@ func (w *Waker) scheduleFetch(l lookup, first, most, long time.Duration) {
 		return
 	}
 	now := time.Now()
-	l.next, l.ends, l.wait, l.most = now, now.Add(long), first, most
+	l.next, l.ends, l.wait, l.maxWait = now, now.Add(long), first, maxWait
 	w.fetches = append(w.fetches, &l)
 	signal(w.wake)
 }
@@ -136,8 +136,8 @@ func (w *Waker) poll(ctx context.Context) {
 	if time.Now().Before(w.earliest) {
 		return // next comes back
 	}
-	t := w.renewer.Current()
-	if t == nil {
+	lease := w.renewer.Current()
+	if lease == nil {
 		batch, _ := w.due(maxWatched)
 		w.again(batch, nil)
 		return
@@ -151,7 +151,7 @@ func (w *Waker) poll(ctx context.Context) {
 		return
 	}
 	begun, gap := time.Now(), fetchGap
-	seen, err := w.admit(ctx, t, batch)
+	seen, err := w.admit(ctx, lease, batch)
 	if len(batch) > 1 && len(seen) > 1 && len(seen) < limit/4 {
 		gap = max(gap, min(busyGapFactor*time.Since(begun), busyGapLimit))
 	}
@@ -182,8 +182,8 @@ func (w *Waker) due(limit int) (batch []*lookup, missed bool) {
 			missed = true
 			continue
 		}
-		if most := min(limit, max(1, maxBytes/max(1, l.largest))); len(l.ids) > most {
-			l.sample(most)
+		if maxIDs := min(limit, max(1, maxBytes/max(1, l.largest))); len(l.ids) > maxIDs {
+			l.sample(maxIDs)
 		}
 		if n+len(l.ids) > limit || bytes > maxBytes {
 			rest = append(rest, l)
@@ -199,29 +199,29 @@ func (w *Waker) due(limit int) (batch []*lookup, missed bool) {
 
 // admit passes committed rows to the Dispatcher, taking over those written under an
 // earlier lease. Rows that have failed meanwhile wait for their retry.
-func (w *Waker) admit(ctx context.Context, t *engine.Lease, batch []*lookup) (map[storage.ID]bool, error) {
+func (w *Waker) admit(ctx context.Context, lease *engine.Lease, batch []*lookup) (map[storage.ID]bool, error) {
 	var own, former []storage.ID
 	for _, l := range batch {
-		if l.owner == t.Number() {
+		if l.owner == lease.Number() {
 			own = append(own, l.ids...)
 		} else {
 			former = append(former, l.ids...)
 		}
 	}
-	ctx, cancel := pollContext(ctx, t)
+	ctx, cancel := pollContext(ctx, lease)
 	defer cancel()
 	poll := w.d.executor.InFlight.Begin()
 	defer poll.End()
 	var recs []*storage.Record
 	if len(own) > 0 {
-		found, _, err := t.Due(ctx, storage.Query{IDs: own})
+		found, _, err := lease.Due(ctx, storage.Query{IDs: own})
 		if err != nil {
 			return nil, err
 		}
 		recs = append(recs, found...)
 	}
 	if len(former) > 0 {
-		found, err := t.TakeOver(ctx, storage.Query{IDs: former})
+		found, err := lease.TakeOver(ctx, storage.Query{IDs: former})
 		if err != nil {
 			return nil, err
 		}
@@ -240,7 +240,7 @@ func (w *Waker) admit(ctx context.Context, t *engine.Lease, batch []*lookup) (ma
 			admitted = append(admitted, rec)
 		}
 	}
-	if w.d.Admit(t, admitted); skipped {
+	if w.d.Admit(lease, admitted); skipped {
 		w.retry.expectSkipped()
 	}
 	return seen, nil
@@ -262,7 +262,7 @@ func (w *Waker) again(batch []*lookup, seen map[storage.ID]bool) {
 		if len(l.ids) == 0 || now.After(l.ends) || w.closed {
 			continue
 		}
-		l.next, l.wait = now.Add(l.wait), min(2*l.wait, l.most)
+		l.next, l.wait = now.Add(l.wait), min(2*l.wait, l.maxWait)
 		w.fetches = append(w.fetches, l)
 	}
 }
@@ -288,13 +288,13 @@ func (x Written) lookup() lookup {
 
 // lookup holds rows of one owner ID that may have been committed.
 type lookup struct {
-	owner      int64
-	ids        []storage.ID
-	keys       []string
-	largest    int
-	more       bool // ids are a sample: when one shows, the table is scanned
-	next, ends time.Time
-	wait, most time.Duration
+	owner         int64
+	ids           []storage.ID
+	keys          []string
+	largest       int
+	more          bool // ids are a sample: when one shows, the table is scanned
+	next, ends    time.Time
+	wait, maxWait time.Duration
 }
 
 // add remembers what else was written; of too many ids, a sample with the latest
@@ -320,8 +320,8 @@ func (l *lookup) add(x Written) {
 
 // sample keeps at most that many of the ids, from the first to the last. A scan
 // at the end of the transaction would not do: its end may show before its rows.
-func (l *lookup) sample(most int) {
-	n := min(most, sampled)
+func (l *lookup) sample(limit int) {
+	n := min(limit, sampled)
 	if n >= len(l.ids) {
 		return
 	}

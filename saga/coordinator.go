@@ -118,8 +118,8 @@ func (d Definition[D]) newTransition(bus *cap.Bus, s *sagastate.Saga) *transitio
 	o := bus.Options()
 	limit := o.MaxBodySize
 	if o.Transport != nil {
-		if most := o.Transport.Traits().MaxMessage; most > 0 {
-			limit = min(limit, most)
+		if maxMessage := o.Transport.Traits().MaxMessage; maxMessage > 0 {
+			limit = min(limit, maxMessage)
 		}
 	}
 	return &transition[D]{def: d, saga: s, now: time.Now().UTC().Truncate(time.Millisecond), maxPayload: max(limit/2, limit-envelopeBytes)}

@@ -25,7 +25,7 @@ func (w *world) tryStart(subs ...subscribe.Subscription) error {
 	return errors.Join(bus.Start(w.Context()), bus.Stop(w.Context()))
 }
 
-func TestAnInvalidDefinitionFailsAtStart(t *testing.T) {
+func TestInvalidDefinitionFailsAtStart(t *testing.T) {
 	t.Parallel()
 	inWorld(t, abc(), func(w *world) {
 		for problem, change := range map[string]func(*definition){
@@ -53,7 +53,7 @@ func TestAnInvalidDefinitionFailsAtStart(t *testing.T) {
 	})
 }
 
-func TestAChangedDefinitionLeavesRunningSagasAlone(t *testing.T) {
+func TestChangedDefinitionLeavesRunningSagasAlone(t *testing.T) {
 	t.Parallel()
 	inWorld(t, abc(), func(w *world) {
 		w.returns("do-b", 0, subscribe.RetryAfter(time.Hour, errDown))
@@ -88,7 +88,7 @@ func TestAChangedDefinitionLeavesRunningSagasAlone(t *testing.T) {
 }
 
 // Sagas in progress and participants in other languages depend on these.
-func TestTheStoredAndWireFormatsAreStable(t *testing.T) {
+func TestStoredAndWireFormatsAreStable(t *testing.T) {
 	t.Parallel()
 	def := definition{Name: "order", Steps: []step{undoable("a")}}
 	def.Steps[0].Action = saga.Call("foreign", func(data) int64 { return 9007199254740993 }, func(d *data, r string) { d.Results = []string{r} })

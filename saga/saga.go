@@ -41,9 +41,9 @@ type State[D any] struct {
 	ID     string `json:"id"`
 	Status Status `json:"status"`
 	Data   D      `json:"data"`
-	// Reason says which step caused the compensation, and why.
+	// Reason describes which step caused the compensation, and why.
 	Reason string `json:"reason,omitempty"`
-	// Problem says what needs attention.
+	// Problem describes what needs attention.
 	Problem string           `json:"problem,omitempty"`
 	Steps   []sagastate.Step `json:"steps"`
 }

@@ -45,7 +45,7 @@ func TestStartIsTransactionalAndIdempotent(t *testing.T) {
 	})
 }
 
-func TestARefusalRollsBackAndCompensatesInReverse(t *testing.T) {
+func TestRefusalRollsBackAndCompensatesInReverse(t *testing.T) {
 	t.Parallel()
 	inWorld(t, abc(), func(w *world) {
 		w.returns("do-c", 0, fmt.Errorf("charge: %w", saga.Refuse("card declined")))
@@ -126,7 +126,7 @@ func TestAfterThePointOfNoReturnARefusalIsRetried(t *testing.T) {
 	})
 }
 
-func TestAFailedCompensationNeedsAttention(t *testing.T) {
+func TestFailedCompensationNeedsAttention(t *testing.T) {
 	t.Parallel()
 	for _, resolve := range []bool{false, true} {
 		var calls atomic.Int64
@@ -167,7 +167,7 @@ func TestAFailedCompensationNeedsAttention(t *testing.T) {
 	}
 }
 
-func TestAFailedForwardStepRunsOnlyWhenTheSagaIsRetried(t *testing.T) {
+func TestFailedForwardStepRunsOnlyWhenTheSagaIsRetried(t *testing.T) {
 	t.Parallel()
 	def := definition{Name: "order", Steps: []step{final("a"), final("b")}}
 	def.Steps[0].PointOfNoReturn, def.Steps[1].Timeout = true, 0
@@ -184,7 +184,7 @@ func TestAFailedForwardStepRunsOnlyWhenTheSagaIsRetried(t *testing.T) {
 	})
 }
 
-func TestAMalformedReplyFailsVisibly(t *testing.T) {
+func TestMalformedReplyFailsVisibly(t *testing.T) {
 	t.Parallel()
 	inWorld(t, abc(), func(w *world) {
 		for step, outcome := range map[string]string{"A": "succeeded", "a": "ok"} {
@@ -197,7 +197,7 @@ func TestAMalformedReplyFailsVisibly(t *testing.T) {
 	})
 }
 
-func TestAPanicInTheDefinitionNeedsAttention(t *testing.T) {
+func TestPanicInTheDefinitionNeedsAttention(t *testing.T) {
 	t.Parallel()
 	def := abc()
 	def.Steps[1].Action = saga.Send("do-b", func(d data) string { return d.Results[5] })

@@ -63,7 +63,7 @@ func (t *transition[D]) tick() {
 	}
 }
 
-// resolve also tells the participant, so that a later retry of its failed message does
+// resolve also notifies the participant, so that a later retry of its failed message does
 // not repeat what was done by hand.
 func (t *transition[D]) resolve(i int, call *sagastate.Call) {
 	c := t.command(i, call)

@@ -12,10 +12,10 @@ type Inspector interface {
 	// Waiting returns an entry for each group with unfinished rows of a version. The
 	// outbox has one unnamed group. For rows with an ordering key, it may examine only the
 	// first row of each key, and only about 100 keys per queue.
-	Waiting(ctx context.Context, b Box, version string, most int) ([]Waiting, error)
+	Waiting(ctx context.Context, b Box, version string, limit int) ([]Waiting, error)
 
 	// Versions returns the versions that have unfinished rows in a table, sorted by name.
-	Versions(ctx context.Context, b Box, most int) ([]VersionRows, error)
+	Versions(ctx context.Context, b Box, limit int) ([]VersionRows, error)
 }
 
 // Waiting describes the backlog of a group.

@@ -262,7 +262,7 @@ func (r *Row) Refuses(a Action) error {
 	return ErrInWork
 }
 
-// CountQuery says what is counted.
+// CountQuery selects what is counted.
 type CountQuery struct {
 	Box     Box
 	Version string // Options.Version; "": all

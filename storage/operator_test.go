@@ -18,17 +18,17 @@ func TestRefuses(t *testing.T) {
 		due                     time.Duration
 		requeue, cancel, delete error
 	}{
-		"scheduled, due":         {storage.Scheduled, false, -1, storage.ErrInWork, storage.ErrNotDelayed, storage.ErrNotFinal},
-		"scheduled, soon":        {storage.Scheduled, false, time.Second, storage.ErrInWork, storage.ErrNotDelayed, storage.ErrNotFinal},
-		"scheduled, later":       {storage.Scheduled, false, time.Second + 1, nil, storage.ErrNotDelayed, storage.ErrNotFinal},
-		"delayed, due":           {storage.Delayed, false, 0, storage.ErrInWork, storage.ErrInWork, storage.ErrNotFinal},
-		"delayed, soon":          {storage.Delayed, false, 1, nil, nil, storage.ErrNotFinal},
-		"retrying, due":          {storage.Failed, false, -1, storage.ErrInWork, storage.ErrNotDelayed, storage.ErrNotFinal},
-		"retrying, later":        {storage.Failed, false, time.Minute, nil, storage.ErrNotDelayed, storage.ErrNotFinal},
-		"failed":                 {storage.Failed, true, none, nil, storage.ErrNotDelayed, nil},
-		"failed, callback owed":  {storage.Failed, true, -1, storage.ErrInWork, storage.ErrInWork, storage.ErrInWork},
-		"failed, callback later": {storage.Failed, true, time.Hour, storage.ErrInWork, storage.ErrInWork, storage.ErrInWork},
-		"succeeded":              {storage.Succeeded, true, none, nil, storage.ErrNotDelayed, nil},
+		"scheduled, due":           {storage.Scheduled, false, -1, storage.ErrInWork, storage.ErrNotDelayed, storage.ErrNotFinal},
+		"scheduled, soon":          {storage.Scheduled, false, time.Second, storage.ErrInWork, storage.ErrNotDelayed, storage.ErrNotFinal},
+		"scheduled, later":         {storage.Scheduled, false, time.Second + 1, nil, storage.ErrNotDelayed, storage.ErrNotFinal},
+		"delayed, due":             {storage.Delayed, false, 0, storage.ErrInWork, storage.ErrInWork, storage.ErrNotFinal},
+		"delayed, soon":            {storage.Delayed, false, 1, nil, nil, storage.ErrNotFinal},
+		"retrying, due":            {storage.Failed, false, -1, storage.ErrInWork, storage.ErrNotDelayed, storage.ErrNotFinal},
+		"retrying, later":          {storage.Failed, false, time.Minute, nil, storage.ErrNotDelayed, storage.ErrNotFinal},
+		"failed":                   {storage.Failed, true, none, nil, storage.ErrNotDelayed, nil},
+		"failed, callback pending": {storage.Failed, true, -1, storage.ErrInWork, storage.ErrInWork, storage.ErrInWork},
+		"failed, callback later":   {storage.Failed, true, time.Hour, storage.ErrInWork, storage.ErrInWork, storage.ErrInWork},
+		"succeeded":                {storage.Succeeded, true, none, nil, storage.ErrNotDelayed, nil},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -25,7 +25,7 @@ func TestIDSurvivesItsText(t *testing.T) {
 	}
 }
 
-func TestParseIDRefusesWhatIsNoUUID(t *testing.T) {
+func TestParseIDRefusesInvalidUUIDs(t *testing.T) {
 	t.Parallel()
 	const good = "01234567-89ab-7cde-8f01-23456789abcd"
 	for _, s := range []string{

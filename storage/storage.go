@@ -268,7 +268,7 @@ type Purge struct {
 	Limit   int
 }
 
-// TxTypeError says that a value given as a transaction cannot be used.
+// TxTypeError reports that a value given as a transaction cannot be used.
 type TxTypeError struct {
 	Got      any      // what was given; only its type is shown
 	Accepted []string // types that can be used, such as "*sql.Tx"

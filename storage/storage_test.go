@@ -9,7 +9,7 @@ import (
 	"github.com/capbus/gocap/storage"
 )
 
-func TestTxTypeErrorSaysWhatWasGivenAndWhatIsAccepted(t *testing.T) {
+func TestTxTypeErrorNamesGivenAndAcceptedTypes(t *testing.T) {
 	t.Parallel()
 	type secret struct{ Password string }
 	for want, err := range map[string]*storage.TxTypeError{
@@ -38,7 +38,7 @@ func TestTxFromContext(t *testing.T) {
 	if _, err := storage.TxFromContext(t.Context()); !errors.Is(err, storage.ErrNoTx) {
 		t.Errorf("outside a handler: %v, want ErrNoTx", err)
 	}
-	broken := errors.New("database away")
+	broken := errors.New("database unavailable")
 	begun := 0
 	ctx := storage.ContextWithTx(t.Context(), func() (storage.Tx, error) {
 		begun++

@@ -10,18 +10,18 @@ import (
 
 func TestCleanError(t *testing.T) {
 	t.Parallel()
-	most := storage.MaxErrorBytes
+	limit := storage.MaxErrorBytes
 	for name, c := range map[string]struct{ in, want string }{
 		"empty":               {"", ""},
 		"plain":               {"no answer", "no answer"},
 		"other scripts":       {"нет ответа 🎉", "нет ответа 🎉"},
 		"NUL":                 {"a\x00b\x00", "a\uFFFDb\uFFFD"},
 		"invalid UTF-8":       {"a\xffb\xc3", "a\uFFFDb\uFFFD"},
-		"as long as it may":   {strings.Repeat("x", most), strings.Repeat("x", most)},
-		"too long":            {strings.Repeat("x", most+1), strings.Repeat("x", most)},
-		"cut before a rune":   {strings.Repeat("x", most-1) + "é", strings.Repeat("x", most-1)},
-		"cut behind a rune":   {strings.Repeat("x", most-2) + "éé", strings.Repeat("x", most-2) + "é"},
-		"grows when replaced": {strings.Repeat("\x00", most), strings.Repeat("\uFFFD", most/3)},
+		"as long as it may":   {strings.Repeat("x", limit), strings.Repeat("x", limit)},
+		"too long":            {strings.Repeat("x", limit+1), strings.Repeat("x", limit)},
+		"cut before a rune":   {strings.Repeat("x", limit-1) + "é", strings.Repeat("x", limit-1)},
+		"cut behind a rune":   {strings.Repeat("x", limit-2) + "éé", strings.Repeat("x", limit-2) + "é"},
+		"grows when replaced": {strings.Repeat("\x00", limit), strings.Repeat("\uFFFD", limit/3)},
 		"lines and tabs stay": {"line one\n\tline two\r\n", "line one\n\tline two\r\n"},
 	} {
 		if got := storage.CleanError(c.in); got != c.want {

@@ -65,7 +65,7 @@ func (r *Registry) Use() (subs []Subscription, release func(), err error) {
 }
 
 // duplicates reports subscriptions that share group and name: rows in the inbox
-// are told apart by both.
+// are identified by both.
 func duplicates(subs []Subscription) error {
 	type key struct{ group, name string }
 	seen := map[key]Subscription{}

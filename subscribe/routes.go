@@ -89,7 +89,7 @@ func (c *ConsumerConfig) handlerOf(s Subscription) (Handler, error) {
 	return c.limited(h), nil
 }
 
-// policyOf is the bus's policy with what the subscription says itself.
+// policyOf is the bus's policy with the subscription's overrides.
 func (c *ConsumerConfig) policyOf(s Subscription) engine.Policy {
 	p := c.Policy
 	if s.retryCount > 0 {

@@ -43,7 +43,7 @@ type ConsumerConfig struct {
 	KeepDone time.Duration
 	// Receivers is how many receivers each group has, Concurrency how many workers.
 	Receivers, Concurrency int
-	BatchSize              int           // most deliveries, or outcomes, stored at once
+	BatchSize              int           // maximum number of deliveries, or outcomes, stored at once
 	Timeout                time.Duration // of a run; 0: none
 	// UnhandledAfter is how long a row waits for a subscription. AdoptInterval is the poll
 	// interval for such rows.

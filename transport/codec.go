@@ -114,7 +114,7 @@ func (bytesCodec) Decode(body []byte, v any) error {
 	return nil
 }
 
-// jsonError says what is wrong with a body without quoting it, as the errors of
+// jsonError describes what is wrong with a body without quoting it, as the errors of
 // encoding/json, and of types that decode themselves, do.
 type jsonError struct {
 	err     error

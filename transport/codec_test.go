@@ -72,14 +72,14 @@ func TestJSONKeepsBigIntegers(t *testing.T) {
 	t.Parallel()
 	roundTrip(t, "2^53+1", int64(1<<53+1), "9007199254740993", int64(1<<53+1))
 	roundTrip(t, "least", int64(math.MinInt64), "-9223372036854775808", int64(math.MinInt64))
-	roundTrip(t, "most", uint64(math.MaxUint64), "18446744073709551615", uint64(math.MaxUint64))
+	roundTrip(t, "largest", uint64(math.MaxUint64), "18446744073709551615", uint64(math.MaxUint64))
 	roundTrip(t, "in a struct", order{ID: math.MaxInt64}, `{"id":9223372036854775807,"note":""}`, order{ID: math.MaxInt64})
 	roundTrip(t, "number", json.Number("12345678901234567890123"), "12345678901234567890123", json.Number("12345678901234567890123"))
 	roundTrip(t, "raw", json.RawMessage(`{"id":9007199254740993}`), `{"id":9007199254740993}`, json.RawMessage(`{"id":9007199254740993}`))
 }
 
-// A handler that takes any, and a body that is handed on, lose nothing either.
-func TestJSONKeepsWhatItDoesNotKnow(t *testing.T) {
+// A handler that takes any, and a body that is passed on, lose nothing either.
+func TestJSONKeepsUnknownContent(t *testing.T) {
 	t.Parallel()
 	const body = `{"id":9007199254740993,"sum":0.1,"exact":1.0,"huge":1e400,"new":{"list":[-0,18446744073709551616]}}`
 	var v any
@@ -174,7 +174,7 @@ func TestBytesAreLeftAsTheyAre(t *testing.T) {
 	}
 }
 
-func TestBytesRefusesWhatIsNone(t *testing.T) {
+func TestBytesRefusesOtherTypes(t *testing.T) {
 	t.Parallel()
 	for _, v := range []any{nil, 7, order{}, &stringer{}, json.RawMessage("1")} {
 		if _, err := transport.Bytes.Encode(v); err == nil || !strings.Contains(err.Error(), "not a ") {
@@ -203,7 +203,7 @@ func TestJSONTakesAnEmptyBodyForNull(t *testing.T) {
 	}
 }
 
-func TestJSONRefusesWhatIsNoJSON(t *testing.T) {
+func TestJSONRefusesInvalidInput(t *testing.T) {
 	t.Parallel()
 	for _, body := range []string{"{", "nul", "{} {}", "1 x", "[1]]", "\x00", "'a'", `"a`, "\xff\xfe{}"} {
 		var v any

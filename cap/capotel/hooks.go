@@ -129,7 +129,7 @@ func (h *hooks) process(ctx context.Context, info cap.Info) (context.Context, fu
 			span.SetAttributes(snoozedKey.Bool(true))
 			err = nil
 		case errors.Is(err, context.Canceled) && ctx.Err() != nil:
-			err = fmt.Errorf("%w (%w)", err, context.Cause(ctx)) // tells a timeout from a shutdown
+			err = fmt.Errorf("%w (%w)", err, context.Cause(ctx)) // distinguishes a timeout from a shutdown
 		}
 		h.recordDuration(ctx, span, h.withError(s, err), start)
 		endSpan(span, err)

@@ -11,7 +11,7 @@ import (
 	"github.com/capbus/gocap/operator"
 )
 
-// drainTime is how long Drain waits, drainStep the longest time between two looks.
+// drainTime is how long Drain waits, drainStep the longest time between two snapshots.
 const (
 	drainTime = time.Minute
 	drainStep = 100 * time.Millisecond
@@ -28,11 +28,11 @@ func Drain(tb testing.TB, bus *cap.Bus) {
 	tb.Helper()
 	deadline := time.Now().Add(drainTime)
 	wait := time.Millisecond
-	last := look(tb, bus)
+	last := takeSnapshot(tb, bus)
 	for {
-		now := look(tb, bus)
-		// Only two looks alike tell: between the outbox and the inbox, one look may
-		// miss what goes round.
+		now := takeSnapshot(tb, bus)
+		// Two equal snapshots are needed: a single one may miss a message that is moving between the
+		// outbox and the inbox.
 		if now.same(last) {
 			return
 		}
@@ -48,25 +48,23 @@ func Drain(tb testing.TB, bus *cap.Bus) {
 	}
 }
 
-// sight is what a look has seen: what is due or in work, and the newest message
-// of each box.
-type sight struct {
+// snapshot holds the messages that are due or in flight, and the newest message of each box.
+type snapshot struct {
 	due    []*operator.Message
 	newest [2]string
 }
 
-// look reads the outbox first: what is sent meanwhile is in the inbox then.
-func look(tb testing.TB, bus *cap.Bus) sight {
+// takeSnapshot reads the outbox first: what is sent meanwhile is in the inbox then.
+func takeSnapshot(tb testing.TB, bus *cap.Bus) snapshot {
 	tb.Helper()
-	var s sight
+	var s snapshot
 	for i, box := range []operator.Box{operator.Published, operator.Received} {
 		s.newest[i] = newest(tb, bus, box)
 		waits := map[string]bool{} // keys whose first message is due later
 		for _, m := range list(tb, bus, operator.Filter{Box: box, States: []operator.State{
 			operator.Scheduled, operator.Delayed, operator.Retrying, operator.Failed,
 		}}, false) {
-			// What is in work is due. A message that has failed for good is, while its
-			// callback runs.
+			// A message in flight is due. So is one that has failed permanently, while its callback runs.
 			due := !m.DueAt.IsZero() && !m.DueAt.After(time.Now())
 			if m.Key != "" && m.State != operator.Failed {
 				turn := fmt.Sprintf("%q %q %q %q", m.Version, m.Group, m.Subscriber, m.Key)
@@ -97,11 +95,13 @@ func newest(tb testing.TB, bus *cap.Bus, box operator.Box) string {
 	return l.Messages[0].ID
 }
 
-func (s sight) same(o sight) bool { return len(s.due) == 0 && len(o.due) == 0 && s.newest == o.newest }
+func (s snapshot) same(o snapshot) bool {
+	return len(s.due) == 0 && len(o.due) == 0 && s.newest == o.newest
+}
 
-func (s sight) String() string {
+func (s snapshot) String() string {
 	var text strings.Builder
-	for _, m := range s.due[:min(len(s.due), most)] {
+	for _, m := range s.due[:min(len(s.due), maxQuoted)] {
 		fmt.Fprintf(&text, "\n\t%s %s of topic %q", m.Box, m.ID, m.Topic)
 		if m.Box == operator.Received.String() {
 			fmt.Fprintf(&text, " for %q of group %q", m.Subscriber, m.Group)
@@ -111,7 +111,7 @@ func (s sight) String() string {
 			fmt.Fprintf(&text, ", the last one: %s", m.LastError)
 		}
 	}
-	if n := len(s.due) - most; n > 0 {
+	if n := len(s.due) - maxQuoted; n > 0 {
 		fmt.Fprintf(&text, "\n\tand %d more", n)
 	}
 	return text.String()

@@ -100,15 +100,15 @@ func instead(tb testing.TB, bus *cap.Bus) string {
 	return "published were: " + strings.Join(words, ", ")
 }
 
-// most is how many messages a failure quotes.
-const most = 10
+// maxQuoted is how many messages a failure quotes.
+const maxQuoted = 10
 
 func quote(rows []*operator.Message) string {
 	var text strings.Builder
-	for _, r := range rows[:min(len(rows), most)] {
+	for _, r := range rows[:min(len(rows), maxQuoted)] {
 		fmt.Fprintf(&text, "\n\t%s: %s", r.MessageID, cut(r.Body))
 	}
-	if n := len(rows) - most; n > 0 {
+	if n := len(rows) - maxQuoted; n > 0 {
 		fmt.Fprintf(&text, "\n\tand %d more", n)
 	}
 	return text.String()

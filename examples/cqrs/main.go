@@ -99,16 +99,16 @@ func run(ctx context.Context, out io.Writer, dir string) (err error) {
 			return printErr
 		}
 	}
-	told := []string{<-handled, <-handled}
+	guests := []string{<-handled, <-handled}
 	if err := errors.Join(bus.Stop(ctx), router.Close()); err != nil {
 		return err
 	}
 	close(handled)
 	for guest := range handled {
-		told = append(told, guest) // Bob's event would be here
+		guests = append(guests, guest) // Bob's event would be here
 	}
-	slices.Sort(told)
-	_, err = fmt.Fprintln(out, "events of:", told)
+	slices.Sort(guests)
+	_, err = fmt.Fprintln(out, "events of:", guests)
 	return err
 }
 

@@ -10,7 +10,7 @@ import (
 
 func TestMain(m *testing.M) { leaktest.Main(m) }
 
-func TestOnlyBookingsThatCommittedAreTold(t *testing.T) {
+func TestOnlyCommittedBookingsArePublished(t *testing.T) {
 	t.Parallel()
 	testenv.Slow(t)
 	var out strings.Builder

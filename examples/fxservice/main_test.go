@@ -29,17 +29,17 @@ func TestOnServers(t *testing.T) {
 	place := services.Servers(database(t, version), testenv.RabbitMQ(t))
 	place.Version = version
 	t.Cleanup(func() { deleteQueues(t, version) })
-	tell(t, place)
+	runScenario(t, place)
 }
 
 func TestOnFiles(t *testing.T) {
 	t.Parallel()
 	testenv.Slow(t)
-	tell(t, services.Files(t.TempDir()))
+	runScenario(t, services.Files(t.TempDir()))
 }
 
-// tell runs the application and waits until the coupons' answer is with the shop.
-func tell(t *testing.T, place services.Place) {
+// runScenario runs the application and waits until the coupons' answer is with the shop.
+func runScenario(t *testing.T, place services.Place) {
 	t.Helper()
 	opened := map[string]*gormstore.Store{}
 	open := place.Open

@@ -13,7 +13,7 @@ import (
 )
 
 // businessKey: the sender publishes the same event again, under a new id, because
-// it does not know that it has done so. No id tells; the number of the order does.
+// it does not know that it has done so. Only the order number reveals the duplicate.
 //
 // The tracker works in the inbox transaction, so that the key, the debit and the
 // success of the message are one.

@@ -62,7 +62,7 @@ type handler func(w http.ResponseWriter, r *http.Request) error
 func (h handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	err := h(w, r)
 	if err == nil || r.Context().Err() != nil {
-		return // answered, or nobody is left to answer to
+		return // answered, or the client has disconnected
 	}
 	known, ok := errors.AsType[*httpError](err)
 	if !ok {

@@ -3,7 +3,7 @@
 // shows what happens to each message, and /dashboard/ has a failed one to repair.
 //
 // What to read: shop.go publishes, handlers.go subscribes, run below puts it
-// together. The rest is an HTTP service, and what it takes to look inside.
+// together. The rest is an HTTP service, and the code that displays its state.
 //
 //	go run ./examples/quickstart
 package main
@@ -63,9 +63,8 @@ func run(addr, file string, crash bool) (err error) {
 	bus, err := cap.New(cap.Options{
 		Storage:   store,
 		Transport: queue,
-		// Short times, so that nobody has to wait for what there is to see: a
-		// process that was killed is missed after 3 s, and failed attempts follow
-		// each other once a second.
+		// Short intervals keep the demonstration quick: a process that was killed is detected after 3
+		// s, and failed attempts follow each other once a second.
 		FallbackWindow:      3 * time.Second,
 		PollInterval:        500 * time.Millisecond,
 		ImmediateRetries:    -1,

@@ -24,7 +24,7 @@ func TestQuickstart(t *testing.T) {
 	t.Run("a kill amid the handlers loses and repeats nothing", s.killAmidHandlers)
 	t.Run("bad requests get a clear answer and change nothing", s.badRequests)
 	t.Run("the failed message is repaired in the dashboard", s.repair)
-	t.Run("a taken port is told, with the flag that changes it", s.takenPort)
+	t.Run("a taken port is reported, with the flag that changes it", s.takenPort)
 }
 
 // stories are the tests of the built program.

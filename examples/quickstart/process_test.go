@@ -18,8 +18,8 @@ import (
 	"github.com/capbus/gocap/internal/testwait"
 )
 
-// patience bounds every wait of the tests.
-const patience = 3 * time.Minute
+// waitTimeout bounds every wait of the tests.
+const waitTimeout = 3 * time.Minute
 
 // build builds the program. The full tier checks that this needs no C compiler.
 func build(t *testing.T) string {
@@ -46,7 +46,7 @@ type process struct {
 // program is a run of the program that ends after patience.
 func program(t *testing.T, bin string, args ...string) *exec.Cmd {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 	t.Cleanup(cancel)
 	return exec.CommandContext(ctx, bin, args...) //nolint:gosec // what build has built
 }
@@ -126,7 +126,7 @@ func (p *process) report(t *testing.T) (r report) {
 func (p *process) settled(t *testing.T, messages int) report {
 	t.Helper()
 	var r report
-	if !testwait.NewBudget(patience).Poll(func() bool {
+	if !testwait.NewBudget(waitTimeout).Poll(func() bool {
 		r = p.report(t)
 		n := r.Tables
 		return n.Published == messages && n.Sent == messages && n.Received == 2*messages && n.Handled == 2*messages

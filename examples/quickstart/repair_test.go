@@ -15,7 +15,7 @@ func (s stories) repair(t *testing.T) {
 	await := func(path, part string) {
 		t.Helper()
 		var page string
-		if !testwait.NewBudget(patience).Poll(func() bool {
+		if !testwait.NewBudget(waitTimeout).Poll(func() bool {
 			_, page = p.request(t, http.MethodGet, path, "")
 			return strings.Contains(page, part)
 		}) {

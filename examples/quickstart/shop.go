@@ -36,8 +36,8 @@ type (
 	}
 )
 
-// shop is the business: it changes products and tells of it. It does not know
-// who listens.
+// shop is the business logic: it changes products and publishes the changes. It does not know
+// the subscribers.
 type shop struct{ db *gorm.DB }
 
 // add stores a product and publishes product.created, both or neither.

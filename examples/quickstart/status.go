@@ -11,7 +11,7 @@ import (
 	"github.com/capbus/gocap/storage"
 )
 
-// This file is for the demonstration only: it looks into the tables of the bus,
+// This file is for the demonstration only: it reads the tables of the bus,
 // which are no interface. A service needs none of it.
 
 // monitor reads what happened to the messages.

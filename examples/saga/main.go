@@ -30,7 +30,7 @@ func main() {
 // services returns the subscriptions of each service. With a database, wrap the handlers
 // in gormstore.Handle to get the transaction.
 func services(out *log.Logger) map[string][]subscribe.Subscription {
-	say := func(format string) func(context.Context, string) error {
+	printer := func(format string) func(context.Context, string) error {
 		return func(_ context.Context, what string) error {
 			out.Printf(format, what)
 			return nil
@@ -54,10 +54,10 @@ func services(out *log.Logger) map[string][]subscribe.Subscription {
 		"order": {checkout().Coordinator()},
 		"stock": {
 			saga.ParticipantWithResult("stock.reserve", reserve),
-			saga.Participant("stock.release", say("  stock: released for %s")),
-			saga.Participant("stock.ship", say("  stock: shipped from warehouse %s")),
+			saga.Participant("stock.release", printer("  stock: released for %s")),
+			saga.Participant("stock.ship", printer("  stock: shipped from warehouse %s")),
 		},
-		"payment": {saga.Participant("payment.charge", charge), saga.Participant("payment.refund", say("  payment: refunded %s"))},
+		"payment": {saga.Participant("payment.charge", charge), saga.Participant("payment.refund", printer("  payment: refunded %s"))},
 	}
 }
 

@@ -16,7 +16,7 @@ const (
 	DefaultRetention = 30 * 24 * time.Hour
 )
 
-// Most bytes of names: what PostgreSQL, the strictest, keeps of an identifier,
+// Length limits of names in bytes: what PostgreSQL, the strictest, keeps of an identifier,
 // less our own part.
 const (
 	maxPrefix = 32

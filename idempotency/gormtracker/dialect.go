@@ -106,7 +106,7 @@ func postgres() *dialect {
 	}
 }
 
-// mysql counts repeats, because that tells a new row (1 changed) from an old one
+// mysql counts repeats, because that distinguishes a new row (1 changed) from an old one
 // (2) whatever the DSN says about found rows; and unlike INSERT IGNORE it ignores
 // no other error.
 func mysql() *dialect {
@@ -158,7 +158,7 @@ func sqlite() *dialect {
 // lock was waited for too long, or by several that wait for each other, as after
 // a rollback in MySQL. SQLSTATEs 55P03, 40P01 and 40001 of PostgreSQL, 1205 and
 // 1213 of MySQL and MariaDB. It goes by the shape of MySQL's error, which has no
-// method that tells the number, so that no driver is linked.
+// method that returns the number, so that no driver is linked.
 func isContended(err error) bool {
 	var state interface{ SQLState() string }
 	if errors.As(err, &state) {

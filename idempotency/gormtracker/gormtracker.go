@@ -162,7 +162,7 @@ func hashOf(key string) []byte {
 	return h[:]
 }
 
-// statement is the context for a statement in somebody's transaction.
+// statement is the context for a statement in the caller's transaction.
 func (t *Tracker) statement(ctx context.Context) context.Context {
 	if t.d.uncancelled {
 		return context.WithoutCancel(ctx)

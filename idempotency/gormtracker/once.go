@@ -77,9 +77,9 @@ func asMade(fn func(ctx context.Context) error, once func(fn func(ctx context.Co
 	return nil
 }
 
-// guarded runs f after a savepoint. To release that afterwards tells that the
-// database, or f, has ended the transaction meanwhile, as after a deadlock whose
-// error f has swallowed: without it, Once would commit nothing and return nil.
+// guarded runs f after a savepoint. Releasing it afterwards detects whether the database, or
+// f, has ended the transaction meanwhile, as after a deadlock whose error f has swallowed:
+// without it, Once would commit nothing and return nil.
 func (t *Tracker) guarded(ctx context.Context, c gorm.ConnPool, hash []byte, f func() error) error {
 	if _, err := c.ExecContext(t.statement(ctx), "SAVEPOINT "+savepoint(hash)); err != nil {
 		return err
@@ -138,7 +138,7 @@ func (t *Tracker) inside(ctx context.Context, tx *gorm.DB, hash []byte, fn func(
 	return err
 }
 
-// undo takes back what was done since the savepoint. Without it, as after a
+// undo rolls back what was done since the savepoint. Without it, as after a
 // deadlock, the whole transaction has ended.
 func (t *Tracker) undo(ctx context.Context, c gorm.ConnPool, name string) error {
 	limited, cancel := context.WithTimeout(context.WithoutCancel(ctx), rollbackTime)
@@ -154,7 +154,7 @@ func (t *Tracker) undo(ctx context.Context, c gorm.ConnPool, name string) error 
 	return nil
 }
 
-// usable says why nothing can be done.
+// usable reports why nothing can be done.
 func (t *Tracker) usable(ctx context.Context, key string) error {
 	switch {
 	case t.err != nil:
@@ -232,7 +232,7 @@ func txOf(tx *gorm.DB) (txConn, error) {
 type running struct {
 	outer *running
 	db    *gorm.DB
-	table string // tells the tables of a database apart
+	table string // distinguishes the tables of a database
 	hash  string
 	tx    *gorm.DB
 	call  *txCall // nil in a transaction of the tracker's own

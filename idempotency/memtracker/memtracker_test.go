@@ -20,7 +20,7 @@ func TestConformance(t *testing.T) {
 	trackertest.Run(t, func(testing.TB) idempotency.Tracker { return memtracker.New(memtracker.Config{}) })
 }
 
-func TestAKeyIsNewAgainAfterRetention(t *testing.T) {
+func TestKeyIsNewAgainAfterRetention(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		tracker := memtracker.New(memtracker.Config{Retention: time.Hour})
@@ -48,7 +48,7 @@ func TestAKeyIsNewAgainAfterRetention(t *testing.T) {
 	})
 }
 
-func TestABadConfigIsReported(t *testing.T) {
+func TestBadConfigIsReported(t *testing.T) {
 	t.Parallel()
 	tracker := memtracker.New(memtracker.Config{Retention: -1})
 	_, has := tracker.HasProcessed(t.Context(), "a")

@@ -60,7 +60,7 @@ func TestConformance(t *testing.T) {
 
 func nothing(context.Context) error { return nil }
 
-func TestAKeyIsNewAgainAfterRetention(t *testing.T) {
+func TestKeyIsNewAgainAfterRetention(t *testing.T) {
 	t.Parallel()
 	client, cfg := shared(t)
 	cfg.Retention = 50 * time.Millisecond
@@ -78,19 +78,19 @@ func TestAKeyIsNewAgainAfterRetention(t *testing.T) {
 }
 
 // What a process that died has claimed is in progress until its claim ends.
-func TestADeadProcessHoldsItsKeyForItsClaim(t *testing.T) {
+func TestDeadProcessHoldsItsKeyForItsClaim(t *testing.T) {
 	t.Parallel()
 	client, cfg := shared(t)
-	living := redistracker.New(client, cfg)
+	live := redistracker.New(client, cfg)
 	cfg.Claim = time.Hour
-	dead := redistracker.New(deaf{client}, cfg)
+	dead := redistracker.New(noRelease{client}, cfg)
 	start := time.Now()
 	if err := dead.Once(t.Context(), "a", nothing); err == nil {
 		t.Fatal("the end was not recorded, and Once returned nil")
 	} else if !strings.Contains(err.Error(), "fn succeeded but") {
 		t.Fatalf("error %v does not say that fn has succeeded", err)
 	}
-	if err := living.Once(t.Context(), "a", nothing); !errors.Is(err, idempotency.ErrInProgress) {
+	if err := live.Once(t.Context(), "a", nothing); !errors.Is(err, idempotency.ErrInProgress) {
 		t.Fatalf("got %v, want ErrInProgress", err)
 	}
 	keys, err := client.Keys(t.Context(), cfg.Prefix+"*").Result()
@@ -103,24 +103,24 @@ func TestADeadProcessHoldsItsKeyForItsClaim(t *testing.T) {
 	}
 	must(t, client.PExpire(t.Context(), keys[0], time.Millisecond).Err())
 	testwait.Eventually(t, "the claim ends", func() bool {
-		err = living.Once(t.Context(), "a", nothing)
+		err = live.Once(t.Context(), "a", nothing)
 		return !errors.Is(err, idempotency.ErrInProgress)
 	})
 	must(t, err)
 }
 
-// deaf cannot end a claim.
-type deaf struct{ redis.UniversalClient }
+// noRelease cannot end a claim.
+type noRelease struct{ redis.UniversalClient }
 
 var errGone = errors.New("gone")
 
-func (deaf) Eval(ctx context.Context, _ string, _ []string, _ ...any) *redis.Cmd {
+func (noRelease) Eval(ctx context.Context, _ string, _ []string, _ ...any) *redis.Cmd {
 	c := redis.NewCmd(ctx)
 	c.SetErr(errGone)
 	return c
 }
 
-func TestTheContextOfFnEndsBeforeItsClaim(t *testing.T) {
+func TestContextOfFnEndsBeforeItsClaim(t *testing.T) {
 	t.Parallel()
 	client, cfg := shared(t)
 	err := redistracker.New(client, cfg).Once(t.Context(), "a", func(ctx context.Context) error {
@@ -140,7 +140,7 @@ func TestTheContextOfFnEndsBeforeItsClaim(t *testing.T) {
 	}
 }
 
-func TestAnFnThatTakesTooLongIsCut(t *testing.T) {
+func TestSlowFnIsCancelled(t *testing.T) {
 	t.Parallel()
 	client, cfg := shared(t)
 	next := redistracker.New(client, cfg)
@@ -160,7 +160,7 @@ func TestAnFnThatTakesTooLongIsCut(t *testing.T) {
 }
 
 // A claim that was lost meanwhile is no success: another may have the key.
-func TestALostClaimIsAnError(t *testing.T) {
+func TestLostClaimIsAnError(t *testing.T) {
 	t.Parallel()
 	client, cfg := shared(t)
 	tracker := redistracker.New(client, cfg)
@@ -180,7 +180,7 @@ func TestALostClaimIsAnError(t *testing.T) {
 }
 
 // The client repeats a command when the connection breaks before the answer.
-func TestARepeatedCommandIsNoOthersClaim(t *testing.T) {
+func TestRepeatedCommandIsNotMistakenForAnotherClaim(t *testing.T) {
 	t.Parallel()
 	client, cfg := shared(t)
 	tracker := redistracker.New(repeating{client}, cfg)
@@ -208,8 +208,8 @@ func (r repeating) Eval(ctx context.Context, script string, keys []string, args 
 	return r.UniversalClient.Eval(ctx, script, keys, args...)
 }
 
-// A claim whose answer is lost belongs to nobody: the next try does not wait for its end.
-func TestAClaimWithoutAnAnswerIsGivenBack(t *testing.T) {
+// A claim whose answer is lost has no owner: the next try does not wait for its end.
+func TestUnansweredClaimIsReleased(t *testing.T) {
 	t.Parallel()
 	client, cfg := shared(t)
 	if err := redistracker.New(mute{client}, cfg).Once(t.Context(), "a", nothing); !errors.Is(err, errLost) {
@@ -229,7 +229,7 @@ func (m mute) SetNX(ctx context.Context, key string, value any, d time.Duration)
 	return cmd
 }
 
-func TestWhileRedisIsAwayNothingRuns(t *testing.T) {
+func TestNothingRunsWhileRedisIsUnavailable(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
 	server := testenv.StartRedis(t)

@@ -131,12 +131,12 @@ func onceMutants() []mutant {
 				return ctx.Err()
 			}
 		}},
-		{"looks, then marks", "many", lookThenMark},
-		{"looks, then marks, while another is in progress", "in progress", lookThenMark},
+		{"checks, then marks", "many", checkThenMark},
+		{"checks, then marks, while another is in progress", "in progress", checkThenMark},
 		{"in progress is done", "in progress", inProgressIsNil},
 		{"in progress is done, although it fails", "in progress and failing", inProgressIsNil},
 		{"nested is done", "nested", inProgressIsNil},
-		{"one at a time for good", "others", oneForGood},
+		{"one at a time forever", "others", oneForever},
 	}
 }
 
@@ -155,8 +155,8 @@ func finally(b *broken) func(ctx context.Context, key string, fn fnc) error {
 	}
 }
 
-// lookThenMark is Once made of the other two.
-func lookThenMark(b *broken) {
+// checkThenMark is Once made of the other two.
+func checkThenMark(b *broken) {
 	b.once = func(ctx context.Context, key string, fn fnc) error {
 		if done, err := b.Tracker.HasProcessed(ctx, key); done || err != nil {
 			return err
@@ -180,8 +180,8 @@ func inProgressIsNil(b *broken) {
 	}
 }
 
-// oneForGood never lets a second key in.
-func oneForGood(b *broken) {
+// oneForever never lets a second key in.
+func oneForever(b *broken) {
 	var mu sync.Mutex
 	first := ""
 	b.once = func(ctx context.Context, key string, fn fnc) error {
@@ -272,7 +272,7 @@ func waiting() *broken {
 	return b
 }
 
-func TestCasesAreNamedOnceAndSayWhy(t *testing.T) {
+func TestCasesHaveUniqueNamesAndReasons(t *testing.T) {
 	t.Parallel()
 	seen := map[string]bool{}
 	caught := map[string]bool{}

@@ -63,7 +63,7 @@ func TestReconcile(t *testing.T) {
 		mail.WaitExactly(t, consumer.store.DB(), []string{"lost", "good", "bad"})
 		reconcile(0, "--group mail").has("3 fully handled")
 
-		// Without a running consumer, its inbox tells which groups take a topic.
+		// Without a running consumer, its inbox shows which groups take a topic.
 		harness.Stop(t, publisher.bus)
 		harness.Stop(t, consumer.bus)
 		unsent, unroutable := publisher.publish("refund.eu", ""), publisher.publish("no.such.topic", "")

@@ -183,7 +183,7 @@ func TestDoctorFindsAHeldSQLiteWriteLock(t *testing.T) {
 	s.run(0, "doctor").has("ok schema")
 }
 
-func TestAnEmptyResultHintsAtAMistypedName(t *testing.T) {
+func TestEmptyResultHintsAtAMistypedName(t *testing.T) {
 	t.Parallel()
 	const hint = "No message matches"
 	reject := func(context.Context, int) error { return subscribe.Reject(nil) }
@@ -256,7 +256,7 @@ func TestPasswordsAreNotPrinted(t *testing.T) {
 }
 
 // Without a database, a valid command line gets as far as asking for one.
-func TestTheRunbooksCommandsAreValid(t *testing.T) {
+func TestRunbooksCommandsAreValid(t *testing.T) {
 	t.Parallel()
 	text, err := os.ReadFile("../../docs/operating.md")
 	harness.Must(t, err)

@@ -195,8 +195,8 @@ func startRetryBus(t *testing.T, r *harness.Rabbit, onFailed func(cap.FailedInfo
 	return bus
 }
 
-// TestACAPPeerGetsItsAnswer: a service on .NET CAP has published with a callback.
-func TestACAPPeerGetsItsAnswer(t *testing.T) {
+// TestDotNetCAPPeerGetsItsReply: a service on .NET CAP has published with a callback.
+func TestDotNetCAPPeerGetsItsReply(t *testing.T) {
 	t.Parallel()
 	testenv.Slow(t)
 	r := harness.NewRabbit(t)

@@ -95,7 +95,7 @@ func skewed(t *testing.T, one, two *gormstore.Store, skew string) {
 	}
 	testwait.Eventually(t, "rows expire", func() bool { return harness.Int(t, one.DB(), left) == 0 })
 	if n := harness.Int(t, one.DB(), "SELECT count(*) FROM cap_instances WHERE died"); n > 0 {
-		t.Errorf("%d living instances were taken for dead", n)
+		t.Errorf("%d live instances were taken for dead", n)
 	}
 	harness.Must(t, bus.Publish(t.Context(), cap.NoTx, "t", "left", cap.WithDelay(2*time.Second)))
 	harness.Must(t, bus.Stop(t.Context()))
@@ -115,9 +115,9 @@ func TestC064DelayedLoopSurvives(t *testing.T) {
 		db := store.DB()
 		var want []string
 		for round := range 2 {
-			away, back := "ALTER TABLE cap_published RENAME TO away", "ALTER TABLE away RENAME TO cap_published"
+			down, back := "ALTER TABLE cap_published RENAME TO away", "ALTER TABLE away RENAME TO cap_published"
 			if round == 1 {
-				away, back = broken(db)
+				down, back = broken(db)
 			}
 			delay := 500 * time.Millisecond
 			for ; ; delay *= 2 {
@@ -127,7 +127,7 @@ func TestC064DelayedLoopSurvives(t *testing.T) {
 					want = append(want, id)
 					harness.Must(t, bus.Publish(t.Context(), cap.NoTx, "t", id, cap.WithDelay(delay+time.Duration(20*i)*time.Millisecond)))
 				}
-				harness.Must(t, db.Exec(away).Error)
+				harness.Must(t, db.Exec(down).Error)
 				if time.Since(since) < delay {
 					break // it was broken before the first was due
 				}
@@ -148,7 +148,7 @@ func TestC064DelayedLoopSurvives(t *testing.T) {
 
 // broken are, of each dialect, what makes every UPDATE of the outbox fail, and
 // what puts it right.
-func broken(db *gorm.DB) (away, back string) {
+func broken(db *gorm.DB) (down, back string) {
 	switch db.Name() {
 	case "postgres":
 		return "CREATE FUNCTION broken() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN RAISE 'broken'; END $$; " +
@@ -348,9 +348,9 @@ func (c *timingTransport) sent() int {
 // makes 20 times as slow; a full run sets GOCAP_BURST=10000.
 const burst = 2000
 
-// TestABurstOfDelayedMessages that are due in the same second is sent once each
+// A burst of delayed messages that are due in the same second is sent once each
 // and none early, though the bus is stopped and started before, and amidst.
-func TestABurstOfDelayedMessages(t *testing.T) {
+func TestDelayedBurstIsSentOnceAndNeverEarly(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
 	t.Run("postgres", func(t *testing.T) {

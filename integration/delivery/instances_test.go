@@ -20,9 +20,9 @@ import (
 	"github.com/capbus/gocap/transport/memqueue"
 )
 
-// TestC040EachServesItsOwn, and case C124: three instances of one group have one
-// subscription each, and share broker and tables. Each message is retried where
-// its handler lives, and while that instance is away it waits untouched.
+// TestC040EachServesItsOwn, and case C124: three instances of one group have one subscription
+// each, and share broker and tables. Each message is retried on the instance that has its
+// handler, and waits untouched while that instance is down.
 func TestC040EachServesItsOwn(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
@@ -64,12 +64,12 @@ func TestC040EachServesItsOwn(t *testing.T) {
 		harness.Must(t, a.Store.DB().Exec("UPDATE cap_instances SET died = (1 = 1) WHERE ended_at IS NOT NULL").Error)
 		publish(10, 20)
 		done.Wait(t, 50)
-		time.Sleep(lease/3 + time.Second) // rounds of retrying and adopting pass
+		time.Sleep(lease/3 + time.Second) // rounds of retrying and matching pass
 		if n := done.Len(); n != 50 {
-			t.Errorf("%d handled while b is away, want 50", n)
+			t.Errorf("%d handled while b is down, want 50", n)
 		}
 		if got := harness.Strings(t, a.Store.DB(), "SELECT DISTINCT concat(status, ' ', retries, ' ', takeovers) FROM cap_received WHERE name = 'b' AND due_at IS NOT NULL"); len(got) != 1 || got[0] != "0 0 0" {
-			t.Errorf("rows of b while it is away: %q, want them untouched", got)
+			t.Errorf("rows of b while it is down: %q, want them untouched", got)
 		}
 		b = run("b")
 		done.Wait(t, 60)
@@ -85,7 +85,7 @@ func TestC040EachServesItsOwn(t *testing.T) {
 }
 
 // TestC048LongHandler, and cases C079 and C097: a handler that takes longer than
-// a lease runs once though another instance waits for work, and holds up nobody.
+// a lease runs once though another instance waits for work, and delays no other message.
 func TestC048LongHandler(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
@@ -93,7 +93,7 @@ func TestC048LongHandler(t *testing.T) {
 		t.Helper()
 		var long, quick harness.Journal
 		const lease = 4 * harness.ShortLease // long enough for a busy machine
-		lasting := func(o *cap.Options) { o.FallbackWindow = lease }
+		longRunning := func(o *cap.Options) { o.FallbackWindow = lease }
 		subs := harness.WithSubscriptions(harness.Subscribe("long", func(ctx context.Context, id string) error {
 			long.Add(id)
 			select {
@@ -103,8 +103,8 @@ func TestC048LongHandler(t *testing.T) {
 				return ctx.Err()
 			}
 		}), harness.Subscribe("quick", quick.Handle))
-		one := open(subs, lasting)
-		open(subs, lasting)
+		one := open(subs, longRunning)
+		open(subs, longRunning)
 		harness.Must(t, one.Bus.Publish(t.Context(), cap.NoTx, "long", "x"))
 		long.Wait(t, 1)
 		for i := range 20 {
@@ -161,7 +161,7 @@ func startTogether(t *testing.T, kind string) {
 	}
 }
 
-func TestAShortJobSendsWhatItCommitted(t *testing.T) {
+func TestShortJobSendsWhatItCommitted(t *testing.T) {
 	t.Parallel()
 	testenv.Slow(t)
 	harness.EachDeployment(t, func(t *testing.T, open harness.StartInstance) {

@@ -53,7 +53,7 @@ func TestC073SentMeansConfirmed(t *testing.T) {
 }
 
 // TestC104ManyStartTogether: instances that start at once on an empty broker, and
-// come and go, all receive; nothing is lost, and nobody reports a failure.
+// come and go, all receive; nothing is lost, and none reports a failure.
 func TestC104ManyStartTogether(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
@@ -126,13 +126,13 @@ func TestC105OrderOfDeclarations(t *testing.T) {
 			one.WaitFor(t, []string{"to both"})
 			two.WaitFor(t, []string{"to both"})
 			harness.Must(t, second.Stop(context.WithoutCancel(t.Context())))
-			harness.Must(t, publisher.Publish(t.Context(), cap.NoTx, "t", "while away"))
-			one.WaitFor(t, []string{"while away"})
+			harness.Must(t, publisher.Publish(t.Context(), cap.NoTx, "t", "while stopped"))
+			one.WaitFor(t, []string{"while stopped"})
 			harness.Must(t, testenv.Started(t.Context(), second))
-			two.WaitFor(t, []string{"while away"})
+			two.WaitFor(t, []string{"while stopped"})
 			harness.Must(t, second.Stop(context.WithoutCancel(t.Context())))
-			one.Exactly(t, []string{"before all", "to both", "while away"})
-			two.Exactly(t, []string{"to both", "while away"})
+			one.Exactly(t, []string{"before all", "to both", "while stopped"})
+			two.Exactly(t, []string{"to both", "while stopped"})
 		})
 	}
 }
@@ -297,7 +297,7 @@ func TestRabbitMQ(t *testing.T) {
 	harness.WaitIdle(t, s.Store.DB()) // as slow as the machine is
 	harness.VerifyShop(t, s.Store.DB())
 	if fails := harness.Strings(t, s.Store.DB(), "SELECT last_error FROM cap_published WHERE retries > 0"); len(fails) > 0 {
-		t.Errorf("a network that was away counted as an attempt: %v", fails)
+		t.Errorf("a network outage counted as an attempt: %v", fails)
 	}
 }
 
@@ -316,7 +316,7 @@ func TestRabbitMQForeignMessages(t *testing.T) {
 		}})
 		put("order.placed", amqp091.Publishing{MessageId: "43", Body: []byte(`{"ID":"bare"}`), ContentType: "application/json"})
 		put("order.placed", amqp091.Publishing{Body: []byte(`{"ID":"anonymous"}`)})
-		// What nobody can handle.
+		// Messages that no subscription can handle.
 		put("order.\xff", amqp091.Publishing{MessageId: "44", Body: []byte("\xff\x00 body")})
 		put("order.placed", amqp091.Publishing{MessageId: "45", Body: []byte("<xml/>"), ContentType: "application/xml"})
 		put("order.unknown", amqp091.Publishing{MessageId: "46"})

@@ -22,9 +22,9 @@ import (
 
 // gauge measures how many runs of one key are under way at once.
 type gauge struct {
-	mu   sync.Mutex
-	now  map[string]int
-	most int
+	mu         sync.Mutex
+	now        map[string]int
+	maxRunning int
 }
 
 func (g *gauge) enter(key string) (leave func()) {
@@ -34,7 +34,7 @@ func (g *gauge) enter(key string) (leave func()) {
 		g.now = map[string]int{}
 	}
 	g.now[key]++
-	g.most = max(g.most, g.now[key])
+	g.maxRunning = max(g.maxRunning, g.now[key])
 	return func() {
 		g.mu.Lock()
 		defer g.mu.Unlock()
@@ -45,7 +45,7 @@ func (g *gauge) enter(key string) (leave func()) {
 func (g *gauge) peak() int {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	return g.most
+	return g.maxRunning
 }
 
 // TestC035OneRunAtATime: two instances retry the same messages with handlers

@@ -151,7 +151,7 @@ func (w *twins) table(i int, box storage.Box) string {
 			if !r.Position.DueAt.IsZero() {
 				due = when(r.DueIn)
 			}
-			fmt.Fprintf(&sb, "\n%s %s/%s/%s/%q living %t due %s%s", w.row(r.Record), r.Group, r.Subscriber, r.Topic, r.Key, r.OwnerLiving, due, expires)
+			fmt.Fprintf(&sb, "\n%s %s/%s/%s/%q live %t due %s%s", w.row(r.Record), r.Group, r.Subscriber, r.Topic, r.Key, r.OwnerLiving, due, expires)
 		}
 	}
 	return sb.String()

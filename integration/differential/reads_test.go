@@ -20,10 +20,10 @@ func (w *twins) pick(box storage.Box, want func(r *storage.Record) bool) *storag
 }
 
 // some are rows of its box, with that chance its own.
-func (w *twins) some(m *twin, most, percent int) []*storage.Record {
+func (w *twins) some(m *twin, limit, percent int) []*storage.Record {
 	own := w.chance(percent)
 	var recs []*storage.Record
-	for range 1 + w.rng.IntN(most) {
+	for range 1 + w.rng.IntN(limit) {
 		r := w.pick(m.box, func(r *storage.Record) bool {
 			return !slices.ContainsFunc(recs, func(had *storage.Record) bool { return had.ID == r.ID }) &&
 				(!own || r.Owner == m.on[0].Number())
@@ -43,19 +43,19 @@ func idsOf(recs []*storage.Record) []storage.ID {
 	return list
 }
 
-func (w *twins) lanes(m *twin, limit int) []storage.Lane {
+func (w *twins) queues(m *twin, limit int) []storage.Lane {
 	if m.box == storage.Outbox {
 		return []storage.Lane{{Limit: limit}}
 	}
-	var lanes []storage.Lane
+	var queues []storage.Lane
 	for _, group := range []string{"g", "G"} {
 		for _, sub := range []string{"s", "S", "s ", ""} {
 			if sub != "" && w.chance(60) || w.chance(5) {
-				lanes = append(lanes, storage.Lane{Group: group, Subscriber: sub, Limit: limit})
+				queues = append(queues, storage.Lane{Group: group, Subscriber: sub, Limit: limit})
 			}
 		}
 	}
-	return lanes
+	return queues
 }
 
 const all = 1000
@@ -70,13 +70,13 @@ func (w *twins) due() {
 		})
 		return
 	}
-	lanes := w.lanes(m, all)
-	most, paged := 0, len(lanes) == 1 && w.chance(50)
+	queues := w.queues(m, all)
+	limit, paged := 0, len(queues) == 1 && w.chance(50)
 	if paged {
-		lanes[0].Limit, most = 2, oneOf(w, 0, 7)
+		queues[0].Limit, limit = 2, oneOf(w, 0, 7)
 	}
-	w.both(fmt.Sprintf("due of %s in %v", w.name(m), lanes), func(i int) string {
-		q := storage.Query{Lanes: slices.Clone(lanes), MaxBytes: most}
+	w.both(fmt.Sprintf("due of %s in %v", w.name(m), queues), func(i int) string {
+		q := storage.Query{Lanes: slices.Clone(queues), MaxBytes: limit}
 		var found []*storage.Record
 		for {
 			recs, next, err := m.on[i].Due(w.ctx, q)
@@ -101,7 +101,7 @@ func (w *twins) byID(recs []*storage.Record) []*storage.Record {
 }
 
 func (w *twins) takeOver(m *twin) {
-	q := storage.Query{Lanes: w.lanes(m, all), Locked: w.chance(15)}
+	q := storage.Query{Lanes: w.queues(m, all), Locked: w.chance(15)}
 	switch {
 	case w.chance(25):
 		q = storage.Query{IDs: idsOf(w.some(m, 6, 0))}
@@ -111,7 +111,7 @@ func (w *twins) takeOver(m *twin) {
 	w.both(fmt.Sprintf("take over by %s: %+v", w.name(m), q), func(i int) string { return w.taken(m.on[i], q) })
 }
 
-// taken: a member that has ended need not be told when there is nothing to take.
+// taken: a member that has ended need not get an error when there is nothing to take.
 func (w *twins) taken(m storage.Member, q storage.Query) string {
 	recs, err := m.TakeOver(w.ctx, q)
 	if errors.Is(err, storage.ErrLost) {
@@ -120,12 +120,12 @@ func (w *twins) taken(m storage.Member, q storage.Query) string {
 	return w.rows(w.byID(recs), err)
 }
 
-// takeSome takes in small parts. It is the only look of its member, because a look
-// may go on where the last one ended.
+// takeSome takes in small parts. It is the only poll of its member, because a poll may resume
+// where the last one ended.
 func (w *twins) takeSome() {
 	m := w.join(oneOf(w, storage.Outbox, storage.Inbox), w.versions[0], time.Hour)
-	lanes := w.lanes(m, 1+w.rng.IntN(3))
-	w.both(fmt.Sprintf("take over some by %s: %+v", w.name(m), lanes), func(i int) string { return w.taken(m.on[i], storage.Query{Lanes: lanes}) })
+	queues := w.queues(m, 1+w.rng.IntN(3))
+	w.both(fmt.Sprintf("take over some by %s: %+v", w.name(m), queues), func(i int) string { return w.taken(m.on[i], storage.Query{Lanes: queues}) })
 	if m.gone = w.chance(50); m.gone {
 		w.both("leave "+w.name(m), func(i int) string { return fmt.Sprint(m.on[i].Leave(w.ctx)) })
 	}
@@ -162,7 +162,7 @@ func (w *twins) heads() {
 				return err.Error()
 			}
 			for _, h := range heads {
-				found = append(found, fmt.Sprintf("%q %d of %s living %t %s %d", h.Key, w.ids[h.ID], w.names[h.Owner], h.Living, when(h.DueIn), h.Bytes))
+				found = append(found, fmt.Sprintf("%q %d of %s live %t %s %d", h.Key, w.ids[h.ID], w.names[h.Owner], h.Living, when(h.DueIn), h.Bytes))
 			}
 			if len(heads) < q.Limit || len(q.Keys) > 0 {
 				slices.Sort(found)
@@ -173,9 +173,9 @@ func (w *twins) heads() {
 	})
 }
 
-func (w *twins) glance() {
+func (w *twins) checkPending() {
 	m := w.anyMember()
-	q := storage.GlanceQuery{Lanes: w.lanes(m, 1), Keys: w.lanes(m, 1), Locked: w.chance(15)}
+	q := storage.GlanceQuery{Lanes: w.queues(m, 1), Keys: w.queues(m, 1), Locked: w.chance(15)}
 	if m.box == storage.Inbox && w.chance(60) {
 		q.Groups = []string{oneOf(w, "g", "G")}
 	}
@@ -183,7 +183,7 @@ func (w *twins) glance() {
 		return
 	}
 	var orphans bool
-	w.both(fmt.Sprintf("glance by %s: %+v", w.name(m), q), func(i int) string {
+	w.both(fmt.Sprintf("pending-work check by %s: %+v", w.name(m), q), func(i int) string {
 		g, err := m.on[i].(storage.Glancer).Glance(w.ctx, q)
 		if err != nil {
 			return failure(err)
@@ -196,10 +196,10 @@ func (w *twins) glance() {
 }
 
 func (w *twins) inspect() {
-	box, most := oneOf(w, storage.Outbox, storage.Inbox), oneOf(w, 1, 3, all)
+	box, limit := oneOf(w, storage.Outbox, storage.Inbox), oneOf(w, 1, 3, all)
 	w.both("inspect "+box.String(), func(i int) string {
 		o := w.stores[i].(storage.Inspector)
-		groups, err := o.Waiting(w.ctx, box, w.versions[0], most)
+		groups, err := o.Waiting(w.ctx, box, w.versions[0], limit)
 		if err != nil {
 			return err.Error()
 		}
@@ -207,7 +207,7 @@ func (w *twins) inspect() {
 		for _, g := range groups {
 			fmt.Fprintf(&sb, "%s overdue %t age %t unmatched %d; ", g.Group, g.Overdue > 0, g.Age > 0, g.Unmatched)
 		}
-		versions, err := o.Versions(w.ctx, box, most)
+		versions, err := o.Versions(w.ctx, box, limit)
 		for _, v := range versions {
 			if slices.Contains(w.versions[:], v.Version) {
 				fmt.Fprintf(&sb, "%+v ", v)

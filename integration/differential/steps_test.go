@@ -29,7 +29,7 @@ func (w *twins) steps() []step {
 		{4, w.split},
 		{2, w.unmatched},
 		{3, w.heads},
-		{4, w.glance},
+		{4, w.checkPending},
 		{2, w.purge},
 		{4, w.operate},
 		{2, w.inspect},
@@ -129,7 +129,7 @@ func (w *twins) die() {
 	}
 	time.Sleep(w.lease + gap)
 	heir := w.join(m.box, w.versions[0], time.Hour)
-	q := storage.Query{IDs: []storage.ID{{}}} // its look declares the member dead
+	q := storage.Query{IDs: []storage.ID{{}}} // its poll declares the member dead
 	w.both("take over nothing by "+w.name(heir), func(i int) string { return w.taken(heir.on[i], q) })
 }
 

@@ -14,13 +14,13 @@ import (
 	"gorm.io/gorm"
 )
 
-// fleet is the instances, and what they were told to publish. The next message
+// fleet is the instances, and what they were asked to publish. The next message
 // of a key is given out when the commit of the one before has returned, to any
 // instance.
 type fleet struct {
 	tb        testing.TB
 	db        string
-	look      *gorm.DB // for the parent's own eyes
+	poll      *gorm.DB // for the parent's own eyes
 	rng       *rand.Rand
 	each      int // messages of a key
 	batch     int
@@ -42,7 +42,7 @@ type child struct {
 	in    io.WriteCloser
 	under map[string][]turn // batches without an answer
 	ready bool
-	gone  bool // told to stop, or killed
+	gone  bool // asked to stop, or killed
 }
 
 // event is a line of an instance; an empty one: it has ended.
@@ -81,8 +81,8 @@ func (f *fleet) read(c *child, out io.Reader) {
 	f.events <- event{from: c, err: c.cmd.Wait()}
 }
 
-// living are the instances that can be told something.
-func (f *fleet) living() []*child {
+// live returns the instances that accept commands.
+func (f *fleet) live() []*child {
 	var list []*child
 	for _, c := range f.instances {
 		if c.ready && !c.gone {
@@ -95,13 +95,13 @@ func (f *fleet) living() []*child {
 // give lets instances publish as much as they should have under way.
 func (f *fleet) give() {
 	for {
-		list := f.living()
+		list := f.live()
 		f.rng.Shuffle(len(list), func(i, j int) { list[i], list[j] = list[j], list[i] })
 		gave := false
 		for _, c := range list {
 			if len(c.under) < 2 {
 				if batch := f.take(); len(batch) > 0 {
-					f.tell(c, batch)
+					f.send(c, batch)
 					gave = true
 				}
 			}
@@ -131,7 +131,7 @@ func (f *fleet) take() []turn {
 	return batch
 }
 
-func (f *fleet) tell(c *child, batch []turn) {
+func (f *fleet) send(c *child, batch []turn) {
 	f.batches++
 	id := fmt.Sprint(f.batches)
 	c.under[id] = batch
@@ -187,7 +187,7 @@ func (f *fleet) unknown(batch []turn) {
 	var again []turn
 	for _, m := range batch {
 		var n int
-		if err := f.look.Raw(`SELECT count(*) FROM sent WHERE k = ? AND n = ?`, m.Key, m.N).Scan(&n).Error; err != nil {
+		if err := f.poll.Raw(`SELECT count(*) FROM sent WHERE k = ? AND n = ?`, m.Key, m.N).Scan(&n).Error; err != nil {
 			f.tb.Fatal(err)
 		}
 		if n > 0 {
@@ -204,7 +204,7 @@ func (f *fleet) unknown(batch []turn) {
 // disturb kills an instance, or lets it leave, and another one join.
 func (f *fleet) disturb() {
 	f.tb.Helper()
-	list := f.living()
+	list := f.live()
 	if len(list) < 2 {
 		return
 	}

@@ -34,7 +34,7 @@ type turn struct {
 	N   int
 }
 
-// rejected are messages that fail for good.
+// rejected are messages that fail permanently.
 func (m turn) rejected() bool { return m.N%50 == 33 }
 
 // open opens the database, which is a file or a DSN.
@@ -64,7 +64,7 @@ func tables(db *gorm.DB) error {
 	return nil
 }
 
-// instance runs a bus until its input says stop, and publishes what it is told.
+// instance runs a bus until its input says stop, and publishes on command.
 func instance(db string) error {
 	ctx := context.Background()
 	store, err := open(db)

@@ -50,7 +50,7 @@ func run(t *testing.T, db string, s size) {
 	seed := fromEnv(t, "GOCAP_ORDER_SEED", int(time.Now().UnixNano()))
 	t.Logf("GOCAP_ORDER_SEED=%d: %d messages over %d keys", seed, s.messages, s.keys)
 	f := &fleet{
-		tb: t, db: db, look: store.DB(), rng: mrand.New(mrand.NewPCG(uint64(seed), 1)), //nolint:gosec // repeatable on purpose
+		tb: t, db: db, poll: store.DB(), rng: mrand.New(mrand.NewPCG(uint64(seed), 1)), //nolint:gosec // repeatable on purpose
 		each: s.messages / s.keys, batch: s.batch, events: make(chan event, 1000), next: map[string]int{}, left: s.messages / s.keys * s.keys,
 	}
 	for i := range s.keys {
@@ -121,16 +121,15 @@ func (f *fleet) finish(disturb <-chan time.Time) {
 func (f *fleet) count(query string) int {
 	f.tb.Helper()
 	var n int
-	harness.Must(f.tb, f.look.Raw(query).Scan(&n).Error)
+	harness.Must(f.tb, f.poll.Raw(query).Scan(&n).Error)
 	return n
 }
 
-// check looks for inversions: within a key, n goes up by one each time, but for
-// the messages that fail for good. What is handled in the inbox transaction has
-// no repeats.
+// check searches for inversions: within a key, n goes up by one each time, except for the
+// messages that fail permanently. What is handled in the inbox transaction has no repeats.
 func (f *fleet) check(s size) string {
 	f.tb.Helper()
-	rows, err := f.look.Raw(`SELECT k, n FROM handled ORDER BY k, seq`).Rows()
+	rows, err := f.poll.Raw(`SELECT k, n FROM handled ORDER BY k, seq`).Rows()
 	harness.Must(f.tb, err)
 	defer rows.Close()
 	back, gaps, repeats, handled, key, last := 0, 0, 0, 0, "", 0
@@ -171,11 +170,11 @@ func (f *fleet) check(s size) string {
 		f.tb.Errorf("%d effects in an inbox transaction are there twice", repeats)
 	}
 	if got := f.count(fmt.Sprintf(`SELECT count(*) FROM cap_received WHERE status = %d`, storage.Failed)); got != rejected {
-		f.tb.Errorf("%d have failed for good, want %d", got, rejected)
+		f.tb.Errorf("%d have failed permanently, want %d", got, rejected)
 	}
 	if got := f.count(fmt.Sprintf(`SELECT count(*) FROM cap_published WHERE status <> %d`, storage.Succeeded)); got != 0 {
 		f.tb.Errorf("%d were not sent", got)
 	}
 	retried := f.count(`SELECT count(*) FROM cap_received WHERE retries > 0`)
-	return fmt.Sprintf("%d handled, %d inversions, %d gaps, %d repeats, %d failed for good, %d failed at least once", handled, back, gaps, repeats, rejected, retried)
+	return fmt.Sprintf("%d handled, %d inversions, %d gaps, %d repeats, %d failed permanently, %d failed at least once", handled, back, gaps, repeats, rejected, retried)
 }

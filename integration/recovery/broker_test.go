@@ -46,7 +46,7 @@ func TestC115BrokerKeepsWhatCannotBeStored(t *testing.T) {
 }
 
 // TestC022CutWhileSending: connections that break in the middle of whatever is
-// on the wire, and a broker that is away for a while, break no later send.
+// on the wire, and a broker that is unavailable for a while, break no later send.
 func TestC022CutWhileSending(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)

@@ -28,9 +28,9 @@ import (
 	"github.com/capbus/gocap/transport/memqueue"
 )
 
-// TestC038DatabaseAway: while the tables cannot be reached the loops are paced,
+// TestC038DatabaseUnavailable: while the tables cannot be reached the loops are paced,
 // and everything goes on when they are back.
-func TestC038DatabaseAway(t *testing.T) {
+func TestC038DatabaseUnavailable(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
 	harness.EachStore(t, func(t *testing.T, store *gormstore.Store) {
@@ -111,9 +111,9 @@ func privatePostgres(t *testing.T) (*testenv.Server, *gormstore.Store) {
 func restarted(t *testing.T, server *testenv.Server, store *gormstore.Store, ends ...func() error) (slowest time.Duration) {
 	t.Helper()
 	harness.WithOrderTables(t, store)
-	var told harness.Journal
-	tell := subscribe.To("order.placed", func(ctx context.Context, o harness.Order) error { return told.Handle(ctx, o.ID) }, subscribe.Group("told"))
-	bus := harness.StartBus(t, store, memqueue.New(memqueue.Config{}), harness.WithSubscriptions(harness.RecordEffects(), tell))
+	var notified harness.Journal
+	notify := subscribe.To("order.placed", func(ctx context.Context, o harness.Order) error { return notified.Handle(ctx, o.ID) }, subscribe.Group("notified"))
+	bus := harness.StartBus(t, store, memqueue.New(memqueue.Config{}), harness.WithSubscriptions(harness.RecordEffects(), notify))
 	var placed atomic.Int64
 	stop := load(t, bus, store, &placed)
 	defer stop()
@@ -127,7 +127,7 @@ func restarted(t *testing.T, server *testenv.Server, store *gormstore.Store, end
 			id = cap.NewID()
 			return harness.PlaceOrder(t.Context(), bus, store, id) == nil
 		})
-		testwait.Eventually(t, "it is handled", func() bool { return told.Count(id) > 0 })
+		testwait.Eventually(t, "it is handled", func() bool { return notified.Count(id) > 0 })
 		slowest = max(slowest, time.Since(since))
 	}
 	stop()
@@ -170,12 +170,12 @@ func load(t *testing.T, bus *cap.Bus, store *gormstore.Store, placed *atomic.Int
 	})
 }
 
-// TestConnectionsThatAreForgotten: a firewall that has forgotten the connections
+// TestRecoveryFromSilentlyDroppedConnections: a firewall that has forgotten the connections
 // there are lets nothing of them pass, and closes none; new ones work. It happens
 // as a handler's transaction begins or ends, which has any time. What comes after is
 // handled soon; and so is that message, once the server knows that its session is
 // gone. There is one effect each.
-func TestConnectionsThatAreForgotten(t *testing.T) {
+func TestRecoveryFromSilentlyDroppedConnections(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
 	begin := map[string]string{"postgres": "BEGIN", "mariadb": "START TRANSACTION"}
@@ -256,9 +256,9 @@ func forgotten(t *testing.T, h *testenv.Hole, word string, store, direct *gormst
 	}
 }
 
-// TestALeaseOutlivesItsConnections: when the network has forgotten all of them, new
+// TestLeaseOutlivesItsConnections: when the network has forgotten all of them, new
 // ones are made before the lease is over.
-func TestALeaseOutlivesItsConnections(t *testing.T) {
+func TestLeaseOutlivesItsConnections(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
 	for _, kind := range []string{"postgres", "mariadb"} {

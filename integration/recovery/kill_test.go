@@ -30,7 +30,7 @@ import (
 func TestC024KilledBeforeItIsSettled(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
-	for _, mode := range []string{"away", "mute"} {
+	for _, mode := range []string{"unavailable", "mute"} {
 		for _, kind := range harness.Kinds() {
 			t.Run(kind+" "+mode, func(t *testing.T) {
 				t.Parallel()
@@ -76,7 +76,7 @@ func killUnsent(t *testing.T, kind, dsn, mode string) {
 	j.Exactly(t, want)
 }
 
-// unsentChild commits messages while its broker is away or mute, and stays.
+// unsentChild commits messages while its broker is unavailable or mute, and stays.
 func unsentChild() {
 	ctx := context.Background()
 	store, err := harness.Open(os.Getenv("GOCAP_TEST_KIND"), os.Getenv("GOCAP_TEST_DB"), 4)
@@ -84,7 +84,7 @@ func unsentChild() {
 	r := harness.OpenRabbit(os.Getenv("GOCAP_TEST_BROKER"), os.Getenv("GOCAP_TEST_VERSION"))
 	bus, err := cap.New(harness.Options(store, nil, r.Options, harness.WithSubscriptions(), harness.WithShortLease))
 	harness.Check(err)
-	r.ResetNetwork(os.Getenv("GOCAP_TEST_MODE") != "away")
+	r.ResetNetwork(os.Getenv("GOCAP_TEST_MODE") != "unavailable")
 	harness.Check(testenv.Started(ctx, bus))
 	if os.Getenv("GOCAP_TEST_MODE") == "mute" {
 		harness.Check(bus.Publish(ctx, cap.NoTx, "t", "first")) // opens the channel
@@ -254,12 +254,12 @@ func TestMessageThatKillsItsProcess(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
 	path := harness.SQLitePath(t)
-	deaths, said := 0, ""
-	for said != "done" {
+	deaths, output := 0, ""
+	for output != "done" {
 		child := harness.StartChild(t, "poison", "GOCAP_TEST_DB="+path)
 		for line := child.Line(); line != ""; line = child.Line() {
-			said = line
-			t.Log(said)
+			output = line
+			t.Log(output)
 		}
 		if err := child.Wait(); err == nil {
 			break
@@ -269,8 +269,8 @@ func TestMessageThatKillsItsProcess(t *testing.T) {
 		}
 	}
 	// A stall longer than the lease counts as a crash too.
-	if said != "done" || deaths < 4 || deaths > 5 {
-		t.Errorf("the last child said %q; %d deaths, want 5", said, deaths)
+	if output != "done" || deaths < 4 || deaths > 5 {
+		t.Errorf("the last child said %q; %d deaths, want 5", output, deaths)
 	}
 	store := harness.OpenSQLite(t, path)
 	if got := harness.Strings(t, store.DB(), "SELECT DISTINCT id FROM handled ORDER BY id"); strings.Join(got, " ") != "n0 n1 n2 n3 n4" {

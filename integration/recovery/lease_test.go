@@ -93,10 +93,10 @@ func TestC039FinalStatesStay(t *testing.T) {
 			for done := -1; ; {
 				select {
 				case <-tick.C:
-					// A message whose process has died five times is given up: they must have
+					// A message whose process has died five times fails permanently: they must have
 					// the time to be handled, however slow the machine is.
-					most := 0
-					if err := db.Raw(seenDeaths).Scan(&most).Error; err != nil || most > 3 || plain.Len() < done+2 {
+					maxDeaths := 0
+					if err := db.Raw(seenDeaths).Scan(&maxDeaths).Error; err != nil || maxDeaths > 3 || plain.Len() < done+2 {
 						continue
 					}
 					done = plain.Len()
@@ -148,7 +148,7 @@ func leftBehind(t *testing.T, store *gormstore.Store, from, to int) []string {
 	return harness.PublishRange(t, harness.NewBus(t, store, memqueue.New(memqueue.Config{})), "t", from, to)
 }
 
-// TestC053LockTableIsBroken: without its table nobody holds a lock. What needs
+// TestC053LockTableIsBroken: without its table no instance holds a lock. What needs
 // none goes on, what needs one waits, and the log stays readable.
 func TestC053LockTableIsBroken(t *testing.T) {
 	t.Parallel()

@@ -123,8 +123,8 @@ func TestC169QuietStop(t *testing.T) {
 			t.Parallel()
 			r := harness.NewRabbit(t)
 			starts := stopQuietly(t, harness.NewStore(t, kind), r.Options)
-			if most := 2 * starts; r.Dials() > most { // a stop makes none
-				t.Errorf("%d connections were made in %d starts, want at most %d", r.Dials(), starts, most)
+			if limit := 2 * starts; r.Dials() > limit { // a stop makes none
+				t.Errorf("%d connections were made in %d starts, want at most %d", r.Dials(), starts, limit)
 			}
 		})
 	}

@@ -65,7 +65,7 @@ func swarmPause() time.Duration {
 	return d
 }
 
-// exclusively notes it when another living process handles the same order.
+// exclusively notes it when another live process handles the same order.
 func exclusively(ctx context.Context, s *harness.Service, db swarmDB, id string, f func() error) error {
 	begun := time.Now()
 	err := markRunning(ctx, s, db, id)

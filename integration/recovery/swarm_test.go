@@ -102,8 +102,8 @@ func runSwarm(t *testing.T, db swarmDB) time.Duration {
 	rng := rand.New(rand.NewPCG(uint64(seed), 2)) //nolint:gosec // repeatable on purpose
 	s, store := newSwarm(t, db, processes)
 	const effects = "SELECT count(*) FROM effects"
-	kills, most := 0, int(harness.EnvInt(t, "GOCAP_SWARM_KILLS", 0))
-	for kills < most || harness.Int(t, store.DB(), "SELECT count(*) FROM orders") < orders {
+	kills, limit := 0, int(harness.EnvInt(t, "GOCAP_SWARM_KILLS", 0))
+	for kills < limit || harness.Int(t, store.DB(), "SELECT count(*) FROM orders") < orders {
 		goal := harness.Int(t, store.DB(), effects) + swarmBetween
 		testwait.WhileProgressing(t, "orders have their effect", func() int { return harness.Int(t, store.DB(), effects) }, func() bool {
 			time.Sleep(time.Duration(100+rng.IntN(900)) * time.Millisecond) // the moment of the kill

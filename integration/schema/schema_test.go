@@ -36,16 +36,16 @@ func TestC145OthersMakeTheTables(t *testing.T) {
 		}
 	}
 	for name, c := range map[string]struct {
-		none bool
-		then string
-		says string // the error of Start; "": it starts
-		logs string
+		none     bool
+		then     string
+		wantText string // the error of Start; "": it starts
+		logs     string
 	}{
 		"all there":      {},
-		"no table":       {none: true, says: "migration 1, messages"},
-		"no inbox":       {then: "DROP TABLE cap_received", says: "cap_received"},
-		"no heartbeats":  {then: "DROP TABLE cap_instances", says: "cap_instances"},
-		"a column less":  {then: "ALTER TABLE cap_published DROP COLUMN takeovers", says: "takeovers"},
+		"no table":       {none: true, wantText: "migration 1, messages"},
+		"no inbox":       {then: "DROP TABLE cap_received", wantText: "cap_received"},
+		"no heartbeats":  {then: "DROP TABLE cap_instances", wantText: "cap_instances"},
+		"a column less":  {then: "ALTER TABLE cap_published DROP COLUMN takeovers", wantText: "takeovers"},
 		"an index less":  {then: "DROP INDEX cap_published_due"},
 		"no deleting":    {then: "CREATE TRIGGER keep BEFORE DELETE ON cap_published BEGIN SELECT RAISE(ABORT, 'DELETE denied'); END", logs: "DELETE denied"},
 		"a column added": {then: "ALTER TABLE cap_published ADD COLUMN note TEXT"},
@@ -64,9 +64,9 @@ func TestC145OthersMakeTheTables(t *testing.T) {
 			bus := harness.NewBus(t, store, memqueue.New(memqueue.Config{}), harness.WithSubscriptions(harness.Subscribe("t", j.Handle)), harness.WithLog(&log, slog.LevelWarn), func(o *cap.Options) {
 				o.SkipMigrations, o.SucceedMessageExpiredAfter, o.CollectorCleaningInterval = true, 10*time.Millisecond, 20*time.Millisecond
 			})
-			if c.says != "" {
-				if err := bus.Start(t.Context()); err == nil || !strings.Contains(err.Error(), c.says) {
-					t.Errorf("Start: %v, want an error that names %s", err, c.says)
+			if c.wantText != "" {
+				if err := bus.Start(t.Context()); err == nil || !strings.Contains(err.Error(), c.wantText) {
+					t.Errorf("Start: %v, want an error that names %s", err, c.wantText)
 				}
 				return
 			}
@@ -151,7 +151,7 @@ func main() { print(gocap.Options{}.WithDefaults().DefaultGroupName) }
 `
 
 // TestC188DefaultGroup: it is that of the program's package, whatever the binary
-// is called, and there is none where the build does not tell.
+// is called, and there is none if the build information lacks it.
 func TestC188DefaultGroup(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)

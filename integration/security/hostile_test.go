@@ -21,15 +21,15 @@ import (
 	"github.com/capbus/gocap/transport/memqueue"
 )
 
-// A hostile message is what a sender who means no good can put into a queue. most
-// is how much the heap may grow for it, beside the message itself: a few copies.
+// A hostile message is what a malicious sender can put into a queue. limit is how much the
+// heap may grow for it, beside the message itself: a few copies.
 type hostile struct {
 	name    string
 	headers map[string]string
 	raw     amqp091.Table // instead of headers, where the broker has types
 	body    []byte
 	handled bool
-	most    int // MiB
+	limit   int // MiB
 }
 
 func deep(n int) []byte {
@@ -46,11 +46,11 @@ func manyHeaders(n int) map[string]string {
 
 func hostiles() []hostile {
 	return []hostile{
-		{name: "deep arrays", body: deep(100_000), most: 32},
-		{name: "deep objects", body: bytes.Repeat([]byte(`{"a":`), 300_000), most: 50},
-		{name: "10 MiB", body: append(append([]byte{'"'}, bytes.Repeat([]byte("x"), 10<<20)...), '"'), handled: true, most: 200},
-		{name: "10 MiB without an end", body: append([]byte("["), bytes.Repeat([]byte("1,"), 5<<20)...), most: 200},
-		{name: "nothing but NUL", body: make([]byte, 1<<20), most: 32},
+		{name: "deep arrays", body: deep(100_000), limit: 32},
+		{name: "deep objects", body: bytes.Repeat([]byte(`{"a":`), 300_000), limit: 50},
+		{name: "10 MiB", body: append(append([]byte{'"'}, bytes.Repeat([]byte("x"), 10<<20)...), '"'), handled: true, limit: 200},
+		{name: "10 MiB without an end", body: append([]byte("["), bytes.Repeat([]byte("1,"), 5<<20)...), limit: 200},
+		{name: "nothing but NUL", body: make([]byte, 1<<20), limit: 32},
 	}
 }
 
@@ -59,7 +59,7 @@ func heapPeak() (peak func() int) {
 	runtime.GC()
 	var before, ms runtime.MemStats
 	runtime.ReadMemStats(&before)
-	done, most := make(chan struct{}), uint64(0)
+	done, highest := make(chan struct{}), uint64(0)
 	var sampling sync.WaitGroup
 	sampling.Go(func() {
 		tick := time.NewTicker(5 * time.Millisecond)
@@ -70,14 +70,14 @@ func heapPeak() (peak func() int) {
 				return
 			case <-tick.C:
 				runtime.ReadMemStats(&ms)
-				most = max(most, ms.HeapAlloc)
+				highest = max(highest, ms.HeapAlloc)
 			}
 		}
 	})
 	return func() int {
 		close(done)
 		sampling.Wait()
-		return int(most>>20) - int(before.HeapAlloc>>20)
+		return int(highest>>20) - int(before.HeapAlloc>>20)
 	}
 }
 
@@ -89,7 +89,7 @@ func TestHostileMessages(t *testing.T) { //nolint:paralleltest // see above
 	defer debug.SetGCPercent(debug.SetGCPercent(20))
 	t.Run("memqueue", func(t *testing.T) { //nolint:paralleltest // as above
 		q := memqueue.New(memqueue.Config{})
-		all := append(hostiles(), hostile{name: "300,000 headers", headers: manyHeaders(300_000), body: []byte("1"), most: 300})
+		all := append(hostiles(), hostile{name: "300,000 headers", headers: manyHeaders(300_000), body: []byte("1"), limit: 300})
 		endure(t, q, "v1", all, func(id string, h hostile) {
 			m := &transport.Message{ID: id, Topic: "t", Headers: map[string]string{}, Body: h.body}
 			if h.headers != nil {
@@ -110,9 +110,9 @@ func TestHostileMessages(t *testing.T) { //nolint:paralleltest // see above
 		}
 		deaths := []any{amqp091.Table{"queue": r.Queue("g"), "reason": "rejected", "count": int64(-1 << 63)}}
 		all := append(hostiles()[:3],
-			hostile{name: "more headers than MaxReceivedHeaders", raw: many, body: []byte("1"), most: 64},
-			hostile{name: "nested headers", raw: amqp091.Table{"n": nested}, body: []byte("1"), handled: true, most: 64},
-			hostile{name: "deaths of its own", raw: amqp091.Table{"x-death": deaths}, body: []byte("1"), handled: true, most: 64},
+			hostile{name: "more headers than MaxReceivedHeaders", raw: many, body: []byte("1"), limit: 64},
+			hostile{name: "nested headers", raw: amqp091.Table{"n": nested}, body: []byte("1"), handled: true, limit: 64},
+			hostile{name: "deaths of its own", raw: amqp091.Table{"x-death": deaths}, body: []byte("1"), handled: true, limit: 64},
 		)
 		endure(t, r.Transport, r.Version, all, func(id string, h hostile) {
 			r.WithChannel(t, func(ch *amqp091.Channel) {
@@ -155,8 +155,8 @@ func endure(t *testing.T, tr transport.Transport, version string, all []hostile,
 		})
 		grown := peak()
 		t.Logf("%s: the heap has grown by %d MiB", h.name, grown)
-		if grown > h.most {
-			t.Errorf("%s: the heap has grown by %d MiB, want at most %d", h.name, grown, h.most)
+		if grown > h.limit {
+			t.Errorf("%s: the heap has grown by %d MiB, want at most %d", h.name, grown, h.limit)
 		}
 		if handled := got.Count(id) == 1; handled != h.handled {
 			t.Errorf("%s: handled %t, want %t", h.name, handled, h.handled)

@@ -31,25 +31,25 @@ import (
 
 // limitCase is a message at a limit, or behind it.
 type limitCase struct {
-	name  string
-	topic string
-	body  []byte
-	opts  []cap.PublishOption
-	says  []string // the error has; none: it is taken
+	name     string
+	topic    string
+	body     []byte
+	opts     []cap.PublishOption
+	wantText []string // the error has; none: it is taken
 
 	header, value string // it arrives with
 }
 
 // texts are what a name can be; says is about one that is too long.
-func texts(what string, says string, of func(text string) limitCase) (all []limitCase) {
+func texts(what string, wantText string, of func(text string) limitCase) (all []limitCase) {
 	for name, c := range map[string]struct {
-		text string
-		says []string
+		text     string
+		wantText []string
 	}{
 		"longest":         {strings.Repeat("x", 255), nil},
 		"longest, wide":   {strings.Repeat("世", 85), nil},
-		"one byte more":   {strings.Repeat("x", 256), []string{"256 bytes", says}},
-		"wide, too long":  {strings.Repeat("世", 86), []string{"258 bytes", says}},
+		"one byte more":   {strings.Repeat("x", 256), []string{"256 bytes", wantText}},
+		"wide, too long":  {strings.Repeat("世", 86), []string{"258 bytes", wantText}},
 		"controls":        {"a\x01\t\n\r\x7f\u0085b", nil},
 		"NUL":             {"a\x00b", []string{"UTF-8 without NUL"}},
 		"no UTF-8":        {"a\xffb", []string{"UTF-8 without NUL"}},
@@ -58,7 +58,7 @@ func texts(what string, says string, of func(text string) limitCase) (all []limi
 		"of outer spaces": {" " + what + " ", nil},
 	} {
 		l := of(c.text)
-		l.name, l.says = what+": "+name, c.says
+		l.name, l.wantText = what+": "+name, c.wantText
 		all = append(all, l)
 	}
 	return all
@@ -87,28 +87,28 @@ func limitCases() []limitCase {
 	for _, c := range texts("header value", "", func(text string) limitCase {
 		return limitCase{topic: "t", opts: []cap.PublishOption{cap.WithHeader("h", text)}, header: "h", value: text}
 	}) {
-		if len(c.says) < 2 { // it has no limit of its own
+		if len(c.wantText) < 2 { // it has no limit of its own
 			all = append(all, c)
 		}
 	}
 	return append(
 		all,
-		limitCase{name: "empty topic", topic: "", says: []string{"topic is empty", "product.deleted"}},
-		limitCase{name: "wildcard", topic: "t.*", says: []string{"only subscriptions"}},
-		limitCase{name: "empty key", topic: "t", opts: []cap.PublishOption{cap.WithKey("")}, says: []string{"0 bytes", "1 to 255"}},
-		limitCase{name: "empty header name", topic: "t", opts: []cap.PublishOption{cap.WithHeader("", "v")}, says: []string{"0 bytes", "1 to 255"}},
+		limitCase{name: "empty topic", topic: "", wantText: []string{"topic is empty", "product.deleted"}},
+		limitCase{name: "wildcard", topic: "t.*", wantText: []string{"only subscriptions"}},
+		limitCase{name: "empty key", topic: "t", opts: []cap.PublishOption{cap.WithKey("")}, wantText: []string{"0 bytes", "1 to 255"}},
+		limitCase{name: "empty header name", topic: "t", opts: []cap.PublishOption{cap.WithHeader("", "v")}, wantText: []string{"0 bytes", "1 to 255"}},
 		limitCase{name: "empty header value", topic: "t", opts: []cap.PublishOption{cap.WithHeader("h", "")}},
-		limitCase{name: "id that is none", topic: "t", opts: []cap.PublishOption{cap.WithID("7")}, says: []string{"UUID", "cap.NewID"}},
+		limitCase{name: "id that is none", topic: "t", opts: []cap.PublishOption{cap.WithID("7")}, wantText: []string{"UUID", "cap.NewID"}},
 		limitCase{name: "id in capitals", topic: "t", opts: []cap.PublishOption{cap.WithID(strings.ToUpper(cap.NewID()))}},
-		limitCase{name: "reply topic too long", topic: "t", opts: []cap.PublishOption{cap.WithReplyTo(strings.Repeat("x", 256))}, says: []string{"256 bytes", "at most 255"}},
-		limitCase{name: "most headers", topic: "t", opts: headers(limitHeaders)},
-		limitCase{name: "a header more", topic: "t", opts: headers(limitHeaders + 1), says: []string{"22 headers", "Options.MaxHeaders"}},
+		limitCase{name: "reply topic too long", topic: "t", opts: []cap.PublishOption{cap.WithReplyTo(strings.Repeat("x", 256))}, wantText: []string{"256 bytes", "at most 255"}},
+		limitCase{name: "maximum headers", topic: "t", opts: headers(limitHeaders)},
+		limitCase{name: "a header more", topic: "t", opts: headers(limitHeaders + 1), wantText: []string{"22 headers", "Options.MaxHeaders"}},
 		// The framework's own have some 200 bytes, of which the time is not of one length.
 		limitCase{name: "many bytes of headers", topic: "t", opts: []cap.PublishOption{cap.WithHeader("h", strings.Repeat("v", limitBytes-300))}},
-		limitCase{name: "more bytes of headers", topic: "t", opts: []cap.PublishOption{cap.WithHeader("h", strings.Repeat("v", limitBytes))}, says: []string{"Options.MaxHeaderBytes"}},
+		limitCase{name: "more bytes of headers", topic: "t", opts: []cap.PublishOption{cap.WithHeader("h", strings.Repeat("v", limitBytes))}, wantText: []string{"Options.MaxHeaderBytes"}},
 		limitCase{name: "largest body", topic: "t", body: make([]byte, limitBody)},
-		limitCase{name: "a byte more", topic: "t", body: make([]byte, limitBody+1), says: []string{"100001 bytes", "Options.MaxBodySize"}},
-		limitCase{name: "due in a year of five digits", topic: "t", opts: []cap.PublishOption{cap.WithDueAt(time.Date(300_000, 1, 1, 0, 0, 0, 0, time.UTC))}, says: []string{"9999"}},
+		limitCase{name: "a byte more", topic: "t", body: make([]byte, limitBody+1), wantText: []string{"100001 bytes", "Options.MaxBodySize"}},
+		limitCase{name: "due in a year of five digits", topic: "t", opts: []cap.PublishOption{cap.WithDueAt(time.Date(300_000, 1, 1, 0, 0, 0, 0, time.UTC))}, wantText: []string{"9999"}},
 		limitCase{name: "due before 1970", topic: "t", opts: []cap.PublishOption{cap.WithDueAt(time.Unix(-1<<55, 0))}},
 	)
 }
@@ -156,7 +156,7 @@ func publishLimits(t *testing.T, p limitSite) {
 	known := map[string]bool{}
 	cases := limitCases()
 	for _, c := range cases {
-		if len(c.says) == 0 && !known[c.topic] {
+		if len(c.wantText) == 0 && !known[c.topic] {
 			known[c.topic] = true
 			subs = append(subs, harness.Subscribe(c.topic, seen.handle))
 		}
@@ -172,10 +172,10 @@ func publishLimits(t *testing.T, p limitSite) {
 		for _, c := range cases {
 			opts := append([]cap.PublishOption{cap.WithHeader("case", c.name), cap.WithCodec(transport.Bytes)}, c.opts...)
 			err := bus.Publish(ctx, tx, c.topic, c.body, opts...)
-			if (err == nil) != (len(c.says) == 0) {
+			if (err == nil) != (len(c.wantText) == 0) {
 				t.Errorf("%s: %v", c.name, err)
 			}
-			for _, words := range c.says {
+			for _, words := range c.wantText {
 				if err != nil && !strings.Contains(err.Error(), words) {
 					t.Errorf("%s: %v, want %q in it", c.name, err, words)
 				}
@@ -184,16 +184,16 @@ func publishLimits(t *testing.T, p limitSite) {
 		return nil
 	}))
 	for _, c := range cases {
-		if len(c.says) == 0 {
+		if len(c.wantText) == 0 {
 			testwait.Eventually(t, c.name+" is handled", func() bool { return len(seen.of(c.name)) > 0 })
 		}
 	}
 	for _, c := range cases {
 		got := seen.of(c.name)
-		if len(c.says) > 0 && len(got) > 0 || len(got) > 1 {
+		if len(c.wantText) > 0 && len(got) > 0 || len(got) > 1 {
 			t.Errorf("%s: handled %d times", c.name, len(got))
 		}
-		if len(c.says) == 0 && len(got) > 0 {
+		if len(c.wantText) == 0 && len(got) > 0 {
 			if m := got[0]; m.Topic != c.topic || len(m.Body) != len(c.body) || c.header != "" && m.Headers[c.header] != c.value {
 				t.Errorf("%s: arrived as topic %q, %d bytes, headers %q", c.name, m.Topic, len(m.Body), m.Headers)
 			}
@@ -203,9 +203,9 @@ func publishLimits(t *testing.T, p limitSite) {
 
 // foreignCase is a message of a sender who keeps to no limit.
 type foreignCase struct {
-	name    string
-	headers map[string]string
-	says    string // part of its terminal error; "" if it is handled
+	name     string
+	headers  map[string]string
+	wantText string // part of its terminal error; "" if it is handled
 }
 
 // foreignCases have IDs, topics, keys and headers of any length and content. If
@@ -223,21 +223,21 @@ func foreignCases(routed bool) (all []foreignCase) {
 			all = append(all, foreignCase{"name of a header: " + name, map[string]string{text: "v"}, ""})
 		}
 	}
-	for name, says := range map[string]string{
+	for name, wantText := range map[string]string{
 		"one byte more": "at most 255", "huge": "at most 255", "NUL": "without NUL",
-		// A broker may know no such bytes: it is another topic then, that nobody takes.
+		// A broker may know no such bytes: it is another topic then, without a subscription.
 		"no UTF-8": "", "longest": "no subscription takes it", "controls": "no subscription takes it",
 	} {
 		if name == "no UTF-8" {
-			says = "t" // either text has one
+			wantText = "t" // either text has one
 		}
 		if routed {
-			says = ""
+			wantText = ""
 		}
-		all = append(all, foreignCase{"topic: " + name, map[string]string{transport.HeaderTopic: odd[name]}, says})
+		all = append(all, foreignCase{"topic: " + name, map[string]string{transport.HeaderTopic: odd[name]}, wantText})
 	}
-	for name, says := range map[string]string{"one byte more": "at most 255", "huge": "at most 255", "NUL": "without NUL"} {
-		all = append(all, foreignCase{"reply topic: " + name, map[string]string{transport.HeaderTopic: "ask", transport.HeaderReplyTo: odd[name]}, says})
+	for name, wantText := range map[string]string{"one byte more": "at most 255", "huge": "at most 255", "NUL": "without NUL"} {
+		all = append(all, foreignCase{"reply topic: " + name, map[string]string{transport.HeaderTopic: "ask", transport.HeaderReplyTo: odd[name]}, wantText})
 	}
 	return all
 }
@@ -297,24 +297,24 @@ func takeForeign(t *testing.T, p limitSite, group string, opts ...subscribe.Opti
 		p.foreign(&transport.Message{Topic: topic, Headers: c.headers, Body: []byte(c.name)})
 	}
 	p.foreign(&transport.Message{ID: "good", Topic: "t", Headers: map[string]string{}, Body: []byte("good")})
-	told := func(name string) []cap.FailedInfo {
+	reported := func(name string) []cap.FailedInfo {
 		mu.Lock()
 		defer mu.Unlock()
 		return failed[name]
 	}
 	testwait.Eventually(t, "what comes behind is handled", func() bool { return runs.Count("good") == 1 })
 	for _, c := range cases {
-		testwait.Eventually(t, c.name+" has an end", func() bool { return runs.Count(c.name)+len(told(c.name)) > 0 })
+		testwait.Eventually(t, c.name+" has an end", func() bool { return runs.Count(c.name)+len(reported(c.name)) > 0 })
 	}
 	for _, c := range cases {
-		infos := told(c.name)
+		infos := reported(c.name)
 		switch {
-		case c.says == "" && (runs.Count(c.name) != 1 || len(infos) > 0):
+		case c.wantText == "" && (runs.Count(c.name) != 1 || len(infos) > 0):
 			t.Errorf("%s: handled %d times, failed %+v", c.name, runs.Count(c.name), infos)
-		case c.says != "" && (runs.Count(c.name) > 0 || len(infos) != 1):
+		case c.wantText != "" && (runs.Count(c.name) > 0 || len(infos) != 1):
 			t.Errorf("%s: handled %d times, failed %d times", c.name, runs.Count(c.name), len(infos))
-		case c.says != "" && (infos[0].Attempts > 1 || !strings.Contains(infos[0].LastError, c.says) || len(infos[0].LastError) > 1000):
-			t.Errorf("%s: after %d attempts: %.1000s; want %q", c.name, infos[0].Attempts, infos[0].LastError, c.says)
+		case c.wantText != "" && (infos[0].Attempts > 1 || !strings.Contains(infos[0].LastError, c.wantText) || len(infos[0].LastError) > 1000):
+			t.Errorf("%s: after %d attempts: %.1000s; want %q", c.name, infos[0].Attempts, infos[0].LastError, c.wantText)
 		}
 	}
 	if n := strings.Count(log.String(), "\n"); n > 2*len(cases) {

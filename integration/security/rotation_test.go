@@ -79,7 +79,7 @@ func rotatingPostgres(t *testing.T) (dialector gorm.Dialector, rotate func()) {
 	}))
 	t.Cleanup(func() { harness.Must(t, pool.Close()) })
 	return gormpostgres.New(gormpostgres.Config{Conn: pool}), func() {
-		next := role + "2" // the server of the tests asks nobody for a password
+		next := role + "2" // the test server requires no password
 		harness.ExecPostgres(t, dsn, "ALTER ROLE "+role+" RENAME TO "+next)
 		role = next
 		user.Store(next)

@@ -53,7 +53,7 @@ type leakCheck struct {
 	store   *gormstore.Store
 	tr      transport.Transport
 	version string
-	away    func(away bool) // takes the storage or the broker away, and gives it back
+	setDown func(down bool) // starts or ends an outage of the storage or the broker
 
 	mu    sync.Mutex
 	texts []string
@@ -154,8 +154,8 @@ func secretSQLite(s *leakCheck) {
 	store, err := sqlite.Open(harness.SQLitePath(s.t), sqlite.Config{Synchronous: "NORMAL", BusyTimeout: harness.BusyTimeout, GORM: s.gorm()})
 	s.open(store, err)
 	names := map[bool][2]string{true: {"cap_received", "gone"}, false: {"gone", "cap_received"}}
-	s.away = func(away bool) {
-		harness.Must(s.t, s.store.DB().Exec("ALTER TABLE "+names[away][0]+" RENAME TO "+names[away][1]).Error)
+	s.setDown = func(down bool) {
+		harness.Must(s.t, s.store.DB().Exec("ALTER TABLE "+names[down][0]+" RENAME TO "+names[down][1]).Error)
 	}
 }
 
@@ -183,7 +183,7 @@ func secretPostgres(s *leakCheck) {
 	dsn, g := behindGate(s)
 	store, err := postgres.Open(dsn, postgres.Config{MaxConns: 6, GORM: s.gorm()})
 	s.open(store, err)
-	s.away = g.set
+	s.setDown = g.set
 	for _, wrong := range []string{
 		"postgres://nobody-of-this-name:" + secretPassword + "@" + g.target + "/nowhere", "postgres://u:" + secretPassword + "@" + s.unusedAddr() + "/x",
 		"host=127.0.0.1 port=x password=" + secretPassword, "password = " + secretPassword + " port=x", "postgres://u:a/" + secretPassword + "@" + s.unusedAddr() + "/x",
@@ -207,7 +207,7 @@ func secretMariaDB(s *leakCheck) {
 	cfg.Net, cfg.Addr, cfg.User, cfg.Passwd = "tcp", g.addr(), user, secretPassword
 	store, err := mysql.Open(cfg.FormatDSN(), mysql.Config{MaxConns: 6, GORM: s.gorm()})
 	s.open(store, err)
-	s.away = g.set
+	s.setDown = g.set
 	bad := func(change func(c *mysqldriver.Config)) string {
 		c := cfg.Clone()
 		change(c)
@@ -238,7 +238,7 @@ func secretRabbitMQ(s *leakCheck) {
 	s.note("transport", tr)
 	r := harness.NewRabbit(s.t)
 	s.tr, s.version = r.Transport, r.Version
-	s.away = func(away bool) { r.ResetNetwork(!away) }
+	s.setDown = func(down bool) { r.ResetNetwork(!down) }
 }
 
 func secretSQLQueue(s *leakCheck) {
@@ -246,7 +246,7 @@ func secretSQLQueue(s *leakCheck) {
 	dsn, g := behindGate(s)
 	queue := sqlqueue.New(sqlqueue.Config{Driver: pgqueue.Driver(), DSN: dsn, Logger: slog.New(slog.NewTextHandler(&s.log, nil))})
 	s.t.Cleanup(func() { s.note("close", queue.Close()) })
-	s.tr, s.away = queue, g.set
+	s.tr, s.setDown = queue, g.set
 	for _, wrong := range []string{"postgres://u:" + secretPassword + "@" + s.unusedAddr() + "/x", "password=" + secretPassword + " port=x"} {
 		q := sqlqueue.New(sqlqueue.Config{Driver: pgqueue.Driver(), DSN: wrong})
 		s.note("validate", q.Validate())
@@ -299,7 +299,7 @@ func (s *leakCheck) health(bus *cap.Bus) gocap.Health {
 }
 
 // run sends messages whose handlers fail in every way, while the storage or the
-// broker goes away and comes back.
+// broker has an outage and recovers.
 func (s *leakCheck) run() {
 	s.t.Helper()
 	ctx := s.t.Context()
@@ -322,19 +322,19 @@ func (s *leakCheck) run() {
 	s.publish(ctx, bus)
 	done.Wait(s.t, 1)
 
-	s.away(true)
+	s.setDown(true)
 	s.publish(ctx, bus)
 	op, err := bus.Operator()
 	harness.Must(s.t, err)
 	_, err = op.List(ctx, operator.Filter{Box: operator.Received}, operator.Page{})
 	s.note("operator", err)
-	testwait.Eventually(s.t, "it is seen that something is away", func() bool { return !s.health(bus).OK })
+	testwait.Eventually(s.t, "the outage is detected", func() bool { return !s.health(bus).OK })
 	pool, err := s.store.DB().DB()
 	harness.Must(s.t, err)
 	if s.store.DB().Name() != "sqlite" {
 		pool.SetMaxIdleConns(0) // so that the queries below get no connection that was cut
 	}
-	s.away(false)
+	s.setDown(false)
 	testwait.Eventually(s.t, "all is well again", func() bool {
 		s.note("publish", bus.Publish(ctx, cap.NoTx, "well", secretBody))
 		return done.Count("well") > 0

@@ -82,7 +82,7 @@ func fill(tb testing.TB, tr *sqlqueue.Transport, n int) {
 	}
 }
 
-// takeAll receives and acks n messages, and tells how long it took from the first
+// takeAll receives and acks n messages, and returns how long it took from the first
 // batch to the last.
 func takeAll(ctx context.Context, tr *sqlqueue.Transport, src transport.Source, n int, span chan<- time.Duration) error {
 	ctx, cancel := context.WithCancel(ctx)
@@ -102,7 +102,7 @@ func takeAll(ctx context.Context, tr *sqlqueue.Transport, src transport.Source, 
 	})
 }
 
-// oldSnapshot is a session that has looked and does nothing more, as a backup.
+// oldSnapshot is a session that has read once and does nothing more, as a backup.
 func oldSnapshot(tb testing.TB, dsn string) func() {
 	tb.Helper()
 	d := db(tb, dsn)

@@ -22,8 +22,8 @@ const (
 	childOrdered = "GOCAP_TEST_CHILD_ORDERED"
 )
 
-// lease of the crash tests: a killed consumer's messages are free after it. One that
-// lives must not lose it because the machine stands still for some seconds.
+// lease of the crash tests: a killed consumer's messages are free after it. A live consumer
+// must not lose it because the machine stalls for some seconds.
 const lease = 10 * time.Second
 
 func child(dsn string) {
@@ -68,7 +68,7 @@ func kill(t *testing.T, cmd *exec.Cmd) {
 	_ = cmd.Wait()
 }
 
-func TestAKilledConsumer(t *testing.T) {
+func TestKilledConsumerIsTakenOver(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
 	inEachSchema(t, func(t *testing.T, _ kind, dsn string) { t.Helper(); killConsumer(t, dsn) })
@@ -95,8 +95,8 @@ func killConsumer(t *testing.T, dsn string) time.Duration {
 	return time.Since(killed)
 }
 
-// TestAKilledConsumerOfAnOrderedGroup: the next one gets first what it had.
-func TestAKilledConsumerOfAnOrderedGroup(t *testing.T) {
+// TestKilledConsumerOfOrderedGroupIsTakenOver: the next one gets first what it had.
+func TestKilledConsumerOfOrderedGroupIsTakenOver(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
 	inEachSchema(t, func(t *testing.T, _ kind, dsn string) {
@@ -118,9 +118,9 @@ func TestAKilledConsumerOfAnOrderedGroup(t *testing.T) {
 	})
 }
 
-// TestALostLease: what others may have by now is not its own any more, and it finds
+// TestReceiverDetectsLostLease: what others may have by now is not its own any more, and it finds
 // out.
-func TestALostLease(t *testing.T) {
+func TestReceiverDetectsLostLease(t *testing.T) {
 	t.Parallel()
 	inEachSchema(t, func(t *testing.T, k kind, dsn string) {
 		t.Helper()
@@ -140,8 +140,8 @@ func TestALostLease(t *testing.T) {
 	})
 }
 
-// TestShortCut: a connection that is lost takes nothing out of anybody's hands.
-func TestShortCut(t *testing.T) {
+// TestShortOutageKeepsDeliveriesInFlight: a lost connection takes no message in flight from its receiver.
+func TestShortOutageKeepsDeliveriesInFlight(t *testing.T) {
 	t.Parallel()
 	inEachSchema(t, func(t *testing.T, _ kind, dsn string) {
 		t.Helper()
@@ -149,9 +149,9 @@ func TestShortCut(t *testing.T) {
 		declare(t, tr, "g")
 		in := receive(t, tr, source("g", 3))
 		send(t, tr, messages("m", "a.b", 3)...)
-		inHand := []transport.Delivery{in.next(), in.next(), in.next()} // the window is full: it does not poll
+		inFlight := []transport.Delivery{in.next(), in.next(), in.next()} // the window is full: it does not poll
 		cut(t, dsn)
-		for _, d := range inHand {
+		for _, d := range inFlight {
 			must(t, d.Ack())
 		}
 		testwait.Eventually(t, "a message is sent", func() bool { return tr.Send(t.Context(), messages("n", "a.b", 1))[0] == nil })

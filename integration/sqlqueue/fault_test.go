@@ -11,8 +11,8 @@ import (
 	"github.com/capbus/gocap/transport/sqlqueue"
 )
 
-// TestADatabaseThatDoesNotAnswer: every wait ends, with an error that says so.
-func TestADatabaseThatDoesNotAnswer(t *testing.T) {
+// TestCallsToHangingDatabaseTimeOut: every wait ends, with an error that says so.
+func TestCallsToHangingDatabaseTimeOut(t *testing.T) {
 	t.Parallel()
 	inEachSchema(t, func(t *testing.T, _ kind, direct string) {
 		t.Helper()
@@ -82,8 +82,7 @@ func testNoAnswerToACommit(t *testing.T, k kind) {
 	wantError(t, in.lost(), true, "")
 }
 
-// TestADatabaseThatIsAway delays a start.
-func TestADatabaseThatIsAway(t *testing.T) {
+func TestUnavailableDatabaseDelaysStart(t *testing.T) {
 	t.Parallel()
 	onEach(t, func(t *testing.T, k kind) {
 		t.Helper()

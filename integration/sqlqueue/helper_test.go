@@ -69,7 +69,7 @@ func receive(tb testing.TB, tr transport.Transport, src transport.Source) *inbox
 			if err != nil {
 				select {
 				case in.errs <- err:
-				default: // the database is away for long
+				default: // the database is unavailable for a long time
 				}
 				time.Sleep(20 * time.Millisecond)
 			}

@@ -62,7 +62,7 @@ func TestNoLateCommitIsPassedOver(t *testing.T) {
 
 // A message that commits after a higher sequence number was acked is still delivered,
 // in an ordered group before anything that is sent later.
-func TestALowerNumberThatCommitsLater(t *testing.T) {
+func TestLateCommitOfLowerSequenceIsDelivered(t *testing.T) {
 	t.Parallel()
 	onEach(t, func(t *testing.T, k kind) {
 		t.Helper()

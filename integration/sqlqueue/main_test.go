@@ -129,8 +129,8 @@ func TestConformance(t *testing.T) {
 						}
 						return placed{open(t, cfg), dsn}
 					},
-					// A network that is away for longer than a lease. A shorter cut takes
-					// nothing out of a receiver's hands, see TestShortCut.
+					// A network outage that is longer than a lease. After a shorter one a receiver keeps its
+					// messages in flight; see TestShortOutageKeepsDeliveriesInFlight.
 					Cut: func(t *testing.T, tr transport.Transport) {
 						t.Helper()
 						run(t, tr.(placed).dsn, `DELETE FROM cap_queue_receivers`)

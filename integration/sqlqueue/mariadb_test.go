@@ -14,9 +14,9 @@ import (
 	"github.com/capbus/gocap/transport/sqlqueue/mysqlqueue"
 )
 
-// TestOddSessions of MariaDB and MySQL: nothing that a session or a database may be
+// Unusual sessions of MariaDB and MySQL: nothing that a session or a database may be
 // set to changes a message, a name or a moment.
-func TestOddSessions(t *testing.T) {
+func TestUnusualSessionSettingsChangeNoData(t *testing.T) {
 	t.Parallel()
 	isolation := isolationVariable(t)
 	sessions := map[string]map[string]string{
@@ -92,8 +92,8 @@ func odd(t *testing.T, tr *sqlqueue.Transport) {
 	}
 }
 
-// TestSessionsThatAreRefused, because nothing is right in them, or by the server.
-func TestSessionsThatAreRefused(t *testing.T) {
+// Sessions are refused if their settings are unusable, or by the server.
+func TestUnusableSessionsAreRefused(t *testing.T) {
 	t.Parallel()
 	dsn := mariaDB().newDatabase(t)
 	for _, params := range []string{"autocommit=0", isolationVariable(t) + "='READ-UNCOMMITTED'", "no_such_setting=1", "sql_mode='none'"} {
@@ -158,8 +158,8 @@ func TestAnotherDatabase(t *testing.T) {
 	}
 }
 
-// TestARightlessUserOfMariaDB works on tables that another has made.
-func TestARightlessUserOfMariaDB(t *testing.T) {
+// An unprivileged user of MariaDB works on tables that another has made.
+func TestUnprivilegedMariaDBUserUsesExistingTables(t *testing.T) {
 	t.Parallel()
 	dsn := mariaDB().newDatabase(t)
 	c, err := mydriver.ParseDSN(dsn)

@@ -15,9 +15,9 @@ import (
 	"github.com/capbus/gocap/transport/sqlqueue"
 )
 
-// TestAForeignTransactionStopsNobody: one that writes, here or in another database
+// TestForeignTransactionDoesNotBlockDelivery: one that writes, here or in another database
 // of the server, and one with an old snapshot.
-func TestAForeignTransactionStopsNobody(t *testing.T) {
+func TestForeignTransactionDoesNotBlockDelivery(t *testing.T) {
 	t.Parallel()
 	onEach(t, func(t *testing.T, k kind) {
 		t.Helper()
@@ -41,9 +41,9 @@ func TestAForeignTransactionStopsNobody(t *testing.T) {
 	})
 }
 
-// TestAHandlerBlocksNobody: while a group has all that its window takes in flight,
+// TestFullWindowBlocksNeitherSendsNorOtherGroups: while a group has all that its window takes in flight,
 // sends go on, and other groups receive.
-func TestAHandlerBlocksNobody(t *testing.T) {
+func TestFullWindowBlocksNeitherSendsNorOtherGroups(t *testing.T) {
 	t.Parallel()
 	onEach(t, func(t *testing.T, k kind) {
 		t.Helper()
@@ -73,8 +73,8 @@ func TestAHandlerBlocksNobody(t *testing.T) {
 	})
 }
 
-// TestRowsGoWhenAllHaveThem: two groups ack the same messages at once.
-func TestRowsGoWhenAllHaveThem(t *testing.T) {
+// TestRowsAreDeletedOnceAllGroupsAck: two groups ack the same messages at once.
+func TestRowsAreDeletedOnceAllGroupsAck(t *testing.T) {
 	t.Parallel()
 	inEachSchema(t, func(t *testing.T, _ kind, dsn string) {
 		t.Helper()
@@ -124,7 +124,7 @@ func TestThroughPgBouncer(t *testing.T) {
 	}
 }
 
-func TestWhatCannotBeSent(t *testing.T) {
+func TestUnsendableMessageFailsAlone(t *testing.T) {
 	t.Parallel()
 	inEachSchema(t, func(t *testing.T, _ kind, dsn string) {
 		t.Helper()
@@ -157,8 +157,8 @@ func TestWhatCannotBeSent(t *testing.T) {
 	})
 }
 
-// TestAForeignRow, with headers that cannot be read, stops nobody.
-func TestAForeignRow(t *testing.T) {
+// A row that another program has written, with unreadable headers, blocks no receiver.
+func TestRowWithUnreadableHeadersBlocksNothing(t *testing.T) {
 	t.Parallel()
 	inEachSchema(t, func(t *testing.T, k kind, dsn string) {
 		t.Helper()
@@ -196,8 +196,8 @@ func TestPublish(t *testing.T) {
 		if got := in.next().Message(); got.Headers[transport.HeaderID] != "2" || got.Headers[transport.HeaderTopic] != "a.c" {
 			t.Errorf("what was passed on has the headers %v", got.Headers)
 		}
-		if err := tr.Publish("nobody", m); !errors.Is(err, transport.ErrUnroutable) {
-			t.Errorf("nobody takes the topic, and Publish says %v", err)
+		if err := tr.Publish("unbound", m); !errors.Is(err, transport.ErrUnroutable) {
+			t.Errorf("the topic has no subscription, and Publish returns %v", err)
 		}
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()

@@ -208,10 +208,10 @@ func TestReadOnlyDatabase(t *testing.T) {
 	})
 }
 
-// TestTablesThatWereSetBack, as by a backup or by a standby that had not got the
+// Tables may be reset, as by a backup or by a standby that had not got the
 // last commits: what a sender remembers of the groups before is not taken for what
 // is so now, however often they have changed since.
-func TestTablesThatWereSetBack(t *testing.T) {
+func TestRestoredTablesInvalidateCachedGroups(t *testing.T) {
 	t.Parallel()
 	onEach(t, func(t *testing.T, k kind) {
 		t.Helper()

@@ -30,9 +30,9 @@ func TestTwentyStartersOnAnEmptyDatabase(t *testing.T) {
 	})
 }
 
-// TestARightlessUser works on tables that another has made, with the rights that
+// An unprivileged user works on tables that another has made, with the rights that
 // SetupSQL names.
-func TestARightlessUser(t *testing.T) {
+func TestUnprivilegedUserUsesExistingTables(t *testing.T) {
 	t.Parallel()
 	dsn := postgres().newDatabase(t)
 	role := newName()
@@ -55,7 +55,7 @@ func TestARightlessUser(t *testing.T) {
 }
 
 // A running consumer recreates its group, and the tables.
-func TestDroppedGroupAndTablesComeAgain(t *testing.T) {
+func TestDroppedGroupAndTablesAreRecreated(t *testing.T) {
 	t.Parallel()
 	inEachSchema(t, func(t *testing.T, _ kind, dsn string) {
 		t.Helper()
@@ -78,7 +78,7 @@ func TestDroppedGroupAndTablesComeAgain(t *testing.T) {
 	})
 }
 
-func TestVersionsAreApart(t *testing.T) {
+func TestVersionsAreIsolated(t *testing.T) {
 	t.Parallel()
 	inEachSchema(t, func(t *testing.T, _ kind, dsn string) {
 		t.Helper()
@@ -120,17 +120,17 @@ func TestUnbindAndDrop(t *testing.T) {
 	})
 }
 
-// TestAnAddressThatTheServerRefuses is no fault of the messages, though the server
+// An address that the server refuses is no fault of the messages, though the server
 // calls it an invalid value, as it does with those of columns.
-func TestAnAddressThatTheServerRefuses(t *testing.T) {
+func TestRefusedAddressIsNotAMessageError(t *testing.T) {
 	t.Parallel()
 	dsn := postgres().newDatabase(t)
 	wrong := with(t, dsn, "", "timezone=Mars")
 	wantError(t, open(t, sqlqueue.Config{DSN: wrong}).Send(t.Context(), messages("1", "a.b", 1))[0], true, "")
 }
 
-// TestAPoolOfAnotherDriver is an error that says so, and not a database that is away.
-func TestAPoolOfAnotherDriver(t *testing.T) {
+// The error names the cause, and is not classified as an outage.
+func TestPoolOfAnotherDriverIsRefused(t *testing.T) {
 	t.Parallel()
 	for given, k := range map[string]kind{"mysql": postgres(), "pgx": mariaDB()} {
 		pool, err := sql.Open(given, "")

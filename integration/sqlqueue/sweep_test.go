@@ -15,10 +15,10 @@ import (
 	"github.com/capbus/gocap/transport/sqlqueue"
 )
 
-// maxAge is more than a machine that stands still lets pass: tests make messages old.
+// maxAge is longer than any stall of the machine: tests backdate their messages.
 const maxAge = 12 * time.Second
 
-// TestOldMessagesAreDeleted: a group that nobody serves keeps no message for longer
+// TestOldMessagesAreDeleted: a group without a receiver keeps no message for longer
 // than MaxAge, and the log says so. Younger ones stay.
 func TestOldMessagesAreDeleted(t *testing.T) {
 	t.Parallel()
@@ -42,8 +42,8 @@ func TestOldMessagesAreDeleted(t *testing.T) {
 		run(t, dsn, k.aged())
 		gone(t, d)
 		testwait.Eventually(t, "the log says so", func() bool {
-			said := log.String()
-			return strings.Contains(said, "MaxAge") && strings.Contains(said, "count=")
+			logged := log.String()
+			return strings.Contains(logged, "MaxAge") && strings.Contains(logged, "count=")
 		})
 	})
 }
@@ -89,8 +89,8 @@ func (s *safeBuffer) String() string {
 	return s.b.String()
 }
 
-// TestASweepThatIsHeldUp, here by a foreign transaction, costs no receiver its lease.
-func TestASweepThatIsHeldUp(t *testing.T) {
+// A sweep that is held up, here by a foreign transaction, costs no receiver its lease.
+func TestBlockedSweepCostsNoLease(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
 	onEach(t, func(t *testing.T, k kind) {
@@ -139,8 +139,8 @@ func TestManyOldMessages(t *testing.T) {
 		receive(t, tr, source("served", 1))
 		gone(t, db(t, dsn))
 		testwait.Eventually(t, "the log says how many are deleted", func() bool { return strings.Contains(log.String(), "count=") })
-		if said := log.String(); !strings.Contains(said, "count=25000") {
-			t.Errorf("the log says %q", said)
+		if logged := log.String(); !strings.Contains(logged, "count=25000") {
+			t.Errorf("the log says %q", logged)
 		}
 	})
 }

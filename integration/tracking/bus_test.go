@@ -47,7 +47,7 @@ func payBus(t *testing.T, store *gormstore.Store, key idempotency.KeyFunc) *cap.
 // The same event, published again under new ids: by its business key it has its
 // effect once. A tracker by message id takes each for a new one, and this is
 // what tells them apart.
-func TestABusinessKeyFindsTheSameEventUnderNewIDs(t *testing.T) {
+func TestBusinessKeyFindsTheSameEventUnderNewIDs(t *testing.T) {
 	t.Parallel()
 	byOrder := idempotency.JSONKey(func(p payment) string { return p.Order })
 	for name, c := range map[string]struct {

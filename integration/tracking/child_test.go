@@ -17,7 +17,7 @@ import (
 	"github.com/capbus/gocap/idempotency/redistracker"
 )
 
-// What a child is told beside its kind: the DSN, or the address of Redis and the
+// What a child is given beside its kind: the DSN, or the address of Redis and the
 // prefix of its keys.
 const (
 	dsnEnv    = "GOCAP_TRACKING_DSN"
@@ -46,18 +46,18 @@ func child(kind string) error {
 	if os.Getenv(hangEnv) != "" {
 		return w.hang(ctx)
 	}
-	say("ready")
+	report("ready")
 	for keys := bufio.NewScanner(os.Stdin); keys.Scan(); {
 		if err := w.many(ctx, keys.Text()); err != nil {
 			return err
 		}
-		say("done")
+		report("done")
 	}
 	return w.close()
 }
 
-// say writes a line that the parent reads.
-func say(word string) {
+// report writes a line that the parent reads.
+func report(word string) {
 	if _, err := fmt.Fprintln(os.Stdout, word); err != nil {
 		os.Exit(4) // the parent is gone
 	}
@@ -83,7 +83,7 @@ func (w *worker) hang(ctx context.Context) error {
 		if err := w.effect(ctx, keyOf(0)); err != nil {
 			return err
 		}
-		say("hangs")
+		report("hangs")
 		select {}
 	})
 }

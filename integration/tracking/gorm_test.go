@@ -32,7 +32,7 @@ func TestConformance(t *testing.T) {
 }
 
 // What fn writes in the transaction of Once, and the key, are one.
-func TestTheWritesOfFnShareTheFateOfTheKey(t *testing.T) {
+func TestWritesOfFnCommitWithTheKey(t *testing.T) {
 	t.Parallel()
 	eachTracker(t, func(t *testing.T, db *gorm.DB, tr *gormtracker.Tracker) {
 		t.Helper()
@@ -124,7 +124,7 @@ func wantKeys(t *testing.T, tr *gormtracker.Tracker, keys map[string]bool) {
 }
 
 // A panic in fn leaves the caller's transaction as before Once.
-func TestAPanicInTheCallersTransaction(t *testing.T) {
+func TestPanicInTheCallersTransaction(t *testing.T) {
 	t.Parallel()
 	eachTracker(t, func(t *testing.T, db *gorm.DB, tr *gormtracker.Tracker) {
 		t.Helper()
@@ -147,7 +147,7 @@ func TestAPanicInTheCallersTransaction(t *testing.T) {
 
 // When the database has ended the transaction in fn, as after a deadlock, and fn
 // makes nothing of it, Once has not succeeded.
-func TestATransactionThatHasEndedInFnIsNoSuccess(t *testing.T) {
+func TestOnceFailsIfTransactionEndedInFn(t *testing.T) {
 	t.Parallel()
 	eachTracker(t, func(t *testing.T, db *gorm.DB, tr *gormtracker.Tracker) {
 		t.Helper()
@@ -170,9 +170,9 @@ func TestATransactionThatHasEndedInFnIsNoSuccess(t *testing.T) {
 	})
 }
 
-// While a transaction has a key, another that wants it waits or is told, and has
+// While a transaction has a key, another that wants it waits or gets an error, and has
 // the key if the first rolls back.
-func TestATransactionThatRollsBackGivesTheKeyBack(t *testing.T) {
+func TestRollbackReleasesKey(t *testing.T) {
 	t.Parallel()
 	eachTracker(t, func(t *testing.T, db *gorm.DB, tr *gormtracker.Tracker) {
 		t.Helper()
@@ -201,7 +201,7 @@ func TestATransactionThatRollsBackGivesTheKeyBack(t *testing.T) {
 	})
 }
 
-func TestPurgeDeletesWhatIsOld(t *testing.T) {
+func TestPurgeDeletesExpiredKeys(t *testing.T) {
 	t.Parallel()
 	eachTracker(t, func(t *testing.T, db *gorm.DB, tr *gormtracker.Tracker) {
 		t.Helper()

@@ -54,7 +54,7 @@ func TestOneEffectOfManyProcesses(t *testing.T) {
 }
 
 // A process that is killed in fn leaves neither a key nor an effect.
-func TestAKilledProcessLeavesTheKey(t *testing.T) {
+func TestKilledProcessLeavesTheKey(t *testing.T) {
 	t.Parallel()
 	testenv.Slow(t)
 	each(t, func(t *testing.T, d database) {
@@ -112,9 +112,9 @@ func together(t *testing.T, kind, dsn, prefix string, effects func(key string) i
 
 // process is a copy of this test binary.
 type process struct {
-	cmd  *exec.Cmd
-	in   io.WriteCloser
-	said *bufio.Reader
+	cmd    *exec.Cmd
+	in     io.WriteCloser
+	output *bufio.Reader
 }
 
 func start(t *testing.T, env ...string) *process {
@@ -133,7 +133,7 @@ func start(t *testing.T, env ...string) *process {
 
 func (p *process) hears(t *testing.T, want string) {
 	t.Helper()
-	if line, err := p.said.ReadString('\n'); line != want+"\n" {
+	if line, err := p.output.ReadString('\n'); line != want+"\n" {
 		t.Fatalf("a child said %q, %v; want %q", line, err, want)
 	}
 }

@@ -64,7 +64,7 @@ func TestMigrateOnALockedFileGivesTheCauseBeforeTheRemedy(t *testing.T) {
 	}
 }
 
-// A prefix and a schema that nobody could write without quotes.
+// A prefix and a schema that must be quoted.
 func TestPrefixAndSchema(t *testing.T) {
 	t.Parallel()
 	each(t, func(t *testing.T, d database) {
@@ -94,7 +94,7 @@ func TestPrefixAndSchema(t *testing.T) {
 }
 
 // What Schema prints, applied by other means, is what the tracker works with.
-func TestTheTableMadeByOtherMeans(t *testing.T) {
+func TestTableMadeByOtherMeans(t *testing.T) {
 	t.Parallel()
 	each(t, func(t *testing.T, d database) {
 		t.Helper()
@@ -127,7 +127,7 @@ func TestFoundRowsAreNoNewKeys(t *testing.T) {
 
 // A database that does not let a statement wait any longer: the key is in
 // progress, not done.
-func TestALockTimeoutIsInProgress(t *testing.T) {
+func TestLockTimeoutIsReportedAsInProgress(t *testing.T) {
 	t.Parallel()
 	each(t, func(t *testing.T, d database) {
 		t.Helper()
@@ -154,7 +154,7 @@ func TestALockTimeoutIsInProgress(t *testing.T) {
 	})
 }
 
-func TestWhatCannotBeUsedIsReported(t *testing.T) {
+func TestUnusableArgumentsAreReported(t *testing.T) {
 	t.Parallel()
 	d := databases()[0]
 	db := d.openNew(t).DB()

@@ -118,9 +118,9 @@ func published(t *testing.T, s *site, body string) int {
 	return harness.Int(t, s.store.DB(), "SELECT count(*) FROM cap_published WHERE body = ?", []byte(`"`+body+`"`))
 }
 
-// TestAReplicaIsNeverUsed by a store on a *gorm.DB with dbresolver: neither to
+// TestReplicaIsNeverUsed by a store on a *gorm.DB with dbresolver: neither to
 // find rows, which would not be there yet, nor to publish.
-func TestAReplicaIsNeverUsed(t *testing.T) {
+func TestReplicaIsNeverUsed(t *testing.T) {
 	t.Parallel()
 	testenv.Slow(t)
 	eachSite(t, databases(), func(t *testing.T, s *site) {

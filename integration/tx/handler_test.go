@@ -199,7 +199,7 @@ func firstEnds() map[string]func(ctx context.Context, tx *gorm.DB) error {
 			}), undone)
 		},
 		"savepoints": func(_ context.Context, tx *gorm.DB) error {
-			_ = tx.Transaction(func(in *gorm.DB) error { // a refused statement, taken back
+			_ = tx.Transaction(func(in *gorm.DB) error { // a refused statement, rolled back
 				return errors.Join(in.Exec("INSERT INTO effects VALUES ('refused')").Error, in.Session(&gorm.Session{}).Exec("INSERT INTO nowhere VALUES (1)").Error)
 			})
 			return tx.Exec("INSERT INTO effects VALUES ('behind it')").Error
@@ -235,9 +235,9 @@ func worker(how string, end func(ctx context.Context, tx *gorm.DB) error) subscr
 // on a slow machine.
 func timed(how string) bool { return how == "time-out" || how == "late" }
 
-// TestAHandlersTransaction: a failed attempt leaves no write, message or reply. Those
+// TestHandlerTransactionCommitsOnlyOnSuccess: a failed attempt leaves no write, message or reply. Those
 // of the successful attempt are stored once and sent without a poll.
-func TestAHandlersTransaction(t *testing.T) {
+func TestHandlerTransactionCommitsOnlyOnSuccess(t *testing.T) {
 	t.Parallel()
 	testenv.Slow(t)
 	eachSite(t, databases(), func(t *testing.T, s *site) {
@@ -282,9 +282,9 @@ func (s *site) note(ctx context.Context, _ any) error {
 	return nil
 }
 
-// TestWhatAHandlerPublishesLeavesAtOnce: three messages in a row, each in the
+// TestMessagesPublishedByHandlerAreSentWithoutPoll: three messages in a row, each in the
 // inbox transaction of the one before, without a poll.
-func TestWhatAHandlerPublishesLeavesAtOnce(t *testing.T) {
+func TestMessagesPublishedByHandlerAreSentWithoutPoll(t *testing.T) {
 	t.Parallel()
 	testenv.Slow(t)
 	eachSite(t, databases(), func(t *testing.T, s *site) {
@@ -310,9 +310,9 @@ func TestWhatAHandlerPublishesLeavesAtOnce(t *testing.T) {
 	})
 }
 
-// TestALostLeaseTakesAllBack: another instance has the row when the first run
+// TestLostLeaseRollsBackHandlerTransaction: another instance has the row when the first run
 // ends.
-func TestALostLeaseTakesAllBack(t *testing.T) {
+func TestLostLeaseRollsBackHandlerTransaction(t *testing.T) {
 	t.Parallel()
 	testenv.Slow(t)
 	eachSite(t, databases(), func(t *testing.T, s *site) {
@@ -347,9 +347,9 @@ func TestALostLeaseTakesAllBack(t *testing.T) {
 	})
 }
 
-// TestAHandlerThatOverlooksADeadlock has not succeeded: the server has ended its
+// A handler that overlooks a deadlock has not succeeded: the server has ended its
 // transaction (PostgreSQL: will not commit it), and it runs again.
-func TestAHandlerThatOverlooksADeadlock(t *testing.T) {
+func TestHandlerIgnoringDeadlockIsRetried(t *testing.T) {
 	t.Parallel()
 	testenv.Slow(t)
 	eachSite(t, databases()[1:], func(t *testing.T, s *site) { // SQLite has one writer, and no deadlocks

@@ -82,12 +82,12 @@ func TestC013ContextEndsAtABadMoment(t *testing.T) {
 		wait := time.Duration(rand.IntN(100)) * time.Microsecond //nolint:gosec // any moment of the commit
 		outcomes[write("t", fmt.Sprint("during commit ", i), during("before commit", wait)) == nil]++
 	}
-	t.Logf("commits that were told to have succeeded: %d, failed: %d", outcomes[true], outcomes[false])
+	t.Logf("commits reported as successful: %d, failed: %d", outcomes[true], outcomes[false])
 	harness.WaitIdle(t, s.Store.DB())
 	there := harness.Strings(t, s.Store.DB(), "SELECT id FROM orders")
 	j.Exactly(t, there)
 	if len(there) < outcomes[true]+1 || !slices.Contains(there, "after commit") {
-		t.Errorf("%d orders, of %d that were told to be committed", len(there), outcomes[true]+1)
+		t.Errorf("%d orders, of %d reported as committed", len(there), outcomes[true]+1)
 	}
 	for _, moment := range []string{"before publish", "during publish", "before commit"} {
 		if slices.Contains(there, moment) {
@@ -117,10 +117,10 @@ func TestWrongTransaction(t *testing.T) {
 	broken := tx.Session(&gorm.Session{})
 	_ = broken.AddError(errors.New("an earlier statement failed"))
 	for _, c := range []struct {
-		name string
-		tx   any
-		is   error
-		says []string
+		name     string
+		tx       any
+		is       error
+		wantText []string
 	}{
 		{"nil", nil, cap.ErrNoTx, []string{"nil", "cap.NoTx"}},
 		{"nil *gorm.DB", nilGorm, cap.ErrNoTx, []string{"*gorm.DB", "cap.NoTx"}},
@@ -138,7 +138,7 @@ func TestWrongTransaction(t *testing.T) {
 			t.Errorf("%s: %v, want %v", c.name, err, c.is)
 			continue
 		}
-		for _, word := range append(c.says, "cap: publish order.placed: ") {
+		for _, word := range append(c.wantText, "cap: publish order.placed: ") {
 			if !strings.Contains(err.Error(), word) {
 				t.Errorf("%s: %q does not say %q", c.name, err, word)
 			}
@@ -152,11 +152,11 @@ func TestWrongTransaction(t *testing.T) {
 	}
 }
 
-// TestATransactionOfAnotherKindOfDatabase: a program with two databases gives the
+// TestTransactionOfAnotherDatabaseKindIsRefused: a program with two databases gives the
 // transaction of one to the bus that stands on the other. That is an error, and the
 // transaction stays its owner's: nothing of it is committed, nor rolled back, by the
 // bus.
-func TestATransactionOfAnotherKindOfDatabase(t *testing.T) {
+func TestTransactionOfAnotherDatabaseKindIsRefused(t *testing.T) {
 	t.Parallel()
 	testenv.Slow(t)
 	sites := map[string]*site{}
@@ -208,9 +208,9 @@ func (s *site) refusesGormOf(t *testing.T, other *site, what string) {
 		harness.Must(t, tx.Exec(insertOf(what+" 2")).Error)
 		return err
 	})
-	says := "the transaction is on " + other.store.DB().Name() + ", but the bus stores its messages on " + s.store.DB().Name()
-	if err == nil || !strings.Contains(err.Error(), says) {
-		t.Errorf("%s: %v, want an error that says %q", what, err, says)
+	wantText := "the transaction is on " + other.store.DB().Name() + ", but the bus stores its messages on " + s.store.DB().Name()
+	if err == nil || !strings.Contains(err.Error(), wantText) {
+		t.Errorf("%s: %v, want an error that says %q", what, err, wantText)
 	}
 	other.wantNone(t, what)
 	other.wantNone(t, what+" 2")
@@ -229,8 +229,8 @@ func (s *site) wantNone(t *testing.T, id string) {
 func insertOf(id string) string { return "INSERT INTO orders VALUES ('" + id + "')" }
 func countOf(id string) string  { return "SELECT count(*) FROM orders WHERE id = '" + id + "'" }
 
-// TestPublishingBetweenRows of a query of the same transaction: only SQLite has room for
-// another statement there. Elsewhere the error says what to do.
+// TestPublishingBetweenRows of a query of the same transaction: only SQLite allows another
+// statement there. Elsewhere the error says what to do.
 func TestPublishingBetweenRows(t *testing.T) {
 	t.Parallel()
 	testenv.Slow(t)
@@ -254,9 +254,9 @@ func TestPublishingBetweenRows(t *testing.T) {
 	})
 }
 
-// TestATransactionThatChoosesAnotherSchema, and leaves the session there: messages go to
+// A transaction that chooses another schema, and leaves the session there: messages go to
 // the tables of Config.Schema, though there are others of that name.
-func TestATransactionThatChoosesAnotherSchema(t *testing.T) {
+func TestSchemaChangeInTransactionDoesNotRedirectMessages(t *testing.T) {
 	t.Parallel()
 	testenv.Slow(t)
 	quiet := harness.QuietGORM()

@@ -126,11 +126,11 @@ func publishWhenFree(t *testing.T, bus *cap.Bus, msgs ...cap.Outgoing) {
 func TestWaitingForTheWriterCostsNoAttempt(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
-	var open, most atomic.Int64
+	var open, peak atomic.Int64
 	const wait = time.Second // beside handlers the bus writes, too, and who waits for that in vain twice has failed
 	bus, db := serve(t, wait, cap.Options{Concurrency: 6, FailedRetryCount: 1}, subscribe.To("t", gormstore.Handle(func(context.Context, *gorm.DB, int) error {
-		if n := open.Add(1); n > most.Load() {
-			most.Store(n)
+		if n := open.Add(1); n > peak.Load() {
+			peak.Store(n)
 		}
 		time.Sleep(wait + 200*time.Millisecond)
 		open.Add(-1)
@@ -142,13 +142,13 @@ func TestWaitingForTheWriterCostsNoAttempt(t *testing.T) {
 	}
 	publishWhenFree(t, bus, msgs...)
 	harness.WaitIdle(t, db)
-	if n := harness.Int(t, db, "SELECT count(*) FROM cap_received WHERE status = 2 AND retries = 0"); n != len(msgs) || most.Load() != 1 {
-		t.Errorf("%d of %d messages handled at the first attempt, %d at once", n, len(msgs), most.Load())
+	if n := harness.Int(t, db, "SELECT count(*) FROM cap_received WHERE status = 2 AND retries = 0"); n != len(msgs) || peak.Load() != 1 {
+		t.Errorf("%d of %d messages handled at the first attempt, %d at once", n, len(msgs), peak.Load())
 	}
 }
 
-// TestHandlerThatHoldsTheWriter fails before it costs the lease, and says why.
-func TestHandlerThatHoldsTheWriter(t *testing.T) {
+// A handler that holds the writer fails before it costs the lease, and says why.
+func TestHandlerHoldingWriterFailsBeforeLeaseExpires(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
 	bus, db := serve(t, 100*time.Millisecond, cap.Options{FailedRetryCount: 1, FallbackWindow: 2 * harness.ShortLease}, subscribe.To("t", gormstore.Handle(func(ctx context.Context, _ *gorm.DB, _ int) error {
@@ -168,8 +168,8 @@ func TestHandlerThatHoldsTheWriter(t *testing.T) {
 func TestHandlerThatWaitsForItself(t *testing.T) {
 	t.Parallel()
 	testenv.Slow(t)
-	told := make(chan cap.FailedInfo, 1)
-	opts := cap.Options{FailedRetryCount: 2, FailedThresholdCallback: func(_ context.Context, info cap.FailedInfo) { told <- info }}
+	reported := make(chan cap.FailedInfo, 1)
+	opts := cap.Options{FailedRetryCount: 2, FailedThresholdCallback: func(_ context.Context, info cap.FailedInfo) { reported <- info }}
 	var db *gorm.DB
 	ready := make(chan struct{})
 	bus, db := serve(t, 100*time.Millisecond, opts, subscribe.To("t", func(ctx context.Context, _ int) error {
@@ -181,11 +181,11 @@ func TestHandlerThatWaitsForItself(t *testing.T) {
 	close(ready)
 	publishWhenFree(t, bus, cap.Outgoing{Topic: "t", Msg: 1})
 	select {
-	case info := <-told:
+	case info := <-reported:
 		if info.Attempts != 2 || !strings.Contains(info.LastError, "if the caller holds a transaction") {
 			t.Errorf("after %d attempts: %s", info.Attempts, info.LastError)
 		}
 	case <-time.After(2 * testwait.Timeout):
-		t.Error("it was tried again and again, and nobody was told")
+		t.Error("the message was retried repeatedly, and no failure was reported")
 	}
 }

@@ -203,8 +203,8 @@ func (c *txCase) fails(err error, what string) {
 func (c *txCase) rows() {
 	c.Helper()
 	for _, part := range c.parts {
-		want, said := c.want[part]
-		if !said {
+		want, specified := c.want[part]
+		if !specified {
 			c.Errorf("%q: the way does not say what becomes of it", part)
 		}
 		orders, published := c.s.count("orders", "id", c.id+part), c.s.count("cap_published", "name", c.topic(part))

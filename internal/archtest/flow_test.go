@@ -278,7 +278,7 @@ func (f *flow) sink(call *ast.CallExpr) {
 }
 
 // runsSQL: methods of database/sql whose second argument is a statement. Ours of
-// that name hand on what they get.
+// that name pass on what they get.
 func runsSQL(method string) bool {
 	switch method {
 	case "ExecContext", "QueryContext", "QueryRowContext", "PrepareContext":

@@ -77,7 +77,7 @@ func (f *flow) returning(n *ast.ReturnStmt, owner ast.Node) {
 	}
 }
 
-// calling hands arguments on to parameters, and what is written into a builder to
+// calling passes arguments on to parameters, and what is written into a builder to
 // that.
 func (f *flow) calling(call *ast.CallExpr) {
 	for _, callee := range f.callees(call) {
@@ -207,7 +207,7 @@ func (f *flow) dirty(e ast.Expr) bool {
 	return false
 }
 
-// dirtyCall: a function of ours by its results; one of others hands on what it
+// dirtyCall: a function of ours by its results; one of others passes on what it
 // gets, unless what it gives is a number, or digits.
 func (f *flow) dirtyCall(call *ast.CallExpr) bool {
 	if callees := f.callees(call); len(callees) > 0 {

@@ -20,7 +20,7 @@ type change struct {
 	verb, pastTense string
 	// states are those that it accepts. The first is the default.
 	states []operator.State
-	// warning says what cannot be undone. Without one, a change by id is not confirmed.
+	// warning describes what cannot be undone. Without one, a change by id is not confirmed.
 	warning string
 	apply   func(*operator.Operator, context.Context, operator.Filter, operator.Bulk) (operator.Result, error)
 

@@ -17,7 +17,7 @@ import (
 	"github.com/capbus/gocap/operator"
 )
 
-// dashboardLogin tells the user how to reach the dashboard.
+// dashboardLogin shows the user how to reach the dashboard.
 type dashboardLogin struct {
 	URL      string `json:"url"`
 	User     string `json:"user"`

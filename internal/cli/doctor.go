@@ -256,8 +256,8 @@ func (d doctor) checkBacklog(subject, selector string, b operator.Backlog, stuck
 	return findings
 }
 
-// checkPostponed looks among the oldest messages for those that are put off again and
-// again without a failed attempt, and so are never overdue.
+// checkPostponed searches the oldest messages for those that are postponed repeatedly without
+// a failed attempt, and so are never overdue.
 func (d doctor) checkPostponed(ctx context.Context) (findings []finding, err error) {
 	old := operator.Filter{States: []operator.State{operator.Scheduled, operator.Retrying}, AddedBefore: time.Now().Add(-d.stuckAfter)}
 	for _, f := range perBox(old) {

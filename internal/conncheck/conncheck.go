@@ -12,9 +12,8 @@ import (
 )
 
 const (
-	// defaultAfter is how long a connection may be idle before it is asked. Asking
-	// more often would add a statement to most of an idle bus, which looks once a
-	// PollInterval.
+	// defaultAfter is how long a connection may be idle before it is checked. Checking more often
+	// would add a statement to most polls of an idle bus, which polls once per PollInterval.
 	defaultAfter = 5 * time.Second
 	// defaultTimeout is how long it may take to answer.
 	defaultTimeout = time.Second

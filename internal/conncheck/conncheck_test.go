@@ -14,7 +14,7 @@ import (
 
 func TestMain(m *testing.M) { leaktest.Main(m) }
 
-var errAway = errors.New("away")
+var errUnavailable = errors.New("unavailable")
 
 func silent(ctx context.Context) error {
 	<-ctx.Done()
@@ -36,9 +36,9 @@ func TestCheck(t *testing.T) {
 				t.Errorf("idle for %s: %v after %d questions, want %v after %d", idle, err, asked, want, asks)
 			}
 		}
-		check(4*time.Second, answer(errAway), nil, 0)
+		check(4*time.Second, answer(errUnavailable), nil, 0)
 		check(6*time.Second, answer(nil), nil, 1)
-		check(6*time.Second, answer(errAway), errAway, 1)
+		check(6*time.Second, answer(errUnavailable), errUnavailable, 1)
 		check(4*time.Second, answer(nil), nil, 0)
 
 		began := time.Now()
@@ -59,7 +59,7 @@ func TestCheck(t *testing.T) {
 		}
 		check(4*time.Second, answer(nil), nil, 0) // that was no silence
 
-		p.Failed(errAway)
+		p.Failed(errUnavailable)
 		check(time.Second, answer(nil), nil, 0)
 		p.Failed(fmt.Errorf("statement: %w", context.DeadlineExceeded))
 		check(time.Second, answer(nil), nil, 1)
@@ -75,11 +75,11 @@ func (c closer) Close() error { return c() }
 func TestCloseWaitsForAWhile(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		if err := conncheck.Close(closer(func() error { return errAway })); !errors.Is(err, errAway) {
+		if err := conncheck.Close(closer(func() error { return errUnavailable })); !errors.Is(err, errUnavailable) {
 			t.Errorf("the error is lost: %v", err)
 		}
 		began := time.Now()
-		err := conncheck.Close(closer(func() error { time.Sleep(time.Minute); return errAway }))
+		err := conncheck.Close(closer(func() error { time.Sleep(time.Minute); return errUnavailable }))
 		if took := time.Since(began); err != nil || took != 500*time.Millisecond {
 			t.Errorf("close returned %v after %s", err, took)
 		}

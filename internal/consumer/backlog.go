@@ -101,13 +101,13 @@ func (rt *route) checkBacklog(ctx context.Context, b *backlog, limit int) error 
 		return nil
 	}
 	g := rt.group
-	t, err := g.c.cfg.Renewer.Wait(ctx)
+	lease, err := g.c.cfg.Renewer.Wait(ctx)
 	if err != nil {
 		return err
 	}
 	count, cancel := context.WithTimeout(ctx, acceptTimeout)
 	defer cancel()
-	n, err := t.Backlog(count, storage.BacklogQuery{Group: g.name, Subscriber: rt.Name, Keyed: b != &rt.unkeyedBacklog, Limit: limit})
+	n, err := lease.Backlog(count, storage.BacklogQuery{Group: g.name, Subscriber: rt.Name, Keyed: b != &rt.unkeyedBacklog, Limit: limit})
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}

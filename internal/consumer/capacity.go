@@ -133,7 +133,7 @@ func (c *Consumer) ifSharing(limit pollLimit) pollLimit {
 // Room returns the subscriptions with capacity for polled rows without a key.
 func (c *Consumer) Room() []storage.Lane {
 	c.pollerWaits.Store(true) // first, so that capacity freed meanwhile is signalled
-	queues := c.room(c.ifSharing((*route).sharedLimit))
+	queues := c.capacity(c.ifSharing((*route).sharedLimit))
 	c.pollerWaits.Store(len(queues) < len(c.queues))
 	return queues
 }
@@ -141,7 +141,7 @@ func (c *Consumer) Room() []storage.Lane {
 // KeyRoom returns each active subscription's capacity for rows with a key.
 func (c *Consumer) KeyRoom() []KeyRoom {
 	c.keyPollerWaits.Store(true)
-	queues := c.keyRoom(c.ifSharing((*route).sharedLimit))
+	queues := c.keyCapacity(c.ifSharing((*route).sharedLimit))
 	c.keyPollerWaits.Store(slices.ContainsFunc(queues, func(q KeyRoom) bool { return q.Limit == 0 }))
 	return queues
 }
@@ -150,12 +150,16 @@ func (c *Consumer) KeyRoom() []KeyRoom {
 type OtherVersions struct{ *Consumer }
 
 // Room is Consumer.Room for additional versions.
-func (o OtherVersions) Room() []storage.Lane { return o.room(o.ifSharing((*route).otherVersionLimit)) }
+func (o OtherVersions) Room() []storage.Lane {
+	return o.capacity(o.ifSharing((*route).otherVersionLimit))
+}
 
 // KeyRoom is Consumer.KeyRoom for additional versions.
-func (o OtherVersions) KeyRoom() []KeyRoom { return o.keyRoom(o.ifSharing((*route).otherVersionLimit)) }
+func (o OtherVersions) KeyRoom() []KeyRoom {
+	return o.keyCapacity(o.ifSharing((*route).otherVersionLimit))
+}
 
-func (c *Consumer) room(limit pollLimit) []storage.Lane {
+func (c *Consumer) capacity(limit pollLimit) []storage.Lane {
 	if c.executor.Draining() {
 		return nil
 	}
@@ -173,7 +177,7 @@ func (c *Consumer) room(limit pollLimit) []storage.Lane {
 	return queues
 }
 
-func (c *Consumer) keyRoom(limit pollLimit) []KeyRoom {
+func (c *Consumer) keyCapacity(limit pollLimit) []KeyRoom {
 	if c.executor.Draining() {
 		return nil
 	}

@@ -181,8 +181,8 @@ func (c *Consumer) Run(take, receive, work, last context.Context) {
 		}
 	}
 	if len(c.groups) > 0 {
-		for _, k := range append([]*engine.Renewer{c.cfg.Renewer}, c.cfg.OtherVersions...) {
-			loops.Go(func() { c.adopt(take, k) })
+		for _, renewer := range append([]*engine.Renewer{c.cfg.Renewer}, c.cfg.OtherVersions...) {
+			loops.Go(func() { c.matchLoop(take, renewer) })
 		}
 	}
 	<-take.Done()
@@ -209,7 +209,7 @@ func (c *Consumer) releaseQueued() {
 func (c *Consumer) Freed() <-chan struct{} { return c.freed }
 
 // Admit starts rows that were found in the table and are in flight.
-func (c *Consumer) Admit(t *engine.Lease, recs []*storage.Record) {
+func (c *Consumer) Admit(lease *engine.Lease, recs []*storage.Record) {
 	for _, rec := range recs {
 		rt := c.queues[queueKey{rec.Group, rec.Subscriber}]
 		if rt != nil {
@@ -221,10 +221,10 @@ func (c *Consumer) Admit(t *engine.Lease, recs []*storage.Record) {
 			}
 		}
 		if rt == nil && !rec.Final {
-			c.unserved(t.Context(), t, rec, noSubscription)
+			c.unserved(lease.Context(), lease, rec, noSubscription)
 			continue
 		}
-		c.executor.Admit(t, false, rec)
+		c.executor.Admit(lease, false, rec)
 	}
 }
 

@@ -115,14 +115,14 @@ func (d *direct) reply(ctx, work context.Context, rt *route, r *engine.Row, err 
 	}
 	fctx, cancel := context.WithTimeout(work, failTimeout)
 	defer cancel()
-	var told error
+	var reportErr error
 	if how != nil && how.verb == reject {
-		parked, told = true, d.Park(fctx, err)
+		parked, reportErr = true, d.Park(fctx, err)
 	} else {
-		parked, told = d.Fail(fctx, err)
+		parked, reportErr = d.Fail(fctx, err)
 	}
-	if d.track(rt.group.retrying, told) != nil {
-		d.warn(ctx, r, "reporting a failed attempt failed; the broker will redeliver the message", errors.Join(err, told))
+	if d.track(rt.group.retrying, reportErr) != nil {
+		d.warn(ctx, r, "reporting a failed attempt failed; the broker will redeliver the message", errors.Join(err, reportErr))
 		return false, err
 	}
 	if parked {

@@ -143,12 +143,12 @@ const acceptRetry = 500 * time.Millisecond
 func (g *group) accept(ctx, work context.Context, recs []*storage.Record) (*engine.Lease, []*storage.Record, error) {
 	wait := backoff.Backoff{Min: 50 * time.Millisecond, Max: acceptRetry}
 	for {
-		t, err := g.c.cfg.Renewer.Wait(ctx)
+		lease, err := g.c.cfg.Renewer.Wait(ctx)
 		if err != nil {
 			return nil, nil, err
 		}
-		if fresh, err := g.acceptOnce(work, t, recs); err == nil || errors.Is(err, storage.ErrUnstorable) && !g.source.Ordered {
-			return t, fresh, err
+		if fresh, err := g.acceptOnce(work, lease, recs); err == nil || errors.Is(err, storage.ErrUnstorable) && !g.source.Ordered {
+			return lease, fresh, err
 		}
 		if !wait.Sleep(ctx) {
 			return nil, nil, ctx.Err()
@@ -156,12 +156,12 @@ func (g *group) accept(ctx, work context.Context, recs []*storage.Record) (*engi
 	}
 }
 
-func (g *group) acceptOnce(ctx context.Context, t *engine.Lease, recs []*storage.Record) (fresh []*storage.Record, err error) {
+func (g *group) acceptOnce(ctx context.Context, lease *engine.Lease, recs []*storage.Record) (fresh []*storage.Record, err error) {
 	ctx, cancel := context.WithTimeout(ctx, acceptTimeout)
 	defer cancel()
 	g.storing.Begin()
 	defer func() { g.storing.End(err, acceptRetry) }()
-	if fresh, err = t.Accept(ctx, recs...); err != nil {
+	if fresh, err = lease.Accept(ctx, recs...); err != nil {
 		g.c.cfg.Log.Warn(ctx, "messages not stored, receiving paused", g.name, slog.String("group", g.name), slog.Any("err", err))
 		return nil, err
 	}

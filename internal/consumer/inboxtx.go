@@ -17,7 +17,7 @@ import (
 const txTimeout = 10 * time.Second
 
 // txSlots bounds the inbox transactions that are open at once, where the
-// storage says how many can be.
+// storage reports how many can be.
 type txSlots struct {
 	store storage.Storage
 	free  chan struct{} // nil: no bound

@@ -40,12 +40,12 @@ func (c *Consumer) pollKeys(recs []*storage.Record) {
 	}
 	keys := map[queueKey][]string{}
 	for _, rec := range recs {
-		if lane := (queueKey{rec.Group, rec.Subscriber}); inOrder(rec) {
-			keys[lane] = append(keys[lane], rec.Key)
+		if queue := (queueKey{rec.Group, rec.Subscriber}); inOrder(rec) {
+			keys[queue] = append(keys[queue], rec.Key)
 		}
 	}
-	for lane, list := range keys {
-		c.keys.Ask(lane.group, lane.subscriber, list...)
+	for queue, list := range keys {
+		c.keys.Ask(queue.group, queue.subscriber, list...)
 	}
 }
 

@@ -37,8 +37,8 @@ type reassigner struct {
 }
 
 type orderedKey struct {
-	lane queueKey
-	key  string
+	queue queueKey
+	key   string
 }
 
 // newReassigners returns one for each version. A storage without an operator
@@ -49,8 +49,8 @@ func (c *Consumer) newReassigners() []*reassigner {
 		return nil
 	}
 	var all []*reassigner
-	for _, k := range append([]*engine.Renewer{c.cfg.Renewer}, c.cfg.OtherVersions...) {
-		all = append(all, &reassigner{c: c, renewer: k, store: store, wake: make(chan struct{}, 1)})
+	for _, renewer := range append([]*engine.Renewer{c.cfg.Renewer}, c.cfg.OtherVersions...) {
+		all = append(all, &reassigner{c: c, renewer: renewer, store: store, wake: make(chan struct{}, 1)})
 	}
 	return all
 }
@@ -80,8 +80,8 @@ func (r *reassigner) run(ctx context.Context, wait time.Duration) {
 // round continues the scan and returns the wait until the next round.
 func (r *reassigner) round(ctx context.Context) time.Duration {
 	interval := r.c.cfg.AdoptInterval
-	t := r.renewer.Current()
-	if t == nil {
+	lease := r.renewer.Current()
+	if lease == nil {
 		return interval
 	}
 	if r.after == 0 {
@@ -89,7 +89,7 @@ func (r *reassigner) round(ctx context.Context) time.Duration {
 		r.duplicates, r.knownDuplicates = map[storage.ID]bool{}, r.duplicates
 	}
 	for range reassignPages {
-		err := r.page(ctx, t)
+		err := r.page(ctx, lease)
 		if ctx.Err() != nil {
 			return interval
 		}
@@ -105,18 +105,18 @@ func (r *reassigner) round(ctx context.Context) time.Duration {
 	return r.next
 }
 
-func (r *reassigner) page(ctx context.Context, t *engine.Lease) error {
+func (r *reassigner) page(ctx context.Context, lease *engine.Lease) error {
 	l, err := r.list(ctx, storage.Filter{States: []storage.State{storage.StateScheduled, storage.StateRetrying}},
 		storage.Page{After: r.after, Oldest: true})
 	if err != nil {
 		return err
 	}
 	for _, row := range l.Rows {
-		g, lane := r.c.group(row.Group), queueKey{row.Group, row.Subscriber}
-		if g == nil || row.Subscriber == "" || r.c.queues[lane] != nil || !r.c.deduplicates(row.Record) {
+		g, queue := r.c.group(row.Group), queueKey{row.Group, row.Subscriber}
+		if g == nil || row.Subscriber == "" || r.c.queues[queue] != nil || !r.c.deduplicates(row.Record) {
 			continue
 		}
-		if err := r.consider(ctx, t, g, row); err != nil {
+		if err := r.consider(ctx, lease, g, row); err != nil {
 			return err
 		}
 	}
@@ -134,7 +134,7 @@ func (r *reassigner) mayHaveUnknownSubscriber(ctx context.Context) (bool, error)
 	if !ok {
 		return true, nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, adoptTimeout)
+	ctx, cancel := context.WithTimeout(ctx, statementTimeout)
 	defer cancel()
 	for _, g := range r.c.groups {
 		names, err := lister.Subscribers(ctx, r.renewer.Version(), g.name)
@@ -146,7 +146,7 @@ func (r *reassigner) mayHaveUnknownSubscriber(ctx context.Context) (bool, error)
 }
 
 func (r *reassigner) list(ctx context.Context, f storage.Filter, p storage.Page) (storage.Listing, error) {
-	ctx, cancel := context.WithTimeout(ctx, adoptTimeout)
+	ctx, cancel := context.WithTimeout(ctx, statementTimeout)
 	defer cancel()
 	f.Box, f.Version, p.Limit = storage.Inbox, r.renewer.Version(), storage.MaxPage
 	return r.store.List(ctx, f, p)
@@ -154,7 +154,7 @@ func (r *reassigner) list(ctx context.Context, f storage.Filter, p storage.Page)
 
 // consider moves a row of an unknown subscription if it can move now. Rows with a
 // key move before they are due, so that later messages do not overtake them.
-func (r *reassigner) consider(ctx context.Context, t *engine.Lease, g *group, row *storage.Row) error {
+func (r *reassigner) consider(ctx context.Context, lease *engine.Lease, g *group, row *storage.Row) error {
 	targets := g.matching(row.Topic)
 	key := orderedKey{queueKey{row.Group, row.Subscriber}, row.Key}
 	switch {
@@ -166,7 +166,7 @@ func (r *reassigner) consider(ctx context.Context, t *engine.Lease, g *group, ro
 	case row.Key == "" && row.DueIn > 0:
 		r.next = min(r.next, max(row.DueIn, unservedWait))
 		return nil
-	case row.OwnerLiving && row.Owner != t.Number() || r.blocked[key] || g.isPaused() || g.full():
+	case row.OwnerLiving && row.Owner != lease.Number() || r.blocked[key] || g.isPaused() || g.full():
 		r.postpone(key)
 		return nil
 	}
@@ -181,7 +181,7 @@ func (r *reassigner) consider(ctx context.Context, t *engine.Lease, g *group, ro
 		r.duplicates[row.ID] = true
 		return nil
 	}
-	taken, err := r.take(ctx, t, row)
+	taken, err := r.take(ctx, lease, row)
 	if err == nil && !taken {
 		r.postpone(key)
 	}
@@ -194,21 +194,21 @@ func (r *reassigner) postpone(key orderedKey) {
 }
 
 // take takes over a row and moves it. It reports false if the row was not available.
-func (r *reassigner) take(ctx context.Context, t *engine.Lease, row *storage.Row) (taken bool, err error) {
+func (r *reassigner) take(ctx context.Context, lease *engine.Lease, row *storage.Row) (taken bool, err error) {
 	poll := r.c.executor.InFlight.Begin()
 	defer poll.End()
-	tctx, cancel := context.WithTimeout(ctx, adoptTimeout)
+	tctx, cancel := context.WithTimeout(ctx, statementTimeout)
 	defer cancel()
 	var recs []*storage.Record
-	if q := (storage.Query{IDs: []storage.ID{row.ID}}); row.Owner == t.Number() {
-		recs, _, err = t.Due(tctx, q)
+	if q := (storage.Query{IDs: []storage.ID{row.ID}}); row.Owner == lease.Number() {
+		recs, _, err = lease.Due(tctx, q)
 	} else {
-		recs, err = t.TakeOver(tctx, q)
+		recs, err = lease.TakeOver(tctx, q)
 	}
 	if err != nil || len(recs) == 0 || !poll.Take(row.ID) {
 		return false, err
 	}
-	r.c.admitOrReassign(ctx, t, recs)
+	r.c.admitOrReassign(ctx, lease, recs)
 	return true, nil
 }
 
@@ -217,17 +217,17 @@ func (r *reassigner) take(ctx context.Context, t *engine.Lease, row *storage.Row
 func (c *Consumer) deduplicates(rec *storage.Record) bool { return rec.Age < c.cfg.KeepDone }
 
 // admitOrReassign is Admit for rows whose subscription may no longer exist.
-func (c *Consumer) admitOrReassign(ctx context.Context, t *engine.Lease, recs []*storage.Record) {
+func (c *Consumer) admitOrReassign(ctx context.Context, lease *engine.Lease, recs []*storage.Record) {
 	for _, rec := range recs {
 		g := c.group(rec.Group)
 		switch {
 		case rec.Final || g == nil || c.queues[queueKey{rec.Group, rec.Subscriber}] != nil || len(g.matching(rec.Topic)) == 0:
-			c.Admit(t, []*storage.Record{rec}) //nolint:contextcheck // handlers outlive the poll
+			c.Admit(lease, []*storage.Record{rec}) //nolint:contextcheck // handlers outlive the poll
 		case !c.deduplicates(rec):
-			c.unserved(ctx, t, rec, noSubscription+": its subscription is gone, and the message is too old to tell whether the matching ones "+
+			c.unserved(ctx, lease, rec, noSubscription+": its subscription is gone, and the message is too old to tell whether the matching ones "+
 				"have had it; give one the old name with subscribe.Name, then retry the message")
 		default:
-			g.reassign(ctx, &engine.Row{Record: rec, Lease: t})
+			g.reassign(ctx, &engine.Row{Record: rec, Lease: lease})
 		}
 	}
 }
@@ -235,20 +235,20 @@ func (c *Consumer) admitOrReassign(ctx context.Context, t *engine.Lease, recs []
 // reassign inserts a row for each matching subscription that has not had the
 // message, and then deletes the old row. A crash in between loses nothing.
 func (g *group) reassign(ctx context.Context, old *engine.Row) {
-	c, t := g.c, old.Lease
+	c, lease := g.c, old.Lease
 	into, held := g.copies(old.Record)
 	c.executor.InFlight.Hold(held...)
 	wait := backoff.Backoff{Min: 50 * time.Millisecond, Max: acceptRetry}
-	fresh, err := g.acceptOnce(ctx, t, into)
-	for err != nil && !t.Over() && wait.Sleep(ctx) {
-		fresh, err = g.acceptOnce(ctx, t, into)
+	fresh, err := g.acceptOnce(ctx, lease, into)
+	for err != nil && !lease.Over() && wait.Sleep(ctx) {
+		fresh, err = g.acceptOnce(ctx, lease, into)
 	}
-	g.admitFresh(storedPart{lease: t, held: held, fresh: fresh})
+	g.admitFresh(storedPart{lease: lease, held: held, fresh: fresh})
 	switch {
 	case err != nil:
 		c.executor.Release(old)
 	case len(fresh) == 0:
-		c.unserved(ctx, t, old.Record, noSubscription)
+		c.unserved(ctx, lease, old.Record, noSubscription)
 	default:
 		c.cfg.Log.Warn(ctx, "subscription no longer exists; message moved to the matching subscription", g.name+"\x00"+old.Subscriber,
 			slog.String("group", g.name), slog.String("from", old.Subscriber), slog.String("to", fresh[0].Subscriber), slog.String("msg_id", old.MessageID))

@@ -24,9 +24,9 @@ type session struct {
 	open     int  // outstanding deliveries
 }
 
-// errTakenBack is the cause by which a handler's context ends when its message
+// errReceiverLost is the cause by which a handler's context ends when its message
 // is not this receiver's any more.
-var errTakenBack = errors.New("the receiver was lost: the broker delivers the message again")
+var errReceiverLost = errors.New("the receiver was lost: the broker delivers the message again")
 
 // drainWait delays the nack of deliveries to an ending session, to avoid a redelivery
 // loop.
@@ -70,7 +70,7 @@ func (g *group) receiveSession(take, last context.Context) error {
 	var watching sync.WaitGroup
 	watching.Go(func() { s.watch(take, last, stop) })
 	err := g.receiveOnce(receive, func(ctx context.Context, batch []transport.Delivery) { s.deliver(ctx, batch) })
-	die(errTakenBack)
+	die(errReceiverLost)
 	watching.Wait()
 	return err
 }
@@ -107,7 +107,7 @@ func (s *session) watch(take, last context.Context, stop func()) {
 	}
 }
 
-// deliver hands a batch to the workers. The window of the source bounds what
+// deliver passes a batch to the workers. The window of the source bounds what
 // waits for them.
 func (s *session) deliver(ctx context.Context, batch []transport.Delivery) {
 	s.g.received()

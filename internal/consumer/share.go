@@ -42,16 +42,18 @@ func (c *Consumer) SetBehind(group, subscriber string, behind bool) {
 	}
 }
 
-func (c *Consumer) shares(t *engine.Lease) bool { return c.sharing != nil && t != nil && t.CanShare() }
+func (c *Consumer) shares(lease *engine.Lease) bool {
+	return c.sharing != nil && lease != nil && lease.CanShare()
+}
 
 // place waits until received records may be stored, and marks those that are to be
 // shared. It reports false if ctx ends first.
 func (g *group) place(ctx context.Context, recs []*storage.Record) bool {
-	t, err := g.c.cfg.Renewer.Wait(ctx)
+	lease, err := g.c.cfg.Renewer.Wait(ctx)
 	if err != nil {
 		return false
 	}
-	if !g.c.shares(t) {
+	if !g.c.shares(lease) {
 		return g.waitWhile(ctx, g.fullLocked)
 	}
 	byRoute := map[*route][]*storage.Record{}
@@ -160,7 +162,7 @@ func (r *reservations) expire(age time.Duration, inFlight *engine.InFlight) (ids
 	return ids, keys
 }
 
-// shareSurplus gives up rows that the group took before its handlers turned out to be
+// shareSurplus releases rows that the group took before its handlers turned out to be
 // slow, until take ends. It sleeps while no row waits.
 func (g *group) shareSurplus(take context.Context) {
 	for {
@@ -172,12 +174,12 @@ func (g *group) shareSurplus(take context.Context) {
 		if !backoff.Sleep(take, surplusCheck) {
 			return
 		}
-		t, err := g.c.cfg.Renewer.Wait(take)
-		if err != nil || !g.c.shares(t) {
+		lease, err := g.c.cfg.Renewer.Wait(take)
+		if err != nil || !g.c.shares(lease) {
 			return
 		}
 		for _, rt := range g.routes {
-			if rt.shareSurplus(take, t) {
+			if rt.shareSurplus(take, lease) {
 				signal(g.holding)
 			}
 		}
@@ -187,7 +189,7 @@ func (g *group) shareSurplus(take context.Context) {
 
 // shareSurplus reports whether the subscription has to be checked again. Rows stay in
 // the in-flight set until they are unowned, so that no poll starts them meanwhile.
-func (rt *route) shareSurplus(ctx context.Context, t *engine.Lease) (again bool) {
+func (rt *route) shareSurplus(ctx context.Context, lease *engine.Lease) (again bool) {
 	g, c, reserved := rt.group, rt.capacity(), rt.reserved.count()
 	if c.load <= c.workers && reserved == 0 {
 		return false
@@ -198,7 +200,7 @@ func (rt *route) shareSurplus(ctx context.Context, t *engine.Lease) (again bool)
 	var queued []*engine.Row
 	age := reserveFor
 	if c.slow && c.load+reserved > c.window()+c.ahead { // the margin absorbs changes of the estimate
-		queued, age = g.queue.Trim(rt, t, c.load-c.window()), 0
+		queued, age = g.queue.Trim(rt, lease, c.load-c.window()), 0
 	}
 	ids, keys := rt.reserved.expire(age, &g.c.executor.InFlight)
 	expired, unkeyed := len(ids), false
@@ -212,7 +214,7 @@ func (rt *route) shareSurplus(ctx context.Context, t *engine.Lease) (again bool)
 	if len(ids) == 0 {
 		return true
 	}
-	g.share(ctx, t, ids)
+	g.share(ctx, lease, ids)
 	g.c.executor.InFlight.Leave(ids[:expired]...)
 	for _, r := range queued {
 		g.c.executor.Release(r)
@@ -228,13 +230,13 @@ func (rt *route) shareSurplus(ctx context.Context, t *engine.Lease) (again bool)
 
 // share retries until the rows are unowned, or until they can no longer start under
 // this lease. After an error, it is unknown who owns them.
-func (g *group) share(take context.Context, t *engine.Lease, ids []storage.ID) {
+func (g *group) share(take context.Context, lease *engine.Lease, ids []storage.ID) {
 	wait := backoff.Backoff{Min: 50 * time.Millisecond, Max: acceptRetry}
 	stage := g.c.cfg.Renewer.Stage("sharing messages of group " + g.name + " in")
-	for !t.Over() {
+	for !lease.Over() {
 		ctx, cancel := context.WithTimeout(take, acceptTimeout)
 		stage.Begin()
-		err := t.Share(ctx, ids...)
+		err := lease.Share(ctx, ids...)
 		stage.End(err, acceptRetry)
 		cancel()
 		if err == nil || take.Err() != nil {

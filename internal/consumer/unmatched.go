@@ -13,8 +13,8 @@ import (
 )
 
 const (
-	adoptBatch = 20  // unmatched rows read at once; they are read whole
-	adoptPages = 100 // reads in one round
+	matchBatch = 20  // unmatched rows read at once; they are read whole
+	matchPages = 100 // reads in one round
 	stalePolls = 60  // polls for unserved rows per UnhandledAfter
 )
 
@@ -22,8 +22,8 @@ const (
 // check.
 func (c *Consumer) registerPendingChecks() {
 	var keys []storage.Lane
-	for lane := range c.queues {
-		keys = append(keys, storage.Lane{Group: lane.group, Subscriber: lane.subscriber})
+	for queue := range c.queues {
+		keys = append(keys, storage.Lane{Group: queue.group, Subscriber: queue.subscriber})
 	}
 	groups := c.Groups()
 	c.cfg.Renewer.Ask(keys, groups)
@@ -32,25 +32,25 @@ func (c *Consumer) registerPendingChecks() {
 	}
 }
 
-// adopt polls for rows without a subscription. It handles those that match one now,
+// matchLoop polls for rows without a subscription. It handles those that match one now,
 // and fails the others after UnhandledAfter.
-func (c *Consumer) adopt(ctx context.Context, k *engine.Renewer) {
+func (c *Consumer) matchLoop(ctx context.Context, renewer *engine.Renewer) {
 	stale := time.Now().Add(c.cfg.UnhandledAfter)
 	var after int64
 	skipped := false // the current scan has gone past a row after an error
 	for {
-		if t, err := k.Wait(ctx); err == nil {
-			if after, err = c.adoptUnmatched(ctx, t, after); err == nil && !time.Now().Before(stale) {
+		if t, err := renewer.Wait(ctx); err == nil {
+			if after, err = c.matchUnmatched(ctx, t, after); err == nil && !time.Now().Before(stale) {
 				var some bool
 				if some, err = c.endStale(ctx, t); err == nil && !some {
 					stale = time.Now().Add(c.cfg.UnhandledAfter / stalePolls)
 				}
 			}
-			if err = errors.Join(err, c.pollUnserved(ctx, t, k.Version())); err != nil && ctx.Err() == nil {
+			if err = errors.Join(err, c.pollUnserved(ctx, t, renewer.Version())); err != nil && ctx.Err() == nil {
 				c.cfg.Log.Warn(ctx, "polling for messages without a subscription failed", "", slog.Any("err", err))
 			}
 			if err != nil || !skipped {
-				k.Stage("finding subscriptions for unmatched messages in").Record(err, 2*c.cfg.AdoptInterval+adoptTimeout)
+				renewer.Stage("finding subscriptions for unmatched messages in").Record(err, 2*c.cfg.AdoptInterval+statementTimeout)
 			}
 			skipped = after != 0 && (skipped || err != nil)
 		}
@@ -64,15 +64,15 @@ func (c *Consumer) adopt(ctx context.Context, k *engine.Renewer) {
 	}
 }
 
-// adoptUnmatched reads some pages from the cursor after, and returns the new cursor,
+// matchUnmatched reads some pages from the cursor after, and returns the new cursor,
 // which is 0 at the end.
-func (c *Consumer) adoptUnmatched(ctx context.Context, t *engine.Lease, after int64) (int64, error) {
-	for range adoptPages {
+func (c *Consumer) matchUnmatched(ctx context.Context, lease *engine.Lease, after int64) (int64, error) {
+	for range matchPages {
 		groups := c.active()
-		if len(groups) == 0 || t.NoUnmatched(groups) {
+		if len(groups) == 0 || lease.NoUnmatched(groups) {
 			return 0, nil
 		}
-		recs, err := unmatched(ctx, t, groups, after)
+		recs, err := unmatched(ctx, lease, groups, after)
 		if err != nil {
 			return after, err
 		}
@@ -81,30 +81,30 @@ func (c *Consumer) adoptUnmatched(ctx context.Context, t *engine.Lease, after in
 				return after, nil // the next round goes on here
 			}
 			after = rec.Position.Seq
-			if _, err := c.split(ctx, t, rec); err != nil {
+			if _, err := c.split(ctx, lease, rec); err != nil {
 				return after, err
 			}
 		}
-		if len(recs) < adoptBatch {
+		if len(recs) < matchBatch {
 			return 0, nil
 		}
 	}
 	return after, nil
 }
 
-// adoptTimeout bounds one statement: a database that hangs must not hang the
+// statementTimeout bounds one statement: a database that hangs must not hang the
 // loop.
-const adoptTimeout = 10 * time.Second
+const statementTimeout = 10 * time.Second
 
-func unmatched(ctx context.Context, t *engine.Lease, groups []string, after int64) ([]*storage.Record, error) {
-	ctx, cancel := context.WithTimeout(ctx, adoptTimeout)
+func unmatched(ctx context.Context, lease *engine.Lease, groups []string, after int64) ([]*storage.Record, error) {
+	ctx, cancel := context.WithTimeout(ctx, statementTimeout)
 	defer cancel()
-	return t.Unmatched(ctx, groups, after, adoptBatch)
+	return lease.Unmatched(ctx, groups, after, matchBatch)
 }
 
 // split turns an unmatched row into rows of the subscriptions that match it; it
 // reports false when none does.
-func (c *Consumer) split(ctx context.Context, t *engine.Lease, rec *storage.Record) (bool, error) {
+func (c *Consumer) split(ctx context.Context, lease *engine.Lease, rec *storage.Record) (bool, error) {
 	g := c.group(rec.Group)
 	if g == nil {
 		return false, nil
@@ -114,14 +114,14 @@ func (c *Consumer) split(ctx context.Context, t *engine.Lease, rec *storage.Reco
 		return false, nil
 	}
 	g.c.executor.InFlight.Hold(held...)
-	sctx, cancel := context.WithTimeout(ctx, adoptTimeout)
-	fresh, err := t.Split(sctx, rec, into...)
+	sctx, cancel := context.WithTimeout(ctx, statementTimeout)
+	fresh, err := lease.Split(sctx, rec, into...)
 	cancel()
 	if err != nil {
 		g.c.executor.InFlight.Leave(held...)
 		return true, err
 	}
-	g.admitFresh(storedPart{lease: t, held: held, fresh: fresh})
+	g.admitFresh(storedPart{lease: lease, held: held, fresh: fresh})
 	return true, nil
 }
 
@@ -161,18 +161,18 @@ func (c *Consumer) group(name string) *group {
 
 // endStale takes over rows of its groups that have been due for UnhandledAfter
 // and have no live owner, and reports whether there were some.
-func (c *Consumer) endStale(ctx context.Context, t *engine.Lease) (some bool, err error) {
+func (c *Consumer) endStale(ctx context.Context, lease *engine.Lease) (some bool, err error) {
 	var queues []storage.Lane
 	for _, name := range c.active() {
-		queues = append(queues, storage.Lane{Group: name, Limit: adoptBatch})
+		queues = append(queues, storage.Lane{Group: name, Limit: matchBatch})
 	}
 	if len(queues) == 0 {
 		return false, nil
 	}
 	poll := c.executor.InFlight.Begin()
 	defer poll.End()
-	tctx, cancel := context.WithTimeout(ctx, adoptTimeout)
-	recs, err := t.TakeOver(tctx, storage.Query{Lanes: queues, Stale: c.cfg.UnhandledAfter, MaxBytes: c.cfg.MaxBytes, Locked: c.cfg.Locked})
+	tctx, cancel := context.WithTimeout(ctx, statementTimeout)
+	recs, err := lease.TakeOver(tctx, storage.Query{Lanes: queues, Stale: c.cfg.UnhandledAfter, MaxBytes: c.cfg.MaxBytes, Locked: c.cfg.Locked})
 	cancel()
 	if err != nil {
 		return false, err
@@ -180,7 +180,7 @@ func (c *Consumer) endStale(ctx context.Context, t *engine.Lease) (some bool, er
 	var admitted []*storage.Record
 	for _, rec := range recs {
 		if rec.Subscriber == "" && !rec.Final { // the scan has not reached it yet
-			if ours, _ := c.split(ctx, t, rec); ours { // after an error, the scan retries it
+			if ours, _ := c.split(ctx, lease, rec); ours { // after an error, the scan retries it
 				continue
 			}
 		}
@@ -192,16 +192,16 @@ func (c *Consumer) endStale(ctx context.Context, t *engine.Lease) (some bool, er
 			admitted = append(admitted, rec)
 		}
 	}
-	c.admitOrReassign(ctx, t, admitted)
+	c.admitOrReassign(ctx, lease, admitted)
 	return len(recs) > 0, nil
 }
 
 const noSubscription = "no subscription takes it"
 
 // unserved permanently fails a row without a subscription.
-func (c *Consumer) unserved(ctx context.Context, t *engine.Lease, rec *storage.Record, reason string) {
+func (c *Consumer) unserved(ctx context.Context, lease *engine.Lease, rec *storage.Record, reason string) {
 	c.cfg.Log.Log.LogAttrs(ctx, slog.LevelError, "message not handled, no subscription takes it",
 		slog.String("topic", rec.Topic), slog.String("group", rec.Group), slog.String("subscriber", rec.Subscriber), slog.String("msg_id", rec.MessageID))
-	r := &engine.Row{Record: rec, Lease: t}
+	r := &engine.Row{Record: rec, Lease: lease}
 	c.executor.Record(r, c.cfg.Policy.Final(rec, reason, false))
 }

@@ -50,7 +50,7 @@ func (s *unservedQueues) take(version string, limit int) (queues []storage.Lane)
 }
 
 // pollUnserved starts such rows when the callback queue has capacity.
-func (c *Consumer) pollUnserved(ctx context.Context, t *engine.Lease, version string) error {
+func (c *Consumer) pollUnserved(ctx context.Context, lease *engine.Lease, version string) error {
 	capacity := c.executor.CallbackCapacity()
 	if capacity <= 0 {
 		return nil
@@ -61,9 +61,9 @@ func (c *Consumer) pollUnserved(ctx context.Context, t *engine.Lease, version st
 	}
 	poll := c.executor.InFlight.Begin()
 	defer poll.End()
-	lctx, cancel := context.WithTimeout(ctx, adoptTimeout)
+	lctx, cancel := context.WithTimeout(ctx, statementTimeout)
 	defer cancel()
-	recs, _, err := t.Due(lctx, storage.Query{Lanes: queues, MaxBytes: c.cfg.MaxBytes})
+	recs, _, err := lease.Due(lctx, storage.Query{Lanes: queues, MaxBytes: c.cfg.MaxBytes})
 	if err != nil {
 		for _, l := range queues {
 			c.unservedQueues.add(unservedQueue{version, l.Group, l.Subscriber})
@@ -79,6 +79,6 @@ func (c *Consumer) pollUnserved(ctx context.Context, t *engine.Lease, version st
 			admitted = append(admitted, rec)
 		}
 	}
-	c.admitOrReassign(ctx, t, admitted)
+	c.admitOrReassign(ctx, lease, admitted)
 	return nil
 }

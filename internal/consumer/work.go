@@ -224,7 +224,7 @@ func (rt *route) recordOutcome(ctx, work context.Context, stage *engine.Stage, r
 	c.executor.Record(r, o)
 }
 
-// withCause says which limit it was that ended the context.
+// withCause names the limit that ended the context.
 func withCause(ctx context.Context, err error) error {
 	if cause := context.Cause(ctx); cause != nil && errors.Is(err, ctx.Err()) && !errors.Is(err, cause) {
 		return fmt.Errorf("%w (%w)", err, cause)
@@ -245,13 +245,13 @@ func (rt *route) outcome(r *engine.Row, err error) storage.Outcome {
 	return storage.Outcome{ID: r.ID, Kind: storage.Postpone, After: max(how.wait, time.Millisecond)}
 }
 
-func (rt *route) log(ctx context.Context, r *engine.Row, givenUp bool, err error) {
+func (rt *route) log(ctx context.Context, r *engine.Row, permanent bool, err error) {
 	attrs := []slog.Attr{
 		slog.String("topic", r.Topic), slog.String("group", r.Group), slog.String("subscriber", r.Subscriber),
 		slog.String("msg_id", r.MessageID), slog.Int("attempt", r.Retries+1), slog.Any("err", err),
 	}
-	if givenUp {
-		rt.group.c.cfg.Log.Log.LogAttrs(ctx, slog.LevelError, "message not handled, given up", attrs...)
+	if permanent {
+		rt.group.c.cfg.Log.Log.LogAttrs(ctx, slog.LevelError, "handler failed permanently", attrs...)
 		return
 	}
 	rt.group.c.cfg.Log.Warn(ctx, "message not handled, trying again", rt.logKey(), attrs...)

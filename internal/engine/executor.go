@@ -112,63 +112,63 @@ func NewExecutor(cfg Config) *Executor {
 	if cfg.Waiting == 0 {
 		cfg.Waiting = 100
 	}
-	d := &Executor{cfg: cfg, closing: make(chan struct{})}
-	d.recorder = newRecorder(cfg.Log, cfg.Batch)
-	d.recorder.enough, d.recorder.inFlight = cfg.Gather, &d.InFlight
-	d.recorder.succeeded, d.onSettled = d.succeeded, d.settled
-	d.gate = gate{executor: d, wake: make(chan struct{}, 1), queues: map[queueKey]*recoveryQueue{}, under: map[*Row]struct{}{}}
-	d.callbacks = callbacks{executor: d, wake: make(chan struct{}, 1)}
-	return d
+	e := &Executor{cfg: cfg, closing: make(chan struct{})}
+	e.recorder = newRecorder(cfg.Log, cfg.Batch)
+	e.recorder.enough, e.recorder.inFlight = cfg.Gather, &e.InFlight
+	e.recorder.succeeded, e.onSettled = e.succeeded, e.settled
+	e.gate = gate{executor: e, wake: make(chan struct{}, 1), queues: map[queueKey]*recoveryQueue{}, under: map[*Row]struct{}{}}
+	e.callbacks = callbacks{executor: e, wake: make(chan struct{}, 1)}
+	return e
 }
 
-// AddKeyListener tells k, too, of rows with a key. It is called before Run.
-func (d *Executor) AddKeyListener(k Keyed) { d.keys = append(d.keys, k) }
+// AddKeyListener adds k to those notified of rows with a key. It is called before Run.
+func (e *Executor) AddKeyListener(k Keyed) { e.keys = append(e.keys, k) }
 
 // Run returns after Close, once all outcomes are stored. Claims and callbacks use the
 // context work; outcomes are stored until last ends. When work ends, open claims are
 // released, so a shutdown never counts as a crash.
-func (d *Executor) Run(work, last context.Context) {
+func (e *Executor) Run(work, last context.Context) {
 	var loops, all sync.WaitGroup
-	loops.Go(func() { d.gate.run(work) })
+	loops.Go(func() { e.gate.run(work) })
 	var callbacks func()
-	callbacks = func() { d.callbacks.run(work, func() { loops.Go(callbacks) }) }
+	callbacks = func() { e.callbacks.run(work, func() { loops.Go(callbacks) }) }
 	loops.Go(callbacks)
-	all.Go(func() { d.recorder.run(last) })
+	all.Go(func() { e.recorder.run(last) })
 	loops.Wait() // a callback that has just returned still records its outcome
 	select {     // and so does cancelled work
-	case <-d.closing:
+	case <-e.closing:
 	case <-last.Done():
 	}
-	d.recorder.close()
+	e.recorder.close()
 	all.Wait()
 }
 
 // Close lets Run end once the outcomes given so far are stored. It is called
 // once, after Drain.
-func (d *Executor) Close() { close(d.closing) }
+func (e *Executor) Close() { close(e.closing) }
 
 // Drain releases the waiting rows unchanged. No row starts after it returns.
-func (d *Executor) Drain() {
-	d.mu.Lock()
-	d.draining = true
-	d.mu.Unlock()
-	d.gate.drop()
-	d.callbacks.drop()
+func (e *Executor) Drain() {
+	e.mu.Lock()
+	e.draining = true
+	e.mu.Unlock()
+	e.gate.drop()
+	e.callbacks.drop()
 }
 
 // Draining reports whether Drain was called.
-func (d *Executor) Draining() bool {
-	d.mu.RLock()
-	defer d.mu.RUnlock()
-	return d.draining
+func (e *Executor) Draining() bool {
+	e.mu.RLock()
+	defer e.mu.RUnlock()
+	return e.draining
 }
 
 // CallbackCapacity returns how many more rows can wait for their callback, or 0 if the
 // queue is more than half full.
-func (d *Executor) CallbackCapacity() int {
-	d.callbacks.mu.Lock()
-	defer d.callbacks.mu.Unlock()
-	if capacity := d.callbacks.capacity(); 2*capacity >= d.cfg.Waiting {
+func (e *Executor) CallbackCapacity() int {
+	e.callbacks.mu.Lock()
+	defer e.callbacks.mu.Unlock()
+	if capacity := e.callbacks.capacity(); 2*capacity >= e.cfg.Waiting {
 		return capacity
 	}
 	return 0
@@ -176,83 +176,83 @@ func (d *Executor) CallbackCapacity() int {
 
 // Admit starts rows that are already in the in-flight set. fresh marks rows that were
 // just inserted.
-func (d *Executor) Admit(t *Lease, fresh bool, recs ...*storage.Record) {
+func (e *Executor) Admit(lease *Lease, fresh bool, recs ...*storage.Record) {
 	for _, rec := range recs {
-		r := &Row{Record: rec, Lease: t, Fresh: fresh}
+		r := &Row{Record: rec, Lease: lease, Fresh: fresh}
 		switch {
-		case rec.Final && (d.cfg.Callback == nil || rec.Takeovers >= MaxTakeovers):
-			d.Record(r, storage.Outcome{ID: rec.ID, Kind: storage.CallbackDone})
+		case rec.Final && (e.cfg.Callback == nil || rec.Takeovers >= MaxTakeovers):
+			e.Record(r, storage.Outcome{ID: rec.ID, Kind: storage.CallbackDone})
 		case rec.Takeovers >= MaxTakeovers:
-			d.Record(r, d.cfg.Policy.Final(rec, "suspected poison message: the process crashed on every attempt", false))
+			e.Record(r, e.cfg.Policy.Final(rec, "suspected poison message: the process crashed on every attempt", false))
 		case rec.Takeovers > 0 || rec.Status == storage.Delayed:
-			d.gate.add(r)
+			e.gate.add(r)
 		default:
-			d.start(r)
+			e.start(r)
 		}
 	}
 }
 
-func (d *Executor) start(r *Row) {
-	if !d.started(r) {
-		d.Release(r)
+func (e *Executor) start(r *Row) {
+	if !e.started(r) {
+		e.Release(r)
 	}
 }
 
-func (d *Executor) started(r *Row) bool {
-	d.mu.RLock()
-	defer d.mu.RUnlock()
+func (e *Executor) started(r *Row) bool {
+	e.mu.RLock()
+	defer e.mu.RUnlock()
 	switch {
-	case d.draining || r.Lease.Over():
+	case e.draining || r.Lease.Over():
 		return false
 	case r.Final:
-		d.callbacks.add(r)
+		e.callbacks.add(r)
 	default:
-		d.cfg.Start(r)
+		e.cfg.Start(r)
 	}
 	return true
 }
 
 // Record stores the outcome of a row. An immediate retry starts once it is stored.
-func (d *Executor) Record(r *Row, o storage.Outcome) {
-	d.gate.unclaim(r)
-	d.recorder.add(completion{row: r, outcome: o, done: d.onSettled})
+func (e *Executor) Record(r *Row, o storage.Outcome) {
+	e.gate.unclaim(r)
+	e.recorder.add(completion{row: r, outcome: o, done: e.onSettled})
 }
 
 // Succeeded records successes, with the given retention.
-func (d *Executor) Succeeded(keep time.Duration, rs ...*Row) {
+func (e *Executor) Succeeded(keep time.Duration, rs ...*Row) {
 	list := make([]completion, len(rs))
 	for i, r := range rs {
-		d.gate.unclaim(r)
-		list[i] = completion{row: r, outcome: storage.Outcome{ID: r.ID, Kind: storage.Succeed, After: keep}, done: d.onSettled}
+		e.gate.unclaim(r)
+		list[i] = completion{row: r, outcome: storage.Outcome{ID: r.ID, Kind: storage.Succeed, After: keep}, done: e.onSettled}
 	}
-	d.recorder.add(list...)
+	e.recorder.add(list...)
 }
 
 // succeeded completes a batch of rows whose success is stored.
-func (d *Executor) succeeded(list []completion) {
+func (e *Executor) succeeded(list []completion) {
 	ids, rs := make([]storage.ID, len(list)), make([]*Row, len(list))
 	for i, x := range list {
 		ids[i], rs[i] = x.row.ID, x.row
 		x.row.Succeeded = true
-		d.gate.ended(x.row)
-		d.tell(x.row, x.outcome, true)
+		e.gate.ended(x.row)
+		e.report(x.row, x.outcome, true)
 	}
-	d.InFlight.Leave(ids...)
-	d.cfg.Freed(rs)
+	e.InFlight.Leave(ids...)
+	e.cfg.Freed(rs)
 	for _, r := range rs {
-		d.final(r)
+		e.final(r)
 	}
 }
 
-func (d *Executor) settled(r *Row, o storage.Outcome, stored bool) {
-	d.gate.ended(r)
-	d.tell(r, o, stored)
+func (e *Executor) settled(r *Row, o storage.Outcome, stored bool) {
+	e.gate.ended(r)
+	e.report(r, o, stored)
 	switch {
 	case !stored:
 		if o.Kind != storage.Release {
-			d.LogUnrecorded(r)
+			e.LogUnrecorded(r)
 		}
-		d.leave(r)
+		e.leave(r)
 	case o.Kind == storage.Retry && o.After <= 0:
 		again := *r.Record
 		again.Status, again.Takeovers = storage.Failed, 0
@@ -260,96 +260,96 @@ func (d *Executor) settled(r *Row, o storage.Outcome, stored bool) {
 			again.Retries = o.Attempt
 		}
 		again.LastError = o.Error
-		d.start(&Row{Record: &again, Lease: r.Lease, Fresh: r.Fresh})
-	case o.Kind == storage.Fail && o.Callback && d.cfg.Callback != nil:
+		e.start(&Row{Record: &again, Lease: r.Lease, Fresh: r.Fresh})
+	case o.Kind == storage.Fail && o.Callback && e.cfg.Callback != nil:
 		final := *r.Record
 		final.Final, final.Status, final.LastError = true, storage.Failed, o.Error
 		if o.Attempt > 0 {
 			final.Retries = o.Attempt
 		}
-		d.final(r)
-		d.start(&Row{Record: &final, Lease: r.Lease, Fresh: r.Fresh})
+		e.final(r)
+		e.start(&Row{Record: &final, Lease: r.Lease, Fresh: r.Fresh})
 	case o.Kind == storage.Retry || o.Kind == storage.Postpone:
-		passed := d.InFlight.LeaveDue(r.ID)
-		d.cfg.Freed([]*Row{r})
-		if r.Key != "" && len(d.keys) > 0 {
-			d.left(r, o.After)
+		passed := e.InFlight.LeaveDue(r.ID)
+		e.cfg.Freed([]*Row{r})
+		if r.Key != "" && len(e.keys) > 0 {
+			e.left(r, o.After)
 			return
 		}
-		d.cfg.Later(o.After, passed)
+		e.cfg.Later(o.After, passed)
 	case o.Kind == storage.Release:
-		d.leave(r)
+		e.leave(r)
 	default:
-		d.Done(r)
+		e.Done(r)
 	}
 }
 
 // LogUnrecorded logs that the outcome of an attempt will never be recorded.
-func (d *Executor) LogUnrecorded(r *Row) {
-	d.cfg.Log.Log.LogAttrs(r.Lease.ctx, slog.LevelWarn, "outcome not recorded because this instance no longer owns the message; it may be processed again",
+func (e *Executor) LogUnrecorded(r *Row) {
+	e.cfg.Log.Log.LogAttrs(r.Lease.ctx, slog.LevelWarn, "outcome not recorded because this instance no longer owns the message; it may be processed again",
 		slog.String("box", r.Lease.renewer.inst.Box.String()), slog.String("topic", r.Topic), slog.String("group", r.Group), slog.String("msg_id", r.messageID()))
 }
 
-func (d *Executor) final(r *Row) {
+func (e *Executor) final(r *Row) {
 	if r.Key == "" {
 		return
 	}
-	for _, k := range d.keys {
+	for _, k := range e.keys {
 		k.Final(r)
 	}
 }
 
-func (d *Executor) left(r *Row, in time.Duration) {
+func (e *Executor) left(r *Row, in time.Duration) {
 	if r.Key == "" {
 		return
 	}
-	for _, k := range d.keys {
+	for _, k := range e.keys {
 		k.Left(r, in)
 	}
 }
 
-// tell counts an outcome and calls the hook.
-func (d *Executor) tell(r *Row, o storage.Outcome, stored bool) {
+// report counts an outcome and calls the hook.
+func (e *Executor) report(r *Row, o storage.Outcome, stored bool) {
 	if stored {
 		r.Lease.renewer.totals.Count(o.Kind)
 	}
-	if d.cfg.Settled != nil && o.Kind != storage.Release {
-		d.cfg.Settled(r.Record, o, stored)
+	if e.cfg.Settled != nil && o.Kind != storage.Release {
+		e.cfg.Settled(r.Record, o, stored)
 	}
 }
 
 // Committed completes a row whose success was stored in its handler's transaction.
-func (d *Executor) Committed(r *Row, o storage.Outcome) {
+func (e *Executor) Committed(r *Row, o storage.Outcome) {
 	r.Succeeded = true
-	d.tell(r, o, true)
-	d.Done(r)
+	e.report(r, o, true)
+	e.Done(r)
 }
 
 // Done completes a row whose outcome is already stored or that has another owner.
-func (d *Executor) Done(r *Row) {
-	d.gate.ended(r)
-	d.InFlight.Leave(r.ID)
-	d.cfg.Freed([]*Row{r})
-	d.final(r)
+func (e *Executor) Done(r *Row) {
+	e.gate.ended(r)
+	e.InFlight.Leave(r.ID)
+	e.cfg.Freed([]*Row{r})
+	e.final(r)
 }
 
 // Release returns an unstarted or interrupted row to the table, at no attempt.
-func (d *Executor) Release(r *Row) {
-	if d.gate.unclaim(r) {
-		d.Record(r, storage.Outcome{ID: r.ID, Kind: storage.Release, Claimed: true})
+func (e *Executor) Release(r *Row) {
+	if e.gate.unclaim(r) {
+		e.Record(r, storage.Outcome{ID: r.ID, Kind: storage.Release, Claimed: true})
 		return
 	}
-	d.leave(r)
+	e.leave(r)
 }
 
 // leave removes unfinished rows from the in-flight set and frees their slots.
-func (d *Executor) leave(rs ...*Row) {
+func (e *Executor) leave(rs ...*Row) {
 	for _, r := range rs {
-		d.gate.ended(r)
-		d.InFlight.Leave(r.ID)
+		e.gate.ended(r)
+		e.InFlight.Leave(r.ID)
 	}
-	d.cfg.Freed(rs)
+	e.cfg.Freed(rs)
 	for _, r := range rs {
-		d.left(r, -1)
+		e.left(r, -1)
 	}
 }

@@ -33,22 +33,22 @@ type Lease struct {
 }
 
 // Context ends, with cause ErrLeaseLost, when the lease does.
-func (t *Lease) Context() context.Context { return t.ctx }
+func (lease *Lease) Context() context.Context { return lease.ctx }
 
 // Over reports whether the lease has ended. It reads the clock, because in a
 // process that was frozen, workers can resume before the expiry timer fires. The
 // wall clock counts too: the monotonic one stops while a machine is suspended.
-func (t *Lease) Over() bool {
-	if now, end := time.Now(), *t.deadline.Load(); !now.Before(end) || !now.Round(0).Before(end) {
-		t.cancel(ErrLeaseLost)
+func (lease *Lease) Over() bool {
+	if now, end := time.Now(), *lease.deadline.Load(); !now.Before(end) || !now.Round(0).Before(end) {
+		lease.cancel(ErrLeaseLost)
 	}
-	return t.ctx.Err() != nil
+	return lease.ctx.Err() != nil
 }
 
 // extend moves the deadline to a lease after from, and returns the time left.
-func (t *Lease) extend(from time.Time) time.Duration {
-	end := from.Add(t.renewer.inst.Lease)
-	t.deadline.Store(&end)
+func (lease *Lease) extend(from time.Time) time.Duration {
+	end := from.Add(lease.renewer.inst.Lease)
+	lease.deadline.Store(&end)
 	return time.Until(end)
 }
 
@@ -83,69 +83,69 @@ func NewRenewer(store storage.Storage, inst storage.Instance, log *slog.Logger) 
 }
 
 // Lease returns the duration of a lease.
-func (k *Renewer) Lease() time.Duration { return k.inst.Lease }
+func (r *Renewer) Lease() time.Duration { return r.inst.Lease }
 
 // Describe replaces the transport and destination that Join records. It is called
 // before Join.
-func (k *Renewer) Describe(transport, destination string) {
-	k.inst.Transport, k.inst.Destination = transport, destination
+func (r *Renewer) Describe(transport, destination string) {
+	r.inst.Transport, r.inst.Destination = transport, destination
 }
 
 // Rest releases the lease until Resume, so that other instances take over the rows. It
 // does not block.
-func (k *Renewer) Rest() {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	k.resting = true
-	if k.current != nil {
-		k.current.cancel(errResting)
+func (r *Renewer) Rest() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.resting = true
+	if r.current != nil {
+		r.current.cancel(errResting)
 	}
-	k.change()
+	r.change()
 }
 
 // Resume lets Run join again under a new owner ID.
-func (k *Renewer) Resume() {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	k.resting = false
-	k.change()
+func (r *Renewer) Resume() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.resting = false
+	r.change()
 }
 
 // Join acquires a new lease. It gives up after the lease's duration.
-func (k *Renewer) Join(ctx context.Context) error {
+func (r *Renewer) Join(ctx context.Context) error {
 	begun := time.Now()
-	jctx, cancelJoin := context.WithTimeout(ctx, k.inst.Lease)
+	jctx, cancelJoin := context.WithTimeout(ctx, r.inst.Lease)
 	defer cancelJoin()
-	m, err := k.store.Join(jctx, k.inst)
+	m, err := r.store.Join(jctx, r.inst)
 	if err != nil {
 		return err
 	}
 	tctx, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
-	t := &Lease{Member: m, renewer: k, watchdog: k.watchdog, pendingWork: pendingWork{pendingQuery: &k.pendingQuery}, ctx: tctx, cancel: cancel}
+	lease := &Lease{Member: m, renewer: r, watchdog: r.watchdog, pendingWork: pendingWork{pendingQuery: &r.pendingQuery}, ctx: tctx, cancel: cancel}
 	// The lease counts from before the write was sent, on the monotonic clock.
-	t.expiry = time.AfterFunc(t.extend(begun), func() { cancel(ErrLeaseLost) })
-	k.set(t)
+	lease.expiry = time.AfterFunc(lease.extend(begun), func() { cancel(ErrLeaseLost) })
+	r.set(lease)
 	return nil
 }
 
 // Current returns the lease, or nil when there is none at the moment.
-func (k *Renewer) Current() *Lease {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	if k.current == nil || k.current.Over() {
+func (r *Renewer) Current() *Lease {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.current == nil || r.current.Over() {
 		return nil
 	}
-	return k.current
+	return r.current
 }
 
 // Wait returns the lease, once there is one. The error is that of ctx.
-func (k *Renewer) Wait(ctx context.Context) (*Lease, error) {
+func (r *Renewer) Wait(ctx context.Context) (*Lease, error) {
 	for {
-		k.mu.Lock()
-		t, changed := k.current, k.changed
-		k.mu.Unlock()
-		if t != nil && !t.Over() {
-			return t, nil
+		r.mu.Lock()
+		lease, changed := r.current, r.changed
+		r.mu.Unlock()
+		if lease != nil && !lease.Over() {
+			return lease, nil
 		}
 		select {
 		case <-changed:
@@ -156,31 +156,31 @@ func (k *Renewer) Wait(ctx context.Context) (*Lease, error) {
 }
 
 // Run renews the lease until ctx ends.
-func (k *Renewer) Run(ctx context.Context) {
-	retry := backoff.Backoff{Min: k.inst.Lease / 30, Max: k.inst.Lease / 6}
-	next := k.inst.Lease / 3
+func (r *Renewer) Run(ctx context.Context) {
+	retry := backoff.Backoff{Min: r.inst.Lease / 30, Max: r.inst.Lease / 6}
+	next := r.inst.Lease / 3
 	for {
-		t := k.Current()
-		if t == nil {
-			if !k.rejoin(ctx) {
+		lease := r.Current()
+		if lease == nil {
+			if !r.rejoin(ctx) {
 				return
 			}
 			retry.Reset()
-			next = k.inst.Lease / 3
+			next = r.inst.Lease / 3
 			continue
 		}
-		if !waitFor(ctx, t.ctx, next) {
+		if !waitFor(ctx, lease.ctx, next) {
 			if ctx.Err() != nil {
 				return
 			}
 			continue
 		}
-		if k.releaseIfStalled(ctx) {
+		if r.releaseIfStalled(ctx) {
 			continue
 		}
-		if k.heartbeat(ctx, t) {
+		if r.heartbeat(ctx, lease) {
 			retry.Reset()
-			next = k.inst.Lease / 3
+			next = r.inst.Lease / 3
 		} else {
 			next = retry.Next()
 		}
@@ -200,51 +200,51 @@ func waitFor(ctx, lease context.Context, d time.Duration) bool {
 	return false
 }
 
-func (k *Renewer) heartbeat(ctx context.Context, t *Lease) bool {
+func (r *Renewer) heartbeat(ctx context.Context, lease *Lease) bool {
 	begun := time.Now()
 	// A heartbeat on a dead connection must leave time for a second one.
-	bctx, cancel := context.WithTimeout(ctx, k.inst.Lease/3)
+	bctx, cancel := context.WithTimeout(ctx, r.inst.Lease/3)
 	defer cancel()
-	stage := k.Stage("renewing the lease on")
+	stage := r.Stage("renewing the lease on")
 	stage.Begin()
-	err := t.Beat(bctx)
+	err := lease.Beat(bctx)
 	if errors.Is(err, storage.ErrLost) {
 		stage.Advance() // the storage replied; Run joins again
 	} else {
-		stage.End(err, k.inst.Lease/3)
+		stage.End(err, r.inst.Lease/3)
 	}
 	switch {
 	case err == nil:
-		if t.expiry.Stop() { // not fired: the lease goes on
-			t.expiry.Reset(t.extend(begun))
+		if lease.expiry.Stop() { // not fired: the lease goes on
+			lease.expiry.Reset(lease.extend(begun))
 		}
 		return true
 	case errors.Is(err, storage.ErrLost):
-		t.cancel(ErrLeaseLost)
+		lease.cancel(ErrLeaseLost)
 	case ctx.Err() == nil:
-		k.warn(ctx, "heartbeat not written, trying again", err)
+		r.warn(ctx, "heartbeat not written, trying again", err)
 	}
 	return false
 }
 
 // rejoin leaves the old session, so that it does not count as a crash, and joins under
 // a new owner ID. It reports false when ctx has ended.
-func (k *Renewer) rejoin(ctx context.Context) bool {
-	wait := backoff.Backoff{Min: 50 * time.Millisecond, Max: min(500*time.Millisecond, max(k.inst.Lease/5, 50*time.Millisecond))}
-	if k.patient {
-		wait.Max = max(k.inst.Lease/3, wait.Min)
+func (r *Renewer) rejoin(ctx context.Context) bool {
+	wait := backoff.Backoff{Min: 50 * time.Millisecond, Max: min(500*time.Millisecond, max(r.inst.Lease/5, 50*time.Millisecond))}
+	if r.patient {
+		wait.Max = max(r.inst.Lease/3, wait.Min)
 	}
 	for ctx.Err() == nil {
-		err := k.leaveOld(ctx)
-		resting, changed := k.rest()
+		err := r.leaveOld(ctx)
+		resting, changed := r.rest()
 		switch {
-		case k.barred(ctx):
-			backoff.Sleep(ctx, k.inst.Lease/6)
+		case r.barred(ctx):
+			backoff.Sleep(ctx, r.inst.Lease/6)
 			continue
 		case !resting:
-			err = k.Join(ctx)
-			if !k.patient || !errors.Is(err, storage.ErrDestination) {
-				k.Stage("acquiring a lease on").Record(err, wait.Max)
+			err = r.Join(ctx)
+			if !r.patient || !errors.Is(err, storage.ErrDestination) {
+				r.Stage("acquiring a lease on").Record(err, wait.Max)
 			}
 			if err == nil {
 				return true
@@ -257,7 +257,7 @@ func (k *Renewer) rejoin(ctx context.Context) bool {
 			continue
 		}
 		if ctx.Err() == nil {
-			k.warn(ctx, "acquiring a lease failed; retrying", err)
+			r.warn(ctx, "acquiring a lease failed; retrying", err)
 		}
 		wait.Sleep(ctx)
 	}
@@ -265,47 +265,47 @@ func (k *Renewer) rejoin(ctx context.Context) bool {
 }
 
 // leaveOld ends the previous session. After an error it may still be live.
-func (k *Renewer) leaveOld(ctx context.Context) error {
-	k.mu.Lock()
-	old := k.current
-	k.mu.Unlock()
+func (r *Renewer) leaveOld(ctx context.Context) error {
+	r.mu.Lock()
+	old := r.current
+	r.mu.Unlock()
 	if old == nil {
 		return nil
 	}
 	if context.Cause(old.ctx) != errResting { //nolint:errorlint // the cause itself
-		k.warn(ctx, "lease lost; acquiring a new one", context.Cause(old.ctx))
+		r.warn(ctx, "lease lost; acquiring a new one", context.Cause(old.ctx))
 	}
-	lctx, cancel := context.WithTimeout(ctx, k.inst.Lease/3)
+	lctx, cancel := context.WithTimeout(ctx, r.inst.Lease/3)
 	defer cancel()
 	err := old.Leave(lctx)
 	if err == nil {
-		k.set(nil)
+		r.set(nil)
 	}
 	return err
 }
 
-func (k *Renewer) rest() (resting bool, changed <-chan struct{}) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	return k.resting, k.changed
+func (r *Renewer) rest() (resting bool, changed <-chan struct{}) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.resting, r.changed
 }
 
-func (k *Renewer) warn(ctx context.Context, msg string, err error) {
-	k.log.Warn(ctx, msg, "", slog.String("box", k.inst.Box.String()), slog.Any("err", err))
+func (r *Renewer) warn(ctx context.Context, msg string, err error) {
+	r.log.Warn(ctx, msg, "", slog.String("box", r.inst.Box.String()), slog.Any("err", err))
 }
 
 // Leave releases the lease and its rows. Run must have returned.
-func (k *Renewer) Leave(ctx context.Context) error {
-	k.mu.Lock()
-	t := k.current
-	k.mu.Unlock()
-	if t == nil {
+func (r *Renewer) Leave(ctx context.Context) error {
+	r.mu.Lock()
+	lease := r.current
+	r.mu.Unlock()
+	if lease == nil {
 		return nil
 	}
-	t.expiry.Stop()
-	t.cancel(ErrLeaseLost)
-	err := leave(ctx, t)
-	k.set(nil)
+	lease.expiry.Stop()
+	lease.cancel(ErrLeaseLost)
+	err := leave(ctx, lease)
+	r.set(nil)
 	return err
 }
 
@@ -314,14 +314,14 @@ const leaveTimeout = 3 * time.Second
 
 // leave retries with half of the remaining time, because a pooled connection may be
 // dead.
-func leave(ctx context.Context, t *Lease) error {
+func leave(ctx context.Context, lease *Lease) error {
 	ctx, cancel := context.WithTimeout(ctx, leaveTimeout)
 	defer cancel()
 	wait := backoff.Backoff{Min: 50 * time.Millisecond, Max: 500 * time.Millisecond}
 	for {
 		end, _ := ctx.Deadline()
 		half, cancel := context.WithTimeout(ctx, time.Until(end)/2)
-		err := t.Leave(half)
+		err := lease.Leave(half)
 		cancel()
 		if err == nil || !wait.Sleep(ctx) {
 			return err
@@ -329,18 +329,18 @@ func leave(ctx context.Context, t *Lease) error {
 	}
 }
 
-func (k *Renewer) set(t *Lease) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	k.current = t
-	if k.resting && t != nil {
-		t.cancel(errResting) // Rest was called during Join
+func (r *Renewer) set(lease *Lease) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.current = lease
+	if r.resting && lease != nil {
+		lease.cancel(errResting) // Rest was called during Join
 	}
-	k.change()
+	r.change()
 }
 
 // change wakes the waiters. k.mu must be held.
-func (k *Renewer) change() {
-	close(k.changed)
-	k.changed = make(chan struct{})
+func (r *Renewer) change() {
+	close(r.changed)
+	r.changed = make(chan struct{})
 }

@@ -29,29 +29,29 @@ type pendingQuery struct {
 
 // Ask sets the queues to check for rows with a key, and the groups to check for
 // unmatched rows. It is called before Run.
-func (k *Renewer) Ask(keys []storage.Lane, groups []string) {
-	k.pendingQuery.GlanceQuery = storage.GlanceQuery{Keys: keys, Groups: groups}
-	k.pendingQuery.keyed = make(map[queueKey]bool, len(keys))
+func (r *Renewer) Ask(keys []storage.Lane, groups []string) {
+	r.pendingQuery.GlanceQuery = storage.GlanceQuery{Keys: keys, Groups: groups}
+	r.pendingQuery.keyed = make(map[queueKey]bool, len(keys))
 	for _, l := range keys {
-		k.pendingQuery.keyed[queueKey{group: l.Group, subscriber: l.Subscriber}] = true
+		r.pendingQuery.keyed[queueKey{group: l.Group, subscriber: l.Subscriber}] = true
 	}
 }
 
 // OnKeys registers f to be called when rows with a key appear. f must not block. It is
 // called before Run.
-func (k *Renewer) OnKeys(f func()) { k.pendingQuery.keysSeen = f }
+func (r *Renewer) OnKeys(f func()) { r.pendingQuery.keysSeen = f }
 
 // Glance checks for pending work and caches the result for the duration holds. ok is
 // false if the storage has no storage.Glancer.
-func (t *Lease) Glance(ctx context.Context, lanes []storage.Lane, locked bool, holds time.Duration) (g storage.Glance, ok bool, err error) {
-	m, ok := t.Member.(storage.Glancer)
+func (lease *Lease) Glance(ctx context.Context, queues []storage.Lane, locked bool, holds time.Duration) (g storage.Glance, ok bool, err error) {
+	m, ok := lease.Member.(storage.Glancer)
 	if !ok {
 		return g, false, nil
 	}
-	defer t.watchdog.Enter(ctx, "checking for pending work")()
+	defer lease.watchdog.Enter(ctx, "checking for pending work")()
 	begun := time.Now()
-	s := &t.pendingWork
-	g, err = m.Glance(ctx, storage.GlanceQuery{Lanes: lanes, Locked: locked, Keys: s.pendingQuery.Keys, Groups: s.pendingQuery.Groups})
+	s := &lease.pendingWork
+	g, err = m.Glance(ctx, storage.GlanceQuery{Lanes: queues, Locked: locked, Keys: s.pendingQuery.Keys, Groups: s.pendingQuery.Groups})
 	if err != nil {
 		return g, true, err
 	}
@@ -67,9 +67,9 @@ func (t *Lease) Glance(ctx context.Context, lanes []storage.Lane, locked bool, h
 
 // NoKeys reports whether the cached check found no rows with a key in these queues,
 // and when that result expires.
-func (t *Lease) NoKeys(lanes []storage.Lane) (until time.Time, ok bool) {
-	s := &t.pendingWork
-	for _, l := range lanes {
+func (lease *Lease) NoKeys(queues []storage.Lane) (until time.Time, ok bool) {
+	s := &lease.pendingWork
+	for _, l := range queues {
 		if !s.pendingQuery.keyed[queueKey{group: l.Group, subscriber: l.Subscriber}] {
 			return time.Time{}, false
 		}
@@ -80,8 +80,8 @@ func (t *Lease) NoKeys(lanes []storage.Lane) (until time.Time, ok bool) {
 }
 
 // NoUnmatched reports whether the cached check found no unmatched rows in the groups.
-func (t *Lease) NoUnmatched(groups []string) bool {
-	s := &t.pendingWork
+func (lease *Lease) NoUnmatched(groups []string) bool {
+	s := &lease.pendingWork
 	for _, g := range groups {
 		if !slices.Contains(s.pendingQuery.Groups, g) {
 			return false

@@ -7,7 +7,7 @@ import (
 	"github.com/capbus/gocap/storage"
 )
 
-// Policy says when a failed row is tried again.
+// Policy determines when a failed row is tried again.
 type Policy struct {
 	Count       int // attempts in all
 	Interval    time.Duration

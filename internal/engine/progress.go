@@ -165,12 +165,12 @@ func (p *Progress) Stalls(applicationLimit time.Duration) []Stall {
 }
 
 // Progress returns the stages of the engine that works under this lease.
-func (k *Renewer) Progress() *Progress { return k.progress }
+func (r *Renewer) Progress() *Progress { return r.progress }
 
 // Stage returns the stage named by an activity followed by the table, such as
 // "polling" and "the outbox".
-func (k *Renewer) Stage(activity string) *Stage {
-	return k.progress.Stage(activity + " " + TableName(k.inst.Box))
+func (r *Renewer) Stage(activity string) *Stage {
+	return r.progress.Stage(activity + " " + TableName(r.inst.Box))
 }
 
 // TableName is how the names of stages refer to a table.

@@ -33,7 +33,7 @@ type line[K comparable] struct {
 	slot         *list.Element // in the ring; nil: no rows wait
 }
 
-// NewQueue returns an empty queue. limit says how many runs a key may have at
+// NewQueue returns an empty queue. limit returns how many runs a key may have at
 // once.
 func NewQueue[K comparable](limit func(K) int) *Queue[K] {
 	q := &Queue[K]{limit: limit, lines: map[K]*line[K]{}, ring: list.New()}
@@ -222,7 +222,7 @@ func (q *Queue[K]) Load(key K) Load {
 
 // Trim takes up to n waiting rows of a lease off the end of a line, first attempts
 // before retries. Rows recovered from a crash stay, because they are claimed.
-func (q *Queue[K]) Trim(key K, t *Lease, n int) (rs []*Row) {
+func (q *Queue[K]) Trim(key K, lease *Lease, n int) (rs []*Row) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	l := q.lines[key]
@@ -231,7 +231,7 @@ func (q *Queue[K]) Trim(key K, t *Lease, n int) (rs []*Row) {
 	}
 	for _, from := range []*[]*Row{&l.fresh, &l.again} {
 		for i := len(*from) - 1; i >= 0 && len(rs) < n; i-- {
-			if r := (*from)[i]; r.Lease == t {
+			if r := (*from)[i]; r.Lease == lease {
 				rs, *from = append(rs, r), slices.Delete(*from, i, i+1)
 			}
 		}

@@ -170,7 +170,7 @@ func (s *recorder) write(ctx context.Context, batch []completion) {
 	wait := backoff.Backoff{Min: 20 * time.Millisecond, Max: recordRetry}
 	for len(batch) > 0 {
 		part, long, over := batch, time.Since(begun) >= recordTimeout, batch[0].under.Over()
-		if long && !works { // try one row, to tell an outage from a blocked row
+		if long && !works { // try one row, to distinguish an outage from a blocked row
 			i := rand.IntN(len(batch)) //nolint:gosec // any one
 			batch[0], batch[i] = batch[i], batch[0]
 			part = batch[:1]

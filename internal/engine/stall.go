@@ -7,53 +7,53 @@ import (
 )
 
 // Share makes the renewer use another's watchdog. It is called before Join and Run.
-func (k *Renewer) Share(p *Watchdog) { k.watchdog = p }
+func (r *Renewer) Share(p *Watchdog) { r.watchdog = p }
 
 // Pulse returns the renewer's watchdog.
-func (k *Renewer) Pulse() *Watchdog { return k.watchdog }
+func (r *Renewer) Pulse() *Watchdog { return r.watchdog }
 
 // releaseIfStalled ends the lease if the engine is stuck, so that another instance
 // takes over. It reports whether it did.
-func (k *Renewer) releaseIfStalled(ctx context.Context) bool {
+func (r *Renewer) releaseIfStalled(ctx context.Context) bool {
 	now := time.Now()
-	found, trips := k.watchdog.check(now)
+	found, trips := r.watchdog.check(now)
 	for _, s := range found {
-		k.log.Log.LogAttrs(ctx, slog.LevelError, "engine stalled: a call has not returned after its deadline; "+
+		r.log.Log.LogAttrs(ctx, slog.LevelError, "engine stalled: a call has not returned after its deadline; "+
 			"the lease is released once no handler is running; restart the process",
-			slog.String("box", k.inst.Box.String()), slog.String("what", s.What), slog.Duration("for", now.Sub(s.Since)))
+			slog.String("box", r.inst.Box.String()), slog.String("what", s.What), slog.Duration("for", now.Sub(s.Since)))
 	}
-	if trips == k.trips {
+	if trips == r.trips {
 		return false
 	}
-	k.trips, k.back = trips, now.Add(k.inst.Lease)
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	if k.current != nil {
-		k.current.cancel(ErrLeaseLost)
+	r.trips, r.back = trips, now.Add(r.inst.Lease)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.current != nil {
+		r.current.cancel(ErrLeaseLost)
 	}
 	return true
 }
 
 // barred reports whether it is too early to join again: the engine is still stuck, or
 // other instances have not had time to take over.
-func (k *Renewer) barred(ctx context.Context) bool {
-	k.releaseIfStalled(ctx)
-	return time.Now().Before(k.back) || k.watchdog.blocked()
+func (r *Renewer) barred(ctx context.Context) bool {
+	r.releaseIfStalled(ctx)
+	return time.Now().Before(r.back) || r.watchdog.blocked()
 }
 
 // Living reports whether there is a valid lease, and whether Rest has released it.
-func (k *Renewer) Living() (live, resting bool) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	return k.current != nil && !k.current.Over(), k.resting
+func (r *Renewer) Living() (live, resting bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.current != nil && !r.current.Over(), r.resting
 }
 
 // Version returns the version of the rows.
-func (k *Renewer) Version() string { return k.inst.Version }
+func (r *Renewer) Version() string { return r.inst.Version }
 
 // Patient makes the renewer retry Join slowly and log failures rarely, because another
 // instance may exclude it for a long time. It is called before Run.
-func (k *Renewer) Patient() {
-	k.patient = true
-	k.log.Every = time.Hour
+func (r *Renewer) Patient() {
+	r.patient = true
+	r.log.Every = time.Hour
 }

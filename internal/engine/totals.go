@@ -27,4 +27,4 @@ func (t *Totals) Take() (succeeded, retried, failed int64) {
 }
 
 // Totals returns the outcomes that were recorded under this renewer's leases.
-func (k *Renewer) Totals() *Totals { return &k.totals }
+func (r *Renewer) Totals() *Totals { return &r.totals }

@@ -152,67 +152,67 @@ func (p *Watchdog) Stuck() (s Stuck, ok bool) {
 // The following methods put the calls of the Member under the watchdog.
 
 // Accept implements storage.Member.
-func (t *Lease) Accept(ctx context.Context, recs ...*storage.Record) ([]*storage.Record, error) {
-	defer t.watchdog.Enter(ctx, "storing received messages")()
-	return t.Member.Accept(ctx, recs...)
+func (lease *Lease) Accept(ctx context.Context, recs ...*storage.Record) ([]*storage.Record, error) {
+	defer lease.watchdog.Enter(ctx, "storing received messages")()
+	return lease.Member.Accept(ctx, recs...)
 }
 
 // Due implements storage.Member.
-func (t *Lease) Due(ctx context.Context, q storage.Query) ([]*storage.Record, time.Duration, error) {
-	defer t.watchdog.Enter(ctx, "reading due rows")()
-	return t.Member.Due(ctx, q)
+func (lease *Lease) Due(ctx context.Context, q storage.Query) ([]*storage.Record, time.Duration, error) {
+	defer lease.watchdog.Enter(ctx, "reading due rows")()
+	return lease.Member.Due(ctx, q)
 }
 
 // TakeOver implements storage.Member.
-func (t *Lease) TakeOver(ctx context.Context, q storage.Query) ([]*storage.Record, error) {
-	defer t.watchdog.Enter(ctx, "taking over rows")()
-	return t.Member.TakeOver(ctx, q)
+func (lease *Lease) TakeOver(ctx context.Context, q storage.Query) ([]*storage.Record, error) {
+	defer lease.watchdog.Enter(ctx, "taking over rows")()
+	return lease.Member.TakeOver(ctx, q)
 }
 
 // Heads implements storage.Member.
-func (t *Lease) Heads(ctx context.Context, q storage.HeadQuery) ([]storage.Head, error) {
-	defer t.watchdog.Enter(ctx, "reading rows with a key")()
-	return t.Member.Heads(ctx, q)
+func (lease *Lease) Heads(ctx context.Context, q storage.HeadQuery) ([]storage.Head, error) {
+	defer lease.watchdog.Enter(ctx, "reading rows with a key")()
+	return lease.Member.Heads(ctx, q)
 }
 
 // Claim implements storage.Member.
-func (t *Lease) Claim(ctx context.Context, recs ...*storage.Record) ([]*storage.Record, error) {
-	defer t.watchdog.Enter(ctx, "claiming rows")()
-	return t.Member.Claim(ctx, recs...)
+func (lease *Lease) Claim(ctx context.Context, recs ...*storage.Record) ([]*storage.Record, error) {
+	defer lease.watchdog.Enter(ctx, "claiming rows")()
+	return lease.Member.Claim(ctx, recs...)
 }
 
 // Settle implements storage.Member.
-func (t *Lease) Settle(ctx context.Context, outcomes ...storage.Outcome) ([]storage.ID, error) {
-	defer t.watchdog.Enter(ctx, "storing outcomes")()
-	return t.Member.Settle(ctx, outcomes...)
+func (lease *Lease) Settle(ctx context.Context, outcomes ...storage.Outcome) ([]storage.ID, error) {
+	defer lease.watchdog.Enter(ctx, "storing outcomes")()
+	return lease.Member.Settle(ctx, outcomes...)
 }
 
 // Unmatched implements storage.Member.
-func (t *Lease) Unmatched(ctx context.Context, groups []string, after int64, limit int) ([]*storage.Record, error) {
-	defer t.watchdog.Enter(ctx, "reading unmatched rows")()
-	return t.Member.Unmatched(ctx, groups, after, limit)
+func (lease *Lease) Unmatched(ctx context.Context, groups []string, after int64, limit int) ([]*storage.Record, error) {
+	defer lease.watchdog.Enter(ctx, "reading unmatched rows")()
+	return lease.Member.Unmatched(ctx, groups, after, limit)
 }
 
 // Split implements storage.Member.
-func (t *Lease) Split(ctx context.Context, row *storage.Record, into ...*storage.Record) ([]*storage.Record, error) {
-	defer t.watchdog.Enter(ctx, "splitting an unmatched row")()
-	return t.Member.Split(ctx, row, into...)
+func (lease *Lease) Split(ctx context.Context, row *storage.Record, into ...*storage.Record) ([]*storage.Record, error) {
+	defer lease.watchdog.Enter(ctx, "splitting an unmatched row")()
+	return lease.Member.Split(ctx, row, into...)
 }
 
 // CanShare reports whether the storage supports Share and Backlog.
-func (t *Lease) CanShare() bool {
-	_, ok := t.Member.(storage.Sharer)
+func (lease *Lease) CanShare() bool {
+	_, ok := lease.Member.(storage.Sharer)
 	return ok
 }
 
 // Share implements storage.Sharer. It requires CanShare.
-func (t *Lease) Share(ctx context.Context, ids ...storage.ID) error {
-	defer t.watchdog.Enter(ctx, "sharing rows")()
-	return t.Member.(storage.Sharer).Share(ctx, ids...)
+func (lease *Lease) Share(ctx context.Context, ids ...storage.ID) error {
+	defer lease.watchdog.Enter(ctx, "sharing rows")()
+	return lease.Member.(storage.Sharer).Share(ctx, ids...)
 }
 
 // Backlog implements storage.Sharer. It requires CanShare.
-func (t *Lease) Backlog(ctx context.Context, q storage.BacklogQuery) (int, error) {
-	defer t.watchdog.Enter(ctx, "counting the backlog")()
-	return t.Member.(storage.Sharer).Backlog(ctx, q)
+func (lease *Lease) Backlog(ctx context.Context, q storage.BacklogQuery) (int, error) {
+	defer lease.watchdog.Enter(ctx, "counting the backlog")()
+	return lease.Member.(storage.Sharer).Backlog(ctx, q)
 }

@@ -27,7 +27,7 @@ func TestLayoutOfUUIDv7(t *testing.T) {
 	}
 }
 
-// TestIDsAreUnique though the clock stands still, as it does in a bubble: that
+// TestIDsAreUnique though the clock is frozen, as it is in a bubble: that
 // is no better than one that steps back.
 func TestIDsAreUnique(t *testing.T) {
 	t.Parallel()
@@ -41,7 +41,7 @@ func TestIDsAreUnique(t *testing.T) {
 			seen[id] = true
 		}
 		if begun := time.Now(); time.Since(begun) != 0 {
-			t.Error("the clock did not stand still")
+			t.Error("the clock was not frozen")
 		}
 	})
 }
@@ -107,16 +107,16 @@ func TestIDsOfLaterMillisecondsSortLater(t *testing.T) {
 
 func TestNumbersArePositiveAndOfSixtyTwoBits(t *testing.T) {
 	t.Parallel()
-	seen, most := map[int64]bool{}, int64(0)
+	seen, largest := map[int64]bool{}, int64(0)
 	for range 10000 {
 		n := ids.Number()
 		if n <= 0 || n >= 1<<62 || seen[n] {
 			t.Fatalf("number %d, seen before: %v", n, seen[n])
 		}
-		seen[n], most = true, max(most, n)
+		seen[n], largest = true, max(largest, n)
 	}
-	if most < 1<<61 {
-		t.Errorf("none of 10,000 numbers uses the highest bit; the largest is %d", most)
+	if largest < 1<<61 {
+		t.Errorf("none of 10,000 numbers uses the highest bit; the largest is %d", largest)
 	}
 }
 

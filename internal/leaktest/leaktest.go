@@ -1,4 +1,4 @@
-// Package leaktest ends the tests of a package with a look for goroutines that they
+// Package leaktest ends the tests of a package with a check for goroutines that they
 // have left.
 package leaktest
 
@@ -11,14 +11,14 @@ import (
 	"go.uber.org/goleak"
 )
 
-// patience is for connections that are being closed, and wait for their server.
-const patience = 30 * time.Second
+// gracePeriod is for connections that are being closed, and wait for their server.
+const gracePeriod = 30 * time.Second
 
 // Main is what a TestMain ends with.
 func Main(m *testing.M) {
 	code := m.Run()
 	if code == 0 {
-		if err := left(patience); err != nil {
+		if err := left(gracePeriod); err != nil {
 			fmt.Fprintln(os.Stderr, "the tests have left goroutines:", err)
 			code = 1
 		}
@@ -26,7 +26,7 @@ func Main(m *testing.M) {
 	os.Exit(code)
 }
 
-func left(patience time.Duration) error {
+func left(gracePeriod time.Duration) error {
 	known := []goleak.Option{
 		// gorm's cache of prepared statements has a goroutine that never ends,
 		goleak.IgnoreAnyFunction("gorm.io/gorm/internal/lru.NewLRU[...].func1"),
@@ -35,8 +35,8 @@ func left(patience time.Duration) error {
 		// and toxiproxy leaves one behind when a connection ends at a bad moment.
 		goleak.IgnoreAnyFunction("github.com/Shopify/toxiproxy/v2/toxics.(*ToxicStub).Run"),
 	}
-	end := time.Now().Add(patience)
-	for { // each look has half a second
+	end := time.Now().Add(gracePeriod)
+	for { // each check has half a second
 		if err := goleak.Find(known...); err == nil || time.Now().After(end) {
 			return err
 		}

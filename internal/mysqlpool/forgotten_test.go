@@ -15,9 +15,9 @@ import (
 	"github.com/capbus/gocap/internal/testwait"
 )
 
-// TestForgottenConnections: a statement that would meet them one after the other
+// TestDroppedConnectionsDoNotDelayStatements: a statement that would meet them one after the other
 // works at once.
-func TestForgottenConnections(t *testing.T) {
+func TestDroppedConnectionsDoNotDelayStatements(t *testing.T) {
 	t.Parallel()
 	h, db := through(t, &conncheck.Pool{After: time.Nanosecond, Timeout: 500 * time.Millisecond})
 	db.SetMaxIdleConns(5)
@@ -49,7 +49,7 @@ func TestForgottenConnections(t *testing.T) {
 func TestTimedUnansweredConnection(t *testing.T) {
 	testenv.Timed(t)
 	h, db := through(t, new(conncheck.Pool))
-	testenv.GivenUp(t, db, h.Swallow)
+	testenv.CheckAbandoned(t, db, h.Swallow)
 }
 
 // TestEndsWithoutAnswer: a COMMIT is waited for a little longer than its context
@@ -82,9 +82,9 @@ func TestEndsWithoutAnswer(t *testing.T) {
 	}
 }
 
-// TestAServerThatIsReadOnly: after a failover the address leads to another one, but
+// TestConnectionsToReadOnlyServerAreReplaced: after a failover the address leads to another one, but
 // the connections would stay.
-func TestAServerThatIsReadOnly(t *testing.T) {
+func TestConnectionsToReadOnlyServerAreReplaced(t *testing.T) {
 	t.Parallel()
 	_, db := through(t, new(conncheck.Pool))
 	sessions := func() []int {

@@ -33,7 +33,7 @@ const (
 	rollbackTimeout = 5 * time.Second
 )
 
-// What a server says that is a replica now. It keeps its connections, and the
+// The errors of a server that has become a replica. It keeps its connections, and the
 // address may lead to another one since.
 const (
 	optionPrevents = 1290 // read_only

@@ -24,7 +24,7 @@ func FuzzParams(f *testing.F) {
 			return
 		}
 		given := params(dsn)
-		for name := range c.Params { // of those that the driver hands on
+		for name := range c.Params { // of those that the driver passes on
 			if !given[name] {
 				t.Fatalf("%q: %s is not known to be given", dsn, name)
 			}

@@ -91,7 +91,7 @@ func connector(conn *pgx.ConnConfig, pool *conncheck.Pool) *Connector {
 	return c
 }
 
-// idle is for how long nobody has taken a connection. The driver counts from the year 1
+// idle is the time since a connection was last taken. The driver counts from the year 1
 // before it is taken for the second time, as if it had been there before all others.
 func idle(p stdlib.ShouldPingParams) time.Duration {
 	if at, ok := p.Conn.PgConn().CustomData()[born].(time.Time); ok {
@@ -100,7 +100,7 @@ func idle(p stdlib.ShouldPingParams) time.Duration {
 	return p.IdleDuration
 }
 
-// tracer tells the pool of statements that have failed.
+// tracer notifies the pool of statements that have failed.
 type tracer struct{ pool *conncheck.Pool }
 
 // TraceQueryStart implements pgx.QueryTracer.
@@ -133,7 +133,7 @@ func missing(given map[string]string) string {
 
 // begin sets what the DSN does not. It is not part of the start-up message, in which
 // PgBouncer refuses what it does not know; what the server refuses stays as it is. The
-// number of the session tells a pooler, which gives the client one of its own.
+// number of the session reveals a pooler, which gives the client one of its own.
 func (c *Connector) begin(ctx context.Context, conn *pgx.Conn) error {
 	conn.PgConn().CustomData()[born] = time.Now()
 	if c.zone != nil {

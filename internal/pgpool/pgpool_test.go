@@ -18,9 +18,9 @@ import (
 
 func TestMain(m *testing.M) { leaktest.Main(m) }
 
-// TestForgottenConnections: a statement that would meet them one after the other
+// TestDroppedConnectionsDoNotDelayStatements: a statement that would meet them one after the other
 // works at once.
-func TestForgottenConnections(t *testing.T) {
+func TestDroppedConnectionsDoNotDelayStatements(t *testing.T) {
 	t.Parallel()
 	h, db := through(t, &conncheck.Pool{After: time.Nanosecond, Timeout: 500 * time.Millisecond})
 	fill(t, db, 5)
@@ -38,8 +38,8 @@ func TestForgottenConnections(t *testing.T) {
 	}
 }
 
-// TestConnectionsAfterForgottenOnes are used again and again, as those before.
-func TestConnectionsAfterForgottenOnes(t *testing.T) {
+// Connections that replace dropped ones are reused like those before.
+func TestReplacementConnectionsAreReused(t *testing.T) {
 	t.Parallel()
 	h, db := through(t, &conncheck.Pool{After: time.Nanosecond})
 	session := func() (pid int) {
@@ -78,7 +78,7 @@ func TestTimedUnansweredConnection(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			h, db := through(t, new(conncheck.Pool))
-			testenv.GivenUp(t, db, func() { fall(h) })
+			testenv.CheckAbandoned(t, db, func() { fall(h) })
 		})
 	}
 }
@@ -112,10 +112,10 @@ func fill(t *testing.T, db *sql.DB, n int) {
 	}
 }
 
-// TestTimedCloseOfForgottenConnections does not wait for an answer to each goodbye.
+// Close does not wait for a reply on each dropped connection.
 //
 //nolint:paralleltest // timed tests run alone
-func TestTimedCloseOfForgottenConnections(t *testing.T) {
+func TestTimedCloseOfDroppedConnections(t *testing.T) {
 	testenv.Timed(t)
 	h, db := through(t, new(conncheck.Pool))
 	fill(t, db, 4)
@@ -125,7 +125,7 @@ func TestTimedCloseOfForgottenConnections(t *testing.T) {
 	testenv.WantWithin(t, "Close", time.Since(began), 4*time.Second)
 }
 
-func TestTheDSNRules(t *testing.T) {
+func TestDSNSettingsTakePrecedence(t *testing.T) {
 	t.Parallel()
 	for given, want := range map[string]string{
 		"tcp_user_timeout":    "SET tcp_keepalives_count = 3; SET tcp_keepalives_idle = 15; SET tcp_keepalives_interval = 5; ",
@@ -151,9 +151,9 @@ func must(t *testing.T, err error) {
 	}
 }
 
-// TestAServerThatIsReadOnly: after a failover the address leads to another one, but
+// TestConnectionsToReadOnlyServerAreReplaced: after a failover the address leads to another one, but
 // the connections would stay.
-func TestAServerThatIsReadOnly(t *testing.T) {
+func TestConnectionsToReadOnlyServerAreReplaced(t *testing.T) {
 	t.Parallel()
 	_, db := through(t, new(conncheck.Pool))
 	sessions := func() []int {

@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// Logger writes a line of one kind at most once an interval, and says how many
+// Logger writes a line of one kind at most once an interval, and reports how many
 // it left out. Safe for concurrent use.
 type Logger struct {
 	Log   *slog.Logger

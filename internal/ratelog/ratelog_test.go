@@ -20,12 +20,12 @@ func newLogger(every time.Duration) (*ratelog.Logger, *bytes.Buffer) {
 
 func count(buf *bytes.Buffer) int { return strings.Count(buf.String(), "\n") }
 
-func TestALineOfOneKindComesOnceAnInterval(t *testing.T) {
+func TestEachKindIsLoggedOncePerInterval(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		log, buf := newLogger(0)
 		for range 300 { // 30 s
-			log.Warn(t.Context(), "away", "a", slog.Int("n", 1))
+			log.Warn(t.Context(), "outage", "a", slog.Int("n", 1))
 			time.Sleep(100 * time.Millisecond)
 		}
 		if n := count(buf); n != 3 {
@@ -54,10 +54,10 @@ func TestKindsDoNotHideEachOther(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		log, buf := newLogger(time.Minute)
-		log.Warn(t.Context(), "away", "a")
-		log.Warn(t.Context(), "away", "b")
+		log.Warn(t.Context(), "outage", "a")
+		log.Warn(t.Context(), "outage", "b")
 		log.Warn(t.Context(), "back", "a")
-		log.Warn(t.Context(), "away", "a")
+		log.Warn(t.Context(), "outage", "a")
 		if n := count(buf); n != 3 {
 			t.Errorf("%d lines, want 3:\n%s", n, buf)
 		}
@@ -71,21 +71,21 @@ func TestManyKindsAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		log, buf := newLogger(10 * time.Second)
 		for i := range 20000 {
-			log.Warn(t.Context(), "away", fmt.Sprint(i%5000))
+			log.Warn(t.Context(), "outage", fmt.Sprint(i%5000))
 		}
 		if n := count(buf); n > 1001 {
 			t.Errorf("%d lines at one moment, want at most 1001", n)
 		}
 		time.Sleep(10 * time.Second)
 		before := count(buf)
-		log.Warn(t.Context(), "away", "new")
+		log.Warn(t.Context(), "outage", "new")
 		if count(buf) != before+1 {
 			t.Error("after the interval a new kind is not logged")
 		}
 	})
 }
 
-func TestManyMayLog(t *testing.T) {
+func TestConcurrentLogging(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		log, buf := newLogger(time.Second)
@@ -93,7 +93,7 @@ func TestManyMayLog(t *testing.T) {
 		for range 10 {
 			wg.Go(func() {
 				for range 100 {
-					log.Warn(t.Context(), "away", "a")
+					log.Warn(t.Context(), "outage", "a")
 				}
 			})
 		}

@@ -1,4 +1,4 @@
-// Package safeerr makes errors of foreign code safe to look into.
+// Package safeerr makes errors of foreign code safe to inspect.
 package safeerr
 
 import (
@@ -6,15 +6,15 @@ import (
 	"fmt"
 )
 
-// nobody is an error that no foreign code knows.
-type nobody struct{}
+// sentinel is an error that no foreign code knows.
+type sentinel struct{}
 
-func (nobody) Error() string { return "nobody" }
+func (sentinel) Error() string { return "sentinel" }
 
 // Error returns true, and err, if its text, errors.Is and errors.As can be asked
 // for. One that panics then, such as a nil pointer in an error (a nil *net.OpError
 // has a text, and panics in Unwrap), is replaced, with false: the panic would come
-// where nobody expects it, and end the process.
+// in an unexpected place, and end the process.
 func Error(err error) (whole bool, safe error) {
 	if err == nil {
 		return true, nil
@@ -25,7 +25,7 @@ func Error(err error) (whole bool, safe error) {
 		}
 	}()
 	_ = err.Error()
-	errors.Is(err, nobody{})
-	errors.As(err, new(nobody))
+	errors.Is(err, sentinel{})
+	errors.As(err, new(sentinel))
 	return true, err
 }

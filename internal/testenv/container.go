@@ -54,7 +54,7 @@ func (c *container) remove() error {
 	return c.compose("down", "--volumes", "--timeout", "0")
 }
 
-// dead is not asked of Docker, which would take a command for each look: a
+// dead is not asked of Docker, which would take a command for each check: a
 // container that ends by itself shows as a server that does not answer in time.
 func (c *container) dead() bool { return false }
 

@@ -12,8 +12,8 @@ import (
 	"time"
 )
 
-// guarded is the variable in which a copy of this test binary is told to play the
-// process that gets killed.
+// guarded is the variable that makes a copy of this test binary play the process that gets
+// killed.
 const guarded = "GOCAP_TESTENV_GUARDED"
 
 func TestServerEndsWithAKilledTestProcess(t *testing.T) {
@@ -25,7 +25,7 @@ func TestServerEndsWithAKilledTestProcess(t *testing.T) {
 		select {} // until we are killed
 	}
 	dir := t.TempDir() // the copy cannot clean up
-	check(t, handOver(dir, mariaDBUser))
+	check(t, chownAll(dir, mariaDBUser))
 	cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^"+t.Name()+"$") //nolint:gosec // ourselves
 	cmd.Env = append(os.Environ(), guarded+"=1", "TMPDIR="+dir)
 	out, err := cmd.StdoutPipe()

@@ -96,7 +96,7 @@ func (h *Hole) copy(w *wire, to, from net.Conn) {
 	buf := make([]byte, 32<<10)
 	for {
 		n, err := from.Read(buf)
-		<-h.passing(w, from == w.client, buf[:n]) // an end, too, is not told of
+		<-h.passing(w, from == w.client, buf[:n]) // a close is not passed on either
 		if _, werr := to.Write(buf[:n]); err != nil || werr != nil {
 			_ = to.Close()
 			return
@@ -105,10 +105,10 @@ func (h *Hole) copy(w *wire, to, from net.Conn) {
 }
 
 // passing returns the gate, which what a client says may have closed.
-func (h *Hole) passing(w *wire, ofClient bool, said []byte) chan struct{} {
+func (h *Hole) passing(w *wire, ofClient bool, data []byte) chan struct{} {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if ofClient && h.at != "" && bytes.Contains(bytes.ToUpper(said), []byte(h.at)) {
+	if ofClient && h.at != "" && bytes.Contains(bytes.ToUpper(data), []byte(h.at)) {
 		h.at = ""
 		h.swallow()
 		close(h.fell)
@@ -151,7 +151,7 @@ func (h *Hole) ForgetAt(text string) <-chan struct{} {
 }
 
 // Drop has the server find out that clients are gone whose connections are
-// swallowed; the clients are not told.
+// swallowed; the clients are not notified.
 func (h *Hole) Drop() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -188,9 +188,9 @@ func isOpen(gate chan struct{}) bool {
 	}
 }
 
-// GivenUp checks that a pool gives up a connection which fall has silenced, after the 5 s
+// CheckAbandoned checks that a pool gives up a connection which fall has silenced, after the 5 s
 // that opening one may take. It is for Timed tests.
-func GivenUp(tb testing.TB, db *sql.DB, fall func()) {
+func CheckAbandoned(tb testing.TB, db *sql.DB, fall func()) {
 	tb.Helper()
 	fall()
 	began := time.Now()

@@ -23,7 +23,7 @@ type Kind struct {
 	process  func(o own) (node, error)
 	config   func(o own) (string, error) // GOCAP_SETTINGS of compose.yaml
 	durable  []string                    // settings for a node that is killed and comes back
-	fast     []string                    // settings for a node that is thrown away
+	fast     []string                    // settings for a throwaway node
 	binlog   []string                    // what production adds to durable
 }
 

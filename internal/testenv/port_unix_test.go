@@ -19,7 +19,7 @@ func TestPortsAreTakenOnce(t *testing.T) {
 	}
 }
 
-func TestAFreePortCanBeBoundWhileProcessesStart(t *testing.T) {
+func TestFreePortCanBeBoundWhileProcessesStart(t *testing.T) {
 	t.Parallel()
 	ctx, cancel := context.WithCancel(t.Context())
 	var starting sync.WaitGroup

@@ -56,7 +56,7 @@ func (p *process) start() error {
 	exited := make(chan struct{})
 	go func() {
 		defer close(exited)
-		_ = cmd.Wait() // how a server ends is told by its log
+		_ = cmd.Wait() // the server's log shows how it ended
 	}()
 	p.cmd, p.exited = cmd, exited
 	if p.watch {
@@ -178,7 +178,7 @@ func (p *process) hint() string {
 // prepare makes the folder usable for the user that the server runs as, and runs
 // a command there, with his rights.
 func prepare(dir, user string, args ...string) error {
-	if err := handOver(dir, user); err != nil {
+	if err := chownAll(dir, user); err != nil {
 		return err
 	}
 	if len(args) == 0 {

@@ -10,7 +10,7 @@ import (
 
 func ownGroup(*exec.Cmd, string) error { return nil }
 
-func handOver(string, string) error { return nil }
+func chownAll(string, string) error { return nil }
 
 func signalGroup(pid int, s syscall.Signal) {
 	if s != syscall.SIGKILL {

@@ -64,9 +64,9 @@ func ids(name string) (uid, gid uint32, err error) {
 	return uint32(wideUID), uint32(wideGID), err
 }
 
-// handOver gives a folder and what is in it to the user, and lets him come to it
+// chownAll gives a folder and what is in it to the user, and lets him come to it
 // through the folders above that are ours: temporary folders are closed to others.
-func handOver(dir, name string) error {
+func chownAll(dir, name string) error {
 	if name == "" || os.Geteuid() != 0 {
 		return nil
 	}
@@ -78,7 +78,7 @@ func handOver(dir, name string) error {
 		if err != nil {
 			return err
 		}
-		return os.Lchown(path, int(uid), int(gid)) //nolint:gosec // nobody else writes there yet
+		return os.Lchown(path, int(uid), int(gid)) //nolint:gosec // no other process writes there yet
 	})
 	if err != nil {
 		return err

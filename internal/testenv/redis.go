@@ -48,7 +48,7 @@ func redisProcess(o own) (node, error) {
 	args := []string{program, "--bind", "127.0.0.1", "--port", strconv.Itoa(o.port), "--dir", o.dir}
 	for _, option := range redisOptions(o.settings) {
 		name, value, _ := strings.Cut(option, " ")
-		args = append(args, name, strings.Trim(value, "'")) // no shell takes the quotes away
+		args = append(args, name, strings.Trim(value, "'")) // no shell removes the quotes
 	}
 	return &process{
 		dir: o.dir, args: args, env: environment(o.dir), watch: o.watch,

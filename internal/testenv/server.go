@@ -239,7 +239,7 @@ func (s *Server) Restart(ctx context.Context) error {
 	return s.Start(ctx)
 }
 
-// Remove stops the server for good.
+// Remove stops the server permanently.
 func (s *Server) Remove() error {
 	err := s.Stop()
 	s.mu.Lock()
@@ -256,13 +256,13 @@ func (s *Server) failed(what string, err error) error {
 
 // lastLines is the end of a log file.
 func lastLines(path string) string {
-	const most = 4000
+	const limit = 4000
 	text, err := os.ReadFile(filepath.Clean(path))
 	if err != nil {
 		return ""
 	}
-	if len(text) > most {
-		text = text[len(text)-most:]
+	if len(text) > limit {
+		text = text[len(text)-limit:]
 	}
 	return string(text)
 }

@@ -67,7 +67,7 @@ func livesOn(t *testing.T, start start) {
 	}
 }
 
-// answers has more than one look: each is short, for a slow machine.
+// answers probes several times: each is short, for a slow machine.
 func answers(t *testing.T, s *Server) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)

@@ -53,7 +53,7 @@ func EncodePlain(h map[string]string) []byte {
 	return append(b, '}')
 }
 
-// escaped tells that JSON, as encoding/json writes it, has an escape in s, or may
+// escaped reports whether JSON, as encoding/json writes it, has an escape in s, or may
 // have.
 func escaped(s string) bool {
 	for i := range len(s) {

@@ -9,7 +9,7 @@ import (
 	"github.com/capbus/gocap/internal/wire"
 )
 
-func TestHeadersComeBackAsTheyWere(t *testing.T) {
+func TestHeadersRoundTrip(t *testing.T) {
 	t.Parallel()
 	for _, h := range []map[string]string{
 		nil,
@@ -24,8 +24,8 @@ func TestHeadersComeBackAsTheyWere(t *testing.T) {
 	}
 }
 
-// TestHeadersThatCannotBeRead: never a nil map, whatever the row holds.
-func TestHeadersThatCannotBeRead(t *testing.T) {
+// TestUnreadableHeaders: never a nil map, whatever the row holds.
+func TestUnreadableHeaders(t *testing.T) {
 	t.Parallel()
 	for in, bad := range map[string]bool{"": false, "null": false, "{}": false, "[]": true, `{"a":1}`: true, "\xff": true} {
 		h, err := wire.DecodeHeaders([]byte(in))

@@ -79,7 +79,7 @@ type Saga struct {
 	// Definition is the version and the checksum of the definition, such as "v1-9f86d081884c".
 	Definition string `json:"definition"`
 	Status     Status `json:"status"`
-	// Reason says why the saga is compensated. It is empty while the saga goes forward.
+	// Reason reports why the saga is compensated. It is empty while the saga goes forward.
 	Reason    string            `json:"reason,omitempty"`
 	Data      json.RawMessage   `json:"data"`
 	Steps     []Step            `json:"steps"`

@@ -221,7 +221,7 @@ const (
 	txBroken // it panics: a wrapper around nothing
 )
 
-// probedWriter can tell when its transaction has ended.
+// probedWriter can detect when its transaction has ended.
 type probedWriter struct {
 	*writer
 	tx      prober

@@ -51,7 +51,7 @@ type Config struct {
 	// detects a handler's own COMMIT. By default that check costs a round trip.
 	InTx any
 
-	// TellsEnd says that the connections of the pool call TellEnd. Defaults to
+	// TellsEnd declares that the connections of the pool call TellEnd. Defaults to
 	// false; packages postgres and sqlite set it.
 	TellsEnd bool
 

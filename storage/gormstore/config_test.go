@@ -58,7 +58,7 @@ func TestEveryBadValueIsReported(t *testing.T) {
 	}
 }
 
-func TestAPoolWithoutADialectIsRefused(t *testing.T) {
+func TestPoolWithoutADialectIsRefused(t *testing.T) {
 	t.Parallel()
 	db := &gorm.DB{Config: &gorm.Config{}}
 	db.Statement = &gorm.Statement{DB: db}

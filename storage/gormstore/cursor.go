@@ -15,7 +15,7 @@ func (m *member) fromCursors(ctx context.Context, db dialect.Querier, q storage.
 	marked, on, rest := m.cursors.Follow(given)
 	var found []takeover.Candidate
 	if some && len(on) > 0 {
-		return append(found, takeover.Candidate{LaneOwner: on[0]}), nil
+		return append(found, takeover.Candidate{QueueOwner: on[0]}), nil
 	}
 	seen := make([]int, len(given))
 	q.Lanes = marked
@@ -37,7 +37,7 @@ func (m *member) fromCursors(ctx context.Context, db dialect.Querier, q storage.
 	}
 	if some {
 		for _, p := range pairs {
-			found = append(found, takeover.Candidate{LaneOwner: p})
+			found = append(found, takeover.Candidate{QueueOwner: p})
 		}
 		return found, nil
 	}
@@ -54,10 +54,10 @@ func (m *member) fromCursors(ctx context.Context, db dialect.Querier, q storage.
 }
 
 // orphans runs findOrphans on a subset of the queues.
-func (m *member) orphans(ctx context.Context, db dialect.Querier, lanes []storage.Lane, which []int) ([]dialect.LaneOwner, error) {
+func (m *member) orphans(ctx context.Context, db dialect.Querier, queues []storage.Lane, which []int) ([]dialect.QueueOwner, error) {
 	part := make([]storage.Lane, len(which))
-	for i, lane := range which {
-		part[i] = lanes[lane]
+	for i, queue := range which {
+		part[i] = queues[queue]
 	}
 	pairs, err := m.findOrphans(ctx, db, storage.Query{Lanes: part})
 	for i := range pairs {

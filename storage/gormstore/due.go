@@ -22,7 +22,7 @@ func (m *member) Due(ctx context.Context, q storage.Query) ([]*storage.Record, t
 		}
 		return r.Records, -1, nil
 	}
-	if err := checkLanes(m.box, q.Lanes); err != nil {
+	if err := checkQueues(m.box, q.Lanes); err != nil {
 		return nil, -1, m.failed("fetch due rows of", err)
 	}
 	r.Limit = q.MaxBytes
@@ -30,7 +30,7 @@ func (m *member) Due(ctx context.Context, q storage.Query) ([]*storage.Record, t
 	if d, ok := m.s.d.(dialect.SmallRowPoller); ok && m.box == storage.Outbox && len(q.Lanes) == 1 {
 		err = m.dueIfSmall(ctx, &r, d, q)
 	} else {
-		err = m.dueInLanes(ctx, &r, q)
+		err = m.dueInQueues(ctx, &r, q)
 	}
 	if err != nil {
 		return nil, -1, m.failed("fetch due rows of", err)
@@ -39,12 +39,12 @@ func (m *member) Due(ctx context.Context, q storage.Query) ([]*storage.Record, t
 	return r.Records, r.Next, nil
 }
 
-func (m *member) dueInLanes(ctx context.Context, r *dialect.Reader, q storage.Query) error {
-	lanes := q.Lanes
-	if q.MaxBytes > 0 && len(lanes) > 1 {
-		lanes = rotated(lanes)
+func (m *member) dueInQueues(ctx context.Context, r *dialect.Reader, q storage.Query) error {
+	queues := q.Lanes
+	if q.MaxBytes > 0 && len(queues) > 1 {
+		queues = rotated(queues)
 	}
-	return dialect.Batches(lanes, dialect.MaxLanes, func(part []storage.Lane) error {
+	return dialect.Batches(queues, dialect.MaxQueues, func(part []storage.Lane) error {
 		if r.Full() {
 			return nil
 		}
@@ -63,7 +63,7 @@ func (m *member) dueIfSmall(ctx context.Context, r *dialect.Reader, d dialect.Sm
 			return err
 		}
 	}
-	err := m.dueInLanes(ctx, r, q)
+	err := m.dueInQueues(ctx, r, q)
 	m.largeRows.Store(slices.ContainsFunc(r.Records, func(rec *storage.Record) bool { return len(rec.Headers)+len(rec.Body) > rowBytes }))
 	return err
 }
@@ -92,13 +92,13 @@ func (m *member) fetch(ctx context.Context, r *dialect.Reader, q dialect.Query) 
 }
 
 // rotated starts at a random queue, so that the byte limit starves none.
-func rotated(lanes []storage.Lane) []storage.Lane {
-	k := rand.IntN(len(lanes)) //nolint:gosec // fairness
-	return append(slices.Clone(lanes[k:]), lanes[:k]...)
+func rotated(queues []storage.Lane) []storage.Lane {
+	k := rand.IntN(len(queues)) //nolint:gosec // fairness
+	return append(slices.Clone(queues[k:]), queues[:k]...)
 }
 
-func checkLanes(b storage.Box, lanes []storage.Lane) error {
-	for _, l := range lanes {
+func checkQueues(b storage.Box, queues []storage.Lane) error {
+	for _, l := range queues {
 		switch {
 		case l.Limit < 1:
 			return errors.New("the value of Lane.Limit is not positive")

@@ -37,14 +37,14 @@ var reservations = reservationCounts{of: make(map[*sql.DB]int)}
 // take releases a previous reservation, and makes a new one if it is wanted and the
 // pool is large enough.
 func (r *reservationCounts) take(db *sql.DB, had, wants bool) bool {
-	most := db.Stats().MaxOpenConnections
+	limit := db.Stats().MaxOpenConnections
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	n := r.of[db]
 	if had {
 		n--
 	}
-	has := wants && (most == 0 || (n+1)*connsPerReservation <= most)
+	has := wants && (limit == 0 || (n+1)*connsPerReservation <= limit)
 	if has {
 		n++
 	}
@@ -69,12 +69,12 @@ func (h *heartbeatConn) dedicated() bool {
 	}
 	h.mu.Lock()
 	conn := h.reserve()
-	room := h.reserved
+	reserved := h.reserved
 	h.mu.Unlock()
 	if conn != nil {
 		_ = conn.Close() // it only gives the connection back
 	}
-	return room
+	return reserved
 }
 
 // reserve updates the reservation, and returns the connection if it was lost. The

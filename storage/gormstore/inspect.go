@@ -14,24 +14,24 @@ import (
 var _ storage.Inspector = (*Store)(nil)
 
 // Waiting implements storage.Inspector.
-func (s *Store) Waiting(ctx context.Context, b storage.Box, version string, most int) ([]storage.Waiting, error) {
-	firsts, err := inspect(ctx, s, b, most, func() ([]dialect.FirstRow, error) {
-		firsts, err := s.d.Waiting(ctx, s.reads, b, version, most)
+func (s *Store) Waiting(ctx context.Context, b storage.Box, version string, limit int) ([]storage.Waiting, error) {
+	firsts, err := inspect(ctx, s, b, limit, func() ([]dialect.FirstRow, error) {
+		firsts, err := s.d.Waiting(ctx, s.reads, b, version, limit)
 		if err != nil {
 			return nil, err
 		}
-		keyed, err := s.d.WaitingKeys(ctx, s.reads, b, version, most)
+		keyed, err := s.d.WaitingKeys(ctx, s.reads, b, version, limit)
 		return append(firsts, keyed...), err
 	})
 	if err != nil {
 		return nil, fmt.Errorf("gormstore: waiting rows of %s: %w", b, err)
 	}
-	return waitingOf(firsts, most), nil
+	return waitingOf(firsts, limit), nil
 }
 
 // waitingOf merges the rows of each group. Their unmatched counts already cover the
 // whole group.
-func waitingOf(firsts []dialect.FirstRow, most int) []storage.Waiting {
+func waitingOf(firsts []dialect.FirstRow, limit int) []storage.Waiting {
 	slices.SortFunc(firsts, func(a, b dialect.FirstRow) int {
 		return cmp.Or(cmp.Compare(a.Group, b.Group), cmp.Compare(a.DueIn, b.DueIn))
 	})
@@ -45,22 +45,22 @@ func waitingOf(firsts []dialect.FirstRow, most int) []storage.Waiting {
 			list = append(list, w)
 		}
 		w := &list[len(list)-1]
-		w.Unmatched = min(most, max(w.Unmatched, f.Unmatched))
+		w.Unmatched = min(limit, max(w.Unmatched, f.Unmatched))
 	}
 	return list
 }
 
 // Versions implements storage.Inspector.
-func (s *Store) Versions(ctx context.Context, b storage.Box, most int) ([]storage.VersionRows, error) {
-	list, err := inspect(ctx, s, b, most, func() ([]storage.VersionRows, error) { return s.d.Versions(ctx, s.reads, b, most) })
+func (s *Store) Versions(ctx context.Context, b storage.Box, limit int) ([]storage.VersionRows, error) {
+	list, err := inspect(ctx, s, b, limit, func() ([]storage.VersionRows, error) { return s.d.Versions(ctx, s.reads, b, limit) })
 	if err != nil {
 		return nil, fmt.Errorf("gormstore: versions in %s: %w", b, err)
 	}
-	return versionsOf(list, most), nil
+	return versionsOf(list, limit), nil
 }
 
 // versionsOf puts the rows of each version together.
-func versionsOf(found []storage.VersionRows, most int) []storage.VersionRows {
+func versionsOf(found []storage.VersionRows, limit int) []storage.VersionRows {
 	slices.SortFunc(found, func(a, b storage.VersionRows) int { return cmp.Compare(a.Version, b.Version) })
 	var list []storage.VersionRows
 	for i, v := range found {
@@ -68,21 +68,21 @@ func versionsOf(found []storage.VersionRows, most int) []storage.VersionRows {
 			list = append(list, storage.VersionRows{Version: v.Version})
 		}
 		last := &list[len(list)-1]
-		last.Rows = min(most, last.Rows+v.Rows)
+		last.Rows = min(limit, last.Rows+v.Rows)
 		last.Living = last.Living || v.Living
 	}
 	return list
 }
 
 // inspect validates its arguments and calls read, retrying transient errors.
-func inspect[T any](ctx context.Context, s *Store, b storage.Box, most int, read func() ([]T, error)) (found []T, err error) {
+func inspect[T any](ctx context.Context, s *Store, b storage.Box, limit int, read func() ([]T, error)) (found []T, err error) {
 	switch {
 	case s.err != nil:
 		return nil, s.err
 	case b != storage.Outbox && b != storage.Inbox:
 		return nil, fmt.Errorf("unknown table %s", b)
-	case most < 1:
-		return nil, fmt.Errorf("the limit %d is not positive", most)
+	case limit < 1:
+		return nil, fmt.Errorf("the limit %d is not positive", limit)
 	}
 	if err := s.ready(ctx); err != nil {
 		return nil, err

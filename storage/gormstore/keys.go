@@ -56,33 +56,33 @@ const staleKeys = 1000
 func (m *member) staleHeads(ctx context.Context, db dialect.Querier, q storage.Query) ([]takeover.Candidate, error) {
 	var found []takeover.Candidate
 	var busy map[subscription]bool // by rows without a key
-	for i, lane := range q.Lanes {
-		subscribers, err := m.s.d.KeySubscribers(ctx, db, m.version, lane.Group)
+	for i, queue := range q.Lanes {
+		subscribers, err := m.s.d.KeySubscribers(ctx, db, m.version, queue.Group)
 		if err != nil {
 			return nil, err
 		}
 		for _, sub := range subscribers {
-			heads, err := m.heads(ctx, db, storage.HeadQuery{Group: lane.Group, Subscriber: sub, Limit: staleKeys})
+			heads, err := m.heads(ctx, db, storage.HeadQuery{Group: queue.Group, Subscriber: sub, Limit: staleKeys})
 			if err != nil {
 				return nil, err
 			}
 			var stale []takeover.Candidate
 			for _, h := range heads {
-				if !h.Living && h.DueIn <= -q.Stale && len(stale) < lane.Limit {
-					stale = append(stale, takeover.Candidate{LaneOwner: dialect.LaneOwner{Lane: i, Owner: h.Owner, Subscriber: sub}, Seq: h.Seq, Due: h.Due, Bytes: int64(h.Bytes)})
+				if !h.Living && h.DueIn <= -q.Stale && len(stale) < queue.Limit {
+					stale = append(stale, takeover.Candidate{QueueOwner: dialect.QueueOwner{Lane: i, Owner: h.Owner, Subscriber: sub}, Seq: h.Seq, Due: h.Due, Bytes: int64(h.Bytes)})
 				}
 			}
 			if len(stale) == 0 {
 				continue
 			}
-			served, err := m.keysServed(ctx, db, lane.Group, sub)
+			served, err := m.keysServed(ctx, db, queue.Group, sub)
 			if err == nil && busy == nil {
 				busy, err = m.served(ctx, db, q)
 			}
 			if err != nil {
 				return nil, err
 			}
-			if !served && !busy[subscription{lane.Group, sub}] {
+			if !served && !busy[subscription{queue.Group, sub}] {
 				found = append(found, stale...)
 			}
 		}

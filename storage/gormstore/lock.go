@@ -30,9 +30,9 @@ func (m *member) lockName(l storage.Lane) string {
 
 // hold returns the queues whose lock the member holds. It writes only to acquire a
 // free lock or to renew one that is half expired.
-func (m *member) hold(ctx context.Context, lanes []storage.Lane) ([]storage.Lane, error) {
-	names := make([]string, len(lanes))
-	for i, l := range lanes {
+func (m *member) hold(ctx context.Context, queues []storage.Lane) ([]storage.Lane, error) {
+	names := make([]string, len(queues))
+	for i, l := range queues {
 		names[i] = m.lockName(l)
 	}
 	left, err := m.locks(ctx, m.s.reads, names)
@@ -53,7 +53,7 @@ func (m *member) hold(ctx context.Context, lanes []storage.Lane) ([]storage.Lane
 		}
 		left, err = m.locks(ctx, m.s.reads, names)
 	}
-	return m.held(lanes, left), err
+	return m.held(queues, left), err
 }
 
 // acquire takes or renews locks. It returns storage.ErrLost if the lease has ended.
@@ -103,9 +103,9 @@ func (l *lockNames) sorted() []string {
 }
 
 // held returns the queues whose lock is the member's.
-func (m *member) held(lanes []storage.Lane, left map[string]lockState) []storage.Lane {
+func (m *member) held(queues []storage.Lane, left map[string]lockState) []storage.Lane {
 	var mine []storage.Lane
-	for _, l := range lanes {
+	for _, l := range queues {
 		if s := left[m.lockName(l)]; s.holder == m.owner && s.left > 0 {
 			mine = append(mine, l)
 		}

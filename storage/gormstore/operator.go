@@ -76,17 +76,17 @@ func (s *Store) list(ctx context.Context, f storage.Filter, p storage.Page) (sto
 	}
 	for {
 		v.Window, v.Limit = min(v.Window, step, left), p.Limit-len(l.Rows)
-		looked, last, err := s.scanWindow(ctx, v, &l.Rows)
+		scanned, last, err := s.scanWindow(ctx, v, &l.Rows)
 		switch {
 		case err != nil:
 			return l, err
 		case len(l.Rows) == p.Limit:
 			l.Next = l.Rows[p.Limit-1].Position.Seq
-		case looked < v.Window:
-		case left == looked || outOfTime():
+		case scanned < v.Window:
+		case left == scanned || outOfTime():
 			l.Next = last
 		default:
-			left -= looked
+			left -= scanned
 			v.Window *= 4
 			v.Advance(last)
 			continue
@@ -121,7 +121,7 @@ func (s *Store) view(ctx context.Context, f storage.Filter, p storage.Page) (v d
 	case len(v.Filter.IDs) > 0:
 		v.Source = dialect.InIDs
 	case f.MessageID != "":
-		v.Keys, err = s.lanes(ctx)
+		v.Keys, err = s.queues(ctx)
 		if v.Source = dialect.InMessages; len(v.Keys) == 0 {
 			v.Source = dialect.InAll
 		}
@@ -160,20 +160,20 @@ func kinds(states []storage.State) (unfinished, held bool) {
 	return unfinished, held
 }
 
-// lanes returns the prefixes of the inbox's unique index, or nil if there are too
+// queues returns the prefixes of the inbox's unique index, or nil if there are too
 // many.
-func (s *Store) lanes(ctx context.Context) ([]dialect.MessageLane, error) {
-	var list []dialect.MessageLane
-	for at := (dialect.MessageLane{}); ; {
+func (s *Store) queues(ctx context.Context) ([]dialect.MessageScope, error) {
+	var list []dialect.MessageScope
+	for at := (dialect.MessageScope{}); ; {
 		found := false
-		err := s.operatorSQL(storage.Inbox).NextLane(at).Each(ctx, s.reader, func(rows *sql.Rows) error {
+		err := s.operatorSQL(storage.Inbox).NextScope(at).Each(ctx, s.reader, func(rows *sql.Rows) error {
 			found = true
 			return rows.Scan(&at.Version, &at.Group, &at.Subscriber, &at.Topic)
 		})
 		if err != nil || !found {
 			return list, err
 		}
-		if list = append(list, at); len(list) > dialect.MaxScannedLanes {
+		if list = append(list, at); len(list) > dialect.MaxScannedQueues {
 			return nil, nil
 		}
 	}
@@ -222,20 +222,20 @@ func (s *Store) firstSince(ctx context.Context, b storage.Box, t time.Time) (int
 	return low, nil
 }
 
-// scanWindow reads one window: how many rows were looked at, and the last one's seq.
-func (s *Store) scanWindow(ctx context.Context, v dialect.View, into *[]*storage.Row) (looked int, last int64, err error) {
+// scanWindow reads one window: how many rows were scanned, and the last one's seq.
+func (s *Store) scanWindow(ctx context.Context, v dialect.View, into *[]*storage.Row) (scanned int, last int64, err error) {
 	err = s.operatorSQL(v.Filter.Box).Listing(v).Each(ctx, s.reader, func(rows *sql.Rows) error {
-		row, err := scanListed(rows, &looked, &last)
+		row, err := scanListed(rows, &scanned, &last)
 		if row != nil {
 			*into = append(*into, row)
 		}
 		return err
 	})
-	return looked, last, err
+	return scanned, last, err
 }
 
 // scanListed reads a row of the columns of listing; nil: none matches.
-func scanListed(rows *sql.Rows, looked *int, last *int64) (*storage.Row, error) {
+func scanListed(rows *sql.Rows, scanned *int, last *int64) (*storage.Row, error) {
 	var (
 		end, seq, owner, due, wait, added, age, expires, bytes sql.NullInt64
 		status, retries, takeovers                             sql.NullInt32
@@ -243,7 +243,7 @@ func scanListed(rows *sql.Rows, looked *int, last *int64) (*storage.Row, error) 
 		live                                                   sql.NullBool
 		id, key                                                []byte
 	)
-	err := rows.Scan(looked, &end, &seq, &id, &version, &topic, &group, &subscriber, &message, &key, &owner, &status, &retries,
+	err := rows.Scan(scanned, &end, &seq, &id, &version, &topic, &group, &subscriber, &message, &key, &owner, &status, &retries,
 		&takeovers, &lastError, &due, &wait, &added, &age, &expires, &bytes, &live)
 	*last = end.Int64
 	if err != nil || !seq.Valid {

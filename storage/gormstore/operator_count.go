@@ -72,11 +72,11 @@ func (c *counter) along(
 		step = firstScattered
 	}
 	var groups []countedGroup
-	most, more := 0, true
-	for more && most < q.Most && (most == 0 || !c.outOfTime()) { // each step finds the earlier rows cached
-		most, step = min(most+step, q.Most), scatteredStep
+	limit, more := 0, true
+	for more && limit < q.Most && (limit == 0 || !c.outOfTime()) { // each step finds the earlier rows cached
+		limit, step = min(limit+step, q.Most), scatteredStep
 		var err error
-		if groups, more, err = s.countFirst(ctx, q.Box, ix, in, most); err != nil {
+		if groups, more, err = s.countFirst(ctx, q.Box, ix, in, limit); err != nil {
 			return err
 		}
 	}
@@ -91,8 +91,8 @@ func (c *counter) along(
 	}
 	for _, st := range states {
 		n := c.states[st]
-		n.More = n.More || more || n.Rows > most
-		n.Rows = min(n.Rows, most)
+		n.More = n.More || more || n.Rows > limit
+		n.Rows = min(n.Rows, limit)
 	}
 	return nil
 }
@@ -105,10 +105,10 @@ type countedGroup struct {
 	rows    int
 }
 
-// countFirst groups up to most+1 rows of an index, and reports whether it has more than most.
-func (s *Store) countFirst(ctx context.Context, b storage.Box, ix dialect.Index, in dialect.Ranges, most int) (groups []countedGroup, more bool, err error) {
+// countFirst groups up to limit+1 rows of an index, and reports whether it has more than limit.
+func (s *Store) countFirst(ctx context.Context, b storage.Box, ix dialect.Index, in dialect.Ranges, limit int) (groups []countedGroup, more bool, err error) {
 	examined := 0
-	err = s.operatorSQL(b).Count(ix, in, most+1).Each(ctx, s.reader, func(rows *sql.Rows) error {
+	err = s.operatorSQL(b).Count(ix, in, limit+1).Each(ctx, s.reader, func(rows *sql.Rows) error {
 		var g countedGroup
 		var rec storage.Record
 		err := rows.Scan(&g.version, &g.line.Group, &g.line.Topic, &rec.Status, &rec.Final, &g.keyed, &g.rows)
@@ -116,7 +116,7 @@ func (s *Store) countFirst(ctx context.Context, b storage.Box, ix dialect.Index,
 		groups, examined = append(groups, g), examined+g.rows
 		return err
 	})
-	return groups, examined > most, err
+	return groups, examined > limit, err
 }
 
 func (c *counter) counts() storage.Counts {

@@ -23,9 +23,9 @@ func (m *member) Glance(ctx context.Context, q storage.GlanceQuery) (storage.Gla
 	all := dialect.PendingQuery{Own: q.Lanes, Orphans: orphans, Keys: q.Keys, Groups: q.Groups}
 	seen := storage.Glance{Next: -1}
 	for all.Any() {
-		part := all.Cut(max(dialect.MaxLanes, m.s.caps.PendingLanes))
+		part := all.Cut(max(dialect.MaxQueues, m.s.caps.PendingQueues))
 		err := m.s.retryTransient(ctx, func() error {
-			g, err := m.glance(ctx, part)
+			g, err := m.checkPending(ctx, part)
 			if err == nil {
 				seen.Merge(g)
 			}
@@ -38,7 +38,7 @@ func (m *member) Glance(ctx context.Context, q storage.GlanceQuery) (storage.Gla
 	return seen, nil
 }
 
-func (m *member) glance(ctx context.Context, g dialect.PendingQuery) (storage.Glance, error) {
+func (m *member) checkPending(ctx context.Context, g dialect.PendingQuery) (storage.Glance, error) {
 	before := time.Now()
 	seen, err := m.s.d.Pending(ctx, m.s.reads, dialect.Scope{Box: m.box, Version: m.version, Owner: m.owner}, &m.known, g)
 	if err != nil {

@@ -13,7 +13,7 @@ import (
 // schemaDiff describes how the tables differ from what the migrations create.
 // Additions that do no harm are not differences.
 type schemaDiff struct {
-	conflicts []string // no step resolves these; the table may be somebody else's
+	conflicts []string // no step resolves these; the table may belong to another program
 	missing   []string // the store cannot work without these
 	slow      []string // missing indexes that only cost time
 }

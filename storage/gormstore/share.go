@@ -12,7 +12,7 @@ import (
 var _ storage.Sharer = (*member)(nil)
 
 // Share implements storage.Sharer. It always uses a transaction: an autocommit
-// statement that is delayed in the network could give away a row that the member has
+// statement that is delayed in the network could release a row that the member has
 // acquired again and is handling.
 func (m *member) Share(ctx context.Context, ids ...storage.ID) error {
 	return m.failedIf("share rows of", m.s.inTx(ctx, func(ctx context.Context, tx dialect.Conn) error {

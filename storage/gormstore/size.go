@@ -40,9 +40,9 @@ func (s *Store) inBatches(recs []*storage.Record, f func(part []*storage.Record)
 
 // batchLen is how many of the first records go into one statement; at least one.
 func (s *Store) batchLen(recs []*storage.Record) int {
-	most, sum := s.d.MaxBytes(), 0
+	limit, sum := s.d.MaxBytes(), 0
 	for i, r := range recs[:min(len(recs), dialect.MaxRows)] {
-		if sum += dialect.Size(r); most > 0 && sum > most && i > 0 {
+		if sum += dialect.Size(r); limit > 0 && sum > limit && i > 0 {
 			return i
 		}
 	}
@@ -53,7 +53,7 @@ func (s *Store) batchLen(recs []*storage.Record) int {
 // connection.
 func (s *Store) fits(recs []*storage.Record) error {
 	for _, r := range recs {
-		if most := s.d.MaxBytes(); most > 0 && dialect.Size(r) > most {
+		if limit := s.d.MaxBytes(); limit > 0 && dialect.Size(r) > limit {
 			return fmt.Errorf("message %s of %d bytes exceeds the server's size limit (%s)", r.ID, len(r.Headers)+len(r.Body), s.d.SizeHint())
 		}
 	}

@@ -47,15 +47,15 @@ func (s *statements) QueryContext(ctx context.Context, query string, args ...any
 	return stmt.QueryContext(ctx, args...)
 }
 
-// prepared returns the statement of a text; nil: there is no room to keep it.
+// prepared returns the statement of a text, or nil if the cache is full.
 func (s *statements) prepared(ctx context.Context, query string) (*sql.Stmt, error) {
 	if !s.keep {
 		return nil, nil
 	}
 	s.mu.RLock()
-	stmt, room := s.byText[query], s.byText != nil && len(s.byText) < maxStatements
+	stmt, hasCapacity := s.byText[query], s.byText != nil && len(s.byText) < maxStatements
 	s.mu.RUnlock()
-	if stmt != nil || !room {
+	if stmt != nil || !hasCapacity {
 		return stmt, nil
 	}
 	fresh, err := s.db.PrepareContext(ctx, query)

@@ -14,7 +14,7 @@ import (
 // transaction finds the candidates again, and checks their owners' leases after that.
 func (m *member) TakeOver(ctx context.Context, q storage.Query) ([]*storage.Record, error) {
 	if len(q.IDs) == 0 {
-		if err := checkLanes(m.box, q.Lanes); err != nil {
+		if err := checkQueues(m.box, q.Lanes); err != nil {
 			return nil, m.failed("take over rows of", err)
 		}
 	}
@@ -161,8 +161,8 @@ func (m *member) candidates(ctx context.Context, db dialect.Querier, q storage.Q
 }
 
 // walk reads the due rows of each pair, up to its queue's limit.
-func (m *member) walk(ctx context.Context, db dialect.Querier, found *[]takeover.Candidate, q storage.Query, pairs []dialect.LaneOwner) error {
-	return dialect.Batches(pairs, dialect.MaxLanes, func(part []dialect.LaneOwner) error {
+func (m *member) walk(ctx context.Context, db dialect.Querier, found *[]takeover.Candidate, q storage.Query, pairs []dialect.QueueOwner) error {
+	return dialect.Batches(pairs, dialect.MaxQueues, func(part []dialect.QueueOwner) error {
 		return readCandidates(ctx, db, found, m.s.d.Candidates(m.box, m.version, q, part))
 	})
 }
@@ -196,14 +196,14 @@ func ownersOf(found []takeover.Candidate) []int64 {
 }
 
 // findOrphans finds the queues, and owners in them, with something to take.
-func (m *member) findOrphans(ctx context.Context, db dialect.Querier, q storage.Query) ([]dialect.LaneOwner, error) {
-	var pairs []dialect.LaneOwner
+func (m *member) findOrphans(ctx context.Context, db dialect.Querier, q storage.Query) ([]dialect.QueueOwner, error) {
+	var pairs []dialect.QueueOwner
 	first := 0
-	err := dialect.Batches(q.Lanes, dialect.MaxLanes, func(part []storage.Lane) error {
-		lanes := storage.Query{Lanes: part, Stale: q.Stale}
-		err := m.s.d.FindOrphans(ctx, db, m.box, m.version, lanes, func(lane int, owner int64) {
-			if lane != dialect.NoLane {
-				pairs = append(pairs, dialect.LaneOwner{Lane: first + lane, Owner: owner, Subscriber: part[lane].Subscriber})
+	err := dialect.Batches(q.Lanes, dialect.MaxQueues, func(part []storage.Lane) error {
+		queues := storage.Query{Lanes: part, Stale: q.Stale}
+		err := m.s.d.FindOrphans(ctx, db, m.box, m.version, queues, func(queue int, owner int64) {
+			if queue != dialect.NoQueue {
+				pairs = append(pairs, dialect.QueueOwner{Lane: first + queue, Owner: owner, Subscriber: part[queue].Subscriber})
 			}
 		})
 		first += len(part)
@@ -214,11 +214,11 @@ func (m *member) findOrphans(ctx context.Context, db dialect.Querier, q storage.
 
 // withSubscribers expands each pair to the group's subscribers that no live member
 // serves.
-func (m *member) withSubscribers(ctx context.Context, db dialect.Querier, q storage.Query, pairs []dialect.LaneOwner) ([]dialect.LaneOwner, error) {
+func (m *member) withSubscribers(ctx context.Context, db dialect.Querier, q storage.Query, pairs []dialect.QueueOwner) ([]dialect.QueueOwner, error) {
 	if len(pairs) == 0 {
 		return nil, nil
 	}
-	var out []dialect.LaneOwner
+	var out []dialect.QueueOwner
 	served, err := m.served(ctx, db, q)
 	if err != nil {
 		return nil, err
@@ -254,13 +254,13 @@ func (m *member) served(ctx context.Context, db dialect.Querier, q storage.Query
 	}
 	found := map[subscription]bool{}
 	for _, number := range numbers {
-		for _, lane := range q.Lanes {
-			names, err := m.s.d.Subscribers(ctx, db, m.version, lane.Group, number)
+		for _, queue := range q.Lanes {
+			names, err := m.s.d.Subscribers(ctx, db, m.version, queue.Group, number)
 			if err != nil {
 				return nil, err
 			}
 			for _, name := range names {
-				found[subscription{lane.Group, name}] = name != ""
+				found[subscription{queue.Group, name}] = name != ""
 			}
 		}
 	}

@@ -13,25 +13,25 @@ import (
 
 var errLimit = errors.New("limit is below 1")
 
-// look collects what a query reads.
-type look struct {
+// scan collects what a query reads.
+type scan struct {
 	q     storage.Query
 	now   time.Duration
 	rows  []*row
 	bytes int
 }
 
-// full says that the query must read no more rows.
-func (l *look) full() bool { return l.q.MaxBytes > 0 && l.bytes > l.q.MaxBytes }
+// full reports whether the query must read no more rows.
+func (l *scan) full() bool { return l.q.MaxBytes > 0 && l.bytes > l.q.MaxBytes }
 
-func (l *look) add(r *row) {
+func (l *scan) add(r *row) {
 	l.rows = append(l.rows, r)
 	l.bytes += r.size()
 }
 
-// lane reads due rows from several orders at once, in order of due time. The
+// queue reads due rows from several orders at once, in order of due time. The
 // rows that are read may leave their order meanwhile.
-func (l *look) lane(orders []*order, from pos, limit int, add func(*row)) {
+func (l *scan) queue(orders []*order, from pos, limit int, add func(*row)) {
 	upTo := endOf(l.now - max(l.q.Stale, 0))
 	heads := make([]*node, 0, len(orders))
 	for _, o := range orders {
@@ -66,7 +66,7 @@ func (s *Store) from(p storage.Position) pos {
 }
 
 // records makes records of rows, in order of due time over all queues.
-func (l *look) records(s *Store) []*storage.Record {
+func (l *scan) records(s *Store) []*storage.Record {
 	slices.SortStableFunc(l.rows, func(a, b *row) int {
 		return cmp.Or(cmp.Compare(a.due, b.due), cmp.Compare(a.seq, b.seq))
 	})
@@ -77,10 +77,10 @@ func (l *look) records(s *Store) []*storage.Record {
 	return recs
 }
 
-func checkLanes(q storage.Query) error {
-	for _, lane := range q.Lanes {
-		if lane.Limit < 1 {
-			return fmt.Errorf("memstore: queue of group %q: %w", lane.Group, errLimit)
+func checkQueues(q storage.Query) error {
+	for _, queue := range q.Lanes {
+		if queue.Limit < 1 {
+			return fmt.Errorf("memstore: queue of group %q: %w", queue.Group, errLimit)
 		}
 	}
 	return nil
@@ -92,13 +92,13 @@ func (m *member) Due(ctx context.Context, q storage.Query) ([]*storage.Record, t
 	if err := ctx.Err(); err != nil {
 		return nil, 0, err
 	}
-	if err := checkLanes(q); err != nil {
+	if err := checkQueues(q); err != nil {
 		return nil, 0, err
 	}
 	s := m.s
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	l := &look{q: q, now: s.now()}
+	l := &scan{q: q, now: s.now()}
 	l.q.Stale = 0
 	if len(q.IDs) > 0 {
 		for _, id := range unique(q.IDs) {
@@ -109,9 +109,9 @@ func (m *member) Due(ctx context.Context, q storage.Query) ([]*storage.Record, t
 		return l.records(s), -1, nil
 	}
 	next := time.Duration(-1)
-	for _, lane := range q.Lanes {
-		o := m.t.lanes[laneKey{m.in.Version, lane.Group, lane.Subscriber}][m.number]
-		l.lane([]*order{o}, s.from(lane.After), lane.Limit, l.add)
+	for _, queue := range q.Lanes {
+		o := m.t.queues[queueKey{m.in.Version, queue.Group, queue.Subscriber}][m.number]
+		l.queue([]*order{o}, s.from(queue.After), queue.Limit, l.add)
 		if n := o.behind(endOf(l.now)); n != nil && (next < 0 || n.at-l.now < next) {
 			next = n.at - l.now
 		}
@@ -124,13 +124,13 @@ func (m *member) TakeOver(ctx context.Context, q storage.Query) ([]*storage.Reco
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
-	if err := checkLanes(q); err != nil {
+	if err := checkQueues(q); err != nil {
 		return nil, err
 	}
 	s := m.s
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	l := &look{q: q, now: s.now()}
+	l := &scan{q: q, now: s.now()}
 	s.bury(l.now)
 	if m.ended {
 		return nil, fmt.Errorf("memstore: take over: member %d: %w", m.number, storage.ErrLost)
@@ -147,14 +147,14 @@ func (m *member) TakeOver(ctx context.Context, q storage.Query) ([]*storage.Reco
 		}
 		return l.records(s), nil
 	}
-	for _, lane := range q.Lanes {
-		if q.Locked && !m.lock(lane, l.now) {
+	for _, queue := range q.Lanes {
+		if q.Locked && !m.lock(queue, l.now) {
 			continue
 		}
 		before := len(l.rows)
-		l.lane(m.orphans(lane, q.Stale > 0), s.from(lane.After), lane.Limit, take)
+		l.queue(m.orphans(queue, q.Stale > 0), s.from(queue.After), queue.Limit, take)
 		if q.Stale > 0 {
-			m.staleHeads(l, lane, lane.Limit-(len(l.rows)-before), take)
+			m.staleHeads(l, queue, queue.Limit-(len(l.rows)-before), take)
 		}
 	}
 	return l.records(s), nil
@@ -172,8 +172,8 @@ func (m *member) take(r *row) {
 
 // orphans returns the rows of a queue that have no live owner, an order each
 // owner. With group, of every subscriber of its group.
-func (m *member) orphans(lane storage.Lane, group bool) []*order {
-	want := laneKey{m.in.Version, lane.Group, lane.Subscriber}
+func (m *member) orphans(queue storage.Lane, group bool) []*order {
+	want := queueKey{m.in.Version, queue.Group, queue.Subscriber}
 	var orders []*order
 	add := func(owners map[int64]*order) {
 		for owner, o := range owners {
@@ -183,10 +183,10 @@ func (m *member) orphans(lane storage.Lane, group bool) []*order {
 		}
 	}
 	if !group {
-		add(m.t.lanes[want])
+		add(m.t.queues[want])
 		return orders
 	}
-	for key, owners := range m.t.lanes {
+	for key, owners := range m.t.queues {
 		if key.version == want.version && key.group == want.group && !m.served(key, owners) {
 			add(owners)
 		}
@@ -195,7 +195,7 @@ func (m *member) orphans(lane storage.Lane, group bool) []*order {
 }
 
 // served reports whether another live member works on a subscription.
-func (m *member) served(key laneKey, owners map[int64]*order) bool {
+func (m *member) served(key queueKey, owners map[int64]*order) bool {
 	if key.subscriber == "" {
 		return false
 	}

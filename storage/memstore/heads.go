@@ -20,7 +20,7 @@ func (m *member) Heads(ctx context.Context, q storage.HeadQuery) ([]storage.Head
 	m.s.mu.Lock()
 	defer m.s.mu.Unlock()
 	now := m.s.now()
-	orders := m.t.keyed[laneKey{m.in.Version, q.Group, q.Subscriber}]
+	orders := m.t.keyed[queueKey{m.in.Version, q.Group, q.Subscriber}]
 	keys, limit, depth := unique(q.Keys), len(q.Keys), max(1, q.Depth)
 	if limit == 0 {
 		keys, limit, depth = behind(orders, q.After), q.Limit, 1
@@ -43,10 +43,10 @@ func behind(orders map[string]*order, key string) []string {
 	return keys
 }
 
-// staleHeads takes the heads of subscriptions that nobody serves.
-func (m *member) staleHeads(l *look, lane storage.Lane, limit int, take func(*row)) {
+// staleHeads takes the heads of subscriptions that no instance serves.
+func (m *member) staleHeads(l *scan, queue storage.Lane, limit int, take func(*row)) {
 	for key, orders := range m.t.keyed {
-		if key.version != m.in.Version || key.group != lane.Group || m.served(key, m.t.lanes[key]) {
+		if key.version != m.in.Version || key.group != queue.Group || m.served(key, m.t.queues[key]) {
 			continue
 		}
 		for _, k := range behind(orders, "") {
@@ -63,7 +63,7 @@ func (m *member) staleHeads(l *look, lane storage.Lane, limit int, take func(*ro
 
 // ordered reports whether another live member owns rows with a key of a
 // subscription.
-func (m *member) ordered(key laneKey) bool {
+func (m *member) ordered(key queueKey) bool {
 	for _, o := range m.t.keyed[key] {
 		for n := o.first(); n != nil; n = n.next[0] {
 			if owner := n.row.Owner; owner != m.number && m.s.lives(owner) {

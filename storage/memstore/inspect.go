@@ -14,8 +14,8 @@ import (
 var _ storage.Inspector = (*Store)(nil)
 
 // Waiting implements storage.Inspector.
-func (s *Store) Waiting(ctx context.Context, b storage.Box, version string, most int) ([]storage.Waiting, error) {
-	t, err := s.inspected(ctx, b, most)
+func (s *Store) Waiting(ctx context.Context, b storage.Box, version string, limit int) ([]storage.Waiting, error) {
+	t, err := s.inspected(ctx, b, limit)
 	if err != nil {
 		return nil, err
 	}
@@ -36,7 +36,7 @@ func (s *Store) Waiting(ctx context.Context, b storage.Box, version string, most
 	}
 	for key, o := range t.waiting {
 		if w, ok := groups[key.group]; ok && key.version == version {
-			w.Unmatched = min(o.count, most)
+			w.Unmatched = min(o.count, limit)
 			groups[key.group] = w
 		}
 	}
@@ -50,18 +50,18 @@ func (s *Store) Waiting(ctx context.Context, b storage.Box, version string, most
 
 // unfinished has all open rows: by owner, and those with a key by key, whose
 // first the others wait for.
-func (t *table) unfinished() iter.Seq2[laneKey, *order] {
-	return func(yield func(laneKey, *order) bool) {
-		for lane, owners := range t.lanes {
+func (t *table) unfinished() iter.Seq2[queueKey, *order] {
+	return func(yield func(queueKey, *order) bool) {
+		for queue, owners := range t.queues {
 			for _, o := range owners {
-				if !yield(lane, o) {
+				if !yield(queue, o) {
 					return
 				}
 			}
 		}
-		for lane, keys := range t.keyed {
+		for queue, keys := range t.keyed {
 			for _, o := range keys {
-				if !yield(lane, o) {
+				if !yield(queue, o) {
 					return
 				}
 			}
@@ -79,8 +79,8 @@ func waiting(group string, r *row, now time.Duration) storage.Waiting {
 }
 
 // Versions implements storage.Inspector.
-func (s *Store) Versions(ctx context.Context, b storage.Box, most int) ([]storage.VersionRows, error) {
-	t, err := s.inspected(ctx, b, most)
+func (s *Store) Versions(ctx context.Context, b storage.Box, limit int) ([]storage.VersionRows, error) {
+	t, err := s.inspected(ctx, b, limit)
 	if err != nil {
 		return nil, err
 	}
@@ -92,7 +92,7 @@ func (s *Store) Versions(ctx context.Context, b storage.Box, most int) ([]storag
 	}
 	list := make([]storage.VersionRows, 0, len(rows))
 	for version, n := range rows {
-		list = append(list, storage.VersionRows{Version: version, Rows: min(n, most), Living: s.served(b, version)})
+		list = append(list, storage.VersionRows{Version: version, Rows: min(n, limit), Living: s.served(b, version)})
 	}
 	slices.SortFunc(list, func(a, b storage.VersionRows) int { return cmp.Compare(a.Version, b.Version) })
 	return list, nil
@@ -109,8 +109,8 @@ func (s *Store) served(b storage.Box, version string) bool {
 	return false
 }
 
-func (s *Store) inspected(ctx context.Context, b storage.Box, most int) (*table, error) {
-	if most < 1 {
+func (s *Store) inspected(ctx context.Context, b storage.Box, limit int) (*table, error) {
+	if limit < 1 {
 		return nil, fmt.Errorf("memstore: inspect: %w", errLimit)
 	}
 	if err := ctx.Err(); err != nil {

@@ -12,10 +12,10 @@ var _ storage.Locker = (*Store)(nil)
 // CanLock implements storage.Locker.
 func (*Store) CanLock() {}
 
-// laneLock is what a lock is for.
-type laneLock struct {
+// queueLock is what a lock is for.
+type queueLock struct {
 	inbox bool
-	lane  laneKey
+	queue queueKey
 }
 
 type lock struct {
@@ -24,8 +24,8 @@ type lock struct {
 }
 
 // lock takes or renews the lock of a queue, unless another has it.
-func (m *member) lock(lane storage.Lane, now time.Duration) bool {
-	key := laneLock{m.t.inbox, laneKey{m.in.Version, lane.Group, lane.Subscriber}}
+func (m *member) lock(queue storage.Lane, now time.Duration) bool {
+	key := queueLock{m.t.inbox, queueKey{m.in.Version, queue.Group, queue.Subscriber}}
 	if l := m.s.locks[key]; l.holder != m.number && l.until > now {
 		return false
 	}
@@ -34,5 +34,5 @@ func (m *member) lock(lane storage.Lane, now time.Duration) bool {
 }
 
 func (m *member) unlock() {
-	maps.DeleteFunc(m.s.locks, func(_ laneLock, l lock) bool { return l.holder == m.number })
+	maps.DeleteFunc(m.s.locks, func(_ queueLock, l lock) bool { return l.holder == m.number })
 }

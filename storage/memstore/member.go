@@ -54,7 +54,7 @@ func (s *Store) Join(ctx context.Context, in storage.Instance) (storage.Member, 
 	return m, nil
 }
 
-// differ says whether two instances must not live at the same time.
+// differ reports whether two instances must not live at the same time.
 func differ(a, b storage.Instance) bool {
 	return a.Box == b.Box && a.Version == b.Version &&
 		a.Destination != "" && b.Destination != "" &&
@@ -65,7 +65,7 @@ func differ(a, b storage.Instance) bool {
 func (m *member) Number() int64 { return m.number }
 
 // Beat implements storage.Member. A lease that has expired can be renewed until
-// somebody has declared the member dead.
+// another instance has declared the member dead.
 func (m *member) Beat(ctx context.Context) error {
 	if err := ctx.Err(); err != nil {
 		return err
@@ -102,7 +102,7 @@ func (s *Store) bury(now time.Duration) {
 	}
 }
 
-// lives says whether an owner lives, once bury has been called.
+// lives reports whether an owner is alive, once bury has been called.
 func (s *Store) lives(owner int64) bool {
 	m := s.members[owner]
 	return m != nil && !m.ended

@@ -35,7 +35,7 @@ type Store struct {
 	outbox  *table
 	inbox   *table
 	members map[int64]*member
-	locks   map[laneLock]lock
+	locks   map[queueLock]lock
 	entries map[entryKey]entry
 
 	sagas     map[storage.SagaKey]*sagaRow
@@ -51,7 +51,7 @@ func New(_ Config) *Store {
 		outbox:  newTable(false),
 		inbox:   newTable(true),
 		members: map[int64]*member{},
-		locks:   map[laneLock]lock{},
+		locks:   map[queueLock]lock{},
 		entries: map[entryKey]entry{},
 
 		sagas:     map[storage.SagaKey]*sagaRow{},

@@ -19,7 +19,7 @@ var _ storage.Operator = (*Store)(nil)
 // CanSearch implements storage.Searcher.
 func (s *Store) CanSearch() bool { return true }
 
-// List implements storage.Operator. It looks at every row.
+// List implements storage.Operator. It scans every row.
 func (s *Store) List(ctx context.Context, f storage.Filter, p storage.Page) (storage.Listing, error) {
 	if err := cmp.Or(ctx.Err(), f.Validate(), p.Validate()); err != nil {
 		return storage.Listing{}, fmt.Errorf("memstore: list: %w", err)
@@ -135,7 +135,7 @@ func (r *row) requeue(now time.Duration) {
 	r.open, r.due = true, now
 }
 
-// Count implements storage.Operator. It looks at every row.
+// Count implements storage.Operator. It scans every row.
 func (s *Store) Count(ctx context.Context, q storage.CountQuery) (storage.Counts, error) {
 	if err := cmp.Or(ctx.Err(), q.Validate()); err != nil {
 		return storage.Counts{}, fmt.Errorf("memstore: count: %w", err)

@@ -73,7 +73,7 @@ func checkOutcome(o storage.Outcome) error {
 	return nil
 }
 
-// owns says whether an outcome may be stored: the row is this member's and not
+// owns reports whether an outcome may be stored: the row is this member's and not
 // terminal. Of a terminal row whose callback is pending, only that may go on.
 func (m *member) owns(o storage.Outcome) bool {
 	r := m.t.rows[o.ID]

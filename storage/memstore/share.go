@@ -34,14 +34,14 @@ func (m *member) Backlog(ctx context.Context, q storage.BacklogQuery) (int, erro
 	}
 	m.s.mu.Lock()
 	defer m.s.mu.Unlock()
-	lane, n := laneKey{m.in.Version, q.Group, q.Subscriber}, 0
+	queue, n := queueKey{m.in.Version, q.Group, q.Subscriber}, 0
 	if q.Keyed {
-		for _, rows := range m.t.keyed[lane] {
+		for _, rows := range m.t.keyed[queue] {
 			if n += rows.count; n >= q.Limit {
 				break
 			}
 		}
-	} else if rows := m.t.lanes[lane][0]; rows != nil {
+	} else if rows := m.t.queues[queue][0]; rows != nil {
 		n = rows.count
 	}
 	return min(n, q.Limit), nil

@@ -19,7 +19,7 @@ type row struct {
 	expires time.Duration // if Final
 }
 
-type laneKey struct{ version, group, subscriber string }
+type queueKey struct{ version, group, subscriber string }
 
 type groupKey struct{ version, group string }
 
@@ -31,13 +31,13 @@ type inboxKey struct{ version, group, subscriber, topic, message string }
 type table struct {
 	inbox    bool
 	rows     map[storage.ID]*row
-	peak     int // most rows since the maps were made
+	peak     int // highest row count since the maps were made
 	seq      int64
-	keys     map[inboxKey]*row             // inbox
-	lanes    map[laneKey]map[int64]*order  // open rows by owner, by due time; not those in keyed
-	keyed    map[laneKey]map[string]*order // unfinished rows with a key, by seq
-	waiting  map[groupKey]*order           // inbox: unmatched rows, by seq
-	expiring map[string]*order             // by version: what Purge may delete, by expiry
+	keys     map[inboxKey]*row              // inbox
+	queues   map[queueKey]map[int64]*order  // open rows by owner, by due time; not those in keyed
+	keyed    map[queueKey]map[string]*order // unfinished rows with a key, by seq
+	waiting  map[groupKey]*order            // inbox: unmatched rows, by seq
+	expiring map[string]*order              // by version: what Purge may delete, by expiry
 }
 
 func newTable(inbox bool) *table {
@@ -45,8 +45,8 @@ func newTable(inbox bool) *table {
 		inbox:    inbox,
 		rows:     map[storage.ID]*row{},
 		keys:     map[inboxKey]*row{},
-		lanes:    map[laneKey]map[int64]*order{},
-		keyed:    map[laneKey]map[string]*order{},
+		queues:   map[queueKey]map[int64]*order{},
+		keyed:    map[queueKey]map[string]*order{},
 		waiting:  map[groupKey]*order{},
 		expiring: map[string]*order{},
 	}
@@ -69,7 +69,7 @@ func (t *table) newRow(rec *storage.Record, now time.Duration) *row {
 
 func (r *row) size() int { return len(r.Headers) + len(r.Body) }
 
-func (r *row) lane() laneKey { return laneKey{r.Version, r.Group, r.Subscriber} }
+func (r *row) queue() queueKey { return queueKey{r.Version, r.Group, r.Subscriber} }
 
 func (r *row) group() groupKey { return groupKey{r.Version, r.Group} }
 
@@ -77,7 +77,7 @@ func (r *row) key() inboxKey {
 	return inboxKey{r.Version, r.Group, r.Subscriber, r.Topic, r.MessageID}
 }
 
-// finish makes a row terminal. With a callback owed it stays its owner's and due.
+// finish makes a row terminal. With a pending callback it stays owned and due.
 func (r *row) finish(st storage.Status, now, keep time.Duration, callback bool) {
 	r.Status, r.Final, r.expires = st, true, plus(now, keep)
 	r.open, r.due = callback, now
@@ -113,17 +113,17 @@ func (t *table) change(r *row, f func()) {
 
 func (t *table) index(r *row) {
 	if r.inOrder() {
-		keys := t.keyed[r.lane()]
+		keys := t.keyed[r.queue()]
 		if keys == nil {
 			keys = map[string]*order{}
-			t.keyed[r.lane()] = keys
+			t.keyed[r.queue()] = keys
 		}
 		into(keys, r.Key).insert(pos{seq: r.seq}, r)
 	} else if r.open {
-		owners := t.lanes[r.lane()]
+		owners := t.queues[r.queue()]
 		if owners == nil {
 			owners = map[int64]*order{}
-			t.lanes[r.lane()] = owners
+			t.queues[r.queue()] = owners
 		}
 		into(owners, r.Owner).insert(pos{r.due, r.seq}, r)
 	} else if r.Final {
@@ -136,16 +136,16 @@ func (t *table) index(r *row) {
 
 func (t *table) unindex(r *row) {
 	if r.inOrder() {
-		keys := t.keyed[r.lane()]
+		keys := t.keyed[r.queue()]
 		from(keys, r.Key, pos{seq: r.seq})
 		if len(keys) == 0 {
-			delete(t.keyed, r.lane())
+			delete(t.keyed, r.queue())
 		}
 	} else if r.open {
-		owners := t.lanes[r.lane()]
+		owners := t.queues[r.queue()]
 		from(owners, r.Owner, pos{r.due, r.seq})
 		if len(owners) == 0 {
-			delete(t.lanes, r.lane())
+			delete(t.queues, r.queue())
 		}
 	} else if r.Final {
 		from(t.expiring, r.Version, pos{r.expires, r.seq})
@@ -155,10 +155,10 @@ func (t *table) unindex(r *row) {
 	}
 }
 
-// inOrder says that a row waits for those before it that have its key.
+// inOrder reports whether a row waits for those before it that have its key.
 func (r *row) inOrder() bool { return r.Key != "" && !r.Final }
 
-// unmatched says that a row of the inbox waits for its subscriptions.
+// unmatched reports whether a row of the inbox waits for its subscriptions.
 func (t *table) unmatched(r *row) bool { return t.inbox && r.Subscriber == "" && !r.Final }
 
 // shrink gives the memory of deleted entries back, which a map keeps.

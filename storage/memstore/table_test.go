@@ -19,7 +19,7 @@ func checkIndexes(t *testing.T, tb *table) {
 		switch {
 		case r.open:
 			open++
-			if n := tb.lanes[r.lane()][r.Owner].behind(pos{r.due, r.seq - 1}); n == nil || n.row != r {
+			if n := tb.queues[r.queue()][r.Owner].behind(pos{r.due, r.seq - 1}); n == nil || n.row != r {
 				t.Errorf("row %d is not in its queue", r.seq)
 			}
 		case r.Final:
@@ -40,7 +40,7 @@ func checkIndexes(t *testing.T, tb *table) {
 			t.Errorf("row %d is not found by its key", r.seq)
 		}
 	}
-	for _, owners := range tb.lanes {
+	for _, owners := range tb.queues {
 		for _, o := range owners {
 			open -= o.count
 		}
@@ -203,8 +203,8 @@ func TestNothingIsLeftBehind(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if tb := s.inbox; len(tb.rows)+len(tb.keys)+len(tb.lanes)+len(tb.waiting)+len(tb.expiring) != 0 {
+	if tb := s.inbox; len(tb.rows)+len(tb.keys)+len(tb.queues)+len(tb.waiting)+len(tb.expiring) != 0 {
 		t.Errorf("left behind: %d rows, %d keys, %d queues, %d waiting, %d expiring",
-			len(tb.rows), len(tb.keys), len(tb.lanes), len(tb.waiting), len(tb.expiring))
+			len(tb.rows), len(tb.keys), len(tb.queues), len(tb.waiting), len(tb.expiring))
 	}
 }

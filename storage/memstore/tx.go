@@ -59,7 +59,7 @@ func (s *Store) Bind(tx any) (storage.Writer, error) {
 	return t, nil
 }
 
-// isNil says whether there is no value, or a nil pointer, in v.
+// isNil reports whether there is no value, or a nil pointer, in v.
 func isNil(v any) bool {
 	if v == nil {
 		return true
@@ -85,7 +85,7 @@ func (s *Store) Begin(ctx context.Context) (storage.Tx, error) {
 // Value implements storage.Tx; it returns t.
 func (t *Tx) Value() any { return t }
 
-// usable says why nothing can be done in the transaction, or with ctx.
+// usable reports why nothing can be done in the transaction, or with ctx.
 func (t *Tx) usable(ctx context.Context) error {
 	if t.done || t.lost {
 		return storage.ErrTxDone
@@ -159,9 +159,9 @@ func (t *Tx) Commit() error {
 	if err == nil {
 		t.apply()
 	}
-	told := t.end(err == nil)
+	notify := t.end(err == nil)
 	t.s.mu.Unlock()
-	told()
+	notify()
 	if err != nil {
 		return fmt.Errorf("memstore: commit: %w", err)
 	}
@@ -206,9 +206,9 @@ func (t *Tx) Rollback() error {
 
 func (t *Tx) rollback() {
 	t.s.mu.Lock()
-	told := t.end(false)
+	notify := t.end(false)
 	t.s.mu.Unlock()
-	told()
+	notify()
 }
 
 // OnEnd implements storage.EndNotifier. f is called by the goroutine that ends
@@ -228,18 +228,18 @@ func (t *Tx) OnEnd(f func(committed bool)) {
 // TxValues implements storage.EndNotifier.
 func (t *Tx) TxValues() *sync.Map { return &t.values }
 
-// end marks the transaction as ended, the first time it is called, with s.mu
-// held. What it returns is called without, and tells those who asked.
+// end marks the transaction as ended, the first time it is called, with s.mu held. The
+// function that it returns notifies the listeners, and is called without the lock.
 func (t *Tx) end(committed bool) func() {
 	if t.done {
 		return func() {}
 	}
 	t.done, t.committed = true, committed
 	t.unlockSagas()
-	told := t.onEnd
+	notify := t.onEnd
 	t.rows, t.ids, t.settles, t.onEnd = nil, nil, nil, nil
 	return func() {
-		for _, f := range told {
+		for _, f := range notify {
 			f(committed)
 		}
 	}

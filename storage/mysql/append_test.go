@@ -30,8 +30,8 @@ func blocked(t *testing.T, s storage.Storage, pool *sql.DB, rec *storage.Record)
 	return first, second, w
 }
 
-// TestAppendThatIsCutShort costs the transaction: nothing of it is committed.
-func TestAppendThatIsCutShort(t *testing.T) {
+// An Append that is cut short costs the transaction: nothing of it is committed.
+func TestInterruptedAppendCommitsNothing(t *testing.T) {
 	t.Parallel()
 	s := newStore(t)
 	must(t, s.DB().Exec("CREATE TABLE business (id INT PRIMARY KEY)").Error)
@@ -67,8 +67,8 @@ func TestAppendThatIsCutShort(t *testing.T) {
 	}
 }
 
-// TestAppendThatWaitsTooLong for a lock fails alone; the transaction goes on.
-func TestAppendThatWaitsTooLong(t *testing.T) {
+// An Append that waits too long for a lock fails alone; the transaction goes on.
+func TestAppendLockTimeoutKeepsTransactionOpen(t *testing.T) {
 	t.Parallel()
 	s := open(t, dsn(t, newDatabase(t, ""), "innodb_lock_wait_timeout=1"))
 	must(t, s.Migrate(t.Context()))
@@ -109,9 +109,9 @@ func TestPublishNeedsNoOtherConnection(t *testing.T) {
 	must(t, tx.Commit())
 }
 
-// TestPublishInATransactionThatCannotBeAsked: what is known of the server then
+// TestPublishUsesCachedServerSettingsIfTransactionCannotBeQueried: what is known of the server then
 // is what the store has asked before.
-func TestPublishInATransactionThatCannotBeAsked(t *testing.T) {
+func TestPublishUsesCachedServerSettingsIfTransactionCannotBeQueried(t *testing.T) {
 	t.Parallel()
 	database := newDatabase(t, "")
 	must(t, open(t, dsn(t, database)).Migrate(t.Context()))

@@ -25,8 +25,8 @@ func TestConformance(t *testing.T) {
 	conform(t, open(t, dsn(t, newDatabase(t, ""))))
 }
 
-// TestConformanceOfOddSessions: whatever a DSN may set, but autocommit.
-func TestConformanceOfOddSessions(t *testing.T) {
+// TestConformanceWithUnusualSessionSettings: whatever a DSN may set, but autocommit.
+func TestConformanceWithUnusualSessionSettings(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
 	for name, params := range map[string][]string{

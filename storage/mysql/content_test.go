@@ -44,8 +44,8 @@ func TestTextsOfEverySort(t *testing.T) {
 	}
 }
 
-// TestNamesThatDoNotFit are refused in a session that would cut them, too.
-func TestNamesThatDoNotFit(t *testing.T) {
+// Names that do not fit are refused in a session that would cut them, too.
+func TestOverlongNamesAreRefused(t *testing.T) {
 	t.Parallel()
 	for _, mode := range []string{"sql_mode=%27%27", "sql_mode=%27STRICT_ALL_TABLES%27"} {
 		s := open(t, dsn(t, newDatabase(t, ""), mode))
@@ -109,7 +109,7 @@ func storesBody(t *testing.T, s *gormstore.Store, body []byte) {
 	sqltest.Publish(t, s, sent)
 	_, err := in.Accept(t.Context(), received)
 	must(t, err)
-	for _, got := range [][]*storage.Record{sqltest.Due(t, out, sqltest.OutLane(1)), sqltest.Due(t, in, sqltest.InLane(1))} {
+	for _, got := range [][]*storage.Record{sqltest.Due(t, out, sqltest.OutboxQuery(1)), sqltest.Due(t, in, sqltest.InboxQuery(1))} {
 		if len(got) != 1 || !bytes.Equal(got[0].Body, body) {
 			t.Fatalf("a body of %d bytes was changed", len(body))
 		}
@@ -134,7 +134,7 @@ func refusesBody(t *testing.T, s *gormstore.Store) {
 		return w.Append(t.Context(), small)
 	}))
 	out, in := sqltest.Join(t, s, storage.Outbox), sqltest.Join(t, s, storage.Inbox)
-	got, err := out.TakeOver(t.Context(), sqltest.OutLane(5))
+	got, err := out.TakeOver(t.Context(), sqltest.OutboxQuery(5))
 	must(t, err)
 	if len(got) != 1 || got[0].ID != small.ID {
 		t.Errorf("%d messages were published, want the small one", len(got))
@@ -143,7 +143,7 @@ func refusesBody(t *testing.T, s *gormstore.Store) {
 	received.Body = large.Body
 	_, err = in.Accept(t.Context(), received)
 	must(t, err)
-	if got := sqltest.Due(t, in, sqltest.InLane(5)); len(got) != 1 || got[0].Final || !bytes.Equal(got[0].Body, large.Body) {
+	if got := sqltest.Due(t, in, sqltest.InboxQuery(5)); len(got) != 1 || got[0].Final || !bytes.Equal(got[0].Body, large.Body) {
 		t.Error("a message that is too large to publish was not received whole")
 	}
 	must(t, s.DB().Exec("DELETE FROM cap_received").Error)

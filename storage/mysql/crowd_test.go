@@ -108,7 +108,7 @@ func TestManyDeadOwners(t *testing.T) {
 	}
 	recs = append(recs, sqltest.Outgoing(ids.Number()), sqltest.Outgoing(0)) // one row of a removed owner, one unowned
 	sqltest.Publish(t, s, recs[len(recs)-2:]...)
-	got, err := m.TakeOver(t.Context(), sqltest.OutLane(200))
+	got, err := m.TakeOver(t.Context(), sqltest.OutboxQuery(200))
 	must(t, err)
 	if len(got) != len(recs) {
 		t.Errorf("%d rows were taken over, want %d", len(got), len(recs))

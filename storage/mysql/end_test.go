@@ -83,8 +83,8 @@ func TestPublishAfterADeadlock(t *testing.T) {
 	}
 }
 
-// TestADeadlockInAppendItself ends the transaction, and says so.
-func TestADeadlockInAppendItself(t *testing.T) {
+// A deadlock in Append itself ends the transaction, and says so.
+func TestDeadlockInAppendEndsTransaction(t *testing.T) {
 	t.Parallel()
 	s := newStore(t)
 	pool := business(t, s)
@@ -131,14 +131,14 @@ func TestSettleAfterADeadlock(t *testing.T) {
 		t.Errorf("settle after a deadlock: %v, want ErrTxDone", err)
 	}
 	must(t, tx.Rollback())
-	if got := sqltest.Due(t, m, sqltest.InLane(5)); len(got) != 1 {
+	if got := sqltest.Due(t, m, sqltest.InboxQuery(5)); len(got) != 1 {
 		t.Errorf("%d rows are due, want the one", len(got))
 	}
 }
 
-// TestATransactionThatIsNone: after a COMMIT past the library the next publish
+// TestPublishAfterRawCommitIsRefused: after a COMMIT past the library the next publish
 // is refused.
-func TestATransactionThatIsNone(t *testing.T) {
+func TestPublishAfterRawCommitIsRefused(t *testing.T) {
 	t.Parallel()
 	s := newStore(t)
 	err := s.DB().Transaction(func(tx *gorm.DB) error {

@@ -10,7 +10,7 @@ import (
 )
 
 // The store is what a bus is given; its DB is what the application works with,
-// so that a message and what it tells of are committed together.
+// so that a message and the change it describes are committed together.
 func ExampleOpen() {
 	store, err := mysql.Open("shop:secret@tcp(db.example:3306)/shop", mysql.Config{})
 	if err != nil {

@@ -124,7 +124,7 @@ func must(tb testing.TB, err error) {
 }
 
 // patiently repeats a call that has failed after seconds: the store gives up on a
-// database that was busy for so long, also with a machine that stood still.
+// database that was busy for so long, also with a machine that stalled.
 func patiently(call func() error) error {
 	for {
 		begun := time.Now()

@@ -12,7 +12,7 @@ import (
 
 // Heads takes two statements here. A head that is settled between them must not
 // make a page short, which would end the scan, nor hide the row behind it.
-func TestHeadsBesideThoseWhoSettleThem(t *testing.T) {
+func TestHeadsDuringConcurrentSettle(t *testing.T) {
 	t.Parallel()
 	s := newStore(t)
 	m := sqltest.Join(t, s, storage.Outbox)

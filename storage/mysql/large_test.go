@@ -35,7 +35,7 @@ func TestTenMiBMessageIsStoredInItsRow(t *testing.T) {
 	m, rec := sqltest.Join(t, s, storage.Inbox), largeMessage(100, 10<<20)
 	_, err := m.Accept(t.Context(), rec)
 	must(t, err)
-	wantWhole(t, "Due", sqltest.Due(t, m, sqltest.InLane(5)), rec)
+	wantWhole(t, "Due", sqltest.Due(t, m, sqltest.InboxQuery(5)), rec)
 	purgeInbox(t, s)
 }
 
@@ -84,9 +84,9 @@ func followLargeMessage(t *testing.T, s *gormstore.Store, rec *storage.Record) {
 	_, err = first.Settle(ctx, storage.Outcome{ID: small.ID, Kind: storage.Succeed, After: -1})
 	must(t, err)
 	purgeInbox(t, s)
-	wantWhole(t, "Due", sqltest.Due(t, first, sqltest.InLane(5)), rec)
+	wantWhole(t, "Due", sqltest.Due(t, first, sqltest.InboxQuery(5)), rec)
 	must(t, first.Leave(ctx))
-	got, err = second.TakeOver(ctx, sqltest.InLane(5))
+	got, err = second.TakeOver(ctx, sqltest.InboxQuery(5))
 	must(t, err)
 	wantWhole(t, "TakeOver", got, rec)
 	must(t, s.DB().Exec("UPDATE cap_received SET takeovers = 1").Error)

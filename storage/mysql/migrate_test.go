@@ -17,9 +17,9 @@ import (
 	"github.com/capbus/gocap/storage/mysql"
 )
 
-// TestAStepThatWasCutShortIsMadeAgain: a statement that makes a table commits,
+// TestInterruptedMigrationIsRepeated: a statement that makes a table commits,
 // so that a crash leaves a part of a step.
-func TestAStepThatWasCutShortIsMadeAgain(t *testing.T) {
+func TestInterruptedMigrationIsRepeated(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
 	s := open(t, dsn(t, newDatabase(t, "")))
@@ -40,8 +40,8 @@ func TestAStepThatWasCutShortIsMadeAgain(t *testing.T) {
 	sqltest.Publish(t, s, sqltest.Outgoing(0))
 }
 
-// TestAStepBackThatWasCutShortIsMadeAgain: what was dropped is not missed.
-func TestAStepBackThatWasCutShortIsMadeAgain(t *testing.T) {
+// TestInterruptedDownMigrationIsRepeated: what was dropped is not missed.
+func TestInterruptedDownMigrationIsRepeated(t *testing.T) {
 	t.Parallel()
 	s := newStore(t)
 	list := sqltest.Steps(t, s)
@@ -54,9 +54,9 @@ func TestAStepBackThatWasCutShortIsMadeAgain(t *testing.T) {
 	must(t, s.Check(t.Context()))
 }
 
-// TestAUserWithoutRightsToMakeTables starts where they are there, and is told
-// which step is missing where they are not.
-func TestAUserWithoutRightsToMakeTables(t *testing.T) {
+// A user who may not create tables starts if they exist. Otherwise the error names the missing
+// migration.
+func TestUserWithoutCreatePrivilege(t *testing.T) {
 	t.Parallel()
 	database := newDatabase(t, "")
 	db := admin(t)
@@ -123,10 +123,10 @@ func TestMigrateNeedsADatabase(t *testing.T) {
 	}
 }
 
-// TestAStepThatWaitsHoldsUpNobody: a step has to wait for transactions that use
+// TestWaitingMigrationBlocksNoOtherStatement: a step has to wait for transactions that use
 // the tables, such as a long one of the application. Whoever came after it would
 // wait in the server's queue behind the step, for as long.
-func TestAStepThatWaitsHoldsUpNobody(t *testing.T) {
+func TestWaitingMigrationBlocksNoOtherStatement(t *testing.T) {
 	t.Parallel()
 	s := newStore(t)
 	// MySQL cannot read information_schema.processlist while a statement with binary values runs.

@@ -38,24 +38,24 @@ func TestErrorsHideThePassword(t *testing.T) {
 	t.Parallel()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	must(t, err)
-	nobody := l.Addr().String()
+	closedAddr := l.Addr().String()
 	must(t, l.Close())
 	for _, text := range []string{
-		"user:geheim@tcp(" + nobody + ")/x", "user:geheim@tcp(" + nobody + "/x", "user:geheim", "user:geheim@/x?parseTime=maybe",
+		"user:geheim@tcp(" + closedAddr + ")/x", "user:geheim@tcp(" + closedAddr + "/x", "user:geheim", "user:geheim@/x?parseTime=maybe",
 	} {
 		_, err := mysql.Open(text, mysql.Config{GORM: &gorm.Config{Logger: logger.Discard}})
 		if err == nil || strings.Contains(err.Error(), "geheim") {
 			t.Errorf("open %s: %v", text, err)
 		}
 	}
-	_, err = mysql.Open("postgres://user:geheim@"+nobody+"/x", mysql.Config{})
+	_, err = mysql.Open("postgres://user:geheim@"+closedAddr+"/x", mysql.Config{})
 	if err == nil || strings.Contains(err.Error(), "geheim") || !strings.Contains(err.Error(), "user:password@tcp(host:3306)/database") {
 		t.Errorf("an address as of other databases: %v; want how it is written", err)
 	}
 }
 
-// TestTheDSNRules over what Open sets by itself.
-func TestTheDSNRules(t *testing.T) {
+// TestDSNSettingsTakePrecedence over what Open sets by itself.
+func TestDSNSettingsTakePrecedence(t *testing.T) {
 	t.Parallel()
 	database := newDatabase(t, "")
 	for _, c := range []struct {
@@ -81,8 +81,8 @@ func TestTheDSNRules(t *testing.T) {
 	}
 }
 
-// TestASessionWithoutAClientEnds soon, and with it its locks.
-func TestASessionWithoutAClientEnds(t *testing.T) {
+// TestSessionWithoutAClientEnds soon, and with it its locks.
+func TestSessionWithoutAClientEnds(t *testing.T) {
 	t.Parallel()
 	for param, want := range map[string]int{"loc=UTC": 900, "wait_timeout=77": 77} {
 		var seconds int
@@ -102,8 +102,8 @@ func status(t *testing.T, s *gormstore.Store) int {
 	return n
 }
 
-// TestSessionsThatCannotBeUsed are refused, and told by their setting.
-func TestSessionsThatCannotBeUsed(t *testing.T) {
+// The error names the setting that makes a session unusable.
+func TestUnusableSessionsAreRefused(t *testing.T) {
 	t.Parallel()
 	for param, want := range map[string]string{
 		"autocommit=0":                   "autocommit",
@@ -119,8 +119,8 @@ func TestSessionsThatCannotBeUsed(t *testing.T) {
 	}
 }
 
-// TestMomentsAreThoseOfTheServer, not shifted by a time zone.
-func TestMomentsAreThoseOfTheServer(t *testing.T) {
+// TestTimestampsComeFromTheServer, not shifted by a time zone.
+func TestTimestampsComeFromTheServer(t *testing.T) {
 	t.Parallel()
 	database := newDatabase(t, "")
 	must(t, open(t, dsn(t, database)).Migrate(t.Context()))
@@ -136,7 +136,7 @@ func TestMomentsAreThoseOfTheServer(t *testing.T) {
 	if len(recs) != 1 || !recs[0].Position.DueAt.Equal(at) || recs[0].Age > time.Minute {
 		t.Errorf("due at %v, read as %+v", at, recs)
 	}
-	_, next, err := m.Due(t.Context(), sqltest.OutLane(1))
+	_, next, err := m.Due(t.Context(), sqltest.OutboxQuery(1))
 	must(t, err)
 	if next < 59*time.Minute || next > 61*time.Minute {
 		t.Errorf("the next row is due in %v, want an hour", next)

@@ -185,14 +185,14 @@ func readsBacklog(t *testing.T, s *gormstore.Store, pool *sql.DB) {
 	t.Helper()
 	m := sqltest.Join(t, s, storage.Outbox)
 	before := rowsRead(t, pool)
-	taken, err := m.TakeOver(t.Context(), sqltest.OutLane(100))
+	taken, err := m.TakeOver(t.Context(), sqltest.OutboxQuery(100))
 	must(t, err)
 	if len(taken) != 100 {
 		t.Fatalf("%d rows were taken over", len(taken))
 	}
 	last := taken[99].Position
 	for range 10 {
-		sqltest.Due(t, m, sqltest.OutLane(100))
+		sqltest.Due(t, m, sqltest.OutboxQuery(100))
 		sqltest.Due(t, m, storage.Query{Lanes: []storage.Lane{{Limit: 100, After: last}}})
 	}
 	if n := rowsRead(t, pool) - before; n > 8000 {
@@ -249,23 +249,23 @@ func inspects(t *testing.T, s *gormstore.Store, pool *sql.DB, b storage.Box) {
 }
 
 // reads checks how many rows the server reads for f.
-func reads(t *testing.T, pool *sql.DB, what string, most int, f func() error) {
+func reads(t *testing.T, pool *sql.DB, what string, limit int, f func() error) {
 	t.Helper()
 	before := rowsRead(t, pool)
 	must(t, f())
-	if n := rowsRead(t, pool) - before; n > most {
-		t.Errorf("%s: %d rows were read, at most %d are well", what, n, most)
+	if n := rowsRead(t, pool) - before; n > limit {
+		t.Errorf("%s: %d rows were read, at most %d are well", what, n, limit)
 	}
 }
 
-// TestAGlanceIsOneStatement, whoever has rows: those who live, and those who have
-// left them for later. It takes more only when somebody is new.
-func TestAGlanceIsOneStatement(t *testing.T) {
+// TestPendingCheckIsOneStatement, whoever owns rows: live owners, and those that have
+// left them for later. It takes more only when an owner is new.
+func TestPendingCheckIsOneStatement(t *testing.T) {
 	t.Parallel()
 	s, _, rec := recorded(t)
 	m := sqltest.Join(t, s, storage.Inbox)
-	q := storage.GlanceQuery{Lanes: sqltest.InLane(1).Lanes, Keys: sqltest.InLane(1).Lanes, Groups: []string{"g"}}
-	for name, leaves := range map[string]bool{"living": false, "gone": true} {
+	q := storage.GlanceQuery{Lanes: sqltest.InboxQuery(1).Lanes, Keys: sqltest.InboxQuery(1).Lanes, Groups: []string{"g"}}
+	for name, leaves := range map[string]bool{"live": false, "gone": true} {
 		other := sqltest.Join(t, s, storage.Inbox)
 		row := sqltest.Incoming(name)
 		_, err := other.Accept(t.Context(), row)
@@ -282,7 +282,7 @@ func TestAGlanceIsOneStatement(t *testing.T) {
 		sqltest.Glance(t, m, q)
 	}
 	if texts := rec.Take(); len(texts) != 1 {
-		t.Errorf("a glance is %d statements, want 1:\n%v", len(texts), texts)
+		t.Errorf("a pending-work check is %d statements, want 1:\n%v", len(texts), texts)
 	}
 }
 
@@ -300,7 +300,7 @@ func TestRowsBehindMaxBytesAreNotSent(t *testing.T) {
 		_, err := in.Accept(t.Context(), received)
 		must(t, err)
 	}
-	for m, q := range map[storage.Member]storage.Query{out: sqltest.OutLane(100), in: sqltest.InLane(100)} {
+	for m, q := range map[storage.Member]storage.Query{out: sqltest.OutboxQuery(100), in: sqltest.InboxQuery(100)} {
 		q.MaxBytes = 2 * size
 		before := bytesSent(t, s)
 		// Headers make the second body exceed the limit.

@@ -60,15 +60,15 @@ func BenchmarkBind(b *testing.B) {
 	}
 }
 
-// BenchmarkTold measures from when Commit has returned to when another goroutine
-// has been told, and how much sooner than Commit returned OnEnd was called.
-func BenchmarkTold(b *testing.B) {
+// BenchmarkEndNotification measures from when Commit has returned to when another goroutine
+// has been notified, and how much sooner than Commit returned OnEnd was called.
+func BenchmarkEndNotification(b *testing.B) {
 	ctx := b.Context()
 	pool := newPool(b, traced(newDatabase(b)))
-	told := make(chan time.Time, 1)
+	notified := make(chan time.Time, 1)
 	heard := make(chan time.Time, 1)
 	go func() {
-		for range told {
+		for range notified {
 			heard <- time.Now()
 		}
 		close(heard)
@@ -80,7 +80,7 @@ func BenchmarkTold(b *testing.B) {
 		var called time.Time
 		bind(b, tx).(storage.EndNotifier).OnEnd(func(bool) {
 			called = time.Now()
-			told <- called
+			notified <- called
 		})
 		_, err = tx.Exec(ctx, "INSERT INTO t (s) VALUES ('a')")
 		must(b, err)
@@ -89,7 +89,7 @@ func BenchmarkTold(b *testing.B) {
 		late = append(late, (<-heard).Sub(returned))
 		early = append(early, returned.Sub(called))
 	}
-	close(told)
+	close(notified)
 	<-heard
 	for name, of := range map[string][]time.Duration{"after-commit": late, "before-return": early} {
 		slices.Sort(of)

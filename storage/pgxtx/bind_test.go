@@ -56,7 +56,7 @@ func TestBindRunsInTheTransaction(t *testing.T) {
 		must(t, err)
 		e := bind(t, f.of(tx))
 		if _, ok := e.(storage.EndNotifier); ok {
-			t.Errorf("%s: it says that it can tell of the end, without a Tracer", name)
+			t.Errorf("%s: it claims to report the end without a Tracer", name)
 		}
 		res, err := e.ExecContext(t.Context(), "INSERT INTO t (n) VALUES ($1), ($2)", int64(1), int64(2))
 		must(t, err)
@@ -150,8 +150,8 @@ func TestErrorsOfTheServerStayVisible(t *testing.T) {
 	}
 }
 
-// TestASavepointMakesAnAbortedTransactionUsable: a storage works with them.
-func TestASavepointMakesAnAbortedTransactionUsable(t *testing.T) {
+// TestSavepointMakesAnAbortedTransactionUsable: a storage works with them.
+func TestSavepointMakesAnAbortedTransactionUsable(t *testing.T) {
 	t.Parallel()
 	conn := connect(t, newDatabase(t))
 	tx, err := conn.Begin(t.Context())
@@ -166,8 +166,8 @@ func TestASavepointMakesAnAbortedTransactionUsable(t *testing.T) {
 	must(t, tx.Commit(t.Context()))
 }
 
-// TestWhatCannotBeUsedIsRefused, and the error says why.
-func TestWhatCannotBeUsedIsRefused(t *testing.T) {
+// TestUnusableValuesAreRefused, and the error says why.
+func TestUnusableValuesAreRefused(t *testing.T) {
 	t.Parallel()
 	cfg := newDatabase(t)
 	conn, pool := connect(t, cfg), newPool(t, cfg)
@@ -210,9 +210,9 @@ func TestWhatCannotBeUsedIsRefused(t *testing.T) {
 	defer func() { _ = begun.Rollback(t.Context()) }()
 	var none *pgxpool.Tx
 	for name, c := range map[string]struct {
-		tx   any
-		is   error // nil: a *storage.TxTypeError
-		says string
+		tx       any
+		is       error // nil: a *storage.TxTypeError
+		wantText string
 	}{
 		"nil":                 {nil, storage.ErrNoTx, "nil"},
 		"typed nil":           {none, storage.ErrNoTx, "*pgxpool.Tx(nil)"},
@@ -232,7 +232,7 @@ func TestWhatCannotBeUsedIsRefused(t *testing.T) {
 		_, _, err := pgxtx.Bind(c.tx)
 		var wrong *storage.TxTypeError
 		if err == nil || c.is != nil && !errors.Is(err, c.is) || c.is == nil && !errors.As(err, &wrong) ||
-			!strings.Contains(err.Error(), c.says) {
+			!strings.Contains(err.Error(), c.wantText) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}

@@ -21,7 +21,7 @@ func ExampleBind() {
 }
 
 // The Tracer belongs into the config of the application's own pool. A tracer
-// that is there already goes on being told.
+// that is there already keeps receiving events.
 func ExampleTracer() {
 	cfg, err := pgxpool.ParseConfig("postgres://shop@db.internal/shop")
 	if err != nil {

@@ -88,14 +88,14 @@ type beginner interface {
 	QueryRow(ctx context.Context, sql string, args ...any) pgx.Row
 }
 
-// told notes what OnEnd says.
-type told struct {
+// endRecorder records what OnEnd reports.
+type endRecorder struct {
 	mu    sync.Mutex
 	calls []bool
 }
 
 // want checks all that was said until now.
-func (o *told) want(tb testing.TB, what string, calls ...bool) {
+func (o *endRecorder) want(tb testing.TB, what string, calls ...bool) {
 	tb.Helper()
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -115,16 +115,16 @@ func bind(tb testing.TB, tx any) storage.Execer {
 }
 
 // watch publishes in tx, as an engine would, and listens.
-func watch(tb testing.TB, tx pgx.Tx) *told {
+func watch(tb testing.TB, tx pgx.Tx) *endRecorder {
 	tb.Helper()
 	e := bind(tb, tx)
 	_, err := e.ExecContext(tb.Context(), "INSERT INTO t (s) VALUES ($1)", "row")
 	must(tb, err)
 	n, ok := e.(storage.EndNotifier)
 	if !ok {
-		tb.Fatal("it cannot tell when the transaction has ended")
+		tb.Fatal("it cannot report when the transaction has ended")
 	}
-	o := &told{}
+	o := &endRecorder{}
 	n.OnEnd(func(committed bool) {
 		o.mu.Lock()
 		defer o.mu.Unlock()

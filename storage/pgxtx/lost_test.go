@@ -21,8 +21,8 @@ func terminate(tb testing.TB, cfg *pgx.ConnConfig, pid uint32) {
 	}
 }
 
-// TestAKilledConnectionIsTold by the next call on the transaction.
-func TestAKilledConnectionIsTold(t *testing.T) {
+// TestKilledConnectionIsReported by the next call on the transaction.
+func TestKilledConnectionIsReported(t *testing.T) {
 	t.Parallel()
 	base := newDatabase(t)
 	cfg := traced(base)
@@ -55,15 +55,15 @@ func copyRows(ctx context.Context, tx pgx.Tx) error {
 	return err
 }
 
-// TestACancelledContextIsTold: pgx closes the connection, at once when the
-// command was under way, else after it has told the tracer. Then the pool tells.
-func TestACancelledContextIsTold(t *testing.T) {
+// TestCancelledContextIsReported: pgx closes the connection, at once when the command was under
+// way, else after it has called the tracer. Then the pool reports the end.
+func TestCancelledContextIsReported(t *testing.T) {
 	t.Parallel()
 	cfg := traced(newDatabase(t))
 	conn, pool := connect(t, cfg), newPool(t, cfg)
 	dead, cancel := context.WithCancel(t.Context())
 	cancel()
-	begin := func(db beginner) (pgx.Tx, *told) {
+	begin := func(db beginner) (pgx.Tx, *endRecorder) {
 		tx, err := db.Begin(t.Context())
 		must(t, err)
 		return tx, watch(t, tx)
@@ -108,8 +108,8 @@ func TestACancelledContextIsTold(t *testing.T) {
 	}
 }
 
-// TestWhatThePoolGetsBackHasEnded: it closes a connection in a transaction.
-func TestWhatThePoolGetsBackHasEnded(t *testing.T) {
+// TestReleasingConnectionEndsItsTransaction: it closes a connection in a transaction.
+func TestReleasingConnectionEndsItsTransaction(t *testing.T) {
 	t.Parallel()
 	pool := newPool(t, traced(newDatabase(t)))
 	for name, c := range map[string]struct {
@@ -117,7 +117,7 @@ func TestWhatThePoolGetsBackHasEnded(t *testing.T) {
 		stored bool
 	}{
 		"open":        {func(*pgx.Conn) {}, false},
-		"closed":      {func(conn *pgx.Conn) { _ = conn.Close(t.Context()) }, true}, // nobody knows
+		"closed":      {func(conn *pgx.Conn) { _ = conn.Close(t.Context()) }, true}, // the outcome is unknown
 		"busy":        {func(conn *pgx.Conn) { conn.PgConn().Exec(t.Context(), "COMMIT") }, true},
 		"ended by it": {func(conn *pgx.Conn) { must(t, conn.PgConn().Exec(t.Context(), "COMMIT").Close()) }, true},
 	} {
@@ -132,8 +132,8 @@ func TestWhatThePoolGetsBackHasEnded(t *testing.T) {
 	}
 }
 
-// TestAForgottenConnectionTakesItsWatchesAlong: nothing else holds them.
-func TestAForgottenConnectionTakesItsWatchesAlong(t *testing.T) {
+// TestWatchesAreCollectedWithTheirConnection: nothing else holds them.
+func TestWatchesAreCollectedWithTheirConnection(t *testing.T) {
 	t.Parallel()
 	cfg := traced(newDatabase(t))
 	const n = 3

@@ -100,9 +100,9 @@ func (r *recorder) TraceRelease(*pgxpool.Pool, pgxpool.TraceReleaseData) { r.not
 // queryOnly is a tracer of queries alone.
 type queryOnly struct{ pgx.QueryTracer }
 
-// TestAnotherTracerIsToldEverything, however the two are combined, and ours
+// TestAnotherTracerReceivesEveryEvent, however the two are combined, and ours
 // does its work.
-func TestAnotherTracerIsToldEverything(t *testing.T) {
+func TestAnotherTracerReceivesEveryEvent(t *testing.T) {
 	t.Parallel()
 	all := []string{
 		"acquire", "batch", "connect", "copy", "end of acquire", "end of batch", "end of connect", "end of copy",
@@ -127,8 +127,8 @@ func TestAnotherTracerIsToldEverything(t *testing.T) {
 		cfg.Tracer = c.of(r)
 		pool := newPool(t, cfg)
 		for _, end := range []struct {
-			with func(context.Context, pgx.Tx) error
-			says bool
+			with     func(context.Context, pgx.Tx) error
+			reported bool
 		}{{commit, true}, {rollback, false}} {
 			tx, err := pool.Begin(t.Context())
 			must(t, err)
@@ -140,24 +140,24 @@ func TestAnotherTracerIsToldEverything(t *testing.T) {
 			_, err = tx.Exec(t.Context(), "DELETE FROM t")
 			must(t, err)
 			must(t, end.with(t.Context(), tx))
-			o.want(t, name, end.says)
+			o.want(t, name, end.reported)
 		}
 		slices.Sort(r.calls)
 		if !slices.Equal(r.calls, c.want) {
-			t.Errorf("%s: the other one was told %q, want %q", name, r.calls, c.want)
+			t.Errorf("%s: the other one received %q, want %q", name, r.calls, c.want)
 		}
 	}
 }
 
-// TestAnotherTracerAloneTellsNothing, so the engine must look by itself.
-func TestAnotherTracerAloneTellsNothing(t *testing.T) {
+// TestAnotherTracerAloneReportsNoTransactionEnd, so the engine must poll.
+func TestAnotherTracerAloneReportsNoTransactionEnd(t *testing.T) {
 	t.Parallel()
 	cfg := newDatabase(t)
 	cfg.Tracer = &recorder{}
 	tx, err := newPool(t, cfg).Begin(t.Context())
 	must(t, err)
 	if _, ok := bind(t, tx).(storage.EndNotifier); ok {
-		t.Error("it says that it can tell of the end")
+		t.Error("it claims to report the end")
 	}
 	must(t, tx.Rollback(t.Context()))
 }

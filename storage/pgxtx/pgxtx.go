@@ -107,7 +107,7 @@ func usable(ctx context.Context, tx pgx.Tx) error {
 	}
 	conn := tx.Conn()
 	switch {
-	case conn == nil: // a type of somebody's tests
+	case conn == nil: // a test double of the application
 		return nil
 	case conn.IsClosed():
 		return ended(lost, nil)

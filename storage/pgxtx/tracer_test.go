@@ -13,11 +13,11 @@ import (
 
 // way is a way to end a transaction.
 type way struct {
-	name   string
-	end    func(ctx context.Context, tx pgx.Tx) error
-	fails  bool // end returns an error
-	says   bool // what OnEnd must say
-	stores bool // the row is there afterwards
+	name     string
+	end      func(ctx context.Context, tx pgx.Tx) error
+	fails    bool // end returns an error
+	reported bool // what OnEnd must say
+	stores   bool // the row is there afterwards
 }
 
 func exec(texts ...string) func(context.Context, pgx.Tx) error {
@@ -129,7 +129,7 @@ func ways() []way {
 		{"batch with ROLLBACK", batch("ROLLBACK"), false, true, gone},
 		{"batch, then Commit", inTurn(batch("SELECT 1", "SELECT 2"), commit), false, true, stored},
 		{"batch, then Rollback", inTurn(batch("SELECT 1", "SELECT 2"), rollback), false, false, gone},
-		{"batch with what nobody reads, and another transaction", inTurn(unread, rollback), false, true, stored},
+		{"batch with unread results, and another transaction", inTurn(unread, rollback), false, true, stored},
 		{"commit of an aborted one", inTurn(abort, commit), fails, false, gone},
 		{"rollback of an aborted one", inTurn(abort, rollback), false, false, gone},
 		{"commit that a constraint refuses", inTurn(exec("INSERT INTO t (n) VALUES (3), (3)"), commit), fails, true, gone},
@@ -146,9 +146,9 @@ func ways() []way {
 	}
 }
 
-// TestTheEndIsTold once, before the call that ends the transaction has
+// TestTransactionEndIsReported once, before the call that ends the transaction has
 // returned, on a connection and on a pool, in the protocols that pgx has.
-func TestTheEndIsTold(t *testing.T) {
+func TestTransactionEndIsReported(t *testing.T) {
 	t.Parallel()
 	for _, mode := range []pgx.QueryExecMode{pgx.QueryExecModeCacheStatement, pgx.QueryExecModeSimpleProtocol} {
 		t.Run(mode.String(), func(t *testing.T) {
@@ -158,14 +158,14 @@ func TestTheEndIsTold(t *testing.T) {
 			conn, pool := connect(t, cfg), newPool(t, cfg)
 			for _, w := range ways() {
 				for name, db := range map[string]beginner{"conn": conn, "pool": pool} {
-					theEndIsTold(t, db, w, name)
+					checkEndIsReported(t, db, w, name)
 				}
 			}
 		})
 	}
 }
 
-func theEndIsTold(t *testing.T, db beginner, w way, on string) {
+func checkEndIsReported(t *testing.T, db beginner, w way, on string) {
 	t.Helper()
 	what, ctx := w.name+" on a "+on, t.Context()
 	tx, err := db.Begin(ctx)
@@ -179,8 +179,8 @@ func theEndIsTold(t *testing.T, db beginner, w way, on string) {
 		first.want(t, what)
 		_ = tx.Rollback(ctx)
 	}
-	first.want(t, what, w.says)
-	second.want(t, what, w.says)
+	first.want(t, what, w.reported)
+	second.want(t, what, w.reported)
 	_ = tx.Rollback(ctx)
 	n := rows(t, db)
 	if (n > 0) != w.stores {
@@ -188,14 +188,13 @@ func theEndIsTold(t *testing.T, db beginner, w way, on string) {
 	}
 	_, err = db.Exec(ctx, "TRUNCATE t")
 	must(t, err)
-	first.want(t, what+", later", w.says)
+	first.want(t, what+", later", w.reported)
 }
 
-// TestEachTransactionOfAConnectionIsToldOfAlone.
-func TestEachTransactionOfAConnectionIsToldOfAlone(t *testing.T) {
+func TestEachTransactionOfAConnectionIsReportedSeparately(t *testing.T) {
 	t.Parallel()
 	conn := connect(t, traced(newDatabase(t)))
-	var before *told
+	var before *endRecorder
 	for i := range 10 {
 		tx, err := conn.Begin(t.Context())
 		must(t, err)
@@ -209,8 +208,7 @@ func TestEachTransactionOfAConnectionIsToldOfAlone(t *testing.T) {
 	}
 }
 
-// TestWhoAsksAfterTheEndIsToldAtOnce.
-func TestWhoAsksAfterTheEndIsToldAtOnce(t *testing.T) {
+func TestOnEndAfterTheEndIsCalledAtOnce(t *testing.T) {
 	t.Parallel()
 	conn := connect(t, traced(newDatabase(t)))
 	for _, committed := range []bool{true, false} {
@@ -235,9 +233,9 @@ func TestWhoAsksAfterTheEndIsToldAtOnce(t *testing.T) {
 	}
 }
 
-// TestABatchThatBegins its transaction: that can be published in when the batch
+// A transaction that a batch begins can be published in once the batch
 // is closed.
-func TestABatchThatBegins(t *testing.T) {
+func TestPublishInTransactionBegunByBatch(t *testing.T) {
 	t.Parallel()
 	conn := connect(t, traced(newDatabase(t)))
 	b := &pgx.Batch{}

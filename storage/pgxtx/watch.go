@@ -17,13 +17,13 @@ const dataKey = "github.com/capbus/gocap/storage/pgxtx"
 
 // state is what a Tracer knows of a connection.
 type state struct {
-	open atomic.Pointer[watch] // of the transaction that the connection is in; nil: nobody watches
+	open atomic.Pointer[watch] // of the transaction that the connection is in; nil: it is not watched
 }
 
 // watch holds the callbacks for the end of a transaction.
 type watch struct {
 	// several: there may have been statements whose tags were not seen, so that
-	// the last one does not tell what became of the transaction.
+	// the last one does not show what became of the transaction.
 	several bool
 	values  sync.Map
 
@@ -41,7 +41,7 @@ func stateOf(conn *pgx.Conn) *state {
 }
 
 // watchOf returns the watch of the transaction that conn is in; nil if its end
-// will not be told.
+// will not be reported.
 func watchOf(conn *pgx.Conn) *watch {
 	s := stateOf(conn)
 	if s == nil {

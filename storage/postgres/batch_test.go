@@ -43,7 +43,7 @@ func takeOutbox(t *testing.T, s *gormstore.Store) (rows []string) {
 }
 
 // A batch is bound by column, with another statement than a single message.
-func TestABatchStoresTheSameRowsAsSingleMessages(t *testing.T) {
+func TestBatchStoresTheSameRowsAsSingleMessages(t *testing.T) {
 	t.Parallel()
 	for _, mode := range []string{"cache_statement", "exec", "simple_protocol"} {
 		t.Run(mode, func(t *testing.T) {

@@ -28,7 +28,7 @@ func BenchmarkThrough(b *testing.B) {
 					done[k] = storage.Outcome{ID: recs[k].ID, Kind: storage.Succeed, After: after}
 				}
 				sqltest.Publish(b, s, recs...)
-				if got := sqltest.Due(b, m, sqltest.OutLane(500)); len(got) != len(recs) {
+				if got := sqltest.Due(b, m, sqltest.OutboxQuery(500)); len(got) != len(recs) {
 					b.Fatal(len(got))
 				}
 				_, err := m.Settle(b.Context(), done...)
@@ -37,12 +37,12 @@ func BenchmarkThrough(b *testing.B) {
 			b.ReportMetric(float64(b.N*len(recs))/b.Elapsed().Seconds(), "messages/s")
 			start := time.Now()
 			for range 100 {
-				sqltest.Due(b, m, sqltest.OutLane(500))
+				sqltest.Due(b, m, sqltest.OutboxQuery(500))
 			}
-			b.ReportMetric(float64(time.Since(start).Microseconds())/100, "µs/look")
+			b.ReportMetric(float64(time.Since(start).Microseconds())/100, "µs/poll")
 			start = time.Now()
 			for range 100 {
-				_, err := m.TakeOver(b.Context(), sqltest.OutLane(500))
+				_, err := m.TakeOver(b.Context(), sqltest.OutboxQuery(500))
 				must(b, err)
 			}
 			b.ReportMetric(float64(time.Since(start).Microseconds())/100, "µs/orphans")

@@ -35,8 +35,8 @@ func TestConformanceBehindPgBouncer(t *testing.T) {
 	runSuite(t, s)
 }
 
-// TestPgBouncerThatRestarts: connections are lost, and nothing else.
-func TestPgBouncerThatRestarts(t *testing.T) {
+// TestPgBouncerRestartLosesOnlyConnections: connections are lost, and nothing else.
+func TestPgBouncerRestartLosesOnlyConnections(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
 	dsn := newDatabase(t)
@@ -50,7 +50,7 @@ func TestPgBouncerThatRestarts(t *testing.T) {
 	sqltest.Publish(t, s, sqltest.Outgoing(m.Number()))
 	must(t, b.Restart(t.Context()))
 	for {
-		got, _, err := m.Due(t.Context(), sqltest.OutLane(5))
+		got, _, err := m.Due(t.Context(), sqltest.OutboxQuery(5))
 		if err == nil && len(got) == 1 {
 			break
 		}

@@ -22,14 +22,14 @@ func TestStatementsDoNotGrowWithTheBatch(t *testing.T) {
 	must(t, s.Migrate(t.Context()))
 	m := sqltest.Join(t, s, storage.Inbox)
 	want := map[string]int{
-		"append":    3, // BEGIN, INSERT, COMMIT
-		"accept":    3,
-		"due":       1,
-		"glance":    1,
-		"take over": 9, // two looks; BEGIN, looks, heartbeats, endings, UPDATE, COMMIT
-		"claim":     3,
-		"settle":    6, // BEGIN, one each for what succeeds, expires otherwise, is deleted, and the rest
-		"purge":     4, // BEGIN, rows, heartbeats, COMMIT
+		"append":        3, // BEGIN, INSERT, COMMIT
+		"accept":        3,
+		"due":           1,
+		"pending check": 1,
+		"take over":     9, // two reads; BEGIN, reads, heartbeats, endings, UPDATE, COMMIT
+		"claim":         3,
+		"settle":        6, // BEGIN, one each for what succeeds, expires otherwise, is deleted, and the rest
+		"purge":         4, // BEGIN, rows, heartbeats, COMMIT
 	}
 	for _, rows := range []int{1, 10, 500} {
 		for name, n := range counted(t, s, rec, m, rows) {
@@ -61,12 +61,12 @@ func counted(t *testing.T, s *gormstore.Store, rec *recorder, m storage.Member, 
 	must(t, gone.Leave(t.Context()))
 	sqltest.Exec(t, s, `UPDATE cap_instances SET died = true WHERE ended_at IS NOT NULL`)
 	rec.taken()
-	taken, err := m.TakeOver(t.Context(), sqltest.InLane(rows))
+	taken, err := m.TakeOver(t.Context(), sqltest.InboxQuery(rows))
 	note("take over", err)
-	got, _, err := m.Due(t.Context(), sqltest.InLane(rows))
+	got, _, err := m.Due(t.Context(), sqltest.InboxQuery(rows))
 	note("due", err)
-	_, err = m.(storage.Glancer).Glance(t.Context(), storage.GlanceQuery{Lanes: sqltest.InLane(rows).Lanes, Keys: sqltest.InLane(rows).Lanes, Groups: []string{"g"}})
-	note("glance", err)
+	_, err = m.(storage.Glancer).Glance(t.Context(), storage.GlanceQuery{Lanes: sqltest.InboxQuery(rows).Lanes, Keys: sqltest.InboxQuery(rows).Lanes, Groups: []string{"g"}})
+	note("pending check", err)
 	claimed, err := m.Claim(t.Context(), taken...)
 	note("claim", err)
 	if len(taken) != rows || len(got) != rows || len(claimed) != rows {

@@ -46,7 +46,7 @@ func TestLateCommitIsTakenWithinABacklog(t *testing.T) {
 
 // A look at a large backlog neither looks for owners anew nor starts at its
 // beginning, but once a second: what has been taken is in the index still.
-func TestTakingABacklogGoesOnWhereItEnded(t *testing.T) {
+func TestBacklogTakeoverResumesAtCursor(t *testing.T) {
 	t.Parallel()
 	const page, pages = 50, 100
 	rec := &recorder{}
@@ -58,18 +58,18 @@ func TestTakingABacklogGoesOnWhereItEnded(t *testing.T) {
 	begun := time.Now()
 	for i := range pages {
 		if n := len(take(t, m, page)); n != page {
-			t.Fatalf("%d taken by look %d, want %d", n, i, page)
+			t.Fatalf("%d taken by poll %d, want %d", n, i, page)
 		}
 	}
 	seconds := int(time.Since(begun)/time.Second) + 2
-	looks := 0
+	polls := 0
 	for _, q := range rec.taken() {
 		if strings.Contains(q.text, "RECURSIVE living") {
-			looks++
+			polls++
 		}
 	}
-	if looks > 2*seconds { // one before the transaction, one in it
-		t.Errorf("%d looks for owners in less than %d seconds", looks, seconds)
+	if polls > 2*seconds { // one before the transaction, one in it
+		t.Errorf("%d looks for owners in less than %d seconds", polls, seconds)
 	}
 	if n := len(take(t, m, page)); n != 0 {
 		t.Errorf("%d more taken", n)
@@ -87,7 +87,7 @@ func backlog(tb testing.TB, s *gormstore.Store, rows int) {
 
 func take(tb testing.TB, m storage.Member, limit int) []*storage.Record {
 	tb.Helper()
-	recs, err := m.TakeOver(tb.Context(), sqltest.OutLane(limit))
+	recs, err := m.TakeOver(tb.Context(), sqltest.OutboxQuery(limit))
 	must(tb, err)
 	return recs
 }

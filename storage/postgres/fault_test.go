@@ -45,7 +45,7 @@ func (s *saboteur) arm(n int) {
 	s.in = n
 }
 
-// fired tells whether it has happened.
+// fired reports whether it has happened.
 func (s *saboteur) fired() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -83,10 +83,10 @@ func operations(t *testing.T, s *gormstore.Store) []operation {
 		}},
 		{"accept", func(ctx context.Context) error { return ignore(in.Accept(ctx, message, sqltest.Incoming("again"))) }},
 		{"due", func(ctx context.Context) error {
-			_, _, err := out.Due(ctx, sqltest.OutLane(5))
+			_, _, err := out.Due(ctx, sqltest.OutboxQuery(5))
 			return err
 		}},
-		{"take over", func(ctx context.Context) error { return ignore(out.TakeOver(ctx, sqltest.OutLane(5))) }},
+		{"take over", func(ctx context.Context) error { return ignore(out.TakeOver(ctx, sqltest.OutboxQuery(5))) }},
 		{"claim", func(ctx context.Context) error { return ignore(out.Claim(ctx, row)) }},
 		{"settle", func(ctx context.Context) error { return ignore(out.Settle(ctx, done)) }},
 		{"purge", func(ctx context.Context) error {
@@ -140,9 +140,9 @@ func sabotaged(t *testing.T, do func(t *testing.T, dsn string) func(context.Cont
 	}
 }
 
-// TestAConnectionThatIsTerminated costs the operation at most; the next one
+// A connection that is terminated costs the operation at most; the next one
 // works, on another connection.
-func TestAConnectionThatIsTerminated(t *testing.T) {
+func TestTerminatedConnectionFailsAtMostOneOperation(t *testing.T) {
 	t.Parallel()
 	sabotaged(t, func(t *testing.T, dsn string) func(context.Context, *pgx.Conn) {
 		t.Helper()
@@ -156,9 +156,9 @@ func TestAConnectionThatIsTerminated(t *testing.T) {
 	})
 }
 
-// TestAStatementThatIsCancelled, as by statement_timeout, costs the operation at
+// A statement that is cancelled, as by statement_timeout, costs the operation at
 // most.
-func TestAStatementThatIsCancelled(t *testing.T) {
+func TestCancelledStatementFailsAtMostOneOperation(t *testing.T) {
 	t.Parallel()
 	sabotaged(t, func(t *testing.T, _ string) func(context.Context, *pgx.Conn) {
 		t.Helper()
@@ -189,9 +189,9 @@ CREATE TRIGGER refuse BEFORE INSERT OR UPDATE OR DELETE ON cap_published FOR EAC
 CREATE TRIGGER refuse BEFORE INSERT OR UPDATE OR DELETE ON cap_received FOR EACH ROW EXECUTE FUNCTION refuse();
 CREATE TRIGGER refuse BEFORE INSERT OR UPDATE OR DELETE ON cap_instances FOR EACH ROW EXECUTE FUNCTION refuse();`
 
-// TestOthersInTheWayAreTriedAgainInside: a deadlock, a serialization failure or a
+// TestContentionIsRetriedInternally: a deadlock, a serialization failure or a
 // lock that is not to be had is no business of the engine.
-func TestOthersInTheWayAreTriedAgainInside(t *testing.T) {
+func TestContentionIsRetriedInternally(t *testing.T) {
 	t.Parallel()
 	for _, code := range []string{"40001", "40P01", "55P03"} {
 		dsn := newDatabase(t)
@@ -208,7 +208,7 @@ func TestOthersInTheWayAreTriedAgainInside(t *testing.T) {
 				begun := time.Now()
 				err := op.run(t.Context())
 				if err != nil && time.Since(begun) > 4*time.Second {
-					continue // the machine stood still for as long as the store tries again
+					continue // the machine stalled for as long as the store tries again
 				}
 				if err != nil {
 					t.Errorf("%s, %s: %v", code, op.name, err)
@@ -219,8 +219,8 @@ func TestOthersInTheWayAreTriedAgainInside(t *testing.T) {
 	}
 }
 
-// TestADeadlockIsResolved: two who settle and lock the same rows crosswise.
-func TestADeadlockIsResolved(t *testing.T) {
+// TestDeadlockIsResolved: two who settle and lock the same rows crosswise.
+func TestDeadlockIsResolved(t *testing.T) {
 	t.Parallel()
 	dsn := newDatabase(t)
 	s := open(t, dsn, quiet())
@@ -271,9 +271,9 @@ func resolved(t *testing.T, s *gormstore.Store, m storage.Member) bool {
 	return err == nil
 }
 
-// TestASessionThatIsIdleInATransaction is ended by the server, and with it the
+// A session that is idle in a transaction is ended by the server, and with it the
 // transaction of a slow handler; nothing of it stays.
-func TestASessionThatIsIdleInATransaction(t *testing.T) {
+func TestIdleInTransactionTimeoutRollsBackHandler(t *testing.T) {
 	t.Parallel()
 	s := newStore(t, quiet())
 	m := sqltest.Join(t, s, storage.Inbox)
@@ -297,7 +297,7 @@ func TestASessionThatIsIdleInATransaction(t *testing.T) {
 	if n := sqltest.Count(t, s, `SELECT count(*) FROM cap_published`); n != 0 {
 		t.Errorf("%d rows", n)
 	}
-	if got := sqltest.Due(t, m, sqltest.InLane(5)); len(got) != 1 {
+	if got := sqltest.Due(t, m, sqltest.InboxQuery(5)); len(got) != 1 {
 		t.Error(got)
 	}
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/capbus/gocap/storage/postgres"
 )
 
-// grants are those that docs/databases.md tells of.
+// grants are those that docs/databases.md lists.
 const grants = `GRANT USAGE ON SCHEMA app TO %role;
 GRANT SELECT, INSERT, UPDATE, DELETE ON app.cap_published, app.cap_received, app.cap_instances, app.cap_lock TO %role;
 GRANT SELECT ON app.cap_migrations TO %role`
@@ -27,9 +27,9 @@ func newRole(t *testing.T, dsn string) (role, as string) {
 	return role, u.String()
 }
 
-// TestAUserWithoutRightsToMakeTables runs everything on tables that are there,
-// and is told the step that is missing where they are not.
-func TestAUserWithoutRightsToMakeTables(t *testing.T) {
+// A user who may not create tables can run everything on existing ones. If they do not exist,
+// the error names the missing migration.
+func TestUserWithoutCreatePrivilege(t *testing.T) {
 	t.Parallel()
 	dsn := newDatabase(t)
 	role, as := newRole(t, dsn)

@@ -47,10 +47,9 @@ func eachStore(t *testing.T, f func(t *testing.T, s *gormstore.Store)) {
 	}
 }
 
-// TestAHandlerThatEndsItsTransaction, or lets a statement in it fail, is not
-// settled as succeeded, whether it tells or not. In a nested transaction a
-// statement may fail.
-func TestAHandlerThatEndsItsTransaction(t *testing.T) {
+// A handler that ends its transaction, or lets a statement in it fail, is not settled as
+// succeeded, whether or not it returns an error. In a nested transaction a statement may fail.
+func TestHandlerEndingItsTransactionDoesNotSucceed(t *testing.T) {
 	t.Parallel()
 	inner := func(tx *gorm.DB) {
 		_ = tx.Transaction(func(tx *gorm.DB) error { return tx.Exec("SELECT 1/0").Error })
@@ -67,7 +66,7 @@ func TestAHandlerThatEndsItsTransaction(t *testing.T) {
 			"inner":             {inner, true, 1},
 			"divide":            {exec("SELECT 1/0"), false, 0},
 			"no table":          {exec("SELECT * FROM nowhere"), false, 0},
-			"commit":            {exec("COMMIT"), false, 1}, // nobody can take it back
+			"commit":            {exec("COMMIT"), false, 1}, // it cannot be rolled back
 			"rollback":          {exec("ROLLBACK"), false, 0},
 			"divide and commit": {func(tx *gorm.DB) { exec("SELECT 1/0")(tx); exec("COMMIT")(tx) }, false, 0},
 			"terminated":        {exec("SELECT pg_terminate_backend(pg_backend_pid())"), false, 0},
@@ -118,19 +117,19 @@ func TestHandlersWorkInTheInboxTransaction(t *testing.T) {
 	eachStore(t, sqltest.Handlers)
 }
 
-func TestTheContextBoundsATransactionsLife(t *testing.T) {
+func TestContextBoundsATransactionsLife(t *testing.T) {
 	t.Parallel()
 	sqltest.CancelledTx(t, newStore(t, quiet()))
 }
 
-func TestTheEndOfATransactionIsTold(t *testing.T) {
+func TestTransactionEndIsReported(t *testing.T) {
 	t.Parallel()
 	sqltest.EndNotified(t, newStore(t, quiet()), false)
 }
 
-// Who gives a transaction of pgx to a store that knows none is told what makes it
-// know them.
-func TestAStoreWithoutBinderNamesThatOfPgx(t *testing.T) {
+// A store without a binder for pgx refuses a pgx transaction with an error that names the
+// binder.
+func TestMissingBinderErrorNamesPgxBinder(t *testing.T) {
 	t.Parallel()
 	s := open(t, "postgres://nobody@127.0.0.1:1/none", postgres.Config{})
 	for tx, want := range map[any]bool{&pgxpool.Tx{}: true, 5: false} {

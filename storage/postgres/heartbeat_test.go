@@ -21,7 +21,7 @@ func TestHeartbeatsLeaveASmallPoolItsConnections(t *testing.T) {
 	must(t, err)
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
-	look := func(s *gormstore.Store, shrink func()) {
+	poll := func(s *gormstore.Store, shrink func()) {
 		m, err := s.Join(ctx, storage.Instance{Box: storage.Outbox, Version: "v1", Lease: time.Hour})
 		must(t, err)
 		must(t, m.Beat(ctx))
@@ -31,16 +31,16 @@ func TestHeartbeatsLeaveASmallPoolItsConnections(t *testing.T) {
 		must(t, err)
 		must(t, m.Leave(ctx))
 	}
-	look(opened, func() { db.SetMaxOpenConns(1) })
+	poll(opened, func() { db.SetMaxOpenConns(1) })
 	db.SetMaxOpenConns(0)
 	second := gormstore.New(opened.DB(), gormstore.Config{})
 	db.SetMaxOpenConns(1)
-	look(second, func() {})
+	poll(second, func() {})
 }
 
 // Stores on one pool, such as one for each module of a program, must not keep all
 // of its connections.
-func TestHeartbeatsOfManyStoresLeaveRoom(t *testing.T) {
+func TestHeartbeatsOfManyStoresDoNotExhaustPool(t *testing.T) {
 	t.Parallel()
 	opened := newStore(t, postgres.Config{MaxConns: 8})
 	db := sqltest.Pool(t, opened)

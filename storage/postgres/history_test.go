@@ -14,28 +14,28 @@ import (
 	"github.com/capbus/gocap/storage/internal/sqltest"
 )
 
-// TestHistoryCostsALookNothing: with a hundred times as many retained rows, no
-// look takes a third longer. The shortest of many times is compared: it is not
+// TestHistoryDoesNotSlowPolls: with a hundred times as many retained rows, no
+// poll takes a third longer. The shortest of many times is compared: it is not
 // the machine's other work. bench/duelook does it with ten million rows.
-func TestHistoryCostsALookNothing(t *testing.T) {
+func TestHistoryDoesNotSlowPolls(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
 	few, many := withHistory(t, retained/100), withHistory(t, retained)
-	for name, look := range map[string]func(ctx context.Context, m [2]storage.Member) error{
+	for name, poll := range map[string]func(ctx context.Context, m [2]storage.Member) error{
 		"outbox": func(ctx context.Context, m [2]storage.Member) error {
-			_, _, err := m[0].Due(ctx, sqltest.OutLane(100))
+			_, _, err := m[0].Due(ctx, sqltest.OutboxQuery(100))
 			return err
 		},
 		"inbox": func(ctx context.Context, m [2]storage.Member) error {
-			_, _, err := m[1].Due(ctx, sqltest.InLane(100))
+			_, _, err := m[1].Due(ctx, sqltest.InboxQuery(100))
 			return err
 		},
 		"outbox, orphans": func(ctx context.Context, m [2]storage.Member) error {
-			_, err := m[0].TakeOver(ctx, sqltest.OutLane(100))
+			_, err := m[0].TakeOver(ctx, sqltest.OutboxQuery(100))
 			return err
 		},
 		"inbox, orphans": func(ctx context.Context, m [2]storage.Member) error {
-			_, err := m[1].TakeOver(ctx, sqltest.InLane(100))
+			_, err := m[1].TakeOver(ctx, sqltest.InboxQuery(100))
 			return err
 		},
 	} {
@@ -44,7 +44,7 @@ func TestHistoryCostsALookNothing(t *testing.T) {
 		for i := 0; i < 3000 && (!within || i < 100); i++ {
 			for k, m := range [2][2]storage.Member{few, many} {
 				start := time.Now()
-				must(t, look(t.Context(), m))
+				must(t, poll(t.Context(), m))
 				if d := time.Since(start); best[k] == 0 || d < best[k] {
 					best[k] = d
 				}
@@ -78,10 +78,10 @@ func withHistory(t *testing.T, rows int) [2]storage.Member {
 	return [2]storage.Member{out, in}
 }
 
-// TestPlansThatAreKeptFitToo: an ordinary pool prepares statements, and after a
+// TestCachedPlansScanNoTable: an ordinary pool prepares statements, and after a
 // while PostgreSQL keeps a plan for any parameters. Made when the tables were
 // empty, it reads none of them from one end to the other now that they are not.
-func TestPlansThatAreKeptFitToo(t *testing.T) {
+func TestCachedPlansScanNoTable(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
 	s := onPool(t, newDatabase(t), gormstore.Config{})
@@ -100,7 +100,7 @@ func TestPlansThatAreKeptFitToo(t *testing.T) {
 		_, err := db.ExecContext(t.Context(), q, pgx.QueryExecModeSimpleProtocol, retained)
 		must(t, err)
 	}
-	// Sessions tell of their scans when they are idle, or are asked to.
+	// Sessions report their scans when they are idle, or are asked to.
 	read := func() int {
 		sqltest.Exec(t, s, `SELECT pg_stat_force_next_flush()`, `SELECT 1`)
 		return sqltest.Count(t, s, `SELECT sum(seq_tup_read) FROM pg_stat_user_tables WHERE relname IN ('cap_published', 'cap_received')`)

@@ -90,8 +90,8 @@ func shape(t *testing.T, dsn, schema string) []string {
 	return list
 }
 
-// TestThePrintedSQLMakesTheSameTables, as psql would run it; and undoes it.
-func TestThePrintedSQLMakesTheSameTables(t *testing.T) {
+// TestPrintedSQLMakesTheSameTables, as psql would run it; and undoes it.
+func TestPrintedSQLMakesTheSameTables(t *testing.T) {
 	t.Parallel()
 	made, byHand := newDatabase(t), newDatabase(t)
 	must(t, open(t, made, quiet()).Migrate(t.Context()))
@@ -183,7 +183,7 @@ func TestNamesThatWouldEndAQuotationAreRefused(t *testing.T) {
 	}
 }
 
-func TestASchemaThatIsNotThereIsNamed(t *testing.T) {
+func TestMissingSchemaIsNamed(t *testing.T) {
 	t.Parallel()
 	s := open(t, newDatabase(t), postgres.Config{Schema: "Nowhere", GORM: quiet().GORM})
 	if err := s.Migrate(t.Context()); err == nil || !strings.Contains(err.Error(), `schema "Nowhere" does not exist`) {
@@ -191,9 +191,9 @@ func TestASchemaThatIsNotThereIsNamed(t *testing.T) {
 	}
 }
 
-// TestAStepHasTheTimeThatItTakes: the limits that a session has for the statements
+// TestMigrationIgnoresSessionTimeouts: the limits that a session has for the statements
 // of the application would end a step each time, after it has held up all others.
-func TestAStepHasTheTimeThatItTakes(t *testing.T) {
+func TestMigrationIgnoresSessionTimeouts(t *testing.T) {
 	t.Parallel()
 	limits := &stepLimits{}
 	s := onPool(t, newDatabase(t, "statement_timeout=60000", "lock_timeout=60000"), gormstore.Config{},
@@ -228,7 +228,7 @@ func TestMigrations(t *testing.T) {
 		"SELECT count(*) FROM information_schema.tables WHERE table_schema = 'public' AND table_name <> 'cap_migrations'")
 }
 
-func TestAStepThatWaitsHoldsUpNobody(t *testing.T) {
+func TestWaitingMigrationBlocksNoOtherStatement(t *testing.T) {
 	t.Parallel()
 	sqltest.BlockedMigration(t, newStore(t, quiet()), `SELECT count(*) FROM pg_locks WHERE relation = 'cap_published'::regclass AND NOT granted`)
 }

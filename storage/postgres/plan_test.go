@@ -33,8 +33,8 @@ var history = []string{ //nolint:gochecknoglobals // texts
 	FROM cap_published LIMIT $1 * 12 / 10`,
 }
 
-// grown makes a store whose tables have grown since they were empty, nobody
-// having analyzed them; it returns the statements that the store runs.
+// grown makes a store whose tables have grown since they were empty, without an ANALYZE; it
+// returns the statements that the store runs.
 func grown(t *testing.T) (*gormstore.Store, *pgx.Conn, []statement) {
 	t.Helper()
 	dsn := newDatabase(t)
@@ -42,7 +42,7 @@ func grown(t *testing.T) (*gormstore.Store, *pgx.Conn, []statement) {
 	s := onPool(t, dsn, gormstore.Config{Unprepared: pgx.QueryExecModeExec}, rec.trace)
 	must(t, s.Migrate(t.Context()))
 	rec.taken()
-	many := slices.Repeat(sqltest.InLane(1).Lanes, 256) // their estimated cost must not trigger JIT compilation
+	many := slices.Repeat(sqltest.InboxQuery(1).Lanes, 256) // their estimated cost must not trigger JIT compilation
 	in := sqltest.Join(t, s, storage.Inbox)
 	sqltest.Glance(t, in, storage.GlanceQuery{Lanes: many, Keys: many})
 	if _, err := in.TakeOver(t.Context(), storage.Query{Lanes: many}); err != nil {
@@ -155,10 +155,10 @@ const blockedInbox = `INSERT INTO cap_received (id, version, group_name, subscri
   SELECT id, version, 'g', 's', name, uuid_send(id), ordering_key, status, due_at, ?::bigint, now(), now(), '', ''
   FROM cap_published ORDER BY seq`
 
-// TestABlockedKeyCostsALookNothing: with many due rows of one key behind one that
-// waits, no look reads them, before and after an ANALYZE. What looks have read is
-// counted by the server; clocks tell little on a busy machine.
-func TestABlockedKeyCostsALookNothing(t *testing.T) {
+// TestBlockedKeyDoesNotSlowPolls: with many due rows of one key behind one that waits, no
+// poll reads them, before and after an ANALYZE. The server counts the rows that polls have
+// read; timings are unreliable on a busy machine.
+func TestBlockedKeyDoesNotSlowPolls(t *testing.T) {
 	t.Parallel()
 	s := newStore(t, postgres.Config{MaxConns: 1}) // statistics are flushed by session
 	db := s.DB().WithContext(t.Context())
@@ -170,13 +170,13 @@ func TestABlockedKeyCostsALookNothing(t *testing.T) {
 			must(t, db.Exec("ANALYZE").Error)
 		}
 		scans, read := rowsRead(t, s)
-		looks := looksOf(t, owner, inOwner)
+		polls := runPolls(t, owner, inOwner)
 		now, nowRead := rowsRead(t, s)
-		if now < scans+looks {
-			t.Fatalf("the server has counted %d scans of %d", now-scans, looks)
+		if now < scans+polls {
+			t.Fatalf("the server has counted %d scans of %d", now-scans, polls)
 		}
-		if n := nowRead - read; n > 100*looks {
-			t.Errorf("%d looks have read %d rows with %d of a blocked key (analyzed: %t)", looks, n, blockedRows, analyzed)
+		if n := nowRead - read; n > 100*polls {
+			t.Errorf("%d polls have read %d rows with %d of a blocked key (analyzed: %t)", polls, n, blockedRows, analyzed)
 		}
 	}
 }
@@ -193,8 +193,8 @@ func rowsRead(t *testing.T, s *gormstore.Store) (scans, read int) {
 	return scans, read
 }
 
-// looksOf looks in every way, and returns how often.
-func looksOf(t *testing.T, members ...storage.Member) (looks int) {
+// runPolls runs every kind of poll, and returns how many it ran.
+func runPolls(t *testing.T, members ...storage.Member) (polls int) {
 	t.Helper()
 	for range 5 {
 		for i, m := range members {
@@ -214,10 +214,10 @@ func looksOf(t *testing.T, members ...storage.Member) (looks int) {
 			h.Keys = []string{"blocked", "other"}
 			_, err = m.Heads(t.Context(), h)
 			must(t, err)
-			looks += 4
+			polls += 4
 		}
 	}
-	return looks
+	return polls
 }
 
 // A bitmap scan reads its whole index before the limit applies, and leaves the entries of

@@ -30,8 +30,8 @@ func purgeAll(ctx context.Context, s *gormstore.Store, limit int) (total int, er
 	}
 }
 
-// TestPurgeTakesWhatIsFinalAlone, with five purging at once and others that send.
-func TestPurgeTakesWhatIsFinalAlone(t *testing.T) {
+// TestPurgeDeletesOnlyTerminalRows, with five purging at once and others that send.
+func TestPurgeDeletesOnlyTerminalRows(t *testing.T) {
 	t.Parallel()
 	const each, purgers = 2000, 5
 	s := newStore(t, quiet())
@@ -71,7 +71,7 @@ func TestPurgeTakesWhatIsFinalAlone(t *testing.T) {
 	purging.Wait()
 	close(over)
 	sending.Wait()
-	// A purger that finds what is left locked by others goes away with less.
+	// A purger that finds what is left locked by others returns with fewer rows.
 	rest, err := purgeAll(t.Context(), s, 100)
 	must(t, err)
 	if n := int(total.Load()) + rest; n != 2*each {

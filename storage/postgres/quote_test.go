@@ -9,10 +9,10 @@ import (
 	"github.com/capbus/gocap/storage/postgres"
 )
 
-// TestInboxKeepsWhatAnArrayWouldRead: the values of a batch travel in arrays, in
+// TestInboxPreservesArraySyntaxInValues: the values of a batch travel in arrays, in
 // whose text quotes, commas, braces, backslashes and the word NULL mean
 // something.
-func TestInboxKeepsWhatAnArrayWouldRead(t *testing.T) {
+func TestInboxPreservesArraySyntaxInValues(t *testing.T) {
 	t.Parallel()
 	m := sqltest.Join(t, newStore(t, postgres.Config{}), storage.Inbox)
 	for _, odd := range []string{`NULL`, `a"b`, `a\b`, `\x61`, `{a,b}`, "a\n b ", `\"`} {

@@ -16,9 +16,9 @@ import (
 	"github.com/capbus/gocap/storage/postgres"
 )
 
-// TestNoSettingOfTheSessionShiftsAMoment, or changes a byte: writer and reader
+// No setting of the session shifts a moment, or changes a byte: writer and reader
 // have different ones.
-func TestNoSettingOfTheSessionShiftsAMoment(t *testing.T) {
+func TestSessionSettingsShiftNoTimestamp(t *testing.T) {
 	t.Parallel()
 	dsn := newDatabase(t)
 	must(t, open(t, dsn, quiet()).Migrate(t.Context()))
@@ -38,7 +38,7 @@ func TestNoSettingOfTheSessionShiftsAMoment(t *testing.T) {
 			wait.Delay, moment.DueAt = time.Hour, at
 			now.Body = []byte("\x00\x01\\ \\x27\xff'")
 			sqltest.Publish(t, s, now, wait, moment)
-			got, next, err := m.Due(t.Context(), sqltest.OutLane(5))
+			got, next, err := m.Due(t.Context(), sqltest.OutboxQuery(5))
 			must(t, err)
 			if len(got) != 1 || next > time.Hour || next < time.Hour-time.Minute {
 				t.Fatalf("%d rows, the next in %v", len(got), next)
@@ -50,8 +50,8 @@ func TestNoSettingOfTheSessionShiftsAMoment(t *testing.T) {
 			if off != 0 {
 				t.Errorf("a moment has been shifted")
 			}
-			// What a look says of a row is where the next one starts.
-			q := sqltest.OutLane(5)
+			// The position that a poll returns for a row is where the next poll starts.
+			q := sqltest.OutboxQuery(5)
 			q.Lanes[0].After = got[0].Position
 			if got := sqltest.Due(t, m, q); len(got) != 0 {
 				t.Errorf("the row is behind itself: %+v", got[0])
@@ -73,9 +73,9 @@ func with(t *testing.T, dsn, param string) string {
 	return u.String()
 }
 
-// TestTheDatabasesClockDecides: a process whose clock is an hour off sends a
+// TestDatabasesClockDecides: a process whose clock is an hour off sends a
 // message that has a delay no sooner, and no later.
-func TestTheDatabasesClockDecides(t *testing.T) {
+func TestDatabasesClockDecides(t *testing.T) {
 	t.Parallel()
 	s := newStore(t, quiet())
 	m := sqltest.Join(t, s, storage.Outbox)
@@ -89,7 +89,7 @@ func TestTheDatabasesClockDecides(t *testing.T) {
 	}
 }
 
-func TestContentComesBackAsItWas(t *testing.T) {
+func TestContentRoundTrips(t *testing.T) {
 	t.Parallel()
 	for name, s := range map[string]*gormstore.Store{
 		"opened": newStore(t, quiet()),
@@ -107,7 +107,7 @@ func TestContentComesBackAsItWas(t *testing.T) {
 			sent.Topic = "заказ.🚚.𠮷"
 			sent.Headers, sent.Body = []byte("{\"ключ 🔑\":\"\x00\xff\"}"), []byte("🚚\x00\xff\\u0000\\ud800")
 			sqltest.Publish(t, s, sent)
-			got := sqltest.Due(t, out, sqltest.OutLane(1))
+			got := sqltest.Due(t, out, sqltest.OutboxQuery(1))
 			if len(got) != 1 || got[0].Topic != sent.Topic || !bytes.Equal(got[0].Headers, sent.Headers) || !bytes.Equal(got[0].Body, sent.Body) {
 				t.Errorf("read %+v", got)
 			}
@@ -143,7 +143,7 @@ func foreign(t *testing.T, in storage.Member) {
 	if len(again) != 0 {
 		t.Errorf("%d are new again", len(again))
 	}
-	got := sqltest.Due(t, in, sqltest.InLane(100))
+	got := sqltest.Due(t, in, sqltest.InboxQuery(100))
 	if len(got) != len(recs) {
 		t.Errorf("%d of %d are due", len(got), len(recs))
 	}
@@ -161,7 +161,7 @@ func TestBodiesOfEverySize(t *testing.T) {
 		sqltest.Publish(t, s, a)
 		_, err := in.Accept(t.Context(), b)
 		must(t, err)
-		for box, got := range map[storage.Member][]*storage.Record{out: sqltest.Due(t, out, sqltest.OutLane(1)), in: sqltest.Due(t, in, sqltest.InLane(1))} {
+		for box, got := range map[storage.Member][]*storage.Record{out: sqltest.Due(t, out, sqltest.OutboxQuery(1)), in: sqltest.Due(t, in, sqltest.InboxQuery(1))} {
 			if len(got) != 1 || !bytes.Equal(got[0].Body, a.Body) {
 				t.Fatalf("%d B: %d rows", size, len(got))
 			}
@@ -208,8 +208,8 @@ func TestBytesAsEscapesAreRefused(t *testing.T) {
 	}
 }
 
-// TestNoPasswordIsTold, whatever is wrong with the DSN or the server.
-func TestNoPasswordIsTold(t *testing.T) {
+// TestErrorsHideThePassword, whatever is wrong with the DSN or the server.
+func TestErrorsHideThePassword(t *testing.T) {
 	t.Parallel()
 	for _, dsn := range []string{
 		"postgres://u:geheim@127.0.0.1:1/x", "host=127.0.0.1 port=1 password=geheim", "postgres://u:geheim@[::1/x",
@@ -245,8 +245,8 @@ func TestOneConnectionIsEnough(t *testing.T) {
 	}
 }
 
-// TestASessionWithoutAClientEnds soon, and with it its locks.
-func TestASessionWithoutAClientEnds(t *testing.T) {
+// TestSessionWithoutAClientEnds soon, and with it its locks.
+func TestSessionWithoutAClientEnds(t *testing.T) {
 	t.Parallel()
 	database := newDatabase(t)
 	for setting, want := range map[string]string{"application_name=x": "15 5 3 30000", "tcp_keepalives_idle=70": "70 5 3 30000"} {

@@ -35,10 +35,10 @@ func onPool(tb testing.TB, dsn string, cfg gormstore.Config, change ...func(*pgx
 	return s
 }
 
-// TestNumbersThatWereSetBack: logical replication moves rows to another server, and
+// TestSequenceBehindItsTableFailsNoMessage: logical replication moves rows to another server, and
 // not what the numbers of new ones are counted from. A message whose number is taken
 // is not at fault, and must not end as failed.
-func TestNumbersThatWereSetBack(t *testing.T) {
+func TestSequenceBehindItsTableFailsNoMessage(t *testing.T) {
 	t.Parallel()
 	s := newStore(t, quiet())
 	m := sqltest.Join(t, s, storage.Inbox)

@@ -13,8 +13,8 @@ import (
 	"github.com/capbus/gocap/storage/internal/sqltest"
 )
 
-// TestACancelledContextRunsNoStatement, and leaves the transaction usable.
-func TestACancelledContextRunsNoStatement(t *testing.T) {
+// TestCancelledContextRunsNoStatement, and leaves the transaction usable.
+func TestCancelledContextRunsNoStatement(t *testing.T) {
 	t.Parallel()
 	s := newStore(t)
 	must(t, s.DB().Transaction(func(tx *gorm.DB) error {
@@ -46,7 +46,7 @@ func interrupt(t *testing.T, tx *gorm.DB) {
 		if !errors.Is(err, context.DeadlineExceeded) {
 			t.Fatal(err)
 		}
-		if tx.Exec("SELECT 1").Error != nil { // our connections tell
+		if tx.Exec("SELECT 1").Error != nil { // our connections detect it
 			return
 		}
 	}
@@ -73,7 +73,7 @@ func TestNoRowInATransactionThatSQLiteHasRolledBack(t *testing.T) {
 	sqltest.Publish(t, s, sqltest.Outgoing(0))
 }
 
-func TestAHandlersTransactionThatSQLiteHasRolledBackIsNotSettled(t *testing.T) {
+func TestHandlersTransactionThatSQLiteHasRolledBackIsNotSettled(t *testing.T) {
 	t.Parallel()
 	s := newStore(t)
 	must(t, s.DB().Exec("CREATE TABLE x (a)").Error)
@@ -96,7 +96,7 @@ func TestAHandlersTransactionThatSQLiteHasRolledBackIsNotSettled(t *testing.T) {
 		}
 		must(t, tx.Rollback())
 	}
-	if got := sqltest.Due(t, m, sqltest.InLane(5)); len(got) != 1 {
+	if got := sqltest.Due(t, m, sqltest.InboxQuery(5)); len(got) != 1 {
 		t.Errorf("%d rows are due", len(got))
 	}
 	tx, err := s.Begin(t.Context())
@@ -135,7 +135,7 @@ func TestTextsStayAsTheyAre(t *testing.T) {
 	}
 }
 
-// TestLongMessageIDsAreKeptAsTheirHash, and told apart.
+// TestLongMessageIDsAreKeptAsTheirHash, and stay distinct.
 func TestLongMessageIDsAreKeptAsTheirHash(t *testing.T) {
 	t.Parallel()
 	s := newStore(t)
@@ -155,7 +155,7 @@ func TestLongMessageIDsAreKeptAsTheirHash(t *testing.T) {
 	}
 }
 
-// TestOneBadRowDoesNotStallItsBatch: it is stored as failed, its callback owed.
+// TestOneBadRowDoesNotStallItsBatch: it is stored as failed, with a pending callback.
 func TestOneBadRowDoesNotStallItsBatch(t *testing.T) {
 	t.Parallel()
 	s := newStore(t)
@@ -187,8 +187,8 @@ func TestOneBadRowDoesNotStallItsBatch(t *testing.T) {
 	}
 }
 
-// TestAnIDThatIsTakenIsNoDuplicate: to skip the record would lose a message.
-func TestAnIDThatIsTakenIsNoDuplicate(t *testing.T) {
+// TestIDCollisionIsNotADuplicate: to skip the record would lose a message.
+func TestIDCollisionIsNotADuplicate(t *testing.T) {
 	t.Parallel()
 	s := newStore(t)
 	m := sqltest.Join(t, s, storage.Inbox)

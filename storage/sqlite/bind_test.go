@@ -91,9 +91,9 @@ func flavours() []flavour {
 	}
 }
 
-// TestARowSharesTheFateOfItsTransaction: it is not there before the commit, nor
+// TestRowCommitsOrRollsBackWithItsTransaction: it is not there before the commit, nor
 // after a rollback, and the writer knows when the transaction has ended.
-func TestARowSharesTheFateOfItsTransaction(t *testing.T) {
+func TestRowCommitsOrRollsBackWithItsTransaction(t *testing.T) {
 	t.Parallel()
 	for _, f := range flavours() {
 		t.Run(f.name, func(t *testing.T) {
@@ -187,8 +187,8 @@ func TestBindRefuses(t *testing.T) {
 	must(t, tx.Rollback().Error)
 }
 
-// TestAStoreThatCannotBeUsedSaysSo in every method.
-func TestAStoreThatCannotBeUsedSaysSo(t *testing.T) {
+// TestUnusableStoreReturnsErrors in every method.
+func TestUnusableStoreReturnsErrors(t *testing.T) {
 	t.Parallel()
 	good := newStore(t)
 	tx := good.DB().Begin()

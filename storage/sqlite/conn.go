@@ -43,7 +43,7 @@ type conn struct {
 	doubt  error            // of a statement of the transaction, after which it may be over
 	ended  error            // the answer of a transaction that is over; nil while it is not
 	lent   bool             // Unwrap was called: what is done there is not seen
-	end    *gormstore.TxEnd // nil: nobody wants to know of it
+	end    *gormstore.TxEnd // nil: there is no listener
 }
 
 // Unwrap returns the connection of the driver, for what database/sql does not
@@ -155,7 +155,7 @@ func hasCode(err error, code int) bool {
 	return errors.As(err, &e) && e.Code()&0xff == code
 }
 
-// isGeneric tells SQLITE_ERROR: the reply to a begin inside a transaction, and
+// isGeneric recognizes SQLITE_ERROR: the reply to a begin inside a transaction, and
 // to a rollback outside of one.
 func isGeneric(err error) bool { return hasCode(err, codeError) }
 

@@ -132,9 +132,9 @@ func TestNothingRunsInATransactionThatSQLiteHasEnded(t *testing.T) {
 	must(t, s.DB().Transaction(func(tx *gorm.DB) error { return tx.Exec(insert).Error }))
 }
 
-// TestTheEndOfATransactionThatSQLiteHasEnded: whatever comes first after the
+// TestCommitAndRollbackAfterSQLiteEndedTransaction: whatever comes first after the
 // statement, a commit fails, a rollback does not, and the next transaction works.
-func TestTheEndOfATransactionThatSQLiteHasEnded(t *testing.T) {
+func TestCommitAndRollbackAfterSQLiteEndedTransaction(t *testing.T) {
 	t.Parallel()
 	testenv.Slow(t)
 	s, ends := newEnding(t)
@@ -168,7 +168,7 @@ func TestTheEndOfATransactionThatSQLiteHasEnded(t *testing.T) {
 	}
 }
 
-func TestATransactionGoesOnAfterAnErrorThatLeavesIt(t *testing.T) {
+func TestTransactionContinuesAfterNonFatalError(t *testing.T) {
 	t.Parallel()
 	s, _ := newEnding(t)
 	must(t, s.DB().Transaction(func(tx *gorm.DB) error {
@@ -199,9 +199,9 @@ func TestATransactionGoesOnAfterAnErrorThatLeavesIt(t *testing.T) {
 	}
 }
 
-// TestAHandlerThatGoesOnAfterAnInterruptedStatementWritesNothing: its message is
+// TestHandlerWritesNothingAfterInterruptedStatement: its message is
 // tried again, and would have its effects twice.
-func TestAHandlerThatGoesOnAfterAnInterruptedStatementWritesNothing(t *testing.T) {
+func TestHandlerWritesNothingAfterInterruptedStatement(t *testing.T) {
 	t.Parallel()
 	s, _ := newEnding(t)
 	for _, prepare := range []bool{false, true} {
@@ -222,7 +222,7 @@ func TestAHandlerThatGoesOnAfterAnInterruptedStatementWritesNothing(t *testing.T
 		must(t, err)
 		db := tx.Value().(*gorm.DB)
 		interrupt(t, db)
-		_ = db.Exec("INSERT INTO x VALUES (2)").Error // the handler does not look
+		_ = db.Exec("INSERT INTO x VALUES (2)").Error // the handler ignores the error
 		err = tx.Settle(t.Context(), m, storage.Outcome{ID: in.ID, Kind: storage.Succeed, After: time.Hour})
 		if !errors.Is(err, storage.ErrTxDone) {
 			t.Error(err)
@@ -234,8 +234,8 @@ func TestAHandlerThatGoesOnAfterAnInterruptedStatementWritesNothing(t *testing.T
 	}
 }
 
-// TestTheConnectionOfTheDriverCanBeReached: a backup needs it.
-func TestTheConnectionOfTheDriverCanBeReached(t *testing.T) {
+// TestConnectionOfTheDriverCanBeReached: a backup needs it.
+func TestConnectionOfTheDriverCanBeReached(t *testing.T) {
 	t.Parallel()
 	s := newStore(t)
 	db := sqltest.Pool(t, s)

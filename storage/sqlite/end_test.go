@@ -18,11 +18,11 @@ import (
 	"github.com/capbus/gocap/storage/sqlite"
 )
 
-// TestStmtContextTellsTheEnd pins what the probe of transactions rests on: for
+// TestStmtContextRevealsTransactionEnd pins what the probe of transactions rests on: for
 // a statement of another database database/sql answers, without I/O, one error
 // while the transaction is open, and sql.ErrTxDone from its end on. A zero Stmt
 // belongs to no database.
-func TestStmtContextTellsTheEnd(t *testing.T) {
+func TestStmtContextRevealsTransactionEnd(t *testing.T) {
 	t.Parallel()
 	s, other := newStore(t), newStore(t)
 	otherDB := sqltest.Pool(t, other)
@@ -85,7 +85,7 @@ func TestProbingBesideAWorkingTransaction(t *testing.T) {
 	}
 }
 
-// odd answers the probe as nobody does.
+// odd gives the probe an answer that no real transaction gives.
 type odd struct {
 	*sql.Tx
 
@@ -94,8 +94,8 @@ type odd struct {
 
 func (o *odd) StmtContext(context.Context, *sql.Stmt) *sql.Stmt { return o.answer() }
 
-// TestAnOddAnswerCountsAsOpen: the engine then looks into the table.
-func TestAnOddAnswerCountsAsOpen(t *testing.T) {
+// TestUnexpectedProbeResultCountsAsOpen: the engine then polls the table.
+func TestUnexpectedProbeResultCountsAsOpen(t *testing.T) {
 	t.Parallel()
 	s := newStore(t)
 	sqltest.Join(t, s, storage.Outbox)
@@ -121,8 +121,8 @@ func TestAnOddAnswerCountsAsOpen(t *testing.T) {
 	}
 }
 
-// TestAnotherPoolDoesNotTell: a transaction on another pool is asked.
-func TestAnotherPoolDoesNotTell(t *testing.T) {
+// TestTransactionOfAnotherPoolIsProbed: a transaction on another pool is asked.
+func TestTransactionOfAnotherPoolIsProbed(t *testing.T) {
 	t.Parallel()
 	path := filepath.Join(t.TempDir(), "cap.db")
 	s := open(t, path)
@@ -136,11 +136,11 @@ func TestAnotherPoolDoesNotTell(t *testing.T) {
 	w := sqltest.Bind(t, s, tx)
 	must(t, w.Append(t.Context(), sqltest.Outgoing(0)))
 	if w.(storage.EndLearner).Notifier() != nil {
-		t.Error("who would tell?")
+		t.Error("the transaction claims to report its end")
 	}
 }
 
-func TestTheEndOfATransactionIsTold(t *testing.T) {
+func TestTransactionEndIsReported(t *testing.T) {
 	t.Parallel()
 	sqltest.EndNotified(t, newStore(t), true)
 }
@@ -152,7 +152,7 @@ type ownTx struct {
 }
 
 type (
-	telling struct {
+	notifying struct {
 		*sql.Tx
 		onEnd  *func(bool)
 		values *sync.Map
@@ -160,13 +160,13 @@ type (
 	asked struct{ *sql.Tx }
 )
 
-func (e telling) OnEnd(f func(bool))  { *e.onEnd = f }
-func (e telling) TxValues() *sync.Map { return e.values }
-func (asked) Ended() bool             { return true }
-func (asked) TxKey() any              { return "key" }
+func (e notifying) OnEnd(f func(bool))  { *e.onEnd = f }
+func (e notifying) TxValues() *sync.Map { return e.values }
+func (asked) Ended() bool               { return true }
+func (asked) TxKey() any                { return "key" }
 
-// TestWhatABinderFoundTellsOfItsEnd through the Writer, in its own way.
-func TestWhatABinderFoundTellsOfItsEnd(t *testing.T) {
+// TestBoundTransactionReportsItsEnd through the Writer, in its own way.
+func TestBoundTransactionReportsItsEnd(t *testing.T) {
 	t.Parallel()
 	var f func(bool)
 	var values sync.Map
@@ -176,8 +176,8 @@ func TestWhatABinderFoundTellsOfItsEnd(t *testing.T) {
 			switch {
 			case !ok:
 				return nil, false, nil
-			case own.how == "tells":
-				return telling{own.tx, &f, &values}, true, nil
+			case own.how == "notifies":
+				return notifying{own.tx, &f, &values}, true, nil
 			default:
 				return asked{own.tx}, true, nil
 			}
@@ -189,23 +189,23 @@ func TestWhatABinderFoundTellsOfItsEnd(t *testing.T) {
 	must(t, err)
 	defer func() { _ = tx.Rollback() }()
 
-	w, err := s.Bind(ownTx{tx, "tells"})
+	w, err := s.Bind(ownTx{tx, "notifies"})
 	must(t, err)
 	must(t, w.Append(t.Context(), sqltest.Outgoing(0)))
 	n, ok := w.(storage.EndNotifier)
 	if !ok {
-		t.Fatal("the Writer does not tell of the end")
+		t.Fatal("the Writer does not report the end")
 	}
-	told := 0
+	notified := 0
 	if n.TxValues() != &values {
 		t.Error("the values are not those of the transaction")
 	}
-	n.OnEnd(func(bool) { told++ })
+	n.OnEnd(func(bool) { notified++ })
 	if f == nil {
-		t.Fatal("what the binder found was not asked to tell")
+		t.Fatal("OnEnd of the bound transaction was not called")
 	}
-	if f(true); told != 1 {
-		t.Errorf("told %d times", told)
+	if f(true); notified != 1 {
+		t.Errorf("notified %d times", notified)
 	}
 
 	w, err = s.Bind(ownTx{tx, "is asked"})
@@ -215,6 +215,6 @@ func TestWhatABinderFoundTellsOfItsEnd(t *testing.T) {
 		t.Error("the Writer does not ask what the binder found")
 	}
 	if _, ok := w.(storage.EndNotifier); ok {
-		t.Error("it says that it can tell, too")
+		t.Error("it also claims to report its end")
 	}
 }

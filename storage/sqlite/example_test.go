@@ -14,7 +14,7 @@ import (
 )
 
 // The store is what a bus is given; its DB is what the application works with,
-// so that a message and what it tells of are committed together.
+// so that a message and the change it describes are committed together.
 func ExampleOpen() {
 	dir, err := os.MkdirTemp("", "cap")
 	if err != nil {

@@ -29,7 +29,7 @@ type otherTx struct{ storage.Tx }
 
 func (otherTx) Value() any { return "other" }
 
-func TestHandlersSayWhereTheyCannotWork(t *testing.T) {
+func TestHandlersFailWithoutAUsableTransaction(t *testing.T) {
 	t.Parallel()
 	elsewhere := storage.ContextWithTx(t.Context(), func() (storage.Tx, error) { return otherTx{}, nil })
 	for name, h := range map[string]func(context.Context, int) error{
@@ -53,7 +53,7 @@ func TestHandleOfNothing(t *testing.T) {
 	}
 }
 
-func TestTheContextBoundsATransactionsLife(t *testing.T) {
+func TestContextBoundsATransactionsLife(t *testing.T) {
 	t.Parallel()
 	sqltest.CancelledTx(t, newStore(t))
 }

@@ -23,7 +23,7 @@ func TestMain(m *testing.M) {
 	leaktest.Main(m)
 }
 
-// open waits long for the writing connection: a machine may stand still for as long as
+// open waits long for the writing connection: a machine may stall for as long as
 // the default is.
 func open(tb testing.TB, path string, change ...func(*sqlite.Config)) *gormstore.Store {
 	tb.Helper()

@@ -19,11 +19,11 @@ INSERT INTO "cap_received" (id, version, group_name, subscriber, name, message_i
   added_at, updated_at, headers, body)
   SELECT id, version, 'g', 's', name, hex(id), ordering_key, status, due_at, ?3, 1, 1, x'', x'' FROM "cap_published" LIMIT ?1`
 
-// TestABlockedKeyCostsALookNothing: with many due rows of one key behind one that
-// waits, looks by due time, of heads and for orphans take as long as without. The
+// TestBlockedKeyDoesNotSlowPolls: with many due rows of one key behind one that
+// waits, polls by due time, of heads and for orphans take as long as without. The
 // shortest of many times is compared, with that of a store beside it: it is not the
 // machine's other work.
-func TestABlockedKeyCostsALookNothing(t *testing.T) {
+func TestBlockedKeyDoesNotSlowPolls(t *testing.T) {
 	t.Parallel()
 	testenv.Slow(t)
 	free, full := newStore(t), newStore(t)
@@ -44,14 +44,14 @@ func TestABlockedKeyCostsALookNothing(t *testing.T) {
 	for i := 0; i < 1000 && (!within || i < 20); i++ {
 		for k, m := range members {
 			begun := time.Now()
-			looks(t, m)
+			runPolls(t, m)
 			best[k] = min(best[k], time.Since(begun))
 		}
 		within = best[1] <= 3*best[0]+time.Millisecond
 	}
-	t.Logf("eight looks take %v without, %v with %d rows of a key that is blocked", best[0], best[1], retained)
+	t.Logf("eight polls take %v without, %v with %d rows of a key that is blocked", best[0], best[1], retained)
 	if !within {
-		t.Errorf("eight looks take %v with rows of a blocked key, %v without", best[1], best[0])
+		t.Errorf("eight polls take %v with rows of a blocked key, %v without", best[1], best[0])
 	}
 	heads, err := out.Heads(t.Context(), storage.HeadQuery{Limit: 100})
 	must(t, err)
@@ -60,13 +60,13 @@ func TestABlockedKeyCostsALookNothing(t *testing.T) {
 	}
 }
 
-// looks of a member of each box, in every way.
-func looks(t *testing.T, members [2]storage.Member) {
+// runPolls runs every kind of poll for a member of each box.
+func runPolls(t *testing.T, members [2]storage.Member) {
 	t.Helper()
 	for i, m := range members {
-		q, h := sqltest.OutLane(100), storage.HeadQuery{Limit: 100}
+		q, h := sqltest.OutboxQuery(100), storage.HeadQuery{Limit: 100}
 		if i == 1 {
-			q = sqltest.InLane(100)
+			q = sqltest.InboxQuery(100)
 			h.Group, h.Subscriber = "g", "s"
 		}
 		sqltest.Due(t, m, q)

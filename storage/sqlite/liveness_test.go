@@ -19,9 +19,9 @@ func joinFor(tb testing.TB, s *gormstore.Store, lease time.Duration) storage.Mem
 	return m
 }
 
-// TestAHeartbeatThatStandsStillIsRunOut although the database's clock says that
+// TestStalledHeartbeatExpires although the database's clock says that
 // it lives for long: it may have been set back.
-func TestAHeartbeatThatStandsStillIsRunOut(t *testing.T) {
+func TestStalledHeartbeatExpires(t *testing.T) {
 	t.Parallel()
 	s := newStore(t)
 	dead, heir := joinFor(t, s, 30*time.Millisecond), joinFor(t, s, time.Minute)
@@ -31,7 +31,7 @@ func TestAHeartbeatThatStandsStillIsRunOut(t *testing.T) {
 	var got []*storage.Record
 	testwait.Eventually(t, "its row is taken over", func() bool {
 		var err error
-		got, err = heir.TakeOver(t.Context(), sqltest.OutLane(5))
+		got, err = heir.TakeOver(t.Context(), sqltest.OutboxQuery(5))
 		must(t, err)
 		return len(got) > 0
 	})
@@ -50,8 +50,8 @@ func TestAHeartbeatThatStandsStillIsRunOut(t *testing.T) {
 	}
 }
 
-// TestAMovingHeartbeatLives, even where the database's clock was set back.
-func TestAMovingHeartbeatLives(t *testing.T) {
+// TestAdvancingHeartbeatKeepsLease, even where the database's clock was set back.
+func TestAdvancingHeartbeatKeepsLease(t *testing.T) {
 	t.Parallel()
 	testenv.Slow(t)
 	s := newStore(t)
@@ -71,10 +71,10 @@ func livesOn(t *testing.T, s *gormstore.Store, heir storage.Member) bool {
 	for range 4 {
 		until, lost := time.Now().Add(lease/2), false
 		testwait.Eventually(t, "half a lease is over", func() bool {
-			got, err := heir.TakeOver(t.Context(), sqltest.OutLane(5))
+			got, err := heir.TakeOver(t.Context(), sqltest.OutboxQuery(5))
 			must(t, err)
 			if lost = len(got) > 0; lost && time.Since(beaten) < lease-tick {
-				t.Fatal("a living member's row was taken over")
+				t.Fatal("a live member's row was taken over")
 			}
 			return lost || time.Now().After(until)
 		})
@@ -88,8 +88,8 @@ func livesOn(t *testing.T, s *gormstore.Store, heir storage.Member) bool {
 	return true
 }
 
-// TestAMemberThatIsNotLivingTakesNothing over.
-func TestAMemberThatIsNotLivingTakesNothing(t *testing.T) {
+// TestMemberWithoutLeaseTakesNothing over.
+func TestMemberWithoutLeaseTakesNothing(t *testing.T) {
 	t.Parallel()
 	s := newStore(t)
 	ended, expired := joinFor(t, s, time.Minute), joinFor(t, s, time.Minute)
@@ -97,17 +97,17 @@ func TestAMemberThatIsNotLivingTakesNothing(t *testing.T) {
 	must(t, ended.Leave(t.Context()))
 	must(t, s.DB().Exec("UPDATE cap_instances SET beat_at = 1 WHERE number = ?", expired.Number()).Error)
 	for _, m := range []storage.Member{ended, expired} {
-		if got, err := m.TakeOver(t.Context(), sqltest.OutLane(5)); !errors.Is(err, storage.ErrLost) || len(got) > 0 {
+		if got, err := m.TakeOver(t.Context(), sqltest.OutboxQuery(5)); !errors.Is(err, storage.ErrLost) || len(got) > 0 {
 			t.Error(got, err)
 		}
 	}
 	must(t, expired.Beat(t.Context()))
-	if got, err := expired.TakeOver(t.Context(), sqltest.OutLane(5)); err != nil || len(got) != 1 {
+	if got, err := expired.TakeOver(t.Context(), sqltest.OutboxQuery(5)); err != nil || len(got) != 1 {
 		t.Error(got, err)
 	}
 }
 
-func TestAnOwnerWhoseHeartbeatIsGoneDidNotDie(t *testing.T) {
+func TestOwnerWhoseHeartbeatIsGoneDidNotDie(t *testing.T) {
 	t.Parallel()
 	s := newStore(t)
 	gone, heir := joinFor(t, s, time.Minute), joinFor(t, s, time.Minute)
@@ -119,19 +119,19 @@ func TestAnOwnerWhoseHeartbeatIsGoneDidNotDie(t *testing.T) {
 	if n := sqltest.Count(t, s, "SELECT count(*) FROM cap_instances"); n != 1 {
 		t.Errorf("%d heartbeats", n)
 	}
-	if got, err := heir.TakeOver(t.Context(), sqltest.OutLane(5)); err != nil || len(got) != 1 || got[0].Takeovers != 0 {
+	if got, err := heir.TakeOver(t.Context(), sqltest.OutboxQuery(5)); err != nil || len(got) != 1 || got[0].Takeovers != 0 {
 		t.Error(got, err)
 	}
 }
 
-func TestAnIdleTakeOverDoesNotNeedTheWritingConnection(t *testing.T) {
+func TestIdleTakeOverDoesNotNeedTheWritingConnection(t *testing.T) {
 	t.Parallel()
 	s := newStore(t)
 	a, b := joinFor(t, s, time.Minute), joinFor(t, s, time.Minute)
 	sqltest.Publish(t, s, sqltest.Outgoing(a.Number()))
 	tx := s.DB().Begin()
 	must(t, tx.Error)
-	for _, q := range []storage.Query{sqltest.OutLane(5), {IDs: []storage.ID{{1}}}} {
+	for _, q := range []storage.Query{sqltest.OutboxQuery(5), {IDs: []storage.ID{{1}}}} {
 		if got, err := b.TakeOver(t.Context(), q); err != nil || len(got) > 0 {
 			t.Error(got, err)
 		}
@@ -140,8 +140,8 @@ func TestAnIdleTakeOverDoesNotNeedTheWritingConnection(t *testing.T) {
 	must(t, tx.Rollback().Error)
 }
 
-// TestManyOwnersAndLanes: more than fit into a statement.
-func TestManyOwnersAndLanes(t *testing.T) {
+// TestManyOwnersAndQueues: more than fit into a statement.
+func TestManyOwnersAndQueues(t *testing.T) {
 	t.Parallel()
 	s := newStore(t, normal)
 	var q storage.Query

@@ -42,7 +42,7 @@ func heads(t *testing.T, s *gormstore.Store, out, in storage.Member) {
 			t.Fatalf("heads: %v, asked for: %v", found, asked)
 		}
 	}
-	q := sqltest.InLane(5)
+	q := sqltest.InboxQuery(5)
 	q.Stale = time.Microsecond
 	var taken []*storage.Record
 	testwait.Eventually(t, "both have been due for a while: SQLite knows milliseconds", func() bool {
@@ -151,7 +151,7 @@ type connector struct {
 func (c connector) Driver() driver.Driver                        { return c.base }
 func (c connector) Connect(context.Context) (driver.Conn, error) { return c.base.Open(c.dsn) }
 
-// operating runs each look of an operator.
+// operating runs each query of an operator.
 func operating(t *testing.T, s *gormstore.Store) {
 	t.Helper()
 	id := sqltest.Incoming("1").ID

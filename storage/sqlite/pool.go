@@ -40,7 +40,7 @@ var (
 // reads slowly must not hold up messages. A database in memory has one
 // connection for all.
 type pool struct {
-	write, read, look *sql.DB
+	write, read, poll *sql.DB
 	wait              time.Duration // for the writing connection
 	turns             turns         // held by who has the writing connection
 
@@ -49,7 +49,7 @@ type pool struct {
 }
 
 // ReadPool implements gormstore.ReadPooler.
-func (p *pool) ReadPool() *sql.DB { return p.look }
+func (p *pool) ReadPool() *sql.DB { return p.poll }
 
 // KeepsStatements implements gormstore.StatementKeeper.
 func (p *pool) KeepsStatements() bool { return true }
@@ -65,7 +65,7 @@ func (p *pool) GetDBConn() (*sql.DB, error) { return p.write, nil }
 // Close closes all pools, once.
 func (p *pool) Close() error {
 	p.closing.Do(func() {
-		p.closeErr = errors.Join(p.look.Close(), p.read.Close(), p.write.Close())
+		p.closeErr = errors.Join(p.poll.Close(), p.read.Close(), p.write.Close())
 	})
 	return p.closeErr
 }

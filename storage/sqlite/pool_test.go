@@ -77,8 +77,8 @@ func TestWaitingForTheWritingConnectionIsBounded(t *testing.T) {
 	}
 }
 
-// TestTheCallersContextEndsTheWaiting, and is what is reported then.
-func TestTheCallersContextEndsTheWaiting(t *testing.T) {
+// TestCallersContextEndsTheWaiting, and is what is reported then.
+func TestCallersContextEndsTheWaiting(t *testing.T) {
 	t.Parallel()
 	s := newStore(t)
 	tx := s.DB().Begin()
@@ -91,8 +91,8 @@ func TestTheCallersContextEndsTheWaiting(t *testing.T) {
 	must(t, tx.Rollback().Error)
 }
 
-// TestAConnectionIsGivenBack however a transaction, or rows, end.
-func TestAConnectionIsGivenBack(t *testing.T) {
+// TestConnectionIsReleased however a transaction, or rows, end.
+func TestConnectionIsReleased(t *testing.T) {
 	t.Parallel()
 	s := newStore(t)
 	pool := s.DB().ConnPool
@@ -169,7 +169,7 @@ func TestAnyPathCanBeOpened(t *testing.T) {
 	}
 }
 
-func TestARelativePathCanBeOpened(t *testing.T) {
+func TestRelativePathCanBeOpened(t *testing.T) {
 	t.Chdir(t.TempDir())
 	must(t, open(t, "here.db").Migrate(t.Context()))
 	if _, err := os.Stat("here.db"); err != nil {
@@ -216,7 +216,7 @@ func TestConfigIsChecked(t *testing.T) {
 	}
 }
 
-func TestADatabaseInMemory(t *testing.T) {
+func TestDatabaseInMemory(t *testing.T) {
 	t.Parallel()
 	a, b := open(t, ":memory:"), open(t, ":memory:")
 	must(t, a.Migrate(t.Context()))
@@ -231,7 +231,7 @@ func TestADatabaseInMemory(t *testing.T) {
 	for tx.Exec("SELECT 1").Error == nil { //nolint:revive // until the rollback has come about
 	}
 	sqltest.Publish(t, a, sqltest.Outgoing(m.Number()))
-	if got := sqltest.Due(t, m, sqltest.OutLane(9)); len(got) != 1 {
+	if got := sqltest.Due(t, m, sqltest.OutboxQuery(9)); len(got) != 1 {
 		t.Error(got)
 	}
 }

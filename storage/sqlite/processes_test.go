@@ -28,7 +28,7 @@ const (
 )
 
 // TestTwoProcessesOnOneFile: writers that also read first, relays, heartbeats
-// and the collector of two processes work at once; nobody is refused, and each
+// and the collector of two processes work at once; none is refused, and each
 // message is there once.
 func TestTwoProcessesOnOneFile(t *testing.T) {
 	t.Parallel()
@@ -131,7 +131,7 @@ func writeMessages(ctx context.Context, s *gormstore.Store, owner int64) error {
 // relay carries the member's messages into the inbox, until it has had them all.
 func relay(ctx context.Context, s *gormstore.Store, out, in storage.Member) error {
 	for had := 0; had < processWriters*processMessages; {
-		recs, _, err := out.Due(ctx, sqltest.OutLane(50))
+		recs, _, err := out.Due(ctx, sqltest.OutboxQuery(50))
 		if err != nil {
 			return err
 		}
@@ -155,7 +155,7 @@ func relay(ctx context.Context, s *gormstore.Store, out, in storage.Member) erro
 		if _, err := s.Purge(ctx, storage.Purge{Box: storage.Inbox, Version: sqltest.Version, Limit: 10}); err != nil {
 			return err
 		}
-		if _, err := in.TakeOver(ctx, sqltest.InLane(5)); err != nil {
+		if _, err := in.TakeOver(ctx, sqltest.InboxQuery(5)); err != nil {
 			return err
 		}
 	}

@@ -105,7 +105,7 @@ func openPool(path string, cfg Config) (*pool, error) {
 	if err != nil {
 		return nil, err
 	}
-	p := &pool{write: write, read: write, look: write, wait: cfg.BusyTimeout}
+	p := &pool{write: write, read: write, poll: write, wait: cfg.BusyTimeout}
 	if path == memory {
 		return p, nil
 	}
@@ -117,11 +117,11 @@ func openPool(path string, cfg Config) (*pool, error) {
 	if err != nil {
 		return nil, errors.Join(err, write.Close())
 	}
-	look, err := openDB(path, cfg, pollConns, true)
+	poll, err := openDB(path, cfg, pollConns, true)
 	if err != nil {
 		return nil, errors.Join(err, read.Close(), write.Close())
 	}
-	p.read, p.look = read, look
+	p.read, p.poll = read, poll
 	return p, nil
 }
 

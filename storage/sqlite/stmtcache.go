@@ -32,7 +32,7 @@ type cachedStmt struct {
 	place *list.Element
 }
 
-// repeats tells a statement that is worth keeping: one that reads or writes rows.
+// repeats reports whether a statement is worth keeping: one that reads or writes rows.
 func repeats(text string) bool {
 	if len(text) > maxCachedText {
 		return false
@@ -118,7 +118,7 @@ const (
 	points             // sets or releases a savepoint
 )
 
-// kindOf looks at the first word. A text that may hold several statements is
+// kindOf examines the first word. A text that may hold several statements is
 // other.
 func kindOf(text string) kind {
 	text = strings.Trim(text, " \t\r\n;")

@@ -70,7 +70,7 @@ func TestStatementsAreKept(t *testing.T) {
 	exec("INSERT INTO x VALUES (?)", 1)
 }
 
-// TestManyStatements: those that were not used for long make room.
+// TestManyStatements: those that were not used for long are evicted.
 func TestManyStatements(t *testing.T) {
 	t.Parallel()
 	s := newStore(t)
@@ -87,9 +87,9 @@ func TestManyStatements(t *testing.T) {
 	}
 }
 
-// TestATransactionEndedByATextIsTold: whether it is still there need not be asked
+// TestTransactionEndedByRawSQLIsReported: whether it is still there need not be asked
 // of SQLite where only statements ran that cannot end it.
-func TestATransactionEndedByATextIsTold(t *testing.T) {
+func TestTransactionEndedByRawSQLIsReported(t *testing.T) {
 	t.Parallel()
 	s := newStore(t)
 	must(t, s.DB().Exec("CREATE TABLE x (a)").Error)
@@ -158,9 +158,9 @@ func TestATransactionEndedByATextIsTold(t *testing.T) {
 	must(t, tx.Commit())
 }
 
-// TestABeginThatIsCutBeginsNothing: the end of the context may meet a BEGIN at
+// TestCancelledBeginStartsNoTransaction: the end of the context may meet a BEGIN at
 // any moment, and the connection is whole afterwards.
-func TestABeginThatIsCutBeginsNothing(t *testing.T) {
+func TestCancelledBeginStartsNoTransaction(t *testing.T) {
 	t.Parallel()
 	s := newStore(t)
 	must(t, s.DB().Exec("CREATE TABLE x (a)").Error)

@@ -90,8 +90,8 @@ func TestHeartbeatsGoBeforeOtherWriters(t *testing.T) {
 	wg.Wait()
 }
 
-// TestWritersTakeTurns: who came first writes first, so that nobody starves
-// behind those who ask again at once.
+// TestWritersTakeTurns: writers are served in order of arrival, so that none starves behind
+// those that ask again at once.
 func TestWritersTakeTurns(t *testing.T) {
 	t.Parallel()
 	s, err := Open(filepath.Join(t.TempDir(), "turns.db"), Config{Synchronous: "NORMAL", BusyTimeout: time.Minute})
@@ -120,8 +120,8 @@ func TestWritersTakeTurns(t *testing.T) {
 	}
 }
 
-// TestTurnsAreInOrderOfEachLane, the urgent lane first.
-func TestTurnsAreInOrderOfEachLane(t *testing.T) {
+// TestTurnsAreInOrderWithinEachQueue, the urgent queue first.
+func TestTurnsAreInOrderWithinEachQueue(t *testing.T) {
 	t.Parallel()
 	var q turns
 	check(t, q.take(t.Context()))
@@ -150,8 +150,8 @@ func TestTurnsAreInOrderOfEachLane(t *testing.T) {
 	}
 }
 
-// TestATurnIsNotLostWithWhoGivesUp, even at the moment at which it is his.
-func TestATurnIsNotLostWithWhoGivesUp(t *testing.T) {
+// TestCancelledWaiterLosesNoTurn, even if it is cancelled just as its turn comes.
+func TestCancelledWaiterLosesNoTurn(t *testing.T) {
 	t.Parallel()
 	var q turns
 	for range 2000 {

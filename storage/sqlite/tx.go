@@ -65,9 +65,9 @@ type tx struct {
 	c *conn
 }
 
-// Commit implements driver.Tx. It waits for nobody: the transaction has the
-// write lock, and in WAL mode readers are in nobody's way. So it has no context,
-// whose end could come between the commit and its answer.
+// Commit implements driver.Tx. It waits for no other connection: the transaction has the write
+// lock, and in WAL mode readers block nothing. So it has no context, whose end could come
+// between the commit and its answer.
 func (t *tx) Commit() error {
 	ctx := context.Background() //nolint:forbidigo // nothing is waited for
 	if err := t.c.check(ctx); err != nil {

@@ -21,7 +21,7 @@ func acceptCases() []testCase {
 		{"accept/long-id", "An id over 255 bytes is kept as sha256: + hex.", acceptLongID},
 		{"accept/version", "version isolates services that share tables.", acceptVersion},
 		{"accept/concurrent", dedup, acceptConcurrent},
-		{"accept/unmatched", `Owned by this member unless the record is unmatched (Subscriber ""; then by nobody).`, acceptUnmatched},
+		{"accept/unmatched", `Owned by this member unless the record is unmatched (Subscriber ""; then it is unowned).`, acceptUnmatched},
 		{"accept/cancelled", "Accept inserts inbox records in one transaction.", acceptCancelled},
 	}
 }

@@ -90,12 +90,12 @@ func bindEnd(e *env) {
 		w, err := e.store.Bind(tx.Value())
 		e.must(err, "bind")
 		e.must(w.Append(e.op(), e.message(nil)), "append")
-		var calls, told atomic.Int32
+		var calls, notified atomic.Int32
 		if n, ok := w.(storage.EndNotifier); ok {
 			n.OnEnd(func(committed bool) {
 				calls.Add(1)
 				if committed == commit {
-					told.Add(1)
+					notified.Add(1)
 				}
 			})
 			again, err := e.store.Bind(tx.Value())
@@ -113,8 +113,8 @@ func bindEnd(e *env) {
 		e.must(tx.Rollback(), "rollback")
 		if _, ok := w.(storage.EndNotifier); ok {
 			e.eventually("OnEnd is called", func() bool { return calls.Load() > 0 })
-			if calls.Load() != 1 || told.Load() != 1 {
-				e.Errorf("OnEnd was called %d times, %d times with committed %t", calls.Load(), told.Load(), commit)
+			if calls.Load() != 1 || notified.Load() != 1 {
+				e.Errorf("OnEnd was called %d times, %d times with committed %t", calls.Load(), notified.Load(), commit)
 			}
 		}
 		if _, ok := w.(storage.EndProber); ok {

@@ -150,7 +150,7 @@ func claimReleaseFirst(e *env) {
 	}
 	e.mustSettle(m, storage.Outcome{ID: sound.ID, Kind: storage.Release, Claimed: true})
 	if r := e.mustRow(m, sound); r.Takeovers != 0 {
-		e.Errorf("release of a row that nobody has died with made takeovers %d", r.Takeovers)
+		e.Errorf("release of a row whose owner never crashed made takeovers %d", r.Takeovers)
 	}
 }
 

@@ -98,7 +98,7 @@ func contentNames(e *env) {
 		received.Topic, received.MessageID = name, name
 		e.accept(in, received)
 		e.checkContent(e.mustRow(in, received), received)
-		e.wantRows("lane "+name, e.due(in, allOf(name, name)), received)
+		e.wantRows("queue "+name, e.due(in, allOf(name, name)), received)
 	}
 }
 

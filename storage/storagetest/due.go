@@ -13,10 +13,10 @@ func dueCases() []testCase {
 		{"due/order", "Due reads rows of this member that are due, in order of due time.", dueOrder},
 		{"due/unchanged", "Due reads rows without changing them. Rows that the caller has in flight are returned too.", dueUnchanged},
 		{"due/own", "Due reads rows of this member.", dueOwn},
-		{"due/lanes", "In the inbox each subscription is a queue.", dueLanes},
+		{"due/queues", "In the inbox each subscription is a queue.", dueQueues},
 		{"due/version", "version isolates services that share tables.", dueVersion},
 		{"due/next", next, dueNext},
-		{"due/next-of-lanes", next, dueNextOfLanes},
+		{"due/next-of-queues", next, dueNextOfQueues},
 		{"due/next-none", next, dueNextNone},
 		{"due/ids", "IDs asks for just these rows, due or not; the rest is ignored.", dueIDs},
 	}
@@ -66,14 +66,14 @@ func dueOwn(e *env) {
 	m, other := e.join(storage.Inbox), e.join(storage.Inbox)
 	mine := e.accepted(m)
 	theirs := e.accepted(other)
-	e.wantRows("by lane", e.due(m, allOf("g", "s")), mine)
+	e.wantRows("by queue", e.due(m, allOf("g", "s")), mine)
 	e.wantRows("by id", e.due(m, byID(mine, theirs)), mine)
 	e.leave(other)
-	e.wantRows("by lane, after the other has left", e.due(m, allOf("g", "s")), mine)
+	e.wantRows("by queue, after the other has left", e.due(m, allOf("g", "s")), mine)
 	e.wantRows("by id, after the other has left", e.due(m, byID(mine, theirs)), mine)
 }
 
-func dueLanes(e *env) {
+func dueQueues(e *env) {
 	m := e.join(storage.Inbox)
 	a, b, c := e.delivery("g1", "s1"), e.delivery("g1", "s2"), e.delivery("g2", "s1")
 	upper, space := e.delivery("G1", "s1"), e.delivery("g1", "s1 ")
@@ -84,15 +84,15 @@ func dueLanes(e *env) {
 	e.wantRows("G1 s1", e.due(m, allOf("G1", "s1")), upper)
 	e.wantRows("g1 'S1'", e.due(m, allOf("g1", "S1")))
 	q := storage.Query{Lanes: []storage.Lane{{Group: "g1", Subscriber: "s1", Limit: 9}, {Group: "g2", Subscriber: "s1", Limit: 9}}}
-	e.wantSet("two lanes", e.due(m, q), a, c)
-	e.wantRows("no lane", e.due(m, storage.Query{}))
+	e.wantSet("two queues", e.due(m, q), a, c)
+	e.wantRows("no queue", e.due(m, storage.Query{}))
 }
 
 func dueVersion(e *env) {
 	foreign := e.other()
 	m, fm := e.join(storage.Outbox), foreign.join(storage.Outbox)
-	stray := foreign.message(m) // of the other version, owned by ours
-	e.publish(stray)
+	foreignRow := foreign.message(m) // of the other version, owned by ours
+	e.publish(foreignRow)
 	mine, theirs := e.published(m), foreign.published(fm)
 	e.wantRows("of our version", e.due(m, allOf("", "")), mine)
 	e.wantRows("of the other version", e.due(fm, allOf("", "")), theirs)
@@ -113,7 +113,7 @@ func (e *env) wantNext(what string, next, want time.Duration) {
 func dueNext(e *env) {
 	m, other := e.join(storage.Outbox), e.join(storage.Outbox)
 	e.publish(e.messages(3, m)...)
-	_, next := e.look(m, allOf("", ""))
+	_, next := e.poll(m, allOf("", ""))
 	e.wantNext("due rows alone", next, -1)
 	for _, delay := range []time.Duration{2 * time.Hour, time.Hour, 3 * time.Hour} {
 		rec := e.message(m)
@@ -123,44 +123,44 @@ func dueNext(e *env) {
 	sooner := e.message(other)
 	sooner.Delay = 10 * time.Minute
 	e.publish(sooner)
-	recs, next := e.look(m, allOf("", ""))
+	recs, next := e.poll(m, allOf("", ""))
 	e.wantNext("with delayed rows", next, time.Hour)
 	if len(recs) != 3 {
 		e.Fatalf("%d rows are due, want 3", len(recs))
 	}
-	_, next = e.look(m, storage.Query{Lanes: []storage.Lane{{Limit: 1}}})
-	e.wantNext("with a full lane", next, time.Hour)
-	_, next = e.look(m, storage.Query{Lanes: []storage.Lane{{Limit: 9, After: recs[len(recs)-1].Position}}})
+	_, next = e.poll(m, storage.Query{Lanes: []storage.Lane{{Limit: 1}}})
+	e.wantNext("with a full queue", next, time.Hour)
+	_, next = e.poll(m, storage.Query{Lanes: []storage.Lane{{Limit: 9, After: recs[len(recs)-1].Position}}})
 	e.wantNext("behind the last row", next, time.Hour)
 	e.mustSettle(m, storage.Outcome{ID: recs[0].ID, Kind: storage.Retry, After: 30 * time.Minute})
-	_, next = e.look(m, allOf("", ""))
+	_, next = e.poll(m, allOf("", ""))
 	e.wantNext("with a row that is tried again", next, 30*time.Minute)
 }
 
-func dueNextOfLanes(e *env) {
+func dueNextOfQueues(e *env) {
 	m := e.join(storage.Inbox)
 	for i, sub := range []string{"s1", "s2", "s3"} {
 		rec := e.delivery("g", sub)
 		e.accept(m, rec)
 		e.mustSettle(m, storage.Outcome{ID: rec.ID, Kind: storage.Postpone, After: time.Duration(i+1) * time.Hour})
 	}
-	lane := func(sub string) storage.Lane { return storage.Lane{Group: "g", Subscriber: sub, Limit: 5} }
-	_, next := e.look(m, storage.Query{Lanes: []storage.Lane{lane("s3"), lane("s2")}})
-	e.wantNext("lanes s3 and s2", next, 2*time.Hour)
-	_, next = e.look(m, storage.Query{Lanes: []storage.Lane{lane("s3")}})
-	e.wantNext("lane s3", next, 3*time.Hour)
-	_, next = e.look(m, storage.Query{Lanes: []storage.Lane{lane("s4")}})
-	e.wantNext("an empty lane", next, -1)
+	queue := func(sub string) storage.Lane { return storage.Lane{Group: "g", Subscriber: sub, Limit: 5} }
+	_, next := e.poll(m, storage.Query{Lanes: []storage.Lane{queue("s3"), queue("s2")}})
+	e.wantNext("queues s3 and s2", next, 2*time.Hour)
+	_, next = e.poll(m, storage.Query{Lanes: []storage.Lane{queue("s3")}})
+	e.wantNext("queue s3", next, 3*time.Hour)
+	_, next = e.poll(m, storage.Query{Lanes: []storage.Lane{queue("s4")}})
+	e.wantNext("an empty queue", next, -1)
 }
 
 func dueNextNone(e *env) {
 	m := e.join(storage.Inbox)
-	recs, next := e.look(m, allOf("g", "s"))
+	recs, next := e.poll(m, allOf("g", "s"))
 	e.wantRows("in an empty storage", recs)
 	e.wantNext("in an empty storage", next, -1)
 	rec := e.accepted(m)
 	e.mustSettle(m, succeed(rec))
-	recs, next = e.look(m, allOf("g", "s"))
+	recs, next = e.poll(m, allOf("g", "s"))
 	e.wantRows("after the last row is final", recs)
 	e.wantNext("after the last row is final", next, -1)
 }

@@ -128,7 +128,7 @@ func allOf(group, subscriber string) storage.Query {
 
 func byID(recs ...*storage.Record) storage.Query { return storage.Query{IDs: idsOf(recs)} }
 
-func (e *env) look(m storage.Member, q storage.Query) ([]*storage.Record, time.Duration) {
+func (e *env) poll(m storage.Member, q storage.Query) ([]*storage.Record, time.Duration) {
 	e.Helper()
 	recs, next, err := m.Due(e.op(), q)
 	e.must(err, "due")
@@ -137,7 +137,7 @@ func (e *env) look(m storage.Member, q storage.Query) ([]*storage.Record, time.D
 
 func (e *env) due(m storage.Member, q storage.Query) []*storage.Record {
 	e.Helper()
-	recs, _ := e.look(m, q)
+	recs, _ := e.poll(m, q)
 	return recs
 }
 
@@ -182,7 +182,7 @@ func (e *env) inherit(m storage.Member, recs ...*storage.Record) []*storage.Reco
 	out := make([]*storage.Record, len(recs))
 	for i, rec := range recs {
 		if out[i] = got[rec.ID]; out[i] == nil {
-			e.Fatalf("taken over were rows that nobody asked for")
+			e.Fatalf("rows that were not requested were taken over")
 		}
 	}
 	return out

@@ -40,7 +40,7 @@ func faultCallback(e *env) {
 	r := e.mustRow(m, rec)
 	e.checkContent(r, rec)
 	if r.Status != storage.Failed || !r.Final || r.LastError != storage.CleanError(rec.Fault) || r.Owner != m.Number() || r.Retries != 0 {
-		e.Errorf("a faulty row whose callback is owed: %+v", *r)
+		e.Errorf("a faulty row with a pending callback: %+v", *r)
 	}
 	e.wantSet("due", e.due(m, allOf("g", "s")), plain, rec)
 	e.mustSettle(m, storage.Outcome{ID: rec.ID, Kind: storage.CallbackDone})
@@ -56,29 +56,29 @@ func (e *env) staysFinalBeside(m storage.Member, rec, neighbour *storage.Record)
 
 func faultUnmatched(e *env) {
 	m := e.join(storage.Inbox)
-	silent, owed := e.faulty("", "no name", false), e.faulty("", "no name", true)
-	e.accept(m, silent, owed)
+	silent, pending := e.faulty("", "no name", false), e.faulty("", "no name", true)
+	e.accept(m, silent, pending)
 	waiting, err := m.Unmatched(e.op(), []string{"g"}, 0, 10)
 	e.must(err, "unmatched")
 	e.wantRows("waiting for a subscription", waiting)
-	for _, rec := range []*storage.Record{silent, owed} {
+	for _, rec := range []*storage.Record{silent, pending} {
 		got, err := m.Split(e.op(), rec, e.delivery("g", "s"))
 		e.must(err, "split")
 		e.wantRows("split of a final row", got)
 	}
-	if r := e.mustRow(m, owed); !r.Final || r.Owner != m.Number() {
-		e.Errorf("a faulty unmatched row whose callback is owed: %+v", *r)
+	if r := e.mustRow(m, pending); !r.Final || r.Owner != m.Number() {
+		e.Errorf("a faulty unmatched row with a pending callback: %+v", *r)
 	}
-	e.wantRows("due in the lane without a subscriber", e.due(m, allOf("g", "")), owed)
-	e.mustSettle(m, storage.Outcome{ID: owed.ID, Kind: storage.CallbackDone})
-	e.wantRows("after the callback", e.due(m, byID(owed, silent)))
+	e.wantRows("due in the queue without a subscriber", e.due(m, allOf("g", "")), pending)
+	e.mustSettle(m, storage.Outcome{ID: pending.ID, Kind: storage.CallbackDone})
+	e.wantRows("after the callback", e.due(m, byID(pending, silent)))
 }
 
 func faultExpires(e *env) {
 	m := e.join(storage.Inbox)
-	soon, owed, later := e.faulty("s", "x", false), e.faulty("s", "x", true), e.faulty("s", "x", false)
-	soon.FaultExpires, owed.FaultExpires = time.Millisecond, time.Millisecond
-	e.accept(m, soon, owed, later)
+	soon, pending, later := e.faulty("s", "x", false), e.faulty("s", "x", true), e.faulty("s", "x", false)
+	soon.FaultExpires, pending.FaultExpires = time.Millisecond, time.Millisecond
+	e.accept(m, soon, pending, later)
 	deleted := 0
 	e.eventually("the expired row is purged", func() bool {
 		deleted += e.purge(storage.Inbox, 10)
@@ -86,11 +86,11 @@ func faultExpires(e *env) {
 	})
 	deleted += e.purge(storage.Inbox, 10)
 	if deleted != 1 {
-		e.Errorf("%d rows were purged, want the expired one whose callback is not owed", deleted)
+		e.Errorf("%d rows were purged, want the expired one without a pending callback", deleted)
 	}
-	e.mustRow(m, owed)
+	e.mustRow(m, pending)
 	next := again(soon)
-	fresh := e.accept(m, next, again(owed), again(later))
+	fresh := e.accept(m, next, again(pending), again(later))
 	if !slices.Equal(idsOf(fresh), []storage.ID{next.ID}) {
 		e.Errorf("after the purge %d records are new, want the purged one", len(fresh))
 	}

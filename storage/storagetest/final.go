@@ -11,7 +11,7 @@ func finalCases() []testCase {
 	return []testCase{
 		{"final/succeeded", why, finalSucceeded},
 		{"final/failed", why, finalFailed},
-		{"final/callback-owed", "Every change is conditional on the row not being terminal.", finalCallbackOwed},
+		{"final/callback-pending", "Every change is conditional on the row not being terminal.", finalCallbackPending},
 		{"final/not-yet", "CallbackDone: the callback of a permanently failed row was made.", finalNotYet},
 	}
 }
@@ -52,7 +52,7 @@ func finalFailed(e *env) {
 	e.staysFinal(m, rec)
 }
 
-func finalCallbackOwed(e *env) {
+func finalCallbackPending(e *env) {
 	m := e.join(storage.Inbox)
 	rec := e.accepted(m)
 	e.mustSettle(m, storage.Outcome{ID: rec.ID, Kind: storage.Fail, After: time.Hour, Callback: true, Error: "first"})

@@ -9,18 +9,18 @@ import (
 
 // What else is done with rows that have a key.
 
-func headsNotByLane(e *env) {
+func headsNotByQueue(e *env) {
 	m, heir := e.join(storage.Outbox), e.join(storage.Outbox)
 	recs := e.keyed(2, m, "a")
 	plain := e.published(m)
-	got, next := e.look(m, allOf("", ""))
-	e.wantRows("due by lane", got, plain)
+	got, next := e.poll(m, allOf("", ""))
+	e.wantRows("due by queue", got, plain)
 	e.wantNext("of rows without a key", next, -1)
 	e.mustSettle(m, storage.Outcome{ID: recs[0].ID, Kind: storage.Postpone, After: time.Hour})
-	_, next = e.look(m, allOf("", ""))
+	_, next = e.poll(m, allOf("", ""))
 	e.wantNext("of rows without a key", next, -1)
 	e.leave(m)
-	e.wantRows("taken over by lane", e.takeOver(heir, allOf("", "")), plain)
+	e.wantRows("taken over by queue", e.takeOver(heir, allOf("", "")), plain)
 }
 
 func headsByID(e *env) {
@@ -38,14 +38,14 @@ func headsByID(e *env) {
 	}
 }
 
-func headsOwed(e *env) {
+func headsPendingCallback(e *env) {
 	m, heir := e.join(storage.Outbox), e.join(storage.Outbox)
 	recs := e.keyed(2, m, "a")
 	e.mustSettle(m, storage.Outcome{ID: recs[0].ID, Kind: storage.Fail, After: time.Hour, Callback: true})
 	e.wantHeads("behind the failed one", e.allHeads(m, "", ""), recs[1])
-	e.wantRows("whose callback is owed", e.due(m, allOf("", "")), recs[0])
+	e.wantRows("with a pending callback", e.due(m, allOf("", "")), recs[0])
 	e.leave(m)
-	e.wantRows("whose callback is owed by nobody", e.takeOver(heir, allOf("", "")), recs[0])
+	e.wantRows("unowned, with a pending callback", e.takeOver(heir, allOf("", "")), recs[0])
 	e.mustSettle(heir, storage.Outcome{ID: recs[0].ID, Kind: storage.CallbackDone})
 	e.wantRows("when it was made", e.due(heir, allOf("", "")))
 }
@@ -88,7 +88,7 @@ func headsStale(e *env) {
 	e.wantRows("due for an hour", e.takeOver(heir, q))
 	q.Stale = time.Millisecond
 	var got []*storage.Record
-	e.eventually("rows of the subscription that nobody serves are due for a millisecond", func() bool {
+	e.eventually("rows of the unserved subscription are due for a millisecond", func() bool {
 		got = append(got, e.takeOver(heir, q)...)
 		return len(got) >= 3
 	})
@@ -102,5 +102,5 @@ func headsStale(e *env) {
 		got = append(got, e.takeOver(heir, q)...)
 		return len(got) >= 2
 	})
-	e.wantSet("of the one that nobody serves any more", got, served, theirs)
+	e.wantSet("of the one that is no longer served", got, served, theirs)
 }

@@ -11,7 +11,7 @@ import (
 
 func headCases() []testCase {
 	const first = "Heads returns, for each ordering key in a queue, the unfinished row with the smallest seq, regardless of its owner."
-	const lanes = "A query by Lanes omits unfinished rows with an ordering key."
+	const queues = "A query by Lanes omits unfinished rows with an ordering key."
 	return []testCase{
 		{"heads/depth", "With Depth, the rows of a key are its first unfinished ones, adjacent and in seq order.", headsDepth},
 		{"heads/first", first, headsFirst},
@@ -19,13 +19,13 @@ func headCases() []testCase {
 		{"heads/unfinished", "Heads omits keys without unfinished rows.", headsUnfinished},
 		{"heads/failed-again", first, headsRetried},
 		{"heads/fields", "Head: Owner, Living: the owner has a heartbeat that has not ended; DueIn; Bytes.", headsFields},
-		{"heads/lanes", "Group and Subscriber are the queue; version isolates services that share tables.", headsLanes},
+		{"heads/queues", "Group and Subscriber are the queue; version isolates services that share tables.", headsQueues},
 		{"heads/pages", "A page has the keys after After in the order of their bytes, at most Limit. Fewer than Limit heads: it was the last.", headsPages},
 		{"heads/keys", "Keys asks for just these.", headsKeys},
 		{"heads/bytes-of-keys", "Keys are compared as bytes; at most 255 of them.", headsBytes},
-		{"heads/not-by-lane", lanes, headsNotByLane},
+		{"heads/not-by-queue", queues, headsNotByQueue},
 		{"heads/by-id", "A head is loaded by id: with Due if the member owns it, or with TakeOver if it has no live owner.", headsByID},
-		{"heads/owed-callback", "unfinished rows with a key are left out: one that is terminal and has a pending callback is found by its queue.", headsOwed},
+		{"heads/pending-callback", "unfinished rows with a key are left out: one that is terminal and has a pending callback is found by its queue.", headsPendingCallback},
 		{"heads/order-of-accept", "Records of one queue with a key get their seq in the order given.", headsAccepted},
 		{"heads/stale", "Stale: of the rows with a key, the first unfinished one of each key is taken.", headsStale},
 	}
@@ -98,7 +98,7 @@ func headsOfOthers(e *env) {
 	mine := e.keyed(1, m, "a")[0]
 	free := e.keyed(1, nil, "b")[0]
 	e.keyed(1, m, "b")
-	e.wantHeads("first the other's, and nobody's", e.allHeads(m, "", ""), theirs, free)
+	e.wantHeads("first the other's, and the unowned one", e.allHeads(m, "", ""), theirs, free)
 	e.mustSettle(other, succeed(theirs))
 	e.wantHeads("then its own", e.allHeads(m, "", ""), mine, free)
 }
@@ -145,7 +145,7 @@ func headsFields(e *env) {
 	}
 }
 
-func headsLanes(e *env) {
+func headsQueues(e *env) {
 	foreign := e.other()
 	m, fm := e.join(storage.Inbox), foreign.join(storage.Inbox)
 	a, b, c := e.keyedDelivery("g", "s", "k"), e.keyedDelivery("g", "t", "k"), e.keyedDelivery("h", "s", "k")

@@ -70,12 +70,12 @@ func inboxTxLost(e *env) {
 
 func inboxTxFinal(e *env) {
 	in, out := e.join(storage.Inbox), e.join(storage.Outbox)
-	done, owed := e.accepted(in), e.accepted(in)
-	e.mustSettle(in, succeed(done), storage.Outcome{ID: owed.ID, Kind: storage.Fail, After: time.Hour, Callback: true})
-	for _, rec := range []*storage.Record{done, owed} {
+	done, pending := e.accepted(in), e.accepted(in)
+	e.mustSettle(in, succeed(done), storage.Outcome{ID: pending.ID, Kind: storage.Fail, After: time.Hour, Callback: true})
+	for _, rec := range []*storage.Record{done, pending} {
 		e.lostTx(in, out, rec)
 	}
-	if r := e.mustRow(in, owed); !r.Final || r.Status != storage.Failed {
+	if r := e.mustRow(in, pending); !r.Final || r.Status != storage.Failed {
 		e.Errorf("a failed row is now %v, final %t", r.Status, r.Final)
 	}
 }

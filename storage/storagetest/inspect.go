@@ -21,7 +21,7 @@ func inspectCases() []testCase {
 		{"inspect/keys-versions", versions + "Rows with an ordering key are counted, too.", inspectKeysVersions},
 		{"inspect/finished", why + "Finished rows are not counted.", inspectFinished},
 		{"inspect/versions", versions, inspectVersions},
-		{"inspect/versions-living", versions + "Living reports a live instance of this table and version.", inspectLiving},
+		{"inspect/versions-live", versions + "Living reports a live instance of this table and version.", inspectLive},
 	}
 }
 
@@ -31,17 +31,17 @@ func (e *env) inspector() storage.Inspector {
 	return i
 }
 
-func (e *env) inspected(b storage.Box, most int) []storage.Waiting {
+func (e *env) inspected(b storage.Box, limit int) []storage.Waiting {
 	e.Helper()
-	list, err := e.inspector().Waiting(e.op(), b, e.version, most)
+	list, err := e.inspector().Waiting(e.op(), b, e.version, limit)
 	e.must(err, "waiting")
 	return list
 }
 
 // group returns what waits in a group.
-func (e *env) group(name string, most int) storage.Waiting {
+func (e *env) group(name string, limit int) storage.Waiting {
 	e.Helper()
-	for _, w := range e.inspected(storage.Inbox, most) {
+	for _, w := range e.inspected(storage.Inbox, limit) {
 		if w.Group == name {
 			return w
 		}
@@ -73,12 +73,12 @@ func inspectOutbox(e *env) {
 	e.published(nil)
 	e.published(m)
 	list := e.inspected(storage.Outbox, 10)
-	most := time.Since(begun) + coarse
+	limit := time.Since(begun) + coarse
 	if len(list) != 1 || list[0].Group != "" || list[0].Unmatched != 0 {
-		e.Fatalf("three rows are told as %+v", list)
+		e.Fatalf("three rows are reported as %+v", list)
 	}
-	if w := list[0]; w.Overdue < least || w.Overdue > most || w.Age < least || w.Age > most {
-		e.Errorf("the first was published %v to %v ago; told is %+v", least, most, w)
+	if w := list[0]; w.Overdue < least || w.Overdue > limit || w.Age < least || w.Age > limit {
+		e.Errorf("the first was published %v to %v ago; got %+v", least, limit, w)
 	}
 }
 
@@ -116,7 +116,7 @@ func inspectOwners(e *env) {
 				e.accept(m, e.delivery(group, "s"), e.delivery(group, "t"), e.delivery(group, "u"), e.delivery(group, ""))
 			}
 			if w := e.group(group, 10); w.Overdue < least || w.Age < least || w.Unmatched != 3 {
-				e.Errorf("the oldest, of %s, is over %v old, and 3 are unmatched; told is %+v", oldest, least, w)
+				e.Errorf("the oldest, of %s, is over %v old, and 3 are unmatched; got %+v", oldest, least, w)
 			}
 		}
 	}
@@ -150,7 +150,7 @@ func inspectUnmatched(e *env) {
 	e.accept(m, e.deliveries(2, "c", "")...)
 	for group, want := range map[string]int{"a": 5, "b": 0, "c": 2} {
 		if w := e.group(group, 10); w.Group != group || w.Unmatched != want {
-			e.Errorf("group %s has %d unmatched rows; told is %+v", group, want, w)
+			e.Errorf("group %s has %d unmatched rows; got %+v", group, want, w)
 		}
 	}
 	if w := e.group("a", 3); w.Unmatched != 3 {
@@ -167,18 +167,18 @@ func inspectFinished(e *env) {
 	e.accept(m, done, failed)
 	e.mustSettle(m, succeed(done), storage.Outcome{ID: failed.ID, Kind: storage.Fail, After: time.Hour})
 	if list := e.inspected(storage.Inbox, 10); len(list) != 0 {
-		e.Errorf("finished rows are told as %+v", list)
+		e.Errorf("finished rows are reported as %+v", list)
 	}
 	if v := e.versionRows(storage.Inbox, 10); v.Version != "" {
-		e.Errorf("finished rows are told as %+v", v)
+		e.Errorf("finished rows are reported as %+v", v)
 	}
 }
 
 // versionRows returns what is notified of the case's version; the zero value if it
 // is not among them.
-func (e *env) versionRows(b storage.Box, most int) storage.VersionRows {
+func (e *env) versionRows(b storage.Box, limit int) storage.VersionRows {
 	e.Helper()
-	list, err := e.inspector().Versions(e.op(), b, most)
+	list, err := e.inspector().Versions(e.op(), b, limit)
 	e.must(err, "versions")
 	if !slices.IsSortedFunc(list, func(a, b storage.VersionRows) int {
 		if a.Version < b.Version {
@@ -205,10 +205,10 @@ func inspectVersions(e *env) {
 	b.publish(b.messages(2, b.join(storage.Outbox))...)
 	for env, want := range map[*env]int{a: 4, b: 2, e: 0} {
 		if v := env.versionRows(storage.Outbox, 10); v.Rows != want {
-			e.Errorf("%d rows of a version are told as %+v", want, v)
+			e.Errorf("%d rows of a version are reported as %+v", want, v)
 		}
 		if v := env.versionRows(storage.Inbox, 10); v.Rows != 0 {
-			e.Errorf("no rows in the inbox are told as %+v", v)
+			e.Errorf("no rows in the inbox are reported as %+v", v)
 		}
 	}
 	if v := a.versionRows(storage.Outbox, 3); v.Rows != 3 {
@@ -216,24 +216,24 @@ func inspectVersions(e *env) {
 	}
 }
 
-func inspectLiving(e *env) {
+func inspectLive(e *env) {
 	if e.inspector() == nil {
 		return
 	}
 	wrong := e.join(storage.Inbox)
 	e.published(nil)
-	living := func(want bool, when string) {
+	checkLive := func(want bool, when string) {
 		e.Helper()
 		if v := e.versionRows(storage.Outbox, 10); v.Living != want || v.Rows != 1 {
 			e.Errorf("%s: %+v", when, v)
 		}
 	}
-	living(false, "an instance of the other box lives")
+	checkLive(false, "an instance of the other box lives")
 	e.leave(wrong)
 	m := e.join(storage.Outbox)
-	living(true, "an instance lives")
+	checkLive(true, "an instance lives")
 	e.leave(m)
-	living(false, "it has left")
+	checkLive(false, "it has left")
 	e.mortal(storage.Outbox)
 	e.eventually("an instance whose lease has run out is not live", func() bool {
 		return !e.versionRows(storage.Outbox, 10).Living

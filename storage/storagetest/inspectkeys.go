@@ -6,7 +6,7 @@ import (
 	"github.com/capbus/gocap/storage"
 )
 
-// What an operator and a health check are told of rows with an ordering key.
+// What is reported to an operator and a health check about rows with an ordering key.
 
 const keyedTopic = "keyed"
 
@@ -31,14 +31,14 @@ func inspectKeys(e *env) {
 	e.published(out)
 	for _, group := range []string{"keyed", "mixed"} {
 		if w := e.group(group, 10); w.Overdue < least || w.Age < least || w.Unmatched != 0 {
-			e.Errorf("the oldest, with a key, is over %v old; told of group %s is %+v", least, group, w)
+			e.Errorf("the oldest, with a key, is over %v old; reported for group %s: %+v", least, group, w)
 		}
 	}
 	if list := e.inspected(storage.Inbox, 10); len(list) != 2 {
-		e.Errorf("two groups are told as %+v", list)
+		e.Errorf("two groups are reported as %+v", list)
 	}
 	if list := e.inspected(storage.Outbox, 10); len(list) != 1 || list[0].Overdue < least || list[0].Age < least {
-		e.Errorf("the oldest, with a key, is over %v old; told of the outbox is %+v", least, list)
+		e.Errorf("the oldest, with a key, is over %v old; reported for the outbox: %+v", least, list)
 	}
 }
 
@@ -51,11 +51,11 @@ func inspectKeysUnmatched(e *env) {
 	e.accept(m, e.keyedDelivery("mixed", "", "a"), e.keyedDelivery("mixed", "", "b"), e.delivery("mixed", ""))
 	for _, group := range []string{"keyed", "mixed"} {
 		if w := e.group(group, 10); w.Group != group || w.Unmatched != 3 {
-			e.Errorf("group %s has 3 unmatched rows; told is %+v", group, w)
+			e.Errorf("group %s has 3 unmatched rows; got %+v", group, w)
 		}
 	}
 	if v := e.versionRows(storage.Inbox, 10); v.Rows != 6 {
-		e.Errorf("6 unmatched rows are told as %+v", v)
+		e.Errorf("6 unmatched rows are reported as %+v", v)
 	}
 }
 
@@ -69,7 +69,7 @@ func inspectKeysVersions(e *env) {
 	b.published(nil)
 	for _, env := range []*env{a, b} {
 		if v := env.versionRows(storage.Outbox, 10); v.Rows != 3 || v.Living != (env == a) {
-			e.Errorf("3 rows of a version, of which instances live %t, are told as %+v", env == a, v)
+			e.Errorf("3 rows of a version, of which instances live %t, are reported as %+v", env == a, v)
 		}
 	}
 	if v := b.versionRows(storage.Outbox, 2); v.Rows != 2 {

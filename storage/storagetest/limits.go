@@ -11,19 +11,19 @@ import (
 func limitCases() []testCase {
 	const bytesWhy = "MaxBytes limits the total size of headers and bodies. The row that exceeds it is the last one returned."
 	return []testCase{
-		{"limits/lane", "Limit: at most this many rows. Lanes are read independently, each by its own limit.", limitLane},
+		{"limits/queue", "Limit: at most this many rows. Lanes are read independently, each by its own limit.", limitQueue},
 		{"limits/after", "After: start after this one; zero: from the start.", limitAfter},
 		{"limits/after-moves-on", "A scan goes on after (due_at, seq) of its last row.", limitAfterMovesOn},
-		{"limits/takeover-lane", "Lanes are read independently, each by its own limit.", limitTakeOverLane},
+		{"limits/takeover-queue", "Lanes are read independently, each by its own limit.", limitTakeOverQueue},
 		{"limits/takeover-after", "After: start after this one; zero: from the start.", limitTakeOverAfter},
 		{"limits/bytes", bytesWhy, limitBytes},
 		{"limits/takeover-bytes", bytesWhy, limitTakeOverBytes},
 	}
 }
 
-// threeLanes accepts rows in queues of 5, 3 and 1 rows, and returns a query with
+// threeQueues accepts rows in queues of 5, 3 and 1 rows, and returns a query with
 // limits of 2, 10 and 1.
-func (e *env) threeLanes(m storage.Member) (lanes [][]*storage.Record, q storage.Query) {
+func (e *env) threeQueues(m storage.Member) (queues [][]*storage.Record, q storage.Query) {
 	e.Helper()
 	for i, n := range []int{5, 3, 1} {
 		sub := string(rune('a' + i))
@@ -31,34 +31,34 @@ func (e *env) threeLanes(m storage.Member) (lanes [][]*storage.Record, q storage
 		for _, rec := range recs {
 			e.accept(m, rec)
 		}
-		lanes = append(lanes, recs)
+		queues = append(queues, recs)
 		q.Lanes = append(q.Lanes, storage.Lane{Group: "g", Subscriber: sub, Limit: []int{2, 10, 1}[i]})
 	}
-	return lanes, q
+	return queues, q
 }
 
-// ofLane returns the rows of a subscriber, in their order.
-func ofLane(recs []*storage.Record, subscriber string) []*storage.Record {
+// ofQueue returns the rows of a subscriber, in their order.
+func ofQueue(recs []*storage.Record, subscriber string) []*storage.Record {
 	return slices.DeleteFunc(slices.Clone(recs), func(r *storage.Record) bool { return r.Subscriber != subscriber })
 }
 
-func limitLane(e *env) {
+func limitQueue(e *env) {
 	m := e.join(storage.Inbox)
-	lanes, q := e.threeLanes(m)
+	queues, q := e.threeQueues(m)
 	got := e.due(m, q)
-	e.wantRows("lane of 5, limit 2", ofLane(got, "a"), lanes[0][:2]...)
-	e.wantRows("lane of 3, limit 10", ofLane(got, "b"), lanes[1]...)
-	e.wantRows("lane of 1, limit 1", ofLane(got, "c"), lanes[2]...)
+	e.wantRows("queue of 5, limit 2", ofQueue(got, "a"), queues[0][:2]...)
+	e.wantRows("queue of 3, limit 10", ofQueue(got, "b"), queues[1]...)
+	e.wantRows("queue of 1, limit 1", ofQueue(got, "c"), queues[2]...)
 }
 
 func limitAfter(e *env) {
 	m := e.join(storage.Outbox)
 	want := e.spread(m)
 	for limit := 1; limit <= len(want); limit++ {
-		lane := storage.Lane{Limit: limit}
+		queue := storage.Lane{Limit: limit}
 		var read []*storage.Record
 		for range len(want) + 1 {
-			got := e.due(m, storage.Query{Lanes: []storage.Lane{lane}})
+			got := e.due(m, storage.Query{Lanes: []storage.Lane{queue}})
 			if len(got) > limit {
 				e.Fatalf("%d rows, the limit is %d", len(got), limit)
 			}
@@ -66,7 +66,7 @@ func limitAfter(e *env) {
 			if len(got) < limit {
 				break
 			}
-			lane.After = got[len(got)-1].Position
+			queue.After = got[len(got)-1].Position
 		}
 		e.wantRows("read page by page", read, want...)
 	}
@@ -85,16 +85,16 @@ func limitAfterMovesOn(e *env) {
 	e.wantRows("behind the third", rest, want[3:]...)
 }
 
-func limitTakeOverLane(e *env) {
+func limitTakeOverQueue(e *env) {
 	m, heir := e.join(storage.Inbox), e.join(storage.Inbox)
-	lanes, q := e.threeLanes(m)
+	queues, q := e.threeQueues(m)
 	e.leave(m)
 	got := e.takeOver(heir, q)
-	e.wantSet("lane of 5, limit 2", ofLane(got, "a"), lanes[0][:2]...)
-	e.wantSet("lane of 3, limit 10", ofLane(got, "b"), lanes[1]...)
-	e.wantSet("lane of 1, limit 1", ofLane(got, "c"), lanes[2]...)
-	e.wantSet("the next poll", e.takeOver(heir, q), lanes[0][2:4]...)
-	e.wantSet("the last poll", e.takeOver(heir, q), lanes[0][4])
+	e.wantSet("queue of 5, limit 2", ofQueue(got, "a"), queues[0][:2]...)
+	e.wantSet("queue of 3, limit 10", ofQueue(got, "b"), queues[1]...)
+	e.wantSet("queue of 1, limit 1", ofQueue(got, "c"), queues[2]...)
+	e.wantSet("the next poll", e.takeOver(heir, q), queues[0][2:4]...)
+	e.wantSet("the last poll", e.takeOver(heir, q), queues[0][4])
 	e.wantSet("nothing is left", e.takeOver(heir, q))
 }
 
@@ -134,15 +134,15 @@ func (e *env) heavyRecords(m storage.Member) []*storage.Record {
 }
 
 // checkCut says whether the reading ended with the row that it should end with.
-func (e *env) checkCut(got []*storage.Record, left, most int) {
+func (e *env) checkCut(got []*storage.Record, left, limit int) {
 	e.Helper()
 	switch {
 	case len(got) == 0 && left > 0:
 		e.Fatalf("no row was read of %d", left)
-	case len(got) > 0 && size(got[:len(got)-1]) > most:
-		e.Fatalf("%d bytes were read without the last row, MaxBytes is %d", size(got[:len(got)-1]), most)
-	case len(got) < left && size(got) <= most:
-		e.Fatalf("reading ended after %d bytes in %d rows, MaxBytes is %d, %d rows were left", size(got), len(got), most, left)
+	case len(got) > 0 && size(got[:len(got)-1]) > limit:
+		e.Fatalf("%d bytes were read without the last row, MaxBytes is %d", size(got[:len(got)-1]), limit)
+	case len(got) < left && size(got) <= limit:
+		e.Fatalf("reading ended after %d bytes in %d rows, MaxBytes is %d, %d rows were left", size(got), len(got), limit, left)
 	}
 }
 
@@ -150,14 +150,14 @@ func limitBytes(e *env) {
 	m := e.join(storage.Outbox)
 	want := e.heavyRecords(m)
 	e.wantRows("without a limit", e.due(m, allOf("", "")), want...)
-	for _, most := range []int{maxBytes, 1, 100 * heavy} {
-		lane := storage.Lane{Limit: 100}
+	for _, limit := range []int{maxBytes, 1, 100 * heavy} {
+		queue := storage.Lane{Limit: 100}
 		var read []*storage.Record
 		for len(read) < len(want) {
-			got := e.due(m, storage.Query{Lanes: []storage.Lane{lane}, MaxBytes: most})
-			e.checkCut(got, len(want)-len(read), most)
+			got := e.due(m, storage.Query{Lanes: []storage.Lane{queue}, MaxBytes: limit})
+			e.checkCut(got, len(want)-len(read), limit)
 			read = append(read, got...)
-			lane.After = got[len(got)-1].Position
+			queue.After = got[len(got)-1].Position
 		}
 		e.wantRows("read piece by piece", read, want...)
 	}

@@ -12,7 +12,7 @@ func lockCases() []testCase {
 	const until = "A lock is held for a lease from the database's current time, and ends when the member leaves."
 	return []testCase{
 		{"lock/one", why, lockOne},
-		{"lock/lanes", why, lockLanes},
+		{"lock/queues", why, lockQueues},
 		{"lock/others", why, lockOthers},
 		{"lock/without", "A query without Locked, or by IDs, ignores locks.", lockWithout},
 		{"lock/left", until, lockLeft},
@@ -48,13 +48,13 @@ func lockOne(e *env) {
 		return
 	}
 	a, b := e.join(storage.Inbox), e.join(storage.Inbox)
-	e.wantRows("of an empty lane", e.takeOver(a, locked("g", "s")))
+	e.wantRows("of an empty queue", e.takeOver(a, locked("g", "s")))
 	recs := e.left(3, "g", "s")
 	e.wantRows("to who has no lock", e.takeOver(b, locked("g", "s")))
 	e.wantSet("to who has it", e.takeOver(a, locked("g", "s")), recs...)
 }
 
-func lockLanes(e *env) {
+func lockQueues(e *env) {
 	if !e.locks() {
 		return
 	}
@@ -64,8 +64,8 @@ func lockLanes(e *env) {
 	s, t := e.left(2, "g", "s"), e.left(2, "g", "t")
 	both := locked("g", "s")
 	both.Lanes = append(both.Lanes, locked("g", "t").Lanes...)
-	e.wantSet("of the lanes whose lock it has", e.takeOver(b, both), t...)
-	e.wantSet("of the lanes whose lock it has", e.takeOver(a, both), s...)
+	e.wantSet("of the queues whose lock it has", e.takeOver(b, both), t...)
+	e.wantSet("of the queues whose lock it has", e.takeOver(a, both), s...)
 }
 
 func lockOthers(e *env) {

@@ -90,7 +90,7 @@ func memberSettleLeft(e *env) {
 	m, heir := e.join(storage.Inbox), e.join(storage.Inbox)
 	rec := e.accepted(m)
 	e.leave(m)
-	e.mustSettle(m, succeed(rec)) // a last settle of rows that nobody has taken
+	e.mustSettle(m, succeed(rec)) // a last settle of rows that have not been taken over
 	e.wantRows("taken over", e.takeOver(heir, byID(rec)))
 }
 

@@ -68,8 +68,8 @@ func headMutants() []mutant {
 		{"no owner is live", "heads/fields", eachHead(func(h *storage.Head) { h.Living = false })},
 		{"no size", "heads/fields", eachHead(func(h *storage.Head) { h.Bytes = 0 })},
 		{"all are due", "heads/failed-again", eachHead(func(h *storage.Head) { h.DueIn = 0 })},
-		{"group ignored", "heads/lanes", asking(func(q *storage.HeadQuery) { q.Group = "g" })},
-		{"subscriber ignored", "heads/lanes", asking(func(q *storage.HeadQuery) { q.Subscriber = "s" })},
+		{"group ignored", "heads/queues", asking(func(q *storage.HeadQuery) { q.Group = "g" })},
+		{"subscriber ignored", "heads/queues", asking(func(q *storage.HeadQuery) { q.Subscriber = "s" })},
 		{"page without limit", "heads/pages", asking(func(q *storage.HeadQuery) { q.Limit = 1000 })},
 		{"page includes its start", "heads/pages", asking(func(q *storage.HeadQuery) {
 			if n := len(q.After); n > 0 {
@@ -101,13 +101,13 @@ func keyLaneMutants() []mutant {
 		return recs
 	}
 	return []mutant{
-		{"due by queue with keys", "heads/not-by-lane", func(b *broken) {
+		{"due by queue with keys", "heads/not-by-queue", func(b *broken) {
 			b.Due = func(ctx context.Context, m member, q query) (records, time.Duration, error) {
 				recs, next, err := m.Due(ctx, q)
 				return append(recs, keyed(ctx, m, q)...), next, err
 			}
 		}},
-		{"pending callbacks with a key are left out", "heads/owed-callback", answered(func(r records, next time.Duration) (records, time.Duration) {
+		{"pending callbacks with a key are left out", "heads/pending-callback", answered(func(r records, next time.Duration) (records, time.Duration) {
 			return slices.DeleteFunc(r, func(rec *record) bool { return rec.Key != "" }), next
 		})},
 		{"accepted in the order of ids", "heads/order-of-accept", func(b *broken) {

@@ -116,7 +116,7 @@ func inspectMutants() []mutant {
 		}},
 		{"rows of a version counted without a bound", "inspect/versions", versionsAs(func(*storage.VersionRows, int) {})},
 		{"rows not counted", "inspect/versions", versionsAs(func(v *storage.VersionRows, limit int) { v.Rows = min(1, limit) })},
-		{"always live", "inspect/versions-living", versionsAs(func(v *storage.VersionRows, _ int) { v.Living = true })},
-		{"never live", "inspect/versions-living", versionsAs(func(v *storage.VersionRows, _ int) { v.Living = false })},
+		{"always live", "inspect/versions-live", versionsAs(func(v *storage.VersionRows, _ int) { v.Living = true })},
+		{"never live", "inspect/versions-live", versionsAs(func(v *storage.VersionRows, _ int) { v.Living = false })},
 	}
 }

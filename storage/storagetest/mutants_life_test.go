@@ -127,7 +127,7 @@ func purgeMutants() []mutant {
 				return b.mem.Purge(ctx, p)
 			}
 		}},
-		{"purge before the callback", "purge/callback-owed", func(b *broken) {
+		{"purge before the callback", "purge/callback-pending", func(b *broken) {
 			b.Purge = func(ctx context.Context, p storage.Purge) (int, error) {
 				b.endAll(ctx, storage.Outcome{Kind: storage.CallbackDone})
 				return b.mem.Purge(ctx, p)

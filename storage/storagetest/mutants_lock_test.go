@@ -33,7 +33,7 @@ func (b *broken) first(m member, name string) bool {
 func lockMutants() []mutant {
 	return []mutant{
 		{"locks ignored", "lock/one", lockingBy(func(_ *broken, _ member, q *query) bool { q.Locked = false; return true })},
-		{"one lock for all", "lock/lanes", lockingBy(func(b *broken, m member, q *query) bool {
+		{"one lock for all", "lock/queues", lockingBy(func(b *broken, m member, q *query) bool {
 			return !q.Locked || b.first(m, "all")
 		})},
 		{"a lock of all versions", "lock/others", lockingBy(func(b *broken, m member, q *query) bool {

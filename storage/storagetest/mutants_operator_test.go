@@ -150,8 +150,8 @@ func operateMutants() []mutant {
 			return nil, false
 		})},
 		{"a requeued row has its owner still", "operate/requeued-settle", lying(is(storage.Requeue))},
-		{"a row in flight is requeued", "operate/in-work", lying(is(storage.Requeue))},
-		{"a row in flight is deleted", "operate/in-work", lying(is(storage.Delete))},
+		{"a row in flight is requeued", "operate/in-flight", lying(is(storage.Requeue))},
+		{"a row in flight is deleted", "operate/in-flight", lying(is(storage.Delete))},
 		{"cancel requeues", "operate/cancel", func(b *broken) {
 			b.Change = func(ctx context.Context, a storage.Action, f storage.Filter) ([]storage.ID, error) {
 				if a == storage.Cancel {

@@ -61,8 +61,8 @@ func pollMutants() []mutant {
 			slices.Reverse(r)
 			return r, next
 		})},
-		{"due without limit", "limits/lane", asked(eachLane(noLimit))},
-		{"limit of the first queue for all", "limits/lane", asked(func(q *query) {
+		{"due without limit", "limits/queue", asked(eachLane(noLimit))},
+		{"limit of the first queue for all", "limits/queue", asked(func(q *query) {
 			for i := range q.Lanes {
 				q.Lanes[i].Limit = q.Lanes[0].Limit
 			}
@@ -87,7 +87,7 @@ func nextMutants() []mutant {
 	return []mutant{
 		{"next always negative", "due/next", answered(func(r records, _ time.Duration) (records, time.Duration) { return r, -1 })},
 		{"next zero for none", "due/next-none", answered(func(r records, next time.Duration) (records, time.Duration) { return r, max(next, 0) })},
-		{"next of the last queue", "due/next-of-lanes", func(b *broken) {
+		{"next of the last queue", "due/next-of-queues", func(b *broken) {
 			b.Due = func(ctx context.Context, m member, q query) (records, time.Duration, error) {
 				recs, next, err := m.Due(ctx, q)
 				if len(q.Lanes) > 0 {
@@ -118,7 +118,7 @@ func idMutants() []mutant {
 				return all, next, err
 			}
 		}},
-		{"queue in lower case", "due/lanes", asked(eachLane(func(l *storage.Lane) {
+		{"queue in lower case", "due/queues", asked(eachLane(func(l *storage.Lane) {
 			if l.Group == "G1" {
 				l.Group = "g1"
 			}
@@ -137,7 +137,7 @@ func idMutants() []mutant {
 
 func takeOverMutants() []mutant {
 	return append(countMutants(), []mutant{
-		{"taken from live owners", "takeover/living", func(b *broken) {
+		{"taken from live owners", "takeover/live", func(b *broken) {
 			b.TakeOver = func(ctx context.Context, m member, q query) (records, error) {
 				for _, other := range b.joined(m) {
 					if other != m {
@@ -167,7 +167,7 @@ func takeOverMutants() []mutant {
 
 func takeOverLimitMutants() []mutant {
 	return []mutant{
-		{"take over without limit", "limits/takeover-lane", taking(eachLane(noLimit))},
+		{"take over without limit", "limits/takeover-queue", taking(eachLane(noLimit))},
 		{"take over without cursor", "limits/takeover-after", taking(eachLane(noCursor))},
 		{"take over without size", "limits/takeover-bytes", taking(func(q *query) { q.MaxBytes = 0 })},
 		{"more taken than returned", "limits/takeover-bytes", func(b *broken) {
@@ -185,7 +185,7 @@ func takeOverLimitMutants() []mutant {
 		}},
 		{"age ignored", "stale/age", taking(func(q *query) { q.Stale = 0 })},
 		{"age ignored, all taken", "stale/group", taking(func(q *query) { q.Stale = min(q.Stale, 1) })},
-		{"every subscriber always", "stale/lane-without", taking(func(q *query) { q.Stale = max(q.Stale, 1) })},
+		{"every subscriber always", "stale/queue-without", taking(func(q *query) { q.Stale = max(q.Stale, 1) })},
 		{"by id only what is due", "takeover/by-id", taking(func(q *query) {
 			if len(q.IDs) > 0 {
 				*q = allOf("", "")

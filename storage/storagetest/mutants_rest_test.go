@@ -100,7 +100,7 @@ func restTakeOverMutants() []mutant {
 	return []mutant{
 		{"final row taken over", "takeover/final", unconditional(storage.Inbox)},
 		{"row of another version taken over", "takeover/version", unconditional(storage.Outbox)},
-		{"callback lost with its owner", "takeover/callback-owed", func(b *broken) {
+		{"callback lost with its owner", "takeover/callback-pending", func(b *broken) {
 			b.TakeOver = func(ctx context.Context, m member, q query) (records, error) {
 				recs, err := m.TakeOver(ctx, q)
 				return slices.DeleteFunc(recs, func(r *record) bool { return r.Final }), err

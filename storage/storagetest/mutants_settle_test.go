@@ -65,7 +65,7 @@ func settleMutants() []mutant {
 				return all, err
 			}
 		}},
-		{"final row settled again", "final/callback-owed", otherwise(func(ctx context.Context, _ *broken, m member, o storage.Outcome) {
+		{"final row settled again", "final/callback-pending", otherwise(func(ctx context.Context, _ *broken, m member, o storage.Outcome) {
 			_, _ = m.Settle(ctx, storage.Outcome{ID: o.ID, Kind: storage.CallbackDone})
 		})},
 		{"callback done ends any row", "final/not-yet", stored(func(o *storage.Outcome) {

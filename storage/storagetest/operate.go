@@ -19,7 +19,7 @@ func operateCases() []testCase {
 		{"operate/requeue-waiting", requeue, operateRequeueWaiting},
 		{"operate/requeued-settle", requeue + "A late outcome from its former owner changes nothing.", operateLate},
 		{"operate/requeue-unmatched", requeue + "One that matched no subscription waits for one again.", operateUnmatched},
-		{"operate/in-work", change + "A row that is due or in flight is refused, and so is a terminal one that has a pending callback.", operateInWork},
+		{"operate/in-flight", change + "A row that is due or in flight is refused, and so is a terminal one that has a pending callback.", operateInFlight},
 		{"operate/cancel", "Cancel deletes a delayed row that is not due yet.", operateCancel},
 		{"operate/cancel-race", "Cancel deletes a delayed row that is not due yet: it is claimed or cancelled, never both.", operateRace},
 		{"operate/delete", "Delete deletes a terminal row with nothing more to do.", operateDelete},
@@ -129,7 +129,7 @@ func operateUnmatched(e *env) {
 		return
 	}
 	m := e.join(storage.Inbox)
-	rec := e.faulty("", "nobody", false)
+	rec := e.faulty("", "unserved", false)
 	e.accept(m, rec)
 	e.wantIDs("requeued", e.operate(o, storage.Requeue, storage.Inbox, rec), rec.ID)
 	waiting := e.unmatched(m, 0, 10, "g")
@@ -140,24 +140,24 @@ func operateUnmatched(e *env) {
 	e.wantRows("split", got, into)
 }
 
-func operateInWork(e *env) {
+func operateInFlight(e *env) {
 	o := e.operator()
 	if o == nil {
 		return
 	}
 	m := e.join(storage.Outbox)
-	due, orphan, late, owed := e.published(m), e.published(nil), e.delayedDue(m), e.published(m)
-	e.mustSettle(m, storage.Outcome{ID: owed.ID, Kind: storage.Fail, After: time.Hour, Callback: true})
+	due, orphan, late, pending := e.published(m), e.published(nil), e.delayedDue(m), e.published(m)
+	e.mustSettle(m, storage.Outcome{ID: pending.ID, Kind: storage.Fail, After: time.Hour, Callback: true})
 	for a := storage.Requeue; a <= storage.Delete; a++ {
-		e.wantIDs(a.String()+" of rows in work", e.operate(o, a, storage.Outbox, due, orphan, late, owed))
+		e.wantIDs(a.String()+" of rows in flight", e.operate(o, a, storage.Outbox, due, orphan, late, pending))
 	}
-	for _, rec := range []*storage.Record{due, late, owed} {
+	for _, rec := range []*storage.Record{due, late, pending} {
 		if r := e.mustRow(m, rec); r.Owner != m.Number() {
 			e.Errorf("a refused row has another owner")
 		}
 	}
-	e.mustSettle(m, storage.Outcome{ID: owed.ID, Kind: storage.CallbackDone})
-	e.wantIDs("after its callback", e.operate(o, storage.Requeue, storage.Outbox, owed), owed.ID)
+	e.mustSettle(m, storage.Outcome{ID: pending.ID, Kind: storage.CallbackDone})
+	e.wantIDs("after its callback", e.operate(o, storage.Requeue, storage.Outbox, pending), pending.ID)
 }
 
 func operateCancel(e *env) {
@@ -237,8 +237,8 @@ type racing struct {
 	taken atomic.Int64
 }
 
-// take tries until both together have all rows, and then once more for all:
-// what the other has, nobody gets. try is told which rows to leave out.
+// take tries until both together have all rows, and then once more for all: neither gets a row
+// that the other has. try receives the rows to leave out.
 func (r *racing) take(try func(from int) ([]storage.ID, error)) (all []storage.ID, err error) {
 	for n := 0; ; n++ {
 		over := int(r.taken.Load()) >= len(r.recs)
@@ -326,9 +326,9 @@ func operateRefuses(e *env) {
 		for _, rec := range e.inEveryState(m) {
 			recs = append(recs, rec)
 		}
-		late, owed := e.delayedDue(m), e.published(m)
-		e.mustSettle(m, storage.Outcome{ID: owed.ID, Kind: storage.Fail, After: time.Hour, Callback: true})
-		for _, rec := range append(recs, late, owed) {
+		late, pending := e.delayedDue(m), e.published(m)
+		e.mustSettle(m, storage.Outcome{ID: pending.ID, Kind: storage.Fail, After: time.Hour, Callback: true})
+		for _, rec := range append(recs, late, pending) {
 			why := e.mustRead(o, storage.Outbox, rec.ID).Refuses(a)
 			if done := e.operate(o, a, storage.Outbox, rec); (len(done) == 1) != (why == nil) {
 				e.Errorf("%v changes %d rows of which the row says %v", a, len(done), why)

@@ -166,10 +166,10 @@ func operatorStates(e *env) {
 	some("unfinished", storage.StateScheduled, storage.StateDelayed, storage.StateRetrying)
 	some("held", storage.StateDelayed, storage.StateFailed)
 	some("final", storage.StateFailed, storage.StateSucceeded)
-	owed := e.published(m)
-	e.mustSettle(m, storage.Outcome{ID: owed.ID, Kind: storage.Fail, After: time.Hour, Callback: true})
-	e.wantRows("failed, a callback owed", e.all(o, storage.Filter{Box: storage.Outbox, States: []storage.State{storage.StateFailed}}),
-		recs[storage.StateFailed], owed)
+	pending := e.published(m)
+	e.mustSettle(m, storage.Outcome{ID: pending.ID, Kind: storage.Fail, After: time.Hour, Callback: true})
+	e.wantRows("failed, a callback pending", e.all(o, storage.Filter{Box: storage.Outbox, States: []storage.State{storage.StateFailed}}),
+		recs[storage.StateFailed], pending)
 }
 
 func operatorPages(e *env) {

@@ -41,9 +41,9 @@ func operatorCount(e *env) {
 	m := e.join(storage.Outbox)
 	e.inEveryState(m)
 	recs := e.inEveryState(m)
-	owed := e.published(m)
-	owed.Topic = "other"
-	e.mustSettle(m, storage.Outcome{ID: owed.ID, Kind: storage.Fail, After: time.Hour, Callback: true})
+	pending := e.published(m)
+	pending.Topic = "other"
+	e.mustSettle(m, storage.Outcome{ID: pending.ID, Kind: storage.Fail, After: time.Hour, Callback: true})
 	e.other().inEveryState(e.join(storage.Outbox)) // of another version; the member does not matter
 	c, err := o.Count(e.op(), storage.CountQuery{Box: storage.Outbox, Version: e.version, Most: 1000})
 	e.must(err, "count")

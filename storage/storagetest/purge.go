@@ -10,7 +10,7 @@ func purgeCases() []testCase {
 	const why = "Purge deletes up to p.Limit rows of a table that are terminal, with nothing more to do, and have expired. "
 	return []testCase{
 		{"purge/exactly", why, purgeExactly},
-		{"purge/callback-owed", why + "A row with a pending failure callback is kept.", purgeCallback},
+		{"purge/callback-pending", why + "A row with a pending failure callback is kept.", purgeCallback},
 		{"purge/limit", why + "It returns the number of rows deleted, so that a full batch is followed by the next at once.", purgeLimit},
 		{"purge/box-and-version", why, purgeScope},
 	}
@@ -54,15 +54,15 @@ func purgeExactly(e *env) {
 
 func purgeCallback(e *env) {
 	m := e.join(storage.Outbox)
-	owed, plain := e.published(m), e.published(m)
+	pending, plain := e.published(m), e.published(m)
 	e.mustSettle(m,
-		storage.Outcome{ID: owed.ID, Kind: storage.Fail, After: time.Millisecond, Callback: true},
+		storage.Outcome{ID: pending.ID, Kind: storage.Fail, After: time.Millisecond, Callback: true},
 		storage.Outcome{ID: plain.ID, Kind: storage.Fail, After: time.Millisecond})
 	e.purged(storage.Outbox, 1)
-	if r := e.mustRow(m, owed); !r.Final {
-		e.Errorf("the row whose callback is owed is not final")
+	if r := e.mustRow(m, pending); !r.Final {
+		e.Errorf("the row with a pending callback is not final")
 	}
-	e.mustSettle(m, storage.Outcome{ID: owed.ID, Kind: storage.CallbackDone})
+	e.mustSettle(m, storage.Outcome{ID: pending.ID, Kind: storage.CallbackDone})
 	e.purged(storage.Outbox, 1)
 }
 

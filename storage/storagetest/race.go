@@ -79,8 +79,8 @@ func raceSettleSettle(e *env) {
 		if stored != 1 {
 			e.Errorf("%d final outcomes were stored, want one", stored)
 		}
-		if owed := e.row(m, rec) != nil; owed != (winner == 1) {
-			e.Errorf("outcome %d was stored, a callback is owed: %t", winner, owed)
+		if pending := e.row(m, rec) != nil; pending != (winner == 1) {
+			e.Errorf("outcome %d was stored, a callback is pending: %t", winner, pending)
 		}
 	}
 }

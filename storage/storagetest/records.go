@@ -130,11 +130,11 @@ func (e *env) wantIDs(what string, got []storage.ID, want ...storage.ID) {
 }
 
 func list(ids []storage.ID) string {
-	const most = 6
+	const limit = 6
 	var b strings.Builder
 	fmt.Fprintf(&b, "%d rows [", len(ids))
 	for i, id := range ids {
-		if i == most {
+		if i == limit {
 			b.WriteString(" …")
 			break
 		}

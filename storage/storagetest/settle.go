@@ -14,7 +14,7 @@ func settleCases() []testCase {
 	return []testCase{
 		{"settle/succeed", "Succeed: terminal. After: until it expires.", settleSucceed},
 		{"settle/succeed-deleted", "Succeed: After negative: the row is deleted.", settleDeleted},
-		{"settle/retry", "Retry: status failed, due again After; nobody else takes it meanwhile. Attempt: retries becomes this; 0: nothing is counted.", settleRetry},
+		{"settle/retry", "Retry: status failed, due again After; no other member takes it meanwhile. Attempt: retries becomes this; 0: nothing is counted.", settleRetry},
 		{"settle/twice", "An outcome may be stored twice: nothing is counted twice then. Attempt: retries becomes this.", settleTwice},
 		{"settle/retry-at-once", "Retry: status failed, due again After.", settleRetryNow},
 		{"settle/postpone", "Postpone: status unchanged, due again After.", settlePostpone},
@@ -36,7 +36,7 @@ func settleSucceed(e *env) {
 	e.mustSettle(out, succeed(sent))
 	e.mustSettle(in, succeed(received))
 	e.wantRows("outbox by id", e.due(out, byID(sent)))
-	e.wantRows("outbox by lane", e.due(out, allOf("", "")))
+	e.wantRows("outbox by queue", e.due(out, allOf("", "")))
 	e.wantRows("inbox by id", e.due(in, byID(received)))
 	tx := e.begin()
 	wantDuplicate(e, tx.Append(e.op(), e.twin(sent)))
@@ -143,7 +143,7 @@ func settleFail(e *env) {
 	m := e.join(storage.Inbox)
 	rec := e.accepted(m)
 	e.mustSettle(m, storage.Outcome{ID: rec.ID, Kind: storage.Fail, Attempt: 1, After: time.Hour, Error: "refused"})
-	e.wantRows("by lane", e.due(m, allOf("g", "s")))
+	e.wantRows("by queue", e.due(m, allOf("g", "s")))
 	e.wantRows("by id", e.due(m, byID(rec)))
 	e.wantRows("accepted although it has failed", e.accept(m, again(rec)))
 	if n := e.purge(storage.Inbox, 10); n != 0 {
@@ -159,7 +159,7 @@ func settleCallback(e *env) {
 	e.wantRows("due for its callback", got, rec)
 	for _, r := range got {
 		if r.Status != storage.Failed || !r.Final || r.Retries != 1 || r.LastError != "refused" || r.Owner != m.Number() {
-			e.Errorf("a row whose callback is owed: %+v", *r)
+			e.Errorf("a row with a pending callback: %+v", *r)
 		}
 	}
 	done := storage.Outcome{ID: rec.ID, Kind: storage.CallbackDone}

@@ -106,17 +106,17 @@ func unmatchedOnly(e *env) {
 	e.wantRows("beside a matched and a failed one", e.unmatched(m, 0, 10, "g"), row)
 }
 
-// unmatchedTakenOver: the one that takes rows over which nobody serves may die, or
-// not learn that it has them.
+// unmatchedTakenOver: a member that takes over unserved rows may die, or not learn that it has
+// them.
 func unmatchedTakenOver(e *env) {
 	m, taker := e.join(storage.Inbox), e.join(storage.Inbox)
 	row := e.waiting(m)
 	e.wantRows("taken over", e.takeOver(taker, byID(row)), row)
 	for _, owner := range []string{"of one that lives", "of one that has left"} {
 		e.wantRows(owner, e.unmatched(m, 0, 10, "g"), row)
-		e.wantGlance(owner, m, storage.GlanceQuery{Groups: []string{"g"}}, storage.Glance{Next: -1, Unmatched: true})
+		e.wantPending(owner, m, storage.GlanceQuery{Groups: []string{"g"}}, storage.Glance{Next: -1, Unmatched: true})
 		if e.inspector() != nil && e.group("g", 10).Unmatched != 1 {
-			e.Errorf("%s: told is %+v, want one unmatched row", owner, e.group("g", 10))
+			e.Errorf("%s: got %+v, want one unmatched row", owner, e.group("g", 10))
 		}
 		e.leave(taker)
 	}
@@ -184,8 +184,8 @@ func splitAtomic(e *env) {
 	e.wantRows("of s1", e.due(m, allOf("g", "s1")))
 }
 
-// splitTakenOver: who looks for rows that nobody serves has taken the row over
-// before it can see that a subscription matches.
+// splitTakenOver: a member that polls for unserved rows has taken the row over before it can
+// see that a subscription matches.
 func splitTakenOver(e *env) {
 	m := e.join(storage.Inbox)
 	row := e.waiting(m)

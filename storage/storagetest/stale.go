@@ -12,7 +12,7 @@ func staleCases() []testCase {
 		{"stale/age", why, staleAge},
 		{"stale/group", why, staleGroup},
 		{"stale/served", "A subscription of which another live member owns rows is served, and left alone.", staleServed},
-		{"stale/lane-without", "Each subscription is a queue: without Stale a queue matches its subscriber alone.", staleWithout},
+		{"stale/queue-without", "Each subscription is a queue: without Stale a queue matches its subscriber alone.", staleWithout},
 	}
 }
 
@@ -64,19 +64,19 @@ func staleServed(e *env) {
 	q := allOf("g", "")
 	q.Stale = time.Millisecond
 	var got []*storage.Record
-	e.eventually("the row that nobody serves is due for a millisecond", func() bool {
+	e.eventually("the unserved row is due for a millisecond", func() bool {
 		got = append(got, e.takeOver(heir, q)...)
 		return len(got) >= 1
 	})
 	got = append(got, e.takeOver(heir, q)...)
-	e.wantSet("of the subscription that nobody serves", got, gone)
+	e.wantSet("of the unserved subscription", got, gone)
 	e.leave(serves)
 	got = nil
 	e.eventually("the others have no live owner", func() bool {
 		got = append(got, e.takeOver(heir, q)...)
 		return len(got) >= 2
 	})
-	e.wantSet("of the one that nobody serves any more", got, left, own)
+	e.wantSet("of the one that is no longer served", got, left, own)
 }
 
 func staleWithout(e *env) {
@@ -84,8 +84,8 @@ func staleWithout(e *env) {
 	a, b, unmatched := e.delivery("g", "a"), e.delivery("g", "b"), e.delivery("g", "")
 	e.accept(m, a, b, unmatched)
 	e.leave(m)
-	e.wantRows("lane a", e.takeOver(heir, allOf("g", "a")), a)
-	e.wantRows("lane c", e.takeOver(heir, allOf("g", "c")))
+	e.wantRows("queue a", e.takeOver(heir, allOf("g", "a")), a)
+	e.wantRows("queue c", e.takeOver(heir, allOf("g", "c")))
 	left, err := heir.Unmatched(e.op(), []string{"g"}, 0, 10)
 	e.must(err, "unmatched")
 	e.wantRows("unmatched", left, unmatched)

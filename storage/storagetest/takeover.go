@@ -11,19 +11,19 @@ import (
 
 func takeOverCases() []testCase {
 	const count = "Taken from an instance that died, Takeovers 0 becomes 1."
-	const nobody = "A row has no live owner if the owner's lease has ended or expired, or its heartbeat is gone."
+	const unowned = "A row has no live owner if the owner's lease has ended or expired, or its heartbeat is gone."
 	return []testCase{
 		{"takeover/dead", count + " It declares instances dead whose lease has expired.", takeOverDead},
 		{"takeover/dead-again", count + " It changes no other value.", takeOverDeadAgain},
 		{"takeover/left", "Leave: what it still owns can be taken over, and nothing is counted as a crash.", takeOverLeft},
-		{"takeover/never-known", nobody, takeOverNeverKnown},
+		{"takeover/never-known", unowned, takeOverNeverKnown},
 		{"takeover/owner-null", "Unowned rows are taken over too.", takeOverFree},
 		{"takeover/unchanged", "Taking a row raises takeovers from 0 to 1 and changes no other value.", takeOverUnchanged},
-		{"takeover/living", "TakeOver makes rows that have no live owner this member's.", takeOverLiving},
+		{"takeover/live", "TakeOver makes rows that have no live owner this member's.", takeOverLive},
 		{"takeover/beating", "An instance lives while it renews its lease.", takeOverBeating},
 		{"takeover/by-id", "TakeOver by ids takes rows that have no live owner, due or not.", takeOverByID},
 		{"takeover/final", "Every change is conditional on the row not being terminal.", takeOverFinal},
-		{"takeover/callback-owed", "A row with a pending failure callback is taken over like any other, so the callback survives a crash.", takeOverCallback},
+		{"takeover/callback-pending", "A row with a pending failure callback is taken over like any other, so the callback survives a crash.", takeOverCallback},
 		{"takeover/version", "version isolates services that share tables.", takeOverVersion},
 		{"takeover/lost-to-heir", "An outcome from the former owner changes nothing after a takeover.", takeOverSettleLate},
 		{"takeover/by-the-ended", "A member that has ended, or finds that its own lease has expired, takes nothing: ErrLost, when there was something to take.", takeOverByEnded},
@@ -98,7 +98,7 @@ func takeOverFree(e *env) {
 	got := e.takeOver(heir, allOf("", ""))
 	e.wantRows("taken over at once", got, rec)
 	for _, r := range got {
-		e.wantTakeovers("from nobody", r, heir, 0)
+		e.wantTakeovers("of an unowned row", r, heir, 0)
 	}
 	waiting := e.delivery("g", "")
 	e.accept(inbox, waiting)
@@ -126,7 +126,7 @@ func takeOverUnchanged(e *env) {
 	}
 }
 
-func takeOverLiving(e *env) {
+func takeOverLive(e *env) {
 	m, looker := e.join(storage.Inbox), e.join(storage.Inbox)
 	rec := e.accepted(m)
 	stale := allOf("g", "s")
@@ -167,10 +167,10 @@ func takeOverBeating(e *env) {
 }
 
 func takeOverByID(e *env) {
-	m, living, heir := e.join(storage.Outbox), e.join(storage.Outbox), e.join(storage.Outbox)
+	m, live, heir := e.join(storage.Outbox), e.join(storage.Outbox), e.join(storage.Outbox)
 	now, later, other := e.message(m), e.message(m), e.message(m)
 	later.Delay = time.Hour
-	theirs := e.message(living)
+	theirs := e.message(live)
 	e.publish(now, later, other, theirs)
 	e.leave(m)
 	q := byID(now, later, theirs, e.message(nil), now)
@@ -180,7 +180,7 @@ func takeOverByID(e *env) {
 	if r := e.mustRow(heir, later); r.Status != storage.Delayed {
 		e.Errorf("a delayed row that was taken over is %v", r.Status)
 	}
-	e.wantSet("taken over by lane", e.takeOver(heir, allOf("", "")), other)
+	e.wantSet("taken over by queue", e.takeOver(heir, allOf("", "")), other)
 }
 
 func takeOverFinal(e *env) {
@@ -190,7 +190,7 @@ func takeOverFinal(e *env) {
 		storage.Outcome{ID: later.ID, Kind: storage.Postpone, After: time.Hour})
 	e.leave(m)
 	e.wantRows("by id", e.takeOver(heir, byID(done, failed)))
-	e.wantRows("by lane, one row not due", e.takeOver(heir, allOf("g", "s")))
+	e.wantRows("by queue, one row not due", e.takeOver(heir, allOf("g", "s")))
 }
 
 func takeOverCallback(e *env) {
@@ -200,9 +200,9 @@ func takeOverCallback(e *env) {
 	e.mustSettle(mortal, storage.Outcome{ID: dead.ID, Kind: storage.Fail, After: time.Hour, Callback: true})
 	e.leave(m)
 	for i, r := range e.inherit(heir, left, dead) {
-		e.wantTakeovers("a row whose callback is owed", r, heir, i)
+		e.wantTakeovers("a row with a pending callback", r, heir, i)
 		if !r.Final || r.Status != storage.Failed {
-			e.Errorf("a row whose callback is owed is %v, final %t", r.Status, r.Final)
+			e.Errorf("a row with a pending callback is %v, final %t", r.Status, r.Final)
 		}
 	}
 	e.mustSettle(heir, storage.Outcome{ID: left.ID, Kind: storage.CallbackDone}, storage.Outcome{ID: dead.ID, Kind: storage.CallbackDone})
@@ -215,7 +215,7 @@ func takeOverVersion(e *env) {
 	theirs := foreign.published(nil)
 	mine := e.published(nil)
 	e.wantRows("by id", e.takeOver(heir, byID(theirs)))
-	e.wantRows("by lane", e.takeOver(heir, allOf("", "")), mine)
+	e.wantRows("by queue", e.takeOver(heir, allOf("", "")), mine)
 }
 
 func takeOverSettleLate(e *env) {

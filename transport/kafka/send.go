@@ -123,7 +123,7 @@ func (t *Transport) produce(ctx context.Context, records []*kgo.Record) []error 
 	return errs
 }
 
-// sendError tells an outage from the failure of one topic or partition, which must not
+// sendError distinguishes an outage from the failure of one topic or partition, which must not
 // open the circuit breaker.
 func sendError(err error, reachable func() error) error {
 	switch {

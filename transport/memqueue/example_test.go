@@ -14,7 +14,7 @@ func Example() {
 	q := memqueue.New(memqueue.Config{})
 	msg := &transport.Message{ID: "1", Topic: "product.deleted", Body: []byte(`{"id":7}`)}
 
-	// Nobody is there yet.
+	// There is no receiver yet.
 	err := q.Send(ctx, []*transport.Message{msg})[0]
 	fmt.Println("unroutable:", errors.Is(err, transport.ErrUnroutable))
 

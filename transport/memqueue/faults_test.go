@@ -48,7 +48,7 @@ func TestDisconnectCutsEveryoneOff(t *testing.T) {
 		a, b = receive(t, q, "a", "t"), receive(t, q, "b", "t")
 		again := b.next(t)
 		if body := string(again.Message().Body); body != "2" {
-			t.Errorf("message %s came, not the one that was in hand", body)
+			t.Errorf("message %s came, not the one that was in flight", body)
 		}
 		must(t, again.Ack())
 		must(t, b.next(t).Ack())
@@ -138,7 +138,7 @@ func TestHeldConfirms(t *testing.T) {
 		q := memqueue.New(memqueue.Config{})
 		a := receive(t, q, "a", "t")
 		release, other := q.HoldConfirms(), q.HoldConfirms()
-		res := send(t.Context(), q, message("t", "1"), message("nobody", "2"))
+		res := send(t.Context(), q, message("t", "1"), message("unbound", "2"))
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		lost := send(ctx, q, message("t", "3"))
@@ -186,7 +186,7 @@ func TestRecordKeepsTheNewest(t *testing.T) {
 	q := memqueue.New(memqueue.Config{})
 	sendIDs := func(ids ...string) {
 		for _, id := range ids {
-			q.Send(t.Context(), []*transport.Message{message("nobody", id)})
+			q.Send(t.Context(), []*transport.Message{message("unbound", id)})
 		}
 	}
 	recorded := func(want string) {

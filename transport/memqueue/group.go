@@ -77,7 +77,7 @@ func (q *Queue) add(g *group, it *item) {
 	g.notify()
 }
 
-// unanswered returns what the group holds and nobody has in flight.
+// unanswered returns the group's messages that are not in flight.
 func (g *group) unanswered() []*item {
 	items := slices.Collect(maps.Keys(g.waiting))
 	for it := g.queue.first; it != nil; it = it.next {
@@ -88,15 +88,14 @@ func (g *group) unanswered() []*item {
 
 // giveBack requeues a receiver's deliveries, newest first, so each goes to the front.
 func (r *receiver) giveBack() {
-	items := slices.SortedFunc(maps.Keys(r.inHand), func(a, b *item) int { return cmp.Compare(b.seq, a.seq) })
+	items := slices.SortedFunc(maps.Keys(r.inFlight), func(a, b *item) int { return cmp.Compare(b.seq, a.seq) })
 	for _, it := range items {
 		it.requeue()
 	}
 }
 
-// abandon is for a group that has lost its last receiver: nobody waits for it
-// any longer, and it is forgotten unless a receiver comes within the linger
-// time.
+// abandon is for a group that has lost its last receiver: no sender waits for it any longer,
+// and it is forgotten unless a receiver comes within the linger time.
 func (q *Queue) abandon(g *group) {
 	g.refuseAll()
 	if q.cfg.Linger < 0 {

@@ -28,7 +28,7 @@ func TestLastReceiverLeavingFreesTheSends(t *testing.T) {
 	})
 }
 
-func TestOneOfTwoReceiversLeavingFreesNobody(t *testing.T) {
+func TestOneOfTwoReceiversLeavingReleasesNoSend(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		q := memqueue.New(memqueue.Config{})
@@ -40,7 +40,7 @@ func TestOneOfTwoReceiversLeavingFreesNobody(t *testing.T) {
 		pending(t, res)
 		again := second.next(t)
 		if lost.Ack() == nil || lost.Nack(0) == nil {
-			t.Error("an answer to a delivery that is in other hands was accepted")
+			t.Error("an answer to a delivery that another receiver holds was accepted")
 		}
 		pending(t, res)
 		must(t, again.Ack())
@@ -121,8 +121,8 @@ func TestInjectedWaitsForARestart(t *testing.T) {
 		if n := q.Inject(&transport.Message{Topic: "t", Body: []byte("raw")}); n != 1 {
 			t.Errorf("%d groups took it", n)
 		}
-		if n := q.Inject(&transport.Message{Topic: "nobody"}); n != 0 {
-			t.Errorf("%d groups took a topic of nobody", n)
+		if n := q.Inject(&transport.Message{Topic: "unbound"}); n != 0 {
+			t.Errorf("%d groups took a topic without a subscription", n)
 		}
 		must(t, q.InjectTo("a", &transport.Message{Topic: "other"}))
 		if err := q.InjectTo("b", &transport.Message{}); err == nil {

@@ -30,7 +30,7 @@ const (
 	gone place = iota
 	queued
 	waiting
-	inHand
+	inFlight
 )
 
 // wanted reports whether the item is to be delivered again when it is given
@@ -48,8 +48,8 @@ func (it *item) detach() {
 		it.timer.Stop()
 		it.timer = nil
 		delete(it.group.waiting, it)
-	case inHand:
-		delete(it.holder.inHand, it)
+	case inFlight:
+		delete(it.holder.inFlight, it)
 		it.holder.notify()
 		it.holder = nil
 	case gone:

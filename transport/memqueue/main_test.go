@@ -18,7 +18,7 @@ func TestMain(m *testing.M) { leaktest.Main(m) }
 func TestConformance(t *testing.T) {
 	t.Parallel()
 	transporttest.Suite{
-		// The machine may stand still while a group has no receiver.
+		// The machine may stall while a group has no receiver.
 		Open: func(*testing.T) transport.Transport { return memqueue.New(memqueue.Config{Linger: time.Minute}) },
 		Cut: func(_ *testing.T, tr transport.Transport) {
 			tr.(*memqueue.Queue).Disconnect()

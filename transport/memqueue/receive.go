@@ -16,9 +16,9 @@ type receiver struct {
 	lose   context.CancelCauseFunc // ends the receiver from outside
 
 	// guarded by the Queue's mutex
-	group  *group // nil: disconnected
-	joined uint64 // its place among the receivers of the group
-	inHand map[*item]struct{}
+	group    *group // nil: disconnected
+	joined   uint64 // its place among the receivers of the group
+	inFlight map[*item]struct{}
 }
 
 // Declare creates a group before its first Receive, so that Sends wait for it. It
@@ -48,10 +48,10 @@ func (q *Queue) Receive(ctx context.Context, src transport.Source, deliver func(
 	rctx, lose := context.WithCancelCause(ctx)
 	defer lose(nil)
 	r := &receiver{
-		window: src.Window,
-		wake:   make(chan struct{}, 1),
-		lose:   lose,
-		inHand: make(map[*item]struct{}),
+		window:   src.Window,
+		wake:     make(chan struct{}, 1),
+		lose:     lose,
+		inFlight: make(map[*item]struct{}),
 	}
 	if err := q.join(r, src); err != nil {
 		return err
@@ -125,15 +125,15 @@ func (q *Queue) take(r *receiver) []transport.Delivery {
 		return nil
 	}
 	var batch []transport.Delivery
-	for len(r.inHand) < r.window {
+	for len(r.inFlight) < r.window {
 		it := r.group.queue.first
 		if it == nil {
 			break
 		}
 		it.detach()
-		it.place, it.holder = inHand, r
+		it.place, it.holder = inFlight, r
 		it.tag++
-		r.inHand[it] = struct{}{}
+		r.inFlight[it] = struct{}{}
 		batch = append(batch, &delivery{q: q, it: it, tag: it.tag, msg: it.msg.Clone()})
 	}
 	return batch
@@ -182,7 +182,7 @@ func (d *delivery) answer(do func()) error {
 	if d.answered {
 		return nil
 	}
-	if d.it.place != inHand || d.it.tag != d.tag {
+	if d.it.place != inFlight || d.it.tag != d.tag {
 		return errNotInFlight
 	}
 	d.answered = true

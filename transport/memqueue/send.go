@@ -99,7 +99,7 @@ func (q *Queue) fanOut(m *sent, msg *transport.Message) {
 	}
 }
 
-// unansweredError says what became of messages without an answer; nil when the
+// unansweredError reports what became of messages without an answer; nil when the
 // Send ended because there are none.
 func unansweredError(ctx, wait context.Context) error {
 	switch {
@@ -126,7 +126,7 @@ func (q *Queue) close(s *sending, unanswered error) []error {
 	return errs
 }
 
-// explain tells a time-out because a group has not acked from one because the
+// explain distinguishes a time-out because a group has not acked from one because the
 // confirmation is withheld.
 func (m *sent) explain(err error) error {
 	if !errors.Is(err, errNotConfirmed) {
@@ -140,7 +140,7 @@ func (m *sent) explain(err error) error {
 	return err
 }
 
-// answer settles a message once; copies that nobody has in flight are withdrawn.
+// answer settles a message once; copies that are not in flight are withdrawn.
 func (m *sent) answer(err error) {
 	if m.answered {
 		return
@@ -150,7 +150,7 @@ func (m *sent) answer(err error) {
 		m.timer.Stop()
 	}
 	for _, it := range m.items {
-		if it.place != inHand && !it.wanted() {
+		if it.place != inFlight && !it.wanted() {
 			it.detach()
 		}
 	}

@@ -51,8 +51,8 @@ func TestBusyGroupCostsNoAttempt(t *testing.T) {
 		}
 		last := send(t.Context(), q, message("t", "last"))
 		(<-last).want(t, 30*time.Second, transport.ErrBusy)
-		// What nobody waits for is withdrawn from the queue, and dropped when it
-		// is given back.
+		// A message that no sender waits for is withdrawn from the queue, and dropped when it is
+		// requeued.
 		for range 10 {
 			must(t, a.next(t).Nack(0))
 		}
@@ -89,7 +89,7 @@ func TestNackWaitsExactly(t *testing.T) {
 	})
 }
 
-func TestGivenBackGoesToItsOldPlace(t *testing.T) {
+func TestRequeuedMessageKeepsItsPosition(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		q := memqueue.New(memqueue.Config{})
@@ -118,7 +118,7 @@ func TestGivenBackGoesToItsOldPlace(t *testing.T) {
 	})
 }
 
-func TestSendRefusesBadTopicsForGood(t *testing.T) {
+func TestSendRefusesBadTopicsPermanently(t *testing.T) {
 	t.Parallel()
 	q := memqueue.New(memqueue.Config{})
 	for _, topic := range []string{"", "a.*", "#", strings.Repeat("x", 256), "a\x00", "\xff"} {

@@ -49,7 +49,7 @@ func (t *Transport) Send(ctx context.Context, msgs []*transport.Message) []error
 	return errs
 }
 
-// sendError tells an outage from a full stream or a missing permission, which must not open
+// sendError distinguishes an outage from a full stream or a missing permission, which must not open
 // the circuit breaker.
 func (t *Transport) sendError(subject string, err error, check func() error) error {
 	err = fmt.Errorf("nats: subject %s: %w", subject, err)

@@ -14,7 +14,7 @@ import (
 
 // BenchmarkPublish compares Send with the least that a publisher can do: one
 // channel, confirmations awaited once a batch, nothing checked. One operation is
-// one message of 256 bytes into a queue that nobody reads.
+// one message of 256 bytes into a queue without a consumer.
 func BenchmarkPublish(b *testing.B) {
 	const batch = 500
 	for name, kind := range map[string]rabbitmq.QueueKind{"classic": rabbitmq.Classic, "quorum": rabbitmq.Quorum} {

@@ -54,7 +54,7 @@ func (l *confirmChannel) run(ctx context.Context, window []*outgoing, timeout ti
 }
 
 // publish writes the window. A write may hang when the broker has an alarm; when
-// ctx ends meanwhile, the connection is cut, so that nobody writes on.
+// ctx ends meanwhile, the connection is cut, so that the write ends.
 func (l *confirmChannel) publish(ctx context.Context, window []*outgoing) {
 	written := make(chan struct{})
 	stop := context.AfterFunc(ctx, func() {
@@ -198,7 +198,7 @@ func (l *confirmChannel) cause() *amqp091.Error {
 	return err
 }
 
-// unanswered says what became of a message without an answer.
+// unanswered reports what became of a message without an answer.
 func (l *confirmChannel) unanswered(ctx context.Context) error {
 	switch {
 	case ctx.Err() != nil:

@@ -31,7 +31,7 @@ const (
 	maxDialTimeout = 365 * 24 * time.Hour // it is multiplied by the number of hosts
 )
 
-// QueueKind says how the queue of a group is declared.
+// QueueKind selects how the queue of a group is declared.
 type QueueKind int
 
 const (
@@ -85,7 +85,7 @@ type Config struct {
 	Exchange string
 	// ExchangeAsIs uses an existing exchange instead of declaring it. Defaults to false.
 	ExchangeAsIs bool
-	// Queue says how queues are declared. Defaults to Quorum.
+	// Queue selects how queues are declared. Defaults to Quorum.
 	Queue QueueKind
 	// RetryQueueAsIs asserts that "<queue>.retry" exists and dead-letters expired
 	// messages to the group's queue through the default exchange. It is for a user

@@ -58,7 +58,7 @@ func TestNoSecretGetsOut(t *testing.T) {
 	var log bytes.Buffer
 	logger := slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelDebug}))
 	for _, url := range []string{
-		"amqp://guest:" + secret + "@" + closedPort(t) + "/",                         // nobody listens
+		"amqp://guest:" + secret + "@" + closedPort(t) + "/",                         // a closed port
 		strings.Replace(testenv.RabbitMQ(t), "guest:guest@", "guest:"+secret+"@", 1), // refused
 		"amqp://guest:" + secret + "@ho st/", "amqp://guest:" + secret + "@host:port/", "amqp://gu%est:" + secret + "@host/",
 		"amqps://guest:" + secret + "@" + closedPort(t) + "/?heartbeat=" + secret,

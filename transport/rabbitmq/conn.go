@@ -162,7 +162,7 @@ func (c Config) settings(name string) amqp091.Config {
 	return cfg
 }
 
-// watch keeps what the broker says of being blocked; it ends with the connection.
+// watch records the broker's blocked notifications; it ends with the connection.
 func (c *conn) watch(blocks <-chan amqp091.Blocking) {
 	defer close(c.done)
 	for b := range blocks {
@@ -174,7 +174,7 @@ func (c *conn) watch(blocks <-chan amqp091.Blocking) {
 	}
 }
 
-// blockedErr is nil unless the broker says that it takes no messages.
+// blockedErr is nil unless the broker reports that it takes no messages.
 func (c *conn) blockedErr() error {
 	if reason := c.blocked.Load(); reason != nil {
 		return errBlocked(*reason)
@@ -239,7 +239,7 @@ func (c *conn) do(ctx context.Context, f func() error, undo func()) error {
 }
 
 // guarded turns a panic into an error: f may call a TopologyBuilder of the user's,
-// and nobody above this goroutine could catch it.
+// and no caller outside this goroutine could catch it.
 func guarded(f func() error) (err error) {
 	defer func() {
 		if p := recover(); p != nil {
@@ -249,10 +249,10 @@ func guarded(f func() error) (err error) {
 	return f()
 }
 
-// maxAbandoned bounds the requests of one connection that nobody waits for.
+// maxAbandoned bounds the requests of one connection that no caller waits for.
 const maxAbandoned = 16
 
-// close says goodbye, or kills the connection if the broker does not listen.
+// close closes gracefully, or kills the connection if the broker does not respond.
 func (c *conn) close() {
 	t := time.AfterFunc(closeTimeout, c.kill)
 	defer t.Stop()

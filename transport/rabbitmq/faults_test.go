@@ -148,8 +148,8 @@ func faultClosed(t *testing.T, n *node) {
 	f.complete()
 }
 
-// faultExchange has the broker close the channels that publish (404), and takes
-// the bindings away.
+// faultExchange has the broker close the channels that publish (404), and removes the
+// bindings.
 func faultExchange(t *testing.T, n *node) {
 	t.Helper()
 	tr := onNode(t, n, rabbitmq.Config{RefreshInterval: 300 * time.Millisecond})

@@ -9,7 +9,7 @@ import (
 	amqp091 "github.com/rabbitmq/amqp091-go"
 )
 
-// The largest frame is what client and broker agree on: Connection.Tune tells what
+// The largest frame is what client and broker agree on: Connection.Tune states what
 // the broker takes.
 const (
 	methodFrame = 1
@@ -17,7 +17,7 @@ const (
 	tuneBytes   = 10          // class, method, channels, size of a frame
 )
 
-// tune looks whether the frame that begins is Tune, and keeps what it says.
+// tune checks whether the frame that begins is Tune, and stores its value.
 func (g *guard) tune(size uint32) {
 	if g.tuned || g.frame[0] != methodFrame || size < tuneBytes {
 		return
@@ -55,7 +55,7 @@ func (g *guard) fittingHeaders(payload []byte) []byte {
 
 // fitTable leaves out the largest fields, those that we or the broker write last,
 // until a table has at most so many bytes.
-func fitTable(b []byte, most int) []byte {
+func fitTable(b []byte, limit int) []byte {
 	mark := append(append([]byte{byte(len(headerCut))}, headerCut...), 'V')
 	var fields [][]byte
 	size := len(mark)
@@ -74,7 +74,7 @@ func fitTable(b []byte, most int) []byte {
 			size += len(field)
 		}
 	}
-	for size > most && len(fields) > 0 {
+	for size > limit && len(fields) > 0 {
 		largest := 0
 		for i, f := range fields {
 			if goesBefore(f, fields[largest]) {

@@ -98,11 +98,11 @@ func parked(raw amqp091.Delivery, id identity, queue string, attempt int, reason
 
 // largest finds the largest header that is not in keep.
 func largest(h, keep amqp091.Table) (name string, ok bool) {
-	most := -1
+	largestSize := -1
 	for k, v := range h {
-		if n, err := valueBytes(v); err == nil && n+len(k) > most && keep[k] == nil && k != headerCut {
-			name, most = k, n+len(k)
+		if n, err := valueBytes(v); err == nil && n+len(k) > largestSize && keep[k] == nil && k != headerCut {
+			name, largestSize = k, n+len(k)
 		}
 	}
-	return name, most >= 0
+	return name, largestSize >= 0
 }

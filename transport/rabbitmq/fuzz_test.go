@@ -76,7 +76,7 @@ func (m *maker) value(depth int) any {
 	return l
 }
 
-// FuzzHeaders: headers of every type are told as text, none is left out, and what
+// FuzzHeaders: headers of every type are converted to text, none is left out, and what
 // is ours alone goes with them through a retry.
 func FuzzHeaders(f *testing.F) {
 	for _, seed := range []string{"", "\x05\x01a\x08\xff\xff\xff\xff\xff\xff\xff\xff\x09", "\x05\x07x-death\x00\x10\x05\x00\x0f", "\x03\x02\xff\xfe\x01\x01\x0c\x05hello"} {
@@ -134,8 +134,8 @@ func FuzzDeaths(f *testing.F) {
 				want.Add(want, big.NewInt(e.n))
 			}
 		}
-		if most := big.NewInt(math.MaxInt32); want.Cmp(most) > 0 {
-			want = most
+		if limit := big.NewInt(math.MaxInt32); want.Cmp(limit) > 0 {
+			want = limit
 		}
 		if got := failures(h, "q"); want.Cmp(big.NewInt(int64(got))) != 0 {
 			t.Errorf("%d failures, want %s", got, want)
@@ -151,7 +151,7 @@ func FuzzDeaths(f *testing.F) {
 	})
 }
 
-// FuzzDecimal: a decimal is told exactly.
+// FuzzDecimal: a decimal is converted exactly.
 func FuzzDecimal(f *testing.F) {
 	f.Add(uint8(0), int32(0))
 	f.Add(uint8(2), int32(-5))

@@ -250,7 +250,7 @@ func cutTable(b []byte) []byte {
 	return append(append(append(all, byte(len(headerCut))), headerCut...), 'V')
 }
 
-// skipped is what follows a value that cannot be read; nil: nobody knows.
+// skipped is what follows a value that cannot be read; nil if that is unknown.
 func skipped(b []byte) []byte {
 	if len(b) > 0 && bytes.IndexByte([]byte("FASx"), b[0]) >= 0 {
 		_, rest, _ := long(b[1:])

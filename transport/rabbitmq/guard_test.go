@@ -82,8 +82,8 @@ func TestGuardLeavesOutWhatDoesNotFit(t *testing.T) {
 	large := field("k", append([]byte{'S', 0, 0, 1, 0}, make([]byte, 256)...)...)
 	mark := field(headerCut, 'V')
 	tune := func(frameMax int) []byte {
-		most := binary.BigEndian.AppendUint32(nil, uint32(frameMax)) //nolint:gosec // of a test
-		return frameOf(methodFrame, slices.Concat([]byte{0, 10, 0, 30, 0, 9}, most, []byte{0, 60}))
+		limit := binary.BigEndian.AppendUint32(nil, uint32(frameMax)) //nolint:gosec // of a test
+		return frameOf(methodFrame, slices.Concat([]byte{0, 10, 0, 30, 0, 9}, limit, []byte{0, 60}))
 	}
 	table := slices.Concat(small, large, id, death)
 	whole := len(headerPayload(table)) + frameEnds

@@ -67,7 +67,7 @@ func (c Config) sentTo(came, another string) bool {
 	return way(came) == came && way(another) != came
 }
 
-// unmarshalled is what the marshaler says. What it refuses is read as our own reads
+// unmarshalled is the marshaler's result. What it refuses is read as our own reads
 // it: a foreign message is never sent back in a loop.
 func (c Config) unmarshalled(d amqp091.Delivery) *transport.Message {
 	if _, own := c.AMQP.Marshaler.(Marshaler); !own {

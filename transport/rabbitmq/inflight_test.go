@@ -43,7 +43,7 @@ func TestEachOutcomeIsFlushedOnce(t *testing.T) {
 		flush()
 		for tag := uint64(1); tag <= 60; tag++ {
 			if open[tag] != (want[tag] == unanswered) {
-				t.Fatalf("delivery %d: answered %v, told: %t", tag, want[tag], !open[tag])
+				t.Fatalf("delivery %d: answered %v, sent: %t", tag, want[tag], !open[tag])
 			}
 		}
 	}
@@ -52,12 +52,12 @@ func TestEachOutcomeIsFlushedOnce(t *testing.T) {
 func settle(t *testing.T, open map[uint64]bool, want map[uint64]answerKind, a ackFrame) {
 	t.Helper()
 	if !open[a.tag] || want[a.tag] != a.kind {
-		t.Fatalf("delivery %d: told %v, answered %v, the broker waits for it: %t", a.tag, a.kind, want[a.tag], open[a.tag])
+		t.Fatalf("delivery %d: sent %v, answered %v, the broker waits for it: %t", a.tag, a.kind, want[a.tag], open[a.tag])
 	}
 	for tag := range open {
 		if tag == a.tag || a.multiple && tag < a.tag {
 			if want[tag] != a.kind {
-				t.Fatalf("delivery %d: told %v along with %d, answered %v", tag, a.kind, a.tag, want[tag])
+				t.Fatalf("delivery %d: sent %v along with %d, answered %v", tag, a.kind, a.tag, want[tag])
 			}
 			delete(open, tag)
 		}
@@ -74,7 +74,7 @@ func TestAcksAreBatched(t *testing.T) {
 		}
 	}
 	if flushed := h.take(); len(flushed) != 1 || flushed[0] != (ackFrame{tag: 500, kind: acked, multiple: true}) {
-		t.Errorf("500 acks are told as %v, want one frame", flushed)
+		t.Errorf("500 acks are sent as %v, want one frame", flushed)
 	}
 }
 
@@ -101,6 +101,6 @@ func TestNoOutcomeAfterClose(t *testing.T) {
 		t.Errorf("reserved after the end: %t, %v", first, err)
 	}
 	if flushed := h.take(); len(flushed) != 1 || flushed[0].tag != 1 {
-		t.Errorf("told %v, want the ack alone", flushed)
+		t.Errorf("sent %v, want the ack alone", flushed)
 	}
 }

@@ -38,7 +38,7 @@ func newLink(cfg Config, name string) *link {
 	return &link{cfg: cfg, name: name, wait: cfg.pace()}
 }
 
-// get returns a living connection. After a try that failed, the next one waits
+// get returns an open connection. After a try that failed, the next one waits
 // for a moment, at most 500 ms.
 func (l *link) get(ctx context.Context) (*conn, error) {
 	if err := ctx.Err(); err != nil {

@@ -11,9 +11,9 @@ import (
 	"github.com/capbus/gocap/transport"
 )
 
-// TestWhoHasNoTimeIsToldOfTheTryBefore: a broker takes seconds to refuse a password,
+// TestExpiredCallerGetsErrorOfPreviousDial: a broker takes seconds to refuse a password,
 // longer than a probe of health waits.
-func TestWhoHasNoTimeIsToldOfTheTryBefore(t *testing.T) {
+func TestExpiredCallerGetsErrorOfPreviousDial(t *testing.T) {
 	t.Parallel()
 	listener, err := (&net.ListenConfig{}).Listen(t.Context(), "tcp", "127.0.0.1:0")
 	if err != nil {

@@ -27,7 +27,7 @@ import (
 	"github.com/capbus/gocap/transport/rabbitmq"
 )
 
-// TestHostsAreTriedInTurn: of a cluster whose first node is away.
+// TestHostsAreTriedInTurn: of a cluster whose first node is unavailable.
 func TestHostsAreTriedInTurn(t *testing.T) {
 	t.Parallel()
 	down := []string{closedPort(t), closedPort(t)}
@@ -63,14 +63,14 @@ func TestTwoConnections(t *testing.T) {
 	}
 }
 
-// TestBrokerThatDoesNotAnswer: every call ends, and a time-out is told
+// TestCallsToHangingBrokerTimeOut: every call ends, and a time-out is distinguished
 // from a context that has ended.
-func TestBrokerThatDoesNotAnswer(t *testing.T) {
+func TestCallsToHangingBrokerTimeOut(t *testing.T) {
 	t.Parallel()
 	c, address := proxied(t)
 	tr := open(t, rabbitmq.Config{URL: address, ConfirmTimeout: time.Second})
 	src := transport.Source{Group: newName(), Topics: []string{"a"}, Window: 1}
-	must(t, tr.Declare(t.Context(), src)) // nobody receives: the test is about requests
+	must(t, tr.Declare(t.Context(), src)) // no receiver: the test is about requests
 	testwait.Eventually(t, "a message is stored", func() bool { return tr.Send(t.Context(), []*transport.Message{message("a", "")})[0] == nil })
 	c.Swallow()
 	wantError(t, tr.Send(t.Context(), []*transport.Message{message("a", "")})[0], transport.ErrBusy)

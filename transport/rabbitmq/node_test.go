@@ -47,7 +47,7 @@ func newNode(t *testing.T, conf ...string) *node {
 	write(t, filepath.Join(dir, "plugins"), "[].")
 	write(t, filepath.Join(dir, "env.conf"), "")
 	n.configure(conf...)
-	// For a delivery that nobody answers; there are no lines of rabbitmq.conf for it.
+	// For an unacknowledged delivery; there are no lines of rabbitmq.conf for it.
 	write(t, filepath.Join(dir, "advanced.config"), "[{rabbit, [{channel_tick_interval, 500}]}].")
 	n.env = append(os.Environ(),
 		"HOME="+dir, "RABBITMQ_NODENAME="+n.name, "RABBITMQ_DIST_PORT="+fmt.Sprint(testenv.FreePort(t)),

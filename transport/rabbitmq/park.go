@@ -133,7 +133,7 @@ func fetchParked(ctx context.Context, co *conn, ch *amqp091.Channel, name string
 		return err
 	}, nil)
 	if err != nil {
-		return amqp091.Delivery{}, false, lasting(errQueue(name, err))
+		return amqp091.Delivery{}, false, classify(errQueue(name, err))
 	}
 	return d, ok, nil
 }
@@ -175,5 +175,5 @@ func (t *Transport) repark(ctx context.Context, co *conn, name string, d amqp091
 	if err := t.sendTo(ctx, name, publishing(d, d.Headers)); err != nil {
 		return err
 	}
-	return lasting(co.do(ctx, func() error { return d.Ack(false) }, nil))
+	return classify(co.do(ctx, func() error { return d.Ack(false) }, nil))
 }

@@ -131,7 +131,7 @@ func (t *Transport) Check(ctx context.Context) error {
 		if !t.cfg.exchangePerTopic() {
 			name = t.cfg.exchangeLabel()
 		}
-		return lasting(t.cfg.declareExchange(ctx, c, name))
+		return classify(t.cfg.declareExchange(ctx, c, name))
 	})
 }
 

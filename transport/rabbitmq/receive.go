@@ -16,7 +16,7 @@ import (
 	"github.com/capbus/gocap/transport"
 )
 
-// errForgotten: nobody told the consumer. Brokers have done so after failovers.
+// errForgotten: the consumer was not notified. Brokers have done so after failovers.
 var errForgotten = errors.New("queued messages are not being delivered: the consumer is no longer registered on the broker")
 
 // errCancelled: someone has deleted the queue, or its node has gone.
@@ -69,15 +69,15 @@ func (t *Transport) receive(ctx context.Context, src transport.Source, deliver f
 	if err != nil {
 		return err
 	}
-	queue, most := t.cfg.queueName(src.Group), src.Window
-	src.Window = t.shared.window(queue, most)
+	queue, maxWindow := t.cfg.queueName(src.Group), src.Window
+	src.Window = t.shared.window(queue, maxWindow)
 	r := &receiver{
-		t: t, conn: c, src: src, most: most, queue: queue, inFlight: newInFlight(),
+		t: t, conn: c, src: src, maxWindow: maxWindow, queue: queue, inFlight: newInFlight(),
 		arrived: make(chan struct{}, 1), end: make(chan struct{}), cut: make(chan struct{}), gone: make(chan struct{}),
 	}
 	r.queues.Store(queues)
 	if err := r.consume(ctx); err != nil {
-		return lasting(err)
+		return classify(err)
 	}
 	rctx, lose := context.WithCancelCause(ctx)
 	defer lose(nil)
@@ -140,16 +140,16 @@ func (t *Transport) checkSource(src transport.Source) error {
 
 // receiver is one call of Receive, on a channel of its own.
 type receiver struct {
-	t        *Transport
-	conn     *conn
-	ch       *amqp091.Channel
-	src      transport.Source
-	most     int // the window that was asked for
-	queue    string
-	tag      string // of the consumer
-	in       <-chan amqp091.Delivery
-	closes   chan *amqp091.Error
-	inFlight *inFlight
+	t         *Transport
+	conn      *conn
+	ch        *amqp091.Channel
+	src       transport.Source
+	maxWindow int // the window that was asked for
+	queue     string
+	tag       string // of the consumer
+	in        <-chan amqp091.Delivery
+	closes    chan *amqp091.Error
+	inFlight  *inFlight
 
 	queues      atomic.Pointer[groupQueues]
 	parkingLost atomic.Bool // the last parked copy was unroutable
@@ -300,11 +300,11 @@ func (r *receiver) redeclare(ctx context.Context) error {
 // or replaced.
 func (r *receiver) ensureQueues(ctx context.Context, needed ...queueSpec) error {
 	if err := r.t.cfg.verifyQueues(ctx, r.conn, needed...); closeCause(err) == nil {
-		return lasting(err)
+		return classify(err)
 	}
 	queues, err := r.t.cfg.declareQueues(ctx, r.conn, r.src)
 	if err != nil {
-		return lasting(err)
+		return classify(err)
 	}
 	r.t.cfg.warnAbout(ctx, r.src, queues)
 	r.queues.Store(queues)
@@ -357,7 +357,7 @@ func (r *receiver) flushLoop() {
 	}
 }
 
-// flush ignores errors: the channel is lost then, and pump says so.
+// flush ignores errors: the channel is lost then, and pump reports it.
 func (r *receiver) flush() {
 	for _, a := range r.inFlight.take() {
 		switch a.kind {

@@ -25,8 +25,8 @@ const (
 	bindOK      = 50<<16 | 21
 )
 
-// deaf is a connection whose client does not hear all that the broker says.
-type deaf struct {
+// lossyConn is a connection that drops some of the broker's frames.
+type lossyConn struct {
 	net.Conn
 
 	lost func(method uint32) bool
@@ -34,16 +34,16 @@ type deaf struct {
 	out  []byte
 }
 
-// deafTo returns the settings of such connections.
-func deafTo(lost func(method uint32) bool) wmamqp.Config {
+// dropping returns the settings of such connections.
+func dropping(lost func(method uint32) bool) wmamqp.Config {
 	dial := func(network, addr string) (net.Conn, error) {
 		nc, err := net.Dial(network, addr)
-		return &deaf{Conn: nc, lost: lost, from: bufio.NewReader(nc)}, err
+		return &lossyConn{Conn: nc, lost: lost, from: bufio.NewReader(nc)}, err
 	}
 	return wmamqp.Config{Connection: wmamqp.ConnectionConfig{AmqpConfig: &amqp091.Config{Dial: dial}}}
 }
 
-func (d *deaf) Read(p []byte) (int, error) {
+func (d *lossyConn) Read(p []byte) (int, error) {
 	const head, method = 7, 1
 	for len(d.out) == 0 {
 		frame := make([]byte, head)
@@ -69,7 +69,7 @@ func TestDeclaringAgainHoldsUpNoDelivery(t *testing.T) {
 	t.Parallel()
 	var slow atomic.Bool
 	asked := make(chan struct{}, 100)
-	tr := open(t, rabbitmq.Config{RefreshInterval: 100 * time.Millisecond, AMQP: deafTo(func(method uint32) bool {
+	tr := open(t, rabbitmq.Config{RefreshInterval: 100 * time.Millisecond, AMQP: dropping(func(method uint32) bool {
 		if method != bindOK || !slow.Load() {
 			return false
 		}
@@ -90,11 +90,11 @@ func TestDeclaringAgainHoldsUpNoDelivery(t *testing.T) {
 	}
 }
 
-// TestAForgottenConsumer: after a failover a queue may have no consumer, though nobody
-// has told the one it had. Messages waited until the process was started again.
-func TestAForgottenConsumer(t *testing.T) {
+// TestConsumerLostInFailoverIsRestored: after a failover a queue may have no consumer, although the one it
+// had was not notified. Messages must not wait until the process is restarted.
+func TestConsumerLostInFailoverIsRestored(t *testing.T) {
 	t.Parallel()
-	tr := open(t, rabbitmq.Config{RefreshInterval: 100 * time.Millisecond, AMQP: deafTo(func(method uint32) bool { return method == basicCancel })})
+	tr := open(t, rabbitmq.Config{RefreshInterval: 100 * time.Millisecond, AMQP: dropping(func(method uint32) bool { return method == basicCancel })})
 	src := transport.Source{Group: newName(), Topics: []string{"a"}, Window: 5}
 	must(t, tr.Declare(t.Context(), src))
 	ctx, cancel := context.WithTimeout(t.Context(), wait)

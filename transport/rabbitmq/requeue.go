@@ -105,7 +105,7 @@ func (r *receiver) requeuesByCopy(raw amqp091.Delivery) bool {
 	return !r.src.Ordered && counted(raw) && r.queues.Load().main.limited()
 }
 
-// redeliver hands a reserved delivery to the consumer again, without the broker.
+// redeliver passes a reserved delivery to the consumer again, without the broker.
 func (r *receiver) redeliver(raw amqp091.Delivery) {
 	r.inFlight.release(raw.DeliveryTag)
 	r.mu.Lock()

@@ -15,8 +15,7 @@ import (
 	"github.com/capbus/gocap/transport"
 )
 
-// Names beside the queue of a group whose Source has Retry. Nobody consumes
-// from them.
+// Names beside the queue of a group whose Source has Retry. They have no consumers.
 func retryQueue(queue string) string  { return queue + ".retry" }
 func waitQueue(queue string) string   { return queue + ".wait" }
 func parkedQueue(queue string) string { return queue + ".dlq" }
@@ -153,11 +152,11 @@ func reasonText(err error) string {
 }
 
 // cutText is the beginning of a text, of at most so many bytes.
-func cutText(s string, most int) string {
-	if len(s) <= most {
+func cutText(s string, limit int) string {
+	if len(s) <= limit {
 		return s
 	}
-	s = s[:most]
+	s = s[:limit]
 	for len(s) > 0 && !utf8.ValidString(s) {
 		s = s[:len(s)-1]
 	}

@@ -103,14 +103,14 @@ func TestBrokerRetryOfForeignMessages(t *testing.T) {
 	}
 }
 
-// TestAMessageWithoutRoomIsParked: its headers fill a frame. One that is larger
+// TestMessageWithoutHeaderSpaceIsParked: its headers fill a frame. One that is larger
 // would cost the connection, again and again: the broker makes it so for a retry, and
 // what is said of a parked message would.
-func TestAMessageWithoutRoomIsParked(t *testing.T) {
+func TestMessageWithoutHeaderSpaceIsParked(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		attempts, free int
-		cut, said      bool // its largest header is left out; attempts and reason are there
+		cut, annotated bool // its largest header is left out; attempts and reason are there
 	}{
 		{1, 0, true, true},
 		{1, 60, false, false},
@@ -119,14 +119,14 @@ func TestAMessageWithoutRoomIsParked(t *testing.T) {
 		{2, 60, true, true},
 		{2, 3000, false, true},
 	} {
-		t.Run(fmt.Sprintf("%d attempts, room for %d bytes", c.attempts, c.free), func(t *testing.T) {
+		t.Run(fmt.Sprintf("%d attempts, space for %d bytes", c.attempts, c.free), func(t *testing.T) {
 			t.Parallel()
 			exchange := newName()
 			tr, consumer, group := retrying(t, rabbitmq.Quorum, exchange, transport.BrokerRetry{Attempts: c.attempts, Wait: 50 * time.Millisecond})
 			r := rawDial(t, testenv.RabbitMQ(t))
-			const most = 131072 - 8 - 14 - 4 - 2 - 4 - 1 - 11 // less what a frame has beside the text
+			const limit = 131072 - 8 - 14 - 4 - 2 - 4 - 1 - 11 // less what a frame has beside the text
 			r.put(exchange, "retry.a", amqp091.Publishing{
-				Headers: amqp091.Table{"small": int32(7), "k": strings.Repeat("v", most-c.free)}, Body: []byte("full"),
+				Headers: amqp091.Table{"small": int32(7), "k": strings.Repeat("v", limit-c.free)}, Body: []byte("full"),
 			})
 			r.close()
 			for attempt := 1; attempt < c.attempts; attempt++ {
@@ -143,7 +143,7 @@ func TestAMessageWithoutRoomIsParked(t *testing.T) {
 			if string(m.Body) != "full" || m.Topic != "retry.a" || m.Headers["small"] != "7" || cut != c.cut || cut != (m.Headers["k"] == "") {
 				t.Errorf("topic %q, body %q, %d bytes of the large header, cut %t", m.Topic, m.Body, len(m.Headers["k"]), cut)
 			}
-			if said := p.Attempts == c.attempts && strings.HasPrefix(p.Reason, "a long reason"); said != c.said {
+			if annotated := p.Attempts == c.attempts && strings.HasPrefix(p.Reason, "a long reason"); annotated != c.annotated {
 				t.Errorf("after %d attempts, for %.50q", p.Attempts, p.Reason)
 			}
 			d := consumer.nextTry(1)
@@ -155,9 +155,9 @@ func TestAMessageWithoutRoomIsParked(t *testing.T) {
 	}
 }
 
-// TestAMessageThatFillsAFrameIsDeliveredAgain: the broker makes it larger than the
+// TestMessageThatFillsAFrameIsDeliveredAgain: the broker makes it larger than the
 // client would take, which would cut off all consumers of the process forever.
-func TestAMessageThatFillsAFrameIsDeliveredAgain(t *testing.T) {
+func TestMessageThatFillsAFrameIsDeliveredAgain(t *testing.T) {
 	t.Parallel()
 	exchange := newName()
 	tr := open(t, rabbitmq.Config{Exchange: exchange})

@@ -44,7 +44,7 @@ func TestManyUnroutable(t *testing.T) {
 	c := receive(t, tr, transport.Source{Group: newName(), Topics: []string{"taken"}})
 	msgs := make([]*transport.Message, 1000)
 	for i := range msgs {
-		msgs[i] = message(fmt.Sprintf("nobody.%d", i%7), "")
+		msgs[i] = message(fmt.Sprintf("unbound.%d", i%7), "")
 	}
 	msgs[501] = message("taken", "x")
 	for i, err := range tr.Send(t.Context(), msgs) {
@@ -83,9 +83,9 @@ func TestWithoutExchange(t *testing.T) {
 	}
 }
 
-// TestClosedForCauseFindsTheCulprits: the broker closes the channel for two of
+// TestChannelErrorFailsOnlyOffendingMessages: the broker closes the channel for two of
 // many messages; all others are stored, and those two are rejected.
-func TestClosedForCauseFindsTheCulprits(t *testing.T) {
+func TestChannelErrorFailsOnlyOffendingMessages(t *testing.T) {
 	t.Parallel()
 	tr := open(t, rabbitmq.Config{AMQP: wmamqp.Config{Marshaler: odd{}}})
 	c := receive(t, tr, transport.Source{Group: newName(), Topics: []string{"a"}, Window: 500})
@@ -136,8 +136,8 @@ func TestCheckedBeforeTheWire(t *testing.T) {
 		c.nextAcked()
 		c.nextAcked()
 	}
-	// An id is made where there is none, so that a return can be told.
-	none := message("nobody", "no id")
+	// An id is made where there is none, so that a return can be matched to its message.
+	none := message("unbound", "no id")
 	none.ID = ""
 	wantError(t, tr.Send(t.Context(), []*transport.Message{none})[0], transport.ErrUnroutable)
 }
@@ -150,7 +150,7 @@ func TestFullQueueNacks(t *testing.T) {
 		Arguments: amqp091.Table{"x-max-length": int64(1), "x-overflow": "reject-publish"},
 	}}})
 	must(t, tr.Declare(t.Context(), transport.Source{Group: newName(), Topics: []string{"a"}}))
-	errs := tr.Send(t.Context(), []*transport.Message{message("a", "1"), message("nobody", "2"), message("a", "3")})
+	errs := tr.Send(t.Context(), []*transport.Message{message("a", "1"), message("unbound", "2"), message("a", "3")})
 	for i, want := range []error{nil, transport.ErrUnroutable, transport.ErrBusy} {
 		if !errors.Is(errs[i], want) {
 			t.Errorf("message %d: %v, want %v", i, errs[i], want)

@@ -69,7 +69,7 @@ const bindTogether = 10
 func (c Config) declareGroup(ctx context.Context, co *conn, src transport.Source) (*groupQueues, error) {
 	queues, err := c.declareQueues(ctx, co, src)
 	if err != nil {
-		return nil, lasting(err)
+		return nil, classify(err)
 	}
 	c.warnAbout(ctx, src, queues)
 	return queues, c.bind(ctx, co, queues.main, src.Topics)
@@ -78,15 +78,15 @@ func (c Config) declareGroup(ctx context.Context, co *conn, src transport.Source
 func (c Config) bind(ctx context.Context, co *conn, queue queueSpec, all []string) error {
 	for topics := range slices.Chunk(all, bindTogether) {
 		if err := onChannel(ctx, co, func(ch *amqp091.Channel) error { return c.bindOn(ch, queue, topics) }); err != nil {
-			return lasting(err)
+			return classify(err)
 		}
 	}
 	return nil
 }
 
-// lasting separates errors that need an operator from transient ones. A failed login is
+// classify separates errors that need an operator from transient ones. A failed login is
 // transient, because users and virtual hosts may be created after the service starts.
-func lasting(err error) error {
+func classify(err error) error {
 	if err == nil {
 		return nil
 	}
@@ -145,7 +145,7 @@ func (t *Transport) Unbind(ctx context.Context, group string, topics ...string) 
 	if err != nil {
 		return err
 	}
-	return lasting(onChannel(ctx, co, func(ch *amqp091.Channel) error {
+	return classify(onChannel(ctx, co, func(ch *amqp091.Channel) error {
 		queue := c.queueName(group)
 		_, err := ch.QueueDeclarePassive(queue, c.AMQP.Queue.Durable, c.AMQP.Queue.AutoDelete, c.AMQP.Queue.Exclusive, false, nil)
 		if cause := closeCause(err); cause != nil && cause.Code == amqp091.NotFound { // to unbind it would be no error

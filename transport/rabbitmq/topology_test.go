@@ -78,7 +78,7 @@ func TestGroupSharedWithDotNetCAP(t *testing.T) {
 	}
 }
 
-// TestBindingsAreOnlyAdded by a start, and taken away by Unbind.
+// TestBindingsAreOnlyAdded by a start, and removed by Unbind.
 func TestBindingsAreOnlyAdded(t *testing.T) {
 	t.Parallel()
 	group := newName()
@@ -95,8 +95,8 @@ func TestBindingsAreOnlyAdded(t *testing.T) {
 	c.nothing(tr, "last")
 }
 
-// TestAQueueWithoutALimitIsTaken as it is: watermill-amqp makes such ones.
-func TestAQueueWithoutALimitIsTaken(t *testing.T) {
+// TestQueueWithoutALimitIsTaken as it is: watermill-amqp makes such ones.
+func TestQueueWithoutALimitIsTaken(t *testing.T) {
 	t.Parallel()
 	group := newName()
 	r := client(t)
@@ -108,7 +108,7 @@ func TestAQueueWithoutALimitIsTaken(t *testing.T) {
 		stored(t, tr.Send(t.Context(), []*transport.Message{message("a", "x")}))
 		c.nextAcked()
 	}
-	c.stop() // nobody writes any more
+	c.stop() // no more writes
 	if text := log.String(); !strings.Contains(text, "x-delivery-limit") || strings.Contains(text, "redeclaring the queue failed") {
 		t.Errorf("the log says %q", text)
 	}
@@ -164,7 +164,7 @@ func TestWatermillConfig(t *testing.T) {
 	if m := c.nextAcked(); m.ID != msg.UUID || m.Topic != "a.b" || string(m.Body) != "payload" || m.Headers["k"] != "v" {
 		t.Errorf("message is %+v", m)
 	}
-	wantError(t, tr.Publish("nobody", msg), transport.ErrUnroutable, msg.UUID)
+	wantError(t, tr.Publish("unbound", msg), transport.ErrUnroutable, msg.UUID)
 	passedOn := watermillMessage(newID(), "payload")
 	passedOn.Metadata = wmmessage.Metadata{transport.HeaderID: msg.UUID, transport.HeaderTopic: "a.b"}
 	must(t, tr.Publish("a.d", passedOn))

@@ -32,20 +32,20 @@ func (w *weights) add(size, window int) int {
 	return w.sum
 }
 
-// fitting is the window for bodies like the last ones, between 1 and most.
-func (w *weights) fitting(limit, most int) int {
+// fitting is the window for bodies like the last ones, between 1 and maxWindow.
+func (w *weights) fitting(limit, maxWindow int) int {
 	if len(w.sizes) == 0 || w.sum == 0 {
-		return most
+		return maxWindow
 	}
-	return max(1, min(most, int(int64(limit)*int64(len(w.sizes))/int64(w.sum))))
+	return max(1, min(maxWindow, int(int64(limit)*int64(len(w.sizes))/int64(w.sum))))
 }
 
 // window is what a queue was found to be able to have, at most the given one.
-func (s *shared) window(queue string, most int) int {
+func (s *shared) window(queue string, maxWindow int) int {
 	if n, ok := s.windows.Load(queue); ok {
-		return min(most, n.(int))
+		return min(maxWindow, n.(int))
 	}
-	return most
+	return maxWindow
 }
 
 // weigh notes a body. When the last ones are too much, the receiver ends, and the
@@ -56,7 +56,7 @@ func (r *receiver) weigh(size int) {
 	}
 	r.mu.Lock()
 	sum := r.weights.add(size, r.src.Window)
-	next := r.weights.fitting(r.t.cfg.WindowBytes, r.most)
+	next := r.weights.fitting(r.t.cfg.WindowBytes, r.maxWindow)
 	r.mu.Unlock()
 	if sum > r.t.cfg.WindowBytes && next < r.src.Window {
 		r.resize(next)
@@ -66,14 +66,14 @@ func (r *receiver) weigh(size int) {
 // grow ends the receiver if a window that was made smaller can be twice as large,
 // by as many messages as it holds: that nothing comes says nothing.
 func (r *receiver) grow() {
-	if r.src.Window >= r.most || r.src.Retry != nil {
+	if r.src.Window >= r.maxWindow || r.src.Retry != nil {
 		return
 	}
 	r.mu.Lock()
 	full := len(r.weights.sizes) >= r.src.Window
-	next := r.weights.fitting(r.t.cfg.WindowBytes, r.most)
+	next := r.weights.fitting(r.t.cfg.WindowBytes, r.maxWindow)
 	r.mu.Unlock()
-	if full && (next >= 2*r.src.Window || next == r.most) {
+	if full && (next >= 2*r.src.Window || next == r.maxWindow) {
 		r.resize(next)
 	}
 }

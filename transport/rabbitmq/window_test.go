@@ -12,8 +12,7 @@ import (
 	"github.com/capbus/gocap/transport/rabbitmq"
 )
 
-// holder receives a group for as long as the test runs, and answers when it is
-// told to.
+// holder receives a group for as long as the test runs, and answers on request.
 type holder struct {
 	mu    sync.Mutex
 	held  map[string]transport.Delivery // unanswered

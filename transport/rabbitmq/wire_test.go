@@ -50,9 +50,9 @@ func TestWireIsThatOfCAP(t *testing.T) {
 	})
 }
 
-// TestTheSameBrokerByAnotherAddress: an instance that is encrypted, say, starts beside
+// TestSameBrokerByAnotherAddress: an instance that is encrypted, say, starts beside
 // those that are not yet.
-func TestTheSameBrokerByAnotherAddress(t *testing.T) {
+func TestSameBrokerByAnotherAddress(t *testing.T) {
 	t.Parallel()
 	before := rabbitmq.New(rabbitmq.Config{URL: "amqp://rabbit/shop"}).Traits().Destination
 	cfg := rabbitmq.Config{URL: "amqps://rabbit-1/shop", Hosts: []string{"rabbit-2:5671"}}

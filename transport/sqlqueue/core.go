@@ -32,7 +32,7 @@ type core struct {
 	turns chan struct{}
 
 	sweeping atomic.Bool  // one receiver does at a time
-	swept    atomic.Int64 // seq up to which messages were looked at
+	swept    atomic.Int64 // seq up to which messages were examined
 
 	routing routing
 
@@ -93,7 +93,7 @@ func (c *core) open() error {
 	}
 	if c.db == nil {
 		if err := c.cfg.checkDB(); err != nil {
-			return c.lasting(err)
+			return c.classify(err)
 		}
 		c.db = c.cfg.pool()
 		if conns := c.db.Stats().MaxOpenConnections; conns > 0 {
@@ -221,7 +221,7 @@ func finishesWithin(d time.Duration, f func()) bool {
 
 // failed has the next operation verify the tables if err suggests that they changed.
 func (c *core) failed(err error) error {
-	if errors.Is(err, errStateRow) || c.cfg.Driver.Code(err) != "" && !c.takenBack(err) {
+	if errors.Is(err, errStateRow) || c.cfg.Driver.Code(err) != "" && !c.rolledBack(err) {
 		c.verified.Store(false)
 	}
 	return err

@@ -46,7 +46,7 @@ type dialect interface {
 	ack(ctx context.Context, r *receiver, acks []ack) error
 	// nack frees deliveries, after their waits.
 	nack(ctx context.Context, r *receiver, nacks []nack) error
-	// sweepPage deletes what nobody needs of the messages behind a seq.
+	// sweepPage deletes the messages after a seq that are no longer needed.
 	sweepPage(ctx context.Context, from int64, maxAge time.Duration) (page, error)
 
 	answers
@@ -69,13 +69,13 @@ type installer interface {
 	restoreState(ctx context.Context) error
 }
 
-// answers tells the codes of a server apart.
+// answers classifies the error codes of a server.
 type answers interface {
-	saysNoTable(code string) bool
-	// saysLasting: somebody has to do something about it.
-	saysLasting(code string) bool
-	// saysTakenBack: the server undid the transaction because of others.
-	saysTakenBack(code string) bool
+	isMissingTable(code string) bool
+	// isPermanent reports an error that needs an operator.
+	isPermanent(code string) bool
+	// isRolledBack reports that the server rolled the transaction back because of contention.
+	isRolledBack(code string) bool
 }
 
 // executing runs a statement whose parameters are written "?".

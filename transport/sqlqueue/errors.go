@@ -24,7 +24,7 @@ var (
 	errDSN         = errors.New("the DSN is invalid; see Validate")
 )
 
-// serverError is a setting of the server, the session or the pool that somebody has
+// serverError is a setting of the server, the session or the pool that an operator has
 // to change.
 type serverError struct{ problem string }
 
@@ -51,39 +51,39 @@ func unavailable(err error) error {
 	return fmt.Errorf("sqlqueue: %w: %w", transport.ErrUnavailable, err)
 }
 
-// lasting wraps an error in ErrUnavailable unless it needs an operator, like a wrong
+// classify wraps an error in ErrUnavailable unless it needs an operator, like a wrong
 // password or a missing database, schema or privilege.
-func (c *core) lasting(err error) error {
+func (c *core) classify(err error) error {
 	if err == nil {
 		return nil
 	}
 	var server *serverError
 	code := c.cfg.Driver.Code(err)
-	if code != "" && c.lastingAnswer(code) || errors.As(err, &server) ||
+	if code != "" && c.permanentCode(code) || errors.As(err, &server) ||
 		errors.Is(err, errDSN) || errors.Is(err, errNoDriver) || errors.Is(err, errNoTables) || errors.Is(err, errSchema) {
 		return fmt.Errorf("sqlqueue: %w", err)
 	}
 	return unavailable(err)
 }
 
-func (c *core) lastingAnswer(code string) bool {
-	return !c.dialect.saysNoTable(code) && c.dialect.saysLasting(code)
+func (c *core) permanentCode(code string) bool {
+	return !c.dialect.isMissingTable(code) && c.dialect.isPermanent(code)
 }
 
 // noTable reports whether a table is not there.
 func (c *core) noTable(err error) bool {
 	code := c.cfg.Driver.Code(err)
-	return code != "" && c.dialect.saysNoTable(code)
+	return code != "" && c.dialect.isMissingTable(code)
 }
 
 // again retries an idempotent statement after a deadlock or a broken connection.
 func (c *core) again(f func() error) error {
-	return repeat(f, func(err error) bool { return c.takenBack(err) || c.cfg.Driver.Lost(err) })
+	return repeat(f, func(err error) bool { return c.rolledBack(err) || c.cfg.Driver.Lost(err) })
 }
 
-func (c *core) takenBack(err error) bool {
+func (c *core) rolledBack(err error) bool {
 	code := c.cfg.Driver.Code(err)
-	return code != "" && c.dialect.saysTakenBack(code)
+	return code != "" && c.dialect.isRolledBack(code)
 }
 
 // repeat tries a few times, while the error is one that passes.

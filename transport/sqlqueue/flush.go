@@ -85,7 +85,7 @@ func (r *receiver) heartbeat(ctx context.Context) {
 func (r *receiver) renew(ctx context.Context) error {
 	failure := errLeaseLost
 	wait := backoff.Backoff{Min: 50 * time.Millisecond, Max: time.Second}
-	for r.living() && ctx.Err() == nil {
+	for r.leaseValid() && ctx.Err() == nil {
 		sent := time.Now()
 		try, cancel := context.WithTimeout(ctx, r.cfg.Lease/4)
 		n, err := r.dialect.renew(try, r)

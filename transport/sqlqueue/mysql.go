@@ -105,7 +105,7 @@ func (m *mysql) insert(ctx context.Context, in *insertion) (bool, error) {
 			done = true
 			return nil
 		})
-	}, m.takenBack)
+	}, m.rolledBack)
 	return done && err == nil, err
 }
 
@@ -177,8 +177,7 @@ func unpackGroups(b []byte) []int64 {
 	return groups
 }
 
-// enter also deletes rows that have run out a while ago: they are nobody's any
-// more.
+// enter also deletes rows that expired a while ago: no receiver owns them any more.
 func (m *mysql) enter(ctx context.Context, group int64) ([]int64, error) {
 	old, err := m.column(ctx, "SELECT id FROM "+m.tables.receivers+" WHERE lives_until < "+mysqlNow+" - 3600000000 LIMIT 1000")
 	if err != nil {
@@ -223,11 +222,11 @@ func (m *mysql) renew(ctx context.Context, r *receiver) (int64, error) {
 	return n, err
 }
 
-func (*mysql) saysNoTable(code string) bool { return code == "1146" }
+func (*mysql) isMissingTable(code string) bool { return code == "1146" }
 
-// saysLasting: access denied, no such database, no right, a column that is missing, a
+// isPermanent: access denied, no such database, no right, a column that is missing, a
 // setting in the DSN that the server does not have, or not with this value.
-func (*mysql) saysLasting(code string) bool {
+func (*mysql) isPermanent(code string) bool {
 	switch code {
 	case "1044", "1045", "1049", "1054", "1064", "1142", "1143", "1193", "1227", "1231", "1698", "3118", "4151":
 		return true
@@ -235,9 +234,9 @@ func (*mysql) saysLasting(code string) bool {
 	return false
 }
 
-// saysTakenBack: a deadlock, a lock that was waited for too long, a row that has
+// isRolledBack: a deadlock, a lock that was waited for too long, a row that has
 // changed since it was read.
-func (*mysql) saysTakenBack(code string) bool {
+func (*mysql) isRolledBack(code string) bool {
 	switch code {
 	case "1020", "1205", "1213":
 		return true

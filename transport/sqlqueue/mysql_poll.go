@@ -22,22 +22,22 @@ type candidate struct{ seq, size, receiver int64 }
 func (m *mysql) begin(ctx context.Context, tx *sql.Tx, l *poller) error {
 	l.taking = nil
 	g := l.r.group
-	living, err := m.living(ctx, tx, g.id)
-	if err != nil || !slices.Contains(living, l.r.id) || g.ordered && slices.Min(living) != l.r.id {
+	live, err := m.live(ctx, tx, g.id)
+	if err != nil || !slices.Contains(live, l.r.id) || g.ordered && slices.Min(live) != l.r.id {
 		return err
 	}
-	found, err := m.free(ctx, tx, l, living)
+	found, err := m.free(ctx, tx, l, live)
 	if err != nil {
 		return err
 	}
 	if slices.ContainsFunc(found, func(c candidate) bool { return c.receiver != 0 }) {
-		if living, err = m.living(ctx, tx, g.id); err != nil {
+		if live, err = m.live(ctx, tx, g.id); err != nil {
 			return err
 		}
 	}
 	bytes := int64(0)
 	for _, c := range found {
-		if slices.Contains(living, c.receiver) {
+		if slices.Contains(live, c.receiver) {
 			continue
 		}
 		if bytes >= m.pollBytes.Load() {
@@ -54,31 +54,31 @@ func (m *mysql) begin(ctx context.Context, tx *sql.Tx, l *poller) error {
 	return err
 }
 
-// living are the receivers of a group, as long as it is there.
-func (m *mysql) living(ctx context.Context, tx *sql.Tx, group int64) ([]int64, error) {
+// live are the receivers of a group, as long as it is there.
+func (m *mysql) live(ctx context.Context, tx *sql.Tx, group int64) ([]int64, error) {
 	rows, err := tx.QueryContext(ctx, "SELECT r.id FROM "+m.tables.receivers+" r JOIN "+m.tables.groups+" g ON g.id = r.group_id"+
 		" WHERE r.group_id = "+strconv.FormatInt(group, 10)+" AND r.lives_until > "+mysqlNow+" LIMIT 1000000")
 	if err != nil {
 		return nil, err
 	}
 	defer rows.Close()
-	var living []int64
+	var live []int64
 	for rows.Next() {
 		var id int64
 		if err := rows.Scan(&id); err != nil {
 			return nil, err
 		}
-		living = append(living, id)
+		live = append(live, id)
 	}
-	return living, rows.Err()
+	return live, rows.Err()
 }
 
 // free locks unclaimed deliveries in order, skipping locked rows. An ordered group must
 // not skip any, so it finds committed rows without locks and then waits for them.
-func (m *mysql) free(ctx context.Context, tx *sql.Tx, l *poller, living []int64) ([]candidate, error) {
+func (m *mysql) free(ctx context.Context, tx *sql.Tx, l *poller, live []int64) ([]candidate, error) {
 	text := "SELECT seq, size, receiver FROM " + m.tables.deliveries + byPrimary
 	free := fmt.Sprintf(" WHERE group_id = %d AND seq > %d AND due_at <= %s AND receiver NOT IN (%s) ORDER BY group_id, seq LIMIT %d",
-		l.r.group.id, l.from, mysqlNow, list(living), l.limit)
+		l.r.group.id, l.from, mysqlNow, list(live), l.limit)
 	if !l.r.group.ordered {
 		return candidates(ctx, tx, text+free+" FOR UPDATE SKIP LOCKED")
 	}
@@ -225,7 +225,7 @@ func (m *mysql) nack(ctx context.Context, r *receiver, nacks []nack) error {
 	})
 }
 
-// swept is a message that a sweep looks at.
+// swept is a message that a sweep examines.
 type swept struct {
 	seq    int64
 	groups []int64

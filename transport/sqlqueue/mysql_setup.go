@@ -97,7 +97,7 @@ func (m *mysql) catalogQuery(names []string) (string, []any) {
 
 // canCreate accepts a setup that was interrupted or is in progress: the state table is
 // created last. The catalog is not read atomically, so a table of a concurrent setup may
-// show only some of its properties; a foreign table is told by its columns.
+// show only some of its properties; a foreign table is recognized by its columns.
 func (m *mysql) canCreate(found catalog) bool {
 	for table, required := range m.required() {
 		hasColumns := slices.ContainsFunc(found[table], func(p string) bool { return strings.HasPrefix(p, "column ") })

@@ -187,7 +187,7 @@ func (l *poller) HandleError(_ watermill.LoggerAdapter, _ bool, err error) time.
 		// Retry from the start: a poll that skips the failing rows would reset the count.
 		taken, l.last = nil, 0
 		if l.failed++; l.failed > maxFailed || l.r.noTable(err) {
-			l.r.lose(l.r.lasting(l.r.failed(err))) // unless it ends, which is why
+			l.r.lose(l.r.classify(l.r.failed(err))) // unless it ends, which is why
 		}
 	}
 	select {

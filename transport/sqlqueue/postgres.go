@@ -263,12 +263,12 @@ SELECT coalesce(max(seq), 0) FROM page UNION ALL SELECT count(*) FROM page UNION
 	return page{last: res[0], rows: res[1], old: res[2]}, nil
 }
 
-func (*postgres) saysNoTable(code string) bool { return code == "42P01" }
+func (*postgres) isMissingTable(code string) bool { return code == "42P01" }
 
-func (*postgres) saysLasting(code string) bool {
+func (*postgres) isPermanent(code string) bool {
 	return len(code) == 5 && strings.Contains("28 3D 3F 42 0A", code[:2])
 }
 
-func (*postgres) saysTakenBack(code string) bool {
+func (*postgres) isRolledBack(code string) bool {
 	return strings.HasPrefix(code, "40") || strings.HasPrefix(code, "57")
 }

@@ -123,7 +123,7 @@ func (t tables) postgresAddStateKey() string {
 // first release unless they exist, and then applies what has been added since.
 //
 // A row of deliveries is changed once, when a receiver takes it: no index has a
-// column that changes, and there is room on the page, so that this touches no
+// column that changes, and there is free space on the page, so that this touches no
 // index. The bodies stand elsewhere and are never changed.
 func (t tables) postgresSetup() string {
 	return `DO $gocap$

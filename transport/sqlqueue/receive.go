@@ -81,7 +81,7 @@ func (r *receiver) enter(ctx context.Context, t *Transport, src transport.Source
 		err = unavailable(fmt.Errorf("group %q was dropped while it was being declared", src.Group))
 	}
 	if err != nil {
-		return r.lasting(err)
+		return r.classify(err)
 	}
 	r.id = ids[0]
 	r.renewed(sent)
@@ -89,9 +89,9 @@ func (r *receiver) enter(ctx context.Context, t *Transport, src transport.Source
 		err = r.join(r)
 	}
 	if err != nil {
-		finishesWithin(endWait, func() { r.goAway(context.WithoutCancel(ctx)) })
+		finishesWithin(endWait, func() { r.deregister(context.WithoutCancel(ctx)) })
 	}
-	return r.lasting(err)
+	return r.classify(err)
 }
 
 // releaseStaleClaims frees deliveries that an earlier receiver with the same ID left
@@ -122,7 +122,7 @@ func (r *receiver) run(ctx context.Context, deliver func(context.Context, []tran
 		r.lose(unavailable(err))
 	}
 	var work sync.WaitGroup
-	last, giveUp := context.WithCancel(context.WithoutCancel(ctx))
+	last, abort := context.WithCancel(context.WithoutCancel(ctx))
 	open, end := context.WithCancel(last)
 	work.Go(func() { r.flushLoop(last, open.Done()) })
 	work.Go(func() { r.heartbeat(open) })
@@ -142,10 +142,10 @@ func (r *receiver) run(ctx context.Context, deliver func(context.Context, []tran
 		r.inFlight.close()
 		end()
 		finishesWithin(endWait, func() {
-			defer giveUp()
-			defer time.AfterFunc(endTimeout, giveUp).Stop()
+			defer abort()
+			defer time.AfterFunc(endTimeout, abort).Stop()
 			work.Wait()
-			r.goAway(last) // also frees what a poll in progress claims
+			r.deregister(last) // also frees what a poll in progress claims
 			polling.Wait()
 			r.leave(r)
 			r.core.wake(map[int64]struct{}{r.group.id: {}})
@@ -175,8 +175,8 @@ func (r *receiver) subscribe(ctx context.Context, l *poller) (*wmsql.Subscriber,
 	return sub, msgs, nil
 }
 
-// goAway deletes the row. If it cannot, the row runs out.
-func (r *receiver) goAway(ctx context.Context) {
+// deregister deletes the row. If it cannot, the row runs out.
+func (r *receiver) deregister(ctx context.Context) {
 	err := r.again(func() error {
 		query, args := r.dialect.bind(`DELETE FROM `+r.tables.receivers+` WHERE id = ? AND group_id = ?`, []any{r.id, r.group.id})
 		_, err := r.exec(ctx, query, args...)
@@ -208,7 +208,7 @@ func (r *receiver) next(ctx context.Context) []transport.Delivery {
 		batch := r.queue
 		r.queue = nil
 		r.mu.Unlock()
-		if len(batch) > 0 && !r.living() {
+		if len(batch) > 0 && !r.leaseValid() {
 			r.lose(errLeaseLost)
 			return nil
 		}
@@ -234,4 +234,4 @@ func (r *receiver) renewed(sent time.Time) {
 	r.lease.Store(int64(sent.Add(r.cfg.Lease).Sub(r.born)))
 }
 
-func (r *receiver) living() bool { return int64(time.Since(r.born)) < r.lease.Load() }
+func (r *receiver) leaseValid() bool { return int64(time.Since(r.born)) < r.lease.Load() }

@@ -154,7 +154,7 @@ func (t *Transport) declare(ctx context.Context, src transport.Source) (group, e
 	if err == nil {
 		t.remember(src)
 	}
-	return g, t.lasting(err)
+	return g, t.classify(err)
 }
 
 // find returns the group if it has all that the source asks for, or ErrNoRows.
@@ -215,11 +215,11 @@ func (t *Transport) remove(ctx context.Context, group string, f func(executing) 
 	query, args := t.dialect.bind(`SELECT id FROM `+t.tables.groups+` WHERE version = ? AND name = ?`, []any{t.version, group})
 	ids, err := t.column(ctx, query, args...)
 	if err != nil {
-		return t.lasting(err)
+		return t.classify(err)
 	}
 	if len(ids) == 0 {
 		return fmt.Errorf("sqlqueue: group %q of version %s: %w; table %s lists the groups", group, t.version, ErrNoGroup, t.tables.groups)
 	}
 	t.forget(group)
-	return t.lasting(t.change(ctx, f))
+	return t.classify(t.change(ctx, f))
 }

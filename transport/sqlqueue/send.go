@@ -17,7 +17,7 @@ const (
 	maxRows  = 500
 	maxBytes = 8 << 20
 	// maxTries bounds how often a Send reads the bindings because they have
-	// changed: each time somebody has declared something.
+	// changed: each time an instance has declared something.
 	maxTries = 10
 	// maxIDBytes fits MySQL's MEDIUMBLOB. maxRowBytes stays below PostgreSQL's limit of
 	// 1 GiB for a statement.
@@ -164,7 +164,7 @@ func (t *Transport) store(ctx context.Context, all []*sending) error {
 }
 
 // executor is a pool whose ExecContext is a function: Watermill's Publisher runs
-// its statement without a context, and does not tell what it did.
+// its statement without a context, and does not report what it did.
 type executor struct {
 	*sql.DB
 

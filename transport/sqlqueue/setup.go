@@ -34,7 +34,7 @@ func (c *core) ready(ctx context.Context) error {
 		return unavailable(err) // a restore may be in progress
 	}
 	if err != nil {
-		return c.lasting(err)
+		return c.classify(err)
 	}
 	c.wasReady = true
 	c.verified.Store(true)
@@ -46,7 +46,7 @@ func (c *core) ready(ctx context.Context) error {
 func (c *core) readyWithState(ctx context.Context) error {
 	if c.verified.Load() && c.closed.Err() == nil {
 		if _, err := c.generation(ctx); err != nil && c.verified.Load() {
-			return c.lasting(err)
+			return c.classify(err)
 		}
 	}
 	return c.ready(ctx)

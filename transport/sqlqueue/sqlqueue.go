@@ -114,7 +114,7 @@ func (t *Transport) Check(ctx context.Context) error {
 	// This matches no row. Unlike reading a setting, a rejected write also makes the
 	// pool drop its connections to a server that has become a replica.
 	_, err := t.exec(ctx, `DELETE FROM `+t.tables.receivers+` WHERE id = -1`)
-	return t.lasting(err)
+	return t.classify(err)
 }
 
 // Close ends running calls with transport.ErrUnavailable and closes the pool, unless it

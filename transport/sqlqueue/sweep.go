@@ -9,7 +9,7 @@ import (
 
 const (
 	sweepInterval = 30 * time.Second
-	// A sweep looks at sweepPages times sweepRows messages; the next one goes on
+	// A sweep examines sweepPages times sweepRows messages; the next one goes on
 	// from there.
 	sweepPages = 20
 	sweepRows  = 1000

@@ -124,7 +124,7 @@ func checkSendEnds(e *env) {
 	ctx, cancel := context.WithCancel(e.Context())
 	defer cancel()
 	res := e.try(ctx, e.messages("basic.a", 2)...)
-	d := r.next() // the message is under way, and nobody answers it yet
+	d := r.next() // the message is under way, and not answered yet
 	cancel()
 	for _, err := range res.wait() {
 		if err != nil && !errors.Is(err, transport.ErrUnavailable) {

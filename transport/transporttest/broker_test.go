@@ -46,7 +46,7 @@ type wrong struct {
 	sendIgnores  bool // ctx
 	noDeclare    bool
 	cutDrops     bool // what was in flight at a cut
-	cutDeaf      bool // a Receive does not notice a cut, and gets nothing more
+	cutHangs     bool // a Receive does not notice a cut, and gets nothing more
 	cutMixes     bool // late answers count for what others have in flight
 	failAtOnce   bool
 	failToAll    bool // what fails goes to all groups
@@ -63,7 +63,7 @@ type bqueue struct {
 	msgs     []*transport.Message
 	changed  chan struct{}  // closed and replaced at each change
 	failures map[string]int // by id
-	deaf     bool
+	hanging  bool
 	single   bool
 	line     []*breceiver // in the order in which they came
 }
@@ -80,9 +80,9 @@ func (b *broker) Traits() transport.Traits {
 func (b *broker) cut() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.cutDeaf {
+	if b.cutHangs {
 		for _, q := range b.queues {
-			q.deaf = true
+			q.hanging = true
 		}
 		return
 	}
@@ -252,7 +252,7 @@ type breceiver struct {
 func (r *breceiver) take() (batch []transport.Delivery, changed <-chan struct{}) {
 	r.b.mu.Lock()
 	defer r.b.mu.Unlock()
-	for len(r.q.msgs) > 0 && !r.q.deaf && (!r.q.single || r.q.line[0] == r) && (r.b.noWindow || len(r.held) < r.window) {
+	for len(r.q.msgs) > 0 && !r.q.hanging && (!r.q.single || r.q.line[0] == r) && (r.b.noWindow || len(r.held) < r.window) {
 		i := 0
 		if r.b.backwards {
 			i = len(r.q.msgs) - 1
@@ -358,7 +358,7 @@ func (d *bdelivery) answer() bool {
 	}
 	d.answered = true
 	d.r.held = slices.DeleteFunc(d.r.held, func(h *bdelivery) bool { return h == d })
-	d.r.q.put() // there is room
+	d.r.q.put() // there is capacity
 	return true
 }
 

@@ -109,31 +109,31 @@ func checkBodies(e *env) {
 
 func checkLargeBodies(e *env) {
 	r := e.receive("g", 10, "content.a")
-	most := 4 << 20
+	largest := 4 << 20
 	if limit := e.tr.Traits().MaxMessage; limit > 0 {
-		most = min(most, limit*3/4) // the rest is for headers
+		largest = min(largest, limit*3/4) // the rest is for headers
 	}
-	for _, size := range []int{64 << 10, 200_001, most} {
-		body := bytes.Repeat([]byte("0123456789abcdef!"), size/17+1)[:min(size, most)]
+	for _, size := range []int{64 << 10, 200_001, largest} {
+		body := bytes.Repeat([]byte("0123456789abcdef!"), size/17+1)[:min(size, largest)]
 		e.roundTrip(r, e.message("content.a", string(body)))
 	}
 }
 
 func checkOddTopics(e *env) {
-	most := transport.MaxTopicBytes
+	longest := transport.MaxTopicBytes
 	if limit := e.tr.Traits().MaxTopic; limit > 0 {
-		most = min(most, limit)
+		longest = min(longest, limit)
 	}
 	topics := []string{
 		"a", "A", "a b", " a ", "a/b", "a:b", "a;b", "a,b", "a\tb", "a\"b", "a'b", `a\b`, "a%b", "a_b", "a$b", "{a}",
 		"grün", "日本.語", "🚀", "-", "_", "0", ".",
-		strings.Repeat("x", most),
-		strings.Repeat("日", most/3),
-		strings.Repeat("a.", most/2) + "b",
+		strings.Repeat("x", longest),
+		strings.Repeat("日", longest/3),
+		strings.Repeat("a.", longest/2) + "b",
 	}
 	var odd []string
 	for _, topic := range e.supported(topics) {
-		if len(topic) <= most {
+		if len(topic) <= longest {
 			odd = append(odd, topic)
 		}
 	}

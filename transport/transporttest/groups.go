@@ -36,7 +36,7 @@ func groupCases() []testCase {
 			run:  checkSlowGroup,
 		},
 		{
-			name: "nobody shares a message",
+			name: "message memory is not shared",
 			why:  "Send keeps no reference to msgs. Delivery: Message belongs to the receiver.",
 			run:  checkAliasing,
 		},

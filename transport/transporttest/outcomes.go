@@ -10,7 +10,7 @@ import (
 func outcomeCases() []testCase {
 	return []testCase{
 		{
-			name:  "a topic that nobody takes is unroutable",
+			name:  "a topic without a subscription is unroutable",
 			why:   "ErrUnroutable means that no queue is bound to the topic. The message is sent again later.",
 			needs: claimsRouting,
 			run:   checkUnroutable,
@@ -92,10 +92,10 @@ func checkUnroutable(e *env) {
 func checkOutcomes(e *env) {
 	r := e.receive("g", 10, "outcome.a")
 	res := e.try(e.Context(),
-		e.message("outcome.nobody", ""),
+		e.message("outcome.unbound", ""),
 		e.message("outcome.a", "0"),
-		e.message("outcome.nobody", ""),
-		e.message("outcome.nobody2", ""),
+		e.message("outcome.unbound", ""),
+		e.message("outcome.unbound2", ""),
 		e.message("outcome.a", "1"))
 	e.sameBodies(r.nextAcked(2), 2)
 	no := transport.ErrUnroutable

@@ -11,11 +11,11 @@ func reconnectCases() []testCase {
 			run:  checkGoesOn,
 		},
 		{
-			name:  "what was in hand at a cut comes again",
+			name:  "what was in flight at a cut comes again",
 			why:   "A delivery that is neither acked nor nacked when Receive returns is delivered again.",
 			needs: claimsInFlight(3),
 			cuts:  true,
-			run:   checkCutInHand,
+			run:   checkCutInFlight,
 
 			losesDeliveries: true,
 		},
@@ -48,14 +48,14 @@ func checkGoesOn(e *env) {
 			}
 			d := r.next()
 			d.answered()
-			_ = d.Ack() // of one that the cut has taken away it may be an error
+			_ = d.Ack() // of one that the cut has invalidated it may be an error
 			delete(missing, d.msg.ID)
 		}
 		e.drain(r, res)
 	}
 }
 
-func checkCutInHand(e *env) {
+func checkCutInFlight(e *env) {
 	const n = 3
 	r := e.receiveAgain("g", n, "cut.a")
 	res := e.send(e.messages("cut.a", n)...)

@@ -31,13 +31,13 @@ func redeliveryCases() []testCase {
 			run:   checkNackElsewhere,
 		},
 		{
-			name:  "another consumer gets what a lost one had in hand",
+			name:  "another consumer gets what a lost one had in flight",
 			why:   whyLost,
 			needs: claims(claimsQueue, claimsInFlight(3)),
 			run:   checkLostToAnother,
 		},
 		{
-			name:  "the next receiver gets what the last one had in hand",
+			name:  "the next receiver gets what the last one had in flight",
 			why:   whyLost,
 			needs: claimsQueue,
 			run:   checkLostToNext,

@@ -138,8 +138,8 @@ func claimsQueue(tr transport.Transport) bool { return !tr.Traits().NoQueue }
 // claimsInFlight is for cases that leave n deliveries of a topic unanswered.
 func claimsInFlight(n int) func(transport.Transport) bool {
 	return func(tr transport.Transport) bool {
-		most := tr.Traits().InFlight
-		return most == 0 || most >= n
+		limit := tr.Traits().InFlight
+		return limit == 0 || limit >= n
 	}
 }
 

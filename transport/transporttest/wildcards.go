@@ -56,7 +56,7 @@ func wildcardPatterns() []string {
 }
 
 // literalTopics is sent to by both cases, so that every pattern meets every
-// oddity.
+// special case.
 func literalTopics() []string {
 	return []string{
 		"a", "b", "x.key", "a.key.key", "a.b", "a.c", "a.b.c", "a.b.b.c", "a.b.c.d", "abc", "A.B.C",

@@ -7,7 +7,7 @@ import (
 )
 
 func windowCases() []testCase {
-	const why = "Source.Window: most deliveries unanswered at once; deliver gets at most that many at once."
+	const why = "Source.Window: the maximum number of deliveries unanswered at once; deliver gets at most that many at once."
 	return []testCase{
 		{
 			name:  "the window bounds what is unanswered",

@@ -100,9 +100,9 @@ func TestOneUUIDForManyMessages(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		in := make(chan *message.Message)
 		got, _ := receiveFrom(t, in)
-		_, takeBack := offer(t, in, message.Metadata{transport.HeaderID: "a"})
+		_, reclaim := offer(t, in, message.Metadata{transport.HeaderID: "a"})
 		d := <-got
-		takeBack()
+		reclaim()
 		check(t, d.Ack())
 		offer(t, in, message.Metadata{transport.HeaderID: "b"})
 		select {

@@ -22,10 +22,10 @@ func TestValidateNamesEveryProblem(t *testing.T) {
 
 func TestNamesAreDifferentAndPlain(t *testing.T) {
 	t.Parallel()
-	const most = 40
-	name := wmadapter.Names("-.", most)
+	const limit = 40
+	name := wmadapter.Names("-.", limit)
 	seen := map[string]string{}
-	long := strings.Repeat("x", most)
+	long := strings.Repeat("x", limit)
 	for _, topic := range []string{
 		"a", "A", "a.b", "a_b", "a b", "a_20b", "a__b", ".", "..", "a.", ".a", "a..b", "_2e", "grün", "日本",
 		long, long + "x", long + "y", strings.Repeat("日", 50), "a\x00", "#", "*",
@@ -35,7 +35,7 @@ func TestNamesAreDifferentAndPlain(t *testing.T) {
 			t.Errorf("%q and %q are both %q", topic, other, n)
 		}
 		seen[n] = topic
-		if len(n) > most || strings.Trim(n, "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-._") != "" ||
+		if len(n) > limit || strings.Trim(n, "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-._") != "" ||
 			strings.HasPrefix(n, ".") || strings.HasSuffix(n, ".") || strings.Contains(n, "..") {
 			t.Errorf("%q becomes %q", topic, n)
 		}

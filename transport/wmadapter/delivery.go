@@ -9,9 +9,9 @@ import (
 	"github.com/capbus/gocap/transport"
 )
 
-// maxOwed is the most acks of a receiver that wait for their messages to come again:
+// maxPendingAcks limits the acks of a receiver that wait for their messages to come again:
 // another instance may have got them.
-const maxOwed = 1000
+const maxPendingAcks = 1000
 
 // minAcking is the most acks that are not dealt with and are remembered, unless the
 // window is larger: some subscribers never end the context of a message.
@@ -50,12 +50,12 @@ func (r *receiver) returned(topic string, wm *message.Message) bool {
 	defer r.mu.Unlock()
 	key := (&item{topic: topic, wm: wm}).key()
 	it := r.held[key]
-	_, owed := r.owed[key]
+	_, ackPending := r.pendingAcks[key]
 	switch {
 	case r.closed || idOf(wm) == "":
 		return false
-	case owed:
-		delete(r.owed, key)
+	case ackPending:
+		delete(r.pendingAcks, key)
 		it = &item{r: r, topic: topic}
 		it.came(wm)
 		it.ack()
@@ -67,7 +67,7 @@ func (r *receiver) returned(topic string, wm *message.Message) bool {
 	return true
 }
 
-// gone is called when a message's context has ended, which says that the
+// gone is called when a message's context has ended, which means that the
 // subscriber has dealt with the ack, or has taken the message back.
 func (it *item) gone(wm *message.Message) {
 	it.r.mu.Lock()
@@ -80,7 +80,7 @@ func (it *item) gone(wm *message.Message) {
 // ack is called under the mutex.
 func (it *item) ack() {
 	switch {
-	case it.wm.Context().Done() == nil: // nobody says that it is dealt with
+	case it.wm.Context().Done() == nil: // the subscriber does not signal completion
 	case it.r.acking < max(cap(it.r.window), minAcking) || !it.ignore():
 		it.r.acking++
 	}
@@ -128,10 +128,10 @@ func (d *delivery) Ack() error {
 			it.ack()
 			return nil
 		}
-		if idOf(it.wm) == "" || len(it.r.owed) >= maxOwed {
+		if idOf(it.wm) == "" || len(it.r.pendingAcks) >= maxPendingAcks {
 			return errNotInFlight
 		}
-		it.r.owed[key] = struct{}{}
+		it.r.pendingAcks[key] = struct{}{}
 		return nil
 	})
 }

@@ -62,8 +62,8 @@ func unknown(err error) bool {
 	return err != nil
 }
 
-// One message that Publish does not like, among others: it alone fails, and
-// because others got through, it is not the broker that is away.
+// One message that Publish refuses, among others: it alone fails, and because others got
+// through, the broker does not count as unavailable.
 func TestOneBadMessageFailsAlone(t *testing.T) {
 	t.Parallel()
 	for name, fault := range map[string]func() error{
@@ -112,7 +112,7 @@ func TestErrorsOfPublish(t *testing.T) {
 }
 
 // A Publish that hangs is bounded in time and in number, and so is Close.
-func TestWhatHangsIsBounded(t *testing.T) {
+func TestHangingCallsAreBounded(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		free := make(chan struct{})
@@ -144,7 +144,7 @@ func TestWhatHangsIsBounded(t *testing.T) {
 }
 
 // A subscriber that is made too late is closed.
-func TestALateSubscriberIsClosed(t *testing.T) {
+func TestLateSubscriberIsClosed(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var closed atomic.Int32
@@ -206,18 +206,18 @@ func TestNackIsNotPassedOn(t *testing.T) {
 	})
 }
 
-// What a subscriber takes back and gives again stays one delivery, and an ack of
-// meanwhile counts.
-func TestTakenBackAndGivenAgain(t *testing.T) {
+// A message that a subscriber reclaims and redelivers stays one delivery, and an ack in
+// between counts.
+func TestRedeliveredMessageStaysOneDelivery(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		in := make(chan *message.Message)
 		got, _ := receiveFrom(t, in)
-		_, takeBack := offer(t, in, nil)
+		_, reclaim := offer(t, in, nil)
 		d := <-got
-		takeBack()
-		_, takeBack = offer(t, in, nil)
-		takeBack()
+		reclaim()
+		_, reclaim = offer(t, in, nil)
+		reclaim()
 		synctest.Wait()
 		check(t, d.Ack())
 		wm, end := offer(t, in, nil)
@@ -235,7 +235,7 @@ func TestTakenBackAndGivenAgain(t *testing.T) {
 	})
 }
 
-func TestASubscriptionThatEndsIsALostSource(t *testing.T) {
+func TestSubscriptionThatEndsIsALostSource(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		in := make(chan *message.Message)
@@ -245,7 +245,7 @@ func TestASubscriptionThatEndsIsALostSource(t *testing.T) {
 	})
 }
 
-func TestSourcesThatCannotBe(t *testing.T) {
+func TestInvalidSourcesAreRefused(t *testing.T) {
 	t.Parallel()
 	tr := over(&foreign{})
 	for saying, src := range map[string]transport.Source{
@@ -312,7 +312,7 @@ func TestForeignMessageOnAPattern(t *testing.T) {
 	})
 }
 
-func TestALateAckDoesNotCoverAnotherTopic(t *testing.T) {
+func TestLateAckDoesNotCoverAnotherTopic(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		in := make(chan *message.Message)

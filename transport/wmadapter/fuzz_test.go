@@ -11,16 +11,16 @@ import (
 )
 
 // FuzzNames: a name has allowed characters alone and is not too long; one that is
-// not cut tells its topic, so that different topics have different names.
+// not cut identifies its topic, so that different topics have different names.
 func FuzzNames(f *testing.F) {
 	for _, s := range []string{"a", "orders.created", "a_b", "..", ".a.", "é", "a_2eb", "\x00", strings.Repeat("x", 300), "*", "#"} {
 		f.Add(s)
 	}
-	const most = 60
-	names := Names("-.", most)
+	const limit = 60
+	names := Names("-.", limit)
 	f.Fuzz(func(t *testing.T, topic string) {
 		name := names(topic)
-		if len(name) > most || name != names(topic) {
+		if len(name) > limit || name != names(topic) {
 			t.Fatalf("%q is %q", topic, name)
 		}
 		for word := range strings.SplitSeq(name, ".") {
@@ -31,7 +31,7 @@ func FuzzNames(f *testing.F) {
 		if strings.Trim(name, "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-._") != "" {
 			t.Fatalf("%q is %q", topic, name)
 		}
-		if full := escape(topic, "-."); len(full) <= most {
+		if full := escape(topic, "-."); len(full) <= limit {
 			if got := unescape(t, name); got != topic {
 				t.Fatalf("%q is %q, which is that of %q", topic, name, got)
 			}

@@ -13,24 +13,24 @@ const hashBytes = 16
 
 // Names returns a Config.TopicName for brokers with restricted names. Letters, digits
 // and the allowed characters are kept. Other bytes, "_", and leading, trailing or
-// adjacent dots are escaped as "_" and two hexadecimal digits. A name longer than most
+// adjacent dots are escaped as "_" and two hexadecimal digits. A name longer than limit
 // bytes is truncated and ends in "__" and a hash. Different topics get different names.
-// Names panics if most is less than 40.
+// Names panics if limit is less than 40.
 //
 //	watermill-sql:   Names("-.", 45)  // with "watermill_offsets_" 63 bytes, as PostgreSQL takes
 //	watermill-kafka: Names("-.", 249)
 //	watermill-nats:  Names("-.", 200)
-func Names(allowed string, most int) func(topic string) string {
-	if most < 2*hashBytes+8 {
-		panic(fmt.Sprintf("wmadapter: Names: at most %d bytes are too few for a hash; give 40 or more", most))
+func Names(allowed string, limit int) func(topic string) string {
+	if limit < 2*hashBytes+8 {
+		panic(fmt.Sprintf("wmadapter: Names: at most %d bytes are too few for a hash; give 40 or more", limit))
 	}
 	return func(topic string) string {
 		name := escape(topic, allowed)
-		if len(name) <= most {
+		if len(name) <= limit {
 			return name
 		}
 		sum := sha256.Sum256([]byte(topic))
-		return name[:most-2*hashBytes-2] + "__" + hex.EncodeToString(sum[:hashBytes])
+		return name[:limit-2*hashBytes-2] + "__" + hex.EncodeToString(sum[:hashBytes])
 	}
 }
 

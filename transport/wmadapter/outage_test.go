@@ -78,7 +78,7 @@ func TestReceiveReportsAnOutageThatTheSubscriberHides(t *testing.T) {
 }
 
 // Some clients, such as nats.go in FlushWithContext, refuse a context without a deadline.
-func TestAnIdleReceiverGivesCheckADeadline(t *testing.T) {
+func TestIdleReceiverGivesCheckADeadline(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const timeout = 7 * time.Second

@@ -62,7 +62,7 @@ func (t *Transport) receive(ctx context.Context, src transport.Source, deliver f
 	if err != nil {
 		return unavailable(fmt.Errorf("group %q: %w", src.Group, err))
 	}
-	// The subscriptions outlive ctx until the last acks are told.
+	// The subscriptions outlive ctx until the last acks are sent.
 	life, end := context.WithCancel(context.WithoutCancel(ctx))
 	rctx, lose := context.WithCancelCause(ctx)
 	defer lose(nil)
@@ -70,7 +70,7 @@ func (t *Transport) receive(ctx context.Context, src transport.Source, deliver f
 		t: t, sub: sub, lose: lose,
 		window: make(chan struct{}, src.Window), arrived: make(chan struct{}, 1),
 		ending: make(chan struct{}), over: make(chan struct{}), settled: make(chan struct{}, 1),
-		held: map[string]*item{}, owed: map[string]struct{}{},
+		held: map[string]*item{}, pendingAcks: map[string]struct{}{},
 	}
 	defer r.end(ctx, end)
 	if err := r.subscribe(ctx, life, src); err != nil {
@@ -88,7 +88,7 @@ func (t *Transport) receive(ctx context.Context, src transport.Source, deliver f
 // subscriber makes one, or closes it if it comes too late.
 func (t *Transport) subscriber(ctx context.Context, group string) (message.Subscriber, error) {
 	var sub message.Subscriber
-	var taken atomic.Bool // by who waits for it, or by who gives up
+	var taken atomic.Bool // by the caller that waits for it, or by the one that stops waiting
 	err := t.call(ctx, t.cfg.SubscribeTimeout, "create subscriber", func() (err error) {
 		made, err := t.cfg.Subscriber(group)
 		if err != nil {
@@ -123,18 +123,18 @@ type receiver struct {
 	over    chan struct{} // closed when the subscriptions have had their time to end
 	settled chan struct{} // has a token when no ack is under way any more
 	pumps   sync.WaitGroup
-	active  atomic.Bool // a message has arrived since watch last looked
+	active  atomic.Bool // a message has arrived since watch last checked
 
-	mu     sync.Mutex
-	queued []*item
-	held   map[string]*item    // not acked, by item.key
-	owed   map[string]struct{} // acked when the subscriber had taken them back
-	acking int                 // acks that the subscriber has not dealt with
-	closed bool
+	mu          sync.Mutex
+	queued      []*item
+	held        map[string]*item    // not acked, by item.key
+	pendingAcks map[string]struct{} // acked after the subscriber had reclaimed them
+	acking      int                 // acks that the subscriber has not dealt with
+	closed      bool
 }
 
 // subscribe makes all subscriptions before anything is delivered. Each may hold a
-// message that nobody can have while the window is full, so there are no more of
+// message that cannot be delivered while the window is full, so there are no more of
 // one topic than fit into it.
 func (r *receiver) subscribe(ctx, life context.Context, src transport.Source) error {
 	topics := slices.Compact(slices.Sorted(slices.Values(src.Topics)))

@@ -107,11 +107,11 @@ func (t *Transport) checkMessage(m *transport.Message) error {
 	if err := transport.CheckTopic(m.Topic); err != nil {
 		return err
 	}
-	if most := t.cfg.MaxTopic; most > 0 && len(m.Topic) > most {
-		return fmt.Errorf("the topic has %d bytes; Config.MaxTopic allows %d", len(m.Topic), most)
+	if limit := t.cfg.MaxTopic; limit > 0 && len(m.Topic) > limit {
+		return fmt.Errorf("the topic has %d bytes; Config.MaxTopic allows %d", len(m.Topic), limit)
 	}
-	if most := t.cfg.MaxMessage; most > 0 && len(m.Body) > most {
-		return fmt.Errorf("the body has %d bytes; Config.MaxMessage allows %d", len(m.Body), most)
+	if limit := t.cfg.MaxMessage; limit > 0 && len(m.Body) > limit {
+		return fmt.Errorf("the body has %d bytes; Config.MaxMessage allows %d", len(m.Body), limit)
 	}
 	return nil
 }

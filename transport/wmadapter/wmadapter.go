@@ -52,7 +52,7 @@ type Transport struct {
 	cfg       Config
 	given     Config
 	slots     chan struct{} // calls of Publish
-	strays    atomic.Int64  // other calls that have not returned
+	abandoned atomic.Int64  // other calls that have not returned
 	successes atomic.Int64  // calls of Publish that have succeeded
 	suspects  suspects
 	closed    atomic.Bool

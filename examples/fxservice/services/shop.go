@@ -1,6 +1,6 @@
-// Package services has two services, a shop and its coupons, which tell each
-// other by messages what they have done. How they are put together stands in
-// examples/fxservice, with fx, and in examples/fxservice/plain, without.
+// Package services has two services, a shop and its coupons, which notify each other of their
+// changes with messages. They are wired together in examples/fxservice, with fx, and in
+// examples/fxservice/plain, without.
 package services
 
 import (

@@ -24,7 +24,7 @@ type Coupon struct {
 	ProductID int    `gorm:"index"`
 }
 
-// Removal says how many coupons were removed for a deleted product. Without the
+// Removal reports how many coupons were removed for a deleted product. Without the
 // inbox a message that comes twice would leave two.
 type Removal struct {
 	ID        int `gorm:"primaryKey"`

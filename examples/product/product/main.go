@@ -1,5 +1,5 @@
 // Command product owns the products. Its lesson: what is deleted in seven tables
-// and the message that tells of it are one transaction. After the action that its
+// and the message that announces it are one transaction. After the action that its
 // flags ask for, it keeps running until Ctrl-C.
 //
 //	go run ./examples/product/product -seed 5

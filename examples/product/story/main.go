@@ -29,7 +29,7 @@ func main() {
 	fmt.Println("all is as it should be")
 }
 
-// run tells the story in a folder and with queues of its own, and leaves nothing.
+// run plays the scenario in its own folder and queues, and removes them afterwards.
 func run(ctx context.Context, url string) (err error) {
 	dir, err := os.MkdirTemp("", "gocap-story")
 	if err != nil {
@@ -42,7 +42,7 @@ func run(ctx context.Context, url string) (err error) {
 	}
 	for _, chapter := range []struct {
 		name string
-		tell func(context.Context, *stage) error
+		play func(context.Context, *stage) error
 	}{
 		{"a recall that only thirdparty takes, which has never run, waits; it costs no attempt", absent},
 		{"thirdparty starts and gets it; its first attempt fails, the broker tries again", late},
@@ -51,7 +51,7 @@ func run(ctx context.Context, url string) (err error) {
 		{"thirdparty is fixed, and what was parked goes back", retryParked},
 	} {
 		fmt.Println("\n#", chapter.name)
-		if err := chapter.tell(ctx, s); err != nil {
+		if err := chapter.play(ctx, s); err != nil {
 			return fmt.Errorf("%s: %w", chapter.name, err)
 		}
 	}

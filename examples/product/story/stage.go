@@ -18,7 +18,7 @@ import (
 	"github.com/capbus/gocap/storage/sqlite"
 )
 
-// stage is where the story is told: a folder with programs and databases.
+// stage is the environment of the scenario: a folder with programs and databases.
 type stage struct {
 	dir, url, version string
 	running           map[string]*actor
@@ -30,7 +30,7 @@ type actor struct {
 	copied chan struct{} // closed when all it wrote is copied
 }
 
-const patience = 2 * time.Minute
+const waitTimeout = 2 * time.Minute
 
 func (s *stage) build(ctx context.Context, programs ...string) error {
 	for _, p := range programs {
@@ -139,7 +139,7 @@ func (s *stage) gone(ctx context.Context, program string, product int) error {
 	return err
 }
 
-// parked waits until so many messages are in the queue that nobody consumes.
+// parked waits until the parking queue holds the given number of messages.
 func (s *stage) parked(ctx context.Context, want int) error {
 	return eventually(ctx, func() error {
 		return s.broker(func(ch *amqp091.Channel) error {
@@ -182,7 +182,7 @@ func (s *stage) broker(f func(ch *amqp091.Channel) error) error {
 
 // eventually tries until f succeeds, or it takes too long.
 func eventually(ctx context.Context, f func() error) error {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, waitTimeout)
 	defer cancel()
 	tick := time.NewTicker(50 * time.Millisecond)
 	defer tick.Stop()

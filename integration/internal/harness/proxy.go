@@ -54,21 +54,21 @@ func Relay(client net.Conn, target string) {
 	buf := make([]byte, 64<<10)
 	for {
 		n, err := client.Read(buf)
-		said := buf[:n]
+		output := buf[:n]
 		switch {
-		case bytes.Contains(said, []byte("cut before")):
+		case bytes.Contains(output, []byte("cut before")):
 			cut = CutBefore
-		case bytes.Contains(said, []byte("cut after")):
+		case bytes.Contains(output, []byte("cut after")):
 			cut = CutAfter
-		case cut != "" && bytes.Contains(bytes.ToLower(said), []byte("commit")):
+		case cut != "" && bytes.Contains(bytes.ToLower(output), []byte("commit")):
 			if cut == CutAfter {
 				close(mute)
-				_, _ = server.Write(said)
+				_, _ = server.Write(output)
 				answers.Wait() // until the server has answered
 			}
 			return
 		}
-		if _, werr := server.Write(said); err != nil || werr != nil {
+		if _, werr := server.Write(output); err != nil || werr != nil {
 			return
 		}
 	}

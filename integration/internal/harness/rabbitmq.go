@@ -24,7 +24,7 @@ type Rabbit struct {
 	URL, Version, Exchange string
 
 	mu    sync.Mutex
-	away  bool
+	down  bool
 	conns []net.Conn
 	dials int
 	mute  chan struct{} // if not nil, reads block until it is closed
@@ -87,7 +87,7 @@ func (r *Rabbit) Options(o *cap.Options) {
 func (r *Rabbit) dial(network, addr string) (net.Conn, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.away {
+	if r.down {
 		return nil, errors.New("connection refused")
 	}
 	c, err := net.DialTimeout(network, addr, testwait.Timeout)
@@ -110,7 +110,7 @@ func (r *Rabbit) Dials() int {
 func (r *Rabbit) ResetNetwork(reachable bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.away = !reachable
+	r.down = !reachable
 	for _, c := range r.conns {
 		_ = c.Close()
 	}

@@ -21,7 +21,7 @@ func installDebian(ctx context.Context, packages []string) (err error) {
 	if _, err := exec.LookPath("apt-get"); err != nil {
 		return err
 	}
-	say("installing %s", strings.Join(packages, ", "))
+	logf("installing %s", strings.Join(packages, ", "))
 	allow, err := denyStarts("/usr/sbin/policy-rc.d")
 	if err != nil {
 		return err
@@ -41,7 +41,7 @@ func installDebian(ctx context.Context, packages []string) (err error) {
 }
 
 // denyStarts puts the script in place that Debian asks before it starts a
-// server, unless there is one, and returns how to take it away.
+// server, unless there is one, and returns a function that removes it.
 func denyStarts(path string) (allow func() error, err error) {
 	f, err := os.OpenFile(path, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o755) //nolint:gosec // it is run
 	if errors.Is(err, os.ErrExist) {

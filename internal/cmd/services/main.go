@@ -53,7 +53,7 @@ func run() int {
 		command = command[1:]
 	}
 	if len(command) == 0 {
-		say("no command is given")
+		logf("no command is given")
 		return 2
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
@@ -78,7 +78,7 @@ func run() int {
 	}
 	code, err := runWith(ctx, thisMachine(durable), command)
 	if err != nil {
-		say("%v", err)
+		logf("%v", err)
 		return 1
 	}
 	return code
@@ -105,6 +105,6 @@ func runWith(ctx context.Context, m machine, command []string) (code int, err er
 	return 0, nil
 }
 
-func say(format string, args ...any) {
+func logf(format string, args ...any) {
 	fmt.Fprintf(os.Stderr, "services: "+format+"\n", args...)
 }

@@ -39,7 +39,7 @@ func (r *readier) ready(ctx context.Context) ([]string, error) {
 	for i, e := range env {
 		all = append(all, e...)
 		if errors.Is(errs[i], errUnavailable) && !r.machine.inCI() {
-			say("%v", errs[i])
+			logf("%v", errs[i])
 			missing, errs[i] = append(missing, kinds[i].Name), nil
 		}
 	}
@@ -167,7 +167,7 @@ func (r *readier) launch(ctx context.Context, k testenv.Kind, how func(testenv.K
 	if err := s.Start(ctx); err != nil {
 		return "", err
 	}
-	say("%s: started at %s", k.Name, s.Address())
+	logf("%s: started at %s", k.Name, s.Address())
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.keep = append(r.keep, fmt.Sprintf("export %s='%s'    # ends with: %s", k.Variable, s.Address(), s.Hint()))
@@ -178,7 +178,7 @@ func (r *readier) launch(ctx context.Context, k testenv.Kind, how func(testenv.K
 func (r *readier) close() error {
 	if r.machine.keep() {
 		for _, line := range r.keep {
-			say("still running: %s", line)
+			logf("still running: %s", line)
 		}
 		return nil
 	}

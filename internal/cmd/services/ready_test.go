@@ -13,7 +13,7 @@ import (
 	"github.com/capbus/gocap/internal/testenv"
 )
 
-// fake is a machine that is told what it has.
+// fake is a machine whose contents the test sets.
 type fake struct {
 	env        map[string]string
 	answering  []string // addresses

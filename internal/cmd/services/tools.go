@@ -19,7 +19,7 @@ func installTools(ctx context.Context, tools []testenv.Tool, install func(contex
 			continue
 		}
 		if err := install(ctx, tool); err != nil {
-			say("%s is missing, so its tests are skipped; install the package %s (%v)", tool.Name, tool.Package, err)
+			logf("%s is missing, so its tests are skipped; install the package %s (%v)", tool.Name, tool.Package, err)
 		}
 	}
 }

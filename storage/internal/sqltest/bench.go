@@ -17,12 +17,12 @@ func BenchIdle(b *testing.B, s *gormstore.Store) {
 	m := Join(b, s, storage.Outbox)
 	b.Run("due", func(b *testing.B) {
 		for b.Loop() {
-			Due(b, m, OutLane(500))
+			Due(b, m, OutboxQuery(500))
 		}
 	})
 	b.Run("takeover", func(b *testing.B) {
 		for b.Loop() {
-			_, err := m.TakeOver(b.Context(), OutLane(500))
+			_, err := m.TakeOver(b.Context(), OutboxQuery(500))
 			must(b, err)
 		}
 	})

@@ -67,11 +67,13 @@ func Due(tb testing.TB, m storage.Member, q storage.Query) []*storage.Record {
 	return recs
 }
 
-// OutLane queries the outbox.
-func OutLane(limit int) storage.Query { return storage.Query{Lanes: []storage.Lane{{Limit: limit}}} }
+// OutboxQuery queries the outbox.
+func OutboxQuery(limit int) storage.Query {
+	return storage.Query{Lanes: []storage.Lane{{Limit: limit}}}
+}
 
-// InLane queries the subscription that Incoming uses.
-func InLane(limit int) storage.Query {
+// InboxQuery queries the subscription that Incoming uses.
+func InboxQuery(limit int) storage.Query {
 	return storage.Query{Lanes: []storage.Lane{{Group: "g", Subscriber: "s", Limit: limit}}}
 }
 

@@ -113,8 +113,8 @@ func CancelledTx(t *testing.T, s *gormstore.Store) {
 func EndNotified(t *testing.T, s *gormstore.Store, onCancel bool) {
 	t.Helper()
 	for name, end := range map[string]struct {
-		by   func(tx *sql.Tx, cancel func()) error
-		says bool
+		by        func(tx *sql.Tx, cancel func()) error
+		committed bool
 	}{
 		"commit":   {func(tx *sql.Tx, _ func()) error { return tx.Commit() }, true},
 		"rollback": {func(tx *sql.Tx, _ func()) error { return tx.Rollback() }, false},
@@ -131,7 +131,7 @@ func EndNotified(t *testing.T, s *gormstore.Store, onCancel bool) {
 		ctx, cancel := context.WithCancel(t.Context())
 		tx, err := s.DB().ConnPool.(gorm.TxBeginner).BeginTx(ctx, nil)
 		must(t, err)
-		var told []storage.EndNotifier
+		var notifiers []storage.EndNotifier
 		for range 2 {
 			w := Bind(t, s, tx)
 			l := w.(storage.EndLearner)
@@ -139,36 +139,36 @@ func EndNotified(t *testing.T, s *gormstore.Store, onCancel bool) {
 				t.Errorf("%s: known before anything is appended", name)
 			}
 			must(t, w.Append(t.Context(), Outgoing(0)))
-			told = append(told, l.Notifier())
+			notifiers = append(notifiers, l.Notifier())
 		}
-		if told[0] == nil || told[0] != told[1] {
-			t.Fatalf("%s: not the same for both: %v", name, told)
+		if notifiers[0] == nil || notifiers[0] != notifiers[1] {
+			t.Fatalf("%s: not the same for both: %v", name, notifiers)
 		}
-		said := make(chan bool, 3)
-		told[0].OnEnd(func(committed bool) { said <- committed })
+		reported := make(chan bool, 3)
+		notifiers[0].OnEnd(func(committed bool) { reported <- committed })
 		must(t, end.by(tx, cancel))
-		if committed := <-said; committed != end.says {
+		if committed := <-reported; committed != end.committed {
 			t.Errorf("%s: committed is %v", name, committed)
 		}
-		told[0].OnEnd(func(committed bool) { said <- committed }) // late
-		if committed := <-said; committed != end.says || len(said) > 0 {
+		notifiers[0].OnEnd(func(committed bool) { reported <- committed }) // late
+		if committed := <-reported; committed != end.committed || len(reported) > 0 {
 			t.Errorf("%s, late: committed is %v", name, committed)
 		}
 		cancel()
 	}
-	// That of the inbox is no *sql.Tx of ours, but tells as well.
+	// That of the inbox is no *sql.Tx of ours, but reports its end as well.
 	for _, commit := range []bool{true, false} {
 		tx, err := s.Begin(t.Context())
 		must(t, err)
-		said := make(chan bool, 1)
-		tx.(storage.EndNotifier).OnEnd(func(committed bool) { said <- committed })
+		reported := make(chan bool, 1)
+		tx.(storage.EndNotifier).OnEnd(func(committed bool) { reported <- committed })
 		if commit {
 			must(t, tx.Commit())
 			must(t, tx.Rollback())
 		} else {
 			must(t, tx.Rollback())
 		}
-		if <-said != commit {
+		if <-reported != commit {
 			t.Errorf("the inbox transaction: committed is not %v", commit)
 		}
 	}

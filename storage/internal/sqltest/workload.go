@@ -35,9 +35,9 @@ func Exercise(t *testing.T, s *gormstore.Store) {
 	}}
 	stale := two
 	stale.Stale = time.Microsecond
-	Glance(t, out, storage.GlanceQuery{Lanes: OutLane(5).Lanes, Keys: OutLane(5).Lanes})
+	Glance(t, out, storage.GlanceQuery{Lanes: OutboxQuery(5).Lanes, Keys: OutboxQuery(5).Lanes})
 	Glance(t, in, storage.GlanceQuery{Lanes: two.Lanes, Keys: two.Lanes, Groups: []string{"g"}})
-	for _, q := range []storage.Query{two, InLane(5), stale, {IDs: []storage.ID{given.ID, given.ID}}} {
+	for _, q := range []storage.Query{two, InboxQuery(5), stale, {IDs: []storage.ID{given.ID, given.ID}}} {
 		taken, err := in.TakeOver(t.Context(), q)
 		must(t, err)
 		Due(t, in, q)
@@ -74,13 +74,13 @@ func Glance(t *testing.T, m storage.Member, q storage.GlanceQuery) {
 
 func settleEverything(t *testing.T, out storage.Member) {
 	t.Helper()
-	taken, err := out.TakeOver(t.Context(), OutLane(5))
+	taken, err := out.TakeOver(t.Context(), OutboxQuery(5))
 	must(t, err)
 	if len(taken) != 3 {
 		t.Fatalf("taken over: %v", taken)
 	}
-	Due(t, out, OutLane(5))
-	Due(t, out, storage.Query{Lanes: OutLane(5).Lanes, MaxBytes: 1}) // every row counts as large
+	Due(t, out, OutboxQuery(5))
+	Due(t, out, storage.Query{Lanes: OutboxQuery(5).Lanes, MaxBytes: 1}) // every row counts as large
 	_, err = out.Claim(t.Context(), taken...)
 	must(t, err)
 	outcomes := []storage.Outcome{

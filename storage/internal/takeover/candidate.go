@@ -8,8 +8,8 @@ import (
 	"github.com/capbus/gocap/storage"
 )
 
-// LaneOwner pairs an index into Query.Lanes with a former owner, or 0 for unowned rows.
-type LaneOwner struct {
+// QueueOwner pairs an index into Query.Lanes with a former owner, or 0 for unowned rows.
+type QueueOwner struct {
 	Lane       int
 	Owner      int64
 	Subscriber string
@@ -17,7 +17,7 @@ type LaneOwner struct {
 
 // Candidate is a row that may be taken over.
 type Candidate struct {
-	LaneOwner
+	QueueOwner
 
 	Seq   int64
 	Due   int64 // microseconds since the Unix epoch
@@ -56,7 +56,7 @@ func WithinLimits(found []Candidate, q storage.Query) []Candidate {
 }
 
 // Remainder returns the query that replaces the candidates which another instance took
-// first; it has no lanes if there is nothing to replace. Without it, the caller would
+// first; it has no queues if there is nothing to replace. Without it, the caller would
 // mistake a short result for an empty queue. found is in order of position.
 func Remainder(q storage.Query, found []Candidate, taken []*storage.Record) storage.Query {
 	got, bytes := make(map[int64]bool, len(taken)), 0
@@ -69,15 +69,15 @@ func Remainder(q storage.Query, found []Candidate, taken []*storage.Record) stor
 			return storage.Query{}
 		}
 	}
-	lanes := make([]storage.Lane, len(q.Lanes))
+	queues := make([]storage.Lane, len(q.Lanes))
 	for _, c := range found {
-		l := &lanes[c.Lane]
+		l := &queues[c.Lane]
 		l.Group, l.Subscriber = q.Lanes[c.Lane].Group, q.Lanes[c.Lane].Subscriber
 		l.After = c.position()
 		if !got[c.Seq] {
 			l.Limit++
 		}
 	}
-	q.Lanes = slices.DeleteFunc(lanes, func(l storage.Lane) bool { return l.Limit == 0 })
+	q.Lanes = slices.DeleteFunc(queues, func(l storage.Lane) bool { return l.Limit == 0 })
 	return q
 }

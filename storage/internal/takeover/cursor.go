@@ -28,14 +28,14 @@ type cursor struct {
 	ends  time.Time
 }
 
-// Follow applies the cursors to lanes. It also returns their owners, and the indexes
+// Follow applies the cursors to queues. It also returns their owners, and the indexes
 // of the queues without a cursor.
-func (cs *Cursors) Follow(lanes []storage.Lane) (marked []storage.Lane, on []LaneOwner, rest []int) {
+func (cs *Cursors) Follow(queues []storage.Lane) (marked []storage.Lane, on []QueueOwner, rest []int) {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
-	marked = make([]storage.Lane, len(lanes))
+	marked = make([]storage.Lane, len(queues))
 	now := time.Now()
-	for i, l := range lanes {
+	for i, l := range queues {
 		marked[i] = l
 		at, ok := cs.of[queue{l.Group, l.Subscriber}]
 		if !ok || l.After != (storage.Position{}) || !now.Before(at.ends) {
@@ -43,7 +43,7 @@ func (cs *Cursors) Follow(lanes []storage.Lane) (marked []storage.Lane, on []Lan
 			continue
 		}
 		marked[i].After = at.mark
-		on = append(on, LaneOwner{Lane: i, Owner: at.owner, Subscriber: l.Subscriber})
+		on = append(on, QueueOwner{Lane: i, Owner: at.owner, Subscriber: l.Subscriber})
 	}
 	return marked, on, rest
 }

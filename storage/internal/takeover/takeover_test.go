@@ -57,11 +57,11 @@ func TestLeaseExpiresByEitherClock(t *testing.T) {
 }
 
 // row is a candidate of 10 bytes that belongs to owner 5.
-func row(lane int, due, seq int64) Candidate {
-	return Candidate{LaneOwner: LaneOwner{Lane: lane, Owner: 5}, Due: due, Seq: seq, Bytes: 10}
+func row(queue int, due, seq int64) Candidate {
+	return Candidate{QueueOwner: QueueOwner{Lane: queue, Owner: 5}, Due: due, Seq: seq, Bytes: 10}
 }
 
-func lanes(limits ...int) []storage.Lane {
+func queues(limits ...int) []storage.Lane {
 	all := make([]storage.Lane, len(limits))
 	for i, limit := range limits {
 		all[i] = storage.Lane{Group: "g", Subscriber: string(rune('a' + i)), Limit: limit}
@@ -76,10 +76,10 @@ func TestWithinLimits(t *testing.T) {
 		q    storage.Query
 		want []Candidate
 	}{
-		"all, each once":        {storage.Query{Lanes: lanes(9, 9)}, []Candidate{row(0, 2, 3), row(0, 2, 4), row(1, 3, 5), row(1, 8, 2), row(0, 9, 1)}},
-		"a limit per queue":     {storage.Query{Lanes: lanes(2, 1)}, []Candidate{row(0, 2, 3), row(0, 2, 4), row(1, 3, 5)}},
-		"bytes of all queues":   {storage.Query{Lanes: lanes(1, 9), MaxBytes: 15}, []Candidate{row(0, 2, 3), row(1, 3, 5)}},
-		"one row over MaxBytes": {storage.Query{Lanes: lanes(9, 9), MaxBytes: 1}, []Candidate{row(0, 2, 3)}},
+		"all, each once":        {storage.Query{Lanes: queues(9, 9)}, []Candidate{row(0, 2, 3), row(0, 2, 4), row(1, 3, 5), row(1, 8, 2), row(0, 9, 1)}},
+		"a limit per queue":     {storage.Query{Lanes: queues(2, 1)}, []Candidate{row(0, 2, 3), row(0, 2, 4), row(1, 3, 5)}},
+		"bytes of all queues":   {storage.Query{Lanes: queues(1, 9), MaxBytes: 15}, []Candidate{row(0, 2, 3), row(1, 3, 5)}},
+		"one row over MaxBytes": {storage.Query{Lanes: queues(9, 9), MaxBytes: 1}, []Candidate{row(0, 2, 3)}},
 	} {
 		if got := WithinLimits(slices.Clone(found), c.q); !slices.Equal(got, c.want) {
 			t.Errorf("%s: got %v, want %v", name, got, c.want)
@@ -105,7 +105,7 @@ func TestRemainder(t *testing.T) {
 		for _, seq := range c.taken {
 			taken = append(taken, &storage.Record{Position: storage.Position{Seq: seq}, Headers: make([]byte, 4), Body: make([]byte, 6)})
 		}
-		if got := Remainder(storage.Query{Lanes: lanes(1, 3), MaxBytes: c.maxBytes}, found, taken); !reflect.DeepEqual(got, c.want) {
+		if got := Remainder(storage.Query{Lanes: queues(1, 3), MaxBytes: c.maxBytes}, found, taken); !reflect.DeepEqual(got, c.want) {
 			t.Errorf("%s: got %+v, want %+v", name, got, c.want)
 		}
 	}
@@ -115,10 +115,10 @@ func TestCursorFollowsAFullScanUntilItExpires(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var cs Cursors
-		given := lanes(1, 2)
+		given := queues(1, 2)
 		scan := func(after storage.Position, kept ...Candidate) {
 			t.Helper()
-			wantOn, wantRest := []LaneOwner{{Lane: 0, Owner: 5, Subscriber: "a"}}, []int{1}
+			wantOn, wantRest := []QueueOwner{{Lane: 0, Owner: 5, Subscriber: "a"}}, []int{1}
 			if after == (storage.Position{}) {
 				wantOn, wantRest = nil, []int{0, 1}
 			}
@@ -148,15 +148,15 @@ func TestCallersPositionOverridesTheCursor(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var cs Cursors
-		cs.Advance(lanes(1), lanes(1), []int{1}, []Candidate{row(0, 1, 1)})
-		given := lanes(1)
+		cs.Advance(queues(1), queues(1), []int{1}, []Candidate{row(0, 1, 1)})
+		given := queues(1)
 		given[0].After = row(0, 7, 7).position()
 		marked, on, _ := cs.Follow(given)
 		if !slices.Equal(marked, given) || on != nil {
 			t.Errorf("got %v, %v", marked, on)
 		}
 		cs.Advance(given, marked, []int{1}, []Candidate{row(0, 8, 8)})
-		if _, on, _ := cs.Follow(lanes(1)); on != nil {
+		if _, on, _ := cs.Follow(queues(1)); on != nil {
 			t.Errorf("a scan that skipped rows left the cursor %v", on)
 		}
 	})

@@ -50,7 +50,7 @@ func TestValidate(t *testing.T) {
 	}
 }
 
-func TestTheSameDatabaseByAnotherAddress(t *testing.T) {
+func TestSameDatabaseByAnotherAddress(t *testing.T) {
 	t.Parallel()
 	before := sqlqueue.New(sqlqueue.Config{Driver: pgqueue.Driver(), DSN: someDSN}).Traits().Destination
 	pooled := sqlqueue.Config{Driver: pgqueue.Driver(), DSN: "postgres://shop@pgbouncer:6432/shop", Destination: before}

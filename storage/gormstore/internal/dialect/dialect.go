@@ -42,7 +42,7 @@ type Capabilities struct {
 	CacheStatements      bool // parsing costs more than running, so the store prepares statements
 	ForcesIndexes        bool // statements name their indexes and fail if one is missing
 	Embedded             bool // the database runs in this process
-	PendingLanes         int  // queues per pending-work check, if more than MaxLanes
+	PendingQueues        int  // queues per pending-work check, if more than MaxQueues
 }
 
 // Settings are the fields of gormstore.Config that dialects need, already validated.
@@ -168,18 +168,18 @@ type Leases interface {
 type Reads interface {
 	// Due selects the time until the next row is due, and then the due rows, so that a row
 	// that becomes due in between is not missed. It may stop after the row that exceeds
-	// most bytes; 0 means no limit.
-	Due(b storage.Box, version string, owner int64, lanes []storage.Lane, most int) Query
+	// maxBytes; 0 means no limit.
+	Due(b storage.Box, version string, owner int64, queues []storage.Lane, maxBytes int) Query
 	ByID(b storage.Box, ids []storage.ID, owner int64) Query
 	Unmatched(version, group string, after int64, limit int) Query
 	// FindOrphans reports each queue index and owner (0 if unowned) that has due rows and
 	// no lease. It costs one index lookup per owner.
-	FindOrphans(ctx context.Context, db Querier, b storage.Box, version string, q storage.Query, found func(lane int, owner int64)) error
+	FindOrphans(ctx context.Context, db Querier, b storage.Box, version string, q storage.Query, found func(queue int, owner int64)) error
 	// Pending implements storage.Glancer, usually in one statement. k caches owners
 	// between calls.
 	Pending(ctx context.Context, db Querier, at Scope, k *KnownOwners, g PendingQuery) (Pending, error)
 	// Candidates selects the due rows of each queue and owner.
-	Candidates(b storage.Box, version string, q storage.Query, ps []LaneOwner) Query
+	Candidates(b storage.Box, version string, q storage.Query, ps []QueueOwner) Query
 	CandidatesByID(b storage.Box, version string, ids []storage.ID) Query
 	// Backlog selects the count of storage.Sharer.Backlog.
 	Backlog(version string, q storage.BacklogQuery) Query
@@ -224,11 +224,11 @@ type Operator interface {
 // Health holds the queries of storage.Inspector.
 type Health interface {
 	// Waiting finds the first row of each owner, group and subscriber.
-	Waiting(ctx context.Context, db Querier, b storage.Box, version string, most int) ([]FirstRow, error)
+	Waiting(ctx context.Context, db Querier, b storage.Box, version string, limit int) ([]FirstRow, error)
 	// WaitingKeys finds the first row of each ordering key.
-	WaitingKeys(ctx context.Context, db Querier, b storage.Box, version string, most int) ([]FirstRow, error)
+	WaitingKeys(ctx context.Context, db Querier, b storage.Box, version string, limit int) ([]FirstRow, error)
 	// Versions counts unfinished rows. A version may appear once per index.
-	Versions(ctx context.Context, db Querier, b storage.Box, most int) ([]storage.VersionRows, error)
+	Versions(ctx context.Context, db Querier, b storage.Box, limit int) ([]storage.VersionRows, error)
 }
 
 // Keys holds the queries for ordering keys.
@@ -247,7 +247,7 @@ type Keys interface {
 type SmallRowPoller interface {
 	// DueSmall is Due for one queue. Reading it fails with ErrLargeRow if the headers and body
 	// of a selected row exceed rowBytes.
-	DueSmall(version string, owner int64, lane storage.Lane, rowBytes int) Query
+	DueSmall(version string, owner int64, queue storage.Lane, rowBytes int) Query
 }
 
 // ErrLargeRow means that Due must be used instead of DueSmall.

@@ -63,7 +63,7 @@ const (
 	BySeq Index = iota
 	ByDelayed
 	ByFailed
-	ByDue    // of rows that are looked for by due time
+	ByDue    // of rows that are searched by due time
 	ByKey    // of unfinished rows with a key, which ByDue has not
 	ByExpiry // of rows that have nothing more to do
 	ByID
@@ -74,11 +74,11 @@ const (
 // whole partial index.
 type Ranges struct {
 	Versions []string
-	Lanes    []KeyedLane // of ByKey
+	Lanes    []KeyedQueue // of ByKey
 }
 
-// KeyedLane is where unfinished rows with a key are.
-type KeyedLane struct{ Version, Group, Subscriber string }
+// KeyedQueue is where unfinished rows with a key are.
+type KeyedQueue struct{ Version, Group, Subscriber string }
 
 // Source is the access path of a listing.
 type Source uint8
@@ -96,16 +96,16 @@ const (
 type View struct {
 	Filter    storage.Filter
 	Source    Source
-	Ranges    Ranges        // of InDue
-	Keys      []MessageLane // of InMessages
-	Low, High int64         // between these, both excluded
+	Ranges    Ranges         // of InDue
+	Keys      []MessageScope // of InMessages
+	Low, High int64          // between these, both excluded
 	Oldest    bool
-	Window    int // most rows looked at
-	Limit     int // most rows that are answered
+	Window    int // maximum number of rows scanned
+	Limit     int // maximum number of rows returned
 }
 
-// MessageLane is where a message id is unique.
-type MessageLane struct{ Version, Group, Subscriber, Topic string }
+// MessageScope is where a message id is unique.
+type MessageScope struct{ Version, Group, Subscriber, Topic string }
 
 // OperatorSQL makes the statements of operators, for every dialect. Parameters are
 // added in the order of the text.
@@ -293,8 +293,8 @@ func (o OperatorSQL) DueCount(in Ranges) Query {
 	return o.Query(`SELECT ` + some(ByDue) + ` + ` + some(ByKey))
 }
 
-// NextLane selects the next prefix of the inbox's unique index.
-func (o OperatorSQL) NextLane(l MessageLane) Query {
+// NextScope selects the next prefix of the inbox's unique index.
+func (o OperatorSQL) NextScope(l MessageScope) Query {
 	key := []string{`version`, `group_name`, `subscriber`, `name`}
 	return o.Query(`SELECT ` + o.Text(`version`) + `, ` + o.Text(`group_name`) + `, ` + o.Text(`subscriber`) + `, ` + o.Text(`name`) +
 		` FROM ` + o.From(ByMessage) + ` WHERE ` + o.After(key, l.Version, l.Group, l.Subscriber, l.Topic) +
@@ -319,16 +319,16 @@ func (o OperatorSQL) AddedAt(seq int64) Query {
 		` ORDER BY seq LIMIT 1`)
 }
 
-// Count looks at so many rows along an index, and returns version, group,
+// Count scans up to limit rows along an index, and returns version, group,
 // topic, status, whether terminal, whether there is a key, and a number of rows.
-func (o OperatorSQL) Count(ix Index, in Ranges, most int) Query {
+func (o OperatorSQL) Count(ix Index, in Ranges, limit int) Query {
 	group := `''`
 	if o.Box == storage.Inbox {
 		group = `group_name`
 	}
 	where, order := o.IndexScan(ix, in)
 	rows := o.FirstRows(`SELECT version AS v, `+group+` AS g, name AS n, status AS st, expires_at IS NOT NULL AS fin, ordering_key IS NOT NULL AS keyed FROM `+
-		o.From(ix)+` WHERE `+where+` ORDER BY `+order, most)
+		o.From(ix)+` WHERE `+where+` ORDER BY `+order, limit)
 	return o.Query(`SELECT ` + o.Text(`v`) + `, ` + o.Text(`g`) + `, ` + o.Text(`n`) + `, st, fin, keyed, count(*) FROM (` + rows + `) AS c GROUP BY v, g, n, st, fin, keyed`)
 }
 
@@ -389,6 +389,6 @@ func (v *View) Advance(after int64) {
 
 // Limits of operator queries.
 const (
-	MaxSorted       = 10_000 // unfinished rows that a listing sorts; with more, it scans by seq
-	MaxScannedLanes = 300    // queues that are searched one by one
+	MaxSorted        = 10_000 // unfinished rows that a listing sorts; with more, it scans by seq
+	MaxScannedQueues = 300    // queues that are searched one by one
 )

@@ -132,11 +132,11 @@ const KeysInspected = 100
 // Heartbeat is a row of instances that has not ended.
 type Heartbeat = takeover.Heartbeat
 
-// LaneOwner pairs a queue index with a former owner, or 0 for unowned rows.
-type LaneOwner = takeover.LaneOwner
+// QueueOwner pairs a queue index with a former owner, or 0 for unowned rows.
+type QueueOwner = takeover.QueueOwner
 
-// NoLane marks padding in a list of queues.
-const NoLane = -1
+// NoQueue marks padding in a list of queues.
+const NoQueue = -1
 
 // EverySubscriber reports whether each Lane of q covers its whole group.
 func EverySubscriber(b storage.Box, q storage.Query) bool { return b == storage.Inbox && q.Stale > 0 }

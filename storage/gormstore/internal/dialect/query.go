@@ -12,8 +12,8 @@ import (
 
 // Limits of one statement.
 const (
-	MaxRows  = 512
-	MaxLanes = 32
+	MaxRows   = 512
+	MaxQueues = 32
 )
 
 // Query is a statement with its arguments. Affected skips an empty one.
@@ -120,6 +120,6 @@ type Tx interface {
 
 // Padded rounds n up to a power of two, so that few distinct statements need
 // preparing.
-func Padded(n, most int) int {
-	return min(1<<bits.Len(uint(n-1)), most)
+func Padded(n, limit int) int {
+	return min(1<<bits.Len(uint(n-1)), limit)
 }

@@ -108,8 +108,8 @@ func (q Query) IDs(ctx context.Context, db Querier, into IDSet) error {
 
 // Micros converts microseconds to a duration, saturating on overflow.
 func Micros(n int64) time.Duration {
-	const most = int64(1<<63-1) / int64(time.Microsecond)
-	return time.Duration(min(max(n, -most), most)) * time.Microsecond
+	const limit = int64(1<<63-1) / int64(time.Microsecond)
+	return time.Duration(min(max(n, -limit), limit)) * time.Microsecond
 }
 
 // FirstRow is the first of the rows of an owner in a queue.
@@ -199,14 +199,14 @@ func (q Query) PackedIDs(ctx context.Context, db Querier, into IDSet) error {
 	})
 }
 
-// LaneOwners calls found with each selected queue index and owner.
-func (q Query) LaneOwners(ctx context.Context, db Querier, found func(lane int, owner int64)) error {
+// QueueOwners calls found with each selected queue index and owner.
+func (q Query) QueueOwners(ctx context.Context, db Querier, found func(queue int, owner int64)) error {
 	return q.Each(ctx, db, func(rows *sql.Rows) error {
-		var lane int
+		var queue int
 		var owner sql.NullInt64
-		err := rows.Scan(&lane, &owner)
+		err := rows.Scan(&queue, &owner)
 		if err == nil {
-			found(lane, owner.Int64)
+			found(queue, owner.Int64)
 		}
 		return err
 	})

@@ -57,12 +57,12 @@ func (d *mysql) IsTransient(err error) bool {
 // lengthError reports a value that is too long. A lax sql_mode would truncate it,
 // making different messages look like duplicates.
 type lengthError struct {
-	column      string
-	bytes, most int
+	column       string
+	bytes, limit int
 }
 
 func (e *lengthError) Error() string {
-	return fmt.Sprintf("%s has %d bytes, at most %d fit", e.column, e.bytes, e.most)
+	return fmt.Sprintf("%s has %d bytes, at most %d fit", e.column, e.bytes, e.limit)
 }
 
 // IsBadData matches SQLSTATE classes 22 and 23, and the data errors that have the general

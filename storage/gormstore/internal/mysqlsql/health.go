@@ -10,7 +10,7 @@ import (
 
 // Waiting takes a statement for each owner, group and subscriber: MySQL cannot
 // skip-scan in one.
-func (d *mysql) Waiting(ctx context.Context, db dialect.Querier, b storage.Box, version string, most int) ([]dialect.FirstRow, error) {
+func (d *mysql) Waiting(ctx context.Context, db dialect.Querier, b storage.Box, version string, limit int) ([]dialect.FirstRow, error) {
 	columns, names := []string{"free_owner"}, "'', ''"
 	at := []any{int64(-1)}
 	if b == storage.Inbox {
@@ -38,7 +38,7 @@ func (d *mysql) Waiting(ctx context.Context, db dialect.Querier, b storage.Box, 
 			return firsts, err
 		}
 		if b == storage.Inbox && subscriber == "" {
-			if f.Unmatched, err = d.countUnmatched(ctx, db, version, f.Group, most); err != nil {
+			if f.Unmatched, err = d.countUnmatched(ctx, db, version, f.Group, limit); err != nil {
 				return nil, err
 			}
 		}
@@ -47,17 +47,17 @@ func (d *mysql) Waiting(ctx context.Context, db dialect.Querier, b storage.Box, 
 	}
 }
 
-func (d *mysql) countUnmatched(ctx context.Context, db dialect.Querier, version, group string, most int) (int, error) {
+func (d *mysql) countUnmatched(ctx context.Context, db dialect.Querier, version, group string, limit int) (int, error) {
 	n, err := dialect.ReadAll[int](ctx, db, dialect.SQL("SELECT count(*) FROM (SELECT 1 FROM "+d.received+mysqlByKey+
 		" WHERE version = ? AND group_name = ? AND subscriber = '' AND open_key = '' LIMIT ?) AS few",
-		[]byte(version), []byte(group), most))
+		[]byte(version), []byte(group), limit))
 	if err != nil {
 		return 0, err
 	}
 	return n[0], nil
 }
 
-func (d *mysql) Versions(ctx context.Context, db dialect.Querier, b storage.Box, most int) ([]storage.VersionRows, error) {
+func (d *mysql) Versions(ctx context.Context, db dialect.Querier, b storage.Box, limit int) ([]storage.VersionRows, error) {
 	in, err := d.Ranges(ctx, db, b, "")
 	if err != nil {
 		return nil, err
@@ -67,7 +67,7 @@ func (d *mysql) Versions(ctx context.Context, db dialect.Querier, b storage.Box,
 		found, err := dialect.SQL("SELECT n.version, n.few, EXISTS (SELECT 1 FROM "+d.instances+
 			" WHERE box = ? AND version = n.version AND ended_at IS NULL AND beat_at + lease > "+mysqlNow+
 			") FROM (SELECT CAST(? AS BINARY) AS version, count(*) AS few FROM ("+rows+" LIMIT ?) AS f WHERE f.counts) AS n WHERE n.few > 0",
-			append(append([]any{[]byte(b.String()), []byte(version)}, args...), most)...).VersionRows(ctx, db)
+			append(append([]any{[]byte(b.String()), []byte(version)}, args...), limit)...).VersionRows(ctx, db)
 		list = append(list, found...)
 		return err
 	}
@@ -77,7 +77,7 @@ func (d *mysql) Versions(ctx context.Context, db dialect.Querier, b storage.Box,
 		}
 	}
 	for _, l := range in.Lanes {
-		where, args := d.inLanes(b, []dialect.KeyedLane{l})
+		where, args := d.inQueues(b, []dialect.KeyedQueue{l})
 		if err := count(l.Version, "SELECT ordering_key IS NOT NULL AS counts FROM "+d.table(b)+mysqlByKey+" WHERE "+where, args...); err != nil {
 			return nil, err
 		}

@@ -14,9 +14,9 @@ import (
 // mysqlStep is how many entries of the index on keys one statement reads.
 const mysqlStep = 256
 
-// keyLane is the condition for the unfinished rows with a key of a queue; the
+// keyQueue is the condition for the unfinished rows with a key of a queue; the
 // empty open_key is that of rows which matched no subscription.
-func (d *mysql) keyLane(b storage.Box, version, group, subscriber string) (string, []any) {
+func (d *mysql) keyQueue(b storage.Box, version, group, subscriber string) (string, []any) {
 	if b == storage.Inbox {
 		return "version = ? AND group_name = ? AND subscriber = ?", []any{[]byte(version), []byte(group), []byte(subscriber)}
 	}
@@ -97,7 +97,7 @@ func (d *mysql) load(ctx context.Context, db dialect.Querier, b storage.Box, pla
 
 // positionsOf finds the first rows of keys.
 func (d *mysql) positionsOf(ctx context.Context, db dialect.Querier, b storage.Box, version string, q storage.HeadQuery) ([]keyPosition, error) {
-	where, args := d.keyLane(b, version, q.Group, q.Subscriber)
+	where, args := d.keyQueue(b, version, q.Group, q.Subscriber)
 	keys := make([]any, len(q.Keys))
 	for i, key := range q.Keys {
 		keys[i] = hex.EncodeToString([]byte(key)) // as a value of a SELECT it would be a text of some character set
@@ -117,7 +117,7 @@ func (d *mysql) positionsOf(ctx context.Context, db dialect.Querier, b storage.B
 
 // positionsAfter finds the first rows of the keys behind one.
 func (d *mysql) positionsAfter(ctx context.Context, db dialect.Querier, b storage.Box, version string, q storage.HeadQuery) ([]keyPosition, error) {
-	where, args := d.keyLane(b, version, q.Group, q.Subscriber)
+	where, args := d.keyQueue(b, version, q.Group, q.Subscriber)
 	last := []byte(q.After)
 	var places []keyPosition
 	for {
@@ -153,7 +153,7 @@ func (d *mysql) KeySubscribers(ctx context.Context, db dialect.Querier, version,
 			return found, err
 		}
 		last = next[0]
-		where, args := d.keyLane(storage.Inbox, version, group, string(last))
+		where, args := d.keyQueue(storage.Inbox, version, group, string(last))
 		some, err := dialect.ReadAll[int64](ctx, db, dialect.Query{Text: "SELECT 1 FROM " + d.received + mysqlByKey + " WHERE " + where + " AND open_key > '' LIMIT 1", Args: args})
 		if err != nil {
 			return found, err
@@ -165,26 +165,26 @@ func (d *mysql) KeySubscribers(ctx context.Context, db dialect.Querier, version,
 }
 
 func (d *mysql) KeysOwned(version, group, subscriber string, numbers []int64) dialect.Query {
-	where, args := d.keyLane(storage.Inbox, version, group, subscriber)
+	where, args := d.keyQueue(storage.Inbox, version, group, subscriber)
 	return dialect.Query{Text: "SELECT owner FROM " + d.received + mysqlByKey + " WHERE " + where +
 		" AND open_key > '' AND owner IN (" + dialect.Placeholders(len(numbers)) + ") LIMIT 1", Args: append(args, dialect.Args(numbers)...)}
 }
 
-// keyedLanes finds where a version may have unfinished rows with a key, at most
-// MaxScannedLanes. Rows that match no subscription have an empty open_key whether they
+// keyedQueues finds where a version may have unfinished rows with a key, at most
+// MaxScannedQueues. Rows that match no subscription have an empty open_key whether they
 // have a key or not, so their queue is among these with any of them. It asks each
 // queue there is, as KeySubscribers does.
-func (d *mysql) keyedLanes(ctx context.Context, db dialect.Querier, b storage.Box, version string) ([]dialect.KeyedLane, error) {
-	var found []dialect.KeyedLane
-	at := dialect.KeyedLane{Version: version}
-	for len(found) < dialect.MaxScannedLanes {
+func (d *mysql) keyedQueues(ctx context.Context, db dialect.Querier, b storage.Box, version string) ([]dialect.KeyedQueue, error) {
+	var found []dialect.KeyedQueue
+	at := dialect.KeyedQueue{Version: version}
+	for len(found) < dialect.MaxScannedQueues {
 		if b == storage.Inbox {
-			next, err := d.nextLane(ctx, db, &at)
+			next, err := d.nextQueue(ctx, db, &at)
 			if err != nil || !next {
 				return found, err
 			}
 		}
-		where, args := d.inLanes(b, []dialect.KeyedLane{at})
+		where, args := d.inQueues(b, []dialect.KeyedQueue{at})
 		some, err := dialect.ReadAll[int64](ctx, db, dialect.Query{Text: "SELECT 1 FROM " + d.table(b) + mysqlByKey + " WHERE " + where + " LIMIT 1", Args: args})
 		if err != nil {
 			return nil, err
@@ -199,8 +199,8 @@ func (d *mysql) keyedLanes(ctx context.Context, db dialect.Querier, b storage.Bo
 	return found, nil
 }
 
-// nextLane advances to the next queue that has any rows.
-func (d *mysql) nextLane(ctx context.Context, db dialect.Querier, at *dialect.KeyedLane) (found bool, err error) {
+// nextQueue advances to the next queue that has any rows.
+func (d *mysql) nextQueue(ctx context.Context, db dialect.Querier, at *dialect.KeyedQueue) (found bool, err error) {
 	behind, args := rowAfter([]string{"group_name", "subscriber"}, byteArgs([]string{at.Group, at.Subscriber}))
 	err = dialect.SQL("SELECT group_name, subscriber FROM "+d.received+mysqlByKey+" WHERE version = ? AND "+behind+
 		" ORDER BY group_name, subscriber LIMIT 1", append([]any{[]byte(at.Version)}, args...)...).
@@ -211,15 +211,15 @@ func (d *mysql) nextLane(ctx context.Context, db dialect.Querier, at *dialect.Ke
 	return found, err
 }
 
-// inLanes returns the condition for unfinished keyed rows in the queues.
-func (d *mysql) inLanes(b storage.Box, lanes []dialect.KeyedLane) (string, []any) {
-	if len(lanes) == 0 {
+// inQueues returns the condition for unfinished keyed rows in the queues.
+func (d *mysql) inQueues(b storage.Box, queues []dialect.KeyedQueue) (string, []any) {
+	if len(queues) == 0 {
 		return "version IN (NULL)", nil
 	}
 	var list []string
 	var args []any
-	for _, l := range lanes {
-		where, largs := d.keyLane(b, l.Version, l.Group, l.Subscriber)
+	for _, l := range queues {
+		where, largs := d.keyQueue(b, l.Version, l.Group, l.Subscriber)
 		list, args = append(list, "("+where+" AND open_key >= '')"), append(args, largs...)
 	}
 	return "(" + strings.Join(list, " OR ") + ")", args
@@ -227,20 +227,20 @@ func (d *mysql) inLanes(b storage.Box, lanes []dialect.KeyedLane) (string, []any
 
 // WaitingKeys takes some statements for each queue, see heads. Of a queue of rows
 // that match no subscription it is the first row.
-func (d *mysql) WaitingKeys(ctx context.Context, db dialect.Querier, b storage.Box, version string, most int) ([]dialect.FirstRow, error) {
-	lanes, err := d.keyedLanes(ctx, db, b, version)
+func (d *mysql) WaitingKeys(ctx context.Context, db dialect.Querier, b storage.Box, version string, limit int) ([]dialect.FirstRow, error) {
+	queues, err := d.keyedQueues(ctx, db, b, version)
 	if err != nil {
 		return nil, err
 	}
 	var firsts []dialect.FirstRow
-	for _, l := range lanes {
-		where, args := d.inLanes(b, []dialect.KeyedLane{l})
+	for _, l := range queues {
+		where, args := d.inQueues(b, []dialect.KeyedQueue{l})
 		places := []int64(nil)
 		unmatched := 0
 		if b == storage.Inbox && l.Subscriber == "" {
 			if places, err = dialect.ReadAll[int64](ctx, db, dialect.Query{Text: "SELECT seq FROM " + d.table(b) + mysqlByKey + " WHERE " + where +
 				" ORDER BY open_key, seq LIMIT 1", Args: args}); err == nil {
-				unmatched, err = d.countUnmatched(ctx, db, version, l.Group, most)
+				unmatched, err = d.countUnmatched(ctx, db, version, l.Group, limit)
 			}
 		} else {
 			var heads []keyPosition

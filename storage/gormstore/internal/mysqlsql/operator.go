@@ -27,11 +27,11 @@ func (d *mysql) Ranges(ctx context.Context, db dialect.Querier, b storage.Box, v
 		}
 	}
 	for _, v := range in.Versions {
-		lanes, err := d.keyedLanes(ctx, db, b, v)
+		queues, err := d.keyedQueues(ctx, db, b, v)
 		if err != nil {
 			return in, err
 		}
-		in.Lanes = append(in.Lanes, lanes...)
+		in.Lanes = append(in.Lanes, queues...)
 	}
 	return in, nil
 }
@@ -143,7 +143,7 @@ func (w *builder) IndexScan(ix dialect.Index, in dialect.Ranges) (where, order s
 		if order = "version, open_key, seq"; w.b == storage.Inbox {
 			order = "version, group_name, subscriber, open_key, seq"
 		}
-		where, args := w.d.inLanes(w.b, in.Lanes)
+		where, args := w.d.inQueues(w.b, in.Lanes)
 		w.args = append(w.args, args...)
 		return where, order
 	case dialect.ByExpiry:

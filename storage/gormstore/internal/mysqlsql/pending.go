@@ -27,13 +27,13 @@ func (d *mysql) pendingBetween(at dialect.Scope, known, gone []int64, g dialect.
 	table := d.table(at.Box)
 	u.add("SELECT ?, number, beat_at, lease, beat_at + lease <= "+mysqlNow+" FROM "+d.instances+" AS i WHERE ended_at IS NULL", dialect.PendingHeartbeat)
 	for _, l := range g.Own {
-		where, args := d.lane(at.Box, at.Version, at.Owner, l.Group, l.Subscriber)
+		where, args := d.queue(at.Box, at.Version, at.Owner, l.Group, l.Subscriber)
 		u.add("SELECT ?, due_at - "+mysqlNow+", 0, 0, 0 FROM "+table+mysqlByDue+" WHERE "+where+" ORDER BY due_at LIMIT 1",
 			append([]any{dialect.PendingOwn}, args...)...)
 	}
 	for _, owner := range append(gone, 0) {
 		for _, l := range g.Orphans {
-			where, args := d.lane(at.Box, at.Version, owner, l.Group, l.Subscriber)
+			where, args := d.queue(at.Box, at.Version, owner, l.Group, l.Subscriber)
 			u.add("SELECT ?, ?, 0, 0, 0 FROM "+table+mysqlByDue+" WHERE "+where+" AND due_at <= "+mysqlNow+" LIMIT 1",
 				append([]any{dialect.PendingOrphan, owner}, args...)...)
 		}
@@ -46,7 +46,7 @@ func (d *mysql) pendingBetween(at dialect.Scope, known, gone []int64, g dialect.
 		}
 	}
 	for _, l := range g.Keys {
-		where, args := d.keyLane(at.Box, at.Version, l.Group, l.Subscriber)
+		where, args := d.keyQueue(at.Box, at.Version, l.Group, l.Subscriber)
 		u.add("SELECT ?, 0, 0, 0, 0 FROM "+table+mysqlByKey+" WHERE "+where+" AND open_key > '' LIMIT 1", append([]any{dialect.PendingKey}, args...)...)
 	}
 	for _, group := range g.Groups {

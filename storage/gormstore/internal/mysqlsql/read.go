@@ -56,14 +56,14 @@ func (u *union) query() dialect.Query { return dialect.Query{Text: u.text(), Arg
 // Due combines the positions of all queues, applies the byte limit, and only then
 // joins the rows. A UNION of BLOB columns creates a temporary table on disk, even if
 // it is empty.
-func (d *mysql) Due(b storage.Box, version string, owner int64, lanes []storage.Lane, most int) dialect.Query {
+func (d *mysql) Due(b storage.Box, version string, owner int64, queues []storage.Lane, maxBytes int) dialect.Query {
 	var u union
-	for _, l := range lanes {
-		where, args := d.lane(b, version, owner, l.Group, l.Subscriber)
+	for _, l := range queues {
+		where, args := d.queue(b, version, owner, l.Group, l.Subscriber)
 		u.add("SELECT 1 AS kind, 0 AS lane, NULL AS place, due_at AS due FROM "+d.table(b)+mysqlByDue+
 			" WHERE "+where+" AND due_at > "+mysqlNow+" ORDER BY due_at LIMIT 1", args...)
 	}
-	for i, l := range lanes {
+	for i, l := range queues {
 		w := d.walk(fmt.Sprintf("0, %d, ", i), b, version, owner, l, 0)
 		u.add(w.Text, w.Args...)
 	}
@@ -77,18 +77,18 @@ func (d *mysql) Due(b storage.Box, version string, owner int64, lanes []storage.
 		columns += ", '', '', ''"
 	}
 	places, within := u.text(), ""
-	if most > 0 {
+	if maxBytes > 0 {
 		places = "SELECT u.*, SUM(IFNULL(s.size, 0)) OVER (ORDER BY u.kind DESC, u.lane, u.due, u.place ROWS UNBOUNDED PRECEDING)" +
 			" - IFNULL(s.size, 0) AS ahead FROM (" + places + ") AS u LEFT JOIN " + d.table(b) + " AS s ON s.seq = u.place"
 		within = " WHERE k.ahead <= ?"
-		u.args = append(u.args, most)
+		u.args = append(u.args, maxBytes)
 	}
 	return dialect.Query{Text: "SELECT " + columns + " FROM (" + places + ") AS k LEFT JOIN " + d.table(b) + " AS r ON r.seq = k.place" +
 		within + " ORDER BY k.kind DESC, k.lane, k.due, k.place", Args: u.args}
 }
 
-// lane is the condition for an owner's rows of a queue; owner 0 means unowned.
-func (d *mysql) lane(b storage.Box, version string, owner int64, group, subscriber string) (string, []any) {
+// queue is the condition for an owner's rows of a queue; owner 0 means unowned.
+func (d *mysql) queue(b storage.Box, version string, owner int64, group, subscriber string) (string, []any) {
 	if b == storage.Inbox {
 		return "version = ? AND free_owner = ? AND group_name = ? AND subscriber = ?",
 			[]any{[]byte(version), owner, []byte(group), []byte(subscriber)}
@@ -99,7 +99,7 @@ func (d *mysql) lane(b storage.Box, version string, owner int64, group, subscrib
 // walk selects the positions of an owner's due rows from the index alone. It resumes
 // with two ranges, because a row comparison would not use the index.
 func (d *mysql) walk(columns string, b storage.Box, version string, owner int64, l storage.Lane, stale int64) dialect.Query {
-	where, args := d.lane(b, version, owner, l.Group, l.Subscriber)
+	where, args := d.queue(b, version, owner, l.Group, l.Subscriber)
 	from := "seq AS place, due_at AS due FROM " + d.table(b) + mysqlByDue + " WHERE " + where + " AND due_at <= " + mysqlNow + " - ?"
 	args = append(args, stale)
 	if l.After == (storage.Position{}) {
@@ -118,10 +118,10 @@ func (d *mysql) ByID(b storage.Box, ids []storage.ID, owner int64) dialect.Query
 }
 
 // Unmatched: such a row has an empty open_key until it is terminal.
-func (d *mysql) Unmatched(version, group string, after int64, most int) dialect.Query {
+func (d *mysql) Unmatched(version, group string, after int64, limit int) dialect.Query {
 	return dialect.SQL("SELECT 0, "+d.columns(storage.Inbox)+" FROM "+d.received+mysqlByKey+
 		" WHERE version = ? AND group_name = ? AND subscriber = '' AND open_key = ''"+
-		" AND seq > ? ORDER BY seq LIMIT ?", []byte(version), []byte(group), after, most)
+		" AND seq > ? ORDER BY seq LIMIT ?", []byte(version), []byte(group), after, limit)
 }
 
 // Subscribers takes a statement for each: MySQL cannot skip-scan in one.
@@ -146,7 +146,7 @@ func (d *mysql) Subscribers(ctx context.Context, db dialect.Querier, version, gr
 // FindOrphans searches the gaps between live owner IDs, with one statement for each
 // owner it finds. It then checks those owners, and unowned rows, for due work.
 func (d *mysql) FindOrphans(
-	ctx context.Context, db dialect.Querier, b storage.Box, version string, q storage.Query, found func(lane int, owner int64),
+	ctx context.Context, db dialect.Querier, b storage.Box, version string, q storage.Query, found func(queue int, owner int64),
 ) error {
 	live, err := dialect.ReadAll[int64](ctx, db, d.OtherOwners(b, version, 0))
 	if err != nil {
@@ -156,16 +156,16 @@ func (d *mysql) FindOrphans(
 	if err != nil {
 		return err
 	}
-	var pairs []dialect.LaneOwner
+	var pairs []dialect.QueueOwner
 	for _, owner := range append(owners, 0) {
 		for i := range q.Lanes {
-			pairs = append(pairs, dialect.LaneOwner{Lane: i, Owner: owner})
+			pairs = append(pairs, dialect.QueueOwner{Lane: i, Owner: owner})
 		}
 	}
-	return dialect.Batches(pairs, dialect.MaxLanes, func(part []dialect.LaneOwner) error {
+	return dialect.Batches(pairs, dialect.MaxQueues, func(part []dialect.QueueOwner) error {
 		var u union
 		for _, p := range part {
-			where, args := d.lane(b, version, p.Owner, q.Lanes[p.Lane].Group, q.Lanes[p.Lane].Subscriber)
+			where, args := d.queue(b, version, p.Owner, q.Lanes[p.Lane].Group, q.Lanes[p.Lane].Subscriber)
 			switch {
 			case dialect.EverySubscriber(b, q):
 				where, args = "version = ? AND free_owner = ? AND group_name = ?", args[:3]
@@ -175,7 +175,7 @@ func (d *mysql) FindOrphans(
 			u.add("SELECT ?, ? FROM "+d.table(b)+mysqlByDue+" WHERE "+where+" LIMIT 1",
 				append([]any{p.Lane, p.Owner}, args...)...)
 		}
-		return u.query().LaneOwners(ctx, db, found)
+		return u.query().QueueOwners(ctx, db, found)
 	})
 }
 
@@ -206,7 +206,7 @@ func (d *mysql) ownersBetween(ctx context.Context, db dialect.Querier, b storage
 	var owners []int64
 	for len(gaps) > 0 {
 		var next []numbers
-		err := dialect.Batches(gaps, dialect.MaxLanes, func(part []numbers) error {
+		err := dialect.Batches(gaps, dialect.MaxQueues, func(part []numbers) error {
 			var u union
 			for i, g := range part {
 				where, args := g.condition()
@@ -230,7 +230,7 @@ func (d *mysql) ownersBetween(ctx context.Context, db dialect.Querier, b storage
 	return owners, nil
 }
 
-func (d *mysql) Candidates(b storage.Box, version string, q storage.Query, ps []dialect.LaneOwner) dialect.Query {
+func (d *mysql) Candidates(b storage.Box, version string, q storage.Query, ps []dialect.QueueOwner) dialect.Query {
 	var u union
 	for _, p := range ps {
 		l := q.Lanes[p.Lane]

@@ -11,10 +11,10 @@ func (d *mysql) Share(owner int64, ids []storage.ID) dialect.Query {
 }
 
 func (d *mysql) Backlog(version string, q storage.BacklogQuery) dialect.Query {
-	lane, args := d.keyLane(storage.Inbox, version, q.Group, q.Subscriber)
+	queue, args := d.keyQueue(storage.Inbox, version, q.Group, q.Subscriber)
 	rows := mysqlByDue + " WHERE free_owner = 0 AND "
 	if q.Keyed {
 		rows = mysqlByKey + " WHERE open_key > '' AND "
 	}
-	return dialect.Query{Text: "SELECT COUNT(*) FROM (SELECT 1 FROM " + d.received + rows + lane + " LIMIT ?) AS r", Args: append(args, q.Limit)}
+	return dialect.Query{Text: "SELECT COUNT(*) FROM (SELECT 1 FROM " + d.received + rows + queue + " LIMIT ?) AS r", Args: append(args, q.Limit)}
 }

@@ -179,7 +179,7 @@ func (d *mysql) RemoveUnmatched(version string, id storage.ID) dialect.Query {
 		" WHERE id = ? AND version = ? AND subscriber = '' AND expires_at IS NULL", id[:], []byte(version))
 }
 
-// Take locks the rows that nobody else is taking, and changes what it has read.
+// Take locks the rows that no other instance is taking, and changes what it has read.
 func (d *mysql) Take(ctx context.Context, tx dialect.Conn, r *dialect.Reader, t dialect.Takeover) error {
 	args, owner := dialect.Args(t.Seqs), "owner IS NULL"
 	if t.From != 0 {

@@ -13,7 +13,7 @@ import (
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )
 
-// Clocks of PostgreSQL. now() stands still in a transaction, however long it is,
+// Clocks of PostgreSQL. now() is constant in a transaction, however long it is,
 // so it is never used.
 const (
 	pgNow   = `statement_timestamp()` // in conditions
@@ -50,7 +50,7 @@ func New(cfg dialect.Settings) dialect.Dialect {
 func (d *postgres) Name() string { return "postgres" }
 
 func (d *postgres) Capabilities() dialect.Capabilities {
-	return dialect.Capabilities{Autocommit: true, Returning: true, ErrorAbortsTx: true, PendingLanes: 256}
+	return dialect.Capabilities{Autocommit: true, Returning: true, ErrorAbortsTx: true, PendingQueues: 256}
 }
 
 func (d *postgres) table(b storage.Box) string {

@@ -10,8 +10,8 @@ import (
 // pgHead lists what the steps of a walk over heads carry.
 const pgHead = `seq, ordering_key, id, owner, due_at, octet_length(headers) + octet_length(body) AS size`
 
-// keyLane is the condition for the unfinished rows with a key of a queue.
-func (a *pgArgs) keyLane(b storage.Box, version string, q storage.HeadQuery) string {
+// keyQueue is the condition for the unfinished rows with a key of a queue.
+func (a *pgArgs) keyQueue(b storage.Box, version string, q storage.HeadQuery) string {
 	where := `expires_at IS NULL AND version = ` + a.add(version, "text")
 	if b == storage.Inbox {
 		where += ` AND group_name = ` + a.add(q.Group, "text") + ` AND subscriber = ` + a.add(q.Subscriber, "text")
@@ -23,9 +23,9 @@ func (a *pgArgs) keyLane(b storage.Box, version string, q storage.HeadQuery) str
 // ordering_key = k, the planner might scan the primary key.
 func (d *postgres) Heads(ctx context.Context, db dialect.Querier, b storage.Box, version string, q storage.HeadQuery) ([]dialect.Head, error) {
 	var a pgArgs
-	lane := a.keyLane(b, version, q)
+	queue := a.keyQueue(b, version, q)
 	const first = ` ORDER BY ordering_key, seq LIMIT 1`
-	step := `SELECT ` + pgHead + ` FROM ` + d.table(b) + ` WHERE ` + lane + ` AND ordering_key `
+	step := `SELECT ` + pgHead + ` FROM ` + d.table(b) + ` WHERE ` + queue + ` AND ordering_key `
 	answer := `SELECT seq, ordering_key, uuid_send(id), owner, (SELECT true FROM ` + d.instances +
 		` WHERE number = owner AND ended_at IS NULL LIMIT 1) IS NOT NULL, ` + pgMicros("due_at") + `, ` +
 		pgMicros("due_at - "+pgNow) + `, size FROM `
@@ -50,6 +50,6 @@ func (d *postgres) KeySubscribers(ctx context.Context, db dialect.Querier, versi
 
 func (d *postgres) KeysOwned(version, group, subscriber string, numbers []int64) dialect.Query {
 	var a pgArgs
-	return d.replanned(`SELECT owner FROM `+d.received+` WHERE `+a.keyLane(storage.Inbox, version, storage.HeadQuery{Group: group, Subscriber: subscriber})+
+	return d.replanned(`SELECT owner FROM `+d.received+` WHERE `+a.keyQueue(storage.Inbox, version, storage.HeadQuery{Group: group, Subscriber: subscriber})+
 		` AND ordering_key IS NOT NULL AND owner = ANY(`+a.add(pgNumbers(numbers), "bigint[]")+`) LIMIT 1`, a)
 }

@@ -17,8 +17,8 @@ func (d *postgres) Pending(ctx context.Context, db dialect.Querier, at dialect.S
 		parts += ` UNION ALL (SELECT ` + strconv.Itoa(kind) + `, ` + value + `, 0, 0, 0` + from + `)`
 	}
 	if len(g.Own) > 0 {
-		from := ` FROM ` + a.lanes(pgLanes(g.Own)) + ` CROSS JOIN LATERAL (SELECT due_at FROM ` + table + ` WHERE ` +
-			a.inLane(at.Box, at.Version) + ` AND due_at IS NOT NULL AND owner = ` + a.add(at.Owner, "bigint") + ` ORDER BY due_at LIMIT 1) r`
+		from := ` FROM ` + a.queues(pgQueues(g.Own)) + ` CROSS JOIN LATERAL (SELECT due_at FROM ` + table + ` WHERE ` +
+			a.inQueue(at.Box, at.Version) + ` AND due_at IS NOT NULL AND owner = ` + a.add(at.Owner, "bigint") + ` ORDER BY due_at LIMIT 1) r`
 		see(dialect.PendingOwn, pgMicros("min(r.due_at) - "+pgNow), from+` HAVING min(r.due_at) IS NOT NULL`)
 	}
 	if len(g.Orphans) > 0 {
@@ -27,12 +27,12 @@ func (d *postgres) Pending(ctx context.Context, db dialect.Querier, at dialect.S
 		see(dialect.PendingOrphan, `coalesce(orphan.o, 0)`, from+` LIMIT 1`)
 	}
 	if len(g.Keys) > 0 {
-		lane := `version = ` + a.add(at.Version, "text")
+		queue := `version = ` + a.add(at.Version, "text")
 		order := ` ORDER BY ordering_key, seq`
 		if at.Box == storage.Inbox {
-			lane += ` AND group_name = l.g AND subscriber = l.s`
+			queue += ` AND group_name = l.g AND subscriber = l.s`
 		}
-		see(dialect.PendingKey, `0`, ` FROM `+a.lanes(pgLanes(g.Keys))+` WHERE (SELECT true FROM `+table+` WHERE `+lane+
+		see(dialect.PendingKey, `0`, ` FROM `+a.queues(pgQueues(g.Keys))+` WHERE (SELECT true FROM `+table+` WHERE `+queue+
 			` AND ordering_key IS NOT NULL AND expires_at IS NULL`+order+` LIMIT 1) LIMIT 1`)
 	}
 	if len(g.Groups) > 0 {
@@ -42,10 +42,10 @@ func (d *postgres) Pending(ctx context.Context, db dialect.Querier, at dialect.S
 	return d.replanned(with+parts, a).Pending(ctx, db)
 }
 
-func pgLanes(lanes []storage.Lane) []pgLane {
-	list := make([]pgLane, len(lanes))
-	for i, l := range lanes {
-		list[i] = pgLaneOf(i, 0, l.Subscriber, storage.Lane{Group: l.Group})
+func pgQueues(queues []storage.Lane) []pgQueue {
+	list := make([]pgQueue, len(queues))
+	for i, l := range queues {
+		list[i] = pgQueueOf(i, 0, l.Subscriber, storage.Lane{Group: l.Group})
 	}
 	return list
 }

@@ -9,9 +9,9 @@ import (
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )
 
-// pgLane is a queue, or a pair of a queue and an owner, as an element of a list
+// pgQueue is a queue, or a pair of a queue and an owner, as an element of a list
 // that is one parameter, whatever its length.
-type pgLane struct {
+type pgQueue struct {
 	I     int    `json:"i"`
 	Owner int64  `json:"o"`
 	Group string `json:"g"`
@@ -21,8 +21,8 @@ type pgLane struct {
 	Limit int    `json:"n"`
 }
 
-func pgLaneOf(i int, owner int64, subscriber string, l storage.Lane) pgLane {
-	p := pgLane{I: i, Owner: owner, Group: l.Group, Sub: subscriber, Limit: min(l.Limit, math.MaxInt32)}
+func pgQueueOf(i int, owner int64, subscriber string, l storage.Lane) pgQueue {
+	p := pgQueue{I: i, Owner: owner, Group: l.Group, Sub: subscriber, Limit: min(l.Limit, math.MaxInt32)}
 	if l.After != (storage.Position{}) {
 		at := l.After.DueAt.UnixMicro()
 		p.At, p.Seq = &at, l.After.Seq
@@ -30,9 +30,9 @@ func pgLaneOf(i int, owner int64, subscriber string, l storage.Lane) pgLane {
 	return p
 }
 
-// lanes returns the queues as a table. Without the LIMIT the planner assumes 100 rows,
+// queues returns the queues as a table. Without the LIMIT the planner assumes 100 rows,
 // which can trigger JIT compilation.
-func (a *pgArgs) lanes(list []pgLane) string {
+func (a *pgArgs) queues(list []pgQueue) string {
 	text, err := json.Marshal(list)
 	if err != nil {
 		panic("gormstore: encode the queues as JSON: " + err.Error()) // it has strings and numbers only
@@ -41,9 +41,9 @@ func (a *pgArgs) lanes(list []pgLane) string {
 		`) AS j(i int, o bigint, g text, s text, at bigint, q bigint, n int) LIMIT ` + a.add(len(list), "bigint") + `) AS l`
 }
 
-// most is the limit of each queue: a number, for the planner, where they are all
+// limit returns the limit of each queue: a number, for the planner, where they are all
 // the same.
-func (a *pgArgs) most(list []pgLane) string {
+func (a *pgArgs) limit(list []pgQueue) string {
 	for _, l := range list {
 		if l.Limit != list[0].Limit {
 			return `l.n`
@@ -52,8 +52,8 @@ func (a *pgArgs) most(list []pgLane) string {
 	return a.add(list[0].Limit, "bigint")
 }
 
-// inLane is the condition for the rows of a queue, whoever owns them.
-func (a *pgArgs) inLane(b storage.Box, version string) string {
+// inQueue is the condition for the rows of a queue, whoever owns them.
+func (a *pgArgs) inQueue(b storage.Box, version string) string {
 	where := `version = ` + a.add(version, "text")
 	if b == storage.Inbox {
 		where += ` AND group_name = l.g AND subscriber = l.s`
@@ -64,26 +64,26 @@ func (a *pgArgs) inLane(b storage.Box, version string) string {
 // afterPosition is the condition for rows behind the position of a queue.
 func afterPosition() string { return `(due_at, seq) > (` + dueAtOrStart("l.at") + `, l.q)` }
 
-// dueAtOrStart converts pgLane.At to a timestamp.
+// dueAtOrStart converts pgQueue.At to a timestamp.
 func dueAtOrStart(at string) string {
 	return `coalesce('epoch'::timestamptz + ` + at + ` * interval '1 microsecond', '-infinity')`
 }
 
-func (d *postgres) Due(b storage.Box, version string, owner int64, lanes []storage.Lane, most int) dialect.Query {
+func (d *postgres) Due(b storage.Box, version string, owner int64, queues []storage.Lane, maxBytes int) dialect.Query {
 	var a pgArgs
-	list := make([]pgLane, len(lanes))
-	for i, l := range lanes {
-		list[i] = pgLaneOf(i, owner, l.Subscriber, l)
+	list := make([]pgQueue, len(queues))
+	for i, l := range queues {
+		list[i] = pgQueueOf(i, owner, l.Subscriber, l)
 	}
-	from := a.lanes(list)
-	where := a.inLane(b, version) + ` AND owner = ` + a.add(owner, "bigint")
+	from := a.queues(list)
+	where := a.inQueue(b, version) + ` AND owner = ` + a.add(owner, "bigint")
 	rows := `SELECT r.*, sum(octet_length(headers) + octet_length(body)) OVER (ROWS UNBOUNDED PRECEDING)` +
 		` - octet_length(headers) - octet_length(body) AS before FROM ` + from + ` CROSS JOIN LATERAL (SELECT ` + pgColumns(b) + ` FROM ` +
 		d.table(b) + ` WHERE ` + where + ` AND due_at <= ` + pgNow + ` AND ` + afterPosition() +
-		` ORDER BY due_at, seq LIMIT ` + a.most(list) + `) r`
+		` ORDER BY due_at, seq LIMIT ` + a.limit(list) + `) r`
 	limit := int64(math.MaxInt64)
-	if most > 0 {
-		limit = int64(most)
+	if maxBytes > 0 {
+		limit = int64(maxBytes)
 	}
 	return fetching(d.replanned(`SELECT `+pgWait("min(r.due_at)")+` FROM `+from+
 		` CROSS JOIN LATERAL (SELECT due_at FROM `+d.table(b)+` WHERE `+where+` AND due_at > `+pgNow+
@@ -101,11 +101,11 @@ func (d *postgres) ByID(b storage.Box, ids []storage.ID, owner int64) dialect.Qu
 		` WHERE owner = `+a.add(owner, "bigint")+` AND due_at IS NOT NULL`, a))
 }
 
-func (d *postgres) Unmatched(version, group string, after int64, most int) dialect.Query {
+func (d *postgres) Unmatched(version, group string, after int64, limit int) dialect.Query {
 	var a pgArgs
 	return fetching(d.replanned(`SELECT `+pgColumns(storage.Inbox)+` FROM `+d.received+` WHERE version = `+a.add(version, "text")+
 		` AND group_name = `+a.add(group, "text")+` AND subscriber = '' AND expires_at IS NULL`+
-		` AND seq > `+a.add(after, "bigint")+` ORDER BY seq LIMIT `+a.add(most, "bigint"), a))
+		` AND seq > `+a.add(after, "bigint")+` ORDER BY seq LIMIT `+a.add(limit, "bigint"), a))
 }
 
 func (d *postgres) Subscribers(ctx context.Context, db dialect.Querier, version, group string, owner int64) ([]string, error) {
@@ -123,18 +123,18 @@ func (d *postgres) Subscribers(ctx context.Context, db dialect.Querier, version,
 }
 
 func (d *postgres) FindOrphans(
-	ctx context.Context, db dialect.Querier, b storage.Box, version string, q storage.Query, found func(lane int, owner int64),
+	ctx context.Context, db dialect.Querier, b storage.Box, version string, q storage.Query, found func(queue int, owner int64),
 ) error {
 	var a pgArgs
 	with, from := d.orphans(&a, b, version, q)
-	return d.replanned(with+` SELECT l.i, orphan.o`+from, a).LaneOwners(ctx, db, found)
+	return d.replanned(with+` SELECT l.i, orphan.o`+from, a).QueueOwners(ctx, db, found)
 }
 
 // orphans joins each queue, l, with the former owners, orphan, that have rows in it.
 func (d *postgres) orphans(a *pgArgs, b storage.Box, version string, q storage.Query) (with, from string) {
-	list := make([]pgLane, len(q.Lanes))
+	list := make([]pgQueue, len(q.Lanes))
 	for i, l := range q.Lanes {
-		list[i] = pgLaneOf(i, 0, l.Subscriber, l)
+		list[i] = pgQueueOf(i, 0, l.Subscriber, l)
 	}
 	table := d.table(b)
 	inVersion := `version = ` + a.add(version, "text")
@@ -142,11 +142,11 @@ func (d *postgres) orphans(a *pgArgs, b storage.Box, version string, q storage.Q
 	if !dialect.EverySubscriber(b, q) {
 		due = ` AND due_at <= ` + pgNow + ` - ` + pgSpan(a.add(dialect.StaleMicros(q), "bigint"))
 	}
-	lane := inVersion + dialect.DueIndexFilter
+	queue := inVersion + dialect.DueIndexFilter
 	if b == storage.Inbox {
-		lane += ` AND group_name = l.g`
+		queue += ` AND group_name = l.g`
 		if !dialect.EverySubscriber(b, q) {
-			lane += ` AND subscriber = l.s`
+			queue += ` AND subscriber = l.s`
 		}
 	}
 	// EXISTS might be hashed, which scans the table; a subquery with LIMIT is not. The
@@ -157,7 +157,7 @@ func (d *postgres) orphans(a *pgArgs, b storage.Box, version string, q storage.Q
 		order = ` ORDER BY owner, group_name, subscriber, due_at LIMIT 1)`
 	}
 	has := func(owner string) string {
-		return `(SELECT true FROM ` + table + ` WHERE ` + lane + ` AND owner ` + owner + due + order
+		return `(SELECT true FROM ` + table + ` WHERE ` + queue + ` AND owner ` + owner + due + order
 	}
 	// Scan only the gaps between live owners, whose own ranges are full of dead tuples
 	// until a VACUUM.
@@ -169,27 +169,27 @@ func (d *postgres) orphans(a *pgArgs, b storage.Box, version string, q storage.Q
 	// live one, and with many instances or queues JIT-compile every poll.
 	with = `WITH RECURSIVE living(number) AS (SELECT unnest(ARRAY(SELECT number FROM ` + d.instances + ` WHERE ended_at IS NULL))),` +
 		` gap(lo, hi) AS (SELECT coalesce(lag(number) OVER (ORDER BY number), 0), number FROM living` +
-		` UNION ALL SELECT coalesce(max(number), 0), ` + pgMost + ` FROM living),` +
+		` UNION ALL SELECT coalesce(max(number), 0), ` + pgMaxBigint + ` FROM living),` +
 		` hop(o, hi) AS (SELECT ` + hop("lo", "hi") + `, hi FROM gap UNION ALL SELECT ` + hop("hop.o", "hop.hi") +
 		`, hop.hi FROM hop WHERE hop.o IS NOT NULL),` +
 		` orphan(o) AS (SELECT unnest(ARRAY(SELECT o FROM hop WHERE o IS NOT NULL)) UNION ALL SELECT NULL)`
-	return with, ` FROM orphan CROSS JOIN ` + a.lanes(list) +
+	return with, ` FROM orphan CROSS JOIN ` + a.queues(list) +
 		` WHERE CASE WHEN orphan.o IS NULL THEN ` + has(`IS NULL`) + ` ELSE ` + has(`= orphan.o`) + ` END`
 }
 
-// pgMost is more than any number of an instance.
-const pgMost = `9223372036854775807`
+// pgMaxBigint is more than any number of an instance.
+const pgMaxBigint = `9223372036854775807`
 
-func (d *postgres) Candidates(b storage.Box, version string, q storage.Query, ps []dialect.LaneOwner) dialect.Query {
+func (d *postgres) Candidates(b storage.Box, version string, q storage.Query, ps []dialect.QueueOwner) dialect.Query {
 	var a pgArgs
-	list := make([]pgLane, len(ps))
+	list := make([]pgQueue, len(ps))
 	for i, p := range ps {
-		list[i] = pgLaneOf(p.Lane, p.Owner, p.Subscriber, q.Lanes[p.Lane])
+		list[i] = pgQueueOf(p.Lane, p.Owner, p.Subscriber, q.Lanes[p.Lane])
 	}
-	from := a.lanes(list)
+	from := a.queues(list)
 	rows := `SELECT seq, due_at, octet_length(headers) + octet_length(body) AS size FROM ` + d.table(b) + ` WHERE ` +
-		a.inLane(b, version) + ` AND due_at <= ` + pgNow + ` - ` + pgSpan(a.add(dialect.StaleMicros(q), "bigint")) + ` AND ` + afterPosition()
-	limit := ` LIMIT ` + a.most(list) + `)`
+		a.inQueue(b, version) + ` AND due_at <= ` + pgNow + ` - ` + pgSpan(a.add(dialect.StaleMicros(q), "bigint")) + ` AND ` + afterPosition()
+	limit := ` LIMIT ` + a.limit(list) + `)`
 	// The planner does not treat owner IS NULL as a constant, so the order must name all
 	// columns of the index.
 	unowned := ` ORDER BY owner, due_at, seq`

@@ -20,12 +20,12 @@ const (
 )
 
 // DueSmall is cheaper than Due, which packs every column and keeps a running total of the bytes.
-func (d *postgres) DueSmall(version string, owner int64, lane storage.Lane, rowBytes int) dialect.Query {
+func (d *postgres) DueSmall(version string, owner int64, queue storage.Lane, rowBytes int) dialect.Query {
 	var a pgArgs
-	from := ` FROM ` + d.published + ` WHERE ` + a.inLane(storage.Outbox, version) + ` AND owner = ` + a.add(owner, "bigint")
+	from := ` FROM ` + d.published + ` WHERE ` + a.inQueue(storage.Outbox, version) + ` AND owner = ` + a.add(owner, "bigint")
 	// As in Due, the planner cannot see the position. It would take a recent one for the end of
 	// the backlog, and sort the rest instead of reading the index in order.
-	l := pgLaneOf(0, owner, "", lane)
+	l := pgQueueOf(0, owner, "", queue)
 	after := ` AND (due_at, seq) > ((SELECT ` + dueAtOrStart(a.add(l.At, "bigint")) + `), ` + a.add(l.Seq, "bigint") + `)`
 	ifSmall := `CASE WHEN octet_length(headers) + octet_length(body) <= ` + a.add(rowBytes, "bigint") + ` THEN `
 	q := d.replanned(`(SELECT `+pgWait("due_at")+from+` AND due_at > `+pgNow+` ORDER BY due_at LIMIT 1) UNION ALL (SELECT `+

@@ -137,13 +137,13 @@ func pgChanged(change string) string {
 // pgText makes a received topic valid text that fits an index entry. A long one keeps
 // its prefix and gets a hash.
 func pgText(s string) string {
-	const most = 255
-	if clean := storage.CleanError(s); len(clean) <= most {
+	const limit = 255
+	if clean := storage.CleanError(s); len(clean) <= limit {
 		return clean
 	}
 	sum := sha256.Sum256([]byte(s))
 	tail := " sha256:" + hex.EncodeToString(sum[:])
-	cut := most - len(tail)
+	cut := limit - len(tail)
 	return strings.ToValidUTF8(storage.CleanError(s)[:cut], "") + tail
 }
 

@@ -15,7 +15,7 @@ import (
 
 // sqliteNow is the host's clock in microseconds of Unix time, as SQLite knows
 // it: to the millisecond. Every moment in our tables comes from this one
-// expression. Within a statement it stands still.
+// expression. Within a statement it is constant.
 const sqliteNow = `(CAST((julianday('now')-2440587.5)*86400000.0+0.5 AS INTEGER)*1000)`
 
 // sqlite is the dialect of SQLite 3.35 or later. It allows 32,766 parameters
@@ -105,8 +105,8 @@ func paddedArgs(list []storage.ID) []any {
 // inPowersOfTwo splits list so that few distinct statements need preparing. Parts are
 // short, because parsing time is quadratic.
 func inPowersOfTwo[T any](list []T, f func(part []T) error) error {
-	const most = 32
-	for n := most; len(list) > 0; {
+	const limit = 32
+	for n := limit; len(list) > 0; {
 		for n > len(list) {
 			n /= 2
 		}

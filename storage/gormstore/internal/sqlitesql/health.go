@@ -8,11 +8,11 @@ import (
 )
 
 // Waiting skip-scans to the first row of each owner, group and subscriber.
-func (d *sqlite) Waiting(ctx context.Context, db dialect.Querier, b storage.Box, version string, most int) ([]dialect.FirstRow, error) {
+func (d *sqlite) Waiting(ctx context.Context, db dialect.Querier, b storage.Box, version string, limit int) ([]dialect.FirstRow, error) {
 	table := d.table(b)
-	lane := ``
+	queue := ``
 	if b == storage.Inbox {
-		lane = `, group_name, subscriber`
+		queue = `, group_name, subscriber`
 	}
 	first := func(where, order string) string {
 		return `(SELECT seq FROM ` + table + ` WHERE version = ?1 AND due_at IS NOT NULL` + dialect.DueIndexFilter + ` AND ` + where + ` ORDER BY ` + order + `, due_at LIMIT 1)`
@@ -22,15 +22,15 @@ func (d *sqlite) Waiting(ctx context.Context, db dialect.Querier, b storage.Box,
 		next = `(owner, group_name, subscriber) > (l.owner, l.group_name, l.subscriber)`
 		free = ` UNION ALL SELECT seq FROM free`
 	}
-	text := `WITH RECURSIVE p(version, most) AS (VALUES (?, ?)), hop(seq) AS (SELECT ` + first(`owner > 0`, `owner`+lane) +
-		` UNION ALL SELECT ` + first(next, `owner`+lane) + ` FROM hop CROSS JOIN ` + table + ` AS l WHERE l.seq = hop.seq)`
+	text := `WITH RECURSIVE p(version, most) AS (VALUES (?, ?)), hop(seq) AS (SELECT ` + first(`owner > 0`, `owner`+queue) +
+		` UNION ALL SELECT ` + first(next, `owner`+queue) + ` FROM hop CROSS JOIN ` + table + ` AS l WHERE l.seq = hop.seq)`
 	if b == storage.Inbox {
 		text += `, free(seq) AS (SELECT ` + first(`owner IS NULL`, `group_name, subscriber`) +
 			` UNION ALL SELECT ` + first(`owner IS NULL AND (group_name, subscriber) > (l.group_name, l.subscriber)`, `group_name, subscriber`) +
 			` FROM free CROSS JOIN ` + table + ` AS l WHERE l.seq = free.seq)`
 	}
 	return dialect.SQL(text+d.firsts(b, `true`)+` FROM (SELECT seq FROM hop`+free+`) AS f CROSS JOIN `+table+
-		` AS r WHERE r.seq = f.seq`, version, most).FirstRows(ctx, db)
+		` AS r WHERE r.seq = f.seq`, version, limit).FirstRows(ctx, db)
 }
 
 // firsts begins the SELECT of what FirstRows reads, of rows r. Those that match no
@@ -47,7 +47,7 @@ func (d *sqlite) firsts(b storage.Box, once string) string {
 }
 
 // WaitingKeys skips from queue to queue, and in each from key to key.
-func (d *sqlite) WaitingKeys(ctx context.Context, db dialect.Querier, b storage.Box, version string, most int) ([]dialect.FirstRow, error) {
+func (d *sqlite) WaitingKeys(ctx context.Context, db dialect.Querier, b storage.Box, version string, limit int) ([]dialect.FirstRow, error) {
 	table := d.table(b)
 	first := func(where, order string) string {
 		return `(SELECT seq FROM ` + table + ` WHERE version = ?1 AND ` + dialect.KeyIndexFilter + where + ` ORDER BY ` + order + `ordering_key, seq LIMIT 1)`
@@ -55,19 +55,19 @@ func (d *sqlite) WaitingKeys(ctx context.Context, db dialect.Querier, b storage.
 	behind := func(name string) string {
 		return ` FROM ` + name + ` CROSS JOIN ` + table + ` AS l WHERE l.seq = ` + name + `.seq`
 	}
-	lanes, same := `SELECT `+first(``, ``), ``
+	queues, same := `SELECT `+first(``, ``), ``
 	if b == storage.Inbox {
 		const order = `group_name, subscriber, `
-		lanes = `SELECT ` + first(``, order) + ` UNION ALL SELECT ` +
+		queues = `SELECT ` + first(``, order) + ` UNION ALL SELECT ` +
 			first(` AND (group_name, subscriber) > (l.group_name, l.subscriber)`, order) + behind(`lane`)
 		same = ` AND group_name = l.group_name AND subscriber = l.subscriber`
 	}
-	return dialect.SQL(`WITH RECURSIVE p(version, most, keys) AS (VALUES (?, ?, ?)), lane(seq) AS (`+lanes+`), hop(seq, n) AS (SELECT seq, 1 FROM lane`+
+	return dialect.SQL(`WITH RECURSIVE p(version, most, keys) AS (VALUES (?, ?, ?)), lane(seq) AS (`+queues+`), hop(seq, n) AS (SELECT seq, 1 FROM lane`+
 		` UNION ALL SELECT `+first(same+` AND ordering_key > l.ordering_key`, ``)+`, n + 1`+behind(`hop`)+` AND n < ?3)`+
-		d.firsts(b, `hop.n = 1`)+` FROM hop CROSS JOIN `+table+` AS r WHERE r.seq = hop.seq`, version, most, dialect.KeysInspected).FirstRows(ctx, db)
+		d.firsts(b, `hop.n = 1`)+` FROM hop CROSS JOIN `+table+` AS r WHERE r.seq = hop.seq`, version, limit, dialect.KeysInspected).FirstRows(ctx, db)
 }
 
-func (d *sqlite) Versions(ctx context.Context, db dialect.Querier, b storage.Box, most int) ([]storage.VersionRows, error) {
+func (d *sqlite) Versions(ctx context.Context, db dialect.Querier, b storage.Box, limit int) ([]storage.VersionRows, error) {
 	var list []storage.VersionRows
 	for _, in := range []string{`due_at IS NOT NULL` + dialect.DueIndexFilter, dialect.KeyIndexFilter} {
 		from := ` FROM ` + d.table(b) + ` WHERE ` + in
@@ -76,7 +76,7 @@ func (d *sqlite) Versions(ctx context.Context, db dialect.Querier, b storage.Box
 			` AND version > hop.v) FROM hop WHERE hop.v IS NOT NULL) SELECT CAST(v AS BLOB), (SELECT count(*) FROM (SELECT 1`+from+
 			` AND version = hop.v LIMIT ?2+0)), EXISTS (SELECT 1 FROM `+d.instances+
 			` WHERE box = ?1 AND version = hop.v AND ended_at IS NULL AND beat_at + lease > `+sqliteNow+`) FROM hop WHERE v IS NOT NULL`,
-			b.String(), most).VersionRows(ctx, db)
+			b.String(), limit).VersionRows(ctx, db)
 		if err != nil {
 			return nil, err
 		}

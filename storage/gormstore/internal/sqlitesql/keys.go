@@ -7,9 +7,9 @@ import (
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )
 
-// keyLane is the condition for the unfinished rows with a key of a queue, whose
+// keyQueue is the condition for the unfinished rows with a key of a queue, whose
 // arguments are the first of the statement.
-func (d *sqlite) keyLane(b storage.Box, version string, q storage.HeadQuery) (string, []any) {
+func (d *sqlite) keyQueue(b storage.Box, version string, q storage.HeadQuery) (string, []any) {
 	const where = `version = ?1 AND expires_at IS NULL`
 	if b == storage.Inbox {
 		return where + ` AND group_name = ?2 AND subscriber = ?3`, []any{version, q.Group, q.Subscriber}
@@ -19,7 +19,7 @@ func (d *sqlite) keyLane(b storage.Box, version string, q storage.HeadQuery) (st
 
 func (d *sqlite) Heads(ctx context.Context, db dialect.Querier, b storage.Box, version string, q storage.HeadQuery) ([]dialect.Head, error) {
 	table := d.table(b)
-	lane, args := d.keyLane(b, version, q)
+	queue, args := d.keyQueue(b, version, q)
 	first := `WITH RECURSIVE lane AS (VALUES (` + sqliteNumbered(len(args)) + `)), ` // the arguments that follow are not numbered
 	columns := `SELECT t.seq, t.ordering_key, t.id, t.owner, EXISTS (SELECT 1 FROM ` + d.instances +
 		` WHERE number = t.owner AND ended_at IS NULL), t.due_at, t.due_at - ` + sqliteNow + `, length(t.headers) + length(t.body)`
@@ -32,10 +32,10 @@ func (d *sqlite) Heads(ctx context.Context, db dialect.Querier, b storage.Box, v
 			args = append(args, nil) // no key
 		}
 		return dialect.ReadHeads(ctx, db, dialect.Query{Text: first + `k(key) AS (VALUES ` + dialect.Tuples(n, `(?)`) + `) ` + columns + ` FROM k CROSS JOIN ` + table +
-			` AS t ON t.seq IN (SELECT seq FROM ` + table + ` WHERE ` + lane +
+			` AS t ON t.seq IN (SELECT seq FROM ` + table + ` WHERE ` + queue +
 			` AND ordering_key = k.key ORDER BY seq LIMIT ?)`, Args: append(args, max(1, q.Depth))})
 	}
-	next := `(SELECT seq FROM ` + table + ` WHERE ` + lane + ` AND ordering_key > `
+	next := `(SELECT seq FROM ` + table + ` WHERE ` + queue + ` AND ordering_key > `
 	const end = ` ORDER BY ordering_key, seq LIMIT 1)`
 	args = append(args, dialect.NotNull([]byte(q.After)), q.Limit)
 	return dialect.ReadHeads(ctx, db, dialect.Query{Text: first + `p(after, most) AS (VALUES (?, ?)), hop(n, s) AS (SELECT 1, ` + next + `p.after` + end +

@@ -13,18 +13,18 @@ func (d *sqlite) Pending(ctx context.Context, db dialect.Querier, at dialect.Sco
 	var tables, parts []string
 	args := []any{at.Version, at.Owner}
 	table := d.table(at.Box)
-	list := func(name string, lanes []storage.Lane) {
-		text, largs := sqliteLanes(name, lanes)
+	list := func(name string, queues []storage.Lane) {
+		text, largs := sqliteQueues(name, queues)
 		tables, args = append(tables, text), append(args, largs...)
 	}
 	see := func(kind int, value, from string) {
 		parts = append(parts, `SELECT `+strconv.Itoa(kind)+`, `+value+`, 0, 0, 0 FROM `+from)
 	}
-	in := func(lane string) string {
+	in := func(queue string) string {
 		if at.Box == storage.Outbox {
 			return `version = ?1`
 		}
-		return `version = ?1 AND group_name = ` + lane + `.g AND subscriber = ` + lane + `.s`
+		return `version = ?1 AND group_name = ` + queue + `.g AND subscriber = ` + queue + `.s`
 	}
 	parts = append(parts, `SELECT `+strconv.Itoa(dialect.PendingHeartbeat)+`, number, beat_at, lease, beat_at + lease <= `+sqliteNow+
 		` FROM `+d.instances+` WHERE ended_at IS NULL`)

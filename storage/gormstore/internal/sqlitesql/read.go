@@ -25,35 +25,35 @@ func sqliteColumns(b storage.Box) string {
 // parameter in LIMIT gets a value.
 const sqliteLimit = ` LIMIT ?+0`
 
-func (d *sqlite) Due(b storage.Box, version string, owner int64, lanes []storage.Lane, _ int) dialect.Query {
+func (d *sqlite) Due(b storage.Box, version string, owner int64, queues []storage.Lane, _ int) dialect.Query {
 	var sb strings.Builder
 	var args []any
-	for n := dialect.Padded(len(lanes), dialect.MaxLanes); len(lanes) < n; {
-		lanes = append(lanes[:len(lanes):len(lanes)], storage.Lane{Group: lanes[0].Group, Subscriber: lanes[0].Subscriber})
+	for n := dialect.Padded(len(queues), dialect.MaxQueues); len(queues) < n; {
+		queues = append(queues[:len(queues):len(queues)], storage.Lane{Group: queues[0].Group, Subscriber: queues[0].Subscriber})
 	}
-	for i, l := range lanes {
+	for i, l := range queues {
 		if i > 0 {
 			sb.WriteString(` UNION ALL `)
 		}
-		where, wargs := laneOf(b, version, l)
+		where, wargs := queueOf(b, version, l)
 		sb.WriteString(`SELECT 1, 0, x'', x'', x'', 0, x'', x'', 0, 0, 0, x'', d, d - ` + sqliteNow +
 			`, 0, NULL, x'', x'', x'' FROM (SELECT min(due_at) AS d FROM ` + d.table(b) + ` WHERE ` + where +
 			` AND owner = ? AND due_at > ` + sqliteNow + dialect.DueIndexFilter + `) WHERE d IS NOT NULL`)
 		args = append(append(args, wargs...), owner)
 	}
-	for _, l := range lanes {
-		where, wargs := laneOf(b, version, l)
+	for _, l := range queues {
+		where, wargs := queueOf(b, version, l)
 		sb.WriteString(` UNION ALL SELECT 0, ` + sqliteColumns(b) + ` FROM (`)
 		args = d.walk(&sb, args, b, walk{
-			columns: `*`, where: where + ` AND owner = ?`, args: append(wargs, owner), lane: l,
+			columns: `*`, where: where + ` AND owner = ?`, args: append(wargs, owner), queue: l,
 		})
 		sb.WriteString(`)`)
 	}
 	return dialect.Query{Text: sb.String(), Args: args}
 }
 
-// laneOf is the condition for the rows of a queue, whoever owns them.
-func laneOf(b storage.Box, version string, l storage.Lane) (string, []any) {
+// queueOf is the condition for the rows of a queue, whoever owns them.
+func queueOf(b storage.Box, version string, l storage.Lane) (string, []any) {
 	if b == storage.Inbox {
 		return `version = ? AND group_name = ? AND subscriber = ?`, []any{version, l.Group, l.Subscriber}
 	}
@@ -64,7 +64,7 @@ func laneOf(b storage.Box, version string, l storage.Lane) (string, []any) {
 type walk struct {
 	columns, where string
 	args           []any
-	lane           storage.Lane
+	queue          storage.Lane
 	stale          time.Duration
 }
 
@@ -76,12 +76,12 @@ func (d *sqlite) walk(sb *strings.Builder, args []any, b storage.Box, w walk) []
 		` AND due_at <= ` + sqliteNow + ` - ?` + dialect.DueIndexFilter
 	sb.WriteString(from + ` AND due_at = ? AND seq > ? UNION ALL ` + from + ` AND due_at > ? ORDER BY due_at, seq` + sqliteLimit)
 	at, seq := int64(math.MinInt64), int64(0)
-	if after := w.lane.After; after != (storage.Position{}) {
+	if after := w.queue.After; after != (storage.Position{}) {
 		at, seq = after.DueAt.UnixMicro(), after.Seq
 	}
 	stale := max(w.stale, 0).Microseconds()
 	args = append(append(args, w.args...), stale, at, seq)
-	return append(append(args, w.args...), stale, at, w.lane.Limit)
+	return append(append(args, w.args...), stale, at, w.queue.Limit)
 }
 
 func (d *sqlite) ByID(b storage.Box, ids []storage.ID, owner int64) dialect.Query {
@@ -90,10 +90,10 @@ func (d *sqlite) ByID(b storage.Box, ids []storage.ID, owner int64) dialect.Quer
 		` WHERE id IN (` + dialect.Placeholders(len(args)) + `) AND owner = ? AND due_at IS NOT NULL`, Args: append(args, owner)}
 }
 
-func (d *sqlite) Unmatched(version, group string, after int64, most int) dialect.Query {
+func (d *sqlite) Unmatched(version, group string, after int64, limit int) dialect.Query {
 	return dialect.SQL(`SELECT 0, `+sqliteColumns(storage.Inbox)+` FROM `+d.received+
 		` WHERE version = ? AND group_name = ? AND subscriber = '' AND expires_at IS NULL`+
-		` AND seq > ? ORDER BY seq`+sqliteLimit, version, group, after, most)
+		` AND seq > ? ORDER BY seq`+sqliteLimit, version, group, after, limit)
 }
 
 func (d *sqlite) Subscribers(ctx context.Context, db dialect.Querier, version, group string, owner int64) ([]string, error) {
@@ -110,12 +110,12 @@ func (d *sqlite) Subscribers(ctx context.Context, db dialect.Querier, version, g
 }
 
 func (d *sqlite) FindOrphans(
-	ctx context.Context, db dialect.Querier, b storage.Box, version string, q storage.Query, found func(lane int, owner int64),
+	ctx context.Context, db dialect.Querier, b storage.Box, version string, q storage.Query, found func(queue int, owner int64),
 ) error {
 	table := d.table(b)
 	var sb strings.Builder
-	lanes, args := sqliteLanes(`lane`, q.Lanes)
-	sb.WriteString(`WITH RECURSIVE p(version, stale) AS (VALUES (?, ?)), ` + lanes + `, ` + d.orphans(b) +
+	queues, args := sqliteQueues(`lane`, q.Lanes)
+	sb.WriteString(`WITH RECURSIVE p(version, stale) AS (VALUES (?, ?)), ` + queues + `, ` + d.orphans(b) +
 		` SELECT lane.i, orphan.o FROM orphan CROSS JOIN lane WHERE EXISTS (SELECT 1 FROM ` + table +
 		` AS r WHERE r.version = ?1 AND r.owner IS orphan.o` + dialect.DueIndexFilter)
 	switch {
@@ -126,17 +126,17 @@ func (d *sqlite) FindOrphans(
 	default:
 		sb.WriteString(` AND r.due_at <= ` + sqliteNow + ` - ?2)`)
 	}
-	return dialect.Query{Text: sb.String(), Args: append([]any{version, dialect.StaleMicros(q)}, args...)}.LaneOwners(ctx, db, found)
+	return dialect.Query{Text: sb.String(), Args: append([]any{version, dialect.StaleMicros(q)}, args...)}.QueueOwners(ctx, db, found)
 }
 
-// sqliteLanes is a list of queues as a table of that name.
-func sqliteLanes(name string, lanes []storage.Lane) (text string, args []any) {
-	n := dialect.Padded(len(lanes), dialect.MaxLanes)
-	for i, l := range lanes {
+// sqliteQueues is a list of queues as a table of that name.
+func sqliteQueues(name string, queues []storage.Lane) (text string, args []any) {
+	n := dialect.Padded(len(queues), dialect.MaxQueues)
+	for i, l := range queues {
 		args = append(args, i, l.Group, l.Subscriber)
 	}
-	for range n - len(lanes) {
-		args = append(args, dialect.NoLane, "", "")
+	for range n - len(queues) {
+		args = append(args, dialect.NoQueue, "", "")
 	}
 	return name + `(i, g, s) AS (VALUES ` + dialect.Tuples(n, `(?,?,?)`) + `)`, args
 }
@@ -152,7 +152,7 @@ func (d *sqlite) orphans(b storage.Box) string {
 		` WHERE number = hop.o AND ended_at IS NULL) UNION ALL SELECT NULL)`
 }
 
-func (d *sqlite) Candidates(b storage.Box, version string, q storage.Query, ps []dialect.LaneOwner) dialect.Query {
+func (d *sqlite) Candidates(b storage.Box, version string, q storage.Query, ps []dialect.QueueOwner) dialect.Query {
 	var sb strings.Builder
 	var args []any
 	for i, p := range ps {
@@ -161,7 +161,7 @@ func (d *sqlite) Candidates(b storage.Box, version string, q storage.Query, ps [
 		}
 		l := q.Lanes[p.Lane]
 		l.Subscriber = p.Subscriber
-		where, wargs := laneOf(b, version, l)
+		where, wargs := queueOf(b, version, l)
 		if p.Owner == 0 {
 			where += ` AND owner IS NULL`
 		} else {
@@ -169,7 +169,7 @@ func (d *sqlite) Candidates(b storage.Box, version string, q storage.Query, ps [
 		}
 		sb.WriteString(`SELECT ?, seq, coalesce(owner, 0), due_at, size FROM (`)
 		args = d.walk(&sb, append(args, p.Lane), b, walk{
-			columns: `seq, owner, due_at, length(headers) + length(body) AS size`, where: where, args: wargs, lane: l, stale: q.Stale,
+			columns: `seq, owner, due_at, length(headers) + length(body) AS size`, where: where, args: wargs, queue: l, stale: q.Stale,
 		})
 		sb.WriteString(`)`)
 	}

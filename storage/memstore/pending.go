@@ -25,18 +25,18 @@ func (m *member) Glance(ctx context.Context, q storage.GlanceQuery) (storage.Gla
 	if m.ended {
 		return g, fmt.Errorf("memstore: check for pending work: member %d: %w", m.number, storage.ErrLost)
 	}
-	for _, lane := range q.Lanes {
-		key := laneKey{m.in.Version, lane.Group, lane.Subscriber}
-		if n := m.t.lanes[key][m.number].first(); n != nil {
+	for _, queue := range q.Lanes {
+		key := queueKey{m.in.Version, queue.Group, queue.Subscriber}
+		if n := m.t.queues[key][m.number].first(); n != nil {
 			g.Merge(storage.Glance{Next: max(0, n.at-now)})
 		}
-		if q.Locked && !m.lock(lane, now) {
+		if q.Locked && !m.lock(queue, now) {
 			continue
 		}
-		g.Orphans = g.Orphans || slices.ContainsFunc(m.orphans(lane, false), func(o *order) bool { return o.first().at <= now })
+		g.Orphans = g.Orphans || slices.ContainsFunc(m.orphans(queue, false), func(o *order) bool { return o.first().at <= now })
 	}
-	for _, lane := range q.Keys {
-		g.Keys = g.Keys || len(m.t.keyed[laneKey{m.in.Version, lane.Group, lane.Subscriber}]) > 0
+	for _, queue := range q.Keys {
+		g.Keys = g.Keys || len(m.t.keyed[queueKey{m.in.Version, queue.Group, queue.Subscriber}]) > 0
 	}
 	for _, group := range q.Groups {
 		g.Unmatched = g.Unmatched || m.t.waiting[groupKey{m.in.Version, group}].first() != nil
