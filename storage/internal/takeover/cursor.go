@@ -61,7 +61,7 @@ func (cs *Cursors) Advance(given, marked []storage.Lane, seen []int, kept []Cand
 	for i, l := range given {
 		key := queue{l.Group, l.Subscriber}
 		c, ok := last[i]
-		if !ok || seen[i] < l.Limit || l.After != (storage.Position{}) {
+		if !ok || seen[i] < l.Limit || l.After != (storage.Position{}) { //nolint:gosec // seen has an element per queue
 			delete(cs.of, key)
 			continue
 		}

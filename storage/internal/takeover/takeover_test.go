@@ -137,7 +137,7 @@ func TestCursorFollowsAFullScanUntilItExpires(t *testing.T) {
 		time.Sleep(cursorLife - 1)
 		scan(row(0, 1, 1).position(), row(0, 2, 3))
 		scan(row(0, 2, 3).position(), row(0, 3, 4))
-		time.Sleep(1) // use does not extend its life
+		time.Sleep(time.Nanosecond) // use does not extend its life
 		scan(start, row(0, 4, 5))
 		scan(row(0, 4, 5).position()) // an empty scan clears it
 		scan(start)
