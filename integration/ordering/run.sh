@@ -12,5 +12,6 @@ set -eu
 cd "$(dirname "$0")"
 : "${GOCAP_ORDER_MESSAGES:=1000000}" "${GOCAP_ORDER_KEYS:=1000}" "${GOCAP_ORDER_INSTANCES:=4}"
 : "${GOCAP_ORDER_BATCH:=100}" "${GOCAP_ORDER_DISTURB_MS:=5000}" "${ON:=Postgres}"
+export CI=1 # without it, a run that lacks its server is skipped and passes
 export GOCAP_FULL=1 GOCAP_ORDER_MESSAGES GOCAP_ORDER_KEYS GOCAP_ORDER_INSTANCES GOCAP_ORDER_BATCH GOCAP_ORDER_DISTURB_MS
 exec go test -count=1 -timeout=6h -v -run "TestNoInversionOn$ON" .

@@ -8,7 +8,7 @@
 # A run that finds a violation keeps its logs, in a folder that it names. Its seed
 # repeats the plan; see docs/fault-testing.md.
 set -uo pipefail
-export GOCAP_FULL=1
+export GOCAP_FULL=1 CI=1 # without CI, a run that lacks its server is skipped and passes
 cd "$(dirname "$0")" || exit 1
 if [[ $# -gt 1 || ! ${1:-0}${ROUNDS:-1} =~ ^[0-9]+$ ]]; then
 	echo "usage: [PAIR=STORAGE+TRANSPORT] [ROUNDS=N] $0 [MINUTES]" >&2
