@@ -11,7 +11,7 @@ import (
 	"github.com/capbus/gocap/subscribe"
 )
 
-// What has failed for good is found, and handled again once the cause is gone.
+// A permanently failed message is found, and handled again once the cause is fixed.
 func ExampleBus_Operator() {
 	ctx := context.Background()
 	handled, failed := make(chan string, 1), make(chan string, 1)

@@ -103,7 +103,7 @@ func ExamplePublish_inHandler() {
 	// Output: order 7, of attempt 2
 }
 
-// The callback tells of a message that has failed for good.
+// The callback reports a message that has failed permanently.
 func ExampleOptions_failedThresholdCallback() {
 	ctx := context.Background()
 	failed := make(chan cap.FailedInfo)

@@ -62,9 +62,9 @@ func retain(tb testing.TB, s *memstore.Store, m storage.Member, n, bodySize int)
 	}
 }
 
-// A look that went through the retained rows would take milliseconds, each time. For
+// A poll that went through the retained rows would take milliseconds, each time. For
 // more rows see BenchmarkDue.
-func TestRetainedRowsDoNotSlowALook(t *testing.T) {
+func TestRetainedRowsDoNotSlowAPoll(t *testing.T) {
 	t.Parallel()
 	without, with := fastestPoll(t, 0), fastestPoll(t, 100_000)
 	if with > 20*without+10*time.Microsecond {

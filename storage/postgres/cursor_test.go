@@ -13,7 +13,7 @@ import (
 	"github.com/capbus/gocap/storage/postgres"
 )
 
-// A look at a backlog goes on where the last one ended: what is committed later
+// A poll of a backlog goes on where the last one ended: what is committed later
 // with an earlier due time has its turn within two seconds all the same, and
 // not when the backlog is at its end.
 func TestLateCommitIsTakenWithinABacklog(t *testing.T) {
@@ -44,7 +44,7 @@ func TestLateCommitIsTakenWithinABacklog(t *testing.T) {
 	}
 }
 
-// A look at a large backlog neither looks for owners anew nor starts at its
+// A poll of a large backlog neither looks for owners anew nor starts at its
 // beginning, but once a second: what has been taken is in the index still.
 func TestBacklogTakeoverResumesAtCursor(t *testing.T) {
 	t.Parallel()
