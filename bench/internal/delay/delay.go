@@ -46,6 +46,9 @@ func Run(ctx context.Context, args []string) error {
 	if err := cli.Parse(flags, args); err != nil {
 		return err
 	}
+	if o.messages <= 0 || o.over <= 0 || o.beside <= 0 {
+		return errors.New("-messages, -over and -beside must be positive")
+	}
 	return run(ctx, o)
 }
 
@@ -92,10 +95,10 @@ func run(ctx context.Context, o options) (err error) {
 
 // publish writes the delayed messages, each with its due time as the body.
 func publish(ctx context.Context, bus *cap.Bus, o options, first time.Time) error {
-	for range o.messages / 100 {
+	for left := o.messages; left > 0; left -= 100 {
 		err := bus.InTx(ctx, func(ctx context.Context, tx cap.Tx) error {
 			var out []cap.Outgoing
-			for range 100 {
+			for range min(left, 100) {
 				due := first.Add(rand.N(o.over)).Truncate(time.Microsecond) //nolint:gosec // load
 				out = append(out, cap.Outgoing{Topic: "delayed", Msg: due.UnixMicro(), Opts: []cap.PublishOption{cap.WithDueAt(due)}})
 			}
