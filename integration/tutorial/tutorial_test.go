@@ -72,6 +72,7 @@ func TestTutorial(t *testing.T) {
 		}
 	}
 
+	harness.WaitIdle(t, billing) // a charge is logged before it is committed
 	charges := harness.Strings(t, billing, "SELECT order_id || ': ' || cents FROM charges")
 	harness.SameElements(t, charges, []string{"1: 4900", "2: 79900"})
 }
