@@ -10,6 +10,7 @@ import (
 
 // A machine is what there is to work with. Tests put other machines together.
 type machine struct {
+	durable   bool
 	getenv    func(name string) string
 	probe     func(ctx context.Context, k testenv.Kind, address string) error
 	installed func(k testenv.Kind) (folder string, missing error)
@@ -45,7 +46,8 @@ func thisMachine(durable bool) machine {
 		settings = testenv.Kind.Production
 	}
 	m := machine{
-		getenv: os.Getenv,
+		durable: durable,
+		getenv:  os.Getenv,
 		probe: func(ctx context.Context, k testenv.Kind, address string) error {
 			return k.Probe(ctx, address)
 		},

@@ -120,20 +120,30 @@ func (r *readier) environment(ctx context.Context, k testenv.Kind) ([]string, er
 		if err := r.machine.probe(ctx, k, address); err != nil {
 			return nil, fmt.Errorf("%s at the address in %s: %w", k.Name, k.Variable, err)
 		}
+		r.noteForeign(k)
 		return env, nil
 	}
 	unusable := r.machine.probe(ctx, k, k.Default)
 	if unusable == nil && !r.machine.prefersOwn() {
+		r.noteForeign(k)
 		return append(env, k.Variable+"="+k.Default), nil
 	}
 	address, err := r.start(ctx, k, missing)
 	if err != nil && unusable == nil {
+		r.noteForeign(k)
 		return append(env, k.Variable+"="+k.Default), nil
 	}
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("%s is %w; at the usual address: %w", k.Name, errUnavailable, unusable), err)
 	}
 	return append(env, k.Variable+"="+address), nil
+}
+
+// noteForeign warns that a server may not have the durability that was asked for.
+func (r *readier) noteForeign(k testenv.Kind) {
+	if r.machine.durable {
+		logf("%s: using a server that is already running, whose durability settings are not checked", k.Name)
+	}
 }
 
 // start runs the installed programs, or a container where there are none or they
