@@ -15,6 +15,8 @@ import (
 	wmamqp "github.com/ThreeDotsLabs/watermill-amqp/v3/pkg/amqp"
 	amqp091 "github.com/rabbitmq/amqp091-go"
 
+	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/transport"
 	"github.com/capbus/gocap/transport/rabbitmq"
 )
@@ -63,10 +65,10 @@ func (d *lossyConn) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-// TestDeclaringAgainHoldsUpNoDelivery, though a cluster that has lost a node takes long
-// for it.
-func TestDeclaringAgainHoldsUpNoDelivery(t *testing.T) {
-	t.Parallel()
+// Redeclaring a queue takes long on a cluster that has lost a node, and must not hold up
+// deliveries.
+func TestTimedDeliveryDuringRedeclaration(t *testing.T) { //nolint:paralleltest // it limits real time
+	testenv.Timed(t)
 	var slow atomic.Bool
 	asked := make(chan struct{}, 100)
 	tr := open(t, rabbitmq.Config{RefreshInterval: 100 * time.Millisecond, AMQP: dropping(func(method uint32) bool {
@@ -80,7 +82,7 @@ func TestDeclaringAgainHoldsUpNoDelivery(t *testing.T) {
 	stored(t, tr.Send(t.Context(), []*transport.Message{message("a", "")}))
 	c.nextAcked() // it receives
 	slow.Store(true)
-	<-asked
+	testwait.Receive(t, "the queue is declared again", asked)
 	stored(t, tr.Send(t.Context(), []*transport.Message{message("a", "")}))
 	select {
 	case d := <-c.got:
