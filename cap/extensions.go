@@ -25,7 +25,9 @@ func (b *Bus) prepareExtensions(ctx context.Context, e *engines) error {
 				return err
 			}
 			e.extensions = append(e.extensions, x)
-			e.extensionLoops = append(e.extensionLoops, func(ctx context.Context) { x.Run(b.handlerContext(ctx)) })
+			e.extensionLoops = append(e.extensionLoops, func(ctx context.Context) {
+				x.Run(extension.WithSubscription(b.handlerContext(ctx), extension.Subscription{Group: rt.Group, Name: rt.Name, Topic: rt.Topic}))
+			})
 		}
 	}
 	return nil
@@ -54,7 +56,8 @@ func (b *Bus) inspectSagas(ctx context.Context, w *waiting) error {
 			w.notes = append(w.notes, fmt.Sprintf("%d %s sagas need attention; retry or resolve them in the dashboard or with `gocap saga`", r.NeedAttention, r.Name))
 		}
 		if r.Overdue > 0 {
-			w.notes = append(w.notes, fmt.Sprintf("%d %s sagas are past a deadline that no instance processes; deploy the version of the definition that started them", r.Overdue, r.Name))
+			w.notes = append(w.notes, fmt.Sprintf("%d %s sagas are past a deadline that no instance processes; "+
+				"resume the coordinator's group or clear its backlog, or deploy the version of the definition that started them", r.Overdue, r.Name))
 		}
 	}
 	return nil

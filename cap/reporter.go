@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap"
+	"github.com/capbus/gocap/internal/extension"
 	"github.com/capbus/gocap/internal/metadata"
 	"github.com/capbus/gocap/internal/ratelog"
 	"github.com/capbus/gocap/operator"
@@ -50,6 +51,11 @@ func (b *Bus) newReporter(e *engines) *reporter {
 		s := operator.Subscription{Group: rt.Group, Name: rt.Name, Topic: rt.Topic, Concurrency: rt.Concurrency, Ordered: rt.Ordered, BrokerRetry: rt.Retry != nil}
 		if s.Concurrency == 0 {
 			s.Concurrency = o.Concurrency
+		}
+		for _, x := range rt.Extensions {
+			if x, ok := x.(extension.Describer); ok {
+				s.SagaDefinition = x.SagaDefinition()
+			}
 		}
 		self.Subscriptions = append(self.Subscriptions, s)
 	}

@@ -48,9 +48,9 @@ func (r Result) Err() error {
 	return errors.Join(errs...)
 }
 
-func (r *Result) refuse(id storage.ID, why error) {
+func (r *Result) refuse(id string, why error) {
 	if r.Refused++; len(r.Refusals) < maxRefusals {
-		r.Refusals = append(r.Refusals, Refusal{ID: id.String(), Err: why, Why: why.Error()})
+		r.Refusals = append(r.Refusals, Refusal{ID: id, Err: why, Why: why.Error()})
 	}
 }
 
@@ -175,7 +175,7 @@ func (o *Operator) part(ctx context.Context, a storage.Action, f Filter, r *Resu
 				}
 			}
 		}
-		r.refuse(id, why)
+		r.refuse(id.String(), why)
 	}
 	return nil
 }
@@ -257,7 +257,7 @@ func (o *Operator) bulk(ctx context.Context, a storage.Action, f Filter, b Bulk,
 		switch {
 		case b.Most > 0 && r.Done+len(ids) >= b.Most:
 		case why != nil:
-			r.refuse(row.ID, why)
+			r.refuse(row.ID.String(), why)
 		default:
 			ids = append(ids, row.ID)
 			if b.DryRun && a == storage.Requeue && row.State() == Succeeded {
@@ -276,7 +276,7 @@ func (o *Operator) bulk(ctx context.Context, a storage.Action, f Filter, b Bulk,
 	}
 	for _, id := range ids {
 		if !slices.Contains(done, id) {
-			r.refuse(id, ErrChanged)
+			r.refuse(id.String(), ErrChanged)
 		}
 	}
 	return nil

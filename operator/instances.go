@@ -43,6 +43,9 @@ type Subscription struct {
 	Concurrency int    `json:"concurrency"`
 	Ordered     bool   `json:"ordered,omitempty"`
 	BrokerRetry bool   `json:"broker_retry,omitempty"`
+	// SagaDefinition is the sagastate.Saga.Definition of a coordinator. Instances of 0.2.0 do
+	// not report it.
+	SagaDefinition string `json:"saga_definition,omitempty"`
 }
 
 // Serves reports whether the instance has a subscription in a group.

@@ -7,20 +7,10 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/capbus/gocap/saga/sagastate"
 	"github.com/capbus/gocap/storage"
 )
-
-// The actions on sagas.
-const (
-	ActionRetrySaga   Action = "retry saga"
-	ActionResolveSaga Action = "resolve saga"
-)
-
-// ErrNoAttention is the refusal for a saga that has nothing to retry or resolve.
-var ErrNoAttention = errors.New("the saga does not need attention")
 
 // SagaFilter selects sagas. Its zero value selects the newest.
 type SagaFilter struct {
@@ -70,100 +60,80 @@ func (o *Operator) Saga(ctx context.Context, name, id string) (s *sagastate.Saga
 }
 
 // UnservedSagaVersions returns the versions of a definition that have sagas in progress
-// but no running coordinator. It reads all those sagas.
+// but no running coordinator that can continue them. It reads all those sagas.
 func (o *Operator) UnservedSagaVersions(ctx context.Context, name string) (versions []string, err error) {
-	store, err := sagastate.Open(o.storage)
-	if err != nil {
-		return nil, fmt.Errorf("operator: sagas: %w", err)
+	definitions, err := o.SagaDefinitions(ctx, name)
+	for _, d := range definitions {
+		if d.Unfinished && !d.Served {
+			versions = append(versions, sagastate.Version(d.Identity))
+		}
 	}
-	definitions, err := store.UnfinishedDefinitions(ctx, name)
-	if err != nil {
-		return nil, fmt.Errorf("operator: sagas: %w", err)
-	}
+	return slices.Compact(versions), err
+}
+
+// SagaDefinition is a definition that has unfinished sagas or a running coordinator.
+type SagaDefinition struct {
+	Identity   string `json:"identity"` // sagastate.Saga.Definition
+	Unfinished bool   `json:"unfinished"`
+	// Running means that a coordinator reports this definition. Served also counts those that
+	// only add fields to it, and those of its version that do not report their definition.
+	Running bool `json:"running"`
+	Served  bool `json:"served"`
+}
+
+// SagaDefinitions returns the definitions of a name that are in use, in order of Identity. It
+// reads all unfinished sagas.
+func (o *Operator) SagaDefinitions(ctx context.Context, name string) ([]SagaDefinition, error) {
 	instances, err := o.Instances(ctx)
 	if err != nil {
 		return nil, err
 	}
-	for _, definition := range definitions {
-		version, _, _ := strings.Cut(definition, "-")
-		coordinates := func(s Subscription) bool { return strings.HasSuffix(s.Topic, sagastate.ReplyTopic(name, version)) }
-		if !slices.ContainsFunc(instances, func(in Instance) bool { return in.Unreported || slices.ContainsFunc(in.Subscriptions, coordinates) }) {
-			versions = append(versions, version)
-		}
+	all, err := o.sagaDefinitions(ctx, name, instances)
+	if err != nil {
+		return nil, fmt.Errorf("operator: sagas: %w", err)
 	}
-	return slices.Compact(versions), nil
+	return all, nil
 }
 
-// RetrySaga sends the commands that need attention again. A coordinator does so at its
-// next poll.
-func (o *Operator) RetrySaga(ctx context.Context, name, id string) (Result, error) {
-	return o.repairSaga(ctx, ActionRetrySaga, sagastate.Retry, name, id, "", "")
-}
-
-// ResolveSaga declares that a step's command, which needs attention, has been carried out
-// by hand, so the saga continues without it. For a cancel command, it declares that the
-// action has no effect. A resolved action has no result. The note is kept in the audit log.
-func (o *Operator) ResolveSaga(ctx context.Context, name, id, step, note string) (Result, error) {
-	if step == "" || note == "" {
-		return Result{}, fmt.Errorf("operator: resolve saga: %w: name the step, and note what was done", ErrInvalid)
-	}
-	return o.repairSaga(ctx, ActionResolveSaga, sagastate.Resolve, name, id, step, fmt.Sprintf(" step=%q note=%q", step, note))
-}
-
-func (o *Operator) repairSaga(ctx context.Context, a Action, repair sagastate.Repair, name, id, step, details string) (Result, error) {
-	if _, err := o.Saga(ctx, name, id); err != nil {
-		return Result{}, err
-	}
-	return o.audited(ctx, a, fmt.Sprintf("saga=%q id=%q%s", name, id, details), func(r *Result, _ func()) error {
-		err := o.changeSaga(ctx, name, id, func(s *sagastate.Saga) error { return requestRepair(s, repair, step) })
-		if errors.Is(err, ErrNoAttention) {
-			r.Refused, r.Refusals = 1, []Refusal{{ID: id, Err: err, Why: err.Error()}}
-			return nil
-		} else if err == nil {
-			r.Done = 1
-		}
-		return err
-	})
-}
-
-// requestRepair marks one step, or all if step is empty.
-func requestRepair(s *sagastate.Saga, repair sagastate.Repair, step string) error {
-	err := ErrNoAttention
-	if step != "" {
-		err = fmt.Errorf("%w in step %.100q", err, step)
-	}
-	for _, st := range s.Steps {
-		if call := st.InFlight(); call != nil && call.Stuck && (step == "" || step == st.Name) {
-			call.Stuck, call.Repair, s.Due, err = false, repair, time.Now().UTC(), nil
-		}
-	}
-	s.Status = s.ActiveStatus()
-	return err
-}
-
-func (o *Operator) changeSaga(ctx context.Context, name, id string, change func(*sagastate.Saga) error) error {
+func (o *Operator) sagaDefinitions(ctx context.Context, name string, instances []Instance) (all []SagaDefinition, err error) {
 	store, err := sagastate.Open(o.storage)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	tx, err := o.storage.Begin(ctx)
+	unfinished, err := store.UnfinishedDefinitions(ctx, name)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	defer tx.Rollback()
-	s, err := store.Lock(ctx, tx, name, id)
-	if err != nil {
-		return err
+	var coordinators []Subscription
+	identities := slices.Clone(unfinished)
+	for _, in := range instances {
+		coordinators = append(coordinators, in.Subscriptions...)
 	}
-	if err := change(s); err != nil {
-		return err
+	for _, s := range coordinators {
+		if s.SagaDefinition != "" && s.coordinates(name, s.SagaDefinition) {
+			identities = append(identities, s.SagaDefinition)
+		}
 	}
-	record, err := s.Record()
-	if err != nil {
-		return err
+	slices.Sort(identities)
+	for _, identity := range slices.Compact(identities) {
+		known, err := store.Definitions(ctx, name, sagastate.Version(identity))
+		if err != nil {
+			return nil, err
+		}
+		d := SagaDefinition{Identity: identity, Unfinished: slices.Contains(unfinished, identity)}
+		d.Served = slices.ContainsFunc(instances, func(in Instance) bool { return in.Unreported })
+		for _, s := range coordinators {
+			if s.coordinates(name, identity) {
+				d.Running = d.Running || s.SagaDefinition == identity
+				d.Served = d.Served || d.Running || s.SagaDefinition == "" || known.Find(s.SagaDefinition).Continues(known.Find(identity))
+			}
+		}
+		all = append(all, d)
 	}
-	if err := store.UpdateSaga(ctx, tx, record); err != nil {
-		return err
-	}
-	return tx.Commit()
+	return all, nil
+}
+
+// coordinates reports whether s is the coordinator of a definition's name and version.
+func (s Subscription) coordinates(name, identity string) bool {
+	return strings.HasSuffix("."+s.Topic, "."+sagastate.ReplyTopic(name, sagastate.Version(identity)))
 }

@@ -9,6 +9,8 @@ import (
 	"reflect"
 	"slices"
 	"strings"
+
+	"github.com/capbus/gocap/saga/sagastate"
 )
 
 // identity is sagastate.Saga.Definition. It covers what stored state depends on, so that
@@ -16,29 +18,50 @@ import (
 // part of the stored format.
 func (d Definition[D]) identity() string {
 	shape, _ := dataShape[D]() // Validate reports the error
-	text := []byte(shape)
-	for _, s := range d.Steps {
-		text = fmt.Appendf(text, "\n%s %q %q %q %t %t", s.Name, s.Action.topic, s.Compensate.topic, s.Confirm.topic, s.WithPrevious, s.PointOfNoReturn)
-	}
-	sum := sha256.Sum256(text)
+	sum := sha256.Sum256([]byte(shape + d.stepsText()))
 	return fmt.Sprintf("%s-%x", d.version(), sum[:6])
 }
 
-func dataShape[D any]() (string, error) { return shapeOf(reflect.TypeFor[D](), nil) }
+// stepsText adds a newer option only where it is used, which keeps released checksums.
+func (d Definition[D]) stepsText() string {
+	var text []byte
+	for _, s := range d.Steps {
+		text = fmt.Appendf(text, "\n%s %q %q %q %t %t", s.Name, s.Action.topic, s.Compensate.topic, s.Confirm.topic, s.WithPrevious, s.PointOfNoReturn)
+		if s.AlwaysCompensate {
+			text = append(text, " always"...)
+		}
+	}
+	return string(text)
+}
+
+// describe returns what other processes need to know of the definition.
+func (d Definition[D]) describe() sagastate.Definition {
+	var s shaper
+	_, _ = s.shapeOf(reflect.TypeFor[D](), "", nil) // Validate reports the error
+	return sagastate.Definition{Identity: d.identity(), Steps: d.stepsText(), Fields: s.paths, Abort: d.abortRules()}
+}
+
+func dataShape[D any]() (string, error) { return new(shaper).shapeOf(reflect.TypeFor[D](), "", nil) }
+
+// shaper collects the path and the kind of every value in a type.
+type shaper struct{ paths []string }
 
 // shapeOf describes the JSON form of a type, without the names of types or the order of fields.
-func shapeOf(t reflect.Type, parents []reflect.Type) (string, error) {
+func (s *shaper) shapeOf(t reflect.Type, path string, parents []reflect.Type) (string, error) {
 	p := reflect.PointerTo(t)
 	if slices.Contains(parents, t) || p.Implements(reflect.TypeFor[json.Unmarshaler]()) || p.Implements(reflect.TypeFor[encoding.TextUnmarshaler]()) {
+		s.paths = append(s.paths, path+":opaque")
 		return "opaque", nil
 	}
+	path += ":" + t.Kind().String()
+	s.paths = append(s.paths, path)
 	parents = append(parents, t)
 	switch t.Kind() {
 	case reflect.Pointer, reflect.Slice, reflect.Array, reflect.Map:
-		elem, err := shapeOf(t.Elem(), parents)
+		elem, err := s.shapeOf(t.Elem(), path, parents)
 		return t.Kind().String() + " " + elem, err
 	case reflect.Struct:
-		return structShape(t, parents)
+		return s.structShape(t, path, parents)
 	case reflect.Chan, reflect.Func, reflect.Complex64, reflect.Complex128, reflect.UnsafePointer:
 		return "", fmt.Errorf("%s has no JSON form", t)
 	case reflect.Interface:
@@ -49,7 +72,7 @@ func shapeOf(t reflect.Type, parents []reflect.Type) (string, error) {
 	return t.Kind().String(), nil
 }
 
-func structShape(t reflect.Type, parents []reflect.Type) (string, error) {
+func (s *shaper) structShape(t reflect.Type, path string, parents []reflect.Type) (string, error) {
 	var fields []string
 	var errs []error
 	for f := range t.Fields() {
@@ -64,7 +87,7 @@ func structShape(t reflect.Type, parents []reflect.Type) (string, error) {
 		if name == "" && !f.Anonymous {
 			name = f.Name
 		}
-		shape, err := shapeOf(f.Type, parents)
+		shape, err := s.shapeOf(f.Type, path+"/"+name+","+options, parents)
 		fields, errs = append(fields, name+","+options+":"+shape), append(errs, err)
 	}
 	slices.Sort(fields)

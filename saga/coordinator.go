@@ -6,197 +6,75 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
-	"strings"
+	"sync"
 	"time"
 
 	"github.com/capbus/gocap/cap"
-	"github.com/capbus/gocap/internal/backoff"
 	"github.com/capbus/gocap/internal/extension"
-	"github.com/capbus/gocap/internal/ratelog"
 	"github.com/capbus/gocap/saga/sagastate"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport"
 )
 
-const (
-	pollBatch = 100
-	// envelopeBytes is enough for a command without its payload.
-	envelopeBytes = 2 << 10
-)
+// otherDefinitionWait is the wait between two tries of a message for a saga that has the
+// coordinator's version but another definition.
+const otherDefinitionWait = 10 * time.Second
 
 // Coordinator returns the subscription that drives the definition's sagas: it handles
-// replies, timeouts and repairs. Any number of instances may serve it. The bus fails to
-// start if the definition is invalid, or differs from that of unfinished sagas with the
-// same Version.
+// replies, signals, timeouts and repairs. Any number of instances may serve it. The bus
+// fails to start if the definition is invalid, or has changed without a new Version while
+// the earlier one runs or has unfinished sagas.
 func (d Definition[D]) Coordinator(opts ...subscribe.Option) subscribe.Subscription {
 	d.Steps = slices.Clone(d.Steps)
 	c := &coordinator[D]{def: d, identity: d.identity()}
-	return subscribe.To(d.replyTopic(), c.handle, append(slices.Clip(opts), subscribe.Codec(transport.JSON), subscribe.Extend(table{}, c))...)
+	handle := func(ctx context.Context, r reply) error { return c.driverOf(ctx).handle(ctx, r) }
+	return subscribe.To(d.replyTopic(), handle, append(slices.Clip(opts), subscribe.Codec(transport.JSON), subscribe.Extend(table{}, c))...)
 }
 
+// coordinator is the extension of a Coordinator subscription, which several buses may use.
 type coordinator[D any] struct {
 	def      Definition[D]
 	identity string
+	drivers  sync.Map // by *cap.Bus
+}
+
+// driver is a coordinator on one bus.
+type driver[D any] struct {
+	session
+
+	def Definition[D]
+	// served are the identities of the definitions whose sagas it drives, its own first.
+	served []string
+	probes probes
+}
+
+func (c *coordinator[D]) driverOf(ctx context.Context) *driver[D] {
+	d, _ := c.drivers.Load(cap.BusFromContext(ctx))
+	return d.(*driver[D]) // Prepare has stored it
 }
 
 func (c *coordinator[D]) Prepare(ctx context.Context) error {
-	if err := c.def.Validate(); err != nil {
-		return err
-	}
-	unfinished, err := sessionOf(ctx).store.UnfinishedDefinitions(ctx, c.def.Name)
-	if err != nil {
-		return fmt.Errorf("saga %s: %w", c.def.Name, err)
-	}
-	// If a rolling deployment has left sagas of two definitions, each must be able to start.
-	sameVersion := func(identity string) bool { return strings.HasPrefix(identity, c.def.version()+"-") }
-	if slices.ContainsFunc(unfinished, sameVersion) && !slices.Contains(unfinished, c.identity) {
-		return fmt.Errorf("saga %s: the steps or the data of %s have changed while sagas are in progress; "+
-			"give the new definition a higher Version, and keep the old one's Coordinator: %w", c.def.Name, c.def.version(), ErrOtherDefinition)
-	}
-	return nil
-}
-
-func (c *coordinator[D]) handle(ctx context.Context, r reply) error {
-	s := sessionOf(ctx)
-	if r.Op == opAttention {
-		return c.notify(ctx, s, r)
-	}
-	if err := r.validate(); err != nil {
-		return subscribe.Reject(err)
-	}
-	step := slices.IndexFunc(c.def.Steps, func(s Step[D]) bool { return s.Name == r.Step })
-	if step < 0 {
-		return subscribe.Reject(fmt.Errorf("saga %s has no step %.100q", c.def.Name, r.Step))
-	}
-	tx, err := storage.TxFromContext(ctx)
-	if err != nil {
-		return err
-	}
-	return c.change(ctx, s, tx, r.ID, r.Run, func(t *transition[D]) bool { return t.reply(step, r) })
-}
-
-func (c *coordinator[D]) notify(ctx context.Context, s session, r reply) error {
-	state, err := c.def.Get(ctx, s.bus, r.ID)
-	if err != nil || state.Status != NeedsAttention || c.def.OnAttention == nil {
-		return err
-	}
-	return c.def.OnAttention(ctx, state)
-}
-
-// change applies an event under the saga's row lock, and stores the new state together
-// with the messages that it causes.
-func (c *coordinator[D]) change(ctx context.Context, s session, tx storage.Tx, id, run string, event func(*transition[D]) bool) error {
-	saga, err := s.store.Lock(ctx, tx, c.def.Name, id)
-	if errors.Is(err, ErrNotFound) || err == nil && (saga.Run != run || saga.Status.Finished()) {
-		return nil // a late reply
-	} else if err != nil {
-		return err
-	}
-	if err := checkIdentity(saga, c.identity); err != nil {
-		return err
-	}
-	t := c.def.newTransition(s.bus, saga)
-	if !event(t) {
-		return nil
-	}
-	t.advance()
-	record, err := saga.Record()
-	if err != nil {
-		return err
-	}
-	if saga.Status.Finished() {
-		record.Keep = c.def.retention()
-	}
-	if err := s.store.UpdateSaga(ctx, tx, record); err != nil {
-		return err
-	}
-	return t.publish(ctx, s.bus, tx.Value())
-}
-
-func (d Definition[D]) newTransition(bus *cap.Bus, s *sagastate.Saga) *transition[D] {
-	o := bus.Options()
-	limit := o.MaxBodySize
-	if o.Transport != nil {
-		if maxMessage := o.Transport.Traits().MaxMessage; maxMessage > 0 {
-			limit = min(limit, maxMessage)
-		}
-	}
-	return &transition[D]{def: d, saga: s, now: time.Now().UTC().Truncate(time.Millisecond), maxPayload: max(limit/2, limit-envelopeBytes)}
-}
-
-// publish sends the transition's commands and notifications.
-func (t *transition[D]) publish(ctx context.Context, bus *cap.Bus, tx cap.Tx) error {
-	s := t.saga
-	if t.newlyStuck {
-		bus.Options().Logger.LogAttrs(ctx, slog.LevelError, "saga needs attention", slog.String("saga", s.Name), slog.String("id", s.ID), slog.String("problem", s.Problem()))
-		if t.def.OnAttention != nil {
-			t.out = append(t.out, cap.Outgoing{Topic: t.def.replyTopic(), Msg: reply{Info: Info{Saga: s.Name, ID: s.ID, Run: s.Run, Op: opAttention}}})
-		}
-	}
-	if s.Status.Finished() && t.def.FinishedTopic != "" {
-		state, err := stateOf[D](s, s.Definition)
-		if err != nil {
-			return err
-		}
-		t.out = append(t.out, cap.Outgoing{Topic: t.def.FinishedTopic, Msg: &state})
-	}
-	for i := range t.out {
-		t.out[i].Opts = publishOptions(s.Run, s.Trace)
-	}
-	return bus.PublishMany(ctx, tx, t.out...)
-}
-
-// withoutValues hides the span in which the bus was started, so that commands continue
-// the trace of their saga.
-type withoutValues struct{ context.Context } //nolint:containedctx // it is a context
-
-func (withoutValues) Value(any) any { return nil }
-
-// Run polls for sagas with an expired deadline or a requested repair.
-func (c *coordinator[D]) Run(ctx context.Context) {
-	s := sessionOf(ctx)
-	log := &ratelog.Logger{Log: s.bus.Options().Logger}
-	warn := func(id string, err error) {
-		if err != nil && ctx.Err() == nil {
-			log.Warn(ctx, "checking saga deadlines failed; retrying", "", slog.String("saga", c.def.Name), slog.String("id", id), slog.Any("err", err))
-		}
-	}
-	warn("", c.warnOfUnservedVersions(ctx, s))
-	q := storage.SagaQuery{SagaKey: storage.SagaKey{Name: c.def.Name}, Definition: c.identity, Limit: pollBatch}
-	for q.BeforeRun != "" || backoff.Sleep(ctx, s.bus.Options().PollInterval) {
-		q.DueBy = time.Now()
-		bounded, cancel := context.WithTimeout(ctx, storageTimeout)
-		due, err := s.store.List(bounded, q)
-		cancel()
-		warn("", err)
-		for _, saga := range due {
-			warn(saga.ID, s.inTx(withoutValues{ctx}, func(ctx context.Context, tx storage.Tx) error { //nolint:contextcheck // it wraps ctx
-				return c.change(ctx, s, tx, saga.ID, saga.Run, func(t *transition[D]) bool {
-					t.tick()
-					return true
-				})
-			}))
-		}
-		if q.BeforeRun = ""; len(due) == pollBatch {
-			q.BeforeRun = due[pollBatch-1].Run
-		}
-	}
-}
-
-func (c *coordinator[D]) warnOfUnservedVersions(ctx context.Context, s session) error {
-	ctx, cancel := context.WithTimeout(ctx, storageTimeout)
-	defer cancel()
-	op, err := s.bus.Operator()
-	if err != nil {
-		return nil // Health still reports overdue sagas
-	}
-	versions, err := op.UnservedSagaVersions(ctx, c.def.Name)
-	if len(versions) > 0 {
-		s.bus.Options().Logger.LogAttrs(ctx, slog.LevelWarn, "unfinished sagas have no running coordinator; deploy the definition that started them",
-			slog.String("saga", c.def.Name), slog.Any("versions", versions))
+	d, err := c.def.newDriver(ctx, sessionOf(ctx))
+	if err == nil {
+		c.drivers.Store(d.bus, d)
 	}
 	return err
+}
+
+func (c *coordinator[D]) Run(ctx context.Context) {
+	c.driverOf(ctx).run(ctx, extension.SubscriptionFromContext(ctx))
+}
+
+func (c *coordinator[D]) SagaDefinition() string { return c.identity }
+
+// Intercept keeps probes from middleware, which could otherwise stop every timeout.
+func (c *coordinator[D]) Intercept(ctx context.Context, m *transport.Message) bool {
+	return c.driverOf(ctx).probes.receive(m)
+}
+
+func (c *coordinator[D]) Failed(ctx context.Context, rec *storage.Record, m *transport.Message) {
+	c.driverOf(ctx).replyFailed(ctx, m, rec.LastError)
 }
 
 // Inspect covers every version of the definition, so it finds those that are not deployed.
@@ -208,4 +86,174 @@ func (c *coordinator[D]) Inspect(ctx context.Context) (extension.Report, error) 
 	}
 	overdue, err := s.store.Sagas(ctx, storage.SagaQuery{SagaKey: key, DueBy: time.Now().Add(-s.bus.Options().StallTimeout), Limit: pollBatch})
 	return extension.Report{Name: c.def.Name, NeedAttention: len(stuck), Overdue: len(overdue)}, err
+}
+
+func (d *driver[D]) handle(ctx context.Context, r reply) error {
+	if r.Op == opAttention {
+		return d.notify(ctx, r)
+	}
+	if err := r.validate(); err != nil && r.Op != opSignal {
+		return subscribe.Reject(err)
+	}
+	tx, err := storage.TxFromContext(ctx)
+	if err != nil {
+		return err
+	}
+	if r.Op == opSignal {
+		return d.signal(ctx, tx, r)
+	}
+	step := d.def.stepIndex(r.Step)
+	if step < 0 {
+		return subscribe.Reject(fmt.Errorf("saga %s has no step %.100q", d.def.Name, r.Step))
+	}
+	return d.change(ctx, tx, r.ID, r.Run, func(t *transition[D]) bool { return t.reply(step, r) })
+}
+
+func (d *driver[D]) notify(ctx context.Context, r reply) error {
+	state, err := d.def.Get(ctx, d.bus, r.ID)
+	if errors.Is(err, ErrOtherDefinition) { // the state has all but the data
+		err = nil
+	}
+	if err != nil || state.Status != NeedsAttention || d.def.OnAttention == nil {
+		return err
+	}
+	return d.def.OnAttention(ctx, state)
+}
+
+// signal applies a signal. If its saga has not started yet, the message is retried.
+func (d *driver[D]) signal(ctx context.Context, tx storage.Tx, r reply) error {
+	saga, err := d.store.Lock(ctx, tx, d.def.Name, r.ID)
+	if err != nil {
+		return fmt.Errorf("saga %s: signal %.100s to %.255q: %w", d.def.Name, r.Step, r.ID, err)
+	}
+	step := d.def.stepIndex(r.Step)
+	awaits := step >= 0 && d.def.Steps[step].Action.awaits
+	switch version := sagastate.Version(saga.Definition); {
+	case version != d.def.version() && saga.EndedAt.IsZero():
+		return d.bus.Publish(ctx, tx.Value(), sagastate.ReplyTopic(d.def.Name, version), r, publishOptions(saga.Run, saga.Trace)...)
+	case !awaits:
+		return subscribe.Reject(fmt.Errorf("saga %s %s has no step %.100q that awaits a signal", d.def.Name, d.def.version(), r.Step))
+	case version != d.def.version(): // its own coordinator may be gone
+		t := d.def.newTransition(d.bus, saga)
+		if saga.Reason == "" || !t.lateSignal(step) {
+			return nil
+		}
+		saga.Status = NeedsAttention
+		return d.save(ctx, tx, t)
+	}
+	var unusable error
+	err = d.apply(ctx, tx, saga, func(t *transition[D]) (changed bool) {
+		changed, unusable = t.signal(step, r.Result)
+		return changed
+	})
+	if unusable != nil {
+		return subscribe.Reject(fmt.Errorf("saga %s: the payload of signal %s cannot be used: %w", d.def.Name, r.Step, unusable))
+	}
+	return err
+}
+
+// replyFailed keeps the saga from taking a success or a signal that it could not apply for
+// no reply.
+func (d *driver[D]) replyFailed(ctx context.Context, m *transport.Message, cause string) {
+	r, err := decodeData[reply](m.Body)
+	step := d.def.stepIndex(r.Step)
+	signal := r.Op == opSignal && step >= 0 && d.def.Steps[step].Action.awaits
+	if err != nil || !signal && (r.validate() != nil || step < 0 || r.Outcome != sagastate.Succeeded) {
+		return
+	}
+	session{d.bus, d.store, m}.report(ctx, func(ctx context.Context, tx storage.Tx) error {
+		if !signal {
+			return d.change(ctx, tx, r.ID, r.Run, func(t *transition[D]) bool { return t.unusableReply(step, r, cause) })
+		}
+		saga, err := d.store.Lock(ctx, tx, d.def.Name, r.ID)
+		if errors.Is(err, ErrNotFound) || err == nil && !slices.Contains(d.served, saga.Definition) {
+			return nil // the failed message is all there is to show
+		} else if err != nil {
+			return err
+		}
+		return d.apply(ctx, tx, saga, func(t *transition[D]) bool { return t.unusableSignal(step, cause) })
+	})
+}
+
+// change applies an event to a run of a saga, under its row lock.
+func (d *driver[D]) change(ctx context.Context, tx storage.Tx, id, run string, event func(*transition[D]) bool) error {
+	saga, err := d.store.Lock(ctx, tx, d.def.Name, id)
+	if errors.Is(err, ErrNotFound) || err == nil && (saga.Run != run || saga.Status.Finished() && !wasResolved(saga)) {
+		return nil // a late reply
+	} else if err != nil {
+		return err
+	}
+	return d.apply(ctx, tx, saga, event)
+}
+
+// wasResolved reports whether the saga relies on an operator's word, which a reply can contradict.
+func wasResolved(s *sagastate.Saga) bool {
+	return slices.ContainsFunc(s.Steps, func(step sagastate.Step) bool {
+		return slices.ContainsFunc(step.Calls, func(c sagastate.Call) bool { return c.Outcome == sagastate.Resolved })
+	})
+}
+
+// apply stores the state after an event together with the messages that it causes.
+func (d *driver[D]) apply(ctx context.Context, tx storage.Tx, saga *sagastate.Saga, event func(*transition[D]) bool) error {
+	if !slices.Contains(d.served, saga.Definition) {
+		err := otherDefinition(saga, d.served[0])
+		if !saga.Status.Finished() { // the message must last until that definition is deployed
+			err = errors.Join(err, subscribe.Snooze(otherDefinitionWait))
+		}
+		return err
+	}
+	t := d.def.newTransition(d.bus, saga)
+	if repaired := t.applyRepairs(); !event(t) && !repaired {
+		return nil
+	}
+	t.advance()
+	return d.save(ctx, tx, t)
+}
+
+func (d *driver[D]) save(ctx context.Context, tx storage.Tx, t *transition[D]) error {
+	record, err := t.saga.Record()
+	if err != nil {
+		return err
+	}
+	if t.saga.Status.Finished() {
+		record.Keep = d.def.retention()
+	}
+	if err := d.store.UpdateSaga(ctx, tx, record); err != nil {
+		return err
+	}
+	return t.publish(ctx, d.bus, tx.Value())
+}
+
+// publish sends the transition's commands and notifications.
+func (t *transition[D]) publish(ctx context.Context, bus *cap.Bus, tx cap.Tx) error {
+	s := t.saga
+	if t.newlyStuck {
+		bus.Options().Logger.LogAttrs(ctx, slog.LevelError, "saga needs attention", slog.String("saga", s.Name), slog.String("id", s.ID), slog.String("problem", s.Problem()))
+		if t.def.OnAttention != nil {
+			t.out = append(t.out, cap.Outgoing{Topic: t.def.replyTopic(), Msg: reply{Info: Info{Saga: s.Name, ID: s.ID, Run: s.Run, Op: opAttention}}})
+		}
+	}
+	if t.newlyFinished && t.def.FinishedTopic != "" {
+		t.out = append(t.out, t.finalState())
+	}
+	for i := range t.out {
+		t.out[i].Opts = append(publishOptions(s.Run, s.Trace), t.out[i].Opts...)
+	}
+	return bus.PublishMany(ctx, tx, t.out...)
+}
+
+// finalState leaves out what would keep the message from being published, and so the
+// saga from ending.
+func (t *transition[D]) finalState() cap.Outgoing {
+	state := stateOf[D](t.saga)
+	var encoded []byte
+	err := t.withData(func(data *D) (err error) {
+		state.Data = *data
+		encoded, err = transport.JSON.Encode(&state)
+		return err
+	})
+	if err == nil && len(encoded) <= t.maxPayload {
+		return cap.Outgoing{Topic: t.def.FinishedTopic, Msg: &state}
+	}
+	return cap.Outgoing{Topic: t.def.FinishedTopic, Msg: &State[*struct{}]{ID: state.ID, Status: state.Status, Reason: shorten(state.Reason, t.maxPayload), Truncated: true}}
 }

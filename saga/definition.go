@@ -13,7 +13,9 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"reflect"
 	"regexp"
+	"slices"
 	"time"
 
 	"github.com/capbus/gocap/saga/sagastate"
@@ -30,7 +32,8 @@ type Definition[D any] struct {
 	Version int
 	Steps   []Step[D]
 
-	// FinishedTopic, if set, receives the final State[D] of each saga.
+	// FinishedTopic, if set, receives the final State[D] of each saga. See
+	// State.Truncated for large data.
 	FinishedTopic string
 	// OnAttention is called, at least once, when a saga starts to need attention. It runs as
 	// a handler, so an error causes a retry.
@@ -39,7 +42,8 @@ type Definition[D any] struct {
 	// stay without a reply before the saga needs attention. Defaults to an hour.
 	AttentionAfter time.Duration
 	// Retention is how long finished sagas and the participants' markers are kept. An older
-	// command is rejected, because it could be a duplicate. Defaults to 30 days.
+	// command is rejected, because it could be a duplicate, unless it repeats one that has
+	// failed permanently. Defaults to 30 days.
 	Retention time.Duration
 }
 
@@ -51,10 +55,14 @@ type Step[D any] struct {
 	// handler must use the same database as the action's. Without it, a timeout asks the
 	// participant to cancel the action; if that has already run, the saga continues.
 	Compensate Command[D]
+	// AlwaysCompensate runs Compensate whenever the action may have begun, even if it was
+	// refused or its transaction was rolled back. Set it if the action calls another system,
+	// such as a payment gateway. The compensation must accept that there is nothing to undo.
+	AlwaysCompensate bool
 	// Confirm is sent once every action of the saga has succeeded.
 	Confirm Command[D]
-	// Timeout limits the wait for the action's reply. Defaults to five minutes. After the
-	// point of no return it replaces AttentionAfter instead.
+	// Timeout limits the wait for the action's reply. Defaults to five minutes, and is
+	// required with Await. After the point of no return it replaces AttentionAfter instead.
 	Timeout time.Duration
 	// WithPrevious runs the step in parallel with the one before it.
 	WithPrevious bool
@@ -63,17 +71,20 @@ type Step[D any] struct {
 	PointOfNoReturn bool
 }
 
-// Command is a message to a participant. Make it with Send or Call. Their functions run
+// Command is a message to a participant. Make it with Send, Call or Await. Their functions run
 // inside a transaction and may run again, so they must only compute.
 type Command[D any] struct {
 	topic   string
 	payload func(D) ([]byte, error)
 	apply   func(*D, []byte) error
+	// The types of the payload and of the result or signal, or nil.
+	sent, received reflect.Type
+	awaits         bool
 }
 
 // Send returns a command whose payload is built from the saga's data.
 func Send[D, P any](topic string, payload func(D) P) Command[D] {
-	c := Command[D]{topic: topic}
+	c := Command[D]{topic: topic, sent: reflect.TypeFor[P]()}
 	if payload != nil {
 		c.payload = func(data D) ([]byte, error) { return transport.JSON.Encode(payload(data)) }
 	}
@@ -86,7 +97,22 @@ func Call[D, P, R any](topic string, payload func(D) P, keep func(*D, R)) Comman
 		return Command[D]{topic: topic} // Validate reports it
 	}
 	c := Send(topic, payload)
-	c.apply = func(data *D, encoded []byte) error {
+	c.apply, c.received = applying(keep), reflect.TypeFor[R]()
+	return c
+}
+
+// Await returns an action that sends nothing, and waits for Definition.Signal with a
+// payload of type P. keep, which may be nil, stores the payload in the data as soon as the
+// signal arrives, even if that is before the step's turn.
+func Await[D, P any](keep func(*D, P)) Command[D] {
+	if keep == nil {
+		keep = func(*D, P) {}
+	}
+	return Command[D]{awaits: true, apply: applying(keep), received: reflect.TypeFor[P]()}
+}
+
+func applying[D, R any](keep func(*D, R)) func(*D, []byte) error {
+	return func(data *D, encoded []byte) error {
 		if len(encoded) == 0 {
 			return errors.New("the reply has no result; use saga.ParticipantWithResult")
 		}
@@ -97,10 +123,9 @@ func Call[D, P, R any](topic string, payload func(D) P, keep func(*D, R)) Comman
 		}
 		return err
 	}
-	return c
 }
 
-func (c Command[D]) isSet() bool { return c.topic != "" || c.payload != nil }
+func (c Command[D]) isSet() bool { return c.topic != "" || c.payload != nil || c.awaits }
 
 const defaultTimeout = 5 * time.Minute
 
@@ -114,7 +139,28 @@ func (d Definition[D]) replyTopic() string { return sagastate.ReplyTopic(d.Name,
 var validName = regexp.MustCompile(`^[\w-]{1,100}$`)
 
 // Validate reports every problem of the definition. Starting its bus or a saga calls it.
-func (d Definition[D]) Validate() error {
+func (d Definition[D]) Validate() error { return errors.Join(d.validateSteps(), d.validateTypes()) }
+
+// validateTypes reports fields that JSON would drop without an error.
+func (d Definition[D]) validateTypes() error {
+	var errs []error
+	check := func(what string, t reflect.Type, stored bool) {
+		if err := (fieldChecker{stored, map[reflect.Type]bool{}}).check(t); err != nil {
+			errs = append(errs, fmt.Errorf("saga %s: %s: %w", d.Name, what, err))
+		}
+	}
+	check("the data cannot be stored", reflect.TypeFor[D](), true)
+	for _, s := range d.Steps {
+		for _, t := range []reflect.Type{s.Action.sent, s.Action.received, s.Compensate.sent, s.Confirm.sent} {
+			if t != nil {
+				check("a payload or result of step "+s.Name+" cannot be sent", t, false)
+			}
+		}
+	}
+	return errors.Join(errs...)
+}
+
+func (d Definition[D]) validateSteps() error {
 	var errs []error
 	at := "saga " + d.Name
 	check := func(ok bool, problem string) {
@@ -149,12 +195,14 @@ func (d Definition[D]) Validate() error {
 		names[s.Name] = true
 		check(s.Action.isSet(), "Action is required")
 		for _, c := range []Command[D]{s.Action, s.Compensate, s.Confirm} {
-			if c.isSet() {
+			if c.isSet() && !c.awaits {
 				checkErr("topic", transport.CheckTopic(c.topic))
 				check(c.payload != nil, "a function of Send or Call is nil")
 			}
 		}
-		check(s.Compensate.apply == nil && s.Confirm.apply == nil, "only an Action has a result; use saga.Send")
+		check(s.Compensate.apply == nil && s.Confirm.apply == nil, "only an Action has a result or a signal; use saga.Send")
+		check(!s.Action.awaits || s.Timeout != 0, "Await needs a Timeout")
+		check(!s.AlwaysCompensate || s.Compensate.isSet() && !s.Action.awaits, "AlwaysCompensate needs a Compensate, and an Action other than Await")
 		checkDuration("Timeout", s.Timeout)
 		check(cmp.Or(s.Timeout, defaultTimeout) <= d.retention()/2, "Retention must be at least twice the Timeout")
 		check(i > 0 || !s.WithPrevious, "the first step cannot have WithPrevious")
@@ -172,6 +220,33 @@ func (d Definition[D]) forwardOnly(step int) bool {
 		}
 	}
 	return false
+}
+
+func (d Definition[D]) stepIndex(name string) int {
+	return slices.IndexFunc(d.Steps, func(s Step[D]) bool { return s.Name == name })
+}
+
+// abortRules returns what an abort does while each step's action is in flight.
+func (d Definition[D]) abortRules() []sagastate.AbortRule {
+	// Once such a step has succeeded, undoing the others would leave the saga half done.
+	irreversible := func(s Step[D]) bool { return !s.Compensate.isSet() && !s.Action.awaits }
+	rules := make([]sagastate.AbortRule, len(d.Steps))
+	for i, s := range d.Steps {
+		end := i + 1 // of the step's parallel group
+		for end < len(d.Steps) && d.Steps[end].WithPrevious {
+			end++
+		}
+		switch {
+		case d.forwardOnly(i), slices.ContainsFunc(d.Steps[:i], irreversible), end > i+1 && slices.ContainsFunc(d.Steps[i:end], irreversible),
+			s.WithPrevious && irreversible(s):
+			rules[i] = sagastate.AbortTooLate
+		case irreversible(s):
+			rules[i] = sagastate.AbortCancels
+		default:
+			rules[i] = sagastate.AbortCompensates
+		}
+	}
+	return rules
 }
 
 func decodeData[D any](stored json.RawMessage) (data D, err error) {

@@ -95,7 +95,7 @@ func TestStoredAndWireFormatsAreStable(t *testing.T) {
 	inWorld(t, def, func(w *world) {
 		captest.NewWith(w.T, func(o *cap.Options) { o.Transport = w.queue }, subscribe.To("foreign", func(ctx context.Context, m *cap.Message) error {
 			head := `{"saga":"order","id":"1","run":"` + m.Headers["cap-corr-id"] + `","step":"a","op":"action",`
-			if want := head + `"reply_to":"saga.order.v1","valid_until":"2000-01-31T00:00:00Z","payload":9007199254740993}`; string(m.Body) != want {
+			if want := head + `"reply_to":"saga.order.v1","valid_until":"2000-01-31T00:00:00Z","deadline":"2000-01-01T00:01:00Z","payload":9007199254740993}`; string(m.Body) != want {
 				w.Errorf("got  %s\nwant %s", m.Body, want)
 			}
 			return cap.Publish(ctx, nil, "saga.order.v1", json.RawMessage(head+`"outcome":"succeeded","result":"ok"}`))

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/capbus/gocap/saga/sagastate"
@@ -18,6 +19,9 @@ const (
 	markerName = "#marker"
 	// clockMargin keeps a marker after its commands have expired, for clocks that differ.
 	clockMargin = 24 * time.Hour
+	// deadlineSkew is how long after its deadline an action still begins, for clocks that
+	// differ. Running it late is safe, but the saga then has to undo it.
+	deadlineSkew = 5 * time.Second
 )
 
 // marker is what a participant has done for one step of one run. It commits with the
@@ -33,6 +37,9 @@ type marker struct {
 	// Failed holds the retries of the last command of each operation that failed
 	// permanently. Only a command with more may run.
 	Failed map[sagastate.Op]int `json:"failed,omitempty"`
+	// Ran lists the operations whose handlers have run, as opposed to those that were
+	// resolved or had nothing to do.
+	Ran []sagastate.Op `json:"ran,omitempty"`
 }
 
 // after returns the marker after a command has succeeded, and whether its handler runs.
@@ -40,41 +47,71 @@ func (m marker) after(c command) (next marker, run bool) {
 	first := sagastate.Succeeded
 	switch c.operation() {
 	case sagastate.Action:
-		run = m.Action == ""
+		// A failed action stays failed, because that keeps its marker until the saga reacts.
+		_, failed := m.Failed[sagastate.Action]
+		if run = m.Action == ""; run && !failed && !c.MustSucceed && !c.Deadline.IsZero() && time.Since(c.Deadline) > deadlineSkew {
+			run, first, m.Reason = false, sagastate.Refused, "its deadline had passed by the participant's clock before it could run"
+		}
 	case sagastate.Cancel:
 		first = sagastate.Refused
 	case sagastate.Compensate:
-		run = !m.Compensated && (m.Action == sagastate.Succeeded || m.Action == "" && c.ActionSucceeded)
-		first, m.Compensated = sagastate.Refused, true
+		run = !m.Compensated && (c.Always || m.Action == sagastate.Succeeded || m.Action == "" && c.ActionSucceeded)
+		if m.Compensated = true; !c.ActionSucceeded || c.Always {
+			first = sagastate.Refused
+		}
 	case sagastate.Confirm:
 		run, m.Confirmed = !m.Confirmed, true
 	}
 	if m.Action = cmp.Or(m.Action, first); c.ValidUntil.After(m.ValidUntil) {
 		m.ValidUntil = c.ValidUntil
 	}
-	return m, run && c.Op != opResolve
+	if run = run && c.Op != opResolve; run {
+		m.Ran = append(slices.Clip(m.Ran), c.Op)
+	}
+	return m, run
 }
 
-func (m marker) reply(c command) reply {
-	r := reply{Info: c.Info, Outcome: sagastate.Succeeded}
-	if c.Op == sagastate.Action || c.Op == sagastate.Cancel {
+// done reports whether no command of an operation has anything left to do.
+func (m marker) done(op sagastate.Op) bool {
+	switch op {
+	case sagastate.Compensate:
+		return m.Compensated
+	case sagastate.Confirm:
+		return m.Confirmed
+	}
+	return m.Action != ""
+}
+
+// reply returns the reply to a command that has succeeded. A resolve has one only if the
+// operator was wrong.
+func (m marker) reply(c command) (r reply, send bool) {
+	r = reply{Info: c.Info, Outcome: sagastate.Succeeded, Retries: c.Retries}
+	if r.Op = c.operation(); r.Op == sagastate.Action || r.Op == sagastate.Cancel {
 		if r.Outcome, r.Result = m.Action, m.Result; m.Action == sagastate.Refused {
 			r.Reason = cmp.Or(m.Reason, "cancelled before it ran")
 		}
 	}
-	return r
+	if c.Op == opResolve {
+		r.AlreadyRan = slices.Contains(m.Ran, r.Op) || r.Op == sagastate.Cancel && m.Action == sagastate.Succeeded
+	}
+	return r, c.Op != opResolve || r.AlreadyRan
 }
 
 func (c command) markerKey() storage.SagaKey {
 	return storage.SagaKey{Name: markerName, ID: c.Run + "/" + c.Step}
 }
 
+// record keeps a marker without a limit while its saga waits for an operator to repair a
+// failed command.
 func (m marker) record(c command) (storage.SagaRecord, error) {
 	content, err := json.Marshal(m)
-	return storage.SagaRecord{
-		SagaKey: c.markerKey(), Content: content,
-		Keep: max(time.Until(m.ValidUntil.Add(clockMargin)), clockMargin),
-	}, err
+	record := storage.SagaRecord{SagaKey: c.markerKey(), Content: content, Keep: max(time.Until(m.ValidUntil.Add(clockMargin)), clockMargin)}
+	for op := range m.Failed {
+		if !m.done(op) {
+			record.Keep = 0
+		}
+	}
+	return record, err
 }
 
 func (s session) insertMarker(ctx context.Context, tx storage.Tx, c command, m marker) (inserted bool, err error) {
@@ -93,53 +130,91 @@ func (s session) updateMarker(ctx context.Context, tx storage.Tx, c command, m m
 	return s.store.UpdateSaga(ctx, tx, record)
 }
 
+func (s session) lockMarker(ctx context.Context, tx storage.Tx, c command) (m marker, err error) {
+	content, err := s.store.LockSaga(ctx, tx, c.markerKey())
+	if err != nil {
+		return m, err
+	}
+	if content == nil {
+		return m, errNoMarker
+	}
+	if err := json.Unmarshal(content, &m); err != nil {
+		return m, fmt.Errorf("saga: the marker %s is damaged: %w", c.markerKey().ID, err)
+	}
+	return m, nil
+}
+
+const mayHaveRun = "may have run already"
+
+var (
+	errNoMarker = errors.New("saga: the step's marker has just expired")
+	errExpired  = errors.New("saga: the command is older than the saga's Retention, so it " + mayHaveRun +
+		" and its marker may have expired; check the step and resolve it by hand")
+	errAwaitsOperator = errors.New("saga: this command has failed permanently and may have been done by hand; " +
+		"retry or resolve the saga on its coordinator (gocap saga retry) instead of retrying this message")
+)
+
+// isRecreated reports that a marker may be newer than a run of the action c, and so does not
+// prove that it never ran.
+func (m marker) isRecreated(c command) bool {
+	_, held := m.Failed[sagastate.Action]
+	return c.Op == sagastate.Action && m.Action == "" && !held && c.expired()
+}
+
 // mark records a command as done in tx, and reports whether its handler must run. The
 // first command of a step costs one statement.
 func (s session) mark(ctx context.Context, tx storage.Tx, c command) (m marker, run bool, err error) {
 	m, run = marker{}.after(c)
 	inserted, err := s.insertMarker(ctx, tx, c, m)
-	if inserted && time.Now().After(c.ValidUntil) {
-		err = subscribe.Reject(errors.New("saga: the command is older than the saga's Retention, so it may have run already; check the step and resolve it by hand"))
+	if inserted && c.expired() {
+		err = subscribe.Reject(errExpired)
 	}
 	if err != nil || inserted {
 		return m, run, err
 	}
-	content, err := s.store.LockSaga(ctx, tx, c.markerKey())
+	stored, err := s.lockMarker(ctx, tx, c)
 	if err != nil {
 		return m, false, err
-	}
-	var stored marker
-	if err := json.Unmarshal(content, &stored); err != nil {
-		return m, false, fmt.Errorf("saga: the marker %s is damaged or has just expired: %w", c.markerKey().ID, err)
 	}
 	m, run = stored.after(c)
 	if retries, failed := m.Failed[c.Op]; run && failed && c.Retries <= retries {
 		return m, false, subscribe.Reject(errAwaitsOperator)
+	} else if stored.isRecreated(c) {
+		return m, false, subscribe.Reject(errExpired)
 	}
 	return m, run, s.updateMarker(ctx, tx, c, m)
 }
 
-var errAwaitsOperator = errors.New("saga: this command has failed permanently and may have been done by hand; " +
-	"retry or resolve the saga on its coordinator (gocap saga retry) instead of retrying this message")
-
-// markFailed keeps a command that must succeed from running again until the coordinator
-// repeats it. An operator can then do its work by hand without racing a retry of its message.
-func (s session) markFailed(ctx context.Context, tx storage.Tx, c command) error {
-	m := marker{ValidUntil: c.ValidUntil, Failed: map[sagastate.Op]int{}}
-	if (c.MustSucceed || c.ActionSucceeded) && time.Now().Before(c.ValidUntil) {
-		if _, err := s.insertMarker(ctx, tx, c, m); err != nil {
-			return err
+// markFailed returns the reply to a command whose message has failed permanently. A failure
+// also keeps this and every earlier command of the operation from running, so that an
+// operator can do its work by hand. If the handler has nothing to do, because another
+// command has succeeded, the reply is that success.
+func (s session) markFailed(ctx context.Context, tx storage.Tx, c command, reason string) (reply, error) {
+	failure := reply{Info: c.Info, Outcome: sagastate.Failed, Reason: reason, Retries: c.Retries}
+	if !c.expired() {
+		first := marker{ValidUntil: c.ValidUntil}
+		if c.ActionSucceeded || c.Op == sagastate.Confirm { // an old duplicate of the action must not run
+			first.Action = sagastate.Succeeded
+		}
+		if _, err := s.insertMarker(ctx, tx, c, first); err != nil {
+			return failure, err
 		}
 	}
-	content, err := s.store.LockSaga(ctx, tx, c.markerKey())
-	if err != nil || content == nil { // the step has had no effect, or the command has expired
-		return err
+	m, err := s.lockMarker(ctx, tx, c)
+	if errors.Is(err, errNoMarker) && c.expired() || err == nil && m.isRecreated(c) {
+		failure.Reason, failure.MayHaveRun = errExpired.Error(), true
+		return failure, nil
+	} else if err != nil {
+		return failure, err
 	}
-	if err := json.Unmarshal(content, &m); err != nil {
-		return err
+	next, run := m.after(c)
+	if !run {
+		r, _ := next.reply(c)
+		return r, s.updateMarker(ctx, tx, c, next)
 	}
-	if m.Failed[c.Op] = max(m.Failed[c.Op], c.Retries); c.ValidUntil.After(m.ValidUntil) {
-		m.ValidUntil = c.ValidUntil
+	if m.Failed == nil {
+		m.Failed = map[sagastate.Op]int{}
 	}
-	return s.updateMarker(ctx, tx, c, m)
+	m.Failed[c.Op], m.ValidUntil = max(m.Failed[c.Op], c.Retries), next.ValidUntil
+	return failure, s.updateMarker(ctx, tx, c, m)
 }

@@ -5,12 +5,9 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"runtime/debug"
 	"slices"
 
-	"github.com/capbus/gocap/cap"
-	"github.com/capbus/gocap/internal/consumer"
-	"github.com/capbus/gocap/internal/extension"
+	"github.com/capbus/gocap/internal/clip"
 	"github.com/capbus/gocap/saga/sagastate"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/subscribe"
@@ -20,7 +17,7 @@ import (
 // Participant subscribes the handler of an action, a compensation or a confirmation. fn
 // runs in the inbox transaction (see gormstore.Handle), so its writes take effect at most
 // once per step. It is not called for a duplicate command, a compensation whose action
-// never ran, or an action that arrives after its compensation.
+// never ran, or an action that arrives after its compensation or its deadline.
 //
 // fn returns Refuse for a business refusal. Other errors are retried as usual, and the
 // coordinator learns of a permanent failure. Exactly one group must handle the topic.
@@ -28,7 +25,7 @@ func Participant[P any](topic string, fn func(context.Context, P) error, opts ..
 	if fn == nil {
 		return subscribe.To(topic, fn) // reports it
 	}
-	return participant[P](func(ctx context.Context, payload P) ([]byte, error) { return nil, fn(ctx, payload) }).subscription(topic, opts)
+	return newParticipant(func(ctx context.Context, payload P) ([]byte, error) { return nil, fn(ctx, payload) }).subscription(topic, opts)
 }
 
 // ParticipantWithResult is Participant for the action of a Call. cap.TxFromContext gives
@@ -37,7 +34,7 @@ func ParticipantWithResult[P, R any](topic string, fn func(context.Context, P) (
 	if fn == nil {
 		return Participant[P](topic, nil)
 	}
-	return participant[P](func(ctx context.Context, payload P) ([]byte, error) {
+	return newParticipant(func(ctx context.Context, payload P) ([]byte, error) {
 		result, err := fn(ctx, payload)
 		if err != nil {
 			return nil, err
@@ -80,53 +77,63 @@ func ActionResult[R any](ctx context.Context) (result R, err error) {
 	return decodeData[R](step.result)
 }
 
-// participant is a handler that returns its encoded result.
-type participant[P any] func(context.Context, P) ([]byte, error)
+// participant is the handler and the extension of a Participant subscription.
+type participant[P any] struct {
+	cleaner
 
-func (p participant[P]) subscription(topic string, opts []subscribe.Option) subscribe.Subscription {
-	return subscribe.To(topic, p.handle, append(slices.Clip(opts), subscribe.Codec(transport.JSON), subscribe.Extend(table{}))...)
+	fn func(context.Context, P) (result []byte, err error)
 }
 
-func (p participant[P]) handle(ctx context.Context, c command) error {
+func newParticipant[P any](fn func(context.Context, P) ([]byte, error)) *participant[P] {
+	return &participant[P]{cleaner{repaired: make(chan struct{}, 1)}, fn}
+}
+
+func (p *participant[P]) subscription(topic string, opts []subscribe.Option) subscribe.Subscription {
+	handle := func(ctx context.Context, c command) error { return p.handle(ctx, sessionOf(ctx), c) }
+	return subscribe.To(topic, handle, append(slices.Clip(opts), subscribe.Codec(transport.JSON), subscribe.Extend(table{}, p))...)
+}
+
+func (*participant[P]) Prepare(context.Context) error { return nil }
+
+func (s session) check(c command) error {
 	if err := c.validate(); err != nil {
+		return err
+	}
+	return c.checkReplyTopic(s.bus.Options().AllowedReplyTopics)
+}
+
+func (p *participant[P]) handle(ctx context.Context, s session, c command) error {
+	if err := s.check(c); err != nil {
 		return subscribe.Reject(err)
 	}
 	tx, err := storage.TxFromContext(ctx)
 	if err != nil {
 		return err
 	}
-	s := sessionOf(ctx)
-	if err = p.run(ctx, s, tx, c); err == nil || errors.Is(err, errAwaitsOperator) {
-		return err
+	succeeded := false
+	defer func() {
+		if !succeeded { // middleware may turn an error or a panic into a success
+			_ = tx.Rollback()
+		}
+	}()
+	err = p.run(ctx, s, tx, c)
+	if succeeded = err == nil; succeeded && (c.Retries > 0 || c.Op == opResolve) {
+		wake(p.repaired)
 	}
-	_ = tx.Rollback() // what follows must outlast the handler's work
 	refusal, refused := errors.AsType[*refusalError](err)
-	if refused && c.Op != sagastate.Action {
-		err = subscribe.Reject(err)
-	} else if refused && !c.MustSucceed {
+	switch {
+	case refused && c.Op != sagastate.Action:
+		return subscribe.Reject(err)
+	case refused && !c.MustSucceed:
+		_ = tx.Rollback() // the refusal must outlast the handler's work
 		return s.refuse(ctx, c, refusal.reason)
-	}
-	// If this reply is lost, the coordinator's deadline has the same effect.
-	interrupted := ctx.Err() != nil && !errors.Is(context.Cause(ctx), context.DeadlineExceeded)
-	if info, _ := cap.InfoFromContext(ctx); !interrupted && consumer.FailsPermanently(err, info.Attempt >= extension.MaxAttempts(ctx)) {
-		return errors.Join(err, s.inTx(context.WithoutCancel(ctx), func(ctx context.Context, tx storage.Tx) error {
-			if err := s.markFailed(ctx, tx, c); err != nil {
-				return err
-			}
-			return s.reply(ctx, tx, c, reply{Info: c.Info, Outcome: sagastate.Failed, Reason: storage.CleanError(err.Error())})
-		}))
 	}
 	return err
 }
 
-func (p participant[P]) run(ctx context.Context, s session, tx storage.Tx, c command) (err error) {
-	defer func() {
-		if v := recover(); v != nil { // the coordinator must learn of this failure too
-			err = fmt.Errorf("handler panicked: %v\n%s", v, debug.Stack())
-		}
-	}()
+func (p *participant[P]) run(ctx context.Context, s session, tx storage.Tx, c command) error {
 	m, run, err := s.mark(ctx, tx, c)
-	if info, _ := cap.InfoFromContext(ctx); err != nil || m.RefusedIn == info.Message.ID {
+	if err != nil || m.RefusedIn == s.message.ID {
 		return err
 	}
 	if run {
@@ -134,7 +141,11 @@ func (p participant[P]) run(ctx context.Context, s session, tx storage.Tx, c com
 		if err != nil {
 			return subscribe.Reject(fmt.Errorf("saga: the payload cannot be decoded as %T: %w", payload, err))
 		}
-		result, err := p(context.WithValue(ctx, stepKey{}, stepContext{c.Info, m.Result}), payload)
+		step := stepContext{c.Info, m.Result}
+		if len(step.result) == 0 {
+			step.result = c.ActionResult
+		}
+		result, err := p.fn(context.WithValue(ctx, stepKey{}, step), payload)
 		if err == nil && result != nil && c.Op == sagastate.Action {
 			m.Result = result
 			err = s.updateMarker(ctx, tx, c, m)
@@ -143,20 +154,45 @@ func (p participant[P]) run(ctx context.Context, s session, tx storage.Tx, c com
 			return err
 		}
 	}
-	return s.reply(ctx, tx, c, m.reply(c))
+	if r, send := m.reply(c); send {
+		return s.reply(ctx, tx, c, r)
+	}
+	return nil
+}
+
+func (p *participant[P]) Failed(ctx context.Context, rec *storage.Record, m *transport.Message) {
+	s := sessionOf(ctx)
+	s.message = m
+	s.commandFailed(ctx, rec.LastError)
+	wake(p.repaired) // another command may have succeeded
+}
+
+// commandFailed reports the permanent failure of the session's message to the coordinator.
+func (s session) commandFailed(ctx context.Context, reason string) {
+	c, err := decodeData[command](s.message.Body)
+	if err != nil || s.check(c) != nil || c.Op == opResolve {
+		return
+	}
+	s.report(ctx, func(ctx context.Context, tx storage.Tx) error {
+		r, err := s.markFailed(ctx, tx, c, reason)
+		if err != nil {
+			return err
+		}
+		return s.reply(ctx, tx, c, r)
+	})
 }
 
 // refuse commits a refusal and its reply, unless another command of the step has come
 // first. The inbox transaction is gone, so the message runs once more, finds the marker
 // and succeeds. A savepoint would cost every action a statement instead.
 func (s session) refuse(ctx context.Context, c command, reason string) error {
-	info, _ := cap.InfoFromContext(ctx)
-	m := marker{Action: sagastate.Refused, Reason: reason, RefusedIn: info.Message.ID, ValidUntil: c.ValidUntil}
+	m := marker{Action: sagastate.Refused, Reason: reason, RefusedIn: s.message.ID, ValidUntil: c.ValidUntil}
 	err := s.inTx(ctx, func(ctx context.Context, tx storage.Tx) error {
 		if inserted, err := s.insertMarker(ctx, tx, c, m); err != nil || !inserted {
 			return err
 		}
-		return s.reply(ctx, tx, c, m.reply(c))
+		r, _ := m.reply(c)
+		return s.reply(ctx, tx, c, r)
 	})
 	if err != nil {
 		return err
@@ -165,9 +201,11 @@ func (s session) refuse(ctx context.Context, c command, reason string) error {
 }
 
 func (s session) reply(ctx context.Context, tx storage.Tx, c command, r reply) error {
-	if c.Op == opResolve {
-		return nil
-	}
-	info, _ := cap.InfoFromContext(ctx)
-	return s.bus.Publish(ctx, tx.Value(), c.ReplyTo, r, publishOptions(c.Run, traceHeaders(info.Message.Headers))...)
+	r.Reason = shorten(r.Reason, maxPayload(s.bus, nil))
+	return s.bus.Publish(ctx, tx.Value(), c.ReplyTo, r, publishOptions(c.Run, traceHeaders(s.message.Headers))...)
+}
+
+// shorten makes a text fit into a payload, in which a byte can take six.
+func shorten(text string, maxPayload int) string {
+	return clip.Text(storage.CleanError(text), maxPayload/8)
 }

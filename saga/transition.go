@@ -2,14 +2,15 @@ package saga
 
 import (
 	"cmp"
+	"encoding/json"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/saga/sagastate"
 	"github.com/capbus/gocap/storage"
-	"github.com/capbus/gocap/transport"
 )
 
 // transition is the state machine. It applies one event to a saga and collects the
@@ -20,57 +21,179 @@ type transition[D any] struct {
 	now        time.Time
 	maxPayload int
 
-	out        []cap.Outgoing
-	newlyStuck bool
+	out                       []cap.Outgoing
+	newlyStuck, newlyFinished bool
 }
 
-// reply applies the reply to a step, and reports false for one that is late or a duplicate.
+func (d Definition[D]) newTransition(bus *cap.Bus, s *sagastate.Saga) *transition[D] {
+	return &transition[D]{def: d, saga: s, now: time.Now().UTC().Truncate(time.Millisecond), maxPayload: maxPayload(bus, s.Trace)}
+}
+
+// answered returns the call in flight that a reply answers, or nil.
+func (t *transition[D]) answered(i int, r reply) *sagastate.Call {
+	if call := t.saga.Steps[i].InFlight(); call != nil && r.answers(*call) && !t.def.Steps[i].command(call.Op).awaits {
+		return call
+	}
+	return nil
+}
+
+// answers also accepts the outcome of an action for its cancellation, which asks for just that.
+func (r reply) answers(call sagastate.Call) bool {
+	return r.Op == call.Op || r.Op == sagastate.Action && call.Op == sagastate.Cancel && r.Outcome != sagastate.Failed
+}
+
+// reply applies the reply to a step, and reports whether the saga has changed.
 func (t *transition[D]) reply(i int, r reply) bool {
-	call := t.saga.Steps[i].InFlight()
-	if call == nil || call.Op != r.Op {
-		return false
+	call := t.answered(i, r)
+	if call == nil {
+		return t.lateReply(i, r)
 	}
 	reason := storage.CleanError(cmp.Or(r.Reason, "no reason given"))
 	switch {
 	case r.Outcome == sagastate.Succeeded:
 		if err := t.keepResult(i, call.Op, r.Result); err != nil {
-			t.stick(call, "the action succeeded, but its result cannot be used: "+err.Error())
+			t.stickAfterSuccess(call, sagastate.UnusableResult+err.Error())
 		} else {
 			t.end(call, r.Outcome, "")
 		}
 	case r.Outcome == sagastate.Refused && (call.Op == sagastate.Cancel || t.mayFail(i, call)):
 		t.end(call, r.Outcome, reason)
 		t.abort(i, call)
+	case r.Retries != call.Retries:
+		return false // an earlier command has failed, and the latest can still run
 	default:
+		// Participants of 0.2.0 say only in the reason that the command may have run.
+		// A step that calls another system may have had its effect there.
+		call.Halted = r.Outcome == sagastate.Failed && !r.MayHaveRun && !strings.Contains(reason, mayHaveRun) &&
+			!call.HasRun() && !t.def.Steps[i].AlwaysCompensate
 		t.giveUp(i, call, sagastate.Failed, reason)
 	}
 	return true
 }
 
-// tick applies expired deadlines and the repairs that operators have asked for.
-func (t *transition[D]) tick() {
+// unusableReply records a success whose message has failed permanently.
+func (t *transition[D]) unusableReply(i int, r reply, cause string) bool {
+	call := t.answered(i, r)
+	if call == nil {
+		return t.lateReply(i, r)
+	}
+	t.stickAfterSuccess(call, "the command succeeded, but its reply cannot be applied: "+cause)
+	return true
+}
+
+// lateReply finds a success that contradicts what an operator has declared.
+func (t *transition[D]) lateReply(i int, r reply) bool {
+	for _, call := range t.saga.Steps[i].Calls {
+		switch {
+		case r.Outcome != sagastate.Succeeded || !r.answers(call) || call.Outcome != sagastate.Resolved || call.Ran:
+		case call.Op == sagastate.Cancel:
+			return t.conflict(i, "the action has run, although it was resolved as having no effect; undo it by hand, then resolve the step")
+		case r.AlreadyRan:
+			return t.conflict(i, fmt.Sprintf("the %s command has run, although it was resolved as done by hand; "+
+				"if its work was done twice, correct that, then resolve the step", call.Op))
+		}
+	}
+	return false
+}
+
+// conflict reports false if the conflict is known.
+func (t *transition[D]) conflict(i int, problem string) bool {
+	found := sagastate.Conflict{Step: t.def.Steps[i].Name, Problem: problem}
+	if slices.ContainsFunc(t.saga.Conflicts, func(c sagastate.Conflict) bool { return c.Step == found.Step && c.Problem == problem }) {
+		return false
+	}
+	t.saga.Conflicts, t.newlyStuck = append(t.saga.Conflicts, found), true
+	return true
+}
+
+// signal completes a step that awaits it, even before the step's turn.
+func (t *transition[D]) signal(i int, payload []byte) (changed bool, unusable error) {
+	step := &t.saga.Steps[i]
+	if !t.awaitsSignal(i) {
+		return t.lateSignal(i), nil
+	}
+	if err := t.keepResult(i, sagastate.Action, payload); err != nil {
+		return false, err
+	}
+	if len(step.Calls) == 0 {
+		step.Calls = append(step.Calls, sagastate.Call{Op: sagastate.Action, StartedAt: t.now})
+	}
+	t.end(&step.Calls[0], sagastate.Succeeded, "")
+	return true, nil
+}
+
+func (t *transition[D]) awaitsSignal(i int) bool {
+	calls := t.saga.Steps[i].Calls
+	return len(calls) == 0 && t.saga.Reason == "" || len(calls) > 0 && calls[0].Outcome == ""
+}
+
+// lateSignal raises a conflict for a step's first signal, if that has an effect to undo.
+func (t *transition[D]) lateSignal(i int) bool {
+	signalled := slices.ContainsFunc(t.saga.Steps, func(s sagastate.Step) bool { // by name, since the saga may have another version
+		return s.Name == t.def.Steps[i].Name && len(s.Calls) > 0 && succeeded(s.Calls[0])
+	})
+	return !signalled && t.def.Steps[i].Compensate.isSet() &&
+		t.conflict(i, "the signal came after the saga had stopped waiting; do the step's compensation by hand, then resolve the step")
+}
+
+// unusableSignal records a signal whose message has failed permanently. It begins the step
+// out of turn if need be, which holds the saga until an operator decides.
+func (t *transition[D]) unusableSignal(i int, cause string) bool {
+	if !t.awaitsSignal(i) {
+		return t.lateSignal(i)
+	}
+	if len(t.saga.Steps[i].Calls) == 0 {
+		t.begin(i, sagastate.Action)
+	}
+	t.stickAfterSuccess(t.saga.Steps[i].InFlight(), "the signal came, but cannot be applied; retry its message or send it again: "+cause)
+	return true
+}
+
+// applyRepairs applies what operators have asked for, and reports whether there was any.
+// It precedes every event, so that a reply meets the state that the operator has declared.
+func (t *transition[D]) applyRepairs() (repaired bool) {
 	for i, step := range t.saga.Steps {
-		switch call := step.InFlight(); {
-		case call == nil:
-		case call.Repair == sagastate.Retry:
+		call := step.InFlight()
+		if call == nil || call.Repair == "" {
+			continue
+		}
+		call.Ran, repaired = call.HasRun(), true
+		if call.Repair == sagastate.Resolve {
+			t.resolve(i, call)
+		} else {
 			call.Retries++
 			t.send(i, call)
-		case call.Repair == sagastate.Resolve:
-			t.resolve(i, call)
-		case !call.Stuck && !call.Deadline.After(t.now):
-			t.giveUp(i, call, sagastate.TimedOut, "no reply within "+t.timeout(i, call).String())
 		}
+	}
+	return repaired
+}
+
+// resolve also notifies the participant, so that a command that is still under way does not
+// repeat what was done by hand. A call that has run goes forward, even a cancellation.
+func (t *transition[D]) resolve(i int, call *sagastate.Call) {
+	if spec := t.def.Steps[i].command(call.Op); !call.Ran && !spec.awaits {
+		c := t.command(i, call)
+		c.Op, c.Resolves, c.ValidUntil, c.Deadline = opResolve, call.Op, t.now.Add(t.def.retention()), time.Time{}
+		t.out = append(t.out, cap.Outgoing{Topic: spec.topic, Msg: c})
+	}
+	if t.end(call, sagastate.Resolved, call.Error); call.Op == sagastate.Cancel && !call.Ran {
+		t.abort(i, call)
 	}
 }
 
-// resolve also notifies the participant, so that a later retry of its failed message does
-// not repeat what was done by hand.
-func (t *transition[D]) resolve(i int, call *sagastate.Call) {
-	c := t.command(i, call)
-	c.Op, c.Resolves, c.ValidUntil = opResolve, call.Op, t.now.Add(t.def.retention())
-	t.out = append(t.out, cap.Outgoing{Topic: t.def.Steps[i].command(call.Op).topic, Msg: c})
-	if t.end(call, sagastate.Resolved, call.Error); call.Op == sagastate.Cancel {
-		t.abort(i, call)
+// expire applies an abort, and the deadlines up to a time.
+func (t *transition[D]) expire(until time.Time) {
+	for i, step := range t.saga.Steps {
+		switch call := step.InFlight(); {
+		case call == nil || call.Stuck:
+		case t.def.isAborted(t.saga, i):
+			t.giveUp(i, call, sagastate.Aborted, t.saga.Aborted)
+		case call.Deadline.After(until):
+		case t.def.Steps[i].command(call.Op).awaits:
+			t.giveUp(i, call, sagastate.TimedOut, "no signal within "+t.timeout(i, call).String())
+		default:
+			t.giveUp(i, call, sagastate.TimedOut, "no reply within "+t.timeout(i, call).String())
+		}
 	}
 }
 
@@ -95,7 +218,7 @@ func (t *transition[D]) giveUp(i int, call *sagastate.Call, outcome sagastate.Ou
 		t.stick(call, reason)
 		return
 	}
-	if t.end(call, outcome, reason); t.def.Steps[i].Compensate.isSet() {
+	if t.end(call, outcome, reason); t.def.Steps[i].Compensate.isSet() || t.def.Steps[i].Action.awaits {
 		t.abort(i, call)
 	} else {
 		t.begin(i, sagastate.Cancel)
@@ -110,166 +233,47 @@ func (t *transition[D]) abort(i int, call *sagastate.Call) {
 }
 
 func (t *transition[D]) end(call *sagastate.Call, outcome sagastate.Outcome, reason string) {
-	*call = sagastate.Call{Op: call.Op, StartedAt: call.StartedAt, ValidUntil: call.ValidUntil, Retries: call.Retries, EndedAt: t.now, Outcome: outcome, Error: reason}
+	*call = sagastate.Call{
+		Op: call.Op, StartedAt: call.StartedAt, ValidUntil: call.ValidUntil, Retries: call.Retries, Ran: call.Ran && outcome != sagastate.Succeeded,
+		EndedAt: t.now, Outcome: outcome, Error: reason,
+	}
 }
 
 // stick leaves the call in flight, so that a late success still continues the saga.
 func (t *transition[D]) stick(call *sagastate.Call, problem string) {
-	if call.Repair != "" {
-		return // an operator has decided already
-	}
 	t.newlyStuck = t.newlyStuck || !call.Stuck
-	call.Stuck, call.Error, call.Deadline = true, storage.CleanError(problem), time.Time{}
+	call.Ran, call.Stuck, call.Error, call.Deadline = call.HasRun(), true, storage.CleanError(problem), time.Time{}
 }
 
-// advance starts the next calls once none is in flight, and updates the status.
-func (t *transition[D]) advance() {
-	s := t.saga
-	aborted := s.Reason != ""
-	active := slices.ContainsFunc(s.Steps, func(step sagastate.Step) bool { return step.InFlight() != nil })
-	if !active && aborted {
-		active = t.beginCompensations()
-	} else if !active {
-		active = t.beginActions() || t.beginConfirmations()
-	}
-	switch {
-	case active:
-		s.Status = s.ActiveStatus()
-	case aborted:
-		s.Status, s.EndedAt = Compensated, t.now
-	default:
-		s.Status, s.EndedAt = Completed, t.now
-	}
-	t.schedule()
+func (t *transition[D]) stickAfterSuccess(call *sagastate.Call, problem string) {
+	t.stick(call, problem)
+	call.Ran, call.Halted = true, false
 }
 
-// schedule keeps a due time that is merely early, which saves an index update per step.
-func (t *transition[D]) schedule() {
-	var deadlines []time.Time
-	for _, step := range t.saga.Steps {
-		if call := step.InFlight(); call != nil && call.Repair != "" {
-			deadlines = append(deadlines, t.now)
-		} else if call != nil && !call.Stuck {
-			deadlines = append(deadlines, call.Deadline)
-		}
-	}
-	if len(deadlines) == 0 {
-		t.saga.Due = time.Time{}
-		return
-	}
-	if t.saga.Due.After(t.now) {
-		deadlines = append(deadlines, t.saga.Due)
-	}
-	t.saga.Due = slices.MinFunc(deadlines, time.Time.Compare)
-}
-
-func (t *transition[D]) has(i int, op sagastate.Op) bool {
-	return slices.ContainsFunc(t.saga.Steps[i].Calls, func(c sagastate.Call) bool { return c.Op == op })
-}
-
-func (t *transition[D]) beginActions() (begun bool) {
-	for i, step := range t.def.Steps {
-		if begun && !step.WithPrevious {
-			break
-		}
-		if !t.has(i, sagastate.Action) {
-			t.begin(i, sagastate.Action)
-			begun = true
-		}
-	}
-	return begun
-}
-
-func (t *transition[D]) beginConfirmations() (begun bool) {
-	for i, step := range t.def.Steps {
-		if step.Confirm.isSet() && !t.has(i, sagastate.Confirm) {
-			t.begin(i, sagastate.Confirm)
-			begun = true
-		}
-	}
-	return begun
-}
-
-func (t *transition[D]) beginCompensations() (begun bool) {
-	for i, step := range slices.Backward(t.def.Steps) {
-		if calls := t.saga.Steps[i].Calls; step.Compensate.isSet() && len(calls) == 1 && calls[0].Outcome != sagastate.Refused {
-			t.begin(i, sagastate.Compensate)
-			begun = true
-		}
-		if begun && !step.WithPrevious {
-			break
-		}
-	}
-	return begun
-}
-
-func (t *transition[D]) begin(i int, op sagastate.Op) {
-	step := &t.saga.Steps[i]
-	call := sagastate.Call{Op: op, StartedAt: t.now, ValidUntil: t.now.Add(t.def.retention())}
-	if op == sagastate.Cancel || op == sagastate.Compensate && !t.actionSucceeded(i) {
-		// A missing marker proves that the action never ran only while it cannot have expired.
-		call.ValidUntil = step.Calls[0].ValidUntil
-	}
-	step.Calls = append(step.Calls, call)
-	t.send(i, step.InFlight())
-}
-
-func (t *transition[D]) actionSucceeded(i int) bool {
-	outcome := t.saga.Steps[i].Calls[0].Outcome
-	return outcome == sagastate.Succeeded || outcome == sagastate.Resolved
-}
-
-func (s Step[D]) command(op sagastate.Op) Command[D] {
-	switch op {
-	case sagastate.Compensate:
-		return s.Compensate
-	case sagastate.Confirm:
-		return s.Confirm
-	}
-	return s.Action
-}
-
-func (t *transition[D]) command(i int, call *sagastate.Call) command {
-	return command{
-		Info:    Info{Saga: t.saga.Name, ID: t.saga.ID, Run: t.saga.Run, Step: t.def.Steps[i].Name, Op: call.Op},
-		ReplyTo: t.def.replyTopic(), ValidUntil: call.ValidUntil, Retries: call.Retries,
-		MustSucceed: call.Op == sagastate.Action && t.def.forwardOnly(i), ActionSucceeded: t.actionSucceeded(i),
-	}
-}
-
-func (t *transition[D]) send(i int, call *sagastate.Call) {
-	call.Stuck, call.Repair, call.Error, call.Deadline = false, "", "", t.now.Add(t.timeout(i, call))
-	c, spec := t.command(i, call), t.def.Steps[i].command(call.Op)
-	if call.Op != sagastate.Cancel {
-		err := t.withData(func(data *D) (err error) {
-			if c.Payload, err = spec.payload(*data); len(c.Payload) > t.maxPayload {
-				return fmt.Errorf("its payload has %d bytes; at most %d fit into a message", len(c.Payload), t.maxPayload)
+func (t *transition[D]) keepResult(i int, op sagastate.Op, result []byte) error {
+	step := t.def.Steps[i]
+	if apply := step.command(op).apply; apply != nil {
+		err := t.withData(func(data *D) error {
+			if err := apply(data, result); err != nil {
+				return err
+			}
+			encoded, err := encodeData(data)
+			if err == nil {
+				t.saga.Data = encoded
 			}
 			return err
 		})
 		if err != nil {
-			t.stick(call, "the command cannot be built: "+err.Error())
-			return
-		}
-	}
-	t.out = append(t.out, cap.Outgoing{Topic: spec.topic, Msg: c})
-}
-
-func (t *transition[D]) keepResult(i int, op sagastate.Op, result []byte) error {
-	apply := t.def.Steps[i].command(op).apply
-	if apply == nil {
-		return nil
-	}
-	return t.withData(func(data *D) error {
-		if err := apply(data, result); err != nil {
 			return err
 		}
-		encoded, err := transport.JSON.Encode(data)
-		if err == nil {
-			t.saga.Data = encoded
+	}
+	if (op == sagastate.Action || op == sagastate.Cancel) && len(result) > 0 && (step.Compensate.isSet() || step.Confirm.isSet()) {
+		if t.saga.Results == nil {
+			t.saga.Results = map[string]json.RawMessage{}
 		}
-		return err
-	})
+		t.saga.Results[step.Name] = result
+	}
+	return nil
 }
 
 // withData runs the application's code on a copy of the data.

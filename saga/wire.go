@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"regexp"
 	"slices"
 	"time"
 
@@ -19,6 +20,8 @@ const (
 	opResolve sagastate.Op = "resolve"
 	// opAttention is the coordinator's message to itself that calls OnAttention.
 	opAttention sagastate.Op = "attention"
+	// opSignal carries the payload of Definition.Signal as its result.
+	opSignal sagastate.Op = "signal"
 )
 
 // Info identifies a command, and the reply to it.
@@ -35,9 +38,12 @@ type command struct {
 
 	ReplyTo         string          `json:"reply_to"`
 	ValidUntil      time.Time       `json:"valid_until"`
+	Deadline        time.Time       `json:"deadline,omitzero"`
 	Retries         int             `json:"retries,omitempty"`
 	MustSucceed     bool            `json:"must_succeed,omitempty"`
 	ActionSucceeded bool            `json:"action_succeeded,omitempty"`
+	Always          bool            `json:"always,omitempty"`
+	ActionResult    json.RawMessage `json:"action_result,omitempty"`
 	Resolves        sagastate.Op    `json:"resolves,omitempty"`
 	Payload         json.RawMessage `json:"payload,omitempty"`
 }
@@ -48,6 +54,23 @@ func (c command) operation() sagastate.Op {
 		return c.Resolves
 	}
 	return c.Op
+}
+
+// expired reports that the marker of an earlier run of the command could be gone.
+func (c command) expired() bool { return time.Now().After(c.ValidUntil) }
+
+// mustSucceed reports whether the saga needs attention if the command fails.
+func (c command) mustSucceed() bool { return c.Op != sagastate.Action || c.MustSucceed }
+
+var ownReplyTopic = regexp.MustCompile(`^saga\.([\w-]+)\.v\d+$`)
+
+func (c command) checkReplyTopic(allowed []string) error {
+	own := ownReplyTopic.FindStringSubmatch(c.ReplyTo)
+	if own != nil && own[1] == c.Saga || slices.ContainsFunc(allowed, func(pattern string) bool { return transport.Match(pattern, c.ReplyTo) }) {
+		return nil
+	}
+	return fmt.Errorf("saga: the command requests a reply on %q, which Options.AllowedReplyTopics does not allow; "+
+		"to allow it, add the topic and retry the saga", c.ReplyTo)
 }
 
 func isStepOp(op sagastate.Op) bool {
@@ -70,6 +93,11 @@ type reply struct {
 	Outcome sagastate.Outcome `json:"outcome,omitempty"`
 	Result  json.RawMessage   `json:"result,omitempty"`
 	Reason  string            `json:"reason,omitempty"`
+	Retries int               `json:"retries,omitempty"` // of the command that it answers
+	// MayHaveRun marks the failure of a command whose marker could have expired.
+	MayHaveRun bool `json:"may_have_run,omitempty"`
+	// AlreadyRan marks the answer to a resolve that came after the handler had run.
+	AlreadyRan bool `json:"already_ran,omitempty"`
 }
 
 func (r reply) validate() error {

@@ -54,13 +54,14 @@ type world struct {
 	queue              *memqueue.Queue
 	states, markers    *memstore.Store
 	coordinator, other *cap.Bus
-	behaviours         sync.Map // by topic
+	changes            []func(*cap.Options) // for both services
+	behaviours         sync.Map             // by topic
 }
 
-func inWorld(t *testing.T, def definition, test func(w *world)) {
+func inWorld(t *testing.T, def definition, test func(w *world), changes ...func(*cap.Options)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		w := &world{T: t, def: def, queue: memqueue.New(memqueue.Config{}), states: memstore.New(memstore.Config{}), markers: memstore.New(memstore.Config{})}
+		w := &world{T: t, def: def, changes: changes, queue: memqueue.New(memqueue.Config{}), states: memstore.New(memstore.Config{}), markers: memstore.New(memstore.Config{})}
 		var subs []subscribe.Subscription
 		for _, s := range def.Steps {
 			for _, prefix := range []string{"do-", "undo-", "confirm-"} {
@@ -77,6 +78,9 @@ func (w *world) options(group string, store *memstore.Store) func(*cap.Options) 
 	return func(o *cap.Options) {
 		o.Storage, o.Transport, o.DefaultGroupName, o.Logger = store, w.queue, group, slog.New(slog.DiscardHandler)
 		o.AllowUnroutable, o.FailedRetryCount, o.PollInterval, o.FallbackWindow = true, 5, 5*time.Second, time.Minute
+		for _, change := range w.changes {
+			change(o)
+		}
 	}
 }
 

@@ -16,8 +16,17 @@ func Extend(extensions ...extension.Extension) Option {
 	}
 }
 
-func withMaxAttempts(h Handler, n int) Handler {
-	return HandlerFunc(func(ctx context.Context, m *transport.Message) error {
-		return h.Handle(extension.WithMaxAttempts(ctx, n), m)
-	})
+func intercepted(h Handler, extensions []extension.Extension) Handler {
+	for _, x := range extensions {
+		if x, ok := x.(extension.Interceptor); ok {
+			next := h
+			h = HandlerFunc(func(ctx context.Context, m *transport.Message) error {
+				if x.Intercept(ctx, m) {
+					return nil
+				}
+				return next.Handle(ctx, m)
+			})
+		}
+	}
+	return h
 }

@@ -40,9 +40,7 @@ func (c *ConsumerConfig) routes() ([]consumer.Route, error) {
 			continue
 		}
 		c.advise(s)
-		if len(s.extensions) > 0 {
-			h = withMaxAttempts(h, c.policyOf(s).Count)
-		}
+		h = intercepted(h, s.extensions)
 		routes[i] = consumer.Route{
 			Group: s.group, Queue: c.queueName(s.group), Name: s.name, Topic: s.topic, Handle: h.Handle, Policy: c.policyOf(s),
 			Timeout: cmp.Or(s.timeout, c.Timeout), Concurrency: s.concurrency, Ordered: s.ordered, Replies: s.replies, Retry: s.retry,

@@ -1,5 +1,6 @@
 // Command saga runs a checkout across three services: order, stock and payment. One order
-// succeeds, one is refused and one times out. order.go defines the saga.
+// succeeds, one is refused, and one times out after its card was charged.
+// order.go defines the saga.
 //
 //	go run ./examples/saga
 package main
@@ -12,6 +13,7 @@ import (
 	"log"
 	"log/slog"
 	"os"
+	"sync"
 	"time"
 
 	"github.com/capbus/gocap/cap"
@@ -40,14 +42,23 @@ func services(out *log.Logger) map[string][]subscribe.Subscription {
 		out.Printf("  stock: reserved for %s", order)
 		return "north", nil
 	}
-	charge := func(_ context.Context, card string) error {
-		switch card {
-		case "expired":
+	var charged sync.Map // the gateway's charges, by idempotency key
+	charge := func(_ context.Context, o Order) error {
+		if o.Card == "expired" {
 			return saga.Refuse("card declined")
-		case "offline":
-			return subscribe.RetryAfter(time.Minute, errors.New("the bank does not reply"))
 		}
-		out.Print("  payment: charged")
+		if _, repeated := charged.LoadOrStore(o.ID, true); !repeated {
+			out.Print("  payment: charged")
+		}
+		if o.Card == "flaky" {
+			return subscribe.RetryAfter(time.Minute, errors.New("the gateway's answer was lost"))
+		}
+		return nil
+	}
+	refund := func(_ context.Context, order string) error {
+		if _, found := charged.LoadAndDelete(order); found { // there may be nothing to undo
+			out.Printf("  payment: refunded %s", order)
+		}
 		return nil
 	}
 	return map[string][]subscribe.Subscription{
@@ -57,7 +68,7 @@ func services(out *log.Logger) map[string][]subscribe.Subscription {
 			saga.Participant("stock.release", printer("  stock: released for %s")),
 			saga.Participant("stock.ship", printer("  stock: shipped from warehouse %s")),
 		},
-		"payment": {saga.Participant("payment.charge", charge), saga.Participant("payment.refund", printer("  payment: refunded %s"))},
+		"payment": {saga.Participant("payment.charge", charge), saga.Participant("payment.refund", refund)},
 	}
 }
 
@@ -83,7 +94,7 @@ func run(ctx context.Context, w io.Writer) (err error) {
 	}
 
 	bus := buses["order"]
-	for i, card := range []string{"valid", "expired", "offline"} {
+	for i, card := range []string{"valid", "expired", "flaky"} {
 		order := Order{ID: fmt.Sprint("order-", i+1), Card: card}
 		out.Printf("%s, %s card", order.ID, card)
 		err := bus.InTx(ctx, func(ctx context.Context, tx cap.Tx) error {

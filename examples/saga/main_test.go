@@ -18,8 +18,10 @@ order-2, expired card
   stock: released for order-2
   => compensated
      step payment refused: card declined
-order-3, offline card
+order-3, flaky card
   stock: reserved for order-3
+  payment: charged
+  payment: refunded order-3
   stock: released for order-3
   => compensated
      step payment timed out: no reply within 2s

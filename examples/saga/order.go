@@ -21,9 +21,11 @@ func checkout() saga.Definition[Order] {
 		},
 		{
 			Name:       "payment",
-			Action:     saga.Send("payment.charge", func(o Order) string { return o.Card }),
+			Action:     saga.Send("payment.charge", func(o Order) Order { return o }),
 			Compensate: saga.Send("payment.refund", id),
 			Timeout:    2 * time.Second,
+			// The gateway may charge although its answer is lost.
+			AlwaysCompensate: true,
 		},
 		{
 			Name:   "shipping",

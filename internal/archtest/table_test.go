@@ -58,6 +58,7 @@ func table() []row {
 		// Mechanics. Those of the rows are for the engines only, else a
 		// transport could reach storage through them.
 		{pkg: "internal/*", ours: []string{"internal/*", "internal/jsonbody"}},
+		{pkg: "internal/extension", ours: []string{"storage", "transport"}},
 		{pkg: leaktest, mods: []string{modGoleak}},
 		{pkg: "internal/pgpool", ours: []string{"internal/*"}, mods: []string{"*"}},
 		{pkg: "internal/mysqlpool", ours: []string{"internal/*"}, mods: []string{"*"}},
@@ -103,8 +104,8 @@ func table() []row {
 		{pkg: "saga/sagastate", ours: []string{"storage"}},
 		{
 			pkg:      "saga",
-			ours:     append([]string{"cap", "saga/sagastate"}, library()...),
-			testOurs: []string{"cap/captest", "operator", "storage/memstore", "transport/memqueue"},
+			ours:     append([]string{"cap", "operator", "saga/sagastate", "internal/jsonbody"}, library()...),
+			testOurs: []string{"cap/captest", "internal/faultstore", "internal/metadata", "storage/memstore", "transport/memqueue"},
 		},
 
 		// Effects past the inbox. The trackers know their client library alone, and
@@ -155,7 +156,7 @@ func table() []row {
 func engine(pkg string, more ...string) row {
 	return row{
 		pkg:      pkg,
-		ours:     append(more, "transport", "storage", "internal/*", "internal/engine"),
+		ours:     append(more, "transport", "storage", "internal/*", "internal/engine", "internal/extension"),
 		testOurs: []string{"storage/memstore", "transport/memqueue", faultstore},
 	}
 }
@@ -182,7 +183,7 @@ func adapter(pkg, suite string, mods ...string) row {
 }
 
 func library() []string {
-	return []string{"transport", "storage", "subscribe", "processor", "internal/*", "internal/engine", "internal/consumer"}
+	return []string{"transport", "storage", "subscribe", "processor", "internal/*", "internal/engine", "internal/consumer", "internal/extension"}
 }
 
 // bare lists the rows whose packages, tests included, reach no module of others

@@ -80,6 +80,7 @@ type queueKey struct{ group, subscriber string }
 
 // New returns a Consumer that is idle until Run.
 func New(cfg Config) *Consumer {
+	cfg.addFailureHandlers()
 	c := &Consumer{
 		cfg: cfg, queues: map[queueKey]*route{}, slots: newTxSlots(cfg.Storage, cfg.TxHold),
 		maxBytes: int64(cmp.Or(cfg.MaxInFlightBytes, engine.MaxInFlightBytes)),

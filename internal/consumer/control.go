@@ -62,11 +62,3 @@ func IsReject(err error) bool {
 	c := asControl(err)
 	return c != nil && c.verb == reject
 }
-
-// FailsPermanently reports whether a handler's error ends the retries of its message.
-func FailsPermanently(err error, lastAttempt bool) bool {
-	if how := asControl(err); how != nil && how.verb != retryAfter {
-		return how.verb == reject
-	}
-	return lastAttempt
-}

@@ -2,7 +2,12 @@
 // Package saga uses it, so that a bus without sagas does nothing for them.
 package extension
 
-import "context"
+import (
+	"context"
+
+	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/transport"
+)
 
 // Extension is called with contexts that carry the bus. It must be comparable: a bus
 // runs equal extensions once.
@@ -24,15 +29,38 @@ type Report struct {
 	NeedAttention, Overdue int
 }
 
-type attemptsKey struct{}
-
-// WithMaxAttempts notes how many attempts the messages of a subscription get.
-func WithMaxAttempts(ctx context.Context, n int) context.Context {
-	return context.WithValue(ctx, attemptsKey{}, n)
+// Interceptor is optional on an Extension.
+type Interceptor interface {
+	// Intercept reports whether it has handled a message, which middleware and the
+	// subscription's handler then do not get.
+	Intercept(ctx context.Context, m *transport.Message) bool
 }
 
-// MaxAttempts is for the handlers of subscriptions with an extension.
-func MaxAttempts(ctx context.Context) int {
-	n, _ := ctx.Value(attemptsKey{}).(int)
-	return n
+// FailureHandler is optional on an Extension.
+type FailureHandler interface {
+	// Failed is called at least once after a message of the subscription has failed
+	// permanently, for whatever reason. The message cannot be retried until it returns.
+	Failed(ctx context.Context, rec *storage.Record, m *transport.Message)
+}
+
+// Describer is optional on an Extension.
+type Describer interface {
+	// SagaDefinition returns operator.Subscription.SagaDefinition.
+	SagaDefinition() string
+}
+
+// Subscription is the one that brought an extension, with the bus's prefixes.
+type Subscription struct{ Group, Name, Topic string }
+
+type subscriptionKey struct{}
+
+// WithSubscription adds s to the context for Run.
+func WithSubscription(ctx context.Context, s Subscription) context.Context {
+	return context.WithValue(ctx, subscriptionKey{}, s)
+}
+
+// SubscriptionFromContext is for Run.
+func SubscriptionFromContext(ctx context.Context) Subscription {
+	s, _ := ctx.Value(subscriptionKey{}).(Subscription)
+	return s
 }

@@ -3,11 +3,10 @@
 package sagastate
 
 import (
-	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"slices"
+	"strings"
 	"time"
 
 	"github.com/capbus/gocap/storage"
@@ -52,13 +51,14 @@ const (
 // Outcome is how a call ended.
 type Outcome string
 
-// The outcomes. After Failed and TimedOut, an action may or may not have had its effect.
+// The outcomes. After Failed, TimedOut and Aborted, an action may or may not have had its effect.
 const (
 	Succeeded Outcome = "succeeded"
 	Refused   Outcome = "refused"
 	Failed    Outcome = "failed"
 	TimedOut  Outcome = "timed out"
 	Resolved  Outcome = "resolved" // by an operator
+	Aborted   Outcome = "aborted"  // the saga was aborted while it waited for the reply
 )
 
 // Repair is an operator's decision on a call that needs attention.
@@ -80,13 +80,28 @@ type Saga struct {
 	Definition string `json:"definition"`
 	Status     Status `json:"status"`
 	// Reason reports why the saga is compensated. It is empty while the saga goes forward.
-	Reason    string            `json:"reason,omitempty"`
-	Data      json.RawMessage   `json:"data"`
-	Steps     []Step            `json:"steps"`
-	StartedAt time.Time         `json:"started_at"`
-	EndedAt   time.Time         `json:"ended_at,omitzero"`
-	Due       time.Time         `json:"due,omitzero"` // when a coordinator next checks its deadlines
-	Trace     map[string]string `json:"trace,omitempty"`
+	Reason    string          `json:"reason,omitempty"`
+	Data      json.RawMessage `json:"data"`
+	Steps     []Step          `json:"steps"`
+	StartedAt time.Time       `json:"started_at"`
+	EndedAt   time.Time       `json:"ended_at,omitzero"`
+	Due       time.Time       `json:"due,omitzero"` // when a coordinator next checks its deadlines
+	// Trace holds the headers of the saga's messages: its trace context, and the starter's own.
+	Trace map[string]string `json:"trace,omitempty"`
+	// Aborted is the reason of an abort. If Reason is empty, it came too late or is pending.
+	Aborted string `json:"aborted,omitempty"`
+	// Results holds the actions' results by step until the saga ends, for compensations and
+	// confirmations that come after the participant's marker has expired.
+	Results   map[string]json.RawMessage `json:"results,omitempty"`
+	Conflicts []Conflict                 `json:"conflicts,omitempty"`
+}
+
+// Conflict is a reply or a signal that contradicts what the saga has done. The saga needs
+// attention, even if it had finished, until an operator resolves it.
+type Conflict struct {
+	Step     string `json:"step"`
+	Problem  string `json:"problem"`
+	Resolved bool   `json:"resolved,omitempty"`
 }
 
 // Step is the history of a step. Only its last call can be in flight.
@@ -110,7 +125,21 @@ type Call struct {
 	// request until a coordinator applies that.
 	Stuck  bool   `json:"stuck,omitempty"`
 	Repair Repair `json:"repair,omitempty"`
+	// Halted means that none of the call's commands has had its effect or can still run, so
+	// its work can be done by hand.
+	Halted bool `json:"halted,omitempty"`
+	// Unsent means that no command has been sent yet, because none could be built.
+	Unsent bool `json:"unsent,omitempty"`
+	// Ran means that the participant has succeeded, but the saga could not use its reply.
+	// Read it with HasRun.
+	Ran bool `json:"ran,omitempty"`
 }
+
+// UnusableResult begins the Error of a call whose result cannot be stored in the data.
+const UnusableResult = "the action succeeded, but its result cannot be used: "
+
+// HasRun returns Ran, also for a call that 0.2.0 has stored.
+func (c Call) HasRun() bool { return c.Ran || strings.HasPrefix(c.Error, UnusableResult) }
 
 // State returns the outcome for display, or "running" or "attention" if there is none.
 func (c Call) State() string {
@@ -131,14 +160,25 @@ func (s Step) InFlight() *Call {
 	return nil
 }
 
-// Problem describes the first call that needs attention, or is empty.
+// Problem describes the first call or conflict that needs attention, or is empty.
 func (s *Saga) Problem() string {
 	for _, step := range s.Steps {
 		if c := step.InFlight(); c != nil && c.Stuck {
 			return fmt.Sprintf("step %s, %s: %s", step.Name, c.Op, c.Error)
 		}
 	}
+	for _, c := range s.Conflicts {
+		if !c.Resolved {
+			return fmt.Sprintf("step %s: %s", c.Step, c.Problem)
+		}
+	}
 	return ""
+}
+
+// Version returns the version in a Saga.Definition, such as "v1".
+func Version(definition string) string {
+	version, _, _ := strings.Cut(definition, "-")
+	return version
 }
 
 // ActiveStatus returns the status of a saga that has calls in flight.
@@ -166,73 +206,6 @@ func decode(content []byte) (*Saga, error) {
 		return nil, fmt.Errorf("the stored state of a saga is damaged: %w", err)
 	}
 	return s, nil
-}
-
-// Store reads sagas from a storage.
-type Store struct{ storage.SagaStore }
-
-// Open fails with storage.ErrNoSagas if the storage does not support sagas.
-func Open(s storage.Storage) (Store, error) {
-	sagas, ok := s.(storage.SagaStore)
-	if !ok {
-		return Store{}, fmt.Errorf("%w: %T does not implement storage.SagaStore", storage.ErrNoSagas, s)
-	}
-	return Store{sagas}, nil
-}
-
-// List returns the sagas that match, newest first.
-func (s Store) List(ctx context.Context, q storage.SagaQuery) ([]*Saga, error) {
-	contents, err := s.Sagas(ctx, q)
-	if err != nil {
-		return nil, err
-	}
-	sagas := make([]*Saga, len(contents))
-	for i, content := range contents {
-		if sagas[i], err = decode(content); err != nil {
-			return nil, err
-		}
-	}
-	return sagas, nil
-}
-
-// Get returns a saga or ErrNotFound.
-func (s Store) Get(ctx context.Context, name, id string) (*Saga, error) {
-	if name == "" || id == "" {
-		return nil, ErrNotFound
-	}
-	found, err := s.List(ctx, storage.SagaQuery{SagaKey: storage.SagaKey{Name: name, ID: id}, Limit: 1})
-	if err != nil {
-		return nil, err
-	}
-	if len(found) == 0 || found[0].Run == "" {
-		return nil, ErrNotFound
-	}
-	return found[0], nil
-}
-
-// Lock is Get, and locks the saga until tx ends.
-func (s Store) Lock(ctx context.Context, tx storage.Tx, name, id string) (*Saga, error) {
-	content, err := s.LockSaga(ctx, tx, storage.SagaKey{Name: name, ID: id})
-	if err != nil {
-		return nil, err
-	}
-	if content == nil {
-		return nil, ErrNotFound
-	}
-	return decode(content)
-}
-
-// UnfinishedDefinitions returns the definitions of a name that have sagas in progress.
-func (s Store) UnfinishedDefinitions(ctx context.Context, name string) (all []string, err error) {
-	for _, status := range []Status{Running, Compensating, NeedsAttention} {
-		definitions, err := s.SagaDefinitions(ctx, name, string(status))
-		if err != nil {
-			return nil, err
-		}
-		all = append(all, definitions...)
-	}
-	slices.Sort(all)
-	return slices.Compact(all), nil
 }
 
 // ReplyTopic is the topic of the coordinator for a version, such as "v1".

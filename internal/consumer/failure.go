@@ -1,0 +1,38 @@
+package consumer
+
+import (
+	"context"
+	"slices"
+
+	"github.com/capbus/gocap/internal/extension"
+	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/transport"
+)
+
+// addFailureHandlers makes the failure callback call the routes' extensions first. Unlike
+// a handler, it sees every permanent failure, and it is repeated after a crash.
+func (cfg *Config) addFailureHandlers() {
+	handlers := map[queueKey]extension.FailureHandler{}
+	cfg.Routes = slices.Clone(cfg.Routes)
+	for i, r := range cfg.Routes {
+		for _, x := range r.Extensions {
+			if h, ok := x.(extension.FailureHandler); ok {
+				handlers[queueKey{r.Group, r.Name}] = h
+				cfg.Routes[i].Policy.OweCallback = true
+				cfg.Policy.OweCallback = true // for poison messages
+			}
+		}
+	}
+	if len(handlers) == 0 {
+		return
+	}
+	application, withBus := cfg.Callback, cfg.Context
+	cfg.Callback = func(ctx context.Context, rec *storage.Record, m *transport.Message) {
+		if h := handlers[queueKey{rec.Group, rec.Subscriber}]; h != nil {
+			h.Failed(withBus(ctx), rec, m)
+		}
+		if application != nil {
+			application(ctx, rec, m)
+		}
+	}
+}

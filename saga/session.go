@@ -1,0 +1,131 @@
+package saga
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"slices"
+	"time"
+
+	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/internal/backoff"
+	"github.com/capbus/gocap/internal/ratelog"
+	"github.com/capbus/gocap/internal/wire"
+	"github.com/capbus/gocap/saga/sagastate"
+	"github.com/capbus/gocap/storage"
+)
+
+const (
+	// storageTimeout bounds one statement or transaction of background work.
+	storageTimeout = 10 * time.Second
+	// envelopeBytes is enough for a command without its payload.
+	envelopeBytes = 2 << 10
+)
+
+func storeOf(bus *cap.Bus) (sagastate.Store, error) {
+	if bus == nil {
+		return sagastate.Store{}, errNilBus
+	}
+	return sagastate.Open(bus.Options().Storage)
+}
+
+// session is what a handler or an extension has of its bus.
+type session struct {
+	bus     *cap.Bus
+	store   sagastate.Store
+	message *cap.Message // that is being handled, or nil
+}
+
+func sessionOf(ctx context.Context) session {
+	bus := cap.BusFromContext(ctx)
+	store, _ := storeOf(bus) // table.Prepare has checked it
+	info, _ := cap.InfoFromContext(ctx)
+	return session{bus, store, info.Message}
+}
+
+func (s session) inTx(ctx context.Context, f func(context.Context, storage.Tx) error) error {
+	ctx, cancel := context.WithTimeout(ctx, storageTimeout)
+	defer cancel()
+	tx, err := s.bus.Options().Storage.Begin(ctx)
+	if err != nil {
+		return err
+	}
+	defer tx.Rollback()
+	if err := f(ctx, tx); err != nil {
+		return err
+	}
+	return tx.Commit()
+}
+
+// withoutValues hides the span in which the bus was started, so that messages continue
+// the trace of their saga.
+type withoutValues struct{ context.Context } //nolint:containedctx // it is a context
+
+func (withoutValues) Value(any) any { return nil }
+
+// reportAttempts limits the attempts to report a failure while the storage is available.
+const reportAttempts = 5
+
+// report runs the transaction that reports a permanent failure. It waits for a storage
+// that is unavailable. If it gives up, the saga's deadline applies.
+func (s session) report(ctx context.Context, f func(context.Context, storage.Tx) error) {
+	ctx = withoutValues{ctx} //nolint:contextcheck // it wraps ctx
+	o, wait := s.bus.Options(), backoff.Backoff{Min: 100 * time.Millisecond, Max: 5 * time.Second}
+	for failures := 0; ; {
+		var err error
+		(&ratelog.Logger{Log: o.Logger}).Guard(ctx, "saga", func() { err = s.inTx(ctx, f) })
+		if err == nil {
+			return
+		}
+		check, cancel := context.WithTimeout(ctx, storageTimeout)
+		if o.Storage.Check(check) == nil {
+			failures++
+		}
+		cancel()
+		if failures == reportAttempts || errors.Is(err, ErrOtherDefinition) {
+			o.Logger.LogAttrs(ctx, slog.LevelError, "reporting a permanent failure to its saga failed", slog.String("msg_id", s.message.ID), slog.Any("err", err))
+			return
+		}
+		if !wait.Sleep(ctx) {
+			return
+		}
+	}
+}
+
+// eachReceived calls f for the inbox rows of the bus's versions that match. A storage without
+// storage.Operator has none.
+func (s session) eachReceived(ctx context.Context, filter storage.Filter, f func(*storage.Row) error) error {
+	op, ok := s.bus.Options().Storage.(storage.Operator)
+	filter.Box = storage.Inbox
+	versions := append([]string{s.bus.Options().Version}, s.bus.Options().AlsoVersions...)
+	for page := (storage.Page{Limit: storage.MaxPage, Oldest: true, Content: true}); ok; ok = page.After != 0 {
+		bounded, cancel := context.WithTimeout(ctx, storageTimeout)
+		listing, err := op.List(bounded, filter, page)
+		cancel()
+		if err != nil {
+			return err
+		}
+		for _, row := range listing.Rows {
+			if !slices.Contains(versions, row.Version) {
+				continue
+			}
+			if err := f(row); err != nil {
+				return err
+			}
+		}
+		page.After = listing.Next
+	}
+	return nil
+}
+
+// maxPayload returns how much of a message is left beside its envelope and headers.
+func maxPayload(bus *cap.Bus, headers map[string]string) int {
+	o := bus.Options()
+	limit := o.MaxBodySize
+	if o.Transport != nil {
+		if transportLimit := o.Transport.Traits().MaxMessage; transportLimit > 0 {
+			limit = min(limit, transportLimit-wire.Size(headers))
+		}
+	}
+	return max(limit/2, limit-envelopeBytes)
+}
