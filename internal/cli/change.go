@@ -18,6 +18,7 @@ import (
 // change is a command that changes the selected messages, with its flags.
 type change struct {
 	verb, pastTense string
+	noun            string // "message", or "saga" where only confirm and printChange are used
 	// states are those that it accepts. The first is the default.
 	states []operator.State
 	// warning describes what cannot be undone. Without one, a change by id is not confirmed.
@@ -64,7 +65,7 @@ func (a *app) changeCommand(c *change, summary, example string) *cobra.Command {
 		Long:    summary + ".\n\nSelect them by message id or row id, by filters, or by both.\n" + c.warning,
 		Example: fmt.Sprintf("  gocap %s %s --dry-run", c.verb, example),
 	}
-	c.filter.States = c.states[:1]
+	c.noun, c.filter.States = "message", c.states[:1]
 	a.addFilterFlags(cmd, &c.filter)
 	flags := cmd.Flags()
 	flags.Lookup("state").Usage = joinStates(c.states, " or ")
@@ -136,10 +137,7 @@ func (a *app) runChange(ctx context.Context, db database, c *change, ids []strin
 			// Most keeps the change to the confirmed number, even if more match by now.
 			result, err = c.apply(db.Operator, ctx, s.filter, operator.Bulk{Most: s.planned.Done, ConfirmReplay: true, Progress: progress})
 		}
-		if result.Refused < s.planned.Refused { // it stopped before reaching them
-			result.Refused, result.Refusals = s.planned.Refused, s.planned.Refusals
-		}
-		if total.add(result); err != nil {
+		if total.add(withPlannedRefusals(result, s.planned)); err != nil {
 			break
 		}
 	}
@@ -147,6 +145,14 @@ func (a *app) runChange(ctx context.Context, db database, c *change, ids []strin
 		return err
 	}
 	return cmp.Or(err, a.printChange(c, total))
+}
+
+// withPlannedRefusals adds the refusals of the dry run to a change that stopped before reaching them.
+func withPlannedRefusals(result, planned operator.Result) operator.Result {
+	if result.Refused < planned.Refused {
+		result.Refused, result.Refusals = planned.Refused, planned.Refusals
+	}
+	return result
 }
 
 func (a *app) plan(ctx context.Context, db database, c *change, ids []string) (steps []step, total changeResult, err error) {
@@ -183,7 +189,7 @@ func (a *app) progress(delay time.Duration, line func(done int) string) operator
 }
 
 func (c *change) describe(count int) string {
-	return plural(count, joinStates(c.filter.States, " or ")+" message")
+	return plural(count, strings.TrimSpace(joinStates(c.filter.States, " or ")+" "+c.noun))
 }
 
 func (a *app) confirm(ctx context.Context, c *change, count int) error {
@@ -223,7 +229,7 @@ func (a *app) printChange(c *change, r changeResult) error {
 		a.notef("%s: %s", refusal.ID, refusal.Why)
 	}
 	if r.Refused > 0 {
-		return exitf(ExitProblems, "refused %s", plural(r.Refused, "message"))
+		return exitf(ExitProblems, "refused %s", plural(r.Refused, c.noun))
 	}
 	return nil
 }

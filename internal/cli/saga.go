@@ -4,14 +4,13 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"slices"
+	"strconv"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/capbus/gocap/operator"
 	"github.com/capbus/gocap/saga/sagastate"
-	"github.com/capbus/gocap/storage"
 )
 
 func (a *app) sagaCommand() *cobra.Command {
@@ -19,13 +18,8 @@ func (a *app) sagaCommand() *cobra.Command {
 		Use: "saga", Short: "Inspect and repair sagas, in the coordinating service's database", Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
-	cmd.AddCommand(a.sagaListCommand(), a.sagaResolveCommand(), &cobra.Command{
+	cmd.AddCommand(a.sagaListCommand(), a.sagaCausesCommand(), a.sagaRetryCommand(), a.sagaResolveCommand(), a.sagaAbortCommand(), &cobra.Command{
 		Use: "show NAME ID", Short: "Show a saga's data and steps", Args: cobra.ExactArgs(2), RunE: a.withDatabase(a.showSaga),
-	}, &cobra.Command{
-		Use: "retry NAME ID", Short: "Send the commands that need attention again", Args: cobra.ExactArgs(2),
-		RunE: a.withDatabase(func(ctx context.Context, db database, args []string) error {
-			return a.printSagaRepair(db.RetrySaga(ctx, args[0], args[1]))
-		}),
 	})
 	return cmd
 }
@@ -54,12 +48,37 @@ func (a *app) sagaListCommand() *cobra.Command {
 	return cmd
 }
 
+func (a *app) sagaCausesCommand() *cobra.Command {
+	cmd := &cobra.Command{Use: "causes", Short: "Count the sagas that need attention by cause", Args: cobra.NoArgs}
+	name := cmd.Flags().String("name", "", "only sagas with this name")
+	cmd.RunE = a.withDatabase(func(ctx context.Context, db database, _ []string) error {
+		causes, more, err := db.SagaCauses(ctx, *name)
+		if err != nil {
+			return err
+		}
+		t := table{{"COUNT", "NAME", "CAUSE"}}
+		for _, c := range causes {
+			t.add(strconv.Itoa(c.Count), c.Name, c.Cause)
+		}
+		if err = a.print(nonNil(causes), t); more {
+			a.notef("Only the newest %d sagas were examined, so counts are lower bounds.", operator.MaxGrouped)
+		}
+		return err
+	})
+	return cmd
+}
+
 func (a *app) showSaga(ctx context.Context, db database, args []string) error {
 	s, err := db.Saga(ctx, args[0], args[1])
 	if err != nil {
 		return err
 	}
 	summary := table{{"Status", string(s.Status)}, {"Cause", s.Reason}, {"Run", s.Run}, {"Definition", s.Definition}, {"Data", string(s.Data)}}
+	if s.Aborted != "" && s.Reason == "" {
+		summary.add("Aborted", s.Aborted+" (pending, or it came too late)")
+	} else if s.Aborted != "" {
+		summary.add("Aborted", s.Aborted)
+	}
 	if err := a.print(s, summary); err != nil || a.json {
 		return err
 	}
@@ -74,60 +93,31 @@ func (a *app) showSaga(ctx context.Context, db database, args []string) error {
 		}
 	}
 	a.linef("")
-	return a.printTable(steps)
-}
-
-func (a *app) sagaResolveCommand() *cobra.Command {
-	cmd := &cobra.Command{
-		Use: "resolve NAME ID STEP --note TEXT", Short: "Continue a saga after doing a step's work by hand", Args: cobra.ExactArgs(3),
-		Long: `Declare that the step's command, which needs attention, has been carried out by hand.
-For a cancel command, declare that the step's action has no effect.
-A resolved action has no result, so later steps see empty values in its place.`,
-		Example: "  gocap saga resolve checkout order-17 payment --note 'refunded by bank transfer'",
-	}
-	note := cmd.Flags().String("note", "", "what was done, for the audit log (required)")
-	cmd.RunE = a.withDatabase(func(ctx context.Context, db database, args []string) error {
-		return a.printSagaRepair(db.ResolveSaga(ctx, args[0], args[1], args[2], *note))
-	})
-	return cmd
-}
-
-func (a *app) printSagaRepair(result operator.Result, err error) error {
-	if err != nil {
+	if err := a.printTable(steps); err != nil {
 		return err
 	}
-	if a.warnOfAuditError(result.AuditError); result.Refused > 0 {
-		return exitf(ExitProblems, "nothing was changed: %s", result.Refusals[0].Why)
-	}
-	return a.print(result, table{{"Recorded. The saga continues at its coordinator's next poll."}})
+	a.printSagaProblems(s)
+	return nil
 }
 
-func (d doctor) checkSagas(ctx context.Context) (findings []finding, err error) {
-	var names []string
-	for _, status := range []sagastate.Status{sagastate.NeedsAttention, sagastate.Running, sagastate.Compensating} {
-		sagas, err := d.db.Sagas(ctx, operator.SagaFilter{Status: status, Limit: storage.MaxPage})
-		if err != nil {
-			return findings, err
-		}
-		for _, s := range sagas {
-			names = append(names, s.Name)
-		}
-		if status == sagastate.NeedsAttention && len(sagas) > 0 {
-			findings = append(findings, problem("sagas need attention, such as "+sagas[0].Name+" "+sagas[0].ID,
-				"Run 'gocap saga list --status attention', then retry or resolve each."))
+func (a *app) printSagaProblems(s *sagastate.Saga) {
+	for _, step := range s.Steps {
+		if call := stuckCall(s, step.Name); call != nil {
+			a.linef("")
+			a.linef("Step %s, %s: %s", step.Name, call.Op, repairAdvice(call))
 		}
 	}
-	slices.Sort(names)
-	for _, name := range slices.Compact(names) {
-		versions, err := d.db.UnservedSagaVersions(ctx, name)
-		if err != nil {
-			return findings, err
-		}
-		for _, version := range versions {
-			findings = append(findings, problem("unfinished sagas of "+name+" "+version+" have no running coordinator", "Deploy the Coordinator of that version."))
+	for _, c := range s.Conflicts {
+		a.linef("")
+		switch {
+		case c.Resolved:
+			a.linef("Resolved conflict in step %s: %s", c.Step, c.Problem)
+		case stuckCall(s, c.Step) != nil:
+			a.linef("Conflict in step %s: %s. Repair the step's command first, because 'resolve' applies to that.", c.Step, c.Problem)
+		default:
+			a.linef("Conflict in step %s: %s", c.Step, c.Problem)
 		}
 	}
-	return findings, nil
 }
 
 func (a *app) migrateSagasCommand() *cobra.Command {

@@ -44,11 +44,17 @@ func (s *StuckSaga) Subscriptions() []subscribe.Subscription {
 	}
 }
 
-// Start starts a saga and waits until it needs attention.
-func (s *StuckSaga) Start(tb testing.TB, bus *cap.Bus, id string) {
+// StartRunning starts a saga without waiting for it.
+func (s *StuckSaga) StartRunning(tb testing.TB, bus *cap.Bus, id string) {
 	tb.Helper()
 	_, err := s.definition().Start(tb.Context(), bus, cap.NoTx, id, id)
 	Must(tb, err)
+}
+
+// Start starts a saga and waits until it needs attention.
+func (s *StuckSaga) Start(tb testing.TB, bus *cap.Bus, id string) {
+	tb.Helper()
+	s.StartRunning(tb, bus, id)
 	if state, err := s.definition().Wait(tb.Context(), bus, id); !errors.Is(err, saga.ErrNeedsAttention) {
 		tb.Fatalf("%+v, %v", state, err)
 	}
