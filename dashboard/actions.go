@@ -15,6 +15,25 @@ const previewTime = 80 * time.Millisecond
 
 type bulkFunc func(context.Context, operator.Filter, operator.Bulk) (operator.Result, error)
 
+// bulkChange is an action on the messages or sagas that a request selects.
+type bulkChange func(context.Context, operator.Bulk) (operator.Result, error)
+
+// parseBulkChange accepts the parameters of the action's filter, and those in others.
+func parseBulkChange(op *operator.Operator, r *request, others ...string) (bulkChange, error) {
+	if r.action() == operator.ActionRetrySagas {
+		for name := range query(r.Form).without(append(others, "name", "cause", "lang")...) {
+			return nil, badRequest("unknown parameter %.50q", name)
+		}
+		name, cause := r.Form.Get("name"), r.Form.Get("cause")
+		return func(ctx context.Context, b operator.Bulk) (operator.Result, error) {
+			return op.RetrySagas(ctx, name, cause, b)
+		}, nil
+	}
+	f, filterErr := parseFilter(r.Form, others...)
+	run, err := bulkAction(op, r.action())
+	return func(ctx context.Context, b operator.Bulk) (operator.Result, error) { return run(ctx, f, b) }, cmp.Or(filterErr, err)
+}
+
 func bulkAction(op *operator.Operator, a operator.Action) (bulkFunc, error) {
 	switch a {
 	case operator.ActionRetry:
@@ -39,12 +58,11 @@ type confirmPage struct {
 	Filter  query
 }
 
-// confirm counts the messages that a change would affect.
+// confirm counts the messages or sagas that a change would affect.
 func (d *Dashboard) confirm(ctx context.Context, r *request) error {
-	f, filterErr := parseFilter(r.Form, "action", "exact")
 	op, _ := d.scanner(ctx, r)
-	run, err := bulkAction(op, r.action())
-	if err := cmp.Or(filterErr, err); err != nil {
+	run, err := parseBulkChange(op, r, "action", "exact")
+	if err != nil {
 		return err
 	}
 	p := confirmPage{Action: r.action(), Filter: query{}}
@@ -55,9 +73,10 @@ func (d *Dashboard) confirm(ctx context.Context, r *request) error {
 	}
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
+	exact := r.Form.Has("exact") || p.Action == operator.ActionRetrySagas // all sagas are read before the first report
 	start, batches := time.Now(), 0
-	p.Result, err = run(ctx, f, operator.Bulk{DryRun: true, Progress: operator.ProgressFunc(func(operator.Result) {
-		if batches++; batches > 1 && time.Since(start) > previewTime && !r.Form.Has("exact") {
+	p.Result, err = run(ctx, operator.Bulk{DryRun: true, Progress: operator.ProgressFunc(func(operator.Result) {
+		if batches++; batches > 1 && time.Since(start) > previewTime && !exact {
 			p.Partial = true
 			stop()
 		}
@@ -84,6 +103,9 @@ func (d *Dashboard) apply(ctx context.Context, r *request) (err error) {
 	case a == operator.ActionResolveSaga:
 		result, err = op.ResolveSaga(ctx, name, id, r.Form.Get("step"), r.Form.Get("note"))
 		next = link("saga", "name", name, "id", id)
+	case a == operator.ActionAbortSaga:
+		result, err = op.AbortSaga(ctx, name, id, r.Form.Get("reason"))
+		next = link("saga", "name", name, "id", id)
 	case a == operator.ActionUnpark:
 		result, err = op.RetryParked(ctx, group, r.Form.Get("message_id"))
 		next = link("parked", "group", group)
@@ -106,12 +128,11 @@ func (d *Dashboard) apply(ctx context.Context, r *request) (err error) {
 	return r.redirect(next)
 }
 
-// applyBulk changes at most the number of messages that the user has confirmed. It
-// replies once the change has an audit entry, or else when the change has finished.
+// applyBulk changes at most the number of messages or sagas that the user has confirmed.
+// It replies once the change has an audit entry, or else when the change has finished.
 func (d *Dashboard) applyBulk(ctx context.Context, r *request, op *operator.Operator) error {
-	f, filterErr := parseFilter(r.Form, "action", "most", "repeat_effects")
-	run, err := bulkAction(op, r.action())
-	if err := cmp.Or(filterErr, err); err != nil {
+	run, err := parseBulkChange(op, r, "action", "most", "repeat_effects")
+	if err != nil {
 		return err
 	}
 	b := operator.Bulk{ConfirmReplay: r.Form.Get("repeat_effects") == "yes"}
@@ -136,7 +157,7 @@ func (d *Dashboard) applyBulk(ctx context.Context, r *request, op *operator.Oper
 			report(soFar, nil)
 		}
 	})
-	if err := d.jobs.start(ctx, func(ctx context.Context) { report(run(ctx, f, b)) }); err != nil {
+	if err := d.jobs.start(ctx, func(ctx context.Context) { report(run(ctx, b)) }); err != nil {
 		return err
 	}
 	select {

@@ -3,6 +3,7 @@ package dashboard
 import (
 	"context"
 	"net/http"
+	"slices"
 	"strconv"
 	"time"
 
@@ -46,6 +47,11 @@ func (p changePage) Status() string {
 		return "refused"
 	}
 	return "finished"
+}
+
+// OfSagas reports whether the change concerns sagas instead of messages.
+func (p changePage) OfSagas() bool {
+	return slices.Contains([]operator.Action{operator.ActionRetrySaga, operator.ActionRetrySagas, operator.ActionResolveSaga, operator.ActionAbortSaga}, p.Action)
 }
 
 // change reads the progress from the audit log, so any replica can show it.

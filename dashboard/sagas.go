@@ -3,6 +3,7 @@ package dashboard
 import (
 	"cmp"
 	"context"
+	"slices"
 	"strings"
 	"time"
 
@@ -10,10 +11,16 @@ import (
 	"github.com/capbus/gocap/saga/sagastate"
 )
 
+// maxCauses keeps the list of sagas within reach below their causes.
+const maxCauses = 10
+
 type sagasPage struct {
 	Sagas    []*sagastate.Saga
 	Statuses []sagastate.Status
 	Next     string
+	Causes   []operator.SagaCause
+	// MoreCauses means that some causes are left out, and MoreSagas that counts are lower bounds.
+	MoreCauses, MoreSagas bool
 }
 
 func (d *Dashboard) sagas(ctx context.Context, r *request) error {
@@ -23,13 +30,22 @@ func (d *Dashboard) sagas(ctx context.Context, r *request) error {
 	} else if id != "" {
 		return r.redirect(link("saga", "name", name, "id", id))
 	}
-	sagas, err := d.op.Sagas(ctx, operator.SagaFilter{Name: name, Status: sagastate.Status(r.Form.Get("status")), After: r.Form.Get("after"), Limit: pageSize + 1})
+	f := operator.SagaFilter{Name: name, Status: sagastate.Status(r.Form.Get("status")), After: r.Form.Get("after"), Limit: pageSize + 1}
+	sagas, err := d.op.Sagas(ctx, f)
 	if err != nil {
 		return err
 	}
 	p := sagasPage{Sagas: sagas, Statuses: sagastate.Statuses()}
 	if len(sagas) > pageSize {
 		p.Sagas, p.Next = sagas[:pageSize], sagas[pageSize-1].Run
+	}
+	if f.After == "" && (f.Status == "" || f.Status == sagastate.NeedsAttention) {
+		if p.Causes, p.MoreSagas, err = d.op.SagaCauses(ctx, name); err != nil {
+			return err
+		}
+		if p.MoreCauses = len(p.Causes) > maxCauses; p.MoreCauses {
+			p.Causes = p.Causes[:maxCauses]
+		}
 	}
 	return render(d, r, "sagas", p)
 }
@@ -40,6 +56,24 @@ type sagaPage struct {
 	Took     time.Duration
 	Timeline []timelineRow
 	Shown    body
+}
+
+// CanRetry reports whether a call needs attention. A retry does not settle a conflict.
+func (p sagaPage) CanRetry() bool {
+	return slices.ContainsFunc(p.Timeline, func(row timelineRow) bool { return row.Stuck })
+}
+
+// CanAbort reports whether the saga is still going forward.
+func (p sagaPage) CanAbort() bool {
+	return p.Reason == "" && slices.ContainsFunc(p.Steps, func(s sagastate.Step) bool { return s.InFlight() != nil })
+}
+
+// CanResolve reports whether resolving the step of Conflicts[i] would apply to that conflict,
+// instead of to the step's call or to an earlier conflict.
+func (p sagaPage) CanResolve(i int) bool {
+	step := p.Conflicts[i].Step
+	return !slices.ContainsFunc(p.Timeline, func(row timelineRow) bool { return row.Stuck && row.Step == step }) &&
+		slices.IndexFunc(p.Conflicts, func(c sagastate.Conflict) bool { return !c.Resolved && c.Step == step }) == i
 }
 
 // timelineRow is a call, or a step without one. Left and Width are percentages.

@@ -118,9 +118,10 @@ func TestFromFailureToSuccess(t *testing.T) {
 	b.follow("main button", "Retry")
 	testwait.Eventually(t, "the parked message is handled", func() bool { return unparked.Load() == 1 })
 
-	// One saga is retried, and another is resolved.
+	// One saga is retried, another is resolved, and a third is retried by its cause.
 	checkout.Start(t, bus, "order-1")
 	checkout.Start(t, bus, "order-2")
+	checkout.Start(t, bus, "order-3")
 	checkout.Fixed.Store(true)
 	b.visit("")
 	b.follow("main a", "Sagas need attention")
@@ -134,6 +135,14 @@ func TestFromFailureToSuccess(t *testing.T) {
 	b.MustEval(`() => { document.querySelector("[name=note]").value = "restocked" }`)
 	b.follow("main button", "Confirm")
 	b.see(".timeline", "resolved")
+	b.visit("sagas")
+	b.follow("main a", "Retry all")
+	b.see("#count", "1")
+	b.inspect("retry-sagas")
+	b.follow("main button", "Confirm")
+	b.see("h1 .badge", "finished")
+	b.visit("saga?name=checkout&id=order-3")
+	b.see("h1 .badge", "compensated")
 
 	background := func() string { return b.MustEval(`() => getComputedStyle(document.body).backgroundColor`).Str() }
 	before := background()
