@@ -40,6 +40,7 @@ func TestUpgrade(t *testing.T) {
 				run(database+"/side by side", 1, deploy, testSideBySide)
 				run(database+"/stored sagas", 2, deploy, testStoredSagas)
 				run(database+"/sagas side by side", 2, deploy, testSagasSideBySide)
+				run(database+"/abort", 2, deploy, testAbortWithAnOldCoordinator)
 				run(database+"/pauses and audit log", 2, deploy, testPausesAndAuditLog)
 			}
 			run("mariadb/chunked bodies", 2, newSmallPacketDeployment, testChunkedBodies)
