@@ -4,6 +4,7 @@ import (
 	"context"
 	"log/slog"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -102,9 +103,14 @@ func (d *driver[D]) eachDue(ctx context.Context, f func(*sagastate.Saga)) error 
 // pass one that is being retried, or that a paused or an older instance has received.
 func (d *driver[D]) unread(ctx context.Context, replies extension.Subscription) (map[string]bool, error) {
 	ids := map[string]bool{}
-	pending := storage.Filter{Group: replies.Group, Topic: replies.Topic, States: []storage.State{storage.StateScheduled, storage.StateRetrying}}
+	pending := storage.Filter{
+		Group: replies.Group, States: []storage.State{storage.StateScheduled, storage.StateRetrying},
+		TopicPrefix: strings.TrimSuffix(replies.Topic, d.def.version()), // a signal may be addressed to another version
+	}
 	return ids, d.eachReceived(ctx, pending, func(row *storage.Row) error {
-		if r, err := decodeData[Info](row.Body); err == nil && r.Op != opAttention && (row.Subscriber == replies.Name || row.Subscriber == "") {
+		r, err := decodeData[Info](row.Body)
+		own := row.Topic == replies.Topic && (row.Subscriber == replies.Name || row.Subscriber == "")
+		if err == nil && (own && r.Op != opAttention || r.Op == opSignal) {
 			ids[r.ID] = true
 		}
 		return nil

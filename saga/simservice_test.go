@@ -240,9 +240,9 @@ func (s *simulation) settle(service *service, node simNode, d *delivery, err err
 	if s.must(settleErr); err != nil {
 		node.failed(s.ctx, d.message, err.Error())
 	}
-	if replies := s.relay(service); service != s.coordinator {
-		s.commandEnded(service, d, err, replies)
-	} else if err != nil {
+	if sent := s.relay(service); service != s.coordinator {
+		s.commandEnded(service, d, err, sent)
+	} else if err != nil || len(sent) == 1 && sent[0].Op == "signal" { // passed on to another version, it can be late again
 		s.replyLost(d)
 	}
 }
