@@ -80,6 +80,7 @@ main=("${go_test[@]}")
 if [[ $race || ${GOCAP_FULL:-} == 1 && $CGO_ENABLED == 1 ]]; then
 	# These two packages are transpiled C, which the race detector slows 3 to 10 times.
 	main+=(-race -gcflags=modernc.org/sqlite/lib=-race=false -gcflags=modernc.org/libc=-race=false)
+	export GORACE=${GORACE:-atexit_sleep_ms=0} # by default, every test binary waits a second
 fi
 [[ ${GOCAP_TIMED:-} == 1 ]] || main+=('-skip=^TestTimed')
 ((${#root[@]} == 0)) || add . "${main[@]}" "${root[@]}"
