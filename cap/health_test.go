@@ -123,7 +123,7 @@ func TestHealthNotesUnroutableTopics(t *testing.T) {
 }
 
 // TestAGroupThatWasRenamedIsNoted: a new name of the program is one of its default group,
-// and what the old one had would wait forever without a word.
+// and what the old one had would silently wait forever.
 func TestAGroupThatWasRenamedIsNoted(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
