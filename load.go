@@ -1,6 +1,7 @@
 package gocap
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -21,22 +22,31 @@ type Settings = map[string]any
 
 // Load sets the options named in settings. Names ignore case, underscores and hyphens, so
 // failed_retry_count is FailedRetryCount. Durations need a unit, as in "30s" or "15d". A
-// list may be a comma-separated string. An empty value changes nothing.
+// list may be a comma-separated string. A key without a value changes nothing, and 0 means
+// the default. The list [] for AllowedReplyTopics allows no topic.
 //
-// The error names every unknown key and invalid value; o is then unchanged.
-func (o *Options) Load(settings Settings) error { return o.load(settings, "") }
+// The error names every unknown key and invalid value; o is then unchanged. Probable
+// mistakes, including nil settings, are logged to o.Logger.
+func (o *Options) Load(settings Settings) error {
+	if settings == nil {
+		o.warn("no settings loaded: the section is missing or empty; check its name and indentation, or use Options.LoadFile")
+	}
+	return o.load(settings, "")
+}
 
 // LoadEnv is Load for the environment variables that start with prefix and an underscore:
 // with "CAP", CAP_FAILED_RETRY_COUNT is FailedRetryCount. Variables that name no option are
 // ignored, unless they look like a misspelled one.
-func (o *Options) LoadEnv(prefix string) error {
+func (o *Options) LoadEnv(prefix string) error { return o.loadEnv(prefix, os.Environ()) }
+
+func (o *Options) loadEnv(prefix string, pairs []string) error {
 	if prefix == "" {
 		return errors.New(`gocap: LoadEnv needs a prefix, such as "CAP"`)
 	}
 	prefix = strings.ToUpper(strings.TrimSuffix(prefix, "_")) + "_"
 	settings := Settings{}
-	for _, pair := range os.Environ() {
-		name, value, _ := strings.Cut(pair, "=")
+	for _, pair := range pairs {
+		name, value, _ := strings.Cut(strings.TrimPrefix(pair, setting.ByteOrderMark), "=")
 		if len(name) < len(prefix) || !strings.EqualFold(name[:len(prefix)], prefix) {
 			continue
 		}
@@ -61,7 +71,7 @@ func (o *Options) load(settings Settings, prefix string) error {
 			err = fmt.Errorf("also given as %.60q; remove one", seen[field])
 		default:
 			seen[field] = prefix + key
-			err = setting.Set(reflect.ValueOf(&loaded).Elem().FieldByName(field), settings[key])
+			err = loaded.set(field, prefix+key, settings[key])
 		}
 		if err != nil {
 			errs = append(errs, fmt.Errorf("gocap: setting %.60q: %w", prefix+key, err))
@@ -72,3 +82,35 @@ func (o *Options) load(settings Settings, prefix string) error {
 	}
 	return errors.Join(errs...)
 }
+
+// insteadOfZero has the remedy for options whose 0 is easily taken for "none".
+var insteadOfZero = map[string]string{
+	"FailedRetryCount":           "it counts all attempts, so write 1 for no retry",
+	"FailedRetryInterval":        `write "1ms" for the shortest wait`,
+	"ImmediateRetries":           "write -1 for none",
+	"SucceedMessageExpiredAfter": "write -1 to delete sent rows at once",
+	"MaxOrderedBacklog":          "write -1 for no limit",
+}
+
+// set assigns the value of a key to the named field.
+func (o *Options) set(name, key string, value any) error {
+	if setting.Empty(value) {
+		if name == "AllowedReplyTopics" {
+			o.warn("a setting without a value is ignored; write [] to allow no reply topic", "setting", key)
+		}
+		return nil
+	}
+	field := reflect.ValueOf(o).Elem().FieldByName(name)
+	if err := setting.Set(field, value); err != nil || !field.IsZero() {
+		return err
+	}
+	if name == "AllowedReplyTopics" {
+		o.AllowedReplyTopics = []string{""}
+	} else if def := reflect.ValueOf(o.WithDefaults()).FieldByName(name); !def.IsZero() {
+		o.warn("a setting of 0 means the default", "setting", key, "default", def.Interface(),
+			"remedy", cmp.Or(insteadOfZero[name], "remove it, or write another value"))
+	}
+	return nil
+}
+
+func (o *Options) warn(msg string, args ...any) { o.WithDefaults().Logger.Warn(msg, args...) }

@@ -1,11 +1,16 @@
 package gocap_test
 
 import (
+	"encoding/binary"
+	"encoding/json"
+	"errors"
 	"log/slog"
 	"reflect"
+	"slices"
 	"strings"
 	"testing"
 	"time"
+	"unicode/utf16"
 
 	"github.com/capbus/gocap"
 )
@@ -46,6 +51,72 @@ func TestLoadNamesEveryProblem(t *testing.T) {
 			t.Errorf("want %q in %v", want, err)
 		}
 	}
+}
+
+func TestFilesWithAByteOrderMark(t *testing.T) {
+	t.Parallel()
+	want := gocap.Options{FailedRetryCount: 5, AllowedReplyTopics: []string{"a", "#"}}
+	for _, order := range []binary.AppendByteOrder{nil, binary.LittleEndian, binary.BigEndian} {
+		encode := func(text string) (data []byte) {
+			if order == nil {
+				return []byte("\uFEFF" + text)
+			}
+			for _, unit := range utf16.Encode([]rune("\uFEFF" + text)) {
+				data = order.AppendUint16(data, unit)
+			}
+			return data
+		}
+		var fromJSON, fromEnv gocap.Options
+		err := errors.Join(
+			fromJSON.LoadFile(encode(`{"CAP": {"FailedRetryCount": 5, "AllowedReplyTopics": ["a", "#"]}}`), json.Unmarshal),
+			fromEnv.LoadDotEnv("CAP", encode("CAP_FAILED_RETRY_COUNT=5 # five\r\n# CAP_VERSION=x\r\nexport CAP_ALLOWED_REPLY_TOPICS = \"a, #\" # all\r\n")))
+		if err != nil || !reflect.DeepEqual(fromJSON, want) || !reflect.DeepEqual(fromEnv, want) {
+			t.Errorf("%v: got %+v and %+v, %v", order, fromJSON, fromEnv, err)
+		}
+	}
+}
+
+func TestEmptyListAllowsNoReplyTopic(t *testing.T) {
+	t.Setenv("\uFEFFSHOP_ALLOWED_REPLY_TOPICS", "[]")
+	var fromFile, fromEnv gocap.Options
+	if err := errors.Join(fromFile.Load(gocap.Settings{"allowed_reply_topics": []any{}}), fromEnv.LoadEnv("SHOP")); err != nil {
+		t.Fatal(err)
+	}
+	for _, o := range []gocap.Options{fromFile, fromEnv} {
+		if got := o.WithDefaults().AllowedReplyTopics; !slices.Equal(got, []string{""}) || strings.Contains(o.Validate().Error(), "AllowedReplyTopics") {
+			t.Errorf("got %q, %v", got, o.Validate())
+		}
+	}
+}
+
+func TestLoadLogsProbableMistakes(t *testing.T) {
+	t.Parallel()
+	for file, want := range map[string]string{
+		`{"cap": {"failed_retry_count": 0}}`:       "default=50 remedy=\"it counts all attempts, so write 1 for no retry",
+		`{"cap": {"immediate_retries": 0}}`:        "-1 for none",
+		`{"cap": {"allowed_reply_topics": ""}}`:    "write []",
+		`{"cap": {}, "failed_retry_count": 1}`:     "outside",
+		`{"database": "x"}`:                        "no settings loaded",
+		`{"cap": {"handler_timeout": 0}}`:          "",
+		`{"cap": {"batch_size": 1}, "version": 3}`: "",
+	} {
+		var log strings.Builder
+		o := gocap.Options{Logger: slog.New(slog.NewTextHandler(&log, nil))}
+		if err := o.LoadFile([]byte(file), json.Unmarshal); err != nil || !strings.Contains(log.String(), want) || want == "" && log.Len() > 0 {
+			t.Errorf("%s: logged %q, %v; want %q", file, log.String(), err, want)
+		}
+	}
+}
+
+func FuzzLoadDotEnv(f *testing.F) {
+	f.Add([]byte("\xff\xfeC\x00A"))
+	f.Add([]byte("export CAP_VERSION='a' # b\nCAP_BATCH_SIZE=\""))
+	f.Fuzz(func(t *testing.T, data []byte) {
+		var o gocap.Options
+		if err := o.LoadDotEnv("CAP", data); err != nil && !reflect.ValueOf(o).IsZero() {
+			t.Errorf("a failed load changed the options: %v", err)
+		}
+	})
 }
 
 func TestEmptyLoggerMeansTheDefault(t *testing.T) {

@@ -179,7 +179,8 @@ type Options struct {
 	// AllowedReplyTopics are the topics or patterns, without TopicNamePrefix, to which a
 	// message may request a reply (subscribe.Reply). A message that requests another topic
 	// fails permanently before its handler runs. Set this when senders have fewer rights
-	// than this service, such as behind a gateway or with per-topic permissions. Defaults
+	// than this service, such as behind a gateway or with per-topic permissions. To allow
+	// none, use []string{""}, or [] in a file; an empty slice is the zero value. Defaults
 	// to "#", any topic.
 	AllowedReplyTopics []string
 
@@ -318,7 +319,7 @@ func (o Options) checkEngines(v *validation) {
 	v.duration("StopTimeout", o.StopTimeout)
 	for _, topic := range o.AllowedReplyTopics {
 		err := transport.CheckPattern(topic)
-		v.check(err == nil, "AllowedReplyTopics", fmt.Sprint(err))
+		v.check(err == nil || topic == "" && len(o.AllowedReplyTopics) == 1, "AllowedReplyTopics", fmt.Sprint(err))
 	}
 	v.count("MaxBodySize", o.MaxBodySize)
 	v.count("MaxHeaders", o.MaxHeaders)

@@ -19,6 +19,9 @@ func (b *Bus) adviseOnOptions() {
 			b.advice.Name("Options."+field.Name, v)
 		}
 	}
+	if b.emptyReplies {
+		b.advice.Warn(`an empty Options.AllowedReplyTopics allows every topic; to allow none, write []string{""}`)
+	}
 	if b.intervalGiven && o.RetryBackoff == nil && o.FailedRetryCount > 1 && o.FailedRetryCount-1 <= o.ImmediateRetries {
 		b.advice.Warn("Options.FailedRetryInterval never applies, because all retries are immediate; "+
 			"set ImmediateRetries to -1, or raise FailedRetryCount", slog.Int("attempts", o.FailedRetryCount))

@@ -41,6 +41,7 @@ type Bus struct {
 	// advice holds the warnings about probable mistakes.
 	advice        advice.Notes
 	intervalGiven bool // Options.FailedRetryInterval was set
+	emptyReplies  bool // Options.AllowedReplyTopics was empty but not nil
 	// byDefault: this bus serves cap.Subscribe, so it may be the default one.
 	byDefault bool
 
@@ -66,6 +67,7 @@ func New(opts Options) (*Bus, error) {
 	}
 	byDefault := opts.Registry == nil
 	intervalGiven := opts.FailedRetryInterval != 0
+	emptyReplies := opts.AllowedReplyTopics != nil && len(opts.AllowedReplyTopics) == 0
 	opts = opts.WithDefaults()
 	saturate(&opts)
 	opts.Logger = clip.Logger(opts.Logger)
@@ -73,7 +75,7 @@ func New(opts Options) (*Bus, error) {
 		opts.Transport = v.ForVersion(opts.Version)
 	}
 	b := &Bus{opts: opts, log: &ratelog.Logger{Log: opts.Logger}, byDefault: byDefault, life: make(chan struct{}, 1)}
-	b.advice.Log, b.intervalGiven = opts.Logger, intervalGiven
+	b.advice.Log, b.intervalGiven, b.emptyReplies = opts.Logger, intervalGiven, emptyReplies
 	b.traits = sync.OnceValue(func() transport.Traits { return b.opts.Transport.Traits() })
 	b.offer()
 	return b, nil

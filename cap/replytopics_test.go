@@ -57,7 +57,7 @@ func TestRefusedMessageGetsReplyAfterFix(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		sub := subscribe.Reply("ask", func(context.Context, string) (int, error) { return 1, nil })
-		r := newRig(t, cap.Options{AllowedReplyTopics: []string{"other"}}, sub)
+		r := newRig(t, cap.Options{AllowedReplyTopics: []string{""}}, sub) // none
 		if err := r.Start(t.Context()); err != nil {
 			t.Fatal(err)
 		}

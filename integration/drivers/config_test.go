@@ -34,6 +34,30 @@ func TestOptionsLoadThroughConfigLibraries(t *testing.T) {
 	}
 }
 
+func TestLoadFileReadsOrRefusesEveryLayout(t *testing.T) {
+	t.Parallel()
+	want := gocap.Options{FailedRetryCount: 5, AllowedReplyTopics: []string{""}}
+	marshalled, err := yaml.Marshal(map[string]any{"cap": gocap.Settings{"failed_retry_count": 5, "allowed_reply_topics": want.AllowedReplyTopics}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	const indented = ":\n  failed_retry_count: 5\n  allowed_reply_topics: []\n"
+	for _, file := range []string{"cap" + indented, "\uFEFFCap" + indented, "version: 3\nCAP" + indented, string(marshalled)} {
+		var got gocap.Options
+		if err := got.LoadFile([]byte(file), yaml.Unmarshal); err != nil || !reflect.DeepEqual(got, want) {
+			t.Errorf("%q: got %+v, %v", file, got, err)
+		}
+	}
+	for file, problem := range map[string]string{
+		"cap:\nfailed_retry_count: 5\n": "indent", "failed_retry_count: 5\n": "indent", "app:\n  cap:\n    batch_size: 5\n": "indent",
+		"cap: 5\n": "section", "cap" + indented + "Cap" + indented: "remove one",
+	} {
+		if err := new(gocap.Options).LoadFile([]byte(file), yaml.Unmarshal); err == nil || !strings.Contains(err.Error(), problem) {
+			t.Errorf("%q: got %v, want %q", file, err, problem)
+		}
+	}
+}
+
 func TestEnvconfigAllocatesNothingInOptions(t *testing.T) {
 	t.Setenv("SHOP_FAILEDRETRYINTERVAL", "30s")
 	var got gocap.Options

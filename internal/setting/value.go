@@ -19,14 +19,14 @@ func supported(t reflect.Type) bool {
 	return false
 }
 
-// Set assigns a decoded value to a field that Find returned. An empty value is ignored.
+// Empty reports whether a key has no value. An empty list is a value.
+func Empty(value any) bool { return value == nil || address.Trim(fmt.Sprint(value)) == "" }
+
+// Set assigns a decoded value to a field that Find returned.
 func Set(field reflect.Value, value any) (err error) {
 	text := address.Trim(fmt.Sprint(value))
 	if f, ok := value.(float64); ok { // every JSON number is one
 		text = strconv.FormatFloat(f, 'f', -1, 64)
-	}
-	if value == nil || text == "" {
-		return nil
 	}
 	switch p := field.Addr().Interface().(type) {
 	case *string:
