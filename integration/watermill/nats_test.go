@@ -70,7 +70,7 @@ func openNATSAt(tb testing.TB, url string) wmadapter.Config {
 			if err != nil {
 				return nil, err
 			}
-			l := &leaving{Unmarshaler: marshaler, left: make(chan struct{})}
+			l := &leaving{Unmarshaler: marshaler, conn: conn, left: make(chan struct{})}
 			l.Subscriber, err = wmnats.NewSubscriber(wmnats.SubscriberConfig{
 				URL: url, NatsOptions: again, Unmarshaler: l, QueueGroupPrefix: name, AckWaitTimeout: ackWait,
 				JetStream: wmnats.JetStreamConfig{
@@ -91,22 +91,27 @@ type leaving struct {
 	message.Subscriber
 	wmnats.Unmarshaler
 
+	conn   *nats.Conn
 	left   chan struct{}
 	relays sync.WaitGroup
 
 	mu     sync.Mutex
 	closed bool
-	on     sync.WaitGroup // messages on their way from Unmarshal to the relay
+	reply  string           // of the last delivery
+	last   *message.Message // nil if that was refused
+	on     sync.WaitGroup   // messages on their way from Unmarshal to the relay
 }
 
 func (l *leaving) Unmarshal(m *nats.Msg) (*message.Message, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	l.reply, l.last = m.Reply, nil
 	if l.closed {
 		return nil, errors.New("the subscriber is about to close") // unanswered, it comes again
 	}
 	wm, err := l.Unmarshaler.Unmarshal(m)
 	if err == nil {
+		l.last = wm
 		l.on.Add(1)
 	}
 	return wm, err
@@ -142,5 +147,23 @@ func (l *leaving) Close() error {
 	}
 	l.on.Wait()
 	defer l.relays.Wait()
-	return l.Subscriber.Close()
+	return errors.Join(l.Subscriber.Close(), l.giveBack())
+}
+
+// giveBack saves the next receiver from waiting ackWait for an unanswered message.
+func (l *leaving) giveBack() error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	reply := l.reply
+	if l.reply = ""; reply == "" {
+		return nil
+	}
+	if l.last != nil {
+		select {
+		case <-l.last.Acked():
+			return nil
+		default:
+		}
+	}
+	return l.conn.Publish(reply, []byte("-NAK"))
 }
