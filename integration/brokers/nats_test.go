@@ -1,6 +1,7 @@
 package brokers
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"net"
@@ -237,20 +238,33 @@ func TestNATSReportsLoss(t *testing.T) {
 	}
 }
 
+// A stream that is created during a slow deletion adopts the old directory, and then loses it.
 func TestNATSStreamDeletedDuringStart(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
-	cfg, js := natsConfig(t)
-	declare(t, closing(t, nats.New(cfg)), "g", "order.placed")
-	began, deleted := time.Now(), make(chan error, 1)
-	go func() { deleted <- js.DeleteStream(t.Context(), "gocap") }()
-	for err := error(nil); err == nil; {
-		_, err = js.Stream(t.Context(), "gocap")
-	}
-	bus, seen := listen(t, closing(t, nats.New(cfg)), "order.placed")
-	harness.Must(t, testwait.Receive(t, "the stream is deleted", deleted))
-	seen.WaitFor(t, harness.PublishRange(t, bus, "order.placed", 0, 3))
-	if gap := natsStream(t, js).Created.Sub(began); gap < time.Second {
-		t.Errorf("the stream was created after %s, while the server may still have been deleting it", gap)
+	s := startNATS(t, nil)
+	cfg, js := nats.Config{URL: s.ClientURL(), RefreshInterval: refresh}, natsClient(t, s.ClientURL())
+	dir, saved := filepath.Join(s.StoreDir(), server.DEFAULT_GLOBAL_ACCOUNT, "streams", "gocap"), t.TempDir()
+	send(t, closing(t, nats.New(cfg)), "order.old", "deleted")
+	harness.Must(t, os.CopyFS(saved, os.DirFS(filepath.Join(dir, "msgs"))))
+	harness.Must(t, js.DeleteStream(t.Context(), "gocap"))
+	harness.Must(t, os.CopyFS(filepath.Join(dir, "msgs"), os.DirFS(saved)))
+	_, seen := listen(t, closing(t, nats.New(cfg)), "order.placed")
+	harness.Must(t, os.Rename(dir, filepath.Join(saved, "deleted")))
+
+	want := []string{"a", "b", "c"}
+	harness.Concurrently(len(want), len(want), func(i int) {
+		tr := closing(t, nats.New(cfg))
+		if !testwait.NewBudget(testwait.Timeout).Poll(func() bool {
+			ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
+			defer cancel()
+			return tr.Send(ctx, []*transport.Message{newMessage("order.placed", want[i])})[0] == nil
+		}) {
+			t.Error("the stream confirms nothing")
+		}
+	})
+	seen.WaitFor(t, want)
+	if _, err := os.Stat(filepath.Join(dir, server.JetStreamMetaFile)); err != nil {
+		t.Errorf("the stream would not survive a restart: %v", err)
 	}
 }

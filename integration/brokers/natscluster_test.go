@@ -1,6 +1,7 @@
 package brokers
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -22,7 +23,7 @@ import (
 
 type natsCluster []*server.Server
 
-func startNATSCluster(t *testing.T) (nodes natsCluster) {
+func startNATSCluster(t *testing.T, changes ...func(*server.Options)) (nodes natsCluster) {
 	t.Helper()
 	testenv.Full(t)
 	ports := []int{testenv.FreePort(t), testenv.FreePort(t), testenv.FreePort(t)}
@@ -31,6 +32,9 @@ func startNATSCluster(t *testing.T) (nodes natsCluster) {
 		nodes = append(nodes, startNATS(t, func(o *server.Options) {
 			o.ServerName, o.Routes = fmt.Sprint("node", port), server.RoutesFromStr(routes)
 			o.Cluster = server.ClusterOpts{Name: "test", Host: "127.0.0.1", Port: port}
+			for _, change := range changes {
+				change(o)
+			}
 		}))
 	}
 	testwait.Eventually(t, "the cluster has formed", func() bool {
@@ -144,6 +148,38 @@ func TestNATSKeepsMessagesOfUnreachableConsumer(t *testing.T) {
 	if n := succeed(t, func() (jetstream.Stream, error) { return js.Stream(t.Context(), "gocap") }).CachedInfo().State.Msgs; n != 3 {
 		t.Errorf("the stream has %d messages, want 3", n)
 	}
+}
+
+func TestNATSFullClusterNamesRemedyAndKeepsMessages(t *testing.T) {
+	t.Parallel()
+	var started []*server.Options
+	nodes := startNATSCluster(t, func(o *server.Options) {
+		o.JetStreamMaxStore, o.Port = 200_000, testenv.FreePort(t)
+		started = append(started, o.Clone())
+	})
+	tr := closing(t, nats.New(nats.Config{URL: nodes.url(), Replicas: 3}))
+	want := []string{"first"}
+	send(t, tr, "order.placed", want...)
+	declare(t, tr, "g", "order.placed")
+	bus := harness.Start(t, newBus(t, tr))
+	testwait.Eventually(t, "Health names the limit", func() bool {
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		text := fmt.Sprint(len(want), strings.Repeat(".", 20_000))
+		if tr.Send(ctx, []*transport.Message{newMessage("order.placed", text)})[0] == nil {
+			want = append(want, text)
+			return false
+		}
+		return mentions(bus.Health(t.Context()).Reasons, "max_file_store: raise it")
+	})
+	for i, node := range nodes {
+		node.Shutdown()
+		node.WaitForShutdown()
+		startNATS(t, func(o *server.Options) { *o = *started[i]; o.JetStreamMaxStore = 10 << 20 })
+	}
+	bus, seen := listen(t, tr, "order.placed")
+	seen.WaitFor(t, want)
+	wantHealthy(t, bus)
 }
 
 func TestNATSStateIsAsDurableAsStream(t *testing.T) {

@@ -73,7 +73,7 @@ const (
 	natsCommon    = "$JS.API.INFO $JS.API.STREAM.INFO.gocap $JS.API.STREAM.CREATE.gocap "
 	natsPublisher = natsCommon + "gocap.>"
 	natsConsumer  = natsCommon + `$JS.API.STREAM.PURGE.gocap $JS.API.STREAM.MSG.GET.gocap
-		$JS.API.CONSUMER.*.gocap $JS.API.CONSUMER.*.gocap.> $JS.API.CONSUMER.MSG.NEXT.gocap.* $JS.ACK.> $KV.gocap_groups.>
+		$JS.API.CONSUMER.LIST.gocap $JS.API.CONSUMER.*.gocap.> $JS.API.CONSUMER.MSG.NEXT.gocap.* $JS.ACK.> $KV.gocap_groups.>
 		$JS.API.STREAM.INFO.KV_gocap_groups $JS.API.STREAM.CREATE.KV_gocap_groups $JS.API.STREAM.UPDATE.KV_gocap_groups
 		$JS.API.STREAM.MSG.GET.KV_gocap_groups $JS.API.CONSUMER.*.KV_gocap_groups.> $JS.API.CONSUMER.MSG.NEXT.KV_gocap_groups.*`
 )

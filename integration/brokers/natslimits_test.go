@@ -43,11 +43,24 @@ func natsStream(t *testing.T, js jetstream.JetStream) *jetstream.StreamInfo {
 	return stream.CachedInfo()
 }
 
+// natsConsumerInfo describes the consumer of the only group.
+func natsConsumerInfo(t *testing.T, js jetstream.JetStream) (info *jetstream.ConsumerInfo) {
+	t.Helper()
+	stream, err := js.Stream(t.Context(), "gocap")
+	harness.Must(t, err)
+	for c := range stream.ListConsumers(t.Context()).Info() {
+		if c.Config.Durable != "" {
+			info = c
+		}
+	}
+	return info
+}
+
 func TestNATSWorksOrStartNamesSetting(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
 	without := func(subject string) string {
-		return "no_auth_user: app\nauthorization { users: [" + natsUser("app", strings.Replace(natsConsumer, subject+" ", "", 1)) + "] }"
+		return onlyNATSUser(strings.Replace(natsConsumer, subject+" ", "", 1))
 	}
 	for name, c := range map[string]struct {
 		server   string
@@ -55,7 +68,7 @@ func TestNATSWorksOrStartNamesSetting(t *testing.T) {
 		stream   func(*jetstream.StreamConfig)
 		refusal  string
 	}{
-		"all permissions":     {server: "no_auth_user: app\nauthorization { users: [" + natsUser("app", natsConsumer+" gocap.>") + "] }"},
+		"all permissions":     {server: onlyNATSUser(natsConsumer + " gocap.>")},
 		"max_bytes_required":  {server: natsAccount("max_bytes_required: true"), refusal: "Config.MaxBytes"},
 		"MaxBytes":            {server: natsAccount("max_bytes_required: true, max_mem: 0, max_file: 10MB"), maxBytes: 1 << 20},
 		"max_stream_bytes":    {server: natsAccount("disk_max_stream_bytes: 1000"), maxBytes: 1 << 20, refusal: "disk_max_stream_bytes"},
@@ -218,13 +231,9 @@ func TestNATSAdministrationIsNoLoss(t *testing.T) {
 	_, seen := listen(t, tr, "order.placed")
 	send(t, tr, "order.placed", "a", "b")
 	seen.Wait(t, 2)
-	bucket, err := js.KeyValue(t.Context(), "gocap_groups")
-	harness.Must(t, err)
-	keys, err := bucket.Keys(t.Context())
-	harness.Must(t, err)
-	testwait.Eventually(t, "the idle group saves its position", func() bool {
-		entry, err := bucket.Get(t.Context(), keys[0])
-		return err == nil && strings.Contains(string(entry.Value()), `"checked":2`)
+	testwait.Eventually(t, "the group is drained", func() bool {
+		info := natsConsumerInfo(t, js)
+		return info.NumPending == 0 && info.NumAckPending == 0
 	})
 	changed := natsStream(t, js).Config
 	changed.Metadata = nil
@@ -290,29 +299,32 @@ func TestNATSLargeMessagesOnVerySlowLink(t *testing.T) {
 	wantFewCopies(t, &link.incoming, 1_800_000)
 }
 
-func TestNATSDeclareNeedsTheBucketsConsumers(t *testing.T) {
-	t.Parallel()
-	user := natsUser("app", strings.Replace(natsConsumer, "$JS.API.CONSUMER.*.KV_gocap_groups.>", "$JS.API.CONSUMER.INFO.KV_gocap_groups.trimmed", 1))
-	url := configureNATS(t, "no_auth_user: app\nauthorization { users: ["+user+"] }").ClientURL()
-	tr := closing(t, nats.New(nats.Config{URL: url}))
-	declare(t, tr, "g", "order.placed")
-	err := tr.Declare(t.Context(), transport.Source{Group: "ordered.v1", Topics: []string{"order.placed"}, Ordered: true})
-	if err == nil || errors.Is(err, transport.ErrUnavailable) || !strings.Contains(err.Error(), "CONSUMER.INFO.KV_gocap_groups.lease") {
-		t.Errorf("Declare returned %v", err)
-	}
-}
-
 func TestNATSNotesANearlyFullStream(t *testing.T) {
 	t.Parallel()
 	tr := closing(t, nats.New(nats.Config{URL: startNATS(t, nil).ClientURL(), MaxBytes: 10_000, RefreshInterval: refresh}))
-	send(t, tr, "nobody.reads", "first")
+	declare(t, tr, "stopped", "order.placed")
+	send(t, tr, "order.placed", "first")
 	if risks := tr.Audit(t.Context()).Risks; mentions(risks, "nearly full") {
 		t.Errorf("an almost empty stream: %q", risks)
 	}
 	testwait.Eventually(t, "the stream is full", func() bool {
-		return tr.Send(t.Context(), []*transport.Message{newMessage("nobody.reads", "x")})[0] != nil
+		return tr.Send(t.Context(), []*transport.Message{newMessage("order.placed", "x")})[0] != nil
 	})
 	wantNote(t, harness.Start(t, newBus(t, tr)), "nearly full")
+}
+
+func TestNATSUnreadSubjectLeavesRoom(t *testing.T) {
+	t.Parallel()
+	testenv.Full(t)
+	cfg, _ := natsConfig(t)
+	cfg.MaxBytes, cfg.Retention = 10_000, time.Millisecond
+	bus, seen := listen(t, closing(t, nats.New(cfg)), "order.placed")
+	unread := harness.PublishRange(t, bus, "user.created", 0, 100)
+	wantNote(t, bus, "no group reads gocap.user.created")
+	seen.WaitFor(t, harness.PublishRange(t, bus, "order.placed", 0, 10))
+	_, late := listen(t, closing(t, nats.New(cfg)), "user.created", subscribe.Group("late"))
+	late.WaitFor(t, unread)
+	waitSent(t, bus)
 }
 
 func TestNATSForbiddenTrimmingKeepsTheReceiver(t *testing.T) {

@@ -25,6 +25,7 @@ const headerOperation = "KV-Operation"
 // bucket is the key-value bucket of a stream's groups. It reads from the leader, whereas the
 // KeyValue of nats.go reads from any replica, however far behind.
 type bucket struct {
+	try    func(context.Context, feature, func(context.Context) error) error
 	js     jetstream.JetStream
 	stream jetstream.Stream
 	name   string // of the stream
@@ -41,7 +42,7 @@ type entry struct {
 func (t *Transport) bucketName() string { return t.cfg.Stream + "_groups" }
 
 func (t *Transport) openBucket(ctx context.Context, js jetstream.JetStream, like jetstream.StreamConfig) (b *bucket, err error) {
-	b = &bucket{js: js, name: "KV_" + t.bucketName(), prefix: "$KV." + t.bucketName() + "."}
+	b = &bucket{try: t.try, js: js, name: "KV_" + t.bucketName(), prefix: "$KV." + t.bucketName() + "."}
 	if b.stream, err = js.Stream(ctx, b.name); errors.Is(err, jetstream.ErrStreamNotFound) {
 		b.stream, err = t.createBucket(ctx, b, like)
 	}
@@ -80,31 +81,48 @@ func (g *group) replicate(ctx context.Context, replicas int) {
 	if cfg.Replicas >= replicas {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, broker.StopTimeout) // a forbidden request gets no answer
+	ctx, cancel := context.WithTimeout(ctx, broker.StopTimeout)
 	defer cancel()
 	cfg.Replicas = replicas
-	if _, err := g.js.UpdateStream(ctx, cfg); err != nil {
+	err := g.try(ctx, featureReplication, func(ctx context.Context) error {
+		_, err := g.js.UpdateStream(ctx, cfg)
+		return err
+	})
+	if err != nil {
 		g.cfg.Logger.WarnContext(ctx, "adding replicas to the bucket failed", slog.String("bucket", g.bucketName()), slog.Any("err", err))
 	}
 }
 
 func (b *bucket) get(ctx context.Context, key string) (entry, error) {
-	request := fmt.Appendf(nil, `{"last_by_subj":%q}`, b.prefix+key)
-	msg, err := b.js.Conn().RequestWithContext(ctx, jetstream.DefaultAPIPrefix+"STREAM.MSG.GET."+b.name, request)
-	if err != nil {
-		return entry{}, err
-	}
 	var response struct {
-		Message entry               `json:"message"`
-		Error   *jetstream.APIError `json:"error"`
+		Message entry `json:"message"`
 	}
-	if err := json.Unmarshal(msg.Data, &response); err != nil {
-		return entry{}, err
+	err := b.try(ctx, featureLeaderReads, func(ctx context.Context) error {
+		return request(ctx, b.js, "STREAM.MSG.GET."+b.name, fmt.Appendf(nil, `{"last_by_subj":%q}`, b.prefix+key), &response)
+	})
+	if isDenied(err) && b.stream.CachedInfo().Config.AllowDirect {
+		if e, replicaErr := b.getFromReplica(ctx, key); !isDenied(replicaErr) {
+			return e, replicaErr
+		}
 	}
-	if response.Error != nil && response.Error.ErrorCode != jetstream.JSErrCodeMessageNotFound {
-		return entry{}, response.Error
+	if hasCode(err, jetstream.JSErrCodeMessageNotFound) {
+		err = nil
 	}
-	return response.Message, nil
+	return response.Message, err
+}
+
+// getFromReplica needs only the permission that version 0.2.0 did.
+func (b *bucket) getFromReplica(ctx context.Context, key string) (e entry, _ error) {
+	err := b.try(ctx, featureReplicaReads, func(ctx context.Context) error {
+		msg, err := b.stream.GetLastMsgForSubject(ctx, b.prefix+key)
+		if err == nil {
+			e = entry{msg.Data, msg.Sequence, msg.Time}
+		} else if errors.Is(err, jetstream.ErrMsgNotFound) {
+			return nil
+		}
+		return err
+	})
+	return e, err
 }
 
 // put writes a key if it still has a revision, and returns the new one. A nil value deletes the key.

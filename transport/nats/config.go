@@ -33,7 +33,8 @@ type Config struct {
 	// Replicas is the number of copies of a created stream. Defaults to 1; use 3 in a cluster.
 	Replicas int
 	// MaxBytes limits the size of a created stream. While it is full, messages wait in the outbox.
-	// Set it in a cluster, whose nodes stop at max_file_store. Defaults to no limit.
+	// Topics that no group reads can use half of it. Set it in a cluster,
+	// whose nodes stop at max_file_store. Defaults to no limit.
 	MaxBytes int64
 	// Retention is the age at which a message that all its groups have acknowledged is deleted.
 	// It applies only to a stream that this package has created. Defaults to one hour; a

@@ -19,6 +19,7 @@ const (
 	codeMaxConsumers        = 10026
 	codeMaxStreams          = 10027
 	codeNoStorage           = 10047
+	codeStreamFailed        = 10051
 	codeInvalidStream       = 10052
 	codeMessageTooLarge     = 10054
 	codeSubjectOverlap      = 10065

@@ -33,21 +33,20 @@ func (b *bucket) markerConfig(name, key, value string) jetstream.ConsumerConfig 
 	return jetstream.ConsumerConfig{Durable: name, FilterSubject: b.prefix + "none", Metadata: map[string]string{key: value}}
 }
 
-// markerSubject is where marker sends its request.
-func (b *bucket) markerSubject(name string) string {
-	return jetstream.DefaultAPIPrefix + "CONSUMER.INFO." + b.name + "." + name
-}
-
-// marker returns a value of a consumer's metadata, or "" if there is no such consumer.
-func (b *bucket) marker(ctx context.Context, name, key string) (string, error) {
-	consumer, err := b.js.Consumer(ctx, b.name, name)
-	if errors.Is(err, jetstream.ErrConsumerNotFound) {
+// marker returns a value of a consumer's metadata, or "" if there is no such consumer or the
+// user may not read it. Like version 0.2.0, such a user relies on the keys alone.
+func (b *bucket) marker(ctx context.Context, f feature, name, key string) (value string, _ error) {
+	err := b.try(ctx, f, func(ctx context.Context) error {
+		consumer, err := b.js.Consumer(ctx, b.name, name)
+		if err == nil {
+			value = consumer.CachedInfo().Config.Metadata[key]
+		}
+		return err
+	})
+	if errors.Is(err, jetstream.ErrConsumerNotFound) || isDenied(err) {
 		return "", nil
 	}
-	if err != nil {
-		return "", err
-	}
-	return consumer.CachedInfo().Config.Metadata[key], nil
+	return value, err
 }
 
 // trimmed returns the highest sequence of a stream that trim may have deleted.
@@ -56,7 +55,7 @@ func (b *bucket) trimmed(ctx context.Context, id string) (uint64, error) {
 	if err != nil {
 		return 0, err
 	}
-	text, err := b.marker(ctx, trimmedMarker, id)
+	text, err := b.marker(ctx, featureMarkers, trimmedMarker, id)
 	marked, _ := strconv.ParseUint(text, 10, 64) // 0 without a marker
 	return max(saved, marked), err
 }
@@ -70,10 +69,13 @@ func (b *bucket) raiseTrimmed(ctx context.Context, id string, through uint64) er
 		return err
 	}
 	known, err := b.trimmed(ctx, id)
-	if err == nil && known < through {
-		_, err = b.js.CreateOrUpdateConsumer(ctx, b.name, b.markerConfig(trimmedMarker, id, strconv.FormatUint(through, 10)))
+	if err != nil || known >= through {
+		return err
 	}
-	return err
+	return b.try(ctx, featureMarkers, func(ctx context.Context) error {
+		_, err := b.js.CreateOrUpdateConsumer(ctx, b.name, b.markerConfig(trimmedMarker, id, strconv.FormatUint(through, 10)))
+		return err
+	})
 }
 
 // lockName names the consumer that stands in for a lease that cannot be written.
@@ -99,8 +101,8 @@ func (l *lease) unlock(ctx context.Context) {
 	if !l.locked {
 		return
 	}
-	if holder, _ := l.bucket.marker(ctx, l.lockName(), metadataHolder); holder == l.id {
-		_ = l.js.DeleteConsumer(ctx, l.bucket.name, l.lockName())
+	if holder, _ := l.bucket.marker(ctx, featureLocks, l.lockName(), metadataHolder); holder == l.id {
+		_ = l.try(ctx, featureLocks, func(ctx context.Context) error { return l.js.DeleteConsumer(ctx, l.bucket.name, l.lockName()) })
 	}
 	l.locked = false
 }

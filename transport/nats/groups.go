@@ -45,21 +45,39 @@ type group struct {
 // Declare implements transport.Declarer. A new group starts at the oldest message.
 func (t *Transport) Declare(ctx context.Context, src transport.Source) error {
 	return t.connected(ctx, func(ctx context.Context, js jetstream.JetStream) error {
+		if err := t.checkAcknowledgements(ctx, js, consumerName(src.Group)); err != nil {
+			return err
+		}
 		g, _, err := t.declare(ctx, js, src)
 		if err != nil {
 			return err
 		}
-		subjects := []string{pullSubject(t.cfg.Stream, g.durable), g.bucket.markerSubject(trimmedMarker)}
-		if src.Ordered {
-			subjects = append(subjects, g.bucket.markerSubject((&lease{group: g}).lockName()))
+		if _, err := g.bucket.marker(ctx, featureMarkers, trimmedMarker, ""); err != nil { // so that Audit notes a refusal early
+			return err
 		}
-		for _, subject := range subjects {
-			if err := checkPermission(ctx, js.Conn(), subject); err != nil {
-				return err
-			}
+		groups := 0
+		for range t.groups.Range {
+			groups++
 		}
-		return checkPermission(ctx, js.Conn(), "$JS.ACK."+t.cfg.Stream+"."+g.durable+".0.0.0.0.0")
+		if err := checkSubscriptions(ctx, js.Conn(), groups); err != nil {
+			return err
+		}
+		return checkPermission(ctx, js.Conn(), pullSubject(t.cfg.Stream, g.durable))
 	})
+}
+
+// checkAcknowledgements refuses only a new group. An existing one may acknowledge through
+// allow_responses, which cannot be tested without a message.
+func (t *Transport) checkAcknowledgements(ctx context.Context, js jetstream.JetStream, durable string) error {
+	err := checkPermission(ctx, js.Conn(), "$JS.ACK."+t.cfg.Stream+"."+durable+ackProbe)
+	if !isDenied(err) {
+		return err
+	}
+	_, lookupErr := js.Consumer(ctx, t.cfg.Stream, durable)
+	if errors.Is(lookupErr, jetstream.ErrConsumerNotFound) || errors.Is(lookupErr, jetstream.ErrStreamNotFound) {
+		return err
+	}
+	return lookupErr
 }
 
 func (t *Transport) declare(ctx context.Context, js jetstream.JetStream, src transport.Source) (*group, *jetstream.ConsumerInfo, error) {
@@ -125,8 +143,16 @@ func (g *group) patterns(ctx context.Context) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	state, _, err := load[groupState](ctx, g.bucket, keyGroup+g.durable)
-	return g.allPatterns(state, consumer.CachedInfo().Config), err
+	for {
+		state, e, err := load[groupState](ctx, g.bucket, keyGroup+g.durable)
+		if err == nil && g.refusals[featureLeaderReads].Load() != nil && g.bucket.stream.CachedInfo().Config.Replicas > 1 {
+			// Messages of a pattern that the replica lacks would be skipped, so the leader confirms the value.
+			_, err = g.bucket.put(ctx, keyGroup+g.durable, e.Revision, e.Value)
+		}
+		if !isConflict(err) {
+			return g.allPatterns(state, consumer.CachedInfo().Config), err
+		}
+	}
 }
 
 func (g *group) allPatterns(saved groupState, consumer jetstream.ConsumerConfig) []string {
@@ -187,13 +213,18 @@ func (g *group) ensureConsumer(ctx context.Context) (*jetstream.ConsumerInfo, er
 // checkpoint adds patterns to the group's state, saves its position if the server has room, and
 // reports messages that were deleted before it had reached them.
 func (g *group) checkpoint(ctx context.Context, patterns ...string) error {
+	return g.save(ctx, 0, patterns)
+}
+
+// save is a checkpoint before a number of handled messages are acknowledged.
+func (g *group) save(ctx context.Context, handled int, patterns []string) error {
 	err := update(ctx, g.bucket, keyGroup+g.durable, func(state *groupState) error {
 		latest := g.latest.Load()
 		if latest.sameAs(state.streamIdentity) {
 			state.Checked = max(state.Checked, latest.Checked)
 		}
 		state.Patterns = broker.Union(state.Patterns, slices.Concat(patterns, latest.Patterns))
-		if err := g.advance(ctx, state); err != nil {
+		if err := g.advance(ctx, state, handled); err != nil {
 			return err
 		}
 		g.latest.Store(state)
@@ -206,7 +237,7 @@ func (g *group) checkpoint(ctx context.Context, patterns ...string) error {
 }
 
 // advance brings a state up to date with the stream and the consumer.
-func (g *group) advance(ctx context.Context, state *groupState) error {
+func (g *group) advance(ctx context.Context, state *groupState, handled int) error {
 	stream, err := g.ensureStream(ctx, g.js)
 	if err != nil {
 		return err
@@ -233,7 +264,7 @@ func (g *group) advance(ctx context.Context, state *groupState) error {
 		info := consumer.CachedInfo()
 		state.Patterns = broker.Union(state.Patterns, unsavedPatterns(info.Config))
 		state.Acked = max(state.Acked, ackedThrough(info))
-		if info.NumPending == 0 && info.NumAckPending == 0 { // NumPending can lag, so it must not move Acked
+		if info.NumPending == 0 && info.NumAckPending == handled { // NumPending can lag, so it must not move Acked
 			state.Checked = log.LastSeq
 		}
 	} else if !errors.Is(err, jetstream.ErrConsumerNotFound) {

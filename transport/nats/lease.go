@@ -31,7 +31,7 @@ type lease struct {
 // acquire waits until it has the lease.
 func (l *lease) acquire(ctx context.Context) error {
 	for {
-		if err := broker.Within(ctx, l.try); !errors.Is(err, errLeaseTaken) {
+		if err := broker.Within(ctx, l.take); !errors.Is(err, errLeaseTaken) {
 			return err
 		}
 		if err := broker.Sleep(ctx, leasePoll); err != nil {
@@ -40,8 +40,8 @@ func (l *lease) acquire(ctx context.Context) error {
 	}
 }
 
-// try takes the lease if it is free, or has expired by the server's clock.
-func (l *lease) try(ctx context.Context) error {
+// take takes the lease if it is free, or has expired by the server's clock.
+func (l *lease) take(ctx context.Context) error {
 	holder, e, err := load[string](ctx, l.bucket, keyLease+l.durable)
 	if err != nil {
 		return err
@@ -55,7 +55,7 @@ func (l *lease) try(ctx context.Context) error {
 			return errLeaseTaken
 		}
 	}
-	if holder, err = l.bucket.marker(ctx, l.lockName(), metadataHolder); err != nil {
+	if holder, err = l.bucket.marker(ctx, featureLocks, l.lockName(), metadataHolder); err != nil {
 		return err
 	}
 	if holder != "" && holder != l.id {
@@ -95,7 +95,7 @@ func (l *lease) renewWithoutWriting(ctx context.Context) error {
 	if e.Revision != l.revision {
 		return errLeaseTaken
 	}
-	return l.lock(ctx)
+	return l.try(ctx, featureLocks, l.lock)
 }
 
 // mayHaveExpired reports whether another receiver may have taken the lock, which leaves no trace in the lease.

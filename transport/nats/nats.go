@@ -25,16 +25,20 @@ import (
 
 // Transport is a transport.Transport on NATS JetStream.
 type Transport struct {
-	origin    *Transport // set on a result of ForVersion
-	cfg       Config
-	conn      *connection
-	auditor   *broker.Auditor
-	receivers broker.ReceiverIDs
-	groups    sync.Map                       // set of the names of declared groups
-	stream    atomic.Pointer[streamIdentity] // nil until the stream is known to exist
-	missingAt atomic.Pointer[time.Time]      // when the stream was first found missing
-	hadBucket atomic.Bool
-	trimmedAt atomic.Int64 // Unix nanoseconds
+	origin      *Transport // set on a result of ForVersion
+	cfg         Config
+	conn        *connection
+	auditor     *broker.Auditor
+	receivers   broker.ReceiverIDs
+	groups      sync.Map                       // set of the names of declared groups
+	stream      atomic.Pointer[streamIdentity] // nil until the stream is known to exist
+	missingAt   atomic.Pointer[time.Time]      // when the stream was first found missing
+	hadBucket   atomic.Bool
+	trimmedAt   atomic.Int64 // Unix nanoseconds
+	refusals    [len(features)]atomic.Pointer[refusal]
+	limited     atomic.Bool // the stream needs a reserve
+	reserve     reserve
+	unconfirmed atomic.Bool // the stream may need a repair
 }
 
 // New returns a transport without connecting. Starting the bus reports an invalid Config.
@@ -69,10 +73,19 @@ func (t *Transport) Traits() transport.Traits {
 	}
 }
 
-// Check implements transport.Transport. It creates the stream if that is missing.
+// Check implements transport.Transport. It creates the stream if that is missing, and replaces an
+// unused one that has lost its files.
 func (t *Transport) Check(ctx context.Context) error {
 	return t.connected(ctx, func(ctx context.Context, js jetstream.JetStream) error {
-		_, err := t.ensureStream(ctx, js)
+		stream, err := t.ensureStream(ctx, js)
+		if err != nil || !t.unconfirmed.Swap(false) {
+			return err
+		}
+		err = t.try(ctx, featureRepair, func(ctx context.Context) error { return t.repair(ctx, js, stream) })
+		if err != nil && !isDenied(err) {
+			return fmt.Errorf("stream %s cannot store messages: %w", t.cfg.Stream, err)
+		}
+		_, err = t.ensureStream(ctx, js)
 		return err
 	})
 }
@@ -111,7 +124,7 @@ func (t *Transport) connected(ctx context.Context, f func(context.Context, jetst
 	if err == nil {
 		ctx, stop := whileConnected(ctx, js.Conn())
 		defer stop()
-		ctx, unwatch := t.conn.denials.watch(ctx)
+		ctx, unwatch := t.conn.denials.watch(ctx, isEssential)
 		defer unwatch()
 		if err = f(ctx, js); err != nil {
 			err = cmp.Or(context.Cause(ctx), err)

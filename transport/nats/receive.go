@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"sync/atomic"
 
 	natsgo "github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
@@ -18,7 +19,10 @@ type reader struct {
 
 	consumer *jetstream.ConsumerInfo
 	puller   *puller
-	busy     bool // messages have arrived since the group was last idle
+	busy     bool         // messages have arrived since the group was last idle
+	draining bool         // the group's last message has been handled
+	held     atomic.Int64 // messages that are fetched and not acknowledged
+	drains   atomic.Int32 // since the last maintenance
 }
 
 // Receive implements transport.Transport.
@@ -48,13 +52,13 @@ func (t *Transport) Receive(ctx context.Context, src transport.Source, deliver f
 func (r *reader) receiver(src transport.Source) (_ broker.Receiver[*natsgo.Msg], err error) {
 	r.puller, err = newPuller(r.js.Conn(), r.consumer, src.Window)
 	return broker.Receiver[*natsgo.Msg]{
-		Fetch: r.fetch, Decode: r.decode, Patterns: r.patterns, Ack: ack, Release: r.release,
+		Fetch: r.fetch, Decode: r.decode, Patterns: r.patterns, Ack: r.ack, Release: r.release,
 		Renew: renew, RenewInterval: r.cfg.AckWait / 3,
 		Maintain: r.maintain, MaintainInterval: r.cfg.RefreshInterval,
 	}, err
 }
 
-// fetch saves the position as soon as the group is idle, so that a purge after that is no loss.
+// fetch saves the position when the group becomes idle, in case saveIfDrained has not.
 func (r *reader) fetch(ctx context.Context, limit int) ([]*natsgo.Msg, error) {
 	if r.busy && r.puller.idle {
 		r.busy = false
@@ -63,12 +67,35 @@ func (r *reader) fetch(ctx context.Context, limit int) ([]*natsgo.Msg, error) {
 		}
 	}
 	msgs, err := r.puller.fetch(ctx, limit)
+	r.held.Add(int64(len(msgs)))
 	r.busy = r.busy || len(msgs) > 0
 	return msgs, err
 }
 
+// maxDrains limits the checkpoints in a RefreshInterval of a group that keeps catching up.
+const maxDrains = 8
+
+// saveIfDrained saves the position before the last messages are acknowledged. An operator who sees
+// that the group has none left can then purge the stream at once.
+func (r *reader) saveIfDrained(ctx context.Context, handled []*natsgo.Msg) {
+	for _, msg := range handled {
+		if meta, err := msg.Metadata(); err == nil && meta.NumPending == 0 {
+			r.draining = true
+		}
+	}
+	if r.draining && r.held.Load() == int64(len(handled)) {
+		if r.draining = false; r.drains.Add(1) <= maxDrains {
+			ctx, cancel := context.WithTimeout(ctx, broker.StopTimeout/2) // leaves time to acknowledge
+			defer cancel()
+			_ = r.save(ctx, len(handled), nil) // the next checkpoint reports a failure
+		}
+	}
+}
+
 // ack waits only for the last acknowledgement, because the server handles them in order.
-func ack(ctx context.Context, msgs []*natsgo.Msg) (err error) {
+func (r *reader) ack(ctx context.Context, msgs []*natsgo.Msg) (err error) {
+	r.saveIfDrained(ctx, msgs)
+	defer r.held.Add(-int64(len(msgs)))
 	for i, msg := range msgs {
 		if i < len(msgs)-1 {
 			err = msg.Ack()
@@ -100,6 +127,7 @@ func (r *reader) release(ctx context.Context, held []*natsgo.Msg) {
 }
 
 func (r *reader) maintain(ctx context.Context) error {
+	r.drains.Store(0)
 	if err := r.checkpoint(ctx); err != nil {
 		return err
 	}

@@ -17,20 +17,18 @@ import (
 // Send implements transport.Transport. It waits for the stream's acknowledgements.
 func (t *Transport) Send(ctx context.Context, msgs []*transport.Message) []error {
 	js, err := t.conn.get(ctx)
-	if err == nil && t.stream.Load() == nil {
+	if err == nil && (t.stream.Load() == nil || t.unconfirmed.Load()) {
 		err = t.Check(ctx)
 	}
 	if err != nil {
 		return broker.AllUnavailable(len(msgs), err)
 	}
+	t.refreshReserve(ctx, js, msgs)
 	check := sync.OnceValue(func() error { return broker.Within(ctx, t.Check) })
 	lookups := map[string]error{}
 	lookup := func(subject string) error {
 		if _, done := lookups[subject]; !done {
-			lookups[subject] = broker.Within(ctx, func(ctx context.Context) error {
-				_, err := js.StreamNameBySubject(ctx, subject)
-				return err
-			})
+			lookups[subject] = broker.Within(ctx, func(ctx context.Context) error { return t.findStream(ctx, js, subject) })
 		}
 		return lookups[subject]
 	}
@@ -40,6 +38,10 @@ func (t *Transport) Send(ctx context.Context, msgs []*transport.Message) []error
 		msg, err := t.encode(m)
 		if err != nil {
 			errs[i] = broker.Permanent(err)
+			continue
+		}
+		if err := t.admit(msg); err != nil {
+			errs[i] = broker.Busy(err)
 			continue
 		}
 		if err = ctx.Err(); err == nil { // on a slow link, publishing blocks
@@ -58,7 +60,10 @@ func (t *Transport) Send(ctx context.Context, msgs []*transport.Message) []error
 		if err != nil {
 			subject := futures[i].Msg().Subject
 			if errors.Is(err, jetstream.ErrAsyncPublishTimeout) || errors.Is(err, context.DeadlineExceeded) {
-				err = cmp.Or(denial(js.Conn(), subject), err)
+				if err = cmp.Or(denial(js.Conn(), subject), err); !isDenied(err) {
+					t.unconfirmed.Store(true)
+					err = fmt.Errorf("no confirmation; if the server logs a critical write error, restart it: %w", err)
+				}
 			}
 			errs[i] = t.sendError(subject, err, check, lookup)
 		}
@@ -90,7 +95,7 @@ func (t *Transport) sendError(subject string, err error, check func() error, loo
 	switch {
 	case hasCode(err, codeMessageTooLarge, codeHeadersTooLarge):
 		return broker.Permanent(err)
-	case errors.Is(err, natsgo.ErrPermissionViolation):
+	case isDenied(err):
 		return broker.Busy(err)
 	case errors.Is(err, natsgo.ErrDisconnected) || check() != nil:
 		return broker.Unavailable(err)
@@ -98,6 +103,27 @@ func (t *Transport) sendError(subject string, err error, check func() error, loo
 		return broker.Busy(err)
 	case len(t.cfg.Subjects) > 0 && errors.Is(lookup(subject), jetstream.ErrStreamNotFound):
 		return fmt.Errorf("%w: %w", transport.ErrUnroutable, err)
+	case len(t.cfg.Subjects) > 0 && isDenied(lookup(subject)):
+		return broker.Busy(fmt.Errorf("%w: %w", err, lookup(subject)))
 	}
 	return broker.Unavailable(err) // the stream was missing, or is electing a leader
+}
+
+// findStream returns jetstream.ErrStreamNotFound if no stream has a subject that did not respond.
+func (t *Transport) findStream(ctx context.Context, js jetstream.JetStream, subject string) error {
+	err := t.try(ctx, featureLookup, func(ctx context.Context) error {
+		_, err := js.StreamNameBySubject(ctx, subject)
+		return err
+	})
+	if !isDenied(err) {
+		return err
+	}
+	stream, ownErr := t.ensureStream(ctx, js)
+	if ownErr != nil || overlapsAny(stream.CachedInfo().Config.Subjects, subject) {
+		return ownErr
+	}
+	if cluster := stream.CachedInfo().Cluster; cluster == nil || cluster.Name == "" { // a single server has no elections
+		return jetstream.ErrStreamNotFound
+	}
+	return err
 }

@@ -24,7 +24,9 @@ const (
 // metadataID marks a stream that this package has created.
 const metadataID = "gocap-id"
 
-var errNoLeader = errors.New("the stream has no leader")
+// A node that exceeds max_file_store takes no part in replication or elections, and tells no client.
+var errNoLeader = errors.New("the stream has no leader; if that lasts while its nodes run, they may have reached max_file_store: " +
+	"raise it and restart them")
 
 // streamIdentity changes when a stream is created again, which restarts its sequence numbers.
 type streamIdentity struct {
@@ -58,6 +60,7 @@ func (t *Transport) ensureStream(ctx context.Context, js jetstream.JetStream) (j
 		return nil, fmt.Errorf("stream %s: %w", t.cfg.Stream, err)
 	}
 	t.missingAt.Store(nil)
+	t.limited.Store(isLimited(stream.CachedInfo().Config))
 	identity := identify(stream.CachedInfo())
 	if previous := t.stream.Swap(&identity); previous != nil && !previous.sameAs(identity) {
 		t.reportReset(ctx)

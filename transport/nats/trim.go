@@ -1,11 +1,9 @@
 package nats
 
 import (
-	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
-	"fmt"
 	"math"
 	"slices"
 	"strings"
@@ -40,7 +38,7 @@ func (g *group) trimIfDue(ctx context.Context) error {
 	if !due || !g.trimmedAt.CompareAndSwap(last, time.Now().UnixNano()) {
 		return nil
 	}
-	return g.trim(ctx)
+	return g.try(ctx, featureTrimming, g.trim)
 }
 
 // trim deletes old messages that all their readers have acknowledged. The server's own policies
@@ -91,7 +89,7 @@ func (g *group) trim(ctx context.Context) error {
 	}
 	for subject, through := range limits {
 		if through >= first && through > common {
-			if err := purgeSubject(ctx, stream, positions, subject, through); err != nil {
+			if err := g.purgeSubject(ctx, stream, positions, subject, through); err != nil {
 				return err
 			}
 		}
@@ -117,13 +115,20 @@ func ackedByAll(positions []position, subject string) uint64 {
 // purgeSubject deletes a subject's messages up to a sequence. Older servers then move each consumer
 // that has the subject as a filter to the subject's next message, past unread messages of its other
 // filters (nats-server pull request 8572). For such a consumer, an acknowledged message is kept.
-func purgeSubject(ctx context.Context, stream jetstream.Stream, positions []position, subject string, through uint64) (err error) {
+func (g *group) purgeSubject(ctx context.Context, stream jetstream.Stream, positions []position, subject string, through uint64) error {
 	keep := through + 1
 	if slices.ContainsFunc(positions, func(p position) bool {
 		_, exact := slices.BinarySearch(p.filters, subject)
 		return exact && len(p.filters) > 1
 	}) {
-		if keep, err = recentMessage(ctx, stream, subject, through); err != nil || keep <= 1 { // the server takes 0 and 1 for no limit
+		err := g.try(ctx, featureSubjectTrimming, func(ctx context.Context) (err error) {
+			keep, err = recentMessage(ctx, stream, subject, through)
+			return err
+		})
+		if isDenied(err) {
+			return nil
+		}
+		if err != nil || keep <= 1 { // the server takes 0 and 1 for no limit
 			return err
 		}
 	}
@@ -160,7 +165,7 @@ func sequenceBefore(ctx context.Context, stream jetstream.Stream, at time.Time) 
 }
 
 func (g *group) positions(ctx context.Context, stream jetstream.Stream) (all []position, _ error) {
-	consumers, err := allConsumers(ctx, stream)
+	consumers, err := allConsumers(ctx, g.js, g.cfg.Stream)
 	if err != nil {
 		return nil, err
 	}
@@ -186,10 +191,7 @@ func (g *group) positions(ctx context.Context, stream jetstream.Stream) (all []p
 		all = append(all, g.groupPosition(state.Patterns, state.Acked))
 	}
 	for _, c := range consumers {
-		filters := slices.Sorted(slices.Values(c.Config.FilterSubjects))
-		if len(filters) == 0 {
-			filters = []string{cmp.Or(c.Config.FilterSubject, ">")}
-		}
+		filters := filtersOf(c)
 		if patterns := unsavedPatterns(c.Config); len(patterns) > 0 {
 			all = append(all, g.groupPosition(patterns, ackedThrough(c)))
 		} else if c.Config.Durable != "" {
@@ -207,28 +209,4 @@ func (g *group) groupPosition(patterns []string, acked uint64) position {
 		_, named := slices.BinarySearch(patterns, topic)
 		return named || broker.MatchAny(wildcards, topic)
 	}}
-}
-
-// allConsumers fails if the list is incomplete. The server leaves out consumers whose node does
-// not answer, but it knows all their names.
-func allConsumers(ctx context.Context, stream jetstream.Stream) (map[string]*jetstream.ConsumerInfo, error) {
-	var expected []string
-	names := stream.ConsumerNames(ctx)
-	for name := range names.Name() {
-		expected = append(expected, name)
-	}
-	all := map[string]*jetstream.ConsumerInfo{}
-	list := stream.ListConsumers(ctx)
-	for c := range list.Info() {
-		all[c.Name] = c
-	}
-	if err := cmp.Or(names.Err(), list.Err(), ctx.Err()); err != nil {
-		return nil, err
-	}
-	for _, name := range expected {
-		if all[name] == nil {
-			return nil, fmt.Errorf("consumer %s did not report its position", name)
-		}
-	}
-	return all, nil
 }

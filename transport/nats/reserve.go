@@ -1,0 +1,116 @@
+package nats
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"time"
+
+	natsgo "github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/capbus/gocap/transport"
+	"github.com/capbus/gocap/transport/internal/broker"
+)
+
+// reserve keeps half of a limited stream for subjects that have a consumer. Other messages are
+// never trimmed, so they would fill the stream and stop all topics.
+type reserve struct {
+	mu       sync.Mutex
+	read     time.Time
+	subjects []string // of the stream; nil while its consumers are unknown
+	filters  []string // of its consumers
+	room     int64    // bytes below the reserve
+	reached  bool     // room was too small at the last reading
+	held     string   // the subject of a message that was refused
+}
+
+// isLimited reports whether a stream has a size, and only trim makes room in it.
+func isLimited(cfg jetstream.StreamConfig) bool {
+	return cfg.Metadata[metadataID] != "" && cfg.MaxBytes > 0 && cfg.MaxAge == 0 && cfg.Discard == jetstream.DiscardNew
+}
+
+// refreshReserve reads the size of a limited stream once in a RefreshInterval, and its consumers if
+// the messages reach the reserve. If that fails, nothing is held back.
+func (t *Transport) refreshReserve(ctx context.Context, js jetstream.JetStream, msgs []*transport.Message) {
+	if !t.limited.Load() {
+		return
+	}
+	var size int64
+	for _, m := range msgs {
+		size += int64(len(m.Body) + broker.HeaderBytes(m.Headers, 0))
+	}
+	r := &t.reserve
+	r.mu.Lock()
+	due := time.Since(r.read) >= t.cfg.RefreshInterval || !r.reached && r.room < size
+	if due {
+		r.read, r.reached = time.Now(), true
+	}
+	r.mu.Unlock()
+	if !due {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, broker.StopTimeout)
+	defer cancel()
+	stream, err := t.ensureStream(ctx, js)
+	if err != nil {
+		return
+	}
+	info := stream.CachedInfo()
+	room := info.Config.MaxBytes/2 - int64(info.State.Bytes) //nolint:gosec // a size
+	var subjects, filters []string
+	if room < size {
+		if filters, err = t.durableFilters(ctx, js); err == nil {
+			subjects = info.Config.Subjects
+		}
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.subjects, r.filters, r.room, r.reached = subjects, filters, room, room < size
+	if !r.refuses(r.held) {
+		r.held = ""
+	}
+}
+
+func (t *Transport) durableFilters(ctx context.Context, js jetstream.JetStream) (filters []string, _ error) {
+	err := t.try(ctx, featureReserve, func(ctx context.Context) error {
+		consumers, err := allConsumers(ctx, js, t.cfg.Stream)
+		for _, c := range consumers {
+			if c.Config.Durable != "" {
+				filters = append(filters, filtersOf(c)...)
+			}
+		}
+		return err
+	})
+	return filters, err
+}
+
+func (r *reserve) refuses(subject string) bool {
+	return r.room < 0 && overlapsAny(r.subjects, subject) && !overlapsAny(r.filters, subject)
+}
+
+// admit returns an error if a message must wait in the outbox.
+func (t *Transport) admit(msg *natsgo.Msg) error {
+	if !t.limited.Load() {
+		return nil
+	}
+	r := &t.reserve
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.refuses(msg.Subject) {
+		r.held = msg.Subject
+		return fmt.Errorf("nats: stream %s %s", t.cfg.Stream, heldBack(r.held))
+	}
+	r.room -= int64(msg.Size())
+	return nil
+}
+
+func (r *reserve) heldSubject() string {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.held
+}
+
+func heldBack(subject string) string {
+	return "is half full and no group reads " + subject + ", so its messages wait in the outbox; subscribe to it, purge it or raise max_bytes"
+}
