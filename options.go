@@ -146,7 +146,7 @@ type Options struct {
 	// MaxInboxBacklog is how many messages of a subscription may wait in the inbox, where
 	// any instance can take them, before its group stops receiving. It does not count
 	// retries without a key, and applies to messages with a key only while they keep all
-	// workers busy. Defaults to 20000.
+	// workers busy with more than snoozes and retries. Defaults to 20000.
 	MaxInboxBacklog int
 	// MaxOrderedBacklog is how many messages with a key may wait for an Ordered subscription
 	// even if its workers are idle, which happens when a few keys are blocked. Then its group

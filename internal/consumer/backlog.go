@@ -18,6 +18,9 @@ const (
 	// busyFor is how long workers still count as busy, which bridges the poll between two
 	// rows with a key.
 	busyFor = time.Second
+	// blockedAfter is the number of consecutive attempts that must leave their row waiting
+	// before busy workers count as blocked.
+	blockedAfter = 32
 )
 
 var errBacklogFull = errors.New("the inbox backlog is full")
@@ -43,12 +46,12 @@ func (rt *route) waitBacklog(ctx context.Context, recs []*storage.Record) bool {
 			unkeyed++
 		}
 	}
-	limit := rt.group.c.sharing.MaxBacklog
+	defer rt.draining.Release()
 	wait := backoff.Backoff{Min: 20 * time.Millisecond, Max: backlogRecheck}
-	// Rows with a key may all be behind a blocked one. While a worker is idle, receiving
-	// continues up to the higher limit, so that it gets other keys.
-	for unkeyed > 0 && rt.checkBacklog(ctx, &rt.unkeyedBacklog, limit) != nil ||
-		keyed > 0 && rt.busyWithKeys() && rt.checkBacklog(ctx, &rt.keyedBacklog, limit) != nil ||
+	// Rows with a key may all be behind a blocked one. Unless the workers are reducing the
+	// backlog, receiving continues up to the higher limit, so that it gets other keys.
+	for unkeyed > 0 && rt.backlogFull(ctx, &rt.unkeyedBacklog) ||
+		keyed > 0 && rt.busyWithKeys() && rt.backlogFull(ctx, &rt.keyedBacklog) ||
 		ordered > 0 && rt.orderedBacklogFull(ctx) {
 		if !wait.Sleep(ctx) {
 			return false
@@ -60,8 +63,38 @@ func (rt *route) waitBacklog(ctx context.Context, recs []*storage.Record) bool {
 	return true
 }
 
-// busyWithKeys reports whether there is, or just was, a row with a key for every worker.
+// backlogFull enforces Sharing.MaxBacklog. It shows as a stall if no row is finished meanwhile.
+func (rt *route) backlogFull(ctx context.Context, b *backlog) bool {
+	limit := rt.group.c.sharing.MaxBacklog
+	err := rt.checkBacklog(ctx, b, limit)
+	if errors.Is(err, errBacklogFull) {
+		rt.draining.Record(fmt.Errorf("%w (MaxInboxBacklog, %d) and no message is finished, so the group receives nothing; "+
+			"repair the handler, or raise the limit", err, limit), backlogRecheck+acceptTimeout)
+	}
+	return err != nil
+}
+
+// rowFinished is called when a row has succeeded or failed permanently.
+func (rt *route) rowFinished() {
+	rt.deferred.Store(0)
+	rt.draining.Record(nil, 0)
+}
+
+// attemptFailed is called with the outcome of an attempt that has not succeeded.
+func (rt *route) attemptFailed(o storage.Outcome) {
+	if o.Kind == storage.Fail {
+		rt.rowFinished()
+	} else {
+		rt.deferred.Add(1)
+	}
+}
+
+// busyWithKeys reports whether there is, or just was, a row with a key for every worker. Workers
+// that only snooze or fail do not count: their rows may wait for a message yet to be received.
 func (rt *route) busyWithKeys() bool {
+	if rt.deferred.Load() >= blockedAfter {
+		return false
+	}
 	last := rt.lastBusy.Load()
 	return int(rt.keyed.Load()) >= rt.workers() || last != nil && time.Since(*last) < busyFor
 }

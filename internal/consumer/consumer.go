@@ -243,6 +243,9 @@ func (c *Consumer) onFreed(rs []*engine.Row) {
 			c.unservedQueues.add(unservedQueue{r.Version, r.Group, r.Subscriber})
 			continue
 		}
+		if r.Succeeded {
+			rt.rowFinished()
+		}
 		if r.Key != "" {
 			rt.keyedRowLeaves()
 			rt.reserved.remove(r.ID) // a poll may have started it before it was reserved

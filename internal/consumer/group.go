@@ -58,12 +58,13 @@ type route struct {
 	duration meanDuration              // of an attempt
 	behind   atomic.Bool               // unowned rows without a key are waiting
 	lastBusy atomic.Pointer[time.Time] // see busyWithKeys
+	deferred atomic.Int64              // attempts since a row was last finished
 	reserved reservations
 
 	keyedBacklog, unkeyedBacklog backlog // for Sharing.MaxBacklog
 	orderedBacklog               backlog // for Sharing.MaxOrderedBacklog
 
-	running, committing *engine.Stage
+	running, committing, draining *engine.Stage
 }
 
 func newGroup(c *Consumer, name, queue string) *group {
@@ -88,6 +89,7 @@ func (g *group) addRoute(r Route) *route {
 	rt := &route{Route: r, group: g}
 	progress, of := g.c.cfg.Renewer.Progress(), "subscription "+rt.Name+" of group "+g.name
 	rt.running = progress.ApplicationStage("handling "+of, rt.Timeout)
+	rt.draining = progress.ApplicationStage("reducing the backlog of "+of, rt.Timeout)
 	rt.committing = progress.Stage("committing inbox transactions for " + of)
 	g.routes = append(g.routes, rt)
 	g.source.Topics = append(g.source.Topics, r.Topic)

@@ -218,6 +218,7 @@ func (rt *route) recordOutcome(ctx, work context.Context, stage *engine.Stage, r
 	} else if asControl(err) != nil {
 		stage.Record(nil, 0) // the handler decided to snooze or reject the message
 	}
+	rt.attemptFailed(o)
 	if o.Kind != storage.Postpone {
 		rt.log(ctx, r, o.Kind == storage.Fail, err)
 	}
