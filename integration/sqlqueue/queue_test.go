@@ -207,8 +207,7 @@ func TestPublish(t *testing.T) {
 }
 
 // TestOtherIsolationLevels of the session: several processes send and receive at
-// once, and each message comes to each group. Serializable takes more for a
-// conflict than there is: what is refused so is repeated, deliveries too.
+// once, and each message comes to each group once.
 func TestOtherIsolationLevels(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
@@ -241,7 +240,7 @@ func TestOtherIsolationLevels(t *testing.T) {
 					}
 				})
 				repeated := g.await(t, senders*each) + h.await(t, senders*each)
-				if t.Logf("%d repeated", repeated); level == "repeatable read" && repeated > 0 {
+				if repeated > 0 {
 					t.Errorf("%d deliveries were repeated, though nothing conflicts", repeated)
 				}
 			})

@@ -29,9 +29,9 @@ type Config struct {
 	// MaxConns bounds the connections of the pool made for DSN. Defaults to 10.
 	MaxConns int
 
-	// Schema is an existing PostgreSQL schema or MySQL database. It is quoted, and has at
-	// most 63 bytes without quotes or control characters. Defaults to that of the
-	// connection.
+	// Schema is a PostgreSQL schema, which is created with the tables, or an existing MySQL
+	// database. It is quoted, and has at most 63 bytes without quotes, $ or control
+	// characters. Defaults to that of the connection at first use.
 	Schema string
 	// TablePrefix has at most 32 letters, digits and underscores, and does not start with a
 	// digit. Defaults to "cap_".

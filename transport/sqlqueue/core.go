@@ -16,7 +16,7 @@ import (
 type core struct {
 	cfg     Config
 	given   Config
-	tables  tables
+	tables  tables // final once setUp has succeeded
 	dialect dialect
 	db      *sql.DB // set by ready
 
@@ -123,26 +123,48 @@ func (c *core) endTurn() {
 	}
 }
 
-// exec runs a statement of our own, bounded.
-func (c *core) exec(ctx context.Context, query string, args ...any) (int64, error) {
-	ctx, cancel := context.WithTimeout(ctx, c.cfg.RequestTimeout)
-	defer cancel()
-	res, err := c.db.ExecContext(ctx, query, c.cfg.Driver.Args(args)...)
-	if err != nil {
-		return 0, c.failed(err)
-	}
-	return res.RowsAffected()
+// querier is the pool or a transaction.
+type querier interface {
+	ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error)
+	QueryContext(ctx context.Context, query string, args ...any) (*sql.Rows, error)
 }
 
-// column runs a query for numbers, bounded.
-func (c *core) column(ctx context.Context, query string, args ...any) ([]int64, error) {
-	var all []int64
-	err := c.each(ctx, func(scan func(...any) error) error {
-		var n int64
-		err := scan(&n)
-		all = append(all, n)
+// statement runs one statement, bounded. It needs one round trip unless PostgreSQL aborts it
+// because the session defaults to a stricter isolation level; the repetition sets the level.
+func (c *core) statement(ctx context.Context, run func(ctx context.Context, db querier) error) error {
+	const serializationFailure = "40001"
+	ctx, cancel := context.WithTimeout(ctx, c.cfg.RequestTimeout)
+	defer cancel()
+	err := run(ctx, c.db)
+	if c.cfg.Driver.Code(err) == serializationFailure {
+		return c.inTx(ctx, func(ctx context.Context, tx *sql.Tx) error { return run(ctx, tx) })
+	}
+	return c.failed(err)
+}
+
+// exec runs a statement and returns the number of changed rows.
+func (c *core) exec(ctx context.Context, query string, args ...any) (n int64, err error) {
+	err = c.statement(ctx, func(ctx context.Context, db querier) error {
+		res, err := db.ExecContext(ctx, query, c.cfg.Driver.Args(args)...)
+		if err == nil {
+			n, err = res.RowsAffected()
+		}
 		return err
-	}, query, args...)
+	})
+	return n, err
+}
+
+// column runs a statement that returns numbers.
+func (c *core) column(ctx context.Context, query string, args ...any) (all []int64, err error) {
+	err = c.statement(ctx, func(ctx context.Context, db querier) error {
+		all = nil
+		return eachRow(ctx, db, func(scan func(...any) error) error {
+			var n int64
+			err := scan(&n)
+			all = append(all, n)
+			return err
+		}, query, c.cfg.Driver.Args(args))
+	})
 	return all, err
 }
 
@@ -150,9 +172,13 @@ func (c *core) column(ctx context.Context, query string, args ...any) ([]int64, 
 func (c *core) each(ctx context.Context, f func(scan func(...any) error) error, query string, args ...any) error {
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.RequestTimeout)
 	defer cancel()
-	rows, err := c.db.QueryContext(ctx, query, c.cfg.Driver.Args(args)...)
+	return c.failed(eachRow(ctx, c.db, f, query, c.cfg.Driver.Args(args)))
+}
+
+func eachRow(ctx context.Context, db querier, f func(scan func(...any) error) error, query string, args []any) error {
+	rows, err := db.QueryContext(ctx, query, args...)
 	if err != nil {
-		return c.failed(err)
+		return err
 	}
 	defer rows.Close()
 	for rows.Next() {
@@ -160,7 +186,7 @@ func (c *core) each(ctx context.Context, f func(scan func(...any) error) error, 
 			return err
 		}
 	}
-	return c.failed(rows.Err())
+	return rows.Err()
 }
 
 // change runs f and begins another generation, in a transaction that is alone.

@@ -56,6 +56,8 @@ type dialect interface {
 type installer interface {
 	// checkServer rejects versions and settings that the queue cannot work with.
 	checkServer(ctx context.Context) error
+	// schemaQuery selects the schema in which the connection finds or creates the tables, or NULL.
+	schemaQuery() (string, []any)
 	// required lists the properties that the queue's statements depend on.
 	required() catalog
 	// catalogQuery selects the table name and the text of each property of the tables.

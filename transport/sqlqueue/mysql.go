@@ -26,6 +26,10 @@ type mysql struct {
 // by statistics of when there were few rows.
 const byPrimary = " FORCE INDEX (PRIMARY)"
 
+// strictInsert fails rather than truncate a value, whatever the session's sql_mode, in case the
+// table was replaced since it was verified. MariaDB reads the first comment, MySQL the second.
+const strictInsert = "/*M! SET STATEMENT sql_mode = 'STRICT_ALL_TABLES' FOR */ INSERT /*+ SET_VAR(sql_mode = 'STRICT_ALL_TABLES') */ INTO "
+
 // maxBytes: a value may take twice its size in the text of a statement.
 func (m *mysql) maxBytes() int { return int(min(maxBytes, m.packet.Load()/4)) }
 
@@ -136,7 +140,7 @@ func (m *mysql) execInsert(ctx context.Context, tx *sql.Tx, rows []inserted, que
 // "simple inserts"), auto_increment_increment apart.
 func (m *mysql) insertQuery(rows []inserted) wmsql.Query {
 	var b strings.Builder
-	b.WriteString("INSERT INTO " + m.tables.messages + " (added_at, topic, message_id, headers, `body`, `groups`) VALUES ")
+	b.WriteString(strictInsert + m.tables.messages + " (added_at, topic, message_id, headers, `body`, `groups`) VALUES ")
 	args := make([]any, 0, 5*len(rows))
 	for i, r := range rows {
 		if i > 0 {

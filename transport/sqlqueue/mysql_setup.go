@@ -4,6 +4,7 @@ import (
 	"context"
 	"database/sql"
 	"database/sql/driver"
+	"encoding/hex"
 	"errors"
 	"fmt"
 	"hash/fnv"
@@ -47,6 +48,8 @@ func (t tables) mysqlStateRow() string {
 	return "INSERT INTO " + t.state + " (id, generation) VALUES (1, " + mysqlRandom + ") ON DUPLICATE KEY UPDATE id = id"
 }
 
+func (*mysql) schemaQuery() (string, []any) { return "SELECT DATABASE() LIMIT 1", nil }
+
 func (*mysql) required() catalog {
 	const engine = "a transactional engine"
 	return catalog{
@@ -82,7 +85,7 @@ func (m *mysql) catalogQuery(names []string) (string, []any) {
 				" WHEN column_name = 'groups' AND data_type = 'longblob' THEN 'blob' ELSE data_type END){from}columns{where}",
 			"CONCAT(IF(extra LIKE '%auto_increment%', 'auto_increment for ', '" + mandatory + "column '), column_name){from}columns{where}" +
 				" AND is_nullable = 'NO' AND column_default IS NULL AND extra NOT LIKE '%GENERATED%'",
-			"CONCAT(IF(index_name = 'PRIMARY', 'primary', 'unique'), ' key (', GROUP_CONCAT(column_name ORDER BY seq_in_index), ')')" +
+			"CONCAT(IF(index_name = 'PRIMARY', 'primary', 'unique'), ' key (', GROUP_CONCAT(IF(sub_part IS NULL, column_name, 'a prefix') ORDER BY seq_in_index), ')')" +
 				"{from}statistics{where} AND non_unique = 0 AND column_name IS NOT NULL GROUP BY index_name",
 			"'a transactional engine'{from}tables{where} AND engine IN (SELECT engine FROM information_schema.engines WHERE transactions = 'YES')",
 		} {
@@ -153,7 +156,7 @@ func (m *mysql) lockName() string {
 	_, _ = h.Write([]byte(m.tables.prefix))
 	where := "DATABASE()"
 	if m.tables.schema != "" {
-		where = "'" + m.tables.schema + "'"
+		where = "X'" + hex.EncodeToString([]byte(m.tables.schema)) + "'"
 	}
 	return "CONCAT('gocap.', '" + strconv.FormatUint(h.Sum64(), 16) + "', '.', LEFT(SHA2(COALESCE(" + where + ", ''), 256), 32))"
 }

@@ -25,14 +25,17 @@ type postgres struct {
 
 func (*postgres) maxBytes() int { return maxBytes }
 
-// bind numbers the parameters. None of the texts has a question mark elsewhere.
+// bind numbers the question marks outside of quoted names.
 func (*postgres) bind(text string, args []any) (string, []any) {
 	var b strings.Builder
-	for i, part := range strings.Split(text, "?") {
-		if i > 0 {
-			b.WriteString("$" + strconv.Itoa(i))
+	n, quoted := 0, false
+	for _, c := range []byte(text) {
+		if quoted = quoted != (c == '"'); c == '?' && !quoted {
+			n++
+			b.WriteString("$" + strconv.Itoa(n))
+		} else {
+			b.WriteByte(c)
 		}
-		b.WriteString(part)
 	}
 	return b.String(), args
 }
@@ -68,9 +71,11 @@ func (p *postgres) insert(ctx context.Context, in *insertion) (bool, error) {
 	defer cancel()
 	err := publish(in, executor{p.db, func(query string, args []any) (sql.Result, error) {
 		var res sql.Result
-		err := p.withSequence(ctx, p.tables.messages, "seq", func() (err error) {
-			res, err = p.execInsert(ctx, query, args)
-			return err
+		err := p.withSequence(ctx, p.tables.messages, "seq", func() error {
+			return p.statement(ctx, func(ctx context.Context, db querier) (err error) {
+				res, err = db.ExecContext(ctx, query, args...)
+				return err
+			})
 		})
 		if err == nil {
 			written, err = res.RowsAffected()
@@ -84,20 +89,6 @@ func (p *postgres) insert(ctx context.Context, in *insertion) (bool, error) {
 		return false, fmt.Errorf("%d deliveries were written, not %d", written, want)
 	}
 	return true, nil
-}
-
-// execInsert needs one round trip unless the server aborts the statement. Concurrent
-// inserts conflict where sessions default to SERIALIZABLE, so the retry sets the level.
-func (p *postgres) execInsert(ctx context.Context, query string, args []any) (sql.Result, error) {
-	const serializationFailure = "40001"
-	res, err := p.db.ExecContext(ctx, query, args...)
-	if p.cfg.Driver.Code(err) == serializationFailure {
-		err = p.inTx(ctx, func(ctx context.Context, tx *sql.Tx) (err error) {
-			res, err = tx.ExecContext(ctx, query, args...)
-			return err
-		})
-	}
-	return res, err
 }
 
 // insertQuery fails if a new message would sort before an existing one, see withSequence.

@@ -4,7 +4,6 @@ import (
 	"context"
 	"database/sql"
 	"fmt"
-	"strings"
 )
 
 // A sequence can fall behind its table, for example after a switch to a logical
@@ -22,7 +21,7 @@ func (p *postgres) withSequence(ctx context.Context, table, column string, inser
 	if code := p.cfg.Driver.Code(err); code != uniqueViolation && code != notNullViolation {
 		return err
 	}
-	sequence := `pg_catalog.pg_get_serial_sequence(E'` + strings.ReplaceAll(table, `\`, `\\`) + `', '` + column + `')`
+	sequence := `pg_catalog.pg_get_serial_sequence(` + postgresLiteral(table) + `, '` + column + `')`
 	advance := `SELECT pg_catalog.setval(` + sequence + `, max(` + column + `)) FROM ` + table
 	var advanced int64
 	failure := p.inTx(ctx, func(ctx context.Context, tx *sql.Tx) error {

@@ -7,6 +7,7 @@ import (
 	"hash/fnv"
 	"slices"
 	"strconv"
+	"strings"
 )
 
 // postgresRandom is a new generation. A counter could repeat a cached value after a
@@ -29,6 +30,11 @@ func (p *postgres) checkServer(ctx context.Context) error {
 		return errEncoding
 	}
 	return nil
+}
+
+func (p *postgres) schemaQuery() (string, []any) {
+	return `SELECT COALESCE((SELECT n.nspname FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
+	WHERE c.relname = $1::text AND pg_catalog.pg_table_is_visible(c.oid)), pg_catalog.current_schema())::text`, []any{p.tables.prefix + "state"}
 }
 
 func (*postgres) required() catalog {
@@ -67,7 +73,30 @@ func (p *postgres) catalogQuery(names []string) (string, []any) {
 
 func (*postgres) canCreate(found catalog) bool { return len(found) == 0 }
 
-func (p *postgres) create(ctx context.Context) error { return p.script(ctx, p.tables.postgresSetup()) }
+func (p *postgres) create(ctx context.Context) error {
+	return p.script(ctx, p.tables.postgresSetup(p.cfg.postgresCreateSchema()))
+}
+
+// postgresCreateSchema looks first, because CREATE SCHEMA IF NOT EXISTS needs the CREATE
+// privilege on the database even if the schema exists.
+func (c Config) postgresCreateSchema() string {
+	if c.Schema == "" {
+		return ""
+	}
+	return `IF NOT EXISTS (SELECT FROM pg_catalog.pg_namespace WHERE nspname = ` + postgresLiteral(c.Schema) + `) THEN
+	BEGIN
+		CREATE SCHEMA ` + c.quote(c.Schema) + `;
+	EXCEPTION WHEN duplicate_schema OR unique_violation THEN
+		NULL; -- another user of the schema has just created it
+	END;
+END IF;
+`
+}
+
+// postgresLiteral quotes text, whatever standard_conforming_strings is.
+func postgresLiteral(s string) string {
+	return `E'` + strings.NewReplacer(`\`, `\\`, `'`, `''`).Replace(s) + `'`
+}
 
 // migrate adds the primary key that the state table lacked in the first release. Only
 // logical replication needs it, so a role that may not alter the table carries on.
@@ -125,11 +154,11 @@ func (t tables) postgresAddStateKey() string {
 // A row of deliveries is changed once, when a receiver takes it: no index has a
 // column that changes, and there is free space on the page, so that this touches no
 // index. The bodies stand elsewhere and are never changed.
-func (t tables) postgresSetup() string {
+func (t tables) postgresSetup(createSchema string) string {
 	return `DO $gocap$
 BEGIN
 PERFORM pg_catalog.pg_advisory_xact_lock(` + t.lockKey() + `);
-IF NOT EXISTS (SELECT FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
+` + createSchema + `IF NOT EXISTS (SELECT FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
 	WHERE c.relname = '` + t.prefix + `state' AND ` + t.inSchema() + `) THEN
 CREATE TABLE ` + t.messages + ` (
 	seq bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY,
@@ -188,7 +217,7 @@ func (t tables) inSchema() string {
 	if t.schema == "" {
 		return `pg_catalog.pg_table_is_visible(c.oid)`
 	}
-	return `n.nspname = '` + t.schema + `'`
+	return `n.nspname = ` + postgresLiteral(t.schema)
 }
 
 // lockKey has the prefix of the tables in it, but not their schema, which one

@@ -19,18 +19,20 @@ func (c Config) tables() tables {
 	}
 }
 
-// tableName quotes a name, and the schema that the table is in. Neither has a
-// quote in it, see validate.
+// tableName quotes a name, and the schema that the table is in.
 func (c Config) tableName(name string) string {
+	if c.Schema == "" {
+		return c.quote(name)
+	}
+	return c.quote(c.Schema) + "." + c.quote(name)
+}
+
+func (c Config) quote(name string) string {
 	mark := `"`
 	if c.Driver.Kind() == MySQL {
 		mark = "`"
 	}
-	quote := func(s string) string { return mark + strings.ReplaceAll(s, mark, mark+mark) + mark }
-	if c.Schema == "" {
-		return quote(name)
-	}
-	return quote(c.Schema) + "." + quote(name)
+	return mark + strings.ReplaceAll(name, mark, mark+mark) + mark
 }
 
 // SetupSQL returns an idempotent script that creates or upgrades the tables; on
@@ -42,5 +44,5 @@ func SetupSQL(cfg Config) string {
 	if cfg.Driver.Kind() == MySQL {
 		return strings.Join(t.mysqlSetup(), ";\n") + ";\n"
 	}
-	return t.postgresSetup()
+	return t.postgresSetup(cfg.postgresCreateSchema())
 }

@@ -2,6 +2,7 @@ package sqlqueue
 
 import (
 	"context"
+	"database/sql"
 	"errors"
 	"maps"
 	"slices"
@@ -57,6 +58,9 @@ func (c *core) setUp(ctx context.Context) error {
 	if err := c.dialect.checkServer(ctx); err != nil {
 		return err
 	}
+	if err := c.resolveSchema(ctx); err != nil {
+		return err
+	}
 	found, err := c.readCatalog(ctx)
 	if err == nil && c.compare(found) != nil {
 		found, err = c.createTables(ctx, found)
@@ -75,6 +79,21 @@ func (c *core) setUp(ctx context.Context) error {
 		err = c.redeclare(ctx)
 		c.groupsLost = err != nil
 	}
+	return err
+}
+
+// resolveSchema qualifies the table names with the schema of the connection. Otherwise, a
+// search_path or USE that an application leaves on a shared connection would divert messages.
+func (c *core) resolveSchema(ctx context.Context) error {
+	if c.wasReady || c.cfg.Schema != "" {
+		return nil
+	}
+	var schema sql.NullString
+	query, args := c.dialect.schemaQuery()
+	err := c.each(ctx, func(scan func(...any) error) error { return scan(&schema) }, query, args...)
+	resolved := c.cfg
+	resolved.Schema = schema.String
+	c.tables = resolved.tables()
 	return err
 }
 
