@@ -29,9 +29,9 @@ type Config struct {
 	// and underscores, not starting with a digit. Defaults to "cap_".
 	TablePrefix string
 
-	// Schema is an existing PostgreSQL schema or MySQL database; SQLite has none. It is
-	// quoted, and has at most 63 bytes without quotes, backticks or control characters.
-	// Defaults to that of the connection.
+	// Schema is a PostgreSQL schema, which Migrate creates with the table, or an existing MySQL
+	// database; SQLite has none. It is quoted, and has at most 63 bytes without quotes,
+	// backticks or control characters. Defaults to that of the connection at Migrate or first use.
 	Schema string
 
 	// Tx returns the transaction to work in, as a *gorm.DB. With cap.TxFromContext and an

@@ -20,8 +20,19 @@ type dialect struct {
 	describe     string
 	describeArgs []any
 
-	create []string // statements that make the table
-	check  string   // an error if the table cannot be used
+	// locate selects the schema in which the connection finds the table; no row or NULL if
+	// there is none. It is empty where names cannot change their meaning.
+	locate string
+	// shadowed, if set, has a row if the session finds another table under the name, and that
+	// table has been written to. Its arguments are name and table.
+	shadowed string
+	name     string // quoted, without the schema
+	// lenient: a statement succeeds even if the table lacks what Migrate verifies.
+	lenient bool
+
+	createSchema string   // if set, it runs before create
+	create       []string // statements that make the table
+	check        string   // an error if the table cannot be used
 
 	// take inserts a key. It waits for a transaction that has inserted it and not
 	// ended, and changes one row if the key is new. It never fails because the key
@@ -50,9 +61,10 @@ func newDialect(name string, c Config) (*dialect, error) {
 	if name == "mysql" {
 		quote = "`"
 	}
-	where := quote + table + quote
+	bare, schema := quote+table+quote, quote+strings.ReplaceAll(c.Schema, quote, quote+quote)+quote
+	where := bare
 	if c.Schema != "" {
-		where = quote + c.Schema + quote + "." + where
+		where = schema + "." + bare
 	}
 	index := quote + table + "_added" + quote
 	fill := strings.NewReplacer("{table}", where, "{index}", index, "{now}", microseconds).Replace
@@ -61,6 +73,9 @@ func newDialect(name string, c Config) (*dialect, error) {
 	case "postgres":
 		d = postgres()
 		d.describeArgs = []any{where}
+		if c.Schema != "" {
+			d.createSchema = "CREATE SCHEMA IF NOT EXISTS " + schema
+		}
 	case "mysql":
 		d = mysql()
 		d.describeArgs = slices.Repeat([]any{sql.NullString{String: c.Schema, Valid: c.Schema != ""}, table}, 3)
@@ -73,8 +88,11 @@ func newDialect(name string, c Config) (*dialect, error) {
 	default:
 		return nil, fmt.Errorf("gormtracker: unknown dialect %q; use sqlite, postgres or mysql", name)
 	}
-	d.table = where
-	for _, text := range []*string{&d.check, &d.take, &d.seen, &d.purge} {
+	d.table, d.name = where, bare
+	if c.Schema != "" {
+		d.locate = ""
+	}
+	for _, text := range []*string{&d.locate, &d.check, &d.take, &d.seen, &d.purge} {
 		*text = fill(*text)
 	}
 	for i := range d.create {
@@ -91,6 +109,10 @@ func postgres() *dialect {
 		AND indisunique AND indisvalid AND indimmediate AND indpred IS NULL), true
 	FROM pg_catalog.pg_attribute JOIN pg_catalog.pg_type t ON t.oid = atttypid
 	WHERE attrelid = pg_catalog.to_regclass($1) AND attnum > 0 AND NOT attisdropped`,
+		locate: `SELECT nspname::text FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
+	WHERE c.oid = pg_catalog.to_regclass('{table}')`,
+		shadowed: `SELECT 1 WHERE pg_catalog.to_regclass($1) <> pg_catalog.to_regclass($2)
+	AND pg_catalog.pg_relation_size(pg_catalog.to_regclass($1)) > 0`,
 		create: []string{
 			"CREATE TABLE IF NOT EXISTS {table} (\n\tkey_hash bytea PRIMARY KEY,\n\tadded_at timestamptz NOT NULL\n)",
 			"CREATE INDEX IF NOT EXISTS {index} ON {table} (added_at)",
@@ -112,11 +134,13 @@ func postgres() *dialect {
 func mysql() *dialect {
 	const ofTable = " WHERE table_schema = COALESCE(?, DATABASE()) AND table_name = ?"
 	return &dialect{
-		columns: []requiredColumn{{"key_hash", []string{"binary(32)", "varbinary"}}, {"added_at", []string{"bigint"}}, {"repeats", nil}},
+		columns: []requiredColumn{{"key_hash", []string{"binary(32)", "varbinary"}}, {"added_at", []string{"bigint"}}, {"repeats", []string{"bigint"}}},
+		locate:  "SELECT DATABASE() LIMIT 1",
+		lenient: true,
 		describe: `SELECT LOWER(column_name), IF(data_type = 'binary' OR character_maximum_length < 32, column_type, data_type),
 	is_nullable = 'NO' AND column_default IS NULL AND extra NOT LIKE '%auto_increment%' AND extra NOT LIKE '%GENERATED%',
 	COALESCE(column_name IN (SELECT MIN(column_name) FROM information_schema.statistics` + ofTable + `
-		AND non_unique = 0 GROUP BY index_name HAVING COUNT(*) = 1), 0),
+		AND non_unique = 0 GROUP BY index_name HAVING COUNT(*) = 1 AND COALESCE(MIN(sub_part), 32) >= 32), 0),
 	EXISTS (SELECT 1 FROM information_schema.tables` + ofTable + `
 		AND engine IN (SELECT engine FROM information_schema.engines WHERE transactions = 'YES'))
 	FROM information_schema.columns` + ofTable + ` LIMIT 4096`,
@@ -156,8 +180,8 @@ func sqlite() *dialect {
 
 // isContended finds in the error of an insert that others want the same key: a
 // lock was waited for too long, or by several that wait for each other, as after
-// a rollback in MySQL. SQLSTATEs 55P03, 40P01 and 40001 of PostgreSQL, 1205 and
-// 1213 of MySQL and MariaDB. It goes by the shape of MySQL's error, which has no
+// a rollback in MySQL. SQLSTATEs 55P03, 40P01 and 40001 of PostgreSQL, 1020, 1205
+// and 1213 of MySQL and MariaDB. It goes by the shape of MySQL's error, which has no
 // method that returns the number, so that no driver is linked.
 func isContended(err error) bool {
 	var state interface{ SQLState() string }
@@ -168,7 +192,7 @@ func isContended(err error) bool {
 		v := reflect.ValueOf(err)
 		if v.Kind() == reflect.Pointer && !v.IsNil() && v.Elem().Kind() == reflect.Struct {
 			if n := v.Elem().FieldByName("Number"); n.Kind() == reflect.Uint16 {
-				return n.Uint() == 1205 || n.Uint() == 1213
+				return n.Uint() == 1020 || n.Uint() == 1205 || n.Uint() == 1213
 			}
 		}
 	}

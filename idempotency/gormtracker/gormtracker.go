@@ -22,12 +22,13 @@ import (
 // Tracker stores keys in a table that Migrate creates. It is safe for concurrent use.
 // Keys do not expire automatically: call Purge periodically, for example hourly.
 type Tracker struct {
-	db   *gorm.DB
-	cfg  Config
-	d    *dialect
-	pool gorm.ConnPool
-	tx   *gorm.DB // of In
-	err  error    // why it cannot be used
+	db    *gorm.DB
+	cfg   Config
+	d     *dialect    // as configured; statements use that of table
+	found *foundTable // shared with the trackers of In
+	pool  gorm.ConnPool
+	tx    *gorm.DB // of In
+	err   error    // why it cannot be used
 }
 
 var _ idempotency.Tracker = (*Tracker)(nil)
@@ -35,7 +36,7 @@ var _ idempotency.Tracker = (*Tracker)(nil)
 // New returns a Tracker without connecting. Validate and every other method report an
 // invalid db or cfg.
 func New(db *gorm.DB, cfg Config) *Tracker {
-	t := &Tracker{db: db, cfg: cfg}
+	t := &Tracker{db: db, cfg: cfg, found: &foundTable{}}
 	if cfg.Retention == 0 {
 		t.cfg.Retention = DefaultRetention
 	}
@@ -97,8 +98,12 @@ func (t *Tracker) HasProcessed(ctx context.Context, key string) (bool, error) {
 	if err != nil || t.isRunning(ctx, hashOf(key)) { // in its transaction it would be there
 		return false, err
 	}
+	d, err := t.table(ctx, c)
+	if err != nil {
+		return false, fmt.Errorf("gormtracker: has processed: %w", err)
+	}
 	var one int
-	err = c.QueryRowContext(t.statement(ctx), t.d.seen, hashOf(key)).Scan(&one)
+	err = c.QueryRowContext(t.statement(ctx), d.seen, hashOf(key)).Scan(&one)
 	switch {
 	case errors.Is(err, sql.ErrNoRows):
 		return false, nil
@@ -129,8 +134,12 @@ func (t *Tracker) Purge(ctx context.Context) (int, error) {
 	if t.err != nil {
 		return 0, t.err
 	}
+	d, err := t.table(ctx, t.pool)
+	if err != nil {
+		return 0, fmt.Errorf("gormtracker: purge: %w", err)
+	}
 	for deleted := 0; ; {
-		res, err := t.pool.ExecContext(ctx, t.d.purge, t.d.age(t.cfg.Retention), batch)
+		res, err := t.pool.ExecContext(ctx, d.purge, t.d.age(t.cfg.Retention), batch)
 		if err != nil {
 			return deleted, fmt.Errorf("gormtracker: purge: %w", err)
 		}
@@ -172,7 +181,11 @@ func (t *Tracker) statement(ctx context.Context) context.Context {
 
 // take inserts a key.
 func (t *Tracker) take(ctx context.Context, c gorm.ConnPool, hash []byte) (fresh bool, err error) {
-	res, err := c.ExecContext(t.statement(ctx), t.d.take, t.d.args(hash)...)
+	d, err := t.table(ctx, c)
+	if err != nil {
+		return false, err
+	}
+	res, err := c.ExecContext(t.statement(ctx), d.take, t.d.args(hash)...)
 	if err != nil {
 		if isContended(err) {
 			err = fmt.Errorf("%w: %w", idempotency.ErrInProgress, err)

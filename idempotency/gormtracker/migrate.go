@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 )
 
 // Migrate creates the table, or verifies an existing one and names what is wrong with
@@ -22,26 +23,43 @@ func (t *Tracker) Migrate(ctx context.Context) error {
 }
 
 func (t *Tracker) migrate(ctx context.Context) error {
-	columns, err := t.readColumns(ctx)
+	d, err := t.resolve(ctx)
+	if err != nil {
+		return err
+	}
+	columns, err := t.readColumns(ctx, d)
 	if err == nil && len(columns) == 0 {
 		var failed error
-		for _, q := range t.d.create {
-			_, err := t.pool.ExecContext(ctx, q)
-			failed = errors.Join(failed, err) // harmless if another instance was faster
+		for _, q := range slices.Concat([]string{d.createSchema}, d.create) {
+			if q != "" {
+				_, err := t.pool.ExecContext(ctx, q)
+				failed = errors.Join(failed, err) // harmless if the schema exists, or another instance was faster
+			}
 		}
-		if columns, err = t.readColumns(ctx); failed != nil && len(columns) == 0 {
+		if columns, err = t.readColumns(ctx, d); failed != nil && len(columns) == 0 {
 			return fmt.Errorf("creating the table failed: %w; if this user lacks DDL rights, run the SQL of gormtracker.Schema as one that has them", failed)
 		}
+	}
+	if err == nil {
+		err = d.compare(columns)
+	}
+	if err == nil {
+		d, err = t.resolve(ctx) // the table may be new
 	}
 	if err != nil {
 		return err
 	}
-	if diff := t.d.differences(columns); len(diff) > 0 {
-		return fmt.Errorf("table %s %s; repair it to match gormtracker.Schema, or choose another Config.TablePrefix",
-			t.d.table, strings.Join(diff, ", "))
-	}
-	_, err = t.pool.ExecContext(ctx, t.d.check) // the catalog also lists tables that this user cannot read
+	t.found.verified.Store(new(time.Now()))
+	_, err = t.pool.ExecContext(ctx, d.check) // the catalog also lists tables that this user cannot read
 	return err
+}
+
+func (d *dialect) compare(columns []column) error {
+	if diff := d.differences(columns); len(diff) > 0 {
+		return fmt.Errorf("table %s %s; repair it to match gormtracker.Schema, or choose another Config.TablePrefix",
+			d.table, strings.Join(diff, ", "))
+	}
+	return nil
 }
 
 // column is a row of dialect.describe.
@@ -53,8 +71,8 @@ type column struct {
 }
 
 // readColumns returns none if the table does not exist.
-func (t *Tracker) readColumns(ctx context.Context) ([]column, error) {
-	rows, err := t.pool.QueryContext(ctx, t.d.describe, t.d.describeArgs...)
+func (t *Tracker) readColumns(ctx context.Context, d *dialect) ([]column, error) {
+	rows, err := t.pool.QueryContext(ctx, d.describe, d.describeArgs...)
 	if err != nil {
 		return nil, err
 	}

@@ -40,6 +40,9 @@ func (t *Tracker) Once(ctx context.Context, key string, fn func(ctx context.Cont
 
 // inOwnTx takes the key and runs fn in a new transaction.
 func (t *Tracker) inOwnTx(ctx context.Context, hash []byte, fn func(ctx context.Context) error) error {
+	if _, err := t.table(ctx, t.pool); err != nil { // before the transaction takes a connection
+		return err
+	}
 	tx := t.db.Session(&gorm.Session{NewDB: true, Context: ctx}).Begin()
 	if tx.Error != nil {
 		return tx.Error

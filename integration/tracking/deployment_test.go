@@ -31,6 +31,8 @@ func TestMigrateNamesSchemaDifferences(t *testing.T) {
 			{"\tadded_at", "tenant int NOT NULL, added_at", "lacks a default for column tenant"},
 			{"\tadded_at", "note int, added_at", ""},
 			{"BINARY(32)", "BINARY(8)", "type binary(8) instead of binary(32)"},
+			{"repeats BIGINT", "repeats TINYINT", "type tinyint instead of bigint"},
+			{"NULL PRIMARY KEY,\n\tadded_at BIGINT", "NULL, PRIMARY KEY (key_hash(2)), added_at BIGINT", "lacks primary key (key_hash)"},
 			{"bytea", "text", "type text instead of bytea"},
 			{"InnoDB", "MyISAM", "lacks a transactional engine"},
 		} {

@@ -72,13 +72,16 @@ func TestPrefixAndSchema(t *testing.T) {
 		db := d.openNew(t).DB()
 		cfg := gormtracker.Config{TablePrefix: "Select_"}
 		if d.name != "sqlite" {
-			cfg.Schema = strings.ReplaceAll(newName(), "_", "-") + " Order"
+			cfg.Schema = strings.ReplaceAll(newName(), "_", "-") + ` ?$1%{now}@x.\`
+			pool, err := db.DB() // gorm would replace the question mark
+			must(t, err)
+			exec := func(q string) { _, err := pool.ExecContext(context.WithoutCancel(t.Context()), q); must(t, err) }
 			quoted := `"` + cfg.Schema + `"`
 			if d.name == "mariadb" {
 				quoted = "`" + cfg.Schema + "`"
-				t.Cleanup(func() { must(t, db.Exec("DROP DATABASE "+quoted).Error) })
+				t.Cleanup(func() { exec("DROP DATABASE " + quoted) })
 			}
-			must(t, db.Exec("CREATE SCHEMA "+quoted).Error)
+			exec("CREATE SCHEMA " + quoted)
 		}
 		special, plain := gormtracker.New(db, cfg), gormtracker.New(db, gormtracker.Config{})
 		must(t, special.Migrate(t.Context()))
