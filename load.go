@@ -1,7 +1,6 @@
 package gocap
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -83,13 +82,21 @@ func (o *Options) load(settings Settings, prefix string) error {
 	return errors.Join(errs...)
 }
 
-// insteadOfZero has the remedy for options whose 0 is easily taken for "none".
-var insteadOfZero = map[string]string{
-	"FailedRetryCount":           "it counts all attempts, so write 1 for no retry",
-	"FailedRetryInterval":        `write "1ms" for the shortest wait`,
-	"ImmediateRetries":           "write -1 for none",
-	"SucceedMessageExpiredAfter": "write -1 to delete sent rows at once",
-	"MaxOrderedBacklog":          "write -1 for no limit",
+// insteadOfZero returns the remedy for a setting of 0, which is easily taken for "none".
+func insteadOfZero(name string) string {
+	switch name {
+	case "FailedRetryCount":
+		return "it counts all attempts, so write 1 for no retry"
+	case "FailedRetryInterval":
+		return `write "1ms" for the shortest wait`
+	case "ImmediateRetries":
+		return "write -1 for none"
+	case "SucceedMessageExpiredAfter":
+		return "write -1 to delete sent rows at once"
+	case "MaxOrderedBacklog":
+		return "write -1 for no limit"
+	}
+	return "remove it, or write another value"
 }
 
 // set assigns the value of a key to the named field.
@@ -107,8 +114,7 @@ func (o *Options) set(name, key string, value any) error {
 	if name == "AllowedReplyTopics" {
 		o.AllowedReplyTopics = []string{""}
 	} else if def := reflect.ValueOf(o.WithDefaults()).FieldByName(name); !def.IsZero() {
-		o.warn("a setting of 0 means the default", "setting", key, "default", def.Interface(),
-			"remedy", cmp.Or(insteadOfZero[name], "remove it, or write another value"))
+		o.warn("a setting of 0 means the default", "setting", key, "default", def.Interface(), "remedy", insteadOfZero(name))
 	}
 	return nil
 }

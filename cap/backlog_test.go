@@ -33,6 +33,7 @@ func TestWaitingMessagesDoNotKeepOutTheOneTheyWaitFor(t *testing.T) {
 		"no key, little memory": {maxBytes: 1000, result: snooze},
 	} {
 		t.Run(name, func(t *testing.T) {
+			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				var arrived atomic.Bool
 				var ordered []subscribe.Option
