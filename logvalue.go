@@ -36,6 +36,7 @@ func (o Options) LogValue() slog.Value {
 		slog.Bool("HandleTrace", o.HandleTrace != nil),
 		slog.Duration("FallbackWindow", o.FallbackWindow),
 		slog.Duration("UnhandledAfter", o.UnhandledAfter),
+		slog.Duration("RetryUndecodableFor", o.RetryUndecodableFor),
 		slog.Bool("AllowUnroutable", o.AllowUnroutable),
 		slog.Duration("PollInterval", o.PollInterval),
 		slog.Int("ConsumerCount", o.ConsumerCount),

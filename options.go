@@ -122,6 +122,11 @@ type Options struct {
 	// UnhandledAfter is how long a received message waits for a subscription
 	// before it fails permanently. Defaults to 1h0m0s.
 	UnhandledAfter time.Duration
+	// RetryUndecodableFor is how long after its arrival a message whose body cannot be decoded
+	// is retried, every 10 s and at no attempt. Set it above the length of a rollout, so that
+	// the new release gets what the old one cannot read. A group with BrokerRetry uses its
+	// attempts instead. Without it, the message fails permanently at once. Defaults to none.
+	RetryUndecodableFor time.Duration
 	// AllowUnroutable lets a message that no queue takes count as sent. Otherwise the
 	// message is kept and sent again, which costs no attempt. The wait grows from
 	// FailedRetryInterval to 5 minutes. It ends when a queue takes the message, or
@@ -305,6 +310,7 @@ func (o Options) checkEngines(v *validation) {
 	v.check(o.FallbackWindow <= maxLease, "FallbackWindow", fmt.Sprintf("%s is more than a year; the messages of a crashed instance wait that long", o.FallbackWindow))
 	v.duration("StallTimeout", o.StallTimeout)
 	v.duration("UnhandledAfter", o.UnhandledAfter)
+	v.check(o.RetryUndecodableFor >= 0, "RetryUndecodableFor", fmt.Sprintf("%s is negative; 0 means no retry", o.RetryUndecodableFor))
 	v.duration("PollInterval", o.PollInterval)
 	if o.PollInterval > 0 && o.FallbackWindow > 0 {
 		v.check(o.PollInterval < o.FallbackWindow, "PollInterval", fmt.Sprintf("%s is not less than FallbackWindow (%s)", o.PollInterval, o.FallbackWindow))

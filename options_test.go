@@ -42,7 +42,7 @@ func zeroIsDefault() []string {
 	return []string{
 		"Storage", "Transport", // required
 		"Subscriptions", "Middleware", "AlsoVersions", "GroupNamePrefix", "TopicNamePrefix", "RetryBackoff", "FailedThresholdCallback",
-		"UseStorageLock", "SendTrace", "HandleTrace", "AllowUnroutable", "HandlerTimeout", "SkipMigrations",
+		"UseStorageLock", "SendTrace", "HandleTrace", "AllowUnroutable", "HandlerTimeout", "RetryUndecodableFor", "SkipMigrations",
 	}
 }
 

@@ -109,6 +109,7 @@ func badOptions() []struct {
 		{"CollectorBatchSize", "-5", func(o *gocap.Options) { o.CollectorBatchSize = -5 }},
 		{"FallbackWindow", "-1s", func(o *gocap.Options) { o.FallbackWindow = -time.Second }},
 		{"UnhandledAfter", "-1s", func(o *gocap.Options) { o.UnhandledAfter = -time.Second }},
+		{"RetryUndecodableFor", "-1s", func(o *gocap.Options) { o.RetryUndecodableFor = -time.Second }},
 		{"PollInterval", "-1s", func(o *gocap.Options) { o.PollInterval = -time.Second }},
 		{"PollInterval", "FallbackWindow (15s)", func(o *gocap.Options) { o.PollInterval = 15 * time.Second }},
 		{"ConsumerCount", "-2", func(o *gocap.Options) { o.ConsumerCount = -2 }},

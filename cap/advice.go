@@ -6,6 +6,8 @@ import (
 	"log/slog"
 	"reflect"
 	"time"
+
+	"github.com/capbus/gocap/storage"
 )
 
 // adviseOnOptions warns of options that are valid, but hardly what was meant.
@@ -25,6 +27,15 @@ func (b *Bus) adviseOnOptions() {
 	if b.intervalGiven && o.RetryBackoff == nil && o.FailedRetryCount > 1 && o.FailedRetryCount-1 <= o.ImmediateRetries {
 		b.advice.Warn("Options.FailedRetryInterval never applies, because all retries are immediate; "+
 			"set ImmediateRetries to -1, or raise FailedRetryCount", slog.Int("attempts", o.FailedRetryCount))
+	}
+}
+
+// adviseOnStorage warns of what the storage's last check has found.
+func (b *Bus) adviseOnStorage() {
+	if auditor, ok := b.opts.Storage.(storage.Auditor); ok {
+		for _, risk := range auditor.Risks() {
+			b.advice.Warn("the database weakens a guarantee", slog.String("risk", risk))
+		}
 	}
 }
 

@@ -134,6 +134,7 @@ func (b *Bus) check(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, replyTimeout)
 	defer cancel()
 	err := b.opts.Storage.Check(ctx)
+	b.adviseOnStorage()
 	if errors.Is(err, storage.ErrNotWritable) { // a service that only consumes may lack the privilege
 		b.log.Warn(ctx, "the outbox cannot be written; publishing will fail", "", slog.Any("err", err))
 	} else if err != nil {
@@ -161,7 +162,7 @@ func (b *Bus) assemble(e *engines, subs []subscribe.Subscription) error {
 		Policy: policy, Callback: b.callback(gocap.Subscribe), KeepDone: keepDone,
 		Context: b.handlerContext, Reply: b.reply, AllowedReplies: o.AllowedReplyTopics,
 		Receivers: o.ConsumerCount, Concurrency: o.Concurrency, BatchSize: o.BatchSize, Timeout: o.HandlerTimeout,
-		UnhandledAfter: o.UnhandledAfter, AdoptInterval: o.FallbackWindow / 3,
+		UnhandledAfter: o.UnhandledAfter, RetryUndecodableFor: o.RetryUndecodableFor, AdoptInterval: o.FallbackWindow / 3,
 		Probation: o.FallbackWindow, TxHold: o.FallbackWindow / 2, MaxInFlightBytes: o.MaxInFlightBytes,
 		MaxBytes: engine.PollBytes(o.MaxInFlightBytes), Locked: o.UseStorageLock, Trace: o.HandleTrace,
 	})

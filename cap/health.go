@@ -71,6 +71,7 @@ func errText(err error) string {
 
 func (b *Bus) checkStorage(ctx context.Context) error {
 	_, err := b.probes.storage.ask(ctx, func(ctx context.Context) (struct{}, error) {
+		defer b.adviseOnStorage()
 		return struct{}{}, b.opts.Storage.Check(ctx)
 	})
 	return err

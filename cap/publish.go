@@ -2,6 +2,7 @@ package cap
 
 import (
 	"context"
+	"database/sql"
 	"errors"
 	"fmt"
 	"reflect"
@@ -158,7 +159,7 @@ func untilDue(rec *storage.Record) time.Duration {
 
 // publishNow writes the records in a transaction of their own.
 func (b *Bus) publishNow(ctx context.Context, recs []*storage.Record, written processor.Written) error {
-	tx, err := b.opts.Storage.Begin(ctx)
+	tx, err := b.opts.Storage.Begin(storage.ContextWithIsolation(ctx, sql.LevelReadCommitted))
 	if err != nil {
 		return err
 	}

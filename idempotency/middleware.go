@@ -75,7 +75,7 @@ func JSONKey[T any](key func(body T) string) KeyFunc {
 	return func(_ context.Context, m *transport.Message) (string, error) {
 		var body T
 		if err := transport.JSON.Decode(m.Body, &body); err != nil {
-			return "", subscribe.Reject(fmt.Errorf("idempotency: key of message %s of topic %s: %w", m.ID, m.Topic, err))
+			return "", subscribe.Undecodable(fmt.Errorf("idempotency: key of message %s of topic %s: %w", m.ID, m.Topic, err))
 		}
 		return key(body), nil
 	}

@@ -3,6 +3,7 @@ package operator
 import (
 	"cmp"
 	"context"
+	"database/sql"
 	"errors"
 	"fmt"
 	"math"
@@ -87,7 +88,7 @@ func (o *Operator) inSagaTx(ctx context.Context, change sagaChange) error {
 	if err != nil {
 		return err
 	}
-	tx, err := o.storage.Begin(ctx)
+	tx, err := o.storage.Begin(storage.ContextWithIsolation(ctx, sql.LevelReadCommitted))
 	if err != nil {
 		return err
 	}

@@ -139,7 +139,7 @@ func (p *participant[P]) run(ctx context.Context, s session, tx storage.Tx, c co
 	if run {
 		payload, err := decodeData[P](c.Payload)
 		if err != nil {
-			return subscribe.Reject(fmt.Errorf("saga: the payload cannot be decoded as %T: %w", payload, err))
+			return subscribe.Undecodable(fmt.Errorf("saga: the payload cannot be decoded as %T: %w", payload, err))
 		}
 		step := stepContext{c.Info, m.Result}
 		if len(step.result) == 0 {

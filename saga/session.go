@@ -2,6 +2,7 @@ package saga
 
 import (
 	"context"
+	"database/sql"
 	"errors"
 	"log/slog"
 	"slices"
@@ -46,7 +47,7 @@ func sessionOf(ctx context.Context) session {
 func (s session) inTx(ctx context.Context, f func(context.Context, storage.Tx) error) error {
 	ctx, cancel := context.WithTimeout(ctx, storageTimeout)
 	defer cancel()
-	tx, err := s.bus.Options().Storage.Begin(ctx)
+	tx, err := s.bus.Options().Storage.Begin(storage.ContextWithIsolation(ctx, sql.LevelReadCommitted))
 	if err != nil {
 		return err
 	}

@@ -2,9 +2,10 @@
 // the outbox and the inbox. It depends only on the standard library.
 //
 // An adapter implements [Storage], [Writer], [Tx] and [Member]. Its Storage may also
-// implement [Migrator], [TxLimiter], [Locker], [Inspector], [InstanceLister], [Operator],
-// [Searcher], [SubscriberLister], [Metadata] and [SagaStore]; its Member, [Glancer] and
-// [Sharer]; and its Writer, [EndNotifier], or [EndProber] and [EndLearner].
+// implement [Migrator], [TxLimiter], [Locker], [Isolator], [Auditor], [Inspector],
+// [InstanceLister], [Operator], [Searcher], [SubscriberLister], [Metadata] and [SagaStore];
+// its Member, [Glancer] and [Sharer]; and its Writer, [EndNotifier], or [EndProber] and
+// [EndLearner].
 //
 // A row is owned by at most one member, a session that holds a lease and renews it
 // with heartbeats. Other members take over its rows when the lease ends. A row is
@@ -36,6 +37,10 @@ var (
 	ErrDuplicate = errors.New("a message with this id exists already")
 	// ErrLost means that the member has lost its lease or its ownership of the row.
 	ErrLost = errors.New("ownership lost")
+	// ErrConflict means that the database has aborted a transaction because of a concurrent
+	// one, as after a serialization failure or a deadlock, and that a repeat can succeed. The
+	// engine repeats a handler after it, without counting an attempt.
+	ErrConflict = errors.New("transaction conflict")
 	// ErrNotWritable is returned by Check when the tables can be read, but publishing
 	// would fail. The bus is then not ready; it still starts if Join succeeds.
 	ErrNotWritable = errors.New("the database cannot be written")
@@ -88,6 +93,12 @@ type TxLimiter interface {
 // Locker is optional on a Storage: its members honour Query.Locked.
 type Locker interface {
 	CanLock()
+}
+
+// Auditor is optional on a Storage. Risks describes what the last Check found in the
+// database that weakens a guarantee. It does no I/O.
+type Auditor interface {
+	Risks() []string
 }
 
 // Writer inserts outbox records in the caller's transaction.

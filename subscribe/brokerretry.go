@@ -2,6 +2,7 @@ package subscribe
 
 import (
 	"cmp"
+	"database/sql"
 	"errors"
 	"fmt"
 	"strings"
@@ -45,6 +46,8 @@ func (s *Subscription) checkRetry() error {
 		return nil
 	case s.ordered:
 		return errors.New("Ordered and BrokerRetry: retries through the broker do not keep the order")
+	case s.isolation != sql.LevelDefault:
+		return errors.New("Isolation and BrokerRetry: the group has no inbox transaction")
 	case s.retryCount > 0 || s.retryInterval > 0 || s.backoff != nil:
 		return errors.New("BrokerRetry says how often and when a message is tried again; leave out FailedRetryCount, FailedRetryInterval and RetryBackoff")
 	}

@@ -10,6 +10,11 @@ import (
 // errors.Is and errors.As see err. Reject(nil) also rejects.
 func Reject(err error) error { return consumer.Reject(err) }
 
+// Undecodable is Reject for a body that cannot be decoded, which a later release may
+// understand: Options.RetryUndecodableFor applies. Subscriptions return it for the errors of
+// their codec. Use it in a handler or middleware that decodes by itself.
+func Undecodable(err error) error { return consumer.Undecodable(err) }
+
 // RetryAfter wraps an error so that the next attempt comes after d. The failed
 // one counts, also when err is nil.
 func RetryAfter(d time.Duration, err error) error {

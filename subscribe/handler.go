@@ -34,7 +34,7 @@ func decode[T any](codec transport.Codec, m *transport.Message) (T, error) {
 		return v, nil
 	}
 	if err := codec.Decode(m.Body, &v); err != nil {
-		return v, Reject(fmt.Errorf("body cannot be decoded as %s: %w", reflect.TypeFor[T](), err))
+		return v, Undecodable(fmt.Errorf("body cannot be decoded as %s: %w", reflect.TypeFor[T](), err))
 	}
 	return v, nil
 }

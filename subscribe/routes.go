@@ -2,12 +2,14 @@ package subscribe
 
 import (
 	"cmp"
+	"database/sql"
 	"errors"
 	"fmt"
 	"slices"
 
 	"github.com/capbus/gocap/internal/consumer"
 	"github.com/capbus/gocap/internal/engine"
+	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/transport"
 )
 
@@ -26,7 +28,7 @@ func (c *ConsumerConfig) routes() ([]consumer.Route, error) {
 		s.group = consumer.WithPrefix(c.GroupPrefix, s.group)
 		s.name = s.key()
 		s.topic = consumer.WithPrefix(c.TopicPrefix, s.topic)
-		errs = append(errs, s.Validate(), c.checkQueue(s))
+		errs = append(errs, s.Validate(), c.checkQueue(s), c.checkIsolation(s))
 		full = append(full, s)
 	}
 	if err := errors.Join(append(errs, duplicates(full), checkRetries(full))...); err != nil {
@@ -44,7 +46,7 @@ func (c *ConsumerConfig) routes() ([]consumer.Route, error) {
 		routes[i] = consumer.Route{
 			Group: s.group, Queue: c.queueName(s.group), Name: s.name, Topic: s.topic, Handle: h.Handle, Policy: c.policyOf(s),
 			Timeout: cmp.Or(s.timeout, c.Timeout), Concurrency: s.concurrency, Ordered: s.ordered, Replies: s.replies, Retry: s.retry,
-			Extensions: s.extensions,
+			Extensions: s.extensions, Isolation: s.isolation,
 		}
 	}
 	return routes, errors.Join(errs...)
@@ -68,6 +70,14 @@ func (c *ConsumerConfig) checkQueue(s Subscription) error {
 			"remove the option to retry from the inbox", s, traits.Name)
 	}
 	return nil
+}
+
+// checkIsolation refuses a level that the storage would ignore.
+func (c *ConsumerConfig) checkIsolation(s Subscription) error {
+	if isolator, ok := c.Storage.(storage.Isolator); s.isolation == sql.LevelDefault || ok && isolator.CanIsolate(s.isolation) {
+		return nil
+	}
+	return fmt.Errorf("subscription %s: the storage does not support the isolation level %s; choose another, or remove Isolation", s, s.isolation)
 }
 
 func (c *ConsumerConfig) queueName(group string) string { return group + "." + c.Version }

@@ -2,6 +2,7 @@ package subscribe
 
 import (
 	"context"
+	"database/sql"
 	"errors"
 	"fmt"
 	"reflect"
@@ -29,6 +30,7 @@ type Subscription struct {
 	middleware         []Middleware
 	codec              transport.Codec // nil: the bus's
 	ordered            bool
+	isolation          sql.IsolationLevel
 	extensions         []extension.Extension
 	replies            bool
 	retry              *transport.BrokerRetry // nil: the group has an inbox
@@ -148,6 +150,16 @@ func RetryBackoff(f func(attempt int) time.Duration) Option {
 // instance that receives a message also handles it. The transport must support this
 // (Traits.SingleActive or Partitioned), otherwise the bus does not start.
 func Ordered() Option { return func(s *Subscription) { s.ordered = true } }
+
+// Isolation sets the isolation level of the inbox transaction. The bus does not start if its
+// storage cannot give that level. Defaults to the storage's choice; see gormstore.Store.Begin.
+//
+// At any level, a serialization failure or a deadlock repeats the handler after a short wait.
+// Only 31 of them in a row count as a failed attempt. The handler must return the database's
+// error, wrapped or not.
+func Isolation(level sql.IsolationLevel) Option {
+	return func(s *Subscription) { s.isolation = level }
+}
 
 // Codec decodes bodies for this subscription, such as transport.Bytes. Defaults
 // to Options.Codec.

@@ -1,6 +1,7 @@
 package subscribe
 
 import (
+	"database/sql"
 	"errors"
 	"fmt"
 	"reflect"
@@ -56,7 +57,7 @@ func tagOption(key, value string, has bool) (Option, error) {
 			return nil, errors.New("ordered takes no value")
 		}
 		return Ordered(), nil
-	case "group", "name", "concurrency", "timeout", "retries", "interval", "brokerretry":
+	case "group", "name", "concurrency", "timeout", "retries", "interval", "isolation", "brokerretry":
 		if value == "" {
 			return nil, fmt.Errorf("%s needs a value: %[1]s=…", key)
 		}
@@ -74,6 +75,8 @@ func tagOption(key, value string, has bool) (Option, error) {
 		return parsed(key, value, strconv.Atoi, FailedRetryCount)
 	case "interval":
 		return parsed(key, value, time.ParseDuration, FailedRetryInterval)
+	case "isolation":
+		return parsed(key, value, parseIsolation, Isolation)
 	case "brokerretry":
 		attempts, ttl, _ := strings.Cut(value, "/")
 		n, err := strconv.Atoi(attempts)
@@ -82,7 +85,19 @@ func tagOption(key, value string, has bool) (Option, error) {
 		}
 		return parsed(key, ttl, time.ParseDuration, func(d time.Duration) Option { return BrokerRetry(n, d) })
 	}
-	return nil, fmt.Errorf("unknown key %q; valid keys are group, name, concurrency, timeout, retries, interval, ordered and brokerretry", key)
+	return nil, fmt.Errorf("unknown key %q; valid keys are group, name, concurrency, timeout, retries, interval, isolation, ordered and brokerretry", key)
+}
+
+func parseIsolation(name string) (sql.IsolationLevel, error) {
+	switch name {
+	case "read-committed":
+		return sql.LevelReadCommitted, nil
+	case "repeatable-read":
+		return sql.LevelRepeatableRead, nil
+	case "serializable":
+		return sql.LevelSerializable, nil
+	}
+	return 0, fmt.Errorf("%q is not read-committed, repeatable-read or serializable", name)
 }
 
 func parsed[V any](key, value string, parse func(string) (V, error), option func(V) Option) (Option, error) {

@@ -58,6 +58,8 @@ type ConsumerConfig struct {
 	TxHold time.Duration
 	// MaxBodySize and MaxHeaders limit the messages that are handled; 0 means no limit.
 	MaxBodySize, MaxHeaders int
+	// RetryUndecodableFor is as in Options; may be 0.
+	RetryUndecodableFor time.Duration
 	// Advice collects warnings about the subscriptions; may be nil.
 	Advice *advice.Notes
 	// MaxInFlightBytes limits the headers and bodies in flight per group; 0 means the default.
@@ -89,7 +91,7 @@ func NewConsumer(cfg ConsumerConfig) (*Consumer, error) {
 		Policy: cfg.Policy, Callback: cfg.Callback, Context: cfg.Context, Reply: cfg.Reply, AllowedReplies: cfg.AllowedReplies,
 		Receivers: cfg.Receivers, Concurrency: cfg.Concurrency, BatchSize: cfg.BatchSize, MaxBytes: cfg.MaxBytes, Locked: cfg.Locked,
 		KeepDone: cfg.KeepDone, UnhandledAfter: cfg.UnhandledAfter, AdoptInterval: cfg.AdoptInterval, Probation: cfg.Probation, TxHold: cfg.TxHold,
-		MaxInFlightBytes: cfg.MaxInFlightBytes,
+		MaxInFlightBytes: cfg.MaxInFlightBytes, RetryUndecodableFor: cfg.RetryUndecodableFor,
 	})}, nil
 }
 

@@ -113,8 +113,7 @@ func workIsolated(t *testing.T, open func(level string) *gormstore.Store, level 
 }
 
 // counting is a handler that fails at first, and then counts in a row that all
-// have in common: a transaction with a higher level than READ COMMITTED would
-// conflict with those beside it.
+// have in common: above READ COMMITTED it conflicts with those beside it.
 func counting(conflicts *harness.Journal) subscribe.Subscription {
 	return harness.Subscribe("order.placed", gormstore.Handle(func(ctx context.Context, tx *gorm.DB, o harness.Order) error {
 		switch info, _ := cap.InfoFromContext(ctx); {

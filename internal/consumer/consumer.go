@@ -5,6 +5,7 @@ package consumer
 import (
 	"cmp"
 	"context"
+	"database/sql"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -37,6 +38,7 @@ type Config struct {
 
 	Receivers, Concurrency, BatchSize, MaxBytes, MaxInFlightBytes int
 	KeepDone, UnhandledAfter, AdoptInterval, Probation, TxHold    time.Duration
+	RetryUndecodableFor                                           time.Duration
 	Locked                                                        bool
 }
 
@@ -48,6 +50,7 @@ type Route struct {
 	Policy       engine.Policy
 	Timeout      time.Duration // 0 means no limit
 	Concurrency  int           // 0 means that of the group
+	Isolation    sql.IsolationLevel
 	Ordered      bool
 	Replies      bool
 	Extensions   []extension.Extension

@@ -11,6 +11,8 @@ type control struct {
 	verb string
 	wait time.Duration
 	err  error
+
+	undecodable bool // a rejection that another release may not share
 }
 
 const (
@@ -33,6 +35,9 @@ func (c *control) Unwrap() error { return c.err }
 
 // Reject implements subscribe.Reject.
 func Reject(err error) error { return &control{verb: reject, err: err} }
+
+// Undecodable implements subscribe.Undecodable.
+func Undecodable(err error) error { return &control{verb: reject, err: err, undecodable: true} }
 
 // RetryAfter implements subscribe.RetryAfter.
 func RetryAfter(d time.Duration, err error) error {

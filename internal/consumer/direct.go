@@ -116,7 +116,7 @@ func (d *direct) reply(ctx, work context.Context, rt *route, r *engine.Row, err 
 	fctx, cancel := context.WithTimeout(work, failTimeout)
 	defer cancel()
 	var reportErr error
-	if how != nil && how.verb == reject {
+	if how != nil && how.verb == reject && (!how.undecodable || rt.group.c.cfg.RetryUndecodableFor == 0) {
 		parked, reportErr = true, d.Park(fctx, err)
 	} else {
 		parked, reportErr = d.Fail(fctx, err)

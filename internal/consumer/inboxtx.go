@@ -2,6 +2,7 @@ package consumer
 
 import (
 	"context"
+	"database/sql"
 	"errors"
 	"fmt"
 	"strings"
@@ -78,6 +79,7 @@ type inboxTx struct {
 	slots  *txSlots
 	ctx    context.Context //nolint:containedctx // the attempt's, which bounds the transaction
 	cancel context.CancelCauseFunc
+	level  sql.IsolationLevel
 	clock  *clock // paused while waiting for the transaction
 
 	mu     sync.Mutex
@@ -101,7 +103,7 @@ func (x *inboxTx) get() (storage.Tx, error) {
 		return nil, fmt.Errorf("inbox transaction: %w", cause)
 	}
 	goOn := x.clock.stop()
-	tx, err := x.slots.begin(x.ctx)
+	tx, err := x.slots.begin(storage.ContextWithIsolation(x.ctx, x.level))
 	over := x.ctx.Err() != nil
 	goOn()
 	if err != nil {

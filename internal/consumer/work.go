@@ -8,6 +8,7 @@ import (
 	"runtime/debug"
 	"time"
 
+	"github.com/capbus/gocap/internal/backoff"
 	"github.com/capbus/gocap/internal/engine"
 	"github.com/capbus/gocap/internal/safeerr"
 	"github.com/capbus/gocap/storage"
@@ -39,25 +40,41 @@ func (g *group) workOnce(next, work context.Context) bool {
 		rt.duration.add(time.Since(begun))
 		g.c.capacityFreed()
 	}()
-	rt.run(work, rs[0])
+	rt.run(next, work, rs[0])
 	return true
 }
 
-// run makes one attempt and records its outcome.
-func (rt *route) run(work context.Context, r *engine.Row) {
+// maxConflicts bounds how often one attempt is repeated after a conflict, which takes about 17 s.
+const maxConflicts = 30
+
+// run makes one attempt and records its outcome. A worker that waits after a conflict takes no
+// other message, which lowers the contention.
+func (rt *route) run(next, work context.Context, r *engine.Row) {
 	if d, ok := r.Note.(*direct); ok {
 		rt.runDirect(work, r, d)
 		return
 	}
+	wait := backoff.Backoff{Min: 2 * time.Millisecond, Max: time.Second}
+	for conflicts := 0; rt.runOnce(work, r, conflicts < maxConflicts); conflicts++ {
+		if !wait.Sleep(next) {
+			rt.group.c.executor.Release(r)
+			return
+		}
+	}
+}
+
+// runOnce calls the handler. It records the outcome, unless it reports that a conflict is to
+// be repeated.
+func (rt *route) runOnce(work context.Context, r *engine.Row, mayRepeat bool) (repeat bool) {
 	executor := rt.group.c.executor
 	if r.Lease.Over() {
 		executor.Release(r)
-		return
+		return false
 	}
 	run := rt.group.beginRun(r)
 	if run == nil {
 		executor.Release(r)
-		return
+		return false
 	}
 	defer rt.group.endRun(run)
 	rt.running.Begin()
@@ -67,16 +84,17 @@ func (rt *route) run(work context.Context, r *engine.Row) {
 	m, damaged := decodeMessage(r.Record)
 	if damaged != nil { // the body may be damaged too
 		rt.recordOutcome(ctx, work, rt.running, r, Reject(damaged))
-		return
+		return false
 	}
-	inbox := &inboxTx{slots: rt.group.c.slots, ctx: ctx, cancel: cancel, clock: limit}
+	inbox := &inboxTx{slots: rt.group.c.slots, ctx: ctx, cancel: cancel, clock: limit, level: rt.Isolation}
 	hctx, done := rt.handling(storage.ContextWithTx(ctx, inbox.get), r, m)
 	err := errGoexit
 	defer func() {
 		done(err)
-		rt.finish(ctx, work, r, inbox, err)
+		repeat = rt.finish(ctx, work, r, inbox, err, mayRepeat)
 	}()
 	err = rt.call(hctx, m)
+	return false
 }
 
 // handling builds a handler's context and calls the trace hook. done receives the
@@ -95,8 +113,8 @@ var errGoexit = errors.New("handler ended its goroutine (runtime.Goexit)")
 // beginAgain is the wait after an attempt that got no inbox transaction.
 const beginAgain = time.Second
 
-// finish ends the inbox transaction and records the outcome of an attempt.
-func (rt *route) finish(ctx, work context.Context, r *engine.Row, inbox *inboxTx, err error) {
+// finish ends the inbox transaction, and completes runOnce.
+func (rt *route) finish(ctx, work context.Context, r *engine.Row, inbox *inboxTx, err error, mayRepeat bool) (repeat bool) {
 	executor := rt.group.c.executor
 	tx, failed := inbox.end()
 	defer inbox.over()
@@ -106,7 +124,7 @@ func (rt *route) finish(ctx, work context.Context, r *engine.Row, inbox *inboxTx
 			slog.String("group", r.Group), slog.String("msg_id", r.MessageID), slog.Any("err", failed))
 		rt.committing.Record(failed, beginAgain)
 		executor.Record(r, storage.Outcome{ID: r.ID, Kind: storage.Retry, After: beginAgain, Error: failed.Error()})
-		return
+		return false
 	}
 	stage := rt.running
 	if tx != nil && err == nil {
@@ -116,18 +134,32 @@ func (rt *route) finish(ctx, work context.Context, r *engine.Row, inbox *inboxTx
 			rt.running.Record(nil, 0)
 			rt.committing.Record(nil, 0)
 			executor.Committed(r, o)
-			return
+			return false
 		}
 		if errors.Is(err, storage.ErrLost) {
 			executor.LogUnrecorded(r)
 			executor.Done(r)
-			return
+			return false
 		}
 		stage = rt.committing
 	} else if tx != nil {
 		_ = tx.Rollback() // the handler's error is the one to record
 	}
+	if mayRepeat && rt.isConflict(err, tx != nil) {
+		return true
+	}
 	rt.recordOutcome(ctx, work, stage, r, err)
+	return false
+}
+
+// isConflict reports whether a run has failed only because of a concurrent transaction. A
+// handler's own decision, such as Reject, has precedence.
+func (rt *route) isConflict(err error, inTx bool) bool {
+	if err == nil || asControl(err) != nil {
+		return false
+	}
+	isolator, ok := rt.group.c.cfg.Storage.(storage.Isolator)
+	return errors.Is(err, storage.ErrConflict) || ok && inTx && isolator.IsConflict(err)
 }
 
 // context returns the context of one attempt, which ends with work, the lease or the
@@ -167,7 +199,7 @@ func sane(err error) error {
 		return safe
 	}
 	if how := controlIn(err); how != nil {
-		return &control{verb: how.verb, wait: how.wait, err: safe}
+		return &control{verb: how.verb, wait: how.wait, err: safe, undecodable: how.undecodable}
 	}
 	return safe
 }
@@ -233,11 +265,16 @@ func withCause(ctx context.Context, err error) error {
 	return err
 }
 
+// decodeAgain is the wait before an undecodable body is tried again.
+const decodeAgain = 10 * time.Second
+
 func (rt *route) outcome(r *engine.Row, err error) storage.Outcome {
 	how := asControl(err)
-	switch {
+	switch left := rt.group.c.cfg.RetryUndecodableFor - r.Age; {
 	case how == nil:
 		return rt.Policy.Failed(r.Record, err.Error(), false, -1)
+	case how.undecodable && left > 0:
+		return storage.Outcome{ID: r.ID, Kind: storage.Retry, After: min(left, decodeAgain), Error: err.Error()}
 	case how.verb == reject:
 		return rt.Policy.Failed(r.Record, err.Error(), true, -1)
 	case how.verb == retryAfter:

@@ -262,6 +262,7 @@ type completeStore struct {
 	*memstore.Store
 	storage.Migrator
 	storage.SubscriberLister
+	storage.Auditor
 }
 
 func (completeStore) MaxTx() int { return 7 }

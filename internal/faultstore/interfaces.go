@@ -17,6 +17,8 @@ const (
 	Migrator Interfaces = 1 << iota
 	TxLimiter
 	Locker
+	Isolator
+	Auditor
 	Inspector
 	InstanceLister
 	Operator
@@ -33,7 +35,7 @@ const (
 	// AllOptional leaves only what every storage must implement.
 	AllOptional = ofStorage | ofMember | ofWriter
 
-	ofStorage = Migrator | TxLimiter | Locker | Inspector | InstanceLister | Operator | Searcher | SubscriberLister | Metadata | SagaStore
+	ofStorage = Migrator | TxLimiter | Locker | Isolator | Auditor | Inspector | InstanceLister | Operator | Searcher | SubscriberLister | Metadata | SagaStore
 	ofMember  = Glancer | Sharer
 	ofWriter  = EndNotifier | EndProber | EndLearner
 )
@@ -44,6 +46,8 @@ func optionalTypes() map[Interfaces]reflect.Type {
 		Migrator:         reflect.TypeFor[storage.Migrator](),
 		TxLimiter:        reflect.TypeFor[storage.TxLimiter](),
 		Locker:           reflect.TypeFor[storage.Locker](),
+		Isolator:         reflect.TypeFor[storage.Isolator](),
+		Auditor:          reflect.TypeFor[storage.Auditor](),
 		Inspector:        reflect.TypeFor[storage.Inspector](),
 		InstanceLister:   reflect.TypeFor[storage.InstanceLister](),
 		Operator:         reflect.TypeFor[storage.Operator](),
@@ -74,6 +78,7 @@ func (set Interfaces) String() string {
 // implemented returns the optional interfaces of a storage, member or writer.
 func implemented(v any) Interfaces {
 	return has[storage.Migrator](v, Migrator) | has[storage.TxLimiter](v, TxLimiter) | has[storage.Locker](v, Locker) |
+		has[storage.Isolator](v, Isolator) | has[storage.Auditor](v, Auditor) |
 		has[storage.Inspector](v, Inspector) | has[storage.InstanceLister](v, InstanceLister) | has[storage.Operator](v, Operator) |
 		has[storage.Searcher](v, Searcher) | has[storage.SubscriberLister](v, SubscriberLister) | has[storage.Metadata](v, Metadata) |
 		has[storage.SagaStore](v, SagaStore) | has[storage.Glancer](v, Glancer) | has[storage.Sharer](v, Sharer) |
@@ -114,6 +119,7 @@ func pick[T any](want Interfaces, candidates ...T) T {
 type common interface {
 	storage.Storage
 	storage.Locker
+	storage.Isolator
 	storage.Inspector
 	storage.InstanceLister
 	storage.Metadata
@@ -151,7 +157,8 @@ func (s *store) expose(want Interfaces) storage.Storage {
 			storage.Migrator
 			storage.TxLimiter
 			storage.SubscriberLister
-		}{s, s, s, s},
+			storage.Auditor
+		}{s, s, s, s, s},
 	)
 }
 

@@ -2,6 +2,7 @@ package faultstore
 
 import (
 	"context"
+	"database/sql"
 	"time"
 
 	"github.com/capbus/gocap/storage"
@@ -17,6 +18,14 @@ type store struct {
 func (s *store) CanLock()        {}
 func (s *store) CanSearch() bool { return s.inner.(storage.Searcher).CanSearch() }
 func (s *store) MaxTx() int      { return s.inner.(storage.TxLimiter).MaxTx() }
+
+func (s *store) Risks() []string { return s.inner.(storage.Auditor).Risks() }
+
+func (s *store) CanIsolate(level sql.IsolationLevel) bool {
+	return s.inner.(storage.Isolator).CanIsolate(level)
+}
+
+func (s *store) IsConflict(err error) bool { return s.inner.(storage.Isolator).IsConflict(err) }
 
 func (s *store) Bind(tx any) (storage.Writer, error) {
 	bind := s.hooks.Bind

@@ -23,10 +23,13 @@ func (m *member) Accept(ctx context.Context, recs ...*storage.Record) ([]*storag
 	if len(recs) == 0 {
 		return nil, nil
 	}
+	if err := m.s.guardOrder(ctx, m.s.pool, storage.Inbox, recs); err != nil {
+		return nil, m.failed("insert into", err)
+	}
 	var inserted dialect.IDSet
 	err := m.s.inOne(ctx, m.s.batchLen(recs) == len(recs), func(ctx context.Context, tx dialect.Conn) error {
 		inserted = make(dialect.IDSet, len(recs))
-		return m.insertAll(ctx, tx, recs, inserted)
+		return m.s.afterCollision(ctx, storage.Inbox, m.insertAll(ctx, tx, recs, inserted))
 	})
 	if err != nil {
 		return nil, m.failed("insert into", err)

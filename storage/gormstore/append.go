@@ -52,6 +52,12 @@ func (w *writer) Append(ctx context.Context, recs ...*storage.Record) error {
 // to one would also undo what other goroutines have run in the transaction since.
 // It reads no rows either: an open result set would fail their statements.
 func (w *writer) append(ctx context.Context, recs []*storage.Record) error {
+	if err := w.s.locateFor(ctx, w.exec); err != nil {
+		return err
+	}
+	if err := w.s.guardOrder(ctx, w.exec, storage.Outbox, recs); err != nil {
+		return err
+	}
 	if err := w.s.d.LearnLimit(ctx, w.exec, recs); err != nil {
 		return err
 	}
@@ -87,9 +93,10 @@ func checkTopics(recs []*storage.Record) error {
 	return nil
 }
 
-// txError wraps ErrSchema or ErrTxDone where they apply, and explains a busy
+// txError wraps ErrSchema, ErrConflict or ErrTxDone where they apply, and explains a busy
 // connection.
 func (s *Store) txError(err error) error {
+	err = s.conflictError(err)
 	if s.d.IsMissingTable(err) {
 		// %.0w wraps ErrSchema without its text, which would suggest a version conflict.
 		return fmt.Errorf("%.0wthe outbox table does not exist in this transaction's database; "+
@@ -129,7 +136,7 @@ func (w *writer) insert(ctx context.Context, recs, later []*storage.Record) (int
 	case err != nil && w.s.d.IsDuplicate(err):
 		return 0, storage.ErrDuplicate
 	case err != nil:
-		return 0, err
+		return 0, w.s.afterCollision(ctx, storage.Outbox, err)
 	case n < int64(len(recs)):
 		return n, storage.ErrDuplicate
 	}

@@ -12,7 +12,8 @@ import (
 // Check implements storage.Storage. It fails with ErrSchema, and names the
 // differences, if the tables are not what the store needs. It also fails if the
 // outbox cannot be written, although the methods of storage.Operator that read still work.
-// Its cost does not depend on the number of messages.
+// If the store has been writing, it advances a sequence that has fallen behind, or fails
+// with the statement that does. Its cost does not depend on the number of messages.
 func (s *Store) Check(ctx context.Context) error {
 	if s.err != nil {
 		return s.err
@@ -24,7 +25,7 @@ func (s *Store) Check(ctx context.Context) error {
 }
 
 func (s *Store) check(ctx context.Context) error {
-	if err := s.ready(ctx); err != nil {
+	if err := s.inspectServer(ctx); err != nil {
 		return err
 	}
 	if err := s.checkSchema(ctx); err != nil {
@@ -38,7 +39,15 @@ func (s *Store) check(ctx context.Context) error {
 	if err := s.d.CheckWritable(ctx, s.database()); err != nil {
 		return fmt.Errorf("%w: %w", storage.ErrNotWritable, err)
 	}
-	return nil
+	return s.checkSequences(ctx)
+}
+
+// Risks implements storage.Auditor.
+func (s *Store) Risks() []string {
+	if s.err != nil {
+		return nil
+	}
+	return s.d.Risks()
 }
 
 // checkSchema accepts complete tables even if their steps are not recorded.

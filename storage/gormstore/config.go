@@ -25,13 +25,12 @@ type Config struct {
 	// to "cap_".
 	TablePrefix string
 
-	// Schema is an existing PostgreSQL schema or MySQL database that holds the tables;
-	// leave it empty on SQLite. It is always quoted. It has at most 63 bytes and no
-	// quotes, backticks or control characters. Defaults to the connection's search_path or
-	// database.
+	// Schema is the PostgreSQL schema or MySQL database that holds the tables; Migrate creates
+	// it. Leave it empty on SQLite. It is always quoted. It has at most 63 bytes and no quotes,
+	// backticks or control characters.
 	//
-	// Set it if the application switches schemas (SET search_path, USE), for example per
-	// tenant. Otherwise a message can land in a table of the same name that no bus reads.
+	// Defaults to where the store's own connection first finds the tables, by its search_path
+	// or database. A later SET search_path or USE of the application does not change that.
 	Schema string
 
 	// Unprepared, if set, is passed to the driver as the first argument of the store's own

@@ -41,12 +41,12 @@ func (s *Store) MissingGrants(ctx context.Context) ([]Grant, error) {
 	}
 	// MySQL denies access to a table that does not exist, and hides one without any grant.
 	if s.d.Name() != "mysql" {
-		list = append(list, Migration{Up: s.sagas.Create})
+		list = append(list, Migration{Up: s.plain.Sagas().Create()})
 	}
 	var missing []Grant
 	for _, m := range list {
 		// The migration table is only read, which Check verifies.
-		up := strings.TrimSuffix(m.Up, s.d.RecordMigration(m.Number, m.Name, m.Oldest))
+		up := strings.TrimSuffix(m.Up, s.plain.RecordMigration(m.Number, m.Name, m.Oldest))
 		for _, match := range createdTable.FindAllStringSubmatch(up, -1) {
 			denied, err := s.deniedPrivileges(ctx, match[1], match[2])
 			if err != nil {

@@ -59,7 +59,7 @@ func FuzzNames(f *testing.F) {
 // textsOf are statements with every table in them.
 func textsOf(t *testing.T, name string, cfg Config) []string {
 	t.Helper()
-	d, err := newDialect(name, cfg)
+	d, err := newDialect(name, "", cfg)
 	if err != nil {
 		t.Fatal(err)
 	}

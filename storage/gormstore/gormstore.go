@@ -27,8 +27,9 @@ import (
 	"github.com/capbus/gocap/storage/internal/takeover"
 )
 
-func newDialect(name string, cfg Config) (dialect.Dialect, error) {
-	set := dialect.Settings{Schema: cfg.Schema, Prefix: cfg.prefix(), Unprepared: cfg.Unprepared, InTx: cfg.InTx, Keeps: cfg.Keeps}
+// newDialect returns a dialect. database is that of the DSN, or empty.
+func newDialect(name, database string, cfg Config) (dialect.Dialect, error) {
+	set := dialect.Settings{Schema: cfg.Schema, Prefix: cfg.prefix(), Database: database, Unprepared: cfg.Unprepared, InTx: cfg.InTx, Keeps: cfg.Keeps}
 	switch name {
 	case "sqlite":
 		return sqlitesql.New(set)
@@ -47,6 +48,8 @@ var (
 	_ storage.Storage   = (*Store)(nil)
 	_ storage.Migrator  = (*Store)(nil)
 	_ storage.TxLimiter = (*Store)(nil)
+	_ storage.Isolator  = (*Store)(nil)
+	_ storage.Auditor   = (*Store)(nil)
 )
 
 // ReadPooler is implemented by a gorm.ConnPool with a separate pool for reads, as in
@@ -76,8 +79,8 @@ type Store struct {
 	cfg    Config
 	d      dialect.Dialect
 	caps   dialect.Capabilities
-	sagas  dialect.SagaSyntax
-	pool   gorm.ConnPool // for writes
+	plain  dialect.Dialect // names the tables as configured, for SQL that runs elsewhere
+	pool   gorm.ConnPool   // for writes
 	reader gorm.ConnPool
 	sqlDB  *sql.DB     // below pool; nil if a wrapper hides it
 	reads  *statements // on reader
@@ -87,9 +90,13 @@ type Store struct {
 	watch     takeover.LeaseWatch
 	heartbeat *heartbeatConn
 
-	appending txLocks
-	prepared  atomic.Bool
-	expected  func() (schema, error) // computed once
+	appending           txLocks
+	prepared            atomic.Bool
+	migrates            atomic.Bool // Migrate has succeeded
+	background          background
+	outboxSeq, inboxSeq sequence
+	roles               roleWatch
+	expected            func() (schema, error) // computed once
 
 	closing  sync.Once
 	closeErr error
@@ -143,11 +150,11 @@ func (s *Store) usePool() error {
 		return errors.New("gormstore: the *gorm.DB has no Dialector")
 	}
 	var err error
-	if s.d, err = newDialect(s.db.Name(), s.cfg); err != nil {
+	if s.plain, err = newDialect(s.db.Name(), "", s.cfg); err != nil {
 		return err
 	}
+	s.d, _ = newDialect(s.db.Name(), dsnDatabase(s.db.Dialector), s.cfg) // it fails as the first does
 	s.caps = s.d.Capabilities()
-	s.sagas = s.d.Sagas()
 	pool := s.db.Statement.ConnPool
 	if p, ok := pool.(*gorm.PreparedStmtDB); ok {
 		pool = p.ConnPool
@@ -201,6 +208,7 @@ type closerFunc func() error
 func (f closerFunc) Close() error { return f() }
 
 func (s *Store) closeAll() (err error) {
+	s.background.stop()
 	if s.err == nil {
 		err = errors.Join(s.heartbeat.close(), s.reads.close(), s.hot.close())
 	}
@@ -227,6 +235,14 @@ func (s *Store) MaxTx() int {
 func (s *Store) ready(ctx context.Context) error {
 	if s.prepared.Load() {
 		return nil
+	}
+	return s.inspectServer(ctx)
+}
+
+// inspectServer is ready for a database that may have been replaced since.
+func (s *Store) inspectServer(ctx context.Context) error {
+	if err := s.locate(ctx); err != nil {
+		return err
 	}
 	if err := s.d.CheckServer(ctx, s.reader); err != nil {
 		return err

@@ -12,7 +12,7 @@ import (
 func TestPublishingWithoutKeysNamesNoKey(t *testing.T) {
 	t.Parallel()
 	for _, name := range dialects() {
-		d, err := newDialect(name, Config{})
+		d, err := newDialect(name, "", Config{})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -52,13 +52,14 @@ func (s *Store) Join(ctx context.Context, in storage.Instance) (storage.Member, 
 
 // register inserts the heartbeat of a new member.
 func (s *Store) register(ctx context.Context, number int64, in storage.Instance) error {
-	if err := s.ready(ctx); err != nil {
+	if err := s.inspectServer(ctx); err != nil {
 		return err
 	}
-	if d, ok := s.d.(dialect.Sequencer); ok {
-		if err := s.retryTransient(ctx, func() error { return d.AlignSequence(ctx, s.database(), in.Box) }); err != nil {
-			return err
-		}
+	if err := s.migrateCopy(ctx); err != nil {
+		return err
+	}
+	if err := s.retryTransient(ctx, func() error { return s.alignSequence(ctx, in.Box, true) }); err != nil {
+		return err
 	}
 	insert := func(ctx context.Context, tx dialect.Conn) error {
 		if err := s.checkDestination(ctx, tx, in); err != nil {

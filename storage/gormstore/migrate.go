@@ -37,7 +37,7 @@ func Migrations(dialect string, cfg Config) ([]Migration, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
 	}
-	d, err := newDialect(dialect, cfg)
+	d, err := newDialect(dialect, "", cfg)
 	if err != nil {
 		return nil, err
 	}
@@ -49,7 +49,7 @@ func (s *Store) Migrations() ([]Migration, error) {
 	if s.err != nil {
 		return nil, s.err
 	}
-	return migrations(s.d)
+	return migrations(s.plain)
 }
 
 func migrations(d dialect.Dialect) ([]Migration, error) {
@@ -89,26 +89,47 @@ func migrations(d dialect.Dialect) ([]Migration, error) {
 // apply. It returns ErrSchema if the tables belong to an incompatible later release or
 // have conflicting definitions.
 //
-// Existing tables without a migration history, as after a schema-only restore, are
-// verified, completed and recorded.
+// It creates Config.Schema if that does not exist. Existing tables without a migration
+// history, as after a schema-only restore, are verified, completed and recorded.
 func (s *Store) Migrate(ctx context.Context) error {
-	list, err := s.Migrations()
-	if err != nil {
-		return err
+	if s.err != nil {
+		return s.err
 	}
-	if err := promptly(ctx, func() error { return s.migrate(ctx, list) }); err != nil {
+	if err := promptly(ctx, func() error { return s.migrate(ctx) }); err != nil {
 		return fmt.Errorf("gormstore: migrate: %w", err)
 	}
+	s.migrates.Store(true)
 	s.prepareAppend(ctx) // for those who publish and start no bus
 	return nil
 }
 
-func (s *Store) migrate(ctx context.Context, list []Migration) error {
-	if err := s.ready(ctx); err != nil {
+// migrateCopy migrates a database that was replaced by an older copy. It leaves one without a
+// history alone: a restore may be under way, and would collide with new tables and rows.
+func (s *Store) migrateCopy(ctx context.Context) error {
+	if !s.migrates.Load() {
+		return nil
+	}
+	list, err := s.Migrations()
+	if err != nil {
+		return err
+	}
+	done, err := s.applied(ctx, s.reader)
+	if err != nil || len(done) == 0 || len(done) >= len(list) {
+		return err
+	}
+	return s.migrate(ctx)
+}
+
+func (s *Store) migrate(ctx context.Context) error {
+	if err := s.inspectServer(ctx); err != nil {
+		return err
+	}
+	list, err := migrations(s.d)
+	if err != nil {
 		return err
 	}
 	var todo []Migration
-	err := s.retryTransient(ctx, func() (err error) {
+	err = s.retryTransient(ctx, func() (err error) {
 		todo, err = s.unapplied(ctx, s.reader, list)
 		return err
 	})
@@ -119,13 +140,17 @@ func (s *Store) migrate(ctx context.Context, list []Migration) error {
 			err = nil
 		}
 	}
-	if d, ok := s.d.(dialect.Sequencer); ok && err == nil {
-		// This is for programs that only publish. Check and Join report a refusal.
-		if err := d.AlignSequence(ctx, s.database(), storage.Outbox); !s.d.IsServerError(err) {
-			return err
-		}
+	if err == nil && len(todo) > 0 {
+		err = s.locate(ctx)
 	}
-	return err
+	if err != nil {
+		return err
+	}
+	// This is for programs that only publish. Check and Join report a refusal.
+	if err := s.alignSequence(ctx, storage.Outbox, true); !s.d.IsServerError(err) {
+		return err
+	}
+	return nil
 }
 
 // apply runs the steps that are not recorded, skipping what exists already.
@@ -140,6 +165,11 @@ func (s *Store) apply(ctx context.Context, db dialect.Conn, list []Migration) er
 	}
 	if len(diff.conflicts) > 0 {
 		return schemaError(diff.conflicts)
+	}
+	if d, ok := s.d.(dialect.Locator); ok {
+		if err := d.CreateSchema(ctx, db); err != nil {
+			return fmt.Errorf("schema %s could not be created; create it, or give this user access to it: %w", s.cfg.Schema, err)
+		}
 	}
 	for _, m := range todo {
 		text := repeatable(m.Up)
@@ -176,7 +206,11 @@ func repeatable(step string) string {
 // MigrateDown reverts the migrations above number; 0 drops the tables with all their
 // messages. No bus may be running.
 func (s *Store) MigrateDown(ctx context.Context, number int) error {
-	list, err := s.Migrations()
+	if s.err != nil {
+		return s.err
+	}
+	s.migrates.Store(false)
+	list, err := migrations(s.d)
 	if err != nil {
 		return err
 	}

@@ -12,22 +12,30 @@ import (
 var _ storage.SagaStore = (*Store)(nil)
 
 func (s *Store) sagaSQL() dialect.SagaSQL {
-	return dialect.SagaSQL{Builder: s.d.Builder(storage.Outbox), Syntax: s.sagas}
+	return dialect.SagaSQL{Builder: s.d.Builder(storage.Outbox), Syntax: s.d.Sagas()}
 }
 
 // SagaSchema returns the SQL that MigrateSagas runs, for other migration tools.
-func (s *Store) SagaSchema() (string, error) { return s.sagas.Create, s.err }
+func (s *Store) SagaSchema() (string, error) {
+	if s.err != nil {
+		return "", s.err
+	}
+	return s.plain.Sagas().Create(), nil
+}
 
 // MigrateSagas implements storage.SagaStore. If the table exists, it needs no privilege
 // to create one.
 func (s *Store) MigrateSagas(ctx context.Context) error {
+	if s.err != nil {
+		return s.err
+	}
+	if err := s.inspectServer(ctx); err != nil {
+		return fmt.Errorf("gormstore: create the saga table: %w", err)
+	}
 	if _, err := s.SagaDefinitions(ctx, "", "none"); !errors.Is(err, storage.ErrNoSagas) {
 		return err
 	}
-	err := s.ready(ctx)
-	if err == nil {
-		err = s.d.WithMigrationLock(ctx, s.database(), func(ctx context.Context, db dialect.Conn) error { return run(ctx, db, s.sagas.Create) })
-	}
+	err := s.d.WithMigrationLock(ctx, s.database(), func(ctx context.Context, db dialect.Conn) error { return run(ctx, db, s.d.Sagas().Create()) })
 	if err != nil {
 		return fmt.Errorf("gormstore: create the saga table (Store.SagaSchema returns its SQL): %w", err)
 	}
@@ -50,17 +58,25 @@ func (s *Store) inSagaTx(ctx context.Context, tx any, f func(context.Context, di
 		ctx = context.WithoutCancel(ctx)
 	}
 	exec := w.(interface{ execer() storage.Execer }).execer()
-	if err = s.d.CheckTx(ctx, exec); err == nil {
-		err = f(ctx, s.hot.on(exec))
+	if err := s.locateFor(ctx, exec); err != nil {
+		return s.sagaError(err)
 	}
-	return s.sagaError(err)
+	if err := s.d.CheckTx(ctx, exec); err != nil {
+		return s.sagaError(err)
+	}
+	conn := s.hot.on(exec)
+	if !isOwnTx(tx) { // like Publish, it has the caller's role
+		return s.sagaError(f(ctx, conn))
+	}
+	return s.sagaError(s.inOwnRole(ctx, conn, func() error { return f(ctx, conn) }))
 }
 
 // InsertSaga implements storage.SagaStore.
 func (s *Store) InsertSaga(ctx context.Context, tx any, r storage.SagaRecord) (inserted bool, err error) {
 	err = s.inSagaTx(ctx, tx, func(ctx context.Context, tx dialect.Conn) error {
-		n, err := s.sagaSQL().Insert(r).Affected(ctx, tx)
-		if err != nil && s.sagas.IsDuplicate != nil && s.sagas.IsDuplicate(err) {
+		statements := s.sagaSQL()
+		n, err := statements.Insert(r).Affected(ctx, tx)
+		if isDuplicate := statements.Syntax.IsDuplicate; err != nil && isDuplicate != nil && isDuplicate(err) {
 			return nil
 		}
 		inserted = n == 1
@@ -130,5 +146,5 @@ func (s *Store) sagaError(err error) error {
 	case s.d.IsMissingTable(err):
 		return fmt.Errorf("gormstore: %w; starting a bus with sagas creates it, and so does Store.MigrateSagas: %w", storage.ErrNoSagas, err)
 	}
-	return fmt.Errorf("gormstore: saga table: %w", err)
+	return fmt.Errorf("gormstore: saga table: %w", s.conflictError(err))
 }

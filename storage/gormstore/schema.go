@@ -14,9 +14,10 @@ import (
 type schema map[string]*tableSchema
 
 type tableSchema struct {
-	columns map[string]columnSchema
-	indexes []string // names, in lower case
-	unique  []string // as keyName returns them
+	columns  map[string]columnSchema
+	indexes  []string // names, in lower case
+	unique   []string // as keyName returns them
+	optional bool     // the store can start without it
 }
 
 type columnSchema struct {
@@ -40,7 +41,7 @@ func keyName(columns string) string {
 // The lines of a migration, with the default prefix, that define something.
 var (
 	tableLine  = regexp.MustCompile(`^(?:CREATE|ALTER) TABLE .*?cap_(\w+)`)
-	columnLine = regexp.MustCompile(`^  (ADD COLUMN )?([a-z_]+) +(\w+)`)
+	columnLine = regexp.MustCompile(`^  (ADD COLUMN )?([a-z_]+) +(\w+(?:\(\d+\))?)`)
 	keyLine    = regexp.MustCompile(`^  (?:ADD |UNIQUE )?KEY (\w+)`)
 	indexLine  = regexp.MustCompile(`^(CREATE|DROP) INDEX "cap_(([a-z]+)_\w+)"`)
 	hasDefault = regexp.MustCompile(`DEFAULT|GENERATED|AUTO_?INCREMENT`)
@@ -49,13 +50,27 @@ var (
 // expectedSchema reads columns and indexes from the migrations, so that they are
 // defined in one place.
 func (s *Store) expectedSchema() (schema, error) {
-	list, err := Migrations(s.d.Name(), Config{})
+	d, err := newDialect(s.d.Name(), "", Config{})
 	if err != nil {
 		return nil, err
 	}
-	want := make(schema)
-	for _, m := range slices.DeleteFunc(list, optional) {
-		want.define(m.Up, strings.ToLower(s.cfg.prefix()))
+	list, err := migrations(d)
+	if err != nil {
+		return nil, err
+	}
+	want, extra := make(schema), make(schema)
+	extra.define(d.Sagas().Create(), "")
+	for _, m := range list {
+		if optional(m) {
+			extra.define(m.Up, "")
+		} else {
+			want.define(m.Up, strings.ToLower(s.cfg.prefix()))
+		}
+	}
+	for name, t := range extra {
+		if len(t.columns) > 0 {
+			want[name] = &tableSchema{columns: t.columns, optional: true}
+		}
 	}
 	delete(want, "migrations") // the store can work without it
 	want["published"].unique = []string{"seq", "id"}

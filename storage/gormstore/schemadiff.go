@@ -41,6 +41,12 @@ func (s *Store) compareSchema(ctx context.Context, db dialect.Querier) (*schemaD
 	diff := new(schemaDiff)
 	for _, t := range tables {
 		name := s.cfg.prefix() + t
+		if got[t] != nil && !s.caps.Embedded { // SQLite ignores the sizes of types
+			diff.compareSizes(name, want[t].columns, got[t].columns)
+		}
+		if want[t].optional {
+			continue
+		}
 		if got[t] == nil {
 			diff.missing = append(diff.missing, "table "+name+" is missing or not accessible")
 			continue
@@ -59,7 +65,7 @@ func (d *schemaDiff) compareColumns(table string, want, got map[string]columnSch
 			d.missing = append(d.missing, fmt.Sprintf("table %s has no column %s", table, name))
 		case !ok:
 			absent = append(absent, name)
-		case typeFamily(c.typ) != typeFamily(want[name].typ):
+		case parseType(c.typ).family != parseType(want[name].typ).family:
 			d.conflicts = append(d.conflicts, fmt.Sprintf("column %s.%s has type %s instead of %s", table, name, c.typ, want[name].typ))
 		}
 	}
@@ -74,17 +80,19 @@ func (d *schemaDiff) compareColumns(table string, want, got map[string]columnSch
 	}
 }
 
-// typeFamily gives interchangeable types the same name.
-func typeFamily(typ string) string {
-	switch typ = strings.ToLower(typ); typ {
-	case "smallint", "int", "bigint", "int2", "int4", "int8":
-		return "integer"
-	case "bool":
-		return "boolean"
-	case "varchar":
-		return "text"
+// compareSizes finds columns that would truncate, round or refuse values.
+func (d *schemaDiff) compareSizes(table string, want, got map[string]columnSchema) {
+	for _, name := range slices.Sorted(maps.Keys(want)) {
+		needs, has := parseType(want[name].typ), parseType(got[name].typ)
+		if needs.family == "text" {
+			needs.size = longestText(name)
+		}
+		// A longer binary column pads its values, which then match no id.
+		if has.family == needs.family && (has.size < needs.size || has.family == "binary" && has.size > needs.size) {
+			d.conflicts = append(d.conflicts, fmt.Sprintf("column %s.%s has type %s instead of %s, and cannot hold all its values",
+				table, name, got[name].typ, want[name].typ))
+		}
 	}
-	return typ
 }
 
 func (d *schemaDiff) compareIndexes(table string, want, got *tableSchema, forced bool) {

@@ -1,6 +1,7 @@
 package gormstore
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	"errors"
@@ -22,12 +23,16 @@ type inboxTx struct {
 	ctx context.Context //nolint:containedctx // as database/sql does
 }
 
-// Begin implements storage.Storage. On SQLite the transaction takes the write lock at
-// once. Elsewhere it is READ COMMITTED, regardless of the server's default. Its Value
-// is a *gorm.DB.
+// Begin implements storage.Storage. The transaction's Value is a *gorm.DB. On SQLite it takes
+// the write lock at once, and is serializable. Elsewhere its level is that of
+// storage.ContextWithIsolation; or else the session's default, if that is stricter than the
+// server's factory default; or else READ COMMITTED.
 func (s *Store) Begin(ctx context.Context) (storage.Tx, error) {
 	if s.err != nil {
 		return nil, s.err
+	}
+	if !s.caps.Embedded {
+		_ = s.ready(ctx) // Check reports a setting that only the engines need
 	}
 	var t *inboxTx
 	err := s.retryTransient(ctx, func() (err error) {
@@ -44,7 +49,7 @@ func (s *Store) Begin(ctx context.Context) (storage.Tx, error) {
 }
 
 func (s *Store) begin(ctx context.Context) (*inboxTx, error) {
-	db := s.db.Session(&gorm.Session{NewDB: true, Context: ctx}).Begin(s.beginOptions()...)
+	db := s.db.Session(&gorm.Session{NewDB: true, Context: context.WithValue(ctx, ownTxKey{}, true)}).Begin(s.beginOptions(ctx)...)
 	if db.Error != nil {
 		return nil, db.Error
 	}
@@ -64,11 +69,36 @@ func (s *Store) begin(ctx context.Context) (*inboxTx, error) {
 	return &inboxTx{writer: &writer{s: s, exec: e}, db: db, tx: tx, ctx: ctx}, nil
 }
 
-func (s *Store) beginOptions() []*sql.TxOptions {
-	if o := s.d.TxOptions(); o != nil {
-		return []*sql.TxOptions{o}
+// ownTxKey marks the context of the *gorm.DB that Begin makes.
+type ownTxKey struct{}
+
+// isOwnTx reports whether tx is the Value of a transaction from Begin.
+func isOwnTx(tx any) bool {
+	db, ok := tx.(*gorm.DB)
+	return ok && db.Statement.Context != nil && db.Statement.Context.Value(ownTxKey{}) != nil
+}
+
+func (s *Store) beginOptions(ctx context.Context) []*sql.TxOptions {
+	if s.d.TxOptions() == nil { // the database has one level
+		return nil
 	}
-	return nil
+	return []*sql.TxOptions{{Isolation: cmp.Or(storage.IsolationFromContext(ctx), s.d.DefaultIsolation())}}
+}
+
+// CanIsolate implements storage.Isolator.
+func (s *Store) CanIsolate(level sql.IsolationLevel) bool {
+	return level == sql.LevelReadCommitted || level == sql.LevelRepeatableRead || level == sql.LevelSerializable
+}
+
+// IsConflict implements storage.Isolator. It reports a serialization failure or a deadlock.
+func (s *Store) IsConflict(err error) bool { return s.err == nil && s.d.IsConflict(err) }
+
+// conflictError wraps storage.ErrConflict where it applies.
+func (s *Store) conflictError(err error) error {
+	if s.d.IsConflict(err) {
+		return fmt.Errorf("%w: %w", storage.ErrConflict, err)
+	}
+	return err
 }
 
 // Value implements storage.Tx.
@@ -83,17 +113,21 @@ func (t *inboxTx) Settle(ctx context.Context, m storage.Member, o storage.Outcom
 	if t.s.caps.CancelAbortsTx {
 		ctx = context.WithoutCancel(ctx)
 	}
-	if _, err := t.s.d.CheckGuard().Affected(ctx, t.tx); err != nil {
-		return fmt.Errorf("gormstore: record outcome of %s: %w: %w", o.ID, storage.ErrTxDone, err)
-	}
-	lost, err := t.s.settleIn(ctx, t.tx, dialect.Completion{Box: storage.Inbox, Owner: m.Number(), InTx: true}, []storage.Outcome{o})
-	if err != nil {
+	if err := t.s.inOwnRole(ctx, t.tx, func() error { return t.settle(ctx, m, o) }); err != nil {
 		return fmt.Errorf("gormstore: record outcome of %s: %w", o.ID, t.s.txError(err))
 	}
-	if len(lost) > 0 {
-		return fmt.Errorf("gormstore: record outcome of %s: %w", o.ID, storage.ErrLost)
-	}
 	return nil
+}
+
+func (t *inboxTx) settle(ctx context.Context, m storage.Member, o storage.Outcome) error {
+	if _, err := t.s.d.CheckGuard().Affected(ctx, t.tx); err != nil {
+		return fmt.Errorf("%w: %w", storage.ErrTxDone, err)
+	}
+	lost, err := t.s.settleIn(ctx, t.tx, dialect.Completion{Box: storage.Inbox, Owner: m.Number(), InTx: true}, []storage.Outcome{o})
+	if err == nil && len(lost) > 0 {
+		return storage.ErrLost
+	}
+	return err
 }
 
 // Commit implements storage.Tx.
@@ -106,7 +140,7 @@ func (t *inboxTx) Commit() error {
 	case dialect.IsTxDone(err):
 		return fmt.Errorf("gormstore: commit: %w (%w)", storage.ErrTxDone, err)
 	}
-	return fmt.Errorf("gormstore: commit: %w", err)
+	return fmt.Errorf("gormstore: commit: %w", t.s.conflictError(err))
 }
 
 // Rollback implements storage.Tx.

@@ -2,6 +2,7 @@ package memstore
 
 import (
 	"context"
+	"database/sql"
 	"fmt"
 	"reflect"
 	"sync"
@@ -244,3 +245,10 @@ func (t *Tx) end(committed bool) func() {
 		}
 	}
 }
+
+// CanIsolate implements storage.Isolator. A transaction holds none of the application's
+// data, so any level will do.
+func (s *Store) CanIsolate(sql.IsolationLevel) bool { return true }
+
+// IsConflict implements storage.Isolator. There is no driver.
+func (s *Store) IsConflict(error) bool { return false }

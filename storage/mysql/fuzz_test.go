@@ -19,7 +19,7 @@ func FuzzDSN(f *testing.F) {
 		}
 		const secret = "geheim31337"
 		dsn := strings.Replace(pattern, "%s", secret, 1)
-		db, err := openPool(dsn, Config{}.withDefaults())
+		db, _, err := openPool(dsn, Config{}.withDefaults())
 		if err != nil {
 			if !strings.Contains(pattern, "31337") && strings.Contains(err.Error(), "31337") {
 				t.Fatalf("%q: %v", dsn, err)

@@ -17,6 +17,7 @@ import (
 	"fmt"
 	"time"
 
+	mysqldriver "github.com/go-sql-driver/mysql"
 	gormmysql "gorm.io/driver/mysql"
 	"gorm.io/gorm"
 
@@ -47,32 +48,32 @@ func Open(dsn string, cfg Config) (*gormstore.Store, error) {
 		return nil, err
 	}
 	cfg = cfg.withDefaults()
-	pool, err := openPool(dsn, cfg)
+	pool, database, err := openPool(dsn, cfg)
 	if err != nil {
 		return nil, fmt.Errorf("mysql: open: %w", err)
 	}
-	db, err := gorm.Open(gormmysql.New(gormmysql.Config{Conn: pool}), cfg.gormConfig())
+	db, err := gorm.Open(gormmysql.New(gormmysql.Config{Conn: pool, DSNConfig: &mysqldriver.Config{DBName: database}}), cfg.gormConfig())
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("mysql: open: %w", err), pool.Close())
 	}
 	return gormstore.New(db, cfg.store(pool)), nil
 }
 
-func openPool(dsn string, cfg Config) (*sql.DB, error) {
+func openPool(dsn string, cfg Config) (db *sql.DB, database string, err error) {
 	dsn, c, err := mysqlpool.Parse(dsn)
 	if err != nil {
-		return nil, fmt.Errorf("the DSN %w", err)
+		return nil, "", fmt.Errorf("the DSN %w", err)
 	}
 	connector, err := mysqlpool.Connector(dsn, c)
 	if err != nil {
-		return nil, err
+		return nil, "", err
 	}
-	db := sql.OpenDB(connector)
+	db = sql.OpenDB(connector)
 	db.SetMaxOpenConns(cfg.MaxConns)
 	db.SetMaxIdleConns(cfg.MaxConns)
 	db.SetConnMaxLifetime(connLifetime)
 	db.SetConnMaxIdleTime(connIdleTime)
-	return db, nil
+	return db, c.DBName, nil
 }
 
 // Connections are closed by us before the server or a proxy between closes them.

@@ -110,7 +110,7 @@ func TestPreparedPublishesAreFew(t *testing.T) {
 	if n := sqltest.Count(t, s, `SELECT count(*) FROM cap_published`); n != 60*61/2 {
 		t.Errorf("%d messages are there", n)
 	}
-	if n := sqltest.Count(t, s, `SELECT count(*) FROM pg_prepared_statements WHERE statement LIKE 'INSERT INTO "cap_published"%'`); n != 2 {
+	if n := sqltest.Count(t, s, `SELECT count(*) FROM pg_prepared_statements WHERE statement LIKE 'INSERT INTO %"cap_published"%'`); n != 2 {
 		t.Errorf("%d statements are prepared for 1 to 60 messages, want one for a single message and one for a batch", n)
 	}
 }

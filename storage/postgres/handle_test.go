@@ -2,6 +2,7 @@ package postgres_test
 
 import (
 	"context"
+	"database/sql"
 	"errors"
 	"strings"
 	"testing"
@@ -90,8 +91,7 @@ func TestHandlerEndingItsTransactionDoesNotSucceed(t *testing.T) {
 	})
 }
 
-// TestTransactionsAreReadCommitted, whatever the database's default is.
-func TestTransactionsAreReadCommitted(t *testing.T) {
+func TestTransactionsKeepTheDefaultIsolation(t *testing.T) {
 	t.Parallel()
 	for _, level := range []string{"serializable", "repeatable read"} {
 		dsn := newDatabase(t)
@@ -101,13 +101,15 @@ func TestTransactionsAreReadCommitted(t *testing.T) {
 		s := open(t, dsn, quiet())
 		must(t, s.Migrate(t.Context()))
 		sqltest.Exercise(t, s)
-		tx, err := s.Begin(t.Context())
-		must(t, err)
-		var got string
-		must(t, tx.Value().(*gorm.DB).Raw(`SHOW transaction_isolation`).Row().Scan(&got))
-		must(t, tx.Rollback())
-		if got != "read committed" {
-			t.Errorf("a handler works in %s", got)
+		for chosen, want := range map[sql.IsolationLevel]string{sql.LevelDefault: level, sql.LevelReadCommitted: "read committed"} {
+			tx, err := s.Begin(storage.ContextWithIsolation(t.Context(), chosen))
+			must(t, err)
+			var got string
+			must(t, tx.Value().(*gorm.DB).Raw(`SHOW transaction_isolation`).Row().Scan(&got))
+			must(t, tx.Rollback())
+			if got != want {
+				t.Errorf("with %s, a handler works in %s, want %s", chosen, got, want)
+			}
 		}
 	}
 }

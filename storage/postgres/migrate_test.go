@@ -183,10 +183,13 @@ func TestNamesThatWouldEndAQuotationAreRefused(t *testing.T) {
 	}
 }
 
-func TestMissingSchemaIsNamed(t *testing.T) {
+func TestMissingSchemaIsCreatedByMigrate(t *testing.T) {
 	t.Parallel()
 	s := open(t, newDatabase(t), postgres.Config{Schema: "Nowhere", GORM: quiet().GORM})
-	if err := s.Migrate(t.Context()); err == nil || !strings.Contains(err.Error(), `schema "Nowhere" does not exist`) {
+	if err := s.Check(t.Context()); !errors.Is(err, gormstore.ErrSchema) {
+		t.Error(err)
+	}
+	if err := errors.Join(s.Migrate(t.Context()), s.Check(t.Context())); err != nil {
 		t.Error(err)
 	}
 }

@@ -95,26 +95,47 @@ func TestNoStatementScansATable(t *testing.T) {
 	checkPlans(t, conn, list, "analyzed without a backlog")
 }
 
-// The plan for fetching by id is cached, so one made for a single row must suit any table.
-func TestFetchByIDUsesTheIndexOfATinyTable(t *testing.T) {
+// These plans are cached, so one that is made for a tiny table must suit any other.
+func TestCachedPlansUseTheIndexOfATinyTable(t *testing.T) {
 	t.Parallel()
 	dsn, rec := newDatabase(t), &recorder{}
 	s := onPool(t, dsn, gormstore.Config{Unprepared: pgx.QueryExecModeExec}, rec.trace)
 	must(t, s.Migrate(t.Context()))
+	must(t, s.MigrateSagas(t.Context()))
 	conn, err := pgx.Connect(t.Context(), dsn)
 	must(t, err)
 	t.Cleanup(func() { must(t, conn.Close(context.WithoutCancel(t.Context()))) })
-	_, err = conn.Exec(t.Context(), history[0], 1)
-	must(t, err)
-	_, err = conn.Exec(t.Context(), `VACUUM ANALYZE cap_published`)
-	must(t, err)
-	out := sqltest.Join(t, s, storage.Outbox)
-	rec.taken()
-	_, _, err = out.Due(t.Context(), storage.Query{IDs: []storage.ID{{1}}})
-	must(t, err)
-	if plan := planOf(t, conn, rec.taken()[0]); !strings.Contains(plan, "Index Scan using cap_published_id_key") {
-		t.Errorf("the plan is:\n%s", plan)
+	wantIndex := func(index string, do func()) {
+		t.Helper()
+		rec.taken()
+		do()
+		var plans string
+		for _, q := range rec.taken() {
+			if strings.Contains(q.text, "cap_") && !strings.HasPrefix(q.text, "LOCK") {
+				plans += planOf(t, conn, q) + "\n"
+			}
+		}
+		if !strings.Contains(plans, "Index Scan using "+index) {
+			t.Errorf("%s is not used:\n%s", index, plans)
+		}
 	}
+	out, in := sqltest.Join(t, s, storage.Outbox), sqltest.Join(t, s, storage.Inbox)
+	for range 2 { // with no row, and with one
+		sqltest.Exec(t, s, `VACUUM ANALYZE cap_published, cap_received, cap_sagas`)
+		wantIndex("cap_published_id_key", func() { sqltest.Due(t, out, storage.Query{IDs: []storage.ID{{1}}}) })
+		sqltest.Publish(t, s, sqltest.Outgoing(0))
+	}
+
+	row, saga := sqltest.Incoming("m"), storage.SagaRecord{SagaKey: storage.SagaKey{Name: "n", ID: "1"}, Content: []byte("{}")}
+	_, err = in.Accept(t.Context(), row)
+	must(t, err)
+	tx, err := s.Begin(t.Context())
+	must(t, err)
+	defer func() { must(t, tx.Rollback()) }()
+	_, err = s.InsertSaga(t.Context(), tx.Value(), saga)
+	must(t, err)
+	wantIndex("cap_sagas_pkey", func() { must(t, s.UpdateSaga(t.Context(), tx, saga)) })
+	wantIndex("cap_received_id_key", func() { must(t, tx.Settle(t.Context(), in, storage.Outcome{ID: row.ID, Kind: storage.Succeed})) })
 }
 
 // A scan of the heartbeats, or of what a statement has made itself, is well. So

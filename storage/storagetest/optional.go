@@ -19,6 +19,7 @@ func optionalInterfaces(e *env) {
 	var missing []string
 	for name, present := range map[string]bool{
 		"Locker":    implements[storage.Locker](e.store),
+		"Isolator":  implements[storage.Isolator](e.store),
 		"Inspector": implements[storage.Inspector](e.store),
 		"Operator":  implements[storage.Operator](e.store),
 		"Searcher":  searcher != nil && searcher.CanSearch(),

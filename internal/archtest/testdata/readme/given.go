@@ -114,3 +114,35 @@ var (
 
 // yaml stands for a library that this module does not require.
 var yaml struct{ Unmarshal func([]byte, any) error }
+
+type Invoice struct{ Tenant, OrderID string }
+
+var (
+	tenant, item  string
+	stores        map[string]*gormstore.Store
+	shared        *memqueue.Queue
+	subscriptions []subscribe.Subscription
+	book          func(context.Context, *gorm.DB, Order) error
+	sqlDB         *sql.DB
+	queries       sqlcQueries
+	client        entClient
+)
+
+// These stand for the code that sqlc and ent generate.
+type (
+	sqlcQueries interface {
+		WithTx(*sql.Tx) sqlcQueries
+		CreateOrder(context.Context, string) (Order, error)
+	}
+	entClient interface {
+		Tx(context.Context) (*entTx, error)
+	}
+	entTx struct {
+		*sql.Tx
+		Order interface{ Create() entCreate }
+	}
+	entCreate interface {
+		SetItem(string) entCreate
+		Save(context.Context) (Order, error)
+	}
+)

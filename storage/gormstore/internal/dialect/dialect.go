@@ -48,6 +48,7 @@ type Capabilities struct {
 // Settings are the fields of gormstore.Config that dialects need, already validated.
 type Settings struct {
 	Schema, Prefix   string
+	Database         string // that of a MySQL DSN, if known
 	Unprepared, InTx any
 	Keeps            func() bool
 }
@@ -66,6 +67,8 @@ type Pool interface {
 type Errors interface {
 	// IsTransient reports a conflict after which the transaction may be retried.
 	IsTransient(err error) bool
+	// IsConflict reports a serialization failure or a deadlock.
+	IsConflict(err error) bool
 	// IsBadData reports that a statement's values were rejected.
 	IsBadData(err error) bool
 	// IsDuplicate reports an existing outbox id; the transaction stays usable.
@@ -84,6 +87,8 @@ type Errors interface {
 type Transactions interface {
 	// TxOptions are those of the store's own transactions.
 	TxOptions() *sql.TxOptions
+	// DefaultIsolation is the level of the application's work in a transaction of the store.
+	DefaultIsolation() sql.IsolationLevel
 	// MaxTx implements storage.TxLimiter for a pool size. For both, 0 means no limit.
 	MaxTx(conns int) int
 	// LimitIdleTime makes the server end the current transaction if its client sends
@@ -112,12 +117,14 @@ type Schema interface {
 	Name() string
 	// CheckServer loads the server's settings and rejects unsupported ones.
 	CheckServer(ctx context.Context, db RowQuerier) error
+	// Risks implements storage.Auditor, with what CheckServer has found.
+	Risks() []string
 	// CheckQueries verify that each table is readable, without returning rows.
 	CheckQueries() []Query
 	// CheckWritable fails if the database is read-only. It changes no row.
 	CheckWritable(ctx context.Context, db Pool) error
-	// CatalogColumns returns table, column, type, and whether an INSERT must give
-	// a value. Tables are named without the prefix.
+	// CatalogColumns returns table, column, type with its size in parentheses if it has one,
+	// and whether an INSERT must give a value. Tables are named without the prefix.
 	CatalogColumns(tables []string) Query
 	// CatalogIndexes returns table, index, whether it enforces uniqueness over all
 	// rows, and its columns separated by commas.
@@ -263,10 +270,37 @@ type Chunker interface {
 	PurgeChunks(ctx context.Context, db Conn) error
 }
 
+// Locator is a dialect in which the state of a connection decides which table a name means.
+type Locator interface {
+	Tables() *Tables
+	// Locate qualifies the names of the tables as db finds them. A table that it has found
+	// before keeps its name while it exists.
+	Locate(ctx context.Context, db Querier) error
+	// Ambiguous reports whether tx may find another outbox than Locate would.
+	Ambiguous(ctx context.Context, tx storage.Execer) (bool, error)
+	// CreateSchema creates the configured schema, and needs no privilege if it exists.
+	CreateSchema(ctx context.Context, db Conn) error
+}
+
+// RoleSwitcher is a dialect in which a transaction can change its role.
+type RoleSwitcher interface {
+	// OwnRole gives tx the role of the store's connections. It returns the statement that
+	// undoes this, which is empty if tx had that role.
+	OwnRole(ctx context.Context, tx Querier) (undo Query, err error)
+}
+
 // Sequencer is a dialect in which the counter for seq can fall behind the rows, as
 // it does after logical replication. New rows would then collide with old ones, or
 // overtake those with the same ordering key.
 type Sequencer interface {
-	// AlignSequence advances a counter that is behind, or says how to.
-	AlignSequence(ctx context.Context, db Pool, b storage.Box) error
+	// SequenceIdentity selects a text that changes when the counter is restarted, or the
+	// server is restarted or replaced. It needs no privilege on the table or the counter.
+	SequenceIdentity(b storage.Box) Query
+	// SameSequence affects one row if that text is unchanged.
+	SameSequence(b storage.Box, identity string) Query
+	// SequenceBehind returns nil if the counter is not behind, and otherwise a function that
+	// advances it or says how to. With draw, it may use up a value to find out.
+	SequenceBehind(ctx context.Context, db Pool, b storage.Box, draw bool) (advance func(context.Context) error, err error)
+	// IsSeqTaken reports that an insert has drawn the seq of an existing row.
+	IsSeqTaken(err error) bool
 }

@@ -9,10 +9,12 @@ import (
 
 // SagaSyntax is what differs between databases in the statements of storage.SagaStore.
 type SagaSyntax struct {
-	Table, Create string
-	OnConflict    string // makes an INSERT skip an existing key
-	ForUpdate     string
-	DeleteLimit   bool // DELETE takes a LIMIT
+	Table       string
+	Create      func() string
+	OnConflict  string // makes an INSERT skip an existing key
+	ForUpdate   string
+	PreferIndex string // a condition that keeps a cached plan from scanning the table
+	DeleteLimit bool   // DELETE takes a LIMIT
 
 	// The functions may be nil.
 	IsDuplicate func(error) bool            // where there is no OnConflict
@@ -55,7 +57,7 @@ func (s SagaSQL) bytes(value string) string {
 }
 
 func (s SagaSQL) whereKey(k storage.SagaKey) string {
-	return ` WHERE name = ` + s.bytes(k.Name) + ` AND id = ` + s.bytes(k.ID)
+	return ` WHERE name = ` + s.bytes(k.Name) + ` AND id = ` + s.bytes(k.ID) + s.Syntax.PreferIndex
 }
 
 func (s SagaSQL) due(r storage.SagaRecord) string {

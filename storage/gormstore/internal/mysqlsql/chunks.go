@@ -48,7 +48,7 @@ func (d *mysql) InsertLarge(ctx context.Context, tx dialect.Conn, row dialect.In
 }
 
 func (d *mysql) fillRow(ctx context.Context, tx dialect.Conn, rec *storage.Record) error {
-	update := "UPDATE " + d.received + mysqlByID + " SET "
+	update := "UPDATE " + d.Tables().Received + mysqlByID + " SET "
 	extend := func(set string, content []byte) error {
 		return dialect.Batches(content, d.MaxBytes(), func(piece []byte) error {
 			_, err := tx.ExecContext(ctx, update+set+" WHERE id = ?", piece, rec.ID[:])
@@ -74,7 +74,7 @@ func (d *mysql) fillChunks(ctx context.Context, tx dialect.Conn, row dialect.Inb
 	number := 0
 	for _, content := range [][]byte{row.Headers, row.Body} {
 		for piece := range slices.Chunk(content, valueBytes(minPacket)) {
-			_, err := tx.ExecContext(ctx, "INSERT INTO "+d.chunks+" (id, number, version, group_name, message_id, content) VALUES (?,?,?,?,?,?)",
+			_, err := tx.ExecContext(ctx, "INSERT INTO "+d.Tables().Chunks+" (id, number, version, group_name, message_id, content) VALUES (?,?,?,?,?,?)",
 				row.ID[:], number, []byte(row.RowVersion), []byte(row.Group), []byte(row.ShortID), piece)
 			if d.noChunks(err) {
 				return fmt.Errorf("%w: %w: apply migration 4, chunks, and grant access to its table, or raise max_allowed_packet: %w",
@@ -87,7 +87,7 @@ func (d *mysql) fillChunks(ctx context.Context, tx dialect.Conn, row dialect.Inb
 		}
 	}
 	reference := fmt.Appendf(nil, chunkReference, row.ID[:], len(row.Headers), len(row.Body))
-	_, err := tx.ExecContext(ctx, "UPDATE "+d.received+mysqlByID+" SET headers = ?, body = ?, size = ? WHERE id = ?",
+	_, err := tx.ExecContext(ctx, "UPDATE "+d.Tables().Received+mysqlByID+" SET headers = ?, body = ?, size = ? WHERE id = ?",
 		reference, reference, len(row.Headers)+len(row.Body), row.ID[:])
 	return err
 }
@@ -110,7 +110,7 @@ func (d *mysql) LoadChunks(ctx context.Context, db dialect.Querier, rec *storage
 		return nil
 	}
 	size := int(headers) + int(body)
-	err := dialect.SQL("SELECT content FROM "+d.chunks+" WHERE id = ? ORDER BY number", id).Each(ctx, db, func(rows *sql.Rows) error {
+	err := dialect.SQL("SELECT content FROM "+d.Tables().Chunks+" WHERE id = ? ORDER BY number", id).Each(ctx, db, func(rows *sql.Rows) error {
 		if content == nil {
 			content = make([]byte, 0, size)
 		}
@@ -131,15 +131,15 @@ func (d *mysql) LoadChunks(ctx context.Context, db dialect.Querier, rec *storage
 // PurgeChunks keeps content while its group has any row of the message: a release
 // that knows no chunks copies the reference when it splits an unmatched row.
 func (d *mysql) PurgeChunks(ctx context.Context, db dialect.Conn) error {
-	orphans, err := dialect.ReadAll[[]byte](ctx, db, dialect.SQL("SELECT c.id FROM "+d.chunks+" AS c FORCE INDEX (by_number) WHERE c.number = 0 AND COALESCE("+
-		"(SELECT 1 FROM "+d.received+" AS r"+mysqlByID+" WHERE r.id = c.id), "+
-		"(SELECT 1 FROM "+d.received+" AS r"+mysqlByMessage+
+	orphans, err := dialect.ReadAll[[]byte](ctx, db, dialect.SQL("SELECT c.id FROM "+d.Tables().Chunks+" AS c FORCE INDEX (by_number) WHERE c.number = 0 AND COALESCE("+
+		"(SELECT 1 FROM "+d.Tables().Received+" AS r"+mysqlByID+" WHERE r.id = c.id), "+
+		"(SELECT 1 FROM "+d.Tables().Received+" AS r"+mysqlByMessage+
 		" WHERE r.version = c.version AND r.group_name = c.group_name AND r.message_id = c.message_id LIMIT 1)) IS NULL LIMIT ?", dialect.MaxRows))
 	if err != nil && !d.noChunks(err) {
 		return err
 	}
 	for _, id := range orphans {
-		if _, err := db.ExecContext(ctx, "DELETE FROM "+d.chunks+" WHERE id = ?", id); err != nil {
+		if _, err := db.ExecContext(ctx, "DELETE FROM "+d.Tables().Chunks+" WHERE id = ?", id); err != nil {
 			return err
 		}
 	}

@@ -2,10 +2,10 @@
 package mysqlsql
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	"fmt"
-	"strings"
 	"sync/atomic"
 	"time"
 
@@ -25,10 +25,9 @@ const mysqlNow = `TIMESTAMPDIFF(MICROSECOND,'1970-01-01',UTC_TIMESTAMP(6))`
 // virtual columns have had bugs in both servers. The size column avoids LENGTH(body),
 // which reads the body's pages.
 type mysql struct {
-	published, received, instances, chunks, locks, migrated string // table names, quoted
-	schema, prefix                                          string
-	names                                                   *strings.Replacer
+	schema, prefix string // as configured
 
+	tables           atomic.Pointer[dialect.Tables]
 	server           atomic.Pointer[mysqlServer] // nil: not asked yet
 	hasInTransaction atomic.Pointer[bool]        // nil: not asked yet; see inTransaction
 	foundRows        atomic.Pointer[bool]        // nil: not tried yet; see countsExactly
@@ -36,22 +35,9 @@ type mysql struct {
 
 // New returns the dialect for the given tables.
 func New(cfg dialect.Settings) dialect.Dialect {
-	schema := ""
-	if cfg.Schema != "" {
-		schema = "`" + cfg.Schema + "`."
-	}
-	quoted := func(name string) string { return schema + "`" + cfg.Prefix + name + "`" }
-	return &mysql{
-		published: quoted("published"),
-		received:  quoted("received"),
-		instances: quoted("instances"),
-		chunks:    quoted("chunks"),
-		locks:     quoted("lock"),
-		migrated:  quoted("migrations"),
-		schema:    cfg.Schema,
-		prefix:    cfg.Prefix,
-		names:     strings.NewReplacer("{schema}", schema, "{prefix}", cfg.Prefix),
-	}
+	d := &mysql{schema: cfg.Schema, prefix: cfg.Prefix}
+	d.useDatabase(cmp.Or(cfg.Schema, cfg.Database), cfg.Schema != "")
+	return d
 }
 
 func (d *mysql) Name() string { return "mysql" }
@@ -62,14 +48,22 @@ func (d *mysql) Capabilities() dialect.Capabilities {
 
 func (d *mysql) table(b storage.Box) string {
 	if b == storage.Inbox {
-		return d.received
+		return d.Tables().Received
 	}
-	return d.published
+	return d.Tables().Published
 }
 
 // TxOptions avoids REPEATABLE READ, whose gap locks block inserts and whose snapshot
 // hides instances that have just joined.
 func (d *mysql) TxOptions() *sql.TxOptions { return &sql.TxOptions{Isolation: sql.LevelReadCommitted} }
+
+// DefaultIsolation keeps the one level that is stricter than the factory default.
+func (d *mysql) DefaultIsolation() sql.IsolationLevel {
+	if s := d.server.Load(); s != nil && s.serializable {
+		return sql.LevelSerializable
+	}
+	return sql.LevelReadCommitted
+}
 
 func (d *mysql) MaxTx(conns int) int { return dialect.TxLimit(conns) }
 

@@ -13,6 +13,7 @@ import (
 // https://dev.mysql.com/doc/mysql-errors/8.0/en/server-error-reference.html.
 const (
 	mysqlChangedSince      = 1020 // of snapshot isolation: the transaction is rolled back
+	mysqlDatabaseDenied    = 1044
 	mysqlColumnThere       = 1060
 	mysqlKeyThere          = 1061
 	mysqlDuplicate         = 1062
@@ -52,6 +53,11 @@ func (d *mysql) IsTransient(err error) bool {
 		return true
 	}
 	return false
+}
+
+func (d *mysql) IsConflict(err error) bool {
+	number, _, _ := mysqlError(err)
+	return number == mysqlChangedSince || number == mysqlDeadlock || number == mysqlRolledBackInGroup
 }
 
 // lengthError reports a value that is too long. A lax sql_mode would truncate it,
@@ -109,5 +115,5 @@ func (d *mysql) IsMissingTable(err error) bool {
 
 func (d *mysql) IsDenied(err error) bool {
 	number, _, _ := mysqlError(err)
-	return number == mysqlTableDenied || number == mysqlReadOnly || number == mysqlReadOnlyTx
+	return number == mysqlTableDenied || number == mysqlDatabaseDenied || number == mysqlReadOnly || number == mysqlReadOnlyTx
 }

@@ -48,7 +48,7 @@ func (d *mysql) Waiting(ctx context.Context, db dialect.Querier, b storage.Box, 
 }
 
 func (d *mysql) countUnmatched(ctx context.Context, db dialect.Querier, version, group string, limit int) (int, error) {
-	n, err := dialect.ReadAll[int](ctx, db, dialect.SQL("SELECT count(*) FROM (SELECT 1 FROM "+d.received+mysqlByKey+
+	n, err := dialect.ReadAll[int](ctx, db, dialect.SQL("SELECT count(*) FROM (SELECT 1 FROM "+d.Tables().Received+mysqlByKey+
 		" WHERE version = ? AND group_name = ? AND subscriber = '' AND open_key = '' LIMIT ?) AS few",
 		[]byte(version), []byte(group), limit))
 	if err != nil {
@@ -64,7 +64,7 @@ func (d *mysql) Versions(ctx context.Context, db dialect.Querier, b storage.Box,
 	}
 	var list []storage.VersionRows
 	count := func(version, rows string, args ...any) error {
-		found, err := dialect.SQL("SELECT n.version, n.few, EXISTS (SELECT 1 FROM "+d.instances+
+		found, err := dialect.SQL("SELECT n.version, n.few, EXISTS (SELECT 1 FROM "+d.Tables().Instances+
 			" WHERE box = ? AND version = n.version AND ended_at IS NULL AND beat_at + lease > "+mysqlNow+
 			") FROM (SELECT CAST(? AS BINARY) AS version, count(*) AS few FROM ("+rows+" LIMIT ?) AS f WHERE f.counts) AS n WHERE n.few > 0",
 			append(append([]any{[]byte(b.String()), []byte(version)}, args...), limit)...).VersionRows(ctx, db)

@@ -77,7 +77,7 @@ func (d *mysql) load(ctx context.Context, db dialect.Querier, b storage.Box, pla
 		for i, p := range part {
 			args[i] = p.seq
 		}
-		found, err := dialect.ReadHeads(ctx, db, dialect.Query{Text: "SELECT seq, ordering_key, id, owner, EXISTS (SELECT 1 FROM " + d.instances +
+		found, err := dialect.ReadHeads(ctx, db, dialect.Query{Text: "SELECT seq, ordering_key, id, owner, EXISTS (SELECT 1 FROM " + d.Tables().Instances +
 			" WHERE number = r.owner AND ended_at IS NULL), due_at, due_at - " + mysqlNow + ", size FROM " + d.table(b) + " AS r" + mysqlBySeq +
 			" WHERE seq IN (" + dialect.Placeholders(len(part)) + ") AND open_key IS NOT NULL ORDER BY open_key", Args: args})
 		for _, h := range found {
@@ -146,7 +146,7 @@ func (d *mysql) KeySubscribers(ctx context.Context, db dialect.Querier, version,
 	var found []string
 	last := []byte{} // rows that matched none have the empty one
 	for {
-		next, err := dialect.ReadAll[[]byte](ctx, db, dialect.SQL("SELECT subscriber FROM "+d.received+mysqlByKey+
+		next, err := dialect.ReadAll[[]byte](ctx, db, dialect.SQL("SELECT subscriber FROM "+d.Tables().Received+mysqlByKey+
 			" WHERE version = ? AND group_name = ? AND subscriber > ? ORDER BY subscriber LIMIT 1",
 			[]byte(version), []byte(group), last))
 		if err != nil || len(next) == 0 {
@@ -154,7 +154,7 @@ func (d *mysql) KeySubscribers(ctx context.Context, db dialect.Querier, version,
 		}
 		last = next[0]
 		where, args := d.keyQueue(storage.Inbox, version, group, string(last))
-		some, err := dialect.ReadAll[int64](ctx, db, dialect.Query{Text: "SELECT 1 FROM " + d.received + mysqlByKey + " WHERE " + where + " AND open_key > '' LIMIT 1", Args: args})
+		some, err := dialect.ReadAll[int64](ctx, db, dialect.Query{Text: "SELECT 1 FROM " + d.Tables().Received + mysqlByKey + " WHERE " + where + " AND open_key > '' LIMIT 1", Args: args})
 		if err != nil {
 			return found, err
 		}
@@ -166,7 +166,7 @@ func (d *mysql) KeySubscribers(ctx context.Context, db dialect.Querier, version,
 
 func (d *mysql) KeysOwned(version, group, subscriber string, numbers []int64) dialect.Query {
 	where, args := d.keyQueue(storage.Inbox, version, group, subscriber)
-	return dialect.Query{Text: "SELECT owner FROM " + d.received + mysqlByKey + " WHERE " + where +
+	return dialect.Query{Text: "SELECT owner FROM " + d.Tables().Received + mysqlByKey + " WHERE " + where +
 		" AND open_key > '' AND owner IN (" + dialect.Placeholders(len(numbers)) + ") LIMIT 1", Args: append(args, dialect.Args(numbers)...)}
 }
 
@@ -202,7 +202,7 @@ func (d *mysql) keyedQueues(ctx context.Context, db dialect.Querier, b storage.B
 // nextQueue advances to the next queue that has any rows.
 func (d *mysql) nextQueue(ctx context.Context, db dialect.Querier, at *dialect.KeyedQueue) (found bool, err error) {
 	behind, args := rowAfter([]string{"group_name", "subscriber"}, byteArgs([]string{at.Group, at.Subscriber}))
-	err = dialect.SQL("SELECT group_name, subscriber FROM "+d.received+mysqlByKey+" WHERE version = ? AND "+behind+
+	err = dialect.SQL("SELECT group_name, subscriber FROM "+d.Tables().Received+mysqlByKey+" WHERE version = ? AND "+behind+
 		" ORDER BY group_name, subscriber LIMIT 1", append([]any{[]byte(at.Version)}, args...)...).
 		Each(ctx, db, func(rows *sql.Rows) error {
 			found = true

@@ -63,7 +63,7 @@ func (w *builder) Add(v any, _ string) string {
 
 func (w *builder) Table() string { return w.d.table(w.b) }
 
-func (w *builder) InstanceTable() string { return w.d.instances }
+func (w *builder) InstanceTable() string { return w.d.Tables().Instances }
 
 func (w *builder) Now() string { return mysqlNow }
 
@@ -183,7 +183,7 @@ func (w *builder) ErrorContains(part string) string {
 	return "INSTR(CAST(LOWER(CONVERT(last_error USING utf8mb4)) AS BINARY), " + w.Add(strings.ToLower(part), "text") + ") > 0"
 }
 
-func (w *builder) MetadataTable() string { return w.d.Expand("{schema}`{prefix}bus_metadata`") }
+func (w *builder) MetadataTable() string { return w.d.Tables().Metadata }
 
 func (w *builder) MetadataUpsert() string {
 	return " ON DUPLICATE KEY UPDATE content = VALUES(content), expires_at = VALUES(expires_at)"

@@ -25,7 +25,7 @@ func (d *mysql) Pending(ctx context.Context, db dialect.Querier, at dialect.Scop
 func (d *mysql) pendingBetween(at dialect.Scope, known, gone []int64, g dialect.PendingQuery) dialect.Query {
 	var u union
 	table := d.table(at.Box)
-	u.add("SELECT ?, number, beat_at, lease, beat_at + lease <= "+mysqlNow+" FROM "+d.instances+" AS i WHERE ended_at IS NULL", dialect.PendingHeartbeat)
+	u.add("SELECT ?, number, beat_at, lease, beat_at + lease <= "+mysqlNow+" FROM "+d.Tables().Instances+" AS i WHERE ended_at IS NULL", dialect.PendingHeartbeat)
 	for _, l := range g.Own {
 		where, args := d.queue(at.Box, at.Version, at.Owner, l.Group, l.Subscriber)
 		u.add("SELECT ?, due_at - "+mysqlNow+", 0, 0, 0 FROM "+table+mysqlByDue+" WHERE "+where+" ORDER BY due_at LIMIT 1",

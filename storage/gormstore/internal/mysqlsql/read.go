@@ -119,7 +119,7 @@ func (d *mysql) ByID(b storage.Box, ids []storage.ID, owner int64) dialect.Query
 
 // Unmatched: such a row has an empty open_key until it is terminal.
 func (d *mysql) Unmatched(version, group string, after int64, limit int) dialect.Query {
-	return dialect.SQL("SELECT 0, "+d.columns(storage.Inbox)+" FROM "+d.received+mysqlByKey+
+	return dialect.SQL("SELECT 0, "+d.columns(storage.Inbox)+" FROM "+d.Tables().Received+mysqlByKey+
 		" WHERE version = ? AND group_name = ? AND subscriber = '' AND open_key = ''"+
 		" AND seq > ? ORDER BY seq LIMIT ?", []byte(version), []byte(group), after, limit)
 }
@@ -133,7 +133,7 @@ func (d *mysql) Subscribers(ctx context.Context, db dialect.Querier, version, gr
 		if last != nil {
 			behind, args = " AND subscriber > ?", append(args, last)
 		}
-		next, err := dialect.ReadAll[[]byte](ctx, db, dialect.Query{Text: "SELECT subscriber FROM " + d.received + mysqlByDue +
+		next, err := dialect.ReadAll[[]byte](ctx, db, dialect.Query{Text: "SELECT subscriber FROM " + d.Tables().Received + mysqlByDue +
 			" WHERE version = ? AND free_owner = ? AND group_name = ?" + behind + " ORDER BY subscriber LIMIT 1", Args: args})
 		if err != nil || len(next) == 0 {
 			return found, err
@@ -247,7 +247,7 @@ func (d *mysql) Candidates(b storage.Box, version string, q storage.Query, ps []
 func (d *mysql) CandidatesByID(b storage.Box, version string, ids []storage.ID) dialect.Query {
 	return dialect.Query{
 		Text: "SELECT 0, r.seq, COALESCE(r.owner, 0), r.due_at, r.size FROM " + d.table(b) + " AS r" + mysqlByID +
-			" LEFT JOIN " + d.instances + " AS i ON i.number = r.owner AND i.ended_at IS NULL" +
+			" LEFT JOIN " + d.Tables().Instances + " AS i ON i.number = r.owner AND i.ended_at IS NULL" +
 			" WHERE r.id IN (" + dialect.Placeholders(len(ids)) + ") AND r.version = ? AND r.due_at IS NOT NULL AND i.number IS NULL",
 		Args: append(dialect.IDArgs(ids), []byte(version)),
 	}

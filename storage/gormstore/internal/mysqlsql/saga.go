@@ -19,9 +19,10 @@ const sagaColumns = ` (
 `
 
 func (d *mysql) Sagas() dialect.SagaSyntax {
-	table := d.Expand("{schema}`{prefix}sagas`")
+	table := d.Tables().Sagas
 	return dialect.SagaSyntax{
-		Table: table, Create: "CREATE TABLE IF NOT EXISTS " + table + sagaColumns, ForUpdate: " FOR UPDATE", DeleteLimit: true, InTx: d.inTransaction,
+		Table: table, ForUpdate: " FOR UPDATE", DeleteLimit: true, InTx: d.inTransaction,
+		Create: func() string { return "CREATE TABLE IF NOT EXISTS " + table + sagaColumns },
 		IsDuplicate: func(err error) bool {
 			number, _, _ := mysqlError(err)
 			return number == mysqlDuplicate || number == mysqlDuplicateNamed

@@ -25,11 +25,11 @@ func (d *mysql) MigrationFiles() embed.FS { return migrations }
 func (d *mysql) CheckQueries() []dialect.Query {
 	return []dialect.Query{
 		dialect.SQL("SELECT " + d.columns(storage.Outbox) + ", updated_at, size, free_owner, open_key, held FROM " +
-			d.published + " WHERE seq < 0"),
+			d.Tables().Published + " WHERE seq < 0"),
 		dialect.SQL("SELECT " + d.columns(storage.Inbox) + ", updated_at, size, free_owner, open_key, held FROM " +
-			d.received + " WHERE seq < 0"),
-		dialect.SQL("SELECT " + dialect.InstanceColumns + " FROM " + d.instances + " WHERE number < 0"),
-		dialect.SQL("SELECT " + dialect.LockColumns + " FROM " + d.locks + " WHERE name = ''"),
+			d.Tables().Received + " WHERE seq < 0"),
+		dialect.SQL("SELECT " + dialect.InstanceColumns + " FROM " + d.Tables().Instances + " WHERE number < 0"),
+		dialect.SQL("SELECT " + dialect.LockColumns + " FROM " + d.Tables().Locks + " WHERE name = ''"),
 	}
 }
 
@@ -97,7 +97,7 @@ func (r *idempotentConn) ExecContext(ctx context.Context, query string, args ...
 // lockName is one of at most 64 characters for these tables; names of locks are
 // the same in all databases of a server.
 func (d *mysql) lockName(ctx context.Context, q dialect.RowQuerier) (string, error) {
-	schema := d.schema
+	schema := d.database()
 	if schema == "" {
 		var current sql.NullString
 		if err := q.QueryRowContext(ctx, "SELECT DATABASE()").Scan(&current); err != nil {
@@ -131,7 +131,7 @@ func takeNamedLock(ctx context.Context, q dialect.RowQuerier, name string) error
 }
 
 func (d *mysql) makeMigrated() string {
-	return "CREATE TABLE IF NOT EXISTS " + d.migrated + " (number INT NOT NULL, name VARBINARY(255) NOT NULL," +
+	return "CREATE TABLE IF NOT EXISTS " + d.Tables().Migrations + " (number INT NOT NULL, name VARBINARY(255) NOT NULL," +
 		" oldest INT NOT NULL, applied_at BIGINT NOT NULL, PRIMARY KEY (number)) ENGINE=InnoDB" +
 		" DEFAULT CHARACTER SET=utf8mb4 COLLATE=utf8mb4_bin ROW_FORMAT=DYNAMIC"
 }
@@ -141,31 +141,31 @@ func (d *mysql) makeMigrated() string {
 func (d *mysql) HasMigrationTable() dialect.Query {
 	name := d.prefix + "migrations"
 	schema, args := "DATABASE()", []any{name, []byte(name)}
-	if d.schema != "" {
-		schema, args = "?", []any{d.schema, name, []byte(name)}
+	if d.database() != "" {
+		schema, args = "?", []any{d.database(), name, []byte(name)}
 	}
 	return dialect.Query{Text: "SELECT count(*) FROM information_schema.tables WHERE table_schema = " + schema +
 		" AND table_name = ? AND (@@lower_case_table_names > 0 OR CAST(table_name AS BINARY) = ?)", Args: args}
 }
 
 func (d *mysql) Applied() dialect.Query {
-	return dialect.SQL("SELECT number, name, oldest FROM " + d.migrated)
+	return dialect.SQL("SELECT number, name, oldest FROM " + d.Tables().Migrations)
 }
 
 func (d *mysql) RecordMigration(number int, name string, oldest int) string {
 	return d.makeMigrated() + ";\n" + fmt.Sprintf("INSERT INTO %s (number, name, oldest, applied_at) VALUES (%d, '%s', %d, %s)"+
-		" ON DUPLICATE KEY UPDATE oldest = oldest;\n", d.migrated, number, name, oldest, mysqlNow)
+		" ON DUPLICATE KEY UPDATE oldest = oldest;\n", d.Tables().Migrations, number, name, oldest, mysqlNow)
 }
 
 func (d *mysql) ForgetMigration(number int) string {
-	return fmt.Sprintf("DELETE FROM %s WHERE number = %d;\n", d.migrated, number)
+	return fmt.Sprintf("DELETE FROM %s WHERE number = %d;\n", d.Tables().Migrations, number)
 }
 
-func (d *mysql) Expand(text string) string { return d.names.Replace(text) }
+func (d *mysql) Expand(text string) string { return d.Tables().Expand(text) }
 
 func (d *mysql) CatalogColumns(tables []string) dialect.Query {
-	return d.catalog(tables, "column_name, data_type, is_nullable = 'NO' AND column_default IS NULL AND extra = ''"+
-		" FROM information_schema.columns", "")
+	return d.catalog(tables, "column_name, IF(data_type IN ('binary', 'varbinary'), CONCAT(data_type, '(', character_maximum_length, ')'), data_type),"+
+		" is_nullable = 'NO' AND column_default IS NULL AND extra = '' FROM information_schema.columns", "")
 }
 
 func (d *mysql) CatalogIndexes(tables []string) dialect.Query {
@@ -179,8 +179,8 @@ func (d *mysql) catalog(tables []string, selection, grouping string) dialect.Que
 	var u union
 	for _, t := range tables {
 		in, args := "DATABASE()", []any{t, d.prefix + t}
-		if d.schema != "" {
-			in, args = "?", append(args, d.schema)
+		if d.database() != "" {
+			in, args = "?", append(args, d.database())
 		}
 		u.add("SELECT ?, "+selection+" WHERE table_name = ? AND table_schema = "+in+grouping, args...)
 	}
@@ -189,6 +189,6 @@ func (d *mysql) catalog(tables []string, selection, grouping string) dialect.Que
 
 // CheckWritable inserts no rows into the outbox, because read_only does not apply to every user.
 func (d *mysql) CheckWritable(ctx context.Context, db dialect.Pool) error {
-	_, err := db.ExecContext(ctx, "INSERT IGNORE INTO "+d.published+" (status) SELECT 0 FROM DUAL WHERE false")
+	_, err := db.ExecContext(ctx, "INSERT IGNORE INTO "+d.Tables().Published+" (status) SELECT 0 FROM DUAL WHERE false")
 	return err
 }

@@ -19,6 +19,7 @@ type mysqlServer struct {
 	maxPacket        int
 	autocommit       bool
 	readsUncommitted bool // by its default isolation
+	serializable     bool // likewise
 	statementLog     bool // a binary log of statements, which READ COMMITTED cannot write to
 }
 
@@ -46,6 +47,7 @@ func (d *mysql) loadSettings(ctx context.Context, db dialect.Querier) error {
 				s.autocommit = value == "ON" || value == "1"
 			case "tx_isolation", "transaction_isolation":
 				s.readsUncommitted = s.readsUncommitted || value == "READ-UNCOMMITTED"
+				s.serializable = s.serializable || value == "SERIALIZABLE"
 			case "log_bin":
 				binlog = value == "ON" || value == "1"
 			case "binlog_format":
@@ -120,6 +122,13 @@ func (d *mysql) CheckServer(ctx context.Context, db dialect.RowQuerier) error {
 			"take it out of the DSN, or the server's configuration")
 	case s.statementLog:
 		return errors.New("binlog_format is STATEMENT, which does not support READ COMMITTED; set it to ROW or MIXED")
+	}
+	return nil
+}
+
+func (d *mysql) Risks() []string {
+	if s := d.server.Load(); s != nil && strings.Contains(s.version, "TiDB") {
+		return []string{"the server is TiDB, which gocap does not support: it caches ids per node, so messages with the same key can change order"}
 	}
 	return nil
 }

@@ -7,7 +7,7 @@ import (
 
 func (d *mysql) Share(owner int64, ids []storage.ID) dialect.Query {
 	where, args := d.unfinished(dialect.Completion{Owner: owner}, ids)
-	return dialect.Query{Text: "UPDATE " + d.received + mysqlByID + " SET owner = NULL, updated_at = " + mysqlNow + where, Args: args}
+	return dialect.Query{Text: "UPDATE " + d.Tables().Received + mysqlByID + " SET owner = NULL, updated_at = " + mysqlNow + where, Args: args}
 }
 
 func (d *mysql) Backlog(version string, q storage.BacklogQuery) dialect.Query {
@@ -16,5 +16,5 @@ func (d *mysql) Backlog(version string, q storage.BacklogQuery) dialect.Query {
 	if q.Keyed {
 		rows = mysqlByKey + " WHERE open_key > '' AND "
 	}
-	return dialect.Query{Text: "SELECT COUNT(*) FROM (SELECT 1 FROM " + d.received + rows + queue + " LIMIT ?) AS r", Args: append(args, q.Limit)}
+	return dialect.Query{Text: "SELECT COUNT(*) FROM (SELECT 1 FROM " + d.Tables().Received + rows + queue + " LIMIT ?) AS r", Args: append(args, q.Limit)}
 }

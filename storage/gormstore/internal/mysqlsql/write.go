@@ -20,7 +20,7 @@ func (d *mysql) InsertOutbox(recs []*storage.Record, _ ...*storage.Record) diale
 	if withKey {
 		key, more = ", ordering_key", ",?"
 	}
-	sb.WriteString("INSERT INTO " + d.published + " (added_at, updated_at, status, id, version, name, owner, headers, body, size, due_at" + key + ") VALUES ")
+	sb.WriteString("INSERT INTO " + d.Tables().Published + " (added_at, updated_at, status, id, version, name, owner, headers, body, size, due_at" + key + ") VALUES ")
 	args := make([]any, 0, 10*len(recs))
 	for i, r := range recs {
 		status, due, wait := dialect.InitialState(r)
@@ -45,7 +45,7 @@ func (d *mysql) InsertOutbox(recs []*storage.Record, _ ...*storage.Record) diale
 }
 
 func (d *mysql) DeleteAppended(ids []storage.ID) dialect.Query {
-	return dialect.Query{Text: "DELETE r FROM " + d.published + " AS r" + mysqlByID + " WHERE id IN (" + dialect.Placeholders(len(ids)) + ") AND " +
+	return dialect.Query{Text: "DELETE r FROM " + d.Tables().Published + " AS r" + mysqlByID + " WHERE id IN (" + dialect.Placeholders(len(ids)) + ") AND " +
 		d.inTransaction("1"), Args: dialect.IDArgs(ids)}
 }
 
@@ -86,7 +86,7 @@ func (d *mysql) InsertInbox(ctx context.Context, tx dialect.Conn, rows []dialect
 // insertInboxSlow notes the ids that are there after the insert and were
 // not before: a call whose answer was lost is repeated with the same ids.
 func (d *mysql) insertInboxSlow(ctx context.Context, tx dialect.Conn, rows []dialect.InboxRow, ids []storage.ID, inserted dialect.IDSet) error {
-	there := dialect.Query{Text: "SELECT id FROM " + d.received + mysqlByID + " WHERE id IN (" + dialect.Placeholders(len(ids)) + ")", Args: dialect.IDArgs(ids)}
+	there := dialect.Query{Text: "SELECT id FROM " + d.Tables().Received + mysqlByID + " WHERE id IN (" + dialect.Placeholders(len(ids)) + ")", Args: dialect.IDArgs(ids)}
 	before, after := make(dialect.IDSet), make(dialect.IDSet, len(ids))
 	if err := there.IDs(ctx, tx, before); err != nil {
 		return err
@@ -107,7 +107,7 @@ func (d *mysql) insertInboxSlow(ctx context.Context, tx dialect.Conn, rows []dia
 
 func (d *mysql) inboxInsert(rows []dialect.InboxRow) dialect.Query {
 	var sb strings.Builder
-	sb.WriteString("INSERT INTO " + d.received + " (added_at, updated_at, id, version, group_name, subscriber, name, message_id," +
+	sb.WriteString("INSERT INTO " + d.Tables().Received + " (added_at, updated_at, id, version, group_name, subscriber, name, message_id," +
 		" owner, headers, body, size, status, last_error, due_at, expires_at, ordering_key) VALUES ")
 	args := make([]any, 0, 13*len(rows))
 	for i, r := range rows {
@@ -139,7 +139,7 @@ func (d *mysql) inboxInsert(rows []dialect.InboxRow) dialect.Query {
 func (d *mysql) insertReceived(ctx context.Context, tx dialect.Conn, rows []dialect.InboxRow) (int64, error) {
 	n, err := d.inboxInsert(rows).Affected(ctx, tx)
 	if number, _, _ := mysqlError(err); number == mysqlOutOfRange {
-		return 0, fmt.Errorf("the row conflicts with a different message in a unique index of %s: %w", d.received, err)
+		return 0, fmt.Errorf("the row conflicts with a different message in a unique index of %s: %w", d.Tables().Received, err)
 	}
 	return n, err
 }
@@ -175,7 +175,7 @@ func (d *mysql) countsExactly(ctx context.Context, tx dialect.Conn) (bool, error
 }
 
 func (d *mysql) RemoveUnmatched(version string, id storage.ID) dialect.Query {
-	return dialect.SQL("DELETE r FROM "+d.received+" AS r"+mysqlByID+
+	return dialect.SQL("DELETE r FROM "+d.Tables().Received+" AS r"+mysqlByID+
 		" WHERE id = ? AND version = ? AND subscriber = '' AND expires_at IS NULL", id[:], []byte(version))
 }
 

@@ -79,7 +79,14 @@ func (d *postgres) idIn(a *pgArgs, ids []storage.ID) string {
 // reuse its plan.
 func (d *postgres) idAmong(a *pgArgs, ids []storage.ID) string {
 	if len(ids) == 1 {
-		return `id = ` + a.add(ids[0].String(), "uuid")
+		return `id = ` + a.add(ids[0].String(), "uuid") + preferIndex(`seq`)
 	}
 	return d.idIn(a, ids)
+}
+
+// preferIndex is a condition that always holds, given a positive number from the row. Its
+// subquery never runs, but the planner charges it to every row that it reads. A plan that is
+// cached while a table is small then uses the index, and stays fast as the table grows.
+func preferIndex(number string) string {
+	return ` AND (` + number + ` > 0 OR (SELECT count(*) FROM generate_series(1, ` + number + `)) = 0)`
 }

@@ -6,6 +6,7 @@ import (
 	"database/sql"
 	"hash/fnv"
 	"strconv"
+	"sync/atomic"
 	"time"
 
 	"github.com/capbus/gocap/internal/pgidle"
@@ -29,21 +30,20 @@ func pgSpan(expr string) string { return `(` + expr + `)::bigint * interval '1 m
 
 // postgres is the dialect of PostgreSQL 13 or later, reached through pgx or lib/pq.
 type postgres struct {
-	published, received, instances, locks, migrated string // table names, quoted
-	schema, prefix                                  string
-	unprepared, inTx                                any
-	keeps                                           func() bool
+	schema, prefix   string // as configured
+	unprepared, inTx any
+	keeps            func() bool
+
+	tables atomic.Pointer[dialect.Tables]
+	role   atomic.Pointer[string] // of the store's connections; nil: not asked yet
+	risks  atomic.Pointer[[]string]
 }
 
 // New returns the dialect for the given tables.
 func New(cfg dialect.Settings) dialect.Dialect {
-	d := &postgres{prefix: cfg.Prefix, unprepared: cfg.Unprepared, inTx: cfg.InTx, keeps: cfg.Keeps}
-	if cfg.Schema != "" {
-		d.schema = `"` + cfg.Schema + `".`
-	}
-	quoted := func(name string) string { return d.schema + `"` + d.prefix + name + `"` }
-	d.published, d.received = quoted("published"), quoted("received")
-	d.instances, d.locks, d.migrated = quoted("instances"), quoted("lock"), quoted("migrations")
+	d := &postgres{schema: cfg.Schema, prefix: cfg.Prefix, unprepared: cfg.Unprepared, inTx: cfg.InTx, keeps: cfg.Keeps}
+	d.tables.Store(dialect.NewTables(`"`, d.prefix, func(string) string { return d.schema }, d.schema != ""))
+	d.risks.Store(new([]string))
 	return d
 }
 
@@ -55,9 +55,9 @@ func (d *postgres) Capabilities() dialect.Capabilities {
 
 func (d *postgres) table(b storage.Box) string {
 	if b == storage.Inbox {
-		return d.received
+		return d.Tables().Received
 	}
-	return d.published
+	return d.Tables().Published
 }
 
 // replanned returns a statement that is planned for the current table sizes.
@@ -77,8 +77,7 @@ func (d *postgres) cached(text string, a pgArgs) dialect.Query {
 }
 
 // outcomeQuery returns a statement that records outcomes. In a handler's transaction
-// it updates one row by id, so a cached plan is safe, and it must fail if the
-// transaction has ended.
+// its plan may be cached (see idAmong), and it must fail if the transaction has ended.
 func (d *postgres) outcomeQuery(s dialect.Completion, text string, a pgArgs) dialect.Query {
 	switch {
 	case !s.InTx:
@@ -93,6 +92,9 @@ func (d *postgres) outcomeQuery(s dialect.Completion, text string, a pgArgs) dia
 func (d *postgres) TxOptions() *sql.TxOptions {
 	return &sql.TxOptions{Isolation: sql.LevelReadCommitted}
 }
+
+// DefaultIsolation is the session's, since none is weaker than READ COMMITTED.
+func (d *postgres) DefaultIsolation() sql.IsolationLevel { return sql.LevelDefault }
 
 func (d *postgres) MaxTx(conns int) int { return dialect.TxLimit(conns) }
 
@@ -119,7 +121,7 @@ func (d *postgres) CheckGuard() dialect.Query {
 	if d.inTx != nil {
 		return dialect.Query{}
 	}
-	return dialect.SQL(`LOCK TABLE ` + d.received + ` IN ROW EXCLUSIVE MODE`)
+	return dialect.SQL(`LOCK TABLE ` + d.Tables().Received + ` IN ROW EXCLUSIVE MODE`)
 }
 
 func (d *postgres) CheckTx(context.Context, storage.Execer) error { return nil }

@@ -32,19 +32,33 @@ func (d *postgres) IsTransient(err error) bool {
 	return false
 }
 
+func (d *postgres) IsConflict(err error) bool {
+	state := sqlState(err)
+	return state == "40001" || state == "40P01" // serialization failure, deadlock
+}
+
+func (d *postgres) IsSeqTaken(err error) bool {
+	_, constraint := violated(err)
+	return sqlState(err) == "23505" && strings.HasSuffix(constraint, "_pkey")
+}
+
 // userConstraint reports whether err names a constraint that the application has
-// added to the inbox table. The fields are those of pgx and of lib/pq.
+// added to the inbox table.
 func (d *postgres) userConstraint(err error) bool {
-	table := d.prefix + "received"
+	table, name := violated(err)
+	return table == d.prefix+"received" && !strings.HasSuffix(name, "_pkey") && name != table+"_id_key"
+}
+
+// violated returns the constraint that err names. The fields are those of pgx and of lib/pq.
+func violated(err error) (table, constraint string) {
 	for _, v := range dialect.ErrorStructs(err) {
 		for _, suffix := range []string{"Name", ""} {
-			if v.FieldByName("Table"+suffix).String() == table {
-				name := v.FieldByName("Constraint" + suffix).String()
-				return !strings.HasSuffix(name, "_pkey") && name != table+"_id_key"
+			if f := v.FieldByName("Table" + suffix); f.IsValid() {
+				return f.String(), v.FieldByName("Constraint" + suffix).String()
 			}
 		}
 	}
-	return false
+	return "", ""
 }
 
 func (d *postgres) IsBadData(err error) bool {

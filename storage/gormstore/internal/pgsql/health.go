@@ -44,7 +44,7 @@ func (d *postgres) firsts(a *pgArgs, b storage.Box, once string, limit int) stri
 	group, unmatched := `''`, `0`
 	if b == storage.Inbox {
 		group = `r.group_name`
-		unmatched = `CASE WHEN ` + once + ` AND r.subscriber = '' THEN (SELECT count(*) FROM (SELECT FROM ` + d.received +
+		unmatched = `CASE WHEN ` + once + ` AND r.subscriber = '' THEN (SELECT count(*) FROM (SELECT FROM ` + d.Tables().Received +
 			` AS u WHERE u.version = r.version AND u.group_name = r.group_name AND u.subscriber = ''` +
 			` AND u.expires_at IS NULL LIMIT ` + a.add(limit, "bigint") + `) AS few) ELSE 0 END`
 	}
@@ -86,7 +86,7 @@ func (d *postgres) Versions(ctx context.Context, db dialect.Querier, b storage.B
 		hop := `SELECT min(version)` + from
 		found, err := d.replanned(`WITH RECURSIVE hop(v) AS ((`+hop+`) UNION ALL SELECT (`+hop+` AND version > hop.v) FROM hop WHERE hop.v IS NOT NULL)`+
 			` SELECT v, (SELECT count(*) FROM (SELECT`+from+` AND version = hop.v ORDER BY `+order+` LIMIT `+a.add(limit, "bigint")+
-			`) AS few), coalesce((SELECT true FROM `+d.instances+` WHERE box = `+a.add(b.String(), "text")+
+			`) AS few), coalesce((SELECT true FROM `+d.Tables().Instances+` WHERE box = `+a.add(b.String(), "text")+
 			` AND version = hop.v AND ended_at IS NULL AND beat_at + `+pgSpan("lease")+` > `+pgNow+` LIMIT 1), false) FROM hop WHERE v IS NOT NULL`, a).
 			VersionRows(ctx, db)
 		if err != nil {

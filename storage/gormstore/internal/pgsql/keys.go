@@ -26,7 +26,7 @@ func (d *postgres) Heads(ctx context.Context, db dialect.Querier, b storage.Box,
 	queue := a.keyQueue(b, version, q)
 	const first = ` ORDER BY ordering_key, seq LIMIT 1`
 	step := `SELECT ` + pgHead + ` FROM ` + d.table(b) + ` WHERE ` + queue + ` AND ordering_key `
-	answer := `SELECT seq, ordering_key, uuid_send(id), owner, (SELECT true FROM ` + d.instances +
+	answer := `SELECT seq, ordering_key, uuid_send(id), owner, (SELECT true FROM ` + d.Tables().Instances +
 		` WHERE number = owner AND ended_at IS NULL LIMIT 1) IS NOT NULL, ` + pgMicros("due_at") + `, ` +
 		pgMicros("due_at - "+pgNow) + `, size FROM `
 	if len(q.Keys) > 0 {
@@ -42,7 +42,7 @@ func (d *postgres) Heads(ctx context.Context, db dialect.Querier, b storage.Box,
 
 func (d *postgres) KeySubscribers(ctx context.Context, db dialect.Querier, version, group string) ([]string, error) {
 	var a pgArgs
-	from := `SELECT min(subscriber) FROM ` + d.received + ` WHERE version = ` + a.add(version, "text") +
+	from := `SELECT min(subscriber) FROM ` + d.Tables().Received + ` WHERE version = ` + a.add(version, "text") +
 		` AND group_name = ` + a.add(group, "text") + ` AND ordering_key IS NOT NULL AND expires_at IS NULL`
 	return dialect.ReadAll[string](ctx, db, d.replanned(`WITH RECURSIVE hop(s) AS ((`+from+`) UNION ALL SELECT (`+from+
 		` AND subscriber > hop.s) FROM hop WHERE hop.s IS NOT NULL) SELECT s FROM hop WHERE s IS NOT NULL`, a))
@@ -50,6 +50,6 @@ func (d *postgres) KeySubscribers(ctx context.Context, db dialect.Querier, versi
 
 func (d *postgres) KeysOwned(version, group, subscriber string, numbers []int64) dialect.Query {
 	var a pgArgs
-	return d.replanned(`SELECT owner FROM `+d.received+` WHERE `+a.keyQueue(storage.Inbox, version, storage.HeadQuery{Group: group, Subscriber: subscriber})+
+	return d.replanned(`SELECT owner FROM `+d.Tables().Received+` WHERE `+a.keyQueue(storage.Inbox, version, storage.HeadQuery{Group: group, Subscriber: subscriber})+
 		` AND ordering_key IS NOT NULL AND owner = ANY(`+a.add(pgNumbers(numbers), "bigint[]")+`) LIMIT 1`, a)
 }

@@ -10,7 +10,7 @@ func (d *postgres) LockJoin() dialect.Query { return d.advisory("join") }
 
 func (d *postgres) OtherDestination(in storage.Instance) dialect.Query {
 	var a pgArgs
-	return d.replanned(`SELECT transport, destination FROM `+d.instances+` WHERE box = `+a.add(in.Box.String(), "text")+
+	return d.replanned(`SELECT transport, destination FROM `+d.Tables().Instances+` WHERE box = `+a.add(in.Box.String(), "text")+
 		` AND version = `+a.add(in.Version, "text")+` AND ended_at IS NULL AND beat_at + `+pgSpan("lease")+` > `+pgNow+
 		` AND destination <> '' AND (transport <> `+a.add(in.Transport, "text")+
 		` OR destination <> `+a.add(in.Destination, "text")+`) LIMIT 1`, a)
@@ -18,7 +18,7 @@ func (d *postgres) OtherDestination(in storage.Instance) dialect.Query {
 
 func (d *postgres) Join(number int64, in storage.Instance) dialect.Query {
 	var a pgArgs
-	return d.replanned(`INSERT INTO `+d.instances+` (number, box, version, transport, destination, joined_at, beat_at, lease) VALUES (`+
+	return d.replanned(`INSERT INTO `+d.Tables().Instances+` (number, box, version, transport, destination, joined_at, beat_at, lease) VALUES (`+
 		a.add(number, "bigint")+`, `+a.add(in.Box.String(), "text")+`, `+a.add(in.Version, "text")+`, `+
 		a.add(in.Transport, "text")+`, `+a.add(in.Destination, "text")+`, `+pgClock+`, `+pgClock+`, `+
 		a.add(dialect.MicrosUp(in.Lease), "bigint")+`)`, a)
@@ -26,13 +26,13 @@ func (d *postgres) Join(number int64, in storage.Instance) dialect.Query {
 
 func (d *postgres) Heartbeat(number int64) dialect.Query {
 	var a pgArgs
-	return d.replanned(`UPDATE `+d.instances+` SET beat_at = `+pgClock+` WHERE number = `+a.add(number, "bigint")+
+	return d.replanned(`UPDATE `+d.Tables().Instances+` SET beat_at = `+pgClock+` WHERE number = `+a.add(number, "bigint")+
 		` AND ended_at IS NULL`, a)
 }
 
 func (d *postgres) Leave(number int64) dialect.Query {
 	var a pgArgs
-	return d.replanned(`UPDATE `+d.instances+` SET ended_at = `+pgClock+` WHERE number = `+a.add(number, "bigint")+
+	return d.replanned(`UPDATE `+d.Tables().Instances+` SET ended_at = `+pgClock+` WHERE number = `+a.add(number, "bigint")+
 		` AND ended_at IS NULL`, a)
 }
 
@@ -43,52 +43,52 @@ func (d *postgres) Live(number int64) dialect.Query {
 }
 
 func (d *postgres) live(number string) string {
-	return `SELECT number FROM ` + d.instances + ` WHERE number = ` + number + ` AND ended_at IS NULL AND beat_at + ` + pgSpan("lease") + ` > ` + pgNow
+	return `SELECT number FROM ` + d.Tables().Instances + ` WHERE number = ` + number + ` AND ended_at IS NULL AND beat_at + ` + pgSpan("lease") + ` > ` + pgNow
 }
 
 func (d *postgres) Heartbeats() dialect.Query {
 	return d.replanned(`SELECT number, `+pgMicros("beat_at")+`, lease, beat_at + `+pgSpan("lease")+` <= `+pgNow+
-		` FROM `+d.instances+` WHERE ended_at IS NULL`, pgArgs{})
+		` FROM `+d.Tables().Instances+` WHERE ended_at IS NULL`, pgArgs{})
 }
 
 func (d *postgres) DeclareDead(b dialect.Heartbeat) dialect.Query {
 	var a pgArgs
-	return d.replanned(`UPDATE `+d.instances+` SET ended_at = `+pgClock+`, died = true WHERE number = `+a.add(b.Owner, "bigint")+
+	return d.replanned(`UPDATE `+d.Tables().Instances+` SET ended_at = `+pgClock+`, died = true WHERE number = `+a.add(b.Owner, "bigint")+
 		` AND ended_at IS NULL AND (`+pgMicros("beat_at")+` = `+a.add(b.At, "bigint")+
 		` OR beat_at + `+pgSpan("lease")+` <= `+pgNow+`)`, a)
 }
 
 func (d *postgres) OwnerStates(numbers []int64) dialect.Query {
 	var a pgArgs
-	return d.replanned(`SELECT number, ended_at IS NULL, died FROM `+d.instances+
+	return d.replanned(`SELECT number, ended_at IS NULL, died FROM `+d.Tables().Instances+
 		` WHERE number = ANY(`+a.add(pgNumbers(numbers), "bigint[]")+`)`, a)
 }
 
 func (d *postgres) OldInstances() dialect.Query {
-	return d.replanned(`SELECT number FROM `+d.instances+` WHERE ended_at <= `+pgNow+` - interval '1 day'`, pgArgs{})
+	return d.replanned(`SELECT number FROM `+d.Tables().Instances+` WHERE ended_at <= `+pgNow+` - interval '1 day'`, pgArgs{})
 }
 
 func (d *postgres) DeleteInstances(numbers []int64) dialect.Query {
 	var a pgArgs
-	return d.replanned(`DELETE FROM `+d.instances+` WHERE number = ANY(`+a.add(pgNumbers(numbers), "bigint[]")+`)`, a)
+	return d.replanned(`DELETE FROM `+d.Tables().Instances+` WHERE number = ANY(`+a.add(pgNumbers(numbers), "bigint[]")+`)`, a)
 }
 
 func (d *postgres) OtherOwners(b storage.Box, version string, number int64) dialect.Query {
 	var a pgArgs
-	return d.replanned(`SELECT number FROM `+d.instances+` WHERE ended_at IS NULL AND box = `+a.add(b.String(), "text")+
+	return d.replanned(`SELECT number FROM `+d.Tables().Instances+` WHERE ended_at IS NULL AND box = `+a.add(b.String(), "text")+
 		` AND version = `+a.add(version, "text")+` AND number <> `+a.add(number, "bigint"), a)
 }
 
 func (d *postgres) LockStates(names []string) dialect.Query {
 	var a pgArgs
-	return d.replanned(`SELECT l.name, l.holder, `+pgMicros("held_until - "+pgNow)+` FROM `+d.locks+` AS l JOIN `+a.names(names)+
+	return d.replanned(`SELECT l.name, l.holder, `+pgMicros("held_until - "+pgNow)+` FROM `+d.Tables().Locks+` AS l JOIN `+a.names(names)+
 		` ON l.name = n.name`, a)
 }
 
 func (d *postgres) Acquire(names []string, holder, ttl int64) dialect.Query {
 	var a pgArgs
 	number, until := a.add(holder, "bigint"), pgClock+` + `+pgSpan(a.add(ttl, "bigint"))
-	return d.replanned(`INSERT INTO `+d.locks+` AS l (`+dialect.LockColumns+`) SELECT n.name, `+number+`, `+until+
+	return d.replanned(`INSERT INTO `+d.Tables().Locks+` AS l (`+dialect.LockColumns+`) SELECT n.name, `+number+`, `+until+
 		` FROM `+a.names(names)+` WHERE EXISTS (`+d.live(number)+` FOR UPDATE)`+
 		` ON CONFLICT (name) DO UPDATE SET holder = excluded.holder, held_until = excluded.held_until`+
 		` WHERE l.holder = excluded.holder OR l.held_until <= `+pgClock, a)
@@ -96,5 +96,5 @@ func (d *postgres) Acquire(names []string, holder, ttl int64) dialect.Query {
 
 func (d *postgres) Unlock(names []string, holder int64) dialect.Query {
 	var a pgArgs
-	return d.replanned(`DELETE FROM `+d.locks+` AS l USING `+a.names(names)+` WHERE l.name = n.name AND l.holder = `+a.add(holder, "bigint"), a)
+	return d.replanned(`DELETE FROM `+d.Tables().Locks+` AS l USING `+a.names(names)+` WHERE l.name = n.name AND l.holder = `+a.add(holder, "bigint"), a)
 }

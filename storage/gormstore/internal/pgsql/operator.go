@@ -29,7 +29,7 @@ func (w *builder) Add(v any, typ string) string {
 
 func (w *builder) Table() string { return w.d.table(w.b) }
 
-func (w *builder) InstanceTable() string { return w.d.instances }
+func (w *builder) InstanceTable() string { return w.d.Tables().Instances }
 
 func (w *builder) Micros(moment string) string { return pgMicros(moment) }
 
@@ -90,6 +90,6 @@ func (w *builder) ErrorContains(part string) string {
 	return `strpos(lower(last_error COLLATE "C"), lower(` + w.Add(part, "text") + ` COLLATE "C")) > 0`
 }
 
-func (w *builder) MetadataTable() string { return w.d.Expand(`{schema}"{prefix}bus_metadata"`) }
+func (w *builder) MetadataTable() string { return w.d.Tables().Metadata }
 
 func (w *builder) MetadataUpsert() string { return dialect.MetadataUpsert }

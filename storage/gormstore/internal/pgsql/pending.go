@@ -12,7 +12,7 @@ func (d *postgres) Pending(ctx context.Context, db dialect.Querier, at dialect.S
 	var a pgArgs
 	table := d.table(at.Box)
 	with, parts := ``, ` SELECT `+strconv.Itoa(dialect.PendingHeartbeat)+`, number, `+pgMicros("beat_at")+`, lease, (beat_at + `+pgSpan("lease")+` <= `+pgNow+
-		`)::int::bigint FROM `+d.instances+` WHERE ended_at IS NULL`
+		`)::int::bigint FROM `+d.Tables().Instances+` WHERE ended_at IS NULL`
 	see := func(kind int, value, from string) {
 		parts += ` UNION ALL (SELECT ` + strconv.Itoa(kind) + `, ` + value + `, 0, 0, 0` + from + `)`
 	}

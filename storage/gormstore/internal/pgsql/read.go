@@ -92,25 +92,26 @@ func (d *postgres) Due(b storage.Box, version string, owner int64, queues []stor
 }
 
 // ByID follows every commit, and planning it would take longer than running it. Its plan can be
-// cached because it uses the index even on a table of one page: the series makes LIMIT 1 a tiny
-// share of the rows, so the planner avoids the sort that a table scan needs.
+// cached because it uses the index even on an empty table: the series makes LIMIT 1 a tiny share
+// of the rows, so the planner avoids the sort that a table scan needs.
 func (d *postgres) ByID(b storage.Box, ids []storage.ID, owner int64) dialect.Query {
 	var a pgArgs
 	return fetching(d.cached(`SELECT `+pgColumns(b)+` FROM unnest(`+a.opaqueIDs(ids)+`) AS k(v) CROSS JOIN LATERAL`+
-		` (SELECT *, generate_series(1, 1000) FROM `+d.table(b)+` WHERE id BETWEEN k.v AND k.v ORDER BY id LIMIT 1) AS r`+
+		` (SELECT m.* FROM `+d.table(b)+` AS m LEFT JOIN LATERAL (SELECT generate_series(1, 1000), m.id) AS series ON true`+
+		` WHERE m.id BETWEEN k.v AND k.v ORDER BY m.id LIMIT 1) AS r`+
 		` WHERE owner = `+a.add(owner, "bigint")+` AND due_at IS NOT NULL`, a))
 }
 
 func (d *postgres) Unmatched(version, group string, after int64, limit int) dialect.Query {
 	var a pgArgs
-	return fetching(d.replanned(`SELECT `+pgColumns(storage.Inbox)+` FROM `+d.received+` WHERE version = `+a.add(version, "text")+
+	return fetching(d.replanned(`SELECT `+pgColumns(storage.Inbox)+` FROM `+d.Tables().Received+` WHERE version = `+a.add(version, "text")+
 		` AND group_name = `+a.add(group, "text")+` AND subscriber = '' AND expires_at IS NULL`+
 		` AND seq > `+a.add(after, "bigint")+` ORDER BY seq LIMIT `+a.add(limit, "bigint"), a))
 }
 
 func (d *postgres) Subscribers(ctx context.Context, db dialect.Querier, version, group string, owner int64) ([]string, error) {
 	var a pgArgs
-	from := `SELECT subscriber FROM ` + d.received + ` WHERE version = ` + a.add(version, "text") +
+	from := `SELECT subscriber FROM ` + d.Tables().Received + ` WHERE version = ` + a.add(version, "text") +
 		` AND group_name = ` + a.add(group, "text") + ` AND due_at IS NOT NULL` + dialect.DueIndexFilter
 	if owner == 0 {
 		from += ` AND owner IS NULL`
@@ -167,7 +168,7 @@ func (d *postgres) orphans(a *pgArgs, b storage.Box, version string, q storage.Q
 	}
 	// The arrays hide their sizes from the planner. It would expect 100 former owners per
 	// live one, and with many instances or queues JIT-compile every poll.
-	with = `WITH RECURSIVE living(number) AS (SELECT unnest(ARRAY(SELECT number FROM ` + d.instances + ` WHERE ended_at IS NULL))),` +
+	with = `WITH RECURSIVE living(number) AS (SELECT unnest(ARRAY(SELECT number FROM ` + d.Tables().Instances + ` WHERE ended_at IS NULL))),` +
 		` gap(lo, hi) AS (SELECT coalesce(lag(number) OVER (ORDER BY number), 0), number FROM living` +
 		` UNION ALL SELECT coalesce(max(number), 0), ` + pgMaxBigint + ` FROM living),` +
 		` hop(o, hi) AS (SELECT ` + hop("lo", "hi") + `, hi FROM gap UNION ALL SELECT ` + hop("hop.o", "hop.hi") +
@@ -208,6 +209,6 @@ func (d *postgres) CandidatesByID(b storage.Box, version string, ids []storage.I
 	var a pgArgs
 	return d.replanned(`SELECT 0, seq, coalesce(owner, 0), `+pgMicros("due_at")+`, octet_length(headers) + octet_length(body) FROM (SELECT * FROM `+
 		d.table(b)+` WHERE `+d.idIn(&a, ids)+` OFFSET 0) AS r WHERE version = `+a.add(version, "text")+
-		` AND due_at IS NOT NULL AND (owner IS NULL OR (SELECT true FROM `+d.instances+
+		` AND due_at IS NOT NULL AND (owner IS NULL OR (SELECT true FROM `+d.Tables().Instances+
 		` WHERE number = r.owner AND ended_at IS NULL LIMIT 1) IS NULL)`, a)
 }

@@ -19,12 +19,19 @@ const pgOldest = 130000
 // of the connection, that has not all texts or changes them on their way.
 func (d *postgres) CheckServer(ctx context.Context, db dialect.RowQuerier) error {
 	var version int
-	var encoding, client, output string
+	var encoding, client, output, role, product string
+	var cachesSeq bool
 	err := db.QueryRowContext(ctx, `SELECT current_setting('server_version_num')::int, current_setting('server_encoding'),`+
-		` current_setting('client_encoding'), current_setting('bytea_output')`).Scan(&version, &encoding, &client, &output)
-	switch {
-	case err != nil:
+		` current_setting('client_encoding'), current_setting('bytea_output'), current_setting('role'), version(),`+
+		` EXISTS (SELECT 1 FROM pg_catalog.pg_sequence JOIN pg_catalog.pg_depend ON objid = seqrelid AND classid = 'pg_catalog.pg_class'::regclass`+
+		` WHERE seqcache > 1 AND refobjid IN (to_regclass($1::text), to_regclass($2::text)))`, d.Tables().Published, d.Tables().Received).
+		Scan(&version, &encoding, &client, &output, &role, &product, &cachesSeq)
+	if err != nil {
 		return err
+	}
+	d.role.CompareAndSwap(nil, &role) // later on, the application may have left its role on a connection
+	d.risks.Store(new(orderRisks(product, cachesSeq)))
+	switch {
 	case version < pgOldest:
 		return fmt.Errorf("the server is PostgreSQL %d; 13 or later is needed", version/10000)
 	case encoding != "UTF8":
@@ -38,13 +45,25 @@ func (d *postgres) CheckServer(ctx context.Context, db dialect.RowQuerier) error
 	return nil
 }
 
+func orderRisks(product string, cachesSeq bool) []string {
+	switch {
+	case strings.Contains(product, "-YB-"):
+		return []string{"the server is YugabyteDB, which gocap does not support: it caches ids per connection, so messages with the same key can change order"}
+	case cachesSeq:
+		return []string{"a sequence for the column seq has CACHE above 1, so messages with the same key can change order; run ALTER TABLE … ALTER seq SET CACHE 1"}
+	}
+	return nil
+}
+
+func (d *postgres) Risks() []string { return *d.risks.Load() }
+
 // CheckQueries: with LIMIT 0 nothing is read, whatever the planner thinks of a table.
 func (d *postgres) CheckQueries() []dialect.Query {
 	return []dialect.Query{
-		dialect.SQL(`SELECT ` + pgColumns(storage.Outbox) + `, updated_at FROM ` + d.published + ` LIMIT 0`),
-		dialect.SQL(`SELECT ` + pgColumns(storage.Inbox) + `, updated_at FROM ` + d.received + ` LIMIT 0`),
-		dialect.SQL(`SELECT ` + dialect.InstanceColumns + ` FROM ` + d.instances + ` LIMIT 0`),
-		dialect.SQL(`SELECT ` + dialect.LockColumns + ` FROM ` + d.locks + ` LIMIT 0`),
+		dialect.SQL(`SELECT ` + pgColumns(storage.Outbox) + `, updated_at FROM ` + d.Tables().Published + ` LIMIT 0`),
+		dialect.SQL(`SELECT ` + pgColumns(storage.Inbox) + `, updated_at FROM ` + d.Tables().Received + ` LIMIT 0`),
+		dialect.SQL(`SELECT ` + dialect.InstanceColumns + ` FROM ` + d.Tables().Instances + ` LIMIT 0`),
+		dialect.SQL(`SELECT ` + dialect.LockColumns + ` FROM ` + d.Tables().Locks + ` LIMIT 0`),
 	}
 }
 
@@ -79,7 +98,7 @@ func (d *postgres) WithMigrationLock(ctx context.Context, db dialect.Pool, f fun
 }
 
 func (d *postgres) makeMigrated() string {
-	return `CREATE TABLE IF NOT EXISTS ` + d.migrated +
+	return `CREATE TABLE IF NOT EXISTS ` + d.Tables().Migrations +
 		` (number integer PRIMARY KEY, name text NOT NULL, oldest integer NOT NULL, applied_at timestamptz NOT NULL)`
 }
 
@@ -87,58 +106,56 @@ func (d *postgres) makeMigrated() string {
 // to_regclass alone, a session that waited for another's migration would miss the new
 // table.
 func (d *postgres) HasMigrationTable() dialect.Query {
-	return dialect.SQL(`SELECT count(*) FROM pg_catalog.pg_class WHERE oid = to_regclass($1::text)`, d.migrated)
+	return dialect.SQL(`SELECT count(*) FROM pg_catalog.pg_class WHERE oid = to_regclass($1::text)`, d.Tables().Migrations)
 }
 
 func (d *postgres) Applied() dialect.Query {
-	return dialect.SQL(`SELECT number, name, oldest FROM ` + d.migrated)
+	return dialect.SQL(`SELECT number, name, oldest FROM ` + d.Tables().Migrations)
 }
 
 func (d *postgres) RecordMigration(number int, name string, oldest int) string {
 	return d.makeMigrated() + ";\n" + fmt.Sprintf(`INSERT INTO %s (number, name, oldest, applied_at) VALUES (%d, '%s', %d, %s);`,
-		d.migrated, number, name, oldest, pgClock) + "\n"
+		d.Tables().Migrations, number, name, oldest, pgClock) + "\n"
 }
 
 func (d *postgres) ForgetMigration(number int) string {
-	return fmt.Sprintf(`DELETE FROM %s WHERE number = %d;`, d.migrated, number) + "\n"
+	return fmt.Sprintf(`DELETE FROM %s WHERE number = %d;`, d.Tables().Migrations, number) + "\n"
 }
 
-func (d *postgres) Expand(text string) string {
-	return strings.NewReplacer("{prefix}", d.prefix, "{schema}", d.schema).Replace(text)
-}
+func (d *postgres) Expand(text string) string { return d.Tables().Expand(text) }
 
 //go:embed migrations
 var migrations embed.FS
 
 func (d *postgres) MigrationFiles() embed.FS { return migrations }
 
-// pgTables joins the names in $2 with their tables, found as a statement would find
-// them. $1 is what precedes a name, including the opening quote.
-const pgTables = ` FROM unnest($2::text[]) AS t(name) JOIN pg_catalog.pg_class AS c ON c.oid = to_regclass($1::text || t.name || '"')`
+// catalog joins the names of tables with pg_class.
+func (d *postgres) catalog(a *pgArgs, tables []string) string {
+	return ` FROM ` + d.namedTables(a, tables) + ` JOIN pg_catalog.pg_class AS c ON c.oid = to_regclass(t.quoted)`
+}
 
 // CatalogColumns requires no value where a trigger may supply it.
 func (d *postgres) CatalogColumns(tables []string) dialect.Query {
-	return d.cached(`SELECT t.name, a.attname::text, (SELECT typname::text FROM pg_catalog.pg_type WHERE oid = a.atttypid),`+
-		` a.attnotnull AND NOT a.atthasdef AND a.attidentity = '' AND NOT c.relhastriggers`+pgTables+
-		` JOIN pg_catalog.pg_attribute AS a ON a.attrelid = c.oid WHERE a.attnum > 0 AND NOT a.attisdropped`, d.catalogArgs(tables))
+	var a pgArgs
+	return d.cached(`SELECT t.name, a.attname::text, (SELECT typname || CASE WHEN a.atttypmod < 0 THEN ''`+
+		` ELSE '(' || a.atttypmod - CASE typname WHEN 'varchar' THEN 4 ELSE 0 END || ')' END FROM pg_catalog.pg_type WHERE oid = a.atttypid),`+
+		` a.attnotnull AND NOT a.atthasdef AND a.attidentity = '' AND NOT c.relhastriggers`+d.catalog(&a, tables)+
+		` JOIN pg_catalog.pg_attribute AS a ON a.attrelid = c.oid WHERE a.attnum > 0 AND NOT a.attisdropped`, a)
 }
 
 func (d *postgres) CatalogIndexes(tables []string) dialect.Query {
+	var a pgArgs
 	return d.cached(`SELECT t.name, (SELECT relname::text FROM pg_catalog.pg_class WHERE oid = i.indexrelid),`+
 		` i.indisunique AND i.indimmediate AND i.indpred IS NULL AND i.indexprs IS NULL,`+
 		` (SELECT coalesce(string_agg(attname::text, ','), '') FROM pg_catalog.pg_attribute`+
-		` WHERE attrelid = c.oid AND attnum = ANY((i.indkey::int2[])[0:i.indnkeyatts - 1]))`+pgTables+
-		` JOIN pg_catalog.pg_index AS i ON i.indrelid = c.oid WHERE i.indisvalid`, d.catalogArgs(tables))
-}
-
-func (d *postgres) catalogArgs(tables []string) pgArgs {
-	return pgArgs{[]any{d.schema + `"` + d.prefix, pgArray(tables)}}
+		` WHERE attrelid = c.oid AND attnum = ANY((i.indkey::int2[])[0:i.indnkeyatts - 1]))`+d.catalog(&a, tables)+
+		` JOIN pg_catalog.pg_index AS i ON i.indrelid = c.oid WHERE i.indisvalid`, a)
 }
 
 // CheckWritable inserts no rows into the outbox, which needs what Publish needs.
 // Unlike reading a setting, the refusal also makes
 // the pool of package postgres reconnect, which finds the primary after a failover.
 func (d *postgres) CheckWritable(ctx context.Context, db dialect.Pool) error {
-	_, err := d.replanned(`INSERT INTO `+d.published+` (status) SELECT 0 WHERE false`, pgArgs{}).Exec(ctx, db)
+	_, err := d.replanned(`INSERT INTO `+d.Tables().Published+` (status) SELECT 0 WHERE false`, pgArgs{}).Exec(ctx, db)
 	return err
 }

@@ -11,7 +11,19 @@ import (
 
 var _ dialect.Sequencer = (*postgres)(nil)
 
-func (d *postgres) AlignSequence(ctx context.Context, db dialect.Pool, b storage.Box) error {
+// sequenceIdentity is that of the table in $1. A restarted or restored sequence has a new file.
+const sequenceIdentity = `concat_ws(' ', extract(epoch FROM pg_postmaster_start_time()), pg_relation_filepath(pg_get_serial_sequence($1::text, 'seq')))`
+
+func (d *postgres) SequenceIdentity(b storage.Box) dialect.Query {
+	return d.replanned(`SELECT `+sequenceIdentity, pgArgs{[]any{d.table(b)}})
+}
+
+// SameSequence may run in the application's transaction, and so in its driver's query mode.
+func (d *postgres) SameSequence(b storage.Box, identity string) dialect.Query {
+	return dialect.SQL(`SELECT 1 WHERE `+sequenceIdentity+` = $2::text`, d.table(b), identity)
+}
+
+func (d *postgres) SequenceBehind(ctx context.Context, db dialect.Pool, b storage.Box, draw bool) (func(context.Context) error, error) {
 	table := d.table(b)
 	highest := `(SELECT coalesce(max(seq), 0) FROM ` + table + `)`
 	var name string // quoted by the server
@@ -21,30 +33,32 @@ func (d *postgres) AlignSequence(ctx context.Context, db dialect.Pool, b storage
 		` FROM pg_get_serial_sequence($1::text, 'seq') AS name JOIN pg_catalog.pg_sequence ON seqrelid = name::regclass`, pgArgs{[]any{table}}).
 		Each(ctx, db, func(rows *sql.Rows) error { return rows.Scan(&name, &last, &readable, &writable, &cached) })
 	if err != nil || last == 0 {
-		return err
+		return nil, err
 	}
 	upcoming := `SELECT last_value + is_called::int FROM ` + name
 	var next []int64
 	switch {
 	case readable:
 		next, err = dialect.ReadAll[int64](ctx, db, d.replanned(upcoming, pgArgs{}))
-	case !cached: // a value from a session's cache says nothing about the sequence
+	case draw && !cached: // a value from a session's cache says nothing about the sequence
 		next, err = d.drawSeq(ctx, db, b)
 	}
 	if err != nil || len(next) == 0 || next[0] > last {
-		return err
+		return nil, err
 	}
-	if !readable || !writable {
-		return fmt.Errorf("%w: sequence %s is behind the rows of %s; have its owner run SELECT setval('%s', %s)", dialect.ErrSchema, name, table, name, highest)
-	}
-	return d.WithMigrationLock(ctx, db, func(ctx context.Context, tx dialect.Conn) error {
-		// Without the lock, concurrent inserts could pass the value before it is set.
-		if _, err := tx.ExecContext(ctx, `LOCK TABLE `+table+` IN EXCLUSIVE MODE`); err != nil {
-			return err
+	return func(ctx context.Context) error {
+		if !readable || !writable {
+			return fmt.Errorf("%w: sequence %s is behind the rows of %s; have its owner run SELECT setval('%s', %s)", dialect.ErrSchema, name, table, name, highest)
 		}
-		_, err := tx.ExecContext(ctx, `SELECT setval($1::text::regclass, `+highest+`) WHERE (`+upcoming+`) <= `+highest, name)
-		return err
-	})
+		return d.WithMigrationLock(ctx, db, func(ctx context.Context, tx dialect.Conn) error {
+			// Without the lock, concurrent inserts could pass the value before it is set.
+			if _, err := tx.ExecContext(ctx, `LOCK TABLE `+table+` IN EXCLUSIVE MODE`); err != nil {
+				return err
+			}
+			_, err := tx.ExecContext(ctx, `SELECT setval($1::text::regclass, `+highest+`) WHERE (`+upcoming+`) <= `+highest, name)
+			return err
+		})
+	}, nil
 }
 
 // drawSeq learns the next seq without a privilege on the sequence, by inserting a

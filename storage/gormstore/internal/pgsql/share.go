@@ -7,7 +7,7 @@ import (
 
 func (d *postgres) Share(owner int64, ids []storage.ID) dialect.Query {
 	var a pgArgs
-	return d.replanned(`UPDATE `+d.received+` SET owner = NULL, updated_at = `+pgClock+` WHERE `+d.idIn(&a, ids)+
+	return d.replanned(`UPDATE `+d.Tables().Received+` SET owner = NULL, updated_at = `+pgClock+` WHERE `+d.idIn(&a, ids)+
 		` AND owner = `+a.add(owner, "bigint")+` AND expires_at IS NULL`, a)
 }
 
@@ -18,7 +18,7 @@ func (d *postgres) Backlog(version string, q storage.BacklogQuery) dialect.Query
 	if q.Keyed {
 		rows = dialect.KeyIndexFilter + ` ORDER BY ordering_key, seq`
 	}
-	return d.replanned(`SELECT count(*) FROM (SELECT FROM `+d.received+` WHERE version = `+a.add(version, "text")+
+	return d.replanned(`SELECT count(*) FROM (SELECT FROM `+d.Tables().Received+` WHERE version = `+a.add(version, "text")+
 		` AND group_name = `+a.add(q.Group, "text")+` AND subscriber = `+a.add(q.Subscriber, "text")+` AND `+rows+
 		` LIMIT `+a.add(q.Limit, "bigint")+`) AS r`, a)
 }

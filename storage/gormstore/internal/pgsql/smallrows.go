@@ -22,7 +22,7 @@ const (
 // DueSmall is cheaper than Due, which packs every column and keeps a running total of the bytes.
 func (d *postgres) DueSmall(version string, owner int64, queue storage.Lane, rowBytes int) dialect.Query {
 	var a pgArgs
-	from := ` FROM ` + d.published + ` WHERE ` + a.inQueue(storage.Outbox, version) + ` AND owner = ` + a.add(owner, "bigint")
+	from := ` FROM ` + d.Tables().Published + ` WHERE ` + a.inQueue(storage.Outbox, version) + ` AND owner = ` + a.add(owner, "bigint")
 	// As in Due, the planner cannot see the position. It would take a recent one for the end of
 	// the backlog, and sort the rest instead of reading the index in order.
 	l := pgQueueOf(0, owner, "", queue)

@@ -37,7 +37,7 @@ func (d *postgres) DeleteAppended(ids []storage.ID) dialect.Query {
 		current = `pg_current_xact_id()::text::bigint`
 		creator = `(` + current + ` + (xmin::text::bigint - ` + current + `)::bit(32)::int)::text::xid8`
 	)
-	return dialect.SQL(`DELETE FROM `+d.published+` WHERE id = ANY($1::uuid[])`+
+	return dialect.SQL(`DELETE FROM `+d.Tables().Published+` WHERE id = ANY($1::uuid[])`+
 		` AND CASE WHEN id = ANY($1::uuid[]) THEN pg_xact_status(`+creator+`) = 'in progress' END`, pgIDs(ids))
 }
 
@@ -56,7 +56,7 @@ func (d *postgres) insertOne(r *storage.Record) dialect.Query {
 	case status == storage.Delayed:
 		start = `1, ` + pgClock + ` + ` + pgSpan(a.add(wait, "bigint"))
 	}
-	return dialect.Query{Text: `INSERT INTO ` + d.published + ` (` + columns + `, status, due_at, added_at, updated_at) VALUES (` +
+	return dialect.Query{Text: `INSERT INTO ` + d.Tables().Published + ` (` + columns + `, status, due_at, added_at, updated_at) VALUES (` +
 		values + `, ` + start + `, ` + pgClock + `, ` + pgClock + `)`, Args: a.args}
 }
 
@@ -68,7 +68,7 @@ func (d *postgres) insertMany(recs []*storage.Record, given []storage.ID) dialec
 	if len(given) > 0 {
 		// LATERAL keeps this an index lookup in a plan cached while the table was empty.
 		where = ` WHERE NOT EXISTS (SELECT FROM unnest(` + c.add(pgIDs(given), "uuid[]") + `) AS g(id) CROSS JOIN LATERAL` +
-			` (SELECT FROM ` + d.published + ` AS p WHERE p.id = g.id LIMIT 1) AS found)`
+			` (SELECT FROM ` + d.Tables().Published + ` AS p WHERE p.id = g.id LIMIT 1) AS found)`
 	}
 	// A row is due at a given time, or else some microseconds from now.
 	dueFrom := `CASE WHEN ` + c.boolean("timed", func(r row) bool { _, due, _ := dialect.InitialState(r); return due != nil }) +
@@ -94,7 +94,7 @@ func (d *postgres) insertMany(recs []*storage.Record, given []storage.ID) dialec
 		c.number("status", func(r row) int64 { status, _, _ := dialect.InitialState(r); return int64(status) }),
 		dueFrom + ` + ` + pgSpan(dueAfter), pgClock, pgClock,
 	}
-	text := `INSERT INTO ` + d.published + ` (id, version, name, owner, headers, body, status, due_at, added_at, updated_at` + keyColumn +
+	text := `INSERT INTO ` + d.Tables().Published + ` (id, version, name, owner, headers, body, status, due_at, added_at, updated_at` + keyColumn +
 		`) SELECT ` + strings.Join(values, `, `) + key + c.from() + where
 	return dialect.Query{Text: text, Args: c.args}
 }
@@ -122,7 +122,7 @@ func (d *postgres) InsertInbox(ctx context.Context, tx dialect.Conn, rows []dial
 		`CASE WHEN ` + keep + ` >= 0 THEN ` + pgClock + ` + ` + pgSpan(keep) + ` END`,
 		pgClock, pgClock, key,
 	}
-	text := pgChanged(`INSERT INTO ` + d.received + ` (id, version, group_name, subscriber, name, message_id, owner, headers, body,` +
+	text := pgChanged(`INSERT INTO ` + d.Tables().Received + ` (id, version, group_name, subscriber, name, message_id, owner, headers, body,` +
 		` status, last_error, due_at, expires_at, added_at, updated_at, ordering_key) SELECT ` + strings.Join(values, ", ") + c.from() +
 		` ON CONFLICT (version, group_name, subscriber, name, message_id) DO NOTHING RETURNING id`)
 	return d.cached(text, c.pgArgs).PackedIDs(ctx, tx, inserted)
@@ -149,7 +149,7 @@ func pgText(s string) string {
 
 func (d *postgres) RemoveUnmatched(version string, id storage.ID) dialect.Query {
 	var a pgArgs
-	return d.replanned(`DELETE FROM `+d.received+` WHERE id = `+a.add(id.String(), "uuid")+` AND version = `+a.add(version, "text")+
+	return d.replanned(`DELETE FROM `+d.Tables().Received+` WHERE id = `+a.add(id.String(), "uuid")+` AND version = `+a.add(version, "text")+
 		` AND subscriber = '' AND expires_at IS NULL`, a)
 }
 

@@ -57,6 +57,8 @@ func (d *sqlite) table(b storage.Box) string {
 
 func (d *sqlite) TxOptions() *sql.TxOptions { return nil }
 
+func (d *sqlite) DefaultIsolation() sql.IsolationLevel { return sql.LevelSerializable }
+
 // MaxTx: SQLite has one writer.
 func (d *sqlite) MaxTx(int) int { return 1 }
 

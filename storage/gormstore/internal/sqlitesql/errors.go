@@ -65,3 +65,6 @@ func (d *sqlite) IsMissingTable(err error) bool {
 }
 
 func (d *sqlite) IsDenied(error) bool { return false }
+
+// IsConflict is false, because a transaction of the store holds the write lock from its start.
+func (d *sqlite) IsConflict(error) bool { return false }

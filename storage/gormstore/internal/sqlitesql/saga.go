@@ -6,6 +6,7 @@ import "github.com/capbus/gocap/storage/gormstore/internal/dialect"
 func (d *sqlite) Sagas() dialect.SagaSyntax {
 	const table = `"{prefix}sagas"`
 	return dialect.SagaSyntax{
-		Table: d.Expand(table), Create: d.Expand(dialect.SagaSchema(table, "BLOB", "INTEGER")), OnConflict: ` ON CONFLICT (name, id) DO NOTHING`,
+		Table: d.Expand(table), OnConflict: ` ON CONFLICT (name, id) DO NOTHING`,
+		Create: func() string { return d.Expand(dialect.SagaSchema(table, "BLOB", "INTEGER")) },
 	}
 }

@@ -128,3 +128,5 @@ func (d *sqlite) CheckWritable(ctx context.Context, db dialect.Pool) (err error)
 	_, restore := c.ExecContext(ctx, `PRAGMA busy_timeout = `+strconv.Itoa(timeout))
 	return errors.Join(err, restore)
 }
+
+func (d *sqlite) Risks() []string { return nil }

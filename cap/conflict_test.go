@@ -1,0 +1,114 @@
+package cap_test
+
+import (
+	"context"
+	"database/sql"
+	"fmt"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/internal/faultstore"
+	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/storage/memstore"
+	"github.com/capbus/gocap/subscribe"
+)
+
+func TestConflictsCostNoAttemptWithinTheirBound(t *testing.T) {
+	t.Parallel()
+	conflict := fmt.Errorf("book: %w", storage.ErrConflict)
+	for name, c := range map[string]struct {
+		err            error
+		failures, runs int64
+		status         storage.Status
+	}{
+		"within the bound": {conflict, 30, 31, storage.Succeeded},
+		"beyond the bound": {conflict, 31, 31, storage.Failed},
+		"rejected":         {subscribe.Reject(conflict), 1, 1, storage.Failed},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				var runs atomic.Int64
+				r := running(t, cap.Options{FailedRetryCount: 1}, subscribe.To("t", func(context.Context, int) error {
+					if runs.Add(1) <= c.failures {
+						return c.err
+					}
+					return nil
+				}))
+				mustDo(t, r.Publish(t.Context(), cap.NoTx, "t", 1))
+				elapse(time.Minute)
+				if row := r.row(t, storage.Inbox); row.Status != c.status || runs.Load() != c.runs {
+					t.Errorf("%s after %d runs, want %s after %d", row.Status, runs.Load(), c.status, c.runs)
+				}
+			})
+		})
+	}
+}
+
+func TestStopReleasesAMessageThatWaitsAfterAConflict(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		opts := cap.Options{FailedRetryCount: 1}
+		r := running(t, opts, subscribe.To("t", func(context.Context, string) error { return storage.ErrConflict }))
+		mustDo(t, r.Publish(t.Context(), cap.NoTx, "t", "a"))
+		elapse(3 * time.Second)
+		mustDo(t, r.Stop(t.Context()))
+		j := newJournal()
+		r = r.again(t, opts, subscribe.To("t", j.handler)).start(t)
+		elapse(3 * time.Second)
+		if row := r.row(t, storage.Inbox); row.Status != storage.Succeeded || row.Retries != 0 || len(j.all()) != 1 {
+			t.Errorf("%s with %d failed attempts; handled %q", row.Status, row.Retries, j.all())
+		}
+	})
+}
+
+func TestIsolationReachesTheStorage(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var handlers struct {
+			Book subscribe.On[int] `cap:"t,isolation=repeatable-read"`
+		}
+		handlers.Book = func(ctx context.Context, _ int) error { return cap.Publish(ctx, nil, "booked", 1) }
+		subs, err := subscribe.Tagged(&handlers)
+		mustDo(t, err)
+		inner, levels := memstore.New(memstore.Config{}), newJournal()
+		r := running(t, cap.Options{AllowUnroutable: true, Storage: faultstore.Wrap(inner, faultstore.Hooks{
+			Begin: func(ctx context.Context) (storage.Tx, error) {
+				levels.add(storage.IsolationFromContext(ctx).String())
+				return inner.Begin(ctx)
+			},
+		})}, subs...)
+		mustDo(t, r.Publish(t.Context(), cap.NoTx, "t", 1))
+		elapse(time.Second)
+		if got := strings.Join(levels.all(), ", "); got != "Read Committed, Repeatable Read" {
+			t.Errorf("the levels of Publish and the handler are %s", got)
+		}
+	})
+}
+
+func TestIsolationThatWouldBeIgnoredIsRefused(t *testing.T) {
+	t.Parallel()
+	plain := faultstore.Wrap(memstore.New(memstore.Config{}), faultstore.Hooks{Hide: faultstore.AllOptional})
+	r := newRig(t, cap.Options{Storage: plain}, subscribe.To("t", newJournal().handler, subscribe.Isolation(sql.LevelSerializable)))
+	if err := r.Start(t.Context()); err == nil || !strings.Contains(err.Error(), "isolation level Serializable") {
+		t.Errorf("Start returned %v", err)
+	}
+}
+
+type riskyStore struct{ storage.Storage }
+
+func (riskyStore) Risks() []string { return []string{"ids are cached"} }
+
+func TestHealthNotesTheRisksOfTheStorage(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		h := running(t, cap.Options{Storage: riskyStore{memstore.New(memstore.Config{})}}).Health(t.Context())
+		if !h.OK || !strings.Contains(strings.Join(h.Notes, "\n"), "ids are cached") {
+			t.Errorf("OK is %t, with the notes %q", h.OK, h.Notes)
+		}
+	})
+}

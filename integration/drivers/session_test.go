@@ -1,0 +1,85 @@
+package drivers
+
+import (
+	"strings"
+	"testing"
+
+	"gorm.io/gorm"
+
+	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/internal/testwait"
+	"github.com/capbus/gocap/storage/gormstore"
+)
+
+// The transaction holds the only connection, so the store cannot look for its tables.
+func TestFirstPublishOnAnExhaustedPool(t *testing.T) {
+	t.Parallel()
+	testenv.Full(t)
+	s := pgxDriver.site(t)
+	exec(t, s.db, "CREATE SCHEMA acme", "CREATE TABLE acme.cap_published (LIKE cap_published INCLUDING ALL)")
+	publisher := func() site {
+		pool := pgxDriver.pool(t, s.dsn)
+		pool.SetMaxOpenConns(1)
+		return site{Store: pgxDriver.store(t, pool)}
+	}
+	must(t, publisher().publish(t, records("t", 1)...))
+
+	p := publisher()
+	asTenant := func() error {
+		return p.DB().Transaction(func(tx *gorm.DB) error {
+			must(t, tx.Exec("SET LOCAL search_path = acme, public").Error)
+			return bind(t, p, tx).Append(t.Context(), records("t", 1)...)
+		})
+	}
+	if err := asTenant(); err == nil || !strings.Contains(err.Error(), "Config.Schema") {
+		t.Fatalf("with two tables to choose from: %v", err)
+	}
+	testwait.Eventually(t, "the store has found its tables", func() bool { return asTenant() == nil })
+	s.wantRows(t, "public.cap_published", 2)
+}
+
+// Earlier releases created a later table in the first schema of the search_path.
+func TestTablesInSeveralSchemasAreFound(t *testing.T) {
+	t.Parallel()
+	s := pgxDriver.site(t)
+	must(t, s.publish(t, records("t", 1)...))
+	exec(t, s.db, "CREATE SCHEMA AUTHORIZATION CURRENT_USER", "DO $$ BEGIN EXECUTE format('ALTER TABLE cap_lock SET SCHEMA %I', current_user); END $$")
+	next := site{Store: pgxDriver.store(t, s.db)}
+	must(t, next.Migrate(t.Context()))
+	must(t, next.Check(t.Context()))
+	must(t, next.publish(t, records("t", 1)...))
+	must(t, s.Check(t.Context()))
+	s.wantRows(t, "public.cap_published", 2)
+}
+
+func TestMissingSchemaIsCreated(t *testing.T) {
+	t.Parallel()
+	each(t, func(t *testing.T, d driver) {
+		t.Helper()
+		s, name := d.site(t), uniqueName()
+		if d == goMySQL {
+			t.Cleanup(func() { exec(t, s.db, "DROP DATABASE IF EXISTS "+name) })
+		}
+		other := site{Store: gormstore.New(s.DB(), gormstore.Config{Schema: name})}
+		must(t, other.Migrate(t.Context()))
+		must(t, other.publish(t, records("t", 1)...))
+		s.wantRows(t, name+".cap_published", 1)
+	}, pgxDriver, goMySQL)
+}
+
+func TestCachedIDsAreReported(t *testing.T) {
+	t.Parallel()
+	s := pgxDriver.site(t)
+	s.db.SetMaxOpenConns(1)
+	for _, c := range []struct{ change, want string }{
+		{"SELECT 1", ""},
+		{"ALTER TABLE cap_received ALTER seq SET CACHE 100", "CACHE above 1"},
+		{"CREATE FUNCTION version() RETURNS text LANGUAGE sql AS $$ SELECT 'PostgreSQL 15.2-YB-2.25.0.0-b0' $$; SET search_path = public, pg_catalog", "YugabyteDB"},
+	} {
+		exec(t, s.db, c.change)
+		must(t, s.Check(t.Context()))
+		if got := strings.Join(s.Risks(), ""); !strings.Contains(got, c.want) || c.want == "" && got != "" {
+			t.Errorf("after %s: %q, want %q", c.change, got, c.want)
+		}
+	}
+}

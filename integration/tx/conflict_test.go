@@ -1,0 +1,62 @@
+package tx
+
+import (
+	"context"
+	"database/sql"
+	"sync"
+	"sync/atomic"
+	"testing"
+
+	"gorm.io/gorm"
+
+	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/integration/internal/harness"
+	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/storage/gormstore"
+	"github.com/capbus/gocap/subscribe"
+	"github.com/capbus/gocap/transport/memqueue"
+)
+
+// Two handlers both see that the last seat is free before either books it.
+func TestSerializableHandlersBookTheLastSeatOnce(t *testing.T) {
+	t.Parallel()
+	for _, db := range []string{"postgres", "mariadb"} {
+		t.Run(db+"/default", func(t *testing.T) {
+			t.Parallel()
+			bookLastSeat(t, isolated(t, db)("SERIALIZABLE"), sql.LevelDefault, 1)
+		})
+		t.Run(db+"/chosen", func(t *testing.T) {
+			t.Parallel()
+			testenv.Full(t)
+			bookLastSeat(t, isolated(t, db)(""), sql.LevelSerializable, 1)
+			bookLastSeat(t, isolated(t, db)("SERIALIZABLE"), sql.LevelReadCommitted, 2)
+		})
+	}
+}
+
+func bookLastSeat(t *testing.T, store *gormstore.Store, level sql.IsolationLevel, want int) {
+	t.Helper()
+	harness.Must(t, store.DB().Exec("CREATE TABLE bookings (guest varchar(40))").Error)
+	var runs atomic.Int32
+	var looked sync.WaitGroup
+	looked.Add(2)
+	book := gormstore.Handle(func(_ context.Context, tx *gorm.DB, guest string) error {
+		var taken int
+		err := tx.Raw("SELECT count(*) FROM bookings").Scan(&taken).Error
+		if runs.Add(1) <= 2 {
+			looked.Done()
+			looked.Wait()
+		}
+		if err != nil || taken > 0 {
+			return err
+		}
+		return tx.Exec("INSERT INTO bookings VALUES (?)", guest).Error
+	})
+	bus := harness.StartBus(t, store, memqueue.New(memqueue.Config{}),
+		harness.WithSubscriptions(harness.Subscribe("seat.wanted", book, subscribe.Isolation(level), subscribe.FailedRetryCount(1))))
+	harness.Must(t, bus.PublishMany(t.Context(), cap.NoTx, cap.Outgoing{Topic: "seat.wanted", Msg: "a"}, cap.Outgoing{Topic: "seat.wanted", Msg: "b"}))
+	waitHandled(t, store, 2)
+	if n := harness.Int(t, store.DB(), "SELECT count(*) FROM bookings"); n != want {
+		t.Errorf("%d bookings at the level %s, want %d", n, level, want)
+	}
+}

@@ -1,0 +1,53 @@
+package gormstore
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync/atomic"
+
+	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
+)
+
+// roleChecks is how often the role must have been unchanged before the store stops asking.
+const roleChecks = 100
+
+// roleWatch saves a round trip per message in the many services that never change the role.
+type roleWatch struct {
+	unchanged atomic.Int64 // checks that found the store's role
+	changed   atomic.Bool  // one found another
+}
+
+// inOwnRole runs f, the store's statements in a handler's transaction, in the store's role.
+// It then restores the handler's, under which its deferred constraints must run.
+func (s *Store) inOwnRole(ctx context.Context, tx dialect.Conn, f func() error) error {
+	d, ok := s.d.(dialect.RoleSwitcher)
+	if !ok {
+		return f()
+	}
+	if !s.roles.changed.Load() && s.roles.unchanged.Load() >= roleChecks {
+		err := f()
+		denied := s.d.IsDenied(err)
+		if denied || errors.Is(err, storage.ErrLost) { // row-level security may hide the row
+			s.roles.unchanged.Store(0)
+		}
+		if denied {
+			return fmt.Errorf("%w: the handler may have changed the role: %w", storage.ErrConflict, err)
+		}
+		return err
+	}
+	undo, err := d.OwnRole(ctx, tx)
+	if err != nil {
+		return err
+	}
+	if undo.Text != "" {
+		s.roles.changed.Store(true)
+	}
+	if err := f(); err != nil {
+		return err
+	}
+	s.roles.unchanged.Add(1)
+	_, err = undo.Affected(ctx, tx)
+	return err
+}
