@@ -5,6 +5,7 @@ import (
 	"errors"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -212,6 +213,28 @@ func TestKafkaRejectsOnlyTheBadMessage(t *testing.T) {
 	}
 }
 
+// The broker refuses a whole batch, which the client fills from concurrent calls.
+func TestKafkaRejectsNoMessageOfAnotherSend(t *testing.T) {
+	t.Parallel()
+	testenv.Full(t)
+	cfg, _ := kafkaConfig(t)
+	cfg.Partitions, cfg.TopicConfigs = 1, map[string]string{"max.message.bytes": "2000"}
+	cfg.Options = []kgo.Opt{kgo.ProducerBatchCompression(kgo.NoCompression())}
+	tr := closing(t, kafka.New(cfg))
+	send(t, tr, "order.placed", "first")
+	harness.Concurrently(24, 4, func(int) {
+		var msgs []*transport.Message
+		for i := range 10 {
+			msgs = append(msgs, newMessage("order.placed", strings.Repeat("x", i%2*3000)))
+		}
+		for i, err := range tr.Send(t.Context(), msgs) {
+			if errors.Is(err, transport.ErrRejected) != (i%2 == 1) {
+				t.Errorf("Send returned %v for %d bytes", err, len(msgs[i].Body))
+			}
+		}
+	})
+}
+
 func TestKafkaLeaderChanges(t *testing.T) {
 	t.Parallel()
 	cluster := startKafka(t, kfake.NumBrokers(3))
@@ -262,4 +285,40 @@ func TestKafkaKeepsTheUsersOffsetAdjustment(t *testing.T) {
 	if got := string(peek(t, tr, "order.placed", 1)[0].Body); got != `"wanted"` {
 		t.Errorf("the first message is %s", got)
 	}
+}
+
+// These options worked in release 0.2.0.
+func TestKafkaAcceptsOptions(t *testing.T) {
+	t.Parallel()
+	testenv.Full(t)
+	for name, option := range map[string]kgo.Opt{
+		"large batches":   kgo.ProducerBatchMaxBytes(5 << 20),
+		"start at a time": kgo.ConsumeResetOffset(kgo.NewOffset().AfterMilli(time.Now().Add(-time.Hour).UnixMilli())),
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			tr := closing(t, kafka.New(kafka.Config{Brokers: startKafka(t).ListenAddrs()[0], Options: []kgo.Opt{option}}))
+			send(t, tr, "order.placed", "first")
+			peek(t, tr, "order.placed", 1)
+			if losses := tr.Audit(t.Context()).Losses; len(losses) > 0 {
+				t.Errorf("Audit reports %q", losses)
+			}
+		})
+	}
+}
+
+// singleUseHook is like franz-go's kprom, which registers its metrics for each client.
+type singleUseHook struct{ used atomic.Bool }
+
+func (h *singleUseHook) OnNewClient(*kgo.Client) {
+	if h.used.Swap(true) {
+		panic("duplicate metrics collector registration attempted")
+	}
+}
+
+// In release 0.2.0, a publisher had only one client.
+func TestKafkaPublishesWithSingleUseHook(t *testing.T) {
+	t.Parallel()
+	tr := closing(t, kafka.New(kafka.Config{Brokers: startKafka(t).ListenAddrs()[0], Options: []kgo.Opt{kgo.WithHooks(new(singleUseHook))}}))
+	send(t, tr, "order.placed", "sent")
 }

@@ -66,6 +66,7 @@ type securedKafka struct {
 	addr  string
 	tls   *tls.Config
 	admin *kadm.Client
+	topic string // Config.Topic
 }
 
 func startSecuredKafka(t *testing.T) securedKafka {
@@ -85,11 +86,11 @@ func startSecuredKafka(t *testing.T) securedKafka {
 		fmt.Sprintf("listener.name.secure.plain.sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule required user_publisher=%[1]q user_consumer=%[1]q;", secret),
 		"authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer", "super.users=User:ANONYMOUS",
 	)
-	return securedKafka{t, addr, clientTLS, kadm.NewClient(kafkaClient(t, node.DSN))}
+	return securedKafka{t: t, addr: addr, tls: clientTLS, admin: kadm.NewClient(kafkaClient(t, node.DSN))}
 }
 
 func (k securedKafka) open(user, password string) adapter {
-	return closing(k.t, kafka.New(kafka.Config{Brokers: k.addr, Partitions: 2, RefreshInterval: 2 * refresh, Options: []kgo.Opt{
+	return closing(k.t, kafka.New(kafka.Config{Brokers: k.addr, Topic: k.topic, Partitions: 2, RefreshInterval: 2 * refresh, Options: []kgo.Opt{
 		kgo.DialTLSConfig(k.tls), kgo.SASL(plain.Auth{User: user, Pass: password}.AsMechanism()),
 	}}))
 }
@@ -105,20 +106,47 @@ func (k securedKafka) grant(user string, operation kadm.ACLOperation, resources 
 	})
 }
 
-func (k securedKafka) create(topic string) {
-	_, err := k.admin.CreateTopic(k.t.Context(), 2, 1, nil, topic)
+func (k securedKafka) create(topic string, partitions int32) {
+	_, err := k.admin.CreateTopic(k.t.Context(), partitions, 1, nil, topic)
 	harness.Must(k.t, err)
 }
 
 func restrictedKafka(t *testing.T) (publisher, consumer transport.Transport) {
 	t.Helper()
 	k := startSecuredKafka(t)
-	k.create("order.placed")
+	k.create("order.placed", 2)
 	k.grant("publisher", kadm.OpWrite, kadm.NewACLs().Topics("order."))
 	k.grant("consumer", kadm.OpRead, kadm.NewACLs().Topics("order."))
 	k.grant("consumer", kadm.OpRead, kadm.NewACLs().Groups("g.v1"))
 	k.grant("consumer", kadm.OpRead, kadm.NewACLs().Groups("ordered.v1"))
 	return k.open("publisher", secret), k.open("consumer", secret)
+}
+
+// wantStalled checks that a consumer starts, as it did in release 0.2.0, and that Health has the reason.
+func (k securedKafka) wantStalled(topic, reason string) {
+	bus, _ := listen(k.t, k.open("consumer", secret), topic)
+	wantReason(k.t, bus, reason)
+	harness.Stop(k.t, bus)
+}
+
+// checkSharedTopic grants what the manual lists for Config.Topic. The consumer can read its group.
+func (k securedKafka) checkSharedTopic() {
+	const patterns = "gocap--.all--patterns"
+	k.topic = "all"
+	k.create(k.topic, 1)
+	k.create(patterns, 1)
+	k.grant("publisher", kadm.OpWrite, kadm.NewACLs().Topics(k.topic))
+	k.grant("consumer", kadm.OpRead, kadm.NewACLs().Topics(k.topic))
+	k.grant("consumer", kadm.OpWrite, kadm.NewACLs().Topics(patterns))
+	publisher := k.open("publisher", secret)
+	send(k.t, publisher, "other", "skipped")
+	send(k.t, publisher, "order.placed", "shared")
+	bus, seen := listen(k.t, k.open("consumer", secret), "order.placed")
+	wantReason(k.t, bus, patterns+": TOPIC_AUTHORIZATION_FAILED")
+	k.grant("consumer", kadm.OpRead, kadm.NewACLs().Topics(patterns))
+	seen.WaitFor(k.t, []string{"shared"})
+	wantHealthy(k.t, bus)
+	harness.Stop(k.t, bus)
 }
 
 func TestKafkaPermissionsAndQuota(t *testing.T) {
@@ -144,12 +172,15 @@ func TestKafkaPermissionsAndQuota(t *testing.T) {
 	k.grant("publisher", kadm.OpWrite, kadm.NewACLs().Topics("order."))
 	send(t, publisher, "order.placed", "placed")
 	wantKafkaStartError(t, consumer, "order.placed", "grant Read on the group")
+	k.grant("consumer", kadm.OpDescribe, kadm.NewACLs().Groups("g.v1"))
+	k.wantStalled("order.placed", "grant Read on the group")
 	k.grant("consumer", kadm.OpRead, kadm.NewACLs().Groups("g.v1"))
+	k.checkSharedTopic()
 
 	// Write implies Describe, so the wildcard finds a topic that it cannot read.
 	send(t, publisher, "order.audit", "audit")
 	k.grant("consumer", kadm.OpWrite, kadm.NewACLs().Topics("order.audit"))
-	wantKafkaStartError(t, consumer, "order.audit", "grant Read")
+	k.wantStalled("order.audit", "lacks the Read permission (topic order.audit)")
 	bus, seen := listen(t, k.open("consumer", secret), "order.*")
 	seen.WaitFor(t, []string{"placed"})
 	wantNote(t, bus, "without the Read permission (topic order.audit)")

@@ -4,6 +4,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"net"
 	"strconv"
 	"strings"
 	"testing"
@@ -192,17 +193,78 @@ func TestKafkaNotesRiskySettings(t *testing.T) {
 func TestKafkaSendGivesTheBrokersReason(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
-	for _, reason := range []*kerr.Error{kerr.NotEnoughReplicas, kerr.KafkaStorageError, kerr.InvalidTimestamp} {
-		t.Run(reason.Message, func(t *testing.T) {
-			t.Parallel()
-			cluster, tr := simulatedKafka(t)
-			fault := cluster.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Produce}, Err: reason, Count: -1})
-			if err := tr.Send(t.Context(), []*transport.Message{newMessage("order.placed", "refused")})[0]; !errors.Is(err, reason) || errors.Is(err, transport.ErrRejected) {
-				t.Errorf("Send returned %v", err)
-			}
-			fault.Remove()
-			send(t, tr, "order.placed", "stored")
-		})
+	cluster, tr := simulatedKafka(t)
+	reasons := []*kerr.Error{kerr.NotEnoughReplicas, kerr.KafkaStorageError, kerr.InvalidTimestamp}
+	var msgs []*transport.Message
+	var faults []kfake.Fault
+	for _, reason := range reasons {
+		msgs = append(msgs, newMessage(reason.Message, "refused"))
+		faults = append(faults, kfake.Fault{Keys: []kmsg.Key{kmsg.Produce}, Topic: reason.Message, Err: reason, Count: -1})
+	}
+	fault := cluster.Fault(faults...)
+	for i, err := range tr.Send(t.Context(), msgs) {
+		if !errors.Is(err, reasons[i]) || errors.Is(err, transport.ErrRejected) {
+			t.Errorf("Send returned %v, want %v", err, reasons[i])
+		}
+	}
+	fault.Remove()
+	for _, m := range msgs {
+		send(t, tr, m.Topic, "stored")
+	}
+}
+
+// A broker stores a record with NOT_ENOUGH_REPLICAS_AFTER_APPEND, and refuses further ones for as
+// long as the replica is missing. Here that outlasts the retries of the client.
+func TestKafkaSendOutlastsBriefFailure(t *testing.T) {
+	t.Parallel()
+	testenv.Full(t)
+	for refusals, copies := range map[int]int64{2: 1, 20: 2} {
+		cluster, tr := simulatedKafka(t)
+		cluster.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Produce}, Err: kerr.NotEnoughReplicasAfterAppend, Count: 3})
+		cluster.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Produce}, Err: kerr.NotEnoughReplicas, Count: refusals})
+		harness.Must(t, tr.Send(t.Context(), []*transport.Message{newMessage("order.placed", "first")})[0])
+		if stored := cluster.PartitionInfo("order.placed", 0).HighWatermark; stored != copies {
+			t.Errorf("after %d refusals, %d copies are stored, want %d", refusals, stored, copies)
+		}
+	}
+}
+
+// The first address accepts connections and never answers. Each of the transport's clients would
+// wait for it for longer than the test does.
+func TestKafkaPassesSilentBroker(t *testing.T) {
+	t.Parallel()
+	testenv.Full(t)
+	silent, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
+	harness.Must(t, err)
+	defer func() { harness.Must(t, silent.Close()) }()
+	tr := closing(t, kafka.New(kafka.Config{
+		Brokers: silent.Addr().String() + "," + startKafka(t, kfake.NumBrokers(3)).ListenAddrs()[0], Topic: "all", Partitions: 1,
+		Options: []kgo.Opt{kgo.RequestTimeoutOverhead(15 * time.Minute)},
+	}))
+	harness.Must(t, testwait.Call(t, "Check returns", func() error { return tr.Check(t.Context()) }))
+	_, seen := listen(t, tr, "order.placed")
+	send(t, tr, "other", "skipped")
+	send(t, tr, "order.placed", "wanted")
+	seen.WaitFor(t, []string{"wanted"})
+}
+
+// The records that a group has read are deleted, and then its offsets are, as when they expire.
+func TestKafkaForgottenOffsetIsNoLoss(t *testing.T) {
+	t.Parallel()
+	testenv.Full(t)
+	cfg, admin := kafkaConfig(t)
+	cfg.Partitions = 1
+	tr, topic := closing(t, kafka.New(cfg)), cfg.Prefix+"order.placed"
+	send(t, tr, "order.placed", "deleted", "kept")
+	harness.Must(t, admin.CommitAllOffsets(t.Context(), cfg.Prefix+"g.v1", kafkaOffset(topic, 2, -1)))
+	declare(t, tr, "g", "order.placed")
+	deleted, err := admin.DeleteRecords(t.Context(), kafkaOffset(topic, 1, -1))
+	harness.Must(t, errors.Join(err, deleted.Error()))
+	_, err = admin.DeleteGroup(t.Context(), cfg.Prefix+"g.v1")
+	harness.Must(t, err)
+	peek(t, tr, "order.placed", 1)
+	if losses := tr.Audit(t.Context()).Losses; len(losses) > 0 {
+		t.Errorf("Audit reports %q", losses)
 	}
 }
 

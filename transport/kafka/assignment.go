@@ -15,6 +15,8 @@ import (
 // owner of the partition receives the others again.
 const revokeWait = time.Second
 
+func noPosition() kgo.EpochOffset { return kgo.EpochOffset{Epoch: -1, Offset: -1} }
+
 // assignment is one period in which a member reads a partition without going back.
 type assignment struct {
 	id string
@@ -52,7 +54,11 @@ func (m *member) assigned(ctx context.Context, offsets groupOffsets) (_ groupOff
 	defer m.mu.Unlock()
 	for topic, partitions := range offsets {
 		for index, offset := range partitions {
-			m.assign(partition{topic, index}, offset.EpochOffset())
+			at := offset.EpochOffset()
+			if offset != kgo.NewOffset().At(at.Offset).WithEpoch(at.Epoch) { // such as a time
+				at = noPosition()
+			}
+			m.assign(partition{topic, index}, at)
 		}
 	}
 	return offsets, nil
@@ -64,7 +70,7 @@ func (m *member) accept(ctx context.Context, records []record, fetched kgo.Fetch
 	m.mu.Lock()
 	a := m.assignments[p]
 	if a == nil {
-		a = m.assign(p, kgo.EpochOffset{Epoch: -1, Offset: -1})
+		a = m.assign(p, noPosition())
 	}
 	expected := a.next
 	m.mu.Unlock()

@@ -18,8 +18,12 @@ import (
 // DefaultBrokers is the address of a local broker.
 const DefaultBrokers = "localhost:9092"
 
-// requestOverhead is an upper bound for the framing of a produce request.
-const requestOverhead = 16 << 10
+const (
+	// requestOverhead is an upper bound for the framing of a produce request.
+	requestOverhead = 16 << 10
+	// maxRequestTimeout is the limit of franz-go.
+	maxRequestTimeout = 15 * time.Minute
+)
 
 // Config configures a Transport. Zero values select the defaults.
 type Config struct {
@@ -91,7 +95,12 @@ func (c Config) validate() error {
 }
 
 // newClient applies our defaults, then the user's options, then those that must hold.
-func (c Config) newClient(required ...kgo.Opt) (*kgo.Client, error) {
+func (c Config) newClient(required ...kgo.Opt) (_ *kgo.Client, err error) {
+	defer func() {
+		if p := recover(); p != nil { // kprom cannot register its metrics twice
+			err = fmt.Errorf("a hook in Config.Options panicked: %v (it must accept several clients)", p)
+		}
+	}()
 	hosts, err := address.Hosts(c.Brokers)
 	if err != nil {
 		return nil, err
@@ -117,18 +126,18 @@ func (c Config) newClient(required ...kgo.Opt) (*kgo.Client, error) {
 		partition := func(key []byte, n int) int { return int(int64(crc32.ChecksumIEEE(key)) % int64(n)) }
 		defaults = append(defaults, kgo.Balancers(kgo.RangeBalancer()), kgo.RecordPartitioner(kgo.StickyKeyPartitioner(partition)))
 	}
+	// Even a client that only consumes checks the size of a batch against that of a request.
+	required = append(required, kgo.ProducerBatchMaxBytes(c.MaxMessageBytes))
 	return kgo.NewClient(slices.Concat(defaults, c.Options, required)...)
 }
 
 // requestTimeout allows for the largest message on a link of about 10 Mbit/s.
 func (c Config) requestTimeout() time.Duration {
-	return broker.Timeout + time.Duration(c.MaxMessageBytes>>20)*time.Second
+	return min(broker.Timeout+time.Duration(c.MaxMessageBytes>>20)*time.Second, maxRequestTimeout)
 }
 
 func (c Config) newProducer(link *link, opts ...kgo.Opt) (*kgo.Client, error) {
-	return c.newClient(append(opts,
-		kgo.WithHooks(link), kgo.RequiredAcks(kgo.AllISRAcks()), kgo.AllowIdempotentProduceCancellation(), kgo.ProducerBatchMaxBytes(c.MaxMessageBytes),
-	)...)
+	return c.newClient(append(opts, kgo.WithHooks(link), kgo.RequiredAcks(kgo.AllISRAcks()), kgo.AllowIdempotentProduceCancellation())...)
 }
 
 // newAdmin validates the configuration, including the options of the producer.

@@ -3,6 +3,7 @@ package kafka
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -14,27 +15,26 @@ import (
 	"github.com/capbus/gocap/transport/internal/broker"
 )
 
-// Declare implements transport.Declarer. It creates the missing topics, and fails if the
-// group cannot read a topic that it names. A new group starts at the oldest record.
+// Declare implements transport.Declarer. It creates the missing topics. A new group starts at
+// the oldest record.
+//
+// It fails if the user has no permission at all on the group, or on a topic that the source
+// names. If only Read is missing, the bus can still publish and serve its other groups, so
+// Receive and Audit report that.
 func (t *Transport) Declare(ctx context.Context, src transport.Source) error {
 	watch, topics, refused, err := t.declare(ctx, src)
-	if err != nil {
+	if err := cmp.Or(err, classify(refused)); err != nil {
 		return err
-	}
-	for _, topic := range topics {
-		if topic.unreadable && watch.names(topic.name) {
-			refused = cmp.Or(refused, fmt.Errorf("read topic %s: %w (grant Read)", topic.name, kerr.TopicAuthorizationFailed))
-		}
-	}
-	if refused != nil {
-		return classify(refused)
 	}
 	ctx, cancel := context.WithTimeout(ctx, broker.Timeout/2)
 	defer cancel()
-	if err := t.probeGroup(ctx, src.Group); err != nil {
+	if err := t.checkSessionTimeout(ctx, src.Group); err != nil {
 		return classify(err)
 	}
-	_ = watch.check(ctx, topics) // notes where the logs start; a receiver reports errors that persist
+	// The check notes where the logs start. A receiver reports other errors if they persist.
+	if err := watch.check(ctx, topics); len(topics) > 0 && errors.Is(err, kerr.GroupAuthorizationFailed) {
+		return classify(err)
+	}
 	return nil
 }
 
@@ -69,9 +69,9 @@ func (t *Transport) declare(ctx context.Context, src transport.Source) (_ *group
 	return t.watch(src), topics, refused, nil
 }
 
-// probeGroup returns an error if the coordinator will never let a receiver join. It checks the
-// permission and the session timeout before the member id, so an unknown id changes nothing.
-func (t *Transport) probeGroup(ctx context.Context, group string) error {
+// checkSessionTimeout returns an error if the coordinator refuses the session timeout. It checks
+// that before the member id, so joining with an unknown id changes nothing.
+func (t *Transport) checkSessionTimeout(ctx context.Context, group string) error {
 	session, _ := t.client.OptValue(kgo.SessionTimeout).(time.Duration)
 	request := kmsg.NewPtrJoinGroupRequest()
 	request.Group, request.MemberID, request.ProtocolType = t.consumerGroup(group), "gocap-probe", "consumer"
@@ -81,7 +81,7 @@ func (t *Transport) probeGroup(ctx context.Context, group string) error {
 	if err == nil {
 		err = kerr.ErrorForCode(response.ErrorCode)
 	}
-	if isAny(err, kerr.InvalidSessionTimeout, kerr.GroupAuthorizationFailed) {
+	if errors.Is(err, kerr.InvalidSessionTimeout) {
 		return fmt.Errorf("join group %s: %w", request.Group, err)
 	}
 	return nil

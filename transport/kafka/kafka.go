@@ -45,10 +45,10 @@ type Transport struct {
 func New(cfg Config) *Transport {
 	t := newTransport(cfg.withDefaults())
 	t.link = new(link)
-	t.producer = &producer{cfg: t.cfg, link: t.link}
 	if t.client, t.invalid = t.cfg.newAdmin(t.link); t.invalid != nil {
 		t.invalid = fmt.Errorf("kafka: %w", t.invalid)
 	}
+	t.producer = &producer{cfg: t.cfg, link: t.link, admin: t.client}
 	return t
 }
 
@@ -87,7 +87,7 @@ func (t *Transport) Check(ctx context.Context) error {
 	if t.invalid != nil {
 		return t.invalid
 	}
-	return classify(t.client.Ping(ctx))
+	return classify(ping(ctx, t.client))
 }
 
 // Verify implements transport.Verifier. It refuses brokers older than Kafka 2.4.

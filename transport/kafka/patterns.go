@@ -3,6 +3,7 @@ package kafka
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"strings"
 
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -43,20 +44,23 @@ func (t *Transport) storePatterns(ctx context.Context, src transport.Source) err
 // patternReader follows the patterns of one group.
 type patternReader struct {
 	transport *Transport
-	group     string
-	topicID   kadm.TopicID // that offset refers to
-	offset    int64
-	patterns  []string
+	// admin is on the group's own client. Concurrent requests on the shared one also go to the
+	// addresses in Config.Brokers, which may be down.
+	admin    *kadm.Client
+	group    string
+	topicID  kadm.TopicID // that offset refers to
+	offset   int64
+	patterns []string
 }
 
 // read returns all patterns that were stored before the call.
 func (p *patternReader) read(ctx context.Context) ([]string, error) {
 	name := p.transport.patternsTopic()
-	ends, err := p.transport.admin().ListEndOffsets(ctx, name)
+	ends, err := p.admin.ListEndOffsets(ctx, name)
 	if err := cmp.Or(err, ends.Error()); err != nil {
 		return nil, err
 	}
-	topics, err := p.transport.admin().ListTopics(ctx, name)
+	topics, err := p.admin.ListTopics(ctx, name)
 	if err != nil {
 		return nil, err
 	}
@@ -67,14 +71,18 @@ func (p *patternReader) read(ctx context.Context) ([]string, error) {
 	if p.offset >= end {
 		return p.patterns, nil
 	}
-	client, err := p.transport.cfg.newClient(kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{name: {0: kgo.NewOffset().At(p.offset)}}))
+	client, err := p.transport.cfg.newClient()
 	if err != nil {
 		return nil, err
 	}
 	defer client.Close()
+	discover(ctx, client)
+	client.AddConsumePartitions(map[string]map[int32]kgo.Offset{name: {0: kgo.NewOffset().At(p.offset)}})
 	for p.offset < end {
 		fetches := client.PollFetches(ctx)
-		if err := fetches.Err(); err != nil {
+		if err := fetches.Err(); isDenied(err) {
+			return nil, fmt.Errorf("read topic %s: %w (grant Read)", name, err)
+		} else if err != nil {
 			return nil, err
 		}
 		for r := range fetches.RecordsAll() {

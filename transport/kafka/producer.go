@@ -17,8 +17,9 @@ import (
 // restart its sequence numbers under the same producer id, and if the topic has not changed
 // after all, the broker confirms the next records as duplicates without storing them.
 type producer struct {
-	cfg  Config
-	link *link
+	cfg   Config
+	link  *link
+	admin *kgo.Client // sends if a hook of the user allows no second client
 
 	mu                    sync.Mutex
 	current               *producerClient // nil until it is needed
@@ -30,6 +31,13 @@ type producerClient struct {
 
 	users        int // guarded by producer.mu
 	uncompressed bool
+	borrowed     bool // it is producer.admin
+}
+
+func (c *producerClient) close() {
+	if !c.borrowed {
+		c.Close()
+	}
 }
 
 // acquire returns the client, which the caller must release.
@@ -40,18 +48,39 @@ func (p *producer) acquire() (*producerClient, error) {
 		return nil, kgo.ErrClientClosed
 	}
 	if p.current == nil {
-		var opts []kgo.Opt
-		if p.uncompressed {
-			opts = append(opts, kgo.WithCompressor(nil), kgo.ProducerBatchCompression(kgo.NoCompression()))
-		}
-		client, err := p.cfg.newProducer(p.link, opts...)
-		if err != nil {
-			return nil, err
-		}
-		p.current = &producerClient{Client: client, uncompressed: p.uncompressed}
+		p.current = p.newClient(p.uncompressed)
 	}
 	p.current.users++
 	return p.current, nil
+}
+
+func (p *producer) newClient(uncompressed bool, opts ...kgo.Opt) *producerClient {
+	if uncompressed {
+		opts = append(opts, kgo.WithCompressor(nil), kgo.ProducerBatchCompression(kgo.NoCompression()))
+	}
+	client, err := p.cfg.newProducer(p.link, opts...)
+	if err != nil { // the options themselves were valid for admin
+		client = p.admin
+	}
+	return &producerClient{Client: client, uncompressed: uncompressed, borrowed: err != nil}
+}
+
+// produce returns one error per record. One bad record fails its batch and all that wait behind
+// it, so rejected records are tried again one by one, on a client that no other send shares.
+func (p *producer) produce(ctx context.Context, c *producerClient, records []*outgoing, progress func()) []error {
+	errs := c.produce(ctx, records, progress)
+	if !slices.ContainsFunc(errs, isRejection) {
+		return errs
+	}
+	// The broker would remember a producer id for a day.
+	private := p.newClient(c.uncompressed, kgo.DisableIdempotentWrite())
+	defer private.close()
+	for i, err := range errs {
+		if isRejection(err) {
+			errs[i] = private.produce(ctx, records[i:i+1], progress)[0]
+		}
+	}
+	return errs
 }
 
 func (p *producer) release(c *producerClient) {
@@ -60,7 +89,7 @@ func (p *producer) release(c *producerClient) {
 	retired := c.users == 0 && c != p.current
 	p.mu.Unlock()
 	if retired {
-		c.Close()
+		c.close()
 	}
 }
 
@@ -97,7 +126,7 @@ func (p *producer) close() {
 	p.stopped = true
 	p.mu.Unlock()
 	if c != nil {
-		c.Close()
+		c.close()
 	}
 }
 
@@ -105,14 +134,15 @@ var errUnconfirmed = errors.New("the broker did not confirm the record in time")
 
 // produce returns one error per record, and calls progress for each confirmation. Unlike
 // ProduceSync, it returns as soon as ctx ends.
-func (c *producerClient) produce(ctx context.Context, records []*kgo.Record, progress func()) []error {
+func (c *producerClient) produce(ctx context.Context, records []*outgoing, progress func()) []error {
 	type result struct {
 		index int
 		err   error
 	}
+	discover(ctx, c.Client)
 	results := make(chan result, len(records))
 	for i, r := range records {
-		c.Produce(ctx, r, func(_ *kgo.Record, err error) { results <- result{i, err} })
+		c.Produce(ctx, r.encode(), func(_ *kgo.Record, err error) { results <- result{i, err} })
 	}
 	errs := slices.Repeat([]error{errUnconfirmed}, len(records))
 	for range records {

@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -83,7 +84,7 @@ func (m *member) run(ctx context.Context, topics []topicInfo, names []string, de
 	defer abort()
 	m.consumer, err = m.cfg.newClient(
 		kgo.WithContext(lifetime), kgo.WithHooks(m.link, &m.sizer), kgo.KeepControlRecords(),
-		kgo.ConsumerGroup(m.consumerGroup(m.src.Group)), kgo.ConsumeTopics(names...),
+		kgo.ConsumerGroup(m.consumerGroup(m.src.Group)),
 		kgo.AutoCommitMarks(), kgo.AutoCommitInterval(commitInterval), kgo.AutoCommitCallback(m.committed),
 		kgo.BlockRebalanceOnPoll(), kgo.AdjustFetchOffsetsFn(m.assigned), kgo.OnPartitionsRevoked(m.revoked), kgo.OnPartitionsLost(m.lost),
 	)
@@ -93,14 +94,17 @@ func (m *member) run(ctx context.Context, topics []topicInfo, names []string, de
 	defer func() {
 		abort() // otherwise Close waits for an unreachable broker
 		m.consumer.Close()
+		m.consumer.AllowRebalance() // Close polls, which can block one of its own goroutines forever
 	}()
+	discover(ctx, m.consumer)
+	m.consumer.AddConsumeTopics(names...)
 	receiver := broker.Receiver[record]{
 		Fetch: m.fetch, Decode: m.decode, Ack: m.ack, Release: m.leave,
 		Log:      func(r record) string { return r.assignment.id },
 		Maintain: m.refresh, MaintainInterval: m.cfg.RefreshInterval,
 	}
 	if m.cfg.Topic != "" {
-		receiver.Patterns = (&patternReader{transport: m.Transport, group: m.src.Group}).read
+		receiver.Patterns = (&patternReader{transport: m.Transport, admin: kadm.NewClient(m.consumer), group: m.src.Group}).read
 	}
 	return receiver.Run(ctx, m.src, deliver)
 }

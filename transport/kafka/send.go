@@ -10,7 +10,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/capbus/gocap/transport"
@@ -102,28 +101,22 @@ func (t *Transport) attempt(ctx context.Context, records []*outgoing, progress f
 		return nil
 	}
 	defer t.producer.release(client)
-	encoded := make([]*kgo.Record, len(records))
-	for i, r := range records {
-		encoded[i] = r.encode()
-	}
-	for i, err := range client.produce(ctx, encoded, progress) {
+	for i, err := range t.producer.produce(ctx, client, records, progress) {
 		r := records[i]
-		if isRejection(err) { // the broker refuses a whole batch for one record
-			err = client.produce(ctx, []*kgo.Record{r.encode()}, progress)[0]
-		}
 		switch {
 		case err == nil:
 			r.err = nil
 			continue
-		case errors.Is(err, errUnconfirmed) && r.err != nil:
-			continue // the broker's reason for the previous attempt says more
 		case isDenied(err):
 			err = fmt.Errorf("%w (grant Write)", err)
 		case isUnknownTopic(err):
 			t.topics.Delete(r.topic)
 		}
-		r.err = fmt.Errorf("topic %s: %w", r.topic, err)
-		if t.producer.replace(ctx, client, err) || isAny(err, kerr.NotLeaderForPartition, kerr.LeaderNotAvailable) {
+		if r.err == nil || !errors.Is(err, errUnconfirmed) { // otherwise the previous reason says more
+			r.err = fmt.Errorf("topic %s: %w", r.topic, err)
+		}
+		// The client gives up sooner than an election ends, and the outbox may wait for minutes.
+		if t.producer.replace(ctx, client, err) || !needsOperator(err) && !errors.Is(err, kgo.ErrRecordTimeout) {
 			again = append(again, r)
 		}
 	}
@@ -156,7 +149,7 @@ func (t *Transport) whileProgressing(ctx context.Context) (_ context.Context, pr
 
 // reachable returns an error during an outage, but not on a saturated link.
 func (t *Transport) reachable(ctx context.Context) error {
-	if err := t.client.Ping(ctx); err != nil && !t.link.slow(err) {
+	if err := ping(ctx, t.client); err != nil && !t.link.slow(err) {
 		return err
 	}
 	return nil

@@ -39,9 +39,15 @@ type groupWatch struct {
 type topicState struct {
 	id     [16]byte
 	unread bool // throughout the last grace period; known only for sources with wildcards
-	// starts holds, by partition, the offset before which all deletions are accounted for.
-	starts map[int32]int64
+	bounds map[int32]bounds
 }
+
+// bounds are the last known start of a log and commit of the group. Kafka forgets the commit when
+// it expires, or when the group is deleted.
+type bounds struct{ start, commit int64 }
+
+// accounted returns the offset before which a deletion is harmless, or has been reported.
+func (b bounds) accounted() int64 { return max(b.start, b.commit) }
 
 type symptom struct {
 	kind string
@@ -83,8 +89,8 @@ func (w *groupWatch) start(p partition) int64 {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if state := w.topics[p.topic]; state != nil {
-		if offset, ok := state.starts[p.index]; ok {
-			return offset
+		if b, ok := state.bounds[p.index]; ok {
+			return b.accounted()
 		}
 	}
 	return -1
@@ -186,7 +192,7 @@ func (w *groupWatch) compareTopic(topic topicInfo, s survey) (losses []string) {
 		losses, state = append(losses, w.deletedTopic(topic.name)), nil
 	}
 	if state == nil {
-		state = &topicState{id: topic.id, starts: map[int32]int64{}}
+		state = &topicState{id: topic.id, bounds: map[int32]bounds{}}
 		w.topics[topic.name] = state
 	}
 	var behind bool
@@ -197,10 +203,11 @@ func (w *groupWatch) compareTopic(topic topicInfo, s survey) (losses []string) {
 		if !listed || commit.Err != nil {
 			continue
 		}
-		position, known := state.starts[p.index]
+		b, known := state.bounds[p.index]
 		if committed && commit.At >= 0 {
-			position, known = max(position, commit.At), true
+			b.commit, known = commit.At, true
 		}
+		position := b.accounted()
 		behind = behind || max(position, start) < s.ends[p]
 		if known && position < start {
 			if !w.lasts(s, symptom{"gap", p, position}) {
@@ -208,7 +215,7 @@ func (w *groupWatch) compareTopic(topic topicInfo, s survey) (losses []string) {
 			}
 			losses = append(losses, w.deletedRecords(p.topic))
 		}
-		state.starts[p.index] = start
+		state.bounds[p.index] = bounds{start, b.commit}
 	}
 	state.unread = behind && w.lasts(s, symptom{kind: "unread", partition: partition{topic: topic.name}})
 	return losses
