@@ -46,6 +46,9 @@ func (r *reader) fetch(ctx context.Context, limit int) ([]record, error) {
 		defer func() { r.refreshed = time.Now() }() // a slow search must leave time for reading
 		return r.readBacklog(ctx, readAbandoned, &r.unclaimed, limit)
 	}
+	if len(r.surplus) > 0 {
+		return r.readBacklog(ctx, readAbandoned, &r.surplus, limit)
+	}
 	// Polling many streams takes many scripts, and must not be due again before it has ended.
 	pollInterval := maxBlock * time.Duration(1+len(r.streams)/streamsPerScript)
 	if time.Since(r.polled) > pollInterval || len(r.unread) > 0 && len(r.streams) <= fewStreams {
@@ -102,6 +105,9 @@ func (r *reader) readBacklog(ctx context.Context, mode string, queue *[]string, 
 		all, size = append(all, records...), size+bytes
 	}
 	r.budget.succeeded(size, time.Since(began))
+	if item[int64](reply, 3) == 1 {
+		r.surplus = []string{streams[len(results)-1]}
+	}
 	*queue = append((*queue)[len(results):], streams[finished:len(results)]...)
 	return all, nil
 }

@@ -21,6 +21,7 @@ type reader struct {
 	streams   []string
 	unread    []string // the streams that may have new entries
 	unclaimed []string // the streams that are still to be searched for abandoned entries
+	surplus   []string // the stream whose entries did not fit into the last read, and were abandoned
 	refreshed time.Time
 	polled    time.Time         // when all streams were last asked for new entries
 	cursors   map[string]cursor // by stream, if ordered

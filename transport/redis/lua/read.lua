@@ -1,23 +1,36 @@
 -- Reads streams one after another until a count or a size is reached. COUNT alone cannot limit
--- the size of a reply, so entries are taken singly.
+-- the size of a reply, so entries are taken in small steps.
 -- KEYS: the hash of streams.lua, and the streams.
 -- ARGV: the mode, group, consumer, count, bytes, and the lease in milliseconds. In the mode
 -- "ordered", each stream's cursor follows: an id, empty at first, and its ordinal or -1.
--- Returns the losses, the number of streams that were read to their end, and for each stream
--- that was visited its entries and, if ordered, the cursor after them.
+-- Returns the losses, the number of streams that were read to their end, for each stream that
+-- was visited its entries and, if ordered, the cursor after them, and 1 if entries of the last
+-- of those streams were abandoned because they did not fit.
 local mode, name, consumer, count, bytes, lease = ARGV[1], ARGV[2], ARGV[3], tonumber(ARGV[4]), tonumber(ARGV[5]), ARGV[6]
 
--- Collects entries from an iterator, and reports whether it has ended.
-local function take(nextEntry)
-  local entries = {}
+local maxStep, abandoned = 16, 0
+
+-- Collects entries from a function that returns the next n, or fewer at the end. Returns them,
+-- whether the end was reached, and the ids of those that were read but did not fit. A step is
+-- at most what has been collected, so the surplus has fewer entries than the result.
+local function take(nextEntries, stepLimit)
+  local entries, surplus, largest = {}, {}, 1
   while count > 0 and bytes > 0 do
-    local entry = nextEntry()
-    if not entry then return entries, true end
-    table.insert(entries, entry)
-    count = count - 1
-    for _, text in ipairs(entry[2]) do bytes = bytes - #text - 8 end
+    local step = math.max(1, math.min(stepLimit, count, #entries, math.floor(bytes / largest)))
+    local batch = nextEntries(step)
+    for _, entry in ipairs(batch) do
+      if bytes > 0 then
+        local size, texts = 0, entry[2]
+        for i = 1, #texts do size = size + #texts[i] + 8 end
+        if size > largest then largest = size end
+        entries[#entries + 1], count, bytes = entry, count - 1, bytes - size
+      else
+        table.insert(surplus, entry[1])
+      end
+    end
+    if #batch < step then return entries, #surplus == 0, surplus end
   end
-  return entries, false
+  return entries, false, surplus
 end
 
 -- Returns the group. If entries may be missing ahead of it, it also inspects the stream, because
@@ -26,8 +39,7 @@ local function prepare(stream, inspected)
   for _, item in ipairs(redis.call('XINFO', 'GROUPS', stream)) do
     local group = fields(item)
     if group.name == name then
-      if not inspected and (not group.lag or group.lag > 0
-          and #(optional('XREVRANGE', stream, group['last-delivered-id'], '-', 'COUNT', 1) or {}) == 0) then
+      if not inspected and (not group.lag or group.lag > 0 and not lastUpTo(stream, group['last-delivered-id'])) then
         return prepare(stream, (inspect(stream)))
       end
       return group, inspected
@@ -40,10 +52,15 @@ local read = {}
 
 function read.new(stream)
   prepare(stream)
-  return take(function()
-    local reply = redis.call('XREADGROUP', 'GROUP', name, consumer, 'COUNT', 1, 'STREAMS', stream, '>')
-    return reply and reply[1][2][1]
-  end)
+  local entries, ended, surplus = take(function(n)
+    local reply = redis.call('XREADGROUP', 'GROUP', name, consumer, 'COUNT', n, 'STREAMS', stream, '>')
+    return reply and reply[1][2] or {}
+  end, maxStep)
+  for _, id in ipairs(surplus) do
+    redis.call('XCLAIM', stream, name, consumer, 0, id, 'IDLE', lease, 'JUSTID')
+    abandoned = 1
+  end
+  return entries, ended
 end
 
 function read.abandoned(stream)
@@ -53,11 +70,12 @@ function read.abandoned(stream)
     while i < #pending do
       i = i + 1
       local id = pending[i][1]
-      local entry = redis.call('XCLAIM', stream, name, consumer, 0, id)[1]
-      if entry then return entry end
+      local claimed = redis.call('XCLAIM', stream, name, consumer, 0, id)
+      if #claimed > 0 then return claimed end
       from, to = from or id, id
     end
-  end)
+    return {}
+  end, 1)
   if from then lost(stream, name, from, to) end
   return entries, ended and not more
 end
@@ -76,12 +94,13 @@ function read.ordered(stream, id, ordinal)
     requireEntry(stream, id)
   end
   if info and before(id, info.first) then ordinal = info.deleted end
-  local entries, ended = take(function()
-    local reply = redis.call('XREAD', 'COUNT', 1, 'STREAMS', stream, id)
-    local entry = reply and reply[1][2][1]
-    if entry then id = entry[1] end
-    return entry
-  end)
+  local entries, ended = take(function(n)
+    local reply = redis.call('XREAD', 'COUNT', n, 'STREAMS', stream, id)
+    local batch = reply and reply[1][2] or {}
+    if #batch > 0 then id = batch[#batch][1] end
+    return batch
+  end, maxStep)
+  if #entries > 0 then id = entries[#entries][1] end
   if info and id == info['last-generated-id'] then
     ordinal = info['entries-added']
   elseif ordinal >= 0 then
@@ -97,4 +116,4 @@ for i = 1, #KEYS - 1 do
   if not ended then break end
   finished = i
 end
-return {losses, finished, results}
+return {losses, finished, results, abandoned}
