@@ -2,52 +2,111 @@ package brokers
 
 import (
 	"fmt"
-	"net"
+	"slices"
 	"strings"
 	"testing"
 
 	goredis "github.com/redis/go-redis/v9"
 
+	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/internal/testwait"
+	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport/redis"
 )
+
+type redisNode struct {
+	*testenv.Server
+
+	client *goredis.Client
+	id     string
+}
+
+// redisCluster returns n masters, of which the first has all slots.
+func redisCluster(t *testing.T, n int) (nodes []redisNode) {
+	t.Helper()
+	ctx := t.Context()
+	for i := range n {
+		bus := testenv.FreePort(t)
+		server := testenv.StartRedis(t, "appendfsync=no", "cluster-enabled=yes", fmt.Sprint("cluster-port=", bus))
+		client := redisClient(t, server.DSN)
+		nodes = append(nodes, redisNode{server, client, client.ClusterMyID(ctx).Val()})
+		if i == 0 {
+			harness.Must(t, client.ClusterAddSlotsRange(ctx, 0, 16383).Err())
+			continue
+		}
+		host, port, _ := strings.Cut(server.Addr, ":")
+		harness.Must(t, nodes[0].client.Do(ctx, "cluster", "meet", host, port, bus).Err())
+	}
+	for _, node := range nodes {
+		testwait.Eventually(t, "the cluster is formed", func() bool {
+			known := node.client.ClusterNodes(ctx).Val()
+			return strings.Contains(node.client.ClusterInfo(ctx).Val(), "state:ok") &&
+				!slices.ContainsFunc(nodes, func(other redisNode) bool { return !strings.Contains(known, other.id) })
+		})
+	}
+	return nodes
+}
+
+func redisInCluster(t *testing.T, replicas int, nodes ...redisNode) adapter {
+	t.Helper()
+	o := &goredis.UniversalOptions{IsClusterMode: true}
+	for _, node := range nodes {
+		o.Addrs = append(o.Addrs, node.Addr)
+	}
+	return closing(t, redis.New(redis.Config{Prefix: "{o}", RefreshInterval: refresh, Lease: lease, Replicas: replicas, Options: o}))
+}
 
 // An interrupted resharding leaves the keys on the new node, and the slot with the old one.
 func TestRedisWorksWhileItsSlotIsMigrating(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
-	ctx := t.Context()
-	node := func() (addr string, busPort int, client *goredis.Client) {
-		busPort = testenv.FreePort(t)
-		addr = runRedis(t, "port", fmt.Sprint("cluster-enabled yes\ncluster-port ", busPort))
-		return addr, busPort, redisClient(t, "redis://"+addr)
-	}
-	sourceAddr, _, source := node()
-	targetAddr, targetBus, target := node()
-	host, port, err := net.SplitHostPort(targetAddr)
-	harness.Must(t, err)
-	harness.Must(t, source.ClusterAddSlotsRange(ctx, 0, 16383).Err())
-	harness.Must(t, source.Do(ctx, "cluster", "meet", host, port, targetBus).Err())
-	targetID := target.ClusterMyID(ctx).Val()
-	testwait.Eventually(t, "the cluster is formed", func() bool {
-		return strings.Contains(source.ClusterInfo(ctx).Val(), "state:ok") && strings.Contains(target.ClusterInfo(ctx).Val(), "state:ok") &&
-			strings.Contains(source.ClusterNodes(ctx).Val(), targetID)
-	})
-	tr := closing(t, redis.New(redis.Config{Prefix: "{o}", Options: &goredis.UniversalOptions{Addrs: []string{sourceAddr}, IsClusterMode: true}}))
+	ctx, nodes := t.Context(), redisCluster(t, 2)
+	source, target := nodes[0], nodes[1]
+	tr := redisInCluster(t, 0, source)
 	_, seen := listen(t, tr, "order.placed")
+	_, careful := listen(t, redisInCluster(t, 1, source), "order.placed", subscribe.Group("careful")) // Replicas is only for sends
 	send(t, tr, "order.placed", "before")
 	seen.Wait(t, 1)
+	careful.Wait(t, 1)
 
-	slot := source.ClusterKeySlot(ctx, "{o}").Val()
-	harness.Must(t, target.Do(ctx, "cluster", "setslot", slot, "importing", source.ClusterMyID(ctx).Val()).Err())
-	harness.Must(t, source.Do(ctx, "cluster", "setslot", slot, "migrating", targetID).Err())
+	slot := source.client.ClusterKeySlot(ctx, "{o}").Val()
+	harness.Must(t, target.client.Do(ctx, "cluster", "setslot", slot, "importing", source.id).Err())
+	harness.Must(t, source.client.Do(ctx, "cluster", "setslot", slot, "migrating", target.id).Err())
+	host, port, _ := strings.Cut(target.Addr, ":")
 	migrate := []any{"migrate", host, port, "", 0, testwait.Timeout.Milliseconds(), "keys"}
-	for _, key := range source.ClusterGetKeysInSlot(ctx, int(slot), 100).Val() {
+	for _, key := range source.client.ClusterGetKeysInSlot(ctx, int(slot), 100).Val() {
 		migrate = append(migrate, key)
 	}
-	harness.Must(t, source.Do(ctx, migrate...).Err())
+	harness.Must(t, source.client.Do(ctx, migrate...).Err())
 	send(t, tr, "order.placed", "during")
 	seen.WaitFor(t, []string{"during"})
+	careful.WaitFor(t, []string{"during"})
+}
+
+func TestRedisClusterFailover(t *testing.T) {
+	t.Parallel()
+	testenv.Full(t)
+	ctx, nodes := t.Context(), redisCluster(t, 3)
+	primary, successor := nodes[0], nodes[1]
+	harness.Must(t, primary.client.ConfigSet(ctx, "repl-diskless-sync-delay", "0").Err())
+	for _, replica := range nodes[1:] {
+		harness.Must(t, replica.client.ClusterReplicate(ctx, primary.id).Err())
+	}
+	var plain, ordered harness.Journal
+	consumer := harness.Start(t, newBus(t, redisInCluster(t, 0, nodes...), parcels("g", &plain), parcels("ordered", &ordered)))
+	publisher := harness.Start(t, newBus(t, redisInCluster(t, 2, nodes...)))
+	want := publishParcels(t, publisher, "a", 20, 100, cap.WithKey("k"))
+	waitSent(t, publisher)
+	harness.Stop(t, publisher)
+
+	publisher = harness.Start(t, newBus(t, redisInCluster(t, 1, nodes...)))
+	harness.Must(t, primary.Kill())
+	want = append(want, publishParcels(t, publisher, "b", 20, 100, cap.WithKey("k"))...)
+	harness.Must(t, successor.client.Do(ctx, "cluster", "failover", "takeover").Err()) // there is no other master to vote
+	plain.Wait(t, len(want))
+	plain.Exactly(t, want)
+	wantInOrder(t, &ordered, want)
+	wantHealthy(t, publisher, consumer)
 }

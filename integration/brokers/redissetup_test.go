@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/internal/testwait"
@@ -64,9 +65,23 @@ func TestRedisNarrowUsersStillReceive(t *testing.T) {
 	_, plain := listen(t, closing(t, redisAs(t, addr, redisConsumerACL+keys+" +xautoclaim -xtrim", redis.Config{Retention: -1})), "order.placed")
 	_, ordered := listen(t, closing(t, redisAs(t, addr, redisConsumerACL+redisOrderedACL+keys+" -xack -xclaim -xreadgroup", redis.Config{})),
 		"order.placed", subscribe.Group("ordered"), subscribe.Ordered())
-	send(t, closing(t, redis.New(redis.Config{URL: "redis://" + addr})), "order.placed", "1", "2", "3")
+	publisher := harness.Start(t, newBus(t, closing(t, redis.New(redis.Config{URL: "redis://" + addr}))))
+	for _, text := range []string{"1", "2", "3"} { // only messages with a key have an order
+		harness.Must(t, publisher.Publish(t.Context(), cap.NoTx, "order.placed", text, cap.WithKey("k")))
+	}
 	plain.WaitFor(t, []string{"1", "2", "3"})
 	wantInOrder(t, ordered, []string{"1", "2", "3"})
+}
+
+// Release 0.2.0 took over with XAUTOCLAIM, and needed XCLAIM only for slow deliveries.
+func TestRedisTakesOverWithoutXCLAIM(t *testing.T) {
+	t.Parallel()
+	addr := runRedis(t, "port", "")
+	admin := closing(t, redis.New(redis.Config{URL: "redis://" + addr}))
+	send(t, admin, "order.placed", "abandoned")
+	peek(t, admin, "order.placed", 1)
+	_, seen := listen(t, closing(t, redisAs(t, addr, redisConsumerACL+" -xclaim +xautoclaim", redis.Config{})), "order.placed")
+	seen.WaitFor(t, []string{"abandoned"})
 }
 
 func TestRedisWildcardSkipsForbiddenStream(t *testing.T) {
@@ -126,6 +141,26 @@ func TestRedisReplicas(t *testing.T) {
 	}
 	redisReplica(t, addr, 1)
 	send(t, careful, "order.placed", "waiting")
+}
+
+// Health gives a check a few seconds.
+func TestRedisNamesMissingReplicasBeforeTheDeadline(t *testing.T) {
+	t.Parallel()
+	testenv.Full(t)
+	bus := harness.Start(t, newBus(t, closing(t, redis.New(redis.Config{URL: "redis://" + runRedis(t, "port", ""), Replicas: 1}))))
+	testwait.Eventually(t, "Health names the setting", func() bool { return strings.Contains(bus.Health(t.Context()).Transport, "Config.Replicas") })
+}
+
+// A message that takes long to reach the replica would otherwise be stored again and again.
+func TestRedisWaitsLongerForALargeMessage(t *testing.T) {
+	t.Parallel()
+	testenv.Full(t)
+	addr := runRedis(t, "port", "")
+	replica := redisClient(t, redisReplica(t, addr, 1).DSN)
+	tr := closing(t, redis.New(redis.Config{URL: "redis://" + addr, Replicas: 1}))
+	send(t, tr, "order.placed", "small")
+	harness.Must(t, replica.Do(t.Context(), "client", "pause", 6000, "write").Err())
+	harness.Must(t, redisSend(t, tr, strings.Repeat("x", 3<<20)))
 }
 
 func TestRedisThousandsOfTopics(t *testing.T) {

@@ -63,14 +63,15 @@ func (t *Transport) primary(ctx context.Context) (*goredis.Client, error) {
 
 // transfer calls f with the primary's client for messages. go-redis obeys the deadline of a
 // context but not its cancellation, so f is abandoned if it lasts longer than grace after ctx.
-func transfer[T any](ctx context.Context, t *Transport, grace time.Duration, f func(goredis.UniversalClient) (T, error)) (zero T, _ error) {
+// waits says that f runs WAIT, which the cluster's client would send to another node than the writes.
+func transfer[T any](ctx context.Context, t *Transport, grace time.Duration, waits bool, f func(goredis.UniversalClient) (T, error)) (zero T, _ error) {
 	node, err := t.primary(ctx)
 	if err != nil {
 		return zero, err
 	}
 	client := t.client
-	// Only the cluster's client follows ASK, but it would send WAIT to any node.
-	if asked := t.askedAt.Load(); asked == nil || time.Since(*asked) > migrationTime || t.cfg.Replicas > 0 {
+	// Only the cluster's client follows ASK.
+	if asked := t.askedAt.Load(); asked == nil || time.Since(*asked) > migrationTime || waits {
 		bulk, _ := t.bulkClients.Load(node)
 		client = bulk.(*goredis.Client)
 	}

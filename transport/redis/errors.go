@@ -28,6 +28,7 @@ func refusalOf(err error) (refusal, bool) {
 	if _, ok := errors.AsType[goredis.Error](err); !ok {
 		return refusal{}, false
 	}
+	const migrating = "the hash slot is migrating; if that persists, complete the resharding"
 	for _, r := range []refusal{
 		{code: "OOM", transient: true, perKey: true, remedy: "raise maxmemory, or lower Config.Retention"},
 		{code: "NOREPLICAS", transient: true, remedy: "connect a replica, or lower min-replicas-to-write"},
@@ -37,8 +38,8 @@ func refusalOf(err error) (refusal, bool) {
 		{code: "CLUSTERDOWN Hash slot not served", transient: true, remedy: "assign all hash slots to nodes"},
 		{code: "CLUSTERDOWN", transient: true},
 		{code: "MOVED", transient: true},
-		{code: "ASK", transient: true, remedy: "the hash slot is migrating; if that persists, complete the resharding"},
-		{code: "TRYAGAIN", transient: true},
+		{code: "ASK", transient: true, remedy: migrating},
+		{code: "TRYAGAIN", transient: true, remedy: migrating},
 		{code: "LOADING", transient: true},
 		{code: "BUSY ", transient: true},
 		{code: "UNBLOCKED", transient: true},

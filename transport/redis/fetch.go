@@ -84,7 +84,7 @@ func (r *reader) readBacklog(ctx context.Context, mode string, queue *[]string, 
 		}
 	}
 	began := time.Now()
-	reply, err := transfer(ctx, r.Transport, broker.StopTimeout, func(client goredis.UniversalClient) ([]any, error) {
+	reply, err := transfer(ctx, r.Transport, broker.StopTimeout, false, func(client goredis.UniversalClient) ([]any, error) {
 		return r.eval(ctx, client, r.scripts.read, keys, args...).Slice()
 	})
 	if err != nil {
@@ -137,7 +137,7 @@ func (r *reader) await(ctx context.Context) (all []record, _ error) {
 		return nil, broker.Sleep(ctx, block)
 	}
 	command := r.blockingRead(block)
-	streams, err := transfer(ctx, r.Transport, broker.StopTimeout, func(client goredis.UniversalClient) ([]goredis.XStream, error) {
+	streams, err := transfer(ctx, r.Transport, broker.StopTimeout, false, func(client goredis.UniversalClient) ([]goredis.XStream, error) {
 		// The methods of the client would set a timeout that a large entry can exceed.
 		read := goredis.NewXStreamSliceCmd(ctx, command...)
 		if err := client.Process(ctx, read); err != nil && !errors.Is(err, goredis.Nil) {

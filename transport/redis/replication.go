@@ -10,15 +10,21 @@ import (
 	goredis "github.com/redis/go-redis/v9"
 )
 
-// replicaTimeout is how long a send waits for replicas. It must be below broker.Timeout.
-const replicaTimeout = 5 * time.Second
+const (
+	// replicaTimeout is how long one WAIT lasts. It must be below broker.Timeout.
+	replicaTimeout = 5 * time.Second
+	// A send gets another WAIT for every bytesPerWait, because each attempt that ends too early
+	// leaves a copy. maxWaits fit into the minute that the bus allows for a send.
+	bytesPerWait = 256 << 10
+	maxWaits     = 11
+)
 
 var errNotReplicated = errors.New("too few replicas have the latest writes (Config.Replicas)")
 
 // queueWait ends a pipeline with a WAIT for Config.Replicas.
-func (t *Transport) queueWait(ctx context.Context, pipe goredis.Pipeliner) *goredis.IntCmd {
-	wait := goredis.NewIntCmd(ctx, "wait", t.cfg.Replicas, replicaTimeout.Milliseconds())
-	_ = pipe.Process(ctx, wait) // it only queues
+func (t *Transport) queueWait(ctx context.Context, pipe goredis.Pipeliner, timeout time.Duration) *goredis.IntCmd {
+	wait := goredis.NewIntCmd(ctx, "wait", t.cfg.Replicas, max(1, timeout.Milliseconds())) // 0 is no limit
+	_ = pipe.Process(ctx, wait)                                                            // it only queues
 	return wait
 }
 
@@ -40,10 +46,14 @@ func (t *Transport) checkReplicas(ctx context.Context) error {
 	if t.cfg.Replicas == 0 || t.replicasReady.Load() {
 		return nil
 	}
-	_, err := transfer(ctx, t, replyGrace, func(client goredis.UniversalClient) (struct{}, error) {
+	timeout := replicaTimeout
+	if deadline, ok := ctx.Deadline(); ok { // the answer names the cause, which a timeout would not
+		timeout = min(timeout, time.Until(deadline)/2)
+	}
+	_, err := transfer(ctx, t, replyGrace, true, func(client goredis.UniversalClient) (struct{}, error) {
 		pipe := client.Pipeline()
-		pipe.Exists(ctx, t.topicsKey()) // brings the connection's offset, which WAIT awaits, up to date
-		wait := t.queueWait(ctx, pipe)
+		pipe.Exists(ctx, t.topicsKey()) // before Redis 7.2, this updates the connection's offset, which WAIT awaits
+		wait := t.queueWait(ctx, pipe, timeout)
 		if _, err := pipe.Exec(ctx); err != nil && !concernsKey(err) {
 			return struct{}{}, err
 		}

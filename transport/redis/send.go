@@ -126,13 +126,15 @@ func (t *Transport) sendError(err error, saturated bool) error {
 func (t *Transport) store(ctx context.Context, msgs []*transport.Message) ([]error, error) {
 	entries := make([]*goredis.XAddArgs, len(msgs)) // copies, because the transfer can outlast Send
 	var topics []any
+	size := 0
 	for i, m := range msgs {
+		size += t.size(m)
 		entries[i] = &goredis.XAddArgs{Stream: t.streamKey(m.Topic), Values: t.encode(m)}
 		if t.cfg.Stream == "" && !slices.Contains(topics, any(m.Topic)) {
 			topics = append(topics, m.Topic)
 		}
 	}
-	errs, err := transfer(ctx, t, replyGrace, func(client goredis.UniversalClient) ([]error, error) {
+	errs, err := transfer(ctx, t, replyGrace, t.cfg.Replicas > 0, func(client goredis.UniversalClient) ([]error, error) {
 		err := t.checkReplicas(ctx)
 		if err == nil {
 			err = t.registerTopics(ctx, topics)
@@ -140,7 +142,7 @@ func (t *Transport) store(ctx context.Context, msgs []*transport.Message) ([]err
 		if err != nil {
 			return nil, err
 		}
-		return t.addEntries(ctx, client, entries, topics)
+		return t.addEntries(ctx, client, entries, topics, size)
 	})
 	if errs == nil {
 		return nil, err
@@ -149,7 +151,7 @@ func (t *Transport) store(ctx context.Context, msgs []*transport.Message) ([]err
 }
 
 // addEntries runs one pipeline. It returns an error for each entry, and the first of the pipeline.
-func (t *Transport) addEntries(ctx context.Context, client goredis.UniversalClient, entries []*goredis.XAddArgs, topics []any) ([]error, error) {
+func (t *Transport) addEntries(ctx context.Context, client goredis.UniversalClient, entries []*goredis.XAddArgs, topics []any, size int) ([]error, error) {
 	pipe := client.Pipeline()
 	var registration *goredis.IntCmd
 	if len(topics) > 0 { // every time, because the server may have lost the set
@@ -161,7 +163,10 @@ func (t *Transport) addEntries(ctx context.Context, client goredis.UniversalClie
 	}
 	var wait *goredis.IntCmd
 	if t.cfg.Replicas > 0 {
-		wait = t.queueWait(ctx, pipe)
+		// Several WAITs rather than a long one, so that their replies show that the connection is alive.
+		for range min(1+size/bytesPerWait, maxWaits) {
+			wait = t.queueWait(ctx, pipe, replicaTimeout)
+		}
 	}
 	_, failure := pipe.Exec(ctx)
 	if registration != nil && concernsKey(registration.Err()) {

@@ -16,7 +16,7 @@ local locker = redis.call('GET', lock)
 
 if operation == 'release' then
   if holder == receiver then redis.call('HSET', hash, lock, '') end
-  if locker == receiver then redis.call('PEXPIRE', lock, 0) end
+  if locker == receiver then redis.call('SET', lock, receiver, 'PXAT', 1) end
   return 1
 end
 if operation == 'acquire' then holder = holder or receiver end

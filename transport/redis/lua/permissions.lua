@@ -6,7 +6,7 @@ local roles = {
   set = {'SMEMBERS %'},
   ownSet = {'EVAL _ 1 %', 'SADD % _', 'SMEMBERS %'},
   hash = {'EVAL _ 1 %', 'HGET % _', 'HSET % _ _', 'TIME'},
-  lease = {'EVAL _ 1 %', 'GET %', 'SET % _', 'PEXPIRE % 0'},
+  lease = {'EVAL _ 1 %', 'GET %', 'SET % _'},
   ordered = {'XREAD STREAMS % 0', 'XGROUP SETID % _ 0'},
   unordered = {'XREADGROUP GROUP _ _ STREAMS % >', 'XCLAIM % _ _ 0 0', 'XACK % _ 0'},
 }
@@ -18,15 +18,20 @@ for _, command in ipairs({
   table.insert(roles.unordered, command)
 end
 
+local function allowed(command, key)
+  local words = {}
+  for word in command:gmatch('%S+') do table.insert(words, word == '%' and key or word) end
+  local known, permitted = pcall(redis.acl_check_cmd, unpack(words))
+  -- Users of release 0.2.0 may have only XAUTOCLAIM, which can take over but not renew.
+  return known and permitted or words[1] == 'XCLAIM' and allowed('XAUTOCLAIM % _ _ 0 0', key)
+end
+
 local supported, results = pcall(redis.acl_check_cmd, 'EVAL', '_', '0'), {}
 for i = 2, #ARGV, 2 do
   local denied = {}
   for _, command in ipairs(supported and roles[ARGV[i]] or {}) do
-    local words = {}
-    for word in command:gmatch('%S+') do table.insert(words, word == '%' and ARGV[i + 1] or word) end
-    local known, allowed = pcall(redis.acl_check_cmd, unpack(words))
-    if not (known and allowed) then
-      table.insert(denied, command:match('^XINFO %u+') or command:match('^XGROUP %u+') or words[1])
+    if not allowed(command, ARGV[i + 1]) then
+      table.insert(denied, command:match('^XINFO %u+') or command:match('^XGROUP %u+') or command:match('^%u+'))
     end
   end
   table.insert(results, table.concat(denied, ', '))

@@ -57,7 +57,7 @@ function read.new(stream)
     return reply and reply[1][2] or {}
   end, maxStep)
   for _, id in ipairs(surplus) do
-    redis.call('XCLAIM', stream, name, consumer, 0, id, 'IDLE', lease, 'JUSTID')
+    optional('XCLAIM', stream, name, consumer, 0, id, 'IDLE', lease, 'JUSTID')
     abandoned = 1
   end
   return entries, ended
@@ -70,7 +70,8 @@ function read.abandoned(stream)
     while i < #pending do
       i = i + 1
       local id = pending[i][1]
-      local claimed = redis.call('XCLAIM', stream, name, consumer, 0, id)
+      local claimed = optional('XCLAIM', stream, name, consumer, 0, id)
+        or redis.call('XAUTOCLAIM', stream, name, consumer, 0, id, 'COUNT', 1)[2]
       if #claimed > 0 then return claimed end
       from, to = from or id, id
     end
