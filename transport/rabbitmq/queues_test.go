@@ -329,6 +329,16 @@ func faultPermissions(t *testing.T, n *node) {
 		must(t, c.next().Nack(0))
 	}
 	c.nextAcked()
+	r.declare("restricted-interrupted", amqp091.Table{"x-queue-type": "quorum"})
+	r.put("", "restricted-interrupted", amqp091.Publishing{})
+	for range 3 {
+		c := receive(t, tr, transport.Source{Group: "restricted-interrupted"})
+		c.next()
+		c.stop()
+	}
+	if risks := tr.Audit(t.Context()).Risks; len(risks) != 1 || !strings.Contains(risks[0], "restricted-interrupted") {
+		t.Errorf("for a delivery that cannot be copied, the risks are %q", risks)
+	}
 
 	n.ctl("set_permissions", "restricted", "^$", ".*", ".*")
 	for group, trusted := range map[string]bool{"restricted-plain": false, "restricted-managed": true} {

@@ -29,7 +29,8 @@
 //
 // From RabbitMQ 4 on, a quorum queue drops a message after 20 requeues by default.
 // This package declares queues without that limit. On existing queues that may have
-// one, it republishes a message instead of requeueing it repeatedly.
+// one, it republishes a message instead of requeueing it repeatedly. An ordered group
+// cannot do that, so Audit reports its repeatedly interrupted deliveries.
 //
 // # Broker retry
 //
@@ -71,6 +72,7 @@ type shared struct {
 	consume *link
 	queues  sync.Map // queue to its group
 	windows sync.Map // queue to the window that its bodies allow
+	risks   sync.Map // queue to its latest risk
 }
 
 // own keeps two groups from one queue, where they would take messages from each
@@ -84,6 +86,7 @@ func (s *shared) own(queue, group string) error {
 
 var (
 	_ transport.Transport = (*Transport)(nil)
+	_ transport.Auditor   = (*Transport)(nil)
 	_ transport.Declarer  = (*Transport)(nil)
 	_ transport.Versioned = (*Transport)(nil)
 	_ transport.Retrier   = (*retried)(nil)

@@ -251,7 +251,7 @@ func (r *receiver) loop(ctx context.Context, deliver func(context.Context, []tra
 	for ctx.Err() == nil {
 		select {
 		case <-r.arrived:
-			batch, over := r.batch()
+			batch, over := r.batch(ctx)
 			if len(batch) > 0 {
 				r.silent.Store(false)
 				begun := time.Now()
@@ -324,7 +324,7 @@ func (r *receiver) forgotten(ctx context.Context) bool {
 }
 
 // batch makes deliveries of what is queued; over: nothing more will come.
-func (r *receiver) batch() (batch []transport.Delivery, over bool) {
+func (r *receiver) batch(ctx context.Context) (batch []transport.Delivery, over bool) {
 	r.mu.Lock()
 	raws, redelivered, over := r.queued, r.redelivered, r.over
 	r.queued, r.redelivered = nil, nil
@@ -333,8 +333,16 @@ func (r *receiver) batch() (batch []transport.Delivery, over bool) {
 		r.inFlight.add()
 	}
 	batch = make([]transport.Delivery, 0, len(raws)+len(redelivered))
-	for _, raw := range append(raws, redelivered...) {
-		if d, wait := r.delivery(raw); wait > 0 {
+	for i, raw := range append(raws, redelivered...) {
+		d, wait := r.delivery(raw)
+		if count := interruptions(raw); count >= manyInterruptions {
+			if i < len(raws) && r.requeuesByCopy(raw) {
+				_ = d.Nack(0) // if the copy fails, the delivery returns in redelivered
+				continue
+			}
+			r.reportInterrupted(ctx, d.Message().ID, count)
+		}
+		if wait > 0 {
 			_ = d.Nack(min(wait, maxHold)) // fails only after the receiver has ended
 		} else {
 			batch = append(batch, d)

@@ -1,0 +1,67 @@
+package rabbitmq
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strconv"
+	"time"
+
+	amqp091 "github.com/rabbitmq/amqp091-go"
+
+	"github.com/capbus/gocap/internal/ids"
+	"github.com/capbus/gocap/transport"
+)
+
+// A stop, a lost connection and the consumer timeout also count towards a delivery limit, and
+// leave no chance to publish a copy. So a delivery that was interrupted repeatedly is replaced
+// when it arrives. Where that is impossible it is reported, because the broker drops in silence.
+
+const (
+	// manyInterruptions is more than the one that a rollout causes.
+	manyInterruptions = 2
+	// riskVisible is how long Audit reports an interrupted delivery.
+	riskVisible = time.Hour
+)
+
+// interruptions returns how often a quorum queue has taken a delivery back.
+func interruptions(d amqp091.Delivery) int {
+	if !d.Redelivered { // a sender may have passed on the header
+		return 0
+	}
+	n, _ := strconv.Atoi(text(d.Headers[headerDeliveries]))
+	return n
+}
+
+// risk is a delivery that a delivery limit could drop.
+type risk struct {
+	id    string
+	count int
+	seen  time.Time
+}
+
+// reportInterrupted records a delivery that keeps its count. A whole window is interrupted at
+// once, so it stands for the others of the next minute that have no higher count.
+func (r *receiver) reportInterrupted(ctx context.Context, id string, count int) {
+	value, _ := r.t.shared.risks.Load(r.queue)
+	if last, _ := value.(risk); count <= last.count && time.Since(last.seen) < time.Minute {
+		return
+	}
+	id = ids.Short(id)
+	r.t.shared.risks.Store(r.queue, risk{id, count, time.Now()})
+	r.t.cfg.Logger.WarnContext(ctx, "a delivery was interrupted repeatedly; if the queue has a delivery-limit, RabbitMQ drops messages above it",
+		"group", r.src.Group, "queue", r.queue, "msg_id", id, "interruptions", count)
+}
+
+// Audit implements transport.Auditor. It names the queues in which a delivery limit could have
+// dropped a message during the last hour. AMQP can read neither the limit nor its effect.
+func (t *Transport) Audit(context.Context) (found transport.Findings) {
+	for queue, value := range t.shared.risks.Range {
+		if r := value.(risk); time.Since(r.seen) < riskVisible {
+			found.Risks = append(found.Risks, fmt.Sprintf("the delivery of message %s from queue %s was interrupted %d times; "+
+				"RabbitMQ drops messages above a delivery-limit, so make sure that no policy sets one", r.id, queue, r.count))
+		}
+	}
+	slices.Sort(found.Risks)
+	return found
+}
