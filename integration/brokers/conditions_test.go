@@ -289,7 +289,8 @@ func TestLeaderChange(t *testing.T) {
 		defer stop()
 		publishing.Go(func() {
 			for ; ctx.Err() == nil; pause() {
-				if len(want)-ordered.Len() > 200 { // one key moves more slowly than this loop
+				// The messages of a key are confirmed one by one, which takes a cluster longer than a pause.
+				if len(want)-ordered.Len() > 200 {
 					continue
 				}
 				p := parcel{ID: fmt.Sprintf("%06d", len(want))}

@@ -70,7 +70,7 @@ func kafkaLayout(name, topic string) layout {
 		t.Helper()
 		cfg, _ := kafkaConfig(t)
 		if hasManyGroups(t) {
-			cfg.RefreshInterval = 2 * time.Second
+			cfg.Partitions, cfg.RefreshInterval = 1, 2*time.Second
 		}
 		return func(n *network) adapter {
 			cfg.Topic, cfg.Options = topic, []kgo.Opt{kgo.Dialer(n.dial), kgo.FetchMaxWait(cfg.RefreshInterval / 4)}

@@ -1,6 +1,7 @@
 package brokers
 
 import (
+	"context"
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/pem"
@@ -11,10 +12,12 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/sasl/plain"
 
 	"github.com/capbus/gocap/cap"
@@ -209,68 +212,73 @@ func TestKafkaPermissionsAndQuota(t *testing.T) {
 	})
 }
 
-// kafkaCluster has three nodes and the topic "order.placed".
+// kafkaCluster has three nodes, with the ids 1 to 3.
 type kafkaCluster struct {
-	t     *testing.T
-	nodes []*testenv.Server
-	cfg   kafka.Config
-	admin *kadm.Client
+	t      *testing.T
+	nodes  []*testenv.Server
+	cfg    kafka.Config
+	client *kgo.Client
+	admin  *kadm.Client
 }
 
-func startKafkaCluster(t *testing.T, topicConfigs map[string]string) kafkaCluster {
+func startKafkaCluster(t *testing.T) kafkaCluster {
 	t.Helper()
 	nodes := testenv.StartKafkaCluster(t, func(int) []string {
-		return []string{"broker.session.timeout.ms=3000", "broker.heartbeat.interval.ms=500"}
+		return []string{"broker.session.timeout.ms=3000", "broker.heartbeat.interval.ms=500", "unclean.leader.election.interval.ms=1000"}
 	})
 	brokers := nodes[0].DSN + "," + nodes[1].DSN + "," + nodes[2].DSN
-	c := kafkaCluster{t, nodes, kafka.Config{Brokers: brokers, Partitions: 2, TopicConfigs: topicConfigs}, kadm.NewClient(kafkaClient(t, brokers))}
-	tr := closing(t, kafka.New(c.cfg))
-	testwait.Eventually(t, "the topic is created", func() bool {
-		return tr.Declare(t.Context(), transport.Source{Group: "g.v1", Topics: []string{"order.placed"}}) == nil
+	client := kafkaClient(t, brokers)
+	return kafkaCluster{t, nodes, kafka.Config{Brokers: brokers}, client, kadm.NewClient(client)}
+}
+
+// create creates a topic with one partition, which the first replica leads.
+func (c kafkaCluster) create(name string, replicas []int32, configs map[string]string) {
+	topic := kmsg.CreateTopicsRequestTopic{
+		Topic: name, NumPartitions: -1, ReplicationFactor: -1,
+		ReplicaAssignment: []kmsg.CreateTopicsRequestTopicReplicaAssignment{{Replicas: replicas}},
+	}
+	for setting, value := range configs {
+		topic.Configs = append(topic.Configs, kmsg.CreateTopicsRequestTopicConfig{Name: setting, Value: &value})
+	}
+	request := kmsg.NewPtrCreateTopicsRequest()
+	request.Topics = append(request.Topics, topic)
+	response, err := request.RequestWith(c.t.Context(), c.client)
+	harness.Must(c.t, err)
+	harness.Must(c.t, kerr.ErrorForCode(response.Topics[0].ErrorCode))
+	c.waitInSync(name, replicas...)
+}
+
+// waitInSync waits until exactly these replicas of a topic's first partition are in sync.
+func (c kafkaCluster) waitInSync(topic string, replicas ...int32) {
+	testwait.Eventually(c.t, fmt.Sprint("the replicas ", replicas, " of ", topic, " are in sync"), func() bool {
+		metadata, err := c.admin.Metadata(c.t.Context(), topic)
+		inSync := metadata.Topics[topic].Partitions[0].ISR
+		return err == nil && slices.Equal(slices.Sorted(slices.Values(inSync)), slices.Sorted(slices.Values(replicas)))
 	})
-	return c
 }
 
-// keyPartition returns the partition of the key "k".
-func keyPartition(partitions int) int {
-	return kgo.StickyKeyPartitioner(nil).ForTopic("").Partition(&kgo.Record{Key: []byte("k")}, partitions)
-}
+func (c kafkaCluster) kill(id int32) { harness.Must(c.t, c.nodes[id-1].Kill()) }
 
-// waitInSync waits until all replicated partitions have n replicas in sync, and returns the leader of the key "k".
-func (c kafkaCluster) waitInSync(n int) (leader int32) {
-	testwait.Eventually(c.t, fmt.Sprint(n, " replicas are in sync"), func() bool {
-		metadata, err := c.admin.Metadata(c.t.Context())
-		partitions := metadata.Topics["order.placed"].Partitions.Sorted()
-		inSync := err == nil && len(partitions) > 0
-		metadata.Topics.EachPartition(func(p kadm.PartitionDetail) { inSync = inSync && (len(p.ISR) == n || len(p.Replicas) == 1) })
-		if inSync {
-			leader = partitions[keyPartition(len(partitions))].Leader
-		}
-		return inSync
+func (c kafkaCluster) coordinator(group string) (id int32) {
+	testwait.Eventually(c.t, "the group has a coordinator", func() bool {
+		found := c.admin.FindGroupCoordinators(c.t.Context(), group)
+		id = found[group].NodeID
+		return found.Error() == nil
 	})
-	return leader
+	return id
 }
 
+// changingKafka kills the node that leads the key "k" and coordinates the ordered group. The
+// other group has another coordinator.
 func changingKafka(t *testing.T) (opener, []func()) {
 	t.Helper()
-	c := startKafkaCluster(t, nil)
-	var killed *testenv.Server
-	kill := func(id int32) {
-		killed = c.nodes[id-1]
-		harness.Must(t, killed.Kill())
-		c.waitInSync(2)
-	}
-	killLeader := func() { kill(c.waitInSync(3)) }
-	killCoordinator := func() {
-		harness.Must(t, killed.Start(t.Context()))
-		c.waitInSync(3)
-		found := c.admin.FindGroupCoordinators(t.Context(), "ordered.v1")
-		harness.Must(t, found.Error())
-		kill(found["ordered.v1"].NodeID)
-	}
+	c := startKafkaCluster(t)
+	victim := c.coordinator("ordered.v1")
+	others := []int32{victim%3 + 1, (victim+1)%3 + 1}
+	c.create("order.placed", append([]int32{victim}, others...), nil)
 	addPartitions := func() {
-		n := int(c.cfg.Partitions) + 1
-		for keyPartition(n) != keyPartition(int(c.cfg.Partitions)) { // a key that moves loses its order
+		n := 2
+		for kgo.StickyKeyPartitioner(nil).ForTopic("").Partition(&kgo.Record{Key: []byte("k")}, n) != 0 { // a key that moves loses its order
 			n++
 		}
 		added, err := c.admin.UpdatePartitions(t.Context(), n, "order.placed")
@@ -280,39 +288,62 @@ func changingKafka(t *testing.T) (opener, []func()) {
 			return len(groups.AssignedPartitions()["order.placed"]) == n
 		})
 	}
-	return kafkaOpener(t, c.cfg), []func(){addPartitions, killLeader, killCoordinator}
+	kill := func() {
+		c.kill(victim)
+		c.waitInSync("order.placed", others...)
+	}
+	return kafkaOpener(t, c.cfg), []func(){addPartitions, kill}
 }
 
+// Node 1 fails, and returns after node 2 has failed. Starting a node is costly, so each condition
+// has a topic on the same cluster.
+//
 //nolint:paralleltest // one cluster at a time
-func TestKafkaTooFewReplicasInSync(t *testing.T) {
+func TestKafkaMissingReplicas(t *testing.T) {
 	testenv.Full(t)
-	c := startKafkaCluster(t, map[string]string{"min.insync.replicas": "3"})
-	tr := closing(t, kafka.New(c.cfg))
+	c := startKafkaCluster(t)
+	c.create("order.placed", []int32{3, 1}, map[string]string{"min.insync.replicas": "2"})
+	c.create("unclean", []int32{2, 1}, map[string]string{"min.insync.replicas": "1", "unclean.leader.election.enable": "true"})
+	c.create("single", []int32{1}, nil)
 	var seen harness.Journal
-	bus := harness.Start(t, newBus(t, tr, parcels("ordered", &seen)))
+	bus := harness.Start(t, newBus(t, closing(t, kafka.New(c.cfg)), parcels("ordered", &seen)))
 	want := publishParcels(t, bus, "a", 20, 100, cap.WithKey("k"))
+	probe := closing(t, kafka.New(kafka.Config{Brokers: c.cfg.Brokers, RefreshInterval: 5 * refresh}))
+	declare(t, probe, "single", "single")
+	uncleanBus, uncleanSeen := listen(t, closing(t, kafka.New(c.cfg)), "unclean")
+	send(t, probe, "unclean", "replicated")
+	uncleanSeen.Wait(t, 1)
 	seen.Wait(t, len(want))
 
-	single := closing(t, kafka.New(kafka.Config{Brokers: c.cfg.Brokers, Partitions: 3, Replicas: 1, RefreshInterval: refresh}))
-	declare(t, single, "single", "single") // each node gets a partition
-
-	follower := c.nodes[c.waitInSync(3)%3]
-	harness.Must(t, follower.Kill())
+	c.kill(1)
 	want = append(want, publishParcels(t, bus, "b", 20, 100, cap.WithKey("k"))...)
-	c.waitInSync(2)
-	probe := closing(t, kafka.New(c.cfg))
+	c.waitInSync("order.placed", 3)
 	testwait.Eventually(t, "Send gives the broker's reason", func() bool {
-		err := probe.Send(t.Context(), []*transport.Message{newMessage("order.placed", "refused")})[0]
+		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second) // it would try for longer
+		defer cancel()
+		err := probe.Send(ctx, []*transport.Message{newMessage("order.placed", "refused")})[0]
 		if err == nil {
-			t.Fatal("two replicas confirmed a message")
+			t.Fatal("one replica confirmed a message")
 		}
 		return errors.Is(err, kerr.NotEnoughReplicas)
 	})
+	send(t, probe, "unclean", "lost 1", "lost 2")
+	uncleanSeen.WaitFor(t, []string{"lost 1", "lost 2"})
 	testwait.Eventually(t, "Audit reports the partition without a leader", func() bool {
-		return mentions(single.Audit(t.Context()).Losses, "has no leader (topic single)")
+		return mentions(probe.Audit(t.Context()).Losses, "has no leader (topic single)")
 	})
-	harness.Must(t, follower.Start(t.Context()))
+
+	c.kill(2)
+	harness.Must(t, c.nodes[0].Start(t.Context()))
+	send(t, probe, "unclean", "after")
+	uncleanSeen.WaitFor(t, []string{"after"})
+	wantReason(t, uncleanBus, "truncated partition 0 of topic unclean")
 	waitSent(t, bus)
 	wantInOrder(t, &seen, want)
 	wantHealthy(t, bus)
+	testwait.Eventually(t, "the broker has few copies", func() bool {
+		ends, _ := c.admin.ListEndOffsets(t.Context(), "order.placed")
+		end, found := ends.Lookup("order.placed", 0)
+		return found && end.Err == nil && end.Offset < int64(len(want))+10
+	})
 }

@@ -125,11 +125,11 @@ func (t *Transport) createTopics(ctx context.Context, names []string, failed map
 		}
 	}
 	names = slices.DeleteFunc(names, func(name string) bool { return failed[name] != nil })
-	for {
+	for wait := settleInterval / 8; ; wait = min(2*wait, settleInterval) {
 		if names, err = t.missingTopics(ctx, names, failed); err != nil || len(names) == 0 {
 			return err
 		}
-		if err := broker.Sleep(ctx, settleInterval); err != nil {
+		if err := broker.Sleep(ctx, wait); err != nil {
 			return fmt.Errorf("wait for the new topic %s: %w", names[0], err)
 		}
 	}
