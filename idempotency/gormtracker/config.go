@@ -31,7 +31,8 @@ type Config struct {
 
 	// Schema is a PostgreSQL schema, which Migrate creates with the table, or an existing MySQL
 	// database; SQLite has none. It is quoted, and has at most 63 bytes without quotes,
-	// backticks or control characters. Defaults to that of the connection at Migrate or first use.
+	// backticks or control characters. Defaults to the database of a MySQL DSN, or else to that of the
+	// connection at Migrate or first use.
 	Schema string
 
 	// Tx returns the transaction to work in, as a *gorm.DB. With cap.TxFromContext and an

@@ -22,7 +22,8 @@ type dialect struct {
 
 	// locate selects the schema in which the connection finds the table; no row or NULL if
 	// there is none. It is empty where names cannot change their meaning.
-	locate string
+	locate     string
+	locateArgs []any
 	// shadowed, if set, has a row if the session finds another table under the name, and that
 	// table has been written to. Its arguments are name and table.
 	shadowed string
@@ -99,6 +100,16 @@ func newDialect(name string, c Config) (*dialect, error) {
 		d.create[i] = fill(d.create[i])
 	}
 	return d, nil
+}
+
+// inDatabase returns the MySQL dialect for the database of the DSN, because a USE outlasts its
+// transaction on a pooled connection. Behind a proxy, that name may be an alias.
+func inDatabase(database string, c Config) *dialect {
+	c.Schema = database
+	d, _ := newDialect("mysql", c) // the name is known
+	d.locate = "SELECT COALESCE((SELECT MIN(schema_name) FROM information_schema.schemata WHERE schema_name = ?), DATABASE()) LIMIT 1"
+	d.locateArgs = []any{database}
+	return d
 }
 
 func postgres() *dialect {

@@ -17,6 +17,7 @@ import (
 	"gorm.io/gorm"
 
 	"github.com/capbus/gocap/idempotency"
+	"github.com/capbus/gocap/internal/gormdsn"
 )
 
 // Tracker stores keys in a table that Migrate creates. It is safe for concurrent use.
@@ -50,6 +51,9 @@ func (t *Tracker) usePool() (err error) {
 	}
 	if t.d, err = newDialect(t.db.Name(), t.cfg); err != nil {
 		return err
+	}
+	if database := gormdsn.Database(t.db.Dialector); database != "" && t.cfg.Schema == "" {
+		t.d = inDatabase(database, t.cfg)
 	}
 	t.pool = t.db.Statement.ConnPool
 	if p, ok := t.pool.(*gorm.PreparedStmtDB); ok {

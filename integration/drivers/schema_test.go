@@ -57,6 +57,7 @@ func TestSchemaDifferencesAreNamed(t *testing.T) {
 			},
 			goMySQL: {
 				{"ALTER TABLE cap_received DROP KEY by_message, ADD KEY by_message (version, group_name, subscriber, name, message_id)", noIdentity},
+				{"ALTER TABLE cap_published ENGINE=MyISAM", "cap_published has the engine MyISAM"},
 				{"DROP INDEX by_due ON cap_published", "cap_published has no index by_due"},
 				{"ALTER TABLE cap_received MODIFY body BLOB", "cap_received.body has type blob"},
 				{"ALTER TABLE cap_published MODIFY id BINARY(8) NOT NULL", "cap_published.id has type binary(8) instead of BINARY(16)"},

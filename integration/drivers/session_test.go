@@ -67,12 +67,13 @@ func TestMissingSchemaIsCreated(t *testing.T) {
 	}, pgxDriver, goMySQL)
 }
 
-func TestCachedIDsAreReported(t *testing.T) {
+func TestRisksAreReported(t *testing.T) {
 	t.Parallel()
 	s := pgxDriver.site(t)
 	s.db.SetMaxOpenConns(1)
 	for _, c := range []struct{ change, want string }{
 		{"SELECT 1", ""},
+		{"ALTER TABLE cap_published SET UNLOGGED", "UNLOGGED"},
 		{"ALTER TABLE cap_received ALTER seq SET CACHE 100", "CACHE above 1"},
 		{"CREATE FUNCTION version() RETURNS text LANGUAGE sql AS $$ SELECT 'PostgreSQL 15.2-YB-2.25.0.0-b0' $$; SET search_path = public, pg_catalog", "YugabyteDB"},
 	} {
@@ -82,4 +83,17 @@ func TestCachedIDsAreReported(t *testing.T) {
 			t.Errorf("after %s: %q, want %q", c.change, got, c.want)
 		}
 	}
+}
+
+// A restore drops the tables before it creates them.
+func TestStoreDoesNotMoveToACopyDuringARestore(t *testing.T) {
+	t.Parallel()
+	s := pgxDriver.site(t)
+	s.db.SetMaxOpenConns(1)
+	exec(t, s.db, "CREATE SCHEMA acme", "CREATE TABLE acme.cap_published (LIKE cap_published INCLUDING ALL)",
+		"DROP TABLE cap_published", "SET search_path = acme, public")
+	wantSchemaError(t, s.Check(t.Context()), "cap_published is missing")
+	exec(t, s.db, "CREATE TABLE public.cap_published (LIKE acme.cap_published INCLUDING ALL)")
+	must(t, s.publish(t, records("t", 1)...))
+	s.wantRows(t, "public.cap_published", 1)
 }

@@ -56,6 +56,22 @@ func TestAnotherSchemaInTheSessionRepeatsNoEffect(t *testing.T) {
 	})
 }
 
+func TestDatabaseOfTheDSNIsUsedAfterUSE(t *testing.T) {
+	t.Parallel()
+	withTenant(t, func(t *testing.T, db *gorm.DB, _, use string) {
+		t.Helper()
+		if db.Name() != "mysql" {
+			return
+		}
+		again := func(context.Context) error { t.Error("fn ran again"); return nil }
+		must(t, tracker(t, db, gormtracker.Config{}).MarkAsProcessed(t.Context(), "a"))
+		must(t, db.Exec(use).Error)
+		restarted := gormtracker.New(db, gormtracker.Config{})
+		must(t, db.Transaction(func(tx *gorm.DB) error { return restarted.In(tx).Once(t.Context(), "a", again) })) // no connection is free
+		must(t, restarted.Once(t.Context(), "a", again))
+	})
+}
+
 // An earlier release followed the search_path of the caller's transaction.
 func TestKeysInATenantsCopyAreNotIgnored(t *testing.T) {
 	t.Parallel()

@@ -154,7 +154,7 @@ func tenantRole(t *testing.T, dsn string, store *gormstore.Store) (enter func(tx
 	role := strings.TrimPrefix(u.Path, "/") + "_tenant"
 	harness.Must(t, store.Migrate(t.Context()))
 	harness.ExecPostgres(t, dsn, strings.ReplaceAll(`CREATE ROLE {role};
-		GRANT INSERT, SELECT (id) ON cap_published TO {role};
+		GRANT INSERT, SELECT (id, seq) ON cap_published TO {role};
 		CREATE TABLE effects (id text, tenant text DEFAULT current_setting('app.tenant'));
 		ALTER TABLE effects ENABLE ROW LEVEL SECURITY;
 		CREATE POLICY own ON effects USING (tenant = current_setting('app.tenant'));

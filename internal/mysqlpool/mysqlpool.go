@@ -14,6 +14,7 @@ import (
 	"github.com/go-sql-driver/mysql"
 
 	"github.com/capbus/gocap/internal/conncheck"
+	"github.com/capbus/gocap/internal/mysqltx"
 )
 
 const (
@@ -129,6 +130,8 @@ type conn struct {
 	pool     *conncheck.Pool
 	returned time.Time // to the pool
 	readOnly bool      // the server takes no changes
+	guarded  bool      // in a transaction that began with mysqltx.Guard
+	aborted  error     // why the server has rolled that back
 }
 
 // IsValid implements driver.Validator: a connection that comes back is asked.
@@ -151,14 +154,20 @@ func (c *conn) ResetSession(ctx context.Context) error {
 
 // ExecContext implements driver.ExecerContext.
 func (c *conn) ExecContext(ctx context.Context, query string, args []driver.NamedValue) (driver.Result, error) {
+	if c.aborted != nil {
+		return nil, c.aborted
+	}
+	c.guarded = c.guarded || query == mysqltx.Guard
 	res, err := c.driverConn.ExecContext(ctx, query, args)
 	return res, c.failed(err)
 }
 
 // QueryContext implements driver.QueryerContext.
 func (c *conn) QueryContext(ctx context.Context, query string, args []driver.NamedValue) (driver.Rows, error) {
-	rows, err := c.driverConn.QueryContext(ctx, query, args)
-	return rows, c.failed(err)
+	if c.aborted != nil {
+		return nil, c.aborted
+	}
+	return c.watch(c.driverConn.QueryContext(ctx, query, args))
 }
 
 // BeginTx implements driver.ConnBeginTx.
@@ -173,11 +182,20 @@ func (c *conn) failed(err error) error {
 	if err != nil {
 		c.pool.Failed(err)
 	}
-	var answer *mysql.MySQLError
-	if errors.As(err, &answer) && (answer.Number == optionPrevents || answer.Number == readOnlyMode) {
+	return c.answered(err)
+}
+
+// answered learns from an error of the server, and returns err.
+func (c *conn) answered(err error) error {
+	answer, ok := errors.AsType[*mysql.MySQLError](err)
+	if !ok {
+		return err
+	}
+	if answer.Number == optionPrevents || answer.Number == readOnlyMode {
 		c.readOnly = true
 		c.pool.Moved()
 	}
+	c.noteRollback(answer.Number, err)
 	return err
 }
 
@@ -190,6 +208,9 @@ type tx struct {
 
 // Commit implements driver.Tx.
 func (t *tx) Commit() error {
+	if aborted := t.conn.aborted; aborted != nil {
+		return errors.Join(aborted, t.Rollback())
+	}
 	ctx, cancel := context.WithCancel(context.WithoutCancel(t.ctx))
 	defer cancel()
 	defer context.AfterFunc(t.ctx, func() { time.AfterFunc(grace, cancel) })()
@@ -204,6 +225,7 @@ func (t *tx) Rollback() error {
 }
 
 func (t *tx) exec(ctx context.Context, statement string) error {
+	t.conn.guarded, t.conn.aborted = false, nil
 	_, err := t.conn.ExecContext(ctx, statement, nil)
 	if errors.Is(err, driver.ErrBadConn) {
 		return mysql.ErrInvalidConn // there is nothing to be made again on another connection

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )
 
 // Check implements storage.Storage. It fails with ErrSchema, and names the
@@ -31,10 +32,8 @@ func (s *Store) check(ctx context.Context) error {
 	if err := s.checkSchema(ctx); err != nil {
 		return err
 	}
-	for _, q := range s.d.CheckQueries() {
-		if err := q.Each(ctx, s.reader, func(*sql.Rows) error { return nil }); err != nil {
-			return fmt.Errorf("the tables cannot be read: %w", err)
-		}
+	if err := dialect.Together(s.d.CheckQueries()).Each(ctx, s.reader, func(*sql.Rows) error { return nil }); err != nil {
+		return fmt.Errorf("the tables cannot be read: %w", err)
 	}
 	if err := s.d.CheckWritable(ctx, s.database()); err != nil {
 		return fmt.Errorf("%w: %w", storage.ErrNotWritable, err)

@@ -19,6 +19,7 @@ import (
 	"gorm.io/gorm"
 
 	"github.com/capbus/gocap/internal/conncheck"
+	"github.com/capbus/gocap/internal/gormdsn"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 	"github.com/capbus/gocap/storage/gormstore/internal/mysqlsql"
@@ -93,6 +94,7 @@ type Store struct {
 	appending           txLocks
 	prepared            atomic.Bool
 	migrates            atomic.Bool // Migrate has succeeded
+	rejoins             atomic.Bool // a member has left
 	background          background
 	outboxSeq, inboxSeq sequence
 	roles               roleWatch
@@ -153,7 +155,7 @@ func (s *Store) usePool() error {
 	if s.plain, err = newDialect(s.db.Name(), "", s.cfg); err != nil {
 		return err
 	}
-	s.d, _ = newDialect(s.db.Name(), dsnDatabase(s.db.Dialector), s.cfg) // it fails as the first does
+	s.d, _ = newDialect(s.db.Name(), gormdsn.Database(s.db.Dialector), s.cfg) // it fails as the first does
 	s.caps = s.d.Capabilities()
 	pool := s.db.Statement.ConnPool
 	if p, ok := pool.(*gorm.PreparedStmtDB); ok {

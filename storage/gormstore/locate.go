@@ -3,9 +3,6 @@ package gormstore
 import (
 	"context"
 	"fmt"
-	"reflect"
-
-	"gorm.io/gorm"
 
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
@@ -33,25 +30,6 @@ func (s *Store) locateFor(ctx context.Context, tx storage.Execer) error {
 	if ambiguous, err := d.Ambiguous(ctx, tx); err != nil || !ambiguous {
 		return err
 	}
-	return fmt.Errorf("the transaction has changed search_path, and the store could not find its tables on another connection (%w); "+
+	return fmt.Errorf("the transaction has changed search_path or its role, and the store could not find its tables on another connection (%w); "+
 		"set Config.Schema, or call Check before publishing", failed)
-}
-
-// dsnDatabase returns the database in the DSN of gorm's MySQL dialector, without importing it.
-func dsnDatabase(d gorm.Dialector) string {
-	v := reflect.ValueOf(d)
-	for _, name := range []string{"Config", "DSNConfig", "DBName"} {
-		if v = reflect.Indirect(v); v.Kind() != reflect.Struct {
-			return ""
-		}
-		field, ok := v.Type().FieldByName(name)
-		if !ok {
-			return ""
-		}
-		v, _ = v.FieldByIndexErr(field.Index) // invalid behind a nil pointer
-	}
-	if v.Kind() != reflect.String {
-		return ""
-	}
-	return v.String()
 }

@@ -27,7 +27,8 @@ type member struct {
 	known   dialect.KnownOwners
 
 	requestedLocks lockNames
-	largeRows      atomic.Bool // the previous poll could not have used DueSmall
+	largeRows      atomic.Bool               // the previous poll could not have used DueSmall
+	watched        atomic.Pointer[time.Time] // see watchSequence
 }
 
 // Join implements storage.Storage.
@@ -42,6 +43,7 @@ func (s *Store) Join(ctx context.Context, in storage.Instance) (storage.Member, 
 		return nil, fmt.Errorf("gormstore: join: a lease of %v is too short", in.Lease)
 	}
 	m := &member{s: s, owner: ids.Number(), box: in.Box, version: in.Version, lease: in.Lease}
+	m.watched.Store(new(time.Now()))
 	if err := promptly(ctx, func() error { return s.register(ctx, m.owner, in) }); err != nil {
 		return nil, fmt.Errorf("gormstore: join: %w", err)
 	}
@@ -58,7 +60,12 @@ func (s *Store) register(ctx context.Context, number int64, in storage.Instance)
 	if err := s.migrateCopy(ctx); err != nil {
 		return err
 	}
-	if err := s.retryTransient(ctx, func() error { return s.alignSequence(ctx, in.Box, true) }); err != nil {
+	if s.rejoins.Load() { // the database may have been replaced, or a restore may not have reached the indexes
+		if err := s.checkSchema(ctx); err != nil {
+			return err
+		}
+	}
+	if err := s.retryTransient(ctx, func() error { return s.alignSequence(ctx, in.Box) }); err != nil {
 		return err
 	}
 	insert := func(ctx context.Context, tx dialect.Conn) error {
@@ -162,6 +169,7 @@ func (s *Store) beat(ctx context.Context, q dialect.Query) (n int64, err error) 
 
 // Leave implements storage.Member. A member that was declared dead stays so.
 func (m *member) Leave(ctx context.Context) error {
+	m.s.rejoins.Store(true)
 	ctx = m.s.urgent(ctx)
 	_, err := m.s.execOne(ctx, m.s.d.Leave(m.owner))
 	if err == nil {

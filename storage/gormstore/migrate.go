@@ -147,7 +147,7 @@ func (s *Store) migrate(ctx context.Context) error {
 		return err
 	}
 	// This is for programs that only publish. Check and Join report a refusal.
-	if err := s.alignSequence(ctx, storage.Outbox, true); !s.d.IsServerError(err) {
+	if err := s.alignSequence(ctx, storage.Outbox); !s.d.IsServerError(err) {
 		return err
 	}
 	return nil

@@ -2,6 +2,7 @@ package gormstore
 
 import (
 	"context"
+	"database/sql"
 	"fmt"
 	"maps"
 	"slices"
@@ -54,7 +55,22 @@ func (s *Store) compareSchema(ctx context.Context, db dialect.Querier) (*schemaD
 		diff.compareColumns(name, want[t].columns, got[t].columns)
 		diff.compareIndexes(name, want[t], got[t], s.caps.ForcesIndexes)
 	}
-	return diff, nil
+	return diff, s.compareEngines(ctx, db, tables, diff)
+}
+
+// compareEngines finds tables that would keep the rows of a transaction that is rolled back.
+func (s *Store) compareEngines(ctx context.Context, db dialect.Querier, tables []string, diff *schemaDiff) error {
+	d, ok := s.d.(dialect.EngineLister)
+	if !ok {
+		return nil
+	}
+	return d.CatalogEngines(tables).Each(ctx, db, func(rows *sql.Rows) error {
+		var table, engine string
+		err := rows.Scan(&table, &engine)
+		diff.conflicts = append(diff.conflicts, fmt.Sprintf("table %[1]s has the engine %[2]s, which cannot roll back (run ALTER TABLE %[1]s ENGINE=InnoDB)",
+			s.cfg.prefix()+table, engine))
+		return err
+	})
 }
 
 func (d *schemaDiff) compareColumns(table string, want, got map[string]columnSchema) {

@@ -33,9 +33,8 @@ func (s *Store) sequence(b storage.Box) *sequence {
 	return &s.outboxSeq
 }
 
-// alignSequence advances a counter that is behind, or says how to. Unless thorough, it uses up
-// a value to find out only if the counter's identity has changed.
-func (s *Store) alignSequence(ctx context.Context, b storage.Box, thorough bool) error {
+// alignSequence advances a counter that is behind, or says how to.
+func (s *Store) alignSequence(ctx context.Context, b storage.Box) error {
 	d, ok := s.d.(dialect.Sequencer)
 	if !ok {
 		return nil
@@ -45,8 +44,7 @@ func (s *Store) alignSequence(ctx context.Context, b storage.Box, thorough bool)
 	if err != nil || len(identity) == 0 {
 		return err
 	}
-	known := state.Load()
-	advance, err := d.SequenceBehind(ctx, s.database(), b, thorough || known == nil || known.identity != identity[0])
+	advance, err := d.SequenceBehind(ctx, s.database(), b)
 	if advance != nil {
 		state.Store(&sequenceState{behind: true})
 		err = advance(ctx)
@@ -62,17 +60,39 @@ func (s *Store) alignSequence(ctx context.Context, b storage.Box, thorough bool)
 func (s *Store) checkSequences(ctx context.Context) error {
 	var errs []error
 	for _, b := range []storage.Box{storage.Outbox, storage.Inbox} {
-		if s.sequence(b).Load() != nil {
-			errs = append(errs, s.alignSequence(ctx, b, false))
+		if s.doubtSequence(ctx, b) {
+			errs = append(errs, s.alignSequence(ctx, b))
 		}
 	}
 	return errors.Join(errs...)
 }
 
+// doubtSequence reports, in at most one round trip, whether a counter in use must be examined.
+func (s *Store) doubtSequence(ctx context.Context, b storage.Box) bool {
+	d, ok := s.d.(dialect.Sequencer)
+	known := s.sequence(b).Load()
+	if !ok || known == nil {
+		return false
+	}
+	intact, err := dialect.ReadAll[int](ctx, s.pool, d.SequenceIntact(b, known.identity))
+	return err != nil || len(intact) == 0
+}
+
+// watchSequence repairs the outbox's counter for processes that only publish, and may not.
+func (m *member) watchSequence(ctx context.Context) {
+	last := m.watched.Load()
+	if m.box != storage.Outbox || time.Since(*last) < m.lease/3 || !m.watched.CompareAndSwap(last, new(time.Now())) {
+		return
+	}
+	if m.s.doubtSequence(ctx, m.box) && ctx.Err() == nil {
+		_ = m.s.repairSequence(ctx, m.box) // Check reports a failure
+	}
+}
+
 // repairSequence is alignSequence for a caller that holds a connection. It fails only if the
 // counter is known to be behind.
 func (s *Store) repairSequence(ctx context.Context, b storage.Box) error {
-	err := s.background.run(ctx, task("align "+b.String()), func(ctx context.Context) error { return s.alignSequence(ctx, b, true) })
+	err := s.background.run(ctx, task("align "+b.String()), func(ctx context.Context) error { return s.alignSequence(ctx, b) })
 	if state := s.sequence(b).Load(); err == nil || state == nil || !state.behind {
 		return nil
 	}

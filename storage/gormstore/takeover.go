@@ -24,6 +24,7 @@ func (m *member) TakeOver(ctx context.Context, q storage.Query) ([]*storage.Reco
 			return nil, m.failedIf("take over rows of", err)
 		}
 	}
+	m.watchSequence(ctx)
 	found, expired, err := m.preview(ctx, q)
 	if err != nil || len(found) == 0 && !expired {
 		return nil, m.failedIf("take over rows of", err)

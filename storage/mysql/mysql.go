@@ -1,9 +1,10 @@
 // Package mysql opens a gormstore.Store on MySQL 8.0 or later, or MariaDB 10.6 or
 // later. Tested with MariaDB 10.11 and MySQL 9.7.
 //
-// The server rolls back the victim of a deadlock. If the application ignores that
-// error, its later statements run in autocommit mode. A publish then fails with
-// storage.ErrTxDone. On MySQL this check costs one extra round trip.
+// The server rolls back the victim of a deadlock. If a handler, or the function of
+// Bus.InTx, ignores that error, its later statements fail. In the application's own
+// transactions they run in autocommit mode, but a publish fails with storage.ErrTxDone.
+// On MySQL this check costs one extra round trip.
 //
 // InnoDB makes a commit visible before it is durable, unless the binary log is on
 // (log_bin and sync_binlog=1, the default of MySQL 8 but not of MariaDB). If the

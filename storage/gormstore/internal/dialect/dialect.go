@@ -274,7 +274,7 @@ type Chunker interface {
 type Locator interface {
 	Tables() *Tables
 	// Locate qualifies the names of the tables as db finds them. A table that it has found
-	// before keeps its name while it exists.
+	// before is not exchanged for another, even while it is missing.
 	Locate(ctx context.Context, db Querier) error
 	// Ambiguous reports whether tx may find another outbox than Locate would.
 	Ambiguous(ctx context.Context, tx storage.Execer) (bool, error)
@@ -298,9 +298,17 @@ type Sequencer interface {
 	SequenceIdentity(b storage.Box) Query
 	// SameSequence affects one row if that text is unchanged.
 	SameSequence(b storage.Box, identity string) Query
+	// SequenceIntact affects one row if, in addition, the counter is not visibly behind.
+	SequenceIntact(b storage.Box, identity string) Query
 	// SequenceBehind returns nil if the counter is not behind, and otherwise a function that
-	// advances it or says how to. With draw, it may use up a value to find out.
-	SequenceBehind(ctx context.Context, db Pool, b storage.Box, draw bool) (advance func(context.Context) error, err error)
+	// advances it or says how to. It may use up a value to find out.
+	SequenceBehind(ctx context.Context, db Pool, b storage.Box) (advance func(context.Context) error, err error)
 	// IsSeqTaken reports that an insert has drawn the seq of an existing row.
 	IsSeqTaken(err error) bool
+}
+
+// EngineLister is a dialect in which a table can lack transactions.
+type EngineLister interface {
+	// CatalogEngines returns table and engine for those of the tables that do.
+	CatalogEngines(tables []string) Query
 }

@@ -52,3 +52,12 @@ func (t *Tables) Quote(name string) string {
 
 // Expand fills in the schema and prefix of a migration.
 func (t *Tables) Expand(text string) string { return t.placeholders.Replace(text) }
+
+// Together runs queries that have no arguments in one round trip, for their errors only.
+func Together(queries []Query) Query {
+	texts := make([]string, len(queries))
+	for i, q := range queries {
+		texts[i] = "EXISTS (" + q.Text + ")"
+	}
+	return SQL("SELECT " + strings.Join(texts, ", "))
+}

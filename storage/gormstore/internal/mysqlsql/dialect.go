@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/capbus/gocap/internal/mysqltx"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )
@@ -72,9 +73,9 @@ func (d *mysql) LimitIdleTime(time.Duration) dialect.Query { return dialect.Quer
 
 func (d *mysql) WriteLock() dialect.Query { return dialect.Query{} }
 
-func (d *mysql) BeginGuard() dialect.Query { return dialect.SQL("SAVEPOINT cap_inbox") }
+func (d *mysql) BeginGuard() dialect.Query { return dialect.SQL(mysqltx.Guard) }
 
-func (d *mysql) CheckGuard() dialect.Query { return dialect.SQL("RELEASE SAVEPOINT cap_inbox") }
+func (d *mysql) CheckGuard() dialect.Query { return dialect.SQL(mysqltx.CheckGuard) }
 
 // CheckTx leaves the check to inTransaction where the server supports that. Other
 // servers are asked for something that they refuse in a transaction.

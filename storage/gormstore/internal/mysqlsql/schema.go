@@ -173,16 +173,23 @@ func (d *mysql) CatalogIndexes(tables []string) dialect.Query {
 		" FROM information_schema.statistics", " GROUP BY index_name")
 }
 
+var _ dialect.EngineLister = (*mysql)(nil)
+
+func (d *mysql) CatalogEngines(tables []string) dialect.Query {
+	return d.catalog(tables, "engine FROM information_schema.tables",
+		" AND engine NOT IN (SELECT engine FROM information_schema.engines WHERE transactions = 'YES')")
+}
+
 // catalog asks for each table separately. Given anything but one name, MariaDB
 // searches all tables of the database and ignores case.
-func (d *mysql) catalog(tables []string, selection, grouping string) dialect.Query {
+func (d *mysql) catalog(tables []string, selection, rest string) dialect.Query {
 	var u union
 	for _, t := range tables {
 		in, args := "DATABASE()", []any{t, d.prefix + t}
 		if d.database() != "" {
 			in, args = "?", append(args, d.database())
 		}
-		u.add("SELECT ?, "+selection+" WHERE table_name = ? AND table_schema = "+in+grouping, args...)
+		u.add("SELECT ?, "+selection+" WHERE table_name = ? AND table_schema = "+in+rest, args...)
 	}
 	return u.query()
 }

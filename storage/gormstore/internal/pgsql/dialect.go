@@ -35,7 +35,8 @@ type postgres struct {
 	keeps            func() bool
 
 	tables atomic.Pointer[dialect.Tables]
-	role   atomic.Pointer[string] // of the store's connections; nil: not asked yet
+	oids   atomic.Pointer[map[string]int64] // of the tables that Locate has found
+	role   atomic.Pointer[string]           // of the store's connections; nil: not asked yet
 	risks  atomic.Pointer[[]string]
 }
 
@@ -43,6 +44,7 @@ type postgres struct {
 func New(cfg dialect.Settings) dialect.Dialect {
 	d := &postgres{schema: cfg.Schema, prefix: cfg.Prefix, unprepared: cfg.Unprepared, inTx: cfg.InTx, keeps: cfg.Keeps}
 	d.tables.Store(dialect.NewTables(`"`, d.prefix, func(string) string { return d.schema }, d.schema != ""))
+	d.oids.Store(&map[string]int64{})
 	d.risks.Store(new([]string))
 	return d
 }

@@ -20,17 +20,23 @@ const pgOldest = 130000
 func (d *postgres) CheckServer(ctx context.Context, db dialect.RowQuerier) error {
 	var version int
 	var encoding, client, output, role, product string
-	var cachesSeq bool
+	var cachesSeq, unlogged bool
 	err := db.QueryRowContext(ctx, `SELECT current_setting('server_version_num')::int, current_setting('server_encoding'),`+
 		` current_setting('client_encoding'), current_setting('bytea_output'), current_setting('role'), version(),`+
 		` EXISTS (SELECT 1 FROM pg_catalog.pg_sequence JOIN pg_catalog.pg_depend ON objid = seqrelid AND classid = 'pg_catalog.pg_class'::regclass`+
-		` WHERE seqcache > 1 AND refobjid IN (to_regclass($1::text), to_regclass($2::text)))`, d.Tables().Published, d.Tables().Received).
-		Scan(&version, &encoding, &client, &output, &role, &product, &cachesSeq)
+		` WHERE seqcache > 1 AND refobjid IN (to_regclass($1::text), to_regclass($2::text))),`+
+		` EXISTS (SELECT 1 FROM pg_catalog.pg_class WHERE relpersistence = 'u' AND oid IN (to_regclass($1::text), to_regclass($2::text), to_regclass($3::text)))`,
+		d.Tables().Published, d.Tables().Received, d.Tables().Sagas).
+		Scan(&version, &encoding, &client, &output, &role, &product, &cachesSeq, &unlogged)
 	if err != nil {
 		return err
 	}
 	d.role.CompareAndSwap(nil, &role) // later on, the application may have left its role on a connection
-	d.risks.Store(new(orderRisks(product, cachesSeq)))
+	risks := orderRisks(product, cachesSeq)
+	if unlogged {
+		risks = append(risks, "a table of messages or sagas is UNLOGGED, so a crash or a failover empties it; run ALTER TABLE … SET LOGGED")
+	}
+	d.risks.Store(&risks)
 	switch {
 	case version < pgOldest:
 		return fmt.Errorf("the server is PostgreSQL %d; 13 or later is needed", version/10000)
@@ -57,13 +63,13 @@ func orderRisks(product string, cachesSeq bool) []string {
 
 func (d *postgres) Risks() []string { return *d.risks.Load() }
 
-// CheckQueries: with LIMIT 0 nothing is read, whatever the planner thinks of a table.
+// CheckQueries: with WHERE false nothing is read, whatever the planner thinks of a table.
 func (d *postgres) CheckQueries() []dialect.Query {
 	return []dialect.Query{
-		dialect.SQL(`SELECT ` + pgColumns(storage.Outbox) + `, updated_at FROM ` + d.Tables().Published + ` LIMIT 0`),
-		dialect.SQL(`SELECT ` + pgColumns(storage.Inbox) + `, updated_at FROM ` + d.Tables().Received + ` LIMIT 0`),
-		dialect.SQL(`SELECT ` + dialect.InstanceColumns + ` FROM ` + d.Tables().Instances + ` LIMIT 0`),
-		dialect.SQL(`SELECT ` + dialect.LockColumns + ` FROM ` + d.Tables().Locks + ` LIMIT 0`),
+		dialect.SQL(`SELECT ` + pgColumns(storage.Outbox) + `, updated_at FROM ` + d.Tables().Published + ` WHERE false`),
+		dialect.SQL(`SELECT ` + pgColumns(storage.Inbox) + `, updated_at FROM ` + d.Tables().Received + ` WHERE false`),
+		dialect.SQL(`SELECT ` + dialect.InstanceColumns + ` FROM ` + d.Tables().Instances + ` WHERE false`),
+		dialect.SQL(`SELECT ` + dialect.LockColumns + ` FROM ` + d.Tables().Locks + ` WHERE false`),
 	}
 }
 

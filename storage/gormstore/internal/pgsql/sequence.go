@@ -23,7 +23,14 @@ func (d *postgres) SameSequence(b storage.Box, identity string) dialect.Query {
 	return dialect.SQL(`SELECT 1 WHERE `+sequenceIdentity+` = $2::text`, d.table(b), identity)
 }
 
-func (d *postgres) SequenceBehind(ctx context.Context, db dialect.Pool, b storage.Box, draw bool) (func(context.Context) error, error) {
+func (d *postgres) SequenceIntact(b storage.Box, identity string) dialect.Query {
+	return d.replanned(`SELECT 1 FROM pg_get_serial_sequence($1::text, 'seq') AS name WHERE `+sequenceIdentity+` = $2::text`+
+		` AND CASE WHEN has_sequence_privilege(name, 'SELECT')`+
+		` THEN coalesce(pg_sequence_last_value(name::regclass), 0) >= (SELECT coalesce(max(seq), 0) FROM `+d.table(b)+`) ELSE true END`,
+		pgArgs{[]any{d.table(b), identity}})
+}
+
+func (d *postgres) SequenceBehind(ctx context.Context, db dialect.Pool, b storage.Box) (func(context.Context) error, error) {
 	table := d.table(b)
 	highest := `(SELECT coalesce(max(seq), 0) FROM ` + table + `)`
 	var name string // quoted by the server
@@ -40,7 +47,7 @@ func (d *postgres) SequenceBehind(ctx context.Context, db dialect.Pool, b storag
 	switch {
 	case readable:
 		next, err = dialect.ReadAll[int64](ctx, db, d.replanned(upcoming, pgArgs{}))
-	case draw && !cached: // a value from a session's cache says nothing about the sequence
+	case !cached: // a value from a session's cache says nothing about the sequence
 		next, err = d.drawSeq(ctx, db, b)
 	}
 	if err != nil || len(next) == 0 || next[0] > last {

@@ -3,6 +3,7 @@ package pgsql
 import (
 	"context"
 	"database/sql"
+	"maps"
 
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
@@ -19,24 +20,35 @@ func (d *postgres) Tables() *dialect.Tables { return d.tables.Load() }
 
 // Locate looks for each table separately, because a later migration may have created its
 // table earlier in the search_path. A missing table gets the schema that would receive it.
+// A table that was found before is followed only by its oid, as after SET SCHEMA: while a
+// restore has dropped it, the search_path may lead to a tenant's copy.
 func (d *postgres) Locate(ctx context.Context, db dialect.Querier) error {
 	if d.schema != "" {
 		return nil
 	}
-	names := dialect.TableNames()
+	names, was, oids := dialect.TableNames(), d.Tables(), maps.Clone(*d.oids.Load())
 	var a pgArgs
-	schemas, located := make(map[string]string), false
-	err := d.replanned(`SELECT t.name, coalesce(n.nspname, current_schema(), '')::text, n.oid IS NOT NULL FROM `+d.namedTables(&a, names)+
-		` LEFT JOIN pg_catalog.pg_class AS c ON c.oid = coalesce(to_regclass(t.quoted), to_regclass(quote_ident(`+a.add(d.prefix, "text")+` || t.name)))`+
+	name := a.add(d.prefix, "text") + ` || t.name`
+	schemas := make(map[string]string)
+	err := d.replanned(`SELECT t.name, coalesce(n.nspname, current_schema(), '')::text, coalesce(c.oid::bigint, 0) FROM `+d.namedTables(&a, names)+
+		` JOIN unnest(`+a.add(pgArray(names), "text[]")+`, `+a.add(pgArray(valuesOf(names, func(t string) int64 { return oids[t] })), "oid[]")+
+		`) AS known(name, id) USING (name) LEFT JOIN pg_catalog.pg_class AS c ON c.relname = (`+name+`)::name`+
+		` AND c.oid = coalesce(to_regclass(t.quoted)::oid, nullif(known.id, 0), to_regclass(quote_ident(`+name+`))::oid)`+
 		` LEFT JOIN pg_catalog.pg_namespace AS n ON n.oid = c.relnamespace`, a).Each(ctx, db, func(rows *sql.Rows) error {
 		var table, schema string
-		var exists bool
-		err := rows.Scan(&table, &schema, &exists)
-		schemas[table], located = schema, located || exists && table == "published"
+		var oid int64
+		err := rows.Scan(&table, &schema, &oid)
+		if oid != 0 {
+			oids[table] = oid
+		} else if was.Located {
+			schema = was.Schema(table)
+		}
+		schemas[table] = schema
 		return err
 	})
 	if err == nil {
-		d.tables.Store(dialect.NewTables(`"`, d.prefix, func(table string) string { return schemas[table] }, located))
+		d.oids.Store(&oids)
+		d.tables.Store(dialect.NewTables(`"`, d.prefix, func(table string) string { return schemas[table] }, oids["published"] != 0))
 	}
 	return err
 }
@@ -46,8 +58,9 @@ func (d *postgres) namedTables(a *pgArgs, names []string) string {
 	return `unnest(` + a.add(pgArray(names), "text[]") + `, ` + a.add(pgArray(valuesOf(names, d.Tables().Of)), "text[]") + `) AS t(name, quoted)`
 }
 
+// Ambiguous also considers the role, which "$user" in the search_path stands for.
 func (d *postgres) Ambiguous(ctx context.Context, tx storage.Execer) (bool, error) {
-	n, err := dialect.SQL(`SELECT 1 FROM pg_catalog.pg_settings WHERE name = 'search_path' AND source = 'session'`+
+	n, err := dialect.SQL(`SELECT 1 FROM pg_catalog.pg_settings WHERE name = 'search_path' AND (source = 'session' OR current_user <> session_user)`+
 		` AND (SELECT count(*) FROM pg_catalog.pg_class WHERE relname = $1::text) > 1`, d.prefix+"published").Affected(ctx, tx)
 	return n > 0, err
 }

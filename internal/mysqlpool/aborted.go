@@ -1,0 +1,101 @@
+package mysqlpool
+
+import (
+	"context"
+	"database/sql"
+	"database/sql/driver"
+	"errors"
+	"fmt"
+)
+
+// After a deadlock, the server has rolled the transaction back, and would commit each later
+// statement by itself. In a transaction that began with mysqltx.Guard, a connection refuses
+// them instead. The types here let it see the errors of prepared statements and of rows.
+
+// The errors with which the server rolls back a whole transaction.
+const (
+	changedSinceRead = 1020
+	lockTableFull    = 1206
+	deadlock         = 1213
+)
+
+// noteRollback remembers an error that has ended a guarded transaction.
+func (c *conn) noteRollback(number uint16, err error) {
+	if c.guarded && (number == changedSinceRead || number == lockTableFull || number == deadlock) {
+		c.aborted = fmt.Errorf("%w by the server, after %s", sql.ErrTxDone, err.Error())
+	}
+}
+
+// PrepareContext implements driver.ConnPrepareContext.
+func (c *conn) PrepareContext(ctx context.Context, query string) (driver.Stmt, error) {
+	inner, err := c.driverConn.PrepareContext(ctx, query)
+	if err != nil {
+		return nil, c.failed(err)
+	}
+	s, ok := inner.(driverStmt)
+	if !ok {
+		return nil, errors.Join(errors.New("mysqlpool: unsupported driver statement"), inner.Close())
+	}
+	return &stmt{s, c}, nil
+}
+
+type driverStmt interface {
+	driver.Stmt
+	driver.StmtExecContext
+	driver.StmtQueryContext
+	driver.NamedValueChecker
+}
+
+type stmt struct {
+	driverStmt
+
+	conn *conn
+}
+
+// ExecContext implements driver.StmtExecContext.
+func (s *stmt) ExecContext(ctx context.Context, args []driver.NamedValue) (driver.Result, error) {
+	if s.conn.aborted != nil {
+		return nil, s.conn.aborted
+	}
+	res, err := s.driverStmt.ExecContext(ctx, args)
+	return res, s.conn.failed(err)
+}
+
+// QueryContext implements driver.StmtQueryContext.
+func (s *stmt) QueryContext(ctx context.Context, args []driver.NamedValue) (driver.Rows, error) {
+	if s.conn.aborted != nil {
+		return nil, s.conn.aborted
+	}
+	return s.conn.watch(s.driverStmt.QueryContext(ctx, args))
+}
+
+// watch wraps the rows of a guarded transaction, because a locking read can fail at any row.
+func (c *conn) watch(inner driver.Rows, err error) (driver.Rows, error) {
+	if r, ok := inner.(driverRows); ok && err == nil && c.guarded {
+		return &rows{r, c}, nil
+	}
+	return inner, c.failed(err)
+}
+
+type driverRows interface {
+	driver.RowsColumnTypeDatabaseTypeName
+	driver.RowsColumnTypeNullable
+	driver.RowsColumnTypePrecisionScale
+	driver.RowsColumnTypeScanType
+	driver.RowsNextResultSet
+}
+
+type rows struct {
+	driverRows
+
+	conn *conn
+}
+
+// Next implements driver.Rows.
+func (r *rows) Next(dest []driver.Value) error { return r.conn.answered(r.driverRows.Next(dest)) }
+
+// NextResultSet implements driver.RowsNextResultSet.
+func (r *rows) NextResultSet() error { return r.conn.answered(r.driverRows.NextResultSet()) }
+
+// Close implements driver.Rows.
+func (r *rows) Close() error { return r.conn.answered(r.driverRows.Close()) }

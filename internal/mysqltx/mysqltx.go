@@ -1,0 +1,8 @@
+// Package mysqltx holds what the SQL store and its MySQL pool both know of a handler's transaction.
+package mysqltx
+
+// Guard is the first statement of a transaction that the store begins for application code.
+const Guard = "SAVEPOINT cap_inbox"
+
+// CheckGuard fails if that transaction has ended.
+const CheckGuard = "RELEASE " + Guard
