@@ -42,6 +42,7 @@ func (o Options) LogValue() slog.Value {
 		slog.Int("ConsumerCount", o.ConsumerCount),
 		slog.Int("Concurrency", o.Concurrency),
 		slog.Int("SendWindow", o.SendWindow),
+		slog.Int("KeyRun", o.KeyRun),
 		slog.Int("BatchSize", o.BatchSize),
 		slog.Int("MaxInboxBacklog", o.MaxInboxBacklog),
 		slog.Int("MaxOrderedBacklog", o.MaxOrderedBacklog),

@@ -145,6 +145,10 @@ type Options struct {
 	// SendWindow is the most messages that are being sent at once. Messages with a
 	// key have a window of their own, of the same size. Defaults to 4000.
 	SendWindow int
+	// KeyRun is the most consecutive messages of one ordering key that are sent before they are
+	// recorded. A value such as 100 makes a busy key faster. After a crash the whole run is sent
+	// again, so a consumer without an inbox can see older messages after newer ones. Defaults to 1.
+	KeyRun int
 	// BatchSize is the most rows in one statement, or messages in one send.
 	// Defaults to 500.
 	BatchSize int
@@ -236,6 +240,7 @@ func (o Options) WithDefaults() Options {
 	o.ConsumerCount = cmp.Or(o.ConsumerCount, 1)
 	o.Concurrency = cmp.Or(o.Concurrency, runtime.NumCPU())
 	o.SendWindow = cmp.Or(o.SendWindow, 4000)
+	o.KeyRun = cmp.Or(o.KeyRun, 1)
 	o.BatchSize = cmp.Or(o.BatchSize, 500)
 	o.MaxInboxBacklog = cmp.Or(o.MaxInboxBacklog, 20000)
 	o.MaxOrderedBacklog = cmp.Or(o.MaxOrderedBacklog, max(200000, o.MaxInboxBacklog))
@@ -318,6 +323,7 @@ func (o Options) checkEngines(v *validation) {
 	v.goroutines("ConsumerCount", o.ConsumerCount, maxConsumers)
 	v.goroutines("Concurrency", o.Concurrency, subscribe.MaxConcurrency)
 	v.count("SendWindow", o.SendWindow)
+	v.count("KeyRun", o.KeyRun)
 	v.count("BatchSize", o.BatchSize)
 	v.count("MaxInboxBacklog", o.MaxInboxBacklog)
 	v.count("MaxInFlightBytes", o.MaxInFlightBytes)

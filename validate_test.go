@@ -116,6 +116,7 @@ func badOptions() []struct {
 		{"Concurrency", "-3", func(o *gocap.Options) { o.Concurrency = -3 }},
 		{"Concurrency", "more than 100000", func(o *gocap.Options) { o.Concurrency = math.MaxInt }},
 		{"SendWindow", "-4", func(o *gocap.Options) { o.SendWindow = -4 }},
+		{"KeyRun", "-4", func(o *gocap.Options) { o.KeyRun = -4 }},
 		{"BatchSize", "-5", func(o *gocap.Options) { o.BatchSize = -5 }},
 		{"HandlerTimeout", "-1s", func(o *gocap.Options) { o.HandlerTimeout = -time.Second }},
 		{"StopTimeout", "-1s", func(o *gocap.Options) { o.StopTimeout = -time.Second }},

@@ -175,7 +175,7 @@ func (b *Bus) assemble(e *engines, subs []subscribe.Subscription) error {
 	e.dispatcher, e.sendRetry = processor.NewDispatcher(processor.DispatcherConfig{
 		Transport: e.sender, Log: b.log, Policy: policy, Callback: b.callback(gocap.Publish),
 		KeepSent: o.SucceedMessageExpiredAfter, AllowUnroutable: o.AllowUnroutable,
-		SendWindow: o.SendWindow, BatchSize: o.BatchSize, SendTimeout: sendTimeout, MaxInFlightBytes: o.MaxInFlightBytes,
+		KeyRun: o.KeyRun, SendWindow: o.SendWindow, BatchSize: o.BatchSize, SendTimeout: sendTimeout, MaxInFlightBytes: o.MaxInFlightBytes,
 		Probation: o.FallbackWindow, Locked: o.UseStorageLock, Trace: o.SendTrace, Also: e.otherRenewers(storage.Outbox),
 	}, e.sending, o.PollInterval)
 	e.waker = processor.NewWaker(e.sending, e.dispatcher, e.sendRetry, b.log)

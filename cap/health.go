@@ -28,6 +28,7 @@ type waiting struct {
 	outbox, inbox []storage.Waiting
 	versions      []gocap.VersionHealth
 	notes         []string
+	atLimit       []string // groups whose messages wait for a limit across instances
 	sagas         []gocap.SagaHealth
 }
 
@@ -54,7 +55,7 @@ func (b *Bus) Health(ctx context.Context) gocap.Health {
 	}
 	addWaiting(&h, w)
 	if e != nil {
-		h.Stalls = b.stalls(e, &h)
+		h.Stalls = b.stalls(e, &h, w.atLimit)
 	}
 	b.judge(&h)
 	h.Notes = append(h.Notes, w.notes...)
@@ -125,6 +126,11 @@ func (b *Bus) readWaiting(ctx context.Context) (w waiting, err error) {
 	}
 	if w.inbox, err = ins.Waiting(ctx, storage.Inbox, b.opts.Version, countLimit); err != nil {
 		return waiting{}, err
+	}
+	for _, in := range w.inbox {
+		if e := b.engines.Load(); e != nil && in.Overdue >= b.opts.StallTimeout && e.consumer.AtLimit(ctx, in.Group) {
+			w.atLimit = append(w.atLimit, in.Group)
+		}
 	}
 	w.versions, err = b.otherVersions(ctx, ins)
 	return w, err

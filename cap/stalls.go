@@ -17,7 +17,7 @@ const maxReported = 100
 
 // stalls returns the stages that have pending work and make no progress. h must
 // have its backlogs already.
-func (b *Bus) stalls(e *engines, h *gocap.Health) []gocap.Stall {
+func (b *Bus) stalls(e *engines, h *gocap.Health, atLimit []string) []gocap.Stall {
 	limit := b.opts.StallTimeout
 	all := e.stalledStages(limit, b.opts.Version)
 	// The tables also show work that no stage of this process has picked up.
@@ -32,7 +32,11 @@ func (b *Bus) stalls(e *engines, h *gocap.Health) []gocap.Stall {
 	for _, g := range h.Groups {
 		// Messages without a subscription are overdue by design, and have a note.
 		if h.Waiting == "" && g.Served && g.Paused.IsZero() && g.Unmatched == 0 {
-			backlog("handling the inbox of group "+g.Name, g.Unhandled.Overdue, e.consumer.LastActive(g.Name))
+			active := e.consumer.LastActive(g.Name)
+			if slices.Contains(atLimit, g.Name) {
+				active = time.Now()
+			}
+			backlog("handling the inbox of group "+g.Name, g.Unhandled.Overdue, active)
 		}
 	}
 	slices.SortFunc(all, func(a, b gocap.Stall) int { return cmp.Or(a.Since.Compare(b.Since), cmp.Compare(a.Stage, b.Stage)) })

@@ -52,6 +52,7 @@ func joinHandleTraces(log *ratelog.Logger, outer, inner *subscribe.Trace) *subsc
 	return &subscribe.Trace{
 		Stored:    join4(outer.Stored, inner.Stored),
 		Handle:    nest(log, "Handle", outer.Handle, inner.Handle),
+		Batch:     nest(log, "Batch", outer.Batch, inner.Batch),
 		Settled:   join3(outer.Settled, inner.Settled),
 		TakenOver: join2(outer.TakenOver, inner.TakenOver),
 		Parked:    join4(outer.Parked, inner.Parked),

@@ -228,3 +228,30 @@ func TestHandlerErrorLeavesKeyUnmarked(t *testing.T) {
 		t.Errorf("%d attempts, want 2", n)
 	}
 }
+
+func TestBatchWithARepeatAndAFailureHasEachEffectOnce(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var work counter
+		var failed atomic.Bool
+		once := idempotency.Middleware(memtracker.New(memtracker.Config{}), idempotency.JSONKey(func(p payment) string { return p.Order }))
+		bus := captest.New(t, subscribe.ToBatch("paid", func(ctx context.Context, batch []payment) error {
+			if !failed.Swap(true) {
+				return errors.New("down")
+			}
+			errs := subscribe.BatchErrors{}
+			for i, p := range batch {
+				errs[i] = work.handle(ctx, p)
+			}
+			return errs
+		}, subscribe.With(once)))
+		for _, order := range []string{"a", "a", "b", "c"} {
+			publish(t, bus, payment{order})
+		}
+		time.Sleep(time.Minute)
+		captest.Drain(t, bus)
+		if work.of("a") != 1 || work.of("b") != 1 || work.of("c") != 1 {
+			t.Errorf("runs: %v", work.runs)
+		}
+	})
+}

@@ -53,6 +53,8 @@ type DispatcherConfig struct {
 	Also []*engine.Renewer
 	// MaxInFlightBytes limits the headers and bodies in flight; 0 means the default.
 	MaxInFlightBytes int
+	// KeyRun is as in Options; may be 0.
+	KeyRun int
 }
 
 // Dispatcher sends the rows of the outbox that it is given.
@@ -70,6 +72,7 @@ type Dispatcher struct {
 	order         *Order
 	keyed         atomic.Int64 // rows in flight that have a key
 	keyFree       chan struct{}
+	pipelines     bool            // a Send may have several messages of a key
 	bytes         atomic.Int64    // of headers and bodies in flight
 	unroutableLog *ratelog.Logger // of topics that no queue takes
 	untaken       untaken         // those topics
@@ -90,7 +93,7 @@ func NewDispatcher(cfg DispatcherConfig, renewer *engine.Renewer, poll time.Dura
 	cfg.MaxInFlightBytes = cmp.Or(cfg.MaxInFlightBytes, engine.MaxInFlightBytes)
 	d := &Dispatcher{cfg: cfg, renewer: renewer, freed: make(chan struct{}, 1), keyFree: make(chan struct{}, 1), topics: map[string]int{}}
 	d.unroutableLog = &ratelog.Logger{Log: cfg.Log.Log, Every: time.Minute}
-	d.congestion = newCongestion()
+	d.congestion, d.pipelines = newCongestion(), cfg.KeyRun > 1 && cfg.Transport.Traits().PipelinesKeys
 	d.queue = engine.NewQueue(d.congestion.sends)
 	d.queue.MaxBytes = d.congestion.batchBytes
 	dc := engine.Config{
@@ -139,11 +142,10 @@ func (d *Dispatcher) Run(take, work, last context.Context) {
 	}
 	<-take.Done()
 	d.executor.Drain()
-	for _, r := range d.queue.Empty() {
-		d.executor.Release(r)
-	}
+	d.release(d.queue.Empty())
 	executor.Go(func() { d.cancelIfBrokerDown(sends, cancelSends) })
 	loops.Wait()
+	d.release(d.queue.Empty()) // the rest of runs
 	cancelSends()
 	d.executor.Close()
 	executor.Wait()
@@ -238,7 +240,7 @@ func (d *Dispatcher) KeyRoom() []KeyLane {
 	if d.bytes.Load() > int64(d.cfg.MaxInFlightBytes) {
 		free = 0
 	}
-	return []KeyLane{{Limit: free}}
+	return []KeyLane{{Limit: free, Run: d.cfg.KeyRun}}
 }
 
 // KeysFreed implements KeyTaker.

@@ -18,8 +18,8 @@ func (o *Order) pollRequested(ctx context.Context, lease *engine.Lease, queues [
 		key := queueKey{l.Group, l.Subscriber}
 		o.mu.Lock()
 		var list []*request
-		if s := o.queues[key]; s != nil {
-			list = s.requests.due(time.Now(), pageFor(l.Limit, o.cfg.BatchSize))
+		if s := o.queues[key]; s != nil && l.Limit > 0 {
+			list = s.requests.due(time.Now(), pageFor(1+(l.Limit-1)/max(1, s.depth), o.cfg.BatchSize))
 		}
 		o.mu.Unlock()
 		if len(list) == 0 {
@@ -29,28 +29,22 @@ func (o *Order) pollRequested(ctx context.Context, lease *engine.Lease, queues [
 			continue
 		}
 		q := storage.HeadQuery{Group: l.Group, Subscriber: l.Subscriber, Depth: min(readAheadDepth, min(l.Limit, o.cfg.BatchSize)/len(list))}
-		for _, a := range list {
-			q.Keys = append(q.Keys, a.key)
+		if l.Deep {
+			q.Depth = l.Run
+		} else if l.Run > 1 {
+			q.Depth = min(l.Run, l.Limit/len(list))
 		}
-		found, err := o.poll(ctx, lease, l, q, untried(list))
+		asked := make(map[string]*request, len(list))
+		for _, a := range list {
+			q.Keys, asked[a.key] = append(q.Keys, a.key), a
+		}
+		found, err := o.poll(ctx, lease, l, q, asked)
 		o.requestAgain(key, list, found, err)
 		if err != nil {
 			return err
 		}
 	}
 	return nil
-}
-
-// untried returns the keys whose head was still behind another row when its owner
-// crashed, and so cannot have caused the crash.
-func untried(list []*request) map[string]bool {
-	keys := map[string]bool{}
-	for _, a := range list {
-		if a.next {
-			keys[a.key] = true
-		}
-	}
-	return keys
 }
 
 // requestAgain reschedules the keys that need another poll.
@@ -164,7 +158,7 @@ const (
 
 // poll reads heads and takes the due ones that are this instance's or have no live
 // owner.
-func (o *Order) poll(ctx context.Context, lease *engine.Lease, l *KeyLane, q storage.HeadQuery, untried map[string]bool) (map[string]finding, error) {
+func (o *Order) poll(ctx context.Context, lease *engine.Lease, l *KeyLane, q storage.HeadQuery, asked map[string]*request) (map[string]finding, error) {
 	ctx, cancel := pollContext(ctx, lease)
 	defer cancel()
 	poll := o.cfg.Hand.Begin()
@@ -176,10 +170,49 @@ func (o *Order) poll(ctx context.Context, lease *engine.Lease, l *KeyLane, q sto
 		return nil, err
 	}
 	inRequestOrder(heads, q.Keys)
-	found, own, orphans := o.sort(lease.Number(), l, firstOfEachKey(heads))
-	before = successors(heads, own, lease.Number(), o.cfg.MaxBytes-o.ahead.bytes)
+	found, own, orphans := o.sort(lease.Number(), l, firstOfEachKey(heads), o.depths(l, q, heads))
+	if l.Run <= 1 {
+		before = successors(heads, own, lease.Number(), o.cfg.MaxBytes-o.ahead.bytes)
+	}
+	if recs, err = read(ctx, lease, slices.AppendSeq(own, maps.Keys(before)), orphans); err != nil {
+		return nil, err
+	}
+	var admitted []*storage.Record
+	o.mu.Lock()
+	s := o.state(queueKey{l.Group, l.Subscriber})
+	for _, rec := range recs {
+		if _, waits := before[rec.ID]; !waits && rec.Key != "" && !rec.Final && poll.Take(rec.ID) {
+			s.busy[rec.Key], admitted = beginRun(rec, asked[rec.Key], l.Run), append(admitted, rec)
+		}
+	}
+	o.mu.Unlock()
+	if l.Run > 1 {
+		admitted, err = o.extend(ctx, lease, l, poll, heads, admitted)
+	}
+	l.Limit -= len(admitted)
+	o.cfg.Taker.Admit(lease, admitted)
+	return found, err
+}
+
+// beginRun returns the run that a head begins. a is the request for its key, if there is one.
+func beginRun(head *storage.Record, a *request, longest int) keyRun {
+	run := keyRun{ids: []storage.ID{head.ID}}
+	if a != nil {
+		run.alone = a.alone
+	}
+	if a != nil && a.next && head.Takeovers == 1 {
+		head.Takeovers = 0 // it was behind another row when its owner crashed, so it is no suspect
+	}
+	if head.Takeovers > 0 {
+		run.alone = longest
+	}
+	return run
+}
+
+// read returns the rows that this instance owns, and those that it can take over.
+func read(ctx context.Context, lease *engine.Lease, own, orphans []storage.ID) (recs []*storage.Record, err error) {
 	if len(own) > 0 {
-		if recs, _, err = lease.Due(ctx, storage.Query{IDs: slices.AppendSeq(own, maps.Keys(before))}); err != nil {
+		if recs, _, err = lease.Due(ctx, storage.Query{IDs: own}); err != nil {
 			return nil, err
 		}
 	}
@@ -190,22 +223,7 @@ func (o *Order) poll(ctx context.Context, lease *engine.Lease, l *KeyLane, q sto
 		}
 		recs = append(recs, more...)
 	}
-	var admitted []*storage.Record
-	o.mu.Lock()
-	s := o.state(queueKey{l.Group, l.Subscriber})
-	for _, rec := range recs {
-		if _, waits := before[rec.ID]; !waits && rec.Key != "" && !rec.Final && poll.Take(rec.ID) {
-			s.busy[rec.Key] = rec.ID
-			if rec.Takeovers == 1 && untried[rec.Key] {
-				rec.Takeovers = 0 // it was never attempted, so it is no suspect
-			}
-			admitted = append(admitted, rec)
-		}
-	}
-	o.mu.Unlock()
-	l.Limit -= len(admitted)
-	o.cfg.Taker.Admit(lease, admitted)
-	return found, nil
+	return recs, nil
 }
 
 // inRequestOrder sorts heads like keys, so that the longest wait ends first.
@@ -217,8 +235,9 @@ func inRequestOrder(heads []storage.Head, keys []string) {
 	slices.SortStableFunc(heads, func(a, b storage.Head) int { return rank[a.Key] - rank[b.Key] })
 }
 
-// sort classifies heads, taking as many as the capacity and MaxBytes allow.
-func (o *Order) sort(number int64, l *KeyLane, heads []storage.Head) (found map[string]finding, own, orphans []storage.ID) {
+// sort classifies heads, taking as many as the capacity and MaxBytes allow. depths, if set, has
+// the capacity that each key needs.
+func (o *Order) sort(number int64, l *KeyLane, heads []storage.Head, depths map[string]int) (found map[string]finding, own, orphans []storage.ID) {
 	found = make(map[string]finding, len(heads))
 	now := time.Now()
 	capacity, bytes := l.Limit, 0
@@ -238,7 +257,7 @@ func (o *Order) sort(number int64, l *KeyLane, heads []storage.Head) (found map[
 		case capacity <= 0 || bytes > o.cfg.MaxBytes:
 			f.what = noCapacity
 		default:
-			capacity--
+			capacity -= max(1, depths[h.Key])
 			bytes += h.Bytes
 			if mine {
 				own = append(own, h.ID)

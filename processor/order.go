@@ -31,6 +31,8 @@ type KeyLane struct {
 	Group, Subscriber string
 	Limit             int  // capacity for rows with a key
 	Rare              bool // rows with a key are not expected
+	Run               int  // if above 1, that many consecutive rows of a key may be admitted together
+	Deep              bool // prefer long runs to many keys, which other instances can then take
 }
 
 // KeyTaker is the engine that works on the rows which Order finds.
@@ -59,7 +61,8 @@ type OrderConfig struct {
 }
 
 // Order polls one table for rows with a key. It admits a row only as the first
-// unfinished one (the head) of its key, and only one per key at a time. It polls a key
+// unfinished one (the head) of its key, or in a run behind that, and only one run per key at
+// a time. It polls a key
 // on request, when a row is published, received or completed. It also scans all keys
 // every PollInterval, using at most a tenth of the time, unless the pending-work check
 // shows none.
@@ -92,7 +95,8 @@ type Order struct {
 // keyState is what is known of the keys of a queue.
 type keyState struct {
 	requests requests
-	busy     map[string]storage.ID // the row of a key that is in flight
+	busy     map[string]keyRun
+	depth    int // the mean number of rows per key that the last deep poll found
 }
 
 // NewOrder returns an Order that is idle until Run.
@@ -146,9 +150,9 @@ func (o *Order) Kick() {
 
 // Final implements engine.Keyed by polling the row's key again.
 func (o *Order) Final(r *engine.Row) {
-	if o.free(r) {
+	if run, ended := o.free(r, true); ended {
 		a := requestNow()
-		a.next = true
+		a.next, a.alone = true, max(0, run.alone-1)
 		if r.Succeeded {
 			a.succeeded = r.ID
 		}
@@ -158,28 +162,20 @@ func (o *Order) Final(r *engine.Row) {
 
 // Left implements engine.Keyed.
 func (o *Order) Left(r *engine.Row, in time.Duration) {
-	if o.free(r) && in >= 0 {
-		o.request(keyOfRow(r.Record), request{at: time.Now().Add(in)}, r.Key)
+	run, ended := o.free(r, in >= 0)
+	if run.pollAfter { // the row need not be the head
+		in = 0
 	}
-}
-
-// free releases the row's key, and reports whether the row held it.
-func (o *Order) free(r *engine.Row) bool {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	s := o.state(keyOfRow(r.Record))
-	if id, busy := s.busy[r.Key]; !busy || id != r.ID {
-		return false
+	if ended && in >= 0 {
+		o.request(keyOfRow(r.Record), request{at: time.Now().Add(in), alone: run.alone}, r.Key)
 	}
-	delete(s.busy, r.Key)
-	return true
 }
 
 // state returns that of a queue; o.mu is held.
 func (o *Order) state(queue queueKey) *keyState {
 	s := o.queues[queue]
 	if s == nil {
-		s = &keyState{busy: map[string]storage.ID{}}
+		s = &keyState{busy: map[string]keyRun{}}
 		o.queues[queue] = s
 	}
 	return s
@@ -301,6 +297,7 @@ type request struct {
 	// next means that the previous row has just completed, so the head is untried.
 	next      bool
 	succeeded storage.ID // the previous row, if its success is stored
+	alone     int        // see keyRun
 	index     int        // in the heap
 }
 
@@ -320,7 +317,7 @@ func (s *requests) putWithin(a request, limit int) bool {
 			was.ends, was.wait, was.maxWait = a.ends, a.wait, a.maxWait
 		}
 		was.missing, was.next = was.missing || a.missing, was.next || a.next
-		was.succeeded = cmp.Or(a.succeeded, was.succeeded)
+		was.succeeded, was.alone = cmp.Or(a.succeeded, was.succeeded), max(a.alone, was.alone)
 		if a.at.Before(was.at) {
 			was.at = a.at
 			heap.Fix(&s.order, was.index)

@@ -107,7 +107,7 @@ func (o *Order) admitReadAhead(lease *engine.Lease, l *KeyLane, list []*request)
 			continue // requested again when its row is terminal
 		}
 		if row, ok := o.ahead.remove(a.succeeded); ok && l.Limit > 0 && row.poll.Take(row.rec.ID) {
-			s.busy[a.key], admitted = row.rec.ID, append(admitted, row.rec)
+			s.busy[a.key], admitted = keyRun{ids: []storage.ID{row.rec.ID}}, append(admitted, row.rec)
 			l.Limit--
 			continue
 		}

@@ -37,6 +37,7 @@ func (d *Dispatcher) send(next, work context.Context) {
 
 func (d *Dispatcher) release(batch []*engine.Row) {
 	for _, r := range batch {
+		d.cutRun(r)
 		d.executor.Release(r)
 	}
 }
@@ -46,18 +47,8 @@ func (d *Dispatcher) sendBatch(work context.Context, batch []*engine.Row) {
 		d.release(batch)
 		return
 	}
-	good, msgs := make([]*engine.Row, 0, len(batch)), make([]*transport.Message, 0, len(batch))
-	var bytes int64
-	for _, r := range batch {
-		m, err := message(r.Record)
-		if err != nil {
-			d.recordFailure(r, d.cfg.Policy.Failed(r.Record, err.Error(), true, -1), err)
-			continue
-		}
-		good, msgs = append(good, r), append(msgs, m)
-		bytes += engine.Size(r.Record)
-	}
-	if len(good) == 0 {
+	parts, msgs, bytes := d.messages(batch)
+	if len(parts) == 0 {
 		return
 	}
 	ctx, cancel := context.WithTimeout(work, d.cfg.SendTimeout)
@@ -73,17 +64,25 @@ func (d *Dispatcher) sendBatch(work context.Context, batch []*engine.Row) {
 	d.congestion.observe(batch[0].Topic, bytes, time.Since(began), slices.Contains(errs, nil))
 	done(errs)
 	timedOut := errors.Is(ctx.Err(), context.DeadlineExceeded) && work.Err() == nil
-	var sent []*engine.Row
-	for i, r := range good {
-		if errs[i] == nil {
-			sent = append(sent, r)
-			continue
-		}
-		if timedOut && errors.Is(errs[i], transport.ErrUnavailable) {
+	var sent, complete, next []*engine.Row
+	for _, p := range parts {
+		n := slices.IndexFunc(errs[:p.length], func(err error) bool { return err != nil })
+		var err error
+		if n < 0 {
+			n = p.length
+		} else if err = errs[n]; timedOut && errors.Is(err, transport.ErrUnavailable) {
 			// Only this topic may be affected, so the breaker stays closed.
-			errs[i] = fmt.Errorf("%w: no confirmation from the broker within %s", transport.ErrBusy, d.cfg.SendTimeout)
+			err = fmt.Errorf("%w: no confirmation from the broker within %s", transport.ErrBusy, d.cfg.SendTimeout)
 		}
-		d.sendFailed(work, stage, r, errs[i])
+		var rest *engine.Row
+		errs = errs[p.length:]
+		switch sent, complete, rest = advance(p.head, n, sent, complete); {
+		case err != nil:
+			d.cutRun(rest)
+			d.sendFailed(work, stage, rest, err)
+		case rest != nil:
+			next = append(next, rest)
+		}
 	}
 	if len(sent) == 0 {
 		stage.Abort()
@@ -93,7 +92,10 @@ func (d *Dispatcher) sendBatch(work context.Context, batch []*engine.Row) {
 	d.breaker.sent()
 	d.untaken.sent(sent)
 	d.unsent.sent(sent)
-	d.executor.Succeeded(d.cfg.KeepSent, sent...)
+	d.continueRuns(next)
+	if len(complete) > 0 {
+		d.executor.Succeeded(d.cfg.KeepSent, complete...)
+	}
 }
 
 // call sends a batch. A panic or a wrong number of results fails every message.

@@ -4,10 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"time"
 
 	"github.com/capbus/gocap/cap"
-	"github.com/capbus/gocap/internal/backoff"
 	"github.com/capbus/gocap/saga/sagastate"
 )
 
@@ -92,22 +90,4 @@ func stateOf[D any](s *sagastate.Saga) State[D] {
 
 func otherDefinition(s *sagastate.Saga, identity string) error {
 	return fmt.Errorf("%w: %s instead of %s", ErrOtherDefinition, s.Definition, identity)
-}
-
-// Wait polls until the saga has finished. Check the Status: a compensated saga is not an
-// error. Call it after the commit, and not from a handler. It fails like Get, with
-// ErrNeedsAttention, or when ctx ends; the saga continues regardless.
-func (d Definition[D]) Wait(ctx context.Context, bus *cap.Bus, id string) (State[D], error) {
-	wait := backoff.Backoff{Min: 10 * time.Millisecond, Max: 500 * time.Millisecond}
-	for {
-		state, err := d.Get(ctx, bus, id)
-		switch {
-		case err != nil, state.Status.Finished():
-			return state, err
-		case state.Status == NeedsAttention:
-			return state, fmt.Errorf("saga %s %q: %w: %s", d.Name, id, ErrNeedsAttention, state.Problem)
-		case !wait.Sleep(ctx):
-			return state, fmt.Errorf("saga %s %q is still %s: %w", d.Name, id, state.Status, context.Cause(ctx))
-		}
-	}
 }

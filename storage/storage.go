@@ -2,10 +2,10 @@
 // the outbox and the inbox. It depends only on the standard library.
 //
 // An adapter implements [Storage], [Writer], [Tx] and [Member]. Its Storage may also
-// implement [Migrator], [TxLimiter], [Locker], [Isolator], [Auditor], [Inspector],
-// [InstanceLister], [Operator], [Searcher], [SubscriberLister], [Metadata] and [SagaStore];
-// its Member, [Glancer] and [Sharer]; and its Writer, [EndNotifier], or [EndProber] and
-// [EndLearner].
+// implement [Migrator], [TxLimiter], [Locker], [Isolator], [BatchSettler], [Auditor],
+// [Inspector], [InstanceLister], [Operator], [Searcher], [SubscriberLister], [Metadata] and
+// [SagaStore]; its Member, [Glancer] and [Sharer]; and its Writer, [EndNotifier], or
+// [EndProber] and [EndLearner].
 //
 // A row is owned by at most one member, a session that holds a lease and renews it
 // with heartbeats. Other members take over its rows when the lease ends. A row is
@@ -93,6 +93,13 @@ type TxLimiter interface {
 // Locker is optional on a Storage: its members honour Query.Locked.
 type Locker interface {
 	CanLock()
+}
+
+// BatchSettler is optional on a Storage, for batch handlers.
+type BatchSettler interface {
+	// SettleBatch is Tx.Settle for several rows, or none. It returns ErrLost if that applies to any
+	// of them. tx is from Begin, and may be wrapped.
+	SettleBatch(ctx context.Context, tx Tx, m Member, outcomes []Outcome) error
 }
 
 // Auditor is optional on a Storage. Risks describes what the last Check found in the

@@ -27,7 +27,7 @@ type attribute interface {
 type Class struct{}
 
 // Tagged returns the subscriptions of a struct, or a pointer to one, whose
-// exported fields of type On are handlers:
+// exported fields of type On or OnBatch are handlers:
 //
 //	type Coupons struct {
 //		subscribe.Class `cap:"product,group=coupon"`
@@ -42,14 +42,18 @@ type Class struct{}
 // Class, if any, prefixes every topic. Its options and opts apply to all handlers
 // unless a field overrides them.
 //
-//	group=g           Group
-//	name=n            Name (not in a Class)
-//	concurrency=4     Concurrency
-//	timeout=5s        Timeout
-//	retries=10        FailedRetryCount: attempts in all
-//	interval=1m       FailedRetryInterval
-//	ordered           Ordered
-//	brokerretry=3/1m  BrokerRetry
+//	group=g              Group
+//	name=n               Name (not in a Class)
+//	concurrency=4        Concurrency
+//	timeout=5s           Timeout
+//	retries=10           FailedRetryCount: attempts in all
+//	interval=1m          FailedRetryInterval
+//	isolation=…          Isolation: read-committed, repeatable-read or serializable
+//	batch=100/50ms       Batch
+//	ratelimit=10/1s      RateLimit
+//	globalconcurrency=5  GlobalConcurrency
+//	ordered              Ordered
+//	brokerretry=3/1m     BrokerRetry
 //
 // A topic or name with a comma in it needs To. The error names every wrong tag,
 // every handler that is not exported or not assigned, every field that has a tag

@@ -46,6 +46,10 @@ func (s *Subscription) checkRetry() error {
 		return nil
 	case s.ordered:
 		return errors.New("Ordered and BrokerRetry: retries through the broker do not keep the order")
+	case s.batching.Size > 0:
+		return errors.New("a batch handler or SharedTx, and BrokerRetry: batches are gathered in the inbox")
+	case len(s.limits()) > 0:
+		return errors.New("RateLimit or GlobalConcurrency, and BrokerRetry: messages wait for a limit in the inbox")
 	case s.isolation != sql.LevelDefault:
 		return errors.New("Isolation and BrokerRetry: the group has no inbox transaction")
 	case s.retryCount > 0 || s.retryInterval > 0 || s.backoff != nil:

@@ -15,7 +15,7 @@ type Info struct {
 }
 
 // InfoFromContext returns the Info of the handler that runs with ctx; false
-// outside a handler.
+// outside a handler, and in a batch handler, which has BatchFromContext.
 func InfoFromContext(ctx context.Context) (Info, bool) {
 	info, ok := consumer.InfoFromContext(ctx)
 	return Info(info), ok

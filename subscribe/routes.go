@@ -28,7 +28,7 @@ func (c *ConsumerConfig) routes() ([]consumer.Route, error) {
 		s.group = consumer.WithPrefix(c.GroupPrefix, s.group)
 		s.name = s.key()
 		s.topic = consumer.WithPrefix(c.TopicPrefix, s.topic)
-		errs = append(errs, s.Validate(), c.checkQueue(s), c.checkIsolation(s))
+		errs = append(errs, s.Validate(), c.checkQueue(s), c.checkStorage(s))
 		full = append(full, s)
 	}
 	if err := errors.Join(append(errs, duplicates(full), checkRetries(full))...); err != nil {
@@ -42,11 +42,15 @@ func (c *ConsumerConfig) routes() ([]consumer.Route, error) {
 			continue
 		}
 		c.advise(s)
+		if _, ok := c.Storage.(storage.BatchSettler); !s.takesBatch && (!ok || s.batching.Size == 1) {
+			s.batching = engine.Batching{}
+		}
 		h = intercepted(h, s.extensions)
 		routes[i] = consumer.Route{
 			Group: s.group, Queue: c.queueName(s.group), Name: s.name, Topic: s.topic, Handle: h.Handle, Policy: c.policyOf(s),
-			Timeout: cmp.Or(s.timeout, c.Timeout), Concurrency: s.concurrency, Ordered: s.ordered, Replies: s.replies, Retry: s.retry,
-			Extensions: s.extensions, Isolation: s.isolation,
+			Timeout: cmp.Or(s.timeout, c.Timeout), Concurrency: cmp.Or(s.concurrency, s.running.N),
+			Ordered: s.ordered, Replies: s.replies, Retry: s.retry,
+			Extensions: s.extensions, Isolation: s.isolation, Batching: s.batching, Joins: s.takesBatch, Limits: s.limits(),
 		}
 	}
 	return routes, errors.Join(errs...)
@@ -72,12 +76,20 @@ func (c *ConsumerConfig) checkQueue(s Subscription) error {
 	return nil
 }
 
-// checkIsolation refuses a level that the storage would ignore.
-func (c *ConsumerConfig) checkIsolation(s Subscription) error {
-	if isolator, ok := c.Storage.(storage.Isolator); s.isolation == sql.LevelDefault || ok && isolator.CanIsolate(s.isolation) {
-		return nil
+// checkStorage returns what the storage cannot do for a subscription.
+func (c *ConsumerConfig) checkStorage(s Subscription) error {
+	isolator, isolates := c.Storage.(storage.Isolator)
+	_, settlesBatches := c.Storage.(storage.BatchSettler)
+	_, hasMetadata := c.Storage.(storage.Metadata)
+	switch {
+	case len(s.limits()) > 0 && !hasMetadata:
+		return fmt.Errorf("subscription %s: the storage does not support limits across instances (storage.Metadata)", s)
+	case s.isolation != sql.LevelDefault && (!isolates || !isolator.CanIsolate(s.isolation)):
+		return fmt.Errorf("subscription %s: the storage does not support the isolation level %s; choose another, or remove Isolation", s, s.isolation)
+	case s.takesBatch && !settlesBatches:
+		return fmt.Errorf("subscription %s: the storage does not support batch handlers (storage.BatchSettler)", s)
 	}
-	return fmt.Errorf("subscription %s: the storage does not support the isolation level %s; choose another, or remove Isolation", s, s.isolation)
+	return nil
 }
 
 func (c *ConsumerConfig) queueName(group string) string { return group + "." + c.Version }

@@ -11,7 +11,9 @@ import (
 	"time"
 	"unicode"
 
+	"github.com/capbus/gocap/internal/engine"
 	"github.com/capbus/gocap/internal/extension"
+	"github.com/capbus/gocap/internal/limit"
 	"github.com/capbus/gocap/transport"
 )
 
@@ -31,6 +33,9 @@ type Subscription struct {
 	codec              transport.Codec // nil: the bus's
 	ordered            bool
 	isolation          sql.IsolationLevel
+	batching           engine.Batching
+	takesBatch         bool
+	rate, running      limit.Limit
 	extensions         []extension.Extension
 	replies            bool
 	retry              *transport.BrokerRetry // nil: the group has an inbox
@@ -146,8 +151,8 @@ func RetryBackoff(f func(attempt int) time.Duration) Option {
 // later messages with its key wait, until it has succeeded or failed permanently.
 // Messages without a key have no order.
 //
-// The whole group then has one receiver at a time in all instances together, and the
-// instance that receives a message also handles it. The transport must support this
+// The whole group then has one receiver at a time in all instances together, while
+// handlers run on every instance. The transport must support this
 // (Traits.SingleActive or Partitioned), otherwise the bus does not start.
 func Ordered() Option { return func(s *Subscription) { s.ordered = true } }
 

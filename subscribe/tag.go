@@ -57,7 +57,7 @@ func tagOption(key, value string, has bool) (Option, error) {
 			return nil, errors.New("ordered takes no value")
 		}
 		return Ordered(), nil
-	case "group", "name", "concurrency", "timeout", "retries", "interval", "isolation", "brokerretry":
+	case "group", "name", "concurrency", "timeout", "retries", "interval", "isolation", "batch", "ratelimit", "globalconcurrency", "brokerretry":
 		if value == "" {
 			return nil, fmt.Errorf("%s needs a value: %[1]s=…", key)
 		}
@@ -77,15 +77,26 @@ func tagOption(key, value string, has bool) (Option, error) {
 		return parsed(key, value, time.ParseDuration, FailedRetryInterval)
 	case "isolation":
 		return parsed(key, value, parseIsolation, Isolation)
+	case "ratelimit":
+		return countAndDuration(key, value, RateLimit)
+	case "globalconcurrency":
+		return parsed(key, value, strconv.Atoi, GlobalConcurrency)
+	case "batch":
+		return countAndDuration(key, value, Batch)
 	case "brokerretry":
-		attempts, ttl, _ := strings.Cut(value, "/")
-		n, err := strconv.Atoi(attempts)
-		if err != nil {
-			return nil, fmt.Errorf("brokerretry: %w", err)
-		}
-		return parsed(key, ttl, time.ParseDuration, func(d time.Duration) Option { return BrokerRetry(n, d) })
+		return countAndDuration(key, value, BrokerRetry)
 	}
-	return nil, fmt.Errorf("unknown key %q; valid keys are group, name, concurrency, timeout, retries, interval, isolation, ordered and brokerretry", key)
+	return nil, fmt.Errorf("unknown key %q; valid keys are group, name, concurrency, timeout, retries, interval, "+
+		"isolation, batch, ratelimit, globalconcurrency, ordered and brokerretry", key)
+}
+
+func countAndDuration(key, value string, option func(int, time.Duration) Option) (Option, error) {
+	count, duration, _ := strings.Cut(value, "/")
+	n, err := strconv.Atoi(count)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", key, err)
+	}
+	return parsed(key, duration, time.ParseDuration, func(d time.Duration) Option { return option(n, d) })
 }
 
 func parseIsolation(name string) (sql.IsolationLevel, error) {

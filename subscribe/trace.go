@@ -16,6 +16,9 @@ type Trace struct {
 	// Handle is called before each run of a handler. The context that it returns
 	// is the handler's; done, unless nil, gets what the handler returned.
 	Handle func(ctx context.Context, info Info) (handling context.Context, done func(err error))
+	// Batch is like Handle, for each run of a batch handler. Handle is called within it for
+	// each message; its context then reaches only the middleware. done gets the first error.
+	Batch func(ctx context.Context, infos []Info) (handling context.Context, done func(err error))
 	// Settled is called after the outcome of a row was recorded. stored is false if this
 	// instance no longer owned the row.
 	Settled func(rec *storage.Record, o storage.Outcome, stored bool)
@@ -35,6 +38,11 @@ func (t *Trace) internal() *consumer.Trace {
 	if t.Handle != nil {
 		hooks.Handle = func(ctx context.Context, info consumer.Info) (context.Context, func(error)) {
 			return t.Handle(ctx, Info(info))
+		}
+	}
+	if t.Batch != nil {
+		hooks.Batch = func(ctx context.Context, infos []consumer.Info) (context.Context, func(error)) {
+			return t.Batch(ctx, infosOf(infos))
 		}
 	}
 	return hooks

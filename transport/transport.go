@@ -156,4 +156,8 @@ type Traits struct {
 	Partitioned bool
 	// OrderPerTopic limits Ordered and Partitioned to messages of the same topic.
 	OrderPerTopic bool
+	// PipelinesKeys means that a Send may have several messages of one topic and key. None of
+	// them is stored before an earlier one, or without it, whatever the results are. The error of
+	// the first that fails must be its own; those of the later ones are ignored.
+	PipelinesKeys bool
 }

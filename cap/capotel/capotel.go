@@ -102,7 +102,10 @@ func Instrument(bus *cap.Bus, cfg Config) (metric.Registration, error) {
 	}
 	err = bus.AddTrace(
 		&processor.Trace{Publishing: h.create, Send: h.send, Settled: h.settled(storage.Outbox), TakenOver: h.takenOver(storage.Outbox)},
-		&subscribe.Trace{Handle: h.process, Parked: h.parked, Settled: h.settled(storage.Inbox), TakenOver: h.takenOver(storage.Inbox)},
+		&subscribe.Trace{
+			Handle: h.process, Batch: h.processBatch, Parked: h.parked,
+			Settled: h.settled(storage.Inbox), TakenOver: h.takenOver(storage.Inbox),
+		},
 	)
 	if err != nil {
 		return nil, fmt.Errorf("capotel: %w", errors.Join(err, registration.Unregister()))

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -120,9 +121,35 @@ func (h *hooks) send(ctx context.Context, msgs []*transport.Message) (context.Co
 func (h *hooks) process(ctx context.Context, info cap.Info) (context.Context, func(error)) {
 	start := time.Now()
 	s := h.series.getProcess(info.Message.Topic, info.Group)
+	if s.messages.Add(1); consumer.BatchFromContext(ctx) != nil {
+		return ctx, nil
+	}
 	ctx, span := h.startProcessSpan(h.extract(ctx, info.Message), s, info)
-	s.messages.Add(1)
-	return ctx, func(err error) {
+	return ctx, h.endProcess(ctx, span, s, start)
+}
+
+// processBatch traces one attempt of a batch handler. Its messages belong to different traces,
+// so its span begins a new one, and links them.
+func (h *hooks) processBatch(ctx context.Context, infos []cap.Info) (context.Context, func(error)) {
+	start, first := time.Now(), infos[0]
+	s := h.series.getProcess(first.Message.Topic, first.Group)
+	var links []trace.Link
+	for _, info := range infos {
+		if link := trace.LinkFromContext(h.extract(ctx, info.Message), semconv.MessagingMessageID(validText(info.Message.ID))); link.SpanContext.IsValid() {
+			links = append(links, link)
+		}
+	}
+	if h.sampledOnly && len(links) == 0 {
+		ctx = withUnsampledTrace(ctx)
+		return ctx, h.endProcess(ctx, trace.SpanFromContext(ctx), s, start)
+	}
+	ctx, span := h.tracer.Start(ctx, s.spanName, append(slices.Clip(s.span), trace.WithNewRoot(), trace.WithLinks(links...),
+		trace.WithAttributes(semconv.MessagingBatchMessageCount(len(infos)), subscriberKey.String(first.Subscriber)))...)
+	return ctx, h.endProcess(ctx, span, s, start)
+}
+
+func (h *hooks) endProcess(ctx context.Context, span trace.Span, s *series, start time.Time) func(error) {
+	return func(err error) {
 		switch {
 		case err == nil:
 		case consumer.IsSnooze(err):

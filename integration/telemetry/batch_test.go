@@ -94,3 +94,34 @@ func TestEachGroupAndTopicCountsItsOwnMessages(t *testing.T) {
 		})
 	})
 }
+
+func TestBatchHandlerHasOneSpanThatLinksItsMessages(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var inHandler trace.SpanContext
+		s := start(t, options(subscribe.ToBatch("order", func(ctx context.Context, _ []int) error {
+			inHandler = trace.SpanContextFromContext(ctx)
+			return nil
+		})), capotel.Config{})
+		for i := range 3 {
+			must(t, s.Publish(t.Context(), cap.NoTx, "order", i))
+		}
+		captest.Drain(t, s.Bus)
+		span, linked := s.spans(t, "process order", 1)[0], map[trace.SpanID]bool{}
+		for _, link := range span.Links() {
+			linked[link.SpanContext.SpanID()] = true
+		}
+		for _, created := range s.spans(t, "create order", 3) {
+			if !linked[created.SpanContext().SpanID()] {
+				t.Errorf("no link to %s", created.SpanContext().SpanID())
+			}
+		}
+		if span.Parent().IsValid() || !inHandler.Equal(span.SpanContext()) {
+			t.Errorf("the span has the parent %v, and the handler the span %v", span.Parent(), inHandler)
+		}
+		s.wantMetrics(t, map[string]float64{
+			`messaging_client_consumed_messages_total "order"`: 3,
+			`messaging_process_duration_seconds_count "order"`: 1,
+		})
+	})
+}

@@ -64,6 +64,7 @@ func table() []row {
 		{pkg: "internal/mysqlpool", ours: []string{"internal/*"}, mods: []string{"*"}},
 		{pkg: "internal/cmd/*", ours: []string{"internal/*"}, mods: []string{"*"}},
 		{pkg: "internal/engine", ours: []string{"storage", "internal/*"}, testOurs: []string{"storage/memstore", faultstore}},
+		{pkg: "internal/limit", ours: []string{"storage", "internal/*"}},
 		{pkg: faultstore, ours: []string{"storage"}, testOurs: []string{"storage/memstore"}},
 
 		// Engines. They do not know each other. Their tests run on the memory
@@ -156,7 +157,7 @@ func table() []row {
 func engine(pkg string, more ...string) row {
 	return row{
 		pkg:      pkg,
-		ours:     append(more, "transport", "storage", "internal/*", "internal/engine", "internal/extension"),
+		ours:     append(more, "transport", "storage", "internal/*", "internal/engine", "internal/extension", "internal/limit"),
 		testOurs: []string{"storage/memstore", "transport/memqueue", faultstore},
 	}
 }

@@ -46,6 +46,9 @@ func (rt *route) waitBacklog(ctx context.Context, recs []*storage.Record) bool {
 			unkeyed++
 		}
 	}
+	if rt.limited() { // its backlog is intended, and must not stop the other subscriptions
+		unkeyed, keyed = 0, 0
+	}
 	defer rt.draining.Release()
 	wait := backoff.Backoff{Min: 20 * time.Millisecond, Max: backlogRecheck}
 	// Rows with a key may all be behind a blocked one. Unless the workers are reducing the
@@ -96,12 +99,12 @@ func (rt *route) busyWithKeys() bool {
 		return false
 	}
 	last := rt.lastBusy.Load()
-	return int(rt.keyed.Load()) >= rt.workers() || last != nil && time.Since(*last) < busyFor
+	return int(rt.keyed.Load()) >= rt.workers()*rt.batchSize() || last != nil && time.Since(*last) < busyFor
 }
 
 // keyedRowLeaves is called before a row with a key stops counting as in flight.
 func (rt *route) keyedRowLeaves() {
-	if int(rt.keyed.Load()) >= rt.workers() {
+	if int(rt.keyed.Load()) >= rt.workers()*rt.batchSize() {
 		rt.lastBusy.Store(new(time.Now()))
 	}
 }

@@ -49,7 +49,7 @@ func (m *meanDuration) get() (mean time.Duration, known bool) {
 // instance.
 type capacity struct {
 	load     int  // rows that run or wait for a worker
-	workers  int  // the most that can run
+	workers  int  // the most rows that can run
 	ahead    int  // how many more are expected to start within the horizon
 	measured bool // ahead comes from observed attempts
 	slow     bool // the workers need longer than the horizon for the group's window
@@ -66,9 +66,12 @@ func (rt *route) workers() int {
 	return rt.group.workers
 }
 
+// batchSize is the most rows that one worker takes.
+func (rt *route) batchSize() int { return max(1, rt.Batching.Size) }
+
 func (rt *route) capacity() capacity {
 	g := rt.group
-	load := g.queue.Load(rt)
+	load := rt.queue.Load(rt)
 	cost, measured := rt.duration.get()
 	if load.Stalled >= stallAfter {
 		cost, measured = max(cost, load.Stalled), true
@@ -77,11 +80,13 @@ func (rt *route) capacity() capacity {
 	if rt.Ordered {
 		span = orderedHorizon
 	}
-	c := capacity{load: max(0, load.Rows-int(rt.otherVersions.Load())), workers: rt.workers(), measured: measured}
+	c := capacity{load: max(0, load.Rows-int(rt.otherVersions.Load())), workers: rt.workers() * rt.batchSize(), measured: measured}
 	// Busy subscriptions divide the group's workers among themselves.
-	workerTime := min(span*time.Duration(c.workers), span*time.Duration(g.workers)/time.Duration(load.Others+1))
-	c.ahead = int(min(workerTime/max(cost, 1), time.Duration(g.window)))
-	c.slow = c.window() < g.window
+	workerTime := min(span*time.Duration(rt.workers()), span*time.Duration(rt.poolSize())/time.Duration(load.Others+1))
+	c.ahead = int(min(workerTime/max(cost/time.Duration(rt.batchSize()), 1), time.Duration(g.window)))
+	if c.slow = c.window() < g.window; rt.limited() { // it must never keep the receiver waiting
+		c.slow, c.ahead = true, min(c.ahead, g.window/2)
+	}
 	return c
 }
 
@@ -187,7 +192,7 @@ func (c *Consumer) keyCapacity(limit pollLimit) []KeyRoom {
 			continue
 		}
 		for _, rt := range g.routes {
-			r := KeyRoom{Group: g.name, Subscriber: rt.Name, Ordered: rt.Ordered}
+			r := KeyRoom{Group: g.name, Subscriber: rt.Name, Ordered: rt.Ordered, Run: rt.Batching.Size}
 			if !g.outOfBytes() {
 				r.Limit = limit(rt, &rt.keyed)
 			}

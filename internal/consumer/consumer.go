@@ -12,6 +12,7 @@ import (
 
 	"github.com/capbus/gocap/internal/engine"
 	"github.com/capbus/gocap/internal/extension"
+	"github.com/capbus/gocap/internal/limit"
 	"github.com/capbus/gocap/internal/ratelog"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/transport"
@@ -51,6 +52,9 @@ type Route struct {
 	Timeout      time.Duration // 0 means no limit
 	Concurrency  int           // 0 means that of the group
 	Isolation    sql.IsolationLevel
+	Batching     engine.Batching // of the rows in one attempt
+	Limits       []limit.Limit   // across instances
+	Joins        bool            // Handle ends in JoinBatch
 	Ordered      bool
 	Replies      bool
 	Extensions   []extension.Extension
@@ -64,6 +68,7 @@ type Consumer struct {
 	executor       *engine.Executor
 	groups         []*group
 	queues         map[queueKey]*route
+	batchQueues    []*engine.Queue[*route] // those that gather batches
 	slots          *txSlots
 	unservedQueues unservedQueues
 	freed          chan struct{}
@@ -95,7 +100,10 @@ func New(cfg Config) *Consumer {
 			g = newGroup(c, r.Group, r.Queue)
 			c.groups = append(c.groups, g)
 		}
-		c.queues[queueKey{r.Group, r.Name}] = g.addRoute(r)
+		rt := g.addRoute(r)
+		if c.queues[queueKey{r.Group, r.Name}] = rt; r.Batching.Size > 0 {
+			c.batchQueues = append(c.batchQueues, rt.queue)
+		}
 	}
 	for _, g := range c.groups {
 		g.boundDirect()
@@ -178,10 +186,17 @@ func (c *Consumer) Run(take, receive, work, last context.Context) {
 			})
 		}
 		loops.Go(func() { g.shareSurplus(take) })
-		for range g.workers {
+		for queue, size := range g.pools() {
 			var worker func()
-			worker = func() { g.work(take, work, func() { workers.Go(worker) }) }
-			workers.Go(worker)
+			worker = func() { g.work(take, work, queue, func() { workers.Go(worker) }) }
+			for range size {
+				workers.Go(worker)
+			}
+		}
+	}
+	for _, rt := range c.queues {
+		for _, l := range rt.limiters {
+			loops.Go(func() { l.Run(last, c.handlersDone) })
 		}
 	}
 	if len(c.groups) > 0 {
@@ -214,6 +229,7 @@ func (c *Consumer) Freed() <-chan struct{} { return c.freed }
 
 // Admit starts rows that were found in the table and are in flight.
 func (c *Consumer) Admit(lease *engine.Lease, recs []*storage.Record) {
+	served := make([]*storage.Record, 0, len(recs))
 	for _, rec := range recs {
 		rt := c.queues[queueKey{rec.Group, rec.Subscriber}]
 		if rt != nil {
@@ -228,14 +244,28 @@ func (c *Consumer) Admit(lease *engine.Lease, recs []*storage.Record) {
 			c.unserved(lease.Context(), lease, rec, noSubscription)
 			continue
 		}
-		c.executor.Admit(lease, false, rec)
+		served = append(served, rec)
 	}
+	c.admit(lease, false, served)
+}
+
+// admit starts rows. No worker takes a batch before all of them are queued.
+func (c *Consumer) admit(lease *engine.Lease, fresh bool, recs []*storage.Record) {
+	var together func(queues []*engine.Queue[*route])
+	together = func(queues []*engine.Queue[*route]) {
+		if len(queues) == 0 {
+			c.executor.Admit(lease, fresh, recs...)
+			return
+		}
+		queues[0].Together(func() { together(queues[1:]) })
+	}
+	together(c.batchQueues)
 }
 
 // start puts a row into its group's queue.
 func (c *Consumer) start(r *engine.Row) {
 	rt := c.queues[queueKey{r.Group, r.Subscriber}]
-	rt.group.queue.Add(rt, r)
+	rt.queue.Add(rt, r)
 	signal(rt.group.holding)
 }
 

@@ -11,6 +11,7 @@ import (
 
 	"github.com/capbus/gocap/internal/backoff"
 	"github.com/capbus/gocap/internal/engine"
+	"github.com/capbus/gocap/internal/limit"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/transport"
 )
@@ -50,6 +51,8 @@ type route struct {
 	Route
 
 	group         *group
+	queue         *engine.Queue[*route] // the group's, unless it has limiters
+	limiters      []*limit.Limiter
 	polled        atomic.Int64 // polled rows in flight
 	keyed         atomic.Int64 // rows with a key in flight
 	fresh         atomic.Int64 // rows from the transport in flight
@@ -86,7 +89,7 @@ func newGroup(c *Consumer, name, queue string) *group {
 }
 
 func (g *group) addRoute(r Route) *route {
-	rt := &route{Route: r, group: g}
+	rt := &route{Route: r, group: g, queue: g.queue}
 	progress, of := g.c.cfg.Renewer.Progress(), "subscription "+rt.Name+" of group "+g.name
 	rt.running = progress.ApplicationStage("handling "+of, rt.Timeout)
 	rt.draining = progress.ApplicationStage("reducing the backlog of "+of, rt.Timeout)
@@ -95,9 +98,32 @@ func (g *group) addRoute(r Route) *route {
 	g.source.Topics = append(g.source.Topics, r.Topic)
 	g.source.Ordered = g.source.Ordered || r.Ordered
 	g.source.Retry = r.Retry
-	g.workers = max(g.workers, r.Concurrency)
-	g.window = max(minWindow, 4*g.workers)
+	if rt.addLimiters(of); !rt.limited() {
+		g.workers = max(g.workers, r.Concurrency)
+	}
+	g.window = max(g.window, 4*g.workers, 4*rt.workers(), (rt.workers()+1)*r.Batching.Size)
+	if r.Batching.Size > 0 {
+		rt.queue.Batching = func(rt *route) engine.Batching { return rt.Batching }
+		rt.queue.MaxBytes = func(*route) int64 { return g.c.insertBytes() }
+	}
 	return rt
+}
+
+// pools returns the group's queues, with the number of workers of each.
+func (g *group) pools() map[*engine.Queue[*route]]int {
+	pools := map[*engine.Queue[*route]]int{}
+	for _, rt := range g.routes {
+		pools[rt.queue] = rt.poolSize()
+	}
+	return pools
+}
+
+// poolSize is the number of workers of the subscription's queue.
+func (rt *route) poolSize() int {
+	if rt.limited() {
+		return rt.workers()
+	}
+	return rt.group.workers
 }
 
 // boundDirect limits the prefetch of a group without an inbox to what keeps its

@@ -172,7 +172,7 @@ func (g *group) acceptOnce(ctx context.Context, lease *engine.Lease, recs []*sto
 // the in-flight set.
 func (g *group) admitFresh(s storedPart) {
 	mine := make(map[storage.ID]bool, len(s.fresh))
-	shared := map[*route]bool{}
+	shared, polled := map[*route]bool{}, false
 	for _, rec := range s.fresh {
 		switch {
 		case inOrder(rec):
@@ -185,8 +185,11 @@ func (g *group) admitFresh(s storedPart) {
 		case rec.Fault != "":
 			rec.Final, rec.Status, rec.LastError = true, storage.Failed, rec.Fault
 			mine[rec.ID] = rec.FaultCallback
+		case rec.Subscriber == "":
+		case !g.c.shares(s.lease) && g.c.queues[queueKey{rec.Group, rec.Subscriber}].limited():
+			polled = true // in memory, it would fill the group's window
 		default:
-			mine[rec.ID] = rec.Subscriber != ""
+			mine[rec.ID] = true
 		}
 	}
 	for _, id := range s.held {
@@ -201,8 +204,11 @@ func (g *group) admitFresh(s storedPart) {
 		}
 	}
 	g.addFresh(admitted)
-	g.c.executor.Admit(s.lease, true, admitted...)
+	g.c.admit(s.lease, true, admitted)
 	g.c.pollKeys(s.fresh)
+	if polled {
+		g.c.later(0, true)
+	}
 	for rt := range shared {
 		rt.pollShared()
 	}

@@ -128,6 +128,12 @@ func (x *inboxTx) get() (storage.Tx, error) {
 	return tx, nil
 }
 
+func (x *inboxTx) begun() bool {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	return x.tx != nil
+}
+
 // end prevents a later begin, and returns the transaction or the error of beginning
 // it. The caller has txTimeout to finish it and call over.
 func (x *inboxTx) end() (tx storage.Tx, failed error) {

@@ -3,6 +3,7 @@ package consumer
 import (
 	"context"
 
+	"github.com/capbus/gocap/internal/engine"
 	"github.com/capbus/gocap/transport"
 )
 
@@ -23,4 +24,20 @@ func InfoFromContext(ctx context.Context) (Info, bool) {
 
 func contextWithInfo(ctx context.Context, info Info) context.Context {
 	return context.WithValue(ctx, infoKey{}, info)
+}
+
+func infoOf(r *engine.Row, m *transport.Message) Info {
+	return Info{Message: m, Group: r.Group, Subscriber: r.Subscriber, Attempt: r.Retries + 1}
+}
+
+type batchKey struct{}
+
+// BatchFromContext implements subscribe.BatchFromContext.
+func BatchFromContext(ctx context.Context) []Info {
+	infos, _ := ctx.Value(batchKey{}).([]Info)
+	return infos
+}
+
+func contextWithBatch(ctx context.Context, infos []Info) context.Context {
+	return context.WithValue(ctx, batchKey{}, infos)
 }

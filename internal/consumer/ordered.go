@@ -18,6 +18,7 @@ type Keys interface {
 type KeyRoom struct {
 	Group, Subscriber string
 	Limit             int
+	Run               int  // the most rows of a key that run together
 	Ordered           bool // if not, only an earlier deployment can have left such rows
 }
 

@@ -163,8 +163,10 @@ func (g *group) releaseLate() {
 
 // releaseQueued gives back what waits for a worker.
 func (g *group) releaseQueued() {
-	for _, r := range g.queue.Empty() {
-		g.release(r)
+	for queue := range g.pools() {
+		for _, r := range queue.Empty() {
+			g.release(r)
+		}
 	}
 }
 

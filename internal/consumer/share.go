@@ -200,7 +200,7 @@ func (rt *route) shareSurplus(ctx context.Context, lease *engine.Lease) (again b
 	var queued []*engine.Row
 	age := reserveFor
 	if c.slow && c.load+reserved > c.window()+c.ahead { // the margin absorbs changes of the estimate
-		queued, age = g.queue.Trim(rt, lease, c.load-c.window()), 0
+		queued, age = rt.queue.Trim(rt, lease, c.load-c.window()), 0
 	}
 	ids, keys := rt.reserved.expire(age, &g.c.executor.InFlight)
 	expired, unkeyed := len(ids), false

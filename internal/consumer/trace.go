@@ -1,6 +1,7 @@
 package consumer
 
 import (
+	"cmp"
 	"context"
 
 	"github.com/capbus/gocap/internal/ratelog"
@@ -11,6 +12,7 @@ import (
 type Trace struct {
 	Stored    func(ctx context.Context, group string, deliveries, rows int)
 	Handle    func(ctx context.Context, info Info) (handling context.Context, done func(err error))
+	Batch     func(ctx context.Context, infos []Info) (handling context.Context, done func(err error))
 	Settled   func(rec *storage.Record, o storage.Outcome, stored bool)
 	TakenOver func(ctx context.Context, recs []*storage.Record)
 	Parked    func(ctx context.Context, group, topic, messageID string)
@@ -38,6 +40,19 @@ func (t *Trace) handle(ctx context.Context, log *ratelog.Logger, info Info) (con
 		return handling, none
 	}
 	return handling, func(err error) { log.Guard(ctx, "Handle", func() { done(err) }) }
+}
+
+func (t *Trace) handleBatch(ctx context.Context, log *ratelog.Logger, infos []Info) (context.Context, func(err error)) {
+	var handling context.Context
+	var done func(error)
+	if t != nil && t.Batch != nil && len(infos) > 0 {
+		log.Guard(ctx, "Batch", func() { handling, done = t.Batch(ctx, infos) })
+	}
+	return cmp.Or(handling, ctx), func(err error) {
+		if done != nil {
+			log.Guard(ctx, "Batch", func() { done(err) })
+		}
+	}
 }
 
 // begin calls the hook Handle. It is apart from handle so that done does not move to the heap.

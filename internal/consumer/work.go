@@ -17,90 +17,100 @@ import (
 
 // work runs handlers with the context work until next ends. If one calls
 // runtime.Goexit, again starts a replacement goroutine.
-func (g *group) work(next, work context.Context, again func()) {
+func (g *group) work(next, work context.Context, queue *engine.Queue[*route], again func()) {
 	whole := false
 	defer func() {
 		if !whole {
 			again()
 		}
 	}()
-	for g.workOnce(next, work) {
+	for g.workOnce(next, work, queue) {
 	}
 	whole = true
 }
 
-func (g *group) workOnce(next, work context.Context) bool {
-	rt, rs, ok := g.queue.Next(next, 1)
+func (g *group) workOnce(next, work context.Context, queue *engine.Queue[*route]) bool {
+	rt, rs, ok := queue.Next(next, 1)
 	if !ok {
 		return false
 	}
 	begun := time.Now()
 	defer func() {
-		g.queue.Done(rt)
+		queue.Done(rt)
 		rt.duration.add(time.Since(begun))
 		g.c.capacityFreed()
 	}()
-	rt.run(next, work, rs[0])
+	switch d, direct := rs[0].Note.(*direct); {
+	case direct:
+		rt.runDirect(work, rs[0], d)
+	case rt.Batching.Size > 0:
+		rt.runBatch(next, work, rs)
+	default:
+		rt.run(next, work, rs[0])
+	}
 	return true
 }
 
 // maxConflicts bounds how often one attempt is repeated after a conflict, which takes about 17 s.
 const maxConflicts = 30
 
-// run makes one attempt and records its outcome. A worker that waits after a conflict takes no
-// other message, which lowers the contention.
-func (rt *route) run(next, work context.Context, r *engine.Row) {
-	if d, ok := r.Note.(*direct); ok {
-		rt.runDirect(work, r, d)
-		return
-	}
-	wait := backoff.Backoff{Min: 2 * time.Millisecond, Max: time.Second}
-	for conflicts := 0; rt.runOnce(work, r, conflicts < maxConflicts); conflicts++ {
+func conflictBackoff() backoff.Backoff {
+	return backoff.Backoff{Min: 2 * time.Millisecond, Max: time.Second}
+}
+
+// result is how a call of a handler has ended.
+type result uint8
+
+const (
+	unfinished result = iota // the row has failed, or is released
+	finished                 // it has succeeded
+	conflicted               // it has no outcome yet
+)
+
+// run makes one attempt, records its outcome, and reports whether that is a success. A worker
+// that waits after a conflict takes no other message, which lowers the contention.
+func (rt *route) run(next, work context.Context, r *engine.Row) bool {
+	for wait, conflicts := conflictBackoff(), 0; ; conflicts++ {
+		if res := rt.runOnce(next, work, r, conflicts < maxConflicts); res != conflicted {
+			return res == finished
+		}
 		if !wait.Sleep(next) {
 			rt.group.c.executor.Release(r)
-			return
+			return false
 		}
 	}
 }
 
-// runOnce calls the handler. It records the outcome, unless it reports that a conflict is to
-// be repeated.
-func (rt *route) runOnce(work context.Context, r *engine.Row, mayRepeat bool) (repeat bool) {
-	executor := rt.group.c.executor
-	if r.Lease.Over() {
-		executor.Release(r)
-		return false
+func (rt *route) runOnce(next, work context.Context, r *engine.Row, mayRepeat bool) (res result) {
+	a := rt.beginAttempt(next, work, r)
+	if a == nil {
+		rt.group.c.executor.Release(r)
+		return unfinished
 	}
-	run := rt.group.beginRun(r)
-	if run == nil {
-		executor.Release(r)
-		return false
+	defer a.end()
+	ctx, err := storage.ContextWithTx(a.ctx, a.inbox.get), errGoexit
+	defer func() { res = a.finish(r, err, mayRepeat) }()
+	if rt.Joins {
+		call := rt.newBatchCall(a.inbox, []*engine.Row{r})
+		call.run(ctx) //nolint:contextcheck // a.ctx derives from work
+		err = call.members[0].err
+		return res
 	}
-	defer rt.group.endRun(run)
-	rt.running.Begin()
-	defer rt.running.Abort() // finish records the result
-	ctx, cancel, limit := rt.context(work, r.Lease.Context())
-	defer cancel(nil)
 	m, damaged := decodeMessage(r.Record)
 	if damaged != nil { // the body may be damaged too
-		rt.recordOutcome(ctx, work, rt.running, r, Reject(damaged))
-		return false
+		err = Reject(damaged)
+		return res
 	}
-	inbox := &inboxTx{slots: rt.group.c.slots, ctx: ctx, cancel: cancel, clock: limit, level: rt.Isolation}
-	hctx, done := rt.handling(storage.ContextWithTx(ctx, inbox.get), r, m)
-	err := errGoexit
-	defer func() {
-		done(err)
-		repeat = rt.finish(ctx, work, r, inbox, err, mayRepeat)
-	}()
-	err = rt.call(hctx, m)
-	return false
+	ctx, done := rt.handling(ctx, r, m)
+	defer func() { done(err) }()
+	err = rt.call(ctx, m) //nolint:contextcheck // as above
+	return res
 }
 
 // handling builds a handler's context and calls the trace hook. done receives the
 // handler's result.
 func (rt *route) handling(ctx context.Context, r *engine.Row, m *transport.Message) (hctx context.Context, done func(err error)) {
-	info := Info{Message: m, Group: r.Group, Subscriber: r.Subscriber, Attempt: r.Retries + 1}
+	info := infoOf(r, m)
 	ctx = rt.withReply(contextWithInfo(ctx, info), r, m)
 	if f := rt.group.c.cfg.Context; f != nil {
 		ctx = f(ctx)
@@ -109,48 +119,6 @@ func (rt *route) handling(ctx context.Context, r *engine.Row, m *transport.Messa
 }
 
 var errGoexit = errors.New("handler ended its goroutine (runtime.Goexit)")
-
-// beginAgain is the wait after an attempt that got no inbox transaction.
-const beginAgain = time.Second
-
-// finish ends the inbox transaction, and completes runOnce.
-func (rt *route) finish(ctx, work context.Context, r *engine.Row, inbox *inboxTx, err error, mayRepeat bool) (repeat bool) {
-	executor := rt.group.c.executor
-	tx, failed := inbox.end()
-	defer inbox.over()
-	if err != nil && failed != nil && work.Err() == nil && !r.Lease.Over() && !blocksItself(r, failed) {
-		// The database failed, not the handler, so no attempt is counted.
-		rt.group.c.cfg.Log.Warn(ctx, "no inbox transaction, trying again", r.Group, slog.String("topic", r.Topic),
-			slog.String("group", r.Group), slog.String("msg_id", r.MessageID), slog.Any("err", failed))
-		rt.committing.Record(failed, beginAgain)
-		executor.Record(r, storage.Outcome{ID: r.ID, Kind: storage.Retry, After: beginAgain, Error: failed.Error()})
-		return false
-	}
-	stage := rt.running
-	if tx != nil && err == nil {
-		o := storage.Outcome{ID: r.ID, Kind: storage.Succeed, After: rt.group.c.cfg.KeepDone}
-		err = rt.commit(ctx, tx, r, o)
-		if err == nil {
-			rt.running.Record(nil, 0)
-			rt.committing.Record(nil, 0)
-			executor.Committed(r, o)
-			return false
-		}
-		if errors.Is(err, storage.ErrLost) {
-			executor.LogUnrecorded(r)
-			executor.Done(r)
-			return false
-		}
-		stage = rt.committing
-	} else if tx != nil {
-		_ = tx.Rollback() // the handler's error is the one to record
-	}
-	if mayRepeat && rt.isConflict(err, tx != nil) {
-		return true
-	}
-	rt.recordOutcome(ctx, work, stage, r, err)
-	return false
-}
 
 // isConflict reports whether a run has failed only because of a concurrent transaction. A
 // handler's own decision, such as Reject, has precedence.
@@ -212,49 +180,6 @@ func controlIn(err error) (c *control) {
 		}
 	}()
 	return asControl(err)
-}
-
-// commit commits the handler's writes together with the row's success.
-func (rt *route) commit(ctx context.Context, tx storage.Tx, r *engine.Row, o storage.Outcome) error {
-	err := tx.Settle(ctx, r.Lease.Member, o)
-	if err == nil {
-		err = tx.Commit()
-	}
-	if err == nil {
-		return nil
-	}
-	_ = tx.Rollback()
-	if cause := context.Cause(ctx); cause != nil {
-		err = errors.Join(err, cause)
-	}
-	return fmt.Errorf("commit of the handler's transaction: %w", err)
-}
-
-// recordOutcome stores the result of an attempt. A failure during a shutdown or after
-// losing the lease is not counted.
-func (rt *route) recordOutcome(ctx, work context.Context, stage *engine.Stage, r *engine.Row, err error) {
-	c := rt.group.c
-	if err == nil {
-		stage.Record(nil, 0)
-		c.executor.Record(r, storage.Outcome{ID: r.ID, Kind: storage.Succeed, After: c.cfg.KeepDone})
-		return
-	}
-	if work.Err() != nil || r.Lease.Over() {
-		c.executor.Release(r)
-		return
-	}
-	err = withCause(ctx, err)
-	o := rt.outcome(r, err)
-	if o.Kind == storage.Retry {
-		stage.Record(err, o.After)
-	} else if asControl(err) != nil {
-		stage.Record(nil, 0) // the handler decided to snooze or reject the message
-	}
-	rt.attemptFailed(o)
-	if o.Kind != storage.Postpone {
-		rt.log(ctx, r, o.Kind == storage.Fail, err)
-	}
-	c.executor.Record(r, o)
 }
 
 // withCause names the limit that ended the context.

@@ -23,9 +23,14 @@ type Row struct {
 	Note  any    // for the caller's use
 	// Succeeded is set when the row's success is stored.
 	Succeeded bool
+	// Behind holds the later rows of a run. The taker detaches them with Run before it records
+	// an outcome; Release returns them too.
+	Behind []*Row
 
-	claim claim
-	slot  *slot // set once the gate has admitted the row
+	inRun   bool
+	arrived time.Time // in the inbox; set by a Queue that gathers batches
+	claim   claim
+	slot    *slot // set once the gate has admitted the row
 }
 
 // messageID is the id by which logs refer to the message.
@@ -175,11 +180,12 @@ func (e *Executor) CallbackCapacity() int {
 }
 
 // Admit starts rows that are already in the in-flight set. fresh marks rows that were
-// just inserted.
+// just inserted. Adjacent rows of one key are a run, and must not be suspected of a crash.
 func (e *Executor) Admit(lease *Lease, fresh bool, recs ...*storage.Record) {
-	for _, rec := range recs {
-		r := &Row{Record: rec, Lease: lease, Fresh: fresh}
-		switch {
+	for len(recs) > 0 {
+		var r *Row
+		r, recs = takeRun(lease, fresh, recs)
+		switch rec := r.Record; {
 		case rec.Final && (e.cfg.Callback == nil || rec.Takeovers >= MaxTakeovers):
 			e.Record(r, storage.Outcome{ID: rec.ID, Kind: storage.CallbackDone})
 		case rec.Takeovers >= MaxTakeovers:
@@ -220,12 +226,16 @@ func (e *Executor) Record(r *Row, o storage.Outcome) {
 
 // Succeeded records successes, with the given retention.
 func (e *Executor) Succeeded(keep time.Duration, rs ...*Row) {
+	e.recorder.add(e.successes(keep, rs)...)
+}
+
+func (e *Executor) successes(keep time.Duration, rs []*Row) []completion {
 	list := make([]completion, len(rs))
 	for i, r := range rs {
 		e.gate.unclaim(r)
 		list[i] = completion{row: r, outcome: storage.Outcome{ID: r.ID, Kind: storage.Succeed, After: keep}, done: e.onSettled}
 	}
-	e.recorder.add(list...)
+	return list
 }
 
 // succeeded completes a batch of rows whose success is stored.
@@ -318,12 +328,8 @@ func (e *Executor) report(r *Row, o storage.Outcome, stored bool) {
 	}
 }
 
-// Committed completes a row whose success was stored in its handler's transaction.
-func (e *Executor) Committed(r *Row, o storage.Outcome) {
-	r.Succeeded = true
-	e.report(r, o, true)
-	e.Done(r)
-}
+// Committed completes rows whose success was stored in their handler's transaction.
+func (e *Executor) Committed(keep time.Duration, rs ...*Row) { e.succeeded(e.successes(keep, rs)) }
 
 // Done completes a row whose outcome is already stored or that has another owner.
 func (e *Executor) Done(r *Row) {
@@ -339,7 +345,7 @@ func (e *Executor) Release(r *Row) {
 		e.Record(r, storage.Outcome{ID: r.ID, Kind: storage.Release, Claimed: true})
 		return
 	}
-	e.leave(r)
+	e.leave(r.Run()...)
 }
 
 // leave removes unfinished rows from the in-flight set and frees their slots.

@@ -18,16 +18,23 @@ type Queue[K comparable] struct {
 	limit func(K) int
 	// MaxBytes, if set before the first use, bounds the size of a run of several rows.
 	MaxBytes func(K) int64
+	// Batching, if set before the first use, makes lines gather their rows. Next then takes a
+	// batch of such a line, whatever its n.
+	Batching func(K) Batching
 
 	mu    sync.Mutex
 	some  *sync.Cond
 	lines map[K]*line[K]
 	ring  *list.List // lines that have rows
 	held  int        // running calls of Together
+	alarm time.Time  // when the workers are woken for a line that gathers
 }
 
 type line[K comparable] struct {
 	key          K
+	batching     Batching
+	rows         int    // that wait, including those behind others
+	bytes        int64  // of those
 	suspects     []*Row // recovered from a crash, and claimed
 	fresh, again []*Row
 	turn         bool // a retry goes next
@@ -51,7 +58,12 @@ func (q *Queue[K]) Add(key K, r *Row) {
 	l := q.lines[key]
 	if l == nil {
 		l = &line[K]{key: key}
-		q.lines[key] = l
+		if q.lines[key] = l; q.Batching != nil {
+			l.batching = q.Batching(key)
+		}
+	}
+	if l.count(r, 1); l.batching.Wait > 0 {
+		r.arrived = time.Now().Add(-r.Age)
 	}
 	if r.claim >= suspect {
 		l.suspects = append(l.suspects, r)
@@ -100,11 +112,7 @@ func (q *Queue[K]) next(ctx context.Context, n int) (key K, rs []*Row, ok bool) 
 		return l.key, q.begin(l, n), true
 	}
 	q.mu.Unlock()
-	stop := context.AfterFunc(ctx, func() {
-		q.mu.Lock()
-		defer q.mu.Unlock()
-		q.some.Broadcast()
-	})
+	stop := context.AfterFunc(ctx, q.wakeAll)
 	defer stop()
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -118,12 +126,25 @@ func (q *Queue[K]) next(ctx context.Context, n int) (key K, rs []*Row, ok bool) 
 	return key, nil, false
 }
 
-func (q *Queue[K]) begin(l *line[K], n int) []*Row {
-	maxBytes := int64(math.MaxInt64)
-	if q.MaxBytes != nil {
-		maxBytes = q.MaxBytes(l.key)
+func (q *Queue[K]) wakeAll() {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.some.Broadcast()
+}
+
+func (q *Queue[K]) maxBytes(key K) int64 {
+	if q.MaxBytes == nil {
+		return math.MaxInt64
 	}
-	rs := l.take(n, maxBytes)
+	return q.MaxBytes(key)
+}
+
+func (q *Queue[K]) begin(l *line[K], n int) (rs []*Row) {
+	if l.batching.Size > 0 {
+		rs = l.takeBatch(q.maxBytes(l.key))
+	} else {
+		rs = l.take(n, q.maxBytes(l.key))
+	}
 	if l.running++; l.running == 1 {
 		l.moved = time.Now()
 	}
@@ -132,6 +153,9 @@ func (q *Queue[K]) begin(l *line[K], n int) []*Row {
 		q.ring.Remove(l.slot)
 		l.slot = nil
 	}
+	if q.Batching != nil && q.ring.Len() > 0 {
+		q.some.Signal() // Together has woken one worker for each line
+	}
 	return rs
 }
 
@@ -139,7 +163,7 @@ func (q *Queue[K]) free() *line[K] {
 	var first *line[K]
 	for e := q.ring.Front(); e != nil; e = e.Next() {
 		l := e.Value.(*line[K])
-		if l.running >= max(1, q.limit(l.key)) {
+		if l.running >= max(1, q.limit(l.key)) || q.gathering(l) {
 			continue
 		}
 		if len(l.suspects) > 0 {
@@ -155,27 +179,42 @@ func (q *Queue[K]) free() *line[K] {
 func (l *line[K]) take(n int, maxBytes int64) []*Row {
 	rs := make([]*Row, 0, min(n, len(l.suspects)+len(l.fresh)+len(l.again)))
 	for len(rs) < n {
-		from := &l.fresh
-		switch {
-		case len(l.suspects) > 0:
-			from = &l.suspects
-		case len(l.fresh) == 0 || l.turn && len(l.again) > 0:
-			from = &l.again
-		}
+		from := l.source()
 		if len(*from) == 0 || len(rs) > 0 && (*from)[0].Lease != rs[0].Lease {
 			break
 		}
 		if maxBytes -= Size((*from)[0].Record); maxBytes < 0 && len(rs) > 0 {
 			break
 		}
-		rs = append(rs, (*from)[0])
-		(*from)[0] = nil
-		if *from = (*from)[1:]; len(*from) == 0 {
-			*from = nil
-		}
-		l.turn = !l.turn
+		rs, l.turn = append(rs, l.pop(from)), !l.turn
 	}
 	return rs
+}
+
+// source returns the list whose turn it is.
+func (l *line[K]) source() *[]*Row {
+	switch {
+	case len(l.suspects) > 0:
+		return &l.suspects
+	case len(l.fresh) == 0 || l.turn && len(l.again) > 0:
+		return &l.again
+	}
+	return &l.fresh
+}
+
+func (l *line[K]) pop(from *[]*Row) *Row {
+	r := (*from)[0]
+	(*from)[0] = nil
+	if *from = (*from)[1:]; len(*from) == 0 {
+		*from = nil
+	}
+	l.count(r, -1)
+	return r
+}
+
+func (l *line[K]) count(r *Row, sign int) {
+	rows, bytes := r.weight()
+	l.rows, l.bytes = l.rows+sign*rows, l.bytes+int64(sign)*bytes
 }
 
 // Done ends a run that Next began.
@@ -199,7 +238,7 @@ func (q *Queue[K]) Empty() []*Row {
 	for e := q.ring.Front(); e != nil; e = q.ring.Front() {
 		l := e.Value.(*line[K])
 		rs = append(append(append(rs, l.suspects...), l.fresh...), l.again...)
-		l.suspects, l.fresh, l.again, l.slot = nil, nil, nil, nil
+		l.suspects, l.fresh, l.again, l.slot, l.rows, l.bytes = nil, nil, nil, nil, 0, 0
 		q.ring.Remove(e)
 		if l.running == 0 {
 			delete(q.lines, l.key)
@@ -210,7 +249,7 @@ func (q *Queue[K]) Empty() []*Row {
 
 // Load describes a line.
 type Load struct {
-	Rows    int           // waiting rows and runs
+	Rows    int           // waiting rows, and as many as the running workers can hold
 	Stalled time.Duration // how long it has had runs without completing one
 	Others  int           // other lines that have rows
 }
@@ -223,14 +262,14 @@ func (q *Queue[K]) Load(key K) Load {
 	if l == nil {
 		return Load{Others: len(q.lines)}
 	}
-	load := Load{Rows: len(l.suspects) + len(l.fresh) + len(l.again) + l.running, Others: len(q.lines) - 1}
+	load := Load{Rows: l.rows + l.running*max(1, l.batching.Size), Others: len(q.lines) - 1}
 	if l.running > 0 {
 		load.Stalled = time.Since(l.moved)
 	}
 	return load
 }
 
-// Trim takes up to n waiting rows of a lease off the end of a line, first attempts
+// Trim takes n waiting rows of a lease off the end of a line, in whole runs, first attempts
 // before retries. Rows recovered from a crash stay, because they are claimed.
 func (q *Queue[K]) Trim(key K, lease *Lease, n int) (rs []*Row) {
 	q.mu.Lock()
@@ -242,7 +281,8 @@ func (q *Queue[K]) Trim(key K, lease *Lease, n int) (rs []*Row) {
 	for _, from := range []*[]*Row{&l.fresh, &l.again} {
 		for i := len(*from) - 1; i >= 0 && len(rs) < n; i-- {
 			if r := (*from)[i]; r.Lease == lease {
-				rs, *from = append(rs, r), slices.Delete(*from, i, i+1)
+				l.count(r, -1)
+				rs, *from = append(rs, r.Run()...), slices.Delete(*from, i, i+1)
 			}
 		}
 	}

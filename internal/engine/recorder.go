@@ -143,9 +143,10 @@ const maxWrites = 2
 const minBulk = 200
 
 // isBulk reports whether a batch is written concurrently with the next ones. Successes are
-// the last outcomes of their rows, so later batches may overtake them.
+// the last outcomes of their rows, so later batches may overtake them, unless they continue a run.
 func isBulk(batch []completion) bool {
-	return len(batch) >= minBulk && !slices.ContainsFunc(batch, func(x completion) bool { return x.early || x.outcome.Kind != storage.Succeed })
+	return len(batch) >= minBulk &&
+		!slices.ContainsFunc(batch, func(x completion) bool { return x.early || x.row.inRun || x.outcome.Kind != storage.Succeed })
 }
 
 // next takes the longest run of outcomes of one lease and kind, up to a batch.

@@ -43,6 +43,7 @@ type Hooks struct {
 	PutEntry        func(ctx context.Context, e storage.Entry, ttl time.Duration) error
 	DeleteEntry     func(ctx context.Context, kind, name string) error
 	Entries         func(ctx context.Context, q storage.EntryQuery) ([]storage.Entry, error)
+	SettleBatch     func(ctx context.Context, tx storage.Tx, m storage.Member, outcomes []storage.Outcome) error
 	MigrateSagas    func(ctx context.Context) error
 	InsertSaga      func(ctx context.Context, tx any, r storage.SagaRecord) (bool, error)
 	LockSaga        func(ctx context.Context, tx storage.Tx, key storage.SagaKey) ([]byte, error)

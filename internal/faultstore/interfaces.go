@@ -18,6 +18,7 @@ const (
 	TxLimiter
 	Locker
 	Isolator
+	BatchSettler
 	Auditor
 	Inspector
 	InstanceLister
@@ -35,7 +36,7 @@ const (
 	// AllOptional leaves only what every storage must implement.
 	AllOptional = ofStorage | ofMember | ofWriter
 
-	ofStorage = Migrator | TxLimiter | Locker | Isolator | Auditor | Inspector | InstanceLister | Operator | Searcher | SubscriberLister | Metadata | SagaStore
+	ofStorage = Migrator | TxLimiter | Locker | Isolator | BatchSettler | Auditor | Inspector | InstanceLister | Operator | Searcher | SubscriberLister | Metadata | SagaStore
 	ofMember  = Glancer | Sharer
 	ofWriter  = EndNotifier | EndProber | EndLearner
 )
@@ -47,6 +48,7 @@ func optionalTypes() map[Interfaces]reflect.Type {
 		TxLimiter:        reflect.TypeFor[storage.TxLimiter](),
 		Locker:           reflect.TypeFor[storage.Locker](),
 		Isolator:         reflect.TypeFor[storage.Isolator](),
+		BatchSettler:     reflect.TypeFor[storage.BatchSettler](),
 		Auditor:          reflect.TypeFor[storage.Auditor](),
 		Inspector:        reflect.TypeFor[storage.Inspector](),
 		InstanceLister:   reflect.TypeFor[storage.InstanceLister](),
@@ -78,7 +80,7 @@ func (set Interfaces) String() string {
 // implemented returns the optional interfaces of a storage, member or writer.
 func implemented(v any) Interfaces {
 	return has[storage.Migrator](v, Migrator) | has[storage.TxLimiter](v, TxLimiter) | has[storage.Locker](v, Locker) |
-		has[storage.Isolator](v, Isolator) | has[storage.Auditor](v, Auditor) |
+		has[storage.Isolator](v, Isolator) | has[storage.BatchSettler](v, BatchSettler) | has[storage.Auditor](v, Auditor) |
 		has[storage.Inspector](v, Inspector) | has[storage.InstanceLister](v, InstanceLister) | has[storage.Operator](v, Operator) |
 		has[storage.Searcher](v, Searcher) | has[storage.SubscriberLister](v, SubscriberLister) | has[storage.Metadata](v, Metadata) |
 		has[storage.SagaStore](v, SagaStore) | has[storage.Glancer](v, Glancer) | has[storage.Sharer](v, Sharer) |
@@ -120,6 +122,7 @@ type common interface {
 	storage.Storage
 	storage.Locker
 	storage.Isolator
+	storage.BatchSettler
 	storage.Inspector
 	storage.InstanceLister
 	storage.Metadata

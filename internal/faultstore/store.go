@@ -27,6 +27,16 @@ func (s *store) CanIsolate(level sql.IsolationLevel) bool {
 
 func (s *store) IsConflict(err error) bool { return s.inner.(storage.Isolator).IsConflict(err) }
 
+func (s *store) SettleBatch(ctx context.Context, tx storage.Tx, m storage.Member, outcomes []storage.Outcome) error {
+	if err := s.hooks.before(ctx, Call{Method: "SettleBatch"}); err != nil {
+		return err
+	}
+	if hook := s.hooks.SettleBatch; hook != nil {
+		return hook(ctx, tx, m, outcomes)
+	}
+	return s.inner.(storage.BatchSettler).SettleBatch(ctx, tx, m, outcomes)
+}
+
 func (s *store) Bind(tx any) (storage.Writer, error) {
 	bind := s.hooks.Bind
 	if bind == nil {

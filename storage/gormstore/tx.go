@@ -104,30 +104,52 @@ func (s *Store) conflictError(err error) error {
 // Value implements storage.Tx.
 func (t *inboxTx) Value() any { return t.db }
 
-// Settle implements storage.Tx. The guard keeps the outcome from being committed alone
-// after the database or the handler has ended the transaction.
+// Settle implements storage.Tx.
 func (t *inboxTx) Settle(ctx context.Context, m storage.Member, o storage.Outcome) error {
-	if err := ctx.Err(); err != nil {
+	if err := t.s.settleInHandlerTx(ctx, t.tx, m, []storage.Outcome{o}); err != nil {
 		return fmt.Errorf("gormstore: record outcome of %s: %w", o.ID, err)
-	}
-	if t.s.caps.CancelAbortsTx {
-		ctx = context.WithoutCancel(ctx)
-	}
-	if err := t.s.inOwnRole(ctx, t.tx, func() error { return t.settle(ctx, m, o) }); err != nil {
-		return fmt.Errorf("gormstore: record outcome of %s: %w", o.ID, t.s.txError(err))
 	}
 	return nil
 }
 
-func (t *inboxTx) settle(ctx context.Context, m storage.Member, o storage.Outcome) error {
-	if _, err := t.s.d.CheckGuard().Affected(ctx, t.tx); err != nil {
-		return fmt.Errorf("%w: %w", storage.ErrTxDone, err)
+// SettleBatch implements storage.BatchSettler.
+func (s *Store) SettleBatch(ctx context.Context, tx storage.Tx, m storage.Member, outcomes []storage.Outcome) error {
+	if !isOwnTx(tx.Value()) {
+		return fmt.Errorf("gormstore: record outcomes: the transaction is a %T that is not from Begin", tx.Value())
 	}
-	lost, err := t.s.settleIn(ctx, t.tx, dialect.Completion{Box: storage.Inbox, Owner: m.Number(), InTx: true}, []storage.Outcome{o})
-	if err == nil && len(lost) > 0 {
-		return storage.ErrLost
+	e, err := gormTx(tx.Value().(*gorm.DB))
+	if err == nil {
+		err = s.settleInHandlerTx(ctx, s.hot.on(e), m, outcomes)
 	}
-	return err
+	if err != nil {
+		return fmt.Errorf("gormstore: record %d outcomes: %w", len(outcomes), err)
+	}
+	return nil
+}
+
+// settleInHandlerTx checks the guard, which keeps the outcomes from being committed alone after
+// the database or the handler has ended the transaction.
+func (s *Store) settleInHandlerTx(ctx context.Context, tx dialect.Conn, m storage.Member, outcomes []storage.Outcome) error {
+	if err := ctx.Err(); err != nil {
+		return err
+	}
+	if s.caps.CancelAbortsTx {
+		ctx = context.WithoutCancel(ctx)
+	}
+	err := s.inOwnRole(ctx, tx, func() error {
+		if _, err := s.d.CheckGuard().Affected(ctx, tx); err != nil {
+			return fmt.Errorf("%w: %w", storage.ErrTxDone, err)
+		}
+		lost, err := s.settleIn(ctx, tx, dialect.Completion{Box: storage.Inbox, Owner: m.Number(), InTx: true}, outcomes)
+		if err == nil && len(lost) > 0 {
+			return storage.ErrLost
+		}
+		return err
+	})
+	if err != nil {
+		return s.txError(err)
+	}
+	return nil
 }
 
 // Commit implements storage.Tx.

@@ -150,6 +150,16 @@ func (t *Tx) Settle(ctx context.Context, m storage.Member, o storage.Outcome) er
 	return nil
 }
 
+// SettleBatch implements storage.BatchSettler.
+func (s *Store) SettleBatch(ctx context.Context, tx storage.Tx, m storage.Member, outcomes []storage.Outcome) error {
+	for _, o := range outcomes {
+		if err := tx.Settle(ctx, m, o); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // Commit implements storage.Tx. It rolls back and returns storage.ErrDuplicate if
 // another transaction has committed the same id since Append, or storage.ErrLost if
 // the row has changed owner or become terminal since Settle.

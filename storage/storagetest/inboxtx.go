@@ -19,6 +19,7 @@ func inboxTxCases() []testCase {
 		{"inboxtx/outcomes", why, inboxTxOutcomes},
 		{"inboxtx/duplicate", "ErrDuplicate: nothing was inserted, and the transaction stays usable.", inboxTxDuplicate},
 		{"inboxtx/bound", "Value is what Bind accepts: a publish of the handler goes into the inbox transaction.", inboxTxBound},
+		{"inboxtx/batch", "SettleBatch records all outcomes in the transaction. ErrLost: one of the rows is not the member's.", inboxTxBatch},
 	}
 }
 
@@ -43,6 +44,24 @@ func inboxTxRollback(e *env) {
 	e.wantRows("published", e.due(out, allOf("", "")))
 	e.wantRows("still due", e.due(in, allOf("g", "s")), rec)
 	e.mustSettle(in, succeed(rec))
+}
+
+func inboxTxBatch(e *env) {
+	settler, ok := e.store.(storage.BatchSettler)
+	if !ok {
+		return
+	}
+	in, other := e.join(storage.Inbox), e.join(storage.Inbox)
+	first, second, foreign := e.accepted(in), e.accepted(in), e.accepted(other)
+	tx := e.begin()
+	wantLost(e, "settle", settler.SettleBatch(e.op(), tx, in, []storage.Outcome{succeed(first), succeed(foreign)}))
+	e.must(tx.Rollback(), "rollback")
+	e.wantRows("still due", e.due(in, allOf("g", "s")), first, second)
+	tx = e.begin()
+	e.must(settler.SettleBatch(e.op(), tx, in, []storage.Outcome{succeed(first), succeed(second)}), "settle")
+	e.must(tx.Commit(), "commit")
+	e.staysFinal(in, first)
+	e.staysFinal(in, second)
 }
 
 // lostTx settles in a transaction and wants ErrLost; nothing of it remains.

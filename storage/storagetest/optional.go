@@ -18,15 +18,16 @@ func optionalInterfaces(e *env) {
 	searcher, _ := e.store.(storage.Searcher)
 	var missing []string
 	for name, present := range map[string]bool{
-		"Locker":    implements[storage.Locker](e.store),
-		"Isolator":  implements[storage.Isolator](e.store),
-		"Inspector": implements[storage.Inspector](e.store),
-		"Operator":  implements[storage.Operator](e.store),
-		"Searcher":  searcher != nil && searcher.CanSearch(),
-		"Metadata":  implements[storage.Metadata](e.store),
-		"SagaStore": implements[storage.SagaStore](e.store),
-		"Glancer":   implements[storage.Glancer](outbox) && implements[storage.Glancer](inbox),
-		"Sharer":    implements[storage.Sharer](inbox),
+		"Locker":       implements[storage.Locker](e.store),
+		"BatchSettler": implements[storage.BatchSettler](e.store),
+		"Isolator":     implements[storage.Isolator](e.store),
+		"Inspector":    implements[storage.Inspector](e.store),
+		"Operator":     implements[storage.Operator](e.store),
+		"Searcher":     searcher != nil && searcher.CanSearch(),
+		"Metadata":     implements[storage.Metadata](e.store),
+		"SagaStore":    implements[storage.SagaStore](e.store),
+		"Glancer":      implements[storage.Glancer](outbox) && implements[storage.Glancer](inbox),
+		"Sharer":       implements[storage.Sharer](inbox),
 	} {
 		if !present {
 			missing = append(missing, "storage."+name)

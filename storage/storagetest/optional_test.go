@@ -15,7 +15,7 @@ func TestMissingOptionalInterfacesAreReported(t *testing.T) {
 		0:                  "",
 		faultstore.Glancer: ": storage.Glancer\n",
 		faultstore.Sharer:  ": storage.Sharer\n",
-		faultstore.AllOptional: ": storage.Glancer, storage.Inspector, storage.Isolator, storage.Locker, storage.Metadata, storage.Operator, " +
+		faultstore.AllOptional: ": storage.BatchSettler, storage.Glancer, storage.Inspector, storage.Isolator, storage.Locker, storage.Metadata, storage.Operator, " +
 			"storage.SagaStore, storage.Searcher, storage.Sharer\n",
 	} {
 		open := func(testing.TB) storage.Storage {

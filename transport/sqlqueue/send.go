@@ -29,18 +29,27 @@ const (
 type sending struct {
 	msg *transport.Message
 	err error
+	// before is the previous message of its topic and ordering key, if there is one.
+	before *sending
 }
+
+var errBehind = fmt.Errorf("%w: an earlier message with its ordering key was not stored", transport.ErrBusy)
 
 // Send commits messages in batches, with a delivery row for each matching group. Without
 // such a group the result is transport.ErrUnroutable. Ids are not deduplicated.
 //
-// A message is rejected only for its own size or encoding. Every database error is
+// A message is rejected only for its own size or encoding; later ones with its topic and
+// ordering key then get transport.ErrBusy. Every database error is
 // transport.ErrUnavailable, and no later message of the call is stored after one.
 func (t *Transport) Send(ctx context.Context, msgs []*transport.Message) []error {
 	all := make([]*sending, len(msgs))
 	var good []*sending
+	last := map[[2]string]*sending{}
 	for i, m := range msgs {
 		all[i] = &sending{msg: m, err: t.check(m)}
+		if key := [2]string{m.Topic, m.Headers[transport.HeaderKey]}; key[1] != "" {
+			all[i].before, last[key] = last[key], all[i]
+		}
 		if all[i].err == nil {
 			good = append(good, all[i])
 		}
@@ -138,6 +147,10 @@ func (t *Transport) store(ctx context.Context, all []*sending) error {
 			all[i].err = nil
 			if len(groups[i]) == 0 {
 				all[i].err = errUnroutable(m.Topic)
+				continue
+			}
+			if before := all[i].before; before != nil && before.err != nil {
+				all[i].err = errBehind
 				continue
 			}
 			in.msgs, in.groups = append(in.msgs, m), append(in.groups, groups[i])

@@ -91,14 +91,15 @@ func (t *Transport) Validate() error { return t.given.validate() }
 // Traits implements transport.Transport.
 func (t *Transport) Traits() transport.Traits {
 	return transport.Traits{
-		Name:         "sqlqueue",
-		Destination:  t.cfg.destination(t.version),
-		Ordered:      true,
-		SingleActive: true,
-		Routing:      true,
-		Wildcards:    true,
-		MaxTopic:     transport.MaxTopicBytes,
-		MaxMessage:   t.cfg.MaxMessageBytes,
+		Name:          "sqlqueue",
+		Destination:   t.cfg.destination(t.version),
+		Ordered:       true,
+		SingleActive:  true,
+		PipelinesKeys: true,
+		Routing:       true,
+		Wildcards:     true,
+		MaxTopic:      transport.MaxTopicBytes,
+		MaxMessage:    t.cfg.MaxMessageBytes,
 	}
 }
 

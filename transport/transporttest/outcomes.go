@@ -2,6 +2,7 @@ package transporttest
 
 import (
 	"errors"
+	"strconv"
 	"strings"
 
 	"github.com/capbus/gocap/transport"
@@ -36,6 +37,12 @@ func outcomeCases() []testCase {
 			run: checkTooLarge,
 		},
 		{
+			name:  "no message of a key passes a refused one",
+			why:   "PipelinesKeys: no message of a Send is stored before an earlier one of its topic and key, or without it.",
+			needs: func(tr transport.Transport) bool { return tr.Traits().PipelinesKeys },
+			run:   checkPipelinedKey,
+		},
+		{
 			name: "the same id may be sent twice",
 			why:  "An unknown outcome: the message counts as attempted and is sent again.",
 			run:  checkSameID,
@@ -50,6 +57,39 @@ func (e *env) wantErrors(res *result, want ...error) {
 		if i < len(want) && !errors.Is(err, want[i]) {
 			e.Errorf("message %d: got %v, want %v", i, err, want[i])
 		}
+	}
+}
+
+// checkPipelinedKey allows the messages before the refused one to fail without blame.
+func checkPipelinedKey(e *env) {
+	const length, refused = 20, 10
+	r := e.startOrdered("g", 2*length, "outcome.run")
+	r.sync()
+	run := func() []*transport.Message {
+		msgs := e.messages("outcome.run", length)
+		for _, m := range msgs {
+			m.Headers[transport.HeaderKey] = "k"
+		}
+		return msgs
+	}
+	if limit := e.tr.Traits().MaxMessage; limit > 0 && limit <= 1<<26 {
+		msgs := run()
+		msgs[refused].Body = make([]byte, limit+1)
+		for i, err := range e.try(e.Context(), msgs...).wait() {
+			if i >= refused && err == nil || i < refused && errors.Is(err, transport.ErrRejected) {
+				e.Errorf("message %d: %v; only message %d is too large", i, err, refused)
+			}
+		}
+	}
+	e.send(run()...).stored()
+	for next := 0; next < length; {
+		d := r.next()
+		if n, _ := strconv.Atoi(string(d.msg.Body)); n > next {
+			e.Fatalf("message %d arrived before %d", n, next)
+		} else if n == next {
+			next++
+		}
+		d.ack()
 	}
 }
 

@@ -25,7 +25,7 @@ import (
 func consume(o options) []scenario {
 	n := 20_000
 	return []scenario{{stage: "consume", storage: "postgres", transport: "rabbitmq " + o.queue, workers: runtime.NumCPU(), variants: []variant{
-		{raw, n, rawConsume(0)},
+		{raw, n, rawConsume(0, 0)},
 		{"gocap", n, ourConsume(subscribe.To(topic, nothing))},
 		{"watermill, 8 handlers, tuned", n / 2, wmConsume(8, 100)},
 		{"watermill", n / 16, wmConsume(1, 0)},
@@ -39,15 +39,32 @@ func nothing(context.Context, json.RawMessage) error { return nil }
 // message. River's jobs come from its own table, not from a broker.
 func transaction(o options) []scenario {
 	n := 4_000
-	insert := gormstore.SQLHandle(func(ctx context.Context, tx *sql.Tx, _ json.RawMessage) error {
-		_, err := tx.ExecContext(ctx, postgresEngine().order, "somebody", 42)
-		return err
-	})
 	return []scenario{{stage: "transactional handler", storage: "postgres", transport: "rabbitmq " + o.queue, workers: runtime.NumCPU(), variants: []variant{
-		{raw, n, rawConsume(runtime.NumCPU())},
-		{"gocap", n, ourConsume(subscribe.To(topic, insert))},
+		{raw, n, rawConsume(runtime.NumCPU(), 1)},
+		{"gocap", n, ourConsume(subscribe.To(topic, gormstore.SQLHandle(insertOrder)))},
 		{"river tuned", n, riverTransaction(true)},
 		{"river", n / 5, riverTransaction(false)},
+	}}}
+}
+
+func insertOrder(ctx context.Context, tx *sql.Tx, _ json.RawMessage) error {
+	_, err := tx.ExecContext(ctx, postgresEngine().order, "somebody", 42)
+	return err
+}
+
+// batches: the effect of transaction, for 100 messages in one statement and commit.
+func batches(o options) []scenario {
+	n := 30_000
+	insert := gormstore.SQLHandle(func(ctx context.Context, tx *sql.Tx, list []json.RawMessage) error {
+		_, err := tx.ExecContext(ctx, insertOrders, len(list))
+		return err
+	})
+	single := gormstore.SQLHandle(insertOrder)
+	return []scenario{{stage: "batch handler", storage: "postgres", transport: "rabbitmq " + o.queue, workers: runtime.NumCPU(), variants: []variant{
+		{raw, n, rawConsume(runtime.NumCPU(), 100)},
+		{"gocap", n, ourConsume(subscribe.ToBatch(topic, insert))},
+		{"gocap, shared transaction", n / 3, ourConsume(subscribe.To(topic, single, subscribe.SharedTx(100)))},
+		{"gocap, one by one", n / 10, ourConsume(subscribe.To(topic, single))},
 	}}}
 }
 

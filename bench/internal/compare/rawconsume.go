@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -23,6 +24,7 @@ type inbox struct {
 	from           <-chan amqp091.Delivery
 	group          string
 	linger         time.Duration
+	perTx          int // messages in a worker's transaction
 }
 
 func (s *site) dialInbox(ctx context.Context, dsn string, prefetch int) (*inbox, error) {
@@ -46,8 +48,8 @@ func (s *site) dialInbox(ctx context.Context, dsn string, prefetch int) (*inbox,
 }
 
 // rawConsume stores, acks and handles batch by batch, and marks beside the next
-// insert. With workers, each message is handled and marked in a transaction.
-func rawConsume(workers int) setup {
+// insert. With workers, each perTx messages are handled and marked in a transaction.
+func rawConsume(workers, perTx int) setup {
 	return func(ctx context.Context, s *site) (func(context.Context) (measure, error), error) {
 		_, dsn, err := s.consuming(ctx)
 		if err != nil {
@@ -59,6 +61,7 @@ func rawConsume(workers int) setup {
 				if err != nil {
 					return err
 				}
+				in.perTx = perTx
 				return in.run(ctx, s, dsn, s.messages, workers, func([]byte) {})
 			})
 		}, nil
@@ -67,7 +70,7 @@ func rawConsume(workers int) setup {
 
 // run takes n messages.
 func (in *inbox) run(ctx context.Context, s *site, dsn string, n, workers int, handle func(body []byte)) error {
-	marks, each := make(chan [][16]byte, 1), make(chan [16]byte, batch)
+	marks, each := make(chan [][16]byte, 1), make(chan [][16]byte, batch/max(1, in.perTx))
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error {
 		defer close(marks)
@@ -86,8 +89,8 @@ func (in *inbox) run(ctx context.Context, s *site, dsn string, n, workers int, h
 			}
 			left -= len(list)
 			if workers > 0 {
-				for _, id := range rows {
-					if err := give(ctx, each, id); err != nil {
+				for part := range slices.Chunk(rows, max(1, in.perTx)) {
+					if err := give(ctx, each, part); err != nil {
 						return err
 					}
 				}
@@ -117,8 +120,8 @@ func (in *inbox) run(ctx context.Context, s *site, dsn string, n, workers int, h
 		}
 		s.later(c.Close)
 		g.Go(func() error {
-			for id := range each {
-				if err := inTransaction(ctx, c, id); err != nil {
+			for part := range each {
+				if err := inTransaction(ctx, c, part); err != nil {
 					return err
 				}
 			}
@@ -137,14 +140,23 @@ func give[T any](ctx context.Context, to chan<- T, v T) error {
 	}
 }
 
-// inTransaction is the handler that writes one row, and the mark.
-func inTransaction(ctx context.Context, c *pgx.Conn, id [16]byte) error {
+// insertOrders is the effect of a batch: as many rows as the parameter says.
+const insertOrders = `INSERT INTO orders (customer, amount) SELECT 'somebody', 42 FROM generate_series(1, $1::int)`
+
+// inTransaction is the handler that writes one row for each message, and the mark.
+func inTransaction(ctx context.Context, c *pgx.Conn, rows [][16]byte) error {
 	return pgx.BeginFunc(ctx, c, func(tx pgx.Tx) error {
+		if len(rows) > 1 {
+			if _, err := tx.Exec(ctx, insertOrders, len(rows)); err != nil {
+				return err
+			}
+			return mark(ctx, tx.Conn(), "received", rows)
+		}
 		if _, err := tx.Exec(ctx, postgresEngine().order, "somebody", 42); err != nil {
 			return err
 		}
 		_, err := tx.Exec(ctx, `UPDATE cap_received SET status = 2, due_at = NULL, owner = NULL, updated_at = clock_timestamp(),
-			expires_at = clock_timestamp() + interval '1 day' WHERE id = $1 AND expires_at IS NULL`, id)
+			expires_at = clock_timestamp() + interval '1 day' WHERE id = $1 AND expires_at IS NULL`, rows[0])
 		return err
 	})
 }

@@ -36,10 +36,11 @@ func definition() saga.Definition[order] {
 }
 
 // subscriptions serves both flows. The one chained by hand sends the same seven messages,
-// and keeps each order's current step in a row. It has no timeouts or markers.
-func subscriptions(finished func()) []subscribe.Subscription {
+// and keeps each order's current step in a row. It has no timeouts or markers. shared is the saga's
+// subscribe.SharedTx.
+func subscriptions(finished func(), shared int) []subscribe.Subscription {
 	subs := []subscribe.Subscription{
-		definition().Coordinator(),
+		definition().Coordinator(subscribe.SharedTx(shared)),
 		subscribe.To("finished", func(context.Context, *cap.Message) error { finished(); return nil }),
 		subscribe.To("hand.reply", gormstore.Handle(func(ctx context.Context, tx *gorm.DB, o order) error {
 			o.Step++
@@ -54,7 +55,7 @@ func subscriptions(finished func()) []subscribe.Subscription {
 	}
 	participants := subscribe.Group("participants")
 	for i := range steps {
-		subs = append(subs, saga.Participant(fmt.Sprint("step", i), gormstore.Handle(work), participants),
+		subs = append(subs, saga.Participant(fmt.Sprint("step", i), gormstore.Handle(work), participants, subscribe.SharedTx(shared)),
 			subscribe.To(fmt.Sprint("hand.step", i), gormstore.Handle(func(ctx context.Context, tx *gorm.DB, o order) error {
 				if err := work(ctx, tx, o); err != nil {
 					return err

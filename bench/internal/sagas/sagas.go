@@ -43,6 +43,7 @@ func Run(ctx context.Context, args []string) (err error) {
 	flags.IntVar(&b.orders, "orders", 1000, "orders per run")
 	flags.IntVar(&b.rounds, "rounds", 5, "pairs of runs")
 	flags.IntVar(&b.waiting, "waiting", 100_000, "sagas that wait for a reply in the second part")
+	shared := flags.Int("shared", 1, "subscribe.SharedTx of the coordinator and the participants")
 	if err := cli.Parse(flags, args); err != nil {
 		return err
 	}
@@ -65,7 +66,7 @@ func Run(ctx context.Context, args []string) (err error) {
 	}
 	b.bus, err = cap.New(cap.Options{
 		Storage: store, Transport: tr, Version: name, DefaultGroupName: "orders", Registry: &subscribe.Registry{},
-		Logger: slog.New(slog.DiscardHandler), Subscriptions: subscriptions(func() { <-b.slots }),
+		Logger: slog.New(slog.DiscardHandler), Subscriptions: subscriptions(func() { <-b.slots }, *shared),
 	})
 	if err != nil {
 		return err

@@ -14,6 +14,9 @@ import (
 // mysqlStep is how many entries of the index on keys one statement reads.
 const mysqlStep = 256
 
+// mysqlDeepKeys is the most keys for which Heads follows Depth. Each takes a subquery.
+const mysqlDeepKeys = 64
+
 // keyQueue is the condition for the unfinished rows with a key of a queue; the
 // empty open_key is that of rows which matched no subscription.
 func (d *mysql) keyQueue(b storage.Box, version, group, subscriber string) (string, []any) {
@@ -33,6 +36,9 @@ type keyPosition struct {
 // and then loads the rows. If a row became terminal in between, it finds the key's
 // next row: a short page would be taken for the last one.
 func (d *mysql) Heads(ctx context.Context, db dialect.Querier, b storage.Box, version string, q storage.HeadQuery) ([]dialect.Head, error) {
+	if q.Depth > 1 && len(q.Keys) > 0 && len(q.Keys) <= mysqlDeepKeys {
+		return d.firstRows(ctx, db, b, version, q)
+	}
 	var all []dialect.Head
 	for limit := q.Limit; ; q.Limit = limit - len(all) {
 		places, more, err := d.positions(ctx, db, b, version, q)
@@ -56,6 +62,22 @@ func (d *mysql) Heads(ctx context.Context, db dialect.Querier, b storage.Box, ve
 	}
 }
 
+func (d *mysql) selectHeads(b storage.Box) string {
+	return "SELECT seq, ordering_key, id, owner, EXISTS (SELECT 1 FROM " + d.Tables().Instances +
+		" WHERE number = r.owner AND ended_at IS NULL), due_at, due_at - " + mysqlNow + ", size FROM " + d.table(b) + " AS r"
+}
+
+// firstRows reads several rows of each key in one statement, and so from one snapshot.
+func (d *mysql) firstRows(ctx context.Context, db dialect.Querier, b storage.Box, version string, q storage.HeadQuery) ([]dialect.Head, error) {
+	where, queue := d.keyQueue(b, version, q.Group, q.Subscriber)
+	var args []any
+	for _, key := range q.Keys {
+		args = append(append(args, queue...), []byte(key), q.Depth)
+	}
+	one := "(" + d.selectHeads(b) + mysqlByKey + " WHERE " + where + " AND open_key = ? ORDER BY seq LIMIT ?)"
+	return dialect.ReadHeads(ctx, db, dialect.Query{Text: one + strings.Repeat(" UNION ALL "+one, len(q.Keys)-1), Args: args})
+}
+
 // positions finds the first rows of the keys that are asked for; more: there may be
 // further keys behind them.
 func (d *mysql) positions(
@@ -77,8 +99,7 @@ func (d *mysql) load(ctx context.Context, db dialect.Querier, b storage.Box, pla
 		for i, p := range part {
 			args[i] = p.seq
 		}
-		found, err := dialect.ReadHeads(ctx, db, dialect.Query{Text: "SELECT seq, ordering_key, id, owner, EXISTS (SELECT 1 FROM " + d.Tables().Instances +
-			" WHERE number = r.owner AND ended_at IS NULL), due_at, due_at - " + mysqlNow + ", size FROM " + d.table(b) + " AS r" + mysqlBySeq +
+		found, err := dialect.ReadHeads(ctx, db, dialect.Query{Text: d.selectHeads(b) + mysqlBySeq +
 			" WHERE seq IN (" + dialect.Placeholders(len(part)) + ") AND open_key IS NOT NULL ORDER BY open_key", Args: args})
 		for _, h := range found {
 			there[h.Seq] = true

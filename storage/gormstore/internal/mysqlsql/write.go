@@ -281,7 +281,7 @@ func (d *mysql) change(ctx context.Context, tx dialect.Conn, s dialect.Completio
 		return err
 	case n == int64(len(ids)):
 		s.Done.Add(ids)
-	case len(ids) > 1:
+	case len(ids) > 1 && !s.InTx: // a handler's transaction is lost with any of its rows
 		return &dialect.SlowPathError{Reason: "some rows have another owner"}
 	}
 	return nil

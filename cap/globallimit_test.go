@@ -1,0 +1,221 @@
+package cap_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/internal/faultstore"
+	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/subscribe"
+)
+
+// partner records the calls that all instances make.
+type partner struct {
+	takes time.Duration
+
+	mu            sync.Mutex
+	starts        []time.Time
+	running, peak int
+}
+
+func (p *partner) call(ctx context.Context, _ string) error {
+	p.mu.Lock()
+	p.starts, p.running = append(p.starts, time.Now()), p.running+1
+	p.peak = max(p.peak, p.running)
+	p.mu.Unlock()
+	defer func() {
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		p.running--
+	}()
+	select {
+	case <-time.After(p.takes):
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+func (p *partner) calls() int {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return len(p.starts)
+}
+
+// wantUse lets d pass, and wants at least 90 % of full.
+func (p *partner) wantUse(t *testing.T, d time.Duration, full int) {
+	t.Helper()
+	before := p.calls()
+	if elapse(d); (p.calls()-before)*10 < full*9 {
+		t.Errorf("%d of %d possible calls", p.calls()-before, full)
+	}
+}
+
+func (p *partner) wantAtMost(t *testing.T, n int, interval time.Duration) {
+	t.Helper()
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if interval == 0 && p.peak > n {
+		t.Errorf("%d ran at once", p.peak)
+	}
+	for i := n; interval > 0 && i < len(p.starts); i++ {
+		if d := p.starts[i].Sub(p.starts[i-n]); d < interval {
+			t.Fatalf("%d starts within %s", n+1, d)
+		}
+	}
+}
+
+// cutOff returns a storage whose calls fail while down is set: all, or those of one method.
+func cutOff(inner storage.Storage, down *atomic.Bool, method string) storage.Storage {
+	return faultstore.Wrap(inner, faultstore.Hooks{Before: func(_ context.Context, c faultstore.Call) error {
+		if down.Load() && strings.HasPrefix(c.Method, method) {
+			return errors.New("no route to the database")
+		}
+		return nil
+	}})
+}
+
+func TestLimitHoldsAndIsUsedWhileInstancesComeAndGo(t *testing.T) {
+	t.Parallel()
+	testenv.Full(t)
+	const phase = 20 * time.Second
+	for _, c := range []struct {
+		n               int
+		interval, takes time.Duration
+	}{
+		{1, time.Second, 0},
+		{10, time.Second, 100 * time.Millisecond},
+		{40, 4 * time.Second, 0},
+		{1, 0, 200 * time.Millisecond},
+		{2, 0, 200 * time.Millisecond},
+		{10, 0, time.Second},
+	} {
+		t.Run(fmt.Sprint(c), func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				p, option, full := &partner{takes: c.takes}, subscribe.GlobalConcurrency(c.n), c.n*int(phase/max(c.takes, 1))
+				if c.interval > 0 {
+					option, full = subscribe.RateLimit(c.n, c.interval), c.n*int(phase/c.interval)
+				}
+				sub, opts := subscribe.To("t", p.call, option), cap.Options{Concurrency: 2, FallbackWindow: 3 * time.Second}
+				r := running(t, opts, sub)
+				publishNumbers(t, r, "t", 6*full, 0)
+				p.wantUse(t, phase, full)
+
+				var down atomic.Bool
+				second := r.again(t, opts, sub).start(t)
+				opts.Storage = cutOff(r.store, &down, "")
+				r.again(t, opts, sub).start(t)
+				p.wantUse(t, phase, full)
+
+				down.Store(true)
+				elapse(8 * time.Second)
+				p.wantUse(t, phase, full)
+
+				down.Store(false)
+				mustDo(t, second.Stop(t.Context()))
+				p.wantUse(t, phase, full)
+				p.wantAtMost(t, c.n, c.interval)
+			})
+		})
+	}
+}
+
+func TestHandlerIsInterruptedWhenItsPermitLapses(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var down atomic.Bool
+		p, store := &partner{takes: 30 * time.Second}, newStore()
+		sub := subscribe.To("t", p.call, subscribe.GlobalConcurrency(1))
+		r := running(t, cap.Options{Storage: cutOff(store, &down, "PutEntry")}, sub)
+		r.store = store
+		publishNumbers(t, r, "t", 4, 0)
+		elapse(time.Second)
+		down.Store(true)
+		r.again(t, cap.Options{}, sub).start(t)
+		elapse(time.Minute)
+		if h := r.Health(t.Context()); h.OK || !strings.Contains(fmt.Sprint(h.Stalls), "global concurrency") {
+			t.Errorf("OK is %t, with the stalls %v", h.OK, h.Stalls)
+		}
+		down.Store(false)
+		elapse(3 * time.Minute)
+		p.wantAtMost(t, 1, 0)
+		wantAttempts(t, r, nil)
+	})
+}
+
+func TestWaitingForALimitIsNoStallAndDelaysNoOtherSubscription(t *testing.T) {
+	t.Parallel()
+	for _, locked := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			p, j := &partner{}, newJournal()
+			opts := cap.Options{Concurrency: 1, MaxInboxBacklog: 100, StallTimeout: 20 * time.Second, UseStorageLock: locked}
+			subs := []subscribe.Subscription{subscribe.To("t", p.call, subscribe.RateLimit(2, time.Hour)), subscribe.To("u", j.handler)}
+			r := running(t, opts, subs...)
+			publishNumbers(t, r, "t", 1500, 0)
+			elapse(time.Second)
+			publishNumbers(t, r, "u", 1, 0)
+			elapse(time.Second)
+			wantEntries(t, j, "0")
+			for _, bus := range []*rig{r, r.again(t, opts, subs...).start(t)} {
+				bus.Health(t.Context())
+				if elapse(30 * time.Second); !bus.Health(t.Context()).OK || p.calls() != 2 {
+					t.Errorf("%d calls; %q", p.calls(), bus.Health(t.Context()).Reasons)
+				}
+			}
+		})
+	}
+}
+
+func TestRateLimitOutlastsARestart(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		p := &partner{}
+		sub := subscribe.To("t", p.call, subscribe.RateLimit(4, 100*time.Second))
+		r := running(t, cap.Options{}, sub)
+		publishNumbers(t, r, "t", 2, 0)
+		elapse(50 * time.Second)
+		publishNumbers(t, r, "t", 10, 0)
+		elapse(40 * time.Second)
+		mustDo(t, r.Stop(t.Context()))
+		r.again(t, cap.Options{}, sub).start(t)
+		if elapse(20 * time.Second); p.calls() != 6 {
+			t.Errorf("%d calls, want 4 and the 2 whose permits are free again", p.calls())
+		}
+		p.wantAtMost(t, 4, 100*time.Second)
+	})
+}
+
+func TestBothLimitsHoldForEveryCallOfABatchHandler(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		p := &partner{takes: 300 * time.Millisecond}
+		var handlers struct {
+			Call subscribe.OnBatch[string] `cap:"t,batch=8/0s,ratelimit=5/2s,globalconcurrency=2,retries=1"`
+		}
+		handlers.Call = func(ctx context.Context, batch []string) error {
+			if err := p.call(ctx, ""); err != nil || strings.Contains(strings.Join(batch, " "), "33") {
+				return errors.New("refused")
+			}
+			return nil
+		}
+		subs, err := subscribe.Tagged(&handlers)
+		mustDo(t, err)
+		r := running(t, cap.Options{}, subs...)
+		r.again(t, cap.Options{}, subs...).start(t)
+		publishNumbers(t, r, "t", 100, 0)
+		elapse(time.Minute)
+		p.wantAtMost(t, 2, 0)
+		p.wantAtMost(t, 5, 2*time.Second)
+		wantAttempts(t, r, map[string]int{"33": 1})
+	})
+}

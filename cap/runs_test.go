@@ -1,0 +1,182 @@
+package cap_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/internal/faultstore"
+	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/subscribe"
+	"github.com/capbus/gocap/transport"
+	"github.com/capbus/gocap/transport/memqueue"
+)
+
+// pipelining is a queue with Traits.PipelinesKeys.
+type pipelining struct {
+	*memqueue.Queue
+
+	sends *atomic.Int64
+}
+
+func (p pipelining) Traits() transport.Traits {
+	t := p.Queue.Traits()
+	t.PipelinesKeys = true
+	return t
+}
+
+func (p pipelining) Send(ctx context.Context, msgs []*transport.Message) (errs []error) {
+	p.sends.Add(1)
+	failed := map[string]error{}
+	for _, m := range msgs {
+		key := m.Headers[transport.HeaderKey]
+		if failed[key] == nil {
+			failed[key] = p.Queue.Send(ctx, []*transport.Message{m})[0]
+		}
+		errs = append(errs, failed[key])
+	}
+	return errs
+}
+
+func TestRunIsRecordedOnce(t *testing.T) {
+	t.Parallel()
+	for _, pipelined := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			j, queue := newJournal(), newQueue()
+			var writes, sends atomic.Int64
+			opts := cap.Options{KeyRun: 100, Transport: queue, Storage: faultstore.Wrap(newStore(), faultstore.Hooks{
+				Before: func(_ context.Context, c faultstore.Call) error {
+					if c.Method == "Settle" && c.Box == storage.Outbox {
+						writes.Add(1)
+					}
+					return nil
+				},
+			})}
+			if pipelined {
+				opts.Transport = pipelining{queue, &sends}
+			}
+			r := running(t, opts, subscribe.To("t", j.handler, subscribe.Ordered()))
+			elapse(100 * time.Millisecond)
+			publishNumbers(t, r, "t", 300, 1)
+			elapse(5 * time.Second)
+			if wantNumbers(t, j, 300, 1); writes.Load() > 4 || sends.Load() > 4 {
+				t.Errorf("%d writes and %d pipelined sends for 3 runs", writes.Load(), sends.Load())
+			}
+		})
+	}
+}
+
+// luck makes decisions from a seed, for several goroutines.
+type luck struct {
+	mu  sync.Mutex
+	rng *rand.Rand
+}
+
+func (l *luck) oneIn(n int) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.rng.IntN(n) == 0
+}
+
+// flakyBatches fails in every way now and then. It applies each message that it does not name.
+func flakyBatches(l *luck, j *journal, keys int, inTx bool) func(context.Context, []string) error {
+	return func(ctx context.Context, batch []string) error {
+		pause(time.Millisecond)
+		switch {
+		case l.oneIn(10):
+			return errors.New("unlucky")
+		case l.oneIn(20):
+			return subscribe.Snooze(10 * time.Millisecond)
+		}
+		failed, stopped, applied := subscribe.BatchErrors{}, map[int]bool{}, []string(nil)
+		for i, s := range batch {
+			n, _ := strconv.Atoi(s)
+			if l.oneIn(30) {
+				failed[i], stopped[n%keys] = errors.New("unlucky"), true
+			}
+			if inTx || !stopped[n%keys] {
+				applied = append(applied, s)
+			}
+		}
+		if inTx {
+			failed[len(batch)] = j.onCommit(ctx, applied...)
+			return failed
+		}
+		for _, s := range applied {
+			j.add(s)
+		}
+		return failed
+	}
+}
+
+func TestRunsAndBatchesKeepTheOrderThroughFailures(t *testing.T) {
+	t.Parallel()
+	const total = 300
+	for seed := range 12 {
+		keys, inTx, pipelined := 1+seed%3*2, seed%2 == 0, seed%4 < 2
+		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				l, j, queue := &luck{rng: rand.New(rand.NewPCG(uint64(seed), 0))}, newJournal(), newQueue() //nolint:gosec // seeded on purpose
+				refusals := []error{transport.ErrRejected, transport.ErrBusy, transport.ErrUnavailable}
+				queue.SetFaults(memqueue.Faults{Refuse: func(*transport.Message) error {
+					if i := slices.IndexFunc(refusals, func(error) bool { return l.oneIn(60) }); i >= 0 {
+						return refusals[i]
+					}
+					return nil
+				}})
+				opts := cap.Options{KeyRun: 20, Transport: queue, FailedRetryCount: 1000, FailedRetryInterval: 50 * time.Millisecond}
+				if pipelined {
+					opts.Transport = pipelining{queue, new(atomic.Int64)}
+				}
+				sub := subscribe.ToBatch("t.*", flakyBatches(l, j, keys, inTx), subscribe.Ordered(), subscribe.Batch(16, time.Millisecond))
+				r := running(t, opts, sub)
+				other := r.again(t, opts, sub).start(t)
+				for i := range total {
+					topic := []string{"t.a", "t.b"}[i/7%2]
+					mustDo(t, []*rig{r, other}[i/50%2].Publish(t.Context(), cap.NoTx, topic, strconv.Itoa(i), cap.WithKey(strconv.Itoa(i%keys))))
+				}
+				elapse(30 * time.Millisecond)
+				mustDo(t, other.Stop(t.Context()))
+				for waited := 0; len(j.all()) < total && waited < 3600; waited++ {
+					elapse(time.Second)
+				}
+				wantNumbers(t, j, total, keys)
+			})
+		})
+	}
+}
+
+// Any message of the batch that was running may have caused the crash.
+func TestMessagesOfACrashedBatchRunAlone(t *testing.T) {
+	t.Parallel()
+	for _, keys := range []int{0, 1} {
+		synctest.Test(t, func(t *testing.T) {
+			j, store := newJournal(), newStore()
+			sub := subscribe.ToBatch("t", j.batches, subscribe.Ordered(), subscribe.Batch(3, 0), subscribe.Concurrency(1))
+			dead, err := store.Join(t.Context(), storage.Instance{Box: storage.Inbox, Version: "v1", Lease: time.Second})
+			mustDo(t, err)
+			for i := range 6 {
+				id := storage.ID{byte(i + 1)}
+				_, err := dead.Accept(t.Context(), &storage.Record{
+					ID: id, Version: "v1", Topic: "t", Group: "test", Subscriber: "t", MessageID: id.String(),
+					Key: strings.Repeat("k", keys), Body: fmt.Appendf(nil, `"%d"`, i),
+				})
+				mustDo(t, err)
+			}
+			running(t, cap.Options{Storage: store}, sub)
+			elapse(time.Minute)
+			wantEntries(t, j, [][]string{{"0", "1", "2", "3", "4", "5"}, {"0", "1", "2", "3 4 5"}}[keys]...)
+		})
+	}
+}

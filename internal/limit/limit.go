@@ -1,0 +1,150 @@
+// Package limit bounds the starts per interval, or the running handlers, of a subscription
+// across all instances. See docs/architecture.md.
+package limit
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"time"
+
+	"github.com/capbus/gocap/storage"
+)
+
+// Limit allows N starts in any Interval, or N running at once if Interval is 0.
+type Limit struct {
+	N        int
+	Interval time.Duration
+}
+
+// window is how long a start counts. The margin covers the jitter between a permit and the
+// handler's own request.
+func (l Limit) window() time.Duration { return l.Interval + min(l.Interval/50, time.Second) }
+
+// Config configures a Limiter. All fields are required.
+type Config struct {
+	Limit
+
+	Store storage.Metadata
+	Name  string        // the same in all instances
+	Lease time.Duration // how long permits last without contact to the store
+	// Queued returns how many more starts this instance has work for.
+	Queued func() int
+	// Report receives the result of each contact, and the time until the next.
+	Report func(ctx context.Context, err error, next time.Duration)
+}
+
+var errLapsed = errors.New("the permit of the subscription's limit could not be renewed")
+
+// Limiter hands out this instance's part of a limit. It is safe for concurrent use.
+type Limiter struct {
+	cfg  Config
+	wake chan struct{}
+
+	mu      sync.Mutex
+	allowed int           // the most that may be in use
+	until   time.Time     // when allowed lapses
+	term    *term         // the time in which allowed has not lapsed
+	running int           // without an Interval
+	starts  []time.Time   // with one: those that still count, oldest first
+	waiters int           // in Acquire
+	wanted  int           // the highest demand since the last plan
+	started bool          // since this instance last gave up its turn
+	changed chan struct{} // closed when a waiter may be able to start
+}
+
+// term ends when the permits lapse, and then interrupts what runs on them.
+type term struct {
+	ctx   context.Context //nolint:containedctx // it is the lifetime
+	timer *time.Timer
+}
+
+// New returns a Limiter that allows nothing until Run.
+func New(cfg Config) *Limiter {
+	return &Limiter{cfg: cfg, wake: make(chan struct{}, 1), changed: make(chan struct{})}
+}
+
+// Acquire waits for a permit until ctx ends. held is work, except that it also ends if other
+// instances may take the permit for a running handler. The caller must call release.
+func (l *Limiter) Acquire(ctx, work context.Context) (held context.Context, release func(), ok bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.waiters++
+	defer func() { l.waiters-- }()
+	for now := time.Now(); l.used(now) >= l.allowed || !l.valid(now); now = time.Now() {
+		if !l.wait(ctx) {
+			return nil, nil, false
+		}
+	}
+	if l.started = true; l.cfg.Interval > 0 {
+		l.starts = append(l.starts, time.Now())
+		l.wanted = max(l.wanted, len(l.starts))
+		return work, func() {}, true
+	}
+	l.running++
+	l.wanted = max(l.wanted, l.running)
+	held, cancel := context.WithCancelCause(work)
+	stop := context.AfterFunc(l.term.ctx, func() { cancel(errLapsed) })
+	return held, func() {
+		stop()
+		cancel(nil)
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		l.running--
+		l.notify()
+	}, true
+}
+
+// wait releases l.mu until something has changed, and reports false if ctx has ended.
+func (l *Limiter) wait(ctx context.Context) bool {
+	var expired <-chan time.Time
+	if len(l.starts) > 0 {
+		expired = time.After(time.Until(l.starts[0].Add(l.cfg.window())))
+	}
+	changed := l.changed
+	l.mu.Unlock()
+	defer l.mu.Lock()
+	select {
+	case l.wake <- struct{}{}:
+	default:
+	}
+	select {
+	case <-changed:
+	case <-expired:
+	case <-ctx.Done():
+	}
+	return ctx.Err() == nil
+}
+
+func (l *Limiter) notify() {
+	if l.waiters > 0 {
+		close(l.changed)
+		l.changed = make(chan struct{})
+	}
+}
+
+// valid also asks the wall clock, because the monotonic one stops during a suspend.
+func (l *Limiter) valid(now time.Time) bool {
+	return now.Before(l.until) && now.Round(0).Before(l.until.Round(0))
+}
+
+// used returns how much of the limit this instance takes up.
+func (l *Limiter) used(now time.Time) int {
+	for len(l.starts) > 0 && now.Sub(l.starts[0]) >= l.cfg.window() {
+		l.starts = l.starts[1:]
+	}
+	return l.running + len(l.starts)
+}
+
+// allow sets this instance's part.
+func (l *Limiter) allow(ctx context.Context, n int, until time.Time) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.term == nil || !l.term.timer.Stop() {
+		ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
+		l.term = &term{ctx, time.AfterFunc(l.cfg.Lease, cancel)}
+	}
+	l.term.timer.Reset(time.Until(until))
+	l.allowed, l.until = n, until
+	l.notify()
+}

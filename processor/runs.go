@@ -1,0 +1,123 @@
+package processor
+
+import (
+	"context"
+	"slices"
+
+	"github.com/capbus/gocap/internal/engine"
+	"github.com/capbus/gocap/storage"
+)
+
+// keyRun is the rows of a key that are in flight.
+type keyRun struct {
+	ids []storage.ID
+	// pollAfter means that the key is polled when the last row has left, whatever became of it.
+	pollAfter bool
+	// alone is how many more rows of the key start without a run. After a crash, any row of
+	// the run that was in flight may be its cause.
+	alone int
+}
+
+// depths counts the rows of each key in a deep poll, and remembers their mean, so that the next
+// poll asks for no more keys than it can take.
+func (o *Order) depths(l *KeyLane, q storage.HeadQuery, rows []storage.Head) map[string]int {
+	if !l.Deep || len(q.Keys) == 0 {
+		return nil
+	}
+	depths := make(map[string]int, len(q.Keys))
+	for _, r := range rows {
+		depths[r.Key]++
+	}
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.state(queueKey{l.Group, l.Subscriber}).depth = len(rows) / len(q.Keys)
+	return depths
+}
+
+// extend puts behind each head the rows that directly follow it, as far as they are due, can be
+// owned, and fit the queue's capacity. rows is the result of Heads. It returns at least heads.
+func (o *Order) extend(
+	ctx context.Context, lease *engine.Lease, l *KeyLane, poll *engine.Poll, rows []storage.Head, heads []*storage.Record,
+) ([]*storage.Record, error) {
+	behind, own, orphans := o.followers(lease.Number(), l, rows, heads)
+	recs, err := read(ctx, lease, own, orphans)
+	if len(recs) == 0 {
+		return heads, err
+	}
+	byID := make(map[storage.ID]*storage.Record, len(recs))
+	for _, rec := range recs {
+		byID[rec.ID] = rec
+	}
+	all := make([]*storage.Record, 0, len(heads)+len(recs))
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	s := o.state(queueKey{l.Group, l.Subscriber})
+	for _, head := range heads {
+		all = append(all, head)
+		run := s.busy[head.Key]
+		for _, id := range behind[head.ID] {
+			rec := byID[id]
+			if rec == nil || rec.Final || rec.Takeovers > 1 || !poll.Take(id) {
+				break
+			}
+			rec.Takeovers = 0 // see keyRun.alone
+			all, run.ids = append(all, rec), append(run.ids, id)
+		}
+		s.busy[head.Key] = run
+	}
+	return all, nil
+}
+
+// followers selects the rows for extend, by the ids of their heads.
+func (o *Order) followers(number int64, l *KeyLane, rows []storage.Head, heads []*storage.Record) (behind map[storage.ID][]storage.ID, own, orphans []storage.ID) {
+	behind = make(map[storage.ID][]storage.ID, len(heads))
+	capacity, bytes := l.Limit-len(heads), o.cfg.MaxBytes
+	if l.Deep { // sort has counted whole runs, and a short one would waste a worker
+		capacity = len(rows)
+	}
+	o.mu.Lock()
+	s := o.state(queueKey{l.Group, l.Subscriber})
+	for _, head := range heads {
+		if bytes -= int(engine.Size(head)); s.busy[head.Key].alone == 0 {
+			behind[head.ID] = nil
+		}
+	}
+	o.mu.Unlock()
+	for i, head := range rows {
+		if _, ok := behind[head.ID]; !ok {
+			continue
+		}
+		for _, r := range rows[i+1 : min(len(rows), i+l.Run)] {
+			if r.Key != head.Key || r.Owner != number && r.Living || r.DueIn > 0 || capacity <= 0 || r.Bytes > bytes {
+				break
+			}
+			capacity, bytes, behind[head.ID] = capacity-1, bytes-r.Bytes, append(behind[head.ID], r.ID)
+			if r.Owner == number {
+				own = append(own, r.ID)
+			} else {
+				orphans = append(orphans, r.ID)
+			}
+		}
+	}
+	return behind, own, orphans
+}
+
+// free removes a row from its key's run. It returns the run if that was its last row.
+func (o *Order) free(r *engine.Row, pollAfter bool) (run keyRun, ended bool) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	s := o.state(keyOfRow(r.Record))
+	run = s.busy[r.Key]
+	i := slices.Index(run.ids, r.ID)
+	switch {
+	case i < 0:
+		return run, false
+	case len(run.ids) == 1:
+		delete(s.busy, r.Key)
+		return run, true
+	}
+	run.ids[i] = run.ids[0]
+	run.ids, run.pollAfter = run.ids[1:], run.pollAfter || pollAfter
+	s.busy[r.Key] = run
+	return run, false
+}

@@ -1,0 +1,71 @@
+package saga
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/internal/backoff"
+	"github.com/capbus/gocap/storage"
+)
+
+// Wait returns when the saga has finished: at once if that happens in this process, and
+// otherwise at its next poll, within half a second. Check the Status: a compensated saga is not
+// an error. Call it after the commit, and not from a handler. It fails like Get, with
+// ErrNeedsAttention, or when ctx ends; the saga continues regardless.
+func (d Definition[D]) Wait(ctx context.Context, bus *cap.Bus, id string) (State[D], error) {
+	ended, remove := waiters.add(storage.SagaKey{Name: d.Name, ID: id})
+	defer remove()
+	wait := backoff.Backoff{Min: 10 * time.Millisecond, Max: 500 * time.Millisecond}
+	for {
+		state, err := d.Get(ctx, bus, id)
+		switch {
+		case err != nil, state.Status.Finished():
+			return state, err
+		case state.Status == NeedsAttention:
+			return state, fmt.Errorf("saga %s %q: %w: %s", d.Name, id, ErrNeedsAttention, state.Problem)
+		}
+		select {
+		case <-ended:
+		case <-time.After(wait.Next()):
+		case <-ctx.Done():
+			return state, fmt.Errorf("saga %s %q is still %s: %w", d.Name, id, state.Status, context.Cause(ctx))
+		}
+	}
+}
+
+// waiters has the running calls of Wait, on any bus. A needless wake-up costs only a read.
+var waiters waitList //nolint:gochecknoglobals // a Definition is a value, and has no state
+
+type waitList struct {
+	mu    sync.Mutex
+	calls map[storage.SagaKey][]chan struct{}
+}
+
+func (w *waitList) add(key storage.SagaKey) (ended <-chan struct{}, remove func()) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.calls == nil {
+		w.calls = map[storage.SagaKey][]chan struct{}{}
+	}
+	c := make(chan struct{}, 1)
+	w.calls[key] = append(w.calls[key], c)
+	return c, func() {
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		if w.calls[key] = slices.DeleteFunc(w.calls[key], func(other chan struct{}) bool { return other == c }); len(w.calls[key]) == 0 {
+			delete(w.calls, key)
+		}
+	}
+}
+
+func (w *waitList) wake(key storage.SagaKey) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for _, c := range w.calls[key] {
+		wake(c)
+	}
+}
