@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/internal/testwait"
@@ -120,26 +119,4 @@ func TestNoRejoiningWithoutTheUniqueIndex(t *testing.T) {
 	exec(t, s.db, "DROP INDEX cap_received_message")
 	_, err = s.Join(ctx, instance(storage.Inbox))
 	wantSchemaError(t, err, "cap_received has no unique index")
-}
-
-// Nothing calls Check, and the instance that may advance the sequence publishes nothing.
-func TestPollAdvancesTheSequenceForAPublisher(t *testing.T) {
-	t.Parallel()
-	ctx, s := t.Context(), pgxDriver.site(t)
-	publisher := site{Store: pgxDriver.store(t, pgxDriver.pool(t, s.role(t, "INSERT, SELECT (id, seq) ON cap_published")))}
-	exec(t, s.db, "ALTER TABLE cap_published ALTER seq RESTART WITH 1000000")
-	must(t, publisher.publish(t, records("first", 1)...))
-	in := instance(storage.Outbox)
-	in.Lease = 30 * time.Millisecond
-	relay, err := s.Join(ctx, in)
-	must(t, err)
-	restartSequences(t, s)
-	testwait.Eventually(t, "the sequence is advanced", func() bool {
-		_, _ = relay.TakeOver(ctx, storage.Query{IDs: make([]storage.ID, 1)}) // its lease may have expired
-		return s.count(t, "cap_published_seq_seq WHERE last_value >= 1000000") == 1
-	})
-	recs := records("second", 1)
-	recs[0].Key = "k"
-	must(t, publisher.publish(t, recs...))
-	s.wantRows(t, "cap_published WHERE seq >= 1000000", 2)
 }

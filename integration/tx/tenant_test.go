@@ -249,6 +249,32 @@ func TestPublishNeedsOnlyItsDocumentedGrants(t *testing.T) {
 	})
 }
 
+// The restart stands for a switch to a logical replica. Nothing calls Health, and the bus that
+// may advance the sequence is idle.
+func TestBusAdvancesTheSequenceForAPublisher(t *testing.T) {
+	t.Parallel()
+	testenv.Full(t)
+	dsn := harness.NewPostgres(t)
+	store := harness.OpenStore(t, "postgres", dsn, 6)
+	tenantRole(t, dsn, store)
+	u, err := url.Parse(dsn)
+	harness.Must(t, err)
+	publisher := harness.NewBus(t, harness.OpenStore(t, "postgres", harness.WithSetting(t, dsn, "role", u.Path[1:]+"_tenant"), 2), nil)
+	harness.ExecPostgres(t, dsn, "ALTER TABLE cap_published ALTER seq RESTART WITH 1000000")
+	harness.StartBus(t, store, memqueue.New(memqueue.Config{}),
+		harness.WithSubscriptions(harness.Subscribe("t", func(context.Context, int) error { return nil })), harness.WithShortLease)
+	harness.Must(t, publisher.Publish(t.Context(), cap.NoTx, "t", 1))
+	harness.WaitIdle(t, store.DB())
+	harness.ExecPostgres(t, dsn, "ALTER TABLE cap_published ALTER seq RESTART")
+	testwait.Eventually(t, "the sequence is advanced", func() bool {
+		return harness.Int(t, store.DB(), "SELECT last_value FROM cap_published_seq_seq") >= 1000000
+	})
+	harness.Must(t, publisher.Publish(t.Context(), cap.NoTx, "t", 2, cap.WithKey("k")))
+	if n := harness.Int(t, store.DB(), "SELECT count(*) FROM cap_published WHERE seq >= 1000000"); n != 2 {
+		t.Errorf("%d of 2 messages are in order", n)
+	}
+}
+
 func publishEveryWay(t *testing.T, admin, limited *gormstore.Store) {
 	t.Helper()
 	ctx, bus, want := t.Context(), harness.NewBus(t, limited, nil), 0

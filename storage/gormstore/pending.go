@@ -13,6 +13,7 @@ var _ storage.Glancer = (*member)(nil)
 // Glance implements storage.Glancer. It is storage.ErrLost when the member has
 // ended, or its own lease has expired.
 func (m *member) Glance(ctx context.Context, q storage.GlanceQuery) (storage.Glance, error) {
+	m.watchSequence(ctx)
 	orphans := q.Lanes
 	if q.Locked {
 		var err error
