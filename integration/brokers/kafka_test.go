@@ -20,6 +20,7 @@ import (
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/storage/memstore"
 	"github.com/capbus/gocap/transport"
 	"github.com/capbus/gocap/transport/kafka"
@@ -308,7 +309,10 @@ func TestKafkaAcceptsOptions(t *testing.T) {
 }
 
 // singleUseHook is like franz-go's kprom, which registers its metrics for each client.
-type singleUseHook struct{ used atomic.Bool }
+type singleUseHook struct {
+	used    atomic.Bool
+	written atomic.Int64
+}
 
 func (h *singleUseHook) OnNewClient(*kgo.Client) {
 	if h.used.Swap(true) {
@@ -316,9 +320,22 @@ func (h *singleUseHook) OnNewClient(*kgo.Client) {
 	}
 }
 
+func (h *singleUseHook) OnProduceBatchWritten(_ kgo.BrokerMetadata, _ string, _ int32, m kgo.ProduceBatchMetrics) {
+	h.written.Add(int64(m.NumRecords))
+}
+
 // In release 0.2.0, a publisher had only one client.
 func TestKafkaPublishesWithSingleUseHook(t *testing.T) {
 	t.Parallel()
-	tr := closing(t, kafka.New(kafka.Config{Brokers: startKafka(t).ListenAddrs()[0], Options: []kgo.Opt{kgo.WithHooks(new(singleUseHook))}}))
-	send(t, tr, "order.placed", "sent")
+	cluster, hook := startKafka(t), new(singleUseHook)
+	tr := closing(t, kafka.New(kafka.Config{Brokers: cluster.ListenAddrs()[0], Partitions: 1, RefreshInterval: refresh, Options: []kgo.Opt{kgo.WithHooks(hook)}}))
+	for range 3 {
+		send(t, tr, "order.placed", "sent")
+		harness.Must(t, errors.Join(tr.Send(t.Context(), kafkaRun("k"))...))
+		if stored := cluster.PartitionInfo("order.placed", 0).HighWatermark; stored != 1+kafkaRunLength {
+			t.Fatalf("%d records are stored", stored)
+		}
+		harness.Must(t, cluster.DeleteTopic("order.placed"))
+	}
+	testwait.Eventually(t, "the hook has seen every record", func() bool { return hook.written.Load() == 3*(1+kafkaRunLength) })
 }

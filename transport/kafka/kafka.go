@@ -47,8 +47,9 @@ func New(cfg Config) *Transport {
 	t.link = new(link)
 	if t.client, t.invalid = t.cfg.newAdmin(t.link); t.invalid != nil {
 		t.invalid = fmt.Errorf("kafka: %w", t.invalid)
+		return t
 	}
-	t.producer = &producer{cfg: t.cfg, link: t.link, admin: t.client}
+	t.producer = &producer{cfg: t.cfg, link: t.link, admin: t.client, direct: newDirectProducer(t)}
 	return t
 }
 
@@ -78,7 +79,7 @@ func (t *Transport) Traits() transport.Traits {
 	return transport.Traits{
 		Name:        "kafka",
 		Destination: cmp.Or(t.cfg.Destination, "kafka://"+strings.Join(slices.Sorted(slices.Values(seeds)), ",")+"/"+t.cfg.Prefix+t.cfg.Topic),
-		Partitioned: true, OrderPerTopic: t.cfg.Topic == "", Wildcards: true, MaxMessage: int(t.cfg.MaxMessageBytes),
+		Partitioned: true, OrderPerTopic: t.cfg.Topic == "", PipelinesKeys: true, Wildcards: true, MaxMessage: int(t.cfg.MaxMessageBytes),
 	}
 }
 

@@ -3,6 +3,7 @@ package kafka
 import (
 	"context"
 	"errors"
+	"net"
 	"os"
 	"sync"
 	"sync/atomic"
@@ -19,6 +20,18 @@ const quotaExceeded = "Kafka delays this client because it exceeds a quota (prod
 // link observes the connections of all clients of a transport.
 type link struct {
 	heard, throttledUntil atomic.Pointer[time.Time]
+	brokers               sync.Map // node id to kgo.BrokerMetadata
+}
+
+// OnBrokerConnect implements kgo.HookBrokerConnect.
+func (l *link) OnBrokerConnect(meta kgo.BrokerMetadata, _ time.Duration, _ net.Conn, _ error) {
+	l.brokers.Store(meta.NodeID, meta)
+}
+
+func (l *link) broker(id int32) kgo.BrokerMetadata {
+	value, _ := l.brokers.Load(id)
+	meta, _ := value.(kgo.BrokerMetadata)
+	return meta
 }
 
 // OnBrokerRead implements kgo.HookBrokerRead.

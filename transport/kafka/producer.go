@@ -17,21 +17,21 @@ import (
 // restart its sequence numbers under the same producer id, and if the topic has not changed
 // after all, the broker confirms the next records as duplicates without storing them.
 type producer struct {
-	cfg   Config
-	link  *link
-	admin *kgo.Client // sends if a hook of the user allows no second client
+	cfg    Config
+	link   *link
+	admin  *kgo.Client     // sends if a hook of the user allows no second client
+	direct *directProducer // sends runs of a key, and everything once admin is retired
 
-	mu                    sync.Mutex
-	current               *producerClient // nil until it is needed
-	uncompressed, stopped bool
+	mu                                  sync.Mutex
+	current                             *producerClient // nil until it is needed
+	uncompressed, adminRetired, stopped bool
 }
 
 type producerClient struct {
 	*kgo.Client
 
-	users        int // guarded by producer.mu
-	uncompressed bool
-	borrowed     bool // it is producer.admin
+	users    int  // guarded by producer.mu
+	borrowed bool // it is producer.admin
 }
 
 func (c *producerClient) close() {
@@ -40,47 +40,70 @@ func (c *producerClient) close() {
 	}
 }
 
-// acquire returns the client, which the caller must release.
-func (p *producer) acquire() (*producerClient, error) {
+// acquire returns the client, which the caller must release, or nil if records must go directly.
+func (p *producer) acquire(direct bool) (c *producerClient, uncompressed bool, _ error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.stopped {
-		return nil, kgo.ErrClientClosed
+		return nil, false, kgo.ErrClientClosed
 	}
-	if p.current == nil {
-		p.current = p.newClient(p.uncompressed)
+	if !direct && !p.adminRetired {
+		if p.current == nil {
+			p.current = p.newClient()
+		}
+		c = p.current
+		c.users++
 	}
-	p.current.users++
-	return p.current, nil
+	return c, p.uncompressed, nil
 }
 
-func (p *producer) newClient(uncompressed bool, opts ...kgo.Opt) *producerClient {
-	if uncompressed {
+func (p *producer) newClient() *producerClient {
+	var opts []kgo.Opt
+	if p.uncompressed {
 		opts = append(opts, kgo.WithCompressor(nil), kgo.ProducerBatchCompression(kgo.NoCompression()))
 	}
 	client, err := p.cfg.newProducer(p.link, opts...)
 	if err != nil { // the options themselves were valid for admin
 		client = p.admin
 	}
-	return &producerClient{Client: client, uncompressed: uncompressed, borrowed: err != nil}
+	return &producerClient{Client: client, borrowed: err != nil}
 }
 
-// produce returns one error per record. One bad record fails its batch and all that wait behind
-// it, so rejected records are tried again one by one, on a client that no other send shares.
-func (p *producer) produce(ctx context.Context, c *producerClient, records []*outgoing, progress func()) []error {
-	errs := c.produce(ctx, records, progress)
-	if !slices.ContainsFunc(errs, isRejection) {
-		return errs
+// produce returns one error per record, and whether a change of the producer may help it.
+func (p *producer) produce(ctx context.Context, records []*outgoing, progress func()) (errs []error, changed []bool) {
+	changed = make([]bool, len(records))
+	c, uncompressed, err := p.acquire(slices.ContainsFunc(records, func(r *outgoing) bool { return r.after != nil }))
+	if err != nil {
+		return slices.Repeat([]error{err}, len(records)), changed
 	}
-	// The broker would remember a producer id for a day.
-	private := p.newClient(c.uncompressed, kgo.DisableIdempotentWrite())
-	defer private.close()
+	if c == nil {
+		errs = p.direct.produce(ctx, records, uncompressed, progress)
+	} else {
+		defer p.release(c)
+		errs = c.produce(ctx, records, progress)
+		p.retryRejected(ctx, records, errs, uncompressed, progress)
+	}
+	for i, err := range errs {
+		changed[i] = err != nil && p.adapt(ctx, c, uncompressed, err)
+	}
+	return errs, changed
+}
+
+// retryRejected corrects errs. In the client, one bad record fails its batch and all that wait
+// behind it, including those of other sends.
+func (p *producer) retryRejected(ctx context.Context, records []*outgoing, errs []error, uncompressed bool, progress func()) {
+	var rejected []*outgoing
+	var indexes []int
 	for i, err := range errs {
 		if isRejection(err) {
-			errs[i] = private.produce(ctx, records[i:i+1], progress)[0]
+			rejected, indexes = append(rejected, records[i]), append(indexes, i)
 		}
 	}
-	return errs
+	if len(rejected) > 0 {
+		for n, err := range p.direct.produce(ctx, rejected, uncompressed, progress) {
+			errs[indexes[n]] = err
+		}
+	}
 }
 
 func (p *producer) release(c *producerClient) {
@@ -93,21 +116,25 @@ func (p *producer) release(c *producerClient) {
 	}
 }
 
-// replace retires an acquired client if another may succeed where it has failed. It reports
-// whether to try again at once.
-func (p *producer) replace(ctx context.Context, c *producerClient, err error) (again bool) {
-	compression := !c.uncompressed && isAny(err, kerr.UnsupportedForMessageFormat, kerr.UnsupportedCompressionType)
+// adapt gives up compression, or the acquired client if there is one, where that may remedy err.
+// It reports whether to try again at once.
+func (p *producer) adapt(ctx context.Context, c *producerClient, uncompressed bool, err error) (again bool) {
+	compression := !uncompressed && isAny(err, kerr.UnsupportedForMessageFormat, kerr.UnsupportedCompressionType)
 	again = compression || isUnknownTopic(err)
-	if !again && (!needsOperator(err) || !c.refusedID(ctx)) {
+	if !again && (c == nil || !needsOperator(err) || !c.refusedID(ctx)) {
 		return false
 	}
 	p.mu.Lock()
-	first := p.current == c
-	if first {
-		p.current, p.uncompressed = nil, p.uncompressed || compression
+	first := compression && !p.uncompressed
+	retired := p.current
+	if retired != nil && (retired == c || first) {
+		p.current, p.adminRetired = nil, retired.borrowed
+		retired.users++
+		defer p.release(retired)
 	}
+	p.uncompressed = p.uncompressed || compression
 	p.mu.Unlock()
-	if first && compression {
+	if first {
 		p.cfg.Logger.WarnContext(ctx, "Kafka refuses compressed records; sending without compression", slog.Any("err", err))
 	}
 	return again

@@ -21,7 +21,13 @@ type outgoing struct {
 	topic  string             // the Kafka topic
 	encode func() *kgo.Record // anew for each attempt, because the client may still hold the last
 	err    error
+
+	after   *outgoing // the previous message of its topic and key in the Send
+	stored  bool      // set by directProducer
+	retried bool      // the last attempt will be followed by another
 }
+
+type topicKey struct{ topic, key string }
 
 // Send implements transport.Transport. It waits for all in-sync replicas.
 func (t *Transport) Send(ctx context.Context, msgs []*transport.Message) []error {
@@ -31,7 +37,11 @@ func (t *Transport) Send(ctx context.Context, msgs []*transport.Message) []error
 	errs, records := make([]error, len(msgs)), make([]outgoing, len(msgs))
 	valid := make([]*outgoing, 0, len(msgs))
 	names := map[string]string{} // by the topic of the message
+	last := map[topicKey]*outgoing{}
 	for i, m := range msgs {
+		if key := (topicKey{m.Topic, m.Headers[transport.HeaderKey]}); key.key != "" && len(msgs) > 1 {
+			records[i].after, last[key] = last[key], &records[i]
+		}
 		name, known := names[m.Topic]
 		if !known {
 			if err := t.checkTopic(m.Topic); err != nil {
@@ -45,7 +55,7 @@ func (t *Transport) Send(ctx context.Context, msgs []*transport.Message) []error
 			errs[i] = broker.Permanent(err)
 			continue
 		}
-		records[i] = outgoing{topic: name, encode: func() *kgo.Record { return t.encode(name, m) }}
+		records[i].topic, records[i].encode = name, func() *kgo.Record { return t.encode(name, m) }
 		valid = append(valid, &records[i])
 	}
 	t.store(ctx, valid)
@@ -93,15 +103,8 @@ func (t *Transport) withTopics(ctx context.Context, records []*outgoing) []*outg
 
 // attempt produces records once, and returns those that may succeed in a moment.
 func (t *Transport) attempt(ctx context.Context, records []*outgoing, progress func()) (again []*outgoing) {
-	client, err := t.producer.acquire()
-	if err != nil {
-		for _, r := range records {
-			r.err = err
-		}
-		return nil
-	}
-	defer t.producer.release(client)
-	for i, err := range t.producer.produce(ctx, client, records, progress) {
+	errs, changed := t.producer.produce(ctx, records, progress)
+	for i, err := range errs {
 		r := records[i]
 		switch {
 		case err == nil:
@@ -112,11 +115,15 @@ func (t *Transport) attempt(ctx context.Context, records []*outgoing, progress f
 		case isUnknownTopic(err):
 			t.topics.Delete(r.topic)
 		}
-		if r.err == nil || !errors.Is(err, errUnconfirmed) { // otherwise the previous reason says more
+		if r.err == nil || errors.Is(r.err, errBehind) || !errors.Is(err, errUnconfirmed) { // otherwise the previous reason says more
 			r.err = fmt.Errorf("topic %s: %w", r.topic, err)
 		}
 		// The client gives up sooner than an election ends, and the outbox may wait for minutes.
-		if t.producer.replace(ctx, client, err) || !needsOperator(err) && !errors.Is(err, kgo.ErrRecordTimeout) {
+		r.retried = changed[i] || !needsOperator(err) && !errors.Is(err, kgo.ErrRecordTimeout)
+		if errors.Is(err, errBehind) {
+			r.retried = r.after.retried
+		}
+		if r.retried {
 			again = append(again, r)
 		}
 	}
