@@ -18,6 +18,7 @@ import (
 // of a key is given out when the commit of the one before has returned, to any
 // instance.
 type fleet struct {
+	runs      bool
 	tb        testing.TB
 	db        string
 	poll      *gorm.DB // for the parent's own eyes
@@ -56,6 +57,9 @@ func (f *fleet) join() {
 	f.tb.Helper()
 	cmd := exec.CommandContext(f.tb.Context(), os.Args[0]) //nolint:gosec // this test binary
 	cmd.Env = append(os.Environ(), childEnv+"="+f.db)
+	if f.runs && f.joins%4 < 3 { // the others are as during a rollout
+		cmd.Env = append(cmd.Env, runsEnv+"=1")
+	}
 	cmd.Stderr = os.Stderr
 	in, err := cmd.StdinPipe()
 	if err == nil {

@@ -71,14 +71,20 @@ func instance(db string) error {
 	if err != nil {
 		return err
 	}
-	bus, err := cap.New(cap.Options{
+	opts := cap.Options{
 		Storage: store, Transport: memqueue.New(memqueue.Config{}), Registry: &subscribe.Registry{},
 		Subscriptions: []subscribe.Subscription{subscribe.To("turn", sometimesSlow(gormstore.Handle(handle)),
 			subscribe.Ordered(), subscribe.Group("ordering"))},
 		Logger:         slog.New(slog.NewTextHandler(harness.LogOutput(), &slog.HandlerOptions{Level: slog.LevelWarn})),
 		FallbackWindow: lease, PollInterval: 200 * time.Millisecond, FailedRetryInterval: 100 * time.Millisecond,
 		ImmediateRetries: 1, Concurrency: 8, MaxInboxBacklog: 2000, MaxOrderedBacklog: 4000, SkipMigrations: true,
-	})
+	}
+	if os.Getenv(runsEnv) != "" {
+		opts.KeyRun = 20
+		opts.Subscriptions[0] = subscribe.ToBatch("turn", sometimesSlow(gormstore.Handle(handleBatch)),
+			subscribe.Ordered(), subscribe.Group("ordering"), subscribe.Batch(16, time.Millisecond))
+	}
+	bus, err := cap.New(opts)
 	if err == nil {
 		err = testenv.Started(ctx, bus)
 	}
@@ -106,9 +112,9 @@ func instance(db string) error {
 
 // sometimesSlow makes a handler wait during one of every four seconds of its process, so
 // that the instance shares rows which it had kept while it was fast.
-func sometimesSlow(next func(context.Context, turn) error) func(context.Context, turn) error {
+func sometimesSlow[T any](next func(context.Context, T) error) func(context.Context, T) error {
 	begun := time.Now()
-	return func(ctx context.Context, m turn) error {
+	return func(ctx context.Context, m T) error {
 		if time.Since(begun)/time.Second%4 == 1 {
 			time.Sleep(150 * time.Millisecond)
 		}
@@ -135,6 +141,17 @@ func handle(ctx context.Context, tx *gorm.DB, m turn) error {
 		return subscribe.Snooze(5 * time.Millisecond)
 	}
 	return nil
+}
+
+// handleBatch names the failed messages, or in half of the calls returns only the first error.
+func handleBatch(ctx context.Context, tx *gorm.DB, batch []turn) error {
+	failed, names := subscribe.BatchErrors{}, rand.IntN(2) == 0 //nolint:gosec // a lot
+	for i, m := range batch {
+		if failed[i] = handle(ctx, tx, m); failed[i] != nil && !names {
+			return failed[i]
+		}
+	}
+	return failed
 }
 
 // publish writes a batch in one transaction.

@@ -12,6 +12,9 @@ import (
 // childEnv makes this binary an instance.
 const childEnv = "GOCAP_ORDER_CHILD"
 
+// runsEnv makes an instance send runs and handle batches.
+const runsEnv = "GOCAP_ORDER_CHILD_RUNS"
+
 func TestMain(m *testing.M) {
 	if db := os.Getenv(childEnv); db != "" {
 		if err := instance(db); err != nil {

@@ -15,7 +15,10 @@ import (
 )
 
 // size of a run; see run.sh.
-type size struct{ messages, keys, instances, batch, every int }
+type size struct {
+	messages, keys, instances, batch, every int
+	runs                                    bool // KeyRun and a batch handler
+}
 
 func sizeOf(tb testing.TB, s size) size {
 	tb.Helper()
@@ -39,6 +42,12 @@ func TestNoInversionOnPostgres(t *testing.T) {
 	run(t, harness.NewPostgres(t), sizeOf(t, size{messages: 10_000, keys: 100, instances: 3, batch: 50, every: 3500}))
 }
 
+func TestNoInversionOnRuns(t *testing.T) {
+	t.Parallel()
+	testenv.Full(t)
+	run(t, harness.NewPostgres(t), sizeOf(t, size{messages: 3000, keys: 10, instances: 3, batch: 50, every: 3500, runs: true}))
+}
+
 // run publishes, disturbs, waits until everything is handled, and checks.
 func run(t *testing.T, db string, s size) {
 	t.Helper()
@@ -50,7 +59,7 @@ func run(t *testing.T, db string, s size) {
 	seed := fromEnv(t, "GOCAP_ORDER_SEED", int(time.Now().UnixNano()))
 	t.Logf("GOCAP_ORDER_SEED=%d: %d messages over %d keys", seed, s.messages, s.keys)
 	f := &fleet{
-		tb: t, db: db, poll: store.DB(), rng: mrand.New(mrand.NewPCG(uint64(seed), 1)), //nolint:gosec // repeatable on purpose
+		runs: s.runs, tb: t, db: db, poll: store.DB(), rng: mrand.New(mrand.NewPCG(uint64(seed), 1)), //nolint:gosec // repeatable on purpose
 		each: s.messages / s.keys, batch: s.batch, events: make(chan event, 1000), next: map[string]int{}, left: s.messages / s.keys * s.keys,
 	}
 	for i := range s.keys {

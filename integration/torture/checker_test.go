@@ -65,11 +65,11 @@ func (j *judging) effects() {
 		if j.made[about]++; j.made[about] == 2 {
 			j.v.add(twice, "%s", about)
 		}
-		if e.Topic == turn {
-			if e.N <= last[e.K] && j.made[about] == 1 {
-				j.v.add(inversion, "%s: %d after %d", e.K, e.N, last[e.K])
+		if key := e.Topic + " " + e.K; e.K != "" {
+			if e.N <= last[key] && j.made[about] == 1 {
+				j.v.add(inversion, "%s: %d after %d", key, e.N, last[key])
 			}
-			last[e.K] = max(last[e.K], e.N)
+			last[key] = max(last[key], e.N)
 		}
 		if p := j.placed[about]; p.Due > 0 && e.At < p.Due {
 			j.v.add(early, "%s: by %d us", about, p.Due-e.At)
@@ -162,8 +162,9 @@ func (j *judging) rows() {
 			}
 			continue
 		}
-		count(received, r.Group+" "+about, r)
-		j.attempts(r, about, p)
+		if count(received, r.Group+" "+about, r); r.Topic != batched {
+			j.attempts(r, about, p)
+		}
 	}
 	for about := range j.placed {
 		if published[about] == 0 && !j.hasRow("published", about) {

@@ -9,10 +9,11 @@ import (
 	"github.com/capbus/gocap/storage"
 )
 
-// The notes of rows that a process has left to the others.
+// The notes of rows that a process has left to the others, or has handled in one transaction.
 const (
 	sharedOnArrival = "shared-on-arrival"
 	sharedLater     = "shared-later"
+	sharedCommit    = "shared-commit"
 )
 
 func (w *storageWatcher) accept(ctx context.Context, m faultstore.Member, recs []*storage.Record) ([]*storage.Record, error) {
@@ -35,7 +36,7 @@ func countShared(lives []life) map[string]int {
 	sums := map[string]int{}
 	for _, l := range lives {
 		for _, line := range l.Lines {
-			if words := strings.Fields(line); len(words) == 3 && (words[1] == sharedOnArrival || words[1] == sharedLater) {
+			if words := strings.Fields(line); len(words) == 3 && strings.HasPrefix(words[1], "shared-") {
 				n, _ := strconv.Atoi(words[2])
 				sums[words[1]] += n
 			}

@@ -25,6 +25,7 @@ const (
 	taken   = "t.taken"   // the same, unless it is cancelled before
 	failing = "t.fails"   // a handler that fails as often as it is told
 	turn    = "t.turn"    // an effect, in the order of its key
+	batched = "t.batched" // the same, by a batch handler
 	chain   = "t.chain"   // an effect, and a message done in the same transaction
 	done    = "t.done"    // an effect
 	refused = "t.refused" // a handler that refuses it for good, and a callback
@@ -75,6 +76,9 @@ func (c *child) place(ctx context.Context, rng *rand.Rand) error {
 	switch lot := rng.IntN(10); {
 	case lot < 1:
 		topic = refused
+	case lot < 2 && c.Broken == "":
+		topic, m.Key = batched, keys()[0]
+		opts = append(opts, cap.WithKey(m.Key))
 	case lot < 3:
 	case lot < 5 || c.Broken == noKeys:
 		topic, m.Key = turn, keys()[rng.IntN(len(keys()))]
@@ -161,6 +165,7 @@ func (c *child) subscriptions() []subscribe.Subscription {
 		subscribe.To(chain, c.noted(gormstore.Handle(c.link)), books),
 		subscribe.To(done, c.noted(gormstore.Handle(c.effect)), books),
 		subscribe.To(turn, c.noted(gormstore.Handle(c.moody)), turns, subscribe.Ordered(), subscribe.Concurrency(2)),
+		subscribe.ToBatch(batched, gormstore.Handle(c.batch), turns, subscribe.Ordered(), subscribe.Batch(8, 200*time.Millisecond)),
 		subscribe.To(plain, c.noted(c.try), told),
 		subscribe.To(failing, c.noted(c.try), told, subscribe.Concurrency(1)),
 		subscribe.To(refused, c.noted(c.refuse), told),

@@ -1,0 +1,34 @@
+package torture
+
+import (
+	"context"
+	"math/rand/v2"
+	"strconv"
+
+	"gorm.io/gorm"
+
+	"github.com/capbus/gocap/subscribe"
+)
+
+// keyRun lets every second process send runs.
+func keyRun(pid int) int { return 1 + pid%2*7 }
+
+// batch has the effects of its messages, and now and then fails as a whole or for one of them.
+// A message runs again when another fails, so its attempts are not noted.
+func (c *child) batch(ctx context.Context, tx *gorm.DB, list []message) error {
+	for _, m := range list {
+		if err := tx.Exec(`INSERT INTO effects (id, topic, k, n, at) VALUES (?, ?, ?, ?, `+c.db.now+`)`, m.ID, batched, m.Key, m.N).Error; err != nil {
+			return err
+		}
+	}
+	if len(list) > 1 {
+		c.notes.add(sharedCommit, strconv.Itoa(len(list)))
+	}
+	if c.Database != "sqlite" {
+		dawdle(ctx)
+	}
+	if err := mood(); err != nil {
+		return err
+	}
+	return subscribe.BatchErrors{rand.IntN(len(list)): mood()} //nolint:gosec // a lot
+}
