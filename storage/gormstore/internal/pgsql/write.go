@@ -185,9 +185,18 @@ func (d *postgres) Claim(ctx context.Context, tx dialect.Conn, r *dialect.Reader
 
 func (d *postgres) Succeed(ctx context.Context, tx dialect.Conn, s dialect.Completion, ids []storage.ID, keep int64) error {
 	var a pgArgs
-	return d.outcomeQuery(s, pgChanged(`UPDATE `+d.table(s.Box)+` SET status = 2, takeovers = 0, due_at = NULL, owner = NULL, updated_at = `+pgClock+
-		`, expires_at = `+pgClock+` + `+pgSpan(a.add(keep, "bigint"))+` WHERE `+d.idAmong(&a, ids)+
-		` AND owner = `+a.add(s.Owner, "bigint")+` AND expires_at IS NULL RETURNING id`), a).PackedIDs(ctx, tx, s.Done)
+	update := `UPDATE ` + d.table(s.Box) + ` SET status = 2, takeovers = 0, due_at = NULL, owner = NULL, updated_at = ` + pgClock +
+		`, expires_at = ` + pgClock + ` + ` + pgSpan(a.add(keep, "bigint")) + ` WHERE ` + d.idAmong(&a, ids) +
+		` AND owner = ` + a.add(s.Owner, "bigint") + ` AND expires_at IS NULL`
+	if !s.InTx {
+		return d.outcomeQuery(s, pgChanged(update+` RETURNING id`), a).PackedIDs(ctx, tx, s.Done)
+	}
+	// A handler's transaction is lost with any of its rows, and a count is cheaper than a result set.
+	n, err := d.outcomeQuery(s, update, a).Affected(ctx, tx)
+	if n == int64(len(ids)) {
+		s.Done.Add(ids)
+	}
+	return err
 }
 
 func (d *postgres) Remove(ctx context.Context, tx dialect.Conn, s dialect.Completion, ids []storage.ID) error {
