@@ -76,6 +76,15 @@ func TestFilesWithAByteOrderMark(t *testing.T) {
 	}
 }
 
+func TestDotEnvWithColonsAndValuesOfSeveralLines(t *testing.T) {
+	t.Parallel()
+	var o gocap.Options
+	err := o.LoadDotEnv("CAP", []byte("CAP_BATCH_SIZE: 7\nCAP_ALLOWED_REPLY_TOPICS=\"a,\n b\"\nKEY='x\nCAP_VERSION=inside\n'\nCAP_CONCURRENCY=\nCAP_KEY_RUN=3"))
+	if want := (gocap.Options{BatchSize: 7, AllowedReplyTopics: []string{"a", "b"}, KeyRun: 3}); err != nil || !reflect.DeepEqual(o, want) {
+		t.Errorf("got %+v, %v", o, err)
+	}
+}
+
 func TestEmptyListAllowsNoReplyTopic(t *testing.T) {
 	t.Setenv("\uFEFFSHOP_ALLOWED_REPLY_TOPICS", "[]")
 	var fromFile, fromEnv gocap.Options

@@ -49,8 +49,8 @@ func (o *Options) LoadFile(data []byte, unmarshal func(data []byte, v any) error
 	return o.Load(section)
 }
 
-// LoadDotEnv is LoadEnv for the contents of a .env file: lines of NAME=value, with optional
-// quotes, comments and "export". It expands no variables. A byte order mark is allowed.
+// LoadDotEnv is LoadEnv for the contents of a .env file: lines of NAME=value or NAME: value, with
+// optional quotes, comments and "export". It expands no variables. A byte order mark is allowed.
 func (o *Options) LoadDotEnv(prefix string, data []byte) error {
 	return o.loadEnv(prefix, setting.Variables(setting.Text(data)))
 }

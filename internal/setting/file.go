@@ -31,14 +31,13 @@ func Text(data []byte) string {
 	return string(utf16.Decode(units))
 }
 
-var variable = regexp.MustCompile(`^\s*(?:export\s+)?([\w.-]+)\s*=(\s*"[^"]*"|\s*'[^']*'|.*?)(?:\s+#.*)?\s*$`)
+// variable matches a line of a .env file. A quoted value may span several.
+var variable = regexp.MustCompile(`(?m)^[ \t]*(?:export[ \t]+)?([\w.-]+)[ \t]*[=:]([ \t]*"[^"]*"|[ \t]*'[^']*'|.*?)(?:[ \t]+#.*)?[ \t\r]*$`)
 
 // Variables returns the variables of a .env file in the form of os.Environ.
 func Variables(text string) (pairs []string) {
-	for line := range strings.Lines(text) {
-		if m := variable.FindStringSubmatch(line); m != nil {
-			pairs = append(pairs, m[1]+"="+m[2])
-		}
+	for _, m := range variable.FindAllStringSubmatch(text, -1) {
+		pairs = append(pairs, m[1]+"="+m[2])
 	}
 	return pairs
 }
