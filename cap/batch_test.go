@@ -330,3 +330,25 @@ func TestSharedTxCommitsOnceAndRepeatsTheOthersAfterAFailure(t *testing.T) {
 		}
 	})
 }
+
+// A tracker's claim, or a timeout, reaches the handler only through the context.
+func TestBatchEndsWithTheContextOfAMiddleware(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		j := newJournal()
+		r := running(t, cap.Options{}, subscribe.ToBatch("t", func(ctx context.Context, _ []string) error {
+			<-ctx.Done()
+			j.add(context.Cause(ctx).Error())
+			return subscribe.Snooze(time.Hour)
+		}, subscribe.With(func(next subscribe.Handler) subscribe.Handler {
+			return subscribe.HandlerFunc(func(ctx context.Context, m *transport.Message) error {
+				ctx, cancel := context.WithTimeoutCause(ctx, time.Second, errors.New("the claim is over"))
+				defer cancel()
+				return next.Handle(ctx, m)
+			})
+		})))
+		publishNumbers(t, r, "t", 3, 0)
+		elapse(2 * time.Second)
+		wantEntries(t, j, "the claim is over")
+	})
+}

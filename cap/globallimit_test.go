@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -218,4 +219,45 @@ func TestBothLimitsHoldForEveryCallOfABatchHandler(t *testing.T) {
 		p.wantAtMost(t, 5, 2*time.Second)
 		wantAttempts(t, r, map[string]int{"33": 1})
 	})
+}
+
+func TestLimitStartsMessagesInTheOrderOfWaiting(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		j := newJournal()
+		r := running(t, cap.Options{Concurrency: 8}, subscribe.To("t", j.handler, subscribe.RateLimit(1, time.Second)))
+		var want []string
+		for i := range 8 {
+			want = append(want, strconv.Itoa(i))
+			mustDo(t, r.Publish(t.Context(), cap.NoTx, "t", want[i]))
+			elapse(100 * time.Millisecond)
+		}
+		elapse(10 * time.Second)
+		wantEntries(t, j, want...)
+	})
+}
+
+func TestLimitedBatchesAreFullWhileMessagesWait(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var handled atomic.Int64
+		r := running(t, cap.Options{Concurrency: 2}, subscribe.ToBatch("t", func(_ context.Context, batch []string) error {
+			handled.Add(int64(len(batch)))
+			return nil
+		}, subscribe.Batch(20, time.Millisecond), subscribe.RateLimit(1, 2*time.Second)))
+		publishNumbers(t, r, "t", 600, 0)
+		elapse(20 * time.Second)
+		before := handled.Load()
+		if elapse(21 * time.Second); handled.Load()-before < 180 {
+			t.Errorf("ten calls had %d messages, want about 200", handled.Load()-before)
+		}
+	})
+}
+
+func TestRateLimitRefusesSharedTx(t *testing.T) {
+	t.Parallel()
+	s := subscribe.To("t", newJournal().handler, subscribe.RateLimit(1, time.Second), subscribe.SharedTx(2))
+	if err := s.Validate(); err == nil || !strings.Contains(err.Error(), "SharedTx and RateLimit") {
+		t.Errorf("got %v", err)
+	}
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/capbus/gocap/internal/sharedcall"
 	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport"
 )
@@ -24,13 +25,16 @@ type KeyFunc func(ctx context.Context, m *transport.Message) (string, error)
 //
 // A handler that writes, publishes or replies in the inbox transaction needs gormtracker
 // with Config.Tx. Any other tracker keeps the key when the commit fails, so the retry is
-// skipped and the writes are lost.
+// skipped and the writes are lost. With such a tracker, messages that would share that
+// transaction, in a batch or by SharedTx, run again one at a time.
 //
 //	subscribe.With(idempotency.Middleware(tracker, idempotency.MessageID))
 func Middleware(t Tracker, key KeyFunc) subscribe.Middleware {
 	if t == nil || key == nil {
 		return nil // With and Validate report it
 	}
+	joiner, ok := t.(TxJoiner)
+	rollsBack := ok && joiner.JoinsTx()
 	return func(next subscribe.Handler) subscribe.Handler {
 		return subscribe.HandlerFunc(func(ctx context.Context, m *transport.Message) error {
 			k, err := key(ctx, m)
@@ -40,7 +44,12 @@ func Middleware(t Tracker, key KeyFunc) subscribe.Middleware {
 			if k == "" {
 				return subscribe.Reject(fmt.Errorf("idempotency: message %s of topic %s: %w", m.ID, m.Topic, ErrNoKey))
 			}
-			err = t.Once(ctx, scoped(ctx, k), func(ctx context.Context) error { return next.Handle(ctx, m) })
+			err = t.Once(ctx, scoped(ctx, k), func(ctx context.Context) error {
+				if err := next.Handle(ctx, m); err != nil || rollsBack {
+					return err
+				}
+				return sharedcall.AloneInTx(ctx) // the key would outlast a rollback for another message
+			})
 			if errors.Is(err, ErrInProgress) {
 				return fmt.Errorf("%w (%w)", err, subscribe.Snooze(progressWait))
 			}

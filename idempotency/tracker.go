@@ -33,3 +33,10 @@ type Tracker interface {
 	// transaction and ends before the claim expires.
 	Once(ctx context.Context, key string, fn func(ctx context.Context) error) error
 }
+
+// TxJoiner is an optional interface of a Tracker, with which Middleware lets messages share the
+// inbox transaction.
+type TxJoiner interface {
+	// JoinsTx reports whether keys commit and roll back with the caller's transaction.
+	JoinsTx() bool
+}

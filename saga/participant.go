@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/capbus/gocap/internal/clip"
+	"github.com/capbus/gocap/internal/sharedcall"
 	"github.com/capbus/gocap/saga/sagastate"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/subscribe"
@@ -125,6 +126,9 @@ func (p *participant[P]) handle(ctx context.Context, s session, c command) error
 	case refused && c.Op != sagastate.Action:
 		return subscribe.Reject(err)
 	case refused && !c.MustSucceed:
+		if err := sharedcall.Alone(ctx); err != nil { // it may rest on writes that are now rolled back
+			return err
+		}
 		_ = tx.Rollback() // the refusal must outlast the handler's work
 		return s.refuse(ctx, c, refusal.reason)
 	}

@@ -23,8 +23,8 @@ const MaxBatchSize = 10_000
 // Snooze applies to the whole batch.
 //
 // Middleware is called for each message, and gets that message's result. Those calls all surround
-// the one of fn, which does not see their contexts. So middleware must not hold a lock or a
-// connection of its own, or prepare the transaction for one tenant.
+// the one of fn, whose context ends with theirs but lacks their values. So middleware must not hold
+// a lock or a connection of its own, or prepare the transaction for one tenant.
 func ToBatch[T any](topic string, fn func(context.Context, []T) error, opts ...Option) Subscription {
 	var join func(context.Context, T) error
 	if fn != nil {
@@ -54,7 +54,7 @@ func Batch(size int, wait time.Duration) Option {
 // again at no attempt. Locks and settings such as SET LOCAL last until the last has run.
 //
 // It suits handlers that only work in that transaction, and cannot take a slice, such as saga
-// participants. It has no effect if the storage is no storage.BatchSettler.
+// participants. It has no effect if the storage is no storage.BatchSettler, and excludes RateLimit.
 func SharedTx(n int) Option {
 	return func(s *Subscription) {
 		s.check(!s.takesBatch, "SharedTx: a batch handler has one transaction already; use Batch")

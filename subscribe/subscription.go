@@ -203,6 +203,9 @@ func (s Subscription) Validate() error {
 	if err := s.checkRetry(); err != nil {
 		errs = append(errs, err)
 	}
+	if s.rate.N > 0 && s.batching.Size > 1 && !s.takesBatch {
+		errs = append(errs, errors.New("SharedTx and RateLimit: one start would call the handler several times; remove SharedTx, or use a batch handler"))
+	}
 	for _, n := range []struct{ what, name string }{{"group", s.group}, {"name", s.name}} {
 		if len(n.name) > transport.MaxTopicBytes {
 			errs = append(errs, fmt.Errorf("%s has %d bytes; at most %d are allowed", n.what, len(n.name), transport.MaxTopicBytes))

@@ -96,6 +96,9 @@ func (t *Tracker) In(tx *gorm.DB) *Tracker {
 	return &in
 }
 
+// JoinsTx implements idempotency.TxJoiner.
+func (t *Tracker) JoinsTx() bool { return t.tx != nil || t.cfg.Tx != nil }
+
 // HasProcessed implements idempotency.Tracker.
 func (t *Tracker) HasProcessed(ctx context.Context, key string) (bool, error) {
 	c, err := t.conn(ctx, key)

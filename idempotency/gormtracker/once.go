@@ -11,6 +11,7 @@ import (
 
 	"github.com/capbus/gocap/idempotency"
 	"github.com/capbus/gocap/internal/await"
+	"github.com/capbus/gocap/internal/sharedcall"
 )
 
 // replyGrace is how long a reply may still take after the context has ended.
@@ -34,6 +35,9 @@ func (t *Tracker) Once(ctx context.Context, key string, fn func(ctx context.Cont
 	}
 	if tx != nil {
 		return t.inside(ctx, tx, hash, fn)
+	}
+	if err := sharedcall.Alone(ctx); err != nil { // it would wait for the other messages' connections and locks
+		return err
 	}
 	return asMade(fn, func(fn func(ctx context.Context) error) error { return t.inOwnTx(ctx, hash, fn) })
 }

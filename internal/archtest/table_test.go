@@ -113,7 +113,7 @@ func table() []row {
 		// the tests of those on databases stand in integration/tracking/.
 		{
 			pkg:      "idempotency",
-			ours:     []string{"subscribe", "transport"},
+			ours:     []string{"subscribe", "transport", "internal/*"},
 			testOurs: []string{"idempotency/memtracker", "cap", "cap/captest", "operator", ".", "storage", "storage/memstore", "transport/memqueue"},
 			files:    []fileRow{{names: []string{"*fx*_test.go"}, mods: []string{modFx}}},
 		},

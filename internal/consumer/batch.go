@@ -165,6 +165,9 @@ func (b *batch) postpone(rows []*engine.Row, record func(*engine.Row)) {
 // verdict returns whether the transaction may hold writes for a failed message, and an error
 // that belongs to no message. It marks the messages behind a failed one to be repeated.
 func (c *batchCall) verdict() (tainted bool, err error) {
+	if c.split.Load() {
+		return true, nil
+	}
 	clear(c.failed)
 	for i := range c.members {
 		m := &c.members[i]
@@ -187,6 +190,8 @@ func (c *batchCall) aroundFailures() [][]*engine.Row {
 	parts, behind, failed := [][]*engine.Row{nil}, []*engine.Row(nil), map[string]bool{}
 	for i := range c.members {
 		switch m := &c.members[i]; {
+		case c.split.Load():
+			parts = append(parts, []*engine.Row{m.row})
 		case failed[m.row.Key]:
 			behind = append(behind, m.row)
 		case m.tainted || m.err != nil && !m.repeat:

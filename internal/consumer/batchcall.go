@@ -4,9 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
+	"sync/atomic"
 
 	"github.com/capbus/gocap/internal/engine"
+	"github.com/capbus/gocap/internal/sharedcall"
 )
 
 // BatchFunc is a batch handler. It returns the errors of single messages by their index, or one
@@ -15,6 +18,9 @@ type BatchFunc[T any] func(ctx context.Context, values []T) (named map[int]error
 
 // errRepeated is what middleware gets for a message that runs again because of another one.
 var errRepeated = fmt.Errorf("another message of the batch has failed (%w)", Snooze(0))
+
+// errSplit is what middleware gets if the messages must run one at a time.
+var errSplit = fmt.Errorf("the messages cannot share an attempt (%w)", Snooze(0))
 
 // batchCall is one call of a batch handler. Each message passes through the middleware, whose
 // innermost handler adds it to the batch and continues with the next message. The last one
@@ -28,6 +34,7 @@ type batchCall struct {
 	joined  []*member       // those that the handler gets
 	failed  map[string]bool // ordering keys of the members that failed before the handler
 	doomed  bool            // the shared transaction will be rolled back
+	split   atomic.Bool     // see sharedcall.Call
 	handler batchHandler
 	// err is the handler's error if it names no message. The members' results then mean nothing.
 	err error
@@ -42,8 +49,9 @@ type member struct {
 	rest  sync.Once // runs the later members and the handler
 
 	added    bool
-	fromNext error // for its middleware
-	err      error // from its middleware
+	ctx      context.Context //nolint:containedctx // with which it was added
+	fromNext error           // for its middleware
+	err      error           // from its middleware
 	// repeat: it has no result of its own. tainted: it failed after the transaction had begun.
 	repeat, tainted bool
 }
@@ -69,15 +77,15 @@ func JoinBatch[T any](ctx context.Context, fn BatchFunc[T], v T) error {
 	if !ok {
 		return errors.New("cannot add the message to its batch: a middleware or hook replaced the handler's context")
 	}
-	m.rest.Do(func() { //nolint:contextcheck // one message's context must not reach the others
+	m.rest.Do(func() {
 		c := m.call
 		batch, ok := c.handler.(*typedBatch[T])
 		if !ok {
 			batch = &typedBatch[T]{fn: fn, values: make([]T, 0, len(c.members))}
 		}
 		batch.values, c.handler, c.joined = append(batch.values, v), batch, append(c.joined, m)
-		m.added, m.fromNext = true, errGoexit
-		c.from(m.index + 1)
+		m.added, m.ctx, m.fromNext = true, ctx, errGoexit
+		c.from(m.index + 1) //nolint:contextcheck // one message's context must not reach the others
 	})
 	if !m.added {
 		return errors.New("cannot add the message to its batch: the middleware had returned")
@@ -120,6 +128,15 @@ func (c *batchCall) run(ctx context.Context) {
 	c.from(0) //nolint:contextcheck // c has the context
 }
 
+// InTx implements sharedcall.Call.
+func (c *batchCall) InTx() bool { return c.inbox.begun() }
+
+// Split implements sharedcall.Call.
+func (c *batchCall) Split() error {
+	c.split.Store(true)
+	return errSplit
+}
+
 func (c *batchCall) firstError() error {
 	for i := range c.members {
 		if m := &c.members[i]; m.err != nil && !m.repeat {
@@ -136,7 +153,7 @@ func (c *batchCall) from(index int) {
 		return
 	}
 	m := &c.members[index]
-	if m.repeat = c.failed[m.row.Key] || c.doomed; m.err == nil && !m.repeat {
+	if m.repeat = c.failed[m.row.Key] || c.doomed || c.split.Load(); m.err == nil && !m.repeat {
 		m.callMiddleware()
 	}
 	m.tainted = m.tainted || m.err != nil && !m.repeat && c.inbox.begun()
@@ -154,12 +171,22 @@ func (m *member) callMiddleware() {
 	ctx, done := cfg.Trace.handle(m.call.rt.withReply(contextWithInfo(m.call.ctx, m.info), m.row, m.info.Message), cfg.Log, m.info)
 	m.err = errGoexit
 	defer func() { done(m.err) }()
+	if len(m.call.members) > 1 {
+		ctx = sharedcall.With(ctx, m.call)
+	}
 	m.err = m.call.rt.call(context.WithValue(ctx, memberKey{}, m), m.info.Message)
 }
 
 // handle calls the handler, and sets what each member's middleware gets.
 func (c *batchCall) handle() {
-	if len(c.joined) == 0 {
+	void := c.split.Load()
+	for i := range c.members {
+		void = void || c.members[i].tainted
+	}
+	if void || len(c.joined) == 0 { // the handler's effects would be repeated
+		for _, m := range c.joined {
+			m.fromNext, m.repeat = errRepeated, true
+		}
 		c.err = nil
 		return
 	}
@@ -196,5 +223,28 @@ func (c *batchCall) callHandler() (named map[int]error, err error) {
 	for i, m := range c.joined {
 		infos[i] = m.info
 	}
-	return c.handler.handle(contextWithBatch(c.ctx, infos))
+	ctx, stop := c.handlerContext()
+	defer stop()
+	return c.handler.handle(contextWithBatch(ctx, infos))
+}
+
+// handlerContext also ends with the context of any message, which middleware may have limited.
+func (c *batchCall) handlerContext() (ctx context.Context, stop func()) {
+	if !slices.ContainsFunc(c.joined, func(m *member) bool { return m.ctx.Done() != c.ctx.Done() }) {
+		return c.ctx, func() {}
+	}
+	ctx, cancel := context.WithCancelCause(c.ctx)
+	stops := make([]func() bool, len(c.joined))
+	for i, m := range c.joined {
+		end := func() { cancel(context.Cause(m.ctx)) }
+		if stops[i] = context.AfterFunc(m.ctx, end); m.ctx.Err() != nil {
+			end()
+		}
+	}
+	return ctx, func() {
+		for _, stop := range stops {
+			stop()
+		}
+		cancel(nil)
+	}
 }

@@ -87,6 +87,9 @@ func (rt *route) capacity() capacity {
 	if c.slow = c.window() < g.window; rt.limited() { // it must never keep the receiver waiting
 		c.slow, c.ahead = true, min(c.ahead, g.window/2)
 	}
+	if size := rt.batchSize(); c.slow && rt.Joins { // a free worker takes what waits, however little
+		c.ahead = (c.ahead + size - 1) / size * size
+	}
 	return c
 }
 
@@ -115,7 +118,8 @@ func (rt *route) sharedLimit(inFlight *atomic.Int64) int {
 	case rt.group.lowOnBytes():
 		c.ahead = 0
 	}
-	if c.free() < c.ahead/2 && inFlight.Load() > 0 {
+	partial := rt.Joins && c.ahead-c.free() < rt.batchSize() // the next batch is not full
+	if c.free() < c.ahead/2 && inFlight.Load() > 0 && !partial {
 		return 0 // wait until a poll is worth its statements
 	}
 	return min(c.free(), rt.windowLimit(inFlight))

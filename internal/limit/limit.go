@@ -5,6 +5,7 @@ package limit
 import (
 	"context"
 	"errors"
+	"slices"
 	"sync"
 	"time"
 
@@ -42,15 +43,14 @@ type Limiter struct {
 	wake chan struct{}
 
 	mu      sync.Mutex
-	allowed int           // the most that may be in use
-	until   time.Time     // when allowed lapses
-	term    *term         // the time in which allowed has not lapsed
-	running int           // without an Interval
-	starts  []time.Time   // with one: those that still count, oldest first
-	waiters int           // in Acquire
-	wanted  int           // the highest demand since the last plan
-	started bool          // since this instance last gave up its turn
-	changed chan struct{} // closed when a waiter may be able to start
+	allowed int             // the most that may be in use
+	until   time.Time       // when allowed lapses
+	term    *term           // the time in which allowed has not lapsed
+	running int             // without an Interval
+	starts  []time.Time     // with one: those that still count, oldest first
+	waiters []chan struct{} // in Acquire, oldest first; each is signalled when it may be able to start
+	wanted  int             // the highest demand since the last plan
+	started bool            // since this instance last gave up its turn
 }
 
 // term ends when the permits lapse, and then interrupts what runs on them.
@@ -61,18 +61,22 @@ type term struct {
 
 // New returns a Limiter that allows nothing until Run.
 func New(cfg Config) *Limiter {
-	return &Limiter{cfg: cfg, wake: make(chan struct{}, 1), changed: make(chan struct{})}
+	return &Limiter{cfg: cfg, wake: make(chan struct{}, 1)}
 }
 
-// Acquire waits for a permit until ctx ends. held is work, except that it also ends if other
+// Acquire waits in turn for a permit until ctx ends. held is work, except that it also ends if other
 // instances may take the permit for a running handler. The caller must call release.
 func (l *Limiter) Acquire(ctx, work context.Context) (held context.Context, release func(), ok bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.waiters++
-	defer func() { l.waiters-- }()
-	for now := time.Now(); l.used(now) >= l.allowed || !l.valid(now); now = time.Now() {
-		if !l.wait(ctx) {
+	changed := make(chan struct{}, 1)
+	l.waiters = append(l.waiters, changed)
+	defer func() {
+		l.waiters = slices.DeleteFunc(l.waiters, func(other chan struct{}) bool { return other == changed })
+		l.notify()
+	}()
+	for now := time.Now(); l.used(now) >= l.allowed || !l.valid(now) || l.waiters[0] != changed; now = time.Now() {
+		if !l.wait(ctx, changed) {
 			return nil, nil, false
 		}
 	}
@@ -96,18 +100,14 @@ func (l *Limiter) Acquire(ctx, work context.Context) (held context.Context, rele
 }
 
 // wait releases l.mu until something has changed, and reports false if ctx has ended.
-func (l *Limiter) wait(ctx context.Context) bool {
+func (l *Limiter) wait(ctx context.Context, changed chan struct{}) bool {
 	var expired <-chan time.Time
-	if len(l.starts) > 0 {
+	if len(l.starts) > 0 && l.waiters[0] == changed {
 		expired = time.After(time.Until(l.starts[0].Add(l.cfg.window())))
 	}
-	changed := l.changed
 	l.mu.Unlock()
 	defer l.mu.Lock()
-	select {
-	case l.wake <- struct{}{}:
-	default:
-	}
+	signal(l.wake)
 	select {
 	case <-changed:
 	case <-expired:
@@ -117,9 +117,15 @@ func (l *Limiter) wait(ctx context.Context) bool {
 }
 
 func (l *Limiter) notify() {
-	if l.waiters > 0 {
-		close(l.changed)
-		l.changed = make(chan struct{})
+	if len(l.waiters) > 0 {
+		signal(l.waiters[0])
+	}
+}
+
+func signal(c chan<- struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
 	}
 }
 
