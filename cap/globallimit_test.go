@@ -16,6 +16,7 @@ import (
 	"github.com/capbus/gocap/internal/faultstore"
 	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/storage/memstore"
 	"github.com/capbus/gocap/subscribe"
 )
 
@@ -260,4 +261,37 @@ func TestRateLimitRefusesSharedTx(t *testing.T) {
 	if err := s.Validate(); err == nil || !strings.Contains(err.Error(), "SharedTx and RateLimit") {
 		t.Errorf("got %v", err)
 	}
+}
+
+func TestClaimThatCouldNotBeDeletedDoesNotBlockItsInstance(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var down atomic.Bool
+		down.Store(true)
+		p, opts := &partner{}, cap.Options{FallbackWindow: time.Minute}
+		opts.Storage = cutOff(memstore.New(memstore.Config{}), &down, "DeleteEntry")
+		r := running(t, opts, subscribe.To("t", p.call, subscribe.GlobalConcurrency(1)))
+		for calls := 1; calls <= 2; calls++ {
+			publishNumbers(t, r, "t", 1, 0)
+			if elapse(3 * time.Second); p.calls() != calls {
+				t.Fatalf("%d calls, want %d", p.calls(), calls)
+			}
+			down.Store(false)
+		}
+	})
+}
+
+func TestRateFollowsTheConcurrencyFromInstanceToInstance(t *testing.T) {
+	t.Parallel()
+	testenv.Full(t)
+	synctest.Test(t, func(t *testing.T) {
+		p, opts := &partner{takes: 10 * time.Millisecond}, cap.Options{}
+		sub := subscribe.To("t", p.call, subscribe.RateLimit(10, time.Second), subscribe.GlobalConcurrency(1))
+		r := running(t, opts, sub)
+		r.again(t, opts, sub).start(t)
+		r.again(t, opts, sub).start(t)
+		publishNumbers(t, r, "t", 700, 0)
+		p.wantUse(t, time.Minute, 600)
+		p.wantAtMost(t, 10, time.Second)
+	})
 }

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/capbus/gocap/internal/backoff"
@@ -33,7 +34,8 @@ type claimer struct {
 
 	own     claim     // as it is stored, if written is set
 	written time.Time // before the last write; zero if nothing is stored
-	stale   string    // the name of an earlier claim of this instance
+	prefix  string    // of the names of all its claims
+	failed  bool      // the last round, which may have left an earlier claim in the store
 	others  []claim
 	turned  time.Time // when own.Turn was set
 }
@@ -41,7 +43,8 @@ type claimer struct {
 // Run claims permits while they are needed. When done is closed it gives them back, unless ctx
 // has ended.
 func (l *Limiter) Run(ctx context.Context, done <-chan struct{}) {
-	c := &claimer{Limiter: l, own: claim{name: rand.Text()}}
+	c := &claimer{Limiter: l, prefix: rand.Text()}
+	c.rename()
 	retry := backoff.Backoff{Min: tick, Max: time.Second}
 	var next <-chan time.Time
 	for wake := l.wake; ; {
@@ -57,7 +60,7 @@ func (l *Limiter) Run(ctx context.Context, done <-chan struct{}) {
 			return
 		}
 		wait, wakeable, err := c.round(ctx)
-		if err != nil {
+		if c.failed = err != nil; c.failed {
 			wait, wakeable = retry.Next(), false
 		} else {
 			retry.Reset()
@@ -83,7 +86,11 @@ func (c *claimer) round(ctx context.Context) (wait time.Duration, wakeable bool,
 	defer cancel()
 	plan, target, busy := c.plan()
 	if plan.Wanted == 0 {
-		c.own, c.written, c.others = claim{name: rand.Text()}, time.Time{}, nil
+		c.own, c.others = claim{}, nil
+		if c.rename(); c.failed {
+			_, err = c.read(ctx)
+			return 0, true, err
+		}
 		return 0, true, c.cfg.Store.DeleteEntry(ctx, c.kind(), plan.name)
 	}
 	if plan != c.own || time.Since(c.written) >= c.cfg.Lease/3 {
@@ -102,13 +109,23 @@ func (c *claimer) round(ctx context.Context) (wait time.Duration, wakeable bool,
 		wait = pace
 	case busy:
 		wait = c.tick()
-	default:
-		wait = c.cfg.Lease / 3
+	default: // others may need the starts that cease to count
+		wait = min(max(c.tick(), c.nextExpiry()), c.cfg.Lease/3)
 	}
 	return wait, !scarce || !busy, nil
 }
 
 func (c *claimer) tick() time.Duration { return min(max(tick, c.cfg.Interval/50), c.cfg.Lease/3) }
+
+// nextExpiry returns how long the oldest start still counts.
+func (c *claimer) nextExpiry() time.Duration {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if len(c.starts) == 0 {
+		return 0
+	}
+	return time.Until(c.starts[0].Add(c.cfg.window()))
+}
 
 // target returns what this instance should be allowed, and whether any instance lacks permits.
 // Of those that nobody wants it takes some, so that a start need not wait for a round.
@@ -147,19 +164,15 @@ func (c *claimer) plan() (plan claim, target int, busy bool) {
 func (c *claimer) write(ctx context.Context, plan claim) error {
 	begun := time.Now()
 	if err := c.put(ctx, plan, c.cfg.Lease+c.cfg.window()); err != nil {
-		// The write may still arrive, and must then not replace a newer one.
-		if !c.written.IsZero() {
-			c.stale = plan.name
-		}
-		c.own.name, c.written = rand.Text(), time.Time{}
+		c.rename()
 		return err
 	}
 	c.own, c.written = plan, begun
-	if c.stale != "" && c.cfg.Store.DeleteEntry(ctx, c.kind(), c.stale) == nil {
-		c.stale = ""
-	}
 	return nil
 }
+
+// rename begins a new claim, which a late write or deletion of an earlier one cannot change.
+func (c *claimer) rename() { c.own.name, c.written = c.prefix+rand.Text(), time.Time{} }
 
 // leave keeps a claim only for the starts that still count, in parts that expire with them.
 func (c *claimer) leave(ctx context.Context) error {
@@ -193,9 +206,18 @@ func (l *Limiter) put(ctx context.Context, c claim, ttl time.Duration) error {
 	return errors.Join(err, l.cfg.Store.PutEntry(ctx, storage.Entry{Kind: l.kind(), Name: c.name, Value: value}, ttl))
 }
 
-func (c *claimer) read(ctx context.Context) ([]claim, error) {
+// read returns the claims of the others, and deletes the earlier ones of this instance. The
+// current claim must cover what is in use.
+func (c *claimer) read(ctx context.Context) (others []claim, err error) {
 	all, err := c.claims(ctx)
-	return slices.DeleteFunc(all, func(other claim) bool { return other.name == c.own.name }), err
+	for _, found := range all {
+		if !strings.HasPrefix(found.name, c.prefix) {
+			others = append(others, found)
+		} else if found.name != c.own.name && err == nil {
+			err = c.cfg.Store.DeleteEntry(ctx, c.kind(), found.name)
+		}
+	}
+	return others, err
 }
 
 func (l *Limiter) claims(ctx context.Context) ([]claim, error) {

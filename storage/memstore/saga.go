@@ -51,13 +51,26 @@ func (s *Store) withSaga(ctx context.Context, tx any, key storage.SagaKey, f fun
 			f(l)
 			return nil
 		}
+		if leadsTo(l, t) {
+			return fmt.Errorf("memstore: lock saga: deadlock: %w", storage.ErrConflict)
+		}
+		t.awaited = l
 		s.mu.Unlock()
 		select {
 		case <-l.released:
 		case <-ctx.Done():
 		}
 		s.mu.Lock()
+		t.awaited = nil
 	}
+}
+
+// leadsTo reports whether the holder of a lock waits for t, directly or through others.
+func leadsTo(l *sagaLock, t *Tx) bool {
+	for l != nil && !l.holder.done && l.holder != t {
+		l = l.holder.awaited
+	}
+	return l != nil && l.holder == t
 }
 
 // unlockSagas is called with s.mu held when the transaction ends.

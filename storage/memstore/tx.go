@@ -22,6 +22,7 @@ type Tx struct {
 	ids       map[storage.ID]bool
 	settles   []settlement
 	sagaKeys  []storage.SagaKey // locked
+	awaited   *sagaLock         // for which it waits
 	lost      bool              // a Settle has failed: it can only be rolled back
 	done      bool
 	committed bool
