@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/storage/memstore"
@@ -132,4 +133,24 @@ func ExampleOptions_failedThresholdCallback() {
 	info := <-failed
 	fmt.Printf("%s of %s by %s: %s, after %d attempts\n", info.Kind, info.Message.Topic, info.Group, info.LastError, info.Attempts)
 	// Output: subscribe of order.placed by warehouse: the warehouse has burnt down, after 2 attempts
+}
+
+// A batch handler takes a slice. With gormstore.Handle, one transaction serves all of it.
+func ExampleSubscribeBatch() {
+	ctx := context.Background()
+	handled := make(chan int, 1)
+	// cap.SubscribeBatch takes the same arguments, and adds the subscription to the default bus.
+	bus := exampleBus(subscribe.ToBatch("product.deleted", func(_ context.Context, products []ProductDeleted) error {
+		handled <- len(products)
+		return nil
+	}, subscribe.Batch(3, time.Minute)))
+	defer func() { _ = bus.Stop(ctx) }()
+
+	for id := range 3 {
+		if err := bus.Publish(ctx, cap.NoTx, "product.deleted", ProductDeleted{ID: id}); err != nil {
+			panic(err)
+		}
+	}
+	fmt.Println(<-handled, "products")
+	// Output: 3 products
 }
