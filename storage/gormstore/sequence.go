@@ -81,7 +81,7 @@ func (s *Store) doubtSequence(ctx context.Context, b storage.Box) bool {
 // watchSequence repairs the outbox's counter for processes that only publish, and may not.
 func (m *member) watchSequence(ctx context.Context) {
 	last := m.watched.Load()
-	if m.box != storage.Outbox || time.Since(*last) < m.lease/3 || !m.watched.CompareAndSwap(last, new(time.Now())) {
+	if m.box != storage.Outbox || time.Since(*last) < m.lease || !m.watched.CompareAndSwap(last, new(time.Now())) {
 		return
 	}
 	if m.s.doubtSequence(ctx, m.box) && ctx.Err() == nil {

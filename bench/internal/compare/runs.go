@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"io"
+	"time"
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/subscribe"
@@ -45,7 +46,7 @@ func keyRuns(name string, longer int, open func(context.Context, *site) (transpo
 				first.add(len(list))
 				t.add(len(list))
 				return nil
-			}, subscribe.Ordered()))
+			}, subscribe.Ordered(), subscribe.Batch(100, 50*time.Millisecond)))
 			o.DefaultGroupName, o.KeyRun = s.group(), 100
 			svc := &service{site: s, tables: store}
 			if svc.bus, err = s.start(ctx, o); err != nil {
