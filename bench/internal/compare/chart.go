@@ -17,6 +17,7 @@ func (r *results) writeChart(file string) error {
 	for _, panel := range []struct{ stage, title string }{
 		{"relay", "Outbox to RabbitMQ"},
 		{"consume", "RabbitMQ through the inbox to a handler"},
+		{"batch handler", "The same with an exactly-once effect, in batches of 100"},
 		{"whole way", "Eight publishers to handlers"},
 		{"ordered, 20 ms handler", "Ordered 20 ms handler, 500 keys"},
 	} {

@@ -12,14 +12,14 @@ import (
 )
 
 func runsOnRabbit(o options) []scenario {
-	return keyRuns("rabbitmq "+o.queue, 1, func(_ context.Context, s *site) (transport.Transport, error) {
+	return keyRuns("rabbitmq "+o.queue, 1, 50*time.Millisecond, func(_ context.Context, s *site) (transport.Transport, error) {
 		s.removeQueue(s.groupQueue(), s.name)
 		return s.rabbit(), nil
 	})
 }
 
 func runsOnKafka(options) []scenario {
-	return keyRuns("kafka", 4, func(ctx context.Context, s *site) (transport.Transport, error) {
+	return keyRuns("kafka", 4, 10*time.Millisecond, func(ctx context.Context, s *site) (transport.Transport, error) {
 		b, err := openKafka(ctx, s)
 		if err == nil {
 			s.closeLater(b.gocap.(io.Closer))
@@ -29,8 +29,8 @@ func runsOnKafka(options) []scenario {
 }
 
 // keyRuns is orderedKeys with runs and a batch handler. A first message is not measured, because
-// it waits for the receiver to join. longer multiplies the messages of few keys.
-func keyRuns(name string, longer int, open func(context.Context, *site) (transport.Transport, error)) []scenario {
+// it waits for the receiver to join. longer multiplies the messages of few keys, and wait is that of a batch.
+func keyRuns(name string, longer int, wait time.Duration, open func(context.Context, *site) (transport.Transport, error)) []scenario {
 	over := func(keys int) setup {
 		return func(ctx context.Context, s *site) (func(context.Context) (measure, error), error) {
 			store, _, err := s.store(ctx)
@@ -46,7 +46,7 @@ func keyRuns(name string, longer int, open func(context.Context, *site) (transpo
 				first.add(len(list))
 				t.add(len(list))
 				return nil
-			}, subscribe.Ordered(), subscribe.Batch(100, 50*time.Millisecond)))
+			}, subscribe.Ordered(), subscribe.Batch(100, wait)))
 			o.DefaultGroupName, o.KeyRun = s.group(), 100
 			svc := &service{site: s, tables: store}
 			if svc.bus, err = s.start(ctx, o); err != nil {
