@@ -50,14 +50,14 @@ func TestModuleIsAConstructor(t *testing.T) {
 			},
 			func(j *journal) (subscribe.Subscription, error) { return subscribe.To("four", j.handler), nil },
 			func(j *journal) ([]subscribe.Subscription, error) {
-				return []subscribe.Subscription{subscribe.To("five", j.handler)}, nil
+				return []subscribe.Subscription{subscribe.To("five", j.handler), subscribe.ToBatch("batch", j.batches)}, nil
 			},
 		), fx.Populate(&bus, &publisher, &j))
 		app.RequireStart()
 		if publisher != cap.Publisher(bus) {
 			t.Error("the Publisher is not the bus")
 		}
-		topics := []string{"five", "four", "one", "three", "two"}
+		topics := []string{"batch", "five", "four", "one", "three", "two"}
 		for _, topic := range topics {
 			if err := publisher.Publish(t.Context(), cap.NoTx, topic, topic); err != nil {
 				t.Fatal(err)

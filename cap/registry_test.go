@@ -135,6 +135,9 @@ func TestTheDefaultBusServesTheDefaultRegistry(t *testing.T) { //nolint:parallel
 	if text := mustPanic(t, func() { cap.Subscribe(topic, j.handler, subscribe.Group("default")) }); strings.Count(text, "registry_test.go:") != 2 {
 		t.Errorf("duplicate: %q does not name both places", text)
 	}
+	if text := mustPanic(t, func() { cap.SubscribeBatch(topic, j.batches, subscribe.Group("default")) }); strings.Count(text, "registry_test.go:") != 2 {
+		t.Errorf("a batch handler with the same name: %s", text)
+	}
 	if text := mustPanic(t, func() { cap.Subscribe("", j.handler) }); !strings.Contains(text, "topic is empty") || !strings.Contains(text, "registry_test.go:") {
 		t.Errorf("empty topic: %q", text)
 	}
