@@ -226,7 +226,7 @@ func (d *driver[D]) save(ctx context.Context, tx storage.Tx, t *transition[D]) e
 		return err
 	}
 	if notifier, ok := tx.(storage.EndNotifier); ok && (t.newlyFinished || t.newlyStuck) {
-		notifier.OnEnd(func(bool) { waiters.wake(record.SagaKey) })
+		notifier.OnEnd(func(bool) { waiters.wake(waitKey{d.bus, record.SagaKey}) })
 	}
 	return t.publish(ctx, d.bus, tx.Value())
 }

@@ -12,12 +12,12 @@ import (
 	"github.com/capbus/gocap/storage"
 )
 
-// Wait returns when the saga has finished: at once if that happens in this process, and
+// Wait returns when the saga has finished: at once if this bus finishes it, and
 // otherwise at its next poll, within half a second. Check the Status: a compensated saga is not
 // an error. Call it after the commit, and not from a handler. It fails like Get, with
 // ErrNeedsAttention, or when ctx ends; the saga continues regardless.
 func (d Definition[D]) Wait(ctx context.Context, bus *cap.Bus, id string) (State[D], error) {
-	ended, remove := waiters.add(storage.SagaKey{Name: d.Name, ID: id})
+	ended, remove := waiters.add(waitKey{bus, storage.SagaKey{Name: d.Name, ID: id}})
 	defer remove()
 	wait := backoff.Backoff{Min: 10 * time.Millisecond, Max: 500 * time.Millisecond}
 	for {
@@ -37,19 +37,25 @@ func (d Definition[D]) Wait(ctx context.Context, bus *cap.Bus, id string) (State
 	}
 }
 
-// waiters has the running calls of Wait, on any bus. A needless wake-up costs only a read.
+// waiters has the running calls of Wait.
 var waiters waitList //nolint:gochecknoglobals // a Definition is a value, and has no state
+
+// waitKey has the bus, because parallel tests in synctest bubbles must not signal each other.
+type waitKey struct {
+	bus  *cap.Bus
+	saga storage.SagaKey
+}
 
 type waitList struct {
 	mu    sync.Mutex
-	calls map[storage.SagaKey][]chan struct{}
+	calls map[waitKey][]chan struct{}
 }
 
-func (w *waitList) add(key storage.SagaKey) (ended <-chan struct{}, remove func()) {
+func (w *waitList) add(key waitKey) (ended <-chan struct{}, remove func()) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.calls == nil {
-		w.calls = map[storage.SagaKey][]chan struct{}{}
+		w.calls = map[waitKey][]chan struct{}{}
 	}
 	c := make(chan struct{}, 1)
 	w.calls[key] = append(w.calls[key], c)
@@ -62,7 +68,7 @@ func (w *waitList) add(key storage.SagaKey) (ended <-chan struct{}, remove func(
 	}
 }
 
-func (w *waitList) wake(key storage.SagaKey) {
+func (w *waitList) wake(key waitKey) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, c := range w.calls[key] {

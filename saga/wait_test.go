@@ -2,6 +2,7 @@ package saga_test
 
 import (
 	"context"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -31,4 +32,37 @@ func TestWaitReturnsWhenTheSagaEndsInThisProcess(t *testing.T) {
 			}
 		}
 	})
+}
+
+// A signal from one synctest bubble to another would crash the test binary.
+func TestWaitIsNotSignalledByAnotherBus(t *testing.T) {
+	t.Parallel()
+	def := saga.Definition[int]{Name: "twin", Steps: []saga.Step[int]{{Name: "work", Action: saga.Send("work", func(n int) int { return n })}}}
+	run := func(t *testing.T, work func()) {
+		t.Helper()
+		synctest.Test(t, func(t *testing.T) {
+			bus := captest.New(t, def.Coordinator(), saga.Participant("work", func(context.Context, int) error {
+				time.Sleep(time.Second) // until Wait has begun
+				work()
+				return nil
+			}))
+			if _, err := def.Start(t.Context(), bus, cap.NoTx, "a", 0); err != nil {
+				t.Fatal(err)
+			}
+			if state, err := def.Wait(t.Context(), bus, "a"); err != nil || state.Status != saga.Completed {
+				t.Errorf("%s: %v", state.Status, err)
+			}
+		})
+	}
+	waiting, finished := make(chan struct{}), make(chan struct{})
+	var first sync.WaitGroup
+	first.Go(func() {
+		t.Run("first", func(t *testing.T) {
+			run(t, func() { close(waiting); <-finished })
+		})
+	})
+	<-waiting
+	run(t, func() {})
+	close(finished)
+	first.Wait()
 }
