@@ -77,12 +77,14 @@ func together(n int, f func(i int)) {
 
 // patiently repeats a call that has failed after seconds: a store may give up on a
 // database that was busy for so long, with others or with a machine that stood
-// still. The engines repeat it, too.
+// still. The engines repeat it, too, and a transaction after ErrConflict, within a bound.
 func patiently(call func() error) error {
-	const long = 4 * time.Second
-	for {
+	const long, maxConflicts = 4 * time.Second, 30
+	for conflicts := 0; ; {
 		begun := time.Now()
-		if err := call(); err == nil || time.Since(begun) < long {
+		if err := call(); errors.Is(err, storage.ErrConflict) && conflicts < maxConflicts {
+			conflicts++
+		} else if err == nil || time.Since(begun) < long {
 			return err
 		}
 	}
