@@ -240,7 +240,7 @@ func (d *Dispatcher) KeyRoom() []KeyLane {
 	if d.bytes.Load() > int64(d.cfg.MaxInFlightBytes) {
 		free = 0
 	}
-	return []KeyLane{{Limit: free, Run: d.cfg.KeyRun}}
+	return []KeyLane{{Limit: free, Run: min(d.cfg.KeyRun, d.cfg.SendWindow)}}
 }
 
 // KeysFreed implements KeyTaker.

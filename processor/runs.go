@@ -87,7 +87,7 @@ func (o *Order) followers(number int64, l *KeyLane, rows []storage.Head, heads [
 		if _, ok := behind[head.ID]; !ok {
 			continue
 		}
-		for _, r := range rows[i+1 : min(len(rows), i+l.Run)] {
+		for _, r := range rows[i+1 : i+min(len(rows)-i, l.Run)] {
 			if r.Key != head.Key || r.Owner != number && r.Living || r.DueIn > 0 || capacity <= 0 || r.Bytes > bytes {
 				break
 			}
