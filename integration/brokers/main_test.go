@@ -6,6 +6,7 @@ import (
 	"context"
 	"crypto/tls"
 	"crypto/x509"
+	"errors"
 	"io"
 	"log/slog"
 	"net/http/httptest"
@@ -112,14 +113,21 @@ func peek(t *testing.T, tr transport.Transport, topic string, n int) (msgs []*tr
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), testwait.Timeout)
 	defer cancel()
-	harness.Must(t, tr.Receive(ctx, transport.Source{Group: "g.v1", Topics: []string{topic}, Window: n}, func(_ context.Context, batch []transport.Delivery) {
+	collect := func(_ context.Context, batch []transport.Delivery) {
 		for _, d := range batch {
 			msgs = append(msgs, d.Message())
 		}
 		if len(msgs) == n {
 			cancel()
 		}
-	}))
+	}
+	var err error
+	// Like the engine, it tries again: a new Kafka has no coordinator until a group asks for one.
+	testwait.Eventually(t, "the broker is available", func() bool {
+		err = tr.Receive(ctx, transport.Source{Group: "g.v1", Topics: []string{topic}, Window: n}, collect)
+		return len(msgs) > 0 || !errors.Is(err, transport.ErrUnavailable)
+	})
+	harness.Must(t, err)
 	if len(msgs) != n {
 		t.Fatalf("received %d messages, want %d", len(msgs), n)
 	}
