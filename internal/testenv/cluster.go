@@ -84,6 +84,6 @@ func needPrograms(tb testing.TB, k Kind) {
 	tb.Helper()
 	Slow(tb)
 	if _, err := k.Binaries(); err != nil {
-		Missing(tb, fmt.Sprintf("cannot start %s from its programs: install the package %s, or set %s", k.Name, k.Package, k.BinFolder))
+		Missing(tb, fmt.Sprintf("cannot start %s from its programs: install %s, or set %s", k.Name, k.installation(), k.BinFolder))
 	}
 }

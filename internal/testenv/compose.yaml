@@ -80,6 +80,19 @@ services:
       KAFKA_GROUP_INITIAL_REBALANCE_DELAY_MS: "0"
     ports: ["127.0.0.1:${GOCAP_PORT:-0}:9092"]
 
+  # It needs the command replSetInitiate, which test.sh sends.
+  mongodb:
+    image: mongo:8
+    # The member is named after the host.
+    hostname: gocap
+    command: mongod --replSet rs --bind_ip_all ${GOCAP_SETTINGS:-}
+    ulimits: {nofile: 64000}
+    ports: ["127.0.0.1:${GOCAP_PORT:-0}:27017"]
+
+  moto:
+    image: motoserver/moto:5.1.22
+    ports: ["127.0.0.1:${GOCAP_PORT:-0}:5000"]
+
   # In the network of the machine, to reach a PostgreSQL server that listens on
   # its loopback alone.
   pgbouncer:

@@ -2,6 +2,7 @@ package testenv
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"os"
 	"slices"
@@ -16,15 +17,17 @@ type Kind struct {
 	Default   string // what the variable holds where it is not set
 	BinFolder string // environment variable with the folder of the programs
 	Package   string // of Debian
+	Conda     string // name=version on conda-forge, where Debian has no package
 
 	programs []program
 	service  string // in compose.yaml
 	dsn      func(addr string) string
 	process  func(o own) (node, error)
-	config   func(o own) (string, error) // GOCAP_SETTINGS of compose.yaml
-	durable  []string                    // settings for a node that is killed and comes back
-	fast     []string                    // settings for a throwaway node
-	binlog   []string                    // what production adds to durable
+	config   func(o own) (string, error)                  // GOCAP_SETTINGS of compose.yaml
+	ready    func(ctx context.Context, addr string) error // replaces Probe for an own node
+	durable  []string                                     // settings for a node that is killed and comes back
+	fast     []string                                     // settings for a throwaway node
+	binlog   []string                                     // what production adds to durable
 
 	production bool
 }
@@ -38,7 +41,7 @@ func (k Kind) Production() Kind {
 
 // Kinds lists all sorts of servers that tests need.
 func Kinds() []Kind {
-	return []Kind{postgres(), mariaDB(), rabbitMQ(), redis(), nats(), kafka(), pgBouncer()}
+	return []Kind{postgres(), mariaDB(), rabbitMQ(), redis(), nats(), kafka(), mongoDB(), moto(), pgBouncer()}
 }
 
 // Postgres is the address of the PostgreSQL server of the tests, as a URL. Its
@@ -90,7 +93,7 @@ func (k Kind) Address(tb testing.TB) string {
 	tb.Helper()
 	Slow(tb)
 	if slices.Contains(strings.Split(os.Getenv(MissingVariable), ","), k.Name) {
-		Missing(tb, fmt.Sprintf("no %s server: install Docker or the package %s, or set %s", k.Name, k.Package, k.Variable))
+		Missing(tb, fmt.Sprintf("no %s server: install Docker or %s, or set %s", k.Name, k.installation(), k.Variable))
 	}
 	return k.Configured()
 }

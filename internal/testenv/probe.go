@@ -3,6 +3,7 @@ package testenv
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"os"
@@ -19,25 +20,40 @@ const CommandVariable = "GOCAP_SERVICES_COMMAND"
 // Probe returns nil if the server at the address accepts the account and grants the
 // privileges that tests need.
 func (k Kind) Probe(ctx context.Context, address string) error {
-	cmd := exec.CommandContext(ctx, os.Getenv(CommandVariable), "-probe", k.Name) //nolint:gosec // our own command
+	_, err := services(ctx, address, "-probe", k.Name)
+	return err
+}
+
+// services runs internal/cmd/services on the server at an address, and returns its output.
+func services(ctx context.Context, address string, args ...string) ([]byte, error) {
+	cmd := exec.CommandContext(ctx, os.Getenv(CommandVariable), args...) //nolint:gosec // our own command
 	if os.Getenv(CommandVariable) == "" {
 		_, source, _, _ := runtime.Caller(0)
-		cmd = exec.CommandContext(ctx, "go", "run", "../cmd/services", "-probe", k.Name) //nolint:gosec // our own command
+		cmd = exec.CommandContext(ctx, "go", append([]string{"run", "../cmd/services"}, args...)...) //nolint:gosec // our own command
 		cmd.Dir = filepath.Dir(source)
 	}
 	cmd.Stdin = strings.NewReader(address) // arguments would show the password to other users
-	if out, err := cmd.CombinedOutput(); err != nil {
-		return fmt.Errorf("%s (%w)", bytes.TrimSpace(out), err)
+	var stderr bytes.Buffer
+	cmd.Stderr = &stderr
+	out, err := cmd.Output()
+	if err != nil {
+		return nil, fmt.Errorf("%s (%w)", bytes.TrimSpace(append(out, stderr.Bytes()...)), err)
 	}
-	return nil
+	return out, nil
 }
 
 // ready is Probe after a cheaper check that the port is open.
 func (s *Server) ready(ctx context.Context) error {
-	conn, err := new(net.Dialer).DialContext(ctx, "tcp", s.Addr)
-	if err != nil {
-		return err
+	if !s.listens(ctx) {
+		return errors.New("its port is closed")
 	}
-	_ = conn.Close() // nothing was written
+	if s.kind.ready != nil {
+		return s.kind.ready(ctx, s.Addr)
+	}
 	return s.kind.Probe(ctx, s.kind.dsn(s.Addr))
+}
+
+func (s *Server) listens(ctx context.Context) bool {
+	conn, err := new(net.Dialer).DialContext(ctx, "tcp", s.Addr)
+	return err == nil && conn.Close() == nil
 }

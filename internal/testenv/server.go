@@ -15,7 +15,7 @@ import (
 // goroutine; they wait for each other.
 type Server struct {
 	Addr string // host:port; stays over restarts
-	DSN  string // as Postgres, MySQL, RabbitMQ, Redis, NATS and Kafka give it
+	DSN  string // as Postgres, MySQL, RabbitMQ, Redis, NATS, Kafka, MongoDB and Moto give it
 
 	kind Kind
 
@@ -123,7 +123,7 @@ func newForTest(tb testing.TB, k Kind, o own) *Server {
 	tb.Helper()
 	Slow(tb)
 	if _, err := k.Binaries(); err != nil && ComposeAnswers() != nil {
-		Missing(tb, fmt.Sprintf("cannot start a private %s server: install Docker or the package %s, or set %s", k.Name, k.Package, k.BinFolder))
+		Missing(tb, fmt.Sprintf("cannot start a private %s server: install Docker or %s, or set %s", k.Name, k.installation(), k.BinFolder))
 	}
 	o.dir, o.watch = tb.TempDir(), true
 	o.settings = append(k.durable, o.settings...)

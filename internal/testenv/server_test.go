@@ -35,6 +35,27 @@ func TestOwnNATS(t *testing.T) {
 	livesOn(t, func(tb testing.TB) *Server { tb.Helper(); return StartNATS(tb, "max_connections: 20") })
 }
 
+func TestOwnMongoDB(t *testing.T) {
+	t.Parallel()
+	livesOn(t, func(tb testing.TB) *Server { tb.Helper(); return StartMongoDBWithAuth(tb, "--wiredTigerCacheSizeGB=1") })
+}
+
+func TestReplicaSetElectsAnotherPrimary(t *testing.T) {
+	t.Parallel()
+	Full(t)
+	set := StartMongoDBReplicaSet(t)
+	check(t, set.StepDown(t.Context()))
+	killed, err := set.Primary(t.Context())
+	check(t, err)
+	check(t, killed.Kill())
+	next, err := set.Primary(t.Context())
+	check(t, err)
+	if next == killed {
+		t.Error("the killed member is still the primary")
+	}
+	check(t, killed.Start(t.Context()))
+}
+
 func TestOwnPgBouncer(t *testing.T) {
 	t.Parallel()
 	livesOn(t, func(tb testing.TB) *Server { tb.Helper(); return StartPgBouncer(tb, Postgres(tb), "pool_mode=session") })

@@ -17,6 +17,7 @@ type machine struct {
 	installed func(k testenv.Kind) (folder string, missing error)
 	compose   func() error // nil: docker compose works
 	install   func(ctx context.Context, packages []string) error
+	conda     func(ctx context.Context, k testenv.Kind) error
 	own       func(k testenv.Kind) (server, error)
 	container func(k testenv.Kind) (server, error)
 }
@@ -55,6 +56,7 @@ func thisMachine(durable bool) machine {
 		installed: testenv.Kind.Binaries,
 		compose:   testenv.ComposeAnswers,
 		install:   installDebian,
+		conda:     func(ctx context.Context, k testenv.Kind) error { return k.InstallConda(ctx) },
 	}
 	m.own = func(k testenv.Kind) (server, error) { return ownServer(settings(k), m.keep()) }
 	m.container = func(k testenv.Kind) (server, error) {

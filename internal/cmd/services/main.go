@@ -12,6 +12,7 @@
 //   - a server of our own of the installed programs, on a free port, with its data
 //     in a temporary folder. A server that is installed but stopped, or does not
 //     let us in, is left as it is;
+//   - for a server that Debian lacks: what micromamba installs, then as above;
 //   - a container of docker compose;
 //   - on Debian as root: what apt-get installs, then as above.
 //
@@ -22,7 +23,7 @@
 //
 // If a server is neither reachable nor installed, the tests that need it are
 // skipped; in CI that is an error. "services -probe KIND" checks the address on its
-// standard input. With
+// standard input, and "services -mongodb JSON" runs a command there. With
 // GOCAP_OWN_SERVICES=1 servers of our own go before those that answer at the usual
 // addresses. With GOCAP_KEEP_SERVICES=1 it leaves running what it has started, and
 // says how to use and how to stop that.
@@ -58,11 +59,15 @@ func run() int {
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	if len(os.Args) == 3 && os.Args[1] == "-probe" {
+	asks := map[string]func(address string) error{
+		"-probe":   func(address string) error { return probe(ctx, os.Args[2], address) },
+		"-mongodb": func(address string) error { return printMongoReply(ctx, address, os.Args[2]) },
+	}
+	if ask := asks[os.Args[1]]; len(os.Args) == 3 && ask != nil {
 		logging.Disable() // go-redis would log every refused connection
 		address, err := io.ReadAll(os.Stdin)
 		if err == nil {
-			err = probe(ctx, os.Args[2], string(address))
+			err = ask(string(address))
 		}
 		if err != nil {
 			fmt.Println(err)

@@ -5,6 +5,7 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+	"net/http"
 	"net/url"
 	"strings"
 	"time"
@@ -50,6 +51,10 @@ func probe(ctx context.Context, kind, address string) error {
 		return client.Ping(ctx)
 	case "NATS":
 		return probeNATS(ctx, address)
+	case "MongoDB":
+		return probeMongoDB(ctx, address)
+	case "moto":
+		return probeMoto(ctx, address)
 	}
 	return fmt.Errorf("unknown kind of server %q", kind)
 }
@@ -88,6 +93,22 @@ func probeMySQL(ctx context.Context, dsn string) error {
 		err = errors.New("tests need MariaDB 10.6 or MySQL 8.0 or newer, and an account that may create databases and users")
 	}
 	return errors.Join(err, db.Close())
+}
+
+// probeMoto asks for a page that only moto has.
+func probeMoto(ctx context.Context, address string) error {
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, strings.TrimSuffix(address, "/")+"/moto-api/", http.NoBody) //nolint:gosec // the user's test server
+	if err != nil {
+		return err
+	}
+	resp, err := http.DefaultClient.Do(req) //nolint:gosec // as above
+	if err != nil {
+		return err
+	}
+	if resp.StatusCode != http.StatusOK {
+		err = fmt.Errorf("this is not moto: /moto-api/ answers %s", resp.Status)
+	}
+	return errors.Join(err, resp.Body.Close())
 }
 
 func probeNATS(ctx context.Context, address string) error {

@@ -48,15 +48,19 @@ func (r *readier) ready(ctx context.Context) ([]string, error) {
 // provide sees to it that each server can be run on this machine. That some
 // server answers is not enough, for tests run servers of their own beside it.
 func (r *readier) provide(ctx context.Context, kinds []testenv.Kind) error {
-	var missing []error
+	missing := make(map[string]error)
 	var packages []string
 	for _, k := range kinds {
 		if _, err := r.machine.installed(k); err != nil {
 			if r.machine.getenv(k.BinFolder) != "" {
 				return err // the user means these programs and no others
 			}
-			missing = append(missing, err)
-			packages = append(packages, k.Package)
+			if k.Conda == "" {
+				missing[k.Name], packages = err, append(packages, k.Package)
+			} else if conda := r.machine.conda(ctx, k); conda != nil {
+				logf("%s cannot be installed from conda-forge: %v", k.Name, conda)
+				missing[k.Name] = err
+			}
 		}
 	}
 	if len(missing) == 0 {
@@ -66,26 +70,25 @@ func (r *readier) provide(ctx context.Context, kinds []testenv.Kind) error {
 	if docker == nil {
 		return nil
 	}
-	debian := r.machine.install(ctx, packages)
-	if debian == nil {
-		missing = nil
-		for _, k := range kinds {
-			if _, err := r.machine.installed(k); err != nil {
-				missing = append(missing, err)
-			}
-		}
-		if len(missing) == 0 {
-			return nil
+	var debian error
+	if len(packages) > 0 {
+		if debian = r.machine.install(ctx, packages); debian != nil {
+			debian = fmt.Errorf("%w\non Debian or Ubuntu: sudo apt-get install %s", debian, strings.Join(packages, " "))
 		}
 	}
-	if !r.machine.inCI() {
-		return nil // the tests that need these programs are skipped
+	var still []error
+	for _, k := range kinds {
+		if _, err := r.machine.installed(k); err != nil {
+			still = append(still, missing[k.Name])
+		}
 	}
-	return fmt.Errorf("servers that tests need are missing\n%w", errors.Join(append(missing,
+	if len(still) == 0 || !r.machine.inCI() {
+		return nil // the tests that need missing programs are skipped
+	}
+	return fmt.Errorf("servers that tests need are missing\n%w", errors.Join(append(still,
 		also("containers instead", docker),
 		also("packages", debian),
-		fmt.Errorf("on Debian or Ubuntu: sudo apt-get install %s", strings.Join(packages, " ")),
-		errors.New("elsewhere: install the servers, or Docker with compose"))...))
+		errors.New("install the servers (micromamba provides those that Debian lacks), or Docker with compose"))...))
 }
 
 func also(what string, err error) error {

@@ -20,6 +20,7 @@ type fake struct {
 	programs   map[string]bool
 	docker     bool
 	debian     bool // apt-get works
+	micromamba bool
 	broken     bool // installed programs do not start
 	wantSetup  map[string]string
 	wantErrors []string // in the error, if one is due
@@ -57,7 +58,16 @@ func (f *fake) machine() machine {
 				return errors.New("no apt-get")
 			}
 			f.note("install " + strings.Join(packages, " "))
-			f.programs = everything()
+			for _, k := range testenv.Kinds() {
+				f.programs[k.Name] = f.programs[k.Name] || slices.Contains(packages, k.Package)
+			}
+			return nil
+		},
+		conda: func(_ context.Context, k testenv.Kind) error {
+			if !f.micromamba {
+				return errors.New("no micromamba")
+			}
+			f.programs[k.Name] = true
 			return nil
 		},
 		own: func(k testenv.Kind) (server, error) {
@@ -162,8 +172,18 @@ func TestReady(t *testing.T) {
 			programs: everything(), broken: true, wantEnds: shared(), env: map[string]string{"CI": "true"},
 			wantErrors: []string{"PostgreSQL", "MariaDB", "RabbitMQ", "broken: own RabbitMQ", "no docker"},
 		},
+		"Debian without micromamba": {
+			programs: map[string]bool{}, debian: true, wantSetup: map[string]string{testenv.MissingVariable: "MongoDB,moto"}, wantEnds: shared() - 2,
+		},
+		"Debian without micromamba, in CI": {
+			programs: map[string]bool{}, debian: true, env: map[string]string{"CI": "true"}, wantErrors: []string{"no program of MongoDB", "micromamba"},
+		},
+		"micromamba before docker": {
+			programs: allBut("MongoDB"), micromamba: true, docker: true, wantSetup: map[string]string{"GOCAP_MONGODB_URL": "own MongoDB"}, wantEnds: shared(),
+		},
 		"Debian": {
-			debian: true, wantSetup: map[string]string{pg: "own PostgreSQL", "GOCAP_PG_BIN": "/bin/PostgreSQL"}, wantEnds: shared(),
+			programs: map[string]bool{}, debian: true, micromamba: true,
+			wantSetup: map[string]string{pg: "own PostgreSQL", "GOCAP_PG_BIN": "/bin/PostgreSQL"}, wantEnds: shared(),
 		},
 		"one program is missing though all servers answer": {
 			programs: allBut("PgBouncer"), answering: defaults(), env: map[string]string{"CI": "true"},
@@ -174,7 +194,7 @@ func TestReady(t *testing.T) {
 			wantErrors: []string{"no program of PostgreSQL"},
 		},
 		"only PostgreSQL, outside CI": {
-			answering: []string{usual}, wantSetup: map[string]string{pg: usual, testenv.MissingVariable: "MariaDB,RabbitMQ,Redis,NATS,Kafka"},
+			answering: []string{usual}, wantSetup: map[string]string{pg: usual, testenv.MissingVariable: "MariaDB,RabbitMQ,Redis,NATS,Kafka,MongoDB,moto"},
 		},
 		"nothing at all": {
 			env:        map[string]string{"CI": "true"},
