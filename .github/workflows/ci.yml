@@ -30,6 +30,10 @@ jobs:
             ~/.cache/go-build
             ~/.cache/golangci-lint
           key: go-${{ hashFiles('**/go.sum') }}
+      # With it, test.sh installs MongoDB and moto, which Debian lacks.
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
       - name: Trust the checkout, which belongs to the runner's user
         run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - name: Check a change

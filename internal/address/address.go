@@ -60,6 +60,7 @@ const (
 	KindPostgres Kind = "postgres"
 	KindMySQL    Kind = "mysql"
 	KindSQLite   Kind = "sqlite"
+	KindMongoDB  Kind = "mongodb"
 )
 
 var (
@@ -78,6 +79,8 @@ func Detect(s string) Kind {
 		return KindPostgres
 	case scheme == "mysql" || scheme == "mariadb":
 		return KindMySQL
+	case scheme == "mongodb" || scheme == "mongodb+srv":
+		return KindMongoDB
 	case sqliteScheme.MatchString(s) || dataSource.MatchString(s):
 		return KindSQLite
 	case scheme != "":

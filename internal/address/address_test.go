@@ -58,6 +58,19 @@ func TestMySQL(t *testing.T) {
 	})
 }
 
+func TestMongoDB(t *testing.T) {
+	t.Parallel()
+	check(t, address.MongoDB, [][2]string{
+		{"mongodb://u:p@a:1,b:2/d?replicaSet=rs", "mongodb://u:p@a:1,b:2/d?replicaSet=rs"},
+		{"MongoDB+SRV://u:S3@c:r#et@h/d", "mongodb+srv://u:S3%40c%3Ar%23et@h/d"},
+		{"mongodb://h?w=majority", "mongodb://h/?w=majority"},
+		{"mongodb://u:a@b/c@d", "!%2F"},
+		{"mongodb://u:password/d", "!credentials come first"},
+		{"postgres://h/d", "!scheme"},
+		{"DB=mongodb+srv://h", "!only the URL"},
+	})
+}
+
 func TestSQLite(t *testing.T) {
 	t.Parallel()
 	check(t, func(s string) (string, error) {
@@ -85,6 +98,7 @@ func TestDetectAndRedact(t *testing.T) {
 		{"amqp://u:a@b/c@d", " " + address.Hidden},
 		{"dbname=d", "postgres " + address.Hidden},
 		{"root@tcp(h)/d", "mysql " + address.Hidden},
+		{"mongodb+srv://u:p@h/d?tlsCertificateKeyFilePassword=p", "mongodb mongodb+srv://h/d"},
 		{"a.db", "sqlite " + address.Hidden},
 	})
 }
@@ -98,7 +112,8 @@ func FuzzPassword(f *testing.F) {
 		_, _, pgErr := address.Postgres(s)
 		_, myErr := address.MySQL(s)
 		_, fileErr := address.SQLite(s)
-		if shown := fmt.Sprint(address.Redact(s), pgErr, myErr, fileErr); strings.Contains(shown, "Zq") && !strings.Contains(middle, "Zq") {
+		_, mongoErr := address.MongoDB("mongodb" + strings.TrimPrefix(s, "mysql"))
+		if shown := fmt.Sprint(address.Redact(s), pgErr, myErr, mongoErr, fileErr); strings.Contains(shown, "Zq") && !strings.Contains(middle, "Zq") {
 			t.Errorf("%q shows %s", s, shown)
 		}
 	})

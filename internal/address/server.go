@@ -1,6 +1,7 @@
 package address
 
 import (
+	"cmp"
 	"errors"
 	"regexp"
 	"strings"
@@ -8,7 +9,7 @@ import (
 
 var (
 	firstKeyword  = regexp.MustCompile(`^[\w.]+\s*=`)
-	assignedURL   = regexp.MustCompile(`^\w+\s*=\s*["']?(postgres|postgresql|mysql)://`)
+	assignedURL   = regexp.MustCompile(`^\w+\s*=\s*["']?(postgres|postgresql|mysql|mongodb|mongodb\+srv)://`)
 	semicolonList = regexp.MustCompile(`(?i)^(host|server|user id|username|database)\s*=[^\s';]*;\s*[a-z ]+=`)
 	foreignMySQL  = regexp.MustCompile(`(?i)[?&](ssl[\w-]*|useSSL|user|password)=`)
 
@@ -73,4 +74,22 @@ func MySQL(s string) (string, error) {
 	}
 	// The driver splits a DSN at its last slash.
 	return user + "@tcp(" + host + ")/" + strings.ReplaceAll(strings.Trim(u.Path, "/")+u.Query, "/", "%2F"), nil
+}
+
+// MongoDB returns the URL for the driver of a mongodb:// or mongodb+srv:// URL.
+func MongoDB(s string) (string, error) {
+	if assignedURL.MatchString(Trim(s)) {
+		return "", errAssignment
+	}
+	u, err := ParseURL(s)
+	switch {
+	case err != nil:
+		return "", err
+	case Detect(s) != KindMongoDB:
+		return "", errScheme
+	case u.Ambiguous:
+		return "", ErrAmbiguous
+	}
+	u.Path = cmp.Or(u.Path, "/") // the driver needs it before parameters
+	return u.WithHost(strings.Join(u.Hosts, ",")), nil
 }
