@@ -97,11 +97,11 @@ func probeMySQL(ctx context.Context, dsn string) error {
 
 // probeMoto asks for a page that only moto has.
 func probeMoto(ctx context.Context, address string) error {
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, strings.TrimSuffix(address, "/")+"/moto-api/", http.NoBody) //nolint:gosec // the user's test server
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, strings.TrimSuffix(address, "/")+"/moto-api/", http.NoBody)
 	if err != nil {
 		return err
 	}
-	resp, err := http.DefaultClient.Do(req) //nolint:gosec // as above
+	resp, err := http.DefaultClient.Do(req)
 	if err != nil {
 		return err
 	}
