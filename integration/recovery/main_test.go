@@ -11,7 +11,10 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	harness.Main(m, map[string]func(){"crash": crashChild, "poison": poisonChild, "halfway": halfwayChild, "unsent": unsentChild, "frozen": frozenChild, "swarm": swarmChild})
+	harness.Main(m, map[string]func(){
+		"crash": crashChild, "poison": poisonChild, "halfway": halfwayChild, "unsent": unsentChild, "frozen": frozenChild, "swarm": swarmChild,
+		"limited": limitedChild,
+	})
 }
 
 // waitInChild is testwait.Eventually for a child process, which has no test to fail.
