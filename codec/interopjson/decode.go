@@ -37,6 +37,7 @@ func (c Codec) decodeValue(dec *jsontext.Decoder, p any) error {
 		return errors.ErrUnsupported
 	}
 	when, isTime := p.(*time.Time)
+	span, isSpan := p.(*time.Duration)
 	untyped, isAny := p.(*any)
 	if ours := isTime || isAny && kind == '0' || isNumber(reflect.ValueOf(p).Elem()); !ours {
 		return errors.ErrUnsupported
@@ -50,6 +51,8 @@ func (c Codec) decodeValue(dec *jsontext.Decoder, p any) error {
 		*when, err = c.parseEpoch(text)
 	case isTime:
 		*when, err = c.parseTime(text)
+	case isSpan && strings.Contains(text, ":"):
+		*span, err = parseTimeSpan(text)
 	case isAny:
 		*untyped = stdjson.Number(text)
 	case !parseNumber(text, p):

@@ -9,6 +9,7 @@ import (
 	"reflect"
 	"regexp"
 	"strings"
+	"time"
 	"unicode"
 
 	"github.com/go-json-experiment/json"
@@ -25,7 +26,7 @@ func (c Codec) Encode(v any) ([]byte, error) {
 	if err := c.Validate(); err != nil {
 		return nil, err
 	}
-	if _, raw := v.(stdjson.RawMessage); raw || c.Names == Unchanged {
+	if _, raw := v.(stdjson.RawMessage); raw || c.Names == Unchanged && !c.TimeSpans {
 		return transport.JSON.Encode(v)
 	}
 	// The library has no naming policy, so note where structs start and rename afterwards.
@@ -34,7 +35,10 @@ func (c Codec) Encode(v any) ([]byte, error) {
 		if n, ok := p.(*stdjson.Number); ok {
 			return json.MarshalEncode(enc, jsonv1.Number(*n))
 		}
-		if t := reflect.TypeOf(p).Elem(); t.Kind() == reflect.Struct && !jsonbody.EncodesItself(t) {
+		if d, ok := p.(*time.Duration); ok && c.TimeSpans {
+			return enc.WriteToken(jsontext.String(formatTimeSpan(*d)))
+		}
+		if t := reflect.TypeOf(p).Elem(); c.Names != Unchanged && t.Kind() == reflect.Struct && !jsonbody.EncodesItself(t) {
 			structs[enc.OutputOffset()] = t
 		}
 		return errors.ErrUnsupported // use the default encoding

@@ -17,12 +17,15 @@ type Codec struct {
 	// MarshalJSON methods, are not changed. Defaults to PascalCase.
 	Names Naming
 	// Zone is the zone of incoming times that have none. Without it, they are an error,
-	// except that .NET's unset DateTime is always the zero time.
+	// except that a plain date is in UTC. .NET's unset DateTime is always the zero time.
 	Zone *time.Location
 	// EpochUnit is the unit of times that arrive as numbers: time.Millisecond or
 	// time.Second. By default they are milliseconds, but a number that looks like seconds
 	// (of the years 2001 to 2100) is an error.
 	EpochUnit time.Duration
+	// TimeSpans writes a time.Duration as .NET's TimeSpan and TimeOnly, such as "01:30:00", instead
+	// of a number of nanoseconds. Both forms are always read.
+	TimeSpans bool
 }
 
 // Naming is a convention for field names.

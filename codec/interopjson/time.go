@@ -31,7 +31,7 @@ func (c Codec) parseTime(text string) (time.Time, error) {
 	}
 	m := isoTime.FindStringSubmatch(strings.ToUpper(text))
 	if m == nil {
-		return time.Time{}, errTime
+		return parseTimeOnly(text)
 	}
 	clock, offset := m[1]+"T"+cmp.Or(m[2], "00:00")+cmp.Or(m[3], ":00"), m[4]
 	if len(offset) > 1 || m[5] != "" {
@@ -40,12 +40,21 @@ func (c Codec) parseTime(text string) (time.Time, error) {
 	switch t, err := time.Parse(time.RFC3339, clock+cmp.Or(offset, "Z")); {
 	case err != nil:
 		return time.Time{}, errTime
-	case offset != "" || t.IsZero():
+	case offset != "" || t.IsZero() || m[2] == "" && c.Zone == nil:
 		return t, nil
 	case c.Zone == nil:
 		return time.Time{}, errZone
 	}
 	return time.ParseInLocation("2006-01-02T15:04:05", clock, c.Zone)
+}
+
+// parseTimeOnly returns a time on the day of the zero time.
+func parseTimeOnly(text string) (time.Time, error) {
+	d, err := parseTimeSpan(text)
+	if err != nil || d < 0 || d >= 24*time.Hour {
+		return time.Time{}, errTime
+	}
+	return time.Time{}.Add(d), nil
 }
 
 // Unix times of the years 1, 2001, 2100 and 10000.
