@@ -16,6 +16,8 @@ func (o Options) LogValue() slog.Value {
 		slog.Int("Subscriptions", len(o.Subscriptions)),
 		slog.Int("Middleware", len(o.Middleware)),
 		slog.String("Codec", kindOf(o.Codec)),
+		slog.Bool("ValidateMessages", o.ValidateMessages),
+		slog.Bool("MapForeign", o.MapForeign != nil),
 		slog.String("Logger", kindOf(o.Logger)),
 		slog.String("Version", o.Version),
 		slog.Any("AlsoVersions", o.AlsoVersions),

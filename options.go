@@ -43,6 +43,15 @@ type Options struct {
 	// Codec encodes and decodes bodies, unless cap.WithCodec or subscribe.Codec
 	// names another one. Defaults to transport.JSON.
 	Codec transport.Codec `ignored:"true"`
+	// ValidateMessages calls the method Validate() error of messages that have one. Publish returns
+	// its error. A received message fails like a body that cannot be decoded, as does an empty or
+	// null body for a handler that takes a struct. Defaults to false.
+	ValidateMessages bool
+	// MapForeign gives the id, topic and key of a received message that has no header cap-senttime,
+	// on any transport. It is called concurrently and may be called again for the same message, so
+	// it must be quick and depend on the message alone. After an error or a panic, the message is
+	// kept as failed. Defaults to none.
+	MapForeign func(m *transport.Message) (transport.Identity, error)
 	// Logger gets the log lines of the bus; bodies are never logged. Defaults to
 	// slog.Default().
 	Logger *slog.Logger `ignored:"true"`

@@ -43,6 +43,7 @@ func zeroIsDefault() []string {
 		"Storage", "Transport", // required
 		"Subscriptions", "Middleware", "AlsoVersions", "GroupNamePrefix", "TopicNamePrefix", "RetryBackoff", "FailedThresholdCallback",
 		"UseStorageLock", "SendTrace", "HandleTrace", "AllowUnroutable", "HandlerTimeout", "RetryUndecodableFor", "SkipMigrations",
+		"ValidateMessages", "MapForeign",
 	}
 }
 
@@ -59,6 +60,7 @@ func filled(t *testing.T) gocap.Options {
 		Logger:                  slog.New(slog.DiscardHandler),
 		AlsoVersions:            []string{"v0"},
 		AllowedReplyTopics:      []string{"quote.*"},
+		MapForeign:              func(*transport.Message) (transport.Identity, error) { return transport.Identity{}, nil },
 		RetryBackoff:            func(int) time.Duration { return 1 },
 		FailedThresholdCallback: func(context.Context, gocap.FailedInfo) {},
 		SendTrace:               &processor.Trace{},

@@ -158,6 +158,7 @@ func (b *Bus) assemble(e *engines, subs []subscribe.Subscription) error {
 		Storage: o.Storage, Transport: o.Transport, Keeper: e.handling, Also: e.otherRenewers(storage.Inbox), Log: b.log,
 		Codec: o.Codec, Subscriptions: subs, Middleware: o.Middleware,
 		Advice: &b.advice, MaxBodySize: o.MaxReceivedBodySize, MaxHeaders: o.MaxReceivedHeaders,
+		ValidateMessages: o.ValidateMessages, MapForeign: o.MapForeign,
 		Version: o.Version, DefaultGroup: o.DefaultGroupName, GroupPrefix: o.GroupNamePrefix, TopicPrefix: o.TopicNamePrefix,
 		Policy: policy, Callback: b.callback(gocap.Subscribe), KeepDone: keepDone,
 		Context: b.handlerContext, Reply: b.reply, AllowedReplies: o.AllowedReplyTopics,

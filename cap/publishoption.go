@@ -7,6 +7,7 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"github.com/capbus/gocap/codec/cloudevent"
 	"github.com/capbus/gocap/internal/ids"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/transport"
@@ -24,6 +25,9 @@ type publishOptions struct {
 	key     string
 	codec   transport.Codec // nil: the bus's
 	errs    []error
+
+	event     *cloudevent.Event
+	eventMode cloudevent.Mode
 }
 
 func (o *publishOptions) fail(format string, args ...any) {

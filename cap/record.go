@@ -51,7 +51,16 @@ func (b *Bus) draft(m Outgoing, owner int64) (*storage.Record, Message, error) {
 		return nil, Message{}, err
 	}
 	b.adviseOnBody(m, body)
-	headers := o.headersOf(topic, typeName(m.Msg), time.Now())
+	now := time.Now()
+	if o.event != nil {
+		if body, err = o.wrap(topic, body, now); err != nil {
+			return nil, Message{}, err
+		}
+	}
+	if err := b.checkSize(body); err != nil {
+		return nil, Message{}, err
+	}
+	headers := o.headersOf(topic, typeName(m.Msg), now)
 	rec := &storage.Record{
 		ID: o.id, GivenID: o.given, Version: b.opts.Version, Topic: topic, Owner: owner,
 		Body: body, Delay: o.delay, DueAt: o.dueAt, Key: o.key,
@@ -122,6 +131,11 @@ func (b *Bus) encode(msg any, codec transport.Codec) (body []byte, err error) {
 			err = fmt.Errorf("encode %T: panic: %v", msg, p)
 		}
 	}()
+	if b.opts.ValidateMessages {
+		if err := wire.Validate(msg); err != nil {
+			return nil, fmt.Errorf("invalid %T: %w", msg, err)
+		}
+	}
 	switch m := msg.(type) {
 	case *Message, Message:
 		return nil, fmt.Errorf("%T is not a value to publish; to pass a message on, give json.RawMessage(m.Body)", msg)
@@ -133,6 +147,10 @@ func (b *Bus) encode(msg any, codec transport.Codec) (body []byte, err error) {
 	if err != nil {
 		return nil, fmt.Errorf("encode %T: %w", msg, err)
 	}
+	return body, nil
+}
+
+func (b *Bus) checkSize(body []byte) error {
 	limit, by := b.opts.MaxBodySize, "Options.MaxBodySize"
 	if b.opts.Transport != nil {
 		if t := b.traits(); t.MaxMessage > 0 && t.MaxMessage < limit {
@@ -140,9 +158,9 @@ func (b *Bus) encode(msg any, codec transport.Codec) (body []byte, err error) {
 		}
 	}
 	if len(body) > limit {
-		return nil, fmt.Errorf("body has %d bytes; at most %d are allowed (%s)", len(body), limit, by)
+		return fmt.Errorf("body has %d bytes; at most %d are allowed (%s)", len(body), limit, by)
 	}
-	return body, nil
+	return nil
 }
 
 func checkHeader(key, value string) error {

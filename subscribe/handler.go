@@ -2,8 +2,6 @@ package subscribe
 
 import (
 	"context"
-	"fmt"
-	"reflect"
 
 	"github.com/capbus/gocap/transport"
 )
@@ -24,17 +22,3 @@ func (f HandlerFunc) Handle(ctx context.Context, m *transport.Message) error { r
 // change its error. It is called once at Start, and the Handler that it returns is
 // called concurrently.
 type Middleware func(Handler) Handler
-
-// decode returns the value that a handler of T takes. T = *transport.Message is
-// the message itself, a copy of it.
-func decode[T any](codec transport.Codec, m *transport.Message) (T, error) {
-	var v T
-	if raw, ok := any(&v).(**transport.Message); ok {
-		*raw = m.Clone()
-		return v, nil
-	}
-	if err := codec.Decode(m.Body, &v); err != nil {
-		return v, Undecodable(fmt.Errorf("body cannot be decoded as %s: %w", reflect.TypeFor[T](), err))
-	}
-	return v, nil
-}

@@ -5,6 +5,7 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+	"log/slog"
 	"slices"
 
 	"github.com/capbus/gocap/internal/consumer"
@@ -100,7 +101,10 @@ func (c *ConsumerConfig) handlerOf(s Subscription) (Handler, error) {
 	if s.codec != nil {
 		codec = s.codec
 	}
-	h := s.build(codec)
+	h := s.build(&decoder{
+		codec: codec, shape: shapeOf(s.message, codec), maxBody: c.MaxBodySize, validate: c.ValidateMessages,
+		warn: func(problem string) { c.Advice.Warn(problem, slog.String("subscription", s.String())) },
+	})
 	for i, mw := range slices.Backward(slices.Concat(c.Middleware, s.middleware)) {
 		if h = mw(h); h == nil {
 			return nil, fmt.Errorf("subscription %s: middleware %d, counted from the outermost, returned a nil Handler", s, i+1)

@@ -21,7 +21,7 @@ import (
 // it with To or Tagged, and give it to a Registry or to Options.Subscriptions.
 type Subscription struct {
 	topic, group, name string
-	build              func(transport.Codec) Handler
+	build              func(*decoder) Handler
 	message            reflect.Type // what the handler takes
 	where              string       // file:line of the registration
 	concurrency        int
@@ -53,9 +53,9 @@ func To[T any](topic string, fn func(context.Context, T) error, opts ...Option) 
 	if reflect.TypeFor[T]() == reflect.TypeFor[transport.Message]() { // it would get what the body has under these names
 		s.errs = append(s.errs, errors.New("the handler must take a pointer, *cap.Message, not a cap.Message"))
 	}
-	s.build = func(codec transport.Codec) Handler {
+	s.build = func(d *decoder) Handler {
 		return HandlerFunc(func(ctx context.Context, m *transport.Message) error {
-			v, err := decode[T](codec, m)
+			v, err := decode[T](d, m)
 			if err != nil {
 				return err
 			}

@@ -60,6 +60,9 @@ type ConsumerConfig struct {
 	MaxBodySize, MaxHeaders int
 	// RetryUndecodableFor is as in Options; may be 0.
 	RetryUndecodableFor time.Duration
+	// ValidateMessages and MapForeign are as in Options; they may be zero.
+	ValidateMessages bool
+	MapForeign       func(m *transport.Message) (transport.Identity, error)
 	// Advice collects warnings about the subscriptions; may be nil.
 	Advice *advice.Notes
 	// MaxInFlightBytes limits the headers and bodies in flight per group; 0 means the default.
@@ -91,7 +94,7 @@ func NewConsumer(cfg ConsumerConfig) (*Consumer, error) {
 		Policy: cfg.Policy, Callback: cfg.Callback, Context: cfg.Context, Reply: cfg.Reply, AllowedReplies: cfg.AllowedReplies,
 		Receivers: cfg.Receivers, Concurrency: cfg.Concurrency, BatchSize: cfg.BatchSize, MaxBytes: cfg.MaxBytes, Locked: cfg.Locked,
 		KeepDone: cfg.KeepDone, UnhandledAfter: cfg.UnhandledAfter, AdoptInterval: cfg.AdoptInterval, Probation: cfg.Probation, TxHold: cfg.TxHold,
-		MaxInFlightBytes: cfg.MaxInFlightBytes, RetryUndecodableFor: cfg.RetryUndecodableFor,
+		MaxInFlightBytes: cfg.MaxInFlightBytes, RetryUndecodableFor: cfg.RetryUndecodableFor, MapForeign: cfg.MapForeign, MaxBodySize: cfg.MaxBodySize,
 	})}, nil
 }
 

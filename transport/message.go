@@ -27,6 +27,13 @@ type Message struct {
 	Body    []byte            // encoded by the codec
 }
 
+// Identity is what Options.MapForeign makes of a message. An empty field changes nothing.
+type Identity struct {
+	ID    string // by which the inbox detects duplicates
+	Topic string // as on the wire, so with Options.TopicNamePrefix
+	Key   string // for subscribe.Ordered
+}
+
 // Clone returns a deep copy.
 func (m *Message) Clone() *Message {
 	c := *m

@@ -97,6 +97,10 @@ type Source struct {
 	// because a requeue can reorder. The queue may stay ordered permanently. It requires
 	// Traits.SingleActive, or Traits.Partitioned, with which all this holds per key.
 	Ordered bool
+	// TopicOf returns the topic under which the bus handles a message, or "" if it must be
+	// delivered anyway. A transport that skips unwanted messages itself must also try this
+	// topic. It may be nil.
+	TopicOf func(m *Message) string
 }
 
 // BrokerRetry is a broker-side retry policy. With it, every delivery is a [Retrier].

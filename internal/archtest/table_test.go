@@ -129,6 +129,7 @@ func table() []row {
 		{pkg: "cap/capotel", ours: append([]string{".", "cap", "operator"}, library()...), mods: []string{modOtel, modOtel + "/metric", modOtel + "/trace"}},
 		{pkg: "cap/caphealth", ours: []string{"cap"}},
 
+		{pkg: "codec/cloudevent", ours: []string{"transport", "internal/jsonbody"}},
 		// Codecs with a library of their own. No other package links them.
 		{pkg: "codec/*", ours: []string{"transport", "codec/*", "internal/*", "internal/jsonbody"}, mods: []string{"*"}},
 
@@ -157,7 +158,7 @@ func table() []row {
 func engine(pkg string, more ...string) row {
 	return row{
 		pkg:      pkg,
-		ours:     append(more, "transport", "storage", "internal/*", "internal/engine", "internal/extension", "internal/limit"),
+		ours:     append(more, "transport", "storage", "internal/*", "internal/engine", "internal/extension", "internal/limit", "internal/jsonbody", "codec/cloudevent"),
 		testOurs: []string{"storage/memstore", "transport/memqueue", faultstore},
 	}
 }
@@ -184,7 +185,7 @@ func adapter(pkg, suite string, mods ...string) row {
 }
 
 func library() []string {
-	return []string{"transport", "storage", "subscribe", "processor", "internal/*", "internal/engine", "internal/consumer", "internal/extension"}
+	return []string{"transport", "storage", "subscribe", "processor", "internal/*", "internal/engine", "internal/consumer", "internal/extension", "codec/cloudevent"}
 }
 
 // bare lists the rows whose packages, tests included, reach no module of others

@@ -36,6 +36,8 @@ type Config struct {
 	Context        func(context.Context) context.Context
 	Reply          func(ctx context.Context, out Outgoing) error
 	AllowedReplies []string
+	MapForeign     func(m *transport.Message) (transport.Identity, error)
+	MaxBodySize    int
 
 	Receivers, Concurrency, BatchSize, MaxBytes, MaxInFlightBytes int
 	KeepDone, UnhandledAfter, AdoptInterval, Probation, TxHold    time.Duration

@@ -16,10 +16,14 @@ import (
 type direct struct {
 	transport.Retrier
 
-	s    *session
-	rt   *route
-	came time.Time
+	s          *session
+	rt         *route
+	came       time.Time
+	identified *transport.Message
 }
+
+// Message returns the message with the identity under which it is handled.
+func (d *direct) Message() *transport.Message { return d.identified }
 
 // failTimeout bounds a retry or park that the broker must confirm.
 const failTimeout = time.Minute
@@ -32,12 +36,7 @@ var errNoSubscription = errors.New(noSubscription)
 
 // unmatchedRoute fails a delivery without a subscription, so that another instance can
 // try it.
-func unmatchedRoute(_ context.Context, m *transport.Message) error {
-	if err := transport.CheckTopic(m.Topic); err != nil {
-		return Reject(fmt.Errorf("message cannot be handled: %w", err))
-	}
-	return errNoSubscription
-}
+func unmatchedRoute(context.Context, *transport.Message) error { return errNoSubscription }
 
 // runDirect makes one attempt and reports the result to the broker.
 func (rt *route) runDirect(work context.Context, r *engine.Row, d *direct) {
@@ -63,6 +62,10 @@ func (rt *route) runDirect(work context.Context, r *engine.Row, d *direct) {
 		done(err)
 		d.finish(ctx, work, rt, r, err)
 	}()
+	if r.Fault != "" {
+		err = Reject(errors.New(r.Fault))
+		return
+	}
 	err = rt.call(hctx, m)
 }
 

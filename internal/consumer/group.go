@@ -74,7 +74,7 @@ func newGroup(c *Consumer, name, queue string) *group {
 	g := &group{
 		c: c, name: name, workers: max(1, c.cfg.Concurrency), window: minWindow,
 		// The broker sends more while a batch is being stored.
-		source: transport.Source{Group: queue, Window: max(1, 2*c.cfg.BatchSize)},
+		source: transport.Source{Group: queue, Window: max(1, 2*c.cfg.BatchSize), TopicOf: c.topicOf},
 	}
 	progress := c.cfg.Renewer.Progress()
 	g.storing = progress.Stage("storing messages of group " + name + " in the inbox")

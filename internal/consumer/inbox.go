@@ -53,6 +53,13 @@ func (g *group) store(ctx, work context.Context, batch []transport.Delivery, rec
 			g.releaseUnstored(batch)
 			return
 		}
+		reused, err := g.reusedIDs(ctx, part, s.fresh)
+		if err != nil {
+			g.admitFresh(s)
+			g.releaseUnstored(batch)
+			return
+		}
+		recs = append(reused, recs...)
 		if stored += len(s.fresh); len(recs) > 0 {
 			g.admitFresh(s)
 			continue

@@ -2,6 +2,7 @@ package consumer
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 
 	"github.com/capbus/gocap/internal/engine"
@@ -17,8 +18,7 @@ import (
 func (g *group) records(batch []transport.Delivery) (recs []*storage.Record, n int) {
 	var bytes int64
 	for _, d := range batch {
-		m := d.Message()
-		base := g.record(m)
+		base, m := g.record(d.Message())
 		matched := false
 		for _, rt := range g.routes {
 			if base.Fault == "" && transport.Match(rt.Topic, base.Topic) {
@@ -39,8 +39,10 @@ func (g *group) records(batch []transport.Delivery) (recs []*storage.Record, n i
 }
 
 // record is the mapping from what arrived to a row of the inbox. A message
-// without an id gets a fresh one: its redelivery cannot be recognised.
-func (g *group) record(m *transport.Message) *storage.Record {
+// without an id gets a fresh one: its redelivery cannot be recognised. It also
+// returns the message as identified.
+func (g *group) record(m *transport.Message) (*storage.Record, *transport.Message) {
+	m, err := g.c.identify(m)
 	rec := &storage.Record{
 		ID: ids.New(), Version: g.c.cfg.Version, Group: g.name,
 		Topic: m.Topic, MessageID: ids.Short(m.ID), Headers: wire.EncodeHeaders(m.Headers), Body: m.Body,
@@ -48,16 +50,19 @@ func (g *group) record(m *transport.Message) *storage.Record {
 	if rec.MessageID == "" {
 		rec.MessageID = storage.ID(ids.New()).String()
 	}
-	err := checkHeaders(m.Headers)
+	err = cmp.Or(err, checkHeaders(m.Headers))
 	if bad := transport.CheckTopic(m.Topic); bad != nil {
 		rec.Topic, err = "", bad
 	}
 	if err != nil {
-		rec.Fault = "message cannot be handled: " + err.Error()
-		rec.FaultExpires = g.c.cfg.Policy.KeepFailed
-		rec.FaultCallback = g.c.cfg.Policy.OweCallback
+		g.fail(rec, "message cannot be handled: "+err.Error())
 	}
-	return rec
+	return rec, m
+}
+
+// fail marks a record to be stored as permanently failed.
+func (g *group) fail(rec *storage.Record, reason string) {
+	rec.Fault, rec.FaultExpires, rec.FaultCallback = reason, g.c.cfg.Policy.KeepFailed, g.c.cfg.Policy.OweCallback
 }
 
 // maxHeaderBytes protects against transports without a limit, because headers are

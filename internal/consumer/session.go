@@ -131,8 +131,7 @@ func (s *session) deliver(ctx context.Context, batch []transport.Delivery) {
 
 // admitDirect puts a delivery into the line of its subscription.
 func (g *group) admitDirect(d *direct) {
-	m := d.Message()
-	base := g.record(m)
+	base, m := g.record(d.Retrier.Message())
 	rt := g.unmatchedRoute
 	for _, r := range g.routes {
 		if base.Fault == "" && transport.Match(r.Topic, base.Topic) {
@@ -141,7 +140,7 @@ func (g *group) admitDirect(d *direct) {
 	}
 	rec := rt.record(base, "")
 	rec.Retries = d.Attempt() - 1
-	d.rt, d.came = rt, time.Now()
+	d.rt, d.came, d.identified = rt, time.Now(), m
 	g.queue.Add(rt, &engine.Row{Record: rec, Note: d})
 }
 

@@ -64,3 +64,11 @@ func Expected(t reflect.Type) string {
 func isBytes(t reflect.Type) bool {
 	return t.Kind() == reflect.Slice && t.Elem().Kind() == reflect.Uint8
 }
+
+// Members returns the members of a JSON object, or nil for any other body.
+func Members(body []byte) (members map[string]json.RawMessage) {
+	if json.Unmarshal(TrimBOM(body), &members) != nil {
+		return nil
+	}
+	return members
+}

@@ -120,6 +120,8 @@ func (s *Store) view(ctx context.Context, f storage.Filter, p storage.Page) (v d
 	switch unfinished, held := kinds(f.States); {
 	case len(v.Filter.IDs) > 0:
 		v.Source = dialect.InIDs
+	case f.MessageID != "" && !slices.Contains([]string{f.Version, f.Group, f.Subscriber, f.Topic}, ""):
+		v.Source, v.Keys = dialect.InMessages, []dialect.MessageScope{{Version: f.Version, Group: f.Group, Subscriber: f.Subscriber, Topic: f.Topic}}
 	case f.MessageID != "":
 		v.Keys, err = s.queues(ctx)
 		if v.Source = dialect.InMessages; len(v.Keys) == 0 {

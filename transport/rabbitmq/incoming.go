@@ -16,6 +16,7 @@ import (
 func (c Config) incoming(queue string, d amqp091.Delivery) *transport.Message {
 	m := c.unmarshalled(d)
 	showRoutes(m.Headers)
+	showProperties(m.Headers, &d)
 	if m.Body == nil {
 		m.Body = []byte{}
 	}

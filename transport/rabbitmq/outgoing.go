@@ -47,6 +47,7 @@ func (c Config) outgoing(m *transport.Message, frameMax int) *outgoing {
 		pub.MessageId = fmt.Sprintf("%x", id[:])
 	}
 	pub.DeliveryMode = amqp091.Persistent
+	setContentType(&pub, m.Headers)
 	hideRoutes(pub.Headers)
 	o.pub = pub
 	o.exchange = c.AMQP.Exchange.GenerateName(m.Topic)

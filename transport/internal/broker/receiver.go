@@ -70,7 +70,7 @@ func (r Receiver[R]) Run(ctx context.Context, src transport.Source, deliver func
 			return Within(running, f)
 		})
 	}
-	loop(func() error { return r.fetch(running, w, src.Topics) })
+	loop(func() error { return r.fetch(running, w, src) })
 	loop(func() error {
 		await(running, w.ackable)
 		return Within(running, func(ctx context.Context) error { return r.flush(ctx, w) })
@@ -89,7 +89,7 @@ func (r Receiver[R]) Run(ctx context.Context, src transport.Source, deliver func
 	return context.Cause(running)
 }
 
-func (r Receiver[R]) fetch(ctx context.Context, w *window[R], patterns []string) error {
+func (r Receiver[R]) fetch(ctx context.Context, w *window[R], src transport.Source) error {
 	limit := w.capacity()
 	if limit <= 0 {
 		await(ctx, w.fetchable)
@@ -103,7 +103,17 @@ func (r Receiver[R]) fetch(ctx context.Context, w *window[R], patterns []string)
 	for i, record := range records {
 		entries[i] = &entry[R]{record: record, message: r.Decode(record)}
 	}
-	unwanted := func(e *entry[R]) bool { return r.Patterns != nil && !MatchAny(patterns, e.message.Topic) }
+	patterns := src.Topics
+	unwanted := func(e *entry[R]) bool {
+		if r.Patterns == nil || MatchAny(patterns, e.message.Topic) {
+			return false
+		}
+		if src.TopicOf == nil {
+			return true
+		}
+		topic := src.TopicOf(e.message)
+		return topic != "" && !MatchAny(patterns, topic)
+	}
 	if slices.ContainsFunc(entries, unwanted) {
 		// During a deployment, another instance may just have subscribed to the topic.
 		err := Within(ctx, func(ctx context.Context) error {

@@ -28,6 +28,7 @@ import (
 	"github.com/capbus/gocap/cap/capotel"
 	"github.com/capbus/gocap/cap/captest"
 	"github.com/capbus/gocap/cap/capwm"
+	"github.com/capbus/gocap/codec/cloudevent"
 	"github.com/capbus/gocap/codec/interopjson"
 	"github.com/capbus/gocap/dashboard"
 	"github.com/capbus/gocap/idempotency"

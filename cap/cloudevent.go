@@ -1,0 +1,44 @@
+package cap
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"time"
+
+	"github.com/capbus/gocap/codec/cloudevent"
+)
+
+// WithCloudEvent publishes the message as the data of a CloudEvent. e needs a Source, and no Data.
+// Its ID defaults to the message's, Type to the topic, Time to now, and DataContentType to
+// application/json, or to application/octet-stream for other bodies.
+func WithCloudEvent(e cloudevent.Event, mode cloudevent.Mode) PublishOption {
+	return func(o *publishOptions) {
+		if e.Data != nil {
+			o.fail("WithCloudEvent: the event has Data; the published value is its data")
+		}
+		o.event, o.eventMode = &e, mode
+	}
+}
+
+// wrap returns the body of the message's event, and adds its headers.
+func (o *publishOptions) wrap(topic string, data []byte, now time.Time) ([]byte, error) {
+	e := *o.event
+	e.ID, e.Type, e.Data = cmp.Or(e.ID, o.id.String()), cmp.Or(e.Type, topic), data
+	if e.Time.IsZero() {
+		e.Time = now
+	}
+	if e.DataContentType == "" && json.Valid(data) {
+		e.DataContentType = "application/json"
+	}
+	e.DataContentType = cmp.Or(e.DataContentType, "application/octet-stream")
+	headers, body, err := e.Encode(o.eventMode)
+	for name, value := range headers {
+		err = cmp.Or(err, checkHeader(name, value))
+		o.set(name, value)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("WithCloudEvent: %w", err)
+	}
+	return body, nil
+}

@@ -1,0 +1,167 @@
+package cap_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/internal/faultstore"
+	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/subscribe"
+	"github.com/capbus/gocap/transport"
+)
+
+// sendForeign sends a message to the topic "t" as another producer would, and waits for its handling.
+func (r *rig) sendForeign(t *testing.T, id, body string, headers ...map[string]string) {
+	t.Helper()
+	m := &transport.Message{ID: id, Topic: "t", Headers: map[string]string{}, Body: []byte(body)}
+	for _, h := range headers {
+		maps.Copy(m.Headers, h)
+	}
+	mustDo(t, r.queue.Send(t.Context(), []*transport.Message{m})[0])
+	elapse(time.Second)
+}
+
+// failures returns the body and the error of each message that has failed permanently.
+func (r *rig) failures() (all []string) {
+	for _, rec := range r.store.Records(storage.Inbox) {
+		if rec.State() == storage.StateFailed {
+			all = append(all, fmt.Sprintf("%s: %s", rec.Body, rec.LastError))
+		}
+	}
+	return all
+}
+
+func wantOneWith(t *testing.T, texts []string, part string) {
+	t.Helper()
+	if len(texts) != 1 || !strings.Contains(texts[0], part) {
+		t.Errorf("got %q, want one with %q", texts, part)
+	}
+}
+
+func TestForeignMessageWithAReusedIDIsKept(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		j := newJournal()
+		r := running(t, cap.Options{}, subscribe.To("t", j.handler))
+		for _, body := range []string{`"first"`, `"first"`, `"second"`, `"second"`} {
+			r.sendForeign(t, "100", body)
+		}
+		wantOneWith(t, j.all(), "first")
+		wantOneWith(t, r.failures(), `"second": message cannot be handled: another message has the same id`)
+
+		for _, rec := range r.store.Records(storage.Inbox) {
+			_, err := r.store.Change(t.Context(), storage.Requeue, storage.Filter{Box: storage.Inbox, IDs: []storage.ID{rec.ID}, States: []storage.State{storage.StateFailed}})
+			mustDo(t, err)
+		}
+		elapse(time.Minute)
+		if got := j.all(); !slices.Equal(got, []string{"first", "second"}) {
+			t.Errorf("after a retry, handled %q", got)
+		}
+	})
+}
+
+func TestReusedIDIsKeptInOneBatchAndAfterAFailedComparison(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r, j, until := newRig(t, cap.Options{}), newJournal(), time.Now().Add(5*time.Second)
+		store := faultstore.Wrap(r.store, faultstore.Hooks{List: func(ctx context.Context, f storage.Filter, p storage.Page) (storage.Listing, error) {
+			if time.Now().Before(until) {
+				return storage.Listing{}, errors.New("unavailable")
+			}
+			return r.store.List(ctx, f, p)
+		}})
+		r.again(t, cap.Options{Storage: store}, subscribe.To("t", j.handler, subscribe.Ordered())).start(t)
+		key := map[string]string{transport.HeaderKey: "k"}
+		mustDo(t, errors.Join(r.queue.Send(t.Context(), []*transport.Message{
+			{ID: "100", Topic: "t", Headers: key, Body: []byte(`"first"`)}, {ID: "100", Topic: "t", Headers: key, Body: []byte(`"second"`)},
+		})...))
+		elapse(time.Minute)
+		wantOneWith(t, j.all(), "first")
+		wantOneWith(t, r.failures(), `"second"`)
+	})
+}
+
+func TestReusedIDIsKeptWhenItWaitedForItsSubscription(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		j := newJournal()
+		r := running(t, cap.Options{}, subscribe.To("t", j.handler))
+		r.sendForeign(t, "100", `"first"`)
+		mustDo(t, r.Stop(t.Context()))
+		without := r.again(t, cap.Options{}, subscribe.To("other", j.handler)).start(t)
+		r.sendForeign(t, "100", `"second"`)
+		mustDo(t, without.Stop(t.Context()))
+		r.again(t, cap.Options{}, subscribe.To("t", j.handler)).start(t)
+		elapse(time.Minute)
+		wantOneWith(t, j.all(), "first")
+		wantOneWith(t, r.failures(), `"second"`)
+	})
+}
+
+func TestOwnMessageWithAKnownIDIsADuplicate(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		j, sent := newJournal(), map[string]string{transport.HeaderSentTime: "12/27/2026 00:41:23"}
+		r := running(t, cap.Options{}, subscribe.To("t", j.handler))
+		r.sendForeign(t, "100", `"first"`, sent)
+		r.sendForeign(t, "100", ` "first"`, sent)
+		if r.row(t, storage.Inbox).State() != storage.StateSucceeded {
+			t.Error("the message has not succeeded")
+		}
+	})
+}
+
+func TestCloudEventIsIdentifiedBySourceAndID(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		j := newJournal()
+		r := running(t, cap.Options{}, subscribe.To("t", j.handler))
+		binary := func(source string) map[string]string {
+			return map[string]string{"ce_specversion": "1.0", "ce_id": "1", "ce_source": source, "ce_type": "t"}
+		}
+		const structured = `{"specversion":"1.0","id":"1","source":"/a","type":"t","data":"a as structured"}`
+		r.sendForeign(t, "100", `"a"`, binary("/a"))
+		r.sendForeign(t, "100", `"b"`, binary("/b"))
+		r.sendForeign(t, "101", `"a again"`, binary("/a"))
+		r.sendForeign(t, "102", structured)
+		r.sendForeign(t, "103", gzipped(t, structured), map[string]string{"content-type": "application/cloudevents+json"})
+		if got := j.all(); !slices.Equal(got, []string{"a", "b"}) || len(r.store.Records(storage.Inbox)) != 2 {
+			t.Errorf("handled %q; failed: %q", got, r.failures())
+		}
+	})
+}
+
+func TestMapForeign(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		j, failed := newJournal(), newJournal()
+		handler := func(ctx context.Context, m *cap.Message) error {
+			return j.handler(ctx, fmt.Sprint(m.Topic, " ", m.ID, " ", m.Headers[transport.HeaderKey]))
+		}
+		r := running(t, cap.Options{
+			FailedThresholdCallback: func(_ context.Context, info cap.FailedInfo) { failed.add(fmt.Sprint(info)) },
+			MapForeign: func(m *cap.Message) (transport.Identity, error) {
+				if m.Headers["kind"] == "panic" {
+					panic("no kind")
+				}
+				return transport.Identity{ID: "erp-" + m.ID, Topic: m.Headers["kind"], Key: "k"}, nil
+			},
+		}, subscribe.To("t", handler), subscribe.To("placed", handler))
+		r.sendForeign(t, "1", "", map[string]string{"kind": "placed"})
+		r.sendForeign(t, "2", "")
+		r.sendForeign(t, "3", "", map[string]string{"kind": "panic"})
+		r.sendForeign(t, "4", "", map[string]string{"kind": "placed", transport.HeaderSentTime: "now"})
+		if got := j.all(); !slices.Equal(got, []string{"placed erp-1 k", "t erp-2 k", "t 4 "}) {
+			t.Errorf("handled %q", got)
+		}
+		wantOneWith(t, failed.all(), "Options.MapForeign: panic: no kind")
+	})
+}

@@ -1,0 +1,39 @@
+package brokers
+
+import (
+	"errors"
+	"testing"
+
+	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/integration/internal/harness"
+	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/internal/testwait"
+	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/transport"
+)
+
+// Where all topics share a log, the transport skips those without a subscription.
+func TestMapForeignAppliesBeforeTheTransportSkips(t *testing.T) {
+	t.Parallel()
+	testenv.Full(t)
+	for _, l := range []layout{kafkaLayout("kafka", "all"), redisLayout("redis", "all")} {
+		t.Run(l.name, func(t *testing.T) {
+			t.Parallel()
+			tr, store, seen := l.prepare(t)(new(network)), newStore(), new(harness.Journal)
+			harness.StartBus(t, store, tr, harness.WithSubscriptions(harness.Subscribe("placed", seen.Handle)), func(o *cap.Options) {
+				o.MapForeign = func(m *cap.Message) (transport.Identity, error) {
+					switch string(m.Body) {
+					case `"mapped"`:
+						return transport.Identity{Topic: "placed"}, nil
+					case `"refused"`:
+						return transport.Identity{}, errors.New("refused")
+					}
+					return transport.Identity{}, nil
+				}
+			})
+			send(t, tr, "raw", "skipped", "refused", "mapped")
+			seen.WaitFor(t, []string{"mapped"})
+			testwait.Eventually(t, "the refused message is kept", func() bool { return len(store.Records(storage.Inbox)) == 2 })
+		})
+	}
+}

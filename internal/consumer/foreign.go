@@ -1,0 +1,83 @@
+package consumer
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"strings"
+
+	"github.com/capbus/gocap/codec/cloudevent"
+	"github.com/capbus/gocap/internal/clip"
+	"github.com/capbus/gocap/internal/safeerr"
+	"github.com/capbus/gocap/internal/wire"
+	"github.com/capbus/gocap/transport"
+)
+
+// isForeign reports a message that neither a bus nor .NET CAP has published. Transports add the id
+// and topic headers to every message, so those do not show it.
+func isForeign(headers map[string]string) bool { return headers[transport.HeaderSentTime] == "" }
+
+// identify returns a message with the id, topic and key under which it is handled. It does not
+// change m, which may be identified again. After an error the message is to be kept as failed.
+func (c *Consumer) identify(m *transport.Message) (*transport.Message, error) {
+	if !isForeign(m.Headers) {
+		return m, nil
+	}
+	identity, err := c.mapForeign(m)
+	if identity.ID == "" {
+		identity.ID = c.eventID(m)
+	}
+	if identity == (transport.Identity{}) {
+		return m, err
+	}
+	mapped := &transport.Message{ID: cmp.Or(identity.ID, m.ID), Topic: cmp.Or(identity.Topic, m.Topic), Headers: map[string]string{}, Body: m.Body}
+	maps.Copy(mapped.Headers, m.Headers)
+	for name, value := range map[string]string{transport.HeaderID: identity.ID, transport.HeaderTopic: identity.Topic, transport.HeaderKey: identity.Key} {
+		if value != "" {
+			mapped.Headers[name] = value
+		}
+	}
+	return mapped, err
+}
+
+func (c *Consumer) mapForeign(m *transport.Message) (identity transport.Identity, err error) {
+	if c.cfg.MapForeign == nil {
+		return identity, nil
+	}
+	defer func() {
+		if p := recover(); p != nil {
+			err = fmt.Errorf("panic: %v", p)
+		}
+		if err != nil {
+			_, err = safeerr.Error(err)
+			identity, err = transport.Identity{}, fmt.Errorf("hook Options.MapForeign: %w", clip.Error(err))
+		}
+	}()
+	if identity, err = c.cfg.MapForeign(m.Clone()); err == nil && identity.Topic != "" {
+		err = transport.CheckTopic(identity.Topic)
+	}
+	return identity, err
+}
+
+// topicOf implements transport.Source.TopicOf.
+func (c *Consumer) topicOf(m *transport.Message) string {
+	m, err := c.identify(m)
+	if err != nil {
+		return ""
+	}
+	return m.Topic
+}
+
+// eventID returns the source and id of a CloudEvent, with a space between, or "" for other messages.
+func (c *Consumer) eventID(m *transport.Message) string {
+	event, ok := cloudevent.Read(m)
+	if !ok && wire.IsGzip(m.Body) && strings.HasPrefix(m.Headers["content-type"], "application/cloudevents") {
+		if content, err := wire.Gunzip(m.Body, c.cfg.MaxBodySize); err == nil {
+			event, ok = cloudevent.Read(&transport.Message{Body: content})
+		}
+	}
+	if !ok {
+		return ""
+	}
+	return strings.ReplaceAll(event.Source, " ", "%20") + " " + event.ID
+}

@@ -1,0 +1,105 @@
+package consumer
+
+import (
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"fmt"
+	"log/slog"
+
+	"github.com/capbus/gocap/internal/backoff"
+	"github.com/capbus/gocap/internal/ids"
+	"github.com/capbus/gocap/storage"
+)
+
+// Other producers may number their messages from 1, so an id that the inbox knows does not prove
+// that a foreign message is a duplicate.
+const reusedID = "message cannot be handled: another message has the same id and a different body; " +
+	"retry this one to handle it, and give producers distinct ids, for example with Options.MapForeign"
+
+// reusedIDs returns failed records for those that an insert has skipped although they are no
+// duplicates. It retries until ctx ends.
+func (g *group) reusedIDs(ctx context.Context, recs, fresh []*storage.Record) (failed []*storage.Record, err error) {
+	if len(fresh) == len(recs) {
+		return nil, nil
+	}
+	inserted := make(map[storage.ID]bool, len(fresh))
+	for _, rec := range fresh {
+		inserted[rec.ID] = true
+	}
+	for _, rec := range recs {
+		if inserted[rec.ID] || !g.mayReuseID(rec) {
+			continue
+		}
+		for wait := (backoff.Backoff{Min: acceptRetry / 10, Max: acceptRetry}); ; {
+			known, err := g.storedAs(ctx, rec)
+			if g.storing.Record(err, acceptRetry); err == nil {
+				if known == nil || !bytes.Equal(known.Body, rec.Body) { // nil: it has expired meanwhile
+					failed = append(failed, g.asReused(ctx, rec))
+				}
+				break
+			}
+			g.c.cfg.Log.Warn(ctx, "messages not stored, receiving paused", g.name, slog.String("group", g.name), slog.Any("err", err))
+			if !wait.Sleep(ctx) {
+				return nil, ctx.Err()
+			}
+		}
+	}
+	return failed, nil
+}
+
+// replaceReusedIDs is reusedIDs before the insert, for one that cannot be repeated.
+func (g *group) replaceReusedIDs(ctx context.Context, recs []*storage.Record) error {
+	for i, rec := range recs {
+		if !g.mayReuseID(rec) {
+			continue
+		}
+		known, err := g.storedAs(ctx, rec)
+		if err != nil {
+			return err
+		}
+		if known != nil && !bytes.Equal(known.Body, rec.Body) {
+			recs[i] = g.asReused(ctx, rec)
+		}
+	}
+	return nil
+}
+
+func (g *group) mayReuseID(rec *storage.Record) bool {
+	if _, canList := g.c.cfg.Storage.(storage.Operator); !canList || rec.Fault == reusedID {
+		return false
+	}
+	m := message(rec)
+	return isForeign(m.Headers) && ids.Short(g.c.eventID(m)) != rec.MessageID
+}
+
+// storedAs returns the row that has the identity of a record, or nil.
+func (g *group) storedAs(ctx context.Context, rec *storage.Record) (*storage.Record, error) {
+	ctx, cancel := context.WithTimeout(ctx, acceptTimeout)
+	defer cancel()
+	filter := storage.Filter{Box: storage.Inbox, Version: rec.Version, Group: rec.Group, Subscriber: rec.Subscriber, Topic: rec.Topic, MessageID: rec.MessageID}
+	for page := (storage.Page{Limit: storage.MaxPage, Content: true}); ; {
+		found, err := g.c.cfg.Storage.(storage.Operator).List(ctx, filter, page)
+		if err != nil {
+			return nil, fmt.Errorf("compare message %s with the stored one: %w", rec.MessageID, err)
+		}
+		for _, row := range found.Rows {
+			if row.Subscriber == rec.Subscriber && row.Topic == rec.Topic { // an empty one matches all
+				return row.Record, nil
+			}
+		}
+		if page.After = found.Next; page.After == 0 {
+			return nil, nil
+		}
+	}
+}
+
+// asReused gives the record an id from its body, so that its own redelivery is a duplicate.
+func (g *group) asReused(ctx context.Context, rec *storage.Record) *storage.Record {
+	g.c.cfg.Log.Error(ctx, "a message with a known id and a different body is kept as failed", g.name,
+		slog.String("group", g.name), slog.String("topic", rec.Topic), slog.String("msg_id", rec.MessageID))
+	failed, sum := *rec, sha256.Sum256(rec.Body)
+	failed.MessageID, failed.Shared = ids.Short(fmt.Sprintf("%s#%x", rec.MessageID, sum[:8])), false
+	g.fail(&failed, reusedID)
+	return &failed
+}

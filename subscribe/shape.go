@@ -1,0 +1,126 @@
+package subscribe
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"reflect"
+	"slices"
+	"strings"
+
+	"github.com/capbus/gocap/codec/cloudevent"
+	"github.com/capbus/gocap/internal/jsonbody"
+	"github.com/capbus/gocap/transport"
+)
+
+// shape is what JSON sees of a handler's struct. Decoding ignores unknown fields, so only a
+// comparison of names shows that a body was meant for another type.
+type shape struct {
+	typeName string
+	fields   []string            // folded
+	fold     func(string) string // makes the names equal that the codec matches
+}
+
+// shapeOf returns nil if the type or the codec may decode in a way of its own.
+func shapeOf(t reflect.Type, codec transport.Codec) *shape {
+	t = jsonbody.Indirect(t)
+	if t.Kind() != reflect.Struct || jsonbody.DecodesItself(t) {
+		return nil
+	}
+	s := &shape{typeName: t.Name(), fold: strings.ToLower}
+	switch kind := jsonbody.Indirect(reflect.TypeOf(codec)); {
+	case kind == reflect.TypeOf(transport.JSON):
+	case kind != nil && kind.PkgPath() == "github.com/capbus/gocap/codec/interopjson": // importing it would link its library
+		s.fold = func(name string) string { return withoutDelimiters.Replace(strings.ToLower(name)) }
+	default:
+		return nil
+	}
+	for _, f := range jsonbody.Fields(t) {
+		s.fields = append(s.fields, s.fold(f.Name))
+	}
+	if len(s.fields) == 0 {
+		return nil
+	}
+	return s
+}
+
+var withoutDelimiters = strings.NewReplacer("_", "", "-", "") //nolint:gochecknoglobals // a constant
+
+func (s *shape) has(names ...string) bool {
+	return slices.ContainsFunc(names, func(name string) bool { return slices.Contains(s.fields, s.fold(name)) })
+}
+
+// matches returns the fields that an object has.
+func (s *shape) matches(object map[string]json.RawMessage) map[string]bool {
+	found := map[string]bool{}
+	for name := range object {
+		if s.has(name) {
+			found[s.fold(name)] = true
+		}
+	}
+	return found
+}
+
+func isNull(body []byte) bool {
+	body, _ = jsonbody.Prepare(body)
+	return string(bytes.TrimSpace(body)) == "null"
+}
+
+func (s *shape) missesAll(body []byte) bool {
+	object := jsonbody.Members(body)
+	return len(object) > 0 && len(s.matches(object)) == 0
+}
+
+// fit is the part of an envelope that a struct was written for.
+type fit uint8
+
+const (
+	fitsContent fit = iota
+	fitsEnvelope
+	fitsBoth
+)
+
+// fit decides for a struct without a field for the content. optional names the members that an
+// envelope may omit.
+func (s *shape) fit(envelope map[string]json.RawMessage, content []byte, optional func(name string) bool) fit {
+	outer, inner := s.matches(envelope), s.matches(jsonbody.Members(content))
+	switch {
+	case len(outer) == 0:
+		return fitsContent
+	case len(inner) == 0:
+		return fitsEnvelope
+	case slices.ContainsFunc(s.fields, func(name string) bool { return !outer[name] && !optional(name) }):
+		return fitsContent
+	case len(inner) < len(outer):
+		return fitsEnvelope
+	}
+	return fitsBoth
+}
+
+// takesData reports whether the struct is for the data of a structured CloudEvent.
+func (s *shape) takesData(m *transport.Message, body, data []byte, warn func(string)) bool {
+	if s.has("specversion", "data_base64") || s.has("data") && !s.matches(jsonbody.Members(data))["data"] {
+		return false
+	}
+	if s.typeName != "" && m.Headers[transport.HeaderType] == s.typeName { // a bus has published this very type as the data
+		return true
+	}
+	fit := s.fit(jsonbody.Members(body), data, cloudevent.IsAttribute)
+	if fit == fitsBoth {
+		warn("the handler's struct fits both a CloudEvent and its data, and gets the event's attributes; for the data, take struct{ Data T }")
+	}
+	return fit == fitsContent
+}
+
+// checkMassTransit refuses an envelope of MassTransit for a struct that was written for its content.
+func (s *shape) checkMassTransit(body []byte) error {
+	if !bytes.Contains(body, []byte(`"urn:message:`)) || s.has("message") {
+		return nil
+	}
+	envelope := jsonbody.Members(body)
+	if envelope["messageType"] == nil || envelope["message"] == nil ||
+		s.fit(envelope, envelope["message"], func(string) bool { return false }) != fitsContent {
+		return nil
+	}
+	return errors.New("it is a MassTransit envelope; take struct{ Message T }, or have the sender use its raw JSON serializer")
+}
