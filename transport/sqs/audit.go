@@ -1,0 +1,74 @@
+package sqs
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strconv"
+	"sync"
+	"time"
+
+	"github.com/capbus/gocap/transport"
+)
+
+// Audit implements transport.Auditor.
+func (t *Transport) Audit(ctx context.Context) transport.Findings {
+	return t.auditor.Audit(ctx, t.inspect)
+}
+
+func (t *Transport) inspect(ctx context.Context) (risks []string, _ error) {
+	if err := t.usable(); err != nil {
+		return nil, err
+	}
+	if t.unlisted.Load() {
+		risks = append(risks, "SNS discards messages without a subscription, which is not detected because sns:ListSubscriptionsByTopic is denied")
+	}
+	var queues []*queue
+	for _, known := range t.queues.Range {
+		q := known.(*queue)
+		queues = append(queues, q)
+		if err := q.trouble.Load(); err != nil && *err != nil {
+			risks = append(risks, fmt.Sprintf("the queue %s could not be checked or repaired: %v", q.name, *err))
+		}
+	}
+	var mu sync.Mutex
+	err := concurrently(queues, maxRequests, func(q *queue) error {
+		_, attributes, err := t.findQueue(ctx, q)
+		if kindOf(err) == missing && q.url.Load() != nil { // a paused group has no receiver that would notice
+			t.lostQueue(ctx, q)
+		}
+		mu.Lock()
+		defer mu.Unlock()
+		risks = append(risks, queueRisks(q.name, attributes)...)
+		return classify(err)
+	})
+	slices.Sort(risks)
+	return risks, err
+}
+
+func (t *Transport) lostQueue(ctx context.Context, q *queue) {
+	t.auditor.Lost(ctx, "the queue %s was deleted; requeue the messages that it had, and those that were sent since then", q.name)
+}
+
+func queueRisks(name string, attributes map[string]string) (risks []string) {
+	add := func(format string, args ...any) {
+		risks = append(risks, "the queue "+name+" "+fmt.Sprintf(format, args...))
+	}
+	if seconds, err := strconv.Atoi(attributes["MessageRetentionPeriod"]); err == nil {
+		if retention := time.Duration(seconds) * time.Second; retention < maxRetention {
+			add("drops messages that wait for %s; raise its MessageRetentionPeriod to 14 days", retention)
+		} else {
+			add("drops messages that wait for 14 days, the longest retention of SQS")
+		}
+	}
+	if policy := attributes["RedrivePolicy"]; policy != "" {
+		add("moves messages away after repeated deliveries, which a database outage can cause; remove its RedrivePolicy %s", policy)
+	}
+	if size, err := strconv.Atoi(attributes["MaximumMessageSize"]); err == nil && size < maxMessageBytes {
+		add("does not get messages over %d bytes, which SNS confirms; raise its MaximumMessageSize", size)
+	}
+	if attributes["KmsMasterKeyId"] == "alias/aws/sqs" {
+		add("gets no messages, because SNS cannot use the key alias/aws/sqs; use SQS-managed encryption or a key of your own")
+	}
+	return risks
+}

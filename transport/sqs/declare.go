@@ -1,0 +1,208 @@
+package sqs
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/aws/aws-sdk-go-v2/aws"
+	awssqs "github.com/aws/aws-sdk-go-v2/service/sqs"
+	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
+
+	"github.com/capbus/gocap/transport"
+	"github.com/capbus/gocap/transport/internal/broker"
+)
+
+// maxRetention is the longest that SQS keeps a message.
+const maxRetention = 14 * 24 * time.Hour
+
+var errDeleted = errors.New("the queue was deleted")
+
+// queue is what a transport knows about the queue of a group.
+type queue struct {
+	group, name, arn string
+	url              atomic.Pointer[string] // nil until the queue was found
+	trouble          atomic.Pointer[error]  // the result of a receiver's last check
+
+	turn       chan struct{}        // a lock for the fields below
+	created    string               // the queue's attribute, which tells it from a successor
+	permitted  bool                 // the queue's policy has had the statement for SNS
+	subscribed map[string]time.Time // when the subscription was last seen, by SNS topic
+	patterns   []string             // those that were declared here
+}
+
+// Declare implements transport.Declarer.
+func (t *Transport) Declare(ctx context.Context, src transport.Source) error {
+	q, err := t.queueOf(src)
+	if err != nil {
+		return err
+	}
+	return t.declare(ctx, q, src.Topics)
+}
+
+// queueOf checks a source without using the network.
+func (t *Transport) queueOf(src transport.Source) (*queue, error) {
+	if err := cmp.Or(t.usable(), broker.CheckSource(src), t.checkName("group", src.Group, maxQueueName)); err != nil {
+		return nil, err
+	}
+	if src.Ordered && t.cfg.DotNetCAP {
+		return nil, errors.New("the standard queues of Config.DotNetCAP keep no order")
+	}
+	for _, topic := range src.Topics {
+		if transport.IsPattern(topic) && t.cfg.Topic == "" {
+			return nil, fmt.Errorf("the wildcard in %q needs one SNS topic for all topics; set Config.Topic", topic)
+		}
+		if err := t.checkName("topic", topic, maxTopicName); err != nil {
+			return nil, err
+		}
+	}
+	name := t.queueName(src.Group)
+	known, _ := t.queues.LoadOrStore(name, &queue{
+		group: src.Group, name: name, arn: t.arn("sqs", name), turn: make(chan struct{}, 1), subscribed: map[string]time.Time{},
+	})
+	q := known.(*queue)
+	if q.group != src.Group {
+		return nil, sharedQueueError(q, q.group)
+	}
+	return q, nil
+}
+
+func sharedQueueError(q *queue, owner string) error {
+	return fmt.Errorf("the queue %s belongs to the group %q, which has the same name in CAP's layout; rename one of them", q.name, owner)
+}
+
+// declare creates or repairs what a queue needs, and reports what has disappeared.
+func (t *Transport) declare(ctx context.Context, q *queue, patterns []string) error {
+	select {
+	case q.turn <- struct{}{}:
+		defer func() { <-q.turn }()
+	case <-ctx.Done():
+		return broker.Unavailable(ctx.Err())
+	}
+	// The longest unchecked come first, so that a call that runs out of time still makes progress.
+	topics := t.dueTopics(q, patterns)
+	prepared := false
+	for _, topic := range topics {
+		found, err := t.hasSubscription(ctx, topic, q.arn)
+		if err != nil && kindOf(err) != missing {
+			return classify(err)
+		}
+		if !found && !q.subscribed[topic].IsZero() {
+			t.auditor.Lost(ctx, "the subscription of the queue %s to the SNS topic %s was deleted; requeue the messages that were sent since then", q.name, topic)
+		}
+		// The queue comes after a look at a subscription, which shows that it has existed, and before
+		// a new subscription, whose messages SNS would otherwise discard.
+		if !prepared {
+			if err := t.prepare(ctx, q, patterns, found && !t.cfg.Existing); err != nil {
+				return err
+			}
+			prepared = true
+		}
+		if !found {
+			if err := t.subscribe(ctx, topic, q); err != nil {
+				return err
+			}
+		}
+		q.subscribed[topic] = time.Now()
+	}
+	if !prepared && (q.url.Load() == nil || len(broker.Union(q.patterns, patterns)) > len(q.patterns)) {
+		return t.prepare(ctx, q, patterns, true)
+	}
+	return nil
+}
+
+// dueTopics returns the SNS topics whose subscriptions have not been checked recently.
+func (t *Transport) dueTopics(q *queue, patterns []string) []string {
+	due := map[string]bool{}
+	for _, pattern := range patterns {
+		if topic := t.topicName(pattern); time.Since(q.subscribed[topic]) >= t.cfg.RefreshInterval/2 {
+			due[topic] = true
+		}
+	}
+	return slices.SortedFunc(maps.Keys(due), func(a, b string) int { return cmp.Or(q.subscribed[a].Compare(q.subscribed[b]), cmp.Compare(a, b)) })
+}
+
+// prepare finds or creates the queue, with its policy and tags.
+func (t *Transport) prepare(ctx context.Context, q *queue, patterns []string, existed bool) error {
+	ctx, cancel := context.WithTimeout(ctx, broker.Timeout)
+	defer cancel()
+	url, attributes, err := t.findQueue(ctx, q)
+	gone := kindOf(err) == missing
+	if gone && (existed || q.created != "") || err == nil && q.created != "" && q.created != attributes["CreatedTimestamp"] {
+		t.lostQueue(ctx, q)
+	}
+	if gone && t.cfg.Existing {
+		return fmt.Errorf("the queue %s does not exist or may not be used; create it, or unset Config.Existing", q.arn)
+	}
+	if gone {
+		url, attributes, err = t.createQueue(ctx, q)
+	}
+	if err != nil {
+		return classify(err)
+	}
+	if attributes["QueueArn"] != q.arn {
+		return errOtherAccount
+	}
+	if !t.cfg.Existing {
+		if err := t.permit(ctx, q, url, attributes["Policy"]); err != nil {
+			return err
+		}
+		if err := t.tag(ctx, q, url, patterns); err != nil {
+			return err
+		}
+	}
+	q.created, q.patterns = attributes["CreatedTimestamp"], broker.Union(q.patterns, patterns)
+	q.url.Store(&url)
+	return nil
+}
+
+func (t *Transport) findQueue(ctx context.Context, q *queue) (url string, attributes map[string]string, err error) {
+	if known := q.url.Load(); known != nil {
+		url = *known
+	} else {
+		out, err := t.sqs.GetQueueUrl(ctx, &awssqs.GetQueueUrlInput{QueueName: &q.name, QueueOwnerAWSAccountId: &t.cfg.Account})
+		if err != nil {
+			return "", nil, err
+		}
+		url = aws.ToString(out.QueueUrl)
+	}
+	attributes, err = t.attributes(ctx, url)
+	return url, attributes, err
+}
+
+func (t *Transport) attributes(ctx context.Context, url string) (map[string]string, error) {
+	out, err := t.sqs.GetQueueAttributes(ctx, &awssqs.GetQueueAttributesInput{QueueUrl: &url, AttributeNames: []types.QueueAttributeName{types.QueueAttributeNameAll}})
+	if err != nil {
+		return nil, err
+	}
+	return out.Attributes, nil
+}
+
+func (t *Transport) createQueue(ctx context.Context, q *queue) (url string, attributes map[string]string, err error) {
+	// A policy that is added later can take a minute to apply.
+	policy, _ := withStatement("", t.statement(q)) // an empty policy has room
+	in := &awssqs.CreateQueueInput{QueueName: &q.name, Attributes: map[string]string{
+		"Policy": policy, "MessageRetentionPeriod": fmt.Sprint(int(maxRetention.Seconds())),
+	}}
+	if !t.cfg.DotNetCAP {
+		maps.Copy(in.Attributes, map[string]string{"FifoQueue": "true", "DeduplicationScope": "messageGroup", "FifoThroughputLimit": "perMessageGroupId"})
+	}
+	out, err := t.sqs.CreateQueue(ctx, in)
+	if _, raced := errors.AsType[*types.QueueNameExists](err); raced {
+		url, attributes, err = t.findQueue(ctx, q)
+	} else if err != nil {
+		return "", nil, err
+	} else {
+		url = aws.ToString(out.QueueUrl)
+		attributes, err = t.attributes(ctx, url)
+	}
+	if kindOf(err) == missing { // a new queue can take a second to appear
+		err = broker.Unavailable(err)
+	}
+	return url, attributes, err
+}

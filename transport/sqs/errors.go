@@ -1,0 +1,93 @@
+package sqs
+
+import (
+	"errors"
+	"fmt"
+	"net/http"
+	"strings"
+
+	"github.com/aws/aws-sdk-go-v2/aws"
+	"github.com/aws/smithy-go"
+
+	"github.com/capbus/gocap/transport/internal/broker"
+)
+
+// errorKind says what an error of AWS means for the transport.
+type errorKind int
+
+const (
+	none            errorKind = iota
+	outage                    // no answer, a fault of the service, or a state that passes
+	throttled                 // over a quota of requests
+	missing                   // no such topic or queue
+	denied                    // a permission is missing
+	unauthenticated           // the credentials are invalid
+	invalid                   // the content of the request is at fault
+	refused                   // for any other reason
+)
+
+func kindOf(err error) errorKind {
+	if err == nil {
+		return none
+	}
+	answer, ok := errors.AsType[smithy.APIError](err)
+	if !ok {
+		return outage
+	}
+	// The credentials provider calls other services, whose codes say nothing about a topic or queue.
+	for cause := err; cause != nil; cause = errors.Unwrap(cause) {
+		if op, ok := cause.(*smithy.OperationError); ok && op.ServiceID != "SNS" && op.ServiceID != "SQS" { //nolint:errorlint // each level is examined
+			return outage
+		}
+	}
+	switch strings.TrimPrefix(answer.ErrorCode(), "AWS.SimpleQueueService.") {
+	case "Throttled", "Throttling", "ThrottlingException", "RequestThrottled", "KMSThrottling", "KmsThrottled":
+		return throttled
+	case "NotFound", "NonExistentQueue", "QueueDoesNotExist":
+		return missing
+	case "AuthorizationError", "AccessDenied", "AccessDeniedException":
+		return denied
+	case "InvalidClientTokenId", "UnrecognizedClientException", "SignatureDoesNotMatch", "InvalidSecurity", "MissingAuthenticationToken", "IncompleteSignature":
+		return unauthenticated
+	case "InvalidParameter", "InvalidParameterValue", "ParameterValueInvalid", "BatchRequestTooLong", "ReceiptHandleIsInvalid", "MessageNotInflight":
+		return invalid
+	case "ExpiredToken", "ExpiredTokenException", "RequestExpired", "RequestTimeout", "QueueDeletedRecently", "ConcurrentAccess", "UnknownError":
+		return outage
+	}
+	var response interface{ HTTPStatusCode() int }
+	if errors.As(err, &response) && response.HTTPStatusCode() >= http.StatusInternalServerError {
+		return outage
+	}
+	return refused
+}
+
+// classify marks an error of the SDK that passes by itself, and adds the remedy to others.
+func classify(err error) error {
+	switch kindOf(err) {
+	case outage, throttled:
+		return broker.Unavailable(err)
+	case denied:
+		return fmt.Errorf("%w; grant the IAM policy in docs/sqs.md", err)
+	case unauthenticated:
+		return fmt.Errorf("%w; check the credentials of Config.AWS", err)
+	default:
+		return err
+	}
+}
+
+// sendError turns the error of a request into a result of Send.
+func sendError(err error) error {
+	switch kindOf(err) {
+	case outage, unauthenticated:
+		return broker.Unavailable(classify(err))
+	case throttled:
+		return broker.Busy(err)
+	default:
+		return broker.Busy(classify(err))
+	}
+}
+
+// entryError describes one failed entry of a batch.
+func entryError(code, message *string) error {
+	return &smithy.GenericAPIError{Code: aws.ToString(code), Message: aws.ToString(message)}
+}

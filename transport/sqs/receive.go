@@ -1,0 +1,169 @@
+package sqs
+
+import (
+	"cmp"
+	"context"
+	"log/slog"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	awssqs "github.com/aws/aws-sdk-go-v2/service/sqs"
+	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
+
+	"github.com/capbus/gocap/transport"
+	"github.com/capbus/gocap/transport/internal/broker"
+)
+
+// maxPoll is the longest that SQS waits for a message.
+const maxPoll = 20 * time.Second
+
+// reader is the state of one Receive call.
+type reader struct {
+	*Transport
+
+	src   transport.Source
+	queue *queue
+	url   *string
+
+	// Only the goroutine that fetches uses these.
+	patterns     []string
+	patternsRead time.Time
+}
+
+// Receive implements transport.Transport.
+func (t *Transport) Receive(ctx context.Context, src transport.Source, deliver func(context.Context, []transport.Delivery)) error {
+	q, err := t.queueOf(src)
+	if err == nil {
+		err = (&reader{Transport: t, src: src, queue: q}).run(ctx, deliver)
+	}
+	if ctx.Err() != nil {
+		return nil
+	}
+	return err
+}
+
+func (r *reader) run(ctx context.Context, deliver func(context.Context, []transport.Delivery)) error {
+	err := r.declare(ctx, r.queue, r.src.Topics)
+	if r.url = r.queue.url.Load(); r.url == nil {
+		return cmp.Or(err, broker.Unavailable(errDeleted))
+	}
+	r.report(ctx, err)
+	receiver := broker.Receiver[types.Message]{
+		Fetch: r.fetch, Ack: r.ack,
+		Decode:        func(m types.Message) *transport.Message { return decode(m, r.topicOf) },
+		Renew:         func(ctx context.Context, held []types.Message) error { return r.hide(ctx, held, r.cfg.Lease) },
+		RenewInterval: r.cfg.Lease / 3,
+		Maintain: func(limited context.Context) error {
+			r.report(ctx, r.declare(limited, r.queue, r.src.Topics))
+			return nil
+		},
+		MaintainInterval: r.cfg.RefreshInterval,
+		Release:          func(ctx context.Context, held []types.Message) { _ = r.hide(ctx, held, 0) }, // else they return after the lease
+	}
+	if r.cfg.Topic != "" && !r.cfg.Existing {
+		receiver.Patterns = r.groupPatterns
+	}
+	err = receiver.Run(ctx, r.src, deliver)
+	if kindOf(err) == missing {
+		r.queue.url.Store(nil) // the next Receive looks for the queue
+	}
+	return err
+}
+
+// report records the result of a check. A failure does not keep the queue from being read.
+func (r *reader) report(ctx context.Context, err error) {
+	if ctx.Err() != nil {
+		return
+	}
+	if previous := r.queue.trouble.Swap(&err); err != nil && (previous == nil || *previous == nil) {
+		r.cfg.Logger.WarnContext(ctx, "a queue could not be checked or repaired", slog.String("queue", r.queue.name), slog.Any("err", err))
+	}
+}
+
+func (r *reader) fetch(ctx context.Context, limit int) ([]types.Message, error) {
+	wait := min(maxPoll, r.cfg.Lease)
+	ctx, cancel := context.WithTimeout(ctx, wait+broker.Timeout)
+	defer cancel()
+	out, err := r.sqs.ReceiveMessage(ctx, &awssqs.ReceiveMessageInput{
+		QueueUrl: r.url, MessageAttributeNames: []string{"All"},
+		MaxNumberOfMessages: int32(min(limit, maxBatch)), //nolint:gosec // at most maxBatch
+		WaitTimeSeconds:     int32(wait.Seconds()), VisibilityTimeout: int32(r.cfg.Lease.Seconds()),
+	})
+	if err != nil {
+		return nil, classify(err)
+	}
+	return out.Messages, nil
+}
+
+// topicOf returns the topic of a foreign message from an SNS topic, or from an unknown source. If
+// that is uncertain it returns a name for the source, and the inbox keeps the message as unmatched.
+func (r *reader) topicOf(arn string) string {
+	if r.cfg.Topic != "" {
+		return r.cfg.Topic
+	}
+	name := arn[strings.LastIndexByte(arn, ':')+1:]
+	candidates := slices.DeleteFunc(broker.Union(r.src.Topics, nil), func(topic string) bool { return arn != "" && r.topicName(topic) != name })
+	if len(candidates) == 1 {
+		return candidates[0]
+	}
+	return cmp.Or(arn, r.queue.arn)
+}
+
+// groupPatterns returns the patterns of all instances, and the topic of messages that name none.
+func (r *reader) groupPatterns(ctx context.Context) ([]string, error) {
+	if now := time.Now(); now.Sub(r.patternsRead) >= r.cfg.cacheAge() {
+		tags, err := r.tags(ctx, *r.url)
+		if err != nil {
+			return nil, err
+		}
+		r.patterns, r.patternsRead = broker.Union(r.patterns, append(taggedPatterns(tags), r.cfg.Topic)), now
+	}
+	return r.patterns, nil
+}
+
+func (r *reader) ack(ctx context.Context, acked []types.Message) error {
+	return inBatches(acked, func(batch []types.Message) ([]types.BatchResultErrorEntry, error) {
+		in := &awssqs.DeleteMessageBatchInput{QueueUrl: r.url}
+		for i, m := range batch {
+			in.Entries = append(in.Entries, types.DeleteMessageBatchRequestEntry{Id: new(strconv.Itoa(i)), ReceiptHandle: m.ReceiptHandle})
+		}
+		out, err := r.sqs.DeleteMessageBatch(ctx, in)
+		if err != nil {
+			return nil, err
+		}
+		return out.Failed, nil
+	})
+}
+
+// hide sets the time after which other receivers may get the messages.
+func (r *reader) hide(ctx context.Context, held []types.Message, d time.Duration) error {
+	return inBatches(held, func(batch []types.Message) ([]types.BatchResultErrorEntry, error) {
+		in := &awssqs.ChangeMessageVisibilityBatchInput{QueueUrl: r.url}
+		for i, m := range batch {
+			in.Entries = append(in.Entries, types.ChangeMessageVisibilityBatchRequestEntry{
+				Id: new(strconv.Itoa(i)), ReceiptHandle: m.ReceiptHandle, VisibilityTimeout: int32(d.Seconds()),
+			})
+		}
+		out, err := r.sqs.ChangeMessageVisibilityBatch(ctx, in)
+		if err != nil {
+			return nil, err
+		}
+		return out.Failed, nil
+	})
+}
+
+// inBatches makes a request for each batch. An expired receipt is no error: the message has been
+// deleted or is delivered again.
+func inBatches(all []types.Message, request func([]types.Message) ([]types.BatchResultErrorEntry, error)) error {
+	return concurrently(slices.Collect(slices.Chunk(all, maxBatch)), maxRequests, func(batch []types.Message) error {
+		failed, err := request(batch)
+		for _, entry := range failed {
+			if err := entryError(entry.Code, entry.Message); kindOf(err) != invalid {
+				return classify(err)
+			}
+		}
+		return classify(err)
+	})
+}

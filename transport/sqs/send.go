@@ -1,0 +1,149 @@
+package sqs
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"maps"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/aws/aws-sdk-go-v2/aws"
+	"github.com/aws/aws-sdk-go-v2/service/sns"
+	"github.com/aws/aws-sdk-go-v2/service/sns/types"
+
+	"github.com/capbus/gocap/transport"
+	"github.com/capbus/gocap/transport/internal/broker"
+)
+
+// outgoing is a message of a Send, and the place for its result.
+type outgoing struct {
+	content
+
+	topic  string // of SNS
+	group  string // of FIFO messages
+	result *error
+}
+
+// Send implements transport.Transport.
+func (t *Transport) Send(ctx context.Context, msgs []*transport.Message) []error {
+	err := cmp.Or(t.usable(), ctx.Err())
+	if settled := t.settled.Load(); err == nil && settled != nil {
+		err = broker.Sleep(ctx, time.Until(*settled))
+	}
+	if err != nil {
+		return broker.AllUnavailable(len(msgs), err)
+	}
+	errs, limit := make([]error, len(msgs)), maxRequests
+	byTopic, groups := map[string][]outgoing{}, map[string]bool{}
+	for i, m := range msgs {
+		c, err := t.encode(m)
+		if err != nil {
+			errs[i] = broker.Permanent(err)
+			continue
+		}
+		// Messages without a key do not wait for each other.
+		o := outgoing{c, t.topicName(m.Topic), digest(cmp.Or(m.Headers[transport.HeaderKey], m.ID)), &errs[i]}
+		if groups[o.group] {
+			limit = 1 // concurrent requests could reorder the key
+		}
+		byTopic[o.topic], groups[o.group] = append(byTopic[o.topic], o), true
+	}
+	// An outage ends the remaining requests, each of which could wait for its timeout.
+	ctx, giveUp := context.WithCancelCause(ctx)
+	defer giveUp(nil)
+	fail := func(all []outgoing, err error) {
+		if errors.Is(err, transport.ErrUnavailable) {
+			giveUp(err)
+			err = broker.Unavailable(context.Cause(ctx))
+		}
+		for _, o := range all {
+			*o.result = err
+		}
+	}
+	_ = concurrently(slices.Collect(maps.Values(byTopic)), maxRequests, func(all []outgoing) error {
+		fail(all, t.checkRoute(ctx, all[0].topic))
+		return nil
+	})
+	_ = concurrently(batches(byTopic), limit, func(batch []outgoing) error {
+		if err := t.publish(ctx, batch); err != nil {
+			fail(batch, err)
+		}
+		return nil
+	})
+	return errs
+}
+
+// batches divides the messages that have not failed into requests.
+func batches(byTopic map[string][]outgoing) (all [][]outgoing) {
+	for _, msgs := range byTopic {
+		for len(msgs) > 0 && *msgs[0].result == nil {
+			n, size := 1, msgs[0].size()
+			for ; n < min(len(msgs), maxBatch) && size+msgs[n].size() <= maxMessageBytes; n++ {
+				size += msgs[n].size()
+			}
+			all, msgs = append(all, msgs[:n]), msgs[n:]
+		}
+	}
+	return all
+}
+
+var errUnanswered = broker.Busy(errors.New("SNS has reported neither success nor failure for the message"))
+
+// publish sets the result of each message, or returns one for all.
+func (t *Transport) publish(ctx context.Context, batch []outgoing) error {
+	in := &sns.PublishBatchInput{TopicArn: new(t.arn("sns", batch[0].topic))}
+	for i, o := range batch {
+		in.PublishBatchRequestEntries = append(in.PublishBatchRequestEntries, t.entry(strconv.Itoa(i), o))
+	}
+	limited, cancel := context.WithTimeout(ctx, broker.Timeout)
+	defer cancel()
+	out, err := t.sns.PublishBatch(limited, in)
+	switch kind := kindOf(err); {
+	case kind == invalid && len(batch) > 1: // find the message that is at fault
+		for i, o := range batch {
+			if err := t.publish(ctx, batch[i:i+1]); err != nil {
+				*o.result = err
+			}
+		}
+		return nil
+	case kind == invalid:
+		return broker.Rejected(err)
+	case kind == missing:
+		return t.setRoute(ctx, batch[0].topic, false)
+	case err != nil:
+		return sendError(err)
+	}
+	results := map[string]error{}
+	for _, stored := range out.Successful {
+		results[aws.ToString(stored.Id)] = nil
+	}
+	for _, failed := range out.Failed {
+		err := entryError(failed.Code, failed.Message)
+		results[aws.ToString(failed.Id)] = broker.Busy(err)
+		if kindOf(err) == invalid {
+			results[aws.ToString(failed.Id)] = broker.Rejected(err)
+		}
+	}
+	for i, o := range batch {
+		var answered bool
+		if *o.result, answered = results[strconv.Itoa(i)]; !answered {
+			*o.result = errUnanswered
+		}
+	}
+	return nil
+}
+
+func (t *Transport) entry(id string, o outgoing) types.PublishBatchRequestEntry {
+	e := types.PublishBatchRequestEntry{Id: &id, Message: &o.text, MessageAttributes: map[string]types.MessageAttributeValue{}}
+	for name, value := range o.attributes {
+		e.MessageAttributes[name] = types.MessageAttributeValue{DataType: new(attributeType), StringValue: &value}
+	}
+	if !t.cfg.DotNetCAP {
+		// With the message's id as the token, SNS would discard a requeued message.
+		e.MessageGroupId, e.MessageDeduplicationId = &o.group, new(rand.Text())
+	}
+	return e
+}

@@ -1,0 +1,105 @@
+package sqs
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	awssqs "github.com/aws/aws-sdk-go-v2/service/sqs"
+
+	"github.com/capbus/gocap/transport/internal/broker"
+)
+
+// With Config.Topic, a queue's tags list the patterns of all instances of its group, and receivers
+// delete the other messages. A filter policy cannot do that: a change takes up to 15 minutes to
+// apply, during which SNS discards the messages of a new topic.
+const (
+	tagPatterns = "gocap-topics-" // and a digest of the value, so that concurrent writers do not collide
+	tagGroup    = "gocap-group"   // in CAP's layout, where two groups can have one name
+	maxTags     = 50
+	maxTagValue = 256
+)
+
+// tag adds what the layout keeps in the queue's tags.
+func (t *Transport) tag(ctx context.Context, q *queue, url string, patterns []string) error {
+	if t.cfg.Topic == "" && !t.cfg.DotNetCAP {
+		return nil
+	}
+	tags, err := t.tags(ctx, url)
+	if err != nil {
+		return err
+	}
+	add, owner := map[string]string{}, tags[tagGroup]
+	switch {
+	case t.cfg.Topic != "":
+		add = patternTags(patterns, taggedPatterns(tags))
+	case owner == "":
+		add[tagGroup] = q.group
+	case owner != q.group:
+		return sharedQueueError(q, owner)
+	}
+	if len(add) > 0 && len(tags)+len(add) > maxTags {
+		return fmt.Errorf("the queue %s would have more than %d tags; stop the group and delete its tags %s*, or split it", q.name, maxTags, tagPatterns)
+	}
+	if len(add) > 0 {
+		if _, err := t.sqs.TagQueue(ctx, &awssqs.TagQueueInput{QueueUrl: &url, Tags: add}); err != nil {
+			return classify(err)
+		}
+	}
+	// Running receivers may not know the patterns yet, even if another instance has added them.
+	if t.cfg.Topic != "" && len(broker.Union(q.patterns, patterns)) > len(q.patterns) {
+		t.settled.Store(new(time.Now().Add(t.cfg.cacheAge())))
+		if len(add) > 0 && len(taggedPatterns(tags)) > 0 {
+			return broker.Unavailable(broker.Sleep(ctx, t.cfg.cacheAge()))
+		}
+	}
+	return nil
+}
+
+func (t *Transport) tags(ctx context.Context, url string) (map[string]string, error) {
+	out, err := t.sqs.ListQueueTags(ctx, &awssqs.ListQueueTagsInput{QueueUrl: &url})
+	if err != nil {
+		return nil, classify(err)
+	}
+	return out.Tags, nil
+}
+
+// patternTags returns tags that list the patterns that are not known yet.
+func patternTags(patterns, known []string) map[string]string {
+	escape := func(pattern string) string {
+		return broker.Escape(pattern, "=", func(b byte) bool { return b == '.' || broker.IsWordByte(b) })
+	}
+	var values []string
+	for _, pattern := range broker.Union(patterns, nil) {
+		for len(escape(pattern)) > maxTagValue { // a wider pattern loses nothing
+			start := strings.TrimSuffix(pattern, ".#")
+			pattern = start[:strings.LastIndexByte(start, '.')+1] + "#"
+		}
+		switch word, last := escape(pattern), len(values)-1; {
+		case slices.Contains(known, pattern):
+		case last >= 0 && len(values[last])+len(" ")+len(word) <= maxTagValue:
+			values[last] += " " + word
+		default:
+			values = append(values, word)
+		}
+	}
+	tags := map[string]string{}
+	for _, value := range values {
+		tags[tagPatterns+digest(value)] = value
+	}
+	return tags
+}
+
+func taggedPatterns(tags map[string]string) (patterns []string) {
+	for _, name := range slices.Sorted(maps.Keys(tags)) {
+		if strings.HasPrefix(name, tagPatterns) {
+			for word := range strings.FieldsSeq(tags[name]) {
+				patterns = append(patterns, broker.Unescape(word, "="))
+			}
+		}
+	}
+	return patterns
+}
