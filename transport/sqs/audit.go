@@ -50,6 +50,10 @@ func (t *Transport) lostQueue(ctx context.Context, q *queue) {
 	t.auditor.Lost(ctx, "the queue %s was deleted; requeue the messages that it had, and those that were sent since then", q.name)
 }
 
+func (t *Transport) lostSubscription(ctx context.Context, q *queue, topic, when string) {
+	t.auditor.Lost(ctx, "the subscription of the queue %s to the SNS topic %s was deleted %s; requeue the messages that were sent since then", q.name, topic, when)
+}
+
 func queueRisks(name string, attributes map[string]string) (risks []string) {
 	add := func(format string, args ...any) {
 		risks = append(risks, "the queue "+name+" "+fmt.Sprintf(format, args...))
@@ -64,8 +68,8 @@ func queueRisks(name string, attributes map[string]string) (risks []string) {
 	if policy := attributes["RedrivePolicy"]; policy != "" {
 		add("moves messages away after repeated deliveries, which a database outage can cause; remove its RedrivePolicy %s", policy)
 	}
-	if size, err := strconv.Atoi(attributes["MaximumMessageSize"]); err == nil && size < maxMessageBytes {
-		add("does not get messages over %d bytes, which SNS confirms; raise its MaximumMessageSize", size)
+	if size, err := strconv.Atoi(attributes["MaximumMessageSize"]); err == nil && size < maxQueueBytes {
+		add("may miss messages that exceed %d bytes with their envelope, which SNS confirms; raise its MaximumMessageSize to %d", size, maxQueueBytes)
 	}
 	if attributes["KmsMasterKeyId"] == "alias/aws/sqs" {
 		add("gets no messages, because SNS cannot use the key alias/aws/sqs; use SQS-managed encryption or a key of your own")

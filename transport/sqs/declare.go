@@ -28,12 +28,14 @@ type queue struct {
 	group, name, arn string
 	url              atomic.Pointer[string] // nil until the queue was found
 	trouble          atomic.Pointer[error]  // the result of a receiver's last check
+	incomplete       atomic.Bool            // a subscription has never been seen
 
 	turn       chan struct{}        // a lock for the fields below
 	created    string               // the queue's attribute, which tells it from a successor
 	permitted  bool                 // the queue's policy has had the statement for SNS
 	subscribed map[string]time.Time // when the subscription was last seen, by SNS topic
 	patterns   []string             // those that were declared here
+	tags       map[string]string    // as last read
 }
 
 // Declare implements transport.Declarer.
@@ -84,36 +86,59 @@ func (t *Transport) declare(ctx context.Context, q *queue, patterns []string) er
 	case <-ctx.Done():
 		return broker.Unavailable(ctx.Err())
 	}
+	defer func() {
+		q.incomplete.Store(slices.ContainsFunc(patterns, func(p string) bool { return q.subscribed[t.topicName(p)].IsZero() }))
+	}()
 	// The longest unchecked come first, so that a call that runs out of time still makes progress.
 	topics := t.dueTopics(q, patterns)
-	prepared := false
-	for _, topic := range topics {
-		found, err := t.hasSubscription(ctx, topic, q.arn)
-		if err != nil && kindOf(err) != missing {
-			return classify(err)
-		}
-		if !found && !q.subscribed[topic].IsZero() {
-			t.auditor.Lost(ctx, "the subscription of the queue %s to the SNS topic %s was deleted; requeue the messages that were sent since then", q.name, topic)
+	if len(topics) == 0 && (q.url.Load() == nil || len(broker.Union(q.patterns, patterns)) > len(q.patterns)) {
+		return t.prepare(ctx, q, patterns, true)
+	}
+	var listed []string
+	for i, topic := range topics {
+		found, err := t.isSubscribed(ctx, q, topic)
+		if err != nil {
+			return err
 		}
 		// The queue comes after a look at a subscription, which shows that it has existed, and before
 		// a new subscription, whose messages SNS would otherwise discard.
-		if !prepared {
+		if i == 0 {
 			if err := t.prepare(ctx, q, patterns, found && !t.cfg.Existing); err != nil {
 				return err
 			}
-			prepared = true
 		}
-		if !found {
-			if err := t.subscribe(ctx, topic, q); err != nil {
-				return err
-			}
+		if found {
+			listed = append(listed, topic)
+		} else if err := t.restore(ctx, q, topic); err != nil {
+			return err
 		}
 		q.subscribed[topic] = time.Now()
 	}
-	if !prepared && (q.url.Load() == nil || len(broker.Union(q.patterns, patterns)) > len(q.patterns)) {
-		return t.prepare(ctx, q, patterns, true)
+	return t.recordSubscriptions(ctx, q, listed)
+}
+
+// isSubscribed looks for a subscription, and reports the loss of one that this transport has seen.
+func (t *Transport) isSubscribed(ctx context.Context, q *queue, topic string) (bool, error) {
+	found, err := t.hasSubscription(ctx, topic, q.arn)
+	if err != nil && kindOf(err) != missing {
+		return false, classify(err)
 	}
-	return nil
+	if seen := q.subscribed[topic]; !found && !seen.IsZero() {
+		t.lostSubscription(ctx, q, topic, "after "+seen.UTC().Format(time.RFC3339))
+	}
+	return found, nil
+}
+
+// restore creates a missing subscription, and reports its loss if an earlier instance has seen it.
+func (t *Transport) restore(ctx context.Context, q *queue, topic string) error {
+	if q.subscribed[topic].IsZero() && q.wasSubscribed(topic) {
+		// Another instance may have subscribed between the first look and the reading of the tags.
+		if found, err := t.isSubscribed(ctx, q, topic); found || err != nil {
+			return err
+		}
+		t.lostSubscription(ctx, q, topic, "before this instance started")
+	}
+	return t.subscribe(ctx, topic, q)
 }
 
 // dueTopics returns the SNS topics whose subscriptions have not been checked recently.
@@ -149,10 +174,10 @@ func (t *Transport) prepare(ctx context.Context, q *queue, patterns []string, ex
 		return errOtherAccount
 	}
 	if !t.cfg.Existing {
-		if err := t.permit(ctx, q, url, attributes["Policy"]); err != nil {
+		if err := t.tag(ctx, q, url, patterns); err != nil {
 			return err
 		}
-		if err := t.tag(ctx, q, url, patterns); err != nil {
+		if err := t.permit(ctx, q, url, attributes["Policy"]); err != nil {
 			return err
 		}
 	}

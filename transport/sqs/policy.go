@@ -32,7 +32,7 @@ func (t *Transport) statement(q *queue) statement {
 // permit adds the statement to the queue's policy, if that lacks it.
 func (t *Transport) permit(ctx context.Context, q *queue, url, policy string) error {
 	extended, err := withStatement(policy, t.statement(q))
-	if extended != policy && q.permitted {
+	if extended != policy && (q.permitted || q.created == "" && len(tagged(q.tags, tagSubscribed)) > 0) {
 		t.auditor.Lost(ctx, "the statement that admits SNS was removed from the policy of the queue %s; requeue the messages that were sent since then", q.name)
 	}
 	if err != nil {

@@ -46,7 +46,7 @@ func (t *Transport) Receive(ctx context.Context, src transport.Source, deliver f
 
 func (r *reader) run(ctx context.Context, deliver func(context.Context, []transport.Delivery)) error {
 	err := r.declare(ctx, r.queue, r.src.Topics)
-	if r.url = r.queue.url.Load(); r.url == nil {
+	if r.url = r.queue.url.Load(); r.url == nil || err != nil && r.queue.incomplete.Load() {
 		return cmp.Or(err, broker.Unavailable(errDeleted))
 	}
 	r.report(ctx, err)
@@ -72,7 +72,7 @@ func (r *reader) run(ctx context.Context, deliver func(context.Context, []transp
 	return err
 }
 
-// report records the result of a check. A failure does not keep the queue from being read.
+// report records the result of a check. Once declared, a queue is read despite a failure.
 func (r *reader) report(ctx context.Context, err error) {
 	if ctx.Err() != nil {
 		return
@@ -118,7 +118,7 @@ func (r *reader) groupPatterns(ctx context.Context) ([]string, error) {
 		if err != nil {
 			return nil, err
 		}
-		r.patterns, r.patternsRead = broker.Union(r.patterns, append(taggedPatterns(tags), r.cfg.Topic)), now
+		r.patterns, r.patternsRead = broker.Union(r.patterns, append(tagged(tags, tagPatterns), r.cfg.Topic)), now
 	}
 	return r.patterns, nil
 }

@@ -17,25 +17,26 @@ import (
 // delete the other messages. A filter policy cannot do that: a change takes up to 15 minutes to
 // apply, during which SNS discards the messages of a new topic.
 const (
-	tagPatterns = "gocap-topics-" // and a digest of the value, so that concurrent writers do not collide
-	tagGroup    = "gocap-group"   // in CAP's layout, where two groups can have one name
-	maxTags     = 50
-	maxTagValue = 256
+	tagPatterns   = "gocap-topics-"     // and a digest of the value, so that concurrent writers do not collide
+	tagSubscribed = "gocap-subscribed-" // likewise; it lists digests of SNS topics
+	tagGroup      = "gocap-group"       // in CAP's layout, where two groups can have one name
+	maxTags       = 50
+	spareTags     = 10 // are not used for tagSubscribed
+	maxTagValue   = 256
 )
 
 // tag adds what the layout keeps in the queue's tags.
 func (t *Transport) tag(ctx context.Context, q *queue, url string, patterns []string) error {
-	if t.cfg.Topic == "" && !t.cfg.DotNetCAP {
-		return nil
-	}
 	tags, err := t.tags(ctx, url)
 	if err != nil {
 		return err
 	}
-	add, owner := map[string]string{}, tags[tagGroup]
+	q.tags = tags
+	add, owner, known := map[string]string{}, tags[tagGroup], tagged(tags, tagPatterns)
 	switch {
 	case t.cfg.Topic != "":
-		add = patternTags(patterns, taggedPatterns(tags))
+		add = listTags(tagPatterns, patterns, known)
+	case !t.cfg.DotNetCAP:
 	case owner == "":
 		add[tagGroup] = q.group
 	case owner != q.group:
@@ -52,12 +53,35 @@ func (t *Transport) tag(ctx context.Context, q *queue, url string, patterns []st
 	// Running receivers may not know the patterns yet, even if another instance has added them.
 	if t.cfg.Topic != "" && len(broker.Union(q.patterns, patterns)) > len(q.patterns) {
 		t.settled.Store(new(time.Now().Add(t.cfg.cacheAge())))
-		if len(add) > 0 && len(taggedPatterns(tags)) > 0 {
+		if len(add) > 0 && len(known) > 0 {
 			return broker.Unavailable(broker.Sleep(ctx, t.cfg.cacheAge()))
 		}
 	}
 	return nil
 }
+
+// recordSubscriptions lets later instances tell a deleted subscription or policy from a new one.
+// Changes take time to show in AWS, so it records only what has been read back.
+func (t *Transport) recordSubscriptions(ctx context.Context, q *queue, topics []string) error {
+	var marks []string
+	for _, topic := range topics {
+		marks = append(marks, subscriptionMark(topic))
+	}
+	add, url := listTags(tagSubscribed, marks, tagged(q.tags, tagSubscribed)), q.url.Load()
+	if !q.permitted || url == nil || len(add) == 0 || len(q.tags)+len(add) > maxTags-spareTags {
+		return nil
+	}
+	return broker.Within(ctx, func(ctx context.Context) error {
+		_, err := t.sqs.TagQueue(ctx, &awssqs.TagQueueInput{QueueUrl: url, Tags: add})
+		return classify(err)
+	})
+}
+
+func (q *queue) wasSubscribed(topic string) bool {
+	return slices.Contains(tagged(q.tags, tagSubscribed), subscriptionMark(topic))
+}
+
+func subscriptionMark(topic string) string { return digest(topic)[:8] }
 
 func (t *Transport) tags(ctx context.Context, url string) (map[string]string, error) {
 	out, err := t.sqs.ListQueueTags(ctx, &awssqs.ListQueueTagsInput{QueueUrl: &url})
@@ -67,8 +91,8 @@ func (t *Transport) tags(ctx context.Context, url string) (map[string]string, er
 	return out.Tags, nil
 }
 
-// patternTags returns tags that list the patterns that are not known yet.
-func patternTags(patterns, known []string) map[string]string {
+// listTags returns tags that list the patterns that are not known yet.
+func listTags(prefix string, patterns, known []string) map[string]string {
 	escape := func(pattern string) string {
 		return broker.Escape(pattern, "=", func(b byte) bool { return b == '.' || broker.IsWordByte(b) })
 	}
@@ -88,14 +112,15 @@ func patternTags(patterns, known []string) map[string]string {
 	}
 	tags := map[string]string{}
 	for _, value := range values {
-		tags[tagPatterns+digest(value)] = value
+		tags[prefix+digest(value)] = value
 	}
 	return tags
 }
 
-func taggedPatterns(tags map[string]string) (patterns []string) {
+// tagged reverses listTags.
+func tagged(tags map[string]string, prefix string) (patterns []string) {
 	for _, name := range slices.Sorted(maps.Keys(tags)) {
-		if strings.HasPrefix(name, tagPatterns) {
+		if strings.HasPrefix(name, prefix) {
 			for word := range strings.FieldsSeq(tags[name]) {
 				patterns = append(patterns, broker.Unescape(word, "="))
 			}

@@ -21,6 +21,8 @@ import (
 const (
 	// maxMessageBytes limits a message, and also a batch, with the attributes.
 	maxMessageBytes = 256 << 10
+	// maxQueueBytes is the default limit of a queue. It leaves room for the envelope and its escapes.
+	maxQueueBytes = 1 << 20
 	// maxRawAttributes is the most that a subscription with raw delivery does not discard.
 	maxRawAttributes = 10
 	// maxCAPAttributes applies to CAP's layout, which always has the envelope.
