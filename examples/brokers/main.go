@@ -4,6 +4,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"flag"
@@ -12,6 +13,8 @@ import (
 	"log"
 	"os"
 	"os/signal"
+
+	"github.com/aws/aws-sdk-go-v2/aws"
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/storage/sqlite"
@@ -22,10 +25,11 @@ import (
 	"github.com/capbus/gocap/transport/nats"
 	"github.com/capbus/gocap/transport/rabbitmq"
 	"github.com/capbus/gocap/transport/redis"
+	"github.com/capbus/gocap/transport/sqs"
 )
 
 func main() {
-	name := flag.String("transport", "memory", "memory, kafka, nats, rabbitmq or redis")
+	name := flag.String("transport", "memory", "memory, kafka, nats, rabbitmq, redis or sqs")
 	address := flag.String("address", "", "the broker's address (default: its usual port on localhost)")
 	database := flag.String("db", "brokers.db", "the SQLite file")
 	flag.Parse()
@@ -47,8 +51,17 @@ func newTransport(name, address string) (transport.Transport, error) {
 		return rabbitmq.New(rabbitmq.Config{URL: address}), nil
 	case "redis":
 		return redis.New(redis.Config{URL: address}), nil
+	case "sqs":
+		// This is for the simulator moto. For AWS, use the SDK's config.LoadDefaultConfig.
+		simulator := aws.Config{
+			Region: "us-east-1", BaseEndpoint: new(cmp.Or(address, "http://127.0.0.1:5000")),
+			Credentials: aws.CredentialsProviderFunc(func(context.Context) (aws.Credentials, error) {
+				return aws.Credentials{AccessKeyID: "test", SecretAccessKey: "test"}, nil
+			}),
+		}
+		return sqs.New(sqs.Config{AWS: simulator, Account: "123456789012"}), nil
 	}
-	return nil, fmt.Errorf("unknown transport %q; use memory, kafka, nats, rabbitmq or redis", name)
+	return nil, fmt.Errorf("unknown transport %q; use memory, kafka, nats, rabbitmq, redis or sqs", name)
 }
 
 type statusChange struct{ OrderID, Status string }

@@ -13,6 +13,7 @@ import (
 	"go.uber.org/fx/fxtest"
 
 	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/integration/internal/awssim"
 	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/internal/testwait"
@@ -258,6 +259,7 @@ func TestExample(t *testing.T) {
 	}
 	for name, address := range map[string]string{
 		"memory": "", "kafka": startKafka(t).ListenAddrs()[0], "nats": startNATS(t, nil).ClientURL(), "redis": "redis://" + runRedis(t, "port", ""),
+		"sqs": awssim.StartFor(t, testenv.StartMoto(t).DSN).URL,
 	} {
 		cmd := exec.CommandContext(t.Context(), program, "-transport", name, "-address", address, "-db", harness.SQLitePath(t))
 		cmd.Stderr = t.Output()

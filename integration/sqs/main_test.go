@@ -56,6 +56,21 @@ func fullTier(t *testing.T) *account {
 	return newAccount(t)
 }
 
+// in returns the account for a subtest.
+func (a *account) in(t *testing.T) *account {
+	t.Helper()
+	sub := *a
+	sub.t = t
+	return &sub
+}
+
+func (a *account) setLayout(name string) {
+	a.cfg.DotNetCAP = name == "cap"
+	if name == "shared" {
+		a.cfg.Topic = "all"
+	}
+}
+
 func (a *account) open() *sqs.Transport { return sqs.New(a.cfg) }
 
 func (a *account) bus(subs ...subscribe.Subscription) *cap.Bus {

@@ -18,6 +18,7 @@ func TestOptionalDependenciesAreNotLinked(t *testing.T) {
 		"github.com/twmb/":     {"transport/kafka", "internal/cmd/", "examples/"},
 		"github.com/nats-io/":  {"transport/nats", "idempotency/nats", "internal/cmd/", "examples/"},
 		"github.com/redis/":    {"transport/redis", "idempotency/redis", "internal/cmd/", "examples/"},
+		"github.com/aws/":      {"transport/sqs", "examples/"},
 		"github.com/spf13/":    {"cmd/gocap", "internal/cli"},
 		module + "/dashboard":  {"cmd/gocap", "internal/cli"},
 	}

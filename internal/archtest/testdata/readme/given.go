@@ -18,6 +18,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill-amqp/v3/pkg/amqp"
 	"github.com/ThreeDotsLabs/watermill/components/cqrs"
 	"github.com/ThreeDotsLabs/watermill/message"
+	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 	"go.uber.org/fx"
@@ -51,6 +52,7 @@ import (
 	"github.com/capbus/gocap/transport/redis"
 	"github.com/capbus/gocap/transport/sqlqueue"
 	"github.com/capbus/gocap/transport/sqlqueue/pgqueue"
+	"github.com/capbus/gocap/transport/sqs"
 	"github.com/capbus/gocap/transport/wmadapter"
 )
 
@@ -86,6 +88,7 @@ var (
 	publisher message.Publisher
 	logger    watermill.LoggerAdapter
 	config    cqrs.EventBusConfig
+	awsConfig aws.Config
 
 	traceparentOf   func(context.Context) string
 	withTraceparent func(context.Context, string) context.Context

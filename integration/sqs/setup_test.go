@@ -1,0 +1,231 @@
+package sqs
+
+import (
+	"encoding/json"
+	"errors"
+	"net/http"
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/aws/aws-sdk-go-v2/service/sns"
+	awssqs "github.com/aws/aws-sdk-go-v2/service/sqs"
+	"go.uber.org/fx"
+	"go.uber.org/fx/fxtest"
+
+	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/integration/internal/awssim"
+	"github.com/capbus/gocap/integration/internal/harness"
+	"github.com/capbus/gocap/internal/testwait"
+	"github.com/capbus/gocap/transport"
+	"github.com/capbus/gocap/transport/sqs"
+)
+
+func TestProvideTransport(t *testing.T) {
+	t.Parallel()
+	var tr transport.Transport
+	app := fxtest.New(t, fx.NopLogger, cap.ProvideTransport(sqs.New, fullTier(t).cfg), fx.Populate(&tr)).RequireStart()
+	harness.Must(t, tr.Check(t.Context()))
+	app.RequireStop()
+	wantError(t, tr.Check(t.Context()), "closed")
+}
+
+func TestStartRefuses(t *testing.T) {
+	t.Parallel()
+	a := fullTier(t)
+	start := func(topic string) error {
+		return a.bus(harness.Subscribe(topic, new(harness.Journal).Handle)).Start(t.Context())
+	}
+	wantError(t, start("a.*"), "wildcard")
+	harness.Must(t, a.declare("g.v1", "a"))
+	a.cfg.Existing = true
+	wantError(t, start("b"), "not subscribed")
+	wantError(t, a.open().Receive(t.Context(), transport.Source{Group: "g.v1", Topics: []string{"a", "b"}}, nil), "not subscribed")
+	wantError(t, a.declare("other", "a"), "does not exist")
+	a.Intercept(func(r *awssim.Request) *awssim.Response {
+		return r.Refuse(http.StatusForbidden, "InvalidClientTokenId")
+	})
+	wantError(t, a.bus().Start(t.Context()), "check the credentials")
+	a.cfg.Account = ""
+	wantError(t, a.bus().Start(t.Context()), "Config.Account")
+}
+
+func TestConcurrentStarts(t *testing.T) {
+	t.Parallel()
+	a := fullTier(t)
+	var seen harness.Journal
+	buses := make([]*cap.Bus, 4)
+	for i := range buses {
+		buses[i] = a.bus(harness.Subscribe("a", seen.Handle), harness.Subscribe("b", seen.Handle))
+	}
+	harness.Concurrently(len(buses), len(buses), func(i int) { harness.Start(t, buses[i]) })
+	want := append(harness.PublishRange(t, buses[0], "a", 0, 5), harness.PublishRange(t, buses[1], "b", 5, 10)...)
+	seen.WaitFor(t, want)
+	seen.Exactly(t, want)
+	for _, bus := range buses {
+		testwait.Eventually(t, "Health is OK", func() bool { return bus.Health(t.Context()).OK })
+	}
+	if policy := a.attribute("g-v1.fifo", "Policy"); strings.Count(policy, "Sid") != 1 {
+		t.Errorf("the policy is %s", policy)
+	}
+}
+
+func TestPolicyIsExtended(t *testing.T) {
+	t.Parallel()
+	a := fullTier(t)
+	_, err := a.sqs.CreateQueue(t.Context(), &awssqs.CreateQueueInput{QueueName: new(a.cfg.Prefix + "g.fifo"), Attributes: map[string]string{
+		"FifoQueue": "true", "Policy": `{"Version":"2012-10-17","Id":"theirs","Statement":{"Sid":"audit","Effect":"Allow","Action":"sqs:GetQueueUrl"}}`,
+	}})
+	harness.Must(t, err)
+	harness.Must(t, a.declare("g", "a"))
+	tr := a.open()
+	harness.Must(t, tr.Declare(t.Context(), transport.Source{Group: "g", Topics: []string{"a", "b"}}))
+	if policy := a.attribute("g.fifo", "Policy"); strings.Count(policy, "Sid") != 2 || !strings.Contains(policy, "theirs") || !strings.Contains(policy, "audit") {
+		t.Errorf("the policy is %s", policy)
+	}
+	if losses := tr.Audit(t.Context()).Losses; len(losses) > 0 {
+		t.Errorf("reported %q", losses)
+	}
+}
+
+func TestDeletionsAreReportedAndRepaired(t *testing.T) {
+	t.Parallel()
+	const queue = "g-v1.fifo"
+	for name, c := range map[string]struct {
+		remove func(*account)
+		reason string
+	}{
+		"subscription": {func(a *account) { a.unsubscribe("a.fifo") }, "the subscription of the queue"},
+		"policy":       {func(a *account) { a.setAttribute(queue, "Policy", `{"Statement":[{"Sid":"other"}]}`) }, "removed from the policy"},
+		"topic": {func(a *account) {
+			_, err := a.sns.DeleteTopic(a.t.Context(), &sns.DeleteTopicInput{TopicArn: a.topicARN("a.fifo")})
+			harness.Must(a.t, err)
+		}, "the subscription of the queue"},
+		"queue": {func(a *account) {
+			_, err := a.sqs.DeleteQueue(a.t.Context(), &awssqs.DeleteQueueInput{QueueUrl: a.queueURL(queue)})
+			harness.Must(a.t, err)
+		}, ".fifo was deleted; requeue the messages that it had"},
+	} {
+		for _, when := range []string{"running", "stopped"} {
+			t.Run(name+"/"+when, func(t *testing.T) {
+				t.Parallel()
+				a := fullTier(t)
+				a.Intercept(rawDelivery)
+				harness.Must(t, a.declare("g.v1", "a"))
+				if when == "stopped" {
+					harness.Must(t, a.declare("g.v1", "a")) // the first check
+					c.remove(a)
+				}
+				bus, seen := a.listen("a")
+				if when == "running" {
+					c.remove(a)
+				}
+				wantReason(t, bus, c.reason)
+				testwait.Eventually(t, "messages arrive again", func() bool {
+					_ = send(t, a.open(), "a", "again")
+					return seen.Len() > 0 && strings.Contains(a.attribute(queue, "Policy"), "gocap")
+				})
+			})
+		}
+	}
+}
+
+func TestSenderNoticesDeletedSubscription(t *testing.T) {
+	t.Parallel()
+	a := fullTier(t)
+	harness.Must(t, a.declare("g", "a"))
+	tr := a.open()
+	harness.Must(t, send(t, tr, "a", ""))
+	a.unsubscribe("a.fifo")
+	testwait.Eventually(t, "messages wait", func() bool { return errors.Is(send(t, tr, "a", ""), transport.ErrUnroutable) })
+	if losses := tr.Audit(t.Context()).Losses; !mentions(losses, "last subscription") {
+		t.Errorf("reported %q", losses)
+	}
+}
+
+func TestHealthNotes(t *testing.T) {
+	t.Parallel()
+	a := fullTier(t)
+	bus, _ := a.listen("a")
+	wantNote(t, bus, "wait for 14 days")
+	if notes := bus.Health(t.Context()).Notes; mentions(notes, "MaximumMessageSize") {
+		t.Errorf("a new queue has the notes %q", notes)
+	}
+	a.setAttribute("g-v1.fifo", "MessageRetentionPeriod", "3600")
+	wantNote(t, bus, "wait for 1h0m0s")
+	a.setAttribute("g-v1.fifo", "MaximumMessageSize", "262144")
+	wantNote(t, bus, "MaximumMessageSize")
+	a.setAttribute("g-v1.fifo", "KmsMasterKeyId", "alias/aws/sqs")
+	wantNote(t, bus, "alias/aws/sqs")
+	harness.Must(t, a.declare("dead", "b"))
+	a.setAttribute("g-v1.fifo", "RedrivePolicy", `{"maxReceiveCount":3,"deadLetterTargetArn":"`+a.attribute("dead.fifo", "QueueArn")+`"}`)
+	wantNote(t, bus, "RedrivePolicy")
+	a.Allow("test", "sqs:GetQueueAttributes", "sqs:ReceiveMessage")
+	wantNote(t, bus, "could not be checked or repaired")
+}
+
+// documentedActions returns the actions of each IAM policy in the manual.
+func documentedActions(t *testing.T) (policies [][]string) {
+	t.Helper()
+	page, err := os.ReadFile("../../docs/sqs.md")
+	harness.Must(t, err)
+	for _, block := range regexp.MustCompile("(?s)```json(.*?)```").FindAllSubmatch(page, -1) {
+		var policy struct{ Statement []struct{ Action []string } }
+		harness.Must(t, json.Unmarshal(block[1], &policy))
+		var actions []string
+		for _, s := range policy.Statement {
+			actions = append(actions, s.Action...)
+		}
+		policies = append(policies, slices.Sorted(slices.Values(actions)))
+	}
+	return policies
+}
+
+func TestDocumentedPolicies(t *testing.T) {
+	t.Parallel()
+	for _, layout := range []string{"default", "shared", "cap"} {
+		t.Run(layout, func(t *testing.T) {
+			t.Parallel()
+			a, queue := fullTier(t), "g-v1.fifo"
+			a.setLayout(layout)
+			if a.cfg.DotNetCAP {
+				queue = "g-v1"
+			}
+			for i, actions := range documentedActions(t) {
+				user := []string{"creating", "existing"}[i]
+				a.Allow(user, actions...)
+				a.cfg.AWS, a.cfg.Existing, a.cfg.Lease = awssim.Config(a.URL, user, nil), user == "existing", time.Second
+				t.Run(user, func(t *testing.T) {
+					a := a.in(t)
+					deliveries := a.receive("g.v1", "a")
+					harness.Must(t, a.open().Verify(t.Context()))
+					harness.Must(t, send(t, a.open(), "a", user))
+					if user == "creating" {
+						a.setAttribute(queue, "Policy", `{"Statement":[{"Sid":"other"}]}`)
+					}
+					held := next(t, deliveries)
+					testwait.Eventually(t, "the delivery is renewed", func() bool { return slices.Contains(a.Called(user), "sqs:ChangeMessageVisibility") })
+					harness.Must(t, held.Ack())
+					testwait.Eventually(t, "every action is needed", func() bool { return len(a.Called(user)) >= len(actions) })
+				})
+				if called := a.Called(user); !slices.Equal(called, actions) {
+					t.Errorf("called %q, but the policy has %q", called, actions)
+				}
+			}
+		})
+	}
+}
+
+func TestExistingWithoutListing(t *testing.T) {
+	t.Parallel()
+	a := fullTier(t)
+	harness.Must(t, a.declare("g.v1", "a"))
+	a.cfg.Existing = true
+	a.Allow("test", "sns:Publish", "sqs:GetQueueUrl", "sqs:GetQueueAttributes", "sqs:ReceiveMessage", "sqs:DeleteMessage", "sqs:ChangeMessageVisibility")
+	bus, seen := a.listen("a")
+	seen.WaitFor(t, harness.PublishRange(t, bus, "a", 0, 3))
+	wantNote(t, bus, "sns:ListSubscriptionsByTopic is denied")
+}
