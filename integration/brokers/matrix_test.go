@@ -10,6 +10,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 	amqp091 "github.com/rabbitmq/amqp091-go"
 
+	"github.com/capbus/gocap/integration/internal/awssim"
 	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/storage"
@@ -23,6 +24,7 @@ import (
 	"github.com/capbus/gocap/transport/sqlqueue"
 	"github.com/capbus/gocap/transport/sqlqueue/mysqlqueue"
 	"github.com/capbus/gocap/transport/sqlqueue/pgqueue"
+	"github.com/capbus/gocap/transport/sqs"
 	"github.com/capbus/gocap/transport/wmadapter"
 )
 
@@ -93,6 +95,13 @@ func matrixTransports() []matrixTransport {
 			tr := redis.New(redis.Config{URL: addr})
 			return tr, tr.Close, nil
 		},
+	}, {
+		name:  "sqs",
+		place: func(t *testing.T, _ string) string { t.Helper(); return awssim.Start(t).URL },
+		open: func(addr, _ string) (transport.Transport, func() error, error) {
+			tr := sqs.New(sqs.Config{AWS: awssim.Config(addr, "", nil), Account: awssim.Account, Lease: lease})
+			return tr, tr.Close, nil
+		},
 	}}
 }
 
@@ -144,8 +153,8 @@ func TestMatrix(t *testing.T) {
 			}
 			t.Run(s+"+"+tr.name, func(t *testing.T) {
 				t.Parallel()
-				if tr.name == "kafka" || tr.name == "nats" || tr.name == "redis" {
-					testenv.Full(t) // the other tests of this package cover them
+				if tr.name == "kafka" || tr.name == "nats" || tr.name == "redis" || tr.name == "sqs" {
+					testenv.Full(t) // other tests cover them
 				}
 				runMatrix(t, s, tr)
 			})

@@ -74,7 +74,7 @@ func brokers() []broker {
 			return tr, func() error { _ = tr.Close(); return db.Close() }, nil
 		},
 		listen: listenSQL,
-	}}, logBrokers()...)
+	}, sqsBroker()}, logBrokers()...)
 }
 
 // raw is what an independent consumer has seen.

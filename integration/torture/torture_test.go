@@ -2,6 +2,7 @@ package torture
 
 import (
 	"os"
+	"strings"
 	"testing"
 	"time"
 
@@ -15,6 +16,9 @@ func short(pair string) ordeal {
 		o.size = size{kills: 8, freezes: 2, rolls: 1, full: 2}
 	} else {
 		o.size = size{kills: 8, freezes: 2, rolls: 1, faults: 4}
+	}
+	if strings.HasSuffix(pair, "+sqs") {
+		o.pause *= 10 // the simulator is slow
 	}
 	return o
 }

@@ -36,6 +36,8 @@ type Suite struct {
 	// OmitTopic, if set, excludes unusual topics that the broker refuses only in combination.
 	// Topics that a transport.Validator refuses are always excluded.
 	OmitTopic func(topic string) bool
+	// OmitCase, if set, excludes cases by name, such as those for which a simulator is too slow.
+	OmitCase func(name string) bool
 }
 
 // Run runs the Suite with default settings.
@@ -54,6 +56,10 @@ func (s Suite) Run(t *testing.T) {
 	for _, c := range cases() {
 		if c.needs != nil && !c.needs(first) || c.cuts && s.Cut == nil || c.losesDeliveries && s.SurvivesCut {
 			t.Logf("not claimed: %s", c.name)
+			continue
+		}
+		if s.OmitCase != nil && s.OmitCase(c.name) {
+			t.Logf("omitted: %s", c.name)
 			continue
 		}
 		t.Run(c.name, func(t *testing.T) {

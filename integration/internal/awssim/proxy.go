@@ -43,6 +43,7 @@ type Proxy struct {
 	tb     testing.TB
 	moto   string
 	client *http.Client
+	server *httptest.Server
 
 	mu        sync.Mutex
 	intercept func(*Request) *Response
@@ -74,11 +75,14 @@ func StartFor(tb testing.TB, moto string) *Proxy {
 		tb: tb, moto: moto, client: &http.Client{Transport: &http.Transport{DisableKeepAlives: true}, Timeout: time.Minute},
 		allowed: map[string][]string{}, called: map[string][]string{}, queues: map[string]*queue{}, subscribers: map[string][]string{},
 	}
-	server := httptest.NewServer(p)
-	tb.Cleanup(func() { server.CloseClientConnections(); server.Close() })
-	p.URL = server.URL
+	p.server = httptest.NewServer(p)
+	tb.Cleanup(func() { p.Cut(); p.server.Close() })
+	p.URL = p.server.URL
 	return p
 }
+
+// Cut closes the connections of all clients.
+func (p *Proxy) Cut() { p.server.CloseClientConnections() }
 
 // Dialer opens connections.
 type Dialer func(ctx context.Context, network, addr string) (net.Conn, error)
