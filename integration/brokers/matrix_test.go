@@ -96,8 +96,11 @@ func matrixTransports() []matrixTransport {
 			return tr, tr.Close, nil
 		},
 	}, {
-		name:  "sqs",
-		place: func(t *testing.T, _ string) string { t.Helper(); return awssim.Start(t).URL },
+		name: "sqs",
+		place: func(t *testing.T, _ string) string {
+			t.Helper()
+			return awssim.StartFor(t, testenv.StartMoto(t).DSN).URL
+		},
 		open: func(addr, _ string) (transport.Transport, func() error, error) {
 			tr := sqs.New(sqs.Config{AWS: awssim.Config(addr, "", nil), Account: awssim.Account, Lease: lease})
 			return tr, tr.Close, nil

@@ -15,22 +15,24 @@ import (
 
 // slowCases make hundreds of requests, and moto serves about 50 per second. The full tier runs each
 // on the layout that is named here. The last needs a shared topic, with which it would take minutes.
-var slowCases = map[string]string{
-	"many senders and receivers at once":             "default",
-	"odd groups":                                     "default",
-	"odd topics":                                     "default",
-	"the window bounds what is unanswered":           "default",
-	"sending and receiving go on after a cut":        "default",
-	"topics without wildcards are literal":           "default",
-	"keys stay in order while receivers come and go": "default",
-	"a pattern means the same in every group":        "shared",
-	"wildcards": "",
+func slowCases() map[string]string {
+	return map[string]string{
+		"many senders and receivers at once":             "default",
+		"odd groups":                                     "default",
+		"odd topics":                                     "default",
+		"the window bounds what is unanswered":           "default",
+		"sending and receiving go on after a cut":        "default",
+		"topics without wildcards are literal":           "default",
+		"keys stay in order while receivers come and go": "default",
+		"a pattern means the same in every group":        "shared",
+		"wildcards": "",
+	}
 }
 
 func TestConformance(t *testing.T) {
 	t.Parallel()
 	testenv.Slow(t)
-	for _, layout := range []string{"default", "shared", "cap"} {
+	for _, layout := range []string{"default", "shared", "cap"} { //nolint:paralleltest // moto serves one request at a time
 		t.Run(layout, func(t *testing.T) {
 			if layout != "default" {
 				testenv.Full(t)
@@ -56,7 +58,7 @@ func TestConformance(t *testing.T) {
 				// The receivers of CAP's layout also get the topics that have the same name in SNS.
 				OmitTopic: func(topic string) bool { return layout == "cap" && strings.ContainsAny(topic, "-_") },
 				OmitCase: func(name string) bool {
-					on, slow := slowCases[name]
+					on, slow := slowCases()[name]
 					return slow && (on != layout || !testenv.IsFull())
 				},
 			}.Run(t)

@@ -16,8 +16,6 @@ const (
 	fifoSuffix   = ".fifo"
 )
 
-var capNames = strings.NewReplacer(".", "-", ":", "_")
-
 // topicName returns the name of the SNS topic that carries a topic.
 func (t *Transport) topicName(topic string) string {
 	topic = cmp.Or(t.cfg.Topic, topic)
@@ -32,7 +30,7 @@ func (t *Transport) queueName(group string) string { return t.name(group, maxQue
 // name maps different texts to different names, except in CAP's layout.
 func (t *Transport) name(text string, limit int) string {
 	if t.cfg.DotNetCAP {
-		return t.cfg.Prefix + capNames.Replace(text)
+		return t.cfg.Prefix + strings.NewReplacer(".", "-", ":", "_").Replace(text)
 	}
 	escaped := broker.Escape(text, "_", func(b byte) bool { return b == '.' || b != '-' && broker.IsWordByte(b) })
 	name := t.cfg.Prefix + strings.ReplaceAll(escaped, ".", "-")
@@ -61,15 +59,12 @@ func digest(text string) string {
 	return hex.EncodeToString(sum[:12])
 }
 
-// partitions are those other than "aws", by the start of their regions' names.
-var partitions = map[string]string{
-	"cn-": "aws-cn", "us-gov-": "aws-us-gov", "eusc-": "aws-eusc",
-	"us-iso-": "aws-iso", "us-isob-": "aws-iso-b", "eu-isoe-": "aws-iso-e", "us-isof-": "aws-iso-f",
-}
-
 func (t *Transport) arn(service, name string) string {
 	partition := "aws"
-	for start, other := range partitions {
+	for start, other := range map[string]string{
+		"cn-": "aws-cn", "us-gov-": "aws-us-gov", "eusc-": "aws-eusc",
+		"us-iso-": "aws-iso", "us-isob-": "aws-iso-b", "eu-isoe-": "aws-iso-e", "us-isof-": "aws-iso-f",
+	} {
 		if strings.HasPrefix(t.cfg.AWS.Region, start) {
 			partition = other
 		}

@@ -36,10 +36,8 @@ const (
 )
 
 var (
-	attributeName  = regexp.MustCompile(`^[\w-]+(\.[\w-]+)*$`)
-	reservedName   = regexp.MustCompile(`^(?i:aws\.|amazon\.)|^(` + attributeHeaders + `|` + attributeBody + `)$`)
-	nonCharacters  = strings.NewReplacer("\ufffe", `\ufffe`, "\uffff", `\uffff`)
-	leadingHeaders = []string{transport.HeaderID, transport.HeaderTopic}
+	attributeName = regexp.MustCompile(`^[\w-]+(\.[\w-]+)*$`)
+	reservedName  = regexp.MustCompile(`^(?i:aws\.|amazon\.)|^(` + attributeHeaders + `|` + attributeBody + `)$`)
 )
 
 // content is a message as SNS and SQS carry it.
@@ -85,14 +83,14 @@ func (t *Transport) encode(m *transport.Message) (content, error) {
 // encodeHeaders makes attributes of up to limit headers, and one more of the rest.
 func encodeHeaders(headers map[string]string, limit int) map[string]string {
 	attributes, rest := map[string]string{}, maps.Clone(headers)
-	for _, name := range slices.Concat(leadingHeaders, slices.Sorted(maps.Keys(headers))) {
+	for _, name := range slices.Concat([]string{transport.HeaderID, transport.HeaderTopic}, slices.Sorted(maps.Keys(headers))) {
 		if len(attributes) < limit && len(name) <= 256 && attributeName.MatchString(name) && !reservedName.MatchString(name) && isText(headers[name]) {
 			attributes[name] = headers[name]
 			delete(rest, name)
 		}
 	}
 	if len(rest) > 0 {
-		attributes[attributeHeaders] = nonCharacters.Replace(string(wire.EncodeHeaders(rest)))
+		attributes[attributeHeaders] = strings.NewReplacer("\ufffe", `\ufffe`, "\uffff", `\uffff`).Replace(string(wire.EncodeHeaders(rest)))
 	}
 	return attributes
 }

@@ -34,7 +34,7 @@ const (
 )
 
 // serial lets one request at a time reach moto.
-var serial sync.Mutex
+var serial sync.Mutex //nolint:gochecknoglobals // all proxies share one moto
 
 // Proxy is an endpoint for SNS and SQS.
 type Proxy struct {
@@ -175,14 +175,14 @@ func (p *Proxy) serve(ctx context.Context, r *Request) *Response {
 	serial.Lock()
 	defer serial.Unlock()
 	if r.Form != nil {
-		return p.serveSNS(r)
+		return p.serveSNS(ctx, r)
 	}
 	q := p.queue(cmp.Or(r.SQS.QueueName, path.Base(r.SQS.QueueURL)))
 	if r.Action == "sqs:ReceiveMessage" {
 		if ctx.Err() != nil {
 			return nil
 		}
-		return p.receive(r, q)
+		return p.receive(ctx, r, q)
 	}
 	q.empty = q.empty && (strings.HasPrefix(r.Action, "sqs:Get") || strings.HasPrefix(r.Action, "sqs:List"))
 	if policy, ok := r.SQS.Attributes["Policy"]; ok {
@@ -195,10 +195,10 @@ func (p *Proxy) serve(ctx context.Context, r *Request) *Response {
 			delete(q.hidden, e.ReceiptHandle)
 		}
 	}
-	return p.forward(r.header, r.body)
+	return p.forward(ctx, r.header, r.body)
 }
 
-func (p *Proxy) serveSNS(r *Request) *Response {
+func (p *Proxy) serveSNS(ctx context.Context, r *Request) *Response {
 	topic := r.Form.Get("TopicArn")
 	if r.Action == "sns:Subscribe" {
 		endpoint := r.Form.Get("Endpoint")
@@ -213,7 +213,7 @@ func (p *Proxy) serveSNS(r *Request) *Response {
 			p.queue(name).empty = false
 		}
 	}
-	return p.forward(r.header, []byte(r.Form.Encode()))
+	return p.forward(ctx, r.header, []byte(r.Form.Encode()))
 }
 
 func (p *Proxy) queue(name string) *queue {
@@ -224,13 +224,13 @@ func (p *Proxy) queue(name string) *queue {
 }
 
 // receive makes a short poll. The proxy ends visibility timeouts itself, which keeps the order.
-func (p *Proxy) receive(r *Request, q *queue) *Response {
+func (p *Proxy) receive(ctx context.Context, r *Request, q *queue) *Response {
 	call := func(action string, params map[string]any) *Response {
 		header := r.header.Clone()
 		header.Set("X-Amz-Target", "AmazonSQS."+action)
 		params["QueueUrl"] = r.SQS.QueueURL
 		body, _ := json.Marshal(params)
-		return p.forward(header, body)
+		return p.forward(ctx, header, body)
 	}
 	for receipt, until := range q.hidden {
 		if time.Now().After(until) {
@@ -259,15 +259,15 @@ func (p *Proxy) receive(r *Request, q *queue) *Response {
 	return res
 }
 
-func (p *Proxy) forward(header http.Header, body []byte) *Response {
+func (p *Proxy) forward(ctx context.Context, header http.Header, body []byte) *Response {
 	failed := &Response{Status: http.StatusBadGateway}
 	// It is not cancelled, so that moto has finished when the next request begins.
-	req, err := http.NewRequestWithContext(context.Background(), http.MethodPost, p.moto, bytes.NewReader(body))
+	req, err := http.NewRequestWithContext(context.WithoutCancel(ctx), http.MethodPost, p.moto, bytes.NewReader(body))
 	if err != nil {
 		return failed
 	}
 	req.Header = header
-	res, err := p.client.Do(req)
+	res, err := p.client.Do(req) //nolint:gosec // always the test's moto
 	if err != nil {
 		return failed
 	}

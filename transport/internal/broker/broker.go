@@ -1,4 +1,4 @@
-// Package broker holds what the Kafka, NATS and Redis transports share.
+// Package broker holds what the Kafka, NATS, Redis and SQS transports share.
 package broker
 
 import (
