@@ -5,6 +5,7 @@ import (
 	"sync"
 
 	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/storage/internal/txend"
 )
 
 var (
@@ -15,45 +16,18 @@ var (
 
 // TxEnd implements storage.EndNotifier. The code that ends the transaction calls Tell.
 // The zero value is ready to use.
-type TxEnd struct {
-	values sync.Map
-
-	mu        sync.Mutex
-	ended     bool
-	committed bool
-	funcs     []func(committed bool)
-}
+type TxEnd struct{ end txend.Notifier }
 
 // OnEnd implements storage.EndNotifier. Tell calls f; if it has already run, f is
 // called immediately.
-func (e *TxEnd) OnEnd(f func(committed bool)) {
-	e.mu.Lock()
-	ended := e.ended
-	if !ended {
-		e.funcs = append(e.funcs, f)
-	}
-	e.mu.Unlock()
-	if ended {
-		f(e.committed) // not written any more
-	}
-}
+func (e *TxEnd) OnEnd(f func(committed bool)) { e.end.OnEnd(f) }
 
 // TxValues implements storage.EndNotifier.
-func (e *TxEnd) TxValues() *sync.Map { return &e.values }
+func (e *TxEnd) TxValues() *sync.Map { return e.end.TxValues() }
 
 // Tell reports the end of the transaction. Pass false only after a certain rollback.
 // Later calls do nothing.
-func (e *TxEnd) Tell(committed bool) {
-	e.mu.Lock()
-	funcs := e.funcs
-	if !e.ended {
-		e.ended, e.committed, e.funcs = true, committed, nil
-	}
-	e.mu.Unlock()
-	for _, f := range funcs {
-		f(committed)
-	}
-}
+func (e *TxEnd) Tell(committed bool) { e.end.Tell(committed) }
 
 // endKey is the context key of a publishing statement's *notifierRequest.
 type endKey struct{}

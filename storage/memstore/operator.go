@@ -1,17 +1,14 @@
 package memstore
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
-	"github.com/capbus/gocap/internal/ids"
-	"github.com/capbus/gocap/internal/wire"
 	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/storage/internal/rowfilter"
 )
 
 var _ storage.Operator = (*Store)(nil)
@@ -85,21 +82,7 @@ func (s *Store) operated(r *row, now time.Duration) *storage.Row {
 }
 
 func (s *Store) matches(f *storage.Filter, r *row) bool {
-	message := ids.Short(f.MessageID)
-	id := r.MessageID
-	if f.Box == storage.Outbox {
-		id, message = r.ID.String(), strings.ToLower(message)
-	}
-	is := func(want, got string) bool { return want == "" || want == got }
-	added := s.instant(r.added)
-	return (len(f.IDs) == 0 || slices.Contains(f.IDs, r.ID)) &&
-		(len(f.States) == 0 || slices.Contains(f.States, r.State())) &&
-		is(f.Version, r.Version) && is(f.Topic, r.Topic) && is(f.Group, r.Group) && is(f.Subscriber, r.Subscriber) &&
-		is(message, id) && strings.HasPrefix(r.Topic, f.TopicPrefix) &&
-		(f.Key == "" || r.Key == ids.Short(f.Key) || bytes.Contains(r.Headers, wire.KeyHeader(f.Key))) &&
-		(f.CorrelationID == "" || bytes.Contains(r.Headers, wire.CorrelationHeader(f.CorrelationID))) &&
-		strings.Contains(strings.ToLower(r.LastError), strings.ToLower(f.ErrorText)) &&
-		!added.Before(f.AddedFrom) && (f.AddedBefore.IsZero() || added.Before(f.AddedBefore))
+	return rowfilter.Matches(f, &r.Record, s.instant(r.added))
 }
 
 // Change implements storage.Operator.

@@ -1,0 +1,34 @@
+// Package rowfilter applies an operator's filter to rows, for storages without SQL.
+package rowfilter
+
+import (
+	"bytes"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/capbus/gocap/internal/ids"
+	"github.com/capbus/gocap/internal/wire"
+	"github.com/capbus/gocap/storage"
+)
+
+// NeedsHeaders reports whether Matches reads Record.Headers.
+func NeedsHeaders(f *storage.Filter) bool { return f.Key != "" || f.CorrelationID != "" }
+
+// Matches reports whether f selects a row that was added at the given time.
+func Matches(f *storage.Filter, r *storage.Record, added time.Time) bool {
+	message := ids.Short(f.MessageID)
+	id := r.MessageID
+	if f.Box == storage.Outbox {
+		id, message = r.ID.String(), strings.ToLower(message)
+	}
+	is := func(want, got string) bool { return want == "" || want == got }
+	return (len(f.IDs) == 0 || slices.Contains(f.IDs, r.ID)) &&
+		(len(f.States) == 0 || slices.Contains(f.States, r.State())) &&
+		is(f.Version, r.Version) && is(f.Topic, r.Topic) && is(f.Group, r.Group) && is(f.Subscriber, r.Subscriber) &&
+		is(message, id) && strings.HasPrefix(r.Topic, f.TopicPrefix) &&
+		(f.Key == "" || r.Key == ids.Short(f.Key) || bytes.Contains(r.Headers, wire.KeyHeader(f.Key))) &&
+		(f.CorrelationID == "" || bytes.Contains(r.Headers, wire.CorrelationHeader(f.CorrelationID))) &&
+		strings.Contains(strings.ToLower(r.LastError), strings.ToLower(f.ErrorText)) &&
+		!added.Before(f.AddedFrom) && (f.AddedBefore.IsZero() || added.Before(f.AddedBefore))
+}

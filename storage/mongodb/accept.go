@@ -1,0 +1,188 @@
+package mongodb
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"go.mongodb.org/mongo-driver/v2/bson"
+	"go.mongodb.org/mongo-driver/v2/mongo"
+	"go.mongodb.org/mongo-driver/v2/mongo/options"
+
+	"github.com/capbus/gocap/internal/ids"
+	"github.com/capbus/gocap/storage"
+)
+
+// identity is the key of the inbox's unique index, within a version.
+type identity struct{ group, subscriber, topic, messageID string }
+
+func (d *message) identity() identity { return identity{d.Group, d.Subscriber, d.Topic, d.MessageID} }
+
+// arrivals are inbox records that are being inserted.
+type arrivals struct {
+	docs    []*message // without repeated identities
+	records map[*message]*storage.Record
+}
+
+func (a arrivals) recordsOf(docs []*message) []*storage.Record {
+	return mapped(docs, func(d *message) *storage.Record { return a.records[d] })
+}
+
+func (m *member) arrivals(ctx context.Context, recs []*storage.Record) (arrivals, error) {
+	a := arrivals{records: make(map[*message]*storage.Record, len(recs))}
+	if m.in.Box != storage.Inbox {
+		return a, errors.New("the member owns rows of the outbox")
+	}
+	now, err := m.s.now(ctx)
+	if err != nil {
+		return a, err
+	}
+	seen := make(map[identity]bool, len(recs))
+	for _, rec := range recs {
+		if cmp.Or(rec.Version, m.in.Version) != m.in.Version {
+			return a, fmt.Errorf("record %s has version %q, but the member has %q", rec.ID, rec.Version, m.in.Version)
+		}
+		if d := m.incoming(rec, now); !seen[d.identity()] {
+			seen[d.identity()], a.records[d], a.docs = true, rec, append(a.docs, d)
+		}
+	}
+	return a, nil
+}
+
+func (m *member) incoming(rec *storage.Record, now bson.DateTime) *message {
+	d := m.s.newMessage(rec, now)
+	d.Version, d.Group, d.Subscriber, d.MessageID, d.Owner = m.in.Version, rec.Group, rec.Subscriber, toText(ids.Short(rec.MessageID)), m.number
+	switch {
+	case rec.Fault != "":
+		d.Status, d.Error, d.Expires = storage.Failed, storage.CleanError(rec.Fault), new(after(now, rec.FaultExpires))
+		if !rec.FaultCallback {
+			d.Owner, d.Due = 0, nil
+		}
+	case rec.Subscriber == "":
+		d.Owner, d.Unmatched = 0, joined(d.Version, d.Group)
+	case rec.Shared:
+		d.Owner = 0
+	}
+	d.enqueue()
+	return d
+}
+
+// Accept implements storage.Member. It needs one round trip unless there are duplicates,
+// because it uses no transaction. A failed call can therefore leave the first records
+// inserted, as a call whose reply is lost leaves all of them.
+func (m *member) Accept(ctx context.Context, recs ...*storage.Record) ([]*storage.Record, error) {
+	return call(ctx, m.s, "accept", func(ctx context.Context) ([]*storage.Record, error) {
+		a, err := m.arrivals(ctx, recs)
+		if err != nil {
+			return nil, err
+		}
+		var fresh []*message
+		var refused *message
+		for rest := a.docs; len(rest) > 0; {
+			n, duplicate, err := m.insertFirst(ctx, rest)
+			if err != nil {
+				return nil, err
+			}
+			if fresh, rest = append(fresh, rest[:n]...), rest[n:]; !duplicate {
+				continue
+			}
+			if refused == rest[0] { // twice, although no message has its identity
+				return nil, fmt.Errorf("record %s: %w", storage.ID(refused.ID), storage.ErrDuplicate)
+			}
+			refused = rest[0]
+			if rest, err = m.unknown(ctx, rest); err != nil {
+				return nil, err
+			}
+		}
+		return a.recordsOf(fresh), nil
+	})
+}
+
+// insertFirst inserts the first n messages, and reports whether it stopped at a duplicate. A
+// message with chunks gets a transaction of its own, which keeps that within the server's cache.
+func (m *member) insertFirst(ctx context.Context, docs []*message) (n int, duplicate bool, err error) {
+	switch n = slices.IndexFunc(docs, (*message).needsChunks); {
+	case n == 0:
+		err = inTx(ctx, func() error { return m.s.insert(ctx, m.box, docs[:1]) })
+		if hasCode(err, codeDuplicateKey) {
+			return 0, true, m.s.awaitMajority(ctx)
+		}
+		if hasCode(err, codeTooLargeForCache) {
+			err = fmt.Errorf("%w: raise the server's wiredTigerCacheSizeGB: %w", storage.ErrUnstorable, err)
+		}
+		return 1, false, err
+	case n < 0:
+		n = len(docs)
+	}
+	err = m.s.insert(ctx, m.box, docs[:n])
+	if e, ok := errors.AsType[mongo.BulkWriteException](err); ok && e.WriteConcernError == nil && len(e.WriteErrors) == 1 && e.WriteErrors[0].Code == codeDuplicateKey {
+		return e.WriteErrors[0].Index, true, nil
+	}
+	return n, false, err
+}
+
+// unknown returns the messages whose identity is not in the inbox.
+func (m *member) unknown(ctx context.Context, docs []*message) ([]*message, error) {
+	values := func(field func(*message) string) bson.M {
+		return in(slices.Compact(slices.Sorted(slices.Values(mapped(docs, field)))))
+	}
+	found, err := find[message](ctx, m.box.Collection, bson.M{
+		"version":    m.in.Version,
+		"group":      values(func(d *message) string { return d.Group }),
+		"subscriber": values(func(d *message) string { return d.Subscriber }),
+		"topic":      values(func(d *message) string { return d.Topic }),
+		"message_id": values(func(d *message) string { return d.MessageID }),
+	}, options.Find().SetHint(indexIdentity).SetProjection(fields("group", "subscriber", "topic", "message_id")))
+	known := make(map[identity]bool, len(found))
+	for _, d := range found {
+		known[d.identity()] = true
+	}
+	return slices.DeleteFunc(slices.Clone(docs), func(d *message) bool { return known[d.identity()] }), err
+}
+
+// Unmatched implements storage.Member.
+func (m *member) Unmatched(ctx context.Context, groups []string, after int64, limit int) ([]*storage.Record, error) {
+	return call(ctx, m.s, "read unmatched messages", func(ctx context.Context) ([]*storage.Record, error) {
+		if limit < 1 {
+			return nil, errLimit
+		}
+		if m.in.Box != storage.Inbox {
+			return nil, nil
+		}
+		names := mapped(groups, func(group string) string { return joined(m.in.Version, group) })
+		docs, err := find[message](ctx, m.box.snapshot, bson.M{"unmatched": in(names), "seq": bson.M{"$gt": timestampOf(after)}},
+			options.Find().SetHint(indexUnmatched).SetSort(fields("seq")).SetLimit(int64(limit)))
+		if err != nil {
+			return nil, err
+		}
+		return m.s.records(ctx, m.box, docs)
+	})
+}
+
+// Split implements storage.Member.
+func (m *member) Split(ctx context.Context, row *storage.Record, into ...*storage.Record) ([]*storage.Record, error) {
+	return call(ctx, m.s, "split "+row.ID.String(), func(ctx context.Context) ([]*storage.Record, error) {
+		if len(into) == 0 {
+			return nil, errors.New("no replacement records")
+		}
+		a, err := m.arrivals(ctx, into)
+		if err != nil {
+			return nil, err
+		}
+		var fresh []*message
+		err = inTx(ctx, func() error {
+			fresh = nil
+			removed, err := m.s.remove(ctx, m.box, bson.M{"_id": uuid(row.ID), "version": m.in.Version, "unmatched": exists()})
+			if err != nil || len(removed) == 0 {
+				return err
+			}
+			if fresh, err = m.unknown(ctx, a.docs); err != nil {
+				return err
+			}
+			return m.s.insert(ctx, m.box, fresh)
+		})
+		return a.recordsOf(fresh), err
+	})
+}

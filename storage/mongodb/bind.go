@@ -1,0 +1,102 @@
+package mongodb
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"reflect"
+
+	"go.mongodb.org/mongo-driver/v2/mongo"
+
+	"github.com/capbus/gocap/storage"
+)
+
+// writer is a transaction from Begin, or one of the application.
+type writer interface {
+	storage.Writer
+	// run calls f with the transaction's session in its context, or returns storage.ErrTxDone.
+	run(ctx context.Context, f func(context.Context) error) error
+}
+
+// Bind implements storage.Storage. It accepts a *mongo.Session of the store's client that is
+// in a transaction, or a context.Context that carries one. It refuses a transaction whose
+// write concern is set to anything but majority.
+func (s *Store) Bind(tx any) (storage.Writer, error) { return s.bind(tx) }
+
+func (s *Store) bind(tx any) (writer, error) {
+	if s.err != nil {
+		return nil, s.err
+	}
+	refuse := func(hint string) error {
+		return &storage.TxTypeError{Got: tx, Accepted: []string{"*mongo.Session", "a context.Context with a session"}, Hint: hint}
+	}
+	var sess *mongo.Session
+	switch tx := tx.(type) {
+	case nil:
+	case *mongo.Session:
+		sess = tx
+	case context.Context:
+		t, _ := tx.Value(txKey{}).(*transaction)
+		if t != nil && t.s == s && t.isSessionOf(tx) {
+			return t, nil
+		}
+		sess = mongo.SessionFromContext(tx)
+	case *mongo.Client, *mongo.Database, *mongo.Collection:
+	default:
+		return nil, refuse("")
+	}
+	switch {
+	case sess == nil || !sess.TransactionRunning():
+		return nil, fmt.Errorf("mongodb: bind: %w: pass the context of a WithTransaction callback, or a session between StartTransaction and its end", storage.ErrNoTx)
+	case sess.Client() != s.db.Client():
+		return nil, refuse("the session belongs to another client; start it from Store.Database().Client(), or give your database to mongodb.New")
+	case hasWeakWriteConcern(sess):
+		return nil, errWeakWriteConcern
+	}
+	return sessionWriter{s, sess}, nil
+}
+
+// isSessionOf reports false if the handler has put another session into its context. It waits
+// for a concurrent Append, which changes the state of the session.
+func (t *transaction) isSessionOf(ctx context.Context) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	sess := mongo.SessionFromContext(ctx)
+	return sess == t.sess || !t.running() && sess == t.fence()
+}
+
+var errWeakWriteConcern = errors.New("mongodb: bind: the transaction's write concern is not majority, so an election could undo its commit; " +
+	"start it with options.Transaction().SetWriteConcern(writeconcern.Majority())")
+
+// hasWeakWriteConcern uses reflection, because the driver has no accessor.
+func hasWeakWriteConcern(sess *mongo.Session) bool {
+	v := reflect.ValueOf(sess)
+	for _, field := range []string{"clientSession", "CurrentWc", "W"} {
+		if v = reflect.Indirect(v); v.Kind() != reflect.Struct {
+			return false
+		}
+		v = v.FieldByName(field)
+	}
+	if v.Kind() != reflect.Interface || v.IsNil() { // the server's default applies; see Risks
+		return false
+	}
+	return v.Elem().String() != "majority"
+}
+
+// sessionWriter writes in the application's transaction.
+type sessionWriter struct {
+	s    *Store
+	sess *mongo.Session
+}
+
+func (w sessionWriter) run(ctx context.Context, f func(context.Context) error) error {
+	if !w.sess.TransactionRunning() { // the driver would write without a transaction
+		return storage.ErrTxDone
+	}
+	return txError(f(mongo.NewSessionContext(ctx, w.sess)))
+}
+
+// Append implements storage.Writer.
+func (w sessionWriter) Append(ctx context.Context, recs ...*storage.Record) error {
+	return w.s.append(ctx, w, recs)
+}

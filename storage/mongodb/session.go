@@ -1,0 +1,158 @@
+package mongodb
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"go.mongodb.org/mongo-driver/v2/bson"
+	"go.mongodb.org/mongo-driver/v2/mongo"
+	"go.mongodb.org/mongo-driver/v2/mongo/options"
+	"go.mongodb.org/mongo-driver/v2/mongo/readconcern"
+	"go.mongodb.org/mongo-driver/v2/mongo/readpref"
+	"go.mongodb.org/mongo-driver/v2/mongo/writeconcern"
+
+	"github.com/capbus/gocap/internal/backoff"
+)
+
+const (
+	// commitTimeout allows for an election while the result of a commit is unknown.
+	commitTimeout = 30 * time.Second
+	// maxConflicts limits the repeats of one of the store's own transactions.
+	maxConflicts = 30
+)
+
+// causality makes each call see what earlier calls wrote or read. Without it, the majority
+// reads of a new primary can be older than an acknowledged write.
+type causality struct {
+	mu        sync.Mutex
+	cluster   bson.Raw
+	operation bson.Timestamp
+}
+
+func (c *causality) apply(sess *mongo.Session) error {
+	c.mu.Lock()
+	cluster, operation := c.cluster, c.operation
+	c.mu.Unlock()
+	if operation.IsZero() {
+		return nil
+	}
+	return errors.Join(sess.AdvanceClusterTime(cluster), sess.AdvanceOperationTime(&operation))
+}
+
+func (c *causality) record(sess *mongo.Session) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if t := sess.OperationTime(); t != nil && t.After(c.operation) {
+		c.cluster, c.operation = sess.ClusterTime(), *t
+	}
+}
+
+// do runs an operation in a session of its own, which replaces any session in ctx.
+func (s *Store) do(ctx context.Context, operation string, f func(context.Context) error) error {
+	if s.err != nil {
+		return s.err
+	}
+	sess, err := s.db.Client().StartSession()
+	if err == nil {
+		defer sess.EndSession(ctx)
+		err = errors.Join(ctx.Err(), s.causal.apply(sess))
+	}
+	if err == nil {
+		err = f(mongo.NewSessionContext(ctx, sess))
+		s.causal.record(sess)
+	}
+	if err != nil {
+		return fmt.Errorf("mongodb: %s: %w", operation, err)
+	}
+	return nil
+}
+
+// call is Store.do for an operation with a result.
+func call[T any](ctx context.Context, s *Store, operation string, f func(context.Context) (T, error)) (T, error) {
+	var result, zero T
+	err := s.do(ctx, operation, func(ctx context.Context) (err error) {
+		result, err = f(ctx)
+		return err
+	})
+	if err != nil {
+		return zero, err
+	}
+	return result, nil
+}
+
+func withoutSession(ctx context.Context) context.Context { return mongo.NewSessionContext(ctx, nil) }
+
+// detach returns a context for cleaning up after ctx may have ended.
+func detach(ctx context.Context) (context.Context, context.CancelFunc) {
+	return context.WithTimeout(withoutSession(context.WithoutCancel(ctx)), cleanupTimeout)
+}
+
+func startTransaction(sess *mongo.Session) error {
+	return sess.StartTransaction(options.Transaction().
+		SetReadPreference(readpref.Primary()).SetReadConcern(readconcern.Snapshot()).SetWriteConcern(writeconcern.Majority()))
+}
+
+// inTx runs f in a transaction of the session of Store.do, and repeats it after a conflict.
+// The driver's WithTransaction would ignore the end of ctx while it commits.
+func inTx(ctx context.Context, f func() error) error {
+	wait := backoff.Backoff{Min: 2 * time.Millisecond, Max: 250 * time.Millisecond}
+	for conflicts := 0; ; conflicts++ {
+		if err := tryTx(ctx, f); !hasCode(err, codeWriteConflict) || conflicts == maxConflicts || !wait.Sleep(ctx) {
+			return err
+		}
+	}
+}
+
+// tryTx is inTx without repeats.
+func tryTx(ctx context.Context, f func() error) error {
+	sess := mongo.SessionFromContext(ctx)
+	if err := startTransaction(sess); err != nil {
+		return err
+	}
+	defer abort(ctx, sess)
+	if err := f(); err != nil {
+		return err
+	}
+	return commit(ctx, sess)
+}
+
+// commit asks again while the result is unknown, which is safe.
+func commit(ctx context.Context, sess *mongo.Session) error {
+	ctx, cancel := context.WithTimeout(ctx, commitTimeout)
+	defer cancel()
+	for wait := (backoff.Backoff{Min: 10 * time.Millisecond, Max: time.Second}); ; {
+		if err := sess.CommitTransaction(ctx); !hasLabel(err, "UnknownTransactionCommitResult") || !wait.Sleep(ctx) {
+			return err
+		}
+	}
+}
+
+// abort rolls back the session's transaction, if it has one. If the server cannot be reached,
+// it does so itself after transactionLifetimeLimitSeconds.
+func abort(ctx context.Context, sess *mongo.Session) {
+	if sess.TransactionRunning() {
+		ctx, cancel := detach(ctx)
+		defer cancel()
+		_ = sess.AbortTransaction(ctx) // it fails only without a transaction
+	}
+}
+
+// kill aborts a session's transaction on the server. Unlike abort, it may be called from any
+// goroutine, and the session's later statements fail instead of running without a transaction.
+func (s *Store) kill(ctx context.Context, session bson.Raw) error {
+	ctx, cancel := detach(ctx)
+	defer cancel()
+	return s.admin(ctx, "killSessions", bson.A{session}, &struct{}{})
+}
+
+// admin runs a command on the primary, outside any transaction.
+func (s *Store) admin(ctx context.Context, command string, argument, reply any) error {
+	raw, err := s.db.Client().Database("admin").RunCommand(withoutSession(ctx), bson.D{{Key: command, Value: argument}}).Raw()
+	if err != nil {
+		return err
+	}
+	return bson.Unmarshal(raw, reply)
+}
