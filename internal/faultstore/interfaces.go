@@ -162,6 +162,12 @@ func (s *store) expose(want Interfaces) storage.Storage {
 			storage.SubscriberLister
 			storage.Auditor
 		}{s, s, s, s, s},
+		&struct {
+			shipped
+			storage.Migrator
+			storage.SubscriberLister
+			storage.Auditor
+		}{s, s, s, s},
 	)
 }
 

@@ -59,7 +59,7 @@ func (s *Store) checkGivenIDs(ctx context.Context, recs []*storage.Record) error
 	}
 	// A snapshot can include a commit that an election may still undo.
 	id := found[0].ID
-	if err := s.awaitMajority(withoutSession(ctx)); err != nil {
+	if err := s.awaitMajority(ctx); err != nil {
 		return err
 	}
 	return fmt.Errorf("%s: %w", storage.ID(id), storage.ErrDuplicate)
@@ -68,7 +68,7 @@ func (s *Store) checkGivenIDs(ctx context.Context, recs []*storage.Record) error
 // awaitMajority returns when a majority has all that the primary has committed. The server
 // waits for that after a write that changes nothing.
 func (s *Store) awaitMajority(ctx context.Context) error {
-	_, err := s.outbox.DeleteOne(ctx, bson.M{"_id": false})
+	_, err := s.outbox.DeleteOne(withoutSession(ctx), bson.M{"_id": false})
 	return err
 }
 

@@ -50,10 +50,6 @@ type message struct {
 // the documents that an update has matched; the mark finds them.
 const fieldMark = "mark"
 
-func withoutContent() bson.M {
-	return bson.M{"headers": 0, "body": 0, "header_chunks": 0, "body_chunks": 0}
-}
-
 // newMessage returns the fields that both boxes have in common, for a message that is due.
 func (s *Store) newMessage(rec *storage.Record, now bson.DateTime) *message {
 	if rec.Key != "" {

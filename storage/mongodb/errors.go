@@ -18,7 +18,6 @@ var errLimit = errors.New("the limit is not positive")
 // Error codes of the server.
 const (
 	codeUnauthorized         = 13
-	codeNamespaceNotFound    = 26
 	codeNamespaceExists      = 48
 	codeWriteConflict        = 112
 	codeTransactionTooOld    = 225

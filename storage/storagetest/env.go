@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/capbus/gocap/internal/backoff"
 	"github.com/capbus/gocap/internal/ids"
 	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/storage"
@@ -80,10 +81,12 @@ func together(n int, f func(i int)) {
 // still. The engines repeat it, too, and a transaction after ErrConflict, within a bound.
 func patiently(call func() error) error {
 	const long, maxConflicts = 4 * time.Second, 30
+	wait := backoff.Backoff{Min: 2 * time.Millisecond, Max: time.Second}
 	for conflicts := 0; ; {
 		begun := time.Now()
 		if err := call(); errors.Is(err, storage.ErrConflict) && conflicts < maxConflicts {
 			conflicts++
+			time.Sleep(wait.Next())
 		} else if err == nil || time.Since(begun) < long {
 			return err
 		}

@@ -1,0 +1,21 @@
+package mongodb_test
+
+import (
+	"testing"
+
+	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/storage/storagetest"
+)
+
+func TestConformance(t *testing.T) {
+	t.Parallel()
+	s := newStore(t)
+	storagetest.Run(t, func(testing.TB) storage.Storage { return s }, storagetest.RequireAll())
+}
+
+func BenchmarkStorage(b *testing.B) {
+	storagetest.Bench(b, func(b *testing.B) storage.Storage {
+		b.Helper()
+		return newStore(b)
+	})
+}

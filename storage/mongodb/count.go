@@ -1,0 +1,70 @@
+package mongodb
+
+import (
+	"cmp"
+	"context"
+	"slices"
+
+	"go.mongodb.org/mongo-driver/v2/bson"
+
+	"github.com/capbus/gocap/storage"
+)
+
+// Count implements storage.Operator.
+func (s *Store) Count(ctx context.Context, q storage.CountQuery) (storage.Counts, error) {
+	return call(ctx, s, "count", func(ctx context.Context) (c storage.Counts, err error) {
+		if err := q.Validate(); err != nil {
+			return c, err
+		}
+		b, _ := s.box(q.Box) // Validate has checked it
+		versions, err := b.versions(ctx, q.Version)
+		if err != nil {
+			return c, err
+		}
+		for state := storage.StateScheduled; state <= storage.StateSucceeded; state++ {
+			most := q.Most
+			if state != storage.StateScheduled && q.MostOthers > 0 {
+				most = min(most, q.MostOthers)
+			}
+			total, lines, err := b.countState(ctx, versions, state, most)
+			if err != nil {
+				return c, err
+			}
+			c.States, c.Lines = append(c.States, total), append(c.Lines, lines...)
+		}
+		return c, nil
+	})
+}
+
+func (b *box) countState(ctx context.Context, versions []string, state storage.State, most int) (total storage.StateCount, lines []storage.LineCount, err error) {
+	total.State = state
+	filter, index := bson.M{"version": in(versions), "status": statusOf(state)}, indexStatus
+	switch state {
+	case storage.StateSucceeded:
+		n, err := count(ctx, b.Collection, index, filter, most+1)
+		total.Rows, total.More = min(n, most), n > most
+		return total, nil, err
+	case storage.StateRetrying:
+		filter["due"], filter["expires"], index = exists(), missing(), indexRetrying
+	case storage.StateFailed:
+		filter["expires"] = exists()
+	}
+	found, err := aggregate[storage.LineCount](ctx, b.Collection, index, pipeline{
+		{"$match": filter},
+		{"$limit": most},
+		{"$group": bson.M{"_id": bson.A{"$group", "$topic"}, "group": bson.M{"$first": "$group"}, "topic": bson.M{"$first": "$topic"}, "rows": bson.M{"$sum": 1}}},
+	})
+	for _, l := range found {
+		l.State = state
+		lines, total.Rows = append(lines, *l), total.Rows+l.Rows
+	}
+	slices.SortFunc(lines, func(a, b storage.LineCount) int {
+		return cmp.Or(cmp.Compare(a.Group, b.Group), cmp.Compare(a.Topic, b.Topic))
+	})
+	if total.Rows == most {
+		var n int
+		n, err = count(ctx, b.Collection, index, filter, most+1)
+		total.More = n > most
+	}
+	return total, lines, err
+}

@@ -1,0 +1,75 @@
+package mongodb
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	"go.mongodb.org/mongo-driver/v2/bson"
+	"go.mongodb.org/mongo-driver/v2/mongo/options"
+
+	"github.com/capbus/gocap/storage"
+)
+
+// entry is a document of the metadata collection.
+type entry struct {
+	ID      string         `bson:"_id"` // kind and name
+	Value   []byte         `bson:"value"`
+	Expires *bson.DateTime `bson:"expires,omitempty"`
+}
+
+func entryID(kind, name string) string { return toText(joined(kind, name)) }
+
+func metadataError(err error) error {
+	if hasCode(err, codeUnauthorized) {
+		return fmt.Errorf("%w: %w", storage.ErrNoMetadata, err)
+	}
+	return err
+}
+
+// PutEntry implements storage.Metadata.
+func (s *Store) PutEntry(ctx context.Context, e storage.Entry, ttl time.Duration) error {
+	return s.do(ctx, "write metadata", func(ctx context.Context) error {
+		now, err := s.now(ctx)
+		if err != nil {
+			return err
+		}
+		doc := entry{ID: entryID(e.Kind, e.Name), Value: e.Value}
+		if ttl != 0 {
+			doc.Expires = new(after(now, ttl))
+		}
+		_, err = s.metadata.ReplaceOne(ctx, bson.M{"_id": doc.ID}, doc, options.Replace().SetUpsert(true))
+		return metadataError(err)
+	})
+}
+
+// DeleteEntry implements storage.Metadata.
+func (s *Store) DeleteEntry(ctx context.Context, kind, name string) error {
+	return s.do(ctx, "delete metadata", func(ctx context.Context) error {
+		_, err := s.metadata.DeleteOne(ctx, bson.M{"_id": entryID(kind, name)})
+		return metadataError(err)
+	})
+}
+
+// Entries implements storage.Metadata.
+func (s *Store) Entries(ctx context.Context, q storage.EntryQuery) ([]storage.Entry, error) {
+	return call(ctx, s, "read metadata", func(ctx context.Context) ([]storage.Entry, error) {
+		if q.Limit < 1 {
+			return nil, errLimit
+		}
+		now, err := s.now(ctx)
+		if err != nil {
+			return nil, err
+		}
+		ids := under(toText(q.Kind))
+		if q.Before != "" {
+			ids["$lt"] = entryID(q.Kind, q.Before)
+		}
+		found, err := find[entry](ctx, s.metadata, bson.M{"_id": ids, "expires": bson.M{"$not": bson.M{"$lte": now}}},
+			byID().SetSort(fields("-_id")).SetLimit(int64(q.Limit)))
+		return mapped(found, func(e *entry) storage.Entry {
+			return storage.Entry{Kind: q.Kind, Name: strings.TrimPrefix(fromText(e.ID), q.Kind+separator), Value: e.Value}
+		}), metadataError(err)
+	})
+}
