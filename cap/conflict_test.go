@@ -49,6 +49,52 @@ func TestConflictsCostNoAttemptWithinTheirBound(t *testing.T) {
 	}
 }
 
+// lingeringStore keeps the transaction of a killed process for 90 s.
+type lingeringStore struct{ *memstore.Store }
+
+func (lingeringStore) MaxTxAge() time.Duration { return 90 * time.Second }
+
+func TestConflictsCostNoAttemptWhileAnAbandonedTransactionCanLast(t *testing.T) {
+	t.Parallel()
+	for held, want := range map[time.Duration]storage.Status{89 * time.Second: storage.Succeeded, time.Hour: storage.Failed} {
+		synctest.Test(t, func(t *testing.T) {
+			free := time.Now().Add(held)
+			store := memstore.New(memstore.Config{})
+			r := running(t, cap.Options{Storage: lingeringStore{store}, FailedRetryCount: 1}, subscribe.To("t", func(context.Context, int) error {
+				if time.Now().Before(free) {
+					return storage.ErrConflict
+				}
+				return nil
+			}))
+			mustDo(t, r.Publish(t.Context(), cap.NoTx, "t", 1))
+			elapse(2 * time.Minute)
+			if got := store.Records(storage.Inbox)[0].Status; got != want {
+				t.Errorf("%s after conflicts for %s, want %s", got, held, want)
+			}
+		})
+	}
+}
+
+func TestPublishWithoutATransactionRepeatsAfterAConflict(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var calls atomic.Int64
+		store := memstore.New(memstore.Config{})
+		r := running(t, cap.Options{AllowUnroutable: true, Storage: faultstore.Wrap(store, faultstore.Hooks{
+			Before: func(_ context.Context, c faultstore.Call) error {
+				if c.Method == "Append" && calls.Add(1) <= 3 {
+					return storage.ErrConflict
+				}
+				return nil
+			},
+		})})
+		mustDo(t, r.Publish(t.Context(), cap.NoTx, "t", 1))
+		if n := len(store.Records(storage.Outbox)); n != 1 {
+			t.Errorf("%d messages were stored", n)
+		}
+	})
+}
+
 func TestStopReleasesAMessageThatWaitsAfterAConflict(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -8,13 +8,15 @@ import (
 	"reflect"
 	"time"
 
+	"github.com/capbus/gocap/internal/backoff"
 	"github.com/capbus/gocap/internal/clip"
 	"github.com/capbus/gocap/processor"
 	"github.com/capbus/gocap/storage"
 )
 
 // Tx is the caller's transaction. With gormstore it is a *gorm.DB in a transaction, a
-// *sql.Tx, or a type that embeds one.
+// *sql.Tx, or a type that embeds one. With mongodb it is a session in a transaction, or
+// a context that carries one.
 //
 // nil or a nil pointer means the context's transaction: that of ContextWithTx, or the
 // running handler's inbox transaction. Without one, Publish returns ErrNoTx. Pass NoTx
@@ -159,6 +161,10 @@ func untilDue(rec *storage.Record) time.Duration {
 
 // publishNow writes the records in a transaction of their own.
 func (b *Bus) publishNow(ctx context.Context, recs []*storage.Record, written processor.Written) error {
+	return backoff.RepeatTx(ctx, storage.ErrConflict, func() error { return b.publishOnce(ctx, recs, written) })
+}
+
+func (b *Bus) publishOnce(ctx context.Context, recs []*storage.Record, written processor.Written) error {
 	tx, err := b.opts.Storage.Begin(storage.ContextWithIsolation(ctx, sql.LevelReadCommitted))
 	if err != nil {
 		return err

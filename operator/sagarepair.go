@@ -10,6 +10,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/capbus/gocap/internal/backoff"
 	"github.com/capbus/gocap/saga/sagastate"
 	"github.com/capbus/gocap/storage"
 )
@@ -84,6 +85,10 @@ func (r *Result) addSaga(id string, err error) error {
 }
 
 func (o *Operator) inSagaTx(ctx context.Context, change sagaChange) error {
+	return backoff.RepeatTx(ctx, storage.ErrConflict, func() error { return o.trySagaTx(ctx, change) })
+}
+
+func (o *Operator) trySagaTx(ctx context.Context, change sagaChange) error {
 	store, err := sagastate.Open(o.storage)
 	if err != nil {
 		return err

@@ -47,6 +47,10 @@ func sessionOf(ctx context.Context) session {
 func (s session) inTx(ctx context.Context, f func(context.Context, storage.Tx) error) error {
 	ctx, cancel := context.WithTimeout(ctx, storageTimeout)
 	defer cancel()
+	return backoff.RepeatTx(ctx, storage.ErrConflict, func() error { return s.tryTx(ctx, f) })
+}
+
+func (s session) tryTx(ctx context.Context, f func(context.Context, storage.Tx) error) error {
 	tx, err := s.bus.Options().Storage.Begin(storage.ContextWithIsolation(ctx, sql.LevelReadCommitted))
 	if err != nil {
 		return err

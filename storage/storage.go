@@ -2,10 +2,10 @@
 // the outbox and the inbox. It depends only on the standard library.
 //
 // An adapter implements [Storage], [Writer], [Tx] and [Member]. Its Storage may also
-// implement [Migrator], [TxLimiter], [Locker], [Isolator], [BatchSettler], [Auditor],
-// [Inspector], [InstanceLister], [Operator], [Searcher], [SubscriberLister], [Metadata] and
-// [SagaStore]; its Member, [Glancer] and [Sharer]; and its Writer, [EndNotifier], or
-// [EndProber] and [EndLearner].
+// implement [Migrator], [TxLimiter], [TxExpirer], [Locker], [Isolator], [BatchSettler],
+// [Auditor], [Inspector], [InstanceLister], [Operator], [Searcher], [SubscriberLister],
+// [Metadata] and [SagaStore]; its Member, [Glancer] and [Sharer]; and its Writer,
+// [EndNotifier], or [EndProber] and [EndLearner].
 //
 // A row is owned by at most one member, a session that holds a lease and renews it
 // with heartbeats. Other members take over its rows when the lease ends. A row is
@@ -88,6 +88,13 @@ type Migrator interface {
 // the engine also aborts a long transaction, which would block every other writer.
 type TxLimiter interface {
 	MaxTx() int
+}
+
+// TxExpirer is optional on a Storage whose database keeps the transaction of a killed client
+// open. MaxTxAge returns, without I/O, how long that can last. The engine repeats a handler
+// after ErrConflict for at least this long before it counts an attempt.
+type TxExpirer interface {
+	MaxTxAge() time.Duration
 }
 
 // Locker is optional on a Storage: its members honour Query.Locked.

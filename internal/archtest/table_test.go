@@ -54,6 +54,8 @@ func table() []row {
 		{pkg: "internal/jsonbody"},
 		{pkg: "storage"},
 		{pkg: "storage/internal/takeover", ours: []string{"storage"}},
+		{pkg: "storage/internal/rowfilter", ours: []string{"storage", "internal/*"}},
+		{pkg: "storage/internal/txend"},
 
 		// Mechanics. Those of the rows are for the engines only, else a
 		// transport could reach storage through them.
@@ -179,7 +181,7 @@ func adapter(pkg, suite string, mods ...string) row {
 		r.ours = append(r.ours, "storage/gormstore/*")
 	}
 	if contract == "storage" {
-		r.ours = append(r.ours, "storage/internal/takeover")
+		r.ours = append(r.ours, "storage/internal/takeover", "storage/internal/rowfilter", "storage/internal/txend")
 	}
 	return r
 }

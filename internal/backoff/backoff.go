@@ -3,6 +3,7 @@ package backoff
 
 import (
 	"context"
+	"errors"
 	"math/rand/v2"
 	"time"
 )
@@ -42,5 +43,21 @@ func Sleep(ctx context.Context, d time.Duration) bool {
 		return true
 	case <-ctx.Done():
 		return false
+	}
+}
+
+// MaxConflicts bounds how often a transaction is repeated after a conflict, which takes about 17 s.
+const MaxConflicts = 30
+
+// ForConflicts returns the waits between the repeats of a transaction.
+func ForConflicts() Backoff { return Backoff{Min: 2 * time.Millisecond, Max: time.Second} }
+
+// RepeatTx calls tx again while its error is conflict, up to MaxConflicts times or until ctx
+// ends. It returns the last error.
+func RepeatTx(ctx context.Context, conflict error, tx func() error) error {
+	for wait, conflicts := ForConflicts(), 0; ; conflicts++ {
+		if err := tx(); !errors.Is(err, conflict) || conflicts == MaxConflicts || !wait.Sleep(ctx) {
+			return err
+		}
 	}
 }

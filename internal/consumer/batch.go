@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"slices"
 
+	"github.com/capbus/gocap/internal/backoff"
 	"github.com/capbus/gocap/internal/engine"
 	"github.com/capbus/gocap/storage"
 )
@@ -50,7 +51,7 @@ func (b *batch) run(rows []*engine.Row) {
 		}
 		return
 	}
-	for wait, conflicts := conflictBackoff(), 0; len(rows) > 0; conflicts++ {
+	for wait, conflicts := backoff.ForConflicts(), 0; len(rows) > 0; conflicts++ {
 		parts, conflict := b.attempt(rows)
 		if conflict && conflicts < maxBatchConflicts && wait.Sleep(b.next) {
 			continue

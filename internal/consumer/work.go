@@ -51,13 +51,6 @@ func (g *group) workOnce(next, work context.Context, queue *engine.Queue[*route]
 	return true
 }
 
-// maxConflicts bounds how often one attempt is repeated after a conflict, which takes about 17 s.
-const maxConflicts = 30
-
-func conflictBackoff() backoff.Backoff {
-	return backoff.Backoff{Min: 2 * time.Millisecond, Max: time.Second}
-}
-
 // result is how a call of a handler has ended.
 type result uint8
 
@@ -70,9 +63,13 @@ const (
 // run makes one attempt, records its outcome, and reports whether that is a success. A worker
 // that waits after a conflict takes no other message, which lowers the contention.
 func (rt *route) run(next, work context.Context, r *engine.Row) bool {
-	for wait, conflicts := conflictBackoff(), 0; ; conflicts++ {
-		if res := rt.runOnce(next, work, r, conflicts < maxConflicts); res != conflicted {
+	var patience time.Time // until then, a killed process may be the cause
+	for wait, conflicts := backoff.ForConflicts(), 0; ; conflicts++ {
+		if res := rt.runOnce(next, work, r, conflicts < backoff.MaxConflicts || time.Now().Before(patience)); res != conflicted {
 			return res == finished
+		}
+		if expirer, ok := rt.group.c.cfg.Storage.(storage.TxExpirer); ok && conflicts == 0 {
+			patience = time.Now().Add(expirer.MaxTxAge())
 		}
 		if !wait.Sleep(next) {
 			rt.group.c.executor.Release(r)

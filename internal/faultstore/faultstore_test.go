@@ -261,6 +261,7 @@ func complete(hooks Hooks) storage.Storage {
 type completeStore struct {
 	*memstore.Store
 	storage.Migrator
+	storage.TxExpirer
 	storage.SubscriberLister
 	storage.Auditor
 }

@@ -16,6 +16,7 @@ type Interfaces uint
 const (
 	Migrator Interfaces = 1 << iota
 	TxLimiter
+	TxExpirer
 	Locker
 	Isolator
 	BatchSettler
@@ -36,7 +37,7 @@ const (
 	// AllOptional leaves only what every storage must implement.
 	AllOptional = ofStorage | ofMember | ofWriter
 
-	ofStorage = Migrator | TxLimiter | Locker | Isolator | BatchSettler | Auditor | Inspector | InstanceLister | Operator | Searcher | SubscriberLister | Metadata | SagaStore
+	ofStorage = Migrator | TxLimiter | TxExpirer | Locker | Isolator | BatchSettler | Auditor | Inspector | InstanceLister | Operator | Searcher | SubscriberLister | Metadata | SagaStore
 	ofMember  = Glancer | Sharer
 	ofWriter  = EndNotifier | EndProber | EndLearner
 )
@@ -46,6 +47,7 @@ func optionalTypes() map[Interfaces]reflect.Type {
 	return map[Interfaces]reflect.Type{
 		Migrator:         reflect.TypeFor[storage.Migrator](),
 		TxLimiter:        reflect.TypeFor[storage.TxLimiter](),
+		TxExpirer:        reflect.TypeFor[storage.TxExpirer](),
 		Locker:           reflect.TypeFor[storage.Locker](),
 		Isolator:         reflect.TypeFor[storage.Isolator](),
 		BatchSettler:     reflect.TypeFor[storage.BatchSettler](),
@@ -84,6 +86,7 @@ func implemented(v any) Interfaces {
 		has[storage.Inspector](v, Inspector) | has[storage.InstanceLister](v, InstanceLister) | has[storage.Operator](v, Operator) |
 		has[storage.Searcher](v, Searcher) | has[storage.SubscriberLister](v, SubscriberLister) | has[storage.Metadata](v, Metadata) |
 		has[storage.SagaStore](v, SagaStore) | has[storage.Glancer](v, Glancer) | has[storage.Sharer](v, Sharer) |
+		has[storage.TxExpirer](v, TxExpirer) |
 		has[storage.EndNotifier](v, EndNotifier) | has[storage.EndProber](v, EndProber) | has[storage.EndLearner](v, EndLearner)
 }
 
@@ -165,9 +168,11 @@ func (s *store) expose(want Interfaces) storage.Storage {
 		&struct {
 			shipped
 			storage.Migrator
+			storage.TxExpirer
 			storage.SubscriberLister
 			storage.Auditor
-		}{s, s, s, s},
+		}{s, s, s, s, s},
+		s,
 	)
 }
 

@@ -1,15 +1,20 @@
 package mongodb
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/capbus/gocap/storage"
 )
 
 // minWireVersion is that of MongoDB 5.0, the first with snapshot reads outside a transaction.
 const minWireVersion = 13
+
+// defaultTxLifetime is assumed if the user may not read transactionLifetimeLimitSeconds.
+const defaultTxLifetime = 60
 
 // Check implements storage.Storage. It fails if the server cannot keep the guarantees, with
 // ErrSchema if the collections or indexes are not what the store needs, and with
@@ -32,6 +37,12 @@ func (s *Store) Risks() []string {
 		return *risks
 	}
 	return nil
+}
+
+// MaxTxAge implements storage.TxExpirer. The server looks for expired transactions twice in
+// each transactionLifetimeLimitSeconds.
+func (s *Store) MaxTxAge() time.Duration {
+	return time.Duration(cmp.Or(s.txLifetime.Load(), defaultTxLifetime)) * time.Second * 3 / 2
 }
 
 func (s *Store) verify(ctx context.Context) error {
@@ -71,6 +82,12 @@ func (s *Store) checkServer(ctx context.Context) (risks []string, err error) {
 	if s.admin(ctx, "replSetGetConfig", 1, &set) == nil && set.Config.Journaled != nil && !*set.Config.Journaled {
 		return nil, errors.New("the replica set confirms majority writes before they are on disk, so a power failure can lose messages; " +
 			"set writeConcernMajorityJournalDefault to true with rs.reconfig()")
+	}
+	var parameters struct {
+		TxLifetime int64 `bson:"transactionLifetimeLimitSeconds"`
+	}
+	if s.admin(ctx, "getParameter", 1, &parameters, fields("transactionLifetimeLimitSeconds")...) == nil {
+		s.txLifetime.Store(parameters.TxLifetime)
 	}
 	var defaults struct {
 		WriteConcern struct {

@@ -3,9 +3,11 @@ package mongodb_test
 import (
 	"context"
 	"crypto/rand"
+	"flag"
 	"strings"
 	"testing"
 
+	"github.com/capbus/gocap/internal/leaktest"
 	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/storage/mongodb"
 )
@@ -39,4 +41,13 @@ func newStore(tb testing.TB) *mongodb.Store {
 	s := openStore(tb, testenv.MongoDB(tb))
 	must(tb, s.Migrate(tb.Context()))
 	return s
+}
+
+func TestMain(m *testing.M) {
+	// The tests wait for the server and for leases, not for this processor.
+	flag.Parse()
+	if err := flag.Set("test.parallel", "8"); err != nil {
+		panic(err)
+	}
+	leaktest.Main(m)
 }

@@ -14,6 +14,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"net/url"
 	"regexp"
 	"strings"
@@ -27,6 +28,7 @@ import (
 	"go.mongodb.org/mongo-driver/v2/mongo/readpref"
 	"go.mongodb.org/mongo-driver/v2/mongo/writeconcern"
 
+	"github.com/capbus/gocap/internal/address"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/internal/takeover"
 )
@@ -66,6 +68,8 @@ type Store struct {
 	leases takeover.LeaseWatch
 	risks  atomic.Pointer[[]string]
 
+	txLifetime atomic.Int64 // in seconds; 0 if it is unknown
+
 	verified atomic.Bool // the server and the schema were checked, and no lease was lost since
 	hasSagas atomic.Bool
 	hasKeys  atomic.Bool // it has written or read a message with an ordering key
@@ -81,6 +85,7 @@ type box struct {
 var (
 	_ storage.Storage          = (*Store)(nil)
 	_ storage.Migrator         = (*Store)(nil)
+	_ storage.TxExpirer        = (*Store)(nil)
 	_ storage.Locker           = (*Store)(nil)
 	_ storage.Isolator         = (*Store)(nil)
 	_ storage.BatchSettler     = (*Store)(nil)
@@ -101,31 +106,32 @@ func Open(url string, cfg Config) (*Store, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
 	}
-	name, err := databaseName(url)
+	url, err := address.MongoDB(url)
 	if err != nil {
 		return nil, fmt.Errorf("mongodb: open: %w", err)
 	}
+	name, ok := databaseName(url)
+	if !ok {
+		return nil, errors.New("mongodb: open: the URL must name a database, as in mongodb://host/database?replicaSet=name")
+	}
 	client, err := mongo.Connect(options.Client().ApplyURI(url))
-	if err != nil {
-		if strings.Contains(url, "@") || strings.Contains(strings.ToLower(url), "password") { // the driver quotes parts of the URL
-			err = errors.New("the driver refuses the URL; check its hosts and options, and percent-encode the user and the password")
-		}
-		return nil, fmt.Errorf("mongodb: open: %w", err)
+	if lookup, ok := errors.AsType[*net.DNSError](err); ok {
+		return nil, fmt.Errorf("mongodb: open: %w", lookup)
+	} else if err != nil { // the driver's text can quote the password
+		return nil, errors.New("mongodb: open: the driver refuses the URL; check its parameters, and the files that they name")
 	}
 	s := New(client.Database(name), cfg)
 	s.ownsClient = true
 	return s, nil
 }
 
-func databaseName(address string) (string, error) {
-	scheme, rest, _ := strings.Cut(address, "://")
+// databaseName takes a result of address.MongoDB.
+func databaseName(normalized string) (name string, ok bool) {
+	_, rest, _ := strings.Cut(normalized, "://")
 	_, path, _ := strings.Cut(rest, "/")
 	path, _, _ = strings.Cut(path, "?")
 	name, err := url.PathUnescape(path)
-	if scheme != "mongodb" && scheme != "mongodb+srv" || err != nil || name == "" || strings.ContainsAny(name, "/\\. \"$@\x00") {
-		return "", errors.New("the URL must name a database, as in mongodb://user:password@host/database?replicaSet=name; percent-encode the user and the password")
-	}
-	return name, nil
+	return name, err == nil && name != "" && !strings.ContainsAny(name, "/\\. \"$\x00")
 }
 
 // New returns a store that uses the application's client. It does no I/O. If an argument is

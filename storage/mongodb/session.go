@@ -15,14 +15,11 @@ import (
 	"go.mongodb.org/mongo-driver/v2/mongo/writeconcern"
 
 	"github.com/capbus/gocap/internal/backoff"
+	"github.com/capbus/gocap/storage"
 )
 
-const (
-	// commitTimeout allows for an election while the result of a commit is unknown.
-	commitTimeout = 30 * time.Second
-	// maxConflicts limits the repeats of one of the store's own transactions.
-	maxConflicts = 30
-)
+// commitTimeout allows for an election while the result of a commit is unknown.
+const commitTimeout = 30 * time.Second
 
 // causality makes each call see what earlier calls wrote or read. Without it, the majority
 // reads of a new primary can be older than an acknowledged write.
@@ -98,12 +95,7 @@ func startTransaction(sess *mongo.Session) error {
 // inTx runs f in a transaction of the session of Store.do, and repeats it after a conflict.
 // The driver's WithTransaction would ignore the end of ctx while it commits.
 func inTx(ctx context.Context, f func() error) error {
-	wait := backoff.Backoff{Min: 2 * time.Millisecond, Max: 250 * time.Millisecond}
-	for conflicts := 0; ; conflicts++ {
-		if err := tryTx(ctx, f); !hasCode(err, codeWriteConflict) || conflicts == maxConflicts || !wait.Sleep(ctx) {
-			return err
-		}
-	}
+	return backoff.RepeatTx(ctx, storage.ErrConflict, func() error { return txError(tryTx(ctx, f)) })
 }
 
 // tryTx is inTx without repeats.
@@ -149,8 +141,8 @@ func (s *Store) kill(ctx context.Context, session bson.Raw) error {
 }
 
 // admin runs a command on the primary, outside any transaction.
-func (s *Store) admin(ctx context.Context, command string, argument, reply any) error {
-	raw, err := s.db.Client().Database("admin").RunCommand(withoutSession(ctx), bson.D{{Key: command, Value: argument}}).Raw()
+func (s *Store) admin(ctx context.Context, command string, argument, reply any, more ...bson.E) error {
+	raw, err := s.db.Client().Database("admin").RunCommand(withoutSession(ctx), append(bson.D{{Key: command, Value: argument}}, more...)).Raw()
 	if err != nil {
 		return err
 	}

@@ -80,11 +80,11 @@ func together(n int, f func(i int)) {
 // database that was busy for so long, with others or with a machine that stood
 // still. The engines repeat it, too, and a transaction after ErrConflict, within a bound.
 func patiently(call func() error) error {
-	const long, maxConflicts = 4 * time.Second, 30
-	wait := backoff.Backoff{Min: 2 * time.Millisecond, Max: time.Second}
+	const long = 4 * time.Second
+	wait := backoff.ForConflicts()
 	for conflicts := 0; ; {
 		begun := time.Now()
-		if err := call(); errors.Is(err, storage.ErrConflict) && conflicts < maxConflicts {
+		if err := call(); errors.Is(err, storage.ErrConflict) && conflicts < backoff.MaxConflicts {
 			conflicts++
 			time.Sleep(wait.Next())
 		} else if err == nil || time.Since(begun) < long {
