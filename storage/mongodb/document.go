@@ -98,7 +98,7 @@ func seqOf(t bson.Timestamp) int64 { return int64(t.T)<<31 | int64(t.I) }
 
 func timestampOf(seq int64) bson.Timestamp {
 	seq = max(seq, 0)
-	return bson.Timestamp{T: uint32(seq >> 31), I: uint32(seq & (1<<31 - 1))} //nolint:gosec // 32 and 31 bits remain
+	return bson.Timestamp{T: uint32(seq >> 31), I: uint32(seq & (1<<31 - 1))}
 }
 
 // separator joins names, which cannot contain it.
