@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/codec/cloudevent"
+	"github.com/capbus/gocap/internal/payload"
 )
 
 // WithCloudEvent publishes the message as the data of a CloudEvent. e needs a Source, and no Data.
@@ -22,7 +23,7 @@ func WithCloudEvent(e cloudevent.Event, mode cloudevent.Mode) PublishOption {
 }
 
 // wrap returns the body of the message's event, and adds its headers.
-func (o *publishOptions) wrap(topic string, data []byte, now time.Time) ([]byte, error) {
+func (o *publishOptions) wrap(topic, dataType string, data []byte, now time.Time) ([]byte, error) {
 	e := *o.event
 	e.ID, e.Type, e.Data = cmp.Or(e.ID, o.id.String()), cmp.Or(e.Type, topic), data
 	if e.Time.IsZero() {
@@ -39,6 +40,9 @@ func (o *publishOptions) wrap(topic string, data []byte, now time.Time) ([]byte,
 	}
 	if err != nil {
 		return nil, fmt.Errorf("WithCloudEvent: %w", err)
+	}
+	if o.eventMode == cloudevent.Structured && dataType != "" {
+		o.set(payload.HeaderDataType, dataType)
 	}
 	return body, nil
 }

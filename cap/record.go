@@ -53,7 +53,7 @@ func (b *Bus) draft(m Outgoing, owner int64) (*storage.Record, Message, error) {
 	b.adviseOnBody(m, body)
 	now := time.Now()
 	if o.event != nil {
-		if body, err = o.wrap(topic, body, now); err != nil {
+		if body, err = o.wrap(topic, typeName(m.Msg), body, now); err != nil {
 			return nil, Message{}, err
 		}
 	}

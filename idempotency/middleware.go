@@ -4,8 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"reflect"
 	"time"
 
+	"github.com/capbus/gocap/internal/payload"
 	"github.com/capbus/gocap/internal/sharedcall"
 	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport"
@@ -75,15 +77,16 @@ func MessageID(_ context.Context, m *transport.Message) (string, error) {
 }
 
 // JSONKey returns a KeyFunc that reads a business key, such as an order number, from a
-// JSON body. Topic and id are not part of the key. A body that does not decode as T
-// fails the message permanently.
+// JSON body, as a handler of T would get it. Topic and id are not part of the key. A body
+// that does not decode as T fails the message permanently.
 func JSONKey[T any](key func(body T) string) KeyFunc {
 	if key == nil {
 		return nil
 	}
-	return func(_ context.Context, m *transport.Message) (string, error) {
+	decoder := payload.NewDecoder(reflect.TypeFor[T](), transport.JSON)
+	return func(ctx context.Context, m *transport.Message) (string, error) {
 		var body T
-		if err := transport.JSON.Decode(m.Body, &body); err != nil {
+		if err := decoder.Decode(m, payload.LimitFromContext(ctx), &body); err != nil {
 			return "", subscribe.Undecodable(fmt.Errorf("idempotency: key of message %s of topic %s: %w", m.ID, m.Topic, err))
 		}
 		return key(body), nil

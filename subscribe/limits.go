@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 
+	"github.com/capbus/gocap/internal/payload"
+	"github.com/capbus/gocap/internal/wire"
 	"github.com/capbus/gocap/transport"
 )
 
@@ -20,6 +22,8 @@ func (c *ConsumerConfig) limited(next Handler) Handler {
 			return Reject(fmt.Errorf("body has %d bytes; "+remedy, len(m.Body), c.MaxBodySize, "MaxReceivedBodySize"))
 		case c.MaxHeaders > 0 && len(m.Headers) > c.MaxHeaders:
 			return Reject(fmt.Errorf("message has %d headers; "+remedy, len(m.Headers), c.MaxHeaders, "MaxReceivedHeaders"))
+		case wire.IsGzip(m.Body):
+			ctx = payload.ContextWithLimit(ctx, c.MaxBodySize)
 		}
 		return next.Handle(ctx, m)
 	})

@@ -10,6 +10,7 @@ import (
 
 	"github.com/capbus/gocap/internal/consumer"
 	"github.com/capbus/gocap/internal/engine"
+	"github.com/capbus/gocap/internal/payload"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/transport"
 )
@@ -101,10 +102,9 @@ func (c *ConsumerConfig) handlerOf(s Subscription) (Handler, error) {
 	if s.codec != nil {
 		codec = s.codec
 	}
-	h := s.build(&decoder{
-		codec: codec, shape: shapeOf(s.message, codec), maxBody: c.MaxBodySize, validate: c.ValidateMessages,
-		warn: func(problem string) { c.Advice.Warn(problem, slog.String("subscription", s.String())) },
-	})
+	d := payload.NewDecoder(s.message, codec)
+	d.RefuseNull, d.Warn = c.ValidateMessages, func(problem string) { c.Advice.Warn(problem, slog.String("subscription", s.String())) }
+	h := s.build(&decoder{Decoder: d, maxBody: c.MaxBodySize, validate: c.ValidateMessages})
 	for i, mw := range slices.Backward(slices.Concat(c.Middleware, s.middleware)) {
 		if h = mw(h); h == nil {
 			return nil, fmt.Errorf("subscription %s: middleware %d, counted from the outermost, returned a nil Handler", s, i+1)

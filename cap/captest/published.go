@@ -4,11 +4,13 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"reflect"
 	"slices"
 	"strings"
 	"testing"
 
 	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/internal/payload"
 	"github.com/capbus/gocap/operator"
 	"github.com/capbus/gocap/transport"
 )
@@ -73,11 +75,12 @@ func list(tb testing.TB, bus *cap.Bus, f operator.Filter, content bool) []*opera
 func decode[T any](tb testing.TB, r *operator.Message) T {
 	tb.Helper()
 	var v T
-	if m, ok := any(&v).(**cap.Message); ok {
-		*m = &cap.Message{ID: r.MessageID, Topic: r.Topic, Headers: r.Headers, Body: r.Body}
+	m := &cap.Message{ID: r.MessageID, Topic: r.Topic, Headers: r.Headers, Body: r.Body}
+	if raw, ok := any(&v).(**cap.Message); ok {
+		*raw = m
 		return v
 	}
-	if err := transport.JSON.Decode(r.Body, &v); err != nil {
+	if err := payload.NewDecoder(reflect.TypeFor[T](), transport.JSON).Decode(m, payload.DefaultLimit, &v); err != nil {
 		tb.Fatalf("captest: message %s of topic %q cannot be decoded as %T: %v; its body: %s", r.MessageID, r.Topic, v, err, cut(r.Body))
 	}
 	return v

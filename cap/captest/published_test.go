@@ -10,6 +10,7 @@ import (
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/cap/captest"
+	"github.com/capbus/gocap/codec/cloudevent"
 	"github.com/capbus/gocap/internal/faultstore"
 	"github.com/capbus/gocap/storage/memstore"
 )
@@ -107,4 +108,15 @@ func TestStorageWithoutOperatorFailsTheTest(t *testing.T) {
 		bus := captest.NewWith(tb, func(o *cap.Options) { o.Storage = store })
 		captest.RequirePublished[order](tb, bus, "placed")
 	}).wantFatal(t, "operator")
+}
+
+func TestPublishedReturnsTheDataOfAStructuredEvent(t *testing.T) {
+	t.Parallel()
+	bus := captest.New(t)
+	if err := bus.Publish(t.Context(), cap.NoTx, "placed", order{8}, cap.WithCloudEvent(cloudevent.Event{Source: "/shop"}, cloudevent.Structured)); err != nil {
+		t.Fatal(err)
+	}
+	if got := captest.RequirePublished[order](t, bus, "placed"); got != (order{8}) {
+		t.Errorf("got %v", got)
+	}
 }

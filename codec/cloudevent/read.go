@@ -2,6 +2,7 @@ package cloudevent
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"strings"
 	"time"
@@ -11,10 +12,13 @@ import (
 )
 
 // Read returns the event that a message is in any Mode, or false if it lacks a required
-// attribute. A structured event needs no content type, and has precedence. An invalid time is zero.
+// attribute. A structured event needs its content type only if the message also has the headers of
+// a binary one, whose data it would otherwise be. An invalid time is zero.
 func Read(m *transport.Message) (Event, bool) {
-	if e, ok := readStructured(m.Body); ok || len(m.Headers) == 0 {
-		return e, ok
+	if strings.HasPrefix(strings.ToLower(contentTypeOf(m)), "application/cloudevents") {
+		if e, ok := readStructured(m.Body); ok {
+			return e, true
+		}
 	}
 	// The AMQP binding has a second prefix.
 	for _, prefix := range []Mode{BinaryKafka, BinaryAMQP, "cloudEvents_", BinaryNATS} {
@@ -22,7 +26,19 @@ func Read(m *transport.Message) (Event, bool) {
 			return e, true
 		}
 	}
-	return Event{}, false
+	return readStructured(m.Body)
+}
+
+func contentTypeOf(m *transport.Message) string {
+	if value := m.Headers[contentType]; value != "" {
+		return value
+	}
+	for name, value := range m.Headers {
+		if strings.EqualFold(name, contentType) {
+			return value
+		}
+	}
+	return ""
 }
 
 func readBinary(m *transport.Message, prefix string) (Event, bool) {
@@ -36,12 +52,7 @@ func readBinary(m *transport.Message, prefix string) (Event, bool) {
 	if !ok {
 		return Event{}, false
 	}
-	for name, value := range m.Headers {
-		if e.DataContentType == "" && strings.EqualFold(name, contentType) {
-			e.DataContentType = value
-		}
-	}
-	e.Data = m.Body
+	e.DataContentType, e.Data = cmp.Or(e.DataContentType, contentTypeOf(m)), m.Body
 	return e, true
 }
 

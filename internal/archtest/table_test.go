@@ -61,6 +61,7 @@ func table() []row {
 		// transport could reach storage through them.
 		{pkg: "internal/*", ours: []string{"internal/*", "internal/jsonbody"}},
 		{pkg: "internal/extension", ours: []string{"storage", "transport"}},
+		{pkg: "internal/payload", ours: []string{"transport", "codec/cloudevent", "internal/*", "internal/jsonbody"}},
 		{pkg: leaktest, mods: []string{modGoleak}},
 		{pkg: "internal/pgpool", ours: []string{"internal/*"}, mods: []string{"*"}},
 		{pkg: "internal/mysqlpool", ours: []string{"internal/*"}, mods: []string{"*"}},
@@ -115,7 +116,7 @@ func table() []row {
 		// the tests of those on databases stand in integration/tracking/.
 		{
 			pkg:      "idempotency",
-			ours:     []string{"subscribe", "transport", "internal/*"},
+			ours:     []string{"subscribe", "transport", "internal/*", "internal/payload"},
 			testOurs: []string{"idempotency/memtracker", "cap", "cap/captest", "operator", ".", "storage", "storage/memstore", "transport/memqueue"},
 			files:    []fileRow{{names: []string{"*fx*_test.go"}, mods: []string{modFx}}},
 		},
@@ -160,7 +161,7 @@ func table() []row {
 func engine(pkg string, more ...string) row {
 	return row{
 		pkg:      pkg,
-		ours:     append(more, "transport", "storage", "internal/*", "internal/engine", "internal/extension", "internal/limit", "internal/jsonbody", "codec/cloudevent"),
+		ours:     append(more, "transport", "storage", "internal/*", "internal/engine", "internal/extension", "internal/limit", "internal/jsonbody", "internal/payload", "codec/cloudevent"),
 		testOurs: []string{"storage/memstore", "transport/memqueue", faultstore},
 	}
 }
@@ -187,7 +188,7 @@ func adapter(pkg, suite string, mods ...string) row {
 }
 
 func library() []string {
-	return []string{"transport", "storage", "subscribe", "processor", "internal/*", "internal/engine", "internal/consumer", "internal/extension", "codec/cloudevent"}
+	return []string{"transport", "storage", "subscribe", "processor", "internal/*", "internal/engine", "internal/consumer", "internal/extension", "internal/payload", "codec/cloudevent"}
 }
 
 // bare lists the rows whose packages, tests included, reach no module of others

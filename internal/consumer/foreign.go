@@ -24,13 +24,14 @@ func (c *Consumer) identify(m *transport.Message) (*transport.Message, error) {
 		return m, nil
 	}
 	identity, err := c.mapForeign(m)
-	if identity.ID == "" {
-		identity.ID = c.eventID(m)
+	id := identity.ID
+	if id == "" {
+		id = c.eventID(m) // the header keeps the sender's id, which a reply has to name
 	}
-	if identity == (transport.Identity{}) {
+	if id == "" && identity == (transport.Identity{}) {
 		return m, err
 	}
-	mapped := &transport.Message{ID: cmp.Or(identity.ID, m.ID), Topic: cmp.Or(identity.Topic, m.Topic), Headers: map[string]string{}, Body: m.Body}
+	mapped := &transport.Message{ID: cmp.Or(id, m.ID), Topic: cmp.Or(identity.Topic, m.Topic), Headers: map[string]string{}, Body: m.Body}
 	maps.Copy(mapped.Headers, m.Headers)
 	for name, value := range map[string]string{transport.HeaderID: identity.ID, transport.HeaderTopic: identity.Topic, transport.HeaderKey: identity.Key} {
 		if value != "" {

@@ -1,6 +1,7 @@
 package consumer
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -92,8 +93,12 @@ func carried(m *transport.Message) map[string]string {
 	if err != nil || seq < 0 || seq >= math.MaxInt32 {
 		seq = 0
 	}
+	id := m.ID
+	if isForeign(m.Headers) { // the inbox may know it by an id that its sender does not
+		id = ids.Short(cmp.Or(m.Headers[transport.HeaderID], id))
+	}
 	h := map[string]string{
-		transport.HeaderCorrelationID: storage.CleanError(m.ID),
+		transport.HeaderCorrelationID: storage.CleanError(id),
 		transport.HeaderCorrelation:   strconv.Itoa(seq + 1),
 	}
 	for _, name := range []string{"traceparent", "tracestate"} {

@@ -1,4 +1,4 @@
-package subscribe
+package payload
 
 import (
 	"bytes"
@@ -16,9 +16,8 @@ import (
 // shape is what JSON sees of a handler's struct. Decoding ignores unknown fields, so only a
 // comparison of names shows that a body was meant for another type.
 type shape struct {
-	typeName string
-	fields   []string            // folded
-	fold     func(string) string // makes the names equal that the codec matches
+	fields []string            // folded
+	fold   func(string) string // makes the names equal that the codec matches
 }
 
 // shapeOf returns nil if the type or the codec may decode in a way of its own.
@@ -27,7 +26,7 @@ func shapeOf(t reflect.Type, codec transport.Codec) *shape {
 	if t.Kind() != reflect.Struct || jsonbody.DecodesItself(t) {
 		return nil
 	}
-	s := &shape{typeName: t.Name(), fold: strings.ToLower}
+	s := &shape{fold: strings.ToLower}
 	switch kind := jsonbody.Indirect(reflect.TypeOf(codec)); {
 	case kind == reflect.TypeOf(transport.JSON):
 	case kind != nil && kind.PkgPath() == "github.com/capbus/gocap/codec/interopjson": // importing it would link its library
@@ -77,50 +76,53 @@ type fit uint8
 const (
 	fitsContent fit = iota
 	fitsEnvelope
-	fitsBoth
+	fitsEither // it gets the envelope, with a warning
 )
 
 // fit decides for a struct without a field for the content. optional names the members that an
 // envelope may omit.
 func (s *shape) fit(envelope map[string]json.RawMessage, content []byte, optional func(name string) bool) fit {
 	outer, inner := s.matches(envelope), s.matches(jsonbody.Members(content))
+	// A field that the envelope lacks may be an extension that this one omits, unless the content has it.
+	lacked := slices.DeleteFunc(slices.Clone(s.fields), func(name string) bool { return outer[name] || optional(name) })
 	switch {
-	case len(outer) == 0:
+	case len(outer) == 0, slices.ContainsFunc(lacked, func(name string) bool { return inner[name] }):
 		return fitsContent
-	case len(inner) == 0:
-		return fitsEnvelope
-	case slices.ContainsFunc(s.fields, func(name string) bool { return !outer[name] && !optional(name) }):
+	case len(lacked) > 0 && len(inner) >= len(outer):
 		return fitsContent
-	case len(inner) < len(outer):
+	case len(lacked) == 0 && len(inner) < len(outer):
 		return fitsEnvelope
 	}
-	return fitsBoth
+	return fitsEither
 }
 
 // takesData reports whether the struct is for the data of a structured CloudEvent.
-func (s *shape) takesData(m *transport.Message, body, data []byte, warn func(string)) bool {
+func (s *shape) takesData(body, data []byte, warn func(string)) bool {
 	if s.has("specversion", "data_base64") || s.has("data") && !s.matches(jsonbody.Members(data))["data"] {
 		return false
 	}
-	if s.typeName != "" && m.Headers[transport.HeaderType] == s.typeName { // a bus has published this very type as the data
-		return true
-	}
 	fit := s.fit(jsonbody.Members(body), data, cloudevent.IsAttribute)
-	if fit == fitsBoth {
-		warn("the handler's struct fits both a CloudEvent and its data, and gets the event's attributes; for the data, take struct{ Data T }")
+	if fit == fitsEither {
+		warn("the handler's struct fits both a CloudEvent and its data, or neither, and gets the event's attributes; for the data, take struct{ Data T }")
 	}
 	return fit == fitsContent
 }
 
 // checkMassTransit refuses an envelope of MassTransit for a struct that was written for its content.
-func (s *shape) checkMassTransit(body []byte) error {
+func (s *shape) checkMassTransit(body []byte, warn func(string)) error {
 	if !bytes.Contains(body, []byte(`"urn:message:`)) || s.has("message") {
 		return nil
 	}
 	envelope := jsonbody.Members(body)
-	if envelope["messageType"] == nil || envelope["message"] == nil ||
-		s.fit(envelope, envelope["message"], func(string) bool { return false }) != fitsContent {
+	if envelope["messageType"] == nil || envelope["message"] == nil {
 		return nil
 	}
-	return errors.New("it is a MassTransit envelope; take struct{ Message T }, or have the sender use its raw JSON serializer")
+	switch s.fit(envelope, envelope["message"], func(string) bool { return false }) {
+	case fitsContent:
+		return errors.New("it is a MassTransit envelope; take struct{ Message T }, or have the sender use its raw JSON serializer")
+	case fitsEither:
+		warn("the handler's struct fits both a MassTransit envelope and its message, or neither, and gets the envelope; for the message, take struct{ Message T }")
+	case fitsEnvelope:
+	}
+	return nil
 }
