@@ -44,3 +44,13 @@ func TestHeadersOfAnotherMessage(t *testing.T) {
 		}
 	}
 }
+
+// A handler that passes its headers on could not publish one with NUL.
+func TestBinaryPropertyIsShownAsHex(t *testing.T) {
+	t.Parallel()
+	h := map[string]string{}
+	showProperties(h, &amqp091.Delivery{CorrelationId: "\x00\x07"})
+	if got := h[HeaderCorrelationID]; got != "hex:0007" {
+		t.Errorf("got %q", got)
+	}
+}

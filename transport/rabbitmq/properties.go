@@ -1,6 +1,9 @@
 package rabbitmq
 
 import (
+	"encoding/hex"
+	"strings"
+
 	amqp091 "github.com/rabbitmq/amqp091-go"
 
 	"github.com/capbus/gocap/transport"
@@ -18,11 +21,19 @@ const (
 )
 
 func showProperties(h map[string]string, d *amqp091.Delivery) {
-	setMissing(h, HeaderContentType, validText(d.ContentType))
-	setMissing(h, HeaderContentEncoding, validText(d.ContentEncoding))
-	setMissing(h, HeaderType, validText(d.Type))
-	setMissing(h, HeaderCorrelationID, validText(d.CorrelationId))
-	setMissing(h, HeaderReplyTo, validText(d.ReplyTo))
+	setMissing(h, HeaderContentType, propertyText(d.ContentType))
+	setMissing(h, HeaderContentEncoding, propertyText(d.ContentEncoding))
+	setMissing(h, HeaderType, propertyText(d.Type))
+	setMissing(h, HeaderCorrelationID, propertyText(d.CorrelationId))
+	setMissing(h, HeaderReplyTo, propertyText(d.ReplyTo))
+}
+
+// propertyText is a valid header to publish, because a handler may pass on those that it got.
+func propertyText(s string) string {
+	if strings.Contains(s, "\x00") {
+		return "hex:" + hex.EncodeToString([]byte(s))
+	}
+	return validText(s)
 }
 
 // setContentType leaves the other properties unset: a handler may pass on the headers that it got,
