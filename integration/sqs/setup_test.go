@@ -8,6 +8,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -71,6 +72,26 @@ func TestConcurrentStarts(t *testing.T) {
 	if policy := a.attribute("g-v1.fifo", "Policy"); strings.Count(policy, "Sid") != 1 {
 		t.Errorf("the policy is %s", policy)
 	}
+}
+
+// The bus sends nothing until Declare succeeds, and a quota may never admit a check of all topics.
+func TestThrottledDeclareEnds(t *testing.T) {
+	t.Parallel()
+	a := fullTier(t)
+	a.cfg.AWS.RetryMaxAttempts, a.cfg.RefreshInterval = 1, 10*time.Millisecond
+	var lists atomic.Int32
+	a.Intercept(func(r *awssim.Request) *awssim.Response {
+		if r.Action == "sns:ListSubscriptionsByTopic" && lists.Add(1)%2 == 0 {
+			return r.Refuse(http.StatusBadRequest, "Throttling")
+		}
+		return rawDelivery(r)
+	})
+	tr, src := a.open(), transport.Source{Group: "g", Topics: []string{"a", "b", "c"}}
+	for range len(src.Topics) - 1 {
+		wantError(t, tr.Declare(t.Context(), src), "Throttling")
+	}
+	time.Sleep(a.cfg.RefreshInterval) // the first topics are due again
+	harness.Must(t, tr.Declare(t.Context(), src))
 }
 
 func TestPolicyIsExtended(t *testing.T) {

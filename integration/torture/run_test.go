@@ -29,6 +29,8 @@ type ordeal struct {
 	pause  time.Duration // of each of the two publishers of a process
 	slow   time.Duration // how long handlers take
 	long   bool          // whoever is frozen is so past his lease
+
+	spacing time.Duration // added to the wait before each event
 }
 
 // role is what the processes of a slot do.
@@ -183,7 +185,7 @@ func (a *arena) prepare() {
 func (a *arena) torture() {
 	var under sync.WaitGroup
 	for _, e := range planned(a.o.seed, a.o.size, len(a.fleet.slots), a.broker.shared) {
-		time.Sleep(e.after) // the plan's moment
+		time.Sleep(e.after + a.o.spacing) // the plan's moment
 		if e.kind == freeze && a.o.long {
 			e.lasts = max(e.lasts, 2*lease)
 		}

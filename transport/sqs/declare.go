@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -28,7 +29,7 @@ type queue struct {
 	group, name, arn string
 	url              atomic.Pointer[string] // nil until the queue was found
 	trouble          atomic.Pointer[error]  // the result of a receiver's last check
-	incomplete       atomic.Bool            // a subscription has never been seen
+	declared         sync.Map               // set of the patterns whose messages have had a way into the queue
 
 	turn       chan struct{}        // a lock for the fields below
 	created    string               // the queue's attribute, which tells it from a successor
@@ -44,7 +45,15 @@ func (t *Transport) Declare(ctx context.Context, src transport.Source) error {
 	if err != nil {
 		return err
 	}
-	return t.declare(ctx, q, src.Topics)
+	err = t.declare(ctx, q, src.Topics)
+	if errors.Is(err, transport.ErrUnavailable) && q.url.Load() != nil && q.hasDeclared(src.Topics) {
+		return nil // only a repeated check has failed; with many topics, a quota may never admit all at once
+	}
+	return err
+}
+
+func (q *queue) hasDeclared(patterns []string) bool {
+	return !slices.ContainsFunc(patterns, func(pattern string) bool { _, ok := q.declared.Load(pattern); return !ok })
 }
 
 // queueOf checks a source without using the network.
@@ -87,7 +96,11 @@ func (t *Transport) declare(ctx context.Context, q *queue, patterns []string) er
 		return broker.Unavailable(ctx.Err())
 	}
 	defer func() {
-		q.incomplete.Store(slices.ContainsFunc(patterns, func(p string) bool { return q.subscribed[t.topicName(p)].IsZero() }))
+		for _, pattern := range q.patterns {
+			if !q.subscribed[t.topicName(pattern)].IsZero() {
+				q.declared.Store(pattern, true)
+			}
+		}
 	}()
 	// The longest unchecked come first, so that a call that runs out of time still makes progress.
 	topics := t.dueTopics(q, patterns)

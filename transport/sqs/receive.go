@@ -46,7 +46,7 @@ func (t *Transport) Receive(ctx context.Context, src transport.Source, deliver f
 
 func (r *reader) run(ctx context.Context, deliver func(context.Context, []transport.Delivery)) error {
 	err := r.declare(ctx, r.queue, r.src.Topics)
-	if r.url = r.queue.url.Load(); r.url == nil || err != nil && r.queue.incomplete.Load() {
+	if r.url = r.queue.url.Load(); r.url == nil || err != nil && !r.queue.hasDeclared(r.src.Topics) {
 		return cmp.Or(err, broker.Unavailable(errDeleted))
 	}
 	r.report(ctx, err)

@@ -174,14 +174,14 @@ func (p *Proxy) admit(r *Request) *Response {
 func (p *Proxy) serve(ctx context.Context, r *Request) *Response {
 	serial.Lock()
 	defer serial.Unlock()
+	if ctx.Err() != nil {
+		return nil // work for clients that have given up would keep moto overloaded
+	}
 	if r.Form != nil {
 		return p.serveSNS(ctx, r)
 	}
 	q := p.queue(cmp.Or(r.SQS.QueueName, path.Base(r.SQS.QueueURL)))
 	if r.Action == "sqs:ReceiveMessage" {
-		if ctx.Err() != nil {
-			return nil
-		}
 		return p.receive(ctx, r, q)
 	}
 	q.empty = q.empty && (strings.HasPrefix(r.Action, "sqs:Get") || strings.HasPrefix(r.Action, "sqs:List"))
