@@ -185,5 +185,9 @@ func message(rec *storage.Record) (*transport.Message, error) {
 	if err != nil {
 		return nil, fmt.Errorf("stored headers cannot be read: %w", err)
 	}
-	return &transport.Message{ID: rec.ID.String(), Topic: rec.Topic, Headers: h, Body: rec.Body}, nil
+	id := h[transport.HeaderID] // an imported message keeps an id that is no UUID
+	if id == "" {
+		id = rec.ID.String()
+	}
+	return &transport.Message{ID: id, Topic: rec.Topic, Headers: h, Body: rec.Body}, nil
 }

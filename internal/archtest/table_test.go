@@ -153,6 +153,7 @@ func table() []row {
 
 		// Programs. Nothing imports them.
 		{pkg: "cmd/*", ours: []string{"internal/cli"}, mods: []string{"*"}},
+		{pkg: "internal/capimport", ours: []string{"storage", "storage/gormstore/*", "transport", "internal/*", "internal/metadata"}, mods: []string{modGorm}},
 		{pkg: "internal/cli", ours: []string{"*"}, mods: []string{"*"}},
 		{pkg: "examples/*", ours: []string{"*"}, mods: []string{"*"}},
 	}

@@ -140,7 +140,8 @@ Exit codes: 0 success, 1 failure, 2 wrong usage, 3 problems found or messages re
 	}
 	group("Inspect", a.statsCommand(), a.failuresCommand(), a.listCommand(), a.showCommand(), a.exportCommand(),
 		a.instancesCommand(), a.auditCommand(), a.doctorCommand(), a.reconcileCommand(), a.dashboardCommand())
-	group("Change", a.retryCommand(), a.replayCommand(), a.cancelCommand(), a.deleteCommand(), a.pauseCommand(), a.resumeCommand(), a.sagaCommand(), a.migrateCommand())
+	group("Change", a.retryCommand(), a.replayCommand(), a.cancelCommand(), a.deleteCommand(), a.pauseCommand(), a.resumeCommand(), a.sagaCommand(),
+		a.migrateCommand(), a.importCommand())
 	return root
 }
 

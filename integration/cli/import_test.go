@@ -1,0 +1,136 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"gorm.io/gorm"
+
+	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/integration/internal/harness"
+	"github.com/capbus/gocap/internal/cli"
+	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/internal/testwait"
+	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/subscribe"
+	"github.com/capbus/gocap/transport"
+)
+
+// capTables are those of .NET CAP 10, with rows of a service in UTC+8.
+type capTables struct {
+	t    *testing.T
+	dsn  string
+	db   *gorm.DB
+	next int
+}
+
+func newCAPTables(t *testing.T, kind string) *capTables {
+	t.Helper()
+	c := &capTables{t: t, dsn: harness.NewDSN(t, kind)}
+	c.db = harness.OpenStore(t, kind, c.dsn, 2).DB()
+	timestamp := "datetime"
+	if kind == "postgres" {
+		timestamp = "timestamp"
+		c.exec(`CREATE SCHEMA cap`)
+	}
+	for table, group := range map[string]string{"published": "", "received": `"Group" varchar(200), `} {
+		c.exec(`CREATE TABLE "cap"."` + table + `" ("Id" bigint PRIMARY KEY, "Version" varchar(20), "Name" varchar(200) NOT NULL, ` + group +
+			`"Content" text, "Retries" int, "Added" ` + timestamp + ` NOT NULL, "ExpiresAt" ` + timestamp + `, "StatusName" varchar(50) NOT NULL)`)
+	}
+	return c
+}
+
+func (c *capTables) exec(query string, args ...any) {
+	c.t.Helper()
+	if c.db.Name() == "mysql" {
+		query = strings.NewReplacer(`"."`, ".", `"`, "`").Replace(query)
+	}
+	harness.Must(c.t, c.db.Exec(query, args...).Error)
+}
+
+// add inserts a message whose body is its id.
+func (c *capTables) add(table, id, state string, retries int, expires string) {
+	c.t.Helper()
+	c.next++
+	content := fmt.Sprintf(`{"Headers":{"cap-msg-id":%q,"cap-msg-name":"order.placed","cap-senttime":"12/27/2026 00:41:23","cap-callback-name":null,`+
+		`"cap-exception":"TimeoutException-->slow"},"Value":%[1]q}`, id)
+	c.exec(`INSERT INTO "cap"."`+table+`" ("Id", "Version", "Name", "Content", "Retries", "Added", "ExpiresAt", "StatusName") `+
+		`VALUES (?, 'v1', 'order.placed', ?, ?, '2026-03-04 10:20:30', `+expires+`, ?)`, c.next, content, retries, state)
+	if table == "received" {
+		c.exec(`UPDATE "cap"."received" SET "Group" = 'g.v1'`)
+	}
+}
+
+func TestImportFromDotNetCAP(t *testing.T) {
+	t.Parallel()
+	testenv.Slow(t)
+	for _, pair := range [][2]string{{"postgres", "postgres"}, {"mariadb", "mariadb"}, {"postgres", "sqlite"}} {
+		t.Run(pair[0]+" to "+pair[1], func(t *testing.T) {
+			t.Parallel()
+			if pair[1] != "postgres" {
+				testenv.Full(t)
+			}
+			checkImport(t, newCAPTables(t, pair[0]), pair[1])
+		})
+	}
+}
+
+func checkImport(t *testing.T, from *capTables, kind string) {
+	t.Helper()
+	from.add("published", "1", "Delayed", 0, `'2100-01-01 08:00:00'`)
+	from.add("published", "2", "Queued", 0, `'2026-03-04 10:21:00'`)
+	from.add("published", "3", "Scheduled", 0, `NULL`)
+	from.add("published", "4", "Failed", 50, `NULL`)
+	from.add("published", "5", "Succeeded", 0, `NULL`)
+	from.add("received", "11", "Scheduled", 0, `NULL`)
+	from.add("received", "11", "Succeeded", 0, `NULL`)
+	from.add("received", "12", "Failed", 7, `NULL`)
+	from.add("received", "13", "Failed", 50, `NULL`)
+	from.add("received", "14", "Lost", 0, `NULL`)
+	s := shell{t: t, dsn: harness.NewDSN(t, kind)}
+	s.run(0, "migrate up")
+	store := harness.OpenStore(t, kind, s.dsn, 4)
+	const line = "import --zone Asia/Shanghai --subscription g:order.* --from"
+
+	s.run(cli.ExitUsage, "import --from", from.dsn).has("--zone")
+	s.run(cli.ExitFailure, "import --zone UTC --from-schema other --from", from.dsn).has("other", "incomplete")
+	s.run(cli.ExitProblems, line, from.dsn, "--dry-run").has("received v1 g order.* succeeded 1 0", `received row 10: its state "Lost"`)
+	if n := harness.Int(t, store.DB(), "SELECT (SELECT count(*) FROM cap_published) + (SELECT count(*) FROM cap_received)"); n != 0 {
+		t.Fatalf("the dry run has stored %d rows", n)
+	}
+	s.run(cli.ExitProblems, line, from.dsn).has("published v1 - - delayed 2 0", "g order.* scheduled 0 1", "g order.* failed 1 0")
+	harness.Must(t, store.DB().Exec("DELETE FROM cap_bus_metadata").Error) // as if it had been interrupted before its notes
+	s.run(cli.ExitProblems, line, from.dsn).has("published v1 - - delayed 0 2", "g order.* retrying 0 1")
+
+	var j harness.Journal
+	queue := newQueue()
+	harness.StartBus(t, store, queue, harness.WithSubscriptions(harness.Subscribe("order.*", func(ctx context.Context, body string) error {
+		info, _ := subscribe.InfoFromContext(ctx)
+		return j.Handle(ctx, fmt.Sprint(info.Message.ID, " ", body, " attempt ", info.Attempt))
+	})))
+	redeliver := func(id string) {
+		harness.Must(t, queue.Send(t.Context(), []*cap.Message{
+			{ID: id, Topic: "order.placed", Headers: map[string]string{transport.HeaderSentTime: "then"}, Body: []byte(`"` + id + `"`)},
+		})[0])
+	}
+	for _, id := range []string{"11", "12", "13", "20"} {
+		redeliver(id)
+	}
+	want := []string{"2 2 attempt 1", "3 3 attempt 1", "12 12 attempt 8", "20 20 attempt 1"}
+	j.WaitFor(t, want)
+	delayed, err := store.List(t.Context(), storage.Filter{Box: storage.Outbox, States: []storage.State{storage.StateDelayed}}, storage.Page{Limit: 10})
+	if err != nil || len(delayed.Rows) != 1 || delayed.Rows[0].Position.DueAt.Format(time.RFC3339) != "2100-01-01T00:00:00Z" {
+		t.Errorf("delayed: %+v, %v", delayed.Rows, err)
+	}
+	s.run(0, "list --box published --state failed").has("TimeoutException")
+
+	testwait.Eventually(t, "the sent rows are recorded", func() bool {
+		return harness.Int(t, store.DB(), "SELECT count(*) FROM cap_published WHERE status = 2") == 2
+	})
+	harness.Must(t, store.DB().Exec("DELETE FROM cap_published WHERE status = 2").Error) // as the Collector would
+	s.run(cli.ExitProblems, line, from.dsn).has("published v1 - - scheduled 0 1")
+	j.Exactly(t, want)
+}

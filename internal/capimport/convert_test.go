@@ -1,0 +1,34 @@
+package capimport
+
+import (
+	"testing"
+
+	"github.com/capbus/gocap/transport"
+)
+
+// integration/cli tests the import itself.
+
+func TestParseContent(t *testing.T) {
+	t.Parallel()
+	const failed = `{"Headers":{"cap-msg-id":"1","cap-msg-type":"Order","cap-exception":"JsonException-->bad"},"Value":`
+	for content, want := range map[string]string{
+		`{"Headers":{"cap-msg-id":"1","note":null},"Value":{"Amount":12345678901234567.8900}}`: `{"Amount":12345678901234567.8900}`,
+		`{"headers":{"cap-msg-id":"1"},"value":null}`:                                          ``,
+		failed + `"data:Order;base64,bm90IGpzb24="}`:                                           `not json`,
+		failed + `"data:image/png;base64,AP8B"}`:                                               `"data:image/png;base64,AP8B"`,
+	} {
+		headers, body, err := parseContent(content)
+		if _, null := headers["note"]; err != nil || null || string(body) != want {
+			t.Errorf("%s: got %v, %s, %v", content, headers, body, err)
+		}
+	}
+}
+
+func FuzzParseContent(f *testing.F) {
+	f.Add(`{"Headers":{"cap-msg-id":"1","cap-exception":"x"},"Value":"data:UnknownType;base64,AP8B"}`)
+	f.Fuzz(func(t *testing.T, content string) {
+		if headers, body, err := parseContent(content); err == nil && (headers[transport.HeaderID] == "" || body == nil) {
+			t.Errorf("got %v, %q", headers, body)
+		}
+	})
+}

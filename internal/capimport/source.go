@@ -1,0 +1,68 @@
+package capimport
+
+import (
+	"context"
+	"database/sql"
+	"fmt"
+	"strings"
+
+	"gorm.io/gorm"
+
+	"github.com/capbus/gocap/storage"
+)
+
+// row is a row of one of CAP's tables. Its times have no zone, so they are read as text.
+type row struct {
+	id                                                   int64
+	version, name, group, content, added, expires, state string
+	retries                                              int
+}
+
+// A pass reads the succeeded rows of a table, or the others.
+type pass struct {
+	box       storage.Box
+	succeeded bool
+}
+
+const pageRows = 200
+
+// read returns the next rows in the order of their ids.
+func (p pass) read(ctx context.Context, db *gorm.DB, schema string, after int64) (page []row, err error) {
+	quote := func(name string) string { return `"` + strings.ReplaceAll(name, `"`, `""`) + `"` }
+	table, parameter := quote(schema)+"."+quote(p.box.String()), "$1"
+	if db.Name() == "mysql" {
+		quote = func(name string) string { return "`" + strings.ReplaceAll(name, "`", "``") + "`" }
+		table, parameter = quote(schema+"."+p.box.String()), "?"
+	}
+	group, comparison := "''", "<>"
+	if p.box == storage.Inbox {
+		group = quote("Group")
+	}
+	if p.succeeded {
+		comparison = "="
+	}
+	asText := func(column string) string {
+		if db.Name() == "mysql" {
+			return "CAST(" + quote(column) + " AS char)"
+		}
+		return "to_char(" + quote(column) + ", 'YYYY-MM-DD HH24:MI:SS.US')" // whatever DateStyle is
+	}
+	columns := []string{quote("Id"), quote("Version"), quote("Name"), group, quote("Content"), asText("Added"), asText("ExpiresAt"), quote("StatusName"), quote("Retries")}
+	rows, err := db.ConnPool.QueryContext(ctx, fmt.Sprintf("SELECT %s FROM %s WHERE %s > %s AND %s %s 'Succeeded' ORDER BY 1 LIMIT %d",
+		strings.Join(columns, ", "), table, quote("Id"), parameter, quote("StatusName"), comparison, pageRows), after)
+	if err != nil {
+		return nil, fmt.Errorf("read CAP's table %s: %w", table, err)
+	}
+	defer rows.Close() //nolint:errcheck // Err reports it
+	for rows.Next() {
+		var r row
+		var version, group, content, expires sql.NullString
+		var retries sql.NullInt32
+		if err := rows.Scan(&r.id, &version, &r.name, &group, &content, &r.added, &expires, &r.state, &retries); err != nil {
+			return nil, fmt.Errorf("read CAP's table %s: %w", table, err)
+		}
+		r.version, r.group, r.content, r.expires, r.retries = version.String, group.String, content.String, expires.String, int(retries.Int32)
+		page = append(page, r)
+	}
+	return page, rows.Err()
+}

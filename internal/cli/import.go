@@ -1,0 +1,107 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/capbus/gocap/internal/address"
+	"github.com/capbus/gocap/internal/capimport"
+	"github.com/capbus/gocap/transport"
+)
+
+func (a *app) importCommand() *cobra.Command {
+	cmd := &cobra.Command{
+		Use: "import", Short: "Take over the messages of a stopped .NET CAP service", Args: cobra.NoArgs,
+		Long: `Copy the unfinished and failed messages from .NET CAP's tables into --db, and mark those
+that CAP has handled, so that their redelivery is dropped. CAP's tables are only read.
+
+Stop every CAP instance first, and start the Go service afterwards. The command can be repeated.
+The exit code is 3 if rows cannot be converted; the others are imported.`,
+		Example: "  gocap import --from postgres://localhost/billing --zone Asia/Shanghai --subscription 'billing:order.*' --dry-run",
+	}
+	var cfg capimport.Config
+	flags := cmd.Flags()
+	from := flags.String("from", "", "PostgreSQL or MySQL URL of CAP's database (or GOCAP_IMPORT_FROM)")
+	zone := flags.String("zone", "", "time zone of the CAP service, such as Asia/Shanghai or UTC; its times have none")
+	subscriptions := flags.StringArray("subscription", nil, "GROUP:TOPIC or GROUP:TOPIC:NAME of a Go subscription with a wildcard or a name; can be repeated")
+	flags.StringVar(&cfg.Schema, "from-schema", "cap", "CAP's Schema on PostgreSQL, or its TableNamePrefix on MySQL")
+	flags.IntVar(&cfg.FailedRetryCount, "failed-retry-count", 50, "CAP's FailedRetryCount; rows with as many attempts have failed permanently")
+	flags.StringVar(&cfg.TopicPrefix, "topic-prefix", "", "TopicNamePrefix of both services")
+	flags.DurationVar(&cfg.Retention, "retention", 24*time.Hour, "how long handled messages are remembered")
+	flags.BoolVar(&cfg.DryRun, "dry-run", false, "only count")
+	cmd.RunE = a.withDatabase(func(ctx context.Context, db database, _ []string) (err error) {
+		if cfg.Zone, err = time.LoadLocation(*zone); err != nil || *zone == "" {
+			return exitf(ExitUsage, "--zone must name the time zone of the CAP service, such as Asia/Shanghai or UTC")
+		}
+		if cfg.Subscriptions, err = parseSubscriptions(*subscriptions); err != nil {
+			return err
+		}
+		loc := location{address: cmp.Or(*from, a.env.Getenv("GOCAP_IMPORT_FROM"))}
+		if kind := address.Detect(loc.address); kind != address.KindPostgres && kind != address.KindMySQL {
+			return exitf(ExitUsage, "--from or GOCAP_IMPORT_FROM must be a postgres:// or mysql:// URL")
+		}
+		source, err := loc.open()
+		if err != nil {
+			return fmt.Errorf("CAP's database: %w", err)
+		}
+		defer source.Close() //nolint:errcheck // it was only read
+		cfg.From, cfg.To = source.DB(), db.store
+		result, err := capimport.Run(ctx, cfg)
+		if err != nil {
+			err = fmt.Errorf("%w\nThe import is incomplete; repeat it before the Go service starts", err)
+		}
+		return cmp.Or(err, a.printImport(result, cfg.DryRun))
+	})
+	return cmd
+}
+
+func parseSubscriptions(texts []string) (all []capimport.Subscription, _ error) {
+	for _, text := range texts {
+		group, rest, _ := strings.Cut(text, ":")
+		topic, name, _ := strings.Cut(rest, ":")
+		if group == "" || transport.CheckPattern(topic) != nil {
+			return nil, exitf(ExitUsage, "--subscription %q is not GROUP:TOPIC or GROUP:TOPIC:NAME", text)
+		}
+		if s := (capimport.Subscription{Group: group, Topic: topic, Name: name}); !slices.Contains(all, s) {
+			all = append(all, s)
+		}
+	}
+	return all, nil
+}
+
+type importedQueue struct {
+	capimport.Queue
+	capimport.Count
+}
+
+func (a *app) printImport(r capimport.Result, dryRun bool) error {
+	var queues []importedQueue
+	for queue, count := range r.Counts {
+		queues = append(queues, importedQueue{queue, count})
+	}
+	slices.SortFunc(queues, func(a, b importedQueue) int { return cmp.Compare(fmt.Sprint(a.Queue), fmt.Sprint(b.Queue)) })
+	t := table{{"BOX", "VERSION", "GROUP", "SUBSCRIPTION", "STATE", "IMPORTED", "SKIPPED"}}
+	for _, q := range queues {
+		t.add(q.Box, q.Version, q.Group, q.Subscriber, q.State.String(), strconv.Itoa(q.Imported), strconv.Itoa(q.Skipped))
+	}
+	if err := a.print(nonNil(queues), t); err != nil {
+		return err
+	}
+	if dryRun {
+		a.notef("Nothing was changed. Each version, group and subscription must be one of the Go service; see --subscription.")
+	}
+	for _, refused := range r.Refused {
+		a.notef("%s", refused)
+	}
+	if len(r.Refused) > 0 {
+		return exitf(ExitProblems, "%s cannot be imported", plural(len(r.Refused), "row"))
+	}
+	return nil
+}
