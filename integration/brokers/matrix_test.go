@@ -3,6 +3,7 @@ package brokers
 import (
 	"errors"
 	"os"
+	"slices"
 	"testing"
 
 	"github.com/ThreeDotsLabs/watermill"
@@ -147,16 +148,16 @@ func deleteFromRabbit(t *testing.T, version string) {
 func TestMatrix(t *testing.T) {
 	t.Parallel()
 	testenv.Slow(t)
-	storages, transports := append([]string{"memstore"}, harness.Kinds()...), matrixTransports()
+	storages, transports := slices.Concat([]string{"memstore"}, harness.Kinds(), []string{harness.MongoDB}), matrixTransports()
 	for i, s := range storages {
 		for j, tr := range transports {
-			n := min(len(storages), len(transports))
-			if os.Getenv("GOCAP_MATRIX") != "all" && min(i, n-1) != min(j, n-1) {
+			paired := i == min(j, len(harness.Kinds())) // MariaDB has the remaining transports
+			if os.Getenv("GOCAP_MATRIX") != "all" && !paired && (s != harness.MongoDB || j > 0) {
 				continue
 			}
 			t.Run(s+"+"+tr.name, func(t *testing.T) {
 				t.Parallel()
-				if tr.name == "kafka" || tr.name == "nats" || tr.name == "redis" || tr.name == "sqs" {
+				if s == harness.MongoDB || tr.name == "kafka" || tr.name == "nats" || tr.name == "redis" || tr.name == "sqs" {
 					testenv.Full(t) // other tests cover them
 				}
 				runMatrix(t, s, tr)
@@ -165,11 +166,11 @@ func TestMatrix(t *testing.T) {
 	}
 }
 
-// openStorage opens memstore or one of harness.Kinds.
+// openStorage opens memstore, or a database as harness.OpenAny does.
 func openStorage(kind, dsn string) (s storage.Storage, end func() error, err error) {
 	if kind == "memstore" {
 		return memstore.New(memstore.Config{}), nothing, nil
 	}
-	store, err := harness.Open(kind, dsn, 6)
+	store, err := harness.OpenAny(kind, dsn, 6)
 	return store, store.Close, err
 }

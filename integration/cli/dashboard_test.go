@@ -49,7 +49,7 @@ func (l login) request(t *testing.T, method, path string, status int) string {
 
 func TestDashboard(t *testing.T) {
 	t.Parallel()
-	harness.EachKind(t, func(t *testing.T, kind string) { //nolint:thelper // the test itself
+	harness.EachDatabase(t, func(t *testing.T, kind string) { //nolint:thelper // the test itself
 		s := startService(t, kind, newQueue(), harness.Subscribe("order", rejectBad))
 		message, pause := "message?box=published&id="+s.publish("order", "confidential"), "apply?action=pause&group=g"
 		s.run(0, "dashboard --help").has(`(default "127.0.0.1:`)

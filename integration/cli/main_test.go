@@ -10,6 +10,8 @@ import (
 	"unicode"
 	"unicode/utf8"
 
+	"gorm.io/gorm"
+
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/internal/cli"
@@ -103,7 +105,7 @@ func decode[T any](o output) (v T) {
 type service struct {
 	shell
 
-	store *gormstore.Store
+	store harness.Store
 	bus   *cap.Bus
 }
 
@@ -113,7 +115,7 @@ func startService(t *testing.T, kind string, queue *memqueue.Queue, subs ...subs
 	t.Helper()
 	testenv.Slow(t)
 	s := service{shell: shell{t: t, dsn: harness.NewDSN(t, kind)}}
-	s.store = harness.OpenStore(t, kind, s.dsn, 4)
+	s.store = harness.OpenAnyStore(t, kind, s.dsn, 4)
 	s.bus = harness.StartBus(t, s.store, queue, harness.WithSubscriptions(subs...))
 	s.waitFor("instances", "pid")
 	return s
@@ -128,5 +130,16 @@ func (s service) publish(topic string, body any, opts ...cap.PublishOption) (id 
 
 func (s service) waitIdle() {
 	s.t.Helper()
-	harness.WaitIdle(s.t, s.store.DB())
+	harness.WaitStoreIdle(s.t, s.store)
 }
+
+// waitExactly waits until the service is idle, and has handled just what is wanted.
+func (s service) waitExactly(handled *harness.Journal, want ...string) {
+	s.t.Helper()
+	handled.Wait(s.t, len(want))
+	s.waitIdle()
+	handled.Exactly(s.t, want)
+}
+
+// sql is for tests that run only on SQL databases.
+func (s service) sql() *gorm.DB { return s.store.(*gormstore.Store).DB() }

@@ -31,14 +31,14 @@ func rejectBad(_ context.Context, body string) error {
 
 func TestReconcile(t *testing.T) {
 	t.Parallel()
-	harness.EachKind(t, func(t *testing.T, kind string) { //nolint:thelper // the test itself
+	harness.EachDatabase(t, func(t *testing.T, kind string) { //nolint:thelper // the test itself
 		// The publisher's own subscription takes the messages from before the consumer's.
 		queue := newQueue()
 		publisher := startService(t, kind, queue, harness.Subscribe("*", rejectBad), harness.Subscribe("refund.*", rejectBad))
 		lost, lostTopic, foreign := publisher.publish("order", "lost"), publisher.publish("refund.eu", "lost"), publisher.publish("other", "")
 		publisher.waitIdle()
 		var mail harness.Journal
-		consumer := startService(t, map[string]string{"sqlite": "sqlite", "postgres": "mariadb", "mariadb": "postgres"}[kind], queue,
+		consumer := startService(t, map[string]string{"sqlite": "sqlite", "postgres": "mariadb", "mariadb": "postgres", "mongodb": "mongodb"}[kind], queue,
 			subscribe.To("order", rejectBad, subscribe.Group("billing")), subscribe.To("refund.*", rejectBad, subscribe.Group("billing")),
 			subscribe.To("order", mail.Handle, subscribe.Group("mail")))
 		publisher.publish("order", "good")
@@ -60,7 +60,7 @@ func TestReconcile(t *testing.T) {
 
 		publisher.run(0, "replay --box published --yes", lost, lostTopic)
 		publisher.waitIdle()
-		mail.WaitExactly(t, consumer.store.DB(), []string{"lost", "good", "bad"})
+		consumer.waitExactly(&mail, "lost", "good", "bad")
 		reconcile(0, "--group mail").has("3 fully handled")
 
 		// Without a running consumer, its inbox shows which groups take a topic.
@@ -82,6 +82,6 @@ func TestReconcileSkipsGroupsWithoutAnInbox(t *testing.T) {
 			subscribe.To("order", handled.Handle, subscribe.Group("retried"), subscribe.BrokerRetry(0, 0))))
 	s.waitFor("instances", "retried")
 	s.publish("order", "1")
-	handled.WaitExactly(t, s.store.DB(), []string{"1", "1"})
+	s.waitExactly(&handled, "1", "1")
 	s.run(0, "reconcile --until 2999-01-01 --consumer-db", s.dsn).has("1 fully handled", "Skipped group retried")
 }

@@ -21,7 +21,7 @@ import (
 
 func TestFromFailureToRepair(t *testing.T) {
 	t.Parallel()
-	harness.EachKind(t, func(t *testing.T, kind string) { //nolint:thelper // the test itself
+	harness.EachDatabase(t, func(t *testing.T, kind string) { //nolint:thelper // the test itself
 		var fixed atomic.Bool
 		var billing, mail harness.Journal
 		s := startService(t, kind, newQueue(), subscribe.To("order", mail.Handle, subscribe.Group("mail")),
@@ -64,13 +64,13 @@ func TestFromFailureToRepair(t *testing.T) {
 		s.run(cli.ExitNotConfirmed, "delete", ids[3])
 		s.run(0, "delete --yes", ids[3]).has("Deleted 1 failed message.")
 		s.typing("y\n").run(0, "retry --cause", "card * declined").has("This will retry 1 failed message.")
-		billing.WaitExactly(t, s.store.DB(), []string{"1", "2", "3"})
+		s.waitExactly(&billing, "1", "2", "3")
 		s.run(cli.ExitProblems, "retry", ids[0]).has("not in state failed")
 		s.run(0, "doctor").has("nothing is stuck")
 
 		s.run(cli.ExitNotConfirmed, "replay", ids[0]).has("replay 2 succeeded messages", "repeat their effects")
 		s.run(0, "replay --group mail --yes", ids[0])
-		mail.WaitExactly(t, s.store.DB(), []string{"1", "1", "2", "3", "4"})
+		s.waitExactly(&mail, "1", "1", "2", "3", "4")
 		billing.Exactly(t, []string{"1", "2", "3"})
 
 		delayed := s.publish("order", "5", cap.WithDelay(time.Hour))
@@ -96,7 +96,7 @@ func TestFromFailureToRepair(t *testing.T) {
 
 func TestAuditFindsACauseWithEscapedCharacters(t *testing.T) {
 	t.Parallel()
-	harness.EachKind(t, func(t *testing.T, kind string) { //nolint:thelper // the test itself
+	harness.EachDatabase(t, func(t *testing.T, kind string) { //nolint:thelper // the test itself
 		const cause = `field "card" matches \d`
 		s := startService(t, kind, newQueue(), subscribe.To("order", func(context.Context, string) error {
 			return subscribe.Reject(errors.New(cause))
@@ -119,7 +119,7 @@ func (f readerFunc) Read(p []byte) (int, error) { return f(p) }
 
 func TestBulkChangeStopsAtTheConfirmedNumber(t *testing.T) {
 	t.Parallel()
-	harness.EachKind(t, func(t *testing.T, kind string) { //nolint:thelper // the test itself
+	harness.EachDatabase(t, func(t *testing.T, kind string) { //nolint:thelper // the test itself
 		s := startService(t, kind, newQueue())
 		delayed := []cap.Outgoing{{Topic: "reminder", Opts: []cap.PublishOption{cap.WithDelay(time.Hour)}}}
 		harness.Must(t, s.bus.PublishMany(t.Context(), cap.NoTx, slices.Repeat(delayed, 1100)...))

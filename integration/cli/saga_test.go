@@ -14,22 +14,32 @@ import (
 	"github.com/capbus/gocap/saga/sagastate"
 )
 
-func TestSagasAreRetriedAndResolved(t *testing.T) {
+func TestSagaTableIsCreatedOnDemand(t *testing.T) {
 	t.Parallel()
 	harness.EachKind(t, func(t *testing.T, kind string) {
+		t.Helper()
+		s := startService(t, kind, newQueue())
+		s.run(0, "saga list --json").has("[]")
+		if s.sql().Migrator().HasTable("cap_sagas") {
+			t.Error("a service without sagas has their table")
+		}
+		s.run(0, "migrate sagas --sql").has("CREATE TABLE", "cap_sagas")
+		s.run(0, "migrate sagas")
+		if !s.sql().Migrator().HasTable("cap_sagas") {
+			t.Error("the table was not created")
+		}
+	})
+}
+
+func TestSagasAreRetriedAndResolved(t *testing.T) {
+	t.Parallel()
+	harness.EachDatabase(t, func(t *testing.T, kind string) {
 		t.Helper()
 		var checkout harness.StuckSaga
 		queue := newQueue()
 		s := startService(t, kind, queue)
 		s.run(0, "saga list --json").has("[]")
-		if s.store.DB().Migrator().HasTable("cap_sagas") {
-			t.Error("a service without sagas has their table")
-		}
-		s.run(0, "migrate sagas --sql").has("CREATE TABLE", "cap_sagas")
 		s.run(0, "migrate sagas")
-		if !s.store.DB().Migrator().HasTable("cap_sagas") {
-			t.Error("the table was not created")
-		}
 		bus := harness.StartBus(t, s.store, queue, harness.WithSubscriptions(checkout.Subscriptions()...))
 		checkout.Start(t, bus, "first")
 		checkout.Start(t, bus, "second")
@@ -62,7 +72,7 @@ func TestSagasAreRetriedAndResolved(t *testing.T) {
 
 func TestSagasAreRetriedByCause(t *testing.T) {
 	t.Parallel()
-	harness.EachKind(t, func(t *testing.T, kind string) {
+	harness.EachDatabase(t, func(t *testing.T, kind string) {
 		t.Helper()
 		var checkout harness.StuckSaga
 		s := startService(t, kind, newQueue(), checkout.Subscriptions()...)
@@ -118,7 +128,7 @@ func (f answerAfter) Read(p []byte) (int, error) {
 
 func TestSagasAreAborted(t *testing.T) {
 	t.Parallel()
-	harness.EachKind(t, func(t *testing.T, kind string) {
+	harness.EachDatabase(t, func(t *testing.T, kind string) {
 		t.Helper()
 		var checkout harness.StuckSaga
 		s := startService(t, kind, newQueue(), checkout.Subscriptions()[0]) // without participants
@@ -151,7 +161,7 @@ func (s service) putSaga(saga sagastate.Saga) {
 
 func TestSagaAdviceFollowsTheCall(t *testing.T) {
 	t.Parallel()
-	harness.EachKind(t, func(t *testing.T, kind string) {
+	harness.EachDatabase(t, func(t *testing.T, kind string) {
 		t.Helper()
 		s := startService(t, kind, newQueue())
 		s.run(0, "migrate sagas")
@@ -181,7 +191,7 @@ func TestSagaAdviceFollowsTheCall(t *testing.T) {
 
 func TestDoctorNamesSagaDefinitions(t *testing.T) {
 	t.Parallel()
-	harness.EachKind(t, func(t *testing.T, kind string) {
+	harness.EachDatabase(t, func(t *testing.T, kind string) {
 		t.Helper()
 		var checkout harness.StuckSaga
 		s := startService(t, kind, newQueue(), checkout.Subscriptions()...)

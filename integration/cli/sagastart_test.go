@@ -7,15 +7,15 @@ import (
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/saga"
-	"github.com/capbus/gocap/storage/gormstore"
 	"github.com/capbus/gocap/subscribe"
 )
 
 // The first coordinators of a definition all try to store it.
 func TestCoordinatorsStartTogether(t *testing.T) {
 	t.Parallel()
-	harness.EachStore(t, func(t *testing.T, store *gormstore.Store) {
+	harness.EachDatabase(t, func(t *testing.T, kind string) {
 		t.Helper()
+		store := harness.OpenAnyStore(t, kind, harness.NewDSN(t, kind), 8)
 		var subs []subscribe.Subscription
 		for version := range 20 {
 			def := saga.Definition[int]{Name: "order", Version: version + 1}

@@ -97,7 +97,7 @@ func TestDoctorsGrantsRepairAReadOnlyUser(t *testing.T) {
 		t.Run(kind, func(t *testing.T) {
 			t.Parallel()
 			admin, name := startService(t, kind, newQueue()), "cli_"+cap.NewID()[24:]
-			exec := func(statement string) { harness.Must(t, admin.store.DB().Exec(statement).Error) }
+			exec := func(statement string) { harness.Must(t, admin.sql().Exec(statement).Error) }
 			var address *url.URL
 			if kind == "postgres" {
 				exec("CREATE ROLE " + name + " LOGIN PASSWORD 'pw'")
@@ -139,7 +139,7 @@ func TestDoctorsGrantsRepairAReadOnlyUser(t *testing.T) {
 
 func TestDoctorFindsStuckWork(t *testing.T) {
 	t.Parallel()
-	harness.EachKind(t, func(t *testing.T, kind string) { //nolint:thelper // the test itself
+	harness.EachDatabase(t, func(t *testing.T, kind string) { //nolint:thelper // the test itself
 		queue := newQueue()
 		s := startService(t, kind, queue, harness.Subscribe("order", func(context.Context, int) error { <-t.Context().Done(); return nil }))
 		s.publish("order", 1)

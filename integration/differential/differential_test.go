@@ -15,7 +15,6 @@ import (
 	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/storage"
-	"github.com/capbus/gocap/storage/gormstore"
 	"github.com/capbus/gocap/storage/memstore"
 )
 
@@ -30,8 +29,9 @@ func TestStoragesAreAlike(t *testing.T) {
 		steps = 150
 	}
 	seed, steps := harness.EnvInt(t, "GOCAP_ALIKE_SEED", time.Now().UnixNano()), harness.EnvInt(t, "GOCAP_ALIKE_STEPS", steps)
-	harness.EachStore(t, func(t *testing.T, store *gormstore.Store) {
+	harness.EachDatabase(t, func(t *testing.T, kind string) {
 		t.Helper()
+		store := harness.OpenAnyStore(t, kind, harness.NewDSN(t, kind), 8)
 		harness.Must(t, store.Migrate(t.Context()))
 		var all sync.WaitGroup
 		for i := range int64(4) { // they wait for the deaths of their members
@@ -44,7 +44,7 @@ func TestStoragesAreAlike(t *testing.T) {
 // errSlow is a member that died before its time: this process was held up.
 var errSlow = errors.New("a lease has run out too soon")
 
-func alike(t *testing.T, store *gormstore.Store, seed int64, steps int) {
+func alike(t *testing.T, store storage.Storage, seed int64, steps int) {
 	t.Helper()
 	for lease := 400 * time.Millisecond; ; lease *= 2 {
 		w := &twins{

@@ -9,8 +9,6 @@ import (
 	"testing"
 	"time"
 
-	"gorm.io/gorm"
-
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/subscribe"
@@ -34,8 +32,9 @@ func throughput(b *testing.B, on string, keys int) {
 	if on == "postgres" {
 		db = harness.NewPostgres(b)
 	}
-	store, err := open(db)
+	opened, err := open(db)
 	harness.Must(b, err)
+	store := opened.store()
 	defer func() { harness.Must(b, store.Close()) }()
 	var handled atomic.Int64
 	all := make(chan struct{})
@@ -63,7 +62,7 @@ func throughput(b *testing.B, on string, keys int) {
 				msgs[i].Opts = []cap.PublishOption{cap.WithKey(fmt.Sprint((n + i) % keys))}
 			}
 		}
-		harness.Must(b, store.DB().WithContext(b.Context()).Transaction(func(tx *gorm.DB) error { return bus.PublishMany(b.Context(), tx, msgs...) }))
+		harness.Must(b, bus.PublishMany(b.Context(), cap.NoTx, msgs...))
 	}
 	b.ResetTimer()
 	harness.Must(b, bus.Start(b.Context()))

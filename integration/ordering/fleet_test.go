@@ -10,8 +10,6 @@ import (
 	"os/exec"
 	"strings"
 	"testing"
-
-	"gorm.io/gorm"
 )
 
 // fleet is the instances, and what they were asked to publish. The next message
@@ -21,7 +19,7 @@ type fleet struct {
 	runs      bool
 	tb        testing.TB
 	db        string
-	poll      *gorm.DB // for the parent's own eyes
+	books     books // for the parent's own eyes
 	rng       *rand.Rand
 	each      int // messages of a key
 	batch     int
@@ -190,11 +188,11 @@ func (f *fleet) unknown(batch []turn) {
 	f.tb.Helper()
 	var again []turn
 	for _, m := range batch {
-		var n int
-		if err := f.poll.Raw(`SELECT count(*) FROM sent WHERE k = ? AND n = ?`, m.Key, m.N).Scan(&n).Error; err != nil {
+		sent, err := f.books.wasSent(f.tb.Context(), m)
+		if err != nil {
 			f.tb.Fatal(err)
 		}
-		if n > 0 {
+		if sent {
 			f.committed([]turn{m})
 		} else {
 			again = append(again, m)

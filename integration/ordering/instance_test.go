@@ -12,15 +12,9 @@ import (
 	"sync"
 	"time"
 
-	"gorm.io/gorm"
-	"gorm.io/gorm/logger"
-
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/internal/testenv"
-	"github.com/capbus/gocap/storage/gormstore"
-	"github.com/capbus/gocap/storage/postgres"
-	"github.com/capbus/gocap/storage/sqlite"
 	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport/memqueue"
 )
@@ -37,43 +31,17 @@ type turn struct {
 // rejected are messages that fail permanently.
 func (m turn) rejected() bool { return m.N%50 == 33 }
 
-// open opens the database, which is a file or a DSN.
-func open(db string) (*gormstore.Store, error) {
-	cfg := &gorm.Config{Logger: logger.Discard, SkipDefaultTransaction: true}
-	if strings.HasPrefix(db, "postgres://") {
-		return postgres.Open(db, postgres.Config{GORM: cfg, MaxConns: 10})
-	}
-	return sqlite.Open(db, sqlite.Config{Synchronous: "NORMAL", BusyTimeout: time.Minute, GORM: cfg})
-}
-
-// tables makes those of the business. What was published is unique, so that a
-// batch whose commit is not known can be tried again.
-func tables(db *gorm.DB) error {
-	number := "INTEGER PRIMARY KEY AUTOINCREMENT"
-	if db.Name() == "postgres" {
-		number = "bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY"
-	}
-	for _, q := range []string{
-		`CREATE TABLE sent (k TEXT NOT NULL, n INTEGER NOT NULL, PRIMARY KEY (k, n))`,
-		`CREATE TABLE handled (seq ` + number + `, k TEXT NOT NULL, n INTEGER NOT NULL)`,
-	} {
-		if err := db.Exec(q).Error; err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
 // instance runs a bus until its input says stop, and publishes on command.
 func instance(db string) error {
 	ctx := context.Background()
-	store, err := open(db)
+	b, err := open(db)
 	if err != nil {
 		return err
 	}
+	store, h := b.store(), handler{b}
 	opts := cap.Options{
 		Storage: store, Transport: memqueue.New(memqueue.Config{}), Registry: &subscribe.Registry{},
-		Subscriptions: []subscribe.Subscription{subscribe.To("turn", sometimesSlow(gormstore.Handle(handle)),
+		Subscriptions: []subscribe.Subscription{subscribe.To("turn", sometimesSlow(h.handle),
 			subscribe.Ordered(), subscribe.Group("ordering"))},
 		Logger:         slog.New(slog.NewTextHandler(harness.LogOutput(), &slog.HandlerOptions{Level: slog.LevelWarn})),
 		FallbackWindow: lease, PollInterval: 200 * time.Millisecond, FailedRetryInterval: 100 * time.Millisecond,
@@ -81,7 +49,7 @@ func instance(db string) error {
 	}
 	if os.Getenv(runsEnv) != "" {
 		opts.KeyRun = 20
-		opts.Subscriptions[0] = subscribe.ToBatch("turn", sometimesSlow(gormstore.Handle(handleBatch)),
+		opts.Subscriptions[0] = subscribe.ToBatch("turn", sometimesSlow(h.handleBatch),
 			subscribe.Ordered(), subscribe.Group("ordering"), subscribe.Batch(16, time.Millisecond))
 	}
 	bus, err := cap.New(opts)
@@ -99,7 +67,7 @@ func instance(db string) error {
 		line := in.Text()
 		under.Go(func() {
 			id, batch := parse(line)
-			if err := publish(ctx, store, bus, batch); err != nil {
+			if err := publish(ctx, b, bus, batch); err != nil {
 				harness.Println("failed", id, strings.ReplaceAll(err.Error(), "\n", " "))
 				return
 			}
@@ -122,8 +90,14 @@ func sometimesSlow[T any](next func(context.Context, T) error) func(context.Cont
 	}
 }
 
+type handler struct{ books books }
+
 // handle notes the message in its transaction. Some runs fail, before or after.
-func handle(ctx context.Context, tx *gorm.DB, m turn) error {
+func (h handler) handle(ctx context.Context, m turn) error {
+	tx, err := cap.TxFromContext(ctx)
+	if err != nil {
+		return err
+	}
 	if m.rejected() {
 		return subscribe.Reject(errors.New("never"))
 	}
@@ -131,7 +105,7 @@ func handle(ctx context.Context, tx *gorm.DB, m turn) error {
 	if lot == 0 {
 		return errors.New("before")
 	}
-	if err := tx.WithContext(ctx).Exec(`INSERT INTO handled (k, n) VALUES (?, ?)`, m.Key, m.N).Error; err != nil {
+	if err := h.books.addHandled(tx, m); err != nil {
 		return err
 	}
 	switch lot {
@@ -144,10 +118,10 @@ func handle(ctx context.Context, tx *gorm.DB, m turn) error {
 }
 
 // handleBatch names the failed messages, or in half of the calls returns only the first error.
-func handleBatch(ctx context.Context, tx *gorm.DB, batch []turn) error {
+func (h handler) handleBatch(ctx context.Context, batch []turn) error {
 	failed, names := subscribe.BatchErrors{}, rand.IntN(2) == 0 //nolint:gosec // a lot
 	for i, m := range batch {
-		if failed[i] = handle(ctx, tx, m); failed[i] != nil && !names {
+		if failed[i] = h.handle(ctx, m); failed[i] != nil && !names {
 			return failed[i]
 		}
 	}
@@ -155,17 +129,13 @@ func handleBatch(ctx context.Context, tx *gorm.DB, batch []turn) error {
 }
 
 // publish writes a batch in one transaction.
-func publish(ctx context.Context, store *gormstore.Store, bus *cap.Bus, batch []turn) error {
-	return store.DB().WithContext(ctx).Transaction(func(tx *gorm.DB) error {
-		rows := make([]string, len(batch))
-		var args []any
+func publish(ctx context.Context, b books, bus *cap.Bus, batch []turn) error {
+	return bus.InTx(ctx, func(ctx context.Context, tx cap.Tx) error {
 		msgs := make([]cap.Outgoing, len(batch))
 		for i, m := range batch {
-			rows[i] = "(?,?)"
-			args = append(args, m.Key, m.N)
 			msgs[i] = cap.Outgoing{Topic: "turn", Msg: m, Opts: []cap.PublishOption{cap.WithKey(m.Key)}}
 		}
-		if err := tx.Exec(`INSERT INTO sent (k, n) VALUES `+strings.Join(rows, ","), args...).Error; err != nil {
+		if err := b.addSent(tx, batch); err != nil {
 			return err
 		}
 		return bus.PublishMany(ctx, tx, msgs...)

@@ -8,6 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"go.mongodb.org/mongo-driver/v2/bson"
+
 	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/internal/testwait"
@@ -42,6 +44,14 @@ func TestNoInversionOnPostgres(t *testing.T) {
 	run(t, harness.NewPostgres(t), sizeOf(t, size{messages: 10_000, keys: 100, instances: 3, batch: 50, every: 3500}))
 }
 
+func TestNoInversionOnMongoDB(t *testing.T) {
+	t.Parallel()
+	testenv.Full(t)
+	// The transaction of a killed process keeps its documents locked for this long.
+	server := testenv.StartMongoDB(t, "transactionLifetimeLimitSeconds=6")
+	run(t, harness.MongoURL(t, server.DSN, "order"), sizeOf(t, size{messages: 1000, keys: 20, instances: 3, batch: 10, every: 3500, runs: true}))
+}
+
 func TestNoInversionOnRuns(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
@@ -51,15 +61,16 @@ func TestNoInversionOnRuns(t *testing.T) {
 // run publishes, disturbs, waits until everything is handled, and checks.
 func run(t *testing.T, db string, s size) {
 	t.Helper()
-	store, err := open(db)
+	b, err := open(db)
 	harness.Must(t, err)
+	store := b.store()
 	t.Cleanup(func() { harness.Must(t, store.Close()) })
 	harness.Must(t, store.Migrate(t.Context()))
-	harness.Must(t, tables(store.DB()))
+	harness.Must(t, b.create(t.Context()))
 	seed := fromEnv(t, "GOCAP_ORDER_SEED", int(time.Now().UnixNano()))
 	t.Logf("GOCAP_ORDER_SEED=%d: %d messages over %d keys", seed, s.messages, s.keys)
 	f := &fleet{
-		runs: s.runs, tb: t, db: db, poll: store.DB(), rng: mrand.New(mrand.NewPCG(uint64(seed), 1)), //nolint:gosec // repeatable on purpose
+		runs: s.runs, tb: t, db: db, books: b, rng: mrand.New(mrand.NewPCG(uint64(seed), 1)), //nolint:gosec // repeatable on purpose
 		each: s.messages / s.keys, batch: s.batch, events: make(chan event, 1000), next: map[string]int{}, left: s.messages / s.keys * s.keys,
 	}
 	for i := range s.keys {
@@ -112,7 +123,8 @@ func (f *fleet) finish(disturb <-chan time.Time) {
 			if begun.Before(next) {
 				continue
 			}
-			open := f.count(`SELECT (SELECT count(*) FROM cap_published WHERE expires_at IS NULL) + (SELECT count(*) FROM cap_received WHERE expires_at IS NULL)`)
+			unfinished := rows{"expires_at IS NULL", bson.M{"expires": nil}}
+			open := f.count(storage.Outbox, unfinished) + f.count(storage.Inbox, unfinished)
 			if open == 0 {
 				return
 			}
@@ -127,10 +139,10 @@ func (f *fleet) finish(disturb <-chan time.Time) {
 	}
 }
 
-func (f *fleet) count(query string) int {
+func (f *fleet) count(box storage.Box, which rows) int {
 	f.tb.Helper()
-	var n int
-	harness.Must(f.tb, f.poll.Raw(query).Scan(&n).Error)
+	n, err := f.books.count(f.tb.Context(), box, which)
+	harness.Must(f.tb, err)
 	return n
 }
 
@@ -138,13 +150,10 @@ func (f *fleet) count(query string) int {
 // messages that fail permanently. What is handled in the inbox transaction has no repeats.
 func (f *fleet) check(s size) string {
 	f.tb.Helper()
-	rows, err := f.poll.Raw(`SELECT k, n FROM handled ORDER BY k, seq`).Rows()
+	all, err := f.books.handled(f.tb.Context())
 	harness.Must(f.tb, err)
-	defer rows.Close()
 	back, gaps, repeats, handled, key, last := 0, 0, 0, 0, "", 0
-	for rows.Next() {
-		var m turn
-		harness.Must(f.tb, rows.Scan(&m.Key, &m.N))
+	for _, m := range all {
 		if m.Key != key {
 			key, last = m.Key, 0
 		}
@@ -165,7 +174,6 @@ func (f *fleet) check(s size) string {
 		}
 		last = max(last, m.N)
 	}
-	harness.Must(f.tb, rows.Err())
 	rejected := 0
 	for n := 1; n <= f.each; n++ {
 		if (turn{N: n}).rejected() {
@@ -178,12 +186,12 @@ func (f *fleet) check(s size) string {
 	if repeats > 0 {
 		f.tb.Errorf("%d effects in an inbox transaction are there twice", repeats)
 	}
-	if got := f.count(fmt.Sprintf(`SELECT count(*) FROM cap_received WHERE status = %d`, storage.Failed)); got != rejected {
+	if got := f.count(storage.Inbox, rows{fmt.Sprintf("status = %d", storage.Failed), bson.M{"status": storage.Failed}}); got != rejected {
 		f.tb.Errorf("%d have failed permanently, want %d", got, rejected)
 	}
-	if got := f.count(fmt.Sprintf(`SELECT count(*) FROM cap_published WHERE status <> %d`, storage.Succeeded)); got != 0 {
+	if got := f.count(storage.Outbox, rows{fmt.Sprintf("status <> %d", storage.Succeeded), bson.M{"status": bson.M{"$ne": storage.Succeeded}}}); got != 0 {
 		f.tb.Errorf("%d were not sent", got)
 	}
-	retried := f.count(`SELECT count(*) FROM cap_received WHERE retries > 0`)
+	retried := f.count(storage.Inbox, rows{"retries > 0", bson.M{"retries": bson.M{"$gt": 0}}})
 	return fmt.Sprintf("%d handled, %d inversions, %d gaps, %d repeats, %d failed permanently, %d failed at least once", handled, back, gaps, repeats, rejected, retried)
 }

@@ -6,6 +6,7 @@
 #   ./with-servers.sh integration/ordering/run.sh
 #   GOCAP_ORDER_MESSAGES=100000 ./with-servers.sh integration/ordering/run.sh
 #   ON=Runs GOCAP_ORDER_KEYS=50 ./with-servers.sh integration/ordering/run.sh   # KeyRun and batches
+#   ON=MongoDB GOCAP_ORDER_MESSAGES=100000 ./with-servers.sh integration/ordering/run.sh
 #   ON=SQLite GOCAP_ORDER_MESSAGES=50000 integration/ordering/run.sh
 #
 # GOCAP_ORDER_SEED repeats the choices of a run (not the scheduling).

@@ -5,8 +5,6 @@ import (
 	"math/rand/v2"
 	"strconv"
 
-	"gorm.io/gorm"
-
 	"github.com/capbus/gocap/subscribe"
 )
 
@@ -15,9 +13,9 @@ func keyRun(pid int) int { return 1 + pid%2*7 }
 
 // batch has the effects of its messages, and now and then fails as a whole or for one of them.
 // A message runs again when another fails, so its attempts are not noted.
-func (c *child) batch(ctx context.Context, tx *gorm.DB, list []message) error {
+func (c *child) batch(ctx context.Context, add effectWriter, list []message) error {
 	for _, m := range list {
-		if err := tx.Exec(`INSERT INTO effects (id, topic, k, n, at) VALUES (?, ?, ?, ?, `+c.db.now+`)`, m.ID, batched, m.Key, m.N).Error; err != nil {
+		if err := add(batched, m); err != nil {
 			return err
 		}
 	}

@@ -24,7 +24,7 @@ type brokenStorage struct {
 }
 
 func breakStorage(c *child, inner storage.Storage) storage.Storage {
-	b := &brokenStorage{inner: inner, db: c.store.DB(), how: c.Broken, joined: map[storage.Box]storage.Member{}}
+	b := &brokenStorage{inner: inner, db: sqlOf(c.shop), how: c.Broken, joined: map[storage.Box]storage.Member{}}
 	hooks := faultstore.Hooks{Accept: b.accept, TakeOver: b.takeOver, Settle: b.settle}
 	switch b.how {
 	case publishOutside:

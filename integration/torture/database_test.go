@@ -2,206 +2,64 @@ package torture
 
 import (
 	"context"
-	"crypto/rand"
-	"net/url"
-	"path/filepath"
-	"strings"
 	"testing"
-
-	driver "github.com/go-sql-driver/mysql"
-	"gorm.io/gorm"
-	"gorm.io/gorm/logger"
+	"time"
 
 	"github.com/capbus/gocap/internal/testenv"
-	"github.com/capbus/gocap/storage/gormstore"
-	"github.com/capbus/gocap/storage/mysql"
-	"github.com/capbus/gocap/storage/postgres"
-	"github.com/capbus/gocap/storage/sqlite"
+	"github.com/capbus/gocap/storage"
 )
 
 // A database is one that several processes work on.
 type database struct {
 	name   string
-	server func(testing.TB) string                                 // the tests' own; nil: a file
+	server func(testing.TB) string                                 // the tests' own; nil: a file, or a replica set
 	own    func(tb testing.TB, settings ...string) *testenv.Server // one that may be restarted
-	named  func(server, name string) (addr string)
-	host   func(addr string) string
-	// open opens it. Via, unless "", is dialled instead of the host in addr.
-	open func(addr, via string) (*gormstore.Store, error)
-
-	number string   // type of a column that counts
-	now    string   // microseconds since 1970
-	cut    string   // ends the connection that says so
-	kept   string   // microseconds from the last change of a row to its expiry
-	audit  []string // triggers
+	set    func(tb testing.TB) *testenv.ReplicaSet
+	// place makes a database that is gone after the test.
+	place func(tb testing.TB, server string) (addr string)
+	hosts func(addr string) []string // nil for a file
+	// open opens it. Via, unless empty, has what is dialled instead of each of the hosts.
+	open func(addr string, via []string) (shop, error)
 }
-
-func quietly() *gorm.Config {
-	return &gorm.Config{Logger: logger.Discard, SkipDefaultTransaction: true}
-}
-
-const conns = 8
 
 func databases() []database {
-	return []database{{
-		name: "postgres", server: testenv.Postgres, own: testenv.StartPostgres,
-		named: func(server, name string) string { return withURL(server, func(u *url.URL) { u.Path = "/" + name }) },
-		host:  hostOfURL,
-		open: func(addr, via string) (*gormstore.Store, error) {
-			if via != "" {
-				addr = withURL(addr, func(u *url.URL) { u.Host = via })
-			}
-			return postgres.Open(addr, postgres.Config{MaxConns: conns, GORM: quietly()})
-		},
-		number: "bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY",
-		now:    "(extract(epoch FROM clock_timestamp()) * 1000000)::bigint",
-		cut:    "SELECT pg_terminate_backend(pg_backend_pid())",
-		kept:   "(extract(epoch FROM expires_at - updated_at) * 1000000)::bigint",
-		audit:  postgresAudit(),
-	}, {
-		name: "mariadb", server: testenv.MySQL, own: testenv.StartMariaDB,
-		named: func(server, name string) string { return withDSN(server, func(c *driver.Config) { c.DBName = name }) },
-		host: func(addr string) (host string) {
-			withDSN(addr, func(c *driver.Config) { host = c.Addr })
-			return host
-		},
-		open: func(addr, via string) (*gormstore.Store, error) {
-			if via != "" {
-				addr = withDSN(addr, func(c *driver.Config) { c.Addr = via })
-			}
-			return mysql.Open(addr, mysql.Config{MaxConns: conns, GORM: quietly()})
-		},
-		number: "bigint AUTO_INCREMENT PRIMARY KEY",
-		now:    "TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(6))",
-		cut:    "KILL CONNECTION_ID()",
-		kept:   "expires_at - updated_at",
-		audit:  mariaDBAudit(),
-	}, {
-		name: "sqlite",
-		open: func(addr, _ string) (*gormstore.Store, error) {
-			return sqlite.Open(addr, sqlite.Config{Synchronous: "NORMAL", GORM: quietly()})
-		},
-		number: "INTEGER PRIMARY KEY AUTOINCREMENT",
-		now:    "CAST(unixepoch('subsec') * 1000000 AS INTEGER)",
-		cut:    "SELECT no_such_function()",
-		kept:   "expires_at - updated_at",
-		audit:  sqliteAudit(),
-	}}
+	all := []database{mongoDatabase()}
+	for _, d := range dialects() {
+		all = append(all, d.database())
+	}
+	return all
 }
 
-// place makes a database that is gone after the test.
-func (d database) place(tb testing.TB, server string) (addr string) {
-	tb.Helper()
-	if d.server == nil {
-		return filepath.Join(tb.TempDir(), "shop.db")
-	}
-	name := "gocap_torture_" + strings.ToLower(rand.Text()[:10])
-	store, err := d.open(server, "")
-	must(tb, err)
-	must(tb, store.DB().Exec("CREATE DATABASE "+name).Error)
-	tb.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(tb.Context()), patience)
-		defer cancel()
-		text := "DROP DATABASE " + name
-		if d.name == "postgres" {
-			text += " WITH (FORCE)"
-		}
-		must(tb, store.DB().WithContext(ctx).Exec(text).Error)
-		must(tb, store.Close())
-	})
-	return d.named(server, name)
+// A shop is an open database, with gocap's tables and those of the business.
+type shop interface {
+	storage() storage.Storage
+	close() error
+
+	// prepare makes all tables, and starts the audit of gocap's.
+	prepare(ctx context.Context) error
+	// place stores an order in a transaction, with the next number of its key, and calls publish in it.
+	place(ctx context.Context, o order, publish func(ctx context.Context, tx any, m message) error) error
+	// handle runs a handler in the inbox transaction.
+	handle(ctx context.Context, handler func(ctx context.Context, addEffect effectWriter) error) error
+	// addTry writes outside of any transaction.
+	addTry(ctx context.Context, topic, id string, attempt int) error
+
+	// gather reads the tables. A look is not one snapshot of them: until everything has come
+	// to rest, effects that are missing may be there already.
+	gather(ctx context.Context) (facts, error)
+	// dump writes the tables into files, for whoever looks into what was found.
+	dump(ctx context.Context, dir string) error
 }
 
-// prepare makes all tables.
-func (d database) prepare(tb testing.TB, store *gormstore.Store) {
-	tb.Helper()
-	must(tb, store.Migrate(tb.Context()))
-	for _, q := range append([]string{
-		`CREATE TABLE placed (id varchar(40) PRIMARY KEY, topic varchar(20) NOT NULL, k varchar(20) NOT NULL, n bigint NOT NULL, fails bigint NOT NULL, due bigint NOT NULL)`,
-		`CREATE TABLE effects (seq ` + d.number + `, id varchar(40) NOT NULL, topic varchar(20) NOT NULL, k varchar(20) NOT NULL, n bigint NOT NULL, at bigint NOT NULL)`,
-		`CREATE TABLE tries (seq ` + d.number + `, id varchar(40) NOT NULL, topic varchar(20) NOT NULL, attempt bigint NOT NULL, at bigint NOT NULL)`,
-		`CREATE TABLE turns (k varchar(20) PRIMARY KEY, n bigint NOT NULL)`,
-		`CREATE TABLE violations (note text)`,
-	}, d.audit...) {
-		must(tb, store.DB().Exec(q).Error)
-	}
-	for _, k := range keys() {
-		must(tb, store.DB().Exec(`INSERT INTO turns VALUES (?, 0)`, k).Error)
-	}
-}
+// An effectWriter stores an effect, twice if it is called twice.
+type effectWriter func(topic string, m message) error
 
-// What a trigger notes: a final row that is changed, but for a callback that was
-// made, or deleted; retries that go down or up by more than one. An unmatched row
-// is deleted when its subscription is there, and a delayed one when it is cancelled.
+// An order is a message to be published.
+type order struct {
+	message
 
-func postgresAudit() (audit []string) {
-	audit = []string{`CREATE FUNCTION note() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
-		INSERT INTO violations VALUES (TG_ARGV[0] || ' ' || TG_TABLE_NAME || ' ' || OLD.id); RETURN NULL; END $$`}
-	for _, table := range []string{"cap_published", "cap_received"} {
-		audit = append(audit,
-			`CREATE TRIGGER audit_final AFTER UPDATE ON `+table+` FOR EACH ROW WHEN (OLD.expires_at IS NOT NULL AND `+
-				`(OLD.expires_at, OLD.status, OLD.retries) IS DISTINCT FROM (NEW.expires_at, NEW.status, NEW.retries)) EXECUTE FUNCTION note('final')`,
-			`CREATE TRIGGER audit_retries AFTER UPDATE ON `+table+` FOR EACH ROW WHEN (NEW.retries < OLD.retries OR NEW.retries > OLD.retries + 1) `+
-				`EXECUTE FUNCTION note('retries')`)
-	}
-	return append(audit,
-		`CREATE TRIGGER audit_delete AFTER DELETE ON cap_published FOR EACH ROW WHEN (OLD.status <> 1) EXECUTE FUNCTION note('deleted')`,
-		`CREATE TRIGGER audit_delete AFTER DELETE ON cap_received FOR EACH ROW WHEN (OLD.subscriber <> '') EXECUTE FUNCTION note('deleted')`)
-}
-
-func mariaDBAudit() (audit []string) {
-	for _, table := range []string{"cap_published", "cap_received"} {
-		on := ` ON ` + table + ` FOR EACH ROW IF `
-		note := func(what string) string {
-			return ` THEN INSERT INTO violations VALUES (concat('` + what + ` ` + table + ` ', hex(OLD.id))); END IF`
-		}
-		audit = append(audit,
-			`CREATE TRIGGER `+table+`_final AFTER UPDATE`+on+`OLD.expires_at IS NOT NULL AND (NOT OLD.expires_at <=> NEW.expires_at `+
-				`OR OLD.status <> NEW.status OR OLD.retries <> NEW.retries)`+note("final"),
-			`CREATE TRIGGER `+table+`_retries AFTER UPDATE`+on+`NEW.retries < OLD.retries OR NEW.retries > OLD.retries + 1`+note("retries"))
-		unless := `OLD.status <> 1 AND `
-		if table == "cap_received" {
-			unless = `OLD.subscriber <> '' AND `
-		}
-		audit = append(audit, `CREATE TRIGGER `+table+`_delete AFTER DELETE`+on+unless+`1`+note("deleted"))
-	}
-	return audit
-}
-
-func sqliteAudit() (audit []string) {
-	for _, table := range []string{"cap_published", "cap_received"} {
-		note := func(what string) string {
-			return ` BEGIN INSERT INTO violations VALUES ('` + what + ` ` + table + ` ' || hex(OLD.id)); END`
-		}
-		audit = append(audit,
-			`CREATE TRIGGER `+table+`_final AFTER UPDATE ON `+table+` WHEN OLD.expires_at IS NOT NULL AND `+
-				`(OLD.expires_at IS NOT NEW.expires_at OR OLD.status <> NEW.status OR OLD.retries <> NEW.retries)`+note("final"),
-			`CREATE TRIGGER `+table+`_retries AFTER UPDATE ON `+table+` WHEN NEW.retries < OLD.retries OR NEW.retries > OLD.retries + 1`+note("retries"))
-	}
-	return append(audit,
-		`CREATE TRIGGER published_delete AFTER DELETE ON cap_published WHEN OLD.status <> 1 BEGIN INSERT INTO violations VALUES ('deleted cap_published ' || hex(OLD.id)); END`,
-		`CREATE TRIGGER received_delete AFTER DELETE ON cap_received WHEN OLD.subscriber <> '' BEGIN INSERT INTO violations VALUES ('deleted cap_received ' || hex(OLD.id)); END`)
-}
-
-func withURL(addr string, change func(u *url.URL)) string {
-	u, err := url.Parse(addr)
-	if err != nil {
-		panic("an address of the tests: " + err.Error())
-	}
-	change(u)
-	return u.String()
-}
-
-func hostOfURL(addr string) (host string) {
-	withURL(addr, func(u *url.URL) { host = u.Host })
-	return host
-}
-
-func withDSN(addr string, change func(c *driver.Config)) string {
-	c, err := driver.ParseDSN(addr)
-	if err != nil {
-		panic("an address of the tests: " + err.Error())
-	}
-	change(c)
-	return c.FormatDSN()
+	topic string
+	delay time.Duration // by the database's clock
+	dueAt time.Time
+	cut   bool // the transaction is cut off after the publish
 }

@@ -1,17 +1,16 @@
 package torture
 
 import (
+	"context"
 	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
 	"time"
-
-	"gorm.io/gorm"
 )
 
-// dump writes the tables into files, for whoever looks into what was found.
-func dump(db *gorm.DB, dir string) error {
+func (s sqlShop) dump(ctx context.Context, dir string) error {
+	db := s.store.DB().WithContext(ctx)
 	for _, table := range []string{"placed", "effects", "tries", "turns", "cap_published", "cap_received", "cap_instances"} {
 		rows, err := db.Raw("SELECT * FROM " + table).Rows()
 		if err != nil {

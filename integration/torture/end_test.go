@@ -33,7 +33,7 @@ func (a *arena) end() verdicts {
 	a.fleet.screams()
 	v = a.verdict()
 	if len(v) > 0 && a.o.broken == "" {
-		must(t, dump(a.store.DB().WithContext(t.Context()), a.fleet.dir))
+		must(t, a.shop.dump(t.Context(), a.fleet.dir))
 	}
 	return v
 }
@@ -47,12 +47,12 @@ func (a *arena) verdict() verdicts {
 	if a.raw != nil {
 		seen, strange = a.raw.snapshot()
 	}
-	f, err := gather(a.db, a.store.DB().WithContext(t.Context()))
+	f, err := a.shop.gather(t.Context())
 	must(t, err)
 	f.Raw, f.Strange, f.HasRaw = seen, strange, a.raw != nil
 	f.Lives = a.fleet.told()
 	s := a.o.size
-	f.Calm = s.faults+s.restarts+s.full == 0
+	f.Calm = s.faults+s.restarts+s.elections+s.full == 0
 	v := judge(f)
 	a.fleet.mu.Lock()
 	for _, odd := range a.fleet.odd {

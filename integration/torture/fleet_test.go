@@ -21,8 +21,8 @@ import (
 // slot is a place in the fleet: one process at a time, with a network of its own.
 type slot struct {
 	f          *fleet
-	role       settings // of each process in it
-	db, broker *network // nil: it has none
+	role       settings   // of each process in it
+	db, broker []*network // one for each server
 
 	mu        sync.Mutex
 	now       *process

@@ -19,7 +19,6 @@ import (
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/internal/faultstore"
 	"github.com/capbus/gocap/storage"
-	"github.com/capbus/gocap/storage/gormstore"
 	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport"
 )
@@ -29,10 +28,11 @@ const lease = 2 * time.Second
 
 // settings are those of one process.
 type settings struct {
-	Name               string // of this life
-	Database, Broker   string // kinds
-	DB, Queue          string // addresses
-	ViaDB, ViaQueue    string // dialled instead
+	Name               string   // of this life
+	Database, Broker   string   // kinds
+	DB, Queue          string   // addresses
+	ViaDB              []string // dialled instead
+	ViaQueue           string
 	Version            string
 	Publishes, Runs    bool // it places orders; it has an engine
 	Handles            bool // the engine has subscriptions
@@ -49,8 +49,8 @@ type settings struct {
 type child struct {
 	settings
 
-	db    database
-	store *gormstore.Store
+	shop  shop
+	store storage.Storage // of the shop
 	tr    transport.Transport
 	bus   *cap.Bus
 	other *cap.Bus // twoHands
@@ -101,11 +101,11 @@ func instance(text string) error {
 			c.work.Wait()
 			c.notes.add("quiet")
 		case fullPages: // SQLite sets it to what there is
-			c.note(c.store.DB().Exec("PRAGMA max_page_count = 1").Error)
+			c.note(sqlOf(c.shop).Exec("PRAGMA max_page_count = 1").Error)
 		case fullFile:
 			c.note(c.fileSize(false))
 		case "free":
-			c.note(errors.Join(c.fileSize(true), c.store.DB().Exec("PRAGMA max_page_count = 4294967294").Error))
+			c.note(errors.Join(c.fileSize(true), sqlOf(c.shop).Exec("PRAGMA max_page_count = 4294967294").Error))
 		}
 	}
 	quiet()
@@ -151,14 +151,13 @@ func (c *child) receives(ctx context.Context) bool {
 }
 
 func (c *child) open() (end func() error, err error) {
-	c.db = find(databases(), func(d database) bool { return d.name == c.Database })
+	db := find(databases(), func(d database) bool { return d.name == c.Database })
 	kind := find(brokers(), func(b broker) bool { return b.name == c.Broker })
-	for c.store == nil {
-		if c.store, err = c.db.open(c.DB, c.ViaDB); err != nil { // gorm's dialect of MySQL asks the server
-			c.note(err)
-			time.Sleep(100 * time.Millisecond) // the database may be away
-		}
+	for c.shop, err = db.open(c.DB, c.ViaDB); err != nil; c.shop, err = db.open(c.DB, c.ViaDB) { // gorm's dialect of MySQL asks the server
+		c.note(err)
+		time.Sleep(100 * time.Millisecond) // the database may be away
 	}
+	c.store = c.shop.storage()
 	tr, closeTransport, err := kind.open(c.Queue, c.ViaQueue)
 	if err != nil {
 		return nil, err
@@ -194,7 +193,7 @@ func (c *child) open() (end func() error, err error) {
 			err = c.other.Start(context.Background())
 		}
 	}
-	return func() error { return errors.Join(closeTransport(), c.store.Close(), log.Close()) }, err
+	return func() error { return errors.Join(closeTransport(), c.shop.close(), log.Close()) }, err
 }
 
 // watched is the storage, which notes what explains a second run of an attempt.

@@ -7,18 +7,20 @@ import (
 
 // What is done to a fleet.
 const (
-	kill       = "kill"       // SIGKILL, and another process in its place at once
-	freeze     = "freeze"     // SIGSTOP, and SIGCONT after a while
-	roll       = "roll"       // an orderly end, and another process in its place
-	cut        = "cut"        // connections are closed, and none can be made
-	blackHole  = "black hole" // nothing comes through, either way
-	latency    = "latency"    // everything takes longer
-	halfOpen   = "half open"  // what we send arrives, and no answer comes back
-	forgotten  = "forgotten"  // nothing of the connections there are comes through, and only the server ends them
-	restart    = "restart"    // a node of our own ends, and starts again
-	fullPages  = "max pages"  // SQLite's max_page_count
-	fullFile   = "file size"  // RLIMIT_FSIZE
-	everywhere = -1
+	kill        = "kill"           // SIGKILL, and another process in its place at once
+	freeze      = "freeze"         // SIGSTOP, and SIGCONT after a while
+	roll        = "roll"           // an orderly end, and another process in its place
+	cut         = "cut"            // connections are closed, and none can be made
+	blackHole   = "black hole"     // nothing comes through, either way
+	latency     = "latency"        // everything takes longer
+	halfOpen    = "half open"      // what we send arrives, and no answer comes back
+	forgotten   = "forgotten"      // nothing of the connections there are comes through, and only the server ends them
+	restart     = "restart"        // a node of our own ends, and starts again
+	stepDown    = "step-down"      // the primary of a replica set hands over
+	killPrimary = "killed primary" // SIGKILL; it joins again once another has been elected
+	fullPages   = "max pages"      // SQLite's max_page_count
+	fullFile    = "file size"      // RLIMIT_FSIZE
+	everywhere  = -1
 )
 
 func networkFaults() []string { return []string{cut, blackHole, latency, halfOpen, forgotten} }
@@ -33,7 +35,7 @@ type event struct {
 }
 
 // size says how much is done.
-type size struct{ kills, freezes, rolls, faults, restarts, full int }
+type size struct{ kills, freezes, rolls, faults, restarts, elections, full int }
 
 // planned returns the events that a seed stands for.
 func planned(seed int64, s size, slots int, brokerHasNetwork bool) []event {
@@ -82,6 +84,11 @@ func planned(seed int64, s size, slots int, brokerHasNetwork bool) []event {
 	})
 	many(s.restarts, func() event {
 		return event{after: between(500*time.Millisecond, time.Second), kind: restart, on: on()}
+	})
+	elections := 0
+	many(s.elections, func() event {
+		elections++
+		return event{after: between(100*time.Millisecond, 500*time.Millisecond), kind: []string{stepDown, killPrimary}[elections%2]}
 	})
 	rng.Shuffle(len(list), func(i, k int) { list[i], list[k] = list[k], list[i] })
 	return list

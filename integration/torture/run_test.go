@@ -11,7 +11,6 @@ import (
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/internal/testenv"
-	"github.com/capbus/gocap/storage/gormstore"
 )
 
 // patience is for processes that start, rest and end on a machine with other things to
@@ -59,11 +58,13 @@ type arena struct {
 	broker     broker
 	dbServer   *testenv.Server // own nodes; nil: the shared ones
 	mqServer   *testenv.Server
-	store      *gormstore.Store // of the checker
+	set        *testenv.ReplicaSet
+	shop       shop // of the checker
 	fleet      *fleet
 	raw        *raw
 	done       result
 	countFault sync.Mutex
+	election   sync.Mutex // one at a time, or no majority is left
 }
 
 func splitPair(t *testing.T, pair string) (d database, b broker) {
@@ -127,6 +128,10 @@ func (a *arena) prepare() {
 	if a.db.server != nil {
 		server = a.db.server(t)
 	}
+	if a.db.set != nil {
+		a.set = a.db.set(t)
+		server = a.set.URL
+	}
 	if a.broker.server != nil && (a.broker.own == nil || a.o.size.restarts == 0) {
 		queue = a.broker.server(t)
 	}
@@ -145,10 +150,10 @@ func (a *arena) prepare() {
 		queue = addr
 	}
 	var err error
-	a.store, err = a.db.open(addr, "")
+	a.shop, err = a.db.open(addr, nil)
 	must(t, err)
-	t.Cleanup(func() { must(t, a.store.Close()) })
-	a.db.prepare(t, a.store)
+	t.Cleanup(func() { must(t, a.shop.close()) })
+	must(t, a.shop.prepare(t.Context()))
 	version := "t" + cap.NewID()[24:]
 	if a.broker.clear != nil && a.mqServer == nil {
 		t.Cleanup(func() { a.broker.clear(t, queue, version) })
@@ -162,13 +167,15 @@ func (a *arena) prepare() {
 			Database: a.db.name, Broker: a.broker.name, DB: addr, Queue: queue, Version: version,
 			Publishes: r.publishes, Runs: r.runs, Handles: r.handles, ClockOffset: r.clock, Broken: a.o.broken, Pause: a.o.pause, Slow: a.o.slow,
 		}}
-		if a.db.server != nil {
-			s.db = newNetwork(t, fmt.Sprint("db", i), a.db.host(server))
-			s.role.ViaDB = s.db.addr()
+		if a.db.hosts != nil {
+			for _, host := range a.db.hosts(server) {
+				n := newNetwork(t, fmt.Sprint("db", i), host)
+				s.db, s.role.ViaDB = append(s.db, n), append(s.role.ViaDB, n.addr())
+			}
 		}
 		if a.broker.shared {
-			s.broker = newNetwork(t, fmt.Sprint("broker", i), hostOfURL(queue))
-			s.role.ViaQueue = s.broker.addr()
+			s.broker = []*network{newNetwork(t, fmt.Sprint("broker", i), hostOfURL(queue))}
+			s.role.ViaQueue = s.broker[0].addr()
 		}
 		a.fleet.slots = append(a.fleet.slots, s)
 	}
@@ -220,6 +227,10 @@ func (a *arena) do(e event) {
 	case fullPages, fullFile:
 		s := a.fleet.slots[e.slot]
 		s.disturb(func() { s.tell(e.kind); time.Sleep(e.lasts); s.tell("free") })
+	case stepDown, killPrimary:
+		a.election.Lock()
+		defer a.election.Unlock()
+		a.disturbAll(func(ctx context.Context) error { return a.elect(ctx, e.kind) })
 	default:
 		a.network(e)
 	}
@@ -239,11 +250,13 @@ func (a *arena) network(e event) {
 	}
 	var all sync.WaitGroup
 	for _, s := range slots {
-		n := s.db
+		networks := s.db
 		if e.on == "broker" {
-			n = s.broker
+			networks = s.broker
 		}
-		all.Go(func() { s.disturb(func() { a.bad(n.disturb(e.kind, e.lasts)) }) })
+		for _, n := range networks {
+			all.Go(func() { s.disturb(func() { a.bad(n.disturb(e.kind, e.lasts)) }) })
+		}
 	}
 	all.Wait()
 }
@@ -254,20 +267,45 @@ func (a *arena) restart(e event) {
 	if e.on == "broker" && a.mqServer != nil {
 		server = a.mqServer
 	}
-	again := func() {
-		ctx, cancel := context.WithTimeout(a.t.Context(), 2*time.Minute)
-		defer cancel()
+	if server == nil { // a replica set has elections instead
+		return
+	}
+	a.disturbAll(func(ctx context.Context) error {
 		// MariaDB without a binary log shows commits that are not on the disk yet.
 		if a.done.Restarts%2 == 1 && (server == a.mqServer || a.db.name != "mariadb") {
-			a.bad(errors.Join(server.Kill(), server.Start(ctx)))
-		} else {
-			a.bad(server.Restart(ctx))
+			return errors.Join(server.Kill(), server.Start(ctx))
 		}
+		return server.Restart(ctx)
+	})
+	a.done.Restarts++
+}
+
+// elect makes the replica set elect another primary.
+func (a *arena) elect(ctx context.Context, how string) error {
+	if how == stepDown {
+		return a.set.StepDown(ctx)
+	}
+	killed, err := a.set.Primary(ctx)
+	if err == nil {
+		err = killed.Kill()
+	}
+	if err == nil {
+		_, err = a.set.Primary(ctx)
+		err = errors.Join(err, killed.Start(ctx))
+	}
+	return err
+}
+
+// disturbAll marks all processes while f does something to a server.
+func (a *arena) disturbAll(f func(ctx context.Context) error) {
+	do := func() {
+		ctx, cancel := context.WithTimeout(a.t.Context(), 2*time.Minute)
+		defer cancel()
+		a.bad(f(ctx))
 	}
 	for _, s := range a.fleet.slots {
-		inner := again
-		again = func() { s.disturb(inner) }
+		inner := do
+		do = func() { s.disturb(inner) }
 	}
-	again()
-	a.done.Restarts++
+	do()
 }

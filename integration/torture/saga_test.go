@@ -12,6 +12,9 @@ import (
 	"testing"
 	"time"
 
+	"go.mongodb.org/mongo-driver/v2/bson"
+	"go.mongodb.org/mongo-driver/v2/mongo"
+
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/internal/testenv"
@@ -19,14 +22,38 @@ import (
 	"github.com/capbus/gocap/operator"
 	"github.com/capbus/gocap/saga"
 	"github.com/capbus/gocap/storage/gormstore"
+	"github.com/capbus/gocap/storage/mongodb"
 )
 
 // bank is a service with its own database and two instances.
 type bank struct {
 	bankSettings
 
-	store     *gormstore.Store // not behind the faulty network
+	store     harness.Store // not behind the faulty network
 	instances [2]*harness.Child
+}
+
+func (b *bank) mongo() *mongo.Database { return b.store.(*mongodb.Store).Database() }
+
+func (b *bank) createLedger(t *testing.T) {
+	t.Helper()
+	if store, ok := b.store.(*gormstore.Store); ok {
+		must(t, store.DB().AutoMigrate(&posting{}))
+		return
+	}
+	must(t, b.mongo().CreateCollection(t.Context(), "postings"))
+}
+
+func (b *bank) ledger(t *testing.T) (postings []posting) {
+	t.Helper()
+	if store, ok := b.store.(*gormstore.Store); ok {
+		must(t, store.DB().Find(&postings).Error)
+		return postings
+	}
+	cursor, err := b.mongo().Collection("postings").Find(t.Context(), bson.D{})
+	must(t, err)
+	must(t, cursor.All(t.Context(), &postings))
+	return postings
 }
 
 type sagaRun struct {
@@ -48,7 +75,8 @@ func (r *sagaRun) faulty(address string) string {
 	return strings.Replace(address, server, n.addr(), 1)
 }
 
-func newSagaRun(t *testing.T, noMarkers bool) *sagaRun {
+// newSagaRun puts the banks on SQL databases, or all on mongoServer if that is not nil.
+func newSagaRun(t *testing.T, noMarkers bool, mongoServer *testenv.Server) *sagaRun {
 	t.Helper()
 	testenv.Full(t)
 	seed := harness.EnvInt(t, "GOCAP_SAGA_SEED", 1)
@@ -59,10 +87,15 @@ func newSagaRun(t *testing.T, noMarkers bool) *sagaRun {
 	for _, s := range []bankSettings{
 		{Step: "fee", Group: "g", Kind: "postgres"}, {Step: "debit", Group: "other", Kind: "mariadb"}, {Step: "credit", Group: "third", Kind: "postgres"},
 	} {
-		dsn := harness.NewDSN(t, s.Kind)
+		var dsn string
+		if mongoServer != nil {
+			s.Kind, dsn = harness.MongoDB, harness.MongoURL(t, mongoServer.DSN, s.Step)
+		} else {
+			dsn = harness.NewDSN(t, s.Kind)
+		}
 		s.DSN, s.Broker, s.Version, s.NoMarkers = r.faulty(dsn), broker, rabbit.Version, noMarkers
-		b := &bank{bankSettings: s, store: harness.OpenStore(t, s.Kind, dsn, 2)}
-		must(t, b.store.DB().AutoMigrate(&posting{}))
+		b := &bank{bankSettings: s, store: harness.OpenAnyStore(t, s.Kind, dsn, 2)}
+		b.createLedger(t)
 		for i := range b.instances {
 			r.spawn(b, i).Expect("started")
 		}
@@ -98,15 +131,20 @@ func (r *sagaRun) start(n int, refusals float64) {
 	}))
 }
 
-func (r *sagaRun) count(statuses string) int {
-	return harness.Int(r.t, r.banks[0].store.DB(), "SELECT count(*) FROM cap_sagas WHERE status IN ("+statuses+")")
+func (r *sagaRun) count(statuses ...string) int {
+	if store, ok := r.banks[0].store.(*gormstore.Store); ok {
+		return harness.Int(r.t, store.DB(), "SELECT count(*) FROM cap_sagas WHERE status IN ?", statuses)
+	}
+	n, err := r.banks[0].mongo().Collection("cap_sagas").CountDocuments(r.t.Context(), bson.M{"status": bson.M{"$in": statuses}})
+	must(r.t, err)
+	return int(n)
 }
 
 // waitUntilActive waits until at most limit sagas are running or compensating.
 func (r *sagaRun) waitUntilActive(limit int) {
-	testwait.WhileProgressing(r.t, "sagas finish", func() int { return r.count("'completed', 'compensated'") }, func() bool {
+	testwait.WhileProgressing(r.t, "sagas finish", func() int { return r.count("completed", "compensated") }, func() bool {
 		time.Sleep(100 * time.Millisecond)
-		return r.count("'running', 'compensating'") <= limit
+		return r.count("running", "compensating") <= limit
 	})
 }
 
@@ -114,12 +152,12 @@ func (r *sagaRun) waitUntilActive(limit int) {
 func (r *sagaRun) finish() {
 	r.waitUntilActive(0)
 	for _, b := range r.banks {
-		harness.WaitIdle(r.t, b.store.DB())
+		harness.WaitStoreIdle(r.t, b.store)
 		op, err := operator.New(b.store, operator.Config{})
 		must(r.t, err)
 		_, err = op.Replay(r.t.Context(), operator.Filter{Box: operator.Received}, operator.Bulk{ConfirmReplay: true, Most: len(r.transfers) / 10})
 		must(r.t, err)
-		harness.WaitIdle(r.t, b.store.DB())
+		harness.WaitStoreIdle(r.t, b.store)
 	}
 }
 
@@ -127,10 +165,8 @@ func (r *sagaRun) finish() {
 func (r *sagaRun) violations() (found []string) {
 	total, ledgers := 0, map[string]map[int][]int{}
 	for _, b := range r.banks {
-		var postings []posting
-		must(r.t, b.store.DB().Find(&postings).Error)
 		ledgers[b.Step] = map[int][]int{}
-		for _, p := range postings {
+		for _, p := range b.ledger(r.t) {
 			total, ledgers[b.Step][p.Transfer] = total+p.Amount, append(ledgers[b.Step][p.Transfer], p.Amount)
 		}
 	}
@@ -157,8 +193,18 @@ func (r *sagaRun) violations() (found []string) {
 }
 
 func TestSagaTransfersConserveMoney(t *testing.T) { //nolint:paralleltest // it starts six processes
-	r := newSagaRun(t, false)
-	transfers, kills := int(harness.EnvInt(t, "GOCAP_SAGA_TRANSFERS", 120)), int(harness.EnvInt(t, "GOCAP_SAGA_KILLS", 6))
+	newSagaRun(t, false, nil).conserveMoney(120, 6)
+}
+
+func TestSagaTransfersOnMongoDB(t *testing.T) { //nolint:paralleltest // it starts six processes
+	testenv.Full(t)
+	newSagaRun(t, false, testenv.StartMongoDB(t, shortTransactions)).conserveMoney(60, 3)
+}
+
+// conserveMoney runs transfers under kills and network faults. The environment can raise their numbers.
+func (r *sagaRun) conserveMoney(transfers, kills int) {
+	t := r.t
+	transfers, kills = int(harness.EnvInt(t, "GOCAP_SAGA_TRANSFERS", int64(transfers))), int(harness.EnvInt(t, "GOCAP_SAGA_KILLS", int64(kills)))
 	var faults sync.WaitGroup
 	defer faults.Wait()
 	for kill := range kills {
@@ -188,7 +234,7 @@ func TestSagaTransfersConserveMoney(t *testing.T) { //nolint:paralleltest // it 
 
 // There are no refusals here, because a refusal needs its marker to finish.
 func TestSagaCheckFailsWithoutMarkers(t *testing.T) { //nolint:paralleltest // it starts six processes
-	r := newSagaRun(t, true)
+	r := newSagaRun(t, true, nil)
 	r.start(20, 0)
 	r.finish()
 	found := r.violations()

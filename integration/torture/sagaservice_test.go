@@ -8,6 +8,7 @@ import (
 	"os"
 	"time"
 
+	"go.mongodb.org/mongo-driver/v2/mongo"
 	"gorm.io/gorm"
 
 	"github.com/capbus/gocap/cap"
@@ -15,6 +16,7 @@ import (
 	"github.com/capbus/gocap/saga"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore"
+	"github.com/capbus/gocap/storage/mongodb"
 	"github.com/capbus/gocap/subscribe"
 )
 
@@ -65,8 +67,15 @@ func (s withoutMarkers) InsertSaga(ctx context.Context, tx any, r storage.SagaRe
 }
 
 func (s bankSettings) subscriptions() []subscribe.Subscription {
-	post := func(ctx context.Context, tx *gorm.DB, t transfer) error {
-		if err := tx.Create(&posting{t.ID, t.amount(s.Step)}).Error; err != nil {
+	add := gormstore.Handle(func(_ context.Context, tx *gorm.DB, p posting) error { return tx.Create(&p).Error })
+	if s.Kind == harness.MongoDB {
+		add = mongodb.Handle(func(ctx context.Context, db *mongo.Database, p posting) error {
+			_, err := db.Collection("postings").InsertOne(ctx, p)
+			return err
+		})
+	}
+	post := func(ctx context.Context, t transfer) error {
+		if err := add(ctx, posting{t.ID, t.amount(s.Step)}); err != nil {
 			return err
 		}
 		if t.RefusedBy == s.Step {
@@ -77,10 +86,10 @@ func (s bankSettings) subscriptions() []subscribe.Subscription {
 		}
 		return nil
 	}
-	undo := func(_ context.Context, tx *gorm.DB, t transfer) error {
-		return tx.Create(&posting{t.ID, -t.amount(s.Step)}).Error
+	undo := func(ctx context.Context, t transfer) error {
+		return add(ctx, posting{t.ID, -t.amount(s.Step)})
 	}
-	subs := []subscribe.Subscription{saga.Participant(s.Step, gormstore.Handle(post)), saga.Participant(s.Step+".undo", gormstore.Handle(undo))}
+	subs := []subscribe.Subscription{saga.Participant(s.Step, post), saga.Participant(s.Step+".undo", undo)}
 	if s.Step == "fee" {
 		subs = append(subs, transferSaga().Coordinator())
 	}
@@ -95,14 +104,14 @@ func runBank() {
 	}()
 	var s bankSettings
 	harness.Check(json.Unmarshal([]byte(os.Getenv(bankEnv)), &s))
-	store, err := harness.Open(s.Kind, s.DSN, 8)
+	store, err := harness.OpenAny(s.Kind, s.DSN, 8)
 	for ; err != nil; time.Sleep(100 * time.Millisecond) {
-		store, err = harness.Open(s.Kind, s.DSN, 8)
+		store, err = harness.OpenAny(s.Kind, s.DSN, 8)
 	}
 	bus, err := cap.New(harness.Options(store, nil, harness.OpenRabbit(s.Broker, s.Version).Options, func(o *cap.Options) {
 		o.DefaultGroupName, o.Subscriptions, o.FallbackWindow = s.Group, s.subscriptions(), 2*time.Second
 		if s.NoMarkers {
-			o.Storage = withoutMarkers{store}
+			o.Storage = withoutMarkers{store.(*gormstore.Store)}
 		}
 	}))
 	harness.Check(err)

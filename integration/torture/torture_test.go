@@ -20,6 +20,9 @@ func short(pair string) ordeal {
 	if strings.HasSuffix(pair, "+sqs") {
 		o.pause, o.spacing = 10*o.pause, 2*time.Second // the simulator is slow
 	}
+	if strings.HasPrefix(pair, "mongodb+") {
+		o.size.elections = 2
+	}
 	return o
 }
 
@@ -29,7 +32,7 @@ func short(pair string) ordeal {
 // it large.
 func TestTorture(t *testing.T) { //nolint:paralleltest // beside TestBroken, its proxies are too slow for the short lease
 	testenv.Full(t)
-	pairs := []string{"postgres+rabbitmq", "sqlite+memqueue"}
+	pairs := []string{"postgres+rabbitmq", "sqlite+memqueue", "mongodb+rabbitmq"}
 	if pair := os.Getenv("GOCAP_TORTURE_PAIR"); pair != "" {
 		pairs = []string{pair}
 	}
@@ -40,11 +43,14 @@ func TestTorture(t *testing.T) { //nolint:paralleltest // beside TestBroken, its
 			o.seed = fromEnv(t, "GOCAP_TORTURE_SEED", time.Now().UnixNano())
 			for name, n := range map[string]*int{
 				"KILLS": &o.size.kills, "FAULTS": &o.size.faults, "FREEZES": &o.size.freezes,
-				"ROLLS": &o.size.rolls, "RESTARTS": &o.size.restarts, "FULL": &o.size.full,
+				"ROLLS": &o.size.rolls, "RESTARTS": &o.size.restarts, "ELECTIONS": &o.size.elections, "FULL": &o.size.full,
 			} {
 				*n = int(fromEnv(t, "GOCAP_TORTURE_"+name, int64(*n)))
 			}
-			_, b := splitPair(t, pair)
+			d, b := splitPair(t, pair)
+			if d.set == nil && o.size.elections > 0 {
+				t.Fatal("only MongoDB has elections")
+			}
 			o.roles = rolesFor(b)
 			t.Logf("GOCAP_TORTURE_PAIR=%s GOCAP_TORTURE_SEED=%d: %+v", pair, o.seed, o.size)
 			v, r := run(t, o)

@@ -9,12 +9,9 @@ import (
 	"strings"
 	"time"
 
-	"gorm.io/gorm"
-
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/operator"
 	"github.com/capbus/gocap/storage"
-	"github.com/capbus/gocap/storage/gormstore"
 	"github.com/capbus/gocap/subscribe"
 )
 
@@ -67,7 +64,8 @@ func (c *child) place(ctx context.Context, rng *rand.Rand) error {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
 	m := message{ID: cap.NewID()}
-	topic, due := plain, "0"
+	topic := plain
+	var o order
 	var takeAt time.Time
 	var opts []cap.PublishOption
 	if rng.IntN(2) == 0 {
@@ -96,13 +94,13 @@ func (c *child) place(ctx context.Context, rng *rand.Rand) error {
 		if rng.IntN(2) == 0 {
 			topic, opts = taken, append(opts, cap.WithID(m.ID))
 		}
-		due = fmt.Sprintf("%s + %d", c.db.now, wait.Microseconds())
+		o.delay = wait
 		takeAt = time.Now().Add(wait + time.Duration(rng.IntN(150)-100)*time.Millisecond)
 		opts = append(opts, cap.WithDelay(wait))
 	default: // an instant, by a clock that is wrong
 		topic = late
 		at := time.Now().Add(c.ClockOffset + time.Second).Truncate(time.Millisecond)
-		due = fmt.Sprint(at.UnixMicro())
+		o.dueAt = at
 		opts = append(opts, cap.WithDueAt(at))
 	}
 	end := rng.IntN(21)
@@ -110,32 +108,16 @@ func (c *child) place(ctx context.Context, rng *rand.Rand) error {
 		stop := time.AfterFunc(time.Duration(rng.IntN(8000))*time.Microsecond, cancel)
 		defer stop.Stop()
 	}
-	err := c.store.DB().WithContext(ctx).Transaction(func(tx *gorm.DB) error {
-		if m.Key != "" { // whoever has the row is alone with the key
-			if err := tx.Exec(`UPDATE turns SET n = n + 1 WHERE k = ?`, m.Key).Error; err != nil {
-				return err
-			}
-			if err := tx.Raw(`SELECT n FROM turns WHERE k = ?`, m.Key).Scan(&m.N).Error; err != nil {
-				return err
-			}
-		}
-		err := tx.Exec(`INSERT INTO placed (id, topic, k, n, fails, due) VALUES (?, ?, ?, ?, ?, `+due+`)`, m.ID, topic, m.Key, m.N, m.Fails).Error
-		if err != nil {
-			return err
-		}
-		if err := c.bus.Publish(ctx, tx, topic, m, opts...); err != nil {
-			return err
-		}
-		switch end {
-		case 0:
+	o.message, o.topic, o.cut = m, topic, end == 1
+	err := c.shop.place(ctx, o, func(ctx context.Context, tx any, m message) error {
+		err := c.bus.Publish(ctx, tx, topic, m, opts...)
+		if err == nil && end == 0 {
 			return errChanged
-		case 1:
-			return errors.Join(errChanged, tx.Exec(c.db.cut).Error)
 		}
-		return nil
+		return err
 	})
 	if topic == taken && err == nil {
-		c.work.Go(func() { c.cancel(m.ID, takeAt) })
+		c.work.Go(func() { c.cancel(m.ID, takeAt) }) //nolint:contextcheck // it outlives the order
 	}
 	return err
 }
@@ -159,16 +141,23 @@ func (c *child) cancel(id string, at time.Time) {
 func (c *child) subscriptions() []subscribe.Subscription {
 	books, turns, told := subscribe.Group("books"), subscribe.Group("turns"), subscribe.Group("told")
 	return []subscribe.Subscription{
-		subscribe.To(plain, c.noted(gormstore.Handle(c.effect)), books),
-		subscribe.To(late, c.noted(gormstore.Handle(c.effect)), books),
-		subscribe.To(taken, c.noted(gormstore.Handle(c.effect)), books),
-		subscribe.To(chain, c.noted(gormstore.Handle(c.link)), books),
-		subscribe.To(done, c.noted(gormstore.Handle(c.effect)), books),
-		subscribe.To(turn, c.noted(gormstore.Handle(c.moody)), turns, subscribe.Ordered(), subscribe.Concurrency(2)),
-		subscribe.ToBatch(batched, gormstore.Handle(c.batch), turns, subscribe.Ordered(), subscribe.Batch(8, 200*time.Millisecond)),
+		subscribe.To(plain, c.noted(inTx(c.shop, c.effect)), books),
+		subscribe.To(late, c.noted(inTx(c.shop, c.effect)), books),
+		subscribe.To(taken, c.noted(inTx(c.shop, c.effect)), books),
+		subscribe.To(chain, c.noted(inTx(c.shop, c.link)), books),
+		subscribe.To(done, c.noted(inTx(c.shop, c.effect)), books),
+		subscribe.To(turn, c.noted(inTx(c.shop, c.moody)), turns, subscribe.Ordered(), subscribe.Concurrency(2)),
+		subscribe.ToBatch(batched, inTx(c.shop, c.batch), turns, subscribe.Ordered(), subscribe.Batch(8, 200*time.Millisecond)),
 		subscribe.To(plain, c.noted(c.try), told),
 		subscribe.To(failing, c.noted(c.try), told, subscribe.Concurrency(1)),
 		subscribe.To(refused, c.noted(c.refuse), told),
+	}
+}
+
+// inTx runs a handler in the inbox transaction.
+func inTx[T any](s shop, fn func(context.Context, effectWriter, T) error) func(context.Context, T) error {
+	return func(ctx context.Context, m T) error {
+		return s.handle(ctx, func(ctx context.Context, add effectWriter) error { return fn(ctx, add, m) })
 	}
 }
 
@@ -204,12 +193,12 @@ func (c *child) about(ctx context.Context, m message) string {
 }
 
 // effect is there twice if it is made twice: the table has no key.
-func (c *child) effect(ctx context.Context, tx *gorm.DB, m message) error {
+func (c *child) effect(ctx context.Context, add effectWriter, m message) error {
 	if t, err := storage.TxFromContext(ctx); err == nil {
 		txValues(t).Store(attemptKey{}, c.about(ctx, m))
 	}
 	info, _ := cap.InfoFromContext(ctx)
-	err := tx.Exec(`INSERT INTO effects (id, topic, k, n, at) VALUES (?, ?, ?, ?, `+c.db.now+`)`, m.ID, info.Message.Topic, m.Key, m.N).Error
+	err := add(info.Message.Topic, m)
 	if c.Database != "sqlite" { // where everybody would wait
 		dawdle(ctx)
 	}
@@ -227,8 +216,8 @@ func dawdle(ctx context.Context) {
 	}
 }
 
-func (c *child) link(ctx context.Context, tx *gorm.DB, m message) error {
-	if err := c.effect(ctx, tx, m); err != nil {
+func (c *child) link(ctx context.Context, add effectWriter, m message) error {
+	if err := c.effect(ctx, add, m); err != nil {
 		return err
 	}
 	if err := cap.Publish(ctx, nil, done, m); err != nil {
@@ -246,8 +235,8 @@ func mood() error {
 }
 
 // moody fails now and then, after its effect: the order must stay.
-func (c *child) moody(ctx context.Context, tx *gorm.DB, m message) error {
-	if err := c.effect(ctx, tx, m); err != nil {
+func (c *child) moody(ctx context.Context, add effectWriter, m message) error {
+	if err := c.effect(ctx, add, m); err != nil {
 		return err
 	}
 	err := mood()
@@ -280,8 +269,7 @@ func (c *child) callback(_ context.Context, info cap.FailedInfo) {
 func (c *child) try(ctx context.Context, m message) error {
 	dawdle(ctx)
 	info, _ := cap.InfoFromContext(ctx)
-	err := c.store.DB().WithContext(ctx).Exec(`INSERT INTO tries (id, topic, attempt, at) VALUES (?, ?, ?, `+c.db.now+`)`,
-		m.ID, info.Message.Topic, info.Attempt).Error
+	err := c.shop.addTry(ctx, info.Message.Topic, m.ID, info.Attempt)
 	if err == nil && info.Attempt <= m.Fails {
 		err = errors.New("as told")
 	}

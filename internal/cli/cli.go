@@ -75,7 +75,7 @@ func Run(ctx context.Context, args []string, env Env) int {
 	}
 	text := err.Error()
 	for _, arg := range args { // an address in the wrong place is quoted in the error
-		if kind := address.Detect(arg); kind == address.KindPostgres || kind == address.KindMySQL {
+		if kind := address.Detect(arg); kind != address.KindUnknown && kind != address.KindSQLite {
 			text = strings.ReplaceAll(text, arg, address.Redact(arg))
 		}
 	}
@@ -125,9 +125,9 @@ Exit codes: 0 success, 1 failure, 2 wrong usage, 3 problems found or messages re
 	root.SetOut(a.out)
 	root.SetErr(a.env.Stderr)
 	flags := root.PersistentFlags()
-	flags.StringVar(&a.location.address, "db", "", "PostgreSQL or MySQL URL, or SQLite path (or GOCAP_DB)")
+	flags.StringVar(&a.location.address, "db", "", "PostgreSQL, MySQL or MongoDB URL, or SQLite path (or GOCAP_DB)")
 	flags.StringVar(&a.location.schema, "schema", "", "schema of the tables (or GOCAP_SCHEMA)")
-	flags.StringVar(&a.location.prefix, "table-prefix", "", "prefix of the tables, if not cap_ (or GOCAP_TABLE_PREFIX)")
+	flags.StringVar(&a.location.prefix, "table-prefix", "", "prefix of the tables or collections, if not cap_ (or GOCAP_TABLE_PREFIX)")
 	flags.StringVar(&a.actor, "actor", "", "name in the audit log (or GOCAP_ACTOR; default user@host)")
 	flags.BoolVar(&a.json, "json", false, "print JSON")
 	flags.DurationVar(&a.timeout, "timeout", 0, "give up after this long (default no limit)")

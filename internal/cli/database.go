@@ -3,26 +3,15 @@ package cli
 import (
 	"cmp"
 	"context"
-	"database/sql"
-	"errors"
 	"fmt"
-	"net/url"
 	"os"
 	"os/user"
-	"path/filepath"
-	"strings"
 
-	gormsqlite "github.com/libtnb/sqlite"
 	"github.com/spf13/cobra"
-	"gorm.io/gorm"
-	"gorm.io/gorm/logger"
 
 	"github.com/capbus/gocap/internal/address"
 	"github.com/capbus/gocap/operator"
-	"github.com/capbus/gocap/storage/gormstore"
-	"github.com/capbus/gocap/storage/mysql"
-	"github.com/capbus/gocap/storage/postgres"
-	"github.com/capbus/gocap/storage/sqlite"
+	"github.com/capbus/gocap/storage"
 )
 
 // location names a set of gocap tables.
@@ -35,7 +24,25 @@ type location struct {
 type database struct {
 	*operator.Operator
 
-	store *gormstore.Store
+	store backend
+}
+
+// A backend is a storage, with what the commands do differently on each kind of database.
+type backend interface {
+	storage.Storage
+	storage.Inspector
+	Migrate(ctx context.Context) error
+	MigrateSagas(ctx context.Context) error
+	Close() error
+
+	name() string
+	ping(ctx context.Context) error
+	// exists fails if the tables are missing, unless reading them would.
+	exists(ctx context.Context) error
+	// sql fails if the database has no SQL.
+	sql() (sqlStore, error)
+	migrations(ctx context.Context) ([]migration, error)
+	checkPrivileges(ctx context.Context) ([]finding, error)
 }
 
 // close ignores its error, because every change has been committed by then.
@@ -71,7 +78,10 @@ func (a *app) openTables(ctx context.Context, loc location) (database, error) {
 	if err != nil {
 		return db, err
 	}
-	if _, err := db.List(ctx, operator.Filter{Box: operator.Published}, operator.Page{Limit: 1}); err != nil {
+	if err = db.store.exists(ctx); err == nil {
+		_, err = db.List(ctx, operator.Filter{Box: operator.Published}, operator.Page{Limit: 1})
+	}
+	if err != nil {
 		db.close()
 		return db, fmt.Errorf("the tables cannot be read: %w\n%s", err, schemaRemedy)
 	}
@@ -82,7 +92,7 @@ func (a *app) connect(ctx context.Context, loc location) (db database, err error
 	if db.store, err = loc.open(); err != nil {
 		return db, err
 	}
-	if err = db.store.DB().WithContext(ctx).Exec("SELECT 1").Error; err == nil {
+	if err = db.store.ping(ctx); err == nil {
 		db.Operator, err = operator.New(db.store, operator.Config{Actor: a.actorName()})
 	}
 	if err != nil {
@@ -104,51 +114,13 @@ func localUser() string {
 	return name
 }
 
-func (l location) open() (*gormstore.Store, error) {
+func (l location) open() (backend, error) {
 	if l.address == "" {
 		return nil, exitf(ExitUsage, "no database is given; pass --db or set GOCAP_DB")
 	}
-	silent := &gorm.Config{Logger: logger.Discard}
-	switch address.Detect(l.address) {
-	case address.KindPostgres:
-		return postgres.Open(l.address, postgres.Config{Schema: l.schema, TablePrefix: l.prefix, GORM: silent})
-	case address.KindMySQL:
-		return mysql.Open(l.address, mysql.Config{Schema: l.schema, TablePrefix: l.prefix, GORM: silent})
-	case address.KindSQLite:
-		return l.openSQLite(silent)
+	if address.Detect(l.address) == address.KindMongoDB {
+		return l.openMongoDB()
 	}
-	return nil, exitf(ExitUsage, "the database must be a postgres:// or mysql:// URL, or the path of a SQLite file")
-}
-
-// openSQLite avoids sqlite.Open for an existing file, because that would change its
-// journal mode, even if it is the wrong file.
-func (l location) openSQLite(cfg *gorm.Config) (*gormstore.Store, error) {
-	if l.schema != "" {
-		return nil, exitf(ExitUsage, "SQLite has no schemas; leave out --schema and GOCAP_SCHEMA")
-	}
-	file, err := address.SQLite(l.address)
-	if err != nil {
-		return nil, exitf(ExitUsage, "SQLite address: %v", err)
-	}
-	path, err := filepath.Abs(file.Path)
-	if err != nil {
-		return nil, err
-	}
-	if _, err := os.Stat(path); errors.Is(err, os.ErrNotExist) {
-		if l.create {
-			return sqlite.Open(l.address, sqlite.Config{TablePrefix: l.prefix, GORM: cfg})
-		}
-		return nil, fmt.Errorf("the SQLite file %s does not exist", path)
-	}
-	settings := url.Values{"mode": {"rw"}, "_txlock": {"immediate"}, "_busy_timeout": {cmp.Or(file.Settings["busy_timeout"], "30000")}}
-	uri := url.URL{Scheme: "file", Path: "/" + strings.TrimPrefix(filepath.ToSlash(path), "/"), RawQuery: settings.Encode()}
-	pool, err := sql.Open(gormsqlite.DriverName, uri.String())
-	if err != nil {
-		return nil, err
-	}
-	db, err := gorm.Open(gormsqlite.New(gormsqlite.Config{Conn: pool}), cfg)
-	if err != nil {
-		return nil, errors.Join(fmt.Errorf("open %s: %w", path, err), pool.Close())
-	}
-	return gormstore.New(db, gormstore.Config{TablePrefix: l.prefix, Closer: pool}), nil
+	store, err := l.openSQL()
+	return sqlStore{store}, err
 }

@@ -13,7 +13,7 @@ import (
 	"github.com/capbus/gocap/operator"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore"
-	"github.com/capbus/gocap/storage/sqlite"
+	"github.com/capbus/gocap/storage/mongodb"
 )
 
 type severity string
@@ -89,12 +89,12 @@ type doctor struct {
 }
 
 func (d doctor) examine(ctx context.Context) []finding {
-	all := []finding{{Check: "connection", Status: severityOK, Detail: "connected to " + d.db.store.DB().Name()}}
+	all := []finding{{Check: "connection", Status: severityOK, Detail: "connected to " + d.db.store.name()}}
 	for _, check := range []struct {
 		name, passed string
 		run          func(context.Context) ([]finding, error)
 	}{
-		{"privileges", "none is missing", d.checkPrivileges},
+		{"privileges", "none is missing", d.db.store.checkPrivileges},
 		{"schema", "the tables are up to date and writable", d.checkSchema},
 		{"instances", "running for every version that has work, and none reports a problem", d.checkInstances},
 		{"messages", "nothing is stuck, paused or failed", d.checkMessages},
@@ -117,68 +117,24 @@ func (d doctor) examine(ctx context.Context) []finding {
 	return all
 }
 
-func (d doctor) checkPrivileges(ctx context.Context) (findings []finding, err error) {
-	grants, err := d.db.store.MissingGrants(ctx)
-	if err != nil || len(grants) == 0 {
-		return nil, err
-	}
-	query := "SELECT quote_ident(current_user)"
-	if d.db.store.DB().Name() == "mysql" {
-		query = "SELECT CONCAT(QUOTE(REGEXP_REPLACE(CURRENT_USER(), '@[^@]*$', '')), '@', QUOTE(SUBSTRING_INDEX(CURRENT_USER(), '@', -1)))"
-	}
-	var account string
-	if err := d.db.store.DB().ConnPool.QueryRowContext(ctx, query).Scan(&account); err != nil {
-		return nil, err
-	}
-	for _, g := range grants {
-		list := strings.Join(g.Privileges, ", ")
-		findings = append(findings, problem(fmt.Sprintf("%s is denied on %s", list, g.Table), fmt.Sprintf("GRANT %s ON %s TO %s;", list, g.Table, account)))
-	}
-	return findings, nil
-}
-
 func (d doctor) checkSchema(ctx context.Context) (findings []finding, err error) {
 	switch err := d.db.store.Check(ctx); {
-	case errors.Is(err, gormstore.ErrSchema):
+	case errors.Is(err, gormstore.ErrSchema), errors.Is(err, mongodb.ErrSchema):
 		return []finding{problem(err.Error(), schemaRemedy)}, nil
 	case errors.Is(err, storage.ErrNotWritable):
 		findings = append(findings, problem(err.Error(), "Connect to the primary, as a user that may write."))
 	case err != nil:
 		return nil, err
-	case d.db.store.DB().Name() == "sqlite":
-		if findings, err = d.checkWriteLock(ctx); err != nil {
+	case d.db.store.name() == "sqlite":
+		if findings, err = d.db.store.(sqlStore).checkWriteLock(ctx); err != nil {
 			return nil, err
 		}
 	}
-	pending, err := d.db.store.PendingMigrations(ctx)
-	for _, m := range pending {
+	migrations, err := d.db.store.migrations(ctx)
+	for _, m := range slices.DeleteFunc(migrations, migration.applied) {
 		findings = append(findings, warning(fmt.Sprintf("migration %d, %s, is pending", m.Number, m.Name), "Run: gocap migrate up"))
 	}
 	return findings, err
-}
-
-// writeLockWait is a service's default wait, but at most half the remaining time:
-// SQLite's wait cannot be interrupted, and the other checks need time too.
-func writeLockWait(ctx context.Context) time.Duration {
-	if deadline, ok := ctx.Deadline(); ok {
-		return min(sqlite.DefaultBusyTimeout, time.Until(deadline)/2).Truncate(time.Millisecond)
-	}
-	return sqlite.DefaultBusyTimeout
-}
-
-// checkWriteLock waits for SQLite's write lock. Store.Check does not, and a blocked
-// instance cannot report its problem.
-func (d doctor) checkWriteLock(ctx context.Context) ([]finding, error) {
-	const sqliteBusy = 5
-	wait := writeLockWait(ctx)
-	probe := fmt.Sprintf("PRAGMA busy_timeout = %d; BEGIN IMMEDIATE; ROLLBACK", wait.Milliseconds())
-	_, err := d.db.store.DB().ConnPool.ExecContext(ctx, probe)
-	var cause interface{ Code() int }
-	if !errors.As(err, &cause) || cause.Code()&0xff != sqliteBusy {
-		return nil, err
-	}
-	return []finding{warning(fmt.Sprintf("other connections have kept the write lock for %v; nothing is published or handled while one holds it", wait),
-		"End the open transaction, for example in a sqlite3 shell, a frozen process or a slow handler.")}, nil
 }
 
 func (d doctor) checkInstances(ctx context.Context) (findings []finding, err error) {

@@ -37,6 +37,10 @@ The exit code is 3 if rows cannot be converted; the others are imported.`,
 	flags.DurationVar(&cfg.Retention, "retention", 24*time.Hour, "how long handled messages are remembered")
 	flags.BoolVar(&cfg.DryRun, "dry-run", false, "only count")
 	cmd.RunE = a.withDatabase(func(ctx context.Context, db database, _ []string) (err error) {
+		target, err := db.store.sql()
+		if err != nil {
+			return err
+		}
 		if cfg.Zone, err = time.LoadLocation(*zone); err != nil || *zone == "" {
 			return exitf(ExitUsage, "--zone must name the time zone of the CAP service, such as Asia/Shanghai or UTC")
 		}
@@ -47,12 +51,12 @@ The exit code is 3 if rows cannot be converted; the others are imported.`,
 		if kind := address.Detect(loc.address); kind != address.KindPostgres && kind != address.KindMySQL {
 			return exitf(ExitUsage, "--from or GOCAP_IMPORT_FROM must be a postgres:// or mysql:// URL")
 		}
-		source, err := loc.open()
+		source, err := loc.openSQL()
 		if err != nil {
 			return fmt.Errorf("CAP's database: %w", err)
 		}
 		defer source.Close() //nolint:errcheck // it was only read
-		cfg.From, cfg.To = source.DB(), db.store
+		cfg.From, cfg.To = source.DB(), target.Store
 		result, err := capimport.Run(ctx, cfg)
 		if err != nil {
 			err = fmt.Errorf("%w\nThe import is incomplete; repeat it before the Go service starts", err)

@@ -35,6 +35,15 @@ type migration struct {
 	SQL    string `json:"sql,omitempty"`
 }
 
+func listedMigration(number int, name string, pending bool) migration {
+	if pending {
+		return migration{Number: number, Name: name, Status: "pending"}
+	}
+	return migration{Number: number, Name: name, Status: "applied"}
+}
+
+func (m migration) applied() bool { return m.Status == "applied" }
+
 // migrate prints the status of each migration, after applying them if asked to.
 func (a *app) migrate(ctx context.Context, apply bool) error {
 	loc := a.configuredLocation()
@@ -52,25 +61,15 @@ func (a *app) migrate(ctx context.Context, apply bool) error {
 		// Migrate skips optional migrations that the user may not apply.
 		remedy = "this user lacks the privileges; 'gocap migrate sql' prints the statements"
 	}
-	all, err := db.store.Migrations()
+	list, err := db.store.migrations(ctx)
 	if err != nil {
 		return err
 	}
-	pending, err := db.store.PendingMigrations(ctx)
-	if err != nil {
-		return err
-	}
-	var list []migration
 	t := table{{"NUMBER", "NAME", "STATUS"}}
-	for _, m := range all {
-		status := "applied"
-		if slices.Contains(pending, m) {
-			status = "pending"
-		}
-		list = append(list, migration{Number: m.Number, Name: m.Name, Status: status})
-		t.add(strconv.Itoa(m.Number), m.Name, status)
+	for _, m := range list {
+		t.add(strconv.Itoa(m.Number), m.Name, m.Status)
 	}
-	if len(pending) > 0 {
+	if pending := slices.DeleteFunc(slices.Clone(list), migration.applied); len(pending) > 0 {
 		err = exitf(ExitProblems, "%s; %s", plural(len(pending), "pending migration"), remedy)
 	}
 	return cmp.Or(a.print(list, t), err)
@@ -120,5 +119,9 @@ func (a *app) migrationsToPrint(ctx context.Context, dialect string) ([]gormstor
 		return nil, err
 	}
 	defer db.close()
-	return db.store.PendingMigrations(ctx)
+	store, err := db.store.sql()
+	if err != nil {
+		return nil, err
+	}
+	return store.PendingMigrations(ctx)
 }

@@ -127,7 +127,11 @@ func (a *app) migrateSagasCommand() *cobra.Command {
 		if !*printSQL {
 			return db.store.MigrateSagas(ctx)
 		}
-		schema, err := db.store.SagaSchema()
+		store, err := db.store.sql()
+		if err != nil {
+			return err
+		}
+		schema, err := store.SagaSchema()
 		_, _ = fmt.Fprint(a.out, schema)
 		return err
 	})

@@ -17,6 +17,11 @@ func Postgres() string {
 // MySQL is the default address of MariaDB or MySQL, without a database.
 func MySQL() string { return cmp.Or(os.Getenv("GOCAP_MYSQL_DSN"), "root@tcp(127.0.0.1:3306)/") }
 
+// MongoDB is the default address of a MongoDB replica set.
+func MongoDB() string {
+	return cmp.Or(os.Getenv("GOCAP_MONGODB_URL"), "mongodb://127.0.0.1:27017/?directConnection=true")
+}
+
 // RabbitMQ is the default address of RabbitMQ.
 func RabbitMQ() string {
 	return cmp.Or(os.Getenv("GOCAP_RABBITMQ_URL"), "amqp://guest:guest@127.0.0.1:5672/")

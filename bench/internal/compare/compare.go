@@ -34,7 +34,7 @@ import (
 type options struct {
 	postgres, mysql, amqp, queue string
 	stages, only, out, profile   string
-	variants                     string
+	variants, mongodb            string
 	payloads, chart              string
 	runs                         int
 	each, budget                 time.Duration
@@ -51,6 +51,7 @@ func Run(ctx context.Context, args []string) error {
 	var o options
 	flags.StringVar(&o.postgres, "postgres", cli.Postgres(), "URL of PostgreSQL; each variant has a schema of its own")
 	flags.StringVar(&o.mysql, "mysql", cli.MySQL(), "DSN of MariaDB or MySQL, without a database: each variant has its own")
+	flags.StringVar(&o.mongodb, "mongodb", cli.MongoDB(), "URL of a MongoDB replica set; each variant has a database of its own")
 	flags.StringVar(&o.amqp, "amqp", cli.RabbitMQ(), "URL of RabbitMQ")
 	flags.StringVar(&o.queue, "queue", "quorum", "classic or quorum, for all variants")
 	flags.StringVar(&o.stages, "stages", "all", "stages to measure, with commas between")
@@ -63,7 +64,7 @@ func Run(ctx context.Context, args []string) error {
 	flags.DurationVar(&o.each, "each", 500*time.Millisecond, "how long one run of publishing takes")
 	flags.DurationVar(&o.budget, "budget", 3*time.Minute, "about how long a stage may take: it makes fewer runs on a busy machine")
 	flags.Float64Var(&o.scale, "scale", 1, "share of the usual number of messages")
-	flags.BoolVar(&o.smoke, "smoke", false, "one tiny run of all that needs just PostgreSQL and RabbitMQ; writes no results")
+	flags.BoolVar(&o.smoke, "smoke", false, "one tiny run of all that needs just PostgreSQL, MongoDB and RabbitMQ; writes no results")
 	flags.BoolVar(&o.markdown, "markdown", false, "print the tables of the file of results, for docs/benchmarks.md")
 	flags.StringVar(&o.chart, "chart", "", "measure nothing, and draw the file of results into this SVG file")
 	flags.BoolVar(&o.list, "list", false, "list the stages")
@@ -78,7 +79,7 @@ func Run(ctx context.Context, args []string) error {
 type stage struct {
 	name, what string
 	rows       func(o options) []scenario
-	smoke      bool // it needs just PostgreSQL and RabbitMQ, and little time
+	smoke      bool // it needs just PostgreSQL, MongoDB and RabbitMQ, and little time
 	apart      bool // not among all: it takes long
 }
 
@@ -87,11 +88,14 @@ func stages() []stage {
 		{name: "publish-postgres", what: "a message in a business transaction, PostgreSQL", rows: publishPostgres, smoke: true},
 		{name: "publish-mariadb", what: "the same, MariaDB", rows: publishMariaDB},
 		{name: "publish-sqlite", what: "the same, SQLite", rows: publishSQLite},
+		{name: "publish-mongodb", what: "the same, MongoDB", rows: publishMongoDB, smoke: true},
 		{name: "relay", what: "a backlog in PostgreSQL to RabbitMQ", rows: relayRabbit, smoke: true},
+		{name: "relay-mongodb", what: "the same, MongoDB", rows: relayMongoDB, smoke: true},
 		{name: "sink", what: "a backlog in PostgreSQL to a transport that takes everything", rows: relaySink, smoke: true},
 		{name: "consume", what: "a queue of RabbitMQ through the inbox to a handler", rows: consume, smoke: true},
 		{name: "transaction", what: "the same, the handler writes one row in its transaction", rows: transaction, smoke: true},
 		{name: "batch", what: "the same, for 100 messages in one transaction", rows: batches, smoke: true},
+		{name: "consume-mongodb", what: "consume, on MongoDB", rows: consumeMongoDB, smoke: true},
 		{name: "latency", what: "commit to handler in one process", rows: latencyDirect, smoke: true},
 		{name: "latency-rabbitmq", what: "commit to handler through RabbitMQ", rows: latencyRabbit, smoke: true},
 		{name: "whole", what: "8 publishers to handlers, PostgreSQL and RabbitMQ", rows: whole, smoke: true},

@@ -33,7 +33,7 @@ type nowhere struct{}
 func (nowhere) Write(p []byte) (int, error) { return len(p), nil }
 
 // busOptions are the default ones.
-func busOptions(store *gormstore.Store, t transport.Transport, subs ...subscribe.Subscription) cap.Options {
+func busOptions(store storage.Storage, t transport.Transport, subs ...subscribe.Subscription) cap.Options {
 	return cap.Options{Storage: store, Transport: t, Registry: &subscribe.Registry{}, Subscriptions: subs, Logger: quiet(), DefaultGroupName: "compare"}
 }
 

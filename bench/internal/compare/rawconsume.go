@@ -28,14 +28,22 @@ type inbox struct {
 }
 
 func (s *site) dialInbox(ctx context.Context, dsn string, prefetch int) (*inbox, error) {
-	in := &inbox{group: s.groupQueue(), linger: linger}
+	in, err := s.dialQueue(prefetch)
+	if err != nil {
+		return nil, err
+	}
 	for _, c := range []**pgx.Conn{&in.storer, &in.marker} {
-		var err error
 		if *c, err = pgx.Connect(ctx, dsn); err != nil {
 			return nil, err
 		}
 		s.later((*c).Close)
 	}
+	return in, nil
+}
+
+// dialQueue returns an inbox without its connections to PostgreSQL.
+func (s *site) dialQueue(prefetch int) (*inbox, error) {
+	in := &inbox{group: s.groupQueue(), linger: linger}
 	_, ch, err := s.channel()
 	if err != nil {
 		return nil, err

@@ -66,6 +66,13 @@ func (s *site) rawDrain(ctx context.Context, dsn string, intoSink bool, size int
 		return err
 	}
 	defer reader.Close(ctx) //nolint:errcheck // nothing is left to be sent
+	return s.rawPipeline(ctx, intoSink,
+		func(ctx context.Context, to chan<- []line) error { return readAll(ctx, reader, size, to) },
+		func(ctx context.Context, marks <-chan flight) error { return markAll(ctx, dsn, marks) })
+}
+
+// rawPipeline publishes between one reader and several markers.
+func (s *site) rawPipeline(ctx context.Context, intoSink bool, reader func(context.Context, chan<- []line) error, marker func(context.Context, <-chan flight) error) error {
 	var to *by
 	if !intoSink {
 		_, ch, err := s.channel()
@@ -81,7 +88,7 @@ func (s *site) rawDrain(ctx context.Context, dsn string, intoSink bool, size int
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error {
 		defer close(read)
-		return readAll(ctx, reader, size, read)
+		return reader(ctx, read)
 	})
 	g.Go(func() error {
 		defer close(marks)
@@ -99,7 +106,7 @@ func (s *site) rawDrain(ctx context.Context, dsn string, intoSink bool, size int
 		return nil
 	})
 	for range markers {
-		g.Go(func() error { return markAll(ctx, dsn, marks) })
+		g.Go(func() error { return marker(ctx, marks) })
 	}
 	return g.Wait()
 }

@@ -45,7 +45,7 @@ func EachStore(t *testing.T, test func(t *testing.T, store *gormstore.Store)) {
 	EachKind(t, func(t *testing.T, kind string) { t.Helper(); test(t, NewStore(t, kind)) })
 }
 
-// NewDSN creates an empty database of one of the Kinds, which is dropped when the test ends.
+// NewDSN creates an empty database of one of the Kinds or MongoDB, which is dropped when the test ends.
 func NewDSN(tb testing.TB, kind string) string {
 	tb.Helper()
 	switch kind {
@@ -53,6 +53,8 @@ func NewDSN(tb testing.TB, kind string) string {
 		return NewPostgres(tb)
 	case "mariadb":
 		return NewMariaDB(tb).FormatDSN()
+	case MongoDB:
+		return NewMongoDB(tb)
 	}
 	return SQLitePath(tb)
 }

@@ -1,0 +1,140 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"net/url"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	gormsqlite "github.com/libtnb/sqlite"
+	"gorm.io/gorm"
+	"gorm.io/gorm/logger"
+
+	"github.com/capbus/gocap/internal/address"
+	"github.com/capbus/gocap/storage/gormstore"
+	"github.com/capbus/gocap/storage/mysql"
+	"github.com/capbus/gocap/storage/postgres"
+	"github.com/capbus/gocap/storage/sqlite"
+)
+
+// sqlStore is a backend on a SQL database.
+type sqlStore struct{ *gormstore.Store }
+
+func (l location) openSQL() (*gormstore.Store, error) {
+	silent := &gorm.Config{Logger: logger.Discard}
+	switch address.Detect(l.address) {
+	case address.KindPostgres:
+		return postgres.Open(l.address, postgres.Config{Schema: l.schema, TablePrefix: l.prefix, GORM: silent})
+	case address.KindMySQL:
+		return mysql.Open(l.address, mysql.Config{Schema: l.schema, TablePrefix: l.prefix, GORM: silent})
+	case address.KindSQLite:
+		return l.openSQLite(silent)
+	}
+	return nil, exitf(ExitUsage, "the database must be a postgres://, mysql:// or mongodb:// URL, or the path of a SQLite file")
+}
+
+// openSQLite avoids sqlite.Open for an existing file, because that would change its
+// journal mode, even if it is the wrong file.
+func (l location) openSQLite(cfg *gorm.Config) (*gormstore.Store, error) {
+	if l.schema != "" {
+		return nil, exitf(ExitUsage, "SQLite has no schemas; leave out --schema and GOCAP_SCHEMA")
+	}
+	file, err := address.SQLite(l.address)
+	if err != nil {
+		return nil, exitf(ExitUsage, "SQLite address: %v", err)
+	}
+	path, err := filepath.Abs(file.Path)
+	if err != nil {
+		return nil, err
+	}
+	if _, err := os.Stat(path); errors.Is(err, os.ErrNotExist) {
+		if l.create {
+			return sqlite.Open(l.address, sqlite.Config{TablePrefix: l.prefix, GORM: cfg})
+		}
+		return nil, fmt.Errorf("the SQLite file %s does not exist", path)
+	}
+	settings := url.Values{"mode": {"rw"}, "_txlock": {"immediate"}, "_busy_timeout": {cmp.Or(file.Settings["busy_timeout"], "30000")}}
+	uri := url.URL{Scheme: "file", Path: "/" + strings.TrimPrefix(filepath.ToSlash(path), "/"), RawQuery: settings.Encode()}
+	pool, err := sql.Open(gormsqlite.DriverName, uri.String())
+	if err != nil {
+		return nil, err
+	}
+	db, err := gorm.Open(gormsqlite.New(gormsqlite.Config{Conn: pool}), cfg)
+	if err != nil {
+		return nil, errors.Join(fmt.Errorf("open %s: %w", path, err), pool.Close())
+	}
+	return gormstore.New(db, gormstore.Config{TablePrefix: l.prefix, Closer: pool}), nil
+}
+
+func (s sqlStore) name() string { return s.DB().Name() }
+
+func (s sqlStore) ping(ctx context.Context) error {
+	return s.DB().WithContext(ctx).Exec("SELECT 1").Error
+}
+
+func (sqlStore) exists(context.Context) error { return nil } // reading a missing table fails
+
+func (s sqlStore) sql() (sqlStore, error) { return s, nil }
+
+func (s sqlStore) migrations(ctx context.Context) (list []migration, err error) {
+	all, err := s.Migrations()
+	if err != nil {
+		return nil, err
+	}
+	pending, err := s.PendingMigrations(ctx)
+	for _, m := range all {
+		list = append(list, listedMigration(m.Number, m.Name, slices.Contains(pending, m)))
+	}
+	return list, err
+}
+
+func (s sqlStore) checkPrivileges(ctx context.Context) (findings []finding, err error) {
+	grants, err := s.MissingGrants(ctx)
+	if err != nil || len(grants) == 0 {
+		return nil, err
+	}
+	query := "SELECT quote_ident(current_user)"
+	if s.DB().Name() == "mysql" {
+		query = "SELECT CONCAT(QUOTE(REGEXP_REPLACE(CURRENT_USER(), '@[^@]*$', '')), '@', QUOTE(SUBSTRING_INDEX(CURRENT_USER(), '@', -1)))"
+	}
+	var account string
+	if err := s.DB().ConnPool.QueryRowContext(ctx, query).Scan(&account); err != nil {
+		return nil, err
+	}
+	for _, g := range grants {
+		list := strings.Join(g.Privileges, ", ")
+		findings = append(findings, problem(fmt.Sprintf("%s is denied on %s", list, g.Table), fmt.Sprintf("GRANT %s ON %s TO %s;", list, g.Table, account)))
+	}
+	return findings, nil
+}
+
+// writeLockWait is a service's default wait, but at most half the remaining time:
+// SQLite's wait cannot be interrupted, and the other checks need time too.
+func writeLockWait(ctx context.Context) time.Duration {
+	if deadline, ok := ctx.Deadline(); ok {
+		return min(sqlite.DefaultBusyTimeout, time.Until(deadline)/2).Truncate(time.Millisecond)
+	}
+	return sqlite.DefaultBusyTimeout
+}
+
+// checkWriteLock waits for SQLite's write lock. Store.Check does not, and a blocked
+// instance cannot report its problem.
+func (s sqlStore) checkWriteLock(ctx context.Context) ([]finding, error) {
+	const sqliteBusy = 5
+	wait := writeLockWait(ctx)
+	probe := fmt.Sprintf("PRAGMA busy_timeout = %d; BEGIN IMMEDIATE; ROLLBACK", wait.Milliseconds())
+	_, err := s.DB().ConnPool.ExecContext(ctx, probe)
+	var cause interface{ Code() int }
+	if !errors.As(err, &cause) || cause.Code()&0xff != sqliteBusy {
+		return nil, err
+	}
+	return []finding{warning(fmt.Sprintf("other connections have kept the write lock for %v; nothing is published or handled while one holds it", wait),
+		"End the open transaction, for example in a sqlite3 shell, a frozen process or a slow handler.")}, nil
+}
