@@ -37,9 +37,9 @@ The exit code is 3 if rows cannot be converted; the others are imported.`,
 	flags.DurationVar(&cfg.Retention, "retention", 24*time.Hour, "how long handled messages are remembered")
 	flags.BoolVar(&cfg.DryRun, "dry-run", false, "only count")
 	cmd.RunE = a.withDatabase(func(ctx context.Context, db database, _ []string) (err error) {
-		target, err := db.store.sql()
-		if err != nil {
-			return err
+		target, isSQL := db.store.(sqlStore)
+		if !isSQL {
+			return exitf(ExitUsage, "import needs a SQL database in --db")
 		}
 		if cfg.Zone, err = time.LoadLocation(*zone); err != nil || *zone == "" {
 			return exitf(ExitUsage, "--zone must name the time zone of the CAP service, such as Asia/Shanghai or UTC")
