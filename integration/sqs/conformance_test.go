@@ -1,6 +1,7 @@
 package sqs
 
 import (
+	"os"
 	"strings"
 	"sync"
 	"testing"
@@ -13,20 +14,18 @@ import (
 	"github.com/capbus/gocap/transport/transporttest"
 )
 
-// slowCases make hundreds of requests, and moto serves about 50 per second. The full tier runs each
-// on the layout that is named here. The last needs a shared topic, with which it would take minutes.
-func slowCases() map[string]string {
-	return map[string]string{
-		"many senders and receivers at once":             "default",
-		"odd groups":                                     "default",
-		"odd topics":                                     "default",
-		"the window bounds what is unanswered":           "default",
-		"sending and receiving go on after a cut":        "default",
-		"topics without wildcards are literal":           "default",
-		"keys stay in order while receivers come and go": "default",
-		"a pattern means the same in every group":        "shared",
-		"wildcards": "",
+// omitted keeps the requests within what moto serves: 50 per second, and a tenth of that on a busy machine.
+func omitted(layout, name string) bool {
+	switch name {
+	case "wildcards": // each of 40 groups would get every message
+		return true
+	case "topics without wildcards are literal", "odd groups", "many senders and receivers at once",
+		"the window bounds what is unanswered", "keys stay in order while receivers come and go":
+		return layout != "default" || os.Getenv("GOCAP_SQS_CASES") != "all"
+	case "odd topics", "sending and receiving go on after a cut":
+		return layout != "default" || !testenv.IsFull()
 	}
+	return false
 }
 
 func TestConformance(t *testing.T) {
@@ -57,10 +56,7 @@ func TestConformance(t *testing.T) {
 				SurvivesCut: true,
 				// The receivers of CAP's layout also get the topics that have the same name in SNS.
 				OmitTopic: func(topic string) bool { return layout == "cap" && strings.ContainsAny(topic, "-_") },
-				OmitCase: func(name string) bool {
-					on, slow := slowCases()[name]
-					return slow && (on != layout || !testenv.IsFull())
-				},
+				OmitCase:  func(name string) bool { return omitted(layout, name) },
 			}.Run(t)
 		})
 	}

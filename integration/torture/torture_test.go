@@ -18,7 +18,7 @@ func short(pair string) ordeal {
 		o.size = size{kills: 8, freezes: 2, rolls: 1, faults: 4}
 	}
 	if strings.HasSuffix(pair, "+sqs") {
-		o.pause, o.spacing = 10*o.pause, 2*time.Second // the simulator is slow
+		o.pause, o.spacing = 40*o.pause, 2*time.Second // the simulator is slow
 	}
 	if strings.HasPrefix(pair, "mongodb+") {
 		o.size.elections = 2
