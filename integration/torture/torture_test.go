@@ -57,7 +57,8 @@ func TestTorture(t *testing.T) { //nolint:paralleltest // beside TestBroken, its
 			t.Logf("%d kills, %d restarts, %v; %d messages, %d seen again at the broker; %d s",
 				r.Kills, r.Restarts, r.Faults, r.Messages, r.Again, r.Seconds)
 			t.Logf("shared rows: %v", r.Shared)
-			if r.Kills >= 50 && (r.Shared[sharedOnArrival] == 0 || r.Shared[sharedLater] == 0 || r.Shared[sharedCommit] == 0) {
+			// A run on a simulator has too little load to fill the workers.
+			if r.Kills >= 50 && o.spacing == 0 && (r.Shared[sharedOnArrival] == 0 || r.Shared[sharedLater] == 0 || r.Shared[sharedCommit] == 0) {
 				t.Error("the run has not exercised both ways of sharing rows, and batches")
 			}
 			if text := v.String(); text != "" {
