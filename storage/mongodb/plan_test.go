@@ -1,0 +1,91 @@
+package mongodb_test
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"go.mongodb.org/mongo-driver/v2/bson"
+
+	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/storage"
+)
+
+// The server's profiler counts what each query examines, among thousands of retained messages
+// and long backlogs.
+func TestPollsExamineFewDocuments(t *testing.T) {
+	t.Parallel()
+	testenv.Full(t)
+	const many, most = 3000, 400
+	ctx, s := t.Context(), newStore(t)
+	m, other, gone := join(t, s, storage.Inbox), join(t, s, storage.Inbox), join(t, s, storage.Inbox)
+	settle(t, m, successes(accept(t, m, newRecords(many)), time.Hour))
+	mine := accept(t, m, newRecords(many))
+	accept(t, other, newRecords(many))
+	accept(t, gone, newRecords(many))
+	must(t, gone.Leave(ctx))
+	keyed := newRecords(many)
+	for i, rec := range keyed {
+		rec.Key = fmt.Sprintf("k%04d", max(0, i-many/2)) // one long queue, and many keys
+	}
+	accept(t, m, keyed)
+
+	poll := func(q storage.Query) func() error {
+		return func() error { _, _, err := m.Due(ctx, q); return err }
+	}
+	heads := func(q storage.HeadQuery) func() error {
+		q.Group, q.Subscriber = "g", "s"
+		return func() error { _, err := m.Heads(ctx, q); return err }
+	}
+	list := func(f storage.Filter) func() error {
+		f.Box = storage.Inbox
+		return func() error { _, err := s.List(ctx, f, storage.Page{Limit: 10}); return err }
+	}
+	last, _, err := m.Due(ctx, storage.Query{IDs: []storage.ID{accept(t, m, newRecords(1))[0].ID}})
+	must(t, err)
+	for name, f := range map[string]func() error{
+		"Due":           poll(storage.Query{Lanes: lanes()}),
+		"Due after":     poll(storage.Query{Lanes: []storage.Lane{{Group: "g", Subscriber: "s", Limit: 10, After: last[0].Position}}}),
+		"Due by id":     poll(storage.Query{IDs: []storage.ID{mine[0].ID}}),
+		"Heads":         heads(storage.HeadQuery{Limit: 10}),
+		"Heads by key":  heads(storage.HeadQuery{Keys: []string{"k0000", "k0100"}, Depth: 5}),
+		"List":          list(storage.Filter{}),
+		"List failed":   list(storage.Filter{States: []storage.State{storage.StateFailed}}),
+		"List retrying": list(storage.Filter{States: []storage.State{storage.StateRetrying}}),
+		"Glance": func() error {
+			_, err := m.(storage.Glancer).Glance(ctx, storage.GlanceQuery{Lanes: lanes(), Keys: lanes(), Groups: []string{"g"}})
+			return err
+		},
+		"TakeOver":    func() error { _, err := m.TakeOver(ctx, storage.Query{Lanes: lanes()}); return err },
+		"Unmatched":   func() error { _, err := m.Unmatched(ctx, []string{"g", "h"}, 0, 10); return err },
+		"Waiting":     func() error { _, err := s.Waiting(ctx, storage.Inbox, "v1", 10); return err },
+		"Versions":    func() error { _, err := s.Versions(ctx, storage.Inbox, 10); return err },
+		"Subscribers": func() error { _, err := s.Subscribers(ctx, "v1", "g"); return err },
+		"Count":       func() error { _, err := s.Count(ctx, storage.CountQuery{Box: storage.Inbox, Most: 10}); return err },
+		"Purge":       func() error { _, err := s.Purge(ctx, storage.Purge{Box: storage.Inbox, Version: "v1", Limit: 10}); return err },
+		"Accept":      func() error { _, err := m.Accept(ctx, mine[:10]...); return err },
+		"Settle":      func() error { _, err := m.Settle(ctx, successes(mine[10:20], time.Hour)...); return err },
+	} {
+		command(t, s, false, `{"profile": 2}`)
+		must(t, f())
+		command(t, s, false, `{"profile": 0}`)
+		profile := s.Database().Collection("system.profile")
+		cursor, err := profile.Find(ctx, bson.M{"ns": s.Database().Name() + ".cap_received"})
+		must(t, err)
+		var queries []struct {
+			Keys int    `bson:"keysExamined"`
+			Docs int    `bson:"docsExamined"`
+			Plan string `bson:"planSummary"`
+		}
+		must(t, cursor.All(ctx, &queries))
+		if len(queries) == 0 {
+			t.Errorf("%s: the profiler saw no query", name)
+		}
+		for _, q := range queries {
+			if t.Logf("%s: %+v", name, q); max(q.Keys, q.Docs) > most {
+				t.Errorf("%s examines %d keys and %d documents with %s", name, q.Keys, q.Docs, q.Plan)
+			}
+		}
+		must(t, profile.Drop(ctx))
+	}
+}
