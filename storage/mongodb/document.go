@@ -82,6 +82,14 @@ func (d *message) record(now bson.DateTime) *storage.Record {
 	}
 }
 
+// dueAt makes a queued message whose due time was removed by hand show as overdue.
+func (d *message) dueAt() bson.DateTime {
+	if d.Due == nil {
+		return d.Added
+	}
+	return *d.Due
+}
+
 func timeOf(t *bson.DateTime) time.Time {
 	if t == nil {
 		return time.Time{}

@@ -56,7 +56,7 @@ func (m *member) Due(ctx context.Context, q storage.Query) (recs []*storage.Reco
 			if err != nil {
 				return nil, err
 			}
-			if wait := between(now, *d.Due); wait > 0 {
+			if wait := between(now, d.dueAt()); wait > 0 {
 				if next < 0 || wait < next {
 					next = wait
 				}

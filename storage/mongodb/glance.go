@@ -2,6 +2,7 @@ package mongodb
 
 import (
 	"context"
+	"math"
 	"slices"
 
 	"go.mongodb.org/mongo-driver/v2/bson"
@@ -22,7 +23,7 @@ func firstOfEach(field string, order ...string) pipeline {
 
 // queueHeads selects the earliest message of each queue and owner of a version.
 func queueHeads(version string) pipeline {
-	return append(pipeline{{"$match": bson.M{"queue": under(version)}}}, firstOfEach("queue", "queue", "due", "seq")...)
+	return append(pipeline{{"$match": bson.M{"queue": under(version), "due": bson.M{"$gte": bson.DateTime(math.MinInt64)}}}}, firstOfEach("queue", "queue", "due", "seq")...)
 }
 
 // anyWith selects one message whose indexed field has one of the values, and only that field.
@@ -66,8 +67,8 @@ func (m *member) Glance(ctx context.Context, q storage.GlanceQuery) (storage.Gla
 			case d.Queue == "":
 				g.Merge(storage.Glance{Next: -1, Keys: d.Ordered != "", Unmatched: d.Unmatched != ""})
 			case d.Owner == m.number && inLanes(d, q.Lanes):
-				g.Merge(storage.Glance{Next: max(0, between(now, *d.Due))})
-			case !r.lives(d.Owner) && *d.Due <= now && inLanes(d, takeable):
+				g.Merge(storage.Glance{Next: max(0, between(now, d.dueAt()))})
+			case !r.lives(d.Owner) && d.dueAt() <= now && inLanes(d, takeable):
 				g.Orphans = true
 			}
 		}

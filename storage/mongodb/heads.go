@@ -39,7 +39,7 @@ func (m *member) Heads(ctx context.Context, q storage.HeadQuery) ([]storage.Head
 		}
 		now, err := m.s.now(ctx)
 		return mapped(docs, func(d *message) storage.Head {
-			return storage.Head{Key: fromText(d.Key), ID: storage.ID(d.ID), Owner: d.Owner, Living: r.lives(d.Owner), DueIn: between(now, *d.Due), Bytes: d.Size}
+			return storage.Head{Key: fromText(d.Key), ID: storage.ID(d.ID), Owner: d.Owner, Living: r.lives(d.Owner), DueIn: between(now, d.dueAt()), Bytes: d.Size}
 		}), err
 	})
 }

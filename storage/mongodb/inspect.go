@@ -37,8 +37,8 @@ func (s *Store) Waiting(ctx context.Context, table storage.Box, version string, 
 		slices.SortFunc(heads, func(a, b *message) int { return cmp.Or(cmp.Compare(a.Group, b.Group), byPosition(a, b)) })
 		var list []storage.Waiting
 		for _, d := range slices.CompactFunc(slices.Clone(heads), func(a, b *message) bool { return a.Group == b.Group }) {
-			w := storage.Waiting{Group: d.Group, Overdue: max(0, between(*d.Due, now))}
-			if *d.Due <= now || d.Status == storage.Failed {
+			w := storage.Waiting{Group: d.Group, Overdue: max(0, between(d.dueAt(), now))}
+			if d.dueAt() <= now || d.Status == storage.Failed {
 				w.Age = max(0, between(d.Added, now))
 			}
 			if table == storage.Inbox && inLane(heads, d.Group, "") {

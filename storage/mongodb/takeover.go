@@ -73,7 +73,7 @@ func (m *member) takeByLane(ctx context.Context, q storage.Query) ([]*storage.Re
 		return nil, err
 	}
 	by := after(now, -max(q.Stale, 0))
-	orphans := slices.DeleteFunc(slices.Concat(heads, keyed), func(d *message) bool { return r.lives(d.Owner) || *d.Due > by || laneOf(d, q) < 0 })
+	orphans := slices.DeleteFunc(slices.Concat(heads, keyed), func(d *message) bool { return r.lives(d.Owner) || d.dueAt() > by || laneOf(d, q) < 0 })
 	if q.Stale > 0 {
 		if orphans, err = m.unserved(ctx, r, heads, orphans); err != nil {
 			return nil, err
@@ -181,7 +181,7 @@ func (m *member) candidates(ctx context.Context, q storage.Query, orphans []*mes
 	bySeq := make(map[int64]*message, len(docs))
 	found := takeover.WithinLimits(mapped(append(docs, keyed...), func(d *message) takeover.Candidate {
 		bySeq[seqOf(d.Seq)] = d
-		return takeover.Candidate{QueueOwner: takeover.QueueOwner{Lane: laneOf(d, q)}, Seq: seqOf(d.Seq), Due: d.Due.Time().UnixMicro(), Bytes: int64(d.Size)}
+		return takeover.Candidate{QueueOwner: takeover.QueueOwner{Lane: laneOf(d, q)}, Seq: seqOf(d.Seq), Due: d.dueAt().Time().UnixMicro(), Bytes: int64(d.Size)}
 	}), q)
 	return found, mapped(found, func(c takeover.Candidate) *message { return bySeq[c.Seq] }), err
 }
