@@ -2,8 +2,10 @@ package mongodb
 
 import (
 	"context"
+	"database/sql"
 	"errors"
 	"fmt"
+	"strings"
 	"sync/atomic"
 	"testing"
 
@@ -17,6 +19,7 @@ import (
 	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/storage/mongodb"
 	"github.com/capbus/gocap/subscribe"
+	"github.com/capbus/gocap/transport/memqueue"
 )
 
 func add(ctx context.Context, db *mongo.Database, n int) error {
@@ -95,5 +98,26 @@ func TestOnlyASuccessCommitsWritesAndPublishes(t *testing.T) {
 	succeeded, things := awaitInbox(t, s, len(endings)+2), count(t, s.Database().Collection("things"), bson.M{})
 	if published := count(t, s.Database().Collection("cap_published"), bson.M{"topic": "done"}); succeeded != 3 || things != 1 || published != 2 {
 		t.Errorf("%d successes, %d writes and %d publishes", succeeded, things, published)
+	}
+}
+
+func TestPlainHandlerBeginsItsTransactionLate(t *testing.T) {
+	t.Parallel()
+	testenv.Full(t)
+	_, s := newDatabase(t)
+	late := func(ctx context.Context, n int) error {
+		tx, err := cap.TxFromContext(ctx)
+		if err != nil {
+			return err
+		}
+		return add(tx.(context.Context), s.Database(), n) //nolint:contextcheck // it derives from ctx
+	}
+	harness.Must(t, start(t, s, unchanged, harness.Subscribe("t", late)).Publish(t.Context(), cap.NoTx, "t", 7))
+	awaitInbox(t, s, 1)
+	wantSum(t, s, 7)
+
+	serializable := harness.WithSubscriptions(harness.Subscribe("t", late, subscribe.Isolation(sql.LevelSerializable)))
+	if err := harness.NewBus(t, s, memqueue.New(memqueue.Config{}), serializable).Start(t.Context()); err == nil || !strings.Contains(err.Error(), "Serializable") {
+		t.Errorf("Start returned %v", err)
 	}
 }

@@ -123,9 +123,18 @@ func queueName(version, group, subscriber string, owner int64) string {
 	return joined(version, group, subscriber, strconv.FormatInt(owner, 10))
 }
 
+// joinedExpr is joined in an update pipeline, where a missing field would make the result null.
+func joinedExpr(names ...string) bson.M {
+	var parts bson.A
+	for _, name := range names {
+		parts = append(parts, separator, bson.M{"$ifNull": bson.A{name, ""}})
+	}
+	return bson.M{"$concat": parts[1:]}
+}
+
 // queueExpr is queueName in an update pipeline.
 func queueExpr(owner int64) bson.M {
-	return bson.M{"$concat": bson.A{"$version", separator, "$group", separator, "$subscriber", separator + strconv.FormatInt(owner, 10)}}
+	return joinedExpr("$version", "$group", "$subscriber", strconv.FormatInt(owner, 10))
 }
 
 func cond(condition, then, otherwise any) bson.M {

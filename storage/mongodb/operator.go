@@ -230,10 +230,10 @@ func (s *Store) change(ctx context.Context, b *box, a storage.Action, f *storage
 	set := bson.M{
 		"status": storage.Scheduled, "owner": int64(0), "retries": 0, "takeovers": 0, "due": now, "expires": "$$REMOVE",
 		"queue":   cond("$key", "$$REMOVE", queueExpr(0)),
-		"ordered": cond("$key", bson.M{"$concat": bson.A{"$version", separator, "$group", separator, "$subscriber"}}, "$$REMOVE"),
+		"ordered": cond("$key", joinedExpr("$version", "$group", "$subscriber"), "$$REMOVE"),
 	}
 	if f.Box == storage.Inbox {
-		set["unmatched"] = cond(bson.M{"$eq": bson.A{"$subscriber", ""}}, bson.M{"$concat": bson.A{"$version", separator, "$group"}}, "$$REMOVE")
+		set["unmatched"] = cond(bson.M{"$eq": bson.A{"$subscriber", ""}}, joinedExpr("$version", "$group"), "$$REMOVE")
 	}
 	_, err = b.UpdateMany(ctx, bson.M{"_id": inIDs(ids)}, pipeline{{"$set": set}})
 	return ids, err
