@@ -62,9 +62,12 @@ func TestPollsExamineFewDocuments(t *testing.T) {
 		"Versions":    func() error { _, err := s.Versions(ctx, storage.Inbox, 10); return err },
 		"Subscribers": func() error { _, err := s.Subscribers(ctx, "v1", "g"); return err },
 		"Count":       func() error { _, err := s.Count(ctx, storage.CountQuery{Box: storage.Inbox, Most: 10}); return err },
-		"Purge":       func() error { _, err := s.Purge(ctx, storage.Purge{Box: storage.Inbox, Version: "v1", Limit: 10}); return err },
-		"Accept":      func() error { _, err := m.Accept(ctx, mine[:10]...); return err },
-		"Settle":      func() error { _, err := m.Settle(ctx, successes(mine[10:20], time.Hour)...); return err },
+		"Purge": func() error {
+			_, err := s.Purge(ctx, storage.Purge{Box: storage.Inbox, Version: "v1", Limit: 10})
+			return err
+		},
+		"Accept": func() error { _, err := m.Accept(ctx, mine[:10]...); return err },
+		"Settle": func() error { _, err := m.Settle(ctx, successes(mine[10:20], time.Hour)...); return err },
 	} {
 		command(t, s, false, `{"profile": 2}`)
 		must(t, f())

@@ -63,7 +63,7 @@ func (s *Store) needSagas(ctx context.Context) error {
 // inSagaTx runs f in a transaction that Bind accepts. Where a SQL database would wait for
 // another transaction, the result is storage.ErrConflict.
 func (s *Store) inSagaTx(ctx context.Context, operation string, tx any, f func(context.Context) error) error {
-	w, err := s.bind(tx) //nolint:contextcheck // it does no I/O
+	w, err := s.bind(tx)
 	if err == nil {
 		err = s.needSagas(ctx)
 	}
