@@ -23,7 +23,7 @@ type writer interface {
 // write concern is set to anything but majority.
 func (s *Store) Bind(tx any) (storage.Writer, error) { return s.bind(tx) }
 
-//nolint:contextcheck // a context is only searched for a session
+//nolint:contextcheck,nolintlint // a context is only searched for a session; the findings are at the callers
 func (s *Store) bind(tx any) (writer, error) {
 	if s.err != nil {
 		return nil, s.err
