@@ -106,7 +106,7 @@ func (s mongoStore) checkPrivileges(ctx context.Context) ([]finding, error) {
 		return nil, nil
 	}
 	var denied []string
-	for _, action := range []string{"find", "insert", "update", "remove", "changeStream"} {
+	for _, action := range []string{"find", "insert", "update", "remove", "listIndexes"} {
 		for _, name := range []string{"published", "received", "chunks", "instances", "locks", "metadata"} {
 			allows := func(p mongoPrivilege) bool { return p.allows(action, db.Name(), s.prefix+name) }
 			if !slices.ContainsFunc(status.AuthInfo.AuthenticatedUserPrivileges, allows) {
