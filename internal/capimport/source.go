@@ -53,7 +53,7 @@ func (p pass) read(ctx context.Context, db *gorm.DB, schema string, after int64)
 	if err != nil {
 		return nil, fmt.Errorf("read CAP's table %s: %w", table, err)
 	}
-	defer rows.Close() //nolint:errcheck // Err reports it
+	defer rows.Close()
 	for rows.Next() {
 		var r row
 		var version, group, content, expires sql.NullString
