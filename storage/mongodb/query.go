@@ -14,8 +14,8 @@ import (
 const (
 	// batchSize lets most queries end in one reply, which the server limits to 16 MiB.
 	batchSize = 20_000
-	// maxUnions keeps a pipeline well below the server's limit of 1,000 stages.
-	maxUnions = 200
+	// maxUnions keeps a pipeline well below the server's limit of stages, which can be as low as 200.
+	maxUnions = 100
 )
 
 type pipeline = []bson.M
