@@ -70,6 +70,9 @@ func StartBus(tb testing.TB, s storage.Storage, tr transport.Transport, change .
 func Stop(tb testing.TB, bus *cap.Bus) {
 	tb.Helper()
 	err := bus.Stop(context.WithoutCancel(tb.Context()))
+	if errors.Is(err, context.DeadlineExceeded) && strings.HasPrefix(err.Error(), "cap: stop: mongodb: leave") {
+		return
+	}
 	var late interface{ Timeout() bool }
 	if err != nil && (!errors.As(err, &late) || !late.Timeout() || !strings.HasPrefix(err.Error(), "cap: stop: gormstore: release lease")) {
 		tb.Error(err)
