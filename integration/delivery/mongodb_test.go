@@ -66,8 +66,9 @@ func TestMongoDBLimitsConcurrencyAcrossInstances(t *testing.T) {
 	handled.Exactly(t, want)
 }
 
-func TestMongoDBLimitsTheRateAcrossInstances(t *testing.T) {
-	t.Parallel()
+//nolint:paralleltest // timed tests run alone
+func TestTimedMongoDBLimitsTheRateAcrossInstances(t *testing.T) {
+	testenv.Timed(t)
 	d := newMongoDeployment(t)
 	var handled harness.Journal
 	bus := d.start(3, harness.WithSubscriptions(harness.Subscribe("t", handled.Handle, subscribe.RateLimit(6, 500*time.Millisecond))))

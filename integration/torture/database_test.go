@@ -44,7 +44,7 @@ type shop interface {
 	// addTry writes outside of any transaction.
 	addTry(ctx context.Context, topic, id string, attempt int) error
 
-	// gather reads the tables. A look is not one snapshot of them: until everything has come
+	// gather reads the tables. The result is not one snapshot of them: until everything has come
 	// to rest, effects that are missing may be there already.
 	gather(ctx context.Context) (facts, error)
 	// dump writes the tables into files, for whoever looks into what was found.

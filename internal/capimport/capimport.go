@@ -74,7 +74,7 @@ type importer struct {
 func Run(ctx context.Context, cfg Config) (Result, error) {
 	im := &importer{Config: cfg, Result: Result{Counts: map[Queue]Count{}}, notes: metadata.Open[string](cfg.To, noteKind), noted: map[string]bool{}}
 	if err := im.readNotes(ctx); err != nil {
-		return im.Result, fmt.Errorf("read what earlier runs have imported: %w", err)
+		return im.Result, fmt.Errorf("read the list of imported messages: %w", err)
 	}
 	// Successes come first, because CAP can have a second, unfinished row of a handled message.
 	for _, p := range []pass{{storage.Inbox, true}, {storage.Inbox, false}, {storage.Outbox, false}} {

@@ -113,7 +113,7 @@ func (t *Transport) declare(ctx context.Context, q *queue, patterns []string) er
 		if err != nil {
 			return err
 		}
-		// The queue comes after a look at a subscription, which shows that it has existed, and before
+		// The queue comes after a subscription is read, which shows that it has existed, and before
 		// a new subscription, whose messages SNS would otherwise discard.
 		if i == 0 {
 			if err := t.prepare(ctx, q, patterns, found && !t.cfg.Existing); err != nil {
