@@ -33,6 +33,40 @@ type Instance struct {
 	// Problems are the broker errors and stalls that the instance has met. An instance that
 	// neither sends nor receives does not notice a broker outage.
 	Problems []string `json:"problems,omitempty"`
+	// Running lists the attempts that were under way at ReportedAt, the longest-running first and
+	// at most MaxRunning. RunningCount is the number of all. A batch is listed as its first message.
+	Running      []Running `json:"running,omitempty"`
+	RunningCount int       `json:"running_count,omitempty"`
+	// Queues describes the broker's queues of the instance's groups.
+	Queues []QueueDepth `json:"queues,omitempty"`
+	// Publishes lists the topics that the instance has published, sorted and at most MaxPublishes.
+	Publishes []string `json:"publishes,omitempty"`
+}
+
+// The limits of an instance's report.
+const (
+	MaxRunning   = 20
+	MaxPublishes = 200
+)
+
+// Running is an attempt to send or handle a message that has not ended.
+type Running struct {
+	Box       string    `json:"box"`          // as in Message
+	ID        string    `json:"id,omitempty"` // the row id; empty in a group without an inbox
+	MessageID string    `json:"message_id"`
+	Topic     string    `json:"topic"`
+	Group     string    `json:"group,omitempty"`
+	Since     time.Time `json:"since"` // by the instance's clock
+}
+
+// QueueDepth is what the broker holds for a group. All instances of a version see the same queue.
+type QueueDepth struct {
+	Group string `json:"group"`
+	// Backlog is about how many messages wait to be received; nil if the transport cannot tell.
+	Backlog *int `json:"backlog,omitempty"`
+	// Parked is how many messages subscribe.BrokerRetry has parked.
+	Parked     int       `json:"parked,omitempty"`
+	MeasuredAt time.Time `json:"measured_at"`
 }
 
 // Subscription is a handler of an instance.

@@ -2,6 +2,7 @@ package operator
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 
@@ -68,5 +69,41 @@ func (o *Operator) RetryParked(ctx context.Context, group, messageID string) (Re
 			r.Refused, r.Refusals = 1, []Refusal{{ID: messageID, Err: ErrNotFound, Why: "no parked message has this id"}}
 		}
 		return err
+	})
+}
+
+// RetryAllParked is RetryParked for the messages that are parked when it begins, so one that fails
+// again is not retried twice. After an error no message is lost, but some may be both returned and
+// still parked. It fails with errors.ErrUnsupported if the transport has no transport.BulkParking.
+func (o *Operator) RetryAllParked(ctx context.Context, group string, b Bulk) (Result, error) {
+	if err := o.checkParkedGroup(group); err != nil {
+		return Result{}, err
+	}
+	if b.Most < 0 {
+		return Result{}, fmt.Errorf("operator: %s: %w: %w", ActionUnpark, ErrInvalid, b.validate(Filter{}))
+	}
+	parking, ok := o.cfg.Parking.(transport.BulkParking)
+	if !ok {
+		return Result{}, fmt.Errorf("operator: %s: %w by the transport; retry the messages one by one", ActionUnpark, errors.ErrUnsupported)
+	}
+	most, err := parking.CountParked(ctx, group)
+	if err != nil {
+		return Result{}, fmt.Errorf("operator: parked messages of %s: %w", group, err)
+	}
+	if b.Most > 0 {
+		most = min(most, b.Most)
+	}
+	if b.DryRun {
+		return Result{Done: most}, nil
+	}
+	return o.audited(ctx, ActionUnpark, fmt.Sprintf("group=%q", group), func(r *Result, checkpoint func()) error {
+		returned := func(n int) {
+			r.Done += n
+			if checkpoint(); b.Progress != nil {
+				b.Progress.Report(*r)
+			}
+		}
+		returned(0)
+		return parking.RetryAllParked(ctx, group, most, returned)
 	})
 }

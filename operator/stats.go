@@ -56,6 +56,10 @@ type GroupStats struct {
 	// Instances is how many instances report a subscription in the group.
 	Instances int    `json:"instances"`
 	Pause     *Pause `json:"pause,omitempty"`
+	// BrokerBacklog and Parked are those of the latest QueueDepth of each version. Parked is
+	// included in Failed.
+	BrokerBacklog *int `json:"broker_backlog,omitempty"`
+	Parked        int  `json:"parked,omitempty"`
 }
 
 // Stats reads the backlog of the outbox and of each group. Its cost is bounded.
@@ -80,6 +84,7 @@ func (o *Operator) Stats(ctx context.Context) (s Stats, err error) {
 			inbox.get(name).Instances++
 		}
 	}
+	inbox.addQueues(s.Instances)
 	var outboxErr error
 	var reading sync.WaitGroup
 	reading.Go(func() { outboxErr = o.addBacklog(ctx, Published, outbox) })

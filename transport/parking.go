@@ -12,6 +12,16 @@ type Parking interface {
 	RetryParked(ctx context.Context, group, id string) (found bool, err error)
 }
 
+// BulkParking is optional on a Transport with Parking.
+type BulkParking interface {
+	// CountParked returns the number of parked messages, without reading them.
+	CountParked(ctx context.Context, group string) (int, error)
+	// RetryAllParked returns the first parked messages to their group, at most the given number,
+	// and calls returned for each batch of them. After an error, each of the others is still parked,
+	// and some may have been returned too.
+	RetryAllParked(ctx context.Context, group string, most int, returned func(n int)) error
+}
+
 // ParkedMessage is a message that a group without an inbox could not handle.
 type ParkedMessage struct {
 	Message  *Message

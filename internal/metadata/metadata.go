@@ -17,6 +17,7 @@ const (
 	Pauses    = "pause"
 	Instances = "instance"
 	Audit     = "audit"
+	Attempts  = "attempts"
 )
 
 // AuditRetention is how long an entry of the audit log is kept by default.

@@ -1,0 +1,47 @@
+package operator
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/capbus/gocap/internal/metadata"
+)
+
+// Attempt is one attempt to send or handle a message.
+type Attempt struct {
+	// Number counts from 1, and again from 1 after a Retry. An attempt that does not count
+	// towards the limit has the same number as the next one.
+	Number int `json:"number"`
+	// Time is its start, by the instance's clock. For a crash, it is when that was noticed.
+	Time time.Time `json:"time"`
+	// Instance names the program, host and process. It is empty for a crash.
+	Instance string        `json:"instance,omitempty"`
+	Duration time.Duration `json:"duration"`        // nanoseconds in JSON
+	Error    string        `json:"error,omitempty"` // empty if it succeeded
+	// PanicAt is the function, file and line of a panic.
+	PanicAt string `json:"panic_at,omitempty"`
+}
+
+// Attempts returns the last ten attempts of a message, newest first. A message that succeeded
+// at once has none, and neither has a parked one. Instances store them within seconds, and
+// leave some out while very many messages fail. It can fail with ErrNoMetadata.
+func (o *Operator) Attempts(ctx context.Context, m *Message) ([]Attempt, error) {
+	if m.ID == "" {
+		return nil, nil
+	}
+	ids, err := parsed(m.ID)
+	if err != nil {
+		return nil, fmt.Errorf("operator: attempts: %w", err)
+	}
+	stored, err := metadata.ReadAttempts(ctx, o.storage, ids[0])
+	if err != nil {
+		return nil, fmt.Errorf("operator: attempts of %s: %w", m.ID, err)
+	}
+	var attempts []Attempt
+	for _, a := range slices.Backward(stored) {
+		attempts = append(attempts, Attempt(a))
+	}
+	return attempts, nil
+}

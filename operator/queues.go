@@ -1,0 +1,28 @@
+package operator
+
+import "slices"
+
+// addQueues adds what instances report of the broker. Each version has its own queues, which all
+// its instances measure, so only the latest figure of each counts.
+func (set groupSet) addQueues(instances []Instance) {
+	type queue struct{ version, group string }
+	reports := map[queue][]QueueDepth{}
+	for _, in := range instances {
+		for _, d := range in.Queues {
+			q := queue{in.Version, d.Group}
+			reports[q] = append(reports[q], d)
+		}
+	}
+	for q, depths := range reports {
+		slices.SortFunc(depths, func(a, b QueueDepth) int { return b.MeasuredAt.Compare(a.MeasuredAt) })
+		g := set.get(q.group)
+		g.Parked += depths[0].Parked
+		g.Failed.Count += depths[0].Parked
+		if i := slices.IndexFunc(depths, func(d QueueDepth) bool { return d.Backlog != nil }); i >= 0 {
+			if g.BrokerBacklog == nil {
+				g.BrokerBacklog = new(0)
+			}
+			*g.BrokerBacklog += *depths[i].Backlog
+		}
+	}
+}
