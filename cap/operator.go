@@ -19,6 +19,7 @@ func (b *Bus) Operator() (*operator.Operator, error) {
 			e.reporter.kick()
 		}
 	}}
+	cfg.FailedRetention = max(b.opts.FailedMessageExpiredAfter, b.opts.SucceedMessageExpiredAfter) // the inbox needs the id for that long
 	if p, ok := b.opts.Transport.(transport.Parking); ok {
 		cfg.Parking = parking{bus: b, broker: p}
 	}

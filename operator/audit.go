@@ -1,6 +1,7 @@
 package operator
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -21,6 +22,9 @@ const (
 	ActionRequeue Action = "requeue"
 	ActionCancel  Action = "cancel"
 	ActionDelete  Action = "delete"
+	ActionRunNow  Action = "run-now"
+	ActionGiveUp  Action = "give-up"
+	ActionErase   Action = "erase"
 	ActionPause   Action = "pause"
 	ActionResume  Action = "resume"
 	ActionUnpark  Action = "unpark"
@@ -127,24 +131,26 @@ func (o *Operator) audited(ctx context.Context, a Action, target string, change 
 	return *r, err
 }
 
-// target returns AuditEntry.Target for a filter. For inbox rows that it names, it adds the
-// message ids, which are what logs print.
+// target returns AuditEntry.Target for a filter. It names inbox rows by their message id, which
+// is what logs print, and their group. Only a row that is not found keeps its row id.
 func (o *Operator) target(ctx context.Context, f Filter) string {
 	if f.Box != Received || len(f.IDs) == 0 {
 		return describe(f)
 	}
 	named := Filter{Box: f.Box, IDs: f.IDs[:min(len(f.IDs), maxAuditedIDs)]}
 	l, _ := o.store.List(ctx, named, storage.Page{Limit: maxAuditedIDs}) // the change itself reports a failing database
-	parts := []string{describe(f)}
+	names := make(map[storage.ID]string, len(l.Rows))
 	for _, row := range l.Rows {
-		parts = append(parts, fmt.Sprintf("message_id=%q", row.MessageID))
+		names[row.ID] = fmt.Sprintf("message_id=%q group=%q", row.MessageID, row.Group)
 	}
-	return strings.Join(parts, " ")
+	return describeNamed(f, names)
 }
 
 // describe lists the conditions of a filter. It returns the name of the box alone if the
 // filter matches every message.
-func describe(f Filter) string {
+func describe(f Filter) string { return describeNamed(f, nil) }
+
+func describeNamed(f Filter, names map[storage.ID]string) string {
 	parts := []string{f.Box.String()}
 	add := func(name, value string) {
 		if value != "" {
@@ -171,7 +177,7 @@ func describe(f Filter) string {
 		add("before", f.AddedBefore.UTC().Format(time.RFC3339))
 	}
 	for _, id := range f.IDs[:min(len(f.IDs), maxAuditedIDs)] {
-		parts = append(parts, id.String())
+		parts = append(parts, cmp.Or(names[id], id.String()))
 	}
 	if more := len(f.IDs) - maxAuditedIDs; more > 0 {
 		parts = append(parts, fmt.Sprintf("and %d more", more))

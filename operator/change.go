@@ -6,7 +6,10 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
+	"github.com/capbus/gocap/internal/backoff"
+	"github.com/capbus/gocap/internal/metadata"
 	"github.com/capbus/gocap/storage"
 )
 
@@ -17,6 +20,9 @@ type Result struct {
 	// Replayed is how many of the Done messages had already succeeded and were
 	// requeued. Their handlers run, and have their effects, a second time.
 	Replayed int `json:"replayed,omitempty"`
+	// AlreadyDue is how many messages RunNow left alone because they need nothing. They are
+	// neither done nor refused.
+	AlreadyDue int `json:"already_due,omitempty"`
 	// Refusals are the first 100 refused messages.
 	Refusals []Refusal `json:"refusals,omitempty"`
 	// AuditID is the ID of the change's AuditEntry. AuditError is set if the change was
@@ -26,7 +32,7 @@ type Result struct {
 }
 
 // Refusal is a message that was left as it was. Err is ErrInWork, ErrNotFound,
-// ErrNotDelayed, ErrNotFinal, ErrNotFailed or ErrChanged.
+// ErrNotDelayed, ErrNotFinal, ErrNotFailed, ErrNotWaiting, ErrFinal, ErrErased or ErrChanged.
 type Refusal struct {
 	ID  string `json:"id"`
 	Err error  `json:"-"`
@@ -125,6 +131,10 @@ func (a Action) onRow() storage.Action {
 		return storage.Cancel
 	case ActionDelete:
 		return storage.Delete
+	case ActionGiveUp:
+		return storage.GiveUp
+	case ActionErase:
+		return storage.Erase
 	}
 	return storage.Requeue
 }
@@ -140,10 +150,10 @@ func (o *Operator) byID(ctx context.Context, a Action, f Filter, texts []string)
 	if err := f.Validate(); err != nil {
 		return Result{}, fmt.Errorf("operator: %s: %w: %w", a, ErrInvalid, err)
 	}
-	return o.audited(ctx, a, o.target(ctx, Filter{Box: f.Box, IDs: ids}), func(r *Result, checkpoint func()) error {
+	return o.apply(ctx, a, Filter{Box: f.Box, IDs: ids}, func(c *change) error {
 		for f.IDs = range slices.Chunk(ids, storage.MaxPage) {
-			checkpoint()
-			if err := o.part(ctx, a.onRow(), f, r); err != nil {
+			c.checkpoint()
+			if err := c.part(ctx, f); err != nil {
 				return err
 			}
 		}
@@ -151,9 +161,36 @@ func (o *Operator) byID(ctx context.Context, a Action, f Filter, texts []string)
 	})
 }
 
+// change is one call that changes messages.
+type change struct {
+	*Operator
+
+	action     Action
+	result     *Result
+	checkpoint func()    // see audited
+	effective  time.Time // until then, an instance may start a message that was given up
+}
+
+// apply runs an audited change, and waits until it is effective.
+func (o *Operator) apply(ctx context.Context, a Action, target Filter, run func(*change) error) (Result, error) {
+	for _, content := range []*string{&target.Key, &target.ErrorText, &target.Cause} {
+		if a == ActionErase && *content != "" {
+			*content = "(erased)"
+		}
+	}
+	return o.audited(ctx, a, o.target(ctx, target), func(r *Result, checkpoint func()) error {
+		c := &change{Operator: o, action: a, result: r, checkpoint: checkpoint}
+		err := run(c)
+		if wait := time.Until(c.effective); wait > 0 {
+			backoff.Sleep(ctx, wait)
+		}
+		return err
+	})
+}
+
 // part changes the messages of a filter with ids, and reports each refusal.
-func (o *Operator) part(ctx context.Context, a storage.Action, f Filter, r *Result) error {
-	done, err := o.change(ctx, a, f, r)
+func (c *change) part(ctx context.Context, f Filter) error {
+	done, err := c.rows(ctx, f)
 	if err != nil {
 		return err
 	}
@@ -161,34 +198,60 @@ func (o *Operator) part(ctx context.Context, a storage.Action, f Filter, r *Resu
 	if len(left) == 0 {
 		return nil
 	}
-	l, err := o.store.List(ctx, Filter{Box: f.Box, IDs: left}, storage.Page{Limit: storage.MaxPage})
+	l, err := c.store.List(ctx, Filter{Box: f.Box, IDs: left}, storage.Page{Limit: storage.MaxPage})
 	if err != nil {
 		return err
 	}
 	for _, id := range left {
 		why := ErrNotFound
-		for _, row := range l.Rows {
-			if row.ID == id {
-				why = cmp.Or(row.Refuses(a), ErrChanged)
-				if slices.Contains(f.States, Failed) && row.State() != Failed {
-					why = ErrNotFailed
-				}
-			}
+		if i := slices.IndexFunc(l.Rows, func(row *storage.Row) bool { return row.ID == id }); i >= 0 {
+			why = cmp.Or(c.refusal(l.Rows[i]), ErrChanged)
 		}
-		r.refuse(id.String(), why)
+		c.leave(id, why)
 	}
 	return nil
 }
 
-func (o *Operator) change(ctx context.Context, a storage.Action, f Filter, r *Result) (done []storage.ID, err error) {
-	if a == storage.Requeue {
-		done, err = o.requeue(ctx, f, r)
-	} else {
-		done, err = o.store.Change(ctx, a, f)
+// refusal returns why the action does not apply to a row, or nil.
+func (c *change) refusal(row *storage.Row) error {
+	switch {
+	case c.action == ActionRetry && row.State() != Failed:
+		return ErrNotFailed
+	case c.action == ActionRunNow && !row.Erased && !slices.Contains(waitingStates(), row.State()):
+		return ErrNotWaiting
 	}
-	r.Done += len(done)
-	if a == storage.Requeue && len(done) > 0 {
-		o.cfg.Wake()
+	return row.Refuses(c.action.onRow())
+}
+
+// leave reports a message that was not changed.
+func (c *change) leave(id storage.ID, why error) {
+	if c.action == ActionRunNow && errors.Is(why, ErrInWork) {
+		c.result.AlreadyDue++
+		return
+	}
+	c.result.refuse(id.String(), why)
+}
+
+// rows changes the rows of a filter with ids.
+func (c *change) rows(ctx context.Context, f Filter) (done []storage.ID, err error) {
+	a := c.action.onRow()
+	switch a {
+	case storage.Requeue:
+		done, err = c.requeue(ctx, f, c.result)
+	case storage.GiveUp, storage.Erase:
+		done, err = c.control(ctx, f)
+	default:
+		done, err = c.store.Change(ctx, a, f)
+	}
+	c.result.Done += len(done)
+	if a != storage.Cancel && a != storage.Delete && len(done) > 0 {
+		c.cfg.Wake()
+	}
+	if err == nil && a != storage.Requeue && a != storage.GiveUp && len(done) > 0 {
+		// Attempts that are left behind expire, which is not enough for an erasure.
+		if left := metadata.DeleteAttempts(ctx, c.storage, done...); left != nil && a == storage.Erase {
+			err = fmt.Errorf("the content is erased, but not the errors of past attempts; erase the messages again: %w", left)
+		}
 	}
 	return done, err
 }
@@ -201,9 +264,10 @@ func (o *Operator) matching(ctx context.Context, a Action, f Filter, b Bulk) (r 
 		return r, fmt.Errorf("operator: %s: %w: %w", a, ErrInvalid, err)
 	}
 	if !b.DryRun {
-		return o.audited(ctx, a, o.target(ctx, f), func(r *Result, checkpoint func()) error { return o.batches(ctx, a.onRow(), f, b, r, checkpoint) })
+		return o.apply(ctx, a, f, func(c *change) error { return c.batches(ctx, f, b) })
 	}
-	if err := o.batches(ctx, a.onRow(), f, b, &r, func() {}); err != nil {
+	dry := change{Operator: o, action: a, result: &r, checkpoint: func() {}}
+	if err := dry.batches(ctx, f, b); err != nil {
 		return r, fmt.Errorf("operator: %s: %w", a, err)
 	}
 	return r, nil
@@ -211,21 +275,22 @@ func (o *Operator) matching(ctx context.Context, a Action, f Filter, b Bulk) (r 
 
 // batches stops at the row that was the newest at its start. A replay would otherwise
 // follow live traffic and run new messages twice.
-func (o *Operator) batches(ctx context.Context, a storage.Action, f Filter, b Bulk, r *Result, checkpoint func()) error {
-	newest, _, err := o.firstRow(ctx, f.Box, storage.Page{})
+func (c *change) batches(ctx context.Context, f Filter, b Bulk) error {
+	r := c.result
+	newest, _, err := c.firstRow(ctx, f.Box, storage.Page{})
 	if err != nil {
 		return err
 	}
 	for p := (storage.Page{Limit: bulkPage, Oldest: true}); ; {
-		if checkpoint(); b.Progress != nil {
+		if c.checkpoint(); b.Progress != nil {
 			b.Progress.Report(*r)
 		}
-		l, err := o.list(ctx, f, p)
+		l, err := c.list(ctx, f, p)
 		if i := slices.IndexFunc(l.Rows, func(row *storage.Row) bool { return row.Position.Seq > newest }); i >= 0 {
 			l.Rows, l.Next = l.Rows[:i], 0
 		}
 		if err == nil {
-			err = o.bulk(ctx, a, f, b, l.Rows, r)
+			err = c.bulk(ctx, f, b, l.Rows)
 		}
 		switch {
 		case err != nil:
@@ -250,14 +315,16 @@ func (b Bulk) validate(f Filter) error {
 }
 
 // bulk changes a page of messages, each only if it still matches.
-func (o *Operator) bulk(ctx context.Context, a storage.Action, f Filter, b Bulk, rows []*storage.Row, r *Result) error {
+func (c *change) bulk(ctx context.Context, f Filter, b Bulk, rows []*storage.Row) error {
+	a, r := c.action.onRow(), c.result
 	var ids []storage.ID
 	for _, row := range rows {
 		why := row.Refuses(a)
 		switch {
 		case b.Most > 0 && r.Done+len(ids) >= b.Most:
+		case errors.Is(why, ErrErased), errors.Is(why, ErrFinal): // no later call could change them either
 		case why != nil:
-			r.refuse(row.ID.String(), why)
+			c.leave(row.ID, why)
 		default:
 			ids = append(ids, row.ID)
 			if b.DryRun && a == storage.Requeue && row.State() == Succeeded {
@@ -270,7 +337,10 @@ func (o *Operator) bulk(ctx context.Context, a storage.Action, f Filter, b Bulk,
 		return nil
 	}
 	f.IDs = ids
-	done, err := o.change(ctx, a, f, r)
+	if c.action == ActionRunNow { // some may have become due meanwhile
+		return c.part(ctx, f)
+	}
+	done, err := c.rows(ctx, f)
 	if err != nil {
 		return err
 	}

@@ -22,6 +22,8 @@ type FailureGroup struct {
 	Count int    `json:"count"`
 	// Oldest is when the first of them was added.
 	Oldest time.Time `json:"oldest"`
+	// LastFailed is the latest FailedAt among them.
+	LastFailed time.Time `json:"last_failed,omitzero"`
 	// Newest is the last of them, without content.
 	Newest *Message `json:"newest"`
 }
@@ -64,6 +66,9 @@ func (o *Operator) FailuresAfter(ctx context.Context, f Filter, after string) (F
 				groups[k], out.Groups = g, append(out.Groups, g)
 			}
 			g.Count, g.Oldest = g.Count+1, m.AddedAt
+			if m.FailedAt.After(g.LastFailed) {
+				g.LastFailed = m.FailedAt
+			}
 		}
 		if p.After = l.Next; p.After == "" || o.scanTime > 0 && time.Since(start) >= o.scanTime {
 			break

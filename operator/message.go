@@ -18,11 +18,16 @@ type Message struct {
 	Attempts  int    `json:"attempts"` // failed attempts so far
 	Deaths    int    `json:"deaths"`   // crashes while it was in flight, since the last recorded outcome
 	LastError string `json:"last_error,omitempty"`
+	// Held means that the message has failed permanently, and later ones with its key wait for it.
+	Held bool `json:"held,omitempty"`
+	// Erased means that it has no content any more, and cannot run again.
+	Erased bool `json:"erased,omitempty"`
 
 	// Times are by the database's clock.
 	AddedAt   time.Time `json:"added_at"`
+	FailedAt  time.Time `json:"failed_at,omitzero"`  // of the last attempt, if Retrying or Failed
 	DueAt     time.Time `json:"due_at,omitzero"`     // zero: nothing more is due
-	ExpiresAt time.Time `json:"expires_at,omitzero"` // set in final states
+	ExpiresAt time.Time `json:"expires_at,omitzero"` // set in final states, unless Held
 
 	Owned       bool `json:"owned"`        // an instance has it
 	OwnerLiving bool `json:"owner_living"` // the owner's lease is valid; otherwise it will be taken over

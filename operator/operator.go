@@ -63,10 +63,14 @@ var (
 	ErrChanged = errors.New("it was changed meanwhile; try again")
 	// ErrNotFailed means that Retry was given a message that has not failed permanently.
 	ErrNotFailed = errors.New("the message has not failed permanently, so there is nothing to retry")
-	// ErrInWork, ErrNotDelayed and ErrNotFinal are those of package storage.
+	// ErrNotWaiting means that RunNow was given a message that has succeeded or failed permanently.
+	ErrNotWaiting = errors.New("the message is not waiting; retry it if it has failed permanently")
+	// ErrInWork, ErrNotDelayed, ErrNotFinal, ErrFinal and ErrErased are those of package storage.
 	ErrInWork     = storage.ErrInWork
 	ErrNotDelayed = storage.ErrNotDelayed
 	ErrNotFinal   = storage.ErrNotFinal
+	ErrFinal      = storage.ErrFinal
+	ErrErased     = storage.ErrErased
 )
 
 // Config configures an Operator. The zero value is good.
@@ -80,6 +84,9 @@ type Config struct {
 	// AuditRetention is how long changes stay in the audit log. Defaults to 365 days. If
 	// it is negative, they are not recorded.
 	AuditRetention time.Duration
+	// FailedRetention is how long a message is kept after it was given up. Defaults to 15 days;
+	// Bus.Operator sets it from the options.
+	FailedRetention time.Duration
 	// Parking gives access to messages parked in the broker. Bus.Operator sets it.
 	Parking Parking
 }
@@ -114,6 +121,7 @@ func New(store storage.Storage, cfg Config) (*Operator, error) {
 		cfg.Actor = filepath.Base(program) + "@" + host
 	}
 	cfg.AuditRetention = cmp.Or(cfg.AuditRetention, defaultAuditRetention)
+	cfg.FailedRetention = cmp.Or(cfg.FailedRetention, defaultFailedRetention)
 	return &Operator{
 		store: o, storage: store, cfg: cfg,
 		audit:     metadata.Open[AuditEntry](store, metadata.Audit),
@@ -218,7 +226,15 @@ func messageOf(box Box, r *storage.Row) *Message {
 	if box == Published {
 		m.MessageID = m.ID
 	}
-	if r.Headers != nil {
+	if r.Status == storage.Failed {
+		m.FailedAt = r.UpdatedAt
+	}
+	if m.Held = r.Held(); m.Held {
+		m.DueAt = time.Time{}
+	}
+	if m.Erased = r.Erased; m.Erased {
+		m.Bytes, m.Body = 0, nil
+	} else if r.Headers != nil {
 		h, err := wire.DecodeHeaders(r.Headers)
 		if err != nil {
 			m.HeadersError = "the stored headers cannot be read: " + err.Error()

@@ -28,6 +28,8 @@ type Backlog struct {
 	Delayed   Amount `json:"delayed"`
 	Retrying  Amount `json:"retrying"`
 	Failed    Amount `json:"failed"`
+	// Held counts the keys that wait for a failed message, which also counts in Failed.
+	Held Amount `json:"held"`
 	// Age is that of the oldest message that is due or waits for a retry, and Overdue is
 	// how long it has been due. Both are nanoseconds in JSON.
 	Age     time.Duration `json:"age"`
@@ -130,6 +132,10 @@ func (set groupSet) addCounts(c Counts) {
 				a.More = state.More
 			}
 		}
+		// Many keys can hide a held one from Waiting, and many failures can hide it from Count.
+		g.Held.Count = max(g.Held.Count, c.Held[g.Name])
+		g.Held.More = g.Held.Count > 0 && g.Failed.More
+		g.Failed.Count = max(g.Failed.Count, g.Held.Count)
 	}
 }
 
@@ -153,6 +159,7 @@ func (o *Operator) addAges(ctx context.Context, box Box, groups groupSet) error 
 		}
 		for _, w := range waiting {
 			g := groups.get(w.Group)
+			g.Held.Count += w.Held
 			g.Age, g.Overdue = max(g.Age, w.Age), max(g.Overdue, w.Overdue)
 		}
 	}

@@ -29,6 +29,9 @@ type Waiting struct {
 	Age time.Duration
 	// Unmatched counts the rows that match no subscription yet, up to the given limit.
 	Unmatched int
+	// Held counts the examined keys whose first row is held. They count for neither Overdue
+	// nor Age, and should not keep other keys from being examined.
+	Held int
 }
 
 // VersionRows counts the unfinished rows of a version.

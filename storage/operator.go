@@ -43,7 +43,7 @@ const (
 	StateScheduled State = iota + 1 // waiting or in flight
 	StateDelayed                    // not to be tried before its due time
 	StateRetrying                   // its last attempt failed; there will be another
-	StateFailed                     // failed permanently
+	StateFailed                     // failed permanently; it may be held
 	StateSucceeded                  // sent, or handled
 )
 
@@ -80,7 +80,7 @@ func (s *State) UnmarshalText(text []byte) error {
 // State returns the state of the record.
 func (r *Record) State() State {
 	switch {
-	case r.Status == Failed && r.Final:
+	case r.Status == Failed && r.Final, r.Held():
 		return StateFailed
 	case r.Status == Failed:
 		return StateRetrying
@@ -199,6 +199,9 @@ type Row struct {
 	DueIn       time.Duration // negative if overdue; 0 if no work remains
 	ExpiresAt   time.Time     // zero unless terminal
 	OwnerLiving bool          // a live instance owns it
+	// UpdatedAt is the time of the last change. In a failed row, only a failure moves it.
+	UpdatedAt time.Time
+	Erased    bool // its content is ErasedContent
 }
 
 // Action is what an operator does to a row.
@@ -213,6 +216,12 @@ const (
 	Cancel
 	// Delete deletes a terminal row that has no pending callback.
 	Delete
+	// GiveUp makes an unfinished or held row terminal and failed. Its error becomes
+	// GivenUpError, followed by the last one. It needs a Controller.
+	GiveUp
+	// Erase replaces the headers and body of any row with ErasedContent, and removes its
+	// ordering key and error. It gives up an unfinished row. It needs a Controller.
+	Erase
 )
 
 func (a Action) String() string {
@@ -223,6 +232,10 @@ func (a Action) String() string {
 		return "cancel"
 	case Delete:
 		return "delete"
+	case GiveUp:
+		return "give up"
+	case Erase:
+		return "erase"
 	}
 	return fmt.Sprintf("Action(%d)", uint8(a))
 }
@@ -235,7 +248,7 @@ var (
 	// ErrNotDelayed is returned for an attempt to cancel a row that is not delayed.
 	ErrNotDelayed = errors.New("not delayed, so there is nothing to cancel")
 	// ErrNotFinal is returned for an attempt to delete a row that is not terminal.
-	ErrNotFinal = errors.New("the message has not finished and will be tried again; a delayed message can be cancelled")
+	ErrNotFinal = errors.New("the message has not finished, or holds its key; give it up first, or cancel it if it is delayed")
 )
 
 // RequeueMargin is how far in the future a row must be due to be requeued, because a
@@ -248,6 +261,12 @@ const RequeueMargin = time.Second
 func (r *Row) Refuses(a Action) error {
 	idle := r.Position.DueAt.IsZero()
 	switch {
+	case a == Erase, a == GiveUp && !r.Final:
+		return nil
+	case a == GiveUp:
+		return ErrFinal
+	case a == Requeue && r.Erased:
+		return ErrErased
 	case r.Final && !idle:
 		return ErrInWork
 	case a == Delete && !r.Final:
@@ -296,6 +315,8 @@ type Counts struct {
 	States []StateCount // every state, in order
 	// Lines breaks the counts down by topic and group. It excludes succeeded rows.
 	Lines []LineCount
+	// Held counts, by group, those of the failed rows in Lines that are held.
+	Held map[string]int `json:",omitempty"`
 }
 
 // StateCount is the number of rows in a state.

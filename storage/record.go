@@ -102,6 +102,7 @@ type Record struct {
 	Fault         string // inbox: insert as permanently failed, with this error
 	FaultExpires  time.Duration
 	FaultCallback bool // with Fault: the failure callback is pending
+	FaultHold     bool // with Fault and Key: insert as held instead of terminal; see Controller
 	Shared        bool // inbox: insert without an owner, unless it has a Fault; see Sharer
 
 	Position  Position      // due time and seq, for Lane.After

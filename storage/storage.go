@@ -3,9 +3,9 @@
 //
 // An adapter implements [Storage], [Writer], [Tx] and [Member]. Its Storage may also
 // implement [Migrator], [TxLimiter], [TxExpirer], [Locker], [Isolator], [BatchSettler],
-// [Auditor], [Inspector], [InstanceLister], [Operator], [Searcher], [SubscriberLister],
-// [Metadata] and [SagaStore]; its Member, [Glancer] and [Sharer]; and its Writer,
-// [EndNotifier], or [EndProber] and [EndLearner].
+// [Auditor], [Inspector], [InstanceLister], [Operator], [Searcher], [Controller],
+// [SubscriberLister], [Metadata] and [SagaStore]; its Member, [Glancer] and [Sharer]; and its
+// Writer, [EndNotifier], or [EndProber] and [EndLearner].
 //
 // A row is owned by at most one member, a session that holds a lease and renews it
 // with heartbeats. Other members take over its rows when the lease ends. A row is

@@ -54,6 +54,7 @@ func table() []row {
 		{pkg: "internal/jsonbody"},
 		{pkg: "storage"},
 		{pkg: "storage/internal/takeover", ours: []string{"storage"}},
+		{pkg: "storage/internal/control", ours: []string{"storage"}},
 		{pkg: "storage/internal/rowfilter", ours: []string{"storage", "internal/*"}},
 		{pkg: "storage/internal/txend"},
 
@@ -183,7 +184,7 @@ func adapter(pkg, suite string, mods ...string) row {
 		r.ours = append(r.ours, "storage/gormstore/*")
 	}
 	if contract == "storage" {
-		r.ours = append(r.ours, "storage/internal/takeover", "storage/internal/rowfilter", "storage/internal/txend")
+		r.ours = append(r.ours, "storage/internal/takeover", "storage/internal/rowfilter", "storage/internal/control", "storage/internal/txend")
 	}
 	return r
 }

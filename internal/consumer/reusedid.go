@@ -35,11 +35,16 @@ func (g *group) reusedIDs(ctx context.Context, recs, fresh []*storage.Record) (f
 		if err != nil {
 			return nil, err
 		}
-		if known == nil || !bytes.Equal(known.Body, rec.Body) { // nil: it has expired meanwhile
+		if known == nil || differs(known, rec) { // nil: it has expired meanwhile
 			failed = append(failed, g.asReused(ctx, rec))
 		}
 	}
 	return failed, nil
+}
+
+// differs takes an erased row for the same message, whose content must not be stored again.
+func differs(known, rec *storage.Record) bool {
+	return string(known.Headers) != storage.ErasedContent && !bytes.Equal(known.Body, rec.Body)
 }
 
 // awaitStoredAs retries storedAs until ctx ends.
@@ -66,7 +71,7 @@ func (g *group) replaceReusedIDs(ctx context.Context, recs []*storage.Record) er
 		if err != nil {
 			return err
 		}
-		if known != nil && !bytes.Equal(known.Body, rec.Body) {
+		if known != nil && differs(known, rec) {
 			recs[i] = g.asReused(ctx, rec)
 		}
 	}

@@ -186,7 +186,7 @@ func (e *Executor) Admit(lease *Lease, fresh bool, recs ...*storage.Record) {
 		var r *Row
 		r, recs = takeRun(lease, fresh, recs)
 		switch rec := r.Record; {
-		case rec.Final && (e.cfg.Callback == nil || rec.Takeovers >= MaxTakeovers):
+		case rec.Final && (e.cfg.Callback == nil || rec.Takeovers >= MaxTakeovers || rec.Withdrawn()):
 			e.Record(r, storage.Outcome{ID: rec.ID, Kind: storage.CallbackDone})
 		case rec.Takeovers >= MaxTakeovers:
 			e.Record(r, e.cfg.Policy.Final(rec, "suspected poison message: the process crashed on every attempt", false))

@@ -74,7 +74,7 @@ func TestImplementsWhatIsWrappedAndNotHidden(t *testing.T) {
 		"nothing":            {Wrap(mem, Hooks{Hide: AllOptional}), 0, 0},
 		"hidden Glancer":     {mem, Glancer, ofMemstore &^ Glancer},
 		"hidden Sharer":      {mem, Sharer, ofMemstore &^ Sharer},
-		"hidden Operator":    {mem, Operator, ofMemstore &^ (Operator | Searcher)},
+		"hidden Operator":    {mem, Operator, ofMemstore &^ (Operator | Searcher | Controller)},
 		"hidden EndNotifier": {complete(Hooks{}), EndNotifier, AllOptional &^ EndNotifier},
 		"hidden EndProber":   {complete(Hooks{}), EndProber, AllOptional &^ (EndProber | EndLearner)},
 		"hidden but absent":  {mem, Migrator, ofMemstore},

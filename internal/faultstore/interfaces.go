@@ -11,8 +11,9 @@ import (
 // Interfaces is a set of the optional interfaces of package storage.
 type Interfaces uint
 
-// The optional interfaces. Hiding Operator also hides Searcher and SubscriberLister, and
-// hiding EndProber also hides EndLearner, since these extend the hidden interface.
+// The optional interfaces. Hiding Operator also hides Searcher, Controller and
+// SubscriberLister, and hiding EndProber also hides EndLearner, since these extend
+// the hidden interface.
 const (
 	Migrator Interfaces = 1 << iota
 	TxLimiter
@@ -25,6 +26,7 @@ const (
 	InstanceLister
 	Operator
 	Searcher
+	Controller
 	SubscriberLister
 	Metadata
 	SagaStore
@@ -37,7 +39,7 @@ const (
 	// AllOptional leaves only what every storage must implement.
 	AllOptional = ofStorage | ofMember | ofWriter
 
-	ofStorage = Migrator | TxLimiter | TxExpirer | Locker | Isolator | BatchSettler | Auditor | Inspector | InstanceLister | Operator | Searcher | SubscriberLister | Metadata | SagaStore
+	ofStorage = Migrator | TxLimiter | TxExpirer | Locker | Isolator | BatchSettler | Auditor | Inspector | InstanceLister | Operator | Searcher | Controller | SubscriberLister | Metadata | SagaStore
 	ofMember  = Glancer | Sharer
 	ofWriter  = EndNotifier | EndProber | EndLearner
 )
@@ -56,6 +58,7 @@ func optionalTypes() map[Interfaces]reflect.Type {
 		InstanceLister:   reflect.TypeFor[storage.InstanceLister](),
 		Operator:         reflect.TypeFor[storage.Operator](),
 		Searcher:         reflect.TypeFor[storage.Searcher](),
+		Controller:       reflect.TypeFor[storage.Controller](),
 		SubscriberLister: reflect.TypeFor[storage.SubscriberLister](),
 		Metadata:         reflect.TypeFor[storage.Metadata](),
 		SagaStore:        reflect.TypeFor[storage.SagaStore](),
@@ -86,7 +89,7 @@ func implemented(v any) Interfaces {
 		has[storage.Inspector](v, Inspector) | has[storage.InstanceLister](v, InstanceLister) | has[storage.Operator](v, Operator) |
 		has[storage.Searcher](v, Searcher) | has[storage.SubscriberLister](v, SubscriberLister) | has[storage.Metadata](v, Metadata) |
 		has[storage.SagaStore](v, SagaStore) | has[storage.Glancer](v, Glancer) | has[storage.Sharer](v, Sharer) |
-		has[storage.TxExpirer](v, TxExpirer) |
+		has[storage.TxExpirer](v, TxExpirer) | has[storage.Controller](v, Controller) |
 		has[storage.EndNotifier](v, EndNotifier) | has[storage.EndProber](v, EndProber) | has[storage.EndLearner](v, EndLearner)
 }
 
@@ -101,7 +104,7 @@ func has[I any](v any, i Interfaces) Interfaces {
 func (h *Hooks) forwarded(inner any, kind Interfaces) Interfaces {
 	set := implemented(inner) & kind &^ h.Hide
 	if set&Operator == 0 {
-		set &^= Searcher | SubscriberLister
+		set &^= Searcher | Controller | SubscriberLister
 	}
 	if set&EndProber == 0 {
 		set &^= EndLearner
@@ -120,7 +123,7 @@ func pick[T any](want Interfaces, candidates ...T) T {
 	panic(fmt.Sprintf("faultstore: no type implements exactly %v; add one to interfaces.go", want))
 }
 
-// common is what every shipped storage implements, apart from Operator and Searcher.
+// common is what every shipped storage implements, apart from Operator and its extensions.
 type common interface {
 	storage.Storage
 	storage.Locker
@@ -137,6 +140,7 @@ type shipped interface {
 	common
 	storage.Operator
 	storage.Searcher
+	storage.Controller
 }
 
 // expose has types for few of the hundreds of combinations: the shipped storages, and what

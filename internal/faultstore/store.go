@@ -165,6 +165,16 @@ func (s *store) Change(ctx context.Context, a storage.Action, f storage.Filter) 
 	return s.inner.(storage.Operator).Change(ctx, a, f)
 }
 
+func (s *store) Control(ctx context.Context, a storage.Action, f storage.Filter, keep time.Duration) ([]storage.ID, error) {
+	if err := s.hooks.before(ctx, Call{Method: "Control", Box: f.Box}); err != nil {
+		return nil, err
+	}
+	if hook := s.hooks.Control; hook != nil {
+		return hook(ctx, a, f, keep)
+	}
+	return s.inner.(storage.Controller).Control(ctx, a, f, keep)
+}
+
 func (s *store) Count(ctx context.Context, q storage.CountQuery) (storage.Counts, error) {
 	if err := s.hooks.before(ctx, Call{Method: "Count"}); err != nil {
 		return storage.Counts{}, err

@@ -11,6 +11,7 @@ import (
 	"github.com/capbus/gocap/internal/ids"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
+	"github.com/capbus/gocap/storage/internal/control"
 )
 
 // refusedExpires is the default retention of a rejected record.
@@ -27,7 +28,7 @@ func (m *member) Accept(ctx context.Context, recs ...*storage.Record) ([]*storag
 		return nil, m.failed("insert into", err)
 	}
 	var inserted dialect.IDSet
-	err := m.s.inOne(ctx, m.s.batchLen(recs) == len(recs), func(ctx context.Context, tx dialect.Conn) error {
+	err := m.s.inOne(ctx, m.s.batchLen(recs) == len(recs) && !slices.ContainsFunc(recs, control.HeldOnArrival), func(ctx context.Context, tx dialect.Conn) error {
 		inserted = make(dialect.IDSet, len(recs))
 		return m.s.afterCollision(ctx, storage.Inbox, m.insertAll(ctx, tx, recs, inserted))
 	})
@@ -70,7 +71,9 @@ func (m *member) insert(ctx context.Context, tx dialect.Conn, recs []*storage.Re
 	}
 	err := m.s.recoverable(ctx, tx, func() error { return m.s.insertRows(ctx, tx, rows, inserted) })
 	switch {
-	case err == nil || !m.s.d.IsBadData(err):
+	case err == nil:
+		return m.holdFaults(ctx, tx, recs, inserted)
+	case !m.s.d.IsBadData(err):
 		return err
 	case len(recs) > 1:
 		half := len(recs) / 2
@@ -82,6 +85,21 @@ func (m *member) insert(ctx context.Context, tx dialect.Conn, recs []*storage.Re
 		return fmt.Errorf("%w: message %q: %w", storage.ErrUnstorable, rows[0].ShortID, err)
 	}
 	return m.refuse(ctx, tx, *recs[0], fmt.Errorf("the database refused the row: %w", err), inserted)
+}
+
+// holdFaults completes the insert of the records that arrive as held.
+func (m *member) holdFaults(ctx context.Context, tx dialect.Conn, recs []*storage.Record, inserted dialect.IDSet) error {
+	var outcomes []storage.Outcome
+	for _, r := range recs {
+		if control.HeldOnArrival(r) && inserted[r.ID] {
+			outcomes = append(outcomes, storage.Outcome{ID: r.ID, Kind: storage.Retry, After: storage.HoldFor(r.FaultCallback), Error: r.Fault})
+		}
+	}
+	if len(outcomes) == 0 {
+		return nil
+	}
+	_, err := m.s.settleIn(ctx, tx, dialect.Completion{Box: m.box, Owner: m.owner}, outcomes)
+	return err
 }
 
 // refuse inserts a record as failed, for the given reason, with all its content.
@@ -102,6 +120,9 @@ func (m *member) inboxRow(r *storage.Record) dialect.InboxRow {
 	row := dialect.InboxRow{
 		Record: r, RowVersion: m.version, ShortID: ids.Short(r.MessageID),
 		RowOwner: m.owner, RowStatus: storage.Scheduled, Due: true, Keep: -1,
+	}
+	if control.HeldOnArrival(r) {
+		return row
 	}
 	if r.Subscriber == "" || r.Shared {
 		row.RowOwner = 0

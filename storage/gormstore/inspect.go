@@ -9,6 +9,7 @@ import (
 
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
+	"github.com/capbus/gocap/storage/internal/control"
 )
 
 var _ storage.Inspector = (*Store)(nil)
@@ -20,7 +21,9 @@ func (s *Store) Waiting(ctx context.Context, b storage.Box, version string, limi
 		if err != nil {
 			return nil, err
 		}
-		keyed, err := s.d.WaitingKeys(ctx, s.reads, b, version, limit)
+		keyed, err := control.InspectKeys(func(keys int) ([]dialect.FirstRow, error) {
+			return s.d.WaitingKeys(ctx, s.reads, b, version, limit, keys)
+		}, isHeld)
 		return append(firsts, keyed...), err
 	})
 	if err != nil {
@@ -39,15 +42,23 @@ func waitingOf(firsts []dialect.FirstRow, limit int) []storage.Waiting {
 	for i, f := range firsts {
 		if i == 0 || f.Group != firsts[i-1].Group {
 			w := storage.Waiting{Group: f.Group, Overdue: max(0, -dialect.Micros(f.DueIn))}
-			if f.DueIn <= 0 || f.Status == storage.Failed {
+			if f.DueIn <= 0 || f.Status == storage.Failed && !isHeld(f) {
 				w.Age = max(time.Microsecond, dialect.Micros(f.Age))
 			}
 			list = append(list, w)
 		}
 		w := &list[len(list)-1]
 		w.Unmatched = min(limit, max(w.Unmatched, f.Unmatched))
+		if isHeld(f) {
+			w.Held++
+		}
 	}
 	return list
+}
+
+func isHeld(f dialect.FirstRow) bool {
+	held, _ := storage.HeldAt(time.Now().Add(dialect.Micros(f.DueIn)))
+	return held && f.Status == storage.Failed
 }
 
 // Versions implements storage.Inspector.

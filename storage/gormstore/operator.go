@@ -76,7 +76,7 @@ func (s *Store) list(ctx context.Context, f storage.Filter, p storage.Page) (sto
 	}
 	for {
 		v.Window, v.Limit = min(v.Window, step, left), p.Limit-len(l.Rows)
-		scanned, last, err := s.scanWindow(ctx, v, &l.Rows)
+		scanned, last, err := s.scanWindow(ctx, s.reader, v, &l.Rows)
 		switch {
 		case err != nil:
 			return l, err
@@ -225,8 +225,8 @@ func (s *Store) firstSince(ctx context.Context, b storage.Box, t time.Time) (int
 }
 
 // scanWindow reads one window: how many rows were scanned, and the last one's seq.
-func (s *Store) scanWindow(ctx context.Context, v dialect.View, into *[]*storage.Row) (scanned int, last int64, err error) {
-	err = s.operatorSQL(v.Filter.Box).Listing(v).Each(ctx, s.reader, func(rows *sql.Rows) error {
+func (s *Store) scanWindow(ctx context.Context, db dialect.Querier, v dialect.View, into *[]*storage.Row) (scanned int, last int64, err error) {
+	err = s.operatorSQL(v.Filter.Box).Listing(v).Each(ctx, db, func(rows *sql.Rows) error {
 		row, err := scanListed(rows, &scanned, &last)
 		if row != nil {
 			*into = append(*into, row)
@@ -239,14 +239,14 @@ func (s *Store) scanWindow(ctx context.Context, v dialect.View, into *[]*storage
 // scanListed reads a row of the columns of listing; nil: none matches.
 func scanListed(rows *sql.Rows, scanned *int, last *int64) (*storage.Row, error) {
 	var (
-		end, seq, owner, due, wait, added, age, expires, bytes sql.NullInt64
-		status, retries, takeovers                             sql.NullInt32
-		version, topic, group, subscriber, message, lastError  sql.NullString
-		live                                                   sql.NullBool
-		id, key                                                []byte
+		end, seq, owner, due, wait, added, age, expires, bytes, updated sql.NullInt64
+		status, retries, takeovers                                      sql.NullInt32
+		version, topic, group, subscriber, message, lastError           sql.NullString
+		live, erased                                                    sql.NullBool
+		id, key                                                         []byte
 	)
 	err := rows.Scan(scanned, &end, &seq, &id, &version, &topic, &group, &subscriber, &message, &key, &owner, &status, &retries,
-		&takeovers, &lastError, &due, &wait, &added, &age, &expires, &bytes, &live)
+		&takeovers, &lastError, &due, &wait, &added, &age, &expires, &bytes, &live, &updated, &erased)
 	*last = end.Int64
 	if err != nil || !seq.Valid {
 		return nil, err
@@ -257,7 +257,10 @@ func scanListed(rows *sql.Rows, scanned *int, last *int64) (*storage.Row, error)
 		Position: storage.Position{Seq: seq.Int64}, Status: storage.Status(status.Int32), Final: expires.Valid, //nolint:gosec // it is a smallint
 		Retries: int(retries.Int32), Takeovers: int(takeovers.Int32), LastError: lastError.String, Age: max(dialect.Micros(-age.Int64), 0),
 	}
-	row := &storage.Row{Record: rec, Bytes: bytes.Int64, AddedAt: time.UnixMicro(added.Int64).UTC(), OwnerLiving: live.Bool}
+	row := &storage.Row{
+		Record: rec, Bytes: bytes.Int64, AddedAt: time.UnixMicro(added.Int64).UTC(), OwnerLiving: live.Bool,
+		UpdatedAt: time.UnixMicro(updated.Int64).UTC(), Erased: erased.Bool,
+	}
 	if due.Valid {
 		rec.Position.DueAt, row.DueIn = time.UnixMicro(due.Int64).UTC(), dialect.Micros(wait.Int64)
 	}
@@ -313,6 +316,17 @@ func (s *Store) Change(ctx context.Context, a storage.Action, f storage.Filter) 
 	if a < storage.Requeue || a > storage.Delete {
 		return nil, fmt.Errorf("gormstore: unknown action %s", a)
 	}
+	return s.changeEach(ctx, a, f, func(ctx context.Context, tx dialect.Conn, f storage.Filter, done dialect.IDSet) error {
+		o := s.operatorSQL(f.Box)
+		set, where := o.Action(a, f)
+		return o.Change(ctx, tx, set, f.IDs, where, done)
+	})
+}
+
+// changeEach calls change for parts of the filter's ids, in one transaction.
+func (s *Store) changeEach(
+	ctx context.Context, a storage.Action, f storage.Filter, change func(context.Context, dialect.Conn, storage.Filter, dialect.IDSet) error,
+) ([]storage.ID, error) {
 	given := unique(f.IDs)
 	if f.Box == storage.Outbox && f.MessageID != "" {
 		id, err := storage.ParseID(f.MessageID)
@@ -323,9 +337,7 @@ func (s *Store) Change(ctx context.Context, a storage.Action, f storage.Filter) 
 		clear(done)
 		return dialect.Batches(given, dialect.MaxRows, func(part []storage.ID) error {
 			f.IDs = part
-			o := s.operatorSQL(f.Box)
-			set, where := o.Action(a, f)
-			return o.Change(ctx, tx, set, part, where, done)
+			return change(ctx, tx, f, done)
 		})
 	})
 	if err != nil {

@@ -16,6 +16,12 @@ type counter struct {
 	version string
 	states  map[storage.State]*storage.StateCount
 	lines   map[storage.LineCount]int
+	held    map[string]int
+
+	// unfinished has the rows of the indexes that have all unfinished ones. Unless one of those
+	// scans was cut, it has every retrying row, however many have failed permanently.
+	unfinished []countedGroup
+	cut        bool
 
 	outOfTime func() bool
 }
@@ -33,7 +39,7 @@ func (s *Store) Count(ctx context.Context, q storage.CountQuery) (storage.Counts
 		if err != nil {
 			return err
 		}
-		c = counter{version: q.Version, states: map[storage.State]*storage.StateCount{}, lines: map[storage.LineCount]int{}, outOfTime: outOfTime}
+		c = counter{version: q.Version, states: map[storage.State]*storage.StateCount{}, lines: map[storage.LineCount]int{}, held: map[string]int{}, outOfTime: outOfTime}
 		for st := storage.StateScheduled; st <= storage.StateSucceeded; st++ {
 			c.states[st] = &storage.StateCount{State: st}
 		}
@@ -63,7 +69,7 @@ func (s *Store) Count(ctx context.Context, q storage.CountQuery) (storage.Counts
 func (c *counter) along(
 	ctx context.Context, s *Store, q storage.CountQuery, ix dialect.Index, in dialect.Ranges, states []storage.State,
 ) error {
-	scattered := states[0] != storage.StateScheduled
+	scattered, most := states[0] != storage.StateScheduled, q.Most
 	if q.MostOthers > 0 && scattered {
 		q.Most = min(q.Most, q.MostOthers)
 	}
@@ -80,21 +86,38 @@ func (c *counter) along(
 			return err
 		}
 	}
-	for _, g := range groups {
-		if !slices.Contains(states, g.line.State) || ix == dialect.ByKey && !g.keyed || c.version != "" && g.version != c.version {
-			continue
-		}
-		c.states[g.line.State].Rows += g.rows
-		if g.line.State != storage.StateSucceeded {
-			c.lines[g.line] += g.rows
-		}
+	groups = slices.DeleteFunc(groups, func(g countedGroup) bool {
+		return ix == dialect.ByKey && !g.keyed || c.version != "" && g.version != c.version
+	})
+	if !scattered {
+		c.unfinished, c.cut = append(c.unfinished, groups...), c.cut || more
 	}
 	for _, st := range states {
-		n := c.states[st]
-		n.More = n.More || more || n.Rows > limit
-		n.Rows = min(n.Rows, limit)
+		if more && !c.cut && (st == storage.StateRetrying || st == storage.StateDelayed) {
+			c.add(st, c.unfinished, most, false)
+		} else {
+			c.add(st, groups, limit, more)
+		}
 	}
 	return nil
+}
+
+// add counts the groups of a state, up to limit.
+func (c *counter) add(st storage.State, groups []countedGroup, limit int, more bool) {
+	n := c.states[st]
+	for _, g := range groups {
+		if g.line.State != st {
+			continue
+		}
+		if n.Rows += g.rows; st != storage.StateSucceeded {
+			c.lines[g.line] += g.rows
+		}
+		if g.held {
+			c.held[g.line.Group] += g.rows
+		}
+	}
+	n.More = n.More || more || n.Rows > limit
+	n.Rows = min(n.Rows, limit)
 }
 
 // countedGroup is a number of rows that are alike.
@@ -102,6 +125,7 @@ type countedGroup struct {
 	version string
 	line    storage.LineCount // without Rows
 	keyed   bool
+	held    bool
 	rows    int
 }
 
@@ -111,8 +135,10 @@ func (s *Store) countFirst(ctx context.Context, b storage.Box, ix dialect.Index,
 	err = s.operatorSQL(b).Count(ix, in, limit+1).Each(ctx, s.reader, func(rows *sql.Rows) error {
 		var g countedGroup
 		var rec storage.Record
-		err := rows.Scan(&g.version, &g.line.Group, &g.line.Topic, &rec.Status, &rec.Final, &g.keyed, &g.rows)
-		g.line.State = rec.State()
+		err := rows.Scan(&g.version, &g.line.Group, &g.line.Topic, &rec.Status, &rec.Final, &g.keyed, &g.held, &g.rows)
+		if g.line.State = rec.State(); g.held {
+			g.line.State = storage.StateFailed
+		}
 		groups, examined = append(groups, g), examined+g.rows
 		return err
 	})
@@ -120,7 +146,7 @@ func (s *Store) countFirst(ctx context.Context, b storage.Box, ix dialect.Index,
 }
 
 func (c *counter) counts() storage.Counts {
-	var out storage.Counts
+	out := storage.Counts{Held: c.held}
 	for st := storage.StateScheduled; st <= storage.StateSucceeded; st++ {
 		out.States = append(out.States, *c.states[st])
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/capbus/gocap/internal/ids"
 	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/storage/internal/control"
 )
 
 // Accept implements storage.Member. The records that it returns are those it
@@ -68,6 +69,8 @@ func (m *member) accept(recs []*storage.Record) ([]*storage.Record, error) {
 func (m *member) own(r *row, rec *storage.Record, now time.Duration) {
 	r.Owner = m.number
 	switch {
+	case control.HeldOnArrival(rec):
+		r.settle(storage.Outcome{Kind: storage.Retry, After: storage.HoldFor(rec.FaultCallback), Error: rec.Fault}, now)
 	case rec.Fault != "":
 		r.LastError = storage.CleanError(rec.Fault)
 		r.finish(storage.Failed, now, rec.FaultExpires, rec.FaultCallback)

@@ -26,13 +26,18 @@ func (s *Store) Waiting(ctx context.Context, b storage.Box, version string, limi
 	groups := map[string]storage.Waiting{}
 	for key, o := range t.unfinished() {
 		first := o.first().row
-		if old := byGroup[key.group]; key.version == version &&
-			(old == nil || first.due < old.due || first.due == old.due && first.seq < old.seq) {
+		switch old := byGroup[key.group]; {
+		case key.version != version:
+		case s.read(first, now).Held():
+			groups[key.group] = storage.Waiting{Group: key.group, Held: groups[key.group].Held + 1}
+		case old == nil || first.due < old.due || first.due == old.due && first.seq < old.seq:
 			byGroup[key.group] = first
 		}
 	}
 	for group, r := range byGroup {
-		groups[group] = waiting(group, r, now)
+		w := waiting(group, r, now)
+		w.Held = groups[group].Held
+		groups[group] = w
 	}
 	for key, o := range t.waiting {
 		if w, ok := groups[key.group]; ok && key.version == version {

@@ -71,6 +71,7 @@ func (s *Store) page(rows []*row, p storage.Page, now time.Duration) storage.Lis
 func (s *Store) operated(r *row, now time.Duration) *storage.Row {
 	o := &storage.Row{
 		Record: s.read(r, now), Bytes: int64(r.size()), AddedAt: s.instant(r.added), OwnerLiving: s.lives(r.Owner),
+		UpdatedAt: s.instant(r.updated), Erased: string(r.Headers) == storage.ErasedContent,
 	}
 	if r.open {
 		o.DueIn = r.due - now
@@ -82,7 +83,7 @@ func (s *Store) operated(r *row, now time.Duration) *storage.Row {
 }
 
 func (s *Store) matches(f *storage.Filter, r *row) bool {
-	return rowfilter.Matches(f, &r.Record, s.instant(r.added))
+	return rowfilter.Matches(f, s.read(r, r.added), s.instant(r.added))
 }
 
 // Change implements storage.Operator.
@@ -115,7 +116,7 @@ func (s *Store) Change(ctx context.Context, a storage.Action, f storage.Filter) 
 
 func (r *row) requeue(now time.Duration) {
 	r.Status, r.Final, r.Retries, r.Takeovers, r.Owner = storage.Scheduled, false, 0, 0, 0
-	r.open, r.due = true, now
+	r.open, r.due, r.updated = true, now, now
 }
 
 // Count implements storage.Operator. It scans every row.
@@ -125,19 +126,22 @@ func (s *Store) Count(ctx context.Context, q storage.CountQuery) (storage.Counts
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	var c storage.Counts
+	c := storage.Counts{Held: map[string]int{}}
 	lines := map[storage.LineCount]int{}
 	for st := storage.StateScheduled; st <= storage.StateSucceeded; st++ {
 		n := storage.StateCount{State: st}
 		for _, r := range s.boxes(q.Box).rows {
-			if r.State() != st || q.Version != "" && r.Version != q.Version {
+			rec := s.read(r, r.added)
+			if rec.State() != st || q.Version != "" && r.Version != q.Version {
 				continue
 			}
 			if n.Rows == q.Most {
 				n.More = true
 				break
 			}
-			n.Rows++
+			if n.Rows++; rec.Held() {
+				c.Held[r.Group]++
+			}
 			if st != storage.StateSucceeded {
 				lines[storage.LineCount{State: st, Group: r.Group, Topic: r.Topic}]++
 			}

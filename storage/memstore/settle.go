@@ -108,7 +108,9 @@ func (r *row) settle(o storage.Outcome, now time.Duration) {
 		}
 		return
 	}
-	r.Takeovers = 0
+	if r.Takeovers = 0; r.Status != storage.Failed || o.Kind != storage.Postpone && o.Kind != storage.CallbackDone {
+		r.updated = now
+	}
 	switch o.Kind {
 	case storage.Succeed:
 		r.finish(storage.Succeeded, now, o.After, false)

@@ -14,6 +14,7 @@ type row struct {
 	storage.Record
 	seq     int64
 	added   time.Duration
+	updated time.Duration // see storage.Row.UpdatedAt
 	open    bool          // due_at is set: there is something to do
 	due     time.Duration // if open
 	expires time.Duration // if Final
@@ -63,7 +64,7 @@ func (t *table) newRow(rec *storage.Record, now time.Duration) *row {
 			Group: rec.Group, Subscriber: rec.Subscriber, MessageID: rec.MessageID,
 			Key: rec.Key,
 		},
-		seq: t.seq, added: now, open: true, due: now,
+		seq: t.seq, added: now, updated: now, open: true, due: now,
 	}
 }
 

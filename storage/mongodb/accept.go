@@ -13,6 +13,7 @@ import (
 
 	"github.com/capbus/gocap/internal/ids"
 	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/storage/internal/control"
 )
 
 // identity is the key of the inbox's unique index, within a version.
@@ -55,6 +56,8 @@ func (m *member) incoming(rec *storage.Record, now bson.DateTime) *message {
 	d := m.s.newMessage(rec, now)
 	d.Version, d.Group, d.Subscriber, d.MessageID, d.Owner = m.in.Version, rec.Group, rec.Subscriber, toText(ids.Short(rec.MessageID)), m.number
 	switch {
+	case control.HeldOnArrival(rec):
+		d.Status, d.Error, d.Due = storage.Failed, storage.CleanError(rec.Fault), new(after(now, storage.HoldFor(rec.FaultCallback)))
 	case rec.Fault != "":
 		d.Status, d.Error, d.Expires = storage.Failed, storage.CleanError(rec.Fault), new(after(now, rec.FaultExpires))
 		if !rec.FaultCallback {

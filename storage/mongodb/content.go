@@ -64,6 +64,16 @@ func (s *Store) insert(ctx context.Context, b *box, docs []*message) error {
 // remove deletes the messages that match a filter with ids, and returns the ids. It needs a
 // transaction.
 func (s *Store) remove(ctx context.Context, b *box, filter bson.M) ([]storage.ID, error) {
+	ids, err := s.removeChunks(ctx, b, filter)
+	if err != nil || len(ids) == 0 {
+		return nil, err
+	}
+	_, err = b.DeleteMany(ctx, bson.M{"_id": inIDs(ids)})
+	return ids, err
+}
+
+// removeChunks deletes only the chunks of those messages.
+func (s *Store) removeChunks(ctx context.Context, b *box, filter bson.M) ([]storage.ID, error) {
 	docs, err := find[message](ctx, b.Collection, filter, byID().SetProjection(fields("header_chunks", "body_chunks")))
 	if err != nil || len(docs) == 0 {
 		return nil, err
@@ -73,9 +83,7 @@ func (s *Store) remove(ctx context.Context, b *box, filter bson.M) ([]storage.ID
 			return nil, err
 		}
 	}
-	ids := idsOf(docs)
-	_, err = b.DeleteMany(ctx, bson.M{"_id": inIDs(ids)})
-	return ids, err
+	return idsOf(docs), nil
 }
 
 // load reads the chunks of a message. It reports false if the message was deleted meanwhile.

@@ -21,12 +21,13 @@ func (s *Store) Count(ctx context.Context, q storage.CountQuery) (storage.Counts
 		if err != nil {
 			return c, err
 		}
+		c.Held = map[string]int{}
 		for state := storage.StateScheduled; state <= storage.StateSucceeded; state++ {
 			most := q.Most
 			if state != storage.StateScheduled && q.MostOthers > 0 {
 				most = min(most, q.MostOthers)
 			}
-			total, lines, err := b.countState(ctx, versions, state, most)
+			total, lines, err := b.countState(ctx, versions, state, most, c.Held)
 			if err != nil {
 				return c, err
 			}
@@ -36,9 +37,13 @@ func (s *Store) Count(ctx context.Context, q storage.CountQuery) (storage.Counts
 	})
 }
 
-func (b *box) countState(ctx context.Context, versions []string, state storage.State, most int) (total storage.StateCount, lines []storage.LineCount, err error) {
+// countState adds the held messages that it counts to held.
+func (b *box) countState(
+	ctx context.Context, versions []string, state storage.State, most int, held map[string]int,
+) (total storage.StateCount, lines []storage.LineCount, err error) {
 	total.State = state
 	filter, index := bson.M{"version": in(versions), "status": statusOf(state)}, indexStatus
+	isHeld := bson.M{"key": exists(), "due": bson.M{"$gte": heldFrom}}
 	switch state {
 	case storage.StateSucceeded:
 		n, err := count(ctx, b.Collection, index, filter, most+1)
@@ -46,17 +51,28 @@ func (b *box) countState(ctx context.Context, versions []string, state storage.S
 		return total, nil, err
 	case storage.StateRetrying:
 		filter["due"], filter["expires"], index = exists(), missing(), indexRetrying
+		filter["$nor"] = bson.A{isHeld}
 	case storage.StateFailed:
-		filter["expires"] = exists()
+		filter["$or"] = bson.A{bson.M{"expires": exists()}, isHeld}
 	}
-	found, err := aggregate[storage.LineCount](ctx, b.Collection, index, pipeline{
+	type line struct {
+		storage.LineCount `bson:",inline"`
+
+		Unfinished int `bson:"unfinished"`
+	}
+	found, err := aggregate[line](ctx, b.Collection, index, pipeline{
 		{"$match": filter},
 		{"$limit": most},
-		{"$group": bson.M{"_id": bson.A{"$group", "$topic"}, "group": bson.M{"$first": "$group"}, "topic": bson.M{"$first": "$topic"}, "rows": bson.M{"$sum": 1}}},
+		{"$group": bson.M{
+			"_id": bson.A{"$group", "$topic"}, "group": bson.M{"$first": "$group"}, "topic": bson.M{"$first": "$topic"},
+			"rows": bson.M{"$sum": 1}, "unfinished": bson.M{"$sum": cond("$expires", 0, 1)},
+		}},
 	})
 	for _, l := range found {
-		l.State = state
-		lines, total.Rows = append(lines, *l), total.Rows+l.Rows
+		if l.State = state; state == storage.StateFailed && l.Unfinished > 0 {
+			held[l.Group] += l.Unfinished
+		}
+		lines, total.Rows = append(lines, l.LineCount), total.Rows+l.Rows
 	}
 	slices.SortFunc(lines, func(a, b storage.LineCount) int {
 		return cmp.Or(cmp.Compare(a.Group, b.Group), cmp.Compare(a.Topic, b.Topic))

@@ -30,6 +30,8 @@ type message struct {
 	Takeovers  int            `bson:"takeovers"`
 	Error      string         `bson:"error,omitempty"`
 	Added      bson.DateTime  `bson:"added"`
+	Updated    *bson.DateTime `bson:"updated,omitempty"` // see storage.Row.UpdatedAt; missing until the first change
+	Erased     bool           `bson:"erased,omitempty"`
 	Due        *bson.DateTime `bson:"due,omitempty"`     // only while work remains
 	Expires    *bson.DateTime `bson:"expires,omitempty"` // only if terminal
 
@@ -81,6 +83,13 @@ func (d *message) record(now bson.DateTime) *storage.Record {
 		Age: max(0, between(d.Added, now)),
 	}
 }
+
+// held is Record.Held for a document that may have only the fields of a head.
+func (d *message) held() bool {
+	return d.Status == storage.Failed && d.Key != "" && d.dueAt() >= heldFrom
+}
+
+const heldFrom = bson.DateTime(storage.HeldFrom * 1000)
 
 // dueAt makes a queued message whose due time was removed by hand show as overdue.
 func (d *message) dueAt() bson.DateTime {

@@ -9,10 +9,8 @@ import (
 	"go.mongodb.org/mongo-driver/v2/bson"
 
 	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/storage/internal/control"
 )
-
-// inspectedKeys is how many keys of a subscription Waiting examines.
-const inspectedKeys = 100
 
 // Waiting implements storage.Inspector.
 func (s *Store) Waiting(ctx context.Context, table storage.Box, version string, limit int) ([]storage.Waiting, error) {
@@ -25,7 +23,7 @@ func (s *Store) Waiting(ctx context.Context, table storage.Box, version string, 
 		if err != nil {
 			return nil, err
 		}
-		keyed, err := b.keyHeads(ctx, under(version), inspectedKeys)
+		keyed, err := control.InspectKeys(func(keys int) ([]*message, error) { return b.keyHeads(ctx, under(version), keys) }, (*message).held)
 		if err != nil {
 			return nil, err
 		}
@@ -35,10 +33,16 @@ func (s *Store) Waiting(ctx context.Context, table storage.Box, version string, 
 		}
 		heads = append(heads, keyed...)
 		slices.SortFunc(heads, func(a, b *message) int { return cmp.Or(cmp.Compare(a.Group, b.Group), byPosition(a, b)) })
+		held := map[string]int{}
+		for _, d := range keyed {
+			if d.held() {
+				held[d.Group]++
+			}
+		}
 		var list []storage.Waiting
 		for _, d := range slices.CompactFunc(slices.Clone(heads), func(a, b *message) bool { return a.Group == b.Group }) {
-			w := storage.Waiting{Group: d.Group, Overdue: max(0, between(d.dueAt(), now))}
-			if d.dueAt() <= now || d.Status == storage.Failed {
+			w := storage.Waiting{Group: d.Group, Overdue: max(0, between(d.dueAt(), now)), Held: held[d.Group]}
+			if d.dueAt() <= now || d.Status == storage.Failed && !d.held() {
 				w.Age = max(0, between(d.Added, now))
 			}
 			if table == storage.Inbox && inLane(heads, d.Group, "") {

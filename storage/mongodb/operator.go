@@ -48,16 +48,15 @@ func (s *Store) List(ctx context.Context, f storage.Filter, p storage.Page) (sto
 			return l, err
 		}
 		now, err := s.now(ctx)
-		return storage.Listing{Next: next, Rows: mapped(docs, func(d *message) *storage.Row {
-			row := d.row(now)
-			row.OwnerLiving = r.lives(d.Owner) && !r[d.Owner].expired()
-			return row
-		})}, err
+		return storage.Listing{Next: next, Rows: mapped(docs, func(d *message) *storage.Row { return d.row(now, r) })}, err
 	})
 }
 
-func (d *message) row(now bson.DateTime) *storage.Row {
-	row := &storage.Row{Record: d.record(now), Bytes: int64(d.Size), AddedAt: timeOf(&d.Added), ExpiresAt: timeOf(d.Expires)}
+func (d *message) row(now bson.DateTime, r roster) *storage.Row {
+	row := &storage.Row{
+		Record: d.record(now), Bytes: int64(d.Size), AddedAt: timeOf(&d.Added), ExpiresAt: timeOf(d.Expires),
+		UpdatedAt: timeOf(cmp.Or(d.Updated, &d.Added)), Erased: d.Erased, OwnerLiving: r.lives(d.Owner) && !r[d.Owner].expired(),
+	}
 	if d.Due != nil {
 		row.DueIn = between(now, *d.Due)
 	}
@@ -208,31 +207,40 @@ func (s *Store) Change(ctx context.Context, a storage.Action, f storage.Filter) 
 	})
 }
 
-func (s *Store) change(ctx context.Context, b *box, a storage.Action, f *storage.Filter) ([]storage.ID, error) {
+// allowing returns the messages of a filter with ids that allow an action, and the time.
+func (s *Store) allowing(ctx context.Context, b *box, a storage.Action, f *storage.Filter) (rows []*storage.Row, now bson.DateTime, err error) {
 	docs, err := find[message](ctx, b.Collection, bson.M{"_id": inIDs(f.IDs)}, byID().SetProjection(searched(f)))
 	if err != nil {
-		return nil, err
+		return nil, 0, err
 	}
-	now, err := s.readClock(ctx)
+	r, err := s.roster(ctx, nil)
 	if err != nil {
-		return nil, err
+		return nil, 0, err
 	}
-	var ids []storage.ID
+	if now, err = s.readClock(ctx); err != nil {
+		return nil, 0, err
+	}
 	for _, d := range docs {
 		if matches, err := s.matches(ctx, b, f, d); err != nil {
-			return nil, err
-		} else if matches && d.row(now).Refuses(a) == nil {
-			ids = append(ids, storage.ID(d.ID))
+			return nil, 0, err
+		} else if row := d.row(now, r); matches && row.Refuses(a) == nil {
+			rows = append(rows, row)
 		}
 	}
-	if len(ids) == 0 {
-		return nil, nil
+	return rows, now, nil
+}
+
+func (s *Store) change(ctx context.Context, b *box, a storage.Action, f *storage.Filter) ([]storage.ID, error) {
+	rows, now, err := s.allowing(ctx, b, a, f)
+	if err != nil || len(rows) == 0 {
+		return nil, err
 	}
+	ids := mapped(rows, func(r *storage.Row) storage.ID { return r.ID })
 	if a != storage.Requeue {
 		return s.remove(ctx, b, bson.M{"_id": inIDs(ids)})
 	}
 	set := bson.M{
-		"status": storage.Scheduled, "owner": int64(0), "retries": 0, "takeovers": 0, "due": now, "expires": "$$REMOVE",
+		"status": storage.Scheduled, "owner": int64(0), "retries": 0, "takeovers": 0, "due": now, "updated": now, "expires": "$$REMOVE",
 		"queue":   cond("$key", "$$REMOVE", queueExpr(0)),
 		"ordered": cond("$key", joinedExpr("$version", "$group", "$subscriber"), "$$REMOVE"),
 	}

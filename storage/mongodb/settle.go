@@ -144,7 +144,7 @@ func outcomeUpdate(o storage.Outcome, owner int64, now bson.DateTime, mark bson.
 	}
 	set["takeovers"] = 0
 	if o.Kind == storage.Retry || o.Kind == storage.Fail {
-		set["status"] = storage.Failed
+		set["status"], set["updated"] = storage.Failed, now
 		if o.Attempt > 0 {
 			set["retries"] = o.Attempt
 		}
@@ -157,7 +157,7 @@ func outcomeUpdate(o storage.Outcome, owner int64, now bson.DateTime, mark bson.
 		set["due"] = after(now, o.After)
 		return bson.M{"$set": set}
 	case storage.Succeed:
-		set["status"], set["expires"] = storage.Succeeded, after(now, o.After)
+		set["status"], set["expires"], set["updated"] = storage.Succeeded, after(now, o.After), now
 	case storage.Fail:
 		set["expires"] = after(now, o.After)
 		if o.Callback { // the callback waits in the plain queue, and blocks no key

@@ -24,6 +24,7 @@ func optionalInterfaces(e *env) {
 		"Inspector":    implements[storage.Inspector](e.store),
 		"Operator":     implements[storage.Operator](e.store),
 		"Searcher":     searcher != nil && searcher.CanSearch(),
+		"Controller":   implements[storage.Controller](e.store),
 		"Metadata":     implements[storage.Metadata](e.store),
 		"SagaStore":    implements[storage.SagaStore](e.store),
 		"Glancer":      implements[storage.Glancer](outbox) && implements[storage.Glancer](inbox),

@@ -41,7 +41,7 @@ func WithLease(d time.Duration) Option { return func(c *config) { c.lease = d } 
 func WithPatience(d time.Duration) Option { return func(c *config) { c.patience = d } }
 
 // RequireAll fails the suite if the storage lacks one of storage.Locker, Inspector,
-// Operator, Searcher, Metadata and SagaStore, or its members lack Glancer or Sharer.
+// Operator, Searcher, Controller, Metadata and SagaStore, or its members lack Glancer or Sharer.
 // Without it, the suite logs what is missing and leaves out those cases.
 func RequireAll() Option { return func(c *config) { c.requireAll = true } }
 
@@ -79,7 +79,7 @@ func cases() []testCase {
 		takeOverCases(), staleCases(), headCases(), lockCases(), pendingCases(), claimCases(), settleCases(), finalCases(),
 		acceptCases(), faultCases(), splitCases(), purgeCases(), memberCases(), inspectCases(),
 		inboxTxCases(), raceCases(), shareCases(), operatorCases(), operateCases(), metadataCases(), sagaCases(),
-		optionalCases(),
+		controlCases(), optionalCases(),
 	} {
 		all = append(all, area...)
 	}

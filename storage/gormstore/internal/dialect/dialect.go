@@ -233,7 +233,7 @@ type Health interface {
 	// Waiting finds the first row of each owner, group and subscriber.
 	Waiting(ctx context.Context, db Querier, b storage.Box, version string, limit int) ([]FirstRow, error)
 	// WaitingKeys finds the first row of each ordering key.
-	WaitingKeys(ctx context.Context, db Querier, b storage.Box, version string, limit int) ([]FirstRow, error)
+	WaitingKeys(ctx context.Context, db Querier, b storage.Box, version string, limit, keys int) ([]FirstRow, error)
 	// Versions counts unfinished rows. A version may appear once per index.
 	Versions(ctx context.Context, db Querier, b storage.Box, limit int) ([]storage.VersionRows, error)
 }
@@ -266,6 +266,9 @@ type Chunker interface {
 	InsertLarge(ctx context.Context, tx Conn, row InboxRow, inserted IDSet) error
 	// LoadChunks completes a record whose content is stored outside its row.
 	LoadChunks(ctx context.Context, db Querier, rec *storage.Record) error
+	// EraseChunks prepares locked rows for erasure: it deletes their content outside the row,
+	// and corrects their size.
+	EraseChunks(ctx context.Context, tx Conn, b storage.Box, ids []storage.ID) error
 	// PurgeChunks deletes content whose rows are gone.
 	PurgeChunks(ctx context.Context, db Conn) error
 }

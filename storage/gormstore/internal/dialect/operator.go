@@ -34,6 +34,8 @@ type Builder interface {
 	// ID and Text select a column in a form that can be scanned.
 	ID() string
 	Text(column string) string
+	// Bytes returns a constant of the type of headers and bodies.
+	Bytes(constant string) string
 	// Size is how many bytes headers and body have.
 	Size() string
 	// IDIn, HasPrefix and After return conditions. After compares in index order.
@@ -232,7 +234,7 @@ func (o OperatorSQL) matching(f storage.Filter) string {
 	if len(f.States) > 0 {
 		var states []string
 		for _, s := range f.States {
-			states = append(states, stateIs(s))
+			states = append(states, o.stateIs(s))
 		}
 		conds = append(conds, `(`+strings.Join(states, ` OR `)+`)`)
 	}
@@ -246,12 +248,22 @@ func (o OperatorSQL) matching(f storage.Filter) string {
 	return strings.Join(conds, ` AND `)
 }
 
-func stateIs(s storage.State) string {
+// isHeld is the condition of Record.Held, for a row that has failed.
+func (o OperatorSQL) isHeld() string {
+	return `(expires_at IS NULL AND ordering_key IS NOT NULL AND due_at >= ` + o.Timestamp(strconv.FormatInt(storage.HeldFrom*1_000_000, 10)) + `)`
+}
+
+// isErased needs the table's alias, r. It reads the headers only if they have the right size.
+func (o OperatorSQL) isErased() string {
+	return `CASE WHEN ` + o.Size() + ` = ` + strconv.Itoa(2*len(storage.ErasedContent)) + ` THEN r.headers = ` + o.erasedContent() + ` ELSE 1 = 0 END`
+}
+
+func (o OperatorSQL) stateIs(s storage.State) string {
 	switch s {
 	case storage.StateRetrying:
-		return `status = 3 AND expires_at IS NULL`
+		return `status = 3 AND expires_at IS NULL AND NOT ` + o.isHeld()
 	case storage.StateFailed:
-		return `status = 3 AND expires_at IS NOT NULL`
+		return `status = 3 AND (expires_at IS NOT NULL OR ` + o.isHeld() + `)`
 	case storage.StateDelayed:
 		return `status = 1`
 	case storage.StateSucceeded:
@@ -271,7 +283,7 @@ func (o OperatorSQL) columns() string {
 		o.Micros(`r.due_at`) + `, ` + o.Until(`r.due_at`) + `, ` + o.Micros(`r.added_at`) + `, ` + o.Until(`r.added_at`) +
 		`, ` + o.Micros(`r.expires_at`) + `, ` + o.Size() +
 		`, EXISTS (SELECT 1 FROM ` + o.InstanceTable() + ` WHERE number = r.owner AND ended_at IS NULL AND ` +
-		o.Until(`beat_at`) + ` + lease > 0)`
+		o.Until(`beat_at`) + ` + lease > 0), ` + o.Micros(`r.updated_at`) + `, ` + o.isErased()
 }
 
 // Contents returns seq, headers and body.
@@ -320,16 +332,16 @@ func (o OperatorSQL) AddedAt(seq int64) Query {
 }
 
 // Count scans up to limit rows along an index, and returns version, group,
-// topic, status, whether terminal, whether there is a key, and a number of rows.
+// topic, status, whether terminal, whether there is a key, whether held, and a number of rows.
 func (o OperatorSQL) Count(ix Index, in Ranges, limit int) Query {
 	group := `''`
 	if o.Box == storage.Inbox {
 		group = `group_name`
 	}
 	where, order := o.IndexScan(ix, in)
-	rows := o.FirstRows(`SELECT version AS v, `+group+` AS g, name AS n, status AS st, expires_at IS NOT NULL AS fin, ordering_key IS NOT NULL AS keyed FROM `+
-		o.From(ix)+` WHERE `+where+` ORDER BY `+order, limit)
-	return o.Query(`SELECT ` + o.Text(`v`) + `, ` + o.Text(`g`) + `, ` + o.Text(`n`) + `, st, fin, keyed, count(*) FROM (` + rows + `) AS c GROUP BY v, g, n, st, fin, keyed`)
+	rows := o.FirstRows(`SELECT version AS v, `+group+` AS g, name AS n, status AS st, expires_at IS NOT NULL AS fin, ordering_key IS NOT NULL AS keyed, `+
+		`status = 3 AND `+o.isHeld()+` AS holds FROM `+o.From(ix)+` WHERE `+where+` ORDER BY `+order, limit)
+	return o.Query(`SELECT ` + o.Text(`v`) + `, ` + o.Text(`g`) + `, ` + o.Text(`n`) + `, st, fin, keyed, holds, count(*) FROM (` + rows + `) AS c GROUP BY v, g, n, st, fin, keyed, holds`)
 }
 
 // Action returns the assignments and the condition of an action.
@@ -341,7 +353,7 @@ func (o OperatorSQL) Action(a storage.Action, f storage.Filter) (set, where stri
 	where = o.IDIn(f.IDs) + ` AND ` + o.matching(f) + ` AND `
 	switch a {
 	case storage.Requeue:
-		where += `CASE WHEN expires_at IS NOT NULL THEN due_at IS NULL WHEN status = 1 THEN ` + o.Until(`due_at`) + ` > 0 ELSE ` +
+		where += `headers <> ` + o.erasedContent() + ` AND CASE WHEN expires_at IS NOT NULL THEN due_at IS NULL WHEN status = 1 THEN ` + o.Until(`due_at`) + ` > 0 ELSE ` +
 			o.Until(`due_at`) + ` > ` + strconv.FormatInt(storage.RequeueMargin.Microseconds(), 10) + ` END`
 	case storage.Cancel:
 		where += `status = 1 AND ` + o.Until(`due_at`) + ` > 0`

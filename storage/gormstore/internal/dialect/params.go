@@ -126,9 +126,6 @@ func MicrosUp(d time.Duration) int64 {
 	return us
 }
 
-// KeysInspected limits the ordering keys per queue that a health check examines.
-const KeysInspected = 100
-
 // Heartbeat is a row of instances that has not ended.
 type Heartbeat = takeover.Heartbeat
 

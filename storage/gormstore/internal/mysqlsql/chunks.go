@@ -145,3 +145,23 @@ func (d *mysql) PurgeChunks(ctx context.Context, db dialect.Conn) error {
 	}
 	return nil
 }
+
+// EraseChunks keeps content that a row which is not erased refers to; see PurgeChunks.
+func (d *mysql) EraseChunks(ctx context.Context, tx dialect.Conn, b storage.Box, ids []storage.ID) error {
+	among, args := "id IN ("+dialect.Placeholders(len(ids))+")", dialect.IDArgs(ids)
+	_, err := dialect.SQL("UPDATE "+d.table(b)+mysqlByID+" SET size = ? WHERE "+among, append([]any{2 * len(storage.ErasedContent)}, args...)...).Exec(ctx, tx)
+	if err != nil || b != storage.Inbox {
+		return err
+	}
+	references, err := dialect.ReadAll[[]byte](ctx, tx, dialect.SQL("SELECT e.headers FROM "+d.table(b)+" AS e"+mysqlByID+" WHERE e."+among+
+		" AND LEFT(e.headers, ?) = ? AND (SELECT 1 FROM "+d.table(b)+" AS r"+mysqlByMessage+" WHERE r.version = e.version AND r.group_name = e.group_name"+
+		" AND r.message_id = e.message_id AND r.headers = e.headers AND NOT r."+among+" LIMIT 1) IS NULL",
+		slices.Concat(args, []any{len(chunkPrefix), []byte(chunkPrefix)}, args)...))
+	for _, reference := range references {
+		var id []byte
+		if n, _ := fmt.Sscanf(string(reference), chunkReference, &id, new(uint32), new(uint32)); n == 3 && err == nil {
+			_, err = tx.ExecContext(ctx, "DELETE FROM "+d.Tables().Chunks+" WHERE id = ?", id)
+		}
+	}
+	return err
+}

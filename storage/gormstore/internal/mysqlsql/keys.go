@@ -248,7 +248,7 @@ func (d *mysql) inQueues(b storage.Box, queues []dialect.KeyedQueue) (string, []
 
 // WaitingKeys takes some statements for each queue, see heads. Of a queue of rows
 // that match no subscription it is the first row.
-func (d *mysql) WaitingKeys(ctx context.Context, db dialect.Querier, b storage.Box, version string, limit int) ([]dialect.FirstRow, error) {
+func (d *mysql) WaitingKeys(ctx context.Context, db dialect.Querier, b storage.Box, version string, limit, keys int) ([]dialect.FirstRow, error) {
 	queues, err := d.keyedQueues(ctx, db, b, version)
 	if err != nil {
 		return nil, err
@@ -265,7 +265,7 @@ func (d *mysql) WaitingKeys(ctx context.Context, db dialect.Querier, b storage.B
 			}
 		} else {
 			var heads []keyPosition
-			heads, err = d.positionsAfter(ctx, db, b, version, storage.HeadQuery{Group: l.Group, Subscriber: l.Subscriber, Limit: dialect.KeysInspected})
+			heads, err = d.positionsAfter(ctx, db, b, version, storage.HeadQuery{Group: l.Group, Subscriber: l.Subscriber, Limit: keys})
 			for _, h := range heads {
 				places = append(places, h.seq)
 			}

@@ -2,6 +2,7 @@ package mysqlsql
 
 import (
 	"context"
+	"encoding/hex"
 	"maps"
 	"slices"
 	"strings"
@@ -76,6 +77,10 @@ func (w *builder) Until(moment string) string { return "(" + moment + " - " + my
 func (w *builder) ID() string { return "r.id" }
 
 func (w *builder) Text(column string) string { return column }
+
+func (w *builder) Bytes(constant string) string {
+	return "x'" + hex.EncodeToString([]byte(constant)) + "'"
+}
 
 func (w *builder) Size() string { return "r.size" }
 

@@ -7,7 +7,7 @@ import (
 
 func (d *mysql) Share(owner int64, ids []storage.ID) dialect.Query {
 	where, args := d.unfinished(dialect.Completion{Owner: owner}, ids)
-	return dialect.Query{Text: "UPDATE " + d.Tables().Received + mysqlByID + " SET owner = NULL, updated_at = " + mysqlNow + where, Args: args}
+	return dialect.Query{Text: "UPDATE " + d.Tables().Received + mysqlByID + " SET owner = NULL, " + mysqlTouch + where, Args: args}
 }
 
 func (d *mysql) Backlog(version string, q storage.BacklogQuery) dialect.Query {

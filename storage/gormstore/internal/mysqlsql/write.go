@@ -179,6 +179,10 @@ func (d *mysql) RemoveUnmatched(version string, id storage.ID) dialect.Query {
 		" WHERE id = ? AND version = ? AND subscriber = '' AND expires_at IS NULL", id[:], []byte(version))
 }
 
+// mysqlTouch keeps the time of the failure in a failed row, to within microseconds: a row counts
+// as affected only if it changes.
+const mysqlTouch = "updated_at = IF(status = 3, updated_at + 1, " + mysqlNow + ")"
+
 // Take locks the rows that no other instance is taking, and changes what it has read.
 func (d *mysql) Take(ctx context.Context, tx dialect.Conn, r *dialect.Reader, t dialect.Takeover) error {
 	args, owner := dialect.Args(t.Seqs), "owner IS NULL"
@@ -195,7 +199,7 @@ func (d *mysql) Take(ctx context.Context, tx dialect.Conn, r *dialect.Reader, t 
 	if err != nil || len(got.Records) == 0 {
 		return err
 	}
-	set := "owner = ?, updated_at = " + mysqlNow
+	set := "owner = ?, " + mysqlTouch
 	if t.Died {
 		set += ", takeovers = IF(takeovers = 0, 1, takeovers)"
 	}
@@ -230,7 +234,7 @@ func (d *mysql) Claim(ctx context.Context, tx dialect.Conn, r *dialect.Reader, b
 	if err != nil || len(got.Records) == 0 {
 		return err
 	}
-	set := "updated_at = " + mysqlNow + ", status = IF(status = 1, 0, status), takeovers = IF(takeovers > 0, takeovers + 1, 0)"
+	set := mysqlTouch + ", status = IF(status = 1, 0, status), takeovers = IF(takeovers > 0, takeovers + 1, 0)"
 	if _, err := d.updateRead(b, set, got.Records).Affected(ctx, tx); err != nil {
 		return err
 	}
@@ -349,7 +353,7 @@ func (d *mysql) Settle(ctx context.Context, tx dialect.Conn, s dialect.Completio
 	const where = " WHERE r.owner = ? AND CASE o.kind" +
 		" WHEN 5 THEN r.expires_at IS NOT NULL AND r.due_at IS NOT NULL WHEN 6 THEN r.due_at IS NOT NULL" +
 		" ELSE r.expires_at IS NULL END"
-	const set = " SET r.updated_at = " + mysqlNow +
+	const set = " SET r.updated_at = IF(r.status = 3 AND o.kind NOT IN (2, 4), r.updated_at + 1, " + mysqlNow + ")" +
 		", r.status = IF(o.kind IN (2, 4), 3, r.status)" +
 		", r.retries = IF(o.attempt > 0, o.attempt, r.retries)" +
 		", r.takeovers = IF(o.kind = 6, r.takeovers - (o.claimed = 1 AND r.takeovers > 1), 0)" +

@@ -52,7 +52,7 @@ func (d *postgres) firsts(a *pgArgs, b storage.Box, once string, limit int) stri
 }
 
 // WaitingKeys skips from queue to queue, and in each from key to key.
-func (d *postgres) WaitingKeys(ctx context.Context, db dialect.Querier, b storage.Box, version string, limit int) ([]dialect.FirstRow, error) {
+func (d *postgres) WaitingKeys(ctx context.Context, db dialect.Querier, b storage.Box, version string, limit, keys int) ([]dialect.FirstRow, error) {
 	var a pgArgs
 	table := d.table(b)
 	inVersion := `version = ` + a.add(version, "text")
@@ -70,7 +70,7 @@ func (d *postgres) WaitingKeys(ctx context.Context, db dialect.Querier, b storag
 		same = ` AND group_name = l.group_name AND subscriber = l.subscriber`
 	}
 	return d.replanned(`WITH RECURSIVE lane(seq) AS (`+queues+`), hop(seq, n) AS (SELECT seq, 1 FROM lane UNION ALL SELECT s.seq, hop.n + 1`+
-		behind(`hop`, first(same+` AND ordering_key > l.ordering_key`, ``))+` WHERE hop.n < `+a.add(dialect.KeysInspected, "bigint")+`)`+
+		behind(`hop`, first(same+` AND ordering_key > l.ordering_key`, ``))+` WHERE hop.n < `+a.add(keys, "bigint")+`)`+
 		d.firsts(&a, b, `hop.n = 1`, limit)+` FROM hop`+pgRow(table, `r`, `hop`), a).FirstRows(ctx, db)
 }
 

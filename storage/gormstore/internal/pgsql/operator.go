@@ -2,6 +2,7 @@ package pgsql
 
 import (
 	"context"
+	"encoding/hex"
 
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
@@ -40,6 +41,10 @@ func (w *builder) Until(moment string) string {
 func (w *builder) ID() string { return `uuid_send(r.id)` }
 
 func (w *builder) Text(column string) string { return column }
+
+func (w *builder) Bytes(constant string) string {
+	return `decode('` + hex.EncodeToString([]byte(constant)) + `', 'hex')`
+}
 
 func (w *builder) Size() string { return `octet_length(r.headers) + octet_length(r.body)` }
 

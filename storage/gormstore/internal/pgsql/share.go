@@ -7,7 +7,7 @@ import (
 
 func (d *postgres) Share(owner int64, ids []storage.ID) dialect.Query {
 	var a pgArgs
-	return d.replanned(`UPDATE `+d.Tables().Received+` SET owner = NULL, updated_at = `+pgClock+` WHERE `+d.idIn(&a, ids)+
+	return d.replanned(`UPDATE `+d.Tables().Received+` SET owner = NULL, `+pgTouch+` WHERE `+d.idIn(&a, ids)+
 		` AND owner = `+a.add(owner, "bigint")+` AND expires_at IS NULL`, a)
 }
 

@@ -152,6 +152,9 @@ func (d *postgres) RemoveUnmatched(version string, id storage.ID) dialect.Query 
 		` AND subscriber = '' AND expires_at IS NULL`, a)
 }
 
+// pgTouch keeps the time of the failure in a failed row.
+const pgTouch = `updated_at = CASE status WHEN 3 THEN updated_at ELSE ` + pgClock + ` END`
+
 func (d *postgres) Take(ctx context.Context, tx dialect.Conn, r *dialect.Reader, t dialect.Takeover) error {
 	var a pgArgs
 	keys := a.add(pgNumbers(t.Seqs), "bigint[]")
@@ -169,14 +172,14 @@ func (d *postgres) Take(ctx context.Context, tx dialect.Conn, r *dialect.Reader,
 	table := d.table(t.Box)
 	// LATERAL keeps this an index lookup in a plan cached while the table was empty.
 	return fetching(d.replanned(`WITH free AS MATERIALIZED (SELECT r.seq AS key FROM unnest(`+keys+`) AS k(v) CROSS JOIN LATERAL (SELECT seq FROM `+
-		table+` WHERE `+where+` LIMIT 1 FOR UPDATE SKIP LOCKED) AS r)`+` UPDATE `+table+` SET owner = `+a.add(t.To, "bigint")+`, updated_at = `+pgClock+
+		table+` WHERE `+where+` LIMIT 1 FOR UPDATE SKIP LOCKED) AS r)`+` UPDATE `+table+` SET owner = `+a.add(t.To, "bigint")+`, `+pgTouch+
 		`, takeovers = CASE WHEN takeovers = 0 AND `+a.add(t.Died, "boolean")+` THEN 1 ELSE takeovers END`+
 		` WHERE seq = ANY(ARRAY(SELECT key FROM free)) RETURNING `+pgColumns(t.Box), a)).Into(ctx, tx, r)
 }
 
 func (d *postgres) Claim(ctx context.Context, tx dialect.Conn, r *dialect.Reader, b storage.Box, number int64, ids []storage.ID) error {
 	var a pgArgs
-	return fetching(d.replanned(`UPDATE `+d.table(b)+` SET updated_at = `+pgClock+`, status = CASE status WHEN 1 THEN 0 ELSE status END`+
+	return fetching(d.replanned(`UPDATE `+d.table(b)+` SET `+pgTouch+`, status = CASE status WHEN 1 THEN 0 ELSE status END`+
 		`, takeovers = CASE WHEN takeovers > 0 THEN takeovers + 1 ELSE 0 END WHERE `+d.idIn(&a, ids)+
 		` AND owner = `+a.add(number, "bigint")+` AND CASE status WHEN 1 THEN due_at <= `+pgNow+
 		` ELSE takeovers > 0 AND due_at IS NOT NULL END RETURNING `+pgColumns(b), a)).Into(ctx, tx, r)
@@ -227,7 +230,7 @@ func (d *postgres) Settle(ctx context.Context, tx dialect.Conn, s dialect.Comple
 	}
 	var a pgArgs
 	wait := pgClock + ` + ` + pgSpan("o.wait")
-	return d.outcomeQuery(s, `UPDATE `+d.table(s.Box)+` AS r SET updated_at = `+pgClock+
+	return d.outcomeQuery(s, `UPDATE `+d.table(s.Box)+` AS r SET updated_at = CASE WHEN status = 3 AND o.kind NOT IN (2, 4) THEN updated_at ELSE `+pgClock+` END`+
 		`, status = CASE WHEN o.kind IN (2, 4) THEN 3 ELSE status END`+
 		`, retries = CASE WHEN o.attempt > 0 THEN o.attempt ELSE retries END`+
 		`, takeovers = CASE WHEN o.kind <> 6 THEN 0 WHEN o.claimed AND takeovers > 1 THEN takeovers - 1 ELSE takeovers END`+

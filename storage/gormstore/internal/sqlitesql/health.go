@@ -47,7 +47,7 @@ func (d *sqlite) firsts(b storage.Box, once string) string {
 }
 
 // WaitingKeys skips from queue to queue, and in each from key to key.
-func (d *sqlite) WaitingKeys(ctx context.Context, db dialect.Querier, b storage.Box, version string, limit int) ([]dialect.FirstRow, error) {
+func (d *sqlite) WaitingKeys(ctx context.Context, db dialect.Querier, b storage.Box, version string, limit, keys int) ([]dialect.FirstRow, error) {
 	table := d.table(b)
 	first := func(where, order string) string {
 		return `(SELECT seq FROM ` + table + ` WHERE version = ?1 AND ` + dialect.KeyIndexFilter + where + ` ORDER BY ` + order + `ordering_key, seq LIMIT 1)`
@@ -64,7 +64,7 @@ func (d *sqlite) WaitingKeys(ctx context.Context, db dialect.Querier, b storage.
 	}
 	return dialect.SQL(`WITH RECURSIVE p(version, most, keys) AS (VALUES (?, ?, ?)), lane(seq) AS (`+queues+`), hop(seq, n) AS (SELECT seq, 1 FROM lane`+
 		` UNION ALL SELECT `+first(same+` AND ordering_key > l.ordering_key`, ``)+`, n + 1`+behind(`hop`)+` AND n < ?3)`+
-		d.firsts(b, `hop.n = 1`)+` FROM hop CROSS JOIN `+table+` AS r WHERE r.seq = hop.seq`, version, limit, dialect.KeysInspected).FirstRows(ctx, db)
+		d.firsts(b, `hop.n = 1`)+` FROM hop CROSS JOIN `+table+` AS r WHERE r.seq = hop.seq`, version, limit, keys).FirstRows(ctx, db)
 }
 
 func (d *sqlite) Versions(ctx context.Context, db dialect.Querier, b storage.Box, limit int) ([]storage.VersionRows, error) {

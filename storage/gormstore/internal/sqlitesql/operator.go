@@ -2,6 +2,7 @@ package sqlitesql
 
 import (
 	"context"
+	"encoding/hex"
 	"strconv"
 
 	"github.com/capbus/gocap/storage"
@@ -44,6 +45,10 @@ func (w *builder) Until(moment string) string { return `(` + moment + ` - ` + sq
 func (w *builder) ID() string { return `r.id` }
 
 func (w *builder) Text(column string) string { return `CAST(` + column + ` AS BLOB)` }
+
+func (w *builder) Bytes(constant string) string {
+	return `x'` + hex.EncodeToString([]byte(constant)) + `'`
+}
 
 func (w *builder) Size() string { return `length(r.headers) + length(r.body)` }
 

@@ -7,7 +7,7 @@ import (
 
 func (d *sqlite) Share(owner int64, ids []storage.ID) dialect.Query {
 	args := paddedArgs(ids)
-	return dialect.Query{Text: `UPDATE ` + d.received + ` SET owner = NULL, updated_at = ` + sqliteNow +
+	return dialect.Query{Text: `UPDATE ` + d.received + ` SET owner = NULL, ` + sqliteTouch +
 		` WHERE id IN (` + dialect.Placeholders(len(args)) + `) AND owner = ? AND expires_at IS NULL`, Args: append(args, owner)}
 }
 

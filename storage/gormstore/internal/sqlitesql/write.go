@@ -72,9 +72,12 @@ func (d *sqlite) RemoveUnmatched(version string, id storage.ID) dialect.Query {
 		` WHERE id = ? AND version = ? AND subscriber = '' AND expires_at IS NULL`, id[:], version)
 }
 
+// sqliteTouch keeps the time of the failure in a failed row.
+const sqliteTouch = `updated_at = CASE status WHEN 3 THEN updated_at ELSE ` + sqliteNow + ` END`
+
 func (d *sqlite) Take(ctx context.Context, tx dialect.Conn, r *dialect.Reader, t dialect.Takeover) error {
 	args := append([]any{t.To, t.Died}, dialect.Args(t.Seqs)...)
-	q := `UPDATE ` + d.table(t.Box) + ` SET owner = ?, updated_at = ` + sqliteNow +
+	q := `UPDATE ` + d.table(t.Box) + ` SET owner = ?, ` + sqliteTouch +
 		`, takeovers = CASE WHEN takeovers = 0 AND ? THEN 1 ELSE takeovers END WHERE seq IN (` + dialect.Placeholders(len(t.Seqs)) + `)`
 	if t.From == 0 {
 		q += ` AND owner IS NULL`
@@ -92,7 +95,7 @@ func (d *sqlite) Take(ctx context.Context, tx dialect.Conn, r *dialect.Reader, t
 
 func (d *sqlite) Claim(ctx context.Context, tx dialect.Conn, r *dialect.Reader, b storage.Box, number int64, ids []storage.ID) error {
 	args := paddedArgs(ids)
-	return dialect.Query{Text: `UPDATE ` + d.table(b) + ` SET updated_at = ` + sqliteNow +
+	return dialect.Query{Text: `UPDATE ` + d.table(b) + ` SET ` + sqliteTouch +
 		`, status = CASE status WHEN 1 THEN 0 ELSE status END` +
 		`, takeovers = CASE WHEN takeovers > 0 THEN takeovers + 1 ELSE 0 END` +
 		` WHERE id IN (` + dialect.Placeholders(len(args)) + `) AND owner = ? AND CASE status WHEN 1 THEN due_at <= ` + sqliteNow +
@@ -130,7 +133,7 @@ func (d *sqlite) settling(s dialect.Completion, outcomes []dialect.OutcomeRow) d
 		args = append(args, o.ID[:])
 	}
 	return dialect.Query{Text: `WITH o(id, kind, attempt, wait, callback, claimed, error) AS (VALUES ` +
-		dialect.Tuples(n, `(?,?,?,?,?,?,?)`) + `) UPDATE ` + d.table(s.Box) + ` AS r SET updated_at = ` + sqliteNow +
+		dialect.Tuples(n, `(?,?,?,?,?,?,?)`) + `) UPDATE ` + d.table(s.Box) + ` AS r SET updated_at = CASE WHEN status = 3 AND o.kind NOT IN (2, 4) THEN updated_at ELSE ` + sqliteNow + ` END` +
 		`, status = CASE WHEN o.kind IN (2, 4) THEN 3 ELSE status END` +
 		`, retries = CASE WHEN o.attempt > 0 THEN o.attempt ELSE retries END` +
 		`, takeovers = CASE o.kind WHEN 6 THEN takeovers - (o.claimed AND takeovers > 1) ELSE 0 END` +

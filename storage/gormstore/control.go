@@ -1,0 +1,73 @@
+package gormstore
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
+	"github.com/capbus/gocap/storage/internal/control"
+)
+
+var _ storage.Controller = (*Store)(nil)
+
+// Control implements storage.Controller: all ids in one transaction.
+func (s *Store) Control(ctx context.Context, a storage.Action, f storage.Filter, keep time.Duration) ([]storage.ID, error) {
+	if err := cmp.Or(s.err, control.Validate(a, &f, keep)); err != nil {
+		return nil, err
+	}
+	return s.changeEach(ctx, a, f, func(ctx context.Context, tx dialect.Conn, f storage.Filter, done dialect.IDSet) error {
+		rows, err := s.lockRows(ctx, tx, f)
+		if rows = slices.DeleteFunc(rows, func(r *storage.Row) bool { return r.Refuses(a) != nil }); err != nil || len(rows) == 0 {
+			return err
+		}
+		var ids []storage.ID
+		alike := map[control.Change][]storage.ID{}
+		for _, r := range rows {
+			c := control.Of(a, r)
+			ids, alike[c] = append(ids, r.ID), append(alike[c], r.ID)
+		}
+		if d, ok := s.d.(dialect.Chunker); ok && a == storage.Erase {
+			if err := d.EraseChunks(ctx, tx, f.Box, ids); err != nil {
+				return err
+			}
+		}
+		for c, ids := range alike {
+			if _, err := s.operatorSQL(f.Box).Control(a, c, keep, ids).Exec(ctx, tx); err != nil {
+				return err
+			}
+		}
+		done.Add(ids)
+		return s.passHeads(ctx, tx, f.Box, control.FirstInFlight(rows))
+	})
+}
+
+// lockRows locks the rows of a filter with ids, and then reads them.
+func (s *Store) lockRows(ctx context.Context, tx dialect.Conn, f storage.Filter) (rows []*storage.Row, err error) {
+	o, locked := s.operatorSQL(f.Box), make(dialect.IDSet)
+	set, where := o.Lock(f)
+	if err := o.Change(ctx, tx, set, f.IDs, where, locked); err != nil || len(locked) == 0 {
+		return nil, err
+	}
+	f = storage.Filter{Box: f.Box, IDs: slices.Collect(maps.Keys(locked))}
+	_, _, err = s.scanWindow(ctx, tx, dialect.View{Filter: f, Source: dialect.InIDs, High: math.MaxInt64, Window: len(locked), Limit: len(locked)}, &rows)
+	return rows, err
+}
+
+// passHeads gives the head of each row's key to the row's owner, if it comes after the row.
+func (s *Store) passHeads(ctx context.Context, tx dialect.Conn, b storage.Box, rows []*storage.Row) error {
+	for _, r := range rows {
+		heads, err := s.d.Heads(ctx, tx, b, r.Version, storage.HeadQuery{Group: r.Group, Subscriber: r.Subscriber, Keys: []string{r.Key}})
+		if err == nil && len(heads) > 0 && heads[0].Seq > r.Position.Seq {
+			_, err = s.operatorSQL(b).Pass(heads[0].ID, r.Owner).Exec(ctx, tx)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}

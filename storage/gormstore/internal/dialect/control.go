@@ -1,0 +1,40 @@
+package dialect
+
+import (
+	"time"
+
+	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/storage/internal/control"
+)
+
+func (o OperatorSQL) erasedContent() string { return o.Bytes(storage.ErasedContent) }
+
+// Lock returns the arguments of a Builder.Change that only locks the rows of a filter with ids.
+func (o OperatorSQL) Lock(f storage.Filter) (set, where string) {
+	return `retries = retries`, o.IDIn(f.IDs) + ` AND ` + o.matching(f)
+}
+
+// Control applies an action to locked rows that all get the same change.
+func (o OperatorSQL) Control(a storage.Action, c control.Change, keep time.Duration, ids []storage.ID) Query {
+	set := `last_error = ` + o.Add(c.Error, "text")
+	if c.Ends {
+		set += `, status = 3, expires_at = ` + o.Timestamp(`(`+o.Micros(o.Now())+` + `+o.Add(MicrosUp(keep), "bigint")+`)`)
+	}
+	if c.FailsNow {
+		set += `, updated_at = ` + o.Now()
+	}
+	if c.KeepOwner {
+		set += `, due_at = ` + o.Now()
+	} else if c.Ends {
+		set += `, due_at = NULL, owner = NULL`
+	}
+	if a == storage.Erase {
+		set += `, ordering_key = NULL, headers = ` + o.erasedContent() + `, body = ` + o.erasedContent()
+	}
+	return o.Query(UpdateOrDelete(o.From(ByID), set, o.IDIn(ids)))
+}
+
+// Pass gives an unfinished row to an owner.
+func (o OperatorSQL) Pass(id storage.ID, owner int64) Query {
+	return o.Query(UpdateOrDelete(o.From(ByID), `owner = `+o.Add(owner, "bigint"), o.IDIn([]storage.ID{id})+` AND expires_at IS NULL`))
+}
