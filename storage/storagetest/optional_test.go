@@ -15,8 +15,8 @@ func TestMissingOptionalInterfacesAreReported(t *testing.T) {
 		0:                  "",
 		faultstore.Glancer: ": storage.Glancer\n",
 		faultstore.Sharer:  ": storage.Sharer\n",
-		faultstore.AllOptional: ": storage.BatchSettler, storage.Glancer, storage.Inspector, storage.Isolator, storage.Locker, storage.Metadata, storage.Operator, " +
-			"storage.SagaStore, storage.Searcher, storage.Sharer\n",
+		faultstore.AllOptional: ": storage.BatchSettler, storage.Controller, storage.Glancer, storage.Inspector, storage.Isolator, storage.Locker, " +
+			"storage.Metadata, storage.Operator, storage.SagaStore, storage.Searcher, storage.Sharer\n",
 	} {
 		open := func(testing.TB) storage.Storage {
 			return faultstore.Wrap(memstore.New(memstore.Config{}), faultstore.Hooks{Hide: hidden})
