@@ -51,6 +51,7 @@ type Bus struct {
 	probes  probes
 	// published is set by the first Publish; before it, Stop has nothing to send.
 	published atomic.Bool
+	topics    topicSet // that it has published
 	// more is served beside the subscriptions of the options. Handlers sets it
 	// before the application starts.
 	more  []subscribe.Subscription

@@ -222,6 +222,10 @@ func (e *engines) run(root context.Context) {
 	e.keep.Go(func() { e.sending.Run(keep) })
 	e.keep.Go(func() { e.handling.Run(keep) })
 	e.keep.Go(func() { e.reporter.run(take) })
+	if log := e.reporter.attempts; log != nil {
+		e.keep.Go(func() { log.Run(take, e.reporter.log) })
+	}
+	go e.reporter.queues.run(take) // Stop does not wait for a broker that ignores its context
 	for _, a := range e.others {
 		e.keep.Go(func() { a.renewer.Run(keep) })
 	}

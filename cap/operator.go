@@ -2,6 +2,7 @@ package cap
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -74,9 +75,36 @@ func (p parking) queues() map[string]string {
 func (p parking) Groups() []string { return slices.Sorted(maps.Keys(p.queues())) }
 
 func (p parking) ListParked(ctx context.Context, group string, limit int) ([]transport.ParkedMessage, int, error) {
+	defer p.recount() // a count that was made meanwhile misses the messages that were being read
 	return p.broker.ListParked(ctx, p.queues()[group], limit)
 }
 
 func (p parking) RetryParked(ctx context.Context, group, id string) (bool, error) {
+	defer p.recount()
 	return p.broker.RetryParked(ctx, p.queues()[group], id)
+}
+
+var errNoBulkParking = fmt.Errorf("%w by the transport; retry the messages one by one", errors.ErrUnsupported)
+
+func (p parking) CountParked(ctx context.Context, group string) (int, error) {
+	bulk, ok := p.broker.(transport.BulkParking)
+	if !ok {
+		return 0, errNoBulkParking
+	}
+	return bulk.CountParked(ctx, p.queues()[group])
+}
+
+func (p parking) RetryAllParked(ctx context.Context, group string, most int, returned func(int)) error {
+	bulk, ok := p.broker.(transport.BulkParking)
+	if !ok {
+		return errNoBulkParking
+	}
+	defer p.recount()
+	return bulk.RetryAllParked(ctx, p.queues()[group], most, returned)
+}
+
+func (p parking) recount() {
+	if e := p.bus.engines.Load(); e != nil {
+		e.reporter.queues.recount()
+	}
 }

@@ -114,6 +114,7 @@ func (b *Bus) publish(ctx context.Context, tx Tx, msgs []Outgoing) (err error) {
 		if rec.Headers, err = b.encodeHeaders(&drafts[i], rec.Key); err != nil {
 			return messageError(msgs, i, err)
 		}
+		b.topics.add(rec.Topic)
 		switch wait := untilDue(rec); {
 		case wait > 0:
 			b.expect(wait)

@@ -1,6 +1,7 @@
 package cap
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -21,22 +22,41 @@ import (
 
 const (
 	describeInterval = 30 * time.Second
-	// noMetadataInterval limits the errors in the log of a database without the table.
-	noMetadataInterval = time.Minute
+	// lastAttemptsTimeout bounds how long a Stop stores the history of the last attempts.
+	lastAttemptsTimeout = 200 * time.Millisecond
 )
 
 // reporter connects a running bus to operators in other processes. It applies their
-// pauses, and stores the instance's description and throughput.
+// pauses, and stores the instance's description, throughput and attempts.
 type reporter struct {
-	e          *engines
-	stallAfter time.Duration // Options.StallTimeout
-	log        *ratelog.Logger
-	pauses     metadata.Table[operator.Pause]
-	instances  metadata.Table[operator.Instance]
-	history    []*metadata.Recorder
-	self       operator.Instance // as last stored
-	wake       chan struct{}
-	applied    atomic.Pointer[[]operator.Pause]
+	e            *engines
+	stallAfter   time.Duration // Options.StallTimeout
+	log          *ratelog.Logger
+	pauses       metadata.Table[operator.Pause]
+	instances    metadata.Table[operator.Instance]
+	history      []*metadata.Recorder
+	attempts     *metadata.AttemptLog // may be nil
+	queues       *queueMeter
+	topics       *topicSet
+	self         operator.Instance // as last stored
+	seen, stored activity          // at the last tick, and in self
+	wake         chan struct{}
+	applied      atomic.Pointer[[]operator.Pause]
+}
+
+// activity is the part of a description that changes with the traffic. It is sampled once a tick,
+// which bounds the writes.
+type activity struct {
+	running      []operator.Running
+	runningCount int
+	queues       []operator.QueueDepth
+	recounts     int
+	publishes    []string
+}
+
+func (a activity) equal(b activity) bool {
+	return slices.Equal(a.running, b.running) && a.runningCount == b.runningCount &&
+		sameDepths(a.queues, b.queues) && a.recounts == b.recounts && len(a.publishes) == len(b.publishes)
 }
 
 func (b *Bus) newReporter(e *engines) *reporter {
@@ -59,7 +79,12 @@ func (b *Bus) newReporter(e *engines) *reporter {
 		}
 		self.Subscriptions = append(self.Subscriptions, s)
 	}
+	attempts := metadata.NewAttemptLog(o.Storage, fmt.Sprintf("%s@%s (pid %d)", self.Program, self.Host, self.PID), o.FailedMessageExpiredAfter)
+	for _, renewer := range e.allRenewers() {
+		renewer.LogAttempts(attempts)
+	}
 	return &reporter{
+		attempts: attempts, queues: newQueueMeter(o.Transport, e.consumer, b.log), topics: &b.topics,
 		e: e, stallAfter: o.StallTimeout, log: b.log, self: self, wake: make(chan struct{}, 1),
 		pauses:    metadata.Open[operator.Pause](o.Storage, metadata.Pauses),
 		instances: metadata.Open[operator.Instance](o.Storage, metadata.Instances),
@@ -99,6 +124,7 @@ func (r *reporter) run(ctx context.Context) {
 		select {
 		case <-tick.C:
 			r.collect()
+			r.sample()
 		case <-r.wake:
 			pausesAfter = time.Time{}
 		case <-ctx.Done():
@@ -119,7 +145,7 @@ func (r *reporter) try(ctx context.Context, after *time.Time, warning string, st
 	bounded, cancel := context.WithTimeout(ctx, replyTimeout)
 	defer cancel()
 	if err := step(bounded); errors.Is(err, storage.ErrNoMetadata) {
-		*after = time.Now().Add(noMetadataInterval)
+		*after = time.Now().Add(metadata.NoTableInterval)
 	} else if err != nil && ctx.Err() == nil {
 		r.log.Warn(ctx, warning, "", slog.Any("err", err))
 	}
@@ -169,14 +195,36 @@ func (r *reporter) describe(ctx context.Context) error {
 			self.Paused = append(self.Paused, g.Name)
 		}
 	}
-	if slices.Equal(self.Paused, r.self.Paused) && slices.Equal(self.Problems, r.self.Problems) && time.Since(r.self.ReportedAt) < describeInterval {
+	self.Running, self.RunningCount, self.Queues, self.Publishes = r.seen.running, r.seen.runningCount, r.seen.queues, r.seen.publishes
+	if slices.Equal(self.Paused, r.self.Paused) && slices.Equal(self.Problems, r.self.Problems) && r.seen.equal(r.stored) &&
+		time.Since(r.self.ReportedAt) < describeInterval {
 		return nil
 	}
 	err := r.instances.Put(ctx, self.ID, self, 2*describeInterval)
 	if err == nil {
-		r.self = self
+		r.self, r.stored = self, r.seen
 	}
 	return err
+}
+
+func (r *reporter) sample() {
+	var running []operator.Running
+	for rec, since := range r.e.sending.Pulse().Rows() {
+		id := rec.ID.String()
+		running = append(running, operator.Running{Box: storage.Outbox.String(), ID: id, MessageID: id, Topic: rec.Topic, Since: since.UTC()})
+	}
+	for run, id := range r.e.consumer.Runs() {
+		x := operator.Running{Box: storage.Inbox.String(), MessageID: run.MessageID, Topic: run.Topic, Group: run.Group, Since: run.Since.UTC()}
+		if id != (storage.ID{}) {
+			x.ID = id.String()
+		}
+		running = append(running, x)
+	}
+	slices.SortFunc(running, func(a, b operator.Running) int {
+		return cmp.Or(a.Since.Compare(b.Since), cmp.Compare(a.ID, b.ID), cmp.Compare(a.MessageID, b.MessageID))
+	})
+	r.seen = activity{running: running[:min(len(running), operator.MaxRunning)], runningCount: len(running), publishes: r.topics.list()}
+	r.seen.queues, r.seen.recounts = r.queues.latest()
 }
 
 // problems returns the reasons of Health that need no call to the database or the broker.
@@ -221,7 +269,9 @@ func (r *reporter) finish(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, inspectTimeout)
 	defer cancel()
 	r.collect()
-	if r.instances.Delete(ctx, r.self.ID) == nil {
-		_ = r.flush(ctx)
+	if r.instances.Delete(ctx, r.self.ID) == nil && r.flush(ctx) == nil && r.attempts != nil {
+		ctx, cancel := context.WithTimeout(ctx, lastAttemptsTimeout)
+		defer cancel()
+		_ = r.attempts.Flush(ctx)
 	}
 }

@@ -24,7 +24,7 @@ func (d *Dispatcher) send(next, work context.Context) {
 			return
 		}
 		if done, ok := d.congestion.await(next, topic, engine.Size(batch[0].Record)); ok {
-			leave := d.renewer.Pulse().EnterOne(d.cfg.SendTimeout, "sending of topic "+topic)
+			leave := d.renewer.Pulse().EnterOne(d.cfg.SendTimeout, "sending of topic "+topic, batch[0].Record)
 			d.sendBatch(work, batch)
 			leave()
 			done()
@@ -75,9 +75,13 @@ func (d *Dispatcher) sendBatch(work context.Context, batch []*engine.Row) {
 			err = fmt.Errorf("%w: no confirmation from the broker within %s", transport.ErrBusy, d.cfg.SendTimeout)
 		}
 		var rest *engine.Row
+		if n > 0 {
+			p.head.Attempted(began, nil) // the rows behind it have had no attempt of their own
+		}
 		errs = errs[p.length:]
 		switch sent, complete, rest = advance(p.head, n, sent, complete); {
 		case err != nil:
+			rest.Attempted(began, err)
 			d.cutRun(rest)
 			d.sendFailed(work, stage, rest, err)
 		case rest != nil:
@@ -103,7 +107,7 @@ func (d *Dispatcher) call(ctx context.Context, msgs []*transport.Message) (errs 
 	defer func() {
 		var err error
 		if p := recover(); p != nil {
-			err = fmt.Errorf("transport panicked: %v", p)
+			err = safeerr.WithPanicSite(fmt.Errorf("transport panicked: %v", p))
 			d.cfg.Log.Error(ctx, "transport panicked", "", slog.Any("panic", p), slog.String("stack", string(debug.Stack())))
 		} else if len(errs) != len(msgs) {
 			err = fmt.Errorf("transport returned results for %d of %d messages", len(errs), len(msgs))

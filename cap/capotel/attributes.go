@@ -75,6 +75,7 @@ type series struct {
 // program, not from messages, and need no limit.
 type seriesCache struct {
 	common                             []attribute.KeyValue
+	server                             []attribute.KeyValue // only for spans
 	maxTopics                          int
 	operationDuration, processDuration metric.Float64Histogram
 
@@ -152,7 +153,7 @@ func (c *seriesCache) build(key seriesKey) *series {
 	return &series{
 		key:        key,
 		spanName:   name,
-		span:       []trace.SpanStartOption{trace.WithSpanKind(key.operation.spanKind()), trace.WithAttributes(attrs...)},
+		span:       []trace.SpanStartOption{trace.WithSpanKind(key.operation.spanKind()), trace.WithAttributes(slices.Concat(c.server, attrs)...)},
 		attributes: set,
 		durations:  durations{histogram: histogram, options: []metric.RecordOption{set}},
 	}

@@ -37,10 +37,11 @@ type hooks struct {
 }
 
 func newHooks(opts cap.Options, cfg Config, meter metric.Meter) (*hooks, error) {
-	system := "gocap"
+	var traits transport.Traits
 	if opts.Transport != nil {
-		system = cmp.Or(opts.Transport.Traits().Name, system)
+		traits = opts.Transport.Traits()
 	}
+	system := cmp.Or(traits.Name, "gocap")
 	var errs []error
 	counter := func(name, description string) metric.Int64Counter {
 		c, err := meter.Int64Counter(name, metric.WithUnit("{message}"), metric.WithDescription(description))
@@ -65,6 +66,7 @@ func newHooks(opts cap.Options, cfg Config, meter metric.Meter) (*hooks, error) 
 		maxHeaderBytes: opts.MaxHeaderBytes,
 		series: seriesCache{
 			common:    append([]attribute.KeyValue{semconv.MessagingSystemKey.String(system)}, cfg.Attributes...),
+			server:    serverAttributes(traits.Destination),
 			maxTopics: cfg.MaxTopics, topics: map[string]bool{}, series: map[seriesKey]*series{},
 			operationDuration: histogram("messaging.client.operation.duration", "Time to store messages in the outbox or to send a batch."),
 			processDuration:   histogram("messaging.process.duration", "Time of one attempt of a handler."),

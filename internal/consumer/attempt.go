@@ -73,7 +73,7 @@ func (a *attempt) finish(r *engine.Row, err error, mayRepeat bool) result {
 	}
 	switch {
 	case err == nil:
-		rt.succeeded(tx != nil, r)
+		a.succeeded(tx != nil, r)
 		return finished
 	case mayRepeat && rt.isConflict(err, tx != nil):
 		return conflicted
@@ -102,8 +102,11 @@ func (rt *route) success(r *engine.Row) storage.Outcome {
 }
 
 // succeeded completes rows. Their success is stored unless it is committed already.
-func (rt *route) succeeded(committed bool, rows ...*engine.Row) {
-	c := rt.group.c
+func (a *attempt) succeeded(committed bool, rows ...*engine.Row) {
+	rt, c := a.rt, a.rt.group.c
+	for _, r := range rows {
+		r.Attempted(a.run.Since, nil)
+	}
 	rt.running.Record(nil, 0)
 	if committed {
 		rt.committing.Record(nil, 0)
@@ -122,6 +125,7 @@ func (a *attempt) recordNoTx(r *engine.Row, failed error) {
 	c.cfg.Log.Warn(a.ctx, "no inbox transaction, trying again", r.Group, slog.String("topic", r.Topic),
 		slog.String("group", r.Group), slog.String("msg_id", r.MessageID), slog.Any("err", failed))
 	a.rt.committing.Record(failed, beginAgain)
+	r.Attempted(a.run.Since, failed)
 	c.executor.Record(r, storage.Outcome{ID: r.ID, Kind: storage.Retry, After: beginAgain, Error: failed.Error()})
 }
 
@@ -133,6 +137,7 @@ func (a *attempt) recordOutcome(stage *engine.Stage, r *engine.Row, err error) {
 		return
 	}
 	err = withCause(a.ctx, err)
+	r.Attempted(a.run.Since, err)
 	o := rt.outcome(r, err)
 	if o.Kind == storage.Retry {
 		stage.Record(err, o.After)

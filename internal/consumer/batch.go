@@ -145,7 +145,7 @@ func (b *batch) record(a *attempt, call *batchCall, committed bool) {
 		}
 	}
 	if len(succeeded) > 0 {
-		b.rt.succeeded(committed, succeeded...)
+		a.succeeded(committed, succeeded...)
 	}
 	for _, m := range failed {
 		a.recordOutcome(b.rt.running, m.row, m.err)

@@ -75,6 +75,7 @@ type Consumer struct {
 	unservedQueues unservedQueues
 	freed          chan struct{}
 	later          func(in time.Duration, passed bool)
+	parked         func() // may be nil
 	keys           Keys
 	sharing        *Sharing // nil if rows stay with their receiver
 	maxBytes       int64    // in flight per group
@@ -127,6 +128,10 @@ func New(cfg Config) *Consumer {
 
 // OnLater sets engine.Config.Later. It is called before Run.
 func (c *Consumer) OnLater(f func(in time.Duration, passed bool)) { c.later = f }
+
+// OnParked sets a function that is called after a message was parked, and must not block. It is
+// called before Run.
+func (c *Consumer) OnParked(f func()) { c.parked = f }
 
 // Hand returns the in-flight set.
 func (c *Consumer) Hand() *engine.InFlight { return &c.executor.InFlight }

@@ -78,6 +78,9 @@ func (rt *route) noInbox() (storage.Tx, error) {
 func (d *direct) finish(ctx, work context.Context, rt *route, r *engine.Row, err error) {
 	parked, err := d.reply(ctx, work, rt, r, err)
 	if parked {
+		if f := rt.group.c.parked; f != nil {
+			f()
+		}
 		rt.group.c.cfg.Trace.parked(work, rt.group.c.cfg.Log, r.Record)
 	}
 	if f := rt.group.c.cfg.Callback; parked && f != nil {

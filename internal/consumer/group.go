@@ -43,7 +43,7 @@ type group struct {
 	active    time.Time // see LastActive
 	pause     pausing
 	receivers receiving
-	runs      map[*Run]bool // running handlers; true if the message has an inbox row
+	runs      map[*Run]storage.ID // running handlers and their rows; zero without an inbox
 }
 
 // route is a subscription as this bus serves it.
@@ -82,7 +82,7 @@ func newGroup(c *Consumer, name, queue string) *group {
 	g.acking = progress.Stage("acknowledging messages of group " + name)
 	g.retrying = progress.Stage("returning failed messages of group " + name + " to the broker")
 	g.free = sync.NewCond(&g.mu)
-	g.pause.changed, g.receivers.begun, g.runs = make(chan struct{}), map[*receiver]struct{}{}, map[*Run]bool{}
+	g.pause.changed, g.receivers.begun, g.runs = make(chan struct{}), map[*receiver]struct{}{}, map[*Run]storage.ID{}
 	g.unmatchedRoute = &route{group: g, Route: Route{Handle: unmatchedRoute}}
 	g.queue, g.holding = engine.NewQueue((*route).workers), make(chan struct{}, 1)
 	return g

@@ -1,10 +1,12 @@
 package consumer
 
 import (
+	"maps"
 	"slices"
 	"time"
 
 	"github.com/capbus/gocap/internal/engine"
+	"github.com/capbus/gocap/storage"
 )
 
 // GroupState is a snapshot of a group.
@@ -49,6 +51,18 @@ func (c *Consumer) States() []GroupState {
 		states[i] = g.state(now)
 	}
 	return states
+}
+
+// Runs returns the handlers that run, with the id of each one's row, which is zero without an inbox.
+// The caller must not change them.
+func (c *Consumer) Runs() map[*Run]storage.ID {
+	runs := map[*Run]storage.ID{}
+	for _, g := range c.groups {
+		g.mu.Lock()
+		maps.Copy(runs, g.runs)
+		g.mu.Unlock()
+	}
+	return runs
 }
 
 func (g *group) state(now time.Time) GroupState {
@@ -114,7 +128,9 @@ func (g *group) beginRun(r *engine.Row) *Run {
 		return nil
 	}
 	run := &Run{Topic: r.Topic, Group: r.Group, Subscriber: r.Subscriber, MessageID: r.MessageID, Since: time.Now()}
-	g.runs[run] = r.Lease != nil
+	if g.runs[run] = (storage.ID{}); r.Lease != nil {
+		g.runs[run] = r.ID
+	}
 	return run
 }
 
@@ -147,7 +163,7 @@ func (g *group) busy() bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	for _, row := range g.runs {
-		if row {
+		if row != (storage.ID{}) {
 			return true
 		}
 	}

@@ -120,7 +120,8 @@ var errGoexit = errors.New("handler ended its goroutine (runtime.Goexit)")
 // ErrPanic is wrapped by the error of an attempt whose handler has panicked.
 var ErrPanic = errors.New("handler panicked")
 
-func panicError(value any) error { return fmt.Errorf("%w: %v", ErrPanic, value) }
+// panicError is called by the deferred function that has recovered.
+func panicError(value any) error { return safeerr.WithPanicSite(fmt.Errorf("%w: %v", ErrPanic, value)) }
 
 // isConflict reports whether a run has failed only because of a concurrent transaction. A
 // handler's own decision, such as Reject, has precedence.

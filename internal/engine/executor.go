@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/capbus/gocap/internal/metadata"
 	"github.com/capbus/gocap/internal/ratelog"
 	"github.com/capbus/gocap/storage"
 )
@@ -30,7 +31,8 @@ type Row struct {
 	inRun   bool
 	arrived time.Time // in the inbox; set by a Queue that gathers batches
 	claim   claim
-	slot    *slot // set once the gate has admitted the row
+	attempt *metadata.Attempt // see Attempted
+	slot    *slot             // set once the gate has admitted the row
 }
 
 // messageID is the id by which logs refer to the message.
@@ -185,6 +187,7 @@ func (e *Executor) Admit(lease *Lease, fresh bool, recs ...*storage.Record) {
 	for len(recs) > 0 {
 		var r *Row
 		r, recs = takeRun(lease, fresh, recs)
+		r.logCrash()
 		switch rec := r.Record; {
 		case rec.Final && (e.cfg.Callback == nil || rec.Takeovers >= MaxTakeovers || rec.Withdrawn()):
 			e.Record(r, storage.Outcome{ID: rec.ID, Kind: storage.CallbackDone})
@@ -322,6 +325,7 @@ func (e *Executor) left(r *Row, in time.Duration) {
 func (e *Executor) report(r *Row, o storage.Outcome, stored bool) {
 	if stored {
 		r.Lease.renewer.totals.Count(o.Kind)
+		r.logAttempt(o)
 	}
 	if e.cfg.Settled != nil && o.Kind != storage.Release {
 		e.cfg.Settled(r.Record, o, stored)

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/internal/backoff"
+	"github.com/capbus/gocap/internal/metadata"
 	"github.com/capbus/gocap/internal/ratelog"
 	"github.com/capbus/gocap/storage"
 )
@@ -61,8 +62,9 @@ type Renewer struct {
 	watchdog     *Watchdog
 	progress     *Progress
 	totals       Totals
-	patient      bool         // set by Patient
-	pendingQuery pendingQuery // set by Ask and OnKeys
+	attempts     *metadata.AttemptLog // may be nil
+	patient      bool                 // set by Patient
+	pendingQuery pendingQuery         // set by Ask and OnKeys
 
 	// Used only by Run.
 	trips int       // watchdog trips handled so far

@@ -90,7 +90,7 @@ func TestOneOfManyThatHangsIsLeftToOthersOnce(t *testing.T) {
 		k := kept(t, s, nil, &lines{})
 		k.Pulse().Many = 2
 		first := k.Current()
-		one := k.Pulse().EnterOne(10*time.Second, "one")
+		one := k.Pulse().EnterOne(10*time.Second, "one", nil)
 		time.Sleep(10*time.Second + 4*lease)
 		second := k.Current()
 		if second == nil || second == first {
@@ -100,7 +100,7 @@ func TestOneOfManyThatHangsIsLeftToOthersOnce(t *testing.T) {
 		if k.Current() != second {
 			t.Error("the same call ended another lease")
 		}
-		two := k.Pulse().EnterOne(10*time.Second, "two")
+		two := k.Pulse().EnterOne(10*time.Second, "two", nil)
 		time.Sleep(10*time.Second + 10*lease)
 		if k.Current() != nil {
 			t.Error("joined though both hang")

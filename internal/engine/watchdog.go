@@ -27,6 +27,7 @@ type Watchdog struct {
 // call is one that has not returned.
 type call struct {
 	what   string
+	row    *storage.Record // that it works on; may be nil
 	begun  time.Time
 	limit  time.Time
 	one    bool // of many loops
@@ -57,10 +58,23 @@ func (p *Watchdog) Enter(ctx context.Context, what string) (leave func()) {
 }
 
 // EnterOne is Enter for one of Many parallel loops. The engine is blocked only when
-// all of them are.
-func (p *Watchdog) EnterOne(limit time.Duration, what string) (leave func()) {
+// all of them are. row, which may be nil, is listed by Rows.
+func (p *Watchdog) EnterOne(limit time.Duration, what string, row *storage.Record) (leave func()) {
 	now := time.Now()
-	return p.enter(&call{what: what, begun: now, limit: now.Add(limit), one: true})
+	return p.enter(&call{what: what, row: row, begun: now, limit: now.Add(limit), one: true})
+}
+
+// Rows returns the rows of the calls under way, and when each call began.
+func (p *Watchdog) Rows() map[*storage.Record]time.Time {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	rows := map[*storage.Record]time.Time{}
+	for c := range p.calls {
+		if c.row != nil {
+			rows[c.row] = c.begun
+		}
+	}
+	return rows
 }
 
 func (p *Watchdog) enter(c *call) func() {

@@ -71,6 +71,7 @@ func (it *item) requeue() {
 // queue is a list of items in the order of their sending.
 type queue struct {
 	first, last *item
+	length      int
 }
 
 // push appends an item that is newer than all others.
@@ -87,6 +88,7 @@ func (l *queue) insert(it *item) {
 
 // insertBefore puts an item before another one, or last when that is nil.
 func (l *queue) insertBefore(at, it *item) {
+	l.length++
 	it.next = at
 	if at != nil {
 		it.prev, at.prev = at.prev, it
@@ -101,6 +103,7 @@ func (l *queue) insertBefore(at, it *item) {
 }
 
 func (l *queue) remove(it *item) {
+	l.length--
 	if it.prev != nil {
 		it.prev.next = it.next
 	} else {

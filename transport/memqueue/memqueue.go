@@ -50,8 +50,9 @@ type Queue struct {
 }
 
 var (
-	_ transport.Transport = (*Queue)(nil)
-	_ transport.Declarer  = (*Queue)(nil)
+	_ transport.Transport      = (*Queue)(nil)
+	_ transport.Declarer       = (*Queue)(nil)
+	_ transport.BacklogCounter = (*Queue)(nil)
 )
 
 // New returns an empty queue. It does not check the configuration; see
@@ -76,6 +77,19 @@ func (q *Queue) Check(context.Context) error {
 		return errDisconnected
 	}
 	return nil
+}
+
+// Backlog implements transport.BacklogCounter. It omits the messages in flight.
+func (q *Queue) Backlog(_ context.Context, src transport.Source) (int, error) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if q.down {
+		return 0, errDisconnected
+	}
+	if g := q.groups[src.Group]; g != nil {
+		return g.queue.length + len(g.waiting), nil
+	}
+	return 0, nil
 }
 
 // Traits implements transport.Transport. The destination is the same in every process,

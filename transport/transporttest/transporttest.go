@@ -123,6 +123,7 @@ func cases() []testCase {
 		stopCases(),
 		contentCases(),
 		declareCases(),
+		backlogCases(),
 		reconnectCases(),
 		retryCases(),
 		orderedCases(),

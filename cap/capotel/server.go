@@ -1,0 +1,34 @@
+package capotel
+
+import (
+	"net/url"
+	"strconv"
+	"strings"
+
+	"go.opentelemetry.io/otel/attribute"
+	semconv "go.opentelemetry.io/otel/semconv/v1.44.0"
+)
+
+// serverAttributes returns server.address and server.port for the first host of a
+// Traits.Destination that begins with a URL or with host:port. With an @ anywhere, what looks
+// like a host may be a user and a password.
+func serverAttributes(destination string) []attribute.KeyValue {
+	first, _, _ := strings.Cut(destination, " ")
+	_, rest, isURL := strings.Cut(first, "://")
+	if isURL {
+		first = rest
+	}
+	first, _, _ = strings.Cut(first, ",")
+	u, err := url.Parse("//" + first)
+	if err != nil || u.Hostname() == "" || strings.Contains(destination, "@") {
+		return nil
+	}
+	attrs := []attribute.KeyValue{semconv.ServerAddress(validText(u.Hostname()))}
+	if port, err := strconv.ParseUint(u.Port(), 10, 16); err == nil {
+		return append(attrs, semconv.ServerPort(int(port)))
+	}
+	if !isURL {
+		return nil
+	}
+	return attrs
+}

@@ -1,0 +1,53 @@
+package engine
+
+import (
+	"cmp"
+	"fmt"
+	"time"
+
+	"github.com/capbus/gocap/internal/metadata"
+	"github.com/capbus/gocap/internal/safeerr"
+	"github.com/capbus/gocap/storage"
+)
+
+// claimedCrash is the lowest Takeovers which shows that a crash has ended an attempt. After the
+// first takeover, a row may only have been waiting.
+const claimedCrash = 2
+
+// Attempted notes an attempt that has just ended, for the history. It comes before the outcome.
+func (r *Row) Attempted(began time.Time, err error) {
+	if err != nil || r.LastError != "" || r.Takeovers > claimedCrash { // the claim of this attempt has added one
+		r.attempt = &metadata.Attempt{Time: began, Duration: time.Since(began), PanicAt: safeerr.PanicSite(err)}
+	}
+}
+
+// LogAttempts makes the rows of the renewer's leases keep a history. It is called before Run.
+func (r *Renewer) LogAttempts(log *metadata.AttemptLog) { r.attempts = log }
+
+// logAttempt adds a stored outcome to the history. A success counts only after a failure.
+func (r *Row) logAttempt(o storage.Outcome) {
+	log := r.Lease.renewer.attempts
+	if log == nil || o.Kind != storage.Retry && o.Kind != storage.Fail && (o.Kind != storage.Succeed || r.attempt == nil) {
+		return
+	}
+	a := metadata.Attempt{Time: time.Now()} // the row may have failed without a call
+	if r.attempt != nil {
+		a = *r.attempt
+	}
+	a.Number, a.Instance = r.Retries+1, log.Instance()
+	if o.Kind != storage.Succeed {
+		a.Error = cmp.Or(o.Error, "an error without a text")
+	}
+	log.Add(r.Lease.renewer.inst.Box, r.ID, a)
+}
+
+// logCrash adds the last crash of a row that was found in the table, if it has seen one.
+func (r *Row) logCrash() {
+	if r.Final || r.Takeovers < claimedCrash || r.Lease.renewer.attempts == nil {
+		return
+	}
+	r.Lease.renewer.attempts.Add(r.Lease.renewer.inst.Box, r.ID, metadata.Attempt{
+		Number: r.Retries + 1, Time: time.Now(),
+		Error: fmt.Sprintf("no outcome: the instance crashed or lost its lease (%d times in a row)", r.Takeovers),
+	})
+}

@@ -1,0 +1,231 @@
+package metadata
+
+import (
+	"container/list"
+	"context"
+	"encoding/json"
+	"errors"
+	"log/slog"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/capbus/gocap/internal/backoff"
+	"github.com/capbus/gocap/internal/ratelog"
+	"github.com/capbus/gocap/storage"
+)
+
+const (
+	// maxWaiting bounds the attempts in memory. Those of the rows that failed longest ago are dropped.
+	maxWaiting = 2000
+	// Flushes are at least flushInterval apart, and idleShare times as long as the last one took.
+	rowsPerFlush  = 50
+	flushInterval = time.Second
+	idleShare     = 4
+	flushTimeout  = 10 * time.Second
+
+	// An entry outlives the expiry of its row by clockSlack. For a row without one, it lasts
+	// keptUnfinished beyond its due time, or keptHeld if it holds its key.
+	clockSlack     = time.Hour
+	keptUnfinished = 30 * 24 * time.Hour
+	keptHeld       = 2 * 365 * 24 * time.Hour
+)
+
+// NoTableInterval limits the errors in the log of a database without the table.
+const NoTableInterval = time.Minute
+
+// AttemptLog stores the attempts of one instance in the background. Add is safe for concurrent use.
+type AttemptLog struct {
+	store      storage.Storage
+	instance   string
+	keepFailed time.Duration
+	wake       chan struct{}
+
+	mu      sync.Mutex
+	order   list.List // of *rowAttempts, the latest first
+	rows    map[storage.ID]*list.Element
+	waiting int // attempts
+}
+
+type rowAttempts struct {
+	box      storage.Box
+	id       storage.ID
+	attempts []Attempt
+}
+
+// NewAttemptLog returns the log of a named instance, or nil if no operator could read it.
+func NewAttemptLog(store storage.Storage, instance string, keepFailed time.Duration) *AttemptLog {
+	_, lists := store.(storage.Operator)
+	if _, keeps := store.(storage.Metadata); !lists || !keeps {
+		return nil
+	}
+	return &AttemptLog{store: store, instance: instance, keepFailed: keepFailed, wake: make(chan struct{}, 1), rows: map[storage.ID]*list.Element{}}
+}
+
+// Instance returns the name of the instance.
+func (l *AttemptLog) Instance() string { return l.instance }
+
+// Add queues an attempt. It does not block.
+func (l *AttemptLog) Add(box storage.Box, id storage.ID, a Attempt) {
+	a.Time, a.Error = a.Time.UTC(), strings.Clone(storage.CleanError(a.Error))
+	l.add(rowAttempts{box, id, []Attempt{a}})
+}
+
+func (l *AttemptLog) add(r rowAttempts) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if e := l.rows[r.id]; e != nil {
+		r.attempts = merged(l.remove(e).attempts, r.attempts)
+	}
+	l.rows[r.id] = l.order.PushFront(&r)
+	for l.waiting += len(r.attempts); l.waiting > maxWaiting; {
+		l.remove(l.order.Back())
+	}
+	select {
+	case l.wake <- struct{}{}:
+	default:
+	}
+}
+
+func (l *AttemptLog) remove(e *list.Element) *rowAttempts {
+	r := l.order.Remove(e).(*rowAttempts)
+	delete(l.rows, r.id)
+	l.waiting -= len(r.attempts)
+	return r
+}
+
+// take removes the latest rows.
+func (l *AttemptLog) take() (rows []*rowAttempts) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for len(rows) < rowsPerFlush && l.order.Len() > 0 {
+		rows = append(rows, l.remove(l.order.Front()))
+	}
+	return rows
+}
+
+func (l *AttemptLog) empty() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.waiting == 0
+}
+
+// merged returns the latest attempts of both lists, oldest first. A write can be repeated, and a
+// crash is noticed each time that its row is read, so it drops repeats.
+func merged(a, b []Attempt) []Attempt {
+	all := slices.Concat(a, b)
+	slices.SortStableFunc(all, func(x, y Attempt) int { return x.Time.Compare(y.Time) })
+	var kept []Attempt
+	for i, x := range all {
+		repeat := slices.ContainsFunc(kept, func(y Attempt) bool {
+			return x.Number == y.Number && x.Error == y.Error && x.Instance == y.Instance && (x.Time.Equal(y.Time) || x.Instance == "" && y == all[i-1])
+		})
+		if !repeat {
+			kept = append(kept, x)
+		}
+	}
+	return slices.Clone(kept[max(0, len(kept)-MaxAttempts):])
+}
+
+// Run stores attempts until ctx ends. The wait before each flush joins immediate retries in one write.
+func (l *AttemptLog) Run(ctx context.Context, log *ratelog.Logger) {
+	for wait := flushInterval; ; {
+		if l.empty() {
+			select {
+			case <-l.wake:
+			case <-ctx.Done():
+			}
+		}
+		if !backoff.Sleep(ctx, wait) {
+			return
+		}
+		began := time.Now()
+		err := l.Flush(ctx)
+		wait = max(flushInterval, idleShare*time.Since(began))
+		if errors.Is(err, storage.ErrNoMetadata) {
+			wait = NoTableInterval
+		} else if err != nil && ctx.Err() == nil {
+			wait = max(wait, SyncInterval)
+			log.Warn(ctx, "storing the history of attempts failed; retrying", "", slog.Any("err", err))
+		}
+	}
+}
+
+// Flush stores the attempts of the latest rows. After an error they wait for the next call, unless
+// the table is missing. It must not be called while Run runs.
+func (l *AttemptLog) Flush(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, flushTimeout)
+	defer cancel()
+	rows := l.take()
+	if len(rows) == 0 {
+		return nil
+	}
+	err := l.write(ctx, rows)
+	if err != nil && !errors.Is(err, storage.ErrNoMetadata) {
+		for _, r := range rows { // in reverse, so that one that cannot be written does not always come first
+			l.add(*r)
+		}
+	}
+	return err
+}
+
+// write reads the rows again afterwards: an operator may have erased one in between, and deleted
+// its entry before it was written.
+func (l *AttemptLog) write(ctx context.Context, rows []*rowAttempts) error {
+	ids := make([]storage.ID, len(rows))
+	for i, r := range rows {
+		ids[i] = r.id
+	}
+	stored, err := attemptEntries(ctx, l.store, ids)
+	if err != nil {
+		return err
+	}
+	lifetimes, err := l.lifetimes(ctx, rows)
+	if err != nil {
+		return err
+	}
+	for _, r := range rows {
+		if ttl, ok := lifetimes[r.id]; ok {
+			var earlier []Attempt
+			_ = json.Unmarshal(stored[r.id], &earlier) // a missing or damaged entry starts anew
+			if err := Open[[]Attempt](l.store, Attempts).Put(ctx, r.id.String(), merged(earlier, r.attempts), ttl); err != nil {
+				return err
+			}
+		}
+	}
+	if lifetimes, err = l.lifetimes(ctx, rows); err != nil {
+		return err
+	}
+	return DeleteAttempts(ctx, l.store, slices.DeleteFunc(ids, func(id storage.ID) bool { return lifetimes[id] > 0 })...)
+}
+
+// lifetimes returns how long the entry of each row must last. It omits deleted and erased rows.
+func (l *AttemptLog) lifetimes(ctx context.Context, rows []*rowAttempts) (map[storage.ID]time.Duration, error) {
+	boxes := map[storage.Box][]storage.ID{}
+	for _, r := range rows {
+		boxes[r.box] = append(boxes[r.box], r.id)
+	}
+	lifetimes := map[storage.ID]time.Duration{}
+	for box, ids := range boxes {
+		found, err := l.store.(storage.Operator).List(ctx, storage.Filter{Box: box, IDs: ids}, storage.Page{Limit: len(ids)})
+		if err != nil {
+			return nil, err
+		}
+		for _, row := range found.Rows {
+			lifetimes[row.ID] = l.lifetime(row)
+		}
+	}
+	return lifetimes, nil
+}
+
+func (l *AttemptLog) lifetime(row *storage.Row) time.Duration {
+	bounded := func(d time.Duration) time.Duration { return min(max(d, 0), 10*keptHeld) } // so that no sum overflows
+	switch {
+	case row.ExpiresAt.IsZero() && row.State() == storage.StateFailed:
+		return keptHeld
+	case row.ExpiresAt.IsZero():
+		return bounded(row.DueIn) + keptUnfinished + bounded(l.keepFailed)
+	}
+	return bounded(time.Until(row.ExpiresAt)) + clockSlack
+}

@@ -1,0 +1,42 @@
+package safeerr
+
+import (
+	"errors"
+	"fmt"
+	"runtime"
+	"strings"
+)
+
+type panicked struct {
+	error
+
+	site string
+}
+
+func (p *panicked) Unwrap() error { return p.error }
+
+// WithPanicSite adds to err where the current panic has happened, without changing its text. The
+// deferred function that has recovered must call it. If a panic was recovered and raised again,
+// the site is that of the first.
+func WithPanicSite(err error) error {
+	var pcs [256]uintptr
+	frames, p := runtime.CallersFrames(pcs[:runtime.Callers(2, pcs[:])]), &panicked{error: err}
+	for more, next := true, false; more; {
+		var f runtime.Frame
+		switch f, more = frames.Next(); {
+		case f.Function == "runtime.gopanic":
+			next = true
+		case next && !strings.HasPrefix(f.Function, "runtime.") && !strings.HasPrefix(f.Function, "internal/"):
+			p.site, next = fmt.Sprintf("%s (%s:%d)", f.Function, f.File, f.Line), false
+		}
+	}
+	return p
+}
+
+// PanicSite returns the function, file and line that WithPanicSite has added, or "".
+func PanicSite(err error) string {
+	if p, ok := errors.AsType[*panicked](err); ok {
+		return p.site
+	}
+	return ""
+}

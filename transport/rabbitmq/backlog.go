@@ -1,0 +1,47 @@
+package rabbitmq
+
+import (
+	"context"
+	"errors"
+
+	amqp091 "github.com/rabbitmq/amqp091-go"
+
+	"github.com/capbus/gocap/transport"
+)
+
+var _ transport.BacklogCounter = (*Transport)(nil)
+
+// Backlog implements transport.BacklogCounter. It omits unacknowledged messages, and those that
+// wait for a retry.
+func (t *Transport) Backlog(ctx context.Context, src transport.Source) (int, error) {
+	return t.countReady(ctx, t.cfg.queueName(src.Group))
+}
+
+// CountParked implements transport.BulkParking.
+func (t *Transport) CountParked(ctx context.Context, group string) (int, error) {
+	return t.countReady(ctx, parkedQueue(t.cfg.queueName(group)))
+}
+
+// countReady uses a channel of its own, because the broker closes it after a refusal. A queue
+// that does not exist has no messages.
+func (t *Transport) countReady(ctx context.Context, queue string) (int, error) {
+	co, err := t.shared.consume.get(ctx)
+	if err != nil {
+		return 0, err
+	}
+	if co.abandoned.Load() > 0 { // more requests that hang would close the connection of all groups
+		return 0, unavailable(errNoAnswer)
+	}
+	var q amqp091.Queue
+	err = onChannel(ctx, co, func(ch *amqp091.Channel) (err error) {
+		q, err = ch.QueueDeclarePassive(queue, true, false, false, false, nil)
+		return err
+	})
+	if refusal, ok := errors.AsType[*amqp091.Error](err); ok && refusal.Code == amqp091.NotFound {
+		return 0, nil
+	}
+	if err != nil {
+		return 0, classify(errQueue(queue, err))
+	}
+	return q.Messages, nil
+}

@@ -1,0 +1,44 @@
+package transporttest
+
+import (
+	"time"
+
+	"github.com/capbus/gocap/transport"
+)
+
+func backlogCases() []testCase {
+	return []testCase{{
+		name:  "the backlog is what a group has not received",
+		why:   "BacklogCounter: Backlog returns about how many messages wait for the group. It changes nothing.",
+		needs: claims(claimsDeclare, claimsBacklog),
+		run: func(e *env) {
+			e.declare("g", "backlog.a")
+			e.wantBacklog("g", "backlog.a", 0)
+			res := e.try(e.Context(), e.messages("backlog.a", 3)...)
+			e.wantBacklog("g", "backlog.a", 3)
+			e.sameBodies(e.start("g", 10, nil, "backlog.a").nextAcked(3), 3)
+			e.wantErrors(res, nil, nil, nil)
+			e.wantBacklog("g", "backlog.a", 0)
+		},
+	}}
+}
+
+func claimsBacklog(tr transport.Transport) bool {
+	_, ok := tr.(transport.BacklogCounter)
+	return ok
+}
+
+// wantBacklog polls, because brokers update their counts with a delay.
+func (e *env) wantBacklog(group, topic string, want int) {
+	e.Helper()
+	src := transport.Source{Group: e.group(group), Topics: []string{topic}, Window: 10}
+	for deadline := time.Now().Add(e.wait); ; e.pause() {
+		got, err := e.tr.(transport.BacklogCounter).Backlog(e.Context(), src)
+		if got == want && err == nil {
+			return
+		}
+		if time.Now().After(deadline) {
+			e.Fatalf("the backlog is %d with error %v; want %d", got, err, want)
+		}
+	}
+}
