@@ -200,7 +200,7 @@ func TestAHistoryThatCannotBeWrittenStopsNothing(t *testing.T) {
 	}
 }
 
-func TestALateWriteLeavesNoAttemptsOfADeletedMessage(t *testing.T) {
+func TestALateWriteLeavesNoAttemptsOfAnErasedMessage(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		store := memstore.New(memstore.Config{})
@@ -214,7 +214,7 @@ func TestALateWriteLeavesNoAttemptsOfADeletedMessage(t *testing.T) {
 		b.check(b.Publish(t.Context(), cap.NoTx, "a", 1))
 		time.Sleep(3 * time.Second)
 		m, _ := b.newest(operator.Received)
-		_, err := b.op.Delete(t.Context(), operator.Received, m.ID)
+		_, err := b.op.Erase(t.Context(), operator.Received, m.ID)
 		b.check(err)
 		time.Sleep(time.Minute)
 		if left, err := store.Entries(t.Context(), storage.EntryQuery{Kind: metadata.Attempts, Limit: 1}); len(left) > 0 || err != nil {

@@ -49,6 +49,7 @@ func TestParkedMessagesCountAsFailedAndAreRetriedInBulk(t *testing.T) {
 	retry(operator.Bulk{DryRun: true}, n)
 	retry(operator.Bulk{}, n) // each fails again, once
 	testwait.Eventually(t, "all are parked again", func() bool { return parked.Load() == 2*n })
+	retry(operator.Bulk{DryRun: true}, n) // and none has also stayed
 
 	fixed.Store(true)
 	retry(operator.Bulk{Most: 10}, 10)

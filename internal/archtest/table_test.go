@@ -67,7 +67,7 @@ func table() []row {
 		{pkg: "internal/pgpool", ours: []string{"internal/*"}, mods: []string{"*"}},
 		{pkg: "internal/mysqlpool", ours: []string{"internal/*"}, mods: []string{"*"}},
 		{pkg: "internal/cmd/*", ours: []string{"internal/*"}, mods: []string{"*"}},
-		{pkg: "internal/engine", ours: []string{"storage", "internal/*"}, testOurs: []string{"storage/memstore", faultstore}},
+		{pkg: "internal/engine", ours: []string{"storage", "internal/*", "internal/metadata"}, testOurs: []string{"storage/memstore", faultstore}},
 		{pkg: "internal/limit", ours: []string{"storage", "internal/*"}},
 		{pkg: faultstore, ours: []string{"storage"}, testOurs: []string{"storage/memstore"}},
 
@@ -79,7 +79,7 @@ func table() []row {
 		{pkg: "subscribe/internal/bustest", testOurs: []string{"cap", "cap/captest", "subscribe", "storage", "transport", "storage/memstore", "transport/memqueue"}},
 
 		// What people do to messages, on the storage alone.
-		{pkg: "internal/metadata", ours: []string{"storage"}},
+		{pkg: "internal/metadata", ours: []string{"storage", "internal/*"}},
 		{pkg: "operator", ours: []string{"storage", "transport", "internal/*", "internal/metadata", "saga/sagastate"}, testOurs: []string{"storage/memstore"}},
 
 		// Options, and the facade.

@@ -213,7 +213,9 @@ func (l *AttemptLog) lifetimes(ctx context.Context, rows []*rowAttempts) (map[st
 			return nil, err
 		}
 		for _, row := range found.Rows {
-			lifetimes[row.ID] = l.lifetime(row)
+			if !row.Erased {
+				lifetimes[row.ID] = l.lifetime(row)
+			}
 		}
 	}
 	return lifetimes, nil

@@ -14,7 +14,9 @@ var _ transport.BulkParking = (*Transport)(nil)
 
 // The limits of one batch of RetryAllParked.
 const (
-	unparkMessages = 100
+	// A channel with more than 32 unapplied commands for a quorum queue (quorum_commands_soft_limit)
+	// holds further acknowledgements back, and drops them when it is closed.
+	unparkMessages = 16
 	unparkFetching = time.Second
 	unparkBytes    = 8 << 20
 )
