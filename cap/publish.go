@@ -109,9 +109,9 @@ func (b *Bus) publish(ctx context.Context, tx Tx, msgs []Outgoing) (err error) {
 	if done := b.tracePublish(ctx, drafts); done != nil {
 		defer b.log.Guard(ctx, "Publishing", func() { done(err) })
 	}
-	written := processor.Written{Owner: owner}
+	written, cause := processor.Written{Owner: owner}, causeFrom(ctx)
 	for i, rec := range recs {
-		if rec.Headers, err = b.encodeHeaders(&drafts[i], rec.Key); err != nil {
+		if rec.Headers, err = b.encodeWithCause(&drafts[i], rec.Key, cause); err != nil {
 			return messageError(msgs, i, err)
 		}
 		b.topics.add(rec.Topic)

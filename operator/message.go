@@ -5,6 +5,8 @@ import "time"
 // Message is a stored message. The outbox has one per message, and the inbox one per
 // message and subscription.
 type Message struct {
+	Service string `json:"service,omitempty"` // see Operator.Named
+
 	ID         string `json:"id"`         // the row id, which the other calls take
 	MessageID  string `json:"message_id"` // of the message; the same as ID in Published
 	Box        string `json:"box"`        // published or received
@@ -24,10 +26,11 @@ type Message struct {
 	Erased bool `json:"erased,omitempty"`
 
 	// Times are by the database's clock.
-	AddedAt   time.Time `json:"added_at"`
-	FailedAt  time.Time `json:"failed_at,omitzero"`  // of the last attempt, if Retrying or Failed
-	DueAt     time.Time `json:"due_at,omitzero"`     // zero: nothing more is due
-	ExpiresAt time.Time `json:"expires_at,omitzero"` // set in final states, unless Held
+	AddedAt     time.Time `json:"added_at"`
+	FailedAt    time.Time `json:"failed_at,omitzero"`    // of the last attempt, if Retrying or Failed
+	SucceededAt time.Time `json:"succeeded_at,omitzero"` // if Succeeded
+	DueAt       time.Time `json:"due_at,omitzero"`       // zero: nothing more is due
+	ExpiresAt   time.Time `json:"expires_at,omitzero"`   // set in final states, unless Held
 
 	Owned       bool `json:"owned"`        // an instance has it
 	OwnerLiving bool `json:"owner_living"` // the owner's lease is valid; otherwise it will be taken over

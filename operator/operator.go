@@ -99,6 +99,7 @@ type Operator struct {
 	cfg     Config
 
 	scanTime time.Duration // see WithScanTime
+	service  string        // see Named
 
 	audit     metadata.Table[AuditEntry]
 	pauses    metadata.Table[Pause]
@@ -188,7 +189,7 @@ func (o *Operator) List(ctx context.Context, f Filter, p Page) (Listing, error) 
 	}
 	out := Listing{Messages: make([]*Message, len(l.Rows))}
 	for i, r := range l.Rows {
-		out.Messages[i] = messageOf(f.Box, r)
+		out.Messages[i] = o.messageOf(f.Box, r)
 	}
 	if l.Next > 0 {
 		out.Next = strconv.FormatInt(l.Next, 10)
@@ -215,9 +216,9 @@ func (o *Operator) Count(ctx context.Context, box Box, version string) (Counts, 
 	return c, nil
 }
 
-func messageOf(box Box, r *storage.Row) *Message {
+func (o *Operator) messageOf(box Box, r *storage.Row) *Message {
 	m := &Message{
-		ID: r.ID.String(), MessageID: r.MessageID, Box: box.String(), Version: r.Version,
+		Service: o.service, ID: r.ID.String(), MessageID: r.MessageID, Box: box.String(), Version: r.Version,
 		Topic: r.Topic, Group: r.Group, Subscriber: r.Subscriber, Key: r.Key,
 		State: r.State(), Attempts: r.Retries, Deaths: r.Takeovers, LastError: r.LastError,
 		AddedAt: r.AddedAt, DueAt: r.Position.DueAt, ExpiresAt: r.ExpiresAt,
@@ -228,6 +229,8 @@ func messageOf(box Box, r *storage.Row) *Message {
 	}
 	if r.Status == storage.Failed {
 		m.FailedAt = r.UpdatedAt
+	} else if m.State == Succeeded {
+		m.SucceededAt = r.UpdatedAt
 	}
 	if m.Held = r.Held(); m.Held {
 		m.DueAt = time.Time{}

@@ -48,7 +48,7 @@ func (o *Operator) Parked(ctx context.Context, group string, limit int) (msgs []
 	}
 	for _, p := range parked {
 		msgs = append(msgs, &Message{
-			MessageID: p.Message.ID, Box: Received.String(), Topic: p.Message.Topic, Group: group, State: Failed,
+			Service: o.service, MessageID: p.Message.ID, Box: Received.String(), Topic: p.Message.Topic, Group: group, State: Failed,
 			Attempts: p.Attempts, LastError: p.Reason, Headers: p.Message.Headers, Body: p.Message.Body,
 		})
 	}

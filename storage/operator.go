@@ -171,7 +171,17 @@ type Page struct {
 	// TimeLimit, if positive, lets the storage end the page after about this time. It always
 	// examines some rows, so Listing.Next advances.
 	TimeLimit time.Duration
+	// Skew, if positive, lets the storage assume that insertion times follow seq order to within
+	// this time, so that a narrow Filter.AddedFrom and AddedBefore scan fewer rows.
+	Skew time.Duration
+	// HeaderPart and BodyPart let the storage leave out a row unless its encoded headers contain
+	// the first, or the first SearchedBodyBytes of its body the second. An empty one matches
+	// nothing, unless both are. A storage may ignore them; the caller checks the rows.
+	HeaderPart, BodyPart string
 }
+
+// SearchedBodyBytes is how much of a body is searched.
+const SearchedBodyBytes = 16 << 10
 
 // Validate reports what is wrong with the page.
 func (p *Page) Validate() error {

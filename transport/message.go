@@ -15,6 +15,12 @@ const (
 	HeaderGroup         = "cap-msg-group" // ignored on incoming messages
 )
 
+// Headers of a message that a handler has published. CAP has none like them.
+const (
+	HeaderCauseID    = "cap-cause-id"    // the id of the message that was being handled
+	HeaderCauseGroup = "cap-cause-group" // the handler's group
+)
+
 // MaxTopicBytes is the longest topic and group name: the width of the table
 // columns and of AMQP short strings.
 const MaxTopicBytes = 255

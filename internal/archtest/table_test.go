@@ -81,6 +81,7 @@ func table() []row {
 		// What people do to messages, on the storage alone.
 		{pkg: "internal/metadata", ours: []string{"storage", "internal/*"}},
 		{pkg: "operator", ours: []string{"storage", "transport", "internal/*", "internal/metadata", "saga/sagastate"}, testOurs: []string{"storage/memstore"}},
+		{pkg: "operator/internal/bustest", testOurs: []string{"cap", "operator", "subscribe", "transport", "internal/faultstore", "storage/memstore", "transport/memqueue"}},
 
 		// Options, and the facade.
 		{pkg: ".", ours: library()},

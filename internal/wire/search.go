@@ -7,6 +7,9 @@ func KeyHeader(key string) []byte { return member("cap-key", key) }
 // correlation id.
 func CorrelationHeader(id string) []byte { return member("cap-corr-id", id) }
 
+// Value returns the bytes that encoded headers contain if any of them has this value.
+func Value(value string) []byte { return member("", value)[len(`""`):] }
+
 // member cannot occur inside a value, where quotes are escaped.
 func member(name, value string) []byte {
 	object := EncodeHeaders(map[string]string{name: value})

@@ -20,7 +20,7 @@ var _ storage.Operator = (*Store)(nil)
 const (
 	firstWindow = 512    // rows in the first window
 	maxScanned  = 20_000 // rows in all
-	// maxHeaderScans applies to a search by correlation id, which reads the headers.
+	// maxHeaderScans applies to a search by correlation id or content, which reads the headers.
 	maxHeaderScans = 10_000
 	// Among failed rows, each costs a page read. These apply to the first window and to a search.
 	firstScattered, maxScattered = 64, 2500
@@ -28,8 +28,8 @@ const (
 	// With a time limit, rows are read in steps that take at most about 50 ms from disk.
 	scatteredStep, contiguousStep = 256, 2048
 
-	// skew is how far the order of seq may be from that of added_at: clocks step.
-	skew = time.Minute
+	// defaultSkew is how far the order of seq may be from that of added_at: clocks step.
+	defaultSkew = time.Minute
 )
 
 func (s *Store) operatorSQL(b storage.Box) dialect.OperatorSQL {
@@ -63,9 +63,9 @@ func (s *Store) list(ctx context.Context, f storage.Filter, p storage.Page) (sto
 	}
 	var l storage.Listing
 	left := maxScanned
-	if v.Source == dialect.InStates && f.Key+f.CorrelationID+f.ErrorText != "" {
+	if v.Source == dialect.InStates && f.Key+f.CorrelationID+f.ErrorText+p.HeaderPart+p.BodyPart != "" {
 		left = maxScattered
-	} else if f.CorrelationID != "" {
+	} else if f.CorrelationID+p.HeaderPart+p.BodyPart != "" {
 		left = maxHeaderScans
 	}
 	step := maxScanned
@@ -107,6 +107,7 @@ func timeLimit(limit time.Duration) (passed func() bool) {
 // view chooses the access path. none means that no row can match.
 func (s *Store) view(ctx context.Context, f storage.Filter, p storage.Page) (v dialect.View, none bool, err error) {
 	v = dialect.View{Filter: f, Low: 0, High: math.MaxInt64, Oldest: p.Oldest, Window: max(firstWindow, p.Limit)}
+	v.HeaderPart, v.BodyPart = p.HeaderPart, p.BodyPart
 	if p.After > 0 {
 		v.Advance(p.After)
 	}
@@ -133,7 +134,7 @@ func (s *Store) view(ctx context.Context, f storage.Filter, p storage.Page) (v d
 		v.Source, v.Ranges, err = s.unfinished(ctx, f)
 	}
 	if err == nil && (v.Source == dialect.InAll || v.Source == dialect.InStates) {
-		err = s.bound(ctx, &v)
+		err = s.bound(ctx, &v, cmp.Or(max(p.Skew, 0), defaultSkew))
 	}
 	return v, false, err
 }
@@ -182,7 +183,7 @@ func (s *Store) queues(ctx context.Context) ([]dialect.MessageScope, error) {
 }
 
 // bound converts the filter's time range into a range of seq.
-func (s *Store) bound(ctx context.Context, v *dialect.View) error {
+func (s *Store) bound(ctx context.Context, v *dialect.View, skew time.Duration) error {
 	if from := v.Filter.AddedFrom; !from.IsZero() {
 		first, err := s.firstSince(ctx, v.Filter.Box, from.Add(-skew))
 		if err != nil {

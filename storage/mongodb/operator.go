@@ -75,7 +75,7 @@ func (s *Store) scan(ctx context.Context, b *box, f *storage.Filter, p storage.P
 		order = fields("seq")
 	}
 	begun, scanned, bytes := time.Now(), 0, 0
-	cursor, err := b.Find(ctx, filter, options.Find().SetHint(index).SetSort(order).SetProjection(searched(f)).
+	cursor, err := b.Find(ctx, filter, options.Find().SetHint(index).SetSort(order).SetProjection(searched(f, &p)).
 		SetLimit(maxScan+1).SetBatchSize(int32(max(p.Limit+1, 200)))) //nolint:gosec // at most MaxPage
 	for d, err := range decoded[message](ctx, cursor, err) {
 		if err != nil {
@@ -84,7 +84,7 @@ func (s *Store) scan(ctx context.Context, b *box, f *storage.Filter, p storage.P
 		if scanned++; scanned > maxScan || p.TimeLimit > 0 && scanned > 1 && time.Since(begun) > p.TimeLimit && cursor.RemainingBatchLength() == 0 {
 			return docs, next, nil
 		}
-		matches, err := s.matches(ctx, b, f, d)
+		matches, err := s.matches(ctx, b, f, &p, d)
 		if err != nil {
 			return nil, 0, err
 		}
@@ -111,6 +111,9 @@ func (b *box) listed(ctx context.Context, f *storage.Filter) (filter bson.M, ind
 		return bson.M{"version": f.Version, "group": f.Group, "subscriber": f.Subscriber, "topic": f.Topic, "message_id": toText(ids.Short(f.MessageID))}, indexIdentity, nil
 	}
 	versions, err := b.versions(ctx, f.Version)
+	if f.Box == storage.Inbox && f.MessageID != "" { // the server skips from one queue of the index to the next
+		return bson.M{"version": in(versions), "message_id": toText(ids.Short(f.MessageID))}, indexIdentity, err
+	}
 	if slices.Equal(f.States, []storage.State{storage.StateRetrying}) {
 		return bson.M{"version": in(versions), "status": storage.Failed, "due": exists()}, indexRetrying, err
 	}
@@ -136,12 +139,15 @@ func statusOf(state storage.State) storage.Status {
 // seqRange bounds a page by its cursor, and by the filter's times, since a seq starts with one.
 func seqRange(f *storage.Filter, p storage.Page) bson.M {
 	at := func(t time.Time) int64 { return min(max(t.Unix(), 0), math.MaxUint32) << 31 }
-	above, below := int64(0), int64(math.MaxInt64)
+	above, below, slack := int64(0), int64(math.MaxInt64), seqSlack
+	if p.Skew > 0 {
+		slack = p.Skew + time.Second // a seq has whole seconds
+	}
 	if !f.AddedFrom.IsZero() && len(f.IDs) == 0 {
-		above = at(f.AddedFrom.Add(-seqSlack))
+		above = at(f.AddedFrom.Add(-slack))
 	}
 	if !f.AddedBefore.IsZero() && len(f.IDs) == 0 {
-		below = at(f.AddedBefore.Add(seqSlack))
+		below = at(f.AddedBefore.Add(slack))
 	}
 	if p.Oldest {
 		above = max(above, p.After)
@@ -152,18 +158,22 @@ func seqRange(f *storage.Filter, p storage.Page) bson.M {
 }
 
 // searched returns the projection that matches needs.
-func searched(f *storage.Filter) bson.M {
-	if rowfilter.NeedsHeaders(f) {
+func searched(f *storage.Filter, p *storage.Page) bson.M {
+	if p.BodyPart != "" {
+		return bson.M{}
+	}
+	if rowfilter.NeedsHeaders(f) || p.HeaderPart != "" {
 		return bson.M{"body": 0, "body_chunks": 0}
 	}
 	return bson.M{"headers": 0, "header_chunks": 0, "body": 0, "body_chunks": 0}
 }
 
-// matches applies a filter, and drops the headers that were read for it.
-func (s *Store) matches(ctx context.Context, b *box, f *storage.Filter, d *message) (bool, error) {
+// matches applies a filter, and drops the content that was read for it.
+func (s *Store) matches(ctx context.Context, b *box, f *storage.Filter, p *storage.Page, d *message) (bool, error) {
 	found, err := s.load(ctx, b, d)
-	matches := found && rowfilter.Matches(f, d.record(d.Added), d.Added.Time())
-	d.Headers = nil
+	rec := d.record(d.Added)
+	matches := found && rowfilter.Matches(f, rec, d.Added.Time()) && rowfilter.HasPart(p, rec)
+	d.Headers, d.Body = nil, nil
 	return matches, err
 }
 
@@ -209,7 +219,7 @@ func (s *Store) Change(ctx context.Context, a storage.Action, f storage.Filter) 
 
 // allowing returns the messages of a filter with ids that allow an action, and the time.
 func (s *Store) allowing(ctx context.Context, b *box, a storage.Action, f *storage.Filter) (rows []*storage.Row, now bson.DateTime, err error) {
-	docs, err := find[message](ctx, b.Collection, bson.M{"_id": inIDs(f.IDs)}, byID().SetProjection(searched(f)))
+	docs, err := find[message](ctx, b.Collection, bson.M{"_id": inIDs(f.IDs)}, byID().SetProjection(searched(f, &storage.Page{})))
 	if err != nil {
 		return nil, 0, err
 	}
@@ -221,7 +231,7 @@ func (s *Store) allowing(ctx context.Context, b *box, a storage.Action, f *stora
 		return nil, 0, err
 	}
 	for _, d := range docs {
-		if matches, err := s.matches(ctx, b, f, d); err != nil {
+		if matches, err := s.matches(ctx, b, f, &storage.Page{}, d); err != nil {
 			return nil, 0, err
 		} else if row := d.row(now, r); matches && row.Refuses(a) == nil {
 			rows = append(rows, row)

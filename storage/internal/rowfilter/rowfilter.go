@@ -32,3 +32,10 @@ func Matches(f *storage.Filter, r *storage.Record, added time.Time) bool {
 		strings.Contains(strings.ToLower(r.LastError), strings.ToLower(f.ErrorText)) &&
 		!added.Before(f.AddedFrom) && (f.AddedBefore.IsZero() || added.Before(f.AddedBefore))
 }
+
+// HasPart applies Page.HeaderPart and BodyPart.
+func HasPart(p *storage.Page, r *storage.Record) bool {
+	return p.HeaderPart == "" && p.BodyPart == "" ||
+		p.HeaderPart != "" && bytes.Contains(r.Headers, []byte(p.HeaderPart)) ||
+		p.BodyPart != "" && bytes.Contains(r.Body[:min(len(r.Body), storage.SearchedBodyBytes)], []byte(p.BodyPart))
+}

@@ -42,8 +42,9 @@ type Builder interface {
 	IDIn(ids []storage.ID) string
 	HasPrefix(column, prefix string) string
 	After(columns []string, values ...string) string
-	// HeadersContain and ErrorContains return conditions. The latter ignores case.
+	// HeadersContain, BodyContains and ErrorContains return conditions. The last ignores case.
 	HeadersContain(part []byte) string
+	BodyContains(part []byte) string // in the first storage.SearchedBodyBytes
 	ErrorContains(part string) string
 	// From returns the table with an index hint. IndexScan returns the condition and order
 	// that select the index.
@@ -104,6 +105,8 @@ type View struct {
 	Oldest    bool
 	Window    int // maximum number of rows scanned
 	Limit     int // maximum number of rows returned
+
+	HeaderPart, BodyPart string // as in storage.Page
 }
 
 // MessageScope is where a message id is unique.
@@ -136,7 +139,7 @@ func (o OperatorSQL) Listing(v View) Query {
 // scan is a SELECT of k and hit, of at least as many rows as v.window.
 func (o OperatorSQL) scan(v View, dir string) string {
 	columns := func(ix Index) string {
-		return `SELECT seq AS k, (` + o.matching(v.Filter) + `) AS hit FROM ` + o.From(ix)
+		return `SELECT seq AS k, (` + o.hit(v) + `) AS hit FROM ` + o.From(ix)
 	}
 	walk := func(ix Index) string {
 		head := columns(ix)
@@ -164,7 +167,7 @@ func (o OperatorSQL) scan(v View, dir string) string {
 // unfinished scans one index for InDue. MySQL's key index also holds rows without a
 // key; filtering them after the LIMIT keeps the scan bounded.
 func (o OperatorSQL) unfinished(ix Index, v View) string {
-	head := `SELECT seq AS k, (` + o.matching(v.Filter) + `) AS hit, ordering_key IS NOT NULL AS keyed FROM ` + o.From(ix)
+	head := `SELECT seq AS k, (` + o.hit(v) + `) AS hit, ordering_key IS NOT NULL AS keyed FROM ` + o.From(ix)
 	where, order := o.IndexScan(ix, v.Ranges)
 	text := `SELECT k, hit FROM (` + o.FirstRows(head+` WHERE `+where+` ORDER BY `+order, MaxSorted) + `) AS ` + partNames[ix]
 	if ix == ByKey {
@@ -200,6 +203,22 @@ func StateIndexes(states []storage.State) []Index {
 		list = append(list, ByFailed)
 	}
 	return list
+}
+
+// hit is the condition for the rows that a listing returns.
+func (o OperatorSQL) hit(v View) string {
+	condition := o.matching(v.Filter)
+	var parts []string
+	if v.HeaderPart != "" {
+		parts = append(parts, o.HeadersContain([]byte(v.HeaderPart)))
+	}
+	if v.BodyPart != "" {
+		parts = append(parts, o.BodyContains([]byte(v.BodyPart)))
+	}
+	if len(parts) == 0 {
+		return condition
+	}
+	return condition + ` AND (` + strings.Join(parts, ` OR `) + `)`
 }
 
 // matching is the condition for rows that match the filter.

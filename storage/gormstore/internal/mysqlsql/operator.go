@@ -5,6 +5,7 @@ import (
 	"encoding/hex"
 	"maps"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/capbus/gocap/storage"
@@ -182,6 +183,10 @@ func (w *builder) Change(ctx context.Context, tx dialect.Conn, set string, ids [
 
 func (w *builder) HeadersContain(part []byte) string {
 	return "INSTR(headers, " + w.Add(part, "bytea") + ") > 0"
+}
+
+func (w *builder) BodyContains(part []byte) string {
+	return "INSTR(LEFT(body, " + strconv.Itoa(storage.SearchedBodyBytes) + "), " + w.Add(part, "bytea") + ") > 0"
 }
 
 func (w *builder) ErrorContains(part string) string {

@@ -3,6 +3,7 @@ package pgsql
 import (
 	"context"
 	"encoding/hex"
+	"strconv"
 
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
@@ -89,6 +90,10 @@ func (w *builder) Change(ctx context.Context, tx dialect.Conn, set string, _ []s
 
 func (w *builder) HeadersContain(part []byte) string {
 	return `position(` + w.Add(part, "bytea") + ` IN headers) > 0`
+}
+
+func (w *builder) BodyContains(part []byte) string {
+	return `position(` + w.Add(part, "bytea") + ` IN substring(body FOR ` + strconv.Itoa(storage.SearchedBodyBytes) + `)) > 0`
 }
 
 func (w *builder) ErrorContains(part string) string {

@@ -96,6 +96,10 @@ func (w *builder) HeadersContain(part []byte) string {
 	return `instr(headers, ` + w.Add(part, "bytea") + `) > 0`
 }
 
+func (w *builder) BodyContains(part []byte) string {
+	return `instr(substr(body, 1, ` + strconv.Itoa(storage.SearchedBodyBytes) + `), ` + w.Add(part, "bytea") + `) > 0`
+}
+
 func (w *builder) ErrorContains(part string) string {
 	return `instr(lower(last_error), lower(` + w.Add(part, "text") + `)) > 0`
 }

@@ -1,0 +1,192 @@
+package operator
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+
+	"github.com/capbus/gocap/transport"
+)
+
+// Flow is a tree of messages: the first cause of a message, and all that followed from it.
+type Flow struct {
+	Root *Step `json:"root"`
+	// Partial means that a bound was reached, so there may be more causes or effects.
+	Partial bool `json:"partial,omitempty"`
+	// Failed lists the services that could not be read.
+	Failed []ServiceError `json:"failed,omitempty"`
+}
+
+// Step is one message of a Flow. Its rows have no bodies.
+type Step struct {
+	MessageID string `json:"message_id"`
+	Topic     string `json:"topic"` // empty if no row of the message was found
+	// Published is nil if the publisher is not among the services, or has deleted the row.
+	Published  *Message    `json:"published,omitempty"`
+	Deliveries []*Delivery `json:"deliveries"`
+
+	cause, causeGroup string
+}
+
+// Delivery is what one subscription did with a message.
+type Delivery struct {
+	Service string `json:"service,omitempty"`
+	Group   string `json:"group"`
+	// Received is nil if the inbox has no row: the message has not arrived or has been deleted, or
+	// the group has no inbox.
+	Received    *Message `json:"received,omitempty"`
+	BrokerRetry bool     `json:"broker_retry,omitempty"`
+	// Caused holds the messages that the handler published.
+	Caused []*Step `json:"caused,omitempty"`
+}
+
+// maxFlowSteps bounds the messages of a flow, and maxFlowCauses those before the given one.
+const maxFlowSteps, maxFlowCauses = 60, 20
+
+// Flow follows the header cap-cause-id from a message back to its first cause, and from there
+// forward through all services. Causes have no index, so it scans each outbox around the time at
+// which that service handled the message. It can fail with ErrNotFound.
+func (s Services) Flow(ctx context.Context, messageID string) (Flow, error) {
+	if messageID == "" {
+		return Flow{}, fmt.Errorf("operator: flow: %w: the id is empty", ErrInvalid)
+	}
+	t := &tracer{services: s, steps: map[string]*Step{}, instances: map[string][]Instance{}}
+	step := t.read(ctx, []string{messageID})[0]
+	if step.Topic == "" && len(t.flow.Failed) == 0 {
+		return Flow{}, fmt.Errorf("operator: flow of %.255q: %w", messageID, ErrNotFound)
+	}
+	level := []*Step{step}
+	for step.cause != "" && t.steps[step.cause] == nil {
+		if len(level) > maxFlowCauses {
+			t.flow.Partial = true
+			break
+		}
+		cause := t.read(ctx, []string{step.cause})[0]
+		cause.attach(step)
+		step, level = cause, append(level, cause)
+	}
+	t.flow.Root = step
+	for len(level) > 0 {
+		level = t.read(ctx, t.effects(ctx, level))
+		for _, effect := range level {
+			if cause := t.steps[effect.cause]; cause != nil && !slices.Contains(level, cause) { // or it was deleted meanwhile
+				cause.attach(effect)
+			}
+		}
+	}
+	return t.flow, nil
+}
+
+// tracer builds a Flow in rounds, each of which reads all services at the same time.
+type tracer struct {
+	services Services
+	flow     Flow
+	steps    map[string]*Step // by message id
+
+	mu        sync.Mutex            // during a round
+	instances map[string][]Instance // by service
+}
+
+func round[T any](ctx context.Context, t *tracer, read func(context.Context, *Operator) ([]T, error)) []T {
+	values, failed := Each(ctx, t.services.without(t.flow.Failed), read)
+	t.flow.Failed = append(t.flow.Failed, failed...)
+	return slices.Concat(values...)
+}
+
+// read adds the steps of some messages, with their rows in all services.
+func (t *tracer) read(ctx context.Context, ids []string) []*Step {
+	if len(ids) == 0 {
+		return nil
+	}
+	first := len(t.steps) == 0
+	steps := make([]*Step, len(ids))
+	for i, id := range ids {
+		steps[i] = &Step{MessageID: id, Deliveries: []*Delivery{}}
+		t.steps[id] = steps[i]
+	}
+	type row struct {
+		of *Step
+		*Message
+	}
+	for _, r := range round(ctx, t, func(ctx context.Context, o *Operator) (rows []row, err error) {
+		if first {
+			err = t.readInstances(ctx, o)
+		}
+		for _, step := range steps {
+			for _, box := range []Box{Published, Received} {
+				if err != nil {
+					return nil, err
+				}
+				var l Listing
+				l, err = o.List(ctx, Filter{Box: box, MessageID: step.MessageID}, Page{Content: true})
+				for _, m := range l.Messages {
+					rows = append(rows, row{step, m})
+				}
+			}
+		}
+		return rows, err
+	}) {
+		r.of.add(r.Message)
+	}
+	for _, step := range steps {
+		t.addSubscribers(step)
+	}
+	return steps
+}
+
+func (t *tracer) readInstances(ctx context.Context, o *Operator) error {
+	instances, err := o.Instances(ctx)
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.instances[o.service] = instances
+	return err
+}
+
+func (s *Step) add(m *Message) {
+	m.Body, s.Topic = nil, cmp.Or(s.Topic, m.Topic)
+	if s.cause == "" {
+		s.cause, s.causeGroup = m.Headers[transport.HeaderCauseID], m.Headers[transport.HeaderCauseGroup]
+	}
+	if m.Box == Published.String() {
+		s.Published = m
+	} else {
+		s.Deliveries = append(s.Deliveries, &Delivery{Service: m.Service, Group: m.Group, Received: m})
+	}
+}
+
+// addSubscribers adds the running groups that should get a message, but have no row of it.
+func (t *tracer) addSubscribers(s *Step) {
+	for _, o := range t.services.without(t.flow.Failed) {
+		for _, in := range t.instances[o.service] {
+			for _, sub := range in.Subscriptions {
+				known := slices.ContainsFunc(s.Deliveries, func(d *Delivery) bool { return d.Service == o.service && d.Group == sub.Group })
+				if !known && s.Topic != "" && transport.Match(sub.Topic, s.Topic) {
+					s.Deliveries = append(s.Deliveries, &Delivery{Service: o.service, Group: sub.Group, BrokerRetry: sub.BrokerRetry})
+				}
+			}
+		}
+	}
+	slices.SortStableFunc(s.Deliveries, func(a, b *Delivery) int {
+		return cmp.Or(cmp.Compare(a.Service, b.Service), cmp.Compare(a.Group, b.Group))
+	})
+}
+
+// attach puts an effect below the group that its header names, preferably in its own service.
+func (s *Step) attach(effect *Step) {
+	var by *Delivery
+	for _, d := range s.Deliveries {
+		if d.Group == effect.causeGroup && (by == nil || effect.Published != nil && d.Service == effect.Published.Service && by.Service != d.Service) {
+			by = d
+		}
+	}
+	if by == nil {
+		by = &Delivery{Group: effect.causeGroup}
+		if effect.Published != nil {
+			by.Service = effect.Published.Service
+		}
+		s.Deliveries = append(s.Deliveries, by)
+	}
+	by.Caused = append(by.Caused, effect)
+}
