@@ -200,25 +200,83 @@ func TestAHistoryThatCannotBeWrittenStopsNothing(t *testing.T) {
 	}
 }
 
-func TestALateWriteLeavesNoAttemptsOfAnErasedMessage(t *testing.T) {
+// The attempt waits in memory for a second, and its write takes four more.
+func TestNoAttemptsOutliveAnEraseOrADelete(t *testing.T) {
+	t.Parallel()
+	for _, after := range []time.Duration{time.Second / 2, 3 * time.Second, time.Minute} {
+		for name, remove := range map[string]func(*operator.Operator, context.Context, operator.Box, ...string) (operator.Result, error){
+			"erase": (*operator.Operator).Erase, "delete": (*operator.Operator).Delete,
+		} {
+			synctest.Test(t, func(t *testing.T) {
+				store := memstore.New(memstore.Config{})
+				slow := faultstore.Wrap(store, faultstore.Hooks{PutEntry: func(ctx context.Context, e storage.Entry, ttl time.Duration) error {
+					if e.Kind == metadata.Attempts {
+						time.Sleep(4 * time.Second)
+					}
+					return store.PutEntry(ctx, e, ttl)
+				}})
+				b := observe(t, cap.Options{Storage: slow, FailedRetryCount: 1}, subscribe.To("a", func(context.Context, int) error { return errors.New("secret") }))
+				b.check(b.Publish(t.Context(), cap.NoTx, "a", 1))
+				time.Sleep(after)
+				m, _ := b.newest(operator.Received)
+				_, err := remove(b.op, t.Context(), operator.Received, m.ID)
+				b.check(err)
+				time.Sleep(time.Minute)
+				if left, err := store.Entries(t.Context(), storage.EntryQuery{Kind: metadata.Attempts, Limit: 1}); len(left) > 0 || err != nil {
+					t.Errorf("%s after %s: %s, %v", name, after, left, err)
+				}
+			})
+		}
+	}
+}
+
+func TestRepeatedCrashesAreAttempts(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		store := memstore.New(memstore.Config{})
-		slow := faultstore.Wrap(store, faultstore.Hooks{PutEntry: func(ctx context.Context, e storage.Entry, ttl time.Duration) error {
-			if e.Kind == metadata.Attempts {
-				time.Sleep(4 * time.Second)
+		shared := memstore.New(memstore.Config{})
+		var calls atomic.Int64
+		var b observed
+		for range 3 {
+			var cut atomic.Bool
+			defer cut.Store(false) //nolint:gocritic // before the buses stop
+			store := faultstore.Wrap(shared, faultstore.Hooks{Before: func(context.Context, faultstore.Call) error {
+				if cut.Load() {
+					return errors.New("no connection")
+				}
+				return nil
+			}})
+			b = observe(t, cap.Options{Storage: store}, subscribe.To("a", func(context.Context, int) error {
+				cut.Store(calls.Add(1) <= 2)
+				return nil
+			}))
+			if calls.Load() == 0 {
+				b.check(b.Publish(t.Context(), cap.NoTx, "a", 1))
 			}
-			return store.PutEntry(ctx, e, ttl)
-		}})
-		b := observe(t, cap.Options{Storage: slow, FailedRetryCount: 1}, subscribe.To("a", func(context.Context, int) error { return errors.New("secret") }))
+			time.Sleep(10 * time.Minute)
+		}
+		if _, a := b.newest(operator.Received); len(a) != 2 || a[0].Error != "" || !strings.Contains(a[1].Error, "2 times in a row") {
+			t.Errorf("after %d calls: %+v", calls.Load(), a)
+		}
+	})
+}
+
+type slowQueue struct{ *memqueue.Queue }
+
+func (q slowQueue) Send(ctx context.Context, msgs []*transport.Message) []error {
+	time.Sleep(7 * time.Second)
+	return q.Queue.Send(ctx, msgs)
+}
+
+func TestAnInstanceReportsASendThatIsUnderWay(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		b := observe(t, cap.Options{Transport: slowQueue{memqueue.New(memqueue.Config{})}})
 		b.check(b.Publish(t.Context(), cap.NoTx, "a", 1))
-		time.Sleep(3 * time.Second)
-		m, _ := b.newest(operator.Received)
-		_, err := b.op.Erase(t.Context(), operator.Received, m.ID)
-		b.check(err)
-		time.Sleep(time.Minute)
-		if left, err := store.Entries(t.Context(), storage.EntryQuery{Kind: metadata.Attempts, Limit: 1}); len(left) > 0 || err != nil {
-			t.Errorf("%s, %v", left, err)
+		time.Sleep(6 * time.Second)
+		m, _ := b.newest(operator.Published)
+		all, err := b.op.Instances(t.Context())
+		if b.check(err); len(all[0].Running) != 1 || all[0].Running[0].ID != m.ID || all[0].Running[0].Box != m.Box {
+			t.Errorf("%+v", all[0].Running)
 		}
 	})
 }

@@ -228,6 +228,8 @@ func TestLeastPrivileges(t *testing.T) {
 		plain.Wait(t, len(want))
 		plain.Exactly(t, want)
 		wantInOrder(t, &ordered, want)
+		_, err := receiving.(transport.BacklogCounter).Backlog(t.Context(), transport.Source{Group: "g.v1", Topics: []string{"order.*"}})
+		harness.Must(t, err)
 		wantHealthy(t, publisher, consumer)
 	})
 }

@@ -328,6 +328,9 @@ func faultPermissions(t *testing.T, n *node) {
 	for range 3 {
 		must(t, c.next().Nack(0))
 	}
+	if _, err := tr.Backlog(t.Context(), transport.Source{Group: "restricted-limited"}); err != nil {
+		t.Errorf("backlog without the configure permission: %v", err)
+	}
 	c.nextAcked()
 	r.declare("restricted-interrupted", amqp091.Table{"x-queue-type": "quorum"})
 	r.put("", "restricted-interrupted", amqp091.Publishing{})

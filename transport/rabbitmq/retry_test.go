@@ -10,6 +10,7 @@ import (
 	amqp091 "github.com/rabbitmq/amqp091-go"
 
 	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/transport"
 	"github.com/capbus/gocap/transport/rabbitmq"
 )
@@ -76,6 +77,24 @@ func TestUnpark(t *testing.T) {
 		}
 		other.nothing(tr, "last")
 	}
+}
+
+func TestRetryAllParkedKeepsWhatTheQueueCannotTake(t *testing.T) {
+	t.Parallel()
+	tr, c, group := retrying(t, rabbitmq.Quorum, "", transport.BrokerRetry{Attempts: 1, Wait: retryWait})
+	for range 3 {
+		stored(t, tr.Send(t.Context(), []*transport.Message{message("retry.a", "body")}))
+		fail(t, c.nextTry(1), true)
+	}
+	c.stop()
+	client(t).deleteQueue(group)
+	if err := tr.RetryAllParked(t.Context(), group, 3, func(n int) { t.Errorf("%d were returned", n) }); err == nil {
+		t.Error("no error without a queue")
+	}
+	testwait.Eventually(t, "all are still parked", func() bool {
+		n, err := tr.CountParked(t.Context(), group)
+		return n == 3 && err == nil
+	})
 }
 
 // TestBrokerRetryOfForeignMessages: the topic is not in a header, and other
