@@ -125,6 +125,12 @@ func TestUnknownPageIsNotFound(t *testing.T) {
 			mux.ServeHTTP(w, r)
 			s.wantStatus(w, http.StatusNotFound, "an unknown page")
 		}
+		mux := http.NewServeMux()
+		mux.Handle("/{path...}", s.dashboard)
+		w, r := httptest.NewRecorder(), httptest.NewRequestWithContext(s.Context(), "GET", "/nosuch", nil)
+		r.SetBasicAuth("guest", "secret")
+		mux.ServeHTTP(w, r)
+		s.wantStatus(w, http.StatusNotFound, "an unknown page at the root")
 	})
 }
 

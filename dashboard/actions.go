@@ -20,14 +20,23 @@ type bulkChange func(context.Context, operator.Bulk) (operator.Result, error)
 
 // parseBulkChange accepts the parameters of the action's filter, and those in others.
 func parseBulkChange(op *operator.Operator, r *request, others ...string) (bulkChange, error) {
-	if r.action() == operator.ActionRetrySagas {
-		for name := range query(r.Form).without(append(others, "name", "cause", "lang")...) {
-			return nil, badRequest("unknown parameter %.50q", name)
+	allowOnly := func(names ...string) error {
+		for name := range query(r.Form).without(append(others, "lang", "service")...).without(names...) {
+			return badRequest("unknown parameter %.50q", name)
 		}
+		return nil
+	}
+	if r.action() == operator.ActionUnpark {
+		group := r.Form.Get("group")
+		return func(ctx context.Context, b operator.Bulk) (operator.Result, error) {
+			return op.RetryAllParked(ctx, group, b)
+		}, allowOnly("group")
+	}
+	if r.action() == operator.ActionRetrySagas {
 		name, cause := r.Form.Get("name"), r.Form.Get("cause")
 		return func(ctx context.Context, b operator.Bulk) (operator.Result, error) {
 			return op.RetrySagas(ctx, name, cause, b)
-		}, nil
+		}, allowOnly("name", "cause")
 	}
 	f, filterErr := parseFilter(r.Form, others...)
 	run, err := bulkAction(op, r.action())
@@ -44,6 +53,12 @@ func bulkAction(op *operator.Operator, a operator.Action) (bulkFunc, error) {
 		return op.CancelMatching, nil
 	case operator.ActionDelete:
 		return op.DeleteMatching, nil
+	case operator.ActionRunNow:
+		return op.RunNowMatching, nil
+	case operator.ActionGiveUp:
+		return op.GiveUpMatching, nil
+	case operator.ActionErase:
+		return op.EraseMatching, nil
 	}
 	return nil, badRequest("unknown action %.50q", a)
 }
@@ -60,14 +75,17 @@ type confirmPage struct {
 
 // confirm counts the messages or sagas that a change would affect.
 func (d *Dashboard) confirm(ctx context.Context, r *request) error {
-	op, _ := d.scanner(ctx, r)
-	run, err := parseBulkChange(op, r, "action", "exact")
+	if r.Form.Has("ticked") && !r.Form.Has("id") { // the filter would match every message
+		return badRequest("tick at least one message")
+	}
+	op, _ := r.service.scanner(ctx, r)
+	run, err := parseBulkChange(op, r, "action", "exact", "ticked")
 	if err != nil {
 		return err
 	}
 	p := confirmPage{Action: r.action(), Filter: query{}}
 	for name, values := range r.Form {
-		if name != "action" && name != "exact" && name != "lang" && values[0] != "" {
+		if name != "action" && name != "exact" && name != "lang" && name != "ticked" && values[0] != "" {
 			p.Filter[name] = values
 		}
 	}
@@ -89,9 +107,9 @@ func (d *Dashboard) confirm(ctx context.Context, r *request) error {
 
 // apply is the only route that changes anything.
 func (d *Dashboard) apply(ctx context.Context, r *request) (err error) {
-	op, group := d.op.As(cmp.Or(r.user.Name, "unnamed user")+" (dashboard)"), r.Form.Get("group")
+	op, group := r.service.op.As(cmp.Or(r.user.Name, "unnamed user")+" (dashboard)"), r.Form.Get("group")
 	var result operator.Result
-	next, name, id := "subscriptions", r.Form.Get("name"), r.Form.Get("id")
+	next, name, id := r.link("subscriptions"), r.Form.Get("name"), r.Form.Get("id")
 	switch a := r.action(); {
 	case a == operator.ActionPause:
 		result, err = op.Pause(ctx, group, operator.PauseOptions{Reason: r.Form.Get("reason")})
@@ -99,23 +117,27 @@ func (d *Dashboard) apply(ctx context.Context, r *request) (err error) {
 		result, err = op.Resume(ctx, group)
 	case a == operator.ActionRetrySaga:
 		result, err = op.RetrySaga(ctx, name, id)
-		next = link("saga", "name", name, "id", id)
+		next = r.link("saga", "name", name, "id", id)
 	case a == operator.ActionResolveSaga:
 		result, err = op.ResolveSaga(ctx, name, id, r.Form.Get("step"), r.Form.Get("note"))
-		next = link("saga", "name", name, "id", id)
+		next = r.link("saga", "name", name, "id", id)
 	case a == operator.ActionAbortSaga:
 		result, err = op.AbortSaga(ctx, name, id, r.Form.Get("reason"))
-		next = link("saga", "name", name, "id", id)
-	case a == operator.ActionUnpark:
+		next = r.link("saga", "name", name, "id", id)
+	case a == operator.ActionUnpark && !r.Form.Has("most"):
 		result, err = op.RetryParked(ctx, group, r.Form.Get("message_id"))
-		next = link("parked", "group", group)
-	case a == operator.ActionRetry && r.Form.Has("id") && !r.Form.Has("most"):
+		next = r.link("parked", "group", group)
+	case (a == operator.ActionRetry || a == operator.ActionRunNow) && r.Form.Has("id") && !r.Form.Has("most"):
 		f, filterErr := parseFilter(r.Form, "action")
 		if filterErr != nil {
 			return filterErr
 		}
-		result, err = op.Retry(ctx, f.Box, r.Form["id"]...)
-		next = link("message", "box", f.Box.String(), "id", id)
+		run := op.Retry
+		if a == operator.ActionRunNow {
+			run = op.RunNow
+		}
+		result, err = run(ctx, f.Box, r.Form["id"]...)
+		next = r.link("message", "box", f.Box.String(), "id", id)
 	default:
 		return d.applyBulk(ctx, r, op)
 	}
@@ -173,7 +195,7 @@ func (d *Dashboard) applyBulk(ctx context.Context, r *request, op *operator.Oper
 
 func (d *Dashboard) showResult(r *request, result operator.Result) error {
 	if result.AuditError == "" {
-		return r.redirect(link("change", "id", result.AuditID, "expected", r.Form.Get("most")))
+		return r.redirect(r.link("change", "id", result.AuditID, "expected", r.Form.Get("most")))
 	}
 	return render(d, r, "change", changePage{AuditEntry: operator.AuditEntry{
 		Time: time.Now(), Actor: r.user.Name, Action: r.action(), Result: result, Finished: true,

@@ -16,7 +16,7 @@ type auditPage struct {
 }
 
 func (d *Dashboard) audit(ctx context.Context, r *request) error {
-	entries, err := d.op.Audit(ctx, r.Form.Get("after"), pageSize+1)
+	entries, err := r.service.op.Audit(ctx, r.Form.Get("after"), pageSize+1)
 	if err != nil {
 		return err
 	}
@@ -56,7 +56,7 @@ func (p changePage) OfSagas() bool {
 
 // change reads the progress from the audit log, so any replica can show it.
 func (d *Dashboard) change(ctx context.Context, r *request) error {
-	e, found, err := d.op.AuditEntry(ctx, r.Form.Get("id"))
+	e, found, err := r.service.op.AuditEntry(ctx, r.Form.Get("id"))
 	if err != nil {
 		return err
 	}

@@ -17,7 +17,7 @@ type Role int
 const (
 	Denied   Role = iota // no access
 	Viewer               // reads every page
-	Operator             // also retries, replays, cancels, deletes, pauses and resumes
+	Operator             // also changes messages and sagas, and pauses groups
 )
 
 // User is the sender of a request.

@@ -26,7 +26,6 @@ type body struct {
 // formatBody never decodes JSON values, so numbers keep all their digits.
 func formatBody(b []byte) body {
 	head := b[:min(len(b), maxTextBytes)]
-	isControl := func(r rune) bool { return unicode.IsControl(r) && !unicode.IsSpace(r) }
 	var indented bytes.Buffer
 	switch {
 	case !utf8.Valid(b) || bytes.ContainsFunc(head, isControl):
@@ -36,6 +35,8 @@ func formatBody(b []byte) body {
 	}
 	return body{Text: strings.ToValidUTF8(string(head), ""), Format: "text", Size: len(b), Truncated: len(b) > len(head)}
 }
+
+func isControl(r rune) bool { return unicode.IsControl(r) && !unicode.IsSpace(r) }
 
 func shallow(b []byte) bool {
 	dec := json.NewDecoder(bytes.NewReader(b))

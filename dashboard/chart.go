@@ -1,6 +1,7 @@
 package dashboard
 
 import (
+	"slices"
 	"time"
 
 	"github.com/capbus/gocap/operator"
@@ -37,4 +38,18 @@ func newChart(samples []operator.Sample, live, failures bool) chart {
 	}
 	c.Max = max(c.Max, 1)
 	return c
+}
+
+// addSamples adds the samples of another service to sum, which it may modify.
+func addSamples(sum, more []operator.Sample) []operator.Sample {
+	if sum == nil {
+		return more
+	}
+	for _, s := range more {
+		if i, found := slices.BinarySearchFunc(sum, s.Start, func(have operator.Sample, start time.Time) int { return have.Start.Compare(start) }); found {
+			t := &sum[i]
+			t.Sent, t.Handled, t.Retried, t.Failed = t.Sent+s.Sent, t.Handled+s.Handled, t.Retried+s.Retried, t.Failed+s.Failed
+		}
+	}
+	return sum
 }

@@ -19,7 +19,6 @@ import (
 	"net/url"
 	"path"
 	"strings"
-	"sync/atomic"
 	"time"
 
 	"github.com/capbus/gocap/cap"
@@ -27,20 +26,27 @@ import (
 	"github.com/capbus/gocap/storage"
 )
 
-// Config configures a Dashboard. Authorizer and one of Bus and Storage are required.
+// Config configures a Dashboard. Authorizer and one of Bus, Storage and Services are required.
 type Config struct {
 	// Bus provides the storage, its own health and the messages parked in the broker.
 	Bus *cap.Bus
 	// Storage is for a dashboard that runs outside the service.
 	Storage storage.Storage
+	// Services are several databases, of any storage, to show together.
+	Services []Service
 	// Authorizer is asked for every request.
 	Authorizer Authorizer
-	// HideBody reports whether a user must not see or download a message's body. Headers
+	// ServiceRole returns the role in one service of a user whom Authorizer has admitted. Denied
+	// hides the service. Defaults to the user's role.
+	ServiceRole func(u User, service string) Role
+	// HideBody reports whether a user must not see, search or download a message's body. Headers
 	// and error texts stay visible. A saga's data is passed as a message with the topic
-	// "saga.NAME". Defaults to hiding nothing.
+	// "saga.NAME". It is called concurrently. Defaults to hiding nothing.
 	HideBody func(User, *operator.Message) bool
 	// Title names the service or environment on every page.
 	Title string
+	// TraceURL links trace ids to a tracing UI, as in "https://jaeger.example/trace/{trace_id}".
+	TraceURL string
 	// TrustedOrigins may send changes, such as "http://ops.internal". It is needed only
 	// behind a plain HTTP proxy that replaces the Host header.
 	TrustedOrigins []string
@@ -51,40 +57,37 @@ type Config struct {
 // Dashboard is an http.Handler. Mount it at a path that ends in a slash.
 type Dashboard struct {
 	cfg       Config
-	op        *operator.Operator
+	services  []*service
 	origins   *http.CrossOriginProtection
 	languages map[string]*language
-	pages     map[string]func(context.Context, *request) error
+	pages     map[string]pageFunc
 	jobs      jobs
-	near      atomic.Bool // see databaseIsNear
 }
 
 // New returns a Dashboard. It does not connect.
 func New(cfg Config) (*Dashboard, error) {
 	cfg.Logger = cmp.Or(cfg.Logger, slog.Default())
 	d := &Dashboard{cfg: cfg, origins: http.NewCrossOriginProtection()}
-	var opErr, languageErr error
-	switch {
-	case (cfg.Bus == nil) == (cfg.Storage == nil):
-		opErr = errors.New("set exactly one of Config.Bus and Config.Storage")
-	case cfg.Bus != nil:
-		d.op, opErr = cfg.Bus.Operator()
-	default:
-		d.op, opErr = operator.New(cfg.Storage, operator.Config{})
-	}
+	var servicesErr, languageErr error
+	d.services, servicesErr = newServices(cfg)
 	d.languages, languageErr = loadLanguages()
-	errs := []error{validateAuthorizer(cfg.Authorizer), opErr, languageErr}
+	errs := []error{validateAuthorizer(cfg.Authorizer), validateTraceURL(cfg.TraceURL), servicesErr, languageErr}
 	for _, origin := range cfg.TrustedOrigins {
 		errs = append(errs, d.origins.AddTrustedOrigin(origin))
 	}
 	if err := errors.Join(errs...); err != nil {
 		return nil, fmt.Errorf("dashboard: %w", err)
 	}
-	d.pages = map[string]func(context.Context, *request) error{
-		"": d.overview, "failures": d.failures, "messages": d.messages, "message": d.message, "body": d.download,
-		"search": d.search, "parked": d.parked, "subscriptions": d.subscriptions, "instances": d.instances,
-		"audit": d.audit, "change": d.change, "confirm": d.confirm, "apply": d.apply, "sagas": d.sagas, "saga": d.saga,
+	d.pages = map[string]pageFunc{
+		"": d.overview, "failures": d.failures, "search": d.search, "map": d.topicMap,
+		"confirm": changing(inService(d.confirm)), "apply": changing(d.apply),
 		"app.css": serveAsset, "app.js": serveAsset, "icon.svg": serveAsset,
+	}
+	for name, serve := range map[string]pageFunc{
+		"messages": d.messages, "message": d.message, "body": d.download, "parked": d.parked, "subscriptions": d.subscriptions,
+		"instances": d.instances, "audit": d.audit, "change": d.change, "sagas": d.sagas, "saga": d.saga,
+	} {
+		d.pages[name] = inService(serve)
 	}
 	return d, nil
 }
@@ -108,6 +111,16 @@ type request struct {
 	page string // the last segment of the path
 	user User
 	lang *language
+
+	services    []*service // those that the user may see
+	roles       map[string]Role
+	service     *service                // nil if the request is about all of several
+	unavailable []operator.ServiceError // marked on the page
+}
+
+// link returns the URL of a page of the same service.
+func (r *request) link(page string, pairs ...string) string {
+	return query{"service": {r.serviceName()}}.Link(page, pairs...)
 }
 
 // ServeHTTP implements http.Handler.
@@ -138,11 +151,11 @@ func lastSegment(r *http.Request) string {
 }
 
 // isBelowMountPoint reports whether a ServeMux has matched exactly the directory of the request.
-// The pattern "/" shows nothing, because it often leads to another router.
+// The pattern "/" shows nothing, because it often leads to another router, but "/{path...}" does.
 func isBelowMountPoint(r *http.Request) bool {
 	p, _, _ := strings.Cut(r.RequestURI, "?")
 	dir, _ := path.Split(p)
-	return len(dir) > 1 && strings.HasSuffix(r.Pattern, dir)
+	return len(dir) > 1 && strings.HasSuffix(r.Pattern, dir) || r.Pattern == dir+"{path...}"
 }
 
 func (d *Dashboard) route(ctx context.Context, r *request) error {
@@ -157,8 +170,6 @@ func (d *Dashboard) route(ctx context.Context, r *request) error {
 		return &statusError{http.StatusMethodNotAllowed, "allowed methods: " + allowed}
 	case d.origins.Check(r.Request) != nil:
 		return &statusError{http.StatusForbidden, "cross-origin changes are refused; behind a proxy, forward the Host header or set Config.TrustedOrigins"}
-	case (r.page == "apply" || r.page == "confirm") && r.user.Role != Operator:
-		return &statusError{http.StatusForbidden, "changes need the operator role"}
 	case serve == nil && strings.Contains(r.page, "."):
 		return &statusError{http.StatusNotFound, "no such file"}
 	case serve == nil && isBelowMountPoint(r.Request):
@@ -169,6 +180,9 @@ func (d *Dashboard) route(ctx context.Context, r *request) error {
 	r.Body = http.MaxBytesReader(r.w, r.Body, maxFormBytes)
 	if err := r.ParseForm(); err != nil {
 		return badRequest("%v", err)
+	}
+	if err := d.selectService(r); err != nil {
+		return err
 	}
 	return serve(ctx, r)
 }

@@ -3,6 +3,7 @@ package dashboard
 import (
 	"cmp"
 	"context"
+	"maps"
 	"slices"
 	"sync"
 
@@ -14,17 +15,39 @@ import (
 func cursorParameter(box operator.Box) string { return "after_" + box.String() }
 
 type failuresPage struct {
-	operator.Failures
-
 	State string
 	// Filter holds the page's parameters without those for paging.
 	Filter query
 	// After holds the cursor at which each box starts on this page. It is empty on the first.
 	After map[string]string
-	// Older links to the next page, if there is one.
-	Older string
+
+	Groups   []failureGroup
+	Services []*serviceFailures
+	Partial  bool
 	// OutOfTime means that a request without the time limit may examine more failures.
 	OutOfTime bool
+}
+
+type failureGroup struct {
+	*operator.FailureGroup
+
+	More bool // Count is a lower bound
+}
+
+type serviceFailures struct {
+	Name   string
+	Parked []parkedCount
+	// Older links to the next page, if there is one.
+	Older string
+
+	groups    []*operator.FailureGroup
+	outOfTime bool
+}
+
+type parkedCount struct {
+	Group  string
+	Count  int
+	HasBus bool // so the dashboard can read and retry them
 }
 
 func (d *Dashboard) failures(ctx context.Context, r *request) error {
@@ -33,57 +56,80 @@ func (d *Dashboard) failures(ctx context.Context, r *request) error {
 	if err != nil {
 		return err
 	}
+	p := &failuresPage{
+		State:  cmp.Or(r.Form.Get("state"), operator.Failed.String()),
+		Filter: query(r.Form).without("exact", afterReceived, afterPublished),
+		After:  map[string]string{},
+	}
 	filters := []operator.Filter{f}
 	if r.Form.Get("box")+f.Group+f.Subscriber == "" {
 		f.Box = operator.Published
 		filters = append(filters, f)
 	}
-	if r.Form.Get(afterReceived)+r.Form.Get(afterPublished) != "" { // a box without a cursor has ended
-		filters = slices.DeleteFunc(filters, func(f operator.Filter) bool { return r.Form.Get(cursorParameter(f.Box)) == "" })
+	for _, f := range filters {
+		if after := r.Form.Get(cursorParameter(f.Box)); after != "" {
+			p.After[f.Box.String()] = after
+		}
 	}
-	op, limited := d.scanner(ctx, r)
-	results, errs := make([]operator.Failures, len(filters)), make([]error, len(filters))
-	var reading sync.WaitGroup
-	for i, f := range filters {
-		reading.Go(func() { results[i], errs[i] = op.FailuresAfter(ctx, f, r.Form.Get(cursorParameter(f.Box))) })
+	if len(p.After) > 0 { // a box without a cursor has ended
+		filters = slices.DeleteFunc(filters, func(f operator.Filter) bool { return p.After[f.Box.String()] == "" })
 	}
-	reading.Wait()
-	if err := cmp.Or(errs...); err != nil {
+	p.Services, err = readSelected(ctx, r, func(ctx context.Context, s *service) (*serviceFailures, error) { return p.read(ctx, r, s, filters) })
+	if err != nil {
 		return err
 	}
-	p := failuresPage{
-		State:  cmp.Or(r.Form.Get("state"), operator.Failed.String()),
-		Filter: query(r.Form).without("exact", afterReceived, afterPublished),
-		After:  map[string]string{},
-	}
-	older := []string{"exact", r.Form.Get("exact")}
-	for i, found := range results {
-		parameter := cursorParameter(filters[i].Box)
-		if after := r.Form.Get(parameter); after != "" {
-			p.After[filters[i].Box.String()] = after
+	for _, s := range p.Services {
+		p.Partial, p.OutOfTime = p.Partial || s.Older != "", p.OutOfTime || s.outOfTime
+		for _, g := range s.groups {
+			p.Groups = append(p.Groups, failureGroup{g, s.Older != "" || len(p.After) > 0})
 		}
-		p.add(found, limited)
-		older = append(older, parameter, found.Next)
 	}
-	if p.Partial {
-		p.Older = p.Filter.Link("failures", older...)
-	}
-	slices.SortStableFunc(p.Groups, func(a, b *operator.FailureGroup) int { return cmp.Compare(b.Count, a.Count) })
+	slices.SortStableFunc(p.Groups, func(a, b failureGroup) int { return cmp.Compare(b.Count, a.Count) })
 	if len(p.Groups) > pageSize {
 		p.Groups, p.Partial = p.Groups[:pageSize], true
 	}
 	return render(d, r, "failures", p)
 }
 
-// add includes the failures of one box.
-func (p *failuresPage) add(found operator.Failures, limited bool) {
-	p.Groups = append(p.Groups, found.Groups...)
-	if !found.Partial {
-		return
+// Empty reports whether the page lists nothing.
+func (p *failuresPage) Empty() bool {
+	return len(p.Groups) == 0 && !slices.ContainsFunc(p.Services, func(s *serviceFailures) bool { return len(s.Parked) > 0 })
+}
+
+// read examines the failures of one service, with a filter for each box.
+func (p *failuresPage) read(ctx context.Context, r *request, s *service, filters []operator.Filter) (_ *serviceFailures, err error) {
+	op, limited := s.scanner(ctx, r)
+	results, errs := make([]operator.Failures, len(filters)), make([]error, len(filters))
+	var reading sync.WaitGroup
+	for i, f := range filters {
+		reading.Go(func() { results[i], errs[i] = op.FailuresAfter(ctx, f, p.After[f.Box.String()]) })
 	}
-	examined := 0
-	for _, g := range found.Groups {
-		examined += g.Count
+	out := &serviceFailures{Name: s.Name}
+	if len(p.After) == 0 && p.State == operator.Failed.String() && filters[0].Box == operator.Received {
+		out.Parked, err = parkedCounts(ctx, op, filters[0].Group)
 	}
-	p.Partial, p.OutOfTime = true, p.OutOfTime || limited && examined < operator.MaxGrouped
+	reading.Wait()
+	older, partial := []string{"service", s.Name, "exact", r.Form.Get("exact")}, false
+	for i, found := range results {
+		examined := 0
+		for _, g := range found.Groups {
+			examined += g.Count
+		}
+		out.groups, out.outOfTime = append(out.groups, found.Groups...), out.outOfTime || found.Partial && limited && examined < operator.MaxGrouped
+		older, partial = append(older, cursorParameter(filters[i].Box), found.Next), partial || found.Partial
+	}
+	if partial {
+		out.Older = p.Filter.Link("failures", older...)
+	}
+	return out, cmp.Or(append(errs, err)...)
+}
+
+func parkedCounts(ctx context.Context, op *operator.Operator, onlyGroup string) (list []parkedCount, err error) {
+	counts, err := op.ParkedCounts(ctx)
+	for _, group := range slices.Sorted(maps.Keys(counts)) {
+		if onlyGroup == "" || onlyGroup == group {
+			list = append(list, parkedCount{group, counts[group], slices.Contains(op.ParkedGroups(), group)})
+		}
+	}
+	return list, err
 }

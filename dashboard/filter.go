@@ -28,7 +28,7 @@ func parseFilter(form url.Values, extra ...string) (f operator.Filter, err error
 		switch value := form.Get(name); {
 		case name == "id":
 			f.IDs, err = parseIDs(values)
-		case value == "", name == "box", name == "lang", slices.Contains(extra, name):
+		case value == "", name == "box", name == "lang", name == "service", slices.Contains(extra, name):
 		case name == "state":
 			f.States, err = parseStates(value)
 		case texts[name] != nil:

@@ -1,8 +1,10 @@
 package dashboard
 
 import (
+	"cmp"
 	"context"
 	"slices"
+	"time"
 
 	"github.com/capbus/gocap/operator"
 )
@@ -21,7 +23,7 @@ type subscriptionsPage struct {
 }
 
 func (d *Dashboard) subscriptions(ctx context.Context, r *request) error {
-	op, _ := d.scanner(ctx, r)
+	op, _ := r.service.scanner(ctx, r)
 	stats, err := op.Stats(ctx)
 	if err != nil {
 		return err
@@ -51,10 +53,35 @@ func (c *groupCard) add(in operator.Instance) {
 	}
 }
 
+type instancesPage struct {
+	Instances []operator.Instance
+	Running   []runningRow
+}
+
+// runningRow is an attempt that was under way when its instance last reported.
+type runningRow struct {
+	operator.Running
+
+	Service, Host string
+	PID           int
+	For           time.Duration
+}
+
+// runningRows lists the longest-running attempt first.
+func runningRows(service string, instances []operator.Instance) (rows []runningRow) {
+	for _, in := range instances {
+		for _, attempt := range in.Running {
+			rows = append(rows, runningRow{attempt, service, in.Host, in.PID, max(in.ReportedAt.Sub(attempt.Since), 0)})
+		}
+	}
+	slices.SortStableFunc(rows, func(a, b runningRow) int { return cmp.Compare(b.For, a.For) })
+	return rows
+}
+
 func (d *Dashboard) instances(ctx context.Context, r *request) error {
-	list, err := d.op.Instances(ctx)
+	list, err := r.service.op.Instances(ctx)
 	if err != nil {
 		return err
 	}
-	return render(d, r, "instances", list)
+	return render(d, r, "instances", instancesPage{list, runningRows(r.service.Name, list)})
 }

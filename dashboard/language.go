@@ -47,9 +47,10 @@ func loadLanguages() (map[string]*language, error) {
 func (l *language) funcs() template.FuncMap {
 	return template.FuncMap{
 		"lang": func() string { return l.tag },
-		"t":    l.translate, "duration": l.duration, "relative": l.relative,
+		"t":    l.translate, "duration": l.duration, "precise": l.precise, "relative": l.relative,
 		"utc":  func(t time.Time) string { return t.UTC().Format("2006-01-02 15:04:05 UTC") },
-		"link": link, "messageLink": messageLink, "words": strings.Fields,
+		"link": link, "messageLink": messageLink, "nameLink": nameLink, "linkOf": linkOf,
+		"words": strings.Fields, "status": status, "mapLabel": mapLabel, "isFuture": func(t time.Time) bool { return time.Until(t) > 0 },
 	}
 }
 
@@ -70,6 +71,14 @@ func (l *language) duration(d time.Duration) string {
 		return l.translate("%d h", int(d.Hours()))
 	}
 	return l.translate("%d days", int(d.Hours()/24))
+}
+
+// precise is duration for times that can be shorter than a second.
+func (l *language) precise(d time.Duration) string {
+	if d < 2*time.Second {
+		return l.translate("%d ms", d.Milliseconds())
+	}
+	return l.duration(d)
 }
 
 func (l *language) relative(t time.Time) string {

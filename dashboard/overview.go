@@ -1,8 +1,10 @@
 package dashboard
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"slices"
 	"sync"
 	"time"
 
@@ -11,19 +13,51 @@ import (
 	"github.com/capbus/gocap/saga/sagastate"
 )
 
-// overdueLimit is how long a message may be due before the overview warns.
-const overdueLimit = 5 * time.Minute
+const (
+	// overdueLimit is how long a message may be due before the overview warns.
+	overdueLimit = 5 * time.Minute
+	// maxRunningShown is how many of the longest-running attempts the overview lists.
+	maxRunningShown = 5
+)
 
 type overviewPage struct {
-	Health      *gocap.Health // nil without a bus
-	Instances   int
-	Queues      []queueRow // the outbox, then the groups
-	Total       operator.Backlog
-	Attention   bool
-	StuckSagas  bool
-	LowerBounds bool    // of some counts
-	Limited     bool    // by time, so counting without that limit may get further
-	Charts      []chart // empty without a metadata table
+	summary
+
+	Services []*serviceOverview
+	Running  []runningRow
+	Charts   []chart // empty without a metadata table
+}
+
+// summary describes one service, or several together.
+type summary struct {
+	Total                operator.Backlog
+	Unhealthy, Attention bool
+	HasNotes             bool // from a bus's health check
+	Unchecked            bool // there is no bus to check the broker
+	HasBrokerBacklog     bool
+	LowerBounds          bool // of some counts
+	Limited              bool // by time, so counting without that limit may get further
+}
+
+func (s *summary) add(o summary) {
+	t := &s.Total
+	t.Scheduled, t.Delayed, t.Retrying = t.Scheduled.Plus(o.Total.Scheduled), t.Delayed.Plus(o.Total.Delayed), t.Retrying.Plus(o.Total.Retrying)
+	t.Failed, t.Held, t.Age = t.Failed.Plus(o.Total.Failed), t.Held.Plus(o.Total.Held), max(t.Age, o.Total.Age)
+	s.Unhealthy, s.Attention, s.HasNotes, s.Unchecked = s.Unhealthy || o.Unhealthy, s.Attention || o.Attention, s.HasNotes || o.HasNotes, s.Unchecked || o.Unchecked
+	s.HasBrokerBacklog, s.LowerBounds, s.Limited = s.HasBrokerBacklog || o.HasBrokerBacklog, s.LowerBounds || o.LowerBounds, s.Limited || o.Limited
+}
+
+type serviceOverview struct {
+	summary
+
+	Name          string
+	Health        *gocap.Health // nil without a bus
+	Instances     []operator.Instance
+	Queues        []queueRow // the outbox, then the groups
+	BrokerBacklog int
+	StuckSagas    bool
+
+	history operator.History
 }
 
 type queueRow struct {
@@ -33,45 +67,63 @@ type queueRow struct {
 	Late bool
 }
 
-func (d *Dashboard) overview(ctx context.Context, r *request) error {
-	op, limited := d.scanner(ctx, r)
-	p := overviewPage{Limited: limited}
-	var reading sync.WaitGroup
-	var history operator.History
-	var historyErr error
-	reading.Go(func() { history, historyErr = d.op.History(ctx) })
-	if d.cfg.Bus != nil {
-		reading.Go(func() { p.Health = new(d.cfg.Bus.Health(ctx)) })
-	}
-	stats, err := op.Stats(ctx)
-	if reading.Wait(); err != nil {
+func (d *Dashboard) overview(ctx context.Context, r *request) (err error) {
+	var p overviewPage
+	p.Services, err = readSelected(ctx, r, func(ctx context.Context, s *service) (*serviceOverview, error) { return s.overview(ctx, r) })
+	if err != nil {
 		return err
 	}
-	if p.Health == nil || len(p.Health.Sagas) > 0 {
-		stuck, err := d.op.Sagas(ctx, operator.SagaFilter{Status: sagastate.NeedsAttention, Limit: 1})
-		p.StuckSagas = err == nil && len(stuck) > 0 // the page of the sagas shows the error
+	var history operator.History
+	for _, s := range p.Services {
+		p.add(s.summary)
+		p.Running = append(p.Running, runningRows(s.Name, s.Instances)...)
+		history = operator.History{Live: addSamples(history.Live, s.history.Live), Day: addSamples(history.Day, s.history.Day)}
 	}
-	p.Instances, p.Attention = len(stats.Instances), len(stats.Instances) == 0 || p.StuckSagas
-	p.addQueue(operator.Published, operator.GroupStats{Backlog: stats.Outbox, Instances: p.Instances})
-	for _, g := range stats.Groups {
-		p.addQueue(operator.Received, g)
-	}
-	if historyErr == nil {
+	p.Attention = p.Attention || len(r.unavailable) > 0
+	slices.SortStableFunc(p.Running, func(a, b runningRow) int { return cmp.Compare(b.For, a.For) })
+	p.Running = p.Running[:min(len(p.Running), maxRunningShown)]
+	if history.Day != nil {
 		p.Charts = []chart{newChart(history.Live, true, false), newChart(history.Day, false, false), newChart(history.Live, true, true), newChart(history.Day, false, true)}
-	} else if !errors.Is(historyErr, operator.ErrNoMetadata) {
-		return historyErr
 	}
 	return render(d, r, "overview", p)
 }
 
-func (p *overviewPage) addQueue(box operator.Box, g operator.GroupStats) {
+func (s *service) overview(ctx context.Context, r *request) (*serviceOverview, error) {
+	op, limited := s.scanner(ctx, r)
+	p := &serviceOverview{Name: s.Name, summary: summary{Limited: limited, Unchecked: s.Bus == nil}}
+	var historyErr error
+	var reading sync.WaitGroup
+	reading.Go(func() { p.history, historyErr = op.History(ctx) })
+	if s.Bus != nil {
+		reading.Go(func() { p.Health = new(s.Bus.Health(ctx)) })
+	}
+	stats, err := op.Stats(ctx)
+	if reading.Wait(); err != nil || historyErr != nil && !errors.Is(historyErr, operator.ErrNoMetadata) {
+		return nil, cmp.Or(err, historyErr)
+	}
+	if p.Health == nil || len(p.Health.Sagas) > 0 {
+		stuck, err := op.Sagas(ctx, operator.SagaFilter{Status: sagastate.NeedsAttention, Limit: 1})
+		p.StuckSagas = err == nil && len(stuck) > 0 // the page of the sagas shows the error
+	}
+	if p.Health != nil {
+		p.Unhealthy, p.HasNotes = !p.Health.OK, len(p.Health.Notes) > 0
+	}
+	p.Instances, p.Attention = stats.Instances, len(stats.Instances) == 0 || p.StuckSagas
+	p.addQueue(operator.Published, operator.GroupStats{Backlog: stats.Outbox, Instances: len(p.Instances)})
+	for _, g := range stats.Groups {
+		p.addQueue(operator.Received, g)
+	}
+	return p, ctx.Err()
+}
+
+func (p *serviceOverview) addQueue(box operator.Box, g operator.GroupStats) {
 	row := queueRow{GroupStats: g, Box: box.String(), Late: g.Overdue > overdueLimit && g.Pause == nil}
 	p.Queues = append(p.Queues, row)
-	p.Attention = p.Attention || row.Late || g.Pause != nil || g.Failed.Count > 0 || g.Failed.More
-	p.LowerBounds = p.LowerBounds || g.Scheduled.More || g.Delayed.More || g.Failed.More
-	t := &p.Total
-	for total, a := range map[*operator.Amount]operator.Amount{&t.Scheduled: g.Scheduled, &t.Retrying: g.Retrying, &t.Failed: g.Failed} {
-		total.Count, total.More = total.Count+a.Count, total.More || a.More
+	p.add(summary{
+		Total: g.Backlog, Attention: row.Late || g.Pause != nil || g.Failed.Count > 0 || g.Failed.More,
+		LowerBounds: g.Scheduled.More || g.Delayed.More || g.Failed.More, HasBrokerBacklog: g.BrokerBacklog != nil,
+	})
+	if g.BrokerBacklog != nil {
+		p.BrokerBacklog += *g.BrokerBacklog
 	}
-	t.Age = max(t.Age, g.Age)
 }

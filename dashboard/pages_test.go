@@ -56,7 +56,7 @@ func TestReplayCancelDeleteAndPause(t *testing.T) {
 		s.open("POST", "apply?action=pause&group=mail&reason=maintenance", "paused on 1 of 1", "maintenance")
 		s.publish(order{})
 		s.wantRuns(2, 2)
-		s.get("", "mail was paused by ops", "wait in the broker are not counted here")
+		s.get("", "mail was paused by ops", "In the broker")
 		s.open("POST", "apply?action=resume&group=mail")
 		s.wantRuns(2, 3)
 	})

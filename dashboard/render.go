@@ -11,6 +11,7 @@ import (
 	"maps"
 	"net/http"
 	"net/url"
+	"slices"
 	"time"
 
 	"github.com/capbus/gocap/operator"
@@ -22,13 +23,41 @@ var files embed.FS
 
 // view is what a template receives.
 type view[T any] struct {
-	Data      T
-	Page      string
-	Service   string
-	User      User
-	CanChange bool
-	HasParked bool
-	Query     query
+	Data        T
+	Page        string
+	Title       string
+	User        User
+	Query       query
+	Service     string   // see request.serviceName
+	Services    []string // empty unless the dashboard has several
+	Unavailable []operator.ServiceError
+	HasParked   bool
+
+	request  *request
+	traceURL string
+}
+
+// Link returns the URL of a page of the same service.
+func (v view[T]) Link(page string, pairs ...string) string { return v.request.link(page, pairs...) }
+
+// All reports whether the page covers several services.
+func (v view[T]) All() bool { return v.request.service == nil && len(v.Services) > 0 }
+
+// CanChange reports whether the user may change the page's service, or else any.
+func (v view[T]) CanChange() bool {
+	return v.CanChangeIn(v.Service) || v.All() && slices.ContainsFunc(v.Services, v.CanChangeIn)
+}
+
+// CanChangeIn reports whether the user may change a service.
+func (v view[T]) CanChangeIn(service string) bool { return v.request.roles[service] == Operator }
+
+// Switch returns the URL of the closest page in another service, or in all.
+func (v view[T]) Switch(service string) string {
+	page := "./"
+	if v.Page == "failures" || service != "" && slices.Contains([]string{"messages", "sagas", "subscriptions", "instances", "audit"}, v.Page) {
+		page = v.Page
+	}
+	return link(page, "service", service)
 }
 
 func render[T any](d *Dashboard, r *request, name string, data T) error {
@@ -36,11 +65,17 @@ func render[T any](d *Dashboard, r *request, name string, data T) error {
 }
 
 func renderStatus[T any](d *Dashboard, r *request, status int, name string, data T) error {
+	v := view[T]{
+		Data: data, Page: r.page, Title: d.cfg.Title, User: r.user, Query: query(r.URL.Query()), Service: r.serviceName(), Unavailable: r.unavailable,
+		HasParked: r.service != nil && len(r.service.op.ParkedGroups()) > 0, request: r, traceURL: d.cfg.TraceURL,
+	}
+	for _, s := range r.services {
+		if len(d.services) > 1 {
+			v.Services = append(v.Services, s.Name)
+		}
+	}
 	var page bytes.Buffer
-	err := r.lang.pages[name].Execute(&page, view[T]{
-		Data: data, Page: r.page, Service: d.cfg.Title, User: r.user, CanChange: r.user.Role == Operator,
-		HasParked: len(d.op.ParkedGroups()) > 0, Query: query(r.URL.Query()),
-	})
+	err := r.lang.pages[name].Execute(&page, v)
 	if err != nil {
 		return err
 	}
@@ -66,6 +101,9 @@ func (q query) Link(page string, pairs ...string) string {
 		v.Set(pairs[i-1], pairs[i])
 	}
 	maps.DeleteFunc(v, func(_ string, values []string) bool { return len(values) == 1 && values[0] == "" })
+	if len(v) == 0 {
+		return page
+	}
 	return page + "?" + v.Encode()
 }
 
@@ -79,7 +117,9 @@ func (q query) without(names ...string) query {
 
 func link(page string, pairs ...string) string { return query(nil).Link(page, pairs...) }
 
-func messageLink(m *operator.Message) string { return link("message", "box", m.Box, "id", m.ID) }
+func messageLink(m *operator.Message) string {
+	return link("message", "service", m.Service, "box", m.Box, "id", m.ID)
+}
 
 type statusError struct {
 	Status int
@@ -102,7 +142,7 @@ func (d *Dashboard) renderError(ctx context.Context, r *request, err error) {
 		e.Status = http.StatusNotFound
 	case errors.Is(err, operator.ErrInvalid), errors.Is(err, operator.ErrNotConfirmed):
 		e.Status = http.StatusBadRequest
-	case errors.Is(err, operator.ErrNoMetadata), errors.Is(err, operator.ErrUnsupported):
+	case errors.Is(err, operator.ErrNoMetadata), errors.Is(err, operator.ErrUnsupported), errors.Is(err, errors.ErrUnsupported):
 		e.Status = http.StatusNotImplemented
 	case !errors.Is(err, context.Canceled):
 		d.cfg.Logger.LogAttrs(ctx, slog.LevelWarn, "dashboard request failed", slog.String("page", r.page), slog.Any("err", err))

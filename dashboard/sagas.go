@@ -28,10 +28,10 @@ func (d *Dashboard) sagas(ctx context.Context, r *request) error {
 	if id != "" && name == "" {
 		return badRequest("an id is unique only within a saga's name, so give both")
 	} else if id != "" {
-		return r.redirect(link("saga", "name", name, "id", id))
+		return r.redirect(r.link("saga", "name", name, "id", id))
 	}
 	f := operator.SagaFilter{Name: name, Status: sagastate.Status(r.Form.Get("status")), After: r.Form.Get("after"), Limit: pageSize + 1}
-	sagas, err := d.op.Sagas(ctx, f)
+	sagas, err := r.service.op.Sagas(ctx, f)
 	if err != nil {
 		return err
 	}
@@ -40,7 +40,7 @@ func (d *Dashboard) sagas(ctx context.Context, r *request) error {
 		p.Sagas, p.Next = sagas[:pageSize], sagas[pageSize-1].Run
 	}
 	if f.After == "" && (f.Status == "" || f.Status == sagastate.NeedsAttention) {
-		if p.Causes, p.MoreSagas, err = d.op.SagaCauses(ctx, name); err != nil {
+		if p.Causes, p.MoreSagas, err = r.service.op.SagaCauses(ctx, name); err != nil {
 			return err
 		}
 		if p.MoreCauses = len(p.Causes) > maxCauses; p.MoreCauses {
@@ -86,12 +86,12 @@ type timelineRow struct {
 }
 
 func (d *Dashboard) saga(ctx context.Context, r *request) error {
-	s, err := d.op.Saga(ctx, r.Form.Get("name"), r.Form.Get("id"))
+	s, err := r.service.op.Saga(ctx, r.Form.Get("name"), r.Form.Get("id"))
 	if err != nil {
 		return err
 	}
 	now := time.Now().Truncate(time.Millisecond)
-	data := &operator.Message{MessageID: s.Run, Topic: "saga." + s.Name, Body: s.Data}
+	data := &operator.Message{Service: r.service.Name, MessageID: s.Run, Topic: "saga." + s.Name, Body: s.Data}
 	p := sagaPage{Saga: s, Took: cmp.Or(s.EndedAt, now).Sub(s.StartedAt), Shown: d.content(r, data).Shown}
 	percent := func(part time.Duration) float64 { return 99 * float64(max(part, 0)) / float64(max(p.Took, 1)) }
 	for _, step := range s.Steps {

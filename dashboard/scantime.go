@@ -18,24 +18,33 @@ const (
 
 // scanner returns the Operator for a page's scans, and whether it has a time limit. The
 // parameter "exact" turns the limit off.
-func (d *Dashboard) scanner(ctx context.Context, r *request) (_ *operator.Operator, limited bool) {
-	if r.Form.Has("exact") || !d.databaseIsNear(ctx) {
-		return d.op, false
+func (s *service) scanner(ctx context.Context, r *request) (_ *operator.Operator, limited bool) {
+	if r.Form.Has("exact") || !s.databaseIsNear(ctx) {
+		return s.op, false
 	}
-	return d.op.WithScanTime(scanTime), true
+	return s.op.WithScanTime(scanTime), true
+}
+
+// scanners is scanner for all services that the user may see, and that answer.
+func (r *request) scanners(ctx context.Context) (operator.Services, error) {
+	ops, failed := each(ctx, r.services, func(ctx context.Context, s *service) (*operator.Operator, error) {
+		op, _ := s.scanner(ctx, r)
+		return op, ctx.Err()
+	})
+	return ops, r.report(failed)
 }
 
 // databaseIsNear reports whether a lookup has ever been faster than maxRoundTrip. It tries
 // several times, because the first may have to connect.
-func (d *Dashboard) databaseIsNear(ctx context.Context) bool {
-	for try := 0; try < 3 && !d.near.Load(); try++ {
+func (s *service) databaseIsNear(ctx context.Context) bool {
+	for try := 0; try < 3 && !s.near.Load(); try++ {
 		start := time.Now()
-		if _, err := d.op.List(ctx, operator.Filter{Box: operator.Published, IDs: []storage.ID{{}}}, operator.Page{Limit: 1}); err != nil {
+		if _, err := s.op.List(ctx, operator.Filter{Box: operator.Published, IDs: []storage.ID{{}}}, operator.Page{Limit: 1}); err != nil {
 			return false // the page's own read reports it
 		}
 		if time.Since(start) <= maxRoundTrip {
-			d.near.Store(true)
+			s.near.Store(true)
 		}
 	}
-	return d.near.Load()
+	return s.near.Load()
 }

@@ -85,7 +85,7 @@ func TestSearchWithoutAMatchSoFarContinuesWhereItStopped(t *testing.T) {
 		const search = "search?q=order+*+has+expired" // as the failures page shows it
 		s.get(search, old)
 		s.configure(dashboard.Config{Storage: coldStore{s.store, time.Millisecond}})
-		s.get(s.find(s.get(search, "No match among the newest"), "messages?after="), old)
+		s.get(s.find(s.get(search, "No match among the newest"), "search?after="), old)
 	})
 }
 
@@ -104,7 +104,7 @@ func TestSearchShowsMatchesBeforeUnfinishedScans(t *testing.T) {
 	inSite(t, func(s *site) {
 		id := s.publish(order{Error: "order 123456 has expired"})
 		s.configure(dashboard.Config{Storage: endlessErrorSearch{s.store}})
-		const unfinished = "No match among the newest"
+		const unfinished = "Only the newest messages were searched"
 		if above, _, _ := strings.Cut(s.get("search?q=order+*+has+expired", unfinished), unfinished); !strings.Contains(above, id) {
 			s.Errorf("the match is not shown first:\n%s", above)
 		}
@@ -135,7 +135,7 @@ func TestPagesScanWithATimeLimit(t *testing.T) {
 	inSite(t, func(s *site) {
 		s.publish(order{Error: "declined"})
 		s.configure(dashboard.Config{Storage: timedStore{s.store}})
-		for _, page := range []string{"", "subscriptions", "failures", "messages", "search?q=declined", "confirm?action=retry"} {
+		for _, page := range []string{"", "subscriptions", "failures", "map", "messages", "search?q=declined", "confirm?action=retry"} {
 			s.get(page)
 		}
 		s.wantStatus(s.do("ops", "GET", "failures?exact=1"), http.StatusServiceUnavailable, "a page without the limit")

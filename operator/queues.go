@@ -1,6 +1,9 @@
 package operator
 
-import "slices"
+import (
+	"context"
+	"slices"
+)
 
 // addQueues adds what instances report of the broker. Each version has its own queues, which all
 // its instances measure, so only the latest figure of each counts.
@@ -25,4 +28,17 @@ func (set groupSet) addQueues(instances []Instance) {
 			*g.BrokerBacklog += *depths[i].Backlog
 		}
 	}
+}
+
+// ParkedCounts returns GroupStats.Parked of the groups that have parked messages. It needs no bus.
+func (o *Operator) ParkedCounts(ctx context.Context) (map[string]int, error) {
+	instances, err := o.Instances(ctx)
+	groups, counts := groupSet{}, map[string]int{}
+	groups.addQueues(instances)
+	for name, g := range groups {
+		if g.Parked > 0 {
+			counts[name] = g.Parked
+		}
+	}
+	return counts, err
 }

@@ -255,10 +255,11 @@ func (o *Operator) scan(ctx context.Context, s scan, after string, deadline time
 				break
 			}
 		}
+		stuck := l.Next == s.page.After
 		if s.page.After = l.Next; l.Next == 0 {
 			break
 		}
-		if len(found.Messages) == matchesPerScan || !time.Now().Before(deadline) {
+		if len(found.Messages) == matchesPerScan || stuck || !time.Now().Before(deadline) {
 			found.cursors = url.Values{s.name: {strconv.FormatInt(l.Next, 10)}}
 			break
 		}

@@ -117,7 +117,7 @@ func (o *Operator) links(ctx context.Context) (links []topicLink, err error) {
 		}
 	}
 	for _, box := range []Box{Published, Received} {
-		newest, listErr := o.store.List(ctx, Filter{Box: box}, storage.Page{Limit: sample})
+		newest, listErr := o.list(ctx, Filter{Box: box}, storage.Page{Limit: sample})
 		counts, err := o.store.Count(ctx, storage.CountQuery{Box: box, Most: MaxGrouped, TimeLimit: o.scanTime})
 		if err := errors.Join(listErr, err); err != nil {
 			return nil, fmt.Errorf("topics: %w", err)

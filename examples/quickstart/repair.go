@@ -14,8 +14,8 @@ import (
 	"github.com/capbus/gocap/subscribe"
 )
 
-// Newsletter is the message that fails permanently, so that the dashboard has something
-// to repair. Its row remembers that it has failed once.
+// Newsletter passes through several groups and fails permanently in the last, so that the
+// dashboard has a flow to draw and something to repair. Its row remembers that it has failed once.
 type Newsletter struct {
 	ID      int64  `json:"id"`
 	Subject string `json:"subject"`
@@ -24,6 +24,10 @@ type Newsletter struct {
 
 func subscribeMail(db *gorm.DB) {
 	cap.Subscribe("newsletter.written", func(ctx context.Context, n Newsletter) error {
+		return cap.Publish(ctx, nil, "newsletter.rendered", n) // in the inbox transaction
+	}, subscribe.Group("layout"))
+	cap.Subscribe("newsletter.*", func(context.Context, Newsletter) error { return nil }, subscribe.Group("archive"))
+	cap.Subscribe("newsletter.rendered", func(ctx context.Context, n Newsletter) error {
 		first := db.WithContext(ctx).Model(&n).Where("NOT bounced").Update("bounced", true)
 		if first.RowsAffected > 0 {
 			return subscribe.Reject(errors.New("the mail server refused the login (on purpose: retry it in the dashboard)"))

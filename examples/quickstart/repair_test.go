@@ -1,8 +1,10 @@
 package main
 
 import (
+	"html"
 	"net/http"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -23,6 +25,9 @@ func (s stories) repair(t *testing.T) {
 		}
 	}
 	await("/dashboard/failures", "the mail server refused")
+	await("/dashboard/map", "1 failed")
+	_, failures := p.request(t, http.MethodGet, "/dashboard/failures", "")
+	await("/dashboard/"+html.UnescapeString(regexp.MustCompile(`message\?[^"]+`).FindString(failures)), ">layout<") // in the flow
 	p.request(t, http.MethodPost, "/dashboard/apply?action=retry&most=1", "")
-	await("/dashboard/messages?state=succeeded", "newsletter.written")
+	await("/dashboard/messages?state=succeeded&group=mail", "newsletter.rendered")
 }

@@ -24,9 +24,10 @@ func welcome(url, file string, status monitor) {
   curl %[1]s/products
   curl -X DELETE %[1]s/products/%[2]d
 
-In a new database, one message fails on purpose. Find the cause and retry it:
+In a new database, one message fails on purpose. See its flow, find the cause and retry it:
 
   %[1]s/dashboard/
+  %[1]s/dashboard/map
 
 What if the process dies after the commit, before the message is sent? Stop it (Ctrl-C) and see:
 

@@ -71,7 +71,7 @@ func (b *tab) see(selector, text string) {
 }
 
 // inspect checks the page at the widths of a phone and a desktop. GOCAP_SCREENSHOTS
-// names a directory for pictures of both.
+// names a directory for pictures of both, and of the dark theme.
 func (b *tab) inspect(name string) {
 	b.t.Helper()
 	for i, width := range []int{375, 1240} {
@@ -82,6 +82,11 @@ func (b *tab) inspect(name string) {
 		if dir := os.Getenv("GOCAP_SCREENSHOTS"); dir != "" {
 			b.MustScreenshotFullPage(filepath.Join(dir, name+[]string{"-phone.png", ".png"}[i]))
 		}
+	}
+	if dir := os.Getenv("GOCAP_SCREENSHOTS"); dir != "" {
+		theme := b.MustEval(`() => { const d = document.documentElement.dataset, was = d.theme; d.theme = "dark"; return was }`).Str()
+		b.MustScreenshotFullPage(filepath.Join(dir, name+"-dark.png"))
+		b.MustEval(`(theme) => { document.documentElement.dataset.theme = theme }`, theme)
 	}
 	if problem := b.MustEval(`() => sessionStorage.problem ?? ""`).Str(); problem != "" {
 		b.t.Fatalf("%s: %s", name, problem)

@@ -27,11 +27,10 @@ type order struct {
 }
 
 // serve mounts the dashboard behind a proxy that changes the host and the path prefix.
-func serve(t *testing.T, bus *cap.Bus) (base string, stop func()) {
+func serve(t *testing.T, cfg dashboard.Config) (base string, stop func()) {
 	t.Helper()
-	d, err := dashboard.New(dashboard.Config{
-		Bus: bus, Title: "shop", Authorizer: dashboard.BasicAuth(dashboard.Account{Name: "ops", Password: "secret", Role: dashboard.Operator}),
-	})
+	cfg.Title, cfg.Authorizer = "shop", dashboard.BasicAuth(dashboard.Account{Name: "ops", Password: "secret", Role: dashboard.Operator})
+	d, err := dashboard.New(cfg)
 	harness.Must(t, err)
 	t.Cleanup(d.Close)
 	mux := http.NewServeMux()
@@ -78,7 +77,7 @@ func TestFromFailureToSuccess(t *testing.T) {
 	testwait.Eventually(t, "the messages fail", func() bool {
 		return harness.Int(t, store.DB(), "SELECT count(*) FROM cap_received WHERE status = 3") == 5 && rabbit.Ready(t, rabbit.Queue("retried")+".dlq") == 1
 	})
-	base, stopService := serve(t, bus)
+	base, stopService := serve(t, dashboard.Config{Bus: bus})
 	b := openBrowser(t, base)
 
 	b.visit("")

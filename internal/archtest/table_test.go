@@ -103,7 +103,7 @@ func table() []row {
 		{
 			pkg:      "dashboard",
 			ours:     []string{".", "cap", "operator", "storage", "saga/sagastate"},
-			testOurs: []string{"subscribe", "storage/memstore", "transport/memqueue"},
+			testOurs: []string{"subscribe", "internal/faultstore", "storage/memstore", "transport/memqueue"},
 			files:    []fileRow{{names: []string{"fx.go", "fx_test.go"}, mods: []string{modFx}}},
 		},
 

@@ -1,0 +1,79 @@
+package dashboard_test
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"testing"
+	"time"
+
+	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/dashboard"
+	"github.com/capbus/gocap/subscribe"
+)
+
+// confirmAndApply opens a confirmation, and applies it to the number of messages that it must show.
+func (s *site) confirmAndApply(target, count string) {
+	s.Helper()
+	s.open("POST", s.find(s.get(target, `id="count">`+count+`<`), "apply?")+"&most="+count, `id="count">`+count+`<`, "finished")
+}
+
+func TestRetryingMessagesCanBeRunGivenUpAndErased(t *testing.T) {
+	t.Parallel()
+	inSite(t, func(s *site) {
+		done := 0
+		bus := s.startService(subscribe.To("order.placed", func(context.Context, order) error {
+			if !s.fixed.Load() {
+				return subscribe.RetryAfter(time.Hour, errors.New("gateway is down"))
+			}
+			done++
+			return nil
+		}, subscribe.Group("ledger"), subscribe.Concurrency(1)))
+		defer func() { must(s.T, bus.Stop(s.Context())) }()
+		s.configure(dashboard.Config{Bus: bus})
+		var ids []string
+		for i := range int64(5) {
+			ids = append(ids, s.publish(order{ID: 7770 + i}))
+		}
+		time.Sleep(time.Minute)
+		s.fixed.Store(true)
+
+		s.confirmAndApply(s.find(s.get("search?q="+ids[0], "7770"), "confirm?action=erase"), "1")
+		s.get("search?q="+ids[0], "Its content was erased")
+		s.wantAbsent("messages", ":7770")
+
+		s.wantStatus(s.do("ops", "GET", "confirm?action=give-up&ticked=1&box=received"), http.StatusBadRequest, "nothing ticked")
+		row := s.find(s.get("search?q="+ids[1]), "confirm?action=give-up")
+		s.confirmAndApply(row+"&ticked=1", "1")
+		s.get("search?q="+ids[1], "an operator gave up")
+
+		s.open("POST", s.find(s.get("search?q="+ids[2]), "apply?action=run-now"), `class="badge succeeded"`)
+		s.confirmAndApply(s.find(s.get("failures?state=retrying"), "confirm?action=run-now"), "2")
+		if must(s.T, bus.Stop(s.Context())); done != 3 {
+			s.Errorf("%d messages were handled, want 3", done)
+		}
+		s.get("audit", "run-now", "give-up", "erase", ids[0], ids[1], ids[2])
+	})
+}
+
+func TestAMessageExplainsItsFailure(t *testing.T) {
+	t.Parallel()
+	inSite(t, func(s *site) {
+		const trace = "4bf92f3577b34da6a3ce929d0e0e4736"
+		bus := s.startService(subscribe.To("order.placed", func(context.Context, order) error {
+			time.Sleep(20 * time.Second)
+			panic("no price")
+		}, subscribe.Group("ledger"), subscribe.Timeout(time.Minute), subscribe.FailedRetryCount(1)))
+		defer func() { must(s.T, bus.Stop(s.Context())) }()
+		s.configure(dashboard.Config{Bus: bus, TraceURL: "https://jaeger.example/trace/{trace_id}"})
+		id := s.publish(order{}, cap.WithHeader("traceparent", "00-"+trace+"-00f067aa0ba902b7-01"))
+		time.Sleep(12 * time.Second)
+		for _, target := range []string{"", "instances"} {
+			s.get(target, `id="running"`, id)
+		}
+		s.get("search?q="+id, "An attempt has been running for")
+		time.Sleep(18 * time.Second)
+		s.get("search?q="+id, "Last attempts", "<td>20 s</td>", "control_test.go:", "Last failure", `href="https://jaeger.example/trace/`+trace+`"`)
+		s.get("search?q="+trace, id, "failed 10 s ago")
+	})
+}

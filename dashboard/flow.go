@@ -1,0 +1,51 @@
+package dashboard
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/capbus/gocap/operator"
+)
+
+// flowNode is a message, whose children are its groups, or a group, whose children are the
+// messages that it published.
+type flowNode struct {
+	MessageID      string // empty for a group
+	Title, Service string
+	Row            *operator.Message // nil if none was found
+	Current        bool              // the page is about Row
+	BrokerRetry    bool
+	Children       []*flowNode
+}
+
+func newNode(title string, row, current *operator.Message) *flowNode {
+	n := &flowNode{Title: title, Row: row}
+	if row != nil {
+		n.Service, n.Current = row.Service, row.Service == current.Service && row.Box == current.Box && row.ID == current.ID
+	}
+	return n
+}
+
+func stepNode(s *operator.Step, current *operator.Message) *flowNode {
+	step := newNode(cmp.Or(s.Topic, s.MessageID), s.Published, current)
+	step.MessageID = s.MessageID
+	for _, d := range s.Deliveries {
+		group := newNode(d.Group, d.Received, current)
+		group.Service, group.BrokerRetry = d.Service, d.BrokerRetry
+		for _, effect := range d.Caused {
+			group.Children = append(group.Children, stepNode(effect, current))
+		}
+		step.Children = append(step.Children, group)
+	}
+	return step
+}
+
+// Took is the time from storing the row to its success or last failure, or 0 before either.
+func (n *flowNode) Took() time.Duration {
+	return max(cmp.Or(n.Row.SucceededAt, n.Row.FailedAt).Sub(n.Row.AddedAt), 0)
+}
+
+func (n *flowNode) has(messageID string) bool {
+	return n.MessageID == messageID || slices.ContainsFunc(n.Children, func(child *flowNode) bool { return child.has(messageID) })
+}

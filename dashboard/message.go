@@ -1,0 +1,116 @@
+package dashboard
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"net/http"
+	"slices"
+	"sync"
+
+	"github.com/capbus/gocap/operator"
+)
+
+// content is a message with its body prepared for display.
+type content struct {
+	*operator.Message
+
+	Shown body
+}
+
+// hidden asks HideBody with the user's role in the message's service.
+func (d *Dashboard) hidden(r *request, m *operator.Message) bool {
+	return d.cfg.HideBody != nil && d.cfg.HideBody(User{Name: r.user.Name, Role: r.roles[m.Service]}, m)
+}
+
+func (d *Dashboard) content(r *request, m *operator.Message) content {
+	if d.hidden(r, m) {
+		return content{m, body{Hidden: true}}
+	}
+	return content{m, formatBody(m.Body)}
+}
+
+func (r *request) readMessage(ctx context.Context) (*operator.Message, error) {
+	box, err := parseBox(r.Form.Get("box"))
+	if err != nil {
+		return nil, err
+	}
+	return r.service.op.Read(ctx, box, r.Form.Get("id"))
+}
+
+type messagePage struct {
+	Message        content
+	Attempts       []operator.Attempt
+	Running        *runningRow
+	Flow           *flowNode // nil if the message has just been deleted
+	PartialFlow    bool
+	Related        table // without the messages of the flow
+	PartialRelated bool
+}
+
+func (d *Dashboard) message(ctx context.Context, r *request) error {
+	m, err := r.readMessage(ctx)
+	if errors.Is(err, operator.ErrAmbiguous) {
+		return r.redirect(link("search", "q", r.Form.Get("id")))
+	} else if err != nil {
+		return err
+	}
+	p := messagePage{Message: d.content(r, m)}
+	var related operator.Found
+	var relatedErr error
+	var reading sync.WaitGroup
+	reading.Go(func() { related, relatedErr = r.service.op.Related(ctx, m) })
+	err = cmp.Or(p.addAttempts(ctx, r.service.op), p.addFlow(ctx, r))
+	if reading.Wait(); err != nil || relatedErr != nil && !errors.Is(relatedErr, operator.ErrUnsupported) {
+		return cmp.Or(err, relatedErr)
+	}
+	p.Related = tableOf(slices.DeleteFunc(related.Messages, func(other *operator.Message) bool { return p.Flow != nil && p.Flow.has(other.MessageID) }))
+	p.PartialRelated = related.Partial
+	return render(d, r, "message", p)
+}
+
+func (p *messagePage) addAttempts(ctx context.Context, op *operator.Operator) (err error) {
+	if p.Attempts, err = op.Attempts(ctx, p.Message.Message); err != nil && !errors.Is(err, operator.ErrNoMetadata) {
+		return err
+	}
+	if !p.Message.OwnerLiving {
+		return nil
+	}
+	instances, err := op.Instances(ctx)
+	for _, row := range runningRows(op.Service(), instances) {
+		// A report is up to five seconds old, so its attempt may have ended.
+		if row.ID == p.Message.ID && row.Since.After(p.Message.FailedAt) && p.Message.SucceededAt.IsZero() {
+			p.Running = &row
+		}
+	}
+	return err
+}
+
+func (p *messagePage) addFlow(ctx context.Context, r *request) error {
+	services, err := r.scanners(ctx)
+	if err != nil {
+		return err
+	}
+	flow, err := services.Flow(ctx, p.Message.MessageID)
+	if errors.Is(err, operator.ErrNotFound) {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	p.Flow, p.PartialFlow = stepNode(flow.Root, p.Message.Message), flow.Partial
+	return r.report(flow.Failed)
+}
+
+func (d *Dashboard) download(ctx context.Context, r *request) error {
+	m, err := r.readMessage(ctx)
+	if err != nil {
+		return err
+	}
+	if d.hidden(r, m) {
+		return &statusError{http.StatusForbidden, "the body is hidden"}
+	}
+	r.w.Header().Set("Content-Type", "application/octet-stream")
+	r.w.Header().Set("Content-Disposition", `attachment; filename="`+m.ID+`.bin"`)
+	_, _ = r.w.Write(m.Body) // the client may have left
+	return nil
+}

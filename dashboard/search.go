@@ -1,0 +1,86 @@
+package dashboard
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/capbus/gocap/operator"
+)
+
+// How long a search goes on with older messages: at first, and when the user continues it.
+const firstSearchTime, laterSearchTime = 100 * time.Millisecond, 3 * time.Second
+
+type searchPage struct {
+	Table table
+	Names []operator.Name
+	Lists []matchList
+	Next  string
+}
+
+// matchList leads to a list of some matches, in which they can be changed together.
+type matchList struct{ Service, Box, Filter, Link string }
+
+func (d *Dashboard) search(ctx context.Context, r *request) error {
+	q := operator.Search{Text: strings.TrimSpace(r.Form.Get("q")), After: r.Form.Get("after"), Duration: firstSearchTime}
+	if q.Text == "" {
+		return r.redirect(r.link("messages"))
+	}
+	if q.After != "" {
+		q.Duration = laterSearchTime
+	}
+	if d.cfg.HideBody != nil {
+		q.HideBody = func(m *operator.Message) bool { return d.hidden(r, m) }
+	}
+	services, err := r.scanners(ctx)
+	if err != nil {
+		return err
+	}
+	found, err := services.Search(ctx, q)
+	if err := cmp.Or(err, r.report(found.Failed)); err != nil {
+		return err
+	}
+	if len(found.Messages) > 0 && found.Messages[0].Field == operator.FieldID {
+		unfinished := slices.IndexFunc(found.Messages, func(m operator.Match) bool { return m.State != operator.Succeeded })
+		return r.redirect(messageLink(found.Messages[max(unfinished, 0)].Message))
+	}
+	p := searchPage{Names: found.Names, Next: found.Next}
+	for _, m := range found.Messages {
+		p.Table.Rows = append(p.Table.Rows, &tableRow{Message: m.Message, Field: m.Field})
+		if l, ok := listOf(m, q.Text); ok && !slices.Contains(p.Lists, l) {
+			p.Lists = append(p.Lists, l)
+		}
+	}
+	d.addPreviews(ctx, r, p.Table.Rows, q.Text)
+	return render(d, r, "search", p)
+}
+
+func listOf(m operator.Match, text string) (_ matchList, ok bool) {
+	filter, state := string(m.Field), "failed,retrying"
+	switch {
+	case m.Field == operator.FieldError, m.Field == operator.FieldCause:
+	case m.Key == text:
+		filter, state = "key", ""
+	default:
+		return matchList{}, false
+	}
+	return matchList{m.Service, m.Box, filter, link("messages", "service", m.Service, "box", m.Box, "state", state, filter, text)}, true
+}
+
+// nameLink returns the page that shows what a search has found by name.
+func nameLink(n operator.Name) string {
+	in := query{"service": {n.Service}}
+	switch n.Kind {
+	case operator.KindSaga:
+		return in.Link("saga", "name", n.Name, "id", n.ID)
+	case operator.KindSagaDefinition:
+		return in.Link("sagas", "name", n.Name)
+	case operator.KindInstance:
+		return in.Link("instances")
+	case operator.KindSubscription:
+		return in.Link("messages", "subscriber", n.Name)
+	}
+	return in.Link("messages", string(n.Kind), n.Name)
+}
