@@ -106,8 +106,8 @@ type Backlog struct {
 // GroupHealth is a group of consumers.
 type GroupHealth struct {
 	Name string `json:"name"`
-	// Served reports whether this bus has the group. If not, only Unhandled and Unmatched
-	// are set.
+	// Served reports whether this bus has the group. If not, only Unhandled, Unmatched and
+	// Held are set.
 	Served bool `json:"served"`
 	// Receivers is the number of active receivers.
 	Receivers int `json:"receivers"`
@@ -122,6 +122,9 @@ type GroupHealth struct {
 	Unhandled Backlog `json:"unhandled"`
 	// Unmatched messages have no subscription so far; counted up to 1000.
 	Unmatched int `json:"unmatched,omitempty"`
+	// Held is the number of keys that wait behind a permanently failed message; see
+	// subscribe.HoldOnFailure. Among many waiting keys, only some are examined.
+	Held int `json:"held,omitempty"`
 }
 
 // RunHealth describes a running handler.

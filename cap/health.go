@@ -148,6 +148,7 @@ func addWaiting(h *gocap.Health, w waiting) {
 			h.Groups = append(h.Groups, gocap.GroupHealth{Name: in.Group})
 		}
 		h.Groups[i].Unhandled, h.Groups[i].Unmatched = gocap.Backlog{Overdue: in.Overdue, Age: in.Age}, in.Unmatched
+		h.Groups[i].Held = in.Held
 	}
 	slices.SortFunc(h.Groups, func(a, b gocap.GroupHealth) int { return cmp.Compare(a.Name, b.Name) })
 	h.Versions, h.Sagas = w.versions, w.sagas
@@ -235,6 +236,9 @@ func (b *Bus) judge(h *gocap.Health) {
 	for _, g := range h.Groups {
 		if g.Unmatched > 0 {
 			h.Notes = append(h.Notes, fmt.Sprintf("%d messages of group %s have no subscription", g.Unmatched, g.Name))
+		}
+		if g.Held > 0 {
+			h.Notes = append(h.Notes, fmt.Sprintf("%d keys of group %s are held: their messages wait behind one that has failed permanently; retry that one, or give it up", g.Held, g.Name))
 		}
 		if !g.Served && g.Unhandled.Overdue > b.opts.UnhandledAfter {
 			h.Notes = append(h.Notes, fmt.Sprintf("messages of group %s have waited for %s, and this bus does not serve it; if the group has been renamed "+

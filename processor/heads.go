@@ -150,7 +150,7 @@ type finding struct {
 type what uint8
 
 const (
-	taken      what = iota // its row is in flight, or was not there any more
+	taken      what = iota // its row is in flight or held, or was not there any more
 	foreign                // another live instance works on it
 	notYet                 // its row is this instance's, and will be due
 	noCapacity             // its row could be taken
@@ -248,11 +248,12 @@ func (o *Order) sort(number int64, l *KeyLane, heads []storage.Head, depths map[
 		var f finding
 		_, busy := s.busy[h.Key]
 		mine := h.Owner == number
+		held, callback := storage.HeldAt(now.Add(h.DueIn))
 		switch {
-		case busy:
+		case busy, held && !callback:
 		case !mine && h.Living:
 			f.what = foreign
-		case h.DueIn > 0:
+		case h.DueIn > 0 && !held:
 			f = finding{notYet, now.Add(h.DueIn)}
 		case capacity <= 0 || bytes > o.cfg.MaxBytes:
 			f.what = noCapacity

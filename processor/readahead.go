@@ -60,7 +60,7 @@ func successors(rows []storage.Head, heads []storage.ID, owner int64, maxBytes i
 func (a *readAhead) keep(poll *engine.Poll, recs []*storage.Record, before map[storage.ID]storage.ID) {
 	p := aheadPoll{poll: poll, ends: time.Now().Add(readAheadFor)}
 	for _, rec := range recs {
-		if prev, ok := before[rec.ID]; ok && !rec.Final {
+		if prev, ok := before[rec.ID]; ok && !rec.Final && !rec.Held() {
 			a.remove(prev)
 			a.next[prev], p.after = aheadRow{rec, poll}, append(p.after, prev)
 			a.bytes += int(engine.Size(rec))

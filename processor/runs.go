@@ -57,7 +57,7 @@ func (o *Order) extend(
 		run := s.busy[head.Key]
 		for _, id := range behind[head.ID] {
 			rec := byID[id]
-			if rec == nil || rec.Final || rec.Takeovers > 1 || !poll.Take(id) {
+			if rec == nil || rec.Final || rec.Held() || rec.Takeovers > 1 || !poll.Take(id) {
 				break
 			}
 			rec.Takeovers = 0 // see keyRun.alone
@@ -78,7 +78,7 @@ func (o *Order) followers(number int64, l *KeyLane, rows []storage.Head, heads [
 	o.mu.Lock()
 	s := o.state(queueKey{l.Group, l.Subscriber})
 	for _, head := range heads {
-		if bytes -= int(engine.Size(head)); s.busy[head.Key].alone == 0 {
+		if bytes -= int(engine.Size(head)); s.busy[head.Key].alone == 0 && !head.Held() {
 			behind[head.ID] = nil
 		}
 	}

@@ -43,7 +43,7 @@ func (d *Dispatcher) release(batch []*engine.Row) {
 }
 
 func (d *Dispatcher) sendBatch(work context.Context, batch []*engine.Row) {
-	if d.breaker.isOpen() || batch[0].Lease.Over() {
+	if d.breaker.isOpen() || d.executor.Withdrawn(work, batch...) || batch[0].Lease.Over() {
 		d.release(batch)
 		return
 	}

@@ -16,7 +16,8 @@ type Controller interface {
 	// If Row.MayBeInFlight, the row keeps its owner and stays due, like one whose callback is
 	// pending. It then cannot be requeued before the owner has ended its attempt and recorded
 	// CallbackDone. If such a row was the head of its key, its owner also gets the new head, so
-	// that no other member starts that beside the attempt.
+	// that no other member starts that beside the attempt. A new head that has a live owner keeps
+	// it: it may be in flight, if the earlier row was requeued or committed late.
 	Control(ctx context.Context, a Action, f Filter, keep time.Duration) ([]ID, error)
 }
 

@@ -53,6 +53,7 @@ type Class struct{}
 //	ratelimit=10/1s      RateLimit
 //	globalconcurrency=5  GlobalConcurrency
 //	ordered              Ordered
+//	holdonfailure        HoldOnFailure
 //	brokerretry=3/1m     BrokerRetry
 //
 // A topic or name with a comma in it needs To. The error names every wrong tag,

@@ -51,7 +51,7 @@ func (c *ConsumerConfig) routes() ([]consumer.Route, error) {
 		routes[i] = consumer.Route{
 			Group: s.group, Queue: c.queueName(s.group), Name: s.name, Topic: s.topic, Handle: h.Handle, Policy: c.policyOf(s),
 			Timeout: cmp.Or(s.timeout, c.Timeout), Concurrency: cmp.Or(s.concurrency, s.running.N),
-			Ordered: s.ordered, Replies: s.replies, Retry: s.retry,
+			Ordered: s.ordered, Holds: s.hold, Replies: s.replies, Retry: s.retry,
 			Extensions: s.extensions, Isolation: s.isolation, Batching: s.batching, Joins: s.takesBatch, Limits: s.limits(),
 		}
 	}
@@ -83,7 +83,10 @@ func (c *ConsumerConfig) checkStorage(s Subscription) error {
 	isolator, isolates := c.Storage.(storage.Isolator)
 	_, settlesBatches := c.Storage.(storage.BatchSettler)
 	_, hasMetadata := c.Storage.(storage.Metadata)
+	_, controls := c.Storage.(storage.Controller)
 	switch {
+	case s.hold && !controls:
+		return fmt.Errorf("subscription %s: the storage does not support HoldOnFailure (storage.Controller)", s)
 	case len(s.limits()) > 0 && !hasMetadata:
 		return fmt.Errorf("subscription %s: the storage does not support limits across instances (storage.Metadata)", s)
 	case s.isolation != sql.LevelDefault && (!isolates || !isolator.CanIsolate(s.isolation)):

@@ -31,7 +31,7 @@ type Subscription struct {
 	backoff            func(attempt int) time.Duration
 	middleware         []Middleware
 	codec              transport.Codec // nil: the bus's
-	ordered            bool
+	ordered, hold      bool
 	isolation          sql.IsolationLevel
 	batching           engine.Batching
 	takesBatch         bool
@@ -148,13 +148,20 @@ func RetryBackoff(f func(attempt int) time.Duration) Option {
 
 // Ordered handles messages with the same key (cap.WithKey) one after another, in
 // their order, and messages with different keys in parallel. While a message fails,
-// later messages with its key wait, until it has succeeded or failed permanently.
-// Messages without a key have no order.
+// later messages with its key wait, until it has succeeded or failed permanently
+// (but see HoldOnFailure). Messages without a key have no order.
 //
 // The whole group then has one receiver at a time in all instances together, while
 // handlers run on every instance. The transport must support this
 // (Traits.SingleActive or Partitioned), otherwise the bus does not start.
 func Ordered() Option { return func(s *Subscription) { s.ordered = true } }
+
+// HoldOnFailure, used beside Ordered, keeps later messages with a key waiting behind one that has
+// failed permanently, as a ledger needs. The failed message does not expire, and Bus.Health reports
+// its key as held. Operator.Retry runs it again in its place, and Operator.GiveUp releases the key.
+//
+// The storage must be a storage.Controller, otherwise the bus does not start.
+func HoldOnFailure() Option { return func(s *Subscription) { s.hold = true } }
 
 // Isolation sets the isolation level of the inbox transaction. The bus does not start if its
 // storage cannot give that level. Defaults to the storage's choice; see gormstore.Store.Begin.
@@ -202,6 +209,9 @@ func (s Subscription) Validate() error {
 	}
 	if err := s.checkRetry(); err != nil {
 		errs = append(errs, err)
+	}
+	if s.hold && !s.ordered {
+		errs = append(errs, errors.New("HoldOnFailure without Ordered: only ordered messages wait for each other; add Ordered"))
 	}
 	if s.rate.N > 0 && s.batching.Size > 1 && !s.takesBatch {
 		errs = append(errs, errors.New("SharedTx and RateLimit: one start would call the handler several times; remove SharedTx, or use a batch handler"))

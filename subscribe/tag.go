@@ -52,17 +52,20 @@ func parseTag(tag string, not ...string) (topic string, opts []Option, err error
 // tagOption is the option that a key of a tag stands for.
 func tagOption(key, value string, has bool) (Option, error) {
 	switch key {
-	case "ordered":
+	case "ordered", "holdonfailure":
 		if has {
-			return nil, errors.New("ordered takes no value")
+			return nil, fmt.Errorf("%s takes no value", key)
 		}
-		return Ordered(), nil
 	case "group", "name", "concurrency", "timeout", "retries", "interval", "isolation", "batch", "ratelimit", "globalconcurrency", "brokerretry":
 		if value == "" {
 			return nil, fmt.Errorf("%s needs a value: %[1]s=…", key)
 		}
 	}
 	switch key {
+	case "ordered":
+		return Ordered(), nil
+	case "holdonfailure":
+		return HoldOnFailure(), nil
 	case "group":
 		return Group(value), nil
 	case "name":
@@ -87,7 +90,7 @@ func tagOption(key, value string, has bool) (Option, error) {
 		return countAndDuration(key, value, BrokerRetry)
 	}
 	return nil, fmt.Errorf("unknown key %q; valid keys are group, name, concurrency, timeout, retries, interval, "+
-		"isolation, batch, ratelimit, globalconcurrency, ordered and brokerretry", key)
+		"isolation, batch, ratelimit, globalconcurrency, ordered, holdonfailure and brokerretry", key)
 }
 
 func countAndDuration(key, value string, option func(int, time.Duration) Option) (Option, error) {

@@ -17,6 +17,7 @@ import (
 	"github.com/capbus/gocap/internal/leaktest"
 	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/internal/testwait"
+	"github.com/capbus/gocap/subscribe"
 )
 
 // release is a commit whose data and instances must keep working.
@@ -36,7 +37,7 @@ func releases() []release {
 func TestMain(m *testing.M) {
 	if os.Getenv(service.ConfigVariable) == "" {
 		leaktest.Main(m)
-	} else if err := service.Run(context.Background(), format2.Extension{}); err != nil {
+	} else if err := service.Run(context.Background(), format2.Extension{}, subscribe.HoldOnFailure()); err != nil {
 		log.Fatal(err)
 	}
 }

@@ -38,6 +38,7 @@ func TestUpgrade(t *testing.T) {
 				run(database+"/stored data", 1, deploy, testStoredData)
 				run(database+"/shared backlog", 1, deploy, testSharedBacklog)
 				run(database+"/side by side", 1, deploy, testSideBySide)
+				run(database+"/held and erased", 2, deploy, testHeldAndErased)
 				run(database+"/stored sagas", 2, deploy, testStoredSagas)
 				run(database+"/sagas side by side", 2, deploy, testSagasSideBySide)
 				run(database+"/abort", 2, deploy, testAbortWithAnOldCoordinator)

@@ -21,14 +21,15 @@ type attempt struct {
 	release   func() // of its permits
 }
 
-// beginAttempt returns nil if the row, which is the first of its batch, must not start.
-func (rt *route) beginAttempt(next, work context.Context, r *engine.Row) *attempt {
+// beginAttempt returns nil if the rows must not start.
+func (rt *route) beginAttempt(next, work context.Context, rows ...*engine.Row) *attempt {
+	r := rows[0]
 	work, release, ok := rt.permit(next, work, r)
 	if !ok {
 		return nil
 	}
 	a := &attempt{rt: rt, work: work, release: release}
-	if !r.Lease.Over() && work.Err() == nil {
+	if !rt.group.c.executor.Withdrawn(work, rows...) && !r.Lease.Over() && work.Err() == nil {
 		a.run = rt.group.beginRun(r)
 	}
 	if a.run == nil {

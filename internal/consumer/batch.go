@@ -74,7 +74,7 @@ func (b *batch) block(rows ...*engine.Row) {
 
 // attempt calls the handler once. It returns the rows that are to run again, in smaller parts.
 func (b *batch) attempt(rows []*engine.Row) (parts [][]*engine.Row, conflict bool) {
-	a := b.rt.beginAttempt(b.next, b.work, rows[0])
+	a := b.rt.beginAttempt(b.next, b.work, rows...)
 	if a == nil {
 		b.block(rows...)
 		return nil, false

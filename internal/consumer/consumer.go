@@ -58,6 +58,7 @@ type Route struct {
 	Limits       []limit.Limit   // across instances
 	Joins        bool            // Handle ends in JoinBatch
 	Ordered      bool
+	Holds        bool // a permanently failed row holds its key
 	Replies      bool
 	Extensions   []extension.Extension
 	Retry        *transport.BrokerRetry // nil if the group has an inbox
@@ -113,7 +114,7 @@ func New(cfg Config) *Consumer {
 	}
 	dc := engine.Config{
 		Log: cfg.Log, Policy: cfg.Policy, Batch: cfg.BatchSize, Suspects: max(1, cfg.Concurrency), Probation: cfg.Probation,
-		Gather:  min(cfg.BatchSize, minWindow) / 2,
+		Gather: min(cfg.BatchSize, minWindow) / 2, Holds: c.holds,
 		Settled: cfg.Trace.settled(cfg.Log), Start: c.start, Freed: c.onFreed, Later: func(in time.Duration, passed bool) { c.later(in, passed) },
 	}
 	if cfg.Callback != nil {

@@ -51,7 +51,15 @@ func (c *Consumer) pollKeys(recs []*storage.Record) {
 }
 
 // inOrder reports whether a record waits for its turn among those with its key.
-func inOrder(rec *storage.Record) bool { return rec.Key != "" && rec.Fault == "" && !rec.Final }
+func inOrder(rec *storage.Record) bool {
+	return rec.Key != "" && (rec.Fault == "" || rec.FaultHold) && !rec.Final
+}
+
+// holds reports whether a row holds its key if it fails permanently.
+func (c *Consumer) holds(rec *storage.Record) bool {
+	rt := c.queues[queueKey{rec.Group, rec.Subscriber}]
+	return rec.Key != "" && rt != nil && rt.Holds
+}
 
 // inFlightCount returns the counter that a polled row belongs to.
 func (rt *route) inFlightCount(rec *storage.Record) *atomic.Int64 {

@@ -1,6 +1,7 @@
 package consumer
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"slices"
@@ -106,14 +107,17 @@ func (r *reassigner) round(ctx context.Context) time.Duration {
 }
 
 func (r *reassigner) page(ctx context.Context, lease *engine.Lease) error {
-	l, err := r.list(ctx, storage.Filter{States: []storage.State{storage.StateScheduled, storage.StateRetrying}},
-		storage.Page{After: r.after, Oldest: true})
+	states := []storage.State{storage.StateScheduled, storage.StateRetrying}
+	if slices.ContainsFunc(r.c.cfg.Routes, func(rt Route) bool { return rt.Holds }) {
+		states = append(states, storage.StateFailed)
+	}
+	l, err := r.list(ctx, storage.Filter{States: states}, storage.Page{After: r.after, Oldest: true})
 	if err != nil {
 		return err
 	}
 	for _, row := range l.Rows {
 		g, queue := r.c.group(row.Group), queueKey{row.Group, row.Subscriber}
-		if g == nil || row.Subscriber == "" || r.c.queues[queue] != nil || !r.c.deduplicates(row.Record) {
+		if g == nil || row.Final || row.Subscriber == "" || r.c.queues[queue] != nil || !g.canMove(row.Record) {
 			continue
 		}
 		if err := r.consider(ctx, lease, g, row); err != nil {
@@ -216,6 +220,26 @@ func (r *reassigner) take(ctx context.Context, lease *engine.Lease, row *storage
 // the message. Later, moving it could run a handler for the second time.
 func (c *Consumer) deduplicates(rec *storage.Record) bool { return rec.Age < c.cfg.KeepDone }
 
+// canMove reports whether a row can move to the matching subscriptions. An old one can if all of
+// them hold keys: it arrives as held, so no handler runs before an operator has decided.
+func (g *group) canMove(rec *storage.Record) bool {
+	return g.c.deduplicates(rec) || rec.Key != "" && !slices.ContainsFunc(g.matching(rec.Topic), func(rt *route) bool { return !rt.Holds })
+}
+
+// keepHeld makes the copies of a held row, or of one that is too old to deduplicate, arrive as held.
+func (g *group) keepHeld(old *storage.Record, copies []*storage.Record) {
+	for _, rec := range copies {
+		switch {
+		case old.Held():
+			rec.Fault = cmp.Or(old.LastError, "it had failed permanently")
+			_, rec.FaultCallback = storage.HeldAt(old.Position.DueAt)
+		case !g.c.deduplicates(old):
+			rec.Fault = "its subscription " + old.Subscriber + " is gone, and the message is too old to tell whether this one has had it; retry it, or give it up"
+		}
+		rec.FaultHold, rec.FaultExpires = rec.FaultHold || old.Held() && rec.Key != "", g.c.cfg.Policy.KeepFailed
+	}
+}
+
 // admitOrReassign is Admit for rows whose subscription may no longer exist.
 func (c *Consumer) admitOrReassign(ctx context.Context, lease *engine.Lease, recs []*storage.Record) {
 	for _, rec := range recs {
@@ -223,7 +247,7 @@ func (c *Consumer) admitOrReassign(ctx context.Context, lease *engine.Lease, rec
 		switch {
 		case rec.Final || g == nil || c.queues[queueKey{rec.Group, rec.Subscriber}] != nil || len(g.matching(rec.Topic)) == 0:
 			c.Admit(lease, []*storage.Record{rec}) //nolint:contextcheck // handlers outlive the poll
-		case !c.deduplicates(rec):
+		case !g.canMove(rec):
 			c.unserved(ctx, lease, rec, noSubscription+": its subscription is gone, and the message is too old to tell whether the matching ones "+
 				"have had it; give one the old name with subscribe.Name, then retry the message")
 		default:
@@ -237,6 +261,7 @@ func (c *Consumer) admitOrReassign(ctx context.Context, lease *engine.Lease, rec
 func (g *group) reassign(ctx context.Context, old *engine.Row) {
 	c, lease := g.c, old.Lease
 	into, held := g.copies(old.Record)
+	g.keepHeld(old.Record, into)
 	c.executor.InFlight.Hold(held...)
 	wait := backoff.Backoff{Min: 50 * time.Millisecond, Max: acceptRetry}
 	fresh, err := g.acceptOnce(ctx, lease, into)

@@ -13,21 +13,24 @@ import (
 )
 
 // records builds one record per delivery and matching subscription, or an unmatched
-// one. It stops after n deliveries, on reaching BatchSize, insertBytes or
+// one. A faulty delivery is unmatched, except where it holds its key. It stops after n deliveries, on reaching BatchSize, insertBytes or
 // maxRows.
 func (g *group) records(batch []transport.Delivery) (recs []*storage.Record, aliases []alias, n int) {
 	var bytes int64
 	for _, d := range batch {
 		base, m := g.record(d.Message())
-		first, matched := len(recs), false
+		first, key, skipped := len(recs), m.Headers[transport.HeaderKey], false
 		for _, rt := range g.routes {
-			if base.Fault == "" && transport.Match(rt.Topic, base.Topic) {
-				matched = true
+			switch {
+			case !transport.Match(rt.Topic, base.Topic):
+			case base.Fault == "" || rt.Holds && key != "":
 				bytes += engine.Size(base)
-				recs = append(recs, rt.record(base, m.Headers[transport.HeaderKey]))
+				recs = append(recs, rt.record(base, key))
+			default:
+				skipped = true
 			}
 		}
-		if !matched {
+		if skipped || len(recs) == first {
 			recs = append(recs, base)
 			bytes += engine.Size(base)
 		}
@@ -82,7 +85,7 @@ func (rt *route) record(base *storage.Record, key string) *storage.Record {
 	rec := *base
 	rec.ID, rec.Subscriber = ids.New(), rt.Name
 	if rt.Ordered {
-		rec.Key = ids.Short(key)
+		rec.Key, rec.FaultHold = ids.Short(key), rt.Holds
 	}
 	return &rec
 }

@@ -90,8 +90,8 @@ func (c *callbacks) run(ctx context.Context, again func()) {
 }
 
 func (c *callbacks) make(ctx context.Context, r *Row) {
-	if r.Lease.Over() {
-		c.executor.Release(r) // the next owner calls it
+	if c.executor.Withdrawn(ctx, r) || r.Lease.Over() {
+		c.executor.Release(r) // a poll finds it again
 		return
 	}
 	began(r)

@@ -29,6 +29,8 @@ type Row struct {
 	Behind []*Row
 
 	inRun   bool
+	holds   bool      // it has failed permanently, and stays the head of its key
+	queued  time.Time // since then, it waits in memory
 	arrived time.Time // in the inbox; set by a Queue that gathers batches
 	claim   claim
 	attempt *metadata.Attempt // see Attempted
@@ -68,6 +70,8 @@ type Config struct {
 	Later func(in time.Duration, passed bool)
 	// Settled, if set, is called after an outcome was stored or ownership was lost.
 	Settled func(rec *storage.Record, o storage.Outcome, stored bool)
+	// Holds, if set, reports whether a row holds its key if it fails permanently.
+	Holds func(*storage.Record) bool
 	// Policy gives the outcome of rows that reach MaxTakeovers.
 	Policy Policy
 	// Batch limits the outcomes in one write. Suspects limits the rows recovered from
@@ -105,6 +109,8 @@ type Executor struct {
 	gate      gate
 	callbacks callbacks
 
+	withdrawals withdrawals
+
 	closing chan struct{} // closed by Close
 	keys    []Keyed       // each knows which rows are its own
 
@@ -119,7 +125,7 @@ func NewExecutor(cfg Config) *Executor {
 	if cfg.Waiting == 0 {
 		cfg.Waiting = 100
 	}
-	e := &Executor{cfg: cfg, closing: make(chan struct{})}
+	e := &Executor{cfg: cfg, closing: make(chan struct{}), withdrawals: withdrawals{turn: make(chan struct{}, 1)}}
 	e.recorder = newRecorder(cfg.Log, cfg.Batch)
 	e.recorder.enough, e.recorder.inFlight = cfg.Gather, &e.InFlight
 	e.recorder.succeeded, e.onSettled = e.succeeded, e.settled
@@ -189,7 +195,7 @@ func (e *Executor) Admit(lease *Lease, fresh bool, recs ...*storage.Record) {
 		r, recs = takeRun(lease, fresh, recs)
 		r.logCrash()
 		switch rec := r.Record; {
-		case rec.Final && (e.cfg.Callback == nil || rec.Takeovers >= MaxTakeovers || rec.Withdrawn()):
+		case r.failed() && (!e.needsCallback(r) || rec.Takeovers >= MaxTakeovers):
 			e.Record(r, storage.Outcome{ID: rec.ID, Kind: storage.CallbackDone})
 		case rec.Takeovers >= MaxTakeovers:
 			e.Record(r, e.cfg.Policy.Final(rec, "suspected poison message: the process crashed on every attempt", false))
@@ -202,6 +208,10 @@ func (e *Executor) Admit(lease *Lease, fresh bool, recs ...*storage.Record) {
 }
 
 func (e *Executor) start(r *Row) {
+	r.queued = time.Now()
+	for _, behind := range r.Behind {
+		behind.queued = r.queued
+	}
 	if !e.started(r) {
 		e.Release(r)
 	}
@@ -213,7 +223,9 @@ func (e *Executor) started(r *Row) bool {
 	switch {
 	case e.draining || r.Lease.Over():
 		return false
-	case r.Final:
+	case r.failed() && !e.needsCallback(r): // given up while it waited for its claim
+		return false
+	case r.failed():
 		e.callbacks.add(r)
 	default:
 		e.cfg.Start(r)
@@ -223,6 +235,9 @@ func (e *Executor) started(r *Row) bool {
 
 // Record stores the outcome of a row. An immediate retry starts once it is stored.
 func (e *Executor) Record(r *Row, o storage.Outcome) {
+	if o.Kind == storage.Fail && e.cfg.Holds != nil {
+		r.holds = e.cfg.Holds(r.Record)
+	}
 	e.gate.unclaim(r)
 	e.recorder.add(completion{row: r, outcome: o, done: e.onSettled})
 }
@@ -276,12 +291,14 @@ func (e *Executor) settled(r *Row, o storage.Outcome, stored bool) {
 		e.start(&Row{Record: &again, Lease: r.Lease, Fresh: r.Fresh})
 	case o.Kind == storage.Fail && o.Callback && e.cfg.Callback != nil:
 		final := *r.Record
-		final.Final, final.Status, final.LastError = true, storage.Failed, o.Error
+		final.Final, final.Status, final.LastError = !r.holds, storage.Failed, o.Error
 		if o.Attempt > 0 {
 			final.Retries = o.Attempt
 		}
-		e.final(r)
-		e.start(&Row{Record: &final, Lease: r.Lease, Fresh: r.Fresh})
+		if !r.holds {
+			e.final(r)
+		}
+		e.start(&Row{Record: &final, Lease: r.Lease, Fresh: r.Fresh, holds: r.holds})
 	case o.Kind == storage.Retry || o.Kind == storage.Postpone:
 		passed := e.InFlight.LeaveDue(r.ID)
 		e.cfg.Freed([]*Row{r})

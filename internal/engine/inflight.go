@@ -4,6 +4,8 @@
 package engine
 
 import (
+	"maps"
+	"slices"
 	"sync"
 
 	"github.com/capbus/gocap/storage"
@@ -144,6 +146,12 @@ func (h *InFlight) leave(id storage.ID, due bool) (passed bool) {
 		h.order = append(h.order, d)
 	}
 	return passed
+}
+
+func (h *InFlight) ids() []storage.ID {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return slices.Collect(maps.Keys(h.held))
 }
 
 // Len returns how many rows are in flight.

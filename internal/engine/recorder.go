@@ -206,7 +206,7 @@ func (s *recorder) write(ctx context.Context, batch []completion) {
 func (s *recorder) store(ctx context.Context, batch []completion) (stored, late bool) {
 	outcomes := make([]storage.Outcome, len(batch))
 	for i, x := range batch {
-		outcomes[i] = x.outcome
+		outcomes[i] = x.stored()
 	}
 	wctx, cancel := context.WithTimeout(ctx, recordTimeout)
 	defer cancel()

@@ -32,7 +32,7 @@ type slot struct {
 
 // recoveryQueue returns the row's queue, creating it if needed.
 func (g *gate) recoveryQueue(r *Row) *recoveryQueue {
-	key := queueKey{group: r.Group, subscriber: r.Subscriber, final: r.Final}
+	key := queueKey{group: r.Group, subscriber: r.Subscriber, final: r.failed()}
 	l := g.queues[key]
 	if l == nil {
 		l = &recoveryQueue{key: key}

@@ -58,12 +58,13 @@ func (s *Store) lockRows(ctx context.Context, tx dialect.Conn, f storage.Filter)
 	return rows, err
 }
 
-// passHeads gives the head of each row's key to the row's owner, if it comes after the row.
+// passHeads gives the head of each row's key to the row's owner, if it comes after the row and
+// has no live owner.
 func (s *Store) passHeads(ctx context.Context, tx dialect.Conn, b storage.Box, rows []*storage.Row) error {
 	for _, r := range rows {
 		heads, err := s.d.Heads(ctx, tx, b, r.Version, storage.HeadQuery{Group: r.Group, Subscriber: r.Subscriber, Keys: []string{r.Key}})
-		if err == nil && len(heads) > 0 && heads[0].Seq > r.Position.Seq {
-			_, err = s.operatorSQL(b).Pass(heads[0].ID, r.Owner).Exec(ctx, tx)
+		if err == nil && len(heads) > 0 && heads[0].Seq > r.Position.Seq && !heads[0].Living {
+			_, err = s.operatorSQL(b).Pass(heads[0], r.Owner).Exec(ctx, tx)
 		}
 		if err != nil {
 			return err

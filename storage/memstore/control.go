@@ -34,7 +34,7 @@ func (s *Store) Control(ctx context.Context, a storage.Action, f storage.Filter,
 		}
 	}
 	for _, was := range control.FirstInFlight(before) {
-		if n := t.keyed[queueKey{was.Version, was.Group, was.Subscriber}][was.Key].first(); n != nil && n.row.seq > was.Position.Seq {
+		if n := t.keyed[queueKey{was.Version, was.Group, was.Subscriber}][was.Key].first(); n != nil && n.row.seq > was.Position.Seq && !s.lives(n.row.Owner) {
 			n.row.Owner = was.Owner // rows with a key are not indexed by owner
 		}
 	}

@@ -48,7 +48,7 @@ func (s *Store) control(ctx context.Context, b *box, a storage.Action, f *storag
 		return nil, err
 	}
 	for _, r := range control.FirstInFlight(rows) {
-		if err := b.passHead(ctx, r); err != nil {
+		if err := s.passHead(ctx, b, r); err != nil {
 			return nil, err
 		}
 	}
@@ -77,11 +77,14 @@ func controlUpdate(a storage.Action, r *storage.Row, now bson.DateTime, keep tim
 	return bson.M{"$set": set, "$unset": fields(unset...)}
 }
 
-// passHead gives the head of a key to the owner of an earlier message of it.
-func (b *box) passHead(ctx context.Context, earlier *storage.Row) error {
+// passHead gives the head of a key to the owner of an earlier message of it, unless it has a live one.
+func (s *Store) passHead(ctx context.Context, b *box, earlier *storage.Row) error {
 	heads, err := find[message](ctx, b.Collection, bson.M{"ordered": joined(earlier.Version, earlier.Group, earlier.Subscriber), "key": toText(earlier.Key)},
-		options.Find().SetHint(indexOrdered).SetSort(fields("key", "seq")).SetProjection(fields("seq")).SetLimit(1))
+		options.Find().SetHint(indexOrdered).SetSort(fields("key", "seq")).SetProjection(fields("seq", "owner")).SetLimit(1))
 	if err != nil || len(heads) == 0 || seqOf(heads[0].Seq) < earlier.Position.Seq {
+		return err
+	}
+	if r, err := s.roster(ctx, nil); err != nil || r.lives(heads[0].Owner) {
 		return err
 	}
 	_, err = b.UpdateByID(ctx, heads[0].ID, bson.M{"$set": bson.M{"owner": earlier.Owner}})

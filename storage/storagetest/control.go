@@ -21,7 +21,7 @@ func controlCases() []testCase {
 	return []testCase{
 		{"control/give-up", "GiveUp makes an unfinished row terminal and failed, and keeps its last error.", withController(controlGiveUp)},
 		{"control/in-flight", "A row that may be in flight cannot be requeued before its owner has recorded CallbackDone.", withController(controlInFlight)},
-		{"control/next-head", "If a row in flight was the head of its key, its owner also gets the new head.", withController(controlNextHead)},
+		{"control/next-head", "If a row in flight was the head of its key, its owner also gets the new head, unless that has a live one.", withController(controlNextHead)},
 		{"control/erase", "Erase replaces the content of any row, and removes its ordering key and error.", withController(controlErase)},
 		{"control/held", held + "Requeue keeps its place, and GiveUp releases the key.", withController(controlHeld)},
 		{"control/held-on-arrival", "FaultHold: with Fault and Key, insert as held instead of terminal.", withController(controlHeldOnArrival)},
@@ -111,6 +111,13 @@ func controlNextHead(e *env, _ storage.Operator) {
 	running, other := e.join(storage.Inbox), e.join(storage.Inbox)
 	head := e.acceptedWithKeys(running, "k")[0]
 	behind := e.acceptedWithKeys(other, "k", "k")
+	first, started := e.acceptedWithKeys(running, "l")[0], e.acceptedWithKeys(other, "l")[0]
+	e.control(storage.GiveUp, storage.Inbox, first)
+	if h := e.headOf(other, "l"); h.ID != started.ID || h.Owner != other.Number() {
+		e.Errorf("the new head was taken from its live owner: %+v", h)
+	}
+	e.leave(other)
+	other = e.join(storage.Inbox)
 	e.control(storage.GiveUp, storage.Inbox, behind[0])
 	if h := e.headOf(other, "k"); h.ID != head.ID || h.Owner != running.Number() {
 		e.Errorf("giving up a later row has changed the head to %+v", h)

@@ -39,12 +39,13 @@ type Config struct {
 	Broker   Broker
 	Groups   []string      // the groups whose subscriptions the instance has
 	Slow     time.Duration // added to each handler run
+	Hold     bool          // the ordered group holds keys, which only the working tree can
 	Faulty   bool          // events fail as their names say, see faults.go
 }
 
 // Command is a request on standard input. Each gets a Reply on standard output.
 type Command struct {
-	Op     string // migrate, start, stop, pause, publish, list, or one of the Extension
+	Op     string // migrate, start, stop, pause, publish, list, requeue, or one of the Extension
 	Events []Event
 }
 
@@ -106,8 +107,9 @@ type service struct {
 	ext     Extension
 }
 
-// Run serves commands until standard input is closed. ext may be nil.
-func Run(ctx context.Context, ext Extension) (err error) {
+// Run serves commands until standard input is closed. ext may be nil. hold is the
+// option for Config.Hold.
+func Run(ctx context.Context, ext Extension, hold ...subscribe.Option) (err error) {
 	s := service{ext: ext}
 	if err := json.Unmarshal([]byte(os.Getenv(ConfigVariable)), &s.Config); err != nil {
 		return err
@@ -116,9 +118,12 @@ func Run(ctx context.Context, ext Extension) (err error) {
 		return err
 	}
 	tr := s.Broker.open()
+	if !s.Hold {
+		hold = nil
+	}
 	groups := map[string][]subscribe.Subscription{
 		"plain": {subscribe.To("plain.*", s.handle, subscribe.Group("plain"))},
-		"keyed": {subscribe.To("keyed", s.handle, subscribe.Group("keyed"), subscribe.Ordered())},
+		"keyed": {subscribe.To("keyed", s.handle, append(hold, subscribe.Group("keyed"), subscribe.Ordered())...)},
 	}
 	if ext != nil {
 		maps.Copy(groups, ext.Subscriptions(s.Config))
@@ -177,6 +182,12 @@ func (s *service) execute(ctx context.Context, c Command, reply *Reply) (err err
 		return s.bus.Pause("plain")
 	case "publish":
 		return s.bus.InTx(ctx, func(ctx context.Context, tx cap.Tx) error { return s.publish(ctx, tx, c.Events) })
+	case "requeue": // the name of the event is the id of an inbox row
+		op, err := s.bus.Operator()
+		if err == nil {
+			_, err = op.Requeue(ctx, operator.Received, c.Events[0].Name)
+		}
+		return err
 	case "list":
 		reply.Rows, err = s.list(ctx)
 		return err

@@ -47,7 +47,7 @@ func Of(a storage.Action, r *storage.Row) Change {
 }
 
 // FirstInFlight returns the first row of each ordering key that may be in flight. If the key's
-// head after the change is a later row, it goes to the owner of this one.
+// head after the change is a later row without a live owner, it goes to the owner of this one.
 func FirstInFlight(rows []*storage.Row) (firsts []*storage.Row) {
 	seen := map[[4]string]bool{}
 	bySeq := func(a, b *storage.Row) int { return cmp.Compare(a.Position.Seq, b.Position.Seq) }

@@ -34,7 +34,8 @@ func (o OperatorSQL) Control(a storage.Action, c control.Change, keep time.Durat
 	return o.Query(UpdateOrDelete(o.From(ByID), set, o.IDIn(ids)))
 }
 
-// Pass gives an unfinished row to an owner.
-func (o OperatorSQL) Pass(id storage.ID, owner int64) Query {
-	return o.Query(UpdateOrDelete(o.From(ByID), `owner = `+o.Add(owner, "bigint"), o.IDIn([]storage.ID{id})+` AND expires_at IS NULL`))
+// Pass gives a head to an owner, unless it has changed hands since it was read.
+func (o OperatorSQL) Pass(h Head, owner int64) Query {
+	return o.Query(UpdateOrDelete(o.From(ByID), `owner = `+o.Add(owner, "bigint"),
+		o.IDIn([]storage.ID{h.ID})+` AND expires_at IS NULL AND COALESCE(owner, 0) = `+o.Add(h.Owner, "bigint")))
 }

@@ -1,0 +1,28 @@
+package engine
+
+import "github.com/capbus/gocap/storage"
+
+// A row that holds its key passes through the executor like any other permanent failure. Only
+// what is stored differs; see storage.HoldFor.
+
+// stored returns the outcome as the storage gets it.
+func (x completion) stored() storage.Outcome {
+	o := x.outcome
+	switch {
+	case !x.row.holds:
+	case o.Kind == storage.Fail:
+		o.Kind, o.After, o.Callback = storage.Retry, storage.HoldFor(o.Callback), false
+	case o.Kind == storage.CallbackDone:
+		o.Kind, o.After = storage.Postpone, storage.HoldFor(false)
+	}
+	return o
+}
+
+// failed reports whether at most the failure callback is left to do for the row.
+func (r *Row) failed() bool { return r.Final || r.holds }
+
+// needsCallback reports whether the callback is to be called for a failed row.
+func (e *Executor) needsCallback(r *Row) bool {
+	held, pending := storage.HeldAt(r.Position.DueAt)
+	return e.cfg.Callback != nil && !r.Withdrawn() && (!held || pending)
+}

@@ -1,0 +1,86 @@
+package engine
+
+import (
+	"context"
+	"log/slog"
+	"slices"
+	"time"
+
+	"github.com/capbus/gocap/storage"
+)
+
+const (
+	// recheckAfter is how long a row may wait in memory and still start without a query. An
+	// operator waits for storage.RequeueMargin, which also covers the time of the read.
+	recheckAfter = storage.RequeueMargin / 2
+	// recheckTimeout bounds that query, because workers wait for it.
+	recheckTimeout = 2 * time.Second
+)
+
+// withdrawals is the latest check of the rows in flight.
+type withdrawals struct {
+	turn         chan struct{} // has an element while the fields below are in use
+	begun, ended time.Time
+	failed       map[storage.ID]bool // terminal rows; true if erased
+}
+
+// Withdrawn reports whether an operator has given up or erased one of these rows, or of those behind
+// them, while they waited in memory. The caller then releases them all. The rows have one lease.
+//
+// Only a row that has waited for recheckAfter causes a query, which checks all rows in flight for
+// as long again. If the query fails, the rows may start: they must not depend on one more read.
+func (e *Executor) Withdrawn(ctx context.Context, rs ...*Row) bool {
+	lease, stale := rs[0].Lease, time.Now().Add(-recheckAfter)
+	if !slices.ContainsFunc(rs, func(r *Row) bool { return r.queued.Before(stale) }) {
+		return false
+	}
+	store, ok := lease.renewer.store.(interface {
+		storage.Operator
+		storage.Controller
+	})
+	if !ok {
+		return false
+	}
+	w := &e.withdrawals
+	select {
+	case w.turn <- struct{}{}:
+	case <-ctx.Done():
+		return true
+	}
+	defer func() { <-w.turn }()
+	if w.ended.Before(stale) {
+		begun := time.Now()
+		if failed, err := e.failedInFlight(ctx, store, lease); err != nil && ctx.Err() == nil {
+			e.cfg.Log.Warn(ctx, "checking waiting messages for changes by an operator failed; they start unchecked", "", slog.Any("err", err))
+		} else {
+			w.failed, w.begun = failed, begun
+		}
+		w.ended = time.Now()
+	}
+	return slices.ContainsFunc(rs, w.has)
+}
+
+func (w *withdrawals) has(r *Row) bool {
+	erased, failed := w.failed[r.ID]
+	return failed && (erased || !r.Final) && r.queued.Before(w.begun) || slices.ContainsFunc(r.Behind, w.has)
+}
+
+func (e *Executor) failedInFlight(ctx context.Context, store storage.Operator, lease *Lease) (map[storage.ID]bool, error) {
+	ctx, cancel := context.WithTimeout(ctx, recheckTimeout)
+	defer cancel()
+	defer lease.watchdog.Enter(ctx, "checking waiting rows")()
+	failed := map[storage.ID]bool{}
+	for ids := range slices.Chunk(e.InFlight.ids(), storage.MaxPage) {
+		f := storage.Filter{Box: lease.renewer.inst.Box, IDs: ids, States: []storage.State{storage.StateFailed}}
+		l, err := store.List(ctx, f, storage.Page{Limit: storage.MaxPage})
+		if err != nil {
+			return nil, err
+		}
+		for _, row := range l.Rows {
+			if row.Final {
+				failed[row.ID] = row.Erased
+			}
+		}
+	}
+	return failed, nil
+}
