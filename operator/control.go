@@ -35,8 +35,8 @@ func (o *Operator) RunNowMatching(ctx context.Context, f Filter, b Bulk) (Result
 // GiveUp fails unfinished messages permanently, and releases the keys of held ones. Later
 // messages of their keys go on. It calls no FailedThresholdCallback and sends no reply.
 //
-// It takes a second if a running instance has one of the messages. An attempt that is under way, or
-// queued in that instance's memory, may still run, but its inbox transaction cannot commit, and
+// It takes a second if a running instance has one of the messages. An attempt that is under way
+// may finish, but its inbox transaction cannot commit, and
 // Retry and Delete are refused with ErrInWork until it has ended.
 //
 // A finished message is refused with ErrFinal. Errors are as for Requeue, or ErrUnsupported if
