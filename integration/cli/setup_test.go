@@ -222,23 +222,33 @@ func TestUsageErrors(t *testing.T) {
 	t.Parallel()
 	s := shell{t: t}
 	for line, explanation := range map[string]string{
-		"stats":                           "GOCAP_DB",
-		"stat":                            "Did you mean this? stats",
-		"stats --db oracle://127.0.0.1/x": "postgres://",
-		"show":                            "accepts 1 arg",
-		"migrate":                         "status, up or sql",
-		"migrate down":                    "unknown command",
-		"migrate sql --dialect oracle":    "oracle",
-		"list --state dead":               "valid states",
-		"list --box sent":                 "published or received",
-		"list --limit 0":                  "must be positive",
-		"list --since yesterday":          "give an age",
-		"list --since 1h --until 2h":      "must be before",
-		"delete --yes":                    "say what to delete",
-		"delete --topic *":                "give the start of a topic",
-		"delete --topic t --group=":       "--group is empty",
-		"retry --group a --group b":       "only once",
-		"retry --all --state succeeded":   "applies to failed",
+		"stats":                            "GOCAP_DB",
+		"stat":                             "Did you mean this? stats",
+		"stats --db oracle://127.0.0.1/x":  "postgres://",
+		"show":                             "accepts 1 arg",
+		"migrate":                          "status, up or sql",
+		"migrate down":                     "unknown command",
+		"migrate sql --dialect oracle":     "oracle",
+		"list --state dead":                "valid states",
+		"list --box sent":                  "published or received",
+		"list --limit 0":                   "must be positive",
+		"list --since yesterday":           "give an age",
+		"list --since 1h --until 2h":       "must be before",
+		"delete --yes":                     "say what to delete",
+		"delete --topic *":                 "give the start of a topic",
+		"delete --topic t --group=":        "--group is empty",
+		"retry --group a --group b":        "only once",
+		"retry --all --state succeeded":    "applies to failed",
+		"run-now --all --state failed":     "run-now applies to retrying",
+		"erase --yes":                      "say what to erase",
+		"stats --db a.db --db b.db":        "database 1 of 2 has no name",
+		"stats --db a=a.db --db a=b.db":    "two databases are named a",
+		"stats --db a= --db b=b.db":        "address of database a is empty",
+		"stats --db a=a.db --db=":          "--db is empty",
+		"stats --db a.db --service a":      "needs named databases",
+		"stats --db a=a.db --service b":    "one of: a",
+		"stats --db a=a.db --schema b=cap": "NAME is one of: a",
+		"stats --db a=a.db --db b=x://y":   "b: the database must be",
 	} {
 		s.run(cli.ExitUsage, line).has(explanation)
 	}
@@ -248,7 +258,12 @@ func TestPasswordsAreNotPrinted(t *testing.T) {
 	t.Parallel()
 	for _, scheme := range []string{"postgres", "mysql"} {
 		s := shell{t: t, dsn: fmt.Sprintf("%s://shop:hunter2@127.0.0.1:%d/shop", scheme, testenv.FreePort(t))}
-		for line, code := range map[string]int{"stats": cli.ExitFailure, "doctor": cli.ExitProblems, "--help": 0, "stats " + s.dsn: cli.ExitUsage} {
+		for line, code := range map[string]int{
+			"stats": cli.ExitFailure, "doctor": cli.ExitProblems, "--help": 0, "stats " + s.dsn: cli.ExitUsage,
+			"stats a=" + s.dsn: cli.ExitUsage, "list --limit=a=" + s.dsn: cli.ExitUsage, "stats --db a=a.db --db " + s.dsn: cli.ExitUsage,
+			"stats --db a=" + s.dsn + " --db b=" + s.dsn: cli.ExitFailure, "doctor --db a=" + s.dsn + " --db b=" + s.dsn: cli.ExitProblems,
+			"stats --db a=" + s.dsn + ",b=" + s.dsn: cli.ExitFailure,
+		} {
 			if s.run(code, line).contains("hunter2") {
 				t.Errorf("gocap %s prints the password", line)
 			}

@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"reflect"
 	"slices"
@@ -18,9 +19,16 @@ import (
 // change is a command that changes the selected messages, with its flags.
 type change struct {
 	verb, pastTense string
+	command         string // if it is not the verb
 	noun            string // "message", or "saga" where only confirm and printChange are used
-	// states are those that it accepts. The first is the default.
+	// states are those that it accepts. The first is the default, unless defaults is set.
 	states []operator.State
+	// defaults are the states that a filter selects without --state. An id then selects any of states.
+	defaults []operator.State
+	// skips, if set, reports the rows in those states to which it does not apply.
+	skips func(*operator.Message) bool
+	// everywhere lets an id select rows in several databases.
+	everywhere bool
 	// warning describes what cannot be undone. Without one, a change by id is not confirmed.
 	warning string
 	apply   func(*operator.Operator, context.Context, operator.Filter, operator.Bulk) (operator.Result, error)
@@ -28,44 +36,20 @@ type change struct {
 	filter           operator.Filter
 	limit            int
 	all, dryRun, yes bool
-}
-
-func (a *app) retryCommand() *cobra.Command {
-	return a.changeCommand(&change{
-		verb: "retry", pastTense: "Retried", states: []operator.State{operator.Failed}, apply: (*operator.Operator).RetryMatching,
-	}, "Give permanently failed messages all their attempts again", "--group billing --error timeout")
-}
-
-func (a *app) replayCommand() *cobra.Command {
-	return a.changeCommand(&change{
-		verb: "replay", pastTense: "Replayed", states: []operator.State{operator.Succeeded}, apply: (*operator.Operator).Replay,
-		filter:  operator.Filter{Box: operator.Received},
-		warning: "Handlers that run again repeat their effects, such as charging a customer.",
-	}, "Handle or send succeeded messages again", "--group search --since 2h")
-}
-
-func (a *app) cancelCommand() *cobra.Command {
-	return a.changeCommand(&change{
-		verb: "cancel", pastTense: "Cancelled", states: []operator.State{operator.Delayed}, apply: (*operator.Operator).CancelMatching,
-		filter:  operator.Filter{Box: operator.Published},
-		warning: "Cancelled messages are deleted and never sent.",
-	}, "Cancel delayed messages that are not yet due", "--topic reminder.due")
-}
-
-func (a *app) deleteCommand() *cobra.Command {
-	return a.changeCommand(&change{
-		verb: "delete", pastTense: "Deleted", states: []operator.State{operator.Failed, operator.Succeeded}, apply: (*operator.Operator).DeleteMatching,
-		warning: "Deleted messages cannot be restored, and their duplicates are no longer detected.",
-	}, "Delete failed messages or, with --state, succeeded ones", "--topic order.test --until 7d")
+	services         []string // those of several databases that the plan changes
 }
 
 func (a *app) changeCommand(c *change, summary, example string) *cobra.Command {
+	c.command = cmp.Or(c.command, c.verb)
 	cmd := &cobra.Command{
-		Use: c.verb + " [ID...]", Short: summary,
+		Use: c.command + " [ID...]", Short: summary,
 		Long:    summary + ".\n\nSelect them by message id or row id, by filters, or by both.\n" + c.warning,
-		Example: fmt.Sprintf("  gocap %s %s --dry-run", c.verb, example),
+		Example: fmt.Sprintf("  gocap %s %s --dry-run", c.command, example),
 	}
 	c.noun, c.filter.States = "message", c.states[:1]
+	if c.defaults != nil {
+		c.filter.States = c.defaults
+	}
 	a.addFilterFlags(cmd, &c.filter)
 	flags := cmd.Flags()
 	flags.Lookup("state").Usage = joinStates(c.states, " or ")
@@ -74,14 +58,24 @@ func (a *app) changeCommand(c *change, summary, example string) *cobra.Command {
 	flags.BoolVar(&c.dryRun, "dry-run", false, "count the messages, and change nothing")
 	flags.BoolVarP(&c.yes, "yes", "y", false, "do not ask for confirmation")
 	cmd.Args = func(_ *cobra.Command, ids []string) error { return c.validate(ids) }
-	cmd.RunE = a.withDatabase(func(ctx context.Context, db database, ids []string) error { return a.runChange(ctx, db, c, ids) })
+	run := a.withServices(func(ctx context.Context, s *services, ids []string) error { return a.runChange(ctx, s, c, ids) })
+	cmd.RunE = func(cmd *cobra.Command, ids []string) error {
+		if len(ids) == 0 { // a filter is never applied to several databases
+			if _, err := a.oneLocation(); err != nil {
+				return err
+			}
+		} else if c.defaults != nil && !flags.Changed("state") {
+			c.filter.States = c.states
+		}
+		return run(cmd, ids)
+	}
 	return cmd
 }
 
 func (c *change) validate(ids []string) error {
 	for _, state := range c.filter.States {
 		if !slices.Contains(c.states, state) {
-			return fmt.Errorf("%s applies to %s messages, not to %s ones", c.verb, joinStates(c.states, " or "), state)
+			return fmt.Errorf("%s applies to %s messages, not to %s ones", c.command, joinStates(c.states, " or "), state)
 		}
 	}
 	unfiltered := reflect.DeepEqual(c.filter, operator.Filter{Box: c.filter.Box, States: c.filter.States})
@@ -96,6 +90,7 @@ type changeResult struct {
 	DryRun     bool               `json:"dry_run"`
 	Done       int                `json:"done"`
 	Refused    int                `json:"refused"`
+	AlreadyDue int                `json:"already_due,omitempty"`
 	Refusals   []operator.Refusal `json:"refusals,omitempty"`
 	AuditError string             `json:"audit_error,omitempty"`
 }
@@ -103,23 +98,25 @@ type changeResult struct {
 func (r *changeResult) add(part operator.Result) {
 	r.Done += part.Done
 	r.Refused += part.Refused
+	r.AlreadyDue += part.AlreadyDue
 	r.Refusals = append(r.Refusals, part.Refusals...)
 	r.AuditError = cmp.Or(r.AuditError, part.AuditError)
 }
 
 // step is a filter with the result of its dry run.
 type step struct {
+	db      database
 	filter  operator.Filter
 	planned operator.Result
 }
 
-func (a *app) runChange(ctx context.Context, db database, c *change, ids []string) error {
-	steps, planned, err := a.plan(ctx, db, c, ids)
+func (a *app) runChange(ctx context.Context, all *services, c *change, ids []string) error {
+	steps, planned, err := a.plan(ctx, all, c, ids)
 	if err != nil {
 		return err
 	}
 	if c.dryRun || planned.Done == 0 {
-		defer a.noteNoMatch(c.filter, planned.Done+planned.Refused)
+		defer a.noteNoMatch(c.filter, planned.Done+planned.Refused+planned.AlreadyDue)
 		return a.printChange(c, planned)
 	}
 	if !c.yes && (len(ids) == 0 || c.warning != "") {
@@ -135,7 +132,7 @@ func (a *app) runChange(ctx context.Context, db database, c *change, ids []strin
 		result := s.planned
 		if s.planned.Done > 0 {
 			// Most keeps the change to the confirmed number, even if more match by now.
-			result, err = c.apply(db.Operator, ctx, s.filter, operator.Bulk{Most: s.planned.Done, ConfirmReplay: true, Progress: progress})
+			result, err = c.apply(s.db.Operator, ctx, s.filter, operator.Bulk{Most: s.planned.Done, ConfirmReplay: true, Progress: progress})
 		}
 		if total.add(withPlannedRefusals(result, s.planned)); err != nil {
 			break
@@ -152,26 +149,31 @@ func withPlannedRefusals(result, planned operator.Result) operator.Result {
 	if result.Refused < planned.Refused {
 		result.Refused, result.Refusals = planned.Refused, planned.Refusals
 	}
+	result.AlreadyDue = max(result.AlreadyDue, planned.AlreadyDue)
 	return result
 }
 
-func (a *app) plan(ctx context.Context, db database, c *change, ids []string) (steps []step, total changeResult, err error) {
+func (a *app) plan(ctx context.Context, all *services, c *change, ids []string) (steps []step, total changeResult, err error) {
 	total.DryRun = c.dryRun
-	filters := perBox(c.filter)
-	if len(ids) > 0 {
-		if filters, err = db.restrictToIDs(ctx, c.filter, ids); err != nil {
-			return nil, total, err
+	if len(ids) == 0 {
+		for _, f := range perBox(c.filter) {
+			steps = append(steps, step{db: all.databases[0], filter: f})
 		}
+	} else if steps, err = c.stepsForIDs(ctx, all, ids); err != nil {
+		return nil, total, err
 	}
 	progress := a.progress(time.Second, func(done int) string { return fmt.Sprintf("Counted %d…", total.Done+done) })
-	for _, f := range filters {
-		planned, err := c.apply(db.Operator, ctx, f, operator.Bulk{DryRun: true, Most: max(0, c.limit-total.Done), Progress: progress})
+	for i := range steps {
+		s := &steps[i]
+		s.planned, err = c.apply(s.db.Operator, ctx, s.filter, operator.Bulk{DryRun: true, Most: max(0, c.limit-total.Done), Progress: progress})
 		if err != nil {
 			return nil, total, err
 		}
-		steps = append(steps, step{f, planned})
-		if total.add(planned); c.limit > 0 && total.Done >= c.limit {
-			break
+		if name := s.db.Service(); name != "" && !slices.Contains(c.services, name) {
+			c.services = append(c.services, name)
+		}
+		if total.add(s.planned); c.limit > 0 && total.Done >= c.limit {
+			return steps[:i+1], total, nil
 		}
 	}
 	return steps, total, nil
@@ -189,7 +191,22 @@ func (a *app) progress(delay time.Duration, line func(done int) string) operator
 }
 
 func (c *change) describe(count int) string {
-	return plural(count, strings.TrimSpace(joinStates(c.filter.States, " or ")+" "+c.noun))
+	text := plural(count, strings.TrimSpace(c.stateNames()+" "+c.noun))
+	if c.defaults != nil && len(c.filter.States) == len(c.states) {
+		text = plural(count, c.noun)
+	}
+	if len(c.services) > 0 {
+		text += " in " + strings.Join(c.services, ", ")
+	}
+	return text
+}
+
+func (c *change) stateNames() string {
+	names := joinStates(c.filter.States, " or ")
+	if c.command == "give-up" { // it passes over the other failed ones
+		return strings.Replace(names, "failed", "held", 1)
+	}
+	return names
 }
 
 func (a *app) confirm(ctx context.Context, c *change, count int) error {
@@ -227,6 +244,12 @@ func (a *app) printChange(c *change, r changeResult) error {
 	a.warnOfAuditError(r.AuditError)
 	for _, refusal := range r.Refusals {
 		a.notef("%s: %s", refusal.ID, refusal.Why)
+		if errors.Is(refusal.Err, operator.ErrNotFinal) {
+			a.notef("To give it up, run: gocap give-up %s", refusal.ID)
+		}
+	}
+	if r.AlreadyDue > 0 {
+		a.notef("Already due, running or waiting behind an earlier message of the key: %s.", plural(r.AlreadyDue, c.noun))
 	}
 	if r.Refused > 0 {
 		return exitf(ExitProblems, "refused %s", plural(r.Refused, c.noun))

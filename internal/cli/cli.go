@@ -57,11 +57,11 @@ type app struct {
 	// out keeps the first write error, which Run reports when it flushes.
 	out *bufio.Writer
 
-	location location
-	json     bool
-	actor    string
-	timeout  time.Duration
-	started  bool // the arguments were accepted
+	where   locationFlags
+	json    bool
+	actor   string
+	timeout time.Duration
+	started bool // the arguments were accepted
 }
 
 // Run executes a command line and returns its exit code.
@@ -73,12 +73,7 @@ func Run(ctx context.Context, args []string, env Env) int {
 	if err = cmp.Or(err, a.out.Flush()); err == nil {
 		return 0
 	}
-	text := err.Error()
-	for _, arg := range args { // an address in the wrong place is quoted in the error
-		if kind := address.Detect(arg); kind != address.KindUnknown && kind != address.KindSQLite {
-			text = strings.ReplaceAll(text, arg, address.Redact(arg))
-		}
-	}
+	text := hideAddresses(err.Error(), args)
 	for line := range strings.SplitSeq("gocap: "+strings.TrimSpace(text), "\n") {
 		a.notef("%s", strings.ReplaceAll(line, "\t", "  "))
 	}
@@ -87,6 +82,18 @@ func Run(ctx context.Context, args []string, env Env) int {
 		a.notef("See '%s --help'.", cmd.CommandPath())
 	}
 	return code
+}
+
+// hideAddresses is needed because an address in the wrong place is quoted in the error.
+func hideAddresses(text string, args []string) string {
+	for _, arg := range args {
+		for rest, more := arg, true; more; _, rest, more = strings.Cut(rest, "=") { // as in --db=NAME=ADDRESS
+			if kind := address.Detect(rest); kind != address.KindUnknown && kind != address.KindSQLite {
+				text = strings.ReplaceAll(text, rest, address.Redact(rest))
+			}
+		}
+	}
+	return text
 }
 
 func (a *app) exitCode(ctx context.Context, err error) int {
@@ -125,9 +132,11 @@ Exit codes: 0 success, 1 failure, 2 wrong usage, 3 problems found or messages re
 	root.SetOut(a.out)
 	root.SetErr(a.env.Stderr)
 	flags := root.PersistentFlags()
-	flags.StringVar(&a.location.address, "db", "", "PostgreSQL, MySQL or MongoDB URL, or SQLite path (or GOCAP_DB)")
-	flags.StringVar(&a.location.schema, "schema", "", "schema of the tables (or GOCAP_SCHEMA)")
-	flags.StringVar(&a.location.prefix, "table-prefix", "", "prefix of the tables or collections, if not cap_ (or GOCAP_TABLE_PREFIX)")
+	flags.Var(&a.where.addresses, "db", "PostgreSQL, MySQL or MongoDB URL, or SQLite path; for several, repeat it as NAME=URL (or GOCAP_DB)")
+	flags.Var(&a.where.service, "service", "use only the database with this name")
+	flags.Var(&a.where.schemas, "schema", "schema of the tables; NAME=SCHEMA for one of several databases (or GOCAP_SCHEMA)")
+	flags.Var(&a.where.prefixes, "table-prefix", "prefix of the tables or collections, if not cap_; also as NAME=PREFIX (or GOCAP_TABLE_PREFIX)")
+	completeFlag(root, "service", a.completeServices)
 	flags.StringVar(&a.actor, "actor", "", "name in the audit log (or GOCAP_ACTOR; default user@host)")
 	flags.BoolVar(&a.json, "json", false, "print JSON")
 	flags.DurationVar(&a.timeout, "timeout", 0, "give up after this long (default no limit)")
@@ -138,10 +147,10 @@ Exit codes: 0 success, 1 failure, 2 wrong usage, 3 problems found or messages re
 			root.AddCommand(cmd)
 		}
 	}
-	group("Inspect", a.statsCommand(), a.failuresCommand(), a.listCommand(), a.showCommand(), a.exportCommand(),
-		a.instancesCommand(), a.auditCommand(), a.doctorCommand(), a.reconcileCommand(), a.dashboardCommand())
-	group("Change", a.retryCommand(), a.replayCommand(), a.cancelCommand(), a.deleteCommand(), a.pauseCommand(), a.resumeCommand(), a.sagaCommand(),
-		a.migrateCommand(), a.importCommand())
+	group("Inspect", a.statsCommand(), a.failuresCommand(), a.listCommand(), a.searchCommand(), a.showCommand(), a.flowCommand(),
+		a.exportCommand(), a.instancesCommand(), a.auditCommand(), a.doctorCommand(), a.reconcileCommand(), a.dashboardCommand())
+	group("Change", a.retryCommand(), a.runNowCommand(), a.giveUpCommand(), a.replayCommand(), a.cancelCommand(), a.deleteCommand(), a.eraseCommand(),
+		a.pauseCommand(), a.resumeCommand(), a.sagaCommand(), a.migrateCommand(), a.importCommand())
 	return root
 }
 

@@ -14,12 +14,6 @@ import (
 	"github.com/capbus/gocap/storage"
 )
 
-// location names a set of gocap tables.
-type location struct {
-	address, schema, prefix string
-	create                  bool // a missing SQLite file may be created
-}
-
 // database is an open location.
 type database struct {
 	*operator.Operator
@@ -50,19 +44,16 @@ func (db database) close() { _ = db.store.Close() }
 
 const schemaRemedy = "Check --db, --schema and --table-prefix. To create or upgrade the tables, run: gocap migrate up"
 
-// configuredLocation combines the global flags with the environment.
-func (a *app) configuredLocation() location {
-	return location{
-		address: cmp.Or(a.location.address, a.env.Getenv("GOCAP_DB")),
-		schema:  cmp.Or(a.location.schema, a.env.Getenv("GOCAP_SCHEMA")),
-		prefix:  cmp.Or(a.location.prefix, a.env.Getenv("GOCAP_TABLE_PREFIX")),
-	}
-}
+var errNoDatabase = exitf(ExitUsage, "no database is given; pass --db or set GOCAP_DB")
 
 // withDatabase adapts a command that needs existing tables.
 func (a *app) withDatabase(f func(ctx context.Context, db database, args []string) error) func(*cobra.Command, []string) error {
 	return a.run(func(ctx context.Context, args []string) error {
-		db, err := a.openTables(ctx, a.configuredLocation())
+		loc, err := a.oneLocation()
+		if err != nil {
+			return err
+		}
+		db, err := a.openTables(ctx, loc)
 		if err != nil {
 			return err
 		}
@@ -71,31 +62,46 @@ func (a *app) withDatabase(f func(ctx context.Context, db database, args []strin
 	})
 }
 
-// openTables is connect for a database whose messages can be read. It does not demand a
-// complete schema, so that a damaged or older one can still be inspected.
+// openTables is connect for a database whose messages can be read.
 func (a *app) openTables(ctx context.Context, loc location) (database, error) {
 	db, err := a.connect(ctx, loc)
 	if err != nil {
 		return db, err
 	}
-	if err = db.store.exists(ctx); err == nil {
+	if err = db.checkTables(ctx); err != nil {
+		db.close()
+	}
+	return db, err
+}
+
+// checkTables does not demand a complete schema, so that a damaged or older one can still be inspected.
+func (db database) checkTables(ctx context.Context) error {
+	err := db.store.exists(ctx)
+	if err == nil {
 		_, err = db.List(ctx, operator.Filter{Box: operator.Published}, operator.Page{Limit: 1})
 	}
 	if err != nil {
-		db.close()
-		return db, fmt.Errorf("the tables cannot be read: %w\n%s", err, schemaRemedy)
+		return fmt.Errorf("the tables cannot be read: %w\n%s", err, schemaRemedy)
 	}
-	return db, nil
+	return nil
 }
 
-func (a *app) connect(ctx context.Context, loc location) (db database, err error) {
+func (a *app) connect(ctx context.Context, loc location) (database, error) {
+	db, err := a.open(loc)
+	if err != nil {
+		return db, err
+	}
+	if err = db.store.ping(ctx); err != nil {
+		db.close()
+	}
+	return db, err
+}
+
+func (a *app) open(loc location) (db database, err error) {
 	if db.store, err = loc.open(); err != nil {
 		return db, err
 	}
-	if err = db.store.ping(ctx); err == nil {
-		db.Operator, err = operator.New(db.store, operator.Config{Actor: a.actorName()})
-	}
-	if err != nil {
+	if db.Operator, err = operator.New(db.store, operator.Config{Actor: a.actorName()}); err != nil {
 		db.close()
 	}
 	return db, err
@@ -116,7 +122,7 @@ func localUser() string {
 
 func (l location) open() (backend, error) {
 	if l.address == "" {
-		return nil, exitf(ExitUsage, "no database is given; pass --db or set GOCAP_DB")
+		return nil, errNoDatabase
 	}
 	if address.Detect(l.address) == address.KindMongoDB {
 		return l.openMongoDB()

@@ -1,9 +1,11 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -26,10 +28,11 @@ const (
 
 // finding is one result of a check.
 type finding struct {
-	Check  string   `json:"check"`
-	Status severity `json:"status"`
-	Detail string   `json:"detail"`
-	Remedy string   `json:"remedy,omitempty"`
+	Service string   `json:"service,omitempty"`
+	Check   string   `json:"check"`
+	Status  severity `json:"status"`
+	Detail  string   `json:"detail"`
+	Remedy  string   `json:"remedy,omitempty"`
 }
 
 func warning(detail, remedy string) finding {
@@ -50,26 +53,77 @@ Problems make the exit code 3; warnings do not.`,
 	}
 	stuckAfter := cmd.Flags().Duration("stuck-after", 5*time.Minute, "report messages that have waited this long")
 	cmd.RunE = a.run(func(ctx context.Context, _ []string) error {
-		db, err := a.connect(ctx, a.configuredLocation())
-		if errors.As(err, new(exitError)) {
+		selected, err := a.selectedLocations()
+		if err != nil {
 			return err
-		} else if err != nil {
-			return a.printFindings([]finding{{
-				Check: "connection", Status: severityProblem, Detail: err.Error(),
-				Remedy: "Check the address, user and password in --db or GOCAP_DB, and that the database is reachable from here.",
-			}})
 		}
-		defer db.close()
-		return a.printFindings(doctor{db, *stuckAfter}.examine(ctx))
+		var findings []finding
+		if len(selected) > 1 {
+			findings, err = a.examineSeveral(ctx, selected, *stuckAfter)
+		} else {
+			findings, err = a.examineOne(ctx, selected[0], *stuckAfter)
+		}
+		if err != nil {
+			return err
+		}
+		for i, f := range findings {
+			if service := cmp.Or(f.Service, string(a.where.service)); service != "" {
+				findings[i].Remedy = suggestedCommand.ReplaceAllString(f.Remedy, "${0}--service "+service+" ")
+			}
+		}
+		return a.printFindings(findings)
 	})
 	return cmd
+}
+
+var suggestedCommand = regexp.MustCompile(`(: |')gocap `)
+
+func connectionProblem(service string, err error) finding {
+	return finding{
+		Service: service, Check: "connection", Status: severityProblem, Detail: err.Error(),
+		Remedy: "Check the address, user and password in --db or GOCAP_DB, and that the database is reachable from here.",
+	}
+}
+
+func (a *app) examineOne(ctx context.Context, loc location, stuckAfter time.Duration) ([]finding, error) {
+	db, err := a.connect(ctx, loc)
+	if errors.As(err, new(exitError)) {
+		return nil, err
+	} else if err != nil {
+		return []finding{connectionProblem("", err)}, nil
+	}
+	defer db.close()
+	return doctor{db, stuckAfter}.examine(ctx), nil
+}
+
+func (a *app) examineSeveral(ctx context.Context, selected []location, stuckAfter time.Duration) ([]finding, error) {
+	s, err := a.openSeveral(selected)
+	if err != nil {
+		return nil, err
+	}
+	defer s.close()
+	findings := slices.Concat(watchEach(ctx, s, func(ctx context.Context, db database) ([]finding, error) {
+		if err := db.store.ping(ctx); err != nil {
+			return nil, err
+		}
+		return doctor{db, stuckAfter}.examine(ctx), ctx.Err()
+	})...)
+	for _, failure := range s.failed {
+		f := connectionProblem(failure.Service, failure.Err)
+		if errors.Is(failure.Err, operator.ErrUnavailable) {
+			f.Remedy = "Check that the database is up and reachable from here, and end a transaction that locks its tables. With --service, gocap waits longer."
+		}
+		findings = append(findings, f)
+	}
+	slices.SortStableFunc(findings, func(x, y finding) int { return indexOf(selected, x.Service) - indexOf(selected, y.Service) })
+	return findings, nil
 }
 
 func (a *app) printFindings(findings []finding) (err error) {
 	var t table
 	problems := 0
 	for _, f := range findings {
-		t.add(string(f.Status), f.Check, strings.Join(strings.Fields(f.Detail), " "))
+		t.add(string(f.Status), strings.TrimPrefix(f.Service+": ", ": ")+f.Check, strings.Join(strings.Fields(f.Detail), " "))
 		if f.Remedy != "" {
 			t.add(" ", " ", "→ "+f.Remedy)
 		}
@@ -89,7 +143,7 @@ type doctor struct {
 }
 
 func (d doctor) examine(ctx context.Context) []finding {
-	all := []finding{{Check: "connection", Status: severityOK, Detail: "connected to " + d.db.store.name()}}
+	all := []finding{{Service: d.db.Service(), Check: "connection", Status: severityOK, Detail: "connected to " + d.db.store.name()}}
 	for _, check := range []struct {
 		name, passed string
 		run          func(context.Context) ([]finding, error)
@@ -108,7 +162,7 @@ func (d doctor) examine(ctx context.Context) []finding {
 			findings = []finding{{Status: severityOK, Detail: check.passed}}
 		}
 		for _, f := range findings {
-			f.Check = check.name
+			f.Service, f.Check = d.db.Service(), check.name
 			if all = append(all, f); f.Remedy == schemaRemedy {
 				return all // the remaining checks need the tables
 			}
@@ -126,7 +180,11 @@ func (d doctor) checkSchema(ctx context.Context) (findings []finding, err error)
 	case err != nil:
 		return nil, err
 	case d.db.store.name() == "sqlite":
-		if findings, err = d.db.store.(sqlStore).checkWriteLock(ctx); err != nil {
+		wait := writeLockWait(ctx)
+		if d.db.Service() != "" { // one of several
+			wait = min(wait, answerTime)
+		}
+		if findings, err = d.db.store.(sqlStore).checkWriteLock(ctx, wait); err != nil {
 			return nil, err
 		}
 	}
@@ -178,6 +236,11 @@ func (d doctor) checkMessages(ctx context.Context) ([]finding, error) {
 	if err != nil {
 		return nil, err
 	}
+	postponed, err := d.checkPostponed(ctx)
+	return append(d.checkStats(stats), postponed...), err
+}
+
+func (d doctor) checkStats(stats operator.Stats) []finding {
 	findings := d.checkBacklog("the outbox", "--box published", stats.Outbox, "Check that an instance is running and can reach the broker.")
 	for _, g := range stats.Groups {
 		name, remedy := shellQuote(g.Name), "Look for a slow or hanging handler in the logs, or add instances or concurrency."
@@ -189,10 +252,14 @@ func (d doctor) checkMessages(ctx context.Context) ([]finding, error) {
 			findings = append(findings, warning(fmt.Sprintf("group %s is paused %s; %s", g.Name, describePause(g.Pause), pausedBacklog),
 				"When it is safe, run: gocap resume "+name))
 		}
+		if g.Parked > 0 {
+			g.Failed.Count -= g.Parked // they have no rows to retry
+			findings = append(findings, problem(fmt.Sprintf("group %s has %s in the broker", g.Name, plural(g.Parked, "parked message")),
+				"See why, and retry them after the fix, in the service's own dashboard or with Operator.RetryAllParked."))
+		}
 		findings = append(findings, d.checkBacklog("group "+g.Name, "--group "+name, g.Backlog, remedy)...)
 	}
-	postponed, err := d.checkPostponed(ctx)
-	return append(findings, postponed...), err
+	return findings
 }
 
 func (d doctor) checkBacklog(subject, selector string, b operator.Backlog, stuckRemedy string) (findings []finding) {
@@ -202,6 +269,10 @@ func (d doctor) checkBacklog(subject, selector string, b operator.Backlog, stuck
 	if b.Retrying.Count > 0 && b.Age > d.stuckAfter {
 		findings = append(findings, warning(fmt.Sprintf("%s has messages that keep failing: %s", subject, b.Retrying),
 			"See why with: gocap failures --state retrying "+selector))
+	}
+	if b.Held.Count > 0 {
+		findings = append(findings, problem(fmt.Sprintf("%s has keys that wait behind a failed message: %s", subject, b.Held),
+			fmt.Sprintf("Find the held messages with: gocap list --state failed %s. Then run 'gocap retry ID', or skip one with 'gocap give-up ID'.", selector)))
 	}
 	if b.Failed.Count > 0 {
 		findings = append(findings, problem(fmt.Sprintf("%s has permanently failed messages: %s", subject, b.Failed),

@@ -11,7 +11,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/capbus/gocap/operator"
-	"github.com/capbus/gocap/storage"
 )
 
 // addFilterFlags defines the flags that select messages. The values in f are the
@@ -136,46 +135,5 @@ func (db database) find(ctx context.Context, id string) ([]*operator.Message, er
 			}
 		}
 	}
-	if len(rows) == 0 {
-		return nil, exitf(ExitNotFound, "no message has the id %s; it may have expired, or be in another service's database", id)
-	}
 	return rows, nil
-}
-
-// restrictToIDs returns filters for the rows of the ids that match f. Every id must have
-// such a row.
-func (db database) restrictToIDs(ctx context.Context, f operator.Filter, ids []string) (filters []operator.Filter, err error) {
-	selected, seen := map[operator.Box][]storage.ID{}, map[string]bool{}
-	for _, id := range ids {
-		rows, err := db.find(ctx, id)
-		if err != nil {
-			return nil, err
-		}
-		matched := false
-		for _, row := range rows {
-			rowID, err := storage.ParseID(row.ID)
-			if err != nil {
-				return nil, err
-			}
-			f.IDs = []storage.ID{rowID}
-			for m, err := range db.messages(ctx, f, operator.Page{}) {
-				if err != nil {
-					return nil, err
-				}
-				if matched = true; !seen[m.ID] {
-					seen[m.ID], selected[boxOf(m)] = true, append(selected[boxOf(m)], rowID)
-				}
-			}
-		}
-		if !matched {
-			return nil, exitf(ExitProblems, "nothing was changed: message %s is not in state %s, or the filters exclude it; see: gocap show %s",
-				id, joinStates(f.States, " or "), shellQuote(id))
-		}
-	}
-	for _, f := range perBox(f) {
-		for f.IDs = range slices.Chunk(selected[f.Box], storage.MaxPage) {
-			filters = append(filters, f)
-		}
-	}
-	return filters, nil
 }

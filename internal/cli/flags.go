@@ -3,6 +3,7 @@ package cli
 import (
 	"context"
 	"errors"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -112,6 +113,24 @@ func (f *onceFlag) Set(text string) error {
 	return nil
 }
 
+// listFlag is a text that may be repeated.
+type listFlag []string
+
+func (*listFlag) Type() string { return "string" }
+
+// String is empty if one of the texts is, for app.run to reject.
+func (f *listFlag) String() string {
+	if slices.Contains(*f, "") {
+		return ""
+	}
+	return strings.Join(*f, " ")
+}
+
+func (f *listFlag) Set(text string) error {
+	*f = append(*f, text)
+	return nil
+}
+
 func completeFlag(cmd *cobra.Command, flag string, complete cobra.CompletionFunc) {
 	if err := cmd.RegisterFlagCompletionFunc(flag, complete); err != nil {
 		panic(err) // the flag is not defined
@@ -127,7 +146,11 @@ func choices(values ...string) cobra.CompletionFunc {
 func (a *app) completeGroups(cmd *cobra.Command, _ []string, _ string) (names []string, _ cobra.ShellCompDirective) {
 	ctx, cancel := context.WithTimeout(cmd.Context(), 10*time.Second)
 	defer cancel()
-	db, err := a.connect(ctx, a.configuredLocation())
+	loc, err := a.oneLocation()
+	if err != nil {
+		return nil, cobra.ShellCompDirectiveError
+	}
+	db, err := a.connect(ctx, loc)
 	if err != nil {
 		return nil, cobra.ShellCompDirectiveError
 	}

@@ -72,7 +72,7 @@ The exit code is 3 if rows cannot be converted or stored; the others are importe
 		return cmp.Or(err, a.printImport(result, cfg.DryRun))
 	})
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		if address.Detect(a.configuredLocation().address) == address.KindMongoDB { // before it is asked to create collections
+		if loc, err := a.oneLocation(); err == nil && address.Detect(loc.address) == address.KindMongoDB { // before it is asked to create collections
 			return needsSQL
 		}
 		return run(cmd, args)

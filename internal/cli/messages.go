@@ -2,13 +2,16 @@ package cli
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/hex"
 	"encoding/json"
+	"errors"
 	"maps"
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 	"unicode/utf8"
 
 	"github.com/spf13/cobra"
@@ -50,13 +53,25 @@ func (a *app) listCommand() *cobra.Command {
 			defer a.notef("More messages match; raise --limit, or use 'gocap export'.")
 		}
 		defer a.noteNoMatch(f, len(list))
-		t := table{{"MESSAGE ID", "BOX", "STATE", "TOPIC", "GROUP", "ADDED", "FAILURES", "LAST ERROR"}}
+		t := table{{"MESSAGE ID", "BOX", "STATE", "TOPIC", "GROUP", "ADDED", "FAILURES", "LAST ERROR", "FAILED AT", "NOTE"}}
 		for _, m := range list {
-			t.add(m.MessageID, m.Box, m.State.String(), m.Topic, m.Group, formatTime(m.AddedAt), strconv.Itoa(m.Attempts), shorten(m.LastError))
+			t.add(m.MessageID, m.Box, m.State.String(), m.Topic, m.Group, formatTime(m.AddedAt), strconv.Itoa(m.Attempts), shorten(m.LastError),
+				formatTime(m.FailedAt), stateNote(m))
 		}
-		return a.print(nonNil(list), t)
+		return a.print(nonNil(list), t.withoutEmpty("FAILED AT", "NOTE"))
 	})
 	return cmd
+}
+
+// stateNote returns what the name of a message's state leaves out.
+func stateNote(m *operator.Message) string {
+	switch {
+	case m.Held:
+		return "held"
+	case m.Erased:
+		return "erased"
+	}
+	return ""
 }
 
 // fullMessage is the JSON form of a message with content. Body is base64, so a JSON
@@ -64,7 +79,8 @@ func (a *app) listCommand() *cobra.Command {
 type fullMessage struct {
 	*operator.Message
 
-	BodyJSON json.RawMessage `json:"body_json,omitempty"`
+	BodyJSON     json.RawMessage    `json:"body_json,omitempty"`
+	LastAttempts []operator.Attempt `json:"last_attempts,omitempty"` // only in show
 }
 
 func withBodyJSON(m *operator.Message) fullMessage {
@@ -103,25 +119,23 @@ func (a *app) showCommand() *cobra.Command {
 		Use: "show ID", Short: "Show a message's content and its state in each group", Args: cobra.ExactArgs(1),
 		Long:              "Show a message's content and its state in each group. ID is the msg_id of the logs, or a row id.",
 		ValidArgsFunction: cobra.NoFileCompletions,
-		RunE: a.withDatabase(func(ctx context.Context, db database, args []string) error {
-			rows, err := db.find(ctx, args[0])
+		RunE: a.withServices(func(ctx context.Context, s *services, args []string) error {
+			parts, err := readEach(ctx, s, func(ctx context.Context, db database) ([]fullMessage, error) { return db.readAll(ctx, args[0]) })
 			if err != nil {
 				return err
 			}
-			full := make([]fullMessage, len(rows))
-			for i, row := range rows {
-				if rows[i], err = db.Read(ctx, boxOf(row), row.ID); err != nil {
-					return err
-				}
-				full[i] = withBodyJSON(rows[i])
+			rows := slices.Concat(parts...)
+			if len(rows) == 0 {
+				return notFound(args[0])
 			}
 			if a.json {
-				return a.printJSON(full)
+				return a.printJSON(rows)
 			}
 			for i, m := range rows {
-				a.printState(m)
-				if i+1 == len(rows) || !bytes.Equal(m.Body, rows[i+1].Body) || !maps.Equal(m.Headers, rows[i+1].Headers) {
-					a.printContent(m) // once for the rows that share it
+				a.printState(m.Message)
+				a.printAttempts(m)
+				if !m.Erased && (i+1 == len(rows) || !bytes.Equal(m.Body, rows[i+1].Body) || !maps.Equal(m.Headers, rows[i+1].Headers)) {
+					a.printContent(m.Message) // once for the rows that share it
 				}
 			}
 			return nil
@@ -129,11 +143,56 @@ func (a *app) showCommand() *cobra.Command {
 	}
 }
 
+// readAll returns the rows of an id with their content and attempts.
+func (db database) readAll(ctx context.Context, id string) ([]fullMessage, error) {
+	rows, err := db.find(ctx, id)
+	if err != nil {
+		return nil, err
+	}
+	full := make([]fullMessage, len(rows))
+	for i, row := range rows {
+		if row, err = db.Read(ctx, boxOf(row), row.ID); err != nil {
+			return nil, err
+		}
+		full[i] = withBodyJSON(row)
+		if full[i].LastAttempts, err = db.Attempts(ctx, row); err != nil && !errors.Is(err, operator.ErrNoMetadata) {
+			return nil, err
+		}
+	}
+	return full, nil
+}
+
+func (a *app) printAttempts(m fullMessage) {
+	if len(m.LastAttempts) == 0 {
+		return
+	}
+	a.linef("Last attempts, newest first")
+	for _, at := range m.LastAttempts {
+		if at.Instance == "" { // a crash
+			a.linef("  %d. %s", at.Number, formatTime(at.Time))
+		} else {
+			a.linef("  %d. %s, %s, %s", at.Number, formatTime(at.Time), at.Duration.Round(100*time.Microsecond), at.Instance)
+		}
+		for line := range strings.Lines(cmp.Or(at.Error, "succeeded")) {
+			a.linef("     %s", strings.TrimSuffix(line, "\n"))
+		}
+		if at.PanicAt != "" {
+			a.linef("     panic at %s", at.PanicAt)
+		}
+	}
+	a.linef("")
+}
+
 func (a *app) printState(m *operator.Message) {
 	a.linef("Message %s (%s)", m.MessageID, m.Box)
-	nonZero := func(n int) string { return strings.TrimPrefix(strconv.Itoa(n), "0") }
+	note := map[string]string{
+		"held":   "held: later messages with its key wait until it is retried or given up",
+		"erased": "erased: it has no content, and cannot run again",
+	}[stateNote(m)]
 	for _, field := range [][2]string{
+		{"Service", m.Service},
 		{"State", m.State.String()},
+		{"Note", note},
 		{"Topic", m.Topic},
 		{"Group", m.Group},
 		{"Subscriber", m.Subscriber},
@@ -141,6 +200,7 @@ func (a *app) printState(m *operator.Message) {
 		{"Version", m.Version},
 		{"Row id", m.ID},
 		{"Added", formatTime(m.AddedAt)},
+		{"Failed at", formatTime(m.FailedAt)},
 		{"Due", formatTime(m.DueAt)},
 		{"Expires", formatTime(m.ExpiresAt)},
 		{"Failures", nonZero(m.Attempts)},

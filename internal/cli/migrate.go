@@ -46,7 +46,10 @@ func (m migration) applied() bool { return m.Status == "applied" }
 
 // migrate prints the status of each migration, after applying them if asked to.
 func (a *app) migrate(ctx context.Context, apply bool) error {
-	loc := a.configuredLocation()
+	loc, err := a.oneLocation()
+	if err != nil {
+		return err
+	}
 	loc.create = apply
 	db, err := a.connect(ctx, loc)
 	if err != nil {
@@ -106,7 +109,10 @@ func (a *app) migrateSQLCommand() *cobra.Command {
 }
 
 func (a *app) migrationsToPrint(ctx context.Context, dialect string) ([]gormstore.Migration, error) {
-	loc := a.configuredLocation()
+	loc, err := a.oneLocation()
+	if err != nil {
+		return nil, err
+	}
 	if dialect != "" {
 		steps, err := gormstore.Migrations(dialect, gormstore.Config{Schema: loc.schema, TablePrefix: loc.prefix})
 		if err != nil {

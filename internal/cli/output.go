@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"encoding/json"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"text/tabwriter"
@@ -71,6 +72,19 @@ type table [][]string
 
 func (t *table) add(cells ...string) { *t = append(*t, cells) }
 
+// withoutEmpty drops those of the named columns that have no value in any row.
+func (t table) withoutEmpty(headings ...string) table {
+	for _, heading := range headings {
+		i := slices.Index(t[0], heading)
+		if !slices.ContainsFunc(t[1:], func(row []string) bool { return row[i] != "" }) {
+			for r, row := range t {
+				t[r] = slices.Delete(row, i, i+1)
+			}
+		}
+	}
+	return t
+}
+
 func (a *app) printTable(t table) error {
 	w := tabwriter.NewWriter(a.out, 0, 0, 2, ' ', 0)
 	for _, row := range t {
@@ -112,6 +126,8 @@ func formatDuration(d time.Duration) string {
 	}
 	return d.Round(time.Second).String()
 }
+
+func nonZero(n int) string { return strings.TrimPrefix(strconv.Itoa(n), "0") }
 
 func plural(n int, noun string) string {
 	if n != 1 {

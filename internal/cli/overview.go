@@ -6,36 +6,67 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/capbus/gocap/operator"
 )
 
+// serviceStats is the JSON form of the stats of one of several databases.
+type serviceStats struct {
+	Service string `json:"service"`
+	operator.Stats
+}
+
 func (a *app) statsCommand() *cobra.Command {
 	return &cobra.Command{
 		Use: "stats", Short: "Show the backlog of the outbox and of each group", Args: cobra.NoArgs,
-		RunE: a.withDatabase(func(ctx context.Context, db database, _ []string) error {
-			stats, err := db.Stats(ctx)
+		RunE: a.withServices(func(ctx context.Context, s *services, _ []string) error {
+			all, err := readEach(ctx, s, func(ctx context.Context, db database) (serviceStats, error) {
+				stats, err := db.Stats(ctx)
+				stats.Instances = nonNil(stats.Instances)
+				return serviceStats{db.Service(), stats}, err
+			})
 			if err != nil {
 				return err
 			}
-			stats.Instances = nonNil(stats.Instances)
-			t := table{{"GROUP", "SCHEDULED", "DELAYED", "RETRYING", "FAILED", "OLDEST", "INSTANCES", "PAUSED"}}
-			outbox := operator.GroupStats{Name: "(outbox)", Backlog: stats.Outbox, Instances: len(stats.Instances)}
-			for _, g := range append([]operator.GroupStats{outbox}, stats.Groups...) {
-				t.add(g.Name, g.Scheduled.String(), g.Delayed.String(), g.Retrying.String(), g.Failed.String(),
-					formatDuration(g.Age), strconv.Itoa(g.Instances), describePause(g.Pause))
-			}
-			if slices.ContainsFunc(stats.Groups, func(g operator.GroupStats) bool { return g.Pause != nil }) {
+			t, paused := statsTable(all)
+			if paused {
 				defer a.notef("While a group is paused, %s.", pausedBacklog)
 			}
-			return a.print(stats, t)
+			if !s.several {
+				return a.print(all[0].Stats, t)
+			}
+			return a.print(struct {
+				Services []serviceStats          `json:"services"`
+				Failed   []operator.ServiceError `json:"failed,omitempty"`
+			}{nonNil(all), s.failed}, t)
 		}),
 	}
 }
 
-const pausedBacklog = "new messages that wait in the broker are not counted here"
+func statsTable(all []serviceStats) (_ table, paused bool) {
+	t := table{{"SERVICE", "GROUP", "SCHEDULED", "DELAYED", "RETRYING", "FAILED", "OLDEST", "INSTANCES", "PAUSED", "HELD KEYS", "PARKED", "IN BROKER"}}
+	for _, stats := range all {
+		outbox := operator.GroupStats{Name: "(outbox)", Backlog: stats.Outbox, Instances: len(stats.Instances)}
+		for _, g := range append([]operator.GroupStats{outbox}, stats.Groups...) {
+			var held, inBroker string
+			if g.Held.Count > 0 {
+				held = g.Held.String()
+			}
+			if g.BrokerBacklog != nil {
+				inBroker = strconv.Itoa(*g.BrokerBacklog)
+			}
+			t.add(stats.Service, g.Name, g.Scheduled.String(), g.Delayed.String(), g.Retrying.String(), g.Failed.String(),
+				formatDuration(g.Age), strconv.Itoa(g.Instances), describePause(g.Pause), held, nonZero(g.Parked), inBroker)
+			paused = paused || g.Pause != nil
+		}
+	}
+	return t.withoutEmpty("SERVICE", "HELD KEYS", "PARKED", "IN BROKER"), paused
+}
+
+const pausedBacklog = "new messages that wait in the broker are not counted as scheduled"
 
 func describeInstance(in operator.Instance) string {
 	if in.Unreported {
@@ -59,31 +90,45 @@ func (a *app) failuresCommand() *cobra.Command {
 	f := operator.Filter{States: []operator.State{operator.Failed}}
 	cmd := &cobra.Command{Use: "failures", Short: "Group failed messages by topic, group and cause", Args: cobra.NoArgs}
 	a.addFilterFlags(cmd, &f)
-	cmd.RunE = a.withDatabase(func(ctx context.Context, db database, _ []string) error {
-		all := operator.Failures{Groups: []*operator.FailureGroup{}}
-		for _, f := range perBox(f) {
-			failures, err := db.Failures(ctx, f)
-			if err != nil {
-				return err
+	cmd.RunE = a.withServices(func(ctx context.Context, s *services, _ []string) error {
+		parts, err := readEach(ctx, s, func(ctx context.Context, db database) (boxes []operator.Failures, _ error) {
+			for _, f := range perBox(f) {
+				failures, err := db.Failures(ctx, f)
+				if err != nil {
+					return nil, err
+				}
+				boxes = append(boxes, failures)
 			}
-			all.Groups, all.Partial = append(all.Groups, failures.Groups...), all.Partial || failures.Partial
+			return boxes, nil
+		})
+		if err != nil {
+			return err
+		}
+		all := struct {
+			operator.Failures
+
+			Failed []operator.ServiceError `json:"failed,omitempty"`
+		}{operator.Failures{Groups: []*operator.FailureGroup{}}, s.failed}
+		for _, part := range slices.Concat(parts...) {
+			all.Groups, all.Partial = append(all.Groups, part.Groups...), all.Partial || part.Partial
 		}
 		if all.Partial {
 			defer a.notef("Only the newest failures were examined, so there may be more.")
 		}
 		defer a.noteNoMatch(f, len(all.Groups))
-		t := table{{"COUNT", "BOX", "TOPIC", "GROUP", "OLDEST", "EXAMPLE", "CAUSE"}}
+		t := table{{"SERVICE", "COUNT", "BOX", "TOPIC", "GROUP", "OLDEST", "EXAMPLE", "CAUSE", "LAST FAILED"}}
 		for _, g := range all.Groups {
-			t.add(strconv.Itoa(g.Count), g.Newest.Box, g.Topic, g.Group, formatTime(g.Oldest), g.Newest.MessageID, g.Cause)
+			t.add(g.Newest.Service, strconv.Itoa(g.Count), g.Newest.Box, g.Topic, g.Group, formatTime(g.Oldest), g.Newest.MessageID, g.Cause,
+				formatTime(g.LastFailed))
 		}
-		return a.print(all, t)
+		return a.print(all, t.withoutEmpty("SERVICE", "LAST FAILED"))
 	})
 	return cmd
 }
 
 func (a *app) instancesCommand() *cobra.Command {
 	return &cobra.Command{
-		Use: "instances", Short: "List running instances and their subscriptions", Args: cobra.NoArgs,
+		Use: "instances", Short: "List running instances, their subscriptions and what they are working on", Args: cobra.NoArgs,
 		RunE: a.withDatabase(func(ctx context.Context, db database, _ []string) error {
 			instances, err := db.Instances(ctx)
 			if err != nil {
@@ -99,9 +144,30 @@ func (a *app) instancesCommand() *cobra.Command {
 					t.add(name, in.Version, formatTime(in.StartedAt), sub.Group, sub.Topic, strconv.FormatBool(slices.Contains(in.Paused, sub.Group)))
 				}
 			}
-			return a.print(nonNil(instances), t)
+			if err := a.print(nonNil(instances), t); err != nil || a.json {
+				return err
+			}
+			return a.printRunning(instances)
 		}),
 	}
+}
+
+// printRunning measures up to each instance's report, so that only its own clock counts.
+func (a *app) printRunning(instances []operator.Instance) error {
+	t := table{{"INSTANCE", "RUNNING FOR", "MESSAGE ID", "BOX", "TOPIC", "GROUP"}}
+	for _, in := range instances {
+		for _, r := range in.Running {
+			t.add(describeInstance(in), max(0, in.ReportedAt.Sub(r.Since)).Round(time.Second).String(), r.MessageID, r.Box, r.Topic, r.Group)
+		}
+		if more := in.RunningCount - len(in.Running); more > 0 {
+			t.add(describeInstance(in), "", fmt.Sprintf("(%d more)", more), "", "", "")
+		}
+	}
+	if len(t) == 1 {
+		return nil
+	}
+	a.linef("")
+	return a.printTable(t)
 }
 
 func (a *app) auditCommand() *cobra.Command {

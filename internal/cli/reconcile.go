@@ -26,7 +26,7 @@ The exit code is 3 if there are differences, or if none of the messages could be
 	r := reconciler{published: operator.Filter{Box: operator.Published}}
 	var loc location
 	flags := cmd.Flags()
-	flags.StringVar(&loc.address, "consumer-db", "", "the consumer's database (or GOCAP_CONSUMER_DB)")
+	flags.StringVar(&loc.address, "consumer-db", "", "the consumer's database, or its name in --db (or GOCAP_CONSUMER_DB)")
 	flags.StringVar(&loc.schema, "consumer-schema", "", "schema of the consumer's tables")
 	flags.StringVar(&loc.prefix, "consumer-table-prefix", "", "prefix of the consumer's tables")
 	flags.Var((*timeFlag)(&r.published.AddedFrom), "since", "published at or after this time or age (default 1h)")
@@ -38,6 +38,10 @@ The exit code is 3 if there are differences, or if none of the messages could be
 	cmd.RunE = a.withDatabase(func(ctx context.Context, publisher database, _ []string) error {
 		if loc.address = cmp.Or(loc.address, a.env.Getenv("GOCAP_CONSUMER_DB")); loc.address == "" {
 			return exitf(ExitUsage, "the consumer's database is not given; pass --consumer-db or set GOCAP_CONSUMER_DB")
+		}
+		if all, err := a.locations(); err == nil && indexOf(all, loc.address) >= 0 {
+			named := all[indexOf(all, loc.address)]
+			loc = location{address: named.address, schema: cmp.Or(loc.schema, named.schema), prefix: cmp.Or(loc.prefix, named.prefix)}
 		}
 		r.published.AddedFrom = cmp.Or(r.published.AddedFrom, time.Now().Add(-time.Hour))
 		r.published.AddedBefore = cmp.Or(r.published.AddedBefore, time.Now().Add(-time.Minute))

@@ -13,11 +13,14 @@ import (
 	"strings"
 	"time"
 
+	mysqldriver "github.com/go-sql-driver/mysql"
 	gormsqlite "github.com/libtnb/sqlite"
+	gormmysql "gorm.io/driver/mysql"
 	"gorm.io/gorm"
 	"gorm.io/gorm/logger"
 
 	"github.com/capbus/gocap/internal/address"
+	"github.com/capbus/gocap/internal/mysqlpool"
 	"github.com/capbus/gocap/storage/gormstore"
 	"github.com/capbus/gocap/storage/mysql"
 	"github.com/capbus/gocap/storage/postgres"
@@ -33,11 +36,39 @@ func (l location) openSQL() (*gormstore.Store, error) {
 	case address.KindPostgres:
 		return postgres.Open(l.address, postgres.Config{Schema: l.schema, TablePrefix: l.prefix, GORM: silent})
 	case address.KindMySQL:
+		if l.lazy {
+			return l.openMySQLLazily()
+		}
 		return mysql.Open(l.address, mysql.Config{Schema: l.schema, TablePrefix: l.prefix, GORM: silent})
 	case address.KindSQLite:
 		return l.openSQLite(silent)
 	}
 	return nil, exitf(ExitUsage, "the database must be a postgres://, mysql:// or mongodb:// URL, or the path of a SQLite file")
+}
+
+// openMySQLLazily avoids mysql.Open, which connects.
+func (l location) openMySQLLazily() (*gormstore.Store, error) {
+	if err := (mysql.Config{Schema: l.schema, TablePrefix: l.prefix}).Validate(); err != nil {
+		return nil, err
+	}
+	dsn, settings, err := mysqlpool.Parse(l.address)
+	if err != nil {
+		return nil, fmt.Errorf("the MySQL address %w", err)
+	}
+	connector, err := mysqlpool.Connector(dsn, settings)
+	if err != nil {
+		return nil, err
+	}
+	pool := sql.OpenDB(connector)
+	pool.SetMaxOpenConns(mysql.DefaultMaxConns)
+	pool.SetMaxIdleConns(mysql.DefaultMaxConns)
+	pool.SetConnMaxIdleTime(3 * time.Minute)
+	dialector := gormmysql.New(gormmysql.Config{Conn: pool, DSNConfig: &mysqldriver.Config{DBName: settings.DBName}, SkipInitializeWithVersion: true})
+	db, err := gorm.Open(dialector, &gorm.Config{Logger: logger.Discard, DisableAutomaticPing: true})
+	if err != nil {
+		return nil, errors.Join(err, pool.Close())
+	}
+	return gormstore.New(db, gormstore.Config{Schema: l.schema, TablePrefix: l.prefix, Closer: pool}), nil
 }
 
 // openSQLite avoids sqlite.Open for an existing file, because that would change its
@@ -54,22 +85,33 @@ func (l location) openSQLite(cfg *gorm.Config) (*gormstore.Store, error) {
 	if err != nil {
 		return nil, err
 	}
-	if _, err := os.Stat(path); errors.Is(err, os.ErrNotExist) {
+	busyTimeout := "30000"
+	if l.lazy {
+		busyTimeout = "250" // the wait cannot be interrupted; the storage repeats it
+	} else if _, err := os.Stat(path); errors.Is(err, os.ErrNotExist) {
 		if l.create {
 			return sqlite.Open(l.address, sqlite.Config{TablePrefix: l.prefix, GORM: cfg})
 		}
 		return nil, fmt.Errorf("the SQLite file %s does not exist", path)
 	}
-	settings := url.Values{"mode": {"rw"}, "_txlock": {"immediate"}, "_busy_timeout": {cmp.Or(file.Settings["busy_timeout"], "30000")}}
+	settings := url.Values{"mode": {"rw"}, "_txlock": {"immediate"}, "_busy_timeout": {cmp.Or(file.Settings["busy_timeout"], busyTimeout)}}
 	uri := url.URL{Scheme: "file", Path: "/" + strings.TrimPrefix(filepath.ToSlash(path), "/"), RawQuery: settings.Encode()}
 	pool, err := sql.Open(gormsqlite.DriverName, uri.String())
 	if err != nil {
 		return nil, err
 	}
-	db, err := gorm.Open(gormsqlite.New(gormsqlite.Config{Conn: pool}), cfg)
+	first := pool
+	if l.lazy { // GORM asks for SQLite's version, which needs no file
+		if first, err = sql.Open(gormsqlite.DriverName, ":memory:"); err != nil {
+			return nil, errors.Join(err, pool.Close())
+		}
+		defer first.Close() //nolint:errcheck // it holds nothing
+	}
+	db, err := gorm.Open(gormsqlite.New(gormsqlite.Config{Conn: first}), cfg)
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("open %s: %w", path, err), pool.Close())
 	}
+	db.ConnPool, db.Statement.ConnPool = pool, pool
 	return gormstore.New(db, gormstore.Config{TablePrefix: l.prefix, Closer: pool}), nil
 }
 
@@ -126,9 +168,8 @@ func writeLockWait(ctx context.Context) time.Duration {
 
 // checkWriteLock waits for SQLite's write lock. Store.Check does not, and a blocked
 // instance cannot report its problem.
-func (s sqlStore) checkWriteLock(ctx context.Context) ([]finding, error) {
+func (s sqlStore) checkWriteLock(ctx context.Context, wait time.Duration) ([]finding, error) {
 	const sqliteBusy = 5
-	wait := writeLockWait(ctx)
 	probe := fmt.Sprintf("PRAGMA busy_timeout = %d; BEGIN IMMEDIATE; ROLLBACK", wait.Milliseconds())
 	_, err := s.DB().ConnPool.ExecContext(ctx, probe)
 	var cause interface{ Code() int }

@@ -1,0 +1,68 @@
+package cli
+
+import (
+	"context"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/capbus/gocap/operator"
+)
+
+func (a *app) searchCommand() *cobra.Command {
+	cmd := &cobra.Command{
+		Use: "search TEXT", Short: "Find messages by id, key, trace id, body or error", Args: cobra.ExactArgs(1),
+		Long: `Find messages by id, header value (such as a key), trace id, whole words of the body, or part of
+the error. It also finds sagas, topics, groups and instances by name.
+
+Only ids have an index. For the rest, it scans from the newest message, and says how to continue.`,
+		Example: "  gocap search 295\n  gocap search 'no such host'", ValidArgsFunction: cobra.NoFileCompletions,
+	}
+	var q operator.Search
+	cmd.Flags().StringVar(&q.After, "after", "", "continue an earlier search with older messages")
+	cmd.Flags().DurationVar(&q.Duration, "scan-time", time.Second, "how long to scan while few messages match")
+	cmd.RunE = a.withServices(func(ctx context.Context, s *services, args []string) error {
+		q.Text = args[0]
+		// This leaves out the databases that have no tables, or a locked one.
+		if _, err := readEach(ctx, s, func(ctx context.Context, db database) (operator.Listing, error) {
+			return db.List(ctx, operator.Filter{Box: operator.Received}, operator.Page{Limit: 1})
+		}); err != nil {
+			return err
+		}
+		found, err := s.operators().Search(ctx, q)
+		if err != nil {
+			return err
+		}
+		s.failed = append(s.failed, found.Failed...)
+		found.Failed, found.Messages = s.failed, nonNil(found.Messages)
+		if a.json {
+			return a.printJSON(found)
+		}
+		return a.printMatches(found)
+	})
+	return cmd
+}
+
+func (a *app) printMatches(found operator.Matches) error {
+	for _, n := range found.Names {
+		text := strings.TrimSpace(n.Name + " " + n.ID)
+		if n.Service != "" {
+			text += " in " + n.Service
+		}
+		a.linef("Found %s %s", n.Kind, text)
+	}
+	if found.Next != "" {
+		defer a.notef("Older messages were not searched. To continue, add: --after %s", shellQuote(found.Next))
+	}
+	if len(found.Messages) == 0 {
+		a.notef("No message matches.")
+		return nil
+	}
+	t := table{{"SERVICE", "MESSAGE ID", "BOX", "STATE", "TOPIC", "GROUP", "ADDED", "FOUND IN", "FAILED AT", "LAST ERROR", "NOTE"}}
+	for _, m := range found.Messages {
+		t.add(m.Service, m.MessageID, m.Box, m.State.String(), m.Topic, m.Group, formatTime(m.AddedAt), string(m.Field),
+			formatTime(m.FailedAt), shorten(m.LastError), stateNote(m.Message))
+	}
+	return a.printTable(t.withoutEmpty("SERVICE", "FAILED AT", "LAST ERROR", "NOTE"))
+}
