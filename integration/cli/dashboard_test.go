@@ -3,13 +3,16 @@ package cli
 import (
 	"encoding/json"
 	"errors"
+	"fmt"
 	"io"
 	"net/http"
+	"path/filepath"
 	"strings"
 	"testing"
 
 	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/internal/cli"
+	"github.com/capbus/gocap/internal/testenv"
 )
 
 type login struct{ URL, User, Password string }
@@ -73,4 +76,20 @@ func TestDashboard(t *testing.T) {
 			t.Error("--hide-bodies shows the body")
 		}
 	})
+}
+
+func TestDashboardUsesADatabaseOnceItIsBack(t *testing.T) {
+	t.Parallel()
+	testenv.Full(t)
+	up, late := startService(t, "sqlite", newQueue()), shell{t: t, dsn: filepath.Join(t.TempDir(), "late.db")}
+	s := shell{t: t, dsn: fmt.Sprintf("up=%s\nlate=%s\ndown=mysql://u@127.0.0.1:%d/db", up.dsn, late.dsn, testenv.FreePort(t))}
+	s.run(cli.ExitUsage, "dashboard --trace-url https://jaeger.example/").has("{trace_id}")
+	l := s.dashboard("--trace-url", "https://jaeger.example/trace/{trace_id}")
+	l.request(t, http.MethodGet, "", http.StatusOK)
+	l.request(t, http.MethodGet, "nosuch", http.StatusNotFound)
+	late.run(0, "migrate up")
+	late.run(0, "pause --force returned")
+	if !strings.Contains(l.request(t, http.MethodGet, "?service=late", http.StatusOK), "returned") {
+		t.Error("the overview lacks the group of the database that is back")
+	}
 }

@@ -37,7 +37,16 @@ that is printed at the start. The user name is that of --actor.`,
 	title := flags.String("title", "", "name of the service or environment, shown on every page")
 	readOnly := flags.Bool("read-only", false, "allow no changes")
 	hideBodies := flags.Bool("hide-bodies", false, "do not show message bodies")
-	cmd.RunE = a.withDatabase(func(ctx context.Context, db database, _ []string) error {
+	traceURL := flags.String("trace-url", "", "link trace ids to a tracing UI, as in https://jaeger.example/trace/{trace_id}")
+	cmd.RunE = a.run(func(ctx context.Context, _ []string) error {
+		s, err := a.openServices(ctx)
+		if err != nil {
+			return err
+		}
+		defer s.close()
+		if len(s.failed) > 0 { // a bad address; a database that is down is not noticed here
+			return fmt.Errorf("%s: %w", s.failed[0].Service, s.failed[0].Err)
+		}
 		login := dashboardLogin{User: a.actorName()}
 		account := dashboard.Account{Name: login.User, Password: a.env.Getenv("GOCAP_DASHBOARD_PASSWORD"), Role: dashboard.Operator}
 		if account.Password == "" {
@@ -47,16 +56,27 @@ that is printed at the start. The user name is that of --actor.`,
 		if *readOnly {
 			account.Role = dashboard.Viewer
 		}
-		handler, err := dashboard.New(dashboard.Config{
-			Storage: db.store, Authorizer: dashboard.BasicAuth(account), Title: *title,
-			HideBody: func(dashboard.User, *operator.Message) bool { return *hideBodies },
-			Logger:   slog.New(slog.NewTextHandler(a.env.Stderr, nil)),
-		})
+		cfg := dashboard.Config{
+			Authorizer: dashboard.BasicAuth(account), Title: *title, TraceURL: *traceURL, Logger: slog.New(slog.NewTextHandler(a.env.Stderr, nil)),
+		}
+		if *hideBodies {
+			cfg.HideBody = func(dashboard.User, *operator.Message) bool { return true }
+		}
+		for _, db := range s.databases {
+			if s.several {
+				cfg.Services = append(cfg.Services, dashboard.Service{Name: db.Service(), Storage: db.store})
+			} else {
+				cfg.Storage = db.store
+			}
+		}
+		handler, err := dashboard.New(cfg)
 		if err != nil {
 			return exitf(ExitUsage, "%v", err)
 		}
 		defer handler.Close()
-		return a.serve(ctx, *listen, handler, login)
+		mux := http.NewServeMux()
+		mux.Handle("/{path...}", handler)
+		return a.serve(ctx, *listen, mux, login)
 	})
 	return cmd
 }

@@ -58,11 +58,12 @@ func isFile(text string) bool {
 	return err == nil
 }
 
-// splitDatabases splits a GOCAP_DB that starts with a name into lines, and a line into words if
-// each is NAME=ADDRESS.
+// splitDatabases splits GOCAP_DB into lines, and a line into words if each is NAME=ADDRESS. An
+// address without a name stays whole.
 func splitDatabases(text string) (entries []string) {
-	if name, _ := cutName(text); name == "" {
-		return []string{text}
+	unnamed := func(entry string) bool {
+		name, _ := cutName(entry)
+		return name == ""
 	}
 	partOfAddress := func(word string) bool {
 		name, rest := cutName(word)
@@ -74,6 +75,9 @@ func splitDatabases(text string) (entries []string) {
 		} else {
 			entries = append(entries, words...)
 		}
+	}
+	if unnamed(text) && (len(entries) < 2 || slices.ContainsFunc(entries, unnamed)) {
+		return []string{text}
 	}
 	return entries
 }
