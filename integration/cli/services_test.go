@@ -93,7 +93,7 @@ func lockedDatabase(t *testing.T, kind string) string {
 	return dsn
 }
 
-func TestTimedUnavailableDatabasesBlockNoOther(t *testing.T) {
+func TestTimedUnavailableDatabasesBlockNoOther(t *testing.T) { //nolint:paralleltest // it measures real time
 	testenv.Timed(t)
 	silent, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0") // the kernel accepts, and nothing answers
 	harness.Must(t, err)
