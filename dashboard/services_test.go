@@ -76,7 +76,7 @@ func TestOneSearchLeadsToTheFlowThroughAllServices(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		s.wantAbsent("search?q=295", "12950")
 		s.get(s.find(s.get("search?q=295", "no carrier", "&#34;ID&#34;:295"), "message?"),
-			"published by shop", "handled in stock", "published by stock", "handled in shipping", "no carrier", "stock.low")
+			"published by shop", "group in stock", "published by stock", "group in shipping", "no carrier", "stock.low")
 		s.get("map", `subscribes to these topics: <span class="mono">stock.low</span></p>`, "2 failed", "labels")
 		s.get("", "Needs attention", "Permanently failed messages: 2.", "failures?service=shipping", "Handled 6")
 

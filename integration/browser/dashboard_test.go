@@ -101,14 +101,14 @@ func TestFromFailureToSuccess(t *testing.T) {
 	// The others, by their cause.
 	b.follow("nav a", "Failures")
 	b.inspect("failures")
-	b.follow("main a", "Retry all")
+	b.follow("main a[href*=cause]", "Retry all")
 	b.see("#count", "4")
 	b.inspect("confirm")
 	b.follow("main button", "Confirm")
 	b.see("h1 .badge", "finished")
 	b.inspect("progress")
 	testwait.Eventually(t, "each order is charged", func() bool { return charged.Load() == 5 })
-	b.follow("nav a", "Failures")
+	b.visit("failures?group=g")
 	b.see(".empty", "No failures")
 
 	b.follow("nav a", "Parked")
