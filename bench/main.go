@@ -37,6 +37,7 @@ func subcommands() []subcommand {
 		{"history", "effect of retained rows on polling", history.Run},
 		{"otel", "throughput with and without OpenTelemetry", compare.RunOtel},
 		{"saga", "a three-step saga against the same messages chained by hand", sagas.Run},
+		{"services", "page latency of one dashboard for ten services of a million rows each", pages.RunServices},
 	}
 }
 
