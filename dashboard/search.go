@@ -42,7 +42,7 @@ func (d *Dashboard) search(ctx context.Context, r *request) error {
 	if err := cmp.Or(err, r.report(found.Failed)); err != nil {
 		return err
 	}
-	if len(found.Messages) > 0 && found.Messages[0].Field == operator.FieldID {
+	if isOneMessage(found) {
 		unfinished := slices.IndexFunc(found.Messages, func(m operator.Match) bool { return m.State != operator.Succeeded })
 		return r.redirect(messageLink(found.Messages[max(unfinished, 0)].Message))
 	}
@@ -55,6 +55,12 @@ func (d *Dashboard) search(ctx context.Context, r *request) error {
 	}
 	d.addPreviews(ctx, r, p.Table.Rows, q.Text)
 	return render(d, r, "search", p)
+}
+
+// isOneMessage reports whether a search has found the rows of one message by its id, and nothing else.
+func isOneMessage(found operator.Matches) bool {
+	other := func(m operator.Match) bool { return m.Field != operator.FieldID || m.Topic != found.Messages[0].Topic }
+	return len(found.Messages) > 0 && !slices.ContainsFunc(found.Messages, other) && len(found.Names) == 0 && found.Next == ""
 }
 
 func listOf(m operator.Match, text string) (_ matchList, ok bool) {

@@ -2,7 +2,7 @@ package operator
 
 import (
 	"context"
-	"errors"
+	"fmt"
 	"slices"
 	"strconv"
 	"strings"
@@ -22,10 +22,11 @@ type Name struct {
 // NameKind is what a Name stands for.
 type NameKind string
 
-// The kinds. All but sagas are those that running instances report.
+// The kinds. All but sagas are those that running instances report. Without an instance, topics and
+// groups come from the stored messages.
 const (
-	KindSaga           NameKind = "saga" // by business id or run
-	KindSagaDefinition NameKind = "saga definition"
+	KindSaga           NameKind = "saga"            // by business id or run
+	KindSagaDefinition NameKind = "saga definition" // by name, or by sagastate.Saga.Definition
 	KindTopic          NameKind = "topic"
 	KindGroup          NameKind = "group"
 	KindSubscription   NameKind = "subscription"
@@ -38,16 +39,18 @@ func (o *Operator) names(ctx context.Context, text string) (names []Name, err er
 	if err != nil {
 		return nil, err
 	}
-	add := func(kind NameKind, candidates ...string) {
-		if n := (Name{Service: o.service, Kind: kind, Name: text}); slices.Contains(candidates, text) && !slices.Contains(names, n) {
+	addAs := func(kind NameKind, name string, candidates ...string) {
+		if n := (Name{Service: o.service, Kind: kind, Name: name}); slices.Contains(candidates, text) && !slices.Contains(names, n) {
 			names = append(names, n)
 		}
 	}
+	add := func(kind NameKind, candidates ...string) { addAs(kind, text, candidates...) }
 	var definitions []string
 	for _, in := range instances {
 		add(KindVersion, in.Version)
+		add(KindVersion, in.AlsoVersions...)
 		if !in.Unreported {
-			add(KindInstance, in.ID, in.Host, in.Program, strconv.Itoa(in.PID))
+			add(KindInstance, in.ID, in.Host, in.Program, strconv.Itoa(in.PID), fmt.Sprintf("%s@%s (pid %d)", in.Program, in.Host, in.PID))
 		}
 		for _, s := range in.Subscriptions {
 			add(KindTopic, s.Topic)
@@ -56,43 +59,50 @@ func (o *Operator) names(ctx context.Context, text string) (names []Name, err er
 				add(KindSubscription, s.Name)
 			}
 			if _, rest, ok := strings.Cut("."+s.Topic, ".saga."); ok && strings.Contains(rest, ".") { // see sagastate.ReplyTopic
-				definitions = append(definitions, rest[:strings.LastIndex(rest, ".")])
+				name := rest[:strings.LastIndex(rest, ".")]
+				definitions = append(definitions, name)
+				addAs(KindSagaDefinition, name, name, s.SagaDefinition)
 			}
 		}
 	}
-	sagas, definitions, err := o.findSagas(ctx, text, definitions)
-	add(KindSagaDefinition, definitions...)
-	for _, s := range sagas {
+	if !slices.ContainsFunc(instances, func(in Instance) bool { return !in.Unreported }) {
+		links, err := o.links(ctx)
+		if err != nil {
+			return nil, err
+		}
+		for _, l := range links {
+			if l.Group != "" {
+				add(KindTopic, l.topic)
+				add(KindGroup, l.Group)
+			}
+		}
+	}
+	// A user who may not read the sagas can still search the messages, so these errors are left out.
+	newest, _ := o.Sagas(ctx, SagaFilter{Limit: sagaSample})
+	for _, s := range newest {
+		definitions = append(definitions, s.Name)
+		addAs(KindSagaDefinition, s.Name, s.Name, s.Definition)
+	}
+	for _, s := range o.findSagas(ctx, text, definitions) {
 		names = append(names, Name{Service: o.service, Kind: KindSaga, Name: s.Name, ID: s.ID})
 	}
-	return names, err
+	return names, ctx.Err()
 }
 
-// findSagas looks for a run, and for a business id under the given names and those of the
-// newest sagas, whose coordinator may be down. It also returns all those names.
-func (o *Operator) findSagas(ctx context.Context, text string, names []string) (found []*sagastate.Saga, _ []string, err error) {
-	const sample = 20
-	f := SagaFilter{Limit: sample}
+// sagaSample is how many of the newest sagas supply the names whose coordinator is down.
+const sagaSample = 20
+
+// findSagas looks for a run, and for a business id under the given names.
+func (o *Operator) findSagas(ctx context.Context, text string, names []string) (found []*sagastate.Saga) {
 	if _, err := storage.ParseID(text); err == nil {
-		f.After = text + "0" // the run itself comes first
-	}
-	newest, err := o.Sagas(ctx, f)
-	if err != nil {
-		return nil, nil, err
-	}
-	for _, s := range newest {
-		if names = append(names, s.Name); s.Run == text {
-			found = append(found, s)
-		}
+		found, _ = o.Sagas(ctx, SagaFilter{After: text + "0", Limit: 1}) // the run itself comes first
+		found = slices.DeleteFunc(found, func(s *sagastate.Saga) bool { return s.Run != text })
 	}
 	slices.Sort(names)
-	names = slices.Compact(names)
-	for _, name := range names {
+	for _, name := range slices.Compact(names) {
 		if s, err := o.Saga(ctx, name, text); err == nil {
 			found = append(found, s)
-		} else if !errors.Is(err, sagastate.ErrNotFound) {
-			return nil, nil, err
 		}
 	}
-	return found, names, nil
+	return found
 }

@@ -5,9 +5,12 @@ import (
 	"cmp"
 	"context"
 	"encoding/hex"
+	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"net/url"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -56,12 +59,51 @@ type Match struct {
 type Matches struct {
 	Messages []Match `json:"messages"` // newest first
 	Names    []Name  `json:"names,omitempty"`
-	// Next is Search.After for the older messages, or empty if all were searched.
+	// Next is Search.After for the older messages, or empty if there are none. It keeps the place of
+	// a service that has failed, so a loop must also check Failed.
 	Next string `json:"next,omitempty"`
 	// Failed lists the services that were not searched.
 	Failed []ServiceError `json:"failed,omitempty"`
 
-	cursors url.Values
+	cursors cursors
+}
+
+// cursors holds, for each service that has been searched, the places of its unfinished scans by name.
+type cursors map[string]map[string]int64
+
+func parseCursors(text string) (cursors, error) {
+	values, err := url.ParseQuery(text)
+	c := cursors{}
+	for service, scans := range values {
+		c[service] = map[string]int64{}
+		for _, scan := range strings.Fields(scans[0]) {
+			name, number, _ := strings.Cut(scan, "-")
+			c[service][name], _ = strconv.ParseInt(number, 10, 64)
+			if c[service][name] < 1 {
+				err = strconv.ErrSyntax
+			}
+		}
+	}
+	if err != nil || text != "" && c.String() == "" {
+		return nil, fmt.Errorf("%.50q is not Matches.Next of an earlier search", text)
+	}
+	return c, nil
+}
+
+// String is empty if no scan is unfinished.
+func (c cursors) String() string {
+	values, unfinished := url.Values{}, false
+	for service, scans := range c {
+		var places []string
+		for _, name := range slices.Sorted(maps.Keys(scans)) {
+			places, unfinished = append(places, fmt.Sprintf("%s-%d", name, scans[name])), true
+		}
+		values.Set(service, strings.Join(places, " "))
+	}
+	if !unfinished {
+		return ""
+	}
+	return values.Encode()
 }
 
 const (
@@ -70,20 +112,24 @@ const (
 	// candidatesPerPage is how many rows with content are read at once.
 	candidatesPerPage = 200
 	maxSearchBytes    = 1000
+	// minUniqueID is the length from which an id is unlikely to be anything else, such as the
+	// number of an order. Other frameworks may number their messages from 1.
+	minUniqueID = 16
 )
 
 // Search finds messages by id, header value, trace id, body or error text, and the things in
-// Name. An id is found in the whole table, and then nothing else is searched. The rest has no index:
-// the newest messages are scanned first. The error is ErrInvalid.
+// Name. An id is found in the whole table. If it has 16 or more bytes, nothing else is searched then.
+// The rest has no index: the newest messages are scanned first. The error is ErrInvalid.
 func (s Services) Search(ctx context.Context, q Search) (Matches, error) {
-	after, err := url.ParseQuery(q.After)
+	after, err := parseCursors(q.After)
 	if q.Text == "" || len(q.Text) > maxSearchBytes || !utf8.ValidString(q.Text) || strings.ContainsRune(q.Text, 0) {
 		err = fmt.Errorf("the text must be 1 to %d bytes of UTF-8 without NUL", maxSearchBytes)
 	}
 	if err != nil {
 		return Matches{}, fmt.Errorf("operator: search: %w: %w", ErrInvalid, err)
 	}
-	var all Matches
+	all := Matches{cursors: cursors{}}
+	maps.Copy(all.cursors, after)
 	collect := func(read func(context.Context, *Operator) (Matches, error)) {
 		found, failed := Each(ctx, s.without(all.Failed), read)
 		all.Failed = append(all.Failed, failed...)
@@ -100,11 +146,11 @@ func (s Services) Search(ctx context.Context, q Search) (Matches, error) {
 			return m, err
 		})
 	}
-	if len(all.Messages) == 0 {
+	if len(all.Messages) == 0 || len(q.Text) < minUniqueID {
 		collect(func(ctx context.Context, o *Operator) (Matches, error) { return o.searchText(ctx, q, after) })
 	}
 	slices.SortStableFunc(all.Messages, func(a, b Match) int { return b.AddedAt.Compare(a.AddedAt) })
-	all.Next = all.cursors.Encode()
+	all.Next = all.cursors.String()
 	return all, nil
 }
 
@@ -121,12 +167,7 @@ func (m *Matches) add(more Matches) {
 		}
 	}
 	m.Names = append(m.Names, more.Names...)
-	for name := range more.cursors {
-		if m.cursors == nil {
-			m.cursors = url.Values{}
-		}
-		m.cursors[name] = more.cursors[name]
-	}
+	maps.Copy(m.cursors, more.cursors)
 }
 
 // A scan is one pass over a box, newest first.
@@ -146,32 +187,69 @@ func (q Search) scans(box Box) []scan {
 	if strings.Contains(q.Text, "*") {
 		scans = append(scans, failing(FieldCause, Filter{Cause: q.Text}))
 	}
-	everything := storage.Page{Limit: candidatesPerPage, Content: true}
-	content := scan{"content", Filter{Box: box}, everything, q.matchContent}
-	content.page.HeaderPart, content.page.BodyPart = string(wire.Value(q.Text)), q.Text
+	// Each message matches in at most one of the following scans, so that no later page repeats it.
+	content := func(name, headerPart, bodyPart string, match func(*Message) Field) {
+		page := storage.Page{Limit: candidatesPerPage, Content: true, HeaderPart: headerPart, BodyPart: bodyPart}
+		scans = append(scans, scan{name, Filter{Box: box}, page, match})
+	}
+	header := string(wire.Value(q.Text))
 	if isTraceID(q.Text) {
-		content.page.HeaderPart = q.Text
+		header = q.Text
 	}
 	if q.HideBody != nil { // the storage's choice of rows, and so the cursor, would tell what hidden bodies contain
-		content.page.BodyPart = ""
-		scans = append(scans, scan{string(FieldBody), Filter{Box: box}, everything, q.matchContent})
+		content("header", header, "", q.matchHeader)
+		content("body", "", "", func(m *Message) Field {
+			return fieldIf(FieldBody, q.matchHeader(m) == "" && !q.HideBody(m) && q.inBody(m))
+		})
+		return scans
 	}
-	return append(scans, content)
+	verbatim := func(m *Message) bool { return bytes.Contains(searchedBody(m), []byte(q.Text)) }
+	content("content", header, q.Text, func(m *Message) Field {
+		return cmp.Or(q.matchHeader(m), fieldIf(FieldBody, verbatim(m) && q.inBody(m)))
+	})
+	if strings.ContainsFunc(q.Text, mayBeEscaped) {
+		content("escaped", "", `\`, func(m *Message) Field {
+			return fieldIf(FieldBody, q.matchHeader(m) == "" && !verbatim(m) && q.inBody(m))
+		})
+	}
+	return scans
 }
 
-func (q Search) matchContent(m *Message) Field {
+func fieldIf(f Field, matches bool) Field {
+	if matches {
+		return f
+	}
+	return ""
+}
+
+func (q Search) matchHeader(m *Message) Field {
 	for _, value := range m.Headers {
 		if value == q.Text {
 			return FieldHeader
 		}
 	}
-	switch {
-	case m.TraceID() == q.Text:
-		return FieldHeader
-	case (q.HideBody == nil || !q.HideBody(m)) && containsWords(m.Body[:min(len(m.Body), storage.SearchedBodyBytes)], q.Text):
-		return FieldBody
-	}
-	return ""
+	return fieldIf(FieldHeader, m.TraceID() == q.Text)
+}
+
+func searchedBody(m *Message) []byte { return m.Body[:min(len(m.Body), storage.SearchedBodyBytes)] }
+
+func (q Search) inBody(m *Message) bool {
+	body := searchedBody(m)
+	return containsWords(body, q.Text) || bytes.ContainsRune(body, '\\') && containsWords(unescapeJSON(body), q.Text)
+}
+
+// mayBeEscaped reports whether a common JSON encoder escapes r. That of Go escapes &, for example,
+// and those of .NET and Python all but ASCII.
+func mayBeEscaped(r rune) bool { return r < ' ' || r > '~' || strings.ContainsRune("\"\\/<>&'+`", r) }
+
+var jsonEscapes = regexp.MustCompile(`(\\u[[:xdigit:]]{4}|\\["\\/bfnrt])+`)
+
+func unescapeJSON(body []byte) []byte {
+	return jsonEscapes.ReplaceAllFunc(body, func(escapes []byte) []byte {
+		var text string
+		_ = json.Unmarshal(fmt.Appendf(nil, `"%s"`, escapes), &text) // the pattern matches only valid ones
+		return []byte(text)
+	})
 }
 
 // containsWords finds text where it is not part of a longer word or number, so that 295 does not
@@ -207,63 +285,61 @@ func isTraceID(text string) bool {
 	return err == nil && len(id) == 16
 }
 
-func (o *Operator) searchText(ctx context.Context, q Search, after url.Values) (all Matches, err error) {
+// searchText starts from the newest messages if the service has not been searched yet.
+func (o *Operator) searchText(ctx context.Context, q Search, after cursors) (all Matches, err error) {
 	deadline := time.Now().Add(q.Duration)
-	var found [2]Matches
+	places, continued := after[o.service]
+	var found [2][]Match
 	var errs [2]error
+	next := [2]map[string]int64{{}, {}}
 	var boxes sync.WaitGroup
 	for i, box := range []Box{Received, Published} {
 		boxes.Go(func() {
 			for _, s := range q.scans(box) {
-				s.name = o.service + "." + box.String() + "." + s.name
-				if errs[i] == nil && (q.After == "" || after.Has(s.name)) {
-					errs[i] = o.scan(ctx, s, after.Get(s.name), deadline, &found[i])
+				name := box.String() + "." + s.name
+				if s.page.After = places[name]; errs[i] != nil || continued && s.page.After == 0 {
+					continue
+				}
+				var matches []Match
+				matches, s.page.After, errs[i] = o.scan(ctx, s, deadline)
+				if found[i] = append(found[i], matches...); s.page.After > 0 {
+					next[i][name] = s.page.After
 				}
 			}
 		})
 	}
-	if q.After == "" {
+	if !continued {
 		all.Names, err = o.names(ctx, q.Text)
 	}
 	boxes.Wait()
-	all.add(found[0])
-	all.add(found[1])
+	maps.Copy(next[0], next[1])
+	all.Messages, all.cursors = slices.Concat(found[:]...), cursors{o.service: next[0]}
 	return all, cmp.Or(err, errs[0], errs[1])
 }
 
-// scan reads one page, and more until the deadline while few messages match.
-func (o *Operator) scan(ctx context.Context, s scan, after string, deadline time.Time, into *Matches) (err error) {
-	if s.page.After, err = strconv.ParseInt(cmp.Or(after, "0"), 10, 64); err != nil {
-		return fmt.Errorf("search: cursor %.50q: %w", after, ErrInvalid)
-	}
-	var found Matches
+// scan reads one page, and more until the deadline while few messages match. next is 0 at the end.
+func (o *Operator) scan(ctx context.Context, s scan, deadline time.Time) (found []Match, next int64, err error) {
 	for {
 		l, err := o.list(ctx, s.filter, s.page)
 		if errors.Is(err, ErrUnsupported) {
-			return nil
+			return nil, 0, nil
 		} else if err != nil {
-			return fmt.Errorf("search: %w", err)
+			return nil, 0, fmt.Errorf("search: %w", err)
 		}
 		for i, row := range l.Rows {
 			m := o.messageOf(s.filter.Box, row)
 			if field := s.match(m); field != "" {
 				m.Headers, m.Body = nil, nil
-				found.Messages = append(found.Messages, Match{m, field})
+				found = append(found, Match{m, field})
 			}
-			if len(found.Messages) == matchesPerScan && i+1 < len(l.Rows) {
+			if len(found) == matchesPerScan && i+1 < len(l.Rows) {
 				l.Next = row.Position.Seq
 				break
 			}
 		}
-		stuck := l.Next == s.page.After
-		if s.page.After = l.Next; l.Next == 0 {
-			break
+		if l.Next == 0 || l.Next == s.page.After || len(found) == matchesPerScan || !time.Now().Before(deadline) {
+			return found, l.Next, nil
 		}
-		if len(found.Messages) == matchesPerScan || stuck || !time.Now().Before(deadline) {
-			found.cursors = url.Values{s.name: {strconv.FormatInt(l.Next, 10)}}
-			break
-		}
+		s.page.After = l.Next
 	}
-	into.add(found)
-	return nil
 }

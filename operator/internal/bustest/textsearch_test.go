@@ -1,13 +1,18 @@
 package bustest_test
 
 import (
+	"context"
+	"encoding/json"
 	"errors"
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/operator"
+	"github.com/capbus/gocap/subscribe"
+	"github.com/capbus/gocap/transport"
 )
 
 // wantMatches takes the matches as service/topic/field, sorted.
@@ -57,7 +62,7 @@ func TestSearchFindsEveryIdentifier(t *testing.T) {
 				s.Errorf("search for the %s: %+v, %v", kind, found.Names, err)
 			}
 		}
-		for _, q := range []operator.Search{{}, {Text: "a\x00"}, {Text: strings.Repeat("a", 1001)}, {Text: "a", After: "%"}} {
+		for _, q := range []operator.Search{{}, {Text: "a\x00"}, {Text: strings.Repeat("a", 1001)}, {Text: "a", After: "%"}, {Text: "a", After: "a"}, {Text: "a", After: "mail=x"}} {
 			if _, err := s.services.Search(s.Context(), q); !errors.Is(err, operator.ErrInvalid) {
 				s.Errorf("%.20q: %v", q.Text, err)
 			}
@@ -85,26 +90,77 @@ func TestSearchTellsNothingAboutHiddenBodies(t *testing.T) {
 
 func TestSearchContinuesWithOlderMessages(t *testing.T) {
 	t.Parallel()
+	hideNone := func(*operator.Message) bool { return false }
+	for name, c := range map[string]struct {
+		lockedAt int // the page for which mail does not answer
+		hide     func(*operator.Message) bool
+	}{"all answer": {-1, nil}, "locked at first": {0, nil}, "locked later": {1, nil}, "bodies can be hidden": {-1, hideNone}} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			inShop(t, func(s *shop) {
+				s.start("orders")
+				s.start("mail", subscribe.To("order.placed", func(context.Context, order) error { return nil }))
+				for i := range 45 {
+					s.place(order{Note: "gift"}, cap.WithHeader("kind", []string{"gift", "sale"}[i%2]))
+				}
+				seen := map[string]int{}
+				for page, q := 0, (operator.Search{Text: "gift", HideBody: c.hide}); page == 0 || q.After != ""; page++ {
+					if s.locked.Store(""); page == c.lockedAt {
+						s.locked.Store("mail")
+					}
+					found, err := s.services.Search(s.Context(), q)
+					must(s.T, err)
+					for _, m := range found.Messages {
+						if seen[m.ID]++; seen[m.ID] > 1 {
+							s.Fatalf("%s was found twice", m.ID)
+						}
+					}
+					q.After = found.Next
+				}
+				if len(seen) != 90 {
+					s.Errorf("found %d of 90", len(seen))
+				}
+			})
+		})
+	}
+}
+
+func TestSearchFindsTextThatJSONEscapes(t *testing.T) {
+	t.Parallel()
+	inShop(t, func(s *shop) {
+		s.open()
+		body := json.RawMessage(`{"ID":295,"Note":"AT\u0026T \u5F20\u4E09 \ud83d\ude00 say \"hi\"\nsecond line"}`)
+		must(s.T, s.buses["orders"].Publish(s.Context(), cap.NoTx, "order.other", body))
+		time.Sleep(time.Second)
+		for _, hide := range []func(*operator.Message) bool{nil, func(*operator.Message) bool { return false }} {
+			for _, text := range []string{"AT&T", `AT\u0026T`, "张三", "😀", `say "hi"`, "second"} {
+				s.wantMatches(operator.Search{Text: text, HideBody: hide}, "mail/order.other/body", "orders/order.other/body")
+			}
+		}
+		s.wantMatches(operator.Search{Text: "AT&T", HideBody: func(*operator.Message) bool { return true }})
+	})
+}
+
+func TestAShortIDHidesNoOtherMatch(t *testing.T) {
+	t.Parallel()
 	inShop(t, func(s *shop) {
 		s.start("orders")
-		for range 45 {
-			s.place(order{Note: "gift"})
-		}
-		seen := map[string]int{}
-		for q := (operator.Search{Text: "gift"}); ; {
-			found, err := s.services.Search(s.Context(), q)
-			must(s.T, err)
-			for _, m := range found.Messages {
-				if seen[m.ID]++; seen[m.ID] > 1 {
-					s.Fatalf("%s was found twice", m.ID)
-				}
-			}
-			if q.After = found.Next; q.After == "" {
-				break
-			}
-		}
-		if len(seen) != 45 {
-			s.Errorf("found %d of 45", len(seen))
+		s.start("mail", subscribe.To("order.*", func(context.Context, order) error { return nil }))
+		must(s.T, s.queue.InjectTo("mail.v1", &transport.Message{ID: "295", Topic: "order.foreign", Body: []byte("{}")}))
+		s.place(order{ID: 295})
+		s.wantMatches(operator.Search{Text: "295"}, "mail/order.foreign/id", "mail/order.placed/body", "orders/order.placed/body")
+	})
+}
+
+func TestSearchFindsTheGroupsOfAStoppedService(t *testing.T) {
+	t.Parallel()
+	inShop(t, func(s *shop) {
+		s.open()
+		s.place(order{ID: 295})
+		must(s.T, s.buses["shipping"].Stop(s.Context()))
+		want := []operator.Name{{Service: "shipping", Kind: operator.KindGroup, Name: "shipping"}}
+		if found, err := s.services.Search(s.Context(), operator.Search{Text: "shipping"}); err != nil || !slices.Equal(found.Names, want) {
+			s.Errorf("got %+v, %v", found.Names, err)
 		}
 	})
 }
