@@ -37,20 +37,39 @@ func causeFrom(ctx context.Context) Info {
 }
 
 // encodeWithCause is encodeHeaders with the headers of a cause. They replace those that a
-// handler has copied from its own message, but no others. They are left out if the message
-// would be refused with them, for example at a transport's limit.
+// handler has copied from its own message, but no others. Wherever they come from, they are left
+// out if the message would be refused with them, for example at a transport's limit.
 func (b *Bus) encodeWithCause(m *Message, key string, cause Info) ([]byte, error) {
-	given := m.Headers[transport.HeaderCauseID]
-	if cause.Message == nil || given != "" && given != cause.Message.Headers[transport.HeaderCauseID] {
+	if given := m.Headers[transport.HeaderCauseID]; cause.Message != nil && (given == "" || given == cause.Message.Headers[transport.HeaderCauseID]) {
+		setCause(m.Headers, cause)
+	}
+	encoded, err := b.encodeHeaders(m, key)
+	if err != nil && countCauseHeaders(m.Headers) > 0 {
+		deleteCause(m.Headers)
 		return b.encodeHeaders(m, key)
 	}
+	return encoded, err
+}
+
+// setCause leaves no cause if the id of another framework's message is not valid in a header.
+func setCause(headers map[string]string, cause Info) {
 	if id := ids.Short(cause.Message.ID); checkHeader(transport.HeaderCauseID, id) == nil {
-		m.Headers[transport.HeaderCauseID], m.Headers[transport.HeaderCauseGroup] = id, cause.Group
-		if encoded, err := b.encodeHeaders(m, key); err == nil {
-			return encoded, nil
+		headers[transport.HeaderCauseID], headers[transport.HeaderCauseGroup] = id, cause.Group
+	} else {
+		deleteCause(headers)
+	}
+}
+
+func deleteCause(headers map[string]string) {
+	delete(headers, transport.HeaderCauseID)
+	delete(headers, transport.HeaderCauseGroup)
+}
+
+func countCauseHeaders(headers map[string]string) (n int) {
+	for _, name := range [...]string{transport.HeaderCauseID, transport.HeaderCauseGroup} {
+		if _, ok := headers[name]; ok {
+			n++
 		}
 	}
-	delete(m.Headers, transport.HeaderCauseID)
-	delete(m.Headers, transport.HeaderCauseGroup)
-	return b.encodeHeaders(m, key)
+	return n
 }

@@ -37,8 +37,8 @@ func (b *Bus) draft(m Outgoing, owner int64) (*storage.Record, Message, error) {
 	if o.key != "" && (o.delay > 0 || !o.dueAt.IsZero()) {
 		o.fail("WithKey excludes WithDelay and WithDueAt: one delayed message would hold up all that follow with its key")
 	}
-	if len(o.headers) > b.opts.MaxHeaders {
-		o.fail("message has %d headers; at most %d are allowed (Options.MaxHeaders)", len(o.headers), b.opts.MaxHeaders)
+	if n := len(o.headers); n > b.opts.MaxHeaders && n-countCauseHeaders(o.headers) > b.opts.MaxHeaders {
+		o.fail("message has %d headers; at most %d are allowed (Options.MaxHeaders)", n, b.opts.MaxHeaders)
 	}
 	if len(o.errs) > 0 {
 		return nil, Message{}, errors.Join(o.errs...)
