@@ -1,11 +1,13 @@
 package dashboard_test
 
 import (
+	"context"
 	"net/http"
 	"net/http/httptest"
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/dashboard"
@@ -144,5 +146,36 @@ func TestMountPointWithoutASlashRedirects(t *testing.T) {
 				s.Errorf("status %d, location %q", w.Code, w.Header().Get("Location"))
 			}
 		}
+	})
+}
+
+func TestUnknownDirectoryIsNotFound(t *testing.T) {
+	t.Parallel()
+	inSite(t, func(s *site) {
+		mux := http.NewServeMux()
+		mux.Handle("/bus/", s.dashboard)
+		mux.HandleFunc("/router/", s.dashboard.ServeHTTP)
+		ctx := context.WithValue(s.Context(), http.ServerContextKey, &http.Server{Handler: mux, ReadHeaderTimeout: time.Second})
+		for target, status := range map[string]int{
+			"/bus/": http.StatusOK, "/bus/audit": http.StatusOK, "/bus/nosuch/": http.StatusNotFound, "/bus/nosuch/audit": http.StatusNotFound,
+			"/router/bus/": http.StatusOK,
+		} {
+			w, r := httptest.NewRecorder(), httptest.NewRequestWithContext(ctx, "GET", target, nil)
+			r.SetBasicAuth("guest", "secret")
+			mux.ServeHTTP(w, r)
+			s.wantStatus(w, status, target)
+		}
+	})
+}
+
+func TestAPanicInHideBodyHidesTheBody(t *testing.T) {
+	t.Parallel()
+	inSite(t, func(s *site) {
+		s.configure(dashboard.Config{Bus: s.bus, HideBody: func(dashboard.User, *operator.Message) bool { panic("no rule") }})
+		id := s.publish(order{ID: 9007199254740993})
+		for _, target := range []string{"messages", "search?q=" + id} {
+			s.wantAbsent(target, "9007199254740993")
+		}
+		s.wantAbsent("search?q=9007199254740993", id)
 	})
 }

@@ -158,6 +158,25 @@ func isBelowMountPoint(r *http.Request) bool {
 	return len(dir) > 1 && strings.HasSuffix(r.Pattern, dir) || r.Pattern == dir+"{path...}"
 }
 
+// isInSubdirectory reports whether the server's ServeMux has the dashboard itself at a directory
+// above that of the request. Any other handler in between may be a router that mounts it deeper.
+func (d *Dashboard) isInSubdirectory(r *http.Request) bool {
+	server, _ := r.Context().Value(http.ServerContextKey).(*http.Server)
+	if server == nil {
+		return false
+	}
+	mux, ok := server.Handler.(*http.ServeMux)
+	if server.Handler == nil {
+		mux, ok = http.DefaultServeMux, true
+	}
+	if !ok {
+		return false
+	}
+	h, pattern := mux.Handler(r)
+	depth := strings.Count(pattern, "/") // at the root, a proxy may add any prefix
+	return h == http.Handler(d) && depth > 1 && strings.Count(r.URL.EscapedPath(), "/") > depth
+}
+
 func (d *Dashboard) route(ctx context.Context, r *request) error {
 	allowed, ok := "GET, HEAD", r.Method == http.MethodGet || r.Method == http.MethodHead
 	if r.page == "apply" {
@@ -172,7 +191,7 @@ func (d *Dashboard) route(ctx context.Context, r *request) error {
 		return &statusError{http.StatusForbidden, "cross-origin changes are refused; behind a proxy, forward the Host header or set Config.TrustedOrigins"}
 	case serve == nil && strings.Contains(r.page, "."):
 		return &statusError{http.StatusNotFound, "no such file"}
-	case serve == nil && isBelowMountPoint(r.Request):
+	case serve == nil && isBelowMountPoint(r.Request), d.isInSubdirectory(r.Request):
 		return &statusError{http.StatusNotFound, "no such page"}
 	case serve == nil: // the mount point, without the slash that relative links need
 		return r.redirect(url.PathEscape(r.page) + "/")

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"log/slog"
 	"net/http"
 	"slices"
 	"sync"
@@ -18,8 +19,16 @@ type content struct {
 	Shown body
 }
 
-// hidden asks HideBody with the user's role in the message's service.
-func (d *Dashboard) hidden(r *request, m *operator.Message) bool {
+// hidden asks HideBody with the user's role in the message's service. It also runs in goroutines
+// of the dashboard, where a panic would end the process.
+func (d *Dashboard) hidden(r *request, m *operator.Message) (hide bool) {
+	defer func() {
+		if v := recover(); v != nil {
+			hide = true
+			d.cfg.Logger.LogAttrs(r.Context(), slog.LevelError, "dashboard: HideBody panicked; the body is hidden",
+				slog.String("msg_id", m.MessageID), slog.Any("panic", v))
+		}
+	}()
 	return d.cfg.HideBody != nil && d.cfg.HideBody(User{Name: r.user.Name, Role: r.roles[m.Service]}, m)
 }
 
@@ -87,11 +96,7 @@ func (p *messagePage) addAttempts(ctx context.Context, op *operator.Operator) (e
 }
 
 func (p *messagePage) addFlow(ctx context.Context, r *request) error {
-	services, err := r.scanners(ctx)
-	if err != nil {
-		return err
-	}
-	flow, err := services.Flow(ctx, p.Message.MessageID)
+	flow, err := r.scanners(ctx).Flow(ctx, p.Message.MessageID)
 	if errors.Is(err, operator.ErrNotFound) {
 		return nil
 	} else if err != nil {

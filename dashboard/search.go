@@ -34,11 +34,7 @@ func (d *Dashboard) search(ctx context.Context, r *request) error {
 	if d.cfg.HideBody != nil {
 		q.HideBody = func(m *operator.Message) bool { return d.hidden(r, m) }
 	}
-	services, err := r.scanners(ctx)
-	if err != nil {
-		return err
-	}
-	found, err := services.Search(ctx, q)
+	found, err := r.scanners(ctx).Search(ctx, q)
 	if err := cmp.Or(err, r.report(found.Failed)); err != nil {
 		return err
 	}

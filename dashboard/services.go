@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"sync/atomic"
+	"time"
 	"unicode/utf8"
 
 	"github.com/capbus/gocap/cap"
@@ -26,8 +27,11 @@ type Service struct {
 type service struct {
 	Service
 
-	op   *operator.Operator
-	near atomic.Bool // see databaseIsNear
+	op *operator.Operator
+
+	// These belong to databaseIsNear.
+	near       atomic.Bool
+	measuredAt atomic.Pointer[time.Time]
 }
 
 func newServices(cfg Config) (services []*service, err error) {

@@ -114,6 +114,32 @@ func TestALockedServiceIsMarkedWithinTwoSeconds(t *testing.T) {
 	})
 }
 
+func TestADeadAndALockedServiceAreWaitedForTogether(t *testing.T) {
+	t.Parallel()
+	inSite(t, func(s *site) {
+		id := s.publish(order{ID: 295})
+		var locked atomic.Bool
+		silent := func(name string, when func() bool) dashboard.Service {
+			return dashboard.Service{Name: name, Storage: faultstore.Wrap(memstore.New(memstore.Config{}), faultstore.Hooks{Before: func(ctx context.Context, _ faultstore.Call) error {
+				if when() {
+					<-ctx.Done()
+				}
+				return ctx.Err()
+			}})}
+		}
+		for _, target := range []string{"", "failures", "map", "search?q=295", "message?service=shop&box=published&id=" + id} {
+			s.configure(dashboard.Config{Services: []dashboard.Service{{Name: "shop", Bus: s.bus}, silent("dead", func() bool { return true }), silent("locked", locked.Load)}})
+			locked.Store(false)
+			s.get("?service=locked")
+			locked.Store(true)
+			start := time.Now()
+			if s.get(target, "dead is unavailable", "locked is unavailable"); time.Since(start) > 2*time.Second {
+				s.Errorf("%s took %v", target, time.Since(start))
+			}
+		}
+	})
+}
+
 func TestRolesDifferPerService(t *testing.T) {
 	t.Parallel()
 	inServices(t, dashboard.Config{

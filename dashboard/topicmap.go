@@ -36,6 +36,7 @@ type mapBox struct {
 	// Idle marks a topic without subscribers, or a group without a running instance.
 	Idle, IsTopic bool
 
+	parked    int   // included in Failed
 	topicRows []int // of the topics that it is connected to
 }
 
@@ -52,11 +53,7 @@ func (l mapLine) Path() string {
 }
 
 func (d *Dashboard) topicMap(ctx context.Context, r *request) error {
-	services, err := r.scanners(ctx)
-	if err != nil {
-		return err
-	}
-	topics, failed := services.Topics(ctx)
+	topics, failed := r.scanners(ctx).Topics(ctx)
 	if err := r.report(failed); err != nil {
 		return err
 	}
@@ -104,9 +101,12 @@ func byPublisher(topics []operator.Topic) []operator.Topic {
 func connect(column *[]*mapBox, l operator.Link, row int) *mapBox {
 	i := slices.IndexFunc(*column, func(b *mapBox) bool { return b.Service == l.Service && b.Name == l.Group })
 	if i < 0 {
-		i, *column = len(*column), append(*column, &mapBox{Name: l.Group, Service: l.Service, Idle: l.Group != "", Failed: operator.Amount{Count: l.Parked}})
+		i, *column = len(*column), append(*column, &mapBox{Name: l.Group, Service: l.Service, Idle: l.Group != ""})
 	}
 	b := (*column)[i]
+	if l.Parked > b.parked { // each topic of a group repeats them
+		b.Failed.Count, b.parked = b.Failed.Count+l.Parked-b.parked, l.Parked
+	}
 	b.Failed, b.Retrying, b.Idle, b.topicRows = b.Failed.Plus(l.Failed), b.Retrying.Plus(l.Retrying), b.Idle && !l.Running, append(b.topicRows, row)
 	l.Failed, l.Retrying = b.Failed, b.Retrying
 	b.Link = linkOf(l, "")
