@@ -80,10 +80,13 @@ func (t *Transport) encode(m *transport.Message) (content, error) {
 	return c, nil
 }
 
-// encodeHeaders makes attributes of up to limit headers, and one more of the rest.
+// encodeHeaders makes attributes of up to limit headers, and one more of the rest. Those of the
+// cause come last, so that they never displace one that a filter policy or another consumer reads.
 func encodeHeaders(headers map[string]string, limit int) map[string]string {
 	attributes, rest := map[string]string{}, maps.Clone(headers)
-	for _, name := range slices.Concat([]string{transport.HeaderID, transport.HeaderTopic}, slices.Sorted(maps.Keys(headers))) {
+	cause := []string{transport.HeaderCauseID, transport.HeaderCauseGroup}
+	others := slices.DeleteFunc(slices.Sorted(maps.Keys(headers)), func(name string) bool { return slices.Contains(cause, name) })
+	for _, name := range slices.Concat([]string{transport.HeaderID, transport.HeaderTopic}, others, cause) {
 		if len(attributes) < limit && len(name) <= 256 && attributeName.MatchString(name) && !reservedName.MatchString(name) && isText(headers[name]) {
 			attributes[name] = headers[name]
 			delete(rest, name)
