@@ -22,7 +22,7 @@ type flowNode struct {
 func newNode(title string, row, current *operator.Message) *flowNode {
 	n := &flowNode{Title: title, Row: row}
 	if row != nil {
-		n.Service, n.Current = row.Service, row.Service == current.Service && row.Box == current.Box && row.ID == current.ID
+		n.Service, n.Current = row.Service, row.Box == current.Box && row.ID == current.ID
 	}
 	return n
 }
@@ -32,6 +32,9 @@ func stepNode(s *operator.Step, current *operator.Message) *flowNode {
 	step.MessageID = s.MessageID
 	for _, d := range s.Deliveries {
 		group := newNode(d.Group, d.Received, current)
+		if d.Received != nil && d.Received.Topic != s.Topic { // another framework has used the id twice
+			group.Title += " · " + d.Received.Topic
+		}
 		group.Service, group.BrokerRetry = d.Service, d.BrokerRetry
 		for _, effect := range d.Caused {
 			group.Children = append(group.Children, stepNode(effect, current))

@@ -32,7 +32,7 @@ func (t *tracer) effects(ctx context.Context, steps []*Step) (ids []string) {
 		for _, w := range windowsIn(o.service, steps) {
 			effects, err := t.scan(ctx, o, w)
 			deleted := false
-			if err == nil && len(effects) == 0 && slices.ContainsFunc(t.instances[o.service], func(in Instance) bool { return len(in.Publishes) > 0 }) {
+			if err == nil && len(effects) == 0 && mayPublish(t.instances[o.service]) {
 				deleted, err = o.hasDeletedSent(ctx, w.until)
 			}
 			if err != nil {
@@ -68,6 +68,11 @@ func (t *tracer) effects(ctx context.Context, steps []*Step) (ids []string) {
 		}
 	}
 	return ids
+}
+
+// mayPublish is false for a running service that has published nothing, whose outbox is always empty.
+func mayPublish(instances []Instance) bool {
+	return len(instances) == 0 || slices.ContainsFunc(instances, func(in Instance) bool { return len(in.Publishes) > 0 })
 }
 
 // windowsIn returns the times at which a service handled the steps. Those of a group without
@@ -120,18 +125,32 @@ func (o *Operator) hasDeletedSent(ctx context.Context, at time.Time) (bool, erro
 }
 
 // scan searches a window. If it has an end, the scan starts there, because the attempt that
-// committed was the last.
+// committed was the last. After a replay, the first attempt has committed too.
 func (t *tracer) scan(ctx context.Context, o *Operator, w window) (effects []*Message, err error) {
-	f := Filter{Box: w.box, AddedFrom: w.from.Add(-flowMargin)}
-	p := storage.Page{Limit: maxFlowSteps, Content: true, Oldest: w.until.IsZero(), Skew: flowMargin, HeaderPart: string(wire.Value(w.cause))}
-	pages := 1
+	complete := false
 	if !w.until.IsZero() {
-		f.AddedBefore, pages = w.until.Add(flowMargin), flowPages
+		if effects, complete, err = w.read(ctx, o, false, flowPages); complete || err != nil {
+			return effects, err
+		}
 	}
+	earliest, complete, err := w.read(ctx, o, true, 1)
+	if !complete {
+		t.setPartial()
+	}
+	return append(effects, earliest...), err
+}
+
+// read returns the effects on some pages of the window, and whether it has reached the other end.
+func (w window) read(ctx context.Context, o *Operator, oldest bool, pages int) (effects []*Message, complete bool, err error) {
+	f := Filter{Box: w.box, AddedFrom: w.from.Add(-flowMargin)}
+	if !w.until.IsZero() {
+		f.AddedBefore = w.until.Add(flowMargin)
+	}
+	p := storage.Page{Limit: maxFlowSteps, Content: true, Oldest: oldest, Skew: flowMargin, HeaderPart: string(wire.Value(w.cause))}
 	for range pages {
 		l, err := o.list(ctx, f, p)
 		if err != nil {
-			return nil, fmt.Errorf("flow: %w", err)
+			return nil, false, fmt.Errorf("flow: %w", err)
 		}
 		for _, row := range l.Rows {
 			if m := o.messageOf(w.box, row); m.Headers[transport.HeaderCauseID] == w.cause {
@@ -139,11 +158,8 @@ func (t *tracer) scan(ctx context.Context, o *Operator, w window) (effects []*Me
 			}
 		}
 		if p.After = l.Next; p.After == 0 {
-			return effects, nil
+			return effects, true, nil
 		}
 	}
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.flow.Partial = true
-	return effects, nil
+	return effects, false, nil
 }

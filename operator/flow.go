@@ -121,6 +121,9 @@ func (t *tracer) read(ctx context.Context, ids []string) []*Step {
 				}
 				var l Listing
 				l, err = o.List(ctx, Filter{Box: box, MessageID: step.MessageID}, Page{Content: true})
+				if l.Next != "" {
+					t.setPartial()
+				}
 				for _, m := range l.Messages {
 					rows = append(rows, row{step, m})
 				}
@@ -134,6 +137,12 @@ func (t *tracer) read(ctx context.Context, ids []string) []*Step {
 		t.addSubscribers(step)
 	}
 	return steps
+}
+
+func (t *tracer) setPartial() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.flow.Partial = true
 }
 
 func (t *tracer) readInstances(ctx context.Context, o *Operator) error {
@@ -150,16 +159,21 @@ func (s *Step) add(m *Message) {
 		s.cause, s.causeGroup = m.Headers[transport.HeaderCauseID], m.Headers[transport.HeaderCauseGroup]
 	}
 	if m.Box == Published.String() {
-		s.Published = m
-	} else {
+		s.Published = cmp.Or(s.Published, m)
+	} else if !slices.ContainsFunc(s.Deliveries, func(d *Delivery) bool { return d.Received.ID == m.ID }) { // services may share tables
 		s.Deliveries = append(s.Deliveries, &Delivery{Service: m.Service, Group: m.Group, Received: m})
 	}
 }
 
 // addSubscribers adds the running groups that should get a message, but have no row of it.
 func (t *tracer) addSubscribers(s *Step) {
+	seen := map[string]bool{} // services may share tables
 	for _, o := range t.services.without(t.flow.Failed) {
 		for _, in := range t.instances[o.service] {
+			if seen[in.ID] {
+				continue
+			}
+			seen[in.ID] = true
 			for _, sub := range in.Subscriptions {
 				known := slices.ContainsFunc(s.Deliveries, func(d *Delivery) bool { return d.Service == o.service && d.Group == sub.Group })
 				if !known && s.Topic != "" && transport.Match(sub.Topic, s.Topic) {

@@ -47,7 +47,7 @@ func (s Services) Topics(ctx context.Context) (topics []Topic, failed []ServiceE
 	links := slices.Concat(found...)
 	byName := map[string]*Topic{}
 	for _, l := range links {
-		if !l.Running {
+		if !l.Running || !transport.IsPattern(l.topic) {
 			byName[l.topic] = &Topic{Name: l.topic, Publishers: []Link{}, Subscribers: []Link{}}
 		}
 	}

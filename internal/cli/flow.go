@@ -53,7 +53,9 @@ func (a *app) printStep(step *operator.Step, asked, indent string) {
 	for _, d := range step.Deliveries {
 		outcome := "not in the inbox"
 		if d.Received != nil {
-			outcome = describeOutcome(d.Received)
+			if outcome = describeOutcome(d.Received); d.Received.Topic != step.Topic { // another framework has used the id twice
+				outcome += ", with the topic " + d.Received.Topic
+			}
 		} else if d.BrokerRetry {
 			outcome = "unknown, because the group has no inbox"
 		}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -98,6 +99,37 @@ func TestAFlowSurvivesTheDeletionOfSentMessages(t *testing.T) {
 		_, err := s.services[1].DeleteMatching(s.Context(), operator.Filter{Box: operator.Published, Topic: "order.paid"}, operator.Bulk{})
 		must(s.T, err)
 		s.wantFlow(id, "order.placed@orders[billing:succeeded order.paid@[mail:succeeded][shipping:failed]][mail:succeeded]")
+		must(s.T, s.buses["billing"].Stop(s.Context()))
+		s.wantFlow(id, "order.placed@orders[billing:succeeded order.paid@[mail:succeeded][shipping:failed]][mail:succeeded]")
+	})
+}
+
+func TestServicesThatShareTablesAppearOnceInAFlow(t *testing.T) {
+	t.Parallel()
+	inShop(t, func(s *shop) {
+		s.open()
+		s.services = append(s.services, s.services[1].Named("invoices"))
+		s.wantFlow(s.place(order{ID: 295}), "order.placed@orders[billing:succeeded order.paid@billing[mail:succeeded][shipping:failed]][mail:succeeded]")
+	})
+}
+
+func TestAFlowKeepsTheFirstEffectsOfAReplayedMessage(t *testing.T) {
+	t.Parallel()
+	inShop(t, func(s *shop) {
+		s.start("orders")
+		s.start("billing", subscribe.To("order.placed", forward("order.paid")))
+		id := s.place(order{})
+		// Replies and saga commands also name the id in another header.
+		later := cap.Outgoing{Topic: "other", Msg: 1, Opts: []cap.PublishOption{cap.WithHeader("order", id), cap.WithDelay(time.Hour)}}
+		must(s.T, s.buses["billing"].PublishMany(s.Context(), cap.NoTx, slices.Repeat([]cap.Outgoing{later}, 300)...))
+		_, err := s.services[1].Replay(s.Context(), operator.Filter{Box: operator.Received, MessageID: id}, operator.Bulk{ConfirmReplay: true})
+		must(s.T, err)
+		time.Sleep(10 * time.Second)
+		flow, err := s.services.Flow(s.Context(), id)
+		must(s.T, err)
+		if got := outline(flow.Root); got != "order.placed@orders[billing:succeeded order.paid@billing order.paid@billing]" {
+			s.Errorf("got %s", got)
+		}
 	})
 }
 
@@ -174,6 +206,27 @@ func TestTopicsShowPublishersSubscribersAndFailures(t *testing.T) {
 		const want = "billing order.paid mail:0 shipping:1; orders order.placed billing:0 mail:0; shipping parcel.sent"
 		if strings.Join(got, "; ") != want || len(failed) > 0 {
 			s.Errorf("got %q, %v", got, failed)
+		}
+	})
+}
+
+func TestTopicsMatchWildcardsAndPrefixesBeforeTheFirstMessage(t *testing.T) {
+	t.Parallel()
+	inShop(t, func(s *shop) {
+		s.topicPrefix = "eu"
+		s.open()
+		s.start("audit", subscribe.To("stock.#", forward("unused")))
+		topics, _ := s.services.Topics(s.Context())
+		var got []string
+		for _, topic := range topics {
+			line := topic.Name
+			for _, l := range topic.Subscribers {
+				line += " " + l.Group
+			}
+			got = append(got, line)
+		}
+		if want := "eu.order.paid mail shipping; eu.order.placed billing mail; eu.stock.# audit"; strings.Join(got, "; ") != want {
+			s.Errorf("got %q", got)
 		}
 	})
 }

@@ -36,10 +36,11 @@ type order struct {
 type shop struct {
 	*testing.T
 
-	queue    *memqueue.Queue
-	services operator.Services
-	buses    map[string]*cap.Bus
-	locked   atomic.Value // the name of the service whose storage does not answer the operator
+	topicPrefix string
+	queue       *memqueue.Queue
+	services    operator.Services
+	buses       map[string]*cap.Bus
+	locked      atomic.Value // the name of the service whose storage does not answer the operator
 }
 
 // inShop runs a test in virtual time.
@@ -60,7 +61,7 @@ func (s *shop) start(name string, subs ...subscribe.Subscription) {
 	s.Helper()
 	store := memstore.New(memstore.Config{})
 	bus, err := cap.New(cap.Options{
-		Storage: store, Transport: s.queue, Subscriptions: subs, DefaultGroupName: name,
+		Storage: store, Transport: s.queue, Subscriptions: subs, DefaultGroupName: name, TopicNamePrefix: s.topicPrefix,
 		Registry: &subscribe.Registry{}, Logger: slog.New(slog.DiscardHandler),
 	})
 	must(s.T, err)
