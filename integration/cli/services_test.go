@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"net/url"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -14,6 +15,7 @@ import (
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/internal/cli"
+	"github.com/capbus/gocap/internal/metadata"
 	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/operator"
 	"github.com/capbus/gocap/subscribe"
@@ -120,4 +122,49 @@ func TestTimedUnavailableDatabasesBlockNoOther(t *testing.T) { //nolint:parallel
 			t.Errorf("%s exits with %d:\n%s%s", command, o.code, o.stdout, o.stderr)
 		}
 	}
+}
+
+func TestFailuresIncludeParkedMessages(t *testing.T) {
+	t.Parallel()
+	s := startService(t, "sqlite", newQueue())
+	report := operator.Instance{ID: "other", Queues: []operator.QueueDepth{{Group: "mail", Parked: 24}}}
+	harness.Must(t, metadata.Open[operator.Instance](s.store, metadata.Instances).Put(t.Context(), report.ID, report, time.Hour))
+	s.run(0, "failures").has("24 - - mail - - (parked in the broker")
+	s.run(0, "failures --json --group mail").has(`"parked":[{"group":"mail","count":24}]`)
+	for _, filter := range []string{"--group billing", "--state retrying", "--box published", "--error timeout"} {
+		if s.run(0, "failures "+filter).contains("parked") {
+			t.Errorf("%s lists parked messages", filter)
+		}
+	}
+}
+
+func TestSearchNeedsNoAccessToSagas(t *testing.T) {
+	t.Parallel()
+	admin, name := startService(t, "postgres", newQueue()), "cli_"+cap.NewID()[24:]
+	admin.run(0, "migrate sagas")
+	id := admin.publish("order", 295)
+	exec := func(statement string) { harness.Must(t, admin.sql().Exec(statement).Error) }
+	exec("CREATE ROLE " + name + " LOGIN PASSWORD 'pw'")
+	t.Cleanup(func() { exec("DROP OWNED BY " + name); exec("DROP ROLE " + name) })
+	exec("GRANT SELECT ON cap_published, cap_received, cap_instances TO " + name)
+	address, err := url.Parse(admin.dsn)
+	harness.Must(t, err)
+	address.User = url.UserPassword(name, "pw")
+	shell{t: t, dsn: address.String()}.run(0, "search 295").has(id)
+}
+
+func TestSearchFindsASagaWhoseCoordinatorIsDown(t *testing.T) {
+	t.Parallel()
+	const id = "00000000-0000-4000-8000-000000000001" // it could be a run, and sorts before all
+	var checkout harness.StuckSaga
+	s := startService(t, "sqlite", newQueue(), checkout.Subscriptions()...)
+	checkout.Start(t, s.bus, id)
+	harness.Stop(t, s.bus)
+	op, err := s.bus.Operator()
+	harness.Must(t, err)
+	saga, err := op.Saga(t.Context(), "checkout", id)
+	harness.Must(t, err)
+	s.run(0, "search", id).has("Found saga checkout " + id)
+	s.run(0, "search", saga.Run).has("Found saga checkout " + id)
+	s.run(0, "search", saga.Definition).has("Found saga definition checkout")
 }
