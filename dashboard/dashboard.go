@@ -34,6 +34,10 @@ type Config struct {
 	Storage storage.Storage
 	// Services are several databases, of any storage, to show together.
 	Services []Service
+	// AnswerTime is how long a database may take for a simple lookup, including a new connection,
+	// before pages mark it as unavailable. Raise it if a round trip takes more than about 150 ms.
+	// Defaults to 1.5 s.
+	AnswerTime time.Duration
 	// Authorizer is asked for every request.
 	Authorizer Authorizer
 	// ServiceRole returns the role in one service of a user whom Authorizer has admitted. Denied
@@ -72,6 +76,9 @@ func New(cfg Config) (*Dashboard, error) {
 	d.services, servicesErr = newServices(cfg)
 	d.languages, languageErr = loadLanguages()
 	errs := []error{validateAuthorizer(cfg.Authorizer), validateTraceURL(cfg.TraceURL), servicesErr, languageErr}
+	if cfg.AnswerTime < 0 {
+		errs = append(errs, fmt.Errorf("Config.AnswerTime is %s; it must not be negative", cfg.AnswerTime))
+	}
 	for _, origin := range cfg.TrustedOrigins {
 		errs = append(errs, d.origins.AddTrustedOrigin(origin))
 	}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/dashboard"
+	"github.com/capbus/gocap/internal/faultstore"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/memstore"
 )
@@ -148,5 +149,23 @@ func TestDistantDatabaseHasNoTimeLimit(t *testing.T) {
 		s.failOnColdStore(15 * time.Millisecond)
 		s.get("", "Permanently failed messages: 5.")
 		s.get("failures", `class="count alarm">4+<`)
+	})
+}
+
+func TestAnswerTimeAdmitsAVeryDistantDatabase(t *testing.T) {
+	t.Parallel()
+	inSite(t, func(s *site) {
+		id := s.publish(order{})
+		distant := faultstore.Wrap(s.store, faultstore.Hooks{Before: func(ctx context.Context, _ faultstore.Call) error {
+			select {
+			case <-time.After(2 * time.Second):
+			case <-ctx.Done():
+			}
+			return ctx.Err()
+		}})
+		s.configure(dashboard.Config{Storage: distant})
+		s.wantStatus(s.do("ops", "GET", "messages"), http.StatusServiceUnavailable, "the default")
+		s.configure(dashboard.Config{Storage: distant, AnswerTime: 3 * time.Second})
+		s.get("messages", id)
 	})
 }

@@ -36,7 +36,7 @@ type service struct {
 
 func newServices(cfg Config) (services []*service, err error) {
 	if len(cfg.Services) == 0 {
-		s, err := newService(Service{Bus: cfg.Bus, Storage: cfg.Storage}, "Config")
+		s, err := newService(Service{Bus: cfg.Bus, Storage: cfg.Storage}, "Config", cfg.AnswerTime)
 		return []*service{s}, err
 	}
 	if cfg.Bus != nil || cfg.Storage != nil {
@@ -47,7 +47,7 @@ func newServices(cfg Config) (services []*service, err error) {
 		if given.Name == "" || !utf8.ValidString(given.Name) || named(services, given.Name) != nil {
 			return nil, fmt.Errorf("%s needs a name of its own, not %q", field, given.Name)
 		}
-		s, err := newService(given, field)
+		s, err := newService(given, field, cfg.AnswerTime)
 		if err != nil {
 			return nil, err
 		}
@@ -56,7 +56,7 @@ func newServices(cfg Config) (services []*service, err error) {
 	return services, nil
 }
 
-func newService(given Service, field string) (s *service, err error) {
+func newService(given Service, field string, answerTime time.Duration) (s *service, err error) {
 	s = &service{Service: given}
 	switch {
 	case (s.Bus == nil) == (s.Storage == nil):
@@ -69,7 +69,7 @@ func newService(given Service, field string) (s *service, err error) {
 	if err != nil {
 		return nil, err
 	}
-	s.op = s.op.Named(s.Name)
+	s.op = s.op.Named(s.Name).WithAnswerTime(answerTime)
 	return s, nil
 }
 

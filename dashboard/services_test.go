@@ -170,6 +170,7 @@ func TestNewRefusesBadServicesAndTraceURLs(t *testing.T) {
 		"Services[0] needs a name": {Services: []dashboard.Service{{Storage: store}}},
 		"Services[1] needs a name": {Services: []dashboard.Service{{Name: "a", Storage: store}, {Name: "a", Storage: store}}},
 		"Services[0].Storage":      {Services: []dashboard.Service{{Name: "a"}}},
+		"Config.AnswerTime":        {Storage: store, AnswerTime: -1},
 		"contain {trace_id}":       {Storage: store, TraceURL: "https://jaeger.example/trace/"},
 		"must start with http":     {Storage: store, TraceURL: "javascript:{trace_id}"},
 	} {

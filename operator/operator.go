@@ -98,8 +98,9 @@ type Operator struct {
 	storage storage.Storage
 	cfg     Config
 
-	scanTime time.Duration // see WithScanTime
-	service  string        // see Named
+	scanTime   time.Duration // see WithScanTime
+	answerTime time.Duration // see WithAnswerTime
+	service    string        // see Named
 
 	audit     metadata.Table[AuditEntry]
 	pauses    metadata.Table[Pause]

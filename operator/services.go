@@ -1,6 +1,7 @@
 package operator
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -57,16 +58,26 @@ func Each[T any](ctx context.Context, s Services, read func(context.Context, *Op
 }
 
 // ErrUnavailable means that the database did not answer a simple lookup in time.
-var ErrUnavailable = errors.New("the database does not answer; it may be down, overloaded or locked")
+var ErrUnavailable = errors.New("the database does not answer; it may be down, overloaded, locked or too distant for the answer time")
 
-const (
-	// probeInterval is how long a call runs before, and between, the probes of its database.
-	probeInterval = 200 * time.Millisecond
-	probeTimeout  = 1500 * time.Millisecond
-)
+// DefaultAnswerTime is how long Watch waits for a lookup.
+const DefaultAnswerTime = 1500 * time.Millisecond
+
+// probeInterval is how long a call runs before, and between, the probes of its database.
+const probeInterval = 200 * time.Millisecond
+
+// WithAnswerTime returns a copy whose Watch waits the given time for a lookup, if it is positive.
+// A lookup may have to connect, which takes up to ten round trips, so a distant database needs more
+// than DefaultAnswerTime.
+func (o *Operator) WithAnswerTime(limit time.Duration) *Operator {
+	patient := *o
+	patient.answerTime = max(limit, 0)
+	return &patient
+}
 
 // Watch runs work, and cancels it with ErrUnavailable within two seconds if the database stops
-// answering or a table is locked. Unlike a deadline, it lets a long scan or a slow link finish.
+// answering or a table is locked. Unlike a deadline, it lets a long scan finish. For a slow link,
+// see WithAnswerTime.
 func (o *Operator) Watch(ctx context.Context, work func(context.Context) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	var probing sync.WaitGroup
@@ -94,7 +105,7 @@ func (o *Operator) Watch(ctx context.Context, work func(context.Context) error) 
 func (o *Operator) probe(ctx context.Context, fail context.CancelCauseFunc) {
 	lookUp := func(table string, read func()) {
 		if ctx.Err() == nil {
-			defer time.AfterFunc(probeTimeout, func() { fail(fmt.Errorf("%w (reading %s)", ErrUnavailable, table)) }).Stop()
+			defer time.AfterFunc(cmp.Or(o.answerTime, DefaultAnswerTime), func() { fail(fmt.Errorf("%w (reading %s)", ErrUnavailable, table)) }).Stop()
 			read()
 		}
 	}

@@ -57,11 +57,12 @@ type app struct {
 	// out keeps the first write error, which Run reports when it flushes.
 	out *bufio.Writer
 
-	where   locationFlags
-	json    bool
-	actor   string
-	timeout time.Duration
-	started bool // the arguments were accepted
+	where      locationFlags
+	json       bool
+	actor      string
+	timeout    time.Duration
+	answerTime time.Duration // see Operator.WithAnswerTime
+	started    bool          // the arguments were accepted
 }
 
 // Run executes a command line and returns its exit code.
@@ -140,6 +141,8 @@ Exit codes: 0 success, 1 failure, 2 wrong usage, 3 problems found or messages re
 	flags.StringVar(&a.actor, "actor", "", "name in the audit log (or GOCAP_ACTOR; default user@host)")
 	flags.BoolVar(&a.json, "json", false, "print JSON")
 	flags.DurationVar(&a.timeout, "timeout", 0, "give up after this long (default no limit)")
+	flags.DurationVar(&a.answerTime, "answer-time", operator.DefaultAnswerTime,
+		"how long one of several databases, or that of the dashboard, may take to connect and answer a lookup")
 	group := func(title string, commands ...*cobra.Command) {
 		root.AddGroup(&cobra.Group{ID: title, Title: title + ":"})
 		for _, cmd := range commands {

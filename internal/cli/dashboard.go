@@ -57,7 +57,8 @@ that is printed at the start. The user name is that of --actor.`,
 			account.Role = dashboard.Viewer
 		}
 		cfg := dashboard.Config{
-			Authorizer: dashboard.BasicAuth(account), Title: *title, TraceURL: *traceURL, Logger: slog.New(slog.NewTextHandler(a.env.Stderr, nil)),
+			Authorizer: dashboard.BasicAuth(account), Title: *title, TraceURL: *traceURL, AnswerTime: a.answerTime,
+			Logger: slog.New(slog.NewTextHandler(a.env.Stderr, nil)),
 		}
 		if *hideBodies {
 			cfg.HideBody = func(dashboard.User, *operator.Message) bool { return true }

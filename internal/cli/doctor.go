@@ -111,7 +111,7 @@ func (a *app) examineSeveral(ctx context.Context, selected []location, stuckAfte
 	for _, failure := range s.failed {
 		f := connectionProblem(failure.Service, failure.Err)
 		if errors.Is(failure.Err, operator.ErrUnavailable) {
-			f.Remedy = "Check that the database is up and reachable from here, and end a transaction that locks its tables. With --service, gocap waits longer."
+			f.Remedy = "Check that the database is up and reachable from here, and end a transaction that locks its tables. For a distant one, raise --answer-time."
 		}
 		findings = append(findings, f)
 	}
@@ -182,7 +182,7 @@ func (d doctor) checkSchema(ctx context.Context) (findings []finding, err error)
 	case d.db.store.name() == "sqlite":
 		wait := writeLockWait(ctx)
 		if d.db.Service() != "" { // one of several
-			wait = min(wait, answerTime)
+			wait = min(wait, operator.DefaultAnswerTime)
 		}
 		if findings, err = d.db.store.(sqlStore).checkWriteLock(ctx, wait); err != nil {
 			return nil, err

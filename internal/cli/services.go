@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"strings"
 	"sync"
@@ -14,10 +15,6 @@ import (
 
 	"github.com/capbus/gocap/operator"
 )
-
-// answerTime is how long one of several databases may keep a command waiting, where
-// Operator.Watch cannot end the wait.
-const answerTime = 1500 * time.Millisecond
 
 // services are the databases of a command that can cover several. Only then do they have names.
 type services struct {
@@ -58,7 +55,11 @@ func (a *app) openServices(ctx context.Context) (*services, error) {
 		return a.openSeveral(selected)
 	}
 	db, err := a.openTables(ctx, selected[0])
-	return &services{databases: []database{db}}, err
+	if err != nil {
+		return nil, err
+	}
+	db.Operator = db.WithAnswerTime(math.MaxInt64) // it keeps no other waiting
+	return &services{databases: []database{db}}, nil
 }
 
 // openSeveral does not connect. It fails only for wrong usage.
@@ -73,7 +74,7 @@ func (a *app) openSeveral(all []location) (_ *services, usage error) {
 	for i, err := range errs {
 		switch name := all[i].service; {
 		case err == nil:
-			s.databases = append(s.databases, database{databases[i].Named(name), databases[i].store})
+			s.databases = append(s.databases, database{databases[i].Named(name).WithAnswerTime(a.answerTime), databases[i].store})
 		case errors.As(err, new(exitError)):
 			usage = cmp.Or(usage, fmt.Errorf("%s: %w", name, err))
 		default:
@@ -98,7 +99,7 @@ func (a *app) openLazily(loc location) (database, error) {
 	}()
 	var late <-chan time.Time
 	if strings.Contains(loc.address, "+srv://") {
-		late = time.After(answerTime)
+		late = time.After(a.answerTime)
 	}
 	select {
 	case err := <-opened:
