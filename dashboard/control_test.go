@@ -4,11 +4,13 @@ import (
 	"context"
 	"errors"
 	"net/http"
+	"reflect"
 	"testing"
 	"time"
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/dashboard"
+	"github.com/capbus/gocap/operator"
 	"github.com/capbus/gocap/subscribe"
 )
 
@@ -76,4 +78,30 @@ func TestAMessageExplainsItsFailure(t *testing.T) {
 		s.get("search?q="+id, "Last attempts", "<td>20 s</td>", "control_test.go:", "Last failure", `href="https://jaeger.example/trace/`+trace+`"`)
 		s.get("search?q="+trace, id, "failed 10 s ago")
 	})
+}
+
+func TestButtonsChangeOnlyTheTickedRows(t *testing.T) {
+	t.Parallel()
+	for action, want := range map[string]string{"retry": "1", "replay": "1", "erase": "2", "delete": "2"} {
+		t.Run(action, func(t *testing.T) {
+			t.Parallel()
+			inSite(t, func(s *site) {
+				for range 3 {
+					s.publish(order{Error: "declined"})
+				}
+				list := func() []*operator.Message {
+					l, err := s.op.List(s.Context(), operator.Filter{Box: operator.Received}, operator.Page{})
+					must(s.T, err)
+					return l.Messages
+				}
+				before := list() // the newest two are a failed and a succeeded row
+				s.fixed.Store(true)
+				page := s.get("confirm?ticked=1&box=received&action="+action+"&id="+before[0].ID+"&id="+before[1].ID, `id="count">`+want+`<`)
+				s.open("POST", s.find(page, "apply?")+"&repeat_effects=yes&most="+want, `id="count">`+want+`<`, "finished")
+				if after := list(); !reflect.DeepEqual(after[len(after)-4:], before[2:]) {
+					s.Error("rows that were not ticked have changed")
+				}
+			})
+		})
+	}
 }

@@ -3,8 +3,10 @@ package dashboard_test
 import (
 	"context"
 	"errors"
+	"html"
 	"log/slog"
 	"net/http"
+	"regexp"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -179,4 +181,33 @@ func TestNewRefusesBadServicesAndTraceURLs(t *testing.T) {
 			t.Errorf("got %v, want %q", err, want)
 		}
 	}
+}
+
+func TestEveryLinkAndFormKeepsItsService(t *testing.T) {
+	t.Parallel()
+	inServices(t, dashboard.Config{}, func(s *site, _ *atomic.Bool) {
+		s.publish(order{ID: 295}, cap.WithKey("customer-7"))
+		time.Sleep(10 * time.Second)
+		links, forms := regexp.MustCompile(`(?:href|action)="([a-z]+\?[^"]*)"`), regexp.MustCompile(`(?s)<form [^>]*action="(?:messages|sagas|confirm)".*?</form>`)
+		seen := map[string]bool{}
+		for queue := []string{"?service=shipping"}; len(queue) > 0; queue = queue[1:] {
+			page := s.get(queue[0])
+			for _, form := range forms.FindAllString(page, -1) {
+				if !strings.Contains(form, `name="service" value="shipping"`) {
+					s.Errorf("%s has a form without its service:\n%s", queue[0], form)
+				}
+			}
+			for _, m := range links.FindAllStringSubmatch(page, -1) {
+				switch target := html.UnescapeString(m[1]); {
+				case !strings.Contains(target, "service=") && !strings.HasPrefix(target, "search?"):
+					s.Errorf("%s links to %s", queue[0], target)
+				case !seen[target] && strings.Contains(target, "service=shipping") && !strings.HasPrefix(target, "apply?"):
+					seen[target], queue = true, append(queue, target)
+				}
+			}
+		}
+		if len(seen) < 20 {
+			s.Errorf("found only %d links", len(seen))
+		}
+	})
 }
