@@ -21,19 +21,19 @@ type content struct {
 
 // hidden asks HideBody with the user's role in the message's service. It also runs in goroutines
 // of the dashboard, where a panic would end the process.
-func (d *Dashboard) hidden(r *request, m *operator.Message) (hide bool) {
+func (d *Dashboard) hidden(ctx context.Context, r *request, m *operator.Message) (hide bool) {
 	defer func() {
 		if v := recover(); v != nil {
 			hide = true
-			d.cfg.Logger.LogAttrs(r.Context(), slog.LevelError, "dashboard: HideBody panicked; the body is hidden",
+			d.cfg.Logger.LogAttrs(ctx, slog.LevelError, "dashboard: HideBody panicked; the body is hidden",
 				slog.String("msg_id", m.MessageID), slog.Any("panic", v))
 		}
 	}()
 	return d.cfg.HideBody != nil && d.cfg.HideBody(User{Name: r.user.Name, Role: r.roles[m.Service]}, m)
 }
 
-func (d *Dashboard) content(r *request, m *operator.Message) content {
-	if d.hidden(r, m) {
+func (d *Dashboard) content(ctx context.Context, r *request, m *operator.Message) content {
+	if d.hidden(ctx, r, m) {
 		return content{m, body{Hidden: true}}
 	}
 	return content{m, formatBody(m.Body)}
@@ -64,7 +64,7 @@ func (d *Dashboard) message(ctx context.Context, r *request) error {
 	} else if err != nil {
 		return err
 	}
-	p := messagePage{Message: d.content(r, m)}
+	p := messagePage{Message: d.content(ctx, r, m)}
 	var related operator.Found
 	var relatedErr error
 	var reading sync.WaitGroup
@@ -111,7 +111,7 @@ func (d *Dashboard) download(ctx context.Context, r *request) error {
 	if err != nil {
 		return err
 	}
-	if d.hidden(r, m) {
+	if d.hidden(ctx, r, m) {
 		return &statusError{http.StatusForbidden, "the body is hidden"}
 	}
 	r.w.Header().Set("Content-Type", "application/octet-stream")

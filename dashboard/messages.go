@@ -55,7 +55,7 @@ func (d *Dashboard) parked(ctx context.Context, r *request) error {
 		}
 		p.Total = total
 		for _, m := range msgs {
-			p.Messages = append(p.Messages, d.content(r, m))
+			p.Messages = append(p.Messages, d.content(ctx, r, m))
 		}
 	}
 	return render(d, r, "parked", p)

@@ -92,7 +92,7 @@ func (d *Dashboard) saga(ctx context.Context, r *request) error {
 	}
 	now := time.Now().Truncate(time.Millisecond)
 	data := &operator.Message{Service: r.service.Name, MessageID: s.Run, Topic: "saga." + s.Name, Body: s.Data}
-	p := sagaPage{Saga: s, Took: cmp.Or(s.EndedAt, now).Sub(s.StartedAt), Shown: d.content(r, data).Shown}
+	p := sagaPage{Saga: s, Took: cmp.Or(s.EndedAt, now).Sub(s.StartedAt), Shown: d.content(ctx, r, data).Shown}
 	percent := func(part time.Duration) float64 { return 99 * float64(max(part, 0)) / float64(max(p.Took, 1)) }
 	for _, step := range s.Steps {
 		if len(step.Calls) == 0 {

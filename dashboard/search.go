@@ -32,7 +32,7 @@ func (d *Dashboard) search(ctx context.Context, r *request) error {
 		q.Duration = laterSearchTime
 	}
 	if d.cfg.HideBody != nil {
-		q.HideBody = func(m *operator.Message) bool { return d.hidden(r, m) }
+		q.HideBody = func(m *operator.Message) bool { return d.hidden(ctx, r, m) }
 	}
 	found, err := r.scanners(ctx).Search(ctx, q)
 	if err := cmp.Or(err, r.report(found.Failed)); err != nil {

@@ -68,7 +68,7 @@ func (d *Dashboard) addPreviews(ctx context.Context, r *request, rows []*tableRo
 			}
 			l, _ := s.op.List(ctx, f, operator.Page{Limit: len(f.IDs), Content: true})
 			for _, m := range l.Messages {
-				if !d.hidden(r, m) {
+				if !d.hidden(ctx, r, m) {
 					byID[m.ID].Preview = preview(m.Body, near)
 				}
 			}
