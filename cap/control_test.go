@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -202,4 +204,146 @@ func TestErasedMessageLeavesOnlyItsIdentity(t *testing.T) {
 			t.Errorf("Retry returned %+v", res)
 		}
 	})
+}
+
+func TestBulkChangeReleasesAKeyLast(t *testing.T) {
+	t.Parallel()
+	all := operator.Filter{Box: operator.Received, Key: "k"}
+	for name, change := range map[string]func(context.Context, *operator.Operator, []string) (operator.Result, error){
+		"give up matches": func(ctx context.Context, op *operator.Operator, _ []string) (operator.Result, error) {
+			return op.GiveUpMatching(ctx, all, operator.Bulk{})
+		},
+		"erase matches": func(ctx context.Context, op *operator.Operator, ids []string) (operator.Result, error) {
+			return op.EraseMatching(ctx, all, operator.Bulk{Most: len(ids)})
+		},
+		"give up ids": func(ctx context.Context, op *operator.Operator, ids []string) (operator.Result, error) {
+			return op.GiveUp(ctx, operator.Received, ids...)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				l := newLedger()
+				r := running(t, cap.Options{}, l.subscription())
+				r.publishWithKey(t, "k", append([]string{"bad"}, names("m", storage.MaxPage+10)...)...)
+				elapse(time.Minute)
+				slow := faultstore.Wrap(r.store, faultstore.Hooks{Control: func(ctx context.Context, a storage.Action, f storage.Filter, keep time.Duration) ([]storage.ID, error) {
+					time.Sleep(3 * time.Second)
+					return r.store.Control(ctx, a, f, keep)
+				}})
+				op, err := operator.New(slow, operator.Config{})
+				mustDo(t, err)
+				var ids []string
+				for p := (operator.Page{Oldest: true}); len(ids) == 0 || p.After != ""; {
+					page, err := op.List(t.Context(), all, p)
+					mustDo(t, err)
+					for _, m := range page.Messages {
+						ids = append(ids, m.ID)
+					}
+					p.After = page.Next
+				}
+				if res, err := change(t.Context(), op, ids); err != nil || res.Done != len(ids) || res.Refused != 0 {
+					t.Errorf("%d of %d are done and %d refused: %v", res.Done, len(ids), res.Refused, err)
+				}
+				r.publishWithKey(t, "k", "later")
+				elapse(time.Minute)
+				if got := l.all(); len(got) != 1 {
+					t.Errorf("%d messages were handled, want only the later one", len(got))
+				}
+			})
+		})
+	}
+}
+
+func TestLongestWaitIsNoHold(t *testing.T) {
+	t.Parallel()
+	for name, result := range map[string]error{"snooze": subscribe.Snooze(math.MaxInt64), "retry": subscribe.RetryAfter(math.MaxInt64, errInjected)} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				j := newJournal()
+				opts := cap.Options{FailedThresholdCallback: func(context.Context, gocap.FailedInfo) { t.Error("the failure callback was called") }}
+				r := running(t, opts, subscribe.To("t", func(_ context.Context, s string) error {
+					j.add(s)
+					return result
+				}, subscribe.Ordered()))
+				r.publishWithKey(t, "k", "1")
+				elapse(time.Minute)
+				j.want(t, "1")
+				act(t, r.op(t).RunNow, operator.Received, r.messages(t, operator.Received)[0].ID)
+				elapse(time.Minute)
+				j.want(t, "1", "1")
+			})
+		})
+	}
+}
+
+// refusingSender fails every message.
+type refusingSender struct{ *memqueue.Queue }
+
+func (refusingSender) Send(_ context.Context, msgs []*transport.Message) []error {
+	return slices.Repeat([]error{errors.New("secret")}, len(msgs))
+}
+
+func TestStallEndsWhenItsMessagesAreErased(t *testing.T) {
+	t.Parallel()
+	for _, box := range []operator.Box{operator.Received, operator.Published} {
+		t.Run(box.String(), func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				r, opts := newRig(t, cap.Options{}), cap.Options{FailedRetryInterval: time.Hour}
+				if box == operator.Published {
+					opts.Transport = refusingSender{r.queue}
+				}
+				r = r.again(t, opts, subscribe.To("t", func(context.Context, string) error { return errors.New("secret") })).start(t)
+				r.publishWithKey(t, "k", "1")
+				r.publishWithKey(t, "l", "2")
+				elapse(20 * time.Minute)
+				for _, m := range r.messages(t, box) {
+					if h := r.Health(t.Context()); len(h.Stalls) != 1 {
+						t.Fatalf("while a message is retried, the stalls are %+v", h.Stalls)
+					}
+					act(t, r.op(t).Erase, box, m.ID)
+					elapse(2 * time.Minute)
+				}
+				instances, err := r.op(t).Instances(t.Context())
+				mustDo(t, err)
+				if h := r.Health(t.Context()); !h.OK || len(instances[0].Problems) > 0 {
+					t.Errorf("Health has the reasons %q, and the instance reports %q", h.Reasons, instances[0].Problems)
+				}
+			})
+		})
+	}
+}
+
+func TestAttemptsDoNotOutliveAHeldMessage(t *testing.T) {
+	t.Parallel()
+	for _, how := range []string{"given up", "moved"} {
+		t.Run(how, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				l := newLedger()
+				r := running(t, cap.Options{FailedMessageExpiredAfter: time.Hour, SucceedMessageExpiredAfter: time.Hour}, l.subscription())
+				r.publishWithKey(t, "k", "bad")
+				elapse(time.Minute)
+				m := r.held(t)
+				mustDo(t, r.Stop(t.Context()))
+				want := func(n int) {
+					t.Helper()
+					if attempts, err := r.op(t).Attempts(t.Context(), m); err != nil || len(attempts) != n {
+						t.Fatalf("the attempts are %+v, %v; want %d", attempts, err, n)
+					}
+				}
+				if how == "moved" {
+					r.again(t, cap.Options{}, l.subscription(subscribe.Name("new"))).start(t)
+					elapse(time.Minute)
+				} else {
+					act(t, r.op(t).GiveUp, operator.Received, m.ID)
+					want(1)
+					elapse(3 * time.Hour)
+				}
+				want(0)
+			})
+		})
+	}
 }

@@ -125,6 +125,7 @@ func (r *reporter) run(ctx context.Context) {
 		case <-tick.C:
 			r.collect()
 			r.sample()
+			r.releaseResolved(ctx)
 		case <-r.wake:
 			pausesAfter = time.Time{}
 		case <-ctx.Done():
@@ -225,6 +226,14 @@ func (r *reporter) sample() {
 	})
 	r.seen = activity{running: running[:min(len(running), operator.MaxRunning)], runningCount: len(running), publishes: r.topics.list()}
 	r.seen.queues, r.seen.recounts = r.queues.latest()
+}
+
+func (r *reporter) releaseResolved(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, inspectTimeout)
+	defer cancel()
+	for _, renewer := range r.e.allRenewers() {
+		renewer.ReleaseResolved(ctx, r.stallAfter)
+	}
 }
 
 // problems returns the reasons of Health that need no call to the database or the broker.

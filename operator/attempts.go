@@ -1,12 +1,14 @@
 package operator
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
 	"time"
 
 	"github.com/capbus/gocap/internal/metadata"
+	"github.com/capbus/gocap/storage"
 )
 
 // Attempt is one attempt to send or handle a message.
@@ -44,4 +46,17 @@ func (o *Operator) Attempts(ctx context.Context, m *Message) ([]Attempt, error) 
 		attempts = append(attempts, Attempt(a))
 	}
 	return attempts, nil
+}
+
+// updateAttempts keeps attempts from outliving the content of their rows. Those that are left
+// behind expire, which is not enough for an erasure.
+func (c *change) updateAttempts(ctx context.Context, changed []storage.ID) {
+	switch c.action.onRow() {
+	case storage.GiveUp:
+		_ = metadata.ExpireAttempts(ctx, c.storage, c.cfg.FailedRetention, changed...)
+	case storage.Cancel, storage.Delete:
+		_ = metadata.DeleteAttempts(ctx, c.storage, changed...)
+	case storage.Erase:
+		c.leftover = cmp.Or(c.leftover, metadata.DeleteAttempts(ctx, c.storage, changed...))
+	}
 }

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/internal/backoff"
-	"github.com/capbus/gocap/internal/metadata"
 	"github.com/capbus/gocap/storage"
 )
 
@@ -151,13 +150,11 @@ func (o *Operator) byID(ctx context.Context, a Action, f Filter, texts []string)
 		return Result{}, fmt.Errorf("operator: %s: %w: %w", a, ErrInvalid, err)
 	}
 	return o.apply(ctx, a, Filter{Box: f.Box, IDs: ids}, func(c *change) error {
-		for f.IDs = range slices.Chunk(ids, storage.MaxPage) {
-			c.checkpoint()
-			if err := c.part(ctx, f); err != nil {
-				return err
-			}
+		ids, err := c.blockersLast(ctx, f.Box, ids)
+		if err != nil {
+			return err
 		}
-		return nil
+		return c.parts(ctx, f, ids)
 	})
 }
 
@@ -167,8 +164,10 @@ type change struct {
 
 	action     Action
 	result     *Result
-	checkpoint func()    // see audited
-	effective  time.Time // until then, an instance may start a message that was given up
+	checkpoint func()       // see audited
+	effective  time.Time    // until then, an instance may start a message that was given up
+	leftover   error        // why attempts of erased messages may remain
+	blockers   []storage.ID // of a bulk change, to be changed last; see unblocks
 }
 
 // apply runs an audited change, and waits until it is effective.
@@ -184,8 +183,22 @@ func (o *Operator) apply(ctx context.Context, a Action, target Filter, run func(
 		if wait := time.Until(c.effective); wait > 0 {
 			backoff.Sleep(ctx, wait)
 		}
+		if err == nil && c.leftover != nil {
+			err = fmt.Errorf("the content is erased, but the errors of past attempts may remain; erase the messages again: %w", c.leftover)
+		}
 		return err
 	})
+}
+
+// parts is part for any number of ids.
+func (c *change) parts(ctx context.Context, f Filter, ids []storage.ID) error {
+	for f.IDs = range slices.Chunk(ids, storage.MaxPage) {
+		c.checkpoint()
+		if err := c.part(ctx, f); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // part changes the messages of a filter with ids, and reports each refusal.
@@ -247,11 +260,8 @@ func (c *change) rows(ctx context.Context, f Filter) (done []storage.ID, err err
 	if a != storage.Cancel && a != storage.Delete && len(done) > 0 {
 		c.cfg.Wake()
 	}
-	if err == nil && a != storage.Requeue && a != storage.GiveUp && len(done) > 0 {
-		// Attempts that are left behind expire, which is not enough for an erasure.
-		if left := metadata.DeleteAttempts(ctx, c.storage, done...); left != nil && a == storage.Erase {
-			err = fmt.Errorf("the content is erased, but not the errors of past attempts; erase the messages again: %w", left)
-		}
+	if err == nil && len(done) > 0 {
+		c.updateAttempts(ctx, done)
 	}
 	return done, err
 }
@@ -290,12 +300,16 @@ func (c *change) batches(ctx context.Context, f Filter, b Bulk) error {
 			l.Rows, l.Next = l.Rows[:i], 0
 		}
 		if err == nil {
-			err = c.bulk(ctx, f, b, l.Rows)
+			err = c.bulk(ctx, f, b, l)
+		}
+		done := l.Next == 0 || b.Most > 0 && r.Done+len(c.blockers) >= b.Most
+		if err == nil && done {
+			err = c.parts(ctx, f, c.blockers)
 		}
 		switch {
 		case err != nil:
 			return fmt.Errorf("after %d messages: %w", r.Done, err)
-		case l.Next == 0, b.Most > 0 && r.Done >= b.Most:
+		case done:
 			return nil
 		}
 		p.After = l.Next
@@ -315,16 +329,18 @@ func (b Bulk) validate(f Filter) error {
 }
 
 // bulk changes a page of messages, each only if it still matches.
-func (c *change) bulk(ctx context.Context, f Filter, b Bulk, rows []*storage.Row) error {
+func (c *change) bulk(ctx context.Context, f Filter, b Bulk, page storage.Listing) error {
 	a, r := c.action.onRow(), c.result
 	var ids []storage.ID
-	for _, row := range rows {
+	for _, row := range page.Rows {
 		why := row.Refuses(a)
 		switch {
-		case b.Most > 0 && r.Done+len(ids) >= b.Most:
+		case b.Most > 0 && r.Done+len(ids)+len(c.blockers) >= b.Most:
 		case errors.Is(why, ErrErased), errors.Is(why, ErrFinal): // no later call could change them either
 		case why != nil:
 			c.leave(row.ID, why)
+		case page.Next != 0 && !b.DryRun && c.unblocks(row):
+			c.blockers = append(c.blockers, row.ID)
 		default:
 			ids = append(ids, row.ID)
 			if b.DryRun && a == storage.Requeue && row.State() == Succeeded {

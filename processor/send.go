@@ -128,6 +128,7 @@ func (d *Dispatcher) call(ctx context.Context, msgs []*transport.Message) (errs 
 
 // sendFailed decides what happens to a row that was not sent.
 func (d *Dispatcher) sendFailed(work context.Context, stage *engine.Stage, r *engine.Row, err error) {
+	stage.RetriesRows(storage.Filter{Box: storage.Outbox, Version: r.Version, Topic: r.Topic, States: []storage.State{storage.StateScheduled, storage.StateRetrying}})
 	switch {
 	case work.Err() != nil || r.Lease.Over() || d.executor.Draining() && errors.Is(err, transport.ErrUnavailable):
 		d.executor.Release(r)

@@ -7,7 +7,8 @@ import (
 )
 
 // ErrNoMetadata means that a storage cannot keep metadata: it does not implement
-// Metadata, or its table is missing or not accessible. Messages are not affected.
+// Metadata, or its table is missing or not accessible. Messages are not affected. If access is
+// denied, the error also wraps fs.ErrPermission.
 var ErrNoMetadata = errors.New("the storage has no accessible metadata table")
 
 // Metadata is optional on a Storage. It is a small key-value table for paused groups,

@@ -178,6 +178,9 @@ type Page struct {
 	// the first, or the first SearchedBodyBytes of its body the second. An empty one matches
 	// nothing, unless both are. A storage may ignore them; the caller checks the rows.
 	HeaderPart, BodyPart string
+	// Unfinished lets the storage leave out terminal rows, so that it can find held ones without
+	// scanning those. A storage may ignore it; the caller checks the rows.
+	Unfinished bool
 }
 
 // SearchedBodyBytes is how much of a body is searched.

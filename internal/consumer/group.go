@@ -94,6 +94,11 @@ func (g *group) addRoute(r Route) *route {
 	rt.running = progress.ApplicationStage("handling "+of, rt.Timeout)
 	rt.draining = progress.ApplicationStage("reducing the backlog of "+of, rt.Timeout)
 	rt.committing = progress.Stage("committing inbox transactions for " + of)
+	if r.Retry == nil {
+		retrying := storage.Filter{Box: storage.Inbox, Group: g.name, Subscriber: rt.Name, States: []storage.State{storage.StateRetrying}}
+		rt.running.RetriesRows(retrying)
+		rt.committing.RetriesRows(retrying)
+	}
 	g.routes = append(g.routes, rt)
 	g.source.Topics = append(g.source.Topics, r.Topic)
 	g.source.Ordered = g.source.Ordered || r.Ordered

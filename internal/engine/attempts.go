@@ -27,7 +27,9 @@ func (r *Renewer) LogAttempts(log *metadata.AttemptLog) { r.attempts = log }
 // logAttempt adds a stored outcome to the history. A success counts only after a failure.
 func (r *Row) logAttempt(o storage.Outcome) {
 	log := r.Lease.renewer.attempts
-	if log == nil || o.Kind != storage.Retry && o.Kind != storage.Fail && (o.Kind != storage.Succeed || r.attempt == nil) {
+	// Storing the attempts of a deleted row, such as one that has moved, deletes its history.
+	succeeded := o.Kind == storage.Succeed && (r.attempt != nil || o.After < 0 && r.LastError != "")
+	if log == nil || o.Kind != storage.Retry && o.Kind != storage.Fail && !succeeded {
 		return
 	}
 	a := metadata.Attempt{Time: time.Now()} // the row may have failed without a call

@@ -235,8 +235,11 @@ func (e *Executor) started(r *Row) bool {
 
 // Record stores the outcome of a row. An immediate retry starts once it is stored.
 func (e *Executor) Record(r *Row, o storage.Outcome) {
-	if o.Kind == storage.Fail && e.cfg.Holds != nil {
+	switch {
+	case o.Kind == storage.Fail && e.cfg.Holds != nil:
 		r.holds = e.cfg.Holds(r.Record)
+	case o.Kind == storage.Retry || o.Kind == storage.Postpone:
+		o.After = min(o.After, maxWait)
 	}
 	e.gate.unclaim(r)
 	e.recorder.add(completion{row: r, outcome: o, done: e.onSettled})

@@ -1,9 +1,16 @@
 package engine
 
-import "github.com/capbus/gocap/storage"
+import (
+	"time"
+
+	"github.com/capbus/gocap/storage"
+)
 
 // A row that holds its key passes through the executor like any other permanent failure. Only
 // what is stored differs; see storage.HoldFor.
+
+// maxWait bounds the wait for a retry or after a snooze. A much longer one would read as a hold.
+const maxWait = 20 * 365 * 24 * time.Hour
 
 // stored returns the outcome as the storage gets it.
 func (x completion) stored() storage.Outcome {

@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"context"
 	"maps"
 	"sync"
 	"time"
@@ -18,10 +19,11 @@ type Stage struct {
 	timeout     time.Duration
 
 	mu      sync.Mutex
-	running int       // attempts in flight
-	since   time.Time // work has been pending without progress since then
-	err     error     // the last failure since then
-	retryAt time.Time // failed work is pending until then
+	running int             // attempts in flight
+	since   time.Time       // work has been pending without progress since then
+	err     error           // the last failure since then
+	retryAt time.Time       // failed work is pending until then
+	rows    *storage.Filter // see RetriesRows
 }
 
 // Stall is a stage that has pending work and makes no progress.
@@ -75,6 +77,21 @@ func (s *Stage) Release() {
 			s.retryAt = now
 		}
 	})
+}
+
+// RetriesRows says which rows the stage's failed work consists of; see Renewer.ReleaseResolved.
+func (s *Stage) RetriesRows(f storage.Filter) { s.update(func(time.Time) { s.rows = &f }) }
+
+// awaitedRows returns those rows if the stage is stalled and waits for their retry, or else nil.
+func (s *Stage) awaitedRows(applicationLimit time.Duration) (rows *storage.Filter) {
+	if _, stalled := s.stalled(time.Now(), applicationLimit); stalled {
+		s.update(func(now time.Time) {
+			if s.retryAt.After(now) {
+				rows = s.rows
+			}
+		})
+	}
+	return rows
 }
 
 func (s *Stage) update(f func(now time.Time)) {
@@ -162,6 +179,25 @@ func (p *Progress) Stalls(applicationLimit time.Duration) []Stall {
 		}
 	}
 	return stalls
+}
+
+// ReleaseResolved ends the stalls that wait for a retry which will not come, because an operator or
+// another instance has finished the rows. It reads nothing unless a stage is stalled.
+func (r *Renewer) ReleaseResolved(ctx context.Context, applicationLimit time.Duration) {
+	store, ok := r.store.(storage.Operator)
+	if !ok {
+		return
+	}
+	r.progress.mu.Lock()
+	stages := maps.Clone(r.progress.stages)
+	r.progress.mu.Unlock()
+	for _, s := range stages {
+		if rows := s.awaitedRows(applicationLimit); rows != nil {
+			if l, err := store.List(ctx, *rows, storage.Page{Limit: 1}); err == nil && len(l.Rows) == 0 && l.Next == 0 {
+				s.Release()
+			}
+		}
+	}
 }
 
 // Progress returns the stages of the engine that works under this lease.

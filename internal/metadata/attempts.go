@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io/fs"
 	"slices"
 	"time"
 
@@ -37,14 +38,26 @@ func ReadAttempts(ctx context.Context, store storage.Storage, id storage.ID) (at
 }
 
 // DeleteAttempts deletes the attempts of rows. Call it after the rows were deleted or erased.
-// A storage without metadata has none, which is not an error.
+// A storage without metadata has none, which is not an error. A table that is closed to this user
+// may have some.
 func DeleteAttempts(ctx context.Context, store storage.Storage, ids ...storage.ID) error {
 	found, err := attemptEntries(ctx, store, ids)
-	if errors.Is(err, storage.ErrNoMetadata) {
+	if errors.Is(err, storage.ErrNoMetadata) && !errors.Is(err, fs.ErrPermission) {
 		return nil
 	}
 	for id := range found {
 		if err := Open[[]Attempt](store, Attempts).Delete(ctx, id.String()); err != nil {
+			return err
+		}
+	}
+	return err
+}
+
+// ExpireAttempts makes the attempts of rows expire with the rows, which are kept for the given time.
+func ExpireAttempts(ctx context.Context, store storage.Storage, keep time.Duration, ids ...storage.ID) error {
+	found, err := attemptEntries(ctx, store, ids)
+	for id, value := range found {
+		if err := Open[json.RawMessage](store, Attempts).Put(ctx, id.String(), value, min(keep, 10*keptHeld)+clockSlack); err != nil {
 			return err
 		}
 	}

@@ -5,6 +5,7 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+	"io/fs"
 	"time"
 
 	"github.com/capbus/gocap/storage"
@@ -64,7 +65,10 @@ func (s *Store) metadataError(verb string, err error) error {
 	switch {
 	case err == nil:
 		return nil
-	case s.d.IsMissingTable(err), s.d.IsDenied(err):
+	case s.d.IsDenied(err):
+		err = fmt.Errorf("%w: %w", fs.ErrPermission, err)
+		fallthrough
+	case s.d.IsMissingTable(err):
 		return fmt.Errorf("gormstore: %s metadata: %w; apply the migrations and grant access to %sbus_metadata: %w",
 			verb, storage.ErrNoMetadata, s.cfg.prefix(), err)
 	}

@@ -3,6 +3,7 @@ package mongodb
 import (
 	"context"
 	"fmt"
+	"io/fs"
 	"strings"
 	"time"
 
@@ -23,7 +24,7 @@ func entryID(kind, name string) string { return toText(joined(kind, name)) }
 
 func metadataError(err error) error {
 	if hasCode(err, codeUnauthorized) {
-		return fmt.Errorf("%w: %w", storage.ErrNoMetadata, err)
+		return fmt.Errorf("%w: %w: %w", storage.ErrNoMetadata, fs.ErrPermission, err)
 	}
 	return err
 }
