@@ -15,11 +15,11 @@ func Reject(err error) error { return consumer.Reject(err) }
 // their codec. Use it in a handler or middleware that decodes by itself.
 func Undecodable(err error) error { return consumer.Undecodable(err) }
 
-// RetryAfter wraps an error so that the next attempt comes after d. The failed
-// one counts, also when err is nil.
+// RetryAfter wraps an error so that the next attempt comes after d, at most 20 years.
+// The failed one counts, also when err is nil.
 func RetryAfter(d time.Duration, err error) error {
 	return consumer.RetryAfter(d, err)
 }
 
-// Snooze asks for the message again after d. It does not count as an attempt.
+// Snooze asks for the message again after d, at most 20 years. It does not count as an attempt.
 func Snooze(d time.Duration) error { return consumer.Snooze(d) }

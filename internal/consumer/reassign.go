@@ -111,7 +111,7 @@ func (r *reassigner) page(ctx context.Context, lease *engine.Lease) error {
 	if slices.ContainsFunc(r.c.cfg.Routes, func(rt Route) bool { return rt.Holds }) {
 		states = append(states, storage.StateFailed)
 	}
-	l, err := r.list(ctx, storage.Filter{States: states}, storage.Page{After: r.after, Oldest: true})
+	l, err := r.list(ctx, storage.Filter{States: states}, storage.Page{After: r.after, Oldest: true, Unfinished: true})
 	if err != nil {
 		return err
 	}

@@ -107,7 +107,7 @@ func timeLimit(limit time.Duration) (passed func() bool) {
 // view chooses the access path. none means that no row can match.
 func (s *Store) view(ctx context.Context, f storage.Filter, p storage.Page) (v dialect.View, none bool, err error) {
 	v = dialect.View{Filter: f, Low: 0, High: math.MaxInt64, Oldest: p.Oldest, Window: max(firstWindow, p.Limit)}
-	v.HeaderPart, v.BodyPart = p.HeaderPart, p.BodyPart
+	v.HeaderPart, v.BodyPart, v.Unfinished = p.HeaderPart, p.BodyPart, p.Unfinished
 	if p.After > 0 {
 		v.Advance(p.After)
 	}
@@ -130,7 +130,7 @@ func (s *Store) view(ctx context.Context, f storage.Filter, p storage.Page) (v d
 		}
 	case held:
 		v.Source, v.Window = dialect.InStates, max(firstScattered, p.Limit)
-	case unfinished:
+	case unfinished, p.Unfinished:
 		v.Source, v.Ranges, err = s.unfinished(ctx, f)
 	}
 	if err == nil && (v.Source == dialect.InAll || v.Source == dialect.InStates) {

@@ -28,7 +28,7 @@ func (s *Store) List(ctx context.Context, f storage.Filter, p storage.Page) (sto
 	var rows []*row
 	for _, r := range s.boxes(f.Box).rows {
 		behind := p.After == 0 || p.Oldest == (r.seq > p.After) && r.seq != p.After
-		if behind && s.matches(&f, r) && rowfilter.HasPart(&p, &r.Record) {
+		if behind && s.matches(&f, r) && rowfilter.Wanted(&p, &r.Record) {
 			rows = append(rows, r)
 		}
 	}

@@ -76,3 +76,25 @@ func TestMessageWithoutItsChunksCannotBeDecoded(t *testing.T) {
 		t.Errorf("read %d messages, or one with valid headers", len(due))
 	}
 }
+
+func TestEraseDeletesOnlyTheChunksOfItsMessage(t *testing.T) {
+	t.Parallel()
+	testenv.Full(t)
+	s := newStore(t)
+	m, recs := join(t, s, storage.Inbox), newRecords(2)
+	for _, rec := range recs {
+		rec.Headers, rec.Body = make([]byte, 5<<20), make([]byte, 5<<20)
+	}
+	accept(t, m, recs)
+	for i, rec := range recs {
+		wantDocuments(t, s, "cap_chunks", int64(8-4*i))
+		_, err := s.Control(t.Context(), storage.Erase, storage.Filter{Box: storage.Inbox, IDs: []storage.ID{rec.ID}}, time.Hour)
+		must(t, err)
+	}
+	wantDocuments(t, s, "cap_chunks", 0)
+	due, _, err := m.Due(t.Context(), storage.Query{Lanes: lanes()})
+	must(t, err)
+	if len(due) != 2 || !due[0].Withdrawn() || string(due[0].Body) != storage.ErasedContent {
+		t.Errorf("read %d messages, or one that is not erased", len(due))
+	}
+}

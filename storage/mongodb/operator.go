@@ -172,7 +172,7 @@ func searched(f *storage.Filter, p *storage.Page) bson.M {
 func (s *Store) matches(ctx context.Context, b *box, f *storage.Filter, p *storage.Page, d *message) (bool, error) {
 	found, err := s.load(ctx, b, d)
 	rec := d.record(d.Added)
-	matches := found && rowfilter.Matches(f, rec, d.Added.Time()) && rowfilter.HasPart(p, rec)
+	matches := found && rowfilter.Matches(f, rec, d.Added.Time()) && rowfilter.Wanted(p, rec)
 	d.Headers, d.Body = nil, nil
 	return matches, err
 }

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"testing"
+	"time"
 
 	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/storage"
@@ -57,6 +58,7 @@ func TestMessagesLargerThanAPacket(t *testing.T) {
 		for _, size := range [][2]int{{100, packet * 3 / 4}, {packet * 3 / 4, 0}, {100, packet}, {packet * 3 / 2, packet * 5 / 2}} {
 			followLargeMessage(t, s, largeMessage(size[0], size[1]))
 		}
+		eraseLargeMessage(t, s, largeMessage(100, 2*packet))
 		must(t, s.MigrateDown(t.Context(), 3))
 		_, err := sqltest.Join(t, s, storage.Inbox).Accept(t.Context(), largeMessage(0, packet))
 		if n := sqltest.Count(t, s, "SELECT count(*) FROM cap_received"); n != 0 || !errors.Is(err, gormstore.ErrSchema) || !errors.Is(err, storage.ErrUnstorable) {
@@ -102,4 +104,29 @@ func followLargeMessage(t *testing.T, s *gormstore.Store, rec *storage.Record) {
 	if n := sqltest.Count(t, s, "SELECT count(*) FROM cap_chunks"); n != 0 {
 		t.Errorf("%d chunks outlive their message", n)
 	}
+}
+
+// eraseLargeMessage erases three rows of a message, the last two of which share their chunks.
+func eraseLargeMessage(t *testing.T, s *gormstore.Store, rec *storage.Record) {
+	t.Helper()
+	ctx, second, third := t.Context(), *rec, sqltest.Incoming("large")
+	second.ID, second.Subscriber, third.Subscriber = sqltest.Incoming("").ID, "second", "third"
+	_, err := sqltest.Join(t, s, storage.Inbox).Accept(ctx, rec, &second, third)
+	must(t, err)
+	must(t, s.DB().Exec("UPDATE cap_received AS r JOIN cap_received AS o ON o.subscriber = 'second' SET r.headers = o.headers, r.body = o.body WHERE r.subscriber = 'third'").Error)
+	for i, id := range []storage.ID{rec.ID, second.ID, third.ID} {
+		f := storage.Filter{Box: storage.Inbox, IDs: []storage.ID{id}}
+		read := func() *storage.Row {
+			l, err := s.List(ctx, f, storage.Page{Limit: 1, Content: true})
+			must(t, err)
+			return l.Rows[0]
+		}
+		wantWhole(t, "List", []*storage.Record{read().Record}, rec)
+		_, err := s.Control(ctx, storage.Erase, f, time.Hour)
+		must(t, err)
+		if n, want := sqltest.Count(t, s, "SELECT count(DISTINCT id) FROM cap_chunks"), min(1, 2-i); n != want || !read().Erased {
+			t.Errorf("after erasing row %d, %d contents have chunks, want %d", i, n, want)
+		}
+	}
+	must(t, s.DB().Exec("DELETE FROM cap_received").Error)
 }

@@ -161,6 +161,10 @@ func controlHeld(e *env, o storage.Operator) {
 	}
 	e.wantRows("failed", in(storage.StateFailed), recs[0])
 	e.wantRows("retrying", in(storage.StateRetrying))
+	unfinished := storage.Filter{Box: storage.Inbox, Version: e.version, States: []storage.State{storage.StateScheduled, storage.StateFailed}}
+	l, err := o.List(e.op(), unfinished, storage.Page{Limit: 10, Oldest: true, Unfinished: true})
+	e.must(err, "list")
+	e.wantRows("unfinished", recordsOf(l.Rows), recs...)
 	c, err := o.Count(e.op(), storage.CountQuery{Box: storage.Inbox, Version: e.version, Most: storage.MaxCount})
 	e.must(err, "count")
 	if c.States[storage.StateFailed-1].Rows != 1 || c.States[storage.StateRetrying-1].Rows != 0 || c.Held["g"] != 1 {

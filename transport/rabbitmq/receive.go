@@ -112,11 +112,21 @@ func (r *receiver) run(ctx context.Context, deliver func(context.Context, []tran
 		case <-last.Done(): // the broker does not read
 			r.conn.kill()
 		}
-		_ = r.conn.do(last, r.ch.Close, nil)
+		_ = r.conn.do(last, r.closeChannel, nil)
 		close(r.gone)
 		loops.Wait()
 	}()
 	r.loop(ctx, deliver)
+}
+
+// closeChannel first waits until the queue has applied the acknowledgements, which a cancellation
+// does; see unparkMessages. A group with an inbox drops duplicates instead. If it is ordered, the
+// next consumer could also pass the messages that are not yet requeued.
+func (r *receiver) closeChannel() error {
+	if r.src.Retry != nil && !r.src.Ordered {
+		_ = r.ch.Cancel(r.tag, false) // Close reports a lost channel
+	}
+	return r.ch.Close()
 }
 
 func (t *Transport) checkSource(src transport.Source) error {

@@ -195,3 +195,34 @@ func TestMessageThatFillsAFrameIsDeliveredAgain(t *testing.T) {
 	c.nextAcked()
 	c.nothing(tr, "last")
 }
+
+// Acknowledgements out of order are one command each, which a quorum queue takes only 32 at a time.
+func TestStopKeepsManyAcknowledgements(t *testing.T) {
+	t.Parallel()
+	const n = 400
+	tr, group := open(t, rabbitmq.Config{Queue: rabbitmq.Quorum}), newName()
+	src := transport.Source{Group: group, Topics: []string{"retry.*"}, Window: n, Retry: &transport.BrokerRetry{}}
+	c := receive(t, tr, src)
+	var msgs []*transport.Message
+	for range n {
+		msgs = append(msgs, message("retry.a", "body"))
+	}
+	stored(t, tr.Send(t.Context(), msgs))
+	var all []transport.Delivery
+	for range n {
+		all = append(all, c.next())
+	}
+	for _, d := range all[1:] {
+		must(t, d.Ack())
+	}
+	c.stop()
+	var left int
+	testwait.Eventually(t, "the first message is back", func() bool {
+		var err error
+		left, err = tr.Backlog(t.Context(), src)
+		return left > 0 && err == nil
+	})
+	if left != 1 {
+		t.Errorf("%d acknowledged messages are back in the queue", left-1)
+	}
+}

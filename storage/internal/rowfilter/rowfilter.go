@@ -33,8 +33,11 @@ func Matches(f *storage.Filter, r *storage.Record, added time.Time) bool {
 		!added.Before(f.AddedFrom) && (f.AddedBefore.IsZero() || added.Before(f.AddedBefore))
 }
 
-// HasPart applies Page.HeaderPart and BodyPart.
-func HasPart(p *storage.Page, r *storage.Record) bool {
+// Wanted applies the hints of a page: Unfinished, HeaderPart and BodyPart.
+func Wanted(p *storage.Page, r *storage.Record) bool {
+	if p.Unfinished && r.Final {
+		return false
+	}
 	return p.HeaderPart == "" && p.BodyPart == "" ||
 		p.HeaderPart != "" && bytes.Contains(r.Headers, []byte(p.HeaderPart)) ||
 		p.BodyPart != "" && bytes.Contains(r.Body[:min(len(r.Body), storage.SearchedBodyBytes)], []byte(p.BodyPart))

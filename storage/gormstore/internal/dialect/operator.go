@@ -106,7 +106,9 @@ type View struct {
 	Window    int // maximum number of rows scanned
 	Limit     int // maximum number of rows returned
 
-	HeaderPart, BodyPart string // as in storage.Page
+	// These are as in storage.Page.
+	HeaderPart, BodyPart string
+	Unfinished           bool
 }
 
 // MessageScope is where a message id is unique.
@@ -208,6 +210,9 @@ func StateIndexes(states []storage.State) []Index {
 // hit is the condition for the rows that a listing returns.
 func (o OperatorSQL) hit(v View) string {
 	condition := o.matching(v.Filter)
+	if v.Unfinished {
+		condition += ` AND expires_at IS NULL`
+	}
 	var parts []string
 	if v.HeaderPart != "" {
 		parts = append(parts, o.HeadersContain([]byte(v.HeaderPart)))
