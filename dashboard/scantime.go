@@ -18,6 +18,9 @@ const (
 	// measureTime bounds a measurement of the round trip, which precedes a page's reads, and
 	// measureInterval is how long a database then counts as distant.
 	measureTime, measureInterval = 200 * time.Millisecond, 30 * time.Second
+	// eagerMeasurements are repeated without that interval. The first page opens connections to
+	// all databases at once, which makes a near one look distant.
+	eagerMeasurements = 3
 )
 
 // scanner returns the Operator for a page's scans, and whether it has a time limit. The
@@ -57,6 +60,8 @@ func (s *service) databaseIsNear(ctx context.Context) bool {
 			s.near.Store(true)
 		}
 	}
-	s.measuredAt.Store(new(time.Now()))
+	if s.measurements.Add(1) > eagerMeasurements {
+		s.measuredAt.Store(new(time.Now()))
+	}
 	return s.near.Load()
 }

@@ -152,6 +152,18 @@ func TestDistantDatabaseHasNoTimeLimit(t *testing.T) {
 	})
 }
 
+func TestDatabaseThatWasSlowAtFirstGetsTheTimeLimit(t *testing.T) {
+	t.Parallel()
+	inSite(t, func(s *site) {
+		s.publish(order{Error: "declined"})
+		store := &coldStore{s.store, 15 * time.Millisecond}
+		s.configure(dashboard.Config{Storage: store})
+		s.get("", "Permanently failed messages: 1.")
+		store.roundTrip = time.Millisecond
+		s.get("", "Counting stopped early")
+	})
+}
+
 func TestAnswerTimeAdmitsAVeryDistantDatabase(t *testing.T) {
 	t.Parallel()
 	inSite(t, func(s *site) {

@@ -30,8 +30,9 @@ type service struct {
 	op *operator.Operator
 
 	// These belong to databaseIsNear.
-	near       atomic.Bool
-	measuredAt atomic.Pointer[time.Time]
+	near         atomic.Bool
+	measuredAt   atomic.Pointer[time.Time]
+	measurements atomic.Int32
 }
 
 func newServices(cfg Config) (services []*service, err error) {

@@ -1,6 +1,7 @@
 package operator
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -46,6 +47,9 @@ func (t *tracer) effects(ctx context.Context, steps []*Step) (ids []string) {
 		}
 		return found, nil
 	})
+	for _, m := range found {
+		t.published[m.MessageID] = cmp.Or(t.published[m.MessageID], m)
+	}
 	if len(inboxes) > 0 {
 		found = append(found, round(ctx, t, func(ctx context.Context, o *Operator) (found []*Message, err error) {
 			for _, w := range inboxes {

@@ -52,7 +52,7 @@ func (s Services) Flow(ctx context.Context, messageID string) (Flow, error) {
 	if messageID == "" {
 		return Flow{}, fmt.Errorf("operator: flow: %w: the id is empty", ErrInvalid)
 	}
-	t := &tracer{services: s, steps: map[string]*Step{}, instances: map[string][]Instance{}}
+	t := &tracer{services: s, steps: map[string]*Step{}, published: map[string]*Message{}, instances: map[string][]Instance{}}
 	step := t.read(ctx, []string{messageID})[0]
 	if step.Topic == "" && len(t.flow.Failed) == 0 {
 		return Flow{}, fmt.Errorf("operator: flow of %.255q: %w", messageID, ErrNotFound)
@@ -84,6 +84,8 @@ type tracer struct {
 	services Services
 	flow     Flow
 	steps    map[string]*Step // by message id
+	// published has the outbox rows that a scan has found, which need no lookup in every service.
+	published map[string]*Message
 
 	mu        sync.Mutex            // during a round
 	instances map[string][]Instance // by service
@@ -105,6 +107,9 @@ func (t *tracer) read(ctx context.Context, ids []string) []*Step {
 	for i, id := range ids {
 		steps[i] = &Step{MessageID: id, Deliveries: []*Delivery{}}
 		t.steps[id] = steps[i]
+		if m := t.published[id]; m != nil {
+			steps[i].add(m)
+		}
 	}
 	type row struct {
 		of *Step
@@ -118,6 +123,9 @@ func (t *tracer) read(ctx context.Context, ids []string) []*Step {
 			for _, box := range []Box{Published, Received} {
 				if err != nil {
 					return nil, err
+				}
+				if box == Published && step.Published != nil {
+					continue
 				}
 				var l Listing
 				l, err = o.List(ctx, Filter{Box: box, MessageID: step.MessageID}, Page{Content: true})

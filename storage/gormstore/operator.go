@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/capbus/gocap/internal/ids"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )
@@ -124,9 +125,10 @@ func (s *Store) view(ctx context.Context, f storage.Filter, p storage.Page) (v d
 	case f.MessageID != "" && !slices.Contains([]string{f.Version, f.Group, f.Subscriber, f.Topic}, ""):
 		v.Source, v.Keys = dialect.InMessages, []dialect.MessageScope{{Version: f.Version, Group: f.Group, Subscriber: f.Subscriber, Topic: f.Topic}}
 	case f.MessageID != "":
-		v.Keys, err = s.queues(ctx)
-		if v.Source = dialect.InMessages; len(v.Keys) == 0 {
-			v.Source = dialect.InAll
+		var tooMany bool
+		if v.Keys, tooMany, err = s.scopesOf(ctx, f.MessageID); !tooMany {
+			v.Source = dialect.InMessages
+			return v, len(v.Keys) == 0, err
 		}
 	case held:
 		v.Source, v.Window = dialect.InStates, max(firstScattered, p.Limit)
@@ -163,10 +165,21 @@ func kinds(states []storage.State) (unfinished, held bool) {
 	return unfinished, held
 }
 
-// queues returns the prefixes of the inbox's unique index, or nil if there are too
-// many.
-func (s *Store) queues(ctx context.Context) ([]dialect.MessageScope, error) {
-	var list []dialect.MessageScope
+// scopesOf returns the prefixes of the inbox's unique index under which a message may be.
+func (s *Store) scopesOf(ctx context.Context, messageID string) (list []dialect.MessageScope, tooMany bool, err error) {
+	if finder, ok := s.d.(dialect.ScopeFinder); ok {
+		scopes := 0
+		err = finder.Scopes([]byte(ids.Short(messageID))).Each(ctx, s.reader, func(rows *sql.Rows) error {
+			var at dialect.MessageScope
+			var has bool
+			err := rows.Scan(&at.Version, &at.Group, &at.Subscriber, &at.Topic, &has)
+			if scopes++; has {
+				list = append(list, at)
+			}
+			return err
+		})
+		return list, scopes > dialect.MaxScannedQueues, err
+	}
 	for at := (dialect.MessageScope{}); ; {
 		found := false
 		err := s.operatorSQL(storage.Inbox).NextScope(at).Each(ctx, s.reader, func(rows *sql.Rows) error {
@@ -174,10 +187,10 @@ func (s *Store) queues(ctx context.Context) ([]dialect.MessageScope, error) {
 			return rows.Scan(&at.Version, &at.Group, &at.Subscriber, &at.Topic)
 		})
 		if err != nil || !found {
-			return list, err
+			return list, false, err
 		}
 		if list = append(list, at); len(list) > dialect.MaxScannedQueues {
-			return nil, nil
+			return nil, true, nil
 		}
 	}
 }

@@ -114,6 +114,12 @@ type View struct {
 // MessageScope is where a message id is unique.
 type MessageScope struct{ Version, Group, Subscriber, Topic string }
 
+// ScopeFinder is a dialect that reads the prefixes of the inbox's unique index in one statement.
+type ScopeFinder interface {
+	// Scopes selects at most MaxScannedQueues+1 of them, each with whether it has the message.
+	Scopes(messageID []byte) Query
+}
+
 // OperatorSQL makes the statements of operators, for every dialect. Parameters are
 // added in the order of the text.
 type OperatorSQL struct {

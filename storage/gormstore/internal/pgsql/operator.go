@@ -22,6 +22,23 @@ func (d *postgres) Ranges(_ context.Context, _ dialect.Querier, _ storage.Box, v
 	return dialect.OneVersion(version), nil
 }
 
+var _ dialect.ScopeFinder = (*postgres)(nil)
+
+// Scopes skips through the unique index. Both lookups ask for its order, so that they use it
+// whatever the table's statistics say.
+func (d *postgres) Scopes(messageID []byte) dialect.Query {
+	const scope, previous = `version, group_name, subscriber, name`, `q.version, q.group_name, q.subscriber, q.name`
+	w := &builder{d: d, b: storage.Inbox}
+	next := func(after string) string {
+		return `(SELECT ` + scope + ` FROM ` + w.Table() + ` WHERE (` + scope + `) > (` + after + `) ORDER BY ` + scope + ` LIMIT 1)`
+	}
+	wanted := `(` + previous + `, ` + w.Add(messageID, "bytea") + `)`
+	has := `(SELECT (` + scope + `, message_id) = ` + wanted + ` FROM ` + w.Table() + ` WHERE (` + scope + `, message_id) >= ` + wanted +
+		` ORDER BY ` + scope + `, message_id LIMIT 1)`
+	return w.Query(`WITH RECURSIVE q AS (` + next(`'', '', '', ''`) + ` UNION ALL SELECT n.* FROM q, LATERAL ` + next(previous) + ` AS n)` +
+		` SELECT ` + scope + `, ` + has + ` IS TRUE FROM q LIMIT ` + strconv.Itoa(dialect.MaxScannedQueues+1))
+}
+
 func (w *builder) Add(v any, typ string) string {
 	if m, ok := v.(dialect.MessageBytes); ok {
 		v = []byte(m)
