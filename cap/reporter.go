@@ -177,11 +177,17 @@ func (r *reporter) applyPauses(ctx context.Context) error {
 	return nil
 }
 
-// notes describes the pauses for Health, so that none goes unnoticed.
+// notes describes the pauses and parked messages for Health, so that none goes unnoticed.
 func (r *reporter) notes() (notes []string) {
 	if pauses := r.applied.Load(); pauses != nil {
 		for _, p := range *pauses {
 			notes = append(notes, fmt.Sprintf("group %s was paused by %s at %s; `gocap resume` or the dashboard resumes it", p.Group, p.Actor, p.Since.Format(time.RFC3339)))
+		}
+	}
+	depths, _ := r.queues.latest()
+	for _, d := range depths {
+		if d.Parked > 0 {
+			notes = append(notes, fmt.Sprintf("group %s has parked messages in the broker: %d; the dashboard or Operator.RetryAllParked retries them", d.Group, d.Parked))
 		}
 	}
 	return notes

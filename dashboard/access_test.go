@@ -116,6 +116,15 @@ func TestContentCannotChangeTheDirectionOfAPage(t *testing.T) {
 	})
 }
 
+func TestStackedMarksCannotCoverAPage(t *testing.T) {
+	t.Parallel()
+	inSite(t, func(s *site) {
+		const ordinary = "Vie\u0323\u0302t" // two marks on one letter
+		id := s.publish(order{Error: ordinary + strings.Repeat("\u030d\u200d", 50)})
+		s.get("message?id="+id, ordinary+strings.Repeat("\u030d\u200d", 6)+strings.Repeat(`\u030d`+"\u200d", 44))
+	})
+}
+
 func TestUnknownPageIsNotFound(t *testing.T) {
 	t.Parallel()
 	inSite(t, func(s *site) {

@@ -18,6 +18,8 @@ const (
 	overdueLimit = 5 * time.Minute
 	// maxRunningShown is how many of the longest-running attempts the overview lists.
 	maxRunningShown = 5
+	// minCounted is the least to which each of several services is counted.
+	minCounted = 1000
 )
 
 type overviewPage struct {
@@ -90,6 +92,9 @@ func (d *Dashboard) overview(ctx context.Context, r *request) (err error) {
 
 func (s *service) overview(ctx context.Context, r *request) (*serviceOverview, error) {
 	op, limited := s.scanner(ctx, r)
+	if limited && r.service == nil { // the services share the limit
+		op = op.WithStatsLimit(max(operator.MostCounted/len(r.services), minCounted))
+	}
 	p := &serviceOverview{Name: s.Name, summary: summary{Limited: limited, Unchecked: s.Bus == nil}}
 	var historyErr error
 	var reading sync.WaitGroup

@@ -81,7 +81,7 @@ func renderStatus[T any](d *Dashboard, r *request, status int, name string, data
 	}
 	r.w.Header().Set("Content-Type", "text/html; charset=utf-8")
 	r.w.WriteHeader(status)
-	_, _ = r.w.Write(showDirectionControls(page.Bytes())) // the client may have left
+	_, _ = r.w.Write(escapeDisruptive(page.Bytes())) // the client may have left
 	return nil
 }
 

@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"net/http"
 	"regexp"
+	"strconv"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -68,6 +69,22 @@ func (s *site) wantAbsent(target string, parts ...string) {
 			s.Errorf("%s shows %q:\n%s", target, part, page)
 		}
 	}
+}
+
+func TestOverviewOfSeveralServicesSharesTheCountLimit(t *testing.T) {
+	t.Parallel()
+	inSite(t, func(s *site) {
+		for range 1200 {
+			must(s.T, s.bus.Publish(s.Context(), cap.NoTx, "later", 1, cap.WithDelay(time.Hour)))
+		}
+		cfg := dashboard.Config{Services: []dashboard.Service{{Name: "shop", Bus: s.bus}}}
+		for i := range 9 {
+			cfg.Services = append(cfg.Services, dashboard.Service{Name: "idle" + strconv.Itoa(i), Storage: memstore.New(memstore.Config{})})
+		}
+		s.configure(cfg)
+		s.get(s.find(s.get("", "Counting stopped early"), "./?exact"), ">1200<")
+		s.get("?service=shop", ">1200<")
+	})
 }
 
 func TestOneSearchLeadsToTheFlowThroughAllServices(t *testing.T) {

@@ -31,7 +31,7 @@ type Result struct {
 }
 
 // Refusal is a message that was left as it was. Err is ErrInWork, ErrNotFound,
-// ErrNotDelayed, ErrNotFinal, ErrNotFailed, ErrNotWaiting, ErrFinal, ErrErased or ErrChanged.
+// ErrNotDelayed, ErrNotFinal, ErrNotFailed, ErrNotWaiting, ErrFinal, ErrErased, ErrGivenUp or ErrChanged.
 type Refusal struct {
 	ID  string `json:"id"`
 	Err error  `json:"-"`
@@ -339,6 +339,8 @@ func (c *change) bulk(ctx context.Context, f Filter, b Bulk, page storage.Listin
 		case errors.Is(why, ErrErased), errors.Is(why, ErrFinal): // no later call could change them either
 		case why != nil:
 			c.leave(row.ID, why)
+		case a == storage.Requeue && givenUp(row) && len(f.IDs) == 0 && f.MessageID+f.Cause == "":
+			c.leave(row.ID, ErrGivenUp)
 		case page.Next != 0 && !b.DryRun && c.unblocks(row):
 			c.blockers = append(c.blockers, row.ID)
 		default:

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/capbus/gocap/storage"
@@ -63,6 +64,11 @@ func (o *Operator) Erase(ctx context.Context, box Box, ids ...string) (Result, e
 // record the values of f.Key, f.ErrorText and f.Cause.
 func (o *Operator) EraseMatching(ctx context.Context, f Filter, b Bulk) (Result, error) {
 	return o.matching(ctx, ActionErase, f, b)
+}
+
+// givenUp reports whether a row was skipped on purpose, so that repairing others must not run it.
+func givenUp(row *storage.Row) bool {
+	return row.State() == Failed && strings.HasPrefix(row.LastError, storage.GivenUpError)
 }
 
 // unblocks reports whether the change of a row lets the later rows of its key start. If the change

@@ -63,6 +63,8 @@ var (
 	ErrChanged = errors.New("it was changed meanwhile; try again")
 	// ErrNotFailed means that Retry was given a message that has not failed permanently.
 	ErrNotFailed = errors.New("the message has not failed permanently, so there is nothing to retry")
+	// ErrGivenUp means that a filter matched a message that was given up, without naming its id or cause.
+	ErrGivenUp = errors.New("an operator gave up on the message; to run it after all, select it by its id or its cause")
 	// ErrNotWaiting means that RunNow was given a message that has succeeded or failed permanently.
 	ErrNotWaiting = errors.New("the message is not waiting; retry it if it has failed permanently")
 	// ErrInWork, ErrNotDelayed, ErrNotFinal, ErrFinal and ErrErased are those of package storage.
@@ -99,6 +101,7 @@ type Operator struct {
 	cfg     Config
 
 	scanTime   time.Duration // see WithScanTime
+	statsLimit int           // see WithStatsLimit
 	answerTime time.Duration // see WithAnswerTime
 	service    string        // see Named
 
@@ -139,6 +142,14 @@ func New(store storage.Storage, cfg Config) (*Operator, error) {
 func (o *Operator) WithScanTime(limit time.Duration) *Operator {
 	limited := *o
 	limited.scanTime = limit
+	return &limited
+}
+
+// WithStatsLimit returns a copy whose Stats counts up to this many messages per box and state.
+// The default and the maximum are MostCounted.
+func (o *Operator) WithStatsLimit(most int) *Operator {
+	limited := *o
+	limited.statsLimit = min(max(most, 0), MostCounted)
 	return &limited
 }
 

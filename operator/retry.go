@@ -17,7 +17,8 @@ func (o *Operator) Retry(ctx context.Context, box Box, ids ...string) (Result, e
 
 // RetryMatching is Retry for the permanently failed messages that match f. If
 // several groups received a message, only those in which it failed handle it again.
-// f.States may be empty; any state but Failed in it is ErrInvalid.
+// f.States may be empty; any state but Failed in it is ErrInvalid. Messages that were given
+// up are refused with ErrGivenUp, unless f names their ids or their cause.
 func (o *Operator) RetryMatching(ctx context.Context, f Filter, b Bulk) (Result, error) {
 	for _, s := range f.States {
 		if s != Failed {

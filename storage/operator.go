@@ -302,7 +302,7 @@ type CountQuery struct {
 	// MostOthers, if positive, lets the storage stop earlier for every state but scheduled.
 	// Their rows lie scattered over the table, so each costs a page read.
 	MostOthers int
-	// TimeLimit, if positive, lets the storage stop counting any state after about this
+	// TimeLimit, if positive, lets the storage stop counting those states after about this
 	// time. StateCount.More reports it.
 	TimeLimit time.Duration
 }

@@ -3,7 +3,9 @@ package delivery
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -36,7 +38,8 @@ func TestParkedMessagesCountAsFailedAndAreRetriedInBulk(t *testing.T) {
 	reported := func(want int) {
 		testwait.Eventually(t, "the count is reported", func() bool {
 			s, err := remote.Stats(t.Context())
-			return err == nil && s.Groups[0].Parked == want && s.Groups[0].Failed.Count == want
+			noted := strings.Contains(strings.Join(bus.Health(t.Context()).Notes, "\n"), fmt.Sprintf("parked messages in the broker: %d;", want))
+			return err == nil && s.Groups[0].Parked == want && s.Groups[0].Failed.Count == want && noted == (want > 0)
 		})
 	}
 	retry := func(b operator.Bulk, want int) {

@@ -276,7 +276,7 @@ func (d doctor) checkBacklog(subject, selector string, b operator.Backlog, stuck
 	}
 	if b.Failed.Count > 0 {
 		findings = append(findings, problem(fmt.Sprintf("%s has permanently failed messages: %s", subject, b.Failed),
-			fmt.Sprintf("See why with: gocap failures %s. After the fix, run: gocap retry --all %[1]s", selector)))
+			fmt.Sprintf("See why with: gocap failures %s. Given-up and erased ones count until they expire or are deleted. After the fix, run: gocap retry --all %[1]s", selector)))
 	} else if b.Failed.More {
 		findings = append(findings, warning(subject+" may have failed messages too; there are too many to count them all", "Check with: gocap failures "+selector))
 	}

@@ -73,16 +73,14 @@ func (c *counter) along(
 	if q.MostOthers > 0 && scattered {
 		q.Most = min(q.Most, q.MostOthers)
 	}
-	step, later := q.Most, q.Most
+	step := q.Most
 	if q.TimeLimit > 0 && scattered {
-		step, later = firstScattered, scatteredStep
-	} else if q.TimeLimit > 0 {
-		step = contiguousStep
+		step = firstScattered
 	}
 	var groups []countedGroup
 	limit, more := 0, true
 	for more && limit < q.Most && (limit == 0 || !c.outOfTime()) { // each step finds the earlier rows cached
-		limit, step = min(limit+step, q.Most), later
+		limit, step = min(limit+step, q.Most), scatteredStep
 		var err error
 		if groups, more, err = s.countFirst(ctx, q.Box, ix, in, limit); err != nil {
 			return err

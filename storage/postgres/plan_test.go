@@ -258,9 +258,11 @@ func TestOperatorsReadIndexesInOrder(t *testing.T) {
 			}
 		}
 	}
+	_, err := s.List(t.Context(), storage.Filter{Box: storage.Inbox, MessageID: "none"}, storage.Page{Limit: 1})
+	must(t, err)
 	list := rec.taken()
 	checkPlans(t, conn, list, "never analyzed")
-	_, err := conn.Exec(t.Context(), `ANALYZE`)
+	_, err = conn.Exec(t.Context(), `ANALYZE`)
 	must(t, err)
 	checkPlans(t, conn, list, "analyzed")
 }

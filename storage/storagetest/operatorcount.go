@@ -2,6 +2,7 @@ package storagetest
 
 import (
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -103,6 +104,13 @@ func operatorMessageID(e *env) {
 		e.wantSet("an id as it was delivered", e.all(o, storage.Filter{Box: storage.Inbox, MessageID: rec.MessageID}), rec)
 	}
 	e.wantRows("outbox, and another id", e.all(o, storage.Filter{Box: storage.Outbox, MessageID: msg.ID.String(), IDs: []storage.ID{other.ID}}))
+	topics := e.deliveries(350, "g", "s")
+	for i, rec := range topics {
+		rec.Topic = "topic." + strconv.Itoa(1000+i)
+	}
+	e.accept(in, topics...)
+	last := topics[len(topics)-1]
+	e.wantSet("inbox with many topics", e.all(o, storage.Filter{Box: storage.Inbox, MessageID: last.MessageID}), last)
 }
 
 func operatorInvalid(e *env) {
