@@ -57,7 +57,7 @@ func startShop(t *testing.T) *shop {
 		}
 		return cap.Publish(ctx, nil, "parcel.sent", o)
 	}, subscribe.Group("labels")))
-	start("mail", "sqlite", subscribe.To("order.placed", func(ctx context.Context, o order) error {
+	start("mail", "sqlite", subscribe.To("order.placed", func(_ context.Context, o order) error {
 		if o.ID < 293 && !s.fixed.Load() {
 			return subscribe.Reject(errors.New("the mail server refused the login"))
 		}

@@ -57,9 +57,10 @@ func TestSharedTransactionCannotCommitAWithdrawnMessage(t *testing.T) {
 				if err != nil {
 					return err
 				}
-				if s == "bad" {
+				switch s {
+				case "bad":
 					return subscribe.Reject(errors.New("bad"))
-				} else if s == "last" {
+				case "last":
 					block()
 				}
 				return cap.BusFromContext(ctx).Publish(ctx, tx.Value(), "effect", s, cap.WithKey("k"))
