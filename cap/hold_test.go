@@ -221,3 +221,74 @@ func TestHoldOnFailureNeedsAController(t *testing.T) {
 		t.Errorf("Start returned %v", err)
 	}
 }
+
+func TestHeldKeyStaysHeldWhenARenamedSubscriptionLacksTheOption(t *testing.T) {
+	t.Parallel()
+	for name, age := range map[string]time.Duration{"recent": time.Minute, "too old to deduplicate": 48 * time.Hour} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				l := newLedger()
+				old := running(t, cap.Options{}, l.subscription())
+				old.publishWithKey(t, "k", "bad")
+				elapse(time.Second)
+				mustDo(t, old.Stop(t.Context()))
+				elapse(age)
+				old = old.again(t, cap.Options{}, l.subscription()).start(t)
+				old.publishWithKey(t, "k", "2")
+				elapse(time.Second)
+				mustDo(t, old.Stop(t.Context()))
+
+				r := old.again(t, cap.Options{}, subscribe.To("t", l.handle, subscribe.Ordered(), subscribe.Name("new"))).start(t)
+				elapse(time.Minute)
+				l.want(t)
+				l.repaired.Store(true)
+				act(t, r.op(t).Retry, operator.Received, r.held(t).ID)
+				elapse(time.Second)
+				l.want(t, "bad", "2")
+			})
+		})
+	}
+}
+
+func TestReleasedKeyIsLeftToTheInstanceWithItsSubscription(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		l, opts := newLedger(), cap.Options{UnhandledAfter: 5 * time.Minute}
+		first := running(t, opts, l.subscription())
+		first.publishWithKey(t, "k", "bad", "2", "3")
+		elapse(time.Second)
+		mustDo(t, first.Stop(t.Context())) // now no instance owns the rows
+		r := first.again(t, opts, l.subscription()).start(t)
+		elapse(time.Second / 3) // so that the two never poll at the same moment
+		held := operator.Filter{Box: operator.Received, IDs: []storage.ID{r.store.Records(storage.Inbox)[0].ID}}
+		opts.Storage = faultstore.Wrap(r.store, faultstore.Hooks{TakeOver: func(ctx context.Context, m faultstore.Member, q storage.Query) (records, error) {
+			if q.Stale > 0 {
+				if _, err := r.store.Control(ctx, storage.GiveUp, held, time.Hour); err != nil {
+					return nil, err
+				}
+			}
+			return m.TakeOver(ctx, q)
+		}})
+		r.again(t, opts, subscribe.To("other", l.handle)).start(t)
+		elapse(10 * time.Minute)
+		l.want(t, "2", "3")
+	})
+}
+
+func TestKeyOfARemovedSubscriptionFails(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		l := newLedger()
+		old := running(t, cap.Options{}, l.subscription())
+		old.publishWithKey(t, "k", "bad", "2", "3")
+		elapse(time.Second)
+		mustDo(t, old.Stop(t.Context()))
+		r := old.again(t, cap.Options{UnhandledAfter: time.Minute}, subscribe.To("other", l.handle)).start(t)
+		act(t, r.op(t).GiveUp, operator.Received, r.held(t).ID)
+		elapse(10 * time.Minute)
+		if failed := r.messages(t, operator.Received, operator.Failed); len(failed) != 3 {
+			t.Errorf("%d of 3 messages have failed", len(failed))
+		}
+	})
+}

@@ -108,7 +108,7 @@ func (r *reassigner) round(ctx context.Context) time.Duration {
 
 func (r *reassigner) page(ctx context.Context, lease *engine.Lease) error {
 	states := []storage.State{storage.StateScheduled, storage.StateRetrying}
-	if slices.ContainsFunc(r.c.cfg.Routes, func(rt Route) bool { return rt.Holds }) {
+	if slices.ContainsFunc(r.c.cfg.Routes, func(rt Route) bool { return rt.Ordered }) { // it respects keys that others have held
 		states = append(states, storage.StateFailed)
 	}
 	l, err := r.list(ctx, storage.Filter{States: states}, storage.Page{After: r.after, Oldest: true, Unfinished: true})
@@ -220,10 +220,11 @@ func (r *reassigner) take(ctx context.Context, lease *engine.Lease, row *storage
 // the message. Later, moving it could run a handler for the second time.
 func (c *Consumer) deduplicates(rec *storage.Record) bool { return rec.Age < c.cfg.KeepDone }
 
-// canMove reports whether a row can move to the matching subscriptions. An old one can if all of
-// them hold keys: it arrives as held, so no handler runs before an operator has decided.
+// canMove reports whether a row can move to the matching subscriptions. An old one can if it
+// arrives as held in all of them, so that no handler runs before an operator has decided.
 func (g *group) canMove(rec *storage.Record) bool {
-	return g.c.deduplicates(rec) || rec.Key != "" && !slices.ContainsFunc(g.matching(rec.Topic), func(rt *route) bool { return !rt.Holds })
+	runs := func(rt *route) bool { return !rt.Holds && (!rt.Ordered || !rec.Held()) }
+	return g.c.deduplicates(rec) || rec.Key != "" && !slices.ContainsFunc(g.matching(rec.Topic), runs)
 }
 
 // keepHeld makes the copies of a held row, or of one that is too old to deduplicate, arrive as held.

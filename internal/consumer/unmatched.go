@@ -37,12 +37,13 @@ func (c *Consumer) registerPendingChecks() {
 func (c *Consumer) matchLoop(ctx context.Context, renewer *engine.Renewer) {
 	stale := time.Now().Add(c.cfg.UnhandledAfter)
 	var after int64
-	skipped := false // the current scan has gone past a row after an error
+	var returned map[storage.ID]bool // by the last poll for stale rows
+	skipped := false                 // the current scan has gone past a row after an error
 	for {
 		if t, err := renewer.Wait(ctx); err == nil {
 			if after, err = c.matchUnmatched(ctx, t, after); err == nil && !time.Now().Before(stale) {
 				var some bool
-				if some, err = c.endStale(ctx, t); err == nil && !some {
+				if some, err = c.endStale(ctx, t, &returned); err == nil && !some {
 					stale = time.Now().Add(c.cfg.UnhandledAfter / stalePolls)
 				}
 			}
@@ -166,8 +167,11 @@ func (c *Consumer) group(name string) *group {
 }
 
 // endStale takes over rows of its groups that have been due for UnhandledAfter
-// and have no live owner, and reports whether there were some.
-func (c *Consumer) endStale(ctx context.Context, lease *engine.Lease) (some bool, err error) {
+// and have no live owner, and reports whether it has kept some.
+//
+// A row with a key may have spent that time behind an earlier one, so that the instances with its
+// subscription have had no chance to take it. It is returned, and kept only by the next poll.
+func (c *Consumer) endStale(ctx context.Context, lease *engine.Lease, returned *map[storage.ID]bool) (some bool, err error) {
 	var queues []storage.Lane
 	for _, name := range c.active() {
 		queues = append(queues, storage.Lane{Group: name, Limit: matchBatch})
@@ -184,6 +188,8 @@ func (c *Consumer) endStale(ctx context.Context, lease *engine.Lease) (some bool
 		return false, err
 	}
 	var admitted []*storage.Record
+	before := *returned
+	*returned = map[storage.ID]bool{}
 	for _, rec := range recs {
 		if rec.Subscriber == "" && !rec.Final { // the scan has not reached it yet
 			if ours, _ := c.split(ctx, lease, rec); ours { // after an error, the scan retries it
@@ -194,12 +200,18 @@ func (c *Consumer) endStale(ctx context.Context, lease *engine.Lease) (some bool
 			c.pollKeys([]*storage.Record{rec}) // it is served here, in its turn
 			continue
 		}
-		if poll.Take(rec.ID) {
+		switch {
+		case !poll.Take(rec.ID):
+		case inOrder(rec) && !before[rec.ID] && lease.CanShare():
+			(*returned)[rec.ID] = true
+			c.group(rec.Group).share(ctx, lease, []storage.ID{rec.ID})
+			c.executor.InFlight.Leave(rec.ID)
+		default:
 			admitted = append(admitted, rec)
 		}
 	}
 	c.admitOrReassign(ctx, lease, admitted)
-	return len(recs) > 0, nil
+	return len(recs) > len(*returned), nil
 }
 
 const noSubscription = "no subscription takes it"
