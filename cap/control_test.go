@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -278,11 +277,14 @@ func TestLongestWaitIsNoHold(t *testing.T) {
 	}
 }
 
-// refusingSender fails every message.
+// refusingSender fails every message, and quotes its body.
 type refusingSender struct{ *memqueue.Queue }
 
-func (refusingSender) Send(_ context.Context, msgs []*transport.Message) []error {
-	return slices.Repeat([]error{errors.New("secret")}, len(msgs))
+func (refusingSender) Send(_ context.Context, msgs []*transport.Message) (errs []error) {
+	for _, m := range msgs {
+		errs = append(errs, errors.New(string(m.Body)))
+	}
+	return errs
 }
 
 func TestStallEndsWhenItsMessagesAreErased(t *testing.T) {
@@ -310,6 +312,34 @@ func TestStallEndsWhenItsMessagesAreErased(t *testing.T) {
 				mustDo(t, err)
 				if h := r.Health(t.Context()); !h.OK || len(instances[0].Problems) > 0 {
 					t.Errorf("Health has the reasons %q, and the instance reports %q", h.Reasons, instances[0].Problems)
+				}
+			})
+		})
+	}
+}
+
+func TestStallForgetsTheErrorOfAnErasedMessage(t *testing.T) {
+	t.Parallel()
+	for _, box := range []operator.Box{operator.Received, operator.Published} {
+		t.Run(box.String(), func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				r, opts := newRig(t, cap.Options{}), cap.Options{FailedRetryInterval: time.Hour}
+				if box == operator.Published {
+					opts.Transport = refusingSender{r.queue}
+				}
+				r = r.again(t, opts, subscribe.To("t", func(_ context.Context, s string) error { return errors.New(s) })).start(t)
+				r.publishWithKey(t, "k", "other")
+				elapse(time.Minute)
+				r.publishWithKey(t, "l", "secret")
+				elapse(20 * time.Minute)
+				act(t, r.op(t).Erase, box, r.messages(t, box)[1].ID)
+				elapse(time.Minute)
+				instances, err := r.op(t).Instances(t.Context())
+				mustDo(t, err)
+				h := r.Health(t.Context())
+				if text := fmt.Sprintf("%+v %q", h, instances[0].Problems); len(h.Stalls) != 1 || strings.Contains(text, "secret") {
+					t.Errorf("Health and the instance report %s", text)
 				}
 			})
 		})

@@ -150,7 +150,7 @@ func (d *Dispatcher) sendFailed(work context.Context, stage *engine.Stage, r *en
 		o := d.cfg.Policy.Failed(r.Record, err.Error(), errors.Is(err, transport.ErrPermanent), -1)
 		d.failed(work, r, o, err)
 		if o.Kind == storage.Retry {
-			stage.Record(err, o.After)
+			stage.RecordRetry(r, err, o.After)
 		}
 		d.recordFailure(r, o, err)
 	}

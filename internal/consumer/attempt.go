@@ -141,7 +141,7 @@ func (a *attempt) recordOutcome(stage *engine.Stage, r *engine.Row, err error) {
 	r.Attempted(a.run.Since, err)
 	o := rt.outcome(r, err)
 	if o.Kind == storage.Retry {
-		stage.Record(err, o.After)
+		stage.RecordRetry(r, err, o.After)
 	} else if asControl(err) != nil {
 		stage.Record(nil, 0) // the handler decided to snooze or reject the message
 	}

@@ -2,6 +2,7 @@ package engine
 
 import (
 	"context"
+	"errors"
 	"maps"
 	"sync"
 	"time"
@@ -68,6 +69,38 @@ func (s *Stage) Abort() { s.update(func(time.Time) { s.running-- }) }
 func (s *Stage) Record(err error, retryIn time.Duration) {
 	s.Begin()
 	s.End(err, retryIn)
+}
+
+// rowError is the failure of one row. Its text may quote the row's content.
+type rowError struct {
+	error
+
+	id storage.ID
+}
+
+// RecordRetry is Record for a failed attempt of a row.
+func (s *Stage) RecordRetry(r *Row, err error, retryIn time.Duration) {
+	s.Record(&rowError{err, r.ID}, retryIn)
+}
+
+// forgetErased replaces the error of a stalled stage if an operator has erased its row.
+func (s *Stage) forgetErased(ctx context.Context, store storage.Operator, box storage.Box, applicationLimit time.Duration) {
+	var last *rowError
+	if _, stalled := s.stalled(time.Now(), applicationLimit); stalled {
+		s.update(func(time.Time) { errors.As(s.err, &last) })
+	}
+	if last == nil {
+		return
+	}
+	l, err := store.List(ctx, storage.Filter{Box: box, IDs: []storage.ID{last.id}}, storage.Page{Limit: 1})
+	if err != nil || len(l.Rows) > 0 && !l.Rows[0].Erased {
+		return
+	}
+	s.update(func(time.Time) {
+		if errors.Is(s.err, last) {
+			s.err = errors.New("the message that failed last was erased or deleted")
+		}
+	})
 }
 
 // Release records that failed work is no longer waiting for a retry here.
@@ -182,7 +215,8 @@ func (p *Progress) Stalls(applicationLimit time.Duration) []Stall {
 }
 
 // ReleaseResolved ends the stalls that wait for a retry which will not come, because an operator or
-// another instance has finished the rows. It reads nothing unless a stage is stalled.
+// another instance has finished the rows, and drops the errors of erased rows. It reads nothing unless
+// a stage is stalled.
 func (r *Renewer) ReleaseResolved(ctx context.Context, applicationLimit time.Duration) {
 	store, ok := r.store.(storage.Operator)
 	if !ok {
@@ -192,6 +226,7 @@ func (r *Renewer) ReleaseResolved(ctx context.Context, applicationLimit time.Dur
 	stages := maps.Clone(r.progress.stages)
 	r.progress.mu.Unlock()
 	for _, s := range stages {
+		s.forgetErased(ctx, store, r.inst.Box, applicationLimit)
 		if rows := s.awaitedRows(applicationLimit); rows != nil {
 			if l, err := store.List(ctx, *rows, storage.Page{Limit: 1}); err == nil && len(l.Rows) == 0 && l.Next == 0 {
 				s.Release()
