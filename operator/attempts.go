@@ -3,6 +3,7 @@ package operator
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -48,12 +49,33 @@ func (o *Operator) Attempts(ctx context.Context, m *Message) ([]Attempt, error) 
 	return attempts, nil
 }
 
+// eraseAttemptsFirst deletes the attempts of rows that a bulk change is about to erase. An erased
+// row no longer matches the filter, so repeating an interrupted change would not find them.
+func (c *change) eraseAttemptsFirst(ctx context.Context, ids []storage.ID) error {
+	if _, ok := c.store.(storage.Controller); !ok || c.action != ActionErase {
+		return nil
+	}
+	if err := metadata.DeleteAttempts(ctx, c.storage, ids...); !errors.Is(err, storage.ErrNoMetadata) {
+		return err
+	}
+	return nil // updateAttempts reports it
+}
+
 // updateAttempts keeps attempts from outliving the content of their rows. Those that are left
 // behind expire, which is not enough for an erasure.
-func (c *change) updateAttempts(ctx context.Context, changed []storage.ID) {
+func (c *change) updateAttempts(ctx context.Context, box Box, changed []storage.ID) {
 	switch c.action.onRow() {
 	case storage.GiveUp:
 		_ = metadata.ExpireAttempts(ctx, c.storage, c.cfg.FailedRetention, changed...)
+		// That has written them again, even if another operator has erased their rows meanwhile.
+		l, _ := c.store.List(ctx, Filter{Box: box, IDs: changed}, storage.Page{Limit: storage.MaxPage})
+		var erased []storage.ID
+		for _, row := range l.Rows {
+			if row.Erased {
+				erased = append(erased, row.ID)
+			}
+		}
+		_ = metadata.DeleteAttempts(ctx, c.storage, erased...)
 	case storage.Cancel, storage.Delete:
 		_ = metadata.DeleteAttempts(ctx, c.storage, changed...)
 	case storage.Erase:

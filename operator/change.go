@@ -261,7 +261,7 @@ func (c *change) rows(ctx context.Context, f Filter) (done []storage.ID, err err
 		c.cfg.Wake()
 	}
 	if err == nil && len(done) > 0 {
-		c.updateAttempts(ctx, done)
+		c.updateAttempts(ctx, f.Box, done)
 	}
 	return done, err
 }
@@ -304,7 +304,9 @@ func (c *change) batches(ctx context.Context, f Filter, b Bulk) error {
 		}
 		done := l.Next == 0 || b.Most > 0 && r.Done+len(c.blockers) >= b.Most
 		if err == nil && done {
-			err = c.parts(ctx, f, c.blockers)
+			if err = c.eraseAttemptsFirst(ctx, c.blockers); err == nil {
+				err = c.parts(ctx, f, c.blockers)
+			}
 		}
 		switch {
 		case err != nil:
@@ -353,6 +355,9 @@ func (c *change) bulk(ctx context.Context, f Filter, b Bulk, page storage.Listin
 	if b.DryRun || len(ids) == 0 {
 		r.Done += len(ids)
 		return nil
+	}
+	if err := c.eraseAttemptsFirst(ctx, ids); err != nil {
+		return err
 	}
 	f.IDs = ids
 	if c.action == ActionRunNow { // some may have become due meanwhile

@@ -41,6 +41,7 @@ type AttemptLog struct {
 	instance   string
 	keepFailed time.Duration
 	wake       chan struct{}
+	batch      int // rows in the next flush
 
 	mu      sync.Mutex
 	order   list.List // of *rowAttempts, the latest first
@@ -60,7 +61,10 @@ func NewAttemptLog(store storage.Storage, instance string, keepFailed time.Durat
 	if _, keeps := store.(storage.Metadata); !lists || !keeps {
 		return nil
 	}
-	return &AttemptLog{store: store, instance: instance, keepFailed: keepFailed, wake: make(chan struct{}, 1), rows: map[storage.ID]*list.Element{}}
+	return &AttemptLog{
+		store: store, instance: instance, keepFailed: keepFailed, wake: make(chan struct{}, 1), batch: rowsPerFlush,
+		rows: map[storage.ID]*list.Element{},
+	}
 }
 
 // Instance returns the name of the instance.
@@ -99,7 +103,7 @@ func (l *AttemptLog) remove(e *list.Element) *rowAttempts {
 func (l *AttemptLog) take() (rows []*rowAttempts) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for len(rows) < rowsPerFlush && l.order.Len() > 0 {
+	for len(rows) < l.batch && l.order.Len() > 0 {
 		rows = append(rows, l.remove(l.order.Front()))
 	}
 	return rows
@@ -161,7 +165,14 @@ func (l *AttemptLog) Flush(ctx context.Context) error {
 	if len(rows) == 0 {
 		return nil
 	}
+	began := time.Now()
 	err := l.write(ctx, rows)
+	// Each row takes a round trip, so on a slow link a full batch would time out every time.
+	if took := time.Since(began); took > flushTimeout/2 {
+		l.batch = max(len(rows)/2, 1)
+	} else if took < flushTimeout/4 {
+		l.batch = min(2*l.batch, rowsPerFlush)
+	}
 	if err != nil && !errors.Is(err, storage.ErrNoMetadata) {
 		for _, r := range rows { // in reverse, so that one that cannot be written does not always come first
 			l.add(*r)
