@@ -15,7 +15,8 @@ import (
 
 var _ storage.Controller = (*Store)(nil)
 
-// Control implements storage.Controller: all ids in one transaction.
+// Control implements storage.Controller: all ids in one transaction. It needs few round trips,
+// because an instance that waits for one of the rows records no other outcome meanwhile.
 func (s *Store) Control(ctx context.Context, a storage.Action, f storage.Filter, keep time.Duration) ([]storage.ID, error) {
 	if err := cmp.Or(s.err, control.Validate(a, &f, keep)); err != nil {
 		return nil, err
@@ -26,19 +27,22 @@ func (s *Store) Control(ctx context.Context, a storage.Action, f storage.Filter,
 			return err
 		}
 		var ids []storage.ID
-		alike := map[control.Change][]storage.ID{}
+		alike := map[control.Change][]*storage.Row{}
 		for _, r := range rows {
 			c := control.Of(a, r)
-			ids, alike[c] = append(ids, r.ID), append(alike[c], r.ID)
+			c.Error = ""
+			ids, alike[c] = append(ids, r.ID), append(alike[c], r)
 		}
 		if d, ok := s.d.(dialect.Chunker); ok && a == storage.Erase {
 			if err := d.EraseChunks(ctx, tx, f.Box, ids); err != nil {
 				return err
 			}
 		}
-		for c, ids := range alike {
-			if _, err := s.operatorSQL(f.Box).Control(a, c, keep, ids).Exec(ctx, tx); err != nil {
-				return err
+		for _, same := range alike {
+			for part := range slices.Chunk(same, dialect.MaxControlled) {
+				if _, err := s.operatorSQL(f.Box).Control(a, keep, part).Exec(ctx, tx); err != nil {
+					return err
+				}
 			}
 		}
 		done.Add(ids)
@@ -61,13 +65,26 @@ func (s *Store) lockRows(ctx context.Context, tx dialect.Conn, f storage.Filter)
 // passHeads gives the head of each row's key to the row's owner, if it comes after the row and
 // has no live owner.
 func (s *Store) passHeads(ctx context.Context, tx dialect.Conn, b storage.Box, rows []*storage.Row) error {
+	type queue struct{ version, group, subscriber string }
+	queues := map[queue]map[string]*storage.Row{}
 	for _, r := range rows {
-		heads, err := s.d.Heads(ctx, tx, b, r.Version, storage.HeadQuery{Group: r.Group, Subscriber: r.Subscriber, Keys: []string{r.Key}})
-		if err == nil && len(heads) > 0 && heads[0].Seq > r.Position.Seq && !heads[0].Living {
-			_, err = s.operatorSQL(b).Pass(heads[0], r.Owner).Exec(ctx, tx)
+		q := queue{r.Version, r.Group, r.Subscriber}
+		if queues[q] == nil {
+			queues[q] = map[string]*storage.Row{}
 		}
+		queues[q][r.Key] = r
+	}
+	for q, byKey := range queues {
+		heads, err := s.d.Heads(ctx, tx, b, q.version, storage.HeadQuery{Group: q.group, Subscriber: q.subscriber, Keys: slices.Collect(maps.Keys(byKey))})
 		if err != nil {
 			return err
+		}
+		for _, h := range heads {
+			if r := byKey[h.Key]; h.Seq > r.Position.Seq && !h.Living {
+				if _, err := s.operatorSQL(b).Pass(h, r.Owner).Exec(ctx, tx); err != nil {
+					return err
+				}
+			}
 		}
 	}
 	return nil

@@ -22,6 +22,7 @@ func controlCases() []testCase {
 		{"control/give-up", "GiveUp makes an unfinished row terminal and failed, and keeps its last error.", withController(controlGiveUp)},
 		{"control/in-flight", "A row that may be in flight cannot be requeued before its owner has recorded CallbackDone.", withController(controlInFlight)},
 		{"control/next-head", "If a row in flight was the head of its key, its owner also gets the new head, unless that has a live one.", withController(controlNextHead)},
+		{"control/many", "Each of many rows keeps its own error, and passes on the head of its own key.", withController(controlMany)},
 		{"control/erase", "Erase replaces the content of any row, and removes its ordering key and error.", withController(controlErase)},
 		{"control/held", held + "Requeue keeps its place, and GiveUp releases the key.", withController(controlHeld)},
 		{"control/held-on-arrival", "FaultHold: with Fault and Key, insert as held instead of terminal.", withController(controlHeldOnArrival)},
@@ -125,6 +126,31 @@ func controlNextHead(e *env, _ storage.Operator) {
 	e.control(storage.Erase, storage.Inbox, head)
 	if h := e.headOf(other, "k"); h.ID != behind[1].ID || h.Owner != running.Number() {
 		e.Errorf("the new head is %+v, want %v with the owner %d", h, behind[1].ID, running.Number())
+	}
+}
+
+func controlMany(e *env, o storage.Operator) {
+	running, gone := e.join(storage.Inbox), e.join(storage.Inbox)
+	keys, failures := make([]string, 120), make([]storage.Outcome, 120)
+	for i := range keys {
+		keys[i] = fmt.Sprint("ключ ", i)
+	}
+	recs, behind := e.acceptedWithKeys(running, keys...), e.acceptedWithKeys(gone, keys[117:]...)
+	for i, rec := range recs {
+		failures[i] = storage.Outcome{ID: rec.ID, Kind: storage.Retry, Attempt: 1, Error: rec.Key + strings.Repeat("'", storage.MaxErrorBytes-100)}
+	}
+	e.mustSettle(running, failures...)
+	e.leave(gone)
+	e.wantIDs("given up", e.control(storage.GiveUp, storage.Inbox, recs...), idsOf(recs)...)
+	for _, i := range []int{0, 1, 99, 100, 119} {
+		if r := e.mustRead(o, storage.Inbox, recs[i].ID); r.LastError != storage.GivenUpError+"; last error: "+failures[i].Error {
+			e.Errorf("row %d has the error %.80q", i, r.LastError)
+		}
+	}
+	for _, rec := range behind {
+		if h := e.headOf(running, rec.Key); h.ID != rec.ID || h.Owner != running.Number() {
+			e.Errorf("the new head is %+v, want %v with the owner %d", h, rec.ID, running.Number())
+		}
 	}
 }
 

@@ -1,6 +1,7 @@
 package dialect
 
 import (
+	"strings"
 	"time"
 
 	"github.com/capbus/gocap/storage"
@@ -14,9 +15,18 @@ func (o OperatorSQL) Lock(f storage.Filter) (set, where string) {
 	return `retries = retries`, o.IDIn(f.IDs) + ` AND ` + o.matching(f)
 }
 
-// Control applies an action to locked rows that all get the same change.
-func (o OperatorSQL) Control(a storage.Action, c control.Change, keep time.Duration, ids []storage.ID) Query {
-	set := `last_error = ` + o.Add(c.Error, "text")
+// MaxControlled is how many rows Control takes. Their errors fit MySQL's smallest packet.
+const MaxControlled = 100
+
+// Control applies an action to locked rows whose changes differ only in their errors.
+func (o OperatorSQL) Control(a storage.Action, keep time.Duration, rows []*storage.Row) Query {
+	c, ids := control.Of(a, rows[0]), make([]storage.ID, len(rows))
+	var texts strings.Builder
+	for i, r := range rows {
+		ids[i] = r.ID
+		texts.WriteString(` WHEN ` + o.Add(r.Position.Seq, "bigint") + ` THEN ` + o.Add(control.Of(a, r).Error, "text"))
+	}
+	set := `last_error = CASE seq` + texts.String() + ` END`
 	if c.Ends {
 		set += `, status = 3, expires_at = ` + o.Timestamp(`(`+o.Micros(o.Now())+` + `+o.Add(MicrosUp(keep), "bigint")+`)`)
 	}
