@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"log/slog"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -325,6 +326,24 @@ func TestNATSUnreadSubjectLeavesRoom(t *testing.T) {
 	_, late := listen(t, closing(t, nats.New(cfg)), "user.created", subscribe.Group("late"))
 	late.WaitFor(t, unread)
 	waitSent(t, bus)
+}
+
+func TestNATSConcurrentSendsLeaveRoom(t *testing.T) {
+	t.Parallel()
+	cfg, _ := natsConfig(t)
+	cfg.MaxBytes, cfg.RefreshInterval = 10_000, time.Hour
+	tr := closing(t, nats.New(cfg))
+	declare(t, tr, "g", "order.placed")
+	var sending sync.WaitGroup
+	for range 8 {
+		msgs := make([]*transport.Message, 200)
+		for i := range msgs {
+			msgs[i] = newMessage("user.created", strings.Repeat("x", 200))
+		}
+		sending.Go(func() { tr.Send(t.Context(), msgs) })
+	}
+	sending.Wait()
+	harness.Must(t, tr.Send(t.Context(), []*transport.Message{newMessage("order.placed", strings.Repeat("x", 1000))})[0])
 }
 
 func TestNATSForbiddenTrimmingKeepsTheReceiver(t *testing.T) {

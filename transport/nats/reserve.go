@@ -18,11 +18,12 @@ import (
 type reserve struct {
 	mu       sync.Mutex
 	read     time.Time
-	subjects []string // of the stream; nil while its consumers are unknown
-	filters  []string // of its consumers
-	room     int64    // bytes below the reserve
-	reached  bool     // room was too small at the last reading
-	held     string   // the subject of a message that was refused
+	reading  chan struct{} // closed when the current reading has ended; nil without one
+	subjects []string      // of the stream; nil while its consumers are unknown
+	filters  []string      // of its consumers
+	room     int64         // bytes below the reserve
+	reached  bool          // room was too small at the last reading
+	held     string        // the subject of a message that was refused
 }
 
 // isLimited reports whether a stream has a size, and only trim makes room in it.
@@ -41,15 +42,10 @@ func (t *Transport) refreshReserve(ctx context.Context, js jetstream.JetStream, 
 		size += int64(len(m.Body) + broker.HeaderBytes(m.Headers, 0))
 	}
 	r := &t.reserve
-	r.mu.Lock()
-	due := time.Since(r.read) >= t.cfg.RefreshInterval || !r.reached && r.room < size
-	if due {
-		r.read, r.reached = time.Now(), true
-	}
-	r.mu.Unlock()
-	if !due {
+	if !r.beginReading(ctx, size, t.cfg.RefreshInterval) {
 		return
 	}
+	defer r.endReading()
 	ctx, cancel := context.WithTimeout(ctx, broker.StopTimeout)
 	defer cancel()
 	stream, err := t.ensureStream(ctx, js)
@@ -70,6 +66,34 @@ func (t *Transport) refreshReserve(ctx context.Context, js jetstream.JetStream, 
 	if !r.refuses(r.held) {
 		r.held = ""
 	}
+}
+
+// beginReading reports whether the caller must read the stream. It first waits for another reading,
+// without whose result the caller's messages could fill the stream.
+func (r *reserve) beginReading(ctx context.Context, size int64, interval time.Duration) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for r.reading != nil && ctx.Err() == nil {
+		ended := r.reading
+		r.mu.Unlock()
+		select {
+		case <-ended:
+		case <-ctx.Done():
+		}
+		r.mu.Lock()
+	}
+	due := ctx.Err() == nil && (time.Since(r.read) >= interval || !r.reached && r.room < size)
+	if due {
+		r.reading, r.reached = make(chan struct{}), true
+	}
+	return due
+}
+
+func (r *reserve) endReading() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	close(r.reading)
+	r.read, r.reading = time.Now(), nil
 }
 
 func (t *Transport) durableFilters(ctx context.Context, js jetstream.JetStream) (filters []string, _ error) {
