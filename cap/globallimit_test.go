@@ -86,6 +86,29 @@ func cutOff(inner storage.Storage, down *atomic.Bool, method string) storage.Sto
 	}})
 }
 
+func TestRateHoldsWhenTheCheckOfWaitingMessagesIsSlow(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var checks atomic.Int32
+		inner := newStore()
+		store := faultstore.Wrap(inner, faultstore.Hooks{List: func(ctx context.Context, f storage.Filter, p storage.Page) (storage.Listing, error) {
+			if len(f.IDs) > 0 && checks.Add(1)%2 == 1 {
+				time.Sleep(300 * time.Millisecond)
+			}
+			return inner.List(ctx, f, p)
+		}})
+		var p partner
+		r := running(t, cap.Options{Storage: store}, subscribe.To("t", p.call, subscribe.RateLimit(5, time.Second)))
+		for _, body := range names("m", 50) {
+			mustDo(t, r.Publish(t.Context(), cap.NoTx, "t", body))
+		}
+		elapse(20 * time.Second)
+		if p.wantAtMost(t, 5, time.Second); p.calls() != 50 || checks.Load() < 2 {
+			t.Errorf("%d calls after %d checks", p.calls(), checks.Load())
+		}
+	})
+}
+
 func TestLimitHoldsAndIsUsedWhileInstancesComeAndGo(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)

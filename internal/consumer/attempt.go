@@ -24,12 +24,9 @@ type attempt struct {
 // beginAttempt returns nil if the rows must not start.
 func (rt *route) beginAttempt(next, work context.Context, rows ...*engine.Row) *attempt {
 	r := rows[0]
-	work, release, ok := rt.permit(next, work, r)
-	if !ok {
-		return nil
-	}
+	work, release, ok := rt.permit(next, work, rows)
 	a := &attempt{rt: rt, work: work, release: release}
-	if !rt.group.c.executor.Withdrawn(work, rows...) && !r.Lease.Over() && work.Err() == nil {
+	if ok && !r.Lease.Over() && work.Err() == nil {
 		a.run = rt.group.beginRun(r)
 	}
 	if a.run == nil {

@@ -37,29 +37,30 @@ func (rt *route) addLimiters(of string) {
 
 func (rt *route) limited() bool { return len(rt.Limits) > 0 }
 
-// permit waits until a row may start, or next or its lease ends. held replaces work.
-func (rt *route) permit(next, work context.Context, r *engine.Row) (held context.Context, release func(), ok bool) {
+// permit waits until rows may start, or next or their lease ends. held replaces work. The caller must
+// call release even without ok. The check for withdrawn rows comes after the wait and can take a
+// query, so a rate counts from its end.
+func (rt *route) permit(next, work context.Context, rows []*engine.Row) (held context.Context, release func(), ok bool) {
+	executor := rt.group.c.executor
 	if !rt.limited() {
-		return work, func() {}, true
+		return work, func() {}, !executor.Withdrawn(work, rows...)
 	}
 	ctx, cancel := context.WithCancel(next)
 	defer cancel()
-	defer context.AfterFunc(r.Lease.Context(), cancel)()
-	var releases []func()
-	release = func() {
-		for _, f := range releases {
-			f()
+	defer context.AfterFunc(rows[0].Lease.Context(), cancel)()
+	held, release = work, func() {}
+	for i, l := range rt.limiters {
+		var end func()
+		if work, end, ok = l.Acquire(ctx, work); !ok { //nolint:fatcontext // there are at most two
+			return nil, release, false
+		}
+		if rt.Limits[i].Interval > 0 {
+			defer end()
+		} else {
+			held, release = work, end
 		}
 	}
-	for _, l := range rt.limiters {
-		var f func()
-		if work, f, ok = l.Acquire(ctx, work); !ok { //nolint:fatcontext // there are at most two
-			release()
-			return nil, nil, false
-		}
-		releases = append(releases, f)
-	}
-	return work, release, true
+	return held, release, !executor.Withdrawn(work, rows...) && work.Err() == nil
 }
 
 // AtLimit reports whether a subscription of the group has used up a limit across instances.

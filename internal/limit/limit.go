@@ -46,8 +46,8 @@ type Limiter struct {
 	allowed int             // the most that may be in use
 	until   time.Time       // when allowed lapses
 	term    *term           // the time in which allowed has not lapsed
-	running int             // without an Interval
-	starts  []time.Time     // with one: those that still count, oldest first
+	running int             // permits that have not been released
+	starts  []time.Time     // with an Interval: those that still count, oldest first
 	waiters []chan struct{} // in Acquire, oldest first; each is signalled when it may be able to start
 	wanted  int             // the highest demand since the last plan
 	started bool            // since this instance last gave up its turn
@@ -65,7 +65,7 @@ func New(cfg Config) *Limiter {
 }
 
 // Acquire waits in turn for a permit until ctx ends. held is work, except that it also ends if other
-// instances may take the permit for a running handler. The caller must call release.
+// instances may take the permit. The caller must call release. With an Interval, that is the start.
 func (l *Limiter) Acquire(ctx, work context.Context) (held context.Context, release func(), ok bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -80,13 +80,9 @@ func (l *Limiter) Acquire(ctx, work context.Context) (held context.Context, rele
 			return nil, nil, false
 		}
 	}
-	if l.started = true; l.cfg.Interval > 0 {
-		l.starts = append(l.starts, time.Now())
-		l.wanted = max(l.wanted, len(l.starts))
-		return work, func() {}, true
-	}
+	l.started = true
 	l.running++
-	l.wanted = max(l.wanted, l.running)
+	l.wanted = max(l.wanted, l.running+len(l.starts))
 	held, cancel := context.WithCancelCause(work)
 	stop := context.AfterFunc(l.term.ctx, func() { cancel(errLapsed) })
 	return held, func() {
@@ -94,7 +90,9 @@ func (l *Limiter) Acquire(ctx, work context.Context) (held context.Context, rele
 		cancel(nil)
 		l.mu.Lock()
 		defer l.mu.Unlock()
-		l.running--
+		if l.running--; l.cfg.Interval > 0 {
+			l.starts = append(l.starts, time.Now())
+		}
 		l.notify()
 	}, true
 }
