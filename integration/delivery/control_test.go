@@ -41,11 +41,8 @@ func publishWithKey(t *testing.T, bus *cap.Bus, bodies ...string) {
 func TestSharedTransactionCannotCommitAWithdrawnMessage(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
-	harness.EachDatabase(t, func(t *testing.T, kind string) {
+	test := func(t *testing.T, kind string) {
 		t.Helper()
-		if kind == "sqlite" {
-			t.Skip("the operator waits for the handler's transaction")
-		}
 		var effects harness.Journal
 		entered, release := make(chan struct{}), make(chan struct{})
 		block := sync.OnceFunc(func() { close(entered); <-release })
@@ -89,7 +86,13 @@ func TestSharedTransactionCannotCommitAWithdrawnMessage(t *testing.T) {
 		if got := effects.Entries(); !slices.Equal(got, []string{"alone", "kept", "last", "given up"}) {
 			t.Errorf("the effects are %q", got)
 		}
-	})
+	}
+	for _, kind := range []string{"postgres", "mariadb", harness.MongoDB} { // on SQLite, the operator waits for the handler's transaction
+		t.Run(kind, func(t *testing.T) {
+			t.Parallel()
+			test(t, kind)
+		})
+	}
 }
 
 func TestRenamedSubscriptionFindsItsHeldKeyInALargeInbox(t *testing.T) {

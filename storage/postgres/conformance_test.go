@@ -2,6 +2,8 @@ package postgres_test
 
 import (
 	"database/sql"
+	"fmt"
+	"sync/atomic"
 	"testing"
 
 	driver "gorm.io/driver/postgres"
@@ -50,10 +52,15 @@ func TestConformanceOfAnOrdinaryPool(t *testing.T) {
 	t.Cleanup(func() { must(t, pool.Close()) })
 	db, err := gorm.Open(driver.New(driver.Config{Conn: pool}), &gorm.Config{PrepareStmt: true, Logger: logger.Discard})
 	must(t, err)
-	s := gormstore.New(db, gormstore.Config{Schema: "Select; Öre-1", TablePrefix: "user"})
-	t.Cleanup(func() { must(t, s.Close()) })
-	must(t, s.Migrate(t.Context()))
-	runSuite(t, s)
+	// Each case has its own tables, because serializable transactions of parallel cases can abort each other.
+	var cases atomic.Int32
+	storagetest.Run(t, func(tb testing.TB) storage.Storage {
+		tb.Helper()
+		s := gormstore.New(db, gormstore.Config{Schema: "Select; Öre-1", TablePrefix: fmt.Sprint("user", cases.Add(1))})
+		tb.Cleanup(func() { must(tb, s.Close()) })
+		must(tb, s.Migrate(tb.Context()))
+		return s
+	}, storagetest.RequireAll())
 }
 
 func BenchmarkStorage(b *testing.B) {
