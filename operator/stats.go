@@ -37,7 +37,7 @@ type Backlog struct {
 }
 
 // Amount is a count that stops at MostCounted scheduled messages per box, and may stop at
-// MaxGrouped in another state, or earlier under WithScanTime.
+// MaxGrouped in another state, or earlier under WithScanTime or WithStatsLimit.
 type Amount struct {
 	Count int  `json:"count"`
 	More  bool `json:"more,omitempty"` // Count is a lower bound
