@@ -42,6 +42,9 @@ debian_packages() {
 }
 
 need_go
+# With -trimpath, clones in different folders share the build cache.
+GOFLAGS="$(go env GOFLAGS) -trimpath"
+export GOFLAGS
 GOCAP_SKIP_LOG=$(mktemp)
 export GOCAP_SKIP_LOG CGO_ENABLED=1
 export GOCAP_OWN_SERVICES=${GOCAP_OWN_SERVICES:-1} # throwaway servers need not wait for the disk

@@ -8,8 +8,6 @@ import (
 	"net"
 	"os"
 	"os/exec"
-	"path/filepath"
-	"runtime"
 	"strings"
 )
 
@@ -26,13 +24,32 @@ func (k Kind) Probe(ctx context.Context, address string) error {
 
 // services runs internal/cmd/services on the server at an address, and returns its output.
 func services(ctx context.Context, address string, args ...string) ([]byte, error) {
-	cmd := exec.CommandContext(ctx, os.Getenv(CommandVariable), args...) //nolint:gosec // our own command
-	if os.Getenv(CommandVariable) == "" {
-		_, source, _, _ := runtime.Caller(0)
-		cmd = exec.CommandContext(ctx, "go", append([]string{"run", "../cmd/services"}, args...)...) //nolint:gosec // our own command
-		cmd.Dir = filepath.Dir(source)
+	cmd, err := servicesCommand(ctx, args)
+	if err != nil {
+		return nil, err
 	}
 	cmd.Stdin = strings.NewReader(address) // arguments would show the password to other users
+	return outputOf(cmd)
+}
+
+// servicesCommand uses the binary that runs the tests, or else the source.
+func servicesCommand(ctx context.Context, args []string) (*exec.Cmd, error) {
+	if program := os.Getenv(CommandVariable); program != "" {
+		return exec.CommandContext(ctx, program, args...), nil //nolint:gosec // our own command
+	}
+	const importPath = "github.com/capbus/gocap/internal/cmd/services"
+	dir, err := outputOf(exec.CommandContext(ctx, "go", "list", "-find", "-f={{.Dir}}", importPath))
+	if err != nil {
+		return nil, fmt.Errorf("finding %s: %w", importPath, err)
+	}
+	// It runs in its own module, because the module of the test need not require every driver.
+	cmd := exec.CommandContext(ctx, "go", append([]string{"run", importPath}, args...)...) //nolint:gosec // our own command
+	cmd.Dir = string(bytes.TrimSpace(dir))
+	return cmd, nil
+}
+
+// outputOf runs a command and returns its standard output. An error includes all that it has printed.
+func outputOf(cmd *exec.Cmd) ([]byte, error) {
 	var stderr bytes.Buffer
 	cmd.Stderr = &stderr
 	out, err := cmd.Output()

@@ -1,15 +1,21 @@
 package main
 
 import (
-	"os"
+	"os/exec"
+	"strings"
 	"testing"
 
 	"github.com/capbus/gocap/internal/testenv"
 )
 
 func TestStory(t *testing.T) {
-	t.Setenv("GOFLAGS", os.Getenv("GOFLAGS")+" -ldflags=-s") // the story links three programs
-	if err := run(t.Context(), testenv.RabbitMQ(t)); err != nil {
+	broker := testenv.RabbitMQ(t)
+	flags, err := exec.CommandContext(t.Context(), "go", "env", "GOFLAGS").Output() // includes those of go env -w
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Setenv("GOFLAGS", strings.TrimSpace(string(flags))+" -ldflags=-s") // the story links three programs
+	if err := run(t.Context(), broker); err != nil {
 		t.Fatal(err)
 	}
 }
