@@ -7,7 +7,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/capbus/gocap/internal/backoff"
 	"github.com/capbus/gocap/internal/engine"
 	"github.com/capbus/gocap/internal/ratelog"
 	"github.com/capbus/gocap/storage"
@@ -52,23 +51,18 @@ type NeedRetryConfig struct {
 //
 // Deprecated: This is internal wiring. Use cap.New.
 type NeedRetry struct {
-	cfg  NeedRetryConfig
-	wake chan struct{}
+	cfg      NeedRetryConfig
+	wake     chan struct{}
+	schedule *scanSchedule
 
 	// Used only by Run.
-	lease    *engine.Lease
-	queues   map[queueKey]*queueState
-	start    time.Time         // when the next scan from the start is due
-	took     time.Duration     // of the last scan from the start
-	earliest time.Time         // the next scan does not begin before then
-	rest     time.Time         // after an error: no poll before
-	unowned  map[queueKey]bool // queues that may have rows without a live owner
-	quiet    bool              // the last scan from the start has found nothing
-	timed    time.Time         // when a due time last triggered a poll
-	backoff  backoff.Backoff
+	lease   *engine.Lease
+	queues  map[queueKey]*queueState
+	unowned map[queueKey]bool // queues that may have rows without a live owner
+	quiet   bool              // the last scan from the start has found nothing
+	timed   time.Time         // when a due time last triggered a poll
 
 	mu        sync.Mutex
-	kicked    bool
 	skipped   bool              // see expectSkipped
 	announced map[queueKey]bool // by ExpectUnowned
 	due       time.Time         // the next known due time, or zero
@@ -94,15 +88,13 @@ type queueState struct {
 func NewNeedRetry(cfg NeedRetryConfig) *NeedRetry {
 	return &NeedRetry{
 		cfg: cfg, wake: make(chan struct{}, 1), unowned: map[queueKey]bool{}, announced: map[queueKey]bool{},
-		backoff: backoff.Backoff{Min: 200 * time.Millisecond, Max: 500 * time.Millisecond},
+		schedule: newScanSchedule(cfg.PollInterval, 500*time.Millisecond),
 	}
 }
 
 // Kick asks for a scan from the start now. It does not block.
 func (n *NeedRetry) Kick() {
-	n.mu.Lock()
-	n.kicked = true
-	n.mu.Unlock()
+	n.schedule.kick()
 	signal(n.wake)
 }
 
@@ -152,9 +144,9 @@ func (n *NeedRetry) Run(ctx context.Context) {
 // round polls the queues that have capacity and returns how long to wait.
 func (n *NeedRetry) round(ctx context.Context, lease *engine.Lease) time.Duration {
 	if n.lease != lease {
-		n.lease, n.queues, n.start, n.quiet = lease, map[queueKey]*queueState{}, time.Time{}, false
+		n.lease, n.queues, n.schedule.start, n.quiet = lease, map[queueKey]*queueState{}, time.Time{}, false
 	}
-	if rest := time.Until(n.rest); rest > 0 {
+	if rest := n.schedule.resting(); rest > 0 {
 		return rest
 	}
 	capacity := n.cfg.Taker.Room()
@@ -162,25 +154,21 @@ func (n *NeedRetry) round(ctx context.Context, lease *engine.Lease) time.Duratio
 		return n.cfg.PollInterval
 	}
 	begun := time.Now()
-	fromStart := n.fromStart(begun)
+	fromStart, _ := n.schedule.due(begun)
 	stage := n.cfg.Keeper.Stage("polling")
 	stage.Begin()
 	err := n.poll(ctx, lease, capacity, fromStart)
-	stage.End(err, n.backoff.Max)
+	stage.End(err, n.schedule.backoff.Max)
 	switch {
 	case ctx.Err() != nil || lease.Over():
 		return n.cfg.PollInterval
 	case err != nil:
 		n.cfg.Log.Warn(ctx, "polling for due messages failed; retrying", "", slog.Any("err", err))
-		n.rest = time.Now().Add(n.backoff.Next())
-		return time.Until(n.rest)
+		return n.schedule.failed()
 	}
-	n.backoff.Reset()
+	n.schedule.backoff.Reset()
 	if fromStart {
-		took := time.Since(begun)
-		n.earliest = begun.Add(took + 9*min(took, n.took)) // a single slow scan does not delay the next
-		n.took = took
-		n.start = later(n.earliest, begun.Add(n.cfg.PollInterval))
+		n.schedule.scanned(begun, time.Since(begun))
 	}
 	return n.wait(capacity)
 }
@@ -228,17 +216,6 @@ func (n *NeedRetry) deferScan(capacity []storage.Lane) {
 	}
 }
 
-// fromStart reports whether a scan from the start is to begin.
-func (n *NeedRetry) fromStart(now time.Time) bool {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	if n.kicked && n.start.After(n.earliest) {
-		n.start = n.earliest
-	}
-	n.kicked = false
-	return !now.Before(n.start)
-}
-
 // wait returns how long nothing is to be done.
 func (n *NeedRetry) wait(capacity []storage.Lane) time.Duration {
 	for _, queue := range capacity {
@@ -248,9 +225,10 @@ func (n *NeedRetry) wait(capacity []storage.Lane) time.Duration {
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	next := n.start
+	next := n.schedule.start
 	if n.skipped {
-		n.skipped, n.kicked = false, true
+		n.skipped = false
+		n.schedule.kick()
 		return 0
 	}
 	if due := later(n.due, n.timed.Add(duePace)); !n.due.IsZero() && due.Before(next) {

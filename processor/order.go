@@ -9,7 +9,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/capbus/gocap/internal/backoff"
 	"github.com/capbus/gocap/internal/engine"
 	"github.com/capbus/gocap/internal/ratelog"
 	"github.com/capbus/gocap/storage"
@@ -70,27 +69,22 @@ type OrderConfig struct {
 //
 // Deprecated: This is internal wiring. Use cap.New.
 type Order struct {
-	cfg  OrderConfig
-	wake chan struct{}
+	cfg      OrderConfig
+	wake     chan struct{}
+	schedule *scanSchedule
 
 	// Used only by Run.
 	lease    *engine.Lease
-	start    time.Time // when the next scan begins
-	begun    time.Time // when this one did
-	spent    time.Duration
-	took     time.Duration // the last one
-	earliest time.Time     // before that none is begun
-	rest     time.Time     // after an error: no poll before
+	begun    time.Time     // when the current scan began
+	spent    time.Duration // on the current scan
 	ahead    readAhead
 	rounds   int
 	scanning bool
 	must     bool                // the next scan was asked for
 	cursors  map[queueKey]string // of the queues that the scan has not read to the end
-	backoff  backoff.Backoff
 
 	mu     sync.Mutex
 	queues map[queueKey]*keyState
-	kicked bool
 	// awaited holds the outbox keys with rows of transactions whose end cannot be observed.
 	awaited map[string]awaitedRows
 }
@@ -114,9 +108,9 @@ type keyState struct {
 func NewOrder(cfg OrderConfig) *Order {
 	o := &Order{
 		cfg: cfg, wake: make(chan struct{}, 1), queues: map[queueKey]*keyState{}, cursors: map[queueKey]string{},
-		awaited: map[string]awaitedRows{},
-		ahead:   readAhead{next: map[storage.ID]aheadRow{}},
-		backoff: backoff.Backoff{Min: 200 * time.Millisecond, Max: 2 * time.Second},
+		awaited:  map[string]awaitedRows{},
+		ahead:    readAhead{next: map[storage.ID]aheadRow{}},
+		schedule: newScanSchedule(cfg.PollInterval, 2*time.Second),
 	}
 	cfg.Keeper.OnKeys(o.Kick)
 	return o
@@ -168,7 +162,7 @@ func (o *Order) request(queue queueKey, a request, keys ...string) {
 	s := o.state(queue)
 	for _, a.key = range keys {
 		if !s.requests.put(a) {
-			o.kicked = true
+			o.schedule.kick()
 		}
 	}
 	o.mu.Unlock()
@@ -177,9 +171,7 @@ func (o *Order) request(queue queueKey, a request, keys ...string) {
 
 // Kick asks for a scan now. It does not block.
 func (o *Order) Kick() {
-	o.mu.Lock()
-	o.kicked = true
-	o.mu.Unlock()
+	o.schedule.kick()
 	signal(o.wake)
 }
 
@@ -230,13 +222,13 @@ func (o *Order) Run(ctx context.Context) {
 // to wait.
 func (o *Order) round(ctx context.Context, lease *engine.Lease) time.Duration {
 	if o.lease != lease {
-		o.lease, o.start, o.earliest = lease, time.Time{}, time.Time{}
+		o.lease, o.schedule.start, o.schedule.earliest = lease, time.Time{}, time.Time{}
 		o.scanning = false
 		clear(o.cursors)
 		o.ahead.clear()
 	}
 	o.ahead.expire(time.Now())
-	if rest := time.Until(o.rest); rest > 0 {
+	if rest := o.schedule.resting(); rest > 0 {
 		return rest
 	}
 	queues := o.cfg.Taker.KeyRoom()
@@ -251,36 +243,31 @@ func (o *Order) round(ctx context.Context, lease *engine.Lease) time.Duration {
 	if err == nil {
 		err = o.scan(ctx, lease, open)
 	}
-	stage.End(err, o.backoff.Max)
+	stage.End(err, o.schedule.backoff.Max)
 	switch {
 	case ctx.Err() != nil || lease.Over():
 		return o.cfg.PollInterval
 	case err != nil:
 		o.cfg.Log.Warn(ctx, "polling for messages with a key failed; retrying", "", slog.Any("err", err))
-		o.rest = time.Now().Add(o.backoff.Next())
-		return time.Until(o.rest)
+		return o.schedule.failed()
 	}
-	o.backoff.Reset()
+	o.schedule.backoff.Reset()
 	return o.wait(queues)
 }
 
 // begin begins a scan when it is time.
 func (o *Order) begin(queues []KeyLane) {
-	o.mu.Lock()
-	if o.must = o.must || o.kicked; o.kicked && o.start.After(o.earliest) {
-		o.start = o.earliest
-	}
-	o.kicked = false
-	o.mu.Unlock()
 	now := time.Now()
-	if o.scanning || now.Before(o.start) {
+	due, kicked := o.schedule.due(now)
+	o.must = o.must || kicked
+	if o.scanning || !due {
 		return
 	}
 	o.mu.Lock()
 	maps.DeleteFunc(o.awaited, func(_ string, a awaitedRows) bool { return now.After(a.ends) })
 	o.mu.Unlock()
 	if until, none := o.nothing(queues); none && !o.must {
-		o.start = until // there is a newer pending-work check by then, or a scan
+		o.schedule.start = until // there is a newer pending-work check by then, or a scan
 		return
 	}
 	o.must, o.scanning = false, true
@@ -305,14 +292,13 @@ func (o *Order) nothing(capacity []KeyLane) (until time.Time, ok bool) {
 
 // end ends a scan and schedules the next.
 func (o *Order) end() {
-	o.earliest = o.begun.Add(o.spent + 9*min(o.spent, o.took)) // a single slow scan does not delay the next
-	o.took, o.scanning = o.spent, false
-	o.start = later(o.earliest, o.begun.Add(o.cfg.PollInterval))
+	o.scanning = false
+	o.schedule.scanned(o.begun, o.spent)
 }
 
 // wait returns how long nothing is to be done.
 func (o *Order) wait(queues []KeyLane) time.Duration {
-	next := o.start
+	next := o.schedule.start
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	for _, l := range queues {

@@ -2,8 +2,10 @@ package processor
 
 import (
 	"context"
+	"sync/atomic"
 	"time"
 
+	"github.com/capbus/gocap/internal/backoff"
 	"github.com/capbus/gocap/internal/engine"
 )
 
@@ -42,6 +44,51 @@ func pollLoop(ctx context.Context, renewer *engine.Renewer, freed, wake <-chan s
 		}
 	}
 }
+
+// scanSchedule decides when a poller scans its table from the start, and how long it waits
+// after an error. A scan begins every interval or on request, but scans use at most a tenth
+// of the time. Any goroutine may call kick; everything else belongs to the poller's.
+type scanSchedule struct {
+	interval time.Duration
+	backoff  backoff.Backoff
+
+	start    time.Time     // when the next scan is due
+	earliest time.Time     // a kick does not move the next scan before this
+	took     time.Duration // the duration of the last scan
+	rest     time.Time     // after an error, no poll begins before this
+	kicked   atomic.Bool
+}
+
+func newScanSchedule(interval, maxBackoff time.Duration) *scanSchedule {
+	return &scanSchedule{interval: interval, backoff: backoff.Backoff{Min: 200 * time.Millisecond, Max: maxBackoff}}
+}
+
+// kick requests a scan as soon as one is allowed.
+func (s *scanSchedule) kick() { s.kicked.Store(true) }
+
+// due reports whether a scan may begin, and whether one was requested since the last call.
+func (s *scanSchedule) due(now time.Time) (due, kicked bool) {
+	if kicked = s.kicked.Swap(false); kicked && s.start.After(s.earliest) {
+		s.start = s.earliest
+	}
+	return !now.Before(s.start), kicked
+}
+
+// scanned schedules the scan that follows a finished one.
+func (s *scanSchedule) scanned(begun time.Time, took time.Duration) {
+	s.earliest = begun.Add(took + 9*min(took, s.took)) // a single slow scan does not delay the next
+	s.took = took
+	s.start = later(s.earliest, begun.Add(s.interval))
+}
+
+// failed begins the wait after a failed poll, and returns its length.
+func (s *scanSchedule) failed() time.Duration {
+	s.rest = time.Now().Add(s.backoff.Next())
+	return s.resting()
+}
+
+// resting returns what remains of the wait after a failed poll. It is not positive once that has passed.
+func (s *scanSchedule) resting() time.Duration { return time.Until(s.rest) }
 
 // pageFor returns how many rows or keys to read in order to fill a capacity. Some of
 // them will be in flight already, here or in another instance.
