@@ -13,6 +13,11 @@ permissions:
 
 jobs:
   check:
+    strategy:
+      fail-fast: false
+      matrix:
+        # A change gets the parts of .ci/run as three jobs. A nightly or manual run gets the full tier.
+        parts: ${{ fromJSON((github.event_name == 'push' || github.event_name == 'pull_request') && '["static", "tests", "race torture"]' || '["-full"]') }}
     runs-on: ubuntu-latest
     # As root on Debian, test.sh installs the servers and programs that it needs.
     container:
@@ -29,16 +34,13 @@ jobs:
             /go/pkg/mod
             ~/.cache/go-build
             ~/.cache/golangci-lint
-          key: go-${{ hashFiles('**/go.sum') }}
+          # Each job builds with different flags, and only one job can save a key.
+          key: go-${{ matrix.parts }}-${{ hashFiles('**/go.sum') }}
       # With it, test.sh installs MongoDB and moto, which Debian lacks.
       - uses: mamba-org/setup-micromamba@v2
+        if: matrix.parts != 'static'
         with:
           init-shell: none
       - name: Trust the checkout, which belongs to the runner's user
         run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - name: Check a change
-        if: github.event_name == 'push' || github.event_name == 'pull_request'
-        run: .ci/run
-      - name: Check everything
-        if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
-        run: .ci/run -full
+      - run: .ci/run ${{ matrix.parts }}
