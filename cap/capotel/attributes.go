@@ -11,7 +11,6 @@ import (
 
 	"go.opentelemetry.io/otel/attribute"
 	"go.opentelemetry.io/otel/metric"
-	semconv "go.opentelemetry.io/otel/semconv/v1.44.0"
 	"go.opentelemetry.io/otel/trace"
 
 	"github.com/capbus/gocap/cap"
@@ -19,6 +18,29 @@ import (
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/transport"
 )
+
+// These come from the semantic conventions. Importing package semconv would force its
+// release of OpenTelemetry on every program; integration/telemetry compares them with it.
+const (
+	schemaURL  = "https://opentelemetry.io/schemas/1.44.0"
+	otherError = "_OTHER"
+
+	systemKey         = attribute.Key("messaging.system")
+	destinationKey    = attribute.Key("messaging.destination.name")
+	operationNameKey  = attribute.Key("messaging.operation.name")
+	operationTypeKey  = attribute.Key("messaging.operation.type")
+	groupKey          = attribute.Key("messaging.consumer.group.name")
+	batchCountKey     = attribute.Key("messaging.batch.message_count")
+	messageIDKey      = attribute.Key("messaging.message.id")
+	bodySizeKey       = attribute.Key("messaging.message.body.size")
+	conversationIDKey = attribute.Key("messaging.message.conversation_id")
+	serverAddressKey  = attribute.Key("server.address")
+	serverPortKey     = attribute.Key("server.port")
+	errorTypeKey      = attribute.Key("error.type")
+)
+
+// flagsRandom is trace.FlagsRandom, which the oldest supported OpenTelemetry lacks.
+const flagsRandom = trace.TraceFlags(0x02)
 
 // Attributes that the semantic conventions do not define.
 const (
@@ -128,18 +150,18 @@ func (c *seriesCache) limited(key seriesKey) seriesKey {
 
 func (c *seriesCache) build(key seriesKey) *series {
 	topic := validText(key.topic)
-	attrs := append(slices.Clone(c.common), semconv.MessagingDestinationName(topic))
+	attrs := append(slices.Clone(c.common), destinationKey.String(topic))
 	if op := string(key.operation); op != "" {
-		attrs = append(attrs, semconv.MessagingOperationName(op), semconv.MessagingOperationTypeKey.String(op))
+		attrs = append(attrs, operationNameKey.String(op), operationTypeKey.String(op))
 	}
 	if key.box != 0 {
 		attrs = append(attrs, boxKey.String(key.box.String()))
 	}
 	if key.group != "" {
-		attrs = append(attrs, semconv.MessagingConsumerGroupName(key.group))
+		attrs = append(attrs, groupKey.String(key.group))
 	}
 	if key.errorType != "" {
-		attrs = append(attrs, semconv.ErrorTypeKey.String(key.errorType))
+		attrs = append(attrs, errorTypeKey.String(key.errorType))
 	}
 	name := string(key.operation)
 	if topic != otherTopic {
@@ -185,5 +207,5 @@ func errorType(err error) string {
 	case errors.Is(err, context.Canceled):
 		return "canceled"
 	}
-	return semconv.ErrorTypeOther.Value.AsString()
+	return otherError
 }

@@ -17,7 +17,6 @@ import (
 	"go.opentelemetry.io/otel/attribute"
 	"go.opentelemetry.io/otel/metric"
 	"go.opentelemetry.io/otel/propagation"
-	semconv "go.opentelemetry.io/otel/semconv/v1.44.0"
 	"go.opentelemetry.io/otel/trace"
 
 	"github.com/capbus/gocap/cap"
@@ -91,7 +90,7 @@ func Instrument(bus *cap.Bus, cfg Config) (metric.Registration, error) {
 		return nil, fmt.Errorf("capotel: %w", err)
 	}
 	cfg = cfg.withDefaults()
-	meter := cfg.MeterProvider.Meter(ScopeName, metric.WithSchemaURL(semconv.SchemaURL))
+	meter := cfg.MeterProvider.Meter(ScopeName, metric.WithSchemaURL(schemaURL))
 	h, err := newHooks(bus.Options(), cfg, meter)
 	if err != nil {
 		return nil, fmt.Errorf("capotel: create instruments: %w", err)

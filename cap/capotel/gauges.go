@@ -11,7 +11,6 @@ import (
 	"go.opentelemetry.io/otel"
 	"go.opentelemetry.io/otel/attribute"
 	"go.opentelemetry.io/otel/metric"
-	semconv "go.opentelemetry.io/otel/semconv/v1.44.0"
 
 	"github.com/capbus/gocap"
 	"github.com/capbus/gocap/cap"
@@ -93,7 +92,7 @@ func (g *gauges) observe(ctx context.Context, o metric.Observer) error {
 	for _, group := range h.Groups {
 		backlogs[queue{operator.Received, group.Name}] = group.Unhandled
 		if group.Served {
-			o.ObserveInt64(g.paused, oneIf(!group.Paused.IsZero()), g.attributes(semconv.MessagingConsumerGroupName(group.Name)))
+			o.ObserveInt64(g.paused, oneIf(!group.Paused.IsZero()), g.attributes(groupKey.String(group.Name)))
 		}
 	}
 	if h.Waiting != "" {
@@ -168,7 +167,7 @@ func (g *gauges) attributes(more ...attribute.KeyValue) metric.ObserveOption {
 
 func (g *gauges) queueAttributes(q queue, more ...attribute.KeyValue) metric.ObserveOption {
 	if q.group != "" {
-		more = append(more, semconv.MessagingConsumerGroupName(q.group))
+		more = append(more, groupKey.String(q.group))
 	}
 	return g.attributes(append(more, boxKey.String(q.box.String()))...)
 }

@@ -13,7 +13,6 @@ import (
 	"go.opentelemetry.io/otel/codes"
 	"go.opentelemetry.io/otel/metric"
 	"go.opentelemetry.io/otel/propagation"
-	semconv "go.opentelemetry.io/otel/semconv/v1.44.0"
 	"go.opentelemetry.io/otel/trace"
 
 	"github.com/capbus/gocap/cap"
@@ -59,13 +58,13 @@ func newHooks(opts cap.Options, cfg Config, meter metric.Meter) (*hooks, error) 
 	errs = append(errs, err)
 	h := &hooks{
 		lastFailure:    lastFailure,
-		tracer:         cfg.TracerProvider.Tracer(ScopeName, trace.WithSchemaURL(semconv.SchemaURL)),
+		tracer:         cfg.TracerProvider.Tracer(ScopeName, trace.WithSchemaURL(schemaURL)),
 		propagator:     cfg.Propagator,
 		w3c:            cfg.Propagator == nil,
 		sampledOnly:    cfg.SampledOnly,
 		maxHeaderBytes: opts.MaxHeaderBytes,
 		series: seriesCache{
-			common:    append([]attribute.KeyValue{semconv.MessagingSystemKey.String(system)}, cfg.Attributes...),
+			common:    append([]attribute.KeyValue{systemKey.String(system)}, cfg.Attributes...),
 			server:    serverAttributes(traits.Destination),
 			maxTopics: cfg.MaxTopics, topics: map[string]bool{}, series: map[seriesKey]*series{},
 			operationDuration: histogram("messaging.client.operation.duration", "Time to store messages in the outbox or to send a batch."),
@@ -96,7 +95,7 @@ func (h *hooks) send(ctx context.Context, msgs []*transport.Message) (context.Co
 			_, spans[i] = h.startSpan(parent, s, m)
 			spans[i].AddLink(trace.Link{SpanContext: creation})
 			if len(msgs) > 1 {
-				spans[i].SetAttributes(semconv.MessagingBatchMessageCount(len(msgs)))
+				spans[i].SetAttributes(batchCountKey.Int(len(msgs)))
 			}
 		}
 	}
@@ -137,7 +136,7 @@ func (h *hooks) processBatch(ctx context.Context, infos []cap.Info) (context.Con
 	s := h.series.getProcess(first.Message.Topic, first.Group)
 	var links []trace.Link
 	for _, info := range infos {
-		if link := trace.LinkFromContext(h.extract(ctx, info.Message), semconv.MessagingMessageID(validText(info.Message.ID))); link.SpanContext.IsValid() {
+		if link := trace.LinkFromContext(h.extract(ctx, info.Message), messageIDKey.String(validText(info.Message.ID))); link.SpanContext.IsValid() {
 			links = append(links, link)
 		}
 	}
@@ -146,7 +145,7 @@ func (h *hooks) processBatch(ctx context.Context, infos []cap.Info) (context.Con
 		return ctx, h.endProcess(ctx, trace.SpanFromContext(ctx), s, start)
 	}
 	ctx, span := h.tracer.Start(ctx, s.spanName, append(slices.Clip(s.span), trace.WithNewRoot(), trace.WithLinks(links...),
-		trace.WithAttributes(semconv.MessagingBatchMessageCount(len(infos)), subscriberKey.String(first.Subscriber)))...)
+		trace.WithAttributes(batchCountKey.Int(len(infos)), subscriberKey.String(first.Subscriber)))...)
 	return ctx, h.endProcess(ctx, span, s, start)
 }
 
@@ -225,10 +224,10 @@ func (h *hooks) withError(success *series, err error) *series {
 func (h *hooks) startSpan(ctx context.Context, s *series, m *transport.Message) (context.Context, trace.Span) {
 	ctx, span := h.tracer.Start(ctx, s.spanName, s.span...)
 	if span.IsRecording() {
-		span.SetAttributes(semconv.MessagingDestinationName(validText(m.Topic)),
-			semconv.MessagingMessageID(validText(m.ID)), semconv.MessagingMessageBodySize(len(m.Body)))
+		span.SetAttributes(destinationKey.String(validText(m.Topic)),
+			messageIDKey.String(validText(m.ID)), bodySizeKey.Int(len(m.Body)))
 		if id := m.Headers[transport.HeaderCorrelationID]; id != "" {
-			span.SetAttributes(semconv.MessagingMessageConversationID(validText(id)))
+			span.SetAttributes(conversationIDKey.String(validText(id)))
 		}
 	}
 	return ctx, span
@@ -236,7 +235,7 @@ func (h *hooks) startSpan(ctx context.Context, s *series, m *transport.Message) 
 
 func endSpan(span trace.Span, err error) {
 	if err != nil && span.IsRecording() {
-		span.SetAttributes(semconv.ErrorTypeKey.String(errorType(err)))
+		span.SetAttributes(errorTypeKey.String(errorType(err)))
 		span.SetStatus(codes.Error, validText(err.Error()))
 	}
 	span.End()

@@ -6,7 +6,6 @@ import (
 	"strings"
 
 	"go.opentelemetry.io/otel/attribute"
-	semconv "go.opentelemetry.io/otel/semconv/v1.44.0"
 )
 
 // serverAttributes returns server.address and server.port for the first host of a
@@ -23,9 +22,9 @@ func serverAttributes(destination string) []attribute.KeyValue {
 	if err != nil || u.Hostname() == "" || strings.Contains(destination, "@") {
 		return nil
 	}
-	attrs := []attribute.KeyValue{semconv.ServerAddress(validText(u.Hostname()))}
+	attrs := []attribute.KeyValue{serverAddressKey.String(validText(u.Hostname()))}
 	if port, err := strconv.ParseUint(u.Port(), 10, 16); err == nil {
-		return append(attrs, semconv.ServerPort(int(port)))
+		return append(attrs, serverPortKey.Int(int(port)))
 	}
 	if !isURL {
 		return nil

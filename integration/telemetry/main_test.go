@@ -2,6 +2,7 @@ package telemetry
 
 import (
 	"context"
+	"fmt"
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
@@ -110,8 +111,8 @@ func wantAttributes(t *testing.T, span sdktrace.ReadOnlySpan, want map[attribute
 	t.Helper()
 	set := attribute.NewSet(span.Attributes()...)
 	for key, value := range want {
-		if got, _ := set.Value(key); got.String() != value {
-			t.Errorf("%s: %s is %q, want %q", span.Name(), key, got, value)
+		if got, ok := set.Value(key); ok && fmt.Sprint(got.AsInterface()) != value || !ok && value != "" {
+			t.Errorf("%s: %s is %v, want %q", span.Name(), key, got.AsInterface(), value)
 		}
 	}
 }

@@ -19,6 +19,7 @@ func TestOptionalDependenciesAreNotLinked(t *testing.T) {
 		"github.com/nats-io/":  {"transport/nats", "idempotency/nats", "internal/cmd/", "examples/"},
 		"github.com/redis/":    {"transport/redis", "idempotency/redis", "internal/cmd/", "examples/"},
 		"github.com/aws/":      {"transport/sqs", "examples/"},
+		"go.mongodb.org/":      {"storage/mongodb", "cmd/gocap", "internal/cli", "internal/cmd/", "examples/"},
 		"github.com/spf13/":    {"cmd/gocap", "internal/cli"},
 		module + "/dashboard":  {"cmd/gocap", "internal/cli"},
 	}
