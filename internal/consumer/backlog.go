@@ -99,12 +99,12 @@ func (rt *route) busyWithKeys() bool {
 		return false
 	}
 	last := rt.lastBusy.Load()
-	return int(rt.keyed.Load()) >= rt.workers()*rt.batchSize() || last != nil && time.Since(*last) < busyFor
+	return int(rt.load.keyed.Load()) >= rt.workers()*rt.batchSize() || last != nil && time.Since(*last) < busyFor
 }
 
 // keyedRowLeaves is called before a row with a key stops counting as in flight.
 func (rt *route) keyedRowLeaves() {
-	if int(rt.keyed.Load()) >= rt.workers()*rt.batchSize() {
+	if int(rt.load.keyed.Load()) >= rt.workers()*rt.batchSize() {
 		rt.lastBusy.Store(new(time.Now()))
 	}
 }

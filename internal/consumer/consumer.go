@@ -241,12 +241,7 @@ func (c *Consumer) Admit(lease *engine.Lease, recs []*storage.Record) {
 	for _, rec := range recs {
 		rt := c.queues[queueKey{rec.Group, rec.Subscriber}]
 		if rt != nil {
-			rt.inFlightCount(rec).Add(1)
-			rt.group.bytes.Add(engine.Size(rec))
 			rt.reserved.remove(rec.ID)
-			if rec.Version != c.cfg.Version {
-				rt.otherVersions.Add(1)
-			}
 		}
 		if rt == nil && !rec.Final {
 			c.unserved(lease.Context(), lease, rec, noSubscription)
@@ -259,6 +254,11 @@ func (c *Consumer) Admit(lease *engine.Lease, recs []*storage.Record) {
 
 // admit starts rows. No worker takes a batch before all of them are queued.
 func (c *Consumer) admit(lease *engine.Lease, fresh bool, recs []*storage.Record) {
+	for _, rec := range recs {
+		if rt := c.queues[queueKey{rec.Group, rec.Subscriber}]; rt != nil {
+			rt.load.enter(rec, fresh)
+		}
+	}
 	var together func(queues []*engine.Queue[*route])
 	together = func(queues []*engine.Queue[*route]) {
 		if len(queues) == 0 {
@@ -291,18 +291,11 @@ func (c *Consumer) onFreed(rs []*engine.Row) {
 			rt.keyedRowLeaves()
 			rt.reserved.remove(r.ID) // a poll may have started it before it was reserved
 		}
-		if r.Fresh {
-			rt.fresh.Add(-1)
-		} else {
-			rt.inFlightCount(r.Record).Add(-1)
-			if r.Version != c.cfg.Version {
-				rt.otherVersions.Add(-1)
-			}
-		}
+		rt.load.leave(r.Record, r.Fresh)
 		if r.Key != "" {
 			signal(c.keyFree)
 		}
-		rt.group.leave(r)
+		rt.group.wakeReceivers()
 	}
 	c.capacityFreed()
 }

@@ -30,7 +30,7 @@ type group struct {
 	queue          *engine.Queue[*route]
 	workers        int
 	window         int
-	bytes          atomic.Int64  // of headers and bodies in flight
+	load           totalLoad
 	direct         atomic.Int64  // deliveries in flight, without an inbox
 	unmatchedRoute *route        // handles those that match no subscription
 	holding        chan struct{} // signalled when a row starts to wait in this instance
@@ -39,7 +39,6 @@ type group struct {
 
 	mu        sync.Mutex
 	free      *sync.Cond
-	fresh     int       // rows from the transport in flight
 	active    time.Time // see LastActive
 	pause     pausing
 	receivers receiving
@@ -50,13 +49,10 @@ type group struct {
 type route struct {
 	Route
 
-	group         *group
-	queue         *engine.Queue[*route] // the group's, unless it has limiters
-	limiters      []*limit.Limiter
-	polled        atomic.Int64 // polled rows in flight
-	keyed         atomic.Int64 // rows with a key in flight
-	fresh         atomic.Int64 // rows from the transport in flight
-	otherVersions atomic.Int64 // polled rows of additional versions in flight
+	group    *group
+	queue    *engine.Queue[*route] // the group's, unless it has limiters
+	limiters []*limit.Limiter
+	load     load
 
 	duration meanDuration              // of an attempt
 	behind   atomic.Bool               // unowned rows without a key are waiting
@@ -89,7 +85,7 @@ func newGroup(c *Consumer, name, queue string) *group {
 }
 
 func (g *group) addRoute(r Route) *route {
-	rt := &route{Route: r, group: g, queue: g.queue}
+	rt := &route{Route: r, group: g, queue: g.queue, load: load{version: g.c.cfg.Version, total: &g.load}}
 	progress, of := g.c.cfg.Renewer.Progress(), "subscription "+rt.Name+" of group "+g.name
 	rt.running = progress.ApplicationStage("handling "+of, rt.Timeout)
 	rt.draining = progress.ApplicationStage("reducing the backlog of "+of, rt.Timeout)
@@ -212,35 +208,5 @@ func (g *group) waitWhile(ctx context.Context, full func() bool) bool {
 
 // full reports whether the group can take no more from the transport.
 func (g *group) full() bool {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	return g.fullLocked()
-}
-
-func (g *group) fullLocked() bool {
-	return g.fresh >= g.window || g.outOfBytes()
-}
-
-// addFresh is called when rows from the transport are in flight.
-func (g *group) addFresh(recs []*storage.Record) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	for _, rec := range recs {
-		if rec.Subscriber != "" {
-			g.bytes.Add(engine.Size(rec))
-			g.fresh++
-			g.c.queues[queueKey{rec.Group, rec.Subscriber}].fresh.Add(1)
-		}
-	}
-}
-
-// leave is called when a row is no longer in flight.
-func (g *group) leave(r *engine.Row) {
-	g.bytes.Add(-engine.Size(r.Record))
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	if r.Fresh {
-		g.fresh--
-	}
-	g.free.Broadcast()
+	return int(g.load.fresh.Load()) >= g.window || g.load.bytes.Load() > g.c.maxBytes
 }

@@ -229,7 +229,6 @@ func (g *group) admitFresh(s storedPart) {
 			admitted = append(admitted, rec)
 		}
 	}
-	g.addFresh(admitted)
 	g.c.admit(s.lease, true, admitted)
 	g.c.pollKeys(s.fresh)
 	if polled {

@@ -1,8 +1,6 @@
 package consumer
 
 import (
-	"sync/atomic"
-
 	"github.com/capbus/gocap/internal/engine"
 	"github.com/capbus/gocap/storage"
 )
@@ -59,14 +57,6 @@ func inOrder(rec *storage.Record) bool {
 func (c *Consumer) holds(rec *storage.Record) bool {
 	rt := c.queues[queueKey{rec.Group, rec.Subscriber}]
 	return rec.Key != "" && rt != nil && rt.Holds
-}
-
-// inFlightCount returns the counter that a polled row belongs to.
-func (rt *route) inFlightCount(rec *storage.Record) *atomic.Int64 {
-	if rec.Key != "" {
-		return &rt.keyed
-	}
-	return &rt.polled
 }
 
 // receiverCount is one where the order of deliveries counts.

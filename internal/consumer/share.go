@@ -7,17 +7,16 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/internal/backoff"
+	"github.com/capbus/gocap/internal/consumer/admission"
 	"github.com/capbus/gocap/internal/engine"
 	"github.com/capbus/gocap/storage"
 )
 
 const (
 	// surplusCheck is the interval of the check for surplus rows, while any are held.
-	surplusCheck = stallAfter / 2
+	surplusCheck = admission.StallAfter / 2
 	// reserveFor is how long a row with a key stays with its receiver without starting.
 	reserveFor = 2 * time.Second
-	// reservedWindows limits those rows, as a multiple of the group's window.
-	reservedWindows = 8
 )
 
 // Sharing makes the inbox a queue for all instances, if the storage is a
@@ -54,7 +53,7 @@ func (g *group) place(ctx context.Context, recs []*storage.Record) bool {
 		return false
 	}
 	if !g.c.shares(lease) {
-		return g.waitWhile(ctx, g.fullLocked)
+		return g.waitWhile(ctx, g.full)
 	}
 	byRoute := map[*route][]*storage.Record{}
 	for _, rec := range recs {
@@ -69,9 +68,7 @@ func (g *group) place(ctx context.Context, recs []*storage.Record) bool {
 			}
 			continue
 		}
-		// A short wait for a fast subscription is cheaper than a second write per row. One
-		// window can be handled while the outcomes of another are recorded.
-		if !g.waitWhile(ctx, func() bool { return g.outOfBytes() || int(rt.fresh.Load()) >= 2*g.window && !rt.capacity().slow }) {
+		if !g.waitWhile(ctx, func() bool { return rt.snapshot(true).ReceiverWaits() }) {
 			return false
 		}
 		if rt.markShared(recs); !rt.waitBacklog(ctx, recs) {
@@ -83,17 +80,7 @@ func (g *group) place(ctx context.Context, recs []*storage.Record) bool {
 
 // markShared marks the records for which this instance has no capacity.
 func (rt *route) markShared(recs []*storage.Record) {
-	g, c, reserved := rt.group, rt.capacity(), rt.reserved.count()
-	unkeyed, keyed := len(recs), reservedWindows*g.window-reserved
-	if c.slow {
-		if g.lowOnBytes() {
-			c.ahead = 0
-		}
-		unkeyed, keyed = min(c.free(), rt.windowLimit(&rt.fresh)), c.free()-reserved
-		if rt.behind.Load() {
-			unkeyed = 0 // older rows go first
-		}
-	}
+	unkeyed, keyed := rt.snapshot(true).Keep(len(recs))
 	for _, rec := range recs {
 		free := &unkeyed
 		if rec.Key != "" {
@@ -190,17 +177,14 @@ func (g *group) shareSurplus(take context.Context) {
 // shareSurplus reports whether the subscription has to be checked again. Rows stay in
 // the in-flight set until they are unowned, so that no poll starts them meanwhile.
 func (rt *route) shareSurplus(ctx context.Context, lease *engine.Lease) (again bool) {
-	g, c, reserved := rt.group, rt.capacity(), rt.reserved.count()
-	if c.load <= c.workers && reserved == 0 {
+	g, s := rt.group, rt.snapshot(true)
+	if !s.Waiting() {
 		return false
 	}
-	if c.slow && g.outOfBytes() {
-		c.ahead = 0
-	}
-	var queued []*engine.Row
-	age := reserveFor
-	if c.slow && c.load+reserved > c.window()+c.ahead { // the margin absorbs changes of the estimate
-		queued, age = rt.queue.Trim(rt, lease, c.load-c.window()), 0
+	surplus, allReserved := s.Release()
+	queued, age := rt.queue.Trim(rt, lease, surplus), reserveFor
+	if allReserved {
+		age = 0
 	}
 	ids, keys := rt.reserved.expire(age, &g.c.executor.InFlight)
 	expired, unkeyed := len(ids), false
