@@ -15,6 +15,7 @@ func (o Options) LogValue() slog.Value {
 		slog.String("Registry", kindOf(o.Registry)),
 		slog.Int("Subscriptions", len(o.Subscriptions)),
 		slog.Int("Middleware", len(o.Middleware)),
+		slog.String("TenantHeader", o.TenantHeader),
 		slog.String("Codec", kindOf(o.Codec)),
 		slog.Bool("ValidateMessages", o.ValidateMessages),
 		slog.Bool("MapForeign", o.MapForeign != nil),

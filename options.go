@@ -40,6 +40,10 @@ type Options struct {
 	// Middleware wraps every handler, outside of the middleware of subscribe.With;
 	// the first is the outermost. Defaults to none.
 	Middleware []subscribe.Middleware
+	// TenantHeader is the exact name of the header that holds a message's tenant. Messages
+	// with different values never share a batch or an inbox transaction; those without the
+	// header share only with each other. See also subscribe.TxSafe. Defaults to none.
+	TenantHeader string
 	// Codec encodes and decodes bodies, unless cap.WithCodec or subscribe.Codec
 	// names another one. Defaults to transport.JSON.
 	Codec transport.Codec `ignored:"true"`
@@ -129,7 +133,8 @@ type Options struct {
 	// longest write transaction. Defaults to 15s.
 	FallbackWindow time.Duration
 	// UnhandledAfter is how long a received message waits for a subscription
-	// before it fails permanently. Defaults to 1h0m0s.
+	// before it fails permanently. If other instances had the subscription, it counts
+	// from when the last of them disappeared. Defaults to 1h0m0s.
 	UnhandledAfter time.Duration
 	// RetryUndecodableFor is how long after its arrival a message whose body cannot be decoded
 	// is retried, every 10 s and at no attempt. Set it above the length of a rollout, so that
@@ -294,6 +299,8 @@ func (o Options) Validate() error {
 	for i, mw := range o.Middleware {
 		v.check(mw != nil, fmt.Sprintf("Middleware[%d]", i), "is nil")
 	}
+	v.check(validHeaderName(o.TenantHeader), "TenantHeader",
+		fmt.Sprintf("%.40q is not up to %d bytes of UTF-8 without NUL and without white space at its ends", o.TenantHeader, transport.MaxTopicBytes))
 	v.adapter("Codec", o.Codec)
 	v.check(validVersion(o.Version), "Version", fmt.Sprintf("%.40q is not 1 to 20 bytes of letters, digits, '.', '_' and '-'", o.Version))
 	o.checkAlsoVersions(v)
@@ -388,6 +395,10 @@ func (v *validation) name(field, s string) {
 		err := transport.CheckTopic(s)
 		v.check(err == nil, field, fmt.Sprint(err))
 	}
+}
+
+func validHeaderName(s string) bool {
+	return len(s) <= transport.MaxTopicBytes && s == strings.TrimSpace(strings.ToValidUTF8(s, "")) && !strings.ContainsRune(s, 0)
 }
 
 // adapter asks an adapter for problems of its own configuration.

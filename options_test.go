@@ -41,7 +41,7 @@ func (someCodec) Decode([]byte, any) error   { return nil }
 func zeroIsDefault() []string {
 	return []string{
 		"Storage", "Transport", // required
-		"Subscriptions", "Middleware", "AlsoVersions", "GroupNamePrefix", "TopicNamePrefix", "RetryBackoff", "FailedThresholdCallback",
+		"Subscriptions", "Middleware", "TenantHeader", "AlsoVersions", "GroupNamePrefix", "TopicNamePrefix", "RetryBackoff", "FailedThresholdCallback",
 		"UseStorageLock", "SendTrace", "HandleTrace", "AllowUnroutable", "HandlerTimeout", "RetryUndecodableFor", "SkipMigrations",
 		"ValidateMessages", "MapForeign",
 	}

@@ -136,7 +136,7 @@ func (k keyTaker) KeyRoom() []processor.KeyLane {
 	capacity := k.capacity()
 	queues := make([]processor.KeyLane, len(capacity))
 	for i, l := range capacity {
-		queues[i] = processor.KeyLane{Group: l.Group, Subscriber: l.Subscriber, Limit: l.Limit, Rare: !l.Ordered, Run: l.Run, Deep: l.Run > 1}
+		queues[i] = processor.KeyLane{Group: l.Group, Subscriber: l.Subscriber, Limit: l.Limit, Rare: !l.Ordered, Run: l.Run, Deep: l.Run > 1, Batching: l.Batching}
 	}
 	return queues
 }

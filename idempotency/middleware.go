@@ -1,14 +1,15 @@
 package idempotency
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"reflect"
 	"time"
 
+	"github.com/capbus/gocap/internal/handlercall"
 	"github.com/capbus/gocap/internal/payload"
-	"github.com/capbus/gocap/internal/sharedcall"
 	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport"
 )
@@ -28,15 +29,17 @@ type KeyFunc func(ctx context.Context, m *transport.Message) (string, error)
 // A handler that writes, publishes or replies in the inbox transaction needs gormtracker
 // with Config.Tx. Any other tracker keeps the key when the commit fails, so the retry is
 // skipped and the writes are lost. With such a tracker, messages that would share that
-// transaction, in a batch or by SharedTx, run again one at a time.
+// transaction, in a batch or by SharedTx, run one at a time.
 //
 //	subscribe.With(idempotency.Middleware(tracker, idempotency.MessageID))
 func Middleware(t Tracker, key KeyFunc) subscribe.Middleware {
 	if t == nil || key == nil {
 		return nil // With and Validate report it
 	}
-	joiner, ok := t.(TxJoiner)
-	rollsBack := ok && joiner.JoinsTx()
+	once := onceOutsideTx
+	if joiner, ok := t.(TxJoiner); ok && joiner.JoinsTx() {
+		once = onceInTx
+	}
 	return func(next subscribe.Handler) subscribe.Handler {
 		return subscribe.HandlerFunc(func(ctx context.Context, m *transport.Message) error {
 			k, err := key(ctx, m)
@@ -46,11 +49,9 @@ func Middleware(t Tracker, key KeyFunc) subscribe.Middleware {
 			if k == "" {
 				return subscribe.Reject(fmt.Errorf("idempotency: message %s of topic %s: %w", m.ID, m.Topic, ErrNoKey))
 			}
-			err = t.Once(ctx, scoped(ctx, k), func(ctx context.Context) error {
-				if err := next.Handle(ctx, m); err != nil || rollsBack {
-					return err
-				}
-				return sharedcall.AloneInTx(ctx) // the key would outlast a rollback for another message
+			err = once(ctx, t, scoped(ctx, k), func(ctx context.Context) error {
+				// Inner middleware may hide that the message runs again, and its key must then stay free.
+				return cmp.Or(next.Handle(ctx, m), handlercall.From(ctx).Deferred())
 			})
 			if errors.Is(err, ErrInProgress) {
 				return fmt.Errorf("%w (%w)", err, subscribe.Snooze(progressWait))
@@ -58,6 +59,30 @@ func Middleware(t Tracker, key KeyFunc) subscribe.Middleware {
 			return err
 		})
 	}
+}
+
+// onceInTx lets the tracker, but not the middleware inside it, use a transaction that messages share.
+func onceInTx(ctx context.Context, t Tracker, key string, fn func(context.Context) error) error {
+	return t.Once(handlercall.From(ctx).Enter(ctx, handlercall.Tracker), key, func(ctx context.Context) error {
+		return fn(handlercall.From(ctx).Enter(ctx, handlercall.Middleware))
+	})
+}
+
+var errAwaitsCommit = errors.New("idempotency: the key is recorded after the commit")
+
+// onceOutsideTx records no key while another message can still roll back this one's writes.
+func onceOutsideTx(ctx context.Context, t Tracker, key string, fn func(context.Context) error) error {
+	mark := func(ctx context.Context) error { return t.MarkAsProcessed(ctx, key) }
+	err := t.Once(ctx, key, func(ctx context.Context) error {
+		if err := fn(ctx); err != nil || !handlercall.From(ctx).AfterCommit(mark) {
+			return err
+		}
+		return errAwaitsCommit
+	})
+	if errors.Is(err, errAwaitsCommit) {
+		return nil
+	}
+	return err
 }
 
 // scoped begins the key with group and subscriber, so that no two of them can

@@ -182,7 +182,7 @@ func (o *Order) poll(ctx context.Context, lease *engine.Lease, l *KeyLane, q sto
 	s := o.state(queueKey{l.Group, l.Subscriber})
 	for _, rec := range recs {
 		if _, waits := before[rec.ID]; !waits && rec.Key != "" && !rec.Final && poll.Take(rec.ID) {
-			s.busy[rec.Key], admitted = beginRun(rec, asked[rec.Key], l.Run), append(admitted, rec)
+			s.busy[rec.Key], admitted = beginRun(rec, asked[rec.Key], l), append(admitted, rec)
 		}
 	}
 	o.mu.Unlock()
@@ -195,7 +195,7 @@ func (o *Order) poll(ctx context.Context, lease *engine.Lease, l *KeyLane, q sto
 }
 
 // beginRun returns the run that a head begins. a is the request for its key, if there is one.
-func beginRun(head *storage.Record, a *request, longest int) keyRun {
+func beginRun(head *storage.Record, a *request, l *KeyLane) keyRun {
 	run := keyRun{ids: []storage.ID{head.ID}}
 	if a != nil {
 		run.alone = a.alone
@@ -203,8 +203,8 @@ func beginRun(head *storage.Record, a *request, longest int) keyRun {
 	if a != nil && a.next && head.Takeovers == 1 {
 		head.Takeovers = 0 // it was behind another row when its owner crashed, so it is no suspect
 	}
-	if head.Takeovers > 0 {
-		run.alone = longest
+	if head.Takeovers > 1 || head.Takeovers == 1 && !l.Batching.Recovered {
+		run.alone = l.Run
 	}
 	return run
 }

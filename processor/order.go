@@ -29,10 +29,11 @@ const (
 // Deprecated: This is internal wiring. Use cap.New.
 type KeyLane struct {
 	Group, Subscriber string
-	Limit             int  // capacity for rows with a key
-	Rare              bool // rows with a key are not expected
-	Run               int  // if above 1, that many consecutive rows of a key may be admitted together
-	Deep              bool // prefer long runs to many keys, which other instances can then take
+	Limit             int             // capacity for rows with a key
+	Rare              bool            // rows with a key are not expected
+	Run               int             // if above 1, that many consecutive rows of a key may be admitted together
+	Deep              bool            // prefer long runs to many keys, which other instances can then take
+	Batching          engine.Batching // of the queue, if it has batches
 }
 
 // KeyTaker is the engine that works on the rows which Order finds.

@@ -16,6 +16,10 @@ import (
 	"github.com/capbus/gocap/transport"
 )
 
+// suspectFor is how long into a Send a crash counts against a row that has seen several. After
+// that, the transport has processed the message and is waiting for the broker.
+const suspectFor = time.Second
+
 // send takes batches until next ends, and sends them with the context work.
 func (d *Dispatcher) send(next, work context.Context) {
 	for {
@@ -43,7 +47,7 @@ func (d *Dispatcher) release(batch []*engine.Row) {
 }
 
 func (d *Dispatcher) sendBatch(work context.Context, batch []*engine.Row) {
-	if d.breaker.isOpen() || d.executor.Withdrawn(work, batch...) || batch[0].Lease.Over() {
+	if d.breaker.isOpen() || len(d.executor.Begin(work, batch...)) > 0 {
 		d.release(batch)
 		return
 	}
@@ -60,7 +64,9 @@ func (d *Dispatcher) sendBatch(work context.Context, batch []*engine.Row) {
 	defer d.sending.Add(-1)
 	sending, done := d.cfg.Trace.send(ctx, d.cfg.Log, msgs)
 	began := time.Now()
+	returned := d.executor.UnclaimAfter(work, suspectFor, batch)
 	errs := d.call(sending, msgs)
+	returned()
 	d.congestion.observe(batch[0].Topic, bytes, time.Since(began), slices.Contains(errs, nil))
 	done(errs)
 	timedOut := errors.Is(ctx.Err(), context.DeadlineExceeded) && work.Err() == nil

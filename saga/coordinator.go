@@ -11,7 +11,7 @@ import (
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/internal/extension"
-	"github.com/capbus/gocap/internal/sharedcall"
+	"github.com/capbus/gocap/internal/handlercall"
 	"github.com/capbus/gocap/saga/sagastate"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/subscribe"
@@ -111,7 +111,7 @@ func (d *driver[D]) handle(ctx context.Context, r reply) error {
 }
 
 func (d *driver[D]) notify(ctx context.Context, r reply) error {
-	if err := sharedcall.Alone(ctx); err != nil { // OnAttention works outside the transaction
+	if err := handlercall.From(ctx).Alone(); err != nil { // OnAttention works outside the transaction
 		return err
 	}
 	state, err := d.def.Get(ctx, d.bus, r.ID)

@@ -8,7 +8,7 @@ import (
 	"slices"
 
 	"github.com/capbus/gocap/internal/clip"
-	"github.com/capbus/gocap/internal/sharedcall"
+	"github.com/capbus/gocap/internal/handlercall"
 	"github.com/capbus/gocap/saga/sagastate"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/subscribe"
@@ -96,6 +96,9 @@ func (p *participant[P]) subscription(topic string, opts []subscribe.Option) sub
 
 func (*participant[P]) Prepare(context.Context) error { return nil }
 
+// SkipsMessages keeps duplicates, cancels and expired actions from using up a rate limit.
+func (*participant[P]) SkipsMessages() {}
+
 func (s session) check(c command) error {
 	if err := c.validate(); err != nil {
 		return err
@@ -126,7 +129,7 @@ func (p *participant[P]) handle(ctx context.Context, s session, c command) error
 	case refused && c.Op != sagastate.Action:
 		return subscribe.Reject(err)
 	case refused && !c.MustSucceed:
-		if err := sharedcall.Alone(ctx); err != nil { // it may rest on writes that are now rolled back
+		if err := handlercall.From(ctx).Alone(); err != nil { // it may rest on writes that are now rolled back
 			return err
 		}
 		_ = tx.Rollback() // the refusal must outlast the handler's work
@@ -148,6 +151,9 @@ func (p *participant[P]) run(ctx context.Context, s session, tx storage.Tx, c co
 		step := stepContext{c.Info, m.Result}
 		if len(step.result) == 0 {
 			step.result = c.ActionResult
+		}
+		if err := handlercall.From(ctx).StartHandler(); err != nil {
+			return err
 		}
 		result, err := p.fn(context.WithValue(ctx, stepKey{}, step), payload)
 		if err == nil && result != nil && c.Op == sagastate.Action {

@@ -24,7 +24,7 @@ const MaxBatchSize = 10_000
 //
 // Middleware is called for each message, and gets that message's result. Those calls all surround
 // the one of fn, whose context ends with theirs but lacks their values. So middleware must not hold
-// a lock or a connection of its own, or prepare the transaction for one tenant.
+// a lock or a connection of its own. If it takes the inbox transaction, see TxSafe.
 func ToBatch[T any](topic string, fn func(context.Context, []T) error, opts ...Option) Subscription {
 	var join func(context.Context, T) error
 	if fn != nil {
@@ -51,7 +51,8 @@ func Batch(size int, wait time.Duration) Option {
 
 // SharedTx lets up to n messages that are waiting share one inbox transaction and commit. The
 // handler is called for each in turn, and Timeout bounds them together. If one fails, the others run
-// again at no attempt. Locks and settings such as SET LOCAL last until the last has run.
+// again, which does not count as an attempt. Locks and settings such as SET LOCAL last until the last
+// has run; see Options.TenantHeader and TxSafe. No further message joins after about half a second.
 //
 // It suits handlers that only work in that transaction, and cannot take a slice, such as saga
 // participants. It has no effect if the storage is no storage.BatchSettler, and excludes RateLimit.

@@ -14,8 +14,8 @@ const (
 )
 
 // RateLimit allows at most n starts of the handler in any interval, in all instances together.
-// Retries count, and a batch is one start. The starts may come in a burst; for an even pace,
-// choose a short interval.
+// Retries count, and a batch is one start. A message that does not reach the handler is none.
+// The starts may come in a burst; for an even pace, choose a short interval.
 //
 // Messages wait in the inbox, at no attempt and without holding up other subscriptions. The
 // limit belongs to the group and name, and holds once every instance has it.

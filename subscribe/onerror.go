@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 
+	"github.com/capbus/gocap/internal/handlercall"
 	"github.com/capbus/gocap/transport"
 )
 
@@ -11,7 +12,8 @@ import (
 // Snooze or another error. If it returns nil, the message succeeds and the handler's
 // writes in the inbox transaction are committed.
 //
-// f is not called for a panic, or for an attempt interrupted by Stop or a lost lease.
+// f is not called for a panic, or for an attempt interrupted by Stop or a lost lease. In a
+// batch, it is called only when an error is known to belong to its message.
 func OnError(f func(ctx context.Context, err error) error) Middleware {
 	if f == nil {
 		return nil // With and Validate report it
@@ -19,7 +21,7 @@ func OnError(f func(ctx context.Context, err error) error) Middleware {
 	return func(next Handler) Handler {
 		return HandlerFunc(func(ctx context.Context, m *transport.Message) error {
 			err := next.Handle(ctx, m)
-			if err == nil || ctx.Err() != nil && !errors.Is(context.Cause(ctx), context.DeadlineExceeded) {
+			if err == nil || handlercall.From(ctx).Deferred() != nil || ctx.Err() != nil && !errors.Is(context.Cause(ctx), context.DeadlineExceeded) {
 				return err
 			}
 			return f(ctx, err)

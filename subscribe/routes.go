@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
+	"sync/atomic"
 
 	"github.com/capbus/gocap/internal/consumer"
 	"github.com/capbus/gocap/internal/engine"
@@ -38,7 +39,8 @@ func (c *ConsumerConfig) routes() ([]consumer.Route, error) {
 	}
 	routes := make([]consumer.Route, len(full))
 	for i, s := range full {
-		h, err := c.handlerOf(s)
+		detached := new(atomic.Bool)
+		h, err := c.handlerOf(s, detached)
 		if err != nil {
 			errs = append(errs, err)
 			continue
@@ -47,11 +49,12 @@ func (c *ConsumerConfig) routes() ([]consumer.Route, error) {
 		if _, ok := c.Storage.(storage.BatchSettler); !s.takesBatch && (!ok || s.batching.Size == 1) {
 			s.batching = engine.Batching{}
 		}
+		s.batching.Recovered = s.takesBatch && s.rate.N > 0
 		h = intercepted(h, s.extensions)
 		routes[i] = consumer.Route{
 			Group: s.group, Queue: c.queueName(s.group), Name: s.name, Topic: s.topic, Handle: h.Handle, Policy: c.policyOf(s),
 			Timeout: cmp.Or(s.timeout, c.Timeout), Concurrency: cmp.Or(s.concurrency, s.running.N),
-			Ordered: s.ordered, Holds: s.hold, Replies: s.replies, Retry: s.retry,
+			Ordered: s.ordered, Holds: s.hold, Replies: s.replies, Retry: s.retry, Detached: detached,
 			Extensions: s.extensions, Isolation: s.isolation, Batching: s.batching, Joins: s.takesBatch, Limits: s.limits(),
 		}
 	}
@@ -100,14 +103,14 @@ func (c *ConsumerConfig) checkStorage(s Subscription) error {
 func (c *ConsumerConfig) queueName(group string) string { return group + "." + c.Version }
 
 // handlerOf is the handler of a subscription in its middleware.
-func (c *ConsumerConfig) handlerOf(s Subscription) (Handler, error) {
+func (c *ConsumerConfig) handlerOf(s Subscription, detached *atomic.Bool) (Handler, error) {
 	codec := c.Codec
 	if s.codec != nil {
 		codec = s.codec
 	}
 	d := payload.NewDecoder(s.message, codec)
 	d.RefuseNull, d.Warn = c.ValidateMessages, func(problem string) { c.Advice.Warn(problem, slog.String("subscription", s.String())) }
-	h := s.build(&decoder{Decoder: d, maxBody: c.MaxBodySize, validate: c.ValidateMessages})
+	h := s.build(&decoder{Decoder: d, maxBody: c.MaxBodySize, validate: c.ValidateMessages}, detached)
 	for i, mw := range slices.Backward(slices.Concat(c.Middleware, s.middleware)) {
 		if h = mw(h); h == nil {
 			return nil, fmt.Errorf("subscription %s: middleware %d, counted from the outermost, returned a nil Handler", s, i+1)

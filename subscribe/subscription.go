@@ -8,9 +8,11 @@ import (
 	"reflect"
 	"runtime"
 	"strings"
+	"sync/atomic"
 	"time"
 	"unicode"
 
+	"github.com/capbus/gocap/internal/consumer"
 	"github.com/capbus/gocap/internal/engine"
 	"github.com/capbus/gocap/internal/extension"
 	"github.com/capbus/gocap/internal/limit"
@@ -21,7 +23,7 @@ import (
 // it with To or Tagged, and give it to a Registry or to Options.Subscriptions.
 type Subscription struct {
 	topic, group, name string
-	build              func(*decoder) Handler
+	build              func(d *decoder, detached *atomic.Bool) Handler
 	message            reflect.Type // what the handler takes
 	where              string       // file:line of the registration
 	concurrency        int
@@ -53,13 +55,13 @@ func To[T any](topic string, fn func(context.Context, T) error, opts ...Option) 
 	if reflect.TypeFor[T]() == reflect.TypeFor[transport.Message]() { // it would get what the body has under these names
 		s.errs = append(s.errs, errors.New("the handler must take a pointer, *cap.Message, not a cap.Message"))
 	}
-	s.build = func(d *decoder) Handler {
+	s.build = func(d *decoder, detached *atomic.Bool) Handler {
 		return HandlerFunc(func(ctx context.Context, m *transport.Message) error {
 			v, err := decode[T](d, m)
 			if err != nil {
 				return err
 			}
-			return fn(ctx, v)
+			return consumer.CallHandler(ctx, detached, fn, v)
 		})
 	}
 	for _, opt := range opts {

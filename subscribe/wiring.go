@@ -67,6 +67,8 @@ type ConsumerConfig struct {
 	Advice *advice.Notes
 	// MaxInFlightBytes limits the headers and bodies in flight per group; 0 means the default.
 	MaxInFlightBytes int
+	// Settings holds all further options; may be zero.
+	Settings consumer.Settings
 }
 
 // Consumer receives messages into the inbox and runs their handlers.
@@ -90,7 +92,7 @@ func NewConsumer(cfg ConsumerConfig) (*Consumer, error) {
 	}
 	return &Consumer{consumer.New(consumer.Config{
 		Storage: cfg.Storage, Transport: cfg.Transport, Renewer: cfg.Keeper, OtherVersions: cfg.Also, Log: cfg.Log, Routes: routes, Trace: cfg.Trace.internal(),
-		Version: cfg.Version, GroupPrefix: cfg.GroupPrefix, TopicPrefix: cfg.TopicPrefix,
+		Settings: cfg.Settings, Advice: cfg.Advice, Version: cfg.Version, GroupPrefix: cfg.GroupPrefix, TopicPrefix: cfg.TopicPrefix,
 		Policy: cfg.Policy, Callback: cfg.Callback, Context: cfg.Context, Reply: cfg.Reply, AllowedReplies: cfg.AllowedReplies,
 		Receivers: cfg.Receivers, Concurrency: cfg.Concurrency, BatchSize: cfg.BatchSize, MaxBytes: cfg.MaxBytes, Locked: cfg.Locked,
 		KeepDone: cfg.KeepDone, UnhandledAfter: cfg.UnhandledAfter, AdoptInterval: cfg.AdoptInterval, Probation: cfg.Probation, TxHold: cfg.TxHold,

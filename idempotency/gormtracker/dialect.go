@@ -38,8 +38,9 @@ type dialect struct {
 	// take inserts a key. It waits for a transaction that has inserted it and not
 	// ended, and changes one row if the key is new. It never fails because the key
 	// is there: in PostgreSQL that would end the caller's transaction.
-	take string
-	seen string
+	take   string
+	seen   string
+	forget string // deletes a key
 	// purge deletes up to a number of keys that are older than an age.
 	purge string
 
@@ -93,7 +94,7 @@ func newDialect(name string, c Config) (*dialect, error) {
 	if c.Schema != "" {
 		d.locate = ""
 	}
-	for _, text := range []*string{&d.locate, &d.check, &d.take, &d.seen, &d.purge} {
+	for _, text := range []*string{&d.locate, &d.check, &d.take, &d.seen, &d.forget, &d.purge} {
 		*text = fill(*text)
 	}
 	for i := range d.create {
@@ -128,9 +129,10 @@ func postgres() *dialect {
 			"CREATE TABLE IF NOT EXISTS {table} (\n\tkey_hash bytea PRIMARY KEY,\n\tadded_at timestamptz NOT NULL\n)",
 			"CREATE INDEX IF NOT EXISTS {index} ON {table} (added_at)",
 		},
-		check: "SELECT key_hash, added_at FROM {table} LIMIT 0",
-		take:  "INSERT INTO {table} (key_hash, added_at) VALUES ($1, clock_timestamp()) ON CONFLICT (key_hash) DO NOTHING",
-		seen:  "SELECT 1 FROM {table} WHERE key_hash = $1",
+		check:  "SELECT key_hash, added_at FROM {table} LIMIT 0",
+		take:   "INSERT INTO {table} (key_hash, added_at) VALUES ($1, clock_timestamp()) ON CONFLICT (key_hash) DO NOTHING",
+		seen:   "SELECT 1 FROM {table} WHERE key_hash = $1",
+		forget: "DELETE FROM {table} WHERE key_hash = $1",
 		purge: "DELETE FROM {table} WHERE key_hash IN (SELECT key_hash FROM {table} " +
 			"WHERE added_at < statement_timestamp() - make_interval(secs => $1) " +
 			"ORDER BY added_at LIMIT $2 FOR UPDATE SKIP LOCKED)",
@@ -159,12 +161,13 @@ func mysql() *dialect {
 			"CREATE TABLE IF NOT EXISTS {table} (\n\tkey_hash BINARY(32) NOT NULL PRIMARY KEY,\n\tadded_at BIGINT NOT NULL,\n" +
 				"\trepeats BIGINT NOT NULL DEFAULT 0,\n\tKEY {index} (added_at)\n) ENGINE=InnoDB",
 		},
-		check: "SELECT key_hash, added_at, repeats FROM {table} LIMIT 0",
-		take:  "INSERT INTO {table} (key_hash, added_at) VALUES (?, {now}) ON DUPLICATE KEY UPDATE repeats = repeats + 1",
-		seen:  "SELECT 1 FROM {table} WHERE key_hash = ?",
-		purge: "DELETE FROM {table} WHERE added_at < {now} - ? ORDER BY added_at LIMIT ?",
-		args:  justHash,
-		age:   func(d time.Duration) any { return d.Microseconds() },
+		check:  "SELECT key_hash, added_at, repeats FROM {table} LIMIT 0",
+		take:   "INSERT INTO {table} (key_hash, added_at) VALUES (?, {now}) ON DUPLICATE KEY UPDATE repeats = repeats + 1",
+		seen:   "SELECT 1 FROM {table} WHERE key_hash = ?",
+		forget: "DELETE FROM {table} WHERE key_hash = ?",
+		purge:  "DELETE FROM {table} WHERE added_at < {now} - ? ORDER BY added_at LIMIT ?",
+		args:   justHash,
+		age:    func(d time.Duration) any { return d.Microseconds() },
 	}
 }
 
@@ -182,6 +185,7 @@ func sqlite() *dialect {
 		check:       "SELECT key_hash, added_at FROM {table} LIMIT 0",
 		take:        "INSERT INTO {table} (key_hash, added_at) VALUES (?, ?) ON CONFLICT (key_hash) DO NOTHING",
 		seen:        "SELECT 1 FROM {table} WHERE key_hash = ?",
+		forget:      "DELETE FROM {table} WHERE key_hash = ?",
 		purge:       "DELETE FROM {table} WHERE key_hash IN (SELECT key_hash FROM {table} WHERE added_at < ? ORDER BY added_at LIMIT ?)",
 		args:        func(hash []byte) []any { return []any{hash, time.Now().UnixMicro()} },
 		age:         func(d time.Duration) any { return time.Now().Add(-d).UnixMicro() },

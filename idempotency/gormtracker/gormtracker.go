@@ -127,7 +127,7 @@ func (t *Tracker) MarkAsProcessed(ctx context.Context, key string) error {
 	if err != nil {
 		return err
 	}
-	defer beginCall(ctx, c).end()
+	defer beginCall(ctx, c, tableKey{}).end()
 	if _, err := t.take(ctx, c, hashOf(key)); err != nil {
 		return fmt.Errorf("gormtracker: mark as processed: %w", err)
 	}

@@ -11,7 +11,7 @@ import (
 
 	"github.com/capbus/gocap/idempotency"
 	"github.com/capbus/gocap/internal/await"
-	"github.com/capbus/gocap/internal/sharedcall"
+	"github.com/capbus/gocap/internal/handlercall"
 )
 
 // replyGrace is how long a reply may still take after the context has ended.
@@ -36,7 +36,7 @@ func (t *Tracker) Once(ctx context.Context, key string, fn func(ctx context.Cont
 	if tx != nil {
 		return t.inside(ctx, tx, hash, fn)
 	}
-	if err := sharedcall.Alone(ctx); err != nil { // it would wait for the other messages' connections and locks
+	if err := handlercall.From(ctx).Alone(); err != nil { // it would wait for the other messages' connections and locks
 		return err
 	}
 	return asMade(fn, func(fn func(ctx context.Context) error) error { return t.inOwnTx(ctx, hash, fn) })
@@ -122,26 +122,55 @@ func (t *Tracker) inside(ctx context.Context, tx *gorm.DB, hash []byte, fn func(
 	if err != nil {
 		return err
 	}
-	call, done := beginCall(ctx, c), false
+	scope := handlercall.From(ctx)
+	call, done := beginCall(ctx, c, tableKey{t.d.take, string(hash)}), false
+	if call.duplicate { // whether it has to run depends on the result of the earlier message
+		call.end()
+		scope.Undone()
+		return scope.Defer()
+	}
 	defer func() {
 		if done {
 			call.end()
 			return
 		}
 		// fn has failed, panicked or ended its goroutine.
+		surrounds := scope.SurroundsOthers()
+		if surrounds && t.forget(ctx, c, hash) == nil {
+			call.end()
+			scope.Undone()
+			return
+		}
 		failed := t.undo(ctx, c, savepoint(hash))
 		if call.end() {
 			_ = await.Error(ctx, replyGrace, c.Rollback) // whatever it returns, a commit now fails
 			failed = errOverlap
 		}
-		if failed != nil {
+		switch {
+		case surrounds: // the keys of later messages are gone too, so the batch must not commit
+			err = scope.Defer()
+		case failed != nil:
 			err = errors.Join(err, failed)
+		default:
+			scope.Undone()
 		}
 	}()
 	err = asMade(fn, func(fn func(ctx context.Context) error) error {
 		return t.guarded(ctx, c, hash, func() error { return t.run(ctx, tx, call, hash, fn) })
 	})
 	done = err == nil
+	return err
+}
+
+// forget removes the key of a failed message of a batch, and keeps those of the other messages.
+func (t *Tracker) forget(ctx context.Context, c gorm.ConnPool, hash []byte) error {
+	d, err := t.table(ctx, c)
+	if err == nil {
+		_, err = c.ExecContext(t.statement(ctx), d.forget, hash)
+	}
+	if err == nil {
+		_, err = c.ExecContext(t.statement(ctx), "RELEASE SAVEPOINT "+savepoint(hash))
+	}
 	return err
 }
 
@@ -270,5 +299,7 @@ func TxFromContext(ctx context.Context) (*gorm.DB, bool) {
 	if r == nil {
 		return nil, false
 	}
-	return r.tx.WithContext(ctx), true
+	tx := r.tx.WithContext(ctx)
+	_ = tx.AddError(handlercall.From(ctx).UseTx()) // with an error, gorm runs no statement
+	return tx, true
 }

@@ -8,6 +8,8 @@ import (
 	"sync"
 
 	"gorm.io/gorm"
+
+	"github.com/capbus/gocap/internal/handlercall"
 )
 
 var errOverlap = errors.New("gormtracker: the transaction was rolled back, because a Once failed while another call was using it")
@@ -18,7 +20,14 @@ var errOverlap = errors.New("gormtracker: the transaction was rolled back, becau
 type txCall struct {
 	tx         gorm.ConnPool
 	overlapped bool // guarded by txCalls
+
+	key       tableKey
+	batch     handlercall.Scope // set in the middleware of a batch
+	duplicate bool              // an earlier message of the batch has the key
 }
+
+// tableKey identifies a key among the tables of a database.
+type tableKey struct{ table, hash string }
 
 // txCalls holds the calls in progress.
 var txCalls = struct { //nolint:gochecknoglobals // different trackers may share a transaction
@@ -27,8 +36,9 @@ var txCalls = struct { //nolint:gochecknoglobals // different trackers may share
 	byTx map[gorm.ConnPool][]*txCall
 }{byTx: map[gorm.ConnPool][]*txCall{}}
 
-// beginCall registers a call on c. It does not overlap the calls of Once that enclose it.
-func beginCall(ctx context.Context, c gorm.ConnPool) *txCall {
+// beginCall registers a call on c. It does not overlap the calls of Once that enclose it,
+// which in a batch include those for the earlier messages.
+func beginCall(ctx context.Context, c gorm.ConnPool, key tableKey) *txCall {
 	if _, isTx := c.(gorm.TxCommitter); !isTx || !reflect.ValueOf(c).Comparable() {
 		return &txCall{}
 	}
@@ -36,11 +46,16 @@ func beginCall(ctx context.Context, c gorm.ConnPool) *txCall {
 	for r := runningIn(ctx); r != nil; r = r.outer {
 		enclosing = append(enclosing, r.call)
 	}
-	call := &txCall{tx: c}
+	call := &txCall{tx: c, key: key}
+	if scope := handlercall.From(ctx); scope.InBatch() {
+		call.batch = scope
+	}
 	txCalls.Lock()
 	defer txCalls.Unlock()
 	for _, other := range txCalls.byTx[c] {
-		if !slices.Contains(enclosing, other) {
+		if call.batch != nil && other.batch != nil && call.batch != other.batch {
+			call.duplicate = call.duplicate || other.key == key
+		} else if !slices.Contains(enclosing, other) {
 			call.overlapped, other.overlapped = true, true
 		}
 	}

@@ -73,7 +73,8 @@ func table() []row {
 
 		// Engines. They do not know each other. Their tests run on the memory
 		// adapters, which import no module of others.
-		engine("internal/consumer").withTests("subscribe", "processor"), // its external tests wire it as a bus does
+		{pkg: "internal/consumer/admission"},
+		engine("internal/consumer", "internal/consumer/admission").withTests("subscribe", "processor"), // its external tests wire it as a bus does
 		engine("subscribe", "internal/consumer"),
 		engine("processor"),
 		{pkg: "subscribe/internal/bustest", testOurs: []string{"cap", "cap/captest", "subscribe", "storage", "transport", "storage/memstore", "transport/memqueue"}},

@@ -3,148 +3,208 @@ package consumer
 import (
 	"context"
 	"errors"
-	"fmt"
-	"log/slog"
-	"time"
+	"sync"
+	"sync/atomic"
 
-	"github.com/capbus/gocap/internal/engine"
+	"github.com/capbus/gocap/internal/handlercall"
 	"github.com/capbus/gocap/storage"
 )
 
-// attempt is one call of a handler for rows of the inbox, and the recording of its result.
+// attempt runs the middleware and the handler for tasks of a job, in at most one inbox transaction.
+// An ordinary handler is called for each message in turn, and a batch handler once for all.
 type attempt struct {
-	rt        *route
-	ctx, work context.Context //nolint:containedctx // of the call, and of the worker
-	cancel    context.CancelCauseFunc
-	inbox     *inboxTx
-	run       *Run
-	release   func() // of its permits
+	job        *job
+	rt         *route
+	next, work context.Context //nolint:containedctx // those of the worker
+	ctx        context.Context //nolint:containedctx // of the call
+	inbox      *inboxTx
+	permit     *permit // nil if the attempt only repeats middleware; see task.handled
+	running    *Run
+
+	tasks   []*task
+	members []member        // one for each task
+	started atomic.Int64    // the number of members that have had their turn
+	closed  atomic.Bool     // no further member starts; the job runs them afterwards
+	apart   atomic.Bool     // and then one at a time
+	stopped map[string]bool // ordering keys of the members that have not succeeded
+	batch   batchCall
 }
 
-// beginAttempt returns nil if the rows must not start.
-func (rt *route) beginAttempt(next, work context.Context, rows ...*engine.Row) *attempt {
-	r := rows[0]
-	work, release, ok := rt.permit(next, work, rows)
-	a := &attempt{rt: rt, work: work, release: release}
-	if ok && !r.Lease.Over() && work.Err() == nil {
-		a.run = rt.group.beginRun(r)
-	}
-	if a.run == nil {
-		release()
-		return nil
-	}
+// member is a message in an attempt. Middleware and handlers may use other goroutines, so the
+// fields that its scopes change are atomic.
+type member struct {
+	task    *task
+	attempt *attempt
+	info    Info
+
+	err      error        // from its outermost middleware
+	noTx     error        // why the transaction could not begin, if that may be the cause of err
+	failed   atomic.Bool  // its handler has returned an error, whatever middleware makes of that
+	deferred atomic.Bool  // err is no result, and the message runs again
+	isolated atomic.Bool  // its next attempt is for it alone
+	writers  atomic.Int64 // its scopes that may have writes in the transaction
+
+	mu          sync.Mutex
+	afterCommit []func(context.Context) error
+
+	batchMember
+}
+
+func (j *job) newAttempt(next, work context.Context, tasks []*task, run *Run, onlyMiddleware bool) *attempt {
+	rt := j.rt
 	rt.running.Begin()
-	var timeout *clock
-	a.ctx, a.cancel, timeout = rt.context(work, r.Lease.Context())
-	a.inbox = &inboxTx{slots: rt.group.c.slots, ctx: a.ctx, cancel: a.cancel, clock: timeout, level: rt.Isolation}
+	ctx, cancel, timeout := rt.context(work, tasks[0].Lease.Context())
+	a := &attempt{
+		job: j, rt: rt, next: next, work: work, ctx: ctx, running: run, tasks: tasks, members: make([]member, len(tasks)),
+		inbox: &inboxTx{slots: rt.group.c.slots, ctx: ctx, cancel: cancel, clock: timeout, level: rt.Isolation},
+	}
+	if !onlyMiddleware {
+		a.permit = j.permit
+	}
+	for i, t := range tasks {
+		a.members[i].task, a.members[i].attempt = t, a
+	}
 	return a
+}
+
+// run makes the attempt and records its results. If mayRepeat is set, it instead reports a conflict
+// with another transaction.
+func (a *attempt) run(mayRepeat bool) (conflict bool) {
+	defer a.end()
+	defer func() { conflict = a.finish(mayRepeat) }() // also after runtime.Goexit
+	a.countDetachedCall()
+	if len(a.job.tasks) == 1 {
+		a.call()
+		return false
+	}
+	var call sync.WaitGroup
+	call.Go(a.call) // runtime.Goexit must not end the job for the other tasks
+	call.Wait()
+	return false
 }
 
 func (a *attempt) end() {
 	a.inbox.over()
-	a.cancel(nil)
+	a.inbox.cancel(nil)
 	a.rt.running.Abort() // unless a result was recorded
-	a.rt.group.endRun(a.run)
-	a.release()
+	a.rt.group.endRun(a.running)
+	a.countDetachedCall()
+	a.job.releasePermit()
+}
+
+func (a *attempt) call() {
+	ctx := a.rt.withBus(a.ctx)
+	if a.rt.Joins {
+		a.callBatch(ctx)
+		return
+	}
+	for m := a.nextMember(); m != nil; m = a.nextMember() {
+		m.decode()
+		m.call(ctx)
+		if a.shared() && m.err != nil && a.ctx.Err() != nil {
+			_ = m.alone() // the earlier messages may have used up its time
+		}
+		if a.noteResult(m); m.needsRollback() || !a.mayContinue() {
+			a.closed.Store(true)
+		}
+	}
+}
+
+// mayContinue reports whether the next message of a shared transaction can start without passing
+// job.start again. Its checks may need the database, and must not wait while the transaction is open.
+func (a *attempt) mayContinue() bool {
+	i := int(a.started.Load())
+	return i < len(a.tasks) && a.ctx.Err() == nil && a.next.Err() == nil && !a.interrupted() &&
+		!a.rt.group.isPaused() && a.rt.group.c.executor.RecentlyChecked(a.tasks[i].Row)
+}
+
+// nextMember returns the member whose turn it is, or nil. It defers those behind a failed one.
+func (a *attempt) nextMember() *member {
+	if a.closed.Load() || int(a.started.Load()) == len(a.members) {
+		return nil
+	}
+	m := &a.members[a.started.Add(1)-1]
+	m.deferred.Store(a.stopped[m.task.Key])
+	return m
+}
+
+// noteResult applies a member's result to the members that have yet to start.
+func (a *attempt) noteResult(m *member) {
+	if m.noTx != nil { // each of them would wait for the database in turn
+		a.closed.Store(true)
+	}
+	if !m.succeeded() && m.task.Key != "" {
+		if a.stopped == nil {
+			a.stopped = map[string]bool{}
+		}
+		a.stopped[m.task.Key] = true
+	}
+}
+
+// shared reports whether more than one message takes part in the attempt, or still may.
+func (a *attempt) shared() bool {
+	return a.started.Load() > 1 || len(a.members) > 1 && !a.closed.Load()
 }
 
 // interrupted reports a shutdown, or a lost lease or permit, after which a failure does not count.
-func (a *attempt) interrupted(r *engine.Row) bool { return a.work.Err() != nil || r.Lease.Over() }
+func (a *attempt) interrupted() bool { return a.work.Err() != nil || a.tasks[0].Lease.Over() }
 
-// finish ends the inbox transaction of a single row, and records the outcome.
-func (a *attempt) finish(r *engine.Row, err error, mayRepeat bool) result {
-	rt, stage := a.rt, a.rt.running
-	tx, failed := a.inbox.end()
-	switch {
-	case err != nil && failed != nil && !a.interrupted(r) && !blocksItself(r, failed):
-		a.recordNoTx(r, failed)
-		return unfinished
-	case tx != nil && err != nil:
-		_ = tx.Rollback() // the handler's error is the one to record
-	case tx != nil:
-		stage, err = rt.committing, a.commit(tx, tx.Settle(a.ctx, r.Lease.Member, rt.success(r)))
-		if errors.Is(err, storage.ErrLost) {
-			rt.group.c.executor.LogUnrecorded(r)
-			rt.group.c.executor.Done(r)
-			return unfinished
-		}
-	}
-	switch {
-	case err == nil:
-		a.succeeded(tx != nil, r)
-		return finished
-	case mayRepeat && rt.isConflict(err, tx != nil):
-		return conflicted
-	}
-	a.recordOutcome(stage, r, err)
-	return unfinished
-}
-
-// commit commits the handler's writes, given the result of recording the successes with them.
-func (a *attempt) commit(tx storage.Tx, err error) error {
-	if err == nil {
-		err = tx.Commit()
-	}
-	if err == nil {
-		return nil
-	}
-	_ = tx.Rollback()
-	if cause := context.Cause(a.ctx); cause != nil {
-		err = errors.Join(err, cause)
-	}
-	return fmt.Errorf("commit of the handler's transaction: %w", err)
-}
-
-func (rt *route) success(r *engine.Row) storage.Outcome {
-	return storage.Outcome{ID: r.ID, Kind: storage.Succeed, After: rt.group.c.cfg.KeepDone}
-}
-
-// succeeded completes rows. Their success is stored unless it is committed already.
-func (a *attempt) succeeded(committed bool, rows ...*engine.Row) {
-	rt, c := a.rt, a.rt.group.c
-	for _, r := range rows {
-		r.Attempted(a.run.Since, nil)
-	}
-	rt.running.Record(nil, 0)
-	if committed {
-		rt.committing.Record(nil, 0)
-		c.executor.Committed(c.cfg.KeepDone, rows...)
+func (m *member) decode() {
+	if msg, damaged := decodeMessage(m.task.Record); damaged != nil { // the body may be damaged too
+		m.err = Reject(damaged)
 	} else {
-		c.executor.Succeeded(c.cfg.KeepDone, rows...)
+		m.info = infoOf(m.task.Row, msg)
 	}
 }
 
-// beginAgain is the wait after an attempt that got no inbox transaction.
-const beginAgain = time.Second
-
-// recordNoTx counts no attempt, because the database has failed, not the handler.
-func (a *attempt) recordNoTx(r *engine.Row, failed error) {
-	c := a.rt.group.c
-	c.cfg.Log.Warn(a.ctx, "no inbox transaction, trying again", r.Group, slog.String("topic", r.Topic),
-		slog.String("group", r.Group), slog.String("msg_id", r.MessageID), slog.Any("err", failed))
-	a.rt.committing.Record(failed, beginAgain)
-	r.Attempted(a.run.Since, failed)
-	c.executor.Record(r, storage.Outcome{ID: r.ID, Kind: storage.Retry, After: beginAgain, Error: failed.Error()})
-}
-
-// recordOutcome stores the result of a handler that has not succeeded.
-func (a *attempt) recordOutcome(stage *engine.Stage, r *engine.Row, err error) {
-	rt := a.rt
-	if a.interrupted(r) {
-		rt.group.c.executor.Release(r)
+// call runs the member's hook, middleware and handler.
+func (m *member) call(ctx context.Context) {
+	if !m.succeeded() {
 		return
 	}
-	err = withCause(a.ctx, err)
-	r.Attempted(a.run.Since, err)
-	o := rt.outcome(r, err)
-	if o.Kind == storage.Retry {
-		stage.RecordRetry(r, err, o.After)
-	} else if asControl(err) != nil {
-		stage.Record(nil, 0) // the handler decided to snooze or reject the message
+	a := m.attempt
+	if a.rt.Joins || a.rt.limited() || a.shared() {
+		ctx = m.enter(ctx, handlercall.Middleware)
+	} else {
+		ctx = storage.ContextWithTx(ctx, a.inbox.get)
 	}
-	rt.attemptFailed(o)
-	if o.Kind != storage.Postpone {
-		rt.log(a.ctx, r, o.Kind == storage.Fail, err)
+	m.err = errGoexit
+	ctx, done := a.rt.handling(ctx, m.task.Row, m.info)
+	defer func() { done(m.err) }()
+	if m.err = a.rt.call(ctx, m.info.Message); m.err != nil {
+		m.noTx = a.inbox.failure()
 	}
-	rt.group.c.executor.Record(r, o)
 }
+
+func (m *member) succeeded() bool { return m.err == nil && !m.deferred.Load() }
+
+// needsRollback reports whether the transaction may have writes for a message that will not
+// commit with it. In a batch, that includes a failure which middleware has turned into a success:
+// its rollback to a savepoint may have undone the writes of other messages.
+func (m *member) needsRollback() bool {
+	wrote := m.writers.Load() > 0 || m.joined.Load() && m.attempt.batch.usedTx.Load()
+	return wrote && (!m.succeeded() || m.joined.Load() && m.failed.Load())
+}
+
+// CallHandler calls the innermost handler of a subscription. It sets detached if ctx does not show
+// the attempt; see Route.Detached.
+func CallHandler[T any](ctx context.Context, detached *atomic.Bool, fn func(context.Context, T) error, v T) error {
+	s, ok := handlercall.From(ctx).(*scope)
+	if !ok && !detached.Load() {
+		detached.Store(true)
+	}
+	if !ok || s.member.attempt.rt.Joins {
+		return fn(ctx, v)
+	}
+	err := s.Deferred() // middleware may have ignored it
+	if err == nil && !s.member.attempt.rt.startsItself {
+		err = s.StartHandler()
+	}
+	if err == nil {
+		err = fn(s.Enter(ctx, handlercall.Safe), v)
+		s.member.failed.Store(err != nil)
+	}
+	return err
+}
+
+var errGoexit = errors.New("handler ended its goroutine (runtime.Goexit)")

@@ -1,6 +1,7 @@
 package consumer
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -8,55 +9,33 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/capbus/gocap/internal/engine"
-	"github.com/capbus/gocap/internal/sharedcall"
+	"github.com/capbus/gocap/internal/handlercall"
+	"github.com/capbus/gocap/storage"
 )
 
 // BatchFunc is a batch handler. It returns the errors of single messages by their index, or one
 // error for all.
 type BatchFunc[T any] func(ctx context.Context, values []T) (named map[int]error, err error)
 
-// errRepeated is what middleware gets for a message that runs again because of another one.
-var errRepeated = fmt.Errorf("another message of the batch has failed (%w)", Snooze(0))
-
-// errSplit is what middleware gets if the messages must run one at a time.
-var errSplit = fmt.Errorf("the messages cannot share an attempt (%w)", Snooze(0))
-
-// batchCall is one call of a batch handler. Each message passes through the middleware, whose
-// innermost handler adds it to the batch and continues with the next message. The last one
-// calls the batch handler, so every middleware call surrounds it and gets its message's result.
-// An ordinary handler with a shared transaction never joins, and so runs for each message in turn.
+// batchCall is the state of an attempt of a batch handler. Each message passes through the
+// middleware, whose innermost handler adds it to the batch and continues with the next message. The
+// last one calls the batch handler, so every middleware call surrounds it and gets its message's result.
 type batchCall struct {
-	rt      *route
-	ctx     context.Context //nolint:containedctx // of the attempt
-	inbox   *inboxTx
-	members []member
-	joined  []*member       // those that the handler gets
-	failed  map[string]bool // ordering keys of the members that failed before the handler
-	doomed  bool            // the shared transaction will be rolled back
-	split   atomic.Bool     // see sharedcall.Call
-	handler batchHandler
-	// err is the handler's error if it names no message. The members' results then mean nothing.
-	err error
+	ctx      context.Context //nolint:containedctx // of the handler
+	handler  batchHandler
+	joined   []*member   // those that have passed their middleware
+	usedTx   atomic.Bool // the handler has asked for the transaction
+	rollback atomic.Bool // nothing of this attempt will commit
+	err      error       // of the handler, if it names no message
 }
 
-// member is a message of a batchCall.
-type member struct {
-	call  *batchCall
-	index int
-	row   *engine.Row
-	info  Info
-	rest  sync.Once // runs the later members and the handler
-
-	added    bool
-	ctx      context.Context //nolint:containedctx // with which it was added
-	fromNext error           // for its middleware
-	err      error           // from its middleware
-	// repeat: it has no result of its own. tainted: it failed after the transaction had begun.
-	repeat, tainted bool
+// batchMember is the part of a member that only batches use.
+type batchMember struct {
+	rest     sync.Once // runs the later members and the handler
+	joined   atomic.Bool
+	ctx      context.Context //nolint:containedctx // with which it has joined
+	fromNext error           // what its middleware gets
 }
-
-type memberKey struct{}
 
 type batchHandler interface {
 	handle(ctx context.Context) (named map[int]error, err error)
@@ -73,146 +52,133 @@ func (b *typedBatch[T]) handle(ctx context.Context) (map[int]error, error) {
 
 // JoinBatch adds a decoded message to its batch, and returns the message's result.
 func JoinBatch[T any](ctx context.Context, fn BatchFunc[T], v T) error {
-	m, ok := ctx.Value(memberKey{}).(*member)
+	s, ok := handlercall.From(ctx).(*scope)
 	if !ok {
 		return errors.New("cannot add the message to its batch: a middleware or hook replaced the handler's context")
 	}
+	m, a := s.member, s.member.attempt
+	if a.permit == nil && !m.task.handled { // its middleware skipped it before the rollback
+		return m.isolate()
+	}
+	if err := s.Deferred(); err != nil {
+		return err
+	}
 	m.rest.Do(func() {
-		c := m.call
-		batch, ok := c.handler.(*typedBatch[T])
+		batch, ok := a.batch.handler.(*typedBatch[T])
 		if !ok {
-			batch = &typedBatch[T]{fn: fn, values: make([]T, 0, len(c.members))}
+			batch = &typedBatch[T]{fn: fn, values: make([]T, 0, len(a.members))}
 		}
-		batch.values, c.handler, c.joined = append(batch.values, v), batch, append(c.joined, m)
-		m.added, m.ctx, m.fromNext = true, ctx, errGoexit
-		c.from(m.index + 1) //nolint:contextcheck // one message's context must not reach the others
+		batch.values, a.batch.handler, a.batch.joined = append(batch.values, v), batch, append(a.batch.joined, m)
+		m.ctx, m.fromNext = ctx, errGoexit
+		m.joined.Store(true)
+		a.continueBatch() //nolint:contextcheck // one message's context must not reach the others
 	})
-	if !m.added {
+	if !m.joined.Load() {
 		return errors.New("cannot add the message to its batch: the middleware had returned")
 	}
 	return m.fromNext
 }
 
-// newBatchCall decodes the headers of the rows.
-func (rt *route) newBatchCall(inbox *inboxTx, rows []*engine.Row) *batchCall {
-	c := &batchCall{rt: rt, inbox: inbox, members: make([]member, len(rows)), failed: map[string]bool{}, err: errGoexit}
-	for i, r := range rows {
-		m := &c.members[i]
-		m.call, m.index, m.row = c, i, r
-		if msg, damaged := decodeMessage(r.Record); damaged != nil {
-			m.err = Reject(damaged)
-		} else {
-			m.info = infoOf(r, msg)
-		}
-	}
-	return c
-}
-
-// run calls the hooks, the middleware and the handler.
-func (c *batchCall) run(ctx context.Context) {
-	cfg := &c.rt.group.c.cfg
-	infos := make([]Info, 0, len(c.members))
-	for i := range c.members {
-		if m := &c.members[i]; m.err == nil {
+// callBatch calls the hooks, the middleware and the handler.
+func (a *attempt) callBatch(ctx context.Context) {
+	cfg := &a.rt.group.c.cfg
+	infos := make([]Info, 0, len(a.members))
+	for i := range a.members {
+		m := &a.members[i]
+		if m.decode(); m.err == nil {
 			infos = append(infos, m.info)
 		}
 	}
-	if cfg.Context != nil {
-		ctx = cfg.Context(ctx)
-	}
-	if c.ctx = ctx; c.rt.Joins {
-		ctx, done := cfg.Trace.handleBatch(ctx, cfg.Log, infos)
-		defer func() { done(c.firstError()) }()
-		c.ctx = contextWithBatch(ctx, infos)
-	}
-	c.from(0) //nolint:contextcheck // c has the context
+	ctx, done := cfg.Trace.handleBatch(storage.ContextWithTx(ctx, a.handlerTx), cfg.Log, infos)
+	defer func() { done(a.firstError()) }()
+	a.batch.ctx = contextWithBatch(ctx, infos)
+	a.continueBatch() //nolint:contextcheck // the batch has the context
 }
 
-// InTx implements sharedcall.Call.
-func (c *batchCall) InTx() bool { return c.inbox.begun() }
-
-// Split implements sharedcall.Call.
-func (c *batchCall) Split() error {
-	c.split.Store(true)
-	return errSplit
+// handlerTx is the storage.TxFunc of the batch handler.
+func (a *attempt) handlerTx() (storage.Tx, error) {
+	a.batch.usedTx.Store(true)
+	return a.inbox.get()
 }
 
-func (c *batchCall) firstError() error {
-	for i := range c.members {
-		if m := &c.members[i]; m.err != nil && !m.repeat {
+func (a *attempt) firstError() error {
+	for i := range a.members {
+		if m := &a.members[i]; m.err != nil && !m.deferred.Load() {
 			return m.err
+		} else if m.failed.Load() && m.deferred.Load() {
+			return m.task.result
 		}
 	}
-	return c.err
+	return a.batch.err
 }
 
-// from runs the members from an index on, and then the handler.
-func (c *batchCall) from(index int) {
-	if index == len(c.members) {
-		c.handle()
+// continueBatch runs the remaining members, and then the handler.
+func (a *attempt) continueBatch() {
+	m := a.nextMember()
+	if m == nil {
+		a.handleBatch()
 		return
 	}
-	m := &c.members[index]
-	if m.repeat = c.failed[m.row.Key] || c.doomed || c.split.Load(); m.err == nil && !m.repeat {
-		m.callMiddleware()
-	}
-	m.tainted = m.tainted || m.err != nil && !m.repeat && c.inbox.begun()
+	m.call(a.batch.ctx)
 	m.rest.Do(func() { // it has not joined
-		c.doomed = c.doomed || m.tainted && !c.rt.Joins
-		if m.err != nil && m.row.Key != "" {
-			c.failed[m.row.Key] = true
+		if a.noteResult(m); m.needsRollback() && a.inbox.begun() {
+			a.batch.rollback.Store(true)
 		}
-		c.from(index + 1)
+		a.continueBatch()
 	})
 }
 
-func (m *member) callMiddleware() {
-	cfg := &m.call.rt.group.c.cfg
-	ctx, done := cfg.Trace.handle(m.call.rt.withReply(contextWithInfo(m.call.ctx, m.info), m.row, m.info.Message), cfg.Log, m.info)
-	m.err = errGoexit
-	defer func() { done(m.err) }()
-	if len(m.call.members) > 1 {
-		ctx = sharedcall.With(ctx, m.call)
+// handleBatch calls the handler, and sets what the middleware of each joined member gets. That is
+// the message's own result, or errDeferred if it has none yet.
+func (a *attempt) handleBatch() {
+	c := &a.batch
+	var named map[int]error
+	if len(c.joined) > 0 && !c.rollback.Load() {
+		named, c.err = a.batchResults()
 	}
-	m.err = m.call.rt.call(context.WithValue(ctx, memberKey{}, m), m.info.Message)
-}
-
-// handle calls the handler, and sets what each member's middleware gets.
-func (c *batchCall) handle() {
-	void := c.split.Load()
-	for i := range c.members {
-		void = void || c.members[i].tainted
-	}
-	if void || len(c.joined) == 0 { // the handler's effects would be repeated
-		for _, m := range c.joined {
-			m.fromNext, m.repeat = errRepeated, true
-		}
-		c.err = nil
+	if !a.shared() && len(c.joined) == 1 {
+		c.joined[0].fromNext = cmp.Or(c.err, named[0])
 		return
 	}
-	named, err := c.callHandler()
-	for i := range named {
-		if i < 0 || i >= len(c.joined) {
-			err = fmt.Errorf("the handler returned an error for index %d of a batch of %d", i, len(c.joined))
-		}
+	if c.err != nil || len(named) > 0 && c.usedTx.Load() && a.inbox.begun() {
+		c.rollback.Store(true)
 	}
-	c.err = sane(err)
-	rollback, failed := len(named) > 0 && c.inbox.begun(), map[string]bool{}
+	failed := map[string]bool{}
 	for i, m := range c.joined {
-		switch m.fromNext = c.err; {
-		case c.err != nil:
-		case failed[m.row.Key] || rollback && named[i] == nil:
-			m.fromNext, m.repeat = errRepeated, true
-		case named[i] != nil:
-			m.fromNext, m.tainted = named[i], rollback
-			failed[m.row.Key] = m.row.Key != ""
+		t, result := m.task, sane(named[i])
+		m.failed.Store(result != nil && !failed[t.Key])
+		switch {
+		case IsSnooze(c.err):
+			m.fromNext = c.err
+		case c.rollback.Load() || failed[t.Key]:
+			m.deferred.Store(true)
+			m.fromNext = errDeferred
+		default:
+			m.fromNext = result
+			t.handled, t.result = !c.usedTx.Load() && !errors.Is(result, storage.ErrConflict), result
+		}
+		if result != nil {
+			t.result, failed[t.Key] = result, t.Key != ""
 		}
 	}
 }
 
-// callHandler turns a panic into an error, unless the one message is certainly its cause.
-func (c *batchCall) callHandler() (named map[int]error, err error) {
-	if len(c.members) > 1 {
+// batchResults returns the handler's errors for the joined members by index, or one error for all.
+func (a *attempt) batchResults() (named map[int]error, err error) {
+	c := &a.batch
+	if a.permit == nil {
+		named = map[int]error{}
+		for i, m := range c.joined {
+			if m.task.result != nil {
+				named[i] = m.task.result
+			}
+		}
+		return named, nil
+	}
+	if err := a.permit.start(); err != nil {
+		return nil, err
+	}
+	if a.shared() { // a panic belongs to no single message
 		defer func() {
 			if p := recover(); p != nil {
 				err = panicError(p)
@@ -225,7 +191,13 @@ func (c *batchCall) callHandler() (named map[int]error, err error) {
 	}
 	ctx, stop := c.handlerContext()
 	defer stop()
-	return c.handler.handle(contextWithBatch(ctx, infos))
+	named, err = c.handler.handle(contextWithBatch(ctx, infos))
+	for i := range named {
+		if i < 0 || i >= len(c.joined) {
+			return nil, fmt.Errorf("the handler returned an error for index %d of a batch of %d", i, len(c.joined))
+		}
+	}
+	return named, sane(err)
 }
 
 // handlerContext also ends with the context of any message, which middleware may have limited.

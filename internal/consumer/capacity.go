@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/internal/consumer/admission"
+	"github.com/capbus/gocap/internal/engine"
 	"github.com/capbus/gocap/storage"
 )
 
@@ -40,23 +41,30 @@ func (rt *route) workers() int {
 	if rt.Concurrency > 0 {
 		return rt.Concurrency
 	}
-	return rt.group.workers
+	return rt.group.pool.size
 }
 
 // batchSize is the most rows that one worker takes.
-func (rt *route) batchSize() int { return max(1, rt.Batching.Size) }
+func (rt *route) batchSize() int { return max(1, rt.batching().Size) }
+
+func (rt *route) batching() engine.Batching {
+	if rt.unshared.Load() {
+		return engine.Batching{Size: 1}
+	}
+	return rt.Batching
+}
 
 // snapshot returns the state from which package admission decides.
 func (rt *route) snapshot(shares bool) admission.Snapshot {
-	line := rt.queue.Load(rt)
+	line := rt.pool.queue.Load(rt)
 	mean, measured := rt.duration.get()
 	return admission.Snapshot{
-		Workers: rt.workers(), PoolSize: rt.poolSize(), BatchSize: rt.batchSize(), Window: rt.group.window,
+		Workers: rt.workers(), PoolSize: rt.pool.size, BatchSize: rt.batchSize(), Window: rt.group.window,
 		Ordered: rt.Ordered, Limited: rt.limited(), BatchHandler: rt.Joins, Shares: shares,
 		Rows: line.Rows, BusyOthers: line.Others, Stalled: line.Stalled, Mean: mean, Measured: measured,
 		Fresh: int(rt.load.fresh.Load()), Polled: int(rt.load.polled.Load()), Keyed: int(rt.load.keyed.Load()),
 		OtherVersions: int(rt.load.otherVersions.Load()), Reserved: rt.reserved.count(), Behind: rt.behind.Load(),
-		Bytes: rt.load.total.bytes.Load(), MaxBytes: rt.group.c.maxBytes,
+		WaitingBytes: line.Bytes, Bytes: rt.load.total.bytes.Load(), MaxBytes: rt.group.c.maxBytes,
 	}
 }
 
@@ -100,7 +108,7 @@ func (c *Consumer) capacity(p admission.Poller) (queues []storage.Lane) {
 
 func (c *Consumer) keyCapacity(p admission.Poller) (queues []KeyRoom) {
 	for rt, limit := range c.pollLimits(p) {
-		queues = append(queues, KeyRoom{Group: rt.Group, Subscriber: rt.Name, Limit: limit, Ordered: rt.Ordered, Run: rt.Batching.Size})
+		queues = append(queues, KeyRoom{Group: rt.Group, Subscriber: rt.Name, Limit: limit, Ordered: rt.Ordered, Run: rt.batching().Size, Batching: rt.batching()})
 	}
 	return queues
 }

@@ -10,10 +10,12 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/capbus/gocap/internal/advice"
 	"github.com/capbus/gocap/internal/engine"
 	"github.com/capbus/gocap/internal/extension"
 	"github.com/capbus/gocap/internal/limit"
 	"github.com/capbus/gocap/internal/ratelog"
+	"github.com/capbus/gocap/internal/wire"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/transport"
 )
@@ -21,6 +23,9 @@ import (
 // Config configures a Consumer. Package subscribe documents the fields, on
 // ConsumerConfig.
 type Config struct {
+	Settings
+
+	Advice        *advice.Notes
 	Storage       storage.Storage
 	Transport     transport.Transport
 	Renewer       *engine.Renewer
@@ -45,6 +50,14 @@ type Config struct {
 	Locked                                                        bool
 }
 
+// Settings passes through subscribe.ConsumerConfig whole, so that a new option does not enlarge
+// that deprecated type. All fields are optional.
+type Settings struct {
+	TenantHeader string // as in Options
+	// Served returns the subscriptions of the running instances that handle rows of a version.
+	Served func(ctx context.Context, version string) ([]storage.Lane, error)
+}
+
 // Route is a validated subscription with its defaults, prefixes and middleware applied.
 type Route struct {
 	Group, Queue string
@@ -62,6 +75,9 @@ type Route struct {
 	Replies      bool
 	Extensions   []extension.Extension
 	Retry        *transport.BrokerRetry // nil if the group has an inbox
+	// Detached is set once the handler has been called with a context that does not show its attempt.
+	// With a limit, middleware has then replaced the context, and every attempt counts as a start.
+	Detached *atomic.Bool
 }
 
 // Consumer receives the messages of its groups into the inbox and runs their
@@ -106,15 +122,16 @@ func New(cfg Config) *Consumer {
 		}
 		rt := g.addRoute(r)
 		if c.queues[queueKey{r.Group, r.Name}] = rt; r.Batching.Size > 0 {
-			c.batchQueues = append(c.batchQueues, rt.queue)
+			c.batchQueues = append(c.batchQueues, rt.pool.queue)
 		}
 	}
 	for _, g := range c.groups {
+		g.sizePools()
 		g.boundDirect()
 	}
 	dc := engine.Config{
 		Log: cfg.Log, Policy: cfg.Policy, Batch: cfg.BatchSize, Suspects: max(1, cfg.Concurrency), Probation: cfg.Probation,
-		Gather: min(cfg.BatchSize, minWindow) / 2, Holds: c.holds,
+		Gather: min(cfg.BatchSize, minWindow) / 2, Holds: c.holds, Batching: c.batching,
 		Settled: cfg.Trace.settled(cfg.Log), Start: c.start, Freed: c.onFreed, Later: func(in time.Duration, passed bool) { c.later(in, passed) },
 	}
 	if cfg.Callback != nil {
@@ -194,10 +211,10 @@ func (c *Consumer) Run(take, receive, work, last context.Context) {
 			})
 		}
 		loops.Go(func() { g.shareSurplus(take) })
-		for queue, size := range g.pools() {
+		for _, p := range g.pools {
 			var worker func()
-			worker = func() { g.work(take, work, queue, func() { workers.Go(worker) }) }
-			for range size {
+			worker = func() { p.work(take, work, func() { workers.Go(worker) }) }
+			for range p.size {
 				workers.Go(worker)
 			}
 		}
@@ -273,8 +290,24 @@ func (c *Consumer) admit(lease *engine.Lease, fresh bool, recs []*storage.Record
 // start puts a row into its group's queue.
 func (c *Consumer) start(r *engine.Row) {
 	rt := c.queues[queueKey{r.Group, r.Subscriber}]
-	rt.queue.Add(rt, r)
+	if c.cfg.TenantHeader != "" && rt.batchSize() > 1 {
+		c.setTenant(r)
+	}
+	rt.pool.queue.Add(rt, r)
 	signal(rt.group.holding)
+}
+
+func (c *Consumer) setTenant(r *engine.Row) {
+	headers, _ := wire.DecodeHeaders(r.Headers) // the attempt rejects a row with damaged headers
+	r.Tenant = headers[c.cfg.TenantHeader]
+	for _, behind := range r.Behind {
+		c.setTenant(behind)
+	}
+}
+
+// batching implements engine.Config.Batching.
+func (c *Consumer) batching(rec *storage.Record) engine.Batching {
+	return c.queues[queueKey{rec.Group, rec.Subscriber}].Batching
 }
 
 func (c *Consumer) onFreed(rs []*engine.Row) {

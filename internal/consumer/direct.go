@@ -56,7 +56,7 @@ func (rt *route) runDirect(work context.Context, r *engine.Row, d *direct) {
 	defer cancel(nil)
 	m := d.Message().Clone()
 	m.ID = r.MessageID
-	hctx, done := rt.handling(storage.ContextWithTx(ctx, rt.noInbox), r, m)
+	hctx, done := rt.handling(rt.withBus(storage.ContextWithTx(ctx, rt.noInbox)), r, infoOf(r, m))
 	err := errGoexit
 	defer func() {
 		done(err)

@@ -5,12 +5,14 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/capbus/gocap/internal/backoff"
 	"github.com/capbus/gocap/internal/engine"
+	"github.com/capbus/gocap/internal/extension"
 	"github.com/capbus/gocap/internal/limit"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/transport"
@@ -27,10 +29,9 @@ type group struct {
 	name           string
 	source         transport.Source
 	routes         []*route
-	queue          *engine.Queue[*route]
-	workers        int
+	pool           *pool   // of the subscriptions without a limit across instances
+	pools          []*pool // all that have a subscription
 	window         int
-	load           totalLoad
 	direct         atomic.Int64  // deliveries in flight, without an inbox
 	unmatchedRoute *route        // handles those that match no subscription
 	holding        chan struct{} // signalled when a row starts to wait in this instance
@@ -50,9 +51,12 @@ type route struct {
 	Route
 
 	group    *group
-	queue    *engine.Queue[*route] // the group's, unless it has limiters
+	pool     *pool
 	limiters []*limit.Limiter
 	load     load
+
+	startsItself bool        // its handler calls handlercall.Scope.StartHandler
+	unshared     atomic.Bool // see stopSharing
 
 	duration meanDuration              // of an attempt
 	behind   atomic.Bool               // unowned rows without a key are waiting
@@ -68,7 +72,7 @@ type route struct {
 
 func newGroup(c *Consumer, name, queue string) *group {
 	g := &group{
-		c: c, name: name, workers: max(1, c.cfg.Concurrency), window: minWindow,
+		c: c, name: name, pool: newPool(max(1, c.cfg.Concurrency)), window: minWindow,
 		// The broker sends more while a batch is being stored.
 		source: transport.Source{Group: queue, Window: max(1, 2*c.cfg.BatchSize), TopicOf: c.topicOf},
 	}
@@ -80,12 +84,12 @@ func newGroup(c *Consumer, name, queue string) *group {
 	g.free = sync.NewCond(&g.mu)
 	g.pause.changed, g.receivers.begun, g.runs = make(chan struct{}), map[*receiver]struct{}{}, map[*Run]storage.ID{}
 	g.unmatchedRoute = &route{group: g, Route: Route{Handle: unmatchedRoute}}
-	g.queue, g.holding = engine.NewQueue((*route).workers), make(chan struct{}, 1)
+	g.holding = make(chan struct{}, 1)
 	return g
 }
 
 func (g *group) addRoute(r Route) *route {
-	rt := &route{Route: r, group: g, queue: g.queue, load: load{version: g.c.cfg.Version, total: &g.load}}
+	rt := &route{Route: r, group: g, pool: g.pool, startsItself: r.Replies || slices.ContainsFunc(r.Extensions, extension.IsSkipper)}
 	progress, of := g.c.cfg.Renewer.Progress(), "subscription "+rt.Name+" of group "+g.name
 	rt.running = progress.ApplicationStage("handling "+of, rt.Timeout)
 	rt.draining = progress.ApplicationStage("reducing the backlog of "+of, rt.Timeout)
@@ -99,39 +103,37 @@ func (g *group) addRoute(r Route) *route {
 	g.source.Topics = append(g.source.Topics, r.Topic)
 	g.source.Ordered = g.source.Ordered || r.Ordered
 	g.source.Retry = r.Retry
-	if rt.addLimiters(of); !rt.limited() {
-		g.workers = max(g.workers, r.Concurrency)
+	if rt.addLimiters(of); rt.limited() {
+		rt.pool = newPool(0)
+	} else {
+		g.pool.size = max(g.pool.size, r.Concurrency)
 	}
-	g.window = max(g.window, 4*g.workers, 4*rt.workers(), (rt.workers()+1)*r.Batching.Size)
+	rt.load.version, rt.load.total = g.c.cfg.Version, &rt.pool.load
+	g.window = max(g.window, 4*g.pool.size, 4*rt.workers(), (rt.workers()+1)*r.Batching.Size)
 	if r.Batching.Size > 0 {
-		rt.queue.Batching = func(rt *route) engine.Batching { return rt.Batching }
-		rt.queue.MaxBytes = func(*route) int64 { return g.c.insertBytes() }
+		rt.pool.queue.Batching = (*route).batching
+		rt.pool.queue.MaxBytes = func(*route) int64 { return g.c.insertBytes() }
 	}
 	return rt
 }
 
-// pools returns the group's queues, with the number of workers of each.
-func (g *group) pools() map[*engine.Queue[*route]]int {
-	pools := map[*engine.Queue[*route]]int{}
+// sizePools is called after the last addRoute, because any route may enlarge the group's pool.
+func (g *group) sizePools() {
 	for _, rt := range g.routes {
-		pools[rt.queue] = rt.poolSize()
+		if rt.limited() {
+			rt.pool.size = rt.workers()
+		}
+		if !slices.Contains(g.pools, rt.pool) {
+			g.pools = append(g.pools, rt.pool)
+		}
 	}
-	return pools
-}
-
-// poolSize is the number of workers of the subscription's queue.
-func (rt *route) poolSize() int {
-	if rt.limited() {
-		return rt.workers()
-	}
-	return rt.group.workers
 }
 
 // boundDirect limits the prefetch of a group without an inbox to what keeps its
 // workers busy, because other instances may be idle.
 func (g *group) boundDirect() {
 	if g.source.Retry != nil {
-		g.source.Window = max(1, (2*g.workers+g.receiverCount()-1)/max(1, g.receiverCount()))
+		g.source.Window = max(1, (2*g.pool.size+g.receiverCount()-1)/max(1, g.receiverCount()))
 	}
 }
 
@@ -208,5 +210,5 @@ func (g *group) waitWhile(ctx context.Context, full func() bool) bool {
 
 // full reports whether the group can take no more from the transport.
 func (g *group) full() bool {
-	return int(g.load.fresh.Load()) >= g.window || g.load.bytes.Load() > g.c.maxBytes
+	return int(g.pool.load.fresh.Load()) >= g.window || g.pool.load.bytes.Load() > g.c.maxBytes
 }

@@ -134,9 +134,16 @@ func (x *inboxTx) begun() bool {
 	return x.tx != nil
 }
 
-// end prevents a later begin, and returns the transaction or the error of beginning
-// it. The caller has txTimeout to finish it and call over.
-func (x *inboxTx) end() (tx storage.Tx, failed error) {
+// failure returns why the transaction could not begin, unless it has begun since.
+func (x *inboxTx) failure() error {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	return x.failed
+}
+
+// end prevents a later begin, and returns the transaction if there is one. The caller has
+// txTimeout to finish it and call over.
+func (x *inboxTx) end() storage.Tx {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	x.ended = true
@@ -146,7 +153,7 @@ func (x *inboxTx) end() (tx storage.Tx, failed error) {
 			x.cancel(fmt.Errorf("the end of the inbox transaction took longer than %s: %w", txTimeout, context.DeadlineExceeded))
 		})
 	}
-	return x.tx, x.failed
+	return x.tx
 }
 
 // over is called when the transaction has ended.

@@ -11,8 +11,6 @@ import (
 	"github.com/capbus/gocap/storage"
 )
 
-// addLimiters gives a subscription with limits across instances a queue of its own. Its workers
-// wait for permits, and so must not be those of the group.
 func (rt *route) addLimiters(of string) {
 	cfg := &rt.group.c.cfg
 	for _, l := range rt.Limits {
@@ -21,10 +19,9 @@ func (rt *route) addLimiters(of string) {
 			activity = "claiming the rate limit of " + of
 		}
 		stage := cfg.Renewer.Progress().Stage(activity)
-		rt.queue = engine.NewQueue((*route).workers)
 		rt.limiters = append(rt.limiters, limit.New(limit.Config{
 			Limit: l, Store: cfg.Storage.(storage.Metadata), Name: rt.logKey(), Lease: cfg.Renewer.Lease(),
-			Queued: func() int { return max(0, rt.queue.Load(rt).Rows/rt.batchSize()-rt.workers()) },
+			Queued: func() int { return max(0, rt.pool.queue.Load(rt).Rows/rt.batchSize()-rt.workers()) },
 			Report: func(ctx context.Context, err error, next time.Duration) {
 				if stage.Record(err, next); err != nil {
 					cfg.Log.Warn(ctx, "claiming permits of a limit failed", rt.logKey(),
@@ -37,30 +34,58 @@ func (rt *route) addLimiters(of string) {
 
 func (rt *route) limited() bool { return len(rt.Limits) > 0 }
 
-// permit waits until rows may start, or next or their lease ends. held replaces work. The caller must
-// call release even without ok. The check for withdrawn rows comes after the wait and can take a
-// query, so a rate counts from its end.
-func (rt *route) permit(next, work context.Context, rows []*engine.Row) (held context.Context, release func(), ok bool) {
-	executor := rt.group.c.executor
+// permit is the right to call a subscription's handler once, under all of its limits.
+type permit struct {
+	granted bool
+	ctx     context.Context //nolint:containedctx // replaces the worker's, and also ends if the permit lapses
+	parts   []*limit.Permit
+}
+
+// acquire waits for a permit, which is not granted if next or the lease ends first. The caller
+// must release it in either case.
+func (rt *route) acquire(next, work context.Context, lease *engine.Lease) *permit {
+	p := &permit{granted: true, ctx: work}
 	if !rt.limited() {
-		return work, func() {}, !executor.Withdrawn(work, rows...)
+		return p
 	}
-	ctx, cancel := context.WithCancel(next)
+	wait, cancel := context.WithCancel(next)
 	defer cancel()
-	defer context.AfterFunc(rows[0].Lease.Context(), cancel)()
-	held, release = work, func() {}
-	for i, l := range rt.limiters {
-		var end func()
-		if work, end, ok = l.Acquire(ctx, work); !ok { //nolint:fatcontext // there are at most two
-			return nil, release, false
+	defer context.AfterFunc(lease.Context(), cancel)()
+	for _, l := range rt.limiters {
+		part := l.Acquire(wait, p.ctx) //nolint:contextcheck // it derives from work
+		if p.granted = part != nil; !p.granted {
+			break
 		}
-		if rt.Limits[i].Interval > 0 {
-			defer end()
-		} else {
-			held, release = work, end
+		p.ctx, p.parts = part.Context(), append(p.parts, part)
+	}
+	return p
+}
+
+// start is called just before the application's function. After an error, that must not be called.
+func (p *permit) start() error {
+	for _, part := range p.parts {
+		if err := context.Cause(p.ctx); err != nil {
+			return err
+		}
+		part.Start()
+	}
+	return nil
+}
+
+// release may be called repeatedly. Without a start, the permit is free for the next message.
+func (p *permit) release() {
+	for _, part := range p.parts {
+		part.Release()
+	}
+}
+
+// countDetachedCall uses up the permit if the attempt cannot see whether its handler is called.
+func (a *attempt) countDetachedCall() {
+	if a.permit != nil && a.rt.Detached.Load() {
+		for _, part := range a.permit.parts {
+			part.Start()
 		}
 	}
-	return held, release, !executor.Withdrawn(work, rows...) && work.Err() == nil
 }
 
 // AtLimit reports whether a subscription of the group has used up a limit across instances.

@@ -18,6 +18,7 @@ type KeyRoom struct {
 	Limit             int
 	Run               int  // the most rows of a key that run together
 	Ordered           bool // if not, only an earlier deployment can have left such rows
+	Batching          engine.Batching
 }
 
 // OnKeys sets the poller for rows with a key. It is called before Run.

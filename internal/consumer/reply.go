@@ -10,6 +10,7 @@ import (
 	"strconv"
 
 	"github.com/capbus/gocap/internal/engine"
+	"github.com/capbus/gocap/internal/handlercall"
 	"github.com/capbus/gocap/internal/ids"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/transport"
@@ -53,6 +54,9 @@ func RunReplying[T, R any](ctx context.Context, fn func(context.Context, T) (R, 
 	}
 	if a.refused != nil && a.Topic == a.requested {
 		return Reject(a.refused)
+	}
+	if err := handlercall.From(ctx).StartHandler(); err != nil {
+		return err
 	}
 	a.given = false
 	r, err := fn(ctx, v)
@@ -141,7 +145,7 @@ func (rt *route) reply(ctx context.Context) error {
 	maps.Copy(headers, a.Headers)
 	maps.Copy(headers, a.carried)
 	out := Outgoing{Topic: a.Topic, ReplyTo: a.ReplyTo, Headers: headers, Value: a.value, ID: a.id}
-	if err := rt.group.c.cfg.Reply(ctx, out); err != nil {
+	if err := rt.group.c.cfg.Reply(handlercall.From(ctx).Enter(ctx, handlercall.Safe), out); err != nil {
 		return fmt.Errorf("reply to %s: %w", a.Topic, err)
 	}
 	return nil

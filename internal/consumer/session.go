@@ -141,19 +141,19 @@ func (g *group) admitDirect(d *direct) {
 	rec := rt.record(base, "")
 	rec.Retries = d.Attempt() - 1
 	d.rt, d.came, d.identified = rt, time.Now(), m
-	g.queue.Add(rt, &engine.Row{Record: rec, Note: d})
+	g.pool.queue.Add(rt, &engine.Row{Record: rec, Note: d})
 }
 
 // releaseLate returns deliveries that have waited for maxWait. Their redelivery
 // restarts the broker's timeout.
 func (g *group) releaseLate() {
-	for _, r := range g.queue.Empty() {
+	for _, r := range g.pool.queue.Empty() {
 		d, ok := r.Note.(*direct)
 		switch {
 		case !ok:
 			g.c.start(r)
 		case time.Since(d.came) < maxWait:
-			g.queue.Add(d.rt, r)
+			g.pool.queue.Add(d.rt, r)
 		default:
 			d.release()
 		}
@@ -162,8 +162,8 @@ func (g *group) releaseLate() {
 
 // releaseQueued gives back what waits for a worker.
 func (g *group) releaseQueued() {
-	for queue := range g.pools() {
-		for _, r := range queue.Empty() {
+	for _, p := range g.pools {
+		for _, r := range p.queue.Empty() {
 			g.release(r)
 		}
 	}

@@ -182,7 +182,7 @@ func (rt *route) shareSurplus(ctx context.Context, lease *engine.Lease) (again b
 		return false
 	}
 	surplus, allReserved := s.Release()
-	queued, age := rt.queue.Trim(rt, lease, surplus), reserveFor
+	queued, age := rt.pool.queue.Trim(rt, lease, surplus), reserveFor
 	if allReserved {
 		age = 0
 	}

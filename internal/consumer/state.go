@@ -127,6 +127,17 @@ func (g *group) beginRun(r *engine.Row) *Run {
 	if !g.pause.since.IsZero() {
 		return nil
 	}
+	return g.addRunLocked(r)
+}
+
+// continueRun is beginRun for work that must finish even if the group is paused.
+func (g *group) continueRun(r *engine.Row) *Run {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.addRunLocked(r)
+}
+
+func (g *group) addRunLocked(r *engine.Row) *Run {
 	run := &Run{Topic: r.Topic, Group: r.Group, Subscriber: r.Subscriber, MessageID: r.MessageID, Since: time.Now()}
 	if g.runs[run] = (storage.ID{}); r.Lease != nil {
 		g.runs[run] = r.ID

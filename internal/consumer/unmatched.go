@@ -36,14 +36,16 @@ func (c *Consumer) registerPendingChecks() {
 // and fails the others after UnhandledAfter.
 func (c *Consumer) matchLoop(ctx context.Context, renewer *engine.Renewer) {
 	stale := time.Now().Add(c.cfg.UnhandledAfter)
+	absent := &absences{c: c, version: renewer.Version(), since: map[queueKey]time.Time{}}
 	var after int64
 	var returned map[storage.ID]bool // by the last poll for stale rows
 	skipped := false                 // the current scan has gone past a row after an error
 	for {
 		if t, err := renewer.Wait(ctx); err == nil {
-			if after, err = c.matchUnmatched(ctx, t, after); err == nil && !time.Now().Before(stale) {
+			after, err = c.matchUnmatched(ctx, t, after)
+			if err = errors.Join(err, absent.refresh(ctx)); err == nil && !time.Now().Before(stale) {
 				var some bool
-				if some, err = c.endStale(ctx, t, &returned); err == nil && !some {
+				if some, err = c.endStale(ctx, t, absent, &returned); err == nil && !some {
 					stale = time.Now().Add(c.cfg.UnhandledAfter / stalePolls)
 				}
 			}
@@ -167,14 +169,17 @@ func (c *Consumer) group(name string) *group {
 }
 
 // endStale takes over rows of its groups that have been due for UnhandledAfter
-// and have no live owner, and reports whether it has kept some.
+// and have no live owner, and reports whether it has kept some. It returns those whose subscription
+// another instance still has.
 //
 // A row with a key may have spent that time behind an earlier one, so that the instances with its
 // subscription have had no chance to take it. It is returned, and kept only by the next poll.
-func (c *Consumer) endStale(ctx context.Context, lease *engine.Lease, returned *map[storage.ID]bool) (some bool, err error) {
+func (c *Consumer) endStale(ctx context.Context, lease *engine.Lease, absent *absences, returned *map[storage.ID]bool) (some bool, err error) {
 	var queues []storage.Lane
 	for _, name := range c.active() {
-		queues = append(queues, storage.Lane{Group: name, Limit: matchBatch})
+		if !absent.awaits(name) { // the query cannot leave out one subscription
+			queues = append(queues, storage.Lane{Group: name, Limit: matchBatch})
+		}
 	}
 	if len(queues) == 0 {
 		return false, nil
@@ -202,7 +207,7 @@ func (c *Consumer) endStale(ctx context.Context, lease *engine.Lease, returned *
 		}
 		switch {
 		case !poll.Take(rec.ID):
-		case inOrder(rec) && !before[rec.ID] && lease.CanShare():
+		case (absent.expects(rec) || inOrder(rec) && !before[rec.ID]) && lease.CanShare():
 			(*returned)[rec.ID] = true
 			c.group(rec.Group).share(ctx, lease, []storage.ID{rec.ID})
 			c.executor.InFlight.Leave(rec.ID)

@@ -1,11 +1,17 @@
 package engine
 
-import "time"
+import (
+	"slices"
+	"time"
+)
 
 // Batching is how the rows of a line of a Queue are gathered. The zero value gathers none.
 type Batching struct {
 	Size int           // the most rows, including those of runs
 	Wait time.Duration // for more, from the arrival of the first
+	// Recovered batches the rows that have seen one crash like any other, because each call is
+	// scarce. They run alone only after a second crash, during their attempt.
+	Recovered bool
 }
 
 // gathering reports whether a line waits for more rows, and then sets the alarm. Retries and
@@ -25,20 +31,29 @@ func (q *Queue[K]) gathering(l *line[K]) bool {
 	return true
 }
 
-// takeBatch takes rows of one kind, so that a row that has failed does not spoil a batch of
-// new ones. A row recovered from a crash goes alone.
+// takeBatch takes rows of one tenant. They are also of one kind, so that a row that has failed
+// does not spoil a batch of new ones. A row that has passed the gate goes alone.
 func (l *line[K]) takeBatch(maxBytes int64) (rs []*Row) {
 	from, room := l.source(), l.batching.Size
 	if from == &l.suspects {
 		room = 1
 	}
 	l.turn = !l.turn
-	for len(*from) > 0 {
-		rows, bytes := (*from)[0].weight()
-		if room, maxBytes = room-rows, maxBytes-bytes; len(rs) > 0 && (room < 0 || maxBytes < 0 || (*from)[0].Lease != rs[0].Lease) {
+	list, skipped, i := *from, 0, 0
+	for first := list[0]; i < len(list) && room > 0; i++ {
+		r := list[i]
+		if r.Tenant != first.Tenant {
+			list[skipped] = r
+			skipped++
+			continue
+		}
+		rows, bytes := r.weight()
+		if room, maxBytes = room-rows, maxBytes-bytes; r != first && (room < 0 || maxBytes < 0 || r.Lease != first.Lease) {
 			break
 		}
-		rs = append(rs, l.pop(from))
+		l.count(r, -1)
+		rs = append(rs, r)
 	}
+	*from = slices.Delete(list, skipped, i)
 	return rs
 }

@@ -90,7 +90,7 @@ func (c *callbacks) run(ctx context.Context, again func()) {
 }
 
 func (c *callbacks) make(ctx context.Context, r *Row) {
-	if c.executor.Withdrawn(ctx, r) || r.Lease.Over() {
+	if len(c.executor.Begin(ctx, r)) > 0 {
 		c.executor.Release(r) // a poll finds it again
 		return
 	}

@@ -22,6 +22,8 @@ type Row struct {
 	Lease *Lease // under which the row is owned
 	Fresh bool   // inserted by this process, not found by a poll
 	Note  any    // for the caller's use
+	// Tenant, if the caller sets it, keeps the row out of the batches of other tenants.
+	Tenant string
 	// Succeeded is set when the row's success is stored.
 	Succeeded bool
 	// Behind holds the later rows of a run. The taker detaches them with Run before it records
@@ -30,6 +32,7 @@ type Row struct {
 
 	inRun   bool
 	holds   bool      // it has failed permanently, and stays the head of its key
+	checked time.Time // then, no operator had withdrawn it
 	queued  time.Time // since then, it waits in memory
 	arrived time.Time // in the inbox; set by a Queue that gathers batches
 	claim   claim
@@ -51,6 +54,7 @@ type claim uint8
 const (
 	plain   claim = iota // no write was needed
 	planned              // delayed, made scheduled
+	batched              // after one crash; see Batching.Recovered
 	suspect              // after one crash; claimed in a small batch
 	alone                // after several crashes; claimed alone
 )
@@ -58,8 +62,8 @@ const (
 // Config configures an Executor. Fields are required unless noted.
 type Config struct {
 	Log *ratelog.Logger
-	// Start receives a row to process and must not block. The caller later passes the row
-	// to Record, Done or Release.
+	// Start receives a row to process and must not block. The caller calls Begin before its
+	// attempt, and later passes the row to Record, Done or Release.
 	Start func(*Row)
 	// Callback, if set, is called for a permanently failed row. It must not panic.
 	Callback func(context.Context, *Row)
@@ -72,6 +76,8 @@ type Config struct {
 	Settled func(rec *storage.Record, o storage.Outcome, stored bool)
 	// Holds, if set, reports whether a row holds its key if it fails permanently.
 	Holds func(*storage.Record) bool
+	// Batching, if set, returns how an unfinished row is batched.
+	Batching func(*storage.Record) Batching
 	// Policy gives the outcome of rows that reach MaxTakeovers.
 	Policy Policy
 	// Batch limits the outcomes in one write. Suspects limits the rows recovered from
@@ -188,7 +194,8 @@ func (e *Executor) CallbackCapacity() int {
 }
 
 // Admit starts rows that are already in the in-flight set. fresh marks rows that were
-// just inserted. Adjacent rows of one key are a run, and must not be suspected of a crash.
+// just inserted. Adjacent rows of one key are a run, and must not be suspected of a crash
+// unless Batching.Recovered is set.
 func (e *Executor) Admit(lease *Lease, fresh bool, recs ...*storage.Record) {
 	for len(recs) > 0 {
 		var r *Row
@@ -199,6 +206,9 @@ func (e *Executor) Admit(lease *Lease, fresh bool, recs ...*storage.Record) {
 			e.Record(r, storage.Outcome{ID: rec.ID, Kind: storage.CallbackDone})
 		case rec.Takeovers >= MaxTakeovers:
 			e.Record(r, e.cfg.Policy.Final(rec, "suspected poison message: the process crashed on every attempt", false))
+		case rec.Takeovers == 1 && !r.failed() && e.cfg.Batching != nil && e.cfg.Batching(rec).Recovered:
+			e.gate.bypass(r)
+			e.start(r)
 		case rec.Takeovers > 0 || rec.Status == storage.Delayed:
 			e.gate.add(r)
 		default:
@@ -223,7 +233,7 @@ func (e *Executor) started(r *Row) bool {
 	switch {
 	case e.draining || r.Lease.Over():
 		return false
-	case r.failed() && !e.needsCallback(r): // given up while it waited for its claim
+	case r.failed() && !e.needsCallback(r):
 		return false
 	case r.failed():
 		e.callbacks.add(r)

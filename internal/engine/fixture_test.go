@@ -28,6 +28,7 @@ type fixture struct {
 	done             chan struct{}
 
 	mu      sync.Mutex
+	queued  []*engine.Row // for begin
 	started []*engine.Row
 	freed   int
 	later   []time.Duration
@@ -42,7 +43,7 @@ func open(t *testing.T, adjust func(*engine.Config)) *fixture {
 	o.renewer = keep(t, o.s)
 	cfg := engine.Config{
 		Log:   quietLog(o.log),
-		Start: func(r *engine.Row) { o.note(func() { o.started = append(o.started, r) }) },
+		Start: func(r *engine.Row) { o.note(func() { o.queued = append(o.queued, r) }) },
 		Freed: func(rs []*engine.Row) { o.note(func() { o.freed += len(rs) }) },
 		Later: func(d time.Duration, _ bool) { o.note(func() { o.later = append(o.later, d) }) },
 		Callback: func(_ context.Context, r *engine.Row) {
@@ -131,7 +132,21 @@ func (o *fixture) admit() {
 		}
 	}
 	o.Admit(t, false, taken...)
+	o.begin()
+}
+
+// begin begins the attempts of the queued rows, as a worker does.
+func (o *fixture) begin() {
 	synctest.Wait()
+	var queued []*engine.Row
+	o.note(func() { queued, o.queued = o.queued, nil })
+	for _, r := range queued {
+		if len(o.Begin(o.t.Context(), r)) > 0 {
+			o.Release(r)
+		} else {
+			o.note(func() { o.started = append(o.started, r) })
+		}
+	}
 }
 
 // orphans inserts rows that were tried by deaths processes, which died of it
@@ -172,7 +187,7 @@ func (o *fixture) lose() {
 
 // take returns what was started since the last call.
 func (o *fixture) take() []*engine.Row {
-	synctest.Wait()
+	o.begin()
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	rs := o.started

@@ -2,17 +2,15 @@ package engine
 
 import (
 	"context"
-	"log/slog"
 	"sync"
 	"time"
 
-	"github.com/capbus/gocap/internal/backoff"
 	"github.com/capbus/gocap/storage"
 )
 
-// gate starts the rows that need a write before their attempt. Delayed rows are
-// claimed in batches. Rows recovered from a crash are claimed a few at a time, then
-// alone, to isolate a poison message. After two crashes a row waits for Probation, so
+// gate starts the rows that need a write before their attempt. It claims delayed rows in
+// batches. Rows recovered from a crash pass a few at a time, then alone, to isolate a poison
+// message; Executor.Begin claims them. After two crashes a row waits for Probation, so
 // that an unrelated crash loop does not fail healthy messages.
 type gate struct {
 	executor *Executor
@@ -81,7 +79,7 @@ func (g *gate) run(ctx context.Context) {
 	defer probation.Stop()
 	for {
 		if batch := g.next(); len(batch) > 0 {
-			g.claim(ctx, batch)
+			g.start(ctx, batch)
 			continue
 		}
 		select {
@@ -147,43 +145,27 @@ func cut(queue *[]*Row, n int) []*Row {
 	return q[:k:k]
 }
 
-// claim records the start of the rows and starts those that are still owned. After an
-// error the write may have happened, so the claims are released: a database error must
-// not count as a crash.
-func (g *gate) claim(ctx context.Context, batch []*Row) {
-	recs := make([]*storage.Record, len(batch))
-	for i, r := range batch {
-		recs[i] = r.Record
+// start starts rows of one kind. It claims delayed ones first, so that they can no longer be cancelled.
+func (g *gate) start(ctx context.Context, batch []*Row) {
+	e := g.executor
+	if batch[0].recovered() {
+		for _, r := range batch {
+			e.start(r)
+		}
+		return
 	}
-	wctx, cancel := context.WithTimeout(ctx, recordTimeout)
-	renewer := batch[0].Lease.renewer
-	stage := renewer.Stage("claiming delayed or recovered messages in")
-	stage.Begin()
-	claimed, err := batch[0].Lease.Claim(wctx, recs...)
-	stage.End(err, renewer.Lease()/3)
-	cancel()
-	if err != nil && ctx.Err() == nil {
-		g.executor.cfg.Log.Warn(ctx, "claiming messages failed; retrying", "", slog.Int("rows", len(batch)), slog.Any("err", err))
-		backoff.Sleep(ctx, 100*time.Millisecond)
-	}
-	now := make(map[storage.ID]*storage.Record, len(claimed))
-	for _, rec := range claimed {
-		now[rec.ID] = rec
-	}
+	claimed, err := e.claim(ctx, batch)
 	for _, r := range batch {
-		rec := now[r.ID]
-		switch {
-		case err != nil && r.claim == planned:
+		switch rec := claimed[r.ID]; {
+		case err != nil:
 			// One of the rows may be locked. Keeping it in flight until it can be written keeps it
 			// out of later batches.
-			g.executor.recorder.late.add(completion{row: r, outcome: storage.Outcome{ID: r.ID, Kind: storage.Release}, done: g.executor.onSettled})
-		case err != nil:
-			g.executor.Release(r)
+			e.recorder.late.add(completion{row: r, outcome: storage.Outcome{ID: r.ID, Kind: storage.Release}, done: e.onSettled})
 		case rec == nil: // cancelled or taken over
-			g.executor.Done(r)
+			e.Done(r)
 		default:
 			r.Record = rec
-			g.executor.start(r)
+			e.start(r)
 		}
 	}
 }

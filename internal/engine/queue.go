@@ -12,8 +12,8 @@ import (
 // Queue holds in-flight rows until a worker is free, in one line per key. The line with
 // the fewest runs goes next, so a slow one cannot keep all workers. Equal lines take
 // turns, and retries alternate with first attempts, so nothing starves.
-// Rows recovered from a crash go first: they are already claimed, and would be blamed
-// for an unrelated crash while they wait. It is safe for concurrent use.
+// Rows recovered from a crash go first: the gate lets only a few pass, and the
+// others wait for them. It is safe for concurrent use.
 type Queue[K comparable] struct {
 	limit func(K) int
 	// MaxBytes, if set before the first use, bounds the size of a run of several rows.
@@ -35,10 +35,11 @@ type line[K comparable] struct {
 	batching     Batching
 	rows         int    // that wait, including those behind others
 	bytes        int64  // of those
-	suspects     []*Row // recovered from a crash, and claimed
+	suspects     []*Row // recovered from a crash
 	fresh, again []*Row
 	turn         bool // a retry goes next
 	running      int
+	reserved     int           // those of running that have yet to call Take
 	moved        time.Time     // when a run last ended, or began with no other running
 	slot         *list.Element // in the ring; nil: no rows wait
 }
@@ -58,9 +59,10 @@ func (q *Queue[K]) Add(key K, r *Row) {
 	l := q.lines[key]
 	if l == nil {
 		l = &line[K]{key: key}
-		if q.lines[key] = l; q.Batching != nil {
-			l.batching = q.Batching(key)
-		}
+		q.lines[key] = l
+	}
+	if q.Batching != nil {
+		l.batching = q.Batching(key)
 	}
 	if l.count(r, 1); l.batching.Wait > 0 {
 		r.arrived = time.Now().Add(-r.Age)
@@ -100,30 +102,66 @@ func (q *Queue[K]) Together(add func()) {
 // Next waits for rows and takes up to n of one line and one lease. The run
 // that begins so ends with Done. It reports false when ctx has ended.
 func (q *Queue[K]) Next(ctx context.Context, n int) (key K, rs []*Row, ok bool) {
-	key, rs, ok = q.next(ctx, n)
+	q.mu.Lock()
+	if l := q.begin(ctx); l != nil {
+		key, rs, ok = l.key, q.take(l, n), true
+	}
+	q.mu.Unlock()
 	began(rs...)
 	return key, rs, ok
 }
 
-func (q *Queue[K]) next(ctx context.Context, n int) (key K, rs []*Row, ok bool) {
-	q.mu.Lock()
-	if l := q.free(); l != nil && ctx.Err() == nil {
-		defer q.mu.Unlock()
-		return l.key, q.begin(l, n), true
-	}
-	q.mu.Unlock()
-	stop := context.AfterFunc(ctx, q.wakeAll)
-	defer stop()
+// Reserve is like Next for one row or batch, but leaves the rows in the queue until Take. lease is that
+// of the row whose turn it is.
+func (q *Queue[K]) Reserve(ctx context.Context) (key K, lease *Lease, ok bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	for ctx.Err() == nil {
-		if l := q.free(); l != nil {
-			return l.key, q.begin(l, n), true
-		}
+	l := q.begin(ctx)
+	if l == nil {
+		return key, nil, false
+	}
+	l.reserved++
+	q.wakeNext()
+	return l.key, (*l.source())[0].Lease, true
+}
+
+// Take is called once after Reserve. It returns no rows if they have gone meanwhile.
+func (q *Queue[K]) Take(key K) (rs []*Row) {
+	q.mu.Lock()
+	l := q.lines[key]
+	if l.reserved--; l.slot != nil && !q.gathering(l) {
+		rs = q.take(l, 1)
+	}
+	q.mu.Unlock()
+	began(rs...)
+	return rs
+}
+
+// begin waits for a line that can start a run, and returns nil when ctx has ended. q.mu must be held.
+func (q *Queue[K]) begin(ctx context.Context) *line[K] {
+	l := q.free()
+	if l == nil {
+		defer context.AfterFunc(ctx, q.wakeAll)()
+	}
+	for ; l == nil && ctx.Err() == nil; l = q.free() {
 		q.some.Wait()
 	}
-	q.some.Signal() // pass on a wake-up that was meant for this call
-	return key, nil, false
+	if ctx.Err() != nil {
+		q.some.Signal() // pass on a wake-up that was meant for this call
+		return nil
+	}
+	if l.running++; l.running == 1 {
+		l.moved = time.Now()
+	}
+	q.ring.MoveToBack(l.slot)
+	return l
+}
+
+// wakeNext wakes another worker, because Together has woken only one for each line.
+func (q *Queue[K]) wakeNext() {
+	if q.Batching != nil && q.free() != nil {
+		q.some.Signal()
+	}
 }
 
 func (q *Queue[K]) wakeAll() {
@@ -139,23 +177,17 @@ func (q *Queue[K]) maxBytes(key K) int64 {
 	return q.MaxBytes(key)
 }
 
-func (q *Queue[K]) begin(l *line[K], n int) (rs []*Row) {
+func (q *Queue[K]) take(l *line[K], n int) (rs []*Row) {
 	if l.batching.Size > 0 {
 		rs = l.takeBatch(q.maxBytes(l.key))
 	} else {
 		rs = l.take(n, q.maxBytes(l.key))
 	}
-	if l.running++; l.running == 1 {
-		l.moved = time.Now()
-	}
-	q.ring.MoveToBack(l.slot)
 	if len(l.suspects)+len(l.fresh)+len(l.again) == 0 {
 		q.ring.Remove(l.slot)
 		l.slot = nil
 	}
-	if q.Batching != nil && q.ring.Len() > 0 {
-		q.some.Signal() // Together has woken one worker for each line
-	}
+	q.wakeNext()
 	return rs
 }
 
@@ -163,7 +195,7 @@ func (q *Queue[K]) free() *line[K] {
 	var first *line[K]
 	for e := q.ring.Front(); e != nil; e = e.Next() {
 		l := e.Value.(*line[K])
-		if l.running >= max(1, q.limit(l.key)) || q.gathering(l) {
+		if l.running >= max(1, q.limit(l.key)) || l.rows <= l.reserved*max(1, l.batching.Size) || q.gathering(l) {
 			continue
 		}
 		if len(l.suspects) > 0 {
@@ -250,6 +282,7 @@ func (q *Queue[K]) Empty() []*Row {
 // Load describes a line.
 type Load struct {
 	Rows    int           // waiting rows, and as many as the running workers can hold
+	Bytes   int64         // of the waiting rows
 	Stalled time.Duration // how long it has had runs without completing one
 	Others  int           // other lines that have rows
 }
@@ -262,7 +295,7 @@ func (q *Queue[K]) Load(key K) Load {
 	if l == nil {
 		return Load{Others: len(q.lines)}
 	}
-	load := Load{Rows: l.rows + l.running*max(1, l.batching.Size), Others: len(q.lines) - 1}
+	load := Load{Rows: l.rows + (l.running-l.reserved)*max(1, l.batching.Size), Bytes: l.bytes, Others: len(q.lines) - 1}
 	if l.running > 0 {
 		load.Stalled = time.Since(l.moved)
 	}
@@ -270,7 +303,7 @@ func (q *Queue[K]) Load(key K) Load {
 }
 
 // Trim takes n waiting rows of a lease off the end of a line, in whole runs, first attempts
-// before retries. Rows recovered from a crash stay, because they are claimed.
+// before retries. Rows recovered from a crash stay if they have a slot of the gate.
 func (q *Queue[K]) Trim(key K, lease *Lease, n int) (rs []*Row) {
 	q.mu.Lock()
 	defer q.mu.Unlock()

@@ -48,13 +48,33 @@ func (g *gate) tidy(l *recoveryQueue) {
 	}
 }
 
-// enter gives slots to rows that are about to be claimed.
+// enter gives slots to rows that are about to start.
 func (g *gate) enter(l *recoveryQueue, batch []*Row) []*Row {
 	for _, r := range batch {
-		r.slot = &slot{gate: g, recoveryQueue: l, claimed: true}
+		r.slot = &slot{gate: g, recoveryQueue: l}
 		g.under[r] = struct{}{}
 	}
 	return batch
+}
+
+// bypass admits a recovered row that takes up no slot of its subscription.
+func (g *gate) bypass(r *Row) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	r.claim = batched
+	g.enter(nil, []*Row{r})
+}
+
+// markClaimed marks and returns the recovered rows that are not claimed yet.
+func (g *gate) markClaimed(rs []*Row) (marked []*Row) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	for _, r := range rs {
+		if r.recovered() && !r.slot.claimed {
+			r.slot.claimed, marked = true, append(marked, r)
+		}
+	}
+	return marked
 }
 
 // vacate frees the slot of a row.
@@ -73,7 +93,7 @@ func (g *gate) vacate(r *Row) {
 }
 
 // began starts the timer after which a running row frees its slot. The wait for a
-// worker does not count, or claimed rows would pile up and all be blamed for a crash.
+// worker does not count, or recovered rows would pile up and then start together.
 func began(rs ...*Row) {
 	for _, r := range rs {
 		if r.slot == nil {

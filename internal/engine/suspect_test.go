@@ -6,8 +6,8 @@ import (
 	"github.com/capbus/gocap/storage"
 )
 
-// TestRowsOfDeadInstancesDoNotWait: their start is written before they wait, so
-// in a long line they would be charged with deaths that are not their own.
+// TestRowsOfDeadInstancesDoNotWait: the gate lets only a few pass at once, so in a
+// long line they would hold up the other recovered rows.
 func TestRowsOfDeadInstancesDoNotWait(t *testing.T) {
 	t.Parallel()
 	q := NewQueue(func(string) int { return 1 })

@@ -24,28 +24,37 @@ type withdrawals struct {
 	failed       map[storage.ID]bool // terminal rows; true if erased
 }
 
-// Withdrawn reports whether an operator has given up or erased one of these rows, or of those behind
-// them, while they waited in memory. The caller then releases them all. The rows have one lease.
+// controlledStore is a storage in which an operator can withdraw rows.
+type controlledStore interface {
+	storage.Operator
+	storage.Controller
+}
+
+// RecentlyChecked reports whether a row that has passed Begin may still start without another call.
+func (e *Executor) RecentlyChecked(r *Row) bool {
+	_, controlled := r.Lease.renewer.store.(controlledStore)
+	return !controlled || min(time.Since(r.queued), time.Since(r.checked)) <= recheckAfter
+}
+
+// withdrawn returns the rows that an operator has given up or erased while they waited in memory,
+// and those with such a row behind them.
 //
 // Only a row that has waited for recheckAfter causes a query, which checks all rows in flight for
 // as long again. If the query fails, the rows may start: they must not depend on one more read.
-func (e *Executor) Withdrawn(ctx context.Context, rs ...*Row) bool {
+func (e *Executor) withdrawn(ctx context.Context, rs []*Row) (found []*Row) {
 	lease, stale := rs[0].Lease, time.Now().Add(-recheckAfter)
 	if !slices.ContainsFunc(rs, func(r *Row) bool { return r.queued.Before(stale) }) {
-		return false
+		return nil
 	}
-	store, ok := lease.renewer.store.(interface {
-		storage.Operator
-		storage.Controller
-	})
+	store, ok := lease.renewer.store.(controlledStore)
 	if !ok {
-		return false
+		return nil
 	}
 	w := &e.withdrawals
 	select {
 	case w.turn <- struct{}{}:
 	case <-ctx.Done():
-		return true
+		return rs
 	}
 	defer func() { <-w.turn }()
 	if w.ended.Before(stale) {
@@ -57,7 +66,12 @@ func (e *Executor) Withdrawn(ctx context.Context, rs ...*Row) bool {
 		}
 		w.ended = time.Now()
 	}
-	return slices.ContainsFunc(rs, w.has)
+	for _, r := range rs {
+		if r.checked = w.ended; w.has(r) {
+			found = append(found, r)
+		}
+	}
+	return found
 }
 
 func (w *withdrawals) has(r *Row) bool {

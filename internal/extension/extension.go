@@ -36,6 +36,16 @@ type Interceptor interface {
 	Intercept(ctx context.Context, m *transport.Message) bool
 }
 
+// Skipper is optional on an Extension whose handler does not call the application's function for
+// every message. Before it does, it calls handlercall.Scope.StartHandler.
+type Skipper interface{ SkipsMessages() }
+
+// IsSkipper reports whether x is a Skipper.
+func IsSkipper(x Extension) bool {
+	_, ok := x.(Skipper)
+	return ok
+}
+
 // FailureHandler is optional on an Extension.
 type FailureHandler interface {
 	// Failed is called at least once after a message of the subscription has failed

@@ -162,8 +162,11 @@ func (c *claimer) plan() (plan claim, target int, busy bool) {
 }
 
 func (c *claimer) write(ctx context.Context, plan claim) error {
-	begun := time.Now()
-	if err := c.put(ctx, plan, c.cfg.Lease+c.cfg.window()); err != nil {
+	begun, ttl := time.Now(), c.cfg.Lease
+	if plan.Held > 0 { // an instance that is killed while it only waits must not keep its turn
+		ttl += c.cfg.window()
+	}
+	if err := c.put(ctx, plan, ttl); err != nil {
 		c.rename()
 		return err
 	}

@@ -46,7 +46,7 @@ type Limiter struct {
 	allowed int             // the most that may be in use
 	until   time.Time       // when allowed lapses
 	term    *term           // the time in which allowed has not lapsed
-	running int             // permits that have not been released
+	running int             // permits that are neither released nor counted in starts
 	starts  []time.Time     // with an Interval: those that still count, oldest first
 	waiters []chan struct{} // in Acquire, oldest first; each is signalled when it may be able to start
 	wanted  int             // the highest demand since the last plan
@@ -64,9 +64,8 @@ func New(cfg Config) *Limiter {
 	return &Limiter{cfg: cfg, wake: make(chan struct{}, 1)}
 }
 
-// Acquire waits in turn for a permit until ctx ends. held is work, except that it also ends if other
-// instances may take the permit. The caller must call release. With an Interval, that is the start.
-func (l *Limiter) Acquire(ctx, work context.Context) (held context.Context, release func(), ok bool) {
+// Acquire waits in turn for a permit, which the caller must release. It returns nil if ctx ends first.
+func (l *Limiter) Acquire(ctx, work context.Context) *Permit {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	changed := make(chan struct{}, 1)
@@ -77,24 +76,14 @@ func (l *Limiter) Acquire(ctx, work context.Context) (held context.Context, rele
 	}()
 	for now := time.Now(); l.used(now) >= l.allowed || !l.valid(now) || l.waiters[0] != changed; now = time.Now() {
 		if !l.wait(ctx, changed) {
-			return nil, nil, false
+			return nil
 		}
 	}
 	l.started = true
 	l.running++
 	l.wanted = max(l.wanted, l.running+len(l.starts))
 	held, cancel := context.WithCancelCause(work)
-	stop := context.AfterFunc(l.term.ctx, func() { cancel(errLapsed) })
-	return held, func() {
-		stop()
-		cancel(nil)
-		l.mu.Lock()
-		defer l.mu.Unlock()
-		if l.running--; l.cfg.Interval > 0 {
-			l.starts = append(l.starts, time.Now())
-		}
-		l.notify()
-	}, true
+	return &Permit{limiter: l, ctx: held, cancel: cancel, held: true, unwatch: context.AfterFunc(l.term.ctx, func() { cancel(errLapsed) })}
 }
 
 // wait releases l.mu until something has changed, and reports false if ctx has ended.

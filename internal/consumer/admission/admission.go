@@ -40,6 +40,7 @@ type Snapshot struct {
 	Reserved      int  // owned rows with a key that wait in the table
 	Behind        bool // unowned rows without a key wait in the table
 
+	WaitingBytes    int64 // of the rows that wait for a worker
 	Bytes, MaxBytes int64 // of the headers and bodies that its pool has, and may have, in flight
 }
 
@@ -80,7 +81,11 @@ func (s Snapshot) capacity() capacity {
 // lowOnBytes reports that slow subscriptions must leave the rest of the memory to the others.
 func (s Snapshot) lowOnBytes() bool { return s.Bytes > s.MaxBytes/2 }
 
-func (s Snapshot) outOfBytes() bool { return s.Bytes > s.MaxBytes }
+// outOfBytes reports that no more rows fit into memory. A wait for a permit can be long, so a limited
+// subscription keeps only about two of the largest batches ready.
+func (s Snapshot) outOfBytes() bool {
+	return s.Bytes > s.MaxBytes || s.Limited && s.WaitingBytes > s.MaxBytes/4
+}
 
 func (s Snapshot) windowLeft(inFlight int) int { return max(0, s.Window-inFlight) }
 
@@ -122,13 +127,16 @@ func (s Snapshot) Poll(p Poller) int {
 // a fast subscription is cheaper than a second write per row. One window can be handled while
 // the outcomes of another are recorded.
 func (s Snapshot) ReceiverWaits() bool {
-	return s.outOfBytes() || s.Fresh >= 2*s.Window && !s.capacity().slow
+	return !s.Limited && s.outOfBytes() || s.Fresh >= 2*s.Window && !s.capacity().slow
 }
 
 // Keep returns how many of the received rows this instance may store as its own, without a key
 // and with one. It stores the others unowned.
 func (s Snapshot) Keep(received int) (unkeyed, keyed int) {
 	c := s.capacity()
+	if s.Limited && s.outOfBytes() {
+		return 0, 0
+	}
 	if !c.slow {
 		return received, max(0, reservedWindows*s.Window-s.Reserved)
 	}

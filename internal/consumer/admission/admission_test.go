@@ -49,6 +49,7 @@ func TestDecisions(t *testing.T) {
 		{"out of bytes", func(s *snapshot) { s.Rows, s.Bytes = 10, 1001 }, decisions{0, 0, 0, 0, 0, 6, true, true}},
 		{"whole batches", func(s *snapshot) { s.BatchHandler, s.BatchSize, s.Mean = true, 10, 10*time.Second }, decisions{50, 50, 200, 50, 50, 0, false, false}},
 		{"limited", func(s *snapshot) { s.Limited, s.Mean = true, time.Microsecond }, decisions{260, 260, 512, 260, 260, 0, false, false}},
+		{"limited, with large rows", func(s *snapshot) { s.Limited, s.Rows, s.WaitingBytes, s.Bytes = true, 2, 251, 251 }, decisions{}},
 	} {
 		s := snapshot{Workers: 4, PoolSize: 4, BatchSize: 1, Window: 512, Shares: true, Mean: 100 * time.Millisecond, Measured: true, MaxBytes: 1000}
 		if c.change(&s); decide(s) != c.want {

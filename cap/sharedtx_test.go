@@ -1,0 +1,270 @@
+package cap_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/internal/faultstore"
+	"github.com/capbus/gocap/operator"
+	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/subscribe"
+)
+
+// around returns middleware that calls f, which calls next for the inner layers.
+func around(f func(ctx context.Context, m *cap.Message, next func() error) error) subscribe.Middleware {
+	return func(next subscribe.Handler) subscribe.Handler {
+		return subscribe.HandlerFunc(func(ctx context.Context, m *cap.Message) error {
+			return f(ctx, m, func() error { return next.Handle(ctx, m) })
+		})
+	}
+}
+
+// publishForTenants publishes bodies such as "acme-1", whose first part is the tenant.
+func publishForTenants(t *testing.T, r *rig, keyed bool, bodies ...string) {
+	t.Helper()
+	var msgs []cap.Outgoing
+	for _, body := range bodies {
+		out := cap.Outgoing{Topic: "t", Msg: body}
+		if tenant, _, ok := strings.Cut(body, "-"); ok {
+			out.Opts = append(out.Opts, cap.WithHeader("tenant", tenant))
+		}
+		if keyed {
+			out.Opts = append(out.Opts, cap.WithKey("k"))
+		}
+		msgs = append(msgs, out)
+	}
+	mustDo(t, r.PublishMany(t.Context(), cap.NoTx, msgs...))
+}
+
+// tenantDB imitates SET LOCAL and a deferred trigger. Each commit adds an entry with the
+// transaction's last tenant and its writes.
+type tenantDB struct {
+	commits *journal
+	txs     sync.Map // *tenantTx by storage.Tx
+}
+
+type tenantTx struct {
+	tenant string
+	writes []string
+}
+
+func (db *tenantDB) in(ctx context.Context, f func(*tenantTx)) error {
+	tx, err := storage.TxFromContext(ctx)
+	if err != nil {
+		return err
+	}
+	found, known := db.txs.LoadOrStore(tx, &tenantTx{})
+	state := found.(*tenantTx)
+	if f(state); !known {
+		tx.(storage.EndNotifier).OnEnd(func(committed bool) {
+			if committed {
+				db.commits.add(fmt.Sprint(state.tenant, state.writes))
+			}
+		})
+	}
+	return nil
+}
+
+func (db *tenantDB) enter(ctx context.Context, m *cap.Message, next func() error) error {
+	if tenant := m.Headers["tenant"]; tenant != "" {
+		if err := db.in(ctx, func(tx *tenantTx) { tx.tenant = tenant }); err != nil {
+			return err
+		}
+	}
+	return next()
+}
+
+// eachWayToShare runs a test with a batch handler, and with SharedTx.
+func eachWayToShare(t *testing.T, test func(t *testing.T, to func(func(context.Context, []string) error) subscribe.Subscription)) {
+	t.Helper()
+	for _, name := range []string{"batch", "SharedTx"} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				test(t, func(fn func(context.Context, []string) error) subscribe.Subscription {
+					if name == "batch" {
+						return subscribe.ToBatch("t", fn)
+					}
+					return subscribe.To("t", func(ctx context.Context, s string) error { return fn(ctx, []string{s}) }, subscribe.SharedTx(32))
+				})
+			})
+		})
+	}
+}
+
+// runningOnBacklog starts a bus with one worker that finds all the messages in the inbox at once.
+func runningOnBacklog(t *testing.T, opts cap.Options, sub subscribe.Subscription, bodies ...string) *rig {
+	t.Helper()
+	return backlogOf(t, bodies...).withOneWorker(t, opts, sub)
+}
+
+func backlogOf(t *testing.T, bodies ...string) *rig {
+	t.Helper()
+	r := newRig(t, cap.Options{})
+	m, err := r.store.Join(t.Context(), storage.Instance{Box: storage.Inbox, Version: "v1", Lease: time.Second})
+	mustDo(t, err)
+	for i, body := range bodies {
+		rec := &storage.Record{ID: storage.ID{byte(i + 1)}, Version: "v1", Topic: "t", Group: "test", Subscriber: "t", MessageID: body, Body: fmt.Appendf(nil, "%q", body)}
+		if tenant, _, ok := strings.Cut(body, "-"); ok {
+			rec.Headers = fmt.Appendf(nil, `{"tenant":%q}`, tenant)
+		}
+		_, err := m.Accept(t.Context(), rec)
+		mustDo(t, err)
+	}
+	mustDo(t, m.Leave(t.Context()))
+	return r
+}
+
+func (r *rig) withOneWorker(t *testing.T, opts cap.Options, sub subscribe.Subscription) *rig {
+	t.Helper()
+	opts.Concurrency = 1
+	return r.again(t, opts, sub).start(t)
+}
+
+func TestNoMessageRunsAsAnotherTenant(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		declared     bool
+		bodies, want []string
+	}{
+		"unchanged program": {false, []string{"acme-1", "zeta-1", "acme-2"}, []string{"acme[acme-1]", "zeta[zeta-1]", "acme[acme-2]"}},
+		"noticed later":     {false, []string{"x", "y", "zeta-1", "z"}, []string{"[x y]", "zeta[zeta-1]", "[z]"}},
+		"declared":          {true, []string{"acme-1", "zeta-1", "x", "acme-2", "zeta-2"}, []string{"acme[acme-1 acme-2]", "zeta[zeta-1 zeta-2]", "[x]"}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			eachWayToShare(t, func(t *testing.T, to func(func(context.Context, []string) error) subscribe.Subscription) {
+				t.Helper()
+				db, calls, warnings := &tenantDB{commits: newJournal()}, atomic.Int64{}, 1
+				opts := cap.Options{Middleware: []subscribe.Middleware{around(db.enter)}}
+				if c.declared {
+					opts.TenantHeader, opts.Middleware[0], warnings = "tenant", subscribe.TxSafe(opts.Middleware[0]), 0
+				}
+				r := runningOnBacklog(t, opts, to(func(ctx context.Context, batch []string) error {
+					calls.Add(int64(len(batch)))
+					return db.in(ctx, func(tx *tenantTx) { tx.writes = append(tx.writes, batch...) })
+				}), c.bodies...)
+				elapse(3 * time.Second)
+				wantEntries(t, db.commits, c.want...)
+				wantAttempts(t, r, nil)
+				if notes := fmt.Sprint(r.Health(t.Context()).Notes); int(calls.Load()) != len(c.bodies) || strings.Count(notes, "TxSafe") != warnings {
+					t.Errorf("the handler got %d messages; notes: %s", calls.Load(), notes)
+				}
+			})
+		})
+	}
+}
+
+func TestTenantsWithOneKeyKeepItsOrderInSeparateBatches(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		j := newJournal()
+		r := running(t, cap.Options{TenantHeader: "tenant"}, subscribe.ToBatch("t", func(ctx context.Context, batch []string) error {
+			pause(time.Second)
+			return j.batches(ctx, batch)
+		}, subscribe.Ordered()))
+		publishForTenants(t, r, true, "first", "acme-1", "acme-2", "zeta-1", "acme-3")
+		elapse(10 * time.Second)
+		wantEntries(t, j, "first", "acme-1 acme-2", "zeta-1", "acme-3")
+	})
+}
+
+func TestRollbackOfMiddlewareRepeatsNoBatchHandler(t *testing.T) {
+	t.Parallel()
+	for _, name := range []string{"declared, before the handler", "not declared, after the handler"} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				mails, audit := newJournal(), newJournal()
+				mw := around(func(ctx context.Context, m *cap.Message, next func() error) error {
+					return errors.Join(next(), audit.onCommit(ctx, m.ID))
+				})
+				if strings.HasPrefix(name, "declared") {
+					mw = subscribe.TxSafe(around(func(ctx context.Context, m *cap.Message, next func() error) error {
+						return errors.Join(audit.onCommit(ctx, m.ID), next())
+					}))
+				}
+				r := runningOnBacklog(t, cap.Options{}, subscribe.ToBatch("t", func(ctx context.Context, batch []string) error {
+					return subscribe.BatchErrors{0: mails.batches(ctx, batch), 1: subscribe.Reject(nil)}
+				}, subscribe.With(mw), subscribe.RateLimit(1, time.Hour)), "a", "b", "c")
+				elapse(3 * time.Second)
+				wantEntries(t, mails, "a b c")
+				wantEntries(t, audit, "a", "c")
+				wantAttempts(t, r, map[string]int{"b": 1})
+			})
+		})
+	}
+}
+
+func TestOnErrorSeesOnlyTheMessageThatFailed(t *testing.T) {
+	t.Parallel()
+	for _, named := range []bool{false, true} {
+		for _, inTx := range []bool{false, true} {
+			synctest.Test(t, func(t *testing.T) {
+				seen := newJournal()
+				r := runningOnBacklog(t, cap.Options{}, subscribe.ToBatch("t", func(ctx context.Context, batch []string) error {
+					if inTx {
+						mustDo(t, seen.onCommit(ctx))
+					}
+					switch i := slices.Index(batch, "c"); {
+					case i < 0:
+						return nil
+					case named:
+						return subscribe.BatchErrors{i: errors.New("invalid")}
+					}
+					return errors.New("invalid")
+				}, subscribe.With(subscribe.OnError(func(ctx context.Context, err error) error {
+					info, _ := cap.InfoFromContext(ctx)
+					seen.add(info.Message.ID + " " + err.Error())
+					return subscribe.Reject(err)
+				}))), "a", "b", "c", "d")
+				elapse(3 * time.Second)
+				wantEntries(t, seen, "c invalid")
+				wantAttempts(t, r, map[string]int{"c": 1})
+			})
+		}
+	}
+}
+
+func TestMessageThatIsErasedWhileItWaitsInASharedTxDoesNotStart(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		started, bodies := newJournal(), names("m", 32)
+		r := runningOnBacklog(t, cap.Options{}, subscribe.To("t", func(ctx context.Context, s string) error {
+			started.add(s)
+			pause(200 * time.Millisecond)
+			return started.onCommit(ctx)
+		}, subscribe.SharedTx(32)), bodies...)
+		started.wait(t, 1)
+		act(t, r.op(t).Erase, operator.Received, storage.ID{32}.String())
+		elapse(20 * time.Second)
+		wantEntries(t, started, bodies[:31]...)
+	})
+}
+
+func TestFailedBeginOfASharedTransactionIsNoAttempt(t *testing.T) {
+	t.Parallel()
+	eachWayToShare(t, func(t *testing.T, to func(func(context.Context, []string) error) subscribe.Subscription) {
+		t.Helper()
+		j, r, failed := newJournal(), backlogOf(t, "0", "1", "2"), atomic.Bool{}
+		store := faultstore.Wrap(r.store, faultstore.Hooks{Before: func(_ context.Context, c faultstore.Call) error {
+			if c.Method == "Begin" && !failed.Swap(true) {
+				return errInjected
+			}
+			return nil
+		}})
+		r = r.withOneWorker(t, cap.Options{Storage: store, FailedRetryCount: 1}, to(func(ctx context.Context, batch []string) error { return j.onCommit(ctx, batch...) }))
+		elapse(5 * time.Second)
+		wantNumbers(t, j, 3, 0)
+		wantAttempts(t, r, nil)
+	})
+}

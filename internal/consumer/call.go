@@ -1,0 +1,85 @@
+package consumer
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"runtime/debug"
+
+	"github.com/capbus/gocap/internal/engine"
+	"github.com/capbus/gocap/internal/safeerr"
+	"github.com/capbus/gocap/transport"
+)
+
+// withBus completes the context of an attempt.
+func (rt *route) withBus(ctx context.Context) context.Context {
+	if f := rt.group.c.cfg.Context; f != nil {
+		return f(ctx)
+	}
+	return ctx
+}
+
+// handling builds the context for one message and calls the trace hook. done receives the
+// handler's result.
+func (rt *route) handling(ctx context.Context, r *engine.Row, info Info) (hctx context.Context, done func(err error)) {
+	return rt.group.c.cfg.Trace.handle(rt.withReply(contextWithInfo(ctx, info), r, info.Message), rt.group.c.cfg.Log, info)
+}
+
+// ErrPanic is wrapped by the error of an attempt whose handler has panicked.
+var ErrPanic = errors.New("handler panicked")
+
+// panicError is called by the deferred function that has recovered.
+func panicError(value any) error { return safeerr.WithPanicSite(fmt.Errorf("%w: %v", ErrPanic, value)) }
+
+// context returns the context of one attempt, which ends with work, the lease or the
+// timeout.
+func (rt *route) context(work, lease context.Context) (context.Context, context.CancelCauseFunc, *clock) {
+	ctx, cancel := context.WithCancelCause(work)
+	stop := context.AfterFunc(lease, func() { cancel(context.Cause(lease)) })
+	c := newClock(rt.Timeout, func() {
+		cancel(fmt.Errorf("handler took longer than %s: %w", rt.Timeout, context.DeadlineExceeded))
+	})
+	return ctx, func(cause error) {
+		stop()
+		c.stop()
+		cancel(cause)
+	}, c
+}
+
+// call runs the handler and publishes its reply. A panic is a failed attempt.
+func (rt *route) call(ctx context.Context, m *transport.Message) (err error) {
+	defer func() {
+		if p := recover(); p != nil {
+			err = panicError(p)
+			rt.group.c.cfg.Log.Error(ctx, "handler panicked", rt.logKey(), slog.String("topic", m.Topic),
+				slog.String("group", rt.group.name), slog.String("msg_id", m.ID), slog.Any("panic", p), slog.String("stack", string(debug.Stack())))
+		}
+	}()
+	if err = rt.Handle(ctx, m); err == nil {
+		err = rt.reply(ctx)
+	}
+	return sane(err)
+}
+
+// sane replaces an error whose methods panic, keeping Reject, RetryAfter or Snooze.
+func sane(err error) error {
+	whole, safe := safeerr.Error(err)
+	if whole {
+		return safe
+	}
+	if how := controlIn(err); how != nil {
+		return &control{verb: how.verb, wait: how.wait, err: safe, undecodable: how.undecodable}
+	}
+	return safe
+}
+
+// controlIn is asControl for an error that may panic.
+func controlIn(err error) (c *control) {
+	defer func() {
+		if recover() != nil {
+			c = nil
+		}
+	}()
+	return asControl(err)
+}

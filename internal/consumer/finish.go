@@ -1,0 +1,166 @@
+package consumer
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+
+	"github.com/capbus/gocap/storage"
+)
+
+// finish ends the inbox transaction, and gives each member an outcome or leaves its task open.
+// It reports a conflict, after which all tasks are open.
+func (a *attempt) finish(mayRepeat bool) (conflict bool) {
+	tx, started := a.inbox.end(), int(a.started.Load())
+	for i, t := range a.tasks {
+		if a.members[i].isolated.Load() || i >= started && a.apart.Load() {
+			t.maxBatch = 1
+		}
+	}
+	if started == 0 { // a hook has ended the goroutine
+		a.members[0].err = errGoexit
+	}
+	if started <= 1 {
+		return a.finishSingle(tx, &a.members[0], mayRepeat)
+	}
+	return a.finishShared(tx, a.members[:started])
+}
+
+func (a *attempt) finishSingle(tx storage.Tx, m *member, mayRepeat bool) (conflict bool) {
+	rt, t, stage, err := a.rt, m.task, a.rt.running, m.err
+	if !m.succeeded() {
+		rollBack(tx)
+	} else if tx != nil {
+		stage, err = rt.committing, a.commit(tx, tx.Settle(a.ctx, t.Lease.Member, rt.success(t.Row)))
+	}
+	switch {
+	case m.deferred.Load():
+	case err == nil:
+		a.succeed(tx != nil, t)
+	case m.err == nil && errors.Is(err, storage.ErrLost):
+		a.job.block(t)
+		rt.group.c.executor.LogUnrecorded(t.Row)
+		rt.group.c.executor.Done(t.Row)
+	case mayRepeat && m.noTx == nil && rt.isConflict(err, tx != nil):
+		return true
+	default:
+		a.fail(stage, t, err, m.noTx)
+	}
+	return false
+}
+
+func (a *attempt) finishShared(tx storage.Tx, members []member) (conflict bool) {
+	var succeeded []*task
+	err, rollback := a.batch.err, a.batch.rollback.Load()
+	clear(a.stopped) // in a batch, results arrive from the last member to the first
+	for i := range members {
+		m := &members[i]
+		if a.stopped[m.task.Key] {
+			m.deferred.Store(true)
+		}
+		if a.noteResult(m); m.succeeded() {
+			succeeded = append(succeeded, m.task)
+		} else if errors.Is(m.err, errGoexit) {
+			err = errGoexit
+		}
+		rollback = rollback || tx != nil && m.needsRollback()
+	}
+	if err != nil || rollback || len(succeeded) == 0 {
+		rollBack(tx)
+	} else if tx != nil {
+		err = a.commitAll(tx, succeeded)
+	}
+	switch {
+	case err != nil:
+		return a.failAll(a.tasks[:len(members)], err, tx != nil)
+	case rollback:
+		a.isolateFailures(members)
+	default:
+		a.succeed(tx != nil, succeeded...) // first, because a failed row may be retried at once
+		a.recordResults(members, tx != nil)
+	}
+	return false
+}
+
+// recordResults completes the members of an attempt whose successes are recorded.
+func (a *attempt) recordResults(members []member, inTx bool) {
+	for i := range members {
+		switch m := &members[i]; {
+		case m.deferred.Load():
+		case m.err == nil:
+			m.committed()
+		case a.rt.isConflict(m.err, inTx):
+			m.task.maxBatch = 1
+		default:
+			a.fail(a.rt.running, m.task, m.err, m.noTx)
+		}
+	}
+}
+
+// isolateFailures makes the members that have caused a rollback run again alone. One failure may
+// have been the effect of another, as in an aborted transaction, so it counts only if it recurs.
+func (a *attempt) isolateFailures(members []member) {
+	found := false
+	for i := range members {
+		m := &members[i]
+		if m.failed.Load() || m.err != nil && !m.deferred.Load() && (m.joined.Load() || m.needsRollback()) {
+			m.task.maxBatch = 1
+		}
+		found = found || m.task.maxBatch == 1
+	}
+	if !found {
+		halve(a.tasks[:len(members)])
+	}
+}
+
+// failAll handles an error that belongs to no single task, and reports whether it is a conflict.
+func (a *attempt) failAll(tasks []*task, err error, inTx bool) (conflict bool) {
+	switch noTx := a.inbox.failure(); {
+	case a.interrupted() || IsSnooze(err) || noTx != nil && !blocksItself(tasks[0].Row, noTx):
+		for _, t := range tasks {
+			if !a.job.blocked[t.Key] {
+				a.fail(a.rt.running, t, err, noTx)
+			}
+		}
+	case a.rt.isConflict(err, inTx):
+		return true
+	default:
+		a.rt.group.c.cfg.Log.Warn(a.ctx, "batch failed, trying smaller ones", a.rt.logKey(), slog.String("group", a.rt.Group),
+			slog.String("subscriber", a.rt.Name), slog.Int("messages", len(tasks)), slog.Any("err", errors.Join(err, noTx)))
+		halve(tasks)
+	}
+	return false
+}
+
+// commitAll commits the transaction together with the successes of several tasks.
+func (a *attempt) commitAll(tx storage.Tx, tasks []*task) error {
+	outcomes := make([]storage.Outcome, len(tasks))
+	for i, t := range tasks {
+		outcomes[i] = a.rt.success(t.Row)
+	}
+	settler := a.rt.group.c.cfg.Storage.(storage.BatchSettler) // the subscription has checked that
+	return a.commit(tx, settler.SettleBatch(a.ctx, tx, tasks[0].Lease.Member, outcomes))
+}
+
+// commit commits the handler's writes, given the result of recording the successes with them.
+func (a *attempt) commit(tx storage.Tx, err error) error {
+	if err == nil {
+		err = tx.Commit()
+	}
+	if err == nil {
+		return nil
+	}
+	rollBack(tx)
+	if cause := context.Cause(a.ctx); cause != nil {
+		err = errors.Join(err, cause)
+	}
+	return fmt.Errorf("commit of the handler's transaction: %w", err)
+}
+
+// rollBack ignores an error, because the one that has caused the rollback is recorded.
+func rollBack(tx storage.Tx) {
+	if tx != nil {
+		_ = tx.Rollback()
+	}
+}

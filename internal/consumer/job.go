@@ -1,0 +1,172 @@
+package consumer
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/capbus/gocap/internal/backoff"
+	"github.com/capbus/gocap/internal/engine"
+	"github.com/capbus/gocap/storage"
+)
+
+// maxBatchConflicts is how often a batch is repeated whole after a conflict, before it is halved.
+const maxBatchConflicts = 3
+
+// job is the rows that a worker has taken: one, or those of a batch or a shared transaction. It
+// makes attempts until each row has an outcome or is released.
+type job struct {
+	rt      *route
+	tasks   []*task         // in the order of each key
+	blocked map[string]bool // ordering keys with a row that has not succeeded
+	permit  *permit         // for the next attempt; nil if that has yet to acquire one
+}
+
+// task is a row of a job.
+type task struct {
+	*engine.Row
+
+	maxBatch int  // the most rows of its next attempt; a failure lowers it
+	done     bool // the executor has it back
+	// handled means that a batch handler has returned result for it without using the transaction.
+	// After a rollback, only its middleware runs again, so the handler's effects are not repeated.
+	handled bool
+	result  error
+}
+
+func (rt *route) newJob(heads []*engine.Row, p *permit) *job {
+	j, size := &job{rt: rt, permit: p, tasks: make([]*task, 0, len(heads))}, rt.batchSize()
+	for _, head := range heads {
+		for _, r := range head.Run() {
+			j.tasks = append(j.tasks, &task{Row: r, maxBatch: size})
+		}
+	}
+	return j
+}
+
+// run starts attempts until next ends. Their handlers are cancelled when work ends.
+func (j *job) run(next, work context.Context) {
+	defer j.releasePermit()
+	for tasks := j.nextTasks(); len(tasks) > 0; tasks = j.nextTasks() {
+		j.repeatOnConflict(next, work, tasks)
+	}
+}
+
+// nextTasks selects the first open task, and those that may share its attempt. It releases the
+// tasks that are behind a failed one.
+func (j *job) nextTasks() (tasks []*task) {
+	for _, t := range j.tasks {
+		if j.blocked[t.Key] {
+			j.release(t)
+		}
+	}
+	j.tasks = slices.DeleteFunc(j.tasks, func(t *task) bool { return t.done })
+	if len(j.tasks) <= 1 {
+		return j.tasks
+	}
+	first, skipped := j.tasks[0], map[string]bool{}
+	for _, t := range j.tasks {
+		if t.Tenant != first.Tenant || t.maxBatch != first.maxBatch || skipped[t.Key] {
+			skipped[t.Key] = t.Key != ""
+		} else if tasks = append(tasks, t); len(tasks) >= min(first.maxBatch, j.rt.batchSize()) {
+			break
+		}
+	}
+	return tasks
+}
+
+// repeatOnConflict makes an attempt, and repeats it after a conflict with another transaction. The
+// worker takes no other message while it waits, which lowers the contention.
+func (j *job) repeatOnConflict(next, work context.Context, tasks []*task) {
+	var patience time.Time // until then, a killed process may be the cause
+	for wait, conflicts := backoff.ForConflicts(), 0; ; conflicts++ {
+		a := j.start(next, work, tasks)
+		if a == nil || !a.run(conflicts < backoff.MaxConflicts || time.Now().Before(patience)) {
+			return
+		}
+		if len(tasks) > 1 && conflicts >= maxBatchConflicts {
+			halve(tasks)
+			return
+		}
+		if expirer, ok := j.rt.group.c.cfg.Storage.(storage.TxExpirer); ok && conflicts == 0 {
+			patience = time.Now().Add(expirer.MaxTxAge())
+		}
+		wait.Sleep(next)
+	}
+}
+
+// start is the only way to begin an attempt. It waits for a permit unless the job has one. It then
+// checks the rows and claims those that were recovered from a crash, after which nothing waits.
+// If any task may not start, it releases that one and returns nil.
+//
+// An attempt that only repeats middleware calls no handler. It needs no permit, and starts even
+// during a pause or a shutdown, because releasing its rows would repeat the handler's effects.
+func (j *job) start(next, work context.Context, tasks []*task) *attempt {
+	rt, executor, lease := j.rt, j.rt.group.c.executor, tasks[0].Lease
+	if slices.ContainsFunc(tasks, func(t *task) bool { return t.handled }) && work.Err() == nil && !lease.Over() {
+		return j.newAttempt(next, work, tasks, rt.group.continueRun(tasks[0].Row), true)
+	}
+	if j.permit == nil {
+		if rt.limited() {
+			executor.Unclaim(work, rowsOf(j.tasks)...)
+		}
+		j.permit = rt.acquire(next, work, lease)
+	}
+	refused := rowsOf(tasks)
+	if j.permit.granted && next.Err() == nil {
+		refused = executor.Begin(j.permit.ctx, refused...) //nolint:contextcheck // it derives from work
+	}
+	if len(refused) == 0 {
+		if run := rt.group.beginRun(tasks[0].Row); run != nil {
+			return j.newAttempt(next, j.permit.ctx, tasks, run, false) //nolint:contextcheck // as above
+		}
+		refused = rowsOf(tasks) // the group is paused
+	}
+	for _, t := range tasks {
+		if slices.Contains(refused, t.Row) {
+			j.release(t)
+		}
+	}
+	return nil
+}
+
+func (j *job) releasePermit() {
+	if j.permit != nil {
+		j.permit.release()
+		j.permit = nil
+	}
+}
+
+// release returns a task to the table, unless it is done. That does not count as an attempt.
+func (j *job) release(t *task) {
+	if !t.done {
+		j.block(t)
+		j.rt.group.c.executor.Release(t.Row)
+	}
+}
+
+// block ends a task that has not succeeded, and keeps later ones with its key from running.
+func (j *job) block(t *task) {
+	if t.done = true; t.Key == "" {
+		return
+	}
+	if j.blocked == nil {
+		j.blocked = map[string]bool{}
+	}
+	j.blocked[t.Key] = true
+}
+
+// halve narrows down a failure that belongs to no single task.
+func halve(tasks []*task) {
+	for _, t := range tasks {
+		t.maxBatch = min(t.maxBatch, (len(tasks)+1)/2)
+	}
+}
+
+func rowsOf(tasks []*task) []*engine.Row {
+	rows := make([]*engine.Row, len(tasks))
+	for i, t := range tasks {
+		rows[i] = t.Row
+	}
+	return rows
+}

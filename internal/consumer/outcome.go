@@ -1,0 +1,129 @@
+package consumer
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"time"
+
+	"github.com/capbus/gocap/internal/engine"
+	"github.com/capbus/gocap/storage"
+)
+
+func (rt *route) success(r *engine.Row) storage.Outcome {
+	return storage.Outcome{ID: r.ID, Kind: storage.Succeed, After: rt.group.c.cfg.KeepDone}
+}
+
+// succeed completes tasks. Their success is stored unless it is committed already.
+func (a *attempt) succeed(committed bool, tasks ...*task) {
+	if len(tasks) == 0 {
+		return
+	}
+	rt, c := a.rt, a.rt.group.c
+	for _, t := range tasks {
+		t.done = true
+		t.Attempted(a.running.Since, nil)
+	}
+	rt.running.Record(nil, 0)
+	if committed {
+		rt.committing.Record(nil, 0)
+		c.executor.Committed(c.cfg.KeepDone, rowsOf(tasks)...)
+	} else {
+		c.executor.Succeeded(c.cfg.KeepDone, rowsOf(tasks)...)
+	}
+}
+
+// fail completes a task that has not succeeded. noTx is the error of beginning the transaction, if any.
+func (a *attempt) fail(stage *engine.Stage, t *task, err, noTx error) {
+	switch a.job.block(t); {
+	case a.interrupted():
+		a.rt.group.c.executor.Release(t.Row)
+	case noTx != nil && !blocksItself(t.Row, noTx):
+		a.recordNoTx(t.Row, noTx)
+	default:
+		a.recordOutcome(stage, t.Row, err)
+	}
+}
+
+// beginAgain is the wait after an attempt that got no inbox transaction.
+const beginAgain = time.Second
+
+// recordNoTx counts no attempt, because the database has failed, not the handler.
+func (a *attempt) recordNoTx(r *engine.Row, failed error) {
+	c := a.rt.group.c
+	c.cfg.Log.Warn(a.ctx, "no inbox transaction, trying again", r.Group, slog.String("topic", r.Topic),
+		slog.String("group", r.Group), slog.String("msg_id", r.MessageID), slog.Any("err", failed))
+	a.rt.committing.Record(failed, beginAgain)
+	r.Attempted(a.running.Since, failed)
+	c.executor.Record(r, storage.Outcome{ID: r.ID, Kind: storage.Retry, After: beginAgain, Error: failed.Error()})
+}
+
+// recordOutcome stores the result of a handler that has not succeeded.
+func (a *attempt) recordOutcome(stage *engine.Stage, r *engine.Row, err error) {
+	rt := a.rt
+	err = withCause(a.ctx, err)
+	r.Attempted(a.running.Since, err)
+	o := rt.outcome(r, err)
+	if o.Kind == storage.Retry {
+		stage.RecordRetry(r, err, o.After)
+	} else if asControl(err) != nil {
+		stage.Record(nil, 0) // the handler decided to snooze or reject the message
+	}
+	rt.attemptFailed(o)
+	if o.Kind != storage.Postpone {
+		rt.log(a.ctx, r, o.Kind == storage.Fail, err)
+	}
+	rt.group.c.executor.Record(r, o)
+}
+
+// isConflict reports whether a run has failed only because of a concurrent transaction. A
+// handler's own decision, such as Reject, has precedence.
+func (rt *route) isConflict(err error, inTx bool) bool {
+	if err == nil || asControl(err) != nil {
+		return false
+	}
+	isolator, ok := rt.group.c.cfg.Storage.(storage.Isolator)
+	return errors.Is(err, storage.ErrConflict) || ok && inTx && isolator.IsConflict(err)
+}
+
+// withCause names the limit that ended the context.
+func withCause(ctx context.Context, err error) error {
+	if cause := context.Cause(ctx); cause != nil && errors.Is(err, ctx.Err()) && !errors.Is(err, cause) {
+		return fmt.Errorf("%w (%w)", err, cause)
+	}
+	return err
+}
+
+// decodeAgain is the wait before an undecodable body is tried again.
+const decodeAgain = 10 * time.Second
+
+func (rt *route) outcome(r *engine.Row, err error) storage.Outcome {
+	how := asControl(err)
+	switch left := rt.group.c.cfg.RetryUndecodableFor - r.Age; {
+	case how == nil:
+		return rt.Policy.Failed(r.Record, err.Error(), false, -1)
+	case how.undecodable && left > 0:
+		return storage.Outcome{ID: r.ID, Kind: storage.Retry, After: min(left, decodeAgain), Error: err.Error()}
+	case how.verb == reject:
+		return rt.Policy.Failed(r.Record, err.Error(), true, -1)
+	case how.verb == retryAfter:
+		return rt.Policy.Failed(r.Record, err.Error(), false, how.wait)
+	}
+	return storage.Outcome{ID: r.ID, Kind: storage.Postpone, After: max(how.wait, time.Millisecond)}
+}
+
+func (rt *route) log(ctx context.Context, r *engine.Row, permanent bool, err error) {
+	attrs := []slog.Attr{
+		slog.String("topic", r.Topic), slog.String("group", r.Group), slog.String("subscriber", r.Subscriber),
+		slog.String("msg_id", r.MessageID), slog.Int("attempt", r.Retries+1), slog.Any("err", err),
+	}
+	if permanent {
+		rt.group.c.cfg.Log.Log.LogAttrs(ctx, slog.LevelError, "handler failed permanently", attrs...)
+		return
+	}
+	rt.group.c.cfg.Log.Warn(ctx, "message not handled, trying again", rt.logKey(), attrs...)
+}
+
+// logKey gives each subscription its own log rate limit.
+func (rt *route) logKey() string { return rt.group.name + "\x00" + rt.Name }

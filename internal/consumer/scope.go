@@ -1,0 +1,145 @@
+package consumer
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"sync/atomic"
+
+	"github.com/capbus/gocap/internal/handlercall"
+	"github.com/capbus/gocap/storage"
+)
+
+// errDeferred is what middleware gets for a message that has no result in this attempt.
+var errDeferred = fmt.Errorf("the message runs again, apart from others of its batch or transaction (%w)", Snooze(0))
+
+// scope implements handlercall.Scope. It decides whether its layer may use a shared transaction
+// when the layer asks for that, and so before it can affect another message.
+type scope struct {
+	member *member
+	role   handlercall.Role
+	wrote  atomic.Bool // it counts in member.writers
+}
+
+// enter returns the context for a layer of the member's middleware, or for its handler.
+func (m *member) enter(ctx context.Context, role handlercall.Role) context.Context {
+	s := &scope{member: m, role: role}
+	return storage.ContextWithTx(handlercall.With(ctx, s), s.tx)
+}
+
+func (s *scope) Enter(ctx context.Context, role handlercall.Role) context.Context {
+	if !s.member.attempt.shared() {
+		return ctx
+	}
+	return s.member.enter(ctx, role)
+}
+
+func (s *scope) StartHandler() error { return s.member.attempt.permit.start() }
+
+// tx is the storage.TxFunc of the layer.
+func (s *scope) tx() (storage.Tx, error) {
+	if err := s.UseTx(); err != nil {
+		return nil, err
+	}
+	return s.member.attempt.inbox.get()
+}
+
+func (s *scope) UseTx() error {
+	m := s.member
+	if err := s.Deferred(); err != nil {
+		return err
+	}
+	if s.role == handlercall.Middleware && m.attempt.shared() {
+		if !m.failed.Load() { // middleware that only records failures can keep its batches
+			m.attempt.rt.stopSharing("middleware takes the inbox transaction, so messages run one at a time; " +
+				"if they may share it, wrap the middleware in subscribe.TxSafe, and set Options.TenantHeader if it sets the tenant")
+		}
+		if err := m.alone(); err != nil {
+			return err
+		}
+	}
+	if !s.wrote.Swap(true) {
+		m.writers.Add(1)
+	}
+	return nil
+}
+
+func (s *scope) Undone() {
+	if s.role == handlercall.Tracker && s.wrote.Swap(false) {
+		s.member.writers.Add(-1)
+	}
+}
+
+func (s *scope) AfterCommit(f func(context.Context) error) bool {
+	m, a := s.member, s.member.attempt
+	if !a.shared() || !a.inbox.begun() {
+		return false
+	}
+	a.rt.stopSharing("an idempotency tracker keeps its keys outside the inbox transaction, so messages run one at a time; " +
+		"use gormtracker with Config.Tx")
+	if a.closed.Store(true); !a.shared() {
+		return false
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.afterCommit = append(m.afterCommit, f)
+	return true
+}
+
+// committed calls the functions of AfterCommit.
+func (m *member) committed() {
+	m.mu.Lock()
+	functions, a := m.afterCommit, m.attempt
+	m.mu.Unlock()
+	for _, f := range functions {
+		log := a.rt.group.c.cfg.Log
+		log.Guard(a.ctx, "MarkAsProcessed", func() {
+			if err := f(a.ctx); err != nil {
+				log.Warn(a.ctx, "idempotency key of a handled message not recorded", a.rt.logKey(),
+					slog.String("group", a.rt.Group), slog.String("msg_id", m.task.MessageID), slog.Any("err", err))
+			}
+		})
+	}
+}
+
+func (s *scope) Alone() error {
+	s.member.attempt.apart.Store(true) // the later messages probably ask for the same
+	return s.member.alone()
+}
+
+// alone lets no further member start. The first member then has the attempt to itself, and any
+// other is deferred.
+func (m *member) alone() error {
+	if m.attempt.closed.Store(true); !m.attempt.shared() {
+		return nil
+	}
+	return m.isolate()
+}
+
+func (s *scope) Defer() error { return s.member.isolate() }
+
+func (m *member) isolate() error {
+	m.isolated.Store(true)
+	m.deferred.Store(true)
+	return errDeferred
+}
+
+func (s *scope) Deferred() error {
+	if s.member.deferred.Load() {
+		return errDeferred
+	}
+	return nil
+}
+
+func (s *scope) InBatch() bool { return s.member.attempt.rt.Joins && s.member.attempt.shared() }
+
+func (s *scope) SurroundsOthers() bool {
+	return s.InBatch() && s.member.joined.Load() && !s.member.attempt.batch.rollback.Load()
+}
+
+// stopSharing makes each message of the subscription run alone until the bus stops.
+func (rt *route) stopSharing(warning string) {
+	if !rt.unshared.Swap(true) {
+		rt.group.c.cfg.Advice.Warn(warning, slog.String("group", rt.Group), slog.String("subscriber", rt.Name))
+	}
+}

@@ -1,0 +1,120 @@
+package engine
+
+import (
+	"context"
+	"log/slog"
+	"slices"
+	"time"
+
+	"github.com/capbus/gocap/internal/backoff"
+	"github.com/capbus/gocap/storage"
+)
+
+// Begin is the last step before an attempt for rows of one lease. It returns those that must not
+// start, which the caller releases: an operator has withdrawn them, or they are no longer owned.
+//
+// It claims the rows that were recovered from a crash, so that the next crash counts against
+// them. The caller must therefore have nothing else to wait for, such as a worker or a permit.
+func (e *Executor) Begin(ctx context.Context, rs ...*Row) (refused []*Row) {
+	ended := func() bool { return ctx.Err() != nil || rs[0].Lease.Over() }
+	if !ended() {
+		refused = e.withdrawn(ctx, rs)
+	}
+	if len(refused) == 0 && slices.ContainsFunc(rs, (*Row).recovered) && !ended() {
+		refused = e.claimRecovered(ctx, e.gate.markClaimed(rs))
+	}
+	if ended() {
+		return rs
+	}
+	return refused
+}
+
+func (r *Row) recovered() bool { return r.slot != nil }
+
+// claimRecovered refuses all rows after an error. The write may have happened, but releasing them
+// undoes it, so that a database error does not count as a crash.
+func (e *Executor) claimRecovered(ctx context.Context, rs []*Row) (refused []*Row) {
+	if len(rs) == 0 {
+		return nil
+	}
+	claimed, err := e.claim(ctx, rs)
+	if err != nil {
+		return rs
+	}
+	for _, r := range rs {
+		if rec := claimed[r.ID]; rec == nil || rec.Final && (!r.Final || rec.Withdrawn()) {
+			refused = append(refused, r)
+		} else {
+			r.Status, r.Takeovers = rec.Status, rec.Takeovers
+		}
+	}
+	return refused
+}
+
+// claim records the start of rows of one lease, and returns those that are still owned.
+func (e *Executor) claim(ctx context.Context, rs []*Row) (map[storage.ID]*storage.Record, error) {
+	recs := make([]*storage.Record, len(rs))
+	for i, r := range rs {
+		recs[i] = r.Record
+	}
+	wctx, cancel := context.WithTimeout(ctx, recordTimeout)
+	renewer := rs[0].Lease.renewer
+	stage := renewer.Stage("claiming delayed or recovered messages in")
+	stage.Begin()
+	claimed, err := rs[0].Lease.Claim(wctx, recs...)
+	stage.End(err, renewer.Lease()/3)
+	cancel()
+	if err != nil && ctx.Err() == nil {
+		e.cfg.Log.Warn(ctx, "claiming messages failed; retrying", "", slog.Int("rows", len(rs)), slog.Any("err", err))
+		backoff.Sleep(ctx, 100*time.Millisecond)
+	}
+	byID := make(map[storage.ID]*storage.Record, len(claimed))
+	for _, rec := range claimed {
+		byID[rec.ID] = rec
+	}
+	return byID, err
+}
+
+// Unclaim undoes Begin's claims of rows that stay in flight but have to wait, so that a crash during
+// the wait does not count against them. If the write fails, they stay claimed.
+func (e *Executor) Unclaim(ctx context.Context, rs ...*Row) {
+	var claimed []*Row
+	var outcomes []storage.Outcome
+	for _, r := range rs {
+		if e.gate.unclaim(r) {
+			claimed, outcomes = append(claimed, r), append(outcomes, storage.Outcome{ID: r.ID, Kind: storage.Release, Claimed: true})
+		}
+	}
+	if len(claimed) == 0 {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, recordTimeout)
+	defer cancel()
+	if _, err := claimed[0].Lease.Settle(ctx, outcomes...); err != nil {
+		e.gate.markClaimed(claimed)
+	}
+}
+
+// UnclaimAfter calls Unclaim for the rows that have seen several crashes, unless stop is called
+// within the wait. The caller must call stop before it completes the rows.
+func (e *Executor) UnclaimAfter(ctx context.Context, wait time.Duration, rs []*Row) (stop func()) {
+	var isolated []*Row
+	for _, r := range rs {
+		if r.claim == alone {
+			isolated = append(isolated, r)
+		}
+	}
+	if len(isolated) == 0 {
+		return func() {}
+	}
+	done := make(chan struct{})
+	timer := time.AfterFunc(wait, func() {
+		defer close(done)
+		e.Unclaim(ctx, isolated...)
+	})
+	return func() {
+		if !timer.Stop() {
+			<-done
+		}
+	}
+}

@@ -1,0 +1,77 @@
+// Package handlercall connects the library's middleware, trackers and sagas to the attempt in
+// which they handle a message. That matters when several messages share the attempt, as in a
+// batch, and when the attempt has a permit of a rate limit.
+package handlercall
+
+import "context"
+
+// Role is the kind of code that runs with a Scope.
+type Role uint8
+
+const (
+	// Middleware may prepare the inbox transaction for its own message, and so cannot share it.
+	Middleware Role = iota
+	// Safe code may share the transaction. It is a handler, or middleware that is declared safe.
+	Safe
+	// Tracker is like Safe, and can undo its own writes; see Scope.Undone.
+	Tracker
+)
+
+// Scope is one layer of the code that handles a message. A deferred message gets no result in this
+// attempt. It runs again at once, which does not count as an attempt.
+type Scope interface {
+	// Enter returns the context for the next layer.
+	Enter(ctx context.Context, role Role) context.Context
+	// StartHandler is called just before the application's function, and uses up the permit of a
+	// rate limit. After an error, the function must not be called.
+	StartHandler() error
+
+	// Alone returns nil if the message has the attempt to itself from now on. Otherwise it is Defer.
+	Alone() error
+	// Defer defers the message to an attempt of its own, and returns the error to pass on. It
+	// is only for a message that shares its attempt.
+	Defer() error
+	// Deferred returns that error if the message has been deferred.
+	Deferred() error
+
+	// UseTx is called before the layer gets the inbox transaction from somewhere other than its
+	// context. After an error, it must not use the transaction.
+	UseTx() error
+	// Undone reports that none of a Tracker's writes for this message remain in the transaction.
+	Undone()
+	// AfterCommit reports whether another message can still roll back this one's writes. If so,
+	// f is called once the message has committed.
+	AfterCommit(f func(context.Context) error) bool
+
+	// InBatch reports whether the middleware calls of other messages nest with those of this one.
+	InBatch() bool
+	// SurroundsOthers reports whether other messages have run within this one's middleware, and
+	// may still commit. A rollback to a savepoint would undo their writes too.
+	SurroundsOthers() bool
+}
+
+type key struct{}
+
+// With returns a context that carries s.
+func With(ctx context.Context, s Scope) context.Context { return context.WithValue(ctx, key{}, s) }
+
+// From returns the Scope of ctx. Without one, the result describes an unlimited attempt for one message.
+func From(ctx context.Context) Scope {
+	if s, ok := ctx.Value(key{}).(Scope); ok {
+		return s
+	}
+	return single{}
+}
+
+type single struct{}
+
+func (single) Enter(ctx context.Context, _ Role) context.Context { return ctx }
+func (single) StartHandler() error                               { return nil }
+func (single) Alone() error                                      { return nil }
+func (single) Defer() error                                      { return nil }
+func (single) Deferred() error                                   { return nil }
+func (single) UseTx() error                                      { return nil }
+func (single) Undone()                                           {}
+func (single) AfterCommit(func(context.Context) error) bool      { return false }
+func (single) InBatch() bool                                     { return false }
+func (single) SurroundsOthers() bool                             { return false }
