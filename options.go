@@ -178,7 +178,8 @@ type Options struct {
 	MaxOrderedBacklog int
 	// MaxInFlightBytes is the size of the headers and bodies in memory at which the outbox,
 	// and each group, stops loading messages. A single larger message is still processed.
-	// The transport's prefetch is separate. Defaults to 33554432.
+	// A subscription with a limit across instances counts separately, and so does the
+	// transport's prefetch. Defaults to 33554432.
 	MaxInFlightBytes int
 	// HandlerTimeout ends the context of a handler after this time. The wait for the
 	// inbox transaction does not count. Without a timeout, a handler that hangs keeps
