@@ -85,6 +85,23 @@ func TestDotEnvWithColonsAndValuesOfSeveralLines(t *testing.T) {
 	}
 }
 
+func TestDotEnvWithAnyLineEnd(t *testing.T) {
+	t.Parallel()
+	for _, end := range []string{"\n", "\r\n", "\r", "\r\r\n"} {
+		var o gocap.Options
+		err := o.LoadDotEnv("CAP", []byte("# shop"+end+"CAP_BATCH_SIZE=7"+end+"CAP_KEY_RUN=3"+end))
+		if err != nil || o.BatchSize != 7 || o.KeyRun != 3 {
+			t.Errorf("%q: got %d and %d, %v", end, o.BatchSize, o.KeyRun, err)
+		}
+		for _, value := range []string{"many", `"7`} { // the open quote takes in the next line
+			err = o.LoadDotEnv("CAP", []byte("CAP_BATCH_SIZE="+value+end+"PASSWORD=hunter2"+end+`NAME=a"`))
+			if err == nil || strings.Contains(err.Error(), "hunter2") {
+				t.Errorf("%q after %s: got %v", end, value, err)
+			}
+		}
+	}
+}
+
 func TestEmptyListAllowsNoReplyTopic(t *testing.T) {
 	t.Setenv("\uFEFFSHOP_ALLOWED_REPLY_TOPICS", "[]")
 	var fromFile, fromEnv gocap.Options

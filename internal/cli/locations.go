@@ -69,7 +69,7 @@ func splitDatabases(text string) (entries []string) {
 		name, rest := cutName(word)
 		return name == "" || keywordList.MatchString(rest)
 	}
-	for line := range strings.Lines(text) {
+	for line := range strings.Lines(strings.ReplaceAll(text, "\r", "\n")) {
 		if words := strings.Fields(line); slices.ContainsFunc(words, partOfAddress) {
 			entries = append(entries, strings.TrimSpace(line))
 		} else {

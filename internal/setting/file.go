@@ -13,8 +13,13 @@ import (
 // ByteOrderMark is what some editors put at the start of a file.
 const ByteOrderMark = "\uFEFF"
 
-// Text returns a file as UTF-8 without a byte order mark. Windows PowerShell writes UTF-16.
+// Text returns a file as UTF-8 without a byte order mark, and with LF line ends.
 func Text(data []byte) string {
+	return strings.NewReplacer("\r\n", "\n", "\r", "\n").Replace(toUTF8(data))
+}
+
+// toUTF8 also reads UTF-16, which Windows PowerShell writes.
+func toUTF8(data []byte) string {
 	var order binary.ByteOrder
 	switch {
 	case bytes.HasPrefix(data, []byte{0xFF, 0xFE}):
@@ -32,7 +37,7 @@ func Text(data []byte) string {
 }
 
 // variable matches a line of a .env file. A quoted value may span several.
-var variable = regexp.MustCompile(`(?m)^[ \t]*(?:export[ \t]+)?([\w.-]+)[ \t]*[=:]([ \t]*"[^"]*"|[ \t]*'[^']*'|.*?)(?:[ \t]+#.*)?[ \t\r]*$`)
+var variable = regexp.MustCompile(`(?m)^[ \t]*(?:export[ \t]+)?([\w.-]+)[ \t]*[=:]([ \t]*"[^"]*"|[ \t]*'[^']*'|.*?)(?:[ \t]+#.*)?[ \t]*$`)
 
 // Variables returns the variables of a .env file in the form of os.Environ.
 func Variables(text string) (pairs []string) {

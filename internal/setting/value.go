@@ -43,6 +43,9 @@ func Set(field reflect.Value, value any) (err error) {
 		}
 	}
 	if err != nil {
+		if first, _, more := strings.Cut(strings.ReplaceAll(text, "\r", "\n"), "\n"); more {
+			text = first + "…" // an unclosed quote takes in other variables, which may be secret
+		}
 		return fmt.Errorf("invalid value %.40q: %w", text, err)
 	}
 	return nil
