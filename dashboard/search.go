@@ -44,7 +44,7 @@ func (d *Dashboard) search(ctx context.Context, r *request) error {
 	}
 	p := searchPage{Names: found.Names, Next: found.Next}
 	for _, m := range found.Messages {
-		p.Table.Rows = append(p.Table.Rows, &tableRow{Message: m.Message, Field: m.Field})
+		p.Table.Rows = append(p.Table.Rows, &tableRow{Message: m.Message, Field: m.Field, Preview: m.Excerpt})
 		if l, ok := listOf(m, q.Text); ok && !slices.Contains(p.Lists, l) {
 			p.Lists = append(p.Lists, l)
 		}

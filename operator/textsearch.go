@@ -1,16 +1,13 @@
 package operator
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"encoding/hex"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
 	"net/url"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -18,13 +15,16 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"github.com/capbus/gocap/internal/textmatch"
 	"github.com/capbus/gocap/internal/wire"
 	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/transport"
 )
 
 // Search is what Services.Search looks for.
 type Search struct {
-	// Text is an identifier, a part of an error text, or whole words or numbers of a body.
+	// Text is an identifier, a part of an error text, or whole words or numbers of a body. In a
+	// body, case, JSON escapes and white space around JSON's punctuation are ignored.
 	Text string
 	// After is Matches.Next of an earlier search for the text. Only older messages are searched.
 	After string
@@ -53,6 +53,8 @@ type Match struct {
 	*Message
 
 	Field Field `json:"field"`
+	// Excerpt is the matching part of the body with its surroundings, for FieldBody.
+	Excerpt string `json:"excerpt,omitempty"`
 }
 
 // Matches is the result of Services.Search.
@@ -141,7 +143,7 @@ func (s Services) Search(ctx context.Context, q Search) (Matches, error) {
 		collect(func(ctx context.Context, o *Operator) (m Matches, err error) {
 			found, err := o.Find(ctx, q.Text)
 			for _, row := range found.Messages {
-				m.Messages = append(m.Messages, Match{row, FieldID})
+				m.Messages = append(m.Messages, Match{Message: row, Field: FieldID})
 			}
 			return m, err
 		})
@@ -175,44 +177,36 @@ type scan struct {
 	name   string // of its cursor
 	filter Filter
 	page   storage.Page
-	match  func(*Message) Field // empty if the message does not match
+	match  func(*Message) Match // without a Field if the message does not match
 }
 
 func (q Search) scans(box Box) []scan {
 	failing := func(field Field, f Filter) scan {
 		f.Box, f.States = box, []State{Failed, Retrying}
-		return scan{string(field), f, storage.Page{Limit: matchesPerScan}, func(*Message) Field { return field }}
+		return scan{string(field), f, storage.Page{Limit: matchesPerScan}, func(m *Message) Match { return Match{Message: m, Field: field} }}
 	}
 	scans := []scan{failing(FieldError, Filter{ErrorText: q.Text})}
 	if strings.Contains(q.Text, "*") {
 		scans = append(scans, failing(FieldCause, Filter{Cause: q.Text}))
 	}
 	// Each message matches in at most one of the following scans, so that no later page repeats it.
-	content := func(name, headerPart, bodyPart string, match func(*Message) Field) {
-		page := storage.Page{Limit: candidatesPerPage, Content: true, HeaderPart: headerPart, BodyPart: bodyPart}
-		scans = append(scans, scan{name, Filter{Box: box}, page, match})
-	}
-	header := string(wire.Value(q.Text))
+	header := storage.Page{Limit: candidatesPerPage, Content: true, HeaderPart: string(wire.Value(q.Text))}
 	if isTraceID(q.Text) {
-		header = q.Text
+		header.HeaderPart = q.Text
 	}
-	if q.HideBody != nil { // the storage's choice of rows, and so the cursor, would tell what hidden bodies contain
-		content("header", header, "", q.matchHeader)
-		content("body", "", "", func(m *Message) Field {
-			return fieldIf(FieldBody, q.matchHeader(m) == "" && !q.HideBody(m) && q.inBody(m))
-		})
-		return scans
+	body, pattern := storage.Page{Limit: candidatesPerPage, Content: true}, textmatch.Compile(q.Text)
+	if q.HideBody == nil { // the storage's choice of rows, and so the cursor, would tell what hidden bodies contain
+		body.BodyWord = pattern.Word()
 	}
-	verbatim := func(m *Message) bool { return bytes.Contains(searchedBody(m), []byte(q.Text)) }
-	content("content", header, q.Text, func(m *Message) Field {
-		return cmp.Or(q.matchHeader(m), fieldIf(FieldBody, verbatim(m) && q.inBody(m)))
-	})
-	if strings.ContainsFunc(q.Text, mayBeEscaped) {
-		content("escaped", "", `\`, func(m *Message) Field {
-			return fieldIf(FieldBody, q.matchHeader(m) == "" && !verbatim(m) && q.inBody(m))
-		})
-	}
-	return scans
+	return append(scans,
+		scan{"header", Filter{Box: box}, header, func(m *Message) Match { return Match{Message: m, Field: q.matchHeader(m)} }},
+		scan{"body", Filter{Box: box}, body, func(m *Message) Match {
+			if q.matchHeader(m) != "" || q.HideBody != nil && q.HideBody(m) {
+				return Match{}
+			}
+			excerpt, found := pattern.Find(m.Body)
+			return Match{Message: m, Field: fieldIf(FieldBody, found), Excerpt: excerpt}
+		}})
 }
 
 func fieldIf(f Field, matches bool) Field {
@@ -229,44 +223,6 @@ func (q Search) matchHeader(m *Message) Field {
 		}
 	}
 	return fieldIf(FieldHeader, m.TraceID() == q.Text)
-}
-
-func searchedBody(m *Message) []byte { return m.Body[:min(len(m.Body), storage.SearchedBodyBytes)] }
-
-func (q Search) inBody(m *Message) bool {
-	body := searchedBody(m)
-	return containsWords(body, q.Text) || bytes.ContainsRune(body, '\\') && containsWords(unescapeJSON(body), q.Text)
-}
-
-// mayBeEscaped reports whether a common JSON encoder escapes r. That of Go escapes &, for example,
-// and those of .NET and Python all but ASCII.
-func mayBeEscaped(r rune) bool { return r < ' ' || r > '~' || strings.ContainsRune("\"\\/<>&'+`", r) }
-
-var jsonEscapes = regexp.MustCompile(`(\\u[[:xdigit:]]{4}|\\["\\/bfnrt])+`)
-
-func unescapeJSON(body []byte) []byte {
-	return jsonEscapes.ReplaceAllFunc(body, func(escapes []byte) []byte {
-		var text string
-		_ = json.Unmarshal(fmt.Appendf(nil, `"%s"`, escapes), &text) // the pattern matches only valid ones
-		return []byte(text)
-	})
-}
-
-// containsWords finds text where it is not part of a longer word or number, so that 295 does not
-// match 12950 or a random id.
-func containsWords(body []byte, text string) bool {
-	inWord := func(b byte) bool { return '0' <= b && b <= '9' || 'a' <= b|0x20 && b|0x20 <= 'z' }
-	for from := 0; ; from++ {
-		i := bytes.Index(body[from:], []byte(text))
-		if i < 0 {
-			return false
-		}
-		from += i
-		end := from + len(text)
-		if (from == 0 || !inWord(body[from-1]) || !inWord(text[0])) && (end == len(body) || !inWord(body[end]) || !inWord(body[end-1])) {
-			return true
-		}
-	}
 }
 
 // TraceID returns the trace id in the header traceparent, if there is a valid one.
@@ -328,9 +284,10 @@ func (o *Operator) scan(ctx context.Context, s scan, deadline time.Time) (found 
 		}
 		for i, row := range l.Rows {
 			m := o.messageOf(s.filter.Box, row)
-			if field := s.match(m); field != "" {
+			if match := s.match(m); match.Field != "" {
+				m.Key = cmp.Or(m.Key, m.Headers[transport.HeaderKey])
 				m.Headers, m.Body = nil, nil
-				found = append(found, Match{m, field})
+				found = append(found, match)
 			}
 			if len(found) == matchesPerScan && i+1 < len(l.Rows) {
 				l.Next = row.Position.Seq

@@ -178,12 +178,15 @@ type Page struct {
 	// the first, or the first SearchedBodyBytes of its body the second. An empty one matches
 	// nothing, unless both are. A storage may ignore them; the caller checks the rows.
 	HeaderPart, BodyPart string
+	// BodyWord consists of lower-case ASCII letters and digits. It lets the storage leave out a row
+	// whose whole body does not contain it in any case. A storage may ignore it; the caller checks the rows.
+	BodyWord string
 	// Unfinished lets the storage leave out terminal rows, so that it can find held ones without
 	// scanning those. A storage may ignore it; the caller checks the rows.
 	Unfinished bool
 }
 
-// SearchedBodyBytes is how much of a body is searched.
+// SearchedBodyBytes is how much of a body Page.BodyPart covers.
 const SearchedBodyBytes = 16 << 10
 
 // Validate reports what is wrong with the page.

@@ -14,7 +14,8 @@ func (a *app) searchCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "search TEXT", Short: "Find messages by id, key, trace id, body or error", Args: cobra.ExactArgs(1),
 		Long: `Find messages by id, header value (such as a key), trace id, whole words of the body, or part of
-the error. It also finds sagas, topics, groups and instances by name.
+the error. It also finds sagas, topics, groups and instances by name. In a body, it ignores case,
+JSON escapes, and white space around JSON's punctuation.
 
 Only ids have an index. For the rest, it scans from the newest message, and says how to continue.`,
 		Example: "  gocap search 295\n  gocap search 'no such host'", ValidArgsFunction: cobra.NoFileCompletions,
@@ -59,10 +60,10 @@ func (a *app) printMatches(found operator.Matches) error {
 		a.notef("No message matches.")
 		return nil
 	}
-	t := table{{"SERVICE", "MESSAGE ID", "BOX", "STATE", "TOPIC", "GROUP", "ADDED", "FOUND IN", "FAILED AT", "LAST ERROR", "NOTE"}}
+	t := table{{"SERVICE", "MESSAGE ID", "BOX", "STATE", "TOPIC", "GROUP", "KEY", "ADDED", "FOUND IN", "EXCERPT", "FAILED AT", "LAST ERROR", "NOTE"}}
 	for _, m := range found.Messages {
-		t.add(m.Service, m.MessageID, m.Box, m.State.String(), m.Topic, m.Group, formatTime(m.AddedAt), string(m.Field),
+		t.add(m.Service, m.MessageID, m.Box, m.State.String(), m.Topic, m.Group, shorten(m.Key), formatTime(m.AddedAt), string(m.Field), m.Excerpt,
 			formatTime(m.FailedAt), shorten(m.LastError), stateNote(m.Message))
 	}
-	return a.printTable(t.withoutEmpty("SERVICE", "FAILED AT", "LAST ERROR", "NOTE"))
+	return a.printTable(t.withoutEmpty("SERVICE", "KEY", "EXCERPT", "FAILED AT", "LAST ERROR", "NOTE"))
 }

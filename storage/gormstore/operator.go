@@ -64,9 +64,9 @@ func (s *Store) list(ctx context.Context, f storage.Filter, p storage.Page) (sto
 	}
 	var l storage.Listing
 	left := maxScanned
-	if v.Source == dialect.InStates && f.Key+f.CorrelationID+f.ErrorText+p.HeaderPart+p.BodyPart != "" {
+	if v.Source == dialect.InStates && f.Key+f.CorrelationID+f.ErrorText+p.HeaderPart+p.BodyPart+p.BodyWord != "" {
 		left = maxScattered
-	} else if f.CorrelationID+p.HeaderPart+p.BodyPart != "" {
+	} else if f.CorrelationID+p.HeaderPart+p.BodyPart+p.BodyWord != "" {
 		left = maxHeaderScans
 	}
 	step := maxScanned
@@ -108,7 +108,7 @@ func timeLimit(limit time.Duration) (passed func() bool) {
 // view chooses the access path. none means that no row can match.
 func (s *Store) view(ctx context.Context, f storage.Filter, p storage.Page) (v dialect.View, none bool, err error) {
 	v = dialect.View{Filter: f, Low: 0, High: math.MaxInt64, Oldest: p.Oldest, Window: max(firstWindow, p.Limit)}
-	v.HeaderPart, v.BodyPart, v.Unfinished = p.HeaderPart, p.BodyPart, p.Unfinished
+	v.HeaderPart, v.BodyPart, v.BodyWord, v.Unfinished = p.HeaderPart, p.BodyPart, p.BodyWord, p.Unfinished
 	if p.After > 0 {
 		v.Advance(p.After)
 	}

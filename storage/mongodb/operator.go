@@ -159,7 +159,7 @@ func seqRange(f *storage.Filter, p storage.Page) bson.M {
 
 // searched returns the projection that matches needs.
 func searched(f *storage.Filter, p *storage.Page) bson.M {
-	if p.BodyPart != "" {
+	if p.BodyPart != "" || p.BodyWord != "" {
 		return bson.M{}
 	}
 	if rowfilter.NeedsHeaders(f) || p.HeaderPart != "" {

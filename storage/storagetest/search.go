@@ -17,7 +17,7 @@ func operatorSearch(e *env) {
 	recs := e.messages(3, m)
 	recs[0].Headers = wire.EncodeHeaders(map[string]string{"cap-key": `订单"<1>`, "cap-corr-id": "c1"})
 	recs[1].Headers = wire.EncodeHeaders(map[string]string{"cap-corr-id": "c10", "note": `"cap-corr-id":"c1"`})
-	recs[2].Key, recs[2].Body = "k", []byte("\x00\xff订单 295%")
+	recs[2].Key, recs[2].Body = "k", []byte("\x00\xff订单 295%\x00\xc3ZoE7")
 	e.publish(recs...)
 	for i, text := range []string{"Card DECLINED: 余额不足", "disk is 100% full", "timeout"} {
 		e.mustSettle(m, storage.Outcome{ID: recs[i].ID, Kind: storage.Fail, Attempt: 1, After: time.Hour, Error: text})
@@ -53,6 +53,7 @@ func operatorParts(e *env, o storage.Operator, recs []*storage.Record) {
 	}{
 		{storage.Page{HeaderPart: `"c10"`}, recs[1:2]},
 		{storage.Page{BodyPart: "订单 295%"}, recs[2:]},
+		{storage.Page{BodyWord: "zoe7"}, recs[2:]},
 		{storage.Page{HeaderPart: `"c10"`, BodyPart: "295"}, recs[1:]},
 	} {
 		c.page.Limit = storage.MaxPage
@@ -60,6 +61,6 @@ func operatorParts(e *env, o storage.Operator, recs []*storage.Record) {
 		e.must(err, "list")
 		l.Rows = slices.DeleteFunc(l.Rows, func(r *storage.Row) bool { return !slices.Contains(idsOf(c.want), r.ID) })
 		slices.Reverse(l.Rows)
-		e.wantRows("rows with the part "+c.page.HeaderPart+c.page.BodyPart, recordsOf(l.Rows), c.want...)
+		e.wantRows("rows with the part "+c.page.HeaderPart+c.page.BodyPart+c.page.BodyWord, recordsOf(l.Rows), c.want...)
 	}
 }

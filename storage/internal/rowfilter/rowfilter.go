@@ -33,9 +33,9 @@ func Matches(f *storage.Filter, r *storage.Record, added time.Time) bool {
 		!added.Before(f.AddedFrom) && (f.AddedBefore.IsZero() || added.Before(f.AddedBefore))
 }
 
-// Wanted applies the hints of a page: Unfinished, HeaderPart and BodyPart.
+// Wanted applies the hints of a page: Unfinished, HeaderPart, BodyPart and BodyWord.
 func Wanted(p *storage.Page, r *storage.Record) bool {
-	if p.Unfinished && r.Final {
+	if p.Unfinished && r.Final || p.BodyWord != "" && !bytes.Contains(bytes.ToLower(r.Body), []byte(p.BodyWord)) {
 		return false
 	}
 	return p.HeaderPart == "" && p.BodyPart == "" ||

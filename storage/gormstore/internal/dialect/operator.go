@@ -42,6 +42,9 @@ type Builder interface {
 	IDIn(ids []storage.ID) string
 	HasPrefix(column, prefix string) string
 	After(columns []string, values ...string) string
+	// BodyMayHaveWord returns the condition for storage.Page.BodyWord. It passes a body of more than
+	// storage.SearchedBodyBytes unread, which bounds the cost of a statement.
+	BodyMayHaveWord(word string) string
 	// HeadersContain, BodyContains and ErrorContains return conditions. The last ignores case.
 	HeadersContain(part []byte) string
 	BodyContains(part []byte) string // in the first storage.SearchedBodyBytes
@@ -107,8 +110,8 @@ type View struct {
 	Limit     int // maximum number of rows returned
 
 	// These are as in storage.Page.
-	HeaderPart, BodyPart string
-	Unfinished           bool
+	HeaderPart, BodyPart, BodyWord string
+	Unfinished                     bool
 }
 
 // MessageScope is where a message id is unique.
@@ -218,6 +221,9 @@ func (o OperatorSQL) hit(v View) string {
 	condition := o.matching(v.Filter)
 	if v.Unfinished {
 		condition += ` AND expires_at IS NULL`
+	}
+	if v.BodyWord != "" {
+		condition += ` AND (` + o.BodyMayHaveWord(v.BodyWord) + `)`
 	}
 	var parts []string
 	if v.HeaderPart != "" {

@@ -189,6 +189,10 @@ func (w *builder) BodyContains(part []byte) string {
 	return "INSTR(LEFT(body, " + strconv.Itoa(storage.SearchedBodyBytes) + "), " + w.Add(part, "bytea") + ") > 0"
 }
 
+func (w *builder) BodyMayHaveWord(word string) string {
+	return "size > " + strconv.Itoa(storage.SearchedBodyBytes) + " OR INSTR(CAST(LOWER(CONVERT(body USING latin1)) AS BINARY), " + w.Add([]byte(word), "bytea") + ") > 0"
+}
+
 func (w *builder) ErrorContains(part string) string {
 	return "INSTR(CAST(LOWER(CONVERT(last_error USING utf8mb4)) AS BINARY), " + w.Add(strings.ToLower(part), "text") + ") > 0"
 }

@@ -113,6 +113,10 @@ func (w *builder) BodyContains(part []byte) string {
 	return `position(` + w.Add(part, "bytea") + ` IN substring(body FOR ` + strconv.Itoa(storage.SearchedBodyBytes) + `)) > 0`
 }
 
+func (w *builder) BodyMayHaveWord(word string) string {
+	return `octet_length(body) > ` + strconv.Itoa(storage.SearchedBodyBytes) + ` OR strpos(lower(encode(body, 'escape') COLLATE "C"), ` + w.Add(word, "text") + `) > 0`
+}
+
 func (w *builder) ErrorContains(part string) string {
 	return `strpos(lower(last_error COLLATE "C"), lower(` + w.Add(part, "text") + ` COLLATE "C")) > 0`
 }

@@ -100,6 +100,10 @@ func (w *builder) BodyContains(part []byte) string {
 	return `instr(substr(body, 1, ` + strconv.Itoa(storage.SearchedBodyBytes) + `), ` + w.Add(part, "bytea") + `) > 0`
 }
 
+func (w *builder) BodyMayHaveWord(word string) string {
+	return `length(body) > ` + strconv.Itoa(storage.SearchedBodyBytes) + ` OR instr(CAST(lower(body) AS BLOB), ` + w.Add([]byte(word), "bytea") + `) > 0`
+}
+
 func (w *builder) ErrorContains(part string) string {
 	return `instr(lower(last_error), lower(` + w.Add(part, "text") + `)) > 0`
 }

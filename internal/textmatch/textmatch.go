@@ -1,0 +1,112 @@
+// Package textmatch finds what a person has typed in a stored body.
+package textmatch
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"regexp"
+	"strings"
+	"unicode"
+)
+
+// Pattern matches whole words and numbers, so that 295 does not match 12950 or a random id. It
+// ignores case, JSON escapes, and white space around JSON's punctuation.
+type Pattern struct {
+	expr *regexp.Regexp
+	word string
+}
+
+var (
+	escapes     = regexp.MustCompile(`(\\u[[:xdigit:]]{4}|\\["\\/bfnrt])+`)
+	punctuation = regexp.MustCompile(` ?([][{}:,]) ?`)
+	// wordBreaks includes the letters that can stand for one outside ASCII: i for İ and ı, and ss for ß.
+	wordBreaks = regexp.MustCompile(`[^0-9a-hj-z]|ss+`)
+)
+
+// Compile returns the pattern for a text.
+func Compile(text string) Pattern {
+	text = strings.ToValidUTF8(text, "\uFFFD")
+	expr := expression(text)
+	if plain := string(unescape([]byte(text))); plain != text {
+		expr += "|" + expression(plain)
+	}
+	p := Pattern{expr: regexp.MustCompile("(?i)" + expr)}
+	for _, word := range wordBreaks.Split(strings.ToLower(escapes.ReplaceAllString(text, " ")), -1) {
+		if len(word) > len(p.word) {
+			p.word = word
+		}
+	}
+	return p
+}
+
+func expression(text string) string {
+	const space = `[\s\pZ]`
+	text = strings.Join(strings.Fields(strings.ToLower(text)), " ")
+	if text == "" {
+		return space
+	}
+	text = punctuation.ReplaceAllString(text, "$1")
+	pairs := []string{" ", space + "+", "ss", "(?:ss|ß)", "ß", "(?:ss|ß)", "i", "[iİı]", "ı", "[iİı]"}
+	for _, mark := range []string{`\[`, `\]`, `\{`, `\}`, ":", ","} {
+		pairs = append(pairs, mark, space+"*"+mark+space+"*")
+	}
+	expr := strings.NewReplacer(pairs...).Replace(regexp.QuoteMeta(text))
+	inWord := func(b byte) bool { return '0' <= b && b <= '9' || 'a' <= b && b <= 'z' }
+	if inWord(text[0]) {
+		expr = `(?:^|[^0-9a-z])` + expr
+	}
+	if inWord(text[len(text)-1]) {
+		expr += `(?:$|[^0-9a-z])`
+	}
+	return expr
+}
+
+// Word returns lower-case ASCII letters and digits that every matching body contains, in either
+// case. It may be empty.
+func (p Pattern) Word() string { return p.word }
+
+// Matches reports whether the body has a match.
+func (p Pattern) Matches(body []byte) bool {
+	_, found := p.Find(body)
+	return found
+}
+
+// Find returns the first match with its surroundings, as one line.
+func (p Pattern) Find(body []byte) (excerpt string, found bool) {
+	if !bytes.Contains(bytes.ToLower(body), []byte(p.word)) { // much faster than the expression
+		return "", false
+	}
+	const maxDepth = 3 // of JSON inside JSON strings
+	for depth := 0; ; depth++ {
+		if at := p.expr.FindIndex(body); at != nil {
+			return around(body, at[0], at[1]), true
+		}
+		if depth == maxDepth || !escapes.Match(body) {
+			return "", false
+		}
+		body = unescape(body)
+	}
+}
+
+func unescape(body []byte) []byte {
+	return escapes.ReplaceAllFunc(body, func(escaped []byte) []byte {
+		var text string
+		_ = json.Unmarshal(fmt.Appendf(nil, `"%s"`, escaped), &text) // the pattern matches only valid ones
+		return []byte(text)
+	})
+}
+
+func around(body []byte, start, end int) string {
+	const margin = 30
+	start, end = max(start-margin, 0), min(end+margin, len(body))
+	blank := func(r rune) bool { return r == ' ' || !unicode.IsPrint(r) }
+	line := strings.Join(strings.FieldsFunc(strings.ToValidUTF8(string(body[start:end]), " "), blank), " ")
+	if start > 0 {
+		line = "…" + line
+	}
+	if end < len(body) {
+		line += "…"
+	}
+	return line
+}
