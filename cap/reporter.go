@@ -38,6 +38,7 @@ type reporter struct {
 	attempts     *metadata.AttemptLog // may be nil
 	queues       *queueMeter
 	topics       *topicSet
+	topology     *metadata.Topology
 	self         operator.Instance // as last stored
 	seen, stored activity          // at the last tick, and in self
 	wake         chan struct{}
@@ -67,7 +68,9 @@ func (b *Bus) newReporter(e *engines) *reporter {
 		ID: NewID(), Host: host, Program: filepath.Base(program), PID: os.Getpid(), StartedAt: time.Now().UTC(),
 		Version: o.Version, AlsoVersions: o.AlsoVersions, Transport: o.Transport.Traits().Name,
 	}
+	topology := metadata.NewTopology(o.Storage)
 	for _, rt := range e.consumer.Routes() {
+		topology.Subscribe(metadata.KnownGroup{Name: rt.Group, Version: o.Version, Instance: self.ID, BrokerRetry: rt.Retry != nil}, rt.Topic)
 		s := operator.Subscription{Group: rt.Group, Name: rt.Name, Topic: rt.Topic, Concurrency: rt.Concurrency, Ordered: rt.Ordered, BrokerRetry: rt.Retry != nil}
 		if s.Concurrency == 0 {
 			s.Concurrency = o.Concurrency
@@ -84,7 +87,7 @@ func (b *Bus) newReporter(e *engines) *reporter {
 		renewer.LogAttempts(attempts)
 	}
 	return &reporter{
-		attempts: attempts, queues: newQueueMeter(o.Transport, e.consumer, b.log), topics: &b.topics,
+		attempts: attempts, queues: newQueueMeter(o.Transport, e.consumer, b.log), topics: &b.topics, topology: topology,
 		e: e, stallAfter: o.StallTimeout, log: b.log, self: self, wake: make(chan struct{}, 1),
 		pauses:    metadata.Open[operator.Pause](o.Storage, metadata.Pauses),
 		instances: metadata.Open[operator.Instance](o.Storage, metadata.Instances),
@@ -272,7 +275,7 @@ func (r *reporter) flush(ctx context.Context) error {
 			return err
 		}
 	}
-	return nil
+	return r.topology.Flush(ctx, r.topics.list())
 }
 
 // finish runs after run has returned. Its errors do not fail a Stop: the description

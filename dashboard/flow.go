@@ -16,6 +16,7 @@ type flowNode struct {
 	Row            *operator.Message // nil if none was found
 	Current        bool              // the page is about Row
 	BrokerRetry    bool
+	Stopped        bool
 	Children       []*flowNode
 }
 
@@ -35,7 +36,7 @@ func stepNode(s *operator.Step, current *operator.Message) *flowNode {
 		if d.Received != nil && d.Received.Topic != s.Topic { // another framework has used the id twice
 			group.Title += " · " + d.Received.Topic
 		}
-		group.Service, group.BrokerRetry = d.Service, d.BrokerRetry
+		group.Service, group.BrokerRetry, group.Stopped = d.Service, d.BrokerRetry, d.Stopped
 		for _, effect := range d.Caused {
 			group.Children = append(group.Children, stepNode(effect, current))
 		}

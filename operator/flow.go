@@ -7,6 +7,7 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/capbus/gocap/internal/metadata"
 	"github.com/capbus/gocap/transport"
 )
 
@@ -38,6 +39,8 @@ type Delivery struct {
 	// the group has no inbox.
 	Received    *Message `json:"received,omitempty"`
 	BrokerRetry bool     `json:"broker_retry,omitempty"`
+	// Stopped means that the inbox has no row, and that no running instance reports the group.
+	Stopped bool `json:"stopped,omitempty"`
 	// Caused holds the messages that the handler published.
 	Caused []*Step `json:"caused,omitempty"`
 }
@@ -52,7 +55,10 @@ func (s Services) Flow(ctx context.Context, messageID string) (Flow, error) {
 	if messageID == "" {
 		return Flow{}, fmt.Errorf("operator: flow: %w: the id is empty", ErrInvalid)
 	}
-	t := &tracer{services: s, steps: map[string]*Step{}, published: map[string]*Message{}, instances: map[string][]Instance{}}
+	t := &tracer{
+		services: s, steps: map[string]*Step{}, published: map[string]*Message{},
+		instances: map[string][]Instance{}, stopped: map[string][]metadata.KnownGroup{},
+	}
 	step := t.read(ctx, []string{messageID})[0]
 	if step.Topic == "" && len(t.flow.Failed) == 0 {
 		return Flow{}, fmt.Errorf("operator: flow of %.255q: %w", messageID, ErrNotFound)
@@ -87,8 +93,9 @@ type tracer struct {
 	// published has the outbox rows that a scan has found, which need no lookup in every service.
 	published map[string]*Message
 
-	mu        sync.Mutex            // during a round
-	instances map[string][]Instance // by service
+	mu        sync.Mutex                       // during a round
+	instances map[string][]Instance            // by service
+	stopped   map[string][]metadata.KnownGroup // by service
 }
 
 func round[T any](ctx context.Context, t *tracer, read func(context.Context, *Operator) ([]T, error)) []T {
@@ -155,9 +162,13 @@ func (t *tracer) setPartial() {
 
 func (t *tracer) readInstances(ctx context.Context, o *Operator) error {
 	instances, err := o.Instances(ctx)
+	if err != nil {
+		return err
+	}
+	stopped, err := o.stoppedGroups(ctx, instances)
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.instances[o.service] = instances
+	t.instances[o.service], t.stopped[o.service] = instances, stopped
 	return err
 }
 
@@ -173,20 +184,25 @@ func (s *Step) add(m *Message) {
 	}
 }
 
-// addSubscribers adds the running groups that should get a message, but have no row of it.
+// addSubscribers adds the groups that should get a message, but have no row of it.
 func (t *tracer) addSubscribers(s *Step) {
-	seen := map[string]bool{} // services may share tables
+	serviceOf := map[string]string{} // by instance, because services may share tables
+	expect := func(instance, pattern string, want Delivery) {
+		serviceOf[instance] = cmp.Or(serviceOf[instance], want.Service)
+		known := slices.ContainsFunc(s.Deliveries, func(d *Delivery) bool { return d.Service == want.Service && d.Group == want.Group })
+		if !known && serviceOf[instance] == want.Service && s.Topic != "" && transport.Match(pattern, s.Topic) {
+			s.Deliveries = append(s.Deliveries, &want)
+		}
+	}
 	for _, o := range t.services.without(t.flow.Failed) {
 		for _, in := range t.instances[o.service] {
-			if seen[in.ID] {
-				continue
-			}
-			seen[in.ID] = true
 			for _, sub := range in.Subscriptions {
-				known := slices.ContainsFunc(s.Deliveries, func(d *Delivery) bool { return d.Service == o.service && d.Group == sub.Group })
-				if !known && s.Topic != "" && transport.Match(sub.Topic, s.Topic) {
-					s.Deliveries = append(s.Deliveries, &Delivery{Service: o.service, Group: sub.Group, BrokerRetry: sub.BrokerRetry})
-				}
+				expect(in.ID, sub.Topic, Delivery{Service: o.service, Group: sub.Group, BrokerRetry: sub.BrokerRetry})
+			}
+		}
+		for _, g := range t.stopped[o.service] {
+			for _, topic := range g.Topics {
+				expect(g.Instance, topic, Delivery{Service: o.service, Group: g.Name, BrokerRetry: g.BrokerRetry, Stopped: true})
 			}
 		}
 	}

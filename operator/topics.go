@@ -37,24 +37,25 @@ type Link struct {
 type topicLink struct {
 	Link
 
-	topic string
+	topic        string
+	subscription bool // topic may be a pattern
 }
 
-// Topics returns a map of the services, sorted by topic. It draws on what running instances
-// report, on the messages that have not succeeded, and on the newest others.
+// Topics returns a map of the services, sorted by topic. It draws on what instances have reported
+// in the last 15 days, on the messages that have not succeeded, and on the newest others.
 func (s Services) Topics(ctx context.Context) (topics []Topic, failed []ServiceError) {
 	found, failed := Each(ctx, s, func(ctx context.Context, o *Operator) ([]topicLink, error) { return o.links(ctx) })
 	links := slices.Concat(found...)
 	byName := map[string]*Topic{}
 	for _, l := range links {
-		if !l.Running || !transport.IsPattern(l.topic) {
+		if !l.subscription || !transport.IsPattern(l.topic) {
 			byName[l.topic] = &Topic{Name: l.topic, Publishers: []Link{}, Subscribers: []Link{}}
 		}
 	}
 	known := slices.Collect(maps.Keys(byName))
 	for _, l := range links {
 		names := []string{l.topic}
-		if l.Running {
+		if l.subscription {
 			names = slices.DeleteFunc(slices.Clone(known), func(name string) bool { return !transport.Match(l.topic, name) })
 		}
 		if len(names) == 0 {
@@ -100,7 +101,7 @@ func (o *Operator) links(ctx context.Context) (links []topicLink, err error) {
 	seen := map[topicLink]bool{}
 	add := func(topic string, l Link) {
 		l.Service = o.service
-		if link := (topicLink{l, topic}); !seen[link] {
+		if link := (topicLink{l, topic, l.Running}); !seen[link] {
 			seen[link], links = true, append(links, link)
 		}
 	}
@@ -131,5 +132,6 @@ func (o *Operator) links(ctx context.Context) (links []topicLink, err error) {
 			add(line.Topic, Link{Group: line.Group, Failed: b.Failed, Retrying: b.Retrying})
 		}
 	}
-	return links, nil
+	remembered, err := o.rememberedLinks(ctx, instances)
+	return append(links, remembered...), err
 }

@@ -59,6 +59,9 @@ func (a *app) printStep(step *operator.Step, asked, indent string) {
 		} else if d.BrokerRetry {
 			outcome = "unknown, because the group has no inbox"
 		}
+		if d.Stopped {
+			outcome += "; the group is not running"
+		}
 		a.linef("%s  → %s%s: %s", indent, strings.TrimPrefix(d.Service+"/", "/"), cmp.Or(d.Group, "(unknown group)"), outcome)
 		for _, effect := range d.Caused {
 			a.printStep(effect, asked, indent+"      ")
