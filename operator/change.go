@@ -174,7 +174,7 @@ type change struct {
 func (o *Operator) apply(ctx context.Context, a Action, target Filter, run func(*change) error) (Result, error) {
 	for _, content := range []*string{&target.Key, &target.ErrorText, &target.Cause} {
 		if a == ActionErase && *content != "" {
-			*content = "(erased)"
+			*content = erasedText
 		}
 	}
 	return o.audited(ctx, a, o.target(ctx, target), func(r *Result, checkpoint func()) error {

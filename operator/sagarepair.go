@@ -66,10 +66,12 @@ func (o *Operator) changeSaga(ctx context.Context, a Action, name, id, details s
 	if _, err := o.Saga(ctx, name, id); err != nil {
 		return Result{}, err
 	}
-	return o.audited(ctx, a, fmt.Sprintf("saga=%q id=%q%s", name, id, details), func(r *Result, _ func()) error {
+	return o.audited(ctx, a, sagaTarget(name, id)+details, func(r *Result, _ func()) error {
 		return r.addSaga(id, o.inSagaTx(ctx, change))
 	})
 }
+
+func sagaTarget(name, id string) string { return fmt.Sprintf("saga=%q id=%q", name, id) }
 
 // addSaga counts the change of a saga, and returns an error that is no refusal.
 func (r *Result) addSaga(id string, err error) error {

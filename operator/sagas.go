@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/capbus/gocap/internal/textmatch"
 	"github.com/capbus/gocap/saga/sagastate"
 	"github.com/capbus/gocap/storage"
 )
@@ -42,6 +43,32 @@ func (o *Operator) Sagas(ctx context.Context, f SagaFilter) ([]*sagastate.Saga, 
 	slices.SortFunc(all, func(a, b *sagastate.Saga) int { return cmp.Compare(b.Run, a.Run) })
 	all = slices.CompactFunc(all, func(a, b *sagastate.Saga) bool { return a.Run == b.Run }) // its status has just changed
 	return all[:min(len(all), limit)], nil
+}
+
+// SearchSagas is Sagas for those whose stored state contains a text, which matches as in the search
+// of a body. It has no index, and reads until it has found f.Limit sagas or has read all.
+func (o *Operator) SearchSagas(ctx context.Context, f SagaFilter, text string) (found []*sagastate.Saga, err error) {
+	limit := cmp.Or(f.Limit, DefaultLimit)
+	if limit < 1 || text == "" || len(text) > maxSearchBytes {
+		return nil, fmt.Errorf("operator: search sagas: %w: the limit must be positive, and the text have 1 to %d bytes", ErrInvalid, maxSearchBytes)
+	}
+	pattern := textmatch.Compile(text)
+	for f.Limit = candidatesPerPage; len(found) < limit; {
+		page, err := o.Sagas(ctx, f)
+		if err != nil || len(page) == 0 {
+			return found, err
+		}
+		for _, s := range page {
+			record, err := s.Record()
+			if err != nil {
+				return nil, fmt.Errorf("operator: search sagas: %w", err)
+			}
+			if f.After = s.Run; pattern.Matches(record.Content) {
+				found = append(found, s)
+			}
+		}
+	}
+	return found[:limit], nil
 }
 
 // Saga reads a saga by its name and business id. It can fail with sagastate.ErrNotFound.

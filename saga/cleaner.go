@@ -3,10 +3,12 @@ package saga
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"log/slog"
 	"time"
 
 	"github.com/capbus/gocap/internal/extension"
+	"github.com/capbus/gocap/internal/metadata"
 	"github.com/capbus/gocap/storage"
 )
 
@@ -55,7 +57,21 @@ func (s session) deleteRepaired(ctx context.Context, sub extension.Subscription)
 		}
 		one := failed
 		one.IDs = []storage.ID{row.ID}
-		_, err = op.Change(ctx, storage.Delete, one)
-		return err
+		// No erasure can find attempts without their row, so they go first. An instance can store
+		// them again until the row is gone.
+		if err := s.deleteAttempts(ctx, row.ID); err != nil {
+			return err
+		}
+		if _, err := op.Change(ctx, storage.Delete, one); err != nil {
+			return err
+		}
+		return s.deleteAttempts(ctx, row.ID)
 	})
+}
+
+func (s session) deleteAttempts(ctx context.Context, id storage.ID) error {
+	if err := metadata.DeleteAttempts(ctx, s.bus.Options().Storage, id); !errors.Is(err, storage.ErrNoMetadata) {
+		return err
+	}
+	return nil
 }

@@ -9,38 +9,18 @@ import (
 	"slices"
 	"time"
 
+	"github.com/capbus/gocap/internal/sagamarker"
 	"github.com/capbus/gocap/saga/sagastate"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/subscribe"
 )
 
-const (
-	// markerName cannot be the name of a saga.
-	markerName = "#marker"
-	// clockMargin keeps a marker after its commands have expired, for clocks that differ.
-	clockMargin = 24 * time.Hour
-	// deadlineSkew is how long after its deadline an action still begins, for clocks that
-	// differ. Running it late is safe, but the saga then has to undo it.
-	deadlineSkew = 5 * time.Second
-)
+// deadlineSkew is how long after its deadline an action still begins, for clocks that
+// differ. Running it late is safe, but the saga then has to undo it.
+const deadlineSkew = 5 * time.Second
 
-// marker is what a participant has done for one step of one run. It commits with the
-// handler's work, and its row lock keeps the step's commands from overlapping.
-type marker struct {
-	Action      sagastate.Outcome `json:"action"` // succeeded, or refused if it must never run
-	Compensated bool              `json:"compensated,omitempty"`
-	Confirmed   bool              `json:"confirmed,omitempty"`
-	Result      json.RawMessage   `json:"result,omitempty"`
-	Reason      string            `json:"reason,omitempty"`
-	RefusedIn   string            `json:"refused_in,omitempty"` // the id of the message that got the refusal
-	ValidUntil  time.Time         `json:"valid_until"`
-	// Failed holds the retries of the last command of each operation that failed
-	// permanently. Only a command with more may run.
-	Failed map[sagastate.Op]int `json:"failed,omitempty"`
-	// Ran lists the operations whose handlers have run, as opposed to those that were
-	// resolved or had nothing to do.
-	Ran []sagastate.Op `json:"ran,omitempty"`
-}
+// marker adds a participant's rules to the stored form.
+type marker sagamarker.Marker
 
 // after returns the marker after a command has succeeded, and whether its handler runs.
 func (m marker) after(c command) (next marker, run bool) {
@@ -71,16 +51,7 @@ func (m marker) after(c command) (next marker, run bool) {
 	return m, run
 }
 
-// done reports whether no command of an operation has anything left to do.
-func (m marker) done(op sagastate.Op) bool {
-	switch op {
-	case sagastate.Compensate:
-		return m.Compensated
-	case sagastate.Confirm:
-		return m.Confirmed
-	}
-	return m.Action != ""
-}
+func (m marker) done(op sagastate.Op) bool { return sagamarker.Marker(m).Done(op) }
 
 // reply returns the reply to a command that has succeeded. A resolve has one only if the
 // operator was wrong.
@@ -98,20 +69,11 @@ func (m marker) reply(c command) (r reply, send bool) {
 }
 
 func (c command) markerKey() storage.SagaKey {
-	return storage.SagaKey{Name: markerName, ID: c.Run + "/" + c.Step}
+	return sagamarker.Key(c.Run, c.Step)
 }
 
-// record keeps a marker without a limit while its saga waits for an operator to repair a
-// failed command.
 func (m marker) record(c command) (storage.SagaRecord, error) {
-	content, err := json.Marshal(m)
-	record := storage.SagaRecord{SagaKey: c.markerKey(), Content: content, Keep: max(time.Until(m.ValidUntil.Add(clockMargin)), clockMargin)}
-	for op := range m.Failed {
-		if !m.done(op) {
-			record.Keep = 0
-		}
-	}
-	return record, err
+	return sagamarker.Marker(m).Record(c.markerKey())
 }
 
 func (s session) insertMarker(ctx context.Context, tx storage.Tx, c command, m marker) (inserted bool, err error) {

@@ -46,6 +46,8 @@ type State[D any] struct {
 	// Truncated marks a message on FinishedTopic whose Data and Steps did not fit and are
 	// left out. Definition.Get returns them.
 	Truncated bool `json:"truncated,omitempty"`
+	// Erased means that an operator has removed the content of the finished saga, so Data is the zero value.
+	Erased bool `json:"erased,omitempty"`
 }
 
 var errNilBus = errors.New("the bus is nil")
@@ -70,6 +72,9 @@ func (d Definition[D]) get(ctx context.Context, bus *cap.Bus, id string) (State[
 		return State[D]{}, err
 	}
 	state := stateOf[D](s)
+	if s.Erased {
+		return state, nil
+	}
 	if identity := d.identity(); s.Definition != identity {
 		known, err := store.Definitions(ctx, d.Name, d.version())
 		if err != nil {
@@ -85,7 +90,7 @@ func (d Definition[D]) get(ctx context.Context, bus *cap.Bus, id string) (State[
 
 // stateOf returns a state without its data.
 func stateOf[D any](s *sagastate.Saga) State[D] {
-	return State[D]{ID: s.ID, Status: s.Status, Reason: s.Reason, Problem: s.Problem(), Steps: s.Steps}
+	return State[D]{ID: s.ID, Status: s.Status, Reason: s.Reason, Problem: s.Problem(), Steps: s.Steps, Erased: s.Erased}
 }
 
 func otherDefinition(s *sagastate.Saga, identity string) error {

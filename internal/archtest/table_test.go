@@ -81,7 +81,7 @@ func table() []row {
 
 		// What people do to messages, on the storage alone.
 		{pkg: "internal/metadata", ours: []string{"storage", "internal/*"}},
-		{pkg: "operator", ours: []string{"storage", "transport", "internal/*", "internal/metadata", "saga/sagastate"}, testOurs: []string{"storage/memstore"}},
+		{pkg: "operator", ours: []string{"storage", "transport", "internal/*", "internal/metadata", "internal/sagamarker", "saga/sagastate"}, testOurs: []string{"storage/memstore"}},
 		{pkg: "operator/internal/bustest", testOurs: []string{"cap", "operator", "subscribe", "transport", "internal/faultstore", "storage/memstore", "transport/memqueue"}},
 
 		// Options, and the facade.
@@ -108,11 +108,12 @@ func table() []row {
 			files:    []fileRow{{names: []string{"fx.go", "fx_test.go"}, mods: []string{modFx}}},
 		},
 
+		{pkg: "internal/sagamarker", ours: []string{"storage", "saga/sagastate"}},
 		{pkg: "saga/sagastate", ours: []string{"storage"}},
 		{
 			pkg:      "saga",
-			ours:     append([]string{"cap", "operator", "saga/sagastate", "internal/jsonbody"}, library()...),
-			testOurs: []string{"cap/captest", "internal/faultstore", "internal/metadata", "storage/memstore", "transport/memqueue"},
+			ours:     append([]string{"cap", "operator", "saga/sagastate", "internal/metadata", "internal/sagamarker", "internal/jsonbody"}, library()...),
+			testOurs: []string{"cap/captest", "internal/faultstore", "storage/memstore", "transport/memqueue"},
 		},
 
 		// Effects past the inbox. The trackers know their client library alone, and

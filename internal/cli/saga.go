@@ -18,7 +18,7 @@ func (a *app) sagaCommand() *cobra.Command {
 		Use: "saga", Short: "Inspect and repair sagas, in the coordinating service's database", Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
-	cmd.AddCommand(a.sagaListCommand(), a.sagaCausesCommand(), a.sagaRetryCommand(), a.sagaResolveCommand(), a.sagaAbortCommand(), &cobra.Command{
+	cmd.AddCommand(a.sagaListCommand(), a.sagaCausesCommand(), a.sagaRetryCommand(), a.sagaResolveCommand(), a.sagaAbortCommand(), a.sagaEraseCommand(), &cobra.Command{
 		Use: "show NAME ID", Short: "Show a saga's data and steps", Args: cobra.ExactArgs(2), RunE: a.withDatabase(a.showSaga),
 	})
 	return cmd
@@ -31,8 +31,14 @@ func (a *app) sagaListCommand() *cobra.Command {
 	cmd.Flags().StringVar((*string)(&f.Status), "status", "", fmt.Sprint("one of ", sagastate.Statuses()))
 	cmd.Flags().StringVar(&f.After, "after", "", "continue after the saga with this run id")
 	cmd.Flags().IntVar(&f.Limit, "limit", operator.DefaultLimit, "list at most this many")
-	cmd.RunE = a.withDatabase(func(ctx context.Context, db database, _ []string) error {
-		sagas, err := db.Sagas(ctx, f)
+	text := cmd.Flags().String("contains", "", "only sagas whose data, reasons or errors contain these words; this can read all sagas")
+	cmd.RunE = a.withDatabase(func(ctx context.Context, db database, _ []string) (err error) {
+		var sagas []*sagastate.Saga
+		if cmd.Flags().Changed("contains") {
+			sagas, err = db.SearchSagas(ctx, f, *text)
+		} else {
+			sagas, err = db.Sagas(ctx, f)
+		}
 		if err != nil {
 			return err
 		}
@@ -73,7 +79,11 @@ func (a *app) showSaga(ctx context.Context, db database, args []string) error {
 	if err != nil {
 		return err
 	}
-	summary := table{{"Status", string(s.Status)}, {"Cause", s.Reason}, {"Run", s.Run}, {"Definition", s.Definition}, {"Data", string(s.Data)}}
+	data := string(s.Data)
+	if s.Erased {
+		data = "(erased)"
+	}
+	summary := table{{"Status", string(s.Status)}, {"Cause", s.Reason}, {"Run", s.Run}, {"Definition", s.Definition}, {"Data", data}}
 	if s.Aborted != "" && s.Reason == "" {
 		summary.add("Aborted", s.Aborted+" (pending, or it came too late)")
 	} else if s.Aborted != "" {

@@ -94,6 +94,8 @@ type Saga struct {
 	// confirmations that come after the participant's marker has expired.
 	Results   map[string]json.RawMessage `json:"results,omitempty"`
 	Conflicts []Conflict                 `json:"conflicts,omitempty"`
+	// Erased means that an operator has removed the data, headers, reasons and errors.
+	Erased bool `json:"erased,omitempty"`
 }
 
 // Conflict is a reply or a signal that contradicts what the saga has done. The saga needs
