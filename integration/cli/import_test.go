@@ -224,3 +224,75 @@ func TestImportOfUnusualRowsByAReader(t *testing.T) {
 		t.Errorf("delayed: %+v, %v", delayed.Rows, err)
 	}
 }
+
+func TestImportCorrectsAnEarlierRunWithWrongOptions(t *testing.T) {
+	t.Parallel()
+	testenv.Slow(t)
+	harness.EachKind(t, func(t *testing.T, kind string) {
+		t.Helper()
+		from := newCAPTables(t, "postgres")
+		from.add("published", "1", "Delayed", 0, `'2100-01-01 08:00:00'`)
+		from.add("published", "2", "Failed", 5, `NULL`)
+		from.add("received", "11", "Scheduled", 0, `NULL`)
+		from.add("received", "12", "Scheduled", 0, `NULL`)
+		s, store := importInto(t, kind)
+		s.run(0, "import --zone UTC --from", from.dsn)
+		s.run(0, "give-up --yes 12")
+		const right = "import --zone Asia/Shanghai --failed-retry-count 5 --subscription g:order.* --from"
+		s.run(0, right, from.dsn, "--dry-run").has("other options: 3 messages", "2100-01-01 08:00:00 +08:00, which is 2100-01-01 00:00:00 UTC")
+		s.run(0, "list --box published --state delayed --json").has("2100-01-01T08:00:00Z")
+
+		running, err := store.Join(t.Context(), storage.Instance{Box: storage.Outbox, Version: "v1", Lease: time.Hour})
+		harness.Must(t, err)
+		s.run(cli.ExitProblems, right, from.dsn).has("published row 1", "stop the Go service", "order.* scheduled 1 1")
+		harness.Must(t, running.Leave(t.Context()))
+		s.run(0, right, from.dsn).has("delayed 1 0", "failed 1 0", "order.* scheduled 0 2")
+		s.run(0, "list --box published --state delayed --json").has("2100-01-01T00:00:00Z")
+
+		s.run(0, right, from.dsn, "--subscription", "g:#:audit").has("delayed 0 1", "audit scheduled 1 1", "order.* scheduled 0 2")
+		if n := harness.Int(t, store.DB(), "SELECT count(*) FROM cap_received WHERE expires_at IS NULL"); n != 2 {
+			t.Errorf("%d rows wait, want message 11 once for each subscription", n)
+		}
+
+		// In the wrong zone, this message is due already.
+		from.add("published", "3", "Delayed", 0, time.Now().UTC().Add(4*time.Hour).Format("'2006-01-02 15:04:05'"))
+		s.run(0, right, from.dsn)
+		s.run(0, right, from.dsn, "--zone", "UTC").has("delayed 2 0")
+	})
+}
+
+func TestImportReportsWhatCAPHasDeletedSince(t *testing.T) {
+	t.Parallel()
+	testenv.Slow(t)
+	from := newCAPTables(t, "postgres")
+	from.add("published", "1", "Failed", 1, `NULL`)
+	from.add("received", "11", "Failed", 1, `NULL`)
+	from.add("received", "12", "Failed", 1, `NULL`)
+	s, _ := importInto(t, "postgres")
+	const line = "import --zone UTC --from"
+	s.run(0, line, from.dsn)
+	from.exec(`DELETE FROM "cap"."published"`)
+	from.exec(`DELETE FROM "cap"."received" WHERE "Id" = 2`)
+	o := s.run(cli.ExitProblems, line, from.dsn)
+	o.has("Message 11 on order.placed", "may repeat 2 messages")
+	for note := range strings.Lines(o.stderr) {
+		if _, remedy, ok := strings.Cut(note, "run: gocap "); ok {
+			s.run(0, remedy, "--yes")
+		}
+	}
+	s.run(0, line, from.dsn)
+}
+
+func TestAMessageThatCAPHasWronglyMarkedCanBeReplayed(t *testing.T) {
+	t.Parallel()
+	testenv.Slow(t)
+	from := newCAPTables(t, "postgres")
+	from.add("received", "11", "Succeeded", 0, `NULL`)
+	var j harness.Journal
+	s := startService(t, "postgres", newQueue(), harness.Subscribe("order.placed", j.Handle))
+	s.run(0, "import --zone UTC --from", from.dsn)
+	s.run(0, "retry --all --yes")
+	s.waitExactly(&j)
+	s.run(0, "replay --yes 11")
+	s.waitExactly(&j, "11")
+}

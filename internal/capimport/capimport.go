@@ -54,11 +54,17 @@ type Result struct {
 	Refused []string // rows that cannot be imported, with the reason
 	// Withdrawn counts our rows that had not succeeded, of messages that CAP has finished.
 	Withdrawn int
+	// Corrected counts the messages that an earlier run had imported with other options.
+	Corrected int
+	// Vanished lists our unfinished rows whose messages are no longer in CAP's tables.
+	Vanished []*storage.Row
+	// FirstDue is the delayed message with the earliest due time, or nil.
+	FirstDue *storage.Record
 }
 
 const (
 	lease = time.Minute
-	// noteKind names the notes of imported messages. They outlive the rows, so that a later run does
+	// noteKind names the notes of imported messages and of their rows. They outlive the rows, so that a later run does
 	// not bring back a message that has been finished and deleted.
 	noteKind  = "imported"
 	keepNotes = 365 * 24 * time.Hour
@@ -68,9 +74,10 @@ type importer struct {
 	Config
 	Result
 
-	notes metadata.Table[string]
-	noted map[string]bool
-	open  map[identity][]*storage.Row // our rows that had not succeeded before this run
+	notes      metadata.Table[string]
+	noted      map[string]bool
+	open       map[identity][]*storage.Row // our rows that had not succeeded before this run
+	unfinished map[identity]bool           // in CAP's table
 }
 
 // Run imports. It can be repeated.
@@ -94,6 +101,7 @@ func Run(ctx context.Context, cfg Config) (Result, error) {
 		if err != nil {
 			return im.Result, err
 		}
+		im.findVanished()
 	}
 	return im.Result, nil
 }
@@ -133,6 +141,8 @@ func (im *importer) run(ctx context.Context, p pass) error {
 				if p.box == storage.Outbox {
 					continue
 				}
+			} else if err := im.prepare(ctx, p.box, m); err != nil {
+				return err
 			}
 			byVersion[m.recs[0].Version] = append(byVersion[m.recs[0].Version], m)
 		}
@@ -142,6 +152,19 @@ func (im *importer) run(ctx context.Context, p pass) error {
 			}
 		}
 	}
+}
+
+// prepare takes note of a message that CAP has not finished, and corrects an earlier import of it.
+func (im *importer) prepare(ctx context.Context, box storage.Box, m message) error {
+	rec := m.recs[0]
+	im.unfinished[identify(box, rec)] = true
+	if m.state == storage.StateDelayed && (im.FirstDue == nil || rec.DueAt.Before(im.FirstDue.DueAt)) {
+		im.FirstDue = rec
+	}
+	if err := im.correct(ctx, box, m); err != nil {
+		return fmt.Errorf("correct %s row %d: %w", box, m.row, err)
+	}
+	return nil
 }
 
 // store refuses only those messages of a batch that the storage cannot take.
@@ -171,12 +194,24 @@ func (im *importer) store(ctx context.Context, in storage.Instance, msgs []messa
 			im.Counts[queue] = count
 		}
 		if !im.DryRun && m.state != storage.StateSucceeded && !im.noted[m.note] {
-			if err := im.notes.Put(ctx, m.note, m.note, keepNotes); err != nil {
+			if err := im.writeNotes(ctx, m); err != nil {
 				return err
 			}
 		}
 	}
 	return nil
+}
+
+// writeNotes writes the message's own note last, because a later run skips a message that has it.
+func (im *importer) writeNotes(ctx context.Context, m message) error {
+	for _, rec := range m.recs {
+		if note := rec.ID.String(); note != m.note {
+			if err := im.notes.Put(ctx, note, note, keepNotes); err != nil {
+				return err
+			}
+		}
+	}
+	return im.notes.Put(ctx, m.note, m.note, keepNotes)
 }
 
 func (im *importer) refuse(box storage.Box, row int64, why error) {
@@ -188,10 +223,10 @@ func (im *importer) insert(ctx context.Context, in storage.Instance, msgs []mess
 	var recs []*storage.Record
 	var outcomes []storage.Outcome
 	for _, m := range msgs {
-		if im.noted[m.note] && m.state != storage.StateSucceeded {
-			continue
-		}
 		for _, rec := range m.recs {
+			if (im.noted[m.note] || im.noted[rec.ID.String()]) && m.state != storage.StateSucceeded {
+				continue
+			}
 			if recs, m.outcome.ID = append(recs, rec), rec.ID; m.outcome.Kind != 0 {
 				outcomes = append(outcomes, m.outcome)
 			}

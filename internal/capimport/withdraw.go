@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 
+	"github.com/capbus/gocap/internal/metadata"
 	"github.com/capbus/gocap/storage"
 )
 
@@ -23,7 +24,7 @@ func identify(box storage.Box, rec *storage.Record) identity {
 }
 
 func (im *importer) readOpen(ctx context.Context, box storage.Box) error {
-	im.open = map[identity][]*storage.Row{}
+	im.open, im.unfinished = map[identity][]*storage.Row{}, map[identity]bool{}
 	filter := storage.Filter{Box: box, States: []storage.State{storage.StateScheduled, storage.StateDelayed, storage.StateRetrying, storage.StateFailed}}
 	for page := (storage.Page{Limit: storage.MaxPage}); ; {
 		found, err := im.To.List(ctx, filter, page)
@@ -40,6 +41,18 @@ func (im *importer) readOpen(ctx context.Context, box storage.Box) error {
 	}
 }
 
+// findVanished only reports: CAP also deletes messages that have failed, and the rows may come from
+// another service's tables.
+func (im *importer) findVanished() {
+	for key, rows := range im.open {
+		for _, row := range rows {
+			if !im.unfinished[key] && !row.Final && im.noted[row.ID.String()] {
+				im.Vanished = append(im.Vanished, row)
+			}
+		}
+	}
+}
+
 var errInUse = errors.New("CAP has finished its message, but a Go instance is working on it too")
 
 // withdraw lets the waiting rows of a message succeed, and deletes its failed ones.
@@ -51,7 +64,7 @@ func (im *importer) withdraw(ctx context.Context, box storage.Box, m message) (e
 		switch {
 		case im.DryRun:
 		case row.Final:
-			done, err = im.To.Change(ctx, storage.Delete, storage.Filter{Box: box, IDs: done})
+			done, err = im.deleteRows(ctx, storage.Filter{Box: box, IDs: done})
 		default:
 			err = im.asMember(ctx, storage.Instance{Box: box, Version: row.Version, Lease: lease}, func(member storage.Member) error {
 				taken, err := member.TakeOver(ctx, storage.Query{IDs: done})
@@ -69,4 +82,12 @@ func (im *importer) withdraw(ctx context.Context, box storage.Box, m message) (e
 		}
 	}
 	return nil
+}
+
+// deleteRows also deletes their attempts, which no erasure could find afterwards.
+func (im *importer) deleteRows(ctx context.Context, rows storage.Filter) ([]storage.ID, error) {
+	if err := metadata.DeleteAttempts(ctx, im.To, rows.IDs...); err != nil {
+		return nil, err
+	}
+	return im.To.Change(ctx, storage.Delete, rows)
 }

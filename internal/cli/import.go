@@ -27,7 +27,8 @@ func (a *app) importCommand() *cobra.Command {
 that CAP has handled, so that their redelivery is dropped. CAP's tables are only read.
 
 Stop every CAP instance first, and start the Go service afterwards. The command can be repeated.
-The exit code is 3 if rows cannot be converted or stored; the others are imported.`,
+The exit code is 3 if rows cannot be converted, stored or corrected, or if CAP has deleted messages
+since an earlier import; the others are imported.`,
 		Example: "  gocap import --from postgres://localhost/billing --zone Asia/Shanghai --subscription 'billing:order.*' --dry-run",
 	}
 	var cfg capimport.Config
@@ -148,6 +149,17 @@ func (a *app) printImport(r capimport.Result, dryRun bool) error {
 	if r.Withdrawn > 0 {
 		a.notef("Withdrawn from --db, because CAP has finished them: %s.", plural(r.Withdrawn, "message"))
 	}
+	if r.Corrected > 0 {
+		a.notef("Corrected, because an earlier import had other options: %s.", plural(r.Corrected, "message"))
+	}
+	if rec := r.FirstDue; rec != nil {
+		a.notef("Check --zone: the first delayed message, %s, is due at %s, which is %s UTC.", rec.MessageID,
+			rec.DueAt.Format(time.DateTime+" -07:00"), rec.DueAt.UTC().Format(time.DateTime))
+	}
+	for _, row := range r.Vanished {
+		a.notef("Message %s on %s was imported earlier, and is no longer in CAP's tables. If CAP has finished it, run: gocap give-up %s",
+			cmp.Or(row.MessageID, row.ID.String()), row.Topic, row.ID)
+	}
 	if dryRun {
 		a.notef("Nothing was changed. Each version, group and subscription must be one of the Go service; see --subscription.")
 	}
@@ -156,6 +168,9 @@ func (a *app) printImport(r capimport.Result, dryRun bool) error {
 	}
 	if len(r.Refused) > 0 {
 		return exitf(ExitProblems, "%s cannot be imported", plural(len(r.Refused), "row"))
+	}
+	if len(r.Vanished) > 0 {
+		return exitf(ExitProblems, "the Go service may repeat %s", plural(len(r.Vanished), "message"))
 	}
 	return nil
 }
