@@ -16,7 +16,7 @@ var _ storage.Operator = (*Store)(nil)
 // CanSearch implements storage.Searcher.
 func (s *Store) CanSearch() bool { return true }
 
-// List implements storage.Operator. It scans every row.
+// List implements storage.Operator. It scans every row, unless the filter has ids.
 func (s *Store) List(ctx context.Context, f storage.Filter, p storage.Page) (storage.Listing, error) {
 	if err := cmp.Or(ctx.Err(), f.Validate(), p.Validate()); err != nil {
 		return storage.Listing{}, fmt.Errorf("memstore: list: %w", err)
@@ -26,7 +26,7 @@ func (s *Store) List(ctx context.Context, f storage.Filter, p storage.Page) (sto
 	now := s.now()
 	s.bury(now)
 	var rows []*row
-	for _, r := range s.boxes(f.Box).rows {
+	for _, r := range s.boxes(f.Box).candidates(f.IDs) {
 		behind := p.After == 0 || p.Oldest == (r.seq > p.After) && r.seq != p.After
 		if behind && s.matches(&f, r) && rowfilter.Wanted(&p, &r.Record) {
 			rows = append(rows, r)
@@ -39,6 +39,20 @@ func (s *Store) List(ctx context.Context, f storage.Filter, p storage.Page) (sto
 		return cmp.Compare(b.seq, a.seq)
 	})
 	return s.page(rows, p, now), nil
+}
+
+// candidates returns the rows with these ids, or all rows if there are no ids.
+func (t *table) candidates(ids []storage.ID) map[storage.ID]*row {
+	if len(ids) == 0 {
+		return t.rows
+	}
+	rows := make(map[storage.ID]*row, len(ids))
+	for _, id := range ids {
+		if r := t.rows[id]; r != nil {
+			rows[id] = r
+		}
+	}
+	return rows
 }
 
 // boxes is as table, of a table that is known to be one.
