@@ -70,6 +70,10 @@ func table() []row {
 		{pkg: "internal/engine", ours: []string{"storage", "internal/*", "internal/metadata"}, testOurs: []string{"storage/memstore", faultstore}},
 		{pkg: "internal/limit", ours: []string{"storage", "internal/*"}},
 		{pkg: faultstore, ours: []string{"storage"}, testOurs: []string{"storage/memstore"}},
+		{pkg: "internal/simulation", testOurs: []string{
+			"cap", "subscribe", "saga", "operator", "idempotency", "idempotency/memtracker",
+			"storage", "storage/memstore", "transport", "transport/memqueue", faultstore, "internal/handlercall",
+		}},
 
 		// Engines. They do not know each other. Their tests run on the memory
 		// adapters, which import no module of others.

@@ -1,0 +1,52 @@
+package simulation
+
+import (
+	"context"
+	"slices"
+
+	"github.com/capbus/gocap/storage"
+)
+
+// unfinishedPredecessor returns the previous message of a key if e, which is starting, should
+// have waited for it.
+func (w *world) unfinishedPredecessor(ctx context.Context, e *entry) *delivery {
+	for before := e.predecessor; before != nil; before = before.predecessor {
+		if slices.ContainsFunc(e.call.entries, func(other *entry) bool { return other.delivery == before }) {
+			return nil
+		}
+		row := w.rowOf(ctx, before)
+		switch {
+		case row == nil:
+			return before
+		case row.Status == storage.Succeeded:
+			return nil
+		case row.Final: // An operator may have given it up before its turn.
+		case e.sub.size > 1 && before.passedIn(e.call.process): // Their successes are stored together.
+			return nil
+		default:
+			return before
+		}
+	}
+	return nil
+}
+
+// passedIn reports whether the latest visit of d in a process has ended without an error.
+func (d *delivery) passedIn(p *process) bool {
+	for _, v := range slices.Backward(d.visits) {
+		if v.process == p {
+			return v.end != never && !v.failed
+		}
+	}
+	return false
+}
+
+// checkOrder allows the exceptions of docs/ordering.md: a message that an operator has requeued,
+// and one that arrived while its subscription was missing.
+func (w *world) checkOrder(d *delivery) {
+	exempt := func(d *delivery) bool { return len(d.requeues) > 0 || w.publications[d.msg.number].unmatched }
+	for _, e := range d.entries {
+		if e.overtook != nil && !exempt(d) && !exempt(e.overtook) {
+			w.violateFor(d, inversion, "message %v had not finished before %v", e.overtook.msg, e.call)
+		}
+	}
+}

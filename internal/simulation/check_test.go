@@ -1,0 +1,35 @@
+package simulation
+
+import (
+	"context"
+
+	"github.com/capbus/gocap/storage"
+)
+
+// check judges the history of a run. The caller holds world.mu.
+func (w *world) check(ctx context.Context, finished bool) {
+	for _, d := range w.deliveries {
+		w.checkRepeats(d)
+		w.checkOrder(d)
+		w.checkWithdrawals(d)
+	}
+	for _, s := range w.subscriptions {
+		w.checkLimits(s)
+		w.checkAttempts(s)
+	}
+	if !finished {
+		return
+	}
+	w.checkOutbox()
+	w.checkSagas(ctx)
+	for _, d := range w.deliveries {
+		if pub := w.publications[d.msg.number]; pub.committed && !pub.cancelled {
+			w.checkEnd(d, w.rowOf(ctx, d))
+		}
+	}
+	for _, s := range w.subscriptions {
+		rows := w.list(ctx, storage.Filter{Box: storage.Inbox, Group: s.group, Subscriber: s.name})
+		w.checkArrivalTimes(rows)
+		w.checkEndTime(s, rows)
+	}
+}

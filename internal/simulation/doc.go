@@ -1,0 +1,14 @@
+// Package simulation tests the whole engine through its public API. It runs several buses in
+// virtual time, in scenarios that a seed draws. See docs/fault-testing.md for how to run it.
+//
+// A seed fixes the scenario, but not the scheduling of goroutines, so a check must hold for every
+// legal schedule. Each exception that a check allows must be in the manual.
+//
+// The test files have these jobs:
+//
+//   - Drawing: scenario, options, middleware, messages and events. The last four each have a
+//     table, to which a new feature adds a row.
+//   - The environment: world, process, database and broker.
+//   - The application: publisher, handler, transaction, tracker, sharing, saga and operator.
+//   - Checking: history records what happens, and the files named check judge it.
+package simulation

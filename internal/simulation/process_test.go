@@ -1,0 +1,191 @@
+package simulation
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/subscribe"
+)
+
+// release is the program that new processes run.
+type release struct {
+	without *subscription // nil if it has all subscriptions
+}
+
+// process is one life of an instance. A goroutine cannot be killed, so a killed process is cut off
+// from the database and the broker, and nothing that it does afterwards is recorded.
+type process struct {
+	*world
+
+	instance    int
+	bus         *cap.Bus
+	dead        atomic.Bool
+	stopping    chan struct{}
+	requestStop func()
+	replaced    chan struct{} // closed when its successor has started
+
+	// world.mu guards these fields.
+	started     bool
+	downtime    time.Duration // until its successor starts
+	ended       time.Duration
+	owners      []int64 // its owner IDs
+	failedCalls []failedCall
+	instant     time.Duration // of its latest database call
+	callsAtOnce int           // at that instant
+}
+
+// supervise runs the processes of an instance, one after another.
+func (w *world) supervise(ctx context.Context, instance int) {
+	restarted := func() {}
+	for {
+		p := w.newProcess(instance)
+		if p == nil {
+			return
+		}
+		p.start(ctx)
+		restarted()
+		<-p.stopping
+		end := w.disturb(restart)
+		restarted = func() {
+			end()
+			close(p.replaced)
+		}
+		p.stop(ctx)
+		var downtime time.Duration
+		w.locked(func() { downtime, p.ended = p.downtime, min(p.ended, w.now()) })
+		time.Sleep(downtime)
+	}
+}
+
+// newProcess returns nil at the end of the run.
+func (w *world) newProcess(instance int) *process {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.closing {
+		return nil
+	}
+	p := &process{world: w, instance: instance, ended: never, stopping: make(chan struct{}), replaced: make(chan struct{})}
+	p.requestStop = sync.OnceFunc(func() { close(p.stopping) })
+	var err error
+	if p.bus, err = cap.New(p.options()); err != nil {
+		panic(fmt.Sprintf("seed %d draws illegal options: %v", w.seed, err))
+	}
+	w.current[instance] = p
+	return p
+}
+
+func (p *process) options() cap.Options {
+	opts := cap.Options{
+		Storage:                 p.database(),
+		Transport:               connection{p},
+		Registry:                &subscribe.Registry{},
+		Middleware:              p.buildMiddleware(p.middleware),
+		Logger:                  p.logger(),
+		HandleTrace:             &subscribe.Trace{Handle: p.recordVisit},
+		FailedThresholdCallback: p.recordCallback,
+		DefaultGroupName:        defaultGroup,
+		FailedRetryCount:        defaultAttempts,
+		FailedRetryInterval:     2 * time.Second,
+		ImmediateRetries:        p.immediateRetries,
+		FallbackWindow:          p.lease,
+		PollInterval:            pollInterval,
+		UnhandledAfter:          unhandledAfter,
+		StopTimeout:             stopTimeout,
+		UseStorageLock:          p.storageLock,
+		Concurrency:             p.workers,
+		ConsumerCount:           p.consumerCount,
+		KeyRun:                  p.keyRun,
+		MaxInFlightBytes:        p.maxInFlightBytes,
+		MaxInboxBacklog:         p.maxInboxBacklog,
+	}
+	if p.tenantHeader {
+		setTenantHeader(&opts)
+	}
+	for _, s := range p.subscriptions {
+		if s != p.releases[p.instance].without {
+			h := &handler{process: p, sub: s}
+			opts.Subscriptions = append(opts.Subscriptions, h.subscription(p.scenario, p.buildMiddleware(s.middleware)...))
+		}
+	}
+	return opts
+}
+
+// start repeats Start while the database is unavailable.
+func (p *process) start(ctx context.Context) {
+	for begun := p.now(); !p.dead.Load(); time.Sleep(time.Second) {
+		err := p.bus.Start(ctx)
+		if err == nil {
+			p.tracef("instance %d has started", p.instance)
+			p.locked(func() { p.started = true })
+			return
+		}
+		if p.now()-begun > stuckAfter {
+			p.expectNoError("start", err)
+			return
+		}
+	}
+}
+
+func (p *process) stop(ctx context.Context) {
+	if p.dead.Load() {
+		ended, cancel := context.WithCancel(ctx)
+		cancel()
+		p.running.Go(func() { _ = p.bus.Stop(ended) }) // This only ends its goroutines.
+		return
+	}
+	begun := p.now()
+	err := p.bus.Stop(ctx)
+	p.tracef("instance %d has stopped: %v", p.instance, err)
+	if took := p.now() - begun; took > stopTimeout+time.Second/2 {
+		p.violate(uncleanStop, "Stop of instance %d took %v", p.instance, took)
+	}
+	if err != nil {
+		p.locked(func() { p.interruptions = append(p.interruptions, interruption{period{begun, p.now()}, p.instance}) })
+	}
+}
+
+// die kills the process. The caller holds world.mu.
+func (p *process) die(downtime time.Duration) {
+	p.tracef("instance %d is killed", p.instance)
+	p.dead.Store(true)
+	p.downtime, p.ended = downtime, p.now()
+	moment := period{p.ended, p.ended}
+	p.disturbances = append(p.disturbances, &disturbance{moment, crash})
+	p.interruptions = append(p.interruptions, interruption{moment, p.instance})
+	p.requestStop()
+}
+
+// kill kills the processes that these instances are running, and returns them.
+func (w *world) kill(instances []int, downtime time.Duration) (killed []*process) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for _, i := range instances {
+		if p := w.current[i]; p.ended == never {
+			p.die(downtime)
+			killed = append(killed, p)
+		}
+	}
+	return killed
+}
+
+// deploy replaces the processes one after another.
+func (w *world) deploy(r release, downtime time.Duration) {
+	for i := range w.instances {
+		w.replace(i, r, downtime)
+	}
+}
+
+// replace stops the process of an instance, and waits until its successor has started.
+func (w *world) replace(instance int, r release, downtime time.Duration) {
+	var p *process
+	w.locked(func() {
+		p = w.current[instance]
+		w.releases[instance], p.downtime = r, downtime
+	})
+	p.requestStop()
+	<-p.replaced
+}

@@ -1,0 +1,186 @@
+package simulation
+
+import (
+	"cmp"
+	"fmt"
+	"strings"
+	"time"
+)
+
+const (
+	// longestRetryWait bounds every retry interval, backoff and snooze that is drawn.
+	longestRetryWait = 3 * time.Second
+	unhandledAfter   = 2 * time.Minute
+	stopTimeout      = 5 * time.Second
+	pollInterval     = time.Second
+	defaultGroup     = "main"
+	defaultAttempts  = 50
+)
+
+// scenario is everything that a seed decides. It does not change during a run.
+type scenario struct {
+	settings
+
+	seed          uint64
+	lease         time.Duration
+	latency       time.Duration // of a database call
+	sendTime      time.Duration
+	sagaTimeout   time.Duration // 0 without sagas
+	tenants       []string      // "" stands for messages without a tenant
+	middleware    []middleware  // of the bus
+	subscriptions []*subscription
+	bursts        []burst
+	messages      []*message // by number
+	events        []event
+}
+
+// settings holds the plain values of a scenario. Zero is the default of the option of that name.
+type settings struct {
+	instances        int
+	durableBroker    bool // it confirms without waiting for the consumers
+	tenantHeader     bool
+	storageLock      bool
+	workers          int
+	consumerCount    int
+	immediateRetries int
+	keyRun           int
+	maxInFlightBytes int
+	maxInboxBacklog  int
+}
+
+type handlerKind string
+
+const (
+	plainHandler     handlerKind = "handler"
+	batchHandler     handlerKind = "batch handler"
+	replyHandler     handlerKind = "reply handler"
+	sagaAction       handlerKind = "saga action"
+	sagaCompensation handlerKind = "saga compensation"
+	sagaCoordinator  handlerKind = "saga coordinator"
+)
+
+// subscription describes a subscription and the behavior of its handler.
+type subscription struct {
+	kind               handlerKind
+	topic, group, name string
+	work               time.Duration // of one call
+	usesTx             bool
+	publishes          bool // a result, in the inbox transaction
+	namesFailures      bool // with BatchErrors
+	options            []option
+	middleware         []middleware // without that of the bus
+
+	// The options set these fields.
+	concurrency, globalConcurrency int
+	rate                           int
+	rateInterval                   time.Duration
+	size                           int // the most messages of a batch or a shared transaction
+	batchWait, timeout             time.Duration
+	attempts                       int
+	ordered, holds, brokerRetry    bool
+}
+
+func (s *subscription) limited() bool  { return s.rate > 0 || s.globalConcurrency > 0 }
+func (s *subscription) sharesTx() bool { return s.size > 1 && s.kind != batchHandler }
+func (s *subscription) String() string { return s.group + "/" + s.name }
+
+func (s *subscription) inSaga() bool {
+	return s.kind == sagaAction || s.kind == sagaCompensation || s.kind == sagaCoordinator
+}
+
+func drawScenario(seed uint64) *scenario {
+	d := newDice(seed)
+	sc := &scenario{
+		seed:     seed,
+		lease:    oneOf(d, 6*time.Second, 6*time.Second, 15*time.Second),
+		latency:  oneOf(d, 0, 0, 200*time.Microsecond),
+		sendTime: oneOf(d, 0, time.Millisecond, 20*time.Millisecond),
+		tenants:  oneOf(d, []string{""}, []string{"acme", "zeta"}, []string{"acme", "zeta", ""}),
+		settings: settings{
+			instances:        d.between(2, 3),
+			durableBroker:    d.percent(70),
+			tenantHeader:     d.percent(40) && canDeclareSharing,
+			storageLock:      d.percent(8),
+			workers:          oneOf(d, 1, 2, 4, 16),
+			consumerCount:    oneOf(d, 0, 0, 2),
+			immediateRetries: oneOf(d, 0, -1),
+			keyRun:           oneOf(d, 0, 0, 8),
+			maxInFlightBytes: oneOf(d, 0, 0, 64<<10),
+			maxInboxBacklog:  oneOf(d, 0, 0, 0, 20),
+		},
+	}
+	if d.percent(30) {
+		sc.middleware = sc.drawMiddleware(d, nil)
+	}
+	for i := range d.between(1, 3) {
+		kind := oneOf(d, plainHandler, plainHandler, batchHandler, batchHandler, replyHandler)
+		s := sc.drawSubscription(d, kind, fmt.Sprint("topic", i))
+		if first := sc.subscriptions[0]; s != first && s.rate == 0 && s.name != s.topic && d.percent(40) {
+			s.topic = first.topic
+		} else {
+			sc.drawMessages(d, s)
+		}
+	}
+	if d.percent(15) {
+		sc.drawSaga(d)
+	}
+	sc.drawEvents(d)
+	return sc
+}
+
+func (sc *scenario) drawSubscription(d dice, kind handlerKind, topic string) *subscription {
+	s := &subscription{kind: kind, topic: topic, group: defaultGroup, name: topic, size: 1, attempts: defaultAttempts}
+	s.work = oneOf(d, 0, 5*time.Millisecond, 50*time.Millisecond, 300*time.Millisecond)
+	s.usesTx = s.inSaga() || d.percent(55)
+	s.publishes = s.usesTx && (kind == plainHandler || kind == batchHandler) && d.percent(25)
+	if kind == batchHandler {
+		s.size, s.batchWait, s.namesFailures = 100, 10*time.Millisecond, d.percent(65)
+	}
+	sc.drawOptions(d, s)
+	sc.subscriptions = append(sc.subscriptions, s)
+	return s
+}
+
+// subscribersOf returns the subscriptions whose handlers may get m.
+func (sc *scenario) subscribersOf(m *message) []*subscription {
+	return filter(sc.subscriptions, func(s *subscription) bool {
+		return s.topic == m.topic || m.startsSaga() && s.inSaga() && s.kind != sagaCoordinator
+	})
+}
+
+// workersOf returns the most calls of a handler that one instance may run at once.
+func (sc *scenario) workersOf(s *subscription) int {
+	ofGroup := sc.workers
+	for _, other := range sc.subscriptions {
+		if other.group == s.group {
+			ofGroup = max(ofGroup, other.concurrency)
+		}
+	}
+	return cmp.Or(s.concurrency, s.globalConcurrency, ofGroup)
+}
+
+func (sc *scenario) String() string {
+	var b strings.Builder
+	fmt.Fprintf(&b, "  buses: %+v\n  lease %v, database latency %v, send time %v, saga timeout %v, tenants %q, middleware %v\n",
+		sc.settings, sc.lease, sc.latency, sc.sendTime, sc.sagaTimeout, sc.tenants, sc.middleware)
+	for _, s := range sc.subscriptions {
+		fmt.Fprintf(&b, "  %v: %s of %s, work %v, usesTx %t, publishes %t, namesFailures %t, %v\n",
+			s, s.kind, s.topic, s.work, s.usesTx, s.publishes, s.namesFailures, s.options)
+	}
+	for _, burst := range sc.bursts {
+		fmt.Fprintf(&b, "  at %v: %v\n", burst.at, burst)
+	}
+	for _, e := range sc.events {
+		fmt.Fprintf(&b, "  at %v: %s\n", e.at, e.text)
+	}
+	return b.String()
+}
+
+func filter[T any](values []T, keep func(T) bool) (kept []T) {
+	for _, v := range values {
+		if keep(v) {
+			kept = append(kept, v)
+		}
+	}
+	return kept
+}

@@ -1,0 +1,25 @@
+package simulation
+
+import (
+	"context"
+
+	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/internal/handlercall"
+	"github.com/capbus/gocap/subscribe"
+)
+
+// This file has every use of the API that release 0.3.0 lacks. With the constant set to false and
+// functions that change nothing, the simulation runs on that release.
+
+const canDeclareSharing = true
+
+func setTenantHeader(opts *cap.Options) { opts.TenantHeader = tenantHeader }
+
+func txSafe(mw subscribe.Middleware) subscribe.Middleware { return subscribe.TxSafe(mw) }
+
+// reportUndone tells the engine that a tracker removes its key, and reports whether the tracker
+// must keep what other messages have written since.
+func reportUndone(ctx context.Context) (keepOthers bool) {
+	handlercall.From(ctx).Undone()
+	return handlercall.From(ctx).SurroundsOthers()
+}

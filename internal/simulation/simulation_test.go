@@ -1,0 +1,104 @@
+package simulation
+
+import (
+	"fmt"
+	"maps"
+	"os"
+	"runtime"
+	"runtime/debug"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+const (
+	// seedsVariable selects one seed, such as 17, or a range, such as 1-20000.
+	seedsVariable = "GOCAP_SIMULATION_SEEDS"
+	defaultSeeds  = 500
+	shortSeeds    = 20
+)
+
+func TestMain(m *testing.M) {
+	debug.SetGCPercent(800) // The live heap is small, so the default collects very often.
+	m.Run()
+}
+
+func TestSimulation(t *testing.T) {
+	t.Parallel()
+	first, last := seedRange(t)
+	var (
+		taken   atomic.Uint64
+		workers sync.WaitGroup
+		mu      sync.Mutex
+		failed  = map[violationKind][]uint64{}
+	)
+	next := func() uint64 { return first + taken.Add(1) - 1 }
+	for range runtime.GOMAXPROCS(0) {
+		workers.Go(func() {
+			for seed := next(); seed <= last; seed = next() {
+				kinds := runSeed(t, seed, first == last)
+				mu.Lock()
+				for _, kind := range kinds {
+					failed[kind] = append(failed[kind], seed)
+				}
+				mu.Unlock()
+			}
+		})
+	}
+	workers.Wait()
+	for _, kind := range slices.Sorted(maps.Keys(failed)) {
+		seeds := slices.Sorted(slices.Values(failed[kind]))
+		t.Logf("%s: %d of %d seeds, first %v", kind, len(seeds), last-first+1, seeds[:min(10, len(seeds))])
+	}
+}
+
+// runSeed runs a seed as a subtest, and returns the kinds of its violations.
+func runSeed(t *testing.T, seed uint64, tracing bool) []violationKind {
+	t.Helper()
+	sc, r := drawScenario(seed), &report{tracing: tracing, violations: map[violationKind][]string{}}
+	t.Run(fmt.Sprint(seed), func(t *testing.T) {
+		// Virtual time stops while a goroutine spins or waits for a mutex.
+		defer time.AfterFunc(3*time.Minute, func() {
+			debug.SetTraceback("all")
+			panic(fmt.Sprintf("seed %d does not end:\n%v", seed, sc))
+		}).Stop()
+		defer func() {
+			if p := recover(); p != nil { // synctest panics if goroutines remain.
+				r.violate(uncleanStop, "%v", p)
+			}
+			if len(r.violations) > 0 {
+				t.Error("\n" + r.describe(sc))
+			} else if tracing {
+				t.Log("\n" + r.describe(sc))
+			}
+		}()
+		synctest.Test(t, func(t *testing.T) { simulate(t.Context(), sc, r) })
+	})
+	return slices.Collect(maps.Keys(r.violations))
+}
+
+func seedRange(t *testing.T) (first, last uint64) {
+	t.Helper()
+	text := os.Getenv(seedsVariable)
+	switch {
+	case text == "" && testing.Short():
+		return 1, shortSeeds
+	case text == "":
+		return 1, defaultSeeds
+	}
+	from, to, isRange := strings.Cut(text, "-")
+	if !isRange {
+		to = from
+	}
+	first, firstErr := strconv.ParseUint(from, 10, 63)
+	last, lastErr := strconv.ParseUint(to, 10, 63)
+	if firstErr != nil || lastErr != nil || first > last {
+		t.Fatalf("%s=%s is neither a seed nor a range such as 1-20000", seedsVariable, text)
+	}
+	return first, last
+}
