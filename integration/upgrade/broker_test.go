@@ -45,6 +45,8 @@ func brokers() []broker {
 		{"nats", 2, "", startNATS},
 		{"redis", 2, "", startRedis},
 		{"redis-shared", 2, "all", startRedis},
+		{"sqs", 3, "", useSQS},
+		{"sqs-shared", 3, "all", useSQS},
 	}
 }
 

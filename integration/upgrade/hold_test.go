@@ -9,7 +9,7 @@ import (
 	"github.com/capbus/gocap/operator"
 )
 
-// testHeldAndErased leaves a held key and an erased message to the release.
+// testHeldAndErased leaves a held key and an erased message to a release that knows neither.
 func testHeldAndErased(t *testing.T, d *deployment, oldProgram, newProgram string) {
 	t.Helper()
 	cfg := d.cfg

@@ -65,11 +65,17 @@ func (in *instance) state() (s format2.State) {
 // wantState checks that the instances report all that the release has reported.
 func wantState(t *testing.T, released json.RawMessage, readers ...*instance) {
 	t.Helper()
+	wantReply(t, "state", released, readers...)
+}
+
+// wantReply checks that the instances' replies to a command contain all of an earlier reply.
+func wantReply(t *testing.T, op string, earlier json.RawMessage, readers ...*instance) {
+	t.Helper()
 	want := map[string]string{}
-	flatten(want, "", released)
+	flatten(want, "", earlier)
 	for _, in := range readers {
 		got := map[string]string{}
-		flatten(got, "", in.do("state").State)
+		flatten(got, "", in.do(op).State)
 		for path, value := range want {
 			if got[path] != value {
 				t.Errorf("%s reads %s as %s, want %s", in.name, path, got[path], value)

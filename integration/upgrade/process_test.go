@@ -2,6 +2,7 @@ package upgrade
 
 import (
 	"context"
+	"crypto/rand"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -9,15 +10,16 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
+	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/integration/upgrade/service"
-	"github.com/capbus/gocap/integration/upgrade/service/format2"
+	"github.com/capbus/gocap/integration/upgrade/service/format3"
 	"github.com/capbus/gocap/internal/leaktest"
 	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/internal/testwait"
-	"github.com/capbus/gocap/subscribe"
 )
 
 // release is a commit whose data and instances must keep working.
@@ -30,14 +32,23 @@ func releases() []release {
 	return []release{
 		{"0.1.0", "2e6b0a2ddeffb895ca1cc7984a8e4c9a40e3502c", 1},
 		{"0.2.0", "caaea31e41d211965f8c332c1fe229b420b7347e", 2},
+		{"0.3.0", "8965ebbc76c723fba30c50368cc133a373064f14", 3},
 	}
+}
+
+func (r release) databases() []string {
+	names := []string{"sqlite", "postgres", "mariadb"}
+	if r.format >= 3 {
+		names = append(names, "mongodb")
+	}
+	return names
 }
 
 // TestMain makes the test binary the service of the working tree.
 func TestMain(m *testing.M) {
 	if os.Getenv(service.ConfigVariable) == "" {
 		leaktest.Main(m)
-	} else if err := service.Run(context.Background(), format2.Extension{}, subscribe.HoldOnFailure()); err != nil {
+	} else if err := service.Run(context.Background(), format3.New()); err != nil {
 		log.Fatal(err)
 	}
 }
@@ -46,9 +57,12 @@ func TestMain(m *testing.M) {
 // release can compile.
 func (r release) mainSource() []byte {
 	const service = "github.com/capbus/gocap/integration/upgrade/service"
-	imports, extension := "", "nil"
-	if r.format >= 2 {
-		imports, extension = `import "`+service+`/format2"`, "format2.Extension{}"
+	imports, features := "", "service.Format1{}"
+	switch r.format {
+	case 2:
+		imports, features = `import "`+service+`/format2"`, "format2.Features{}"
+	case 3:
+		imports, features = `import "`+service+`/format3"`, "format3.New()"
 	}
 	return fmt.Appendf(nil, `package main
 
@@ -60,7 +74,7 @@ func main() {
 		log.Fatal(err)
 	}
 }
-`, service, imports, extension)
+`, service, imports, features)
 }
 
 // build compiles the service against the release and returns the program.
@@ -81,10 +95,11 @@ func (r release) build(t *testing.T) string {
 	}
 	must(t, run(dir, "tar", "-xf", "source.tar"))
 	upgrade := filepath.Join(dir, "integration", "upgrade")
-	must(t, os.RemoveAll(upgrade))
+	// Without the go.mod of integration, the service has the dependencies that the release requires.
+	must(t, os.RemoveAll(filepath.Dir(upgrade)))
 	must(t, os.CopyFS(filepath.Join(upgrade, "service"), os.DirFS("service")))
 	must(t, os.WriteFile(filepath.Join(upgrade, "main.go"), r.mainSource(), 0o600))
-	must(t, run(dir, "go", "build", "-buildvcs=false", "-ldflags=-s -w", "-o", "released.exe", "./integration/upgrade"))
+	must(t, run(dir, "go", "build", "-buildvcs=false", "-trimpath", "-ldflags=-s -w", "-o", "released.exe", "./integration/upgrade"))
 	return filepath.Join(dir, "released.exe")
 }
 
@@ -95,12 +110,21 @@ type instance struct {
 	cmd     *exec.Cmd
 	stdin   io.WriteCloser
 	replies *json.Decoder
+
+	// On MongoDB, these are the database and the name by which the server knows this process.
+	mongoURL, mongoApp string
 }
 
 // launch runs a program and applies its migrations. Its bus is not started yet.
 func launch(t *testing.T, program, name string, cfg service.Config) *instance {
 	t.Helper()
+	in := &instance{t: t, name: name}
 	cfg.Instance = name
+	if cfg.Database == harness.MongoDB {
+		in.mongoURL, in.mongoApp = cfg.DSN, rand.Text()
+		base, query, _ := strings.Cut(cfg.DSN, "?")
+		cfg.DSN = base + "?" + strings.TrimPrefix(query+"&appName="+in.mongoApp, "&")
+	}
 	text, err := json.Marshal(cfg)
 	must(t, err)
 	cmd := exec.CommandContext(t.Context(), program)
@@ -110,8 +134,8 @@ func launch(t *testing.T, program, name string, cfg service.Config) *instance {
 	stdout, err := cmd.StdoutPipe()
 	must(t, err)
 	must(t, cmd.Start())
-	in := &instance{t, name, cmd, stdin, json.NewDecoder(stdout)}
-	t.Cleanup(in.kill)
+	in.cmd, in.stdin, in.replies = cmd, stdin, json.NewDecoder(stdout)
+	t.Cleanup(in.killProcess)
 	in.do("migrate")
 	return in
 }
@@ -126,14 +150,26 @@ func start(t *testing.T, program, name string, cfg service.Config) *instance {
 
 func (in *instance) do(op string, events ...service.Event) service.Reply {
 	in.t.Helper()
+	return in.send(service.Command{Op: op, Events: events})
+}
+
+// number runs a command that replies with a number.
+func (in *instance) number(op string, args ...string) (n int) {
+	in.t.Helper()
+	must(in.t, json.Unmarshal(in.send(service.Command{Op: op, Args: args}).State, &n))
+	return n
+}
+
+func (in *instance) send(c service.Command) service.Reply {
+	in.t.Helper()
 	defer time.AfterFunc(testwait.Timeout, func() { _ = in.cmd.Process.Kill() }).Stop()
-	must(in.t, json.NewEncoder(in.stdin).Encode(service.Command{Op: op, Events: events}))
+	must(in.t, json.NewEncoder(in.stdin).Encode(c))
 	var reply service.Reply
 	if err := in.replies.Decode(&reply); err != nil {
-		in.t.Fatalf("%s: no reply to %s: %v", in.name, op, err)
+		in.t.Fatalf("%s: no reply to %s: %v", in.name, c.Op, err)
 	}
 	if reply.Error != "" {
-		in.t.Fatalf("%s: %s: %s", in.name, op, reply.Error)
+		in.t.Fatalf("%s: %s: %s", in.name, c.Op, reply.Error)
 	}
 	return reply
 }
@@ -146,6 +182,14 @@ func (in *instance) stop() {
 }
 
 func (in *instance) kill() {
+	in.t.Helper()
+	in.killProcess()
+	if in.mongoApp != "" {
+		in.abortTransactions()
+	}
+}
+
+func (in *instance) killProcess() {
 	_ = in.cmd.Process.Kill() // it may have ended
 	_ = in.cmd.Wait()
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/capbus/gocap/integration/upgrade/service"
 	"github.com/capbus/gocap/integration/upgrade/service/format2"
+	"github.com/capbus/gocap/integration/upgrade/service/format3"
 	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/operator"
 	"github.com/capbus/gocap/saga/sagastate"
@@ -149,8 +150,12 @@ func (d *deployment) wantSagas(ends map[string]sagaEnd) {
 	d.t.Helper()
 	got := map[string]sagaEnd{}
 	for id := range ends {
+		name := format2.SagaName(id)
+		if strings.HasPrefix(id, format3.SagaName) {
+			name = format3.SagaName
+		}
 		testwait.Eventually(d.t, fmt.Sprintf("saga %q ends", id), func() bool {
-			s, err := d.operator.Saga(d.t.Context(), format2.SagaName(id), id)
+			s, err := d.operator.Saga(d.t.Context(), name, id)
 			must(d.t, err)
 			got[id] = sagaEnd{status: s.Status}
 			return s.Status.Finished()

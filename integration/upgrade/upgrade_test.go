@@ -13,6 +13,8 @@ import (
 	"github.com/capbus/gocap/operator"
 )
 
+const day = 24 * time.Hour
+
 // scenario tests a deployment with the programs of a release and of the working tree.
 type scenario func(t *testing.T, d *deployment, oldProgram, newProgram string)
 
@@ -33,24 +35,50 @@ func TestUpgrade(t *testing.T) {
 					})
 				}
 			}
-			for _, database := range []string{"sqlite", "postgres", "mariadb"} {
-				deploy := func(t *testing.T) *deployment { t.Helper(); return newDeployment(t, database) }
+			// bothWays also runs a scenario with the two programs exchanged.
+			bothWays := func(name string, format int, deploy func(*testing.T) *deployment, test scenario) {
+				run(name+"/old first", format, deploy, test)
+				run(name+"/new first", format, deploy, func(t *testing.T, d *deployment, oldProgram, newProgram string) {
+					t.Helper()
+					test(t, d, newProgram, oldProgram)
+				})
+			}
+			for _, database := range r.databases() {
+				deploy := deployOn(database)
 				run(database+"/stored data", 1, deploy, testStoredData)
 				run(database+"/shared backlog", 1, deploy, testSharedBacklog)
 				run(database+"/side by side", 1, deploy, testSideBySide)
-				run(database+"/held and erased", 2, deploy, testHeldAndErased)
+				if r.format < 3 { // later releases have these features themselves
+					run(database+"/abort", 2, deploy, testAbortWithAnOldCoordinator)
+					run(database+"/held and erased", 2, deploy, testHeldAndErased)
+				}
 				run(database+"/stored sagas", 2, deploy, testStoredSagas)
 				run(database+"/sagas side by side", 2, deploy, testSagasSideBySide)
-				run(database+"/abort", 2, deploy, testAbortWithAnOldCoordinator)
 				run(database+"/pauses and audit log", 2, deploy, testPausesAndAuditLog)
+				bothWays(database+"/held, erased and attempts", 3, deploy, testHeldErasedAndAttempts)
+				bothWays(database+"/give up in flight", 3, deploy, testGiveUpInFlight)
 			}
+			// The SQL databases store the following as opaque values, so one stands for all.
+			for _, database := range []string{"postgres", "mongodb"} {
+				bothWays(database+"/rate limit", 3, deployOn(database), testRateLimit)
+				bothWays(database+"/global concurrency", 3, deployOn(database), testGlobalConcurrency)
+				bothWays(database+"/signals", 3, deployOn(database), testSignals)
+			}
+			bothWays("postgres/import", 3, deployOn("postgres"), testImport)
+			run("mongodb/collections", 3, deployOn("mongodb"), testCollections)
+			bothWays("mongodb/chunked bodies", 3, deployOn("mongodb"), testChunkedDocuments)
 			run("mariadb/chunked bodies", 2, newSmallPacketDeployment, testChunkedBodies)
+			bothWays("sqs/encoding", 3, broker{start: useSQS}.deploy, testSQSEncoding)
 			for _, b := range brokers() {
 				run(b.name+"/stored data", b.format, b.deploy, testBrokerData)
 				run(b.name+"/side by side", b.format, b.deploy, testSideBySide)
 			}
 		})
 	}
+}
+
+func deployOn(database string) func(*testing.T) *deployment {
+	return func(t *testing.T) *deployment { t.Helper(); return newDeployment(t, database) }
 }
 
 // seed has the release write rows in every state, and kills it. It returns the events
@@ -77,17 +105,14 @@ func seed(t *testing.T, d *deployment, program string) []service.Event {
 	put(service.Event{Name: "inbox-in-flight"}, "received", operator.Scheduled)
 	put(service.Event{Name: "key-1", Key: "k"}, "received", operator.Retrying)
 	put(service.Event{Name: "key-2", Key: "k"}, "received", operator.Scheduled)
-	old.do("pause")
-	testwait.Eventually(t, "the group has paused", func() bool {
-		return d.count(d.queue.Table("cap_queue_receivers r, cap_queue_groups g").Where("g.id = r.group_id AND NOT g.ordered")) == 0
-	})
+	d.pausePlainGroup(old)
 	put(service.Event{Name: "queued"}, "published", operator.Succeeded)
 	put(service.Event{Name: "outbox-unroutable"}, "published", operator.Scheduled, operator.Retrying)
 	put(service.Event{Name: "outbox-failed"}, "published", operator.Failed)
 	put(service.Event{Name: "outbox-retrying"}, "published", operator.Retrying)
 	put(service.Event{Name: "outbox-delayed", Delay: 2 * time.Second}, "published", operator.Delayed, operator.Scheduled)
 	put(service.Event{Name: "outbox-in-flight"}, "published", operator.Scheduled)
-	old.do("publish", service.Event{Name: "tomorrow", Delay: 24 * time.Hour})
+	old.do("publish", service.Event{Name: "tomorrow", Delay: day})
 	old.kill()
 	return events
 }
@@ -135,10 +160,13 @@ func testSideBySide(t *testing.T, d *deployment, oldProgram, newProgram string) 
 	// leaves messages in flight for the next step.
 	traffic := func(running ...*instance) {
 		for _, handler := range running {
-			handled := func() int { return d.count(d.db.Model(&service.Effect{}).Where("instance = ?", handler.name)) }
+			handled := func() int { return d.effectsWhere(map[string]any{"instance": handler.name}) }
 			before := handled()
 			testwait.Eventually(t, handler.name+" handles a message", func() bool {
 				done := handled() > before
+				if !done && (d.cfg.Broker.Kind == "sqs" || d.mongo != nil) && len(events)-d.effects() >= 10 {
+					return false // these servers are slow to drain a backlog
+				}
 				for _, in := range running {
 					from := len(events)
 					for _, key := range []string{"", "", "", "a", "b"} {
@@ -180,7 +208,11 @@ func testSharedBacklog(t *testing.T, d *deployment, oldProgram, newProgram strin
 		events = append(events, service.Event{Name: fmt.Sprint("plain-", i)}, service.Event{Name: fmt.Sprint("keyed-", i), Key: fmt.Sprint(i % 10)})
 	}
 	current.do("publish", events...)
-	testwait.Eventually(t, "all are received", func() bool { return d.count(d.db.Table("cap_received")) == len(events) })
+	testwait.Eventually(t, "all are received", func() bool {
+		page, err := d.operator.List(t.Context(), operator.Filter{Box: operator.Received}, operator.Page{Limit: len(events) + 1})
+		must(t, err)
+		return len(page.Messages) == len(events)
+	})
 	old.do("start")
 	const held = 3 + 3*2 // three workers per group, and two events per key
 	testwait.Eventually(t, "the release handles the backlog", func() bool { return d.effects() >= len(events)-held })

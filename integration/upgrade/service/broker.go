@@ -20,10 +20,11 @@ const (
 
 // Broker selects the transport.
 type Broker struct {
-	Kind    string // postgres or mariadb for the SQL queue, rabbitmq, or one of the Extension
+	Kind    string // postgres or mariadb for the SQL queue, rabbitmq, or one of a later format
 	Address string
 	Version string // Options.Version, to keep tests on one server apart
-	Shared  string // the one Kafka topic or Redis stream that carries everything, if any
+	Prefix  string // does the same for the names in SNS and SQS
+	Shared  string // the one Kafka topic, Redis stream or SNS topic that carries everything, if any
 }
 
 // Transport is a transport that the service closes.
@@ -32,8 +33,8 @@ type Transport interface {
 	io.Closer
 }
 
-// open returns nil for an unknown kind.
-func (b Broker) open() Transport {
+// OpenTransport implements Features.
+func (Format1) OpenTransport(b Broker) Transport {
 	queue := sqlqueue.Config{DSN: b.Address, MaxConns: 4, Lease: Lease, PollInterval: poll}
 	switch b.Kind {
 	case "postgres":

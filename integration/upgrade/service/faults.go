@@ -18,6 +18,8 @@ func handlerFault(ctx context.Context, e Event) error {
 		return errInjected
 	case "inbox-failed":
 		return subscribe.Reject(errInjected)
+	case "inbox-panicking":
+		panic(errInjected)
 	case "inbox-snoozed":
 		return subscribe.Snooze(time.Second)
 	case "inbox-in-flight":

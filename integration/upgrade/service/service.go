@@ -1,29 +1,21 @@
 // Package service is the application of the upgrade tests. It is compiled against each
-// release and the working tree, so it may use only the public API of 0.1.0. Package
-// format2 adds what 0.2.0 introduced.
+// release and the working tree, so it may use only the public API of 0.1.0. Packages
+// format2 and format3 add what 0.2.0 and 0.3.0 introduced.
 package service
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
-	"maps"
 	"os"
 	"time"
 
-	"gorm.io/gorm"
-	"gorm.io/gorm/logger"
-
 	"github.com/capbus/gocap/cap"
-	"github.com/capbus/gocap/idempotency/gormtracker"
 	"github.com/capbus/gocap/operator"
-	"github.com/capbus/gocap/storage/gormstore"
-	"github.com/capbus/gocap/storage/mysql"
-	"github.com/capbus/gocap/storage/postgres"
-	"github.com/capbus/gocap/storage/sqlite"
 	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport"
 )
@@ -34,34 +26,42 @@ const ConfigVariable = "GOCAP_UPGRADE_SERVICE"
 // Config configures an instance.
 type Config struct {
 	Instance string // recorded with each effect
-	Database string // sqlite, postgres or mariadb
+	Database string // sqlite, postgres, mariadb or mongodb
 	DSN      string
 	Broker   Broker
 	Groups   []string      // the groups whose subscriptions the instance has
 	Slow     time.Duration // added to each handler run
-	Hold     bool          // the ordered group holds keys, which only the working tree can
 	Faulty   bool          // events fail as their names say, see faults.go
+	Lease    time.Duration // replaces the bus's short Lease, for a test in which none may expire
+
+	// These need format 3.
+	Hold    bool // the ordered group holds keys
+	Gated   bool // the plain group's handlers wait for the command "open gate"
+	PerHour int  // the plain group's RateLimit
+	AtOnce  int  // the plain group's GlobalConcurrency
 }
 
 // Command is a request on standard input. Each gets a Reply on standard output.
 type Command struct {
-	Op     string // migrate, start, stop, pause, publish, list, requeue, or one of the Extension
+	Op     string // migrate, start, stop, pause, publish, list, requeue, or one of the Features
 	Events []Event
+	Args   []string
 }
 
 // Reply is the result of a Command.
 type Reply struct {
 	Error string
 	Rows  []*operator.Message
-	State json.RawMessage // from the Extension
+	State json.RawMessage // from the Features
 }
 
 // Event is the body of a message. One with a key goes to an ordered group.
 type Event struct {
-	Name  string
-	Key   string
-	Delay time.Duration
-	Text  string
+	Name    string
+	Key     string
+	Delay   time.Duration
+	Text    string
+	Headers map[string]string `json:",omitempty"`
 }
 
 // Effect is written by each successful handler run, in its inbox transaction.
@@ -76,68 +76,59 @@ type Effect struct {
 // Sum returns the checksum for an Effect.
 func Sum(text string) string { return fmt.Sprintf("%x", sha256.Sum256([]byte(text))) }
 
-// Extension adds the features of a later release.
-type Extension interface {
+// Features is the part of the service that grows with the stored format. Each implementation
+// embeds that of the format before it.
+type Features interface {
+	OpenDatabase(c Config) (Database, error)
 	// OpenTransport returns nil for a broker that it does not know.
 	OpenTransport(b Broker) Transport
 	// Subscriptions returns the subscriptions of each group.
-	Subscriptions(c Config) map[string][]subscribe.Subscription
+	Subscriptions(c Config, db Database) map[string][]subscribe.Subscription
+	// Execute runs a command that not every release has.
 	Execute(ctx context.Context, bus *cap.Bus, c Command, reply *Reply) error
 }
 
-// OpenStore opens the storage of an instance.
-func (c Config) OpenStore() (*gormstore.Store, error) {
-	quiet := &gorm.Config{Logger: logger.Discard}
-	switch c.Database {
-	case "sqlite":
-		return sqlite.Open(c.DSN, sqlite.Config{Synchronous: "NORMAL", BusyTimeout: 30 * time.Second, GORM: quiet})
-	case "postgres":
-		return postgres.Open(c.DSN, postgres.Config{MaxConns: 10, GORM: quiet})
-	default:
-		return mysql.Open(c.DSN, mysql.Config{MaxConns: 10, GORM: quiet})
+// Format1 is the Features of 0.1.0.
+type Format1 struct{}
+
+// Subscriptions implements Features.
+func (Format1) Subscriptions(c Config, db Database) map[string][]subscribe.Subscription {
+	return map[string][]subscribe.Subscription{
+		"plain": {subscribe.To("plain.*", c.Handler(db), subscribe.Group("plain"))},
+		"keyed": {subscribe.To("keyed", c.Handler(db), subscribe.Group("keyed"), subscribe.Ordered())},
 	}
+}
+
+// Execute implements Features.
+func (Format1) Execute(_ context.Context, _ *cap.Bus, c Command, _ *Reply) error {
+	return fmt.Errorf("unknown command %q", c.Op)
 }
 
 type service struct {
 	Config
 
-	store   *gormstore.Store
-	tracker *gormtracker.Tracker
-	bus     *cap.Bus
-	ext     Extension
+	db       Database
+	bus      *cap.Bus
+	features Features
 }
 
-// Run serves commands until standard input is closed. ext may be nil. hold is the
-// option for Config.Hold.
-func Run(ctx context.Context, ext Extension, hold ...subscribe.Option) (err error) {
-	s := service{ext: ext}
+// Run serves commands until standard input is closed.
+func Run(ctx context.Context, features Features) (err error) {
+	s := service{features: features}
 	if err := json.Unmarshal([]byte(os.Getenv(ConfigVariable)), &s.Config); err != nil {
 		return err
 	}
-	if s.store, err = s.OpenStore(); err != nil {
+	if s.db, err = features.OpenDatabase(s.Config); err != nil {
 		return err
 	}
-	tr := s.Broker.open()
-	if !s.Hold {
-		hold = nil
-	}
-	groups := map[string][]subscribe.Subscription{
-		"plain": {subscribe.To("plain.*", s.handle, subscribe.Group("plain"))},
-		"keyed": {subscribe.To("keyed", s.handle, append(hold, subscribe.Group("keyed"), subscribe.Ordered())...)},
-	}
-	if ext != nil {
-		maps.Copy(groups, ext.Subscriptions(s.Config))
-		if tr == nil {
-			tr = ext.OpenTransport(s.Broker)
-		}
-	}
+	tr := features.OpenTransport(s.Broker)
 	if tr == nil {
-		return errors.Join(fmt.Errorf("unknown broker %q", s.Broker.Kind), s.store.Close())
+		return errors.Join(fmt.Errorf("unknown broker %q", s.Broker.Kind), s.db.Close())
 	}
-	defer func() { err = errors.Join(err, tr.Close(), s.store.Close()) }()
-	s.tracker = gormtracker.New(s.store.DB(), gormtracker.Config{Tx: cap.TxFromContext})
+	defer func() { err = errors.Join(err, tr.Close(), s.db.Close()) }()
+	groups := features.Subscriptions(s.Config, s.db)
 	opts := cap.Options{
-		Storage: s.store, Transport: tr, Version: s.Broker.Version, FallbackWindow: Lease, PollInterval: poll, Concurrency: 3,
+		Storage: s.db.Storage(), Transport: tr, Version: s.Broker.Version, FallbackWindow: cmp.Or(s.Lease, Lease), PollInterval: poll, Concurrency: 3,
 		ImmediateRetries: -1, FailedRetryInterval: time.Second, FailedRetryCount: 1000,
 	}
 	for _, group := range s.Groups {
@@ -173,7 +164,7 @@ func (s *service) serve(ctx context.Context) error {
 func (s *service) execute(ctx context.Context, c Command, reply *Reply) (err error) {
 	switch c.Op {
 	case "migrate":
-		return errors.Join(s.bus.Migrate(ctx), s.tracker.Migrate(ctx))
+		return errors.Join(s.bus.Migrate(ctx), s.db.Migrate(ctx))
 	case "start":
 		return s.start(ctx)
 	case "stop":
@@ -189,13 +180,10 @@ func (s *service) execute(ctx context.Context, c Command, reply *Reply) (err err
 		}
 		return err
 	case "list":
-		reply.Rows, err = s.list(ctx)
+		reply.Rows, err = List(ctx, s.bus)
 		return err
 	}
-	if s.ext != nil {
-		return s.ext.Execute(ctx, s.bus, c, reply)
-	}
-	return fmt.Errorf("unknown command %q", c.Op)
+	return s.features.Execute(ctx, s.bus, c, reply)
 }
 
 // start retries a start that has outlasted the short lease, as it may on a busy machine.
@@ -214,6 +202,9 @@ func (s *service) publish(ctx context.Context, tx cap.Tx, events []Event) error 
 		if e.Key != "" {
 			topic, opts = "keyed", append(opts, cap.WithKey(e.Key))
 		}
+		for name, value := range e.Headers {
+			opts = append(opts, cap.WithHeader(name, value))
+		}
 		if e.Delay > 0 {
 			opts = append(opts, cap.WithDelay(e.Delay))
 		}
@@ -224,9 +215,9 @@ func (s *service) publish(ctx context.Context, tx cap.Tx, events []Event) error 
 	return nil
 }
 
-// list returns the outbox and the inbox.
-func (s *service) list(ctx context.Context) ([]*operator.Message, error) {
-	op, err := s.bus.Operator()
+// List returns the outbox and the inbox.
+func List(ctx context.Context, bus *cap.Bus) ([]*operator.Message, error) {
+	op, err := bus.Operator()
 	if err != nil {
 		return nil, err
 	}
@@ -241,18 +232,15 @@ func (s *service) list(ctx context.Context) ([]*operator.Message, error) {
 	return rows, nil
 }
 
-func (s *service) handle(ctx context.Context, e Event) error {
-	time.Sleep(s.Slow)
-	if s.Faulty {
-		if err := handlerFault(ctx, e); err != nil {
-			return err
+// Handler returns the handler of events, which records an Effect for each.
+func (c Config) Handler(db Database) func(context.Context, Event) error {
+	return func(ctx context.Context, e Event) error {
+		time.Sleep(c.Slow)
+		if c.Faulty {
+			if err := handlerFault(ctx, e); err != nil {
+				return err
+			}
 		}
+		return db.Record(ctx, Effect{Name: e.Name, Instance: c.Instance, Sum: Sum(e.Text)})
 	}
-	return gormstore.Handle(func(ctx context.Context, tx *gorm.DB, e Event) error {
-		effect := Effect{Name: e.Name, Instance: s.Instance, Sum: Sum(e.Text)}
-		if err := s.tracker.Once(ctx, e.Name, func(context.Context) error { effect.First = true; return nil }); err != nil {
-			return err
-		}
-		return tx.Create(&effect).Error
-	})(ctx, e)
 }

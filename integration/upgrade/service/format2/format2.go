@@ -19,11 +19,11 @@ import (
 	"github.com/capbus/gocap/transport/redis"
 )
 
-// Extension implements service.Extension.
-type Extension struct{}
+// Features implements service.Features.
+type Features struct{ service.Format1 }
 
-// OpenTransport implements service.Extension.
-func (Extension) OpenTransport(b service.Broker) service.Transport {
+// OpenTransport implements service.Features.
+func (f Features) OpenTransport(b service.Broker) service.Transport {
 	const refresh = 250 * time.Millisecond
 	switch b.Kind {
 	case "kafka":
@@ -33,7 +33,7 @@ func (Extension) OpenTransport(b service.Broker) service.Transport {
 	case "redis":
 		return redis.New(redis.Config{URL: b.Address, Stream: b.Shared, Lease: service.Lease, RefreshInterval: refresh})
 	}
-	return nil
+	return f.Format1.OpenTransport(b)
 }
 
 // State is what the command "state" replies.
@@ -43,8 +43,8 @@ type State struct {
 	Audit  []operator.AuditEntry
 }
 
-// Execute implements service.Extension. The name of each event is the id of a saga, or a group.
-func (Extension) Execute(ctx context.Context, bus *cap.Bus, c service.Command, reply *service.Reply) error {
+// Execute implements service.Features. The name of each event is the id of a saga, or a group.
+func (Features) Execute(ctx context.Context, bus *cap.Bus, c service.Command, reply *service.Reply) error {
 	op, err := bus.Operator()
 	if err != nil {
 		return err

@@ -6,11 +6,8 @@ import (
 	"strings"
 	"time"
 
-	"gorm.io/gorm"
-
 	"github.com/capbus/gocap/integration/upgrade/service"
 	"github.com/capbus/gocap/saga"
-	"github.com/capbus/gocap/storage/gormstore"
 	"github.com/capbus/gocap/subscribe"
 )
 
@@ -51,28 +48,28 @@ func definition(name string) saga.Definition[transfer] {
 	}}
 }
 
-// Subscriptions implements service.Extension.
-func (Extension) Subscriptions(c service.Config) map[string][]subscribe.Subscription {
+// Subscriptions implements service.Features.
+func (f Features) Subscriptions(c service.Config, db service.Database) map[string][]subscribe.Subscription {
 	coordinator, group := subscribe.Group("coordinator"), subscribe.Group("participants")
-	return map[string][]subscribe.Subscription{
-		"coordinator": {definition("transfer").Coordinator(coordinator), definition("impatient").Coordinator(coordinator)},
-		"participants": {
-			saga.ParticipantWithResult("debit", func(ctx context.Context, t transfer) (string, error) {
-				return receipt(t), handler(c, "debit")(ctx, t)
-			}, group),
-			saga.Participant("credit", handler(c, "credit"), group),
-			saga.Participant("refund", handler(c, "refund"), group),
-			saga.Participant("confirm", handler(c, "confirm"), group),
-		},
+	groups := f.Format1.Subscriptions(c, db)
+	groups["coordinator"] = []subscribe.Subscription{definition("transfer").Coordinator(coordinator), definition("impatient").Coordinator(coordinator)}
+	groups["participants"] = []subscribe.Subscription{
+		saga.ParticipantWithResult("debit", func(ctx context.Context, t transfer) (string, error) {
+			return receipt(t), handler(c, db, "debit")(ctx, t)
+		}, group),
+		saga.Participant("credit", handler(c, db, "credit"), group),
+		saga.Participant("refund", handler(c, db, "refund"), group),
+		saga.Participant("confirm", handler(c, db, "confirm"), group),
 	}
+	return groups
 }
 
 func receipt(t transfer) string { return "receipt of " + t.ID }
 
 // handler writes an effect named "ID: STEP", or "ID: STEP without a receipt" if the saga's
 // data or the participant's marker has lost the debit's result.
-func handler(c service.Config, step string) func(context.Context, transfer) error {
-	return gormstore.Handle(func(ctx context.Context, tx *gorm.DB, t transfer) error {
+func handler(c service.Config, db service.Database, step string) func(context.Context, transfer) error {
+	return func(ctx context.Context, t transfer) error {
 		injected := errors.New("injected fault")
 		switch {
 		case step == "credit" && strings.Contains(t.ID, "refused"):
@@ -91,6 +88,6 @@ func handler(c service.Config, step string) func(context.Context, transfer) erro
 		if !intact {
 			effect.Name += " without a receipt"
 		}
-		return tx.Create(&effect).Error
-	})
+		return db.Record(ctx, effect)
+	}
 }
