@@ -216,7 +216,7 @@ func (p *Proxy) serveSQS(ctx context.Context, r *Request) *Response {
 	for _, e := range r.SQS.Entries {
 		switch until, held := q.hidden[e.ReceiptHandle]; {
 		case time.Now().After(until) && strings.HasSuffix(r.SQS.QueueURL, ".fifo"):
-			r.body = bytes.ReplaceAll(r.body, []byte(e.ReceiptHandle), []byte("expired"))
+			r.body = bytes.ReplaceAll(r.body, []byte(e.ReceiptHandle), []byte("expired-"+e.ID)) // moto refuses a batch that repeats a receipt
 		case held && e.VisibilityTimeout > 0:
 			q.hidden[e.ReceiptHandle] = time.Now().Add(time.Duration(e.VisibilityTimeout) * time.Second)
 		default:
