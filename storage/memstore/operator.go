@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/capbus/gocap/internal/ids"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/internal/rowfilter"
 )
@@ -97,6 +98,10 @@ func (s *Store) operated(r *row, now time.Duration) *storage.Row {
 }
 
 func (s *Store) matches(f *storage.Filter, r *row) bool {
+	// The inbox looks up foreign messages by id, which must not copy every row.
+	if f.Box == storage.Inbox && f.MessageID != "" && r.MessageID != ids.Short(f.MessageID) {
+		return false
+	}
 	return rowfilter.Matches(f, s.read(r, r.added), s.instant(r.added))
 }
 
