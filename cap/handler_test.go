@@ -53,7 +53,7 @@ func TestPublishInAHandlerCommitsWithItsSuccess(t *testing.T) {
 				if err := r.Publish(t.Context(), cap.NoTx, "outer", "m"); err != nil {
 					t.Fatal(err)
 				}
-				elapse(time.Hour)
+				elapse(sized(time.Hour, 5*time.Minute))
 				if got := j.all(); !slices.Equal(got, c.reach) {
 					t.Errorf("nested messages %v, want %v", got, c.reach)
 				}

@@ -66,7 +66,7 @@ func TestAHandledErrorCommitsWhatTheHandlerDid(t *testing.T) {
 				if err := r.Publish(t.Context(), cap.NoTx, "t", "m"); err != nil {
 					t.Fatal(err)
 				}
-				elapse(time.Hour)
+				elapse(sized(time.Hour, 5*time.Minute))
 				if got := j.all(); !slices.Equal(got, c.want) {
 					t.Errorf("published %v, want %v", got, c.want)
 				}

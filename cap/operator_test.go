@@ -227,10 +227,10 @@ func TestRequeuedWithoutABus(t *testing.T) {
 }
 
 // TestAMessageIsSentOrCancelled: a cancel at the moment at which a message is due
-// says which of both, a thousand times.
+// says which of both, hundreds of times.
 func TestAMessageIsSentOrCancelled(t *testing.T) {
 	t.Parallel()
-	const n = 1000
+	n := sized(1000, 200)
 	r := running(t, cap.Options{PollInterval: 20 * time.Millisecond}, subscribe.To("t", func(context.Context, string) error { return nil }))
 	var mu sync.Mutex
 	var cancelled []string

@@ -121,7 +121,7 @@ func flakyBatches(l *luck, j *journal, keys int, inTx bool) func(context.Context
 
 func TestRunsAndBatchesKeepTheOrderThroughFailures(t *testing.T) {
 	t.Parallel()
-	const total = 300
+	total := sized(300, 150)
 	for seed := range 12 {
 		keys, inTx, pipelined := 1+seed%3*2, seed%2 == 0, seed%4 < 2
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
