@@ -30,7 +30,7 @@ func (w *world) mayRepeat(first, again *entry) bool {
 	case s.kind == batchHandler:
 		// A batch is halved after an error, and rolled back after BatchErrors in the transaction. It
 		// is also rolled back if middleware first asks for the transaction after the handler has used it.
-		return !first.call.completed || s.usesTx && (first.call.namedFailures || w.has(s, opensTxLate) && len(first.call.entries) > 1)
+		return !first.call.completed || s.usesTx && (first.call.namedFailures || w.has(s, opensTxLate) && s.size > 1)
 	case s.sharesTx() && !w.runsAlone(first.delivery):
 		// If one message of a shared transaction fails, the others run again.
 		return slices.ContainsFunc(w.visits[s], func(v *visit) bool {
