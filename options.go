@@ -325,7 +325,7 @@ func (o Options) checkKeeping(v *validation) {
 // checkEngines validates what runs between Start and Stop, and the limits.
 func (o Options) checkEngines(v *validation) {
 	if o.UseStorageLock && o.Storage != nil {
-		_, can := o.Storage.(storage.Locker)
+		_, can := storage.As[storage.Locker](o.Storage)
 		v.check(can, "UseStorageLock", fmt.Sprintf("%T has no locks; leave it false (it is not needed against double work)", o.Storage))
 	}
 	v.duration("FallbackWindow", o.FallbackWindow)

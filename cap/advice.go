@@ -3,11 +3,15 @@ package cap
 import (
 	"bytes"
 	"encoding/json"
+	"fmt"
 	"log/slog"
 	"reflect"
+	"strings"
 	"time"
 
+	"github.com/capbus/gocap/internal/engine"
 	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/transport"
 )
 
 // adviseOnOptions warns of options that are valid, but hardly what was meant.
@@ -32,7 +36,7 @@ func (b *Bus) adviseOnOptions() {
 
 // adviseOnStorage warns of what the storage's last check has found.
 func (b *Bus) adviseOnStorage() {
-	if auditor, ok := b.opts.Storage.(storage.Auditor); ok {
+	if auditor, ok := storage.As[storage.Auditor](b.opts.Storage); ok {
 		for _, risk := range auditor.Risks() {
 			b.advice.Warn("the database weakens a guarantee", slog.String("risk", risk))
 		}
@@ -48,6 +52,34 @@ func (b *Bus) adviseOnBody(m Outgoing, body []byte) {
 		if raw = bytes.TrimSpace(raw); json.Valid(raw) && (raw[0] == '{' || raw[0] == '[') {
 			b.advice.Warn("JSON published as []byte is sent as a base64 string; publish json.RawMessage(body), or the value itself",
 				slog.String("topic", m.Topic))
+		}
+	}
+}
+
+// adviseOnWrappers warns of features that are lost because an optional interface is missing or hidden.
+func (b *Bus) adviseOnWrappers(inbox *engine.Lease) {
+	o := b.opts
+	var lost []string
+	if _, ok := storage.As[storage.Operator](o.Storage); !ok {
+		lost = append(lost, "Operator (repairs, and failed messages in Health)")
+	}
+	if _, ok := storage.As[storage.Metadata](o.Storage); !ok {
+		lost = append(lost, "Metadata (an operator's pause, limits and the audit log)")
+	}
+	if _, ok := storage.As[storage.Inspector](o.Storage); !ok {
+		lost = append(lost, "Inspector (backlogs in Health)")
+	}
+	if inbox != nil && !inbox.CanShare() {
+		lost = append(lost, "Sharer on its members (sharing the backlog among instances)")
+	}
+	if len(lost) > 0 {
+		b.advice.Warn("the storage lacks optional interfaces; if it wraps another storage, give it an Unwrap method (see storage.As)",
+			slog.String("type", fmt.Sprintf("%T", o.Storage)), slog.String("missing", strings.Join(lost, ", ")))
+	}
+	if _, direct := o.Transport.(transport.Versioned); !direct {
+		if v, ok := transport.As[transport.Versioned](o.Transport); ok && v.ForVersion(o.Version).Traits().Destination != b.traits().Destination {
+			b.advice.Warn("the transport's wrapper hides ForVersion, so Options.Version does not select the destination; implement transport.Versioned",
+				slog.String("type", fmt.Sprintf("%T", o.Transport)))
 		}
 	}
 }

@@ -33,7 +33,8 @@ func (j *journal) onCommit(ctx context.Context, entries ...string) error {
 	if err != nil {
 		return err
 	}
-	tx.(storage.EndNotifier).OnEnd(func(committed bool) {
+	notifier, _ := storage.As[storage.EndNotifier](tx)
+	notifier.OnEnd(func(committed bool) {
 		for _, entry := range entries {
 			if committed {
 				j.add(entry)

@@ -37,7 +37,8 @@ type Bus struct {
 	opts Options
 	log  *ratelog.Logger
 	// traits returns those of the transport, which may be costly to compute for every message.
-	traits func() transport.Traits
+	validator transport.Validator // may be nil
+	traits    func() transport.Traits
 	// advice holds the warnings about probable mistakes.
 	advice        advice.Notes
 	intervalGiven bool // Options.FailedRetryInterval was set
@@ -78,6 +79,7 @@ func New(opts Options) (*Bus, error) {
 	b := &Bus{opts: opts, log: &ratelog.Logger{Log: opts.Logger}, byDefault: byDefault, life: make(chan struct{}, 1)}
 	b.advice.Log, b.intervalGiven, b.emptyReplies = opts.Logger, intervalGiven, emptyReplies
 	b.traits = sync.OnceValue(func() transport.Traits { return b.opts.Transport.Traits() })
+	b.validator, _ = transport.As[transport.Validator](opts.Transport)
 	b.offer()
 	return b, nil
 }
@@ -176,7 +178,7 @@ func (b *Bus) Migrate(ctx context.Context) error {
 }
 
 func (b *Bus) migrate(ctx context.Context) error {
-	if m, ok := b.opts.Storage.(storage.Migrator); ok {
+	if m, ok := storage.As[storage.Migrator](b.opts.Storage); ok {
 		return m.Migrate(ctx)
 	}
 	return nil

@@ -38,12 +38,12 @@ func (d *declaring) declare(ctx context.Context) error {
 	if d.done.Load() {
 		return nil
 	}
-	if v, ok := d.Transport.(transport.Verifier); ok {
+	if v, ok := transport.As[transport.Verifier](d.Transport); ok {
 		if err := callBroker(ctx, v.Verify); err != nil {
 			return err
 		}
 	}
-	if dc, ok := d.Transport.(transport.Declarer); ok {
+	if dc, ok := transport.As[transport.Declarer](d.Transport); ok {
 		for _, src := range d.srcs { // by many at once, perhaps: it may be repeated
 			if err := callBroker(ctx, func(ctx context.Context) error { return dc.Declare(ctx, src) }); err != nil {
 				return fmt.Errorf("queue %s: %w", src.Group, err)

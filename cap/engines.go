@@ -127,6 +127,7 @@ func (b *Bus) join(ctx context.Context, e *engines, subs []subscribe.Subscriptio
 		return fmt.Errorf("storage: read the paused groups: %w", err)
 	}
 	b.warnOfSharedTables(ctx, e)
+	b.adviseOnWrappers(e.handling.Current())
 	return nil
 }
 

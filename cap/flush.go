@@ -39,7 +39,7 @@ func (b *Bus) Flush(ctx context.Context) error {
 // leftoverRetry reports a message that a stopped instance failed to send. The
 // dispatcher does not see it until its retry is due.
 func (b *Bus) leftoverRetry(ctx context.Context) error {
-	op, ok := b.opts.Storage.(storage.Operator)
+	op, ok := storage.As[storage.Operator](b.opts.Storage)
 	if !ok {
 		return nil
 	}

@@ -90,7 +90,7 @@ func (b *Bus) checkTransport(ctx context.Context) error {
 
 // auditTransport adds the broker's unsafe settings to the notes, and its losses to the reasons.
 func (b *Bus) auditTransport(ctx context.Context, h *gocap.Health) {
-	auditor, ok := b.opts.Transport.(transport.Auditor)
+	auditor, ok := transport.As[transport.Auditor](b.opts.Transport)
 	if !ok {
 		return
 	}
@@ -117,7 +117,7 @@ func (b *Bus) readWaiting(ctx context.Context) (w waiting, err error) {
 	if err := b.inspectSagas(ctx, &w); err != nil {
 		return waiting{}, err
 	}
-	ins, ok := b.opts.Storage.(storage.Inspector)
+	ins, ok := storage.As[storage.Inspector](b.opts.Storage)
 	if !ok {
 		return w, nil
 	}

@@ -21,7 +21,7 @@ func (b *Bus) Operator() (*operator.Operator, error) {
 		}
 	}}
 	cfg.FailedRetention = max(b.opts.FailedMessageExpiredAfter, b.opts.SucceedMessageExpiredAfter) // the inbox needs the id for that long
-	if p, ok := b.opts.Transport.(transport.Parking); ok {
+	if p, ok := transport.As[transport.Parking](b.opts.Transport); ok {
 		cfg.Parking = parking{bus: b, broker: p}
 	}
 	return b.newOperator(cfg)
@@ -33,25 +33,6 @@ func (b *Bus) newOperator(cfg operator.Config) (*operator.Operator, error) {
 		return nil, fmt.Errorf("cap: %w", err)
 	}
 	return o, nil
-}
-
-// Cancel deletes a delayed message, by the id of WithID. If it returns nil, the
-// message is never sent. For a message that is already due it returns
-// operator.ErrInWork, operator.ErrNotDelayed or operator.ErrNotFound. Like Publish, it
-// is part of the application's own work and is not in the audit log.
-func (b *Bus) Cancel(ctx context.Context, id string) error {
-	o, err := b.newOperator(operator.Config{AuditRetention: -1})
-	if err != nil {
-		return err
-	}
-	r, err := o.Cancel(ctx, id)
-	if err == nil && r.Refused > 0 {
-		err = r.Refusals[0].Err
-	}
-	if err != nil {
-		return fmt.Errorf("cap: cancel %s: %w", id, err)
-	}
-	return nil
 }
 
 // parking translates the names of a bus's groups to those of their broker queues.
@@ -87,7 +68,7 @@ func (p parking) RetryParked(ctx context.Context, group, id string) (bool, error
 var errNoBulkParking = fmt.Errorf("%w by the transport; retry the messages one by one", errors.ErrUnsupported)
 
 func (p parking) CountParked(ctx context.Context, group string) (int, error) {
-	bulk, ok := p.broker.(transport.BulkParking)
+	bulk, ok := transport.As[transport.BulkParking](p.bus.opts.Transport)
 	if !ok {
 		return 0, errNoBulkParking
 	}
@@ -95,7 +76,7 @@ func (p parking) CountParked(ctx context.Context, group string) (int, error) {
 }
 
 func (p parking) RetryAllParked(ctx context.Context, group string, most int, returned func(int)) error {
-	bulk, ok := p.broker.(transport.BulkParking)
+	bulk, ok := transport.As[transport.BulkParking](p.bus.opts.Transport)
 	if !ok {
 		return errNoBulkParking
 	}

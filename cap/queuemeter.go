@@ -38,8 +38,8 @@ type queueMeter struct {
 
 func newQueueMeter(t transport.Transport, c *consumer.Consumer, log *ratelog.Logger) *queueMeter {
 	m := &queueMeter{consumer: c, log: log, wake: make(chan struct{}, 1), depths: map[string]operator.QueueDepth{}}
-	m.backlog, _ = t.(transport.BacklogCounter)
-	m.parking, _ = t.(transport.BulkParking)
+	m.backlog, _ = transport.As[transport.BacklogCounter](t)
+	m.parking, _ = transport.As[transport.BulkParking](t)
 	c.OnParked(m.recount)
 	return m
 }

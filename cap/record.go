@@ -79,7 +79,7 @@ func (b *Bus) encodeHeaders(m *Message, key string) ([]byte, error) {
 			return nil, fmt.Errorf("trace hook Publish or Publishing: %w", err)
 		}
 	}
-	if v, ok := b.opts.Transport.(transport.Validator); ok {
+	if v := b.validator; v != nil {
 		if err := v.Validate(m); err != nil {
 			return nil, fmt.Errorf("transport %s: %w", b.traits().Name, err)
 		}

@@ -268,3 +268,20 @@ func TestFailedBeginOfASharedTransactionIsNoAttempt(t *testing.T) {
 		wantAttempts(t, r, nil)
 	})
 }
+
+func TestSharedCommitWhoseReplyIsLostRepeatsNoHandler(t *testing.T) {
+	t.Parallel()
+	eachWayToShare(t, func(t *testing.T, to func(func(context.Context, []string) error) subscribe.Subscription) {
+		t.Helper()
+		j, r, calls := newJournal(), backlogOf(t, "0", "1", "2"), atomic.Int64{}
+		store := faultstore.Wrap(r.store, faultstore.Hooks{Commit: func(tx storage.Tx) error { return errors.Join(tx.Commit(), errInjected) }})
+		r.withOneWorker(t, cap.Options{Storage: store}, to(func(ctx context.Context, batch []string) error {
+			calls.Add(int64(len(batch)))
+			return j.onCommit(ctx, batch...)
+		}))
+		elapse(5 * time.Second)
+		if wantNumbers(t, j, 3, 0); calls.Load() != 3 {
+			t.Errorf("the handler got %d messages, want 3", calls.Load())
+		}
+	})
+}

@@ -92,7 +92,7 @@ func (b *backlogs) idleSince(stage string, overdue time.Duration, active time.Ti
 
 // failureNotes describes the permanently failed messages of all instances.
 func (b *Bus) failureNotes(ctx context.Context) (notes []string, err error) {
-	op, ok := b.opts.Storage.(storage.Operator)
+	op, ok := storage.As[storage.Operator](b.opts.Storage)
 	if !ok {
 		return nil, nil
 	}

@@ -52,7 +52,7 @@ func (q localQueue) conflicts(in storage.Instance) bool {
 
 // sharesTables reports whether sharedTablesWarning applies.
 func (b *Bus) sharesTables(ctx context.Context, e *engines) (bool, error) {
-	lister, ok := b.opts.Storage.(storage.InstanceLister)
+	lister, ok := storage.As[storage.InstanceLister](b.opts.Storage)
 	if !ok || e == nil || e.local.id == "" {
 		return false, nil
 	}
@@ -101,7 +101,7 @@ func (b *Bus) watchVersions(ctx context.Context) {
 }
 
 func (b *Bus) warnOfVersions(ctx context.Context) error {
-	ins, ok := b.opts.Storage.(storage.Inspector)
+	ins, ok := storage.As[storage.Inspector](b.opts.Storage)
 	if !ok {
 		return nil
 	}

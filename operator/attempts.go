@@ -52,7 +52,7 @@ func (o *Operator) Attempts(ctx context.Context, m *Message) ([]Attempt, error) 
 // eraseAttemptsFirst deletes the attempts of rows that a bulk change is about to erase. An erased
 // row no longer matches the filter, so repeating an interrupted change would not find them.
 func (c *change) eraseAttemptsFirst(ctx context.Context, ids []storage.ID) error {
-	if _, ok := c.store.(storage.Controller); !ok || c.action != ActionErase {
+	if _, ok := storage.As[storage.Controller](c.storage); !ok || c.action != ActionErase {
 		return nil
 	}
 	if err := metadata.DeleteAttempts(ctx, c.storage, ids...); !errors.Is(err, storage.ErrNoMetadata) {

@@ -102,7 +102,7 @@ func (c *change) blockersLast(ctx context.Context, box Box, ids []storage.ID) ([
 
 // control gives up or erases rows. It notes when rows that were read ahead have expired.
 func (c *change) control(ctx context.Context, f Filter) ([]storage.ID, error) {
-	controller, ok := c.store.(storage.Controller)
+	controller, ok := storage.As[storage.Controller](c.storage)
 	if !ok {
 		return nil, fmt.Errorf("%w for giving up or erasing (storage.Controller)", ErrUnsupported)
 	}

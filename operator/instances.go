@@ -94,7 +94,7 @@ func (o *Operator) Instances(ctx context.Context) ([]Instance, error) {
 		return nil, fmt.Errorf("operator: instances: %w", err)
 	}
 	slices.SortFunc(list, func(a, b Instance) int { return cmp.Or(a.StartedAt.Compare(b.StartedAt), cmp.Compare(a.ID, b.ID)) })
-	lister, ok := o.store.(storage.InstanceLister)
+	lister, ok := storage.As[storage.InstanceLister](o.storage)
 	if !ok {
 		return list, nil
 	}

@@ -113,7 +113,7 @@ type Operator struct {
 // New returns the Operator of a storage. It does not connect. ErrUnsupported:
 // the storage has none.
 func New(store storage.Storage, cfg Config) (*Operator, error) {
-	o, ok := store.(storage.Operator)
+	o, ok := storage.As[storage.Operator](store)
 	if !ok {
 		return nil, fmt.Errorf("operator: %T: %w; use one that implements storage.Operator", store, ErrUnsupported)
 	}

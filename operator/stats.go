@@ -144,7 +144,7 @@ func (b *Backlog) amount(s State) *Amount {
 }
 
 func (o *Operator) addAges(ctx context.Context, box Box, groups groupSet) error {
-	inspector, ok := o.store.(storage.Inspector)
+	inspector, ok := storage.As[storage.Inspector](o.storage)
 	if !ok {
 		return nil
 	}

@@ -10,21 +10,23 @@ import (
 
 // Watch registers rows written in an open transaction. It does not block.
 func (w *Waker) Watch(wr storage.Writer, x Written) {
-	switch wr := wr.(type) {
-	case storage.EndNotifier:
-		w.listen(wr, x)
-	case storage.EndProber:
-		if l, ok := wr.(storage.EndLearner); ok {
-			if n := l.Notifier(); n != nil {
-				w.listen(n, x)
-				return
-			}
-		}
-		w.watch(wr, x)
-	default:
+	if n, ok := storage.As[storage.EndNotifier](wr); ok {
+		w.listen(n, x)
+		return
+	}
+	p, ok := storage.As[storage.EndProber](wr)
+	if !ok {
 		w.d.order.await(x.Keys, blindFor)
 		w.scheduleFetch(x.lookup(), blindFirst, blindLast, blindFor)
+		return
 	}
+	if l, ok := storage.As[storage.EndLearner](wr); ok {
+		if n := l.Notifier(); n != nil {
+			w.listen(n, x)
+			return
+		}
+	}
+	w.watch(p, x)
 }
 
 func (w *Waker) watch(p storage.EndProber, x Written) {

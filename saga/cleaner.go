@@ -42,7 +42,7 @@ func (c cleaner) Run(ctx context.Context) {
 
 func (s session) deleteRepaired(ctx context.Context, sub extension.Subscription) error {
 	failed := storage.Filter{Box: storage.Inbox, Group: sub.Group, Subscriber: sub.Name, States: []storage.State{storage.StateFailed}}
-	op, _ := s.bus.Options().Storage.(storage.Operator)
+	op, _ := storage.As[storage.Operator](s.bus.Options().Storage)
 	return s.eachReceived(ctx, failed, func(row *storage.Row) error {
 		c, err := decodeData[command](row.Body)
 		if err != nil || s.check(c) != nil || !c.mustSucceed() || c.Op == opResolve {

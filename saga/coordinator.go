@@ -225,7 +225,7 @@ func (d *driver[D]) save(ctx context.Context, tx storage.Tx, t *transition[D]) e
 	if err := d.store.UpdateSaga(ctx, tx, record); err != nil {
 		return err
 	}
-	if notifier, ok := tx.(storage.EndNotifier); ok && (t.newlyFinished || t.newlyStuck) {
+	if notifier, ok := storage.As[storage.EndNotifier](tx); ok && (t.newlyFinished || t.newlyStuck) {
 		notifier.OnEnd(func(bool) { waiters.wake(waitKey{d.bus, record.SagaKey}) })
 	}
 	return t.publish(ctx, d.bus, tx.Value())

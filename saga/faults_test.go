@@ -209,7 +209,7 @@ func TestSagaWithLargeDataEnds(t *testing.T) {
 // limitingSagas makes the storage refuse saga rows over a size.
 func limitingSagas(limit int) func(*cap.Options) {
 	return func(o *cap.Options) {
-		sagas, _ := o.Storage.(storage.SagaStore)
+		sagas, _ := storage.As[storage.SagaStore](o.Storage)
 		check := func(r storage.SagaRecord) error {
 			if r.Run != "" && len(r.Content) > limit {
 				return errors.New("packet too large")

@@ -100,7 +100,7 @@ func (s session) report(ctx context.Context, f func(context.Context, storage.Tx)
 // eachReceived calls f for the inbox rows of the bus's versions that match. A storage without
 // storage.Operator has none.
 func (s session) eachReceived(ctx context.Context, filter storage.Filter, f func(*storage.Row) error) error {
-	op, ok := s.bus.Options().Storage.(storage.Operator)
+	op, ok := storage.As[storage.Operator](s.bus.Options().Storage)
 	filter.Box = storage.Inbox
 	versions := append([]string{s.bus.Options().Version}, s.bus.Options().AlsoVersions...)
 	for page := (storage.Page{Limit: storage.MaxPage, Oldest: true, Content: true}); ok; ok = page.After != 0 {

@@ -16,7 +16,7 @@ func (c *ConsumerConfig) advise(s Subscription) {
 	c.Advice.Name("topic"+of, s.topic)
 	c.Advice.Duration("Timeout"+of, s.timeout)
 	c.Advice.Duration("FailedRetryInterval"+of, s.retryInterval)
-	if expirer, ok := c.Storage.(storage.TxExpirer); ok {
+	if expirer, ok := storage.As[storage.TxExpirer](c.Storage); ok {
 		if timeout, limit := cmp.Or(s.timeout, c.Timeout), expirer.TxTimeLimit(); timeout > limit {
 			c.Advice.Warn("the database aborts a handler's transaction before its timeout; lower the timeout, raise the database's limit, "+
 				"or do slow work before the transaction", slog.String("subscription", s.String()), slog.Duration("timeout", timeout), slog.Duration("limit", limit))

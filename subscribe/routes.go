@@ -46,7 +46,7 @@ func (c *ConsumerConfig) routes() ([]consumer.Route, error) {
 			continue
 		}
 		c.advise(s)
-		if _, ok := c.Storage.(storage.BatchSettler); !s.takesBatch && (!ok || s.batching.Size == 1) {
+		if _, ok := storage.As[storage.BatchSettler](c.Storage); !s.takesBatch && (!ok || s.batching.Size == 1) {
 			s.batching = engine.Batching{}
 		}
 		s.batching.Recovered = s.takesBatch && s.rate.N > 0
@@ -83,10 +83,10 @@ func (c *ConsumerConfig) checkQueue(s Subscription) error {
 
 // checkStorage returns what the storage cannot do for a subscription.
 func (c *ConsumerConfig) checkStorage(s Subscription) error {
-	isolator, isolates := c.Storage.(storage.Isolator)
-	_, settlesBatches := c.Storage.(storage.BatchSettler)
-	_, hasMetadata := c.Storage.(storage.Metadata)
-	_, controls := c.Storage.(storage.Controller)
+	isolator, isolates := storage.As[storage.Isolator](c.Storage)
+	_, settlesBatches := storage.As[storage.BatchSettler](c.Storage)
+	_, hasMetadata := storage.As[storage.Metadata](c.Storage)
+	_, controls := storage.As[storage.Controller](c.Storage)
 	switch {
 	case s.hold && !controls:
 		return fmt.Errorf("subscription %s: the storage does not support HoldOnFailure (storage.Controller)", s)

@@ -99,7 +99,7 @@ func Name(name string) Option {
 
 // Concurrency is how many runs of this handler an instance may have at the same
 // time. If n is larger than the number of workers of the group, the group gets n
-// workers. Defaults to Options.Concurrency.
+// workers. Defaults to the number of workers of the group, which is at least Options.Concurrency.
 func Concurrency(n int) Option {
 	return func(s *Subscription) {
 		s.check(n > 0, fmt.Sprintf("Concurrency: %d is not at least 1", n))
@@ -109,7 +109,8 @@ func Concurrency(n int) Option {
 }
 
 // Timeout ends the context of a run after d, not counting the wait for the inbox
-// transaction; the attempt has failed unless the handler returns nil. Defaults to
+// transaction; the attempt has failed unless the handler returns nil. The context has a
+// deadline, which that wait postpones, and ends with context.DeadlineExceeded. Defaults to
 // Options.HandlerTimeout.
 func Timeout(d time.Duration) Option {
 	return func(s *Subscription) {

@@ -276,7 +276,10 @@ func (w *storageWatcher) begin(ctx context.Context) (storage.Tx, error) {
 type attemptKey struct{}
 
 // txValues returns a map that lasts as long as the transaction.
-func txValues(tx storage.Tx) *sync.Map { return tx.(storage.EndNotifier).TxValues() }
+func txValues(tx storage.Tx) *sync.Map {
+	notifier, _ := storage.As[storage.EndNotifier](tx)
+	return notifier.TxValues()
+}
 
 func (w *storageWatcher) ended(tx storage.Tx, err error) error {
 	if attempt, ok := txValues(tx).Load(attemptKey{}); ok && err != nil && !errors.Is(err, storage.ErrLost) {

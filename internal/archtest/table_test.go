@@ -50,9 +50,10 @@ func table() []row {
 	return []row{
 		// Contracts. They do not know each other, nor anything else but the helpers of
 		// the default codec.
-		{pkg: "transport", ours: []string{"internal/jsonbody"}},
+		{pkg: "transport", ours: []string{"internal/jsonbody", "internal/optional"}},
 		{pkg: "internal/jsonbody"},
-		{pkg: "storage"},
+		{pkg: "storage", ours: []string{"internal/optional"}},
+		{pkg: "internal/optional"},
 		{pkg: "storage/internal/takeover", ours: []string{"storage"}},
 		{pkg: "storage/internal/control", ours: []string{"storage"}},
 		{pkg: "storage/internal/rowfilter", ours: []string{"storage", "internal/*"}},

@@ -93,7 +93,8 @@ func (a *attempt) end() {
 }
 
 func (a *attempt) call() {
-	ctx := a.rt.withBus(a.ctx)
+	defer a.watchOperator()()
+	ctx := a.rt.withBus(context.WithValue(a.inbox.clock.show(a.ctx), inboxKey{}, a.inbox))
 	if a.rt.Joins {
 		a.callBatch(ctx)
 		return
@@ -146,8 +147,11 @@ func (a *attempt) shared() bool {
 	return a.started.Load() > 1 || len(a.members) > 1 && !a.closed.Load()
 }
 
-// interrupted reports a shutdown, or a lost lease or permit, after which a failure does not count.
-func (a *attempt) interrupted() bool { return a.work.Err() != nil || a.tasks[0].Lease.Over() }
+// interrupted reports a shutdown, a lost lease or permit, or an operator's action, after which a
+// failure does not count.
+func (a *attempt) interrupted() bool {
+	return a.work.Err() != nil || a.tasks[0].Lease.Over() || errors.Is(context.Cause(a.ctx), errWithdrawn)
+}
 
 func (m *member) decode() {
 	if msg, damaged := decodeMessage(m.task.Record); damaged != nil { // the body may be damaged too
@@ -170,6 +174,7 @@ func (m *member) call(ctx context.Context) {
 	}
 	m.err = errGoexit
 	ctx, done := a.rt.handling(ctx, m.task.Row, m.info)
+	m.task.traced = ctx
 	defer func() { done(m.err) }()
 	if m.err = a.rt.call(ctx, m.info.Message); m.err != nil {
 		m.noTx = a.inbox.failure()

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/capbus/gocap/internal/handlercall"
 	"github.com/capbus/gocap/storage"
@@ -213,10 +214,21 @@ func (c *batchCall) handlerContext() (ctx context.Context, stop func()) {
 			end()
 		}
 	}
-	return ctx, func() {
+	return withDeadlineOf(ctx, c.deadline), func() {
 		for _, stop := range stops {
 			stop()
 		}
 		cancel(nil)
 	}
+}
+
+// deadline returns the earliest one of the attempt and its messages.
+func (c *batchCall) deadline() (first time.Time, ok bool) {
+	first, ok = c.ctx.Deadline()
+	for _, m := range c.joined {
+		if at, has := m.ctx.Deadline(); has && (!ok || at.Before(first)) {
+			first, ok = at, true
+		}
+	}
+	return first, ok
 }

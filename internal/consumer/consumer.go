@@ -84,6 +84,7 @@ type Route struct {
 // handlers.
 type Consumer struct {
 	cfg            Config
+	store          features
 	executor       *engine.Executor
 	groups         []*group
 	queues         map[queueKey]*route
@@ -110,7 +111,7 @@ type queueKey struct{ group, subscriber string }
 func New(cfg Config) *Consumer {
 	cfg.addFailureHandlers()
 	c := &Consumer{
-		cfg: cfg, queues: map[queueKey]*route{}, slots: newTxSlots(cfg.Storage, cfg.TxHold),
+		cfg: cfg, store: featuresOf(cfg.Storage), queues: map[queueKey]*route{}, slots: newTxSlots(cfg.Storage, cfg.TxHold),
 		maxBytes: int64(cmp.Or(cfg.MaxInFlightBytes, engine.MaxInFlightBytes)),
 		freed:    make(chan struct{}, 1), keyFree: make(chan struct{}, 1), later: func(time.Duration, bool) {},
 	}

@@ -52,15 +52,15 @@ func (rt *route) runDirect(work context.Context, r *engine.Row, d *direct) {
 	defer rt.group.endRun(run)
 	rt.running.Begin()
 	defer rt.running.Abort() // reply records the result
-	ctx, cancel, _ := rt.context(work, d.s.life)
+	ctx, cancel, timeout := rt.context(work, d.s.life)
 	defer cancel(nil)
 	m := d.Message().Clone()
 	m.ID = r.MessageID
-	hctx, done := rt.handling(rt.withBus(storage.ContextWithTx(ctx, rt.noInbox)), r, infoOf(r, m))
+	hctx, done := rt.handling(rt.withBus(storage.ContextWithTx(timeout.show(ctx), rt.noInbox)), r, infoOf(r, m))
 	err := errGoexit
 	defer func() {
 		done(err)
-		d.finish(ctx, work, rt, r, err)
+		d.finish(hctx, work, rt, r, withCause(ctx, err))
 	}()
 	if r.Fault != "" {
 		err = Reject(errors.New(r.Fault))
@@ -109,7 +109,6 @@ func (d *direct) reply(ctx, work context.Context, rt *route, r *engine.Row, err 
 		_ = d.Nack(0)
 		return false, nil
 	}
-	err = withCause(ctx, err)
 	how := asControl(err)
 	if how != nil && how.verb == snooze {
 		rt.running.Record(nil, 0)

@@ -19,7 +19,7 @@ type alias struct {
 
 // aliases returns those of the records of a received message.
 func (c *Consumer) aliases(m *transport.Message, recs []*storage.Record) (list []alias) {
-	if _, canList := c.cfg.Storage.(storage.Operator); !canList || !isForeign(m.Headers) || m.ID == "" {
+	if c.store.operator == nil || !isForeign(m.Headers) || m.ID == "" {
 		return nil
 	}
 	event := c.eventID(m)

@@ -69,7 +69,9 @@ func (a *attempt) finishShared(tx storage.Tx, members []member) (conflict bool) 
 	if err != nil || rollback || len(succeeded) == 0 {
 		rollBack(tx)
 	} else if tx != nil {
-		err = a.commitAll(tx, succeeded)
+		if err = a.commitAll(tx, succeeded); err != nil && !a.rt.isConflict(err, true) && a.job.dropFinished(a.work) {
+			return false
+		}
 	}
 	switch {
 	case err != nil:
@@ -139,7 +141,7 @@ func (a *attempt) commitAll(tx storage.Tx, tasks []*task) error {
 	for i, t := range tasks {
 		outcomes[i] = a.rt.success(t.Row)
 	}
-	settler := a.rt.group.c.cfg.Storage.(storage.BatchSettler) // the subscription has checked that
+	settler := a.rt.group.c.store.settler // the subscription has checked that
 	return a.commit(tx, settler.SettleBatch(a.ctx, tx, tasks[0].Lease.Member, outcomes))
 }
 

@@ -27,7 +27,7 @@ type txSlots struct {
 
 func newTxSlots(store storage.Storage, hold time.Duration) *txSlots {
 	p := &txSlots{store: store}
-	if l, ok := store.(storage.TxLimiter); ok && l.MaxTx() > 0 {
+	if l, ok := storage.As[storage.TxLimiter](store); ok && l.MaxTx() > 0 {
 		p.free = make(chan struct{}, l.MaxTx())
 	}
 	if cap(p.free) == 1 { // the heartbeats may wait for it, too
@@ -102,10 +102,10 @@ func (x *inboxTx) get() (storage.Tx, error) {
 	if cause := context.Cause(x.ctx); cause != nil { // the handler's doing, not the database's
 		return nil, fmt.Errorf("inbox transaction: %w", cause)
 	}
-	goOn := x.clock.stop()
+	resume := x.clock.pause()
 	tx, err := x.slots.begin(storage.ContextWithIsolation(x.ctx, x.level))
 	over := x.ctx.Err() != nil
-	goOn()
+	resume()
 	if err != nil {
 		text := "inbox transaction: %w"
 		if timedOut(err) {
@@ -126,6 +126,14 @@ func (x *inboxTx) get() (storage.Tx, error) {
 		})
 	}
 	return tx, nil
+}
+
+type inboxKey struct{}
+
+// InTx reports whether ctx is that of a handler whose inbox transaction has begun.
+func InTx(ctx context.Context) bool {
+	x, ok := ctx.Value(inboxKey{}).(*inboxTx)
+	return ok && x.begun()
 }
 
 func (x *inboxTx) begun() bool {
@@ -177,31 +185,4 @@ func timedOut(err error) bool {
 // SQLite transaction, so the attempt must count or it would repeat forever.
 func blocksItself(r *engine.Row, failed error) bool {
 	return strings.Contains(r.LastError, txWaitTimedOut) && strings.Contains(failed.Error(), txWaitTimedOut)
-}
-
-// clock measures the timeout of an attempt. A nil clock never expires.
-type clock struct {
-	timer *time.Timer
-	left  time.Duration // when it last began to run
-	since time.Time     // then
-}
-
-// newClock starts a clock that calls up when it expires.
-func newClock(limit time.Duration, up func()) *clock {
-	if limit <= 0 {
-		return nil
-	}
-	return &clock{timer: time.AfterFunc(limit, up), left: limit, since: time.Now()}
-}
-
-// stop pauses the clock until goOn is called.
-func (c *clock) stop() (goOn func()) {
-	if c == nil || !c.timer.Stop() {
-		return func() {}
-	}
-	c.left -= time.Since(c.since)
-	return func() {
-		c.since = time.Now()
-		c.timer.Reset(c.left)
-	}
 }

@@ -32,6 +32,8 @@ type task struct {
 	// After a rollback, only its middleware runs again, so the handler's effects are not repeated.
 	handled bool
 	result  error
+
+	traced context.Context //nolint:containedctx // of its last call, so that the log of a failure has its span; may be nil
 }
 
 func (rt *route) newJob(heads []*engine.Row, p *permit) *job {
@@ -88,7 +90,7 @@ func (j *job) repeatOnConflict(next, work context.Context, tasks []*task) {
 			halve(tasks)
 			return
 		}
-		if expirer, ok := j.rt.group.c.cfg.Storage.(storage.TxExpirer); ok && conflicts == 0 {
+		if expirer := j.rt.group.c.store.expirer; expirer != nil && conflicts == 0 {
 			patience = time.Now().Add(expirer.MaxTxAge())
 		}
 		wait.Sleep(next)
@@ -128,6 +130,32 @@ func (j *job) start(next, work context.Context, tasks []*task) *attempt {
 		}
 	}
 	return nil
+}
+
+// dropFinished ends the tasks whose rows are terminal or have another owner, and reports whether there
+// are any. They explain a failed commit: it has taken effect after all, or was refused because of them.
+func (j *job) dropFinished(ctx context.Context) bool {
+	finished, ids := map[storage.ID]bool{}, make([]storage.ID, len(j.tasks))
+	for i, t := range j.tasks {
+		ids[i], finished[t.ID] = t.ID, true
+	}
+	ctx, cancel := context.WithTimeout(ctx, statementTimeout)
+	defer cancel()
+	owned, _, err := j.tasks[0].Lease.Due(ctx, storage.Query{IDs: ids})
+	if err != nil {
+		return false
+	}
+	for _, rec := range owned {
+		if !rec.Final {
+			delete(finished, rec.ID)
+		}
+	}
+	for _, t := range j.tasks {
+		if finished[t.ID] {
+			j.release(t)
+		}
+	}
+	return len(finished) > 0
 }
 
 func (j *job) releasePermit() {

@@ -8,7 +8,6 @@ import (
 
 	"github.com/capbus/gocap/internal/engine"
 	"github.com/capbus/gocap/internal/limit"
-	"github.com/capbus/gocap/storage"
 )
 
 func (rt *route) addLimiters(of string) {
@@ -20,7 +19,7 @@ func (rt *route) addLimiters(of string) {
 		}
 		stage := cfg.Renewer.Progress().Stage(activity)
 		rt.limiters = append(rt.limiters, limit.New(limit.Config{
-			Limit: l, Store: cfg.Storage.(storage.Metadata), Name: rt.logKey(), Lease: cfg.Renewer.Lease(),
+			Limit: l, Store: rt.group.c.store.metadata, Name: rt.logKey(), Lease: cfg.Renewer.Lease(),
 			Queued: func() int { return max(0, rt.pool.queue.Load(rt).Rows/rt.batchSize()-rt.workers()) },
 			Report: func(ctx context.Context, err error, next time.Duration) {
 				if stage.Record(err, next); err != nil {

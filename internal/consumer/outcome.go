@@ -1,6 +1,7 @@
 package consumer
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -36,13 +37,14 @@ func (a *attempt) succeed(committed bool, tasks ...*task) {
 
 // fail completes a task that has not succeeded. noTx is the error of beginning the transaction, if any.
 func (a *attempt) fail(stage *engine.Stage, t *task, err, noTx error) {
+	ctx := cmp.Or(t.traced, a.ctx)
 	switch a.job.block(t); {
 	case a.interrupted():
 		a.rt.group.c.executor.Release(t.Row)
 	case noTx != nil && !blocksItself(t.Row, noTx):
-		a.recordNoTx(t.Row, noTx)
+		a.recordNoTx(ctx, t.Row, noTx)
 	default:
-		a.recordOutcome(stage, t.Row, err)
+		a.recordOutcome(ctx, stage, t.Row, withCause(a.ctx, err))
 	}
 }
 
@@ -50,9 +52,9 @@ func (a *attempt) fail(stage *engine.Stage, t *task, err, noTx error) {
 const beginAgain = time.Second
 
 // recordNoTx counts no attempt, because the database has failed, not the handler.
-func (a *attempt) recordNoTx(r *engine.Row, failed error) {
+func (a *attempt) recordNoTx(ctx context.Context, r *engine.Row, failed error) {
 	c := a.rt.group.c
-	c.cfg.Log.Warn(a.ctx, "no inbox transaction, trying again", r.Group, slog.String("topic", r.Topic),
+	c.cfg.Log.Warn(ctx, "no inbox transaction, trying again", r.Group, slog.String("topic", r.Topic),
 		slog.String("group", r.Group), slog.String("msg_id", r.MessageID), slog.Any("err", failed))
 	a.rt.committing.Record(failed, beginAgain)
 	r.Attempted(a.running.Since, failed)
@@ -60,9 +62,8 @@ func (a *attempt) recordNoTx(r *engine.Row, failed error) {
 }
 
 // recordOutcome stores the result of a handler that has not succeeded.
-func (a *attempt) recordOutcome(stage *engine.Stage, r *engine.Row, err error) {
+func (a *attempt) recordOutcome(ctx context.Context, stage *engine.Stage, r *engine.Row, err error) {
 	rt := a.rt
-	err = withCause(a.ctx, err)
 	r.Attempted(a.running.Since, err)
 	o := rt.outcome(r, err)
 	if o.Kind == storage.Retry {
@@ -72,7 +73,7 @@ func (a *attempt) recordOutcome(stage *engine.Stage, r *engine.Row, err error) {
 	}
 	rt.attemptFailed(o)
 	if o.Kind != storage.Postpone {
-		rt.log(a.ctx, r, o.Kind == storage.Fail, err)
+		rt.log(ctx, r, o.Kind == storage.Fail, err)
 	}
 	rt.group.c.executor.Record(r, o)
 }
@@ -83,13 +84,13 @@ func (rt *route) isConflict(err error, inTx bool) bool {
 	if err == nil || asControl(err) != nil {
 		return false
 	}
-	isolator, ok := rt.group.c.cfg.Storage.(storage.Isolator)
-	return errors.Is(err, storage.ErrConflict) || ok && inTx && isolator.IsConflict(err)
+	isolator := rt.group.c.store.isolator
+	return errors.Is(err, storage.ErrConflict) || isolator != nil && inTx && isolator.IsConflict(err)
 }
 
 // withCause names the limit that ended the context.
 func withCause(ctx context.Context, err error) error {
-	if cause := context.Cause(ctx); cause != nil && errors.Is(err, ctx.Err()) && !errors.Is(err, cause) {
+	if cause := context.Cause(ctx); cause != nil && (errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded)) && !errors.Is(err, cause) {
 		return fmt.Errorf("%w (%w)", err, cause)
 	}
 	return err

@@ -45,8 +45,8 @@ type orderedKey struct {
 // newReassigners returns one for each version. A storage without an operator
 // interface gets none; its rows move after UnhandledAfter.
 func (c *Consumer) newReassigners() []*reassigner {
-	store, ok := c.cfg.Storage.(storage.Operator)
-	if !ok || len(c.groups) == 0 {
+	store := c.store.operator
+	if store == nil || len(c.groups) == 0 {
 		return nil
 	}
 	var all []*reassigner
@@ -134,8 +134,8 @@ func (r *reassigner) page(ctx context.Context, lease *engine.Lease) error {
 }
 
 func (r *reassigner) mayHaveUnknownSubscriber(ctx context.Context) (bool, error) {
-	lister, ok := r.store.(storage.SubscriberLister)
-	if !ok {
+	lister := r.c.store.subscribers
+	if lister == nil {
 		return true, nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, statementTimeout)

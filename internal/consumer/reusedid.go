@@ -79,7 +79,7 @@ func (g *group) replaceReusedIDs(ctx context.Context, recs []*storage.Record) er
 }
 
 func (g *group) mayReuseID(rec *storage.Record) bool {
-	if _, canList := g.c.cfg.Storage.(storage.Operator); !canList || rec.Fault == reusedID {
+	if g.c.store.operator == nil || rec.Fault == reusedID {
 		return false
 	}
 	m := message(rec)
@@ -92,7 +92,7 @@ func (g *group) storedAs(ctx context.Context, rec *storage.Record) (*storage.Rec
 	defer cancel()
 	filter := storage.Filter{Box: storage.Inbox, Version: rec.Version, Group: rec.Group, Subscriber: rec.Subscriber, Topic: rec.Topic, MessageID: rec.MessageID}
 	for page := (storage.Page{Limit: storage.MaxPage, Content: true}); ; {
-		found, err := g.c.cfg.Storage.(storage.Operator).List(ctx, filter, page)
+		found, err := g.c.store.operator.List(ctx, filter, page)
 		if err != nil {
 			return nil, fmt.Errorf("compare message %s with the stored one: %w", rec.MessageID, err)
 		}

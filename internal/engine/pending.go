@@ -44,7 +44,7 @@ func (r *Renewer) OnKeys(f func()) { r.pendingQuery.keysSeen = f }
 // Glance checks for pending work and caches the result for the duration holds. ok is
 // false if the storage has no storage.Glancer.
 func (lease *Lease) Glance(ctx context.Context, queues []storage.Lane, locked bool, holds time.Duration) (g storage.Glance, ok bool, err error) {
-	m, ok := lease.Member.(storage.Glancer)
+	m, ok := lease.glancer, lease.glancer != nil
 	if !ok {
 		return g, false, nil
 	}

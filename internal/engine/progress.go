@@ -218,7 +218,7 @@ func (p *Progress) Stalls(applicationLimit time.Duration) []Stall {
 // another instance has finished the rows, and drops the errors of erased rows. It reads nothing unless
 // a stage is stalled.
 func (r *Renewer) ReleaseResolved(ctx context.Context, applicationLimit time.Duration) {
-	store, ok := r.store.(storage.Operator)
+	store, ok := storage.As[storage.Operator](r.store)
 	if !ok {
 		return
 	}

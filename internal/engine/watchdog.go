@@ -214,19 +214,16 @@ func (lease *Lease) Split(ctx context.Context, row *storage.Record, into ...*sto
 }
 
 // CanShare reports whether the storage supports Share and Backlog.
-func (lease *Lease) CanShare() bool {
-	_, ok := lease.Member.(storage.Sharer)
-	return ok
-}
+func (lease *Lease) CanShare() bool { return lease.sharer != nil }
 
 // Share implements storage.Sharer. It requires CanShare.
 func (lease *Lease) Share(ctx context.Context, ids ...storage.ID) error {
 	defer lease.watchdog.Enter(ctx, "sharing rows")()
-	return lease.Member.(storage.Sharer).Share(ctx, ids...)
+	return lease.sharer.Share(ctx, ids...)
 }
 
 // Backlog implements storage.Sharer. It requires CanShare.
 func (lease *Lease) Backlog(ctx context.Context, q storage.BacklogQuery) (int, error) {
 	defer lease.watchdog.Enter(ctx, "counting the backlog")()
-	return lease.Member.(storage.Sharer).Backlog(ctx, q)
+	return lease.sharer.Backlog(ctx, q)
 }

@@ -24,16 +24,9 @@ type withdrawals struct {
 	failed       map[storage.ID]bool // terminal rows; true if erased
 }
 
-// controlledStore is a storage in which an operator can withdraw rows.
-type controlledStore interface {
-	storage.Operator
-	storage.Controller
-}
-
 // RecentlyChecked reports whether a row that has passed Begin may still start without another call.
 func (e *Executor) RecentlyChecked(r *Row) bool {
-	_, controlled := r.Lease.renewer.store.(controlledStore)
-	return !controlled || min(time.Since(r.queued), time.Since(r.checked)) <= recheckAfter
+	return !r.Lease.renewer.controlled || min(time.Since(r.queued), time.Since(r.checked)) <= recheckAfter
 }
 
 // withdrawn returns the rows that an operator has given up or erased while they waited in memory,
@@ -42,36 +35,53 @@ func (e *Executor) RecentlyChecked(r *Row) bool {
 // Only a row that has waited for recheckAfter causes a query, which checks all rows in flight for
 // as long again. If the query fails, the rows may start: they must not depend on one more read.
 func (e *Executor) withdrawn(ctx context.Context, rs []*Row) (found []*Row) {
-	lease, stale := rs[0].Lease, time.Now().Add(-recheckAfter)
+	stale := time.Now().Add(-recheckAfter)
 	if !slices.ContainsFunc(rs, func(r *Row) bool { return r.queued.Before(stale) }) {
 		return nil
 	}
-	store, ok := lease.renewer.store.(controlledStore)
-	if !ok {
-		return nil
+	e.check(ctx, rs[0].Lease, func(w *withdrawals) {
+		for _, r := range rs {
+			if r.checked = w.ended; w.has(r) {
+				found = append(found, r)
+			}
+		}
+	})
+	return found
+}
+
+// AllWithdrawn reports whether an operator has given up or erased all these rows of a running attempt.
+func (e *Executor) AllWithdrawn(ctx context.Context, rs ...*Row) (all bool) {
+	e.check(ctx, rs[0].Lease, func(w *withdrawals) {
+		all = !slices.ContainsFunc(rs, func(r *Row) bool { return !w.has(r) })
+	})
+	return all
+}
+
+// check calls use with a recent check, unless ctx ends or the storage lets nobody withdraw rows.
+func (e *Executor) check(ctx context.Context, lease *Lease, use func(*withdrawals)) {
+	w, stale := &e.withdrawals, time.Now().Add(-recheckAfter)
+	if !lease.renewer.controlled {
+		return
 	}
-	w := &e.withdrawals
 	select {
 	case w.turn <- struct{}{}:
 	case <-ctx.Done():
-		return rs
+		return
 	}
 	defer func() { <-w.turn }()
 	if w.ended.Before(stale) {
 		begun := time.Now()
-		if failed, err := e.failedInFlight(ctx, store, lease); err != nil && ctx.Err() == nil {
+		switch failed, err := e.failedInFlight(ctx, lease); {
+		case ctx.Err() != nil:
+			return
+		case err != nil:
 			e.cfg.Log.Warn(ctx, "checking waiting messages for changes by an operator failed; they start unchecked", "", slog.Any("err", err))
-		} else {
+		default:
 			w.failed, w.begun = failed, begun
 		}
 		w.ended = time.Now()
 	}
-	for _, r := range rs {
-		if r.checked = w.ended; w.has(r) {
-			found = append(found, r)
-		}
-	}
-	return found
+	use(w)
 }
 
 func (w *withdrawals) has(r *Row) bool {
@@ -79,14 +89,14 @@ func (w *withdrawals) has(r *Row) bool {
 	return failed && (erased || !r.Final) && r.queued.Before(w.begun) || slices.ContainsFunc(r.Behind, w.has)
 }
 
-func (e *Executor) failedInFlight(ctx context.Context, store storage.Operator, lease *Lease) (map[storage.ID]bool, error) {
+func (e *Executor) failedInFlight(ctx context.Context, lease *Lease) (map[storage.ID]bool, error) {
 	ctx, cancel := context.WithTimeout(ctx, recheckTimeout)
 	defer cancel()
 	defer lease.watchdog.Enter(ctx, "checking waiting rows")()
 	failed := map[storage.ID]bool{}
 	for ids := range slices.Chunk(e.InFlight.ids(), storage.MaxPage) {
 		f := storage.Filter{Box: lease.renewer.inst.Box, IDs: ids, States: []storage.State{storage.StateFailed}}
-		l, err := store.List(ctx, f, storage.Page{Limit: storage.MaxPage})
+		l, err := lease.renewer.operator.List(ctx, f, storage.Page{Limit: storage.MaxPage})
 		if err != nil {
 			return nil, err
 		}

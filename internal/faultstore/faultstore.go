@@ -3,7 +3,7 @@
 //
 // A fake that embeds storage.Member hides the member's optional interfaces, so the engine
 // falls back to code that no shipped storage runs. The storage, members, transactions and
-// writers of this package implement exactly the optional interfaces of what they wrap,
+// writers of this package give storage.As exactly the optional interfaces of what they wrap,
 // less those in Hooks.Hide.
 package faultstore
 
@@ -45,6 +45,7 @@ type Hooks struct {
 	DeleteEntry     func(ctx context.Context, kind, name string) error
 	Entries         func(ctx context.Context, q storage.EntryQuery) ([]storage.Entry, error)
 	SettleBatch     func(ctx context.Context, tx storage.Tx, m storage.Member, outcomes []storage.Outcome) error
+	CancelDelayed   func(ctx context.Context, tx any, id storage.ID) (bool, error)
 	MigrateSagas    func(ctx context.Context) error
 	InsertSaga      func(ctx context.Context, tx any, r storage.SagaRecord) (bool, error)
 	LockSaga        func(ctx context.Context, tx storage.Tx, key storage.SagaKey) ([]byte, error)
@@ -91,11 +92,10 @@ type Member struct {
 	Instance storage.Instance // as it was given to Join
 }
 
-// Wrap returns inner with hooks. It panics if it has no type for the resulting combination
-// of optional interfaces; the combinations are listed in interfaces.go.
+// Wrap returns inner with hooks.
 func Wrap(inner storage.Storage, hooks Hooks) storage.Storage {
 	s := &store{inner: inner, hooks: &hooks}
-	return s.expose(hooks.forwarded(inner, ofStorage))
+	return &wrappedStorage{s, forwarder{s, hooks.forwarded(inner, ofStorage)}}
 }
 
 func (h *Hooks) before(ctx context.Context, c Call) error {

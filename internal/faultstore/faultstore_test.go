@@ -77,22 +77,13 @@ func TestImplementsWhatIsWrappedAndNotHidden(t *testing.T) {
 		"hidden Operator":    {mem, Operator, ofMemstore &^ (Operator | Searcher | Controller)},
 		"hidden EndNotifier": {complete(Hooks{}), EndNotifier, AllOptional &^ EndNotifier},
 		"hidden EndProber":   {complete(Hooks{}), EndProber, AllOptional &^ (EndProber | EndLearner)},
+		"only Inspector":     {mem, AllOptional &^ Inspector, Inspector},
 		"hidden but absent":  {mem, Migrator, ofMemstore},
 	} {
 		if got := partsOf(t, Wrap(c.inner, Hooks{Hide: c.hide})).implemented(); got != c.want {
 			t.Errorf("%s: implements %v, want %v", name, got, c.want)
 		}
 	}
-}
-
-func TestUnlistedCombinationPanics(t *testing.T) {
-	t.Parallel()
-	defer func() {
-		if text := fmt.Sprint(recover()); !strings.Contains(text, "exactly Inspector; add one") {
-			t.Errorf("panic: %s", text)
-		}
-	}()
-	Wrap(memstore.New(memstore.Config{}), Hooks{Hide: AllOptional &^ Inspector})
 }
 
 // TestEveryMethodThatCanFailHasAHook also checks that a method without its hook reaches the
@@ -140,7 +131,7 @@ func checkHook(t *testing.T, part int, method, hook string) {
 		calls = append(calls, c)
 		return refusal
 	}})
-	target := reflect.ValueOf(wrapped)
+	target := methodsOf(wrapped)
 	if part != storePart {
 		target = partsOf(t, wrapped).all()[part]
 	}
@@ -197,13 +188,13 @@ func callWithSamples(t *testing.T, method reflect.Value) (args []reflect.Value, 
 func TestMethodsWithoutHooksAreForwarded(t *testing.T) {
 	t.Parallel()
 	p := partsOf(t, Wrap(complete(Hooks{}), Hooks{}))
-	if !p.store.(storage.Searcher).CanSearch() || p.store.(storage.TxLimiter).MaxTx() != 7 || p.member.Number() <= 0 {
+	if !as[storage.Searcher](p.store).CanSearch() || as[storage.TxLimiter](p.store).MaxTx() != 7 || p.member.Number() <= 0 {
 		t.Error("CanSearch, MaxTx or Number differs from that of the wrapped storage")
 	}
 	inner, commits := p.tx.Value().(*memstore.Tx), 0
 	for _, w := range []storage.Writer{p.tx, p.writer} {
-		notifier, prober := w.(storage.EndNotifier), w.(storage.EndProber)
-		if notifier.TxValues() != inner.TxValues() || prober.TxKey() != inner || !prober.Ended() || w.(storage.EndLearner).Notifier() != inner {
+		notifier, prober := as[storage.EndNotifier](w), as[storage.EndProber](w)
+		if notifier.TxValues() != inner.TxValues() || prober.TxKey() != inner || !prober.Ended() || as[storage.EndLearner](w).Notifier() != inner {
 			t.Errorf("%T does not describe the wrapped transaction", w)
 		}
 		notifier.OnEnd(func(committed bool) {
@@ -245,7 +236,12 @@ const (
 )
 
 func (p parts) all() []reflect.Value {
-	return []reflect.Value{reflect.ValueOf(p.store), reflect.ValueOf(p.member), reflect.ValueOf(p.tx), reflect.ValueOf(p.writer)}
+	return []reflect.Value{methodsOf(p.store), methodsOf(p.member), methodsOf(p.tx), methodsOf(p.writer)}
+}
+
+// methodsOf returns the value that has the required and the optional methods of a wrapped one.
+func methodsOf[T any](wrapped T) reflect.Value {
+	return reflect.ValueOf(wrapped).Elem().Field(0).Elem()
 }
 
 func (p parts) implemented() Interfaces {

@@ -1,9 +1,9 @@
 package faultstore
 
 import (
-	"fmt"
 	"reflect"
 	"strings"
+	"sync"
 
 	"github.com/capbus/gocap/storage"
 )
@@ -30,6 +30,7 @@ const (
 	SubscriberLister
 	Metadata
 	SagaStore
+	Canceler
 	Glancer
 	Sharer
 	EndNotifier
@@ -39,13 +40,13 @@ const (
 	// AllOptional leaves only what every storage must implement.
 	AllOptional = ofStorage | ofMember | ofWriter
 
-	ofStorage = Migrator | TxLimiter | TxExpirer | Locker | Isolator | BatchSettler | Auditor | Inspector | InstanceLister | Operator | Searcher | Controller | SubscriberLister | Metadata | SagaStore
+	ofStorage = Migrator | TxLimiter | TxExpirer | Locker | Isolator | BatchSettler | Auditor | Inspector | InstanceLister | Operator | Searcher | Controller | SubscriberLister | Metadata | SagaStore | Canceler
 	ofMember  = Glancer | Sharer
 	ofWriter  = EndNotifier | EndProber | EndLearner
 )
 
 // optionalTypes returns the type of each element of AllOptional.
-func optionalTypes() map[Interfaces]reflect.Type {
+var optionalTypes = sync.OnceValue(func() map[Interfaces]reflect.Type { //nolint:gochecknoglobals // a constant table
 	return map[Interfaces]reflect.Type{
 		Migrator:         reflect.TypeFor[storage.Migrator](),
 		TxLimiter:        reflect.TypeFor[storage.TxLimiter](),
@@ -62,13 +63,14 @@ func optionalTypes() map[Interfaces]reflect.Type {
 		SubscriberLister: reflect.TypeFor[storage.SubscriberLister](),
 		Metadata:         reflect.TypeFor[storage.Metadata](),
 		SagaStore:        reflect.TypeFor[storage.SagaStore](),
+		Canceler:         reflect.TypeFor[storage.Canceler](),
 		Glancer:          reflect.TypeFor[storage.Glancer](),
 		Sharer:           reflect.TypeFor[storage.Sharer](),
 		EndNotifier:      reflect.TypeFor[storage.EndNotifier](),
 		EndProber:        reflect.TypeFor[storage.EndProber](),
 		EndLearner:       reflect.TypeFor[storage.EndLearner](),
 	}
-}
+})
 
 // String returns the names of the interfaces, separated by "|".
 func (set Interfaces) String() string {
@@ -89,12 +91,12 @@ func implemented(v any) Interfaces {
 		has[storage.Inspector](v, Inspector) | has[storage.InstanceLister](v, InstanceLister) | has[storage.Operator](v, Operator) |
 		has[storage.Searcher](v, Searcher) | has[storage.SubscriberLister](v, SubscriberLister) | has[storage.Metadata](v, Metadata) |
 		has[storage.SagaStore](v, SagaStore) | has[storage.Glancer](v, Glancer) | has[storage.Sharer](v, Sharer) |
-		has[storage.TxExpirer](v, TxExpirer) | has[storage.Controller](v, Controller) |
+		has[storage.TxExpirer](v, TxExpirer) | has[storage.Controller](v, Controller) | has[storage.Canceler](v, Canceler) |
 		has[storage.EndNotifier](v, EndNotifier) | has[storage.EndProber](v, EndProber) | has[storage.EndLearner](v, EndLearner)
 }
 
 func has[I any](v any, i Interfaces) Interfaces {
-	if _, ok := v.(I); ok {
+	if _, ok := storage.As[I](v); ok {
 		return i
 	}
 	return 0
@@ -112,129 +114,46 @@ func (h *Hooks) forwarded(inner any, kind Interfaces) Interfaces {
 	return set
 }
 
-// pick returns the candidate that implements exactly the wanted interfaces. Go cannot
-// build a method set at run time, so each combination needs a type.
-func pick[T any](want Interfaces, candidates ...T) T {
-	for _, c := range candidates {
-		if implemented(c) == want {
-			return c
+// forwarder provides optional interfaces to storage.As.
+type forwarder struct {
+	all  any // has the methods of every optional interface
+	want Interfaces
+}
+
+// As sets *target if its type is one of the forwarded interfaces.
+func (f forwarder) As(target any) bool {
+	v := reflect.ValueOf(target).Elem()
+	for i, typ := range optionalTypes() {
+		if typ == v.Type() && f.want&i != 0 {
+			v.Set(reflect.ValueOf(f.all))
+			return true
 		}
 	}
-	panic(fmt.Sprintf("faultstore: no type implements exactly %v; add one to interfaces.go", want))
+	return false
 }
 
-// common is what every shipped storage implements, apart from Operator and its extensions.
-type common interface {
-	storage.Storage
-	storage.Locker
-	storage.Isolator
-	storage.BatchSettler
-	storage.Inspector
-	storage.InstanceLister
-	storage.Metadata
-	storage.SagaStore
-}
+// These types have only the required methods, so that storage.As asks their forwarder.
+type (
+	wrappedStorage struct {
+		storage.Storage
+		forwarder
+	}
+	wrappedMember struct {
+		storage.Member
+		forwarder
+	}
+	wrappedWriter struct {
+		storage.Writer
+		forwarder
+	}
+	wrappedTx struct {
+		storage.Tx
+		forwarder
+	}
+)
 
-// shipped is what every shipped storage implements.
-type shipped interface {
-	common
-	storage.Operator
-	storage.Searcher
-	storage.Controller
-}
-
-// expose has types for few of the hundreds of combinations: the shipped storages, and what
-// tests add to them or hide.
-func (s *store) expose(want Interfaces) storage.Storage {
-	return pick[storage.Storage](want,
-		&struct{ storage.Storage }{s},
-		&struct{ common }{s},
-		&struct{ shipped }{s},
-		&struct {
-			shipped
-			storage.Migrator
-		}{s, s},
-		&struct {
-			shipped
-			storage.TxLimiter
-		}{s, s},
-		&struct {
-			shipped
-			storage.SubscriberLister
-		}{s, s},
-		&struct {
-			shipped
-			storage.Migrator
-			storage.TxLimiter
-			storage.SubscriberLister
-			storage.Auditor
-		}{s, s, s, s, s},
-		&struct {
-			shipped
-			storage.Migrator
-			storage.TxExpirer
-			storage.SubscriberLister
-			storage.Auditor
-		}{s, s, s, s, s},
-		s,
-	)
-}
-
-func (m *member) expose(want Interfaces) storage.Member {
-	return pick[storage.Member](want,
-		&struct{ storage.Member }{m},
-		&struct {
-			storage.Member
-			storage.Glancer
-		}{m, m},
-		&struct {
-			storage.Member
-			storage.Sharer
-		}{m, m},
-		&struct {
-			storage.Member
-			storage.Glancer
-			storage.Sharer
-		}{m, m, m},
-	)
-}
-
-func (w *writer) expose(want Interfaces) storage.Writer {
-	return pick[storage.Writer](want,
-		&struct{ storage.Writer }{w},
-		&struct {
-			storage.Writer
-			storage.EndNotifier
-		}{w, w},
-		&struct {
-			storage.Writer
-			storage.EndProber
-		}{w, w},
-		&struct {
-			storage.Writer
-			storage.EndProber
-			storage.EndLearner
-		}{w, w, w},
-		w,
-	)
-}
-
-func (t *transaction) expose(want Interfaces) storage.Tx {
-	return pick[storage.Tx](want,
-		&struct{ storage.Tx }{t},
-		&struct {
-			storage.Tx
-			storage.EndNotifier
-		}{t, t},
-		&struct {
-			storage.Tx
-			storage.EndProber
-		}{t, t},
-		&struct {
-			storage.Tx
-			storage.EndProber
-			storage.EndLearner
-		}{t, t, t},
-		t,
-	)
+// as returns an optional interface that the wrapped value is known to have.
+func as[I any](inner any) I {
+	found, _ := storage.As[I](inner)
+	return found
 }

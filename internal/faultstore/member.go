@@ -124,9 +124,9 @@ func (m *member) Glance(ctx context.Context, q storage.GlanceQuery) (storage.Gla
 		return storage.Glance{}, err
 	}
 	if hook := m.hooks.Glance; hook != nil {
-		return hook(ctx, m.inner.Member.(storage.Glancer), q)
+		return hook(ctx, as[storage.Glancer](m.inner.Member), q)
 	}
-	return m.inner.Member.(storage.Glancer).Glance(ctx, q)
+	return as[storage.Glancer](m.inner.Member).Glance(ctx, q)
 }
 
 func (m *member) Share(ctx context.Context, ids ...storage.ID) error {
@@ -134,9 +134,9 @@ func (m *member) Share(ctx context.Context, ids ...storage.ID) error {
 		return err
 	}
 	if hook := m.hooks.Share; hook != nil {
-		return hook(ctx, m.inner.Member.(storage.Sharer), ids)
+		return hook(ctx, as[storage.Sharer](m.inner.Member), ids)
 	}
-	return m.inner.Member.(storage.Sharer).Share(ctx, ids...)
+	return as[storage.Sharer](m.inner.Member).Share(ctx, ids...)
 }
 
 func (m *member) Backlog(ctx context.Context, q storage.BacklogQuery) (int, error) {
@@ -144,7 +144,7 @@ func (m *member) Backlog(ctx context.Context, q storage.BacklogQuery) (int, erro
 		return 0, err
 	}
 	if hook := m.hooks.Backlog; hook != nil {
-		return hook(ctx, m.inner.Member.(storage.Sharer), q)
+		return hook(ctx, as[storage.Sharer](m.inner.Member), q)
 	}
-	return m.inner.Member.(storage.Sharer).Backlog(ctx, q)
+	return as[storage.Sharer](m.inner.Member).Backlog(ctx, q)
 }

@@ -9,26 +9,26 @@ import (
 )
 
 // store has the methods of a storage with every optional interface. Wrap exposes only
-// those that inner has, so the type assertions cannot fail.
+// those that inner has, so finding them in inner cannot fail.
 type store struct {
 	inner storage.Storage
 	hooks *Hooks
 }
 
 func (s *store) CanLock()        {}
-func (s *store) CanSearch() bool { return s.inner.(storage.Searcher).CanSearch() }
-func (s *store) MaxTx() int      { return s.inner.(storage.TxLimiter).MaxTx() }
+func (s *store) CanSearch() bool { return as[storage.Searcher](s.inner).CanSearch() }
+func (s *store) MaxTx() int      { return as[storage.TxLimiter](s.inner).MaxTx() }
 
-func (s *store) TxTimeLimit() time.Duration { return s.inner.(storage.TxExpirer).TxTimeLimit() }
-func (s *store) MaxTxAge() time.Duration    { return s.inner.(storage.TxExpirer).MaxTxAge() }
+func (s *store) TxTimeLimit() time.Duration { return as[storage.TxExpirer](s.inner).TxTimeLimit() }
+func (s *store) MaxTxAge() time.Duration    { return as[storage.TxExpirer](s.inner).MaxTxAge() }
 
-func (s *store) Risks() []string { return s.inner.(storage.Auditor).Risks() }
+func (s *store) Risks() []string { return as[storage.Auditor](s.inner).Risks() }
 
 func (s *store) CanIsolate(level sql.IsolationLevel) bool {
-	return s.inner.(storage.Isolator).CanIsolate(level)
+	return as[storage.Isolator](s.inner).CanIsolate(level)
 }
 
-func (s *store) IsConflict(err error) bool { return s.inner.(storage.Isolator).IsConflict(err) }
+func (s *store) IsConflict(err error) bool { return as[storage.Isolator](s.inner).IsConflict(err) }
 
 func (s *store) SettleBatch(ctx context.Context, tx storage.Tx, m storage.Member, outcomes []storage.Outcome) error {
 	if err := s.hooks.before(ctx, Call{Method: "SettleBatch"}); err != nil {
@@ -37,7 +37,7 @@ func (s *store) SettleBatch(ctx context.Context, tx storage.Tx, m storage.Member
 	if hook := s.hooks.SettleBatch; hook != nil {
 		return hook(ctx, tx, m, outcomes)
 	}
-	return s.inner.(storage.BatchSettler).SettleBatch(ctx, tx, m, outcomes)
+	return as[storage.BatchSettler](s.inner).SettleBatch(ctx, tx, m, outcomes)
 }
 
 func (s *store) Bind(tx any) (storage.Writer, error) {
@@ -50,7 +50,7 @@ func (s *store) Bind(tx any) (storage.Writer, error) {
 		return nil, err
 	}
 	w := &writer{txEnd{inner}, s.hooks}
-	return w.expose(s.hooks.forwarded(inner, ofWriter)), nil
+	return &wrappedWriter{w, forwarder{w, s.hooks.forwarded(inner, ofWriter)}}, nil
 }
 
 func (s *store) Begin(ctx context.Context) (storage.Tx, error) {
@@ -66,7 +66,7 @@ func (s *store) Begin(ctx context.Context) (storage.Tx, error) {
 		return nil, err
 	}
 	t := &transaction{txEnd{inner}, inner, s.hooks, ctx}
-	return t.expose(s.hooks.forwarded(inner, ofWriter)), nil
+	return &wrappedTx{t, forwarder{t, s.hooks.forwarded(inner, ofWriter)}}, nil
 }
 
 func (s *store) Join(ctx context.Context, in storage.Instance) (storage.Member, error) {
@@ -82,7 +82,7 @@ func (s *store) Join(ctx context.Context, in storage.Instance) (storage.Member, 
 		return nil, err
 	}
 	m := &member{Member{inner, in}, s.hooks}
-	return m.expose(s.hooks.forwarded(inner, ofMember)), nil
+	return &wrappedMember{m, forwarder{m, s.hooks.forwarded(inner, ofMember)}}, nil
 }
 
 func (s *store) Purge(ctx context.Context, p storage.Purge) (int, error) {
@@ -112,7 +112,7 @@ func (s *store) Migrate(ctx context.Context) error {
 	if hook := s.hooks.Migrate; hook != nil {
 		return hook(ctx)
 	}
-	return s.inner.(storage.Migrator).Migrate(ctx)
+	return as[storage.Migrator](s.inner).Migrate(ctx)
 }
 
 func (s *store) Waiting(ctx context.Context, b storage.Box, version string, limit int) ([]storage.Waiting, error) {
@@ -122,7 +122,7 @@ func (s *store) Waiting(ctx context.Context, b storage.Box, version string, limi
 	if hook := s.hooks.Waiting; hook != nil {
 		return hook(ctx, b, version, limit)
 	}
-	return s.inner.(storage.Inspector).Waiting(ctx, b, version, limit)
+	return as[storage.Inspector](s.inner).Waiting(ctx, b, version, limit)
 }
 
 func (s *store) Versions(ctx context.Context, b storage.Box, limit int) ([]storage.VersionRows, error) {
@@ -132,7 +132,7 @@ func (s *store) Versions(ctx context.Context, b storage.Box, limit int) ([]stora
 	if hook := s.hooks.Versions; hook != nil {
 		return hook(ctx, b, limit)
 	}
-	return s.inner.(storage.Inspector).Versions(ctx, b, limit)
+	return as[storage.Inspector](s.inner).Versions(ctx, b, limit)
 }
 
 func (s *store) Instances(ctx context.Context, b storage.Box, version string) ([]storage.Instance, error) {
@@ -142,7 +142,7 @@ func (s *store) Instances(ctx context.Context, b storage.Box, version string) ([
 	if hook := s.hooks.Instances; hook != nil {
 		return hook(ctx, b, version)
 	}
-	return s.inner.(storage.InstanceLister).Instances(ctx, b, version)
+	return as[storage.InstanceLister](s.inner).Instances(ctx, b, version)
 }
 
 func (s *store) List(ctx context.Context, f storage.Filter, p storage.Page) (storage.Listing, error) {
@@ -152,7 +152,7 @@ func (s *store) List(ctx context.Context, f storage.Filter, p storage.Page) (sto
 	if hook := s.hooks.List; hook != nil {
 		return hook(ctx, f, p)
 	}
-	return s.inner.(storage.Operator).List(ctx, f, p)
+	return as[storage.Operator](s.inner).List(ctx, f, p)
 }
 
 func (s *store) Change(ctx context.Context, a storage.Action, f storage.Filter) ([]storage.ID, error) {
@@ -162,7 +162,7 @@ func (s *store) Change(ctx context.Context, a storage.Action, f storage.Filter) 
 	if hook := s.hooks.Change; hook != nil {
 		return hook(ctx, a, f)
 	}
-	return s.inner.(storage.Operator).Change(ctx, a, f)
+	return as[storage.Operator](s.inner).Change(ctx, a, f)
 }
 
 func (s *store) Control(ctx context.Context, a storage.Action, f storage.Filter, keep time.Duration) ([]storage.ID, error) {
@@ -172,7 +172,7 @@ func (s *store) Control(ctx context.Context, a storage.Action, f storage.Filter,
 	if hook := s.hooks.Control; hook != nil {
 		return hook(ctx, a, f, keep)
 	}
-	return s.inner.(storage.Controller).Control(ctx, a, f, keep)
+	return as[storage.Controller](s.inner).Control(ctx, a, f, keep)
 }
 
 func (s *store) Count(ctx context.Context, q storage.CountQuery) (storage.Counts, error) {
@@ -182,7 +182,7 @@ func (s *store) Count(ctx context.Context, q storage.CountQuery) (storage.Counts
 	if hook := s.hooks.Count; hook != nil {
 		return hook(ctx, q)
 	}
-	return s.inner.(storage.Operator).Count(ctx, q)
+	return as[storage.Operator](s.inner).Count(ctx, q)
 }
 
 func (s *store) Subscribers(ctx context.Context, version, group string) ([]string, error) {
@@ -192,7 +192,7 @@ func (s *store) Subscribers(ctx context.Context, version, group string) ([]strin
 	if hook := s.hooks.Subscribers; hook != nil {
 		return hook(ctx, version, group)
 	}
-	return s.inner.(storage.SubscriberLister).Subscribers(ctx, version, group)
+	return as[storage.SubscriberLister](s.inner).Subscribers(ctx, version, group)
 }
 
 func (s *store) PutEntry(ctx context.Context, e storage.Entry, ttl time.Duration) error {
@@ -202,7 +202,7 @@ func (s *store) PutEntry(ctx context.Context, e storage.Entry, ttl time.Duration
 	if hook := s.hooks.PutEntry; hook != nil {
 		return hook(ctx, e, ttl)
 	}
-	return s.inner.(storage.Metadata).PutEntry(ctx, e, ttl)
+	return as[storage.Metadata](s.inner).PutEntry(ctx, e, ttl)
 }
 
 func (s *store) DeleteEntry(ctx context.Context, kind, name string) error {
@@ -212,7 +212,7 @@ func (s *store) DeleteEntry(ctx context.Context, kind, name string) error {
 	if hook := s.hooks.DeleteEntry; hook != nil {
 		return hook(ctx, kind, name)
 	}
-	return s.inner.(storage.Metadata).DeleteEntry(ctx, kind, name)
+	return as[storage.Metadata](s.inner).DeleteEntry(ctx, kind, name)
 }
 
 func (s *store) Entries(ctx context.Context, q storage.EntryQuery) ([]storage.Entry, error) {
@@ -222,7 +222,7 @@ func (s *store) Entries(ctx context.Context, q storage.EntryQuery) ([]storage.En
 	if hook := s.hooks.Entries; hook != nil {
 		return hook(ctx, q)
 	}
-	return s.inner.(storage.Metadata).Entries(ctx, q)
+	return as[storage.Metadata](s.inner).Entries(ctx, q)
 }
 
 func (s *store) MigrateSagas(ctx context.Context) error {
@@ -232,7 +232,7 @@ func (s *store) MigrateSagas(ctx context.Context) error {
 	if hook := s.hooks.MigrateSagas; hook != nil {
 		return hook(ctx)
 	}
-	return s.inner.(storage.SagaStore).MigrateSagas(ctx)
+	return as[storage.SagaStore](s.inner).MigrateSagas(ctx)
 }
 
 func (s *store) InsertSaga(ctx context.Context, tx any, r storage.SagaRecord) (bool, error) {
@@ -242,7 +242,7 @@ func (s *store) InsertSaga(ctx context.Context, tx any, r storage.SagaRecord) (b
 	if hook := s.hooks.InsertSaga; hook != nil {
 		return hook(ctx, tx, r)
 	}
-	return s.inner.(storage.SagaStore).InsertSaga(ctx, tx, r)
+	return as[storage.SagaStore](s.inner).InsertSaga(ctx, tx, r)
 }
 
 func (s *store) LockSaga(ctx context.Context, tx storage.Tx, key storage.SagaKey) ([]byte, error) {
@@ -252,7 +252,7 @@ func (s *store) LockSaga(ctx context.Context, tx storage.Tx, key storage.SagaKey
 	if hook := s.hooks.LockSaga; hook != nil {
 		return hook(ctx, tx, key)
 	}
-	return s.inner.(storage.SagaStore).LockSaga(ctx, tx, key)
+	return as[storage.SagaStore](s.inner).LockSaga(ctx, tx, key)
 }
 
 func (s *store) UpdateSaga(ctx context.Context, tx storage.Tx, r storage.SagaRecord) error {
@@ -262,7 +262,7 @@ func (s *store) UpdateSaga(ctx context.Context, tx storage.Tx, r storage.SagaRec
 	if hook := s.hooks.UpdateSaga; hook != nil {
 		return hook(ctx, tx, r)
 	}
-	return s.inner.(storage.SagaStore).UpdateSaga(ctx, tx, r)
+	return as[storage.SagaStore](s.inner).UpdateSaga(ctx, tx, r)
 }
 
 func (s *store) Sagas(ctx context.Context, q storage.SagaQuery) ([][]byte, error) {
@@ -272,7 +272,7 @@ func (s *store) Sagas(ctx context.Context, q storage.SagaQuery) ([][]byte, error
 	if hook := s.hooks.Sagas; hook != nil {
 		return hook(ctx, q)
 	}
-	return s.inner.(storage.SagaStore).Sagas(ctx, q)
+	return as[storage.SagaStore](s.inner).Sagas(ctx, q)
 }
 
 func (s *store) SagaDefinitions(ctx context.Context, name, status string) ([]string, error) {
@@ -282,7 +282,7 @@ func (s *store) SagaDefinitions(ctx context.Context, name, status string) ([]str
 	if hook := s.hooks.SagaDefinitions; hook != nil {
 		return hook(ctx, name, status)
 	}
-	return s.inner.(storage.SagaStore).SagaDefinitions(ctx, name, status)
+	return as[storage.SagaStore](s.inner).SagaDefinitions(ctx, name, status)
 }
 
 func (s *store) PurgeSagas(ctx context.Context, limit int) (int, error) {
@@ -292,5 +292,15 @@ func (s *store) PurgeSagas(ctx context.Context, limit int) (int, error) {
 	if hook := s.hooks.PurgeSagas; hook != nil {
 		return hook(ctx, limit)
 	}
-	return s.inner.(storage.SagaStore).PurgeSagas(ctx, limit)
+	return as[storage.SagaStore](s.inner).PurgeSagas(ctx, limit)
+}
+
+func (s *store) CancelDelayed(ctx context.Context, tx any, id storage.ID) (bool, error) {
+	if err := s.hooks.before(ctx, Call{Method: "CancelDelayed", Box: storage.Outbox}); err != nil {
+		return false, err
+	}
+	if hook := s.hooks.CancelDelayed; hook != nil {
+		return hook(ctx, tx, id)
+	}
+	return as[storage.Canceler](s.inner).CancelDelayed(ctx, tx, id)
 }

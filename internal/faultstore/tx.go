@@ -10,11 +10,11 @@ import (
 // txEnd forwards the optional interfaces of a writer.
 type txEnd struct{ writer storage.Writer }
 
-func (e txEnd) OnEnd(f func(committed bool))  { e.writer.(storage.EndNotifier).OnEnd(f) }
-func (e txEnd) TxValues() *sync.Map           { return e.writer.(storage.EndNotifier).TxValues() }
-func (e txEnd) Ended() bool                   { return e.writer.(storage.EndProber).Ended() }
-func (e txEnd) TxKey() any                    { return e.writer.(storage.EndProber).TxKey() }
-func (e txEnd) Notifier() storage.EndNotifier { return e.writer.(storage.EndLearner).Notifier() }
+func (e txEnd) OnEnd(f func(committed bool))  { as[storage.EndNotifier](e.writer).OnEnd(f) }
+func (e txEnd) TxValues() *sync.Map           { return as[storage.EndNotifier](e.writer).TxValues() }
+func (e txEnd) Ended() bool                   { return as[storage.EndProber](e.writer).Ended() }
+func (e txEnd) TxKey() any                    { return as[storage.EndProber](e.writer).TxKey() }
+func (e txEnd) Notifier() storage.EndNotifier { return as[storage.EndLearner](e.writer).Notifier() }
 
 // writer wraps the result of Bind.
 type writer struct {

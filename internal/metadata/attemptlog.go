@@ -57,8 +57,8 @@ type rowAttempts struct {
 
 // NewAttemptLog returns the log of a named instance, or nil if no operator could read it.
 func NewAttemptLog(store storage.Storage, instance string, keepFailed time.Duration) *AttemptLog {
-	_, lists := store.(storage.Operator)
-	if _, keeps := store.(storage.Metadata); !lists || !keeps {
+	_, lists := storage.As[storage.Operator](store)
+	if _, keeps := storage.As[storage.Metadata](store); !lists || !keeps {
 		return nil
 	}
 	return &AttemptLog{
@@ -219,7 +219,8 @@ func (l *AttemptLog) lifetimes(ctx context.Context, rows []*rowAttempts) (map[st
 	}
 	lifetimes := map[storage.ID]time.Duration{}
 	for box, ids := range boxes {
-		found, err := l.store.(storage.Operator).List(ctx, storage.Filter{Box: box, IDs: ids}, storage.Page{Limit: len(ids)})
+		operator, _ := storage.As[storage.Operator](l.store) // NewAttemptLog has checked that
+		found, err := operator.List(ctx, storage.Filter{Box: box, IDs: ids}, storage.Page{Limit: len(ids)})
 		if err != nil {
 			return nil, err
 		}

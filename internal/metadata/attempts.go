@@ -70,7 +70,7 @@ const attemptsPage = 100
 // attemptEntries returns the entries that exist. Each read starts at the highest id that is left,
 // and answers for all ids down to its last entry.
 func attemptEntries(ctx context.Context, store storage.Storage, ids []storage.ID) (map[storage.ID][]byte, error) {
-	table, ok := store.(storage.Metadata)
+	table, ok := storage.As[storage.Metadata](store)
 	if !ok {
 		return nil, storage.ErrNoMetadata
 	}

@@ -41,7 +41,7 @@ type Table[T any] struct {
 
 // Open returns the table of a kind. It does not connect.
 func Open[T any](store storage.Storage, kind string) Table[T] {
-	m, _ := store.(storage.Metadata)
+	m, _ := storage.As[storage.Metadata](store)
 	return Table[T]{store: m, kind: kind}
 }
 

@@ -14,7 +14,7 @@ type Store struct{ storage.SagaStore }
 
 // Open fails with storage.ErrNoSagas if the storage does not support sagas.
 func Open(s storage.Storage) (Store, error) {
-	sagas, ok := s.(storage.SagaStore)
+	sagas, ok := storage.As[storage.SagaStore](s)
 	if !ok {
 		return Store{}, fmt.Errorf("%w: %T does not implement storage.SagaStore", storage.ErrNoSagas, s)
 	}

@@ -42,33 +42,8 @@ func (s *Store) MigrateSagas(ctx context.Context) error {
 	return nil
 }
 
-// execer gives the transaction of any writer that Bind returns.
-func (w *writer) execer() storage.Execer { return w.exec }
-
-// inSagaTx runs a statement in a transaction, under the same rules as Append.
 func (s *Store) inSagaTx(ctx context.Context, tx any, f func(context.Context, dialect.Conn) error) error {
-	w, err := s.Bind(tx) //nolint:contextcheck // Bind does no I/O
-	if err != nil {
-		return err
-	}
-	if err := ctx.Err(); err != nil {
-		return err
-	}
-	if s.caps.CancelAbortsTx {
-		ctx = context.WithoutCancel(ctx)
-	}
-	exec := w.(interface{ execer() storage.Execer }).execer()
-	if err := s.locateFor(ctx, exec); err != nil {
-		return s.sagaError(err)
-	}
-	if err := s.d.CheckTx(ctx, exec); err != nil {
-		return s.sagaError(err)
-	}
-	conn := s.hot.on(exec)
-	if !isOwnTx(tx) { // like Publish, it has the caller's role
-		return s.sagaError(f(ctx, conn))
-	}
-	return s.sagaError(s.inOwnRole(ctx, conn, func() error { return f(ctx, conn) }))
+	return s.inCallersTx(ctx, tx, s.sagaError, f)
 }
 
 // InsertSaga implements storage.SagaStore.

@@ -19,6 +19,7 @@ type Tx struct {
 
 	// Guarded by s.mu.
 	rows      []*row
+	cancelled []*row
 	ids       map[storage.ID]bool
 	settles   []settlement
 	sagaKeys  []storage.SagaKey // locked
@@ -109,7 +110,7 @@ func (t *Tx) Append(ctx context.Context, recs ...*storage.Record) error {
 	now := t.s.now()
 	ids := make(map[storage.ID]bool, len(recs))
 	for _, rec := range recs {
-		if t.s.outbox.rows[rec.ID] != nil || t.ids[rec.ID] || ids[rec.ID] {
+		if t.committedRow(rec.ID) != nil || t.ids[rec.ID] || ids[rec.ID] {
 			return fmt.Errorf("memstore: append %v: %w", rec.ID, storage.ErrDuplicate)
 		}
 		ids[rec.ID] = true
@@ -182,6 +183,9 @@ func (t *Tx) Commit() error {
 
 func (t *Tx) apply() {
 	now := t.s.now()
+	for _, r := range t.cancelled {
+		t.s.outbox.remove(r)
+	}
 	for _, r := range t.rows {
 		t.s.outbox.insert(r)
 	}
@@ -195,8 +199,13 @@ func (t *Tx) conflict() error {
 		return err
 	}
 	for _, r := range t.rows {
-		if t.s.outbox.rows[r.ID] != nil {
+		if t.committedRow(r.ID) != nil {
 			return fmt.Errorf("%v: %w", r.ID, storage.ErrDuplicate)
+		}
+	}
+	for _, r := range t.cancelled {
+		if t.s.outbox.rows[r.ID] != r || r.Status != storage.Delayed {
+			return fmt.Errorf("the cancelled message %v has changed: %w", r.ID, storage.ErrConflict)
 		}
 	}
 	settled := map[storage.ID]bool{}

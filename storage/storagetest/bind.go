@@ -91,7 +91,7 @@ func bindEnd(e *env) {
 		e.must(err, "bind")
 		e.must(w.Append(e.op(), e.message(nil)), "append")
 		var calls, notified atomic.Int32
-		if n, ok := w.(storage.EndNotifier); ok {
+		if n, ok := storage.As[storage.EndNotifier](w); ok {
 			n.OnEnd(func(committed bool) {
 				calls.Add(1)
 				if committed == commit {
@@ -100,7 +100,7 @@ func bindEnd(e *env) {
 			})
 			again, err := e.store.Bind(tx.Value())
 			e.must(err, "bind again")
-			if n.TxValues() == nil || n.TxValues() != again.(storage.EndNotifier).TxValues() {
+			if n.TxValues() == nil || n.TxValues() != as[storage.EndNotifier](again).TxValues() {
 				e.Errorf("writers of one transaction have different TxValues")
 			}
 		}
@@ -111,19 +111,19 @@ func bindEnd(e *env) {
 			e.must(tx.Commit(), "commit")
 		}
 		e.must(tx.Rollback(), "rollback")
-		if _, ok := w.(storage.EndNotifier); ok {
+		if _, ok := storage.As[storage.EndNotifier](w); ok {
 			e.eventually("OnEnd is called", func() bool { return calls.Load() > 0 })
 			if calls.Load() != 1 || notified.Load() != 1 {
 				e.Errorf("OnEnd was called %d times, %d times with committed %t", calls.Load(), notified.Load(), commit)
 			}
 		}
-		if _, ok := w.(storage.EndProber); ok {
+		if _, ok := storage.As[storage.EndProber](w); ok {
 			e.eventually("Ended reports true", func() bool { return ended(w) })
 		}
 	}
 }
 
 func ended(w storage.Writer) bool {
-	p, ok := w.(storage.EndProber)
+	p, ok := storage.As[storage.EndProber](w)
 	return ok && p.Ended()
 }

@@ -34,7 +34,7 @@ func controlCases() []testCase {
 
 func (e *env) control(a storage.Action, box storage.Box, recs ...*storage.Record) []storage.ID {
 	e.Helper()
-	done, err := e.store.(storage.Controller).Control(e.op(), a, storage.Filter{Box: box, IDs: idsOf(recs)}, time.Hour)
+	done, err := as[storage.Controller](e.store).Control(e.op(), a, storage.Filter{Box: box, IDs: idsOf(recs)}, time.Hour)
 	e.must(err, "%v", a)
 	return done
 }
@@ -69,7 +69,7 @@ func controlGiveUp(e *env, o storage.Operator) {
 	recs := e.inEveryState(m)
 	delayed, retrying := recs[storage.StateDelayed], recs[storage.StateRetrying]
 	e.mustSettle(m, storage.Outcome{ID: retrying.ID, Kind: storage.Retry, Attempt: 2, After: time.Hour, Error: "it's down"})
-	done, err := e.store.(storage.Controller).Control(e.op(), storage.GiveUp, storage.Filter{Box: storage.Outbox, IDs: []storage.ID{delayed.ID}, Topic: "other"}, time.Hour)
+	done, err := as[storage.Controller](e.store).Control(e.op(), storage.GiveUp, storage.Filter{Box: storage.Outbox, IDs: []storage.ID{delayed.ID}, Topic: "other"}, time.Hour)
 	e.must(err, "give up")
 	e.wantIDs("given up, though it does not match", done)
 	e.wantIDs("given up", e.control(storage.GiveUp, storage.Outbox, delayed, retrying, recs[storage.StateFailed], recs[storage.StateSucceeded]), delayed.ID, retrying.ID)
@@ -212,7 +212,7 @@ func controlHeld(e *env, o storage.Operator) {
 
 func (e *env) wantHeld(want storage.Waiting) {
 	e.Helper()
-	if inspector, ok := e.store.(storage.Inspector); ok {
+	if inspector, ok := storage.As[storage.Inspector](e.store); ok {
 		got, err := inspector.Waiting(e.op(), storage.Inbox, e.version, 10)
 		e.must(err, "waiting")
 		if len(got) != 1 || got[0].Held != want.Held || (got[0].Age > 0) != (want.Age > 0) || (got[0].Overdue > 0) != (want.Overdue > 0) {

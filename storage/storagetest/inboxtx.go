@@ -47,7 +47,7 @@ func inboxTxRollback(e *env) {
 }
 
 func inboxTxBatch(e *env) {
-	settler, ok := e.store.(storage.BatchSettler)
+	settler, ok := storage.As[storage.BatchSettler](e.store)
 	if !ok {
 		return
 	}

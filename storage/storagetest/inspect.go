@@ -27,7 +27,7 @@ func inspectCases() []testCase {
 
 // inspector returns the ability, nil where the storage lacks it.
 func (e *env) inspector() storage.Inspector {
-	i, _ := e.store.(storage.Inspector)
+	i, _ := storage.As[storage.Inspector](e.store)
 	return i
 }
 

@@ -24,7 +24,7 @@ func lockCases() []testCase {
 
 // locks reports whether the storage has locks.
 func (e *env) locks() bool {
-	_, ok := e.store.(storage.Locker)
+	_, ok := storage.As[storage.Locker](e.store)
 	return ok
 }
 

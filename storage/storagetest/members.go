@@ -187,7 +187,7 @@ func check(e *env) {
 }
 
 func migrate(e *env) {
-	m, ok := e.store.(storage.Migrator)
+	m, ok := storage.As[storage.Migrator](e.store)
 	if !ok {
 		return
 	}

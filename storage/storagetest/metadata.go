@@ -12,7 +12,7 @@ func metadataCases() []testCase {
 }
 
 func metadataEntries(e *env) {
-	m, ok := e.store.(storage.Metadata)
+	m, ok := storage.As[storage.Metadata](e.store)
 	if !ok {
 		return
 	}

@@ -30,7 +30,7 @@ func operatorCases() []testCase {
 
 // operator returns the operator of the storage; nil: it has none.
 func (e *env) operator() storage.Operator {
-	o, _ := e.store.(storage.Operator)
+	o, _ := storage.As[storage.Operator](e.store)
 	return o
 }
 

@@ -15,7 +15,7 @@ func optionalCases() []testCase {
 
 func optionalInterfaces(e *env) {
 	outbox, inbox := e.join(storage.Outbox), e.join(storage.Inbox)
-	searcher, _ := e.store.(storage.Searcher)
+	searcher, _ := storage.As[storage.Searcher](e.store)
 	var missing []string
 	for name, present := range map[string]bool{
 		"Locker":       implements[storage.Locker](e.store),
@@ -46,6 +46,12 @@ func optionalInterfaces(e *env) {
 }
 
 func implements[Interface, T any](v T) bool {
-	_, ok := any(v).(Interface)
+	_, ok := storage.As[Interface](v)
 	return ok
+}
+
+// as returns an optional interface that v is known to have.
+func as[Interface, T any](v T) Interface {
+	found, _ := storage.As[Interface](v)
+	return found
 }

@@ -38,7 +38,7 @@ func queueOf(group, subscriber string) []storage.Lane {
 // checkPending skips the rest of the case if the storage has no pending-work check.
 func (e *env) checkPending(m storage.Member, q storage.GlanceQuery) (seen storage.Glance, ok bool) {
 	e.Helper()
-	g, ok := m.(storage.Glancer)
+	g, ok := storage.As[storage.Glancer](m)
 	if !ok {
 		return seen, false
 	}
@@ -247,7 +247,7 @@ func pendingMany(e *env) {
 func pendingLost(e *env) {
 	m := e.join(storage.Inbox)
 	e.left(1, "g", "s")
-	g, ok := m.(storage.Glancer)
+	g, ok := storage.As[storage.Glancer](m)
 	if !ok {
 		return
 	}

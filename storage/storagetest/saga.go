@@ -12,7 +12,7 @@ import (
 func sagaCases() []testCase {
 	with := func(run func(*env, storage.SagaStore)) func(*env) {
 		return func(e *env) {
-			if s, ok := e.store.(storage.SagaStore); ok {
+			if s, ok := storage.As[storage.SagaStore](e.store); ok {
 				e.must(patiently(func() error { return s.MigrateSagas(e.op()) }), "create the saga table")
 				run(e, s)
 			}

@@ -10,7 +10,7 @@ import (
 
 func operatorSearch(e *env) {
 	o := e.operator()
-	if s, ok := o.(storage.Searcher); !ok || !s.CanSearch() {
+	if s, ok := storage.As[storage.Searcher](e.store); !ok || !s.CanSearch() {
 		return
 	}
 	m := e.join(storage.Outbox)

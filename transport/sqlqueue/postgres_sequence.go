@@ -40,7 +40,7 @@ func (p *postgres) withSequence(ctx context.Context, table, column string, inser
 			err, table, failure, advance)
 	}
 	if advanced > 0 {
-		p.cfg.Logger.Warn("sequence was behind its table and has been advanced", "transport", "sqlqueue", "table", table)
+		p.cfg.Logger.WarnContext(ctx, "sequence was behind its table and has been advanced", "transport", "sqlqueue", "table", table)
 	}
 	return insert()
 }

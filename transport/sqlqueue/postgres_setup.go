@@ -113,7 +113,7 @@ func (p *postgres) migrate(ctx context.Context, found catalog) {
 	const multiplePrimaryKeys = "42P16" // another instance was faster
 	if err != nil && p.cfg.Driver.Code(err) != multiplePrimaryKeys {
 		p.warnNoKey.Do(func() {
-			p.cfg.Logger.Warn("queue state table has no primary key, which logical replication needs",
+			p.cfg.Logger.WarnContext(ctx, "queue state table has no primary key, which logical replication needs",
 				"transport", "sqlqueue", "sql", p.tables.postgresAddStateKey(), "err", err)
 		})
 	}

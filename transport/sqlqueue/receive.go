@@ -183,7 +183,7 @@ func (r *receiver) deregister(ctx context.Context) {
 		return err
 	})
 	if err != nil {
-		r.cfg.Logger.Warn("releasing the receiver's lease failed; its messages are redelivered after the lease expires", "transport", "sqlqueue", "err", err)
+		r.cfg.Logger.WarnContext(ctx, "releasing the receiver's lease failed; its messages are redelivered after the lease expires", "transport", "sqlqueue", "err", err)
 	}
 }
 

@@ -72,7 +72,7 @@ func (c *core) setUp(ctx context.Context) error {
 	if _, err = c.generation(ctx); errors.Is(err, errStateRow) {
 		c.groupsLost = true
 		if err = c.again(func() error { return c.dialect.restoreState(ctx) }); err == nil {
-			c.cfg.Logger.Warn("queue state row restored; the tables were emptied or restored without data", "transport", "sqlqueue")
+			c.cfg.Logger.WarnContext(ctx, "queue state row restored; the tables were emptied or restored without data", "transport", "sqlqueue")
 		}
 	}
 	if err == nil && c.groupsLost {

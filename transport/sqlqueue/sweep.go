@@ -29,7 +29,7 @@ func (c Config) sweepEvery() time.Duration {
 func (r *receiver) sweepNowAndThen(ctx context.Context) {
 	for backoff.Sleep(ctx, r.cfg.sweepEvery()) {
 		if err := r.sweep(ctx); err != nil && ctx.Err() == nil {
-			r.cfg.Logger.Warn("deleting expired and unreferenced messages failed; retrying later", "transport", "sqlqueue", "err", err)
+			r.cfg.Logger.WarnContext(ctx, "deleting expired and unreferenced messages failed; retrying later", "transport", "sqlqueue", "err", err)
 		}
 	}
 }
@@ -44,7 +44,7 @@ func (r *receiver) sweep(ctx context.Context) error {
 	deleted := int64(0)
 	defer func() {
 		if deleted > 0 {
-			r.cfg.Logger.Warn("deleted unconsumed messages older than Config.MaxAge", "transport", "sqlqueue", "count", deleted)
+			r.cfg.Logger.WarnContext(ctx, "deleted unconsumed messages older than Config.MaxAge", "transport", "sqlqueue", "count", deleted)
 		}
 	}()
 	for from, more := int64(0), r.cfg.MaxAge > 0; more; {

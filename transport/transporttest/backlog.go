@@ -24,7 +24,7 @@ func backlogCases() []testCase {
 }
 
 func claimsBacklog(tr transport.Transport) bool {
-	_, ok := tr.(transport.BacklogCounter)
+	_, ok := transport.As[transport.BacklogCounter](tr)
 	return ok
 }
 
@@ -33,7 +33,8 @@ func (e *env) wantBacklog(group, topic string, want int) {
 	e.Helper()
 	src := transport.Source{Group: e.group(group), Topics: []string{topic}, Window: 10}
 	for deadline := time.Now().Add(e.wait); ; e.pause() {
-		got, err := e.tr.(transport.BacklogCounter).Backlog(e.Context(), src)
+		counter, _ := transport.As[transport.BacklogCounter](e.tr)
+		got, err := counter.Backlog(e.Context(), src)
 		if got == want && err == nil {
 			return
 		}

@@ -41,13 +41,13 @@ func declareCases() []testCase {
 }
 
 func claimsDeclare(tr transport.Transport) bool {
-	_, ok := tr.(transport.Declarer)
+	_, ok := transport.As[transport.Declarer](tr)
 	return ok
 }
 
 func (e *env) declare(group string, topics ...string) {
 	e.Helper()
-	d, ok := e.tr.(transport.Declarer)
+	d, ok := transport.As[transport.Declarer](e.tr)
 	if !ok {
 		e.Fatalf("not a Declarer")
 	}

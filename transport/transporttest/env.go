@@ -171,7 +171,7 @@ func (e *env) closed(c <-chan struct{}) bool {
 
 // supported removes the topics that the broker cannot have.
 func (e *env) supported(topics []string) []string {
-	v, validates := e.tr.(transport.Validator)
+	v, validates := transport.As[transport.Validator](e.tr)
 	return slices.DeleteFunc(topics, func(topic string) bool {
 		return e.omitTopic != nil && e.omitTopic(topic) || validates && v.Validate(e.message(topic, "")) != nil
 	})

@@ -1,0 +1,27 @@
+package mongodb
+
+import (
+	"context"
+	"fmt"
+
+	"go.mongodb.org/mongo-driver/v2/bson"
+
+	"github.com/capbus/gocap/storage"
+)
+
+// CancelDelayed implements storage.Canceler.
+func (s *Store) CancelDelayed(ctx context.Context, tx any, id storage.ID) (deleted bool, err error) {
+	w, err := s.bind(tx)
+	if err == nil {
+		err = w.run(ctx, func(ctx context.Context) error {
+			outbox, _ := s.box(storage.Outbox)
+			ids, err := s.remove(ctx, outbox, bson.M{"_id": inIDs([]storage.ID{id}), "status": storage.Delayed, "$expr": bson.M{"$gt": bson.A{"$due", "$$NOW"}}})
+			deleted = len(ids) > 0
+			return err
+		})
+	}
+	if err != nil {
+		return false, fmt.Errorf("mongodb: cancel: %w", err)
+	}
+	return deleted, nil
+}
