@@ -103,6 +103,9 @@ func (b *Bus) join(ctx context.Context, e *engines, subs []subscribe.Subscriptio
 	e.sending = engine.NewRenewer(b.opts.Storage, b.instance(storage.Outbox, b.opts.Version), b.opts.Logger)
 	e.handling = engine.NewRenewer(b.opts.Storage, b.instance(storage.Inbox, b.opts.Version), b.opts.Logger)
 	b.makeOtherVersions(e)
+	for _, renewer := range e.allRenewers() {
+		renewer.ShareTrial(e.sending)
+	}
 	if err := b.assemble(e, subs); err != nil { //nolint:contextcheck // the hook of outcomes belongs to no call
 		return err
 	}

@@ -218,3 +218,34 @@ func TestUnhandledAfterCountsFromWhenTheSubscriptionDisappeared(t *testing.T) {
 		wantFailed(30 - len(j.all()))
 	})
 }
+
+// distantBroker takes 100 ms for a send.
+type distantBroker struct{ *memqueue.Queue }
+
+func (b distantBroker) Send(ctx context.Context, msgs []*transport.Message) []error {
+	pause(100 * time.Millisecond)
+	return b.Queue.Send(ctx, msgs)
+}
+
+func TestPoisonMessageInTheInboxFailsNoMessageInTheOutbox(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r, crashed := backlogOf(t, "poison"), make(chan struct{}, 1)
+		opts := cap.Options{Transport: distantBroker{r.queue}, AllowUnroutable: true}
+		publishNumbers(t, r, "healthy", 1, 0)
+		for range 5 {
+			_, kill := r.killable(t, opts, subscribe.To("t", func(ctx context.Context, _ string) error {
+				crashed <- struct{}{}
+				<-ctx.Done()
+				return ctx.Err()
+			}))
+			<-crashed
+			pause(10 * time.Millisecond)
+			kill()
+		}
+		r.again(t, opts).start(t)
+		if elapse(time.Minute); r.row(t, storage.Outbox).Status != storage.Succeeded {
+			t.Errorf("the message was not sent: %s", r.row(t, storage.Outbox).LastError)
+		}
+	})
+}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/operator"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport"
@@ -27,7 +28,8 @@ func TestWrappedStorageObeysAPauseOrWarns(t *testing.T) {
 		if notes := fmt.Sprint(r.Health(t.Context()).Notes); strings.Contains(notes, "Unwrap") {
 			t.Errorf("notes: %s", notes)
 		}
-		mustDo(t, r.op(t).Pause(t.Context(), "test"))
+		_, err := r.op(t).Pause(t.Context(), "test", operator.PauseOptions{})
+		mustDo(t, err)
 		elapse(6 * time.Second)
 		publishNumbers(t, r, "t", 1, 0)
 		elapse(6 * time.Second)

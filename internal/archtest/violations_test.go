@@ -14,7 +14,7 @@ func TestViolationsAreReported(t *testing.T) {
 	}{
 		"contract to contract": {
 			"storage", "record.go", module + "/transport",
-			[]string{"storage/record.go", "storage may not import transport", "nothing"},
+			[]string{"storage/record.go", "storage may not import transport", "internal/optional"},
 		},
 		"contract to mechanics": {
 			"transport", "message.go", module + "/internal/ids",

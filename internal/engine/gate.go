@@ -20,8 +20,6 @@ type gate struct {
 	delayed []*Row
 	queues  map[queueKey]*recoveryQueue // those that have rows
 	under   map[*Row]struct{}           // admitted and in flight
-	trial   *Row                        // the row that is running in isolation
-	expiry  *time.Timer                 // of the trial
 	proven  bool                        // the process has been up for Probation
 }
 
@@ -119,18 +117,18 @@ func (g *gate) next() []*Row {
 // nextIsolated takes a row to run alone. Only one runs across all queues, or each
 // would be blamed for the other's crash.
 func (g *gate) nextIsolated() []*Row {
-	if !g.proven || g.trial != nil {
+	if !g.proven {
 		return nil
 	}
 	for _, l := range g.queues { // map order is random, so no queue starves
 		if l.alone || len(l.isolated) == 0 {
 			continue
 		}
+		if r := l.isolated[0]; !r.Lease.renewer.trial.begin(r, g.executor.cfg.Probation, g.wake) {
+			return nil
+		}
 		l.alone = true
-		batch := g.enter(l, cut(&l.isolated, 1))
-		g.trial = batch[0]
-		g.expiry = time.AfterFunc(g.executor.cfg.Probation, func() { g.expired(batch[0]) })
-		return batch
+		return g.enter(l, cut(&l.isolated, 1))
 	}
 	return nil
 }

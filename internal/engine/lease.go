@@ -64,6 +64,7 @@ type Renewer struct {
 	inst         storage.Instance
 	log          *ratelog.Logger
 	watchdog     *Watchdog
+	trial        *trial
 	progress     *Progress
 	totals       Totals
 	attempts     *metadata.AttemptLog // may be nil
@@ -87,7 +88,7 @@ func NewRenewer(store storage.Storage, inst storage.Instance, log *slog.Logger) 
 	return &Renewer{
 		operator: operator, controlled: lists && controls,
 		store: store, inst: inst, log: &ratelog.Logger{Log: log}, watchdog: NewWatchdog(inst.Lease), changed: make(chan struct{}),
-		progress: NewProgress(inst.Lease),
+		trial: &trial{}, progress: NewProgress(inst.Lease),
 	}
 }
 

@@ -115,16 +115,6 @@ func (g *gate) passed(r *Row) {
 	signal(g.wake)
 }
 
-// expired lets the next isolated row start, although this one has not finished.
-func (g *gate) expired(r *Row) {
-	g.mu.Lock()
-	if g.trial == r {
-		g.trial = nil
-	}
-	g.mu.Unlock()
-	signal(g.wake)
-}
-
 // ended removes a row from the gate. It may be called for any row, and repeatedly.
 func (g *gate) ended(r *Row) {
 	if r.slot == nil {
@@ -136,10 +126,7 @@ func (g *gate) ended(r *Row) {
 	if r.slot.expiry != nil {
 		r.slot.expiry.Stop()
 	}
-	if g.trial == r {
-		g.trial = nil
-		g.expiry.Stop()
-	}
+	r.Lease.renewer.trial.end(r)
 	g.mu.Unlock()
 	signal(g.wake)
 }
