@@ -132,8 +132,10 @@ func New(cfg Config) *Consumer {
 	}
 	dc := engine.Config{
 		Log: cfg.Log, Policy: cfg.Policy, Batch: cfg.BatchSize, Suspects: max(1, cfg.Concurrency), Probation: cfg.Probation,
-		Gather: min(cfg.BatchSize, minWindow) / 2, Holds: c.holds, Batching: c.batching,
-		Settled: cfg.Trace.settled(cfg.Log), Start: c.start, Freed: c.onFreed, Later: func(in time.Duration, passed bool) { c.later(in, passed) },
+		Gather: min(cfg.BatchSize, minWindow) / 2, Holds: c.holds,
+		Batching: func(rec *storage.Record) engine.Batching { return c.routeOf(rec).Batching },
+		Limited:  func(rec *storage.Record) bool { return c.routeOf(rec).limited() },
+		Settled:  cfg.Trace.settled(cfg.Log), Start: c.start, Freed: c.onFreed, Later: func(in time.Duration, passed bool) { c.later(in, passed) },
 	}
 	if cfg.Callback != nil {
 		dc.Callback = func(ctx context.Context, r *engine.Row) { cfg.Callback(ctx, r.Record, message(r.Record)) }
@@ -257,7 +259,7 @@ func (c *Consumer) Freed() <-chan struct{} { return c.freed }
 func (c *Consumer) Admit(lease *engine.Lease, recs []*storage.Record) {
 	served := make([]*storage.Record, 0, len(recs))
 	for _, rec := range recs {
-		rt := c.queues[queueKey{rec.Group, rec.Subscriber}]
+		rt := c.routeOf(rec)
 		if rt != nil {
 			rt.reserved.remove(rec.ID)
 		}
@@ -273,7 +275,7 @@ func (c *Consumer) Admit(lease *engine.Lease, recs []*storage.Record) {
 // admit starts rows. No worker takes a batch before all of them are queued.
 func (c *Consumer) admit(lease *engine.Lease, fresh bool, recs []*storage.Record) {
 	for _, rec := range recs {
-		if rt := c.queues[queueKey{rec.Group, rec.Subscriber}]; rt != nil {
+		if rt := c.routeOf(rec); rt != nil {
 			rt.load.enter(rec, fresh)
 		}
 	}
@@ -306,9 +308,9 @@ func (c *Consumer) setTenant(r *engine.Row) {
 	}
 }
 
-// batching implements engine.Config.Batching.
-func (c *Consumer) batching(rec *storage.Record) engine.Batching {
-	return c.queues[queueKey{rec.Group, rec.Subscriber}].Batching
+// routeOf returns the subscription of a row, or nil.
+func (c *Consumer) routeOf(rec *storage.Record) *route {
+	return c.queues[queueKey{rec.Group, rec.Subscriber}]
 }
 
 func (c *Consumer) onFreed(rs []*engine.Row) {

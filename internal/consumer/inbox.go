@@ -45,7 +45,7 @@ func (g *group) drain(ctx, work context.Context, batch []transport.Delivery) {
 	for len(batch) > 0 && ctx.Err() == nil {
 		recs, aliases, n := g.records(batch)
 		for _, rec := range recs {
-			rec.Shared = g.c.shares(g.c.cfg.Renewer.Current()) && g.c.queues[queueKey{rec.Group, rec.Subscriber}] != nil
+			rec.Shared = g.c.shares(g.c.cfg.Renewer.Current()) && g.c.routeOf(rec) != nil
 		}
 		g.store(ctx, work, batch[:n], recs, aliases)
 		batch = batch[n:]
@@ -203,16 +203,16 @@ func (g *group) admitFresh(s storedPart) {
 		switch {
 		case inOrder(rec):
 			if !rec.Shared && rec.Version == g.c.cfg.Version && g.c.shares(s.lease) {
-				g.c.queues[queueKey{rec.Group, rec.Subscriber}].reserved.add(rec)
+				g.c.routeOf(rec).reserved.add(rec)
 				signal(g.holding)
 			}
 		case rec.Shared:
-			shared[g.c.queues[queueKey{rec.Group, rec.Subscriber}]] = true
+			shared[g.c.routeOf(rec)] = true
 		case rec.Fault != "":
 			rec.Final, rec.Status, rec.LastError = true, storage.Failed, rec.Fault
 			mine[rec.ID] = rec.FaultCallback
 		case rec.Subscriber == "":
-		case !g.c.shares(s.lease) && g.c.queues[queueKey{rec.Group, rec.Subscriber}].limited():
+		case !g.c.shares(s.lease) && g.c.routeOf(rec).limited():
 			polled = true // in memory, it would fill the group's window
 		default:
 			mine[rec.ID] = true

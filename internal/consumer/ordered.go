@@ -56,7 +56,7 @@ func inOrder(rec *storage.Record) bool {
 
 // holds reports whether a row holds its key if it fails permanently.
 func (c *Consumer) holds(rec *storage.Record) bool {
-	rt := c.queues[queueKey{rec.Group, rec.Subscriber}]
+	rt := c.routeOf(rec)
 	return rec.Key != "" && rt != nil && rt.Holds
 }
 

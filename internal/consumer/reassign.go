@@ -246,7 +246,7 @@ func (c *Consumer) admitOrReassign(ctx context.Context, lease *engine.Lease, rec
 	for _, rec := range recs {
 		g := c.group(rec.Group)
 		switch {
-		case rec.Final || g == nil || c.queues[queueKey{rec.Group, rec.Subscriber}] != nil || len(g.matching(rec.Topic)) == 0:
+		case rec.Final || g == nil || c.routeOf(rec) != nil || len(g.matching(rec.Topic)) == 0:
 			c.Admit(lease, []*storage.Record{rec}) //nolint:contextcheck // handlers outlive the poll
 		case !g.canMove(rec):
 			c.unserved(ctx, lease, rec, noSubscription+": its subscription is gone, and the message is too old to tell whether the matching ones "+

@@ -57,7 +57,7 @@ func (g *group) place(ctx context.Context, recs []*storage.Record) bool {
 	}
 	byRoute := map[*route][]*storage.Record{}
 	for _, rec := range recs {
-		if rt := g.c.queues[queueKey{rec.Group, rec.Subscriber}]; rt != nil {
+		if rt := g.c.routeOf(rec); rt != nil {
 			byRoute[rt] = append(byRoute[rt], rec)
 		}
 	}

@@ -201,7 +201,7 @@ func (c *Consumer) endStale(ctx context.Context, lease *engine.Lease, absent *ab
 				continue
 			}
 		}
-		if inOrder(rec) && c.queues[queueKey{rec.Group, rec.Subscriber}] != nil {
+		if inOrder(rec) && c.routeOf(rec) != nil {
 			c.pollKeys([]*storage.Record{rec}) // it is served here, in its turn
 			continue
 		}

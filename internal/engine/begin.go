@@ -17,6 +17,9 @@ import (
 // them. The caller must therefore have nothing else to wait for, such as a worker or a permit.
 func (e *Executor) Begin(ctx context.Context, rs ...*Row) (refused []*Row) {
 	ended := func() bool { return ctx.Err() != nil || rs[0].Lease.Over() }
+	if r := rs[0]; r.claim == alone && e.limited(r) && !e.awaitTrial(ctx, r) {
+		return rs
+	}
 	if !ended() {
 		refused = e.withdrawn(ctx, rs)
 	}
@@ -30,6 +33,22 @@ func (e *Executor) Begin(ctx context.Context, rs ...*Row) (refused []*Row) {
 }
 
 func (r *Row) recovered() bool { return r.slot != nil }
+
+func (e *Executor) limited(r *Row) bool {
+	return e.cfg.Limited != nil && !r.failed() && e.cfg.Limited(r.Record)
+}
+
+// awaitTrial waits until no other row that has seen several crashes runs, and reports whether r may start.
+func (e *Executor) awaitTrial(ctx context.Context, r *Row) bool {
+	for wake := make(chan struct{}, 1); !r.Lease.renewer.trial.begin(r, e.cfg.Probation, wake); {
+		select {
+		case <-wake:
+		case <-ctx.Done():
+			return false
+		}
+	}
+	return !e.Draining()
+}
 
 // claimRecovered refuses all rows after an error. The write may have happened, but releasing them
 // undoes it, so that a database error does not count as a crash.
@@ -92,6 +111,10 @@ func (e *Executor) Unclaim(ctx context.Context, rs ...*Row) {
 	defer cancel()
 	if _, err := claimed[0].Lease.Settle(ctx, outcomes...); err != nil {
 		e.gate.markClaimed(claimed)
+		return
+	}
+	for _, r := range claimed {
+		r.Lease.renewer.trial.end(r)
 	}
 }
 

@@ -78,6 +78,9 @@ type Config struct {
 	Holds func(*storage.Record) bool
 	// Batching, if set, returns how an unfinished row is batched.
 	Batching func(*storage.Record) Batching
+	// Limited, if set, reports whether an unfinished row waits for a permit, in workers that no
+	// other subscription needs.
+	Limited func(*storage.Record) bool
 	// Policy gives the outcome of rows that reach MaxTakeovers.
 	Policy Policy
 	// Batch limits the outcomes in one write. Suspects limits the rows recovered from

@@ -115,7 +115,7 @@ func (g *gate) next() []*Row {
 }
 
 // nextIsolated takes a row to run alone. Only one runs across all queues, or each
-// would be blamed for the other's crash.
+// would be blamed for the other's crash. A limited row begins its trial only when it has its permit.
 func (g *gate) nextIsolated() []*Row {
 	if !g.proven {
 		return nil
@@ -124,8 +124,8 @@ func (g *gate) nextIsolated() []*Row {
 		if l.alone || len(l.isolated) == 0 {
 			continue
 		}
-		if r := l.isolated[0]; !r.Lease.renewer.trial.begin(r, g.executor.cfg.Probation, g.wake) {
-			return nil
+		if r := l.isolated[0]; !g.executor.limited(r) && !r.Lease.renewer.trial.begin(r, g.executor.cfg.Probation, g.wake) {
+			continue
 		}
 		l.alone = true
 		return g.enter(l, cut(&l.isolated, 1))

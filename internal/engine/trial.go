@@ -22,7 +22,7 @@ func (t *trial) begin(r *Row, limit time.Duration, wake chan struct{}) bool {
 	defer t.mu.Unlock()
 	if t.row != nil {
 		t.waiting[wake] = true
-		return false
+		return t.row == r
 	}
 	t.row, t.waiting = r, map[chan struct{}]bool{}
 	t.expiry = time.AfterFunc(limit, func() { t.end(r) })
