@@ -73,7 +73,7 @@ func table() []row {
 		{pkg: faultstore, ours: []string{"storage"}, testOurs: []string{"storage/memstore"}},
 		{pkg: "internal/simulation", testOurs: []string{
 			"cap", "subscribe", "saga", "operator", "idempotency", "idempotency/memtracker",
-			"storage", "storage/memstore", "transport", "transport/memqueue", faultstore, "internal/handlercall",
+			"storage", "storage/memstore", "transport", "transport/memqueue", faultstore, "internal/*",
 		}},
 
 		// Engines. They do not know each other. Their tests run on the memory
