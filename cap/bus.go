@@ -200,7 +200,7 @@ func (b *Bus) InTx(ctx context.Context, fn func(ctx context.Context, tx Tx) erro
 	if carrier, ok := value.(context.Context); ok { // statements with ctx must not escape the transaction
 		ctx = carrier
 	}
-	if err := fn(ContextWithTx(ctx, value), value); err != nil {
+	if err := fn(context.WithValue(ContextWithTx(ctx, value), txBusKey{}, b), value); err != nil {
 		return err
 	}
 	if err := tx.Commit(); err != nil {

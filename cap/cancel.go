@@ -4,9 +4,10 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"sync"
 	"time"
 
-	"github.com/capbus/gocap/internal/consumer"
+	"github.com/capbus/gocap/internal/handlercall"
 	"github.com/capbus/gocap/operator"
 	"github.com/capbus/gocap/storage"
 )
@@ -43,17 +44,45 @@ func (b *Bus) cancel(ctx context.Context, id string) error {
 		b.advice.Warn("the storage is no storage.Canceler, so Cancel takes effect even if its transaction is rolled back")
 		return b.cancelNow(ctx, id)
 	}
-	if deleted, err := canceler.CancelDelayed(ctx, tx, rowID); err != nil || deleted {
+	deleted, err := canceler.CancelDelayed(ctx, tx, rowID)
+	if err != nil {
 		return err
+	}
+	values := b.txValues(tx)
+	if deleted {
+		values.Store(cancelledKey(rowID), true)
+		return nil
+	}
+	if _, before := values.Load(cancelledKey(rowID)); before {
+		return operator.ErrNotFound
 	}
 	return b.cancelRefusal(ctx, rowID)
 }
+
+// cancelledKey marks a message that a transaction has cancelled.
+type cancelledKey storage.ID
+
+// txValues returns the values of a transaction, or an empty map if it cannot keep any.
+func (b *Bus) txValues(tx Tx) *sync.Map {
+	if w, err := b.opts.Storage.Bind(tx); err == nil {
+		if n, ok := storage.As[storage.EndNotifier](w); ok {
+			return n.TxValues()
+		}
+	}
+	return &sync.Map{}
+}
+
+// txBusKey is the context key of the bus whose InTx is running.
+type txBusKey struct{}
 
 // openTx returns the transaction of ctx, or nil. It does not begin the inbox transaction, because
 // the handler may go on to write on another connection, which SQLite would then block.
 func (b *Bus) openTx(ctx context.Context) (Tx, error) {
 	tx := ctx.Value(txKey{})
-	if _, none := tx.(noTx); none || isNil(tx) && (ctx.Value(busKey{}) != b || !consumer.InTx(ctx)) {
+	if other, ok := ctx.Value(txBusKey{}).(*Bus); ok && other != b { // it may be on another database
+		return nil, nil
+	}
+	if _, none := tx.(noTx); none || isNil(tx) && (ctx.Value(busKey{}) != b || !handlercall.InTx(ctx)) {
 		return nil, nil
 	}
 	return TxFromContext(ctx)
@@ -80,8 +109,15 @@ func (b *Bus) cancelRefusal(ctx context.Context, id storage.ID) error {
 	ctx, cancel := context.WithTimeout(ctx, refusalTimeout)
 	defer cancel()
 	l, err := store.List(ctx, storage.Filter{Box: storage.Outbox, IDs: []storage.ID{id}}, storage.Page{Limit: 1})
-	if err != nil || len(l.Rows) == 0 {
+	// A storage with one transaction at a time may have one connection, but hides no row in a snapshot.
+	if limiter, ok := storage.As[storage.TxLimiter](b.opts.Storage); err != nil && (!ok || limiter.MaxTx() != 1) {
+		return fmt.Errorf("nothing was cancelled, and reading the reason failed: %w", err)
+	}
+	if len(l.Rows) == 0 {
 		return operator.ErrNotFound
 	}
-	return cmp.Or(l.Rows[0].Refuses(storage.Cancel), operator.ErrNotFound) // the transaction may have cancelled it before
+	return cmp.Or(l.Rows[0].Refuses(storage.Cancel), errNotVisible)
 }
+
+var errNotVisible = fmt.Errorf("%w: the message still waits, but the transaction does not see it; "+
+	"repeat the transaction, unless it has cancelled the message already", storage.ErrConflict)

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/capbus/gocap/internal/handlercall"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/subscribe"
 )
@@ -30,6 +31,11 @@ func ContextWithTx(ctx context.Context, tx Tx) context.Context {
 // as in a group with BrokerRetry.
 func TxFromContext(ctx context.Context) (Tx, error) {
 	if tx := ctx.Value(txKey{}); !isNil(tx) {
+		if handlercall.InTx(ctx) { // middleware may have passed on a transaction that messages share
+			if err := handlercall.From(ctx).UseTx(); err != nil {
+				return nil, fmt.Errorf("cap: %w", err)
+			}
+		}
 		return tx, nil
 	}
 	tx, err := storage.TxFromContext(ctx)

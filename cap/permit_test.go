@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/internal/faultstore"
+	"github.com/capbus/gocap/internal/handlercall"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport"
@@ -247,5 +249,70 @@ func TestPoisonMessageInTheInboxFailsNoMessageInTheOutbox(t *testing.T) {
 		if elapse(time.Minute); r.row(t, storage.Outbox).Status != storage.Succeeded {
 			t.Errorf("the message was not sent: %s", r.row(t, storage.Outbox).LastError)
 		}
+	})
+}
+
+func TestSlowMiddlewareNeitherLowersNorExceedsARate(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var p partner
+		slow := around(func(_ context.Context, m *cap.Message, next func() error) error {
+			if pause(80 * time.Millisecond); m.ID == "m-001" { // as for a duplicate that waits for its key
+				pause(6 * time.Second)
+			}
+			return next()
+		})
+		backlogOf(t, names("m", 120)...).again(t, cap.Options{}, subscribe.To("t", p.call, subscribe.With(slow), subscribe.RateLimit(1, 100*time.Millisecond))).start(t)
+		p.wantUse(t, 10*time.Second, 100)
+		p.wantAtMost(t, 1, 100*time.Millisecond)
+	})
+}
+
+// afterBegin is like gormstore.Handle.
+func afterBegin(fn func(context.Context, string) error) func(context.Context, string) error {
+	return func(ctx context.Context, s string) error {
+		if _, err := handlercall.BeginTx(ctx, storage.TxFromContext); err != nil {
+			return err
+		}
+		return fn(ctx, s)
+	}
+}
+
+// busyFor returns a storage that begins no transaction for a while.
+func (r *rig) busyFor(d time.Duration) storage.Storage {
+	free := time.Now().Add(d)
+	return faultstore.Wrap(r.store, faultstore.Hooks{Begin: func(ctx context.Context) (storage.Tx, error) {
+		pause(time.Until(free))
+		return r.store.Begin(ctx)
+	}})
+}
+
+func TestRateHoldsAfterAWaitForTheTransaction(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		p, r := &partner{}, backlogOf(t, names("m", 10)...)
+		r.again(t, cap.Options{Storage: r.busyFor(4 * time.Second)}, subscribe.To("t", afterBegin(p.call), subscribe.RateLimit(1, time.Second))).start(t)
+		elapse(16 * time.Second)
+		p.wantAtMost(t, 1, time.Second)
+		wantAttempts(t, r, nil)
+	})
+}
+
+func TestDatabaseOutageDoesNotCountTowardsUnhandledAfter(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		j, r, down := newJournal(), backlogOf(t, "0", "1"), atomic.Bool{}
+		limited := r.again(t, cap.Options{}, subscribe.To("t", j.handler, subscribe.RateLimit(1, time.Hour))).start(t)
+		r.again(t, cap.Options{Storage: cutOff(r.store, &down, ""), UnhandledAfter: 2 * time.Minute}, subscribe.To("u", j.handler)).start(t)
+		elapse(10 * time.Second)
+		mustDo(t, limited.Stop(t.Context()))
+		elapse(20 * time.Second)
+		down.Store(true)
+		elapse(3 * time.Minute)
+		down.Store(false)
+		elapse(time.Minute)
+		r.again(t, cap.Options{}, subscribe.To("t", j.handler)).start(t)
+		elapse(3 * time.Second)
+		wantAttempts(t, r, nil)
 	})
 }

@@ -65,7 +65,8 @@ func (db *tenantDB) in(ctx context.Context, f func(*tenantTx)) error {
 	found, known := db.txs.LoadOrStore(tx, &tenantTx{})
 	state := found.(*tenantTx)
 	if f(state); !known {
-		tx.(storage.EndNotifier).OnEnd(func(committed bool) {
+		notifier, _ := storage.As[storage.EndNotifier](tx)
+		notifier.OnEnd(func(committed bool) {
 			if committed {
 				db.commits.add(fmt.Sprint(state.tenant, state.writes))
 			}
@@ -283,5 +284,58 @@ func TestSharedCommitWhoseReplyIsLostRepeatsNoHandler(t *testing.T) {
 		if wantNumbers(t, j, 3, 0); calls.Load() != 3 {
 			t.Errorf("the handler got %d messages, want 3", calls.Load())
 		}
+	})
+}
+
+func TestWaitForASharedTxKeepsItsMessagesExceptAnErasedOne(t *testing.T) {
+	t.Parallel()
+	for _, want := range [][]string{{"a", "b", "c"}, {"b", "c"}} {
+		synctest.Test(t, func(t *testing.T) {
+			db, started, r := &tenantDB{commits: newJournal()}, newJournal(), backlogOf(t, "a", "b", "c")
+			r = r.withOneWorker(t, cap.Options{Storage: r.busyFor(1800 * time.Millisecond)}, subscribe.To("t", afterBegin(func(ctx context.Context, s string) error {
+				started.add(s)
+				return db.in(ctx, func(tx *tenantTx) { tx.writes = append(tx.writes, s) })
+			}), subscribe.SharedTx(32)))
+			if elapse(100 * time.Millisecond); want[0] != "a" {
+				act(t, r.op(t).Erase, operator.Received, storage.ID{1}.String())
+			}
+			elapse(5 * time.Second)
+			wantEntries(t, started, want...)
+			wantEntries(t, db.commits, fmt.Sprint(want))
+		})
+	}
+}
+
+func TestMiddlewareThatOnlyRecordsFailuresKeepsItsBatches(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		j, dead := newJournal(), newJournal()
+		r := running(t, cap.Options{}, subscribe.ToBatch("t", j.batches,
+			subscribe.With(subscribe.OnError(func(ctx context.Context, _ error) error { return dead.onCommit(ctx, "undecodable") }))))
+		mustDo(t, r.PublishMany(t.Context(), cap.NoTx, cap.Outgoing{Topic: "t", Msg: "a"}, cap.Outgoing{Topic: "t", Msg: 5}))
+		elapse(time.Second)
+		publishNumbers(t, r, "t", 3, 0)
+		elapse(time.Second)
+		wantEntries(t, j, "a", "0 1 2")
+		wantEntries(t, dead, "undecodable")
+	})
+}
+
+func TestDeclarationDoesNotCoverInnerMiddleware(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		j := newJournal()
+		passOn := func(next subscribe.Handler) subscribe.Handler {
+			return subscribe.HandlerFunc(func(ctx context.Context, m *cap.Message) error {
+				tx, err := cap.TxFromContext(ctx)
+				if err != nil {
+					return err
+				}
+				return next.Handle(cap.ContextWithTx(ctx, tx), m)
+			})
+		}
+		runningOnBacklog(t, cap.Options{}, subscribe.ToBatch("t", j.batches, subscribe.With(subscribe.TxSafe(passOn), passOn)), "a", "b")
+		elapse(3 * time.Second)
+		wantEntries(t, j, "a", "b")
 	})
 }

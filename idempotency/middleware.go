@@ -63,26 +63,19 @@ func Middleware(t Tracker, key KeyFunc) subscribe.Middleware {
 
 // onceInTx lets the tracker, but not the middleware inside it, use a transaction that messages share.
 func onceInTx(ctx context.Context, t Tracker, key string, fn func(context.Context) error) error {
-	return t.Once(handlercall.From(ctx).Enter(ctx, handlercall.Tracker), key, func(ctx context.Context) error {
-		return fn(handlercall.From(ctx).Enter(ctx, handlercall.Middleware))
+	return handlercall.Call(ctx, handlercall.Tracker, func(ctx context.Context) error {
+		return t.Once(ctx, key, func(ctx context.Context) error { return handlercall.Call(ctx, handlercall.Middleware, fn) })
 	})
 }
 
-var errAwaitsCommit = errors.New("idempotency: the key is recorded after the commit")
-
 // onceOutsideTx records no key while another message can still roll back this one's writes.
 func onceOutsideTx(ctx context.Context, t Tracker, key string, fn func(context.Context) error) error {
-	mark := func(ctx context.Context) error { return t.MarkAsProcessed(ctx, key) }
-	err := t.Once(ctx, key, func(ctx context.Context) error {
-		if err := fn(ctx); err != nil || !handlercall.From(ctx).AfterCommit(mark) {
+	return t.Once(ctx, key, func(ctx context.Context) error {
+		if err := fn(ctx); err != nil {
 			return err
 		}
-		return errAwaitsCommit
+		return handlercall.From(ctx).AloneInTx()
 	})
-	if errors.Is(err, errAwaitsCommit) {
-		return nil
-	}
-	return err
 }
 
 // scoped begins the key with group and subscriber, so that no two of them can

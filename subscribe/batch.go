@@ -52,7 +52,7 @@ func Batch(size int, wait time.Duration) Option {
 // SharedTx lets up to n messages that are waiting share one inbox transaction and commit. The
 // handler is called for each in turn, and Timeout bounds them together. If one fails, the others run
 // again, which does not count as an attempt. Locks and settings such as SET LOCAL last until the last
-// has run; see Options.TenantHeader and TxSafe. No further message joins after about half a second.
+// has run; see Options.TenantHeader and TxSafe.
 //
 // It suits handlers that only work in that transaction, and cannot take a slice, such as saga
 // participants. It has no effect if the storage is no storage.BatchSettler, and excludes RateLimit.

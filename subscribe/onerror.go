@@ -24,6 +24,7 @@ func OnError(f func(ctx context.Context, err error) error) Middleware {
 			if err == nil || handlercall.From(ctx).Deferred() != nil || ctx.Err() != nil && !errors.Is(context.Cause(ctx), context.DeadlineExceeded) {
 				return err
 			}
+			handlercall.From(ctx).Failed()
 			return f(ctx, err)
 		})
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/capbus/gocap/internal/consumer"
 	"github.com/capbus/gocap/internal/engine"
 	"github.com/capbus/gocap/internal/extension"
+	"github.com/capbus/gocap/internal/handlercall"
 	"github.com/capbus/gocap/internal/limit"
 	"github.com/capbus/gocap/transport"
 )
@@ -59,6 +60,7 @@ func To[T any](topic string, fn func(context.Context, T) error, opts ...Option) 
 		return HandlerFunc(func(ctx context.Context, m *transport.Message) error {
 			v, err := decode[T](d, m)
 			if err != nil {
+				handlercall.From(ctx).Failed()
 				return err
 			}
 			return consumer.CallHandler(ctx, detached, fn, v)

@@ -31,6 +31,6 @@ func TxSafe(mw Middleware) Middleware {
 
 func inRole(role handlercall.Role, h Handler) Handler {
 	return HandlerFunc(func(ctx context.Context, m *transport.Message) error {
-		return h.Handle(handlercall.From(ctx).Enter(ctx, role), m)
+		return handlercall.Call(ctx, role, func(ctx context.Context) error { return h.Handle(ctx, m) })
 	})
 }

@@ -127,3 +127,39 @@ func TestRowLevelSecurityInSharedTransactions(t *testing.T) {
 		})
 	}
 }
+
+// Each duplicate is in another batch, which waits for the key of the original.
+func TestDuplicatesBesideADeclinedOrderAreNotCharged(t *testing.T) {
+	t.Parallel()
+	store := harness.OpenStore(t, "postgres", harness.NewPostgres(t), 10)
+	var calls harness.Journal
+	bus := harness.StartBus(t, store, memqueue.New(memqueue.Config{}), asTenant(func(*gorm.DB, string) error { return nil }), declareTenants,
+		harness.WithSubscriptions(subscribe.ToBatch("entry", chargeAll(&calls), subscribe.Batch(3, 200*time.Millisecond),
+			onceInTable(t, store, gormtracker.Config{Tx: cap.TxFromContext}))))
+	publishEntries(t, bus, slices.Repeat([]string{"a", "b", badEntry}, 4)...)
+	waitReceived(t, store, 12)
+	if calls.Count("a") != 1 || calls.Count("b") != 1 {
+		t.Errorf("charges: %q", calls.Entries())
+	}
+}
+
+func TestIgnoredRollbackToASavepointLosesNoWriteOfABatch(t *testing.T) {
+	t.Parallel()
+	store := smallLedger(t, "sqlite")
+	savepoint := func(next subscribe.Handler) subscribe.Handler {
+		return subscribe.HandlerFunc(gormstore.Handle(func(ctx context.Context, tx *gorm.DB, m *cap.Message) error {
+			return tx.Transaction(func(*gorm.DB) error {
+				if err := next.Handle(ctx, m); err != nil || string(m.Body) != `"b"` {
+					return err
+				}
+				return harness.ErrRollback
+			})
+		}))
+	}
+	bus := harness.StartBus(t, store, memqueue.New(memqueue.Config{}), harness.WithSubscriptions(
+		subscribe.ToBatch("entry", gormstore.Handle(bookAll), subscribe.Batch(3, harness.Never),
+			subscribe.With(subscribe.OnError(func(context.Context, error) error { return nil }), subscribe.TxSafe(savepoint)))))
+	publishEntries(t, bus, "a", "b", "c")
+	waitHandled(t, store, 3)
+	harness.SameElements(t, harness.Strings(t, store.DB(), "SELECT id FROM entries"), []string{"a", "c"})
+}

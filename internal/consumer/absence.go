@@ -18,8 +18,8 @@ type absences struct {
 	since   map[queueKey]time.Time // when each was first missed; zero while an instance has it
 }
 
-// refresh reads the subscriptions of the running instances, unless it has done so recently. An
-// absence begins only at a successful read, so a database outage does not count towards it.
+// refresh reads the subscriptions of the running instances, unless it has done so recently. A
+// database outage does not count towards an absence.
 func (a *absences) refresh(ctx context.Context) error {
 	cfg := &a.c.cfg
 	if cfg.Served == nil || time.Since(a.read) < cfg.UnhandledAfter/stalePolls {
@@ -31,11 +31,12 @@ func (a *absences) refresh(ctx context.Context) error {
 	if err != nil && !errors.Is(err, storage.ErrNoMetadata) {
 		return err
 	}
+	outage := max(0, time.Since(a.read)-cfg.UnhandledAfter/stalePolls-2*cfg.AdoptInterval)
 	a.read = time.Now()
 	for queue, since := range a.since {
 		if since.IsZero() {
 			a.since[queue] = a.read
-		} else if a.read.Sub(since) >= cfg.UnhandledAfter {
+		} else if a.since[queue] = since.Add(outage); a.read.Sub(a.since[queue]) >= cfg.UnhandledAfter {
 			delete(a.since, queue)
 		}
 	}

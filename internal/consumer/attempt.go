@@ -26,6 +26,7 @@ type attempt struct {
 	started atomic.Int64    // the number of members that have had their turn
 	closed  atomic.Bool     // no further member starts; the job runs them afterwards
 	apart   atomic.Bool     // and then one at a time
+	refused atomic.Bool     // the permit has not allowed the handler to start
 	stopped map[string]bool // ordering keys of the members that have not succeeded
 	batch   batchCall
 }
@@ -37,15 +38,14 @@ type member struct {
 	attempt *attempt
 	info    Info
 
-	err      error        // from its outermost middleware
-	noTx     error        // why the transaction could not begin, if that may be the cause of err
-	failed   atomic.Bool  // its handler has returned an error, whatever middleware makes of that
-	deferred atomic.Bool  // err is no result, and the message runs again
-	isolated atomic.Bool  // its next attempt is for it alone
-	writers  atomic.Int64 // its scopes that may have writes in the transaction
-
-	mu          sync.Mutex
-	afterCommit []func(context.Context) error
+	err      error         // from its outermost middleware
+	noTx     error         // why the transaction could not begin, if that may be the cause of err
+	failed   atomic.Bool   // see handlercall.Scope.Failed; it stays set whatever middleware makes of the error
+	deferred atomic.Bool   // err is no result, and the message runs again
+	isolated atomic.Bool   // its next attempt is for it alone
+	writers  atomic.Int64  // its scopes that may have writes in the transaction
+	aborted  atomic.Int64  // those of them that have seen an error
+	roles    atomic.Uint32 // a bit for the role of each scope that has taken the transaction
 
 	batchMember
 }
@@ -72,7 +72,6 @@ func (j *job) newAttempt(next, work context.Context, tasks []*task, run *Run, on
 func (a *attempt) run(mayRepeat bool) (conflict bool) {
 	defer a.end()
 	defer func() { conflict = a.finish(mayRepeat) }() // also after runtime.Goexit
-	a.countDetachedCall()
 	if len(a.job.tasks) == 1 {
 		a.call()
 		return false
@@ -94,7 +93,7 @@ func (a *attempt) end() {
 
 func (a *attempt) call() {
 	defer a.watchOperator()()
-	ctx := a.rt.withBus(context.WithValue(a.inbox.clock.show(a.ctx), inboxKey{}, a.inbox))
+	ctx := a.rt.withBus(handlercall.WithAttempt(a.inbox.clock.show(a.ctx), a))
 	if a.rt.Joins {
 		a.callBatch(ctx)
 		return
@@ -111,12 +110,16 @@ func (a *attempt) call() {
 	}
 }
 
-// mayContinue reports whether the next message of a shared transaction can start without passing
-// job.start again. Its checks may need the database, and must not wait while the transaction is open.
+// mayContinue reports whether the next message of a shared transaction can start. If not, it
+// passes job.start again after the commit.
 func (a *attempt) mayContinue() bool {
 	i := int(a.started.Load())
-	return i < len(a.tasks) && a.ctx.Err() == nil && a.next.Err() == nil && !a.interrupted() &&
-		!a.rt.group.isPaused() && a.rt.group.c.executor.RecentlyChecked(a.tasks[i].Row)
+	if i == len(a.tasks) || a.closed.Load() {
+		return false
+	}
+	defer a.inbox.clock.pause()()
+	return a.rt.group.c.executor.StillWanted(a.ctx, a.tasks[i].Row) &&
+		a.ctx.Err() == nil && a.next.Err() == nil && !a.interrupted() && !a.rt.group.isPaused()
 }
 
 // nextMember returns the member whose turn it is, or nil. It defers those behind a failed one.
@@ -147,6 +150,13 @@ func (a *attempt) shared() bool {
 	return a.started.Load() > 1 || len(a.members) > 1 && !a.closed.Load()
 }
 
+// InTx implements handlercall.Attempt. A batch handler has no scope, and works in the transaction
+// only if it has taken that itself.
+func (a *attempt) InTx(ctx context.Context) bool {
+	_, scoped := handlercall.From(ctx).(*scope)
+	return a.inbox.begun() && (scoped || !a.rt.Joins || a.batch.usedTx.Load())
+}
+
 // interrupted reports a shutdown, a lost lease or permit, or an operator's action, after which a
 // failure does not count.
 func (a *attempt) interrupted() bool {
@@ -167,6 +177,9 @@ func (m *member) call(ctx context.Context) {
 		return
 	}
 	a := m.attempt
+	if a.permit != nil && a.rt.Detached.Load() && a.startHandler() != nil {
+		return
+	}
 	if a.rt.Joins || a.rt.limited() || a.shared() {
 		ctx = m.enter(ctx, handlercall.Middleware)
 	} else {
@@ -184,11 +197,11 @@ func (m *member) call(ctx context.Context) {
 func (m *member) succeeded() bool { return m.err == nil && !m.deferred.Load() }
 
 // needsRollback reports whether the transaction may have writes for a message that will not
-// commit with it. In a batch, that includes a failure which middleware has turned into a success:
-// its rollback to a savepoint may have undone the writes of other messages.
+// commit with it. In a batch, that includes a failure which outer middleware has turned into a success:
+// the inner one's rollback to a savepoint may have undone the writes of other messages.
 func (m *member) needsRollback() bool {
 	wrote := m.writers.Load() > 0 || m.joined.Load() && m.attempt.batch.usedTx.Load()
-	return wrote && (!m.succeeded() || m.joined.Load() && m.failed.Load())
+	return wrote && (!m.succeeded() || m.joined.Load() && m.aborted.Load() > 0)
 }
 
 // CallHandler calls the innermost handler of a subscription. It sets detached if ctx does not show
@@ -206,6 +219,7 @@ func CallHandler[T any](ctx context.Context, detached *atomic.Bool, fn func(cont
 		err = s.StartHandler()
 	}
 	if err == nil {
+		s.Failed() // unless it returns nil
 		err = fn(s.Enter(ctx, handlercall.Safe), v)
 		s.member.failed.Store(err != nil)
 	}

@@ -106,7 +106,7 @@ func (a *attempt) firstError() error {
 	for i := range a.members {
 		if m := &a.members[i]; m.err != nil && !m.deferred.Load() {
 			return m.err
-		} else if m.failed.Load() && m.deferred.Load() {
+		} else if m.deferred.Load() && m.task.result != nil {
 			return m.task.result
 		}
 	}
@@ -147,7 +147,7 @@ func (a *attempt) handleBatch() {
 	failed := map[string]bool{}
 	for i, m := range c.joined {
 		t, result := m.task, sane(named[i])
-		m.failed.Store(result != nil && !failed[t.Key])
+		m.failed.Store(result != nil && !failed[t.Key] || IsSnooze(c.err))
 		switch {
 		case IsSnooze(c.err):
 			m.fromNext = c.err
@@ -176,7 +176,7 @@ func (a *attempt) batchResults() (named map[int]error, err error) {
 		}
 		return named, nil
 	}
-	if err := a.permit.start(); err != nil {
+	if err := a.startHandler(); err != nil {
 		return nil, err
 	}
 	if a.shared() { // a panic belongs to no single message
@@ -193,6 +193,9 @@ func (a *attempt) batchResults() (named map[int]error, err error) {
 	ctx, stop := c.handlerContext()
 	defer stop()
 	named, err = c.handler.handle(contextWithBatch(ctx, infos))
+	if err == nil && len(named) < len(c.joined) {
+		a.rt.lastUsedTx.Store(new(c.usedTx.Load()))
+	}
 	for i := range named {
 		if i < 0 || i >= len(c.joined) {
 			return nil, fmt.Errorf("the handler returned an error for index %d of a batch of %d", i, len(c.joined))

@@ -73,8 +73,8 @@ type deadlineContext struct {
 
 // withDeadlineOf returns a deadlineContext. Cancelling parent releases its resources.
 func withDeadlineOf(parent context.Context, deadline func() (time.Time, bool)) context.Context {
-	child, cancel := context.WithCancel(parent)
-	_ = cancel // the child ends only with its parent
+	child, cancel := context.WithCancel(parent) //nolint:gosec // the child ends only with its parent
+	_ = cancel
 	return &deadlineContext{parent, child, deadline}
 }
 

@@ -18,6 +18,10 @@ func (a *attempt) finish(mayRepeat bool) (conflict bool) {
 			t.maxBatch = 1
 		}
 	}
+	if a.refused.Load() {
+		rollBack(tx)
+		return false
+	}
 	if started == 0 { // a hook has ended the goroutine
 		a.members[0].err = errGoexit
 	}
@@ -80,18 +84,16 @@ func (a *attempt) finishShared(tx storage.Tx, members []member) (conflict bool) 
 		a.isolateFailures(members)
 	default:
 		a.succeed(tx != nil, succeeded...) // first, because a failed row may be retried at once
-		a.recordResults(members, tx != nil)
+		a.recordFailures(members, tx != nil)
 	}
 	return false
 }
 
-// recordResults completes the members of an attempt whose successes are recorded.
-func (a *attempt) recordResults(members []member, inTx bool) {
+// recordFailures completes the failed members of an attempt whose successes are recorded.
+func (a *attempt) recordFailures(members []member, inTx bool) {
 	for i := range members {
 		switch m := &members[i]; {
-		case m.deferred.Load():
-		case m.err == nil:
-			m.committed()
+		case m.deferred.Load() || m.err == nil:
 		case a.rt.isConflict(m.err, inTx):
 			m.task.maxBatch = 1
 		default:
@@ -106,7 +108,7 @@ func (a *attempt) isolateFailures(members []member) {
 	found := false
 	for i := range members {
 		m := &members[i]
-		if m.failed.Load() || m.err != nil && !m.deferred.Load() && (m.joined.Load() || m.needsRollback()) {
+		if (m.failed.Load() || m.err != nil && !m.deferred.Load()) && (m.joined.Load() || m.needsRollback()) {
 			m.task.maxBatch = 1
 		}
 		found = found || m.task.maxBatch == 1

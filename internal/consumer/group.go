@@ -55,8 +55,9 @@ type route struct {
 	limiters []*limit.Limiter
 	load     load
 
-	startsItself bool        // its handler calls handlercall.Scope.StartHandler
-	unshared     atomic.Bool // see stopSharing
+	startsItself bool                 // its handler calls handlercall.Scope.StartHandler
+	unshared     atomic.Bool          // see stopSharing
+	lastUsedTx   atomic.Pointer[bool] // by the last successful call of its batch handler; see protectKeys
 
 	duration meanDuration              // of an attempt
 	behind   atomic.Bool               // unowned rows without a key are waiting

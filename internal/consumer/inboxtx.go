@@ -128,14 +128,6 @@ func (x *inboxTx) get() (storage.Tx, error) {
 	return tx, nil
 }
 
-type inboxKey struct{}
-
-// InTx reports whether ctx is that of a handler whose inbox transaction has begun.
-func InTx(ctx context.Context) bool {
-	x, ok := ctx.Value(inboxKey{}).(*inboxTx)
-	return ok && x.begun()
-}
-
 func (x *inboxTx) begun() bool {
 	x.mu.Lock()
 	defer x.mu.Unlock()

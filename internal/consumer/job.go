@@ -83,7 +83,7 @@ func (j *job) repeatOnConflict(next, work context.Context, tasks []*task) {
 	var patience time.Time // until then, a killed process may be the cause
 	for wait, conflicts := backoff.ForConflicts(), 0; ; conflicts++ {
 		a := j.start(next, work, tasks)
-		if a == nil || !a.run(conflicts < backoff.MaxConflicts || time.Now().Before(patience)) {
+		if a == nil || !a.run(conflicts < backoff.MaxConflicts || time.Now().Before(patience)) { //nolint:contextcheck // the attempt has the contexts
 			return
 		}
 		if len(tasks) > 1 && conflicts >= maxBatchConflicts {
@@ -120,7 +120,7 @@ func (j *job) start(next, work context.Context, tasks []*task) *attempt {
 	}
 	if len(refused) == 0 {
 		if run := rt.group.beginRun(tasks[0].Row); run != nil {
-			return j.newAttempt(next, j.permit.ctx, tasks, run, false) //nolint:contextcheck // as above
+			return j.newAttempt(next, j.permit.ctx, tasks, run, false)
 		}
 		refused = rowsOf(tasks) // the group is paused
 	}

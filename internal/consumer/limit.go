@@ -51,7 +51,7 @@ func (rt *route) acquire(next, work context.Context, lease *engine.Lease) *permi
 	defer cancel()
 	defer context.AfterFunc(lease.Context(), cancel)()
 	for _, l := range rt.limiters {
-		part := l.Acquire(wait, p.ctx) //nolint:contextcheck // it derives from work
+		part := l.Acquire(wait, p.ctx)
 		if p.granted = part != nil; !p.granted {
 			break
 		}
@@ -60,15 +60,40 @@ func (rt *route) acquire(next, work context.Context, lease *engine.Lease) *permi
 	return p
 }
 
-// start is called just before the application's function. After an error, that must not be called.
-func (p *permit) start() error {
-	for _, part := range p.parts {
-		if err := context.Cause(p.ctx); err != nil {
-			return err
-		}
-		part.Start()
+// startHandler is called just before the application's function. If the permit no longer allows
+// that, it defers all messages of the attempt, and returns the error to pass on.
+func (a *attempt) startHandler() error {
+	if !a.rt.limited() {
+		return nil
 	}
-	return nil
+	defer a.inbox.clock.pause()()
+	if !slices.ContainsFunc(a.permit.parts, func(p *limit.Permit) bool { return !p.Start() }) {
+		return nil
+	}
+	a.refused.Store(true)
+	for i := range a.members {
+		a.members[i].deferred.Store(true)
+	}
+	return errDeferred
+}
+
+// wrapperTime is how soon after the start a wrapper such as gormstore.Handle asks for the transaction.
+// One that asks later was called by the application's function, which has then really started.
+const wrapperTime = 5 * time.Millisecond
+
+// BeginTx implements handlercall.Attempt.
+func (a *attempt) BeginTx(begin func() error) error {
+	if a.permit == nil || a.inbox.begun() {
+		return begin()
+	}
+	undone, asked := slices.ContainsFunc(a.permit.parts, func(p *limit.Permit) bool { return p.UndoStart(wrapperTime) }), time.Now()
+	if err := begin(); err != nil {
+		return err
+	}
+	if err := a.recheck(time.Since(asked)); err != nil || !undone {
+		return err
+	}
+	return a.startHandler()
 }
 
 // release may be called repeatedly. Without a start, the permit is free for the next message.
@@ -82,7 +107,7 @@ func (p *permit) release() {
 func (a *attempt) countDetachedCall() {
 	if a.permit != nil && a.rt.Detached.Load() {
 		for _, part := range a.permit.parts {
-			part.Start()
+			part.Count()
 		}
 	}
 }

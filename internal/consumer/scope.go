@@ -16,14 +16,16 @@ var errDeferred = fmt.Errorf("the message runs again, apart from others of its b
 // scope implements handlercall.Scope. It decides whether its layer may use a shared transaction
 // when the layer asks for that, and so before it can affect another message.
 type scope struct {
-	member *member
-	role   handlercall.Role
-	wrote  atomic.Bool // it counts in member.writers
+	member  *member
+	role    handlercall.Role
+	wrote   atomic.Bool // it counts in member.writers
+	aborted atomic.Bool // and in member.aborted
+	outer   int64       // member.writers when the layer was entered
 }
 
 // enter returns the context for a layer of the member's middleware, or for its handler.
 func (m *member) enter(ctx context.Context, role handlercall.Role) context.Context {
-	s := &scope{member: m, role: role}
+	s := &scope{member: m, role: role, outer: m.writers.Load()}
 	return storage.ContextWithTx(handlercall.With(ctx, s), s.tx)
 }
 
@@ -34,7 +36,13 @@ func (s *scope) Enter(ctx context.Context, role handlercall.Role) context.Contex
 	return s.member.enter(ctx, role)
 }
 
-func (s *scope) StartHandler() error { return s.member.attempt.permit.start() }
+func (s *scope) StartHandler() error { return s.member.attempt.startHandler() }
+
+func (s *scope) Failed() {
+	if s.member.failed.Store(true); s.wrote.Load() && !s.aborted.Swap(true) {
+		s.member.aborted.Add(1)
+	}
+}
 
 // tx is the storage.TxFunc of the layer.
 func (s *scope) tx() (storage.Tx, error) {
@@ -58,48 +66,52 @@ func (s *scope) UseTx() error {
 			return err
 		}
 	}
+	if err := s.protectKeys(); err != nil {
+		return err
+	}
 	if !s.wrote.Swap(true) {
 		m.writers.Add(1)
 	}
 	return nil
 }
 
+// protectKeys runs a message alone if both a tracker and other middleware write for it, and its batch
+// handler works outside the transaction. A failure would need a rollback, which frees the keys of
+// messages whose effects remain, so that a waiting duplicate repeats them.
+func (s *scope) protectKeys() error {
+	const both = 1<<handlercall.Safe | 1<<handlercall.Tracker
+	m, rt, role := s.member, s.member.attempt.rt, uint32(1)<<s.role
+	if !s.InBatch() || m.roles.Or(role)|role != both {
+		return nil
+	}
+	switch usedTx := rt.lastUsedTx.Load(); {
+	case usedTx == nil: // this attempt will show it
+	case *usedTx:
+		return nil
+	default:
+		rt.stopSharing("a batch handler works outside the inbox transaction while a tracker and other middleware use it, " +
+			"so messages run one at a time; remove that middleware from the subscription to get batches")
+	}
+	return m.alone()
+}
+
 func (s *scope) Undone() {
 	if s.role == handlercall.Tracker && s.wrote.Swap(false) {
 		s.member.writers.Add(-1)
+		if s.aborted.Swap(false) {
+			s.member.aborted.Add(-1)
+		}
 	}
 }
 
-func (s *scope) AfterCommit(f func(context.Context) error) bool {
+func (s *scope) AloneInTx() error {
 	m, a := s.member, s.member.attempt
-	if !a.shared() || !a.inbox.begun() {
-		return false
+	if !a.shared() || !a.inbox.begun() || a.rt.Joins && !a.batch.usedTx.Load() && m.writers.Load() == s.outer {
+		return nil
 	}
 	a.rt.stopSharing("an idempotency tracker keeps its keys outside the inbox transaction, so messages run one at a time; " +
 		"use gormtracker with Config.Tx")
-	if a.closed.Store(true); !a.shared() {
-		return false
-	}
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.afterCommit = append(m.afterCommit, f)
-	return true
-}
-
-// committed calls the functions of AfterCommit.
-func (m *member) committed() {
-	m.mu.Lock()
-	functions, a := m.afterCommit, m.attempt
-	m.mu.Unlock()
-	for _, f := range functions {
-		log := a.rt.group.c.cfg.Log
-		log.Guard(a.ctx, "MarkAsProcessed", func() {
-			if err := f(a.ctx); err != nil {
-				log.Warn(a.ctx, "idempotency key of a handled message not recorded", a.rt.logKey(),
-					slog.String("group", a.rt.Group), slog.String("msg_id", m.task.MessageID), slog.Any("err", err))
-			}
-		})
-	}
+	return m.alone()
 }
 
 func (s *scope) Alone() error {

@@ -3,9 +3,12 @@ package consumer
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/capbus/gocap/internal/backoff"
+	"github.com/capbus/gocap/internal/engine"
+	"github.com/capbus/gocap/storage"
 )
 
 // operatorCheck is the interval at which a running attempt checks whether its messages are still wanted.
@@ -21,7 +24,7 @@ func (a *attempt) watchOperator() (stop func()) {
 	timer := time.AfterFunc(operatorCheck, func() {
 		defer close(done)
 		defer context.AfterFunc(a.ctx, cancel)() // only now, so that a short attempt does not pay for it
-		for !a.withdrawn(ctx) {
+		for !a.rt.group.c.executor.AllWithdrawn(ctx, a.runningRows()...) {
 			if !backoff.Sleep(ctx, operatorCheck) {
 				return
 			}
@@ -35,10 +38,27 @@ func (a *attempt) watchOperator() (stop func()) {
 	}
 }
 
-func (a *attempt) withdrawn(ctx context.Context) bool {
+// recheck cancels the attempt if an operator has withdrawn one of its messages during a long wait for
+// the transaction, which could then not commit.
+func (a *attempt) recheck(waited time.Duration) error {
+	const long = storage.RequeueMargin / 2
+	if waited < long {
+		return nil
+	}
+	defer a.inbox.clock.pause()()
+	ctx, cancel := context.WithTimeout(a.ctx, long) // the pool may have no other connection
+	defer cancel()
+	if !slices.ContainsFunc(a.runningRows(), func(r *engine.Row) bool { return a.rt.group.c.executor.AllWithdrawn(ctx, r) }) {
+		return nil
+	}
+	a.inbox.cancel(errWithdrawn)
+	return errWithdrawn
+}
+
+func (a *attempt) runningRows() []*engine.Row {
 	running := a.tasks[:max(1, a.started.Load())]
 	if !a.rt.Joins {
 		running = running[len(running)-1:]
 	}
-	return a.rt.group.c.executor.AllWithdrawn(ctx, rowsOf(running)...)
+	return rowsOf(running)
 }

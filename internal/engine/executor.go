@@ -32,7 +32,6 @@ type Row struct {
 
 	inRun   bool
 	holds   bool      // it has failed permanently, and stays the head of its key
-	checked time.Time // then, no operator had withdrawn it
 	queued  time.Time // since then, it waits in memory
 	arrived time.Time // in the inbox; set by a Queue that gathers batches
 	claim   claim

@@ -24,9 +24,17 @@ type withdrawals struct {
 	failed       map[storage.ID]bool // terminal rows; true if erased
 }
 
-// RecentlyChecked reports whether a row that has passed Begin may still start without another call.
-func (e *Executor) RecentlyChecked(r *Row) bool {
-	return !r.Lease.renewer.controlled || min(time.Since(r.queued), time.Since(r.checked)) <= recheckAfter
+// StillWanted reports whether a row that has passed Begin, and has waited since, may still start. The
+// caller has a transaction open, and a small pool may have no other connection. So if the check
+// takes long, the result is false, and the caller commits before it calls Begin again.
+func (e *Executor) StillWanted(ctx context.Context, r *Row) (wanted bool) {
+	if !r.Lease.renewer.controlled || time.Since(r.queued) <= recheckAfter {
+		return true
+	}
+	ctx, cancel := context.WithTimeout(ctx, recheckAfter)
+	defer cancel()
+	e.check(ctx, r.Lease, func(w *withdrawals) { wanted = !w.has(r) })
+	return wanted
 }
 
 // withdrawn returns the rows that an operator has given up or erased while they waited in memory,
@@ -41,7 +49,7 @@ func (e *Executor) withdrawn(ctx context.Context, rs []*Row) (found []*Row) {
 	}
 	e.check(ctx, rs[0].Lease, func(w *withdrawals) {
 		for _, r := range rs {
-			if r.checked = w.ended; w.has(r) {
+			if w.has(r) {
 				found = append(found, r)
 			}
 		}

@@ -39,9 +39,11 @@ type Scope interface {
 	UseTx() error
 	// Undone reports that none of a Tracker's writes for this message remain in the transaction.
 	Undone()
-	// AfterCommit reports whether another message can still roll back this one's writes. If so,
-	// f is called once the message has committed.
-	AfterCommit(f func(context.Context) error) bool
+	// AloneInTx is Alone if another message can still roll back what the inner layers have done.
+	AloneInTx() error
+	// Failed reports that an inner layer has failed. Middleware that takes the transaction only
+	// then does not end the batches of its subscription.
+	Failed()
 
 	// InBatch reports whether the middleware calls of other messages nest with those of this one.
 	InBatch() bool
@@ -63,6 +65,21 @@ func From(ctx context.Context) Scope {
 	return single{}
 }
 
+// Call runs f as the next layer, and reports its failure to that layer and to the caller's.
+func Call(ctx context.Context, role Role, f func(context.Context) error) error {
+	outer, failed := From(ctx), true
+	ctx = outer.Enter(ctx, role)
+	defer func() { // also after a panic
+		if failed && outer.Deferred() == nil {
+			From(ctx).Failed()
+			outer.Failed()
+		}
+	}()
+	err := f(ctx)
+	failed = err != nil
+	return err
+}
+
 type single struct{}
 
 func (single) Enter(ctx context.Context, _ Role) context.Context { return ctx }
@@ -72,6 +89,7 @@ func (single) Defer() error                                      { return nil }
 func (single) Deferred() error                                   { return nil }
 func (single) UseTx() error                                      { return nil }
 func (single) Undone()                                           {}
-func (single) AfterCommit(func(context.Context) error) bool      { return false }
+func (single) AloneInTx() error                                  { return nil }
+func (single) Failed()                                           {}
 func (single) InBatch() bool                                     { return false }
 func (single) SurroundsOthers() bool                             { return false }

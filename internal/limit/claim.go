@@ -186,7 +186,7 @@ func (c *claimer) leave(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.Lease/3)
 	defer cancel()
 	c.mu.Lock()
-	c.used(time.Now())
+	c.expire(time.Now())
 	starts := c.starts
 	c.mu.Unlock()
 	for part := range slices.Chunk(starts, len(starts)/parts+1) {

@@ -42,15 +42,17 @@ type Limiter struct {
 	cfg  Config
 	wake chan struct{}
 
-	mu      sync.Mutex
-	allowed int             // the most that may be in use
-	until   time.Time       // when allowed lapses
-	term    *term           // the time in which allowed has not lapsed
-	running int             // permits that are neither released nor counted in starts
-	starts  []time.Time     // with an Interval: those that still count, oldest first
-	waiters []chan struct{} // in Acquire, oldest first; each is signalled when it may be able to start
-	wanted  int             // the highest demand since the last plan
-	started bool            // since this instance last gave up its turn
+	mu       sync.Mutex
+	allowed  int             // the most that may be in use
+	until    time.Time       // when allowed lapses
+	term     *term           // the time in which allowed has not lapsed
+	running  int             // without an Interval: permits that have not been released
+	grants   times           // with an Interval: the permits that still count
+	starts   times           // and the starts that still count
+	starting int             // calls of Permit.Start that wait; they go before new permits
+	waiters  []chan struct{} // in Acquire, oldest first; each is signalled when it may be able to start
+	wanted   int             // the highest demand since the last plan
+	started  bool            // since this instance last gave up its turn
 }
 
 // term ends when the permits lapse, and then interrupts what runs on them.
@@ -74,23 +76,27 @@ func (l *Limiter) Acquire(ctx, work context.Context) *Permit {
 		l.waiters = slices.DeleteFunc(l.waiters, func(other chan struct{}) bool { return other == changed })
 		l.notify()
 	}()
-	for now := time.Now(); l.used(now) >= l.allowed || !l.valid(now) || l.waiters[0] != changed; now = time.Now() {
+	for now := time.Now(); !l.canGrant(now) || l.waiters[0] != changed; now = time.Now() {
 		if !l.wait(ctx, changed) {
 			return nil
 		}
 	}
 	l.started = true
-	l.running++
-	l.wanted = max(l.wanted, l.running+len(l.starts))
-	held, cancel := context.WithCancelCause(work)
-	return &Permit{limiter: l, ctx: held, cancel: cancel, held: true, unwatch: context.AfterFunc(l.term.ctx, func() { cancel(errLapsed) })}
+	p := l.grant(work)
+	l.wanted = max(l.wanted, l.used(time.Now()))
+	return p
+}
+
+func (l *Limiter) canGrant(now time.Time) bool {
+	l.expire(now)
+	return l.running+len(l.grants) < l.allowed && l.starting == 0 && l.valid(now)
 }
 
 // wait releases l.mu until something has changed, and reports false if ctx has ended.
 func (l *Limiter) wait(ctx context.Context, changed chan struct{}) bool {
 	var expired <-chan time.Time
-	if len(l.starts) > 0 && l.waiters[0] == changed {
-		expired = time.After(time.Until(l.starts[0].Add(l.cfg.window())))
+	if len(l.grants) > 0 && l.waiters[0] == changed {
+		expired = time.After(time.Until(l.grants[0].Add(l.cfg.window())))
 	}
 	l.mu.Unlock()
 	defer l.mu.Lock()
@@ -123,10 +129,13 @@ func (l *Limiter) valid(now time.Time) bool {
 
 // used returns how much of the limit this instance takes up.
 func (l *Limiter) used(now time.Time) int {
-	for len(l.starts) > 0 && now.Sub(l.starts[0]) >= l.cfg.window() {
-		l.starts = l.starts[1:]
-	}
-	return l.running + len(l.starts)
+	l.expire(now)
+	return l.running + max(len(l.grants), len(l.starts))
+}
+
+func (l *Limiter) expire(now time.Time) {
+	l.grants.expire(now.Add(-l.cfg.window()))
+	l.starts.expire(now.Add(-l.cfg.window()))
 }
 
 // allow sets this instance's part.

@@ -2,7 +2,17 @@ package limit
 
 import (
 	"context"
+	"slices"
 	"time"
+)
+
+// A rate applies twice: to the permits, and to the starts that follow them. A permit that is slow to
+// start, because middleware waits for a lock, then neither stops the others nor causes a burst.
+const (
+	// maxLead is how long before its start a permit may count. It bounds the usual wait in Start.
+	maxLead = time.Second
+	// maxStartWait bounds every wait in Start, during which a transaction may be open.
+	maxStartWait = 2 * maxLead
 )
 
 // Permit is the right to call a handler once. It is safe for concurrent use.
@@ -10,37 +20,137 @@ type Permit struct {
 	limiter *Limiter
 	ctx     context.Context //nolint:containedctx // it is the lifetime
 	cancel  context.CancelCauseFunc
-	unwatch func() bool // after that, ctx outlasts the limiter's term
-	held    bool        // it counts in Limiter.running, whose mutex guards it
+
+	// The limiter's mutex guards these.
+	released         bool
+	granted, started time.Time // its entries in Limiter.grants and Limiter.starts, if it has a rate
 }
 
-// Context ends with the work context of Acquire, and when other instances may take the permit.
+// grant makes a permit. l.mu must be held.
+func (l *Limiter) grant(work context.Context) *Permit {
+	ctx, cancel := context.WithCancelCause(work)
+	p := &Permit{limiter: l, ctx: ctx, cancel: cancel}
+	if l.cfg.Interval > 0 {
+		p.granted = time.Now()
+		l.grants.add(p.granted)
+		return p
+	}
+	l.running++
+	unwatch := context.AfterFunc(l.term.ctx, func() { cancel(errLapsed) })
+	context.AfterFunc(ctx, func() { unwatch() })
+	return p
+}
+
+// Context ends with the work context of Acquire, and when other instances may take over a
+// permit of a concurrency limit.
 func (p *Permit) Context() context.Context { return p.ctx }
 
-// Start is called with the handler. A rate counts one start from then on, and no longer ends Context.
-func (p *Permit) Start() {
-	if p.limiter.cfg.Interval > 0 {
-		p.free(true)
-	}
-}
-
-// Release ends the permit. Without a Start, it has used nothing of a rate.
-func (p *Permit) Release() {
-	p.free(false)
-	p.cancel(nil)
-}
-
-func (p *Permit) free(started bool) {
+// Start is called just before the handler, and may wait briefly. If it reports false, the handler
+// must not be called on this permit. A repeated call counts no further start.
+func (p *Permit) Start() bool {
 	l := p.limiter
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if !p.held {
-		return
+	if l.cfg.Interval == 0 || !p.started.IsZero() {
+		return p.ctx.Err() == nil
 	}
-	p.unwatch()
-	p.held = false
-	if l.running--; started {
-		l.starts = append(l.starts, time.Now())
+	begun := time.Now()
+	if !p.awaitStart(begun.Add(maxStartWait)) {
+		return false
 	}
+	p.started = time.Now()
+	if l.starts.add(p.started); l.grants.remove(p.granted) { // so that the next permit need not wait here too
+		p.granted = p.started.Add(-min(begun.Sub(p.granted), maxLead))
+		l.grants.add(p.granted)
+	}
+	return true
+}
+
+// awaitStart releases the limiter's mutex while it waits. The stored claim covers the grants that
+// still count, even if this instance's part has shrunk since.
+func (p *Permit) awaitStart(until time.Time) bool {
+	l := p.limiter
+	l.starting++
+	defer func() {
+		l.starting--
+		l.notify()
+	}()
+	for now := time.Now(); now.Before(until) && !p.released && p.ctx.Err() == nil; now = time.Now() {
+		if l.expire(now); l.valid(now) && len(l.starts) < max(l.allowed, len(l.grants)) {
+			return true
+		}
+		wait := pace
+		if len(l.starts) > 0 {
+			wait = min(wait, l.starts[0].Add(l.cfg.window()).Sub(now))
+		}
+		l.wanted = max(l.wanted, len(l.starts)+l.starting)
+		signal(l.wake)
+		l.mu.Unlock()
+		time.Sleep(wait)
+		l.mu.Lock()
+	}
+	return false
+}
+
+// Count counts a start that has happened without Start.
+func (p *Permit) Count() {
+	l := p.limiter
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.cfg.Interval > 0 && p.started.IsZero() {
+		p.started = time.Now()
+		l.starts.add(p.started)
+	}
+}
+
+// UndoStart takes back a start of at most the given age, and reports whether there was one.
+func (p *Permit) UndoStart(age time.Duration) bool {
+	p.limiter.mu.Lock()
+	defer p.limiter.mu.Unlock()
+	if time.Since(p.started) > age {
+		return false
+	}
+	p.limiter.starts.remove(p.started)
+	p.started = time.Time{}
+	return true
+}
+
+// Release ends the permit, and may be repeated. Without a start, it has used nothing of a rate.
+func (p *Permit) Release() {
+	l := p.limiter
+	p.cancel(nil)
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	switch {
+	case p.released:
+	case l.cfg.Interval == 0:
+		l.running--
+	case p.started.IsZero():
+		l.grants.remove(p.granted)
+	}
+	p.released = true
 	l.notify()
+}
+
+// times is a sorted list.
+type times []time.Time
+
+func (ts *times) add(t time.Time) {
+	i, _ := slices.BinarySearchFunc(*ts, t, time.Time.Compare)
+	*ts = slices.Insert(*ts, i, t)
+}
+
+func (ts *times) remove(t time.Time) bool {
+	i, found := slices.BinarySearchFunc(*ts, t, time.Time.Compare)
+	if found {
+		*ts = slices.Delete(*ts, i, i+1)
+	}
+	return found
+}
+
+// expire removes the times up to and including last.
+func (ts *times) expire(last time.Time) {
+	for len(*ts) > 0 && !(*ts)[0].After(last) {
+		*ts = (*ts)[1:]
+	}
 }

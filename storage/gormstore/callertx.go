@@ -41,6 +41,13 @@ func (s *Store) inCallersTx(ctx context.Context, tx any, wrap func(error) error,
 // CancelDelayed implements storage.Canceler.
 func (s *Store) CancelDelayed(ctx context.Context, tx any, id storage.ID) (deleted bool, err error) {
 	err = s.inCallersTx(ctx, tx, s.cancelError, func(ctx context.Context, tx dialect.Conn) error {
+		if s.caps.LocksGaps {
+			found := dialect.IDSet{}
+			// A transaction of a TxBinder may be unable to query, and then deletes without this check.
+			if err := s.operatorSQL(storage.Outbox).Exists(id).IDs(ctx, tx, found); err == nil && !found[id] || err != nil && s.d.IsServerError(err) {
+				return err
+			}
+		}
 		o := s.operatorSQL(storage.Outbox)
 		_, where := o.Action(storage.Cancel, storage.Filter{Box: storage.Outbox, IDs: []storage.ID{id}})
 		n, err := o.Query(dialect.UpdateOrDelete(o.Table(), "", where)).Affected(ctx, tx)

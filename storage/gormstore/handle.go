@@ -8,6 +8,7 @@ import (
 
 	"gorm.io/gorm"
 
+	"github.com/capbus/gocap/internal/handlercall"
 	"github.com/capbus/gocap/storage"
 )
 
@@ -58,7 +59,7 @@ func SQLHandle[T any](fn func(ctx context.Context, tx *sql.Tx, msg T) error) fun
 }
 
 func txFromContext(ctx context.Context) (*gorm.DB, error) {
-	tx, err := storage.TxFromContext(ctx)
+	tx, err := handlercall.BeginTx(ctx, storage.TxFromContext)
 	if err != nil {
 		return nil, fmt.Errorf("the context has no inbox transaction; one exists only while a bus runs the handler: %w", err)
 	}

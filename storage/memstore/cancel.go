@@ -11,7 +11,7 @@ import (
 // CancelDelayed implements storage.Canceler. The row is not locked: if it is claimed before the
 // commit, that fails with storage.ErrConflict.
 func (s *Store) CancelDelayed(ctx context.Context, tx any, id storage.ID) (deleted bool, err error) {
-	w, err := s.Bind(tx) //nolint:contextcheck // Bind does no I/O
+	w, err := s.Bind(tx)
 	if err != nil {
 		return false, err
 	}

@@ -6,6 +6,7 @@ import (
 
 	"go.mongodb.org/mongo-driver/v2/mongo"
 
+	"github.com/capbus/gocap/internal/handlercall"
 	"github.com/capbus/gocap/storage"
 )
 
@@ -27,7 +28,7 @@ func Handle[T any](fn func(ctx context.Context, db *mongo.Database, msg T) error
 		return nil // the subscription reports it
 	}
 	return func(ctx context.Context, msg T) error {
-		tx, err := storage.TxFromContext(ctx)
+		tx, err := handlercall.BeginTx(ctx, storage.TxFromContext)
 		if err != nil {
 			return fmt.Errorf("mongodb: Handle: the context has no inbox transaction; one exists only while a bus runs the handler: %w", err)
 		}

@@ -41,6 +41,7 @@ type Capabilities struct {
 	CommitIgnoresContext bool // the driver waits for the reply to COMMIT after the context ends
 	CacheStatements      bool // parsing costs more than running, so the store prepares statements
 	ForcesIndexes        bool // statements name their indexes and fail if one is missing
+	LocksGaps            bool // deleting a row that does not exist can block inserts
 	Embedded             bool // the database runs in this process
 	PendingQueues        int  // queues per pending-work check, if more than MaxQueues
 }

@@ -440,3 +440,8 @@ const (
 	MaxSorted        = 10_000 // unfinished rows that a listing sorts; with more, it scans by seq
 	MaxScannedQueues = 300    // queues that are searched one by one
 )
+
+// Exists selects the id of a row if it exists, without a lock.
+func (o OperatorSQL) Exists(id storage.ID) Query {
+	return o.Query(`SELECT id FROM ` + o.From(ByID) + ` WHERE ` + o.IDIn([]storage.ID{id}) + ` LIMIT 1`)
+}
