@@ -146,6 +146,10 @@ type Options struct {
 	// FailedRetryInterval to 5 minutes. It ends when a queue takes the message, or
 	// after FailedMessageExpiredAfter. Defaults to false.
 	AllowUnroutable bool
+	// OptionalTopics is AllowUnroutable for some topics or patterns, written without
+	// TopicNamePrefix. List those that need no subscriber: an unroutable message makes
+	// all later ones with its key wait. Defaults to none.
+	OptionalTopics []string
 	// PollInterval is the longest time for which a due row can go unnoticed. Defaults
 	// to 1s.
 	PollInterval time.Duration
@@ -333,6 +337,10 @@ func (o Options) checkEngines(v *validation) {
 	v.duration("StallTimeout", o.StallTimeout)
 	v.duration("UnhandledAfter", o.UnhandledAfter)
 	v.check(o.RetryUndecodableFor >= 0, "RetryUndecodableFor", fmt.Sprintf("%s is negative; 0 means no retry", o.RetryUndecodableFor))
+	for _, topic := range o.OptionalTopics {
+		err := transport.CheckPattern(topic)
+		v.check(err == nil, "OptionalTopics", fmt.Sprint(err))
+	}
 	v.duration("PollInterval", o.PollInterval)
 	if o.PollInterval > 0 && o.FallbackWindow > 0 {
 		v.check(o.PollInterval < o.FallbackWindow, "PollInterval", fmt.Sprintf("%s is not less than FallbackWindow (%s)", o.PollInterval, o.FallbackWindow))

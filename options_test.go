@@ -41,7 +41,7 @@ func (someCodec) Decode([]byte, any) error   { return nil }
 func zeroIsDefault() []string {
 	return []string{
 		"Storage", "Transport", // required
-		"Subscriptions", "Middleware", "TenantHeader", "AlsoVersions", "GroupNamePrefix", "TopicNamePrefix", "RetryBackoff", "FailedThresholdCallback",
+		"Subscriptions", "Middleware", "TenantHeader", "OptionalTopics", "AlsoVersions", "GroupNamePrefix", "TopicNamePrefix", "RetryBackoff", "FailedThresholdCallback",
 		"UseStorageLock", "SendTrace", "HandleTrace", "AllowUnroutable", "HandlerTimeout", "RetryUndecodableFor", "SkipMigrations",
 		"ValidateMessages", "MapForeign",
 	}
@@ -59,6 +59,7 @@ func filled(t *testing.T) gocap.Options {
 		Codec:                   &someCodec{Password: secret},
 		Logger:                  slog.New(slog.DiscardHandler),
 		AlsoVersions:            []string{"v0"},
+		OptionalTopics:          []string{"*.drafted"},
 		AllowedReplyTopics:      []string{"quote.*"},
 		MapForeign:              func(*transport.Message) (transport.Identity, error) { return transport.Identity{}, nil },
 		RetryBackoff:            func(int) time.Duration { return 1 },

@@ -92,6 +92,7 @@ func badOptions() []struct {
 		{"Middleware[1]", "nil", func(o *gocap.Options) {
 			o.Middleware = []subscribe.Middleware{func(next subscribe.Handler) subscribe.Handler { return next }, nil}
 		}},
+		{"TenantHeader", "white space", func(o *gocap.Options) { o.TenantHeader = "tenant " }},
 		{"Version", `"a b"`, func(o *gocap.Options) { o.Version = "a b" }},
 		{"Version", "20 bytes", func(o *gocap.Options) { o.Version = strings.Repeat("x", 21) }},
 		{"AlsoVersions", `"a b"`, func(o *gocap.Options) { o.AlsoVersions = []string{"v0", "a b"} }},
@@ -110,6 +111,7 @@ func badOptions() []struct {
 		{"FallbackWindow", "-1s", func(o *gocap.Options) { o.FallbackWindow = -time.Second }},
 		{"UnhandledAfter", "-1s", func(o *gocap.Options) { o.UnhandledAfter = -time.Second }},
 		{"RetryUndecodableFor", "-1s", func(o *gocap.Options) { o.RetryUndecodableFor = -time.Second }},
+		{"OptionalTopics", "topic is empty", func(o *gocap.Options) { o.OptionalTopics = []string{""} }},
 		{"PollInterval", "-1s", func(o *gocap.Options) { o.PollInterval = -time.Second }},
 		{"PollInterval", "FallbackWindow (15s)", func(o *gocap.Options) { o.PollInterval = 15 * time.Second }},
 		{"ConsumerCount", "-2", func(o *gocap.Options) { o.ConsumerCount = -2 }},

@@ -14,6 +14,7 @@ import (
 	"github.com/capbus/gocap/internal/consumer"
 	"github.com/capbus/gocap/internal/engine"
 	"github.com/capbus/gocap/internal/extension"
+	"github.com/capbus/gocap/internal/unroutable"
 	"github.com/capbus/gocap/processor"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/subscribe"
@@ -34,6 +35,7 @@ type engines struct {
 	sending, handling      *engine.Renewer // nil until made
 	sender                 *declaring
 	dispatcher             *processor.Dispatcher
+	unroutable             *unroutable.Tracker
 	consumer               *consumer.Consumer
 	sendRetry, handleRetry *processor.NeedRetry
 	others                 []*otherVersion
@@ -178,9 +180,10 @@ func (b *Bus) assemble(e *engines, subs []subscribe.Subscription) error {
 	e.consumer = c.Consumer
 	b.pollInbox(e)
 	e.sender = &declaring{Transport: o.Transport, srcs: e.consumer.Sources()}
+	e.unroutable = &unroutable.Tracker{Prefix: o.TopicNamePrefix, Optional: o.OptionalTopics}
 	e.dispatcher, e.sendRetry = processor.NewDispatcher(processor.DispatcherConfig{
 		Transport: e.sender, Log: b.log, Policy: policy, Callback: b.callback(gocap.Publish),
-		KeepSent: o.SucceedMessageExpiredAfter, AllowUnroutable: o.AllowUnroutable,
+		KeepSent: o.SucceedMessageExpiredAfter, AllowUnroutable: o.AllowUnroutable, Unroutable: e.unroutable,
 		KeyRun: o.KeyRun, SendWindow: o.SendWindow, BatchSize: o.BatchSize, SendTimeout: sendTimeout, MaxInFlightBytes: o.MaxInFlightBytes,
 		Probation: o.FallbackWindow, Locked: o.UseStorageLock, Trace: o.SendTrace, Also: e.otherRenewers(storage.Outbox),
 	}, e.sending, o.PollInterval)

@@ -109,6 +109,11 @@ func (b *Bus) readWaiting(ctx context.Context) (w waiting, err error) {
 	if w.notes, err = b.failureNotes(ctx); err != nil {
 		return waiting{}, err
 	}
+	blockages, err := b.blockageNotes(ctx)
+	if err != nil {
+		return waiting{}, err
+	}
+	w.notes = append(w.notes, blockages...)
 	if shared, err := b.sharesTables(ctx, b.engines.Load()); err != nil {
 		return waiting{}, err
 	} else if shared {

@@ -41,6 +41,8 @@ type reporter struct {
 	topology     *metadata.Topology
 	self         operator.Instance // as last stored
 	seen, stored activity          // at the last tick, and in self
+	blockages    []operator.Blockage
+	counted      time.Time // when blockages was set
 	wake         chan struct{}
 	applied      atomic.Pointer[[]operator.Pause]
 }
@@ -128,6 +130,7 @@ func (r *reporter) run(ctx context.Context) {
 		case <-tick.C:
 			r.collect()
 			r.sample()
+			r.sampleBlockages(ctx)
 			r.releaseResolved(ctx)
 		case <-r.wake:
 			pausesAfter = time.Time{}
@@ -199,7 +202,7 @@ func (r *reporter) notes() (notes []string) {
 // describe stores the description when it has changed or is halfway to its expiry.
 func (r *reporter) describe(ctx context.Context) error {
 	self := r.self
-	self.Paused, self.Problems, self.ReportedAt = nil, r.problems(), time.Now()
+	self.Paused, self.Problems, self.Blockages, self.ReportedAt = nil, r.problems(), r.blockages, time.Now()
 	for _, g := range r.e.consumer.States() {
 		if !g.Paused.IsZero() {
 			self.Paused = append(self.Paused, g.Name)
@@ -207,7 +210,7 @@ func (r *reporter) describe(ctx context.Context) error {
 	}
 	self.Running, self.RunningCount, self.Queues, self.Publishes = r.seen.running, r.seen.runningCount, r.seen.queues, r.seen.publishes
 	if slices.Equal(self.Paused, r.self.Paused) && slices.Equal(self.Problems, r.self.Problems) && r.seen.equal(r.stored) &&
-		time.Since(r.self.ReportedAt) < describeInterval {
+		slices.Equal(self.Blockages, r.self.Blockages) && time.Since(r.self.ReportedAt) < describeInterval {
 		return nil
 	}
 	err := r.instances.Put(ctx, self.ID, self, 2*describeInterval)

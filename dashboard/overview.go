@@ -57,6 +57,7 @@ type serviceOverview struct {
 	Instances     []operator.Instance
 	Queues        []queueRow // the outbox, then the groups
 	BrokerBacklog int
+	Blockages     []operator.Blockage
 	StuckSagas    bool
 
 	history operator.History
@@ -113,7 +114,8 @@ func (s *service) overview(ctx context.Context, r *request) (*serviceOverview, e
 	if p.Health != nil {
 		p.Unhealthy, p.HasNotes = !p.Health.OK, len(p.Health.Notes) > 0
 	}
-	p.Instances, p.Attention = stats.Instances, len(stats.Instances) == 0 || p.StuckSagas
+	p.Instances, p.Blockages = stats.Instances, operator.Blockages(stats.Instances)
+	p.Attention = len(p.Instances) == 0 || p.StuckSagas || len(p.Blockages) > 0
 	p.addQueue(operator.Published, operator.GroupStats{Backlog: stats.Outbox, Instances: len(p.Instances)})
 	for _, g := range stats.Groups {
 		p.addQueue(operator.Received, g)

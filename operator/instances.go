@@ -33,6 +33,8 @@ type Instance struct {
 	// Problems are the broker errors and stalls that the instance has met. An instance that
 	// neither sends nor receives does not notice a broker outage.
 	Problems []string `json:"problems,omitempty"`
+	// Blockages lists the unroutable topics behind which the instance has found messages waiting.
+	Blockages []Blockage `json:"blockages,omitempty"`
 	// Running lists the attempts that were under way at ReportedAt, the longest-running first and
 	// at most MaxRunning. RunningCount is the number of all. A batch is listed as its first message.
 	Running      []Running `json:"running,omitempty"`

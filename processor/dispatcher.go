@@ -9,6 +9,7 @@ import (
 
 	"github.com/capbus/gocap/internal/engine"
 	"github.com/capbus/gocap/internal/ratelog"
+	"github.com/capbus/gocap/internal/unroutable"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/transport"
 )
@@ -55,6 +56,8 @@ type DispatcherConfig struct {
 	MaxInFlightBytes int
 	// KeyRun is as in Options; may be 0.
 	KeyRun int
+	// Unroutable may be nil.
+	Unroutable *unroutable.Tracker
 }
 
 // Dispatcher sends the rows of the outbox that it is given.

@@ -20,7 +20,7 @@ const maxUnroutableWait = 5 * time.Minute
 // unroutable costs no attempt. The wait grows with the age of the row, and the
 // row fails permanently only when a failed row would expire.
 func (d *Dispatcher) unroutable(ctx context.Context, r *engine.Row, err error) {
-	if d.cfg.AllowUnroutable {
+	if d.cfg.AllowUnroutable || d.cfg.Unroutable.Allows(r.Topic) {
 		d.unsent.sent([]*engine.Row{r})
 		d.executor.Record(r, storage.Outcome{ID: r.ID, Kind: storage.Succeed, After: d.cfg.KeepSent})
 		return
@@ -31,6 +31,7 @@ func (d *Dispatcher) unroutable(ctx context.Context, r *engine.Row, err error) {
 		return
 	}
 	wait := max(d.cfg.Policy.Interval, min(r.Age, maxUnroutableWait))
+	d.cfg.Unroutable.Add(r)
 	d.untaken.add(r.Topic, time.Now().Add(wait+untakenSlack))
 	d.recordFailure(r, storage.Outcome{ID: r.ID, Kind: storage.Retry, After: wait, Error: err.Error()}, err)
 }

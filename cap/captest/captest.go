@@ -16,6 +16,7 @@ import (
 	"context"
 	"io"
 	"log/slog"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -68,12 +69,23 @@ func NewWith(tb testing.TB, change func(o *cap.Options), subs ...subscribe.Subsc
 	}
 	tb.Cleanup(func() {
 		tb.Helper()
+		logBlockages(context.WithoutCancel(tb.Context()), bus, out)
 		if err := bus.Stop(context.WithoutCancel(tb.Context())); err != nil {
 			tb.Errorf("captest: the bus did not stop cleanly: %v", err)
 		}
 		out.close()
 	})
 	return bus
+}
+
+// logBlockages explains why messages behind an unroutable one were not sent. A test is usually too
+// short for the bus to log that itself.
+func logBlockages(ctx context.Context, bus *cap.Bus, out io.Writer) {
+	for _, note := range bus.Health(ctx).Notes {
+		if strings.Contains(note, "Options.OptionalTopics") {
+			_, _ = io.WriteString(out, "captest: "+note+"\n")
+		}
+	}
 }
 
 // output writes to the test's as long as that runs. A handler that Stop could not

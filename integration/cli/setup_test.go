@@ -170,6 +170,16 @@ func TestDoctorShowsABrokerOutage(t *testing.T) {
 	s.waitFor("doctor", "none reports a problem")
 }
 
+func TestDoctorCountsMessagesBehindAnUnroutableTopic(t *testing.T) {
+	t.Parallel()
+	s := startService(t, "sqlite", newQueue())
+	for _, topic := range []string{"drafted", "placed", "paid"} {
+		s.publish(topic, 1, cap.WithKey("order"))
+	}
+	s.waitFor("doctor", "behind topic drafted, which has no subscriber: 2")
+	s.run(cli.ExitProblems, "doctor")
+}
+
 func TestDoctorFindsAHeldSQLiteWriteLock(t *testing.T) {
 	t.Parallel()
 	testenv.Slow(t)

@@ -81,7 +81,8 @@ func table() []row {
 		{pkg: "internal/consumer/admission"},
 		engine("internal/consumer", "internal/consumer/admission").withTests("subscribe", "processor"), // its external tests wire it as a bus does
 		engine("subscribe", "internal/consumer"),
-		engine("processor"),
+		engine("processor", "internal/unroutable"),
+		{pkg: "internal/unroutable", ours: []string{"storage", "transport", "internal/engine"}},
 		{pkg: "subscribe/internal/bustest", testOurs: []string{"cap", "cap/captest", "subscribe", "storage", "transport", "storage/memstore", "transport/memqueue"}},
 
 		// What people do to messages, on the storage alone.
@@ -198,7 +199,7 @@ func adapter(pkg, suite string, mods ...string) row {
 }
 
 func library() []string {
-	return []string{"transport", "storage", "subscribe", "processor", "internal/*", "internal/engine", "internal/consumer", "internal/extension", "internal/payload", "codec/cloudevent"}
+	return []string{"transport", "storage", "subscribe", "processor", "internal/*", "internal/engine", "internal/consumer", "internal/unroutable", "internal/extension", "internal/payload", "codec/cloudevent"}
 }
 
 // bare lists the rows whose packages, tests included, reach no module of others

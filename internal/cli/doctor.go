@@ -206,6 +206,9 @@ func (d doctor) checkInstances(ctx context.Context) (findings []finding, err err
 	if slices.ContainsFunc(instances, func(in operator.Instance) bool { return in.Unreported }) {
 		findings = append(findings, warning(unreportedInstances, "Upgrade them, and run 'gocap doctor' as their database user."))
 	}
+	for _, b := range operator.Blockages(instances) {
+		findings = append(findings, problem(b.String(), "Start a subscriber, or add the topic to Options.OptionalTopics."))
+	}
 	for _, in := range instances {
 		for _, text := range in.Problems {
 			findings = append(findings, problem(fmt.Sprintf("%s: %s", describeInstance(in), text),

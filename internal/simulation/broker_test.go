@@ -86,6 +86,8 @@ func (c connection) Send(ctx context.Context, msgs []*transport.Message) []error
 	var indexes []int
 	for i, m := range msgs {
 		switch c.recordSend(m); {
+		case m.Topic == resultTopic && c.optionalResults:
+			errs[i] = transport.ErrUnroutable
 		case m.Topic == resultTopic: // Another service consumes it.
 		case c.durableBroker:
 			c.broker.queue.Inject(m)

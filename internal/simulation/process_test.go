@@ -102,6 +102,9 @@ func (p *process) options() cap.Options {
 		MaxInFlightBytes:        p.maxInFlightBytes,
 		MaxInboxBacklog:         p.maxInboxBacklog,
 	}
+	if p.optionalResults {
+		setOptionalTopic(&opts, resultTopic)
+	}
 	if p.tenantHeader {
 		setTenantHeader(&opts)
 	}

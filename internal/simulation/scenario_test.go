@@ -39,6 +39,7 @@ type settings struct {
 	instances        int
 	durableBroker    bool // it confirms without waiting for the consumers
 	tenantHeader     bool
+	optionalResults  bool // nobody subscribes to the results, and Options.OptionalTopics allows that
 	storageLock      bool
 	workers          int
 	consumerCount    int
@@ -99,6 +100,7 @@ func drawScenario(seed uint64) *scenario {
 		settings: settings{
 			instances:        d.between(2, 3),
 			durableBroker:    d.percent(70),
+			optionalResults:  d.percent(30) && canDeclareSharing,
 			tenantHeader:     d.percent(40) && canDeclareSharing,
 			storageLock:      d.percent(8),
 			workers:          oneOf(d, 1, 2, 4, 16),

@@ -15,6 +15,8 @@ const canDeclareSharing = true
 
 func setTenantHeader(opts *cap.Options) { opts.TenantHeader = tenantHeader }
 
+func setOptionalTopic(opts *cap.Options, topic string) { opts.OptionalTopics = []string{topic} }
+
 func txSafe(mw subscribe.Middleware) subscribe.Middleware { return subscribe.TxSafe(mw) }
 
 // reportUndone tells the engine that a tracker removes its key, and reports whether the tracker
