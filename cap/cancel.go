@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"reflect"
 	"sync"
 	"time"
 
@@ -72,20 +73,24 @@ func (b *Bus) txValues(tx Tx) *sync.Map {
 	return &sync.Map{}
 }
 
-// txBusKey is the context key of the bus whose InTx is running.
+// txBusKey is the context key of the bus whose InTx has begun the transaction of the context.
 type txBusKey struct{}
 
 // openTx returns the transaction of ctx, or nil. It does not begin the inbox transaction, because
 // the handler may go on to write on another connection, which SQLite would then block.
 func (b *Bus) openTx(ctx context.Context) (Tx, error) {
 	tx := ctx.Value(txKey{})
-	if other, ok := ctx.Value(txBusKey{}).(*Bus); ok && other != b { // it may be on another database
+	if other, ok := ctx.Value(txBusKey{}).(*Bus); ok && !b.sameStorage(other) { // it may be on another database
 		return nil, nil
 	}
 	if _, none := tx.(noTx); none || isNil(tx) && (ctx.Value(busKey{}) != b || !handlercall.InTx(ctx)) {
 		return nil, nil
 	}
 	return TxFromContext(ctx)
+}
+
+func (b *Bus) sameStorage(other *Bus) bool {
+	return b == other || reflect.ValueOf(b.opts.Storage).Comparable() && b.opts.Storage == other.opts.Storage
 }
 
 func (b *Bus) cancelNow(ctx context.Context, id string) error {

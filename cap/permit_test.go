@@ -176,14 +176,14 @@ func TestPermitIsUsedOnlyByACallOfTheHandler(t *testing.T) {
 func TestRateHoldsWhenMiddlewareReplacesTheContext(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		var p partner
-		runningOnBacklog(t, cap.Options{}, subscribe.To("t", p.call, subscribe.RateLimit(2, time.Second), subscribe.With(func(next subscribe.Handler) subscribe.Handler {
+		p := partner{takes: 3 * time.Second}
+		runningOnBacklog(t, cap.Options{}, subscribe.To("t", p.call, subscribe.RateLimit(1, 10*time.Second), subscribe.With(func(next subscribe.Handler) subscribe.Handler {
 			return subscribe.HandlerFunc(func(_ context.Context, m *cap.Message) error {
 				return next.Handle(t.Context(), m) //nolint:contextcheck // that is the mistake under test
 			})
 		})), names("m", 10)...)
-		elapse(10 * time.Second)
-		if p.wantAtMost(t, 2, time.Second); p.calls() != 10 {
+		elapse(110 * time.Second)
+		if p.wantAtMost(t, 1, 10*time.Second); p.calls() != 10 {
 			t.Errorf("%d calls, want 10", p.calls())
 		}
 	})
@@ -270,12 +270,12 @@ func TestSlowMiddlewareNeitherLowersNorExceedsARate(t *testing.T) {
 
 // afterBegin is like gormstore.Handle.
 func afterBegin(fn func(context.Context, string) error) func(context.Context, string) error {
-	return func(ctx context.Context, s string) error {
-		if _, err := handlercall.BeginTx(ctx, storage.TxFromContext); err != nil {
+	return handlercall.TxWrapper(func(ctx context.Context, s string) error {
+		if _, err := storage.TxFromContext(ctx); err != nil {
 			return err
 		}
 		return fn(ctx, s)
-	}
+	})
 }
 
 // busyFor returns a storage that begins no transaction for a while.
@@ -315,4 +315,39 @@ func TestDatabaseOutageDoesNotCountTowardsUnhandledAfter(t *testing.T) {
 		elapse(3 * time.Second)
 		wantAttempts(t, r, nil)
 	})
+}
+
+func TestCallBeforeANestedWrapperCountsOnce(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		p, r := &partner{}, backlogOf(t, names("m", 10)...)
+		r.again(t, cap.Options{Storage: r.busyFor(4 * time.Second)}, subscribe.To("t", func(ctx context.Context, s string) error {
+			mustDo(t, p.call(ctx, s))
+			return afterBegin(newJournal().handler)(ctx, s)
+		}, subscribe.RateLimit(1, time.Second))).start(t)
+		elapse(16 * time.Second)
+		if p.wantAtMost(t, 1, time.Second); p.calls() != 10 {
+			t.Errorf("%d calls, want 10", p.calls())
+		}
+	})
+}
+
+func TestPermitOutlastsSlowMiddlewareAndSparesItsTimeout(t *testing.T) {
+	t.Parallel()
+	for _, interval := range []time.Duration{100 * time.Millisecond, 5 * time.Second} {
+		synctest.Test(t, func(t *testing.T) {
+			p, calls := &partner{takes: 10 * time.Millisecond}, atomic.Int64{}
+			r := runningOnBacklog(t, cap.Options{}, subscribe.To("t", p.call, subscribe.RateLimit(1, interval), subscribe.With(func(next subscribe.Handler) subscribe.Handler {
+				return subscribe.HandlerFunc(func(ctx context.Context, m *cap.Message) error {
+					pause(time.Duration(400+calls.Add(1)%2*400) * time.Millisecond)
+					ctx, cancel := context.WithTimeout(ctx, 200*time.Millisecond)
+					defer cancel()
+					return next.Handle(ctx, m)
+				})
+			})), names("m", 6)...)
+			elapse(40 * time.Second)
+			p.wantAtMost(t, 1, interval)
+			wantAttempts(t, r, nil)
+		})
+	}
 }

@@ -339,3 +339,20 @@ func TestDeclarationDoesNotCoverInnerMiddleware(t *testing.T) {
 		wantEntries(t, j, "a", "b")
 	})
 }
+
+func TestMiddlewareWithATransactionOfItsOwnKeepsItsBatches(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		j := newJournal()
+		runningOnBacklog(t, cap.Options{}, subscribe.ToBatch("t", func(ctx context.Context, batch []string) error {
+			return errors.Join(j.onCommit(ctx), j.batches(ctx, batch))
+		}, subscribe.With(around(func(ctx context.Context, _ *cap.Message, next func() error) error {
+			return errors.Join(next(), cap.BusFromContext(ctx).InTx(ctx, func(ctx context.Context, _ cap.Tx) error {
+				_, err := cap.TxFromContext(ctx)
+				return err
+			}))
+		}))), "a", "b")
+		elapse(3 * time.Second)
+		wantEntries(t, j, "a b")
+	})
+}

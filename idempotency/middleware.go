@@ -70,11 +70,14 @@ func onceInTx(ctx context.Context, t Tracker, key string, fn func(context.Contex
 
 // onceOutsideTx records no key while another message can still roll back this one's writes.
 func onceOutsideTx(ctx context.Context, t Tracker, key string, fn func(context.Context) error) error {
+	if err := handlercall.From(ctx).KeyOutsideTx(); err != nil {
+		return err
+	}
 	return t.Once(ctx, key, func(ctx context.Context) error {
 		if err := fn(ctx); err != nil {
 			return err
 		}
-		return handlercall.From(ctx).AloneInTx()
+		return handlercall.From(ctx).KeyOutsideTx()
 	})
 }
 

@@ -152,7 +152,7 @@ func (p *participant[P]) run(ctx context.Context, s session, tx storage.Tx, c co
 		if len(step.result) == 0 {
 			step.result = c.ActionResult
 		}
-		if err := handlercall.From(ctx).StartHandler(); err != nil {
+		if err := handlercall.From(ctx).StartHandler(ctx); err != nil {
 			return err
 		}
 		result, err := p.fn(context.WithValue(ctx, stepKey{}, step), payload)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/capbus/gocap/internal/consumer"
 	"github.com/capbus/gocap/internal/engine"
+	"github.com/capbus/gocap/internal/handlercall"
 )
 
 // MaxBatchSize is the largest size of Batch.
@@ -32,6 +33,7 @@ func ToBatch[T any](topic string, fn func(context.Context, []T) error, opts ...O
 		join = func(ctx context.Context, v T) error { return consumer.JoinBatch(ctx, call, v) }
 	}
 	defaults := func(s *Subscription) {
+		s.beginsTx = handlercall.IsTxWrapper(fn)
 		s.takesBatch, s.batching = true, engine.Batching{Size: 100, Wait: 10 * time.Millisecond}
 	}
 	return To(topic, join, append([]Option{defaults}, opts...)...)

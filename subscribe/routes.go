@@ -54,7 +54,7 @@ func (c *ConsumerConfig) routes() ([]consumer.Route, error) {
 		routes[i] = consumer.Route{
 			Group: s.group, Queue: c.queueName(s.group), Name: s.name, Topic: s.topic, Handle: h.Handle, Policy: c.policyOf(s),
 			Timeout: cmp.Or(s.timeout, c.Timeout), Concurrency: cmp.Or(s.concurrency, s.running.N),
-			Ordered: s.ordered, Holds: s.hold, Replies: s.replies, Retry: s.retry, Detached: detached,
+			Ordered: s.ordered, Holds: s.hold, Replies: s.replies, Retry: s.retry, Detached: detached, BeginsTx: s.beginsTx,
 			Extensions: s.extensions, Isolation: s.isolation, Batching: s.batching, Joins: s.takesBatch, Limits: s.limits(),
 		}
 	}

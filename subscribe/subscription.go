@@ -37,6 +37,7 @@ type Subscription struct {
 	ordered, hold      bool
 	isolation          sql.IsolationLevel
 	batching           engine.Batching
+	beginsTx           bool
 	takesBatch         bool
 	rate, running      limit.Limit
 	extensions         []extension.Extension
@@ -49,7 +50,7 @@ type Subscription struct {
 // of transport.Match. The body is decoded into T by the codec; with
 // T = *transport.Message the handler gets the message itself.
 func To[T any](topic string, fn func(context.Context, T) error, opts ...Option) Subscription {
-	s := Subscription{topic: topic, message: reflect.TypeFor[T](), where: callSite()}
+	s := Subscription{topic: topic, message: reflect.TypeFor[T](), where: callSite(), beginsTx: handlercall.IsTxWrapper(fn)}
 	if fn == nil {
 		s.errs = append(s.errs, errors.New("the handler is nil"))
 	}

@@ -163,3 +163,18 @@ func TestIgnoredRollbackToASavepointLosesNoWriteOfABatch(t *testing.T) {
 	waitHandled(t, store, 3)
 	harness.SameElements(t, harness.Strings(t, store.DB(), "SELECT id FROM entries"), []string{"a", "c"})
 }
+
+func TestHandleKeepsItsBatchesBesideATrackerAndSafeMiddleware(t *testing.T) {
+	t.Parallel()
+	store := smallLedger(t, "sqlite")
+	var sizes harness.Journal
+	bus := harness.StartBus(t, store, memqueue.New(memqueue.Config{}), asTenant(func(*gorm.DB, string) error { return nil }), declareTenants,
+		harness.WithSubscriptions(subscribe.ToBatch("entry", gormstore.Handle(func(ctx context.Context, tx *gorm.DB, ids []string) error {
+			sizes.Add(strconv.Itoa(len(ids)))
+			return bookAll(ctx, tx, ids)
+		}), subscribe.Batch(3, harness.Never), subscribe.FailedRetryCount(1), onceInTable(t, store, gormtracker.Config{Tx: cap.TxFromContext}))))
+	publishEntries(t, bus, "a", badEntry, "b")
+	waitReceived(t, store, 3)
+	harness.SameElements(t, sizes.Entries(), []string{"3", "2", "1"})
+	harness.SameElements(t, harness.Strings(t, store.DB(), "SELECT id FROM entries"), []string{"a", "b"})
+}

@@ -7,7 +7,6 @@ import (
 	"sync/atomic"
 
 	"github.com/capbus/gocap/internal/handlercall"
-	"github.com/capbus/gocap/storage"
 )
 
 // attempt runs the middleware and the handler for tasks of a job, in at most one inbox transaction.
@@ -38,14 +37,15 @@ type member struct {
 	attempt *attempt
 	info    Info
 
-	err      error         // from its outermost middleware
-	noTx     error         // why the transaction could not begin, if that may be the cause of err
-	failed   atomic.Bool   // see handlercall.Scope.Failed; it stays set whatever middleware makes of the error
-	deferred atomic.Bool   // err is no result, and the message runs again
-	isolated atomic.Bool   // its next attempt is for it alone
-	writers  atomic.Int64  // its scopes that may have writes in the transaction
-	aborted  atomic.Int64  // those of them that have seen an error
-	roles    atomic.Uint32 // a bit for the role of each scope that has taken the transaction
+	err        error         // from its outermost middleware
+	noTx       error         // why the transaction could not begin, if that may be the cause of err
+	failed     atomic.Bool   // see handlercall.Scope.Failed; it stays set whatever middleware makes of the error
+	deferred   atomic.Bool   // err is no result, and the message runs again
+	isolated   atomic.Bool   // its next attempt is for it alone
+	writers    atomic.Int64  // its scopes that may have writes in the transaction
+	aborted    atomic.Int64  // those of them that have seen an error
+	keyOutside atomic.Bool   // see handlercall.Scope.KeyOutsideTx
+	roles      atomic.Uint32 // a bit for the role of each scope that has taken the transaction
 
 	batchMember
 }
@@ -154,7 +154,7 @@ func (a *attempt) shared() bool {
 // only if it has taken that itself.
 func (a *attempt) InTx(ctx context.Context) bool {
 	_, scoped := handlercall.From(ctx).(*scope)
-	return a.inbox.begun() && (scoped || !a.rt.Joins || a.batch.usedTx.Load())
+	return a.inbox.begun() && (scoped || a.batch.usedTx.Load())
 }
 
 // interrupted reports a shutdown, a lost lease or permit, or an operator's action, after which a
@@ -177,16 +177,11 @@ func (m *member) call(ctx context.Context) {
 		return
 	}
 	a := m.attempt
-	if a.permit != nil && a.rt.Detached.Load() && a.startHandler() != nil {
+	if a.permit != nil && a.rt.Detached.Load() && a.usePermit(ctx) != nil {
 		return
 	}
-	if a.rt.Joins || a.rt.limited() || a.shared() {
-		ctx = m.enter(ctx, handlercall.Middleware)
-	} else {
-		ctx = storage.ContextWithTx(ctx, a.inbox.get)
-	}
 	m.err = errGoexit
-	ctx, done := a.rt.handling(ctx, m.task.Row, m.info)
+	ctx, done := a.rt.handling(m.enter(ctx, handlercall.Middleware), m.task.Row, m.info)
 	m.task.traced = ctx
 	defer func() { done(m.err) }()
 	if m.err = a.rt.call(ctx, m.info.Message); m.err != nil {
@@ -214,13 +209,14 @@ func CallHandler[T any](ctx context.Context, detached *atomic.Bool, fn func(cont
 	if !ok || s.member.attempt.rt.Joins {
 		return fn(ctx, v)
 	}
+	ctx = s.Enter(ctx, handlercall.Safe)
 	err := s.Deferred() // middleware may have ignored it
 	if err == nil && !s.member.attempt.rt.startsItself {
-		err = s.StartHandler()
+		err = s.StartHandler(ctx)
 	}
 	if err == nil {
 		s.Failed() // unless it returns nil
-		err = fn(s.Enter(ctx, handlercall.Safe), v)
+		err = fn(ctx, v)
 		s.member.failed.Store(err != nil)
 	}
 	return err

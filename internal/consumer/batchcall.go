@@ -176,9 +176,6 @@ func (a *attempt) batchResults() (named map[int]error, err error) {
 		}
 		return named, nil
 	}
-	if err := a.startHandler(); err != nil {
-		return nil, err
-	}
 	if a.shared() { // a panic belongs to no single message
 		defer func() {
 			if p := recover(); p != nil {
@@ -192,10 +189,10 @@ func (a *attempt) batchResults() (named map[int]error, err error) {
 	}
 	ctx, stop := c.handlerContext()
 	defer stop()
-	named, err = c.handler.handle(contextWithBatch(ctx, infos))
-	if err == nil && len(named) < len(c.joined) {
-		a.rt.lastUsedTx.Store(new(c.usedTx.Load()))
+	if err := a.startHandler(ctx); err != nil {
+		return nil, err
 	}
+	named, err = c.handler.handle(contextWithBatch(ctx, infos))
 	for i := range named {
 		if i < 0 || i >= len(c.joined) {
 			return nil, fmt.Errorf("the handler returned an error for index %d of a batch of %d", i, len(c.joined))

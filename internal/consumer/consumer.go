@@ -70,6 +70,7 @@ type Route struct {
 	Batching     engine.Batching // of the rows in one attempt
 	Limits       []limit.Limit   // across instances
 	Joins        bool            // Handle ends in JoinBatch
+	BeginsTx     bool            // the handler is a wrapper such as gormstore.Handle
 	Ordered      bool
 	Holds        bool // a permanently failed row holds its key
 	Replies      bool

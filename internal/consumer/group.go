@@ -55,9 +55,8 @@ type route struct {
 	limiters []*limit.Limiter
 	load     load
 
-	startsItself bool                 // its handler calls handlercall.Scope.StartHandler
-	unshared     atomic.Bool          // see stopSharing
-	lastUsedTx   atomic.Pointer[bool] // by the last successful call of its batch handler; see protectKeys
+	startsItself bool        // its handler calls handlercall.Scope.StartHandler
+	unshared     atomic.Bool // see stopSharing
 
 	duration meanDuration              // of an attempt
 	behind   atomic.Bool               // unowned rows without a key are waiting

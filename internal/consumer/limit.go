@@ -8,6 +8,7 @@ import (
 
 	"github.com/capbus/gocap/internal/engine"
 	"github.com/capbus/gocap/internal/limit"
+	"github.com/capbus/gocap/storage"
 )
 
 func (rt *route) addLimiters(of string) {
@@ -60,14 +61,35 @@ func (rt *route) acquire(next, work context.Context, lease *engine.Lease) *permi
 	return p
 }
 
-// startHandler is called just before the application's function. If the permit no longer allows
-// that, it defers all messages of the attempt, and returns the error to pass on.
-func (a *attempt) startHandler() error {
+// maxStartWait bounds the wait for a rate within an attempt, whose transaction may be open.
+const maxStartWait = 500 * time.Millisecond
+
+// startHandler is called just before the application's function, with its context. After an
+// error, the function must not be called.
+func (a *attempt) startHandler(ctx context.Context) error {
+	if a.rt.BeginsTx { // the checks below must come after the wait for it
+		if _, err := storage.TxFromContext(ctx); err != nil {
+			return err
+		}
+	}
+	if err := a.recheck(); err != nil { //nolint:contextcheck // it ends with the attempt
+		return err
+	}
+	return a.usePermit(ctx)
+}
+
+// usePermit counts the start. If the permit no longer allows one, it defers all messages of the
+// attempt, and returns the error to pass on.
+func (a *attempt) usePermit(ctx context.Context) error {
 	if !a.rt.limited() {
 		return nil
 	}
+	wait := maxStartWait
+	if deadline, ok := ctx.Deadline(); ok { // that of middleware cannot be postponed
+		wait = min(wait, time.Until(deadline)/10)
+	}
 	defer a.inbox.clock.pause()()
-	if !slices.ContainsFunc(a.permit.parts, func(p *limit.Permit) bool { return !p.Start() }) {
+	if !slices.ContainsFunc(a.permit.parts, func(p *limit.Permit) bool { return !p.Start(wait) }) {
 		return nil
 	}
 	a.refused.Store(true)
@@ -75,25 +97,6 @@ func (a *attempt) startHandler() error {
 		a.members[i].deferred.Store(true)
 	}
 	return errDeferred
-}
-
-// wrapperTime is how soon after the start a wrapper such as gormstore.Handle asks for the transaction.
-// One that asks later was called by the application's function, which has then really started.
-const wrapperTime = 5 * time.Millisecond
-
-// BeginTx implements handlercall.Attempt.
-func (a *attempt) BeginTx(begin func() error) error {
-	if a.permit == nil || a.inbox.begun() {
-		return begin()
-	}
-	undone, asked := slices.ContainsFunc(a.permit.parts, func(p *limit.Permit) bool { return p.UndoStart(wrapperTime) }), time.Now()
-	if err := begin(); err != nil {
-		return err
-	}
-	if err := a.recheck(time.Since(asked)); err != nil || !undone {
-		return err
-	}
-	return a.startHandler()
 }
 
 // release may be called repeatedly. Without a start, the permit is free for the next message.
@@ -105,7 +108,7 @@ func (p *permit) release() {
 
 // countDetachedCall uses up the permit if the attempt cannot see whether its handler is called.
 func (a *attempt) countDetachedCall() {
-	if a.permit != nil && a.rt.Detached.Load() {
+	if a.permit != nil && a.rt.Detached.Load() && !a.refused.Load() {
 		for _, part := range a.permit.parts {
 			part.Count()
 		}

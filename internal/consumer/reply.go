@@ -55,7 +55,7 @@ func RunReplying[T, R any](ctx context.Context, fn func(context.Context, T) (R, 
 	if a.refused != nil && a.Topic == a.requested {
 		return Reject(a.refused)
 	}
-	if err := handlercall.From(ctx).StartHandler(); err != nil {
+	if err := handlercall.From(ctx).StartHandler(ctx); err != nil {
 		return err
 	}
 	a.given = false

@@ -20,12 +20,11 @@ type scope struct {
 	role    handlercall.Role
 	wrote   atomic.Bool // it counts in member.writers
 	aborted atomic.Bool // and in member.aborted
-	outer   int64       // member.writers when the layer was entered
 }
 
 // enter returns the context for a layer of the member's middleware, or for its handler.
 func (m *member) enter(ctx context.Context, role handlercall.Role) context.Context {
-	s := &scope{member: m, role: role, outer: m.writers.Load()}
+	s := &scope{member: m, role: role}
 	return storage.ContextWithTx(handlercall.With(ctx, s), s.tx)
 }
 
@@ -36,7 +35,7 @@ func (s *scope) Enter(ctx context.Context, role handlercall.Role) context.Contex
 	return s.member.enter(ctx, role)
 }
 
-func (s *scope) StartHandler() error { return s.member.attempt.startHandler() }
+func (s *scope) StartHandler(ctx context.Context) error { return s.member.attempt.startHandler(ctx) }
 
 func (s *scope) Failed() {
 	if s.member.failed.Store(true); s.wrote.Load() && !s.aborted.Swap(true) {
@@ -76,22 +75,21 @@ func (s *scope) UseTx() error {
 }
 
 // protectKeys runs a message alone if both a tracker and other middleware write for it, and its batch
-// handler works outside the transaction. A failure would need a rollback, which frees the keys of
+// handler may work outside the transaction. A failure would need a rollback, which frees the keys of
 // messages whose effects remain, so that a waiting duplicate repeats them.
 func (s *scope) protectKeys() error {
 	const both = 1<<handlercall.Safe | 1<<handlercall.Tracker
 	m, rt, role := s.member, s.member.attempt.rt, uint32(1)<<s.role
-	if !s.InBatch() || m.roles.Or(role)|role != both {
+	switch {
+	case !s.InBatch():
+		return nil
+	case m.keyOutside.Load():
+		return m.aloneForKey()
+	case rt.BeginsTx || m.roles.Or(role)|role != both:
 		return nil
 	}
-	switch usedTx := rt.lastUsedTx.Load(); {
-	case usedTx == nil: // this attempt will show it
-	case *usedTx:
-		return nil
-	default:
-		rt.stopSharing("a batch handler works outside the inbox transaction while a tracker and other middleware use it, " +
-			"so messages run one at a time; remove that middleware from the subscription to get batches")
-	}
+	rt.stopSharing("a tracker and other middleware use the inbox transaction, so messages run one at a time; " +
+		"if the batch handler has all its effects in that transaction, write it with gormstore.Handle")
 	return m.alone()
 }
 
@@ -104,12 +102,16 @@ func (s *scope) Undone() {
 	}
 }
 
-func (s *scope) AloneInTx() error {
+func (s *scope) KeyOutsideTx() error {
 	m, a := s.member, s.member.attempt
-	if !a.shared() || !a.inbox.begun() || a.rt.Joins && !a.batch.usedTx.Load() && m.writers.Load() == s.outer {
+	if m.keyOutside.Store(true); !a.shared() || a.rt.Joins && !a.rt.BeginsTx && !a.batch.usedTx.Load() {
 		return nil
 	}
-	a.rt.stopSharing("an idempotency tracker keeps its keys outside the inbox transaction, so messages run one at a time; " +
+	return m.aloneForKey()
+}
+
+func (m *member) aloneForKey() error {
+	m.attempt.rt.stopSharing("an idempotency tracker keeps its keys outside the inbox transaction, so messages run one at a time; " +
 		"use gormtracker with Config.Tx")
 	return m.alone()
 }

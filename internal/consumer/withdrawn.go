@@ -38,11 +38,11 @@ func (a *attempt) watchOperator() (stop func()) {
 	}
 }
 
-// recheck cancels the attempt if an operator has withdrawn one of its messages during a long wait for
-// the transaction, which could then not commit.
-func (a *attempt) recheck(waited time.Duration) error {
+// recheck cancels the attempt if an operator has withdrawn one of its messages during a long wait in
+// middleware or for the transaction.
+func (a *attempt) recheck() error {
 	const long = storage.RequeueMargin / 2
-	if waited < long {
+	if time.Since(a.running.Since) < long {
 		return nil
 	}
 	defer a.inbox.clock.pause()()

@@ -24,7 +24,7 @@ type Scope interface {
 	Enter(ctx context.Context, role Role) context.Context
 	// StartHandler is called just before the application's function, and uses up the permit of a
 	// rate limit. After an error, the function must not be called.
-	StartHandler() error
+	StartHandler(ctx context.Context) error
 
 	// Alone returns nil if the message has the attempt to itself from now on. Otherwise it is Defer.
 	Alone() error
@@ -39,8 +39,9 @@ type Scope interface {
 	UseTx() error
 	// Undone reports that none of a Tracker's writes for this message remain in the transaction.
 	Undone()
-	// AloneInTx is Alone if another message can still roll back what the inner layers have done.
-	AloneInTx() error
+	// KeyOutsideTx is called before and after the inner layers, by a tracker whose key would outlast a
+	// rollback. It is Alone if they use the transaction, as soon as that is known.
+	KeyOutsideTx() error
 	// Failed reports that an inner layer has failed. Middleware that takes the transaction only
 	// then does not end the batches of its subscription.
 	Failed()
@@ -57,7 +58,7 @@ type key struct{}
 // With returns a context that carries s.
 func With(ctx context.Context, s Scope) context.Context { return context.WithValue(ctx, key{}, s) }
 
-// From returns the Scope of ctx. Without one, the result describes an unlimited attempt for one message.
+// From returns the Scope of ctx. Without one, the result describes a message without an inbox.
 func From(ctx context.Context) Scope {
 	if s, ok := ctx.Value(key{}).(Scope); ok {
 		return s
@@ -83,13 +84,13 @@ func Call(ctx context.Context, role Role, f func(context.Context) error) error {
 type single struct{}
 
 func (single) Enter(ctx context.Context, _ Role) context.Context { return ctx }
-func (single) StartHandler() error                               { return nil }
+func (single) StartHandler(context.Context) error                { return nil }
 func (single) Alone() error                                      { return nil }
 func (single) Defer() error                                      { return nil }
 func (single) Deferred() error                                   { return nil }
 func (single) UseTx() error                                      { return nil }
 func (single) Undone()                                           {}
-func (single) AloneInTx() error                                  { return nil }
+func (single) KeyOutsideTx() error                               { return nil }
 func (single) Failed()                                           {}
 func (single) InBatch() bool                                     { return false }
 func (single) SurroundsOthers() bool                             { return false }

@@ -144,8 +144,8 @@ func (c *claimer) plan() (plan claim, target int, busy bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	used := c.used(time.Now())
-	plan, busy = c.own, len(c.waiters)+c.wanted+c.running > 0
-	if plan.Wanted, c.wanted = max(c.wanted, used+len(c.waiters)), c.running; len(c.waiters) > 0 && c.cfg.Interval > 0 {
+	plan, busy = c.own, len(c.waiters)+c.wanted+c.running+c.pending > 0
+	if plan.Wanted, c.wanted = max(c.wanted, used+len(c.waiters), len(c.starts)+c.pending), c.running; len(c.waiters) > 0 && c.cfg.Interval > 0 {
 		plan.Wanted += queued
 	}
 	if plan.Wanted = min(plan.Wanted, c.cfg.N); plan.Wanted == 0 {

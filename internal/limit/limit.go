@@ -49,6 +49,8 @@ type Limiter struct {
 	running  int             // without an Interval: permits that have not been released
 	grants   times           // with an Interval: the permits that still count
 	starts   times           // and the starts that still count
+	pending  int             // permits that are neither started nor released
+	resume   time.Time       // a start had to wait until then, so no permit is granted earlier
 	starting int             // calls of Permit.Start that wait; they go before new permits
 	waiters  []chan struct{} // in Acquire, oldest first; each is signalled when it may be able to start
 	wanted   int             // the highest demand since the last plan
@@ -77,7 +79,7 @@ func (l *Limiter) Acquire(ctx, work context.Context) *Permit {
 		l.notify()
 	}()
 	for now := time.Now(); !l.canGrant(now) || l.waiters[0] != changed; now = time.Now() {
-		if !l.wait(ctx, changed) {
+		if !l.wait(ctx, changed, now) {
 			return nil
 		}
 	}
@@ -89,13 +91,17 @@ func (l *Limiter) Acquire(ctx, work context.Context) *Permit {
 
 func (l *Limiter) canGrant(now time.Time) bool {
 	l.expire(now)
-	return l.running+len(l.grants) < l.allowed && l.starting == 0 && l.valid(now)
+	return l.running+len(l.grants) < l.allowed && l.starting == 0 && !now.Before(l.resume) && l.valid(now)
 }
 
 // wait releases l.mu until something has changed, and reports false if ctx has ended.
-func (l *Limiter) wait(ctx context.Context, changed chan struct{}) bool {
+func (l *Limiter) wait(ctx context.Context, changed chan struct{}, now time.Time) bool {
 	var expired <-chan time.Time
-	if len(l.grants) > 0 && l.waiters[0] == changed {
+	switch {
+	case l.waiters[0] != changed:
+	case now.Before(l.resume):
+		expired = time.After(time.Until(l.resume))
+	case len(l.grants) > 0:
 		expired = time.After(time.Until(l.grants[0].Add(l.cfg.window())))
 	}
 	l.mu.Unlock()

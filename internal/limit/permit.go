@@ -8,12 +8,8 @@ import (
 
 // A rate applies twice: to the permits, and to the starts that follow them. A permit that is slow to
 // start, because middleware waits for a lock, then neither stops the others nor causes a burst.
-const (
-	// maxLead is how long before its start a permit may count. It bounds the usual wait in Start.
-	maxLead = time.Second
-	// maxStartWait bounds every wait in Start, during which a transaction may be open.
-	maxStartWait = 2 * maxLead
-)
+// maxLead is how long before its start a permit may count.
+const maxLead = time.Second
 
 // Permit is the right to call a handler once. It is safe for concurrent use.
 type Permit struct {
@@ -33,6 +29,7 @@ func (l *Limiter) grant(work context.Context) *Permit {
 	if l.cfg.Interval > 0 {
 		p.granted = time.Now()
 		l.grants.add(p.granted)
+		l.pending++
 		return p
 	}
 	l.running++
@@ -45,9 +42,9 @@ func (l *Limiter) grant(work context.Context) *Permit {
 // permit of a concurrency limit.
 func (p *Permit) Context() context.Context { return p.ctx }
 
-// Start is called just before the handler, and may wait briefly. If it reports false, the handler
+// Start is called just before the handler, and may wait for up to maxWait. If it reports false, the handler
 // must not be called on this permit. A repeated call counts no further start.
-func (p *Permit) Start() bool {
+func (p *Permit) Start(maxWait time.Duration) bool {
 	l := p.limiter
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -55,11 +52,10 @@ func (p *Permit) Start() bool {
 		return p.ctx.Err() == nil
 	}
 	begun := time.Now()
-	if !p.awaitStart(begun.Add(maxStartWait)) {
+	if !p.awaitStart(begun.Add(maxWait)) {
 		return false
 	}
-	p.started = time.Now()
-	if l.starts.add(p.started); l.grants.remove(p.granted) { // so that the next permit need not wait here too
+	if p.count(); l.grants.remove(p.granted) { // so that the next permit need not wait here too
 		p.granted = p.started.Add(-min(begun.Sub(p.granted), maxLead))
 		l.grants.add(p.granted)
 	}
@@ -75,18 +71,18 @@ func (p *Permit) awaitStart(until time.Time) bool {
 		l.starting--
 		l.notify()
 	}()
-	for now := time.Now(); now.Before(until) && !p.released && p.ctx.Err() == nil; now = time.Now() {
-		if l.expire(now); l.valid(now) && len(l.starts) < max(l.allowed, len(l.grants)) {
-			return true
+	for now := time.Now(); !p.released && p.ctx.Err() == nil && l.valid(now); now = time.Now() {
+		l.expire(now)
+		most := max(l.allowed, len(l.grants))
+		if len(l.starts) < most || most == 0 { // a new claim may need the caller's connection
+			return most > 0
 		}
-		wait := pace
-		if len(l.starts) > 0 {
-			wait = min(wait, l.starts[0].Add(l.cfg.window()).Sub(now))
+		free := l.starts[len(l.starts)-most].Add(l.cfg.window())
+		if l.resume = free; free.After(until) {
+			return false
 		}
-		l.wanted = max(l.wanted, len(l.starts)+l.starting)
-		signal(l.wake)
 		l.mu.Unlock()
-		time.Sleep(wait)
+		time.Sleep(free.Sub(now))
 		l.mu.Lock()
 	}
 	return false
@@ -94,25 +90,17 @@ func (p *Permit) awaitStart(until time.Time) bool {
 
 // Count counts a start that has happened without Start.
 func (p *Permit) Count() {
-	l := p.limiter
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.cfg.Interval > 0 && p.started.IsZero() {
-		p.started = time.Now()
-		l.starts.add(p.started)
+	p.limiter.mu.Lock()
+	defer p.limiter.mu.Unlock()
+	if p.limiter.cfg.Interval > 0 && p.started.IsZero() && !p.released {
+		p.count()
 	}
 }
 
-// UndoStart takes back a start of at most the given age, and reports whether there was one.
-func (p *Permit) UndoStart(age time.Duration) bool {
-	p.limiter.mu.Lock()
-	defer p.limiter.mu.Unlock()
-	if time.Since(p.started) > age {
-		return false
-	}
-	p.limiter.starts.remove(p.started)
-	p.started = time.Time{}
-	return true
+func (p *Permit) count() {
+	p.started = time.Now()
+	p.limiter.starts.add(p.started)
+	p.limiter.pending--
 }
 
 // Release ends the permit, and may be repeated. Without a start, it has used nothing of a rate.
@@ -127,6 +115,7 @@ func (p *Permit) Release() {
 		l.running--
 	case p.started.IsZero():
 		l.grants.remove(p.granted)
+		l.pending--
 	}
 	p.released = true
 	l.notify()

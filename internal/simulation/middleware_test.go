@@ -73,7 +73,7 @@ func (sc *scenario) middlewareTakesTx(s *subscription) bool {
 // preventsSharing reports whether the middleware of s can make its messages run one at a time.
 func (sc *scenario) preventsSharing(s *subscription) bool {
 	return sc.has(s, tenantInTx, opensTx, opensTxLate) || sc.has(s, memoryTracker) && sc.middlewareTakesTx(s) ||
-		!s.usesTx && sc.has(s, joiningTracker, undoingTracker) && sc.has(s, safeTenantInTx, audit)
+		sc.has(s, joiningTracker, undoingTracker) && sc.has(s, safeTenantInTx, audit)
 }
 
 func (p *process) buildMiddleware(names []middleware) (built []subscribe.Middleware) {

@@ -27,13 +27,13 @@ func Handle[T any](fn func(ctx context.Context, tx *gorm.DB, msg T) error) func(
 	if fn == nil {
 		return nil // the subscription reports it
 	}
-	return func(ctx context.Context, msg T) error {
+	return handlercall.TxWrapper(func(ctx context.Context, msg T) error {
 		db, err := txFromContext(ctx)
 		if err != nil {
 			return fmt.Errorf("gormstore: Handle: %w", err)
 		}
 		return fn(ctx, db.WithContext(ctx), msg)
-	}
+	})
 }
 
 // SQLHandle is like Handle, for functions that use a *sql.Tx.
@@ -41,7 +41,7 @@ func SQLHandle[T any](fn func(ctx context.Context, tx *sql.Tx, msg T) error) fun
 	if fn == nil {
 		return nil // the subscription reports it
 	}
-	return func(ctx context.Context, msg T) error {
+	return handlercall.TxWrapper(func(ctx context.Context, msg T) error {
 		db, err := txFromContext(ctx)
 		if err != nil {
 			return fmt.Errorf("gormstore: SQLHandle: %w", err)
@@ -55,11 +55,11 @@ func SQLHandle[T any](fn func(ctx context.Context, tx *sql.Tx, msg T) error) fun
 			return fmt.Errorf("gormstore: SQLHandle: the transaction is a %T, not a *sql.Tx, and embeds none; use Handle", e)
 		}
 		return fn(ctx, tx, msg)
-	}
+	})
 }
 
 func txFromContext(ctx context.Context) (*gorm.DB, error) {
-	tx, err := handlercall.BeginTx(ctx, storage.TxFromContext)
+	tx, err := storage.TxFromContext(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("the context has no inbox transaction; one exists only while a bus runs the handler: %w", err)
 	}

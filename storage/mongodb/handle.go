@@ -27,8 +27,8 @@ func Handle[T any](fn func(ctx context.Context, db *mongo.Database, msg T) error
 	if fn == nil {
 		return nil // the subscription reports it
 	}
-	return func(ctx context.Context, msg T) error {
-		tx, err := handlercall.BeginTx(ctx, storage.TxFromContext)
+	return handlercall.TxWrapper(func(ctx context.Context, msg T) error {
+		tx, err := storage.TxFromContext(ctx)
 		if err != nil {
 			return fmt.Errorf("mongodb: Handle: the context has no inbox transaction; one exists only while a bus runs the handler: %w", err)
 		}
@@ -41,5 +41,5 @@ func Handle[T any](fn func(ctx context.Context, db *mongo.Database, msg T) error
 			return txError(err) // the server does not say why
 		}
 		return err
-	}
+	})
 }
