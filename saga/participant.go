@@ -5,7 +5,9 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"log/slog"
 	"slices"
+	"time"
 
 	"github.com/capbus/gocap/internal/clip"
 	"github.com/capbus/gocap/internal/handlercall"
@@ -197,13 +199,20 @@ func (s session) commandFailed(ctx context.Context, reason string) {
 // and succeeds. A savepoint would cost every action a statement instead.
 func (s session) refuse(ctx context.Context, c command, reason string) error {
 	m := marker{Action: sagastate.Refused, Reason: reason, RefusedIn: s.message.ID, ValidUntil: c.ValidUntil}
+	begun := false
 	err := s.inTx(ctx, func(ctx context.Context, tx storage.Tx) error {
+		begun = true
 		if inserted, err := s.insertMarker(ctx, tx, c, m); err != nil || !inserted {
 			return err
 		}
 		r, _ := m.reply(c)
 		return s.reply(ctx, tx, c, r)
 	})
+	if err != nil && !begun && ctx.Err() == nil { // as for the inbox transaction, this does not count as an attempt
+		s.bus.Options().Logger.LogAttrs(ctx, slog.LevelWarn, "no transaction to record a refusal; the action runs again",
+			slog.String("msg_id", s.message.ID), slog.Any("err", err))
+		return subscribe.Snooze(time.Second)
+	}
 	if err != nil {
 		return err
 	}
