@@ -59,7 +59,7 @@ func (d *Dashboard) addPreviews(ctx context.Context, r *request, rows []*tableRo
 		for _, box := range []operator.Box{operator.Received, operator.Published} {
 			f, byID := operator.Filter{Box: box}, map[string]*tableRow{}
 			for _, row := range rows {
-				if id, err := storage.ParseID(row.ID); err == nil && row.Preview == "" && row.Service == s.Name && row.Box == box.String() && row.Bytes <= maxPreviewedBytes {
+				if id, err := storage.ParseID(row.ID); err == nil && row.Service == s.Name && row.Preview == "" && row.Box == box.String() && row.Bytes <= maxPreviewedBytes {
 					f.IDs, byID[row.ID] = append(f.IDs, id), row
 				}
 			}
