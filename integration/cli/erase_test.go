@@ -141,6 +141,7 @@ func TestErasureLeavesNothingOfSagas(t *testing.T) {
 		stock.waitFor("list --box received --state failed --json", "[]") // it deletes the repaired commands
 		_, err := checkout.Start(ctx, orders.bus, cap.NoTx, "other", "Max")
 		harness.Must(t, err)
+		orders.waitFor("saga show checkout other", "approval action running") // so that no reply is under way
 		for _, s := range []service{orders, stock} {
 			s.waitIdle()
 			if harness.Stop(t, s.bus); !strings.Contains(s.rowsOfCustomer(), "cap_sagas ") {

@@ -15,6 +15,7 @@ import (
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/cap/capotel"
+	"github.com/capbus/gocap/cap/captest"
 	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport"
 )
@@ -28,6 +29,7 @@ func TestAttributesEqualThoseOfPackageSemconv(t *testing.T) {
 		must(t, s.PublishMany(t.Context(), cap.NoTx, cap.Outgoing{Topic: "order", Msg: 1}, cap.Outgoing{
 			Topic: "order", Msg: 295, Opts: []cap.PublishOption{cap.WithID(id), cap.WithHeader(transport.HeaderCorrelationID, "c1")},
 		}))
+		captest.Drain(t, s.Bus)
 		synctest.Wait()
 		var got []attribute.KeyValue
 		for _, span := range s.recorder.Ended() {
