@@ -16,6 +16,9 @@ type addressed struct {
 	destination string
 }
 
+// Unwrap lets the bus declare its queues before the first send.
+func (a addressed) Unwrap() transport.Transport { return a.Transport }
+
 func (a addressed) Traits() transport.Traits { return transport.Traits{Destination: a.destination} }
 
 func TestSpansNameTheBrokerWithoutCredentials(t *testing.T) {
