@@ -104,6 +104,9 @@ type Record struct {
 	FaultCallback bool // with Fault: the failure callback is pending
 	FaultHold     bool // with Fault and Key: insert as held instead of terminal; see Controller
 	Shared        bool // inbox: insert without an owner, unless it has a Fault; see Sharer
+	// Tenant is an opaque value of at most 64 bytes by which a TenantPoller finds an inbox row. It is
+	// empty unless the bus has a tenant header. A storage need not read it back.
+	Tenant string
 
 	Position  Position      // due time and seq, for Lane.After
 	Status    Status        // Failed without Final means that it will be retried
@@ -112,6 +115,9 @@ type Record struct {
 	Takeovers int           // see Member.TakeOver and Member.Claim
 	LastError string        // error of the last failed attempt
 	Age       time.Duration // since the row was added, by the database's clock
+	// Rescheduled means that an inbox row is due later than it was added, as after a retry or a
+	// Requeue. Such rows take turns with new ones. A storage may leave it false.
+	Rescheduled bool
 }
 
 // OutcomeKind is the state transition after an attempt.
