@@ -50,3 +50,26 @@ func TestRetryRepeatsOnlyTheGroupThatFailed(t *testing.T) {
 		}
 	})
 }
+
+func TestReplayForOneGroup(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var charges, indexed atomic.Int32
+		r := running(t, cap.Options{},
+			subscribe.To("t", func(context.Context, string) error { charges.Add(1); return nil }, subscribe.Group("billing")),
+			subscribe.To("t", func(context.Context, string) error { indexed.Add(1); return nil }, subscribe.Group("search")))
+		op := r.operates(t)
+		mustDo(t, r.Publish(t.Context(), cap.NoTx, "t", "m"))
+		elapse(time.Minute)
+		for _, step := range []struct{ group, want string }{{"search", "1 2"}, {"billing", "2 2"}, {"", "3 3"}} {
+			_, err := op.DeleteMatching(t.Context(), operator.Filter{Box: operator.Received, Topic: "t"}, operator.Bulk{})
+			mustDo(t, err)
+			_, err = op.Replay(t.Context(), operator.Filter{Box: operator.Published}, operator.Bulk{ConfirmReplay: true, ForGroup: step.group})
+			mustDo(t, err)
+			elapse(time.Minute)
+			if got := fmt.Sprint(charges.Load(), indexed.Load()); got != step.want {
+				t.Errorf("after a replay for %q, the groups have run %s times, want %s", step.group, got, step.want)
+			}
+		}
+	})
+}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"net/url"
 	"strconv"
 	"time"
 
@@ -71,6 +72,12 @@ type confirmPage struct {
 	Action  operator.Action
 	Partial bool
 	Filter  query
+}
+
+// Resends reports whether the change is a replay of published messages.
+func (p confirmPage) Resends() bool {
+	f, _ := parseFilter(url.Values(p.Filter)) // confirm has checked it
+	return p.Action == operator.ActionReplay && f.Box == operator.Published
 }
 
 // confirm counts the messages or sagas that a change would affect.
@@ -153,11 +160,11 @@ func (d *Dashboard) apply(ctx context.Context, r *request) (err error) {
 // applyBulk changes at most the number of messages or sagas that the user has confirmed.
 // It replies once the change has an audit entry, or else when the change has finished.
 func (d *Dashboard) applyBulk(ctx context.Context, r *request, op *operator.Operator) error {
-	run, err := parseBulkChange(op, r, "action", "most", "repeat_effects")
+	run, err := parseBulkChange(op, r, "action", "most", "repeat_effects", "for_group")
 	if err != nil {
 		return err
 	}
-	b := operator.Bulk{ConfirmReplay: r.Form.Get("repeat_effects") == "yes"}
+	b := operator.Bulk{ConfirmReplay: r.Form.Get("repeat_effects") == "yes", ForGroup: r.Form.Get("for_group")}
 	if limit := r.Form.Get("most"); limit != "all" {
 		if b.Most, err = strconv.Atoi(limit); err != nil || b.Most < 1 {
 			return badRequest(`most must be the confirmed number of messages, or "all"`)

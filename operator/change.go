@@ -90,6 +90,10 @@ type Bulk struct {
 	Most int
 	// ConfirmReplay allows Replay to repeat work that has succeeded.
 	ConfirmReplay bool
+	// ForGroup restricts a Replay of published messages to one group, named with its prefix and
+	// without a version. Other groups drop them, except on gocap 0.3.0 or earlier and in other
+	// frameworks. It needs a storage.Replayer. Defaults to every group.
+	ForGroup string
 	// Progress, if set, receives the result so far before each batch.
 	Progress Progress
 }
@@ -149,7 +153,7 @@ func (o *Operator) byID(ctx context.Context, a Action, f Filter, texts []string)
 	if err := f.Validate(); err != nil {
 		return Result{}, fmt.Errorf("operator: %s: %w: %w", a, ErrInvalid, err)
 	}
-	return o.apply(ctx, a, Filter{Box: f.Box, IDs: ids}, func(c *change) error {
+	return o.apply(ctx, a, Filter{Box: f.Box, IDs: ids}, "", func(c *change) error {
 		ids, err := c.blockersLast(ctx, f.Box, ids)
 		if err != nil {
 			return err
@@ -163,6 +167,7 @@ type change struct {
 	*Operator
 
 	action     Action
+	forGroup   string // see Bulk.ForGroup
 	result     *Result
 	checkpoint func()       // see audited
 	effective  time.Time    // until then, an instance may start a message that was given up
@@ -171,14 +176,18 @@ type change struct {
 }
 
 // apply runs an audited change, and waits until it is effective.
-func (o *Operator) apply(ctx context.Context, a Action, target Filter, run func(*change) error) (Result, error) {
+func (o *Operator) apply(ctx context.Context, a Action, target Filter, forGroup string, run func(*change) error) (Result, error) {
 	for _, content := range []*string{&target.Key, &target.ErrorText, &target.Cause} {
 		if a == ActionErase && *content != "" {
 			*content = erasedText
 		}
 	}
-	return o.audited(ctx, a, o.target(ctx, target), func(r *Result, checkpoint func()) error {
-		c := &change{Operator: o, action: a, result: r, checkpoint: checkpoint}
+	text := o.target(ctx, target)
+	if forGroup != "" {
+		text += fmt.Sprintf(" for_group=%q", forGroup)
+	}
+	return o.audited(ctx, a, text, func(r *Result, checkpoint func()) error {
+		c := &change{Operator: o, action: a, forGroup: forGroup, result: r, checkpoint: checkpoint}
 		err := run(c)
 		if wait := time.Until(c.effective); wait > 0 {
 			backoff.Sleep(ctx, wait)
@@ -250,7 +259,7 @@ func (c *change) rows(ctx context.Context, f Filter) (done []storage.ID, err err
 	a := c.action.onRow()
 	switch a {
 	case storage.Requeue:
-		done, err = c.requeue(ctx, f, c.result)
+		done, err = c.requeue(ctx, f)
 	case storage.GiveUp, storage.Erase:
 		done, err = c.control(ctx, f)
 	default:
@@ -273,8 +282,11 @@ func (o *Operator) matching(ctx context.Context, a Action, f Filter, b Bulk) (r 
 	if err := errors.Join(f.Validate(), b.validate(f)); err != nil {
 		return r, fmt.Errorf("operator: %s: %w: %w", a, ErrInvalid, err)
 	}
+	if err := o.checkForGroup(a, f, b.ForGroup); err != nil {
+		return r, fmt.Errorf("operator: %s: %w", a, err)
+	}
 	if !b.DryRun {
-		return o.apply(ctx, a, f, func(c *change) error { return c.batches(ctx, f, b) })
+		return o.apply(ctx, a, f, b.ForGroup, func(c *change) error { return c.batches(ctx, f, b) })
 	}
 	dry := change{Operator: o, action: a, result: &r, checkpoint: func() {}}
 	if err := dry.batches(ctx, f, b); err != nil {

@@ -32,7 +32,8 @@ func (o *Operator) RetryMatching(ctx context.Context, f Filter, b Bulk) (Result,
 // Replay runs the succeeded messages that match f again, for example all since
 // f.AddedFrom. Handlers repeat their effects, so it returns ErrNotConfirmed unless
 // b.ConfirmReplay or b.DryRun is set. A published message is sent again with its id,
-// which only inboxes that no longer have it, or never had it, accept.
+// which only inboxes that no longer have it, or never had it, accept. To fill a new group
+// without repeating the work of the others, set b.ForGroup.
 // f.States may be empty; any state but Succeeded in it is ErrInvalid.
 func (o *Operator) Replay(ctx context.Context, f Filter, b Bulk) (Result, error) {
 	if slices.ContainsFunc(f.States, func(s State) bool { return s != Succeeded }) {
@@ -47,14 +48,14 @@ func (o *Operator) Replay(ctx context.Context, f Filter, b Bulk) (Result, error)
 
 // requeue changes succeeded rows in a statement of their own, so that
 // Result.Replayed is exact even if a row succeeded after it was listed.
-func (o *Operator) requeue(ctx context.Context, f Filter, r *Result) (done []storage.ID, err error) {
+func (c *change) requeue(ctx context.Context, f Filter) (done []storage.ID, err error) {
 	states := f.States
 	if len(states) == 0 {
 		states = []State{Scheduled, Delayed, Retrying, Failed, Succeeded}
 	}
 	f.States = slices.DeleteFunc(slices.Clone(states), func(s State) bool { return s == Succeeded })
 	if len(f.States) > 0 {
-		if done, err = o.store.Change(ctx, storage.Requeue, f); err != nil {
+		if done, err = c.store.Change(ctx, storage.Requeue, f); err != nil {
 			return done, err
 		}
 	}
@@ -62,8 +63,8 @@ func (o *Operator) requeue(ctx context.Context, f Filter, r *Result) (done []sto
 	if len(f.IDs) == 0 || !slices.Contains(states, Succeeded) {
 		return done, nil
 	}
-	replayed, err := o.store.Change(ctx, storage.Requeue, f)
-	r.Replayed += len(replayed)
+	replayed, err := c.replay(ctx, f)
+	c.result.Replayed += len(replayed)
 	return append(done, replayed...), err
 }
 

@@ -73,6 +73,11 @@ func TestFromFailureToRepair(t *testing.T) {
 		s.waitExactly(&mail, "1", "1", "2", "3", "4")
 		billing.Exactly(t, []string{"1", "2", "3"})
 
+		s.run(cli.ExitUsage, "replay --for-group mail", ids[0]).has("--box published")
+		s.run(cli.ExitNotConfirmed, "replay --box published --for-group mail", ids[0]).has("0.3.0 or earlier")
+		s.run(0, "replay --box published --for-group mail --yes", ids[0])
+		s.run(0, "audit --json").has("for_group")
+
 		delayed := s.publish("order", "5", cap.WithDelay(time.Hour))
 		s.run(0, "cancel --yes", delayed).has("Cancelled 1 delayed message")
 		s.run(cli.ExitNotFound, "show", delayed)

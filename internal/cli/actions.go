@@ -15,15 +15,6 @@ func (a *app) retryCommand() *cobra.Command {
 	}, "Give permanently failed messages all their attempts again", "--group billing --error timeout")
 }
 
-func (a *app) replayCommand() *cobra.Command {
-	return a.changeCommand(&change{
-		verb: "replay", pastTense: "Replayed", states: []operator.State{operator.Succeeded}, apply: (*operator.Operator).Replay,
-		skips:   isErased,
-		filter:  operator.Filter{Box: operator.Received},
-		warning: "Handlers that run again repeat their effects, such as charging a customer.",
-	}, "Handle or send succeeded messages again", "--group search --since 2h")
-}
-
 func (a *app) cancelCommand() *cobra.Command {
 	return a.changeCommand(&change{
 		verb: "cancel", pastTense: "Cancelled", states: []operator.State{operator.Delayed}, apply: (*operator.Operator).CancelMatching,

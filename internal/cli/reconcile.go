@@ -80,7 +80,7 @@ func (a *app) printReconciliation(r reconciliation) error {
 		notSent:    "run 'gocap doctor' on the publisher's database.",
 		notHandled: "run 'gocap doctor' on the consumer's database.",
 		notReceived: fmt.Sprintf("they wait in the broker or were lost (assuming that inbox rows are kept for %s). "+
-			"Run 'gocap doctor' on the consumer's database to find a paused group. To send one again: gocap replay --box published ID", r.Retention.Round(time.Second)),
+			"Run 'gocap doctor' on the consumer's database to find a paused group. To send one again: gocap replay --box published --for-group GROUP ID", r.Retention.Round(time.Second)),
 		unknown: "they may have been handled and have expired from the inbox, so sending them again can repeat their effects.",
 	}
 	for _, kind := range slices.Sorted(maps.Keys(counts)) {

@@ -55,6 +55,10 @@ func (g *group) drain(ctx, work context.Context, batch []transport.Delivery) {
 // store retries until the records are stored. The deliveries stay unacknowledged
 // meanwhile, which stops the broker from sending more.
 func (g *group) store(ctx, work context.Context, batch []transport.Delivery, recs []*storage.Record, aliases []alias) {
+	if len(recs) == 0 { // all were replayed for another group
+		g.ack(ctx, batch)
+		return
+	}
 	if g.applyAliases(ctx, aliases) != nil {
 		g.releaseUnstored(batch)
 		return

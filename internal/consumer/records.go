@@ -18,6 +18,10 @@ import (
 func (g *group) records(batch []transport.Delivery) (recs []*storage.Record, aliases []alias, n int) {
 	var bytes int64
 	for _, d := range batch {
+		if g.excludedFrom(d.Message()) {
+			n++
+			continue
+		}
 		base, m := g.record(d.Message())
 		first, key, skipped := len(recs), m.Headers[transport.HeaderKey], false
 		for _, rt := range g.routes {
@@ -46,7 +50,7 @@ func (g *group) records(batch []transport.Delivery) (recs []*storage.Record, ali
 // without an id gets a fresh one: its redelivery cannot be recognised. It also
 // returns the message as identified.
 func (g *group) record(m *transport.Message) (*storage.Record, *transport.Message) {
-	m, err := g.c.identify(m)
+	m, err := g.c.identify(unrestricted(m))
 	rec := &storage.Record{
 		ID: ids.New(), Version: g.c.cfg.Version, Group: g.name,
 		Topic: m.Topic, MessageID: ids.Short(m.ID), Headers: wire.EncodeHeaders(m.Headers), Body: m.Body,

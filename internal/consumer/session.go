@@ -118,6 +118,10 @@ func (s *session) deliver(ctx context.Context, batch []transport.Delivery) {
 			_ = d.Nack(drainWait)
 			continue
 		}
+		if s.g.excludedFrom(d.Message()) {
+			s.g.ack(ctx, []transport.Delivery{d})
+			continue
+		}
 		if !s.begin() {
 			_ = d.Nack(drainWait)
 			continue

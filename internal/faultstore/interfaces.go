@@ -11,7 +11,7 @@ import (
 // Interfaces is a set of the optional interfaces of package storage.
 type Interfaces uint
 
-// The optional interfaces. Hiding Operator also hides Searcher, Controller and
+// The optional interfaces. Hiding Operator also hides Searcher, Controller, Replayer and
 // SubscriberLister, and hiding EndProber also hides EndLearner, since these extend
 // the hidden interface.
 const (
@@ -27,6 +27,7 @@ const (
 	Operator
 	Searcher
 	Controller
+	Replayer
 	SubscriberLister
 	Metadata
 	SagaStore
@@ -40,7 +41,7 @@ const (
 	// AllOptional leaves only what every storage must implement.
 	AllOptional = ofStorage | ofMember | ofWriter
 
-	ofStorage = Migrator | TxLimiter | TxExpirer | Locker | Isolator | BatchSettler | Auditor | Inspector | InstanceLister | Operator | Searcher | Controller | SubscriberLister | Metadata | SagaStore | Canceler
+	ofStorage = Migrator | TxLimiter | TxExpirer | Locker | Isolator | BatchSettler | Auditor | Inspector | InstanceLister | Operator | Searcher | Controller | Replayer | SubscriberLister | Metadata | SagaStore | Canceler
 	ofMember  = Glancer | Sharer
 	ofWriter  = EndNotifier | EndProber | EndLearner
 )
@@ -60,6 +61,7 @@ var optionalTypes = sync.OnceValue(func() map[Interfaces]reflect.Type { //nolint
 		Operator:         reflect.TypeFor[storage.Operator](),
 		Searcher:         reflect.TypeFor[storage.Searcher](),
 		Controller:       reflect.TypeFor[storage.Controller](),
+		Replayer:         reflect.TypeFor[storage.Replayer](),
 		SubscriberLister: reflect.TypeFor[storage.SubscriberLister](),
 		Metadata:         reflect.TypeFor[storage.Metadata](),
 		SagaStore:        reflect.TypeFor[storage.SagaStore](),
@@ -91,7 +93,7 @@ func implemented(v any) Interfaces {
 		has[storage.Inspector](v, Inspector) | has[storage.InstanceLister](v, InstanceLister) | has[storage.Operator](v, Operator) |
 		has[storage.Searcher](v, Searcher) | has[storage.SubscriberLister](v, SubscriberLister) | has[storage.Metadata](v, Metadata) |
 		has[storage.SagaStore](v, SagaStore) | has[storage.Glancer](v, Glancer) | has[storage.Sharer](v, Sharer) |
-		has[storage.TxExpirer](v, TxExpirer) | has[storage.Controller](v, Controller) | has[storage.Canceler](v, Canceler) |
+		has[storage.TxExpirer](v, TxExpirer) | has[storage.Controller](v, Controller) | has[storage.Replayer](v, Replayer) | has[storage.Canceler](v, Canceler) |
 		has[storage.EndNotifier](v, EndNotifier) | has[storage.EndProber](v, EndProber) | has[storage.EndLearner](v, EndLearner)
 }
 
@@ -106,7 +108,7 @@ func has[I any](v any, i Interfaces) Interfaces {
 func (h *Hooks) forwarded(inner any, kind Interfaces) Interfaces {
 	set := implemented(inner) & kind &^ h.Hide
 	if set&Operator == 0 {
-		set &^= Searcher | Controller | SubscriberLister
+		set &^= Searcher | Controller | Replayer | SubscriberLister
 	}
 	if set&EndProber == 0 {
 		set &^= EndLearner

@@ -175,6 +175,16 @@ func (s *store) Control(ctx context.Context, a storage.Action, f storage.Filter,
 	return as[storage.Controller](s.inner).Control(ctx, a, f, keep)
 }
 
+func (s *store) Replay(ctx context.Context, f storage.Filter, rewrite storage.HeaderRewrite) ([]storage.ID, error) {
+	if err := s.hooks.before(ctx, Call{Method: "Replay", Box: storage.Outbox}); err != nil {
+		return nil, err
+	}
+	if hook := s.hooks.Replay; hook != nil {
+		return hook(ctx, f, rewrite)
+	}
+	return as[storage.Replayer](s.inner).Replay(ctx, f, rewrite)
+}
+
 func (s *store) Count(ctx context.Context, q storage.CountQuery) (storage.Counts, error) {
 	if err := s.hooks.before(ctx, Call{Method: "Count"}); err != nil {
 		return storage.Counts{}, err

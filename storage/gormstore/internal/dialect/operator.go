@@ -40,6 +40,10 @@ type Builder interface {
 	Size() string
 	// IDIn, HasPrefix and After return conditions. After compares in index order.
 	IDIn(ids []storage.ID) string
+	// IDBytes is the row's id as 16 bytes.
+	IDBytes() string
+	// AssignHeaders is the SET clause that replaces the headers.
+	AssignHeaders(headers []byte) string
 	HasPrefix(column, prefix string) string
 	After(columns []string, values ...string) string
 	// BodyMayHaveWord returns the condition for storage.Page.BodyWord. It passes a body of more than

@@ -181,6 +181,12 @@ func (w *builder) Change(ctx context.Context, tx dialect.Conn, set string, ids [
 	return nil
 }
 
+func (w *builder) IDBytes() string { return "id" }
+
+func (w *builder) AssignHeaders(headers []byte) string {
+	return "headers = " + w.Add(headers, "bytea") + ", size = OCTET_LENGTH(body) + " + strconv.Itoa(len(headers))
+}
+
 func (w *builder) HeadersContain(part []byte) string {
 	return "INSTR(headers, " + w.Add(part, "bytea") + ") > 0"
 }

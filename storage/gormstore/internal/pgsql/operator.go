@@ -105,6 +105,12 @@ func (w *builder) Change(ctx context.Context, tx dialect.Conn, set string, _ []s
 	return w.Query(dialect.UpdateOrDelete(w.Table(), set, where)+` RETURNING uuid_send(id)`).IDs(ctx, tx, done)
 }
 
+func (w *builder) IDBytes() string { return `uuid_send(id)` }
+
+func (w *builder) AssignHeaders(headers []byte) string {
+	return `headers = ` + w.Add(headers, "bytea")
+}
+
 func (w *builder) HeadersContain(part []byte) string {
 	return `position(` + w.Add(part, "bytea") + ` IN headers) > 0`
 }

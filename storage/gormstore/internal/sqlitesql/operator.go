@@ -92,6 +92,12 @@ func (w *builder) Change(ctx context.Context, tx dialect.Conn, set string, _ []s
 	return w.Query(dialect.UpdateOrDelete(w.Table(), set, where)+` RETURNING id`).IDs(ctx, tx, done)
 }
 
+func (w *builder) IDBytes() string { return `id` }
+
+func (w *builder) AssignHeaders(headers []byte) string {
+	return `headers = ` + w.Add(headers, "bytea")
+}
+
 func (w *builder) HeadersContain(part []byte) string {
 	return `instr(headers, ` + w.Add(part, "bytea") + `) > 0`
 }

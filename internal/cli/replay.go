@@ -1,0 +1,41 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/spf13/cobra"
+
+	"github.com/capbus/gocap/operator"
+)
+
+func (a *app) replayCommand() *cobra.Command {
+	var group string
+	c := &change{
+		verb: "replay", pastTense: "Replayed", states: []operator.State{operator.Succeeded},
+		apply: func(op *operator.Operator, ctx context.Context, f operator.Filter, b operator.Bulk) (operator.Result, error) {
+			b.ForGroup = group
+			return op.Replay(ctx, f, b)
+		},
+		skips:   isErased,
+		filter:  operator.Filter{Box: operator.Received},
+		warning: "Handlers that run again repeat their effects, such as charging a customer.",
+	}
+	cmd := a.changeCommand(c, "Handle or send succeeded messages again", "--group search --since 2h")
+	cmd.Flags().StringVar(&group, "for-group", "", "with --box published, the only group that is to handle them")
+	cmd.Args = cobra.MatchAll(cmd.Args, func(cmd *cobra.Command, _ []string) error {
+		if cmd.Flags().Changed("for-group") && (group == "" || c.filter.Box != operator.Published) {
+			return errors.New("--for-group needs a name and --box published; select received messages with --group")
+		}
+		return nil
+	})
+	cmd.PreRun = func(*cobra.Command, []string) {
+		if group != "" {
+			c.warning = fmt.Sprintf("Groups other than %q drop them, but consumers on gocap 0.3.0 or earlier, .NET CAP or another framework do not. %s", group, c.warning)
+		} else if c.filter.Box != operator.Received {
+			c.warning = "Every group that does not have them in its inbox handles them; to name one, pass --for-group. " + c.warning
+		}
+	}
+	return cmd
+}

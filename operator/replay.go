@@ -1,0 +1,55 @@
+package operator
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"strings"
+	"unicode"
+	"unicode/utf8"
+
+	"github.com/capbus/gocap/internal/wire"
+	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/transport"
+)
+
+// checkForGroup validates Bulk.ForGroup. It cannot tell whether the group exists, because that may
+// belong to another service.
+func (o *Operator) checkForGroup(a Action, f Filter, group string) error {
+	switch {
+	case group == "":
+		return nil
+	case a != ActionReplay || f.Box != Published:
+		return fmt.Errorf("%w: only a replay of published messages can be for one group; select received messages by their group", ErrInvalid)
+	case len(group) > transport.MaxTopicBytes || !utf8.ValidString(group) || strings.ContainsFunc(group, unicode.IsControl) || strings.TrimSpace(group) != group:
+		return fmt.Errorf("group %.60q: %w: a name has 1 to %d bytes of text, without surrounding spaces", group, ErrInvalid, transport.MaxTopicBytes)
+	}
+	if _, ok := storage.As[storage.Replayer](o.storage); !ok {
+		return fmt.Errorf("%w for replaying for one group (storage.Replayer)", ErrUnsupported)
+	}
+	return nil
+}
+
+// replay requeues succeeded rows.
+func (c *change) replay(ctx context.Context, f Filter) ([]storage.ID, error) {
+	if replayer, ok := storage.As[storage.Replayer](c.storage); ok && f.Box == Published {
+		return replayer.Replay(ctx, f, c.restrict)
+	}
+	return c.store.Change(ctx, storage.Requeue, f)
+}
+
+// restrict names the group of this replay in a message's headers, or removes that of an earlier one.
+func (c *change) restrict(id storage.ID, encoded []byte) ([]byte, error) {
+	headers, err := wire.DecodeHeaders(encoded)
+	switch {
+	case c.forGroup == "" && headers[wire.HeaderReplayFor] == "":
+		return encoded, nil
+	case err != nil:
+		return nil, fmt.Errorf("read the headers of message %s: %w", id, err)
+	case c.forGroup == "":
+		delete(headers, wire.HeaderReplayFor)
+	default:
+		headers[wire.HeaderReplayFor] = wire.ReplayFor(cmp.Or(headers[transport.HeaderID], id.String()), c.forGroup)
+	}
+	return wire.EncodeHeaders(headers), nil
+}

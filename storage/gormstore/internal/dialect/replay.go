@@ -1,0 +1,13 @@
+package dialect
+
+import "github.com/capbus/gocap/storage"
+
+// Headers selects the id and the headers of rows.
+func (o OperatorSQL) Headers(ids []storage.ID) Query {
+	return o.Query(`SELECT ` + o.IDBytes() + `, headers FROM ` + o.From(ByID) + ` WHERE ` + o.IDIn(ids))
+}
+
+// SetHeaders replaces the headers of a row.
+func (o OperatorSQL) SetHeaders(id storage.ID, headers []byte) Query {
+	return o.Query(UpdateOrDelete(o.From(ByID), o.AssignHeaders(headers), o.IDIn([]storage.ID{id})))
+}

@@ -1,0 +1,40 @@
+package memstore
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+
+	"github.com/capbus/gocap/storage"
+)
+
+var _ storage.Replayer = (*Store)(nil)
+
+// Replay implements storage.Replayer.
+func (s *Store) Replay(ctx context.Context, f storage.Filter, rewrite storage.HeaderRewrite) (done []storage.ID, err error) {
+	f.Box, f.States = storage.Outbox, []storage.State{storage.StateSucceeded}
+	if err := cmp.Or(ctx.Err(), f.Validate()); err != nil {
+		return nil, fmt.Errorf("memstore: replay: %w", err)
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	now, t, headers := s.now(), s.boxes(f.Box), map[storage.ID][]byte{}
+	for _, id := range unique(f.IDs) {
+		r := t.rows[id]
+		if r == nil || !s.matches(&f, r) || s.operated(r, now).Refuses(storage.Requeue) != nil {
+			continue
+		}
+		if headers[id], err = rewrite(id, r.Headers); err != nil {
+			return nil, fmt.Errorf("memstore: replay: %w", err)
+		}
+		done = append(done, id)
+	}
+	for _, id := range done {
+		r := t.rows[id]
+		t.change(r, func() {
+			r.Headers = headers[id]
+			r.requeue(now)
+		})
+	}
+	return done, nil
+}
