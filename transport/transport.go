@@ -127,6 +127,13 @@ type Retrier interface {
 	Park(ctx context.Context, reason error) error
 }
 
+// Redelivery is optional on a Retrier. Without it, a message that crashes its process is never parked.
+type Redelivery interface {
+	// Redelivered reports whether an earlier delivery may have ended without an outcome. A wrong
+	// true costs only time.
+	Redelivered() bool
+}
+
 // Traits describes the capabilities and limits of a transport. Limits are opt-in, so the
 // conformance suite tests the full contract by default.
 type Traits struct {

@@ -289,10 +289,21 @@ func TestAMessageThatCAPHasWronglyMarkedCanBeReplayed(t *testing.T) {
 	from := newCAPTables(t, "postgres")
 	from.add("received", "11", "Succeeded", 0, `NULL`)
 	var j harness.Journal
-	s := startService(t, "postgres", newQueue(), harness.Subscribe("order.placed", j.Handle))
+	queue := newQueue()
+	s := startService(t, "postgres", queue, harness.Subscribe("order.placed", j.Handle))
 	s.run(0, "import --zone UTC --from", from.dsn)
+	redelivery := &transport.Message{ID: "11", Topic: "order.placed", Headers: map[string]string{transport.HeaderSentTime: "01/02/2026 15:04:05"}}
+	if err := queue.Send(t.Context(), []*transport.Message{redelivery})[0]; err != nil {
+		t.Fatal(err)
+	}
+	notes := strings.Join(s.bus.Health(t.Context()).Notes, "\n")
+	_, command, reported := strings.Cut(notes, "msg_id=11 command=gocap ")
+	if !reported {
+		t.Fatalf("the notes are %q", notes)
+	}
+	command, _, _ = strings.Cut(command, "]")
 	s.run(0, "retry --all --yes")
 	s.waitExactly(&j)
-	s.run(0, "replay --yes 11")
+	s.run(0, command, "--yes")
 	s.waitExactly(&j, "11")
 }

@@ -35,6 +35,9 @@ func (n *Notes) Warn(msg string, attrs ...slog.Attr) {
 	}
 }
 
+// Keep adds a warning that the caller has logged.
+func (n *Notes) Keep(msg string, attrs ...slog.Attr) { n.add(fmt.Sprint(msg, " ", attrs)) }
+
 func (n *Notes) add(text string) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()

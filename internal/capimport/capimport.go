@@ -12,6 +12,7 @@ import (
 	"gorm.io/gorm"
 
 	"github.com/capbus/gocap/internal/metadata"
+	"github.com/capbus/gocap/internal/wire"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore"
 )
@@ -54,7 +55,7 @@ type Result struct {
 	Refused []string // rows that cannot be imported, with the reason
 	// Withdrawn counts our rows that had not succeeded, of messages that CAP has finished.
 	Withdrawn int
-	// Corrected counts the messages that an earlier run had imported with other options.
+	// Corrected counts the messages that an earlier import had imported with other options.
 	Corrected int
 	// Vanished lists our unfinished rows whose messages are no longer in CAP's tables.
 	Vanished []*storage.Row
@@ -66,7 +67,7 @@ const (
 	lease = time.Minute
 	// noteKind names the notes of imported messages and of their rows. They outlive the rows, so that a later run does
 	// not bring back a message that has been finished and deleted.
-	noteKind  = "imported"
+	noteKind  = wire.ImportNotes
 	keepNotes = 365 * 24 * time.Hour
 )
 

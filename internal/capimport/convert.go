@@ -80,6 +80,10 @@ func (c Config) convert(box storage.Box, r row) (m message, err error) {
 	for _, name := range c.subscribers(rec.Group, rec.Topic) {
 		own := rec
 		own.Subscriber, own.ID = name, ids.Derived(rec.ID.String(), name)
+		if m.state == storage.StateSucceeded {
+			headers[wire.HeaderImportedMark] = own.ID.String()
+			own.Headers = wire.EncodeHeaders(headers)
+		}
 		m.recs = append(m.recs, &own)
 	}
 	return m, nil

@@ -92,6 +92,8 @@ type Consumer struct {
 	batchQueues    []*engine.Queue[*route] // those that gather batches
 	slots          *txSlots
 	unservedQueues unservedQueues
+	poison         *poisonGuard
+	importedNotes  atomic.Int64 // see reportImported
 	freed          chan struct{}
 	later          func(in time.Duration, passed bool)
 	parked         func() // may be nil
@@ -143,6 +145,7 @@ func New(cfg Config) *Consumer {
 	}
 	c.executor = engine.NewExecutor(dc)
 	cfg.Renewer.Pulse().Busy = c.busy
+	c.poison = newPoisonGuard(c.store.metadata)
 	c.registerPendingChecks()
 	c.reassigners, c.handlersDone = c.newReassigners(), make(chan struct{})
 	return c
@@ -193,6 +196,7 @@ func (c *Consumer) Sources() []transport.Source {
 func (c *Consumer) Run(take, receive, work, last context.Context) {
 	var loops, workers, reassigned, executor sync.WaitGroup
 	executor.Go(func() { c.executor.Run(work, last) })
+	loops.Go(func() { c.poison.run(take, c.cfg.Probation) })
 	for _, r := range c.reassigners {
 		reassigned.Add(1)
 		loops.Go(func() {

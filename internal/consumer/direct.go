@@ -44,8 +44,13 @@ func (rt *route) runDirect(work context.Context, r *engine.Row, d *direct) {
 		d.release()
 		return
 	}
+	survived, ok := d.guard(work, r)
+	if !ok {
+		return
+	}
 	run := rt.group.beginRun(r)
 	if run == nil {
+		survived()
 		d.release()
 		return
 	}
@@ -60,7 +65,9 @@ func (rt *route) runDirect(work context.Context, r *engine.Row, d *direct) {
 	err := errGoexit
 	defer func() {
 		done(err)
-		d.finish(hctx, work, rt, r, withCause(ctx, err))
+		err = withCause(ctx, err)
+		survived() // before the reply, after which the message may be delivered again
+		d.finish(hctx, work, rt, r, err)
 	}()
 	if r.Fault != "" {
 		err = Reject(errors.New(r.Fault))
@@ -75,8 +82,8 @@ func (rt *route) noInbox() (storage.Tx, error) {
 }
 
 // finish replies to the broker, and calls the failure callback for a parked message.
-func (d *direct) finish(ctx, work context.Context, rt *route, r *engine.Row, err error) {
-	parked, err := d.reply(ctx, work, rt, r, err)
+func (d *direct) finish(ctx, work context.Context, rt *route, r *engine.Row, err error) (parked bool) {
+	parked, err = d.reply(ctx, work, rt, r, err)
 	if parked {
 		if f := rt.group.c.parked; f != nil {
 			f()
@@ -90,6 +97,7 @@ func (d *direct) finish(ctx, work context.Context, rt *route, r *engine.Row, err
 		m.ID = rec.MessageID
 		f(work, &rec, m)
 	}
+	return parked
 }
 
 // reply reports an attempt to the broker. A failure during a shutdown or after losing

@@ -30,10 +30,11 @@ type retryBroker struct {
 }
 
 type queued struct {
-	taken  time.Time
-	msg    *transport.Message
-	failed int
-	reason string
+	taken      time.Time
+	msg        *transport.Message
+	failed     int
+	deliveries int
+	reason     string
 }
 
 func newRetryBroker() *retryBroker {
@@ -110,8 +111,9 @@ func (r *retryReceiver) take() (batch []transport.Delivery, changed <-chan struc
 		q := r.b.queue[0]
 		r.b.queue = r.b.queue[1:]
 		q.taken = time.Now()
+		q.deliveries++
 		r.held = append(r.held, q)
-		batch = append(batch, &retryDelivery{r: r, q: q, attempt: q.failed + 1})
+		batch = append(batch, &retryDelivery{r: r, q: q, attempt: q.failed + 1, again: q.deliveries > q.failed+1})
 	}
 	r.b.peak = max(r.b.peak, len(r.held))
 	return batch, r.b.changed
@@ -138,6 +140,7 @@ type retryDelivery struct {
 	r       *retryReceiver
 	q       *queued
 	attempt int
+	again   bool
 }
 
 var errTooLate = errors.New("the receiver has left")
@@ -162,6 +165,7 @@ func (d *retryDelivery) answer(f func()) error {
 
 func (d *retryDelivery) Message() *transport.Message { return d.q.msg }
 func (d *retryDelivery) Attempt() int                { return d.attempt }
+func (d *retryDelivery) Redelivered() bool           { return d.again }
 
 func (d *retryDelivery) Ack() error {
 	return d.answer(func() { d.r.b.acked = append(d.r.b.acked, d.q.msg.ID) })

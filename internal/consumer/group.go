@@ -36,6 +36,9 @@ type group struct {
 	unmatchedRoute *route        // handles those that match no subscription
 	holding        chan struct{} // signalled when a row starts to wait in this instance
 
+	unsuspected atomic.Int64              // running deliveries that are no suspects; see poisonGuard
+	aloneUntil  atomic.Pointer[time.Time] // until then, a suspect keeps them from starting
+
 	storing, isolating, acking, retrying *engine.Stage
 
 	mu        sync.Mutex

@@ -18,7 +18,7 @@ const reusedID = "message cannot be handled: another message has the same id and
 	"retry this one to handle it, and give producers distinct ids, for example with Options.MapForeign"
 
 // reusedIDs returns failed records for those that an insert has skipped although they are no
-// duplicates. It retries until ctx ends.
+// duplicates. It also reports those that an imported mark has dropped. It retries until ctx ends.
 func (g *group) reusedIDs(ctx context.Context, recs, fresh []*storage.Record) (failed []*storage.Record, err error) {
 	if len(fresh) == len(recs) {
 		return nil, nil
@@ -27,16 +27,19 @@ func (g *group) reusedIDs(ctx context.Context, recs, fresh []*storage.Record) (f
 	for _, rec := range fresh {
 		inserted[rec.ID] = true
 	}
+	imported := g.c.mayHaveImports(ctx)
 	for _, rec := range recs {
-		if inserted[rec.ID] || !g.mayReuseID(rec) {
+		if inserted[rec.ID] || !imported && !g.mayReuseID(rec) {
 			continue
 		}
 		known, err := g.awaitStoredAs(ctx, rec)
 		if err != nil {
 			return nil, err
 		}
-		if known == nil || differs(known, rec) { // nil: it has expired meanwhile
+		if g.mayReuseID(rec) && (known == nil || differs(known, rec)) { // nil: it has expired meanwhile
 			failed = append(failed, g.asReused(ctx, rec))
+		} else if isImportedMark(known) {
+			g.c.reportImported(ctx, known)
 		}
 	}
 	return failed, nil

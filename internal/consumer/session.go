@@ -17,6 +17,7 @@ import (
 type session struct {
 	g    *group
 	life context.Context //nolint:containedctx // a session is a span of time; this is its end
+	last context.Context //nolint:containedctx // it bounds what is stored after an attempt
 	idle chan struct{}   // signalled when no delivery is outstanding
 
 	mu       sync.Mutex
@@ -66,7 +67,7 @@ func (g *group) receiveSession(take, last context.Context) error {
 	life, die := context.WithCancelCause(root)
 	receive, stop := context.WithCancel(root)
 	defer stop()
-	s := &session{g: g, life: life, idle: make(chan struct{}, 1)}
+	s := &session{g: g, life: life, last: last, idle: make(chan struct{}, 1)}
 	var watching sync.WaitGroup
 	watching.Go(func() { s.watch(take, last, stop) })
 	err := g.receiveOnce(receive, g.source, func(ctx context.Context, batch []transport.Delivery) { s.deliver(ctx, batch) })

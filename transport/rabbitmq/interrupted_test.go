@@ -50,3 +50,21 @@ func TestInterruptedOrderedDeliveryIsReported(t *testing.T) {
 		}
 	}
 }
+
+// A quorum queue's message is replaced by a copy after every second interruption.
+func TestEveryInterruptedDeliveryIsRedelivered(t *testing.T) {
+	t.Parallel()
+	for _, kind := range []rabbitmq.QueueKind{rabbitmq.Quorum, rabbitmq.Classic} {
+		tr := open(t, rabbitmq.Config{Queue: kind})
+		src := transport.Source{Group: newName(), Topics: []string{"a"}, Retry: &transport.BrokerRetry{}}
+		must(t, tr.Declare(t.Context(), src))
+		sendOne(t, tr)
+		for interruptions := range 5 {
+			c := receive(t, tr, src)
+			if got := c.nextTry(1).(transport.Redelivery).Redelivered(); got != (interruptions > 0) {
+				t.Errorf("%v: after %d interruptions, Redelivered is %t", kind, interruptions, got)
+			}
+			c.stop()
+		}
+	}
+}

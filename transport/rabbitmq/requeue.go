@@ -73,7 +73,9 @@ func (d *copyable) requeue(after time.Duration) error {
 		if after > 0 && !backoff.Sleep(waiting, after) {
 			return
 		}
-		err := d.publishCopy(publishing, r.queue, retryStateOf(d.raw.Headers, r.queue), "")
+		state := retryStateOf(d.raw.Headers, r.queue)
+		state.requeued = r.src.Retry != nil
+		err := d.publishCopy(publishing, r.queue, state, "")
 		if err == nil {
 			_ = d.inFlight.resolve(d.tag, acked, 0) // if it is too late, the message is duplicated
 			return

@@ -52,6 +52,11 @@ type retried struct {
 
 func (d *retried) Attempt() int { return d.attempt }
 
+// Redelivered implements transport.Redelivery.
+func (d *retried) Redelivered() bool {
+	return d.raw.Redelivered || text(d.raw.Headers[headerRequeued]) == d.r.queue
+}
+
 // Fail schedules the next attempt, or parks the message after the last one.
 func (d *retried) Fail(ctx context.Context, reason error) (bool, error) {
 	if d.attempt >= d.retry.Attempts {

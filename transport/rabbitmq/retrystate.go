@@ -15,10 +15,15 @@ import (
 // unparks the message.
 const headerRetryState = headerParkPrefix + "retry"
 
+// headerRequeued names the queue in which a copy has replaced a redelivered message. To the broker,
+// the copy is new.
+const headerRequeued = headerParkPrefix + "requeued"
+
 // retryState is what a copy of a message carries of its attempts in one queue.
 type retryState struct {
 	failures int
 	due      int64 // Unix milliseconds before which it is not delivered; 0 for none
+	requeued bool  // see headerRequeued
 }
 
 func retryStateOf(h amqp091.Table, queue string) retryState {
@@ -37,6 +42,9 @@ func retryStateOf(h amqp091.Table, queue string) retryState {
 }
 
 func (s retryState) write(h amqp091.Table, queue, topic string) {
+	if s.requeued {
+		h[headerRequeued] = queue
+	}
 	if s.failures == 0 {
 		return
 	}

@@ -1,0 +1,87 @@
+package consumer_test
+
+import (
+	"context"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/capbus/gocap/internal/faultstore"
+	"github.com/capbus/gocap/storage/memstore"
+	"github.com/capbus/gocap/subscribe"
+)
+
+// mortal starts a consumer whose deletions from the crash log fail while down is set.
+func mortal(t *testing.T, b *retryBroker, store *memstore.Store, down *atomic.Bool, handle func(context.Context, string) error) (stop func()) {
+	t.Helper()
+	return newRig(t, shared{store: store}, func(cfg *subscribe.ConsumerConfig) {
+		cfg.Transport = b
+		cfg.Storage = faultstore.Wrap(store, faultstore.Hooks{DeleteEntry: func(ctx context.Context, kind, name string) error {
+			if down.Load() {
+				return errStopping
+			}
+			return store.DeleteEntry(ctx, kind, name)
+		}})
+	}, subscribe.To("t", handle, quick())).startUntil()
+}
+
+func TestADeliveryThatCrashesItsProcessIsParked(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		b, store, crashes := newRetryBroker(), memstore.New(memstore.Config{}), 0
+		for _, id := range []string{"slow", "poison", "slower"} {
+			b.send("t", id, `"`+id+`"`)
+		}
+		for range 10 {
+			var dead atomic.Bool
+			crash := make(chan struct{})
+			stop := mortal(t, b, store, &dead, func(ctx context.Context, body string) error {
+				if body == "poison" {
+					pause(time.Second)
+					dead.Store(true)
+					close(crash)
+				}
+				pause(5 * time.Second)
+				return ctx.Err()
+			})
+			select {
+			case <-crash:
+				crashes++
+			case <-time.After(time.Minute):
+			}
+			stop()
+		}
+		acked, parked := b.ended()
+		if crashes != 2+5 || len(acked) != 2 || len(parked) != 1 || parked[0].msg.ID != "poison" || !strings.Contains(parked[0].reason, "5 times") {
+			t.Errorf("after %d crashes, %v are acknowledged and %v parked", crashes, acked, parked)
+		}
+	})
+}
+
+func TestRolloutsAndOutagesParkNothing(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var down atomic.Bool
+		b, store := newRetryBroker(), memstore.New(memstore.Config{})
+		b.send("t", "1", `""`)
+		endless := func(ctx context.Context, _ string) error { <-ctx.Done(); return ctx.Err() }
+		for range 10 {
+			stop := mortal(t, b, store, &down, endless)
+			elapse(time.Minute)
+			stop()
+		}
+		defer mortal(t, b, store, &down, endless)()
+		for i := range 20 {
+			elapse(time.Minute)
+			down.Store(i >= 10)
+			b.cut()
+			elapse(5 * time.Second)
+			down.Store(false)
+		}
+		if _, parked := b.ended(); len(parked) > 0 {
+			t.Errorf("parked: %s", parked[0].reason)
+		}
+	})
+}
