@@ -4,6 +4,7 @@ import (
 	"context"
 	"maps"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -131,7 +132,8 @@ func (c connection) newReceipt(inner transport.Delivery, src *transport.Source) 
 	}
 	i := slices.IndexFunc(c.subscriptions, func(s *subscription) bool { return s.group+".v1" == src.Group })
 	d := c.deliveryTo(c.subscriptions[i], c.messageOf(inner.Message()))
-	return &retrier{receipt: r, delivery: d, attempt: d.brokerFailures + 1}
+	d.receipts++
+	return &retrier{receipt: r, delivery: d, attempt: d.brokerFailures + 1, again: d.receipts > d.brokerFailures+1}
 }
 
 // receipt is a transport.Delivery that a killed process cannot answer.
@@ -164,9 +166,12 @@ type retrier struct {
 
 	delivery *delivery
 	attempt  int
+	again    bool
 }
 
 func (r *retrier) Attempt() int { return r.attempt }
+
+func (r *retrier) Redelivered() bool { return r.again }
 
 func (r *retrier) Fail(ctx context.Context, reason error) (parked bool, err error) {
 	if r.attempt >= r.source.Retry.Attempts {
@@ -178,8 +183,11 @@ func (r *retrier) Fail(ctx context.Context, reason error) (parked bool, err erro
 	})
 }
 
-func (r *retrier) Park(context.Context, error) error {
+func (r *retrier) Park(_ context.Context, reason error) error {
 	return r.answer(func() error {
+		if d := r.delivery; strings.Contains(reason.Error(), "poison message") && d.crashes() < minCrashes {
+			r.process.violateFor(d, wronglyFailed, "it is parked after it ran in %d crashes: %v", d.crashes(), reason)
+		}
 		r.delivery.parked = true
 		return r.Delivery.Ack()
 	})

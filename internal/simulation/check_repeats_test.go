@@ -21,7 +21,7 @@ func (w *world) mayRepeat(first, again *entry) bool {
 	switch {
 	case slices.ContainsFunc(first.requeues, between.contains):
 		return true
-	case s.brokerRetry && (len(w.publications[first.msg.number].sends) > 1 || w.disturbed(between, brokerOutage)):
+	case s.brokerRetry && (w.sentAgain(first.delivery) || w.disturbed(between, brokerOutage)):
 		return true // Without an inbox, duplicates are not detected.
 	case slices.ContainsFunc(first.commits, func(at time.Duration) bool { return between.start < at && at < between.end }):
 		return false

@@ -27,7 +27,7 @@ func (sc *scenario) drawEvents(d dice) {
 		drawDatabaseOutage, drawDatabaseOutage, drawFailingCalls, drawFailingCalls, drawFailingCalls,
 		drawBrokerOutage, drawLostConfirmations,
 		drawRollout, drawRollback,
-		drawWithdrawal, drawWithdrawal, drawRequeue, drawPause, drawCancellation,
+		drawWithdrawal, drawWithdrawal, drawRequeue, drawPause, drawCancellation, drawGroupReplay,
 	}
 	for range oneOf(d, 0, 1, 1, 2, 3, 5) {
 		// Most events come shortly after a burst, while its messages are in flight.

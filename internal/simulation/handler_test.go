@@ -124,7 +124,7 @@ func (h *handler) behave(ctx context.Context, e *entry) error {
 		return subscribe.Reject(failure)
 	case m.behavior == refused && h.sub.topic == chargeTopic:
 		return saga.Refuse("declined")
-	case m.behavior == poison && !h.sub.brokerRetry: // Without an inbox, nothing would end the crashes.
+	case m.behavior == poison:
 		h.locked(func() {
 			if h.ended == never {
 				h.die(time.Second)

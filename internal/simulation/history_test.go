@@ -63,6 +63,8 @@ type history struct {
 
 // publication is the history of a message up to the inbox.
 type publication struct {
+	replayedFor []string // groups
+
 	committed, cancelled bool
 	due                  time.Duration
 	sends                []time.Duration
@@ -91,6 +93,7 @@ type delivery struct {
 	withdrawals    []period // the calls of GiveUp and Erase
 	requeues       []time.Duration
 	brokerFailures int
+	receipts       int // without an inbox
 	parked         bool
 }
 

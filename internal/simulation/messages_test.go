@@ -99,7 +99,7 @@ func (sc *scenario) drawMessages(d dice, s *subscription) {
 	behaviors := []behavior{fails, fails, panics, hangs, retriesLater, invalid, ignorable, snoozes, conflicts, rejected, undecodable, unwanted}
 	if s.inSaga() {
 		behaviors = []behavior{fails, panics, hangs, snoozes, conflicts, rejected, refused, refused, refused}
-	} else if !s.brokerRetry && d.percent(10) {
+	} else if d.percent(10) {
 		behaviors = append(behaviors, poison, poison)
 	}
 	unhealthy, keys, padding := oneOf(d, 0, 1, 2, 5), oneOf(d, 0, 0, 0, 3), 0

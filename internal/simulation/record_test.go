@@ -27,8 +27,9 @@ func (w *world) recordSend(m *transport.Message) {
 		w.deliveries[index].results[m.ID] = true
 		w.checkResult(w.deliveries[index], m)
 	} else if msg := w.messageOf(m); msg != nil {
-		pub := &w.publications[msg.number]
-		pub.sends = append(pub.sends, w.now())
+		if pub := &w.publications[msg.number]; !pub.recordReplay(m) {
+			pub.sends = append(pub.sends, w.now())
+		}
 	}
 }
 
@@ -37,6 +38,7 @@ func (w *world) recordArrivals(recs []*storage.Record) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, r := range recs {
+		w.checkReplayArrival(r)
 		w.rows[r.ID] = &storage.Record{Subscriber: r.Subscriber, MessageID: r.MessageID}
 		if d := w.deliveryOfRow(r); d != nil {
 			d.rowIDs = append(d.rowIDs, r.ID)
