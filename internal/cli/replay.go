@@ -28,14 +28,12 @@ func (a *app) replayCommand() *cobra.Command {
 		if cmd.Flags().Changed("for-group") && (group == "" || c.filter.Box != operator.Published) {
 			return errors.New("--for-group needs a name and --box published; select received messages with --group")
 		}
-		return nil
-	})
-	cmd.PreRun = func(*cobra.Command, []string) {
 		if group != "" {
 			c.warning = fmt.Sprintf("Groups other than %q drop them, but consumers on gocap 0.3.0 or earlier, .NET CAP or another framework do not. %s", group, c.warning)
 		} else if c.filter.Box != operator.Received {
 			c.warning = "Every group that does not have them in its inbox handles them; to name one, pass --for-group. " + c.warning
 		}
-	}
+		return nil
+	})
 	return cmd
 }
