@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"slices"
 	"time"
 
 	"gorm.io/gorm"
@@ -67,7 +68,7 @@ const (
 	lease = time.Minute
 	// noteKind names the notes of imported messages and of their rows. They outlive the rows, so that a later run does
 	// not bring back a message that has been finished and deleted.
-	noteKind  = wire.ImportNotes
+	noteKind  = "imported"
 	keepNotes = 365 * 24 * time.Hour
 )
 
@@ -234,6 +235,9 @@ func (im *importer) insert(ctx context.Context, in storage.Instance, msgs []mess
 		}
 	}
 	if !im.DryRun && len(recs) > 0 {
+		if err := im.announceMarks(ctx, msgs); err != nil {
+			return nil, err
+		}
 		err = im.asMember(ctx, in, func(member storage.Member) (err error) {
 			recs, err = im.To.Import(ctx, member, recs, outcomes)
 			return err
@@ -244,6 +248,15 @@ func (im *importer) insert(ctx context.Context, in storage.Instance, msgs []mess
 		inserted[rec.ID] = true
 	}
 	return inserted, err
+}
+
+// announceMarks makes consumers look for imported marks until a day after these have expired.
+func (im *importer) announceMarks(ctx context.Context, msgs []message) error {
+	if !slices.ContainsFunc(msgs, func(m message) bool { return m.state == storage.StateSucceeded }) {
+		return nil
+	}
+	name := im.Retention.String() // a later import with a shorter retention must not replace the entry
+	return metadata.Open[string](im.To, wire.ImportedMarks).Put(ctx, name, name, im.Retention+24*time.Hour)
 }
 
 func (im *importer) asMember(ctx context.Context, in storage.Instance, f func(storage.Member) error) error {

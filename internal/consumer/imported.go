@@ -18,7 +18,7 @@ func (c *Consumer) mayHaveImports(ctx context.Context) bool {
 	}
 	ctx, cancel := context.WithTimeout(ctx, acceptTimeout)
 	defer cancel()
-	notes, err := c.store.metadata.Entries(ctx, storage.EntryQuery{Kind: wire.ImportNotes, Limit: 1})
+	notes, err := c.store.metadata.Entries(ctx, storage.EntryQuery{Kind: wire.ImportedMarks, Limit: 1})
 	return err != nil || len(notes) > 0
 }
 
