@@ -114,6 +114,10 @@ func (b *Bus) join(ctx context.Context, e *engines, subs []subscribe.Subscriptio
 	if err := b.prepareExtensions(ctx, e); err != nil {
 		return err
 	}
+	e.reporter = b.newReporter(e)
+	if err := e.reporter.announceSagas(ctx); err != nil {
+		return err
+	}
 	if err := b.declare(ctx, e); err != nil {
 		return err
 	}
@@ -127,9 +131,8 @@ func (b *Bus) join(ctx context.Context, e *engines, subs []subscribe.Subscriptio
 	if err := e.handling.Join(ctx); err != nil {
 		return fmt.Errorf("storage: %w", err)
 	}
-	e.reporter = b.newReporter(e)
 	if err := e.reporter.start(ctx); err != nil {
-		return fmt.Errorf("storage: read the paused groups: %w", err)
+		return fmt.Errorf("storage: read the paused groups and the running instances: %w", err)
 	}
 	b.warnOfSharedTables(ctx, e)
 	b.adviseOnWrappers(e.handling.Current())

@@ -2,8 +2,11 @@ package cap
 
 import (
 	"context"
+	"errors"
 	"slices"
+	"time"
 
+	"github.com/capbus/gocap/internal/consumer"
 	"github.com/capbus/gocap/internal/metadata"
 	"github.com/capbus/gocap/operator"
 	"github.com/capbus/gocap/storage"
@@ -21,4 +24,67 @@ func (b *Bus) servedSubscriptions(ctx context.Context, version string) (served [
 		}
 	}
 	return served, err
+}
+
+const (
+	// learnDelay is the time in which running instances learn of a new subscription.
+	learnDelay = metadata.SyncInterval + 2*time.Second
+	// peerMemory is how long the subscriptions of an instance outlast its description, so that they
+	// miss nothing during a restart.
+	peerMemory = time.Minute
+)
+
+// knownPeer is another instance of the same version.
+type knownPeer struct {
+	id            string
+	subscriptions consumer.Peer
+	missed        int // reads since the last that showed it; a database outage adds none
+}
+
+// readPeers returns the other instances that receive from the queues of this version, newest first.
+func (r *reporter) readPeers(ctx context.Context) ([]operator.Instance, error) {
+	instances, err := r.instances.All(ctx)
+	instances = slices.DeleteFunc(instances, func(in operator.Instance) bool { return in.ID == r.self.ID || in.Version != r.self.Version })
+	slices.SortStableFunc(instances, func(a, b operator.Instance) int { return b.StartedAt.Compare(a.StartedAt) })
+	return instances, err
+}
+
+// learnPeers tells the consumer the subscriptions of the other instances.
+func (r *reporter) learnPeers(ctx context.Context) error {
+	if lease := r.e.handling.Current(); lease != nil {
+		r.canShare = lease.CanShare()
+	}
+	if len(r.self.Subscriptions) == 0 || !r.canShare {
+		return nil
+	}
+	instances, err := r.readPeers(ctx)
+	if err != nil && !errors.Is(err, storage.ErrNoMetadata) {
+		return err
+	}
+	var known []knownPeer
+	for _, in := range instances {
+		known = append(known, knownPeer{id: in.ID, subscriptions: peerOf(in)})
+	}
+	for _, p := range r.peers {
+		running := slices.ContainsFunc(instances, func(in operator.Instance) bool { return in.ID == p.id })
+		if p.missed++; !running && p.missed <= int(peerMemory/metadata.SyncInterval) {
+			known = append(known, p)
+		}
+	}
+	peers := make([]consumer.Peer, len(known))
+	for i, p := range known {
+		peers[i] = p.subscriptions
+	}
+	r.peers = known
+	r.e.consumer.SetPeers(peers)
+	return err
+}
+
+func peerOf(in operator.Instance) (p consumer.Peer) {
+	for _, s := range in.Subscriptions {
+		if !s.BrokerRetry {
+			p = append(p, consumer.PeerSubscription{Group: s.Group, Name: s.Name, Topic: s.Topic, Ordered: s.Ordered})
+		}
+	}
+	return p
 }

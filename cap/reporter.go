@@ -43,6 +43,8 @@ type reporter struct {
 	seen, stored activity          // at the last tick, and in self
 	blockages    []operator.Blockage
 	counted      time.Time // when blockages was set
+	peers        []knownPeer
+	canShare     bool // the storage can leave rows to other instances
 	wake         chan struct{}
 	applied      atomic.Pointer[[]operator.Pause]
 }
@@ -99,11 +101,14 @@ func (b *Bus) newReporter(e *engines) *reporter {
 	}
 }
 
-// start applies the pauses before any handler can run.
+// start applies the pauses and reads the other instances before any handler can run.
 func (r *reporter) start(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, replyTimeout)
 	defer cancel()
 	err := r.applyPauses(ctx)
+	if err == nil {
+		err = r.learnPeers(ctx)
+	}
 	if err == nil {
 		_ = r.describe(ctx) // run repeats it, and logs a failure
 	}
@@ -124,11 +129,12 @@ func (r *reporter) kick() {
 func (r *reporter) run(ctx context.Context) {
 	tick := time.NewTicker(metadata.SyncInterval)
 	defer tick.Stop()
-	var pausesAfter, reportAfter time.Time
+	var peersAfter, pausesAfter, reportAfter time.Time
 	for {
 		select {
 		case <-tick.C:
 			r.collect()
+			r.try(ctx, &peersAfter, "reading the subscriptions of other instances failed; retrying", r.learnPeers)
 			r.sample()
 			r.sampleBlockages(ctx)
 			r.releaseResolved(ctx)

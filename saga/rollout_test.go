@@ -116,3 +116,24 @@ func TestNewVersionBesideAnOlderInstanceOfTheGroup(t *testing.T) {
 		w.after(3*time.Minute, saga.Completed, "do-a do-b do-c")
 	})
 }
+
+func TestNewVersionBesideAnOlderInstanceWithAnAuditSubscription(t *testing.T) {
+	t.Parallel()
+	inWorld(t, abc(), func(w *world) {
+		audit := subscribe.To("#", func(context.Context, *cap.Message) error { return nil })
+		w.must(w.coordinator.Stop(w.Context()))
+		captest.NewWith(w.T, w.options("coordinator", w.states), audit, abc().Coordinator())
+		w.def.Version = 2
+		w.coordinator = captest.NewWith(w.T, w.options("coordinator", w.states), audit, abc().Coordinator(), w.def.Coordinator())
+		ids := strings.Split("0123456789", "")
+		for _, id := range ids {
+			w.start(id)
+		}
+		time.Sleep(5 * time.Minute)
+		for _, id := range ids {
+			if s, err := w.def.Get(w.Context(), w.coordinator, id); err != nil || s.Status != saga.Completed {
+				w.Errorf("saga %s is %s: %v", id, s.Status, err)
+			}
+		}
+	})
+}

@@ -39,6 +39,8 @@ type group struct {
 	unsuspected atomic.Int64              // running deliveries that are no suspects; see poisonGuard
 	aloneUntil  atomic.Pointer[time.Time] // until then, a suspect keeps them from starting
 
+	peers atomic.Pointer[[]Peer] // those with a subscription that this instance lacks
+
 	storing, isolating, acking, retrying *engine.Stage
 
 	mu        sync.Mutex

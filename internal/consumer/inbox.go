@@ -45,7 +45,7 @@ func (g *group) drain(ctx, work context.Context, batch []transport.Delivery) {
 	for len(batch) > 0 && ctx.Err() == nil {
 		recs, aliases, n := g.records(batch)
 		for _, rec := range recs {
-			rec.Shared = g.c.shares(g.c.cfg.Renewer.Current()) && g.c.routeOf(rec) != nil
+			rec.Shared = rec.Shared || g.c.shares(g.c.cfg.Renewer.Current()) && g.c.routeOf(rec) != nil
 		}
 		g.store(ctx, work, batch[:n], recs, aliases)
 		batch = batch[n:]
@@ -205,6 +205,7 @@ func (g *group) admitFresh(s storedPart) {
 	shared, polled := map[*route]bool{}, false
 	for _, rec := range s.fresh {
 		switch {
+		case rec.Shared && g.c.routeOf(rec) == nil: // it is for another instance
 		case inOrder(rec):
 			if !rec.Shared && rec.Version == g.c.cfg.Version && g.c.shares(s.lease) {
 				g.c.routeOf(rec).reserved.add(rec)

@@ -40,7 +40,7 @@ func (c *Consumer) pollKeys(recs []*storage.Record) {
 	}
 	keys := map[queueKey][]string{}
 	for _, rec := range recs {
-		if queue := (queueKey{rec.Group, rec.Subscriber}); inOrder(rec) {
+		if queue := (queueKey{rec.Group, rec.Subscriber}); inOrder(rec) && c.queues[queue] != nil {
 			keys[queue] = append(keys[queue], rec.Key)
 		}
 	}

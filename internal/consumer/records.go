@@ -34,6 +34,10 @@ func (g *group) records(batch []transport.Delivery) (recs []*storage.Record, ali
 				skipped = true
 			}
 		}
+		for _, rec := range g.peerRecords(recs[first:], key) {
+			bytes += engine.Size(rec)
+			recs = append(recs, rec)
+		}
 		if skipped || len(recs) == first {
 			recs = append(recs, base)
 			bytes += engine.Size(base)
@@ -85,7 +89,7 @@ func checkHeaders(h map[string]string) error {
 }
 
 // record is the row of one subscription; key is what the message was ordered by.
-func (rt *route) record(base *storage.Record, key string) *storage.Record {
+func (rt *Route) record(base *storage.Record, key string) *storage.Record {
 	rec := *base
 	rec.ID, rec.Subscriber = ids.New(), rt.Name
 	if rt.Ordered {

@@ -122,6 +122,9 @@ func (c *Consumer) split(ctx context.Context, lease *engine.Lease, rec *storage.
 	if err := g.replaceReusedIDs(ctx, into); err != nil {
 		return true, err
 	}
+	if err := g.storeForPeers(ctx, lease, rec, into); err != nil {
+		return true, err
+	}
 	g.c.executor.InFlight.Hold(held...)
 	sctx, cancel := context.WithTimeout(ctx, statementTimeout)
 	fresh, err := lease.Split(sctx, rec, into...)

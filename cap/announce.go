@@ -1,0 +1,64 @@
+package cap
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"time"
+
+	"github.com/capbus/gocap/internal/backoff"
+	"github.com/capbus/gocap/internal/consumer"
+	"github.com/capbus/gocap/operator"
+	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/transport"
+)
+
+// announceSagas waits until the running instances know this one's coordinators and participants, if
+// any would otherwise take their messages for other subscriptions alone. It runs before the leases
+// are taken, because nothing renews them yet.
+func (r *reporter) announceSagas(ctx context.Context) error {
+	sagas := slices.DeleteFunc(slices.Clone(r.e.consumer.Routes()), func(rt consumer.Route) bool { return len(rt.Extensions) == 0 })
+	if len(sagas) == 0 {
+		return nil
+	}
+	bounded, cancel := context.WithTimeout(ctx, replyTimeout)
+	defer cancel()
+	peers, err := r.readPeers(bounded)
+	if err != nil && !errors.Is(err, storage.ErrNoMetadata) {
+		return fmt.Errorf("storage: read the running instances: %w", err)
+	}
+	i := slices.IndexFunc(sagas, func(rt consumer.Route) bool {
+		return slices.ContainsFunc(peers, func(in operator.Instance) bool { return takesWithout(in, rt) })
+	})
+	if i < 0 {
+		return nil
+	}
+	self := r.self
+	self.ReportedAt = time.Now()
+	// The description expires soon, in case the start fails.
+	if err := r.instances.Put(bounded, self.ID, self, 2*learnDelay); err != nil {
+		return fmt.Errorf("storage: announce subscription %s: %w", sagas[i].Name, err)
+	}
+	r.log.Log.LogAttrs(ctx, slog.LevelInfo, "waiting for running instances to learn of a saga's subscription",
+		slog.String("group", sagas[i].Group), slog.String("subscriber", sagas[i].Name), slog.Duration("wait", learnDelay))
+	if !backoff.Sleep(ctx, learnDelay) {
+		return fmt.Errorf("wait %s for running instances to learn of subscription %s: %w; give Start more time", learnDelay, sagas[i].Name, ctx.Err())
+	}
+	return nil
+}
+
+// takesWithout reports whether an instance lacks a subscription, but has another for its messages.
+func takesWithout(in operator.Instance, rt consumer.Route) (takes bool) {
+	for _, s := range in.Subscriptions {
+		if s.Group != rt.Group {
+			continue
+		}
+		if s.Name == rt.Name {
+			return false
+		}
+		takes = takes || transport.Match(s.Topic, rt.Topic)
+	}
+	return takes
+}
