@@ -115,7 +115,7 @@ func (b *Bus) join(ctx context.Context, e *engines, subs []subscribe.Subscriptio
 		return err
 	}
 	e.reporter = b.newReporter(e)
-	if err := e.reporter.announceSagas(ctx); err != nil {
+	if err := b.prepareRollout(ctx, e.reporter); err != nil {
 		return err
 	}
 	if err := b.declare(ctx, e); err != nil {

@@ -54,6 +54,7 @@ type Class struct{}
 //	globalconcurrency=5  GlobalConcurrency
 //	ordered              Ordered
 //	holdonfailure        HoldOnFailure
+//	ownworkers           OwnWorkers
 //	brokerretry=3/1m     BrokerRetry
 //
 // A topic or name with a comma in it needs To. The error names every wrong tag,

@@ -50,6 +50,8 @@ func (s *Subscription) checkRetry() error {
 		return errors.New("a batch handler or SharedTx, and BrokerRetry: batches are gathered in the inbox")
 	case len(s.limits()) > 0:
 		return errors.New("RateLimit or GlobalConcurrency, and BrokerRetry: messages wait for a limit in the inbox")
+	case s.ownWorkers:
+		return errors.New("OwnWorkers and BrokerRetry: without an inbox, waiting messages fill the prefetch of the whole group")
 	case s.isolation != sql.LevelDefault:
 		return errors.New("Isolation and BrokerRetry: the group has no inbox transaction")
 	case s.retryCount > 0 || s.retryInterval > 0 || s.backoff != nil:

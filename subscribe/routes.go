@@ -53,7 +53,7 @@ func (c *ConsumerConfig) routes() ([]consumer.Route, error) {
 		h = intercepted(h, s.extensions)
 		routes[i] = consumer.Route{
 			Group: s.group, Queue: c.queueName(s.group), Name: s.name, Topic: s.topic, Handle: h.Handle, Policy: c.policyOf(s),
-			Timeout: cmp.Or(s.timeout, c.Timeout), Concurrency: cmp.Or(s.concurrency, s.running.N),
+			Timeout: cmp.Or(s.timeout, c.Timeout), Concurrency: cmp.Or(s.concurrency, s.running.N), OwnWorkers: s.ownWorkers,
 			Ordered: s.ordered, Holds: s.hold, Replies: s.replies, Retry: s.retry, Detached: detached, BeginsTx: s.beginsTx,
 			Extensions: s.extensions, Isolation: s.isolation, Batching: s.batching, Joins: s.takesBatch, Limits: s.limits(),
 		}

@@ -37,6 +37,7 @@ type Subscription struct {
 	ordered, hold      bool
 	isolation          sql.IsolationLevel
 	batching           engine.Batching
+	ownWorkers         bool
 	beginsTx           bool
 	takesBatch         bool
 	rate, running      limit.Limit
@@ -82,7 +83,8 @@ func To[T any](topic string, fn func(context.Context, T) error, opts ...Option) 
 type Option func(*Subscription)
 
 // Group sets the group: every group gets its own copy of a message, and the
-// instances of a group compete for it. Defaults to Options.DefaultGroupName.
+// instances of a group compete for it. A deployed subscription that changes its group
+// handles messages in both during the rollout; see OwnWorkers. Defaults to Options.DefaultGroupName.
 func Group(name string) Option {
 	return func(s *Subscription) {
 		s.check(name != "", "Group: the name is empty")

@@ -52,7 +52,7 @@ func parseTag(tag string, not ...string) (topic string, opts []Option, err error
 // tagOption is the option that a key of a tag stands for.
 func tagOption(key, value string, has bool) (Option, error) {
 	switch key {
-	case "ordered", "holdonfailure":
+	case "ordered", "holdonfailure", "ownworkers":
 		if has {
 			return nil, fmt.Errorf("%s takes no value", key)
 		}
@@ -66,6 +66,8 @@ func tagOption(key, value string, has bool) (Option, error) {
 		return Ordered(), nil
 	case "holdonfailure":
 		return HoldOnFailure(), nil
+	case "ownworkers":
+		return OwnWorkers(), nil
 	case "group":
 		return Group(value), nil
 	case "name":
@@ -90,7 +92,7 @@ func tagOption(key, value string, has bool) (Option, error) {
 		return countAndDuration(key, value, BrokerRetry)
 	}
 	return nil, fmt.Errorf("unknown key %q; valid keys are group, name, concurrency, timeout, retries, interval, "+
-		"isolation, batch, ratelimit, globalconcurrency, ordered, holdonfailure and brokerretry", key)
+		"isolation, batch, ratelimit, globalconcurrency, ordered, holdonfailure, ownworkers and brokerretry", key)
 }
 
 func countAndDuration(key, value string, option func(int, time.Duration) Option) (Option, error) {

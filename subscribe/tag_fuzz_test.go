@@ -64,6 +64,7 @@ func write(s Subscription) string {
 	add(s.retryCount != 0, "retries=%d", s.retryCount)
 	add(s.retryInterval != 0, "interval=%s", s.retryInterval)
 	add(s.ordered, "ordered")
+	add(s.ownWorkers, "ownworkers")
 	add(s.hold, "holdonfailure")
 	if s.retry != nil {
 		add(true, "brokerretry=%d/%s", s.retry.Attempts, s.retry.Wait)

@@ -46,7 +46,7 @@ func (rt *route) waitBacklog(ctx context.Context, recs []*storage.Record) bool {
 			unkeyed++
 		}
 	}
-	if rt.limited() { // its backlog is intended, and must not stop the other subscriptions
+	if rt.hasOwnPool() { // its backlog is intended, and must not stop the other subscriptions
 		unkeyed, keyed = 0, 0
 	}
 	defer rt.draining.Release()

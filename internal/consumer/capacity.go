@@ -60,7 +60,7 @@ func (rt *route) snapshot(shares bool) admission.Snapshot {
 	mean, measured := rt.duration.get()
 	return admission.Snapshot{
 		Workers: rt.workers(), PoolSize: rt.pool.size, BatchSize: rt.batchSize(), Window: rt.group.window,
-		Ordered: rt.Ordered, Limited: rt.limited(), BatchHandler: rt.Joins, Shares: shares,
+		Ordered: rt.Ordered, Limited: rt.hasOwnPool(), BatchHandler: rt.Joins, Shares: shares,
 		Rows: line.Rows, BusyOthers: line.Others, Stalled: line.Stalled, Mean: mean, Measured: measured,
 		Fresh: int(rt.load.fresh.Load()), Polled: int(rt.load.polled.Load()), Keyed: int(rt.load.keyed.Load()),
 		OtherVersions: int(rt.load.otherVersions.Load()), Reserved: rt.reserved.count(), Behind: rt.behind.Load(),

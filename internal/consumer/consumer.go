@@ -71,6 +71,7 @@ type Route struct {
 	Limits       []limit.Limit   // across instances
 	Joins        bool            // Handle ends in JoinBatch
 	BeginsTx     bool            // the handler is a wrapper such as gormstore.Handle
+	OwnWorkers   bool
 	Ordered      bool
 	Holds        bool // a permanently failed row holds its key
 	Replies      bool

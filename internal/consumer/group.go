@@ -29,7 +29,7 @@ type group struct {
 	name           string
 	source         transport.Source
 	routes         []*route
-	pool           *pool   // of the subscriptions without a limit across instances
+	pool           *pool   // of the subscriptions without their own
 	pools          []*pool // all that have a subscription
 	window         int
 	direct         atomic.Int64  // deliveries in flight, without an inbox
@@ -108,7 +108,7 @@ func (g *group) addRoute(r Route) *route {
 	g.source.Topics = append(g.source.Topics, r.Topic)
 	g.source.Ordered = g.source.Ordered || r.Ordered
 	g.source.Retry = r.Retry
-	if rt.addLimiters(of); rt.limited() {
+	if rt.addLimiters(of); rt.hasOwnPool() {
 		rt.pool = newPool(0)
 	} else {
 		g.pool.size = max(g.pool.size, r.Concurrency)
@@ -122,10 +122,13 @@ func (g *group) addRoute(r Route) *route {
 	return rt
 }
 
+// hasOwnPool reports whether the subscription is kept from delaying the others of its group.
+func (rt *route) hasOwnPool() bool { return rt.OwnWorkers || rt.limited() }
+
 // sizePools is called after the last addRoute, because any route may enlarge the group's pool.
 func (g *group) sizePools() {
 	for _, rt := range g.routes {
-		if rt.limited() {
+		if rt.hasOwnPool() {
 			rt.pool.size = rt.workers()
 		}
 		if !slices.Contains(g.pools, rt.pool) {

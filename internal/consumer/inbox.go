@@ -217,7 +217,7 @@ func (g *group) admitFresh(s storedPart) {
 			rec.Final, rec.Status, rec.LastError = true, storage.Failed, rec.Fault
 			mine[rec.ID] = rec.FaultCallback
 		case rec.Subscriber == "":
-		case !g.c.shares(s.lease) && g.c.routeOf(rec).limited():
+		case !g.c.shares(s.lease) && g.c.routeOf(rec).hasOwnPool():
 			polled = true // in memory, it would fill the group's window
 		default:
 			mine[rec.ID] = true

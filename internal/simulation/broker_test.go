@@ -87,7 +87,7 @@ func (c connection) Send(ctx context.Context, msgs []*transport.Message) []error
 	var indexes []int
 	for i, m := range msgs {
 		switch c.recordSend(m); {
-		case m.Topic == resultTopic && c.optionalResults:
+		case m.Topic == resultTopic && c.optionalResults, m.Topic == draftTopic:
 			errs[i] = transport.ErrUnroutable
 		case m.Topic == resultTopic: // Another service consumes it.
 		case c.durableBroker:

@@ -26,8 +26,13 @@ func (sc *scenario) drawEvents(d dice) {
 		drawKill, drawKill, drawCrashLoop,
 		drawDatabaseOutage, drawDatabaseOutage, drawFailingCalls, drawFailingCalls, drawFailingCalls,
 		drawBrokerOutage, drawLostConfirmations,
-		drawRollout, drawRollback,
+		drawRollout, drawRollback, drawMove,
 		drawWithdrawal, drawWithdrawal, drawRequeue, drawPause, drawCancellation, drawGroupReplay,
+	}
+	if d.percent(12) && canDeclareSharing {
+		sc.drawAddition(d)
+		// The other instances keep running, because a subscription that none has gets no rows.
+		draws = []eventDraw{drawFailingCalls, drawBrokerOutage, drawLostConfirmations, drawWithdrawal, drawRequeue, drawPause}
 	}
 	for range oneOf(d, 0, 1, 1, 2, 3, 5) {
 		// Most events come shortly after a burst, while its messages are in flight.
@@ -130,7 +135,7 @@ func drawRollout(d dice, _ *scenario) (string, action) {
 // canRemove reports false if another subscription of the group would take the messages of s,
 // which s then never gets.
 func (sc *scenario) canRemove(s *subscription) bool {
-	return !slices.ContainsFunc(sc.subscriptions, func(other *subscription) bool {
+	return sc.audited == nil && !slices.ContainsFunc(sc.subscriptions, func(other *subscription) bool {
 		return other != s && other.group == s.group && other.topic == s.topic
 	})
 }

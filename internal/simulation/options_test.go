@@ -83,6 +83,7 @@ func (sc *scenario) optionDraws(d dice) []optionDraw {
 			s.concurrency = oneOf(d, 1, 2, 16)
 			return subscribe.Concurrency(s.concurrency), fmt.Sprint(s.concurrency)
 		}},
+		{"OwnWorkers", 15, func(*subscription) (subscribe.Option, string) { return ownWorkers(), "" }},
 		{"Ordered", 30, func(s *subscription) (subscribe.Option, string) {
 			s.ordered = true
 			return subscribe.Ordered(), ""

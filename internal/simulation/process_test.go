@@ -14,6 +14,7 @@ import (
 // release is the program that new processes run.
 type release struct {
 	without *subscription // nil if it has all subscriptions
+	moved   *subscription // It has OwnWorkers in addition. It may be nil.
 }
 
 // process is one life of an instance. A goroutine cannot be killed, so a killed process is cut off
@@ -103,7 +104,7 @@ func (p *process) options() cap.Options {
 		MaxInboxBacklog:         p.maxInboxBacklog,
 	}
 	if p.optionalResults {
-		setOptionalTopic(&opts, resultTopic)
+		setOptionalTopics(&opts, resultTopic, draftTopic)
 	}
 	if p.tenantHeader {
 		setTenantHeader(&opts)
@@ -111,8 +112,15 @@ func (p *process) options() cap.Options {
 	for _, s := range p.subscriptions {
 		if s != p.releases[p.instance].without {
 			h := &handler{process: p, sub: s}
-			opts.Subscriptions = append(opts.Subscriptions, h.subscription(p.scenario, p.buildMiddleware(s.middleware)...))
+			sub := h.subscription(p.scenario, p.buildMiddleware(s.middleware)...)
+			if s == p.releases[p.instance].moved {
+				ownWorkers()(&sub)
+			}
+			opts.Subscriptions = append(opts.Subscriptions, sub)
 		}
+	}
+	if p.audited != nil {
+		opts.Subscriptions = append(opts.Subscriptions, auditSubscription(p.audited))
 	}
 	return opts
 }

@@ -11,6 +11,9 @@ import (
 	"github.com/capbus/gocap/storage/memstore"
 )
 
+// draftTopic has no subscriber. Its messages precede others with the same key.
+const draftTopic = "draft"
+
 var errRollBack = errors.New("the application rolls back")
 
 // publishAll commits the bursts one after another, which defines the order of each key.
@@ -78,6 +81,11 @@ func (p *process) publishMessage(ctx context.Context, tx cap.Tx, m *message) err
 	}
 	if m.key != "" {
 		opts = append(opts, cap.WithKey(m.key))
+		if p.optionalResults && m.number%5 == 0 {
+			if err := p.bus.Publish(ctx, tx, draftTopic, "draft", cap.WithKey(m.key)); err != nil {
+				return err
+			}
+		}
 	}
 	if m.delay > 0 {
 		opts = append(opts, cap.WithDelay(m.delay))

@@ -42,7 +42,7 @@ func (w *world) recordArrivals(recs []*storage.Record) {
 		w.rows[r.ID] = &storage.Record{Subscriber: r.Subscriber, MessageID: r.MessageID}
 		if d := w.deliveryOfRow(r); d != nil {
 			d.rowIDs = append(d.rowIDs, r.ID)
-		} else if m := w.byID[r.MessageID]; m != nil {
+		} else if m := w.byID[r.MessageID]; m != nil && r.Subscriber != auditPattern {
 			w.publications[m.number].unmatched = true
 		}
 	}

@@ -29,6 +29,7 @@ type scenario struct {
 	tenants       []string      // "" stands for messages without a tenant
 	middleware    []middleware  // of the bus
 	subscriptions []*subscription
+	audited       *subscription // Its group has an audit subscription. It may be nil.
 	bursts        []burst
 	messages      []*message // by number
 	events        []event
@@ -39,7 +40,7 @@ type settings struct {
 	instances        int
 	durableBroker    bool // it confirms without waiting for the consumers
 	tenantHeader     bool
-	optionalResults  bool // nobody subscribes to the results, and Options.OptionalTopics allows that
+	optionalResults  bool // nobody subscribes to the results and drafts, and Options.OptionalTopics allows that
 	storageLock      bool
 	workers          int
 	consumerCount    int

@@ -15,7 +15,9 @@ const canDeclareSharing = true
 
 func setTenantHeader(opts *cap.Options) { opts.TenantHeader = tenantHeader }
 
-func setOptionalTopic(opts *cap.Options, topic string) { opts.OptionalTopics = []string{topic} }
+func setOptionalTopics(opts *cap.Options, topics ...string) { opts.OptionalTopics = topics }
+
+func ownWorkers() subscribe.Option { return subscribe.OwnWorkers() }
 
 func txSafe(mw subscribe.Middleware) subscribe.Middleware { return subscribe.TxSafe(mw) }
 

@@ -24,7 +24,7 @@ type Snapshot struct {
 	BatchSize    int  // the most rows of one attempt; at least 1
 	Window       int  // the most rows of one kind that it may have in flight
 	Ordered      bool // it handles rows with a key in order
-	Limited      bool // it has a limit across instances
+	Limited      bool // it has a limit across instances, or its own workers
 	BatchHandler bool // its handler takes a slice
 	Shares       bool // other instances can take the rows that it leaves unowned
 

@@ -15,12 +15,10 @@ import (
 	"github.com/capbus/gocap/transport"
 )
 
-// announceSagas waits until the running instances know this one's coordinators and participants, if
-// any would otherwise take their messages for other subscriptions alone. It runs before the leases
-// are taken, because nothing renews them yet.
-func (r *reporter) announceSagas(ctx context.Context) error {
-	sagas := slices.DeleteFunc(slices.Clone(r.e.consumer.Routes()), func(rt consumer.Route) bool { return len(rt.Extensions) == 0 })
-	if len(sagas) == 0 {
+// prepareRollout compares the subscriptions with those of the running instances. It runs before a
+// queue is declared, and before the leases are taken, which nothing would renew while it waits.
+func (b *Bus) prepareRollout(ctx context.Context, r *reporter) error {
+	if len(r.self.Subscriptions) == 0 {
 		return nil
 	}
 	bounded, cancel := context.WithTimeout(ctx, replyTimeout)
@@ -29,12 +27,24 @@ func (r *reporter) announceSagas(ctx context.Context) error {
 	if err != nil && !errors.Is(err, storage.ErrNoMetadata) {
 		return fmt.Errorf("storage: read the running instances: %w", err)
 	}
+	if err := b.checkGroups(r.self, r.e.consumer.Routes(), peers); err != nil {
+		return err
+	}
+	return r.announceSagas(ctx, peers)
+}
+
+// announceSagas waits until the running instances know this one's coordinators and participants, if
+// any would otherwise take their messages for other subscriptions alone.
+func (r *reporter) announceSagas(ctx context.Context, peers []operator.Instance) error {
+	sagas := slices.DeleteFunc(slices.Clone(r.e.consumer.Routes()), func(rt consumer.Route) bool { return len(rt.Extensions) == 0 })
 	i := slices.IndexFunc(sagas, func(rt consumer.Route) bool {
 		return slices.ContainsFunc(peers, func(in operator.Instance) bool { return takesWithout(in, rt) })
 	})
 	if i < 0 {
 		return nil
 	}
+	bounded, cancel := context.WithTimeout(ctx, replyTimeout)
+	defer cancel()
 	self := r.self
 	self.ReportedAt = time.Now()
 	// The description expires soon, in case the start fails.
