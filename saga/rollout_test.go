@@ -120,9 +120,11 @@ func TestNewVersionBesideAnOlderInstanceOfTheGroup(t *testing.T) {
 func TestNewVersionBesideAnOlderInstanceWithAnAuditSubscription(t *testing.T) {
 	t.Parallel()
 	inWorld(t, abc(), func(w *world) {
-		audit := subscribe.To("#", func(context.Context, *cap.Message) error { return nil })
+		// With Ordered, the older instance is the only receiver.
+		audit := subscribe.To("#", func(context.Context, *cap.Message) error { return nil }, subscribe.Ordered())
 		w.must(w.coordinator.Stop(w.Context()))
 		captest.NewWith(w.T, w.options("coordinator", w.states), audit, abc().Coordinator())
+		time.Sleep(time.Second)
 		w.def.Version = 2
 		w.coordinator = captest.NewWith(w.T, w.options("coordinator", w.states), audit, abc().Coordinator(), w.def.Coordinator())
 		ids := strings.Split("0123456789", "")

@@ -25,7 +25,7 @@ func TestMovingASubscriptionChargesEachOrderOnce(t *testing.T) {
 		return tx.Exec("INSERT INTO charges (id) VALUES (?)", id).Error
 	})
 	release := func(subs ...subscribe.Subscription) *cap.Bus {
-		subs = append(subs, harness.Subscribe("order.shipped", new(harness.Journal).Handle))
+		subs = append(subs, harness.Subscribe("order.shipped", new(harness.Journal).Handle, subscribe.Ordered()))
 		return harness.NewBus(t, store, nil, rabbit.Clone(t).Options, harness.WithSubscriptions(subs...))
 	}
 	original := harness.Subscribe("order.placed", charge, subscribe.Ordered())
