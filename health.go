@@ -57,6 +57,18 @@ type Health struct {
 	Versions []VersionHealth `json:"versions,omitempty"`
 	// Sagas are those that this bus coordinates.
 	Sagas []SagaHealth `json:"sagas,omitempty"`
+	// Breakers are the circuit breakers of this bus. Each open one is also in Reasons.
+	Breakers []BreakerHealth `json:"breakers,omitempty"`
+}
+
+// BreakerHealth is the state of a subscription's circuit breaker in this process.
+type BreakerHealth struct {
+	Group      string `json:"group"`
+	Subscriber string `json:"subscriber"`
+	// Open is when the breaker opened, or zero if it is closed.
+	Open time.Time `json:"open,omitzero"`
+	// LastError is that of the latest failed attempt, while the breaker is open.
+	LastError string `json:"last_error,omitempty"`
 }
 
 // SagaHealth counts the sagas of a name that cannot continue, up to 100 each.

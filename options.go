@@ -173,7 +173,8 @@ type Options struct {
 	// MaxInboxBacklog is how many messages of a subscription may wait in the inbox, where
 	// any instance can take them, before its group stops receiving. It does not count
 	// retries without a key, and applies to messages with a key only while they keep all
-	// workers busy with more than snoozes and retries. Defaults to 20000.
+	// workers busy with more than snoozes and retries. TenantHeader raises the default to 200000, so
+	// that one tenant's flood does not keep the others in the broker. Defaults to 20000.
 	MaxInboxBacklog int
 	// MaxOrderedBacklog is how many messages with a key may wait for an Ordered subscription
 	// even if its workers are idle, which happens when a few keys are blocked. Then its group
@@ -261,6 +262,9 @@ func (o Options) WithDefaults() Options {
 	o.SendWindow = cmp.Or(o.SendWindow, 4000)
 	o.KeyRun = cmp.Or(o.KeyRun, 1)
 	o.BatchSize = cmp.Or(o.BatchSize, 500)
+	if o.TenantHeader != "" {
+		o.MaxInboxBacklog = cmp.Or(o.MaxInboxBacklog, 200000)
+	}
 	o.MaxInboxBacklog = cmp.Or(o.MaxInboxBacklog, 20000)
 	o.MaxOrderedBacklog = cmp.Or(o.MaxOrderedBacklog, max(200000, o.MaxInboxBacklog))
 	o.MaxInFlightBytes = cmp.Or(o.MaxInFlightBytes, 32<<20)

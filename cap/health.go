@@ -163,6 +163,10 @@ func addWaiting(h *gocap.Health, w waiting) {
 func (e *engines) health(h *gocap.Health) {
 	h.Running = true
 	h.Notes = append(h.Notes, e.reporter.notes()...)
+	if note := e.consumer.TenantNote(); note != "" {
+		h.Notes = append(h.Notes, note)
+	}
+	e.addFailures(h)
 	h.Sending = engineHealth(e.sending, e.dispatcher.Hand())
 	h.Handling = engineHealth(e.handling, e.consumer.Hand())
 	h.BrokerAway, h.BrokerError = wall(e.dispatcher.BrokerAway()), errText(e.dispatcher.BrokerError())
@@ -204,6 +208,12 @@ func wall(t time.Time) time.Time {
 func progressReasons(h *gocap.Health) (reasons []string) {
 	if !h.BrokerAway.IsZero() {
 		reasons = append(reasons, fmt.Sprintf("the broker has been unavailable since %s: %s", h.BrokerAway.Format(time.RFC3339), h.BrokerError))
+	}
+	for _, b := range h.Breakers {
+		if !b.Open.IsZero() {
+			reasons = append(reasons, fmt.Sprintf("the circuit breaker of subscription %s of group %s has been open since %s: %s",
+				b.Subscriber, b.Group, b.Open.Format(time.RFC3339), b.LastError))
+		}
 	}
 	for _, s := range h.Stalls {
 		reasons = append(reasons, fmt.Sprintf("%s has made no progress since %s: %s", s.Stage, s.Since.Format(time.RFC3339), s.LastError))

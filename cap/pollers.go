@@ -50,7 +50,10 @@ func (b *Bus) pollInbox(e *engines) {
 		takenOver: subscribe.TraceTakenOver(o.HandleTrace, b.log), behind: e.consumer.SetBehind,
 	})
 	if !o.UseStorageLock { // only the holder of the lock would handle shared rows
-		e.consumer.Share(consumer.Sharing{MaxBacklog: o.MaxInboxBacklog, MaxOrderedBacklog: o.MaxOrderedBacklog, Poll: e.handleRetry.ExpectUnowned})
+		e.consumer.Share(consumer.Sharing{
+			MaxBacklog: o.MaxInboxBacklog, MaxOrderedBacklog: o.MaxOrderedBacklog, Poll: e.handleRetry.ExpectUnowned,
+			PollKeys: e.pollKeys, TakenOver: subscribe.TraceTakenOver(o.HandleTrace, b.log),
+		})
 	}
 	e.consumer.OnLater(e.handleRetry.Later)
 	e.consumer.OnKeys(e.handleOrder)
@@ -136,7 +139,18 @@ func (k keyTaker) KeyRoom() []processor.KeyLane {
 	capacity := k.capacity()
 	queues := make([]processor.KeyLane, len(capacity))
 	for i, l := range capacity {
-		queues[i] = processor.KeyLane{Group: l.Group, Subscriber: l.Subscriber, Limit: l.Limit, Rare: !l.Ordered, Run: l.Run, Deep: l.Run > 1, Batching: l.Batching}
+		queues[i] = keyLane(l)
 	}
 	return queues
+}
+
+func keyLane(l consumer.KeyRoom) processor.KeyLane {
+	return processor.KeyLane{Group: l.Group, Subscriber: l.Subscriber, Limit: l.Limit, Rare: !l.Ordered, Run: l.Run, Deep: l.Run > 1, Batching: l.Batching}
+}
+
+// pollKeys implements consumer.Sharing.PollKeys.
+func (e *engines) pollKeys(
+	ctx context.Context, lease *engine.Lease, l consumer.KeyRoom, keys []string, admit func(*engine.Lease, []*storage.Record),
+) (map[string]bool, error) {
+	return e.handleOrder.PollKeys(ctx, lease, keyLane(l), keys, admit)
 }

@@ -252,6 +252,7 @@ func (r *reporter) releaseResolved(ctx context.Context) {
 	for _, renewer := range r.e.allRenewers() {
 		renewer.ReleaseResolved(ctx, r.stallAfter)
 	}
+	r.e.consumer.ReviewFailures(ctx)
 }
 
 // problems returns the reasons of Health that need no call to the database or the broker.

@@ -38,7 +38,7 @@ func (o *Order) pollRequested(ctx context.Context, lease *engine.Lease, queues [
 		for _, a := range list {
 			q.Keys, asked[a.key] = append(q.Keys, a.key), a
 		}
-		found, err := o.poll(ctx, lease, l, q, asked)
+		found, err := o.poll(ctx, lease, l, q, asked, o.cfg.Taker.Admit)
 		o.requestAgain(key, list, found, err)
 		if err != nil {
 			return err
@@ -97,7 +97,7 @@ func (o *Order) scan(ctx context.Context, lease *engine.Lease, queues []*KeyLane
 		if l.Limit <= 0 && o.crowded(key) {
 			continue
 		}
-		found, err := o.poll(ctx, lease, l, storage.HeadQuery{Group: l.Group, Subscriber: l.Subscriber, After: o.cursors[key], Limit: o.cfg.BatchSize}, nil)
+		found, err := o.poll(ctx, lease, l, storage.HeadQuery{Group: l.Group, Subscriber: l.Subscriber, After: o.cursors[key], Limit: o.cfg.BatchSize}, nil, o.cfg.Taker.Admit)
 		if err != nil {
 			return err
 		}
@@ -158,7 +158,9 @@ const (
 
 // poll reads heads and takes the due ones that are this instance's or have no live
 // owner.
-func (o *Order) poll(ctx context.Context, lease *engine.Lease, l *KeyLane, q storage.HeadQuery, asked map[string]*request) (map[string]finding, error) {
+func (o *Order) poll(
+	ctx context.Context, lease *engine.Lease, l *KeyLane, q storage.HeadQuery, asked map[string]*request, admit func(*engine.Lease, []*storage.Record),
+) (map[string]finding, error) {
 	ctx, cancel := pollContext(ctx, lease)
 	defer cancel()
 	poll := o.cfg.Hand.Begin()
@@ -190,7 +192,7 @@ func (o *Order) poll(ctx context.Context, lease *engine.Lease, l *KeyLane, q sto
 		admitted, err = o.extend(ctx, lease, l, poll, heads, admitted)
 	}
 	l.Limit -= len(admitted)
-	o.cfg.Taker.Admit(lease, admitted)
+	admit(lease, admitted)
 	return found, err
 }
 

@@ -74,7 +74,8 @@ type Order struct {
 	wake     chan struct{}
 	schedule *scanSchedule
 
-	// Used only by Run.
+	// polling allows one poll at a time, and guards the fields below.
+	polling  sync.Mutex
 	lease    *engine.Lease
 	begun    time.Time     // when the current scan began
 	spent    time.Duration // on the current scan
@@ -215,13 +216,17 @@ func (o *Order) state(queue queueKey) *keyState {
 
 // Run works until ctx ends.
 func (o *Order) Run(ctx context.Context) {
-	defer o.ahead.clear()
 	pollLoop(ctx, o.cfg.Keeper, o.cfg.Taker.KeysFreed(), o.wake, o.round)
+	o.polling.Lock()
+	defer o.polling.Unlock()
+	o.ahead.clear()
 }
 
 // round polls the requested keys and one page of a running scan, and returns how long
 // to wait.
 func (o *Order) round(ctx context.Context, lease *engine.Lease) time.Duration {
+	o.polling.Lock()
+	defer o.polling.Unlock()
 	if o.lease != lease {
 		o.lease, o.schedule.start, o.schedule.earliest = lease, time.Time{}, time.Time{}
 		o.scanning = false

@@ -52,6 +52,8 @@ func (s *Subscription) checkRetry() error {
 		return errors.New("RateLimit or GlobalConcurrency, and BrokerRetry: messages wait for a limit in the inbox")
 	case s.ownWorkers:
 		return errors.New("OwnWorkers and BrokerRetry: without an inbox, waiting messages fill the prefetch of the whole group")
+	case s.breaker != nil || s.tenantConcurrency > 0:
+		return errors.New("CircuitBreaker or TenantConcurrency, and BrokerRetry: their messages wait in the inbox")
 	case s.isolation != sql.LevelDefault:
 		return errors.New("Isolation and BrokerRetry: the group has no inbox transaction")
 	case s.retryCount > 0 || s.retryInterval > 0 || s.backoff != nil:

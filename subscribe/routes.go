@@ -31,7 +31,7 @@ func (c *ConsumerConfig) routes() ([]consumer.Route, error) {
 		s.group = consumer.WithPrefix(c.GroupPrefix, s.group)
 		s.name = s.key()
 		s.topic = consumer.WithPrefix(c.TopicPrefix, s.topic)
-		errs = append(errs, s.Validate(), c.checkQueue(s), c.checkStorage(s))
+		errs = append(errs, s.Validate(), c.checkQueue(s), c.checkStorage(s), c.checkTenants(s))
 		full = append(full, s)
 	}
 	if err := errors.Join(append(errs, duplicates(full), checkRetries(full))...); err != nil {
@@ -56,6 +56,7 @@ func (c *ConsumerConfig) routes() ([]consumer.Route, error) {
 			Timeout: cmp.Or(s.timeout, c.Timeout), Concurrency: cmp.Or(s.concurrency, s.running.N), OwnWorkers: s.ownWorkers,
 			Ordered: s.ordered, Holds: s.hold, Replies: s.replies, Retry: s.retry, Detached: detached, BeginsTx: s.beginsTx,
 			Extensions: s.extensions, Isolation: s.isolation, Batching: s.batching, Joins: s.takesBatch, Limits: s.limits(),
+			Breaker: s.breaker, TenantConcurrency: s.tenantConcurrency,
 		}
 	}
 	return routes, errors.Join(errs...)

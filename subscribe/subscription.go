@@ -12,6 +12,7 @@ import (
 	"time"
 	"unicode"
 
+	"github.com/capbus/gocap/internal/circuit"
 	"github.com/capbus/gocap/internal/consumer"
 	"github.com/capbus/gocap/internal/engine"
 	"github.com/capbus/gocap/internal/extension"
@@ -41,6 +42,8 @@ type Subscription struct {
 	beginsTx           bool
 	takesBatch         bool
 	rate, running      limit.Limit
+	breaker            *circuit.Config
+	tenantConcurrency  int
 	extensions         []extension.Extension
 	replies            bool
 	retry              *transport.BrokerRetry // nil: the group has an inbox

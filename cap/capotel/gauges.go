@@ -28,8 +28,8 @@ type gauges struct {
 	version  string
 	cfg      Config
 
-	health, stalls, unroutable, paused, messages, sagas metric.Int64ObservableGauge
-	age, overdue                                        metric.Float64ObservableGauge
+	health, stalls, unroutable, paused, breakers, messages, sagas metric.Int64ObservableGauge
+	age, overdue                                                  metric.Float64ObservableGauge
 
 	mu        sync.Mutex
 	counts    map[queue]map[operator.State]int64
@@ -65,6 +65,7 @@ func registerGauges(bus *cap.Bus, cfg Config, meter metric.Meter) (metric.Regist
 		stalls:     number("gocap.stalls", "Stages that have pending work and make no progress."),
 		unroutable: number("gocap.unroutable.topics", "Topics whose messages no queue accepts."),
 		paused:     number("gocap.group.paused", "1 if the group is paused, otherwise 0."),
+		breakers:   number("gocap.breaker.open", "1 if the subscription's circuit breaker is open, otherwise 0."),
 		messages:   number("gocap.messages", "Stored messages that have not succeeded, for all instances."),
 		sagas:      number("gocap.sagas.stuck", "Sagas that need attention or are overdue, up to 100 each."),
 		age:        seconds("gocap.backlog.age", "Time since the oldest unsent or unhandled message was stored."),
@@ -88,6 +89,9 @@ func (g *gauges) observe(ctx context.Context, o metric.Observer) error {
 	}
 	o.ObserveInt64(g.stalls, int64(len(h.Stalls)), g.attributes())
 	o.ObserveInt64(g.unroutable, int64(len(h.Untaken)), g.attributes())
+	for _, b := range h.Breakers {
+		o.ObserveInt64(g.breakers, oneIf(!b.Open.IsZero()), g.attributes(groupKey.String(b.Group), subscriberKey.String(b.Subscriber)))
+	}
 	backlogs := map[queue]gocap.Backlog{{box: operator.Published}: h.Unsent}
 	for _, group := range h.Groups {
 		backlogs[queue{operator.Received, group.Name}] = group.Unhandled

@@ -78,7 +78,7 @@ func table() []row {
 
 		// Engines. They do not know each other. Their tests run on the memory
 		// adapters, which import no module of others.
-		{pkg: "internal/consumer/admission"},
+		{pkg: "internal/consumer/admission", ours: []string{"storage"}},
 		engine("internal/consumer", "internal/consumer/admission").withTests("subscribe", "processor"), // its external tests wire it as a bus does
 		engine("subscribe", "internal/consumer"),
 		engine("processor", "internal/unroutable"),

@@ -19,6 +19,7 @@ type attempt struct {
 	inbox      *inboxTx
 	permit     *permit // nil if the attempt only repeats middleware; see task.handled
 	running    *Run
+	called     atomic.Bool // the application's function has started
 
 	tasks   []*task
 	members []member        // one for each task
@@ -59,8 +60,9 @@ func (j *job) newAttempt(next, work context.Context, tasks []*task, run *Run, on
 		inbox: &inboxTx{slots: rt.group.c.slots, ctx: ctx, cancel: cancel, clock: timeout, level: rt.Isolation},
 	}
 	if !onlyMiddleware {
-		a.permit = j.permit
+		a.permit, j.begun = j.permit, rt.breaker.Begin()
 	}
+	a.called.Store(onlyMiddleware)
 	for i, t := range tasks {
 		a.members[i].task, a.members[i].attempt = t, a
 	}

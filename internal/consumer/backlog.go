@@ -46,15 +46,12 @@ func (rt *route) waitBacklog(ctx context.Context, recs []*storage.Record) bool {
 			unkeyed++
 		}
 	}
-	if rt.hasOwnPool() { // its backlog is intended, and must not stop the other subscriptions
-		unkeyed, keyed = 0, 0
-	}
 	defer rt.draining.Release()
 	wait := backoff.Backoff{Min: 20 * time.Millisecond, Max: backlogRecheck}
 	// Rows with a key may all be behind a blocked one. Unless the workers are reducing the
 	// backlog, receiving continues up to the higher limit, so that it gets other keys.
-	for unkeyed > 0 && rt.backlogFull(ctx, &rt.unkeyedBacklog) ||
-		keyed > 0 && rt.busyWithKeys() && rt.backlogFull(ctx, &rt.keyedBacklog) ||
+	for unkeyed > 0 && rt.limitsBacklog() && rt.backlogFull(ctx, &rt.unkeyedBacklog) ||
+		keyed > 0 && rt.limitsBacklog() && rt.busyWithKeys() && rt.backlogFull(ctx, &rt.keyedBacklog) ||
 		ordered > 0 && rt.orderedBacklogFull(ctx) {
 		if !wait.Sleep(ctx) {
 			return false
@@ -64,6 +61,12 @@ func (rt *route) waitBacklog(ctx context.Context, recs []*storage.Record) bool {
 	rt.unkeyedBacklog.allowance.Add(-unkeyed)
 	rt.keyedBacklog.allowance.Add(-keyed)
 	return true
+}
+
+// limitsBacklog reports whether Sharing.MaxBacklog applies. The backlog behind a limit or an open breaker
+// is intended, and must not stop the other subscriptions. During a bulk retry, only the new rows count.
+func (rt *route) limitsBacklog() bool {
+	return !rt.hasOwnPool() && !rt.breaker.IsOpen() && (!rt.arrivals.repairing() || rt.arrivals.count() >= rt.group.c.maxArrivals()-maxRows)
 }
 
 // backlogFull enforces Sharing.MaxBacklog. It shows as a stall if no row is finished meanwhile.

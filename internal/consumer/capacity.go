@@ -64,6 +64,7 @@ func (rt *route) snapshot(shares bool) admission.Snapshot {
 		Rows: line.Rows, BusyOthers: line.Others, Stalled: line.Stalled, Mean: mean, Measured: measured,
 		Fresh: int(rt.load.fresh.Load()), Polled: int(rt.load.polled.Load()), Keyed: int(rt.load.keyed.Load()),
 		OtherVersions: int(rt.load.otherVersions.Load()), Reserved: rt.reserved.count(), Behind: rt.behind.Load(),
+		Turns: int(rt.turns.count.Load()), Capped: rt.TenantConcurrency > 0, Probing: rt.breaker.IsOpen(),
 		WaitingBytes: line.Bytes, Bytes: rt.load.total.bytes.Load(), MaxBytes: rt.group.c.maxBytes,
 	}
 }
@@ -108,9 +109,17 @@ func (c *Consumer) capacity(p admission.Poller) (queues []storage.Lane) {
 
 func (c *Consumer) keyCapacity(p admission.Poller) (queues []KeyRoom) {
 	for rt, limit := range c.pollLimits(p) {
-		queues = append(queues, KeyRoom{Group: rt.Group, Subscriber: rt.Name, Limit: limit, Ordered: rt.Ordered, Run: rt.batching().Size, Batching: rt.batching()})
+		queues = append(queues, rt.keyRoom(limit))
 	}
 	return queues
+}
+
+func (rt *route) keyRoom(limit int) KeyRoom {
+	l := KeyRoom{Group: rt.Group, Subscriber: rt.Name, Limit: limit, Ordered: rt.Ordered, Run: rt.batching().Size, Batching: rt.batching()}
+	if rt.breaker.IsOpen() {
+		l.Run = min(l.Run, 1)
+	}
+	return l
 }
 
 // pollLimits yields each subscription that is not paused, with the number of rows that a poll may take.

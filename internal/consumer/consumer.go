@@ -11,11 +11,11 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/internal/advice"
+	"github.com/capbus/gocap/internal/circuit"
 	"github.com/capbus/gocap/internal/engine"
 	"github.com/capbus/gocap/internal/extension"
 	"github.com/capbus/gocap/internal/limit"
 	"github.com/capbus/gocap/internal/ratelog"
-	"github.com/capbus/gocap/internal/wire"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/transport"
 )
@@ -80,6 +80,9 @@ type Route struct {
 	// Detached is set once the handler has been called with a context that does not show its attempt.
 	// With a limit, middleware has then replaced the context, and every attempt counts as a start.
 	Detached *atomic.Bool
+
+	Breaker           *circuit.Config // nil if it has none
+	TenantConcurrency int             // 0 means no limit
 }
 
 // Consumer receives the messages of its groups into the inbox and runs their
@@ -106,7 +109,8 @@ type Consumer struct {
 	reassigners  []*reassigner
 	handlersDone chan struct{}
 
-	pollerWaits, keyPollerWaits atomic.Bool // see capacityFreed
+	pollerWaits, keyPollerWaits atomic.Bool           // see capacityFreed
+	noTenants                   atomic.Pointer[error] // why the storage cannot poll by tenant yet
 }
 
 type queueKey struct{ group, subscriber string }
@@ -138,7 +142,7 @@ func New(cfg Config) *Consumer {
 		Log: cfg.Log, Policy: cfg.Policy, Batch: cfg.BatchSize, Suspects: max(1, cfg.Concurrency), Probation: cfg.Probation,
 		Gather: min(cfg.BatchSize, minWindow) / 2, Holds: c.holds,
 		Batching: func(rec *storage.Record) engine.Batching { return c.routeOf(rec).Batching },
-		Limited:  func(rec *storage.Record) bool { return c.routeOf(rec).limited() },
+		Limited:  func(rec *storage.Record) bool { return c.routeOf(rec).limited() || c.routeOf(rec).hasRules() },
 		Settled:  cfg.Trace.settled(cfg.Log), Start: c.start, Freed: c.onFreed, Later: func(in time.Duration, passed bool) { c.later(in, passed) },
 	}
 	if cfg.Callback != nil {
@@ -229,6 +233,9 @@ func (c *Consumer) Run(take, receive, work, last context.Context) {
 		}
 	}
 	for _, rt := range c.queues {
+		if rt.Retry == nil && c.sharing != nil {
+			loops.Go(func() { (&turnPoller{rt: rt}).run(take) })
+		}
 		for _, l := range rt.limiters {
 			loops.Go(func() { l.Run(last, c.handlersDone) })
 		}
@@ -268,6 +275,7 @@ func (c *Consumer) Admit(lease *engine.Lease, recs []*storage.Record) {
 		rt := c.routeOf(rec)
 		if rt != nil {
 			rt.reserved.remove(rec.ID)
+			rt.arrivals.polled(rec)
 		}
 		if rt == nil && !rec.Final {
 			c.unserved(lease.Context(), lease, rec, noSubscription)
@@ -299,18 +307,13 @@ func (c *Consumer) admit(lease *engine.Lease, fresh bool, recs []*storage.Record
 // start puts a row into its group's queue.
 func (c *Consumer) start(r *engine.Row) {
 	rt := c.queues[queueKey{r.Group, r.Subscriber}]
-	if c.cfg.TenantHeader != "" && rt.batchSize() > 1 {
+	if c.cfg.TenantHeader != "" {
 		c.setTenant(r)
 	}
 	rt.pool.queue.Add(rt, r)
 	signal(rt.group.holding)
-}
-
-func (c *Consumer) setTenant(r *engine.Row) {
-	headers, _ := wire.DecodeHeaders(r.Headers) // the attempt rejects a row with damaged headers
-	r.Tenant = headers[c.cfg.TenantHeader]
-	for _, behind := range r.Behind {
-		c.setTenant(behind)
+	if rt.turns.asleep.Load() {
+		signal(rt.turns.wake)
 	}
 }
 
@@ -333,7 +336,12 @@ func (c *Consumer) onFreed(rs []*engine.Row) {
 			rt.keyedRowLeaves()
 			rt.reserved.remove(r.ID) // a poll may have started it before it was reserved
 		}
+		if _, ok := r.Note.(passOn); ok {
+			rt.reserved.add(r.Record)
+			signal(rt.group.holding)
+		}
 		rt.load.leave(r.Record, r.Fresh)
+		rt.turns.leave(r.ID)
 		if r.Key != "" {
 			signal(c.keyFree)
 		}

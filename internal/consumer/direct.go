@@ -107,6 +107,7 @@ func (d *direct) reply(ctx, work context.Context, rt *route, r *engine.Row, err 
 	totals := rt.group.c.cfg.Renewer.Totals()
 	if err == nil {
 		totals.Count(storage.Succeed)
+		rt.failures.reset()
 		rt.running.Record(nil, 0)
 		if err := d.track(rt.group.acking, d.Ack()); err != nil { // delivered again
 			d.warn(ctx, r, "delivery not acked", err)
@@ -118,6 +119,9 @@ func (d *direct) reply(ctx, work context.Context, rt *route, r *engine.Row, err 
 		return false, nil
 	}
 	how := asControl(err)
+	if how == nil || how.verb == retryAfter {
+		rt.failures.add(storage.ID{}, err)
+	}
 	if how != nil && how.verb == snooze {
 		rt.running.Record(nil, 0)
 		wait := min(max(how.wait, time.Millisecond), rt.group.source.Retry.Wait, maxSnooze)

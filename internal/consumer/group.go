@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/internal/backoff"
+	"github.com/capbus/gocap/internal/circuit"
 	"github.com/capbus/gocap/internal/engine"
 	"github.com/capbus/gocap/internal/extension"
 	"github.com/capbus/gocap/internal/limit"
@@ -59,6 +60,10 @@ type route struct {
 	pool     *pool
 	limiters []*limit.Limiter
 	load     load
+	breaker  *circuit.Breaker // may be nil
+	failures failures
+	turns    turns
+	arrivals arrivals
 
 	startsItself bool        // its handler calls handlercall.Scope.StartHandler
 	unshared     atomic.Bool // see stopSharing
@@ -114,6 +119,16 @@ func (g *group) addRoute(r Route) *route {
 		g.pool.size = max(g.pool.size, r.Concurrency)
 	}
 	rt.load.version, rt.load.total = g.c.cfg.Version, &rt.pool.load
+	rt.turns.wake, rt.turns.tenants = make(chan struct{}, 1), map[storage.ID]string{}
+	if g.c.cfg.TenantHeader != "" {
+		rt.load.rows = map[storage.ID]int64{}
+	}
+	if r.Breaker != nil {
+		rt.breaker = circuit.New(*r.Breaker, rt.pool.queue.Wake)
+	}
+	if rt.hasRules() {
+		rt.pool.queue.Rules = engine.Rules[*route]{MayStart: (*route).mayStart, Alone: (*route).takeProbe}
+	}
 	g.window = max(g.window, 4*g.pool.size, 4*rt.workers(), (rt.workers()+1)*r.Batching.Size)
 	if r.Batching.Size > 0 {
 		rt.pool.queue.Batching = (*route).batching

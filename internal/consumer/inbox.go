@@ -204,6 +204,9 @@ func (g *group) admitFresh(s storedPart) {
 	mine := make(map[storage.ID]bool, len(s.fresh))
 	shared, polled := map[*route]bool{}, false
 	for _, rec := range s.fresh {
+		if rt := g.c.routeOf(rec); rt != nil && (rec.Shared || inOrder(rec)) && g.c.shares(s.lease) {
+			rt.arrived(rec)
+		}
 		switch {
 		case rec.Shared && g.c.routeOf(rec) == nil: // it is for another instance
 		case inOrder(rec):
@@ -217,7 +220,7 @@ func (g *group) admitFresh(s storedPart) {
 			rec.Final, rec.Status, rec.LastError = true, storage.Failed, rec.Fault
 			mine[rec.ID] = rec.FaultCallback
 		case rec.Subscriber == "":
-		case !g.c.shares(s.lease) && g.c.routeOf(rec).hasOwnPool():
+		case !g.c.shares(s.lease) && (g.c.routeOf(rec).hasOwnPool() || g.c.routeOf(rec).breaker.IsOpen()):
 			polled = true // in memory, it would fill the group's window
 		default:
 			mine[rec.ID] = true

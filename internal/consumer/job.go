@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/internal/backoff"
+	"github.com/capbus/gocap/internal/circuit"
 	"github.com/capbus/gocap/internal/engine"
 	"github.com/capbus/gocap/storage"
 )
@@ -20,6 +21,8 @@ type job struct {
 	tasks   []*task         // in the order of each key
 	blocked map[string]bool // ordering keys with a row that has not succeeded
 	permit  *permit         // for the next attempt; nil if that has yet to acquire one
+	probe   *circuit.Probe  // lets attempts start under an open breaker, until one has failed
+	begun   circuit.Tick    // of the latest attempt that could call the handler
 }
 
 // task is a row of a job.
@@ -38,6 +41,9 @@ type task struct {
 
 func (rt *route) newJob(heads []*engine.Row, p *permit) *job {
 	j, size := &job{rt: rt, permit: p, tasks: make([]*task, 0, len(heads))}, rt.batchSize()
+	if j.probe, _ = heads[0].Note.(*circuit.Probe); j.probe != nil {
+		size = 1
+	}
 	for _, head := range heads {
 		for _, r := range head.Run() {
 			j.tasks = append(j.tasks, &task{Row: r, maxBatch: size})
@@ -49,6 +55,7 @@ func (rt *route) newJob(heads []*engine.Row, p *permit) *job {
 // run starts attempts until next ends. Their handlers are cancelled when work ends.
 func (j *job) run(next, work context.Context) {
 	defer j.releasePermit()
+	defer j.returnProbe()
 	for tasks := j.nextTasks(); len(tasks) > 0; tasks = j.nextTasks() {
 		j.repeatOnConflict(next, work, tasks)
 	}
@@ -98,8 +105,8 @@ func (j *job) repeatOnConflict(next, work context.Context, tasks []*task) {
 }
 
 // start is the only way to begin an attempt. It waits for a permit unless the job has one. It then
-// checks the rows and claims those that were recovered from a crash, after which nothing waits.
-// If any task may not start, it releases that one and returns nil.
+// checks the rows and claims those that were recovered from a crash. After that, an attempt waits only
+// for its transaction, and briefly for a rate. If any task may not start, it releases that one and returns nil.
 //
 // An attempt that only repeats middleware calls no handler. It needs no permit, and starts even
 // during a pause or a shutdown, because releasing its rows would repeat the handler's effects.
@@ -107,6 +114,12 @@ func (j *job) start(next, work context.Context, tasks []*task) *attempt {
 	rt, executor, lease := j.rt, j.rt.group.c.executor, tasks[0].Lease
 	if slices.ContainsFunc(tasks, func(t *task) bool { return t.handled }) && work.Err() == nil && !lease.Over() {
 		return j.newAttempt(next, work, tasks, rt.group.continueRun(tasks[0].Row), true)
+	}
+	if j.probe == nil && rt.breaker.IsOpen() {
+		for _, t := range tasks {
+			j.release(t)
+		}
+		return nil
 	}
 	if j.permit == nil {
 		if rt.limited() {

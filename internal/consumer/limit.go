@@ -75,6 +75,7 @@ func (a *attempt) startHandler(ctx context.Context) error {
 	if err := a.recheck(); err != nil { //nolint:contextcheck // it ends with the attempt
 		return err
 	}
+	a.called.Store(true)
 	return a.usePermit(ctx)
 }
 

@@ -1,6 +1,9 @@
 package consumer
 
 import (
+	"maps"
+	"slices"
+	"sync"
 	"sync/atomic"
 
 	"github.com/capbus/gocap/internal/engine"
@@ -15,6 +18,9 @@ type load struct {
 	fresh         atomic.Int64 // rows from the transport
 	polled, keyed atomic.Int64 // rows from a poll, without a key and with one
 	otherVersions atomic.Int64 // those of polled and keyed that belong to additional versions
+
+	mu   sync.Mutex
+	rows map[storage.ID]int64 // nil unless the bus has tenants
 }
 
 // totalLoad is the sum for the subscriptions that share a memory limit.
@@ -43,4 +49,18 @@ func (l *load) add(rec *storage.Record, fresh bool, n int64) {
 	if !fresh && rec.Version != l.version {
 		l.otherVersions.Add(n)
 	}
+	if l.rows != nil {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		if l.rows[rec.ID] += n; l.rows[rec.ID] == 0 { // a row can enter again just before it has left
+			delete(l.rows, rec.ID)
+		}
+	}
+}
+
+// ids returns the rows in flight, if the bus has tenants.
+func (l *load) ids() []storage.ID {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return slices.Collect(maps.Keys(l.rows))
 }

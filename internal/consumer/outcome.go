@@ -24,6 +24,7 @@ func (a *attempt) succeed(committed bool, tasks ...*task) {
 	rt, c := a.rt, a.rt.group.c
 	for _, t := range tasks {
 		t.done = true
+		a.noteSuccess(t.Row)
 		t.Attempted(a.running.Since, nil)
 	}
 	rt.running.Record(nil, 0)
@@ -65,7 +66,7 @@ func (a *attempt) recordNoTx(ctx context.Context, r *engine.Row, failed error) {
 func (a *attempt) recordOutcome(ctx context.Context, stage *engine.Stage, r *engine.Row, err error) {
 	rt := a.rt
 	r.Attempted(a.running.Since, err)
-	o := rt.outcome(r, err)
+	o := a.noteFailure(ctx, r, err, rt.outcome(r, err))
 	if o.Kind == storage.Retry {
 		stage.RecordRetry(r, err, o.After)
 	} else if asControl(err) != nil {

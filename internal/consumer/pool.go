@@ -50,6 +50,7 @@ func (p *pool) workOnce(next, work context.Context) bool {
 	if len(rows) == 0 {
 		return true
 	}
+	defer p.queue.TenantDone(rt, rows[0].Tenant)
 	defer func() { rt.duration.add(time.Since(begun)) }()
 	if d, direct := rows[0].Note.(*direct); direct {
 		rt.runDirect(work, rows[0], d)

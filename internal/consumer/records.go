@@ -91,7 +91,7 @@ func checkHeaders(h map[string]string) error {
 // record is the row of one subscription; key is what the message was ordered by.
 func (rt *Route) record(base *storage.Record, key string) *storage.Record {
 	rec := *base
-	rec.ID, rec.Subscriber = ids.New(), rt.Name
+	rec.ID, rec.Subscriber, rec.Tenant = ids.New(), rt.Name, rt.group.c.tenantOf(base)
 	if rt.Ordered {
 		rec.Key, rec.FaultHold = ids.Short(key), rt.Holds
 	}

@@ -3,6 +3,7 @@ package consumer
 import (
 	"context"
 	"log/slog"
+	"slices"
 	"sync"
 	"time"
 
@@ -29,6 +30,10 @@ type Sharing struct {
 	MaxOrderedBacklog int
 	// Poll requests a poll for a subscription's unowned rows. It must not block.
 	Poll func(group, subscriber string)
+	// PollKeys is processor.Order.PollKeys.
+	PollKeys func(ctx context.Context, lease *engine.Lease, l KeyRoom, keys []string, admit func(*engine.Lease, []*storage.Record)) (map[string]bool, error)
+	// TakenOver is called with rows that were taken over; may be nil.
+	TakenOver func(ctx context.Context, recs []*storage.Record)
 }
 
 // Share enables sharing. It is called before Run.
@@ -98,7 +103,7 @@ func (rt *route) pollShared() {
 }
 
 // reservations are the rows with a key that this instance has stored as its own and
-// not yet started. They wait in the table. It is safe for concurrent use.
+// not yet started, and those marked with passOn. They wait in the table. It is safe for concurrent use.
 type reservations struct {
 	mu   sync.Mutex
 	rows map[storage.ID]reservation
@@ -187,7 +192,8 @@ func (rt *route) shareSurplus(ctx context.Context, lease *engine.Lease) (again b
 		age = 0
 	}
 	ids, keys := rt.reserved.expire(age, &g.c.executor.InFlight)
-	expired, unkeyed := len(ids), false
+	keys = slices.DeleteFunc(keys, func(key string) bool { return key == "" })
+	expired, unkeyed := len(ids), len(keys) < len(ids)
 	for _, r := range queued {
 		if ids = append(ids, r.ID); r.Key != "" {
 			keys = append(keys, r.Key)
@@ -201,7 +207,9 @@ func (rt *route) shareSurplus(ctx context.Context, lease *engine.Lease) (again b
 	g.share(ctx, lease, ids)
 	g.c.executor.InFlight.Leave(ids[:expired]...)
 	for _, r := range queued {
-		g.c.executor.Release(r)
+		if g.c.executor.Release(r); !r.Rescheduled && r.Status == storage.Scheduled {
+			rt.arrived(r.Record)
+		}
 	}
 	if unkeyed {
 		rt.pollShared()

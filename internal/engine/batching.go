@@ -1,9 +1,6 @@
 package engine
 
-import (
-	"slices"
-	"time"
-)
+import "time"
 
 // Batching is how the rows of a line of a Queue are gathered. The zero value gathers none.
 type Batching struct {
@@ -17,43 +14,45 @@ type Batching struct {
 // gathering reports whether a line waits for more rows, and then sets the alarm. Retries and
 // recovered rows do not wait.
 func (q *Queue[K]) gathering(l *line[K]) bool {
-	if l.batching.Wait == 0 || len(l.suspects)+len(l.again) > 0 || l.rows >= l.batching.Size || l.bytes >= q.maxBytes(l.key) {
+	if l.batching.Wait == 0 || len(l.suspects) > 0 || l.rows >= l.batching.Size || l.bytes >= q.maxBytes(l.key) {
 		return false
 	}
-	until, now := l.fresh[0].arrived.Add(l.batching.Wait), time.Now()
+	now := time.Now()
+	first := now
+	for e := l.turns.Front(); e != nil; e = e.Next() {
+		t := e.Value.(*tenantLine)
+		if len(t.again) > 0 {
+			return false
+		}
+		if t.fresh[0].arrived.Before(first) {
+			first = t.fresh[0].arrived
+		}
+	}
+	until := first.Add(l.batching.Wait)
 	if !until.After(now) {
 		return false
 	}
 	if !q.alarm.After(now) || until.Before(q.alarm) {
 		q.alarm = until
-		time.AfterFunc(until.Sub(now), q.wakeAll)
+		time.AfterFunc(until.Sub(now), q.Wake)
 	}
 	return true
 }
 
 // takeBatch takes rows of one tenant. They are also of one kind, so that a row that has failed
 // does not spoil a batch of new ones. A row that has passed the gate goes alone.
-func (l *line[K]) takeBatch(maxBytes int64) (rs []*Row) {
-	from, room := l.source(), l.batching.Size
-	if from == &l.suspects {
-		room = 1
+func (q *Queue[K]) takeBatch(l *line[K]) []*Row {
+	t, from := l.next(q.Rules)
+	if t == nil {
+		return nil
 	}
-	l.turn = !l.turn
-	list, skipped, i := *from, 0, 0
-	for first := list[0]; i < len(list) && room > 0; i++ {
-		r := list[i]
-		if r.Tenant != first.Tenant {
-			list[skipped] = r
-			skipped++
-			continue
-		}
-		rows, bytes := r.weight()
-		if room, maxBytes = room-rows, maxBytes-bytes; r != first && (room < 0 || maxBytes < 0 || r.Lease != first.Lease) {
-			break
-		}
-		l.count(r, -1)
-		rs = append(rs, r)
+	size := max(1, l.batching.Size)
+	if q.Rules.Alone != nil && q.Rules.Alone(l.key, (*from)[0]) || from == &l.suspects {
+		size = 1
 	}
-	*from = slices.Delete(list, skipped, i)
+	t.running++
+	rs := l.take(nil, t, from, size, q.maxBytes(l.key))
+	q.tidy(l)
+	q.wakeNext()
 	return rs
 }

@@ -22,7 +22,8 @@ type Row struct {
 	Lease *Lease // under which the row is owned
 	Fresh bool   // inserted by this process, not found by a poll
 	Note  any    // for the caller's use
-	// Tenant, if the caller sets it, keeps the row out of the batches of other tenants.
+	// Tenant, if the caller sets it, makes the row take turns with those of other tenants, and keeps it
+	// out of their batches.
 	Tenant string
 	// Succeeded is set when the row's success is stored.
 	Succeeded bool
@@ -77,8 +78,7 @@ type Config struct {
 	Holds func(*storage.Record) bool
 	// Batching, if set, returns how an unfinished row is batched.
 	Batching func(*storage.Record) Batching
-	// Limited, if set, reports whether an unfinished row waits for a permit, in workers that no
-	// other subscription needs.
+	// Limited, if set, reports whether an unfinished row may have to wait although a worker is free.
 	Limited func(*storage.Record) bool
 	// Policy gives the outcome of rows that reach MaxTakeovers.
 	Policy Policy

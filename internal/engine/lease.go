@@ -25,8 +25,9 @@ type Lease struct {
 	storage.Member
 
 	renewer     *Renewer
-	sharer      storage.Sharer  // may be nil
-	glancer     storage.Glancer // may be nil
+	sharer      storage.Sharer       // may be nil
+	glancer     storage.Glancer      // may be nil
+	tenants     storage.TenantPoller // may be nil
 	watchdog    *Watchdog
 	pendingWork pendingWork
 	ctx         context.Context //nolint:containedctx // a lease is a span of time; this is its end
@@ -133,6 +134,7 @@ func (r *Renewer) Join(ctx context.Context) error {
 	tctx, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
 	lease := &Lease{Member: m, renewer: r, watchdog: r.watchdog, pendingWork: pendingWork{pendingQuery: &r.pendingQuery}, ctx: tctx, cancel: cancel}
 	lease.sharer, _ = storage.As[storage.Sharer](m)
+	lease.tenants, _ = storage.As[storage.TenantPoller](m)
 	lease.glancer, _ = storage.As[storage.Glancer](m)
 	// The lease counts from before the write was sent, on the monotonic clock.
 	lease.expiry = time.AfterFunc(lease.extend(begun), func() { cancel(ErrLeaseLost) })

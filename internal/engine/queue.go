@@ -4,23 +4,23 @@ import (
 	"container/list"
 	"context"
 	"math"
-	"slices"
 	"sync"
 	"time"
 )
 
 // Queue holds in-flight rows until a worker is free, in one line per key. The line with
 // the fewest runs goes next, so a slow one cannot keep all workers. Equal lines take
-// turns, and retries alternate with first attempts, so nothing starves.
+// turns. The same holds for the tenants of a line, whose retries alternate with their first attempts.
 // Rows recovered from a crash go first: the gate lets only a few pass, and the
 // others wait for them. It is safe for concurrent use.
 type Queue[K comparable] struct {
 	limit func(K) int
 	// MaxBytes, if set before the first use, bounds the size of a run of several rows.
 	MaxBytes func(K) int64
-	// Batching, if set before the first use, makes lines gather their rows. Next then takes a
-	// batch of such a line, whatever its n.
+	// Batching, if set before the first use, makes lines gather their rows. Take then returns a batch.
 	Batching func(K) Batching
+	// Rules may be set before the first use.
+	Rules Rules[K]
 
 	mu    sync.Mutex
 	some  *sync.Cond
@@ -30,18 +30,13 @@ type Queue[K comparable] struct {
 	alarm time.Time  // when the workers are woken for a line that gathers
 }
 
-type line[K comparable] struct {
-	key          K
-	batching     Batching
-	rows         int    // that wait, including those behind others
-	bytes        int64  // of those
-	suspects     []*Row // recovered from a crash
-	fresh, again []*Row
-	turn         bool // a retry goes next
-	running      int
-	reserved     int           // those of running that have yet to call Take
-	moved        time.Time     // when a run last ended, or began with no other running
-	slot         *list.Element // in the ring; nil: no rows wait
+// Rules restrict the runs that Take begins. They are optional, and are called with the queue locked.
+type Rules[K comparable] struct {
+	// MayStart reports whether a tenant that has some runs may begin another. If it becomes true
+	// although no run has ended, its owner must call Queue.Wake.
+	MayStart func(key K, tenant string, running int) bool
+	// Alone is called once for the first row of each run, and reports whether no other may join it.
+	Alone func(key K, first *Row) bool
 }
 
 // NewQueue returns an empty queue. limit returns how many runs a key may have at
@@ -58,22 +53,13 @@ func (q *Queue[K]) Add(key K, r *Row) {
 	defer q.mu.Unlock()
 	l := q.lines[key]
 	if l == nil {
-		l = &line[K]{key: key}
+		l = &line[K]{key: key, tenants: map[string]*tenantLine{}}
 		q.lines[key] = l
 	}
 	if q.Batching != nil {
 		l.batching = q.Batching(key)
 	}
-	if l.count(r, 1); l.batching.Wait > 0 {
-		r.arrived = time.Now().Add(-r.Age)
-	}
-	if r.claim >= suspect {
-		l.suspects = append(l.suspects, r)
-	} else if r.Retries > 0 {
-		l.again = append(l.again, r)
-	} else {
-		l.fresh = append(l.fresh, r)
-	}
+	l.add(r)
 	if l.slot == nil {
 		l.slot = q.ring.PushBack(l)
 	}
@@ -103,7 +89,7 @@ func (q *Queue[K]) Together(add func()) {
 // that begins so ends with Done. It reports false when ctx has ended.
 func (q *Queue[K]) Next(ctx context.Context, n int) (key K, rs []*Row, ok bool) {
 	q.mu.Lock()
-	if l := q.begin(ctx); l != nil {
+	if l, _ := q.begin(ctx); l != nil {
 		key, rs, ok = l.key, q.take(l, n), true
 	}
 	q.mu.Unlock()
@@ -116,21 +102,22 @@ func (q *Queue[K]) Next(ctx context.Context, n int) (key K, rs []*Row, ok bool) 
 func (q *Queue[K]) Reserve(ctx context.Context) (key K, lease *Lease, ok bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	l := q.begin(ctx)
+	l, first := q.begin(ctx)
 	if l == nil {
 		return key, nil, false
 	}
 	l.reserved++
 	q.wakeNext()
-	return l.key, (*l.source())[0].Lease, true
+	return l.key, first.Lease, true
 }
 
-// Take is called once after Reserve. It returns no rows if they have gone meanwhile.
+// Take is called once after Reserve. It returns no rows if they have gone meanwhile. Otherwise
+// the caller also calls TenantDone, before Done.
 func (q *Queue[K]) Take(key K) (rs []*Row) {
 	q.mu.Lock()
 	l := q.lines[key]
 	if l.reserved--; l.slot != nil && !q.gathering(l) {
-		rs = q.take(l, 1)
+		rs = q.takeBatch(l)
 	}
 	q.mu.Unlock()
 	began(rs...)
@@ -138,33 +125,37 @@ func (q *Queue[K]) Take(key K) (rs []*Row) {
 }
 
 // begin waits for a line that can start a run, and returns nil when ctx has ended. q.mu must be held.
-func (q *Queue[K]) begin(ctx context.Context) *line[K] {
-	l := q.free()
+func (q *Queue[K]) begin(ctx context.Context) (l *line[K], first *Row) {
+	l, first = q.free()
 	if l == nil {
-		defer context.AfterFunc(ctx, q.wakeAll)()
+		defer context.AfterFunc(ctx, q.Wake)()
 	}
-	for ; l == nil && ctx.Err() == nil; l = q.free() {
+	for ; l == nil && ctx.Err() == nil; l, first = q.free() {
 		q.some.Wait()
 	}
 	if ctx.Err() != nil {
 		q.some.Signal() // pass on a wake-up that was meant for this call
-		return nil
+		return nil, nil
 	}
 	if l.running++; l.running == 1 {
 		l.moved = time.Now()
 	}
 	q.ring.MoveToBack(l.slot)
-	return l
+	return l, first
 }
 
 // wakeNext wakes another worker, because Together has woken only one for each line.
 func (q *Queue[K]) wakeNext() {
-	if q.Batching != nil && q.free() != nil {
+	if q.Batching == nil && q.Rules.MayStart == nil {
+		return
+	}
+	if l, _ := q.free(); l != nil {
 		q.some.Signal()
 	}
 }
 
-func (q *Queue[K]) wakeAll() {
+// Wake makes the waiting workers look for rows again.
+func (q *Queue[K]) Wake() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.some.Broadcast()
@@ -177,76 +168,58 @@ func (q *Queue[K]) maxBytes(key K) int64 {
 	return q.MaxBytes(key)
 }
 
-func (q *Queue[K]) take(l *line[K], n int) (rs []*Row) {
-	if l.batching.Size > 0 {
-		rs = l.takeBatch(q.maxBytes(l.key))
-	} else {
-		rs = l.take(n, q.maxBytes(l.key))
+func (q *Queue[K]) take(l *line[K], n int) []*Row {
+	rs, maxBytes := make([]*Row, 0, min(n, l.rows)), q.maxBytes(l.key)
+	for len(rs) < n {
+		t, from := l.next(q.Rules)
+		if t == nil {
+			break
+		}
+		if maxBytes -= Size((*from)[0].Record); len(rs) > 0 && (maxBytes < 0 || (*from)[0].Lease != rs[0].Lease) {
+			break
+		}
+		rs = l.take(rs, t, from, 1, 0)
 	}
-	if len(l.suspects)+len(l.fresh)+len(l.again) == 0 {
-		q.ring.Remove(l.slot)
-		l.slot = nil
-	}
-	q.wakeNext()
+	q.tidy(l)
 	return rs
 }
 
-func (q *Queue[K]) free() *line[K] {
-	var first *line[K]
+// tidy is called after rows or runs of a line have left.
+func (q *Queue[K]) tidy(l *line[K]) {
+	if l.rows == 0 && l.slot != nil {
+		q.ring.Remove(l.slot)
+		l.slot = nil
+	}
+	if l.rows+l.running == 0 {
+		delete(q.lines, l.key)
+	}
+}
+
+// free returns the line whose turn it is, with its next row, or nil.
+func (q *Queue[K]) free() (best *line[K], first *Row) {
 	for e := q.ring.Front(); e != nil; e = e.Next() {
 		l := e.Value.(*line[K])
 		if l.running >= max(1, q.limit(l.key)) || l.rows <= l.reserved*max(1, l.batching.Size) || q.gathering(l) {
 			continue
 		}
-		if len(l.suspects) > 0 {
-			return l
-		}
-		if first == nil || l.running < first.running {
-			first = l
+		switch _, from := l.next(q.Rules); {
+		case from == &l.suspects:
+			return l, (*from)[0]
+		case from != nil && (best == nil || l.running < best.running):
+			best, first = l, (*from)[0]
 		}
 	}
-	return first
+	return best, first
 }
 
-func (l *line[K]) take(n int, maxBytes int64) []*Row {
-	rs := make([]*Row, 0, min(n, len(l.suspects)+len(l.fresh)+len(l.again)))
-	for len(rs) < n {
-		from := l.source()
-		if len(*from) == 0 || len(rs) > 0 && (*from)[0].Lease != rs[0].Lease {
-			break
-		}
-		if maxBytes -= Size((*from)[0].Record); maxBytes < 0 && len(rs) > 0 {
-			break
-		}
-		rs, l.turn = append(rs, l.pop(from)), !l.turn
-	}
-	return rs
-}
-
-// source returns the list whose turn it is.
-func (l *line[K]) source() *[]*Row {
-	switch {
-	case len(l.suspects) > 0:
-		return &l.suspects
-	case len(l.fresh) == 0 || l.turn && len(l.again) > 0:
-		return &l.again
-	}
-	return &l.fresh
-}
-
-func (l *line[K]) pop(from *[]*Row) *Row {
-	r := (*from)[0]
-	(*from)[0] = nil
-	if *from = (*from)[1:]; len(*from) == 0 {
-		*from = nil
-	}
-	l.count(r, -1)
-	return r
-}
-
-func (l *line[K]) count(r *Row, sign int) {
-	rows, bytes := r.weight()
-	l.rows, l.bytes = l.rows+sign*rows, l.bytes+int64(sign)*bytes
+// TenantDone ends the tenant's run that Take began.
+func (q *Queue[K]) TenantDone(key K, tenant string) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	l := q.lines[key]
+	t := l.tenants[tenant]
+	t.running--
+	l.tidy(t)
 }
 
 // Done ends a run that Next began.
@@ -256,9 +229,7 @@ func (q *Queue[K]) Done(key K) {
 	l := q.lines[key]
 	l.running--
 	l.moved = time.Now()
-	if l.running == 0 && l.slot == nil {
-		delete(q.lines, key)
-	}
+	q.tidy(l)
 	q.some.Signal()
 }
 
@@ -269,12 +240,8 @@ func (q *Queue[K]) Empty() []*Row {
 	var rs []*Row
 	for e := q.ring.Front(); e != nil; e = q.ring.Front() {
 		l := e.Value.(*line[K])
-		rs = append(append(append(rs, l.suspects...), l.fresh...), l.again...)
-		l.suspects, l.fresh, l.again, l.slot, l.rows, l.bytes = nil, nil, nil, nil, 0, 0
-		q.ring.Remove(e)
-		if l.running == 0 {
-			delete(q.lines, l.key)
-		}
+		rs = append(rs, l.empty()...)
+		q.tidy(l)
 	}
 	return rs
 }
@@ -285,6 +252,7 @@ type Load struct {
 	Bytes   int64         // of the waiting rows
 	Stalled time.Duration // how long it has had runs without completing one
 	Others  int           // other lines that have rows
+	Blocked bool          // rows wait, and the Rules let none of them start
 }
 
 // Load returns the state of a line.
@@ -299,11 +267,33 @@ func (q *Queue[K]) Load(key K) Load {
 	if l.running > 0 {
 		load.Stalled = time.Since(l.moved)
 	}
+	if q.Rules.MayStart != nil && l.rows > 0 {
+		t, _ := l.next(q.Rules)
+		load.Blocked = t == nil
+	}
 	return load
 }
 
-// Trim takes n waiting rows of a lease off the end of a line, in whole runs, first attempts
-// before retries. Rows recovered from a crash stay if they have a slot of the gate.
+// TenantLoad describes a tenant's part of a line.
+type TenantLoad struct{ Waiting, Running int }
+
+// Tenants returns the tenants that have rows or runs in a line.
+func (q *Queue[K]) Tenants(key K) map[string]TenantLoad {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	l := q.lines[key]
+	if l == nil {
+		return nil
+	}
+	loads := make(map[string]TenantLoad, len(l.tenants))
+	for name, t := range l.tenants {
+		loads[name] = TenantLoad{t.rows, t.running}
+	}
+	return loads
+}
+
+// Trim takes n waiting rows of a lease out of a line, in whole runs, those first that would wait
+// longest. Rows recovered from a crash stay if they have a slot of the gate.
 func (q *Queue[K]) Trim(key K, lease *Lease, n int) (rs []*Row) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -311,19 +301,13 @@ func (q *Queue[K]) Trim(key K, lease *Lease, n int) (rs []*Row) {
 	if l == nil || l.slot == nil {
 		return nil
 	}
-	for _, from := range []*[]*Row{&l.fresh, &l.again} {
-		for i := len(*from) - 1; i >= 0 && len(rs) < n; i-- {
-			if r := (*from)[i]; r.Lease == lease {
-				l.count(r, -1)
-				rs, *from = append(rs, r.Run()...), slices.Delete(*from, i, i+1)
-			}
+	for len(rs) < n {
+		r := l.trim(lease)
+		if r == nil {
+			break
 		}
+		rs = append(rs, r.Run()...)
 	}
-	if len(l.suspects)+len(l.fresh)+len(l.again) == 0 {
-		q.ring.Remove(l.slot)
-		if l.slot = nil; l.running == 0 {
-			delete(q.lines, key)
-		}
-	}
+	q.tidy(l)
 	return rs
 }

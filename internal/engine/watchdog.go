@@ -227,3 +227,12 @@ func (lease *Lease) Backlog(ctx context.Context, q storage.BacklogQuery) (int, e
 	defer lease.watchdog.Enter(ctx, "counting the backlog")()
 	return lease.sharer.Backlog(ctx, q)
 }
+
+// CanPollTenants reports whether the storage supports PollTenants.
+func (lease *Lease) CanPollTenants() bool { return lease.tenants != nil }
+
+// PollTenants implements storage.TenantPoller. It requires CanPollTenants.
+func (lease *Lease) PollTenants(ctx context.Context, q storage.TenantQuery) (storage.TenantPage, error) {
+	defer lease.watchdog.Enter(ctx, "polling by tenant")()
+	return lease.tenants.PollTenants(ctx, q)
+}

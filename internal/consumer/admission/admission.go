@@ -27,6 +27,8 @@ type Snapshot struct {
 	Limited      bool // it has a limit across instances, or its own workers
 	BatchHandler bool // its handler takes a slice
 	Shares       bool // other instances can take the rows that it leaves unowned
+	Capped       bool // it limits the workers of a tenant
+	Probing      bool // its circuit breaker is open
 
 	Rows       int           // that wait for a worker, plus as many as its running workers can hold
 	BusyOthers int           // other subscriptions that use its pool now
@@ -37,6 +39,7 @@ type Snapshot struct {
 	Fresh         int  // rows in flight that came from the transport
 	Polled, Keyed int  // rows in flight that came from a poll, without a key and with one
 	OtherVersions int  // those of Polled and Keyed that belong to additional versions
+	Turns         int  // those of Polled and Keyed that use TurnCapacity
 	Reserved      int  // owned rows with a key that wait in the table
 	Behind        bool // unowned rows without a key wait in the table
 
@@ -57,7 +60,17 @@ func (c capacity) total() int { return c.running + c.ahead }
 
 func (c capacity) free() int { return max(0, c.total()-c.load) }
 
+// capacity is that of the ordinary polls and the receiver.
 func (s Snapshot) capacity() capacity {
+	c := s.estimate()
+	c.load = max(0, c.load-min(s.Turns, 2*c.total()))
+	return c
+}
+
+func (s Snapshot) estimate() capacity {
+	if s.Probing { // it needs only the next probe, and another instance may be able to handle the rest
+		return capacity{load: max(0, s.Rows-s.OtherVersions), running: 1, measured: true, slow: true}
+	}
 	c, cost := capacity{load: max(0, s.Rows-s.OtherVersions), running: s.Workers * s.BatchSize, measured: s.Measured}, s.Mean
 	if s.Stalled >= StallAfter {
 		cost, c.measured = max(cost, s.Stalled), true
@@ -69,7 +82,7 @@ func (s Snapshot) capacity() capacity {
 	// Busy subscriptions divide the pool's workers among themselves.
 	workerTime := min(span*time.Duration(s.Workers), span*time.Duration(s.PoolSize)/time.Duration(s.BusyOthers+1))
 	c.ahead = int(min(workerTime/max(cost/time.Duration(s.BatchSize), 1), time.Duration(s.Window)))
-	if c.slow = c.total() < s.Window; s.Limited { // it must never keep the receiver waiting
+	if c.slow = c.total() < s.Window; s.Limited || s.Capped { // it must never keep the receiver waiting
 		c.slow, c.ahead = true, min(c.ahead, s.Window/2)
 	}
 	if c.slow && s.BatchHandler { // a free worker takes what waits, however little
@@ -101,11 +114,12 @@ func (s Snapshot) Poll(p Poller) int {
 	if p.Keyed {
 		inFlight = s.Keyed
 	}
+	inFlight = max(0, inFlight-s.Turns)
 	c, most := s.capacity(), s.windowLeft(inFlight)
 	switch {
 	case s.outOfBytes(), !p.Keyed && most < s.Window/4:
 		return 0
-	case !s.Shares:
+	case !s.Shares && !s.Probing:
 		return most
 	case p.OtherVersion: // free capacity does not wake this poller, so it takes several horizons
 		return min(max(0, 4*c.total()-s.OtherVersions), most)
@@ -121,6 +135,25 @@ func (s Snapshot) Poll(p Poller) int {
 		return 0 // wait until a poll is worth its statements
 	}
 	return min(c.free(), most)
+}
+
+// TurnCapacity returns how many rows may be in flight that were fetched from behind a backlog, in
+// addition to the others.
+func (s Snapshot) TurnCapacity() int {
+	c := s.estimate()
+	switch {
+	case s.Bytes > s.MaxBytes:
+		return 0
+	case !c.measured || s.lowOnBytes():
+		return c.running
+	}
+	return min(c.total(), max(c.running, s.Window/2))
+}
+
+// Crowded reports whether due rows may be waiting in the table for capacity.
+func (s Snapshot) Crowded() bool {
+	c := s.estimate()
+	return s.Behind || c.load >= c.running || s.outOfBytes()
 }
 
 // ReceiverWaits reports whether the receiver waits before it stores more rows. A short wait for

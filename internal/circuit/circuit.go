@@ -1,0 +1,238 @@
+// Package circuit is the circuit breaker of one subscription in one instance.
+package circuit
+
+import (
+	"slices"
+	"sync"
+	"time"
+)
+
+const (
+	// While a breaker is open, a tenant with fewer than tenantProbes failures is probed without a wait,
+	// because the fault may be another tenant's. Each opening allows spareProbes such probes.
+	tenantProbes, spareProbes = 3, 30
+	// maxRemembered bounds the failed messages that a breaker remembers.
+	maxRemembered = 50_000
+	// idleAfter is how long a probe must find no message before the breaker may close without one.
+	idleAfter = 2 * time.Minute
+)
+
+// Config configures a Breaker. All fields must be positive.
+type Config struct {
+	// The breaker opens when Failures of the last Window messages have failed.
+	Window, Failures int
+	// The wait between probes doubles from Interval to MaxInterval.
+	Interval, MaxInterval time.Duration
+}
+
+// Message identifies a message.
+type Message struct {
+	ID     [16]byte
+	Tenant string
+}
+
+// Tick orders the events of a breaker, which a coarse clock could not.
+type Tick uint64
+
+// Breaker is safe for concurrent use. A nil Breaker is always closed.
+type Breaker struct {
+	cfg Config
+	due func()
+
+	mu        sync.Mutex
+	tick      Tick
+	succeeded Tick // when the latest successful attempt began
+	recent    []result
+	failed    map[[16]byte]failures
+	open      *opening // nil while closed
+}
+
+type result struct {
+	Message
+
+	failed bool
+}
+
+type failures struct{ first, last Tick }
+
+// opening is the state of an open breaker.
+type opening struct {
+	since    time.Time
+	tick     Tick
+	next     time.Time // of the next scheduled probe
+	interval time.Duration
+	timer    *time.Timer
+	spare    int
+	used     map[string]int // by tenant: failures at the opening, plus spare probes
+}
+
+// New returns a closed breaker. It calls due, on another goroutine, when a probe may start.
+func New(cfg Config, due func()) *Breaker {
+	return &Breaker{cfg: cfg, due: due, failed: map[[16]byte]failures{}}
+}
+
+// OpenSince returns when the breaker opened, or zero if it is closed.
+func (b *Breaker) OpenSince() (since time.Time) {
+	b.ifOpen(func(o *opening) { since = o.since })
+	return since
+}
+
+// IsOpen reports whether only probes may start.
+func (b *Breaker) IsOpen() bool { return !b.OpenSince().IsZero() }
+
+func (b *Breaker) ifOpen(f func(*opening)) {
+	if b == nil {
+		return
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.open != nil {
+		f(b.open)
+	}
+}
+
+// Allows reports whether a message of the tenant may start.
+func (b *Breaker) Allows(tenant string) bool {
+	allows := true
+	b.ifOpen(func(o *opening) { allows = o.hasSpare(tenant) || !time.Now().Before(o.next) })
+	return allows
+}
+
+func (o *opening) hasSpare(tenant string) bool { return o.spare > 0 && o.used[tenant] < tenantProbes }
+
+// Probe is the right to make one attempt while a breaker is open.
+type Probe struct {
+	opening  *opening
+	tenant   string
+	interval time.Duration // before the probe; 0 for a spare one
+}
+
+// TakeProbe uses up the probe that Allows has offered. It returns nil if the breaker is closed.
+func (b *Breaker) TakeProbe(tenant string) (p *Probe) {
+	b.ifOpen(func(o *opening) {
+		if p = (&Probe{opening: o, tenant: tenant}); o.hasSpare(tenant) {
+			o.spare--
+			o.used[tenant]++
+			return
+		}
+		p.interval = o.interval
+		o.interval += min(o.interval, b.cfg.MaxInterval-o.interval)
+		o.next = time.Now().Add(o.interval)
+		o.timer.Reset(o.interval)
+	})
+	return p
+}
+
+// Return gives back a probe that has neither failed nor succeeded, so that the next message can use it.
+func (b *Breaker) Return(p *Probe) {
+	b.ifOpen(func(o *opening) {
+		switch {
+		case o != p.opening:
+		case p.interval == 0:
+			o.spare++
+			o.used[p.tenant]--
+		default:
+			o.next, o.interval = time.Now(), p.interval
+		}
+	})
+}
+
+// Begin is called at the start of an attempt, and returns the argument for Succeeded.
+func (b *Breaker) Begin() Tick {
+	if b == nil {
+		return 0
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.tick++
+	return b.tick
+}
+
+// Succeeded records a success, and reports whether that has closed the breaker. An attempt that began
+// before the opening says nothing about the fault.
+func (b *Breaker) Succeeded(m Message, begun Tick) (closed bool) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.succeeded = max(b.succeeded, begun)
+	delete(b.failed, m.ID)
+	if closed = b.open != nil && begun > b.open.tick; closed {
+		b.close()
+	}
+	b.add(result{Message: m})
+	return closed
+}
+
+// Failed records a failure. It reports whether that counts as an attempt, and whether it has opened the
+// breaker. A message's last attempt counts only if another message has succeeded since its previous
+// one, so that an outage fails nothing permanently even if too few messages arrive to open the breaker.
+func (b *Breaker) Failed(m Message, last bool) (counts, opened bool) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.tick++
+	before, known := b.failed[m.ID]
+	if !known {
+		before = failures{b.tick, b.tick}
+		b.makeSpace()
+	}
+	b.failed[m.ID] = failures{before.first, b.tick}
+	if b.open == nil && b.succeeded < before.first { // otherwise the message itself is probably at fault
+		b.add(result{m, true})
+		opened = b.openIfFailing()
+	}
+	counts = b.open == nil && (!last || b.succeeded > before.last)
+	if counts && last {
+		delete(b.failed, m.ID)
+	}
+	return counts, opened
+}
+
+// makeSpace forgets an arbitrary message if too many are remembered. That only delays its permanent failure.
+func (b *Breaker) makeSpace() {
+	for id := range b.failed {
+		if len(b.failed) < maxRemembered {
+			return
+		}
+		delete(b.failed, id)
+	}
+}
+
+// add keeps one result per message, so that the retries of a few messages cannot open the breaker.
+func (b *Breaker) add(r result) {
+	b.recent = append(slices.DeleteFunc(b.recent, func(old result) bool { return old.ID == r.ID }), r)
+	b.recent = slices.Delete(b.recent, 0, max(0, len(b.recent)-b.cfg.Window))
+}
+
+func (b *Breaker) openIfFailing() bool {
+	total, byTenant := 0, map[string]int{}
+	for _, r := range b.recent {
+		if r.failed {
+			total++
+			byTenant[r.Tenant]++
+		}
+	}
+	if total < b.cfg.Failures {
+		return false
+	}
+	now := time.Now()
+	b.open = &opening{
+		since: now, tick: b.tick, next: now.Add(b.cfg.Interval), interval: b.cfg.Interval,
+		timer: time.AfterFunc(b.cfg.Interval, b.due), spare: spareProbes, used: byTenant,
+	}
+	return true
+}
+
+// CloseIfIdle closes a breaker whose probe is long overdue, and reports whether it has. The caller
+// must have no message that waits or runs: other instances or an operator have then taken them all.
+func (b *Breaker) CloseIfIdle() (closed bool) {
+	b.ifOpen(func(o *opening) {
+		if closed = time.Since(o.next) >= idleAfter; closed {
+			b.close()
+		}
+	})
+	return closed
+}
+
+func (b *Breaker) close() {
+	b.open.timer.Stop()
+	b.open, b.recent = nil, b.recent[:0]
+}

@@ -1,0 +1,52 @@
+package processor
+
+import (
+	"container/heap"
+	"context"
+
+	"github.com/capbus/gocap/internal/engine"
+	"github.com/capbus/gocap/storage"
+)
+
+// PollKeys polls distinct keys at once, ahead of those that wait for capacity, and passes their rows to
+// admit instead of the Taker. It returns the keys that have a row in flight, here or in another instance.
+func (o *Order) PollKeys(
+	ctx context.Context, lease *engine.Lease, l KeyLane, keys []string, admit func(*engine.Lease, []*storage.Record),
+) (active map[string]bool, err error) {
+	o.polling.Lock()
+	defer o.polling.Unlock()
+	defer signal(o.wake) // for the requests that are scheduled again
+	queue := queueKey{l.Group, l.Subscriber}
+	list, asked := make([]*request, len(keys)), make(map[string]*request, len(keys))
+	o.mu.Lock()
+	for i, key := range keys {
+		list[i] = o.state(queue).requests.remove(key)
+		asked[key] = list[i]
+	}
+	o.mu.Unlock()
+	q := storage.HeadQuery{Group: l.Group, Subscriber: l.Subscriber, Keys: keys, Depth: min(l.Run, l.Limit/len(keys))}
+	found, err := o.poll(ctx, lease, &l, q, asked, admit)
+	o.requestAgain(queue, list, found, err)
+	active = make(map[string]bool, len(found))
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	for key, f := range found {
+		s := o.state(queue)
+		_, busy := s.busy[key]
+		active[key] = busy || f.what == foreign || f.what != notYet && s.requests.byKey[key] != nil
+	}
+	return active, err
+}
+
+// remove takes the request for a key off, or returns a new one.
+func (s *requests) remove(key string) *request {
+	a := s.byKey[key]
+	if a == nil {
+		a = new(requestNow())
+		a.key = key
+		return a
+	}
+	heap.Remove(&s.order, a.index)
+	delete(s.byKey, key)
+	return a
+}
