@@ -75,7 +75,7 @@ type Order struct {
 	schedule *scanSchedule
 
 	// polling allows one poll at a time, and guards the fields below.
-	polling  sync.Mutex
+	polling  chan struct{}
 	lease    *engine.Lease
 	begun    time.Time     // when the current scan began
 	spent    time.Duration // on the current scan
@@ -110,6 +110,7 @@ type keyState struct {
 func NewOrder(cfg OrderConfig) *Order {
 	o := &Order{
 		cfg: cfg, wake: make(chan struct{}, 1), queues: map[queueKey]*keyState{}, cursors: map[queueKey]string{},
+		polling:  make(chan struct{}, 1),
 		awaited:  map[string]awaitedRows{},
 		ahead:    readAhead{next: map[storage.ID]aheadRow{}},
 		schedule: newScanSchedule(cfg.PollInterval, 2*time.Second),
@@ -217,16 +218,14 @@ func (o *Order) state(queue queueKey) *keyState {
 // Run works until ctx ends.
 func (o *Order) Run(ctx context.Context) {
 	pollLoop(ctx, o.cfg.Keeper, o.cfg.Taker.KeysFreed(), o.wake, o.round)
-	o.polling.Lock()
-	defer o.polling.Unlock()
+	defer o.lockPolling()()
 	o.ahead.clear()
 }
 
 // round polls the requested keys and one page of a running scan, and returns how long
 // to wait.
 func (o *Order) round(ctx context.Context, lease *engine.Lease) time.Duration {
-	o.polling.Lock()
-	defer o.polling.Unlock()
+	defer o.lockPolling()()
 	if o.lease != lease {
 		o.lease, o.schedule.start, o.schedule.earliest = lease, time.Time{}, time.Time{}
 		o.scanning = false

@@ -13,8 +13,7 @@ import (
 func (o *Order) PollKeys(
 	ctx context.Context, lease *engine.Lease, l KeyLane, keys []string, admit func(*engine.Lease, []*storage.Record),
 ) (active map[string]bool, err error) {
-	o.polling.Lock()
-	defer o.polling.Unlock()
+	defer o.lockPolling()()
 	defer signal(o.wake) // for the requests that are scheduled again
 	queue := queueKey{l.Group, l.Subscriber}
 	list, asked := make([]*request, len(keys)), make(map[string]*request, len(keys))
@@ -36,6 +35,12 @@ func (o *Order) PollKeys(
 		active[key] = busy || f.what == foreign || f.what != notYet && s.requests.byKey[key] != nil
 	}
 	return active, err
+}
+
+// lockPolling uses a channel, because a wait for a mutex would stop the clock of a synctest bubble.
+func (o *Order) lockPolling() (unlock func()) {
+	o.polling <- struct{}{}
+	return func() { <-o.polling }
 }
 
 // remove takes the request for a key off, or returns a new one.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"log/slog"
 	"math"
+	"math/rand/v2"
 	"time"
 
 	"github.com/capbus/gocap/internal/circuit"
@@ -67,15 +68,16 @@ func (a *attempt) noteFailure(ctx context.Context, r *engine.Row, err error, o s
 	if counts {
 		return o
 	}
-	if rt.breaker.IsOpen() && r.Version == rt.group.c.cfg.Version && rt.group.c.shares(r.Lease) {
-		r.Note = passOn{}
-	}
 	policy, wait := rt.Policy, time.Duration(-1)
 	if policy.Count, policy.Immediate = math.MaxInt, 0; how != nil {
 		wait = how.wait
 	}
 	o = policy.Failed(r.Record, err.Error(), false, wait)
 	o.Attempt, o.After = 0, max(o.After, rt.Breaker.Interval)
+	if rt.breaker.IsOpen() && r.Version == rt.group.c.cfg.Version && rt.group.c.shares(r.Lease) {
+		// Without jitter, this instance's poll could be the first to find the row every time.
+		r.Note, o.After = passOn{}, max(o.After, o.After+rand.N(min(o.After, time.Second))) //nolint:gosec // jitter
+	}
 	return o
 }
 

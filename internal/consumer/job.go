@@ -45,7 +45,13 @@ func (rt *route) newJob(heads []*engine.Row, p *permit) *job {
 		size = 1
 	}
 	for _, head := range heads {
-		for _, r := range head.Run() {
+		run := head.Run()
+		for i, r := range run {
+			if rt.TenantConcurrency > 0 && r.Tenant != head.Tenant { // a key run may span tenants, but its worker counts for one
+				r.Behind = run[i+1:]
+				rt.group.c.executor.Release(r)
+				break
+			}
 			j.tasks = append(j.tasks, &task{Row: r, maxBatch: size})
 		}
 	}
@@ -67,6 +73,9 @@ func (j *job) nextTasks() (tasks []*task) {
 	for _, t := range j.tasks {
 		if j.blocked[t.Key] {
 			j.release(t)
+		}
+		if t.done {
+			j.rt.turns.leave(t.ID)
 		}
 	}
 	j.tasks = slices.DeleteFunc(j.tasks, func(t *task) bool { return t.done })

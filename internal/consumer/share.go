@@ -207,7 +207,8 @@ func (rt *route) shareSurplus(ctx context.Context, lease *engine.Lease) (again b
 	g.share(ctx, lease, ids)
 	g.c.executor.InFlight.Leave(ids[:expired]...)
 	for _, r := range queued {
-		if g.c.executor.Release(r); !r.Rescheduled && r.Status == storage.Scheduled {
+		overtook := rt.turns.leave(r.ID) || r.Fresh
+		if g.c.executor.Release(r); overtook && !r.Rescheduled && r.Status == storage.Scheduled {
 			rt.arrived(r.Record)
 		}
 	}

@@ -42,18 +42,19 @@ func (t *turns) enter(id storage.ID, tenant string) {
 	t.count.Store(int64(len(t.tenants)))
 }
 
-// leave may be called for any row.
-func (t *turns) leave(id storage.ID) {
+// leave may be called for any row, and reports whether it was one of these.
+func (t *turns) leave(id storage.ID) (was bool) {
 	if t.count.Load() == 0 {
-		return
+		return false
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if _, ok := t.tenants[id]; ok {
+	if _, was = t.tenants[id]; was {
 		delete(t.tenants, id)
 		t.count.Add(-1)
 		signal(t.wake)
 	}
+	return was
 }
 
 func (t *turns) byTenant() map[string]int {

@@ -12,7 +12,7 @@ import (
 func (w *world) checkHealth(ctx context.Context) {
 	var processes []*process
 	w.locked(func() { processes = slices.Clone(w.current) })
-	deadline := w.now() + time.Minute
+	deadline := w.now() + 3*time.Minute // A circuit breaker without messages closes after two.
 	for _, p := range processes {
 		for health := p.bus.Health(ctx); !health.OK; health = p.bus.Health(ctx) {
 			if w.now() > deadline {

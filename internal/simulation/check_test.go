@@ -15,6 +15,8 @@ func (w *world) check(ctx context.Context, finished bool) {
 	}
 	for _, s := range w.subscriptions {
 		w.checkLimits(s)
+		w.checkTenantConcurrency(s)
+		w.checkBreaker(s)
 		w.checkAttempts(s)
 	}
 	if !finished {

@@ -172,7 +172,7 @@ func (w *world) checkTakeover(ctx context.Context, killed *process) {
 			continue
 		}
 		busy := slices.ContainsFunc(w.subscriptions, func(s *subscription) bool {
-			return s.name == row.Subscriber && (s.limited() || s.batchWait > pollInterval) || s.group == row.Group && w.busyTime(s, wait.end-2*time.Second) > 0
+			return s.name == row.Subscriber && (s.limited() || s.breaker || s.batchWait > pollInterval) || s.group == row.Group && w.busyTime(s, wait.end-2*time.Second) > 0
 		})
 		if !busy {
 			w.violate(lateTakeover, "at %v, a row of %s still belongs to the process that was killed at %v", wait.end, row.Topic, wait.start)

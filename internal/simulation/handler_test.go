@@ -33,7 +33,7 @@ func (h *handler) subscription(sc *scenario, mw ...subscribe.Middleware) subscri
 	}
 	switch h.sub.kind {
 	case batchHandler:
-		return subscribe.ToBatch(h.sub.topic, h.handleBatch, opts...)
+		return subscribe.ToBatch(h.sub.topic, wrapped(h.sub, h.handleBatch), opts...)
 	case replyHandler:
 		return subscribe.Reply(h.sub.topic, h.reply, opts...)
 	case sagaAction, sagaCompensation:
@@ -41,7 +41,7 @@ func (h *handler) subscription(sc *scenario, mw ...subscribe.Middleware) subscri
 	case sagaCoordinator:
 		return sc.sagaDefinition().Coordinator(opts...)
 	default:
-		return subscribe.To(h.sub.topic, h.handleOne, opts...)
+		return subscribe.To(h.sub.topic, wrapped(h.sub, h.handleOne), opts...)
 	}
 }
 
@@ -135,7 +135,9 @@ func (h *handler) behave(ctx context.Context, e *entry) error {
 		return subscribe.Snooze(time.Second)
 	case m.behavior == conflicts && e.ordinal <= m.failures && h.sub.usesTx:
 		return storage.ErrConflict
-	case e.attempt > e.plannedFailures():
+	case h.sub.partnerOutage.contains(e.call.start):
+		return partnerError(m)
+	case e.attempt > e.plannedFailures(), h.sub.breaker && e.ordinal > 2*e.plannedFailures(): // A probe is no attempt.
 	case m.behavior == panics:
 		panic(failure.Error())
 	case m.behavior == retriesLater:

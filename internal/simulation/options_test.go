@@ -44,7 +44,7 @@ func (sc *scenario) drawOptions(d dice, s *subscription) {
 }
 
 func (sc *scenario) optionDraws(d dice) []optionDraw {
-	return []optionDraw{
+	return append([]optionDraw{
 		{"Group", 30, func(s *subscription) (subscribe.Option, string) {
 			s.group = "of-" + s.topic
 			return subscribe.Group(s.group), s.group
@@ -120,5 +120,5 @@ func (sc *scenario) optionDraws(d dice) []optionDraw {
 			s.middleware = sc.drawMiddleware(d, s)
 			return subscribe.With(), fmt.Sprint(s.middleware) // Each process builds its own middleware.
 		}},
-	}
+	}, sc.schedulingDraws(d)...)
 }

@@ -67,6 +67,7 @@ type subscription struct {
 	topic, group, name string
 	work               time.Duration // of one call
 	usesTx             bool
+	beginsTx           bool // its handler is a wrapper like gormstore.Handle
 	publishes          bool // a result, in the inbox transaction
 	namesFailures      bool // with BatchErrors
 	options            []option
@@ -78,6 +79,9 @@ type subscription struct {
 	rateInterval                   time.Duration
 	size                           int // the most messages of a batch or a shared transaction
 	batchWait, timeout             time.Duration
+	tenantConcurrency              int
+	breaker                        bool
+	partnerOutage                  period
 	attempts                       int
 	ordered, holds, brokerRetry    bool
 }
@@ -140,6 +144,7 @@ func (sc *scenario) drawSubscription(d dice, kind handlerKind, topic string) *su
 		s.size, s.batchWait, s.namesFailures = 100, 10*time.Millisecond, d.percent(65)
 	}
 	sc.drawOptions(d, s)
+	s.beginsTx = s.usesTx && (kind == plainHandler || kind == batchHandler) && d.percent(40)
 	sc.subscriptions = append(sc.subscriptions, s)
 	return s
 }
@@ -167,8 +172,8 @@ func (sc *scenario) String() string {
 	fmt.Fprintf(&b, "  buses: %+v\n  lease %v, database latency %v, send time %v, saga timeout %v, tenants %q, middleware %v\n",
 		sc.settings, sc.lease, sc.latency, sc.sendTime, sc.sagaTimeout, sc.tenants, sc.middleware)
 	for _, s := range sc.subscriptions {
-		fmt.Fprintf(&b, "  %v: %s of %s, work %v, usesTx %t, publishes %t, namesFailures %t, %v\n",
-			s, s.kind, s.topic, s.work, s.usesTx, s.publishes, s.namesFailures, s.options)
+		fmt.Fprintf(&b, "  %v: %s of %s, work %v, usesTx %t, beginsTx %t, publishes %t, namesFailures %t, %v\n",
+			s, s.kind, s.topic, s.work, s.usesTx, s.beginsTx, s.publishes, s.namesFailures, s.options)
 	}
 	for _, burst := range sc.bursts {
 		fmt.Fprintf(&b, "  at %v: %v\n", burst.at, burst)

@@ -8,9 +8,6 @@ import (
 	"github.com/capbus/gocap/subscribe"
 )
 
-// This file has every use of the API that release 0.3.0 lacks. With the constant set to false and
-// functions that change nothing, the simulation runs on that release.
-
 const canDeclareSharing = true
 
 func setTenantHeader(opts *cap.Options) { opts.TenantHeader = tenantHeader }
@@ -26,4 +23,12 @@ func txSafe(mw subscribe.Middleware) subscribe.Middleware { return subscribe.TxS
 func reportUndone(ctx context.Context) (keepOthers bool) {
 	handlercall.From(ctx).Undone()
 	return handlercall.From(ctx).SurroundsOthers()
+}
+
+// wrapped marks a handler as one that runs in the inbox transaction, if the scenario says so.
+func wrapped[T any](s *subscription, fn func(context.Context, T) error) func(context.Context, T) error {
+	if s.beginsTx {
+		return handlercall.TxWrapper(fn)
+	}
+	return fn
 }
