@@ -57,7 +57,7 @@ func (g *group) record(m *transport.Message) (*storage.Record, *transport.Messag
 	m, err := g.c.identify(unrestricted(m))
 	rec := &storage.Record{
 		ID: ids.New(), Version: g.c.cfg.Version, Group: g.name,
-		Topic: m.Topic, MessageID: ids.Short(m.ID), Headers: wire.EncodeHeaders(m.Headers), Body: m.Body,
+		Topic: m.Topic, MessageID: ids.Short(m.ID), Headers: wire.EncodeHeaders(m.Headers), Body: m.Body, Tenant: g.c.tenantIn(m.Headers),
 	}
 	if rec.MessageID == "" {
 		rec.MessageID = storage.ID(ids.New()).String()
@@ -91,7 +91,7 @@ func checkHeaders(h map[string]string) error {
 // record is the row of one subscription; key is what the message was ordered by.
 func (rt *Route) record(base *storage.Record, key string) *storage.Record {
 	rec := *base
-	rec.ID, rec.Subscriber, rec.Tenant = ids.New(), rt.Name, rt.group.c.tenantOf(base)
+	rec.ID, rec.Subscriber = ids.New(), rt.Name
 	if rt.Ordered {
 		rec.Key, rec.FaultHold = ids.Short(key), rt.Holds
 	}

@@ -22,13 +22,20 @@ const (
 	unsupportedFor = 5 * time.Second
 )
 
-// tenantOf returns the storage.Record.Tenant of a row. It is a digest, because a header may have any
-// length and any bytes. It is stored, so every release must compute the same.
 func (c *Consumer) tenantOf(rec *storage.Record) string {
 	if c.cfg.TenantHeader == "" {
 		return ""
 	}
 	headers, _ := wire.DecodeHeaders(rec.Headers) // the attempt rejects a row with damaged headers
+	return c.tenantIn(headers)
+}
+
+// tenantIn returns the storage.Record.Tenant of a message. It is a digest, because a header may have any
+// length and any bytes. It is stored, so every release must compute the same.
+func (c *Consumer) tenantIn(headers map[string]string) string {
+	if c.cfg.TenantHeader == "" {
+		return ""
+	}
 	sum := sha256.Sum256([]byte(headers[c.cfg.TenantHeader]))
 	return base64.RawURLEncoding.EncodeToString(sum[:18])
 }

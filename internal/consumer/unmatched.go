@@ -153,7 +153,7 @@ func (g *group) copies(rec *storage.Record) (into []*storage.Record, unordered [
 	for _, rt := range g.matching(rec.Topic) {
 		r := rt.record(&storage.Record{
 			Version: rec.Version, Group: rec.Group, Topic: rec.Topic, MessageID: rec.MessageID,
-			Headers: rec.Headers, Body: rec.Body,
+			Headers: rec.Headers, Body: rec.Body, Tenant: g.c.tenantOf(rec),
 		}, message(rec).Headers[transport.HeaderKey])
 		if into = append(into, r); !inOrder(r) {
 			unordered = append(unordered, r.ID)

@@ -29,7 +29,7 @@ func (sc *scenario) drawEvents(d dice) {
 		drawRollout, drawRollback, drawMove,
 		drawWithdrawal, drawWithdrawal, drawRequeue, drawPause, drawCancellation, drawGroupReplay,
 	}
-	if d.percent(12) && canDeclareSharing {
+	if d.percent(12) {
 		sc.drawAddition(d)
 		// The other instances keep running, because a subscription that none has gets no rows.
 		draws = []eventDraw{drawFailingCalls, drawBrokerOutage, drawLostConfirmations, drawWithdrawal, drawRequeue, drawPause}

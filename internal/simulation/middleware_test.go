@@ -44,7 +44,7 @@ func (sc *scenario) drawMiddleware(d dice, s *subscription) (drawn []middleware)
 		{tenantInContext, 25, true},
 		{opensTx, 8, hasInbox},
 		{opensTxLate, 6, hasInbox},
-		{audit, 15, hasInbox && canDeclareSharing},
+		{audit, 15, hasInbox},
 		{onError, 35, true},
 		{logging, 20, true},
 		{skipping, 20, true},

@@ -105,8 +105,8 @@ func drawScenario(seed uint64) *scenario {
 		settings: settings{
 			instances:        d.between(2, 3),
 			durableBroker:    d.percent(70),
-			optionalResults:  d.percent(30) && canDeclareSharing,
-			tenantHeader:     d.percent(40) && canDeclareSharing,
+			optionalResults:  d.percent(30),
+			tenantHeader:     d.percent(40),
 			storageLock:      d.percent(8),
 			workers:          oneOf(d, 1, 2, 4, 16),
 			consumerCount:    oneOf(d, 0, 0, 2),
