@@ -41,11 +41,12 @@ func publishWithKey(t *testing.T, bus *cap.Bus, bodies ...string) {
 func TestSharedTransactionCannotCommitAWithdrawnMessage(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
-	test := func(t *testing.T, kind string) {
+	test := func(t *testing.T, kind string) (shared bool) {
 		t.Helper()
 		var effects harness.Journal
+		var first storage.Tx
 		entered, release := make(chan struct{}), make(chan struct{})
-		block := sync.OnceFunc(func() { close(entered); <-release })
+		var block sync.Once
 		store, queue := harness.OpenAnyStore(t, kind, harness.NewDSN(t, kind), 8), memqueue.New(memqueue.Config{})
 		bus := harness.StartBus(t, store, queue, harness.WithSubscriptions(
 			harness.Subscribe("effect", effects.Handle, subscribe.Ordered()),
@@ -57,8 +58,10 @@ func TestSharedTransactionCannotCommitAWithdrawnMessage(t *testing.T) {
 				switch s {
 				case "bad":
 					return subscribe.Reject(errors.New("bad"))
+				case "given up":
+					first = tx
 				case "last":
-					block()
+					block.Do(func() { shared = tx == first; close(entered); <-release })
 				}
 				return cap.BusFromContext(ctx).Publish(ctx, tx.Value(), "effect", s, cap.WithKey("k"))
 			}, subscribe.Ordered(), subscribe.HoldOnFailure(), subscribe.SharedTx(10))))
@@ -72,7 +75,10 @@ func TestSharedTransactionCannotCommitAWithdrawnMessage(t *testing.T) {
 			return errors.Join(err, res.Err())
 		}
 		harness.Must(t, act(op.GiveUp, 0))
-		<-entered
+		if <-entered; !shared {
+			close(release)
+			return false
+		}
 		err = errors.Join(act(op.GiveUp, 2), act(op.Erase, 4))
 		if retried := act(op.Retry, 2); !errors.Is(retried, operator.ErrInWork) {
 			t.Errorf("Retry beside the attempt returned %v", retried)
@@ -86,11 +92,13 @@ func TestSharedTransactionCannotCommitAWithdrawnMessage(t *testing.T) {
 		if got := effects.Entries(); !slices.Equal(got, []string{"alone", "kept", "last", "given up"}) {
 			t.Errorf("the effects are %q", got)
 		}
+		return true
 	}
 	for _, kind := range []string{"postgres", "mariadb", harness.MongoDB} { // on SQLite, the operator waits for the handler's transaction
 		t.Run(kind, func(t *testing.T) {
 			t.Parallel()
-			test(t, kind)
+			// A transaction commits early when the database is slow, and the scenario then begins again.
+			testwait.Eventually(t, "the messages share a transaction", func() bool { return test(t, kind) })
 		})
 	}
 }

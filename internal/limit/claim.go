@@ -180,7 +180,7 @@ func (c *claimer) rename() { c.own.name, c.written = c.prefix+rand.Text(), time.
 // leave keeps a claim only for the starts that still count, in parts that expire with them.
 func (c *claimer) leave(ctx context.Context) error {
 	const parts = 10
-	if c.written.IsZero() {
+	if c.written.IsZero() && !c.failed {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.Lease/3)
@@ -194,6 +194,11 @@ func (c *claimer) leave(ctx context.Context) error {
 		if err := c.put(ctx, claim{name: rand.Text(), Held: len(part), Wanted: len(part)}, max(left, time.Millisecond)); err != nil {
 			return err
 		}
+	}
+	if c.failed {
+		c.rename()
+		_, err := c.read(ctx)
+		return err
 	}
 	return c.cfg.Store.DeleteEntry(ctx, c.kind(), c.own.name)
 }

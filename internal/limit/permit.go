@@ -8,6 +8,7 @@ import (
 
 // A rate applies twice: to the permits, and to the starts that follow them. A permit that is slow to
 // start, because middleware waits for a lock, then neither stops the others nor causes a burst.
+
 // maxLead is how long before its start a permit may count.
 const maxLead = time.Second
 
