@@ -9,7 +9,8 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/cap"
-	"github.com/capbus/gocap/internal/faultstore"
+	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/storage/memstore"
 	"github.com/capbus/gocap/subscribe"
 )
 
@@ -20,12 +21,7 @@ func TestStopAfterWritesWithUnknownResultsFreesUnusedPermits(t *testing.T) {
 		var lost atomic.Bool
 		sub := subscribe.To("t", done.slowly, subscribe.RateLimit(5, time.Hour))
 		r := newRig(t, cap.Options{})
-		store := faultstore.Wrap(r.store, faultstore.Hooks{After: func(_ context.Context, c faultstore.Call, err error) error {
-			if lost.Load() && c.Method == "PutEntry" {
-				return errors.New("the reply was lost")
-			}
-			return err
-		}})
+		store := lostMetadataReplies{r.store, &lost}
 		first := r.again(t, cap.Options{Storage: store}, sub).start(t)
 		first.publishAs(t, "order", 2)
 		elapse(time.Second)
@@ -37,4 +33,18 @@ func TestStopAfterWritesWithUnknownResultsFreesUnusedPermits(t *testing.T) {
 		elapse(time.Minute)
 		done.want(t, "order", 5, 5)
 	})
+}
+
+// lostMetadataReplies stores entries, but reports an error while lost is set.
+type lostMetadataReplies struct {
+	*memstore.Store
+
+	lost *atomic.Bool
+}
+
+func (s lostMetadataReplies) PutEntry(ctx context.Context, e storage.Entry, ttl time.Duration) error {
+	if err := s.Store.PutEntry(ctx, e, ttl); err != nil || !s.lost.Load() {
+		return err
+	}
+	return errors.New("the reply was lost")
 }
