@@ -73,7 +73,7 @@ func TestImplementsWhatIsWrappedAndNotHidden(t *testing.T) {
 		"everything":         {complete(Hooks{}), 0, AllOptional},
 		"nothing":            {Wrap(mem, Hooks{Hide: AllOptional}), 0, 0},
 		"hidden Glancer":     {mem, Glancer, ofMemstore &^ Glancer},
-		"hidden Sharer":      {mem, Sharer, ofMemstore &^ Sharer},
+		"hidden Sharer":      {mem, Sharer, ofMemstore &^ (Sharer | TenantPoller)},
 		"hidden Operator":    {mem, Operator, ofMemstore &^ (Operator | Searcher | Controller | Replayer)},
 		"hidden EndNotifier": {complete(Hooks{}), EndNotifier, AllOptional &^ EndNotifier},
 		"hidden EndProber":   {complete(Hooks{}), EndProber, AllOptional &^ (EndProber | EndLearner)},

@@ -12,8 +12,8 @@ import (
 type Interfaces uint
 
 // The optional interfaces. Hiding Operator also hides Searcher, Controller, Replayer and
-// SubscriberLister, and hiding EndProber also hides EndLearner, since these extend
-// the hidden interface.
+// SubscriberLister, hiding Sharer also hides TenantPoller, and hiding EndProber also hides
+// EndLearner, since these extend the hidden interface.
 const (
 	Migrator Interfaces = 1 << iota
 	TxLimiter
@@ -34,6 +34,7 @@ const (
 	Canceler
 	Glancer
 	Sharer
+	TenantPoller
 	EndNotifier
 	EndProber
 	EndLearner
@@ -42,7 +43,7 @@ const (
 	AllOptional = ofStorage | ofMember | ofWriter
 
 	ofStorage = Migrator | TxLimiter | TxExpirer | Locker | Isolator | BatchSettler | Auditor | Inspector | InstanceLister | Operator | Searcher | Controller | Replayer | SubscriberLister | Metadata | SagaStore | Canceler
-	ofMember  = Glancer | Sharer
+	ofMember  = Glancer | Sharer | TenantPoller
 	ofWriter  = EndNotifier | EndProber | EndLearner
 )
 
@@ -68,6 +69,7 @@ var optionalTypes = sync.OnceValue(func() map[Interfaces]reflect.Type { //nolint
 		Canceler:         reflect.TypeFor[storage.Canceler](),
 		Glancer:          reflect.TypeFor[storage.Glancer](),
 		Sharer:           reflect.TypeFor[storage.Sharer](),
+		TenantPoller:     reflect.TypeFor[storage.TenantPoller](),
 		EndNotifier:      reflect.TypeFor[storage.EndNotifier](),
 		EndProber:        reflect.TypeFor[storage.EndProber](),
 		EndLearner:       reflect.TypeFor[storage.EndLearner](),
@@ -93,6 +95,7 @@ func implemented(v any) Interfaces {
 		has[storage.Inspector](v, Inspector) | has[storage.InstanceLister](v, InstanceLister) | has[storage.Operator](v, Operator) |
 		has[storage.Searcher](v, Searcher) | has[storage.SubscriberLister](v, SubscriberLister) | has[storage.Metadata](v, Metadata) |
 		has[storage.SagaStore](v, SagaStore) | has[storage.Glancer](v, Glancer) | has[storage.Sharer](v, Sharer) |
+		has[storage.TenantPoller](v, TenantPoller) |
 		has[storage.TxExpirer](v, TxExpirer) | has[storage.Controller](v, Controller) | has[storage.Replayer](v, Replayer) | has[storage.Canceler](v, Canceler) |
 		has[storage.EndNotifier](v, EndNotifier) | has[storage.EndProber](v, EndProber) | has[storage.EndLearner](v, EndLearner)
 }
@@ -109,6 +112,9 @@ func (h *Hooks) forwarded(inner any, kind Interfaces) Interfaces {
 	set := implemented(inner) & kind &^ h.Hide
 	if set&Operator == 0 {
 		set &^= Searcher | Controller | Replayer | SubscriberLister
+	}
+	if set&Sharer == 0 {
+		set &^= TenantPoller
 	}
 	if set&EndProber == 0 {
 		set &^= EndLearner

@@ -148,3 +148,13 @@ func (m *member) Backlog(ctx context.Context, q storage.BacklogQuery) (int, erro
 	}
 	return as[storage.Sharer](m.inner.Member).Backlog(ctx, q)
 }
+
+func (m *member) PollTenants(ctx context.Context, q storage.TenantQuery) (storage.TenantPage, error) {
+	if err := m.before(ctx, "PollTenants"); err != nil {
+		return storage.TenantPage{}, err
+	}
+	if hook := m.hooks.PollTenants; hook != nil {
+		return hook(ctx, as[storage.TenantPoller](m.inner.Member), q)
+	}
+	return as[storage.TenantPoller](m.inner.Member).PollTenants(ctx, q)
+}

@@ -39,6 +39,7 @@ type table struct {
 	keyed    map[queueKey]map[string]*order // unfinished rows with a key, by seq
 	waiting  map[groupKey]*order            // inbox: unmatched rows, by seq
 	expiring map[string]*order              // by version: what Purge may delete, by expiry
+	tenants  map[queueKey]*tenantIndex
 }
 
 func newTable(inbox bool) *table {
@@ -50,6 +51,7 @@ func newTable(inbox bool) *table {
 		keyed:    map[queueKey]map[string]*order{},
 		waiting:  map[groupKey]*order{},
 		expiring: map[string]*order{},
+		tenants:  map[queueKey]*tenantIndex{},
 	}
 }
 
@@ -62,7 +64,7 @@ func (t *table) newRow(rec *storage.Record, now time.Duration) *row {
 			ID: rec.ID, Version: rec.Version, Topic: rec.Topic, Owner: rec.Owner,
 			Headers: bytes.Clone(rec.Headers), Body: bytes.Clone(rec.Body),
 			Group: rec.Group, Subscriber: rec.Subscriber, MessageID: rec.MessageID,
-			Key: rec.Key,
+			Key: rec.Key, Tenant: rec.Tenant,
 		},
 		seq: t.seq, added: now, updated: now, open: true, due: now,
 	}
@@ -119,8 +121,11 @@ func (t *table) index(r *row) {
 			keys = map[string]*order{}
 			t.keyed[r.queue()] = keys
 		}
+		head := keys[r.Key].first()
 		into(keys, r.Key).insert(pos{seq: r.seq}, r)
+		t.replaceHead(head, keys[r.Key].first())
 	} else if r.open {
+		t.indexTenant(r)
 		owners := t.queues[r.queue()]
 		if owners == nil {
 			owners = map[int64]*order{}
@@ -138,13 +143,16 @@ func (t *table) index(r *row) {
 func (t *table) unindex(r *row) {
 	if r.inOrder() {
 		keys := t.keyed[r.queue()]
+		head := keys[r.Key].first()
 		from(keys, r.Key, pos{seq: r.seq})
+		t.replaceHead(head, keys[r.Key].first())
 		if len(keys) == 0 {
 			delete(t.keyed, r.queue())
 		}
 	} else if r.open {
 		owners := t.queues[r.queue()]
 		from(owners, r.Owner, pos{r.due, r.seq})
+		t.unindexTenant(r)
 		if len(owners) == 0 {
 			delete(t.queues, r.queue())
 		}
@@ -204,6 +212,7 @@ func (s *Store) read(r *row, now time.Duration) *storage.Record {
 	rec.Position.Seq = r.seq
 	if r.open {
 		rec.Position.DueAt = s.instant(r.due)
+		rec.Rescheduled = r.Group != "" && r.due > r.added
 	}
 	rec.Age = now - r.added
 	return &rec
