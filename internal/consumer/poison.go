@@ -48,7 +48,7 @@ func (d *direct) guard(work context.Context, r *engine.Row) (survived func(), ok
 	if alone := crashes - 1; alone >= maxCrashesAlone {
 		reason := fmt.Errorf("poison message: its process ended %d times while it ran alone", alone)
 		if d.finish(work, work, d.rt, r, Reject(reason)) {
-			log.forget(d.s.last, name) // an operator's retry starts at zero
+			log.forget(d.s.last, name) //nolint:contextcheck // also during a stop, so that an operator's retry starts at zero
 		}
 		return nil, false
 	}
