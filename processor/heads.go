@@ -97,9 +97,15 @@ func (o *Order) scan(ctx context.Context, lease *engine.Lease, queues []*KeyLane
 		if l.Limit <= 0 && o.crowded(key) {
 			continue
 		}
-		found, err := o.poll(ctx, lease, l, storage.HeadQuery{Group: l.Group, Subscriber: l.Subscriber, After: o.cursors[key], Limit: o.cfg.BatchSize}, nil, o.cfg.Taker.Admit)
+		cursor, asked := o.cursors[key], time.Now()
+		q := storage.HeadQuery{Group: l.Group, Subscriber: l.Subscriber, After: cursor.after, Limit: o.cfg.BatchSize, DueWithin: cursor.dueWithin()}
+		found, err := o.poll(ctx, lease, l, q, nil, o.cfg.Taker.Admit)
 		if err != nil {
+			cursor.failed = cursor.failed || q.DueWithin > 0
 			return err
+		}
+		if q.DueWithin > 0 && len(found) < q.Limit { // a full page need not have skipped anything
+			o.skipped += time.Since(asked)
 		}
 		more = o.proceed(key, found) || more
 	}
@@ -120,12 +126,11 @@ func (o *Order) crowded(queue queueKey) bool {
 // proceed requests the keys of a page that could not start, moves the queue's cursor
 // past them, and reports whether another page follows.
 func (o *Order) proceed(queue queueKey, found map[string]finding) (more bool) {
-	last, now := o.cursors[queue], time.Now()
+	now := time.Now()
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	s := o.state(queue)
 	for key, f := range found {
-		last = max(last, key)
 		switch f.what {
 		case notYet:
 			s.requests.put(request{key: key, at: f.at})
@@ -137,14 +142,15 @@ func (o *Order) proceed(queue queueKey, found map[string]finding) (more bool) {
 		delete(o.cursors, queue)
 		return false
 	}
-	o.cursors[queue] = last
+	o.cursors[queue].advance(found)
 	return true
 }
 
 // finding is what a poll has found of a key.
 type finding struct {
-	what what
-	at   time.Time // notYet: when
+	what  what
+	at    time.Time     // notYet: when
+	dueIn time.Duration // of the head
 }
 
 type what uint8
@@ -247,7 +253,7 @@ func (o *Order) sort(number int64, l *KeyLane, heads []storage.Head, depths map[
 	defer o.mu.Unlock()
 	s := o.state(queueKey{l.Group, l.Subscriber})
 	for _, h := range heads {
-		var f finding
+		f := finding{dueIn: h.DueIn}
 		_, busy := s.busy[h.Key]
 		mine := h.Owner == number
 		held, callback := storage.HeldAt(now.Add(h.DueIn))
@@ -256,7 +262,7 @@ func (o *Order) sort(number int64, l *KeyLane, heads []storage.Head, depths map[
 		case !mine && h.Living:
 			f.what = foreign
 		case h.DueIn > 0 && !held:
-			f = finding{notYet, now.Add(h.DueIn)}
+			f.what, f.at = notYet, now.Add(h.DueIn)
 		case capacity <= 0 || bytes > o.cfg.MaxBytes:
 			f.what = noCapacity
 		default:

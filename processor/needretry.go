@@ -56,11 +56,13 @@ type NeedRetry struct {
 	schedule *scanSchedule
 
 	// Used only by Run.
-	lease   *engine.Lease
-	queues  map[queueKey]*queueState
-	unowned map[queueKey]bool // queues that may have rows without a live owner
-	quiet   bool              // the last scan from the start has found nothing
-	timed   time.Time         // when a due time last triggered a poll
+	lease    *engine.Lease
+	queues   map[queueKey]*queueState
+	unowned  map[queueKey]bool // queues that may have rows without a live owner
+	rechecks map[queueKey]recheck
+	taking   time.Duration // what this round spent on a takeover that got rows, which is not a cost of scanning
+	quiet    bool          // the last scan from the start has found nothing
+	timed    time.Time     // when a due time last triggered a poll
 
 	mu        sync.Mutex
 	skipped   bool              // see expectSkipped
@@ -88,7 +90,7 @@ type queueState struct {
 func NewNeedRetry(cfg NeedRetryConfig) *NeedRetry {
 	return &NeedRetry{
 		cfg: cfg, wake: make(chan struct{}, 1), unowned: map[queueKey]bool{}, announced: map[queueKey]bool{},
-		schedule: newScanSchedule(cfg.PollInterval, 500*time.Millisecond),
+		schedule: newScanSchedule(cfg.PollInterval, 500*time.Millisecond), rechecks: map[queueKey]recheck{},
 	}
 }
 
@@ -154,6 +156,7 @@ func (n *NeedRetry) round(ctx context.Context, lease *engine.Lease) time.Duratio
 		return n.cfg.PollInterval
 	}
 	begun := time.Now()
+	n.taking = 0
 	fromStart, _ := n.schedule.due(begun)
 	stage := n.cfg.Keeper.Stage("polling")
 	stage.Begin()
@@ -168,7 +171,7 @@ func (n *NeedRetry) round(ctx context.Context, lease *engine.Lease) time.Duratio
 	}
 	n.schedule.backoff.Reset()
 	if fromStart {
-		n.schedule.scanned(begun, time.Since(begun))
+		n.schedule.scanned(begun, time.Since(begun)-n.taking)
 	}
 	return n.wait(capacity)
 }
@@ -218,14 +221,17 @@ func (n *NeedRetry) deferScan(capacity []storage.Lane) {
 
 // wait returns how long nothing is to be done.
 func (n *NeedRetry) wait(capacity []storage.Lane) time.Duration {
+	next := n.schedule.start
 	for _, queue := range capacity {
+		if r, ok := n.rechecks[keyOf(queue)]; ok && r.at.Before(next) {
+			next = r.at
+		}
 		if !n.queue(keyOf(queue)).read || n.unowned[keyOf(queue)] {
 			return 0
 		}
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	next := n.schedule.start
 	if n.skipped {
 		n.skipped = false
 		n.schedule.kick()

@@ -1,8 +1,6 @@
 package processor
 
 import (
-	"cmp"
-	"container/heap"
 	"context"
 	"log/slog"
 	"maps"
@@ -79,11 +77,13 @@ type Order struct {
 	lease    *engine.Lease
 	begun    time.Time     // when the current scan began
 	spent    time.Duration // on the current scan
+	skipped  time.Duration // the part of spent that went into skipping keys
+	period   time.Duration // from the beginning of the last scan to that of the next regular one
 	ahead    readAhead
 	rounds   int
 	scanning bool
-	must     bool                // the next scan was asked for
-	cursors  map[queueKey]string // of the queues that the scan has not read to the end
+	must     bool                    // the next scan was asked for
+	cursors  map[queueKey]*keyCursor // of the queues that the scan has not read to the end
 
 	mu     sync.Mutex
 	queues map[queueKey]*keyState
@@ -109,7 +109,7 @@ type keyState struct {
 // Deprecated: This is internal wiring. Use cap.New.
 func NewOrder(cfg OrderConfig) *Order {
 	o := &Order{
-		cfg: cfg, wake: make(chan struct{}, 1), queues: map[queueKey]*keyState{}, cursors: map[queueKey]string{},
+		cfg: cfg, wake: make(chan struct{}, 1), queues: map[queueKey]*keyState{}, cursors: map[queueKey]*keyCursor{},
 		polling:  make(chan struct{}, 1),
 		awaited:  map[string]awaitedRows{},
 		ahead:    readAhead{next: map[storage.ID]aheadRow{}},
@@ -276,11 +276,11 @@ func (o *Order) begin(queues []KeyLane) {
 		return
 	}
 	o.must, o.scanning = false, true
-	o.begun, o.spent = now, 0
+	o.begun, o.spent, o.skipped = now, 0, 0
 	for _, l := range queues {
 		key := queueKey{l.Group, l.Subscriber}
 		if _, open := o.cursors[key]; !open && (!l.Rare || o.rounds%rarely == 0) {
-			o.cursors[key] = ""
+			o.cursors[key] = newKeyCursor(l, o.period)
 		}
 	}
 	o.rounds++
@@ -299,6 +299,8 @@ func (o *Order) nothing(capacity []KeyLane) (until time.Time, ok bool) {
 func (o *Order) end() {
 	o.scanning = false
 	o.schedule.scanned(o.begun, o.spent)
+	o.schedule.skipped(o.begun, o.skipped)
+	o.period = later(o.schedule.start, time.Now()).Sub(o.begun)
 }
 
 // wait returns how long nothing is to be done.
@@ -316,102 +318,4 @@ func (o *Order) wait(queues []KeyLane) time.Duration {
 		}
 	}
 	return max(0, time.Until(next))
-}
-
-// request is a scheduled poll of a key.
-type request struct {
-	key string
-	at  time.Time // not before
-	// The poll repeats with a backoff until ends, while another instance owns the head or,
-	// if missing is set, while there is none.
-	missing       bool
-	wait, maxWait time.Duration
-	ends          time.Time
-	// next means that the previous row has just completed, so the head is untried.
-	next      bool
-	succeeded storage.ID // the previous row, if its success is stored
-	alone     int        // see keyRun
-	index     int        // in the heap
-}
-
-// requests holds the scheduled polls of a queue, earliest first.
-type requests struct {
-	byKey map[string]*request
-	order requestHeap
-}
-
-// put adds a request or merges it with an existing one. It reports false if there are
-// too many.
-func (s *requests) put(a request) bool { return s.putWithin(a, maxRequests) }
-
-func (s *requests) putWithin(a request, limit int) bool {
-	if was := s.byKey[a.key]; was != nil {
-		if a.ends.After(was.ends) {
-			was.ends, was.wait, was.maxWait = a.ends, a.wait, a.maxWait
-		}
-		was.missing, was.next = was.missing || a.missing, was.next || a.next
-		was.succeeded, was.alone = cmp.Or(a.succeeded, was.succeeded), max(a.alone, was.alone)
-		if a.at.Before(was.at) {
-			was.at = a.at
-			heap.Fix(&s.order, was.index)
-		}
-		return true
-	}
-	if len(s.order) >= limit {
-		return false
-	}
-	if s.byKey == nil {
-		s.byKey = map[string]*request{}
-	}
-	s.byKey[a.key] = &a
-	heap.Push(&s.order, &a)
-	return true
-}
-
-// due takes up to n off whose time has come.
-func (s *requests) due(now time.Time, n int) []*request {
-	var list []*request
-	for len(list) < n && len(s.order) > 0 && !s.order[0].at.After(now) {
-		a := heap.Pop(&s.order).(*request)
-		delete(s.byKey, a.key)
-		list = append(list, a)
-	}
-	return list
-}
-
-// again returns the next request of the backoff, unless it has ended.
-func (a *request) again(now time.Time, least, maxWait time.Duration) (request, bool) {
-	if now.After(a.ends) {
-		return request{}, false
-	}
-	b := *a
-	b.next = false
-	b.at = now.Add(min(max(a.wait, least), maxWait))
-	b.wait = min(2*a.wait, a.maxWait)
-	return b, true
-}
-
-type requestHeap []*request
-
-func (h requestHeap) Len() int           { return len(h) }
-func (h requestHeap) Less(i, j int) bool { return h[i].at.Before(h[j].at) }
-
-func (h requestHeap) Swap(i, j int) {
-	h[i], h[j] = h[j], h[i]
-	h[i].index, h[j].index = i, j
-}
-
-func (h *requestHeap) Push(x any) {
-	a := x.(*request)
-	a.index = len(*h)
-	*h = append(*h, a)
-}
-
-func (h *requestHeap) Pop() any {
-	old := *h
-	n := len(old) - 1
-	a := old[n]
-	old[n] = nil
-	*h = old[:n]
-	return a
 }

@@ -55,6 +55,7 @@ type scanSchedule struct {
 	start    time.Time     // when the next scan is due
 	earliest time.Time     // a kick does not move the next scan before this
 	took     time.Duration // the duration of the last scan
+	skipping time.Duration // the part of took that went into skipping keys
 	rest     time.Time     // after an error, no poll begins before this
 	kicked   atomic.Bool
 }
@@ -79,6 +80,13 @@ func (s *scanSchedule) scanned(begun time.Time, took time.Duration) {
 	s.earliest = begun.Add(took + 9*min(took, s.took)) // a single slow scan does not delay the next
 	s.took = took
 	s.start = later(s.earliest, begun.Add(s.interval))
+}
+
+// skipped follows scanned, and delays the next regular scan by the time that this one spent on
+// skipping keys. It does not delay a requested scan.
+func (s *scanSchedule) skipped(begun time.Time, took time.Duration) {
+	s.start = later(s.start, begun.Add(skipPace*min(took, s.skipping)))
+	s.skipping = took
 }
 
 // failed begins the wait after a failed poll, and returns its length.

@@ -1,7 +1,6 @@
 package processor
 
 import (
-	"container/heap"
 	"context"
 
 	"github.com/capbus/gocap/internal/engine"
@@ -51,7 +50,6 @@ func (s *requests) remove(key string) *request {
 		a.key = key
 		return a
 	}
-	heap.Remove(&s.order, a.index)
-	delete(s.byKey, key)
+	s.drop(a)
 	return a
 }

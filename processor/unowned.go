@@ -2,10 +2,39 @@ package processor
 
 import (
 	"context"
+	"time"
 
 	"github.com/capbus/gocap/internal/engine"
 	"github.com/capbus/gocap/storage"
 )
+
+// firstRecheck is the first wait before a queue is polled again after its unowned rows have run out.
+const firstRecheck = 50 * time.Millisecond
+
+// recheck schedules further takeovers after a backlog seems to have ended. Other instances may
+// have won the race for its first rows, or may be about to add more.
+type recheck struct {
+	at   time.Time // zero while the takeovers return full pages
+	wait time.Duration
+}
+
+// noteTakeover records whether a queue has more unowned rows. The rechecks after a backlog slow
+// down while they find nothing, until the scan is as frequent.
+func (n *NeedRetry) noteTakeover(key queueKey, rows int, more bool) {
+	n.unowned[key] = more
+	r, active := n.rechecks[key]
+	if rows > 0 {
+		r.wait = firstRecheck
+	}
+	switch {
+	case more:
+		n.rechecks[key] = recheck{wait: firstRecheck}
+	case active && r.wait < n.cfg.PollInterval:
+		n.rechecks[key] = recheck{at: time.Now().Add(r.wait), wait: 2 * r.wait}
+	default:
+		delete(n.rechecks, key)
+	}
+}
 
 // ExpectUnowned reports that a queue has unowned rows, which are then taken as soon as
 // it has capacity. It does not block.
@@ -30,6 +59,9 @@ func (n *NeedRetry) noteAnnounced() {
 // may also have owned rows get half of their capacity, so that neither kind starves.
 func (n *NeedRetry) unownedQueues(capacity []storage.Lane, fromStart bool) (queues []storage.Lane) {
 	for _, queue := range capacity {
+		if r, ok := n.rechecks[keyOf(queue)]; ok && !time.Now().Before(r.at) {
+			n.unowned[keyOf(queue)] = true
+		}
 		if !n.unowned[keyOf(queue)] {
 			continue
 		}
@@ -54,6 +86,7 @@ func (n *NeedRetry) takeUnowned(ctx context.Context, lease *engine.Lease, capaci
 	defer cancel()
 	poll := n.cfg.Hand.Begin()
 	defer poll.End()
+	begun := time.Now()
 	recs, err := lease.TakeOver(ctx, storage.Query{Lanes: queues, MaxBytes: n.cfg.MaxBytes, Locked: n.cfg.Locked})
 	if err != nil {
 		return err
@@ -61,7 +94,9 @@ func (n *NeedRetry) takeUnowned(ctx context.Context, lease *engine.Lease, capaci
 	if n.cfg.TakenOver != nil && len(recs) > 0 {
 		n.cfg.TakenOver(ctx, recs)
 	}
-	n.quiet = n.quiet && len(recs) == 0
+	if len(recs) > 0 {
+		n.quiet, n.taking = false, time.Since(begun)
+	}
 	var admitted []*storage.Record
 	read, used := map[queueKey]int{}, map[queueKey]int{}
 	for _, rec := range recs {
@@ -76,7 +111,7 @@ func (n *NeedRetry) takeUnowned(ctx context.Context, lease *engine.Lease, capaci
 	cut := n.cut(recs)
 	for _, queue := range queues {
 		more := cut || read[keyOf(queue)] >= queue.Limit
-		n.unowned[keyOf(queue)] = more
+		n.noteTakeover(keyOf(queue), read[keyOf(queue)], more)
 		if n.cfg.Behind != nil {
 			n.cfg.Behind(queue.Group, queue.Subscriber, more)
 		}

@@ -21,6 +21,10 @@ type HeadQuery struct {
 	// They must be its first ones, adjacent, in seq order and from one snapshot. A storage
 	// may ignore Depth, which makes a busy key slower.
 	Depth int
+	// DueWithin, if positive, allows a page to omit heads that are due later than this, except
+	// held ones whose failure callback is pending (see HeldAt). Omitted keys do not count
+	// towards Limit. A storage may ignore DueWithin, which makes many waiting keys costlier.
+	DueWithin time.Duration
 }
 
 // Head is the first unfinished row of an ordering key. Load it by id: with Due if the

@@ -16,6 +16,9 @@ func (m *member) Heads(ctx context.Context, q storage.HeadQuery) ([]storage.Head
 	if len(q.Keys) == 0 && q.Limit < 1 {
 		return nil, m.failed("read ordering keys of", errors.New("the limit is not positive"))
 	}
+	if len(q.Keys) == 0 && q.DueWithin > 0 {
+		return m.duePage(ctx, q)
+	}
 	var found []dialect.Head
 	err := m.s.retryTransient(ctx, func() (err error) {
 		found, err = m.heads(ctx, m.s.reads, q)
@@ -32,6 +35,18 @@ func (m *member) Heads(ctx context.Context, q storage.HeadQuery) ([]storage.Head
 		heads[i] = h.Head
 	}
 	return heads, nil
+}
+
+func (m *member) duePage(ctx context.Context, q storage.HeadQuery) ([]storage.Head, error) {
+	var keys []string
+	err := m.s.retryTransient(ctx, func() (err error) {
+		keys, err = dialect.ReadAll[string](ctx, m.s.reads, m.s.d.DueKeys(m.box, m.version, q, takeover.CallbackBeyond.Microseconds()))
+		return err
+	})
+	if err != nil {
+		return nil, m.failed("read ordering keys of", err)
+	}
+	return takeover.DuePage(q, keys, func(q storage.HeadQuery) ([]storage.Head, error) { return m.Heads(ctx, q) })
 }
 
 func (m *member) heads(ctx context.Context, db dialect.Querier, q storage.HeadQuery) ([]dialect.Head, error) {

@@ -90,7 +90,7 @@ func (m *member) takeOver(ctx context.Context, tx dialect.Conn, q storage.Query)
 		}
 	}
 	r := dialect.Reader{Next: -1}
-	for range takeRounds {
+	for range takeover.Rounds {
 		found, err := m.candidates(ctx, tx, q, false)
 		if err != nil {
 			return nil, err
@@ -108,9 +108,6 @@ func (m *member) takeOver(ctx context.Context, tx dialect.Conn, q storage.Query)
 	}
 	return r.Records, nil
 }
-
-// takeRounds limits how often a takeover continues after rows that others took first.
-const takeRounds = 8
 
 // takeAll takes the candidates whose owner is not live.
 func (m *member) takeAll(ctx context.Context, tx dialect.Conn, r *dialect.Reader, q storage.Query, found []takeover.Candidate) error {

@@ -5,8 +5,10 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/storage/internal/takeover"
 )
 
 // Heads implements storage.Member.
@@ -23,7 +25,7 @@ func (m *member) Heads(ctx context.Context, q storage.HeadQuery) ([]storage.Head
 	orders := m.t.keyed[queueKey{m.in.Version, q.Group, q.Subscriber}]
 	keys, limit, depth := unique(q.Keys), len(q.Keys), max(1, q.Depth)
 	if limit == 0 {
-		keys, limit, depth = behind(orders, q.After), q.Limit, 1
+		keys, limit, depth = pageKeys(orders, q, now), q.Limit, 1
 	}
 	heads := make([]storage.Head, 0, min(limit, len(keys)))
 	for _, key := range keys[:min(limit, len(keys))] {
@@ -36,9 +38,13 @@ func (m *member) Heads(ctx context.Context, q storage.HeadQuery) ([]storage.Head
 	return heads, nil
 }
 
-// behind returns the keys behind one, sorted.
-func behind(orders map[string]*order, key string) []string {
-	keys := slices.DeleteFunc(slices.Collect(maps.Keys(orders)), func(k string) bool { return k <= key })
+// pageKeys returns the keys that a page may have, sorted.
+func pageKeys(orders map[string]*order, q storage.HeadQuery, now time.Duration) (keys []string) {
+	for key, rows := range orders {
+		if in := rows.first().row.due - now; key > q.After && (q.DueWithin <= 0 || in <= q.DueWithin || in > takeover.CallbackBeyond) {
+			keys = append(keys, key)
+		}
+	}
 	slices.Sort(keys)
 	return keys
 }
@@ -49,7 +55,7 @@ func (m *member) staleHeads(l *scan, queue storage.Lane, limit int, take func(*r
 		if key.version != m.in.Version || key.group != queue.Group || m.served(key, m.t.queues[key]) {
 			continue
 		}
-		for _, k := range behind(orders, "") {
+		for _, k := range slices.Sorted(maps.Keys(orders)) {
 			if limit <= 0 || l.full() {
 				return
 			}

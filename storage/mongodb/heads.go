@@ -9,6 +9,7 @@ import (
 	"go.mongodb.org/mongo-driver/v2/mongo/options"
 
 	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/storage/internal/takeover"
 )
 
 func (m *member) ordered(l storage.Lane) string { return joined(m.in.Version, l.Group, l.Subscriber) }
@@ -16,6 +17,9 @@ func (m *member) ordered(l storage.Lane) string { return joined(m.in.Version, l.
 // Heads implements storage.Member. It reads a snapshot: a majority read can return a message
 // and miss an earlier one of its key.
 func (m *member) Heads(ctx context.Context, q storage.HeadQuery) ([]storage.Head, error) {
+	if len(q.Keys) == 0 && q.Limit > 0 && q.DueWithin > 0 {
+		return m.duePage(ctx, q)
+	}
 	return call(ctx, m.s, "read ordering keys", func(ctx context.Context) (_ []storage.Head, err error) {
 		queue := m.ordered(storage.Lane{Group: q.Group, Subscriber: q.Subscriber})
 		var docs []*message
@@ -42,6 +46,24 @@ func (m *member) Heads(ctx context.Context, q storage.HeadQuery) ([]storage.Head
 			return storage.Head{Key: fromText(d.Key), ID: storage.ID(d.ID), Owner: d.Owner, Living: r.lives(d.Owner), DueIn: between(now, d.dueAt()), Bytes: d.Size}
 		}), err
 	})
+}
+
+func (m *member) duePage(ctx context.Context, q storage.HeadQuery) ([]storage.Head, error) {
+	docs, err := call(ctx, m.s, "read ordering keys", func(ctx context.Context) ([]*message, error) {
+		now, err := m.s.now(ctx)
+		if err != nil {
+			return nil, err
+		}
+		return find[message](ctx, m.box.Collection, bson.M{
+			"ordered": m.ordered(storage.Lane{Group: q.Group, Subscriber: q.Subscriber}), "key": bson.M{"$gt": toText(q.After)},
+			"due": bson.M{"$not": bson.M{"$gt": after(now, q.DueWithin), "$lte": after(now, takeover.CallbackBeyond)}},
+		}, options.Find().SetHint(indexOrdered).SetSort(fields("key", "seq")).SetProjection(fields("key")).SetLimit(int64(q.Limit)))
+	})
+	if err != nil {
+		return nil, err
+	}
+	keys := mapped(docs, func(d *message) string { return fromText(d.Key) })
+	return takeover.DuePage(q, keys, func(q storage.HeadQuery) ([]storage.Head, error) { return m.Heads(ctx, q) })
 }
 
 func byKey(a, b *message) int { return cmp.Or(cmp.Compare(a.Key, b.Key), a.Seq.Compare(b.Seq)) }

@@ -15,8 +15,6 @@ import (
 )
 
 const (
-	// takeRounds limits how often a takeover continues after messages that others took first.
-	takeRounds = 8
 	// takePatience is how long a takeover waits for an open transaction that holds a message.
 	takePatience = time.Second
 	// staleKeys is how many keys of a subscription one poll for stale messages sees.
@@ -80,7 +78,7 @@ func (m *member) takeByLane(ctx context.Context, q storage.Query) ([]*storage.Re
 		}
 	}
 	var taken []*storage.Record
-	for round := 0; round < takeRounds && len(q.Lanes) > 0; round++ {
+	for round := 0; round < takeover.Rounds && len(q.Lanes) > 0; round++ {
 		found, docs, err := m.candidates(ctx, q, orphans, by)
 		if err != nil {
 			return nil, err

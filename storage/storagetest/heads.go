@@ -21,6 +21,7 @@ func headCases() []testCase {
 		{"heads/fields", "Head: Owner, Living: the owner has a heartbeat that has not ended; DueIn; Bytes.", headsFields},
 		{"heads/queues", "Group and Subscriber are the queue; version isolates services that share tables.", headsQueues},
 		{"heads/pages", "A page has the keys after After in the order of their bytes, at most Limit. Fewer than Limit heads: it was the last.", headsPages},
+		{"heads/due-within", "DueWithin omits only heads that are due later and have no pending callback; a short page is the last.", headsDueWithin},
 		{"heads/keys", "Keys asks for just these.", headsKeys},
 		{"heads/bytes-of-keys", "Keys are compared as bytes; at most 255 of them.", headsBytes},
 		{"heads/not-by-queue", queues, headsNotByQueue},
@@ -247,5 +248,42 @@ func headsDepth(e *env) {
 	}
 	if len(seen) != len(keys) {
 		e.Errorf("rows by key: %v", seen)
+	}
+}
+
+func headsDueWithin(e *env) {
+	for box, q := range map[storage.Box]storage.HeadQuery{storage.Outbox: {}, storage.Inbox: {Group: "g", Subscriber: "s"}} {
+		m := e.join(box)
+		var want []*storage.Record
+		optional := map[storage.ID]bool{}
+		for i, key := range []struct {
+			rows int
+			wait time.Duration
+		}{{1, time.Hour}, {1, storage.HoldFor(true)}, {1, time.Second}, {4, time.Hour}, {1, storage.HoldFor(false)}, {3, 0}, {1, time.Hour}, {1, 0}} {
+			recs := make([]*storage.Record, key.rows)
+			if name := fmt.Sprint("\xff", i); box == storage.Outbox {
+				recs = e.keyed(key.rows, m, name)
+			} else {
+				for j := range recs {
+					recs[j] = e.keyedDelivery(q.Group, q.Subscriber, name)
+				}
+				_, err := m.Accept(e.op(), recs...)
+				e.must(err, "accept")
+			}
+			e.mustSettle(m, storage.Outcome{ID: recs[0].ID, Kind: storage.Retry, After: key.wait})
+			if optional[recs[0].ID] = key.wait >= time.Hour && key.wait != storage.HoldFor(true); !optional[recs[0].ID] {
+				want = append(want, recs[0])
+			}
+		}
+		for _, q.Limit = range []int{1, 2, 3, 100} {
+			var got []storage.Head
+			for q.After, q.DueWithin = "", time.Minute; len(got) <= len(optional); q.After = got[len(got)-1].Key {
+				page := e.heads(m, q)
+				if got = append(got, page...); len(page) != q.Limit {
+					break
+				}
+			}
+			e.wantHeads(fmt.Sprintf("%s in pages of %d", box, q.Limit), slices.DeleteFunc(got, func(h storage.Head) bool { return optional[h.ID] }), want...)
+		}
 	}
 }

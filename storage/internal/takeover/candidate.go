@@ -55,6 +55,10 @@ func WithinLimits(found []Candidate, q storage.Query) []Candidate {
 	return kept
 }
 
+// Rounds limits how often a takeover continues with a Remainder. Instances that poll at once
+// find the same candidates, so one of them can lose a round to each of the others.
+const Rounds = 64
+
 // Remainder returns the query that replaces the candidates which another instance took
 // first; it has no queues if there is nothing to replace. Without it, the caller would
 // mistake a short result for an empty queue. found is in order of position.

@@ -243,6 +243,8 @@ type Health interface {
 type Keys interface {
 	// Heads costs one index lookup per key, however many rows the key has.
 	Heads(ctx context.Context, db Querier, b storage.Box, version string, q storage.HeadQuery) ([]Head, error)
+	// DueKeys selects the keys for takeover.DuePage. beyond is in microseconds.
+	DueKeys(b storage.Box, version string, q storage.HeadQuery, beyond int64) Query
 	// KeySubscribers skip-scans the subscribers of unfinished rows with a key.
 	KeySubscribers(ctx context.Context, db Querier, version, group string) ([]string, error)
 	// KeysOwned selects a row if one of the owners has unfinished keyed rows in a

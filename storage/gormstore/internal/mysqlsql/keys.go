@@ -161,6 +161,13 @@ func (d *mysql) positionsAfter(ctx context.Context, db dialect.Querier, b storag
 	}
 }
 
+func (d *mysql) DueKeys(b storage.Box, version string, q storage.HeadQuery, beyond int64) dialect.Query {
+	where, args := d.keyQueue(b, version, q.Group, q.Subscriber)
+	return dialect.SQL("SELECT open_key FROM "+d.table(b)+mysqlByKey+" WHERE "+where+" AND open_key > ?"+
+		" AND (due_at <= "+mysqlNow+" + ? OR due_at > "+mysqlNow+" + ?) ORDER BY open_key, seq LIMIT ?",
+		append(args, dialect.NotNull([]byte(q.After)), q.DueWithin.Microseconds(), beyond, q.Limit)...)
+}
+
 // KeySubscribers checks each subscriber separately. A single search would scan the
 // retained rows, which are in the index too.
 func (d *mysql) KeySubscribers(ctx context.Context, db dialect.Querier, version, group string) ([]string, error) {

@@ -40,6 +40,17 @@ func (d *postgres) Heads(ctx context.Context, db dialect.Querier, b storage.Box,
 		`) AS h WHERE hop.n < `+a.add(q.Limit, "bigint")+`) `+answer+`hop`, a))
 }
 
+// DueKeys hides its filter in a CASE. If the planner expected few matches, it would read all keys
+// for each page. The subqueries compute the bounds once.
+func (d *postgres) DueKeys(b storage.Box, version string, q storage.HeadQuery, beyond int64) dialect.Query {
+	var a pgArgs
+	return d.replanned(`SELECT ordering_key FROM `+d.table(b)+` WHERE `+a.keyQueue(b, version, q)+
+		` AND ordering_key > `+a.add(dialect.NotNull([]byte(q.After)), "bytea")+
+		` AND CASE WHEN due_at <= (SELECT `+pgNow+` + `+pgSpan(a.add(q.DueWithin.Microseconds(), "bigint"))+`) THEN true`+
+		` ELSE due_at > (SELECT `+pgNow+` + `+pgSpan(a.add(beyond, "bigint"))+`) END`+
+		` ORDER BY ordering_key, seq LIMIT `+a.add(q.Limit, "bigint"), a)
+}
+
 func (d *postgres) KeySubscribers(ctx context.Context, db dialect.Querier, version, group string) ([]string, error) {
 	var a pgArgs
 	from := `SELECT min(subscriber) FROM ` + d.Tables().Received + ` WHERE version = ` + a.add(version, "text") +

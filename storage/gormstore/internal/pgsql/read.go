@@ -190,16 +190,21 @@ func (d *postgres) Candidates(b storage.Box, version string, q storage.Query, ps
 	from := a.queues(list)
 	rows := `SELECT seq, due_at, octet_length(headers) + octet_length(body) AS size FROM ` + d.table(b) + ` WHERE ` +
 		a.inQueue(b, version) + ` AND due_at <= ` + pgNow + ` - ` + pgSpan(a.add(dialect.StaleMicros(q), "bigint")) + ` AND ` + afterPosition()
-	limit := ` LIMIT ` + a.limit(list) + `)`
+	limit := ` LIMIT ` + a.limit(list)
 	// The planner does not treat owner IS NULL as a constant, so the order must name all
 	// columns of the index.
 	unowned := ` ORDER BY owner, due_at, seq`
 	if b == storage.Inbox {
 		unowned = ` ORDER BY owner, group_name, subscriber, due_at, seq`
 	}
+	// Locking the unowned rows at once gives different ones to instances that poll together.
+	lock := ` FOR UPDATE SKIP LOCKED`
+	if q.Stale > 0 { // this is also read outside a transaction
+		lock = ``
+	}
 	return d.replanned(`SELECT l.i, c.seq, l.o, `+pgMicros("c.due_at")+`, c.size FROM `+from+` CROSS JOIN LATERAL (`+
-		`(`+rows+` AND owner = l.o ORDER BY due_at, seq`+limit+` UNION ALL (`+rows+` AND l.o = 0 AND owner IS NULL`+
-		unowned+limit+`) c`, a)
+		`(`+rows+` AND owner = l.o ORDER BY due_at, seq`+limit+`) UNION ALL SELECT * FROM (`+rows+` AND l.o = 0 AND owner IS NULL`+
+		unowned+limit+lock+`) AS u) c`, a)
 }
 
 // CandidatesByID: OFFSET 0 lets the ids alone choose the index. Where a table was

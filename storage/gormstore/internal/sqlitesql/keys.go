@@ -43,6 +43,13 @@ func (d *sqlite) Heads(ctx context.Context, db dialect.Querier, b storage.Box, v
 		` FROM hop CROSS JOIN p WHERE hop.s IS NOT NULL AND n < p.most) ` + columns + ` FROM hop CROSS JOIN ` + table + ` AS t ON t.seq = hop.s`, Args: args})
 }
 
+func (d *sqlite) DueKeys(b storage.Box, version string, q storage.HeadQuery, beyond int64) dialect.Query {
+	queue, args := d.keyQueue(b, version, q)
+	return dialect.SQL(`SELECT ordering_key FROM `+d.table(b)+` WHERE `+queue+` AND ordering_key > ?`+
+		` AND due_at - (SELECT `+sqliteNow+`) NOT BETWEEN ? AND ? ORDER BY ordering_key, seq LIMIT ?`,
+		append(args, dialect.NotNull([]byte(q.After)), q.DueWithin.Microseconds()+1, beyond, q.Limit)...)
+}
+
 // sqliteNumbered returns the parameters ?1 to ?n.
 func sqliteNumbered(n int) string { return [...]string{1: `?1`, 3: `?1,?2,?3`}[n] }
 
