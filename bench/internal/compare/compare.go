@@ -112,6 +112,12 @@ func stages() []stage {
 		{name: "runs-kafka", what: "the same on Kafka", rows: runsOnKafka, apart: true},
 		{name: "large", what: "peak heap for a backlog of 1 MiB messages", rows: largeMessages, smoke: true},
 		{name: "fleet", what: "200 subscriptions on 20 instances, idle and busy", rows: fleet, smoke: true},
+		{name: "flood", what: "one tenant's message behind the backlog of another", rows: tenantFlood, smoke: true},
+		{name: "tenants", what: "throughput with 10,000 tenants and with none", rows: manyTenants, smoke: true},
+		{name: "bulk-retry", what: "a new message after 20,000 failures were retried", rows: bulkRetry, smoke: true},
+		{name: "outage", what: "calls and WAL while a partner is down, with and without a breaker", rows: outage, smoke: true},
+		{name: "waiting-keys", what: "a retry beside 100,000 keys that wait an hour, and the cost of scans", rows: waitingKeys, smoke: true},
+		{name: "burst", what: "a burst for a 100 ms handler on one instance and on 16", rows: burst, smoke: true},
 		{name: "backlog", what: "200,000 and 1,000,000 rows to a sink and to RabbitMQ, and the memory for it", rows: backlog, apart: true},
 	}
 }
@@ -219,6 +225,8 @@ type measure struct {
 	busy       float64       // milliseconds of processor a second
 	growth     float64       // MiB of memory
 	heap       float64       // peak, in MiB
+
+	figures map[string]float64 // further results, by their unit
 }
 
 // measure lets the variants take turns, prints the medians, and keeps them.

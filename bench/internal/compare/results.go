@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"maps"
 	"math"
 	"os"
 	"slices"
@@ -42,6 +43,8 @@ type entry struct {
 	P99Ratio   float64 `json:"p99_ratio_to_raw,omitempty"` // where ratio_to_raw is of p50
 	Load       float64 `json:"load_average"`               // of the last minute of it, its own included
 	When       string  `json:"when"`
+
+	Figures map[string]float64 `json:"figures,omitempty"` // by their unit
 }
 
 // entries makes the medians.
@@ -77,6 +80,10 @@ func (sc scenario) entries(payload, runs int, got map[string][]measure) []entry 
 			Growth: round(of(func(m measure) float64 { return m.growth }), 1),
 			Heap:   round(of(func(m measure) float64 { return m.heap }), 0),
 			Load:   round(loadAverage(), 1), When: time.Now().UTC().Format(time.RFC3339),
+		}
+		e.Figures = maps.Clone(all[0].figures)
+		for unit := range e.Figures {
+			e.Figures[unit] = round(of(func(m measure) float64 { return m.figures[unit] }), 2)
 		}
 		switch {
 		case e.Rate > 0:
@@ -144,7 +151,14 @@ func (e entry) String() string {
 	if e.Messages > 0 {
 		add("%d messages", e.Messages)
 	}
-	return strings.Join(parts, ", ")
+	return strings.Join(append(parts, e.figures()...), ", ")
+}
+
+func (e entry) figures() (parts []string) {
+	for _, unit := range slices.Sorted(maps.Keys(e.Figures)) {
+		parts = append(parts, fmt.Sprintf("%g %s", e.Figures[unit], unit))
+	}
+	return parts
 }
 
 // results is the file.
@@ -227,6 +241,8 @@ func (e entry) brief() string {
 		text += fmt.Sprintf("%.0f/s", e.Rate)
 	case e.P50 > 0:
 		text += fmt.Sprintf("p50 %.2f, p99 %.2f ms", e.P50/1000, e.P99/1000)
+	case len(e.Figures) > 0:
+		return text + strings.Join(e.figures(), ", ")
 	default:
 		return text + fmt.Sprintf("%.1f statements/s, %.1f ms CPU/s", e.Statements, e.Busy)
 	}

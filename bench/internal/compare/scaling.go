@@ -27,6 +27,9 @@ type service struct {
 
 	tables *gormstore.Store
 	bus    *cap.Bus // the instance that publishes
+
+	adjust  func(*cap.Options) // changes the options of each instance; may be nil
+	tenants int                // see useTenants
 }
 
 // workload makes a variant of a function that starts its own instances.
@@ -42,6 +45,9 @@ func (s *service) addInstances(ctx context.Context, n int, subs ...subscribe.Sub
 	for range n {
 		o := busOptions(s.tables, s.rabbit(), subs...)
 		o.DefaultGroupName = s.group()
+		if s.adjust != nil {
+			s.adjust(&o)
+		}
 		if s.bus, err = s.start(ctx, o); err != nil {
 			return err
 		}
@@ -58,6 +64,9 @@ func (s *service) publish(ctx context.Context, keys int, topics ...string) error
 			msgs[i] = cap.Outgoing{Topic: topics[(first+i)%len(topics)], Msg: body}
 			if keys > 0 {
 				msgs[i].Opts = []cap.PublishOption{cap.WithKey(strconv.Itoa((first + i) % keys))}
+			}
+			if s.tenants > 0 {
+				msgs[i].Opts = append(msgs[i].Opts, cap.WithHeader(tenantHeader, strconv.Itoa((first+i)%s.tenants)))
 			}
 		}
 		if err := s.bus.PublishMany(ctx, cap.NoTx, msgs...); err != nil {
