@@ -169,9 +169,13 @@ func (b *Bus) Run(ctx context.Context) error {
 }
 
 // Migrate creates or upgrades the tables, as Start does. On a storage without tables
-// it does nothing.
+// it does nothing. With Options.TenantHeader, it also waits for the index by tenant.
 func (b *Bus) Migrate(ctx context.Context) error {
-	if err := b.migrate(ctx); err != nil {
+	err := b.migrate(ctx)
+	if err == nil {
+		err = b.migrateTenants(ctx)
+	}
+	if err != nil {
 		return fmt.Errorf("cap: migrate: %w", err)
 	}
 	return nil

@@ -42,6 +42,7 @@ type engines struct {
 	handleOrder            *processor.Order
 	waker                  *processor.Waker
 	watchVersions          func(context.Context)
+	migrateTenants         func(context.Context) // may be nil
 	collector              *processor.Collector
 	extensions             []extension.Extension
 	extensionLoops         []func(context.Context)
@@ -113,6 +114,9 @@ func (b *Bus) join(ctx context.Context, e *engines, subs []subscribe.Subscriptio
 	}
 	if err := b.prepareExtensions(ctx, e); err != nil {
 		return err
+	}
+	if len(e.consumer.Groups()) > 0 {
+		e.migrateTenants = b.startTenantMigration(ctx)
 	}
 	e.reporter = b.newReporter(e)
 	if err := b.prepareRollout(ctx, e.reporter); err != nil {
@@ -233,6 +237,9 @@ func (e *engines) run(root context.Context) {
 	e.keep.Go(func() { e.sending.Run(keep) })
 	e.keep.Go(func() { e.handling.Run(keep) })
 	e.keep.Go(func() { e.reporter.run(take) })
+	if e.migrateTenants != nil {
+		e.keep.Go(func() { e.migrateTenants(take) })
+	}
 	if log := e.reporter.attempts; log != nil {
 		e.keep.Go(func() { log.Run(take, e.reporter.log) })
 	}

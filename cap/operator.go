@@ -28,6 +28,7 @@ func (b *Bus) Operator() (*operator.Operator, error) {
 }
 
 func (b *Bus) newOperator(cfg operator.Config) (*operator.Operator, error) {
+	cfg.TenantHeader = b.opts.TenantHeader
 	o, err := operator.New(b.opts.Storage, cfg)
 	if err != nil {
 		return nil, fmt.Errorf("cap: %w", err)

@@ -70,7 +70,7 @@ func (b *Bus) newReporter(e *engines) *reporter {
 	program, _ := os.Executable()
 	self := operator.Instance{
 		ID: NewID(), Host: host, Program: filepath.Base(program), PID: os.Getpid(), StartedAt: time.Now().UTC(),
-		Version: o.Version, AlsoVersions: o.AlsoVersions, Transport: o.Transport.Traits().Name,
+		Version: o.Version, AlsoVersions: o.AlsoVersions, Transport: o.Transport.Traits().Name, TenantHeader: o.TenantHeader,
 	}
 	topology := metadata.NewTopology(o.Storage)
 	for _, rt := range e.consumer.Routes() {

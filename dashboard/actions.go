@@ -139,6 +139,9 @@ func (d *Dashboard) apply(ctx context.Context, r *request) (err error) {
 		if filterErr != nil {
 			return filterErr
 		}
+		if f.Tenant != "" {
+			return badRequest("a filter by tenant needs the parameter most")
+		}
 		run := op.Retry
 		if a == operator.ActionRunNow {
 			run = op.RunNow

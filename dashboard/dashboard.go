@@ -91,7 +91,7 @@ func New(cfg Config) (*Dashboard, error) {
 		"app.css": serveAsset, "app.js": serveAsset, "icon.svg": serveAsset,
 	}
 	for name, serve := range map[string]pageFunc{
-		"messages": d.messages, "message": d.message, "body": d.download, "parked": d.parked, "subscriptions": d.subscriptions,
+		"messages": d.messages, "message": d.message, "body": d.download, "parked": d.parked, "subscriptions": d.subscriptions, "tenants": d.tenants,
 		"instances": d.instances, "audit": d.audit, "change": d.change, "sagas": d.sagas, "saga": d.saga,
 	} {
 		d.pages[name] = inService(serve)

@@ -16,6 +16,7 @@ func parseFilter(form url.Values, extra ...string) (f operator.Filter, err error
 	texts := map[string]*string{
 		"topic": &f.Topic, "group": &f.Group, "subscriber": &f.Subscriber, "version": &f.Version, "message_id": &f.MessageID,
 		"key": &f.Key, "correlation_id": &f.CorrelationID, "error": &f.ErrorText, "cause": &f.Cause,
+		"tenant": &f.Tenant, "tenant_header": &f.TenantHeader,
 	}
 	times := map[string]*time.Time{"from": &f.AddedFrom, "before": &f.AddedBefore}
 	if f.Box, err = parseBox(form.Get("box")); err != nil {

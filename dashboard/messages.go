@@ -33,7 +33,7 @@ func (d *Dashboard) messages(ctx context.Context, r *request) error {
 	}
 	p := messagesPage{Table: tableOf(l.Messages), Box: f.Box.String(), Next: l.Next, Bounded: l.Next != "" && len(l.Messages) < pageSize}
 	p.Table.Ticks = r.roles[r.service.Name] == Operator
-	p.Filtered = query(r.Form).without("service", "box", "after").Link("") != ""
+	p.Filtered = query(r.Form).without("service", "box", "after", "tenant_header").Link("") != ""
 	d.addPreviews(ctx, r, p.Table.Rows, "")
 	return render(d, r, "messages", p)
 }

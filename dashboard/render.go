@@ -54,7 +54,7 @@ func (v view[T]) CanChangeIn(service string) bool { return v.request.roles[servi
 // Switch returns the URL of the closest page in another service, or in all.
 func (v view[T]) Switch(service string) string {
 	page := "./"
-	if v.Page == "failures" || service != "" && slices.Contains([]string{"messages", "sagas", "subscriptions", "instances", "audit"}, v.Page) {
+	if v.Page == "failures" || service != "" && slices.Contains([]string{"messages", "sagas", "subscriptions", "tenants", "instances", "audit"}, v.Page) {
 		page = v.Page
 	}
 	return link(page, "service", service)

@@ -168,6 +168,9 @@ func describeNamed(f Filter, names map[storage.ID]string) string {
 	add("message_id", f.MessageID)
 	add("key", f.Key)
 	add("correlation_id", f.CorrelationID)
+	if add("tenant", f.Tenant); f.Tenant != "" {
+		add("tenant_header", f.TenantHeader)
+	}
 	add("error", f.ErrorText)
 	add("cause", f.Cause)
 	if !f.AddedFrom.IsZero() {

@@ -285,6 +285,9 @@ func (o *Operator) matching(ctx context.Context, a Action, f Filter, b Bulk) (r 
 	if err := o.checkForGroup(a, f, b.ForGroup); err != nil {
 		return r, fmt.Errorf("operator: %s: %w", a, err)
 	}
+	if err := o.resolveTenant(ctx, &f); err != nil {
+		return r, fmt.Errorf("operator: %s: %w", a, err)
+	}
 	if !b.DryRun {
 		return o.apply(ctx, a, f, b.ForGroup, func(c *change) error { return c.batches(ctx, f, b) })
 	}

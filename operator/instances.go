@@ -25,6 +25,7 @@ type Instance struct {
 	Version       string         `json:"version"` // Options.Version
 	AlsoVersions  []string       `json:"also_versions,omitempty"`
 	Transport     string         `json:"transport,omitempty"`
+	TenantHeader  string         `json:"tenant_header,omitempty"` // Options.TenantHeader
 	StartedAt     time.Time      `json:"started_at,omitzero"`
 	ReportedAt    time.Time      `json:"reported_at,omitzero"`
 	Subscriptions []Subscription `json:"subscriptions,omitempty"`

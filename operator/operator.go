@@ -91,6 +91,9 @@ type Config struct {
 	FailedRetention time.Duration
 	// Parking gives access to messages parked in the broker. Bus.Operator sets it.
 	Parking Parking
+	// TenantHeader is the default of Filter.TenantHeader. Bus.Operator sets it. Defaults to the header
+	// that the running instances report.
+	TenantHeader string
 }
 
 // Operator manages the messages of a storage. It is safe for concurrent use, also

@@ -27,6 +27,9 @@ func (o *Operator) list(ctx context.Context, f Filter, p storage.Page) (storage.
 			return storage.Listing{}, fmt.Errorf("%w for searching by key, correlation id or error text", ErrUnsupported)
 		}
 	}
+	if err := o.resolveTenant(ctx, &f); err != nil {
+		return storage.Listing{}, err
+	}
 	p.TimeLimit = o.scanTime
 	if f.Cause == "" {
 		return o.store.List(ctx, f, p)

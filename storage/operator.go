@@ -115,6 +115,9 @@ type Filter struct {
 	// Cause matches rows whose last error has this operator.Cause. Package operator applies
 	// it to listed rows; storages ignore it.
 	Cause string
+	// Tenant matches rows whose stored header TenantHeader has exactly this value. It has no index, and needs
+	// a TenantSearcher. In package operator, TenantHeader defaults to the Options.TenantHeader of the service.
+	Tenant, TenantHeader string
 }
 
 // Searcher is optional on an Operator.
@@ -147,6 +150,8 @@ func (f *Filter) Validate() error {
 		{"Subscriber", f.Subscriber},
 		{"CorrelationID", f.CorrelationID},
 		{"ErrorText", f.ErrorText},
+		{"Tenant", f.Tenant},
+		{"TenantHeader", f.TenantHeader},
 	} {
 		if !isText(n.name) {
 			errs = append(errs, fmt.Errorf("filter: %s %.60q must be valid UTF-8 without NUL", n.what, n.name))

@@ -9,6 +9,8 @@ import "context"
 type TenantPoller interface {
 	// PollTenants returns one page of the tenants of a subscription, with rows that the member
 	// could start. It changes nothing. The cost of a call does not grow with a tenant's backlog.
+	// To that end, it may miss rows behind thousands that other members own, and may need several
+	// calls to pass many blocked keys.
 	//
 	// It returns an error that wraps errors.ErrUnsupported, and names the remedy, while the
 	// schema lacks what it needs.
@@ -46,4 +48,19 @@ type TenantRow struct {
 	ID          ID
 	Owner       int64 // 0 if unowned
 	Bytes       int   // of headers and body
+}
+
+// TenantMigrator is optional on a Storage whose TenantPoller needs more than Migrate creates. A bus
+// calls it only if it has a tenant header, and does not wait for it to finish.
+type TenantMigrator interface {
+	// MigrateTenants returns once PollTenants works. It runs after Migrate, beside running instances
+	// and other calls of itself, and completes the work of a call that was interrupted.
+	MigrateTenants(ctx context.Context) error
+}
+
+// TenantSearcher is optional on an Operator.
+type TenantSearcher interface {
+	// CanSearchTenants reports whether every method that takes a Filter applies Filter.Tenant.
+	// Without it, such a filter is refused instead of matching too much.
+	CanSearchTenants() bool
 }

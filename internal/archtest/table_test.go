@@ -54,6 +54,7 @@ func table() []row {
 		{pkg: "internal/jsonbody"},
 		{pkg: "storage", ours: []string{"internal/optional"}},
 		{pkg: "internal/optional"},
+		{pkg: "storage/internal/tenantpoll", ours: []string{"storage"}},
 		{pkg: "storage/internal/takeover", ours: []string{"storage"}},
 		{pkg: "storage/internal/control", ours: []string{"storage"}},
 		{pkg: "storage/internal/rowfilter", ours: []string{"storage", "internal/*"}},
@@ -193,7 +194,7 @@ func adapter(pkg, suite string, mods ...string) row {
 		r.ours = append(r.ours, "storage/gormstore/*")
 	}
 	if contract == "storage" {
-		r.ours = append(r.ours, "storage/internal/takeover", "storage/internal/rowfilter", "storage/internal/control", "storage/internal/txend")
+		r.ours = append(r.ours, "storage/internal/takeover", "storage/internal/rowfilter", "storage/internal/control", "storage/internal/txend", "storage/internal/tenantpoll")
 	}
 	return r
 }

@@ -25,6 +25,7 @@ type database struct {
 type backend interface {
 	storage.Storage
 	storage.Inspector
+	storage.TenantMigrator
 	Migrate(ctx context.Context) error
 	MigrateSagas(ctx context.Context) error
 	Close() error

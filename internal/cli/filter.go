@@ -26,6 +26,8 @@ func (a *app) addFilterFlags(cmd *cobra.Command, f *operator.Filter) {
 	flags.Var((*onceFlag)(&f.MessageID), "message-id", "message id, as logged in msg_id")
 	flags.Var((*onceFlag)(&f.Key), "key", "ordering key")
 	flags.Var((*onceFlag)(&f.CorrelationID), "correlation-id", "correlation id")
+	flags.Var((*onceFlag)(&f.Tenant), "tenant", "value of the tenant header")
+	flags.Var((*onceFlag)(&f.TenantHeader), "tenant-header", "name of the tenant header (default that of the running service)")
 	flags.Var((*onceFlag)(&f.ErrorText), "error", "part of the last error")
 	flags.Var((*onceFlag)(&f.Cause), "cause", "cause, as printed by 'gocap failures'")
 	flags.Var((*onceFlag)(&f.Version), "bus-version", "Options.Version of the bus")
@@ -35,7 +37,12 @@ func (a *app) addFilterFlags(cmd *cobra.Command, f *operator.Filter) {
 	completeFlag(cmd, "state", choices("scheduled", "delayed", "retrying", "failed", "succeeded"))
 	completeFlag(cmd, "group", a.completeGroups)
 	cmd.ValidArgsFunction = cobra.NoFileCompletions
-	cmd.PreRunE = func(*cobra.Command, []string) error { return checkPeriod(*f) }
+	cmd.PreRunE = func(*cobra.Command, []string) error {
+		if f.TenantHeader != "" && f.Tenant == "" {
+			return exitf(ExitUsage, "--tenant-header selects nothing without --tenant")
+		}
+		return checkPeriod(*f)
+	}
 }
 
 // topicFlag reads a final * as the dashboard does.
@@ -71,7 +78,7 @@ func checkPeriod(f operator.Filter) error {
 
 // noteNoMatch explains an empty result if a mistyped name or id may be the cause.
 func (a *app) noteNoMatch(f operator.Filter, matches int) {
-	if matches == 0 && cmp.Or(f.Topic, f.TopicPrefix, f.Group, f.Subscriber, f.MessageID, f.Key, f.CorrelationID, f.Version) != "" {
+	if matches == 0 && cmp.Or(f.Topic, f.TopicPrefix, f.Group, f.Subscriber, f.MessageID, f.Key, f.CorrelationID, f.Tenant, f.Version) != "" {
 		a.notef("No message matches. Names and ids must match exactly; 'gocap instances' lists the groups and topics in use.")
 	}
 }

@@ -24,7 +24,7 @@ func (a *app) migrateCommand() *cobra.Command {
 	}, &cobra.Command{
 		Use: "up", Short: "Create or upgrade the tables", Args: cobra.NoArgs,
 		RunE: a.run(func(ctx context.Context, _ []string) error { return a.migrate(ctx, true) }),
-	}, a.migrateSQLCommand(), a.migrateSagasCommand())
+	}, a.migrateSQLCommand(), a.migrateSagasCommand(), a.migrateTenantsCommand())
 	return cmd
 }
 

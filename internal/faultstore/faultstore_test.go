@@ -257,6 +257,7 @@ func complete(hooks Hooks) storage.Storage {
 type completeStore struct {
 	*memstore.Store
 	storage.Migrator
+	storage.TenantMigrator
 	storage.TxExpirer
 	storage.SubscriberLister
 	storage.Auditor

@@ -35,6 +35,8 @@ const (
 	Glancer
 	Sharer
 	TenantPoller
+	TenantMigrator
+	TenantSearcher
 	EndNotifier
 	EndProber
 	EndLearner
@@ -42,9 +44,10 @@ const (
 	// AllOptional leaves only what every storage must implement.
 	AllOptional = ofStorage | ofMember | ofWriter
 
-	ofStorage = Migrator | TxLimiter | TxExpirer | Locker | Isolator | BatchSettler | Auditor | Inspector | InstanceLister | Operator | Searcher | Controller | Replayer | SubscriberLister | Metadata | SagaStore | Canceler
-	ofMember  = Glancer | Sharer | TenantPoller
-	ofWriter  = EndNotifier | EndProber | EndLearner
+	ofStorage = TenantMigrator | TenantSearcher |
+		Migrator | TxLimiter | TxExpirer | Locker | Isolator | BatchSettler | Auditor | Inspector | InstanceLister | Operator | Searcher | Controller | Replayer | SubscriberLister | Metadata | SagaStore | Canceler
+	ofMember = Glancer | Sharer | TenantPoller
+	ofWriter = EndNotifier | EndProber | EndLearner
 )
 
 // optionalTypes returns the type of each element of AllOptional.
@@ -69,6 +72,8 @@ var optionalTypes = sync.OnceValue(func() map[Interfaces]reflect.Type { //nolint
 		Canceler:         reflect.TypeFor[storage.Canceler](),
 		Glancer:          reflect.TypeFor[storage.Glancer](),
 		Sharer:           reflect.TypeFor[storage.Sharer](),
+		TenantMigrator:   reflect.TypeFor[storage.TenantMigrator](),
+		TenantSearcher:   reflect.TypeFor[storage.TenantSearcher](),
 		TenantPoller:     reflect.TypeFor[storage.TenantPoller](),
 		EndNotifier:      reflect.TypeFor[storage.EndNotifier](),
 		EndProber:        reflect.TypeFor[storage.EndProber](),
@@ -95,7 +100,7 @@ func implemented(v any) Interfaces {
 		has[storage.Inspector](v, Inspector) | has[storage.InstanceLister](v, InstanceLister) | has[storage.Operator](v, Operator) |
 		has[storage.Searcher](v, Searcher) | has[storage.SubscriberLister](v, SubscriberLister) | has[storage.Metadata](v, Metadata) |
 		has[storage.SagaStore](v, SagaStore) | has[storage.Glancer](v, Glancer) | has[storage.Sharer](v, Sharer) |
-		has[storage.TenantPoller](v, TenantPoller) |
+		has[storage.TenantPoller](v, TenantPoller) | has[storage.TenantMigrator](v, TenantMigrator) | has[storage.TenantSearcher](v, TenantSearcher) |
 		has[storage.TxExpirer](v, TxExpirer) | has[storage.Controller](v, Controller) | has[storage.Replayer](v, Replayer) | has[storage.Canceler](v, Canceler) |
 		has[storage.EndNotifier](v, EndNotifier) | has[storage.EndProber](v, EndProber) | has[storage.EndLearner](v, EndLearner)
 }

@@ -314,3 +314,14 @@ func (s *store) CancelDelayed(ctx context.Context, tx any, id storage.ID) (bool,
 	}
 	return as[storage.Canceler](s.inner).CancelDelayed(ctx, tx, id)
 }
+
+func (s *store) CanSearchTenants() bool {
+	return as[storage.TenantSearcher](s.inner).CanSearchTenants()
+}
+
+func (s *store) MigrateTenants(ctx context.Context) error {
+	if err := s.hooks.before(ctx, Call{Method: "MigrateTenants"}); err != nil {
+		return err
+	}
+	return as[storage.TenantMigrator](s.inner).MigrateTenants(ctx)
+}

@@ -7,6 +7,13 @@ func KeyHeader(key string) []byte { return member("cap-key", key) }
 // correlation id.
 func CorrelationHeader(id string) []byte { return member("cap-corr-id", id) }
 
+// ExactHeader returns the bytes that encoded headers contain if this header is their first, or a later one.
+// Neither matches a name that only ends with a quote and this name.
+func ExactHeader(name, value string) (first, later []byte) {
+	m := string(member(name, value))
+	return []byte("{" + m), []byte("," + m)
+}
+
 // Value returns the bytes that encoded headers contain if any of them has this value.
 func Value(value string) []byte { return member("", value)[len(`""`):] }
 

@@ -27,6 +27,9 @@ func (m *member) Accept(ctx context.Context, recs ...*storage.Record) ([]*storag
 	if err := m.s.guardOrder(ctx, m.s.pool, storage.Inbox, recs); err != nil {
 		return nil, m.failed("insert into", err)
 	}
+	if err := m.s.learnTenantColumn(ctx, recs); err != nil {
+		return nil, m.failed("insert into", err)
+	}
 	var inserted dialect.IDSet
 	err := m.s.inOne(ctx, m.s.batchLen(recs) == len(recs) && !slices.ContainsFunc(recs, control.HeldOnArrival), func(ctx context.Context, tx dialect.Conn) error {
 		inserted = make(dialect.IDSet, len(recs))
@@ -118,7 +121,7 @@ func (m *member) refuse(ctx context.Context, tx dialect.Conn, refused storage.Re
 
 func (m *member) inboxRow(r *storage.Record) dialect.InboxRow {
 	row := dialect.InboxRow{
-		Record: r, RowVersion: m.version, ShortID: ids.Short(r.MessageID),
+		Record: r, RowVersion: m.version, ShortID: ids.Short(r.MessageID), RowTenant: m.s.storedTenant(r),
 		RowOwner: m.owner, RowStatus: storage.Scheduled, Due: true, Keep: -1,
 	}
 	if control.HeldOnArrival(r) {
@@ -164,6 +167,9 @@ func (m *member) Unmatched(ctx context.Context, groups []string, after int64, li
 func (m *member) Split(ctx context.Context, row *storage.Record, into ...*storage.Record) ([]*storage.Record, error) {
 	if len(into) == 0 {
 		return nil, m.failed("replace an unmatched row in", errors.New("no replacement records"))
+	}
+	if err := m.s.learnTenantColumn(ctx, into); err != nil {
+		return nil, m.failed("replace an unmatched row in", err)
 	}
 	inserted := make(dialect.IDSet, len(into))
 	err := m.s.inTx(ctx, func(ctx context.Context, tx dialect.Conn) error {

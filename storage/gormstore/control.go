@@ -33,8 +33,8 @@ func (s *Store) Control(ctx context.Context, a storage.Action, f storage.Filter,
 			c.Error = ""
 			ids, alike[c] = append(ids, r.ID), append(alike[c], r)
 		}
-		if d, ok := s.d.(dialect.Chunker); ok && a == storage.Erase {
-			if err := d.EraseChunks(ctx, tx, f.Box, ids); err != nil {
+		if a == storage.Erase {
+			if err := s.eraseOptional(ctx, tx, f.Box, ids); err != nil {
 				return err
 			}
 		}
@@ -48,6 +48,17 @@ func (s *Store) Control(ctx context.Context, a storage.Action, f storage.Filter,
 		done.Add(ids)
 		return s.passHeads(ctx, tx, f.Box, control.FirstInFlight(rows))
 	})
+}
+
+// eraseOptional erases what only some schemas hold: chunks and tenants.
+func (s *Store) eraseOptional(ctx context.Context, tx dialect.Conn, b storage.Box, ids []storage.ID) (err error) {
+	if d, ok := s.d.(dialect.Chunker); ok {
+		err = d.EraseChunks(ctx, tx, b, ids)
+	}
+	if err != nil || b != storage.Inbox {
+		return err
+	}
+	return s.eraseTenants(ctx, tx, ids)
 }
 
 // lockRows locks the rows of a filter with ids, and then reads them.

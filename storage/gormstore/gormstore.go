@@ -97,6 +97,7 @@ type Store struct {
 	rejoins             atomic.Bool // a member has left
 	background          background
 	outboxSeq, inboxSeq sequence
+	tenants             atomic.Pointer[tenantSchema] // nil until a tenant is used
 	roles               roleWatch
 	expected            func() (schema, error) // computed once
 

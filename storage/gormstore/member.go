@@ -13,6 +13,7 @@ import (
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 	"github.com/capbus/gocap/storage/internal/takeover"
+	"github.com/capbus/gocap/storage/internal/tenantpoll"
 )
 
 // member is an owner session.
@@ -25,6 +26,7 @@ type member struct {
 	left    sync.Once
 	cursors takeover.Cursors
 	known   dialect.KnownOwners
+	tenants tenantpoll.Poller
 
 	requestedLocks lockNames
 	largeRows      atomic.Bool               // the previous poll could not have used DueSmall

@@ -64,9 +64,9 @@ func (s *Store) list(ctx context.Context, f storage.Filter, p storage.Page) (sto
 	}
 	var l storage.Listing
 	left := maxScanned
-	if v.Source == dialect.InStates && f.Key+f.CorrelationID+f.ErrorText+p.HeaderPart+p.BodyPart+p.BodyWord != "" {
+	if v.Source == dialect.InStates && f.Key+f.Tenant+f.CorrelationID+f.ErrorText+p.HeaderPart+p.BodyPart+p.BodyWord != "" {
 		left = maxScattered
-	} else if f.CorrelationID+p.HeaderPart+p.BodyPart+p.BodyWord != "" {
+	} else if f.Tenant+f.CorrelationID+p.HeaderPart+p.BodyPart+p.BodyWord != "" {
 		left = maxHeaderScans
 	}
 	step := maxScanned

@@ -49,6 +49,6 @@ func (r *row) control(a storage.Action, c control.Change, now, keep time.Duratio
 		r.updated = now
 	}
 	if a == storage.Erase {
-		r.Key, r.Headers, r.Body = "", []byte(storage.ErasedContent), []byte(storage.ErasedContent)
+		r.Key, r.Tenant, r.Headers, r.Body = "", "", []byte(storage.ErasedContent), []byte(storage.ErasedContent)
 	}
 }

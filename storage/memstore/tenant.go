@@ -95,3 +95,6 @@ func (m *member) PollTenants(ctx context.Context, q storage.TenantQuery) (page s
 	}
 	return page, nil
 }
+
+// CanSearchTenants implements storage.TenantSearcher.
+func (*Store) CanSearchTenants() bool { return true }

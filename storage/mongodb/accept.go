@@ -68,6 +68,9 @@ func (m *member) incoming(rec *storage.Record, now bson.DateTime) *message {
 	case rec.Shared:
 		d.Owner = 0
 	}
+	if rec.Tenant != "" {
+		d.Tenant = joined(d.Version, d.Group, d.Subscriber, toText(rec.Tenant))
+	}
 	d.enqueue()
 	return d
 }

@@ -72,7 +72,7 @@ func controlUpdate(a storage.Action, r *storage.Row, now bson.DateTime, keep tim
 	if a == storage.Erase {
 		content := []byte(storage.ErasedContent)
 		set["erased"], set["headers"], set["body"], set["size"] = true, content, content, 2*len(content)
-		unset = slices.Concat(unset, []string{"key", "header_chunks", "body_chunks"})
+		unset = slices.Concat(unset, []string{"key", "tenant", "header_chunks", "body_chunks"})
 	}
 	return bson.M{"$set": set, "$unset": fields(unset...)}
 }

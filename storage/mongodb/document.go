@@ -41,6 +41,8 @@ type message struct {
 	Ordered   string `bson:"ordered,omitempty"`   // version, group and subscriber, if it is unfinished and has a key
 	Unmatched string `bson:"unmatched,omitempty"` // version and group, if it waits for a subscription
 
+	Tenant string `bson:"tenant,omitempty"` // version, group, subscriber and Record.Tenant; indexed while Due is set
+
 	Size         int             `bson:"size"`
 	Headers      []byte          `bson:"headers,omitempty"`
 	Body         []byte          `bson:"body,omitempty"`
@@ -80,7 +82,7 @@ func (d *message) record(now bson.DateTime) *storage.Record {
 		Group: d.Group, Subscriber: d.Subscriber, MessageID: fromText(d.MessageID), Key: fromText(d.Key),
 		Position: storage.Position{DueAt: timeOf(d.Due), Seq: seqOf(d.Seq)},
 		Status:   d.Status, Final: d.Expires != nil, Retries: d.Retries, Takeovers: d.Takeovers, LastError: d.Error,
-		Age: max(0, between(d.Added, now)),
+		Age: max(0, between(d.Added, now)), Rescheduled: d.Group != "" && d.dueAt() > d.Added,
 	}
 }
 

@@ -13,6 +13,7 @@ import (
 	"github.com/capbus/gocap/internal/backoff"
 	"github.com/capbus/gocap/internal/ids"
 	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/storage/internal/tenantpoll"
 )
 
 // member is an owner of messages in one box.
@@ -21,6 +22,8 @@ type member struct {
 	box    *box
 	in     storage.Instance
 	number int64
+
+	tenants tenantpoll.Poller
 }
 
 var (

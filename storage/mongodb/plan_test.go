@@ -21,13 +21,19 @@ func TestPollsExamineFewDocuments(t *testing.T) {
 	ctx, s := t.Context(), newStore(t)
 	m, other, gone := join(t, s, storage.Inbox), join(t, s, storage.Inbox), join(t, s, storage.Inbox)
 	settle(t, m, successes(accept(t, m, newRecords(many)), time.Hour))
-	mine := accept(t, m, newRecords(many))
+	must(t, s.MigrateTenants(ctx))
+	mine := newRecords(many)
+	for i, rec := range mine {
+		rec.Tenant = fmt.Sprintf("t%04d", max(0, i-many/2)) // one long queue, and many tenants
+	}
+	accept(t, m, mine)
 	accept(t, other, newRecords(many))
 	accept(t, gone, newRecords(many))
 	must(t, gone.Leave(ctx))
 	keyed := newRecords(many)
 	for i, rec := range keyed {
 		rec.Key = fmt.Sprintf("k%04d", max(0, i-many/2)) // one long queue, and many keys
+		rec.Tenant = "keyed"
 	}
 	accept(t, m, keyed)
 
@@ -54,6 +60,10 @@ func TestPollsExamineFewDocuments(t *testing.T) {
 		"List by id":    list(storage.Filter{Version: "v1", Group: "g", Subscriber: "s", Topic: mine[0].Topic, MessageID: "unknown"}),
 		"List failed":   list(storage.Filter{States: []storage.State{storage.StateFailed}}),
 		"List retrying": list(storage.Filter{States: []storage.State{storage.StateRetrying}}),
+		"PollTenants": func() error {
+			_, err := m.(storage.TenantPoller).PollTenants(ctx, storage.TenantQuery{Group: "g", Subscriber: "s", Tenants: 5, Depth: 4, Keyed: true})
+			return err
+		},
 		"Glance": func() error {
 			_, err := m.(storage.Glancer).Glance(ctx, storage.GlanceQuery{Lanes: lanes(), Keys: lanes(), Groups: []string{"g"}})
 			return err

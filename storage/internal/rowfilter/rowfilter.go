@@ -13,7 +13,9 @@ import (
 )
 
 // NeedsHeaders reports whether Matches reads Record.Headers.
-func NeedsHeaders(f *storage.Filter) bool { return f.Key != "" || f.CorrelationID != "" }
+func NeedsHeaders(f *storage.Filter) bool {
+	return f.Key != "" || f.CorrelationID != "" || f.Tenant != ""
+}
 
 // Matches reports whether f selects a row that was added at the given time.
 func Matches(f *storage.Filter, r *storage.Record, added time.Time) bool {
@@ -26,11 +28,19 @@ func Matches(f *storage.Filter, r *storage.Record, added time.Time) bool {
 	return (len(f.IDs) == 0 || slices.Contains(f.IDs, r.ID)) &&
 		(len(f.States) == 0 || slices.Contains(f.States, r.State())) &&
 		is(f.Version, r.Version) && is(f.Topic, r.Topic) && is(f.Group, r.Group) && is(f.Subscriber, r.Subscriber) &&
-		is(message, id) && strings.HasPrefix(r.Topic, f.TopicPrefix) &&
+		is(message, id) && strings.HasPrefix(r.Topic, f.TopicPrefix) && matchesTenant(f, r) &&
 		(f.Key == "" || r.Key == ids.Short(f.Key) || bytes.Contains(r.Headers, wire.KeyHeader(f.Key))) &&
 		(f.CorrelationID == "" || bytes.Contains(r.Headers, wire.CorrelationHeader(f.CorrelationID))) &&
 		strings.Contains(strings.ToLower(r.LastError), strings.ToLower(f.ErrorText)) &&
 		!added.Before(f.AddedFrom) && (f.AddedBefore.IsZero() || added.Before(f.AddedBefore))
+}
+
+func matchesTenant(f *storage.Filter, r *storage.Record) bool {
+	if f.Tenant == "" {
+		return true
+	}
+	first, later := wire.ExactHeader(f.TenantHeader, f.Tenant)
+	return bytes.Contains(r.Headers, later) || bytes.Contains(r.Headers, first)
 }
 
 // Wanted applies the hints of a page: Unfinished, HeaderPart, BodyPart and BodyWord.

@@ -24,6 +24,7 @@ type Dialect interface {
 	Leases
 	Reads
 	Keys
+	Tenants
 	Writes
 	Operator
 	Health

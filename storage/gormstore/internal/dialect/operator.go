@@ -268,6 +268,10 @@ func (o OperatorSQL) matching(f storage.Filter) string {
 	if f.CorrelationID != "" {
 		conds = append(conds, o.HeadersContain(wire.CorrelationHeader(f.CorrelationID)))
 	}
+	if f.Tenant != "" {
+		first, later := wire.ExactHeader(f.TenantHeader, f.Tenant)
+		conds = append(conds, `(`+o.HeadersContain(later)+` OR `+o.HeadersContain(first)+`)`)
+	}
 	if f.ErrorText != "" {
 		conds = append(conds, o.ErrorContains(f.ErrorText))
 	}

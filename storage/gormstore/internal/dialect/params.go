@@ -43,7 +43,8 @@ type InboxRow struct {
 	*storage.Record
 
 	RowVersion, ShortID string
-	RowOwner            int64 // 0 if unowned
+	RowTenant           string // empty if the table lacks TenantColumn
+	RowOwner            int64  // 0 if unowned
 	RowStatus           storage.Status
 	RowError            string
 	Due                 bool

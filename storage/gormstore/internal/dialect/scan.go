@@ -76,7 +76,7 @@ func (s *columnScanner) Scan(rows *sql.Rows) (*storage.Record, time.Duration, er
 		s.dest = []any{
 			&s.kind, &rec.Position.Seq, &s.id, &rec.Version, &rec.Topic, &s.owner, &rec.Headers, &rec.Body,
 			&rec.Status, &rec.Retries, &rec.Takeovers, &rec.LastError, &s.due, &s.age, &rec.Final, &s.key,
-			&rec.Group, &rec.Subscriber, &rec.MessageID,
+			&rec.Group, &rec.Subscriber, &rec.MessageID, &rec.Rescheduled,
 		}
 	}
 	if err := rows.Scan(s.dest...); err != nil {

@@ -16,9 +16,9 @@ func (d *mysql) columns(b storage.Box) string {
 	const common = "seq, id, version, name, owner, headers, body, status, retries, takeovers, last_error, due_at, " +
 		mysqlNow + " - added_at, expires_at IS NOT NULL, ordering_key"
 	if b == storage.Inbox {
-		return common + ", group_name, subscriber, message_id"
+		return common + ", group_name, subscriber, message_id, IFNULL(due_at > added_at, 0)"
 	}
-	return common + ", '', '', ''"
+	return common + ", '', '', '', 0"
 }
 
 // Every statement names its index. The optimizer would scan a small table, and then
@@ -72,9 +72,9 @@ func (d *mysql) Due(b storage.Box, version string, owner int64, queues []storage
 		" IFNULL(r.last_error, ''), IFNULL(r.due_at, 0), IF(k.kind = 1, k.due - " + mysqlNow + ", " + mysqlNow + " - r.added_at)," +
 		" r.expires_at IS NOT NULL, r.ordering_key"
 	if b == storage.Inbox {
-		columns += ", IFNULL(r.group_name, ''), IFNULL(r.subscriber, ''), IFNULL(r.message_id, '')"
+		columns += ", IFNULL(r.group_name, ''), IFNULL(r.subscriber, ''), IFNULL(r.message_id, ''), IFNULL(r.due_at > r.added_at, 0)"
 	} else {
-		columns += ", '', '', ''"
+		columns += ", '', '', '', 0"
 	}
 	places, within := u.text(), ""
 	if maxBytes > 0 {

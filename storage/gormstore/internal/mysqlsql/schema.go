@@ -35,7 +35,16 @@ func (d *mysql) CheckQueries() []dialect.Query {
 
 // WithMigrationLock uses GET_LOCK, because DDL commits implicitly. An interrupted
 // migration restarts from its first statement.
-func (d *mysql) WithMigrationLock(ctx context.Context, db dialect.Pool, f func(ctx context.Context, db dialect.Conn) error) (err error) {
+func (d *mysql) WithMigrationLock(ctx context.Context, db dialect.Pool, f func(ctx context.Context, db dialect.Conn) error) error {
+	return d.withNamedLock(ctx, db, "", takeNamedLock, func(c dialect.Conn) error {
+		return dialect.RetryMigration(ctx, d, func() error { return f(ctx, c) })
+	})
+}
+
+// withNamedLock runs f in a session that holds a lock, and that waits only briefly for tables.
+func (d *mysql) withNamedLock(
+	ctx context.Context, db dialect.Pool, suffix string, take func(context.Context, dialect.RowQuerier, string) error, f func(dialect.Conn) error,
+) (err error) {
 	c, release, err := db.Session(ctx)
 	if err != nil {
 		return err
@@ -45,7 +54,8 @@ func (d *mysql) WithMigrationLock(ctx context.Context, db dialect.Pool, f func(c
 	if err != nil {
 		return err
 	}
-	if err := takeNamedLock(ctx, c, name); err != nil {
+	name += suffix
+	if err := take(ctx, c, name); err != nil {
 		return err
 	}
 	defer func() {
@@ -68,7 +78,7 @@ func (d *mysql) WithMigrationLock(ctx context.Context, db dialect.Pool, f func(c
 			err = errors.Join(err, fmt.Errorf("restore lock_wait_timeout: %w", e))
 		}
 	}()
-	return dialect.RetryMigration(ctx, d, func() error { return f(ctx, &idempotentConn{c}) })
+	return f(&idempotentConn{c})
 }
 
 // shortLockWait bounds how long a statement waits for a table, by default a day or

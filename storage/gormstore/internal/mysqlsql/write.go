@@ -106,9 +106,13 @@ func (d *mysql) insertInboxSlow(ctx context.Context, tx dialect.Conn, rows []dia
 }
 
 func (d *mysql) inboxInsert(rows []dialect.InboxRow) dialect.Query {
+	tenant, tenantValue := "", ""
+	if dialect.HasTenants(rows) {
+		tenant, tenantValue = ", tenant_digest", ",?"
+	}
 	var sb strings.Builder
 	sb.WriteString("INSERT INTO " + d.Tables().Received + " (added_at, updated_at, id, version, group_name, subscriber, name, message_id," +
-		" owner, headers, body, size, status, last_error, due_at, expires_at, ordering_key) VALUES ")
+		" owner, headers, body, size, status, last_error, due_at, expires_at, ordering_key" + tenant + ") VALUES ")
 	args := make([]any, 0, 13*len(rows))
 	for i, r := range rows {
 		if i > 0 {
@@ -126,7 +130,10 @@ func (d *mysql) inboxInsert(rows []dialect.InboxRow) dialect.Query {
 			args = append(args, r.Keep)
 		}
 		args = append(args, dialect.NullableKey(r.Key))
-		sb.WriteString("(" + mysqlNow + ",added_at,?,?,?,?,?,?,?,?,?,?,?,?," + due + "," + expires + ",?)")
+		if tenant != "" {
+			args = append(args, dialect.NullableKey(r.RowTenant))
+		}
+		sb.WriteString("(" + mysqlNow + ",added_at,?,?,?,?,?,?,?,?,?,?,?,?," + due + "," + expires + ",?" + tenantValue + ")")
 	}
 	// The clause applies to every unique key. The overflow fails the statement when
 	// the conflicting row is a different message.

@@ -81,6 +81,7 @@ func (s *recordScanner) unpack(packed []byte) (*storage.Record, time.Duration, e
 	}
 	if len(f) == inboxFields {
 		rec.Group, rec.Subscriber, rec.MessageID = reuse(&s.last.Group, f[14]), reuse(&s.last.Subscriber, f[15]), string(f[16])
+		rec.Rescheduled = integer(f[9]) > integer(f[10])
 	}
 	return rec, 0, nil
 }

@@ -121,8 +121,12 @@ func (d *postgres) InsertInbox(ctx context.Context, tx dialect.Conn, rows []dial
 		`CASE WHEN ` + keep + ` >= 0 THEN ` + pgClock + ` + ` + pgSpan(keep) + ` END`,
 		pgClock, pgClock, key,
 	}
+	tenant := ``
+	if dialect.HasTenants(rows) {
+		tenant, values = `, tenant_digest`, append(values, `nullif(`+c.bytes("tenant", func(r row) []byte { return []byte(r.RowTenant) })+`, ''::bytea)`)
+	}
 	text := pgChanged(`INSERT INTO ` + d.Tables().Received + ` (id, version, group_name, subscriber, name, message_id, owner, headers, body,` +
-		` status, last_error, due_at, expires_at, added_at, updated_at, ordering_key) SELECT ` + strings.Join(values, ", ") + c.from() +
+		` status, last_error, due_at, expires_at, added_at, updated_at, ordering_key` + tenant + `) SELECT ` + strings.Join(values, ", ") + c.from() +
 		` ON CONFLICT (version, group_name, subscriber, name, message_id) DO NOTHING RETURNING id`)
 	return d.cached(text, c.pgArgs).PackedIDs(ctx, tx, inserted)
 }

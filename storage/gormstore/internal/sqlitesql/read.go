@@ -16,9 +16,9 @@ func sqliteColumns(b storage.Box) string {
 	const common = `seq, id, CAST(version AS BLOB), CAST(name AS BLOB), owner, headers, body, status, retries,` +
 		` takeovers, CAST(last_error AS BLOB), due_at, ` + sqliteNow + ` - added_at, expires_at IS NOT NULL, ordering_key`
 	if b == storage.Inbox {
-		return common + `, CAST(group_name AS BLOB), CAST(subscriber AS BLOB), CAST(message_id AS BLOB)`
+		return common + `, CAST(group_name AS BLOB), CAST(subscriber AS BLOB), CAST(message_id AS BLOB), ifnull(due_at > added_at, 0)`
 	}
-	return common + `, x'', x'', x''`
+	return common + `, x'', x'', x'', 0`
 }
 
 // sqliteLimit is an expression, because SQLite plans a statement anew whenever a bare
@@ -37,7 +37,7 @@ func (d *sqlite) Due(b storage.Box, version string, owner int64, queues []storag
 		}
 		where, wargs := queueOf(b, version, l)
 		sb.WriteString(`SELECT 1, 0, x'', x'', x'', 0, x'', x'', 0, 0, 0, x'', d, d - ` + sqliteNow +
-			`, 0, NULL, x'', x'', x'' FROM (SELECT min(due_at) AS d FROM ` + d.table(b) + ` WHERE ` + where +
+			`, 0, NULL, x'', x'', x'', 0 FROM (SELECT min(due_at) AS d FROM ` + d.table(b) + ` WHERE ` + where +
 			` AND owner = ? AND due_at > ` + sqliteNow + dialect.DueIndexFilter + `) WHERE d IS NOT NULL`)
 		args = append(append(args, wargs...), owner)
 	}

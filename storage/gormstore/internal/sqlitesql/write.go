@@ -46,6 +46,10 @@ func (d *sqlite) InsertInbox(ctx context.Context, tx dialect.Conn, rows []dialec
 }
 
 func (d *sqlite) insertReceived(rows []dialect.InboxRow) dialect.Query {
+	tenant, tenantValue := "", ""
+	if dialect.HasTenants(rows) {
+		tenant, tenantValue = ", tenant_digest", ",?"
+	}
 	args := make([]any, 0, 14*len(rows))
 	for _, r := range rows {
 		var due, keep any
@@ -57,13 +61,16 @@ func (d *sqlite) insertReceived(rows []dialect.InboxRow) dialect.Query {
 		}
 		args = append(args, r.ID[:], r.RowVersion, r.Group, r.Subscriber, r.Topic, r.ShortID, dialect.NullableOwner(r.RowOwner),
 			dialect.NotNull(r.Headers), dialect.NotNull(r.Body), int64(r.RowStatus), r.RowError, due, keep, dialect.NullableKey(r.Key))
+		if tenant != "" {
+			args = append(args, dialect.NullableKey(r.RowTenant))
+		}
 	}
 	return dialect.Query{Text: `WITH v(id, version, group_name, subscriber, name, message_id, owner, headers, body, status, last_error,` +
-		` wait, keep, ordering_key) AS (VALUES ` + dialect.Tuples(len(rows), `(?,?,?,?,?,?,?,?,?,?,?,?,?,?)`) + `) INSERT INTO ` + d.received +
+		` wait, keep, ordering_key` + tenant + `) AS (VALUES ` + dialect.Tuples(len(rows), `(?,?,?,?,?,?,?,?,?,?,?,?,?,?`+tenantValue+`)`) + `) INSERT INTO ` + d.received +
 		` (id, version, group_name, subscriber, name, message_id, owner, headers, body, status, last_error,` +
-		` due_at, expires_at, added_at, updated_at, ordering_key) SELECT id, version, group_name, subscriber, name, message_id,` +
+		` due_at, expires_at, added_at, updated_at, ordering_key` + tenant + `) SELECT id, version, group_name, subscriber, name, message_id,` +
 		` owner, headers, body, status, last_error, ` + sqliteNow + ` + wait, ` + sqliteNow + ` + keep, ` +
-		sqliteNow + `, ` + sqliteNow + `, ordering_key FROM v WHERE true` +
+		sqliteNow + `, ` + sqliteNow + `, ordering_key` + tenant + ` FROM v WHERE true` +
 		` ON CONFLICT (version, group_name, subscriber, name, message_id) DO NOTHING RETURNING id`, Args: args}
 }
 

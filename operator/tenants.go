@@ -1,0 +1,99 @@
+package operator
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/capbus/gocap/storage"
+)
+
+// ErrNoTenantHeader means that the running instances report no tenant header, or several. It is an ErrInvalid.
+var ErrNoTenantHeader = fmt.Errorf("%w: name the tenant header (Filter.TenantHeader, --tenant-header, or the dashboard's field)", ErrInvalid)
+
+// TenantBacklog counts the messages of one tenant.
+type TenantBacklog struct {
+	Tenant string    `json:"tenant"` // empty for messages without the header
+	Count  int       `json:"count"`
+	Oldest time.Time `json:"oldest"` // when the first of them was added
+}
+
+// Tenants is the result of Operator.Tenants.
+type Tenants struct {
+	Header   string           `json:"header"`
+	Backlogs []*TenantBacklog `json:"backlogs"` // the largest first
+	// Partial means that older messages were not examined, so counts are lower bounds.
+	Partial bool `json:"partial,omitempty"`
+}
+
+// Tenants counts the messages that match f by tenant. f.States defaults to Scheduled and Retrying. It reads
+// all those messages, unless WithScanTime limits it.
+func (o *Operator) Tenants(ctx context.Context, f Filter) (_ Tenants, err error) {
+	if f.TenantHeader, err = o.tenantHeader(ctx, f); err != nil {
+		return Tenants{}, fmt.Errorf("operator: tenants: %w", err)
+	}
+	if len(f.States) == 0 {
+		f.States = []State{Scheduled, Retrying}
+	}
+	out, byName := Tenants{Header: f.TenantHeader}, map[string]*TenantBacklog{}
+	for p, start := (Page{Limit: storage.MaxPage, Content: true}), time.Now(); ; {
+		l, err := o.List(ctx, f, p)
+		if err != nil {
+			return Tenants{}, err
+		}
+		for _, m := range l.Messages {
+			name := m.Headers[f.TenantHeader]
+			b := byName[name]
+			if b == nil {
+				b = &TenantBacklog{Tenant: name}
+				byName[name], out.Backlogs = b, append(out.Backlogs, b)
+			}
+			b.Count, b.Oldest = b.Count+1, m.AddedAt
+		}
+		if p.After, out.Partial = l.Next, l.Next != ""; !out.Partial || o.scanTime > 0 && time.Since(start) >= o.scanTime {
+			break
+		}
+	}
+	slices.SortFunc(out.Backlogs, func(a, b *TenantBacklog) int {
+		return cmp.Or(cmp.Compare(b.Count, a.Count), cmp.Compare(a.Tenant, b.Tenant))
+	})
+	return out, nil
+}
+
+// resolveTenant completes a filter by tenant, or refuses it if the storage would ignore it.
+func (o *Operator) resolveTenant(ctx context.Context, f *Filter) (err error) {
+	if f.Tenant == "" {
+		return nil
+	}
+	if s, ok := storage.As[storage.TenantSearcher](o.storage); !ok || !s.CanSearchTenants() {
+		return fmt.Errorf("%w for filtering by tenant (storage.TenantSearcher)", ErrUnsupported)
+	}
+	f.TenantHeader, err = o.tenantHeader(ctx, *f)
+	return err
+}
+
+func (o *Operator) tenantHeader(ctx context.Context, f Filter) (string, error) {
+	if name := cmp.Or(f.TenantHeader, o.cfg.TenantHeader); name != "" {
+		return name, nil
+	}
+	instances, err := o.instances.All(ctx)
+	if err != nil && !errors.Is(err, ErrNoMetadata) {
+		return "", err
+	}
+	var names []string
+	for _, in := range instances {
+		if in.TenantHeader != "" && !slices.Contains(names, in.TenantHeader) {
+			names = append(names, in.TenantHeader)
+		}
+	}
+	switch len(names) {
+	case 0:
+		return "", fmt.Errorf("%w: no running instance reports one", ErrNoTenantHeader)
+	case 1:
+		return names[0], nil
+	}
+	return "", fmt.Errorf("%w: the running instances report %q", ErrNoTenantHeader, names)
+}
