@@ -70,7 +70,8 @@ type Hooks struct {
 	Share     func(ctx context.Context, m storage.Sharer, ids []storage.ID) error
 	Backlog   func(ctx context.Context, m storage.Sharer, q storage.BacklogQuery) (int, error)
 
-	PollTenants func(ctx context.Context, m storage.TenantPoller, q storage.TenantQuery) (storage.TenantPage, error)
+	MigrateTenants func(ctx context.Context) error
+	PollTenants    func(ctx context.Context, m storage.TenantPoller, q storage.TenantQuery) (storage.TenantPage, error)
 
 	// The hooks of a transaction from Begin also receive the wrapped transaction.
 	Append   func(ctx context.Context, tx storage.Tx, recs []*storage.Record) error

@@ -323,5 +323,8 @@ func (s *store) MigrateTenants(ctx context.Context) error {
 	if err := s.hooks.before(ctx, Call{Method: "MigrateTenants"}); err != nil {
 		return err
 	}
+	if hook := s.hooks.MigrateTenants; hook != nil {
+		return hook(ctx)
+	}
 	return as[storage.TenantMigrator](s.inner).MigrateTenants(ctx)
 }
