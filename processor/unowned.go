@@ -65,7 +65,9 @@ func (n *NeedRetry) unownedQueues(capacity []storage.Lane, fromStart bool) (queu
 		if !n.unowned[keyOf(queue)] {
 			continue
 		}
-		if s := n.queue(keyOf(queue)); fromStart || !s.read {
+		if s := n.queue(keyOf(queue)); fromStart && s.read && queue.Limit > 1 {
+			queue.Limit-- // one row is enough for the scan to notice owned ones
+		} else if fromStart || !s.read {
 			queue.Limit = (queue.Limit + s.turn) / 2
 			s.turn = 1 - s.turn
 		}
