@@ -40,9 +40,11 @@ type Options struct {
 	// Middleware wraps every handler, outside of the middleware of subscribe.With;
 	// the first is the outermost. Defaults to none.
 	Middleware []subscribe.Middleware
-	// TenantHeader is the exact name of the header that holds a message's tenant. Messages
-	// with different values never share a batch or an inbox transaction; those without the
-	// header share only with each other. See also subscribe.TxSafe. Defaults to none.
+	// TenantHeader is the exact name of the header that holds a message's tenant. Publish fills it from
+	// cap.ContextWithTenant, and handlers' contexts, replies, sagas, logs and spans carry it on. Tenants
+	// with waiting messages take turns, and never share a batch or an inbox transaction; messages without
+	// the header count as one tenant. It raises the default of MaxInboxBacklog. See also
+	// subscribe.TenantConcurrency and subscribe.TxSafe. Defaults to none.
 	TenantHeader string
 	// Codec encodes and decodes bodies, unless cap.WithCodec or subscribe.Codec
 	// names another one. Defaults to transport.JSON.

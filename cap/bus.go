@@ -72,11 +72,15 @@ func New(opts Options) (*Bus, error) {
 	emptyReplies := opts.AllowedReplyTopics != nil && len(opts.AllowedReplyTopics) == 0
 	opts = opts.WithDefaults()
 	saturate(&opts)
+	if _, ok := reserved(opts.TenantHeader); ok {
+		return nil, fmt.Errorf("cap: Options.TenantHeader: %s is set by the framework; use a header of your own", opts.TenantHeader)
+	}
 	opts.Logger = clip.Logger(opts.Logger)
 	if v, ok := opts.Transport.(transport.Versioned); ok {
 		opts.Transport = v.ForVersion(opts.Version)
 	}
 	b := &Bus{opts: opts, log: &ratelog.Logger{Log: opts.Logger}, byDefault: byDefault, life: make(chan struct{}, 1)}
+	b.log.TenantOf = b.tenantAttr
 	b.advice.Log, b.intervalGiven, b.emptyReplies = opts.Logger, intervalGiven, emptyReplies
 	b.traits = sync.OnceValue(func() transport.Traits { return b.opts.Transport.Traits() })
 	b.validator, _ = transport.As[transport.Validator](opts.Transport)

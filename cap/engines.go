@@ -14,6 +14,7 @@ import (
 	"github.com/capbus/gocap/internal/consumer"
 	"github.com/capbus/gocap/internal/engine"
 	"github.com/capbus/gocap/internal/extension"
+	"github.com/capbus/gocap/internal/tenant"
 	"github.com/capbus/gocap/internal/unroutable"
 	"github.com/capbus/gocap/processor"
 	"github.com/capbus/gocap/storage"
@@ -212,10 +213,11 @@ func (b *Bus) callback(kind gocap.Kind) func(context.Context, *storage.Record, *
 		return nil
 	}
 	return func(ctx context.Context, rec *storage.Record, m *transport.Message) {
+		ctx = tenant.Header(b.opts.TenantHeader).Context(ctx, m.Headers)
 		defer func() {
 			if p := recover(); p != nil {
 				b.opts.Logger.LogAttrs(ctx, slog.LevelError, "failed-threshold callback panicked", slog.String("topic", rec.Topic),
-					slog.String("msg_id", m.ID), slog.Any("panic", p), slog.String("stack", string(debug.Stack())))
+					slog.String("msg_id", m.ID), tenant.Attr(tenant.From(ctx)), slog.Any("panic", p), slog.String("stack", string(debug.Stack())))
 			}
 		}()
 		f(b.handlerContext(ctx), FailedInfo{
@@ -227,6 +229,7 @@ func (b *Bus) callback(kind gocap.Kind) func(context.Context, *storage.Record, *
 
 // run starts everything. root has no deadline.
 func (e *engines) run(root context.Context) {
+	root = tenant.With(root, "") // no message inherits the tenant of the caller of Start
 	var take, send, receive, work, last, keep context.Context
 	take, e.endTake = context.WithCancelCause(root)
 	send, e.endSend = context.WithCancelCause(root)

@@ -106,6 +106,9 @@ func (b *Bus) publish(ctx context.Context, tx Tx, msgs []Outgoing) (err error) {
 			return messageError(msgs, i, err)
 		}
 	}
+	if err := b.addTenant(ctx, drafts); err != nil {
+		return err
+	}
 	if done := b.tracePublish(ctx, drafts); done != nil {
 		defer b.log.Guard(ctx, "Publishing", func() { done(err) })
 	}

@@ -175,11 +175,11 @@ const busyWait = time.Second
 func (d *Dispatcher) failed(ctx context.Context, r *engine.Row, o storage.Outcome, err error) {
 	if o.Kind == storage.Fail {
 		d.cfg.Log.Log.LogAttrs(ctx, slog.LevelError, "send failed permanently", slog.String("topic", r.Topic),
-			slog.String("msg_id", r.ID.String()), slog.Int("attempt", r.Retries+1), slog.Any("err", err))
+			slog.String("msg_id", r.ID.String()), d.cfg.Log.Tenant(r.Headers), slog.Int("attempt", r.Retries+1), slog.Any("err", err))
 		return
 	}
 	d.cfg.Log.Warn(ctx, "message not sent, trying again", r.Topic, slog.String("topic", r.Topic),
-		slog.String("msg_id", r.ID.String()), slog.Int("attempt", r.Retries+1), slog.Any("err", err))
+		slog.String("msg_id", r.ID.String()), d.cfg.Log.Tenant(r.Headers), slog.Int("attempt", r.Retries+1), slog.Any("err", err))
 }
 
 func (d *Dispatcher) callback(ctx context.Context, r *engine.Row) {

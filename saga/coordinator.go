@@ -12,6 +12,7 @@ import (
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/internal/extension"
 	"github.com/capbus/gocap/internal/handlercall"
+	"github.com/capbus/gocap/internal/tenant"
 	"github.com/capbus/gocap/saga/sagastate"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/subscribe"
@@ -134,7 +135,7 @@ func (d *driver[D]) signal(ctx context.Context, tx storage.Tx, r reply) error {
 	awaits := step >= 0 && d.def.Steps[step].Action.awaits
 	switch version := sagastate.Version(saga.Definition); {
 	case version != d.def.version() && saga.EndedAt.IsZero():
-		return d.bus.Publish(ctx, tx.Value(), sagastate.ReplyTopic(d.def.Name, version), r, publishOptions(saga.Run, saga.Trace)...)
+		return d.bus.Publish(withTenantOf(ctx, d.bus, saga.Trace), tx.Value(), sagastate.ReplyTopic(d.def.Name, version), r, publishOptions(saga.Run, saga.Trace)...)
 	case !awaits:
 		return subscribe.Reject(fmt.Errorf("saga %s %s has no step %.100q that awaits a signal", d.def.Name, d.def.version(), r.Step))
 	case version != d.def.version(): // its own coordinator may be gone
@@ -234,8 +235,10 @@ func (d *driver[D]) save(ctx context.Context, tx storage.Tx, t *transition[D]) e
 // publish sends the transition's commands and notifications.
 func (t *transition[D]) publish(ctx context.Context, bus *cap.Bus, tx cap.Tx) error {
 	s := t.saga
+	ctx = withTenantOf(ctx, bus, s.Trace)
 	if t.newlyStuck {
-		bus.Options().Logger.LogAttrs(ctx, slog.LevelError, "saga needs attention", slog.String("saga", s.Name), slog.String("id", s.ID), slog.String("problem", s.Problem()))
+		bus.Options().Logger.LogAttrs(ctx, slog.LevelError, "saga needs attention", slog.String("saga", s.Name), slog.String("id", s.ID),
+			tenant.Attr(tenant.From(ctx)), slog.String("problem", s.Problem()))
 		if t.def.OnAttention != nil {
 			t.out = append(t.out, cap.Outgoing{Topic: t.def.replyTopic(), Msg: reply{Info: Info{Saga: s.Name, ID: s.ID, Run: s.Run, Op: opAttention}}})
 		}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/capbus/gocap/internal/clip"
 	"github.com/capbus/gocap/internal/handlercall"
+	"github.com/capbus/gocap/internal/tenant"
 	"github.com/capbus/gocap/saga/sagastate"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/subscribe"
@@ -210,7 +211,7 @@ func (s session) refuse(ctx context.Context, c command, reason string) error {
 	})
 	if err != nil && !begun && ctx.Err() == nil { // as for the inbox transaction, this does not count as an attempt
 		s.bus.Options().Logger.LogAttrs(ctx, slog.LevelWarn, "no transaction to record a refusal; the action runs again",
-			slog.String("msg_id", s.message.ID), slog.Any("err", err))
+			slog.String("msg_id", s.message.ID), tenant.Attr(tenant.From(ctx)), slog.Any("err", err))
 		return subscribe.Snooze(time.Second)
 	}
 	if err != nil {
@@ -221,7 +222,7 @@ func (s session) refuse(ctx context.Context, c command, reason string) error {
 
 func (s session) reply(ctx context.Context, tx storage.Tx, c command, r reply) error {
 	r.Reason = shorten(r.Reason, maxPayload(s.bus, nil))
-	return s.bus.Publish(ctx, tx.Value(), c.ReplyTo, r, publishOptions(c.Run, traceHeaders(s.message.Headers))...)
+	return s.bus.Publish(withTenantOf(ctx, s.bus, s.message.Headers), tx.Value(), c.ReplyTo, r, publishOptions(c.Run, traceHeaders(s.message.Headers))...)
 }
 
 // shorten makes a text fit into a payload, in which a byte can take six.

@@ -11,6 +11,7 @@ import (
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/internal/backoff"
 	"github.com/capbus/gocap/internal/ratelog"
+	"github.com/capbus/gocap/internal/tenant"
 	"github.com/capbus/gocap/internal/wire"
 	"github.com/capbus/gocap/saga/sagastate"
 	"github.com/capbus/gocap/storage"
@@ -74,7 +75,7 @@ const reportAttempts = 5
 // report runs the transaction that reports a permanent failure. It waits for a storage
 // that is unavailable. If it gives up, the saga's deadline applies.
 func (s session) report(ctx context.Context, f func(context.Context, storage.Tx) error) {
-	ctx = withoutValues{ctx} //nolint:contextcheck // it wraps ctx
+	ctx = withTenantOf(withoutValues{ctx}, s.bus, s.message.Headers) //nolint:contextcheck // it wraps ctx
 	o, wait := s.bus.Options(), backoff.Backoff{Min: 100 * time.Millisecond, Max: 5 * time.Second}
 	for failures := 0; ; {
 		var err error
@@ -88,7 +89,7 @@ func (s session) report(ctx context.Context, f func(context.Context, storage.Tx)
 		}
 		cancel()
 		if failures == reportAttempts || errors.Is(err, ErrOtherDefinition) {
-			o.Logger.LogAttrs(ctx, slog.LevelError, "reporting a permanent failure to its saga failed", slog.String("msg_id", s.message.ID), slog.Any("err", err))
+			o.Logger.LogAttrs(ctx, slog.LevelError, "reporting a permanent failure to its saga failed", slog.String("msg_id", s.message.ID), tenant.Attr(tenant.From(ctx)), slog.Any("err", err))
 			return
 		}
 		if !wait.Sleep(ctx) {

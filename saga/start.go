@@ -12,6 +12,7 @@ import (
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/internal/ratelog"
+	"github.com/capbus/gocap/internal/tenant"
 	"github.com/capbus/gocap/saga/sagastate"
 	"github.com/capbus/gocap/storage"
 )
@@ -26,12 +27,12 @@ const (
 // Start begins a saga in the transaction tx, which is as for cap.Publish. If a saga of
 // this name has the business id already, it changes nothing and returns false. After an
 // error, roll tx back. The bus need not be running, but one on its storage must serve the
-// Coordinator.
+// Coordinator. The saga and its messages belong to the tenant of ctx; see cap.ContextWithTenant.
 func (d Definition[D]) Start(ctx context.Context, bus *cap.Bus, tx cap.Tx, id string, data D) (started bool, err error) {
 	return d.StartWithHeaders(ctx, bus, tx, id, data, nil)
 }
 
-// StartWithHeaders is Start, and puts the headers, such as a tenant, on every command of
+// StartWithHeaders is Start, and puts the headers on every command of
 // the saga and on its message to FinishedTopic.
 func (d Definition[D]) StartWithHeaders(ctx context.Context, bus *cap.Bus, tx cap.Tx, id string, data D, headers map[string]string) (started bool, err error) {
 	if err := d.Validate(); err != nil {
@@ -82,6 +83,9 @@ func (d Definition[D]) start(ctx context.Context, bus *cap.Bus, tx cap.Tx, id st
 	if err != nil {
 		return false, err
 	}
+	if headers, err = addTenant(ctx, bus, headers); err != nil {
+		return false, err
+	}
 	s := &sagastate.Saga{Name: d.Name, ID: id, Run: cap.NewID(), Definition: d.identity(), Trace: map[string]string{}}
 	if s.Data, err = encodeData(&data); err != nil {
 		return false, err
@@ -90,7 +94,7 @@ func (d Definition[D]) start(ctx context.Context, bus *cap.Bus, tx cap.Tx, id st
 		s.Steps = append(s.Steps, sagastate.Step{Name: step.Name})
 	}
 	maps.Copy(s.Trace, headers)
-	maps.Copy(s.Trace, beginTrace(ctx, bus, d.replyTopic(), s.Run))
+	maps.Copy(s.Trace, beginTrace(withTenantOf(ctx, bus, headers), bus, d.replyTopic(), s.Run))
 	t := d.newTransition(bus, s)
 	s.StartedAt = t.now
 	if t.advance(); t.newlyStuck {
@@ -120,6 +124,9 @@ func beginTrace(ctx context.Context, bus *cap.Bus, topic, run string) map[string
 		return nil
 	}
 	m := &cap.Message{ID: run, Topic: topic, Headers: map[string]string{}}
+	if name := tenant.From(ctx); name != "" {
+		m.Headers[bus.Options().TenantHeader] = name
+	}
 	(&ratelog.Logger{Log: bus.Options().Logger}).Guard(ctx, "Publish", func() {
 		if hooks.Publish != nil {
 			hooks.Publish(ctx, m)

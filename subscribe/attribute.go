@@ -52,6 +52,8 @@ type Class struct{}
 //	batch=100/50ms       Batch
 //	ratelimit=10/1s      RateLimit
 //	globalconcurrency=5  GlobalConcurrency
+//	tenantconcurrency=2  TenantConcurrency
+//	circuitbreaker       CircuitBreaker with its defaults
 //	ordered              Ordered
 //	holdonfailure        HoldOnFailure
 //	ownworkers           OwnWorkers

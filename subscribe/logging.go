@@ -7,13 +7,14 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/internal/clip"
+	"github.com/capbus/gocap/internal/tenant"
 	"github.com/capbus/gocap/transport"
 )
 
 var errNotReturned = errors.New("the handler did not return: it panicked, or ended its goroutine")
 
 // Logging is middleware that logs every attempt at the given level, with its topic,
-// group, subscriber, message id, number, duration and error. Without it the bus logs
+// group, subscriber, message id, tenant, number, duration and error. Without it the bus logs
 // only failures, rate limited. A nil log means slog.Default().
 func Logging(log *slog.Logger, level slog.Level) Middleware {
 	if log == nil {
@@ -26,7 +27,7 @@ func Logging(log *slog.Logger, level slog.Level) Middleware {
 			defer func() {
 				info, _ := InfoFromContext(ctx)
 				log.LogAttrs(ctx, level, "handler has run", slog.String("topic", m.Topic), slog.String("group", info.Group),
-					slog.String("subscriber", info.Subscriber), slog.String("msg_id", m.ID), slog.Int("attempt", info.Attempt),
+					slog.String("subscriber", info.Subscriber), slog.String("msg_id", m.ID), tenant.Attr(tenant.From(ctx)), slog.Int("attempt", info.Attempt),
 					slog.Duration("took", time.Since(begun)), slog.Any("err", err))
 			}()
 			err = next.Handle(ctx, m)

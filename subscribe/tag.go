@@ -52,11 +52,11 @@ func parseTag(tag string, not ...string) (topic string, opts []Option, err error
 // tagOption is the option that a key of a tag stands for.
 func tagOption(key, value string, has bool) (Option, error) {
 	switch key {
-	case "ordered", "holdonfailure", "ownworkers":
+	case "ordered", "holdonfailure", "ownworkers", "circuitbreaker":
 		if has {
 			return nil, fmt.Errorf("%s takes no value", key)
 		}
-	case "group", "name", "concurrency", "timeout", "retries", "interval", "isolation", "batch", "ratelimit", "globalconcurrency", "brokerretry":
+	case "group", "name", "concurrency", "timeout", "retries", "interval", "isolation", "batch", "ratelimit", "globalconcurrency", "tenantconcurrency", "brokerretry":
 		if value == "" {
 			return nil, fmt.Errorf("%s needs a value: %[1]s=…", key)
 		}
@@ -86,13 +86,17 @@ func tagOption(key, value string, has bool) (Option, error) {
 		return countAndDuration(key, value, RateLimit)
 	case "globalconcurrency":
 		return parsed(key, value, strconv.Atoi, GlobalConcurrency)
+	case "tenantconcurrency":
+		return parsed(key, value, strconv.Atoi, TenantConcurrency)
+	case "circuitbreaker":
+		return CircuitBreaker(BreakerConfig{}), nil
 	case "batch":
 		return countAndDuration(key, value, Batch)
 	case "brokerretry":
 		return countAndDuration(key, value, BrokerRetry)
 	}
 	return nil, fmt.Errorf("unknown key %q; valid keys are group, name, concurrency, timeout, retries, interval, "+
-		"isolation, batch, ratelimit, globalconcurrency, ordered, holdonfailure, ownworkers and brokerretry", key)
+		"isolation, batch, ratelimit, globalconcurrency, tenantconcurrency, circuitbreaker, ordered, holdonfailure, ownworkers and brokerretry", key)
 }
 
 func countAndDuration(key, value string, option func(int, time.Duration) Option) (Option, error) {

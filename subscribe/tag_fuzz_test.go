@@ -64,6 +64,8 @@ func write(s Subscription) string {
 	add(s.retryCount != 0, "retries=%d", s.retryCount)
 	add(s.retryInterval != 0, "interval=%s", s.retryInterval)
 	add(s.ordered, "ordered")
+	add(s.breaker != nil, "circuitbreaker")
+	add(s.tenantConcurrency > 0, "tenantconcurrency=%d", s.tenantConcurrency)
 	add(s.ownWorkers, "ownworkers")
 	add(s.hold, "holdonfailure")
 	if s.retry != nil {

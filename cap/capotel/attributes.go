@@ -46,6 +46,7 @@ const flagsRandom = trace.TraceFlags(0x02)
 const (
 	attemptKey    = attribute.Key("gocap.attempt")
 	subscriberKey = attribute.Key("gocap.subscriber")
+	tenantKey     = attribute.Key("gocap.tenant") // only for spans
 	snoozedKey    = attribute.Key("gocap.snoozed")
 	boxKey        = attribute.Key("gocap.box")
 	stateKey      = attribute.Key("gocap.state")

@@ -17,6 +17,7 @@ import (
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/internal/consumer"
+	"github.com/capbus/gocap/internal/tenant"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/transport"
 )
@@ -29,6 +30,7 @@ type hooks struct {
 	sampledOnly    bool
 	series         seriesCache
 	maxHeaderBytes int
+	tenantHeader   tenant.Header
 	collected      atomic.Bool // metrics have been collected at least once
 
 	retries, failures, takeovers metric.Int64Counter
@@ -63,6 +65,7 @@ func newHooks(opts cap.Options, cfg Config, meter metric.Meter) (*hooks, error) 
 		w3c:            cfg.Propagator == nil,
 		sampledOnly:    cfg.SampledOnly,
 		maxHeaderBytes: opts.MaxHeaderBytes,
+		tenantHeader:   tenant.Header(opts.TenantHeader),
 		series: seriesCache{
 			common:    append([]attribute.KeyValue{systemKey.String(system)}, cfg.Attributes...),
 			server:    serverAttributes(traits.Destination),
@@ -146,6 +149,7 @@ func (h *hooks) processBatch(ctx context.Context, infos []cap.Info) (context.Con
 	}
 	ctx, span := h.tracer.Start(ctx, s.spanName, append(slices.Clip(s.span), trace.WithNewRoot(), trace.WithLinks(links...),
 		trace.WithAttributes(batchCountKey.Int(len(infos)), subscriberKey.String(first.Subscriber)))...)
+	h.setTenant(span, first.Message)
 	return ctx, h.endProcess(ctx, span, s, start)
 }
 
@@ -226,11 +230,18 @@ func (h *hooks) startSpan(ctx context.Context, s *series, m *transport.Message) 
 	if span.IsRecording() {
 		span.SetAttributes(destinationKey.String(validText(m.Topic)),
 			messageIDKey.String(validText(m.ID)), bodySizeKey.Int(len(m.Body)))
+		h.setTenant(span, m)
 		if id := m.Headers[transport.HeaderCorrelationID]; id != "" {
 			span.SetAttributes(conversationIDKey.String(validText(id)))
 		}
 	}
 	return ctx, span
+}
+
+func (h *hooks) setTenant(span trace.Span, m *transport.Message) {
+	if name := h.tenantHeader.In(m.Headers); name != "" {
+		span.SetAttributes(tenantKey.String(validText(name)))
+	}
 }
 
 func endSpan(span trace.Span, err error) {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/internal/handlercall"
+	"github.com/capbus/gocap/internal/tenant"
 	"github.com/capbus/gocap/storage"
 )
 
@@ -89,6 +90,9 @@ func (a *attempt) callBatch(ctx context.Context) {
 		if m.decode(); m.err == nil {
 			infos = append(infos, m.info)
 		}
+	}
+	if len(infos) > 0 { // they have the same tenant
+		ctx = tenant.Header(cfg.TenantHeader).Context(ctx, infos[0].Message.Headers)
 	}
 	ctx, done := cfg.Trace.handleBatch(storage.ContextWithTx(ctx, a.handlerTx), cfg.Log, infos)
 	defer func() { done(a.firstError()) }()

@@ -9,6 +9,7 @@ import (
 
 	"github.com/capbus/gocap/internal/engine"
 	"github.com/capbus/gocap/internal/safeerr"
+	"github.com/capbus/gocap/internal/tenant"
 	"github.com/capbus/gocap/transport"
 )
 
@@ -23,6 +24,7 @@ func (rt *route) withBus(ctx context.Context) context.Context {
 // handling builds the context for one message and calls the trace hook. done receives the
 // handler's result.
 func (rt *route) handling(ctx context.Context, r *engine.Row, info Info) (hctx context.Context, done func(err error)) {
+	ctx = tenant.Header(rt.group.c.cfg.TenantHeader).Context(ctx, info.Message.Headers)
 	return rt.group.c.cfg.Trace.handle(rt.withReply(contextWithInfo(ctx, info), r, info.Message), rt.group.c.cfg.Log, info)
 }
 
@@ -53,7 +55,7 @@ func (rt *route) call(ctx context.Context, m *transport.Message) (err error) {
 		if p := recover(); p != nil {
 			err = panicError(p)
 			rt.group.c.cfg.Log.Error(ctx, "handler panicked", rt.logKey(), slog.String("topic", m.Topic),
-				slog.String("group", rt.group.name), slog.String("msg_id", m.ID), slog.Any("panic", p), slog.String("stack", string(debug.Stack())))
+				slog.String("group", rt.group.name), slog.String("msg_id", m.ID), tenant.Attr(tenant.From(ctx)), slog.Any("panic", p), slog.String("stack", string(debug.Stack())))
 		}
 	}()
 	if err = rt.Handle(ctx, m); err == nil {

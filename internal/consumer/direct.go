@@ -163,7 +163,7 @@ func (d *direct) track(stage *engine.Stage, err error) error {
 
 func (d *direct) warn(ctx context.Context, r *engine.Row, msg string, err error) {
 	d.s.g.c.cfg.Log.Warn(ctx, msg, r.Group, slog.String("topic", r.Topic), slog.String("group", r.Group),
-		slog.String("msg_id", r.MessageID), slog.Any("err", err))
+		slog.String("msg_id", r.MessageID), d.s.g.c.cfg.Log.Tenant(r.Headers), slog.Any("err", err))
 }
 
 // release returns an unstarted delivery, at no attempt.

@@ -35,7 +35,7 @@ func (c *Consumer) reportImported(ctx context.Context, mark *storage.Record) {
 		slog.String("group", mark.Group), slog.String("topic", mark.Topic), slog.String("msg_id", mark.MessageID),
 		slog.String("command", "gocap replay "+mark.ID.String()),
 	}
-	c.cfg.Log.Log.LogAttrs(ctx, slog.LevelError, msg, attrs...) // not rate limited, because each id is needed
+	c.cfg.Log.Log.LogAttrs(ctx, slog.LevelError, msg, append(attrs, c.cfg.Log.Tenant(mark.Headers))...) // not rate limited, because each id is needed
 	if c.cfg.Advice != nil && c.importedNotes.Add(1) <= maxImportedNotes {
 		c.cfg.Advice.Keep(msg, attrs...)
 	}

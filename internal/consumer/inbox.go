@@ -10,6 +10,7 @@ import (
 	"github.com/capbus/gocap/internal/backoff"
 	"github.com/capbus/gocap/internal/engine"
 	"github.com/capbus/gocap/internal/ids"
+	"github.com/capbus/gocap/internal/tenant"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/transport"
 )
@@ -106,10 +107,11 @@ func (g *group) isolate(ctx, work context.Context, batch []transport.Delivery, c
 		return
 	}
 	id := ids.Short(batch[0].Message().ID)
+	owner := tenant.Header(g.c.cfg.TenantHeader).In(batch[0].Message().Headers)
 	cause = errors.Join(cause, batch[0].Nack(unstorableWait))
 	g.isolating.Record(fmt.Errorf("message %s: %w", id, cause), unstorableWait+acceptTimeout)
 	g.c.cfg.Log.Error(ctx, "message cannot be stored in the inbox; it stays with the broker", g.name,
-		slog.String("group", g.name), slog.String("msg_id", id), slog.Any("err", cause))
+		slog.String("group", g.name), slog.String("msg_id", id), tenant.Attr(owner), slog.Any("err", cause))
 }
 
 // together returns how many of the first records fit into one insert.
@@ -160,7 +162,7 @@ func (g *group) ack(ctx context.Context, batch []transport.Delivery) {
 	for _, d := range batch {
 		if failed = d.Ack(); failed != nil { // delivered again, and dropped as known
 			g.c.cfg.Log.Warn(ctx, "delivery not acked", g.name, slog.String("group", g.name),
-				slog.String("msg_id", ids.Short(d.Message().ID)), slog.Any("err", failed))
+				slog.String("msg_id", ids.Short(d.Message().ID)), tenant.Attr(tenant.Header(g.c.cfg.TenantHeader).In(d.Message().Headers)), slog.Any("err", failed))
 		}
 	}
 }

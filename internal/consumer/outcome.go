@@ -56,7 +56,7 @@ const beginAgain = time.Second
 func (a *attempt) recordNoTx(ctx context.Context, r *engine.Row, failed error) {
 	c := a.rt.group.c
 	c.cfg.Log.Warn(ctx, "no inbox transaction, trying again", r.Group, slog.String("topic", r.Topic),
-		slog.String("group", r.Group), slog.String("msg_id", r.MessageID), slog.Any("err", failed))
+		slog.String("group", r.Group), slog.String("msg_id", r.MessageID), c.cfg.Log.Tenant(r.Headers), slog.Any("err", failed))
 	a.rt.committing.Record(failed, beginAgain)
 	r.Attempted(a.running.Since, failed)
 	c.executor.Record(r, storage.Outcome{ID: r.ID, Kind: storage.Retry, After: beginAgain, Error: failed.Error()})
@@ -118,7 +118,7 @@ func (rt *route) outcome(r *engine.Row, err error) storage.Outcome {
 func (rt *route) log(ctx context.Context, r *engine.Row, permanent bool, err error) {
 	attrs := []slog.Attr{
 		slog.String("topic", r.Topic), slog.String("group", r.Group), slog.String("subscriber", r.Subscriber),
-		slog.String("msg_id", r.MessageID), slog.Int("attempt", r.Retries+1), slog.Any("err", err),
+		slog.String("msg_id", r.MessageID), rt.group.c.cfg.Log.Tenant(r.Headers), slog.Int("attempt", r.Retries+1), slog.Any("err", err),
 	}
 	if permanent {
 		rt.group.c.cfg.Log.Log.LogAttrs(ctx, slog.LevelError, "handler failed permanently", attrs...)

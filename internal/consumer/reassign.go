@@ -277,7 +277,7 @@ func (g *group) reassign(ctx context.Context, old *engine.Row) {
 		c.unserved(ctx, lease, old.Record, noSubscription)
 	default:
 		c.cfg.Log.Warn(ctx, "subscription no longer exists; message moved to the matching subscription", g.name+"\x00"+old.Subscriber,
-			slog.String("group", g.name), slog.String("from", old.Subscriber), slog.String("to", fresh[0].Subscriber), slog.String("msg_id", old.MessageID))
+			slog.String("group", g.name), slog.String("from", old.Subscriber), slog.String("to", fresh[0].Subscriber), slog.String("msg_id", old.MessageID), g.c.cfg.Log.Tenant(old.Headers))
 		c.executor.Record(old, storage.Outcome{ID: old.ID, Kind: storage.Succeed, After: -1})
 	}
 }

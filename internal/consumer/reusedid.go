@@ -113,7 +113,7 @@ func (g *group) storedAs(ctx context.Context, rec *storage.Record) (*storage.Rec
 // asReused gives the record an id from its body, so that its own redelivery is a duplicate.
 func (g *group) asReused(ctx context.Context, rec *storage.Record) *storage.Record {
 	g.c.cfg.Log.Error(ctx, "a message with a known id and a different body is kept as failed", g.name,
-		slog.String("group", g.name), slog.String("topic", rec.Topic), slog.String("msg_id", rec.MessageID))
+		slog.String("group", g.name), slog.String("topic", rec.Topic), slog.String("msg_id", rec.MessageID), g.c.cfg.Log.Tenant(rec.Headers))
 	failed, sum := *rec, sha256.Sum256(rec.Body)
 	failed.MessageID, failed.Shared = ids.Short(fmt.Sprintf("%s#%x", rec.MessageID, sum[:8])), false
 	g.fail(&failed, reusedID)

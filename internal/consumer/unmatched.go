@@ -227,7 +227,7 @@ const noSubscription = "no subscription takes it"
 // unserved permanently fails a row without a subscription.
 func (c *Consumer) unserved(ctx context.Context, lease *engine.Lease, rec *storage.Record, reason string) {
 	c.cfg.Log.Log.LogAttrs(ctx, slog.LevelError, "message not handled, no subscription takes it",
-		slog.String("topic", rec.Topic), slog.String("group", rec.Group), slog.String("subscriber", rec.Subscriber), slog.String("msg_id", rec.MessageID))
+		slog.String("topic", rec.Topic), slog.String("group", rec.Group), slog.String("subscriber", rec.Subscriber), slog.String("msg_id", rec.MessageID), c.cfg.Log.Tenant(rec.Headers))
 	r := &engine.Row{Record: rec, Lease: lease}
 	c.executor.Record(r, c.cfg.Policy.Final(rec, reason, false))
 }

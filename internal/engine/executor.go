@@ -332,7 +332,7 @@ func (e *Executor) settled(r *Row, o storage.Outcome, stored bool) {
 // LogUnrecorded logs that the outcome of an attempt will never be recorded.
 func (e *Executor) LogUnrecorded(r *Row) {
 	e.cfg.Log.Log.LogAttrs(r.Lease.ctx, slog.LevelWarn, "outcome not recorded because this instance no longer owns the message; it may be processed again",
-		slog.String("box", r.Lease.renewer.inst.Box.String()), slog.String("topic", r.Topic), slog.String("group", r.Group), slog.String("msg_id", r.messageID()))
+		slog.String("box", r.Lease.renewer.inst.Box.String()), slog.String("topic", r.Topic), slog.String("group", r.Group), slog.String("msg_id", r.messageID()), e.cfg.Log.Tenant(r.Headers))
 }
 
 func (e *Executor) final(r *Row) {

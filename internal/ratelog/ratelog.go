@@ -14,6 +14,8 @@ import (
 type Logger struct {
 	Log   *slog.Logger
 	Every time.Duration // 0: 10 s
+	// TenantOf implements Tenant. It may be nil.
+	TenantOf func(headers []byte) slog.Attr
 
 	mu    sync.Mutex
 	kinds map[string]*kind
@@ -49,6 +51,14 @@ func (l *Logger) log(ctx context.Context, level slog.Level, msg, key string, att
 		attrs = append(attrs, slog.Int("left_out", dropped))
 	}
 	l.Log.LogAttrs(ctx, level, msg, attrs...)
+}
+
+// Tenant returns the attribute for the tenant in a row's headers, or one that slog leaves out.
+func (l *Logger) Tenant(headers []byte) slog.Attr {
+	if l.TenantOf == nil {
+		return slog.GroupAttrs("")
+	}
+	return l.TenantOf(headers)
 }
 
 // Guard calls a hook of the application, and logs a panic in it.

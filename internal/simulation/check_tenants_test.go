@@ -14,6 +14,9 @@ func (w *world) checkContext(ctx context.Context, e *entry, info cap.Info) {
 	if tenant, ok := ctx.Value(tenantKey{}).(string); ok && tenant != e.msg.tenant {
 		w.violateFor(e.delivery, tenantLeak, "it belongs to %q, but its context to %q", e.msg.tenant, tenant)
 	}
+	if got := cap.TenantFromContext(ctx); w.tenantHeader && got != e.msg.tenant || !w.tenantHeader && got != "" {
+		w.violateFor(e.delivery, tenantLeak, "it belongs to %q, but TenantFromContext returns %q", e.msg.tenant, got)
+	}
 	if first := e.call.entries[0].msg; w.tenantHeader && first.tenant != e.msg.tenant {
 		w.violateFor(e.delivery, tenantLeak, "it shares a batch with message %v of another tenant", first)
 	}

@@ -47,7 +47,7 @@ func (h *handler) subscription(sc *scenario, mw ...subscribe.Middleware) subscri
 
 func (h *handler) reply(ctx context.Context, b body) (int, error) {
 	d := h.deliveryTo(h.sub, h.messages[b.Number])
-	if answer, _ := subscribe.AnswerFromContext(ctx); d.msg.tenant != "" {
+	if answer, _ := subscribe.AnswerFromContext(ctx); d.msg.tenant != "" && !h.tenantHeader {
 		answer.Headers = map[string]string{tenantHeader: d.msg.tenant}
 	}
 	return d.index, h.handleOne(ctx, b)
@@ -108,7 +108,11 @@ func (h *handler) write(ctx context.Context, c *call) error {
 	})
 	for _, e := range c.entries {
 		if err == nil && h.sub.publishes {
-			err = h.bus.Publish(ctx, nil, resultTopic, e.index, cap.WithHeader(tenantHeader, e.msg.tenant))
+			var opts []cap.PublishOption
+			if !h.tenantHeader {
+				opts = append(opts, cap.WithHeader(tenantHeader, e.msg.tenant))
+			}
+			err = h.bus.Publish(ctx, nil, resultTopic, e.index, opts...)
 		}
 	}
 	return err

@@ -68,7 +68,9 @@ func (p *process) publish(ctx context.Context, b burst) (done bool) {
 func (p *process) publishMessage(ctx context.Context, tx cap.Tx, m *message) error {
 	payload := body{Number: m.number, Secret: secret + strings.Repeat(".", m.padding)}
 	headers := map[string]string{numberHeader: strconv.Itoa(m.number), "token": secret}
-	if m.tenant != "" {
+	if p.tenantHeader {
+		ctx = cap.ContextWithTenant(ctx, m.tenant)
+	} else if m.tenant != "" {
 		headers[tenantHeader] = m.tenant
 	}
 	if m.startsSaga() {

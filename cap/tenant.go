@@ -1,0 +1,53 @@
+package cap
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+
+	"github.com/capbus/gocap/internal/tenant"
+	"github.com/capbus/gocap/internal/wire"
+)
+
+// ContextWithTenant returns a context whose messages and sagas belong to the named tenant. An empty
+// name removes the tenant. Publish writes it to Options.TenantHeader, unless WithHeader sets that header.
+// Publish fails if the bus has no TenantHeader, or if the name is not valid in a header.
+func ContextWithTenant(ctx context.Context, name string) context.Context {
+	return tenant.With(ctx, name)
+}
+
+// TenantFromContext returns the tenant of ContextWithTenant, or "" if there is none. In a handler,
+// middleware or failure callback of a bus with Options.TenantHeader, it returns the tenant of the
+// message, exactly as its sender wrote it.
+func TenantFromContext(ctx context.Context) string { return tenant.From(ctx) }
+
+// addTenant gives the tenant of ctx to the messages that lack the header.
+func (b *Bus) addTenant(ctx context.Context, msgs []Message) error {
+	name, header := tenant.From(ctx), b.opts.TenantHeader
+	if name == "" {
+		return nil
+	}
+	if header == "" {
+		return tenant.ErrNoHeader
+	}
+	invalid := checkHeader(header, name)
+	for i := range msgs {
+		if _, given := msgs[i].Headers[header]; given {
+			continue
+		}
+		if invalid != nil {
+			return fmt.Errorf("tenant of the context: %w", invalid)
+		}
+		msgs[i].Headers[header] = name
+	}
+	return nil
+}
+
+// tenantAttr names the tenant of a stored message in a log.
+func (b *Bus) tenantAttr(encoded []byte) slog.Attr {
+	if b.opts.TenantHeader == "" {
+		return tenant.Attr("")
+	}
+	headers, _ := wire.DecodeHeaders(encoded) // damaged headers name no tenant
+	return tenant.Attr(headers[b.opts.TenantHeader])
+}

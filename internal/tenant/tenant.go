@@ -1,0 +1,58 @@
+// Package tenant keeps the tenant of a request or a message in a context.
+package tenant
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"strings"
+)
+
+// ErrNoHeader refuses a message or a saga that would lose its tenant.
+var ErrNoHeader = errors.New(`the context has a tenant, but Options.TenantHeader is not set; set it, or remove the tenant with ContextWithTenant(ctx, "")`)
+
+type key struct{}
+
+// With returns a context whose tenant is name. An empty name removes the tenant.
+func With(ctx context.Context, name string) context.Context {
+	if From(ctx) == name {
+		return ctx
+	}
+	return context.WithValue(ctx, key{}, name)
+}
+
+// From returns the tenant of ctx, or "".
+func From(ctx context.Context) string {
+	name, _ := ctx.Value(key{}).(string)
+	return name
+}
+
+// Header is Options.TenantHeader. If it is empty, no message has a tenant.
+type Header string
+
+// In returns the tenant of a message, or "".
+func (h Header) In(headers map[string]string) string {
+	if h == "" {
+		return ""
+	}
+	return headers[string(h)]
+}
+
+// Context replaces the tenant of ctx with that of a message. If h is empty, it returns ctx.
+func (h Header) Context(ctx context.Context, headers map[string]string) context.Context {
+	if h == "" {
+		return ctx
+	}
+	return With(ctx, h.In(headers))
+}
+
+// maxLogged bounds a tenant in a log, because a foreign message may have any value.
+const maxLogged = 255
+
+// Attr names a tenant in a log. For no tenant it is an empty group, which slog leaves out.
+func Attr(name string) slog.Attr {
+	if name == "" {
+		return slog.GroupAttrs("")
+	}
+	return slog.String("tenant", strings.ToValidUTF8(name[:min(len(name), maxLogged)], "\uFFFD"))
+}
