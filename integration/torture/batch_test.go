@@ -15,6 +15,7 @@ func keyRun(pid int) int { return 1 + pid%2*7 }
 // A message runs again when another fails, so its attempts are not noted.
 func (c *child) batch(ctx context.Context, add effectWriter, list []message) error {
 	for _, m := range list {
+		c.checkTenant(ctx, m)
 		if err := add(batched, m); err != nil {
 			return err
 		}

@@ -162,7 +162,7 @@ func (j *judging) rows() {
 			}
 			continue
 		}
-		if count(received, r.Group+" "+about, r); r.Topic != batched {
+		if count(received, r.Group+" "+about, r); r.Topic != batched && r.Topic != partner && r.Topic != repaired {
 			j.attempts(r, about, p)
 		}
 	}

@@ -186,6 +186,9 @@ func (c *child) open() (end func() error, err error) {
 	if c.Handles {
 		opts.Subscriptions = c.subscriptions()
 	}
+	if c.Broken == "" {
+		c.addTenants(&opts)
+	}
 	c.bus, err = cap.New(opts)
 	if err == nil && c.Broken == twoHands {
 		opts.Registry = &subscribe.Registry{}

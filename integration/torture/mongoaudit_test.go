@@ -9,6 +9,8 @@ import (
 	"go.mongodb.org/mongo-driver/v2/bson"
 	"go.mongodb.org/mongo-driver/v2/mongo"
 	"go.mongodb.org/mongo-driver/v2/mongo/options"
+
+	"github.com/capbus/gocap/storage"
 )
 
 // mongoAudit finds in a change stream what the triggers of the SQL databases note.
@@ -88,6 +90,7 @@ func forbidden(collection string, before audited, after *audited) string {
 		if collection == "cap_published" && before.Status != delayed || before.Subscriber != "" {
 			return "deleted"
 		}
+	case before.Subscriber == repairedSubscriber && before.Status == int(storage.Failed) && !before.Expires.IsZero() && after.Expires.IsZero(): // a bulk retry
 	case !before.Expires.IsZero() && (!after.Expires.Equal(before.Expires) || after.Status != before.Status || after.Retries != before.Retries):
 		return "final"
 	case after.Retries < before.Retries || after.Retries > before.Retries+1:

@@ -95,6 +95,8 @@ func run(t *testing.T, o ordeal) (verdicts, result) {
 	}
 	a.fleet.slots[0].role.ReadyWhenReceiving = false
 	a.fleet.living(patience)
+	stopRetries := a.retryFailures()
+	defer stopRetries()
 	a.torture()
 	v := a.end()
 	a.done.Seconds = int(time.Since(began).Seconds())

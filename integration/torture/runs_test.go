@@ -54,6 +54,8 @@ func (j *judging) notes() {
 				j.end(about, l, at)
 			case "void": // it could not begin: no attempt
 				j.void(about, l)
+			case wrongTenant:
+				j.v.add(phantom, "%s", about)
 			case "cancel":
 				j.asked[about] = true
 			case "cancelled":

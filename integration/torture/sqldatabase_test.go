@@ -132,9 +132,9 @@ func postgresAudit() (audit []string) {
 		INSERT INTO violations VALUES (TG_ARGV[0] || ' ' || TG_TABLE_NAME || ' ' || OLD.id); RETURN NULL; END $$`}
 	for _, table := range []string{"cap_published", "cap_received"} {
 		audit = append(audit,
-			`CREATE TRIGGER audit_final AFTER UPDATE ON `+table+` FOR EACH ROW WHEN (OLD.expires_at IS NOT NULL AND `+
+			`CREATE TRIGGER audit_final AFTER UPDATE ON `+table+` FOR EACH ROW WHEN (`+unlessRepaired(table)+`OLD.expires_at IS NOT NULL AND `+
 				`(OLD.expires_at, OLD.status, OLD.retries) IS DISTINCT FROM (NEW.expires_at, NEW.status, NEW.retries)) EXECUTE FUNCTION note('final')`,
-			`CREATE TRIGGER audit_retries AFTER UPDATE ON `+table+` FOR EACH ROW WHEN (NEW.retries < OLD.retries OR NEW.retries > OLD.retries + 1) `+
+			`CREATE TRIGGER audit_retries AFTER UPDATE ON `+table+` FOR EACH ROW WHEN (`+unlessRepaired(table)+`(NEW.retries < OLD.retries OR NEW.retries > OLD.retries + 1)) `+
 				`EXECUTE FUNCTION note('retries')`)
 	}
 	return append(audit,
@@ -149,9 +149,9 @@ func mariaDBAudit() (audit []string) {
 			return ` THEN INSERT INTO violations VALUES (concat('` + what + ` ` + table + ` ', hex(OLD.id))); END IF`
 		}
 		audit = append(audit,
-			`CREATE TRIGGER `+table+`_final AFTER UPDATE`+on+`OLD.expires_at IS NOT NULL AND (NOT OLD.expires_at <=> NEW.expires_at `+
+			`CREATE TRIGGER `+table+`_final AFTER UPDATE`+on+unlessRepaired(table)+`OLD.expires_at IS NOT NULL AND (NOT OLD.expires_at <=> NEW.expires_at `+
 				`OR OLD.status <> NEW.status OR OLD.retries <> NEW.retries)`+note("final"),
-			`CREATE TRIGGER `+table+`_retries AFTER UPDATE`+on+`NEW.retries < OLD.retries OR NEW.retries > OLD.retries + 1`+note("retries"))
+			`CREATE TRIGGER `+table+`_retries AFTER UPDATE`+on+unlessRepaired(table)+`(NEW.retries < OLD.retries OR NEW.retries > OLD.retries + 1)`+note("retries"))
 		unless := `OLD.status <> 1 AND `
 		if table == "cap_received" {
 			unless = `OLD.subscriber <> '' AND `
@@ -167,9 +167,9 @@ func sqliteAudit() (audit []string) {
 			return ` BEGIN INSERT INTO violations VALUES ('` + what + ` ` + table + ` ' || hex(OLD.id)); END`
 		}
 		audit = append(audit,
-			`CREATE TRIGGER `+table+`_final AFTER UPDATE ON `+table+` WHEN OLD.expires_at IS NOT NULL AND `+
+			`CREATE TRIGGER `+table+`_final AFTER UPDATE ON `+table+` WHEN `+unlessRepaired(table)+`OLD.expires_at IS NOT NULL AND `+
 				`(OLD.expires_at IS NOT NEW.expires_at OR OLD.status <> NEW.status OR OLD.retries <> NEW.retries)`+note("final"),
-			`CREATE TRIGGER `+table+`_retries AFTER UPDATE ON `+table+` WHEN NEW.retries < OLD.retries OR NEW.retries > OLD.retries + 1`+note("retries"))
+			`CREATE TRIGGER `+table+`_retries AFTER UPDATE ON `+table+` WHEN `+unlessRepaired(table)+`(NEW.retries < OLD.retries OR NEW.retries > OLD.retries + 1)`+note("retries"))
 	}
 	return append(audit,
 		`CREATE TRIGGER published_delete AFTER DELETE ON cap_published WHEN OLD.status <> 1 BEGIN INSERT INTO violations VALUES ('deleted cap_published ' || hex(OLD.id)); END`,

@@ -17,23 +17,26 @@ import (
 
 // The topics, and what is to come of a message of each.
 const (
-	plain   = "t.plain"   // an effect, and a handler that succeeds
-	late    = "t.late"    // an effect, not before it is due
-	taken   = "t.taken"   // the same, unless it is cancelled before
-	failing = "t.fails"   // a handler that fails as often as it is told
-	turn    = "t.turn"    // an effect, in the order of its key
-	batched = "t.batched" // the same, by a batch handler
-	chain   = "t.chain"   // an effect, and a message done in the same transaction
-	done    = "t.done"    // an effect
-	refused = "t.refused" // a handler that refuses it for good, and a callback
+	plain    = "t.plain"    // an effect, and a handler that succeeds
+	late     = "t.late"     // an effect, not before it is due
+	taken    = "t.taken"    // the same, unless it is cancelled before
+	failing  = "t.fails"    // a handler that fails as often as it is told
+	turn     = "t.turn"     // an effect, in the order of its key
+	batched  = "t.batched"  // the same, by a batch handler
+	chain    = "t.chain"    // an effect, and a message done in the same transaction
+	done     = "t.done"     // an effect
+	refused  = "t.refused"  // a handler that refuses it for good, and a callback
+	partner  = "t.partner"  // an effect, behind a circuit breaker whose partner has outages
+	repaired = "t.repaired" // an effect, after a rejection and a bulk retry
 )
 
 // message is the body of all of them.
 type message struct {
-	ID    string
-	Key   string
-	N     int
-	Fails int
+	ID      string
+	Key     string
+	N       int
+	Fails   int
+	FixedAt time.Time `json:",omitzero"` // a repaired message is rejected until then
 }
 
 // keys are shared by all publishers.
@@ -72,6 +75,10 @@ func (c *child) place(ctx context.Context, rng *rand.Rand) error {
 		opts = append(opts, cap.WithID(m.ID))
 	}
 	switch lot := rng.IntN(10); {
+	case c.Broken == "" && rng.IntN(6) == 0:
+		if topic = partner; lot < 4 {
+			topic, m.FixedAt = repaired, time.Now().Add(time.Second)
+		}
 	case lot < 1:
 		topic = refused
 	case lot < 2 && c.Broken == "":
@@ -110,7 +117,7 @@ func (c *child) place(ctx context.Context, rng *rand.Rand) error {
 	}
 	o.message, o.topic, o.cut = m, topic, end == 1
 	err := c.shop.place(ctx, o, func(ctx context.Context, tx any, m message) error {
-		err := c.bus.Publish(ctx, tx, topic, m, opts...)
+		err := c.bus.Publish(cap.ContextWithTenant(ctx, c.tenantOf(m)), tx, topic, m, opts...)
 		if err == nil && end == 0 {
 			return errChanged
 		}
@@ -167,6 +174,7 @@ func (c *child) noted(fn func(context.Context, message) error) func(context.Cont
 	return func(ctx context.Context, m message) error {
 		about := c.about(ctx, m)
 		c.notes.add("run", about)
+		c.checkTenant(ctx, m)
 		if c.Slow > 0 {
 			time.Sleep(c.Slow) // whatever its context says
 		}
@@ -253,10 +261,13 @@ func (c *child) refuse(context.Context, message) error {
 }
 
 // callback is told of what has failed for good.
-func (c *child) callback(_ context.Context, info cap.FailedInfo) {
+func (c *child) callback(ctx context.Context, info cap.FailedInfo) {
 	var m message
 	if err := json.Unmarshal(info.Message.Body, &m); err != nil {
 		m.ID = string(info.Message.Body)
+	}
+	if c.checkTenant(ctx, m); info.Message.Topic == repaired { // it can fail again after each retry
+		return
 	}
 	group, _, _ := strings.Cut(info.Group, ".")
 	c.notes.add("callback", group, info.Message.Topic, m.ID)
