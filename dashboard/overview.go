@@ -59,6 +59,7 @@ type serviceOverview struct {
 	BrokerBacklog int
 	Blockages     []operator.Blockage
 	StuckSagas    bool
+	Problems      []string // that instances have reported, except those in Health
 
 	history operator.History
 }
@@ -116,11 +117,25 @@ func (s *service) overview(ctx context.Context, r *request) (*serviceOverview, e
 	}
 	p.Instances, p.Blockages = stats.Instances, operator.Blockages(stats.Instances)
 	p.Attention = len(p.Instances) == 0 || p.StuckSagas || len(p.Blockages) > 0
+	p.addProblems()
 	p.addQueue(operator.Published, operator.GroupStats{Backlog: stats.Outbox, Instances: len(p.Instances)})
 	for _, g := range stats.Groups {
 		p.addQueue(operator.Received, g)
 	}
 	return p, ctx.Err()
+}
+
+// maxProblemsShown keeps a large fleet from filling the overview. The page of the instances shows all.
+const maxProblemsShown = 5
+
+func (p *serviceOverview) addProblems() {
+	for _, in := range p.Instances {
+		for _, text := range in.Problems {
+			if len(p.Problems) < maxProblemsShown && (p.Health == nil || !slices.Contains(p.Health.Reasons, text)) {
+				p.Problems, p.Attention = append(p.Problems, in.Host+": "+text), true
+			}
+		}
+	}
 }
 
 func (p *serviceOverview) addQueue(box operator.Box, g operator.GroupStats) {

@@ -97,3 +97,11 @@ groups:
         annotations:
           summary: "Sagas named {{ $labels.gocap_saga }} cannot continue."
           runbook_url: https://github.com/capbus/gocap/blob/main/docs/operating.md#messages-fail
+
+      - alert: GocapBreakerOpen
+        expr: max by (job, messaging_consumer_group_name, gocap_subscriber) (gocap_breaker_open) == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "The circuit breaker of {{ $labels.gocap_subscriber }} is open."
+          runbook_url: https://github.com/capbus/gocap/blob/main/docs/operating.md#messages-fail

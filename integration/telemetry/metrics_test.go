@@ -133,3 +133,24 @@ func TestTopicLabelsAreBounded(t *testing.T) {
 		wantAttributes(t, s.spans(t, "create", 47)[0], map[attribute.Key]string{"messaging.destination.name": "user.3"})
 	})
 }
+
+func TestAGaugeFollowsTheCircuitBreaker(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var up atomic.Bool
+		s := start(t, options(subscribe.To("t", func(context.Context, int) error {
+			if up.Load() {
+				return nil
+			}
+			return errors.New("down")
+		}, subscribe.Name("mail"), subscribe.CircuitBreaker(subscribe.BreakerConfig{}))), capotel.Config{})
+		for i := range 30 {
+			must(t, s.Publish(t.Context(), cap.NoTx, "t", i))
+		}
+		for _, want := range []float64{1, 0} {
+			time.Sleep(time.Minute)
+			s.wantMetrics(t, map[string]float64{`gocap_breaker_open "billing" gocap_subscriber="mail"`: want})
+			up.Store(true)
+		}
+	})
+}

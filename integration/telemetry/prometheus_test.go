@@ -141,7 +141,7 @@ func dashboardQueries(t *testing.T) map[string][]string {
 
 func TestDashboardAndAlertsOnPrometheus(t *testing.T) {
 	t.Parallel()
-	s := start(t, options(subscribe.To("order", succeed), checkout().Coordinator(),
+	s := start(t, options(subscribe.To("order", succeed, subscribe.CircuitBreaker(subscribe.BreakerConfig{})), checkout().Coordinator(),
 		subscribe.To("failing", func(context.Context, int) error { return errors.New("declined") }, subscribe.FailedRetryCount(2)),
 	), capotel.Config{})
 	traffic := func() {

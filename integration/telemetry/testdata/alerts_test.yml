@@ -175,3 +175,17 @@ tests:
             exp_annotations:
               summary: Sagas named checkout cannot continue.
               runbook_url: https://github.com/capbus/gocap/blob/main/docs/operating.md#messages-fail
+
+  - interval: 1m
+    input_series:
+      - {series: 'gocap_breaker_open{job="shop",instance="a",messaging_consumer_group_name="billing",gocap_subscriber="mail"}', values: 0 1 1 1 0}
+    alert_rule_test:
+      - {eval_time: 2m, alertname: GocapBreakerOpen, exp_alerts: []}
+      - eval_time: 3m
+        alertname: GocapBreakerOpen
+        exp_alerts:
+          - exp_labels: {severity: warning, job: shop, messaging_consumer_group_name: billing, gocap_subscriber: mail}
+            exp_annotations:
+              summary: The circuit breaker of mail is open.
+              runbook_url: https://github.com/capbus/gocap/blob/main/docs/operating.md#messages-fail
+      - {eval_time: 4m, alertname: GocapBreakerOpen, exp_alerts: []}
