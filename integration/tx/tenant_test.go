@@ -35,10 +35,7 @@ func waitHandled(t *testing.T, store *gormstore.Store, n int) {
 	}
 }
 
-func tenantOf(ctx context.Context) string {
-	info, _ := cap.InfoFromContext(ctx)
-	return info.Message.Headers["tenant"]
-}
+func withTenantHeader(o *cap.Options) { o.TenantHeader = "tenant" }
 
 // asTenant is middleware that prepares the inbox transaction for the message's tenant.
 func asTenant(enter func(tx *gorm.DB, tenant string) error) func(*cap.Options) {
@@ -69,12 +66,13 @@ func TestColumnPerTenant(t *testing.T) {
 	t.Parallel()
 	store := harness.NewStore(t, "sqlite")
 	harness.Must(t, store.DB().Exec("CREATE TABLE invoices (tenant text, id text)").Error)
-	bus := harness.StartBus(t, store, memqueue.New(memqueue.Config{}), harness.WithSubscriptions(
+	bus := harness.StartBus(t, store, memqueue.New(memqueue.Config{}), withTenantHeader, harness.WithSubscriptions(
 		harness.Subscribe("order.placed", gormstore.Handle(func(ctx context.Context, tx *gorm.DB, o harness.Order) error {
-			return tx.Exec("INSERT INTO invoices VALUES (?, ?)", tenantOf(ctx), o.ID).Error
+			return tx.Exec("INSERT INTO invoices VALUES (?, ?)", cap.TenantFromContext(ctx), o.ID).Error
 		}))))
 	for _, tenant := range []string{"acme", "zeta"} {
-		publishAs(t, bus, store.DB(), tenant, func(*gorm.DB, string) error { return nil })
+		ctx := cap.ContextWithTenant(t.Context(), tenant)
+		harness.Must(t, bus.Publish(ctx, cap.NoTx, "order.placed", harness.Order{ID: tenant + "-1"}, cap.WithKey(tenant+"/1")))
 	}
 	waitHandled(t, store, 2)
 	harness.SameElements(t, harness.Strings(t, store.DB(), "SELECT tenant || ' ' || id FROM invoices"), []string{"acme acme-1", "zeta zeta-1"})
