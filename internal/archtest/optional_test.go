@@ -21,7 +21,7 @@ func TestOptionalDependenciesAreNotLinked(t *testing.T) {
 		"github.com/aws/":      {"transport/sqs", "examples/"},
 		"go.mongodb.org/":      {"storage/mongodb", "cmd/gocap", "internal/cli", "internal/cmd/", "examples/"},
 		"github.com/spf13/":    {"cmd/gocap", "internal/cli"},
-		module + "/dashboard":  {"cmd/gocap", "internal/cli"},
+		module + "/dashboard":  {"cmd/gocap", "internal/cli", "examples/tenants"},
 	}
 	cmd := exec.CommandContext(t.Context(), "go", "list", "-f", `{{.ImportPath}} {{join .Deps " "}}`, "./...")
 	cmd.Dir = moduleRoot(t)
