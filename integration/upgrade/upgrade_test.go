@@ -48,6 +48,7 @@ func TestUpgrade(t *testing.T) {
 				run(database+"/stored data", 1, deploy, testStoredData)
 				run(database+"/shared backlog", 1, deploy, testSharedBacklog)
 				run(database+"/side by side", 1, deploy, testSideBySide)
+				run(database+"/tenant index", 1, deploy, testTenantIndex)
 				if r.format < 3 { // later releases have these features themselves
 					run(database+"/abort", 2, deploy, testAbortWithAnOldCoordinator)
 					run(database+"/held and erased", 2, deploy, testHeldAndErased)
