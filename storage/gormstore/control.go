@@ -63,7 +63,11 @@ func (s *Store) eraseOptional(ctx context.Context, tx dialect.Conn, b storage.Bo
 
 // lockRows locks the rows of a filter with ids, and then reads them.
 func (s *Store) lockRows(ctx context.Context, tx dialect.Conn, f storage.Filter) (rows []*storage.Row, err error) {
-	o, locked := s.operatorSQL(f.Box), make(dialect.IDSet)
+	o, err := s.searchSQL(ctx, tx, f, "")
+	if err != nil {
+		return nil, err
+	}
+	locked := make(dialect.IDSet)
 	set, where := o.Lock(f)
 	if err := o.Change(ctx, tx, set, f.IDs, where, locked); err != nil || len(locked) == 0 {
 		return nil, err

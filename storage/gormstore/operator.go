@@ -37,6 +37,15 @@ func (s *Store) operatorSQL(b storage.Box) dialect.OperatorSQL {
 	return dialect.OperatorSQL{Builder: s.d.Builder(b), Box: b}
 }
 
+// searchSQL is operatorSQL for a statement that may have a condition on headers.
+func (s *Store) searchSQL(ctx context.Context, db dialect.Querier, f storage.Filter, headerPart string) (o dialect.OperatorSQL, err error) {
+	o = s.operatorSQL(f.Box)
+	if d, ok := s.d.(dialect.Chunker); ok && f.Box == storage.Inbox && f.Key+f.Tenant+f.CorrelationID+headerPart != "" {
+		o.Builder, err = d.ChunkBuilder(ctx, db)
+	}
+	return o, err
+}
+
 // CanSearch implements storage.Searcher.
 func (s *Store) CanSearch() bool { return true }
 
@@ -240,7 +249,11 @@ func (s *Store) firstSince(ctx context.Context, b storage.Box, t time.Time) (int
 
 // scanWindow reads one window: how many rows were scanned, and the last one's seq.
 func (s *Store) scanWindow(ctx context.Context, db dialect.Querier, v dialect.View, into *[]*storage.Row) (scanned int, last int64, err error) {
-	err = s.operatorSQL(v.Filter.Box).Listing(v).Each(ctx, db, func(rows *sql.Rows) error {
+	o, err := s.searchSQL(ctx, db, v.Filter, v.HeaderPart)
+	if err != nil {
+		return 0, 0, err
+	}
+	err = o.Listing(v).Each(ctx, db, func(rows *sql.Rows) error {
 		row, err := scanListed(rows, &scanned, &last)
 		if row != nil {
 			*into = append(*into, row)
@@ -331,7 +344,10 @@ func (s *Store) Change(ctx context.Context, a storage.Action, f storage.Filter) 
 		return nil, fmt.Errorf("gormstore: unknown action %s", a)
 	}
 	return s.changeEach(ctx, a, f, func(ctx context.Context, tx dialect.Conn, f storage.Filter, done dialect.IDSet) error {
-		o := s.operatorSQL(f.Box)
+		o, err := s.searchSQL(ctx, tx, f, "")
+		if err != nil {
+			return err
+		}
 		set, where := o.Action(a, f)
 		return o.Change(ctx, tx, set, f.IDs, where, done)
 	})

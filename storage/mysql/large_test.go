@@ -3,6 +3,8 @@ package mysql_test
 import (
 	"bytes"
 	"errors"
+	"strconv"
+	"strings"
 	"testing"
 	"time"
 
@@ -38,6 +40,8 @@ func TestTenMiBMessageIsStoredInItsRow(t *testing.T) {
 	must(t, err)
 	wantWhole(t, "Due", sqltest.Due(t, m, sqltest.InboxQuery(5)), rec)
 	purgeInbox(t, s)
+	_, err = s.List(t.Context(), storage.Filter{Box: storage.Inbox, TenantHeader: "org", Tenant: "a"}, storage.Page{Limit: 1})
+	must(t, err)
 }
 
 func purgeInbox(t *testing.T, s *gormstore.Store) {
@@ -59,6 +63,7 @@ func TestMessagesLargerThanAPacket(t *testing.T) {
 			followLargeMessage(t, s, largeMessage(size[0], size[1]))
 		}
 		eraseLargeMessage(t, s, largeMessage(100, 2*packet))
+		filterLargeMessages(t, s, packet)
 		must(t, s.MigrateDown(t.Context(), 3))
 		_, err := sqltest.Join(t, s, storage.Inbox).Accept(t.Context(), largeMessage(0, packet))
 		if n := sqltest.Count(t, s, "SELECT count(*) FROM cap_received"); n != 0 || !errors.Is(err, gormstore.ErrSchema) || !errors.Is(err, storage.ErrUnstorable) {
@@ -129,4 +134,40 @@ func eraseLargeMessage(t *testing.T, s *gormstore.Store, rec *storage.Record) {
 		}
 	}
 	must(t, s.DB().Exec("DELETE FROM cap_received").Error)
+}
+
+// filterLargeMessages selects by headers that are in the first chunk, across two, and in the second.
+// Every body has the same text, which must not count.
+func filterLargeMessages(t *testing.T, s *gormstore.Store, packet int) {
+	t.Helper()
+	const chunk, wanted = 448 << 10, `,"org":"a","cap-key":"k","cap-corr-id":"c"}`
+	ctx, m := t.Context(), sqltest.Join(t, s, storage.Inbox)
+	byTenant := storage.Filter{Box: storage.Inbox, TenantHeader: "org", Tenant: "a"}
+	for i, padding := range []int{0, chunk - 12, chunk + 100} {
+		for _, rest := range []string{wanted, `,"org":"b"}`} {
+			rec := sqltest.Incoming(strconv.Itoa(i) + rest)
+			rec.Headers, rec.Body = []byte(`{"a":"`+strings.Repeat("x", padding)+`"`+rest), []byte(wanted+strings.Repeat("x", packet))
+			_, err := m.Accept(ctx, rec)
+			must(t, err)
+			byTenant.IDs = append(byTenant.IDs, rec.ID)
+		}
+	}
+	for i, f := range []storage.Filter{byTenant, {Box: storage.Inbox, Key: "k"}, {Box: storage.Inbox, CorrelationID: "c"}} {
+		if l, err := s.List(ctx, f, storage.Page{Limit: 10}); err != nil || len(l.Rows) != 3 {
+			t.Errorf("filter %d lists %d messages, want 3: %v", i, len(l.Rows), err)
+		}
+	}
+	for _, id := range byTenant.IDs {
+		_, err := m.Settle(ctx, storage.Outcome{ID: id, Kind: storage.Succeed, After: time.Hour})
+		must(t, err)
+	}
+	if done, err := s.Change(ctx, storage.Requeue, byTenant); err != nil || len(done) != 3 {
+		t.Errorf("%d messages are requeued, want 3: %v", len(done), err)
+	}
+	done, err := s.Control(ctx, storage.Erase, byTenant, time.Hour)
+	if left := sqltest.Count(t, s, "SELECT count(DISTINCT id) FROM cap_chunks"); err != nil || len(done) != 3 || left != 3 {
+		t.Errorf("%d messages are erased and %d have chunks, want 3 each: %v", len(done), left, err)
+	}
+	must(t, s.DB().Exec("DELETE FROM cap_received").Error)
+	purgeInbox(t, s)
 }

@@ -270,6 +270,8 @@ type Chunker interface {
 	InsertLarge(ctx context.Context, tx Conn, row InboxRow, inserted IDSet) error
 	// LoadChunks completes a record whose content is stored outside its row.
 	LoadChunks(ctx context.Context, db Querier, rec *storage.Record) error
+	// ChunkBuilder returns a Builder for the inbox whose HeadersContain also reads the content outside the row.
+	ChunkBuilder(ctx context.Context, db Querier) (Builder, error)
 	// EraseChunks prepares locked rows for erasure: it deletes their content outside the row,
 	// and corrects their size.
 	EraseChunks(ctx context.Context, tx Conn, b storage.Box, ids []storage.ID) error

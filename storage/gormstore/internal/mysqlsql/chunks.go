@@ -128,6 +128,34 @@ func (d *mysql) LoadChunks(ctx context.Context, db dialect.Querier, rec *storage
 	return nil
 }
 
+// chunkBuilder is a builder whose statements need the table of chunks.
+type chunkBuilder struct{ *builder }
+
+func (d *mysql) ChunkBuilder(ctx context.Context, db dialect.Querier) (dialect.Builder, error) {
+	w := &builder{d: d, b: storage.Inbox}
+	found, err := dialect.ReadAll[int](ctx, db, dialect.SQL("SELECT number FROM "+d.Tables().Chunks+" LIMIT 1"))
+	switch {
+	case err != nil && !d.noChunks(err):
+		return nil, err
+	case len(found) == 0:
+		return w, nil
+	}
+	return chunkBuilder{w}, nil
+}
+
+// HeadersContain searches each chunk of the headers together with the next, because part can span two.
+func (w chunkBuilder) HeadersContain(part []byte) string {
+	field := func(name string) string { // of chunkReference
+		return "SUBSTRING_INDEX(SUBSTRING_INDEX(LEFT(headers, 100), ' " + name + "=', -1), ' ', 1)"
+	}
+	chunks := w.d.Tables().Chunks
+	remaining := fmt.Sprintf("CAST(%s AS SIGNED) - c.number * %d", field("headers"), valueBytes(minPacket))
+	return "IF(" + w.HasPrefix("headers", chunkPrefix) + ", (SELECT 1 FROM " + chunks + " AS c FORCE INDEX (PRIMARY) LEFT JOIN " + chunks +
+		" AS n FORCE INDEX (PRIMARY) ON n.id = c.id AND n.number = c.number + 1 WHERE c.id = UNHEX(" + field("id") + ") AND " + remaining + " > 0" +
+		" AND INSTR(LEFT(CONCAT(c.content, IFNULL(n.content, '')), " + remaining + "), " + w.Add(part, "bytea") + ") > 0 LIMIT 1) IS NOT NULL, " +
+		w.builder.HeadersContain(part) + ")"
+}
+
 // PurgeChunks keeps content while its group has any row of the message: a release
 // that knows no chunks copies the reference when it splits an unmatched row.
 func (d *mysql) PurgeChunks(ctx context.Context, db dialect.Conn) error {
