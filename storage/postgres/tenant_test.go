@@ -1,13 +1,16 @@
 package postgres_test
 
 import (
+	"context"
 	"database/sql"
 	"errors"
 	"testing"
+	"time"
 
 	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/storage/gormstore"
 	"github.com/capbus/gocap/storage/internal/sqltest"
 	"github.com/capbus/gocap/storage/postgres"
 )
@@ -60,4 +63,62 @@ func TestInterruptedTenantMigration(t *testing.T) {
 	must(t, s.MigrateTenants(t.Context()))
 	_, err = sqltest.PollTenants(t.Context(), m, q)
 	must(t, err)
+}
+
+// TestTenantMigrationBehindPgBouncer gives each statement another session, in none of which a lock or a
+// setting may remain.
+func TestTenantMigrationBehindPgBouncer(t *testing.T) {
+	t.Parallel()
+	testenv.Full(t)
+	const sessions = 7
+	s := open(t, behindPgBouncer(t, "server_round_robin=1"), quiet())
+	inEachSession := func(query string) {
+		var held []*sql.Tx
+		for range sessions {
+			tx, err := sqltest.Pool(t, s).BeginTx(t.Context(), nil)
+			must(t, err)
+			var timeout string
+			if must(t, tx.QueryRowContext(t.Context(), query).Scan(&timeout)); timeout != "1h" {
+				t.Errorf("a session has the statement_timeout %s", timeout)
+			}
+			held = append(held, tx)
+		}
+		for _, tx := range held {
+			must(t, tx.Commit())
+		}
+	}
+	must(t, s.Migrate(t.Context()))
+	inEachSession(`SELECT set_config('statement_timeout', '1h', false)`)
+	must(t, s.MigrateTenants(t.Context()))
+	inEachSession(`SHOW statement_timeout`)
+	if sqltest.Count(t, s, `SELECT count(*) FROM pg_locks JOIN pg_database d ON d.oid = database WHERE locktype = 'advisory' AND datname = current_database()`) != 0 {
+		t.Error("an advisory lock remains")
+	}
+}
+
+// TestTenantMigrationYieldsToABuild uses a store that cannot rely on a session's lock.
+func TestTenantMigrationYieldsToABuild(t *testing.T) {
+	t.Parallel()
+	testenv.Full(t)
+	s := newStore(t, postgres.Config{})
+	snapshot, err := sqltest.Pool(t, s).BeginTx(t.Context(), &sql.TxOptions{Isolation: sql.LevelRepeatableRead})
+	must(t, err)
+	_, err = snapshot.ExecContext(t.Context(), `SELECT 1`)
+	must(t, err)
+	other, done := gormstore.New(s.DB(), gormstore.Config{}), make(chan error, 2)
+	const builds = `SELECT coalesce(max(index_relid::bigint), 0) FROM pg_stat_progress_create_index WHERE datname = current_database()`
+	go func() { done <- s.MigrateTenants(t.Context()) }()
+	testwait.Eventually(t, "the build runs", func() bool { return sqltest.Count(t, s, builds) != 0 })
+	index := sqltest.Count(t, s, builds)
+	brief, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
+	defer cancel()
+	go func() { done <- other.MigrateTenants(t.Context()) }()
+	if other.MigrateTenants(brief) == nil {
+		t.Error("a migration has finished before the build")
+	}
+	must(t, snapshot.Rollback())
+	must(t, errors.Join(<-done, <-done, other.Close()))
+	if sqltest.Count(t, s, `SELECT 'cap_received_tenant'::regclass::oid::bigint`) != index {
+		t.Error("the index was built twice")
+	}
 }

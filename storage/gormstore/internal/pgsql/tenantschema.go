@@ -18,7 +18,7 @@ const restoreTimeout = 5 * time.Second
 func (d *postgres) TenantDDL() dialect.TenantDDL {
 	t, name := d.Tables(), d.prefix+"received_tenant"
 	return dialect.TenantDDL{
-		Column: `ALTER TABLE ` + t.Received + ` ADD COLUMN IF NOT EXISTS tenant_digest bytea`,
+		Column: `ALTER TABLE ` + t.Received + ` ADD COLUMN tenant_digest bytea`,
 		Index: `CREATE INDEX CONCURRENTLY ` + t.Quote(name) + ` ON ` + t.Received + ` (version, group_name, subscriber, tenant_digest, ` + tenantKey +
 			`, due_at DESC, seq DESC) WHERE tenant_digest IS NOT NULL AND expires_at IS NULL`,
 		IndexName: name,
@@ -28,6 +28,10 @@ func (d *postgres) TenantDDL() dialect.TenantDDL {
 // AddTenants does not wait for its advisory lock. A concurrent build waits for every older statement,
 // so the two would deadlock.
 func (d *postgres) AddTenants(ctx context.Context, db dialect.Pool, inspect dialect.InspectTenants) (err error) {
+	if d.keeps == nil || !d.keeps() {
+		// Behind a pooler, a lock or a setting would remain in a session that other clients use.
+		return d.addTenants(ctx, db, inspect)
+	}
 	c, release, err := db.Session(ctx)
 	if err != nil {
 		return err
@@ -40,20 +44,41 @@ func (d *postgres) AddTenants(ctx context.Context, db dialect.Pool, inspect dial
 		return cmp.Or(err, dialect.ErrMigrating)
 	}
 	defer func() { err = errors.Join(err, restore(ctx, c, d.replanned(`SELECT pg_advisory_unlock`+lock, key))) }()
-	has, err := inspect(ctx, c)
-	if err == nil && !has.Column {
-		// The block is a transaction, with which the setting ends.
-		_, err = c.ExecContext(ctx, fmt.Sprintf(`DO $gocap$ BEGIN SET LOCAL lock_timeout = %d; %s; END $gocap$`, dialect.MigrationLockWait.Milliseconds(), d.TenantDDL().Column))
+	return d.withoutTimeouts(ctx, c, func() error { return d.addTenants(ctx, c, inspect) })
+}
+
+// addTenants needs no session, and yields to an instance that is ahead of it. If two start the build at
+// the same moment, the server reports a deadlock to one, which tries again.
+func (d *postgres) addTenants(ctx context.Context, c dialect.Conn, inspect dialect.InspectTenants) error {
+	const state = `SELECT to_regclass($1::text) IS NOT NULL WHERE NOT EXISTS (SELECT FROM pg_stat_progress_create_index JOIN pg_locks USING (pid)` +
+		` WHERE datname = current_database() AND relation = $2::text::regclass)` // pg_locks also shows the table of another role's build
+	index := d.Expand(`{schema}"{prefix}received_tenant"`)
+	exists, err := dialect.ReadAll[bool](ctx, c, d.replanned(state, pgArgs{[]any{index, d.Tables().Received}}))
+	if err != nil || len(exists) == 0 {
+		return cmp.Or(err, dialect.ErrMigrating)
 	}
+	has, err := inspect(ctx, c)
 	if err != nil || has.Index {
 		return err
 	}
-	return d.buildTenantIndex(ctx, c)
+	if !has.Column {
+		// The block is a transaction, with which the setting ends.
+		_, err = c.ExecContext(ctx, fmt.Sprintf(`DO $gocap$ BEGIN SET LOCAL lock_timeout = %d; %s; END $gocap$`, dialect.MigrationLockWait.Milliseconds(), d.TenantDDL().Column))
+	}
+	if err == nil && exists[0] { // an interrupted build has left it invalid
+		_, err = c.ExecContext(ctx, `DROP INDEX CONCURRENTLY IF EXISTS `+index)
+	}
+	if err == nil {
+		_, err = c.ExecContext(ctx, d.TenantDDL().Index)
+	}
+	if code := sqlState(err); code == "42701" || code == "42P07" { // duplicate column, duplicate index
+		return dialect.ErrMigrating
+	}
+	return err
 }
 
-// buildTenantIndex replaces the invalid index that an interrupted build leaves. It needs no timeout,
-// because no reader or writer queues behind its locks.
-func (d *postgres) buildTenantIndex(ctx context.Context, c dialect.Conn) (err error) {
+// withoutTimeouts lifts the limits of a session for the build. No reader or writer queues behind its locks.
+func (d *postgres) withoutTimeouts(ctx context.Context, c dialect.Conn, build func() error) (err error) {
 	var undo []dialect.Query
 	defer func() { err = errors.Join(err, restore(ctx, c, undo...)) }()
 	for _, name := range []string{"lock_timeout", "statement_timeout", "transaction_timeout"} {
@@ -69,10 +94,7 @@ func (d *postgres) buildTenantIndex(ctx context.Context, c dialect.Conn) (err er
 			return err
 		}
 	}
-	if _, err = c.ExecContext(ctx, d.Expand(`DROP INDEX CONCURRENTLY IF EXISTS {schema}"{prefix}received_tenant"`)); err == nil {
-		_, err = c.ExecContext(ctx, d.TenantDDL().Index)
-	}
-	return err
+	return build()
 }
 
 // restore runs statements even if ctx has ended.
