@@ -37,7 +37,7 @@ func (o *Operator) EraseFromAudit(ctx context.Context, text string) (Result, err
 
 // eraseAuditValues erases the selected free texts of targets, and returns the number of changed entries.
 func (o *Operator) eraseAuditValues(ctx context.Context, selects func(target, value string) bool) (changed int, err error) {
-	free := []string{"key", "correlation_id", "error", "cause", "note", "reason"}
+	free := []string{"key", "correlation_id", "tenant", "error", "cause", "note", "reason"}
 	for before := ""; ; {
 		page, err := o.audit.List(ctx, before, storage.MaxPage)
 		if err != nil || len(page) == 0 {
