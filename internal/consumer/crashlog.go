@@ -59,10 +59,14 @@ func (l crashLog) forget(ctx context.Context, name string) {
 	}
 }
 
+// delete resets a count that it cannot delete, for example without the privilege.
 func (l crashLog) delete(ctx context.Context, name string) error {
 	ctx, cancel := context.WithTimeout(ctx, crashLogTimeout)
 	defer cancel()
-	return l.store.DeleteEntry(ctx, crashKind, name)
+	if l.store.DeleteEntry(ctx, crashKind, name) == nil {
+		return nil
+	}
+	return l.write(ctx, name, 0)
 }
 
 // deleteStale repeats failed deletions until ctx ends.

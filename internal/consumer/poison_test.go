@@ -13,16 +13,16 @@ import (
 	"github.com/capbus/gocap/subscribe"
 )
 
-// mortal starts a consumer whose deletions from the crash log fail while down is set.
+// mortal starts a consumer whose changes to the crash log fail while down is set.
 func mortal(t *testing.T, b *retryBroker, store *memstore.Store, down *atomic.Bool, handle func(context.Context, string) error) (stop func()) {
 	t.Helper()
 	return newRig(t, shared{store: store}, func(cfg *subscribe.ConsumerConfig) {
 		cfg.Transport = b
-		cfg.Storage = faultstore.Wrap(store, faultstore.Hooks{DeleteEntry: func(ctx context.Context, kind, name string) error {
-			if down.Load() {
+		cfg.Storage = faultstore.Wrap(store, faultstore.Hooks{Before: func(_ context.Context, c faultstore.Call) error {
+			if down.Load() && (c.Method == "DeleteEntry" || c.Method == "PutEntry") {
 				return errStopping
 			}
-			return store.DeleteEntry(ctx, kind, name)
+			return nil
 		}})
 	}, subscribe.To("t", handle, quick())).startUntil()
 }
@@ -80,6 +80,22 @@ func TestRolloutsAndOutagesParkNothing(t *testing.T) {
 			elapse(5 * time.Second)
 			down.Store(false)
 		}
+		if _, parked := b.ended(); len(parked) > 0 {
+			t.Errorf("parked: %s", parked[0].reason)
+		}
+	})
+}
+
+func TestACountThatCannotBeDeletedIsNoCrash(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		b := newRetryBroker()
+		b.send("t", "1", `""`)
+		running(t, func(cfg *subscribe.ConsumerConfig) {
+			cfg.Transport = b
+			cfg.Storage = faultstore.Wrap(cfg.Storage, faultstore.Hooks{DeleteEntry: func(context.Context, string, string) error { return errStopping }})
+		}, subscribe.To("t", func(context.Context, string) error { return subscribe.Snooze(time.Second) }, quick()))
+		elapse(2 * time.Minute)
 		if _, parked := b.ended(); len(parked) > 0 {
 			t.Errorf("parked: %s", parked[0].reason)
 		}
