@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/capbus/gocap/internal/backoff"
 	"github.com/capbus/gocap/internal/safeerr"
 	"github.com/capbus/gocap/transport"
 )
@@ -30,8 +31,9 @@ func (b *Bus) declare(ctx context.Context, e *engines) error {
 type declaring struct {
 	transport.Transport
 
-	srcs []transport.Source
-	done atomic.Bool
+	srcs      []transport.Source
+	done      atomic.Bool
+	notBefore time.Time // sends wait until then; see announceSagas
 }
 
 func (d *declaring) declare(ctx context.Context) error {
@@ -74,7 +76,11 @@ func (d *declaring) Check(ctx context.Context) error {
 }
 
 func (d *declaring) Send(ctx context.Context, msgs []*transport.Message) []error {
-	if err := d.declare(ctx); err != nil {
+	err := d.declare(ctx)
+	if wait := time.Until(d.notBefore); err == nil && wait > 0 && !backoff.Sleep(ctx, wait) {
+		err = ctx.Err()
+	}
+	if err != nil {
 		errs := make([]error, len(msgs))
 		for i := range errs {
 			errs[i] = fmt.Errorf("%w: %w", transport.ErrUnavailable, err)

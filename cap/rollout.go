@@ -15,6 +15,9 @@ import (
 	"github.com/capbus/gocap/transport"
 )
 
+// joinReserve is the time that Start must have left after waiting for other instances.
+const joinReserve = 3 * time.Second
+
 // prepareRollout compares the subscriptions with those of the running instances. It runs before a
 // queue is declared, and before the leases are taken, which nothing would renew while it waits.
 func (b *Bus) prepareRollout(ctx context.Context, r *reporter) error {
@@ -27,7 +30,7 @@ func (b *Bus) prepareRollout(ctx context.Context, r *reporter) error {
 	if err != nil && !errors.Is(err, storage.ErrNoMetadata) {
 		return fmt.Errorf("storage: read the running instances: %w", err)
 	}
-	if err := b.checkGroups(r.self, r.e.consumer.Routes(), peers); err != nil {
+	if err := b.checkGroups(bounded, r.self, r.e.consumer.Routes(), peers); err != nil {
 		return err
 	}
 	return r.announceSagas(ctx, peers)
@@ -51,10 +54,16 @@ func (r *reporter) announceSagas(ctx context.Context, peers []operator.Instance)
 	if err := r.instances.Put(bounded, self.ID, self, 2*learnDelay); err != nil {
 		return fmt.Errorf("storage: announce subscription %s: %w", sagas[i].Name, err)
 	}
+	if deadline, ok := ctx.Deadline(); ok && time.Until(deadline) < learnDelay+joinReserve {
+		r.e.sender.notBefore = time.Now().Add(learnDelay)
+		r.log.Warn(ctx, "Start has no time to wait for running instances to learn of a saga's subscription; sending waits instead", "",
+			slog.String("group", sagas[i].Group), slog.String("subscriber", sagas[i].Name), slog.Duration("wait", learnDelay))
+		return nil
+	}
 	r.log.Log.LogAttrs(ctx, slog.LevelInfo, "waiting for running instances to learn of a saga's subscription",
 		slog.String("group", sagas[i].Group), slog.String("subscriber", sagas[i].Name), slog.Duration("wait", learnDelay))
 	if !backoff.Sleep(ctx, learnDelay) {
-		return fmt.Errorf("wait %s for running instances to learn of subscription %s: %w; give Start more time", learnDelay, sagas[i].Name, ctx.Err())
+		return fmt.Errorf("wait %s for running instances to learn of subscription %s: %w", learnDelay, sagas[i].Name, ctx.Err())
 	}
 	return nil
 }

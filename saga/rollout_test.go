@@ -139,3 +139,21 @@ func TestNewVersionBesideAnOlderInstanceWithAnAuditSubscription(t *testing.T) {
 		}
 	})
 }
+
+func TestNewVersionStartsWithinAShortDeadline(t *testing.T) {
+	t.Parallel()
+	inWorld(t, abc(), func(w *world) {
+		audit := subscribe.To("#", func(context.Context, *cap.Message) error { return nil }, subscribe.Ordered())
+		w.must(w.coordinator.Stop(w.Context()))
+		w.def.Version = 2
+		w.coordinator = captest.NewWith(w.T, w.options("coordinator", w.states), audit, abc().Coordinator(), w.def.Coordinator())
+		w.must(w.coordinator.Stop(w.Context()))
+		captest.NewWith(w.T, w.options("coordinator", w.states), audit, abc().Coordinator())
+		time.Sleep(time.Second)
+		ctx, cancel := context.WithTimeout(w.Context(), 5*time.Second)
+		defer cancel()
+		w.must(w.coordinator.Start(ctx))
+		w.start("1")
+		w.after(5*time.Minute, saga.Completed, "do-a do-b do-c")
+	})
+}
