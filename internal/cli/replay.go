@@ -4,6 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
+	"strings"
+	"sync"
 
 	"github.com/spf13/cobra"
 
@@ -12,10 +15,13 @@ import (
 
 func (a *app) replayCommand() *cobra.Command {
 	var group string
+	var check sync.Once
 	c := &change{
 		verb: "replay", pastTense: "Replayed", states: []operator.State{operator.Succeeded},
 		apply: func(op *operator.Operator, ctx context.Context, f operator.Filter, b operator.Bulk) (operator.Result, error) {
-			b.ForGroup = group
+			if b.ForGroup = group; group != "" {
+				check.Do(func() { a.warnOfUnknownGroup(ctx, op, group) })
+			}
 			return op.Replay(ctx, f, b)
 		},
 		skips:   isErased,
@@ -36,4 +42,22 @@ func (a *app) replayCommand() *cobra.Command {
 		return nil
 	})
 	return cmd
+}
+
+// warnOfUnknownGroup does not refuse the name, because the group may belong to another service.
+func (a *app) warnOfUnknownGroup(ctx context.Context, op *operator.Operator, group string) {
+	instances, _ := op.Instances(ctx) // after an error, the name is unconfirmed too
+	var groups []string
+	for _, in := range instances {
+		for _, s := range in.Subscriptions {
+			groups = append(groups, s.Group)
+		}
+	}
+	if slices.Contains(groups, group) {
+		return
+	}
+	a.notef("Warning: no running instance on this database reports group %q. If the name is misspelled, every group drops the messages.", group)
+	if slices.Sort(groups); len(groups) > 0 {
+		a.notef("The groups here are: %s.", strings.Join(slices.Compact(groups), ", "))
+	}
 }
