@@ -8,5 +8,5 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	harness.Main(m, map[string]func(){"zone": zoneChild, "delay": delayChild})
+	harness.Main(m, map[string]func(){"zone": zoneChild, "delay": delayChild, "poison": poisonChild})
 }
