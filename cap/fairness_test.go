@@ -13,6 +13,7 @@ import (
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/operator"
+	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/subscribe"
 )
 
@@ -195,4 +196,83 @@ func TestHealthNotesThatTenantsCannotTakeTurns(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestHangingTenantDoesNotHoldUpTheRecoveryOfOthersAfterACrash(t *testing.T) {
+	t.Parallel()
+	eachSchedule(t, func(t *testing.T, to subscriber) {
+		t.Helper()
+		var done tally
+		hang := make(chan struct{})
+		defer close(hang)
+		r := newRig(t, cap.Options{})
+		dead, err := r.store.Join(t.Context(), storage.Instance{Box: storage.Inbox, Version: "v1", Lease: time.Second})
+		mustDo(t, err)
+		for i, tenant := range strings.Fields(strings.Repeat("hanging ", 6) + "good good") {
+			id := storage.ID{byte(i + 1)}
+			_, err := dead.Accept(t.Context(), &storage.Record{
+				ID: id, Version: "v1", Topic: "t", Group: "test", Subscriber: "t", MessageID: id.String(), Tenant: tenant,
+				Headers: fmt.Appendf(nil, `{"tenant":%q}`, tenant), Body: fmt.Appendf(nil, "%q", tenant),
+			})
+			mustDo(t, err)
+		}
+		r.again(t, withTenants(), to(func(ctx context.Context, tenant string) error {
+			if tenant == "hanging" {
+				<-hang
+			}
+			return done.slowly(ctx, tenant)
+		}, subscribe.TenantConcurrency(1))).start(t)
+		elapse(time.Minute)
+		done.want(t, "good", 2, 2)
+	})
+}
+
+func TestLargeMessagesOfAHangingTenantLeaveMemoryToOthers(t *testing.T) {
+	t.Parallel()
+	eachSchedule(t, func(t *testing.T, to subscriber) {
+		t.Helper()
+		var done tally
+		hang, opts := make(chan struct{}), withTenants()
+		defer close(hang)
+		opts.MaxInFlightBytes = 1 << 20
+		r := running(t, opts, to(func(ctx context.Context, body string) error {
+			if body != "good" {
+				<-hang
+			}
+			return done.slowly(ctx, body)
+		}, subscribe.TenantConcurrency(1)))
+		for range 20 {
+			mustDo(t, r.Publish(cap.ContextWithTenant(t.Context(), "hanging"), cap.NoTx, "t", strings.Repeat("x", 100_000), cap.WithKey(cap.NewID())))
+		}
+		elapse(5 * time.Second)
+		r.publishAs(t, "good", 5)
+		elapse(2 * time.Second)
+		done.want(t, "good", 5, 5)
+	})
+}
+
+func TestTenantsTakeTurnsWithAFloodDuringABulkRetry(t *testing.T) {
+	t.Parallel()
+	eachSchedule(t, func(t *testing.T, to subscriber) {
+		t.Helper()
+		var done tally
+		var repaired atomic.Bool
+		r := running(t, withTenants(), to(func(ctx context.Context, body string) error {
+			if !repaired.Load() {
+				return subscribe.Reject(errors.New("a bug"))
+			}
+			return done.slowly(ctx, body)
+		}))
+		r.publishAs(t, "old", 400)
+		elapse(10 * time.Second)
+		repaired.Store(true)
+		_, err := r.op(t).RetryMatching(t.Context(), operator.Filter{Box: operator.Received, States: []operator.State{operator.Failed}}, operator.Bulk{})
+		mustDo(t, err)
+		elapse(3 * time.Second)
+		r.publishAs(t, "flood", 300)
+		elapse(2 * time.Second)
+		r.publishAs(t, "small", 1)
+		elapse(3 * time.Second)
+		done.want(t, "small", 1, 1)
+	})
 }

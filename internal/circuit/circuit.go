@@ -11,6 +11,9 @@ const (
 	// While a breaker is open, a tenant with fewer than tenantProbes failures is probed without a wait,
 	// because the fault may be another tenant's. Each opening allows spareProbes such probes.
 	tenantProbes, spareProbes = 3, 30
+	// maxExcuses is how often a message of an outage may fail after another's success before it is
+	// taken to be at fault itself. The partner may have recovered only briefly.
+	maxExcuses = 2
 	// maxRemembered bounds the failed messages that a breaker remembers.
 	maxRemembered = 50_000
 	// idleAfter is how long a probe must find no message before the breaker may close without one.
@@ -42,6 +45,7 @@ type Breaker struct {
 	mu        sync.Mutex
 	tick      Tick
 	succeeded Tick // when the latest successful attempt began
+	recovered Tick // when a message of an outage last succeeded
 	recent    []result
 	failed    map[[16]byte]failures
 	open      *opening // nil while closed
@@ -53,7 +57,12 @@ type result struct {
 	failed bool
 }
 
-type failures struct{ first, last Tick }
+// failures is the history of a message that has failed.
+type failures struct {
+	first, last Tick
+	outage      bool // it has helped to open the breaker, or has failed while that was open
+	excuses     int  // see maxExcuses
+}
 
 // opening is the state of an open breaker.
 type opening struct {
@@ -96,6 +105,12 @@ func (b *Breaker) Allows(tenant string) bool {
 	allows := true
 	b.ifOpen(func(o *opening) { allows = o.hasSpare(tenant) || !time.Now().Before(o.next) })
 	return allows
+}
+
+// OnlyScheduled reports whether the breaker is open and no tenant can be probed without a wait.
+func (b *Breaker) OnlyScheduled() (only bool) {
+	b.ifOpen(func(o *opening) { only = o.spare == 0 })
+	return only
 }
 
 func (o *opening) hasSpare(tenant string) bool { return o.spare > 0 && o.used[tenant] < tenantProbes }
@@ -154,6 +169,9 @@ func (b *Breaker) Succeeded(m Message, begun Tick) (closed bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.succeeded = max(b.succeeded, begun)
+	if b.failed[m.ID].outage {
+		b.recovered = max(b.recovered, begun)
+	}
 	delete(b.failed, m.ID)
 	if closed = b.open != nil && begun > b.open.tick; closed {
 		b.close()
@@ -169,12 +187,8 @@ func (b *Breaker) Failed(m Message, last bool) (counts, opened bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.tick++
-	before, known := b.failed[m.ID]
-	if !known {
-		before = failures{b.tick, b.tick}
-		b.makeSpace()
-	}
-	b.failed[m.ID] = failures{before.first, b.tick}
+	before := b.history(m)
+	b.failed[m.ID] = failures{before.first, b.tick, before.outage || b.open != nil, before.excuses}
 	if b.open == nil && b.succeeded < before.first { // otherwise the message itself is probably at fault
 		b.add(result{m, true})
 		opened = b.openIfFailing()
@@ -184,6 +198,23 @@ func (b *Breaker) Failed(m Message, last bool) (counts, opened bool) {
 		delete(b.failed, m.ID)
 	}
 	return counts, opened
+}
+
+// history returns the earlier failures of a message, without those that an outage explains.
+func (b *Breaker) history(m Message) failures {
+	f, known := b.failed[m.ID]
+	switch {
+	case !known:
+		b.makeSpace()
+	case f.outage && b.recovered > f.last:
+		f = failures{}
+	case f.outage && b.succeeded > f.last && f.excuses < maxExcuses:
+		f.excuses++
+	default:
+		return f
+	}
+	f.first, f.last = b.tick, b.tick
+	return f
 }
 
 // makeSpace forgets an arbitrary message if too many are remembered. That only delays its permanent failure.
@@ -212,6 +243,12 @@ func (b *Breaker) openIfFailing() bool {
 	}
 	if total < b.cfg.Failures {
 		return false
+	}
+	for _, r := range b.recent {
+		if f, known := b.failed[r.ID]; known {
+			f.outage = true
+			b.failed[r.ID] = f
+		}
 	}
 	now := time.Now()
 	b.open = &opening{

@@ -48,10 +48,14 @@ func (rt *route) waitBacklog(ctx context.Context, recs []*storage.Record) bool {
 	}
 	defer rt.draining.Release()
 	wait := backoff.Backoff{Min: 20 * time.Millisecond, Max: backlogRecheck}
+	// New rows may replace finished ones. Otherwise a backlog far above the limit, as after an outage,
+	// would stop the group until the excess is handled.
+	replaced := rt.finished.Load() + int64(len(recs))
+	limited := func() bool { return rt.limitsBacklog() && rt.finished.Load() < replaced }
 	// Rows with a key may all be behind a blocked one. Unless the workers are reducing the
 	// backlog, receiving continues up to the higher limit, so that it gets other keys.
-	for unkeyed > 0 && rt.limitsBacklog() && rt.backlogFull(ctx, &rt.unkeyedBacklog) ||
-		keyed > 0 && rt.limitsBacklog() && rt.busyWithKeys() && rt.backlogFull(ctx, &rt.keyedBacklog) ||
+	for unkeyed > 0 && limited() && rt.backlogFull(ctx, &rt.unkeyedBacklog) ||
+		keyed > 0 && limited() && rt.busyWithKeys() && rt.backlogFull(ctx, &rt.keyedBacklog) ||
 		ordered > 0 && rt.orderedBacklogFull(ctx) {
 		if !wait.Sleep(ctx) {
 			return false
@@ -82,6 +86,7 @@ func (rt *route) backlogFull(ctx context.Context, b *backlog) bool {
 
 // rowFinished is called when a row has succeeded or failed permanently.
 func (rt *route) rowFinished() {
+	rt.finished.Add(1)
 	rt.deferred.Store(0)
 	rt.draining.Record(nil, 0)
 }

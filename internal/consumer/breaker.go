@@ -20,7 +20,11 @@ func (rt *route) hasRules() bool { return rt.Breaker != nil || rt.TenantConcurre
 
 // mayStart implements engine.Rules.
 func (rt *route) mayStart(tenant string, running int) bool {
-	return (rt.TenantConcurrency == 0 || running < rt.TenantConcurrency) && rt.breaker.Allows(tenant)
+	return rt.belowTenantLimit(running) && rt.breaker.Allows(tenant)
+}
+
+func (rt *route) belowTenantLimit(running int) bool {
+	return rt.TenantConcurrency == 0 || running < rt.TenantConcurrency
 }
 
 // takeProbe implements engine.Rules.Alone. It leaves the probe in the row's Note, for its job.

@@ -140,7 +140,7 @@ func New(cfg Config) *Consumer {
 	}
 	dc := engine.Config{
 		Log: cfg.Log, Policy: cfg.Policy, Batch: cfg.BatchSize, Suspects: max(1, cfg.Concurrency), Probation: cfg.Probation,
-		Gather: min(cfg.BatchSize, minWindow) / 2, Holds: c.holds,
+		Gather: min(cfg.BatchSize, minWindow) / 2, Holds: c.holds, Tenant: c.restrictedTenant,
 		Batching: func(rec *storage.Record) engine.Batching { return c.routeOf(rec).Batching },
 		Limited:  func(rec *storage.Record) bool { return c.routeOf(rec).limited() || c.routeOf(rec).hasRules() },
 		Settled:  cfg.Trace.settled(cfg.Log), Start: c.start, Freed: c.onFreed, Later: func(in time.Duration, passed bool) { c.later(in, passed) },

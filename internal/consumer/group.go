@@ -64,6 +64,7 @@ type route struct {
 	failures failures
 	turns    turns
 	arrivals arrivals
+	finished atomic.Int64 // rows that have succeeded or failed permanently
 
 	startsItself bool        // its handler calls handlercall.Scope.StartHandler
 	unshared     atomic.Bool // see stopSharing

@@ -30,6 +30,14 @@ func (c *Consumer) tenantOf(rec *storage.Record) string {
 	return c.tenantIn(headers)
 }
 
+// restrictedTenant implements engine.Config.Tenant.
+func (c *Consumer) restrictedTenant(rec *storage.Record) string {
+	if !c.routeOf(rec).hasRules() {
+		return ""
+	}
+	return c.tenantOf(rec)
+}
+
 // tenantIn returns the storage.Record.Tenant of a message. It is a digest, because a header may have any
 // length and any bytes. It is stored, so every release must compute the same.
 func (c *Consumer) tenantIn(headers map[string]string) string {
@@ -67,6 +75,7 @@ func (c *Consumer) TenantNote() string {
 // tenantCursor is the position of the round over a subscription's tenants.
 type tenantCursor struct {
 	after   string
+	served  string    // under an open breaker, the last tenant whose row was fetched, until the round returns there
 	seen    int       // tenants with rows on the last page
 	checked bool      // the storage has answered a query
 	retry   time.Time // no query is made before then
@@ -81,6 +90,10 @@ func (p *turnPoller) pollTenants(ctx context.Context, lease *engine.Lease) (more
 	turn := rt.tenantTurn()
 	if at.checked && !turn.Worthwhile() {
 		return false, nil
+	}
+	resumed := at.served != "" && len(turn.Fetched) == 0 && rt.breaker.IsOpen()
+	if resumed { // the search for spare probes has passed tenants without serving them
+		at.after, at.served = at.served, ""
 	}
 	poll := c.executor.InFlight.Begin()
 	defer poll.End()
@@ -104,19 +117,26 @@ func (p *turnPoller) pollTenants(ctx context.Context, lease *engine.Lease) (more
 	from := at.after
 	var rows []storage.TenantRow
 	rows, at.after, at.seen = turn.Choose(page, from, int(c.insertBytes()))
+	if len(rows) > 0 && rt.breaker.IsOpen() {
+		at.served = rows[len(rows)-1].Tenant
+	}
 	_, _, err = p.fetch(ctx, lease, rows, func(rec *storage.Record) bool { return poll.Take(rec.ID) })
-	// A round that has reached the last tenant continues with the first only if it has found rows.
-	return at.after != from && (at.after != "" || len(rows) > 0), err
+	// A round that has reached the last tenant continues with the first only if it has found rows, or has skipped some tenants.
+	return at.after != from && (at.after != "" || len(rows) > 0 || resumed), err
 }
 
 func (rt *route) tenantTurn() admission.TenantTurn {
 	s, queued := rt.snapshot(true), rt.pool.queue.Tenants(rt)
 	turn := admission.TenantTurn{
 		BatchSize: s.BatchSize, Fetched: rt.turns.byTenant(), Waiting: make(map[string]int, len(queued)),
-		MayStart: func(tenant string) bool { return rt.mayStart(tenant, queued[tenant].Running) },
+		OutOfBytes: s.OutOfBytes(),
+		MayStart:   func(tenant string) bool { return rt.mayStart(tenant, queued[tenant].Running) },
 	}
 	if s.Probing {
 		turn.BatchSize = 1
+	}
+	if rt.breaker.OnlyScheduled() { // all tenants wait alike, so a search for one that need not is useless
+		turn.MayStart = func(tenant string) bool { return rt.belowTenantLimit(queued[tenant].Running) }
 	}
 	if s.Crowded() {
 		turn.Capacity = s.TurnCapacity()

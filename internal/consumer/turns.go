@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/internal/backoff"
+	"github.com/capbus/gocap/internal/consumer/admission"
 	"github.com/capbus/gocap/internal/engine"
 	"github.com/capbus/gocap/storage"
 )
@@ -139,9 +140,15 @@ func (p *turnPoller) poll(ctx context.Context, lease *engine.Lease) (more bool, 
 	return more, err
 }
 
+// freeTurns returns the unused capacity. With tenants, it is 0 until a poll by tenant is worthwhile,
+// because arrivals would otherwise take each place as it becomes free.
 func (rt *route) freeTurns() int {
 	s := rt.snapshot(true)
-	return max(0, s.TurnCapacity()-s.Turns)
+	free := max(0, s.TurnCapacity()-s.Turns)
+	if rt.group.c.cfg.TenantHeader != "" && !admission.WorthPolling(free, s.TurnCapacity()) {
+		return 0
+	}
+	return free
 }
 
 // fetch starts those of the rows that are still available, if take adds them to the in-flight set. For a

@@ -80,6 +80,9 @@ type Config struct {
 	Batching func(*storage.Record) Batching
 	// Limited, if set, reports whether an unfinished row may have to wait although a worker is free.
 	Limited func(*storage.Record) bool
+	// Tenant, if set, returns the tenant of an unfinished row that may have to wait while those of other
+	// tenants start, and otherwise "". Suspects applies to each such tenant.
+	Tenant func(*storage.Record) string
 	// Policy gives the outcome of rows that reach MaxTakeovers.
 	Policy Policy
 	// Batch limits the outcomes in one write. Suspects limits the rows recovered from

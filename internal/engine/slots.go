@@ -9,6 +9,7 @@ import (
 // queueKey identifies the rows that wait for the same workers.
 type queueKey struct {
 	group, subscriber string
+	tenant            string // see Config.Tenant
 	final             bool
 }
 
@@ -33,6 +34,10 @@ type slot struct {
 // recoveryQueue returns the row's queue, creating it if needed.
 func (g *gate) recoveryQueue(r *Row) *recoveryQueue {
 	key := queueKey{group: r.Group, subscriber: r.Subscriber, final: r.failed()}
+	// Rows that run alone share a queue, because each would otherwise keep a worker while it awaits its trial.
+	if tenant := g.executor.cfg.Tenant; tenant != nil && !key.final && r.Takeovers == 1 {
+		key.tenant = tenant(r.Record)
+	}
 	l := g.queues[key]
 	if l == nil {
 		l = &recoveryQueue{key: key}

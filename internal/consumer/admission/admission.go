@@ -82,7 +82,7 @@ func (s Snapshot) estimate() capacity {
 	// Busy subscriptions divide the pool's workers among themselves.
 	workerTime := min(span*time.Duration(s.Workers), span*time.Duration(s.PoolSize)/time.Duration(s.BusyOthers+1))
 	c.ahead = int(min(workerTime/max(cost/time.Duration(s.BatchSize), 1), time.Duration(s.Window)))
-	if c.slow = c.total() < s.Window; s.Limited || s.Capped { // it must never keep the receiver waiting
+	if c.slow = c.total() < s.Window; s.waitsLong() { // it must never keep the receiver waiting
 		c.slow, c.ahead = true, min(c.ahead, s.Window/2)
 	}
 	if c.slow && s.BatchHandler { // a free worker takes what waits, however little
@@ -94,10 +94,13 @@ func (s Snapshot) estimate() capacity {
 // lowOnBytes reports that slow subscriptions must leave the rest of the memory to the others.
 func (s Snapshot) lowOnBytes() bool { return s.Bytes > s.MaxBytes/2 }
 
-// outOfBytes reports that no more rows fit into memory. A wait for a permit can be long, so a limited
-// subscription keeps only about two of the largest batches ready.
-func (s Snapshot) outOfBytes() bool {
-	return s.Bytes > s.MaxBytes || s.Limited && s.WaitingBytes > s.MaxBytes/4
+// waitsLong reports whether rows may wait for long although the group has a free worker.
+func (s Snapshot) waitsLong() bool { return s.Limited || s.Capped }
+
+// OutOfBytes reports that no more rows fit into memory. A subscription whose rows may wait for long
+// keeps only about two of the largest batches ready.
+func (s Snapshot) OutOfBytes() bool {
+	return s.Bytes > s.MaxBytes || s.waitsLong() && s.WaitingBytes > s.MaxBytes/4
 }
 
 func (s Snapshot) windowLeft(inFlight int) int { return max(0, s.Window-inFlight) }
@@ -117,7 +120,7 @@ func (s Snapshot) Poll(p Poller) int {
 	inFlight = max(0, inFlight-s.Turns)
 	c, most := s.capacity(), s.windowLeft(inFlight)
 	switch {
-	case s.outOfBytes(), !p.Keyed && most < s.Window/4:
+	case s.OutOfBytes(), !p.Keyed && most < s.Window/4:
 		return 0
 	case !s.Shares && !s.Probing:
 		return most
@@ -153,21 +156,21 @@ func (s Snapshot) TurnCapacity() int {
 // Crowded reports whether due rows may be waiting in the table for capacity.
 func (s Snapshot) Crowded() bool {
 	c := s.estimate()
-	return s.Behind || c.load >= c.running || s.outOfBytes()
+	return s.Behind || c.load >= c.running || s.OutOfBytes()
 }
 
 // ReceiverWaits reports whether the receiver waits before it stores more rows. A short wait for
 // a fast subscription is cheaper than a second write per row. One window can be handled while
 // the outcomes of another are recorded.
 func (s Snapshot) ReceiverWaits() bool {
-	return !s.Limited && s.outOfBytes() || s.Fresh >= 2*s.Window && !s.capacity().slow
+	return !s.waitsLong() && s.OutOfBytes() || s.Fresh >= 2*s.Window && !s.capacity().slow
 }
 
 // Keep returns how many of the received rows this instance may store as its own, without a key
 // and with one. It stores the others unowned.
 func (s Snapshot) Keep(received int) (unkeyed, keyed int) {
 	c := s.capacity()
-	if s.Limited && s.outOfBytes() {
+	if s.waitsLong() && s.OutOfBytes() {
 		return 0, 0
 	}
 	if !c.slow {
@@ -192,7 +195,7 @@ func (s Snapshot) Waiting() bool {
 // has turned out to be slow. If reserved is true, so are all reserved rows.
 func (s Snapshot) Release() (queued int, reserved bool) {
 	c := s.capacity()
-	if s.outOfBytes() {
+	if s.OutOfBytes() {
 		c.ahead = 0
 	}
 	if !c.slow || c.load+s.Reserved <= c.total()+c.ahead { // the margin absorbs changes of the estimate

@@ -8,6 +8,8 @@ type TenantTurn struct {
 	BatchSize int            // at least 1
 	Fetched   map[string]int // Snapshot.Turns, by tenant
 	Waiting   map[string]int // all rows that wait for a worker, by tenant
+	// OutOfBytes leaves the remaining memory to the tenants that may start.
+	OutOfBytes bool
 	// MayStart is false for a tenant that is at its limit of workers, or waits for a probe.
 	MayStart func(tenant string) bool
 }
@@ -27,8 +29,11 @@ func (t TenantTurn) free() (forAny, forStartable int) {
 // Worthwhile reports whether enough capacity is free for a poll.
 func (t TenantTurn) Worthwhile() bool {
 	_, free := t.free()
-	return free > 0 && free >= t.Capacity/4
+	return WorthPolling(free, t.Capacity)
 }
+
+// WorthPolling reports whether the free part of a capacity justifies a poll by tenant.
+func WorthPolling(free, capacity int) bool { return free > 0 && free >= capacity/4 }
 
 // Depth returns how many rows of a tenant should wait in memory, if at least that many tenants have rows.
 // It leaves a share for one more tenant, and is a multiple of the batch size.
@@ -48,7 +53,7 @@ func (t TenantTurn) Choose(page storage.TenantPage, after string, maxBytes int) 
 		}
 		after = group[0].Tenant
 		startable := t.MayStart(after)
-		if !startable && forAny <= 0 {
+		if !startable && (forAny <= 0 || t.OutOfBytes) {
 			continue
 		}
 		for _, r := range group[:max(0, min(len(group), depth-t.Waiting[after]))] {
