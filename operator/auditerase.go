@@ -21,7 +21,7 @@ const erasedText = "(erased)"
 // targetValue matches a value in AuditEntry.Target. The last one may have been cut off.
 var targetValue = regexp.MustCompile(`\w+="(?:[^"\\]|\\.)*"?`)
 
-// EraseFromAudit removes from the audit log the keys, correlation ids, error texts, causes, notes
+// EraseFromAudit removes from the audit log the keys, correlation ids, tenants, error texts, causes, notes
 // and reasons that contain a text, which matches as in the search of a body. The entries keep who did
 // what and when. Result.Done counts them. The erasure is recorded too, without the text.
 func (o *Operator) EraseFromAudit(ctx context.Context, text string) (Result, error) {
