@@ -55,7 +55,8 @@ func (s *Store) TenantSchema() (string, error) {
 }
 
 // MigrateTenants implements storage.TenantMigrator. It adds a column to the inbox without rewriting the
-// table, and builds an index on one connection of the pool. Only on SQLite do writers wait for the build.
+// table, and builds an index on one connection of the pool. Writers do not wait for the build; see
+// docs/schema.md for the exceptions on SQLite.
 // If both exist, it needs no privilege.
 func (s *Store) MigrateTenants(ctx context.Context) error {
 	if s.err != nil {

@@ -13,20 +13,6 @@ const (
 	tenantRow       = `tenant_digest, ordering_key, id, owner, length(headers) + length(body)`
 )
 
-func (d *sqlite) TenantDDL() dialect.TenantDDL {
-	name := d.Expand(tenantIndexName)
-	return dialect.TenantDDL{
-		Column: `ALTER TABLE ` + d.received + ` ADD COLUMN tenant_digest BLOB`,
-		Index: `CREATE INDEX "` + name + `" ON ` + d.received + ` (version, group_name, subscriber, tenant_digest, ordering_key, due_at, seq)` +
-			` WHERE tenant_digest IS NOT NULL AND expires_at IS NULL`,
-		IndexName: name,
-	}
-}
-
-func (d *sqlite) AddTenants(ctx context.Context, db dialect.Pool, inspect dialect.InspectTenants) error {
-	return d.WithMigrationLock(ctx, db, func(ctx context.Context, tx dialect.Conn) error { return d.TenantDDL().Apply(ctx, tx, inspect) })
-}
-
 type tenantIndex struct {
 	dialect.TenantScope
 
