@@ -87,7 +87,7 @@ func (s *Store) migrateTenants(ctx context.Context) error {
 		switch {
 		case err == nil:
 			added = true
-		case errors.Is(err, dialect.ErrMigrating):
+		case errors.Is(err, dialect.ErrMigrating), errors.Is(err, dialect.ErrTableInUse):
 			forPeer.Sleep(ctx)
 		case s.d.IsTransient(err):
 			forTable.Sleep(ctx)

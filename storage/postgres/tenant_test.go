@@ -4,6 +4,7 @@ import (
 	"context"
 	"database/sql"
 	"errors"
+	"strings"
 	"testing"
 	"time"
 
@@ -121,4 +122,36 @@ func TestTenantMigrationYieldsToABuild(t *testing.T) {
 	if sqltest.Count(t, s, `SELECT 'cap_received_tenant'::regclass::oid::bigint`) != index {
 		t.Error("the index was built twice")
 	}
+}
+
+func TestTenantsWithoutOwningTheTable(t *testing.T) {
+	t.Parallel()
+	testenv.Full(t)
+	dsn, cfg := newDatabase(t), postgres.Config{Schema: "app", GORM: quiet().GORM}
+	role, as := newRole(t, dsn)
+	admin, s := open(t, dsn, cfg), open(t, as, cfg)
+	must(t, admin.Migrate(t.Context()))
+	onServer(t, dsn, strings.ReplaceAll(grants, "%role", role))
+	if err := s.MigrateTenants(t.Context()); err == nil || !strings.Contains(err.Error(), "gocap migrate tenants") {
+		t.Errorf("without the privilege: %v", err)
+	}
+	must(t, admin.MigrateTenants(t.Context()))
+	must(t, sqltest.TenantFlood(t, s)())
+}
+
+func TestTenantMigrationDoesNotQueueBehindABackup(t *testing.T) {
+	t.Parallel()
+	testenv.Full(t)
+	s := newStore(t, postgres.Config{})
+	backup, err := sqltest.Pool(t, s).BeginTx(t.Context(), nil)
+	must(t, err)
+	_, err = backup.ExecContext(t.Context(), `LOCK cap_received IN ACCESS SHARE MODE`)
+	must(t, err)
+	done := make(chan error, 1)
+	go func() { done <- s.MigrateTenants(t.Context()) }()
+	for range 30 {
+		sqltest.Exec(t, s, `DO $$ BEGIN PERFORM pg_sleep(0.05); LOCK cap_received IN ROW EXCLUSIVE MODE NOWAIT; END $$`)
+	}
+	must(t, backup.Rollback())
+	must(t, <-done)
 }

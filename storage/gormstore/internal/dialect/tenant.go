@@ -16,12 +16,15 @@ const TenantColumn = "tenant_digest"
 // ErrMigrating means that another instance is changing the schema.
 var ErrMigrating = errors.New("another instance is building the index")
 
+// ErrTableInUse means that a request for the table's lock would only make the table's users wait.
+var ErrTableInUse = errors.New("a long transaction is using the inbox")
+
 // Tenants supports storage.TenantPoller.
 type Tenants interface {
 	TenantIndex(in TenantScope) tenantpoll.Index
 	TenantDDL() TenantDDL
 	// AddTenants makes one attempt to create what inspect finds missing. Instead of waiting for
-	// long, it fails with ErrMigrating or a transient error.
+	// long, it fails with ErrMigrating, ErrTableInUse or a transient error.
 	AddTenants(ctx context.Context, db Pool, inspect InspectTenants) error
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 
+	"github.com/capbus/gocap/internal/backoff"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 	"github.com/capbus/gocap/storage/internal/tenantpoll"
@@ -13,6 +14,8 @@ const (
 	tenantRow = "tenant_digest, ordering_key, id, owner, size"
 	// MySQL cannot skip-scan in one statement. These bound the stretches of the index that one call reads.
 	tenantStretches, keyStretches = 32, 8
+	// tenantPause is the least time between two instances' attempts to lock the table.
+	tenantPause = 10 * dialect.MigrationLockWait
 )
 
 // TenantDDL names the algorithms, so that a server refuses instead of copying or locking the table. A stored
@@ -28,7 +31,14 @@ func (d *mysql) TenantDDL() dialect.TenantDDL {
 
 // AddTenants has a lock of its own, so that no start waits for the build.
 func (d *mysql) AddTenants(ctx context.Context, db dialect.Pool, inspect dialect.InspectTenants) error {
-	return d.withNamedLock(ctx, db, "_tenants", tryNamedLock, func(c dialect.Conn) error { return d.TenantDDL().Apply(ctx, c, inspect) })
+	return d.withNamedLock(ctx, db, "_tenants", tryNamedLock, func(c dialect.Conn) error {
+		err := d.TenantDDL().Apply(ctx, c, inspect)
+		if err != nil && d.IsTransient(err) {
+			// The table's users have queued behind the attempt. Keeping the lock stops other instances from adding theirs.
+			backoff.Sleep(ctx, tenantPause)
+		}
+		return err
+	})
 }
 
 func tryNamedLock(ctx context.Context, q dialect.RowQuerier, name string) error {

@@ -5,8 +5,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
+	"github.com/capbus/gocap/internal/backoff"
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )
 
@@ -62,8 +64,7 @@ func (d *postgres) addTenants(ctx context.Context, c dialect.Conn, inspect diale
 		return err
 	}
 	if !has.Column {
-		// The block is a transaction, with which the setting ends.
-		_, err = c.ExecContext(ctx, fmt.Sprintf(`DO $gocap$ BEGIN SET LOCAL lock_timeout = %d; %s; END $gocap$`, dialect.MigrationLockWait.Milliseconds(), d.TenantDDL().Column))
+		err = d.addTenantColumn(ctx, c, inspect)
 	}
 	if err == nil && exists[0] { // an interrupted build has left it invalid
 		_, err = c.ExecContext(ctx, `DROP INDEX CONCURRENTLY IF EXISTS `+index)
@@ -73,6 +74,38 @@ func (d *postgres) addTenants(ctx context.Context, c dialect.Conn, inspect diale
 	}
 	if code := sqlState(err); code == "42701" || code == "42P07" { // duplicate column, duplicate index
 		return dialect.ErrMigrating
+	}
+	return err
+}
+
+func (d *postgres) addTenantColumn(ctx context.Context, c dialect.Conn, inspect dialect.InspectTenants) error {
+	if err := d.awaitTableUsers(ctx, c); err != nil {
+		return err
+	}
+	has, err := inspect(ctx, c)
+	if err != nil || has.Column { // another instance has added it meanwhile
+		return cmp.Or(err, dialect.ErrMigrating)
+	}
+	// The block is a transaction, with which the setting ends.
+	_, err = c.ExecContext(ctx, fmt.Sprintf(`DO $gocap$ BEGIN SET LOCAL lock_timeout = %d; %s; END $gocap$`, dialect.MigrationLockWait.Milliseconds(), d.TenantDDL().Column))
+	return err
+}
+
+// awaitTableUsers waits briefly, without a lock, for the transactions that are using the inbox. During a
+// backup, the attempts of many instances would otherwise keep its writers waiting most of the time.
+func (d *postgres) awaitTableUsers(ctx context.Context, c dialect.Conn) error {
+	const checks = 20
+	users := d.replanned(`SELECT virtualtransaction FROM pg_locks WHERE relation = $1::text::regclass`+
+		` AND database = (SELECT oid FROM pg_database WHERE datname = current_database())`, pgArgs{[]any{d.Tables().Received}})
+	open, err := dialect.ReadAll[string](ctx, c, users)
+	for i := 0; err == nil && len(open) > 0; i++ {
+		if i == checks {
+			return dialect.ErrTableInUse
+		}
+		backoff.Sleep(ctx, dialect.MigrationLockWait/checks)
+		var current []string
+		current, err = dialect.ReadAll[string](ctx, c, users)
+		open = slices.DeleteFunc(open, func(tx string) bool { return !slices.Contains(current, tx) })
 	}
 	return err
 }
