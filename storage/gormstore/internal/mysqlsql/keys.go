@@ -116,7 +116,7 @@ func (d *mysql) load(ctx context.Context, db dialect.Querier, b storage.Box, pla
 	return missing, err
 }
 
-// positionsOf finds the first rows of keys.
+// positionsOf finds the first rows of keys. Ordered by seq alone, MySQL 8.0 would sort all rows of each key.
 func (d *mysql) positionsOf(ctx context.Context, db dialect.Querier, b storage.Box, version string, q storage.HeadQuery) ([]keyPosition, error) {
 	where, args := d.keyQueue(b, version, q.Group, q.Subscriber)
 	keys := make([]any, len(q.Keys))
@@ -126,7 +126,7 @@ func (d *mysql) positionsOf(ctx context.Context, db dialect.Querier, b storage.B
 	list := "SELECT UNHEX(?) AS v" + strings.Repeat(" UNION ALL SELECT UNHEX(?)", len(keys)-1)
 	var places []keyPosition
 	err := dialect.Query{Text: "SELECT v, s FROM (SELECT k.v, (SELECT seq FROM " + d.table(b) + mysqlByKey + " WHERE " + where +
-		" AND open_key = k.v ORDER BY seq LIMIT 1) AS s FROM (" + list + ") AS k) AS h WHERE s IS NOT NULL", Args: append(args, keys...)}.
+		" AND open_key = k.v ORDER BY open_key, seq LIMIT 1) AS s FROM (" + list + ") AS k) AS h WHERE s IS NOT NULL", Args: append(args, keys...)}.
 		Each(ctx, db, func(rows *sql.Rows) error {
 			var p keyPosition
 			err := rows.Scan(&p.key, &p.seq)
