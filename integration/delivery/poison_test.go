@@ -19,12 +19,13 @@ func poisonChild() {
 	store, err := harness.Open("postgres", os.Getenv("GOCAP_TEST_DSN"), 8)
 	harness.Check(err)
 	rabbit := harness.OpenRabbit(os.Getenv("GOCAP_TEST_URL"), os.Getenv("GOCAP_TEST_VERSION"))
-	o := harness.Options(store, nil, rabbit.Options, harness.WithShortLease, harness.WithSubscriptions(
+	o := harness.Options(store, nil, rabbit.Options, harness.WithSubscriptions(
 		harness.Subscribe("poison", func(ctx context.Context, _ string) error {
 			harness.Println("running")
 			<-ctx.Done()
 			return ctx.Err()
 		}, subscribe.BrokerRetry(3, time.Second))))
+	o.FallbackWindow = harness.ShortLease
 	o.FailedThresholdCallback = func(_ context.Context, f cap.FailedInfo) { harness.Println(f.LastError) }
 	bus, err := cap.New(o)
 	harness.Check(err)
