@@ -36,9 +36,11 @@ func (t TenantTurn) Worthwhile() bool {
 func WorthPolling(free, capacity int) bool { return free > 0 && free >= capacity/4 }
 
 // Depth returns how many rows of a tenant should wait in memory, if at least that many tenants have rows.
-// It leaves a share for one more tenant, and is a multiple of the batch size.
+// It leaves a share for one more tenant, and is a multiple of the batch size. The share is rounded up,
+// because the workers for which a tenant has no row go to the one that fills the ordinary polls.
 func (t TenantTurn) Depth(tenants int) int {
-	return max(1, t.Capacity/(max(tenants, len(t.Waiting))+1)/t.BatchSize) * t.BatchSize
+	shares := max(tenants, len(t.Waiting)) + 1
+	return max(1, (t.Capacity+shares-1)/shares/t.BatchSize) * t.BatchSize
 }
 
 // Choose selects rows of a page that began after the given tenant. It also returns the tenant after
