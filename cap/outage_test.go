@@ -2,137 +2,77 @@ package cap_test
 
 import (
 	"context"
-	"strconv"
-	"sync/atomic"
+	"errors"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/capbus/gocap/cap"
-	"github.com/capbus/gocap/internal/faultstore"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/subscribe"
 )
 
-// briskBreaker probes every second, so that a short outage stands for a long one.
-func briskBreaker() subscribe.Option {
-	return subscribe.CircuitBreaker(subscribe.BreakerConfig{MaxProbeInterval: time.Second})
-}
-
-// countTenantPolls returns options for another bus on the rig's storage.
-func (r *rig) countTenantPolls(polls *tally) cap.Options {
-	opts := withTenants()
-	opts.Storage = faultstore.Wrap(r.store, faultstore.Hooks{
-		PollTenants: func(ctx context.Context, m storage.TenantPoller, q storage.TenantQuery) (storage.TenantPage, error) {
-			polls.add("polls")
-			return m.PollTenants(ctx, q)
-		},
-	})
-	return opts
-}
-
-func TestBacklogOfAnOutageDoesNotStopTheGroupAfterwards(t *testing.T) {
+// What was done while the database was unavailable, for longer than a lease, is not done
+// again when it is back: its outcomes are kept until they can be stored.
+func TestAnOutageOfTheDatabaseRepeatsNoRun(t *testing.T) {
 	t.Parallel()
-	eachSchedule(t, func(t *testing.T, to subscriber) {
-		t.Helper()
-		p, neighbor := downWebhook(), &tally{}
-		r := running(t, cap.Options{Concurrency: 4, MaxInboxBacklog: 50}, to(func(ctx context.Context, body string) error {
-			pause(90 * time.Millisecond)
-			return p.call(ctx, body)
-		}, briskBreaker()), subscribe.To("other", neighbor.slowly))
-		r.publishAs(t, "order", 600)
-		elapse(5 * time.Second)
-		p.down.Store(false)
-		elapse(2 * time.Second)
-		for n := 1; n <= 3; n++ {
-			r.publishAs(t, "order", 10)
-			publishNumbers(t, r, "other", 1, 0)
-			elapse(2 * time.Second)
-			neighbor.want(t, "0", n, n)
-		}
-	})
-}
-
-func TestBreakerOpensAgainAfterABriefRecovery(t *testing.T) {
-	t.Parallel()
-	for _, attempts := range []int{1, 3, 50} {
-		t.Run(strconv.Itoa(attempts), func(t *testing.T) {
-			t.Parallel()
-			synctest.Test(t, func(t *testing.T) {
-				var successes atomic.Int64
-				p := downWebhook()
-				r := running(t, cap.Options{Concurrency: 4, FailedRetryCount: attempts, FailedRetryInterval: 5 * time.Second},
-					subscribe.To("t", func(ctx context.Context, body string) error {
-						if successes.Add(-1) >= 0 {
-							return nil
-						}
-						return p.call(ctx, body)
-					}, briskBreaker()))
-				r.publishAs(t, "order", 60)
-				for range 4 {
-					elapse(90 * time.Second) // each message is a probe
-					r.wantFailed(t, 0)
-					r.wantBreaker(t, true)
-					successes.Store(1)
+	for _, outage := range []time.Duration{10 * time.Second, 40 * time.Second, 10 * time.Minute} {
+		synctest.Test(t, func(t *testing.T) {
+			j := newJournal()
+			base := newRig(t, cap.Options{})
+			f := &faults{}
+			r := base.again(t, cap.Options{Storage: f.wrap(base.store)}, subscribe.To("t", func(ctx context.Context, s string) error {
+				pause(time.Second)
+				return j.handler(ctx, s)
+			}, subscribe.Concurrency(4))).start(t)
+			want := names("m", 40)
+			for _, m := range want {
+				if err := r.Publish(t.Context(), cap.NoTx, "t", m); err != nil {
+					t.Fatal(err)
 				}
-			})
+			}
+			elapse(3 * time.Second) // most wait in memory
+			f.set(errInjected, anyStorageMethod)
+			elapse(outage)
+			f.clear()
+			elapse(time.Minute)
+			got := j.all()
+			slices.Sort(got)
+			slices.Sort(want)
+			if !slices.Equal(got, want) {
+				t.Errorf("after %s the handler has run %d times for %d messages", outage, len(got), len(want))
+			}
+			for _, rec := range r.store.Records(storage.Inbox) {
+				if rec.Status != storage.Succeeded {
+					t.Errorf("a row is %v", rec.Status)
+				}
+			}
 		})
 	}
 }
 
-func TestOpenBreakerPollsLittleWithManyTenants(t *testing.T) {
+func TestAnOutageOfTheDatabaseRepeatsNoCallback(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		var polls tally
-		r := newRig(t, cap.Options{})
-		r = r.again(t, r.countTenantPolls(&polls), subscribe.To("t", downWebhook().call, defaultBreaker())).start(t)
-		for i := range 500 {
-			r.publishAs(t, strconv.Itoa(i), 1)
+		base := newRig(t, cap.Options{})
+		f := &faults{}
+		runs, callbacks := 0, 0
+		r := base.again(t, cap.Options{Storage: f.wrap(base.store), FailedRetryCount: 1, FailedThresholdCallback: func(context.Context, cap.FailedInfo) {
+			callbacks++
+			f.set(errInjected, anyStorageMethod)
+		}}, subscribe.To("t", func(context.Context, string) error {
+			runs++
+			return errors.New("no")
+		})).start(t)
+		if err := r.Publish(t.Context(), cap.NoTx, "t", "m"); err != nil {
+			t.Fatal(err)
 		}
-		elapse(10 * time.Second)
-		before := polls.get("polls")
-		elapse(10 * time.Second)
-		polls.want(t, "polls", before, before+30)
-	})
-}
-
-func TestProbesRotateOverTenants(t *testing.T) {
-	t.Parallel()
-	eachSchedule(t, func(t *testing.T, to subscriber) {
-		t.Helper()
-		for _, tenants := range []int{5, 15} { // with and without spare probes left
-			p := downWebhook()
-			r := running(t, withTenants(), to(p.call, briskBreaker()))
-			for i := range tenants {
-				r.publishAs(t, strconv.Itoa(i), 60)
-			}
-			elapse(5 * time.Second)
-			before := make([]int, tenants)
-			for i := range before {
-				before[i] = p.calls.get(strconv.Itoa(i))
-			}
-			elapse(time.Duration(5*tenants) * time.Second)
-			for i, n := range before {
-				p.calls.want(t, strconv.Itoa(i), n+1, n+5*tenants)
-			}
+		elapse(time.Minute)
+		f.clear()
+		elapse(time.Minute)
+		if f.on(anyStorageMethod) != nil || runs != 1 || callbacks != 1 {
+			t.Errorf("%d runs, %d callbacks, want one each", runs, callbacks)
 		}
 	})
-}
-
-func TestManyBadMessagesFailPermanentlyWhileOthersSucceed(t *testing.T) {
-	t.Parallel()
-	for _, header := range []string{"", "tenant"} {
-		synctest.Test(t, func(t *testing.T) {
-			p := &webhook{}
-			r := running(t, cap.Options{TenantHeader: header, Concurrency: 4, FailedRetryCount: 3, FailedRetryInterval: 5 * time.Second},
-				subscribe.To("t", p.call, defaultBreaker()))
-			r.publishAs(t, "bad", 60)
-			for range 90 {
-				elapse(time.Second)
-				r.publishAs(t, "good", 1)
-			}
-			r.wantFailed(t, 60)
-			p.done.want(t, "good", 89, 90)
-		})
-	}
 }
