@@ -155,3 +155,17 @@ func TestTenantMigrationDoesNotQueueBehindABackup(t *testing.T) {
 	must(t, backup.Rollback())
 	must(t, <-done)
 }
+
+func TestInstancesReplaceAnInvalidTenantIndexTogether(t *testing.T) {
+	t.Parallel()
+	testenv.Full(t)
+	s := newStore(t, postgres.Config{})
+	must(t, s.MigrateTenants(t.Context()))
+	sqltest.Exec(t, s, `UPDATE pg_index SET indisvalid = false WHERE indexrelid = 'cap_received_tenant'::regclass`)
+	done := make(chan error, 4)
+	for range cap(done) {
+		other := gormstore.New(s.DB(), gormstore.Config{})
+		go func() { done <- errors.Join(other.MigrateTenants(t.Context()), other.Close()) }()
+	}
+	must(t, errors.Join(<-done, <-done, <-done, <-done))
+}

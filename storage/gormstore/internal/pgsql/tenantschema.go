@@ -67,7 +67,7 @@ func (d *postgres) addTenants(ctx context.Context, c dialect.Conn, inspect diale
 		err = d.addTenantColumn(ctx, c, inspect)
 	}
 	if err == nil && exists[0] { // an interrupted build has left it invalid
-		_, err = c.ExecContext(ctx, `DROP INDEX CONCURRENTLY IF EXISTS `+index)
+		err = d.dropUnusableIndex(ctx, c, index)
 	}
 	if err == nil {
 		_, err = c.ExecContext(ctx, d.TenantDDL().Index)
@@ -86,8 +86,22 @@ func (d *postgres) addTenantColumn(ctx context.Context, c dialect.Conn, inspect 
 	if err != nil || has.Column { // another instance has added it meanwhile
 		return cmp.Or(err, dialect.ErrMigrating)
 	}
-	// The block is a transaction, with which the setting ends.
-	_, err = c.ExecContext(ctx, fmt.Sprintf(`DO $gocap$ BEGIN SET LOCAL lock_timeout = %d; %s; END $gocap$`, dialect.MigrationLockWait.Milliseconds(), d.TenantDDL().Column))
+	return withShortLockWait(ctx, c, d.TenantDDL().Column)
+}
+
+// dropUnusableIndex checks under a lock that excludes builds. DROP INDEX CONCURRENTLY could wait for
+// another instance's build, and then drop the result.
+func (d *postgres) dropUnusableIndex(ctx context.Context, c dialect.Conn, index string) error {
+	if err := d.awaitTableUsers(ctx, c); err != nil {
+		return err
+	}
+	return withShortLockWait(ctx, c, fmt.Sprintf(`LOCK %[1]s IN SHARE UPDATE EXCLUSIVE MODE NOWAIT; IF NOT EXISTS (SELECT FROM pg_index WHERE indisvalid`+
+		` AND indrelid = to_regclass($name$%[1]s$name$) AND indexrelid = to_regclass($name$%[2]s$name$)) THEN DROP INDEX IF EXISTS %[2]s; END IF`, d.Tables().Received, index))
+}
+
+// withShortLockWait runs statements in a block. That is a transaction, with which the setting ends.
+func withShortLockWait(ctx context.Context, c dialect.Conn, statements string) error {
+	_, err := c.ExecContext(ctx, fmt.Sprintf(`DO $gocap$ BEGIN SET LOCAL lock_timeout = %d; %s; END $gocap$`, dialect.MigrationLockWait.Milliseconds(), statements))
 	return err
 }
 
