@@ -115,9 +115,14 @@ func (d *direct) awaitTurnAlone() (leave func(), ok bool) {
 	if !d.await(func() bool { return p.proven.Load() && p.busy.CompareAndSwap(false, true) }) {
 		return nil, false
 	}
-	leave = func() {
+	endTurn := sync.OnceFunc(func() {
 		g.aloneUntil.Store(nil)
 		p.busy.Store(false)
+	})
+	hanging := time.AfterFunc(2*maxAloneWait, endTurn) // the other suspects hold workers while they wait
+	leave = func() {
+		hanging.Stop()
+		endTurn()
 	}
 	begun := time.Now()
 	g.aloneUntil.Store(new(begun.Add(2 * maxAloneWait)))

@@ -101,3 +101,28 @@ func TestACountThatCannotBeDeletedIsNoCrash(t *testing.T) {
 		}
 	})
 }
+
+func TestHangingSuspectDoesNotStopTheNextOne(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var starts atomic.Int32
+		b, store := newRetryBroker(), memstore.New(memstore.Config{})
+		b.send("t", "1", `""`)
+		b.send("t", "2", `""`)
+		endless := func(ctx context.Context, _ string) error { starts.Add(1); <-ctx.Done(); return ctx.Err() }
+		for range 2 {
+			var dead atomic.Bool
+			stop := mortal(t, b, store, &dead, endless)
+			elapse(time.Second)
+			dead.Store(true)
+			stop()
+		}
+		starts.Store(0)
+		defer mortal(t, b, store, new(atomic.Bool), endless)()
+		for want := int32(1); want <= 2; want++ {
+			if elapse(100 * time.Second); starts.Load() != want {
+				t.Fatalf("%d suspects have started, want %d", starts.Load(), want)
+			}
+		}
+	})
+}
