@@ -33,7 +33,7 @@ func withTenants(run func(*env, storage.Member)) func(*env) {
 func (e *env) acceptFor(m storage.Member, tenant string, keys ...string) []*storage.Record {
 	recs := e.deliveries(len(keys), "g", "s")
 	for i, rec := range recs {
-		rec.Tenant, rec.Key = tenant, keys[i]
+		rec.Tenant, rec.Key = tenant, keys[i] //nolint:gosec // there is a record for each key
 	}
 	e.accept(m, recs...)
 	return recs
