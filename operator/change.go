@@ -177,7 +177,7 @@ type change struct {
 
 // apply runs an audited change, and waits until it is effective.
 func (o *Operator) apply(ctx context.Context, a Action, target Filter, forGroup string, run func(*change) error) (Result, error) {
-	for _, content := range []*string{&target.Key, &target.ErrorText, &target.Cause} {
+	for _, content := range []*string{&target.Key, &target.ErrorText, &target.Cause, &target.CorrelationID} {
 		if a == ActionErase && *content != "" {
 			*content = erasedText
 		}

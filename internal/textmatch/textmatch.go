@@ -5,13 +5,16 @@ import (
 	"bytes"
 	"encoding/json"
 	"fmt"
+	"html"
+	"net/url"
 	"regexp"
 	"strings"
 	"unicode"
 )
 
 // Pattern matches whole words and numbers, so that 295 does not match 12950 or a random id. It
-// ignores case, JSON escapes, and white space around JSON's punctuation.
+// ignores case and white space around JSON's punctuation. It also decodes JSON, URL and HTML escapes,
+// but may miss a body that escapes ASCII letters or digits.
 type Pattern struct {
 	expr *regexp.Regexp
 	word string
@@ -19,6 +22,7 @@ type Pattern struct {
 
 var (
 	escapes     = regexp.MustCompile(`(\\u[[:xdigit:]]{4}|\\["\\/bfnrt])+`)
+	urlEscapes  = regexp.MustCompile(`(%[[:xdigit:]]{2})+`)
 	punctuation = regexp.MustCompile(` ?([][{}:,]) ?`)
 	// wordBreaks includes the letters that can stand for one outside ASCII: i for İ and ı, and ss for ß.
 	wordBreaks = regexp.MustCompile(`[^0-9a-hj-z]|ss+`)
@@ -77,16 +81,31 @@ func (p Pattern) Find(body []byte) (excerpt string, found bool) {
 	if !bytes.Contains(bytes.ToLower(body), []byte(p.word)) { // much faster than the expression
 		return "", false
 	}
-	const maxDepth = 3 // of JSON inside JSON strings
+	const maxDepth = 4 // of encodings, such as a URL inside a JSON string
 	for depth := 0; ; depth++ {
 		if at := p.expr.FindIndex(body); at != nil {
 			return around(body, at[0], at[1]), true
 		}
-		if depth == maxDepth || !escapes.Match(body) {
+		plain := decodeOnce(body)
+		if depth == maxDepth || bytes.Equal(plain, body) {
 			return "", false
 		}
-		body = unescape(body)
+		body = plain
 	}
+}
+
+// decodeOnce removes one kind of escapes.
+func decodeOnce(body []byte) []byte {
+	switch {
+	case escapes.Match(body):
+		return unescape(body)
+	case urlEscapes.Match(body):
+		return urlEscapes.ReplaceAllFunc(body, func(escaped []byte) []byte {
+			text, _ := url.PathUnescape(string(escaped)) // the pattern matches only valid ones
+			return []byte(text)
+		})
+	}
+	return []byte(html.UnescapeString(string(body)))
 }
 
 func unescape(body []byte) []byte {
