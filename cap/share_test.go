@@ -122,6 +122,21 @@ func TestInboxBacklogIsBounded(t *testing.T) {
 	})
 }
 
+func TestInboxBacklogIsBoundedWithSeveralReceivers(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var done tally
+		r := running(t, cap.Options{MaxInboxBacklog: 50, BatchSize: 10, ConsumerCount: 4, Concurrency: 4, SendWindow: 1000}, subscribe.To("t", done.slowly))
+		r.publishAs(t, "order", 8)
+		elapse(150 * time.Millisecond)
+		r.publishAs(t, "order", 1000)
+		elapse(10 * time.Second)
+		if waiting := len(r.store.Records(storage.Inbox)) - done.get("order"); waiting > 150 {
+			t.Errorf("%d messages wait with a limit of 50", waiting)
+		}
+	})
+}
+
 func TestBlockedKeyAboveTheBacklogLimitStopsNoOtherKey(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

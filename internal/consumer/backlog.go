@@ -50,8 +50,11 @@ func (rt *route) waitBacklog(ctx context.Context, recs []*storage.Record) bool {
 	wait := backoff.Backoff{Min: 20 * time.Millisecond, Max: backlogRecheck}
 	// New rows may replace finished ones. Otherwise a backlog far above the limit, as after an outage,
 	// would stop the group until the excess is handled.
-	replaced := rt.finished.Load() + int64(len(recs))
-	limited := func() bool { return rt.limitsBacklog() && rt.finished.Load() < replaced }
+	finished, replaces := rt.finished.Load(), false
+	limited := func() bool {
+		replaces = replaces || rt.replaceFinished(finished, int64(len(recs)))
+		return rt.limitsBacklog() && !replaces
+	}
 	// Rows with a key may all be behind a blocked one. Unless the workers are reducing the
 	// backlog, receiving continues up to the higher limit, so that it gets other keys.
 	for unkeyed > 0 && limited() && rt.backlogFull(ctx, &rt.unkeyedBacklog) ||
@@ -65,6 +68,14 @@ func (rt *route) waitBacklog(ctx context.Context, recs []*storage.Record) bool {
 	rt.unkeyedBacklog.allowance.Add(-unkeyed)
 	rt.keyedBacklog.allowance.Add(-keyed)
 	return true
+}
+
+// replaceFinished reports whether n rows have finished since route.finished had the given value. It
+// uses them up, so that no other receiver replaces them too.
+func (rt *route) replaceFinished(since, n int64) bool {
+	used := rt.replaced.Load()
+	upTo := max(used, since) + n
+	return upTo <= rt.finished.Load() && rt.replaced.CompareAndSwap(used, upTo)
 }
 
 // limitsBacklog reports whether Sharing.MaxBacklog applies. The backlog behind a limit or an open breaker

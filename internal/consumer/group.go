@@ -65,6 +65,7 @@ type route struct {
 	turns    turns
 	arrivals arrivals
 	finished atomic.Int64 // rows that have succeeded or failed permanently
+	replaced atomic.Int64 // see replaceFinished
 
 	startsItself bool        // its handler calls handlercall.Scope.StartHandler
 	unshared     atomic.Bool // see stopSharing
