@@ -168,6 +168,7 @@ func TestConformanceWithLeastPrivileges(t *testing.T) {
 	root := openStore(t, server.DSN)
 	must(t, root.Migrate(t.Context()))
 	must(t, root.MigrateSagas(t.Context()))
+	must(t, root.MigrateTenants(t.Context()))
 	db := root.Database().Name()
 	privileges := `{"resource": {"db": "` + db + `", "collection": ""}, "actions": ["listCollections"]}`
 	for _, name := range []string{"published", "received", "chunks", "instances", "locks", "metadata", "sagas"} {
