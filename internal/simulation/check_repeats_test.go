@@ -57,6 +57,8 @@ func (w *world) txFailed(e *entry, during period) bool {
 		return true
 	case s.timeout > 0 && e.call.end-e.call.start >= s.timeout:
 		return true
+	case s.sharesTx() && slices.ContainsFunc(w.calls[s], func(c *call) bool { return c.process == p && c.atDeadline && during.contains(c.end) }):
+		return true // The timeout applies to the whole transaction.
 	}
 	// The transaction of a message that an operator withdraws cannot commit.
 	during.start -= time.Duration(s.size) * s.work

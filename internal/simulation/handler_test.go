@@ -74,6 +74,9 @@ func (h *handler) handle(ctx context.Context, bodies []body, infos []cap.Info) e
 	if err := sleep(ctx, h.sub.work); err != nil {
 		return err
 	}
+	if deadline, ok := ctx.Deadline(); ok && !time.Now().Before(deadline) {
+		h.locked(func() { c.atDeadline = true })
+	}
 	failed, blocked := subscribe.BatchErrors{}, map[string]bool{}
 	for i, e := range c.entries {
 		if h.sub.ordered && blocked[e.msg.key] {

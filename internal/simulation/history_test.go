@@ -108,6 +108,7 @@ type call struct {
 	entries       []*entry
 	completed     bool // it has returned nil or BatchErrors
 	namedFailures bool
+	atDeadline    bool // its work has used up the timeout
 }
 
 // entry is a message in a call.
