@@ -25,7 +25,7 @@ const (
 	batched  = "t.batched"  // the same, by a batch handler
 	chain    = "t.chain"    // an effect, and a message done in the same transaction
 	done     = "t.done"     // an effect
-	refused  = "t.refused"  // a handler that refuses it for good, and a callback
+	refused  = "t.refused"  // a handler that rejects it, and a failure callback
 	partner  = "t.partner"  // an effect, behind a circuit breaker whose partner has outages
 	repaired = "t.repaired" // an effect, after a rejection and a bulk retry
 )
