@@ -83,6 +83,8 @@ func TestSagasAreRetriedByCause(t *testing.T) {
 		}
 		s.run(cli.ExitProblems, "doctor").has("compensate command of step stock has failed permanently", "Retrying the message does not help",
 			"gocap saga show checkout first", `gocap saga show checkout 'it'\''s $(two)'`, "gocap saga show -- checkout -third")
+		named := shell{t: t, dsn: "stock=" + s.dsn} // a participant's name must not be given as the coordinator's
+		named.run(cli.ExitProblems, "doctor --service stock").has("gocap --service COORDINATOR saga show checkout first", "gocap --service stock saga causes")
 		s.run(0, "saga show -- checkout -third")
 		s.run(0, "saga causes").has("3 checkout step stock, compensate:", "the warehouse is closed")
 		s.run(0, "saga causes --name other --json").has("[]")

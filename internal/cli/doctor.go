@@ -33,6 +33,8 @@ type finding struct {
 	Status  severity `json:"status"`
 	Detail  string   `json:"detail"`
 	Remedy  string   `json:"remedy,omitempty"`
+
+	remedyService string // the --service of the remedy's commands, if not the examined one
 }
 
 func warning(detail, remedy string) finding {
@@ -68,7 +70,7 @@ Problems make the exit code 3; warnings do not.`,
 		}
 		for i, f := range findings {
 			if service := cmp.Or(f.Service, string(a.where.service)); service != "" {
-				findings[i].Remedy = suggestedCommand.ReplaceAllString(f.Remedy, "${0}--service "+service+" ")
+				findings[i].Remedy = suggestedCommand.ReplaceAllString(f.Remedy, "${0}--service "+cmp.Or(f.remedyService, service)+" ")
 			}
 		}
 		return a.printFindings(findings)

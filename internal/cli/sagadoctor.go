@@ -108,9 +108,11 @@ func (c sagaCommand) finding() finding {
 	if strings.HasPrefix(c.Saga, "-") || strings.HasPrefix(c.ID, "-") {
 		args = "-- " + args
 	}
-	return problem(fmt.Sprintf("the %s command of step %.100s has failed permanently for saga %.100s %.255q", c.Op, c.Step, c.Saga, c.ID),
+	f := problem(fmt.Sprintf("the %s command of step %.100s has failed permanently for saga %.100s %.255q", c.Op, c.Step, c.Saga, c.ID),
 		"Retrying the message does not help; it is deleted by itself once the saga is repaired. "+
 			"Retry or resolve the saga on its coordinator's database, starting with: gocap saga show "+args)
+	f.remedyService = "COORDINATOR" // a command does not say which service sent it
+	return f
 }
 
 // checkSagaCommands looks for a participant's commands in one page of the newest failed messages.
