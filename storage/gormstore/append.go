@@ -17,6 +17,8 @@ import (
 type writer struct {
 	s    *Store
 	exec storage.Execer
+
+	readCommitted bool // the transaction is known to have that level
 }
 
 // Append implements storage.Writer. On SQLite it checks ctx only at the start, because
@@ -64,18 +66,23 @@ func (w *writer) append(ctx context.Context, recs []*storage.Record) error {
 	if err := w.s.fits(recs); err != nil {
 		return err
 	}
-	if err := w.refuseDuplicate(ctx, recs); err != nil {
+	avoider, err := w.prepareForDuplicates(ctx, recs)
+	if err != nil {
 		return err
 	}
 	for done := 0; done < len(recs); {
-		end := done + w.s.batchLen(recs[done:])
+		rest := recs[done:]
+		if avoider != nil {
+			rest = rest[:untilNextGivenID(rest)]
+		}
+		end := done + w.s.batchLen(rest)
 		// The first statement checks the ids of the whole call, so that a duplicate
 		// usually leaves nothing to delete.
 		var later []*storage.Record
 		if done == 0 {
 			later = recs[end:]
 		}
-		n, err := w.insert(ctx, recs[done:end], later)
+		n, err := w.insert(ctx, avoider, recs[done:end], later)
 		if n > 0 {
 			done = end
 		}
@@ -130,11 +137,20 @@ func checkDistinct(recs []*storage.Record) error {
 }
 
 // insert runs one INSERT and returns how many rows it left in the table.
-func (w *writer) insert(ctx context.Context, recs, later []*storage.Record) (int64, error) {
+func (w *writer) insert(ctx context.Context, avoider dialect.DuplicateAvoider, recs, later []*storage.Record) (_ int64, err error) {
+	var q dialect.Query
+	if avoider != nil && recs[0].GivenID {
+		if q, err = avoider.InsertReserved(ctx, w.exec, recs); err != nil {
+			return 0, err
+		}
+	}
 	if err := w.s.d.CheckTx(ctx, w.exec); err != nil {
 		return 0, err
 	}
-	n, err := w.s.d.InsertOutbox(recs, later...).Affected(ctx, w.s.hot.on(w.exec))
+	if q.Text == "" {
+		q = w.s.d.InsertOutbox(recs, later...) // it depends on what CheckTx has learned
+	}
+	n, err := q.Affected(ctx, w.s.hot.on(w.exec))
 	switch {
 	case err != nil && w.s.d.IsDuplicate(err):
 		return 0, storage.ErrDuplicate

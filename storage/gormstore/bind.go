@@ -51,7 +51,7 @@ func (s *Store) Bind(tx any) (storage.Writer, error) {
 			return nil, fmt.Errorf("gormstore: bind %T: %w", tx, err)
 		}
 		if ok {
-			return s.writerOn(e)
+			return s.writerOn(e, ownTx{})
 		}
 	}
 	switch v := tx.(type) {
@@ -63,12 +63,13 @@ func (s *Store) Bind(tx any) (storage.Writer, error) {
 		if err != nil {
 			return nil, err
 		}
-		return s.writerOn(e)
+		own, _ := ownTxOf(v)
+		return s.writerOn(e, own)
 	case execTx:
 		if inner := embedded[sql.Tx](reflect.ValueOf(tx)); inner != nil {
-			return s.writerOn(inner)
+			return s.writerOn(inner, ownTx{})
 		}
-		return s.writerOn(v)
+		return s.writerOn(v, ownTx{})
 	}
 	return nil, &storage.TxTypeError{Got: tx, Accepted: s.accepted(), Hint: s.hint(tx)}
 }
@@ -196,8 +197,8 @@ func isNil(v any) bool {
 }
 
 // writerOn makes the writer, unless the transaction shows that it has ended.
-func (s *Store) writerOn(e storage.Execer) (storage.Writer, error) {
-	w := &writer{s: s, exec: e}
+func (s *Store) writerOn(e storage.Execer, own ownTx) (storage.Writer, error) {
+	w := &writer{s: s, exec: e, readCommitted: own.readCommitted}
 	switch e := e.(type) {
 	case storage.EndNotifier:
 		return notifyingWriter{w, e}, nil

@@ -12,43 +12,60 @@ import (
 // lookupTimeout bounds findPublished. Its query can wait behind a schema change that waits for the caller.
 const lookupTimeout = time.Second
 
-// refuseDuplicate returns ErrDuplicate for a given id that is stored, where a failed insert would
-// block other publishers. The insert still refuses any duplicate that this misses.
-func (w *writer) refuseDuplicate(ctx context.Context, recs []*storage.Record) error {
+// prepareForDuplicates keeps a duplicate from blocking other publishers. It returns ErrDuplicate for a given
+// id that is stored. If it cannot tell, it returns the dialect, and each given id must then start a
+// statement from InsertReserved, which costs more. The insert still refuses any duplicate that this misses.
+func (w *writer) prepareForDuplicates(ctx context.Context, recs []*storage.Record) (dialect.DuplicateAvoider, error) {
 	d, ok := w.s.d.(dialect.DuplicateAvoider)
-	if !ok || !d.AvoidsDuplicates() {
-		return nil
+	if !ok || w.readCommitted {
+		return nil, nil
 	}
-	for id := range w.s.findPublished(ctx, d, dialect.GivenIDs(recs)) {
+	given := dialect.GivenIDs(recs)
+	if len(given) == 0 {
+		return nil, nil
+	}
+	if avoids, err := d.AvoidsDuplicates(ctx, w.exec); err != nil || !avoids {
+		return nil, err
+	}
+	found, ok := w.s.findPublished(ctx, d, given)
+	if !ok {
+		return d, nil
+	}
+	for id := range found {
 		// The row may have been deleted since, or by this transaction.
-		stored, err := d.LockPublished(ctx, w.exec, id)
-		if err != nil {
-			return err
+		if stored, err := d.LockPublished(ctx, w.exec, id); err != nil || !stored {
+			return d, err
 		}
-		if stored {
-			return storage.ErrDuplicate
-		}
+		return nil, storage.ErrDuplicate
 	}
-	return nil
+	return nil, nil
 }
 
-// findPublished returns one of the ids that is in the outbox, or none if no connection is free or the
-// query fails. It cannot run in the caller's transaction: a plain read would start its snapshot
-// early, and a locking read of a missing id would block inserts.
-func (s *Store) findPublished(ctx context.Context, d dialect.DuplicateAvoider, ids []storage.ID) dialect.IDSet {
-	if len(ids) == 0 || s.sqlDB == nil {
-		return nil
+// untilNextGivenID returns the number of records before the next one with a given id, after the first.
+func untilNextGivenID(recs []*storage.Record) int {
+	if i := slices.IndexFunc(recs[1:], func(r *storage.Record) bool { return r.GivenID }); i >= 0 {
+		return i + 1
+	}
+	return len(recs)
+}
+
+// findPublished returns one of the ids that is in the outbox. It gives up if no connection is free, an open
+// transaction has written one of them, or the query fails. It cannot run in the caller's transaction: a plain
+// read would start its snapshot early, and a locking read of a missing id would block inserts.
+func (s *Store) findPublished(ctx context.Context, d dialect.DuplicateAvoider, ids []storage.ID) (_ dialect.IDSet, ok bool) {
+	if s.sqlDB == nil {
+		return nil, false
 	}
 	if stats := s.sqlDB.Stats(); stats.MaxOpenConnections > 0 && stats.InUse >= stats.MaxOpenConnections {
-		return nil
+		return nil, false
 	}
 	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
 	defer cancel()
 	found := dialect.IDSet{}
 	for part := range slices.Chunk(ids, dialect.MaxRows) {
 		if err := d.FindPublished(part).IDs(ctx, s.sqlDB, found); err != nil || len(found) > 0 {
-			break
+			return found, err == nil
 		}
 	}
-	return found
+	return nil, true
 }

@@ -42,7 +42,7 @@ func (m *member) insertImported(ctx context.Context, tx dialect.Conn, recs []*st
 	if m.box == storage.Inbox {
 		return m.insertAll(ctx, tx, recs, inserted)
 	}
-	w := &writer{s: m.s, exec: tx}
+	w := &writer{s: m.s, exec: tx, readCommitted: true}
 	for _, rec := range recs {
 		owned := *rec
 		owned.Owner, owned.GivenID = m.owner, true

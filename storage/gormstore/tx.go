@@ -52,7 +52,9 @@ func (s *Store) Begin(ctx context.Context) (storage.Tx, error) {
 }
 
 func (s *Store) begin(ctx context.Context) (*inboxTx, error) {
-	db := s.db.Session(&gorm.Session{NewDB: true, Context: context.WithValue(ctx, ownTxKey{}, true)}).Begin(s.beginOptions(ctx)...)
+	options := s.beginOptions(ctx)
+	own := ownTx{readCommitted: len(options) > 0 && options[0].Isolation == sql.LevelReadCommitted}
+	db := s.db.Session(&gorm.Session{NewDB: true, Context: context.WithValue(ctx, ownTxKey{}, own)}).Begin(options...)
 	if db.Error != nil {
 		return nil, db.Error
 	}
@@ -69,11 +71,22 @@ func (s *Store) begin(ctx context.Context) (*inboxTx, error) {
 			return nil, err
 		}
 	}
-	return &inboxTx{writer: &writer{s: s, exec: e}, db: db, tx: tx, ctx: ctx}, nil
+	return &inboxTx{writer: &writer{s: s, exec: e, readCommitted: own.readCommitted}, db: db, tx: tx, ctx: ctx}, nil
 }
 
 // ownTxKey marks the context of the *gorm.DB that Begin makes.
 type ownTxKey struct{}
+
+// ownTx is the value of ownTxKey.
+type ownTx struct{ readCommitted bool }
+
+// ownTxOf returns what Begin has noted in db, if it made it.
+func ownTxOf(db *gorm.DB) (own ownTx, ok bool) {
+	if db.Statement.Context != nil {
+		own, ok = db.Statement.Context.Value(ownTxKey{}).(ownTx)
+	}
+	return own, ok
+}
 
 // isOwnTx reports whether tx is the Value of a transaction from Begin.
 func (s *Store) isOwnTx(tx any) bool {
@@ -81,7 +94,10 @@ func (s *Store) isOwnTx(tx any) bool {
 		return true
 	}
 	db, ok := tx.(*gorm.DB)
-	return ok && db.Statement.Context != nil && db.Statement.Context.Value(ownTxKey{}) != nil
+	if ok {
+		_, ok = ownTxOf(db)
+	}
+	return ok
 }
 
 func (s *Store) beginOptions(ctx context.Context) []*sql.TxOptions {

@@ -345,14 +345,22 @@ func headsReadFewRows(t *testing.T, perKey int) {
 		recs = append(recs, r)
 	}
 	sqltest.Publish(t, s, recs...)
+	// A head takes one index entry and one row. The server also counts reading the list of keys, and
+	// MariaDB its cache of subqueries. A scan reads two stretches of the index to learn that the keys are long.
+	const head, slack = 2, 20
+	listed := 1
+	if isMariaDB(t) {
+		listed = 2
+	}
 	for name, c := range map[string]struct {
 		query storage.HeadQuery
 		rows  int
 		reads int
 	}{
-		"heads":             {storage.HeadQuery{Keys: names}, keys, 6 * keys},
-		"the first 16 rows": {storage.HeadQuery{Keys: names[:50], Depth: 16}, 50 * 16, 2 * 50 * 16},
-		"the scan of heads": {storage.HeadQuery{Limit: keys}, keys, 5 * keys},
+		"heads":                 {storage.HeadQuery{Keys: names}, keys, (head+listed)*keys + slack},
+		"the first 16 rows":     {storage.HeadQuery{Keys: names[:50], Depth: 16}, 50 * 16, 50*(16+1) + slack},
+		"the scan of heads":     {storage.HeadQuery{Limit: keys}, keys, head*keys + 2*32 + slack},
+		"the scan of due heads": {storage.HeadQuery{Limit: keys, DueWithin: time.Second}, keys, (head+1)*keys + 2*32 + slack},
 	} {
 		reads(t, pool, fmt.Sprintf("%s, with %d rows for each key", name, perKey), c.reads, func() error {
 			heads, err := m.Heads(t.Context(), c.query)

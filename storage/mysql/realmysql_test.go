@@ -12,6 +12,9 @@ func TestOnMySQL(t *testing.T) {
 	testenv.RerunOnMySQL(t, "TestConformance",
 		"TestNoStatementScansATable", "TestHeadsOfLongKeysReadFewRows", "TestTenantPollReadsFewRows",
 		"TestDuplicateBlocksNoOtherPublisher", "TestGivenIDStartsNoSnapshot", "TestDeletedIDIsNoDuplicate",
+		"TestDuplicateWithoutFreeConnection", "TestDuplicateInOneTransaction", "TestDuplicateOfUncommittedMessage",
+		"TestInterruptedPublishLeavesNothingToSend", "TestLockTimeoutLeavesNoRow", "TestGivenIDsKeepTheirOrder",
+		"TestDuplicateWithPrivilegesOfPublisher", "TestGivenIDBlocksNoOtherPublisher",
 		"TestPublishAfterADeadlock", "TestDeadlockInAppendEndsTransaction", "TestPublishAfterRawCommitIsRefused",
 		"TestDocumentedPrivilegesMigrate", "TestUserWithoutCreatePrivilege")
 }

@@ -283,9 +283,13 @@ type Chunker interface {
 
 // DuplicateAvoider is a dialect in which an insert that fails as a duplicate can block other publishers.
 type DuplicateAvoider interface {
-	// AvoidsDuplicates is false if the server is known not to have that problem.
-	AvoidsDuplicates() bool
-	// FindPublished selects one of the ids that is in the outbox, without locks.
+	// AvoidsDuplicates reports whether the server has that problem. It may ask in tx.
+	AvoidsDuplicates(ctx context.Context, tx storage.Execer) (bool, error)
+	// InsertReserved prepares in tx, and returns, an InsertOutbox that blocks nobody if its first
+	// record is a duplicate. It reads no result set, and starts no snapshot.
+	InsertReserved(ctx context.Context, tx storage.Execer, recs []*storage.Record) (Query, error)
+	// FindPublished selects one of the ids that is in the outbox. It fails at once if an open
+	// transaction has written one.
 	FindPublished(ids []storage.ID) Query
 	// LockPublished reports whether the id is in the outbox, and locks it as a failed insert would.
 	// It reads no result set, and starts no snapshot.

@@ -19,6 +19,7 @@ const (
 	mysqlDuplicate         = 1062
 	mysqlNotThere          = 1091 // the column or key that is to be dropped
 	mysqlTableDenied       = 1142
+	mysqlColumnDenied      = 1143
 	mysqlNoTable           = 1146
 	mysqlUnknownVariable   = 1193
 	mysqlLockWait          = 1205 // only the statement is rolled back, unless innodb_rollback_on_timeout

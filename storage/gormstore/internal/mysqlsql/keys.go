@@ -3,7 +3,6 @@ package mysqlsql
 import (
 	"context"
 	"database/sql"
-	"encoding/hex"
 	"slices"
 	"strings"
 
@@ -62,9 +61,11 @@ func (d *mysql) Heads(ctx context.Context, db dialect.Querier, b storage.Box, ve
 	}
 }
 
-func (d *mysql) selectHeads(b storage.Box) string {
-	return "SELECT seq, ordering_key, id, owner, EXISTS (SELECT 1 FROM " + d.Tables().Instances +
-		" WHERE number = r.owner AND ended_at IS NULL), due_at, due_at - " + mysqlNow + ", size FROM " + d.table(b) + " AS r"
+// selectHeads joins the owners, because the server then looks one up only when it differs from that of
+// the previous row. MySQL would run a subquery for every row.
+func (d *mysql) selectHeads(b storage.Box, index string) string {
+	return "SELECT seq, ordering_key, id, owner, i.number IS NOT NULL, due_at, due_at - " + mysqlNow + ", size FROM " + d.table(b) + " AS r" + index +
+		" LEFT JOIN " + d.Tables().Instances + " AS i FORCE INDEX (PRIMARY) ON i.number = r.owner AND i.ended_at IS NULL"
 }
 
 // firstRows reads several rows of each key in one statement, and so from one snapshot.
@@ -74,7 +75,7 @@ func (d *mysql) firstRows(ctx context.Context, db dialect.Querier, b storage.Box
 	for _, key := range q.Keys {
 		args = append(append(args, queue...), []byte(key), q.Depth)
 	}
-	one := "(" + d.selectHeads(b) + mysqlByKey + " WHERE " + where + " AND open_key = ? ORDER BY seq LIMIT ?)"
+	one := "(" + d.selectHeads(b, mysqlByKey) + " WHERE r." + where + " AND open_key = ? ORDER BY seq LIMIT ?)"
 	return dialect.ReadHeads(ctx, db, dialect.Query{Text: one + strings.Repeat(" UNION ALL "+one, len(q.Keys)-1), Args: args})
 }
 
@@ -99,8 +100,8 @@ func (d *mysql) load(ctx context.Context, db dialect.Querier, b storage.Box, pla
 		for i, p := range part {
 			args[i] = p.seq
 		}
-		found, err := dialect.ReadHeads(ctx, db, dialect.Query{Text: d.selectHeads(b) + mysqlBySeq +
-			" WHERE seq IN (" + dialect.Placeholders(len(part)) + ") AND open_key IS NOT NULL ORDER BY open_key", Args: args})
+		found, err := dialect.ReadHeads(ctx, db, dialect.Query{Text: d.selectHeads(b, mysqlBySeq) +
+			" WHERE seq IN (" + dialect.Placeholders(len(part)) + ") AND open_key IS NOT NULL", Args: args})
 		for _, h := range found {
 			there[h.Seq] = true
 		}
@@ -119,18 +120,17 @@ func (d *mysql) load(ctx context.Context, db dialect.Querier, b storage.Box, pla
 // positionsOf finds the first rows of keys. Ordered by seq alone, MySQL 8.0 would sort all rows of each key.
 func (d *mysql) positionsOf(ctx context.Context, db dialect.Querier, b storage.Box, version string, q storage.HeadQuery) ([]keyPosition, error) {
 	where, args := d.keyQueue(b, version, q.Group, q.Subscriber)
-	keys := make([]any, len(q.Keys))
-	for i, key := range q.Keys {
-		keys[i] = hex.EncodeToString([]byte(key)) // as a value of a SELECT it would be a text of some character set
-	}
-	list := "SELECT UNHEX(?) AS v" + strings.Repeat(" UNION ALL SELECT UNHEX(?)", len(keys)-1)
+	list, keys := byteList(len(q.Keys), func(i int) []byte { return []byte(q.Keys[i]) })
 	var places []keyPosition
-	err := dialect.Query{Text: "SELECT v, s FROM (SELECT k.v, (SELECT seq FROM " + d.table(b) + mysqlByKey + " WHERE " + where +
-		" AND open_key = k.v ORDER BY open_key, seq LIMIT 1) AS s FROM (" + list + ") AS k) AS h WHERE s IS NOT NULL", Args: append(args, keys...)}.
+	err := dialect.Query{Text: "SELECT k.v, (SELECT seq FROM " + d.table(b) + mysqlByKey + " WHERE " + where +
+		" AND open_key = k.v ORDER BY open_key, seq LIMIT 1) FROM " + list + " AS k", Args: append(args, keys...)}.
 		Each(ctx, db, func(rows *sql.Rows) error {
-			var p keyPosition
-			err := rows.Scan(&p.key, &p.seq)
-			places = append(places, p)
+			var key []byte
+			var seq sql.NullInt64
+			err := rows.Scan(&key, &seq)
+			if seq.Valid {
+				places = append(places, keyPosition{key, seq.Int64})
+			}
 			return err
 		})
 	return places, err
@@ -144,7 +144,7 @@ func (d *mysql) positionsAfter(ctx context.Context, db dialect.Querier, b storag
 	last := []byte(q.After)
 	var places []keyPosition
 	const firstSkips, longKey = 8, 32 // a long key has that many entries or more
-	for skips, nextSkips, stretch := 0, firstSkips, 2*longKey; ; {
+	for skips, nextSkips, stretch := 0, firstSkips, longKey; ; {
 		n, known, entries := 0, len(places), stretch
 		if skips > 0 {
 			entries = 1
@@ -168,7 +168,7 @@ func (d *mysql) positionsAfter(ctx context.Context, db dialect.Querier, b storag
 		case skips > 0:
 			skips--
 		case len(places)-known <= entries/longKey:
-			skips, nextSkips, stretch = nextSkips, 4*nextSkips, 2*longKey
+			skips, nextSkips, stretch = nextSkips, 16*nextSkips, longKey
 		default:
 			nextSkips, stretch = firstSkips, mysqlStep
 		}

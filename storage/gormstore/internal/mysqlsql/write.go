@@ -15,12 +15,20 @@ import (
 // Each row names the clock once, because the expression is slow to parse.
 
 func (d *mysql) InsertOutbox(recs []*storage.Record, _ ...*storage.Record) dialect.Query {
+	return d.insertOutbox(recs, 0)
+}
+
+// insertOutbox gives the first record a seq, unless that is 0.
+func (d *mysql) insertOutbox(recs []*storage.Record, seq int64) dialect.Query {
 	var sb strings.Builder
-	withKey, key, more := dialect.HasKeys(recs), "", ""
+	withKey, columns, more := dialect.HasKeys(recs), "", ""
 	if withKey {
-		key, more = ", ordering_key", ",?"
+		columns, more = ", ordering_key", ",?"
 	}
-	sb.WriteString("INSERT INTO " + d.Tables().Published + " (added_at, updated_at, status, id, version, name, owner, headers, body, size, due_at" + key + ") VALUES ")
+	if seq != 0 {
+		columns, more = columns+", seq", more+",?"
+	}
+	sb.WriteString("INSERT INTO " + d.Tables().Published + " (added_at, updated_at, status, id, version, name, owner, headers, body, size, due_at" + columns + ") VALUES ")
 	args := make([]any, 0, 10*len(recs))
 	for i, r := range recs {
 		status, due, wait := dialect.InitialState(r)
@@ -40,13 +48,30 @@ func (d *mysql) InsertOutbox(recs []*storage.Record, _ ...*storage.Record) diale
 		if withKey {
 			args = append(args, dialect.NullableKey(r.Key))
 		}
+		if seq != 0 && i == 0 {
+			args = append(args, seq)
+		} else if seq != 0 {
+			args = append(args, nil)
+		}
 	}
 	return dialect.Query{Text: sb.String(), Args: args}
 }
 
+// DeleteAppended joins a list. With IN, the server scans a table of which the ids are a large
+// part, and so locks it against other publishers.
 func (d *mysql) DeleteAppended(ids []storage.ID) dialect.Query {
-	return dialect.Query{Text: "DELETE r FROM " + d.Tables().Published + " AS r" + mysqlByID + " WHERE id IN (" + dialect.Placeholders(len(ids)) + ") AND " +
-		d.inTransaction("1"), Args: dialect.IDArgs(ids)}
+	list, args := byteList(len(ids), func(i int) []byte { return ids[i][:] })
+	return dialect.Query{Text: "DELETE r FROM " + list + " AS k STRAIGHT_JOIN " + d.Tables().Published + " AS r" + mysqlByID +
+		" ON r.id = k.v WHERE " + d.inTransaction("1"), Args: args}
+}
+
+// byteList returns a derived table of n values in the column v. They are bound in hexadecimal, because a
+// value of a SELECT would be a text of some character set.
+func byteList(n int, value func(i int) []byte) (table string, args []any) {
+	for i := range n {
+		args = append(args, hex.EncodeToString(value(i)))
+	}
+	return "(SELECT UNHEX(?) AS v" + strings.Repeat(" UNION ALL SELECT UNHEX(?)", n-1) + ")", args
 }
 
 // InsertInbox relies on the affected-row count. If some rows exist, the slow path
