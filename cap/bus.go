@@ -155,7 +155,13 @@ func (b *Bus) Stop(ctx context.Context) error {
 		defaultBus.CompareAndSwap(b, nil)
 		return nil
 	}
+	finishing, hurry := context.WithCancel(wait)
+	defer hurry()
+	if ctx.Err() == nil { // otherwise end is short already
+		defer context.AfterFunc(ctx, hurry)()
+	}
 	err := e.stop(ctx, end, func(ctx context.Context) { b.drain(ctx, e) })
+	b.finishTransport(finishing)
 	b.engines.Store(nil)
 	defaultBus.CompareAndSwap(b, nil)
 	b.opts.Logger.LogAttrs(wait, slog.LevelInfo, "bus stopped", slog.Bool("clean", err == nil))

@@ -6,6 +6,9 @@ import (
 	"fmt"
 	"log/slog"
 	"time"
+
+	"github.com/capbus/gocap/internal/await"
+	"github.com/capbus/gocap/transport"
 )
 
 // ending is the schedule of a Stop.
@@ -123,6 +126,14 @@ func (b *Bus) drain(ctx context.Context, e *engines) {
 	}
 	if err := e.dispatcher.Drain(ctx); err != nil {
 		b.log.Warn(ctx, "stopping before the outbox is drained; another instance or the next start sends the rest", "", slog.Any("err", err))
+	}
+}
+
+// finishTransport lets the transport check the last messages. It comes after the release of the leases,
+// for which other instances wait.
+func (b *Bus) finishTransport(ctx context.Context) {
+	if f, ok := transport.As[transport.Finisher](b.opts.Transport); ok {
+		await.Done(ctx, leaveGrace, func() { f.Finish(ctx) })
 	}
 }
 

@@ -356,3 +356,33 @@ func TestStopReturnsInTimeWhateverTheStorageDoes(t *testing.T) {
 		})
 	}
 }
+
+// stuckFinisher ignores its context.
+type stuckFinisher struct {
+	*memqueue.Queue
+
+	called, release chan struct{}
+}
+
+func (f stuckFinisher) Finish(context.Context) {
+	close(f.called)
+	<-f.release
+}
+
+func TestFinisherCannotHoldUpStop(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		f := stuckFinisher{memqueue.New(memqueue.Config{}), make(chan struct{}), make(chan struct{})}
+		defer close(f.release)
+		r := newRig(t, cap.Options{Transport: f})
+		if err := r.Start(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		ctx, cancel := context.WithCancel(t.Context())
+		go func() { <-f.called; cancel() }()
+		began := time.Now()
+		if err := r.Stop(ctx); err != nil || ctx.Err() == nil || time.Since(began) > time.Second {
+			t.Errorf("Stop returned %v after %s; Finish was called: %t", err, time.Since(began), ctx.Err() != nil)
+		}
+	})
+}

@@ -23,6 +23,13 @@ type Auditor interface {
 	Audit(ctx context.Context) Findings
 }
 
+// Finisher is an optional interface for a transport that finds some losses only after a send.
+type Finisher interface {
+	// Finish makes the checks that are outstanding, and logs their results. Stop calls it after the
+	// last send, with its own deadline. The transport stays usable.
+	Finish(ctx context.Context)
+}
+
 // Findings is the result of an audit, as sentences for an operator.
 type Findings struct {
 	// Risks are settings that can lose messages. They become Health.Notes.

@@ -32,7 +32,10 @@ type route struct {
 
 	listing []subscription // the last one
 	listed  time.Time      // when it began
-	sent    time.Time      // when a message last counted as sent
+	failure error          // of the last attempt to list
+	sent    int            // how many messages have counted as sent
+	covered int            // how many of those a listing has followed
+	since   time.Time      // the others were sent after then
 
 	checked   time.Time // when the last successful check began
 	unchecked time.Time // when a message last counted as sent without one
@@ -41,7 +44,7 @@ type route struct {
 }
 
 func (t *Transport) routeOf(topic string) *route {
-	known, _ := t.routes.LoadOrStore(topic, &route{topic: topic})
+	known, _ := t.routes.LoadOrStore(topic, &route{topic: topic, since: time.Now()})
 	return known.(*route)
 }
 
@@ -57,7 +60,7 @@ func (r *route) changed(created time.Time) {
 func (r *route) deleted() (listed bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.expires, r.created, r.sent = time.Time{}, time.Time{}, time.Time{}
+	r.expires, r.created, r.covered = time.Time{}, time.Time{}, r.sent
 	return !r.listed.IsZero()
 }
 
@@ -65,7 +68,14 @@ func (r *route) deleted() (listed bool) {
 func (r *route) settled() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return !r.sent.After(r.listed)
+	return r.sent == r.covered
+}
+
+// unlistedMessages returns how many messages no listing has followed, and a time before the first.
+func (r *route) unlistedMessages() (n int, since string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.sent - r.covered, r.since.UTC().Format(time.RFC3339)
 }
 
 // listingDelay is how long SNS may take to list a new subscription.
@@ -76,7 +86,7 @@ var errNotListed = broker.Busy(errors.New("SNS does not list the new subscriptio
 // findTarget returns a subscription of the topic, or else a result of Send.
 func (t *Transport) findTarget(ctx context.Context, r *route) (subscription, error) {
 	r.mu.Lock()
-	began := time.Now()
+	began, sent := time.Now(), r.sent
 	previous, refusal, earlier, fresh := r.target, r.refusal, r.listing, began.Before(r.expires)
 	r.mu.Unlock()
 	if fresh {
@@ -86,6 +96,7 @@ func (t *Transport) findTarget(ctx context.Context, r *route) (subscription, err
 	if incomplete {
 		r.mu.Lock()
 		defer r.mu.Unlock()
+		r.failure = err
 		return subscription{}, t.delay(r, sendError(err))
 	}
 	if err != nil && kindOf(err) != missing {
@@ -97,7 +108,7 @@ func (t *Transport) findTarget(ctx context.Context, r *route) (subscription, err
 		target, refusal = t.chooseTarget(ctx, r.topic, all)
 	}
 	if gone && !slices.Contains(earlier, target) { // else the new target has got the messages
-		t.reportOrphan(ctx, r, previous)
+		t.reportOrphan(ctx, r, previous, all)
 		t.dropTarget(ctx, r, previous)
 	}
 	age := t.routeAge()
@@ -113,7 +124,7 @@ func (t *Transport) findTarget(ctx context.Context, r *route) (subscription, err
 		r.unchecked, r.resume = time.Time{}, time.Time{}
 	}
 	r.target, r.refusal, r.expires, r.listing, r.listed = target, refusal, time.Now().Add(age), all, began
-	r.delays = 0
+	r.delays, r.failure, r.covered, r.since = 0, nil, max(r.covered, sent), began
 	return target, refusal
 }
 
@@ -136,6 +147,7 @@ func (t *Transport) keepTarget(r *route, err error) (subscription, error) {
 	age := t.routeAge()
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	r.failure = err
 	if r.target.arn == "" {
 		known := t.knownTarget(r.topic)
 		if kind := kindOf(err); known.endpoint == "" || !r.listed.IsZero() || kind != throttled && kind != outage {
@@ -149,18 +161,19 @@ func (t *Transport) keepTarget(r *route, err error) (subscription, error) {
 
 // reportOrphan reports the messages that were checked against a subscription which the topic no longer
 // lists. AWS can keep those of a deleted topic for hours, and a new topic of that name does not use them.
-func (t *Transport) reportOrphan(ctx context.Context, r *route, target subscription) {
-	if target.arn == "" || r.settled() {
+func (t *Transport) reportOrphan(ctx context.Context, r *route, target subscription, all []subscription) {
+	n, since := r.unlistedMessages()
+	if n == 0 || target.endpoint == "" {
 		return
+	}
+	if target.arn == "" && slices.ContainsFunc(all, func(s subscription) bool { return s.endpoint == target.endpoint }) {
+		return // it is a knownTarget
 	}
 	if kind := kindOf(t.probe(ctx, target)); kind == missing || kind == denied {
 		return
 	}
-	r.mu.Lock()
-	since := r.listed
-	r.mu.Unlock()
-	t.auditor.Lost(ctx, "the SNS topic %s was deleted and created again, or has otherwise lost its subscription of %s; requeue the messages that were sent since %s",
-		r.topic, target.endpoint, since.UTC().Format(time.RFC3339))
+	t.auditor.Lost(ctx, "the SNS topic %s was deleted and created again, or has otherwise lost its subscription of %s; requeue the %d messages that were sent since %s",
+		r.topic, target.endpoint, n, since)
 }
 
 // rank is lower for a subscription that can be checked more fully. Only its owner may read one.
@@ -200,10 +213,10 @@ func (t *Transport) brokenTarget(topic string, s subscription, err error) error 
 		t.arn("sns", topic), s.endpoint, err))
 }
 
-// checkTarget returns a result for messages that SNS has confirmed, unless their target still exists.
+// checkTarget returns a result for n messages that SNS has confirmed, unless their target still exists.
 // Without an answer they count as sent: checks have a lower quota than messages, and on a slow
 // server the same messages would be repeated forever.
-func (t *Transport) checkTarget(ctx context.Context, r *route, target subscription) error {
+func (t *Transport) checkTarget(ctx context.Context, r *route, target subscription, n int) error {
 	if target.endpoint == "" {
 		return nil
 	}
@@ -230,7 +243,7 @@ func (t *Transport) checkTarget(ctx context.Context, r *route, target subscripti
 	default:
 		r.unchecked, r.trouble, r.resume = began, err, time.Now().Add(max(t.cfg.cacheAge(), 3*time.Since(began)))
 	}
-	r.sent = time.Now()
+	r.sent += n
 	return nil
 }
 

@@ -86,7 +86,7 @@ func (t *Transport) sendAll(ctx context.Context, byTopic map[string][]outgoing, 
 	_ = concurrently(topics, maxRequests, func(all []outgoing) error {
 		first := all[0]
 		if confirmed := slices.DeleteFunc(all, func(o outgoing) bool { return *o.result != nil }); len(confirmed) > 0 {
-			fail(confirmed, t.checkTarget(ctx, t.routeOf(first.topic), first.target))
+			fail(confirmed, t.checkTarget(ctx, t.routeOf(first.topic), first.target, len(confirmed)))
 		}
 		return nil
 	})
