@@ -66,9 +66,9 @@ func TestDuplicateBlocksNoOtherPublisher(t *testing.T) {
 func TestGivenIDStartsNoSnapshot(t *testing.T) {
 	t.Parallel()
 	single, s := twoServices(t)
-	t.Run("free connection", func(t *testing.T) { startsNoSnapshot(t, s, s) })
+	startsNoSnapshot(t, s, s)
 	sqltest.Exec(t, s, "DELETE FROM cap_published")
-	t.Run("one connection", func(t *testing.T) { startsNoSnapshot(t, single, s) })
+	startsNoSnapshot(t, single, s)
 }
 
 func startsNoSnapshot(t *testing.T, publisher, s *gormstore.Store) {
@@ -128,7 +128,7 @@ func publishBeside(t *testing.T, s *gormstore.Store, tx *sql.Tx, want int) {
 	other := beginAt(t, s, sql.LevelRepeatableRead)
 	must(t, sqltest.Bind(t, s, other).Append(t.Context(), withGivenID(), sqltest.Outgoing(0)))
 	must(t, errors.Join(other.Commit(), tx.Commit()))
-	if n := sqltest.Count(t, s, "SELECT count(*) FROM cap_published"); int(n) != want {
+	if n := sqltest.Count(t, s, "SELECT count(*) FROM cap_published"); n != want {
 		t.Errorf("%d rows are stored, want %d", n, want)
 	}
 }
