@@ -29,10 +29,14 @@ func refusalOf(err error) (refusal, bool) {
 		return refusal{}, false
 	}
 	const migrating = "the hash slot is migrating; if that persists, complete the resharding"
+	const quota = "raise the limits of the hosted server's plan"
 	for _, r := range []refusal{
 		{code: "OOM", transient: true, perKey: true, remedy: "raise maxmemory, or lower Config.Retention"},
 		{code: "NOREPLICAS", transient: true, remedy: "connect a replica, or lower min-replicas-to-write"},
 		{code: "max number of clients", transient: true, remedy: "raise maxclients"},
+		{code: "max requests limit exceeded", transient: true, remedy: quota},
+		{code: "max daily request limit exceeded", transient: true, remedy: quota},
+		{code: "max concurrent connections exceeded", transient: true, remedy: quota},
 		{code: "READONLY", transient: true, remedy: "the server is a replica; connect to the primary"},
 		{code: "MASTERDOWN", transient: true, remedy: "the server is a replica; connect to the primary"},
 		{code: "CLUSTERDOWN Hash slot not served", transient: true, remedy: "assign all hash slots to nodes"},
