@@ -83,6 +83,7 @@ func startsNoSnapshot(t *testing.T, publisher, s *gormstore.Store) {
 	if n := countIn(t, tx); n != 3 {
 		t.Errorf("the transaction sees %d messages, want 3", n)
 	}
+	must(t, tx.Commit())
 }
 
 func TestDeletedIDIsNoDuplicate(t *testing.T) {
