@@ -15,6 +15,8 @@ func (o Options) LogValue() slog.Value {
 		slog.String("Registry", kindOf(o.Registry)),
 		slog.Int("Subscriptions", len(o.Subscriptions)),
 		slog.Int("Middleware", len(o.Middleware)),
+		slog.Int("Schedules", len(o.Schedules)),
+		slog.Bool("Timers", o.Timers),
 		slog.String("TenantHeader", o.TenantHeader),
 		slog.String("Codec", kindOf(o.Codec)),
 		slog.Bool("ValidateMessages", o.ValidateMessages),

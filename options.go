@@ -40,6 +40,12 @@ type Options struct {
 	// Middleware wraps every handler, outside of the middleware of subscribe.With;
 	// the first is the outermost. Defaults to none.
 	Middleware []subscribe.Middleware
+	// Schedules are the recurring messages that this bus publishes while it runs. They need the
+	// table cap_schedules, which Start and Migrate then create. Defaults to none.
+	Schedules []Schedule `ignored:"true"`
+	// Timers allows cap.WithTimer and cap.CancelTimer. They need the same table, and a running bus
+	// with this option deletes the names that have expired. Defaults to false.
+	Timers bool
 	// TenantHeader is the exact name of the header that holds a message's tenant. Publish fills it from
 	// cap.ContextWithTenant, and handlers' contexts, replies, sagas, logs and spans carry it on. Tenants
 	// with waiting messages take turns, and never share a batch or an inbox transaction; messages without
@@ -307,7 +313,7 @@ func defaultGroup() string {
 
 // Validate returns every problem, joined, in the order of the fields; each is a
 // *FieldError. Adapters that have a Validate method are asked too. Transport may
-// be nil: Start refuses it.
+// be nil: Start refuses it. Only cap.New checks the timing and the payload of a schedule.
 func (o Options) Validate() error {
 	v := &validation{}
 	o = o.WithDefaults()
@@ -322,6 +328,7 @@ func (o Options) Validate() error {
 	for i, mw := range o.Middleware {
 		v.check(mw != nil, fmt.Sprintf("Middleware[%d]", i), "is nil")
 	}
+	o.checkSchedules(v)
 	v.check(validHeaderName(o.TenantHeader), "TenantHeader",
 		fmt.Sprintf("%.40q is not up to %d bytes of UTF-8 without NUL and without white space at its ends", o.TenantHeader, transport.MaxTopicBytes))
 	v.adapter("Codec", o.Codec)

@@ -43,7 +43,7 @@ func zeroIsDefault() []string {
 		"Storage", "Transport", // required
 		"Subscriptions", "Middleware", "TenantHeader", "OptionalTopics", "AlsoVersions", "GroupNamePrefix", "TopicNamePrefix", "RetryBackoff", "FailedThresholdCallback",
 		"UseStorageLock", "SendTrace", "HandleTrace", "AllowUnroutable", "HandlerTimeout", "RetryUndecodableFor", "KeepOnlyIDsFor", "SkipMigrations",
-		"ValidateMessages", "MapForeign",
+		"ValidateMessages", "MapForeign", "Schedules", "Timers",
 	}
 }
 
@@ -58,6 +58,7 @@ func filled(t *testing.T) gocap.Options {
 		Middleware:              []subscribe.Middleware{func(next subscribe.Handler) subscribe.Handler { return next }},
 		Codec:                   &someCodec{Password: secret},
 		Logger:                  slog.New(slog.DiscardHandler),
+		Schedules:               []gocap.Schedule{{Name: "nightly", Payload: secret}},
 		AlsoVersions:            []string{"v0"},
 		OptionalTopics:          []string{"*.drafted"},
 		AllowedReplyTopics:      []string{"quote.*"},

@@ -15,6 +15,7 @@ import (
 	"github.com/capbus/gocap/internal/clip"
 	"github.com/capbus/gocap/internal/connlimit"
 	"github.com/capbus/gocap/internal/ratelog"
+	"github.com/capbus/gocap/internal/schedule"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport"
@@ -46,6 +47,8 @@ type Bus struct {
 	emptyReplies  bool // Options.AllowedReplyTopics was empty but not nil
 	// byDefault: this bus serves cap.Subscribe, so it may be the default one.
 	byDefault bool
+	table     schedule.Table // zero if the storage has none
+	schedules []schedule.Declaration
 
 	// life is held by Start and Stop, one after another.
 	life    chan struct{}
@@ -66,7 +69,8 @@ type Bus struct {
 // default bus and Options.Registry is nil, it becomes the default one. The error
 // joins every *FieldError of the options.
 func New(opts Options) (*Bus, error) {
-	if err := opts.Validate(); err != nil {
+	calendars, err := parseCalendars(opts.Schedules)
+	if err := errors.Join(opts.Validate(), err); err != nil {
 		return nil, fmt.Errorf("cap: %w", err)
 	}
 	byDefault := opts.Registry == nil
@@ -86,6 +90,10 @@ func New(opts Options) (*Bus, error) {
 	b.advice.Log, b.intervalGiven, b.emptyReplies = opts.Logger, intervalGiven, emptyReplies
 	b.traits = sync.OnceValue(func() transport.Traits { return b.opts.Transport.Traits() })
 	b.validator, _ = transport.As[transport.Validator](opts.Transport)
+	b.table, _ = schedule.Open(opts.Storage) // Validate has refused the options that would need it
+	if err := b.declareSchedules(calendars); err != nil {
+		return nil, fmt.Errorf("cap: %w", err)
+	}
 	b.offer()
 	return b, nil
 }
@@ -196,7 +204,12 @@ func (b *Bus) Migrate(ctx context.Context) error {
 
 func (b *Bus) migrate(ctx context.Context) error {
 	if m, ok := storage.As[storage.Migrator](b.opts.Storage); ok {
-		return m.Migrate(ctx)
+		if err := m.Migrate(ctx); err != nil {
+			return err
+		}
+	}
+	if b.usesScheduleTable() {
+		return b.table.MigrateSchedules(ctx)
 	}
 	return nil
 }
@@ -234,6 +247,7 @@ func (b *Bus) Wake() {
 		e.dispatcher.Order().Kick()
 		e.handleOrder.Kick()
 		e.consumer.Wake()
+		e.scheduler.Kick()
 	}
 }
 

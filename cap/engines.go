@@ -15,6 +15,7 @@ import (
 	"github.com/capbus/gocap/internal/consumer"
 	"github.com/capbus/gocap/internal/engine"
 	"github.com/capbus/gocap/internal/extension"
+	"github.com/capbus/gocap/internal/schedule"
 	"github.com/capbus/gocap/internal/tenant"
 	"github.com/capbus/gocap/internal/unroutable"
 	"github.com/capbus/gocap/processor"
@@ -48,6 +49,7 @@ type engines struct {
 	collector              *processor.Collector
 	extensions             []extension.Extension
 	extensionLoops         []func(context.Context)
+	scheduler              *schedule.Scheduler // may be nil
 	reporter               *reporter
 	release                func()     // the registry
 	local                  localQueue // zero unless the transport is in process
@@ -117,6 +119,9 @@ func (b *Bus) join(ctx context.Context, e *engines, subs []subscribe.Subscriptio
 	if err := b.prepareExtensions(ctx, e); err != nil {
 		return err
 	}
+	if err := b.prepareSchedules(ctx, e); err != nil {
+		return err
+	}
 	if len(e.consumer.Groups()) > 0 {
 		e.migrateTenants = b.startTenantMigration(ctx)
 	}
@@ -142,6 +147,7 @@ func (b *Bus) join(ctx context.Context, e *engines, subs []subscribe.Subscriptio
 	}
 	b.warnOfSharedTables(ctx, e)
 	b.adviseOnWrappers(e.handling.Current())
+	b.announceSchedules(ctx, e)
 	return nil
 }
 

@@ -34,6 +34,7 @@ type ModuleParams struct {
 	Transport     transport.Transport      `optional:"true"`
 	Logger        *slog.Logger             `optional:"true"`
 	Subscriptions []subscribe.Subscription `group:"cap.subscriptions"`
+	Schedules     []Schedule               `group:"cap.schedules"`
 }
 
 // ModuleResult is what Module provides.
@@ -85,6 +86,7 @@ func (p ModuleParams) options() (Options, error) {
 		required(o.Transport, "Transport", "transport.Transport"),
 	)
 	o.Subscriptions = slices.Concat(o.Subscriptions, p.Subscriptions)
+	o.Schedules = slices.Concat(o.Schedules, p.Schedules)
 	return o, err
 }
 
@@ -151,6 +153,16 @@ func Handlers(ctors ...any) fx.Option {
 		opts = append(opts, fx.Provide(fx.Annotate(ctor, fx.ResultTags(tag)), fx.Private))
 	}
 	return fx.Options(append(opts, fx.Invoke(fx.Annotate(serve, fx.ParamTags("", `optional:"true"`, group))))...)
+}
+
+// Schedules adds recurring messages to Options.Schedules of the bus of Module, and makes fx build
+// that bus. A constructor can do the same with a result in the value group cap.schedules, which every
+// bus that sees it declares.
+func Schedules(schedules ...Schedule) fx.Option {
+	return fx.Options(
+		fx.Provide(fx.Annotate(func() []Schedule { return schedules }, fx.ResultTags(`group:"cap.schedules,flatten"`))),
+		fx.Invoke(func(*Bus) {}),
+	)
 }
 
 // serve gives the bus the subscriptions of one call of Handlers. The bus does not

@@ -96,17 +96,10 @@ func (b *Bus) publish(ctx context.Context, tx Tx, msgs []Outgoing) (err error) {
 		}
 		return err
 	}
-	if carried := ctx.Value(txKey{}); isNil(tx) && !isNil(carried) {
-		tx = carried
-	}
 	owner := b.owner()
 	recs, drafts := make([]*storage.Record, len(msgs)), make([]Message, len(msgs))
-	for i, m := range msgs {
-		if recs[i], drafts[i], err = b.draft(m, owner); err != nil {
-			return messageError(msgs, i, err)
-		}
-	}
-	if err := b.addTenant(ctx, drafts); err != nil {
+	timers, err := b.draftAll(ctx, msgs, owner, recs, drafts)
+	if err != nil {
 		return err
 	}
 	if done := b.tracePublish(ctx, drafts); done != nil {
@@ -132,18 +125,36 @@ func (b *Bus) publish(ctx context.Context, tx Tx, msgs []Outgoing) (err error) {
 	if e := b.engines.Load(); e != nil {
 		e.dispatcher.Published(recs)
 	}
-	if _, own := tx.(noTx); own {
-		return b.publishNow(ctx, recs, written)
-	}
-	w, err := b.writer(ctx, tx)
-	if err != nil {
+	w, err := b.write(ctx, tx, func(w storage.Writer, tx Tx) error {
+		_, err := b.appendWithTimers(ctx, w, tx, recs, timers)
 		return err
+	})
+	switch {
+	case err != nil:
+	case w == nil:
+		b.committed(written)
+	default:
+		b.watch(w, written)
 	}
-	if err := w.Append(ctx, recs...); err != nil {
-		return err
+	return err
+}
+
+// draftAll fills recs and drafts, and returns the timers of the messages.
+func (b *Bus) draftAll(ctx context.Context, msgs []Outgoing, owner int64, recs []*storage.Record, drafts []Message) (timers []timer, err error) {
+	for i, m := range msgs {
+		var d draft
+		if recs[i], d, err = b.draft(m, owner); err != nil {
+			return nil, messageError(msgs, i, err)
+		}
+		drafts[i] = d.Message
+		if err := b.addTenant(ctx, drafts[i:i+1]); err != nil {
+			return nil, err
+		}
+		if d.timer != "" {
+			timers = append(timers, b.timersNamed(d.Headers[b.opts.TenantHeader], d.timer, recs[i])...)
+		}
 	}
-	b.watch(w, written)
-	return nil
+	return timers, nil
 }
 
 // messageError names the message of a batch that caused err.
@@ -163,26 +174,34 @@ func untilDue(rec *storage.Record) time.Duration {
 	return time.Until(rec.DueAt)
 }
 
-// publishNow writes the records in a transaction of their own.
-func (b *Bus) publishNow(ctx context.Context, recs []*storage.Record, written processor.Written) error {
-	return backoff.RepeatTx(ctx, func() error { return b.publishOnce(ctx, recs, written) }, storage.ErrConflict, storage.ErrInterrupted)
+// write calls f in the transaction that tx stands for, and returns its writer. For NoTx it begins and
+// commits one, may call f several times, and returns nil. If f gets no tx, its writer is a storage.Tx.
+func (b *Bus) write(ctx context.Context, tx Tx, f func(w storage.Writer, tx Tx) error) (storage.Writer, error) {
+	if carried := ctx.Value(txKey{}); isNil(tx) && !isNil(carried) {
+		tx = carried
+	}
+	if _, own := tx.(noTx); own {
+		return nil, backoff.RepeatTx(ctx, func() error { return b.writeOnce(ctx, f) }, storage.ErrConflict, storage.ErrInterrupted)
+	}
+	w, err := b.writer(ctx, tx)
+	if err != nil {
+		return nil, err
+	}
+	return w, f(w, tx)
 }
 
-func (b *Bus) publishOnce(ctx context.Context, recs []*storage.Record, written processor.Written) error {
+func (b *Bus) writeOnce(ctx context.Context, f func(w storage.Writer, tx Tx) error) error {
 	tx, err := b.opts.Storage.Begin(storage.ContextWithIsolation(ctx, sql.LevelReadCommitted))
 	if err != nil {
 		return err
 	}
-	err = tx.Append(ctx, recs...)
-	if err == nil {
+	if err = f(tx, nil); err == nil {
 		err = tx.Commit()
 	}
 	if err != nil {
 		_ = tx.Rollback() // the first error is more informative
-		return err
 	}
-	b.committed(written)
-	return nil
+	return err
 }
 
 // writer finds the transaction: tx, else the inbox transaction of the handler

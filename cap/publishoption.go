@@ -23,8 +23,12 @@ type publishOptions struct {
 	delay   time.Duration
 	dueAt   time.Time
 	key     string
+	timer   string
 	codec   transport.Codec // nil: the bus's
 	errs    []error
+
+	topicKey *string // that of a Topic
+	noKey    bool
 
 	event     *cloudevent.Event
 	eventMode cloudevent.Mode
@@ -159,6 +163,12 @@ func WithKey(key string) PublishOption {
 	}
 }
 
+// WithoutKey publishes a message of a Topic without the key that Topic.Key derives, and so outside the
+// order of that key. It allows WithDelay, WithDueAt and WithTimer on such a topic.
+func WithoutKey() PublishOption {
+	return func(o *publishOptions) { o.noKey = true }
+}
+
 // WithCodec sets the codec for this message, such as transport.Bytes. Its handlers need
 // the same one (subscribe.Codec), because no header names it.
 func WithCodec(c transport.Codec) PublishOption {
@@ -167,6 +177,29 @@ func WithCodec(c transport.Codec) PublishOption {
 			o.fail("WithCodec: the codec is nil")
 		}
 		o.codec = c
+	}
+}
+
+// resolve applies the key of a Topic, and refuses options that exclude each other.
+func (o *publishOptions) resolve() {
+	if o.noKey && o.key != "" {
+		o.fail("WithKey and WithoutKey exclude each other")
+	}
+	remedy := ""
+	if o.topicKey != nil && o.key == "" && !o.noKey {
+		WithKey(*o.topicKey)(o)
+		remedy = "; add WithoutKey to publish it without the key of its Topic"
+	}
+	if o.delay > 0 && !o.dueAt.IsZero() {
+		o.fail("WithDelay and WithDueAt exclude each other")
+	}
+	if o.key != "" && (o.delay > 0 || !o.dueAt.IsZero()) {
+		o.fail("WithKey excludes WithDelay and WithDueAt: one delayed message would hold up all that follow with its key%s", remedy)
+	} else if o.key != "" && o.timer != "" {
+		o.fail("WithKey excludes WithTimer, which is for delayed messages%s", remedy)
+	}
+	if o.timer != "" && o.given {
+		o.fail("WithTimer excludes WithID: subscribers would drop every later message of the timer as a duplicate")
 	}
 }
 

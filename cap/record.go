@@ -14,58 +14,63 @@ import (
 	"github.com/capbus/gocap/transport"
 )
 
+// draft is a message before the trace hooks, with the name of its timer, if any.
+type draft struct {
+	Message
+
+	timer string
+}
+
 // draft checks a message and returns its row without headers, because hooks may still add to
 // those of the returned message.
-func (b *Bus) draft(m Outgoing, owner int64) (*storage.Record, Message, error) {
+func (b *Bus) draft(m Outgoing, owner int64) (*storage.Record, draft, error) {
 	topic := m.Topic
 	if b.opts.TopicNamePrefix != "" && topic != "" {
 		topic = b.opts.TopicNamePrefix + "." + topic
 	}
 	if err := b.checkTopic(topic); err != nil {
-		return nil, Message{}, err
+		return nil, draft{}, err
 	}
 	o := publishOptions{id: ids.New()}
 	for _, opt := range m.Opts {
 		if opt == nil {
-			return nil, Message{}, errors.New("a PublishOption is nil")
+			return nil, draft{}, errors.New("a PublishOption is nil")
 		}
 		opt(&o)
 	}
-	if o.delay > 0 && !o.dueAt.IsZero() {
-		o.fail("WithDelay and WithDueAt exclude each other")
-	}
-	if o.key != "" && (o.delay > 0 || !o.dueAt.IsZero()) {
-		o.fail("WithKey excludes WithDelay and WithDueAt: one delayed message would hold up all that follow with its key")
+	o.resolve()
+	if o.timer != "" && !b.opts.Timers {
+		o.fail("WithTimer: %w", errNoTimers)
 	}
 	if n := len(o.headers); n > b.opts.MaxHeaders && n-countCauseHeaders(o.headers) > b.opts.MaxHeaders {
 		o.fail("message has %d headers; at most %d are allowed (Options.MaxHeaders)", n, b.opts.MaxHeaders)
 	}
 	if len(o.errs) > 0 {
-		return nil, Message{}, errors.Join(o.errs...)
+		return nil, draft{}, errors.Join(o.errs...)
 	}
 	if o.codec == nil {
 		o.codec = b.opts.Codec
 	}
 	body, err := b.encode(m.Msg, o.codec)
 	if err != nil {
-		return nil, Message{}, err
+		return nil, draft{}, err
 	}
 	b.adviseOnBody(m, body)
 	now := time.Now()
 	if o.event != nil {
 		if body, err = o.wrap(topic, typeName(m.Msg), body, now); err != nil {
-			return nil, Message{}, err
+			return nil, draft{}, err
 		}
 	}
 	if err := b.checkSize(body); err != nil {
-		return nil, Message{}, err
+		return nil, draft{}, err
 	}
 	headers := o.headersOf(topic, typeName(m.Msg), now)
 	rec := &storage.Record{
 		ID: o.id, GivenID: o.given, Version: b.opts.Version, Topic: topic, Owner: owner,
 		Body: body, Delay: o.delay, DueAt: o.dueAt, Key: o.key,
 	}
-	return rec, Message{ID: headers[transport.HeaderID], Topic: topic, Headers: headers, Body: body}, nil
+	return rec, draft{Message{ID: headers[transport.HeaderID], Topic: topic, Headers: headers, Body: body}, o.timer}, nil
 }
 
 // encodeHeaders checks the final headers of a message, and returns them as they are stored.

@@ -12,7 +12,7 @@ import (
 //	var OrderPlaced = cap.Topic[Order]{Name: "order.placed"}
 type Topic[T any] struct {
 	Name string
-	// Key derives the ordering key of a message; see WithKey. It may be nil.
+	// Key derives the ordering key of a message; see WithKey and WithoutKey. It may be nil.
 	Key func(T) string
 }
 
@@ -35,7 +35,8 @@ func (t Topic[T]) options(msg T, opts []PublishOption) []PublishOption {
 	if t.Key == nil {
 		return opts
 	}
-	return append([]PublishOption{WithKey(t.Key(msg))}, opts...)
+	key := t.Key(msg)
+	return append([]PublishOption{func(o *publishOptions) { o.topicKey = &key }}, opts...)
 }
 
 // Subscribe is like the function Subscribe.

@@ -21,6 +21,12 @@ const (
 	HeaderCauseGroup = "cap-cause-group" // the handler's group
 )
 
+// The headers of a message that a schedule has published.
+const (
+	HeaderSchedule      = "cap-schedule"       // the schedule's name
+	HeaderScheduledTime = "cap-scheduled-time" // the time of the occurrence; RFC 3339, UTC
+)
+
 // MaxTopicBytes is the longest topic and group name: the width of the table
 // columns and of AMQP short strings.
 const MaxTopicBytes = 255

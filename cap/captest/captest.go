@@ -1,7 +1,6 @@
 // Package captest runs a bus in a test: on the memory adapters, with a registry of
 // its own, stopped when the test ends. It needs no server, tests may run in
-// parallel, and inside a testing/synctest bubble hours of retries take
-// milliseconds (make the bus inside the bubble, too).
+// parallel, and with Advance hours of delays and retries take milliseconds.
 //
 //	bus := captest.New(t, subscribe.To("order.placed", shop.charge))
 //	...
@@ -46,8 +45,9 @@ func New(tb testing.TB, subs ...subscribe.Subscription) *cap.Bus {
 //
 // What handlers write through gorm needs a storage of it, such as
 // sqlite.Open(":memory:", sqlite.Config{}). Retries and delays go by the clock of
-// that database, not by that of a synctest bubble: set RetryBackoff to wait for
-// nothing, outside of a bubble.
+// that database, not by that of a synctest bubble: use Advance, outside of a bubble.
+//
+// Timers need Options.Timers, as they do in production.
 func NewWith(tb testing.TB, change func(o *cap.Options), subs ...subscribe.Subscription) *cap.Bus {
 	tb.Helper()
 	const kept = 10 * 365 * 24 * time.Hour

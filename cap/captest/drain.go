@@ -18,9 +18,8 @@ const (
 )
 
 // Drain waits until every due message is sent and handled, including those that
-// handlers publish. It does not wait for delayed, retrying or unroutable messages, or
-// those behind them with the same key. Under testing/synctest, sleep until they are
-// due and drain again.
+// handlers and schedules publish. It does not wait for delayed, retrying or unroutable messages, or
+// those behind them with the same key: Advance makes them due, and RequireHandled reports failures.
 //
 // It fails the test, listing the pending messages, after a minute or if the bus is not
 // running.
@@ -50,14 +49,21 @@ func Drain(tb testing.TB, bus *cap.Bus) {
 
 // snapshot holds the messages that are due or in flight, and the newest message of each box.
 type snapshot struct {
-	due    []*operator.Message
-	newest [2]string
+	due       []*operator.Message
+	newest    [2]string
+	schedules []string // the names of those that are due
 }
 
 // takeSnapshot reads the outbox first: what is sent meanwhile is in the inbox then.
 func takeSnapshot(tb testing.TB, bus *cap.Bus) snapshot {
 	tb.Helper()
 	var s snapshot
+	rows, now := schedulesOf(tb, bus)
+	for _, row := range rows {
+		if row.Due(now) {
+			s.schedules = append(s.schedules, row.Name)
+		}
+	}
 	for i, box := range []operator.Box{operator.Published, operator.Received} {
 		s.newest[i] = newest(tb, bus, box)
 		waits := map[string]bool{} // keys whose first message is due later
@@ -96,11 +102,14 @@ func newest(tb testing.TB, bus *cap.Bus, box operator.Box) string {
 }
 
 func (s snapshot) same(o snapshot) bool {
-	return len(s.due) == 0 && len(o.due) == 0 && s.newest == o.newest
+	return len(s.due)+len(o.due)+len(s.schedules)+len(o.schedules) == 0 && s.newest == o.newest
 }
 
 func (s snapshot) String() string {
 	var text strings.Builder
+	for _, name := range s.schedules {
+		fmt.Fprintf(&text, "\n\tschedule %q", name)
+	}
 	for _, m := range s.due[:min(len(s.due), maxQuoted)] {
 		fmt.Fprintf(&text, "\n\t%s %s of topic %q", m.Box, m.ID, m.Topic)
 		if m.Box == operator.Received.String() {

@@ -27,6 +27,7 @@ const module = "github.com/capbus/gocap"
 
 // Modules of others, by the name they have in the table.
 const (
+	modCron   = "github.com/netresearch/go-cron"
 	modFx     = "go.uber.org/fx"
 	modGoleak = "go.uber.org/goleak"
 	modGorm   = "gorm.io/gorm"
@@ -71,6 +72,8 @@ func table() []row {
 		{pkg: "internal/mysqlpool", ours: []string{"internal/*"}, mods: []string{"*"}},
 		{pkg: "internal/cmd/*", ours: []string{"internal/*"}, mods: []string{"*"}},
 		{pkg: "internal/engine", ours: []string{"storage", "internal/*", "internal/metadata"}, testOurs: []string{"storage/memstore", faultstore}},
+		{pkg: "internal/schedule", ours: []string{"storage", "internal/*", "internal/engine"}},
+		{pkg: "internal/calendar", mods: []string{modCron}},
 		{pkg: "internal/limit", ours: []string{"storage", "internal/*"}},
 		{pkg: faultstore, ours: []string{"storage"}, testOurs: []string{"storage/memstore"}},
 		{pkg: "internal/simulation", testOurs: []string{
@@ -89,23 +92,23 @@ func table() []row {
 
 		// What people do to messages, on the storage alone.
 		{pkg: "internal/metadata", ours: []string{"storage", "internal/*"}},
-		{pkg: "operator", ours: []string{"storage", "transport", "internal/*", "internal/metadata", "internal/sagamarker", "saga/sagastate"}, testOurs: []string{"storage/memstore"}},
+		{pkg: "operator", ours: []string{"storage", "transport", "internal/*", "internal/metadata", "internal/schedule", "internal/sagamarker", "saga/sagastate"}, testOurs: []string{"storage/memstore"}},
 		{pkg: "operator/internal/bustest", testOurs: []string{"cap", "operator", "subscribe", "transport", "internal/faultstore", "storage/memstore", "transport/memqueue"}},
 
 		// Options, and the facade.
-		{pkg: ".", ours: library()},
+		{pkg: ".", ours: append(library(), "internal/schedule")},
 		{
 			// Its tests with a database stand in integration/: a test import of a
 			// driver is downloaded by every user's go mod tidy (348 MB instead of
 			// 19 MB, measured with SQLite).
 			pkg:      "cap",
-			ours:     append([]string{".", "operator", "internal/metadata"}, library()...),
+			ours:     append([]string{".", "operator", "internal/metadata", "internal/schedule", "internal/calendar"}, library()...),
 			testOurs: []string{"storage/memstore", "transport/memqueue", faultstore},
 			files:    []fileRow{{names: []string{"fx.go", "fx_adapter.go", "*fx*_test.go"}, mods: []string{modFx}}},
 		},
 		{
 			pkg:      "cap/captest",
-			ours:     append([]string{".", "cap", "operator", "storage/memstore", "transport/memqueue"}, library()...),
+			ours:     append([]string{".", "cap", "operator", "internal/schedule", "storage/memstore", "transport/memqueue"}, library()...),
 			testOurs: []string{faultstore},
 		},
 

@@ -55,6 +55,15 @@ type Hooks struct {
 	SagaDefinitions func(ctx context.Context, name, status string) ([]string, error)
 	PurgeSagas      func(ctx context.Context, limit int) (int, error)
 
+	MigrateSchedules func(ctx context.Context) error
+	LockTimer        func(ctx context.Context, tx any, name string) error
+	SetTimer         func(ctx context.Context, tx any, name string, rec *storage.Record) (bool, error)
+	Schedules        func(ctx context.Context) ([]storage.ScheduleRecord, time.Time, error)
+	SaveSchedule     func(ctx context.Context, tx storage.Tx, r storage.ScheduleRecord, previous int64) (bool, error)
+	LiveOwners       func(ctx context.Context) ([]int64, error)
+	PurgeSchedules   func(ctx context.Context, limit int) (int, error)
+	Advance          func(ctx context.Context, d time.Duration) error
+
 	// The hooks of a member also receive the wrapped member, whose methods call no hook.
 	Accept    func(ctx context.Context, m Member, recs []*storage.Record) ([]*storage.Record, error)
 	Due       func(ctx context.Context, m Member, q storage.Query) ([]*storage.Record, time.Duration, error)

@@ -31,6 +31,8 @@ const (
 	SubscriberLister
 	Metadata
 	SagaStore
+	ScheduleStore
+	Advancer
 	Canceler
 	Compactor
 	Glancer
@@ -45,7 +47,7 @@ const (
 	// AllOptional leaves only what every storage must implement.
 	AllOptional = ofStorage | ofMember | ofWriter
 
-	ofStorage = Compactor | TenantMigrator | TenantSearcher |
+	ofStorage = ScheduleStore | Advancer | Compactor | TenantMigrator | TenantSearcher |
 		Migrator | TxLimiter | TxExpirer | Locker | Isolator | BatchSettler | Auditor | Inspector | InstanceLister | Operator | Searcher | Controller | Replayer | SubscriberLister | Metadata | SagaStore | Canceler
 	ofMember = Glancer | Sharer | TenantPoller
 	ofWriter = EndNotifier | EndProber | EndLearner
@@ -70,6 +72,8 @@ var optionalTypes = sync.OnceValue(func() map[Interfaces]reflect.Type { //nolint
 		SubscriberLister: reflect.TypeFor[storage.SubscriberLister](),
 		Metadata:         reflect.TypeFor[storage.Metadata](),
 		SagaStore:        reflect.TypeFor[storage.SagaStore](),
+		ScheduleStore:    reflect.TypeFor[storage.ScheduleStore](),
+		Advancer:         reflect.TypeFor[storage.Advancer](),
 		Canceler:         reflect.TypeFor[storage.Canceler](),
 		Compactor:        reflect.TypeFor[storage.Compactor](),
 		Glancer:          reflect.TypeFor[storage.Glancer](),
@@ -104,6 +108,7 @@ func implemented(v any) Interfaces {
 		has[storage.SagaStore](v, SagaStore) | has[storage.Glancer](v, Glancer) | has[storage.Sharer](v, Sharer) |
 		has[storage.TenantPoller](v, TenantPoller) | has[storage.TenantMigrator](v, TenantMigrator) | has[storage.TenantSearcher](v, TenantSearcher) |
 		has[storage.TxExpirer](v, TxExpirer) | has[storage.Controller](v, Controller) | has[storage.Replayer](v, Replayer) | has[storage.Canceler](v, Canceler) |
+		has[storage.ScheduleStore](v, ScheduleStore) | has[storage.Advancer](v, Advancer) |
 		has[storage.Compactor](v, Compactor) | has[storage.EndNotifier](v, EndNotifier) | has[storage.EndProber](v, EndProber) | has[storage.EndLearner](v, EndLearner)
 }
 

@@ -41,7 +41,7 @@ func (s *Store) MissingGrants(ctx context.Context) ([]Grant, error) {
 	}
 	// MySQL denies access to a table that does not exist, and hides one without any grant.
 	if s.d.Name() != "mysql" {
-		list = append(list, Migration{Up: s.plain.Sagas().Create()})
+		list = append(list, Migration{Up: s.plain.Sagas().Create()}, Migration{Up: s.plain.Schedules().Create()})
 	}
 	var missing []Grant
 	for _, m := range list {

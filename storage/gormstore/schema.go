@@ -60,6 +60,7 @@ func (s *Store) expectedSchema() (schema, error) {
 	}
 	want, extra := make(schema), make(schema)
 	extra.define(d.Sagas().Create(), "")
+	extra.define(d.Schedules().Create(), "")
 	for _, m := range list {
 		if optional(m) {
 			extra.define(m.Up, "")

@@ -21,17 +21,22 @@ func (s *Store) CancelDelayed(ctx context.Context, tx any, id storage.ID) (delet
 	if err := t.usable(ctx); err != nil {
 		return false, fmt.Errorf("memstore: cancel: %w", err)
 	}
-	waits := func(r *row) bool { return r != nil && r.ID == id && r.Status == storage.Delayed && r.due > s.now() }
+	return t.cancelDelayed(id), nil
+}
+
+// cancelDelayed is called with s.mu held.
+func (t *Tx) cancelDelayed(id storage.ID) (deleted bool) {
+	waits := func(r *row) bool { return r != nil && r.ID == id && r.Status == storage.Delayed && r.due > t.s.now() }
 	if i := slices.IndexFunc(t.rows, waits); i >= 0 {
 		t.rows = slices.Delete(t.rows, i, i+1)
 		delete(t.ids, id)
-		return true, nil
+		return true
 	}
 	r := t.committedRow(id)
 	if deleted = waits(r); deleted {
 		t.cancelled = append(t.cancelled, r)
 	}
-	return deleted, nil
+	return deleted
 }
 
 // committedRow returns a committed outbox row that the transaction has not cancelled, or nil.

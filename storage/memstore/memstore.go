@@ -40,6 +40,7 @@ type Store struct {
 
 	sagas     map[storage.SagaKey]*sagaRow
 	sagaLocks map[storage.SagaKey]*sagaLock
+	schedules map[scheduleKey]scheduleRow
 }
 
 var _ storage.Storage = (*Store)(nil)
@@ -56,6 +57,7 @@ func New(_ Config) *Store {
 
 		sagas:     map[storage.SagaKey]*sagaRow{},
 		sagaLocks: map[storage.SagaKey]*sagaLock{},
+		schedules: map[scheduleKey]scheduleRow{},
 	}
 }
 

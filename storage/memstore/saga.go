@@ -40,7 +40,7 @@ func (s *Store) withSaga(ctx context.Context, tx any, key storage.SagaKey, f fun
 	defer s.mu.Unlock()
 	for {
 		if err := t.usable(ctx); err != nil {
-			return fmt.Errorf("memstore: lock saga: %w", err)
+			return fmt.Errorf("memstore: lock row: %w", err)
 		}
 		l := s.sagaLocks[key]
 		if l == nil {
@@ -52,7 +52,7 @@ func (s *Store) withSaga(ctx context.Context, tx any, key storage.SagaKey, f fun
 			return nil
 		}
 		if leadsTo(l, t) {
-			return fmt.Errorf("memstore: lock saga: deadlock: %w", storage.ErrConflict)
+			return fmt.Errorf("memstore: lock row: deadlock: %w", storage.ErrConflict)
 		}
 		t.awaited = l
 		s.mu.Unlock()

@@ -4,6 +4,7 @@ import (
 	"context"
 	"database/sql"
 	"fmt"
+	"maps"
 	"reflect"
 	"sync"
 
@@ -22,6 +23,7 @@ type Tx struct {
 	cancelled []*row
 	ids       map[storage.ID]bool
 	settles   []settlement
+	schedules map[scheduleKey]scheduleRow
 	sagaKeys  []storage.SagaKey // locked
 	awaited   *sagaLock         // for which it waits
 	lost      bool              // a Settle has failed: it can only be rolled back
@@ -192,6 +194,7 @@ func (t *Tx) apply() {
 	for _, st := range t.settles {
 		st.m.settle(st.o, now)
 	}
+	maps.Copy(t.s.schedules, t.schedules)
 }
 
 func (t *Tx) conflict() error {

@@ -14,9 +14,7 @@ func (s *Store) CancelDelayed(ctx context.Context, tx any, id storage.ID) (delet
 	w, err := s.bind(tx)
 	if err == nil {
 		err = w.run(ctx, func(ctx context.Context) error {
-			outbox, _ := s.box(storage.Outbox)
-			ids, err := s.remove(ctx, outbox, bson.M{"_id": inIDs([]storage.ID{id}), "status": storage.Delayed, "$expr": bson.M{"$gt": bson.A{"$due", "$$NOW"}}})
-			deleted = len(ids) > 0
+			deleted, err = s.cancelDelayed(ctx, id)
 			return err
 		})
 	}
@@ -24,4 +22,9 @@ func (s *Store) CancelDelayed(ctx context.Context, tx any, id storage.ID) (delet
 		return false, fmt.Errorf("mongodb: cancel: %w", err)
 	}
 	return deleted, nil
+}
+
+func (s *Store) cancelDelayed(ctx context.Context, id storage.ID) (deleted bool, err error) {
+	ids, err := s.remove(ctx, s.outbox, bson.M{"_id": inIDs([]storage.ID{id}), "status": storage.Delayed, "$expr": bson.M{"$gt": bson.A{"$due", "$$NOW"}}})
+	return len(ids) > 0, err
 }

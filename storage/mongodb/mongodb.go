@@ -60,8 +60,8 @@ type Store struct {
 	ownsClient bool
 	err        error // of the arguments of New; every call returns it
 
-	outbox, inbox                                         *box
-	chunks, instances, locks, metadata, migrations, sagas *mongo.Collection
+	outbox, inbox                                                    *box
+	chunks, instances, locks, metadata, migrations, sagas, schedules *mongo.Collection
 
 	clock  clock
 	causal causality
@@ -71,9 +71,9 @@ type Store struct {
 	defaultConcern atomic.Pointer[defaultConcern]
 	txLifetime     atomic.Int64 // in seconds; 0 if it is unknown
 
-	verified atomic.Bool // the server and the schema were checked, and no lease was lost since
-	hasSagas atomic.Bool
-	hasKeys  atomic.Bool // it has written or read a message with an ordering key
+	verified               atomic.Bool // the server and the schema were checked, and no lease was lost since
+	hasSagas, hasSchedules atomic.Bool
+	hasKeys                atomic.Bool // it has written or read a message with an ordering key
 }
 
 // box is the collection of the outbox or the inbox.
@@ -160,6 +160,7 @@ func New(db *mongo.Database, cfg Config) *Store {
 	s.outbox, s.inbox = newBox("published"), newBox("received")
 	s.chunks, s.instances, s.locks = collection("chunks", majority), collection("instances", majority), collection("locks", majority)
 	s.metadata, s.migrations, s.sagas = collection("metadata", majority), collection("migrations", majority), collection("sagas", majority)
+	s.schedules = collection("schedules", majority)
 	return s
 }
 

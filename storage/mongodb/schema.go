@@ -227,7 +227,7 @@ func (s *Store) checkSchema(ctx context.Context, steps []migration) error {
 			absent := mapped(diff.absent, func(c collectionSchema) string {
 				return fmt.Sprint(c.Name(), " ", mapped(c.indexes, func(i index) string { return i.Name }))
 			})
-			problems = append(problems, fmt.Sprintf("migration %s is not applied (Migrate or MigrateSagas applies it): missing are %s", step.id, strings.Join(absent, ", ")))
+			problems = append(problems, fmt.Sprintf("migration %s is not applied (Migrate, MigrateSagas or MigrateSchedules applies it): missing are %s", step.id, strings.Join(absent, ", ")))
 		}
 	}
 	if len(problems) > 0 {

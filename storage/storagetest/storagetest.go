@@ -79,7 +79,7 @@ func cases() []testCase {
 		takeOverCases(), staleCases(), headCases(), lockCases(), pendingCases(), claimCases(), settleCases(), finalCases(),
 		acceptCases(), faultCases(), splitCases(), purgeCases(), memberCases(), inspectCases(),
 		inboxTxCases(), raceCases(), shareCases(), operatorCases(), operateCases(), metadataCases(), sagaCases(),
-		controlCases(), cancelCases(), tenantCases(), optionalCases(),
+		controlCases(), cancelCases(), scheduleCases(), tenantCases(), optionalCases(),
 	} {
 		all = append(all, area...)
 	}

@@ -31,6 +31,7 @@ type Dialect interface {
 
 	Capabilities() Capabilities
 	Sagas() SagaSyntax
+	Schedules() ScheduleSyntax
 }
 
 // Capabilities are the constant properties of a database and its drivers.

@@ -4,7 +4,7 @@ import "strings"
 
 // Tables holds the quoted names of the tables. It is immutable.
 type Tables struct {
-	Published, Received, Instances, Locks, Migrations, Chunks, Metadata, Sagas string
+	Published, Received, Instances, Locks, Migrations, Chunks, Metadata, Sagas, Schedules string
 
 	// Located means that the names do not depend on the state of a connection.
 	Located bool
@@ -16,7 +16,7 @@ type Tables struct {
 
 // TableNames returns the names of all tables, without the prefix.
 func TableNames() []string {
-	return []string{"published", "received", "instances", "lock", "migrations", "chunks", "bus_metadata", "sagas"}
+	return []string{"published", "received", "instances", "lock", "migrations", "chunks", "bus_metadata", "sagas", "schedules"}
 }
 
 // NewTables qualifies each of TableNames with its schema, unless that is empty.
@@ -31,6 +31,7 @@ func NewTables(quote, prefix string, schemaOf func(table string) string, located
 	t.placeholders = strings.NewReplacer(append(pairs, "{prefix}", prefix)...)
 	t.Published, t.Received, t.Instances, t.Locks = t.Of("published"), t.Of("received"), t.Of("instances"), t.Of("lock")
 	t.Migrations, t.Chunks, t.Metadata, t.Sagas = t.Of("migrations"), t.Of("chunks"), t.Of("bus_metadata"), t.Of("sagas")
+	t.Schedules = t.Of("schedules")
 	return t
 }
 

@@ -25,8 +25,8 @@ func (d *postgres) CheckServer(ctx context.Context, db dialect.RowQuerier) error
 		` current_setting('client_encoding'), current_setting('bytea_output'), current_setting('role'), version(),`+
 		` EXISTS (SELECT 1 FROM pg_catalog.pg_sequence JOIN pg_catalog.pg_depend ON objid = seqrelid AND classid = 'pg_catalog.pg_class'::regclass`+
 		` WHERE seqcache > 1 AND refobjid IN (to_regclass($1::text), to_regclass($2::text))),`+
-		` EXISTS (SELECT 1 FROM pg_catalog.pg_class WHERE relpersistence = 'u' AND oid IN (to_regclass($1::text), to_regclass($2::text), to_regclass($3::text)))`,
-		d.Tables().Published, d.Tables().Received, d.Tables().Sagas).
+		` EXISTS (SELECT 1 FROM pg_catalog.pg_class WHERE relpersistence = 'u' AND oid IN (to_regclass($1::text), to_regclass($2::text), to_regclass($3::text), to_regclass($4::text)))`,
+		d.Tables().Published, d.Tables().Received, d.Tables().Sagas, d.Tables().Schedules).
 		Scan(&version, &encoding, &client, &output, &role, &product, &cachesSeq, &unlogged)
 	if err != nil {
 		return err
@@ -34,7 +34,7 @@ func (d *postgres) CheckServer(ctx context.Context, db dialect.RowQuerier) error
 	d.role.CompareAndSwap(nil, &role) // later on, the application may have left its role on a connection
 	risks := orderRisks(product, cachesSeq)
 	if unlogged {
-		risks = append(risks, "a table of messages or sagas is UNLOGGED, so a crash or a failover empties it; run ALTER TABLE … SET LOGGED")
+		risks = append(risks, "a table of messages, sagas or schedules is UNLOGGED, so a crash or a failover empties it; run ALTER TABLE … SET LOGGED")
 	}
 	d.risks.Store(&risks)
 	switch {

@@ -1,0 +1,112 @@
+package captest
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/internal/schedule"
+	"github.com/capbus/gocap/operator"
+	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/transport"
+)
+
+// rounding covers storages that round due times up to the millisecond.
+const rounding = 2 * time.Millisecond
+
+// Advance lets d pass for delays, timers, schedules and retries, without waiting for it. It stops at
+// each time at which something is due and calls Drain, so everything happens in order, including
+// what handlers publish on the way. It works on every storage of gocap, and affects all its buses.
+//
+// It does not change time.Now. A message of WithDueAt is therefore due after what time.Until gave when
+// it was published, and cap.ScheduledTime runs ahead of time.Now. It does not advance handler and
+// saga timeouts, rate limits, circuit breakers or expiries; use testing/synctest for those.
+func Advance(tb testing.TB, bus *cap.Bus, d time.Duration) {
+	tb.Helper()
+	store, ok := storage.As[storage.Advancer](bus.Options().Storage)
+	if !ok {
+		tb.Fatalf("captest: %T is no storage.Advancer; if it wraps one, give it an Unwrap method", bus.Options().Storage)
+	}
+	if d < 0 {
+		tb.Fatalf("captest: Advance: %s is negative", d)
+	}
+	ctx := context.WithoutCancel(tb.Context())
+	for Drain(tb, bus); d > 0; Drain(tb, bus) {
+		step := d
+		if wait, waits := nextDue(tb, bus); waits && wait < d+rounding {
+			step = max(wait, 0)
+		}
+		if err := store.Advance(ctx, step); err != nil {
+			tb.Fatalf("captest: %v", err)
+		}
+		advanceSchedules(ctx, tb, bus, step)
+		bus.Wake()
+		d -= step
+	}
+}
+
+// nextDue returns the time until a message or a schedule is due. It passes over unroutable messages,
+// which many tests leave behind, and which would make it stop every few minutes.
+func nextDue(tb testing.TB, bus *cap.Bus) (wait time.Duration, waits bool) {
+	tb.Helper()
+	var all []time.Duration
+	for _, box := range []operator.Box{operator.Published, operator.Received} {
+		for _, m := range list(tb, bus, operator.Filter{Box: box, States: []operator.State{operator.Scheduled, operator.Delayed, operator.Retrying}}, false) {
+			unroutable := box == operator.Published && strings.Contains(m.LastError, transport.ErrUnroutable.Error())
+			behindKey := m.Key != "" && !m.DueAt.After(time.Now())
+			if !unroutable && !behindKey {
+				all = append(all, time.Until(m.DueAt))
+			}
+		}
+	}
+	rows, now := schedulesOf(tb, bus)
+	for _, row := range rows {
+		if row.Pause == nil {
+			all = append(all, row.Next.Sub(now.Add(row.Ahead)))
+		}
+	}
+	if len(all) == 0 {
+		return 0, false
+	}
+	return slices.Min(all), true
+}
+
+// schedulesOf returns the schedules that a running instance declares, and the time of the database.
+func schedulesOf(tb testing.TB, bus *cap.Bus) ([]schedule.Row, time.Time) {
+	tb.Helper()
+	table, err := schedule.Open(bus.Options().Storage)
+	if err != nil || len(bus.Options().Schedules) == 0 {
+		return nil, time.Time{}
+	}
+	check := func(err error) {
+		if tb.Helper(); err != nil {
+			tb.Fatalf("captest: %v", err)
+		}
+	}
+	ctx := context.WithoutCancel(tb.Context())
+	snapshot, err := schedule.Read(ctx, table)
+	check(err)
+	rows, err := snapshot.Rows()
+	check(err)
+	live, err := table.LiveOwners(ctx)
+	check(err)
+	return slices.DeleteFunc(rows, func(row schedule.Row) bool { return row.KeepOwners(live) == 0 }), snapshot.Now
+}
+
+func advanceSchedules(ctx context.Context, tb testing.TB, bus *cap.Bus, d time.Duration) {
+	tb.Helper()
+	rows, _ := schedulesOf(tb, bus)
+	table, _ := schedule.Open(bus.Options().Storage) // without one there are no rows
+	for _, row := range rows {
+		_, err := table.Update(ctx, row.Key, func(s *schedule.State, _ time.Time) bool {
+			s.Ahead = row.Ahead + d
+			return true
+		})
+		if err != nil {
+			tb.Fatalf("captest: %v", err)
+		}
+	}
+}

@@ -1,0 +1,150 @@
+package cap
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/capbus/gocap"
+	"github.com/capbus/gocap/internal/calendar"
+	"github.com/capbus/gocap/internal/schedule"
+	"github.com/capbus/gocap/internal/wire"
+	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/transport"
+)
+
+// Schedule declares a recurring message; see gocap.Schedule.
+type Schedule = gocap.Schedule
+
+// ScheduledTime returns the time, in UTC, for which a schedule has published the message that ctx
+// handles. It is the same in every attempt. For a run that an operator has requested, it is the time
+// of that run. It returns false for other messages, and in a batch of several, whose messages have the
+// header transport.HeaderScheduledTime.
+func ScheduledTime(ctx context.Context) (time.Time, bool) {
+	m := causeFrom(ctx).Message
+	if m == nil {
+		return time.Time{}, false
+	}
+	t, err := time.Parse(time.RFC3339Nano, m.Headers[transport.HeaderScheduledTime])
+	return t, err == nil
+}
+
+// parseCalendars completes Options.Validate, whose package depends on no cron parser.
+func parseCalendars(schedules []Schedule) ([]calendar.Calendar, error) {
+	calendars, errs := make([]calendar.Calendar, len(schedules)), []error(nil)
+	for i, s := range schedules {
+		c, field, err := calendar.Parse(s.Cron, s.TimeZone, s.Every)
+		if calendars[i] = c; err != nil {
+			errs = append(errs, &FieldError{Field: fmt.Sprintf("Schedules[%d].%s", i, field), Problem: err.Error()})
+		}
+	}
+	return calendars, errors.Join(errs...)
+}
+
+// declareSchedules encodes and checks the message of each schedule, whose other fields are valid.
+func (b *Bus) declareSchedules(calendars []calendar.Calendar) error {
+	var errs []error
+	for i, s := range b.opts.Schedules {
+		d, err := b.declaration(s)
+		if err != nil {
+			errs = append(errs, &FieldError{Field: fmt.Sprintf("Schedules[%d]", i), Problem: "its message cannot be published: " + err.Error()})
+		}
+		d.Calendar = calendars[i]
+		b.schedules = append(b.schedules, d)
+	}
+	return errors.Join(errs...)
+}
+
+func (b *Bus) declaration(s Schedule) (d schedule.Declaration, err error) {
+	if d.Name = s.Name; b.opts.TopicNamePrefix != "" {
+		d.Name = b.opts.TopicNamePrefix + "." + s.Name
+	}
+	d.Timing = schedule.Timing{Cron: s.Cron, TimeZone: s.TimeZone, Every: s.Every}
+	if s.Payload == nil {
+		s.Payload = struct{}{}
+	}
+	if s.Codec == nil {
+		s.Codec = b.opts.Codec
+	}
+	body, err := b.encode(s.Payload, s.Codec)
+	if err != nil {
+		return d, err
+	}
+	msg := wire.Raw{Type: typeName(s.Payload), Body: body}
+	var opts []PublishOption
+	for _, name := range slices.Sorted(maps.Keys(s.Headers)) {
+		opts = append(opts, WithHeader(name, s.Headers[name]))
+	}
+	if s.Key != "" {
+		opts = append(opts, WithKey(s.Key))
+	}
+	occurrence := func(id storage.ID, at time.Time) Outgoing {
+		return Outgoing{Topic: s.Topic, Msg: msg, Opts: append(slices.Clip(opts), func(o *publishOptions) {
+			o.id = id
+			o.set(transport.HeaderSchedule, d.Name)
+			o.set(transport.HeaderScheduledTime, at.UTC().Format(time.RFC3339Nano))
+		})}
+	}
+	rec, sample, err := b.draft(occurrence(storage.ID{}, time.Now()), 0)
+	if err == nil {
+		_, err = b.encodeHeaders(&sample.Message, rec.Key)
+	}
+	sum := sha256.Sum256(fmt.Appendf(nil, "%q %q %q %d %q %q %q %q", b.opts.Version, s.Cron, s.TimeZone, s.Every, s.Topic, s.Key, s.Headers, body))
+	d.Digest, d.Version, d.Topic = hex.EncodeToString(sum[:12]), b.opts.Version, sample.Topic
+	d.Publish = func(ctx context.Context, tx storage.Tx, id storage.ID, at time.Time) error {
+		return b.PublishMany(ctx, tx.Value(), occurrence(id, at))
+	}
+	return d, err
+}
+
+func (b *Bus) usesScheduleTable() bool { return b.opts.Timers || len(b.schedules) > 0 }
+
+// prepareSchedules checks the table, and adds the loops that use it.
+func (b *Bus) prepareSchedules(ctx context.Context, e *engines) error {
+	if !b.usesScheduleTable() {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, replyTimeout)
+	defer cancel()
+	if _, _, err := b.table.Schedules(ctx); err != nil {
+		return fmt.Errorf("storage: %w", err)
+	}
+	o := b.opts
+	e.extensionLoops = append(e.extensionLoops, func(ctx context.Context) {
+		schedule.Clean(ctx, b.table, o.CollectorCleaningInterval, o.CollectorBatchSize, b.log)
+	})
+	if len(b.schedules) == 0 {
+		return nil
+	}
+	e.scheduler = &schedule.Scheduler{
+		Table: b.table, Declarations: b.schedules, Versions: append([]string{o.Version}, o.AlsoVersions...),
+		Lease: e.sending, LeaseTime: o.FallbackWindow, PollInterval: o.PollInterval, Log: b.log, Wake: make(chan struct{}, 1),
+	}
+	e.extensionLoops = append(e.extensionLoops, func(ctx context.Context) { b.withoutValues(ctx, e.scheduler.Run) })
+	return nil
+}
+
+// announceSchedules takes the scheduler's first round, so that the schedules are stored when Start
+// returns. The scheduler repeats what fails or does not fit into the time.
+func (b *Bus) announceSchedules(ctx context.Context, e *engines) {
+	if e.scheduler != nil {
+		ctx, cancel := context.WithTimeout(ctx, replyTimeout)
+		defer cancel()
+		b.withoutValues(ctx, func(ctx context.Context) { e.scheduler.Round(ctx) })
+	}
+}
+
+// withoutValues calls f with a context that ends with ctx, but has neither the trace nor the
+// cause of the caller of Start. Each occurrence thus starts a flow of its own.
+func (b *Bus) withoutValues(ctx context.Context, f func(context.Context)) {
+	f(b.conns.Context(noValues{ctx}))
+}
+
+type noValues struct{ context.Context } //nolint:containedctx // it is a context
+
+func (noValues) Value(any) any { return nil }

@@ -1,0 +1,127 @@
+package cap
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/capbus/gocap/internal/clip"
+	"github.com/capbus/gocap/internal/tenant"
+	"github.com/capbus/gocap/storage"
+)
+
+// timerGrace is how long a call goes on to name its appended messages after its context has ended.
+const timerGrace = 5 * time.Second
+
+var (
+	errNoTimers  = errors.New("named timers need Options.Timers, which creates their table")
+	errTimerName = errors.New("the name of the timer is empty")
+)
+
+// WithTimer names a delayed message, such as "cart-17/reminder". The message replaces the one that
+// has the name, with its time, topic and body, and CancelTimer deletes it. Both take effect if the
+// transaction commits, and lock the name until it ends. Names are per tenant.
+//
+// A message that is already due is not replaced: it is sent, and so is the new one. Without
+// WithDelay or WithDueAt, the new one is due at once.
+//
+// It needs Options.Timers. It cannot be combined with WithKey, or with WithID, because each
+// message of a name must be a new one to its subscribers.
+func WithTimer(name string) PublishOption {
+	return func(o *publishOptions) {
+		if o.timer = name; name == "" {
+			o.fail("WithTimer: %w", errTimerName)
+		}
+	}
+}
+
+// CancelTimer is Bus.CancelTimer on the bus whose handler runs with ctx, else on the default one.
+// It returns ErrNoBus if there is none.
+func CancelTimer(ctx context.Context, tx Tx, name string) (cancelled bool, err error) {
+	b, err := busFrom(ctx)
+	if err != nil {
+		return false, fmt.Errorf("cap: cancel timer: %w", err)
+	}
+	return b.CancelTimer(ctx, tx, name)
+}
+
+// CancelTimer deletes the message that has a name of WithTimer, for the tenant of ctx. tx is as for
+// Publish. If it returns true and the transaction commits, the message is never sent. It returns
+// false if no message has the name, or that message is already due.
+func (b *Bus) CancelTimer(ctx context.Context, tx Tx, name string) (cancelled bool, err error) {
+	switch {
+	case !b.opts.Timers:
+		err = errNoTimers
+	case name == "":
+		err = errTimerName
+	case tenant.From(ctx) != "" && b.opts.TenantHeader == "":
+		err = tenant.ErrNoHeader
+	default:
+		timers := b.timersNamed(tenant.From(ctx), name, nil)
+		_, err = b.write(ctx, tx, func(w storage.Writer, tx Tx) (err error) {
+			cancelled, err = b.appendWithTimers(ctx, w, tx, nil, timers)
+			return err
+		})
+	}
+	if err != nil {
+		return false, fmt.Errorf("cap: cancel timer: %w", clip.Error(err))
+	}
+	return cancelled, nil
+}
+
+// timer is a stored name and the row that gets it, which is nil for a cancellation.
+type timer struct {
+	name string
+	rec  *storage.Record
+}
+
+// timersNamed returns a name for each version that the bus serves, so that instances of all of them
+// find the message. A stored name is a digest, and so holds no personal data.
+func (b *Bus) timersNamed(tenantName, name string, rec *storage.Record) (timers []timer) {
+	for _, version := range append([]string{b.opts.Version}, b.opts.AlsoVersions...) {
+		sum := sha256.Sum256([]byte(version + "\x00" + b.opts.TopicNamePrefix + "\x00" + tenantName + "\x00" + name))
+		timers = append(timers, timer{hex.EncodeToString(sum[:]), rec})
+	}
+	return timers
+}
+
+// appendWithTimers appends the records and sets the timers. It deletes a previous message only after
+// Append, which can fail and leave the transaction usable.
+func (b *Bus) appendWithTimers(ctx context.Context, w storage.Writer, tx Tx, recs []*storage.Record, timers []timer) (deleted bool, err error) {
+	if len(timers) == 0 {
+		return false, w.Append(ctx, recs...)
+	}
+	if own, ok := w.(storage.Tx); ok && isNil(tx) {
+		tx = own.Value()
+	}
+	names := make([]string, len(timers))
+	for i, t := range timers {
+		names[i] = t.name
+	}
+	slices.Sort(names) // so that two calls cannot deadlock
+	for _, name := range slices.Compact(names) {
+		if err := b.table.LockTimer(ctx, tx, name); err != nil {
+			return false, err
+		}
+	}
+	if len(recs) > 0 {
+		if err := w.Append(ctx, recs...); err != nil {
+			return false, err
+		}
+	}
+	finishing, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	defer cancel()
+	defer context.AfterFunc(ctx, func() { time.AfterFunc(timerGrace, cancel) })()
+	for _, t := range timers {
+		found, err := b.table.SetTimer(finishing, tx, t.name, t.rec)
+		if err != nil {
+			return false, err
+		}
+		deleted = deleted || found
+	}
+	return deleted, nil
+}

@@ -1,0 +1,226 @@
+package schedule
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"time"
+
+	"github.com/capbus/gocap/internal/backoff"
+	"github.com/capbus/gocap/internal/engine"
+	"github.com/capbus/gocap/internal/ids"
+	"github.com/capbus/gocap/internal/ratelog"
+	"github.com/capbus/gocap/storage"
+)
+
+const (
+	// callTimeout bounds a read, or the transaction of one schedule.
+	callTimeout = 10 * time.Second
+	// refreshInterval is how often an idle schedule is written, so that it does not expire.
+	refreshInterval = 24 * time.Hour
+	// conflictWait is the wait before a schedule is read again after a conflict.
+	conflictWait = 50 * time.Millisecond
+)
+
+// Declaration is a schedule of this instance.
+type Declaration struct {
+	Definition
+
+	Name     string
+	Calendar Calendar
+	// Publish writes the message of one occurrence.
+	Publish func(ctx context.Context, tx storage.Tx, id storage.ID, scheduled time.Time) error
+}
+
+// Scheduler publishes the occurrences of the schedules that an instance declares. There is no leader:
+// an instance stores the advanced state and the messages in one transaction, on the condition that
+// the state has not changed since it was read.
+type Scheduler struct {
+	Table        Table
+	Declarations []Declaration
+	// Versions is the instance's version, followed by the others that it serves.
+	Versions     []string
+	Lease        *engine.Renewer // of the outbox
+	LeaseTime    time.Duration
+	PollInterval time.Duration
+	Log          *ratelog.Logger
+	Wake         chan struct{} // buffered
+
+	started  time.Time // by the database's clock
+	declared map[string]bool
+}
+
+// Run works until ctx ends.
+func (s *Scheduler) Run(ctx context.Context) {
+	for ctx.Err() == nil {
+		timer := time.NewTimer(s.Round(ctx))
+		select {
+		case <-timer.C:
+		case <-s.Wake:
+		case <-ctx.Done():
+		}
+		timer.Stop()
+	}
+}
+
+// Kick starts a round soon. It does nothing on a nil Scheduler.
+func (s *Scheduler) Kick() {
+	if s != nil {
+		select {
+		case s.Wake <- struct{}{}:
+		default:
+		}
+	}
+}
+
+// Round takes one step for each schedule, and returns the wait until the next round.
+func (s *Scheduler) Round(ctx context.Context) time.Duration {
+	lease := s.Lease.Current()
+	if lease == nil {
+		return s.PollInterval
+	}
+	r := &round{Scheduler: s, owner: lease.Number()}
+	err := s.track(ctx, "reading the schedules", func(ctx context.Context) (err error) {
+		r.Snapshot, err = Read(ctx, s.Table)
+		return err
+	})
+	if err != nil {
+		return s.PollInterval
+	}
+	if s.started.IsZero() {
+		s.started, s.declared = r.Now, map[string]bool{}
+	}
+	read, wait := time.Now(), s.PollInterval
+	for _, d := range s.Declarations {
+		next := s.PollInterval
+		err := s.track(ctx, "publishing schedule "+d.Name, func(ctx context.Context) (err error) {
+			next, err = r.advance(ctx, d)
+			return err
+		})
+		if errors.Is(err, storage.ErrConflict) {
+			wait = min(wait, time.Since(read)+conflictWait)
+		} else if err == nil {
+			wait = min(wait, next)
+		}
+	}
+	return wait - time.Since(read)
+}
+
+// track runs f as a stage that Health watches. A lost race is usual and is not logged.
+func (s *Scheduler) track(ctx context.Context, name string, f func(context.Context) error) error {
+	if err := ctx.Err(); err != nil {
+		return err
+	}
+	stage := s.Lease.Progress().Stage(name)
+	stage.Begin()
+	bounded, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	err := f(bounded)
+	if err != nil && ctx.Err() != nil {
+		stage.Abort()
+		return err
+	}
+	stage.End(err, s.PollInterval+callTimeout)
+	if err != nil && !errors.Is(err, storage.ErrConflict) {
+		s.Log.Warn(ctx, "schedule not advanced; retrying", name, slog.String("stage", name), slog.Any("err", err))
+	}
+	return err
+}
+
+// round is one pass over the schedules.
+type round struct {
+	*Scheduler
+	Snapshot
+
+	owner int64
+	live  []int64 // read on first use, because an idle round needs only one statement
+}
+
+// advance takes a step for one schedule, and returns the time from the snapshot to its next one.
+func (r *round) advance(ctx context.Context, d Declaration) (time.Duration, error) {
+	rows, err := r.rowsOf(d.Name)
+	if err != nil {
+		return 0, err
+	}
+	state := merge(rows)
+	outdated := slices.ContainsFunc(rows, func(row Row) bool {
+		return row.Revision != rows[0].Revision || r.Now.Sub(time.UnixMicro(row.Revision)) > refreshInterval
+	})
+	if own := state.Find(d.Digest); outdated || own == nil || state.Applied != d.Digest || !slices.Contains(own.Owners, r.owner) || state.Due(r.Now) {
+		if err := r.step(ctx, d, rows, &state, outdated); err != nil {
+			return 0, err
+		}
+	}
+	r.declared[d.Name] = true
+	if state.Applied != d.Digest || state.Pause != nil {
+		return r.PollInterval, nil
+	}
+	return state.Next.Sub(r.Now.Add(state.Ahead)), nil
+}
+
+// rowsOf returns the row of the instance's version, and those of its other versions that are stored.
+func (r *round) rowsOf(name string) (rows []Row, err error) {
+	for i, version := range r.Versions {
+		row, err := r.Row(Key{version, name})
+		if err != nil {
+			return nil, err
+		}
+		if i == 0 || row.Revision != 0 {
+			rows = append(rows, row)
+		}
+	}
+	slices.SortFunc(rows, func(a, b Row) int { return cmp.Compare(a.Version, b.Version) }) // the order of the locks
+	return rows, nil
+}
+
+var errNoLease = fmt.Errorf("%w: the instance's lease has expired", storage.ErrLost)
+
+func (r *round) step(ctx context.Context, d Declaration, rows []Row, state *State, outdated bool) (err error) {
+	if r.live == nil {
+		if r.live, err = r.Table.LiveOwners(ctx); err != nil {
+			return err
+		}
+	}
+	if !slices.Contains(r.live, r.owner) {
+		return errNoLease
+	}
+	v := view{Definition: d.Definition, calendar: d.Calendar, owner: r.owner, live: r.live, now: r.Now.Add(state.Ahead), takeover: r.LeaseTime + r.PollInterval}
+	if !r.declared[d.Name] {
+		v.started = r.started.Add(state.Ahead)
+	}
+	due, changed := state.step(v)
+	if !changed && !outdated {
+		return nil
+	}
+	messages := make([]storage.ID, len(due))
+	for i, at := range due {
+		messages[i] = ids.New()
+		state.Last, state.LastID = at, messages[i].String()
+	}
+	return r.Table.write(ctx, rows, state, r.Now, func(tx storage.Tx) error {
+		for i, at := range due {
+			if err := d.Publish(ctx, tx, messages[i], at); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}
+
+// Clean deletes expired timer names and schedules at an interval, until ctx ends.
+func Clean(ctx context.Context, store storage.ScheduleStore, interval time.Duration, batch int, log *ratelog.Logger) {
+	for ctx.Err() == nil {
+		bounded, cancel := context.WithTimeout(ctx, callTimeout)
+		n, err := store.PurgeSchedules(bounded, batch)
+		cancel()
+		if err != nil && ctx.Err() == nil {
+			log.Warn(ctx, "expired timer names not deleted", "", slog.Any("err", err))
+		}
+		if n < batch {
+			backoff.Sleep(ctx, interval)
+		}
+	}
+}

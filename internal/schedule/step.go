@@ -1,0 +1,141 @@
+package schedule
+
+import (
+	"cmp"
+	"slices"
+	"time"
+)
+
+const (
+	// maxOccurrences bounds the messages of one transaction while a schedule catches up.
+	maxOccurrences = 20
+	// maxDefinitions is how many definitions a schedule remembers, unless more have an instance.
+	maxDefinitions = 16
+)
+
+// Calendar computes the occurrences of a Timing.
+type Calendar interface {
+	// Next returns the first one after t.
+	Next(t time.Time) time.Time
+}
+
+// view is what an instance knows when it takes a step. Its times are by the schedule's clock.
+type view struct {
+	Definition
+
+	calendar Calendar
+	owner    int64
+	live     []int64
+	now      time.Time
+	// started is when the instance first read the schedule. It is zero once its declaration is stored.
+	started time.Time
+	// takeover is the longest time in which an instance notices that another has died.
+	takeover time.Duration
+}
+
+// step declares the instance's definition, and advances the schedule if that is the one that applies.
+// It returns the scheduled times to publish, and whether the state must be written.
+func (s *State) step(v view) (due []time.Time, changed bool) {
+	wasDown := s.KeepOwners(v.live) == 0 && !v.started.IsZero()
+	changed = s.declare(v.Definition, v.owner)
+	if s.newestLive() != v.Digest {
+		return nil, changed
+	}
+	if s.Applied != v.Digest {
+		s.apply(v)
+		changed = true
+	}
+	if s.Next.IsZero() {
+		s.Next, changed = v.calendar.Next(s.Since), true
+	}
+	if wasDown && s.Next.Before(v.started) && s.Next.After(s.Since) {
+		s.Next = lastUntil(v.calendar, s.Next, v.started)
+	}
+	for s.Pause == nil && !s.Next.After(v.now) && len(due) < maxOccurrences {
+		due = append(due, s.Next)
+		s.Since = latest(s.Since, s.Next)
+		s.Next = v.calendar.Next(s.Since)
+	}
+	if s.RunNow {
+		due, s.RunNow = append(due, v.now), false
+	}
+	return due, changed || len(due) > 0
+}
+
+// declare reports whether the owner is new to the definition.
+func (s *State) declare(d Definition, owner int64) bool {
+	if s.Find(d.Digest) == nil {
+		unused := slices.IndexFunc(s.Definitions, func(old Definition) bool { return len(old.Owners) == 0 && old.Digest != s.Applied })
+		if len(s.Definitions) >= maxDefinitions && unused >= 0 {
+			s.Definitions = slices.Delete(s.Definitions, unused, unused+1)
+		}
+		s.Definitions = append(s.Definitions, d)
+	}
+	stored := s.Find(d.Digest)
+	if slices.Contains(stored.Owners, owner) {
+		return false
+	}
+	stored.Owners = append(stored.Owners, owner)
+	return true
+}
+
+func (s *State) newestLive() (digest string) {
+	for _, d := range s.Definitions {
+		if len(d.Owners) > 0 {
+			digest = d.Digest
+		}
+	}
+	return digest
+}
+
+// apply switches to the instance's definition. A different timing has no occurrences in the past, but
+// one of the old timing that is already due is still published.
+func (s *State) apply(v view) {
+	old := s.Find(s.Applied)
+	s.Applied = v.Digest
+	if old != nil && old.Timing == v.Timing {
+		return
+	}
+	from := v.started
+	if from.IsZero() { // the instance has been waiting for one with a newer definition to go
+		from = v.now.Add(-v.takeover)
+	}
+	s.Since = latest(s.Since, from)
+	if next := v.calendar.Next(s.Since); s.Next.IsZero() || s.Next.After(v.now) || next.Before(s.Next) {
+		s.Next = next
+	}
+}
+
+// merge returns the state of a schedule that is stored once for each of several versions. An
+// instance writes the rows of all versions that it serves, so the last write has the whole state,
+// unless it has raced with an instance that serves fewer.
+func merge(rows []Row) State {
+	state := slices.MaxFunc(rows, func(a, b Row) int { return cmp.Compare(a.Revision, b.Revision) }).State
+	for _, row := range rows {
+		if row.Since.After(state.Since) {
+			state.Since, state.Next, state.Last, state.LastID = row.Since, time.Time{}, row.Last, row.LastID
+		}
+	}
+	return state
+}
+
+// lastUntil returns the last occurrence that is not after t. first must be such an occurrence.
+func lastUntil(c Calendar, first, t time.Time) time.Time {
+	for back := time.Second; back < t.Sub(first); back *= 2 {
+		if next := c.Next(t.Add(-back)); !next.After(t) {
+			first = next
+			break
+		}
+	}
+	for next := c.Next(first); !next.After(t); next = c.Next(first) {
+		first = next
+	}
+	return first
+}
+
+func latest(a, b time.Time) time.Time {
+	if b.After(a) {
+		return b
+	}
+	return a
+}

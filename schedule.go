@@ -1,0 +1,68 @@
+package gocap
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+	"unicode"
+	"unicode/utf8"
+
+	"github.com/capbus/gocap/internal/schedule"
+	"github.com/capbus/gocap/transport"
+)
+
+// maxScheduleName leaves room for the version in the stored name.
+const maxScheduleName = 200
+
+// Schedule declares a recurring message; see Options.Schedules. Each occurrence is published once,
+// however many instances declare it. After a time in which none of them ran, only the last missed
+// occurrence is published. A handler gets its time from cap.ScheduledTime.
+type Schedule struct {
+	// Name identifies the schedule across instances and releases, within Options.Version. It gets
+	// Options.TopicNamePrefix, and can then have up to 200 bytes. Required.
+	Name string
+	// Cron is an expression of five fields, such as "30 2 * * *", or a descriptor such as "@daily".
+	// Either Cron or Every is required.
+	Cron string
+	// TimeZone is the IANA name of the zone of Cron, such as "Europe/Berlin". Defaults to UTC.
+	TimeZone string
+	// Every is an interval of at least a second. The occurrences are its multiples since the Unix
+	// epoch, so an interval of an hour is due on the hour, whenever the service has started.
+	Every time.Duration
+
+	// Topic is the topic of the messages. Required.
+	Topic string
+	// Payload is encoded once, by cap.New. Defaults to an empty struct.
+	Payload any
+	// Codec encodes Payload, as with cap.WithCodec. Defaults to Options.Codec.
+	Codec transport.Codec
+	// Key is the ordering key of the messages. With a subscription that is Ordered, it keeps an
+	// occurrence from starting before the previous one has finished. Defaults to none.
+	Key string
+	// Headers are added to each message, such as Options.TenantHeader. Defaults to none.
+	Headers map[string]string
+}
+
+// checkSchedules validates timers and schedules. cap.New checks their timing and their messages.
+func (o Options) checkSchedules(v *validation) {
+	if !isNil(o.Storage) {
+		_, err := schedule.Open(o.Storage)
+		v.check(err == nil || !o.Timers, "Timers", fmt.Sprint(err))
+		v.check(err == nil || len(o.Schedules) == 0, "Schedules", fmt.Sprint(err))
+	}
+	limit := maxScheduleName
+	if o.TopicNamePrefix != "" {
+		limit -= len(o.TopicNamePrefix) + 1
+	}
+	for i, s := range o.Schedules {
+		field := fmt.Sprintf("Schedules[%d].", i)
+		printable := utf8.ValidString(s.Name) && !strings.ContainsFunc(s.Name, unicode.IsControl) && s.Name == strings.TrimSpace(s.Name)
+		v.check(s.Name != "" && len(s.Name) <= limit && printable, field+"Name",
+			fmt.Sprintf("%.40q is not 1 to %d bytes of UTF-8 without control characters and without white space at its ends", s.Name, limit))
+		v.check(!slices.ContainsFunc(o.Schedules[:i], func(earlier Schedule) bool { return earlier.Name == s.Name }), field+"Name",
+			fmt.Sprintf("%.40q is the name of an earlier schedule", s.Name))
+		err := transport.CheckTopic(s.Topic)
+		v.check(err == nil, field+"Topic", fmt.Sprint(err))
+	}
+}

@@ -1,0 +1,56 @@
+package storage
+
+import (
+	"context"
+	"errors"
+	"time"
+)
+
+// ErrNoSchedules means that a storage does not implement ScheduleStore, or lacks its table.
+var ErrNoSchedules = errors.New("the storage has no table for timers and schedules")
+
+// ScheduleStore is optional on a Storage. It keeps the names of timers and the state of recurring
+// messages in one table. Only a bus that uses one of them calls it.
+//
+// A timer's message is an ordinary delayed outbox row, and the table only maps its name to that
+// row. Timers and schedules have separate names, of at most 255 bytes.
+type ScheduleStore interface {
+	// MigrateSchedules creates the table if it is missing. Concurrent calls are safe.
+	MigrateSchedules(ctx context.Context) error
+
+	// LockTimer locks a name, also one that is new, until tx ends. tx is of any type that Bind
+	// accepts. It waits for another transaction that has the lock, or returns ErrConflict.
+	LockTimer(ctx context.Context, tx any, name string) error
+	// SetTimer gives a name that tx has locked to a record that tx has appended, or to none if
+	// rec is nil. It deletes the name's previous row under the rules of Canceler, and reports
+	// whether it has. The name expires when rec is due. After an error, tx must not be able to commit.
+	SetTimer(ctx context.Context, tx any, name string, rec *Record) (deleted bool, err error)
+
+	// Schedules returns all committed schedules in any order, and the database's time.
+	Schedules(ctx context.Context) (records []ScheduleRecord, now time.Time, err error)
+	// SaveSchedule replaces the schedule whose revision is previous, or inserts one if previous is 0.
+	// It returns false or ErrConflict if another transaction was first.
+	SaveSchedule(ctx context.Context, tx Tx, r ScheduleRecord, previous int64) (saved bool, err error)
+	// LiveOwners returns the Member.Number of each outbox member, of any version, whose lease has
+	// neither ended nor expired.
+	LiveOwners(ctx context.Context) ([]int64, error)
+
+	// PurgeSchedules deletes up to limit expired timer names and schedules, and returns their
+	// number. It must not deadlock with a transaction that locks several.
+	PurgeSchedules(ctx context.Context, limit int) (int, error)
+}
+
+// ScheduleRecord is the stored state of a recurring message.
+type ScheduleRecord struct {
+	Name     string
+	Revision int64     // positive; every write has a greater one
+	Content  []byte    // never empty
+	Expires  time.Time // a storage need not read it back
+}
+
+// Advancer is optional on a Storage. Package captest uses it to let time pass.
+type Advancer interface {
+	// Advance makes the unfinished rows of both tables older by d: they were added, and are due,
+	// that much earlier. Rows that are due or held, leases and expiries do not change.
+	Advance(ctx context.Context, d time.Duration) error
+}
