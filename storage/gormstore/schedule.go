@@ -68,8 +68,8 @@ func (s *Store) SetTimer(ctx context.Context, tx any, name string, rec *storage.
 	if err == nil {
 		defer unlock()
 		err = s.inCallersTx(ctx, tx, s.scheduleError, func(ctx context.Context, tx dialect.Conn) error {
-			n, err := s.scheduleSQL().DeleteTimerMessage(name).Affected(ctx, tx)
-			if deleted = n > 0; err == nil {
+			var err error
+			if deleted, err = s.deleteTimerMessage(ctx, tx, name); err == nil {
 				_, err = s.scheduleSQL().NameTimer(name, rec).Exec(ctx, tx)
 			}
 			return err
@@ -81,6 +81,16 @@ func (s *Store) SetTimer(ctx context.Context, tx any, name string, rec *storage.
 		_ = s.rollback(ctx, open) // Commit fails from now on, whatever this returns
 	}
 	return deleted && err == nil, err
+}
+
+func (s *Store) deleteTimerMessage(ctx context.Context, tx dialect.Conn, name string) (bool, error) {
+	if s.caps.LocksGaps { // looking for a message that is gone would block other publishers
+		if n, err := s.scheduleSQL().TouchWaitingTimer(name).Affected(ctx, tx); n == 0 || err != nil {
+			return false, err
+		}
+	}
+	n, err := s.scheduleSQL().DeleteTimerMessage(name).Affected(ctx, tx)
+	return n > 0, err
 }
 
 // Schedules implements storage.ScheduleStore.

@@ -73,10 +73,15 @@ func (s ScheduleSQL) LockTimer(name string) Query {
 		s.Add([]byte(name), "bytea") + `, 0, ` + s.guarded(s.nowMicros()) + `)` + s.Syntax.Upsert + `revision = 0`)
 }
 
-// DeleteTimerMessage deletes the message that has the name, if it is not yet due. It does not look
-// for that of an expired name, which may be gone: on MySQL, that would lock a gap of the outbox.
+// TouchWaitingTimer affects a row if the name has a message and has not expired. It starts no snapshot.
+func (s ScheduleSQL) TouchWaitingTimer(name string) Query {
+	return s.Query(`UPDATE ` + s.Syntax.Table + ` SET revision = revision + 1 WHERE ` + s.isRow(TimerRow, name) +
+		` AND message_id IS NOT NULL AND expires_micros > ` + s.guarded(s.nowMicros()))
+}
+
+// DeleteTimerMessage deletes the message that has the name, if it is not yet due.
 func (s ScheduleSQL) DeleteTimerMessage(name string) Query {
-	named := `t.kind = ` + strconv.Itoa(TimerRow) + ` AND t.name = ` + s.Add([]byte(name), "bytea") + ` AND t.expires_micros > ` + s.nowMicros()
+	named := `t.kind = ` + strconv.Itoa(TimerRow) + ` AND t.name = ` + s.Add([]byte(name), "bytea")
 	waits := ` AND status = 1 AND ` + s.Until(`due_at`) + ` > ` + s.guarded(`0`)
 	if s.Syntax.OutboxID != "" {
 		return s.Query(`DELETE r FROM ` + s.Syntax.Table + ` AS t` + s.Syntax.PrimaryKey + ` STRAIGHT_JOIN ` + s.Table() + ` AS r` + s.Syntax.OutboxID +

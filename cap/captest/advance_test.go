@@ -1,0 +1,67 @@
+package captest_test
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/cap/captest"
+	"github.com/capbus/gocap/subscribe"
+)
+
+func TestAdvanceRunsChainedDelaysToTheMillisecond(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		started := time.Now()
+		bus := captest.New(t, subscribe.To("remind", func(ctx context.Context, n int) error {
+			return cap.Publish(ctx, nil, "remind", n+1, cap.WithDelay(24*time.Hour))
+		}))
+		publish(t, bus, "remind", 0)
+		publish(t, bus, "nobody.subscribes", 0)
+		for _, c := range []struct {
+			d    time.Duration
+			want []int
+		}{{24*time.Hour - time.Second, []int{0, 1}}, {time.Second, []int{0, 1, 2}}, {48 * time.Hour, []int{0, 1, 2, 3, 4}}} {
+			captest.Advance(t, bus, c.d)
+			if got := captest.Published[int](t, bus, "remind"); !slices.Equal(got, c.want) {
+				t.Fatalf("after %s more: %v, want %v", c.d, got, c.want)
+			}
+		}
+		if took := time.Since(started); took > time.Second {
+			t.Errorf("three days took %s of the bubble's time", took)
+		}
+	})
+}
+
+func TestRequireHandled(t *testing.T) {
+	t.Parallel()
+	failing := func(tb testing.TB, failures int32) *cap.Bus {
+		tb.Helper()
+		var attempts atomic.Int32
+		bus := captest.NewWith(tb, func(o *cap.Options) { o.FailedRetryCount = 5 }, subscribe.To("placed", func(context.Context, order) error {
+			if attempts.Add(1) <= failures {
+				return errors.New("card declined")
+			}
+			return nil
+		}))
+		publish(tb, bus, "placed", order{7})
+		return bus
+	}
+	observe(t, func(tb testing.TB) { tb.Helper(); captest.RequireHandled(tb, failing(tb, 4)) }).wantFatal(t, `"placed"`, "retrying, 3 attempts", "card declined")
+	observe(t, func(tb testing.TB) {
+		tb.Helper()
+		bus := failing(tb, 9)
+		captest.Advance(tb, bus, time.Hour)
+		captest.RequireHandled(tb, bus)
+	}).wantFatal(t, "failed, 5 attempts")
+	observe(t, func(tb testing.TB) { tb.Helper(); captest.Advance(tb, captest.New(tb), -1) }).wantFatal(t, "negative")
+
+	bus := failing(t, 4)
+	captest.Advance(t, bus, 2*time.Minute)
+	captest.RequireHandled(t, bus)
+}

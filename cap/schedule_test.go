@@ -1,0 +1,301 @@
+package cap_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/internal/faultstore"
+	"github.com/capbus/gocap/operator"
+	"github.com/capbus/gocap/processor"
+	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/subscribe"
+	"github.com/capbus/gocap/transport"
+)
+
+// every returns the options of a bus with one schedule. A synctest bubble starts at midnight.
+func every(interval time.Duration, payload string) cap.Options {
+	return cap.Options{Schedules: []cap.Schedule{{Name: "job", Every: interval, Topic: "job.due", Payload: payload}}}
+}
+
+// occurrences checks the minute and the payload of each message that schedules have published.
+func (r *rig) occurrences(t *testing.T, want string) {
+	t.Helper()
+	synctest.Wait()
+	op, err := r.Operator()
+	mustDo(t, err)
+	l, err := op.List(t.Context(), operator.Filter{Box: operator.Published}, operator.Page{Oldest: true, Content: true})
+	mustDo(t, err)
+	var got []string
+	for _, m := range l.Messages {
+		at, err := time.Parse(time.RFC3339Nano, m.Headers[transport.HeaderScheduledTime])
+		mustDo(t, err)
+		if m.AddedAt.Before(at) {
+			t.Errorf("the occurrence of %s was published at %s", at, m.AddedAt)
+		}
+		got = append(got, at.Format("4:05")+strings.Trim(string(m.Body), `"`))
+	}
+	if strings.Join(got, " ") != want {
+		t.Fatalf("published %q, want %q", strings.Join(got, " "), want)
+	}
+}
+
+func (r *rig) schedule(t *testing.T) (*operator.Operator, operator.Schedule) {
+	t.Helper()
+	op, err := r.Operator()
+	mustDo(t, err)
+	list, err := op.Schedules(t.Context())
+	if err != nil || len(list) != 1 {
+		t.Fatalf("the schedules: %+v, %v", list, err)
+	}
+	return op, list[0]
+}
+
+// interruptible returns options whose storage stops working, as for a killed process or during an outage.
+func (r *rig) interruptible(opts cap.Options) (cap.Options, *atomic.Bool) {
+	down := &atomic.Bool{}
+	opts.Storage = faultstore.Wrap(r.store, faultstore.Hooks{Before: func(context.Context, faultstore.Call) error {
+		if down.Load() {
+			return errors.New("connection refused")
+		}
+		return nil
+	}})
+	return opts, down
+}
+
+func TestEachOccurrenceIsPublishedOnceAndStartsAFlow(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		type spanKey struct{}
+		opts, j := every(time.Minute, "x"), newJournal()
+		opts.SucceedMessageExpiredAfter = -1
+		opts.SendTrace = &processor.Trace{Publish: func(ctx context.Context, _ *cap.Message) {
+			if ctx.Value(spanKey{}) != nil {
+				t.Error("an occurrence has the context of Start")
+			}
+		}}
+		sub := subscribe.To("job.due", func(ctx context.Context, _ string) error {
+			at, ok := cap.ScheduledTime(ctx)
+			info, _ := cap.InfoFromContext(ctx)
+			h := info.Message.Headers
+			j.add(fmt.Sprint(at.Format("4:05 "), ok, at.Equal(time.Now()), h[transport.HeaderCorrelationID] == info.Message.ID, " ", h[transport.HeaderSchedule]))
+			return nil
+		})
+		r := newRig(t, opts, sub)
+		for range 3 {
+			bus := r.again(t, opts, sub)
+			mustDo(t, bus.Start(context.WithValue(t.Context(), spanKey{}, 1)))
+			defer func() { mustDo(t, bus.Stop(t.Context())) }()
+		}
+		elapse(3*time.Minute + time.Second)
+		j.is(t, "1:00 true true true job", "2:00 true true true job", "3:00 true true true job")
+		if _, s := r.schedule(t); s.Instances != 3 || s.LastRun.Minute() != 3 || s.NextRun.Minute() != 4 || s.Topic != "job.due" {
+			t.Errorf("the schedule is %+v", s)
+		}
+	})
+}
+
+func TestOneMissedOccurrenceAfterDowntime(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r := running(t, every(time.Minute, ""))
+		elapse(90 * time.Second)
+		mustDo(t, r.Stop(t.Context()))
+		op, s := r.schedule(t)
+		if _, err := op.RunSchedule(t.Context(), s.ScheduleID); s.Instances != 0 || !s.NextRun.IsZero() || !errors.Is(err, operator.ErrScheduleEnded) {
+			t.Errorf("without an instance: %+v, %v", s, err)
+		}
+		elapse(10 * time.Minute)
+		r.again(t, every(time.Minute, "")).start(t)
+		r.again(t, every(time.Minute, "")).start(t)
+		elapse(time.Minute)
+		r.occurrences(t, "1:00 11:00 12:00")
+	})
+}
+
+func TestNoOccurrenceIsSkippedDuringADatabaseOutage(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, cap.Options{})
+		opts, down := r.interruptible(every(time.Minute, ""))
+		r.again(t, opts).start(t)
+		down.Store(true)
+		elapse(25*time.Minute + time.Second)
+		down.Store(false)
+		elapse(50 * time.Second)
+		var want []string
+		for minute := range 25 {
+			want = append(want, fmt.Sprint(minute+1, ":00"))
+		}
+		r.occurrences(t, strings.Join(want, " "))
+	})
+}
+
+func TestNewestLiveDefinitionApplies(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r := running(t, every(time.Minute, "a"))
+		elapse(70 * time.Second)
+		opts, killed := r.interruptible(every(3*time.Minute, "b"))
+		r.again(t, opts).start(t)
+		elapse(time.Minute)
+		mustDo(t, r.Stop(t.Context()))
+		r.start(t) // an old instance that restarts is not the newest
+		elapse(165 * time.Second)
+		r.occurrences(t, "1:00a 3:00b")
+		killed.Store(true) // at 4:55, so the lease outlasts the old definition's next occurrence
+		elapse(70 * time.Second)
+		r.occurrences(t, "1:00a 3:00b 5:00a 6:00a")
+		killed.Store(false)
+		elapse(3 * time.Minute)
+		r.occurrences(t, "1:00a 3:00b 5:00a 6:00a 9:00b")
+	})
+}
+
+func TestChangedTimingAfterDowntimePublishesOneMissedOccurrence(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r := running(t, every(10*time.Minute, "a"))
+		mustDo(t, r.Stop(t.Context()))
+		elapse(30*time.Minute + time.Second)
+		r.again(t, every(time.Minute, "b")).start(t)
+		elapse(time.Minute)
+		r.occurrences(t, "10:00b 31:00b")
+	})
+}
+
+func TestScheduleContinuesAcrossAChangeOfVersion(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		v1, both, v2 := every(time.Minute, "a"), every(time.Minute, "b"), every(time.Minute, "b")
+		both.Version, both.AlsoVersions, v2.Version = "v2", []string{"v1"}, "v2"
+		r := running(t, v1)
+		elapse(90 * time.Second)
+		next := r.again(t, both).start(t)
+		elapse(time.Minute)
+		if _, s := r.schedule(t); s.Version != "v2" || s.Instances != 2 {
+			t.Errorf("the schedule is %+v", s)
+		}
+		mustDo(t, next.Stop(t.Context())) // a rollback
+		elapse(time.Minute)
+		mustDo(t, r.Stop(t.Context()))
+		next.start(t)
+		elapse(time.Minute)
+		r.again(t, v2).start(t)
+		elapse(time.Minute)
+		mustDo(t, next.Stop(t.Context()))
+		elapse(time.Minute)
+		r.occurrences(t, "1:00a 2:00b 3:00a 4:00b 5:00b 6:00b")
+	})
+}
+
+func TestOperatorRunsAndPausesASchedule(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r, ctx, id := running(t, every(time.Minute, "")), t.Context(), operator.ScheduleID{Name: "job"}
+		op, _ := r.schedule(t)
+		op = op.As("ada")
+		done := func(want int) func(operator.Result, error) {
+			return func(result operator.Result, err error) {
+				if t.Helper(); err != nil || result.Done != want {
+					t.Fatalf("%+v, %v; want %d done", result, err, want)
+				}
+			}
+		}
+		done(0)(op.ResumeSchedule(ctx, id))
+		done(1)(op.PauseSchedule(ctx, id, "audit"))
+		done(0)(op.PauseSchedule(ctx, id, ""))
+		mustDo(t, r.Stop(ctx))
+		r.again(t, every(30*time.Second, "")).start(t)
+		elapse(130 * time.Second)
+		if _, s := r.schedule(t); s.PausedBy != "ada" || s.PauseReason != "audit" || !s.NextRun.IsZero() {
+			t.Errorf("the paused schedule is %+v", s)
+		}
+		elapse(time.Second / 2)
+		done(1)(op.RunSchedule(ctx, id))
+		elapse(time.Minute)
+		done(1)(op.ResumeSchedule(ctx, id))
+		elapse(30 * time.Second)
+		r.occurrences(t, "2:11 3:30")
+		entries, err := op.Audit(ctx, "", 10)
+		if err != nil || !slices.ContainsFunc(entries, func(e operator.AuditEntry) bool {
+			return e.Action == operator.ActionPauseSchedule && e.Actor == "ada" && e.Target == `schedule="job" version="v1" reason="audit"`
+		}) {
+			t.Errorf("the audit log: %+v, %v", entries, err)
+		}
+		if _, err := op.RunSchedule(ctx, operator.ScheduleID{Name: "jbo"}); !errors.Is(err, operator.ErrUnknownSchedule) || !strings.Contains(err.Error(), `"job"`) {
+			t.Errorf("an unknown name: %v", err)
+		}
+		other := every(time.Hour, "")
+		other.Version = "v2"
+		r.again(t, other).start(t)
+		if _, err := op.RunSchedule(ctx, id); !errors.Is(err, operator.ErrInvalid) {
+			t.Errorf("a name of two versions: %v", err)
+		}
+	})
+}
+
+func TestScheduleThatCannotPublishStallsAndLosesNothing(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var failing atomic.Bool
+		r, opts := newRig(t, cap.Options{}), every(time.Minute, "")
+		opts.Storage = faultstore.Wrap(r.store, faultstore.Hooks{Commit: func(tx storage.Tx) error {
+			if failing.Load() {
+				return errors.New("disk full")
+			}
+			return errors.Join(tx.Commit(), errors.New("the reply was lost"))
+		}})
+		bus := r.again(t, opts).start(t)
+		failing.Store(true)
+		elapse(130 * time.Second)
+		if reasons := strings.Join(bus.Health(t.Context()).Reasons, "; "); !strings.Contains(reasons, "publishing schedule job has made no progress") || !strings.Contains(reasons, "disk full") {
+			t.Errorf("the reasons: %s", reasons)
+		}
+		failing.Store(false)
+		elapse(time.Minute)
+		r.occurrences(t, "1:00 2:00 3:00")
+	})
+}
+
+func TestNewNamesTheFieldOfABadSchedule(t *testing.T) {
+	t.Parallel()
+	for want, change := range map[string]func(*cap.Schedule){
+		`[1].Cron: "61 * * * *"`:          func(s *cap.Schedule) { s.Cron = "61 * * * *" },
+		`[1].Cron: "0 0 0 * * *"`:         func(s *cap.Schedule) { s.Cron = "0 0 0 * * *" },
+		`[1].Cron: "0 0 30 2 *": no date`: func(s *cap.Schedule) { s.Cron = "0 0 30 2 *" },
+		"use Every":                       func(s *cap.Schedule) { s.Cron = "@every 1h" },
+		"give the zone in TimeZone":       func(s *cap.Schedule) { s.Cron = "CRON_TZ=UTC 0 0 * * *" },
+		"[1].Cron: is required":           func(s *cap.Schedule) { s.Cron = "" },
+		"[1].Every: cannot be combined":   func(s *cap.Schedule) { s.Every = time.Hour },
+		"[1].Every: 60ns is less":         func(s *cap.Schedule) { s.Cron, s.Every = "", 60 },
+		"[1].TimeZone: unknown":           func(s *cap.Schedule) { s.TimeZone = "Europe/Nowhere" },
+		`[1].TimeZone: "Local"`:           func(s *cap.Schedule) { s.TimeZone = "Local" },
+		"[1].TimeZone: has no effect":     func(s *cap.Schedule) { s.Cron, s.Every, s.TimeZone = "", time.Hour, "UTC" },
+		`[1].Name: ""`:                    func(s *cap.Schedule) { s.Name = "" },
+		"name of an earlier":              func(s *cap.Schedule) { s.Name = "job" },
+		"[1].Topic":                       func(s *cap.Schedule) { s.Topic = "" },
+		"[1]: its message cannot":         func(s *cap.Schedule) { s.Payload = func() {} },
+		"is set by the framework":         func(s *cap.Schedule) { s.Headers = map[string]string{transport.HeaderID: "1"} },
+	} {
+		opts, s := every(time.Hour, ""), cap.Schedule{Name: "nightly", Cron: "30 2 * * *", Topic: "t"}
+		change(&s)
+		opts.Storage, opts.Registry, opts.Schedules = newStore(), &subscribe.Registry{}, append(opts.Schedules, s)
+		_, err := cap.New(opts)
+		if field := (*cap.FieldError)(nil); !errors.As(err, &field) || !strings.Contains(err.Error(), want) {
+			t.Errorf("got %v, want %q", err, want)
+		}
+	}
+	opts := every(time.Hour, "")
+	opts.Storage, opts.Timers = faultstore.Wrap(newStore(), faultstore.Hooks{Hide: faultstore.ScheduleStore}), true
+	if _, err := cap.New(opts); err == nil || !strings.Contains(err.Error(), "Options.Timers") || !strings.Contains(err.Error(), "Options.Schedules") {
+		t.Errorf("on a storage without the table: %v", err)
+	}
+}
