@@ -123,7 +123,7 @@ func (b *Bus) prepareSchedules(ctx context.Context, e *engines) error {
 	}
 	e.scheduler = &schedule.Scheduler{
 		Table: b.table, Declarations: b.schedules, Versions: append([]string{o.Version}, o.AlsoVersions...),
-		Lease: e.sending, LeaseTime: o.FallbackWindow, PollInterval: o.PollInterval, Log: b.log, Wake: make(chan struct{}, 1),
+		Lease: e.handling, LeaseTime: o.FallbackWindow, PollInterval: o.PollInterval, Log: b.log, Wake: make(chan struct{}, 1),
 	}
 	e.extensionLoops = append(e.extensionLoops, func(ctx context.Context) { b.withoutValues(ctx, e.scheduler.Run) })
 	return nil

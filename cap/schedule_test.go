@@ -138,6 +138,35 @@ func TestNoOccurrenceIsSkippedDuringADatabaseOutage(t *testing.T) {
 	})
 }
 
+func TestInstanceThatStartsFirstAfterAnOutageSkipsNothing(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, every(time.Minute, ""))
+		opts, down := r.interruptible(every(time.Minute, ""))
+		r.again(t, opts).start(t)
+		down.Store(true)
+		elapse(190 * time.Second)
+		r.start(t)
+		r.occurrences(t, "3:00")
+		down.Store(false)
+		elapse(time.Minute)
+		r.occurrences(t, "3:00 1:00 2:00 4:00")
+	})
+}
+
+func TestScheduleGoesOnDuringABrokerOutage(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r := running(t, every(time.Minute, ""))
+		r.queue.Disconnect()
+		elapse(190 * time.Second)
+		r.occurrences(t, "1:00 2:00 3:00")
+		if _, s := r.schedule(t); s.Instances != 1 || !r.Health(t.Context()).Sending.Resting {
+			t.Errorf("the schedule is %+v, or the outbox has kept its lease", s)
+		}
+	})
+}
+
 func TestNewestLiveDefinitionApplies(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -31,8 +31,8 @@ type ScheduleStore interface {
 	// SaveSchedule replaces the schedule whose revision is previous, or inserts one if previous is 0.
 	// It returns false or ErrConflict if another transaction was first.
 	SaveSchedule(ctx context.Context, tx Tx, r ScheduleRecord, previous int64) (saved bool, err error)
-	// LiveOwners returns the Member.Number of each outbox member, of any version, whose lease has
-	// neither ended nor expired.
+	// LiveOwners returns the Member.Number of each inbox member, of any version, whose lease has
+	// neither ended nor expired. A running bus keeps that lease during a broker outage.
 	LiveOwners(ctx context.Context) ([]int64, error)
 
 	// PurgeSchedules deletes up to limit expired timer names and schedules, and returns their

@@ -34,7 +34,7 @@ func TestMain(m *testing.M) {
 		}
 		return
 	}
-	harness.Main(m, map[string]func(){"bank": runBank})
+	harness.Main(m, map[string]func(){"bank": runBank, "clock": runClock})
 }
 
 func must(tb testing.TB, err error) {

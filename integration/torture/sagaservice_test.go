@@ -66,14 +66,19 @@ func (s withoutMarkers) InsertSaga(ctx context.Context, tx any, r storage.SagaRe
 	return s.Store.InsertSaga(ctx, tx, r)
 }
 
-func (s bankSettings) subscriptions() []subscribe.Subscription {
-	add := gormstore.Handle(func(_ context.Context, tx *gorm.DB, p posting) error { return tx.Create(&p).Error })
+// post returns a handler that adds a posting in the inbox transaction.
+func (s bankSettings) post() func(context.Context, posting) error {
 	if s.Kind == harness.MongoDB {
-		add = mongodb.Handle(func(ctx context.Context, db *mongo.Database, p posting) error {
+		return mongodb.Handle(func(ctx context.Context, db *mongo.Database, p posting) error {
 			_, err := db.Collection("postings").InsertOne(ctx, p)
 			return err
 		})
 	}
+	return gormstore.Handle(func(_ context.Context, tx *gorm.DB, p posting) error { return tx.Create(&p).Error })
+}
+
+func (s bankSettings) subscriptions() []subscribe.Subscription {
+	add := s.post()
 	post := func(ctx context.Context, t transfer) error {
 		if err := add(ctx, posting{t.ID, t.amount(s.Step)}); err != nil {
 			return err
@@ -96,8 +101,18 @@ func (s bankSettings) subscriptions() []subscribe.Subscription {
 	return subs
 }
 
-// runBank is a child process that serves one step until it is killed or its parent exits.
+// runBank is a child process that serves one step.
 func runBank() {
+	serveInChild(func(s bankSettings, o *cap.Options) {
+		o.DefaultGroupName, o.Subscriptions = s.Group, s.subscriptions()
+		if s.NoMarkers {
+			o.Storage = withoutMarkers{o.Storage.(*gormstore.Store)}
+		}
+	})
+}
+
+// serveInChild runs a bus until the process is killed or its parent exits.
+func serveInChild(configure func(bankSettings, *cap.Options)) {
 	go func() {
 		_, _ = io.Copy(io.Discard, os.Stdin)
 		os.Exit(0)
@@ -109,10 +124,8 @@ func runBank() {
 		store, err = harness.OpenAny(s.Kind, s.DSN, 8)
 	}
 	bus, err := cap.New(harness.Options(store, nil, harness.OpenRabbit(s.Broker, s.Version).Options, func(o *cap.Options) {
-		o.DefaultGroupName, o.Subscriptions, o.FallbackWindow = s.Group, s.subscriptions(), 2*time.Second
-		if s.NoMarkers {
-			o.Storage = withoutMarkers{store.(*gormstore.Store)}
-		}
+		o.FallbackWindow = 2 * time.Second
+		configure(s, o)
 	}))
 	harness.Check(err)
 	for bus.Start(context.Background()) != nil { // the network may be cut

@@ -43,7 +43,7 @@ type Scheduler struct {
 	Declarations []Declaration
 	// Versions is the instance's version, followed by the others that it serves.
 	Versions     []string
-	Lease        *engine.Renewer // of the outbox
+	Lease        *engine.Renewer // of the inbox; that of the outbox is released during a broker outage
 	LeaseTime    time.Duration
 	PollInterval time.Duration
 	Log          *ratelog.Logger
@@ -158,6 +158,9 @@ func (r *round) advance(ctx context.Context, d Declaration) (time.Duration, erro
 	if state.Applied != d.Digest || state.Pause != nil {
 		return r.PollInterval, nil
 	}
+	if state.Due(r.Now) {
+		return 0, nil
+	}
 	return state.Next.Sub(r.Now.Add(state.Ahead)), nil
 }
 
@@ -187,18 +190,19 @@ func (r *round) step(ctx context.Context, d Declaration, rows []Row, state *Stat
 	if !slices.Contains(r.live, r.owner) {
 		return errNoLease
 	}
-	v := view{Definition: d.Definition, calendar: d.Calendar, owner: r.owner, live: r.live, now: r.Now.Add(state.Ahead), takeover: r.LeaseTime + r.PollInterval}
-	if !r.declared[d.Name] {
-		v.started = r.started.Add(state.Ahead)
-	}
-	due, changed := state.step(v)
+	due, changed := state.step(view{
+		Definition: d.Definition, calendar: d.Calendar, owner: r.owner, live: r.live, takeover: r.LeaseTime + r.PollInterval,
+		now: r.Now.Add(state.Ahead), started: r.started.Add(state.Ahead), first: !r.declared[d.Name],
+	})
 	if !changed && !outdated {
 		return nil
 	}
 	messages := make([]storage.ID, len(due))
 	for i, at := range due {
 		messages[i] = ids.New()
-		state.Last, state.LastID = at, messages[i].String()
+		if !at.Before(state.Last) {
+			state.Last, state.LastID = at, messages[i].String()
+		}
 	}
 	return r.Table.write(ctx, rows, state, r.Now, func(tx storage.Tx) error {
 		for i, at := range due {

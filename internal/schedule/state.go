@@ -29,12 +29,13 @@ type State struct {
 	// that an old instance that restarts during a rollout does not count as the newest.
 	Definitions []Definition `json:"definitions"`
 	Applied     string       `json:"applied"` // the Digest of the definition that Next belongs to
-	// Since never decreases. No occurrence up to it is published, apart from Next.
+	// Since never decreases. No occurrence up to it is published, apart from Next and those of Gap.
 	Since  time.Time `json:"since"`
 	Next   time.Time `json:"next,omitzero"` // zero until an instance has computed it from Since
 	Last   time.Time `json:"last,omitzero"` // the scheduled time of the last message
 	LastID string    `json:"last_id,omitempty"`
 	Pause  *Pause    `json:"pause,omitempty"`
+	Gap    *Gap      `json:"gap,omitempty"`
 	RunNow bool      `json:"run_now,omitempty"` // an operator has requested a run
 	// Ahead is how far captest has advanced the schedule's clock beyond that of the database.
 	Ahead time.Duration `json:"ahead,omitempty"`
@@ -55,7 +56,16 @@ type Definition struct {
 	Digest  string  `json:"digest"` // of all that was declared, including the payload
 	Version string  `json:"version"`
 	Topic   string  `json:"topic"`
-	Owners  []int64 `json:"owners,omitempty"` // the outbox leases of those instances
+	Owners  []int64 `json:"owners,omitempty"` // the inbox leases of those instances
+}
+
+// Gap holds the occurrences that were skipped after the last downtime. After a database outage, a new
+// instance can be first and find no other with a lease. The occurrences are owed as soon as an
+// instance turns out to have been running all along.
+type Gap struct {
+	From   time.Time `json:"from"`   // the first occurrence
+	Before time.Time `json:"before"` // the one that was published
+	Owed   bool      `json:"owed,omitempty"`
 }
 
 // Pause says who has paused a schedule.
@@ -85,7 +95,7 @@ func (s *State) KeepOwners(live []int64) (n int) {
 
 // Due reports whether the schedule has something to publish at a time of the database.
 func (s *State) Due(now time.Time) bool {
-	return s.RunNow || s.Pause == nil && !s.Next.After(now.Add(s.Ahead))
+	return s.RunNow || s.Pause == nil && (!s.Next.After(now.Add(s.Ahead)) || s.Gap != nil && s.Gap.Owed)
 }
 
 // Resume ends a pause, and skips the occurrences up to now. It reports whether there was a pause.
@@ -93,7 +103,7 @@ func (s *State) Resume(now time.Time) bool {
 	if s.Pause == nil {
 		return false
 	}
-	if s.Pause = nil; !s.Next.After(now) {
+	if s.Pause, s.Gap = nil, nil; !s.Next.After(now) {
 		s.Since, s.Next = latest(s.Since, now), time.Time{}
 	}
 	return true

@@ -27,8 +27,8 @@ type view struct {
 	owner    int64
 	live     []int64
 	now      time.Time
-	// started is when the instance first read the schedule. It is zero once its declaration is stored.
-	started time.Time
+	started  time.Time // when the instance first read the schedule
+	first    bool      // no declaration of the instance has been stored yet
 	// takeover is the longest time in which an instance notices that another has died.
 	takeover time.Duration
 }
@@ -36,8 +36,11 @@ type view struct {
 // step declares the instance's definition, and advances the schedule if that is the one that applies.
 // It returns the scheduled times to publish, and whether the state must be written.
 func (s *State) step(v view) (due []time.Time, changed bool) {
-	wasDown := s.KeepOwners(v.live) == 0 && !v.started.IsZero()
+	wasDown := s.KeepOwners(v.live) == 0 && v.first
 	changed = s.declare(v.Definition, v.owner)
+	if s.Gap != nil && !s.Gap.Owed && v.started.Before(s.Gap.From) {
+		s.Gap.Owed, changed = true, true
+	}
 	if s.newestLive() != v.Digest {
 		return nil, changed
 	}
@@ -48,18 +51,41 @@ func (s *State) step(v view) (due []time.Time, changed bool) {
 	if s.Next.IsZero() {
 		s.Next, changed = v.calendar.Next(s.Since), true
 	}
-	if wasDown && s.Next.Before(v.started) && s.Next.After(s.Since) {
-		s.Next = lastUntil(v.calendar, s.Next, v.started)
-	}
-	for s.Pause == nil && !s.Next.After(v.now) && len(due) < maxOccurrences {
-		due = append(due, s.Next)
-		s.Since = latest(s.Since, s.Next)
-		s.Next = v.calendar.Next(s.Since)
+	if s.Pause == nil {
+		if wasDown {
+			s.skipMissed(v)
+		}
+		due = s.takeDue(v)
 	}
 	if s.RunNow {
 		due, s.RunNow = append(due, v.now), false
 	}
 	return due, changed || len(due) > 0
+}
+
+// skipMissed leaves only the last of the occurrences before the instance's start.
+func (s *State) skipMissed(v view) {
+	if s.Next.After(v.started) || !s.Next.After(s.Since) { // the latter is left over from another timing
+		return
+	}
+	if last := lastUntil(v.calendar, s.Next, v.started); last.After(s.Next) {
+		s.Gap, s.Next = &Gap{From: s.Next, Before: last}, last
+	}
+}
+
+func (s *State) takeDue(v view) (due []time.Time) {
+	for s.Gap != nil && s.Gap.Owed && len(due) < maxOccurrences {
+		due = append(due, s.Gap.From)
+		if s.Gap.From = v.calendar.Next(s.Gap.From); !s.Gap.From.Before(s.Gap.Before) {
+			s.Gap = nil
+		}
+	}
+	for !s.Next.After(v.now) && len(due) < maxOccurrences {
+		due = append(due, s.Next)
+		s.Since = latest(s.Since, s.Next)
+		s.Next = v.calendar.Next(s.Since)
+	}
+	return due
 }
 
 // declare reports whether the owner is new to the definition.
@@ -97,10 +123,10 @@ func (s *State) apply(v view) {
 		return
 	}
 	from := v.started
-	if from.IsZero() { // the instance has been waiting for one with a newer definition to go
-		from = v.now.Add(-v.takeover)
+	if !v.first { // the instance has been waiting for one with a newer definition to go
+		from = latest(from, v.now.Add(-v.takeover))
 	}
-	s.Since = latest(s.Since, from)
+	s.Since, s.Gap = latest(s.Since, from), nil
 	if next := v.calendar.Next(s.Since); s.Next.IsZero() || s.Next.After(v.now) || next.Before(s.Next) {
 		s.Next = next
 	}

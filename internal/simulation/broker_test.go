@@ -89,7 +89,7 @@ func (c connection) Send(ctx context.Context, msgs []*transport.Message) []error
 		switch c.recordSend(m); {
 		case m.Topic == resultTopic && c.optionalResults, m.Topic == draftTopic:
 			errs[i] = transport.ErrUnroutable
-		case m.Topic == resultTopic: // Another service consumes it.
+		case m.Topic == resultTopic, m.Topic == tickTopic, m.Topic == timerTopic: // Another service consumes it.
 		case c.durableBroker:
 			c.broker.queue.Inject(m)
 		default:

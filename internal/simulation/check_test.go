@@ -24,6 +24,8 @@ func (w *world) check(ctx context.Context, finished bool) {
 	}
 	w.checkOutbox()
 	w.checkSagas(ctx)
+	w.checkTicks()
+	w.checkTimers()
 	for _, d := range w.deliveries {
 		if pub := w.publications[d.msg.number]; pub.committed && !pub.cancelled {
 			w.checkEnd(d, w.rowOf(ctx, d))

@@ -115,7 +115,10 @@ func (p *process) database() storage.Storage {
 
 // exemptFromLimit reports whether a SQL storage makes the call whatever Options.EngineConnections is.
 func exemptFromLimit(method string) bool {
-	return slices.Contains([]string{"Beat", "Leave", "Begin", "Append", "AppendBound", "SettleBatch", "SettleTx", "Commit", "CancelDelayed", "InsertSaga", "LockSaga", "UpdateSaga"}, method)
+	return slices.Contains([]string{
+		"Beat", "Leave", "Begin", "Append", "AppendBound", "SettleBatch", "SettleTx", "Commit", "CancelDelayed", "InsertSaga", "LockSaga", "UpdateSaga",
+		"LockTimer", "SetTimer", "SaveSchedule",
+	}, method)
 }
 
 func (p *process) injectFault(ctx context.Context, method string) error {

@@ -9,6 +9,6 @@
 //   - Drawing: scenario, options, middleware, messages and events. The last four each have a
 //     table, to which a new feature adds a row.
 //   - The environment: world, process, database and broker.
-//   - The application: publisher, handler, transaction, tracker, sharing, saga and operator.
+//   - The application: publisher, handler, transaction, tracker, sharing, saga, schedule and operator.
 //   - Checking: history records what happens, and the files named check judge it.
 package simulation

@@ -57,6 +57,9 @@ type history struct {
 	visits        map[*subscription][]*visit
 	outcomes      map[*subscription][]outcome
 	disturbances  []*disturbance
+	lives         []*process     // those that have started
+	timerUpdates  []*timerUpdate // in the order of their locks
+	ticksPaused   time.Duration
 	interruptions []interruption
 	processedKeys map[string]bool // of txTracker
 }

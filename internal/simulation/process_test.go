@@ -31,6 +31,8 @@ type process struct {
 
 	// world.mu guards these fields.
 	started     bool
+	startedAt   time.Duration
+	stoppedAt   time.Duration // when it was killed, or told to stop
 	downtime    time.Duration // until its successor starts
 	ended       time.Duration
 	owners      []int64 // its owner IDs
@@ -50,6 +52,7 @@ func (w *world) supervise(ctx context.Context, instance int) {
 		p.start(ctx)
 		restarted()
 		<-p.stopping
+		w.locked(func() { p.stoppedAt = w.now() })
 		end := w.disturb(restart)
 		restarted = func() {
 			end()
@@ -69,7 +72,7 @@ func (w *world) newProcess(instance int) *process {
 	if w.closing {
 		return nil
 	}
-	p := &process{world: w, instance: instance, ended: never, stopping: make(chan struct{}), replaced: make(chan struct{})}
+	p := &process{world: w, instance: instance, ended: never, stoppedAt: never, stopping: make(chan struct{}), replaced: make(chan struct{})}
 	p.requestStop = sync.OnceFunc(func() { close(p.stopping) })
 	var err error
 	if p.bus, err = cap.New(p.options()); err != nil {
@@ -107,6 +110,9 @@ func (p *process) options() cap.Options {
 	if p.keepOnlyIDs {
 		opts.KeepOnlyIDsFor = 7 * 24 * time.Hour
 	}
+	if p.schedules {
+		opts.Timers, opts.Schedules = true, []cap.Schedule{{Name: tickTopic, Every: tickInterval, Topic: tickTopic}}
+	}
 	if p.optionalResults {
 		setOptionalTopics(&opts, resultTopic, draftTopic)
 	}
@@ -135,7 +141,7 @@ func (p *process) start(ctx context.Context) {
 		err := p.bus.Start(ctx)
 		if err == nil {
 			p.tracef("instance %d has started", p.instance)
-			p.locked(func() { p.started = true })
+			p.locked(func() { p.started, p.startedAt, p.lives = true, p.now(), append(p.lives, p) })
 			return
 		}
 		if p.now()-begun > stuckAfter {

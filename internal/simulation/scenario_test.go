@@ -50,6 +50,7 @@ type settings struct {
 	maxInboxBacklog   int
 	keepOnlyIDs       bool
 	engineConnections int
+	schedules         bool // and timers
 }
 
 type handlerKind string
@@ -135,6 +136,7 @@ func drawScenario(seed uint64) *scenario {
 	}
 	sc.drawEvents(d)
 	sc.keepOnlyIDs, sc.engineConnections = d.percent(30), oneOf(d, 0, 0, 1, -1)
+	sc.schedules = d.percent(30)
 	return sc
 }
 

@@ -61,7 +61,10 @@ func simulate(ctx context.Context, sc *scenario, r *report) {
 			e.run(ctx, w)
 		})
 	}
+	stopTimers := w.runTimers(ctx)
 	script.Wait()
+	stopTimers()
+	w.pauseTicks(ctx)
 	finished := w.awaitEnd(ctx)
 	w.locked(func() { w.check(ctx, finished) })
 	if finished {

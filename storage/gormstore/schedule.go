@@ -136,7 +136,7 @@ func (s *Store) SaveSchedule(ctx context.Context, tx storage.Tx, r storage.Sched
 
 // LiveOwners implements storage.ScheduleStore.
 func (s *Store) LiveOwners(ctx context.Context) ([]int64, error) {
-	live, err := inspect(ctx, s, storage.Outbox, 1, func() ([]int64, error) {
+	live, err := inspect(ctx, s, storage.Inbox, 1, func() ([]int64, error) {
 		return dialect.ReadAll[int64](ctx, s.reader, s.scheduleSQL().LiveOwners())
 	})
 	if err != nil {

@@ -102,7 +102,7 @@ func (s *Store) LiveOwners(ctx context.Context) (live []int64, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for number, m := range s.members {
-		if m.in.Box == storage.Outbox && !m.ended && s.now() < m.until {
+		if m.in.Box == storage.Inbox && !m.ended && s.now() < m.until {
 			live = append(live, number)
 		}
 	}

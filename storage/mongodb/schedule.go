@@ -149,7 +149,7 @@ func (s *Store) LiveOwners(ctx context.Context) ([]int64, error) {
 	return call(ctx, s, "list live owners", func(ctx context.Context) (live []int64, err error) {
 		r, err := s.roster(ctx, nil)
 		for number, i := range r {
-			if i.Box == storage.Outbox.String() && !i.expired() {
+			if i.Box == storage.Inbox.String() && !i.expired() {
 				live = append(live, number)
 			}
 		}

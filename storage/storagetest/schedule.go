@@ -24,7 +24,7 @@ func scheduleCases() []testCase {
 		{"timer/race", "Of concurrent transactions that set a timer, one row remains.", with(timerRace)},
 		{"schedule/save", "Of the calls of SaveSchedule with one previous revision, one succeeds.", with(scheduleSave)},
 		{"schedule/purge", "PurgeSchedules deletes only what has expired.", with(schedulePurge)},
-		{"schedule/owners", "LiveOwners returns the outbox members that have a lease.", with(scheduleOwners)},
+		{"schedule/owners", "LiveOwners returns the inbox members that have a lease.", with(scheduleOwners)},
 	}
 }
 
@@ -183,7 +183,7 @@ func schedulePurge(e *env, s storage.ScheduleStore) {
 }
 
 func scheduleOwners(e *env, s storage.ScheduleStore) {
-	running, left, expired, inbox := e.join(storage.Outbox), e.join(storage.Outbox), e.mortal(storage.Outbox), e.join(storage.Inbox)
+	running, left, expired, outbox := e.join(storage.Inbox), e.join(storage.Inbox), e.mortal(storage.Inbox), e.join(storage.Outbox)
 	e.leave(left)
 	var live []int64
 	e.eventually("an expired lease is not live", func() bool {
@@ -191,7 +191,7 @@ func scheduleOwners(e *env, s storage.ScheduleStore) {
 		live, err = s.LiveOwners(e.op())
 		return err == nil && !slices.Contains(live, expired.Number())
 	})
-	if !slices.Contains(live, running.Number()) || slices.Contains(live, left.Number()) || slices.Contains(live, inbox.Number()) {
-		e.Errorf("live owners: %v; want %d, and neither %d nor %d", live, running.Number(), left.Number(), inbox.Number())
+	if !slices.Contains(live, running.Number()) || slices.Contains(live, left.Number()) || slices.Contains(live, outbox.Number()) {
+		e.Errorf("live owners: %v; want %d, and neither %d nor %d", live, running.Number(), left.Number(), outbox.Number())
 	}
 }

@@ -126,9 +126,9 @@ func (s ScheduleSQL) Save(r storage.ScheduleRecord, previous int64) Query {
 		` WHERE ` + s.isRow(ScheduleRow, r.Name) + ` AND revision = ` + s.Add(previous, "bigint"))
 }
 
-// LiveOwners selects the numbers of the live instances of the outbox.
+// LiveOwners selects the numbers of the live instances of the inbox.
 func (s ScheduleSQL) LiveOwners() Query {
-	return s.Query(`SELECT number FROM ` + s.InstanceTable() + ` WHERE box = ` + s.Add(storage.Outbox.String(), "text") +
+	return s.Query(`SELECT number FROM ` + s.InstanceTable() + ` WHERE box = ` + s.Add(storage.Inbox.String(), "text") +
 		` AND ended_at IS NULL AND ` + s.Until(`beat_at`) + ` + lease > 0`)
 }
 
