@@ -142,7 +142,7 @@ func (b *Bus) announceSchedules(ctx context.Context, e *engines) {
 // withoutValues calls f with a context that ends with ctx, but has neither the trace nor the
 // cause of the caller of Start. Each occurrence thus starts a flow of its own.
 func (b *Bus) withoutValues(ctx context.Context, f func(context.Context)) {
-	f(b.conns.Context(noValues{ctx}))
+	f(b.conns.Context(noValues{ctx})) //nolint:contextcheck // it inherits all but the values
 }
 
 type noValues struct{ context.Context } //nolint:containedctx // it is a context

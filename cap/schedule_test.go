@@ -147,10 +147,13 @@ func TestInstanceThatStartsFirstAfterAnOutageSkipsNothing(t *testing.T) {
 		down.Store(true)
 		elapse(190 * time.Second)
 		r.start(t)
-		r.occurrences(t, "3:00")
+		mustDo(t, r.Stop(t.Context()))
+		elapse(2 * time.Minute)
+		r.start(t)
+		r.occurrences(t, "3:00 5:00")
 		down.Store(false)
 		elapse(time.Minute)
-		r.occurrences(t, "3:00 1:00 2:00 4:00")
+		r.occurrences(t, "3:00 5:00 1:00 2:00 4:00 6:00")
 	})
 }
 

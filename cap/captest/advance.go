@@ -42,7 +42,7 @@ func Advance(tb testing.TB, bus *cap.Bus, d time.Duration) {
 		if err := store.Advance(ctx, step); err != nil {
 			tb.Fatalf("captest: %v", err)
 		}
-		advanceSchedules(ctx, tb, bus, step)
+		advanceSchedules(tb, bus, step)
 		bus.Wake()
 		d -= step
 	}
@@ -96,12 +96,12 @@ func schedulesOf(tb testing.TB, bus *cap.Bus) ([]schedule.Row, time.Time) {
 	return slices.DeleteFunc(rows, func(row schedule.Row) bool { return row.KeepOwners(live) == 0 }), snapshot.Now
 }
 
-func advanceSchedules(ctx context.Context, tb testing.TB, bus *cap.Bus, d time.Duration) {
+func advanceSchedules(tb testing.TB, bus *cap.Bus, d time.Duration) {
 	tb.Helper()
 	rows, _ := schedulesOf(tb, bus)
 	table, _ := schedule.Open(bus.Options().Storage) // without one there are no rows
 	for _, row := range rows {
-		_, err := table.Update(ctx, row.Key, func(s *schedule.State, _ time.Time) bool {
+		_, err := table.Update(context.WithoutCancel(tb.Context()), row.Key, func(s *schedule.State, _ time.Time) bool {
 			s.Ahead = row.Ahead + d
 			return true
 		})

@@ -128,6 +128,11 @@ func checkClock(t *testing.T, b *bank) (summary string) {
 	op, err := operator.New(b.store, operator.Config{})
 	must(t, err)
 	end := int(time.Now().Unix())
+	defer func() {
+		if t.Failed() {
+			t.Logf("the ledger at %d: %v", end, read())
+		}
+	}()
 	for n := range clockSchedules {
 		testwait.Eventually(t, fmt.Sprint("schedule ", n, " has no gap"), func() bool {
 			time.Sleep(100 * time.Millisecond)

@@ -51,7 +51,7 @@ func parseCron(expression string) (*cron.SpecSchedule, error) {
 		return nil, errors.New("give the zone in TimeZone")
 	}
 	// DowOrDom is the rule of crontab: if both day fields are restricted, either may match.
-	parser := cron.NewParser(cron.Minute | cron.Hour | cron.Dom | cron.Month | cron.Dow | cron.Descriptor | cron.Extended | cron.DowOrDom)
+	parser := cron.MustNewParser(cron.Minute | cron.Hour | cron.Dom | cron.Month | cron.Dow | cron.Descriptor | cron.Extended | cron.DowOrDom)
 	parsed, err := parser.Parse(expression)
 	if err != nil {
 		return nil, err

@@ -29,13 +29,13 @@ type State struct {
 	// that an old instance that restarts during a rollout does not count as the newest.
 	Definitions []Definition `json:"definitions"`
 	Applied     string       `json:"applied"` // the Digest of the definition that Next belongs to
-	// Since never decreases. No occurrence up to it is published, apart from Next and those of Gap.
+	// Since never decreases. No occurrence up to it is published, apart from Next and those of Gaps.
 	Since  time.Time `json:"since"`
 	Next   time.Time `json:"next,omitzero"` // zero until an instance has computed it from Since
 	Last   time.Time `json:"last,omitzero"` // the scheduled time of the last message
 	LastID string    `json:"last_id,omitempty"`
 	Pause  *Pause    `json:"pause,omitempty"`
-	Gap    *Gap      `json:"gap,omitempty"`
+	Gaps   []Gap     `json:"gaps,omitempty"`
 	RunNow bool      `json:"run_now,omitempty"` // an operator has requested a run
 	// Ahead is how far captest has advanced the schedule's clock beyond that of the database.
 	Ahead time.Duration `json:"ahead,omitempty"`
@@ -59,7 +59,7 @@ type Definition struct {
 	Owners  []int64 `json:"owners,omitempty"` // the inbox leases of those instances
 }
 
-// Gap holds the occurrences that were skipped after the last downtime. After a database outage, a new
+// Gap holds the occurrences that were skipped after a downtime. After a database outage, a new
 // instance can be first and find no other with a lease. The occurrences are owed as soon as an
 // instance turns out to have been running all along.
 type Gap struct {
@@ -95,15 +95,18 @@ func (s *State) KeepOwners(live []int64) (n int) {
 
 // Due reports whether the schedule has something to publish at a time of the database.
 func (s *State) Due(now time.Time) bool {
-	return s.RunNow || s.Pause == nil && (!s.Next.After(now.Add(s.Ahead)) || s.Gap != nil && s.Gap.Owed)
+	return s.RunNow || s.Pause == nil && (!s.Next.After(now.Add(s.Ahead)) || s.owedGap() >= 0)
 }
+
+// owedGap returns the index of the first gap that is owed, or -1.
+func (s *State) owedGap() int { return slices.IndexFunc(s.Gaps, func(g Gap) bool { return g.Owed }) }
 
 // Resume ends a pause, and skips the occurrences up to now. It reports whether there was a pause.
 func (s *State) Resume(now time.Time) bool {
 	if s.Pause == nil {
 		return false
 	}
-	if s.Pause, s.Gap = nil, nil; !s.Next.After(now) {
+	if s.Pause, s.Gaps = nil, nil; !s.Next.After(now) {
 		s.Since, s.Next = latest(s.Since, now), time.Time{}
 	}
 	return true
@@ -196,7 +199,7 @@ func (t Table) write(ctx context.Context, rows []Row, state *State, now time.Tim
 	}
 	defer func() { _ = tx.Rollback() }()
 	for _, row := range rows {
-		record.Name = row.Key.String()
+		record.Name = row.String()
 		if saved, err := t.SaveSchedule(ctx, tx, record, row.Revision); err != nil {
 			return err
 		} else if !saved {

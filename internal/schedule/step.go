@@ -11,6 +11,8 @@ const (
 	maxOccurrences = 20
 	// maxDefinitions is how many definitions a schedule remembers, unless more have an instance.
 	maxDefinitions = 16
+	// maxGaps is how many downtimes a schedule remembers.
+	maxGaps = 16
 )
 
 // Calendar computes the occurrences of a Timing.
@@ -38,8 +40,10 @@ type view struct {
 func (s *State) step(v view) (due []time.Time, changed bool) {
 	wasDown := s.KeepOwners(v.live) == 0 && v.first
 	changed = s.declare(v.Definition, v.owner)
-	if s.Gap != nil && !s.Gap.Owed && v.started.Before(s.Gap.From) {
-		s.Gap.Owed, changed = true, true
+	for i, gap := range s.Gaps {
+		if !gap.Owed && v.started.Before(gap.From) {
+			s.Gaps[i].Owed, changed = true, true
+		}
 	}
 	if s.newestLive() != v.Digest {
 		return nil, changed
@@ -69,15 +73,16 @@ func (s *State) skipMissed(v view) {
 		return
 	}
 	if last := lastUntil(v.calendar, s.Next, v.started); last.After(s.Next) {
-		s.Gap, s.Next = &Gap{From: s.Next, Before: last}, last
+		s.Gaps, s.Next = append(s.Gaps[max(0, len(s.Gaps)+1-maxGaps):], Gap{From: s.Next, Before: last}), last
 	}
 }
 
 func (s *State) takeDue(v view) (due []time.Time) {
-	for s.Gap != nil && s.Gap.Owed && len(due) < maxOccurrences {
-		due = append(due, s.Gap.From)
-		if s.Gap.From = v.calendar.Next(s.Gap.From); !s.Gap.From.Before(s.Gap.Before) {
-			s.Gap = nil
+	for i := s.owedGap(); i >= 0 && len(due) < maxOccurrences; i = s.owedGap() {
+		gap := &s.Gaps[i]
+		due = append(due, gap.From)
+		if gap.From = v.calendar.Next(gap.From); !gap.From.Before(gap.Before) {
+			s.Gaps = slices.Delete(s.Gaps, i, i+1)
 		}
 	}
 	for !s.Next.After(v.now) && len(due) < maxOccurrences {
@@ -126,7 +131,7 @@ func (s *State) apply(v view) {
 	if !v.first { // the instance has been waiting for one with a newer definition to go
 		from = latest(from, v.now.Add(-v.takeover))
 	}
-	s.Since, s.Gap = latest(s.Since, from), nil
+	s.Since, s.Gaps = latest(s.Since, from), nil
 	if next := v.calendar.Next(s.Since); s.Next.IsZero() || s.Next.After(v.now) || next.Before(s.Next) {
 		s.Next = next
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"go.mongodb.org/mongo-driver/v2/bson"
+	"go.mongodb.org/mongo-driver/v2/mongo"
 	"go.mongodb.org/mongo-driver/v2/mongo/options"
 
 	"github.com/capbus/gocap/storage"
@@ -73,4 +74,29 @@ func (s *Store) purgeMessages(ctx context.Context, b *box, p storage.Purge, now 
 		deleted += int(result.DeletedCount)
 	}
 	return deleted, nil
+}
+
+// deleteExpired deletes up to limit documents of sagas or schedules.
+func (s *Store) deleteExpired(ctx context.Context, c *mongo.Collection, limit int) (int, error) {
+	if limit < 1 {
+		return 0, errLimit
+	}
+	now, err := s.now(ctx)
+	if err != nil {
+		return 0, err
+	}
+	type key struct {
+		ID bson.RawValue `bson:"_id"`
+	}
+	filter := bson.M{"expires": bson.M{"$lte": now}}
+	found, err := find[key](ctx, c, filter, options.Find().SetProjection(fields("_id")).SetLimit(int64(limit)))
+	if err != nil || len(found) == 0 {
+		return 0, err
+	}
+	filter["_id"] = in(mapped(found, func(doc *key) bson.RawValue { return doc.ID }))
+	result, err := c.DeleteMany(ctx, filter, options.DeleteMany().SetHint(indexID))
+	if err != nil {
+		return 0, err
+	}
+	return int(result.DeletedCount), nil
 }

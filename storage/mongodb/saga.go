@@ -179,23 +179,6 @@ func (s *Store) SagaDefinitions(ctx context.Context, name, status string) ([]str
 // PurgeSagas implements storage.SagaStore.
 func (s *Store) PurgeSagas(ctx context.Context, limit int) (int, error) {
 	return readSagas(ctx, s, "purge sagas", func(ctx context.Context) (int, error) {
-		if limit < 1 {
-			return 0, errLimit
-		}
-		now, err := s.now(ctx)
-		if err != nil {
-			return 0, err
-		}
-		filter := bson.M{"expires": bson.M{"$lte": now}}
-		found, err := find[saga](ctx, s.sagas, filter, options.Find().SetProjection(fields("_id")).SetLimit(int64(limit)))
-		if err != nil || len(found) == 0 {
-			return 0, err
-		}
-		filter["_id"] = in(mapped(found, func(doc *saga) sagaID { return doc.ID }))
-		result, err := s.sagas.DeleteMany(ctx, filter, options.DeleteMany().SetHint(indexID))
-		if err != nil {
-			return 0, err
-		}
-		return int(result.DeletedCount), nil
+		return s.deleteExpired(ctx, s.sagas, limit)
 	})
 }

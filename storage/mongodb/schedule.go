@@ -161,24 +161,7 @@ func (s *Store) LiveOwners(ctx context.Context) ([]int64, error) {
 // transaction has written, so the delete waits for it. It holds no lock meanwhile.
 func (s *Store) PurgeSchedules(ctx context.Context, limit int) (int, error) {
 	return call(ctx, s, "purge schedules", func(ctx context.Context) (int, error) {
-		if limit < 1 {
-			return 0, errLimit
-		}
-		now, err := s.now(ctx)
-		if err != nil {
-			return 0, err
-		}
-		filter := bson.M{"expires": bson.M{"$lte": now}}
-		found, err := find[schedule](ctx, s.schedules, filter, options.Find().SetProjection(fields("_id")).SetLimit(int64(limit)))
-		if err != nil || len(found) == 0 {
-			return 0, err
-		}
-		filter["_id"] = in(mapped(found, func(doc *schedule) string { return doc.ID }))
-		result, err := s.schedules.DeleteMany(ctx, filter, options.DeleteMany().SetHint(indexID))
-		if err != nil {
-			return 0, err
-		}
-		return int(result.DeletedCount), nil
+		return s.deleteExpired(ctx, s.schedules, limit)
 	})
 }
 
