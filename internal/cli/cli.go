@@ -104,8 +104,10 @@ func (a *app) exitCode(ctx context.Context, err error) int {
 		return ExitInterrupted
 	case errors.As(err, &exit):
 		return exit.code
-	case errors.Is(err, operator.ErrNotFound), errors.Is(err, sagastate.ErrNotFound):
+	case errors.Is(err, operator.ErrNotFound), errors.Is(err, sagastate.ErrNotFound), errors.Is(err, operator.ErrUnknownSchedule):
 		return ExitNotFound
+	case errors.Is(err, operator.ErrScheduleEnded):
+		return ExitProblems
 	case !a.started, errors.Is(err, operator.ErrInvalid):
 		return ExitUsage
 	}
@@ -153,7 +155,7 @@ Exit codes: 0 success, 1 failure, 2 wrong usage, 3 problems found or messages re
 	group("Inspect", a.statsCommand(), a.tenantsCommand(), a.failuresCommand(), a.listCommand(), a.searchCommand(), a.showCommand(), a.flowCommand(),
 		a.exportCommand(), a.instancesCommand(), a.auditCommand(), a.doctorCommand(), a.reconcileCommand(), a.dashboardCommand())
 	group("Change", a.retryCommand(), a.runNowCommand(), a.giveUpCommand(), a.replayCommand(), a.cancelCommand(), a.deleteCommand(), a.eraseCommand(), a.eraseAuditCommand(),
-		a.pauseCommand(), a.resumeCommand(), a.sagaCommand(), a.migrateCommand(), a.importCommand())
+		a.pauseCommand(), a.resumeCommand(), a.sagaCommand(), a.scheduleCommand(), a.migrateCommand(), a.importCommand())
 	return root
 }
 

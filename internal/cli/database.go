@@ -29,6 +29,7 @@ type backend interface {
 	storage.TenantMigrator
 	Migrate(ctx context.Context) error
 	MigrateSagas(ctx context.Context) error
+	MigrateSchedules(ctx context.Context) error
 	TableSizes(ctx context.Context) ([]gormstore.TableSize, error)
 	Close() error
 

@@ -155,6 +155,7 @@ func (d doctor) examine(ctx context.Context) []finding {
 		{"instances", "running for every version that has work, and none reports a problem", d.checkInstances},
 		{"messages", "nothing is stuck, paused or failed", d.checkMessages},
 		{"sagas", "none needs attention", d.checkSagas},
+		{"schedules", "none is overdue", d.checkSchedules},
 		{"size", "", d.checkSize},
 	} {
 		findings, err := check.run(ctx)

@@ -45,7 +45,7 @@ func formatBytes(n int64) string {
 
 // TableSizes needs the privilege collStats.
 func (s mongoStore) TableSizes(ctx context.Context) (sizes []gormstore.TableSize, err error) {
-	for _, name := range []string{"published", "received", "chunks", "metadata", "sagas"} {
+	for _, name := range s.withSchedules(ctx, "published", "received", "chunks", "metadata", "sagas") {
 		var shards []struct{ StorageStats struct{ TotalSize int64 } }
 		cursor, err := s.Database().Collection(s.prefix+name).Aggregate(ctx, bson.A{bson.M{"$collStats": bson.M{"storageStats": bson.M{}}}})
 		if err == nil {

@@ -16,7 +16,16 @@ import (
 func (a *app) migrateCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "migrate", Short: "Show, apply or print schema migrations", Args: cobra.NoArgs,
-		RunE: func(*cobra.Command, []string) error { return errors.New("give a subcommand: status, up or sql") },
+	}
+	sagas := a.migrateTableCommand("sagas", "a saga coordinator or participant", backend.MigrateSagas, sqlStore.SagaSchema)
+	schedules := a.migrateTableCommand("schedules", "timers and schedules", backend.MigrateSchedules, sqlStore.ScheduleSchema)
+	asFlag := cmd.Flags().Bool("schedules", false, "the same as 'gocap migrate schedules'")
+	cmd.Flags().AddFlagSet(schedules.Flags())
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if *asFlag {
+			return schedules.RunE(cmd, args)
+		}
+		return errors.New("give a subcommand: status, up or sql")
 	}
 	cmd.AddCommand(&cobra.Command{
 		Use: "status", Short: "List the migrations; exit with 3 if any is pending", Args: cobra.NoArgs,
@@ -24,7 +33,26 @@ func (a *app) migrateCommand() *cobra.Command {
 	}, &cobra.Command{
 		Use: "up", Short: "Create or upgrade the tables", Args: cobra.NoArgs,
 		RunE: a.run(func(ctx context.Context, _ []string) error { return a.migrate(ctx, true) }),
-	}, a.migrateSQLCommand(), a.migrateSagasCommand(), a.migrateTenantsCommand())
+	}, a.migrateSQLCommand(), sagas, schedules, a.migrateTenantsCommand())
+	return cmd
+}
+
+// migrateTableCommand is for a table that exists only where it is used.
+func (a *app) migrateTableCommand(name, purpose string, create func(backend, context.Context) error, schema func(sqlStore) (string, error)) *cobra.Command {
+	cmd := &cobra.Command{Use: name, Short: "Create the table for " + purpose, Args: cobra.NoArgs}
+	printSQL := cmd.Flags().Bool("sql", false, "print the SQL of the table of "+name+" instead")
+	cmd.RunE = a.withDatabase(func(ctx context.Context, db database, _ []string) error {
+		if !*printSQL {
+			return create(db.store, ctx)
+		}
+		store, err := db.store.sql()
+		if err != nil {
+			return err
+		}
+		text, err := schema(store)
+		_, _ = fmt.Fprint(a.out, text)
+		return err
+	})
 	return cmd
 }
 

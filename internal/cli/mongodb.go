@@ -50,15 +50,28 @@ func (s mongoStore) ping(ctx context.Context) error {
 // exists matters because a missing collection reads as an empty one.
 func (s mongoStore) exists(ctx context.Context) error {
 	outbox := s.prefix + "published"
-	found, err := s.Database().ListCollectionNames(ctx, bson.M{"name": outbox}, options.ListCollections().SetAuthorizedCollections(true))
-	if err == nil && len(found) == 0 {
+	found, err := s.hasCollection(ctx, outbox)
+	if err == nil && !found {
 		err = fmt.Errorf("the database %s has no collection %s", s.Database().Name(), outbox)
 	}
 	return err
 }
 
+func (s mongoStore) hasCollection(ctx context.Context, name string) (bool, error) {
+	found, err := s.Database().ListCollectionNames(ctx, bson.M{"name": name}, options.ListCollections().SetAuthorizedCollections(true))
+	return len(found) > 0, err
+}
+
+// withSchedules adds the collection of schedules to names if it exists. A role need not cover it otherwise.
+func (s mongoStore) withSchedules(ctx context.Context, names ...string) []string {
+	if found, _ := s.hasCollection(ctx, s.prefix+"schedules"); found { // the check of the schema reports an error
+		return append(names, "schedules")
+	}
+	return names
+}
+
 func (mongoStore) sql() (sqlStore, error) {
-	return sqlStore{}, exitf(ExitUsage, "MongoDB has no SQL to print; 'gocap migrate up' and 'gocap migrate sagas' create the indexes")
+	return sqlStore{}, exitf(ExitUsage, "MongoDB has no SQL to print; 'gocap migrate up', 'gocap migrate sagas' and 'gocap migrate schedules' create the indexes")
 }
 
 // migrations lists the whole schema as one step.
@@ -105,9 +118,10 @@ func (s mongoStore) checkPrivileges(ctx context.Context) ([]finding, error) {
 		}
 		return nil, nil
 	}
+	names := s.withSchedules(ctx, "published", "received", "chunks", "instances", "locks", "metadata")
 	var denied []string
 	for _, action := range []string{"find", "insert", "update", "remove", "listIndexes"} {
-		for _, name := range []string{"published", "received", "chunks", "instances", "locks", "metadata"} {
+		for _, name := range names {
 			allows := func(p mongoPrivilege) bool { return p.allows(action, db.Name(), s.prefix+name) }
 			if !slices.ContainsFunc(status.AuthInfo.AuthenticatedUserPrivileges, allows) {
 				denied = append(denied, action)

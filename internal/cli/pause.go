@@ -33,7 +33,7 @@ func (a *app) pauseCommand() *cobra.Command {
 		if result.Done == 0 {
 			text = "Group %s was already paused."
 		}
-		if err := a.printGroupChange(result, text, args[0]); err != nil {
+		if err := a.printChangeOf(result, text, args[0]); err != nil {
 			return err
 		}
 		if slices.ContainsFunc(instances, func(in operator.Instance) bool { return in.Unreported }) {
@@ -57,16 +57,16 @@ func (a *app) resumeCommand() *cobra.Command {
 			if result.Done == 0 { // a typing mistake must not look like success
 				return exitf(ExitNotFound, "group %s is not paused; 'gocap stats' shows which are", args[0])
 			}
-			return a.printGroupChange(result, "Resumed group %s.", args[0])
+			return a.printChangeOf(result, "Resumed group %s.", args[0])
 		}),
 	}
 }
 
-func (a *app) printGroupChange(result operator.Result, format, group string) error {
+func (a *app) printChangeOf(result operator.Result, format, name string) error {
 	a.warnOfAuditError(result.AuditError)
 	if a.json {
 		return a.printJSON(result)
 	}
-	a.linef(format, group)
+	a.linef(format, name)
 	return nil
 }

@@ -129,21 +129,3 @@ func (a *app) printSagaProblems(s *sagastate.Saga) {
 		}
 	}
 }
-
-func (a *app) migrateSagasCommand() *cobra.Command {
-	cmd := &cobra.Command{Use: "sagas", Short: "Create the table for a saga coordinator or participant", Args: cobra.NoArgs}
-	printSQL := cmd.Flags().Bool("sql", false, "print the SQL instead")
-	cmd.RunE = a.withDatabase(func(ctx context.Context, db database, _ []string) error {
-		if !*printSQL {
-			return db.store.MigrateSagas(ctx)
-		}
-		store, err := db.store.sql()
-		if err != nil {
-			return err
-		}
-		schema, err := store.SagaSchema()
-		_, _ = fmt.Fprint(a.out, schema)
-		return err
-	})
-	return cmd
-}

@@ -157,6 +157,14 @@ func (s sqlStore) checkPrivileges(ctx context.Context) (findings []finding, err 
 	return findings, nil
 }
 
+// mayBeMissingTable recognizes the error that MySQL gives a user with grants on single tables, both
+// for a missing table and for one without a grant.
+func mayBeMissingTable(err error) bool {
+	const tableAccessDenied = 1142
+	refusal, ok := errors.AsType[*mysqldriver.MySQLError](err)
+	return ok && refusal.Number == tableAccessDenied
+}
+
 // writeLockWait is a service's default wait, but at most half the remaining time:
 // SQLite's wait cannot be interrupted, and the other checks need time too.
 func writeLockWait(ctx context.Context) time.Duration {

@@ -41,7 +41,10 @@ func (s *Store) MissingGrants(ctx context.Context) ([]Grant, error) {
 	}
 	// MySQL denies access to a table that does not exist, and hides one without any grant.
 	if s.d.Name() != "mysql" {
-		list = append(list, Migration{Up: s.plain.Sagas().Create()}, Migration{Up: s.plain.Schedules().Create()})
+		list = append(list, Migration{Up: s.plain.Sagas().Create()})
+	}
+	if s.d.Name() != "mysql" || s.seesMySQLSchedules(ctx) {
+		list = append(list, Migration{Up: s.plain.Schedules().Create()})
 	}
 	var missing []Grant
 	for _, m := range list {
@@ -58,6 +61,12 @@ func (s *Store) MissingGrants(ctx context.Context) ([]Grant, error) {
 		}
 	}
 	return missing, nil
+}
+
+// seesMySQLSchedules reports whether the table of schedules exists and the user has any privilege on it.
+func (s *Store) seesMySQLSchedules(ctx context.Context) bool {
+	err := dialect.Query{Text: "SHOW COLUMNS FROM " + s.plain.Schedules().Table}.Each(ctx, s.reader, func(*sql.Rows) error { return nil })
+	return !s.d.IsDenied(err) && !s.d.IsMissingTable(err)
 }
 
 func (s *Store) deniedPrivileges(ctx context.Context, table, column string) (denied []string, err error) {
