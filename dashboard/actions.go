@@ -131,6 +131,15 @@ func (d *Dashboard) apply(ctx context.Context, r *request) (err error) {
 	case a == operator.ActionAbortSaga:
 		result, err = op.AbortSaga(ctx, name, id, r.Form.Get("reason"))
 		next = r.link("saga", "name", name, "id", id)
+	case a == operator.ActionRunSchedule:
+		result, err = op.RunSchedule(ctx, r.schedule())
+		next = r.link("schedules")
+	case a == operator.ActionPauseSchedule:
+		result, err = op.PauseSchedule(ctx, r.schedule(), r.Form.Get("reason"))
+		next = r.link("schedules")
+	case a == operator.ActionResumeSchedule:
+		result, err = op.ResumeSchedule(ctx, r.schedule())
+		next = r.link("schedules")
 	case a == operator.ActionUnpark && !r.Form.Has("most"):
 		result, err = op.RetryParked(ctx, group, r.Form.Get("message_id"))
 		next = r.link("parked", "group", group)

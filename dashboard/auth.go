@@ -17,7 +17,7 @@ type Role int
 const (
 	Denied   Role = iota // no access
 	Viewer               // reads every page
-	Operator             // also changes messages and sagas, and pauses groups
+	Operator             // also changes messages, sagas and schedules, and pauses groups
 )
 
 // User is the sender of a request.

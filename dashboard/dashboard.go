@@ -92,7 +92,7 @@ func New(cfg Config) (*Dashboard, error) {
 	}
 	for name, serve := range map[string]pageFunc{
 		"messages": d.messages, "message": d.message, "body": d.download, "parked": d.parked, "subscriptions": d.subscriptions, "tenants": d.tenants,
-		"instances": d.instances, "audit": d.audit, "change": d.change, "sagas": d.sagas, "saga": d.saga,
+		"instances": d.instances, "audit": d.audit, "change": d.change, "sagas": d.sagas, "saga": d.saga, "schedules": d.schedules,
 	} {
 		d.pages[name] = inService(serve)
 	}

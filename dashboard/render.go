@@ -54,7 +54,7 @@ func (v view[T]) CanChangeIn(service string) bool { return v.request.roles[servi
 // Switch returns the URL of the closest page in another service, or in all.
 func (v view[T]) Switch(service string) string {
 	page := "./"
-	if v.Page == "failures" || service != "" && slices.Contains([]string{"messages", "sagas", "subscriptions", "tenants", "instances", "audit"}, v.Page) {
+	if v.Page == "failures" || service != "" && slices.Contains([]string{"messages", "sagas", "schedules", "subscriptions", "tenants", "instances", "audit"}, v.Page) {
 		page = v.Page
 	}
 	return link(page, "service", service)
@@ -138,8 +138,10 @@ func (d *Dashboard) renderError(ctx context.Context, r *request, err error) {
 	case errors.As(err, &e):
 	case errors.Is(err, operator.ErrNotFound):
 		e = &statusError{http.StatusNotFound, fmt.Sprintf("no message has the id %.255q", r.Form.Get("id"))}
-	case errors.Is(err, operator.ErrUnknownGroup), errors.Is(err, sagastate.ErrNotFound):
+	case errors.Is(err, operator.ErrUnknownGroup), errors.Is(err, sagastate.ErrNotFound), errors.Is(err, operator.ErrUnknownSchedule):
 		e.Status = http.StatusNotFound
+	case errors.Is(err, operator.ErrScheduleEnded):
+		e.Status = http.StatusConflict
 	case errors.Is(err, operator.ErrInvalid), errors.Is(err, operator.ErrNotConfirmed):
 		e.Status = http.StatusBadRequest
 	case errors.Is(err, operator.ErrNoMetadata), errors.Is(err, operator.ErrUnsupported), errors.Is(err, errors.ErrUnsupported):

@@ -170,6 +170,6 @@ func (s *site) wantRuns(billed, mailed int64) {
 func pages(id string) []string {
 	return []string{
 		"", "failures", "messages", "messages?box=published", "message?box=published&id=" + id, "search?q=declined", "parked",
-		"map", "subscriptions", "tenants", "instances", "audit", "sagas", "body?box=published&id=" + id, "app.css", "app.js", "icon.svg",
+		"map", "subscriptions", "tenants", "instances", "audit", "sagas", "schedules", "body?box=published&id=" + id, "app.css", "app.js", "icon.svg",
 	}
 }
