@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"testing"
+	"time"
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/cap/captest"
@@ -31,4 +32,24 @@ func Example() {
 	}
 	inTest(test)
 	// Output: {7 990}
+}
+
+func ExampleAdvance() {
+	test := func(t testing.TB) { //nolint:thelper // it stands for a test
+		bus := captest.New(t, subscribe.To("order.unpaid", func(_ context.Context, o OrderPlaced) error {
+			fmt.Println("reminder for order", o.ID)
+			return nil
+		}))
+		if err := bus.Publish(t.Context(), cap.NoTx, "order.unpaid", OrderPlaced{ID: 7}, cap.WithDelay(24*time.Hour)); err != nil {
+			t.Fatalf("publish: %v", err)
+		}
+		captest.Advance(t, bus, 23*time.Hour)
+		fmt.Println("23 hours have passed")
+		captest.Advance(t, bus, time.Hour)
+		captest.RequireHandled(t, bus)
+	}
+	inTest(test)
+	// Output:
+	// 23 hours have passed
+	// reminder for order 7
 }
