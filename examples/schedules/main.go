@@ -26,7 +26,7 @@ type Cart struct {
 	Items int
 }
 
-var cartAbandoned = cap.Topic[Cart]{Name: "cart.abandoned", Key: func(c Cart) string { return c.ID }}
+var cartAbandoned = cap.Topic[Cart]{Name: "cart.abandoned", Key: func(c Cart) string { return c.ID }} //nolint:gochecknoglobals // a topic is a declaration
 
 type shop struct {
 	store       *gormstore.Store
