@@ -168,10 +168,11 @@ func TestConformanceWithLeastPrivileges(t *testing.T) {
 	root := openStore(t, server.DSN)
 	must(t, root.Migrate(t.Context()))
 	must(t, root.MigrateSagas(t.Context()))
+	must(t, root.MigrateSchedules(t.Context()))
 	must(t, root.MigrateTenants(t.Context()))
 	db := root.Database().Name()
 	privileges := `{"resource": {"db": "` + db + `", "collection": ""}, "actions": ["listCollections"]}`
-	for _, name := range []string{"published", "received", "chunks", "instances", "locks", "metadata", "sagas"} {
+	for _, name := range []string{"published", "received", "chunks", "instances", "locks", "metadata", "sagas", "schedules"} {
 		privileges += `, {"resource": {"db": "` + db + `", "collection": "cap_` + name + `"}, "actions": ["find", "insert", "update", "remove", "listIndexes"]}`
 	}
 	command(t, root, false, `{"createRole": "gocap", "roles": [], "privileges": [`+privileges+`]}`)
