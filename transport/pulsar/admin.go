@@ -1,0 +1,191 @@
+package pulsar
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"strings"
+	"time"
+
+	"github.com/capbus/gocap/transport/internal/broker"
+)
+
+// maxAdminRequests limits the concurrent requests to one host.
+const maxAdminRequests = 8
+
+// admin is a client of Pulsar's HTTP API. The official one takes no context for all that is
+// needed here, and no hook for tokens.
+type admin struct {
+	url, namespace string
+	token          func() (string, error)
+	http           *http.Client
+}
+
+func newAdmin(cfg Config) *admin {
+	return &admin{url: cfg.AdminURL + "/admin/v2/", namespace: cfg.Namespace, token: cfg.Token, http: &http.Client{
+		Transport: &http.Transport{
+			TLSClientConfig: cfg.tlsConfig(), TLSHandshakeTimeout: broker.Timeout, IdleConnTimeout: 20 * time.Second,
+			MaxConnsPerHost: maxAdminRequests, MaxIdleConnsPerHost: maxAdminRequests,
+		},
+		CheckRedirect: followRedirect,
+	}}
+}
+
+// followRedirect passes the token on to the broker that owns a topic.
+func followRedirect(next *http.Request, via []*http.Request) error {
+	if len(via) >= 10 {
+		return errors.New("too many redirects")
+	}
+	if via[0].URL.Scheme == "https" && next.URL.Scheme != "https" {
+		return errors.New("redirected to an address without TLS")
+	}
+	next.Header = via[0].Header.Clone()
+	return nil
+}
+
+// do decodes the answer to a request into result, which an empty answer leaves unchanged.
+func (a *admin) do(ctx context.Context, method, path string, result any) error {
+	if err := broker.Within(ctx, func(ctx context.Context) error { return a.exchange(ctx, method, path, result) }); err != nil {
+		path, _, _ = strings.Cut(path, "?")
+		return fmt.Errorf("admin API: %s: %w", path, err)
+	}
+	return nil
+}
+
+func (a *admin) exchange(ctx context.Context, method, path string, result any) error {
+	request, err := http.NewRequestWithContext(ctx, method, a.url+path, nil)
+	if err != nil {
+		return err
+	}
+	request.Header.Set("Content-Type", "application/json")
+	if a.token != nil {
+		token, err := a.currentToken(ctx)
+		if err != nil {
+			return fmt.Errorf("get a token: %w", err)
+		}
+		request.Header.Set("Authorization", "Bearer "+token)
+		request.Header.Set("X-Pulsar-Auth-Method-Name", "token") // or a refused token would count as anonymous
+	}
+	response, err := a.http.Do(request)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = response.Body.Close() }()
+	body, err := io.ReadAll(response.Body)
+	if err != nil {
+		return err
+	}
+	if response.StatusCode >= http.StatusMultipleChoices {
+		var failure struct{ Reason string }
+		_ = json.Unmarshal(body, &failure) // the status is enough
+		reason, _, _ := strings.Cut(strings.TrimSpace(failure.Reason), "\n")
+		return &statusError{response.StatusCode, reason}
+	}
+	if len(body) == 0 {
+		return nil
+	}
+	return json.Unmarshal(body, result)
+}
+
+// currentToken does not wait for the hook, which takes no context, after ctx has ended.
+func (a *admin) currentToken(ctx context.Context) (string, error) {
+	var token string
+	done := make(chan error, 1)
+	go func() {
+		var err error
+		token, err = a.token()
+		done <- err
+	}()
+	select {
+	case err := <-done:
+		return token, err
+	case <-ctx.Done():
+		return "", context.Cause(ctx)
+	}
+}
+
+// checkNamespace accepts a role that has permissions only on single topics.
+func (a *admin) checkNamespace(ctx context.Context) error {
+	var bundles struct{ NumBundles int }
+	err := a.do(ctx, http.MethodGet, "namespaces/"+a.namespace+"/bundles", &bundles)
+	switch httpStatus(err) {
+	case http.StatusForbidden:
+		return nil
+	case http.StatusUnauthorized:
+		return fmt.Errorf("%w (check Config.Token)", err)
+	case http.StatusNotFound:
+		return fmt.Errorf("%w (create the namespace, or check Config.AdminURL)", err)
+	}
+	return err
+}
+
+// onTopic requests a resource of a topic or partition.
+func (a *admin) onTopic(ctx context.Context, method, topic, resource string, result any) error {
+	return a.do(ctx, method, "persistent/"+a.namespace+"/"+url.QueryEscape(topic)+"/"+resource, result)
+}
+
+// partitionStats describes a partition, or a topic that has none.
+type partitionStats struct {
+	name string
+
+	MsgInCounter, BytesInCounter int64
+	Subscriptions                map[string]subscriptionStats
+}
+
+type subscriptionStats struct {
+	IsDurable       bool
+	MsgBacklog      int64 // in batches
+	BacklogSize     int64
+	TotalMsgExpired int64
+}
+
+// topicStats has the partitions of a topic in order. It is empty if the topic does not exist.
+type topicStats []partitionStats
+
+// keeps reports whether every partition keeps its messages for a subscription.
+func (s topicStats) keeps(subscription string) bool {
+	for _, partition := range s {
+		if !partition.Subscriptions[subscription].IsDurable {
+			return false
+		}
+	}
+	return len(s) > 0
+}
+
+// subscriptions lists those for which the topic keeps its messages, apart from the broker's own.
+func (s topicStats) subscriptions() (names []string) {
+	if len(s) == 0 {
+		return nil
+	}
+	for name := range s[0].Subscriptions {
+		if s.keeps(name) && name != "__compaction" {
+			names = append(names, name)
+		}
+	}
+	return names
+}
+
+// stats needs only the permission to produce or to consume.
+func (a *admin) stats(ctx context.Context, topic string) (topicStats, error) {
+	var metadata struct{ Partitions int }
+	if err := a.onTopic(ctx, http.MethodGet, topic, "partitions", &metadata); httpStatus(err) == http.StatusNotFound {
+		return nil, a.checkNamespace(ctx) // a wrong address must not make topics unroutable
+	} else if err != nil {
+		return nil, err
+	}
+	stats := make(topicStats, max(1, metadata.Partitions))
+	for i := range stats {
+		if stats[i].name = topic; metadata.Partitions > 0 {
+			stats[i].name = partitionName(topic, i)
+		}
+		err := a.onTopic(ctx, http.MethodGet, stats[i].name, "stats?subscriptionBacklogSize=true&excludePublishers=true&excludeConsumers=true", &stats[i])
+		if err != nil && httpStatus(err) != http.StatusNotFound { // partitions can be created on first use
+			return nil, err
+		}
+	}
+	return stats, nil
+}

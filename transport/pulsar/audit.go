@@ -1,0 +1,185 @@
+package pulsar
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"net/http"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/capbus/gocap/transport"
+	"github.com/capbus/gocap/transport/internal/broker"
+)
+
+// audit remembers the topics in use, and what was found out about them.
+type audit struct {
+	auditor *broker.Auditor
+
+	mu      sync.Mutex
+	topics  map[string]topicRisks
+	expired map[subscription]int64 // the declared subscriptions, and their counts of expired messages
+}
+
+type topicRisks struct {
+	risks   []string
+	checked time.Time
+}
+
+func newAudit(cfg Config) *audit {
+	return &audit{
+		auditor: &broker.Auditor{Logger: cfg.Logger, Interval: cfg.RefreshInterval},
+		topics:  map[string]topicRisks{}, expired: map[subscription]int64{},
+	}
+}
+
+// watch adds an existing subscription, or only its topic if it has no name.
+func (a *audit) watch(s subscription) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if _, known := a.topics[s.topic]; !known {
+		a.topics[s.topic] = topicRisks{}
+	}
+	if _, known := a.expired[s]; !known && s.name != "" {
+		a.expired[s] = 0
+	}
+}
+
+func (a *audit) watches(s subscription) bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	_, known := a.expired[s]
+	return known
+}
+
+// checkSubscription reports the losses of a subscription that existed before stats were read.
+func (a *audit) checkSubscription(ctx context.Context, s subscription, stats topicStats) {
+	var expired int64
+	exists := false
+	for _, partition := range stats {
+		expired += partition.Subscriptions[s.name].TotalMsgExpired
+		exists = exists || partition.Subscriptions[s.name].IsDurable // a new partition may not have it yet
+	}
+	a.mu.Lock()
+	before := a.expired[s]
+	a.expired[s] = expired
+	a.mu.Unlock()
+	if !exists {
+		a.auditor.Lost(ctx, "subscription %s of topic %s was deleted with its backlog", s.name, s.topic)
+	}
+	if expired > before { // the count starts again when a broker loads the topic
+		a.auditor.LostMore(ctx, s.topic+"/"+s.name,
+			fmt.Sprintf("messages of topic %s expired before subscription %s got them (at least %d); remove the message TTL", s.topic, s.name, expired))
+	}
+}
+
+// Audit implements transport.Auditor for the topics that this transport has declared or sent to.
+func (t *Transport) Audit(ctx context.Context) transport.Findings {
+	if t.usable() != nil {
+		return transport.Findings{}
+	}
+	return t.audit.auditor.Audit(ctx, t.inspect)
+}
+
+// inspect begins with the topics that have waited longest, because the time may not suffice for all.
+func (s *shared) inspect(ctx context.Context) ([]string, error) {
+	if s.admin == nil {
+		return []string{"Pulsar discards messages that have no subscription, and its policies are not checked (Config.WithoutAdmin)"}, nil
+	}
+	a := s.audit
+	a.mu.Lock()
+	topics := slices.SortedFunc(maps.Keys(a.topics), func(x, y string) int { return a.topics[x].checked.Compare(a.topics[y].checked) })
+	declared := slices.Collect(maps.Keys(a.expired))
+	a.mu.Unlock()
+	var failure error
+	for some := range slices.Chunk(topics, maxAdminRequests/2) { // senders need requests too
+		failure = cmp.Or(failure, cmp.Or(concurrently(some, func(topic string) error { return s.inspectTopic(ctx, topic, declared) })...))
+	}
+	var expiration int
+	err := s.admin.do(ctx, http.MethodGet, "namespaces/"+s.cfg.Namespace+"/subscriptionExpirationTime", &expiration)
+	risks := a.risks()
+	if expiration > 0 {
+		risks = append(risks, fmt.Sprintf("the namespace deletes a subscription with its backlog after %d minutes without a consumer", expiration))
+	}
+	if failure = cmp.Or(failure, err); httpStatus(failure) == http.StatusForbidden {
+		failure = fmt.Errorf("%w (only an administrator of the tenant may read policies)", failure)
+	}
+	return risks, failure
+}
+
+func (s *shared) inspectTopic(ctx context.Context, topic string, declared []subscription) error {
+	stats, err := s.admin.stats(ctx, topic)
+	if err != nil {
+		return err
+	}
+	for _, sub := range declared {
+		if sub.topic == topic {
+			s.audit.checkSubscription(ctx, sub, stats)
+		}
+	}
+	var risks []string
+	if len(stats) > 0 {
+		risks, err = s.admin.policyRisks(ctx, topic)
+	}
+	s.audit.mu.Lock()
+	defer s.audit.mu.Unlock()
+	if err != nil {
+		risks = s.audit.topics[topic].risks
+	}
+	s.audit.topics[topic] = topicRisks{risks, time.Now()}
+	return err
+}
+
+// risks lists each risk once, with the topics that have it.
+func (a *audit) risks() (all []string) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	topics := map[string][]string{}
+	for topic, found := range a.topics {
+		for _, risk := range found.risks {
+			topics[risk] = append(topics[risk], topic)
+		}
+	}
+	for _, risk := range slices.Sorted(maps.Keys(topics)) {
+		where := "topic " + slices.Min(topics[risk])
+		if more := len(topics[risk]) - 1; more > 0 {
+			where += fmt.Sprintf(" and %d more", more)
+		}
+		all = append(all, risk+" ("+where+")")
+	}
+	return all
+}
+
+// policyRisks reads the policies that apply to a topic, whether it, its namespace or the broker sets them.
+func (a *admin) policyRisks(ctx context.Context, topic string) (risks []string, _ error) {
+	var (
+		ttl    int
+		quotas map[string]struct {
+			LimitSize, LimitTime int64
+			Policy               string
+		}
+		retention   struct{ RetentionTimeInMinutes, RetentionSizeInMB int64 }
+		persistence struct{ BookkeeperAckQuorum int }
+	)
+	for policy, result := range map[string]any{"messageTTL": &ttl, "backlogQuotaMap": &quotas, "retention": &retention, "persistence": &persistence} {
+		if err := a.onTopic(ctx, http.MethodGet, topic, policy+"?applied=true", result); err != nil {
+			return nil, err
+		}
+	}
+	note := func(applies bool, risk string) {
+		if applies {
+			risks = append(risks, risk)
+		}
+	}
+	evicts := func(quota string) bool { return quotas[quota].Policy == "consumer_backlog_eviction" }
+	size, age := quotas["destination_storage"].LimitSize, quotas["message_age"].LimitTime
+	note(ttl > 0, fmt.Sprintf("a message TTL drops unread messages after %d s", ttl))
+	note(evicts("destination_storage") && size >= 0, fmt.Sprintf("a backlog quota drops unread messages beyond %d bytes", size))
+	note(evicts("message_age") && age > 0, fmt.Sprintf("a backlog quota drops unread messages after %d s", age))
+	note(retention.RetentionTimeInMinutes == 0 && retention.RetentionSizeInMB == 0,
+		"the retention is 0, so a new group misses what was sent before its first start")
+	note(persistence.BookkeeperAckQuorum == 1, "a message is confirmed when one bookie has it")
+	return risks, nil
+}

@@ -1,0 +1,93 @@
+package pulsar
+
+import (
+	"errors"
+	"fmt"
+	"net/http"
+	"regexp"
+
+	"github.com/capbus/gocap/transport/internal/broker"
+)
+
+// Codes of the binary protocol.
+const (
+	codeDenied    = "AuthorizationError"
+	codeNoTopic   = "TopicNotFound"
+	codeOtherType = "ConsumerBusy"
+)
+
+// The client has no type for the errors of a broker. It returns the code alone for a lookup,
+// and otherwise puts it before the broker's text.
+var codePattern = regexp.MustCompile(`^(?:server error: (\w+):|([A-Z]\w+)$)`)
+
+// A serverError is a broker's answer to a request.
+type serverError struct {
+	code  string
+	cause error
+}
+
+func (e *serverError) Unwrap() error { return e.cause }
+
+func (e *serverError) Error() string {
+	switch e.code {
+	case codeDenied:
+		return e.cause.Error() + " (grant the role produce to send, and consume to receive)"
+	case codeNoTopic:
+		return e.cause.Error() + " (create the topic, or let the namespace create topics automatically)"
+	case codeOtherType:
+		return e.cause.Error() + " (all instances of a group must agree on whether it is ordered)"
+	}
+	return e.cause.Error()
+}
+
+// withCode turns an error of the client into a serverError, if it is one.
+func withCode(err error) error {
+	if err == nil {
+		return nil
+	}
+	if m := codePattern.FindStringSubmatch(err.Error()); m != nil {
+		return &serverError{m[1] + m[2], err}
+	}
+	return err
+}
+
+func serverCode(err error) string {
+	if e, ok := errors.AsType[*serverError](err); ok {
+		return e.code
+	}
+	return ""
+}
+
+// A statusError is an answer of the admin API.
+type statusError struct {
+	status int
+	reason string
+}
+
+func (e *statusError) Error() string {
+	text := fmt.Sprintf("status %d %s", e.status, http.StatusText(e.status))
+	if e.reason != "" {
+		text += ": " + e.reason
+	}
+	return text
+}
+
+func httpStatus(err error) int {
+	if e, ok := errors.AsType[*statusError](err); ok {
+		return e.status
+	}
+	return 0
+}
+
+// classify marks an error as an outage, unless somebody must change a setting.
+func classify(err error) error {
+	switch serverCode(err) {
+	case codeDenied, codeNoTopic, codeOtherType, "InvalidTopicName", "NotAllowedError", "IncompatibleSchema":
+		return err
+	}
+	switch httpStatus(err) {
+	case http.StatusUnauthorized, http.StatusForbidden, http.StatusNotFound:
+		return err
+	}
+	return broker.Unavailable(err)
+}

@@ -1,0 +1,203 @@
+package pulsar
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"sync"
+	"time"
+
+	pulsargo "github.com/apache/pulsar-client-go/pulsar"
+
+	"github.com/capbus/gocap/transport"
+	"github.com/capbus/gocap/transport/internal/broker"
+)
+
+const (
+	// never is an interval for periodic work that the client cannot switch off.
+	never = 100 * 365 * 24 * time.Hour
+	// subscribeTimeout allows for answers that wait behind prefetched messages.
+	subscribeTimeout = 3 * broker.Timeout
+)
+
+// receiver is one call of Receive. It has a client of its own, so that its prefetched messages delay
+// nobody else, and a consumer for each partition: if the client fails to add a partition by
+// itself, it silently closes the consumers of all others.
+type receiver struct {
+	t        *Transport
+	src      transport.Source
+	conn     *connection
+	messages chan pulsargo.ConsumerMessage
+	fail     context.CancelCauseFunc
+
+	mu        sync.Mutex
+	consumers map[string]pulsargo.Consumer // by partition
+}
+
+// Receive implements transport.Transport. It returns an error when a broker drops one of its
+// consumers, which also happens when a topic moves to another broker.
+func (t *Transport) Receive(ctx context.Context, src transport.Source, deliver func(context.Context, []transport.Delivery)) error {
+	if err := t.checkSource(src); err != nil {
+		return err
+	}
+	running, fail := context.WithCancelCause(ctx)
+	defer fail(nil)
+	defer context.AfterFunc(t.closed, func() { fail(broker.ErrClosed) })()
+	r := &receiver{
+		t: t, src: src, conn: t.newConnection(subscribeTimeout), fail: fail,
+		messages: make(chan pulsargo.ConsumerMessage, max(1, src.Window/2)), consumers: map[string]pulsargo.Consumer{},
+	}
+	err := r.run(running, deliver)
+	if ctx.Err() != nil {
+		return nil
+	}
+	return classify(err)
+}
+
+func (r *receiver) run(ctx context.Context, deliver func(context.Context, []transport.Delivery)) error {
+	if err := r.open(ctx); err != nil {
+		last, cancel := context.WithTimeout(context.WithoutCancel(ctx), broker.StopTimeout)
+		defer cancel()
+		r.release(last, nil)
+		return err
+	}
+	loop := broker.Receiver[pulsargo.ConsumerMessage]{
+		Fetch: r.fetch, Decode: r.t.decode, Ack: r.ack, Release: r.release,
+		Maintain: r.maintain, MaintainInterval: r.t.cfg.RefreshInterval,
+	}
+	if r.t.cfg.Topic != "" {
+		loop.Patterns = func(ctx context.Context) ([]string, error) { return r.t.groupPatterns(ctx, r.src.Group) }
+	}
+	return loop.Run(ctx, r.src, deliver)
+}
+
+func (r *receiver) open(ctx context.Context) error {
+	if r.t.admin != nil { // subscribing alone would hide that a subscription was deleted
+		if err := r.t.declare(ctx, r.src); err != nil {
+			return err
+		}
+	}
+	return cmp.Or(concurrently(r.t.sourceTopics(r.src), func(topic string) error {
+		partitions, err := r.t.conn.partitions(ctx, r.t.fullName(topic))
+		if err != nil {
+			return fmt.Errorf("look up %s: %w", topic, err)
+		}
+		return r.subscribe(ctx, partitions)
+	})...)
+}
+
+// subscribe adds the missing consumers.
+func (r *receiver) subscribe(ctx context.Context, partitions []string) error {
+	return cmp.Or(concurrently(partitions, func(partition string) error {
+		r.mu.Lock()
+		known := r.consumers[partition] != nil
+		r.mu.Unlock()
+		if known {
+			return nil
+		}
+		options := consumerOptions(partition, escape(r.src.Group), r.src.Ordered)
+		options.MessageChannel, options.ReceiverQueueSize = r.messages, max(1, r.src.Window)
+		// A consumer that reconnects drops a part of its queue, so later messages could pass earlier ones.
+		lost := closeListener(func(cause error) {
+			r.fail(fmt.Errorf("the consumer of %s has ended: %w", partition, r.conn.problem.explain(cause)))
+		})
+		options.BackOffPolicyFunc = onDisconnect(func() { lost(errDisconnected) })
+		options.MaxReconnectToBroker, options.Interceptors = new(uint(1)), pulsargo.ConsumerInterceptors{lost}
+		consumer, err := call(ctx, r.conn, func(client pulsargo.Client) (pulsargo.Consumer, error) { return client.Subscribe(options) })
+		if err != nil {
+			return fmt.Errorf("subscribe to %s: %w", partition, err)
+		}
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		r.consumers[partition] = consumer
+		return nil
+	})...)
+}
+
+// closeListener is told when the client closes a consumer by itself.
+type closeListener func(cause error)
+
+func (l closeListener) OnConsumerClose(_ pulsargo.Consumer, cause error) {
+	if cause != nil {
+		l(cause)
+	}
+}
+
+func (closeListener) BeforeConsume(pulsargo.ConsumerMessage)                     {}
+func (closeListener) OnAcknowledge(pulsargo.Consumer, pulsargo.MessageID)        {}
+func (closeListener) OnNegativeAcksSend(pulsargo.Consumer, []pulsargo.MessageID) {}
+
+func (r *receiver) fetch(ctx context.Context, limit int) (batch []pulsargo.ConsumerMessage, _ error) {
+	select {
+	case m := <-r.messages:
+		batch = append(batch, m)
+	case <-ctx.Done():
+	}
+	for len(batch) < limit && len(r.messages) > 0 {
+		batch = append(batch, <-r.messages)
+	}
+	return batch, context.Cause(ctx) // nothing counts that came after a disconnection
+}
+
+// ack does not insist on the broker's answer, which on a slow link waits behind prefetched
+// messages. An acknowledgement is lost only with its connection, and then the receiver ends.
+func (r *receiver) ack(ctx context.Context, messages []pulsargo.ConsumerMessage) error {
+	ids := map[pulsargo.Consumer][]pulsargo.MessageID{}
+	for _, m := range messages {
+		ids[m.Consumer] = append(ids[m.Consumer], m.ID())
+	}
+	results := make(chan error, len(ids))
+	for consumer, list := range ids {
+		// Closing must not wait for this: the client never answers if it has just closed the consumer.
+		go func() { results <- consumer.AckIDList(list) }()
+	}
+	for range ids {
+		select {
+		case err := <-results:
+			if failures, ok := errors.AsType[pulsargo.AckError](err); ok {
+				for _, cause := range failures {
+					return cause // they are all the same
+				}
+			} else if err != nil {
+				return err
+			}
+		case <-ctx.Done():
+			if errors.Is(ctx.Err(), context.DeadlineExceeded) {
+				return nil
+			}
+			return context.Cause(ctx)
+		}
+	}
+	return nil
+}
+
+// maintain adds new partitions, and ends the receiver if its patterns must be recorded again. A
+// lookup that fails does not end it, because its consumers may still work.
+func (r *receiver) maintain(ctx context.Context) error {
+	if r.t.cfg.Topic != "" {
+		recorded, err := r.t.groupPatterns(ctx, r.src.Group)
+		missing := slices.ContainsFunc(r.src.Topics, func(pattern string) bool { return !slices.Contains(recorded, pattern) })
+		if missing && (err == nil || httpStatus(err) == http.StatusNotFound) {
+			return fmt.Errorf("the group's patterns were deleted from %s", r.t.patternsTopic())
+		}
+	}
+	return cmp.Or(concurrently(r.t.sourceTopics(r.src), func(topic string) error {
+		if partitions, err := r.t.conn.partitions(ctx, r.t.fullName(topic)); err == nil {
+			return r.subscribe(ctx, partitions)
+		}
+		return nil
+	})...)
+}
+
+// release closes the consumers, whereupon the broker redelivers what they have not acknowledged.
+func (r *receiver) release(ctx context.Context, _ []pulsargo.ConsumerMessage) {
+	r.mu.Lock()
+	for _, consumer := range r.consumers {
+		r.conn.start(consumer.Close)
+	}
+	r.mu.Unlock()
+	r.conn.close(ctx)
+}

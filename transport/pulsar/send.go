@@ -1,0 +1,147 @@
+package pulsar
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"net/http"
+	"slices"
+	"time"
+
+	pulsargo "github.com/apache/pulsar-client-go/pulsar"
+
+	"github.com/capbus/gocap/transport"
+	"github.com/capbus/gocap/transport/internal/broker"
+)
+
+// A route is what a sender knows about a Pulsar topic.
+type route struct {
+	partitions []string // full names
+	patterns   []string // of the topics that have a subscription
+	checked    time.Time
+}
+
+func (r *route) takes(topic string) bool { return broker.MatchAny(r.patterns, topic) }
+
+// Send implements transport.Transport. A message counts as sent once the broker has confirmed
+// that its bookies have stored it.
+func (t *Transport) Send(ctx context.Context, msgs []*transport.Message) []error {
+	if err := cmp.Or(t.usable(), ctx.Err()); err != nil {
+		return broker.AllUnavailable(len(msgs), err)
+	}
+	errs := make([]error, len(msgs))
+	byTopic := map[string][]int{}
+	for i, m := range msgs {
+		if err := t.Validate(m); err != nil {
+			errs[i] = broker.Permanent(err)
+			continue
+		}
+		name := t.pulsarTopic(m.Topic)
+		byTopic[name] = append(byTopic[name], i)
+	}
+	concurrently(slices.Collect(maps.Keys(byTopic)), func(name string) error {
+		t.sendTo(ctx, name, msgs, byTopic[name], errs)
+		return nil
+	})
+	return errs
+}
+
+// sendTo sends the messages with the given indexes to one Pulsar topic, and sets their results.
+func (t *Transport) sendTo(ctx context.Context, name string, msgs []*transport.Message, indexes []int, errs []error) {
+	r := t.knownRoute(name)
+	// That a topic has no subscription is never taken from the cache: with AllowUnroutable, it drops the message.
+	if r == nil || slices.ContainsFunc(indexes, func(i int) bool { return !r.takes(msgs[i].Topic) }) {
+		var err error
+		if r, err = t.findRoute(ctx, name); err != nil {
+			err = t.sendError(ctx, err)
+			for _, i := range indexes {
+				errs[i] = err
+			}
+			return
+		}
+	}
+	byPartition, anyPartition := map[int][]int{}, rand.IntN(max(1, len(r.partitions))) //nolint:gosec // it only spreads the load
+	for _, i := range indexes {
+		if !r.takes(msgs[i].Topic) {
+			errs[i] = fmt.Errorf("%w: no subscription on %s takes it", transport.ErrUnroutable, t.fullName(name))
+			continue
+		}
+		partition := anyPartition
+		if key := key(msgs[i]); key != "" && len(r.partitions) > 1 {
+			partition = partitionOf(key, len(r.partitions))
+		}
+		byPartition[partition] = append(byPartition[partition], i)
+	}
+	concurrently(slices.Collect(maps.Keys(byPartition)), func(partition int) error {
+		indexes := byPartition[partition]
+		encoded := make([]*pulsargo.ProducerMessage, len(indexes))
+		for n, i := range indexes {
+			encoded[n] = encode(msgs[i])
+		}
+		for n, err := range t.producers.publish(ctx, r.partitions[partition], encoded) {
+			if errs[indexes[n]] = err; err != nil {
+				t.routes.Delete(name) // the topic may have been deleted
+			}
+		}
+		return nil
+	})
+}
+
+// knownRoute returns nil if the route must be looked up.
+func (t *Transport) knownRoute(name string) *route {
+	if known, ok := t.routes.Load(name); ok && time.Since(known.(*route).checked) < t.cfg.RefreshInterval {
+		return known.(*route)
+	}
+	return nil
+}
+
+func (t *Transport) findRoute(ctx context.Context, name string) (r *route, err error) {
+	r = &route{checked: time.Now(), patterns: []string{"#"}}
+	if t.admin == nil {
+		r.partitions, err = t.conn.partitions(ctx, t.fullName(name))
+	} else {
+		err = t.inspectRoute(ctx, name, r)
+	}
+	if err != nil {
+		return nil, err
+	}
+	if len(r.patterns) > 0 {
+		t.routes.Store(name, r)
+		t.audit.watch(subscription{topic: name})
+	} else {
+		t.routes.Delete(name)
+	}
+	return r, nil
+}
+
+func (t *Transport) inspectRoute(ctx context.Context, name string, r *route) error {
+	stats, err := t.admin.stats(ctx, name)
+	if err != nil {
+		return err
+	}
+	for _, partition := range stats {
+		r.partitions = append(r.partitions, t.fullName(partition.name))
+	}
+	if len(stats.subscriptions()) == 0 {
+		r.patterns = nil
+	} else if t.cfg.Topic != "" {
+		recorded, err := t.admin.stats(ctx, t.patternsTopic())
+		r.patterns = broker.Union(patternsOf(recorded.subscriptions(), stats.keeps), nil)
+		return err
+	}
+	return nil
+}
+
+// sendError tells a problem of one topic, such as a full backlog or a missing permission, from an outage.
+func (s *shared) sendError(ctx context.Context, err error) error {
+	status := httpStatus(err)
+	if serverCode(err) != "" || status >= http.StatusBadRequest || errors.Is(err, errUnconfirmed) {
+		if ctx.Err() == nil && s.ping(ctx) == nil {
+			return broker.Busy(err)
+		}
+	}
+	return broker.Unavailable(err)
+}
