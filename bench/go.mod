@@ -111,3 +111,5 @@ require (
 )
 
 replace github.com/capbus/gocap => ../
+
+replace github.com/capbus/gocap/transport/pulsar => ../transport/pulsar

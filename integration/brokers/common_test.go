@@ -50,7 +50,7 @@ func TestConformance(t *testing.T) {
 					n, _ := networks.Load(tr)
 					n.(*network).cut(false)
 				},
-				SurvivesCut: l.name != "nats",
+				SurvivesCut: l.name != "nats" && !strings.HasPrefix(l.name, "pulsar"),
 				OmitTopic:   func(topic string) bool { return l.name == "kafka" && topic == "a_b.c" }, // collides with a.b.c
 			}.Run(t)
 		})
@@ -62,10 +62,22 @@ func TestLateAndPausedGroups(t *testing.T) {
 	t.Parallel()
 	eachLayout(t, func(t *testing.T, open func(*network) adapter) {
 		t.Helper()
-		tr := open(nil)
+		tr, topics := open(nil), []string{"#"}
+		if !tr.Traits().Wildcards {
+			topics = []string{"order.placed", "order.paid"}
+		}
+		if tr.Traits().Routing { // it keeps messages only for the groups that it knows
+			declare(t, tr, "g", topics...)
+			declare(t, tr.ForVersion("v2").(adapter), "g", topics...)
+		}
 		send(t, tr.ForVersion("v2").(adapter).ForVersion("v1"), "order.placed", "early")
 		send(t, tr.ForVersion("v2"), "order.placed", "other version")
-		bus, seen := listen(t, open(nil), "#")
+		var seen harness.Journal
+		var subs []subscribe.Subscription
+		for _, topic := range topics {
+			subs = append(subs, harness.Subscribe(topic, seen.Handle))
+		}
+		bus := harness.Start(t, newBus(t, open(nil), subs...))
 		seen.Wait(t, 1)
 		harness.Must(t, bus.Pause("g"))
 		testwait.Eventually(t, "the receiver ends", func() bool { return bus.Health(t.Context()).Groups[0].Receivers == 0 })
@@ -139,6 +151,9 @@ func TestTakeover(t *testing.T) {
 		t.Helper()
 		n := new(network)
 		tr := open(n)
+		if tr.Traits().Routing {
+			declare(t, tr, "g", "order.placed")
+		}
 		send(t, tr, "order.placed", "held")
 		var held harness.Journal
 		var receiving sync.WaitGroup

@@ -1,5 +1,5 @@
 // Package brokers tests the Kafka, NATS and Redis transports, all transports under adverse
-// conditions, and one scenario on pairs of storage and transport.
+// conditions, and one scenario on pairs of storage and transport. The build tag pulsar adds Pulsar.
 package brokers
 
 import (
@@ -26,7 +26,7 @@ import (
 
 func TestMain(m *testing.M) {
 	slog.SetDefault(slog.New(slog.NewTextHandler(harness.LogOutput(), nil)))
-	harness.Main(m, map[string]func(){"matrix": matrixChild})
+	harness.Main(m, map[string]func(){"matrix": matrixChild}, stopPulsar)
 }
 
 //nolint:gochecknoglobals // short names for the helpers that most tests use
@@ -39,7 +39,7 @@ var (
 	wantNote   = harness.WantNote
 )
 
-// adapter is what all three transports implement.
+// adapter is what the transports with a layout implement.
 type adapter interface {
 	transport.Transport
 	transport.Declarer
@@ -58,7 +58,7 @@ type layout struct {
 }
 
 func layouts() []layout {
-	return []layout{kafkaLayout("kafka", ""), kafkaLayout("kafka-shared", "all"), natsLayout(), redisLayout("redis", ""), redisLayout("redis-shared", "all")}
+	return append(pulsarLayouts(), kafkaLayout("kafka", ""), kafkaLayout("kafka-shared", "all"), natsLayout(), redisLayout("redis", ""), redisLayout("redis-shared", "all"))
 }
 
 func eachLayout(t *testing.T, test func(t *testing.T, open func(*network) adapter)) {

@@ -44,7 +44,7 @@ func matrixTransports() []matrixTransport {
 		t.Cleanup(func() { deleteFromRabbit(t, version) })
 		return testenv.RabbitMQ(t)
 	}
-	return []matrixTransport{{
+	return append([]matrixTransport{{
 		name:  "rabbitmq",
 		place: inRabbit,
 		open: func(addr, _ string) (transport.Transport, func() error, error) {
@@ -106,7 +106,7 @@ func matrixTransports() []matrixTransport {
 			tr := sqs.New(sqs.Config{AWS: awssim.Config(addr, "", nil), Account: awssim.Account, Lease: lease})
 			return tr, tr.Close, nil
 		},
-	}}
+	}}, pulsarMatrix()...)
 }
 
 // openWatermillAMQP has one queue a group, with the names of transport/rabbitmq.

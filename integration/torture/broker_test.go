@@ -74,7 +74,7 @@ func brokers() []broker {
 			return tr, func() error { _ = tr.Close(); return db.Close() }, nil
 		},
 		listen: listenSQL,
-	}, sqsBroker()}, logBrokers()...)
+	}, sqsBroker()}, append(logBrokers(), pulsarBrokers()...)...)
 }
 
 // raw is what an independent consumer has seen.

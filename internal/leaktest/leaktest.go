@@ -14,9 +14,12 @@ import (
 // gracePeriod is for connections that are being closed, and wait for their server.
 const gracePeriod = 30 * time.Second
 
-// Main is what a TestMain ends with.
-func Main(m *testing.M) {
+// Main is what a TestMain ends with. It calls cleanups between the tests and the check.
+func Main(m *testing.M, cleanups ...func()) {
 	code := m.Run()
+	for _, cleanup := range cleanups {
+		cleanup()
+	}
 	if code == 0 {
 		if err := left(gracePeriod); err != nil {
 			fmt.Fprintln(os.Stderr, "the tests have left goroutines:", err)

@@ -17,8 +17,7 @@ import (
 // maxAdminRequests limits the concurrent requests to one host.
 const maxAdminRequests = 8
 
-// admin is a client of Pulsar's HTTP API. The official one takes no context for all that is
-// needed here, and no hook for tokens.
+// admin is a client for the few requests to Pulsar's HTTP API that the transport makes.
 type admin struct {
 	url, namespace string
 	token          func() (string, error)

@@ -79,6 +79,7 @@ func (ps *producers) remove(partition string, p *producer) {
 }
 
 func (p *producer) run(partition string) {
+	defer p.watchdog.Stop()
 	client, err := p.conn.client()
 	if err == nil {
 		p.client, err = client.CreateProducer(pulsargo.ProducerOptions{

@@ -20,15 +20,15 @@ import (
 // childEnv names the function that a child process runs.
 const childEnv = "GOCAP_TEST_CHILD"
 
-// Main runs the tests and checks for leaked goroutines. In a process started by
+// Main runs the tests and cleanups, and checks for leaked goroutines. In a process started by
 // StartChild, it runs the named function of children instead.
-func Main(m *testing.M, children map[string]func()) {
+func Main(m *testing.M, children map[string]func(), cleanups ...func()) {
 	_ = mysqldriver.SetLogger(&mysqldriver.NopLogger{}) // connections are cut on purpose
 	if name := os.Getenv(childEnv); name != "" {
 		children[name]()
 		return
 	}
-	leaktest.Main(m)
+	leaktest.Main(m, cleanups...)
 }
 
 // Child is a copy of the test binary that runs one of the functions given to Main.
