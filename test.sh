@@ -6,6 +6,7 @@
 #                                      the race detector and the timed tests
 #   ./test.sh -current                 the adapters on MySQL and on current PostgreSQL,
 #                                      RabbitMQ and Valkey, from conda-forge
+#   ./test.sh -pulsar                  only the full tier's tests of Pulsar
 #   ./test.sh -run TestStop ./cap/...  other arguments go to go test
 set -euo pipefail
 cd "$(dirname "$0")"
@@ -61,13 +62,15 @@ fi
 # Tests mostly wait for servers, so more run at once than there are cores. Leaving
 # out debug information and vet, which CI runs separately, speeds up the build.
 go_test=(go test -shuffle=on -vet=off '-ldflags=-s -w' -timeout=18m -parallel=4)
-flags=() root=() integration=() race='' selected='' services=(bin/services)
+flags=() root=() integration=() pulsar=() only_pulsar='' race='' selected='' services=(bin/services)
 for argument in "$@"; do
 	case $argument in
 	-full) export GOCAP_FULL=1 ;;
+	-pulsar) export GOCAP_FULL=1 && only_pulsar=1 selected=1 ;;
 	-current) services+=(-current) ;;
 	-race) race=1 ;;
 	./...) root+=(./...) integration+=(./...) ;;
+	./transport/pulsar | ./transport/pulsar/*) pulsar=(./...) selected=1 ;;
 	./integration | ./integration/*) integration+=(".${argument#./integration}") selected=1 ;;
 	. | ./*) root+=("$argument") selected=1 ;;
 	-run | -run=* | -skip | -skip=* | -short) flags+=("$argument") selected=1 ;;
@@ -78,7 +81,9 @@ if [[ ${services[*]} == *-current ]] && ((${#root[@]} + ${#integration[@]} == 0)
 	root=(./storage/mysql ./storage/postgres ./storage/pgxtx ./transport/rabbitmq)
 	integration=(./brokers ./sqlqueue ./drivers ./tx) selected=1
 fi
-((${#root[@]} + ${#integration[@]})) || root=(./...) integration=(./...)
+((${#root[@]} + ${#integration[@]} + ${#pulsar[@]})) || [[ $only_pulsar ]] || root=(./...) integration=(./...)
+# The Pulsar client takes minutes to build, so only the full tier links it.
+[[ ${GOCAP_FULL:-} != 1 || $selected && ! $only_pulsar ]] || pulsar=(./...)
 
 commands=()
 # add DIRECTORY ARGUMENT...: adds a go test command. A failure does not stop the next.
@@ -95,7 +100,15 @@ if [[ $race || ${GOCAP_FULL:-} == 1 && $CGO_ENABLED == 1 ]]; then
 fi
 [[ ${GOCAP_TIMED:-} == 1 ]] || main+=('-skip=^TestTimed')
 ((${#root[@]} == 0)) || add . "${main[@]}" "${root[@]}"
+((${#pulsar[@]} == 0)) || add transport/pulsar "${main[@]}" "${pulsar[@]}"
+# With GOCAP_TAGS set and empty, the full tier's integration tests leave out Pulsar.
+[[ ${GOCAP_FULL:-} != 1 ]] || main+=("-tags=${GOCAP_TAGS-pulsar}")
 ((${#integration[@]} == 0)) || add integration "${main[@]}" "${integration[@]}"
+if [[ $only_pulsar ]]; then
+	shared='Conformance|Matrix|LateAndPausedGroups|OldInstanceKeepsNewTopic|RollingRestartKeepsOrder|Takeover|ClosingAfterLost.*|OutageCostsNoAttempt'
+	shared+='|SizeLimitIncludesHeaders|SlowLink.*|LeastPrivileges|FullBrokerIsDrained|OddMessagesBlockNoGroup|RotatedCredentials|MapForeign.*|Torture'
+	add integration "${main[@]}" "-run=Pulsar|^Test($shared)\$/pulsar" ./brokers ./torture
+fi
 if [[ ${GOCAP_FULL:-} == 1 && ! $selected ]]; then
 	# These measure real time, so they run one by one and without the race detector.
 	for module in . integration; do

@@ -36,6 +36,7 @@ func subcommands() []subcommand {
 		{"fair", "effect of failing messages on the others", fair.Run},
 		{"history", "effect of retained rows on polling", history.Run},
 		{"otel", "throughput with and without OpenTelemetry", compare.RunOtel},
+		{"pulsar", "Pulsar against a hand-written baseline", compare.RunPulsar},
 		{"saga", "a three-step saga against the same messages chained by hand", sagas.Run},
 		{"services", "page latency of one dashboard for ten services of a million rows each", pages.RunServices},
 	}

@@ -2,6 +2,7 @@ package brokers
 
 import (
 	"errors"
+	"slices"
 	"testing"
 
 	"github.com/capbus/gocap/cap"
@@ -16,7 +17,8 @@ import (
 func TestMapForeignAppliesBeforeTheTransportSkips(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
-	for _, l := range []layout{kafkaLayout("kafka", "all"), redisLayout("redis", "all")} {
+	shared := slices.DeleteFunc(pulsarLayouts(), func(l layout) bool { return l.name != "pulsar-shared" })
+	for _, l := range append(shared, kafkaLayout("kafka", "all"), redisLayout("redis", "all")) {
 		t.Run(l.name, func(t *testing.T) {
 			t.Parallel()
 			tr, store, seen := l.prepare(t)(new(network)), newStore(), new(harness.Journal)
@@ -31,6 +33,9 @@ func TestMapForeignAppliesBeforeTheTransportSkips(t *testing.T) {
 					return transport.Identity{}, nil
 				}
 			})
+			if tr.Traits().Routing { // it sends only what some group wants
+				declare(t, tr, "other", "raw")
+			}
 			send(t, tr, "raw", "skipped", "refused", "mapped")
 			seen.WaitFor(t, []string{"mapped"})
 			testwait.Eventually(t, "the refused message is kept", func() bool { return len(store.Records(storage.Inbox)) == 2 })

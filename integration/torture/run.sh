@@ -14,10 +14,12 @@ if [[ $# -gt 1 || ! ${1:-0}${ROUNDS:-1} =~ ^[0-9]+$ ]]; then
 	echo "usage: [PAIR=STORAGE+TRANSPORT] [ROUNDS=N] $0 [MINUTES]" >&2
 	exit 2
 fi
-read -ra pairs <<<"${PAIR:-postgres+rabbitmq sqlite+memqueue mariadb+rabbitmq postgres+sqlqueue postgres+kafka postgres+nats postgres+redis mongodb+rabbitmq pgx+rabbitmq}"
+read -ra pairs <<<"${PAIR:-postgres+rabbitmq sqlite+memqueue mariadb+rabbitmq postgres+sqlqueue postgres+kafka postgres+nats postgres+redis postgres+pulsar mongodb+rabbitmq pgx+rabbitmq}"
 work=$(mktemp -d) || exit 1
 trap 'rm -rf "$work/torture.test"; rmdir "$work" 2>/dev/null' EXIT
-go test -c -o "$work/torture.test" . || exit 1
+tags=''
+[[ ${pairs[*]} == *+pulsar* ]] && tags=pulsar
+go test -tags="$tags" -c -o "$work/torture.test" . || exit 1
 
 bad=0
 # one PAIR KILLS FAULTS: a run. One of five restarts servers of its own.

@@ -33,6 +33,9 @@ func short(pair string) ordeal {
 func TestTorture(t *testing.T) { //nolint:paralleltest // beside TestBroken, its proxies are too slow for the short lease
 	testenv.Full(t)
 	pairs := []string{"postgres+rabbitmq", "sqlite+memqueue", "mongodb+rabbitmq"}
+	for _, b := range pulsarBrokers() {
+		pairs = append(pairs, "postgres+"+b.name)
+	}
 	if pair := os.Getenv("GOCAP_TORTURE_PAIR"); pair != "" {
 		pairs = []string{pair}
 	}

@@ -17,6 +17,8 @@ import (
 // maxAdminRequests limits the concurrent requests to one host.
 const maxAdminRequests = 8
 
+var errNotPulsar = errors.New("the server at Config.AdminURL does not answer as Pulsar does")
+
 // admin is a client for the few requests to Pulsar's HTTP API that the transport makes.
 type admin struct {
 	url, namespace string
@@ -119,6 +121,9 @@ func (a *admin) checkNamespace(ctx context.Context) error {
 	case http.StatusNotFound:
 		return fmt.Errorf("%w (create the namespace, or check Config.AdminURL)", err)
 	}
+	if err == nil && bundles.NumBundles == 0 {
+		return errNotPulsar
+	}
 	return err
 }
 
@@ -170,11 +175,14 @@ func (s topicStats) subscriptions() (names []string) {
 
 // stats needs only the permission to produce or to consume.
 func (a *admin) stats(ctx context.Context, topic string) (topicStats, error) {
-	var metadata struct{ Partitions int }
-	if err := a.onTopic(ctx, http.MethodGet, topic, "partitions", &metadata); httpStatus(err) == http.StatusNotFound {
+	metadata := struct{ Partitions int }{-1}
+	if err := a.onTopic(ctx, http.MethodGet, topic, "partitions", &metadata); isMissing(err) {
 		return nil, a.checkNamespace(ctx) // a wrong address must not make topics unroutable
 	} else if err != nil {
 		return nil, err
+	}
+	if metadata.Partitions < 0 {
+		return nil, errNotPulsar
 	}
 	stats := make(topicStats, max(1, metadata.Partitions))
 	for i := range stats {
@@ -182,7 +190,7 @@ func (a *admin) stats(ctx context.Context, topic string) (topicStats, error) {
 			stats[i].name = partitionName(topic, i)
 		}
 		err := a.onTopic(ctx, http.MethodGet, stats[i].name, "stats?subscriptionBacklogSize=true&excludePublishers=true&excludeConsumers=true", &stats[i])
-		if err != nil && httpStatus(err) != http.StatusNotFound { // partitions can be created on first use
+		if err != nil && !isMissing(err) { // partitions can be created on first use
 			return nil, err
 		}
 	}

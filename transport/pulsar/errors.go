@@ -79,6 +79,13 @@ func httpStatus(err error) int {
 	return 0
 }
 
+// isMissing reports whether Pulsar says that a resource does not exist. A gateway, or a broker that
+// is starting, answers with the same status but without a reason.
+func isMissing(err error) bool {
+	e, ok := errors.AsType[*statusError](err)
+	return ok && e.status == http.StatusNotFound && e.reason != ""
+}
+
 // classify marks an error as an outage, unless somebody must change a setting.
 func classify(err error) error {
 	switch serverCode(err) {
@@ -87,6 +94,9 @@ func classify(err error) error {
 	}
 	switch httpStatus(err) {
 	case http.StatusUnauthorized, http.StatusForbidden, http.StatusNotFound:
+		return err
+	}
+	if errors.Is(err, errNotPulsar) {
 		return err
 	}
 	return broker.Unavailable(err)

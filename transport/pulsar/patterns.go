@@ -16,7 +16,9 @@ import (
 // patternSeparator does not occur in an escaped name.
 const patternSeparator = ","
 
-func (t *Transport) patternsTopic() string { return t.prefix + reservedPrefix + "patterns." + t.cfg.Topic }
+func (t *Transport) patternsTopic() string {
+	return t.prefix + reservedPrefix + "patterns." + t.cfg.Topic
+}
 
 func patternSubscription(group, pattern string) string {
 	return escape(group) + patternSeparator + escape(pattern)

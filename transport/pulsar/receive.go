@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/http"
 	"slices"
 	"sync"
 	"time"
@@ -180,7 +179,7 @@ func (r *receiver) maintain(ctx context.Context) error {
 	if r.t.cfg.Topic != "" {
 		recorded, err := r.t.groupPatterns(ctx, r.src.Group)
 		missing := slices.ContainsFunc(r.src.Topics, func(pattern string) bool { return !slices.Contains(recorded, pattern) })
-		if missing && (err == nil || httpStatus(err) == http.StatusNotFound) {
+		if missing && (err == nil || isMissing(err)) {
 			return fmt.Errorf("the group's patterns were deleted from %s", r.t.patternsTopic())
 		}
 	}

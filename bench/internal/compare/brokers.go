@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"runtime"
+	"slices"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
@@ -39,36 +40,40 @@ type logBroker struct {
 // brokerWork prepares a variant, and returns its measured part.
 type brokerWork func(ctx context.Context, s *site, b logBroker) (func() error, error)
 
-func logBrokers(options) (rows []scenario) {
+func logBrokers(options) []scenario {
+	return slices.Concat(brokerRows("kafka", openKafka, true), brokerRows("nats", openNATS, true), brokerRows("redis", openRedis, true))
+}
+
+// brokerRows returns the scenarios relay and consume on one broker.
+func brokerRows(name string, open func(context.Context, *site) (logBroker, error), withWatermill bool) []scenario {
 	const n, slow = 40_000, 1_500
-	add := func(name string, open func(context.Context, *site) (logBroker, error)) {
-		on := func(work brokerWork) setup {
-			return func(ctx context.Context, s *site) (func(context.Context) (measure, error), error) {
-				b, err := open(ctx, s)
-				if err != nil {
-					return nil, err
-				}
-				s.closeLater(b.gocap.(io.Closer))
-				if err := b.gocap.(transport.Declarer).Declare(ctx, transport.Source{Group: s.groupQueue(), Topics: []string{topic}}); err != nil {
-					return nil, err
-				}
-				run, err := work(ctx, s, b)
-				if err != nil {
-					return nil, err
-				}
-				return func(context.Context) (measure, error) { return timed(s.messages, run) }, s.settle(ctx)
+	on := func(work brokerWork) setup {
+		return func(ctx context.Context, s *site) (func(context.Context) (measure, error), error) {
+			b, err := open(ctx, s)
+			if err != nil {
+				return nil, err
 			}
+			s.closeLater(b.gocap.(io.Closer))
+			if err := b.gocap.(transport.Declarer).Declare(ctx, transport.Source{Group: s.groupQueue(), Topics: []string{topic}}); err != nil {
+				return nil, err
+			}
+			run, err := work(ctx, s, b)
+			if err != nil {
+				return nil, err
+			}
+			return func(context.Context) (measure, error) { return timed(s.messages, run) }, s.settle(ctx)
 		}
-		rows = append(rows, scenario{stage: "relay", storage: "postgres", transport: name, workers: 1, variants: []variant{
-			{raw, n, on(relayByHand)}, {"gocap, own rows", n, on(relayByBus)}, {"watermill forwarder tuned", slow, on(relayByWatermill)},
-		}}, scenario{stage: "consume", storage: "postgres", transport: name, workers: runtime.NumCPU(), variants: []variant{
-			{raw, n, on(consumeByHand)}, {"gocap", n, on(consumeByBus)}, {"watermill", slow, on(consumeByWatermill)},
-		}})
 	}
-	add("kafka", openKafka)
-	add("nats", openNATS)
-	add("redis", openRedis)
-	return rows
+	relay := []variant{{raw, n, on(relayByHand)}, {"gocap, own rows", n, on(relayByBus)}}
+	consume := []variant{{raw, n, on(consumeByHand)}, {"gocap", n, on(consumeByBus)}}
+	if withWatermill {
+		relay = append(relay, variant{"watermill forwarder tuned", slow, on(relayByWatermill)})
+		consume = append(consume, variant{"watermill", slow, on(consumeByWatermill)})
+	}
+	return []scenario{
+		{stage: "relay", storage: "postgres", transport: name, workers: 1, variants: relay},
+		{stage: "consume", storage: "postgres", transport: name, workers: runtime.NumCPU(), variants: consume},
+	}
 }
 
 func (s *site) closeLater(c io.Closer) { s.later(func(context.Context) error { return c.Close() }) }

@@ -43,6 +43,7 @@ type options struct {
 
 	payload int           // of now
 	share   time.Duration // of the budget
+	pulsar  *pulsarNode
 }
 
 // Run runs the subcommand.
@@ -103,6 +104,7 @@ func stages() []stage {
 		{name: "whole-sqlite", what: "the same, SQLite and memqueue", rows: wholeSQLite},
 		{name: "idle", what: "what an instance costs that has nothing to do", rows: idle, smoke: true},
 		{name: "brokers", what: "relay and consume on Kafka, NATS and Redis", rows: logBrokers, apart: true},
+		{name: "pulsar", what: "relay and consume on a Pulsar node that it starts", rows: pulsarRows, apart: true},
 		{name: "otel", what: "publishers to handlers with and without OpenTelemetry", rows: otelOverhead, apart: true},
 		{name: "whole-distant", what: "whole, with 2 ms of round-trip delay to both servers", rows: wholeDistant, smoke: true},
 		{name: "ordered", what: "an Ordered 20 ms handler on one instance and on four", rows: orderedInstances, smoke: true},
@@ -143,6 +145,8 @@ func run(ctx context.Context, o options) (err error) {
 	if o.variants != "" {
 		o.out = ""
 	}
+	o.pulsar = new(pulsarNode)
+	defer func() { err = errors.Join(err, o.pulsar.remove()) }()
 	all := stages()
 	if o.list {
 		for _, s := range all {
