@@ -178,6 +178,8 @@ func (a *admin) stats(ctx context.Context, topic string) (topicStats, error) {
 	metadata := struct{ Partitions int }{-1}
 	if err := a.onTopic(ctx, http.MethodGet, topic, "partitions", &metadata); isMissing(err) {
 		return nil, a.checkNamespace(ctx) // a wrong address must not make topics unroutable
+	} else if status := httpStatus(err); status == http.StatusUnauthorized || status == http.StatusForbidden {
+		return nil, fmt.Errorf("%w (check Config.Token, and %s)", err, grantRemedy)
 	} else if err != nil {
 		return nil, err
 	}

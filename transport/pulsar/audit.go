@@ -121,7 +121,7 @@ func (s *shared) inspectTopic(ctx context.Context, topic string, declared []subs
 	}
 	var risks []string
 	if len(stats) > 0 {
-		risks, err = s.admin.policyRisks(ctx, topic)
+		risks, err = s.admin.policyRisks(ctx, topic, s.cfg.MaxMessageBytes)
 	}
 	s.audit.mu.Lock()
 	defer s.audit.mu.Unlock()
@@ -153,18 +153,21 @@ func (a *audit) risks() (all []string) {
 }
 
 // policyRisks reads the policies that apply to a topic, whether it, its namespace or the broker sets them.
-func (a *admin) policyRisks(ctx context.Context, topic string) (risks []string, _ error) {
+func (a *admin) policyRisks(ctx context.Context, topic string, maxMessageBytes int) (risks []string, _ error) {
 	var (
-		ttl    int
-		quotas map[string]struct {
+		ttl, maxSize int
+		quotas       map[string]struct {
 			LimitSize, LimitTime int64
 			Policy               string
 		}
 		retention   struct{ RetentionTimeInMinutes, RetentionSizeInMB int64 }
 		persistence struct{ BookkeeperAckQuorum int }
 	)
-	for policy, result := range map[string]any{"messageTTL": &ttl, "backlogQuotaMap": &quotas, "retention": &retention, "persistence": &persistence} {
-		if err := a.onTopic(ctx, http.MethodGet, topic, policy+"?applied=true", result); err != nil {
+	for policy, result := range map[string]any{
+		"messageTTL": &ttl, "backlogQuotaMap": &quotas, "retention": &retention, "persistence": &persistence, "maxMessageSize": &maxSize,
+	} {
+		// A broker without policies for single topics does not allow asking for maxMessageSize.
+		if err := a.onTopic(ctx, http.MethodGet, topic, policy+"?applied=true", result); err != nil && httpStatus(err) != http.StatusMethodNotAllowed {
 			return nil, err
 		}
 	}
@@ -181,5 +184,7 @@ func (a *admin) policyRisks(ctx context.Context, topic string) (risks []string, 
 	note(retention.RetentionTimeInMinutes == 0 && retention.RetentionSizeInMB == 0,
 		"the retention is 0, so a new group misses what was sent before its first start")
 	note(persistence.BookkeeperAckQuorum == 1, "a message is confirmed when one bookie has it")
+	note(maxSize > 0 && maxSize < maxMessageBytes,
+		fmt.Sprintf("a maxMessageSize of %d bytes is below Config.MaxMessageBytes, so larger messages and batches are never confirmed", maxSize))
 	return risks, nil
 }

@@ -16,6 +16,8 @@ const (
 	codeOtherType = "ConsumerBusy"
 )
 
+const grantRemedy = "grant the role produce to send, and consume to receive"
+
 // The client has no type for the errors of a broker. It returns the code alone for a lookup,
 // and otherwise puts it before the broker's text.
 var codePattern = regexp.MustCompile(`^(?:server error: (\w+):|([A-Z]\w+)$)`)
@@ -31,7 +33,7 @@ func (e *serverError) Unwrap() error { return e.cause }
 func (e *serverError) Error() string {
 	switch e.code {
 	case codeDenied:
-		return e.cause.Error() + " (grant the role produce to send, and consume to receive)"
+		return e.cause.Error() + " (" + grantRemedy + ")"
 	case codeNoTopic:
 		return e.cause.Error() + " (create the topic, or let the namespace create topics automatically)"
 	case codeOtherType:

@@ -81,6 +81,9 @@ func (l clientLog) log(level slog.Level, text string) {
 	if l.cause != nil {
 		text += ": " + l.cause.Error()
 	}
+	if strings.Contains(text, "closing or closed") { // its goroutines race with a normal Close
+		level = slog.LevelDebug
+	}
 	if l.ofConnection {
 		l.last.set(text)
 	}

@@ -62,7 +62,7 @@ func (ps *producers) get(partition string, n int) *producer {
 		p.watchdog = time.AfterFunc(timeout, func() { p.end(errUnconfirmed) })
 		ps.open[partition] = p
 		p.conn.start(func() { // after Close, its life has already ended
-			p.run(partition)
+			p.run(partition, ps.shared.cfg.MaxMessageBytes)
 			ps.remove(partition, p)
 		})
 	}
@@ -78,7 +78,7 @@ func (ps *producers) remove(partition string, p *producer) {
 	}
 }
 
-func (p *producer) run(partition string) {
+func (p *producer) run(partition string, maxMessageBytes int) {
 	defer p.watchdog.Stop()
 	client, err := p.conn.client()
 	if err == nil {
@@ -86,6 +86,8 @@ func (p *producer) run(partition string) {
 			Topic: partition,
 			// The default batches mix keys, which breaks the order of a Key_Shared subscription.
 			BatcherBuilderType: pulsargo.KeyBasedBatchBuilder, BatchingMaxMessages: maxBatch,
+			// The client leaves the headers of a batch's first and last message out of its size.
+			BatchingMaxSize:         uint(min(128<<10, maxMessageBytes/4)), //nolint:gosec // it is validated
 			BatchingMaxPublishDelay: never, PartitionsAutoDiscoveryInterval: never, SendTimeout: -1,
 			MaxReconnectToBroker: new(uint(0)), BackOffPolicyFunc: onDisconnect(func() { p.end(errDisconnected) }),
 		})
