@@ -87,7 +87,7 @@ func (p *producer) run(partition string, maxMessageBytes int) {
 			// The default batches mix keys, which breaks the order of a Key_Shared subscription.
 			BatcherBuilderType: pulsargo.KeyBasedBatchBuilder, BatchingMaxMessages: maxBatch,
 			// The client leaves the headers of a batch's first and last message out of its size.
-			BatchingMaxSize:         uint(min(128<<10, maxMessageBytes/4)), //nolint:gosec // it is validated
+			BatchingMaxSize:         uint(min(128<<10, maxMessageBytes/4)),
 			BatchingMaxPublishDelay: never, PartitionsAutoDiscoveryInterval: never, SendTimeout: -1,
 			MaxReconnectToBroker: new(uint(0)), BackOffPolicyFunc: onDisconnect(func() { p.end(errDisconnected) }),
 		})
