@@ -13,6 +13,7 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 
 	pulsargo "github.com/apache/pulsar-client-go/pulsar"
 	"go.uber.org/fx"
@@ -78,6 +79,23 @@ func TestPulsarKeepsMessagesUntilEveryPartitionHasASubscription(t *testing.T) {
 	waitSent(t, publisher)
 }
 
+// The publisher's next producer would create the topic again, without subscriptions.
+func TestPulsarConfirmsNothingForADeletedTopic(t *testing.T) {
+	t.Parallel()
+	s := newPulsarSpace(t)
+	tr := s.open(nil, pulsar.Config{RefreshInterval: time.Hour})
+	declare(t, tr, "g", "order.placed")
+	send(t, tr, "order.placed", "deleted")
+	s.onTopic(http.MethodDelete, "order.placed?force=true", "")
+	testwait.Eventually(t, "the topic is unroutable", func() bool {
+		err := tr.Send(t.Context(), []*transport.Message{newMessage("order.placed", "kept")})[0]
+		if err == nil || errors.Is(err, transport.ErrRejected) {
+			t.Fatalf("Send returned %v", err)
+		}
+		return errors.Is(err, transport.ErrUnroutable)
+	})
+}
+
 func TestPulsarWithoutAdmin(t *testing.T) {
 	t.Parallel()
 	s := newPulsarSpace(t)
@@ -140,13 +158,15 @@ func TestPulsarPartitionedTopic(t *testing.T) {
 	}
 }
 
-// A batch goes to one consumer, so it must have one key.
+// A batch goes to one consumer, so it must have one key. The sequence numbers of such batches
+// overlap, which the broker must not take for duplicates.
 func TestPulsarKeysStayWithOneReceiver(t *testing.T) {
 	t.Parallel()
-	const keys, rounds = 40, 5
+	const keys, perRound, rounds = 40, 120, 5
 	s := newPulsarSpace(t)
+	s.set("deduplication", "true")
 	var consumers [2]pulsargo.Consumer
-	messages := make(chan pulsargo.ConsumerMessage, keys*rounds)
+	messages := make(chan pulsargo.ConsumerMessage, perRound*rounds)
 	for i := range consumers {
 		var err error
 		consumers[i], err = s.client().Subscribe(pulsargo.ConsumerOptions{
@@ -156,16 +176,16 @@ func TestPulsarKeysStayWithOneReceiver(t *testing.T) {
 	}
 	tr := s.open(nil, pulsar.Config{})
 	for round := range rounds {
-		msgs := make([]*transport.Message, keys)
+		msgs := make([]*transport.Message, perRound)
 		for i := range msgs {
 			msgs[i] = newMessage("order.placed", "")
 			msgs[i].Headers[transport.HeaderKey] = fmt.Sprint("key", (i+round)%keys) // each batch would start with another
 		}
 		harness.Must(t, errors.Join(tr.Send(t.Context(), msgs)...))
 	}
-	testwait.Eventually(t, "all messages arrive", func() bool { return len(messages) == keys*rounds })
+	testwait.Eventually(t, "all messages arrive", func() bool { return len(messages) == perRound*rounds })
 	owners, served := map[string]pulsargo.Consumer{}, map[pulsargo.Consumer]bool{}
-	for range keys * rounds {
+	for range perRound * rounds {
 		m := <-messages
 		if owner := owners[m.Key()]; owner != nil && owner != m.Consumer {
 			t.Fatalf("%s reached both consumers", m.Key())

@@ -62,8 +62,9 @@ func TestPulsarReportsLosses(t *testing.T) {
 		t.Errorf("Audit reports %q", losses)
 	}
 	testwait.Eventually(t, "the message is old enough to expire", func() bool {
-		_, err := s.Admin(t.Context(), http.MethodPost, "persistent/"+s.name+"/expires/subscription/g.v1/expireMessages/1", "")
-		return err == nil
+		// This is what the broker does every five minutes with a TTL. It refuses while the last call is running.
+		_, _ = s.Admin(t.Context(), http.MethodPost, "persistent/"+s.name+"/expires/subscription/g.v1/expireMessages/1", "")
+		return strings.Contains(s.onTopic(http.MethodGet, "expires/stats", ""), `"msgBacklog":0`)
 	})
 	wantLoss(t, tr, "messages of topic expires expired before subscription g.v1 got them")
 	s.onTopic(http.MethodDelete, "deleted/subscription/g.v1", "")

@@ -188,13 +188,23 @@ func (a *admin) stats(ctx context.Context, topic string) (topicStats, error) {
 	}
 	stats := make(topicStats, max(1, metadata.Partitions))
 	for i := range stats {
-		if stats[i].name = topic; metadata.Partitions > 0 {
-			stats[i].name = partitionName(topic, i)
+		name := topic
+		if metadata.Partitions > 0 {
+			name = partitionName(topic, i)
 		}
-		err := a.onTopic(ctx, http.MethodGet, stats[i].name, "stats?subscriptionBacklogSize=true&excludePublishers=true&excludeConsumers=true", &stats[i])
-		if err != nil && !isMissing(err) { // partitions can be created on first use
+		var err error
+		if stats[i], err = a.partitionStats(ctx, name); err != nil {
 			return nil, err
 		}
 	}
 	return stats, nil
+}
+
+func (a *admin) partitionStats(ctx context.Context, name string) (partitionStats, error) {
+	stats := partitionStats{name: name}
+	err := a.onTopic(ctx, http.MethodGet, name, "stats?subscriptionBacklogSize=true&excludePublishers=true&excludeConsumers=true", &stats)
+	if isMissing(err) { // a partition can be created on first use
+		err = nil
+	}
+	return stats, err
 }

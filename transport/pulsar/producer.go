@@ -21,6 +21,7 @@ const (
 
 var (
 	errDisconnected = errors.New("disconnected from the broker")
+	errUnsubscribed = errors.New("the topic has lost its subscriptions")
 	errUnconfirmed  = errors.New("no confirmation in time")
 )
 
@@ -39,7 +40,7 @@ type producer struct {
 	timeout time.Duration
 	life    context.Context //nolint:containedctx // it outlasts the Send that creates it
 	end     context.CancelCauseFunc
-	ready   chan struct{} // closed once client is set
+	ready   chan struct{} // closed once client may be used
 	client  pulsargo.Producer
 	// The client panics if it is closed during a call, so calls hold this lock for reading.
 	using sync.RWMutex
@@ -62,7 +63,7 @@ func (ps *producers) get(partition string, n int) *producer {
 		p.watchdog = time.AfterFunc(timeout, func() { p.end(errUnconfirmed) })
 		ps.open[partition] = p
 		p.conn.start(func() { // after Close, its life has already ended
-			p.run(partition, ps.shared.cfg.MaxMessageBytes)
+			p.run(ps.shared, partition)
 			ps.remove(partition, p)
 		})
 	}
@@ -78,7 +79,7 @@ func (ps *producers) remove(partition string, p *producer) {
 	}
 }
 
-func (p *producer) run(partition string, maxMessageBytes int) {
+func (p *producer) run(s *shared, partition string) {
 	defer p.watchdog.Stop()
 	client, err := p.conn.client()
 	if err == nil {
@@ -87,7 +88,7 @@ func (p *producer) run(partition string, maxMessageBytes int) {
 			// The default batches mix keys, which breaks the order of a Key_Shared subscription.
 			BatcherBuilderType: pulsargo.KeyBasedBatchBuilder, BatchingMaxMessages: maxBatch,
 			// The client leaves the headers of a batch's first and last message out of its size.
-			BatchingMaxSize:         uint(min(128<<10, maxMessageBytes/4)),
+			BatchingMaxSize:         uint(min(128<<10, s.cfg.MaxMessageBytes/4)),
 			BatchingMaxPublishDelay: never, PartitionsAutoDiscoveryInterval: never, SendTimeout: -1,
 			MaxReconnectToBroker: new(uint(0)), BackOffPolicyFunc: onDisconnect(func() { p.end(errDisconnected) }),
 		})
@@ -96,7 +97,11 @@ func (p *producer) run(partition string, maxMessageBytes int) {
 		p.end(withCode(err))
 		return
 	}
-	close(p.ready)
+	if err := s.checkSubscribed(p.life, partition); err != nil {
+		p.end(err)
+	} else {
+		close(p.ready)
+	}
 	<-p.life.Done()
 	p.using.Lock()
 	defer p.using.Unlock()

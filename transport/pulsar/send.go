@@ -9,6 +9,7 @@ import (
 	"math/rand/v2"
 	"net/http"
 	"slices"
+	"strings"
 	"time"
 
 	pulsargo "github.com/apache/pulsar-client-go/pulsar"
@@ -135,10 +136,23 @@ func (t *Transport) inspectRoute(ctx context.Context, name string, r *route) err
 	return nil
 }
 
+// checkSubscribed is for a new producer, which may have created a deleted topic again while its
+// route was still cached.
+func (s *shared) checkSubscribed(ctx context.Context, partition string) error {
+	if s.admin == nil {
+		return nil
+	}
+	stats, err := s.admin.partitionStats(ctx, strings.TrimPrefix(partition, s.fullName("")))
+	if err == nil && len(topicStats{stats}.subscriptions()) == 0 {
+		return errUnsubscribed
+	}
+	return err
+}
+
 // sendError tells a problem of one topic, such as a full backlog or a missing permission, from an outage.
 func (s *shared) sendError(ctx context.Context, err error) error {
 	status := httpStatus(err)
-	if serverCode(err) != "" || status >= http.StatusBadRequest || errors.Is(err, errUnconfirmed) {
+	if serverCode(err) != "" || status >= http.StatusBadRequest || errors.Is(err, errUnconfirmed) || errors.Is(err, errUnsubscribed) {
 		if ctx.Err() == nil && s.ping(ctx) == nil {
 			return broker.Busy(err)
 		}
