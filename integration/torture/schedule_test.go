@@ -125,6 +125,14 @@ func checkClock(t *testing.T, b *bank) (summary string) {
 		}
 		return seconds
 	}
+	await := func(what string, done func() bool) { // a slow machine builds a backlog
+		until, progress := int(time.Now().Unix()), 0
+		testwait.WhileProgressing(t, what, func() int { return progress }, func() bool {
+			time.Sleep(250 * time.Millisecond)
+			progress = len(slices.DeleteFunc(b.ledger(t), func(p posting) bool { return p.Amount > until }))
+			return done()
+		})
+	}
 	op, err := operator.New(b.store, operator.Config{})
 	must(t, err)
 	end := int(time.Now().Unix())
@@ -134,8 +142,7 @@ func checkClock(t *testing.T, b *bank) (summary string) {
 		}
 	}()
 	for n := range clockSchedules {
-		testwait.Eventually(t, fmt.Sprint("schedule ", n, " has no gap"), func() bool {
-			time.Sleep(100 * time.Millisecond)
+		await(fmt.Sprint("schedule ", n, " has no gap"), func() bool {
 			got := slices.Compact(slices.Sorted(slices.Values(read()[n])))
 			return len(got) > 0 && slices.Index(got, end) == end-got[0]
 		})
@@ -145,10 +152,9 @@ func checkClock(t *testing.T, b *bank) (summary string) {
 	schedules, err := op.Schedules(t.Context())
 	must(t, err)
 	for n, s := range schedules {
-		testwait.Eventually(t, fmt.Sprint("the last occurrence of schedule ", n, " is handled"), func() bool { return slices.Contains(read()[n], int(s.LastRun.Unix())) })
+		await(fmt.Sprint("the last occurrence of schedule ", n, " is handled"), func() bool { return slices.Contains(read()[n], int(s.LastRun.Unix())) })
 	}
-	testwait.Eventually(t, "the last timer of each schedule fires", func() bool {
-		time.Sleep(100 * time.Millisecond)
+	await("the last timer of each schedule fires", func() bool {
 		ledger := read()
 		return !slices.ContainsFunc([]int{0, 1, 2, 3}, func(n int) bool { return !slices.Contains(ledger[n+fired], ledger[n][len(ledger[n])-1]) })
 	})
