@@ -95,23 +95,22 @@ func TestDoctorWarnsOfAnOverdueSchedule(t *testing.T) {
 func TestMigrateSchedules(t *testing.T) {
 	t.Parallel()
 	harness.EachDatabase(t, func(t *testing.T, kind string) { //nolint:thelper // the test itself
-		for _, command := range []string{"migrate schedules", "migrate --schedules"} {
-			s := shell{t: t, dsn: harness.NewDSN(t, kind)}
-			s.run(0, "migrate up")
-			if kind == harness.MongoDB {
-				s.run(cli.ExitUsage, command+" --sql").has("no SQL")
-			} else {
-				s.run(0, command+" --sql").has("CREATE TABLE", "cap_schedules")
-			}
-			bus := harness.NewBus(t, harness.OpenAnyStore(t, kind, s.dsn, 4), newQueue(), func(o *cap.Options) { o.Timers, o.SkipMigrations = true, true })
-			if err := bus.Start(t.Context()); err == nil {
-				t.Fatal("the bus starts without the table")
-			}
-			s.run(0, command)
-			s.run(0, command)
-			harness.Start(t, bus)
-			s.run(0, "doctor").has("ok schema", "ok schedules")
-			s.run(cli.ExitUsage, "migrate --sql").has("give a subcommand")
+		const command = "migrate schedules"
+		s := shell{t: t, dsn: harness.NewDSN(t, kind)}
+		s.run(0, "migrate up")
+		if kind == harness.MongoDB {
+			s.run(cli.ExitUsage, command+" --sql").has("no SQL")
+		} else {
+			s.run(0, command+" --sql").has("CREATE TABLE", "cap_schedules")
 		}
+		bus := harness.NewBus(t, harness.OpenAnyStore(t, kind, s.dsn, 4), newQueue(), func(o *cap.Options) { o.Timers, o.SkipMigrations = true, true })
+		if err := bus.Start(t.Context()); err == nil {
+			t.Fatal("the bus starts without the table")
+		}
+		s.run(0, command)
+		s.run(0, command)
+		harness.Start(t, bus)
+		s.run(0, "doctor").has("ok schema", "ok schedules")
+		s.run(cli.ExitUsage, "migrate").has("give a subcommand")
 	})
 }

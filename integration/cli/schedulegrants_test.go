@@ -92,14 +92,13 @@ func TestLeastGrantsForSchedulesOnSQL(t *testing.T) {
 			t.Parallel()
 			admin := shell{t: t, dsn: harness.NewDSN(t, kind)}
 			admin.run(0, "migrate up")
-			admin.run(0, "migrate sagas")
 			user, grant := sqlUser(admin, kind)
-			grant(allRows, "published", "received", "instances", "lock", "bus_metadata", "sagas")
+			grant(allRows, "published", "received", "instances", "lock", "bus_metadata")
 			grant("SELECT", "migrations")
 			if kind == "mariadb" {
 				grant(allRows, "chunks")
 			}
-			user.run(0, "doctor").has("ok privileges", "ok schedules")
+			user.run(0, "doctor").has("ok privileges", "ok sagas", "ok schedules")
 
 			admin.run(0, "migrate schedules")
 			if kind == "postgres" {

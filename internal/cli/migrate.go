@@ -16,17 +16,10 @@ import (
 func (a *app) migrateCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "migrate", Short: "Show, apply or print schema migrations", Args: cobra.NoArgs,
+		RunE: func(*cobra.Command, []string) error { return errors.New("give a subcommand: status, up or sql") },
 	}
 	sagas := a.migrateTableCommand("sagas", "a saga coordinator or participant", backend.MigrateSagas, sqlStore.SagaSchema)
 	schedules := a.migrateTableCommand("schedules", "timers and schedules", backend.MigrateSchedules, sqlStore.ScheduleSchema)
-	asFlag := cmd.Flags().Bool("schedules", false, "the same as 'gocap migrate schedules'")
-	cmd.Flags().AddFlagSet(schedules.Flags())
-	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		if *asFlag {
-			return schedules.RunE(cmd, args)
-		}
-		return errors.New("give a subcommand: status, up or sql")
-	}
 	cmd.AddCommand(&cobra.Command{
 		Use: "status", Short: "List the migrations; exit with 3 if any is pending", Args: cobra.NoArgs,
 		RunE: a.run(func(ctx context.Context, _ []string) error { return a.migrate(ctx, false) }),

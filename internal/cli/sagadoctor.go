@@ -20,6 +20,9 @@ func (d doctor) checkSagas(ctx context.Context) (findings []finding, err error) 
 	}
 	for _, status := range []sagastate.Status{sagastate.NeedsAttention, sagastate.Running, sagastate.Compensating} {
 		sagas, err := d.db.Sagas(ctx, operator.SagaFilter{Status: status, Limit: storage.MaxPage})
+		if len(names) == 0 && mayBeMissingTable(err) { // a service without a coordinator need not have the table
+			break
+		}
 		if err != nil {
 			return findings, err
 		}

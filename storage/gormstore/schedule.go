@@ -185,7 +185,7 @@ func (s *Store) scheduleError(err error) error {
 	case err == nil:
 		return nil
 	case s.d.IsMissingTable(err):
-		return fmt.Errorf("gormstore: %w; Start and Bus.Migrate create it, and so does `gocap migrate --schedules`: %w", storage.ErrNoSchedules, err)
+		return fmt.Errorf("gormstore: %w; Start and Bus.Migrate create it, and so does `gocap migrate schedules`: %w", storage.ErrNoSchedules, err)
 	}
 	return fmt.Errorf("gormstore: schedule table: %w", s.txError(err))
 }
