@@ -163,7 +163,7 @@ func (b *Bus) Stop(ctx context.Context) error {
 		defaultBus.CompareAndSwap(b, nil)
 		return nil
 	}
-	finishing, hurry := context.WithCancel(wait)
+	finishing, hurry := context.WithDeadline(wait, end.last) // fx fails a stop that takes all of its time
 	defer hurry()
 	if ctx.Err() == nil { // otherwise end is short already
 		defer context.AfterFunc(ctx, hurry)()

@@ -26,7 +26,7 @@ type Auditor interface {
 // Finisher is an optional interface for a transport that finds some losses only after a send.
 type Finisher interface {
 	// Finish makes the checks that are outstanding, and logs their results. Stop calls it after the
-	// last send, with its own deadline. The transport stays usable.
+	// last send, and ends ctx shortly before its own deadline. The transport stays usable.
 	Finish(ctx context.Context)
 }
 

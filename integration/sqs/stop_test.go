@@ -5,8 +5,11 @@ import (
 	"log/slog"
 	"net/http"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/aws/aws-sdk-go-v2/aws"
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/integration/internal/awssim"
@@ -146,4 +149,37 @@ func TestFinishReportsTopicThatWasNeverListed(t *testing.T) {
 			wantLogged(t, log, want...)
 		})
 	}
+}
+
+// fx skips the remaining OnStop hooks, and fails, once the deadline has passed.
+func TestStopEndsBeforeDeadlineWhileListingsAreSlow(t *testing.T) {
+	t.Parallel()
+	inVirtualTime(t, func(t *testing.T, v *virtual) {
+		t.Helper()
+		log, link := v.logged(), &silenceable{HTTPClient: v.cfg.AWS.HTTPClient}
+		v.cfg.AWS.HTTPClient = link
+		bus := v.publisher("a")
+		link.silent.Store(true)
+		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
+		defer cancel()
+		if took, _ := v.stop(ctx, bus); took >= 3*time.Second {
+			t.Errorf("the stop took %s, which is all of its time", took)
+		}
+		wantLogged(t, log, "level=WARN", "could not be checked", "a.fifo (1 since")
+	})
+}
+
+// silenceable is a link that can stop answering.
+type silenceable struct {
+	aws.HTTPClient
+
+	silent atomic.Bool
+}
+
+func (s *silenceable) Do(r *http.Request) (*http.Response, error) {
+	if s.silent.Load() {
+		<-r.Context().Done()
+		return nil, r.Context().Err()
+	}
+	return s.HTTPClient.Do(r)
 }
