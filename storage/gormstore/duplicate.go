@@ -61,6 +61,9 @@ func (s *Store) findPublished(ctx context.Context, d dialect.DuplicateAvoider, i
 	}
 	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
 	defer cancel()
+	if s.ready(ctx) != nil { // without autocommit, the query's locks would stay on a connection of the pool
+		return nil, false
+	}
 	found := dialect.IDSet{}
 	for part := range slices.Chunk(ids, dialect.MaxRows) {
 		if err := d.FindPublished(part).IDs(ctx, s.sqlDB, found); err != nil || len(found) > 0 {

@@ -171,10 +171,18 @@ func TestDuplicateOfUncommittedMessage(t *testing.T) {
 	w, result := sqltest.Bind(t, s, second), make(chan error, 1)
 	go func() { result <- w.Append(t.Context(), rec) }()
 	testwait.Eventually(t, "the second transaction writes the id", func() bool {
-		var n int
-		must(t, sqltest.Pool(t, other).QueryRowContext(t.Context(),
-			"SELECT count(*) FROM information_schema.processlist WHERE id = ? AND state IN ('update', 'updating')", session).Scan(&n))
-		return n > 0
+		// information_schema.processlist fails on MySQL 9 while a statement has bytes that are not UTF-8.
+		var sessions []struct {
+			ID    int    `gorm:"column:Id"`
+			State string `gorm:"column:State"`
+		}
+		must(t, other.DB().WithContext(t.Context()).Raw("SHOW PROCESSLIST").Scan(&sessions).Error)
+		for _, row := range sessions {
+			if row.ID == session {
+				return strings.EqualFold(row.State, "update") || strings.EqualFold(row.State, "updating")
+			}
+		}
+		return false
 	})
 	must(t, first.Commit())
 	wantDuplicate(t, <-result)
@@ -273,6 +281,22 @@ func TestDuplicateWithPrivilegesOfPublisher(t *testing.T) {
 			t.Errorf("%d messages are to be sent, want 1", n)
 		}
 	}
+}
+
+// A program that only publishes is not refused for autocommit=0, under which a lookup would keep its locks.
+func TestGivenIDWithoutAutocommit(t *testing.T) {
+	t.Parallel()
+	database := newDatabase(t, "")
+	s, other := open(t, dsn(t, database, "autocommit=0", "innodb_lock_wait_timeout=1")), open(t, dsn(t, database, "innodb_lock_wait_timeout=1"))
+	must(t, other.Migrate(t.Context()))
+	// The later ones begin on the connection that was free for the first.
+	txs := make([]*sql.Tx, 3)
+	for i := range txs {
+		txs[i] = beginAt(t, s, sql.LevelDefault)
+		must(t, sqltest.Bind(t, s, txs[i]).Append(t.Context(), withGivenID()))
+	}
+	must(t, errors.Join(txs[1].Commit(), txs[2].Commit()))
+	publishBeside(t, other, txs[0], 5)
 }
 
 // Rows of these sizes split the last page of the table in different ways, or are stored outside it.

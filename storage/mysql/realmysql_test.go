@@ -14,7 +14,7 @@ func TestOnMySQL(t *testing.T) {
 		"TestDuplicateBlocksNoOtherPublisher", "TestGivenIDStartsNoSnapshot", "TestDeletedIDIsNoDuplicate",
 		"TestDuplicateWithoutFreeConnection", "TestDuplicateInOneTransaction", "TestDuplicateOfUncommittedMessage",
 		"TestInterruptedPublishLeavesNothingToSend", "TestLockTimeoutLeavesNoRow", "TestGivenIDsKeepTheirOrder",
-		"TestDuplicateWithPrivilegesOfPublisher", "TestGivenIDBlocksNoOtherPublisher",
+		"TestDuplicateWithPrivilegesOfPublisher", "TestGivenIDBlocksNoOtherPublisher", "TestGivenIDWithoutAutocommit",
 		"TestPublishAfterADeadlock", "TestDeadlockInAppendEndsTransaction", "TestPublishAfterRawCommitIsRefused",
 		"TestDocumentedPrivilegesMigrate", "TestUserWithoutCreatePrivilege")
 }
