@@ -83,7 +83,9 @@ if [[ ${services[*]} == *-current ]] && ((${#root[@]} + ${#integration[@]} == 0)
 fi
 ((${#root[@]} + ${#integration[@]} + ${#pulsar[@]})) || [[ $only_pulsar ]] || root=(./...) integration=(./...)
 # The Pulsar client takes minutes to build, so only the full tier links it.
-[[ ${GOCAP_FULL:-} != 1 || $selected && ! $only_pulsar ]] || pulsar=(./...)
+if [[ $only_pulsar || ${GOCAP_FULL:-} == 1 && ${root[*]-} == ./... ]]; then
+	pulsar=(./...)
+fi
 
 commands=()
 # add DIRECTORY ARGUMENT...: adds a go test command. A failure does not stop the next.
