@@ -51,6 +51,15 @@ func (s *Store) MigrateSchedules(ctx context.Context) error {
 
 // LockTimer implements storage.ScheduleStore.
 func (s *Store) LockTimer(ctx context.Context, tx any, name string) error {
+	w, err := s.Bind(tx) //nolint:contextcheck // Bind does no I/O
+	if err != nil {
+		return err
+	}
+	unlock, err := s.appending.lock(ctx, w.(interface{ execer() storage.Execer }).execer()) // calls of Publish may overlap, and statements of pgx may not
+	if err != nil {
+		return err
+	}
+	defer unlock()
 	return s.inCallersTx(ctx, tx, s.scheduleError, func(ctx context.Context, tx dialect.Conn) error {
 		_, err := s.scheduleSQL().LockTimer(name).Exec(ctx, tx)
 		return err
