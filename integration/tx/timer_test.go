@@ -1,8 +1,10 @@
 package tx
 
 import (
+	"context"
 	"database/sql"
 	"errors"
+	"fmt"
 	"testing"
 	"time"
 
@@ -74,6 +76,37 @@ func TestTimerInAnOlderSnapshotReplacesOrConflicts(t *testing.T) {
 				harness.Must(t, errors.Join(err, tx.Commit().Error))
 			}
 			harness.SameElements(t, harness.Strings(t, store.DB(), "SELECT name FROM cap_published"), []string{want})
+		})
+	}
+}
+
+// A cleanup that waits for a name can deadlock with the application's transaction.
+func TestCleanupOfNamesWaitsForNoTransaction(t *testing.T) {
+	t.Parallel()
+	for _, kind := range []string{"postgres", "mariadb"} {
+		t.Run(kind, func(t *testing.T) {
+			t.Parallel()
+			store, ctx := harness.NewStore(t, kind), t.Context()
+			bus := harness.NewBus(t, store, nil, withTimers)
+			harness.Must(t, bus.Migrate(ctx))
+			cancelTimers := func(tx cap.Tx, n int) { // which leaves expired names
+				for i := range n {
+					_, err := bus.CancelTimer(ctx, tx, fmt.Sprint(i))
+					harness.Must(t, err)
+				}
+			}
+			for _, expired := range []int{1, 2, 5, 30} {
+				cancelTimers(cap.NoTx, expired+1)
+				tx := store.DB().Begin()
+				cancelTimers(tx, 1)
+				bounded, cancel := context.WithTimeout(ctx, 10*time.Second)
+				n, err := store.PurgeSchedules(bounded, 100)
+				cancel()
+				harness.Must(t, errors.Join(err, tx.Commit().Error))
+				if n != expired {
+					t.Errorf("%d names were deleted, want %d", n, expired)
+				}
+			}
 		})
 	}
 }

@@ -145,11 +145,11 @@ func (s ScheduleSQL) Delete(kind int, names [][]byte) Query {
 	for i := range list {
 		list[i] = s.Add(names[min(i, len(names)-1)], "bytea")
 	}
-	from := `DELETE FROM ` + s.Syntax.Table
-	if s.Syntax.PrimaryKey != "" {
-		from = `DELETE t FROM ` + s.Syntax.Table + ` AS t` + s.Syntax.PrimaryKey
+	if s.Syntax.PrimaryKey != "" { // with IN, MySQL may read all rows of the kind, and wait for those that are locked
+		return s.Query(`DELETE t FROM (SELECT CAST(` + strings.Join(list, ` AS BINARY) AS v UNION ALL SELECT CAST(`) + ` AS BINARY) AS v) AS k STRAIGHT_JOIN ` +
+			s.Syntax.Table + ` AS t` + s.Syntax.PrimaryKey + ` ON t.kind = ` + strconv.Itoa(kind) + ` AND t.name = k.v`)
 	}
-	return s.Query(from + ` WHERE kind = ` + strconv.Itoa(kind) + ` AND name IN (` + strings.Join(list, `, `) + `)`)
+	return s.Query(`DELETE FROM ` + s.Syntax.Table + ` WHERE kind = ` + strconv.Itoa(kind) + ` AND name IN (` + strings.Join(list, `, `) + `)`)
 }
 
 // MakeOlder implements storage.Advancer for one table.
