@@ -228,6 +228,22 @@ func TestScheduleContinuesAcrossAChangeOfVersion(t *testing.T) {
 	})
 }
 
+func TestPauseReachesTheOldVersionAtOnce(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		both := every(time.Minute, "b")
+		both.Version, both.AlsoVersions = "v2", []string{"v1"}
+		r := running(t, every(time.Minute, "a"))
+		next := r.again(t, both).start(t)
+		elapse(70 * time.Second)
+		op, s := r.schedule(t)
+		_, err := op.PauseSchedule(t.Context(), s.ScheduleID, "wrong amounts")
+		mustDo(t, errors.Join(err, next.Stop(t.Context()))) // a rollback, before the next poll
+		elapse(3 * time.Minute)
+		r.occurrences(t, "1:00b")
+	})
+}
+
 func TestOperatorRunsAndPausesASchedule(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

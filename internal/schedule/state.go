@@ -3,6 +3,7 @@
 package schedule
 
 import (
+	"bytes"
 	"context"
 	"database/sql"
 	"encoding/json"
@@ -226,7 +227,36 @@ func (t Table) Update(ctx context.Context, key Key, change func(s *State, now ti
 		if changed = err == nil && row.Revision != 0 && change(&row.State, snapshot.Now.Add(row.Ahead)); !changed {
 			return err
 		}
-		return t.write(ctx, []Row{row}, &row.State, snapshot.Now, nil)
+		rows, err := t.withCopies(ctx, snapshot, row)
+		if err != nil {
+			return err
+		}
+		return t.write(ctx, rows, &row.State, snapshot.Now, nil)
 	}, storage.ErrConflict, storage.ErrInterrupted)
 	return changed && err == nil, err
+}
+
+// withCopies returns a row and its copies for other versions that still have an instance, in the order
+// of the locks. The instance that keeps the copies up to date may stop before it sees a change.
+func (t Table) withCopies(ctx context.Context, snapshot Snapshot, row Row) ([]Row, error) {
+	rows := []Row{row}
+	for key, r := range snapshot.records {
+		if key == row.Key || key.Name != row.Name || !bytes.Equal(r.Content, snapshot.records[row.Key].Content) {
+			continue
+		}
+		other, err := snapshot.Row(key)
+		if err != nil {
+			return nil, err
+		}
+		live, err := t.LiveOwners(ctx)
+		if err != nil {
+			return nil, err
+		}
+		other.KeepOwners(live)
+		if slices.ContainsFunc(other.Definitions, func(d Definition) bool { return d.Version == key.Version && len(d.Owners) > 0 }) {
+			rows = append(rows, other)
+		}
+	}
+	slices.SortFunc(rows, func(a, b Row) int { return strings.Compare(a.Version, b.Version) })
+	return rows, nil
 }
