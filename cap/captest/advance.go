@@ -19,7 +19,8 @@ const rounding = 2 * time.Millisecond
 
 // Advance lets d pass for delays, timers, schedules and retries, without waiting for it. It stops at
 // each time at which something is due and calls Drain, so everything happens in order, including
-// what handlers publish on the way. It works on every storage of gocap, and affects all its buses.
+// what handlers publish on the way. It works on every storage of gocap, and affects the messages of
+// all its buses. Their schedules advance only if bus declares one itself.
 //
 // It does not change time.Now. A message of WithDueAt is therefore due after what time.Until gave when
 // it was published, and cap.ScheduledTime runs ahead of time.Now. It does not advance handler and
@@ -36,7 +37,7 @@ func Advance(tb testing.TB, bus *cap.Bus, d time.Duration) {
 	ctx := context.WithoutCancel(tb.Context())
 	for Drain(tb, bus); d > 0; Drain(tb, bus) {
 		step := d
-		if wait, waits := nextDue(tb, bus); waits && wait < d+rounding {
+		if wait, waits := nextDue(tb, bus); waits && max(wait, 0)-rounding < d {
 			step = max(wait, 0)
 		}
 		if err := store.Advance(ctx, step); err != nil {

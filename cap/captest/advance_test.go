@@ -3,6 +3,7 @@ package captest_test
 import (
 	"context"
 	"errors"
+	"math"
 	"slices"
 	"sync/atomic"
 	"testing"
@@ -34,6 +35,39 @@ func TestAdvanceRunsChainedDelaysToTheMillisecond(t *testing.T) {
 		}
 		if took := time.Since(started); took > time.Second {
 			t.Errorf("three days took %s of the bubble's time", took)
+		}
+	})
+}
+
+func TestAdvanceByTheLargestDuration(t *testing.T) {
+	t.Parallel()
+	bus := captest.New(t, subscribe.To("remind", func(ctx context.Context, n int) error {
+		if n == 3 {
+			return nil
+		}
+		return cap.Publish(ctx, nil, "remind", n+1, cap.WithDelay(time.Hour))
+	}))
+	publish(t, bus, "remind", 0)
+	captest.Advance(t, bus, math.MaxInt64)
+	if got := captest.Published[int](t, bus, "remind"); !slices.Equal(got, []int{0, 1, 2, 3}) {
+		t.Errorf("published %v", got)
+	}
+}
+
+func TestAdvancePassesMessagesBehindAHeldKey(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var calls atomic.Int32
+		bus := captest.NewWith(t, func(o *cap.Options) {
+			o.FailedRetryCount = 5
+			o.Schedules = []cap.Schedule{{Name: "close", Every: 8 * time.Hour, Topic: "close", Key: "ledger"}}
+		}, subscribe.To("close", func(context.Context, struct{}) error {
+			calls.Add(1)
+			return errors.New("the books do not balance")
+		}, subscribe.Ordered(), subscribe.HoldOnFailure()))
+		captest.Advance(t, bus, 25*time.Hour)
+		if published := len(captest.Published[struct{}](t, bus, "close")); published != 3 || calls.Load() != 5 {
+			t.Errorf("%d occurrences and %d attempts", published, calls.Load())
 		}
 	})
 }

@@ -19,7 +19,8 @@ const (
 
 // Drain waits until every due message is sent and handled, including those that
 // handlers and schedules publish. It does not wait for delayed, retrying or unroutable messages, or
-// those behind them with the same key: Advance makes them due, and RequireHandled reports failures.
+// those behind them or behind a held message with the same key: Advance lets time pass, and
+// RequireHandled reports failures.
 //
 // It fails the test, listing the pending messages, after a minute or if the bus is not
 // running.
@@ -72,7 +73,7 @@ func takeSnapshot(tb testing.TB, bus *cap.Bus) snapshot {
 		}}, false) {
 			// A message in flight is due. So is one that has failed permanently, while its callback runs.
 			due := !m.DueAt.IsZero() && !m.DueAt.After(time.Now())
-			if m.Key != "" && m.State != operator.Failed {
+			if m.Key != "" && (m.State != operator.Failed || m.Held) {
 				turn := fmt.Sprintf("%q %q %q %q", m.Version, m.Group, m.Subscriber, m.Key)
 				waits[turn] = waits[turn] || !due
 				due = !waits[turn]
