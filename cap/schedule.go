@@ -85,7 +85,7 @@ func (b *Bus) declaration(s Schedule) (d schedule.Declaration, err error) {
 	}
 	occurrence := func(id storage.ID, at time.Time) Outgoing {
 		return Outgoing{Topic: s.Topic, Msg: msg, Opts: append(slices.Clip(opts), func(o *publishOptions) {
-			o.id = id
+			o.id, o.given = id, true
 			o.set(transport.HeaderSchedule, d.Name)
 			o.set(transport.HeaderScheduledTime, at.UTC().Format(time.RFC3339Nano))
 		})}

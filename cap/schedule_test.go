@@ -76,7 +76,9 @@ func TestEachOccurrenceIsPublishedOnceAndStartsAFlow(t *testing.T) {
 		type spanKey struct{}
 		opts, j := every(time.Minute, "x"), newJournal()
 		opts.SucceedMessageExpiredAfter = -1
-		opts.SendTrace = &processor.Trace{Publish: func(ctx context.Context, _ *cap.Message) {
+		published := newJournal() // the inbox would hide a second message with the same id
+		opts.SendTrace = &processor.Trace{Publish: func(ctx context.Context, m *cap.Message) {
+			published.add(m.Headers[transport.HeaderScheduledTime][14:19])
 			if ctx.Value(spanKey{}) != nil {
 				t.Error("an occurrence has the context of Start")
 			}
@@ -95,6 +97,7 @@ func TestEachOccurrenceIsPublishedOnceAndStartsAFlow(t *testing.T) {
 			defer func() { mustDo(t, bus.Stop(t.Context())) }()
 		}
 		elapse(3*time.Minute + time.Second)
+		published.is(t, "01:00", "02:00", "03:00")
 		j.is(t, "1:00 true true true job", "2:00 true true true job", "3:00 true true true job")
 		if _, s := r.schedule(t); s.Instances != 3 || s.LastRun.Minute() != 3 || s.NextRun.Minute() != 4 || s.Topic != "job.due" {
 			t.Errorf("the schedule is %+v", s)
@@ -168,6 +171,30 @@ func TestScheduleGoesOnDuringABrokerOutage(t *testing.T) {
 			t.Errorf("the schedule is %+v, or the outbox has kept its lease", s)
 		}
 	})
+}
+
+func TestOccurrenceThatIsRepeatedAfterARestoreIsHandledOnce(t *testing.T) {
+	t.Parallel()
+	for _, keepSent := range []time.Duration{-1, time.Hour} { // whether the restore has taken the outbox back too
+		synctest.Test(t, func(t *testing.T) {
+			j, opts, ctx := newJournal(), every(time.Minute, "x"), t.Context()
+			opts.SucceedMessageExpiredAfter = keepSent
+			r := running(t, opts)
+			r.again(t, cap.Options{Storage: newStore()}, subscribe.To("job.due", j.handler)).start(t)
+			backup, _, err := r.store.Schedules(ctx)
+			mustDo(t, err)
+			elapse(130 * time.Second)
+			current, _, err := r.store.Schedules(ctx)
+			mustDo(t, err)
+			tx := r.begin(ctx, t)
+			saved, err := r.store.SaveSchedule(ctx, tx, backup[0], current[0].Revision)
+			if err := errors.Join(err, tx.Commit()); err != nil || !saved {
+				t.Fatalf("restore: %t, %v", saved, err)
+			}
+			elapse(time.Minute)
+			j.is(t, "x", "x", "x")
+		})
+	}
 }
 
 func TestNewestLiveDefinitionApplies(t *testing.T) {

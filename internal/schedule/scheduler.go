@@ -3,6 +3,8 @@ package schedule
 import (
 	"cmp"
 	"context"
+	"crypto/sha256"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -190,6 +192,7 @@ func (r *round) step(ctx context.Context, d Declaration, rows []Row, state *Stat
 	if !slices.Contains(r.live, r.owner) {
 		return errNoLease
 	}
+	requested := state.RunNow
 	due, changed := state.step(view{
 		Definition: d.Definition, calendar: d.Calendar, owner: r.owner, live: r.live, takeover: r.LeaseTime + r.PollInterval,
 		now: r.Now.Add(state.Ahead), started: r.started.Add(state.Ahead), first: !r.declared[d.Name],
@@ -199,19 +202,31 @@ func (r *round) step(ctx context.Context, d Declaration, rows []Row, state *Stat
 	}
 	messages := make([]storage.ID, len(due))
 	for i, at := range due {
-		messages[i] = ids.New()
+		if messages[i] = occurrenceID(Key{d.Version, d.Name}, at); requested && i == len(due)-1 {
+			messages[i] = ids.New()
+		}
 		if !at.Before(state.Last) {
 			state.Last, state.LastID = at, messages[i].String()
 		}
 	}
 	return r.Table.write(ctx, rows, state, r.Now, func(tx storage.Tx) error {
 		for i, at := range due {
-			if err := d.Publish(ctx, tx, messages[i], at); err != nil {
+			if err := d.Publish(ctx, tx, messages[i], at); err != nil && !errors.Is(err, storage.ErrDuplicate) {
 				return err
 			}
 		}
 		return nil
 	})
+}
+
+// occurrenceID returns a UUID of version 7 that is the same whenever an occurrence is published. If a
+// restored backup makes the schedule publish one again, inboxes in other databases drop it.
+func occurrenceID(key Key, at time.Time) (id storage.ID) {
+	sum := sha256.Sum256(fmt.Appendf(nil, "%d %s", at.UnixNano(), key))
+	binary.BigEndian.PutUint64(id[:], uint64(at.UnixMilli())<<16) //nolint:gosec // it is after 1970
+	copy(id[6:], sum[:])
+	id[6], id[8] = id[6]&0x0f|0x70, id[8]&0x3f|0x80
+	return id
 }
 
 // Clean deletes expired timer names and schedules at an interval, until ctx ends.

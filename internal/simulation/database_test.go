@@ -103,6 +103,13 @@ func (p *process) database() storage.Storage {
 			}
 			return lost, nil
 		},
+		AppendBound: func(ctx context.Context, w storage.Writer, recs []*storage.Record) error {
+			err := w.Append(ctx, recs...)
+			if errors.Is(err, storage.ErrDuplicate) && recs[0].Topic == tickTopic { // The scheduler would ignore it.
+				p.violate(phantom, "the occurrence %v was published again", recs[0].ID)
+			}
+			return err
+		},
 		Commit: func(tx storage.Tx) error {
 			if err := tx.Commit(); err != nil {
 				return err
