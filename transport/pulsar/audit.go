@@ -162,9 +162,14 @@ func (a *admin) policyRisks(ctx context.Context, topic string, maxMessageBytes i
 		}
 		retention   struct{ RetentionTimeInMinutes, RetentionSizeInMB int64 }
 		persistence struct{ BookkeeperAckQuorum int }
+		inactive    struct {
+			DeleteWhileInactive     bool
+			InactiveTopicDeleteMode string
+		}
 	)
 	for policy, result := range map[string]any{
 		"messageTTL": &ttl, "backlogQuotaMap": &quotas, "retention": &retention, "persistence": &persistence, "maxMessageSize": &maxSize,
+		"inactiveTopicPolicies": &inactive,
 	} {
 		// A broker without policies for single topics does not allow asking for maxMessageSize.
 		if err := a.onTopic(ctx, http.MethodGet, topic, policy+"?applied=true", result); err != nil && httpStatus(err) != http.StatusMethodNotAllowed {
@@ -181,6 +186,8 @@ func (a *admin) policyRisks(ctx context.Context, topic string, maxMessageBytes i
 	note(ttl > 0, fmt.Sprintf("a message TTL drops unread messages after %d s", ttl))
 	note(evicts("destination_storage") && size >= 0, fmt.Sprintf("a backlog quota drops unread messages beyond %d bytes", size))
 	note(evicts("message_age") && age > 0, fmt.Sprintf("a backlog quota drops unread messages after %d s", age))
+	note(inactive.DeleteWhileInactive && inactive.InactiveTopicDeleteMode == "delete_when_subscriptions_caught_up",
+		"an inactive topic is deleted with the subscriptions of stopped groups, which then miss messages")
 	note(retention.RetentionTimeInMinutes == 0 && retention.RetentionSizeInMB == 0,
 		"the retention is 0, so a new group misses what was sent before its first start")
 	note(persistence.BookkeeperAckQuorum == 1, "a message is confirmed when one bookie has it")

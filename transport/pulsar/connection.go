@@ -17,6 +17,7 @@ import (
 type connection struct {
 	client  func() (pulsargo.Client, error)
 	problem *lastProblem
+	dropped func() // is called when a broker has closed a consumer; set it before the first use
 
 	mu      sync.Mutex
 	created pulsargo.Client
@@ -25,8 +26,8 @@ type connection struct {
 }
 
 func (s *shared) newConnection(timeout time.Duration) *connection {
-	c := &connection{problem: new(lastProblem)}
-	log := clientLog{logger: s.cfg.Logger, auditor: s.audit.auditor, last: c.problem}
+	c := &connection{problem: new(lastProblem), dropped: func() {}}
+	log := clientLog{logger: s.cfg.Logger, auditor: s.audit.auditor, last: c.problem, dropped: func() { c.dropped() }}
 	// Creating a client asks for a token, which can fail and must not happen under the lock.
 	c.client = func() (pulsargo.Client, error) {
 		if client := c.keep(nil); client != nil {

@@ -43,6 +43,7 @@ type clientLog struct {
 	logger  *slog.Logger
 	auditor *broker.Auditor
 	last    *lastProblem
+	dropped func() // is called when a broker has closed a consumer
 
 	topic        string
 	ofConnection bool
@@ -68,7 +69,14 @@ func (l clientLog) WithField(string, any) pulsarlog.Entry       { return l }
 func (clientLog) Debug(...any)          {}
 func (clientLog) Debugf(string, ...any) {}
 func (clientLog) Info(...any)           {}
-func (clientLog) Infof(string, ...any)  {}
+
+// Infof passes on the first sign of a dropped consumer. The consumer itself may not notice for
+// minutes, while it waits for answers to its acknowledgements that never come.
+func (l clientLog) Infof(format string, _ ...any) {
+	if strings.HasPrefix(format, "Broker notification of Closed consumer") {
+		l.dropped()
+	}
+}
 
 // The client warns at each attempt to connect, and Health already reports an outage.
 func (l clientLog) Warn(args ...any)                  { l.log(slog.LevelDebug, fmt.Sprint(args...)) }

@@ -49,6 +49,7 @@ func (t *Transport) Receive(ctx context.Context, src transport.Source, deliver f
 		t: t, src: src, conn: t.newConnection(subscribeTimeout), fail: fail,
 		messages: make(chan pulsargo.ConsumerMessage, max(1, src.Window/2)), consumers: map[string]pulsargo.Consumer{},
 	}
+	r.conn.dropped = func() { fail(fmt.Errorf("a consumer has ended: %w", errDisconnected)) }
 	err := r.run(running, deliver)
 	if ctx.Err() != nil {
 		return nil
@@ -100,11 +101,12 @@ func (r *receiver) subscribe(ctx context.Context, partitions []string) error {
 		options := consumerOptions(partition, escape(r.src.Group), r.src.Ordered)
 		options.MessageChannel, options.ReceiverQueueSize = r.messages, max(1, r.src.Window)
 		// A consumer that reconnects drops a part of its queue, so later messages could pass earlier ones.
+		// It would also create a deleted subscription again, and so hide the loss.
 		lost := closeListener(func(cause error) {
 			r.fail(fmt.Errorf("the consumer of %s has ended: %w", partition, r.conn.problem.explain(cause)))
 		})
 		options.BackOffPolicyFunc = onDisconnect(func() { lost(errDisconnected) })
-		options.MaxReconnectToBroker, options.Interceptors = new(uint(1)), pulsargo.ConsumerInterceptors{lost}
+		options.MaxReconnectToBroker, options.Interceptors = new(uint(0)), pulsargo.ConsumerInterceptors{lost}
 		consumer, err := call(ctx, r.conn, func(client pulsargo.Client) (pulsargo.Consumer, error) { return client.Subscribe(options) })
 		if err != nil {
 			return fmt.Errorf("subscribe to %s: %w", partition, err)

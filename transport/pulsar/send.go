@@ -18,14 +18,28 @@ import (
 	"github.com/capbus/gocap/transport/internal/broker"
 )
 
+// trustInterval is how long a sender relies on a subscription that it has seen. The broker tells
+// producers nothing when one is deleted, and goes on confirming messages that it then discards.
+const trustInterval = time.Second
+
 // A route is what a sender knows about a Pulsar topic.
 type route struct {
 	partitions []string // full names
 	patterns   []string // of the topics that have a subscription
 	checked    time.Time
+
+	subscriptions map[string][]string // that the patterns rest on, by the partition to ask for them
+	confirmed     time.Time           // when those were last seen
 }
 
 func (r *route) takes(topic string) bool { return broker.MatchAny(r.patterns, topic) }
+
+// restOn records the subscriptions of a topic. Deleting one removes it from all partitions, so the first stands for all.
+func (r *route) restOn(stats topicStats) {
+	if len(stats) > 0 {
+		r.subscriptions[stats[0].name] = stats.subscriptions()
+	}
+}
 
 // Send implements transport.Transport. A message counts as sent once the broker has confirmed
 // that its bookies have stored it.
@@ -52,17 +66,17 @@ func (t *Transport) Send(ctx context.Context, msgs []*transport.Message) []error
 
 // sendTo sends the messages with the given indexes to one Pulsar topic, and sets their results.
 func (t *Transport) sendTo(ctx context.Context, name string, msgs []*transport.Message, indexes []int, errs []error) {
-	r := t.knownRoute(name)
+	r, err := t.knownRoute(ctx, name)
 	// That a topic has no subscription is never taken from the cache: with AllowUnroutable, it drops the message.
-	if r == nil || slices.ContainsFunc(indexes, func(i int) bool { return !r.takes(msgs[i].Topic) }) {
-		var err error
-		if r, err = t.findRoute(ctx, name); err != nil {
-			err = t.sendError(ctx, err)
-			for _, i := range indexes {
-				errs[i] = err
-			}
-			return
+	if err == nil && (r == nil || slices.ContainsFunc(indexes, func(i int) bool { return !r.takes(msgs[i].Topic) })) {
+		r, err = t.findRoute(ctx, name)
+	}
+	if err != nil {
+		err = t.sendError(ctx, err)
+		for _, i := range indexes {
+			errs[i] = err
 		}
+		return
 	}
 	byPartition, anyPartition := map[int][]int{}, rand.IntN(max(1, len(r.partitions))) //nolint:gosec // it only spreads the load
 	for _, i := range indexes {
@@ -92,15 +106,28 @@ func (t *Transport) sendTo(ctx context.Context, name string, msgs []*transport.M
 }
 
 // knownRoute returns nil if the route must be looked up.
-func (t *Transport) knownRoute(name string) *route {
-	if known, ok := t.routes.Load(name); ok && time.Since(known.(*route).checked) < t.cfg.RefreshInterval {
-		return known.(*route)
+func (t *Transport) knownRoute(ctx context.Context, name string) (none *route, _ error) {
+	known, ok := t.routes.Load(name)
+	if !ok || time.Since(known.(*route).checked) >= t.cfg.RefreshInterval {
+		return none, nil
 	}
-	return nil
+	renewed := *known.(*route)
+	if time.Since(renewed.confirmed) < trustInterval {
+		return known.(*route), nil
+	}
+	for partition, names := range renewed.subscriptions {
+		stats, err := t.admin.partitionStats(ctx, partition)
+		if err != nil || slices.ContainsFunc(names, func(name string) bool { return !stats.Subscriptions[name].IsDurable }) {
+			return none, err
+		}
+	}
+	renewed.confirmed = time.Now()
+	t.routes.CompareAndSwap(name, known, &renewed)
+	return &renewed, nil
 }
 
 func (t *Transport) findRoute(ctx context.Context, name string) (r *route, err error) {
-	r = &route{checked: time.Now(), patterns: []string{"#"}}
+	r = &route{checked: time.Now(), patterns: []string{"#"}, subscriptions: map[string][]string{}}
 	if t.admin == nil {
 		r.partitions, err = t.conn.partitions(ctx, t.fullName(name))
 	} else {
@@ -110,6 +137,7 @@ func (t *Transport) findRoute(ctx context.Context, name string) (r *route, err e
 		return nil, err
 	}
 	if len(r.patterns) > 0 {
+		r.confirmed = time.Now()
 		t.routes.Store(name, r)
 		t.audit.watch(subscription{topic: name})
 	} else {
@@ -126,10 +154,11 @@ func (t *Transport) inspectRoute(ctx context.Context, name string, r *route) err
 	for _, partition := range stats {
 		r.partitions = append(r.partitions, t.fullName(partition.name))
 	}
-	if len(stats.subscriptions()) == 0 {
+	if r.restOn(stats); len(stats.subscriptions()) == 0 {
 		r.patterns = nil
 	} else if t.cfg.Topic != "" {
 		recorded, err := t.admin.stats(ctx, t.patternsTopic())
+		r.restOn(recorded)
 		r.patterns = broker.Union(patternsOf(recorded.subscriptions(), stats.keeps), nil)
 		return err
 	}
