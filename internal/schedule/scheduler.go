@@ -3,8 +3,6 @@ package schedule
 import (
 	"cmp"
 	"context"
-	"crypto/sha256"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -219,14 +217,10 @@ func (r *round) step(ctx context.Context, d Declaration, rows []Row, state *Stat
 	})
 }
 
-// occurrenceID returns a UUID of version 7 that is the same whenever an occurrence is published. If a
-// restored backup makes the schedule publish one again, inboxes in other databases drop it.
-func occurrenceID(key Key, at time.Time) (id storage.ID) {
-	sum := sha256.Sum256(fmt.Appendf(nil, "%d %s", at.UnixNano(), key))
-	binary.BigEndian.PutUint64(id[:], uint64(at.UnixMilli())<<16) //nolint:gosec // it is after 1970
-	copy(id[6:], sum[:])
-	id[6], id[8] = id[6]&0x0f|0x70, id[8]&0x3f|0x80
-	return id
+// occurrenceID is the same whenever an occurrence is published. If a restored backup makes the schedule
+// publish one again, inboxes in other databases drop it.
+func occurrenceID(key Key, at time.Time) storage.ID {
+	return ids.Derived("schedule", key.String(), at.UTC().Format(time.RFC3339Nano))
 }
 
 // Clean deletes expired timer names and schedules at an interval, until ctx ends.
