@@ -20,11 +20,16 @@ func (a *arena) end() verdicts {
 	}
 	began := time.Now()
 	v := a.verdict()
-	for (v.open() || !a.fleet.quiet()) && time.Since(began) < a.o.rest {
+	// The limit is on the time without progress, because a slow machine leaves a backlog on the busiest key.
+	progress, fewest, longest := began, v.unfinished(), time.Duration(0)
+	for (v.open() || !a.fleet.quiet()) && time.Since(progress) < a.o.rest {
 		time.Sleep(500 * time.Millisecond) // other processes' work
 		v = a.verdict()
+		if longest = max(longest, time.Since(progress)); v.unfinished() < fewest && a.o.broken == "" {
+			progress, fewest = time.Now(), v.unfinished()
+		}
 	}
-	t.Logf("at rest after %.1f s", time.Since(began).Seconds())
+	t.Logf("at rest after %.1f s, with at most %.1f s without progress", time.Since(began).Seconds(), longest.Seconds())
 	var all sync.WaitGroup
 	for _, s := range a.fleet.slots {
 		all.Go(func() { s.stop(patience) })

@@ -23,7 +23,7 @@ type ordeal struct {
 	seed   int64
 	size   size
 	broken string        // a safeguard that the instances have switched off
-	rest   time.Duration // how long everything may take to come to rest
+	rest   time.Duration // how long coming to rest may go without progress
 	roles  []role
 	pause  time.Duration // of each of the two publishers of a process
 	slow   time.Duration // how long handlers take

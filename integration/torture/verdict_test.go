@@ -80,7 +80,9 @@ type (
 )
 
 // open reports whether there is something that time may still mend.
-func (v verdicts) open() bool { return len(v[loss]) > 0 || len(v[stuck]) > 0 }
+func (v verdicts) open() bool { return v.unfinished() > 0 }
+
+func (v verdicts) unfinished() int { return len(v[loss]) + len(v[stuck]) }
 
 func (v verdicts) counts() map[string]int {
 	n := map[string]int{}
