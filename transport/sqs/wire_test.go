@@ -14,3 +14,12 @@ func TestACauseDisplacesNoAttribute(t *testing.T) {
 		t.Errorf("got %q", got)
 	}
 }
+
+func TestAScheduleDisplacesNoAttribute(t *testing.T) {
+	t.Parallel()
+	headers := map[string]string{transport.HeaderID: "1", transport.HeaderSchedule: "job", transport.HeaderScheduledTime: "noon", "tenant": "acme"}
+	got := encodeHeaders(headers, 2)
+	if got["tenant"] != "acme" || got[attributeHeaders] != `{"cap-schedule":"job","cap-scheduled-time":"noon"}` {
+		t.Errorf("got %q", got)
+	}
+}
