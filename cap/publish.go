@@ -151,7 +151,7 @@ func (b *Bus) draftAll(ctx context.Context, msgs []Outgoing, owner int64, recs [
 			return nil, err
 		}
 		if d.timer != "" {
-			timers = append(timers, b.timersNamed(d.Headers[b.opts.TenantHeader], d.timer, recs[i])...)
+			timers = append(timers, b.timersNamed(d.Headers[b.opts.TenantHeader], d.timer, recs[i], d.Headers)...)
 		}
 	}
 	return timers, nil

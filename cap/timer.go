@@ -20,6 +20,7 @@ const timerGrace = 5 * time.Second
 var (
 	errNoTimers  = errors.New("named timers need Options.Timers, which creates their table")
 	errTimerName = errors.New("the name of the timer is empty")
+	errTimerHook = errors.New("a trace hook has changed the tenant of a timer, whose name is per tenant; use ContextWithTenant")
 )
 
 // WithTimer names a delayed message, such as "cart-17/reminder". The message replaces the one that
@@ -61,7 +62,7 @@ func (b *Bus) CancelTimer(ctx context.Context, tx Tx, name string) (cancelled bo
 	case tenant.From(ctx) != "" && b.opts.TenantHeader == "":
 		err = tenant.ErrNoHeader
 	default:
-		timers := b.timersNamed(tenant.From(ctx), name, nil)
+		timers := b.timersNamed(tenant.From(ctx), name, nil, nil)
 		_, err = b.write(ctx, tx, func(w storage.Writer, tx Tx) (err error) {
 			cancelled, err = b.appendWithTimers(ctx, w, tx, nil, timers)
 			return err
@@ -77,14 +78,17 @@ func (b *Bus) CancelTimer(ctx context.Context, tx Tx, name string) (cancelled bo
 type timer struct {
 	name string
 	rec  *storage.Record
+
+	tenant  string
+	headers map[string]string // of the message, which hooks can still change
 }
 
 // timersNamed returns a name for each version that the bus serves, so that instances of all of them
 // find the message. A stored name is a digest, and so holds no personal data.
-func (b *Bus) timersNamed(tenantName, name string, rec *storage.Record) (timers []timer) {
+func (b *Bus) timersNamed(tenantName, name string, rec *storage.Record, headers map[string]string) (timers []timer) {
 	for _, version := range append([]string{b.opts.Version}, b.opts.AlsoVersions...) {
 		sum := sha256.Sum256([]byte(version + "\x00" + b.opts.TopicNamePrefix + "\x00" + tenantName + "\x00" + name))
-		timers = append(timers, timer{hex.EncodeToString(sum[:]), rec})
+		timers = append(timers, timer{hex.EncodeToString(sum[:]), rec, tenantName, headers})
 	}
 	return timers
 }
@@ -100,6 +104,9 @@ func (b *Bus) appendWithTimers(ctx context.Context, w storage.Writer, tx Tx, rec
 	}
 	names := make([]string, len(timers))
 	for i, t := range timers {
+		if t.rec != nil && t.headers[b.opts.TenantHeader] != t.tenant {
+			return false, errTimerHook
+		}
 		names[i] = t.name
 	}
 	slices.Sort(names) // so that two calls cannot deadlock

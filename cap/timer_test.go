@@ -11,6 +11,7 @@ import (
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/internal/faultstore"
+	"github.com/capbus/gocap/processor"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport"
@@ -110,6 +111,18 @@ func TestTimerNamesAreScoped(t *testing.T) {
 	r.again(t, cap.Options{Timers: true, Version: "v2", AlsoVersions: []string{"v1"}}).setTimer(ctx, t, "v2", time.Hour)
 	r.row(t, storage.Outbox)
 	r.cancelTimer(ctx, t, cap.NoTx, true)
+}
+
+// The name would be common to all tenants, and each would replace the timers of the others.
+func TestHookCannotChangeTheTenantOfATimer(t *testing.T) {
+	t.Parallel()
+	hook := &processor.Trace{Publish: func(_ context.Context, m *cap.Message) { m.Headers["tenant"] = "acme" }}
+	r := newRig(t, cap.Options{Timers: true, TenantHeader: "tenant", SendTrace: hook})
+	if err := r.Publish(t.Context(), cap.NoTx, "t", 1, cap.WithTimer("cart")); err == nil || !strings.Contains(err.Error(), "ContextWithTenant") {
+		t.Errorf("Publish: %v", err)
+	}
+	r.setTimer(cap.ContextWithTenant(t.Context(), "acme"), t, "the same tenant", time.Hour)
+	r.row(t, storage.Outbox)
 }
 
 func TestRefusedBatchKeepsThePreviousTimer(t *testing.T) {
