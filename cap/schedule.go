@@ -130,10 +130,11 @@ func (b *Bus) prepareSchedules(ctx context.Context, e *engines) error {
 }
 
 // announceSchedules takes the scheduler's first round, so that the schedules are stored when Start
-// returns. The scheduler repeats what fails or does not fit into the time.
+// returns. The scheduler repeats what fails or does not fit into the time, which is short because
+// the leases are not being renewed yet.
 func (b *Bus) announceSchedules(ctx context.Context, e *engines) {
 	if e.scheduler != nil {
-		ctx, cancel := context.WithTimeout(ctx, replyTimeout)
+		ctx, cancel := context.WithTimeout(ctx, min(replyTimeout, b.opts.FallbackWindow/4))
 		defer cancel()
 		b.withoutValues(ctx, func(ctx context.Context) { e.scheduler.Round(ctx) })
 	}

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/internal/backoff"
 	"github.com/capbus/gocap/internal/faultstore"
 	"github.com/capbus/gocap/operator"
 	"github.com/capbus/gocap/processor"
@@ -45,6 +46,14 @@ func (r *rig) occurrences(t *testing.T, want string) {
 	if strings.Join(got, " ") != want {
 		t.Fatalf("published %q, want %q", strings.Join(got, " "), want)
 	}
+}
+
+func minutesUpTo(last int) string {
+	var all []string
+	for minute := range last {
+		all = append(all, fmt.Sprint(minute+1, ":00"))
+	}
+	return strings.Join(all, " ")
 }
 
 func (r *rig) schedule(t *testing.T) (*operator.Operator, operator.Schedule) {
@@ -133,11 +142,7 @@ func TestNoOccurrenceIsSkippedDuringADatabaseOutage(t *testing.T) {
 		elapse(25*time.Minute + time.Second)
 		down.Store(false)
 		elapse(50 * time.Second)
-		var want []string
-		for minute := range 25 {
-			want = append(want, fmt.Sprint(minute+1, ":00"))
-		}
-		r.occurrences(t, strings.Join(want, " "))
+		r.occurrences(t, minutesUpTo(25))
 	})
 }
 
@@ -195,6 +200,58 @@ func TestOccurrenceThatIsRepeatedAfterARestoreIsHandledOnce(t *testing.T) {
 			j.is(t, "x", "x", "x")
 		})
 	}
+}
+
+func TestSchedulesOfOneNameInTwoDatabasesHaveDifferentIDs(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		j := newJournal()
+		r := running(t, cap.Options{}, subscribe.To("job.due", j.handler))
+		for _, region := range []string{"eu", "us"} {
+			opts := every(time.Minute, region)
+			opts.Storage = newStore()
+			r.again(t, opts).start(t)
+		}
+		elapse(90 * time.Second)
+		if got := j.sorted(); !slices.Equal(got, []string{"eu", "us"}) {
+			t.Errorf("handled %q", got)
+		}
+	})
+}
+
+func TestScheduleCatchesUpOverASlowLink(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, cap.Options{})
+		opts, down := r.interruptible(every(time.Minute, ""))
+		opts.Storage = faultstore.Wrap(opts.Storage, faultstore.Hooks{Before: func(ctx context.Context, _ faultstore.Call) error {
+			backoff.Sleep(ctx, 500*time.Millisecond)
+			return ctx.Err()
+		}})
+		r.again(t, opts).start(t)
+		down.Store(true)
+		elapse(25 * time.Minute)
+		down.Store(false)
+		elapse(5*time.Minute + 20*time.Second)
+		r.occurrences(t, minutesUpTo(30))
+	})
+}
+
+func TestStartWithManySchedulesKeepsItsLease(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var log lockedBuffer
+		r := newRig(t, cap.Options{})
+		opts := cap.Options{Storage: r.distant(150 * time.Millisecond), Logger: logTo(&log)}
+		for _, name := range names("job", 30) {
+			opts.Schedules = append(opts.Schedules, cap.Schedule{Name: name, Every: time.Hour, Topic: "t"})
+		}
+		r.again(t, opts).start(t)
+		elapse(20 * time.Second)
+		if list, err := r.op(t).Schedules(t.Context()); len(list) != 30 || strings.Contains(log.String(), "lease lost") {
+			t.Errorf("%d schedules, %v; the log:\n%s", len(list), err, log.String())
+		}
+	})
 }
 
 func TestNewestLiveDefinitionApplies(t *testing.T) {

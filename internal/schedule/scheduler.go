@@ -3,6 +3,7 @@ package schedule
 import (
 	"cmp"
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -51,6 +52,7 @@ type Scheduler struct {
 
 	started  time.Time // by the database's clock
 	declared map[string]bool
+	limits   map[string]int // see adjustLimit
 }
 
 // Run works until ctx ends.
@@ -91,7 +93,7 @@ func (s *Scheduler) Round(ctx context.Context) time.Duration {
 		return s.PollInterval
 	}
 	if s.started.IsZero() {
-		s.started, s.declared = r.Now, map[string]bool{}
+		s.started, s.declared, s.limits = r.Now, map[string]bool{}, map[string]int{}
 	}
 	read, wait := time.Now(), s.PollInterval
 	for _, d := range s.Declarations {
@@ -193,21 +195,22 @@ func (r *round) step(ctx context.Context, d Declaration, rows []Row, state *Stat
 	requested := state.RunNow
 	due, changed := state.step(view{
 		Definition: d.Definition, calendar: d.Calendar, owner: r.owner, live: r.live, takeover: r.LeaseTime + r.PollInterval,
-		now: r.Now.Add(state.Ahead), started: r.started.Add(state.Ahead), first: !r.declared[d.Name],
+		now: r.Now.Add(state.Ahead), started: r.started.Add(state.Ahead), first: !r.declared[d.Name], limit: r.limit(d.Name),
 	})
 	if !changed && !outdated {
 		return nil
 	}
+	state.Seed = cmp.Or(state.Seed, rand.Text())
 	messages := make([]storage.ID, len(due))
 	for i, at := range due {
-		if messages[i] = occurrenceID(Key{d.Version, d.Name}, at); requested && i == len(due)-1 {
+		if messages[i] = occurrenceID(state.Seed, Key{d.Version, d.Name}, at); requested && i == len(due)-1 {
 			messages[i] = ids.New()
 		}
 		if !at.Before(state.Last) {
 			state.Last, state.LastID = at, messages[i].String()
 		}
 	}
-	return r.Table.write(ctx, rows, state, r.Now, func(tx storage.Tx) error {
+	err = r.Table.write(ctx, rows, state, r.Now, func(tx storage.Tx) error {
 		for i, at := range due {
 			if err := d.Publish(ctx, tx, messages[i], at); err != nil && !errors.Is(err, storage.ErrDuplicate) {
 				return err
@@ -215,12 +218,27 @@ func (r *round) step(ctx context.Context, d Declaration, rows []Row, state *Stat
 		}
 		return nil
 	})
+	r.adjustLimit(d.Name, err)
+	return err
+}
+
+// limit returns how many occurrences of a schedule one transaction may publish.
+func (s *Scheduler) limit(name string) int { return cmp.Or(s.limits[name], maxOccurrences) }
+
+// adjustLimit halves the limit after a failed transaction, and raises it slowly. On a slow link, a full
+// transaction exceeds callTimeout, so a schedule that is behind would never advance again.
+func (s *Scheduler) adjustLimit(name string, err error) {
+	if err == nil {
+		s.limits[name] = min(s.limit(name)+1, maxOccurrences)
+	} else if !errors.Is(err, storage.ErrConflict) {
+		s.limits[name] = max(s.limit(name)/2, 1)
+	}
 }
 
 // occurrenceID is the same whenever an occurrence is published. If a restored backup makes the schedule
 // publish one again, inboxes in other databases drop it.
-func occurrenceID(key Key, at time.Time) storage.ID {
-	return ids.Derived("schedule", key.String(), at.UTC().Format(time.RFC3339Nano))
+func occurrenceID(seed string, key Key, at time.Time) storage.ID {
+	return ids.Derived("schedule", seed, key.String(), at.UTC().Format(time.RFC3339Nano))
 }
 
 // Clean deletes expired timer names and schedules at an interval, until ctx ends.

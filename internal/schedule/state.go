@@ -38,6 +38,8 @@ type State struct {
 	Pause  *Pause    `json:"pause,omitempty"`
 	Gaps   []Gap     `json:"gaps,omitempty"`
 	RunNow bool      `json:"run_now,omitempty"` // an operator has requested a run
+	// Seed is random. It keeps the ids of occurrences apart from those of the same name in other databases.
+	Seed string `json:"seed,omitempty"`
 	// Ahead is how far captest has advanced the schedule's clock beyond that of the database.
 	Ahead time.Duration `json:"ahead,omitempty"`
 }

@@ -31,6 +31,7 @@ type view struct {
 	now      time.Time
 	started  time.Time // when the instance first read the schedule
 	first    bool      // no declaration of the instance has been stored yet
+	limit    int       // the most occurrences to publish
 	// takeover is the longest time in which an instance notices that another has died.
 	takeover time.Duration
 }
@@ -78,14 +79,14 @@ func (s *State) skipMissed(v view) {
 }
 
 func (s *State) takeDue(v view) (due []time.Time) {
-	for i := s.owedGap(); i >= 0 && len(due) < maxOccurrences; i = s.owedGap() {
+	for i := s.owedGap(); i >= 0 && len(due) < v.limit; i = s.owedGap() {
 		gap := &s.Gaps[i]
 		due = append(due, gap.From)
 		if gap.From = v.calendar.Next(gap.From); !gap.From.Before(gap.Before) {
 			s.Gaps = slices.Delete(s.Gaps, i, i+1)
 		}
 	}
-	for !s.Next.After(v.now) && len(due) < maxOccurrences {
+	for !s.Next.After(v.now) && len(due) < v.limit {
 		due = append(due, s.Next)
 		s.Since = latest(s.Since, s.Next)
 		s.Next = v.calendar.Next(s.Since)
