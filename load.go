@@ -108,8 +108,12 @@ func (o *Options) set(name, key string, value any) error {
 		return nil
 	}
 	field := reflect.ValueOf(o).Elem().FieldByName(name)
-	if err := setting.Set(field, value); err != nil || !field.IsZero() {
+	if err := setting.Set(field, value); err != nil {
 		return err
+	}
+	if !field.IsZero() {
+		o.warnOfMistypedText(key, value, field.Interface())
+		return nil
 	}
 	if name == "AllowedReplyTopics" {
 		o.AllowedReplyTopics = []string{""}
@@ -117,6 +121,20 @@ func (o *Options) set(name, key string, value any) error {
 		o.warn("a setting of 0 means the default", "setting", key, "default", def.Interface(), "remedy", insteadOfZero(name))
 	}
 	return nil
+}
+
+// warnOfMistypedText only warns, because names and topics may contain quotes and spaces.
+func (o *Options) warnOfMistypedText(key string, given, parsed any) {
+	switch parsed := parsed.(type) {
+	case string:
+		if parsed != strings.Trim(parsed, `"'`) {
+			o.warn("an unmatched quote is read as part of a setting's value; close or remove it", "setting", key)
+		}
+	case []string:
+		if _, isText := given.(string); isText && strings.ContainsAny(strings.Join(parsed, ""), " \t，；、") {
+			o.warn("several words of a setting are read as one item; separate the items of a list with ASCII commas", "setting", key)
+		}
+	}
 }
 
 func (o *Options) warn(msg string, args ...any) { o.WithDefaults().Logger.Warn(msg, args...) }

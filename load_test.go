@@ -145,6 +145,29 @@ func TestLoadLogsProbableMistakes(t *testing.T) {
 	}
 }
 
+func TestLoadWarnsOfMistypedText(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		key   string
+		value any
+		want  string
+	}{
+		{"optional_topics", "a.b c.d", "one item"},
+		{"allowed_reply_topics", "a.b，c.d", "one item"},
+		{"optional_topics", "a.b, c.d", ""},
+		{"optional_topics", []any{"order placed"}, ""},
+		{"tenant_header", `"tenant`, "unmatched quote"},
+		{"default_group_name", "shop'", "unmatched quote"},
+		{"default_group_name", `"ann's shop"`, ""},
+	} {
+		var log strings.Builder
+		o := gocap.Options{Logger: slog.New(slog.NewTextHandler(&log, nil))}
+		if err := o.Load(gocap.Settings{c.key: c.value}); err != nil || !strings.Contains(log.String(), c.want) || c.want == "" && log.Len() > 0 {
+			t.Errorf("%s = %q: logged %q, %v; want %q", c.key, c.value, log.String(), err, c.want)
+		}
+	}
+}
+
 func FuzzLoadDotEnv(f *testing.F) {
 	f.Add([]byte("\xff\xfeC\x00A"))
 	f.Add([]byte("export CAP_VERSION='a' # b\nCAP_BATCH_SIZE=\""))
