@@ -14,7 +14,7 @@ import (
 // that of the file's format, such as json.Unmarshal. A byte order mark is allowed.
 //
 // Options outside of the section are an error if it is missing or has no value, and are
-// otherwise logged.
+// otherwise logged. Options that are newer than 0.3.0 are only logged in both cases.
 func (o *Options) LoadFile(data []byte, unmarshal func(data []byte, v any) error) error {
 	var file Settings
 	if err := unmarshal([]byte(setting.Text(data)), &file); err != nil {
@@ -31,9 +31,10 @@ func (o *Options) LoadFile(data []byte, unmarshal func(data []byte, v any) error
 		name = key
 	}
 	if name == "" || file[name] == nil {
-		if stray := strayOptions(file); len(stray) > 0 {
+		if stray := slices.DeleteFunc(strayOptions(file), isLaterOption); len(stray) > 0 {
 			return fmt.Errorf(`gocap: %.60q is not in a top-level section "cap"; indent it under one, or add "cap: {}" if it is not meant for gocap`, stray[0])
 		}
+		o.warnOfStrayOptions(file)
 		return o.Load(nil)
 	}
 	section, ok := setting.Section(file[name])
@@ -41,12 +42,23 @@ func (o *Options) LoadFile(data []byte, unmarshal func(data []byte, v any) error
 		return fmt.Errorf("gocap: %q in the configuration file is not a section; put the options under it", name)
 	}
 	delete(file, name)
+	o.warnOfStrayOptions(file)
+	return o.Load(section)
+}
+
+func (o *Options) warnOfStrayOptions(file Settings) {
 	for _, key := range strayOptions(file) {
 		if !strings.EqualFold(key, "version") { // many files have one of their own
 			o.warn("an option outside of the cap section is ignored; indent it if it is meant for gocap", "setting", key)
 		}
 	}
-	return o.Load(section)
+}
+
+// isLaterOption reports whether a key names an option that was added after 0.3.0. A program may
+// already use that key for a setting of its own, and its file must still load.
+func isLaterOption(key string) bool {
+	field, exact := setting.Find(reflect.TypeFor[Options](), key)
+	return exact && slices.Contains([]string{"EngineConnections", "KeepOnlyIDsFor", "OptionalTopics", "TenantHeader", "Timers"}, field)
 }
 
 // LoadDotEnv is LoadEnv for the contents of a .env file: lines of NAME=value or NAME: value, with
