@@ -56,6 +56,7 @@ func TestUpgrade(t *testing.T) {
 				run(database+"/stored sagas", 2, deploy, testStoredSagas)
 				run(database+"/sagas side by side", 2, deploy, testSagasSideBySide)
 				run(database+"/pauses and audit log", 2, deploy, testPausesAndAuditLog)
+				run(database+"/timers and schedules", 3, deploy, testTimersAndSchedules)
 				bothWays(database+"/held, erased and attempts", 3, deploy, testHeldErasedAndAttempts)
 				bothWays(database+"/give up in flight", 3, deploy, testGiveUpInFlight)
 			}
