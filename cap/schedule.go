@@ -46,6 +46,11 @@ func parseCalendars(schedules []Schedule) ([]calendar.Calendar, error) {
 	return calendars, errors.Join(errs...)
 }
 
+func parseTiming(t schedule.Timing) (schedule.Calendar, error) {
+	c, _, err := calendar.Parse(t.Cron, t.TimeZone, t.Every)
+	return c, err
+}
+
 // declareSchedules encodes and checks the message of each schedule, whose other fields are valid.
 func (b *Bus) declareSchedules(calendars []calendar.Calendar) error {
 	var errs []error
@@ -122,7 +127,7 @@ func (b *Bus) prepareSchedules(ctx context.Context, e *engines) error {
 		return nil
 	}
 	e.scheduler = &schedule.Scheduler{
-		Table: b.table, Declarations: b.schedules, Versions: append([]string{o.Version}, o.AlsoVersions...),
+		Table: b.table, Declarations: b.schedules, Parse: parseTiming, Versions: append([]string{o.Version}, o.AlsoVersions...),
 		Lease: e.handling, LeaseTime: o.FallbackWindow, PollInterval: o.PollInterval, Log: b.log, Wake: make(chan struct{}, 1),
 	}
 	e.extensionLoops = append(e.extensionLoops, func(ctx context.Context) { b.withoutValues(ctx, e.scheduler.Run) })

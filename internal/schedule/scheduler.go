@@ -42,6 +42,8 @@ type Declaration struct {
 type Scheduler struct {
 	Table        Table
 	Declarations []Declaration
+	// Parse is for the timings of other instances. It is passed in so that operators need no cron parser.
+	Parse func(Timing) (Calendar, error)
 	// Versions is the instance's version, followed by the others that it serves.
 	Versions     []string
 	Lease        *engine.Renewer // of the inbox; that of the outbox is released during a broker outage
@@ -194,7 +196,7 @@ func (r *round) step(ctx context.Context, d Declaration, rows []Row, state *Stat
 	}
 	requested := state.RunNow
 	due, changed := state.step(view{
-		Definition: d.Definition, calendar: d.Calendar, owner: r.owner, live: r.live, takeover: r.LeaseTime + r.PollInterval,
+		Definition: d.Definition, calendar: d.Calendar, parse: r.Parse, owner: r.owner, live: r.live, takeover: r.LeaseTime + r.PollInterval,
 		now: r.Now.Add(state.Ahead), started: r.started.Add(state.Ahead), first: !r.declared[d.Name], limit: r.limit(d.Name),
 	})
 	if !changed && !outdated {

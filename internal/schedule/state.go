@@ -66,8 +66,10 @@ type Definition struct {
 // instance can be first and find no other with a lease. The occurrences are owed as soon as an
 // instance turns out to have been running all along.
 type Gap struct {
+	Timing // that applied at the time
+
 	From   time.Time `json:"from"`   // the first occurrence
-	Before time.Time `json:"before"` // the one that was published
+	Before time.Time `json:"before"` // the end, which is not part of the gap
 	Owed   bool      `json:"owed,omitempty"`
 }
 

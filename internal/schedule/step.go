@@ -26,6 +26,7 @@ type view struct {
 	Definition
 
 	calendar Calendar
+	parse    func(Timing) (Calendar, error)
 	owner    int64
 	live     []int64
 	now      time.Time
@@ -36,22 +37,32 @@ type view struct {
 	takeover time.Duration
 }
 
+// calendarOf returns the instance's own calendar for a timing that it cannot compute, such as one
+// whose time zone it lacks.
+func (v view) calendarOf(t Timing) Calendar {
+	if c, err := v.parse(t); err == nil {
+		return c
+	}
+	return v.calendar
+}
+
 // step declares the instance's definition, and advances the schedule if that is the one that applies.
 // It returns the scheduled times to publish, and whether the state must be written.
 func (s *State) step(v view) (due []time.Time, changed bool) {
 	wasDown := s.KeepOwners(v.live) == 0 && v.first
 	changed = s.declare(v.Definition, v.owner)
+	applies := s.newestLive() == v.Digest
+	if applies && s.Applied != v.Digest {
+		s.apply(v)
+		changed = true
+	}
 	for i, gap := range s.Gaps {
 		if !gap.Owed && v.started.Before(gap.From) {
 			s.Gaps[i].Owed, changed = true, true
 		}
 	}
-	if s.newestLive() != v.Digest {
+	if !applies {
 		return nil, changed
-	}
-	if s.Applied != v.Digest {
-		s.apply(v)
-		changed = true
 	}
 	if s.Next.IsZero() {
 		s.Next, changed = v.calendar.Next(s.Since), true
@@ -73,23 +84,35 @@ func (s *State) skipMissed(v view) {
 	if s.Next.After(v.started) || !s.Next.After(s.Since) { // the latter is left over from another timing
 		return
 	}
-	if last := lastUntil(v.calendar, s.Next, v.started); last.After(s.Next) {
-		s.Gaps, s.Next = append(s.Gaps[max(0, len(s.Gaps)+1-maxGaps):], Gap{From: s.Next, Before: last}), last
+	last := lastUntil(v.calendar, s.Next, v.started)
+	s.addGap(Gap{Timing: v.Timing, From: s.Next, Before: last})
+	s.Next = last
+}
+
+// addGap ignores an empty gap.
+func (s *State) addGap(g Gap) {
+	if g.From.Before(g.Before) {
+		s.Gaps = append(s.Gaps[max(0, len(s.Gaps)+1-maxGaps):], g)
 	}
 }
 
+// takeDue returns the oldest occurrences that are due or owed.
 func (s *State) takeDue(v view) (due []time.Time) {
-	for i := s.owedGap(); i >= 0 && len(due) < v.limit; i = s.owedGap() {
-		gap := &s.Gaps[i]
-		due = append(due, gap.From)
-		if gap.From = v.calendar.Next(gap.From); !gap.From.Before(gap.Before) {
-			s.Gaps = slices.Delete(s.Gaps, i, i+1)
+	for len(due) < v.limit {
+		switch i := s.owedGap(); {
+		case i >= 0 && s.Gaps[i].From.Before(s.Next):
+			gap := &s.Gaps[i]
+			due = append(due, gap.From)
+			if gap.From = v.calendarOf(gap.Timing).Next(gap.From); !gap.From.Before(gap.Before) {
+				s.Gaps = slices.Delete(s.Gaps, i, i+1)
+			}
+		case !s.Next.After(v.now):
+			due = append(due, s.Next)
+			s.Since = latest(s.Since, s.Next)
+			s.Next = v.calendar.Next(s.Since)
+		default:
+			return due
 		}
-	}
-	for !s.Next.After(v.now) && len(due) < v.limit {
-		due = append(due, s.Next)
-		s.Since = latest(s.Since, s.Next)
-		s.Next = v.calendar.Next(s.Since)
 	}
 	return due
 }
@@ -121,7 +144,7 @@ func (s *State) newestLive() (digest string) {
 }
 
 // apply switches to the instance's definition. A different timing has no occurrences in the past, but
-// one of the old timing that is already due is still published.
+// the first of the old timing that is already due is still published. The others become a gap.
 func (s *State) apply(v view) {
 	old := s.Find(s.Applied)
 	s.Applied = v.Digest
@@ -132,7 +155,10 @@ func (s *State) apply(v view) {
 	if !v.first { // the instance has been waiting for one with a newer definition to go
 		from = latest(from, v.now.Add(-v.takeover))
 	}
-	s.Since, s.Gaps = latest(s.Since, from), nil
+	if old != nil {
+		s.addGap(Gap{Timing: old.Timing, From: v.calendarOf(old.Timing).Next(latest(s.Since, s.Next)), Before: from.Add(time.Nanosecond)})
+	}
+	s.Since = latest(s.Since, from)
 	if next := v.calendar.Next(s.Since); s.Next.IsZero() || s.Next.After(v.now) || next.Before(s.Next) {
 		s.Next = next
 	}
