@@ -20,6 +20,7 @@ type ScheduleStore interface {
 
 	// LockTimer locks a name, also one that is new, until tx ends. tx is of any type that Bind
 	// accepts. It waits for another transaction that has the lock, or returns ErrConflict.
+	// It may also return ErrConflict if PurgeSchedules has deleted the name since tx began.
 	LockTimer(ctx context.Context, tx any, name string) error
 	// SetTimer gives a name that tx has locked to a record that tx has appended, or to none if
 	// rec is nil. It deletes the name's previous row under the rules of Canceler, and reports

@@ -71,11 +71,18 @@ func timerReplace(e *env, s storage.ScheduleStore) {
 	tx = e.begin()
 	e.mustSetTimer(s, tx, "a", second, true)
 	e.mustSetTimer(s, tx, "a", third, true)
-	e.mustSetTimer(s, tx, "due", afterDue, false)
 	e.mustSetTimer(s, tx, "cancelled", nil, true)
 	e.mustSetTimer(s, tx, "cancelled", nil, false)
 	e.mustSetTimer(s, tx, "unknown", nil, false)
 	e.must(tx.Commit(), "commit")
+	// This name has expired, so a PurgeSchedules of another case can cause a conflict.
+	e.must(e.commitPatiently(func(tx storage.Tx) error {
+		deleted, err := e.setTimer(s, tx, "due", afterDue)
+		if deleted {
+			e.Errorf("SetTimer reports that it has deleted a due row")
+		}
+		return err
+	}), "set a timer that is due")
 	if e.row(m, first) != nil || e.row(m, second) != nil || e.row(m, cancelled) != nil {
 		e.Errorf("a replaced or cancelled row still exists")
 	}
