@@ -130,11 +130,9 @@ func TestPulsarBusyReceiverNoticesAnUnload(t *testing.T) {
 		testwait.Eventually(t, "the receiver is busy", func() bool { return received.Load() > before })
 		ended := len(failures.Entries())
 		s.onTopic(http.MethodPut, "order.placed/unload", "")
-		unloaded := time.Now()
-		failures.Wait(t, ended+1)
-		if took := time.Since(unloaded); took > 20*time.Second {
-			t.Fatalf("the receiver got nothing for %s before it ended", took)
-		}
+		testwait.Eventually(t, "the broker's notice ends the receiver, rather than a timeout", func() bool {
+			return mentions(failures.Entries()[ended:], "the broker has closed a consumer")
+		})
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math/rand/v2"
 	"net/http"
 	"net/url"
 	"strings"
@@ -50,11 +51,28 @@ func followRedirect(next *http.Request, via []*http.Request) error {
 
 // do decodes the answer to a request into result, which an empty answer leaves unchanged.
 func (a *admin) do(ctx context.Context, method, path string, result any) error {
-	if err := broker.Within(ctx, func(ctx context.Context) error { return a.exchange(ctx, method, path, result) }); err != nil {
+	ctx, cancel := context.WithTimeout(ctx, broker.Timeout)
+	defer cancel()
+	if err := retryThrottled(ctx, func() error { return a.exchange(ctx, method, path, result) }); err != nil {
 		path, _, _ = strings.Cut(path, "?")
 		return fmt.Errorf("admin API: %s: %w", path, err)
 	}
 	return nil
+}
+
+// retryThrottled repeats a request that a rate limit refuses, until ctx ends. Most operations need
+// several requests, and might never finish if each refusal made them start again.
+func retryThrottled(ctx context.Context, request func() error) error {
+	err := request()
+	for wait := 50 * time.Millisecond; isThrottled(err); wait = min(2*wait, time.Second/2) {
+		if broker.Sleep(ctx, wait+rand.N(wait)) != nil { //nolint:gosec // it only spreads the load
+			break
+		}
+		if next := request(); next == nil || ctx.Err() == nil { // the deadline must not hide the rate limit
+			err = next
+		}
+	}
+	return err
 }
 
 func (a *admin) exchange(ctx context.Context, method, path string, result any) error {
@@ -136,8 +154,9 @@ func (a *admin) onTopic(ctx context.Context, method, topic, resource string, res
 type partitionStats struct {
 	name string
 
-	MsgInCounter, BytesInCounter int64
-	Subscriptions                map[string]subscriptionStats
+	MsgInCounter, BytesInCounter                 int64
+	BacklogQuotaLimitSize, BacklogQuotaLimitTime int64
+	Subscriptions                                map[string]subscriptionStats
 }
 
 type subscriptionStats struct {

@@ -125,7 +125,9 @@ func (s *shared) inspectTopic(ctx context.Context, topic string, declared []subs
 	}
 	s.audit.mu.Lock()
 	defer s.audit.mu.Unlock()
-	if err != nil {
+	if httpStatus(err) == http.StatusForbidden {
+		risks = stats[0].quotaRisks()
+	} else if err != nil {
 		risks = s.audit.topics[topic].risks
 	}
 	s.audit.topics[topic] = topicRisks{risks, time.Now()}
@@ -150,6 +152,24 @@ func (a *audit) risks() (all []string) {
 		all = append(all, risk+" ("+where+")")
 	}
 	return all
+}
+
+const (
+	sizeQuotaRisk = "a backlog quota drops unread messages beyond %d bytes"
+	ageQuotaRisk  = "a backlog quota drops unread messages after %d s"
+)
+
+// quotaRisks is for a role that may not read policies. The statistics have the limits of a quota,
+// but not what the broker does when one is reached.
+func (s partitionStats) quotaRisks() (risks []string) {
+	const condition = ", if its policy is consumer_backlog_eviction"
+	if s.BacklogQuotaLimitSize > 0 {
+		risks = append(risks, fmt.Sprintf(sizeQuotaRisk+condition, s.BacklogQuotaLimitSize))
+	}
+	if s.BacklogQuotaLimitTime > 0 {
+		risks = append(risks, fmt.Sprintf(ageQuotaRisk+condition, s.BacklogQuotaLimitTime))
+	}
+	return risks
 }
 
 // policyRisks reads the policies that apply to a topic, whether it, its namespace or the broker sets them.
@@ -184,8 +204,8 @@ func (a *admin) policyRisks(ctx context.Context, topic string, maxMessageBytes i
 	evicts := func(quota string) bool { return quotas[quota].Policy == "consumer_backlog_eviction" }
 	size, age := quotas["destination_storage"].LimitSize, quotas["message_age"].LimitTime
 	note(ttl > 0, fmt.Sprintf("a message TTL drops unread messages after %d s", ttl))
-	note(evicts("destination_storage") && size >= 0, fmt.Sprintf("a backlog quota drops unread messages beyond %d bytes", size))
-	note(evicts("message_age") && age > 0, fmt.Sprintf("a backlog quota drops unread messages after %d s", age))
+	note(evicts("destination_storage") && size >= 0, fmt.Sprintf(sizeQuotaRisk, size))
+	note(evicts("message_age") && age > 0, fmt.Sprintf(ageQuotaRisk, age))
 	note(inactive.DeleteWhileInactive && inactive.InactiveTopicDeleteMode == "delete_when_subscriptions_caught_up",
 		"an inactive topic is deleted with the subscriptions of stopped groups, which then miss messages")
 	note(retention.RetentionTimeInMinutes == 0 && retention.RetentionSizeInMB == 0,

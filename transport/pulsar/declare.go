@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	pulsargo "github.com/apache/pulsar-client-go/pulsar"
 
@@ -21,7 +22,10 @@ func (t *Transport) Declare(ctx context.Context, src transport.Source) error {
 	if err := t.checkSource(src); err != nil {
 		return err
 	}
-	return classify(t.declare(ctx, src))
+	// Under a rate limit, one call may have too little time for all topics, so the next call continues
+	// with the rest. Receive checks the known subscriptions again.
+	topics := slices.DeleteFunc(t.sourceTopics(src), func(topic string) bool { return t.audit.watches(subscription{topic, escape(src.Group)}) })
+	return classify(t.declare(ctx, src, topics))
 }
 
 func (t *Transport) checkSource(src transport.Source) error {
@@ -51,7 +55,8 @@ func (t *Transport) sourceTopics(src transport.Source) []string {
 	return broker.Union(names, nil)
 }
 
-func (t *Transport) declare(ctx context.Context, src transport.Source) error {
+// declare records the patterns of a source, and creates its missing subscriptions on some Pulsar topics.
+func (t *Transport) declare(ctx context.Context, src transport.Source, topics []string) error {
 	conn := t.newConnection(broker.Timeout)
 	defer conn.close(ctx)
 	// The patterns come first, or other instances of the group could skip what they match.
@@ -60,7 +65,7 @@ func (t *Transport) declare(ctx context.Context, src transport.Source) error {
 			return err
 		}
 	}
-	return cmp.Or(concurrently(t.sourceTopics(src), func(topic string) error {
+	subscribe := func(topic string) error {
 		s := subscription{topic, escape(src.Group)}
 		exists, err := t.exists(ctx, s)
 		if err == nil && !exists {
@@ -70,7 +75,13 @@ func (t *Transport) declare(ctx context.Context, src transport.Source) error {
 			t.audit.watch(s)
 		}
 		return err
-	})...)
+	}
+	for some := range slices.Chunk(topics, maxAdminRequests) { // more requests would spend their timeout in a queue
+		if err := cmp.Or(concurrently(some, subscribe)...); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func (t *Transport) declarePatterns(ctx context.Context, conn *connection, src transport.Source) error {

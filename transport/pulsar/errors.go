@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"regexp"
 
+	"github.com/capbus/gocap/transport"
 	"github.com/capbus/gocap/transport/internal/broker"
 )
 
@@ -14,6 +15,8 @@ const (
 	codeDenied    = "AuthorizationError"
 	codeNoTopic   = "TopicNotFound"
 	codeOtherType = "ConsumerBusy"
+	codeThrottled = "TooManyRequests"
+	codeNotReady  = "ServiceNotReady"
 )
 
 const grantRemedy = "grant the role produce to send, and consume to receive"
@@ -87,6 +90,20 @@ func isMissing(err error) bool {
 	e, ok := errors.AsType[*statusError](err)
 	return ok && e.status == http.StatusNotFound && e.reason != ""
 }
+
+func isThrottled(err error) bool {
+	return httpStatus(err) == http.StatusTooManyRequests || serverCode(err) == codeThrottled
+}
+
+// isNotReady reports whether no broker serves a topic at the moment, as while it moves or after a restart.
+func isNotReady(err error) bool {
+	return httpStatus(err) == http.StatusServiceUnavailable || serverCode(err) == codeNotReady
+}
+
+// A transientError gets the short backoff of transport.ErrThrottled, without naming a rate limit.
+type transientError struct{ error }
+
+func (e transientError) Unwrap() []error { return []error{e.error, transport.ErrThrottled} }
 
 // classify marks an error as an outage, unless somebody must change a setting.
 func classify(err error) error {

@@ -49,7 +49,7 @@ func (t *Transport) Receive(ctx context.Context, src transport.Source, deliver f
 		t: t, src: src, conn: t.newConnection(subscribeTimeout), fail: fail,
 		messages: make(chan pulsargo.ConsumerMessage, max(1, src.Window/2)), consumers: map[string]pulsargo.Consumer{},
 	}
-	r.conn.dropped = func() { fail(fmt.Errorf("a consumer has ended: %w", errDisconnected)) }
+	r.conn.dropped = func() { fail(fmt.Errorf("the broker has closed a consumer: %w", errDisconnected)) }
 	err := r.run(running, deliver)
 	if ctx.Err() != nil {
 		return nil
@@ -76,7 +76,7 @@ func (r *receiver) run(ctx context.Context, deliver func(context.Context, []tran
 
 func (r *receiver) open(ctx context.Context) error {
 	if r.t.admin != nil { // subscribing alone would hide that a subscription was deleted
-		if err := r.t.declare(ctx, r.src); err != nil {
+		if err := r.t.declare(ctx, r.src, r.t.sourceTopics(r.src)); err != nil {
 			return err
 		}
 	}

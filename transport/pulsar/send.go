@@ -180,9 +180,15 @@ func (s *shared) checkSubscribed(ctx context.Context, partition string) error {
 
 // sendError tells a problem of one topic, such as a full backlog or a missing permission, from an outage.
 func (s *shared) sendError(ctx context.Context, err error) error {
+	if isThrottled(err) {
+		return broker.Throttled(err)
+	}
 	status := httpStatus(err)
 	if serverCode(err) != "" || status >= http.StatusBadRequest || errors.Is(err, errUnconfirmed) || errors.Is(err, errUnsubscribed) {
 		if ctx.Err() == nil && s.ping(ctx) == nil {
+			if isNotReady(err) {
+				err = transientError{err}
+			}
 			return broker.Busy(err)
 		}
 	}
