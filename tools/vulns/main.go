@@ -10,6 +10,7 @@ import (
 	"bytes"
 	"encoding/json"
 	"errors"
+	"flag"
 	"fmt"
 	"io"
 	"os"
@@ -23,7 +24,9 @@ import (
 const unchecked = 3
 
 func main() {
-	called, err := look()
+	dir := flag.String("module", ".", "the folder of the module to check, relative to the repository's root")
+	flag.Parse()
+	called, err := look(*dir)
 	if err != nil {
 		fmt.Println("NOT CHECKED for vulnerabilities:", err)
 		os.Exit(unchecked)
@@ -54,13 +57,13 @@ func (c call) String() string {
 	return fmt.Sprintf("%s: %s of %s %s, %s", c.id, c.function, c.module, c.version, fixed)
 }
 
-// look runs in the module above this one.
-func look() ([]call, error) {
+// look checks the module in dir, which is relative to the repository's root.
+func look(dir string) ([]call, error) {
 	db, err := database()
 	if err != nil {
 		return nil, err
 	}
-	found, err := output("..", "go", "tool", "-modfile=tools/go.mod", "govulncheck", "-format", "json", "-db", "file://"+filepath.ToSlash(db), "./...")
+	found, err := output("..", "go", "tool", "-modfile=tools/go.mod", "govulncheck", "-C", dir, "-format", "json", "-db", "file://"+filepath.ToSlash(db), "./...")
 	if err != nil {
 		return nil, err
 	}
