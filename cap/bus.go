@@ -191,6 +191,7 @@ func (b *Bus) Run(ctx context.Context) error {
 
 // Migrate creates or upgrades the tables, as Start does. On a storage without tables
 // it does nothing. With Options.TenantHeader, it also waits for the index by tenant.
+// It leaves out the saga table; create that with the storage's MigrateSagas.
 func (b *Bus) Migrate(ctx context.Context) error {
 	err := b.migrate(ctx)
 	if err == nil {
