@@ -33,6 +33,7 @@ func TestControlOfUnfinishedMessages(t *testing.T) {
 
 	s.run(cli.ExitProblems, "retry", first).has("gocap run-now " + first)
 	s.run(cli.ExitProblems, "delete", first).has("gocap give-up "+first, "gocap erase "+first)
+	s.run(cli.ExitProblems, "delete --box received --group billing", first).has("gocap give-up " + first + " --box received --group billing")
 	s.run(0, "list --state retrying").has("LAST ERROR FAILED AT")
 	s.run(0, "failures --state retrying").has("CAUSE LAST FAILED")
 

@@ -27,7 +27,7 @@ func TestHeldKeyIsReportedUntilItIsGivenUp(t *testing.T) {
 	s.waitFor("show "+behind, "(received)")
 	s.waitFor("stats", "HELD KEYS")
 	const finding = "keys that wait behind a failed message: 1"
-	s.run(cli.ExitProblems, "doctor").has(finding)
+	s.run(cli.ExitProblems, "doctor").has(finding, "gocap give-up ID --group ")
 	s.run(0, "show", held).has("Note held")
 	s.run(cli.ExitProblems, "delete --yes", held).has("holds its key", "gocap give-up")
 	s.run(cli.ExitProblems, "run-now", held).has("gocap retry " + held)

@@ -110,6 +110,11 @@ func TestLeastGrantsForSchedulesOnSQL(t *testing.T) {
 			user.run(cli.ExitProblems, "doctor").has("SELECT, UPDATE, DELETE is denied on", "cap_schedules")
 			grant(allRows, "schedules")
 
+			admin.run(0, "migrate sagas")
+			grant("SELECT", "sagas")
+			user.run(cli.ExitProblems, "doctor").has("INSERT, UPDATE, DELETE is denied on", "cap_sagas")
+			grant(allRows, "sagas")
+
 			publisher, grant := sqlUser(admin, kind)
 			grant(outbox, "published")
 			grant("SELECT, INSERT, UPDATE", "schedules")

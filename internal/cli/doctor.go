@@ -279,7 +279,7 @@ func (d doctor) checkBacklog(subject, selector string, b operator.Backlog, stuck
 	}
 	if b.Held.Count > 0 {
 		findings = append(findings, problem(fmt.Sprintf("%s has keys that wait behind a failed message: %s", subject, b.Held),
-			fmt.Sprintf("Find the held messages with: gocap list --state failed %s. Then run 'gocap retry ID', or skip one with 'gocap give-up ID'.", selector)))
+			fmt.Sprintf("Find the held messages with: gocap list --state failed %s. Then run 'gocap retry ID %[1]s', or skip one with 'gocap give-up ID %[1]s'.", selector)))
 	}
 	if b.Failed.Count > 0 {
 		findings = append(findings, problem(fmt.Sprintf("%s has permanently failed messages: %s", subject, b.Failed),

@@ -85,11 +85,23 @@ func (c *change) checkID(id string, selections []selection) error {
 		return notFound(id)
 	case len(matching) == 0:
 		return exitf(ExitProblems, "nothing was changed: message %s is not in state %s, or the filters exclude it; see: gocap show %s\n%s",
-			id, c.stateNames(), shellQuote(id), c.advice(shellQuote(id), rows))
+			id, c.stateNames(), shellQuote(id), c.advice(shellQuote(id)+c.scopeFlags(), rows))
 	case len(matching) > 1 && !c.everywhere:
 		return exitf(ExitUsage, "nothing was changed: message %s matches in several databases; pass --service with one of: %s", id, strings.Join(matching, ", "))
 	}
 	return nil
+}
+
+// scopeFlags returns the flags that select among the copies of a message. Without them, a suggested
+// command would also change the copies of other groups.
+func (c *change) scopeFlags() (flags string) {
+	box := boxFlag(c.filter.Box)
+	for _, flag := range [][2]string{{"box", box.String()}, {"group", c.filter.Group}, {"subscriber", c.filter.Subscriber}} {
+		if flag[1] != "" {
+			flags += " --" + flag[0] + " " + shellQuote(flag[1])
+		}
+	}
+	return flags
 }
 
 // advice names the command that fits the state of a message which the change does not apply to.

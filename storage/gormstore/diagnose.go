@@ -40,10 +40,10 @@ func (s *Store) MissingGrants(ctx context.Context) ([]Grant, error) {
 		return nil, err
 	}
 	// MySQL denies access to a table that does not exist, and hides one without any grant.
-	if s.d.Name() != "mysql" {
+	if s.d.Name() != "mysql" || s.seesMySQLTable(ctx, s.plain.Sagas().Table) {
 		list = append(list, Migration{Up: s.plain.Sagas().Create()})
 	}
-	if s.d.Name() != "mysql" || s.seesMySQLSchedules(ctx) {
+	if s.d.Name() != "mysql" || s.seesMySQLTable(ctx, s.plain.Schedules().Table) {
 		list = append(list, Migration{Up: s.plain.Schedules().Create()})
 	}
 	var missing []Grant
@@ -63,9 +63,9 @@ func (s *Store) MissingGrants(ctx context.Context) ([]Grant, error) {
 	return missing, nil
 }
 
-// seesMySQLSchedules reports whether the table of schedules exists and the user has any privilege on it.
-func (s *Store) seesMySQLSchedules(ctx context.Context) bool {
-	err := dialect.Query{Text: "SHOW COLUMNS FROM " + s.plain.Schedules().Table}.Each(ctx, s.reader, func(*sql.Rows) error { return nil })
+// seesMySQLTable reports whether a table exists and the user has any privilege on it.
+func (s *Store) seesMySQLTable(ctx context.Context, table string) bool {
+	err := dialect.Query{Text: "SHOW COLUMNS FROM " + table}.Each(ctx, s.reader, func(*sql.Rows) error { return nil })
 	return !s.d.IsDenied(err) && !s.d.IsMissingTable(err)
 }
 
