@@ -1,11 +1,15 @@
 package cap_test
 
 import (
+	"errors"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/internal/faultstore"
+	"github.com/capbus/gocap/storage"
 )
 
 func TestOlderInstanceThatReconnectsFirstSkipsNothing(t *testing.T) {
@@ -39,5 +43,86 @@ func TestTimingThatChangesDuringAnOutageSkipsNothing(t *testing.T) {
 		down.Store(false)
 		elapse(6 * time.Minute)
 		r.occurrences(t, minutesUpTo(25)+" 30:00")
+	})
+}
+
+func TestOccurrenceBetweenTwoReconnectionsIsPublished(t *testing.T) {
+	t.Parallel()
+	for outage := 160 * time.Second; outage < 200*time.Second; outage += 5 * time.Second {
+		t.Run(outage.String(), func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				r := newRig(t, cap.Options{})
+				older, olderDown := r.interruptible(every(time.Hour, ""))
+				newer, newerDown := r.interruptible(every(time.Minute, ""))
+				r.again(t, older).start(t)
+				r.again(t, newer).start(t)
+				olderDown.Store(true)
+				newerDown.Store(true)
+				elapse(outage)
+				olderDown.Store(false)
+				elapse(20 * time.Second)
+				newerDown.Store(false)
+				elapse(250*time.Second - outage)
+				r.occurrences(t, minutesUpTo(4))
+			})
+		})
+	}
+}
+
+func TestNewerInstanceThatReconnectsPublishesNothingFromAPause(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r := running(t, every(time.Hour, ""))
+		newer, down := r.interruptible(every(time.Minute, ""))
+		r.again(t, newer).start(t)
+		down.Store(true)
+		op, s := r.schedule(t)
+		_, err := op.PauseSchedule(t.Context(), s.ScheduleID, "")
+		mustDo(t, err)
+		elapse(181 * time.Second)
+		_, err = op.ResumeSchedule(t.Context(), s.ScheduleID)
+		mustDo(t, err)
+		down.Store(false)
+		elapse(time.Minute)
+		r.occurrences(t, "4:00")
+	})
+}
+
+func TestInstanceThatReconnectsPublishesNothingFromWhenItWasSuperseded(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r := running(t, every(time.Hour, "a"))
+		middle, down := r.interruptible(every(time.Minute, "b"))
+		r.again(t, middle).start(t)
+		newest := r.again(t, every(time.Hour, "c")).start(t)
+		down.Store(true)
+		elapse(210 * time.Second)
+		mustDo(t, newest.Stop(t.Context()))
+		elapse(10 * time.Second)
+		down.Store(false)
+		elapse(time.Minute)
+		r.occurrences(t, "4:00b")
+	})
+}
+
+func TestTimingThatReplacesAStalledInstanceSkipsNothing(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var failing atomic.Bool
+		r, opts := newRig(t, cap.Options{}), every(time.Minute, "")
+		opts.Storage = faultstore.Wrap(r.store, faultstore.Hooks{Commit: func(tx storage.Tx) error {
+			if failing.Load() {
+				return errors.New("permission denied")
+			}
+			return tx.Commit()
+		}})
+		stalled := r.again(t, opts).start(t)
+		failing.Store(true)
+		elapse(330 * time.Second)
+		r.again(t, every(10*time.Minute, "")).start(t)
+		mustDo(t, stalled.Stop(t.Context()))
+		elapse(5 * time.Minute)
+		r.occurrences(t, minutesUpTo(5)+" 10:00")
 	})
 }

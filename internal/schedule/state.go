@@ -82,10 +82,14 @@ type Pause struct {
 
 // Find returns the definition with a digest, or nil.
 func (s *State) Find(digest string) *Definition {
-	if i := slices.IndexFunc(s.Definitions, func(d Definition) bool { return d.Digest == digest }); i >= 0 {
+	if i := s.index(digest); i >= 0 {
 		return &s.Definitions[i]
 	}
 	return nil
+}
+
+func (s *State) index(digest string) int {
+	return slices.IndexFunc(s.Definitions, func(d Definition) bool { return d.Digest == digest })
 }
 
 // KeepOwners removes the owners that are not live, and returns the number of the others.
@@ -111,8 +115,9 @@ func (s *State) Resume(now time.Time) bool {
 	if s.Pause == nil {
 		return false
 	}
-	if s.Pause, s.Gaps = nil, nil; !s.Next.After(now) {
-		s.Since, s.Next = latest(s.Since, now), time.Time{}
+	s.Pause, s.Gaps, s.Since = nil, nil, latest(s.Since, now)
+	if !s.Next.After(now) {
+		s.Next = time.Time{}
 	}
 	return true
 }

@@ -53,7 +53,7 @@ func (s *State) step(v view) (due []time.Time, changed bool) {
 	changed = s.declare(v.Definition, v.owner)
 	applies := s.newestLive() == v.Digest
 	if applies && s.Applied != v.Digest {
-		s.apply(v)
+		s.apply(v, wasDown)
 		changed = true
 	}
 	for i, gap := range s.Gaps {
@@ -145,23 +145,35 @@ func (s *State) newestLive() (digest string) {
 
 // apply switches to the instance's definition. A different timing has no occurrences in the past, but
 // the first of the old timing that is already due is still published. The others become a gap.
-func (s *State) apply(v view) {
-	old := s.Find(s.Applied)
+func (s *State) apply(v view, wasDown bool) {
+	old, from := s.Find(s.Applied), s.appliesFrom(v)
 	s.Applied = v.Digest
 	if old != nil && old.Timing == v.Timing {
+		if s.Next.After(from) {
+			s.Since = latest(s.Since, from)
+		}
 		return
 	}
-	from := v.started
-	if !v.first { // the instance has been waiting for one with a newer definition to go
-		from = latest(from, v.now.Add(-v.takeover))
-	}
 	if old != nil {
-		s.addGap(Gap{Timing: old.Timing, From: v.calendarOf(old.Timing).Next(latest(s.Since, s.Next)), Before: from.Add(time.Nanosecond)})
+		second := v.calendarOf(old.Timing).Next(latest(s.Since, s.Next))
+		s.addGap(Gap{Timing: old.Timing, From: second, Before: from.Add(time.Nanosecond), Owed: !wasDown})
 	}
 	s.Since = latest(s.Since, from)
 	if next := v.calendar.Next(s.Since); s.Next.IsZero() || s.Next.After(v.now) || next.Before(s.Next) {
 		s.Next = next
 	}
+}
+
+// appliesFrom returns the time from which the instance's definition replaces the applied one, unless
+// Since is later.
+func (s *State) appliesFrom(v view) time.Time {
+	// An older definition applied only because this instance had no lease. If it has nothing due, this
+	// one continues where it has stopped.
+	reconnected := s.index(v.Digest) > s.index(s.Applied) && s.Next.After(v.now)
+	if v.first || reconnected {
+		return v.started
+	}
+	return latest(v.started, v.now.Add(-v.takeover)) // when the other instance may have gone
 }
 
 // merge returns the state of a schedule that is stored once for each of several versions. An
