@@ -57,6 +57,15 @@ func (c call) String() string {
 	return fmt.Sprintf("%s: %s of %s %s, %s", c.id, c.function, c.module, c.version, fixed)
 }
 
+// onlyInitializesAvro reports whether a call merely sets up the Avro package, which the Pulsar client
+// imports. These advisories concern its decoder, but name no functions, so govulncheck reports every
+// function of the package. A call of any other function, such as Unmarshal, still fails the check.
+func (c call) onlyInitializesAvro() bool {
+	function, ok := strings.CutPrefix(c.function, "github.com/hamba/avro/v2..")
+	return ok && slices.Contains([]string{"GO-2026-5046", "GO-2026-5047", "GO-2026-5048"}, c.id) &&
+		slices.Contains([]string{"init", "Freeze$1", "Freeze$2"}, function) // the last two fill a sync.Pool
+}
+
 // look checks the module in dir, which is relative to the repository's root.
 func look(dir string) ([]call, error) {
 	db, err := database()
@@ -144,7 +153,10 @@ func calls(text []byte) ([]call, error) {
 			continue // it is there, and not called
 		}
 		at := f.Trace[0]
-		all = append(all, call{f.OSV, at.Module, at.Version, f.FixedVersion, strings.Trim(at.Package+"."+at.Receiver+"."+at.Function, ".")})
+		c := call{f.OSV, at.Module, at.Version, f.FixedVersion, strings.Trim(at.Package+"."+at.Receiver+"."+at.Function, ".")}
+		if !c.onlyInitializesAvro() {
+			all = append(all, c)
+		}
 	}
 	if modules == 0 {
 		return nil, errors.New("govulncheck has looked at no module")
