@@ -82,6 +82,51 @@ func TestPulsarDeclareContinuesAfterAFailure(t *testing.T) {
 	}
 }
 
+// After a failure, the bus declares all its groups again, beginning with the first.
+func TestPulsarDeclareContinuesAcrossGroups(t *testing.T) {
+	t.Parallel()
+	const groups = 4
+	s := newPulsarSpace(t)
+	var allowed atomic.Int64
+	tr := s.open(nil, pulsar.Config{AdminURL: s.adminGateway(func(path string) int {
+		if strings.HasSuffix(path, "/partitions") && allowed.Add(-1) < 0 {
+			return http.StatusServiceUnavailable
+		}
+		return 0
+	})})
+	for range 2 { // the second start finds the subscriptions deleted
+		var err error
+		for range groups {
+			allowed.Store(1)
+			for i := range groups {
+				if err = tr.Declare(t.Context(), transport.Source{Group: fmt.Sprint("g", i), Topics: []string{"order.placed"}}); err != nil {
+					break
+				}
+			}
+		}
+		harness.Must(t, err)
+		for i := range groups {
+			s.onTopic(http.MethodDelete, fmt.Sprint("order.placed/subscription/g", i), "") // fails if it is missing
+		}
+	}
+}
+
+// A bus that starts again sends as soon as Declare has returned, and a paused group does not call Receive.
+func TestPulsarDeclareRestoresADeletedSubscription(t *testing.T) {
+	t.Parallel()
+	s := newPulsarSpace(t)
+	tr := s.open(nil, pulsar.Config{})
+	declare(t, tr, "other", "order.placed")
+	declare(t, tr, "g", "order.placed")
+	s.onTopic(http.MethodDelete, "order.placed/subscription/g.v1", "")
+	declare(t, tr, "g", "order.placed")
+	send(t, tr, "order.placed", "for both groups")
+	if got := s.onTopic(http.MethodGet, "order.placed/subscriptions", ""); !strings.Contains(got, `"g.v1"`) {
+		t.Errorf("the message was confirmed with only the subscriptions %s", got)
+	}
+	wantLoss(t, tr, "subscription g.v1 of topic order.placed was deleted")
+}
+
 // Without ErrThrottled, the backlog of a long outage would be postponed by five minutes.
 func TestPulsarRetriesSoonAfterATransientRefusal(t *testing.T) {
 	t.Parallel()

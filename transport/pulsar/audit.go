@@ -21,6 +21,9 @@ type audit struct {
 	mu      sync.Mutex
 	topics  map[string]topicRisks
 	expired map[subscription]int64 // the declared subscriptions, and their counts of expired messages
+
+	unchecked map[subscription]bool // those that Declare has yet to find or create
+	resuming  bool                  // a call of Declare has failed and left some of them
 }
 
 type topicRisks struct {
@@ -31,7 +34,7 @@ type topicRisks struct {
 func newAudit(cfg Config) *audit {
 	return &audit{
 		auditor: &broker.Auditor{Logger: cfg.Logger, Interval: cfg.RefreshInterval},
-		topics:  map[string]topicRisks{}, expired: map[subscription]int64{},
+		topics:  map[string]topicRisks{}, expired: map[subscription]int64{}, unchecked: map[subscription]bool{},
 	}
 }
 
@@ -45,6 +48,29 @@ func (a *audit) watch(s subscription) {
 	if _, known := a.expired[s]; !known && s.name != "" {
 		a.expired[s] = 0
 	}
+	delete(a.unchecked, s)
+	a.resuming = a.resuming && len(a.unchecked) > 0
+}
+
+// beginDeclare returns the topics on which a subscription must be checked. Those are normally all,
+// because an operator may have deleted it. After a failure, the bus declares all its groups again, and
+// under a rate limit it would never finish unless the subscriptions that it has checked were left out.
+func (a *audit) beginDeclare(name string, topics []string) (check []string) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	for _, topic := range topics {
+		s := subscription{topic, name}
+		if _, known := a.expired[s]; !a.resuming || !known || a.unchecked[s] {
+			a.unchecked[s], check = true, append(check, topic)
+		}
+	}
+	return check
+}
+
+func (a *audit) declareFailed() {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.resuming = len(a.unchecked) > 0
 }
 
 func (a *audit) watches(s subscription) bool {

@@ -22,10 +22,11 @@ func (t *Transport) Declare(ctx context.Context, src transport.Source) error {
 	if err := t.checkSource(src); err != nil {
 		return err
 	}
-	// Under a rate limit, one call may have too little time for all topics, so the next call continues
-	// with the rest. Receive checks the known subscriptions again.
-	topics := slices.DeleteFunc(t.sourceTopics(src), func(topic string) bool { return t.audit.watches(subscription{topic, escape(src.Group)}) })
-	return classify(t.declare(ctx, src, topics))
+	err := t.declare(ctx, src, t.audit.beginDeclare(escape(src.Group), t.sourceTopics(src)))
+	if err != nil {
+		t.audit.declareFailed()
+	}
+	return classify(err)
 }
 
 func (t *Transport) checkSource(src transport.Source) error {
