@@ -2,7 +2,6 @@ package torture
 
 import (
 	"fmt"
-	"slices"
 	"strings"
 	"time"
 
@@ -124,6 +123,7 @@ func (j *judging) tries() {
 
 func (j *judging) rows() {
 	published, received := map[string]int{}, map[string]int{}
+	inOutbox := map[string]bool{}
 	count := func(box map[string]int, which string, r row) {
 		if box[which]++; box[which] == 2 {
 			j.v.add(phantom, "second row of %s in %s", which, r.Box)
@@ -131,6 +131,9 @@ func (j *judging) rows() {
 	}
 	for _, r := range j.f.Rows {
 		about := r.Topic + " " + r.ID
+		if r.Box == "published" {
+			inOutbox[about] = true
+		}
 		p, ok := j.placed[about]
 		switch {
 		case !ok:
@@ -167,16 +170,10 @@ func (j *judging) rows() {
 		}
 	}
 	for about := range j.placed {
-		if published[about] == 0 && !j.hasRow("published", about) {
+		if !inOutbox[about] {
 			j.v.add(loss, "no row of %s in published", about)
 		}
 	}
-}
-
-func (j *judging) hasRow(box, about string) bool {
-	return slices.ContainsFunc(j.f.Rows, func(r row) bool {
-		return r.Box == box && r.Topic+" "+r.ID == about
-	})
 }
 
 // attempts: each that counts was begun and has failed, and the one that has
