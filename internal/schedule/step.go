@@ -11,7 +11,7 @@ const (
 	maxOccurrences = 20
 	// maxDefinitions is how many definitions a schedule remembers, unless more have an instance.
 	maxDefinitions = 16
-	// maxGaps is how many downtimes a schedule remembers.
+	// maxGaps is how many downtimes a schedule remembers, unless more are owed.
 	maxGaps = 16
 )
 
@@ -91,9 +91,13 @@ func (s *State) skipMissed(v view) {
 
 // addGap ignores an empty gap.
 func (s *State) addGap(g Gap) {
-	if g.From.Before(g.Before) {
-		s.Gaps = append(s.Gaps[max(0, len(s.Gaps)+1-maxGaps):], g)
+	if !g.From.Before(g.Before) {
+		return
 	}
+	if i := slices.IndexFunc(s.Gaps, func(old Gap) bool { return !old.Owed }); len(s.Gaps) >= maxGaps && i >= 0 {
+		s.Gaps = slices.Delete(s.Gaps, i, i+1)
+	}
+	s.Gaps = append(s.Gaps, g)
 }
 
 // takeDue returns the oldest occurrences that are due or owed.
