@@ -12,20 +12,28 @@ import (
 	"github.com/capbus/gocap/storage"
 )
 
+// reconnectOlderFirst cuts an instance with an hourly schedule and a newer one with a schedule for
+// every minute off from the database. The newer one reconnects 20 seconds after the outage.
+func reconnectOlderFirst(t *testing.T, outage time.Duration) *rig {
+	t.Helper()
+	r := newRig(t, cap.Options{})
+	older, olderDown := r.interruptible(every(time.Hour, ""))
+	newer, newerDown := r.interruptible(every(time.Minute, ""))
+	r.again(t, older).start(t)
+	r.again(t, newer).start(t)
+	olderDown.Store(true)
+	newerDown.Store(true)
+	elapse(outage)
+	olderDown.Store(false)
+	elapse(20 * time.Second)
+	newerDown.Store(false)
+	return r
+}
+
 func TestOlderInstanceThatReconnectsFirstSkipsNothing(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, cap.Options{})
-		older, olderDown := r.interruptible(every(time.Hour, ""))
-		newer, newerDown := r.interruptible(every(time.Minute, ""))
-		r.again(t, older).start(t)
-		r.again(t, newer).start(t)
-		olderDown.Store(true)
-		newerDown.Store(true)
-		elapse(25*time.Minute + 20*time.Second)
-		olderDown.Store(false)
-		elapse(20 * time.Second)
-		newerDown.Store(false)
+		r := reconnectOlderFirst(t, 25*time.Minute+20*time.Second)
 		elapse(time.Minute)
 		r.occurrences(t, minutesUpTo(26))
 	})
@@ -52,17 +60,7 @@ func TestOccurrenceBetweenTwoReconnectionsIsPublished(t *testing.T) {
 		t.Run(outage.String(), func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				r := newRig(t, cap.Options{})
-				older, olderDown := r.interruptible(every(time.Hour, ""))
-				newer, newerDown := r.interruptible(every(time.Minute, ""))
-				r.again(t, older).start(t)
-				r.again(t, newer).start(t)
-				olderDown.Store(true)
-				newerDown.Store(true)
-				elapse(outage)
-				olderDown.Store(false)
-				elapse(20 * time.Second)
-				newerDown.Store(false)
+				r := reconnectOlderFirst(t, outage)
 				elapse(250*time.Second - outage)
 				r.occurrences(t, minutesUpTo(4))
 			})

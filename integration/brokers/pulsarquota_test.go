@@ -34,6 +34,18 @@ func (s pulsarSpace) adminGateway(status func(path string) int) string {
 	return gateway.URL
 }
 
+// openWithLookupLimit returns a transport, and the number of topic lookups that may still succeed.
+func (s pulsarSpace) openWithLookupLimit() (adapter, *atomic.Int64) {
+	var allowed atomic.Int64
+	tr := s.open(nil, pulsar.Config{AdminURL: s.adminGateway(func(path string) int {
+		if strings.HasSuffix(path, "/partitions") && allowed.Add(-1) < 0 {
+			return http.StatusServiceUnavailable
+		}
+		return 0
+	})})
+	return tr, &allowed
+}
+
 // A group with many topics needs more requests to start than a rate limit allows at once.
 func TestPulsarRepeatsThrottledAdminRequests(t *testing.T) {
 	t.Parallel()
@@ -60,13 +72,7 @@ func TestPulsarDeclareContinuesAfterAFailure(t *testing.T) {
 	t.Parallel()
 	const topics = 20
 	s := newPulsarSpace(t)
-	var allowed atomic.Int64
-	tr := s.open(nil, pulsar.Config{AdminURL: s.adminGateway(func(path string) int {
-		if strings.HasSuffix(path, "/partitions") && allowed.Add(-1) < 0 {
-			return http.StatusServiceUnavailable
-		}
-		return 0
-	})})
+	tr, allowed := s.openWithLookupLimit()
 	src := transport.Source{Group: "g.v1"}
 	for i := range topics {
 		src.Topics = append(src.Topics, fmt.Sprint("topic", i))
@@ -87,13 +93,7 @@ func TestPulsarDeclareContinuesAcrossGroups(t *testing.T) {
 	t.Parallel()
 	const groups = 4
 	s := newPulsarSpace(t)
-	var allowed atomic.Int64
-	tr := s.open(nil, pulsar.Config{AdminURL: s.adminGateway(func(path string) int {
-		if strings.HasSuffix(path, "/partitions") && allowed.Add(-1) < 0 {
-			return http.StatusServiceUnavailable
-		}
-		return 0
-	})})
+	tr, allowed := s.openWithLookupLimit()
 	for range 2 { // the second start finds the subscriptions deleted
 		var err error
 		for range groups {

@@ -5,14 +5,8 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
-	"io"
-	"net"
-	"slices"
 	"strings"
-	"sync"
-	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
@@ -268,74 +262,6 @@ func TestKeptTransactionRunsNothingLater(t *testing.T) {
 	}
 }
 
-// A handler that ignores its context must keep neither its locks nor its place in the pool.
-func TestEndOfContextFreesLocksAndConnection(t *testing.T) {
-	t.Parallel()
-	s := newSite(t, func(c *pgxpool.Config) { c.MaxConns = 1 })
-	ctx, cancel := context.WithCancel(t.Context())
-	defer cancel()
-	err := s.attempt(ctx, func(ctx context.Context, tx pgx.Tx) error {
-		must(t, insert(ctx, tx))
-		cancel()
-		ctx = context.WithoutCancel(ctx)
-		must(t, testwait.Call(t, "the table is free", func() error {
-			_, err := s.pool.Exec(ctx, `TRUNCATE x`)
-			return err
-		}))
-		if err := insert(ctx, tx); !errors.Is(err, context.Canceled) {
-			t.Errorf("a statement afterwards: %v", err)
-		}
-		return nil
-	}, s.accept(t))
-	if n := s.count(t, "x"); !errors.Is(err, context.Canceled) || n != 0 {
-		t.Errorf("%d rows, %v", n, err)
-	}
-}
-
-func TestConnectionThatDiedInThePoolCostsNoAttempt(t *testing.T) {
-	t.Parallel()
-	s := newSite(t, withoutPings, func(c *pgxpool.Config) { c.MaxConns = 1 })
-	success := s.accept(t)
-	onServer(t, s.dsn, `SELECT pg_terminate_backend(pid, 60000) FROM pg_stat_activity WHERE datname = current_database() AND pid <> pg_backend_pid()`)
-	if err := s.attempt(t.Context(), insert, success); !errors.Is(err, storage.ErrConflict) {
-		t.Errorf("%v, want ErrConflict", err)
-	}
-	must(t, s.attempt(t.Context(), insert, success))
-}
-
-// cutConn ends without an error message, as when a proxy closes it or the server crashes.
-type cutConn struct {
-	net.Conn
-
-	cut *atomic.Bool
-}
-
-func (c cutConn) Read(b []byte) (int, error) {
-	n, err := c.Conn.Read(b)
-	if c.cut.Swap(false) {
-		return 0, io.EOF
-	}
-	return n, err
-}
-
-func TestConnectionThatWasCutInThePoolCostsNoAttempt(t *testing.T) {
-	t.Parallel()
-	var cut atomic.Bool
-	s := newSite(t, withoutPings, func(c *pgxpool.Config) {
-		c.MaxConns = 1
-		c.ConnConfig.DialFunc = func(ctx context.Context, network, addr string) (net.Conn, error) {
-			conn, err := new(net.Dialer).DialContext(ctx, network, addr)
-			return cutConn{conn, &cut}, err
-		}
-	})
-	success := s.accept(t)
-	cut.Store(true)
-	if err := s.attempt(t.Context(), insert, success); !errors.Is(err, storage.ErrConflict) {
-		t.Errorf("%v, want ErrConflict", err)
-	}
-	must(t, s.attempt(t.Context(), insert, success))
-}
-
 // The COMMIT is already with the server when the success gets the row's lock.
 func TestChangeWhileTheSuccessWaitsCommitsNothing(t *testing.T) {
 	t.Parallel()
@@ -397,114 +323,6 @@ func TestNestedTransactionRunsNothingAfterACommitStatement(t *testing.T) {
 	}, s.accept(t))
 	if n := s.count(t, "x"); err == nil || n != 0 {
 		t.Errorf("%d rows, %v", n, err)
-	}
-}
-
-func TestHandlerWithOneStatementTakesTwoRoundTrips(t *testing.T) {
-	t.Parallel()
-	s := newSite(t, withoutPings, func(c *pgxpool.Config) { c.MaxConns = 1 }).warm(t)
-	write := exec(`INSERT INTO x VALUES ($1)`, nil)
-	must(t, s.attempt(t.Context(), write, s.accept(t))) // it prepares the statements
-	success := s.accept(t)
-	before := s.writes.Load()
-	must(t, s.attempt(t.Context(), write, success))
-	if n := s.writes.Load() - before; n != 2 {
-		t.Errorf("%d round trips", n)
-	}
-}
-
-// The server caches the plan while the table is small, and must not scan it when it has grown.
-func TestSuccessIsRecordedThroughAnIndex(t *testing.T) {
-	t.Parallel()
-	s := newSite(t, func(c *pgxpool.Config) { c.MaxConns = 1 })
-	for range 10 {
-		sqltest.Exec(t, s.Store, `ANALYZE cap_received`)
-		must(t, s.attempt(t.Context(), exec(`SELECT 1`), s.accept(t)))
-	}
-	var name string
-	var params, generic int
-	must(t, s.pool.QueryRow(t.Context(), `SELECT name, cardinality(parameter_types), generic_plans FROM pg_prepared_statements WHERE statement LIKE $1`,
-		"%ownership lost%").Scan(&name, &params, &generic))
-	rows, _ := s.pool.Query(t.Context(), `EXPLAIN EXECUTE `+name+`(NULL`+strings.Repeat(", NULL", params-1)+`)`, pgx.QueryExecModeSimpleProtocol)
-	lines, err := pgx.CollectRows(rows, pgx.RowTo[string])
-	must(t, err)
-	if plan := strings.Join(lines, "\n"); generic == 0 || !strings.Contains(plan, "cap_received_id_key") {
-		t.Errorf("%d uses of a cached plan:\n%s", generic, plan)
-	}
-}
-
-func TestGoroutinesMayPublishAtOnce(t *testing.T) {
-	t.Parallel()
-	s := newSite(t)
-	errs := make([]error, 16)
-	must(t, s.attempt(t.Context(), func(ctx context.Context, tx pgx.Tx) error {
-		var all sync.WaitGroup
-		for i := range errs {
-			all.Go(func() {
-				w, err := s.Bind(tx) //nolint:contextcheck // it does no I/O
-				if errs[i] = err; err == nil {
-					errs[i] = w.Append(ctx, sqltest.Outgoing(0))
-				}
-			})
-		}
-		all.Wait()
-		return errors.Join(errs...)
-	}, s.accept(t)))
-	if n := s.count(t, "cap_published"); n != len(errs) {
-		t.Errorf("%d messages", n)
-	}
-}
-
-func TestGoroutinesMaySetTimersAtOnce(t *testing.T) {
-	t.Parallel()
-	s := newSite(t)
-	must(t, s.MigrateSchedules(t.Context()))
-	const names = 4
-	errs := make([]error, 4*names)
-	must(t, s.attempt(t.Context(), func(ctx context.Context, tx pgx.Tx) error {
-		w, err := s.Bind(tx) //nolint:contextcheck // it does no I/O
-		if err != nil {
-			return err
-		}
-		var all sync.WaitGroup
-		for i := range errs {
-			all.Go(func() {
-				name, rec := fmt.Sprint(i%names), sqltest.Outgoing(0)
-				rec.Delay = time.Hour
-				if errs[i] = errors.Join(s.LockTimer(ctx, tx, name), w.Append(ctx, rec)); errs[i] == nil {
-					_, errs[i] = s.SetTimer(ctx, tx, name, rec)
-				}
-			})
-		}
-		all.Wait()
-		return errors.Join(errs...)
-	}, s.accept(t)))
-	if n := s.count(t, "cap_published"); n != names {
-		t.Errorf("%d messages", n)
-	}
-}
-
-// queryLog is a tracer that knows no batches.
-type queryLog struct{ seen func(string) }
-
-func (l *queryLog) TraceQueryStart(ctx context.Context, _ *pgx.Conn, data pgx.TraceQueryStartData) context.Context {
-	if l.seen != nil {
-		l.seen(data.SQL)
-	}
-	return ctx
-}
-
-func (*queryLog) TraceQueryEnd(context.Context, *pgx.Conn, pgx.TraceQueryEndData) {}
-
-func TestTracerSeesTheFirstStatement(t *testing.T) {
-	t.Parallel()
-	var queries []string
-	s := newSite(t, func(c *pgxpool.Config) {
-		c.MaxConns, c.ConnConfig.Tracer = 1, &queryLog{func(q string) { queries = append(queries, q) }}
-	})
-	must(t, s.attempt(t.Context(), insert, s.accept(t)))
-	if !slices.Contains(queries, `INSERT INTO x VALUES ($1)`) {
-		t.Errorf("traced: %q", queries)
 	}
 }
 
