@@ -116,7 +116,8 @@ func (b *Bus) prepareSchedules(ctx context.Context, e *engines) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, replyTimeout)
 	defer cancel()
-	if _, _, err := b.table.Schedules(ctx); err != nil {
+	_, now, err := b.table.Schedules(ctx)
+	if err != nil {
 		return fmt.Errorf("storage: %w", err)
 	}
 	o := b.opts
@@ -128,7 +129,7 @@ func (b *Bus) prepareSchedules(ctx context.Context, e *engines) error {
 	}
 	e.scheduler = &schedule.Scheduler{
 		Table: b.table, Declarations: b.schedules, Parse: parseTiming, Versions: append([]string{o.Version}, o.AlsoVersions...),
-		Lease: e.handling, LeaseTime: o.FallbackWindow, PollInterval: o.PollInterval, Log: b.log, Wake: make(chan struct{}, 1),
+		Lease: e.handling, LeaseTime: o.FallbackWindow, PollInterval: o.PollInterval, Log: b.log, Wake: make(chan struct{}, 1), Started: now,
 	}
 	e.extensionLoops = append(e.extensionLoops, func(ctx context.Context) { b.withoutValues(ctx, e.scheduler.Run) })
 	return nil

@@ -13,7 +13,7 @@ var ErrNoSchedules = errors.New("the storage has no table for timers and schedul
 // messages in one table. Only a bus that uses one of them calls it.
 //
 // A timer's message is an ordinary delayed outbox row, and the table only maps its name to that
-// row. Timers and schedules have separate names, of at most 255 bytes.
+// row. Timers, schedules and archived records have separate names, of at most 255 bytes.
 type ScheduleStore interface {
 	// MigrateSchedules creates the table if it is missing. Concurrent calls are safe.
 	MigrateSchedules(ctx context.Context) error
@@ -27,8 +27,10 @@ type ScheduleStore interface {
 	// whether it has. The name expires when rec is due. After an error, tx must not be able to commit.
 	SetTimer(ctx context.Context, tx any, name string, rec *Record) (deleted bool, err error)
 
-	// Schedules returns all committed schedules in any order, and the database's time.
+	// Schedules returns all committed records that are not archived, in any order, and the database's time.
 	Schedules(ctx context.Context) (records []ScheduleRecord, now time.Time, err error)
+	// ArchivedSchedule returns the content of a committed archived record, or nil if there is none.
+	ArchivedSchedule(ctx context.Context, name string) ([]byte, error)
 	// SaveSchedule replaces the schedule whose revision is previous, or inserts one if previous is 0.
 	// It returns false or ErrConflict if another transaction was first.
 	SaveSchedule(ctx context.Context, tx Tx, r ScheduleRecord, previous int64) (saved bool, err error)
@@ -36,7 +38,7 @@ type ScheduleStore interface {
 	// neither ended nor expired. A running bus keeps that lease during a broker outage.
 	LiveOwners(ctx context.Context) ([]int64, error)
 
-	// PurgeSchedules deletes up to limit expired timer names and schedules, and returns their
+	// PurgeSchedules deletes up to limit expired timer names and records, and returns their
 	// number. It must not deadlock with a transaction that locks several.
 	PurgeSchedules(ctx context.Context, limit int) (int, error)
 }
@@ -47,6 +49,8 @@ type ScheduleRecord struct {
 	Revision int64     // positive; every write has a greater one
 	Content  []byte    // never empty
 	Expires  time.Time // a storage need not read it back
+	// Archived marks a part of the state that is rarely needed, and is read only by its name.
+	Archived bool
 }
 
 // Advancer is optional on a Storage. Package captest uses it to let time pass.

@@ -59,6 +59,7 @@ type Hooks struct {
 	LockTimer        func(ctx context.Context, tx any, name string) error
 	SetTimer         func(ctx context.Context, tx any, name string, rec *storage.Record) (bool, error)
 	Schedules        func(ctx context.Context) ([]storage.ScheduleRecord, time.Time, error)
+	ArchivedSchedule func(ctx context.Context, name string) ([]byte, error)
 	SaveSchedule     func(ctx context.Context, tx storage.Tx, r storage.ScheduleRecord, previous int64) (bool, error)
 	LiveOwners       func(ctx context.Context) ([]int64, error)
 	PurgeSchedules   func(ctx context.Context, limit int) (int, error)

@@ -47,6 +47,16 @@ func (s *store) Schedules(ctx context.Context) ([]storage.ScheduleRecord, time.T
 	return as[storage.ScheduleStore](s.inner).Schedules(ctx)
 }
 
+func (s *store) ArchivedSchedule(ctx context.Context, name string) ([]byte, error) {
+	if err := s.hooks.before(ctx, Call{Method: "ArchivedSchedule"}); err != nil {
+		return nil, err
+	}
+	if hook := s.hooks.ArchivedSchedule; hook != nil {
+		return hook(ctx, name)
+	}
+	return as[storage.ScheduleStore](s.inner).ArchivedSchedule(ctx, name)
+}
+
 func (s *store) SaveSchedule(ctx context.Context, tx storage.Tx, r storage.ScheduleRecord, previous int64) (bool, error) {
 	if err := s.hooks.before(ctx, Call{Method: "SaveSchedule"}); err != nil {
 		return false, err

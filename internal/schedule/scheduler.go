@@ -51,8 +51,8 @@ type Scheduler struct {
 	PollInterval time.Duration
 	Log          *ratelog.Logger
 	Wake         chan struct{} // buffered
+	Started      time.Time     // when the instance started, by the database's clock
 
-	started  time.Time // by the database's clock
 	declared map[string]bool
 	limits   map[string]int // see adjustLimit
 }
@@ -94,8 +94,8 @@ func (s *Scheduler) Round(ctx context.Context) time.Duration {
 	if err != nil {
 		return s.PollInterval
 	}
-	if s.started.IsZero() {
-		s.started, s.declared, s.limits = r.Now, map[string]bool{}, map[string]int{}
+	if s.declared == nil {
+		s.declared, s.limits = map[string]bool{}, map[string]int{}
 	}
 	read, wait := time.Now(), s.PollInterval
 	for _, d := range s.Declarations {
@@ -194,14 +194,21 @@ func (r *round) step(ctx context.Context, d Declaration, rows []Row, state *Stat
 	if !slices.Contains(r.live, r.owner) {
 		return errNoLease
 	}
-	requested := state.RunNow
-	due, changed := state.step(view{
+	v := view{
 		Definition: d.Definition, calendar: d.Calendar, parse: r.Parse, owner: r.owner, live: r.live, takeover: r.LeaseTime + r.PollInterval,
-		now: r.Now.Add(state.Ahead), started: r.started.Add(state.Ahead), first: !r.declared[d.Name], limit: r.limit(d.Name),
-	})
-	if !changed && !outdated {
+		now: r.Now.Add(state.Ahead), started: r.Started.Add(state.Ahead), first: !r.declared[d.Name], limit: r.limit(d.Name),
+	}
+	requested, restored := state.RunNow, state.needsPage()
+	if restored {
+		if err := r.restorePage(ctx, d.Name, state, v); err != nil {
+			return err
+		}
+	}
+	due, changed := state.step(v)
+	if !changed && !outdated && !restored {
 		return nil
 	}
+	archived := state.archive(v)
 	state.Seed = cmp.Or(state.Seed, rand.Text())
 	messages := make([]storage.ID, len(due))
 	for i, at := range due {
@@ -218,10 +225,27 @@ func (r *round) step(ctx context.Context, d Declaration, rows []Row, state *Stat
 				return err
 			}
 		}
+		if archived != nil {
+			return r.Table.writePage(ctx, tx, state.Archive.Page, archived, r.Now)
+		}
 		return nil
 	})
 	r.adjustLimit(d.Name, err)
 	return err
+}
+
+// restorePage reads the newest archived page into the state.
+func (r *round) restorePage(ctx context.Context, name string, state *State, v view) error {
+	p, err := r.Table.readPage(ctx, state.Archive.Page)
+	if err != nil {
+		return err
+	}
+	if len(p.Gaps) == 0 {
+		r.Log.Error(ctx, "missed occurrences not published: their record has expired or was deleted", name,
+			slog.String("schedule", name), slog.Time("after", state.Archive.OwedAfter), slog.Time("until", state.Archive.Last))
+	}
+	state.restore(v, p)
+	return nil
 }
 
 // limit returns how many occurrences of a schedule one transaction may publish.

@@ -17,6 +17,7 @@ import (
 )
 
 // retention is how long a schedule that no instance declares is kept, from its next occurrence.
+// An archived page is kept as long, from its creation.
 const retention = 30 * 24 * time.Hour
 
 // Key identifies a schedule.
@@ -30,7 +31,7 @@ type State struct {
 	// that an old instance that restarts during a rollout does not count as the newest.
 	Definitions []Definition `json:"definitions"`
 	Applied     string       `json:"applied"` // the Digest of the definition that Next belongs to
-	// Since never decreases. No occurrence up to it is published, apart from Next and those of Gaps.
+	// Since never decreases. No occurrence up to it is published, apart from Next and those of Gaps and Archive.
 	Since  time.Time `json:"since"`
 	Next   time.Time `json:"next,omitzero"` // zero until an instance has computed it from Since
 	Last   time.Time `json:"last,omitzero"` // the scheduled time of the last message
@@ -38,6 +39,8 @@ type State struct {
 	Pause  *Pause    `json:"pause,omitempty"`
 	Gaps   []Gap     `json:"gaps,omitempty"`
 	RunNow bool      `json:"run_now,omitempty"` // an operator has requested a run
+	// Archive holds the gaps that are older than Gaps.
+	Archive Archive `json:"archive,omitzero"`
 	// Seed is random. It keeps the ids of occurrences apart from those of the same name in other databases.
 	Seed string `json:"seed,omitempty"`
 	// Ahead is how far captest has advanced the schedule's clock beyond that of the database.
@@ -60,17 +63,6 @@ type Definition struct {
 	Version string  `json:"version"`
 	Topic   string  `json:"topic"`
 	Owners  []int64 `json:"owners,omitempty"` // the inbox leases of those instances
-}
-
-// Gap holds the occurrences that were skipped after a downtime. After a database outage, a new
-// instance can be first and find no other with a lease. The occurrences are owed as soon as an
-// instance turns out to have been running all along.
-type Gap struct {
-	Timing // that applied at the time
-
-	From   time.Time `json:"from"`   // the first occurrence
-	Before time.Time `json:"before"` // the end, which is not part of the gap
-	Owed   bool      `json:"owed,omitempty"`
 }
 
 // Pause says who has paused a schedule.
@@ -104,18 +96,15 @@ func (s *State) KeepOwners(live []int64) (n int) {
 
 // Due reports whether the schedule has something to publish at a time of the database.
 func (s *State) Due(now time.Time) bool {
-	return s.RunNow || s.Pause == nil && (!s.Next.After(now.Add(s.Ahead)) || s.owedGap() >= 0)
+	return s.RunNow || s.Pause == nil && (!s.Next.After(now.Add(s.Ahead)) || s.owedGap() >= 0 || s.Archive.owed())
 }
-
-// owedGap returns the index of the first gap that is owed, or -1.
-func (s *State) owedGap() int { return slices.IndexFunc(s.Gaps, func(g Gap) bool { return g.Owed }) }
 
 // Resume ends a pause, and skips the occurrences up to now. It reports whether there was a pause.
 func (s *State) Resume(now time.Time) bool {
 	if s.Pause == nil {
 		return false
 	}
-	s.Pause, s.Gaps, s.Since = nil, nil, latest(s.Since, now)
+	s.Pause, s.Gaps, s.Archive, s.Since = nil, nil, Archive{}, latest(s.Since, now)
 	if !s.Next.After(now) {
 		s.Next = time.Time{}
 	}

@@ -11,8 +11,6 @@ const (
 	maxOccurrences = 20
 	// maxDefinitions is how many definitions a schedule remembers, unless more have an instance.
 	maxDefinitions = 16
-	// maxGaps is how many downtimes a schedule remembers, unless more are owed.
-	maxGaps = 16
 )
 
 // Calendar computes the occurrences of a Timing.
@@ -30,7 +28,7 @@ type view struct {
 	owner    int64
 	live     []int64
 	now      time.Time
-	started  time.Time // when the instance first read the schedule
+	started  time.Time // when the instance started
 	first    bool      // no declaration of the instance has been stored yet
 	limit    int       // the most occurrences to publish
 	// takeover is the longest time in which an instance notices that another has died.
@@ -56,11 +54,10 @@ func (s *State) step(v view) (due []time.Time, changed bool) {
 		s.apply(v, wasDown)
 		changed = true
 	}
-	for i, gap := range s.Gaps {
-		if !gap.Owed && v.started.Before(gap.From) {
-			s.Gaps[i].Owed, changed = true, true
-		}
+	if gaps, owed := v.oweGaps(s.Gaps, v.started); owed {
+		s.Gaps, changed = gaps, true
 	}
+	changed = s.Archive.owe(v.started) || changed
 	if !applies {
 		return nil, changed
 	}
@@ -87,17 +84,6 @@ func (s *State) skipMissed(v view) {
 	last := lastUntil(v.calendar, s.Next, v.started)
 	s.addGap(Gap{Timing: v.Timing, From: s.Next, Before: last})
 	s.Next = last
-}
-
-// addGap ignores an empty gap.
-func (s *State) addGap(g Gap) {
-	if !g.From.Before(g.Before) {
-		return
-	}
-	if i := slices.IndexFunc(s.Gaps, func(old Gap) bool { return !old.Owed }); len(s.Gaps) >= maxGaps && i >= 0 {
-		s.Gaps = slices.Delete(s.Gaps, i, i+1)
-	}
-	s.Gaps = append(s.Gaps, g)
 }
 
 // takeDue returns the oldest occurrences that are due or owed.

@@ -123,6 +123,18 @@ func (s *Store) Schedules(ctx context.Context) (records []storage.ScheduleRecord
 	return records, time.UnixMicro(micros).UTC(), s.scheduleError(err)
 }
 
+// ArchivedSchedule implements storage.ScheduleStore.
+func (s *Store) ArchivedSchedule(ctx context.Context, name string) ([]byte, error) {
+	if s.err != nil {
+		return nil, s.err
+	}
+	var content []byte
+	err := s.retryTransient(ctx, func() error {
+		return s.scheduleSQL().Archived(name).Each(ctx, s.reader, func(rows *sql.Rows) error { return rows.Scan(&content) })
+	})
+	return content, s.scheduleError(err)
+}
+
 // SaveSchedule implements storage.ScheduleStore.
 func (s *Store) SaveSchedule(ctx context.Context, tx storage.Tx, r storage.ScheduleRecord, previous int64) (saved bool, err error) {
 	err = s.inCallersTx(ctx, tx.Value(), s.scheduleError, func(ctx context.Context, tx dialect.Conn) error {

@@ -16,13 +16,13 @@ var (
 )
 
 type scheduleKey struct {
-	timer bool
-	name  string
+	timer, archived bool
+	name            string
 }
 
 // lock returns the row lock of the key. No saga has a name with NUL.
 func (k scheduleKey) lock() storage.SagaKey {
-	return storage.SagaKey{Name: fmt.Sprint("\x00schedules ", k.timer), ID: k.name}
+	return storage.SagaKey{Name: fmt.Sprint("\x00schedules ", k.timer, k.archived), ID: k.name}
 }
 
 // scheduleRow is a schedule, or the name of a timer.
@@ -55,13 +55,13 @@ func (s *Store) changeSchedule(ctx context.Context, tx any, key scheduleKey, f f
 
 // LockTimer implements storage.ScheduleStore.
 func (s *Store) LockTimer(ctx context.Context, tx any, name string) error {
-	return s.changeSchedule(ctx, tx, scheduleKey{true, name}, func(*Tx, *scheduleRow) {})
+	return s.changeSchedule(ctx, tx, scheduleKey{timer: true, name: name}, func(*Tx, *scheduleRow) {})
 }
 
 // SetTimer implements storage.ScheduleStore. As with CancelDelayed, the commit fails with
 // storage.ErrConflict if the previous message has been claimed by then.
 func (s *Store) SetTimer(ctx context.Context, tx any, name string, rec *storage.Record) (deleted bool, err error) {
-	err = s.changeSchedule(ctx, tx, scheduleKey{true, name}, func(t *Tx, row *scheduleRow) {
+	err = s.changeSchedule(ctx, tx, scheduleKey{timer: true, name: name}, func(t *Tx, row *scheduleRow) {
 		deleted = row.message != storage.ID{} && t.cancelDelayed(row.message)
 		row.Name, row.message, row.Expires = name, storage.ID{}, s.instant(s.now())
 		if rec != nil {
@@ -79,17 +79,24 @@ func (s *Store) Schedules(ctx context.Context) (records []storage.ScheduleRecord
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for key, row := range s.schedules {
-		if !key.timer {
+		if !key.timer && !key.archived {
 			records = append(records, row.ScheduleRecord)
 		}
 	}
 	return records, s.instant(s.now()), ctx.Err()
 }
 
+// ArchivedSchedule implements storage.ScheduleStore.
+func (s *Store) ArchivedSchedule(ctx context.Context, name string) ([]byte, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return bytes.Clone(s.schedules[scheduleKey{archived: true, name: name}].Content), ctx.Err()
+}
+
 // SaveSchedule implements storage.ScheduleStore.
 func (s *Store) SaveSchedule(ctx context.Context, tx storage.Tx, r storage.ScheduleRecord, previous int64) (saved bool, err error) {
 	r.Content = bytes.Clone(r.Content)
-	err = s.changeSchedule(ctx, tx.Value(), scheduleKey{false, r.Name}, func(_ *Tx, row *scheduleRow) {
+	err = s.changeSchedule(ctx, tx.Value(), scheduleKey{archived: r.Archived, name: r.Name}, func(_ *Tx, row *scheduleRow) {
 		if saved = row.Revision == previous; saved {
 			row.ScheduleRecord = r
 		}

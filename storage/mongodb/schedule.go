@@ -19,6 +19,7 @@ var (
 
 // The _id of a document of the schedules collection is one of these prefixes and the name.
 const (
+	archivePrefix  = "a:"
 	timerPrefix    = "t:"
 	schedulePrefix = "s:"
 	afterSchedules = "s;"
@@ -128,10 +129,24 @@ func (s *Store) Schedules(ctx context.Context) (records []storage.ScheduleRecord
 	return records, now, err
 }
 
+// ArchivedSchedule implements storage.ScheduleStore.
+func (s *Store) ArchivedSchedule(ctx context.Context, name string) ([]byte, error) {
+	return call(ctx, s, "read archived schedule", func(ctx context.Context) ([]byte, error) {
+		found, err := find[schedule](ctx, s.schedules, bson.M{"_id": archivePrefix + toText(name)}, options.Find())
+		if err != nil || len(found) == 0 {
+			return nil, err
+		}
+		return found[0].Content, nil
+	})
+}
+
 // SaveSchedule implements storage.ScheduleStore.
 func (s *Store) SaveSchedule(ctx context.Context, tx storage.Tx, r storage.ScheduleRecord, previous int64) (saved bool, err error) {
 	err = s.inScheduleTx(ctx, "save schedule", tx.Value(), func(ctx context.Context) error {
 		id, doc := schedulePrefix+toText(r.Name), bson.M{"revision": r.Revision, "content": r.Content, "expires": r.Expires}
+		if r.Archived {
+			id = archivePrefix + toText(r.Name)
+		}
 		if previous == 0 {
 			result, err := s.schedules.UpdateByID(ctx, id, bson.M{"$setOnInsert": doc}, options.UpdateOne().SetUpsert(true))
 			saved = err == nil && result.UpsertedCount > 0

@@ -24,6 +24,7 @@ func scheduleCases() []testCase {
 		{"timer/race", "Of concurrent transactions that set a timer, one row remains.", with(timerRace)},
 		{"schedule/save", "Of the calls of SaveSchedule with one previous revision, one succeeds.", with(scheduleSave)},
 		{"schedule/purge", "PurgeSchedules deletes only what has expired.", with(schedulePurge)},
+		{"schedule/archive", "An archived record is read only by its name, and expires like a schedule.", with(scheduleArchive)},
 		{"schedule/owners", "LiveOwners returns the inbox members that have a lease.", with(scheduleOwners)},
 	}
 }
@@ -187,6 +188,37 @@ func schedulePurge(e *env, s storage.ScheduleStore) {
 	tx = e.begin()
 	e.mustSetTimer(s, tx, "expired", nil, true)
 	e.must(tx.Commit(), "commit")
+}
+
+func scheduleArchive(e *env, s storage.ScheduleStore) {
+	tx, later := e.begin(), time.Now().Add(time.Hour)
+	for _, r := range []storage.ScheduleRecord{
+		{Name: "both", Content: []byte("listed"), Expires: later},
+		{Name: "both", Content: []byte("archived"), Expires: later, Archived: true},
+		{Name: "unlisted", Content: []byte("x"), Expires: later, Archived: true},
+		{Name: "expired", Content: []byte("x"), Expires: time.Now().Add(-time.Hour), Archived: true},
+	} {
+		r.Name, r.Revision = e.version+r.Name, 1
+		if saved, err := s.SaveSchedule(e.op(), tx, r, 0); err != nil || !saved {
+			e.Fatalf("save %+v: %t, %v", r, saved, err)
+		}
+	}
+	e.must(tx.Commit(), "commit")
+	read := func(name string) []byte {
+		content, err := s.ArchivedSchedule(e.op(), e.version+name)
+		e.must(err, "read an archived record")
+		return content
+	}
+	e.eventually("the expired record is purged", func() bool {
+		_, err := s.PurgeSchedules(e.op(), 10)
+		return err == nil && read("expired") == nil
+	})
+	if listed, archived := e.schedule(s, "both").Content, read("both"); string(listed) != "listed" || string(archived) != "archived" {
+		e.Errorf("under one name, the schedule is %q and the archived record is %q", listed, archived)
+	}
+	if e.schedule(s, "unlisted").Revision != 0 {
+		e.Errorf("Schedules returns an archived record")
+	}
 }
 
 func scheduleOwners(e *env, s storage.ScheduleStore) {

@@ -12,6 +12,7 @@ import (
 const (
 	TimerRow = iota + 1
 	ScheduleRow
+	ArchiveRow
 )
 
 // ScheduleSyntax is what differs between databases in the statements of storage.ScheduleStore.
@@ -115,15 +116,24 @@ func (s ScheduleSQL) List() Query {
 		` ON kind = ` + strconv.Itoa(ScheduleRow))
 }
 
+// Archived selects the content of an archived record.
+func (s ScheduleSQL) Archived(name string) Query {
+	return s.Query(`SELECT content FROM ` + s.Syntax.Table + ` WHERE ` + s.isRow(ArchiveRow, name))
+}
+
 // Save implements storage.ScheduleStore.SaveSchedule.
 func (s ScheduleSQL) Save(r storage.ScheduleRecord, previous int64) Query {
 	revision, expires, content := s.guarded(s.Add(r.Revision, "bigint")), s.Add(r.Expires.UnixMicro(), "bigint"), s.Add(r.Content, "bytea")
+	kind := ScheduleRow
+	if r.Archived {
+		kind = ArchiveRow
+	}
 	if previous == 0 {
 		return s.Query(`INSERT INTO ` + s.Syntax.Table + ` (revision, expires_micros, content, kind, name) VALUES (` + revision + `, ` + expires + `, ` +
-			content + `, ` + strconv.Itoa(ScheduleRow) + `, ` + s.Add([]byte(r.Name), "bytea") + `)` + s.Syntax.OnConflict)
+			content + `, ` + strconv.Itoa(kind) + `, ` + s.Add([]byte(r.Name), "bytea") + `)` + s.Syntax.OnConflict)
 	}
 	return s.Query(`UPDATE ` + s.Syntax.Table + ` SET revision = ` + revision + `, expires_micros = ` + expires + `, content = ` + content +
-		` WHERE ` + s.isRow(ScheduleRow, r.Name) + ` AND revision = ` + s.Add(previous, "bigint"))
+		` WHERE ` + s.isRow(kind, r.Name) + ` AND revision = ` + s.Add(previous, "bigint"))
 }
 
 // LiveOwners selects the numbers of the live instances of the inbox.

@@ -1,0 +1,183 @@
+package cap_test
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/internal/faultstore"
+	"github.com/capbus/gocap/processor"
+	"github.com/capbus/gocap/transport"
+)
+
+// minutely is a schedule that is due each minute. It records what is published, and the storage
+// keeps no sent message that could hide a duplicate.
+type minutely struct {
+	*rig
+
+	opts      cap.Options
+	began     time.Time
+	published chan string
+}
+
+func newMinutely(t *testing.T) *minutely {
+	t.Helper()
+	m := &minutely{opts: every(time.Minute, ""), began: time.Now(), published: make(chan string, 1000)}
+	m.opts.SucceedMessageExpiredAfter = -1
+	m.opts.SendTrace = &processor.Trace{Publish: func(_ context.Context, msg *cap.Message) {
+		m.published <- msg.Headers[transport.HeaderScheduledTime]
+	}}
+	m.rig = newRig(t, m.opts)
+	elapse(time.Second)
+	return m
+}
+
+// downtimes starts and stops an instance every three minutes, n times.
+func (m *minutely) downtimes(t *testing.T, n int) {
+	t.Helper()
+	for range n {
+		elapse(3 * time.Minute)
+		mustDo(t, m.Start(t.Context()))
+		mustDo(t, m.Stop(t.Context()))
+	}
+}
+
+// cutOff starts an instance, and takes its database away.
+func (m *minutely) cutOff(t *testing.T) (down *atomic.Bool) {
+	t.Helper()
+	opts, down := m.interruptible(m.opts)
+	m.again(t, opts).start(t)
+	down.Store(true)
+	return down
+}
+
+// expect checks that the minutes that match were published once since the last call, and no others.
+func (m *minutely) expect(t *testing.T, match func(minute int) bool) {
+	t.Helper()
+	var got, want []int
+	for len(m.published) > 0 {
+		at, err := time.Parse(time.RFC3339Nano, <-m.published)
+		mustDo(t, err)
+		got = append(got, int(at.Sub(m.began).Minutes()))
+	}
+	for minute := 1; minute <= int(time.Since(m.began).Minutes()); minute++ {
+		if match(minute) {
+			want = append(want, minute)
+		}
+	}
+	if slices.Sort(got); !slices.Equal(got, want) {
+		t.Fatalf("published the minutes %v, want %v", got, want)
+	}
+}
+
+func TestCutOffInstancesSkipNothingAcrossManyDowntimes(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		m := newMinutely(t)
+		m.start(t)
+		mustDo(t, m.Stop(t.Context()))
+		m.downtimes(t, 20)
+		sinceMinute60 := m.cutOff(t)
+		m.downtimes(t, 20)
+		sinceMinute120 := m.cutOff(t)
+		m.downtimes(t, 40)
+		m.expect(t, func(minute int) bool { return minute%3 == 0 })
+
+		sinceMinute120.Store(false)
+		elapse(25 * time.Second)
+		m.expect(t, func(minute int) bool { return minute%3 != 0 && minute > 120 })
+		sinceMinute60.Store(false)
+		elapse(25 * time.Second)
+		m.expect(t, func(minute int) bool { return minute%3 != 0 && minute > 60 && minute < 120 })
+	})
+}
+
+func TestDowntimesDoNotGrowWhatInstancesPoll(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		m := newMinutely(t)
+		for range 100 {
+			m.downtimes(t, 1)
+			records, _, err := m.store.Schedules(t.Context())
+			if err != nil || len(records) != 1 || len(records[0].Content) > 3000 {
+				t.Fatalf("a poll reads %+v, %v", records, err)
+			}
+		}
+	})
+}
+
+func TestInstanceThatIsCutOffBeforeItsFirstWriteSkipsNothing(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		m := newMinutely(t)
+		m.downtimes(t, 1)
+		elapse(3 * time.Minute)
+		opts, writable := m.opts, &atomic.Bool{}
+		opts.Storage = faultstore.Wrap(m.store, faultstore.Hooks{Before: func(_ context.Context, c faultstore.Call) error {
+			if c.Method == "SaveSchedule" && !writable.Load() {
+				return errors.New("connection refused")
+			}
+			return nil
+		}})
+		m.again(t, opts).start(t)
+		m.downtimes(t, 1)
+		writable.Store(true)
+		elapse(25 * time.Second)
+		m.expect(t, func(minute int) bool { return minute > 6 })
+	})
+}
+
+func TestInstanceThatIsCutOffBeforeItsFirstRoundSkipsNothing(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		m := newMinutely(t)
+		opts, reads := m.opts, &atomic.Int32{}
+		opts.Storage = faultstore.Wrap(m.store, faultstore.Hooks{Before: func(_ context.Context, c faultstore.Call) error {
+			if c.Method == "Schedules" && reads.Add(1) > 1 && time.Since(m.began) < 190*time.Second { // the first read is the check in Start
+				return errors.New("connection refused")
+			}
+			return nil
+		}})
+		m.again(t, opts).start(t)
+		elapse(210 * time.Second)
+		m.expect(t, func(int) bool { return true })
+	})
+}
+
+func TestScheduleContinuesWithoutAnExpiredArchive(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		m := newMinutely(t)
+		opts, down := m.interruptible(m.opts)
+		opts.Storage = faultstore.Wrap(opts.Storage, faultstore.Hooks{ArchivedSchedule: func(context.Context, string) ([]byte, error) { return nil, nil }})
+		m.again(t, opts).start(t)
+		down.Store(true)
+		m.downtimes(t, 20)
+		down.Store(false)
+		elapse(time.Minute)
+		m.expect(t, func(minute int) bool { return minute%3 == 0 || minute > 17*3 }) // the archive held 17 downtimes
+	})
+}
+
+func TestResumingAScheduleSkipsItsArchivedDowntimes(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		m := newMinutely(t)
+		down := m.cutOff(t)
+		m.downtimes(t, 20)
+		op, s := m.schedule(t)
+		_, err := op.PauseSchedule(t.Context(), s.ScheduleID, "")
+		mustDo(t, err)
+		down.Store(false)
+		elapse(25 * time.Second)
+		_, err = op.ResumeSchedule(t.Context(), s.ScheduleID)
+		mustDo(t, err)
+		elapse(time.Minute)
+		m.expect(t, func(minute int) bool { return minute%3 == 0 || minute == 61 })
+	})
+}

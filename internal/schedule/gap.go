@@ -1,0 +1,45 @@
+package schedule
+
+import (
+	"slices"
+	"time"
+)
+
+// Gap holds the occurrences that were skipped after a downtime. After a database outage, a new
+// instance can be first and find no other with a lease. The occurrences are owed as soon as an
+// instance turns out to have been running all along.
+type Gap struct {
+	Timing // that applied at the time
+
+	From   time.Time `json:"from"`   // the first occurrence
+	Before time.Time `json:"before"` // the end, which is not part of the gap
+	Owed   bool      `json:"owed,omitempty"`
+}
+
+// addGap ignores an empty gap.
+func (s *State) addGap(g Gap) {
+	if g.From.Before(g.Before) {
+		s.Gaps = append(s.Gaps, g)
+	}
+}
+
+// owedGap returns the index of the first gap that is owed, or -1.
+func (s *State) owedGap() int { return slices.IndexFunc(s.Gaps, func(g Gap) bool { return g.Owed }) }
+
+// oweGaps marks the occurrences after started as owed. It splits a gap that began before that time.
+func (v view) oweGaps(gaps []Gap, started time.Time) (result []Gap, changed bool) {
+	for _, gap := range gaps {
+		switch {
+		case gap.Owed || !started.Before(gap.Before):
+		case started.Before(gap.From):
+			gap.Owed, changed = true, true
+		default:
+			if first := v.calendarOf(gap.Timing).Next(started); first.Before(gap.Before) {
+				result = append(result, Gap{Timing: gap.Timing, From: gap.From, Before: first})
+				gap.From, gap.Owed, changed = first, true, true
+			}
+		}
+		result = append(result, gap)
+	}
+	return result, changed
+}
