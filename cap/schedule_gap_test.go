@@ -11,6 +11,7 @@ import (
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/internal/faultstore"
+	"github.com/capbus/gocap/operator"
 	"github.com/capbus/gocap/processor"
 	"github.com/capbus/gocap/transport"
 )
@@ -179,5 +180,69 @@ func TestResumingAScheduleSkipsItsArchivedDowntimes(t *testing.T) {
 		mustDo(t, err)
 		elapse(time.Minute)
 		m.expect(t, func(minute int) bool { return minute%3 == 0 || minute == 61 })
+	})
+}
+
+func TestInstanceThatIsCutOffBeforeANewScheduleIsStoredSkipsNothing(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		f := newFleet(t)
+		first := f.launch(t, every(time.Minute, ""), 0)
+		elapse(3 * time.Minute)
+		second := f.launch(t, every(time.Minute, ""), 0)
+		elapse(3 * time.Minute)
+		f.finish(t, f.launch(t, every(time.Minute, ""), unlimitedCommits), second, first)
+	})
+}
+
+// interruptCatchUp leaves a schedule that owes more occurrences than two transactions publish.
+func interruptCatchUp(t *testing.T) *fleet {
+	t.Helper()
+	f := newFleet(t)
+	in := f.launch(t, every(time.Minute, ""), 1)
+	in.down.Store(true)
+	elapse(100 * time.Minute)
+	f.stop(t, f.launch(t, every(time.Minute, ""), 1))
+	in.commits.Store(1)
+	in.down.Store(false)
+	elapse(time.Minute)
+	f.stop(t, in)
+	return f
+}
+
+func TestDowntimeAfterATimingChangedDuringACatchUpPublishesOneOccurrence(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		f := interruptCatchUp(t)
+		f.stop(t, f.launch(t, cronMinutely(), 1))
+		elapse(10 * time.Minute)
+		f.finish(t, f.launch(t, cronMinutely(), unlimitedCommits))
+	})
+}
+
+func TestTimingThatChangesDuringACatchUpPublishesNothingTwice(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		f := interruptCatchUp(t)
+		newer := f.launch(t, cronMinutely(), 0)
+		elapse(10 * time.Minute)
+		f.stop(t, f.launch(t, every(time.Minute, ""), 1))
+		f.finish(t, newer)
+	})
+}
+
+func TestRunOfAVersionThatWasRolledBackPublishesNoGapTwice(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		f := interruptCatchUp(t)
+		older := f.launch(t, every(time.Minute, ""), 1)
+		f.stop(t, f.launch(t, upgradedMinutely(), 1))
+		older.reconnect()
+		elapse(90 * time.Second)
+		op, err := f.Operator()
+		mustDo(t, err)
+		_, err = op.RunSchedule(t.Context(), operator.ScheduleID{Name: "job", Version: "v2"})
+		mustDo(t, err)
+		f.finish(t, older, f.launch(t, upgradedMinutely(), unlimitedCommits))
 	})
 }

@@ -23,6 +23,17 @@ func (s *State) addGap(g Gap) {
 	}
 }
 
+// recordStart updates FirstStart, and reports whether it has changed. If an instance was cut off before
+// it could store a new schedule, the occurrences until the start of the one that did are owed.
+func (s *State) recordStart(v view) bool {
+	if !v.first || s.Applied != "" && !v.started.Before(s.FirstStart) {
+		return false
+	}
+	s.addGap(Gap{Timing: v.Timing, From: v.calendar.Next(v.started), Before: s.FirstStart.Add(time.Nanosecond), Owed: true})
+	s.FirstStart = v.started
+	return true
+}
+
 // owedGap returns the index of the first gap that is owed, or -1.
 func (s *State) owedGap() int { return slices.IndexFunc(s.Gaps, func(g Gap) bool { return g.Owed }) }
 

@@ -41,6 +41,8 @@ type State struct {
 	RunNow bool      `json:"run_now,omitempty"` // an operator has requested a run
 	// Archive holds the gaps that are older than Gaps.
 	Archive Archive `json:"archive,omitzero"`
+	// FirstStart is the earliest known start of an instance. If it is zero, an earlier one is owed nothing.
+	FirstStart time.Time `json:"first_start,omitzero"`
 	// Seed is random. It keeps the ids of occurrences apart from those of the same name in other databases.
 	Seed string `json:"seed,omitempty"`
 	// Ahead is how far captest has advanced the schedule's clock beyond that of the database.
@@ -104,7 +106,8 @@ func (s *State) Resume(now time.Time) bool {
 	if s.Pause == nil {
 		return false
 	}
-	s.Pause, s.Gaps, s.Archive, s.Since = nil, nil, Archive{}, latest(s.Since, now)
+	s.Pause, s.Since = nil, latest(s.Since, now)
+	s.Gaps, s.Archive, s.FirstStart = nil, Archive{}, time.Time{}
 	if !s.Next.After(now) {
 		s.Next = time.Time{}
 	}

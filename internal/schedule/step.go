@@ -49,6 +49,7 @@ func (v view) calendarOf(t Timing) Calendar {
 func (s *State) step(v view) (due []time.Time, changed bool) {
 	wasDown := s.KeepOwners(v.live) == 0 && v.first
 	changed = s.declare(v.Definition, v.owner)
+	changed = s.recordStart(v) || changed
 	applies := s.newestLive() == v.Digest
 	if applies && s.Applied != v.Digest {
 		s.apply(v, wasDown)
@@ -78,12 +79,20 @@ func (s *State) step(v view) (due []time.Time, changed bool) {
 
 // skipMissed leaves only the last of the occurrences before the instance's start.
 func (s *State) skipMissed(v view) {
-	if s.Next.After(v.started) || !s.Next.After(s.Since) { // the latter is left over from another timing
+	first := s.Next
+	if !first.After(s.Since) { // Next is left over from another timing, and is still published
+		first = v.calendar.Next(s.Since)
+	}
+	if first.After(v.started) {
 		return
 	}
-	last := lastUntil(v.calendar, s.Next, v.started)
-	s.addGap(Gap{Timing: v.Timing, From: s.Next, Before: last})
-	s.Next = last
+	last := lastUntil(v.calendar, first, v.started)
+	s.addGap(Gap{Timing: v.Timing, From: first, Before: last})
+	// Owed gaps can delay last. A timing that applies meanwhile must not start inside this gap.
+	s.Since = last.Add(-time.Nanosecond)
+	if s.Next.Equal(first) {
+		s.Next = last
+	}
 }
 
 // takeDue returns the oldest occurrences that are due or owed.
@@ -174,6 +183,10 @@ func merge(rows []Row) State {
 	for _, row := range rows {
 		if row.Since.After(state.Since) {
 			state.Since, state.Next, state.Last, state.LastID = row.Since, time.Time{}, row.Last, row.LastID
+			state.Gaps, state.Archive = row.Gaps, row.Archive
+		}
+		if row.Revision != 0 && row.FirstStart.Before(state.FirstStart) {
+			state.FirstStart = row.FirstStart
 		}
 	}
 	return state
