@@ -246,3 +246,32 @@ func TestRunOfAVersionThatWasRolledBackPublishesNoGapTwice(t *testing.T) {
 		f.finish(t, older, f.launch(t, upgradedMinutely(), unlimitedCommits))
 	})
 }
+
+func TestOldVersionThatDeclaresAScheduleLaterContinuesIt(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		f := newFleet(t)
+		newer := f.launch(t, upgradedMinutely(), 1)
+		newer.down.Store(true)
+		elapse(5 * time.Minute)
+		f.stop(t, f.launch(t, upgradedMinutely(), 1))
+		elapse(5 * time.Minute)
+		f.finish(t, f.launch(t, every(time.Minute, ""), unlimitedCommits), newer)
+	})
+}
+
+func TestRunOfAVersionThatWasRolledBackDuringACatchUpPublishesNoGapTwice(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		f := interruptCatchUp(t)
+		older := f.launch(t, every(time.Minute, ""), 1)
+		f.stop(t, f.launch(t, upgradedMinutely(), 1))
+		older.commits.Store(1) // publishes only owed occurrences, so the next run stays the same
+		elapse(15 * time.Second)
+		op, err := f.Operator()
+		mustDo(t, err)
+		_, err = op.RunSchedule(t.Context(), operator.ScheduleID{Name: "job", Version: "v2"})
+		mustDo(t, err)
+		f.finish(t, older, f.launch(t, upgradedMinutely(), unlimitedCommits))
+	})
+}

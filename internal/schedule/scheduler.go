@@ -168,16 +168,15 @@ func (r *round) advance(ctx context.Context, d Declaration) (time.Duration, erro
 	return state.Next.Sub(r.Now.Add(state.Ahead)), nil
 }
 
-// rowsOf returns the row of the instance's version, and those of its other versions that are stored.
+// rowsOf returns a row for each version that the instance serves, even if it is not stored yet. An
+// instance of an old version that declares the schedule later then continues from the same state.
 func (r *round) rowsOf(name string) (rows []Row, err error) {
-	for i, version := range r.Versions {
+	for _, version := range r.Versions {
 		row, err := r.Row(Key{version, name})
 		if err != nil {
 			return nil, err
 		}
-		if i == 0 || row.Revision != 0 {
-			rows = append(rows, row)
-		}
+		rows = append(rows, row)
 	}
 	slices.SortFunc(rows, func(a, b Row) int { return cmp.Compare(a.Version, b.Version) }) // the order of the locks
 	return rows, nil
@@ -208,6 +207,7 @@ func (r *round) step(ctx context.Context, d Declaration, rows []Row, state *Stat
 	if !changed && !outdated && !restored {
 		return nil
 	}
+	state.Steps++
 	archived := state.archive(v)
 	state.Seed = cmp.Or(state.Seed, rand.Text())
 	messages := make([]storage.ID, len(due))

@@ -43,6 +43,8 @@ type State struct {
 	Archive Archive `json:"archive,omitzero"`
 	// FirstStart is the earliest known start of an instance. If it is zero, an earlier one is owed nothing.
 	FirstStart time.Time `json:"first_start,omitzero"`
+	// Steps counts the writes of instances. It shows which version's row is ahead while Since stands still.
+	Steps int64 `json:"steps,omitempty"`
 	// Seed is random. It keeps the ids of occurrences apart from those of the same name in other databases.
 	Seed string `json:"seed,omitempty"`
 	// Ahead is how far captest has advanced the schedule's clock beyond that of the database.

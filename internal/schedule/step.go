@@ -181,9 +181,11 @@ func (s *State) appliesFrom(v view) time.Time {
 func merge(rows []Row) State {
 	state := slices.MaxFunc(rows, func(a, b Row) int { return cmp.Compare(a.Revision, b.Revision) }).State
 	for _, row := range rows {
+		if cmp.Or(row.Since.Compare(state.Since), cmp.Compare(row.Steps, state.Steps)) > 0 {
+			state.Gaps, state.Archive, state.Steps = row.Gaps, row.Archive, row.Steps
+		}
 		if row.Since.After(state.Since) {
 			state.Since, state.Next, state.Last, state.LastID = row.Since, time.Time{}, row.Last, row.LastID
-			state.Gaps, state.Archive = row.Gaps, row.Archive
 		}
 		if row.Revision != 0 && row.FirstStart.Before(state.FirstStart) {
 			state.FirstStart = row.FirstStart
