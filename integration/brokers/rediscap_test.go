@@ -208,14 +208,7 @@ func TestRedisWildcardFindsStreamsOfCAP(t *testing.T) {
 func TestRedisClusterWithCAP(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
-	ctx, nodes := t.Context(), redisCluster(t, 2)
-	pipe := nodes[1].client.Pipeline()
-	for slot := 8192; slot < 16384; slot++ {
-		pipe.Do(ctx, "cluster", "setslot", slot, "node", nodes[1].id)
-	}
-	pipe.Do(ctx, "cluster", "bumpepoch")
-	_, err := pipe.Exec(ctx)
-	harness.Must(t, err)
+	ctx, nodes := t.Context(), shardedRedisCluster(t, 2, 2)
 	for _, node := range nodes {
 		testwait.Eventually(t, "both nodes have slots", func() bool { return len(node.client.ClusterSlots(ctx).Val()) == 2 })
 		harness.Must(t, node.client.ACLSetUser(ctx, "app", strings.Fields("on >p "+redisConsumerACL+redisOrderedACL+" +xadd +scan +cluster|slots +command")...).Err())

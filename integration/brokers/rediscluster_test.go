@@ -24,7 +24,14 @@ type redisNode struct {
 }
 
 // redisCluster returns n masters, of which the first has all slots.
-func redisCluster(t *testing.T, n int) (nodes []redisNode) {
+func redisCluster(t *testing.T, n int) []redisNode {
+	t.Helper()
+	return shardedRedisCluster(t, n, 1)
+}
+
+// shardedRedisCluster starts n nodes and divides the slots among the first shards of them.
+// Each node gets its slots before it joins, because gossip can undo a later reassignment.
+func shardedRedisCluster(t *testing.T, n, shards int) (nodes []redisNode) {
 	t.Helper()
 	ctx := t.Context()
 	for i := range n {
@@ -32,8 +39,11 @@ func redisCluster(t *testing.T, n int) (nodes []redisNode) {
 		server := testenv.StartRedis(t, "appendfsync=no", "cluster-enabled=yes", fmt.Sprint("cluster-port=", bus))
 		client := redisClient(t, server.DSN)
 		nodes = append(nodes, redisNode{server, client, client.ClusterMyID(ctx).Val()})
+		if i < shards {
+			const slots = 16384
+			harness.Must(t, client.ClusterAddSlotsRange(ctx, i*slots/shards, (i+1)*slots/shards-1).Err())
+		}
 		if i == 0 {
-			harness.Must(t, client.ClusterAddSlotsRange(ctx, 0, 16383).Err())
 			continue
 		}
 		host, port, _ := strings.Cut(server.Addr, ":")
