@@ -34,6 +34,12 @@ type groupState struct {
 	Handover *handover `json:"handover,omitempty"`
 }
 
+// includes reports whether s records everything that other does.
+func (s *groupState) includes(other *groupState) bool {
+	return s.sameAs(other.streamIdentity) && s.Acked >= other.Acked && s.Checked >= other.Checked &&
+		(s.Handover != nil || other.Handover == nil) && len(broker.Union(s.Patterns, other.Patterns)) == len(s.Patterns)
+}
+
 // group gives access to a group's consumer and state.
 type group struct {
 	*Transport
@@ -240,10 +246,15 @@ func (g *group) checkpoint(ctx context.Context, patterns ...string) error {
 	return g.save(ctx, 0, patterns)
 }
 
-// save is a checkpoint before a number of handled messages are acknowledged.
+var errAlreadySaved = errors.New("another checkpoint has saved the state")
+
+// save is a checkpoint before a number of handled messages are acknowledged. After a conflict, it
+// ends once another checkpoint has saved what its first attempt would have. The position of a busy
+// group is newer at every attempt, so an instance on a slow link might otherwise never finish.
 func (g *group) save(ctx context.Context, handled int, patterns []string) error {
+	var first *groupState
 	err := update(ctx, g.bucket, keyGroup+g.durable, func(state *groupState) error {
-		latest := g.latest.Load()
+		saved, latest := *state, g.latest.Load()
 		if state.StreamID == "" && latest.Handover != nil {
 			*state = *latest
 		}
@@ -256,9 +267,14 @@ func (g *group) save(ctx context.Context, handled int, patterns []string) error 
 			return err
 		}
 		g.latest.Store(state)
+		if first == nil {
+			first = state
+		} else if saved.includes(first) && state.includes(&saved) { // a reset of the position must be written
+			return errAlreadySaved
+		}
 		return nil
 	})
-	if isFull(err) {
+	if isFull(err) || errors.Is(err, errAlreadySaved) {
 		return nil
 	}
 	return err

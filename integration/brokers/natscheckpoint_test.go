@@ -1,0 +1,105 @@
+package brokers
+
+import (
+	"bytes"
+	"encoding/json"
+	"math"
+	"net"
+	"slices"
+	"testing"
+
+	natsgo "github.com/nats-io/nats.go"
+
+	"github.com/capbus/gocap/integration/internal/harness"
+	"github.com/capbus/gocap/transport"
+	"github.com/capbus/gocap/transport/nats"
+)
+
+// bucketGate is a dialer whose connections call it before each write to a key-value bucket.
+type bucketGate func()
+
+func (g bucketGate) Dial(kind, addr string) (net.Conn, error) {
+	conn, err := new(network).Dial(kind, addr)
+	if err != nil {
+		return nil, err
+	}
+	return &bucketGateConn{conn, g}, nil
+}
+
+type bucketGateConn struct {
+	net.Conn
+
+	gate bucketGate
+}
+
+func (c *bucketGateConn) Write(p []byte) (int, error) {
+	if bytes.Contains(p, []byte("PUB $KV.")) {
+		c.gate()
+	}
+	return c.Conn.Write(p)
+}
+
+// An instance on a slow link loses each conditional write to an instance near the server.
+func TestNATSCheckpointEndsWhileAnotherInstanceKeepsSaving(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		topics            []string
+		conflicts, writes int
+	}{
+		"the position is left to the other instance": {[]string{"a"}, math.MaxInt, 1},
+		"a new topic is written until it is saved":   {[]string{"a", "b"}, 3, 4},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			ctx := t.Context()
+			cfg, js := natsConfig(t)
+			cfg.Stream = "shop"
+			near := closing(t, nats.New(cfg))
+			saveAndMoveOn := func() {
+				harness.Must(t, near.Declare(ctx, transport.Source{Group: "g", Topics: []string{"a"}}))
+				send(t, near, "other", "moves the end of the stream")
+			}
+			saveAndMoveOn()
+
+			writing := make(chan chan struct{})
+			cfg.Options = []natsgo.Option{natsgo.SetCustomDialer(bucketGate(func() {
+				proceed := make(chan struct{})
+				select {
+				case writing <- proceed:
+				case <-ctx.Done():
+				}
+				select {
+				case <-proceed:
+				case <-ctx.Done():
+				}
+			}))}
+			far, declared := closing(t, nats.New(cfg)), make(chan error, 1)
+			go func() { declared <- far.Declare(ctx, transport.Source{Group: "g", Topics: c.topics}) }()
+			writes := 0
+			for done := false; !done; {
+				select {
+				case proceed := <-writing:
+					if writes++; writes <= c.conflicts {
+						saveAndMoveOn()
+					}
+					close(proceed)
+				case err := <-declared:
+					harness.Must(t, err)
+					done = true
+				}
+			}
+
+			bucket, err := js.Stream(ctx, "KV_shop_groups")
+			harness.Must(t, err)
+			last, err := bucket.GetLastMsgForSubject(ctx, "$KV.shop_groups.group.>")
+			harness.Must(t, err)
+			var state struct {
+				Patterns []string `json:"patterns"`
+			}
+			harness.Must(t, json.Unmarshal(last.Data, &state))
+			if writes != c.writes || !slices.Equal(state.Patterns, c.topics) {
+				t.Errorf("%d writes saved the topics %q, want %d writes and %q", writes, state.Patterns, c.writes, c.topics)
+			}
+		})
+	}
+}
