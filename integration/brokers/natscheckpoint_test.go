@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	natsgo "github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/transport"
@@ -45,9 +46,11 @@ func TestNATSCheckpointEndsWhileAnotherInstanceKeepsSaving(t *testing.T) {
 	for name, c := range map[string]struct {
 		topics            []string
 		conflicts, writes int
+		pastEnd           bool // the other instance saves a position that the stream does not have
 	}{
-		"the position is left to the other instance": {[]string{"a"}, math.MaxInt, 1},
-		"a new topic is written until it is saved":   {[]string{"a", "b"}, 3, 4},
+		"the position is left to the other instance": {[]string{"a"}, math.MaxInt, 1, false},
+		"a new topic is written until it is saved":   {[]string{"a", "b"}, 3, 4, false},
+		"a reset of the position is written":         {[]string{"a"}, 1, 2, true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -81,6 +84,9 @@ func TestNATSCheckpointEndsWhileAnotherInstanceKeepsSaving(t *testing.T) {
 				case proceed := <-writing:
 					if writes++; writes <= c.conflicts {
 						saveAndMoveOn()
+						if c.pastEnd {
+							savePositionPastEnd(t, js)
+						}
 					}
 					close(proceed)
 				case err := <-declared:
@@ -89,17 +95,34 @@ func TestNATSCheckpointEndsWhileAnotherInstanceKeepsSaving(t *testing.T) {
 				}
 			}
 
-			bucket, err := js.Stream(ctx, "KV_shop_groups")
-			harness.Must(t, err)
-			last, err := bucket.GetLastMsgForSubject(ctx, "$KV.shop_groups.group.>")
-			harness.Must(t, err)
 			var state struct {
 				Patterns []string `json:"patterns"`
 			}
-			harness.Must(t, json.Unmarshal(last.Data, &state))
+			harness.Must(t, json.Unmarshal(savedGroupState(t, js).Data, &state))
 			if writes != c.writes || !slices.Equal(state.Patterns, c.topics) {
 				t.Errorf("%d writes saved the topics %q, want %d writes and %q", writes, state.Patterns, c.writes, c.topics)
 			}
 		})
 	}
+}
+
+func savedGroupState(t *testing.T, js jetstream.JetStream) *jetstream.RawStreamMsg {
+	t.Helper()
+	bucket, err := js.Stream(t.Context(), "KV_shop_groups")
+	harness.Must(t, err)
+	last, err := bucket.GetLastMsgForSubject(t.Context(), "$KV.shop_groups.group.>")
+	harness.Must(t, err)
+	return last
+}
+
+func savePositionPastEnd(t *testing.T, js jetstream.JetStream) {
+	t.Helper()
+	last := savedGroupState(t, js)
+	var state map[string]json.RawMessage
+	harness.Must(t, json.Unmarshal(last.Data, &state))
+	state["acked"] = json.RawMessage("1000")
+	data, err := json.Marshal(state)
+	harness.Must(t, err)
+	_, err = js.Publish(t.Context(), last.Subject, data)
+	harness.Must(t, err)
 }
