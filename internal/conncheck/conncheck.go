@@ -70,11 +70,11 @@ func (p *Pool) Moved() {
 	p.silent.Store(&now)
 }
 
-// Check reports why a connection cannot be used that was idle for so long; ping
-// asks it.
-func (p *Pool) Check(ctx context.Context, idle time.Duration, ping func(context.Context) error) error {
+// Check reports why a connection cannot be used that has been idle since the given time.
+// It calls ping if the connection may be broken.
+func (p *Pool) Check(ctx context.Context, since time.Time, ping func(context.Context) error) error {
 	began := time.Now()
-	since := began.Add(-idle)
+	idle := began.Sub(since)
 	switch {
 	case before(since, p.silent.Load()):
 		return ErrSilent

@@ -32,7 +32,7 @@ func TestCheck(t *testing.T) {
 		check := func(idle time.Duration, ping func(context.Context) error, want error, asks int) {
 			t.Helper()
 			asked = 0
-			if err := p.Check(t.Context(), idle, ping); !errors.Is(err, want) || asked != asks {
+			if err := p.Check(t.Context(), time.Now().Add(-idle), ping); !errors.Is(err, want) || asked != asks {
 				t.Errorf("idle for %s: %v after %d questions, want %v after %d", idle, err, asked, want, asks)
 			}
 		}
@@ -54,7 +54,7 @@ func TestCheck(t *testing.T) {
 
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
-		if err := p.Check(ctx, time.Minute, silent); !errors.Is(err, conncheck.ErrSilent) && !errors.Is(err, context.Canceled) {
+		if err := p.Check(ctx, time.Now().Add(-time.Minute), silent); !errors.Is(err, conncheck.ErrSilent) && !errors.Is(err, context.Canceled) {
 			t.Errorf("with a context that has ended: %v", err)
 		}
 		check(4*time.Second, answer(nil), nil, 0) // that was no silence

@@ -146,7 +146,7 @@ func (c *conn) ResetSession(ctx context.Context) error {
 	if err := c.driverConn.ResetSession(ctx); err != nil {
 		return err
 	}
-	if c.pool.Check(ctx, time.Since(c.returned), c.Ping) != nil {
+	if c.pool.Check(ctx, c.returned, c.Ping) != nil {
 		return driver.ErrBadConn
 	}
 	return nil

@@ -29,8 +29,8 @@ const connectTimeout = 5 * time.Second
 // readOnlyTransaction is what a standby answers to a change.
 const readOnlyTransaction = "25006"
 
-// born is when a connection was opened, among the custom data of pgx.
-const born = "gocap.born"
+// takenAt is when a connection was opened or last taken, among the custom data of pgx.
+const takenAt = "gocap.taken"
 
 // settings are of a session, and make its server ask after 15 s of silence whether
 // the client is still there, and give it up 15 s later; also when what it sends is
@@ -88,7 +88,7 @@ func connector(conn *pgx.ConnConfig, pool *conncheck.Pool) *Connector {
 		return c.parsed.BeforeConnect(ctx, conn)
 	})
 	c.Connector = stdlib.GetConnector(*conn, reload, stdlib.OptionAfterConnect(c.begin), stdlib.OptionShouldPing(func(ctx context.Context, p stdlib.ShouldPingParams) bool {
-		if pool.Check(ctx, idle(p), p.Conn.Ping) == nil {
+		if pool.Check(ctx, markTaken(p.Conn), p.Conn.Ping) == nil {
 			return false
 		}
 		ended, end := context.WithCancel(ctx)
@@ -99,13 +99,13 @@ func connector(conn *pgx.ConnConfig, pool *conncheck.Pool) *Connector {
 	return c
 }
 
-// idle is the time since a connection was last taken. The driver counts from the year 1
-// before it is taken for the second time, as if it had been there before all others.
-func idle(p stdlib.ShouldPingParams) time.Duration {
-	if at, ok := p.Conn.PgConn().CustomData()[born].(time.Time); ok {
-		return min(p.IdleDuration, time.Since(at))
-	}
-	return p.IdleDuration
+// markTaken records that conn is taken now, and returns when it was last taken. A time derived
+// from the driver's IdleDuration would be too late if the goroutine paused in between.
+func markTaken(conn *pgx.Conn) time.Time {
+	data := conn.PgConn().CustomData()
+	last, _ := data[takenAt].(time.Time)
+	data[takenAt] = time.Now()
+	return last
 }
 
 // tracer notifies the pool of statements that have failed.
@@ -147,7 +147,7 @@ func missing(given map[string]string) string {
 // PgBouncer refuses what it does not know; what the server refuses stays as it is. The
 // number of the session reveals a pooler, which gives the client one of its own.
 func (c *Connector) begin(ctx context.Context, conn *pgx.Conn) error {
-	conn.PgConn().CustomData()[born] = time.Now()
+	markTaken(conn)
 	if c.zone != nil {
 		conn.TypeMap().RegisterType(&pgtype.Type{Name: "timestamp", OID: pgtype.TimestampOID, Codec: &pgtype.TimestampCodec{ScanLocation: c.zone}})
 	}
