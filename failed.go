@@ -22,7 +22,7 @@ func (k Kind) String() string {
 	return "subscribe"
 }
 
-// FailedInfo describes a message that has failed permanently.
+// FailedInfo describes a message that has failed permanently. Its body is decrypted if that is possible.
 type FailedInfo struct {
 	Kind              Kind
 	Message           *transport.Message

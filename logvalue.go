@@ -1,6 +1,7 @@
 package gocap
 
 import (
+	"cmp"
 	"fmt"
 	"log/slog"
 )
@@ -19,6 +20,7 @@ func (o Options) LogValue() slog.Value {
 		slog.Bool("Timers", o.Timers),
 		slog.String("TenantHeader", o.TenantHeader),
 		slog.String("Codec", kindOf(o.Codec)),
+		slog.String("Encryption", cmp.Or(string(o.Encryption.Mode()), "none")),
 		slog.Bool("ValidateMessages", o.ValidateMessages),
 		slog.Bool("MapForeign", o.MapForeign != nil),
 		slog.String("Logger", kindOf(o.Logger)),

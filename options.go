@@ -14,6 +14,7 @@ import (
 	"time"
 	"unicode"
 
+	"github.com/capbus/gocap/codec/encryption"
 	"github.com/capbus/gocap/processor"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/subscribe"
@@ -53,8 +54,12 @@ type Options struct {
 	// subscribe.TenantConcurrency and subscribe.TxSafe. Defaults to none.
 	TenantHeader string
 	// Codec encodes and decodes bodies, unless cap.WithCodec or subscribe.Codec
-	// names another one. Defaults to transport.JSON.
+	// names another one. Sagas always use JSON. Defaults to transport.JSON.
 	Codec transport.Codec `ignored:"true"`
+	// Encryption encrypts bodies and the data of sagas before they are stored, and decrypts them for
+	// handlers. Make it with encryption.New, and deploy the readers first; see docs/encryption.md.
+	// Defaults to none.
+	Encryption encryption.Cipher `ignored:"true"`
 	// ValidateMessages calls the method Validate() error of messages that have one. Publish returns
 	// its error. A received message fails like a body that cannot be decoded, as does an empty or
 	// null body for a handler that takes a struct. Defaults to false.
@@ -331,6 +336,7 @@ func (o Options) Validate() error {
 	v.check(validHeaderName(o.TenantHeader), "TenantHeader",
 		fmt.Sprintf("%.40q is not up to %d bytes of UTF-8 without NUL and without white space at its ends", o.TenantHeader, transport.MaxTopicBytes))
 	v.adapter("Codec", o.Codec)
+	v.adapter("Encryption", o.Encryption)
 	v.check(validVersion(o.Version), "Version", fmt.Sprintf("%.40q is not 1 to 20 bytes of letters, digits, '.', '_' and '-'", o.Version))
 	o.checkAlsoVersions(v)
 	v.group("DefaultGroupName", o.DefaultGroupName)

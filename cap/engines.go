@@ -189,7 +189,7 @@ func (b *Bus) assemble(e *engines, subs []subscribe.Subscription) error {
 		MaxBytes: engine.PollBytes(o.MaxInFlightBytes), Locked: o.UseStorageLock, Trace: o.HandleTrace,
 		Settings: consumer.Settings{
 			TenantHeader: o.TenantHeader, Compact: o.KeepOnlyIDsFor > 0, KeepWhole: keepWhole, SpareWorkers: b.spareWorkers,
-			Served: b.monitor.ServedSubscriptions, Now: b.now, CleanStops: b.monitor.CleanStops,
+			Served: b.monitor.ServedSubscriptions, Now: b.now, Decrypter: b.decrypter(), CleanStops: b.monitor.CleanStops,
 		},
 	})
 	if err != nil {
@@ -224,6 +224,7 @@ func (b *Bus) callback(kind gocap.Kind) func(context.Context, *storage.Record, *
 	}
 	return func(ctx context.Context, rec *storage.Record, m *transport.Message) {
 		ctx = tenant.Header(b.opts.TenantHeader).Context(ctx, m.Headers)
+		_ = b.decrypter().Await(ctx, m) // a body that cannot be decrypted is passed as it is stored
 		defer func() {
 			if p := recover(); p != nil {
 				b.opts.Logger.LogAttrs(ctx, slog.LevelError, "failed-threshold callback panicked", slog.String("topic", rec.Topic),

@@ -71,7 +71,8 @@ func PublishMany(ctx context.Context, tx Tx, msgs ...Outgoing) error {
 // *Message, publish its Body in one of these ways.
 //
 // Publish fails for an invalid topic, option or body, with ErrNoTx, *TxTypeError or
-// ErrDuplicate, or with a database error. Only a database error can leave tx unusable.
+// ErrDuplicate, with an error of package encryption, or with a database error.
+// Only a database error can leave tx unusable.
 func (b *Bus) Publish(ctx context.Context, tx Tx, topic string, msg any, opts ...PublishOption) error {
 	return b.PublishMany(ctx, tx, Outgoing{Topic: topic, Msg: msg, Opts: opts})
 }
@@ -108,6 +109,9 @@ func (b *Bus) publish(ctx context.Context, tx Tx, msgs []Outgoing) (err error) {
 	}
 	written, cause := processor.Written{Owner: owner}, causeFrom(ctx)
 	for i, rec := range recs {
+		if err = b.encrypt(ctx, msgs[i].Topic, &drafts[i], rec); err != nil {
+			return messageError(msgs, i, err)
+		}
 		if rec.Headers, err = b.encodeWithCause(&drafts[i], rec.Key, cause); err != nil {
 			return messageError(msgs, i, err)
 		}

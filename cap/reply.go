@@ -5,10 +5,12 @@ import (
 	"errors"
 
 	"github.com/capbus/gocap/internal/consumer/attempt"
+	"github.com/capbus/gocap/internal/envelope"
 )
 
 // reply publishes the reply of the handler that runs with ctx.
 func (b *Bus) reply(ctx context.Context, out attempt.Outgoing) error {
+	ctx = envelope.RequireIf(ctx, envelope.Received(ctx))
 	opts := make([]PublishOption, 0, len(out.Headers)+2)
 	for key, value := range out.Headers {
 		opts = append(opts, WithHeader(key, value))

@@ -7,6 +7,8 @@ import (
 	"strings"
 	"unicode"
 	"unicode/utf8"
+
+	"github.com/capbus/gocap/internal/envelope"
 )
 
 const (
@@ -18,13 +20,17 @@ const (
 
 type body struct {
 	Text              string
-	Format            string // JSON, text or hex
+	Format            string // JSON, text, hex or encrypted
+	KeyID             string // if it is encrypted
 	Size              int
 	Hidden, Truncated bool
 }
 
 // formatBody never decodes JSON values, so numbers keep all their digits.
 func formatBody(b []byte) body {
+	if id := envelope.KeyID(b); id != "" {
+		return body{Format: "encrypted", KeyID: id, Size: len(b)}
+	}
 	head := b[:min(len(b), maxTextBytes)]
 	var indented bytes.Buffer
 	switch {

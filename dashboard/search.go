@@ -18,6 +18,8 @@ type searchPage struct {
 	Names []operator.Name
 	Lists []matchList
 	Next  string
+
+	Encrypted int
 }
 
 // matchList leads to a list of some matches, in which they can be changed together.
@@ -42,7 +44,7 @@ func (d *Dashboard) search(ctx context.Context, r *request) error {
 		unfinished := slices.IndexFunc(found.Messages, func(m operator.Match) bool { return m.State != operator.Succeeded })
 		return r.redirect(messageLink(found.Messages[max(unfinished, 0)].Message))
 	}
-	p := searchPage{Names: found.Names, Next: found.Next}
+	p := searchPage{Names: found.Names, Next: found.Next, Encrypted: found.Encrypted}
 	for _, m := range found.Messages {
 		p.Table.Rows = append(p.Table.Rows, &tableRow{Message: m.Message, Field: m.Field, Preview: m.Excerpt})
 		if l, ok := listOf(m, q.Text); ok && !slices.Contains(p.Lists, l) {
@@ -56,7 +58,7 @@ func (d *Dashboard) search(ctx context.Context, r *request) error {
 // isOneMessage reports whether a search has found the rows of one message by its id, and nothing else.
 func isOneMessage(found operator.Matches) bool {
 	other := func(m operator.Match) bool { return m.Field != operator.FieldID || m.Topic != found.Messages[0].Topic }
-	return len(found.Messages) > 0 && !slices.ContainsFunc(found.Messages, other) && len(found.Names) == 0 && found.Next == ""
+	return len(found.Messages) > 0 && !slices.ContainsFunc(found.Messages, other) && len(found.Names) == 0 && found.Next == "" && found.Encrypted == 0
 }
 
 func listOf(m operator.Match, text string) (_ matchList, ok bool) {

@@ -44,4 +44,6 @@ type Message struct {
 	Headers      map[string]string `json:"headers,omitempty"`
 	HeadersError string            `json:"headers_error,omitempty"`
 	Body         []byte            `json:"body,omitempty"`
+	// EncryptionKeyID is the id of the key if Body is encrypted. encryption.Cipher.Open decrypts it.
+	EncryptionKeyID string `json:"encryption_key_id,omitempty"`
 }

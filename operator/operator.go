@@ -13,6 +13,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/capbus/gocap/internal/envelope"
 	"github.com/capbus/gocap/internal/metadata"
 	"github.com/capbus/gocap/internal/wire"
 	"github.com/capbus/gocap/storage"
@@ -237,7 +238,7 @@ func (o *Operator) messageOf(box Box, r *storage.Row) *Message {
 		Topic: r.Topic, Group: r.Group, Subscriber: r.Subscriber, Key: r.Key,
 		State: r.State(), Attempts: r.Retries, Deaths: r.Takeovers, LastError: r.LastError,
 		AddedAt: r.AddedAt, DueAt: r.Position.DueAt, ExpiresAt: r.ExpiresAt,
-		Owned: r.Owner != 0, OwnerLiving: r.OwnerLiving, Bytes: r.Bytes, Body: r.Body,
+		Owned: r.Owner != 0, OwnerLiving: r.OwnerLiving, Bytes: r.Bytes, Body: r.Body, EncryptionKeyID: envelope.KeyID(r.Body),
 	}
 	if box == Published {
 		m.MessageID = m.ID

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/capbus/gocap/internal/envelope"
 	"github.com/capbus/gocap/transport"
 )
 
@@ -50,6 +51,7 @@ func (o *Operator) Parked(ctx context.Context, group string, limit int) (msgs []
 		msgs = append(msgs, &Message{
 			Service: o.service, MessageID: p.Message.ID, Box: Received.String(), Topic: p.Message.Topic, Group: group, State: Failed,
 			Attempts: p.Attempts, LastError: p.Reason, Headers: p.Message.Headers, Body: p.Message.Body,
+			EncryptionKeyID: envelope.KeyID(p.Message.Body),
 		})
 	}
 	return msgs, total, nil

@@ -67,6 +67,9 @@ type Matches struct {
 	Next string `json:"next,omitempty"`
 	// Failed lists the services that were not searched.
 	Failed []ServiceError `json:"failed,omitempty"`
+	// Encrypted is the number of scanned bodies that could not be searched because they are encrypted.
+	// If it is not 0, more messages may contain the text. Add it up over the pages of a search.
+	Encrypted int `json:"encrypted,omitempty"`
 
 	cursors cursors
 }
@@ -170,6 +173,7 @@ func (m *Matches) add(more Matches) {
 		}
 	}
 	m.Names = append(m.Names, more.Names...)
+	m.Encrypted += more.Encrypted
 	maps.Copy(m.cursors, more.cursors)
 }
 
@@ -181,7 +185,7 @@ type scan struct {
 	match  func(*Message) Match // without a Field if the message does not match
 }
 
-func (q Search) scans(box Box) []scan {
+func (q Search) scans(box Box, encrypted *int) []scan {
 	failing := func(field Field, f Filter) scan {
 		f.Box, f.States = box, []State{Failed, Retrying}
 		return scan{string(field), f, storage.Page{Limit: matchesPerScan}, func(m *Message) Match { return Match{Message: m, Field: field} }}
@@ -207,6 +211,9 @@ func (q Search) scans(box Box) []scan {
 				return Match{}
 			case q.matchesHeaderInOtherCase(m):
 				return Match{Message: m, Field: FieldHeader}
+			case m.EncryptionKeyID != "":
+				*encrypted++
+				return Match{}
 			case q.HideBody != nil && q.HideBody(m):
 				return Match{}
 			}
@@ -257,11 +264,12 @@ func (o *Operator) searchText(ctx context.Context, q Search, after cursors) (all
 	places, continued := after[o.service]
 	var found [2][]Match
 	var errs [2]error
+	var encrypted [2]int
 	next := [2]map[string]int64{{}, {}}
 	var boxes sync.WaitGroup
 	for i, box := range []Box{Received, Published} {
 		boxes.Go(func() {
-			for _, s := range q.scans(box) {
+			for _, s := range q.scans(box, &encrypted[i]) {
 				name := box.String() + "." + s.name
 				if s.page.After = places[name]; errs[i] != nil || continued && s.page.After == 0 {
 					continue
@@ -280,6 +288,7 @@ func (o *Operator) searchText(ctx context.Context, q Search, after cursors) (all
 	}
 	boxes.Wait()
 	maps.Copy(next[0], next[1])
+	all.Encrypted = encrypted[0] + encrypted[1]
 	all.Messages, all.cursors = slices.Concat(all.Messages, found[0], found[1]), cursors{o.service: next[0]}
 	return all, cmp.Or(err, errs[0], errs[1])
 }

@@ -44,7 +44,8 @@ func (s session) deleteRepaired(ctx context.Context, sub extension.Subscription)
 	failed := storage.Filter{Box: storage.Inbox, Group: sub.Group, Subscriber: sub.Name, States: []storage.State{storage.StateFailed}}
 	op, _ := storage.As[storage.Operator](s.bus.Options().Storage)
 	return s.eachReceived(ctx, failed, func(row *storage.Row) error {
-		c, err := decodeData[command](row.Body)
+		body, _ := s.bodyOf(ctx, row) // without its key, the row stays until a later round
+		c, err := decodeData[command](body)
 		if err != nil || s.check(c) != nil || !c.mustSucceed() || c.Op == opResolve {
 			return nil // it is no command that a repair settles
 		}

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/codec/encryption"
+	"github.com/capbus/gocap/internal/envelope"
 	"github.com/capbus/gocap/internal/extension"
 	"github.com/capbus/gocap/internal/handlercall"
 	"github.com/capbus/gocap/internal/tenant"
@@ -116,7 +118,7 @@ func (d *driver[D]) notify(ctx context.Context, r reply) error {
 		return err
 	}
 	state, err := d.def.Get(ctx, d.bus, r.ID)
-	if errors.Is(err, ErrOtherDefinition) { // the state has all but the data
+	if errors.Is(err, ErrOtherDefinition) || encryption.IsPermanent(err) { // the state has all but the data
 		err = nil
 	}
 	if err != nil || state.Status != NeedsAttention || d.def.OnAttention == nil {
@@ -135,6 +137,7 @@ func (d *driver[D]) signal(ctx context.Context, tx storage.Tx, r reply) error {
 	awaits := step >= 0 && d.def.Steps[step].Action.awaits
 	switch version := sagastate.Version(saga.Definition); {
 	case version != d.def.version() && saga.EndedAt.IsZero():
+		ctx = envelope.RequireIf(ctx, d.def.encrypted(d.bus))
 		return d.bus.Publish(withTenantOf(ctx, d.bus, saga.Trace), tx.Value(), sagastate.ReplyTopic(d.def.Name, version), r, publishOptions(saga.Run, saga.Trace)...)
 	case !awaits:
 		return subscribe.Reject(fmt.Errorf("saga %s %s has no step %.100q that awaits a signal", d.def.Name, d.def.version(), r.Step))
@@ -166,7 +169,7 @@ func (d *driver[D]) replyFailed(ctx context.Context, m *transport.Message, cause
 	if err != nil || !signal && (r.validate() != nil || step < 0 || r.Outcome != sagastate.Succeeded) {
 		return
 	}
-	session{d.bus, d.store, m}.report(ctx, func(ctx context.Context, tx storage.Tx) error {
+	d.handling(ctx, m).report(ctx, func(ctx context.Context, tx storage.Tx) error {
 		if !signal {
 			return d.change(ctx, tx, r.ID, r.Run, func(t *transition[D]) bool { return t.unusableReply(step, r, cause) })
 		}
@@ -208,6 +211,9 @@ func (d *driver[D]) apply(ctx context.Context, tx storage.Tx, saga *sagastate.Sa
 		return err
 	}
 	t := d.def.newTransition(d.bus, saga)
+	if t.unreadable = convertValues(ctx, saga, sagaRow(d.bus, saga).open); t.unreadable != nil && !encryption.IsPermanent(t.unreadable) {
+		return t.unreadable
+	}
 	if repaired := t.applyRepairs(); !event(t) && !repaired {
 		return nil
 	}
@@ -216,7 +222,7 @@ func (d *driver[D]) apply(ctx context.Context, tx storage.Tx, saga *sagastate.Sa
 }
 
 func (d *driver[D]) save(ctx context.Context, tx storage.Tx, t *transition[D]) error {
-	record, err := t.saga.Record()
+	record, err := t.record(ctx, d.bus)
 	if err != nil {
 		return err
 	}
@@ -249,7 +255,13 @@ func (t *transition[D]) publish(ctx context.Context, bus *cap.Bus, tx cap.Tx) er
 	for i := range t.out {
 		t.out[i].Opts = append(publishOptions(s.Run, s.Trace), t.out[i].Opts...)
 	}
-	return bus.PublishMany(ctx, tx, t.out...)
+	err := bus.PublishMany(envelope.RequireIf(ctx, t.def.encrypted(bus)), tx, t.out...)
+	if errors.Is(err, encryption.ErrKeyDestroyed) && t.unreadable != nil { // an operator must still be able to end the saga
+		bus.Options().Logger.LogAttrs(ctx, slog.LevelError, "saga sends no messages, because its key was destroyed",
+			slog.String("saga", s.Name), slog.String("id", s.ID), tenant.Attr(tenant.From(ctx)))
+		return nil
+	}
+	return err
 }
 
 // finalState leaves out what would keep the message from being published, and so the

@@ -72,12 +72,17 @@ func (c command) markerKey() storage.SagaKey {
 	return sagamarker.Key(c.Run, c.Step)
 }
 
-func (m marker) record(c command) (storage.SagaRecord, error) {
+func (s session) markerRecord(ctx context.Context, c command, m marker) (record storage.SagaRecord, err error) {
+	if s.encrypts {
+		if m.Result, err = s.markerRow(c).seal(ctx, c.Step, m.Result); err != nil {
+			return record, err
+		}
+	}
 	return sagamarker.Marker(m).Record(c.markerKey())
 }
 
 func (s session) insertMarker(ctx context.Context, tx storage.Tx, c command, m marker) (inserted bool, err error) {
-	record, err := m.record(c)
+	record, err := s.markerRecord(ctx, c, m)
 	if err == nil {
 		inserted, err = s.store.InsertSaga(ctx, tx.Value(), record)
 	}
@@ -85,7 +90,7 @@ func (s session) insertMarker(ctx context.Context, tx storage.Tx, c command, m m
 }
 
 func (s session) updateMarker(ctx context.Context, tx storage.Tx, c command, m marker) error {
-	record, err := m.record(c)
+	record, err := s.markerRecord(ctx, c, m)
 	if err != nil {
 		return err
 	}
@@ -103,7 +108,8 @@ func (s session) lockMarker(ctx context.Context, tx storage.Tx, c command) (m ma
 	if err := json.Unmarshal(content, &m); err != nil {
 		return m, fmt.Errorf("saga: the marker %s is damaged: %w", c.markerKey().ID, err)
 	}
-	return m, nil
+	m.Result, err = s.markerRow(c).open(ctx, c.Step, m.Result)
+	return m, err
 }
 
 const mayHaveRun = "may have run already"

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/internal/clip"
+	"github.com/capbus/gocap/internal/envelope"
 	"github.com/capbus/gocap/internal/handlercall"
 	"github.com/capbus/gocap/internal/tenant"
 	"github.com/capbus/gocap/saga/sagastate"
@@ -174,9 +175,7 @@ func (p *participant[P]) run(ctx context.Context, s session, tx storage.Tx, c co
 }
 
 func (p *participant[P]) Failed(ctx context.Context, rec *storage.Record, m *transport.Message) {
-	s := sessionOf(ctx)
-	s.message = m
-	s.commandFailed(ctx, rec.LastError)
+	sessionOf(ctx).handling(ctx, m).commandFailed(ctx, rec.LastError)
 	wake(p.repaired) // another command may have succeeded
 }
 
@@ -221,6 +220,7 @@ func (s session) refuse(ctx context.Context, c command, reason string) error {
 }
 
 func (s session) reply(ctx context.Context, tx storage.Tx, c command, r reply) error {
+	ctx = envelope.RequireIf(ctx, s.encrypts)
 	r.Reason = shorten(r.Reason, maxPayload(s.bus, nil))
 	return s.bus.Publish(withTenantOf(ctx, s.bus, s.message.Headers), tx.Value(), c.ReplyTo, r, publishOptions(c.Run, traceHeaders(s.message.Headers))...)
 }

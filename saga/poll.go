@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/codec/encryption"
 	"github.com/capbus/gocap/internal/extension"
 	"github.com/capbus/gocap/internal/ratelog"
 	"github.com/capbus/gocap/saga/sagastate"
@@ -71,7 +72,7 @@ func (d *driver[D]) poll(ctx context.Context, replies extension.Subscription, wa
 		bounded, cancel := context.WithTimeout(ctx, storageTimeout)
 		defer cancel()
 		probe := d.def.probe(time.Now())
-		probe.Opts = append(publishOptions(needsProbe.Run, needsProbe.Trace), probe.Opts...)
+		probe.Opts = append(publishOptions(needsProbe.Run, probeHeaders(d.bus, needsProbe)), probe.Opts...)
 		warn("", d.bus.PublishMany(bounded, cap.NoTx, probe))
 	}
 	return waiting
@@ -108,7 +109,11 @@ func (d *driver[D]) unread(ctx context.Context, replies extension.Subscription) 
 		TopicPrefix: strings.TrimSuffix(replies.Topic, d.def.version()), // a signal may be addressed to another version
 	}
 	return ids, d.eachReceived(ctx, pending, func(row *storage.Row) error {
-		r, err := decodeData[Info](row.Body)
+		body, err := d.bodyOf(ctx, row)
+		if err != nil && !encryption.IsPermanent(err) {
+			return err // it may be the reply to any saga
+		}
+		r, err := decodeData[Info](body)
 		own := row.Topic == replies.Topic && (row.Subscriber == replies.Name || row.Subscriber == "")
 		if err == nil && (own && r.Op != opAttention || r.Op == opSignal) {
 			ids[r.ID] = true

@@ -53,7 +53,7 @@ type State[D any] struct {
 var errNilBus = errors.New("the bus is nil")
 
 // Get reads the committed state of a saga. It fails with ErrNotFound, or with
-// ErrOtherDefinition and a State without Data.
+// ErrOtherDefinition or an error of package encryption, and a State without Data.
 func (d Definition[D]) Get(ctx context.Context, bus *cap.Bus, id string) (State[D], error) {
 	state, err := d.get(ctx, bus, id)
 	if err != nil {
@@ -84,7 +84,10 @@ func (d Definition[D]) get(ctx context.Context, bus *cap.Bus, id string) (State[
 			return state, otherDefinition(s, identity)
 		}
 	}
-	state.Data, err = decodeData[D](s.Data)
+	data, err := sagaRow(bus, s).open(ctx, "", s.Data)
+	if err == nil {
+		state.Data, err = decodeData[D](data)
+	}
 	return state, err
 }
 

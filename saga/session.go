@@ -6,10 +6,13 @@ import (
 	"errors"
 	"log/slog"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/codec/encryption"
 	"github.com/capbus/gocap/internal/backoff"
+	"github.com/capbus/gocap/internal/envelope"
 	"github.com/capbus/gocap/internal/ratelog"
 	"github.com/capbus/gocap/internal/tenant"
 	"github.com/capbus/gocap/internal/wire"
@@ -36,13 +39,24 @@ type session struct {
 	bus     *cap.Bus
 	store   sagastate.Store
 	message *cap.Message // that is being handled, or nil
+	// encrypts means that a participant's reply and result are encrypted.
+	encrypts bool
 }
 
 func sessionOf(ctx context.Context) session {
 	bus := cap.BusFromContext(ctx)
 	store, _ := storeOf(bus) // table.Prepare has checked it
 	info, _ := cap.InfoFromContext(ctx)
-	return session{bus, store, info.Message}
+	return session{bus: bus, store: store}.handling(ctx, info.Message)
+}
+
+// handling returns the session for a message, which may be nil.
+func (s session) handling(ctx context.Context, m *cap.Message) session {
+	if s.message = m; m != nil {
+		o := s.bus.Options()
+		s.encrypts = o.Encryption.Encrypts() && (envelope.Received(ctx) || o.Encryption.Covers(strings.TrimPrefix(m.Topic, o.TopicNamePrefix+".")))
+	}
+	return s
 }
 
 func (s session) inTx(ctx context.Context, f func(context.Context, storage.Tx) error) error {
@@ -73,7 +87,7 @@ func (withoutValues) Value(any) any { return nil }
 const reportAttempts = 5
 
 // report runs the transaction that reports a permanent failure. It waits for a storage
-// that is unavailable. If it gives up, the saga's deadline applies.
+// or a key source that is unavailable. If it gives up, the saga's deadline applies.
 func (s session) report(ctx context.Context, f func(context.Context, storage.Tx) error) {
 	ctx = withTenantOf(withoutValues{ctx}, s.bus, s.message.Headers) //nolint:contextcheck // it wraps ctx
 	o, wait := s.bus.Options(), backoff.Backoff{Min: 100 * time.Millisecond, Max: 5 * time.Second}
@@ -84,7 +98,7 @@ func (s session) report(ctx context.Context, f func(context.Context, storage.Tx)
 			return
 		}
 		check, cancel := context.WithTimeout(ctx, storageTimeout)
-		if o.Storage.Check(check) == nil {
+		if o.Storage.Check(check) == nil && !errors.Is(err, encryption.ErrUnavailable) {
 			failures++
 		}
 		cancel()
@@ -133,5 +147,9 @@ func maxPayload(bus *cap.Bus, headers map[string]string) int {
 			limit = min(limit, transportLimit-wire.Size(headers))
 		}
 	}
-	return max(limit/2, limit-envelopeBytes)
+	reserve := envelopeBytes
+	if o.Encryption.Encrypts() {
+		reserve += 2*encryption.MaxKeyID + len(headers[o.TenantHeader]) // also enough for the other fields and the tag
+	}
+	return max(limit/2, limit-reserve)
 }

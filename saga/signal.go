@@ -7,6 +7,7 @@ import (
 	"reflect"
 
 	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/internal/envelope"
 	"github.com/capbus/gocap/internal/jsonbody"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/transport"
@@ -40,7 +41,7 @@ func (d Definition[D]) signal(ctx context.Context, bus *cap.Bus, tx cap.Tx, id, 
 		return err
 	}
 	signal := reply{Info: Info{Saga: d.Name, ID: id, Step: step, Op: opSignal}, Result: encoded}
-	return bus.Publish(ctx, tx, d.replyTopic(), signal, cap.WithCodec(transport.JSON))
+	return bus.Publish(envelope.RequireIf(ctx, d.encrypted(bus)), tx, d.replyTopic(), signal, cap.WithCodec(transport.JSON))
 }
 
 // Abort makes a saga compensate, and does nothing if it does so already. It fails with

@@ -100,7 +100,7 @@ func (d Definition[D]) start(ctx context.Context, bus *cap.Bus, tx cap.Tx, id st
 	if t.advance(); t.newlyStuck {
 		return false, errors.New(s.Problem())
 	}
-	record, err := s.Record()
+	record, err := t.record(ctx, bus)
 	if err != nil {
 		return false, err
 	}

@@ -20,6 +20,7 @@ type transition[D any] struct {
 	saga       *sagastate.Saga
 	now        time.Time
 	maxPayload int
+	unreadable error // why the data can never be decrypted, or nil
 
 	out                       []cap.Outgoing
 	newlyStuck, newlyFinished bool
@@ -283,6 +284,9 @@ func (t *transition[D]) withData(f func(*D) error) (err error) {
 			err = fmt.Errorf("panic: %v", p)
 		}
 	}()
+	if t.unreadable != nil {
+		return t.unreadable
+	}
 	data, err := decodeData[D](t.saga.Data)
 	if err != nil {
 		return err

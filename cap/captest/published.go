@@ -47,7 +47,14 @@ func Published[T any](tb testing.TB, bus *cap.Bus, topic string) []T {
 
 func published(tb testing.TB, bus *cap.Bus, topic string) []*operator.Message {
 	tb.Helper()
-	return list(tb, bus, operator.Filter{Box: operator.Published, Topic: topic}, true)
+	rows := list(tb, bus, operator.Filter{Box: operator.Published, Topic: topic}, true)
+	for _, r := range rows {
+		var err error
+		if r.Body, err = bus.Options().Encryption.Open(context.WithoutCancel(tb.Context()), &cap.Message{ID: r.MessageID, Body: r.Body}, ""); err != nil {
+			tb.Fatalf("captest: message %s of topic %q: %v", r.MessageID, topic, err)
+		}
+	}
+	return rows
 }
 
 // list reads all messages that match.

@@ -66,7 +66,7 @@ func table() []row {
 		// transport could reach storage through them.
 		{pkg: "internal/*", ours: []string{"internal/*", "internal/jsonbody"}},
 		{pkg: "internal/extension", ours: []string{"storage", "transport"}},
-		{pkg: "internal/payload", ours: []string{"transport", "codec/cloudevent", "internal/*", "internal/jsonbody"}},
+		{pkg: "internal/payload", ours: []string{"transport", "codec/cloudevent", "codec/encryption", "internal/*", "internal/jsonbody"}},
 		{pkg: leaktest, mods: []string{modGoleak}},
 		{pkg: "internal/nativetx", mods: []string{modGorm}},
 		{pkg: "internal/pgpool", ours: []string{"internal/*"}, mods: []string{"*"}},
@@ -79,7 +79,7 @@ func table() []row {
 		{pkg: "internal/limit", ours: []string{"storage", "internal/*"}},
 		{pkg: faultstore, ours: []string{"storage"}, testOurs: []string{"storage/memstore"}},
 		{pkg: "internal/simulation", testOurs: []string{
-			"cap", "subscribe", "saga", "operator", "idempotency", "idempotency/memtracker",
+			"cap", "subscribe", "saga", "operator", "idempotency", "idempotency/memtracker", "codec/encryption",
 			"storage", "storage/memstore", "transport", "transport/memqueue", faultstore, "internal/*",
 		}},
 
@@ -120,8 +120,8 @@ func table() []row {
 
 		{
 			pkg:      "dashboard",
-			ours:     []string{".", "cap", "operator", "storage", "saga/sagastate"},
-			testOurs: []string{"subscribe", "internal/faultstore", "storage/memstore", "transport/memqueue"},
+			ours:     []string{".", "cap", "operator", "storage", "saga/sagastate", "internal/*"},
+			testOurs: []string{"codec/encryption", "subscribe", "internal/faultstore", "storage/memstore", "transport/memqueue"},
 			files:    []fileRow{{names: []string{"fx.go", "fx_test.go"}, mods: []string{modFx}}},
 		},
 
@@ -154,6 +154,7 @@ func table() []row {
 		{pkg: "cap/caphealth", ours: []string{"cap"}},
 
 		{pkg: "codec/cloudevent", ours: []string{"transport", "internal/jsonbody"}},
+		{pkg: "codec/encryption", ours: []string{"transport", "internal/*"}},
 		// Codecs with a library of their own. No other package links them.
 		{pkg: "codec/*", ours: []string{"transport", "codec/*", "internal/*", "internal/jsonbody"}, mods: []string{"*"}},
 
@@ -183,7 +184,7 @@ func table() []row {
 func engine(pkg string, more ...string) row {
 	return row{
 		pkg:      pkg,
-		ours:     append(more, "transport", "storage", "internal/*", "internal/engine", "internal/extension", "internal/limit", "internal/jsonbody", "internal/payload", "codec/cloudevent"),
+		ours:     append(more, "transport", "storage", "internal/*", "internal/engine", "internal/extension", "internal/limit", "internal/jsonbody", "internal/payload", "codec/cloudevent", "codec/encryption"),
 		testOurs: []string{"storage/memstore", "transport/memqueue", faultstore},
 	}
 }
@@ -213,7 +214,7 @@ func adapter(pkg, suite string, mods ...string) row {
 }
 
 func library() []string {
-	return []string{"transport", "storage", "subscribe", "processor", "internal/*", "internal/engine", "internal/consumer", "internal/consumer/attempt", "internal/unroutable", "internal/extension", "internal/payload", "codec/cloudevent"}
+	return []string{"transport", "storage", "subscribe", "processor", "internal/*", "internal/engine", "internal/consumer", "internal/consumer/attempt", "internal/unroutable", "internal/extension", "internal/payload", "codec/cloudevent", "codec/encryption"}
 }
 
 // bare lists the rows whose packages, tests included, reach no module of others

@@ -231,6 +231,11 @@ func (a *app) printContent(m *operator.Message) {
 		a.linef("  %s: %s", name, m.Headers[name])
 	}
 	a.linef("Body (%s)", plural(len(m.Body), "byte"))
+	if m.EncryptionKeyID != "" {
+		a.linef("  encrypted with key %s", m.EncryptionKeyID)
+		a.linef("")
+		return
+	}
 	shown := m.Body[:min(len(m.Body), maxShownBody)]
 	text := string(shown)
 	var indented bytes.Buffer

@@ -9,6 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/capbus/gocap/internal/envelope"
 	"github.com/capbus/gocap/operator"
 	"github.com/capbus/gocap/saga/sagastate"
 )
@@ -82,6 +83,8 @@ func (a *app) showSaga(ctx context.Context, db database, args []string) error {
 	data := string(s.Data)
 	if s.Erased {
 		data = "(erased)"
+	} else if id := envelope.KeyID(s.Data); id != "" {
+		data = "encrypted with key " + id
 	}
 	summary := table{{"Status", string(s.Status)}, {"Cause", s.Reason}, {"Run", s.Run}, {"Definition", s.Definition}, {"Data", data}}
 	if s.Aborted != "" && s.Reason == "" {

@@ -11,6 +11,7 @@ import (
 	"github.com/capbus/gocap/operator"
 	"github.com/capbus/gocap/saga/sagastate"
 	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/transport"
 )
 
 func (d doctor) checkSagas(ctx context.Context) (findings []finding, err error) {
@@ -126,6 +127,10 @@ func (d doctor) checkSagaCommands(ctx context.Context) (findings []finding, err 
 	if err != nil {
 		return nil, err
 	}
+	if slices.ContainsFunc(listing.Messages, isEncryptedCommand) {
+		findings = append(findings, warning("encrypted saga commands have failed permanently, so their sagas may need attention",
+			"On their coordinator's database, run: gocap saga causes"))
+	}
 	for _, m := range listing.Messages {
 		var c sagaCommand
 		if json.Unmarshal(m.Body, &c) != nil || !c.blocksSaga() || slices.Contains(findings, c.finding()) {
@@ -137,4 +142,9 @@ func (d doctor) checkSagaCommands(ctx context.Context) (findings []finding, err 
 		findings = append(findings, c.finding())
 	}
 	return findings, nil
+}
+
+// isEncryptedCommand goes by the name of the type that package saga publishes.
+func isEncryptedCommand(m *operator.Message) bool {
+	return m.EncryptionKeyID != "" && m.Headers[transport.HeaderType] == "command"
 }

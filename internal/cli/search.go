@@ -57,6 +57,9 @@ func (a *app) printMatches(found operator.Matches) error {
 	if found.Next != "" {
 		defer a.notef("Older messages were not searched. To continue, add: --after %s", shellQuote(found.Next))
 	}
+	if found.Encrypted > 0 {
+		defer a.notef("Encrypted bodies that were not searched: %d. They may contain the text; search by id, key or header instead.", found.Encrypted)
+	}
 	if len(found.Messages) == 0 {
 		a.notef("No message matches.")
 		return nil

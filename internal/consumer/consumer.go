@@ -13,6 +13,7 @@ import (
 	"github.com/capbus/gocap/internal/consumer/attempt"
 	"github.com/capbus/gocap/internal/consumer/identity"
 	"github.com/capbus/gocap/internal/engine"
+	"github.com/capbus/gocap/internal/payload"
 	"github.com/capbus/gocap/internal/ratelog"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/transport"
@@ -58,6 +59,8 @@ type Settings struct {
 	KeepWhole time.Duration
 	// Served returns the subscriptions of the running instances that handle rows of a version.
 	Served func(ctx context.Context, version string) ([]storage.Lane, error)
+	// Decrypter decrypts bodies for handlers.
+	Decrypter *payload.Decrypter
 	// Now returns the time by which messages expire.
 	Now func() time.Time
 	// CleanStops returns the recent clean stops of instances.
@@ -100,6 +103,7 @@ type queueKey struct{ group, subscriber string }
 
 // New returns a Consumer that is idle until Run.
 func New(cfg Config) *Consumer {
+	cfg.Decrypter = cmp.Or(cfg.Decrypter, &payload.Decrypter{})
 	cfg.addFailureHandlers()
 	c := &Consumer{
 		cfg: cfg, store: featuresOf(cfg.Storage), queues: map[queueKey]*route{},

@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 
+	"github.com/capbus/gocap/internal/envelope"
 	"github.com/capbus/gocap/internal/extension"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/transport"
@@ -26,10 +27,10 @@ func (cfg *Config) addFailureHandlers() {
 	if len(handlers) == 0 {
 		return
 	}
-	application, withBus := cfg.Callback, cfg.Context
+	application, withBus, decrypter := cfg.Callback, cfg.Context, cfg.Decrypter
 	cfg.Callback = func(ctx context.Context, rec *storage.Record, m *transport.Message) {
-		if h := handlers[queueKey{rec.Group, rec.Subscriber}]; h != nil {
-			h.Failed(withBus(ctx), rec, m)
+		if h := handlers[queueKey{rec.Group, rec.Subscriber}]; h != nil && decrypter.Await(ctx, m) == nil {
+			h.Failed(envelope.WithReceived(withBus(ctx), rec.Body), rec, m)
 		}
 		if application != nil {
 			application(ctx, rec, m)

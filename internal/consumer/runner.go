@@ -16,7 +16,7 @@ func (c *Consumer) attemptConfig() attempt.Config {
 	a := attempt.Config{
 		Executor: c.executor, Slots: attempt.NewTxSlots(cfg.Storage, cfg.TxHold), Log: cfg.Log, Advice: cfg.Advice,
 		Settler: c.store.settler, Isolator: c.store.isolator, Expirer: c.store.expirer,
-		Context: cfg.Context, CheckReply: c.checkReply, Reply: cfg.Reply, Now: cfg.Now,
+		Context: cfg.Context, CheckReply: c.checkReply, Reply: cfg.Reply, Now: cfg.Now, Decrypter: cfg.Decrypter,
 		TenantHeader: cfg.TenantHeader, Compact: cfg.Compact, KeepDone: cfg.KeepDone, RetryUndecodableFor: cfg.RetryUndecodableFor,
 	}
 	if a.Now == nil {

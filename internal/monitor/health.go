@@ -230,6 +230,8 @@ func (m *Monitor) judge(h *gocap.Health) {
 	reason(!h.Running && !publishes, "the bus is not running")
 	reason(h.Storage != "", "storage: %s", h.Storage)
 	reason(h.Transport != "", "transport: %s", h.Transport)
+	keys := errText(m.Options.Encryption.Outage())
+	reason(keys != "", "%s", keys)
 	reason(h.Waiting != "" && h.Storage == "", "the backlog could not be read: %s", h.Waiting)
 	h.Reasons = append(h.Reasons, progressReasons(h)...)
 	for what, e := range map[string]gocap.EngineHealth{"sending": h.Sending, "handling": h.Handling} {

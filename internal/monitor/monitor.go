@@ -49,6 +49,7 @@ type Engines struct {
 	Unroutable        *unroutable.Tracker
 	Consumer          *consumer.Consumer
 	Extensions        []extension.Extension
+	KeyOutage         func() error
 	// Resumed is called when an operator has resumed a group.
 	Resumed func()
 	// DelaySends makes sends wait. It is called only before the engines run.

@@ -301,6 +301,9 @@ func (r *Reporter) problems() []string {
 	h := gocap.Health{Stalls: r.e.stalledStages(r.stallAfter, r.self.Version)}
 	r.e.health(&h)
 	reasons := append(progressReasons(&h), r.audited().Losses...)
+	if err := r.e.KeyOutage(); err != nil {
+		reasons = append(reasons, errText(err))
+	}
 	slices.Sort(reasons)
 	return reasons[:min(len(reasons), maxReported)]
 }

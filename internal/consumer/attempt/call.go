@@ -8,6 +8,7 @@ import (
 	"runtime/debug"
 
 	"github.com/capbus/gocap/internal/engine"
+	"github.com/capbus/gocap/internal/envelope"
 	"github.com/capbus/gocap/internal/safeerr"
 	"github.com/capbus/gocap/internal/tenant"
 	"github.com/capbus/gocap/transport"
@@ -24,7 +25,7 @@ func (rt *Runner) withBus(ctx context.Context) context.Context {
 // handling builds the context for one message and calls the trace hook. done receives the
 // handler's result.
 func (rt *Runner) handling(ctx context.Context, r *engine.Row, info Info) (hctx context.Context, done func(err error)) {
-	ctx = tenant.Header(rt.cfg.TenantHeader).Context(ctx, info.Message.Headers)
+	ctx = tenant.Header(rt.cfg.TenantHeader).Context(envelope.WithReceived(ctx, r.Body), info.Message.Headers)
 	return rt.cfg.Hooks.handle(rt.withReply(contextWithInfo(ctx, info), r, info.Message), rt.cfg.Log, info)
 }
 

@@ -4,6 +4,8 @@ import (
 	"errors"
 	"fmt"
 	"time"
+
+	"github.com/capbus/gocap/codec/encryption"
 )
 
 // control is an error with which a handler rejects, delays or snoozes its message.
@@ -13,6 +15,7 @@ type control struct {
 	err  error
 
 	undecodable bool // a rejection that another release may not share
+	outage      bool // a snooze that is stored and logged with its error
 }
 
 const (
@@ -47,11 +50,20 @@ func RetryAfter(d time.Duration, err error) error {
 // Snooze implements subscribe.Snooze.
 func Snooze(d time.Duration) error { return &control{verb: snooze, wait: max(0, d)} }
 
-// asControl finds the control value in a handler's error, if there is one.
+// keyAgain is the wait of a message while the key source is unavailable.
+const keyAgain = 5 * time.Second
+
+// asControl finds the control value in a handler's error, if there is one. The errors of encryption
+// imply one.
 func asControl(err error) *control {
 	var c *control
-	if errors.As(err, &c) {
+	switch {
+	case errors.As(err, &c):
 		return c
+	case errors.Is(err, encryption.ErrUnavailable):
+		return &control{verb: snooze, wait: keyAgain, err: err, outage: true}
+	case encryption.IsPermanent(err):
+		return &control{verb: reject, err: err}
 	}
 	return nil
 }

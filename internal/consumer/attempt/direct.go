@@ -15,6 +15,7 @@ import (
 func (rt *Runner) CallDirect(work, receiver context.Context, r *engine.Row, m *transport.Message, finish func(context.Context, error)) {
 	ctx, cancel, timeout := rt.context(work, receiver)
 	defer cancel(nil)
+	unreadable := rt.cfg.Decrypter.Decrypt(ctx, m)
 	hctx, done := rt.handling(rt.withBus(storage.ContextWithTx(timeout.show(ctx), rt.noInbox)), r, infoOf(r, m))
 	err := errGoexit
 	defer func() {
@@ -25,7 +26,9 @@ func (rt *Runner) CallDirect(work, receiver context.Context, r *engine.Row, m *t
 		err = Reject(errors.New(r.Fault))
 		return
 	}
-	err = rt.call(hctx, m)
+	if err = unreadable; err == nil {
+		err = rt.call(hctx, m)
+	}
 }
 
 func (rt *Runner) noInbox() (storage.Tx, error) {

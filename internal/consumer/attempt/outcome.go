@@ -105,6 +105,8 @@ func (rt *Runner) outcome(r *engine.Row, err error) storage.Outcome {
 		return rt.Policy.Failed(r.Record, err.Error(), false, -1)
 	case how.undecodable && left > 0:
 		return storage.Outcome{ID: r.ID, Kind: storage.Retry, After: min(left, decodeAgain), Error: err.Error()}
+	case how.outage:
+		return storage.Outcome{ID: r.ID, Kind: storage.Retry, After: how.wait, Error: err.Error()}
 	case how.verb == reject:
 		return rt.Policy.Failed(r.Record, err.Error(), true, -1)
 	case how.verb == retryAfter:

@@ -13,6 +13,7 @@ import (
 	"github.com/capbus/gocap/internal/engine"
 	"github.com/capbus/gocap/internal/extension"
 	"github.com/capbus/gocap/internal/limit"
+	"github.com/capbus/gocap/internal/payload"
 	"github.com/capbus/gocap/internal/ratelog"
 	"github.com/capbus/gocap/storage"
 )
@@ -27,6 +28,8 @@ type Config struct {
 	Log      *ratelog.Logger
 	Advice   *advice.Notes
 	Hooks    Hooks
+
+	Decrypter *payload.Decrypter
 
 	// These are nil if the storage does not implement them.
 	Settler  storage.BatchSettler

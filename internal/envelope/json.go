@@ -1,0 +1,19 @@
+package envelope
+
+import (
+	"bytes"
+	"encoding/base64"
+	"encoding/json"
+)
+
+// ToJSON returns an envelope as a JSON string in base64. That begins with a slash, which is escaped
+// here but by no encoder of Go, so the application's own strings cannot be mistaken for it.
+func ToJSON(body []byte) json.RawMessage {
+	return append(base64.StdEncoding.AppendEncode([]byte(`"\`), body), '"')
+}
+
+// FromJSON reverses ToJSON. It returns false for any other value.
+func FromJSON(value json.RawMessage) (body []byte, ok bool) {
+	ok = bytes.HasPrefix(value, []byte(`"\/`)) && json.Unmarshal(value, &body) == nil && Is(body)
+	return body, ok
+}
