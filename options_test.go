@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap"
+	"github.com/capbus/gocap/codec/encryption"
 	"github.com/capbus/gocap/processor"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/subscribe"
@@ -31,6 +32,12 @@ type someTransport struct {
 	Password string
 }
 
+type someKeys struct {
+	encryption.KeySource
+
+	Password string
+}
+
 type someCodec struct{ Password string }
 
 func (someCodec) Encode(any) ([]byte, error) { return nil, nil }
@@ -43,7 +50,7 @@ func zeroIsDefault() []string {
 		"Storage", "Transport", // required
 		"Subscriptions", "Middleware", "TenantHeader", "OptionalTopics", "AlsoVersions", "GroupNamePrefix", "TopicNamePrefix", "RetryBackoff", "FailedThresholdCallback",
 		"UseStorageLock", "SendTrace", "HandleTrace", "AllowUnroutable", "HandlerTimeout", "RetryUndecodableFor", "KeepOnlyIDsFor", "SkipMigrations",
-		"ValidateMessages", "MapForeign", "Schedules", "Timers",
+		"ValidateMessages", "MapForeign", "Schedules", "Timers", "Encryption",
 	}
 }
 
@@ -59,6 +66,7 @@ func filled(t *testing.T) gocap.Options {
 		Codec:                   &someCodec{Password: secret},
 		Logger:                  slog.New(slog.DiscardHandler),
 		Schedules:               []gocap.Schedule{{Name: "nightly", Payload: secret}},
+		Encryption:              encryption.New(encryption.Config{Keys: someKeys{Password: secret}}),
 		AlsoVersions:            []string{"v0"},
 		OptionalTopics:          []string{"*.drafted"},
 		AllowedReplyTopics:      []string{"quote.*"},

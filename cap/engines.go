@@ -15,6 +15,7 @@ import (
 	"github.com/capbus/gocap/internal/consumer"
 	"github.com/capbus/gocap/internal/engine"
 	"github.com/capbus/gocap/internal/extension"
+	"github.com/capbus/gocap/internal/fanout"
 	"github.com/capbus/gocap/internal/monitor"
 	"github.com/capbus/gocap/internal/schedule"
 	"github.com/capbus/gocap/internal/tenant"
@@ -49,6 +50,8 @@ type engines struct {
 	migrateTenants         func(context.Context) // may be nil
 	collector              *processor.Collector
 	extensions             []extension.Extension
+	replies                *fanout.Replies // nil without replyRoutes
+	replyRoutes            []consumer.Route
 	extensionLoops         []func(context.Context)
 	scheduler              *schedule.Scheduler // may be nil
 	reporter               *monitor.Reporter
@@ -189,7 +192,7 @@ func (b *Bus) assemble(e *engines, subs []subscribe.Subscription) error {
 		MaxBytes: engine.PollBytes(o.MaxInFlightBytes), Locked: o.UseStorageLock, Trace: o.HandleTrace,
 		Settings: consumer.Settings{
 			TenantHeader: o.TenantHeader, Compact: o.KeepOnlyIDsFor > 0, KeepWhole: keepWhole, SpareWorkers: b.spareWorkers,
-			Served: b.monitor.ServedSubscriptions, Now: b.now, Decrypter: b.decrypter(), CleanStops: b.monitor.CleanStops,
+			Served: b.monitor.ServedSubscriptions, Now: b.now, PollInterval: o.PollInterval, Decrypter: b.decrypter(), CleanStops: b.monitor.CleanStops,
 		},
 	})
 	if err != nil {

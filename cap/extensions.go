@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/capbus/gocap/internal/extension"
+	"github.com/capbus/gocap/internal/fanout"
 )
 
 // BusFromContext returns the bus whose handler runs with ctx, or nil outside a handler.
@@ -16,6 +17,9 @@ func BusFromContext(ctx context.Context) *Bus {
 func (b *Bus) prepareExtensions(ctx context.Context, e *engines) error {
 	for _, rt := range e.consumer.Routes() {
 		for _, x := range rt.Extensions {
+			if replies, ok := x.(*fanout.Replies); ok {
+				e.replies, e.replyRoutes = replies, append(e.replyRoutes, rt)
+			}
 			if slices.Contains(e.extensions, x) {
 				continue
 			}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 
+	"github.com/capbus/gocap/internal/fanout"
 	"github.com/capbus/gocap/storage"
 )
 
@@ -59,4 +60,21 @@ func (b *Bus) leftoverRetry(ctx context.Context) error {
 		}
 		page.After = l.Next
 	}
+}
+
+// FlushBroadcasts runs this instance's subscribe.Broadcast handlers for the messages that are waiting for its
+// next poll, and returns when they are done or ctx ends. Package captest uses it. A handler must not call it.
+func (b *Bus) FlushBroadcasts(ctx context.Context) error {
+	e := b.engines.Load()
+	if e == nil {
+		return fmt.Errorf("cap: flush broadcasts: %w", ErrNotRunning)
+	}
+	for _, x := range e.extensions {
+		if broadcast, ok := x.(*fanout.Broadcast); ok {
+			if err := broadcast.Sync(ctx); err != nil {
+				return fmt.Errorf("cap: flush broadcasts: %w", err)
+			}
+		}
+	}
+	return nil
 }

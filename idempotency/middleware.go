@@ -42,6 +42,9 @@ func Middleware(t Tracker, key KeyFunc) subscribe.Middleware {
 	}
 	return func(next subscribe.Handler) subscribe.Handler {
 		return subscribe.HandlerFunc(func(ctx context.Context, m *transport.Message) error {
+			if handlercall.IsBroadcast(ctx) { // a shared tracker would let only one instance run it
+				return next.Handle(ctx, m)
+			}
 			k, err := key(ctx, m)
 			if err != nil {
 				return err

@@ -23,7 +23,7 @@ type simNode interface {
 
 func simSession(bus *cap.Bus, m *cap.Message) session {
 	store, _ := storeOf(bus)
-	return session{bus, store, m}
+	return session{bus: bus, store: store, message: m}
 }
 
 func simSubscription(topic string) extension.Subscription {

@@ -37,3 +37,14 @@ type EntryQuery struct {
 	Before string // only names below this one; empty for all
 	Limit  int    // at least 1
 }
+
+// MaxEntryNames is the most names in one call of FindEntries.
+const MaxEntryNames = 1024
+
+// EntryFinder is optional on a Storage with Metadata. Without it, each caller that waits for a reply
+// costs a statement in every poll.
+type EntryFinder interface {
+	// FindEntries returns the unexpired entries of a kind that have one of the names, in any order.
+	// There are 1 to MaxEntryNames names, all different.
+	FindEntries(ctx context.Context, kind string, names []string) ([]Entry, error)
+}

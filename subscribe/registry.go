@@ -71,7 +71,7 @@ func duplicates(subs []Subscription) error {
 	seen := map[key]Subscription{}
 	var errs []error
 	for _, s := range subs {
-		k := key{s.group, s.key()}
+		k := key{s.ownGroup(), s.key()}
 		if first, ok := seen[k]; ok {
 			errs = append(errs, fmt.Errorf("subscription %s is already registered: %s; give one of them another subscribe.Group or subscribe.Name", s, first))
 			continue

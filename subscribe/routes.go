@@ -28,7 +28,7 @@ func (c *ConsumerConfig) routes() ([]consumer.Route, error) {
 			errs = append(errs, fmt.Errorf("subscription %s has no group, and Options.DefaultGroupName is not set and cannot be derived from the main package; use subscribe.Group", s))
 			continue
 		}
-		s.group = consumer.WithPrefix(c.GroupPrefix, s.group)
+		s.group = consumer.WithPrefix(c.GroupPrefix, s.ownGroup())
 		s.name = s.key()
 		s.topic = consumer.WithPrefix(c.TopicPrefix, s.topic)
 		errs = append(errs, s.Validate(), c.checkQueue(s), c.checkStorage(s), c.checkTenants(s))
@@ -59,7 +59,7 @@ func (c *ConsumerConfig) routes() ([]consumer.Route, error) {
 			Breaker: s.breaker, TenantConcurrency: s.tenantConcurrency,
 		}
 	}
-	return routes, errors.Join(errs...)
+	return routes, errors.Join(append(errs, c.addFanout(full, routes))...)
 }
 
 // checkQueue returns what the transport cannot do for a subscription.

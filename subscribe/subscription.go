@@ -47,6 +47,9 @@ type Subscription struct {
 	extensions         []extension.Extension
 	replies            bool
 	retry              *transport.BrokerRetry // nil: the group has an inbox
+	awaited            bool                   // made with Replies
+	missed             func(context.Context)  // set by Broadcast
+	created            time.Time              // of that option
 	errs               []error                // of options
 }
 
@@ -218,7 +221,7 @@ func (s Subscription) Validate() error {
 	} else if err := transport.CheckPattern(s.topic); err != nil {
 		errs = append(errs, err)
 	}
-	if err := s.checkRetry(); err != nil {
+	if err := errors.Join(s.checkRetry(), s.checkFanout()); err != nil {
 		errs = append(errs, err)
 	}
 	if s.hold && !s.ordered {

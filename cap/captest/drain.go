@@ -2,6 +2,7 @@ package captest
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strings"
 	"testing"
@@ -17,7 +18,7 @@ const (
 	drainStep = 100 * time.Millisecond
 )
 
-// Drain waits until every due message is sent and handled, including those that
+// Drain waits until every due message is sent and handled, including broadcasts and those that
 // handlers and schedules publish. It does not wait for delayed, retrying or unroutable messages, or
 // those behind them or behind a held message with the same key: Advance lets time pass, and
 // RequireHandled reports failures.
@@ -35,6 +36,7 @@ func drain(tb testing.TB, bus *cap.Bus, take func(testing.TB, *cap.Bus) snapshot
 	wait := time.Millisecond
 	last := take(tb, bus)
 	for {
+		flushBroadcasts(tb, bus, deadline)
 		now := take(tb, bus)
 		// Two equal snapshots are needed: a single one may miss a message that is moving between the
 		// outbox and the inbox.
@@ -50,6 +52,15 @@ func drain(tb testing.TB, bus *cap.Bus, take func(testing.TB, *cap.Bus) snapshot
 		last = now
 		<-time.After(wait)
 		wait = min(2*wait, drainStep)
+	}
+}
+
+func flushBroadcasts(tb testing.TB, bus *cap.Bus, deadline time.Time) {
+	tb.Helper()
+	ctx, cancel := context.WithDeadline(context.WithoutCancel(tb.Context()), deadline.Add(time.Second))
+	defer cancel()
+	if err := bus.FlushBroadcasts(ctx); err != nil && !errors.Is(err, cap.ErrNotRunning) {
+		tb.Fatalf("captest: %v", err)
 	}
 }
 

@@ -16,16 +16,20 @@ import (
 // one cache of keys. It is safe for concurrent use, and printing it shows no key.
 type Cipher struct {
 	mode   Mode
-	topics []string
 	err    error
-	keys   func() *cache // a closure, which no printer or encoder can look into
+	shared *shared // nil in the zero value
+}
+
+type shared struct {
+	topics []string
+	cache  func() *cache // a closure, which no printer or encoder can look into
 }
 
 // New returns a Cipher without calling the key source. cap.New reports an invalid Config.
 func New(cfg Config) Cipher {
 	cfg.Mode, cfg.CacheTime = cmp.Or(cfg.Mode, Encrypt), cmp.Or(cfg.CacheTime, 5*time.Minute)
 	keys := &cache{source: cfg.Keys, ttl: cfg.CacheTime, entries: map[keyName]*cacheEntry{}}
-	return Cipher{mode: cfg.Mode, topics: slices.Clone(cfg.Topics), err: cfg.validate(), keys: func() *cache { return keys }}
+	return Cipher{mode: cfg.Mode, err: cfg.validate(), shared: &shared{slices.Clone(cfg.Topics), func() *cache { return keys }}}
 }
 
 // Validate returns every problem of the Config.
@@ -39,24 +43,24 @@ func (c Cipher) Encrypts() bool { return c.mode == Encrypt || c.mode == RefusePl
 
 // Covers reports whether a bus encrypts the messages of a topic, given without Options.TopicNamePrefix.
 func (c Cipher) Covers(topic string) bool {
-	return c.Encrypts() && (len(c.topics) == 0 || slices.ContainsFunc(c.topics, func(pattern string) bool { return transport.Match(pattern, topic) }))
+	return c.Encrypts() && (len(c.shared.topics) == 0 || slices.ContainsFunc(c.shared.topics, func(pattern string) bool { return transport.Match(pattern, topic) }))
 }
 
 // Outage returns an ErrUnavailable of the last 30 seconds, unless that key has been fetched since. It does
 // not call the key source.
 func (c Cipher) Outage() error {
-	if c.keys == nil {
+	if c.shared == nil {
 		return nil
 	}
-	return c.keys().outage()
+	return c.shared.cache().outage()
 }
 
 var errNoKeys = fmt.Errorf("%w, because Options.Encryption is not set", ErrUnknownKey)
 
 func (c Cipher) key(ctx context.Context, name keyName) (fetched, error) {
 	f := fetched{err: cmp.Or(c.err, errNoKeys)}
-	if c.keys != nil && c.err == nil {
-		f = c.keys().get(ctx, name)
+	if c.shared != nil && c.err == nil {
+		f = c.shared.cache().get(ctx, name)
 	}
 	if f.err != nil {
 		return f, name.wrap(f.err)

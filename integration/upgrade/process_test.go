@@ -49,7 +49,7 @@ func (r release) databases() []string {
 func TestMain(m *testing.M) {
 	if os.Getenv(service.ConfigVariable) == "" {
 		leaktest.Main(m)
-	} else if err := service.Run(context.Background(), format4.New()); err != nil {
+	} else if err := service.Run(context.Background(), encrypting{format4.New()}); err != nil {
 		log.Fatal(err)
 	}
 }

@@ -71,6 +71,8 @@ func TestUpgrade(t *testing.T) {
 				bothWays(database+"/global concurrency", 3, deployOn(database), testGlobalConcurrency)
 				bothWays(database+"/signals", 3, deployOn(database), testSignals)
 			}
+			run("postgres/encryption rollout", 4, deployOn("postgres"), testEncryptionRollout)
+			run("postgres/encryption before its readers", 4, deployOn("postgres"), testEncryptionBeforeItsReaders)
 			bothWays("postgres/import", 3, deployOn("postgres"), testImport)
 			run("mongodb/collections", 3, deployOn("mongodb"), testCollections)
 			bothWays("mongodb/chunked bodies", 3, deployOn("mongodb"), testChunkedDocuments)

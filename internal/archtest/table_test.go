@@ -89,10 +89,13 @@ func table() []row {
 		engine("internal/consumer/identity"),
 		engine("internal/consumer/attempt", "internal/consumer/identity"),
 		engine("internal/consumer", "internal/consumer/admission", "internal/consumer/attempt", "internal/consumer/identity").withTests("subscribe", "processor"), // its external tests wire it as a bus does
-		engine("subscribe", "internal/consumer", "internal/consumer/attempt"),
+		engine("internal/fanout", "internal/consumer/attempt", "internal/consumer/identity"),
+		engine("subscribe", "internal/fanout", "internal/consumer", "internal/consumer/attempt"),
 		engine("processor", "internal/unroutable"),
 		{pkg: "internal/unroutable", ours: []string{"storage", "transport", "internal/engine"}},
 		{pkg: "subscribe/internal/bustest", testOurs: []string{"cap", "cap/captest", "subscribe", "storage", "transport", "storage/memstore", "transport/memqueue"}},
+
+		{pkg: "cap/internal/bustest", testOurs: []string{"*"}},
 
 		// What people do to messages, on the storage alone.
 		{pkg: "internal/metadata", ours: []string{"storage", "internal/*"}},
@@ -108,7 +111,7 @@ func table() []row {
 			// driver is downloaded by every user's go mod tidy (348 MB instead of
 			// 19 MB, measured with SQLite).
 			pkg:      "cap",
-			ours:     append([]string{".", "operator", "internal/metadata", "internal/schedule", "internal/calendar", "internal/monitor"}, library()...),
+			ours:     append([]string{".", "operator", "internal/metadata", "internal/schedule", "internal/calendar", "internal/monitor", "internal/fanout", "internal/consumer/identity"}, library()...),
 			testOurs: []string{"storage/memstore", "transport/memqueue", faultstore},
 			files:    []fileRow{{names: []string{"fx.go", "fx_adapter.go", "*fx*_test.go"}, mods: []string{modFx}}},
 		},

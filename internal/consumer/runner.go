@@ -48,6 +48,11 @@ func (c *Consumer) checkReply(topic string) error {
 func (rt *route) addRunner() {
 	shared := attempt.Shared{Limiters: rt.limiters, Circuit: rt.breaker, Running: rt.running, Committing: rt.committing}
 	rt.runner = attempt.NewRunner(&rt.group.c.attempts, rt.Route, rt, shared)
+	for _, x := range rt.Extensions {
+		if caller, ok := x.(attempt.Caller); ok {
+			caller.UseRunner(rt.runner)
+		}
+	}
 }
 
 func (rt *route) batchSize() int            { return rt.runner.BatchSize() }

@@ -44,6 +44,7 @@ type Hooks struct {
 	Subscribers     func(ctx context.Context, version, group string) ([]string, error)
 	PutEntry        func(ctx context.Context, e storage.Entry, ttl time.Duration) error
 	DeleteEntry     func(ctx context.Context, kind, name string) error
+	FindEntries     func(ctx context.Context, kind string, names []string) ([]storage.Entry, error)
 	Entries         func(ctx context.Context, q storage.EntryQuery) ([]storage.Entry, error)
 	SettleBatch     func(ctx context.Context, tx storage.Tx, m storage.Member, outcomes []storage.Outcome) error
 	CancelDelayed   func(ctx context.Context, tx any, id storage.ID) (bool, error)

@@ -30,6 +30,7 @@ const (
 	Replayer
 	SubscriberLister
 	Metadata
+	EntryFinder
 	SagaStore
 	ScheduleStore
 	Advancer
@@ -48,7 +49,7 @@ const (
 	// AllOptional leaves only what every storage must implement.
 	AllOptional = ofStorage | ofMember | ofWriter
 
-	ofStorage = ScheduleStore | Advancer | TimerFinder | Compactor | TenantMigrator | TenantSearcher |
+	ofStorage = EntryFinder | ScheduleStore | Advancer | TimerFinder | Compactor | TenantMigrator | TenantSearcher |
 		Migrator | TxLimiter | TxExpirer | Locker | Isolator | BatchSettler | Auditor | Inspector | InstanceLister | Operator | Searcher | Controller | Replayer | SubscriberLister | Metadata | SagaStore | Canceler
 	ofMember = Glancer | Sharer | TenantPoller
 	ofWriter = EndNotifier | EndProber | EndLearner
@@ -72,6 +73,7 @@ var optionalTypes = sync.OnceValue(func() map[Interfaces]reflect.Type { //nolint
 		Replayer:         reflect.TypeFor[storage.Replayer](),
 		SubscriberLister: reflect.TypeFor[storage.SubscriberLister](),
 		Metadata:         reflect.TypeFor[storage.Metadata](),
+		EntryFinder:      reflect.TypeFor[storage.EntryFinder](),
 		SagaStore:        reflect.TypeFor[storage.SagaStore](),
 		ScheduleStore:    reflect.TypeFor[storage.ScheduleStore](),
 		Advancer:         reflect.TypeFor[storage.Advancer](),
@@ -107,7 +109,7 @@ func implemented(v any) Interfaces {
 		has[storage.Isolator](v, Isolator) | has[storage.BatchSettler](v, BatchSettler) | has[storage.Auditor](v, Auditor) |
 		has[storage.Inspector](v, Inspector) | has[storage.InstanceLister](v, InstanceLister) | has[storage.Operator](v, Operator) |
 		has[storage.Searcher](v, Searcher) | has[storage.SubscriberLister](v, SubscriberLister) | has[storage.Metadata](v, Metadata) |
-		has[storage.SagaStore](v, SagaStore) | has[storage.Glancer](v, Glancer) | has[storage.Sharer](v, Sharer) |
+		has[storage.EntryFinder](v, EntryFinder) | has[storage.SagaStore](v, SagaStore) | has[storage.Glancer](v, Glancer) | has[storage.Sharer](v, Sharer) |
 		has[storage.TenantPoller](v, TenantPoller) | has[storage.TenantMigrator](v, TenantMigrator) | has[storage.TenantSearcher](v, TenantSearcher) |
 		has[storage.TxExpirer](v, TxExpirer) | has[storage.Controller](v, Controller) | has[storage.Replayer](v, Replayer) | has[storage.Canceler](v, Canceler) |
 		has[storage.ScheduleStore](v, ScheduleStore) | has[storage.Advancer](v, Advancer) | has[storage.TimerFinder](v, TimerFinder) |

@@ -226,6 +226,16 @@ func (s *store) DeleteEntry(ctx context.Context, kind, name string) error {
 	return as[storage.Metadata](s.inner).DeleteEntry(ctx, kind, name)
 }
 
+func (s *store) FindEntries(ctx context.Context, kind string, names []string) ([]storage.Entry, error) {
+	if err := s.hooks.before(ctx, Call{Method: "FindEntries"}); err != nil {
+		return nil, err
+	}
+	if hook := s.hooks.FindEntries; hook != nil {
+		return hook(ctx, kind, names)
+	}
+	return as[storage.EntryFinder](s.inner).FindEntries(ctx, kind, names)
+}
+
 func (s *store) Entries(ctx context.Context, q storage.EntryQuery) ([]storage.Entry, error) {
 	if err := s.hooks.before(ctx, Call{Method: "Entries"}); err != nil {
 		return nil, err

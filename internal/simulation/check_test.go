@@ -26,6 +26,7 @@ func (w *world) check(ctx context.Context, finished bool) {
 	w.checkOutbox()
 	w.checkSagas(ctx)
 	w.checkTicks()
+	w.checkEncryption()
 	w.checkTimers()
 	for _, d := range w.deliveries {
 		if pub := w.publications[d.msg.number]; pub.committed && !pub.cancelled {

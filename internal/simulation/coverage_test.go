@@ -15,7 +15,11 @@ func TestEverySubscriptionOptionIsDrawn(t *testing.T) {
 	t.Parallel()
 	drawn := map[string]bool{}
 	for seed := range uint64(defaultSeeds) {
-		for _, s := range drawScenario(seed + 1).subscriptions {
+		sc := drawScenario(seed + 1)
+		if sc.fanout {
+			drawn["Broadcast"] = true // It excludes most other options, so it has a subscription of its own.
+		}
+		for _, s := range sc.subscriptions {
 			for _, o := range s.options {
 				drawn[o.name] = true
 			}

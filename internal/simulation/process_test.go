@@ -38,8 +38,10 @@ type process struct {
 	ended       time.Duration
 	owners      []int64 // its owner IDs
 	failedCalls []failedCall
-	instant     time.Duration // of its latest database call
-	callsAtOnce int           // at that instant
+	broadcasts  []time.Duration // when those that it has handled were published
+	missedAt    time.Duration   // when it was last told of missed ones
+	instant     time.Duration   // of its latest database call
+	callsAtOnce int             // at that instant
 }
 
 // supervise runs the processes of an instance, one after another.
@@ -135,6 +137,13 @@ func (p *process) options() cap.Options {
 	}
 	if change := p.releases[p.instance].change; p.changes && change != removed {
 		opts.Subscriptions = append(opts.Subscriptions, p.changingSubscription(change))
+	}
+	if p.encrypts {
+		opts.Encryption = p.cipher(p.keyOutage)
+		opts.Subscriptions = append(opts.Subscriptions, p.outageSubscription())
+	}
+	if p.fanout {
+		opts.Subscriptions = append(opts.Subscriptions, p.fanoutSubscriptions()...)
 	}
 	if p.longJobs {
 		opts.Subscriptions = append(opts.Subscriptions, p.jobSubscriptions()...)

@@ -22,7 +22,7 @@ func (w *world) recordSend(m *transport.Message) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if m.Topic == resultTopic {
-		index, err := strconv.Atoi(strings.TrimSpace(string(m.Body)))
+		index, err := strconv.Atoi(strings.TrimSpace(w.plaintext(m.ID, m.Body)))
 		w.expectNoError("decode a result", err)
 		w.deliveries[index].results[m.ID] = true
 		w.checkResult(w.deliveries[index], m)

@@ -54,6 +54,8 @@ type settings struct {
 	schedules         bool          // and timers
 	lifetime          time.Duration // of every third message
 	longJobs          bool
+	encrypts          bool
+	fanout            bool // replies that are waited for, and broadcasts
 }
 
 type handlerKind string
@@ -144,6 +146,12 @@ func drawScenario(seed uint64) *scenario {
 		sc.drawLongJobs(d)
 	}
 	sc.lifetime = oneOf(d, 0, 0, 0, 0, 200*time.Millisecond, 3*time.Second)
+	if d.percent(25) {
+		sc.drawEncryption()
+	}
+	if d.percent(15) {
+		sc.drawFanout(d)
+	}
 	return sc
 }
 

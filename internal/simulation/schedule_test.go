@@ -74,7 +74,7 @@ func (p *process) updateTimer(ctx context.Context, u *timerUpdate, rollsBack boo
 func (w *world) checkTimers() {
 	stored := map[string]bool{}
 	for _, r := range w.store.Records(storage.Outbox) {
-		stored[string(r.Body)] = true
+		stored[w.plaintext(r.ID.String(), r.Body)] = true
 	}
 	for i, u := range w.timerUpdates {
 		if !u.committed && stored[u.body] {

@@ -32,7 +32,9 @@ type world struct {
 	releases       []release  // by instance
 	databaseFaults []*databaseFault
 	closing        bool
-	changedAt      time.Duration // when the rollout of drawChange ended; 0 before that
+	afterKeyOutage string          // what the handler of outageTopic has got
+	announced      []time.Duration // when the broadcasts were published
+	changedAt      time.Duration   // when the rollout of drawChange ended; 0 before that
 }
 
 // simulate runs a scenario in the caller's synctest bubble.
@@ -69,6 +71,7 @@ func simulate(ctx context.Context, sc *scenario, r *report) {
 	finished := w.awaitEnd(ctx)
 	w.locked(func() { w.check(ctx, finished) })
 	if finished {
+		w.checkBroadcasts()
 		w.checkHealth(ctx)
 	}
 }

@@ -37,14 +37,26 @@ func (s *Store) DeleteEntry(ctx context.Context, kind, name string) error {
 }
 
 // Entries implements storage.Metadata.
-func (s *Store) Entries(ctx context.Context, q storage.EntryQuery) (found []storage.Entry, err error) {
+func (s *Store) Entries(ctx context.Context, q storage.EntryQuery) ([]storage.Entry, error) {
 	if s.err != nil {
 		return nil, s.err
 	}
+	return s.readEntries(ctx, q.Kind, s.metadataSQL().List(q))
+}
+
+// FindEntries implements storage.EntryFinder.
+func (s *Store) FindEntries(ctx context.Context, kind string, names []string) ([]storage.Entry, error) {
+	if s.err != nil || len(names) == 0 {
+		return nil, s.err
+	}
+	return s.readEntries(ctx, kind, s.metadataSQL().Find(kind, names))
+}
+
+func (s *Store) readEntries(ctx context.Context, kind string, q dialect.Query) (found []storage.Entry, err error) {
 	err = s.retryTransient(ctx, func() error {
 		found = nil
-		return s.metadataSQL().List(q).Each(ctx, s.reader, func(rows *sql.Rows) error {
-			e := storage.Entry{Kind: q.Kind}
+		return q.Each(ctx, s.reader, func(rows *sql.Rows) error {
+			e := storage.Entry{Kind: kind}
 			err := rows.Scan(&e.Name, &e.Value)
 			found = append(found, e)
 			return err

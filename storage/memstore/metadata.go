@@ -63,3 +63,18 @@ func (s *Store) Entries(ctx context.Context, q storage.EntryQuery) ([]storage.En
 	slices.SortFunc(found, func(a, b storage.Entry) int { return cmp.Compare(b.Name, a.Name) })
 	return found[:min(len(found), q.Limit)], nil
 }
+
+// FindEntries implements storage.EntryFinder.
+func (s *Store) FindEntries(ctx context.Context, kind string, names []string) (found []storage.Entry, err error) {
+	if err := ctx.Err(); err != nil {
+		return nil, err
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, name := range names {
+		if e, ok := s.entries[entryKey{kind, name}]; ok && !e.expired(s.now()) {
+			found = append(found, storage.Entry{Kind: kind, Name: name, Value: bytes.Clone(e.value)})
+		}
+	}
+	return found, nil
+}

@@ -59,18 +59,29 @@ func (s *Store) Entries(ctx context.Context, q storage.EntryQuery) ([]storage.En
 		if q.Limit < 1 {
 			return nil, errLimit
 		}
-		now, err := s.now(ctx)
-		if err != nil {
-			return nil, err
-		}
 		ids := under(toText(q.Kind))
 		if q.Before != "" {
 			ids["$lt"] = entryID(q.Kind, q.Before)
 		}
-		found, err := find[entry](ctx, s.metadata, bson.M{"_id": ids, "expires": bson.M{"$not": bson.M{"$lte": now}}},
-			byID().SetSort(fields("-_id")).SetLimit(int64(q.Limit)))
-		return mapped(found, func(e *entry) storage.Entry {
-			return storage.Entry{Kind: q.Kind, Name: strings.TrimPrefix(fromText(e.ID), q.Kind+separator), Value: e.Value}
-		}), metadataError(err)
+		return s.readEntries(ctx, q.Kind, ids, q.Limit)
 	})
+}
+
+// FindEntries implements storage.EntryFinder.
+func (s *Store) FindEntries(ctx context.Context, kind string, names []string) ([]storage.Entry, error) {
+	return call(ctx, s, "read metadata", func(ctx context.Context) ([]storage.Entry, error) {
+		return s.readEntries(ctx, kind, bson.M{"$in": mapped(names, func(name string) string { return entryID(kind, name) })}, len(names))
+	})
+}
+
+func (s *Store) readEntries(ctx context.Context, kind string, ids bson.M, limit int) ([]storage.Entry, error) {
+	now, err := s.now(ctx)
+	if err != nil {
+		return nil, err
+	}
+	found, err := find[entry](ctx, s.metadata, bson.M{"_id": ids, "expires": bson.M{"$not": bson.M{"$lte": now}}},
+		byID().SetSort(fields("-_id")).SetLimit(int64(limit)))
+	return mapped(found, func(e *entry) storage.Entry {
+		return storage.Entry{Kind: kind, Name: strings.TrimPrefix(fromText(e.ID), kind+separator), Value: e.Value}
+	}), metadataError(err)
 }

@@ -2,6 +2,7 @@ package storagetest
 
 import (
 	"slices"
+	"strconv"
 	"time"
 
 	"github.com/capbus/gocap/storage"
@@ -39,11 +40,34 @@ func metadataEntries(e *env) {
 	}
 	want := []string{"订单=\x00\xff", "a=new", "A=upper"}
 	e.eventually("only the unexpired entries are listed", func() bool { return slices.Equal(read("", 10), want) })
+	findEntries(e, want[:2])
 	e.purge(storage.Inbox, 10)
 	if got := read("", 10); !slices.Equal(got, want) {
 		e.Errorf("after a purge: %q, want %q", got, want)
 	}
 	if got := read("订单", 1); !slices.Equal(got, want[1:2]) {
 		e.Errorf("the second page is %q, want %q", got, want[1:2])
+	}
+}
+
+func findEntries(e *env, want []string) {
+	finder, ok := storage.As[storage.EntryFinder](e.store)
+	if !ok {
+		return
+	}
+	names := []string{"b", "deleted", "expired", "订单", "a"}
+	for _, size := range []int{len(names), storage.MaxEntryNames} {
+		for len(names) < size {
+			names = append(names, strconv.Itoa(len(names)))
+		}
+		entries, err := finder.FindEntries(e.op(), e.version, names)
+		e.must(err, "find entries")
+		var got []string
+		for _, entry := range entries {
+			got = append(got, entry.Name+"="+string(entry.Value))
+		}
+		if slices.Sort(got); !slices.Equal(got, slices.Sorted(slices.Values(want))) {
+			e.Errorf("FindEntries with %d names: %q, want %q", size, got, want)
+		}
 	}
 }

@@ -15,6 +15,7 @@ import (
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/cap/capotel"
+	"github.com/capbus/gocap/codec/encryption"
 	"github.com/capbus/gocap/processor"
 	"github.com/capbus/gocap/subscribe"
 )
@@ -52,6 +53,7 @@ func otelOverhead(o options) []scenario {
 type otelWork struct {
 	perTx    int  // messages
 	business bool // it also inserts an order, as in the stage "whole"
+	cipher   encryption.Cipher
 }
 
 // addFixedTraceparent shows what carrying a W3C header costs without any instrumentation.
@@ -81,7 +83,7 @@ func otelBus(w otelWork, instrument func(context.Context, *site, *cap.Bus) error
 			handled.Load().add(1)
 			return nil
 		}))
-		o.DefaultGroupName = s.group()
+		o.DefaultGroupName, o.Encryption = s.group(), w.cipher
 		bus, err := cap.New(o)
 		if err == nil {
 			err = instrument(ctx, s, bus)

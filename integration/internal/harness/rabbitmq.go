@@ -38,7 +38,7 @@ func NewRabbit(t *testing.T) *Rabbit {
 	t.Cleanup(func() {
 		Must(t, r.Close())
 		r.WithChannel(t, func(ch *amqp091.Channel) {
-			for _, group := range []string{"effects", "handled", "retried", "g", "other", "third"} {
+			for _, group := range []string{"effects", "handled", "retried", "g", "g.replies", "g.broadcast", "other", "third"} {
 				for _, suffix := range []string{"", ".retry", ".dlq"} {
 					_, err := ch.QueueDelete(r.Queue(group)+suffix, false, false, false)
 					Must(t, err)

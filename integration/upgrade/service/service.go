@@ -45,6 +45,8 @@ type Config struct {
 	Scheduled      bool // the instance declares a daily schedule
 	TenantHeader   string
 	KeepOnlyIDsFor time.Duration
+
+	Encryption string // the mode; releases up to 0.4.0 ignore it
 }
 
 // Command is a request on standard input. Each gets a Reply on standard output.

@@ -97,6 +97,12 @@ func (a *attempt) end() {
 }
 
 func (a *attempt) call() {
+	if announce := a.rt.Announce; announce != nil {
+		m := a.nextMember()
+		a.called.Store(true)
+		m.err = announce(a.work, m.task.Record)
+		return
+	}
 	a.watch.start(a)
 	defer a.watch.stop()
 	ctx := a.rt.withBus(handlercall.WithAttempt(a.inbox.clock.show(a.ctx), a))

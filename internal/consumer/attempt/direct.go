@@ -26,12 +26,17 @@ func (rt *Runner) CallDirect(work, receiver context.Context, r *engine.Row, m *t
 		err = Reject(errors.New(r.Fault))
 		return
 	}
-	if err = unreadable; err == nil {
-		err = rt.call(hctx, m)
+	if unreadable != nil {
+		err = unreadable
+		return
 	}
+	err = rt.call(hctx, m)
 }
 
 func (rt *Runner) noInbox() (storage.Tx, error) {
+	if rt.Announce != nil {
+		return nil, fmt.Errorf("a handler with subscribe.Broadcast has no inbox transaction: %w", storage.ErrNoTx)
+	}
 	return nil, fmt.Errorf("group %q has no inbox, and so no inbox transaction (subscribe.BrokerRetry): "+
 		"begin one of your own, or publish with cap.NoTx: %w", rt.Group, storage.ErrNoTx)
 }

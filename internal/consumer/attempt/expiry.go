@@ -50,7 +50,7 @@ func (j *job) skipExpired(ctx context.Context, tasks []*task) (found bool) {
 		}
 		j.block(t) // the rest of its key waits until the outcome is stored
 		j.rt.ReportExpired(ctx, t.Row)
-		j.rt.cfg.Executor.Skip(t.Row, wire.ExpiredNote, j.rt.cfg.KeepDone)
+		j.rt.cfg.Executor.Skip(t.Row, wire.ExpiredNote, j.rt.keepDone())
 	}
 	return found
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/capbus/gocap/storage"
 )
 
-func (rt *Runner) success(r *engine.Row) storage.Outcome { return r.Success(rt.cfg.KeepDone) }
+func (rt *Runner) success(r *engine.Row) storage.Outcome { return r.Success(rt.keepDone()) }
 
 // succeed completes tasks. Their success is stored unless it is committed already.
 func (a *attempt) succeed(committed bool, tasks ...*task) {
@@ -28,9 +28,9 @@ func (a *attempt) succeed(committed bool, tasks ...*task) {
 	rt.Running.Record(nil, 0)
 	if committed {
 		rt.Committing.Record(nil, 0)
-		cfg.Executor.Committed(cfg.KeepDone, rowsOf(tasks)...)
+		cfg.Executor.Committed(rt.keepDone(), rowsOf(tasks)...)
 	} else {
-		cfg.Executor.Succeeded(cfg.KeepDone, rowsOf(tasks)...)
+		cfg.Executor.Succeeded(rt.keepDone(), rowsOf(tasks)...)
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 	"github.com/capbus/gocap/internal/engine"
 	"github.com/capbus/gocap/internal/extension"
 	"github.com/capbus/gocap/internal/limit"
+	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/transport"
 )
 
@@ -38,7 +39,17 @@ type Route struct {
 
 	Breaker           *circuit.Config // nil if it has none
 	TenantConcurrency int             // 0 means no limit
+
+	// Announce, if set, is called for an inbox row in place of hooks and Handle. The row then keeps its
+	// content for at least KeepWhole, so that every instance can read it.
+	Announce  func(context.Context, *storage.Record) error
+	KeepWhole time.Duration
+	// ReplyCodec is set if callers can wait for the messages as replies.
+	ReplyCodec transport.Codec
 }
+
+// Caller is optional on an extension that calls the handler of its route by itself.
+type Caller interface{ UseRunner(*Runner) }
 
 // Limited reports whether the subscription has a limit across instances.
 func (r *Route) Limited() bool { return len(r.Limits) > 0 }

@@ -115,3 +115,11 @@ func (rt *Runner) CurrentBatching() engine.Batching {
 
 // BatchSize is the most rows that one worker takes.
 func (rt *Runner) BatchSize() int { return max(1, rt.CurrentBatching().Size) }
+
+// keepDone is how long a row stays after its success.
+func (rt *Runner) keepDone() time.Duration {
+	if rt.Announce != nil && rt.cfg.Compact { // KeepDone is meant for rows without content
+		return rt.KeepWhole
+	}
+	return max(rt.cfg.KeepDone, rt.KeepWhole)
+}

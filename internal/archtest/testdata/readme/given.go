@@ -11,6 +11,7 @@ import (
 	"net/http"
 	"os"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -36,6 +37,7 @@ import (
 	"github.com/capbus/gocap/cap/captest"
 	"github.com/capbus/gocap/cap/capwm"
 	"github.com/capbus/gocap/codec/cloudevent"
+	"github.com/capbus/gocap/codec/encryption"
 	"github.com/capbus/gocap/codec/interopjson"
 	"github.com/capbus/gocap/dashboard"
 	"github.com/capbus/gocap/idempotency"
@@ -176,4 +178,9 @@ type (
 var (
 	currentLogin func(context.Context) (user, password string, err error)
 	accessToken  func() string
+)
+
+var (
+	secret []byte
+	cache  sync.Map
 )

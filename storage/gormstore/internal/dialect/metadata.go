@@ -1,6 +1,8 @@
 package dialect
 
 import (
+	"math/bits"
+	"strings"
 	"time"
 
 	"github.com/capbus/gocap/storage"
@@ -33,6 +35,17 @@ func (m MetadataSQL) List(q storage.EntryQuery) Query {
 	}
 	return m.Query(`SELECT name, content FROM ` + m.MetadataTable() + ` WHERE ` + where +
 		` AND (expires_at IS NULL OR expires_at > ` + m.Now() + `) ORDER BY name DESC LIMIT ` + m.Add(q.Limit, "bigint"))
+}
+
+// Find is List for the given names. It repeats the last one up to a power of two, so that the
+// database prepares only a few different statements.
+func (m MetadataSQL) Find(kind string, names []string) Query {
+	where, list := `kind = `+m.bytes(kind), make([]string, 1<<bits.Len(uint(len(names))-1))
+	for i := range list {
+		list[i] = m.bytes(names[min(i, len(names)-1)])
+	}
+	return m.Query(`SELECT name, content FROM ` + m.MetadataTable() + ` WHERE ` + where + ` AND name IN (` + strings.Join(list, `, `) +
+		`) AND (expires_at IS NULL OR expires_at > ` + m.Now() + `)`)
 }
 
 // Purge deletes expired entries.

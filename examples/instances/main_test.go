@@ -1,0 +1,12 @@
+package main
+
+func Example() {
+	main()
+	// Output:
+	// instance 0 has the reply: 1200 cents
+	// instance 1 has the reply: 1200 cents
+	// instance 2 has the reply: 1200 cents
+	// instance 0 has evicted: lamp
+	// instance 1 has evicted: lamp
+	// instance 2 has evicted: lamp
+}
