@@ -164,8 +164,11 @@ func TestClientCertificate(t *testing.T) {
 	clients := map[string]func(*mutualTLS) transport.Transport{
 		"kafka": (*mutualTLS).kafka, "nats": (*mutualTLS).nats, "redis": (*mutualTLS).redis, "sqs": (*mutualTLS).sqs,
 		"rabbitmq": func(m *mutualTLS) transport.Transport { return m.rabbit(m.client, nil) },
+		"rabbitmq-config-and-files": func(m *mutualTLS) transport.Transport {
+			return m.rabbit(&tls.Config{MinVersion: tls.VersionTLS13}, m.files())
+		},
 		"rabbitmq-files": func(m *mutualTLS) transport.Transport {
-			return m.rabbit(nil, url.Values{"cacertfile": {m.file("ca.pem")}, "certfile": {m.file("client.pem")}, "keyfile": {m.file("client.pem")}})
+			return m.rabbit(nil, m.files())
 		},
 	}
 	for name, open := range clients {
@@ -221,6 +224,10 @@ func (m *mutualTLS) redis() transport.Transport {
 	return closing(m.t, redis.New(redis.Config{Lease: lease, Options: &goredis.UniversalOptions{
 		Addrs: []string{addr}, TLSConfig: m.client, CredentialsProvider: m.login("default", firstPassword),
 	}}))
+}
+
+func (m *mutualTLS) files() url.Values {
+	return url.Values{"cacertfile": {m.file("ca.pem")}, "certfile": {m.file("client.pem")}, "keyfile": {m.file("client.pem")}}
 }
 
 func (m *mutualTLS) rabbit(client *tls.Config, query url.Values) transport.Transport {

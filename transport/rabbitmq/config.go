@@ -70,7 +70,8 @@ type Config struct {
 	// Hosts are further addresses ("host:port") of the same cluster, tried in turn when a
 	// connection fails. Defaults to none.
 	Hosts []string
-	// TLS requires an amqps:// URL. Defaults to AMQP.Connection.TLSConfig.
+	// TLS requires an amqps:// URL, whose cacertfile, certfile, keyfile and server_name_indication
+	// supply what it leaves unset. Defaults to AMQP.Connection.TLSConfig.
 	TLS *tls.Config
 
 	// Destination identifies the broker to other instances: Start fails while a live

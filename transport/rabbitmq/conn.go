@@ -63,18 +63,20 @@ func dial(ctx context.Context, c Config, host, name string) (*conn, error) {
 		return nil, errURL // err quotes it, password included
 	}
 	address.Host = host
-	if _, err := amqp091.ParseURI(address.String()); err != nil {
+	uri, err := amqp091.ParseURI(address.String())
+	if err != nil {
 		return nil, errURL
 	}
 	co := &conn{done: make(chan struct{})}
 	cfg := c.settings(name)
 	cfg.SASL = watchLogins(ctx, cfg.SASL)
 	custom := cfg.Dial
-	secured, guarded := (*tls.Config)(nil), true
+	var secured *tls.Config
 	if address.Scheme == "amqps" {
-		if secured, guarded = guardedTLS(address, cfg.TLSClientConfig); guarded {
-			address.Scheme = "amqp"
+		if secured, err = tlsSettings(uri, cfg.TLSClientConfig); err != nil {
+			return nil, err
 		}
+		address.Scheme = "amqp" // Dial encrypts, so that the guard sees what the client reads
 	}
 	stop := func() bool { return true }
 	cfg.Dial = func(network, addr string) (net.Conn, error) {
@@ -84,7 +86,7 @@ func dial(ctx context.Context, c Config, host, name string) (*conn, error) {
 		}
 		co.raw = rawConn{nc}
 		stop = context.AfterFunc(ctx, func() { _ = nc.Close() })
-		if err := nc.SetDeadline(time.Now().Add(c.DialTimeout)); err != nil || !guarded { // of the handshake
+		if err := nc.SetDeadline(time.Now().Add(c.DialTimeout)); err != nil { // of the handshake
 			return co.raw, err
 		}
 		if secured == nil {
@@ -150,9 +152,6 @@ func (c Config) settings(name string) amqp091.Config {
 	}
 	if c.TLS != nil {
 		cfg.TLSClientConfig = c.TLS
-	}
-	if cfg.TLSClientConfig != nil {
-		cfg.TLSClientConfig = cfg.TLSClientConfig.Clone() // amqp091 writes the host into it
 	}
 	props := amqp091.Table{}
 	maps.Copy(props, cfg.Properties)

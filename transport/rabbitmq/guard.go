@@ -3,11 +3,9 @@ package rabbitmq
 import (
 	"bufio"
 	"bytes"
-	"crypto/tls"
 	"encoding/binary"
 	"io"
 	"net"
-	"net/url"
 	"slices"
 )
 
@@ -257,22 +255,4 @@ func skipped(b []byte) []byte {
 		return rest
 	}
 	return nil
-}
-
-// guardedTLS encrypts here, so that the guard sees what the client reads, unless
-// the URL says more about TLS than a Config: then the client does.
-func guardedTLS(address *url.URL, cfg *tls.Config) (*tls.Config, bool) {
-	if cfg == nil {
-		for _, name := range []string{"cacertfile", "certfile", "keyfile", "verify", "server_name_indication"} {
-			if address.Query().Has(name) {
-				return nil, false
-			}
-		}
-		cfg = &tls.Config{MinVersion: tls.VersionTLS12}
-	}
-	cfg = cfg.Clone()
-	if cfg.ServerName == "" {
-		cfg.ServerName = address.Hostname()
-	}
-	return cfg, true
 }
