@@ -105,6 +105,24 @@ func TestPulsarRequestsDoNotGrowWithPartitions(t *testing.T) {
 	wantSendError(t, s.open(nil, cfg), "order.placed", transport.ErrUnroutable, "no subscription")
 }
 
+func TestPulsarNoticesADeletionFromOnePartition(t *testing.T) {
+	t.Parallel()
+	s := newPulsarSpace(t)
+	s.onTopic(http.MethodPut, "order.placed/partitions", "3")
+	s.onTopic(http.MethodPut, "order.placed/subscription/g.v1", "")
+	tr := s.open(nil, pulsar.Config{RefreshInterval: time.Hour})
+	declare(t, tr, "g", "order.placed")
+	for range 20 { // a new producer would look up the route
+		send(t, tr, "order.placed", "before")
+	}
+	s.onTopic(http.MethodDelete, "order.placed-partition-2/subscription/g.v1", "")
+	time.Sleep(time.Second) // what is sent until then goes with the backlog
+	wantSendError(t, tr, "order.placed", transport.ErrUnroutable, "no subscription")
+	wantLoss(t, tr, "was deleted with its backlog from the partitions [2]")
+	declare(t, tr, "g", "order.placed")
+	send(t, tr, "order.placed", "after")
+}
+
 func TestPulsarQualifiedNamesOfCAP(t *testing.T) {
 	t.Parallel()
 	s := newPulsarSpace(t)

@@ -207,8 +207,13 @@ func (a *admin) stats(ctx context.Context, topic string) (topicStats, error) {
 	if metadata.Partitions < 0 {
 		return nil, errNotPulsar
 	}
-	if metadata.Partitions > 0 {
-		return a.partitionedStats(ctx, topic, metadata.Partitions)
+	return a.statsOf(ctx, topic, metadata.Partitions)
+}
+
+// statsOf is stats for a known number of partitions.
+func (a *admin) statsOf(ctx context.Context, topic string, partitions int) (topicStats, error) {
+	if partitions > 0 {
+		return a.partitionedStats(ctx, topic, partitions)
 	}
 	stats, err := a.partitionStats(ctx, topic)
 	return topicStats{stats}, err

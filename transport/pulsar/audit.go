@@ -28,6 +28,7 @@ type audit struct {
 	mu      sync.Mutex
 	topics  map[string]topicRisks
 	expired map[subscription]int64 // the declared subscriptions, and their counts of expired messages
+	seenOn  map[subscription]int   // the number of partitions, when all were last seen to have it
 
 	unchecked map[subscription]bool // those that Declare has yet to find or create
 	resuming  bool                  // a call of Declare has failed and left some of them
@@ -41,7 +42,7 @@ type topicRisks struct {
 func newAudit(cfg Config) *audit {
 	return &audit{
 		auditor: &broker.Auditor{Logger: cfg.Logger, Interval: cfg.RefreshInterval}, optionRisks: sync.OnceValue(cfg.optionRisks),
-		topics: map[string]topicRisks{}, expired: map[subscription]int64{}, unchecked: map[subscription]bool{},
+		topics: map[string]topicRisks{}, expired: map[subscription]int64{}, seenOn: map[subscription]int{}, unchecked: map[subscription]bool{},
 	}
 }
 
@@ -80,20 +81,41 @@ func (a *audit) declareFailed() {
 	a.resuming = len(a.unchecked) > 0
 }
 
-func (a *audit) watches(s subscription) bool {
+// expected returns the declared subscriptions of a topic, and how many of its partitions must have each.
+// Later partitions may be new. It is called before the statistics are read.
+func (a *audit) expected(topic string) map[subscription]int {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	_, known := a.expired[s]
-	return known
+	partitions := map[subscription]int{}
+	for s := range a.expired {
+		if s.topic == topic {
+			partitions[s] = a.seenOn[s]
+		}
+	}
+	return partitions
 }
 
-// checkSubscription reports the losses of a subscription that existed before stats were read.
-func (a *audit) checkSubscription(ctx context.Context, s subscription, stats topicStats) {
+// observe remembers the partitions of a subscription that all of them have.
+func (a *audit) observe(s subscription, stats topicStats) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if stats.keeps(s.name) {
+		a.seenOn[s] = len(stats)
+	}
+}
+
+// checkSubscription reports the losses of a subscription that expected has returned.
+func (a *audit) checkSubscription(ctx context.Context, s subscription, partitions int, stats topicStats) {
 	var expired int64
+	var deleted []int
 	exists := false
-	for _, partition := range stats {
+	for i, partition := range stats {
 		expired += partition.Subscriptions[s.name].TotalMsgExpired
-		exists = exists || partition.Subscriptions[s.name].IsDurable // a new partition may not have it yet
+		if partition.Subscriptions[s.name].IsDurable {
+			exists = true
+		} else if i < partitions {
+			deleted = append(deleted, i)
+		}
 	}
 	a.mu.Lock()
 	before := a.expired[s]
@@ -101,6 +123,8 @@ func (a *audit) checkSubscription(ctx context.Context, s subscription, stats top
 	a.mu.Unlock()
 	if !exists {
 		a.auditor.Lost(ctx, "subscription %s of topic %s was deleted with its backlog", s.name, s.topic)
+	} else if len(deleted) > 0 {
+		a.auditor.Lost(ctx, "subscription %s of topic %s was deleted with its backlog from the partitions %v", s.name, s.topic, deleted)
 	}
 	if expired > before { // the count starts again when a broker loads the topic
 		a.auditor.LostMore(ctx, s.topic+"/"+s.name,
@@ -129,11 +153,10 @@ func (s *shared) inspect(ctx context.Context) ([]string, error) {
 	a := s.audit
 	a.mu.Lock()
 	topics := slices.SortedFunc(maps.Keys(a.topics), func(x, y string) int { return a.topics[x].checked.Compare(a.topics[y].checked) })
-	declared := slices.Collect(maps.Keys(a.expired))
 	a.mu.Unlock()
 	var failure error
 	for some := range slices.Chunk(topics, maxAdminRequests/2) { // senders need requests too
-		failure = cmp.Or(failure, cmp.Or(concurrently(some, func(topic string) error { return s.inspectTopic(ctx, topic, declared) })...))
+		failure = cmp.Or(failure, cmp.Or(concurrently(some, func(topic string) error { return s.inspectTopic(ctx, topic) })...))
 	}
 	var expiration int
 	err := s.admin.do(ctx, http.MethodGet, "namespaces/"+s.cfg.Namespace+"/subscriptionExpirationTime", &expiration)
@@ -147,15 +170,15 @@ func (s *shared) inspect(ctx context.Context) ([]string, error) {
 	return risks, cmp.Or(failure, err)
 }
 
-func (s *shared) inspectTopic(ctx context.Context, topic string, declared []subscription) error {
+func (s *shared) inspectTopic(ctx context.Context, topic string) error {
+	declared := s.audit.expected(topic)
 	stats, err := s.admin.stats(ctx, topic)
 	if err != nil {
 		return err
 	}
-	for _, sub := range declared {
-		if sub.topic == topic {
-			s.audit.checkSubscription(ctx, sub, stats)
-		}
+	for sub, partitions := range declared {
+		s.audit.checkSubscription(ctx, sub, partitions, stats)
+		s.audit.observe(sub, stats)
 	}
 	var risks []string
 	if len(stats) > 0 {

@@ -104,11 +104,12 @@ func (t *Transport) exists(ctx context.Context, s subscription) (bool, error) {
 	if t.admin == nil {
 		return false, nil
 	}
-	known := t.audit.watches(s)
+	partitions, known := t.audit.expected(s.topic)[s]
 	stats, err := t.admin.stats(ctx, s.topic)
 	if err == nil && known {
-		t.audit.checkSubscription(ctx, s, stats)
+		t.audit.checkSubscription(ctx, s, partitions, stats)
 	}
+	t.audit.observe(s, stats)
 	return stats.keeps(s.name), err
 }
 

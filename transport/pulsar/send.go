@@ -28,8 +28,14 @@ type route struct {
 	patterns   []string // of the topics that have a subscription
 	checked    time.Time
 
-	subscriptions map[string][]string // that the patterns rest on, by the partition to ask for them
-	confirmed     time.Time           // when those were last seen
+	subscriptions map[topicLayout][]string // that the patterns rest on
+	confirmed     time.Time                // when those were last seen
+}
+
+// topicLayout is a topic with the number of its partitions, which is 0 if it is not partitioned.
+type topicLayout struct {
+	name       string
+	partitions int
 }
 
 func (r *route) takes(topic string) bool { return broker.MatchAny(r.patterns, topic) }
@@ -39,10 +45,14 @@ func (r *route) accepts(topic string, optional map[string]bool) bool {
 	return r.takes(topic) || optional[topic] && len(r.partitions) > 0
 }
 
-// restOn records the subscriptions of a topic. Deleting one removes it from all partitions, so the first stands for all.
-func (r *route) restOn(stats topicStats) {
+// restOn records the subscriptions of a topic.
+func (r *route) restOn(topic string, stats topicStats) {
 	if names := stats.subscriptions(); len(names) > 0 {
-		r.subscriptions[stats[0].name] = names
+		layout := topicLayout{name: topic}
+		if stats[0].name != topic {
+			layout.partitions = len(stats)
+		}
+		r.subscriptions[layout] = names
 	}
 }
 
@@ -130,9 +140,9 @@ func (t *Transport) knownRoute(ctx context.Context, name string) (none *route, _
 	if time.Since(renewed.confirmed) < trustInterval {
 		return known.(*route), nil
 	}
-	for partition, names := range renewed.subscriptions {
-		stats, err := t.admin.partitionStats(ctx, partition)
-		if err != nil || slices.ContainsFunc(names, func(name string) bool { return !stats.Subscriptions[name].IsDurable }) {
+	for topic, names := range renewed.subscriptions {
+		stats, err := t.admin.statsOf(ctx, topic.name, topic.partitions)
+		if err != nil || slices.ContainsFunc(names, func(name string) bool { return !stats.keeps(name) }) {
 			return none, err
 		}
 	}
@@ -142,7 +152,7 @@ func (t *Transport) knownRoute(ctx context.Context, name string) (none *route, _
 }
 
 func (t *Transport) findRoute(ctx context.Context, name string, optional map[string]bool) (r *route, err error) {
-	r = &route{checked: time.Now(), patterns: []string{"#"}, subscriptions: map[string][]string{}}
+	r = &route{checked: time.Now(), patterns: []string{"#"}, subscriptions: map[topicLayout][]string{}}
 	if t.admin == nil {
 		r.partitions, err = t.conn.partitions(ctx, t.fullName(name))
 	} else {
@@ -175,11 +185,11 @@ func (t *Transport) inspectRoute(ctx context.Context, name string, r *route) err
 	for _, partition := range stats {
 		r.partitions = append(r.partitions, t.fullName(partition.name))
 	}
-	if r.restOn(stats); len(stats.subscriptions()) == 0 {
+	if r.restOn(name, stats); len(stats.subscriptions()) == 0 {
 		r.patterns = nil
 	} else if t.cfg.Topic != "" {
 		recorded, err := t.admin.stats(ctx, t.patternsTopic())
-		r.restOn(recorded)
+		r.restOn(t.patternsTopic(), recorded)
 		r.patterns = broker.Union(patternsOf(recorded.subscriptions(), stats.keeps), nil)
 		return err
 	}
