@@ -129,6 +129,9 @@ func (l *Limiter) addWait(d time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	now := time.Now()
+	if l.near.IsZero() { // the statements of a start must not leave an idle instance with more connections
+		l.near = now
+	}
 	if !l.Adaptive || now.Sub(l.near) < nearFor {
 		return
 	}

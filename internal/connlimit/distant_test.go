@@ -12,14 +12,15 @@ import (
 func TestOnlyABusyDistantDatabaseGetsMoreConnections(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
-		adaptive   bool
-		call, rest time.Duration
-		want       int
+		adaptive    bool
+		call, rest  time.Duration
+		calls, want int
 	}{
-		"distant and busy": {true, 20 * time.Millisecond, 0, 8},
-		"distant and idle": {true, 20 * time.Millisecond, 5 * time.Second, 3},
-		"near":             {true, 2 * time.Millisecond, 0, 3},
-		"set by the user":  {false, 20 * time.Millisecond, 0, 3},
+		"distant and busy":     {true, 20 * time.Millisecond, 0, 300, 8},
+		"distant and idle":     {true, 20 * time.Millisecond, 5 * time.Second, 300, 3},
+		"distant and starting": {true, 20 * time.Millisecond, 0, 20, 3},
+		"near":                 {true, 2 * time.Millisecond, 0, 3000, 3},
+		"set by the user":      {false, 20 * time.Millisecond, 0, 300, 3},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			limiter := connlimit.New(3)
@@ -35,7 +36,7 @@ func TestOnlyABusyDistantDatabaseGetsMoreConnections(t *testing.T) {
 			var callers sync.WaitGroup
 			for range 8 {
 				callers.Go(func() {
-					for range 100 {
+					for range c.calls {
 						_ = connlimit.Do(limiter.Context(t.Context()), func() error {
 							count(1)
 							time.Sleep(c.call)
