@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/subscribe"
 )
 
@@ -68,4 +69,14 @@ func (p *process) jobSubscriptions() []subscribe.Subscription {
 		subs = append(subs, subscribe.To(jobTopic, job))
 	}
 	return subs
+}
+
+// waitsForJobs reports whether long jobs occupy all workers that could take over a row after one
+// instance was killed. With the default Concurrency, other subscriptions have a spare one.
+func (w *world) waitsForJobs(ctx context.Context, row *storage.Row) bool {
+	if row.Group == "" || w.workers == 0 && row.Topic != jobTopic {
+		return false
+	}
+	jobs := filter(w.list(ctx, storage.Filter{Box: storage.Inbox, Group: row.Group, Topic: jobTopic}), func(r *storage.Row) bool { return !r.Final && r.OwnerLiving })
+	return len(jobs) >= w.defaultWorkers()*max(1, w.instances-1)
 }
