@@ -49,12 +49,10 @@ func (b *Bus) pollInbox(e *engines) {
 		renewer: e.handling, inFlight: e.consumer.Hand(), rows: e.consumer, keys: keyTaker{e.consumer, e.consumer.KeyRoom},
 		takenOver: subscribe.TraceTakenOver(o.HandleTrace, b.log), behind: e.consumer.SetBehind,
 	})
-	if !o.UseStorageLock { // only the holder of the lock would handle shared rows
-		e.consumer.Share(consumer.Sharing{
-			MaxBacklog: o.MaxInboxBacklog, MaxOrderedBacklog: o.MaxOrderedBacklog, Poll: e.handleRetry.ExpectUnowned,
-			PollKeys: e.pollKeys, TakenOver: subscribe.TraceTakenOver(o.HandleTrace, b.log),
-		})
-	}
+	e.consumer.Share(consumer.Sharing{
+		MaxBacklog: o.MaxInboxBacklog, MaxOrderedBacklog: o.MaxOrderedBacklog, Poll: e.handleRetry.ExpectUnowned,
+		PollKeys: e.pollKeys, TakenOver: subscribe.TraceTakenOver(o.HandleTrace, b.log),
+	})
 	e.consumer.OnLater(e.handleRetry.Later)
 	e.consumer.OnKeys(e.handleOrder)
 }

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -39,6 +41,51 @@ func TestGoodMessagesPassManyBadOnesBehindABreaker(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestProbesFindGoodMessagesBetweenBadOnes(t *testing.T) {
+	t.Parallel()
+	for _, locked := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			good := newJournal()
+			bodies := slices.Concat(names("bad", 100), names("good", 50), names("bad again", 100))
+			runningOnBacklog(t, cap.Options{UseStorageLock: locked}, subscribe.To("t", func(ctx context.Context, body string) error {
+				if pause(10 * time.Millisecond); strings.HasPrefix(body, "bad") {
+					return errors.New("invalid address")
+				}
+				return good.handler(ctx, body)
+			}, subscribe.CircuitBreaker(subscribe.BreakerConfig{})), bodies...)
+			if elapse(8 * time.Minute); len(good.all()) != 50 {
+				t.Errorf("with UseStorageLock %t, %d of 50 good messages are handled", locked, len(good.all()))
+			}
+		})
+	}
+}
+
+func TestAHealthyTenantPassesManyFailingOnes(t *testing.T) {
+	t.Parallel()
+	withAndWithoutOrder(t, func(t *testing.T, opts []subscribe.Option) {
+		t.Helper()
+		good := newJournal()
+		r := running(t, cap.Options{TenantHeader: "tenant"}, subscribe.To("hook", func(ctx context.Context, tenant string) error {
+			if tenant != "healthy" {
+				return errors.New("the tenant's server is down")
+			}
+			return good.handler(ctx, tenant)
+		}, append(opts, subscribe.CircuitBreaker(subscribe.BreakerConfig{}))...))
+		publish := func(tenants ...string) {
+			for _, tenant := range tenants {
+				mustDo(t, r.Publish(t.Context(), cap.NoTx, "hook", tenant, cap.WithKey(tenant), cap.WithHeader("tenant", tenant)))
+			}
+		}
+		publish("healthy")
+		elapse(time.Second)
+		publish(names("failing", 60)...)
+		elapse(35 * time.Second)
+		publish("healthy", "failing later")
+		elapse(3 * time.Second)
+		good.want(t, "healthy", "healthy")
+	})
 }
 
 func TestALastingRateOfFailuresIsReported(t *testing.T) {

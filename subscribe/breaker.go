@@ -19,7 +19,8 @@ type BreakerConfig struct {
 	// FailureRatio is the share of Window that must have failed for the breaker to open. It is
 	// at most 1. Defaults to 0.8.
 	FailureRatio float64
-	// ProbeInterval is the wait before the first probe. It doubles with each further one. Defaults
+	// ProbeInterval is the wait before the first probe. It doubles with each further one, but only
+	// after 60 probes if the breaker had closed less than MaxProbeInterval before it opened. Defaults
 	// to 1s, or to MaxProbeInterval if that is shorter.
 	ProbeInterval time.Duration
 	// MaxProbeInterval is the longest wait between probes. Defaults to 30s, or to ProbeInterval if

@@ -9,12 +9,16 @@ import (
 
 const (
 	// While a breaker is open, a tenant with fewer than tenantProbes failures is probed without a wait,
-	// because the fault may be another tenant's. Each opening allows spareProbes such probes.
+	// because the fault may be another tenant's. Each opening allows spareProbes such probes, and
+	// as many more for tenants whose last message has succeeded, which failing tenants cannot use up.
 	tenantProbes, spareProbes = 3, 30
+	// steadyProbes is how many probes do not double the wait, if the breaker had closed less than
+	// MaxInterval before it opened. The partner is then probably up, and most of the backlog is bad.
+	steadyProbes = 60
 	// maxExcuses is how often a message of an outage may fail after another's success before it is
 	// taken to be at fault itself. The partner may have recovered only briefly.
 	maxExcuses = 2
-	// maxRemembered bounds the failed messages that a breaker remembers.
+	// maxRemembered bounds the failed messages, and the tenants, that a breaker remembers.
 	maxRemembered = 50_000
 	// idleAfter is how long a probe must find no message before the breaker may close without one.
 	idleAfter = 2 * time.Minute
@@ -44,11 +48,13 @@ type Breaker struct {
 
 	mu        sync.Mutex
 	tick      Tick
-	succeeded Tick // when the latest successful attempt began
-	recovered Tick // when a message of an outage last succeeded
+	succeeded Tick      // when the latest successful attempt began
+	recovered Tick      // when a message of an outage last succeeded
+	closed    time.Time // when a success last closed it
 	recent    []result
 	failed    map[[16]byte]failures
-	open      *opening // nil while closed
+	healthy   map[string]bool // tenants whose last message has succeeded
+	open      *opening        // nil while closed
 }
 
 type result struct {
@@ -70,14 +76,16 @@ type opening struct {
 	tick     Tick
 	next     time.Time // of the next scheduled probe
 	interval time.Duration
+	steady   int // see steadyProbes
 	timer    *time.Timer
 	spare    int
+	reserved int            // spare probes for healthy tenants
 	used     map[string]int // by tenant: failures at the opening, plus spare probes
 }
 
 // New returns a closed breaker. It calls due, on another goroutine, when a probe may start.
 func New(cfg Config, due func()) *Breaker {
-	return &Breaker{cfg: cfg, due: due, failed: map[[16]byte]failures{}}
+	return &Breaker{cfg: cfg, due: due, failed: map[[16]byte]failures{}, healthy: map[string]bool{}}
 }
 
 // OpenSince returns when the breaker opened, or zero if it is closed.
@@ -103,23 +111,26 @@ func (b *Breaker) ifOpen(f func(*opening)) {
 // Allows reports whether a message of the tenant may start.
 func (b *Breaker) Allows(tenant string) bool {
 	allows := true
-	b.ifOpen(func(o *opening) { allows = o.hasSpare(tenant) || !time.Now().Before(o.next) })
+	b.ifOpen(func(o *opening) { allows = o.hasSpare(tenant) || b.hasReserved(tenant) || !time.Now().Before(o.next) })
 	return allows
 }
 
 // OnlyScheduled reports whether the breaker is open and no tenant can be probed without a wait.
 func (b *Breaker) OnlyScheduled() (only bool) {
-	b.ifOpen(func(o *opening) { only = o.spare == 0 })
+	b.ifOpen(func(o *opening) { only = o.spare == 0 && (o.reserved == 0 || len(b.healthy) == 0) })
 	return only
 }
 
 func (o *opening) hasSpare(tenant string) bool { return o.spare > 0 && o.used[tenant] < tenantProbes }
+
+func (b *Breaker) hasReserved(tenant string) bool { return b.open.reserved > 0 && b.healthy[tenant] }
 
 // Probe is the right to make one attempt while a breaker is open.
 type Probe struct {
 	opening  *opening
 	tenant   string
 	interval time.Duration // before the probe; 0 for a spare one
+	reserved bool
 }
 
 // TakeProbe uses up the probe that Allows has offered. It returns nil if the breaker is closed.
@@ -130,8 +141,17 @@ func (b *Breaker) TakeProbe(tenant string) (p *Probe) {
 			o.used[tenant]++
 			return
 		}
+		if p.reserved = b.hasReserved(tenant); p.reserved {
+			o.reserved--
+			delete(b.healthy, tenant)
+			return
+		}
 		p.interval = o.interval
-		o.interval += min(o.interval, b.cfg.MaxInterval-o.interval)
+		if o.steady > 0 {
+			o.steady--
+		} else {
+			o.interval += min(o.interval, b.cfg.MaxInterval-o.interval)
+		}
 		o.next = time.Now().Add(o.interval)
 		o.timer.Reset(o.interval)
 	})
@@ -143,6 +163,9 @@ func (b *Breaker) Return(p *Probe) {
 	b.ifOpen(func(o *opening) {
 		switch {
 		case o != p.opening:
+		case p.reserved:
+			o.reserved++
+			b.healthy[p.tenant] = true
 		case p.interval == 0:
 			o.spare++
 			o.used[p.tenant]--
@@ -185,7 +208,12 @@ func (b *Breaker) Succeeded(m Message, begun Tick) (closed bool) {
 	}
 	delete(b.failed, m.ID)
 	if closed = b.open != nil && begun > b.open.tick; closed {
+		b.closed = time.Now()
 		b.close()
+	}
+	if b.open == nil {
+		makeSpace(b.healthy)
+		b.healthy[m.Tenant] = true
 	}
 	b.add(result{Message: m})
 	return closed
@@ -198,6 +226,7 @@ func (b *Breaker) Failed(m Message, last bool) (counts, opened bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.tick++
+	delete(b.healthy, m.Tenant)
 	before := b.history(m)
 	b.failed[m.ID] = failures{before.first, b.tick, before.outage || b.open != nil, before.excuses}
 	if b.open == nil && b.succeeded < before.first { // otherwise the message itself is probably at fault
@@ -216,7 +245,7 @@ func (b *Breaker) history(m Message) failures {
 	f, known := b.failed[m.ID]
 	switch {
 	case !known:
-		b.makeSpace()
+		makeSpace(b.failed)
 	case f.outage && b.recovered > f.last:
 		f = failures{}
 	case f.outage && b.succeeded > f.last && f.excuses < maxExcuses:
@@ -228,13 +257,14 @@ func (b *Breaker) history(m Message) failures {
 	return f
 }
 
-// makeSpace forgets an arbitrary message if too many are remembered. That only delays its permanent failure.
-func (b *Breaker) makeSpace() {
-	for id := range b.failed {
-		if len(b.failed) < maxRemembered {
-			return
-		}
-		delete(b.failed, id)
+// makeSpace forgets an arbitrary entry if too many are remembered. That only delays a permanent failure or a probe.
+func makeSpace[K comparable, V any](entries map[K]V) {
+	if len(entries) < maxRemembered {
+		return
+	}
+	for key := range entries {
+		delete(entries, key)
+		break
 	}
 }
 
@@ -264,7 +294,10 @@ func (b *Breaker) openIfFailing() bool {
 	now := time.Now()
 	b.open = &opening{
 		since: now, tick: b.tick, next: now.Add(b.cfg.Interval), interval: b.cfg.Interval,
-		timer: time.AfterFunc(b.cfg.Interval, b.due), spare: spareProbes, used: byTenant,
+		timer: time.AfterFunc(b.cfg.Interval, b.due), spare: spareProbes, reserved: spareProbes, used: byTenant,
+	}
+	if now.Sub(b.closed) < b.cfg.MaxInterval {
+		b.open.steady = steadyProbes
 	}
 	return true
 }

@@ -33,9 +33,8 @@ func (rt *route) BreakerOpened(ctx context.Context, lease *engine.Lease, err err
 	c := rt.group.c
 	c.cfg.Log.Warn(ctx, "circuit breaker opened; messages wait until a probe succeeds", rt.LogKey(),
 		slog.String("group", rt.Group), slog.String("subscriber", rt.Name), slog.Any("err", err))
-	if c.shares(lease) {
+	if signal(rt.turns.wake); c.shares(lease) {
 		signal(rt.group.holding)
-		signal(rt.turns.wake)
 		return
 	}
 	for _, r := range rt.pool.queue.Trim(rt, lease, math.MaxInt) { // in memory, they would fill the group's window

@@ -1,8 +1,9 @@
 package consumer
 
 import (
+	"cmp"
 	"context"
-	"math/rand/v2"
+	"math"
 	"slices"
 	"time"
 
@@ -17,8 +18,27 @@ type sampler struct {
 	after    int64
 	fetched  map[storage.ID]bool // by the last sample
 	received int64               // route.received when a new message last had its turn
-	taken    int                 // rows since then
-	retry    time.Time           // no query is made before then
+	last     sample
+	resumes  bool      // the next sample is the first of this opening
+	offset   float64   // of the last sample that was spread over its page, from 0 to 1
+	retry    time.Time // no query is made before then
+}
+
+// sample is the place of a row in the backlog.
+type sample struct{ page, seq int64 }
+
+// choose returns a row of a page. Good and bad rows come in stretches, and the last sample has probably
+// closed the breaker, so an opening begins next to it. Steps of the golden ratio then leave no long stretch out.
+func (s *sampler) choose(rows []*storage.Row) *storage.Row {
+	if !s.resumes {
+		_, s.offset = math.Modf(s.offset + math.Phi)
+		return rows[int(s.offset*float64(len(rows)))]
+	}
+	if s.resumes = false; s.last.seq == 0 {
+		return rows[0] // the newest is the least likely to resemble those that have opened the breaker
+	}
+	distance := func(r *storage.Row) int64 { return max(r.Position.Seq-s.last.seq, s.last.seq-r.Position.Seq) }
+	return slices.MinFunc(rows, func(a, b *storage.Row) int { return cmp.Compare(distance(a), distance(b)) })
 }
 
 // maySample reports whether the breaker is open, and no message has arrived since the last probe was fetched. A
@@ -50,7 +70,7 @@ func (p *turnPoller) pollSample(ctx context.Context, lease *engine.Lease) (more 
 	rt, c, s := p.rt, p.rt.group.c, &p.sampler
 	opened := rt.breaker.OpenSince()
 	if !opened.Equal(s.opened) {
-		*s = sampler{opened: opened, received: s.received}
+		*s = sampler{opened: opened, after: s.last.page, received: s.received, last: s.last, resumes: true, offset: s.offset}
 	}
 	if opened.IsZero() || c.store.operator == nil || rt.freeTurns() == 0 || time.Now().Before(s.retry) {
 		return false, nil
@@ -61,22 +81,25 @@ func (p *turnPoller) pollSample(ctx context.Context, lease *engine.Lease) (more 
 	poll := c.executor.InFlight.Begin()
 	defer poll.End()
 	waiting := storage.Filter{Box: storage.Inbox, Version: c.cfg.Version, Group: rt.Group, Subscriber: rt.Name, States: []storage.State{storage.StateScheduled}}
-	page, err := c.store.operator.List(ctx, waiting, storage.Page{After: s.after, Limit: storage.MaxPage, Unfinished: true})
+	from := s.after
+	page, err := c.store.operator.List(ctx, waiting, storage.Page{After: from, Limit: storage.MaxPage, Unfinished: true})
 	if s.after, s.retry = page.Next, time.Now().Add(rt.Breaker.Interval); err != nil {
 		return false, err
 	}
-	rows := slices.DeleteFunc(page.Rows, func(r *storage.Row) bool { return r.DueIn > 0 || r.OwnerLiving })
+	rows := slices.DeleteFunc(page.Rows, func(r *storage.Row) bool {
+		return r.DueIn > 0 || r.OwnerLiving && (c.shares(lease) || r.Owner != lease.Number())
+	})
 	if len(rows) == 0 {
-		if s.after == 0 {
+		if s.resumes && s.last.page != 0 { // that page may be from an earlier backlog
+			s.after, s.last = 0, sample{}
+		} else if s.after == 0 {
 			s.retry = time.Now().Add(rt.Breaker.MaxInterval)
 		}
 		return false, nil
 	}
-	row := rows[0] // the newest is the least likely to resemble those that have opened the breaker
-	if s.taken++; s.taken%2 == 0 {
-		row = rows[rand.IntN(len(rows))] //nolint:gosec // any one
-	}
-	s.fetched, _, err = p.fetch(ctx, lease, []storage.TenantRow{{ID: row.ID, Key: row.Key}}, func(rec *storage.Record) bool {
+	row := s.choose(rows)
+	s.last = sample{from, row.Position.Seq}
+	s.fetched, _, err = p.fetch(ctx, lease, []storage.TenantRow{{ID: row.ID, Key: row.Key, Owner: row.Owner}}, func(rec *storage.Record) bool {
 		return rec.Position.DueAt.Equal(row.Position.DueAt) && poll.Take(rec.ID) // after an attempt, it may not be due
 	})
 	return false, err

@@ -46,8 +46,9 @@ func (c *Consumer) SetBehind(group, subscriber string, behind bool) {
 	}
 }
 
+// shares is false with a storage lock, because only its holder would handle unowned rows.
 func (c *Consumer) shares(lease *engine.Lease) bool {
-	return c.sharing != nil && lease != nil && lease.CanShare()
+	return c.sharing != nil && !c.cfg.Locked && lease != nil && lease.CanShare()
 }
 
 // place waits until received records may be stored, and marks those that are to be

@@ -25,6 +25,8 @@ const (
 	minTurnPause = 10 * time.Millisecond
 	// maxTurnPause is also the interval of the poll while it finds nothing.
 	maxTurnPause = 400 * time.Millisecond
+	// eagerFor is how long after a breaker has opened the search for probes may use half of the time.
+	eagerFor = 10 * time.Second
 )
 
 // turns holds the rows in flight that the second poll has fetched. It is safe for concurrent use.
@@ -82,13 +84,13 @@ func (p *turnPoller) run(take context.Context) {
 	rt, c := p.rt, p.rt.group.c
 	for {
 		lease, err := c.cfg.Renewer.Wait(take)
-		if err != nil || !c.shares(lease) {
+		if err != nil || !c.shares(lease) && rt.Breaker == nil {
 			return
 		}
 		begun := time.Now()
 		more, err := p.poll(take, lease)
 		pause := max(time.Since(begun), time.Millisecond)
-		if !rt.pool.queue.Load(rt).Blocked {
+		if opened := rt.breaker.OpenSince(); !rt.pool.queue.Load(rt).Blocked || !opened.IsZero() && time.Since(opened) > eagerFor {
 			pause = max(9*pause, minTurnPause)
 		}
 		if err != nil && take.Err() == nil && !lease.Over() {
@@ -128,7 +130,10 @@ func (p *turnPoller) poll(ctx context.Context, lease *engine.Lease) (more bool, 
 	if p.rt.group.isPaused() {
 		return false, nil
 	}
-	sources := []func(context.Context, *engine.Lease) (bool, error){p.pollArrivals, p.pollTenants}
+	var sources []func(context.Context, *engine.Lease) (bool, error)
+	if p.rt.group.c.shares(lease) {
+		sources = append(sources, p.pollArrivals, p.pollTenants)
+	}
 	if p.maySample(ctx) {
 		sources = append(sources, p.pollSample)
 	}
