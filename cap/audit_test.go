@@ -11,6 +11,7 @@ import (
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/operator"
+	"github.com/capbus/gocap/storage/memstore"
 	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport"
 )
@@ -108,6 +109,35 @@ func TestHealthChecksDoNotLogAGrowingLoss(t *testing.T) {
 		}
 		if n := strings.Count(log.String(), "trimmed"); n != 1 {
 			t.Errorf("the loss is logged %d times", n)
+		}
+	})
+}
+
+// repairableStore has a risk until it is repaired.
+type repairableStore struct {
+	*memstore.Store
+
+	repaired atomic.Bool
+}
+
+func (s *repairableStore) Risks() []string {
+	if s.repaired.Load() {
+		return nil
+	}
+	return []string{"fsync is off"}
+}
+
+func TestAWarningAboutTheDatabaseEndsWithItsCause(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		store := &repairableStore{Store: newStore()}
+		r := running(t, cap.Options{Storage: store})
+		for _, repaired := range []bool{false, true} {
+			store.repaired.Store(repaired)
+			elapse(6 * time.Minute)
+			if stored, own := r.description(t).Notes, r.Health(t.Context()).Notes; anyHas(stored, "fsync") == repaired || anyHas(own, "fsync") == repaired {
+				t.Errorf("repaired: %t; the notes are %q and %q", repaired, stored, own)
+			}
 		}
 	})
 }

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/internal/faultstore"
+	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/memstore"
 	"github.com/capbus/gocap/subscribe"
 )
@@ -127,6 +129,47 @@ func TestAHandlerWithinItsTimeoutIsNotLate(t *testing.T) {
 	})
 }
 
+func TestConsecutiveLongJobsAreNeitherAStallNorAShortage(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		opts, job := cap.Options{StallTimeout: time.Minute, Concurrency: 2}, subscribe.To("job", takes(t, 92*time.Second), subscribe.Timeout(time.Hour), subscribe.Ordered())
+		a := running(t, opts, job)
+		a.publishEach(t, "job", []string{"nightly", "nightly"})
+		instances := []*rig{a, a.again(t, opts, job).start(t), a.again(t, opts, job).start(t)}
+		for range 80 {
+			elapse(2 * time.Second)
+			for _, r := range instances {
+				if h := r.Health(t.Context()); !h.OK || len(h.Notes) > 0 {
+					t.Fatalf("the reasons are %q, and the notes %q", h.Reasons, h.Notes)
+				}
+			}
+		}
+	})
+}
+
+func TestASubscriptionKeepsAFreedWorkerBetweenItsPolls(t *testing.T) {
+	t.Parallel()
+	withAndWithoutOrder(t, func(t *testing.T, opts []subscribe.Option) {
+		t.Helper()
+		orders := newJournal()
+		distant := faultstore.Wrap(newStore(), faultstore.Hooks{Before: func(_ context.Context, c faultstore.Call) error {
+			if c.Box == storage.Inbox {
+				time.Sleep(20 * time.Millisecond)
+			}
+			return nil
+		}})
+		r := running(t, cap.Options{Concurrency: 2, Storage: distant}, subscribe.To("job", takes(t, time.Minute)), subscribe.To("order", orders.handler, opts...))
+		r.publishEach(t, "job", []string{"first"})
+		elapse(30 * time.Second)
+		r.publishEach(t, "job", names("job", 10))
+		elapse(3 * time.Second)
+		r.publishEach(t, "order", names("order", 100))
+		if elapse(40 * time.Second); len(orders.all()) != 100 {
+			t.Errorf("%d of 100 orders are handled after the first job", len(orders.all()))
+		}
+	})
+}
+
 // threeTransactions is a storage with a small pool.
 type threeTransactions struct{ *memstore.Store }
 
@@ -142,6 +185,7 @@ func TestAShortageIsReportedWhileItLasts(t *testing.T) {
 	}{
 		"backlog":     {cap.Options{Concurrency: 2, MaxInboxBacklog: 10, BatchSize: 5}, 100, time.Second, "subscription mail has reached MaxInboxBacklog (10)"},
 		"memory":      {cap.Options{Concurrency: 2, MaxInFlightBytes: 1}, 3, 30 * time.Second, "raise MaxInFlightBytes"},
+		"short waits": {cap.Options{Concurrency: 2, MaxInFlightBytes: 1, BatchSize: 1}, 100, time.Second, "raise MaxInFlightBytes"},
 		"workers":     {cap.Options{Concurrency: 2}, 160, time.Second, "subscribe.Concurrency(4) would keep up"},
 		"connections": {cap.Options{Concurrency: 16}, 40, 7 * time.Second, "at least 20 connections"},
 	} {

@@ -26,7 +26,7 @@ type Notes struct {
 
 // Warn adds a warning.
 func (n *Notes) Warn(msg string, attrs ...slog.Attr) {
-	if n.add(fmt.Sprint(msg, " ", attrs)) {
+	if n.add(noteOf(msg, attrs)) {
 		args := make([]any, len(attrs))
 		for i, a := range attrs {
 			args[i] = a
@@ -36,7 +36,14 @@ func (n *Notes) Warn(msg string, attrs ...slog.Attr) {
 }
 
 // Keep adds a warning that the caller has logged.
-func (n *Notes) Keep(msg string, attrs ...slog.Attr) { n.add(fmt.Sprint(msg, " ", attrs)) }
+func (n *Notes) Keep(msg string, attrs ...slog.Attr) { n.add(noteOf(msg, attrs)) }
+
+func noteOf(msg string, attrs []slog.Attr) string {
+	if len(attrs) == 0 {
+		return msg
+	}
+	return fmt.Sprint(msg, " ", attrs)
+}
 
 func (n *Notes) add(text string) bool {
 	n.mu.Lock()

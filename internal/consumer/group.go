@@ -51,7 +51,7 @@ type group struct {
 	mu        sync.Mutex
 	free      *sync.Cond
 	active    time.Time // see LastActive
-	waiting   time.Time // since then, a receiver waits in waitWhile
+	waits     waitMeter // of the receivers in waitWhile
 	pause     pausing
 	receivers receiving
 	runs      map[*Run]storage.ID // running handlers and their rows; zero without an inbox
@@ -246,12 +246,10 @@ func (g *group) waitWhile(ctx context.Context, full func() bool) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	for full() && ctx.Err() == nil {
-		if g.waiting.IsZero() {
-			g.waiting = time.Now()
-		}
+		g.waits.add(1)
 		g.free.Wait()
+		g.waits.add(-1)
 	}
-	g.waiting = time.Time{}
 	return ctx.Err() == nil
 }
 

@@ -81,6 +81,10 @@ func (p *pool) awaitYielded(next context.Context) {
 		}
 	}
 	for _, rt := range waiting {
-		p.queue.Prefer(rt)
+		// It keeps a worker between the polls of its backlog, unless that is the only one.
+		if p.queue.Prefer(rt) && p.size > 1 && (rt.behind.Load() || rt.busyWithKeys()) {
+			rt.yielded.Store(true)
+			p.yielded.Store(true)
+		}
 	}
 }

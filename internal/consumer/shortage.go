@@ -14,6 +14,8 @@ import (
 const (
 	// shortageWindow is how long a subscription must lack workers before that is reported.
 	shortageWindow = 30 * time.Second
+	// windowAttempts lengthens the window for long handlers, whose time is counted only when they end.
+	windowAttempts = 4
 	// drainWithin is the time in which the suggested workers would handle the backlog.
 	drainWithin = time.Minute
 	// minWaitingHandler is the least duration of a handler for which more workers are suggested.
@@ -33,21 +35,21 @@ type shortage struct {
 func (rt *route) reviewWorkers(ctx context.Context, lacksConnections bool) {
 	from := rt.shortage
 	elapsed, finished := time.Since(from.since), rt.finished.Load()-from.finished
-	if elapsed < shortageWindow {
+	mean, _ := rt.duration.get()
+	if elapsed < max(shortageWindow, windowAttempts*mean) {
 		return
 	}
 	now := shortage{time.Now(), cputime.Used(), time.Duration(rt.pool.worked.Load()), rt.received.Load(), from.finished + finished}
 	if rt.shortage = now; from.since.IsZero() || finished == 0 || lacksConnections || rt.Limited() || rt.breaker.IsOpen() || rt.Paused() {
 		return
 	}
-	mean, _ := rt.duration.get()
 	busy := now.worked-from.worked >= elapsed*time.Duration(rt.workers())*3/4
 	computing := now.cpu-from.cpu > elapsed*time.Duration(runtime.GOMAXPROCS(0))/2
 	if !busy || computing || mean < minWaitingHandler {
 		return
 	}
 	backlog := rt.countBacklog(ctx)
-	rate := float64(max(now.received-from.received, finished))/elapsed.Seconds() + float64(backlog)/drainWithin.Seconds()
+	rate := float64(max(now.received-from.received, finished))/elapsed.Seconds() + float64(backlog)/max(drainWithin, mean).Seconds()
 	needed := min(int(math.Ceil(rate*mean.Seconds()/float64(rt.batchSize()))), maxSuggested)
 	if lasting := int64(backlog) > finished/3; lasting && needed > rt.workers() {
 		rt.group.c.warn(ctx, "a subscription has a backlog while the CPUs are idle", rt.LogKey(), fmt.Sprintf(

@@ -64,15 +64,42 @@ func (c *Consumer) ReviewCapacity(ctx context.Context) {
 	short := c.reviewConnections(ctx)
 	for _, g := range c.groups {
 		g.mu.Lock()
-		waiting := g.waiting
+		waiting := g.waits.lasting()
 		g.mu.Unlock()
-		if !waiting.IsZero() && time.Since(waiting) >= longWait {
+		if waiting {
 			g.warnOfLimit(ctx, "its waiting messages fill its memory; give the slow subscription subscribe.OwnWorkers, or raise MaxInFlightBytes if they are large")
 		}
 		for _, rt := range g.routes {
 			rt.reviewWorkers(ctx, short)
 		}
 	}
+}
+
+// waitMeter measures the time in which any receiver waits. Behind a backlog, each wait ends as soon as
+// a few messages are handled, so only their sum shows it.
+type waitMeter struct {
+	waiters        int
+	waited         time.Duration
+	since, updated time.Time
+}
+
+func (w *waitMeter) add(waiters int) {
+	now := time.Now()
+	if w.waiters > 0 {
+		w.waited += now.Sub(w.updated)
+	}
+	w.waiters, w.updated = w.waiters+waiters, now
+}
+
+// lasting ends a period of at least longWait, and reports whether receivers have waited for most of it.
+func (w *waitMeter) lasting() bool {
+	w.add(0)
+	period, waited := w.updated.Sub(w.since), w.waited
+	if period < longWait {
+		return false
+	}
+	w.since, w.waited = w.updated, 0
+	return waited >= period/4*3
 }
 
 // warnOfLimit is called while a limit keeps the group from receiving.

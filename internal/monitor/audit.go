@@ -16,13 +16,29 @@ import (
 	"github.com/capbus/gocap/transport"
 )
 
-// AdviseOnStorage warns of what the storage's last check has found.
+const storageWarning = "the database weakens a guarantee"
+
+// AdviseOnStorage warns of what the storage's last check has found. A warning ends with its cause.
 func (m *Monitor) AdviseOnStorage() {
-	if auditor, ok := storage.As[storage.Auditor](m.Options.Storage); ok {
-		for _, risk := range auditor.Risks() {
-			m.Advice.Warn("the database weakens a guarantee", slog.String("risk", risk))
+	auditor, ok := storage.As[storage.Auditor](m.Options.Storage)
+	if !ok {
+		return
+	}
+	risks := auditor.Risks()
+	m.storageRisks.Store(&risks)
+	for _, risk := range m.logged.add(risks) {
+		m.Log.Log.Warn(storageWarning, slog.String("risk", risk))
+	}
+}
+
+// advice returns the warnings about the storage and about the application's usage.
+func (m *Monitor) advice() (notes []string) {
+	if risks := m.storageRisks.Load(); risks != nil {
+		for _, risk := range *risks {
+			notes = append(notes, storageWarning+" [risk="+risk+"]")
 		}
 	}
+	return append(notes, m.Advice.All()...)
 }
 
 // auditTransport adds the broker's unsafe settings to the notes, and its losses to the reasons.
@@ -122,7 +138,7 @@ func (l *loggedTexts) add(texts []string) (added []string) {
 // warnings returns operator.Instance.Notes. It leaves out the notes of Health that an operator can
 // derive from the tables.
 func (r *Reporter) warnings() []string {
-	notes := slices.Concat(r.audited().Risks, r.e.Consumer.Warnings(), r.monitor.Advice.All())
+	notes := slices.Concat(r.audited().Risks, r.e.Consumer.Warnings(), r.monitor.advice())
 	if more := len(notes) - (operator.MaxNotes - 1); more > 1 {
 		notes = append(notes[:operator.MaxNotes-1], fmt.Sprintf("%d more warnings are in the instance's log", more))
 	}

@@ -58,7 +58,7 @@ func (m *Monitor) Health(ctx context.Context) gocap.Health {
 	}
 	m.judge(&h)
 	h.Notes = append(h.Notes, w.notes...)
-	h.Notes = append(h.Notes, m.Advice.All()...)
+	h.Notes = append(h.Notes, m.advice()...)
 	return h
 }
 

@@ -5,6 +5,7 @@ package monitor
 import (
 	"context"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/capbus/gocap"
@@ -36,6 +37,8 @@ type Monitor struct {
 	probes probes
 	topics topicSet
 	logged loggedTexts
+
+	storageRisks atomic.Pointer[[]string]
 }
 
 // Published records that the bus has published a topic.

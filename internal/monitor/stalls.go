@@ -74,8 +74,8 @@ func (b *backlogs) idleSince(stage string, overdue time.Duration, active time.Ti
 	now := time.Now()
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if overdue <= 0 {
-		delete(b.seen, stage)
+	if overdue <= 0 { // an old message is overdue again while it passes from one long handler to the next
+		b.seen[stage] = oldestDue{due: now, moved: now}
 		return now
 	}
 	due := now.Add(-overdue)
@@ -86,8 +86,11 @@ func (b *backlogs) idleSince(stage string, overdue time.Duration, active time.Ti
 	case due.Sub(last.due) > probeLimit: // less may be the latency of the check
 		last = oldestDue{due: due, moved: now}
 	}
+	if active.After(last.moved) {
+		last.moved = active
+	}
 	b.seen[stage] = last
-	return slices.MaxFunc([]time.Time{due, last.moved, active, b.started}, time.Time.Compare)
+	return slices.MaxFunc([]time.Time{due, last.moved, b.started}, time.Time.Compare)
 }
 
 // failureNotes describes the permanently failed messages of all instances.
