@@ -110,6 +110,9 @@ func (b *Bus) join(ctx context.Context, e *engines, subs []subscribe.Subscriptio
 	if err := b.check(ctx); err != nil {
 		return err
 	}
+	if err := b.checkDestination(ctx); err != nil {
+		return err
+	}
 	e.sending = engine.NewRenewer(b.opts.Storage, b.instance(storage.Outbox, b.opts.Version), b.opts.Logger)
 	e.handling = engine.NewRenewer(b.opts.Storage, b.instance(storage.Inbox, b.opts.Version), b.opts.Logger)
 	b.makeOtherVersions(e)

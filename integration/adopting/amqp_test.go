@@ -8,9 +8,12 @@ import (
 	"testing"
 	"time"
 
+	amqp091 "github.com/rabbitmq/amqp091-go"
+
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/internal/testwait"
+	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore"
 	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport"
@@ -156,4 +159,86 @@ func TestUnbindKeepsTheBindingOfAnotherTopic(t *testing.T) {
 	if tr.Unbind(t.Context(), "g.v1", "a", "b") != nil || !errors.Is(send(), transport.ErrUnroutable) {
 		t.Error("unbinding both topics had no effect")
 	}
+}
+
+func TestStartWithAnotherDestinationLeavesNoQueue(t *testing.T) {
+	t.Parallel()
+	r, store := newRabbit(t), harness.NewStore(t, "sqlite")
+	open := func(exchange string) transport.Transport {
+		return closing(t, rabbitmq.New(rabbitmq.Config{URL: r.url, Exchange: r.name(exchange)}))
+	}
+	harness.StartBus(t, store, open("first"), func(o *cap.Options) { o.FallbackWindow = time.Hour })
+	sub := subscribe.To("t", new(harness.Journal).Handle, subscribe.Group(r.prefix))
+	wantRefusal(t, harness.NewBus(t, store, open("second"), harness.WithSubscriptions(sub)), storage.ErrDestination.Error())
+	if r.hasQueue(r.name(".v1")) {
+		t.Error("a queue is left")
+	}
+}
+
+func TestRouteKeepsTheFilterOfAHeadersExchange(t *testing.T) {
+	t.Parallel()
+	r, j := newRabbit(t), new(harness.Journal)
+	queue, exchange := r.declare("q"), r.name("headers")
+	harness.Must(t, r.ExchangeDeclare(exchange, "headers", true, false, false, false, nil))
+	harness.Must(t, r.QueueBind(queue, "", exchange, false, amqp091.Table{"region": "eu"}))
+	tr := closing(t, rabbitmq.New(rabbitmq.Config{
+		URL: r.url, Queue: rabbitmq.AsIs, Queues: map[string]string{"g.v1": queue},
+		Routes: map[string]rabbitmq.Route{"t": {Exchange: exchange, Key: "#", NoBind: true}},
+	}))
+	bus := harness.Start(t, harness.MemoryBus(t, tr, harness.Subscribe("t", j.Handle)))
+	if err := tr.Send(t.Context(), []*transport.Message{harness.Message("t", "no region")})[0]; !errors.Is(err, transport.ErrUnroutable) {
+		t.Errorf("for a message that the filter excludes, Send returned %v", err)
+	}
+	harness.Must(t, bus.Publish(t.Context(), cap.NoTx, "t", "eu", cap.WithHeader("region", "eu")))
+	wantExactly(t, j, "eu")
+}
+
+func TestRouteWithAPatternOnlyReceives(t *testing.T) {
+	t.Parallel()
+	r, j := newRabbit(t), new(harness.Journal)
+	exchange := r.name("shop")
+	tr := closing(t, rabbitmq.New(rabbitmq.Config{
+		URL: r.url, Queue: rabbitmq.Classic, Queues: map[string]string{"g.v1": r.declare("q")},
+		Routes: map[string]rabbitmq.Route{"any": {Exchange: exchange, Key: "pay.#", ExchangeType: "topic"}, "card": {Exchange: exchange, Key: "pay.card"}},
+	}))
+	harness.Start(t, harness.MemoryBus(t, tr, harness.Subscribe("any", noting(j, "any")), harness.Subscribe("card", noting(j, "card"))))
+	r.put(exchange, "pay.cash", "", "1")
+	r.put(exchange, "pay.card", "", "2")
+	wantExactly(t, j, "any 1", "card 2")
+	if err := tr.Send(t.Context(), []*transport.Message{harness.Message("any", "")})[0]; !errors.Is(err, transport.ErrRejected) {
+		t.Errorf("Send returned %v, although a queue that is bound to one key misses the message", err)
+	}
+}
+
+// The old relay dies between publishing a row and deleting it, so that message comes twice.
+func TestHandMadeOutboxDrainsBesideTheBus(t *testing.T) {
+	t.Parallel()
+	r := newRabbit(t)
+	orders := r.declare("orders")
+	db, store := openDB(t, "pgx")
+	_, err := db.ExecContext(t.Context(), "CREATE TABLE outbox AS SELECT n::text AS id FROM generate_series(0, 4) n")
+	harness.Must(t, err)
+	bus := harness.StartBus(t, store, closing(t, rabbitmq.New(rabbitmq.Config{
+		URL: r.url, Queue: rabbitmq.AsIs, Queues: map[string]string{"g.v1": orders}, Routes: map[string]rabbitmq.Route{"t": {Exchange: orders, Key: "key"}},
+	})), harness.WithSubscriptions(harness.Subscribe("t", gormstore.SQLHandle(func(ctx context.Context, tx *sql.Tx, order string) error {
+		_, err := tx.ExecContext(ctx, "INSERT INTO effects VALUES ($1)", order)
+		return err
+	}))))
+	relay := func(end func(*sql.Tx) error) {
+		tx, err := db.BeginTx(t.Context(), nil)
+		harness.Must(t, err)
+		var id string
+		harness.Must(t, tx.QueryRowContext(t.Context(), "DELETE FROM outbox WHERE id = (SELECT min(id) FROM outbox) RETURNING id").Scan(&id))
+		harness.Must(t, errors.Join(r.Publish(orders, "key", false, false, amqp091.Publishing{MessageId: id, Body: quoted(id)}), end(tx)))
+	}
+	relay((*sql.Tx).Rollback)
+	for _, order := range numbers(5, 10) {
+		tx, err := db.BeginTx(t.Context(), nil)
+		harness.Must(t, err)
+		harness.Must(t, errors.Join(bus.Publish(t.Context(), tx, "t", order), tx.Commit()))
+		relay((*sql.Tx).Commit)
+	}
+	testwait.Eventually(t, "all orders are handled", func() bool { return len(effects(t, db)) >= 10 })
+	harness.WaitIdle(t, store.DB())
+	harness.SameElements(t, effects(t, db), numbers(0, 10))
 }

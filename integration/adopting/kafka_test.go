@@ -17,6 +17,7 @@ import (
 	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/internal/testwait"
+	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport"
 	"github.com/capbus/gocap/transport/kafka"
 )
@@ -150,4 +151,27 @@ func TestKafkaGroupIsSharedWithItsOldRelease(t *testing.T) {
 			traffic(1)
 		})
 	}
+}
+
+func TestTopicThatTheKafkaGroupHasNeverRead(t *testing.T) {
+	t.Parallel()
+	testenv.Full(t)
+	read, unread, j := unique(), unique(), new(harness.Journal)
+	open := func() *kafka.Transport {
+		return closing(t, kafka.New(kafka.Config{Brokers: testenv.Kafka(t), Partitions: 1, Groups: map[string]string{"g.v1": read}}))
+	}
+	kafkaClient(t, unread)
+	sendKeys(t, open(), read, numbers(0, 2))
+	sendKeys(t, open(), unread, numbers(2, 5))
+	var offsets kadm.Offsets
+	offsets.AddOffset(read, 0, 1, -1)
+	harness.Must(t, kadm.NewClient(kafkaClient(t, read)).CommitAllOffsets(t.Context(), read, offsets))
+	subs := []subscribe.Subscription{harness.Subscribe(read, j.Handle), harness.Subscribe(unread, j.Handle)}
+	wantRefusal(t, harness.MemoryBus(t, open(), subs...), "would handle 3 old records")
+
+	moved := harness.Start(t, harness.MemoryBus(t, open(), subs[0]))
+	wantExactly(t, j, "1")
+	harness.Stop(t, moved)
+	harness.Start(t, harness.MemoryBus(t, open(), subs...)) // after the move, it is a new subscription
+	wantExactly(t, j, numbers(1, 5)...)
 }

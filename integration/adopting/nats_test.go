@@ -59,6 +59,9 @@ func TestGroupContinuesWhereADurableConsumerStopped(t *testing.T) {
 	old := startOld()
 	publish(0, 10)
 	j.Wait(t, 10)
+	_, err = stream.CreateConsumer(t.Context(), jetstream.ConsumerConfig{Durable: "placed", FilterSubject: subjects[0]})
+	harness.Must(t, err)
+	wantRefusal(t, newBus("placed"), "does not read "+subjects[1])
 	wantRefusal(t, newBus("biling"), "does not exist")
 
 	bus := harness.Start(t, newBus("billing"))
@@ -69,6 +72,36 @@ func TestGroupContinuesWhereADurableConsumerStopped(t *testing.T) {
 	<-old.Closed()
 	publish(20, 30)
 	wantExactly(t, j, numbers(0, 30)...)
+
+	// The way back.
+	harness.Stop(t, bus)
+	publish(30, 40)
+	var own *jetstream.ConsumerInfo
+	testwait.Eventually(t, "the acknowledgements have arrived", func() bool {
+		for c := range stream.ListConsumers(t.Context()).Info() {
+			if c.Config.Description == "g.v1" {
+				own = c
+			}
+		}
+		return own != nil && own.AckFloor.Stream == 30
+	})
+	harness.Must(t, stream.DeleteConsumer(t.Context(), "billing"))
+	durable, err = stream.CreateConsumer(t.Context(), jetstream.ConsumerConfig{
+		Durable: "billing", FilterSubjects: subjects, DeliverPolicy: jetstream.DeliverByStartSequencePolicy, OptStartSeq: own.AckFloor.Stream + 1,
+	})
+	harness.Must(t, err)
+	old = startOld()
+	wantExactly(t, j, numbers(0, 40)...)
+	old.Drain()
+	<-old.Closed()
+	groups, err := js.KeyValue(t.Context(), name+"_groups")
+	harness.Must(t, err)
+	harness.Must(t, stream.DeleteConsumer(t.Context(), own.Name))
+	harness.Must(t, groups.Delete(t.Context(), "group."+own.Name))
+
+	bus = harness.Start(t, newBus("billing")) // the second move
+	publish(40, 50)
+	wantExactly(t, j, numbers(0, 50)...)
 
 	startOld()
 	harness.WantNote(t, bus, "is also read through consumer billing")

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 
 	_ "github.com/lib/pq"
 
@@ -99,4 +100,21 @@ func TestMySQLStoreStaysInThePoolsDatabase(t *testing.T) {
 	_, err = tx.ExecContext(t.Context(), "USE information_schema")
 	harness.Must(t, errors.Join(err, bus.Publish(t.Context(), tx, "t", "here"), tx.Commit()))
 	wantExactly(t, j, "here")
+}
+
+func TestOpenDBGivesUpOnAnExhaustedPool(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		db, err := sql.Open("sqlite", ":memory:") // no statement reaches the driver
+		harness.Must(t, err)
+		closing(t, db).SetMaxOpenConns(1)
+		conn, err := db.Conn(t.Context())
+		harness.Must(t, err)
+		for _, open := range []func(*sql.DB, gormstore.Config) (*gormstore.Store, error){mysql.OpenDB, sqlite.OpenDB} {
+			if _, err := open(db, gormstore.Config{}); !errors.Is(err, context.DeadlineExceeded) {
+				t.Errorf("OpenDB returned %v", err)
+			}
+		}
+		harness.Must(t, errors.Join(conn.Close(), db.PingContext(t.Context())))
+	})
 }

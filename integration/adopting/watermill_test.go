@@ -98,7 +98,7 @@ func TestQueueForEachCQRSHandlerAndForCommands(t *testing.T) {
 
 	cfg := rabbitmq.FromWatermill(pubSub(r, "A"))
 	cfg.WatermillQueues = true
-	cfg.Queues = map[string]string{"b.v1": r.name("event_B")}
+	cfg.Queues = map[string]string{"g.v1": "", "b.v1": r.name("event_B")}
 	cfg.Routes = map[string]rabbitmq.Route{command: {Key: command}}
 	bus := harness.Start(t, harness.MemoryBus(t, closing(t, rabbitmq.New(cfg)), harness.Subscribe(event, noting(j, "a")),
 		subscribe.To(event, noting(j, "b"), subscribe.Group("b")), harness.Subscribe(command, noting(j, "command"))))
@@ -113,4 +113,13 @@ func TestOwnQueueBesideWatermillsIsReported(t *testing.T) {
 	bus := harness.Start(t, harness.MemoryBus(t, closing(t, rabbitmq.New(rabbitmq.FromWatermill(pubSub(r, "X")))),
 		subscribe.To(r.name("event"), func(context.Context, string) error { return nil }, subscribe.Group(r.prefix))))
 	harness.WantNote(t, bus, "reads queue "+r.name(".v1_X")+", and not Watermill's queue "+r.name("event_X"))
+}
+
+func TestMisspelledGroupGetsNoSecondWatermillQueue(t *testing.T) {
+	t.Parallel()
+	r := newRabbit(t)
+	r.name("event_A")
+	cfg := rabbitmq.FromWatermill(pubSub(r, "A"))
+	cfg.WatermillQueues, cfg.Queues = true, map[string]string{"g": r.name("event_B")}
+	wantRefusal(t, harness.MemoryBus(t, closing(t, rabbitmq.New(cfg)), harness.Subscribe(r.name("event"), new(harness.Journal).Handle)), "is not in Config.Queues")
 }

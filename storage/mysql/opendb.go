@@ -1,9 +1,11 @@
 package mysql
 
 import (
+	"context"
 	"database/sql"
 	"errors"
 	"fmt"
+	"time"
 
 	mysqldriver "github.com/go-sql-driver/mysql"
 	gormmysql "gorm.io/driver/mysql"
@@ -11,6 +13,9 @@ import (
 
 	"github.com/capbus/gocap/storage/gormstore"
 )
+
+// openTimeout limits how long OpenDB waits for the pool and the database.
+const openTimeout = 30 * time.Second
 
 // OpenDB returns a store on the application's pool of go-sql-driver/mysql. The pool keeps its settings,
 // and stays open when the store is closed. [gormstore.New] lists the differences from Open.
@@ -21,8 +26,10 @@ func OpenDB(db *sql.DB, cfg gormstore.Config) (*gormstore.Store, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
 	}
+	ctx, cancel := context.WithTimeout(context.Background(), openTimeout) //nolint:forbidigo // like Open, it takes no context
+	defer cancel()
 	var database sql.NullString // qualifies the tables, so that a transaction's USE does not move them
-	if err := db.QueryRow("SELECT DATABASE()").Scan(&database); err != nil {
+	if err := db.QueryRowContext(ctx, "SELECT DATABASE()").Scan(&database); err != nil {
 		return nil, fmt.Errorf("mysql: open: %w", err)
 	}
 	// gorm would close db if its query for the version failed.

@@ -1,15 +1,20 @@
 package sqlite
 
 import (
+	"context"
 	"database/sql"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/libtnb/sqlite"
 	"gorm.io/gorm"
 
 	"github.com/capbus/gocap/storage/gormstore"
 )
+
+// openTimeout limits how long OpenDB waits for the pool and the database.
+const openTimeout = 30 * time.Second
 
 // OpenDB returns a store on the application's pool of any SQLite driver. The pool keeps its settings,
 // and stays open when the store is closed. [gormstore.New] lists the differences from Open.
@@ -20,12 +25,17 @@ func OpenDB(db *sql.DB, cfg gormstore.Config) (*gormstore.Store, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
 	}
-	if err := db.QueryRow("SELECT sqlite_version()").Scan(new(string)); err != nil { // gorm would close db after this error
-		return nil, fmt.Errorf("sqlite: open: %w", err)
-	}
-	wrapped, err := gorm.Open(sqlite.New(sqlite.Config{Conn: db}), &gorm.Config{DisableAutomaticPing: true})
+	ctx, cancel := context.WithTimeout(context.Background(), openTimeout) //nolint:forbidigo // like Open, it takes no context
+	defer cancel()
+	// Given the pool, gorm would wait for a connection without a deadline, and close db after an error.
+	conn, err := db.Conn(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("sqlite: open: %w", err)
 	}
+	wrapped, err := gorm.Open(sqlite.New(sqlite.Config{Conn: conn}), &gorm.Config{DisableAutomaticPing: true})
+	if err := errors.Join(err, conn.Close()); err != nil {
+		return nil, fmt.Errorf("sqlite: open: %w", err)
+	}
+	wrapped.Dialector, wrapped.ConnPool, wrapped.Statement.ConnPool = sqlite.New(sqlite.Config{Conn: db}), db, db
 	return gormstore.New(wrapped, cfg), nil
 }

@@ -14,6 +14,11 @@ import (
 // Backlog implements transport.BacklogCounter with the group's lag on the topics that it may read.
 // With Config.Topic, that includes the messages that it will skip.
 func (t *Transport) Backlog(ctx context.Context, src transport.Source) (int, error) {
+	return t.lag(ctx, src, func(partition) bool { return true })
+}
+
+// lag adds up the group's lag on the selected partitions.
+func (t *Transport) lag(ctx context.Context, src transport.Source, selected func(partition) bool) (int, error) {
 	if t.invalid != nil {
 		return 0, t.invalid
 	}
@@ -37,6 +42,9 @@ func (t *Transport) Backlog(ctx context.Context, src transport.Source) (int, err
 		}
 		for _, described := range topic.partitions {
 			p := partition{topic.name, described.Partition}
+			if !selected(p) {
+				continue
+			}
 			start, hasStart := starts[p]
 			end, hasEnd := ends[p]
 			commit, _ := commits.Lookup(p.topic, p.index)

@@ -4,7 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
+	"strings"
 
+	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -30,7 +34,10 @@ func (t *Transport) checkExisting(ctx context.Context, src transport.Source) err
 		return classify(err)
 	}
 	if g := groups[name]; g.State != "Dead" && !errors.Is(g.Err, kerr.GroupIDNotFound) {
-		return classify(g.Err)
+		if g.Err != nil {
+			return classify(g.Err)
+		}
+		return t.checkPositions(ctx, src, g)
 	}
 	records, err := t.Backlog(ctx, src)
 	if err != nil || records == 0 {
@@ -38,6 +45,37 @@ func (t *Transport) checkExisting(ctx context.Context, src transport.Source) err
 	}
 	return fmt.Errorf("kafka: consumer group %q of Config.Groups does not exist, so it would handle %d old records; "+
 		"correct the name, or give the group a position with kafka-consumer-groups --reset-offsets", name, records)
+}
+
+// checkPositions refuses to join a group of other clients that has no offset for some records. They may
+// have read that topic with another group, or started at its end, which is sarama's default.
+func (t *Transport) checkPositions(ctx context.Context, src transport.Source, g kadm.DescribedGroup) error {
+	commits, err := t.admin().FetchOffsets(ctx, g.Group)
+	if err != nil {
+		return classify(err)
+	}
+	var members []string // franz-go commits its member id, which begins with the client id
+	commits.Each(func(c kadm.OffsetResponse) { members = append(members, c.Metadata) })
+	for _, m := range g.Members {
+		members = append(members, m.MemberID)
+	}
+	client, _ := t.client.OptValue(kgo.ClientID).(string)
+	if len(members) == 0 || slices.ContainsFunc(members, func(id string) bool { return strings.HasPrefix(id, client+"-") }) {
+		return nil // the move is over
+	}
+	topics := map[string]bool{}
+	records, err := t.lag(ctx, src, func(p partition) bool {
+		if c, ok := commits.Lookup(p.topic, p.index); ok && c.At >= 0 {
+			return false
+		}
+		topics[p.topic] = true
+		return true
+	})
+	if err != nil || records == 0 {
+		return broker.Unavailable(err)
+	}
+	return fmt.Errorf("kafka: consumer group %q of Config.Groups lacks offsets in %q, so it would handle %d old records; "+
+		"use a group for each consumer group, or set the missing offsets with kafka-consumer-groups --reset-offsets", g.Group, slices.Sorted(maps.Keys(topics)), records)
 }
 
 // forGroup lets an existing group keep its members of other clients. Kafka chooses a protocol that

@@ -2,6 +2,7 @@ package nats
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -37,8 +38,11 @@ func (g *group) inUse(c *jetstream.ConsumerInfo) bool {
 
 // stoppedPredecessor returns the consumer at whose position a new group continues. A stream
 // without messages needs none.
-func (g *group) stoppedPredecessor(ctx context.Context, stream *jetstream.StreamInfo) ([]*jetstream.ConsumerInfo, error) {
+func (g *group) stoppedPredecessor(ctx context.Context, stream *jetstream.StreamInfo, patterns []string) ([]*jetstream.ConsumerInfo, error) {
 	c, err := g.predecessor(ctx)
+	if c != nil {
+		err = g.checkSameSubjects(ctx, c, patterns)
+	}
 	switch {
 	case err != nil || c == nil && stream.State.Msgs == 0:
 		return nil, err
@@ -55,6 +59,29 @@ func (g *group) stoppedPredecessor(ctx context.Context, stream *jetstream.Stream
 			slog.String("consumer", c.Name), slog.Uint64("acked", c.AckFloor.Stream), slog.Uint64("delivered", c.Delivered.Stream))
 	}
 	return []*jetstream.ConsumerInfo{c}, nil
+}
+
+// checkSameSubjects refuses stored messages for which the consumer has no position. Many services have
+// a consumer for each subject, and have handled them through another.
+func (g *group) checkSameSubjects(ctx context.Context, c *jetstream.ConsumerInfo, patterns []string) error {
+	read := filtersOf(c)
+	for _, filter := range uncovered(read, g.filters(patterns...)) {
+		query, err := json.Marshal(map[string]string{"subjects_filter": filter})
+		if err != nil {
+			return err
+		}
+		var info jetstream.StreamInfo
+		if err := request(ctx, g.js, "STREAM.INFO."+g.cfg.Stream, query, &info); err != nil {
+			return err
+		}
+		for subject := range info.State.Subjects {
+			if !overlapsAny(read, subject) {
+				return setupError{fmt.Errorf("consumer %s of Config.Consumers does not read %s, so the group would handle its old messages; "+
+					"use a group for each consumer, and add new topics after the move", c.Name, subject)}
+			}
+		}
+	}
+	return nil
 }
 
 // predecessorIsBack reports whether the consumer that the group has replaced is read again.

@@ -70,7 +70,7 @@ func (g *group) takeOver(ctx context.Context, stream *jetstream.StreamInfo, patt
 	}
 	var consumers []*jetstream.ConsumerInfo
 	if g.cfg.Consumers[g.name] != "" {
-		consumers, err = g.stoppedPredecessor(ctx, stream)
+		consumers, err = g.stoppedPredecessor(ctx, stream, patterns)
 	} else {
 		consumers, err = g.capConsumers(ctx, patterns)
 	}

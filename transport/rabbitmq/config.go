@@ -98,8 +98,8 @@ type Config struct {
 	// the bus's version is. Other topics use Exchange. See docs/adopting.md.
 	Routes map[string]Route
 	// Queues names the queues of groups: {"kitchen.v1": "kitchen-order-queue"}. A key includes the
-	// version, and an empty name means the default. Without WatermillQueues, it must list all
-	// groups or none. Set Queue to AsIs to require that the queues exist.
+	// version, and an empty name means the default. It must list all groups or none.
+	// Set Queue to AsIs to require that the queues exist.
 	Queues map[string]string
 	// WatermillQueues reads the queues that a Watermill subscriber with the configuration AMQP reads:
 	// Queue.GenerateName gets each topic instead of the group. Unless Queue is AsIs, they are

@@ -1,6 +1,7 @@
 package rabbitmq
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -30,7 +31,7 @@ func (o *outgoing) answer(err error) { o.done, o.err = true, err }
 // not see it: a name that is too long would close the whole connection.
 func (c Config) outgoing(m *transport.Message, frameMax int) *outgoing {
 	o := &outgoing{}
-	if err := transport.CheckTopic(m.Topic); err != nil {
+	if err := cmp.Or(transport.CheckTopic(m.Topic), c.Routes[m.Topic].checkSendable()); err != nil {
 		o.answer(refused(err))
 		return o
 	}

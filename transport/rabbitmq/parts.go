@@ -42,11 +42,10 @@ func (t *Transport) split(src transport.Source) (parts []part) {
 
 // checkedParts is split for a source that is about to be declared.
 func (t *Transport) checkedParts(src transport.Source) ([]part, error) {
-	if !t.cfg.WatermillQueues {
-		if err := broker.CheckListed("Queues", t.cfg.Queues, src.Group); err != nil {
-			return nil, fmt.Errorf("rabbitmq: %w", err)
-		}
-	} else if src.Ordered || src.Retry != nil {
+	if err := broker.CheckListed("Queues", t.cfg.Queues, src.Group); err != nil {
+		return nil, fmt.Errorf("rabbitmq: %w", err)
+	}
+	if t.cfg.WatermillQueues && (src.Ordered || src.Retry != nil) {
 		return nil, errors.New("rabbitmq: Config.WatermillQueues excludes ordered groups and broker retry")
 	}
 	parts := t.split(src)

@@ -28,6 +28,19 @@ type Route struct {
 	// ExchangeType, such as "direct", declares the exchange as a durable one. By default the
 	// exchange must exist, and may have any settings.
 	ExchangeType string
+	// NoBind relies on the queue's existing bindings. Set it for a headers exchange, where a binding
+	// without arguments takes every message, for an exchange that reaches the queue through another,
+	// and if the user may not bind.
+	NoBind bool
+}
+
+// checkSendable refuses a pattern as a routing key: only some of the intended queues would get the
+// message. "#" stands for an exchange that ignores keys.
+func (r Route) checkSendable() error {
+	if r.Exchange != "" && transport.IsPattern(r.Key) && (r.Key != "#" || r.ExchangeType == "topic") {
+		return fmt.Errorf("the topic's key %q in Config.Routes is a pattern; publish to a topic whose route has one key", r.Key)
+	}
+	return nil
 }
 
 var errRouteExchange = errors.New("check its name in Config.Routes; set Route.ExchangeType to create it, or clear that to use it as it is")
@@ -116,7 +129,7 @@ func (c Config) checkRoutes(queue string, patterns []string) error {
 		if r.Exchange == "" && r.Key != queue {
 			return fmt.Errorf("topic %q is sent straight to queue %q, but the group reads %q; name that queue in Config.Queues", topic, r.Key, queue)
 		}
-		r.ContentType, r.ExchangeType = "", ""
+		r = Route{Exchange: r.Exchange, Key: r.Key, Type: r.Type}
 		if other, ok := topics[r]; ok && other != topic {
 			return fmt.Errorf("topics %q and %q have the same exchange and routing key; give each a Route.Type, or use one topic", other, topic)
 		}

@@ -153,7 +153,7 @@ func (c Config) bindOn(ch *amqp091.Channel, q queueSpec, topics []string) error 
 			}
 			continue
 		}
-		if exchange == "" {
+		if exchange == "" || from.NoBind {
 			continue // every queue is bound to the default exchange by its name
 		}
 		if exchange != declared {

@@ -11,7 +11,7 @@ import (
 func CheckListed(setting string, names map[string]string, group string) error {
 	name, ok := names[group]
 	if !ok && len(names) > 0 {
-		return fmt.Errorf("group %q is not in Config.%s, which has %q; add it, with an empty name if it is new", group, setting, slices.Sorted(maps.Keys(names)))
+		return fmt.Errorf("group %q is not in Config.%s, which has %q; add it, with an empty name for the default", group, setting, slices.Sorted(maps.Keys(names)))
 	}
 	for other, same := range names {
 		if name != "" && same == name && other != group {
