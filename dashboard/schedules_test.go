@@ -142,5 +142,37 @@ func TestSchedulesShowTheirRunsAndAreFoundByName(t *testing.T) {
 		must(s.T, bus.Publish(s.Context(), cap.NoTx, "sweep", 1, cap.WithTimer("cart-17"), cap.WithDelay(time.Hour)))
 		s.wantNone(s.get("search?q=acme+cart-17", "eu.remind", "The timer has this name"), "eu.sweep")
 		s.wantNone(s.get("search?q=cart-17", "eu.sweep"), "eu.remind")
+		must(s.T, bus.Publish(cap.ContextWithTenant(s.Context(), "Zeta Ltd"), cap.NoTx, "renew", 1, cap.WithTimer("plan 3"), cap.WithDelay(time.Hour)))
+		s.get("search?q=Zeta+Ltd+plan+3", "eu.renew")
+	})
+}
+
+func TestWhenAScheduleIsFailing(t *testing.T) {
+	t.Parallel()
+	inSite(t, func(s *site) {
+		var calls atomic.Int64
+		bus, err := cap.New(cap.Options{
+			Storage: s.store, Transport: s.bus.Options().Transport, Registry: &subscribe.Registry{}, Logger: slog.New(slog.DiscardHandler),
+			Version: "v2", DefaultGroupName: "jobs", SucceedMessageExpiredAfter: 5 * time.Minute,
+			Schedules: []cap.Schedule{
+				{Name: "repaired", Every: 20 * time.Minute, Topic: "repaired"},
+				{Name: "late", Every: time.Minute, Topic: "late", Lifetime: time.Second},
+			},
+			Subscriptions: []subscribe.Subscription{
+				subscribe.To("late", func(context.Context, struct{}) error { return subscribe.Snooze(time.Hour) }),
+				subscribe.To("repaired", func(context.Context, struct{}) error {
+					if calls.Add(1) == 1 {
+						return subscribe.Reject(errors.New("no ledger"))
+					}
+					return nil
+				}),
+			},
+		})
+		must(s.T, err)
+		must(s.T, bus.Start(s.Context()))
+		defer func() { must(s.T, bus.Stop(s.Context())) }()
+		time.Sleep(59*time.Minute + 30*time.Second) // the success has been deleted, and the older failure has not
+		s.get("schedules?name=repaired", "badge active", "not in the inbox", "badge failed")
+		s.get("schedules?name=late", "badge failing", "badge expired")
 	})
 }

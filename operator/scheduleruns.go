@@ -45,21 +45,25 @@ type ScheduleHistory struct {
 }
 
 // Failing reports whether the newest occurrence that has had an attempt is failed or retrying in any
-// subscription, or has expired after failed attempts.
+// subscription, or has expired after failed attempts. It is also true if runs have expired and none has
+// succeeded. Occurrences before one that is no longer stored do not count, because successes are deleted first.
 func (h ScheduleHistory) Failing() bool {
-	succeeded := ""
+	succeeded, expired := "", false
 	for _, r := range h.Runs {
 		switch m := r.Message; {
 		case succeeded != "" && r.MessageID != succeeded:
 			return false
-		case m == nil:
+		case m == nil || r.Outcome == RunNotStored || r.Outcome == RunNotInView:
+			return expired
 		case m.State == Failed || m.State == Retrying || m.Expired && m.Attempts > 0:
 			return true
 		case r.Outcome == RunOutcome(Succeeded.String()):
 			succeeded = r.MessageID
+		case m.Expired:
+			expired = true
 		}
 	}
-	return false
+	return expired && succeeded == ""
 }
 
 // ScheduleHistories returns the schedules with their last seven occurrences. A name that is not empty

@@ -8,6 +8,9 @@ import (
 	"github.com/capbus/gocap/storage"
 )
 
+// maxTenantWords bounds the lookups for a text with many spaces.
+const maxTenantWords = 4
+
 // findTimers returns the messages of the timers whose name is the text, or whose tenant and name it
 // gives with a space between. A user who may not read the timers can still search, so it ignores errors.
 func (o *Operator) findTimers(ctx context.Context, text string) (matches []Match) {
@@ -16,8 +19,10 @@ func (o *Operator) findTimers(ctx context.Context, text string) (matches []Match
 		return nil
 	}
 	names := map[string]string{"": text}
-	if tenant, name, ok := strings.Cut(text, " "); ok && tenant != "" {
-		names[tenant] = name
+	for i, c := range text {
+		if c == ' ' && i > 0 && len(names) <= maxTenantWords {
+			names[text[:i]] = text[i+1:]
+		}
 	}
 	var found []storage.ID
 	for scope := range o.timerScopes(ctx) {

@@ -42,10 +42,13 @@ func TestAScheduleIsPausedAndResumed(t *testing.T) {
 	b.see("main section:first-of-type h2 .badge", "failing")
 	b.inspect("schedule-runs")
 	b.wantOnPhone("Next run")
+	b.wantOnPhone("Recent runs")
 	b.visit("tenants")
 	b.see("main td", "acme")
 	b.inspect("tenants-failed")
 	b.wantOnPhone("Oldest")
+	b.follow("main td a", "acme")
+	b.see("main td", "no ledger")
 }
 
 // wantOnPhone checks that a label is visible without scrolling sideways.
