@@ -15,9 +15,8 @@ import (
 	"github.com/capbus/gocap/transport/nats"
 )
 
-func TestGroupContinuesWhereADurableConsumerStopped(t *testing.T) {
-	t.Parallel()
-	testenv.Full(t)
+func startNATS(t *testing.T) (*server.Server, jetstream.JetStream) {
+	t.Helper()
 	node, err := server.NewServer(&server.Options{Host: "127.0.0.1", Port: -1, JetStream: true, StoreDir: t.TempDir(), NoSigs: true})
 	harness.Must(t, err)
 	node.Start()
@@ -28,6 +27,38 @@ func TestGroupContinuesWhereADurableConsumerStopped(t *testing.T) {
 	t.Cleanup(conn.Close)
 	js, err := jetstream.New(conn)
 	harness.Must(t, err)
+	return node, js
+}
+
+// The consumer has skipped the stream's history, and has not acknowledged its first message.
+func TestGroupSkipsWhatItsConsumerHasSkipped(t *testing.T) {
+	t.Parallel()
+	testenv.Full(t)
+	node, js := startNATS(t)
+	j := new(harness.Journal)
+	stream, err := js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "S", Subjects: []string{"t.>"}})
+	harness.Must(t, err)
+	var old jetstream.Consumer
+	for _, n := range numbers(0, 6) {
+		if n == "3" {
+			old, err = stream.CreateConsumer(t.Context(), jetstream.ConsumerConfig{Durable: "old", FilterSubject: "t.>", DeliverPolicy: jetstream.DeliverNewPolicy, AckWait: time.Second})
+			harness.Must(t, err)
+		}
+		_, err := js.Publish(t.Context(), "t.a", quoted(n))
+		harness.Must(t, err)
+	}
+	_, err = old.Next()
+	harness.Must(t, err)
+	harness.Start(t, harness.MemoryBus(t, closing(t, nats.New(nats.Config{
+		URL: node.ClientURL(), Stream: "S", Subjects: []string{"t.>"}, Consumers: map[string]string{"g.v1": "old"}, AckWait: time.Second,
+	})), harness.Subscribe("t.*.#", j.Handle)))
+	wantExactly(t, j, numbers(3, 6)...)
+}
+
+func TestGroupContinuesWhereADurableConsumerStopped(t *testing.T) {
+	t.Parallel()
+	testenv.Full(t)
+	node, js := startNATS(t)
 	name, j := unique(), new(harness.Journal)
 	subjects := []string{name + ".placed", name + ".paid"}
 	stream, err := js.CreateStream(t.Context(), jetstream.StreamConfig{Name: name, Subjects: subjects})

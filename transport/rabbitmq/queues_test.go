@@ -323,6 +323,14 @@ func faultPermissions(t *testing.T, n *node) {
 			t.Errorf("send without the write permission: %v", err)
 		}
 	}
+	r.declare("read-only", nil)
+	for _, noBind := range []bool{false, true} {
+		routed := cfg
+		routed.Routes = map[string]rabbitmq.Route{"t": {Exchange: "amq.direct", Key: "k", NoBind: noBind}}
+		if err := onNode(t, n, routed).Declare(t.Context(), transport.Source{Group: "read-only", Topics: []string{"t"}}); (err == nil) != noBind {
+			t.Errorf("with NoBind %t and no permission to bind, Declare returned %v", noBind, err)
+		}
+	}
 	c := receive(t, tr, transport.Source{Group: "restricted-limited"})
 	r.put("", "restricted-limited", amqp091.Publishing{})
 	for range 3 {
