@@ -1,4 +1,4 @@
-package cutover_test
+package adopting
 
 import (
 	"context"
@@ -30,7 +30,7 @@ func (r rollout) Receive(ctx context.Context, src transport.Source, deliver func
 	return r.Transport.Receive(ctx, src, deliver)
 }
 
-func TestConformance(t *testing.T) {
+func TestCutoverConformance(t *testing.T) {
 	t.Parallel()
 	for sendTo, name := range []string{"SendTo", "AlsoReceive"} {
 		t.Run(name, func(t *testing.T) {
