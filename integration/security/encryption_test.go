@@ -106,9 +106,9 @@ func useEveryFeature(t *testing.T, store harness.Store, options ...func(*cap.Opt
 	same, echo := func(text string) string { return text }, func(_ context.Context, text string) (string, error) { return text, nil }
 	def := saga.Definition[string]{Name: "treatment", Steps: []saga.Step[string]{
 		{Name: "examine", Action: saga.Call("examine", same, func(data *string, result string) { *data = result }), Compensate: saga.Send("undo", same)},
-		{Name: "consent", Action: saga.Await[string, string](nil)},
+		{Name: "consent", Action: saga.Await[string, string](nil), Timeout: time.Hour},
 		{Name: "treat", Action: saga.Send("treat", same), Compensate: saga.Send("undo", same)},
-		{Name: "discharge", Action: saga.Await[string, string](nil)},
+		{Name: "discharge", Action: saga.Await[string, string](nil), Timeout: time.Hour},
 	}}
 	bus := harness.StartBus(t, store, nil, append(options, harness.WithSubscriptions(
 		def.Coordinator(), saga.ParticipantWithResult("examine", echo), saga.Participant("treat", as("saga")),

@@ -131,6 +131,9 @@ func (c connection) newReceipt(inner transport.Delivery, src *transport.Source) 
 		return r
 	}
 	i := slices.IndexFunc(c.subscriptions, func(s *subscription) bool { return s.group+".v1" == src.Group })
+	if i < 0 { // This is outageSubscription, which has one attempt.
+		return &retrier{receipt: r, delivery: &delivery{}, attempt: 1}
+	}
 	d := c.deliveryTo(c.subscriptions[i], c.messageOf(inner.Message()))
 	d.receipts++
 	return &retrier{receipt: r, delivery: d, attempt: d.brokerFailures + 1, again: d.receipts > d.brokerFailures+1}
