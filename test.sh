@@ -1,8 +1,9 @@
 #!/usr/bin/env bash
 # Runs the tests and sets up the servers that they need (see CONTRIBUTING.md).
 #
-#   ./test.sh                          every adapter on its real server
-#   ./test.sh -full                    adds restarts, clusters, swarms, torture, upgrades,
+#   ./test.sh                          the library, and the adapters for PostgreSQL and RabbitMQ
+#   ./test.sh -backends                the other databases and brokers, and the integration tests
+#   ./test.sh -full                    both, and restarts, clusters, swarms, torture, upgrades,
 #                                      the race detector and the timed tests
 #   ./test.sh -current                 the adapters on MySQL and on current PostgreSQL,
 #                                      RabbitMQ and Valkey, from conda-forge
@@ -44,6 +45,37 @@ debian_packages() {
 		apt-get install -y -qq --no-install-recommends "$@" </dev/null
 }
 
+# main_packages prints the packages of a plain ./test.sh, and other_packages the rest of the root
+# module. Neither needs a dependency downloaded.
+others='^./(cmd|cap/capotel|idempotency/(redis|nats)tracker|internal/(archtest|capimport|cli|cmd|mysqlpool)'
+others+='|examples/(brokers|cqrs|hello|idempotent|mongodb|pgonly|product|quickstart|saga|schedules|sqlc|tenants)'
+others+='|storage/(mongodb|mysql|pgxstore|pgxtx|sqlite)|transport/(kafka|nats|redis|sqs|sqlqueue/mysqlqueue))(/|$)|^./codec$'
+packages() {
+	go list -find -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' ./... | sed "s|^$(go list -m)|.|"
+}
+main_packages() { packages | grep -Ev "$others"; }
+other_packages() { packages | grep -E "$others"; }
+
+# progress reads the output of go test -v. It prints a line for each package, the output of those
+# that fail, and the counts.
+progress() {
+	local line output='' finished=0 passed=0 failed=0 skipped=0
+	while IFS= read -r line; do
+		case $line in
+		'--- PASS:'*) passed=$((passed + 1)) ;;
+		'--- SKIP:'*) skipped=$((skipped + 1)) ;;
+		'--- FAIL:'*) failed=$((failed + 1)) output+=$line$'\n' ;;
+		'ok  '* | FAIL$'\t'*)
+			[[ $line == ok* ]] || printf %s "$output"
+			finished=$((finished + 1)) output=''
+			printf '[%d%s, %d s] %s\n' "$finished" "$of" "$SECONDS" "$line"
+			;;
+		*) output+=$line$'\n' ;;
+		esac
+	done < <(grep -aEv --line-buffered '^=== (RUN|PAUSE|CONT)|^ +--- (PASS|SKIP):|^\? ')
+	printf '%stest.sh: %d tests passed, %d failed, %d skipped\n' "$output" "$passed" "$failed" "$skipped"
+}
+
 need_go
 # With -trimpath, clones in different folders share the build cache.
 GOFLAGS="$(go env GOFLAGS) -trimpath"
@@ -62,11 +94,12 @@ fi
 # Tests mostly wait for servers, so more run at once than there are cores. Leaving
 # out debug information and vet, which CI runs separately, speeds up the build.
 go_test=(go test -shuffle=on -vet=off '-ldflags=-s -w' -timeout=18m -parallel=4)
-flags=() root=() integration=() pulsar=() only_pulsar='' race='' selected='' services=(bin/services)
+flags=() root=() integration=() pulsar=() only_pulsar='' backends='' of='' race='' selected='' services=(bin/services)
 for argument in "$@"; do
 	case $argument in
 	-full) export GOCAP_FULL=1 ;;
 	-pulsar) export GOCAP_FULL=1 && only_pulsar=1 selected=1 ;;
+	-backends) backends=1 ;;
 	-current) services+=(-current) ;;
 	-race) race=1 ;;
 	./...) root+=(./...) integration+=(./...) ;;
@@ -80,6 +113,16 @@ done
 if [[ ${services[*]} == *-current ]] && ((${#root[@]} + ${#integration[@]} == 0)); then
 	root=(./storage/mysql ./storage/postgres ./storage/pgxtx ./transport/rabbitmq)
 	integration=(./brokers ./sqlqueue ./drivers ./tx) selected=1
+fi
+# shellcheck disable=SC2207 # package paths have no spaces
+if [[ $backends ]]; then
+	root+=($(other_packages)) integration+=(./...)
+elif [[ ! $selected && ${GOCAP_FULL:-} != 1 ]] && ((${#root[@]} == 0)); then
+	root=($(main_packages)) && of=" of ${#root[@]}" && services+=(-main)
+fi
+report=cat
+if [[ $backends || $of ]] && ((${#flags[@]} == 0)); then
+	flags=(-v) report=progress
 fi
 ((${#root[@]} + ${#integration[@]} + ${#pulsar[@]})) || [[ $only_pulsar ]] || root=(./...) integration=(./...)
 # The Pulsar client takes minutes to build, so only the full tier links it.
@@ -123,11 +166,12 @@ fi
 
 run=(bash -c "trap 'exit 130' INT; bad=0; ${commands[*]} exit \$bad")
 if [[ " $* " != *" -short "* ]]; then # the short tests need no server
+	echo "test.sh: building, and starting the servers; with empty caches, the first results take a few minutes"
 	go build -o bin/services ./internal/cmd/services
 	run=("${services[@]}" "${run[@]}")
 fi
 status=0
-"${run[@]}" || status=$?
+"${run[@]}" | "$report" || status=$?
 if [[ -s $GOCAP_SKIP_LOG ]]; then
 	echo "test.sh: skipped on this machine (number of tests, reason and remedy):"
 	sort "$GOCAP_SKIP_LOG" | uniq -c
@@ -137,4 +181,5 @@ if ((status == 0)); then
 else
 	echo "test.sh: FAILED; see the output above"
 fi
+[[ ! $of ]] || echo "test.sh: for the other databases and brokers, run ./test.sh -backends"
 exit "$status"

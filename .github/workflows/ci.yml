@@ -16,8 +16,8 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        # A change gets the parts of .ci/run as three jobs. A nightly or manual run gets the full tier.
-        parts: ${{ fromJSON((github.event_name == 'push' || github.event_name == 'pull_request') && '["static", "tests", "race torture"]' || '["-full"]') }}
+        # A change gets the parts of .ci/run as three jobs. A nightly or manual run gets the full tier, and new seeds.
+        parts: ${{ fromJSON((github.event_name == 'push' || github.event_name == 'pull_request') && '["static", "tests backends", "race torture"]' || '["-full", "seeds"]') }}
     runs-on: ubuntu-latest
     # As root on Debian, test.sh installs the servers and programs that it needs.
     container:

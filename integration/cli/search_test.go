@@ -4,10 +4,13 @@ import (
 	"encoding/json"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/integration/internal/harness"
+	"github.com/capbus/gocap/internal/envelope"
 	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/transport"
 )
 
 func TestSearchFindsTextAsPeopleTypeIt(t *testing.T) {
@@ -25,5 +28,16 @@ func TestSearchFindsTextAsPeopleTypeIt(t *testing.T) {
 				t.Errorf("%s finds another order", text)
 			}
 		}
+	})
+}
+
+func TestEncryptedBodiesNeedNoKey(t *testing.T) {
+	t.Parallel()
+	harness.EachDatabase(t, func(t *testing.T, kind string) {
+		t.Helper()
+		s := startService(t, kind, newQueue())
+		id := s.publish("nobody", envelope.Header{KeyID: "2026-12"}.Append(nil), cap.WithCodec(transport.Bytes), cap.WithDelay(time.Hour))
+		s.run(0, "show", id).has("encrypted with key 2026-12")
+		s.run(0, "search --scan-time 1h", "alice").has("Encrypted bodies that were not searched: 1.")
 	})
 }

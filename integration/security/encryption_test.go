@@ -60,7 +60,7 @@ func TestEncryptionLeavesNoPlaintext(t *testing.T) {
 				t.Parallel()
 				var log harness.LogBuffer
 				dsn, rabbit := harness.NewDSN(t, kind), harness.NewRabbit(t)
-				harness.Must(t, rabbit.Declare(t.Context(), transport.Source{Group: rabbit.Queue("other"), Topics: []string{"#"}}))
+				harness.Must(t, rabbit.ForVersion(rabbit.Version).(transport.Declarer).Declare(t.Context(), transport.Source{Group: rabbit.Queue("other"), Topics: []string{"#"}}))
 				useEveryFeature(t, harness.OpenAnyStore(t, kind, dsn, 8), rabbit.Options, harness.WithLog(&log, slog.LevelDebug), func(o *cap.Options) { o.Encryption = cipher })
 
 				dumps := dumpTables(t, kind, dsn)

@@ -124,7 +124,7 @@ func table() []row {
 		{
 			pkg:      "dashboard",
 			ours:     []string{".", "cap", "operator", "storage", "saga/sagastate", "internal/*"},
-			testOurs: []string{"codec/encryption", "subscribe", "internal/faultstore", "storage/memstore", "transport/memqueue"},
+			testOurs: []string{"transport", "subscribe", "internal/faultstore", "storage/memstore", "transport/memqueue"},
 			files:    []fileRow{{names: []string{"fx.go", "fx_test.go"}, mods: []string{modFx}}},
 		},
 

@@ -88,12 +88,15 @@ func Kafka(tb testing.TB) string {
 }
 
 // Address returns the address of the shared server. It skips the test under go test
-// -short, or if test.sh could not provide the server.
+// -short, if test.sh could not provide the server, or if neither test.sh nor the user has given its address.
 func (k Kind) Address(tb testing.TB) string {
 	tb.Helper()
 	Slow(tb)
 	if slices.Contains(strings.Split(os.Getenv(MissingVariable), ","), k.Name) {
 		Missing(tb, fmt.Sprintf("no %s server: install Docker or %s, or set %s", k.Name, k.installation(), k.Variable))
+	}
+	if os.Getenv(k.Variable) == "" {
+		tb.Skipf("needs %s: run ./test.sh with this package, or set %s", k.Name, k.Variable)
 	}
 	return k.Configured()
 }

@@ -130,6 +130,9 @@ func startForTest(tb testing.TB, k Kind, o own) *Server {
 func newForTest(tb testing.TB, k Kind, o own) *Server {
 	tb.Helper()
 	Slow(tb)
+	if os.Getenv(CommandVariable) == "" && !IsFull() { // starting it may download an image or libraries
+		tb.Skipf("starts a private %s server: run ./test.sh with this package", k.Name)
+	}
 	if _, err := k.Binaries(); err != nil && ComposeAnswers() != nil {
 		Missing(tb, fmt.Sprintf("cannot start a private %s server: install Docker or %s, or set %s", k.Name, k.installation(), k.BinFolder))
 	}

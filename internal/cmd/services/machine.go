@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"os"
+	"slices"
 	"strings"
 	"time"
 
@@ -13,6 +14,7 @@ import (
 type machine struct {
 	durable   bool
 	current   bool // see startCurrent
+	onlyMain  bool // see kinds
 	getenv    func(name string) string
 	probe     func(ctx context.Context, k testenv.Kind, address string) error
 	installed func(k testenv.Kind) (folder string, missing error)
@@ -29,6 +31,13 @@ type server interface {
 	Remove() error
 	Address() string
 	Hint() string
+}
+
+// kinds returns the servers to provide.
+func (m machine) kinds() []testenv.Kind {
+	return slices.DeleteFunc(testenv.Kinds(), func(k testenv.Kind) bool {
+		return m.onlyMain && k.Name != "PostgreSQL" && k.Name != "PgBouncer" && k.Name != "RabbitMQ"
+	})
 }
 
 func (m machine) keep() bool { return m.getenv("GOCAP_KEEP_SERVICES") == "1" }

@@ -20,6 +20,7 @@
 //
 // The servers that it starts do not wait for the disk. "services -durable COMMAND"
 // starts them with production durability instead, and installs no other programs.
+// "services -main COMMAND" provides only PostgreSQL, PgBouncer and RabbitMQ.
 // "services -current COMMAND" starts MySQL and current versions of PostgreSQL, RabbitMQ
 // and Valkey from conda-forge, whatever addresses the environment has.
 //
@@ -53,7 +54,8 @@ func run() int {
 	command := os.Args[1:]
 	durable := len(command) > 0 && command[0] == "-durable"
 	current := len(command) > 0 && command[0] == "-current"
-	if durable || current {
+	onlyMain := len(command) > 0 && command[0] == "-main"
+	if durable || current || onlyMain {
 		command = command[1:]
 	}
 	if len(command) == 0 {
@@ -81,11 +83,11 @@ func run() int {
 	if self, err := os.Executable(); err == nil {
 		_ = os.Setenv(testenv.CommandVariable, self) // without it, probes use go run
 	}
-	if !durable {
+	if !durable && !onlyMain {
 		installTools(ctx, testenv.Tools(), installDebianTool)
 	}
 	m := thisMachine(durable)
-	m.current = current
+	m.current, m.onlyMain = current, onlyMain
 	code, err := runWith(ctx, m, command)
 	if err != nil {
 		logf("%v", err)

@@ -23,7 +23,7 @@ type readier struct {
 
 // ready returns the environment in which tests find all servers.
 func (r *readier) ready(ctx context.Context) ([]string, error) {
-	kinds := testenv.Kinds()
+	kinds := r.machine.kinds()
 	if err := r.provide(ctx, kinds); err != nil {
 		return nil, err
 	}
