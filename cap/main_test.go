@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"runtime/debug"
 	"slices"
 	"sync"
 	"testing"
@@ -18,7 +19,18 @@ import (
 	"github.com/capbus/gocap/transport/memqueue"
 )
 
-func TestMain(m *testing.M) { leaktest.Main(m) }
+func TestMain(m *testing.M) {
+	debug.SetGCPercent(400) // The live heap is small, so the default collects very often.
+	leaktest.Main(m)
+}
+
+// sized returns the size of a workload, which is smaller with -short.
+func sized[T int | time.Duration](usual, short T) T {
+	if testing.Short() {
+		return short
+	}
+	return usual
+}
 
 func newStore() *memstore.Store { return memstore.New(memstore.Config{}) }
 func newQueue() *memqueue.Queue { return memqueue.New(memqueue.Config{}) }
