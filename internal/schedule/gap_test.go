@@ -13,7 +13,7 @@ func (hourly) Next(after time.Time) time.Time { return after.Truncate(time.Hour)
 func TestOccurrencesAfterTheStartOfARunningInstanceAreOwed(t *testing.T) {
 	t.Parallel()
 	at := func(minutes int64) time.Time { return time.Unix(60*minutes, 0) }
-	v, gap := view{calendar: hourly{}}, Gap{From: at(60), Before: at(240)}
+	v, gap := view{parse: func(Timing) (Calendar, error) { return hourly{}, nil }}, Gap{From: at(60), Before: at(240)}
 	for started, want := range map[int64][]Gap{
 		30:  {{From: at(60), Before: at(240), Owed: true}},
 		90:  {{From: at(60), Before: at(120)}, {From: at(120), Before: at(240), Owed: true}},
