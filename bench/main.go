@@ -1,4 +1,4 @@
-// Command bench runs gocap's benchmarks. See docs/benchmarks.md.
+// Command bench runs gocap's benchmarks. See bench/README.md.
 //
 //	./with-servers.sh go -C bench run . <subcommand> [flags]
 package main

@@ -61,7 +61,7 @@ func TestMovingASubscriptionChargesEachOrderOnce(t *testing.T) {
 		t.Errorf("charged %q, want %q", got, want)
 	}
 
-	// These are the steps of docs/handlers.md to another group, with a rollback of the publisher.
+	// These are the steps of docs/deploying.md to another group, with a rollback of the publisher.
 	regrouped := harness.Subscribe("order.charge", charge, subscribe.Group("charges"))
 	for _, topic := range []string{"order.placed", "order.charge", "order.placed", "order.charge"} {
 		deploy(topic, original, regrouped)

@@ -6,7 +6,7 @@
 #   PAIR=mariadb+rabbitmq ROUNDS=3 ./with-servers.sh integration/torture/run.sh
 #
 # A run that finds a violation keeps its logs, in a folder that it names. Its seed
-# repeats the plan; see docs/fault-testing.md.
+# repeats the plan; see docs/internals/fault-testing.md.
 set -uo pipefail
 export GOCAP_FULL=1 CI=1 # without CI, a run that lacks its server is skipped and passes
 cd "$(dirname "$0")" || exit 1

@@ -28,7 +28,7 @@ func short(pair string) ordeal {
 
 // TestTorture: processes are killed, frozen, cut off and replaced, and nothing is
 // lost, made up, done twice, out of order, left over or miscounted. The seed in
-// the log repeats the plan, not the scheduling; docs/fault-testing.md says how to run
+// the log repeats the plan, not the scheduling; docs/internals/fault-testing.md says how to run
 // it large.
 func TestTorture(t *testing.T) { //nolint:paralleltest // beside TestBroken, its proxies are too slow for the short lease
 	testenv.Full(t)

@@ -41,7 +41,7 @@ func TestIndexListsEveryPage(t *testing.T) {
 	for _, m := range link.FindAllSubmatch(text, -1) {
 		listed[path.Join("docs", string(m[1]))] = true
 	}
-	for _, page := range glob(t, files, "docs/*.md") {
+	for _, page := range glob(t, files, "docs/*.md", "docs/internals/*.md") {
 		if !listed[page] {
 			t.Errorf("%s has no link to %s", index, page)
 		}
@@ -53,7 +53,7 @@ func TestDocLinksResolve(t *testing.T) {
 	t.Parallel()
 	files := os.DirFS(moduleRoot(t))
 	found := 0
-	for _, doc := range glob(t, files, "*.md", "docs/*.md", "examples/README.md") {
+	for _, doc := range glob(t, files, "*.md", "docs/*.md", "docs/internals/*.md", "bench/README.md", "examples/README.md") {
 		text, err := fs.ReadFile(files, doc)
 		if err != nil {
 			t.Fatal(err)

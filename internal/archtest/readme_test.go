@@ -34,7 +34,7 @@ func TestCodeInTheDocsCompiles(t *testing.T) {
 		t.Fatal(err)
 	}
 	sources := map[string][]byte{"given.go": head}
-	for _, doc := range glob(t, files, "docs/*.md", "README*.md") {
+	for _, doc := range glob(t, files, "docs/*.md", "docs/internals/*.md", "README*.md") {
 		text, err := fs.ReadFile(files, doc)
 		if err != nil {
 			t.Fatal(err)

@@ -1,5 +1,5 @@
 // Package limit bounds the starts per interval, or the running handlers, of a subscription
-// across all instances. See docs/architecture.md.
+// across all instances. See docs/internals/architecture.md.
 package limit
 
 import (

@@ -1,5 +1,5 @@
 // Package simulation tests the whole engine through its public API. It runs several buses in
-// virtual time, in scenarios that a seed draws. See docs/fault-testing.md for how to run it.
+// virtual time, in scenarios that a seed draws. See docs/internals/fault-testing.md for how to run it.
 //
 // A seed fixes the scenario, but not the scheduling of goroutines, so a check must hold for every
 // legal schedule. Each exception that a check allows must be in the manual.
