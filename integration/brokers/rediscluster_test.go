@@ -111,7 +111,7 @@ func TestRedisClusterFailover(t *testing.T) {
 	waitSent(t, publisher)
 	harness.Stop(t, publisher)
 
-	publisher = harness.Start(t, newBus(t, redisInCluster(t, 1, nodes...)))
+	publisher = harness.Start(t, harness.NewBus(t, newStore(), redisInCluster(t, 1, nodes...), func(o *cap.Options) { o.KeyRun = 10 }))
 	harness.Must(t, primary.Kill())
 	want = append(want, publishParcels(t, publisher, "b", 20, 100, cap.WithKey("k"))...)
 	harness.Must(t, successor.client.Do(ctx, "cluster", "failover", "takeover").Err()) // there is no other master to vote

@@ -43,7 +43,7 @@ func brokers() []broker {
 	return append([]broker{{
 		name: "rabbitmq", server: testenv.RabbitMQ, own: testenv.StartRabbitMQ, shared: true,
 		open: func(addr, via string) (transport.Transport, func() error, error) {
-			cfg := rabbitmq.Config{URL: addr, Exchange: exchange, RefreshInterval: time.Second, ConfirmTimeout: 20 * time.Second}
+			cfg := rabbitmq.Config{URL: addr, Exchange: exchange, RefreshInterval: time.Second, ConfirmTimeout: 20 * time.Second, UnlimitedQuorumQueues: true}
 			if via != "" { // the name of the destination stays
 				cfg.AMQP.Connection = wmamqp.ConnectionConfig{AmqpConfig: &amqp091.Config{Dial: func(network, _ string) (net.Conn, error) {
 					return net.DialTimeout(network, via, 5*time.Second)

@@ -40,6 +40,9 @@ type Transport struct {
 	limited     atomic.Bool // the stream needs a reserve
 	reserve     reserve
 	unconfirmed atomic.Bool // the stream may need a repair
+
+	streamConfig atomic.Pointer[jetstream.StreamConfig] // as last read
+	batchFailed  broker.Cooldown
 }
 
 // New returns a transport without connecting. Starting the bus reports an invalid Config.
@@ -71,6 +74,7 @@ func (t *Transport) Traits() transport.Traits {
 		Name:        "nats",
 		Destination: cmp.Or(t.cfg.Destination, strings.TrimSuffix(address.Redact(t.cfg.URL), "/")+"/"+t.cfg.Stream),
 		Ordered:     true, SingleActive: true, Competing: true, OrderPerTopic: t.cfg.DotNetCAP, Wildcards: true, MaxMessage: t.cfg.MaxMessageBytes,
+		PipelinesKeys: true,
 	}
 }
 

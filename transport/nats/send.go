@@ -24,6 +24,12 @@ func (t *Transport) Send(ctx context.Context, msgs []*transport.Message) []error
 		return broker.AllUnavailable(len(msgs), err)
 	}
 	t.refreshReserve(ctx, js, msgs)
+	return broker.SendKeyRuns(msgs,
+		func(msgs []*transport.Message) []error { return t.sendInOrder(ctx, msgs) },
+		func(msgs []*transport.Message) []error { return t.sendInAnyOrder(ctx, js, msgs) })
+}
+
+func (t *Transport) sendInAnyOrder(ctx context.Context, js jetstream.JetStream, msgs []*transport.Message) []error {
 	check := sync.OnceValue(func() error { return broker.Within(ctx, t.Check) })
 	lookups := map[string]error{}
 	lookup := func(subject string) error {

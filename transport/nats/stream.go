@@ -60,6 +60,7 @@ func (t *Transport) ensureStream(ctx context.Context, js jetstream.JetStream) (j
 		return nil, fmt.Errorf("stream %s: %w", t.cfg.Stream, err)
 	}
 	t.missingAt.Store(nil)
+	t.streamConfig.Store(new(stream.CachedInfo().Config))
 	t.limited.Store(isLimited(stream.CachedInfo().Config))
 	identity := identify(stream.CachedInfo())
 	if previous := t.stream.Swap(&identity); previous != nil && !previous.sameAs(identity) {
@@ -69,7 +70,13 @@ func (t *Transport) ensureStream(ctx context.Context, js jetstream.JetStream) (j
 }
 
 func (t *Transport) createStream(ctx context.Context, js jetstream.JetStream) (jetstream.Stream, error) {
-	if err := t.awaitDeletion(ctx, js); err != nil {
+	now := time.Now()
+	t.missingAt.CompareAndSwap(nil, &now)
+	account, err := js.AccountInfo(ctx)
+	if err == nil {
+		err = t.awaitDeletion(ctx, account, *cmp.Or(t.missingAt.Load(), &now))
+	}
+	if err != nil {
 		return nil, err
 	}
 	subjects := t.cfg.Subjects
@@ -79,6 +86,7 @@ func (t *Transport) createStream(ctx context.Context, js jetstream.JetStream) (j
 	return create(ctx, js, jetstream.StreamConfig{
 		Name: t.cfg.Stream, Subjects: subjects, Replicas: t.cfg.Replicas, MaxBytes: t.cfg.MaxBytes,
 		Storage: jetstream.FileStorage, Discard: jetstream.DiscardNew, Metadata: map[string]string{metadataID: rand.Text()},
+		AllowAtomicPublish: account.API.Level >= batchAPILevel,
 	})
 }
 
@@ -93,18 +101,12 @@ func create(ctx context.Context, js jetstream.JetStream, cfg jetstream.StreamCon
 }
 
 // awaitDeletion gives the server time to finish a deletion that may be under way.
-func (t *Transport) awaitDeletion(ctx context.Context, js jetstream.JetStream) error {
-	now := time.Now()
-	t.missingAt.CompareAndSwap(nil, &now)
-	account, err := js.AccountInfo(ctx)
-	if err != nil {
-		return err
-	}
+func (t *Transport) awaitDeletion(ctx context.Context, account *jetstream.AccountInfo, missingAt time.Time) error {
 	delay := createDelay
 	if t.stream.Load() != nil || account.Streams > 0 || account.Store > 0 {
 		delay = recreateDelay
 	}
-	return broker.Sleep(ctx, delay-time.Since(*cmp.Or(t.missingAt.Load(), &now)))
+	return broker.Sleep(ctx, delay-time.Since(missingAt))
 }
 
 func (t *Transport) reportReset(ctx context.Context) {

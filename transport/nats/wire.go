@@ -67,7 +67,9 @@ func (t *Transport) encode(m *transport.Message) (*natsgo.Msg, error) {
 func (t *Transport) decode(msg *natsgo.Msg) *transport.Message {
 	headers := make(map[string]string, len(msg.Header))
 	for name, values := range msg.Header {
-		headers[name] = values[len(values)-1]
+		if name != headerBatchID && name != headerBatchSequence && name != headerBatchCommit {
+			headers[name] = values[len(values)-1]
+		}
 	}
 	if encoded, ok := headers[headerEscaped]; ok {
 		if escaped, err := wire.DecodeHeaders([]byte(encoded)); err == nil {

@@ -11,7 +11,7 @@ import (
 // Audit implements transport.Auditor. It reports deliveries that a delivery limit could drop,
 // Watermill's queues beside those of a group, and headers that were not sent as properties.
 func (t *Transport) Audit(ctx context.Context) (found transport.Findings) {
-	found.Risks = slices.Concat(t.interruptedRisks(), t.watermillRisks(ctx))
+	found.Risks = slices.Concat(t.interruptedRisks(), t.keyRunRisks(), t.watermillRisks(ctx))
 	if topic := t.shared.withoutProperties.Load(); topic != nil {
 		found.Risks = append(found.Risks, fmt.Sprintf("messages of topic %s have amqp-* headers, which set no AMQP properties; "+
 			"if a consumer reads those, set rabbitmq.Config.SendProperties", *topic))

@@ -68,13 +68,15 @@ func (l *confirmChannel) publish(ctx context.Context, window []*outgoing) {
 	})
 	defer stop()
 	defer close(written)
-	for _, o := range window {
+	for i, o := range window {
 		if ctx.Err() != nil {
 			return
 		}
 		if err := l.conn.blockedErr(); err != nil {
-			o.answer(err) // nothing was sent
-			continue
+			for _, unsent := range window[i:] { // even if the alarm ends, none may overtake this one
+				unsent.answer(err)
+			}
+			return
 		}
 		dc, err := l.ch.PublishWithDeferredConfirm(o.exchange, o.key, true, false, o.pub)
 		if err != nil {
@@ -156,7 +158,7 @@ func (l *confirmChannel) settle(ctx context.Context, window []*outgoing) (cause 
 			}
 			if !l.ch.IsClosed() {
 				l.broken = true // after a leader change, RabbitMQ 3.10 may nack everything on this channel
-				o.answer(errNacked())
+				o.answer(errNacked)
 				continue
 			}
 		}

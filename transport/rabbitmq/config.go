@@ -93,6 +93,11 @@ type Config struct {
 	// without the configure permission, who cannot verify that. If the assertion is
 	// wrong, retried messages are lost. Requires Queue to be AsIs. Defaults to false.
 	RetryQueueAsIs bool
+	// UnlimitedQuorumQueues asserts that every queue that gets this publisher's messages with a key is
+	// a quorum queue without a length limit, which AMQP cannot verify. A key run (Options.KeyRun) then
+	// takes two round trips. If the assertion is wrong, a message can overtake a refused one.
+	// Defaults to false.
+	UnlimitedQuorumQueues bool
 
 	// Routes places topics, with their Options.TopicNamePrefix, in an existing topology, whatever
 	// the bus's version is. Other topics use Exchange. See docs/adopting.md.
@@ -242,6 +247,7 @@ func (c Config) validate() error {
 	bad(c.DialTimeout > maxDialTimeout, "DialTimeout is %v, more than a year", c.DialTimeout)
 	bad(c.Queue < Quorum || c.Queue > DotNetCAP, "Queue is %v; it is one of Quorum, Classic, AsIs, DotNetCAP", c.Queue)
 	bad(c.RetryQueueAsIs && c.Queue != AsIs, "RetryQueueAsIs requires Queue to be AsIs")
+	bad(c.UnlimitedQuorumQueues && c.declaresLimitedQueues(), "UnlimitedQuorumQueues is set, but this Config declares queues that are classic or have a length limit")
 	errs = append(errs, c.validateRoutes()...)
 	bad(c.WatermillQueues && c.Queue == DotNetCAP, "WatermillQueues excludes the Queue DotNetCAP")
 	q := c.AMQP.Queue

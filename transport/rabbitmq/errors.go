@@ -15,6 +15,7 @@ var (
 	errClosed = fmt.Errorf("rabbitmq: the transport is closed: %w", transport.ErrUnavailable)
 	// errNotConfirmed: a quorum queue without a majority does not answer.
 	errNotConfirmed = fmt.Errorf("rabbitmq: %w: the broker did not confirm within Config.ConfirmTimeout", transport.ErrBusy)
+	errNacked       = fmt.Errorf("rabbitmq: %w: the broker nacked the message; a queue is full or cannot be reached now", transport.ErrBusy)
 	// errNotInFlight is returned by a late Ack or Nack.
 	errNotInFlight = errors.New("rabbitmq: the delivery was requeued because its receiver ended or lost its connection")
 	errURL         = errors.New("the URL is not an AMQP address; see Validate")
@@ -57,10 +58,6 @@ func closedFor(cause *amqp091.Error) error {
 		return refused(fmt.Errorf("the broker closed the channel: %w", cause))
 	}
 	return unavailable(fmt.Errorf("the broker closed the channel: %w", cause))
-}
-
-func errNacked() error {
-	return fmt.Errorf("rabbitmq: %w: the broker nacked the message; a queue is full or cannot be reached now", transport.ErrBusy)
 }
 
 func errReturned(r amqp091.Return) error {

@@ -83,7 +83,7 @@ func TestConformance(t *testing.T) {
 				Open: func(t *testing.T) transport.Transport {
 					t.Helper()
 					c, address := proxied(t)
-					tr := open(t, rabbitmq.Config{Queue: kind, URL: address})
+					tr := open(t, rabbitmq.Config{Queue: kind, URL: address, UnlimitedQuorumQueues: kind == rabbitmq.Quorum})
 					proxies.Store(transport.Transport(tr), c)
 					return tr
 				},

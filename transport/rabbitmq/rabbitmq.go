@@ -55,6 +55,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"slices"
 	"sync"
 	"sync/atomic"
 
@@ -83,6 +84,7 @@ type shared struct {
 	watermillQueues   sync.Map // see noteWatermillQueues
 	auditor           broker.Auditor
 	withoutProperties atomic.Pointer[string] // the first topic for which lacksProperties was true
+	nackedInRun       atomic.Pointer[string] // a topic that has disproved Config.UnlimitedQuorumQueues
 }
 
 // own keeps two groups from one queue, where they would take messages from each
@@ -135,6 +137,8 @@ func (t *Transport) Traits() transport.Traits {
 		BrokerRetry:  !t.cfg.WatermillQueues,
 		MaxTopic:     transport.MaxTopicBytes,
 		MaxMessage:   t.cfg.MaxMessageBytes,
+
+		PipelinesKeys: t.cfg.UnlimitedQuorumQueues,
 	}
 }
 
@@ -153,17 +157,22 @@ func (t *Transport) Check(ctx context.Context) error {
 // Send publishes messages and waits for their confirmations, at most
 // Config.ConfirmTimeout for each window of Config.Window.
 func (t *Transport) Send(ctx context.Context, msgs []*transport.Message) []error {
-	errs := make([]error, len(msgs))
 	if len(msgs) == 0 {
-		return errs
+		return []error{}
 	}
 	c, err := t.shared.publish.link.get(ctx)
 	if err != nil {
-		for i := range errs {
-			errs[i] = err
-		}
-		return errs
+		return slices.Repeat([]error{err}, len(msgs))
 	}
+	if !t.cfg.UnlimitedQuorumQueues {
+		return t.sendInAnyOrder(ctx, c, msgs)
+	}
+	return broker.SendKeyRuns(msgs,
+		func(msgs []*transport.Message) []error { return t.sendInOrder(ctx, c, msgs) },
+		func(msgs []*transport.Message) []error { return t.sendInAnyOrder(ctx, c, msgs) })
+}
+
+func (t *Transport) encode(c *conn, msgs []*transport.Message) []*outgoing {
 	all := make([]*outgoing, len(msgs))
 	for i, m := range msgs {
 		all[i] = t.cfg.outgoing(m, c.Config.FrameSize)
@@ -171,6 +180,11 @@ func (t *Transport) Send(ctx context.Context, msgs []*transport.Message) []error
 			t.shared.withoutProperties.CompareAndSwap(nil, new(m.Topic))
 		}
 	}
+	return all
+}
+
+func (t *Transport) sendInAnyOrder(ctx context.Context, c *conn, msgs []*transport.Message) []error {
+	all, errs := t.encode(c, msgs), make([]error, len(msgs))
 	t.shared.publish.send(ctx, all, t.cfg.declareExchange)
 	for i, o := range all {
 		errs[i] = o.err

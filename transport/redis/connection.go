@@ -9,6 +9,8 @@ import (
 	"time"
 
 	goredis "github.com/redis/go-redis/v9"
+
+	"github.com/capbus/gocap/transport/internal/broker"
 )
 
 // migrationTime is how long a slot is taken to be migrating after a node has said so.
@@ -23,6 +25,7 @@ type connection struct {
 
 	bulkClients   sync.Map // by the *goredis.Client of each node
 	noEvalSha     atomic.Bool
+	evalDenied    broker.Cooldown
 	refusing      atomic.Bool // the server has refused a write whatever its key
 	budget        readBudget
 	replicasReady atomic.Bool               // the last WAIT has succeeded

@@ -72,7 +72,7 @@ func (t *Transport) Traits() transport.Traits {
 		Name:        "redis",
 		Destination: cmp.Or(t.cfg.Destination, "redis://"+t.address+"/"+t.cfg.Prefix+t.cfg.Stream),
 		Ordered:     true, SingleActive: true, Competing: true, OrderPerTopic: t.cfg.Stream == "", Wildcards: true,
-		MaxMessage: t.cfg.MaxMessageBytes,
+		PipelinesKeys: true, MaxMessage: t.cfg.MaxMessageBytes,
 	}
 }
 

@@ -23,12 +23,19 @@ const (
 	replyGrace = 100 * time.Millisecond
 )
 
-// Send implements transport.Transport with pipelines of XADD commands. A large message goes
-// alone, because Redis closes the connection if it is above the server's limit.
+// Send implements transport.Transport with pipelines of XADD commands, and a script for key runs.
 func (t *Transport) Send(ctx context.Context, msgs []*transport.Message) []error {
 	if t.hasParts() {
 		return t.sendParts(ctx, msgs)
 	}
+	return broker.SendKeyRuns(msgs,
+		func(msgs []*transport.Message) []error { return t.sendInOrder(ctx, msgs) },
+		func(msgs []*transport.Message) []error { return t.sendInAnyOrder(ctx, msgs) })
+}
+
+// sendInAnyOrder sends a large message alone, because Redis closes the connection if it is above
+// the server's limit.
+func (t *Transport) sendInAnyOrder(ctx context.Context, msgs []*transport.Message) []error {
 	errs := make([]error, 0, len(msgs))
 	for len(errs) < len(msgs) {
 		rest := msgs[len(errs):]
@@ -91,20 +98,39 @@ func (t *Transport) sendPipeline(ctx context.Context, msgs []*transport.Message)
 			valid = append(valid, m)
 		}
 	}
-	if len(valid) == 0 {
-		return errs
-	}
-	results, err := t.store(ctx, valid)
-	if err != nil {
-		results = slices.Repeat([]error{err}, len(valid))
-	}
-	saturated := slices.ContainsFunc(results, timedOut) && ctx.Err() == nil && t.ping(ctx) == nil
+	results := t.sendValid(ctx, valid, queueCommands)
 	for i := range errs {
 		if errs[i] == nil {
-			errs[i], results = t.sendError(results[0], saturated), results[1:]
+			errs[i], results = results[0], results[1:]
 		}
 	}
 	return errs
+}
+
+func (t *Transport) sendValid(ctx context.Context, msgs []*transport.Message, queue queueFunc) []error {
+	if len(msgs) == 0 {
+		return nil
+	}
+	errs, err := t.store(ctx, msgs, queue)
+	if err != nil {
+		errs = slices.Repeat([]error{err}, len(msgs))
+	}
+	saturated := slices.ContainsFunc(errs, timedOut) && ctx.Err() == nil && t.ping(ctx) == nil
+	for i, err := range errs {
+		errs[i] = t.sendError(err, saturated)
+	}
+	return errs
+}
+
+// A queueFunc puts entries into a pipeline. After that has run, result reports on each of them.
+type queueFunc func(ctx context.Context, pipe goredis.Pipeliner, entries []*goredis.XAddArgs) (result func(i int) (added bool, err error))
+
+func queueCommands(ctx context.Context, pipe goredis.Pipeliner, entries []*goredis.XAddArgs) func(int) (bool, error) {
+	commands := make([]*goredis.StringCmd, len(entries))
+	for i, entry := range entries {
+		commands[i] = pipe.XAdd(ctx, entry)
+	}
+	return func(i int) (bool, error) { return commands[i].Val() != "", commands[i].Err() }
 }
 
 func timedOut(err error) bool { return errors.Is(err, os.ErrDeadlineExceeded) }
@@ -126,7 +152,7 @@ func (t *Transport) sendError(err error, saturated bool) error {
 }
 
 // store adds messages to their streams. It returns an error for each, or one for all.
-func (t *Transport) store(ctx context.Context, msgs []*transport.Message) ([]error, error) {
+func (t *Transport) store(ctx context.Context, msgs []*transport.Message, queue queueFunc) ([]error, error) {
 	entries := make([]*goredis.XAddArgs, len(msgs)) // copies, because the transfer can outlast Send
 	var topics []any
 	size := 0
@@ -145,7 +171,7 @@ func (t *Transport) store(ctx context.Context, msgs []*transport.Message) ([]err
 		if err != nil {
 			return nil, err
 		}
-		return t.addEntries(ctx, client, entries, topics, size)
+		return t.addEntries(ctx, client, entries, topics, size, queue)
 	})
 	if errs == nil {
 		return nil, err
@@ -154,7 +180,7 @@ func (t *Transport) store(ctx context.Context, msgs []*transport.Message) ([]err
 }
 
 // addEntries runs one pipeline. It returns an error for each entry, and the first of the pipeline.
-func (t *Transport) addEntries(ctx context.Context, client goredis.UniversalClient, entries []*goredis.XAddArgs, topics []any, size int) ([]error, error) {
+func (t *Transport) addEntries(ctx context.Context, client goredis.UniversalClient, entries []*goredis.XAddArgs, topics []any, size int, queue queueFunc) ([]error, error) {
 	pipe := client.Pipeline()
 	var registration *goredis.IntCmd
 	// Every time, because the server may have lost the set. That of a part is on another node, and
@@ -162,10 +188,7 @@ func (t *Transport) addEntries(ctx context.Context, client goredis.UniversalClie
 	if len(topics) > 0 && t.stream == "" {
 		registration = pipe.SAdd(ctx, t.topicsKey(), topics...)
 	}
-	added := make([]*goredis.StringCmd, len(entries))
-	for i, entry := range entries {
-		added[i] = pipe.XAdd(ctx, entry)
-	}
+	result := queue(ctx, pipe, entries)
 	var wait *goredis.IntCmd
 	if t.cfg.Replicas > 0 {
 		// Several WAITs rather than a long one, so that their replies show that the connection is alive.
@@ -184,10 +207,11 @@ func (t *Transport) addEntries(ctx context.Context, client goredis.UniversalClie
 		}
 	}
 	errs := make([]error, len(entries))
-	for i, cmd := range added {
+	for i := range entries {
 		// When the connection fails, go-redis also sets the error of commands that have a reply.
-		if errs[i] = unreplicated; cmd.Val() == "" {
-			errs[i] = fmt.Errorf("stream %s: %w", entries[i].Stream, cmp.Or(cmd.Err(), failure, errMalformedReply))
+		added, err := result(i)
+		if errs[i] = unreplicated; !added {
+			errs[i] = fmt.Errorf("stream %s: %w", entries[i].Stream, cmp.Or(err, failure, errMalformedReply))
 		}
 	}
 	return errs, failure

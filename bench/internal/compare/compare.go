@@ -118,6 +118,7 @@ func stages() []stage {
 		{name: "keys", what: "batches to an Ordered handler, by the number of keys", rows: orderedKeys, smoke: true},
 		{name: "runs", what: "the same with KeyRun and a batch handler", rows: runsOnRabbit, smoke: true},
 		{name: "runs-kafka", what: "the same on Kafka", rows: runsOnKafka, apart: true},
+		{name: "busy-key", what: "key runs of one key on RabbitMQ, NATS and Redis, with 2 ms of round-trip delay to both servers", rows: busyKey, apart: true},
 		{name: "large", what: "peak heap for a backlog of 1 MiB messages", rows: largeMessages, smoke: true},
 		{name: "fleet", what: "200 subscriptions on 20 instances, idle and busy", rows: fleet, smoke: true},
 		{name: "flood", what: "one tenant's message behind the backlog of another", rows: tenantFlood, smoke: true},

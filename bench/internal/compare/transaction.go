@@ -23,14 +23,15 @@ import (
 // transaction: the handler writes one row in the transaction that settles its
 // message. River's jobs come from its own table, not from a broker.
 func transaction(o options) []scenario {
-	n, workers := 4_000, runtime.NumCPU()
-	return []scenario{{stage: "transactional handler", storage: "postgres", transport: "rabbitmq " + o.queue, workers: workers, variants: []variant{
+	const pipelined = "by hand, pipelined"
+	n, workers := 12_000, runtime.NumCPU()
+	return []scenario{{stage: "transactional handler", storage: "postgres", transport: "rabbitmq " + o.queue, workers: workers, baseline: pipelined, variants: []variant{
 		{raw, n, rawConsume(workers, 1)},
-		{"by hand, pipelined", n, rawConsumeWith(workers, 1, inPipeline)},
+		{pipelined, n, rawConsumeWith(workers, 1, inPipeline)},
 		{"gocap on pgx", n, pgxConsume(20, workers)},
 		{"gocap", n, ourConsume(subscribe.To(topic, gormstore.SQLHandle(insertOrder)))},
 		{"river tuned", n, riverTransaction(20, true)},
-		{"river", n / 5, riverTransaction(20, false)},
+		{"river", n / 15, riverTransaction(20, false)},
 	}}}
 }
 

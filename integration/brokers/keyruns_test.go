@@ -1,0 +1,166 @@
+package brokers
+
+import (
+	"errors"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+
+	natsgo "github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+	goredis "github.com/redis/go-redis/v9"
+
+	"github.com/capbus/gocap/integration/internal/harness"
+	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/internal/testwait"
+	"github.com/capbus/gocap/transport"
+	"github.com/capbus/gocap/transport/nats"
+	"github.com/capbus/gocap/transport/redis"
+)
+
+// keyRun returns messages of one key whose header "n" counts from zero.
+func keyRun(length int) []*transport.Message {
+	msgs := make([]*transport.Message, length)
+	for i := range msgs {
+		msgs[i] = newMessage("order.placed", "")
+		msgs[i].Headers[transport.HeaderKey], msgs[i].Headers["n"] = "k", strconv.Itoa(i)
+	}
+	return msgs
+}
+
+// wantKeyRun checks that the stored messages are the first ones of a keyRun, in order except for repeats.
+func wantKeyRun(t *testing.T, stored []*transport.Message, length int) {
+	t.Helper()
+	next := 0
+	for _, m := range stored {
+		if n, _ := strconv.Atoi(m.Headers["n"]); n > next || m.Headers["Nats-Batch-Id"] != "" {
+			t.Fatalf("a message has the headers %v, want number %d", m.Headers, next)
+		} else if n == next {
+			next++
+		}
+	}
+	if next != length {
+		t.Errorf("%d messages are stored, want %d", next, length)
+	}
+}
+
+func TestRedisKeyRun(t *testing.T) {
+	t.Parallel()
+	testenv.Full(t)
+	const length, publisher = 20, "~order.* ~gocap:topics +xadd +sadd"
+	for name, c := range map[string]struct {
+		rules   string
+		prepare []any
+		stored  int
+		scripts string
+	}{
+		"one script":   {publisher + " +eval", []any{"ping"}, length, "calls=1,"},
+		"without EVAL": {publisher, []any{"ping"}, length, "calls=0,"},
+		"without XADD": {publisher + " +eval -xadd", []any{"ping"}, 0, "calls=1,"},
+		"full server":  {publisher + " +eval", []any{"config", "set", "maxmemory", 1}, 0, "calls="},
+		// The stream has five ids left.
+		"refusal in the middle": {publisher + " +eval", []any{"xsetid", "order.placed", "18446744073709551615-18446744073709551610"}, 5, "calls=2,"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			ctx, addr := t.Context(), runRedis(t, "port", "")
+			client, tr := redisClient(t, "redis://"+addr), closing(t, redisAs(t, addr, c.rules, redis.Config{}))
+			_ = tr.Send(ctx, keyRun(1)) // it registers the topic, which a full server would refuse
+			harness.Must(t, errors.Join(client.XTrimMaxLen(ctx, "order.placed", 0).Err(), client.Do(ctx, c.prepare...).Err()))
+			errs := tr.Send(ctx, keyRun(length))
+			wantRunResults(t, errs, c.stored, false)
+			if err := errors.Join(errs...); errors.Is(err, transport.ErrUnavailable) {
+				t.Errorf("a refusal counts as an outage: %v", err)
+			}
+			if stats := client.Info(ctx, "commandstats").Val(); !strings.Contains(stats, "cmdstat_eval:"+c.scripts) {
+				t.Errorf("want EVAL with %s in:\n%s", c.scripts, stats)
+			}
+			wantRedisKeyRun(t, client, c.stored)
+		})
+	}
+}
+
+func wantRedisKeyRun(t *testing.T, client *goredis.Client, length int) {
+	t.Helper()
+	entries, err := client.XRange(t.Context(), "order.placed", "-", "+").Result()
+	if err != nil || len(entries) != length {
+		t.Fatalf("%d entries (%v), want %d", len(entries), err, length)
+	}
+	for i, entry := range entries {
+		if !strings.Contains(entry.Values["headers"].(string), `"n":"`+strconv.Itoa(i)+`"`) {
+			t.Errorf("entry %d is %v", i, entry.Values)
+		}
+	}
+}
+
+// Message 5 is large, so that a stream can refuse it and still take the next one.
+func TestNATSKeyRun(t *testing.T) {
+	t.Parallel()
+	testenv.Full(t)
+	const length, large = 20, 5
+	for name, c := range map[string]struct {
+		server            string
+		stream            *jetstream.StreamConfig
+		stored            int
+		rejected, batched bool
+	}{
+		"own stream":              {stored: length, batched: true},
+		"without batches":         {stream: &jetstream.StreamConfig{}, stored: length},
+		"small batch limit":       {server: "jetstream { limits { batch { max_msgs: 3 } } }", stored: length},
+		"full stream":             {stream: &jetstream.StreamConfig{AllowAtomicPublish: true, MaxBytes: 50_000}, stored: large},
+		"full, without batches":   {stream: &jetstream.StreamConfig{MaxBytes: 50_000}, stored: large},
+		"full account":            {server: natsAccount("max_file: 50000"), stored: large},
+		"rejection in the middle": {stream: &jetstream.StreamConfig{AllowAtomicPublish: true, MaxMsgSize: 1000}, stored: large, rejected: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			url := configureNATS(t, c.server).ClientURL()
+			js, tr, msgs := natsClient(t, url), closing(t, nats.New(nats.Config{URL: url})), keyRun(length)
+			if cfg := c.stream; cfg != nil {
+				cfg.Name, cfg.Subjects, cfg.Discard = "gocap", []string{"gocap.>"}, jetstream.DiscardNew
+				_, err := js.CreateStream(t.Context(), *cfg)
+				harness.Must(t, err)
+			}
+			msgs[large].Body = make([]byte, 100_000)
+			wantRunResults(t, tr.Send(t.Context(), msgs), c.stored, c.rejected)
+			stream, err := js.Stream(t.Context(), "gocap")
+			harness.Must(t, err)
+			last, err := stream.GetLastMsgForSubject(t.Context(), "gocap.order.placed")
+			harness.Must(t, err)
+			if last.Sequence != uint64(c.stored) || c.batched != (last.Header.Get("Nats-Batch-Sequence") == strconv.Itoa(length)) { //nolint:gosec // a small number
+				t.Fatalf("the last message has the sequence %d and the headers %v", last.Sequence, last.Header)
+			}
+			wantKeyRun(t, peek(t, tr, "order.placed", c.stored), c.stored)
+		})
+	}
+}
+
+func TestNATSKeyRunKeepsItsOrderThroughLeaderChange(t *testing.T) {
+	t.Parallel()
+	nodes := startNATSCluster(t)
+	const length = 1000
+	js, tr := natsClient(t, nodes.url()), closing(t, nats.New(nats.Config{URL: nodes.url(), Replicas: 3, RefreshInterval: refresh}))
+	send(t, tr, "other", "first")
+	begun := make(chan *natsgo.Msg, length)
+	sub, err := js.Conn().ChanSubscribe("gocap.order.placed", begun)
+	harness.Must(t, err)
+	harness.Must(t, errors.Join(sub.AutoUnsubscribe(1), js.Conn().Flush()))
+	var sender sync.WaitGroup
+	sender.Go(func() {
+		for msgs := keyRun(length); len(msgs) > 0 && t.Context().Err() == nil; pause() {
+			errs := tr.Send(t.Context(), msgs[:min(len(msgs), length/4)])
+			msgs = msgs[len(slices.DeleteFunc(errs, func(err error) bool { return err != nil })):]
+		}
+	})
+	testwait.Eventually(t, "the first batch is under way", func() bool { return len(begun) > 0 })
+	nodes.stepDown(t, "gocap")
+	sender.Wait()
+	send(t, tr, "other", "last")
+	stream := succeed(t, func() (jetstream.Stream, error) { return js.Stream(t.Context(), "gocap") })
+	info := succeed(t, func() (*jetstream.StreamInfo, error) {
+		return stream.Info(t.Context(), jetstream.WithSubjectFilter("gocap.order.placed"))
+	})
+	wantKeyRun(t, peek(t, tr, "order.placed", int(info.State.Subjects["gocap.order.placed"])), length) //nolint:gosec // a small number
+}
