@@ -139,6 +139,8 @@ func (p *puller) status(msg *natsgo.Msg) error {
 	case code == "409" && strings.Contains(text, "Exceeds MaxBytes"):
 		p.oversized = !p.open.served
 		p.finish(p.open.served)
+	case code == "409" && strings.Contains(text, "Batch Completed"):
+		// In a cluster this can overtake the last messages, which wait for replication. They end the pull.
 	default:
 		p.open = nil
 		return fmt.Errorf("pull from %s: status %s %s", p.subject, code, text)
