@@ -179,9 +179,7 @@ func (o *Order) poll(
 	}
 	inRequestOrder(heads, q.Keys)
 	found, own, orphans := o.sort(lease.Number(), l, firstOfEachKey(heads), o.depths(l, q, heads))
-	if l.Run <= 1 {
-		before = successors(heads, own, lease.Number(), o.cfg.MaxBytes-o.ahead.bytes)
-	}
+	before = successors(heads, withSuccessors(own, heads, asked, l), lease.Number(), o.cfg.MaxBytes-o.ahead.bytes)
 	if recs, err = read(ctx, lease, slices.AppendSeq(own, maps.Keys(before)), orphans); err != nil {
 		return nil, err
 	}
@@ -195,7 +193,8 @@ func (o *Order) poll(
 	}
 	o.mu.Unlock()
 	if l.Run > 1 {
-		admitted, err = o.extend(ctx, lease, l, poll, heads, admitted)
+		admitted, err = o.extend(ctx, lease, l, poll, heads, admitted, recs)
+		before = nil // a key run leaves nothing to read ahead
 	}
 	l.Limit -= len(admitted)
 	admit(lease, admitted)
