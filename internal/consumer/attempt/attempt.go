@@ -88,8 +88,7 @@ func (a *attempt) run(mayRepeat bool) (conflict bool) {
 }
 
 func (a *attempt) end() {
-	a.inbox.over()
-	a.inbox.cancel(nil)
+	a.inbox.close()
 	a.rt.Running.Abort() // unless a result was recorded
 	a.rt.subscription.EndRun(a.running)
 	a.countDetachedCall()

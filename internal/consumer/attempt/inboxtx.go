@@ -125,6 +125,8 @@ type inboxTx struct {
 	failed error  // why it could not begin
 	ended  bool
 	timer  *time.Timer // of its limits
+
+	keepSlot func() bool // stops ctx from freeing the slot, unless it has
 }
 
 // valuesContext ends with its Context, and prefers the values of another one.
@@ -176,7 +178,7 @@ func (x *inboxTx) get(ctx context.Context) (storage.Tx, error) {
 		return nil, err
 	}
 	x.tx, x.tenant, x.failed = tx, tenant.From(ctx), nil
-	context.AfterFunc(x.ctx, x.slots.leave) // the end of the attempt, and of the transaction
+	x.keepSlot = context.AfterFunc(x.ctx, x.slots.leave) // that ends the transaction even if the handler hangs
 	if x.slots.hold > 0 {
 		x.timer = time.AfterFunc(x.slots.hold, func() {
 			x.cancel(fmt.Errorf("the handler held the inbox transaction for %s, while all other writes to the database waited: "+
@@ -208,12 +210,12 @@ func (x *inboxTx) failure() error {
 }
 
 // end prevents a later begin, and returns the transaction if there is one. The caller has
-// txTimeout to finish it and call over.
+// txTimeout to finish it and call close.
 func (x *inboxTx) end() storage.Tx {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	x.ended = true
-	x.over()
+	x.stopTimer()
 	if x.tx != nil {
 		x.timer = time.AfterFunc(txTimeout, func() {
 			x.cancel(fmt.Errorf("the end of the inbox transaction took longer than %s: %w", txTimeout, context.DeadlineExceeded))
@@ -222,8 +224,17 @@ func (x *inboxTx) end() storage.Tx {
 	return x.tx
 }
 
-// over is called when the transaction has ended.
-func (x *inboxTx) over() {
+// close is called when the transaction has ended. It frees the slot itself, because the
+// cancellation would start a goroutine for that.
+func (x *inboxTx) close() {
+	x.stopTimer()
+	hasSlot := x.keepSlot != nil && x.keepSlot()
+	if x.cancel(nil); hasSlot {
+		x.slots.leave()
+	}
+}
+
+func (x *inboxTx) stopTimer() {
 	if x.timer != nil {
 		x.timer.Stop()
 	}
