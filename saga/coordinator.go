@@ -103,7 +103,7 @@ func (d *driver[D]) handle(ctx context.Context, r reply) error {
 	if err != nil {
 		return err
 	}
-	if r.Op == opSignal {
+	if tx = d.buffered(ctx, tx); r.Op == opSignal {
 		return d.signal(ctx, tx, r)
 	}
 	step := d.def.stepIndex(r.Step)
@@ -129,7 +129,7 @@ func (d *driver[D]) notify(ctx context.Context, r reply) error {
 
 // signal applies a signal. If its saga has not started yet, the message is retried.
 func (d *driver[D]) signal(ctx context.Context, tx storage.Tx, r reply) error {
-	saga, err := d.store.Lock(ctx, tx, d.def.Name, r.ID)
+	saga, err := d.storeFor(tx).Lock(ctx, tx, d.def.Name, r.ID)
 	if err != nil {
 		return fmt.Errorf("saga %s: signal %.100s to %.255q: %w", d.def.Name, r.Step, r.ID, err)
 	}
@@ -173,7 +173,7 @@ func (d *driver[D]) replyFailed(ctx context.Context, m *transport.Message, cause
 		if !signal {
 			return d.change(ctx, tx, r.ID, r.Run, func(t *transition[D]) bool { return t.unusableReply(step, r, cause) })
 		}
-		saga, err := d.store.Lock(ctx, tx, d.def.Name, r.ID)
+		saga, err := d.storeFor(tx).Lock(ctx, tx, d.def.Name, r.ID)
 		if errors.Is(err, ErrNotFound) || err == nil && !slices.Contains(d.served, saga.Definition) {
 			return nil // the failed message is all there is to show
 		} else if err != nil {
@@ -185,7 +185,7 @@ func (d *driver[D]) replyFailed(ctx context.Context, m *transport.Message, cause
 
 // change applies an event to a run of a saga, under its row lock.
 func (d *driver[D]) change(ctx context.Context, tx storage.Tx, id, run string, event func(*transition[D]) bool) error {
-	saga, err := d.store.Lock(ctx, tx, d.def.Name, id)
+	saga, err := d.storeFor(tx).Lock(ctx, tx, d.def.Name, id)
 	if errors.Is(err, ErrNotFound) || err == nil && (saga.Run != run || saga.Status.Finished() && !wasResolved(saga)) {
 		return nil // a late reply
 	} else if err != nil {
@@ -229,7 +229,7 @@ func (d *driver[D]) save(ctx context.Context, tx storage.Tx, t *transition[D]) e
 	if t.saga.Status.Finished() {
 		record.Keep = d.def.retention()
 	}
-	if err := d.store.UpdateSaga(ctx, tx, record); err != nil {
+	if err := d.storeFor(tx).UpdateSaga(ctx, tx, record); err != nil {
 		return err
 	}
 	if notifier, ok := storage.As[storage.EndNotifier](tx); ok && (t.newlyFinished || t.newlyStuck) {

@@ -169,7 +169,7 @@ func (p *participant[P]) run(ctx context.Context, s session, tx storage.Tx, c co
 		}
 	}
 	if r, send := m.reply(c); send {
-		return s.reply(ctx, tx, c, r)
+		return s.reply(ctx, s.buffered(ctx, tx), c, r)
 	}
 	return nil
 }

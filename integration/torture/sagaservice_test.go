@@ -94,9 +94,10 @@ func (s bankSettings) subscriptions() []subscribe.Subscription {
 	undo := func(ctx context.Context, t transfer) error {
 		return add(ctx, posting{t.ID, -t.amount(s.Step)})
 	}
-	subs := []subscribe.Subscription{saga.Participant(s.Step, post), saga.Participant(s.Step+".undo", undo)}
+	shared := subscribe.SharedTx(keyRun(os.Getpid())) // in half of the processes
+	subs := []subscribe.Subscription{saga.Participant(s.Step, post, shared), saga.Participant(s.Step+".undo", undo, shared)}
 	if s.Step == "fee" {
-		subs = append(subs, transferSaga().Coordinator())
+		subs = append(subs, transferSaga().Coordinator(shared))
 	}
 	return subs
 }

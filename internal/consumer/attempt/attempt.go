@@ -32,6 +32,7 @@ type attempt struct {
 	refused atomic.Bool     // the permit has not allowed the handler to start
 	stopped map[string]bool // ordering keys of the members that have not succeeded
 	batch   batchCall
+	buffer  bufferSlot
 }
 
 // member is a message in an attempt. Middleware and handlers may use other goroutines, so the
@@ -223,7 +224,9 @@ func CallHandler[T any](ctx context.Context, detached *atomic.Bool, fn func(cont
 	if !ok || s.member.attempt.rt.Joins {
 		return fn(ctx, v)
 	}
-	ctx = s.Enter(ctx, handlercall.Safe)
+	if s.member.attempt.shared() {
+		ctx = (&scope{member: s.member, role: handlercall.Safe, handler: true}).attach(ctx)
+	}
 	err := s.Deferred() // middleware may have ignored it
 	if err == nil && !s.member.attempt.rt.startsItself {
 		err = s.StartHandler(ctx)

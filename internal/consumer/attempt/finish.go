@@ -36,7 +36,7 @@ func (a *attempt) finishSingle(tx storage.Tx, m *member, mayRepeat bool) (confli
 	if !m.succeeded() {
 		rollBack(tx)
 	} else if tx != nil {
-		stage, err = rt.Committing, a.commit(tx, tx.Settle(storage.ContextBeforeCommit(a.ctx), t.Lease.Member, rt.success(t.Row)))
+		stage, err = rt.Committing, a.commit(tx, tx.Settle(a.settleContext(), t.Lease.Member, rt.success(t.Row)))
 	}
 	switch {
 	case m.deferred.Load():
@@ -144,11 +144,23 @@ func (a *attempt) commitAll(tx storage.Tx, tasks []*task) error {
 		outcomes[i] = a.rt.success(t.Row)
 	}
 	settler := a.rt.cfg.Settler // the subscription has checked that
-	return a.commit(tx, settler.SettleBatch(storage.ContextBeforeCommit(a.ctx), tx, tasks[0].Lease.Member, outcomes))
+	return a.commit(tx, settler.SettleBatch(a.settleContext(), tx, tasks[0].Lease.Member, outcomes))
 }
 
-// commit commits the handler's writes, given the result of recording the successes with them.
+// settleContext lets the storage send the successes with the commit, unless a buffer is flushed in between.
+func (a *attempt) settleContext() context.Context {
+	if a.buffer.close() != nil {
+		return a.ctx
+	}
+	return storage.ContextBeforeCommit(a.ctx)
+}
+
+// commit commits the handler's writes, given the result of recording the successes with them. That
+// result also shows that no handler has ended the transaction, after which a flush would commit by itself.
 func (a *attempt) commit(tx storage.Tx, err error) error {
+	if buffer := a.buffer.close(); buffer != nil && err == nil {
+		err = buffer.Flush(a.ctx)
+	}
 	if err == nil {
 		err = tx.Commit()
 	}

@@ -18,13 +18,17 @@ var errDeferred = fmt.Errorf("the message runs again, apart from others of its b
 type scope struct {
 	member  *member
 	role    handlercall.Role
+	handler bool        // it is the innermost layer of a shared attempt
 	wrote   atomic.Bool // it counts in member.writers
 	aborted atomic.Bool // and in member.aborted
 }
 
 // enter returns the context for a layer of the member's middleware, or for its handler.
 func (m *member) enter(ctx context.Context, role handlercall.Role) context.Context {
-	s := &scope{member: m, role: role}
+	return (&scope{member: m, role: role}).attach(ctx)
+}
+
+func (s *scope) attach(ctx context.Context) context.Context {
 	return storage.ContextWithTxSource(handlercall.With(ctx, s), s.tx)
 }
 
@@ -69,6 +73,9 @@ func (s *scope) UseTx() error {
 		if err := m.alone(); err != nil {
 			return err
 		}
+	}
+	if err := s.protectBuffer(); err != nil {
+		return err
 	}
 	if err := s.protectKeys(); err != nil {
 		return err

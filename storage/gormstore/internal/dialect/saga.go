@@ -22,6 +22,13 @@ type SagaSyntax struct {
 	ByKey       func(Builder, string) Query // Builder.Query for a plan that may be cached
 }
 
+// SagaBatcher is optional on a dialect. It makes the statements of sagabatch.Store.
+type SagaBatcher interface {
+	// LockSagas selects id and content.
+	LockSagas(name string, ids []string) Query
+	UpdateSagas(records []storage.SagaRecord) Query
+}
+
 // SagaSchema returns SagaSyntax.Create, with placeholders, for databases with partial
 // indexes. due_micros is by the coordinator's clock.
 func SagaSchema(table, bytes, timestamp string) string {

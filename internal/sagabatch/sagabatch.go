@@ -1,0 +1,32 @@
+// Package sagabatch lets a coordinator lock and update the sagas of a shared transaction with one
+// statement each.
+package sagabatch
+
+import (
+	"context"
+
+	"github.com/capbus/gocap/storage"
+)
+
+// Store has the plural forms of two methods of storage.SagaStore.
+type Store interface {
+	// LockSagas returns the contents of the records that exist, by id.
+	LockSagas(ctx context.Context, tx storage.Tx, name string, ids []string) (map[string][]byte, error)
+	// UpdateSagas takes at least two records, with distinct keys.
+	UpdateSagas(ctx context.Context, tx storage.Tx, records []storage.SagaRecord) error
+}
+
+// Provider is optional on a storage.SagaStore.
+type Provider interface {
+	// SagaBatches returns nil if outer is not the provider itself. A wrapper inherits this method
+	// by embedding, but may change the contents that it stores.
+	SagaBatches(outer storage.SagaStore) Store
+}
+
+// Of returns the Store of s, or nil.
+func Of(s storage.SagaStore) Store {
+	if p, ok := s.(Provider); ok {
+		return p.SagaBatches(s)
+	}
+	return nil
+}

@@ -1,0 +1,134 @@
+package saga
+
+import (
+	"context"
+	"encoding/json"
+	"maps"
+	"slices"
+	"sync"
+
+	"github.com/capbus/gocap/internal/handlercall"
+	"github.com/capbus/gocap/internal/sagabatch"
+	"github.com/capbus/gocap/saga/sagastate"
+	"github.com/capbus/gocap/storage"
+)
+
+// bufferedTx is a shared inbox transaction that keeps published messages until just before the
+// commit. If the storage has batches, it does the same with a coordinator's sagas.
+type bufferedTx struct {
+	storage.Tx
+	storage.SagaStore
+
+	batches sagabatch.Store // may be nil
+
+	mu       sync.Mutex // middleware may leave a handler running in another goroutine
+	bodies   [][]byte   // of the transaction's messages, until their sagas are locked
+	locked   map[string][]byte
+	updated  map[string]storage.SagaRecord
+	messages []*storage.Record
+	flushed  bool
+}
+
+// buffered returns the handler's transaction, as a *bufferedTx if the attempt allows that.
+func (s session) buffered(ctx context.Context, tx storage.Tx) storage.Tx {
+	buffer := handlercall.From(ctx).Buffer(func(bodies [][]byte) handlercall.Buffer {
+		return &bufferedTx{Tx: tx, SagaStore: s.store.SagaStore, batches: sagabatch.Of(s.store.SagaStore), bodies: bodies, updated: map[string]storage.SagaRecord{}}
+	})
+	if b, ok := buffer.(*bufferedTx); ok {
+		return b
+	}
+	return tx
+}
+
+// storeFor returns the store through which a coordinator locks and updates sagas in tx.
+func (s session) storeFor(tx storage.Tx) sagastate.Store {
+	if b, ok := tx.(*bufferedTx); ok {
+		return sagastate.Store{SagaStore: b}
+	}
+	return s.store
+}
+
+func (b *bufferedTx) Unwrap() storage.Tx { return b.Tx }
+
+// Value returns a transaction that only Publish accepts.
+func (b *bufferedTx) Value() any { return handlercall.Writer{Writer: b} }
+
+func (b *bufferedTx) Append(_ context.Context, recs ...*storage.Record) error {
+	return b.keep(func() { b.messages = append(b.messages, recs...) })
+}
+
+func (b *bufferedTx) UpdateSaga(ctx context.Context, _ storage.Tx, r storage.SagaRecord) error {
+	if b.batches == nil {
+		return b.SagaStore.UpdateSaga(ctx, b.Tx, r)
+	}
+	return b.keep(func() { b.updated[r.ID] = r })
+}
+
+func (b *bufferedTx) keep(change func()) error {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.flushed {
+		return storage.ErrTxDone
+	}
+	change()
+	return nil
+}
+
+// LockSaga locks the sagas of all the transaction's messages in its first call. They have the
+// same name, because they are for one coordinator.
+func (b *bufferedTx) LockSaga(ctx context.Context, _ storage.Tx, key storage.SagaKey) ([]byte, error) {
+	if ids := b.takeSagaIDs(); len(ids) > 1 {
+		locked, err := b.batches.LockSagas(ctx, b.Tx, key.Name, ids)
+		if err == nil {
+			err = b.keep(func() { b.locked = locked })
+		}
+		if err != nil {
+			return nil, err
+		}
+	}
+	if content := b.content(key.ID); content != nil {
+		return content, nil
+	}
+	return b.SagaStore.LockSaga(ctx, b.Tx, key)
+}
+
+// takeSagaIDs skips bodies that are encrypted or invalid. Their sagas are locked one by one.
+func (b *bufferedTx) takeSagaIDs() (ids []string) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for _, body := range b.bodies {
+		var r struct {
+			ID string `json:"id"`
+		}
+		if b.batches != nil && json.Unmarshal(body, &r) == nil && r.ID != "" {
+			ids = append(ids, r.ID)
+		}
+	}
+	b.bodies = nil
+	return ids
+}
+
+func (b *bufferedTx) content(id string) []byte {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if r, ok := b.updated[id]; ok {
+		return r.Content
+	}
+	return b.locked[id]
+}
+
+// Flush implements handlercall.Buffer.
+func (b *bufferedTx) Flush(ctx context.Context) error {
+	err := b.keep(func() { b.flushed = true })
+	switch records := slices.Collect(maps.Values(b.updated)); {
+	case err != nil:
+	case len(records) == 1:
+		err = b.SagaStore.UpdateSaga(ctx, b.Tx, records[0])
+	case len(records) > 1:
+		err = b.batches.UpdateSagas(ctx, b.Tx, records)
+	}
+	if err != nil || len(b.messages) == 0 {
+		return err
+	}
+	return b.Tx.Append(ctx, b.messages...)
+}
