@@ -341,7 +341,7 @@ func (c *Consumer) onFreed(rs []*engine.Row) {
 		if r.Key != "" {
 			signal(c.keyFree)
 		}
-		rt.group.wakeReceivers()
+		rt.group.wakeUnblocked()
 	}
 	c.capacityFreed()
 }

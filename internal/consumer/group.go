@@ -55,6 +55,7 @@ type group struct {
 	pause     pausing
 	receivers receiving
 	runs      map[*Run]storage.ID // running handlers and their rows; zero without an inbox
+	blocked   []*func() bool      // the conditions of the receivers in waitWhile
 }
 
 // route is a subscription as this bus serves it.
@@ -238,6 +239,16 @@ func (g *group) wakeReceivers() {
 	g.free.Broadcast()
 }
 
+// wakeUnblocked is wakeReceivers, unless all of them would continue to wait. That saves a switch
+// of goroutines for almost every row of a backlog.
+func (g *group) wakeUnblocked() {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if slices.ContainsFunc(g.blocked, func(full *func() bool) bool { return !(*full)() }) {
+		g.free.Broadcast()
+	}
+}
+
 // waitWhile blocks a receiver while full, which is called with g.mu held. It reports
 // false if ctx has ended.
 func (g *group) waitWhile(ctx context.Context, full func() bool) bool {
@@ -245,6 +256,8 @@ func (g *group) waitWhile(ctx context.Context, full func() bool) bool {
 	defer stop()
 	g.mu.Lock()
 	defer g.mu.Unlock()
+	g.blocked = append(g.blocked, &full)
+	defer func() { g.blocked = slices.DeleteFunc(g.blocked, func(f *func() bool) bool { return f == &full }) }()
 	for full() && ctx.Err() == nil {
 		g.waits.add(1)
 		g.free.Wait()
