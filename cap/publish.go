@@ -10,7 +10,7 @@ import (
 
 	"github.com/capbus/gocap/internal/backoff"
 	"github.com/capbus/gocap/internal/clip"
-	"github.com/capbus/gocap/internal/handlercall"
+	"github.com/capbus/gocap/internal/sagabatch"
 	"github.com/capbus/gocap/internal/tenant"
 	"github.com/capbus/gocap/processor"
 	"github.com/capbus/gocap/storage"
@@ -213,7 +213,7 @@ func (b *Bus) writeOnce(ctx context.Context, f func(w storage.Writer, tx Tx) err
 // writer finds the transaction: tx, else the inbox transaction of the handler
 // that runs on this bus.
 func (b *Bus) writer(ctx context.Context, tx Tx) (storage.Writer, error) {
-	if w, ok := tx.(handlercall.Writer); ok {
+	if w, ok := tx.(sagabatch.Writer); ok {
 		return w.Writer, nil
 	}
 	if !isNil(tx) {

@@ -51,7 +51,7 @@ func (s session) storeFor(tx storage.Tx) sagastate.Store {
 func (b *bufferedTx) Unwrap() storage.Tx { return b.Tx }
 
 // Value returns a transaction that only Publish accepts.
-func (b *bufferedTx) Value() any { return handlercall.Writer{Writer: b} }
+func (b *bufferedTx) Value() any { return sagabatch.Writer{Writer: b} }
 
 func (b *bufferedTx) Append(_ context.Context, recs ...*storage.Record) error {
 	return b.keep(func() { b.messages = append(b.messages, recs...) })

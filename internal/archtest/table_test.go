@@ -111,7 +111,7 @@ func table() []row {
 			// driver is downloaded by every user's go mod tidy (348 MB instead of
 			// 19 MB, measured with SQLite).
 			pkg:      "cap",
-			ours:     append([]string{".", "operator", "internal/metadata", "internal/schedule", "internal/calendar", "internal/monitor", "internal/fanout", "internal/consumer/identity"}, library()...),
+			ours:     append([]string{".", "operator", "internal/metadata", "internal/schedule", "internal/calendar", "internal/sagabatch", "internal/monitor", "internal/fanout", "internal/consumer/identity"}, library()...),
 			testOurs: []string{"storage/memstore", "transport/memqueue", faultstore},
 			files:    []fileRow{{names: []string{"fx.go", "fx_adapter.go", "*fx*_test.go"}, mods: []string{modFx}}},
 		},
@@ -129,10 +129,11 @@ func table() []row {
 		},
 
 		{pkg: "internal/sagamarker", ours: []string{"storage", "saga/sagastate"}},
+		{pkg: "internal/sagabatch", ours: []string{"storage"}},
 		{pkg: "saga/sagastate", ours: []string{"storage"}},
 		{
 			pkg:      "saga",
-			ours:     append([]string{"cap", "operator", "saga/sagastate", "internal/metadata", "internal/sagamarker", "internal/jsonbody"}, library()...),
+			ours:     append([]string{"cap", "operator", "saga/sagastate", "internal/metadata", "internal/sagamarker", "internal/sagabatch", "internal/jsonbody"}, library()...),
 			testOurs: []string{"cap/captest", "internal/faultstore", "storage/memstore", "transport/memqueue"},
 		},
 

@@ -138,3 +138,14 @@ func (c *Consumer) capacityFreed() {
 		signal(c.keyFree)
 	}
 }
+
+// capacityFreed does not wake a poller that could take nothing yet, as is usual during a backlog. If
+// subscriptions share the pool, any of them may have gained capacity.
+func (rt *route) capacityFreed() {
+	c := rt.group.c
+	if len(rt.pool.routes) == 1 && rt.pool.routes[0] == rt && c.pollerWaits.Load() && !c.keyPollerWaits.Load() &&
+		rt.snapshot(c.shares(c.cfg.Renewer.Current())).Poll(admission.Poller{}) == 0 {
+		return
+	}
+	c.capacityFreed()
+}

@@ -343,7 +343,11 @@ func (c *Consumer) onFreed(rs []*engine.Row) {
 		}
 		rt.group.wakeUnblocked()
 	}
-	c.capacityFreed()
+	if len(rs) == 1 && c.routeOf(rs[0].Record) != nil {
+		c.routeOf(rs[0].Record).capacityFreed()
+	} else {
+		c.capacityFreed()
+	}
 }
 
 // WithPrefix prepends a configured prefix to a group or topic name.

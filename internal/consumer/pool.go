@@ -61,7 +61,7 @@ func (p *pool) workOnce(next, work context.Context) bool {
 	}
 	defer func() {
 		p.queue.Done(rt)
-		rt.group.c.capacityFreed()
+		rt.capacityFreed()
 	}()
 	p.run(next, work, rt, lease)
 	return true

@@ -1,10 +1,6 @@
 package handlercall
 
-import (
-	"context"
-
-	"github.com/capbus/gocap/storage"
-)
+import "context"
 
 // A Buffer collects what a handler of the library writes for the messages of a shared
 // transaction, to store it with few statements.
@@ -12,6 +8,3 @@ type Buffer interface {
 	// Flush is called once, just before the commit. After an error, the transaction is rolled back.
 	Flush(ctx context.Context) error
 }
-
-// Writer is a transaction for Publish that needs no binding.
-type Writer struct{ storage.Writer }

@@ -1,5 +1,5 @@
-// Package sagabatch lets a coordinator lock and update the sagas of a shared transaction with one
-// statement each.
+// Package sagabatch is what sagas need from the bus and the storage to write the steps of a shared
+// transaction with few statements.
 package sagabatch
 
 import (
@@ -7,6 +7,9 @@ import (
 
 	"github.com/capbus/gocap/storage"
 )
+
+// Writer is a transaction for Publish that needs no binding.
+type Writer struct{ storage.Writer }
 
 // Store has the plural forms of two methods of storage.SagaStore.
 type Store interface {
