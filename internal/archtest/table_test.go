@@ -206,7 +206,7 @@ func adapter(pkg, suite string, mods ...string) row {
 		r.ours = append(r.ours, "internal/pgpool", "internal/mysqlpool", "internal/nativetx")
 	}
 	if pkg == "storage/gormstore/*" {
-		r.ours = append(r.ours, "internal/nativetx")
+		r.ours = append(r.ours, "internal/nativetx", "internal/sagabatch")
 	}
 	if pkg == "storage/*" {
 		r.ours = append(r.ours, "storage/gormstore/*")
