@@ -26,7 +26,10 @@ type bufferedTx struct {
 	locked   map[string][]byte
 	updated  map[string]storage.SagaRecord
 	messages []*storage.Record
-	flushed  bool
+	sealed   bool
+
+	seal    sync.Once
+	sealErr error
 }
 
 // buffered returns the handler's transaction, as a *bufferedTx if the attempt allows that.
@@ -67,7 +70,7 @@ func (b *bufferedTx) UpdateSaga(ctx context.Context, _ storage.Tx, r storage.Sag
 func (b *bufferedTx) keep(change func()) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.flushed {
+	if b.sealed {
 		return storage.ErrTxDone
 	}
 	change()
@@ -117,17 +120,25 @@ func (b *bufferedTx) content(id string) []byte {
 	return b.locked[id]
 }
 
+// Seal implements handlercall.Buffer by storing the sagas.
+func (b *bufferedTx) Seal(ctx context.Context) error {
+	b.seal.Do(func() {
+		b.mu.Lock()
+		b.sealed = true
+		b.mu.Unlock()
+		switch records := slices.Collect(maps.Values(b.updated)); {
+		case len(records) == 1:
+			b.sealErr = b.SagaStore.UpdateSaga(ctx, b.Tx, records[0])
+		case len(records) > 1:
+			b.sealErr = b.batches.UpdateSagas(ctx, b.Tx, records)
+		}
+	})
+	return b.sealErr
+}
+
 // Flush implements handlercall.Buffer.
 func (b *bufferedTx) Flush(ctx context.Context) error {
-	err := b.keep(func() { b.flushed = true })
-	switch records := slices.Collect(maps.Values(b.updated)); {
-	case err != nil:
-	case len(records) == 1:
-		err = b.SagaStore.UpdateSaga(ctx, b.Tx, records[0])
-	case len(records) > 1:
-		err = b.batches.UpdateSagas(ctx, b.Tx, records)
-	}
-	if err != nil || len(b.messages) == 0 {
+	if err := b.Seal(ctx); err != nil || len(b.messages) == 0 {
 		return err
 	}
 	return b.Tx.Append(ctx, b.messages...)

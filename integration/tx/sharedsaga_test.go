@@ -31,9 +31,9 @@ func startSharedSagas(t *testing.T, store storage.Storage, step func(context.Con
 		{Name: "a", Action: saga.Send("entry", func(id string) string { return id + "a" }), Timeout: time.Hour},
 		{Name: "b", Action: saga.Send("entry", func(id string) string { return id + "b" }), Timeout: time.Hour, WithPrevious: true},
 	}}
-	shared := []subscribe.Option{subscribe.Group("g"), subscribe.SharedTx(8), subscribe.Concurrency(1)}
+	shared := slices.Concat(opts, []subscribe.Option{subscribe.Group("g"), subscribe.SharedTx(8), subscribe.Concurrency(1)})
 	bus := harness.StartBus(t, store, memqueue.New(memqueue.Config{}),
-		harness.WithSubscriptions(def.Coordinator(shared...), saga.Participant("entry", gormstore.Handle(step), slices.Concat(shared, opts)...)))
+		harness.WithSubscriptions(def.Coordinator(shared...), saga.Participant("entry", gormstore.Handle(step), shared...)))
 	harness.Must(t, bus.InTx(t.Context(), func(ctx context.Context, tx cap.Tx) (err error) {
 		for i := 0; i < sharedSagas && err == nil; i++ {
 			_, err = def.Start(ctx, bus, tx, strconv.Itoa(i), strconv.Itoa(i))
@@ -101,6 +101,28 @@ func TestSavepointOfMiddlewareUndoesASharedSagaReply(t *testing.T) {
 	})
 	startSharedSagas(t, store, book, subscribe.With(undo))
 	wantSharedSagas(t, store, 1)
+}
+
+func TestMiddlewareSeesTheUpdatesOfSharedSagas(t *testing.T) {
+	t.Parallel()
+	store := smallLedger(t, "postgres")
+	var replies, finished atomic.Int64
+	count := gormstore.Handle(func(_ context.Context, tx *gorm.DB, _ *cap.Message) error {
+		finished.Store(int64(harness.Int(t, tx, "SELECT count(*) FROM cap_sagas WHERE status = 'completed'")))
+		return nil
+	})
+	startSharedSagas(t, store, book, subscribe.With(subscribe.TxSafe(func(next subscribe.Handler) subscribe.Handler {
+		return subscribe.HandlerFunc(func(ctx context.Context, m *cap.Message) error {
+			if err := next.Handle(ctx, m); err != nil || m.Topic == "entry" || replies.Add(1) < 2*sharedSagas {
+				return err
+			}
+			return count(ctx, m)
+		})
+	})))
+	wantSharedSagas(t, store, 0)
+	if finished.Load() != sharedSagas || replies.Load() != 2*sharedSagas {
+		t.Errorf("middleware has seen %d finished sagas after %d replies", finished.Load(), replies.Load())
+	}
 }
 
 func TestSharedSagaStepsShareStatements(t *testing.T) {

@@ -5,6 +5,9 @@ import "context"
 // A Buffer collects what a handler of the library writes for the messages of a shared
 // transaction, to store it with few statements.
 type Buffer interface {
+	// Seal is called before other code uses the transaction, and stores what that code could read
+	// or change. It may be called repeatedly. After an error, Flush fails too.
+	Seal(ctx context.Context) error
 	// Flush is called once, just before the commit. After an error, the transaction is rolled back.
 	Flush(ctx context.Context) error
 }

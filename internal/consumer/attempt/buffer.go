@@ -6,15 +6,15 @@ import (
 	"github.com/capbus/gocap/internal/handlercall"
 )
 
-// bufferSlot holds an attempt's handlercall.Buffer. Middleware that uses the transaction must never
-// meet one: it would not see the buffered writes, and its savepoints would not undo them.
+// bufferSlot holds an attempt's handlercall.Buffer. Buffering ends once middleware uses the
+// transaction, because its savepoints would not undo buffered writes.
 type bufferSlot struct {
 	mu     sync.Mutex
 	buffer handlercall.Buffer
 	closed bool
 }
 
-// close prevents a new buffer, and returns the existing one or nil.
+// close ends buffering, and returns the buffer or nil.
 func (b *bufferSlot) close() handlercall.Buffer {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -27,7 +27,10 @@ func (s *scope) Buffer(create func(bodies [][]byte) handlercall.Buffer) handlerc
 	b := &a.buffer
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.buffer == nil && !b.closed && a.shared() && !a.rt.unbuffered.Load() {
+	if b.closed {
+		return nil
+	}
+	if b.buffer == nil && a.shared() {
 		var bodies [][]byte
 		for _, t := range a.tasks[a.started.Load()-1:] {
 			bodies = append(bodies, t.Body)
@@ -37,16 +40,14 @@ func (s *scope) Buffer(create func(bodies [][]byte) handlercall.Buffer) handlerc
 	return b.buffer
 }
 
-// protectBuffer prevents a buffer once middleware takes the transaction. If the attempt has one
-// already, the message runs again alone, and the subscription stops buffering.
-func (s *scope) protectBuffer() error {
-	a := s.member.attempt
+// endBuffering is called before the layer uses the transaction.
+func (s *scope) endBuffering() error {
 	if s.handler {
 		return nil
 	}
-	if a.buffer.close() != nil {
-		a.rt.unbuffered.Store(true)
-		return s.member.isolate()
+	a := s.member.attempt
+	if buffer := a.buffer.close(); buffer != nil {
+		return buffer.Seal(a.ctx)
 	}
 	return nil
 }

@@ -92,7 +92,6 @@ type Runner struct {
 	subscription Subscription
 	startsItself bool        // its handler calls handlercall.Scope.StartHandler
 	unshared     atomic.Bool // see stopSharing
-	unbuffered   atomic.Bool // see protectBuffer
 }
 
 // NewRunner returns the runner of a subscription. cfg must be complete before the first attempt.

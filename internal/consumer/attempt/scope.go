@@ -74,7 +74,7 @@ func (s *scope) UseTx() error {
 			return err
 		}
 	}
-	if err := s.protectBuffer(); err != nil {
+	if err := s.endBuffering(); err != nil {
 		return err
 	}
 	if err := s.protectKeys(); err != nil {
