@@ -39,7 +39,7 @@ type Options struct {
 	// Subscriptions are served in addition to those of Registry. Defaults to none.
 	Subscriptions []subscribe.Subscription
 	// Middleware wraps every handler, outside of the middleware of subscribe.With;
-	// the first is the outermost. Defaults to none.
+	// the first is the outermost. It does not apply to subscribe.Broadcast. Defaults to none.
 	Middleware []subscribe.Middleware
 	// Schedules are the recurring messages that this bus publishes while it runs. They need the
 	// table cap_schedules, which Start and Migrate then create. Defaults to none.

@@ -20,7 +20,8 @@ import (
 // Broadcast runs the handler on every running instance that has the subscription and shares the tables,
 // within about Options.PollInterval. It is made for clearing local caches, at up to 100 messages a second.
 // An instance handles one message at a time, in no particular order, and sometimes twice. There are no
-// retries and no inbox transaction, so the options that need them are refused.
+// retries and no inbox transaction, so the options that need them are refused, and Options.Middleware does
+// not apply. Middleware of With does.
 //
 // missed is called instead when this instance may have missed messages: after the handler has failed,
 // when it has not polled for 30 seconds, and at Start if there may have been recent ones. It should drop

@@ -112,7 +112,11 @@ func (c *ConsumerConfig) handlerOf(s Subscription, detached *atomic.Bool) (Handl
 	d := payload.NewDecoder(s.message, codec)
 	d.RefuseNull, d.Warn = c.ValidateMessages, func(problem string) { c.Advice.Warn(problem, slog.String("subscription", s.String())) }
 	h := s.build(&decoder{Decoder: d, maxBody: c.MaxBodySize, validate: c.ValidateMessages}, detached)
-	for i, mw := range slices.Backward(slices.Concat(c.Middleware, s.middleware)) {
+	middleware := slices.Concat(c.Middleware, s.middleware)
+	if s.missed != nil { // that of the bus may need the inbox transaction, or expect one call for each message
+		middleware = s.middleware
+	}
+	for i, mw := range slices.Backward(middleware) {
 		if h = mw(h); h == nil {
 			return nil, fmt.Errorf("subscription %s: middleware %d, counted from the outermost, returned a nil Handler", s, i+1)
 		}

@@ -186,20 +186,24 @@ func (b *Breaker) Advance(d time.Duration) (in time.Duration) {
 	return in
 }
 
-// Begin is called at the start of an attempt, and returns the argument for Succeeded.
-func (b *Breaker) Begin() Tick {
+// Start is the state of a breaker when an attempt began.
+type Start struct{ tick, succeeded Tick }
+
+// Begin is called at the start of an attempt, and returns the argument for Succeeded and Failed.
+func (b *Breaker) Begin() Start {
 	if b == nil {
-		return 0
+		return Start{}
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.tick++
-	return b.tick
+	return Start{b.tick, b.succeeded}
 }
 
 // Succeeded records a success, and reports whether that has closed the breaker. An attempt that began
 // before the opening says nothing about the fault.
-func (b *Breaker) Succeeded(m Message, begun Tick) (closed bool) {
+func (b *Breaker) Succeeded(m Message, start Start) (closed bool) {
+	begun := start.tick
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.succeeded = max(b.succeeded, begun)
@@ -220,9 +224,9 @@ func (b *Breaker) Succeeded(m Message, begun Tick) (closed bool) {
 }
 
 // Failed records a failure. It reports whether that counts as an attempt, and whether it has opened the
-// breaker. A message's last attempt counts only if another message has succeeded since its previous
-// one, so that an outage fails nothing permanently even if too few messages arrive to open the breaker.
-func (b *Breaker) Failed(m Message, last bool) (counts, opened bool) {
+// breaker. A message's last attempt counts only if another message has succeeded between its previous
+// one and this one, so that an outage fails nothing permanently even if too few messages arrive to open the breaker.
+func (b *Breaker) Failed(m Message, start Start, last bool) (counts, opened bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.tick++
@@ -233,9 +237,11 @@ func (b *Breaker) Failed(m Message, last bool) (counts, opened bool) {
 		b.add(result{m, true})
 		opened = b.openIfFailing()
 	}
-	counts = b.open == nil && (!last || b.succeeded > before.last)
+	counts = b.open == nil && (!last || start.succeeded > before.last)
 	if counts && last {
 		delete(b.failed, m.ID)
+	} else if last && b.open == nil && b.succeeded > before.last { // the outage may have ended during this attempt, so the next one decides
+		b.failed[m.ID] = before
 	}
 	return counts, opened
 }

@@ -16,7 +16,7 @@ func newBreaker() *circuit.Breaker {
 // open fails three messages that belong to the given round.
 func open(b *circuit.Breaker, round byte) {
 	for i := range byte(3) {
-		b.Failed(circuit.Message{ID: [16]byte{round, i}}, false)
+		b.Failed(circuit.Message{ID: [16]byte{round, i}}, b.Begin(), false)
 	}
 }
 

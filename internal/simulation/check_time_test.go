@@ -76,6 +76,10 @@ func (w *world) checkEndTime(s *subscription, rows []*storage.Row) {
 			work += w.busyTime(other, from)
 		}
 	}
+	crashes := filter(w.disturbances, func(d *disturbance) bool { return d.kind == crash })
+	if w.longJobs && len(crashes) > 1 { // Rows that have seen two crashes run one at a time, and a job may be one of them.
+		work += jobTime
+	}
 	retries, permits := w.retryTime(s, from), w.permitTime(s, from)
 	if allowed := slack + (work+retries+permits)*5/4; end > from+allowed {
 		w.violate(lateEnd, "%v ends at %v, but from %v on it needs only %v for work, %v for retries and %v for permits",

@@ -17,8 +17,18 @@ import (
 	"github.com/capbus/gocap/subscribe"
 )
 
-func (j *journal) broadcast() subscribe.Subscription {
-	return subscribe.To("changed", j.handle, subscribe.Broadcast(j.missed))
+func (j *journal) broadcast(middleware ...subscribe.Middleware) subscribe.Subscription {
+	return subscribe.To("changed", j.handle, subscribe.Broadcast(j.missed), subscribe.With(middleware...))
+}
+
+// needsTx is like the middleware for row-level security.
+func needsTx(next subscribe.Handler) subscribe.Handler {
+	return subscribe.HandlerFunc(func(ctx context.Context, m *cap.Message) error {
+		if _, err := cap.TxFromContext(ctx); err != nil {
+			return err
+		}
+		return next.Handle(ctx, m)
+	})
 }
 
 func TestBroadcastReachesEveryRunningInstance(t *testing.T) {
@@ -30,10 +40,10 @@ func TestBroadcastReachesEveryRunningInstance(t *testing.T) {
 		tracker := idempotency.Middleware(memtracker.New(memtracker.Config{}), func(_ context.Context, m *cap.Message) (string, error) { return m.ID, nil })
 		options := func(o *cap.Options) {
 			new(vault).in("")(o)
-			o.Middleware, o.KeepOnlyIDsFor = []subscribe.Middleware{tracker}, time.Hour
+			o.Middleware, o.KeepOnlyIDsFor = []subscribe.Middleware{needsTx}, time.Hour
 		}
 		for i := range caches {
-			bus = s.start(options, caches[i].broadcast(), subscribe.To("changed", once.handle))
+			bus = s.start(options, caches[i].broadcast(tracker), subscribe.To("changed", once.handle))
 		}
 		for _, wait := range []time.Duration{2 * time.Second, 2 * time.Minute, 2 * time.Second} {
 			s.must(bus.Publish(s.Context(), cap.NoTx, "changed", secret))

@@ -43,7 +43,7 @@ func (a *attempt) noteFailure(ctx context.Context, r *engine.Row, err error, o s
 	if rt.subscription.HandlerFailed(r.ID, err); rt.Circuit == nil {
 		return o
 	}
-	counts, opened := rt.Circuit.Failed(circuit.Message{ID: r.ID, Tenant: r.Tenant}, o.Kind == storage.Fail)
+	counts, opened := rt.Circuit.Failed(circuit.Message{ID: r.ID, Tenant: r.Tenant}, a.job.begun, o.Kind == storage.Fail)
 	counts, a.job.probe = counts && a.job.probe == nil, nil
 	if opened {
 		rt.subscription.BreakerOpened(ctx, r.Lease, err)

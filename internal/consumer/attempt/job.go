@@ -22,7 +22,7 @@ type job struct {
 	blocked map[string]bool // ordering keys with a row that has not succeeded
 	permit  *Permit         // for the next attempt; nil if that has yet to acquire one
 	probe   *circuit.Probe  // lets attempts start under an open breaker, until one has failed
-	begun   circuit.Tick    // of the latest attempt that could call the handler
+	begun   circuit.Start   // of the latest attempt that could call the handler
 }
 
 // task is a row of a job.
