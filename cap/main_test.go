@@ -24,8 +24,8 @@ func TestMain(m *testing.M) {
 	leaktest.Main(m)
 }
 
-// sized returns the size of a workload, which is smaller with -short.
-func sized[T int | time.Duration](usual, short T) T {
+// unlessShort returns the size of a workload, which is smaller with -short.
+func unlessShort[T int | time.Duration](usual, short T) T {
 	if testing.Short() {
 		return short
 	}
