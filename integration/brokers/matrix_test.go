@@ -35,7 +35,7 @@ type matrixTransport struct {
 	open  func(addr, version string) (tr transport.Transport, end func() error, err error)
 }
 
-// matrixGroup is the only group.
+// matrixGroup is the default group.
 const matrixGroup = "matrix"
 
 func matrixTransports() []matrixTransport {
@@ -111,10 +111,9 @@ func matrixTransports() []matrixTransport {
 
 // openWatermillAMQP has one queue a group, with the names of transport/rabbitmq.
 func openWatermillAMQP(addr, version string) (transport.Transport, func() error, error) {
-	exchange, queue := "gocap-matrix."+version, matrixGroup+"."+version
-	cfg := wmamqp.NewDurableTopicConfig(addr, exchange, queue)
+	exchange := "gocap-matrix." + version
+	cfg := wmamqp.NewDurableTopicConfig(addr, exchange, "")
 	cfg.Exchange.Durable, cfg.Publish.ConfirmDelivery = true, true
-	cfg.Queue.GenerateName = func(string) string { return queue }
 	conn, err := wmamqp.NewConnection(cfg.Connection, watermill.NopLogger{})
 	if err != nil {
 		return nil, nil, err
@@ -125,8 +124,10 @@ func openWatermillAMQP(addr, version string) (transport.Transport, func() error,
 	}
 	tr := wmadapter.New(wmadapter.Config{
 		Name: "watermill-amqp", Destination: exchange, Wildcards: true, Publisher: pub,
-		Subscriber: func(string) (message.Subscriber, error) {
-			return wmamqp.NewSubscriberWithConnection(cfg, watermill.NopLogger{}, conn)
+		Subscriber: func(queue string) (message.Subscriber, error) {
+			own := cfg
+			own.Queue.GenerateName = func(string) string { return queue }
+			return wmamqp.NewSubscriberWithConnection(own, watermill.NopLogger{}, conn)
 		},
 	})
 	return tr, func() error { return errors.Join(tr.Close(), conn.Close()) }, nil
@@ -137,8 +138,10 @@ func nothing() error { return nil }
 func deleteFromRabbit(t *testing.T, version string) {
 	t.Helper()
 	(&harness.Rabbit{URL: testenv.RabbitMQ(t)}).WithChannel(t, func(ch *amqp091.Channel) {
-		_, err := ch.QueueDelete(matrixGroup+"."+version, false, false, false)
-		harness.Must(t, err)
+		for _, suffix := range []string{".", ".replies.", ".broadcast."} {
+			_, err := ch.QueueDelete(matrixGroup+suffix+version, false, false, false)
+			harness.Must(t, err)
+		}
 		harness.Must(t, ch.ExchangeDelete("gocap-matrix."+version, false, false))
 	})
 }
