@@ -65,8 +65,17 @@ func (s *Store) readEntries(ctx context.Context, kind string, q dialect.Query) (
 	return found, s.metadataError("read", err)
 }
 
-func (s *Store) purgeMetadata(ctx context.Context) error {
-	_, err := s.execOne(ctx, s.metadataSQL().Purge())
+// metadataPurgeBatch keeps MySQL from scanning the whole table, which would block every write to it.
+const metadataPurgeBatch = 1000
+
+func (s *Store) purgeMetadata(ctx context.Context) (err error) {
+	if s.caps.LocksGaps {
+		for n := int64(metadataPurgeBatch); err == nil && n == metadataPurgeBatch; {
+			n, err = s.execOne(ctx, s.metadataSQL().PurgeOldest(metadataPurgeBatch))
+		}
+	} else {
+		_, err = s.execOne(ctx, s.metadataSQL().Purge())
+	}
 	if errors.Is(s.metadataError("purge", err), storage.ErrNoMetadata) {
 		return nil
 	}

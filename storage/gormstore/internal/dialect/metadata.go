@@ -53,6 +53,11 @@ func (m MetadataSQL) Purge() Query {
 	return m.Query(`DELETE FROM ` + m.MetadataTable() + ` WHERE expires_at <= ` + m.Now())
 }
 
+// PurgeOldest is Purge for at most limit entries, in the syntax of MySQL.
+func (m MetadataSQL) PurgeOldest(limit int) Query {
+	return m.Query(`DELETE FROM ` + m.MetadataTable() + ` WHERE expires_at <= ` + m.Now() + ` ORDER BY expires_at LIMIT ` + m.Add(limit, "bigint"))
+}
+
 // expiry is the database's time after ttl, or NULL if that is 0.
 func expiry(b Builder, ttl time.Duration) string {
 	if ttl == 0 {
