@@ -23,9 +23,9 @@ import (
 // retries and no inbox transaction, so the options that need them are refused, and Options.Middleware does
 // not apply. Middleware of With does.
 //
-// missed is called instead when this instance may have missed messages: after the handler has failed,
-// when it has not polled for 30 seconds, and at Start if there may have been recent ones. It should drop
-// the whole cache. It never runs beside the handler.
+// missed is called instead when this instance may have missed messages: after the handler has failed or a
+// message has expired, when it has not polled for 30 seconds, and at Start if there may have been recent ones.
+// It should drop the whole cache. It never runs beside the handler.
 //
 // The subscription gets its own group, which is the usual one followed by ".broadcast".
 func Broadcast(missed func(context.Context)) Option {
@@ -84,6 +84,10 @@ func (s Subscription) checkFanout() error {
 func (c *ConsumerConfig) addFanout(subs []Subscription, routes []consumer.Route) error {
 	tables, supported := fanout.Open(c.Storage, c.Log)
 	replies := fanout.NewReplies(tables, c.Settings.TenantHeader)
+	versions := []string{c.Version}
+	for _, other := range c.Also {
+		versions = append(versions, other.Version())
+	}
 	for i, s := range subs {
 		rt := &routes[i]
 		switch {
@@ -98,7 +102,7 @@ func (c *ConsumerConfig) addFanout(subs []Subscription, routes []consumer.Route)
 		default:
 			stages, name := c.Keeper.Progress(), fmt.Sprintf("the broadcasts of subscription %s of group %s", s.name, s.group)
 			b := fanout.NewBroadcast(fanout.BroadcastConfig{
-				Tables: tables, Version: c.Version, Group: s.group, Name: s.name, Missed: s.missed, Created: s.created,
+				Tables: tables, Versions: versions, Group: s.group, Name: s.name, Topic: s.topic, Missed: s.missed, Created: s.created,
 				PollInterval: cmp.Or(c.Settings.PollInterval, time.Second), Advice: c.Advice,
 				Polling: stages.Stage("polling for " + name), Running: stages.ApplicationStage("handling "+name, rt.Timeout),
 			})

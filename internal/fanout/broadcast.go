@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
+	"slices"
 	"sync"
 	"time"
 
@@ -14,6 +16,7 @@ import (
 	"github.com/capbus/gocap/internal/engine"
 	"github.com/capbus/gocap/internal/handlercall"
 	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/transport"
 )
 
 const (
@@ -29,13 +32,14 @@ var (
 
 // BroadcastConfig describes a subscription with subscribe.Broadcast.
 type BroadcastConfig struct {
-	Tables               Tables
-	Version, Group, Name string
-	Missed               func(context.Context)
-	Created              time.Time // the application may have filled its cache since then
-	PollInterval         time.Duration
-	Advice               *advice.Notes
-	Polling, Running     *engine.Stage
+	Tables             Tables
+	Group, Name, Topic string
+	Versions           []string // that the bus serves
+	Missed             func(context.Context)
+	Created            time.Time // the application may have filled its cache since then
+	PollInterval       time.Duration
+	Advice             *advice.Notes
+	Polling, Running   *engine.Stage
 }
 
 // Broadcast is the extension that runs the handler of one subscription on this instance.
@@ -50,12 +54,24 @@ type Broadcast struct {
 	missed bool // Missed has to be called
 	count  int  // of the messages that were read after since
 	since  time.Time
+	recent map[messageKey]firstRow
+}
+
+type messageKey struct{ topic, id string }
+
+// firstRow is the row by which a message was handled. It has another for each further matching subscription.
+type firstRow struct {
+	id   storage.ID
+	read time.Time
 }
 
 // NewBroadcast returns a Broadcast that needs UseRunner before it runs.
 func NewBroadcast(cfg BroadcastConfig) *Broadcast {
 	cfg.PollInterval = min(cfg.PollInterval, pageTime)
-	return &Broadcast{cfg: cfg, feed: newFeed(cfg.Tables, cfg.Version, cfg.Group, cfg.Name), syncs: make(chan chan error), stopped: make(chan struct{})}
+	return &Broadcast{
+		cfg: cfg, feed: newFeed(cfg.Tables, cfg.Group, cfg.Topic), recent: map[messageKey]firstRow{},
+		syncs: make(chan chan error), stopped: make(chan struct{}),
+	}
 }
 
 // UseRunner implements attempt.Caller.
@@ -122,7 +138,7 @@ func (b *Broadcast) poll(ctx context.Context) error {
 	}
 	if b.cfg.Polling.Record(err, b.cfg.PollInterval+statementTimeout); err == nil {
 		b.cursor = next
-		b.checkRate(len(rows))
+		b.checkRate()
 	} else if ctx.Err() == nil {
 		b.cfg.Tables.log.Warn(ctx, "polling for broadcasts failed; retrying", "", slog.String("group", b.cfg.Group), slog.Any("err", err))
 	}
@@ -130,12 +146,16 @@ func (b *Broadcast) poll(ctx context.Context) error {
 }
 
 func (b *Broadcast) handleAll(ctx context.Context, rows []storage.ID, read cursor) error {
+	maps.DeleteFunc(b.recent, func(_ messageKey, first firstRow) bool { return read.at.Sub(first.read) > feedRetention })
 	unread := map[storage.ID]bool{}
 	for _, id := range rows {
 		unread[id] = true
 	}
 	err := b.cfg.Tables.eachRow(ctx, storage.Inbox, rows, func(rec *storage.Record) {
-		if delete(unread, rec.ID); read.stale() {
+		if delete(unread, rec.ID); !b.accept(rec) {
+			return
+		}
+		if b.count++; read.stale() {
 			b.miss(ctx, errBehind)
 		} else if ctx.Err() == nil {
 			b.handle(ctx, rec)
@@ -147,11 +167,22 @@ func (b *Broadcast) handleAll(ctx context.Context, rows []storage.ID, read curso
 	return err
 }
 
+// accept reports whether a row is for this subscription, and is not a second row of its message.
+func (b *Broadcast) accept(rec *storage.Record) bool {
+	key := messageKey{rec.Topic, rec.MessageID}
+	if first, ok := b.recent[key]; ok && first.id != rec.ID || !transport.Match(b.cfg.Topic, rec.Topic) || !slices.Contains(b.cfg.Versions, rec.Version) {
+		return false
+	}
+	b.recent[key] = firstRow{rec.ID, time.Now()}
+	return true
+}
+
 func (b *Broadcast) handle(ctx context.Context, rec *storage.Record) {
 	rec.Retries = 0 // those were attempts to announce it
 	row := &engine.Row{Record: rec}
 	if b.runner.HasExpired(row) {
 		b.runner.ReportExpired(ctx, row)
+		b.missed = true
 		return
 	}
 	b.cfg.Running.Begin()
@@ -187,9 +218,9 @@ func (b *Broadcast) reportMissed(ctx context.Context) {
 	}
 }
 
-func (b *Broadcast) checkRate(messages int) {
+func (b *Broadcast) checkRate() {
 	elapsed := time.Since(b.since)
-	if b.count += messages; float64(b.count) > maxRate*max(elapsed, rateInterval).Seconds() {
+	if float64(b.count) > maxRate*max(elapsed, rateInterval).Seconds() {
 		b.cfg.Advice.Warn("a Broadcast subscription has had more messages a second than it is made for, which can delay them; put several changes into one message",
 			slog.String("group", b.cfg.Group), slog.String("subscriber", b.cfg.Name), slog.Int("limit", maxRate))
 	}

@@ -4,19 +4,24 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
 	"github.com/capbus/gocap/internal/ids"
 	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/transport"
 )
 
-// A feed lists the recent rows of one subscription. Each of its entries is a page of row ids, to which
-// one writer appends. A reader remembers the length of each page, so neither the order of commits nor the
+// A feed lists the recent rows of one group. Each of its entries is a page of row ids, to which
+// one writer appends. A page is named by an id and the topic of the writer's subscription, and is read by every
+// subscription that can match its rows: during a rollout, the receiver may not have the reader's subscription.
+// A reader remembers the length of each page, so neither the order of commits nor the
 // clocks of instances matter. The layout is part of the stored format.
 type feed struct {
 	tables Tables
 	kind   string
+	topic  string // or pattern
 
 	mu   sync.Mutex
 	open []page // that no call is writing
@@ -28,6 +33,8 @@ const (
 	pageTime  = 10 * time.Second
 	pageBytes = 64 * len(storage.ID{})
 	maxPages  = 5000
+	// maxPageTopic leaves space for the id in the name of a page.
+	maxPageTopic = 200
 )
 
 type page struct {
@@ -36,9 +43,18 @@ type page struct {
 	created time.Time
 }
 
-func newFeed(t Tables, identity ...string) *feed {
-	sum := ids.Derived(identity...)
-	return &feed{tables: t, kind: fmt.Sprintf("feed%x", sum[8:])}
+func newFeed(t Tables, group, topic string) *feed {
+	if len(topic) > maxPageTopic {
+		topic = "#"
+	}
+	sum := ids.Derived(group)
+	return &feed{tables: t, kind: fmt.Sprintf("feed%x", sum[8:]), topic: topic}
+}
+
+// mayMatch reports whether a page can have rows of the feed's topic.
+func (f *feed) mayMatch(pageName string) bool {
+	_, topic, _ := strings.Cut(pageName, " ")
+	return transport.Match(f.topic, topic) || transport.Match(topic, f.topic) || transport.IsPattern(topic) && transport.IsPattern(f.topic)
 }
 
 // append abandons a page after an error, because that write could still replace a later one.
@@ -61,7 +77,7 @@ func (f *feed) take() (p page) {
 		p, f.open = f.open[0], f.open[1:]
 		return p
 	}
-	return page{storage.Entry{Kind: f.kind, Name: storage.ID(ids.New()).String()}, time.Now()}
+	return page{storage.Entry{Kind: f.kind, Name: storage.ID(ids.New()).String() + " " + f.topic}, time.Now()}
 }
 
 // cursor is how far an instance has read a feed.
@@ -90,6 +106,9 @@ func (f *feed) read(ctx context.Context, after cursor) (rows []storage.ID, next 
 		}
 	}
 	for _, e := range slices.Backward(entries) {
+		if !f.mayMatch(e.Name) {
+			continue
+		}
 		rows = append(rows, rowIDs(e.Value[min(after.pages[e.Name].bytes, len(e.Value)):])...)
 		next.pages[e.Name] = pageMark{len(e.Value), next.at}
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"runtime"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -15,6 +16,7 @@ import (
 	"github.com/capbus/gocap/internal/faultstore"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/subscribe"
+	"github.com/capbus/gocap/transport/memqueue"
 )
 
 func (j *journal) broadcast(middleware ...subscribe.Middleware) subscribe.Subscription {
@@ -159,4 +161,84 @@ func TestBroadcastAndRepliesRefusals(t *testing.T) {
 			}
 		}
 	})
+}
+
+func TestBroadcastWhileItsSubscriptionChanges(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct{ before, after []string }{
+		"widened":    {[]string{"product.changed"}, []string{"product.*"}},
+		"added":      {[]string{"product.changed"}, []string{"product.changed", "product.*"}},
+		"new topic":  {[]string{"other"}, []string{"other", "product.changed"}},
+		"first":      {nil, []string{"product.changed"}},
+		"no overlap": {[]string{"other.*", "product.*"}, []string{"other.*", "product.*"}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			inService(t, func(s *service) {
+				var bus *cap.Bus
+				caches := map[*journal]string{}
+				for _, topics := range [][]string{c.before, c.after} {
+					var subs []subscribe.Subscription
+					for _, topic := range topics {
+						j := new(journal)
+						caches[j], subs = topic, append(subs, subscribe.To(topic, j.handle, subscribe.Broadcast(j.missed)))
+					}
+					pass(time.Second)
+					bus = s.start(nil, subs...)
+				}
+				for range 40 {
+					s.must(bus.Publish(s.Context(), cap.NoTx, "product.changed", "x"))
+					pass(300 * time.Millisecond)
+				}
+				pass(10 * time.Second)
+				for j, topic := range caches {
+					if strings.HasPrefix(topic, "other") {
+						s.wantCalls(j)
+					} else if got := j.take(); !slices.Equal(got, slices.Repeat([]string{"x"}, 40)) {
+						s.Errorf("%s got %d of 40 messages: %v", topic, len(got), got)
+					}
+				}
+			})
+		})
+	}
+}
+
+func TestBroadcastReachesTheInstancesThatServeItsVersion(t *testing.T) {
+	t.Parallel()
+	inService(t, func(s *service) {
+		var own, also, other journal
+		bus := s.start(nil, own.broadcast())
+		elsewhere := memqueue.New(memqueue.Config{})
+		s.start(func(o *cap.Options) { o.Transport, o.Version, o.AlsoVersions = elsewhere, "v2", []string{"v1"} }, also.broadcast())
+		s.start(func(o *cap.Options) { o.Transport, o.Version = elsewhere, "v3" }, other.broadcast())
+		s.must(bus.Publish(s.Context(), cap.NoTx, "changed", "lamp"))
+		pass(3 * time.Second)
+		s.wantCalls(&own, "lamp")
+		s.wantCalls(&also, "lamp")
+		s.wantCalls(&other)
+	})
+}
+
+func TestExpiredBroadcastCountsAsMissed(t *testing.T) {
+	t.Parallel()
+	for _, method := range []string{"PutEntry", "Entries"} {
+		inService(t, func(s *service) {
+			var j journal
+			var down atomic.Bool
+			bus := s.start(func(o *cap.Options) {
+				o.Storage = faultstore.Wrap(o.Storage, faultstore.Hooks{Before: func(_ context.Context, c faultstore.Call) error {
+					if down.Load() && c.Method == method {
+						return errOutage
+					}
+					return nil
+				}})
+			}, j.broadcast())
+			down.Store(true)
+			s.must(bus.Publish(s.Context(), cap.NoTx, "changed", "lamp", cap.WithLifetime(5*time.Second)))
+			pass(10 * time.Second)
+			down.Store(false)
+			pass(10 * time.Second)
+			s.wantCalls(&j, "missed")
+		})
+	}
 }

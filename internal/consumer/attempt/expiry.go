@@ -14,7 +14,7 @@ import (
 // lifeLeft returns the time until a message expires. ok is false if it has no lifetime.
 func (rt *Runner) lifeLeft(r *engine.Row) (left time.Duration, ok bool) {
 	deadline, ok := wire.Deadline(r.MessageID, r.Headers)
-	if !ok {
+	if !ok || rt.Announce != nil && r.Lease != nil { // an expired row is announced too, so that each instance learns what it has missed
 		return 0, false
 	}
 	return deadline.Sub(rt.cfg.Now()), true
