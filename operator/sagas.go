@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/capbus/gocap/internal/envelope"
 	"github.com/capbus/gocap/internal/textmatch"
 	"github.com/capbus/gocap/saga/sagastate"
 	"github.com/capbus/gocap/storage"
@@ -45,30 +46,41 @@ func (o *Operator) Sagas(ctx context.Context, f SagaFilter) ([]*sagastate.Saga, 
 	return all[:min(len(all), limit)], nil
 }
 
-// SearchSagas is Sagas for those whose stored state contains a text, which matches as in the search
-// of a body. It has no index, and reads until it has found f.Limit sagas or has read all.
+// SearchSagas is FindSagas without the number of encrypted sagas.
+//
+// Deprecated: Use FindSagas, which tells when the result may be incomplete.
 func (o *Operator) SearchSagas(ctx context.Context, f SagaFilter, text string) (found []*sagastate.Saga, err error) {
+	found, _, err = o.FindSagas(ctx, f, text)
+	return found, err
+}
+
+// FindSagas is Sagas for those whose stored state contains a text, which matches as in the search
+// of a body. It has no index, and reads until it has found f.Limit sagas or has read all.
+// encrypted counts the other sagas that it has read, and whose encrypted data may contain the text.
+func (o *Operator) FindSagas(ctx context.Context, f SagaFilter, text string) (found []*sagastate.Saga, encrypted int, err error) {
 	limit := cmp.Or(f.Limit, DefaultLimit)
 	if limit < 1 || text == "" || len(text) > maxSearchBytes {
-		return nil, fmt.Errorf("operator: search sagas: %w: the limit must be positive, and the text have 1 to %d bytes", ErrInvalid, maxSearchBytes)
+		return nil, 0, fmt.Errorf("operator: search sagas: %w: the limit must be positive, and the text have 1 to %d bytes", ErrInvalid, maxSearchBytes)
 	}
 	pattern := textmatch.Compile(text)
 	for f.Limit = candidatesPerPage; len(found) < limit; {
 		page, err := o.Sagas(ctx, f)
 		if err != nil || len(page) == 0 {
-			return found, err
+			return found, encrypted, err
 		}
 		for _, s := range page {
 			record, err := s.Record()
 			if err != nil {
-				return nil, fmt.Errorf("operator: search sagas: %w", err)
+				return nil, 0, fmt.Errorf("operator: search sagas: %w", err)
 			}
 			if f.After = s.Run; pattern.Matches(record.Content) {
 				found = append(found, s)
+			} else if envelope.InSaga(s.Data, s.Results) {
+				encrypted++
 			}
 		}
 	}
-	return found[:limit], nil
+	return found[:limit], encrypted, nil
 }
 
 // Saga reads a saga by its name and business id. It can fail with sagastate.ErrNotFound.

@@ -36,7 +36,10 @@ func (a *app) sagaListCommand() *cobra.Command {
 	cmd.RunE = a.withDatabase(func(ctx context.Context, db database, _ []string) (err error) {
 		var sagas []*sagastate.Saga
 		if cmd.Flags().Changed("contains") {
-			sagas, err = db.SearchSagas(ctx, f, *text)
+			var encrypted int
+			if sagas, encrypted, err = db.FindSagas(ctx, f, *text); encrypted > 0 {
+				defer a.notef("Encrypted sagas that were not searched: %d. They may contain the text; search by id instead.", encrypted)
+			}
 		} else {
 			sagas, err = db.Sagas(ctx, f)
 		}

@@ -17,3 +17,12 @@ func FromJSON(value json.RawMessage) (body []byte, ok bool) {
 	ok = bytes.HasPrefix(value, []byte(`"\/`)) && json.Unmarshal(value, &body) == nil && Is(body)
 	return body, ok
 }
+
+// InSaga reports whether the data or any result of a saga is encrypted.
+func InSaga(data json.RawMessage, results map[string]json.RawMessage) bool {
+	found := KeyID(data) != ""
+	for _, result := range results {
+		found = found || KeyID(result) != ""
+	}
+	return found
+}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/codec/encryption"
+	"github.com/capbus/gocap/operator"
 	"github.com/capbus/gocap/saga"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/subscribe"
@@ -56,6 +57,9 @@ func TestOneTopicEncryptsAWholeSaga(t *testing.T) {
 		}
 		s.wantCalls(&j, "re: "+secret)
 		s.wantNoSecret()
+		if found, encrypted, err := s.operator.FindSagas(s.Context(), operator.SagaFilter{}, secret); err != nil || len(found) > 0 || encrypted != 2 {
+			s.Errorf("the search has found %d sagas and counted %d encrypted ones, want 0 and 2: %v", len(found), encrypted, err)
+		}
 	})
 }
 
