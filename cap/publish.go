@@ -109,8 +109,9 @@ func (b *Bus) publish(ctx context.Context, tx Tx, msgs []Outgoing) (err error) {
 		defer b.log.Guard(ctx, "Publishing", func() { done(err) })
 	}
 	written, cause := processor.Written{Owner: owner}, causeFrom(ctx)
-	for i, rec := range recs {
-		if err = b.encrypt(ctx, msgs[i].Topic, &drafts[i], rec); err != nil {
+	for i, m := range msgs {
+		rec := recs[i]
+		if err = b.encrypt(ctx, m.Topic, &drafts[i], rec); err != nil {
 			return messageError(msgs, i, err)
 		}
 		if rec.Headers, err = b.encodeWithCause(&drafts[i], rec.Key, cause); err != nil {

@@ -87,7 +87,7 @@ func (b *Bus) waitReply(ctx context.Context, topic, requestID string) (*Message,
 		return nil, nil, err
 	}
 	m := identity.Message(rec)
-	return m, e.replyRoutes[i].ReplyCodec, b.decrypter().Decrypt(ctx, m)
+	return m, e.replyRoutes[i].ReplyCodec, b.decrypter().Await(ctx, m)
 }
 
 func (b *Bus) mayWait(ctx context.Context) error {

@@ -211,7 +211,7 @@ func (d *driver[D]) apply(ctx context.Context, tx storage.Tx, saga *sagastate.Sa
 		return err
 	}
 	t := d.def.newTransition(d.bus, saga)
-	if t.unreadable = convertValues(ctx, saga, sagaRow(d.bus, saga).open); t.unreadable != nil && !encryption.IsPermanent(t.unreadable) {
+	if t.unreadable = t.decrypt(ctx, d.bus); t.unreadable != nil && !encryption.IsPermanent(t.unreadable) {
 		return t.unreadable
 	}
 	if repaired := t.applyRepairs(); !event(t) && !repaired {

@@ -3,10 +3,12 @@ package saga
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"maps"
 	"slices"
 
 	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/codec/encryption"
 	"github.com/capbus/gocap/internal/envelope"
 	"github.com/capbus/gocap/saga/sagastate"
 	"github.com/capbus/gocap/storage"
@@ -81,10 +83,25 @@ func convertValues(ctx context.Context, s *sagastate.Saga, convert func(context.
 	return nil
 }
 
+// decrypt opens the values of the saga. It also reports the destroyed key of a saga that has no encrypted
+// value yet, because that could otherwise never be stored again.
+func (t *transition[D]) decrypt(ctx context.Context, bus *cap.Bus) error {
+	row := sagaRow(bus, t.saga)
+	if envelope.InSaga(t.saga.Data, t.saga.Results) {
+		return convertValues(ctx, t.saga, row.open)
+	}
+	if !t.def.encrypted(bus) {
+		return nil
+	}
+	_, err := row.seal(ctx, "", json.RawMessage("{}"))
+	t.unsealable = errors.Is(err, encryption.ErrKeyDestroyed)
+	return err
+}
+
 // record returns the row of the saga after the transition.
 func (t *transition[D]) record(ctx context.Context, bus *cap.Bus) (storage.SagaRecord, error) {
 	stored := *t.saga
-	if t.def.encrypted(bus) {
+	if t.def.encrypted(bus) && !t.unsealable {
 		if err := convertValues(ctx, &stored, sagaRow(bus, t.saga).seal); err != nil {
 			return storage.SagaRecord{}, err
 		}

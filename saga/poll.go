@@ -10,8 +10,10 @@ import (
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/codec/encryption"
+	"github.com/capbus/gocap/internal/envelope"
 	"github.com/capbus/gocap/internal/extension"
 	"github.com/capbus/gocap/internal/ratelog"
+	"github.com/capbus/gocap/internal/tenant"
 	"github.com/capbus/gocap/saga/sagastate"
 	"github.com/capbus/gocap/storage"
 )
@@ -46,15 +48,15 @@ func (d *driver[D]) run(ctx context.Context, replies extension.Subscription) {
 func (d *driver[D]) poll(ctx context.Context, replies extension.Subscription, warn func(id string, err error)) (waiting bool) {
 	caughtUp := d.probes.caughtUpTo()
 	var needsProbe *sagastate.Saga // one of those that do; the probe joins its trace
-	unread := sync.OnceValues(func() (map[string]bool, error) { return d.unread(ctx, replies) })
+	unread := sync.OnceValues(func() (unreadReplies, error) { return d.unread(ctx, replies) })
 	warn("", d.eachDue(ctx, func(saga *sagastate.Saga) {
 		var expired time.Time // deadlines pass up to then
 		if deadline := nextDeadline(saga); !deadline.IsZero() && !deadline.After(time.Now()) {
 			if deadline.After(caughtUp) {
 				needsProbe = saga
-			} else if ids, err := unread(); err != nil {
+			} else if pending, err := unread(); err != nil {
 				warn("", err)
-			} else if !ids[saga.ID] {
+			} else if !pending.mayConcern(saga.ID, tenant.Header(d.bus.Options().TenantHeader).In(saga.Trace)) {
 				expired = caughtUp
 			}
 			if waiting = waiting || expired.IsZero(); expired.IsZero() && !d.def.hasRequest(saga) {
@@ -100,23 +102,35 @@ func (d *driver[D]) eachDue(ctx context.Context, f func(*sagastate.Saga)) error 
 	return nil
 }
 
-// unread returns the ids of the sagas that have a reply or a signal in the inbox. A probe can
+// unreadReplies describes the replies and signals in the inbox.
+type unreadReplies struct {
+	ids     map[string]bool // of their sagas
+	tenants map[string]bool // of those that wait for a key, and so may be for any saga of the tenant
+}
+
+func (u unreadReplies) mayConcern(id, tenantName string) bool {
+	return u.ids[id] || u.tenants[tenantName] || u.tenants[""] || tenantName == "" && len(u.tenants) > 0
+}
+
+// unread returns the sagas that have a reply or a signal in the inbox. A probe can
 // pass one that is being retried, or that a paused or an older instance has received.
-func (d *driver[D]) unread(ctx context.Context, replies extension.Subscription) (map[string]bool, error) {
-	ids := map[string]bool{}
+func (d *driver[D]) unread(ctx context.Context, replies extension.Subscription) (unreadReplies, error) {
+	found := unreadReplies{map[string]bool{}, map[string]bool{}}
 	pending := storage.Filter{
 		Group: replies.Group, States: []storage.State{storage.StateScheduled, storage.StateRetrying},
 		TopicPrefix: strings.TrimSuffix(replies.Topic, d.def.version()), // a signal may be addressed to another version
 	}
-	return ids, d.eachReceived(ctx, pending, func(row *storage.Row) error {
+	return found, d.eachReceived(ctx, pending, func(row *storage.Row) error {
 		body, err := d.bodyOf(ctx, row)
 		if err != nil && !encryption.IsPermanent(err) {
-			return err // it may be the reply to any saga
+			header, _ := envelope.Parse(row.Body) // one of an unknown version has no tenant
+			found.tenants[header.Tenant] = true
+			return nil
 		}
 		r, err := decodeData[Info](body)
 		own := row.Topic == replies.Topic && (row.Subscriber == replies.Name || row.Subscriber == "")
 		if err == nil && (own && r.Op != opAttention || r.Op == opSignal) {
-			ids[r.ID] = true
+			found.ids[r.ID] = true
 		}
 		return nil
 	})

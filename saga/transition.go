@@ -21,6 +21,7 @@ type transition[D any] struct {
 	now        time.Time
 	maxPayload int
 	unreadable error // why the data can never be decrypted, or nil
+	unsealable bool  // the row is plaintext, and its key was destroyed
 
 	out                       []cap.Outgoing
 	newlyStuck, newlyFinished bool

@@ -18,6 +18,8 @@ const (
 	// failureTime is how long a failure is cached, and outageTime how long it is reported.
 	failureTime = time.Second
 	outageTime  = 30 * time.Second
+	// shortWait is the longest wait of a caller while the source hangs for any key.
+	shortWait = time.Second
 )
 
 // keyName without an id asks for the id of the tenant's current key.
@@ -46,13 +48,15 @@ type cache struct {
 
 	mu      sync.Mutex
 	entries map[keyName]*cacheEntry
+	probe   *cacheEntry // it has failed before, and a caller waits for its fetch
+	hung    time.Time   // when a fetch last failed after more than shortWait
 }
 
 func (c *cache) get(ctx context.Context, name keyName) fetched {
 	c.mu.Lock()
 	e := c.entry(name)
-	// During an outage only one caller waits, so that a source that hangs does not occupy every worker.
-	if last := e.last; time.Now().Before(last.expires) || e.fetching != nil && last.isOutage() {
+	last, hangs := e.last, time.Since(c.hung) < outageTime
+	if time.Now().Before(last.expires) {
 		c.mu.Unlock()
 		return last
 	}
@@ -60,8 +64,22 @@ func (c *cache) get(ctx context.Context, name keyName) fetched {
 		e.fetching = make(chan struct{})
 		c.startFetch(name, e) //nolint:contextcheck // see there
 	}
+	// Only one caller waits for any of the keys that have failed, so that a source that hangs does not occupy every worker.
+	if errors.Is(last.err, ErrUnavailable) {
+		if c.probe == nil {
+			c.probe = e
+		} else if last.isOutage() || hangs {
+			c.mu.Unlock()
+			return last
+		}
+	}
 	done := e.fetching
 	c.mu.Unlock()
+	if hangs {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, shortWait)
+		defer cancel()
+	}
 	select {
 	case <-done:
 	case <-ctx.Done():
@@ -91,7 +109,7 @@ func (c *cache) entry(name keyName) *cacheEntry {
 // fetch outlives a caller whose deadline is shorter than the source needs, so that a retry finds the key.
 func (c *cache) startFetch(name keyName, e *cacheEntry) {
 	ctx, cancel := context.WithTimeout(context.Background(), fetchTimeout) //nolint:forbidigo // callers share it, and theirs may carry a transaction
-	expires, result := time.Now().Add(c.ttl), make(chan fetched, 1)
+	began, result := time.Now(), make(chan fetched, 1)
 	go func() {
 		defer cancel()
 		result <- c.fetch(ctx, name)
@@ -101,7 +119,7 @@ func (c *cache) startFetch(name keyName, e *cacheEntry) {
 		if len(result) > 0 {
 			f = <-result
 		}
-		if f.expires = expires; f.err != nil {
+		if f.expires = began.Add(c.ttl); f.err != nil {
 			f.expires = time.Now().Add(failureTime)
 			if _, f.err = safeerr.Error(f.err); !errors.Is(f.err, ErrUnknownKey) && !errors.Is(f.err, ErrKeyDestroyed) {
 				f.err = fmt.Errorf("%w: %w", ErrUnavailable, f.err)
@@ -109,8 +127,13 @@ func (c *cache) startFetch(name keyName, e *cacheEntry) {
 		}
 		c.mu.Lock()
 		defer c.mu.Unlock()
+		if f.isOutage() && time.Since(began) > shortWait {
+			c.hung = time.Now()
+		}
 		close(e.fetching)
-		e.last, e.fetching = f, nil
+		if e.last, e.fetching = f, nil; c.probe == e {
+			c.probe = nil
+		}
 	})
 }
 

@@ -50,8 +50,9 @@ func RetryAfter(d time.Duration, err error) error {
 // Snooze implements subscribe.Snooze.
 func Snooze(d time.Duration) error { return &control{verb: snooze, wait: max(0, d)} }
 
-// keyAgain is the wait of a message while the key source is unavailable.
-const keyAgain = 5 * time.Second
+// keyAgain and keyAgainMax bound the wait of a message while the key source is unavailable. After a
+// longer one, Cipher.Outage would stop reporting it.
+const keyAgain, keyAgainMax = 5 * time.Second, 25 * time.Second
 
 // asControl finds the control value in a handler's error, if there is one. The errors of encryption
 // imply one.

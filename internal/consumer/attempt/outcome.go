@@ -106,7 +106,8 @@ func (rt *Runner) outcome(r *engine.Row, err error) storage.Outcome {
 	case how.undecodable && left > 0:
 		return storage.Outcome{ID: r.ID, Kind: storage.Retry, After: min(left, decodeAgain), Error: err.Error()}
 	case how.outage:
-		return storage.Outcome{ID: r.ID, Kind: storage.Retry, After: how.wait, Error: err.Error()}
+		// The wait grows, because the whole backlog of a long outage is written again after each one.
+		return storage.Outcome{ID: r.ID, Kind: storage.Retry, After: min(max(how.wait, r.Age/20), keyAgainMax), Error: err.Error()}
 	case how.verb == reject:
 		return rt.Policy.Failed(r.Record, err.Error(), true, -1)
 	case how.verb == retryAfter:

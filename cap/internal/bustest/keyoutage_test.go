@@ -1,0 +1,167 @@
+package bustest
+
+import (
+	"context"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/codec/encryption"
+	"github.com/capbus/gocap/saga"
+	"github.com/capbus/gocap/subscribe"
+)
+
+func TestUnreadableSignalDelaysOnlyTheDeadlinesOfItsTenant(t *testing.T) {
+	t.Parallel()
+	for _, cause := range []error{errOutage, encryption.ErrUnknownKey} {
+		inService(t, func(s *service) {
+			var keys vault
+			def, subs := payment(new(journal))
+			bus := s.start(func(o *cap.Options) { keys.in("")(o); o.FailedRetryCount, o.FailedRetryInterval = 50, time.Minute }, subs...)
+			for _, name := range []string{"down", "fine"} {
+				_, err := def.Start(s.as(name), bus, cap.NoTx, name, secret)
+				s.must(err)
+			}
+			pass(5 * time.Second)
+			keys.errs.Store("down", cause)
+			s.must(def.Signal(s.as("down"), s.start(new(vault).in("")), cap.NoTx, "down", "approve", "yes"))
+			pass(2 * time.Minute)
+			s.wantStatus("fine", saga.Compensated)
+			keys.errs.Clear()
+			pass(2 * time.Minute)
+			s.wantStatus("down", saga.Completed)
+		})
+	}
+}
+
+func (s *service) wantStatus(id string, want saga.Status) {
+	s.Helper()
+	stored, err := s.operator.Saga(s.Context(), "pay", id)
+	if s.must(err); stored.Status != want {
+		s.Errorf("saga %s is %s, want %s", id, stored.Status, want)
+	}
+}
+
+func TestSagaFromBeforeEncryptionCanEndWithoutItsKey(t *testing.T) {
+	t.Parallel()
+	inService(t, func(s *service) {
+		var keys vault
+		def, subs := payment(new(journal))
+		bus := s.start(nil, subs...)
+		_, err := def.Start(s.as("acme"), bus, cap.NoTx, "old", secret)
+		s.must(err)
+		pass(time.Second)
+		s.must(bus.Stop(s.Context()))
+		keys.errs.Store("acme", encryption.ErrKeyDestroyed)
+		s.start(keys.in(""), subs...)
+		pass(2 * time.Minute)
+		s.wantStatus("old", saga.NeedsAttention)
+		_, err = s.operator.ResolveSaga(s.Context(), "pay", "old", "charge", "the tenant has left")
+		s.must(err)
+		pass(time.Minute)
+		s.wantStatus("old", saga.Compensated)
+	})
+}
+
+func TestWaitReplyWaitsForItsKey(t *testing.T) {
+	t.Parallel()
+	inService(t, func(s *service) {
+		var keys vault
+		bus := s.start(keys.in(""), subscribe.Reply("ask", echo), subscribe.Replies("answer"))
+		id := s.ask(bus, "", secret)
+		pass(5 * time.Second)
+		keys.errs.Store("", errOutage)
+		time.AfterFunc(40*time.Second, keys.errs.Clear)
+		_, err := s.wait(bus, "", id)
+		s.wantError(err, encryption.ErrUnavailable)
+		_, err = s.wait(bus, "", id)
+		s.must(err)
+	})
+}
+
+func TestScheduleCatchesUpAfterAKeyOutage(t *testing.T) {
+	t.Parallel()
+	for _, cause := range []error{errOutage, encryption.ErrUnknownKey} {
+		inService(t, func(s *service) {
+			var keys vault
+			var j journal
+			keys.errs.Store("", cause)
+			bus := s.start(func(o *cap.Options) {
+				keys.in("")(o)
+				o.Schedules = []cap.Schedule{{Name: "bill", Every: 2 * time.Minute, Topic: "bill", Payload: secret}}
+			}, subscribe.To("bill", j.handle))
+			pass(210 * time.Second)
+			wantText(s, bus.Health(s.Context()).Reasons, cause.Error())
+			keys.errs.Clear()
+			pass(10 * time.Second)
+			s.wantCalls(&j, secret)
+			s.wantNoSecret()
+		})
+	}
+}
+
+// hangingVault does not answer for any tenant.
+type hangingVault struct{ vault }
+
+func (*hangingVault) Key(ctx context.Context, _, _ string) ([]byte, error) {
+	<-ctx.Done()
+	return nil, ctx.Err()
+}
+
+func TestKeySourceThatHangsLeavesWorkersForOtherTopics(t *testing.T) {
+	t.Parallel()
+	inService(t, func(s *service) {
+		var j journal
+		reader := s.start(func(o *cap.Options) {
+			o.Concurrency, o.Encryption = 1, encryption.New(encryption.Config{Keys: new(hangingVault)})
+		}, subscribe.To("#", j.handle))
+		writer := s.start(new(vault).in("", "paid"))
+		for range 100 {
+			s.must(writer.Publish(s.as(cap.NewID()), cap.NoTx, "paid", secret))
+		}
+		pass(3 * time.Minute)
+		for range 5 {
+			s.must(writer.Publish(s.Context(), cap.NoTx, "public", "news"))
+			pass(3 * time.Second)
+			s.wantCalls(&j, "news")
+		}
+		s.must(reader.Stop(s.Context()))
+		pass(time.Minute)
+	})
+}
+
+// countingVault counts the fetches of keys.
+type countingVault struct {
+	vault
+
+	fetches atomic.Int64
+}
+
+func (v *countingVault) Key(ctx context.Context, name, id string) ([]byte, error) {
+	v.fetches.Add(1)
+	return v.vault.Key(ctx, name, id)
+}
+
+func TestRetriesSlowDownInALongKeyOutage(t *testing.T) {
+	t.Parallel()
+	inService(t, func(s *service) {
+		var keys countingVault
+		var j journal
+		keys.errs.Store("", errOutage)
+		bus := s.start(func(o *cap.Options) { o.Encryption = encryption.New(encryption.Config{Keys: &keys}) }, subscribe.To("paid", j.handle))
+		s.must(s.start(new(vault).in("")).Publish(s.Context(), cap.NoTx, "paid", secret))
+		pass(20 * time.Minute)
+		keys.fetches.Store(0)
+		for range 12 {
+			pass(10 * time.Second)
+			wantText(s, bus.Health(s.Context()).Reasons, "the key source is unavailable")
+		}
+		if n := keys.fetches.Load(); n > 5 {
+			s.Errorf("%d retries in two minutes, want at most 5", n)
+		}
+		keys.errs.Clear()
+		pass(30 * time.Second)
+		s.wantCalls(&j, secret)
+	})
+}
