@@ -19,7 +19,7 @@ import (
 // If the broker closes the channel for a message, it discards the later ones. Those without a
 // confirmation get no result.
 func (t *Transport) sendInOrder(ctx context.Context, c *conn, msgs []*transport.Message) (errs []error) {
-	if t.shared.nackedInRun.Load() != nil {
+	if t.shared.refusedInRun.Load() != nil || !t.cfg.routesByKey(msgs[0].Topic) {
 		return nil
 	}
 	window := t.encode(c, msgs[:min(len(msgs), t.cfg.Window)])
@@ -31,8 +31,8 @@ func (t *Transport) sendInOrder(ctx context.Context, c *conn, msgs []*transport.
 		return nil
 	}
 	t.shared.publish.sendBehindFirst(ctx, window, t.cfg.declareExchange)
-	if slices.ContainsFunc(window[1:], func(o *outgoing) bool { return errors.Is(o.err, errNacked) }) {
-		t.shared.nackedInRun.Store(new(msgs[0].Topic))
+	if slices.ContainsFunc(window[1:], func(o *outgoing) bool { return errors.Is(o.err, errNacked) }) || overtookReturned(window) {
+		t.shared.refusedInRun.Store(new(msgs[0].Topic))
 	}
 	for _, o := range window {
 		if !o.done {
@@ -41,6 +41,24 @@ func (t *Transport) sendInOrder(ctx context.Context, c *conn, msgs []*transport.
 		errs = append(errs, o.err)
 	}
 	return errs
+}
+
+// routesByKey reports whether a topic's exchange is known to route all its messages alike. A headers
+// exchange can return one message and deliver the next.
+func (c Config) routesByKey(topic string) bool {
+	exchange := c.publishRoute(topic).Exchange
+	kind, routed := c.routeExchange(exchange)
+	if !routed || kind == "" && exchange == c.exchangeLabel() {
+		kind = c.AMQP.Exchange.Type
+	}
+	return exchange == "" || kind == "topic" || kind == "direct" || kind == "fanout"
+}
+
+// overtookReturned reports whether a message was stored after a returned one, as can happen if the
+// exchange forwards to a headers exchange.
+func overtookReturned(window []*outgoing) bool {
+	i := slices.IndexFunc(window, func(o *outgoing) bool { return errors.Is(o.err, transport.ErrUnroutable) })
+	return i >= 0 && slices.ContainsFunc(window[i:], func(o *outgoing) bool { return o.done && o.err == nil })
 }
 
 // sendBehindFirst publishes a window's first message and, once that is confirmed, the others.
@@ -64,12 +82,12 @@ func (p *publisher) sendBehindFirst(ctx context.Context, w []*outgoing, declare 
 }
 
 func (t *Transport) keyRunRisks() []string {
-	topic := t.shared.nackedInRun.Load()
+	topic := t.shared.refusedInRun.Load()
 	if topic == nil {
 		return nil
 	}
-	return []string{fmt.Sprintf("RabbitMQ nacked a message within a key run of topic %s, so later ones may have overtaken it, and each message "+
-		"is now confirmed before the next; if a queue is classic or has a length limit, unset rabbitmq.Config.UnlimitedQuorumQueues", *topic)}
+	return []string{fmt.Sprintf("RabbitMQ refused a message within a key run of topic %s, so later ones may have overtaken it, and each message "+
+		"is now confirmed before the next; if a queue is classic, has a length limit or is bound by headers, unset rabbitmq.Config.UnlimitedQuorumQueues", *topic)}
 }
 
 // declaresLimitedQueues reports whether the transport's own queues contradict UnlimitedQuorumQueues.

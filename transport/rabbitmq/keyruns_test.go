@@ -104,6 +104,59 @@ func TestKeyRunIntoLimitedQueueIsReported(t *testing.T) {
 	}
 }
 
+// routeAllBut declares a headers exchange with a queue that takes all the messages but one.
+func routeAllBut(r *raw, msgs []*transport.Message, returned int) (exchange, queue string) {
+	exchange, queue = newName(), newName()
+	r.on(func(ch *amqp091.Channel) error {
+		_, err := ch.QueueDeclare(queue, true, false, false, false, amqp091.Table{"x-queue-type": "quorum"})
+		return errors.Join(err, ch.ExchangeDeclare(exchange, "headers", true, false, false, false, nil),
+			ch.QueueBind(queue, "", exchange, false, amqp091.Table{"routed": "true"}))
+	})
+	for i, m := range msgs {
+		m.Headers["routed"] = strconv.FormatBool(i != returned)
+	}
+	return exchange, queue
+}
+
+func TestKeyRunForwardedToHeadersExchangeIsReported(t *testing.T) {
+	t.Parallel()
+	r, front, msgs := client(t), newName(), keyRun(0, 10)
+	exchange, _ := routeAllBut(r, msgs, 5)
+	r.on(func(ch *amqp091.Channel) error {
+		return errors.Join(ch.ExchangeDeclare(front, "fanout", true, false, false, false, nil), ch.ExchangeBind(exchange, "", front, false, nil))
+	})
+	tr := open(t, rabbitmq.Config{UnlimitedQuorumQueues: true, Routes: map[string]rabbitmq.Route{"a": {Exchange: front, ExchangeType: "fanout"}}})
+	wantError(t, tr.Send(t.Context(), msgs)[5], transport.ErrUnroutable)
+	if risks := tr.Audit(t.Context()).Risks; len(risks) != 1 || !strings.Contains(risks[0], "UnlimitedQuorumQueues") {
+		t.Errorf("Audit reported %q", risks)
+	}
+}
+
+func TestKeyRunStopsAtTheMessageThatAHeadersExchangeReturns(t *testing.T) {
+	t.Parallel()
+	const returned = 5
+	for name, config := range map[string]func(exchange string) rabbitmq.Config{
+		"route": func(exchange string) rabbitmq.Config {
+			return rabbitmq.Config{Routes: map[string]rabbitmq.Route{"a": {Exchange: exchange}}}
+		},
+		"own exchange": func(exchange string) rabbitmq.Config {
+			return rabbitmq.Config{Exchange: exchange, ExchangeAsIs: true, AMQP: wmamqp.Config{Exchange: wmamqp.ExchangeConfig{Type: "headers"}}}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			r, msgs := client(t), keyRun(0, 10)
+			exchange, queue := routeAllBut(r, msgs, returned)
+			cfg := config(exchange)
+			cfg.UnlimitedQuorumQueues = true
+			tr := open(t, cfg)
+			wantError(t, tr.Send(t.Context(), msgs)[returned], transport.ErrUnroutable)
+			r.on(func(ch *amqp091.Channel) error { return ch.QueueBind(queue, "", exchange, false, nil) })
+			wantKeyRun(t, tr, r, queue, returned)
+		})
+	}
+}
+
 // The publisher is connected to another node than the leader, so its channel outlives that.
 func TestKeyRunKeepsItsOrderThroughLeaderChange(t *testing.T) {
 	t.Parallel()

@@ -84,7 +84,7 @@ type shared struct {
 	watermillQueues   sync.Map // see noteWatermillQueues
 	auditor           broker.Auditor
 	withoutProperties atomic.Pointer[string] // the first topic for which lacksProperties was true
-	nackedInRun       atomic.Pointer[string] // a topic that has disproved Config.UnlimitedQuorumQueues
+	refusedInRun      atomic.Pointer[string] // a topic that has disproved Config.UnlimitedQuorumQueues
 }
 
 // own keeps two groups from one queue, where they would take messages from each
