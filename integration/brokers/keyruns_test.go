@@ -1,12 +1,14 @@
 package brokers
 
 import (
+	"context"
 	"errors"
 	"slices"
 	"strconv"
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	natsgo "github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
@@ -163,4 +165,58 @@ func TestNATSKeyRunKeepsItsOrderThroughLeaderChange(t *testing.T) {
 		return stream.Info(t.Context(), jetstream.WithSubjectFilter("gocap.order.placed"))
 	})
 	wantKeyRun(t, peek(t, tr, "order.placed", int(info.State.Subjects["gocap.order.placed"])), length) //nolint:gosec // a small number
+}
+
+func TestNATSKeyRunIsRepublishedIntoAnotherStream(t *testing.T) {
+	t.Parallel()
+	const length = 5
+	url := configureNATS(t, "").ClientURL()
+	js, tr := natsClient(t, url), closing(t, nats.New(nats.Config{URL: url}))
+	archive, err := js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "archive", Subjects: []string{"archive.>"}})
+	harness.Must(t, err)
+	_, err = js.CreateStream(t.Context(), jetstream.StreamConfig{
+		Name: "gocap", Subjects: []string{"gocap.>"}, AllowAtomicPublish: true, RePublish: &jetstream.RePublish{Source: "gocap.>", Destination: "archive.>"},
+	})
+	harness.Must(t, err)
+	wantRunResults(t, tr.Send(t.Context(), keyRun(length)), length, false)
+	send(t, tr, "other", "last")
+	last := succeed(t, func() (*jetstream.RawStreamMsg, error) {
+		return archive.GetLastMsgForSubject(t.Context(), "archive.other")
+	})
+	if last.Sequence != length+1 {
+		t.Errorf("the other stream has %d messages of the key run, want %d", last.Sequence-1, length)
+	}
+}
+
+// The server stores the part of a batch that fits, and confirms none of it.
+func TestNATSKeyRunPassesThroughNearlyFullAccount(t *testing.T) {
+	t.Parallel()
+	testenv.Full(t)
+	url := configureNATS(t, natsAccount("max_file: 50000")).ClientURL()
+	tr, msgs := closing(t, nats.New(nats.Config{URL: url, RefreshInterval: refresh})), keyRun(12)
+	for _, m := range msgs {
+		m.Body = make([]byte, 10_000)
+	}
+	harness.Must(t, tr.Check(t.Context()))
+	stream, err := natsClient(t, url).Stream(t.Context(), "gocap")
+	harness.Must(t, err)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+	defer cancel()
+	wantRunResults(t, tr.Send(ctx, msgs), 0, false)
+	for failures := 0; len(msgs) > 0; {
+		time.Sleep(refresh) // a retry comes after the cooldown
+		harness.Must(t, stream.Purge(t.Context()))
+		confirmed := len(slices.DeleteFunc(tr.Send(t.Context(), msgs), func(err error) bool { return err != nil }))
+		if msgs = msgs[confirmed:]; confirmed == 0 {
+			failures++
+		}
+		if failures > 1 {
+			t.Fatalf("%d messages make no progress, although the stream was emptied", len(msgs))
+		}
+	}
+	harness.Must(t, stream.Purge(t.Context()))
+	wantRunResults(t, tr.Send(t.Context(), keyRun(3)), 3, false)
+	if last, err := stream.GetLastMsgForSubject(t.Context(), "gocap.order.placed"); err != nil || last.Header.Get("Nats-Batch-Id") == "" {
+		t.Errorf("batches have not resumed: %v, %v", last, err)
+	}
 }

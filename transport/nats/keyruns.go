@@ -5,8 +5,10 @@ import (
 	"crypto/rand"
 	"encoding/json"
 	"errors"
+	"slices"
 	"strconv"
 	"strings"
+	"sync"
 
 	natsgo "github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
@@ -23,8 +25,13 @@ const (
 )
 
 const (
-	// batchAPILevel is that of version 2.12, the first with atomic batches.
-	batchAPILevel = 2
+	// batchAPILevel is that of version 2.15. With one replica, 2.12 and early releases of 2.14 skip
+	// a message that they cannot store, and still confirm the whole batch.
+	batchAPILevel = 5
+	// metadataAPILevel is added to a stream's metadata by the server that describes it.
+	metadataAPILevel = "_nats.level"
+	// maxUnbatched bounds the memory of an unbatchedSet.
+	maxUnbatched = 10 * maxBatch
 	// maxBatch is the server's default limit on the messages of a batch.
 	maxBatch = 1000
 	// batchHeaderBytes is an upper bound for what a batch adds to a message.
@@ -37,7 +44,7 @@ var errBatchRefused = errors.New("the stream has not stored the whole batch")
 // no results for a batch that the stream has not confirmed: sending the messages one by one
 // stores those that fit, and finds the one at fault.
 func (t *Transport) sendInOrder(ctx context.Context, msgs []*transport.Message) []error {
-	if t.batchFailed.Active() || !t.allowsBatches(t.subject(msgs[0].Topic)) {
+	if t.batchFailed.Active() || !t.allowsBatches(t.subject(msgs[0].Topic)) || t.unbatched.containsAny(msgs) {
 		return nil
 	}
 	var batch []*natsgo.Msg
@@ -54,20 +61,51 @@ func (t *Transport) sendInOrder(ctx context.Context, msgs []*transport.Message) 
 	err := t.connected(ctx, func(ctx context.Context, js jetstream.JetStream) error { return t.publishBatch(ctx, js.Conn(), batch) })
 	if err != nil {
 		t.batchFailed.Start(t.cfg.RefreshInterval)
+		t.unbatched.add(msgs[:len(batch)])
 		return nil
 	}
 	return make([]error, len(batch))
 }
 
-// allowsBatches reports whether a subject belongs to a stream that is known to have allow_atomic.
-// An older server would ignore the headers, and store each message by itself.
+// allowsBatches reports whether a subject belongs to a stream that is known to be safe for batches.
 func (t *Transport) allowsBatches(subject string) bool {
 	for _, part := range t.streams() {
-		if cfg := part.streamConfig.Load(); cfg != nil && cfg.AllowAtomicPublish && overlapsAny(cfg.Subjects, subject) {
+		if cfg := part.streamConfig.Load(); cfg != nil && safeForBatches(cfg) && overlapsAny(cfg.Subjects, subject) {
 			return true
 		}
 	}
 	return false
+}
+
+// safeForBatches excludes a stream that republishes: the copies keep the batch's headers, for which
+// another stream would drop them.
+func safeForBatches(cfg *jetstream.StreamConfig) bool {
+	level, err := strconv.Atoi(cfg.Metadata[metadataAPILevel])
+	return err == nil && level >= batchAPILevel && cfg.AllowAtomicPublish && cfg.RePublish == nil
+}
+
+// unbatchedSet has the messages of failed batches, which are retried one by one. A nearly full server
+// stores the start of a batch without confirming it, so each retry would fill it with the same messages.
+type unbatchedSet struct {
+	mu  sync.Mutex
+	ids map[string]bool
+}
+
+func (s *unbatchedSet) add(msgs []*transport.Message) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.ids == nil || len(s.ids) >= maxUnbatched {
+		s.ids = map[string]bool{}
+	}
+	for _, m := range msgs {
+		s.ids[strings.Clone(m.ID)] = true // the id may share its memory with all the headers
+	}
+}
+
+func (s *unbatchedSet) containsAny(msgs []*transport.Message) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.ContainsFunc(msgs, func(m *transport.Message) bool { return s.ids[m.ID] })
 }
 
 // publishBatch asks for a reply only to the last message. If an earlier one is refused or lost,
