@@ -24,14 +24,6 @@ func TestMain(m *testing.M) {
 	leaktest.Main(m)
 }
 
-// unlessShort returns the size of a workload, which is smaller with -short.
-func unlessShort[T int | time.Duration](usual, short T) T {
-	if testing.Short() {
-		return short
-	}
-	return usual
-}
-
 func newStore() *memstore.Store { return memstore.New(memstore.Config{}) }
 func newQueue() *memqueue.Queue { return memqueue.New(memqueue.Config{}) }
 

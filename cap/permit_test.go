@@ -104,14 +104,14 @@ func TestLimitedBatchesStayFullAfterAKill(t *testing.T) {
 		sub := subscribe.ToBatch("t", func(ctx context.Context, batch []string) error { return j.onCommit(ctx, batch...) },
 			append(opts, subscribe.RateLimit(1, time.Minute))...)
 		bus, kill := r.killable(t, cap.Options{}, sub)
-		publishNumbers(t, bus, "t", unlessShort(1000, 400), keys)
+		publishNumbers(t, bus, "t", sized(1000, 400), keys)
 		elapse(90 * time.Second)
 		kill()
 		r.again(t, cap.Options{}, sub).start(t)
-		if elapse(unlessShort(10*time.Minute, 4*time.Minute)); keys > 0 { // a batch takes only whole key runs
+		if elapse(sized(10*time.Minute, 4*time.Minute)); keys > 0 { // a batch takes only whole key runs
 			elapse(4 * time.Minute)
 		}
-		wantNumbers(t, j, unlessShort(1000, 400), keys)
+		wantNumbers(t, j, sized(1000, 400), keys)
 	})
 }
 
