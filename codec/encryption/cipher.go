@@ -85,7 +85,7 @@ func (c Cipher) Seal(ctx context.Context, m *transport.Message, tenantHeader str
 		return nil, err
 	}
 	header := h.Append(make([]byte, 0, h.Size()+len(m.Body)+key.aead.Overhead()))
-	return key.aead.Seal(header, nil, m.Body, authenticated(header, m.ID)), nil
+	return key.aead.Seal(header, nil, m.Body, authenticated(header, m.ID)), nil //nolint:gosec // NewGCMWithRandomNonce makes the nonce, and takes none
 }
 
 // Open returns the plaintext body of m, which is m.Body itself if that is not encrypted. A bus calls it

@@ -19,7 +19,7 @@ func TestPurgeOfManyEntriesLocksNoOthers(t *testing.T) {
 	for i := range values { // every other one has expired
 		values[i] = fmt.Sprintf("('reply', '%05d', %d, '')", i, int64(i)+int64(i%2)<<60)
 	}
-	_, err := db.ExecContext(ctx, "INSERT INTO cap_bus_metadata (kind, name, expires_at, content) VALUES "+strings.Join(values, ","))
+	_, err := db.ExecContext(ctx, "INSERT INTO cap_bus_metadata (kind, name, expires_at, content) VALUES "+strings.Join(values, ",")) //nolint:gosec // they are generated above
 	must(t, err)
 	tx, err := db.BeginTx(ctx, nil)
 	must(t, err)
