@@ -1,7 +1,9 @@
 package cli
 
 import (
+	"context"
 	"encoding/json"
+	"errors"
 	"strings"
 	"testing"
 	"time"
@@ -9,6 +11,7 @@ import (
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/internal/envelope"
+	"github.com/capbus/gocap/saga/sagastate"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/transport"
 )
@@ -36,8 +39,18 @@ func TestEncryptedBodiesNeedNoKey(t *testing.T) {
 	harness.EachDatabase(t, func(t *testing.T, kind string) {
 		t.Helper()
 		s := startService(t, kind, newQueue())
-		id := s.publish("nobody", envelope.Header{KeyID: "2026-12"}.Append(nil), cap.WithCodec(transport.Bytes), cap.WithDelay(time.Hour))
+		body := envelope.Header{KeyID: "2026-12"}.Append(nil)
+		id := s.publish("nobody", body, cap.WithCodec(transport.Bytes), cap.WithDelay(time.Hour))
 		s.run(0, "show", id).has("encrypted with key 2026-12")
 		s.run(0, "search --scan-time 1h", "alice").has("Encrypted bodies that were not searched: 1.")
+
+		record, err := (&sagastate.Saga{Name: "checkout", ID: "17", Run: id, Status: sagastate.Completed, Data: envelope.ToJSON(body)}).Record()
+		harness.Must(t, errors.Join(err, s.store.MigrateSagas(t.Context())))
+		harness.Must(t, s.bus.InTx(t.Context(), func(ctx context.Context, tx cap.Tx) error {
+			_, err := s.store.InsertSaga(ctx, tx, record)
+			return err
+		}))
+		s.run(0, "saga show checkout 17").has("encrypted with key 2026-12")
+		s.run(0, "saga list --contains alice").has("Encrypted sagas that were not searched: 1")
 	})
 }
