@@ -86,7 +86,7 @@ func (c connection) Send(ctx context.Context, msgs []*transport.Message) []error
 	var routed []*transport.Message
 	var indexes []int
 	for i, m := range msgs {
-		switch c.recordSend(m); {
+		switch c.recordSend(ctx, m); {
 		case m.Topic == resultTopic && c.optionalResults, m.Topic == draftTopic:
 			errs[i] = transport.ErrUnroutable
 		case m.Topic == resultTopic, m.Topic == tickTopic, m.Topic == timerTopic: // Another service consumes it.

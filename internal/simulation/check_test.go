@@ -27,7 +27,7 @@ func (w *world) check(ctx context.Context, finished bool) {
 	w.checkSagas(ctx)
 	w.checkTicks()
 	w.checkEncryption()
-	w.checkTimers()
+	w.checkTimers(ctx)
 	for _, d := range w.deliveries {
 		if pub := w.publications[d.msg.number]; pub.committed && !pub.cancelled {
 			w.checkEnd(d, w.rowOf(ctx, d))

@@ -49,8 +49,8 @@ func (w *world) keyOutage(id string) error {
 	return nil
 }
 
-func (w *world) plaintext(id string, body []byte) string {
-	body, err := w.cipher(nil).Open(context.Background(), &cap.Message{ID: id, Body: body}, "")
+func (w *world) plaintext(ctx context.Context, id string, body []byte) string {
+	body, err := w.cipher(nil).Open(ctx, &cap.Message{ID: id, Body: body}, "")
 	w.expectNoError("decrypt", err)
 	return string(body)
 }

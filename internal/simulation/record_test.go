@@ -18,11 +18,11 @@ func (w *world) disturb(kind disturbanceKind) (end func()) {
 	return func() { w.locked(func() { d.end = w.now() }) }
 }
 
-func (w *world) recordSend(m *transport.Message) {
+func (w *world) recordSend(ctx context.Context, m *transport.Message) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if m.Topic == resultTopic {
-		index, err := strconv.Atoi(strings.TrimSpace(w.plaintext(m.ID, m.Body)))
+		index, err := strconv.Atoi(strings.TrimSpace(w.plaintext(ctx, m.ID, m.Body)))
 		w.expectNoError("decode a result", err)
 		w.deliveries[index].results[m.ID] = true
 		w.checkResult(w.deliveries[index], m)

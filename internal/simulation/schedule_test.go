@@ -71,10 +71,10 @@ func (p *process) updateTimer(ctx context.Context, u *timerUpdate, rollsBack boo
 }
 
 // checkTimers verifies that a message is gone if its name was set again before it was due, and only then.
-func (w *world) checkTimers() {
+func (w *world) checkTimers(ctx context.Context) {
 	stored := map[string]bool{}
 	for _, r := range w.store.Records(storage.Outbox) {
-		stored[w.plaintext(r.ID.String(), r.Body)] = true
+		stored[w.plaintext(ctx, r.ID.String(), r.Body)] = true
 	}
 	for i, u := range w.timerUpdates {
 		if !u.committed && stored[u.body] {
