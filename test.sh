@@ -59,14 +59,18 @@ other_packages() { packages | grep -E "$others"; }
 # progress reads the output of go test -v. It prints a line for each package, the output of those
 # that fail, and the counts.
 progress() {
-	local line output='' finished=0 passed=0 failed=0 skipped=0
+	local line output='' finished=0 passed=0 failed=0 skipped=0 failed_packages=()
+	trap '' INT # after Ctrl-C, it still reports the results so far
 	while IFS= read -r line; do
 		case $line in
 		'--- PASS:'*) passed=$((passed + 1)) ;;
 		'--- SKIP:'*) skipped=$((skipped + 1)) ;;
 		'--- FAIL:'*) failed=$((failed + 1)) output+=$line$'\n' ;;
 		'ok  '* | FAIL$'\t'*)
-			[[ $line == ok* ]] || printf %s "$output"
+			if [[ $line == FAIL* ]]; then
+				printf %s "$output"
+				failed_packages+=("$line")
+			fi
 			finished=$((finished + 1)) output=''
 			printf '[%d%s, %d s] %s\n' "$finished" "$of" "$SECONDS" "$line"
 			;;
@@ -74,6 +78,9 @@ progress() {
 		esac
 	done < <(grep -aEv --line-buffered '^=== (RUN|PAUSE|CONT)|^ +--- (PASS|SKIP):|^\? ')
 	printf '%stest.sh: %d tests passed, %d failed, %d skipped\n' "$output" "$passed" "$failed" "$skipped"
+	if ((${#failed_packages[@]})); then # a build error, a crash or a timeout need not fail any test
+		printf '%s\n' "test.sh: ${#failed_packages[@]} of $finished packages failed:" "${failed_packages[@]}"
+	fi
 }
 
 need_go
@@ -118,7 +125,8 @@ fi
 if [[ $backends ]]; then
 	root+=($(other_packages)) integration+=(./...)
 elif [[ ! $selected && ${GOCAP_FULL:-} != 1 ]] && ((${#root[@]} == 0)); then
-	root=($(main_packages)) && of=" of ${#root[@]}" && services+=(-main)
+	root=($(main_packages))
+	of=" of ${#root[@]}" services+=(-main)
 fi
 report=cat
 if [[ $backends || $of ]] && ((${#flags[@]} == 0)); then
@@ -170,13 +178,17 @@ if [[ " $* " != *" -short "* ]]; then # the short tests need no server
 	go build -o bin/services ./internal/cmd/services
 	run=("${services[@]}" "${run[@]}")
 fi
-status=0
+status=0 interrupted=''
+trap 'interrupted=1' INT
 "${run[@]}" | "$report" || status=$?
 if [[ -s $GOCAP_SKIP_LOG ]]; then
 	echo "test.sh: skipped on this machine (number of tests, reason and remedy):"
 	sort "$GOCAP_SKIP_LOG" | uniq -c
 fi
-if ((status == 0)); then
+if [[ $interrupted ]]; then
+	echo "test.sh: interrupted"
+	exit 130
+elif ((status == 0)); then
 	echo "test.sh: passed"
 else
 	echo "test.sh: FAILED; see the output above"
