@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/internal/faultstore"
 	"github.com/capbus/gocap/subscribe"
 )
 
@@ -58,6 +59,37 @@ func TestProbesFindGoodMessagesBetweenBadOnes(t *testing.T) {
 			if elapse(8 * time.Minute); len(good.all()) != 50 {
 				t.Errorf("with UseStorageLock %t, %d of 50 good messages are handled", locked, len(good.all()))
 			}
+		})
+	}
+}
+
+// The rows of a poll that ends after the breaker has opened must not stay in memory, where they would be the only probes.
+func TestProbesSampleTheBacklogAfterASlowPoll(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		locked bool
+		hide   faultstore.Interfaces
+	}{"default": {}, "UseStorageLock": {locked: true}, "no Sharer": {hide: faultstore.Sharer}} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				good, r := newJournal(), backlogOf(t, slices.Concat(names("bad", 200), names("good", 50))...)
+				store := faultstore.Wrap(r.store, faultstore.Hooks{Hide: c.hide, Before: func(_ context.Context, c faultstore.Call) error {
+					if c.Method == "TakeOver" {
+						pause(time.Second)
+					}
+					return nil
+				}})
+				r.withOneWorker(t, cap.Options{Storage: store, UseStorageLock: c.locked, BatchSize: 50}, subscribe.To("t", func(ctx context.Context, body string) error {
+					if pause(time.Millisecond); strings.HasPrefix(body, "bad") {
+						return errors.New("invalid address")
+					}
+					return good.handler(ctx, body)
+				}, subscribe.CircuitBreaker(subscribe.BreakerConfig{})))
+				if elapse(2 * time.Minute); len(good.all()) == 0 {
+					t.Error("no good message was probed in two minutes")
+				}
+			})
 		})
 	}
 }

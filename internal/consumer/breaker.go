@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/internal/engine"
+	"github.com/capbus/gocap/storage"
 )
 
 func (rt *route) hasRules() bool { return rt.Breaker != nil || rt.TenantConcurrency > 0 }
@@ -37,8 +38,18 @@ func (rt *route) BreakerOpened(ctx context.Context, lease *engine.Lease, err err
 		signal(rt.group.holding)
 		return
 	}
-	for _, r := range rt.pool.queue.Trim(rt, lease, math.MaxInt) { // in memory, they would fill the group's window
-		c.executor.Release(r)
+	rt.releaseWaiting(lease, nil)
+}
+
+// releaseWaiting returns the waiting rows to the table, still owned, except those in keep. Behind an open
+// breaker, they would fill the group's window and be the only probes.
+func (rt *route) releaseWaiting(lease *engine.Lease, keep map[storage.ID]bool) {
+	for _, r := range rt.pool.queue.Trim(rt, lease, math.MaxInt) {
+		if keep[r.ID] {
+			rt.enqueue(r)
+		} else {
+			rt.group.c.executor.Release(r)
+		}
 	}
 }
 

@@ -133,6 +133,8 @@ func (p *turnPoller) poll(ctx context.Context, lease *engine.Lease) (more bool, 
 	var sources []func(context.Context, *engine.Lease) (bool, error)
 	if p.rt.group.c.shares(lease) {
 		sources = append(sources, p.pollArrivals, p.pollTenants)
+	} else if s := p.rt.snapshot(false); s.Probing && s.Waiting() { // a poll or an insert has ended after the opening
+		p.rt.releaseWaiting(lease, p.sampler.fetched)
 	}
 	if p.maySample(ctx) {
 		sources = append(sources, p.pollSample)
