@@ -76,6 +76,33 @@ func TestRunIsRecordedOnce(t *testing.T) {
 	}
 }
 
+// The next key run is in memory by then, and the last row of the current one has succeeded.
+func TestKeyRunInMemoryWaitsForARowWhoseSuccessWasNotStored(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var recorded atomic.Int64
+		r := running(t, cap.Options{KeyRun: 3, Storage: faultstore.Wrap(newStore(), faultstore.Hooks{
+			Settle: func(ctx context.Context, m faultstore.Member, outcomes []storage.Outcome) ([]storage.ID, error) {
+				if m.Instance.Box != storage.Outbox || recorded.Add(1) != 2 {
+					return m.Settle(ctx, outcomes...)
+				}
+				lost, err := m.Settle(ctx, outcomes[1:]...)
+				return append(lost, outcomes[0].ID), err
+			},
+		})}, subscribe.To("t", newJournal().handler))
+		elapse(100 * time.Millisecond)
+		publishNumbers(t, r, "t", 12, 1)
+		elapse(5 * time.Second)
+		var sent []string
+		for _, m := range r.queue.Sent() {
+			sent = append(sent, strings.Trim(string(m.Body), `"`))
+		}
+		if got, want := strings.Join(sent, " "), "0 1 2 3 4 5 3 6 7 8 9 10 11"; got != want {
+			t.Errorf("sent %s, want %s", got, want)
+		}
+	})
+}
+
 // luck makes decisions from a seed, for several goroutines.
 type luck struct {
 	mu  sync.Mutex

@@ -28,12 +28,7 @@ func (o *Order) pollRequested(ctx context.Context, lease *engine.Lease, queues [
 		if list = o.admitReadAhead(lease, l, list); len(list) == 0 {
 			continue
 		}
-		q := storage.HeadQuery{Group: l.Group, Subscriber: l.Subscriber, Depth: min(readAheadDepth, min(l.Limit, o.cfg.BatchSize)/len(list))}
-		if l.Deep {
-			q.Depth = l.Run
-		} else if l.Run > 1 {
-			q.Depth = min(l.Run, l.Limit/len(list))
-		}
+		q := storage.HeadQuery{Group: l.Group, Subscriber: l.Subscriber, Depth: o.pollDepth(l, len(list))}
 		asked := make(map[string]*request, len(list))
 		for _, a := range list {
 			q.Keys, asked[a.key] = append(q.Keys, a.key), a
@@ -194,7 +189,9 @@ func (o *Order) poll(
 	o.mu.Unlock()
 	if l.Run > 1 {
 		admitted, err = o.extend(ctx, lease, l, poll, heads, admitted, recs)
-		before = nil // a key run leaves nothing to read ahead
+		for _, rec := range admitted {
+			delete(before, rec.ID)
+		}
 	}
 	l.Limit -= len(admitted)
 	admit(lease, admitted)

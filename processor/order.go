@@ -187,7 +187,7 @@ func (o *Order) Final(r *engine.Row) {
 			a.missing, a.ends = true, later(a.ends, ends)
 		}
 		a.next, a.alone = true, max(0, run.alone-1)
-		if r.Succeeded {
+		if !run.failed {
 			a.succeeded = r.ID
 		}
 		o.request(keyOfRow(r.Record), a, r.Key)

@@ -186,6 +186,20 @@ func TestBusyKeyIsReadAhead(t *testing.T) {
 	})
 }
 
+func TestKeyRunsAreReadAhead(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s := newSender(t, time.Second, func(cfg *processor.DispatcherConfig) { cfg.KeyRun = 5 })
+		list := s.keyed(803, "k", s.ownerID())
+		s.start()
+		time.Sleep(500 * time.Millisecond)
+		s.wantSent(list...)
+		if n := len(s.seen()); n > 20 {
+			t.Errorf("%d reads for %d rows", n, len(list))
+		}
+	})
+}
+
 // TestReadAheadWaitsForEveryEarlierRow: the rows in memory do not start behind one that
 // waits for a retry, belongs to another instance, or was lost to one while being sent.
 func TestReadAheadWaitsForEveryEarlierRow(t *testing.T) {

@@ -9,14 +9,14 @@ import (
 )
 
 const (
-	// readAheadDepth is the most rows of one key that a poll reads.
+	// readAheadDepth is the most rows, or key runs, of one key that a poll reads.
 	readAheadDepth = 16
 	// readAheadFor is how long they can start without another poll.
 	readAheadFor = 250 * time.Millisecond
 )
 
 // readAhead holds owned rows that a poll saw directly behind the head of their key. Each
-// is the head once its predecessor has succeeded, which saves two queries per row.
+// is the head once its predecessor has succeeded, which saves two queries per row or key run.
 type readAhead struct {
 	polls []aheadPoll             // oldest first
 	next  map[storage.ID]aheadRow // by the id of the predecessor
@@ -33,6 +33,19 @@ type aheadPoll struct {
 type aheadRow struct {
 	rec  *storage.Record
 	poll *engine.Poll
+}
+
+// pollDepth returns how many rows of each key a poll of so many keys reads.
+func (o *Order) pollDepth(l *KeyLane, keys int) int {
+	length := max(1, l.Run)
+	runs := min(readAheadDepth, min(l.Limit, o.cfg.BatchSize)/keys/length)
+	switch {
+	case runs > 0:
+		return runs * length
+	case l.Deep:
+		return l.Run
+	}
+	return min(l.Run, l.Limit/keys)
 }
 
 // firstOfEachKey returns the heads among the rows of a query with a Depth.
@@ -81,6 +94,26 @@ func (a *readAhead) remove(prev storage.ID) (row aheadRow, ok bool) {
 	return row, ok
 }
 
+// take adds the next row of a key, or its next key run, to the in-flight set. It leaves a shorter key
+// run to a poll, which may find more rows, and so it does with a key run that has seen a crash.
+func (a *readAhead) take(prev storage.ID, length int) (recs []*storage.Record) {
+	for id, n := prev, 0; n < length; n++ {
+		row, ok := a.next[id]
+		if !ok || length > 1 && row.rec.Takeovers > 0 {
+			return nil
+		}
+		id = row.rec.ID
+	}
+	for range length {
+		row, _ := a.remove(prev)
+		if !row.poll.Take(row.rec.ID) {
+			break
+		}
+		recs, prev = append(recs, row.rec), row.rec.ID
+	}
+	return recs
+}
+
 // expire drops the rows of the polls that have ended by the given time.
 func (a *readAhead) expire(now time.Time) {
 	for ; len(a.polls) > 0 && !a.polls[0].ends.After(now); a.polls = a.polls[1:] {
@@ -96,7 +129,7 @@ func (a *readAhead) expire(now time.Time) {
 
 func (a *readAhead) clear() { a.expire(time.Now().Add(readAheadFor)) }
 
-// admitReadAhead starts the requested keys whose next row is in memory, and returns the
+// admitReadAhead starts the requested keys whose next row or key run is in memory, and returns the
 // requests that need a poll.
 func (o *Order) admitReadAhead(lease *engine.Lease, l *KeyLane, list []*request) (rest []*request) {
 	var admitted []*storage.Record
@@ -106,12 +139,20 @@ func (o *Order) admitReadAhead(lease *engine.Lease, l *KeyLane, list []*request)
 		if _, busy := s.busy[a.key]; busy {
 			continue // requested again when its row is terminal
 		}
-		if row, ok := o.ahead.remove(a.succeeded); ok && l.Limit > 0 && row.poll.Take(row.rec.ID) {
-			s.busy[a.key], admitted = keyRun{ids: []storage.ID{row.rec.ID}}, append(admitted, row.rec)
-			l.Limit--
+		var recs []*storage.Record
+		if length := max(1, l.Run); a.alone == 0 && (l.Limit >= length || l.Deep && l.Limit > 0) {
+			recs = o.ahead.take(a.succeeded, length)
+		}
+		if len(recs) == 0 {
+			rest = append(rest, a)
 			continue
 		}
-		rest = append(rest, a)
+		run := keyRun{ids: make([]storage.ID, len(recs))}
+		for i, rec := range recs {
+			run.ids[i] = rec.ID
+		}
+		s.busy[a.key], admitted = run, append(admitted, recs...)
+		l.Limit -= len(recs)
 	}
 	o.mu.Unlock()
 	o.cfg.Taker.Admit(lease, admitted)

@@ -13,24 +13,29 @@ type keyRun struct {
 	ids []storage.ID
 	// pollAfter means that the key is polled when the last row has left, whatever became of it.
 	pollAfter bool
+	// failed means that a row has left without a stored success, so only a poll can find the head.
+	failed bool
 	// alone is how many more rows of the key start without a run. After a crash, any row of
 	// the run that was in flight may be its cause.
 	alone int
 }
 
-// depths counts the rows of each key in a deep poll, and remembers their mean, so that the next
+// depths counts the rows of each key's next run in a deep poll, and remembers their mean, so that the next
 // poll asks for no more keys than it can take.
 func (o *Order) depths(l *KeyLane, q storage.HeadQuery, rows []storage.Head) map[string]int {
 	if !l.Deep || len(q.Keys) == 0 {
 		return nil
 	}
-	depths := make(map[string]int, len(q.Keys))
+	depths, total := make(map[string]int, len(q.Keys)), 0
 	for _, r := range rows {
-		depths[r.Key]++
+		if depths[r.Key] < l.Run {
+			depths[r.Key]++
+			total++
+		}
 	}
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	o.state(queueKey{l.Group, l.Subscriber}).depth = len(rows) / len(q.Keys)
+	o.state(queueKey{l.Group, l.Subscriber}).depth = total / len(q.Keys)
 	return depths
 }
 
@@ -124,6 +129,7 @@ func (o *Order) free(r *engine.Row, pollAfter bool) (run keyRun, ended bool) {
 	defer o.mu.Unlock()
 	s := o.state(keyOfRow(r.Record))
 	run = s.busy[r.Key]
+	run.failed = run.failed || !r.Succeeded
 	i := slices.Index(run.ids, r.ID)
 	switch {
 	case i < 0:
