@@ -210,8 +210,8 @@ type Options struct {
 	// A subscription with a limit across instances counts separately, and so does the
 	// transport's prefetch. Defaults to 33554432.
 	MaxInFlightBytes int
-	// HandlerTimeout ends the context of a handler after this time. The wait for the
-	// inbox transaction does not count. Without a timeout, a handler that hangs keeps
+	// HandlerTimeout ends the context of a handler after this time. The waits for the inbox transaction
+	// and for the message's encryption key do not count. Without a timeout, a handler that hangs keeps
 	// its message and its worker for as long as it hangs, for example in a statement
 	// on a connection that the network has dropped; LongestRun of Health shows it.
 	// Defaults to none.

@@ -120,9 +120,9 @@ func Concurrency(n int) Option {
 }
 
 // Timeout ends the context of a run after d, not counting the wait for the inbox
-// transaction; the attempt has failed unless the handler returns nil. The context has a
-// deadline, which that wait postpones, and ends with context.DeadlineExceeded. Defaults to
-// Options.HandlerTimeout.
+// transaction or for the key of its message; the attempt has failed unless the handler returns
+// nil. The context has a deadline, which those waits postpone, and ends with
+// context.DeadlineExceeded. Defaults to Options.HandlerTimeout.
 func Timeout(d time.Duration) Option {
 	return func(s *Subscription) {
 		s.check(d > 0, fmt.Sprintf("Timeout: %s is not positive", d))

@@ -165,3 +165,40 @@ func TestRetriesSlowDownInALongKeyOutage(t *testing.T) {
 		s.wantCalls(&j, secret)
 	})
 }
+
+// slowVault takes three seconds for each key.
+type slowVault struct{ vault }
+
+func (v *slowVault) Key(ctx context.Context, name, id string) ([]byte, error) {
+	time.Sleep(3 * time.Second)
+	return v.vault.Key(ctx, name, id)
+}
+
+func TestWaitForAKeyDoesNotCountTowardsTheTimeout(t *testing.T) {
+	t.Parallel()
+	for _, timeout := range []time.Duration{2 * time.Second, 4 * time.Second} {
+		inService(t, func(s *service) {
+			var j journal
+			handle := func(ctx context.Context, text string) error {
+				if time.Sleep(timeout - time.Millisecond); ctx.Err() != nil {
+					return ctx.Err()
+				}
+				if time.Sleep(2 * time.Millisecond); ctx.Err() == nil {
+					s.Error("the timeout has not ended the context")
+				}
+				return j.handle(ctx, text)
+			}
+			s.start(func(o *cap.Options) {
+				o.Encryption = encryption.New(encryption.Config{Keys: new(slowVault), CacheTime: time.Second})
+				o.HandlerTimeout, o.FailedRetryCount = timeout, 1
+			}, subscribe.To("plain", handle), subscribe.To("broadcast", handle, subscribe.Broadcast(func(context.Context) {})),
+				subscribe.ToBatch("batch", func(ctx context.Context, texts []string) error { return handle(ctx, texts[0]) }))
+			writer := s.start(new(vault).in(""))
+			for _, topic := range []string{"plain", "batch", "broadcast"} {
+				s.must(writer.Publish(s.Context(), cap.NoTx, topic, topic))
+				pass(time.Minute)
+				s.wantCalls(&j, topic)
+			}
+		})
+	}
+}

@@ -179,7 +179,7 @@ func (m *member) decode() {
 	if msg, damaged := identity.DecodeMessage(m.task.Record); damaged != nil { // the body may be damaged too
 		m.err = Reject(damaged)
 	} else {
-		m.info, m.err = infoOf(m.task.Row, msg), m.attempt.rt.cfg.Decrypter.Decrypt(m.attempt.ctx, msg)
+		m.info, m.err = infoOf(m.task.Row, msg), m.attempt.rt.decrypt(m.attempt.ctx, m.attempt.inbox.clock, msg)
 		// Only its body tells the duplicate of a foreign message from another one with its id.
 		m.task.Compact = m.attempt.rt.cfg.Compact && !identity.IsForeign(msg.Headers)
 	}

@@ -50,6 +50,14 @@ func (rt *Runner) context(work, lease context.Context) (context.Context, context
 	}, c
 }
 
+// decrypt pauses the timeout, because the wait for a key has its own limit and is not the handler's fault.
+func (rt *Runner) decrypt(ctx context.Context, timeout *clock, m *transport.Message) error {
+	if envelope.Is(m.Body) {
+		defer timeout.pause()()
+	}
+	return rt.cfg.Decrypter.Decrypt(ctx, m)
+}
+
 // call runs the handler and publishes its reply. A panic is a failed attempt.
 func (rt *Runner) call(ctx context.Context, m *transport.Message) (err error) {
 	defer func() {

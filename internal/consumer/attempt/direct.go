@@ -15,7 +15,7 @@ import (
 func (rt *Runner) CallDirect(work, receiver context.Context, r *engine.Row, m *transport.Message, finish func(context.Context, error)) {
 	ctx, cancel, timeout := rt.context(work, receiver)
 	defer cancel(nil)
-	unreadable := rt.cfg.Decrypter.Decrypt(ctx, m)
+	unreadable := rt.decrypt(ctx, timeout, m)
 	hctx, done := rt.handling(rt.withBus(storage.ContextWithTx(timeout.show(ctx), rt.noInbox)), r, infoOf(r, m))
 	err := errGoexit
 	defer func() {
