@@ -43,6 +43,7 @@ func TestEncryptedBodiesNeedNoKey(t *testing.T) {
 		id := s.publish("nobody", body, cap.WithCodec(transport.Bytes), cap.WithDelay(time.Hour))
 		s.run(0, "show", id).has("encrypted with key 2026-12")
 		s.run(0, "search --scan-time 1h", "alice").has("Encrypted bodies that were not searched: 1.")
+		s.run(0, "search --scan-time 1h --json", "alice").has(`"encrypted":1`, "Encrypted bodies that were not searched: 1.")
 
 		record, err := (&sagastate.Saga{Name: "checkout", ID: "17", Run: id, Status: sagastate.Completed, Data: envelope.ToJSON(body)}).Record()
 		harness.Must(t, errors.Join(err, s.store.MigrateSagas(t.Context())))

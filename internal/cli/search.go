@@ -38,6 +38,9 @@ Only ids have an index. For the rest, it scans from the newest message, and says
 		}
 		s.failed = append(s.failed, found.Failed...)
 		found.Failed, found.Messages = s.failed, nonNil(found.Messages)
+		if found.Encrypted > 0 { // also with JSON, from which a script may read only the messages
+			defer a.notef("Encrypted bodies that were not searched: %d. They may contain the text; search by id, key or header instead.", found.Encrypted)
+		}
 		if a.json {
 			return a.printJSON(found)
 		}
@@ -56,9 +59,6 @@ func (a *app) printMatches(found operator.Matches) error {
 	}
 	if found.Next != "" {
 		defer a.notef("Older messages were not searched. To continue, add: --after %s", shellQuote(found.Next))
-	}
-	if found.Encrypted > 0 {
-		defer a.notef("Encrypted bodies that were not searched: %d. They may contain the text; search by id, key or header instead.", found.Encrypted)
 	}
 	if len(found.Messages) == 0 {
 		a.notef("No message matches.")
