@@ -22,8 +22,8 @@ type Config struct {
 	// Keys supplies the keys. Required.
 	Keys KeySource
 	// Topics are the topics or patterns whose messages are encrypted, without Options.TopicNamePrefix.
-	// The reply to an encrypted message is always encrypted, and so is a whole saga if one of its
-	// topics is. Encrypted messages of any topic are decrypted. Defaults to all topics.
+	// Except with DecryptOnly, the reply to an encrypted message is encrypted too, and so is a whole saga
+	// if one of its topics is. Encrypted messages of any topic are decrypted. Defaults to all topics.
 	Topics []string
 	// Mode is the step of the rollout. Defaults to Encrypt.
 	Mode Mode
