@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap"
+	"github.com/capbus/gocap/codec/encryption"
 	"github.com/capbus/gocap/internal/consumer"
 	"github.com/capbus/gocap/internal/engine"
 	"github.com/capbus/gocap/internal/extension"
@@ -230,7 +231,11 @@ func (b *Bus) callback(kind gocap.Kind) func(context.Context, *storage.Record, *
 	}
 	return func(ctx context.Context, rec *storage.Record, m *transport.Message) {
 		ctx = tenant.Header(b.opts.TenantHeader).Context(ctx, m.Headers)
-		_ = b.decrypter().Await(ctx, m) // a body that cannot be decrypted is passed as it is stored
+		// After any other error, the body is passed as it is stored.
+		if errors.Is(b.decrypter().Decrypt(ctx, m), encryption.ErrUnavailable) {
+			engine.PostponeCallback(ctx)
+			return
+		}
 		defer func() {
 			if p := recover(); p != nil {
 				b.opts.Logger.LogAttrs(ctx, slog.LevelError, "failed-threshold callback panicked", slog.String("topic", rec.Topic),

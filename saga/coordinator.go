@@ -77,8 +77,8 @@ func (c *coordinator[D]) Intercept(ctx context.Context, m *transport.Message) bo
 	return c.driverOf(ctx).probes.receive(m)
 }
 
-func (c *coordinator[D]) Failed(ctx context.Context, rec *storage.Record, m *transport.Message) {
-	c.driverOf(ctx).replyFailed(ctx, m, rec.LastError)
+func (c *coordinator[D]) Failed(ctx context.Context, rec *storage.Record, m *transport.Message) (again bool) {
+	return c.driverOf(ctx).replyFailed(ctx, m, rec.LastError)
 }
 
 // Inspect covers every version of the definition, so it finds those that are not deployed.
@@ -162,14 +162,14 @@ func (d *driver[D]) signal(ctx context.Context, tx storage.Tx, r reply) error {
 
 // replyFailed keeps the saga from taking a success or a signal that it could not apply for
 // no reply.
-func (d *driver[D]) replyFailed(ctx context.Context, m *transport.Message, cause string) {
+func (d *driver[D]) replyFailed(ctx context.Context, m *transport.Message, cause string) (again bool) {
 	r, err := decodeData[reply](m.Body)
 	step := d.def.stepIndex(r.Step)
 	signal := r.Op == opSignal && step >= 0 && d.def.Steps[step].Action.awaits
 	if err != nil || !signal && (r.validate() != nil || step < 0 || r.Outcome != sagastate.Succeeded) {
-		return
+		return false
 	}
-	d.handling(ctx, m).report(ctx, func(ctx context.Context, tx storage.Tx) error {
+	return d.handling(ctx, m).report(ctx, func(ctx context.Context, tx storage.Tx) error {
 		if !signal {
 			return d.change(ctx, tx, r.ID, r.Run, func(t *transition[D]) bool { return t.unusableReply(step, r, cause) })
 		}

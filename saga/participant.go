@@ -174,18 +174,20 @@ func (p *participant[P]) run(ctx context.Context, s session, tx storage.Tx, c co
 	return nil
 }
 
-func (p *participant[P]) Failed(ctx context.Context, rec *storage.Record, m *transport.Message) {
-	sessionOf(ctx).handling(ctx, m).commandFailed(ctx, rec.LastError)
-	wake(p.repaired) // another command may have succeeded
+func (p *participant[P]) Failed(ctx context.Context, rec *storage.Record, m *transport.Message) (again bool) {
+	if again = sessionOf(ctx).handling(ctx, m).commandFailed(ctx, rec.LastError); !again {
+		wake(p.repaired) // another command may have succeeded
+	}
+	return again
 }
 
 // commandFailed reports the permanent failure of the session's message to the coordinator.
-func (s session) commandFailed(ctx context.Context, reason string) {
+func (s session) commandFailed(ctx context.Context, reason string) (again bool) {
 	c, err := decodeData[command](s.message.Body)
 	if err != nil || s.check(c) != nil || c.Op == opResolve {
-		return
+		return false
 	}
-	s.report(ctx, func(ctx context.Context, tx storage.Tx) error {
+	return s.report(ctx, func(ctx context.Context, tx storage.Tx) error {
 		r, err := s.markFailed(ctx, tx, c, reason)
 		if err != nil {
 			return err

@@ -86,28 +86,28 @@ func (withoutValues) Value(any) any { return nil }
 // reportAttempts limits the attempts to report a failure while the storage is available.
 const reportAttempts = 5
 
-// report runs the transaction that reports a permanent failure. It waits for a storage
-// or a key source that is unavailable. If it gives up, the saga's deadline applies.
-func (s session) report(ctx context.Context, f func(context.Context, storage.Tx) error) {
+// report runs the transaction that reports a permanent failure. It waits for a storage that is
+// unavailable. Without its key, it returns true and must be called again. If it gives up, the saga's deadline applies.
+func (s session) report(ctx context.Context, f func(context.Context, storage.Tx) error) (again bool) {
 	ctx = withTenantOf(withoutValues{ctx}, s.bus, s.message.Headers) //nolint:contextcheck // it wraps ctx
 	o, wait := s.bus.Options(), backoff.Backoff{Min: 100 * time.Millisecond, Max: 5 * time.Second}
 	for failures := 0; ; {
 		var err error
 		(&ratelog.Logger{Log: o.Logger}).Guard(ctx, "saga", func() { err = s.inTx(ctx, f) })
-		if err == nil {
-			return
+		if err == nil || errors.Is(err, encryption.ErrUnavailable) {
+			return err != nil
 		}
 		check, cancel := context.WithTimeout(ctx, storageTimeout)
-		if o.Storage.Check(check) == nil && !errors.Is(err, encryption.ErrUnavailable) {
+		if o.Storage.Check(check) == nil {
 			failures++
 		}
 		cancel()
 		if failures == reportAttempts || errors.Is(err, ErrOtherDefinition) {
 			o.Logger.LogAttrs(ctx, slog.LevelError, "reporting a permanent failure to its saga failed", slog.String("msg_id", s.message.ID), tenant.Attr(tenant.From(ctx)), slog.Any("err", err))
-			return
+			return false
 		}
 		if !wait.Sleep(ctx) {
-			return
+			return true
 		}
 	}
 }

@@ -2,8 +2,11 @@ package consumer
 
 import (
 	"context"
+	"errors"
 	"slices"
 
+	"github.com/capbus/gocap/codec/encryption"
+	"github.com/capbus/gocap/internal/engine"
 	"github.com/capbus/gocap/internal/envelope"
 	"github.com/capbus/gocap/internal/extension"
 	"github.com/capbus/gocap/storage"
@@ -29,8 +32,12 @@ func (cfg *Config) addFailureHandlers() {
 	}
 	application, withBus, decrypter := cfg.Callback, cfg.Context, cfg.Decrypter
 	cfg.Callback = func(ctx context.Context, rec *storage.Record, m *transport.Message) {
-		if h := handlers[queueKey{rec.Group, rec.Subscriber}]; h != nil && decrypter.Await(ctx, m) == nil {
-			h.Failed(envelope.WithReceived(withBus(ctx), rec.Body), rec, m)
+		if h := handlers[queueKey{rec.Group, rec.Subscriber}]; h != nil {
+			err := decrypter.Decrypt(ctx, m)
+			if errors.Is(err, encryption.ErrUnavailable) || err == nil && h.Failed(envelope.WithReceived(withBus(ctx), rec.Body), rec, m) {
+				engine.PostponeCallback(ctx)
+				return
+			}
 		}
 		if application != nil {
 			application(ctx, rec, m)

@@ -99,12 +99,23 @@ func (c *callbacks) make(ctx context.Context, r *Row) {
 	stage := renewer.progress.ApplicationStage("calling FailedThresholdCallback for "+TableName(renewer.inst.Box), 0)
 	stage.Begin()
 	defer stage.Advance()
+	postponed := false
 	defer func() { // a callback that panics or exits counts as called
-		if ctx.Err() != nil { // interrupted by Stop, so it must be repeated
+		if postponed || ctx.Err() != nil { // one that Stop has interrupted must be repeated too
 			c.executor.Release(r)
 			return
 		}
 		c.executor.Record(r, storage.Outcome{ID: r.ID, Kind: storage.CallbackDone})
 	}()
-	c.executor.cfg.Callback(ctx, r)
+	c.executor.cfg.Callback(context.WithValue(ctx, postponedKey{}, &postponed), r)
+}
+
+type postponedKey struct{}
+
+// PostponeCallback is called by a failure callback, with its context, that cannot do its work yet. A
+// later poll repeats it, and other callbacks run meanwhile.
+func PostponeCallback(ctx context.Context) {
+	if postponed, ok := ctx.Value(postponedKey{}).(*bool); ok {
+		*postponed = true
+	}
 }

@@ -50,7 +50,8 @@ func IsSkipper(x Extension) bool {
 type FailureHandler interface {
 	// Failed is called at least once after a message of the subscription has failed
 	// permanently, for whatever reason. The message cannot be retried until it returns.
-	Failed(ctx context.Context, rec *storage.Record, m *transport.Message)
+	// If it returns true, it is called again later.
+	Failed(ctx context.Context, rec *storage.Record, m *transport.Message) (again bool)
 }
 
 // Describer is optional on an Extension.

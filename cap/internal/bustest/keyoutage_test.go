@@ -2,6 +2,7 @@ package bustest
 
 import (
 	"context"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -77,6 +78,88 @@ func TestWaitReplyWaitsForItsKey(t *testing.T) {
 		s.wantError(err, encryption.ErrUnavailable)
 		_, err = s.wait(bus, "", id)
 		s.must(err)
+	})
+}
+
+func TestFailureCallbackThatWaitsForItsKeyDelaysNoOther(t *testing.T) {
+	t.Parallel()
+	for _, opts := range [][]subscribe.Option{nil, {subscribe.Ordered()}, {subscribe.Ordered(), subscribe.HoldOnFailure()}} {
+		for _, restart := range []bool{false, true} {
+			inService(t, func(s *service) {
+				var keys vault
+				var j journal
+				configure := func(o *cap.Options) {
+					o.Encryption, o.FailedRetryCount = encryption.New(encryption.Config{Keys: &keys, CacheTime: time.Second}), 1
+					o.FailedThresholdCallback = func(ctx context.Context, f cap.FailedInfo) {
+						_ = j.handle(ctx, strings.Trim(string(f.Message.Body), `"`))
+					}
+				}
+				sub := subscribe.To("paid", func(context.Context, string) error {
+					keys.errs.Store("down", errOutage)
+					time.Sleep(2 * time.Second) // the cached key expires
+					return errOutage
+				}, opts...)
+				bus := s.start(configure, sub)
+				s.must(bus.Publish(s.as("down"), cap.NoTx, "paid", secret, cap.WithKey("a")))
+				pass(time.Minute)
+				s.must(bus.Publish(s.as("fine"), cap.NoTx, "paid", "other", cap.WithKey("b")))
+				pass(10 * time.Minute)
+				s.wantCalls(&j, "other")
+				wantText(s, bus.Health(s.Context()).Reasons, "the key source is unavailable")
+				if restart {
+					s.must(bus.Stop(s.Context()))
+					s.start(configure, sub)
+				}
+				keys.errs.Clear()
+				pass(time.Minute)
+				s.wantCalls(&j, secret)
+			})
+		}
+	}
+}
+
+// sealingVault can deny the current key's id to the tenant "down", which can then only decrypt.
+type sealingVault struct {
+	vault
+
+	denied atomic.Bool
+}
+
+func (v *sealingVault) CurrentKeyID(ctx context.Context, name string) (string, error) {
+	if name == "down" && v.denied.Load() {
+		return "", errOutage
+	}
+	return v.vault.CurrentKeyID(ctx, name)
+}
+
+func TestFailedSagaCommandThatWaitsForItsKeyDelaysNoOther(t *testing.T) {
+	t.Parallel()
+	inService(t, func(s *service) {
+		var keys sealingVault
+		var j journal
+		def := saga.Definition[string]{Name: "pay", Steps: []saga.Step[string]{
+			{Name: "charge", Action: saga.Send("charge", func(text string) string { return text }), Timeout: 24 * time.Hour},
+		}}
+		bus := s.start(func(o *cap.Options) {
+			o.Encryption, o.FailedRetryCount = encryption.New(encryption.Config{Keys: &keys, CacheTime: time.Second}), 1
+			o.FailedThresholdCallback = func(ctx context.Context, _ cap.FailedInfo) { _ = j.handle(ctx, cap.TenantFromContext(ctx)) }
+		}, def.Coordinator(), saga.Participant("charge", func(context.Context, string) error {
+			keys.denied.Store(true)
+			time.Sleep(2 * time.Second) // the cached id expires
+			return errOutage
+		}))
+		for _, name := range []string{"down", "fine"} {
+			_, err := def.Start(s.as(name), bus, cap.NoTx, name, secret)
+			s.must(err)
+			pass(time.Minute)
+		}
+		s.wantCalls(&j, "fine")
+		s.wantStatus("fine", saga.Compensated)
+		s.wantStatus("down", saga.Running)
+		keys.denied.Store(false)
+		pass(time.Minute)
+		s.wantCalls(&j, "down")
+		s.wantStatus("down", saga.Compensated)
 	})
 }
 
