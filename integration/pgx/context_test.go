@@ -81,6 +81,22 @@ func TestPoolHookSeesTheHandlersTenant(t *testing.T) {
 	}
 }
 
+func TestPoolHookSeesNoTenantInAHealthCheck(t *testing.T) {
+	t.Parallel()
+	s := newService(t, func(c *pgxpool.Config) {
+		c.PrepareConn = func(ctx context.Context, _ *pgx.Conn) (bool, error) {
+			if cap.TenantFromContext(ctx) != "" {
+				return true, errors.New("a tenant may not read gocap's tables")
+			}
+			return true, nil
+		}
+	})
+	bus, ctx := s.start(t), cap.ContextWithTenant(t.Context(), "acme")
+	if h := bus.Health(ctx); h.Storage != "" || h.Waiting != "" || !bus.Ready(ctx) {
+		t.Errorf("the bus is not ready: %q", h.Reasons)
+	}
+}
+
 // handlerTracer records the statements whose context is a handler's.
 type handlerTracer struct{ harness.Journal }
 

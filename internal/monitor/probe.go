@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"sync"
 	"time"
+
+	"github.com/capbus/gocap/internal/tenant"
 )
 
 // probeLimit bounds one check.
@@ -33,7 +35,7 @@ func (p *probe[T]) ask(ctx context.Context, f func(ctx context.Context) (T, erro
 	if fl == nil {
 		fl = &flight[T]{done: make(chan struct{})}
 		p.flight = fl
-		go p.fly(context.WithoutCancel(ctx), fl, f)
+		go p.fly(tenant.With(context.WithoutCancel(ctx), ""), fl, f) // a pool's hook may give a tenant fewer privileges
 	}
 	p.mu.Unlock()
 	timer := time.NewTimer(probeLimit + probeLimit/10) // f should have returned by then
