@@ -30,6 +30,8 @@ type Driver interface {
 	// DetectPooler finds out whether connections lead to a pooler such as PgBouncer. Until then,
 	// the driver assumes that they do.
 	DetectPooler(ctx context.Context) error
+	// Risks is storage.Auditor's, for the settings of the pool.
+	Risks() []string
 
 	// Heartbeat runs a statement even if the pool is exhausted, and returns how many rows it changed.
 	Heartbeat(ctx context.Context, query string, args ...any) (int64, error)

@@ -48,6 +48,9 @@ func (s *Store) Risks() []string {
 	if s.err != nil {
 		return nil
 	}
+	if s.native != nil {
+		return slices.Concat(s.d.Risks(), s.native.Risks())
+	}
 	return s.d.Risks()
 }
 

@@ -93,6 +93,7 @@ type driver struct {
 	lateBegin bool    // BEGIN may be sent with the first statement
 
 	direct atomic.Bool // it is known that there is no pooler
+	pooled atomic.Bool // it is known that there is one
 }
 
 func newDriver(pool *pgxpool.Pool) *driver {

@@ -55,3 +55,23 @@ func TestInsertsStayPreparedOnlyWithoutAPooler(t *testing.T) {
 		}
 	}
 }
+
+func TestAHookBehindAPoolerIsARisk(t *testing.T) {
+	t.Parallel()
+	testenv.Full(t)
+	hook := func(c *pgxpool.Config) {
+		c.PrepareConn = func(context.Context, *pgx.Conn) (bool, error) { return true, nil }
+	}
+	for name, c := range map[string]struct {
+		site *site
+		want bool
+	}{
+		"both":          {siteAt(t, behindPgBouncer(t, newDatabase(t)), hook), true},
+		"only a pooler": {siteAt(t, behindPgBouncer(t, newDatabase(t))), false},
+		"only a hook":   {siteAt(t, newDatabase(t), hook), false},
+	} {
+		if risks := strings.Join(c.site.Risks(), "; "); strings.Contains(risks, "PrepareConn") != c.want {
+			t.Errorf("with %s, the risks are %q", name, risks)
+		}
+	}
+}
