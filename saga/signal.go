@@ -9,6 +9,7 @@ import (
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/internal/envelope"
 	"github.com/capbus/gocap/internal/jsonbody"
+	"github.com/capbus/gocap/internal/tenant"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/transport"
 )
@@ -68,7 +69,7 @@ func (d Definition[D]) abort(ctx context.Context, bus *cap.Bus, id, reason strin
 	}
 	abort := func(ctx context.Context, tx storage.Tx) error { return store.Abort(ctx, tx, d.Name, id, reason) }
 	if cap.BusFromContext(ctx) == bus {
-		if tx, err := storage.TxFromContext(ctx); err == nil {
+		if tx, err := storage.TxFromContext(tenant.OfHandler(ctx)); err == nil {
 			return abort(ctx, tx)
 		} else if !errors.Is(err, storage.ErrNoTx) {
 			return err

@@ -49,7 +49,8 @@ func (d Definition[D]) StartWithHeaders(ctx context.Context, bus *cap.Bus, tx ca
 	case tx != nil:
 		err = start(ctx, tx)
 	default:
-		if tx, err = cap.TxFromContext(ctx); err == nil {
+		// A saga of another tenant must not begin the handler's transaction as that tenant.
+		if tx, err = cap.TxFromContext(tenant.OfHandler(ctx)); err == nil {
 			err = start(ctx, tx)
 		}
 	}

@@ -11,6 +11,8 @@ import (
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/integration/internal/harness"
+	"github.com/capbus/gocap/internal/testwait"
+	"github.com/capbus/gocap/saga"
 	"github.com/capbus/gocap/storage/pgxstore"
 	"github.com/capbus/gocap/subscribe"
 )
@@ -77,6 +79,34 @@ func TestPoolHookSeesTheHandlersTenant(t *testing.T) {
 				return err
 			}))
 			s.wantEffects(t, len(want), want)
+		})
+	}
+}
+
+func TestASagaOfAnotherTenantKeepsTheHandlersTenant(t *testing.T) {
+	t.Parallel()
+	def := saga.Definition[string]{Name: "order", Steps: []saga.Step[string]{{Name: "stock", Action: saga.Send("reserve", func(id string) string { return id })}}}
+	for name, first := range map[string]func(ctx context.Context, id string) error{
+		"Start": func(ctx context.Context, id string) error {
+			_, err := def.Start(ctx, cap.BusFromContext(ctx), nil, "new "+id, id)
+			return err
+		},
+		"Abort": func(ctx context.Context, id string) error {
+			return def.Abort(ctx, cap.BusFromContext(ctx), id, "withdrawn")
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := newService(t, prepareTenant)
+			bus := s.start(t, func(o *cap.Options) { o.TenantHeader = "tenant" }, harness.WithSubscriptions(def.Coordinator(subscribe.Group("g")),
+				harness.Subscribe("t", func(ctx context.Context, id string) error {
+					return errors.Join(first(cap.ContextWithTenant(ctx, "zeta"), id), pgxstore.Handle(recordTenant)(ctx, id))
+				})))
+			_, err := def.Start(cap.ContextWithTenant(t.Context(), "zeta"), bus, cap.NoTx, "1", "1")
+			harness.Must(t, err)
+			s.publish(t, bus, "t", []string{"1"}, cap.WithHeader("tenant", "acme"))
+			testwait.Eventually(t, "the handler has committed", func() bool { return s.count(t, "effects") > 0 })
+			s.wantEffects(t, 0, []string{"1 as acme"})
 		})
 	}
 }
