@@ -10,6 +10,7 @@ import (
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/internal/faultstore"
+	"github.com/capbus/gocap/operator"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/memstore"
 	"github.com/capbus/gocap/subscribe"
@@ -126,6 +127,27 @@ func TestAHandlerWithinItsTimeoutIsNotLate(t *testing.T) {
 		a.publishEach(t, "hangs", []string{"without a timeout"})
 		elapse(6 * time.Minute)
 		check(false, 6*time.Minute)
+	})
+}
+
+func TestAHandlerWithinItsTimeoutIsNotLateBehindManyOthers(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		work, hour := takes(t, 25*time.Minute), subscribe.Timeout(time.Hour)
+		subs := []subscribe.Subscription{
+			subscribe.To("job", work, hour),
+			subscribe.To("video", work, hour, subscribe.Group("video"), subscribe.OwnWorkers(), subscribe.Concurrency(operator.MaxRunning)),
+		}
+		a := running(t, cap.Options{}, subs...)
+		a.publishEach(t, "video", names("video", operator.MaxRunning))
+		elapse(time.Second)
+		a.publishEach(t, "job", []string{"nightly"})
+		elapse(time.Second)
+		b := a.again(t, cap.Options{}, subs...).start(t)
+		elapse(6 * time.Minute)
+		if h := b.Health(t.Context()); !h.OK {
+			t.Errorf("the reasons are %q", h.Reasons)
+		}
 	})
 }
 

@@ -43,7 +43,8 @@ type Instance struct {
 	// Blockages lists the unroutable topics behind which the instance has found messages waiting.
 	Blockages []Blockage `json:"blockages,omitempty"`
 	// Running lists the attempts that were under way at ReportedAt, the longest-running first and
-	// at most MaxRunning. RunningCount is the number of all. A batch is listed as its first message.
+	// at most MaxRunning, preferring the first of each subscription. RunningCount is the number of all.
+	// A batch is listed as its first message.
 	Running      []Running `json:"running,omitempty"`
 	RunningCount int       `json:"running_count,omitempty"`
 	// Queues describes the broker's queues of the instance's groups.

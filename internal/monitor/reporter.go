@@ -282,8 +282,26 @@ func (r *Reporter) sample() {
 	slices.SortFunc(running, func(a, b operator.Running) int {
 		return cmp.Or(a.Since.Compare(b.Since), cmp.Compare(a.ID, b.ID), cmp.Compare(a.MessageID, b.MessageID))
 	})
-	r.seen = activity{running: running[:min(len(running), operator.MaxRunning)], runningCount: len(running), publishes: r.topics.list()}
+	r.seen = activity{running: listed(running), runningCount: len(running), publishes: r.topics.list()}
 	r.seen.queues, r.seen.recounts = r.queues.latest()
+}
+
+// listed shortens a sorted list to operator.MaxRunning. It prefers the first attempt of each subscription,
+// without which package overdue would take a handler within its timeout for a stall.
+func listed(running []operator.Running) (list []operator.Running) {
+	first := map[[2]string]int{}
+	for i, x := range slices.Backward(running) {
+		first[[2]string{x.Group, x.Subscriber}] = i
+	}
+	spare := operator.MaxRunning - len(first)
+	for i, x := range running {
+		if first[[2]string{x.Group, x.Subscriber}] == i {
+			list = append(list, x)
+		} else if spare > 0 {
+			list, spare = append(list, x), spare-1
+		}
+	}
+	return list[:min(len(list), operator.MaxRunning)]
 }
 
 func (r *Reporter) releaseResolved(ctx context.Context) {
