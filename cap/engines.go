@@ -261,7 +261,10 @@ func (e *engines) run(root context.Context) {
 	keep, e.endKeep = context.WithCancelCause(root)
 	e.keep.Go(func() { e.sending.Run(keep) })
 	e.keep.Go(func() { e.handling.Run(keep) })
-	e.keep.Go(func() { e.reporter.Run(take) })
+	e.keep.Go(func() {
+		e.reporter.Run(take)
+		e.reporter.RunWhileStopping(keep)
+	})
 	if e.migrateTenants != nil {
 		e.keep.Go(func() { e.migrateTenants(take) })
 	}

@@ -151,6 +151,30 @@ func TestAHandlerWithinItsTimeoutIsNotLateBehindManyOthers(t *testing.T) {
 	})
 }
 
+func TestAHandlerWithinItsTimeoutIsNotLateWhileItsInstanceStops(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		opts, sub := cap.Options{StopTimeout: time.Hour}, subscribe.To("job", takes(t, 25*time.Minute), subscribe.Timeout(time.Hour))
+		a := running(t, opts, sub)
+		a.publishEach(t, "job", []string{"nightly"})
+		elapse(time.Second)
+		b, stopped := a.again(t, opts, sub).start(t), make(chan error, 1)
+		go func() { stopped <- a.Stop(context.WithoutCancel(t.Context())) }()
+		for range 24 {
+			elapse(time.Minute)
+			if h := b.Health(t.Context()); !h.OK {
+				t.Fatalf("the reasons are %q", h.Reasons)
+			}
+		}
+		mustDo(t, <-stopped)
+		op, err := b.Operator()
+		mustDo(t, err)
+		if instances, err := op.Instances(t.Context()); err != nil || len(instances) != 1 {
+			t.Errorf("after the stop, %d instances are listed: %v", len(instances), err)
+		}
+	})
+}
+
 func TestConsecutiveLongJobsAreNeitherAStallNorAShortage(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

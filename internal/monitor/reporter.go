@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap"
+	"github.com/capbus/gocap/internal/backoff"
 	"github.com/capbus/gocap/internal/consumer"
 	"github.com/capbus/gocap/internal/extension"
 	"github.com/capbus/gocap/internal/ids"
@@ -350,7 +351,22 @@ func (r *Reporter) flush(ctx context.Context) error {
 	return r.topology.Flush(ctx, r.topics.list())
 }
 
-// Finish runs after Run has returned. Its errors do not fail a Stop: the description
+// RunWhileStopping follows Run, and renews the description with the attempts that still run, until ctx
+// ends. Other instances would otherwise take a long handler for a stall. The rest of the description
+// stays, because work that a stop leaves undone is no problem.
+func (r *Reporter) RunWhileStopping(ctx context.Context) {
+	var after time.Time
+	for !r.self.ReportedAt.IsZero() && backoff.Sleep(ctx, metadata.SyncInterval) {
+		r.sample()
+		self := r.self
+		self.Running, self.RunningCount, self.ReportedAt = r.seen.running, r.seen.runningCount, time.Now()
+		r.try(ctx, &after, "reporting the instance's state failed; retrying", func(ctx context.Context) error {
+			return r.instances.Put(ctx, self.ID, self, 2*describeInterval)
+		})
+	}
+}
+
+// Finish runs after RunWhileStopping. Its errors do not fail a Stop: the description
 // expires by itself, and the history misses a few seconds.
 func (r *Reporter) Finish(ctx context.Context) {
 	if r.self.ReportedAt.IsZero() {
