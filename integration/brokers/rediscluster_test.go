@@ -68,19 +68,10 @@ func redisInCluster(t *testing.T, replicas int, nodes ...redisNode) adapter {
 	return closing(t, redis.New(redis.Config{Prefix: "{o}", RefreshInterval: refresh, Lease: lease, Replicas: replicas, Options: o}))
 }
 
-// An interrupted resharding leaves the keys on the new node, and the slot with the old one.
-func TestRedisWorksWhileItsSlotIsMigrating(t *testing.T) {
-	t.Parallel()
-	testenv.Full(t)
-	ctx, nodes := t.Context(), redisCluster(t, 2)
-	source, target := nodes[0], nodes[1]
-	tr := redisInCluster(t, 0, source)
-	_, seen := listen(t, tr, "order.placed")
-	_, careful := listen(t, redisInCluster(t, 1, source), "order.placed", subscribe.Group("careful")) // Replicas is only for sends
-	send(t, tr, "order.placed", "before")
-	seen.Wait(t, 1)
-	careful.Wait(t, 1)
-
+// beginMigration moves the keys of the hash tag {o}, but not their slot.
+func beginMigration(t *testing.T, source, target redisNode) {
+	t.Helper()
+	ctx := t.Context()
 	slot := source.client.ClusterKeySlot(ctx, "{o}").Val()
 	harness.Must(t, target.client.Do(ctx, "cluster", "setslot", slot, "importing", source.id).Err())
 	harness.Must(t, source.client.Do(ctx, "cluster", "setslot", slot, "migrating", target.id).Err())
@@ -90,9 +81,41 @@ func TestRedisWorksWhileItsSlotIsMigrating(t *testing.T) {
 		migrate = append(migrate, key)
 	}
 	harness.Must(t, source.client.Do(ctx, migrate...).Err())
+}
+
+// An interrupted resharding leaves the keys on the new node, and the slot with the old one.
+func TestRedisWorksWhileItsSlotIsMigrating(t *testing.T) {
+	t.Parallel()
+	testenv.Full(t)
+	nodes := redisCluster(t, 2)
+	source, target := nodes[0], nodes[1]
+	tr := redisInCluster(t, 0, source)
+	_, seen := listen(t, tr, "order.placed")
+	_, careful := listen(t, redisInCluster(t, 1, source), "order.placed", subscribe.Group("careful")) // Replicas is only for sends
+	send(t, tr, "order.placed", "before")
+	seen.Wait(t, 1)
+	careful.Wait(t, 1)
+
+	beginMigration(t, source, target)
 	send(t, tr, "order.placed", "during")
 	seen.WaitFor(t, []string{"during"})
 	careful.WaitFor(t, []string{"during"})
+}
+
+func TestRedisPublisherWithLeastPrivilegesFollowsMigration(t *testing.T) {
+	t.Parallel()
+	testenv.Full(t)
+	const rules = "~{o}order.* ~{o}gocap:topics +xadd +sadd +eval +cluster|slots +command +asking"
+	nodes := redisCluster(t, 2)
+	for _, node := range nodes {
+		harness.Must(t, node.client.ACLSetUser(t.Context(), "app", strings.Fields("on >"+secret+" "+rules)...).Err())
+	}
+	o := &goredis.UniversalOptions{IsClusterMode: true, Addrs: []string{nodes[0].Addr}, Username: "app", Password: secret}
+	tr := closing(t, redis.New(redis.Config{Prefix: "{o}", Options: o}))
+	send(t, tr, "order.placed", "before")
+	beginMigration(t, nodes[0], nodes[1])
+	send(t, tr, "order.placed", "during")
+	wantRunResults(t, tr.Send(t.Context(), keyRun(10)), 10, false)
 }
 
 func TestRedisClusterFailover(t *testing.T) {
