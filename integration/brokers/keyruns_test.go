@@ -188,6 +188,26 @@ func TestNATSKeyRunIsRepublishedIntoAnotherStream(t *testing.T) {
 	}
 }
 
+// The publisher still takes the stream for one that allows batches.
+func TestNATSKeyRunIsRepublishedAfterAnEdit(t *testing.T) {
+	t.Parallel()
+	const length = 5
+	url := configureNATS(t, "").ClientURL()
+	js, tr := natsClient(t, url), closing(t, nats.New(nats.Config{URL: url}))
+	harness.Must(t, tr.Check(t.Context()))
+	archive, err := js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "archive", Subjects: []string{"archive.>"}})
+	harness.Must(t, err)
+	cfg := natsStream(t, js).Config
+	cfg.AllowAtomicPublish, cfg.RePublish = false, &jetstream.RePublish{Source: "gocap.>", Destination: "archive.>"}
+	_, err = js.UpdateStream(t.Context(), cfg)
+	harness.Must(t, err)
+	wantRunResults(t, tr.Send(t.Context(), keyRun(length)), length, false)
+	testwait.Eventually(t, "the other stream has the key run", func() bool {
+		info, err := archive.Info(t.Context())
+		return err == nil && info.State.Msgs == length
+	})
+}
+
 // The server stores the part of a batch that fits, and confirms none of it.
 func TestNATSKeyRunPassesThroughNearlyFullAccount(t *testing.T) {
 	t.Parallel()
