@@ -233,8 +233,10 @@ func (b *Bus) callback(kind gocap.Kind) func(context.Context, *storage.Record, *
 		ctx = tenant.Header(b.opts.TenantHeader).Context(ctx, m.Headers)
 		// After any other error, the body is passed as it is stored.
 		if errors.Is(b.decrypter().Decrypt(ctx, m), encryption.ErrUnavailable) {
-			engine.PostponeCallback(ctx)
-			return
+			if engine.PostponeCallback(ctx) {
+				return
+			}
+			_ = b.decrypter().Await(ctx, m)
 		}
 		defer func() {
 			if p := recover(); p != nil {

@@ -113,9 +113,12 @@ func (c *callbacks) make(ctx context.Context, r *Row) {
 type postponedKey struct{}
 
 // PostponeCallback is called by a failure callback, with its context, that cannot do its work yet. A
-// later poll repeats it, and other callbacks run meanwhile.
-func PostponeCallback(ctx context.Context) {
-	if postponed, ok := ctx.Value(postponedKey{}).(*bool); ok {
+// later poll repeats it, and other callbacks run meanwhile. It reports false for a message without a
+// row, such as one that the broker has parked, whose callback is never repeated.
+func PostponeCallback(ctx context.Context) bool {
+	postponed, ok := ctx.Value(postponedKey{}).(*bool)
+	if ok {
 		*postponed = true
 	}
+	return ok
 }

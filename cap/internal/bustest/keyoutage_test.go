@@ -11,6 +11,8 @@ import (
 	"github.com/capbus/gocap/codec/encryption"
 	"github.com/capbus/gocap/saga"
 	"github.com/capbus/gocap/subscribe"
+	"github.com/capbus/gocap/transport"
+	"github.com/capbus/gocap/transport/memqueue"
 )
 
 func TestUnreadableSignalDelaysOnlyTheDeadlinesOfItsTenant(t *testing.T) {
@@ -116,6 +118,56 @@ func TestFailureCallbackThatWaitsForItsKeyDelaysNoOther(t *testing.T) {
 			})
 		}
 	}
+}
+
+// parkingQueue supports subscribe.BrokerRetry, and parks a message when it first fails.
+type parkingQueue struct{ *memqueue.Queue }
+
+func (q parkingQueue) Traits() transport.Traits {
+	traits := q.Queue.Traits()
+	traits.BrokerRetry = true
+	return traits
+}
+
+func (q parkingQueue) Receive(ctx context.Context, src transport.Source, deliver func(context.Context, []transport.Delivery)) error {
+	src.Retry = nil
+	return q.Queue.Receive(ctx, src, func(ctx context.Context, batch []transport.Delivery) {
+		for _, d := range batch {
+			deliver(ctx, []transport.Delivery{parkingDelivery{d}})
+		}
+	})
+}
+
+type parkingDelivery struct{ transport.Delivery }
+
+func (parkingDelivery) Attempt() int                                { return 1 }
+func (d parkingDelivery) Fail(context.Context, error) (bool, error) { return true, d.Ack() }
+func (d parkingDelivery) Park(context.Context, error) error         { return d.Ack() }
+
+// A parked message has no row, so no poll could repeat its callback.
+func TestFailureCallbackOfAParkedMessageWaitsForItsKey(t *testing.T) {
+	t.Parallel()
+	inService(t, func(s *service) {
+		var keys vault
+		var j journal
+		bus := s.start(func(o *cap.Options) {
+			keys.in("")(o)
+			o.Transport = parkingQueue{s.queue}
+			o.FailedThresholdCallback = func(ctx context.Context, f cap.FailedInfo) {
+				_ = j.handle(ctx, strings.Trim(string(f.Message.Body), `"`))
+			}
+		}, subscribe.To("paid", func(context.Context, string) error {
+			keys.errs.Store("", errOutage)
+			time.Sleep(2 * time.Second) // the cached key expires
+			return errOutage
+		}, subscribe.BrokerRetry(1, time.Second)))
+		s.must(bus.Publish(s.Context(), cap.NoTx, "paid", secret))
+		pass(time.Minute)
+		s.wantCalls(&j)
+		keys.errs.Clear()
+		pass(time.Minute)
+		s.wantCalls(&j, secret)
+	})
 }
 
 // sealingVault can deny the current key's id to the tenant "down", which can then only decrypt.
