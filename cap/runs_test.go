@@ -103,6 +103,32 @@ func TestKeyRunInMemoryWaitsForARowWhoseSuccessWasNotStored(t *testing.T) {
 	})
 }
 
+// Rows behind a slow key run would expire in memory, and each poll would read them again.
+func TestSlowKeyRunsAreNotReadAhead(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var read, handled atomic.Int64
+		store := faultstore.Wrap(newStore(), faultstore.Hooks{
+			Due: func(ctx context.Context, m faultstore.Member, q storage.Query) ([]*storage.Record, time.Duration, error) {
+				recs, next, err := m.Due(ctx, q)
+				if m.Instance.Box == storage.Inbox {
+					read.Add(int64(len(recs)))
+				}
+				return recs, next, err
+			},
+		})
+		r := running(t, cap.Options{Storage: store, UseStorageLock: true}, subscribe.ToBatch("t", func(_ context.Context, bodies []string) error {
+			pause(300 * time.Millisecond)
+			handled.Add(int64(len(bodies)))
+			return nil
+		}, subscribe.Ordered(), subscribe.Batch(5, time.Millisecond)))
+		publishNumbers(t, r, "t", 300, 1)
+		if elapse(time.Minute); handled.Load() != 300 || read.Load() > 450 {
+			t.Errorf("%d of 300 rows were handled, and %d were read", handled.Load(), read.Load())
+		}
+	})
+}
+
 // luck makes decisions from a seed, for several goroutines.
 type luck struct {
 	mu  sync.Mutex

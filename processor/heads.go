@@ -28,7 +28,7 @@ func (o *Order) pollRequested(ctx context.Context, lease *engine.Lease, queues [
 		if list = o.admitReadAhead(lease, l, list); len(list) == 0 {
 			continue
 		}
-		q := storage.HeadQuery{Group: l.Group, Subscriber: l.Subscriber, Depth: o.pollDepth(l, len(list))}
+		q := storage.HeadQuery{Group: l.Group, Subscriber: l.Subscriber, Depth: o.pollDepth(l, list)}
 		asked := make(map[string]*request, len(list))
 		for _, a := range list {
 			q.Keys, asked[a.key] = append(q.Keys, a.key), a
@@ -200,7 +200,7 @@ func (o *Order) poll(
 
 // beginRun returns the run that a head begins. a is the request for its key, if there is one.
 func beginRun(head *storage.Record, a *request, l *KeyLane) keyRun {
-	run := keyRun{ids: []storage.ID{head.ID}}
+	run := keyRun{ids: []storage.ID{head.ID}, begun: time.Now()}
 	if a != nil {
 		run.alone = a.alone
 	}

@@ -35,10 +35,13 @@ type aheadRow struct {
 	poll *engine.Poll
 }
 
-// pollDepth returns how many rows of each key a poll of so many keys reads.
-func (o *Order) pollDepth(l *KeyLane, keys int) int {
-	length := max(1, l.Run)
+// pollDepth returns how many rows of each key a poll for these requests reads.
+func (o *Order) pollDepth(l *KeyLane, list []*request) int {
+	keys, length := len(list), max(1, l.Run)
 	runs := min(readAheadDepth, min(l.Limit, o.cfg.BatchSize)/keys/length)
+	if length > 1 && !slices.ContainsFunc(list, func(a *request) bool { return !a.slow }) {
+		runs = min(runs, 1) // further key runs would expire before their turn
+	}
 	switch {
 	case runs > 0:
 		return runs * length
@@ -147,7 +150,7 @@ func (o *Order) admitReadAhead(lease *engine.Lease, l *KeyLane, list []*request)
 			rest = append(rest, a)
 			continue
 		}
-		run := keyRun{ids: make([]storage.ID, len(recs))}
+		run := keyRun{ids: make([]storage.ID, len(recs)), begun: time.Now()}
 		for i, rec := range recs {
 			run.ids[i] = rec.ID
 		}

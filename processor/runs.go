@@ -3,6 +3,7 @@ package processor
 import (
 	"context"
 	"slices"
+	"time"
 
 	"github.com/capbus/gocap/internal/engine"
 	"github.com/capbus/gocap/storage"
@@ -10,7 +11,8 @@ import (
 
 // keyRun is the rows of a key that are in flight.
 type keyRun struct {
-	ids []storage.ID
+	ids   []storage.ID
+	begun time.Time
 	// pollAfter means that the key is polled when the last row has left, whatever became of it.
 	pollAfter bool
 	// failed means that a row has left without a stored success, so only a poll can find the head.
