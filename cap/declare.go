@@ -36,6 +36,9 @@ type declaring struct {
 	notBefore time.Time // sends wait until then; see announceSagas
 }
 
+// Unwrap lets the dispatcher find the transport's optional interfaces.
+func (d *declaring) Unwrap() transport.Transport { return d.Transport }
+
 func (d *declaring) declare(ctx context.Context) error {
 	if d.done.Load() {
 		return nil

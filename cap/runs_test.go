@@ -76,6 +76,42 @@ func TestRunIsRecordedOnce(t *testing.T) {
 	}
 }
 
+// confirmingEach is a pipelining queue that has to confirm each message.
+type confirmingEach struct{ pipelining }
+
+func (confirmingEach) KeyRunLimit(*transport.Message) int { return 1 }
+
+func (c confirmingEach) Send(ctx context.Context, msgs []*transport.Message) []error {
+	lengths, longest := map[string]int{}, 0
+	for _, m := range msgs {
+		lengths[m.Headers[transport.HeaderKey]]++
+		longest = max(longest, lengths[m.Headers[transport.HeaderKey]])
+	}
+	pause(time.Duration(longest) * 20 * time.Millisecond)
+	return c.pipelining.Send(ctx, msgs)
+}
+
+func TestKeyRunsThatAreConfirmedOneByOneDelayNoOtherKey(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		busy, quiet := newJournal(), newJournal()
+		r := running(t, cap.Options{KeyRun: 100, Transport: confirmingEach{pipelining{newQueue(), new(atomic.Int64)}}},
+			subscribe.To("t", func(ctx context.Context, body string) error {
+				if body == "quiet" {
+					return quiet.handler(ctx, body)
+				}
+				return busy.handler(ctx, body)
+			}, subscribe.Ordered()))
+		publishNumbers(t, r, "t", 800, 8)
+		elapse(500 * time.Millisecond)
+		mustDo(t, r.Publish(t.Context(), cap.NoTx, "t", "quiet", cap.WithKey("quiet")))
+		elapse(200 * time.Millisecond)
+		quiet.want(t, "quiet")
+		elapse(4 * time.Second)
+		wantNumbers(t, busy, 800, 8)
+	})
+}
+
 // The next key run is in memory by then, and the last row of the current one has succeeded.
 func TestKeyRunInMemoryWaitsForARowWhoseSuccessWasNotStored(t *testing.T) {
 	t.Parallel()

@@ -31,9 +31,9 @@ func (d *Dispatcher) messages(batch []*engine.Row) (parts []part, msgs []*transp
 		}
 		first := len(msgs)
 		msgs, bytes = append(msgs, m), bytes+engine.Size(r.Record)
-		for _, behind := range r.Behind {
+		for _, behind := range d.sendableBehind(r, m) {
 			size := engine.Size(behind.Record)
-			if !d.pipelines || behind.Topic != r.Topic || room <= 0 || size > roomBytes {
+			if behind.Topic != r.Topic || room <= 0 || size > roomBytes {
 				break
 			}
 			if m, err = message(behind.Record); err != nil {
@@ -44,6 +44,17 @@ func (d *Dispatcher) messages(batch []*engine.Row) (parts []part, msgs []*transp
 		parts = append(parts, part{r, len(msgs) - first})
 	}
 	return parts, msgs, bytes
+}
+
+// sendableBehind returns the rows that the transport takes in one Send with the first of a run, whose message is m.
+func (d *Dispatcher) sendableBehind(head *engine.Row, m *transport.Message) []*engine.Row {
+	if !d.pipelines || len(head.Behind) == 0 {
+		return nil
+	}
+	if l, ok := transport.As[transport.KeyRunLimiter](d.cfg.Transport); ok {
+		return head.Behind[:min(len(head.Behind), max(1, l.KeyRunLimit(m))-1)]
+	}
+	return head.Behind
 }
 
 // advance appends the first n rows of a run to sent. If no row is left, it appends the whole run

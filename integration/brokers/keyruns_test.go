@@ -18,6 +18,7 @@ import (
 	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/transport"
+	"github.com/capbus/gocap/transport/cutover"
 	"github.com/capbus/gocap/transport/nats"
 	"github.com/capbus/gocap/transport/redis"
 )
@@ -48,6 +49,11 @@ func wantKeyRun(t *testing.T, stored []*transport.Message, length int) {
 	}
 }
 
+// keyRunLimit asks through a cutover, which must pass the question on.
+func keyRunLimit(tr transport.Transport) int {
+	return cutover.New(cutover.Config{SendTo: tr, AlsoReceive: tr}).KeyRunLimit(keyRun(1)[0])
+}
+
 func TestRedisKeyRun(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
@@ -71,8 +77,14 @@ func TestRedisKeyRun(t *testing.T) {
 			client, tr := redisClient(t, "redis://"+addr), closing(t, redisAs(t, addr, c.rules, redis.Config{}))
 			_ = tr.Send(ctx, keyRun(1)) // it registers the topic, which a full server would refuse
 			harness.Must(t, errors.Join(client.XTrimMaxLen(ctx, "order.placed", 0).Err(), client.Do(ctx, c.prepare...).Err()))
+			if limit := keyRunLimit(tr); limit != 3 {
+				t.Errorf("before the first script, the limit of a key run is %d", limit)
+			}
 			errs := tr.Send(ctx, keyRun(length))
 			wantRunResults(t, errs, c.stored, false)
+			if limit := keyRunLimit(tr); c.stored > 0 && (limit >= length) != strings.Contains(c.rules, "+eval") {
+				t.Errorf("afterwards, the limit of a key run is %d", limit)
+			}
 			if err := errors.Join(errs...); errors.Is(err, transport.ErrUnavailable) {
 				t.Errorf("a refusal counts as an outage: %v", err)
 			}
@@ -127,6 +139,9 @@ func TestNATSKeyRun(t *testing.T) {
 			}
 			msgs[large].Body = make([]byte, 100_000)
 			wantRunResults(t, tr.Send(t.Context(), msgs), c.stored, c.rejected)
+			if limit := keyRunLimit(tr); c.batched && limit < length || c.stream != nil && !c.stream.AllowAtomicPublish && limit != 1 {
+				t.Errorf("the limit of a key run is %d", limit)
+			}
 			stream, err := js.Stream(t.Context(), "gocap")
 			harness.Must(t, err)
 			last, err := stream.GetLastMsgForSubject(t.Context(), "gocap.order.placed")

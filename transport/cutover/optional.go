@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"time"
 
 	"github.com/capbus/gocap/transport"
@@ -19,6 +20,14 @@ func (t *Transport) ForVersion(version string) transport.Transport {
 		}
 	}
 	return New(cfg)
+}
+
+// KeyRunLimit implements transport.KeyRunLimiter for SendTo.
+func (t *Transport) KeyRunLimit(first *transport.Message) int {
+	if l, ok := transport.As[transport.KeyRunLimiter](t.cfg.SendTo); ok {
+		return l.KeyRunLimit(first)
+	}
+	return math.MaxInt
 }
 
 // Verify implements transport.Verifier.

@@ -40,11 +40,19 @@ const (
 
 var errBatchRefused = errors.New("the stream has not stored the whole batch")
 
+// KeyRunLimit implements transport.KeyRunLimiter.
+func (t *Transport) KeyRunLimit(first *transport.Message) int {
+	if t.batchFailed.Active() || !t.allowsBatches(t.subject(first.Topic)) || t.unbatched.containsAny([]*transport.Message{first}) {
+		return 1
+	}
+	return maxBatch
+}
+
 // sendInOrder stores the first messages as an atomic batch, if their stream allows that. It returns
 // no results for a batch that the stream has not confirmed: sending the messages one by one
 // stores those that fit, and finds the one at fault.
 func (t *Transport) sendInOrder(ctx context.Context, msgs []*transport.Message) []error {
-	if t.batchFailed.Active() || !t.allowsBatches(t.subject(msgs[0].Topic)) || t.unbatched.containsAny(msgs) {
+	if t.KeyRunLimit(msgs[0]) == 1 || t.unbatched.containsAny(msgs) {
 		return nil
 	}
 	var batch []*natsgo.Msg

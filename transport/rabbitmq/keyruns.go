@@ -4,10 +4,19 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 
 	"github.com/capbus/gocap/transport"
 )
+
+// KeyRunLimit implements transport.KeyRunLimiter.
+func (t *Transport) KeyRunLimit(first *transport.Message) int {
+	if !t.cfg.UnlimitedQuorumQueues || t.shared.refusedInRun.Load() != nil || !t.cfg.routesByKey(first.Topic) {
+		return 1
+	}
+	return math.MaxInt
+}
 
 // sendInOrder publishes the first messages on one channel, for Config.UnlimitedQuorumQueues.
 //
@@ -19,7 +28,7 @@ import (
 // If the broker closes the channel for a message, it discards the later ones. Those without a
 // confirmation get no result.
 func (t *Transport) sendInOrder(ctx context.Context, c *conn, msgs []*transport.Message) (errs []error) {
-	if t.shared.refusedInRun.Load() != nil || !t.cfg.routesByKey(msgs[0].Topic) {
+	if t.KeyRunLimit(msgs[0]) == 1 {
 		return nil
 	}
 	window := t.encode(c, msgs[:min(len(msgs), t.cfg.Window)])

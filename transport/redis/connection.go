@@ -26,6 +26,7 @@ type connection struct {
 	bulkClients   sync.Map // by the *goredis.Client of each node
 	noEvalSha     atomic.Bool
 	evalDenied    broker.Cooldown
+	evalAllowed   atomic.Bool
 	refusing      atomic.Bool // the server has refused a write whatever its key
 	budget        readBudget
 	replicasReady atomic.Bool               // the last WAIT has succeeded

@@ -4,11 +4,13 @@ import (
 	"context"
 	_ "embed"
 	"errors"
+	"math"
 	"slices"
 
 	goredis "github.com/redis/go-redis/v9"
 
 	"github.com/capbus/gocap/transport"
+	"github.com/capbus/gocap/transport/internal/broker"
 )
 
 // appendLua lacks the flag allow-oom, so a full server refuses it. It is sent whole, because a
@@ -20,10 +22,21 @@ var appendLua string
 // errNotAdded is the result of an entry that the script has certainly not added.
 var errNotAdded = errors.New("the script has not added the entry")
 
+// KeyRunLimit implements transport.KeyRunLimiter. The key run that finds out whether the user may run scripts is short.
+func (t *Transport) KeyRunLimit(first *transport.Message) int {
+	switch {
+	case t.invalid != nil || t.evalDenied.Active() || mayExceedLimit(first):
+		return 1
+	case !t.evalAllowed.Load():
+		return broker.MinKeyRun
+	}
+	return math.MaxInt
+}
+
 // sendInOrder adds the first messages with one script. It returns no result for a message that is
 // invalid or refused, because sending that one by itself gives the reason.
 func (t *Transport) sendInOrder(ctx context.Context, msgs []*transport.Message) []error {
-	if t.invalid != nil || ctx.Err() != nil || t.evalDenied.Active() || mayExceedLimit(msgs[0]) {
+	if ctx.Err() != nil || t.KeyRunLimit(msgs[0]) == 1 {
 		return nil
 	}
 	msgs = msgs[:t.pipelineLength(msgs)]
@@ -47,9 +60,11 @@ func (t *Transport) queueScript(ctx context.Context, pipe goredis.Pipeliner, ent
 	return func(i int) (bool, error) {
 		added, answered := script.Val().(int64)
 		if int64(i) < added {
+			t.evalAllowed.Store(true)
 			return true, nil
 		}
 		if commandDenied(script.Err()) {
+			t.evalAllowed.Store(false)
 			t.evalDenied.Start(maintenanceIntervals * t.cfg.RefreshInterval)
 		}
 		if _, refused := refusalOf(script.Err()); answered || refused {

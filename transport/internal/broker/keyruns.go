@@ -9,8 +9,8 @@ import (
 	"github.com/capbus/gocap/transport"
 )
 
-// minKeyRun is the length from which sending a key run at once saves more than it costs.
-const minKeyRun = 3
+// MinKeyRun is the length from which sending a key run at once saves more than it costs.
+const MinKeyRun = 3
 
 var errBehind = errors.New("an earlier message of its key was not confirmed")
 
@@ -28,8 +28,8 @@ func SendKeyRuns(msgs []*transport.Message, inOrder, anyOrder SendFunc) []error 
 		return anyOrder(msgs)
 	}
 	errs, sent := make([]error, len(msgs)), 0
-	atOnce := longest >= minKeyRun && !slices.ContainsFunc(msgs, func(m *transport.Message) bool { return m.Topic != msgs[0].Topic })
-	for atOnce && len(msgs)-sent >= minKeyRun {
+	atOnce := longest >= MinKeyRun && !slices.ContainsFunc(msgs, func(m *transport.Message) bool { return m.Topic != msgs[0].Topic })
+	for atOnce && len(msgs)-sent >= MinKeyRun {
 		results := inOrder(msgs[sent:])
 		sent += copy(errs[sent:], results)
 		atOnce = len(results) > 0 && errors.Join(results...) == nil
