@@ -23,6 +23,8 @@ func (w *world) mayRepeat(first, again *entry) bool {
 		return true
 	case s.brokerRetry && (w.sentAgain(first.delivery) || w.disturbed(between, brokerOutage)):
 		return true // Without an inbox, duplicates are not detected.
+	case s.brokerRetry && s.kind == replyHandler && p.callFailed(between, commitReply):
+		return true // The instance cannot know that the reply is stored, so the broker delivers the request again.
 	case slices.ContainsFunc(first.commits, func(at time.Duration) bool { return between.start < at && at < between.end }):
 		return false
 	case p.interrupted(between), w.txFailed(first, between):
