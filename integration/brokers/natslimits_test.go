@@ -346,6 +346,32 @@ func TestNATSConcurrentSendsLeaveRoom(t *testing.T) {
 	harness.Must(t, tr.Send(t.Context(), []*transport.Message{newMessage("order.placed", strings.Repeat("x", 1000))})[0])
 }
 
+// Each send alone stays below the reserve, and the stream's size does not show those in flight.
+func TestNATSSendsInFlightCountAgainstTheReserve(t *testing.T) {
+	t.Parallel()
+	for _, interval := range []time.Duration{10 * time.Millisecond, time.Hour} {
+		cfg, js := natsConfig(t)
+		cfg.MaxBytes, cfg.RefreshInterval = 100_000, interval
+		tr := closing(t, nats.New(cfg))
+		declare(t, tr, "g", "order.placed")
+		stream, err := js.Stream(t.Context(), "gocap")
+		harness.Must(t, err)
+		var sending sync.WaitGroup
+		for range 32 {
+			msgs := make([]*transport.Message, 100)
+			for i := range msgs {
+				msgs[i] = newMessage("user.created", strings.Repeat("x", 200))
+			}
+			sending.Go(func() { tr.Send(t.Context(), msgs) })
+		}
+		sending.Wait()
+		info, err := stream.Info(t.Context())
+		if harness.Must(t, err); info.State.Bytes > 70_000 {
+			t.Errorf("with a RefreshInterval of %s, unread messages take %d of 100,000 bytes", interval, info.State.Bytes)
+		}
+	}
+}
+
 func TestNATSForbiddenTrimmingKeepsTheReceiver(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)

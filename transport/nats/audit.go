@@ -53,7 +53,7 @@ func (t *Transport) inspect(ctx context.Context) (risks []string, _ error) {
 	risk(cfg.MaxBytes > 0 && float64(stream.CachedInfo().State.Bytes) > 0.9*float64(cfg.MaxBytes),
 		"is nearly full; messages of stopped groups, and of subjects that no group reads, stay until an operator purges them")
 	if t.reserve.heldSubject() != "" { // it may have a reader by now
-		t.refreshReserve(ctx, js, nil)
+		t.refreshReserve(ctx, js, nil)()
 	}
 	held := t.reserve.heldSubject()
 	risk(held != "", heldBack(held))

@@ -22,6 +22,7 @@ type reserve struct {
 	subjects []string      // of the stream; nil while its consumers are unknown
 	filters  []string      // of its consumers
 	room     int64         // bytes below the reserve
+	sending  int64         // bytes of the sends in flight, which the stream's size may not include yet
 	reached  bool          // room was too small at the last reading
 	held     string        // the subject of a message that was refused
 }
@@ -32,19 +33,26 @@ func isLimited(cfg jetstream.StreamConfig) bool {
 }
 
 // refreshReserve reads the size of a limited stream once in a RefreshInterval, and its consumers if
-// the messages reach the reserve. If that fails, nothing is held back.
-func (t *Transport) refreshReserve(ctx context.Context, js jetstream.JetStream, msgs []*transport.Message) {
+// the messages reach the reserve. If that fails, nothing is held back. The messages count as in flight
+// until the caller calls sent.
+func (t *Transport) refreshReserve(ctx context.Context, js jetstream.JetStream, msgs []*transport.Message) (sent func()) {
 	if !t.limited.Load() {
-		return
+		return func() {}
 	}
 	var size int64
 	for _, m := range msgs {
 		size += int64(len(m.Body) + broker.HeaderBytes(m.Headers, 0))
 	}
 	r := &t.reserve
-	if !r.beginReading(ctx, size, t.cfg.RefreshInterval) {
-		return
+	if others, due := r.beginSend(ctx, size, t.cfg.RefreshInterval); due {
+		t.readReserve(ctx, js, size, others)
 	}
+	return func() { r.endSend(size) }
+}
+
+// readReserve is the reading for a send of the given size, beside others with that many bytes.
+func (t *Transport) readReserve(ctx context.Context, js jetstream.JetStream, size, others int64) {
+	r := &t.reserve
 	defer r.endReading()
 	ctx, cancel := context.WithTimeout(ctx, broker.StopTimeout)
 	defer cancel()
@@ -53,24 +61,25 @@ func (t *Transport) refreshReserve(ctx context.Context, js jetstream.JetStream, 
 		return
 	}
 	info := stream.CachedInfo()
-	room := info.Config.MaxBytes/2 - int64(info.State.Bytes) //nolint:gosec // a size
+	room := info.Config.MaxBytes/2 - int64(info.State.Bytes) - others //nolint:gosec // a size
+	reached := room < size+others
 	var subjects, filters []string
-	if room < size {
+	if reached {
 		if filters, err = t.durableFilters(ctx, js); err == nil {
 			subjects = info.Config.Subjects
 		}
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.subjects, r.filters, r.room, r.reached = subjects, filters, room, room < size
+	r.subjects, r.filters, r.room, r.reached = subjects, filters, room, reached
 	if !r.refuses(r.held) {
 		r.held = ""
 	}
 }
 
-// beginReading reports whether the caller must read the stream. It first waits for another reading,
-// without whose result the caller's messages could fill the stream.
-func (r *reserve) beginReading(ctx context.Context, size int64, interval time.Duration) bool {
+// beginSend returns the bytes of the other sends in flight, and whether the caller must read the stream. It
+// first waits for another reading, without whose result the caller's messages could fill the stream.
+func (r *reserve) beginSend(ctx context.Context, size int64, interval time.Duration) (others int64, due bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for r.reading != nil && ctx.Err() == nil {
@@ -82,11 +91,18 @@ func (r *reserve) beginReading(ctx context.Context, size int64, interval time.Du
 		}
 		r.mu.Lock()
 	}
-	due := ctx.Err() == nil && (time.Since(r.read) >= interval || !r.reached && r.room < size)
+	others, r.sending = r.sending, r.sending+size
+	due = ctx.Err() == nil && (time.Since(r.read) >= interval || !r.reached && r.room < r.sending)
 	if due {
 		r.reading, r.reached = make(chan struct{}), true
 	}
-	return due
+	return others, due
+}
+
+func (r *reserve) endSend(size int64) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.sending -= size
 }
 
 func (r *reserve) endReading() {

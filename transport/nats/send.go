@@ -23,7 +23,8 @@ func (t *Transport) Send(ctx context.Context, msgs []*transport.Message) []error
 	if err != nil {
 		return broker.AllUnavailable(len(msgs), err)
 	}
-	t.refreshReserve(ctx, js, msgs)
+	sent := t.refreshReserve(ctx, js, msgs)
+	defer sent()
 	return broker.SendKeyRuns(msgs,
 		func(msgs []*transport.Message) []error { return t.sendInOrder(ctx, msgs) },
 		func(msgs []*transport.Message) []error { return t.sendInAnyOrder(ctx, js, msgs) })
