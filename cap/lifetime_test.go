@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/internal/faultstore"
+	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/subscribe"
 )
 
@@ -59,6 +61,32 @@ func TestAnExpiredMessageIsSkippedAndBlocksNothing(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A message that has waited for a worker is checked for an operator's changes, which can take seconds.
+func TestAMessageThatExpiresDuringASlowCheckIsSkipped(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		j, r := newJournal(), newRig(t, cap.Options{})
+		store := faultstore.Wrap(r.store, faultstore.Hooks{List: func(ctx context.Context, f storage.Filter, p storage.Page) (storage.Listing, error) {
+			if len(f.IDs) > 0 {
+				pause(time.Second)
+			}
+			return r.store.List(ctx, f, p)
+		}})
+		r = r.withOneWorker(t, cap.Options{Storage: store, UseStorageLock: true}, subscribe.To("t", func(ctx context.Context, body string) error {
+			pause(time.Second)
+			return j.handler(ctx, body)
+		}))
+		mustDo(t, r.Publish(t.Context(), cap.NoTx, "t", "first"))
+		elapse(100 * time.Millisecond)
+		mustDo(t, r.Publish(t.Context(), cap.NoTx, "t", "late", cap.WithLifetime(1500*time.Millisecond)))
+		elapse(10 * time.Second)
+		j.want(t, "first")
+		if states := r.inboxStates("t", "t"); states[expiredState] != 1 {
+			t.Errorf("the rows are %v", states)
+		}
+	})
 }
 
 func TestALifetimeCountsFromTheDueTimeAndIsNotForwarded(t *testing.T) {

@@ -144,6 +144,9 @@ func (j *job) start(next, work context.Context, tasks []*task) *attempt {
 		refused = executor.Begin(j.permit.ctx, refused...) //nolint:contextcheck // it derives from work
 	}
 	if len(refused) == 0 {
+		if j.skipExpired(work, tasks) { // Begin may have waited for the database
+			return nil
+		}
 		if run := rt.subscription.BeginRun(tasks[0].Row); run != nil {
 			return j.newAttempt(next, j.permit.ctx, tasks, run, false)
 		}
