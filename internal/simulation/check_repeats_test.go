@@ -34,9 +34,10 @@ func (w *world) mayRepeat(first, again *entry) bool {
 		// is also rolled back if middleware first asks for the transaction after the handler has used it.
 		return !first.call.completed || s.usesTx && (first.call.namedFailures || w.has(s, opensTxLate) && s.size > 1)
 	case s.sharesTx() && !w.runsAlone(first.delivery):
-		// If one message of a shared transaction fails, the others run again.
+		// If one message of a shared transaction fails, the others run again. So does a message for
+		// which middleware first asks for that transaction after the handler.
 		return slices.ContainsFunc(w.visits[s], func(v *visit) bool {
-			return v.process == p && v.failed && between.contains(v.end) && !slices.Contains(first.visits, v)
+			return v.process == p && v.failed && between.contains(v.end) && (!slices.Contains(first.visits, v) || w.has(s, opensTxLate))
 		})
 	}
 	return false
