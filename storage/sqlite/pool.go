@@ -62,12 +62,23 @@ func (p *pool) Urgent(ctx context.Context) context.Context {
 // GetDBConn implements gorm.GetDBConnector: db.DB() is the writing pool.
 func (p *pool) GetDBConn() (*sql.DB, error) { return p.write, nil }
 
-// Close closes all pools, once.
+// closeWait bounds the wait for connections that are in use, because a transaction may never end.
+const closeWait = time.Second
+
+// Close closes all pools, once. It waits for the connections that other goroutines still have to give
+// back, as after BeginTx, because the caller may move or delete the file next.
 func (p *pool) Close() error {
 	p.closing.Do(func() {
 		p.closeErr = errors.Join(p.poll.Close(), p.read.Close(), p.write.Close())
+		for deadline := time.Now().Add(closeWait); p.hasConnections() && time.Now().Before(deadline); {
+			time.Sleep(time.Millisecond)
+		}
 	})
 	return p.closeErr
+}
+
+func (p *pool) hasConnections() bool {
+	return p.write.Stats().OpenConnections+p.read.Stats().OpenConnections+p.poll.Stats().OpenConnections > 0
 }
 
 // BeginTx implements gorm.TxBeginner. The waiting is bounded; the transaction's

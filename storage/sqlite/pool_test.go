@@ -258,6 +258,20 @@ func TestGormMigratorWorks(t *testing.T) {
 }
 
 // TestCloseLeavesWhatNewWasGiven, and closes what Open opened.
+// SQLite removes its write-ahead log when the last connection has closed.
+func TestCloseWaitsForTheConnectionOfTheLastTransaction(t *testing.T) {
+	t.Parallel()
+	path := filepath.Join(t.TempDir(), "cap.db")
+	for range 30 {
+		s := open(t, path)
+		must(t, s.DB().Transaction(func(tx *gorm.DB) error { return tx.Exec("CREATE TABLE IF NOT EXISTS t (n int)").Error }))
+		must(t, s.Close())
+		if _, err := os.Stat(path + "-wal"); !errors.Is(err, os.ErrNotExist) {
+			t.Fatalf("after Close, the write-ahead log is not gone: %v", err)
+		}
+	}
+}
+
 func TestCloseLeavesWhatNewWasGiven(t *testing.T) {
 	t.Parallel()
 	s := newStore(t)
