@@ -69,12 +69,20 @@ func (d *direct) guard(work context.Context, r *engine.Row) (survived func(), ok
 		d.warn(work, r, crashesNotCounted, err)
 	}
 	// A handler that ignores a stop or a lost receiver may not return before the process exits.
-	forget := sync.OnceFunc(func() { log.forget(d.s.last, name) })
+	var begun atomic.Bool
+	forgotten := make(chan struct{})
+	forget := func() { // sync.OnceFunc would hold a lock across the database call
+		if !begun.Swap(true) {
+			defer close(forgotten)
+			log.forget(d.s.last, name)
+		}
+	}
 	stopWork, stopLife := context.AfterFunc(work, forget), context.AfterFunc(d.s.life, forget)
 	return func() {
 		stopWork()
 		stopLife()
 		forget()
+		<-forgotten
 		leave()
 	}, true
 }
