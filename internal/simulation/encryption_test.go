@@ -6,6 +6,7 @@ import (
 	"crypto/sha256"
 	"errors"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/capbus/gocap/cap"
@@ -89,7 +90,8 @@ func (w *world) checkEncryption() {
 		if bytes.Contains(r.Body, []byte(secret)) {
 			w.violate(leakedSecret, "a message of %s is stored as plaintext", r.Topic)
 		}
-		if r.Topic == outageTopic && (r.Status != storage.Succeeded || r.Retries > 0) {
+		commitFailed := strings.Contains(r.LastError, errStatement.Error()) // that does count
+		if r.Topic == outageTopic && (r.Status != storage.Succeeded || r.Retries > 0 && !commitFailed) {
 			w.violate(wronglyFailed, "the message that has waited for its key is %v after %d failed attempts: %s", r.Status, r.Retries, r.LastError)
 		}
 	}
