@@ -150,5 +150,11 @@ func keyLane(l consumer.KeyRoom) processor.KeyLane {
 func (e *engines) pollKeys(
 	ctx context.Context, lease *engine.Lease, l consumer.KeyRoom, keys []string, admit func(*engine.Lease, []*storage.Record),
 ) (map[string]bool, error) {
-	return e.handleOrder.PollKeys(ctx, lease, keyLane(l), keys, admit)
+	order := e.handleOrder
+	for _, a := range e.others {
+		if a.box == storage.Inbox && a.renewer.Version() == lease.Version() {
+			order = a.order
+		}
+	}
+	return order.PollKeys(ctx, lease, keyLane(l), keys, admit)
 }

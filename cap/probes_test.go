@@ -142,3 +142,34 @@ func TestALastingRateOfFailuresIsReported(t *testing.T) {
 		}
 	})
 }
+
+func TestProbesSampleTheBacklogOfAnAdditionalVersion(t *testing.T) {
+	t.Parallel()
+	for name, locked := range map[string]bool{"default": false, "UseStorageLock": true} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			withAndWithoutOrder(t, func(t *testing.T, opts []subscribe.Option) {
+				t.Helper()
+				good := newJournal()
+				sub := subscribe.To("import", func(_ context.Context, n int) error {
+					if pause(10 * time.Millisecond); n >= 100 && n < 300 {
+						return errors.New("invalid address")
+					}
+					good.add(fmt.Sprint(n))
+					return nil
+				}, append(opts, subscribe.CircuitBreaker(subscribe.BreakerConfig{}))...)
+				old := running(t, cap.Options{Version: "v1"}, sub)
+				mustDo(t, old.Pause("test"))
+				for n := range 600 {
+					mustDo(t, old.Publish(t.Context(), cap.NoTx, "import", n, cap.WithKey(fmt.Sprintf("%03d", n))))
+				}
+				elapse(time.Second)
+				mustDo(t, old.Stop(t.Context()))
+				old.again(t, cap.Options{Version: "v2", AlsoVersions: []string{"v0", "v1"}, Concurrency: 2, UseStorageLock: locked}, sub).start(t)
+				if elapse(3 * time.Minute); len(good.all()) != 400 {
+					t.Errorf("%d of 400 good messages are handled after three minutes", len(good.all()))
+				}
+			})
+		})
+	}
+}

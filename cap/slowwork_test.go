@@ -3,6 +3,8 @@ package cap_test
 import (
 	"context"
 	"errors"
+	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -257,4 +259,41 @@ func TestAShortageIsReportedWhileItLasts(t *testing.T) {
 			})
 		})
 	}
+}
+
+// With a distant database, the workers are idle between polls, but more of them would still raise the rate.
+func TestAShortageOfWorkersIsReportedWithSlowPolls(t *testing.T) {
+	t.Parallel()
+	withAndWithoutOrder(t, func(t *testing.T, opts []subscribe.Option) {
+		t.Helper()
+		store := faultstore.Wrap(newStore(), faultstore.Hooks{Before: func(_ context.Context, c faultstore.Call) error {
+			if slices.Contains([]string{"TakeOver", "Due", "Heads", "Claim"}, c.Method) {
+				pause(400 * time.Millisecond)
+			}
+			return nil
+		}})
+		// run publishes 20 messages a second for two minutes, and returns the suggestion.
+		run := func(topic string, workers int) (suggested int) {
+			r := running(t, cap.Options{Storage: store}, subscribe.To(topic, takes(t, 100*time.Millisecond), append(opts, subscribe.Concurrency(workers))...))
+			for second := range 120 {
+				r.publishEach(t, topic, names(fmt.Sprint(second, "-"), 20))
+				elapse(time.Second)
+			}
+			for _, note := range r.description(t).Notes {
+				if _, advice, ok := strings.Cut(note, "subscribe.Concurrency("); ok {
+					_, err := fmt.Sscanf(advice, "%d", &suggested)
+					mustDo(t, err)
+				}
+			}
+			mustDo(t, r.Stop(t.Context()))
+			return suggested
+		}
+		suggested := run("few", 2)
+		if suggested <= 2 {
+			t.Fatalf("with two workers, the suggestion is %d", suggested)
+		}
+		if again := run("enough", suggested); again != 0 {
+			t.Errorf("with the %d suggested workers, %d are suggested", suggested, again)
+		}
+	})
 }

@@ -38,18 +38,26 @@ func (rt *route) BreakerOpened(ctx context.Context, lease *engine.Lease, err err
 		signal(rt.group.holding)
 		return
 	}
-	rt.releaseWaiting(lease, nil)
+	rt.releaseWaiting(ctx, lease, nil)
 }
 
-// releaseWaiting returns the waiting rows to the table, still owned, except those in keep. Behind an open
-// breaker, they would fill the group's window and be the only probes.
-func (rt *route) releaseWaiting(lease *engine.Lease, keep map[storage.ID]bool) {
+// releaseWaiting returns the waiting rows of a lease to the table, except those in keep. Behind an open
+// breaker, they would fill the group's window and be the only probes. Without sharing, they stay owned.
+func (rt *route) releaseWaiting(ctx context.Context, lease *engine.Lease, keep map[storage.ID]bool) {
+	var released []*engine.Row
+	var ids []storage.ID
 	for _, r := range rt.pool.queue.Trim(rt, lease, math.MaxInt) {
 		if keep[r.ID] {
 			rt.enqueue(r)
 		} else {
-			rt.group.c.executor.Release(r)
+			released, ids = append(released, r), append(ids, r.ID)
 		}
+	}
+	if len(ids) > 0 && rt.group.c.shares(lease) {
+		rt.group.share(ctx, lease, ids)
+	}
+	for _, r := range released {
+		rt.group.c.executor.Release(r)
 	}
 }
 

@@ -230,7 +230,7 @@ func (c *Consumer) Run(take, receive, work, last context.Context) {
 	}
 	for _, rt := range c.queues {
 		if rt.Retry == nil && c.sharing != nil {
-			loops.Go(func() { (&turnPoller{rt: rt}).run(take) })
+			loops.Go(func() { (&turnPoller{rt: rt, samplers: c.newSamplers()}).run(take) })
 		}
 		for _, l := range rt.limiters {
 			loops.Go(func() { l.Run(last, c.handlersDone) })

@@ -3,6 +3,7 @@ package consumer
 import (
 	"cmp"
 	"context"
+	"errors"
 	"math"
 	"slices"
 	"time"
@@ -11,17 +12,26 @@ import (
 	"github.com/capbus/gocap/storage"
 )
 
-// sampler is the position of the search for probes. The ordinary polls supply the oldest rows, which
-// may all be bad. The sampler takes one row from each page of the backlog, starting at its end.
+// sampler is the position of the search for probes among the rows of one version. The ordinary polls supply
+// the oldest rows, which may all be bad. The sampler takes one row from each page of the backlog, starting at its end.
 type sampler struct {
-	opened   time.Time // of the breaker
-	after    int64
-	fetched  map[storage.ID]bool // by the last sample
-	received int64               // route.received when a new message last had its turn
-	last     sample
-	resumes  bool      // the next sample is the first of this opening
-	offset   float64   // of the last sample that was spread over its page, from 0 to 1
-	retry    time.Time // no query is made before then
+	renewer *engine.Renewer
+	opened  time.Time // of the breaker
+	after   int64
+	fetched map[storage.ID]bool // by the last sample
+	last    sample
+	resumes bool      // the next sample is the first of this opening
+	offset  float64   // of the last sample that was spread over its page, from 0 to 1
+	retry   time.Time // no query is made before then
+}
+
+// newSamplers returns a sampler for each version that the bus serves.
+func (c *Consumer) newSamplers() []*sampler {
+	samplers := []*sampler{{renewer: c.cfg.Renewer}}
+	for _, renewer := range c.cfg.OtherVersions {
+		samplers = append(samplers, &sampler{renewer: renewer})
+	}
+	return samplers
 }
 
 // sample is the place of a row in the backlog.
@@ -41,50 +51,81 @@ func (s *sampler) choose(rows []*storage.Row) *storage.Row {
 	return slices.MinFunc(rows, func(a, b *storage.Row) int { return cmp.Compare(distance(a), distance(b)) })
 }
 
+// releaseBacklog returns the rows to the table that would be the only probes behind an open breaker. With
+// sharing, shareSurplus does that for the bus's own version.
+func (p *turnPoller) releaseBacklog(take context.Context, shares bool) {
+	own, others := p.rt.snapshot(shares).ProbeSurplus()
+	for i, s := range p.samplers {
+		if lease := s.renewer.Current(); lease != nil && (i == 0 && own || i > 0 && others) {
+			p.rt.releaseWaiting(take, lease, s.fetched)
+		}
+	}
+}
+
 // maySample reports whether the breaker is open, and no message has arrived since the last probe was fetched. A
 // new message is the better probe, so a sample that still waits makes way for it.
 func (p *turnPoller) maySample(take context.Context) bool {
-	rt, s := p.rt, &p.sampler
+	rt := p.rt
 	if !rt.breaker.IsOpen() {
 		return false
 	}
 	received := rt.received.Load()
-	if received == s.received || rt.arrivals.count() == 0 {
+	if received == p.received || rt.arrivals.count() == 0 {
 		return true
 	}
-	for id := range s.fetched {
-		for _, r := range rt.pool.queue.Remove(rt, id) {
-			rt.group.share(take, r.Lease, []storage.ID{r.ID})
-			rt.group.c.executor.Release(r)
+	for _, s := range p.samplers {
+		for id := range s.fetched {
+			for _, r := range rt.pool.queue.Remove(rt, id) {
+				rt.group.share(take, r.Lease, []storage.ID{r.ID})
+				rt.group.c.executor.Release(r)
+			}
 		}
+		s.fetched = nil
 	}
-	if s.fetched = nil; rt.freeTurns() > 0 {
-		s.received = received
+	if rt.freeTurns() > 0 {
+		p.received = received
 	}
 	return false
 }
 
-// pollSample fetches a row that has had no attempt, if the breaker is open and the second poll has no
-// row. For a row with a key, it fetches the head of that key.
-func (p *turnPoller) pollSample(ctx context.Context, lease *engine.Lease) (more bool, err error) {
-	rt, c, s := p.rt, p.rt.group.c, &p.sampler
+// pollSamples fetches a sample. The versions take turns in having the first choice.
+func (p *turnPoller) pollSamples(ctx context.Context, _ *engine.Lease) (more bool, err error) {
+	first := p.nextSampler
+	for i := range p.samplers {
+		at := (first + i) % len(p.samplers)
+		lease := p.samplers[at].renewer.Current()
+		if lease == nil || p.rt.freeTurns() == 0 {
+			continue
+		}
+		if failed := p.pollSample(ctx, lease, p.samplers[at]); !lease.Over() {
+			err = errors.Join(err, failed)
+		}
+		p.nextSampler = at + 1
+	}
+	return false, err
+}
+
+// pollSample fetches a row that has had no attempt, if the breaker is open. For a row with a key, it
+// fetches the head of that key.
+func (p *turnPoller) pollSample(ctx context.Context, lease *engine.Lease, s *sampler) error {
+	rt, c := p.rt, p.rt.group.c
 	opened := rt.breaker.OpenSince()
 	if !opened.Equal(s.opened) {
-		*s = sampler{opened: opened, after: s.last.page, received: s.received, last: s.last, resumes: true, offset: s.offset}
+		*s = sampler{renewer: s.renewer, opened: opened, after: s.last.page, last: s.last, resumes: true, offset: s.offset}
 	}
-	if opened.IsZero() || c.store.operator == nil || rt.freeTurns() == 0 || time.Now().Before(s.retry) {
-		return false, nil
+	if opened.IsZero() || c.store.operator == nil || time.Now().Before(s.retry) {
+		return nil
 	}
-	if rt.pool.queue.Load(rt).Rows > 1 { // the sample would be released with the surplus
-		return false, nil
+	if now := rt.snapshot(true); now.Rows-now.OtherVersions > 1 { // the sample would be released with the surplus
+		return nil
 	}
 	poll := c.executor.InFlight.Begin()
 	defer poll.End()
-	waiting := storage.Filter{Box: storage.Inbox, Version: c.cfg.Version, Group: rt.Group, Subscriber: rt.Name, States: []storage.State{storage.StateScheduled}}
+	waiting := storage.Filter{Box: storage.Inbox, Version: lease.Version(), Group: rt.Group, Subscriber: rt.Name, States: []storage.State{storage.StateScheduled}}
 	from := s.after
 	page, err := c.store.operator.List(ctx, waiting, storage.Page{After: from, Limit: storage.MaxPage, Unfinished: true})
 	if s.after, s.retry = page.Next, time.Now().Add(rt.Breaker.Interval); err != nil {
-		return false, err
+		return err
 	}
 	rows := slices.DeleteFunc(page.Rows, func(r *storage.Row) bool {
 		return r.DueIn > 0 || r.OwnerLiving && (c.shares(lease) || r.Owner != lease.Number())
@@ -95,12 +136,12 @@ func (p *turnPoller) pollSample(ctx context.Context, lease *engine.Lease) (more 
 		} else if s.after == 0 {
 			s.retry = time.Now().Add(rt.Breaker.MaxInterval)
 		}
-		return false, nil
+		return nil
 	}
 	row := s.choose(rows)
 	s.last = sample{from, row.Position.Seq}
 	s.fetched, _, err = p.fetch(ctx, lease, []storage.TenantRow{{ID: row.ID, Key: row.Key, Owner: row.Owner}}, func(rec *storage.Record) bool {
 		return rec.Position.DueAt.Equal(row.Position.DueAt) && poll.Take(rec.ID) // after an attempt, it may not be due
 	})
-	return false, err
+	return err
 }

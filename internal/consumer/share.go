@@ -30,7 +30,7 @@ type Sharing struct {
 	MaxOrderedBacklog int
 	// Poll requests a poll for a subscription's unowned rows. It must not block.
 	Poll func(group, subscriber string)
-	// PollKeys is processor.Order.PollKeys.
+	// PollKeys is processor.Order.PollKeys of the lease's version.
 	PollKeys func(ctx context.Context, lease *engine.Lease, l KeyRoom, keys []string, admit func(*engine.Lease, []*storage.Record)) (map[string]bool, error)
 	// TakenOver is called with rows that were taken over; may be nil.
 	TakenOver func(ctx context.Context, recs []*storage.Record)

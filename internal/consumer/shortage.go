@@ -28,31 +28,45 @@ type shortage struct {
 	since              time.Time
 	cpu, worked        time.Duration
 	received, finished int64
+	reviews, saturated int // the reviews since then, and those that found more work than the polls could take
 }
 
-// reviewWorkers suggests a Concurrency if the subscription has a backlog, and its workers have been
-// busy for a window while its handlers mostly waited.
+// reviewWorkers suggests a Concurrency if the subscription has a backlog, and its workers have limited its
+// rate for a window while its handlers mostly waited. With a distant database, they do so even though they
+// are idle between polls, because their number decides the size of a poll.
 func (rt *route) reviewWorkers(ctx context.Context, lacksConnections bool) {
+	c := rt.group.c
+	if rt.shortage.reviews++; (rt.behind.Load() || rt.busyWithKeys()) && rt.snapshot(c.shares(c.cfg.Renewer.Current())).WorkersLimitPolls() {
+		rt.shortage.saturated++
+	}
 	from := rt.shortage
 	elapsed, finished := time.Since(from.since), rt.finished.Load()-from.finished
 	mean, _ := rt.duration.get()
 	if elapsed < max(shortageWindow, windowAttempts*mean) {
 		return
 	}
-	now := shortage{time.Now(), cputime.Used(), time.Duration(rt.pool.worked.Load()), rt.received.Load(), from.finished + finished}
+	now := shortage{
+		since: time.Now(), cpu: cputime.Used(), worked: time.Duration(rt.pool.worked.Load()),
+		received: rt.received.Load(), finished: from.finished + finished,
+	}
 	if rt.shortage = now; from.since.IsZero() || finished == 0 || lacksConnections || rt.Limited() || rt.breaker.IsOpen() || rt.Paused() {
 		return
 	}
-	busy := now.worked-from.worked >= elapsed*time.Duration(rt.workers())*3/4
+	usage := float64(now.worked-from.worked) / float64(elapsed*time.Duration(rt.workers()))
+	busy, saturated := usage >= 0.75, usage > 0 && 4*from.saturated >= 3*from.reviews
 	computing := now.cpu-from.cpu > elapsed*time.Duration(runtime.GOMAXPROCS(0))/2
-	if !busy || computing || mean < minWaitingHandler {
+	if !busy && !saturated || computing || mean < minWaitingHandler {
 		return
 	}
 	backlog := rt.countBacklog(ctx)
 	rate := float64(max(now.received-from.received, finished))/elapsed.Seconds() + float64(backlog)/max(drainWithin, mean).Seconds()
-	needed := min(int(math.Ceil(rate*mean.Seconds()/float64(rt.batchSize()))), maxSuggested)
+	workers := rate * mean.Seconds() / float64(rt.batchSize())
+	if !busy {
+		workers /= usage
+	}
+	needed := min(int(math.Ceil(workers)), maxSuggested)
 	if lasting := int64(backlog) > finished/3; lasting && needed > rt.workers() {
-		rt.group.c.warn(ctx, "a subscription has a backlog while the CPUs are idle", rt.LogKey(), fmt.Sprintf(
+		c.warn(ctx, "a subscription has a backlog while the CPUs are idle", rt.LogKey(), fmt.Sprintf(
 			"the handler of subscription %s of group %s takes %s, and has %d workers; subscribe.Concurrency(%d) would keep up, if what it waits for can take the load",
 			rt.Name, rt.Group, mean.Round(time.Millisecond), rt.workers(), needed))
 	}

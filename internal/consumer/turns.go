@@ -75,8 +75,11 @@ func (t *turns) byTenant() map[string]int {
 type turnPoller struct {
 	rt      *route
 	tenants tenantCursor
-	sampler sampler
 	rounds  int
+
+	samplers    []*sampler // the bus's own version is first
+	nextSampler int
+	received    int64 // route.received when a new message last had its turn before a sample
 }
 
 // run polls until take ends. While all workers are busy, it uses at most a tenth of the time.
@@ -131,13 +134,15 @@ func (p *turnPoller) poll(ctx context.Context, lease *engine.Lease) (more bool, 
 		return false, nil
 	}
 	var sources []func(context.Context, *engine.Lease) (bool, error)
-	if p.rt.group.c.shares(lease) {
+	shares := p.rt.group.c.shares(lease)
+	if shares {
 		sources = append(sources, p.pollArrivals, p.pollTenants)
-	} else if s := p.rt.snapshot(false); s.Probing && s.Waiting() { // a poll or an insert has ended after the opening
-		p.rt.releaseWaiting(lease, p.sampler.fetched)
+	}
+	if p.rt.breaker.IsOpen() {
+		p.releaseBacklog(ctx, shares)
 	}
 	if p.maySample(ctx) {
-		sources = append(sources, p.pollSample)
+		sources = append(sources, p.pollSamples)
 	}
 	ctx, cancel := context.WithTimeout(ctx, acceptTimeout)
 	defer cancel()

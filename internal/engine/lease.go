@@ -36,6 +36,9 @@ type Lease struct {
 	deadline    atomic.Pointer[time.Time] // when expiry is due
 }
 
+// Version returns the version of the rows that the lease can own.
+func (lease *Lease) Version() string { return lease.renewer.Version() }
+
 // Context ends, with cause ErrLeaseLost, when the lease does.
 func (lease *Lease) Context() context.Context { return lease.ctx }
 

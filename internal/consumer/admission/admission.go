@@ -15,6 +15,8 @@ const (
 	StallAfter = 100 * time.Millisecond
 	// reservedWindows limits Snapshot.Reserved, as a multiple of the group's window.
 	reservedWindows = 8
+	// otherProbes is how many rows of additional versions the ordinary polls take behind an open breaker.
+	otherProbes = 2
 )
 
 // Snapshot is the state of a subscription in this instance.
@@ -125,6 +127,8 @@ func (s Snapshot) Poll(p Poller) int {
 		return 0
 	case !s.Shares && !s.Probing:
 		return most
+	case p.OtherVersion && s.Probing:
+		return min(max(0, otherProbes*c.total()-s.OtherVersions), most)
 	case p.OtherVersion: // free capacity does not wake this poller, so it takes several horizons
 		return min(max(0, 4*c.total()-s.OtherVersions), most)
 	case !c.measured:
@@ -195,6 +199,19 @@ func (s Snapshot) Keep(received int) (unkeyed, keyed int) {
 func (s Snapshot) Waiting() bool {
 	c := s.capacity()
 	return c.load > c.running || s.Reserved > 0
+}
+
+// ProbeSurplus reports whether more rows wait behind an open breaker than its probes need, of the bus's own
+// version and of additional ones. With sharing, Release covers the former.
+func (s Snapshot) ProbeSurplus() (own, others bool) {
+	// The polls for rows with and without a key may fill the same capacity at once.
+	return s.Probing && !s.Shares && s.Waiting(), s.Probing && s.OtherVersions > otherProbes+s.Turns+1
+}
+
+// WorkersLimitPolls reports whether more workers would make the polls larger, and so raise the rate even if
+// the workers are idle between polls.
+func (s Snapshot) WorkersLimitPolls() bool {
+	return s.Shares && !s.Capped && s.estimate().total() < s.Window/2
 }
 
 // Release returns how many rows that wait for a worker are to become unowned, because the handler
