@@ -18,7 +18,6 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
-	"github.com/jackc/pgx/v5/stdlib"
 	"gorm.io/driver/postgres"
 	"gorm.io/gorm"
 
@@ -102,7 +101,7 @@ func newDriver(pool *pgxpool.Pool) *driver {
 	traced := cfg.ConnConfig.Tracer != nil && cfg.ConnConfig.Tracer != pgx.QueryTracer(pgxtx.Tracer{})
 	return &driver{
 		heartbeat: newHeartbeat(pool, cfg), pool: pool, cfg: cfg,
-		db: stdlib.OpenDBFromPool(pool), results: sql.OpenDB(resultConnector{}),
+		db: openDB(pool), results: sql.OpenDB(resultConnector{}),
 		lateBegin: !traced && cfg.ConnConfig.DefaultQueryExecMode != pgx.QueryExecModeSimpleProtocol,
 	}
 }

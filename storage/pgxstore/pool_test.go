@@ -154,3 +154,37 @@ func TestHeartbeatsUseThePoolIfTheServerAllowsNoMore(t *testing.T) {
 	full.Store(true)
 	must(t, s.member.Beat(t.Context()))
 }
+
+func TestAConnectionThatClosesInPrepareConnIsReplaced(t *testing.T) {
+	t.Parallel()
+	var interrupt atomic.Bool
+	s := newSite(t, func(c *pgxpool.Config) {
+		c.MaxConns = 1
+		c.ShouldPing = func(context.Context, pgxpool.ShouldPingParams) bool { return false } // as in a busy pool
+		c.PrepareConn = func(ctx context.Context, conn *pgx.Conn) (bool, error) {
+			if interrupt.Swap(false) {
+				return true, errors.Join(context.Canceled, conn.Close(ctx)) // as pgx does when ctx ends
+			}
+			_, err := conn.Exec(ctx, "SELECT set_config('app.tenant', $1, false)", "")
+			return true, err
+		}
+	})
+	for name, use := range map[string]func() error{
+		"an engine's statement": func() error { return s.DB().WithContext(t.Context()).Exec("SELECT 1").Error },
+		"a transaction": func() error {
+			tx, err := s.Begin(t.Context())
+			if err != nil {
+				return err
+			}
+			return tx.Rollback()
+		},
+	} {
+		interrupt.Store(true)
+		if err := s.pool.Ping(t.Context()); !errors.Is(err, context.Canceled) {
+			t.Fatalf("the interrupted call before %s: %v", name, err)
+		}
+		if err := use(); err != nil {
+			t.Errorf("%s: %v", name, err)
+		}
+	}
+}

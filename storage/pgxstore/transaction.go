@@ -80,7 +80,7 @@ func (d *driver) Begin(ctx context.Context, level sql.IsolationLevel) (nativetx.
 	if err != nil {
 		return nil, err
 	}
-	pooled, err := d.pool.Acquire(ctx)
+	pooled, err := acquire(ctx, d.pool, d.pool.Acquire)
 	if err != nil {
 		return nil, err
 	}
