@@ -18,7 +18,12 @@ import (
 // so a busy pool never pings it.
 func acquire[Conn any](ctx context.Context, pool *pgxpool.Pool, get func(context.Context) (Conn, error)) (Conn, error) {
 	conn, err := get(ctx)
-	for tries := int32(0); errors.Is(err, pgconn.ErrConnClosed) && ctx.Err() == nil && tries < pool.Stat().MaxConns(); tries++ {
+	for tries := int32(0); errors.Is(err, pgconn.ErrConnClosed) && ctx.Err() == nil && tries <= pool.Stat().MaxConns(); tries++ {
+		if tries > 0 {
+			// In an exhausted pool, the connection passes between waiting calls and is never idle. Only
+			// Reset reaches it there, at the cost of replacing the others when they are released.
+			pool.Reset()
+		}
 		for _, healthy := range pool.AcquireAllIdle(ctx) { // it destroys those on which the hook fails
 			healthy.Release()
 		}

@@ -188,3 +188,66 @@ func TestAConnectionThatClosesInPrepareConnIsReplaced(t *testing.T) {
 		}
 	}
 }
+
+// acquireHooks is a tracer that calls before and after around each Acquire of a pool.
+type acquireHooks struct {
+	pgxtx.Tracer
+
+	before func(context.Context)
+	after  func(context.Context, error)
+}
+
+func (h acquireHooks) TraceAcquireStart(ctx context.Context, _ *pgxpool.Pool, _ pgxpool.TraceAcquireStartData) context.Context {
+	h.before(ctx)
+	return ctx
+}
+
+func (h acquireHooks) TraceAcquireEnd(ctx context.Context, _ *pgxpool.Pool, data pgxpool.TraceAcquireEndData) {
+	h.after(ctx, data.Err)
+}
+
+// In an exhausted pool, a closed connection passes from one waiting call to the next, and is never idle.
+func TestAClosedConnectionIsReplacedInAnExhaustedPool(t *testing.T) {
+	t.Parallel()
+	type role struct{}
+	as := func(name string) context.Context { return context.WithValue(t.Context(), role{}, name) }
+	var s *site
+	holds, finish := make(chan struct{}, 1), func() {}
+	s = newSite(t, withoutPings, func(c *pgxpool.Config) {
+		c.MaxConns = 1
+		c.PrepareConn = func(ctx context.Context, conn *pgx.Conn) (bool, error) {
+			switch ctx.Value(role{}) {
+			case "interrupted":
+				return true, errors.Join(context.Canceled, conn.Close(ctx))
+			case "next in line":
+				holds <- struct{}{}
+				<-ctx.Done()
+				return true, ctx.Err()
+			}
+			_, err := conn.Exec(ctx, "SELECT set_config('app.tenant', $1, false)", "")
+			return true, err
+		}
+		c.ConnConfig.Tracer = acquireHooks{
+			before: func(ctx context.Context) {
+				if ctx.Value(role{}) == "store" {
+					finish()
+				}
+			},
+			after: func(ctx context.Context, err error) {
+				if ctx.Value(role{}) == "store" && err != nil {
+					var next context.Context
+					next, finish = context.WithCancel(as("next in line"))
+					go func() { _ = s.pool.Ping(next) }()
+					testwait.Receive(t, "the next call's hook", holds)
+				}
+			},
+		}
+	})
+	defer func() { finish() }()
+	if err := s.pool.Ping(as("interrupted")); !errors.Is(err, context.Canceled) {
+		t.Fatalf("the interrupted call: %v", err)
+	}
+	tx, err := s.Begin(as("store"))
+	must(t, err)
+	must(t, tx.Rollback())
+}
