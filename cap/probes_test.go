@@ -173,3 +173,41 @@ func TestProbesSampleTheBacklogOfAnAdditionalVersion(t *testing.T) {
 		})
 	}
 }
+
+// A sample must keep its place while surplus rows are released, or it stays behind the rows of the other version.
+func TestBadMessagesOfAnAdditionalVersionDoNotTakeEveryProbe(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		locked bool
+		hide   faultstore.Interfaces
+	}{"default": {}, "UseStorageLock": {locked: true}, "no Sharer": {hide: faultstore.Sharer}} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				good, r := newJournal(), newRig(t, cap.Options{})
+				sub := subscribe.To("t", func(ctx context.Context, body string) error {
+					if pause(10 * time.Millisecond); !strings.HasPrefix(body, "good") {
+						return errors.New("invalid address")
+					}
+					return good.handler(ctx, body)
+				}, subscribe.Ordered(), subscribe.CircuitBreaker(subscribe.BreakerConfig{}))
+				store := func(version string, bodies []string) {
+					old := r.again(t, cap.Options{Version: version}, sub).start(t)
+					mustDo(t, old.Pause("test"))
+					old.publishEach(t, "t", bodies)
+					elapse(20 * time.Second)
+					mustDo(t, old.Stop(t.Context()))
+				}
+				store("v1", names("old", 600))
+				store("v2", slices.Concat(names("bad", 200), names("good", 100)))
+				r.again(t, cap.Options{
+					Storage: faultstore.Wrap(r.store, faultstore.Hooks{Hide: c.hide}), UseStorageLock: c.locked,
+					Version: "v2", AlsoVersions: []string{"v1"}, Concurrency: 2,
+				}, sub).start(t)
+				if elapse(5 * time.Minute); len(good.all()) == 0 {
+					t.Error("no good message was probed in five minutes")
+				}
+			})
+		})
+	}
+}

@@ -44,14 +44,10 @@ func (rt *route) BreakerOpened(ctx context.Context, lease *engine.Lease, err err
 // releaseWaiting returns the waiting rows of a lease to the table, except those in keep. Behind an open
 // breaker, they would fill the group's window and be the only probes. Without sharing, they stay owned.
 func (rt *route) releaseWaiting(ctx context.Context, lease *engine.Lease, keep map[storage.ID]bool) {
-	var released []*engine.Row
-	var ids []storage.ID
-	for _, r := range rt.pool.queue.Trim(rt, lease, math.MaxInt) {
-		if keep[r.ID] {
-			rt.enqueue(r)
-		} else {
-			released, ids = append(released, r), append(ids, r.ID)
-		}
+	released := rt.pool.queue.TrimExcept(rt, lease, math.MaxInt, keep)
+	ids := make([]storage.ID, len(released))
+	for i, r := range released {
+		ids[i] = r.ID
 	}
 	if len(ids) > 0 && rt.group.c.shares(lease) {
 		rt.group.share(ctx, lease, ids)

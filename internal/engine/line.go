@@ -4,6 +4,8 @@ import (
 	"container/list"
 	"slices"
 	"time"
+
+	"github.com/capbus/gocap/storage"
 )
 
 // line holds the rows of one key of a Queue, whose mutex guards it.
@@ -119,14 +121,14 @@ func (l *line[K]) take(rs []*Row, t *tenantLine, from *[]*Row, size int, maxByte
 	return rs
 }
 
-// trim removes the last row of a lease from the tenant with the most rows, or returns nil.
-func (l *line[K]) trim(lease *Lease) *Row {
+// trim removes the last row of a lease that is not in keep from the tenant with the most rows, or returns nil.
+func (l *line[K]) trim(lease *Lease, keep map[storage.ID]bool) *Row {
 	var longest *tenantLine
 	var from *[]*Row
 	var at int
 	for e := l.turns.Back(); e != nil; e = e.Prev() {
 		if t := e.Value.(*tenantLine); longest == nil || t.rows > longest.rows {
-			if rows, i := t.last(lease); rows != nil {
+			if rows, i := t.last(lease, keep); rows != nil {
 				longest, from, at = t, rows, i
 			}
 		}
@@ -145,15 +147,15 @@ func (l *line[K]) remove(t *tenantLine, from *[]*Row, at int) *Row {
 	return r
 }
 
-// last finds the row of a lease that would wait longest.
-func (t *tenantLine) last(lease *Lease) (from *[]*Row, at int) {
+// last finds the row of a lease that would wait longest, ignoring those in keep.
+func (t *tenantLine) last(lease *Lease, keep map[storage.ID]bool) (from *[]*Row, at int) {
 	lists := [2]*[]*Row{&t.fresh, &t.again}
 	if len(t.again) > len(t.fresh) {
 		lists[0], lists[1] = lists[1], lists[0]
 	}
 	for _, rows := range lists {
 		for i, r := range slices.Backward(*rows) {
-			if r.Lease == lease {
+			if r.Lease == lease && !keep[r.ID] {
 				return rows, i
 			}
 		}

@@ -313,7 +313,10 @@ func (q *Queue[K]) Tenants(key K) map[string]TenantLoad {
 
 // Trim takes n waiting rows of a lease out of a line, in whole runs, those first that would wait
 // longest. Rows recovered from a crash stay if they have a slot of the gate.
-func (q *Queue[K]) Trim(key K, lease *Lease, n int) (rs []*Row) {
+func (q *Queue[K]) Trim(key K, lease *Lease, n int) []*Row { return q.TrimExcept(key, lease, n, nil) }
+
+// TrimExcept is like Trim, but the rows in keep stay in their place.
+func (q *Queue[K]) TrimExcept(key K, lease *Lease, n int, keep map[storage.ID]bool) (rs []*Row) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	l := q.lines[key]
@@ -321,7 +324,7 @@ func (q *Queue[K]) Trim(key K, lease *Lease, n int) (rs []*Row) {
 		return nil
 	}
 	for len(rs) < n {
-		r := l.trim(lease)
+		r := l.trim(lease, keep)
 		if r == nil {
 			break
 		}
