@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -174,6 +175,16 @@ func TestProbesSampleTheBacklogOfAnAdditionalVersion(t *testing.T) {
 	}
 }
 
+// leaveBacklog stores messages of topic "t" in the inbox of a version, without handling them.
+func (r *rig) leaveBacklog(t *testing.T, version string, sub subscribe.Subscription, bodies []string) {
+	t.Helper()
+	old := r.again(t, cap.Options{Version: version}, sub).start(t)
+	mustDo(t, old.Pause("test"))
+	old.publishEach(t, "t", bodies)
+	elapse(20 * time.Second)
+	mustDo(t, old.Stop(t.Context()))
+}
+
 // A sample must keep its place while surplus rows are released, or it stays behind the rows of the other version.
 func TestBadMessagesOfAnAdditionalVersionDoNotTakeEveryProbe(t *testing.T) {
 	t.Parallel()
@@ -191,15 +202,8 @@ func TestBadMessagesOfAnAdditionalVersionDoNotTakeEveryProbe(t *testing.T) {
 					}
 					return good.handler(ctx, body)
 				}, subscribe.Ordered(), subscribe.CircuitBreaker(subscribe.BreakerConfig{}))
-				store := func(version string, bodies []string) {
-					old := r.again(t, cap.Options{Version: version}, sub).start(t)
-					mustDo(t, old.Pause("test"))
-					old.publishEach(t, "t", bodies)
-					elapse(20 * time.Second)
-					mustDo(t, old.Stop(t.Context()))
-				}
-				store("v1", names("old", 600))
-				store("v2", slices.Concat(names("bad", 200), names("good", 100)))
+				r.leaveBacklog(t, "v1", sub, names("old", 600))
+				r.leaveBacklog(t, "v2", sub, slices.Concat(names("bad", 200), names("good", 100)))
 				r.again(t, cap.Options{
 					Storage: faultstore.Wrap(r.store, faultstore.Hooks{Hide: c.hide}), UseStorageLock: c.locked,
 					Version: "v2", AlsoVersions: []string{"v1"}, Concurrency: 2,
@@ -210,4 +214,32 @@ func TestBadMessagesOfAnAdditionalVersionDoNotTakeEveryProbe(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestAnOutageWithSeveralVersionsMovesFewRows(t *testing.T) {
+	t.Parallel()
+	withAndWithoutOrder(t, func(t *testing.T, opts []subscribe.Option) {
+		t.Helper()
+		r := newRig(t, cap.Options{})
+		sub := subscribe.To("t", func(context.Context, string) error {
+			pause(10 * time.Millisecond)
+			return errors.New("the partner is down")
+		}, append(opts, subscribe.CircuitBreaker(subscribe.BreakerConfig{}))...)
+		for _, version := range []string{"v1", "v2", "v0"} {
+			r.leaveBacklog(t, version, sub, names(version, 600))
+		}
+		var shares atomic.Int64
+		store := faultstore.Wrap(r.store, faultstore.Hooks{Before: func(_ context.Context, c faultstore.Call) error {
+			if c.Method == "Share" {
+				shares.Add(1)
+			}
+			return nil
+		}})
+		r.again(t, cap.Options{Storage: store, Version: "v2", AlsoVersions: []string{"v0", "v1"}, Concurrency: 2}, sub).start(t)
+		elapse(2 * time.Minute)
+		shares.Store(0)
+		if elapse(10 * time.Minute); shares.Load() > 200 {
+			t.Errorf("rows were released %d times for about 20 probes", shares.Load())
+		}
+	})
 }

@@ -190,7 +190,11 @@ func (rt *route) shareSurplus(ctx context.Context, lease *engine.Lease) (again b
 		return len(rt.pool.routes) > 1 && s.WaitingBytes > 0
 	}
 	surplus, allReserved := s.Release()
-	queued, age := rt.pool.queue.Trim(rt, lease, surplus), reserveFor
+	var keep map[storage.ID]bool
+	if s.Probing && s.Turns <= s.TurnCapacity() { // the second poll would fetch such a row again, and the surplus would remain
+		keep = rt.turns.ids()
+	}
+	queued, age := rt.pool.queue.TrimExcept(rt, lease, surplus, keep), reserveFor
 	if allReserved {
 		age = 0
 	}

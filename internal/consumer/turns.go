@@ -61,6 +61,16 @@ func (t *turns) leave(id storage.ID) (was bool) {
 	return was
 }
 
+func (t *turns) ids() map[storage.ID]bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	ids := make(map[storage.ID]bool, len(t.tenants))
+	for id := range t.tenants {
+		ids[id] = true
+	}
+	return ids
+}
+
 func (t *turns) byTenant() map[string]int {
 	t.mu.Lock()
 	defer t.mu.Unlock()
