@@ -51,7 +51,7 @@ func (b *Bus) pollInbox(e *engines) {
 	})
 	e.consumer.Share(consumer.Sharing{
 		MaxBacklog: o.MaxInboxBacklog, MaxOrderedBacklog: o.MaxOrderedBacklog, Poll: e.handleRetry.ExpectUnowned,
-		PollKeys: e.pollKeys, TakenOver: subscribe.TraceTakenOver(o.HandleTrace, b.log),
+		PollKeys: e.pollKeys, KeysWait: e.handleOrder.KeysWait, TakenOver: subscribe.TraceTakenOver(o.HandleTrace, b.log),
 	})
 	e.consumer.OnLater(e.handleRetry.Later)
 	e.consumer.OnKeys(e.handleOrder)

@@ -297,3 +297,19 @@ func TestAShortageOfWorkersIsReportedWithSlowPolls(t *testing.T) {
 		}
 	})
 }
+
+func TestNoWorkersAreSuggestedForABacklogOfFewKeys(t *testing.T) {
+	t.Parallel()
+	for _, keys := range []int{1, 2} {
+		synctest.Test(t, func(t *testing.T) {
+			r := running(t, cap.Options{Concurrency: keys}, subscribe.To("t", takes(t, time.Second), subscribe.Ordered()))
+			for n := range 400 {
+				mustDo(t, r.Publish(t.Context(), cap.NoTx, "t", "entry", cap.WithKey(fmt.Sprint(n%keys))))
+				elapse(250 * time.Millisecond)
+			}
+			if notes := r.description(t).Notes; anyHas(notes, "would keep up") {
+				t.Errorf("with a worker for each of %d keys, the notes are %q", keys, notes)
+			}
+		})
+	}
+}

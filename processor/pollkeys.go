@@ -2,6 +2,8 @@ package processor
 
 import (
 	"context"
+	"slices"
+	"time"
 
 	"github.com/capbus/gocap/internal/engine"
 	"github.com/capbus/gocap/storage"
@@ -34,6 +36,17 @@ func (o *Order) PollKeys(
 		active[key] = busy || f.what == foreign || f.what != notYet && s.requests.byKey[key] != nil
 	}
 	return active, err
+}
+
+// KeysWait reports whether a key of a queue that has no row in flight has waited at least that long for its poll.
+func (o *Order) KeysWait(group, subscriber string, atLeast time.Duration) bool {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	s, before := o.state(queueKey{group, subscriber}), time.Now().Add(-atLeast)
+	return slices.ContainsFunc(s.requests.order, func(a *request) bool {
+		_, busy := s.busy[a.key]
+		return !busy && a.at.Before(before)
+	})
 }
 
 // lockPolling uses a channel, because a wait for a mutex would stop the clock of a synctest bubble.

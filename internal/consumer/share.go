@@ -32,6 +32,8 @@ type Sharing struct {
 	Poll func(group, subscriber string)
 	// PollKeys is processor.Order.PollKeys of the lease's version.
 	PollKeys func(ctx context.Context, lease *engine.Lease, l KeyRoom, keys []string, admit func(*engine.Lease, []*storage.Record)) (map[string]bool, error)
+	// KeysWait is processor.Order.KeysWait; may be nil.
+	KeysWait func(group, subscriber string, atLeast time.Duration) bool
 	// TakenOver is called with rows that were taken over; may be nil.
 	TakenOver func(ctx context.Context, recs []*storage.Record)
 }

@@ -21,6 +21,8 @@ const (
 	// minWaitingHandler is the least duration of a handler for which more workers are suggested.
 	minWaitingHandler = 5 * time.Millisecond
 	maxSuggested      = 1000
+	// longKeyWait is how long a key must wait for its poll to count as waiting for a worker.
+	longKeyWait = time.Second
 )
 
 // shortage holds the counters from the start of a window. Only ReviewCapacity uses it.
@@ -28,17 +30,29 @@ type shortage struct {
 	since              time.Time
 	cpu, worked        time.Duration
 	received, finished int64
-	reviews, saturated int // the reviews since then, and those that found more work than the polls could take
+
+	reviews   int // since then
+	waiting   int // those that found rows which could run on another worker
+	saturated int // those that found more such rows than the polls could take
+}
+
+// noteWaiting counts a review. Rows behind the head of their key do not count, because no worker could run them.
+func (rt *route) noteWaiting() {
+	c, s := rt.group.c, &rt.shortage
+	inTable := rt.behind.Load() || c.sharing != nil && c.sharing.KeysWait != nil && c.sharing.KeysWait(rt.Group, rt.Name, longKeyWait)
+	if s.reviews++; inTable || rt.pool.queue.Load(rt).Bytes > 0 {
+		s.waiting++
+	}
+	if inTable && rt.snapshot(c.shares(c.cfg.Renewer.Current())).WorkersLimitPolls() {
+		s.saturated++
+	}
 }
 
 // reviewWorkers suggests a Concurrency if the subscription has a backlog, and its workers have limited its
 // rate for a window while its handlers mostly waited. With a distant database, they do so even though they
 // are idle between polls, because their number decides the size of a poll.
 func (rt *route) reviewWorkers(ctx context.Context, lacksConnections bool) {
-	c := rt.group.c
-	if rt.shortage.reviews++; (rt.behind.Load() || rt.busyWithKeys()) && rt.snapshot(c.shares(c.cfg.Renewer.Current())).WorkersLimitPolls() {
-		rt.shortage.saturated++
-	}
+	rt.noteWaiting()
 	from := rt.shortage
 	elapsed, finished := time.Since(from.since), rt.finished.Load()-from.finished
 	mean, _ := rt.duration.get()
@@ -53,7 +67,8 @@ func (rt *route) reviewWorkers(ctx context.Context, lacksConnections bool) {
 		return
 	}
 	usage := float64(now.worked-from.worked) / float64(elapsed*time.Duration(rt.workers()))
-	busy, saturated := usage >= 0.75, usage > 0 && 4*from.saturated >= 3*from.reviews
+	busy := usage >= 0.75 && (!rt.Ordered || 2*from.waiting >= from.reviews)
+	saturated := usage > 0 && 4*from.saturated >= 3*from.reviews
 	computing := now.cpu-from.cpu > elapsed*time.Duration(runtime.GOMAXPROCS(0))/2
 	if !busy && !saturated || computing || mean < minWaitingHandler {
 		return
@@ -66,7 +81,7 @@ func (rt *route) reviewWorkers(ctx context.Context, lacksConnections bool) {
 	}
 	needed := min(int(math.Ceil(workers)), maxSuggested)
 	if lasting := int64(backlog) > finished/3; lasting && needed > rt.workers() {
-		c.warn(ctx, "a subscription has a backlog while the CPUs are idle", rt.LogKey(), fmt.Sprintf(
+		rt.group.c.warn(ctx, "a subscription has a backlog while the CPUs are idle", rt.LogKey(), fmt.Sprintf(
 			"the handler of subscription %s of group %s takes %s, and has %d workers; subscribe.Concurrency(%d) would keep up, if what it waits for can take the load",
 			rt.Name, rt.Group, mean.Round(time.Millisecond), rt.workers(), needed))
 	}
