@@ -233,10 +233,10 @@ func TestAClosedConnectionIsReplacedInAnExhaustedPool(t *testing.T) {
 					finish()
 				}
 			},
-			after: func(ctx context.Context, err error) {
+			after: func(ctx context.Context, err error) { //nolint:contextcheck // it starts an unrelated call
 				if ctx.Value(role{}) == "store" && err != nil {
 					var next context.Context
-					next, finish = context.WithCancel(as("next in line"))
+					next, finish = context.WithCancel(as("next in line")) //nolint:gosec // the next Acquire, or the end of the test, cancels it
 					go func() { _ = s.pool.Ping(next) }()
 					testwait.Receive(t, "the next call's hook", holds)
 				}
