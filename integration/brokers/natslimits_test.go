@@ -349,9 +349,12 @@ func TestNATSConcurrentSendsLeaveRoom(t *testing.T) {
 // Each send alone stays below the reserve, and the stream's size does not show those in flight.
 func TestNATSSendsInFlightCountAgainstTheReserve(t *testing.T) {
 	t.Parallel()
-	for _, interval := range []time.Duration{10 * time.Millisecond, time.Hour} {
+	for _, c := range []struct {
+		interval time.Duration
+		body     int
+	}{{10 * time.Millisecond, 200}, {time.Hour, 200}, {time.Hour, 1}} {
 		cfg, js := natsConfig(t)
-		cfg.MaxBytes, cfg.RefreshInterval = 100_000, interval
+		cfg.MaxBytes, cfg.RefreshInterval = 100_000, c.interval
 		tr := closing(t, nats.New(cfg))
 		declare(t, tr, "g", "order.placed")
 		stream, err := js.Stream(t.Context(), "gocap")
@@ -360,14 +363,14 @@ func TestNATSSendsInFlightCountAgainstTheReserve(t *testing.T) {
 		for range 32 {
 			msgs := make([]*transport.Message, 100)
 			for i := range msgs {
-				msgs[i] = newMessage("user.created", strings.Repeat("x", 200))
+				msgs[i] = newMessage("user.created", strings.Repeat("x", c.body))
 			}
 			sending.Go(func() { tr.Send(t.Context(), msgs) })
 		}
 		sending.Wait()
 		info, err := stream.Info(t.Context())
 		if harness.Must(t, err); info.State.Bytes > 70_000 {
-			t.Errorf("with a RefreshInterval of %s, unread messages take %d of 100,000 bytes", interval, info.State.Bytes)
+			t.Errorf("with a RefreshInterval of %s, unread messages of %d bytes take %d of 100,000 bytes", c.interval, c.body, info.State.Bytes)
 		}
 	}
 }

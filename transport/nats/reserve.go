@@ -41,13 +41,22 @@ func (t *Transport) refreshReserve(ctx context.Context, js jetstream.JetStream, 
 	}
 	var size int64
 	for _, m := range msgs {
-		size += int64(len(m.Body) + broker.HeaderBytes(m.Headers, 0))
+		size += t.storedSize(m)
 	}
 	r := &t.reserve
 	if others, due := r.beginSend(ctx, size, t.cfg.RefreshInterval); due {
 		t.readReserve(ctx, js, size, others)
 	}
 	return func() { r.endSend(size) }
+}
+
+// recordOverhead is what JetStream's file store adds to the subject, headers and body of a message.
+const recordOverhead = 34
+
+// storedSize estimates what a message adds to the size of the stream. For a small message, that is mostly not its body.
+func (t *Transport) storedSize(m *transport.Message) int64 {
+	headers := len("NATS/1.0\r\n\r\n") + broker.HeaderBytes(broker.Headers(m), len(": \r\n"))
+	return int64(recordOverhead + len(t.subject(m.Topic)) + headers + len(m.Body))
 }
 
 // readReserve is the reading for a send of the given size, beside others with that many bytes.
@@ -141,7 +150,7 @@ func (t *Transport) admit(msg *natsgo.Msg) error {
 		r.held = msg.Subject
 		return fmt.Errorf("nats: stream %s %s", t.cfg.Stream, heldBack(r.held))
 	}
-	r.room -= int64(msg.Size())
+	r.room -= int64(msg.Size() + recordOverhead)
 	return nil
 }
 
