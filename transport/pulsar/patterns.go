@@ -2,8 +2,10 @@ package pulsar
 
 import (
 	"context"
+	"fmt"
 	"net/http"
 	"strings"
+	"sync/atomic"
 
 	"github.com/capbus/gocap/transport/internal/broker"
 )
@@ -37,8 +39,44 @@ func patternsOf(recorded []string, selected func(subscription string) bool) (pat
 // groupPatterns returns the patterns of all instances of a group. Receivers call it often, so it
 // avoids the much larger statistics.
 func (t *Transport) groupPatterns(ctx context.Context, group string) ([]string, error) {
-	var recorded []string
-	err := t.admin.onTopic(ctx, http.MethodGet, t.patternsTopic(), "subscriptions", &recorded)
+	recorded, err := t.patterns.read(ctx, func() (recorded []string, err error) {
+		err = t.admin.onTopic(ctx, http.MethodGet, t.patternsTopic(), "subscriptions", &recorded)
+		return recorded, err
+	})
 	own := escape(group)
 	return patternsOf(recorded, func(subscription string) bool { return subscription == own }), err
+}
+
+// patternReader lets receivers share their requests, because one answer lists the patterns of all groups.
+type patternReader struct {
+	begun atomic.Int64  // the number of requests so far
+	turn  chan struct{} // held during a request; it guards the fields below
+
+	answered int64 // the number of the last request that succeeded
+	recorded []string
+}
+
+func newPatternReader() *patternReader {
+	return &patternReader{turn: make(chan struct{}, 1)}
+}
+
+// read returns the answer to a request that began after the call. An earlier one could lack a
+// pattern of a message that the caller has received, which the caller would then skip.
+func (r *patternReader) read(ctx context.Context, request func() ([]string, error)) ([]string, error) {
+	earlier := r.begun.Load()
+	select {
+	case r.turn <- struct{}{}:
+		defer func() { <-r.turn }()
+	case <-ctx.Done():
+		return nil, fmt.Errorf("admin API: wait for another group's request: %w", context.Cause(ctx))
+	}
+	if r.answered <= earlier {
+		number := r.begun.Add(1)
+		recorded, err := request()
+		if err != nil {
+			return nil, err
+		}
+		r.answered, r.recorded = number, recorded
+	}
+	return r.recorded, nil
 }

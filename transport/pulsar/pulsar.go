@@ -24,7 +24,8 @@ import (
 type Transport struct {
 	*shared
 
-	prefix string // of the topics of a version
+	prefix   string // of the topics of a version
+	patterns *patternReader
 }
 
 // shared is what the versions of a transport have in common.
@@ -53,15 +54,16 @@ func New(cfg Config) *Transport {
 	}
 	s.conn = s.newConnection(broker.Timeout)
 	s.producers = &producers{shared: s, open: map[string]*producer{}}
-	return &Transport{shared: s}
+	return &Transport{shared: s, patterns: newPatternReader()}
 }
 
 // ForVersion implements transport.Versioned. A version other than v1 has topics of its own.
 func (t *Transport) ForVersion(version string) transport.Transport {
 	if version == broker.DefaultVersion || t.cfg.DotNetCAP {
-		return &Transport{shared: t.shared}
+		return &Transport{shared: t.shared, patterns: newPatternReader()}
 	}
-	return &Transport{shared: t.shared, prefix: reservedPrefix + escape(broker.Escape(version, escapeMarker, broker.IsWordByte)) + "."}
+	prefix := reservedPrefix + escape(broker.Escape(version, escapeMarker, broker.IsWordByte)) + "."
+	return &Transport{shared: t.shared, prefix: prefix, patterns: newPatternReader()}
 }
 
 // Traits implements transport.Transport.

@@ -1,0 +1,71 @@
+package pulsar
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strconv"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+func TestReceiversShareOnlyARequestThatBeganAfterTheirCall(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		reader, requests := newPatternReader(), 0
+		expect := func(want string) {
+			got, err := reader.read(t.Context(), func() ([]string, error) {
+				requests++
+				time.Sleep(time.Second)
+				return []string{strconv.Itoa(requests)}, nil
+			})
+			if err != nil || !slices.Equal(got, []string{want}) {
+				t.Errorf("got the answer to request %v (%v), want %s", got, err, want)
+			}
+		}
+		var receivers sync.WaitGroup
+		receivers.Go(func() { expect("1") })
+		synctest.Wait()
+		for range 40 {
+			receivers.Go(func() { expect("2") })
+		}
+		receivers.Wait()
+		expect("3")
+	})
+}
+
+func TestAFailedRequestForPatternsIsNotShared(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		reader, refused := newPatternReader(), errors.New("refused")
+		results := []error{nil, refused, nil}
+		read := func(ctx context.Context) error {
+			_, err := reader.read(ctx, func() (_ []string, err error) {
+				time.Sleep(time.Second)
+				err, results = results[0], results[1:]
+				return nil, err
+			})
+			return err
+		}
+		var receivers sync.WaitGroup
+		for _, want := range slices.Clone(results) {
+			receivers.Go(func() {
+				if err := read(t.Context()); !errors.Is(err, want) {
+					t.Errorf("got %v, want %v", err, want)
+				}
+			})
+			synctest.Wait()
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second/2)
+		defer cancel()
+		if err := read(ctx); !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("a receiver whose context ends while it waits got %v", err)
+		}
+		receivers.Wait()
+		if len(results) > 0 {
+			t.Error("the last receiver made no request")
+		}
+	})
+}
