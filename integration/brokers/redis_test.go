@@ -29,6 +29,7 @@ func redisClient(t *testing.T, url string) *goredis.Client {
 	t.Helper()
 	opts, err := goredis.ParseURL(url)
 	harness.Must(t, err)
+	opts.ReadTimeout, opts.WriteTimeout = time.Minute, time.Minute // after a timeout, the client repeats a whole pipeline
 	client := goredis.NewClient(opts)
 	t.Cleanup(func() { _ = client.Close() })
 	return client

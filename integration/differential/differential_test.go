@@ -187,12 +187,13 @@ func failure(err error) string {
 	return err.Error()
 }
 
-// when is a wait, as far as it is the same in both.
+// when is a wait, as far as it is the same in both. The steps use an hour, or a few milliseconds,
+// to which a slow machine can add minutes.
 func when(d time.Duration) string {
 	switch {
-	case d > time.Minute:
+	case d > time.Hour/2:
 		return "later"
-	case d < -time.Minute:
+	case d < -time.Hour/2:
 		return "long ago"
 	}
 	return "now"
