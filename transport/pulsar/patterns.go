@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"strings"
 	"sync/atomic"
+	"time"
 
 	"github.com/capbus/gocap/transport/internal/broker"
 )
@@ -47,6 +48,10 @@ func (t *Transport) groupPatterns(ctx context.Context, group string) ([]string, 
 	return patternsOf(recorded, func(subscription string) bool { return subscription == own }), err
 }
 
+// maxSharingWait is how long a receiver waits for other groups' requests before it makes its own.
+// A request that hangs or is slow must not use up the deadlines of all receivers.
+const maxSharingWait = time.Second
+
 // patternReader lets receivers share their requests, because one answer lists the patterns of all groups.
 type patternReader struct {
 	begun atomic.Int64  // the number of requests so far
@@ -67,6 +72,8 @@ func (r *patternReader) read(ctx context.Context, request func() ([]string, erro
 	select {
 	case r.turn <- struct{}{}:
 		defer func() { <-r.turn }()
+	case <-time.After(maxSharingWait):
+		return request()
 	case <-ctx.Done():
 		return nil, fmt.Errorf("admin API: wait for another group's request: %w", context.Cause(ctx))
 	}

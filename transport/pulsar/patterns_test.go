@@ -9,6 +9,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/capbus/gocap/transport/internal/broker"
 )
 
 func TestReceiversShareOnlyARequestThatBeganAfterTheirCall(t *testing.T) {
@@ -18,7 +20,7 @@ func TestReceiversShareOnlyARequestThatBeganAfterTheirCall(t *testing.T) {
 		expect := func(want string) {
 			got, err := reader.read(t.Context(), func() ([]string, error) {
 				requests++
-				time.Sleep(time.Second)
+				time.Sleep(maxSharingWait / 4)
 				return []string{strconv.Itoa(requests)}, nil
 			})
 			if err != nil || !slices.Equal(got, []string{want}) {
@@ -43,7 +45,7 @@ func TestAFailedRequestForPatternsIsNotShared(t *testing.T) {
 		results := []error{nil, refused, nil}
 		read := func(ctx context.Context) error {
 			_, err := reader.read(ctx, func() (_ []string, err error) {
-				time.Sleep(time.Second)
+				time.Sleep(maxSharingWait / 4)
 				err, results = results[0], results[1:]
 				return nil, err
 			})
@@ -58,7 +60,7 @@ func TestAFailedRequestForPatternsIsNotShared(t *testing.T) {
 			})
 			synctest.Wait()
 		}
-		ctx, cancel := context.WithTimeout(t.Context(), time.Second/2)
+		ctx, cancel := context.WithTimeout(t.Context(), maxSharingWait/8)
 		defer cancel()
 		if err := read(ctx); !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("a receiver whose context ends while it waits got %v", err)
@@ -67,5 +69,33 @@ func TestAFailedRequestForPatternsIsNotShared(t *testing.T) {
 		if len(results) > 0 {
 			t.Error("the last receiver made no request")
 		}
+	})
+}
+
+func TestAHungRequestForPatternsEndsNoOtherReceiver(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		reader := newPatternReader()
+		read := func(latency time.Duration) error {
+			return broker.Within(t.Context(), func(ctx context.Context) error {
+				_, err := reader.read(ctx, func() ([]string, error) { return nil, broker.Sleep(ctx, latency) })
+				return err
+			})
+		}
+		var receivers sync.WaitGroup
+		receivers.Go(func() {
+			if read(time.Hour) == nil {
+				t.Error("the request did not hang")
+			}
+		})
+		for range 20 { // a slow admin API, and calls that overlap
+			time.Sleep(time.Second)
+			receivers.Go(func() {
+				if err := read(6 * time.Second); err != nil {
+					t.Error(err)
+				}
+			})
+		}
+		receivers.Wait()
 	})
 }
