@@ -58,7 +58,7 @@ func (t *Transport) sendInOrder(ctx context.Context, msgs []*transport.Message) 
 	var batch []*natsgo.Msg
 	for _, m := range msgs[:min(len(msgs), maxBatch)] {
 		msg, err := t.encode(m)
-		if err != nil || int64(msg.Size()+batchHeaderBytes) > t.conn.maxPayload.Load() || t.admit(msg) != nil {
+		if err != nil || int64(msg.Size()+batchHeaderBytes) > t.conn.maxPayload.Load() || t.admit(msg, batchHeaderBytes) != nil {
 			break
 		}
 		batch = append(batch, msg)

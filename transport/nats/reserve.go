@@ -56,6 +56,9 @@ const recordOverhead = 34
 // storedSize estimates what a message adds to the size of the stream. For a small message, that is mostly not its body.
 func (t *Transport) storedSize(m *transport.Message) int64 {
 	headers := len("NATS/1.0\r\n\r\n") + broker.HeaderBytes(broker.Headers(m), len(": \r\n"))
+	if m.Headers[transport.HeaderKey] != "" { // it may be sent in a key run
+		headers += batchHeaderBytes
+	}
 	return int64(recordOverhead + len(t.subject(m.Topic)) + headers + len(m.Body))
 }
 
@@ -138,8 +141,8 @@ func (r *reserve) refuses(subject string) bool {
 	return r.room < 0 && overlapsAny(r.subjects, subject) && !overlapsAny(r.filters, subject)
 }
 
-// admit returns an error if a message must wait in the outbox.
-func (t *Transport) admit(msg *natsgo.Msg) error {
+// admit returns an error if a message must wait in the outbox. The caller will add up to extra bytes to it.
+func (t *Transport) admit(msg *natsgo.Msg, extra int) error {
 	if !t.limited.Load() {
 		return nil
 	}
@@ -150,7 +153,7 @@ func (t *Transport) admit(msg *natsgo.Msg) error {
 		r.held = msg.Subject
 		return fmt.Errorf("nats: stream %s %s", t.cfg.Stream, heldBack(r.held))
 	}
-	r.room -= int64(msg.Size() + recordOverhead)
+	r.room -= int64(msg.Size() + extra + recordOverhead)
 	return nil
 }
 

@@ -9,14 +9,20 @@ import (
 func TestTheReserveCountsAllThatIsSent(t *testing.T) {
 	t.Parallel()
 	tr := New(Config{URL: "nats://127.0.0.1:4222"}) // it does not connect
-	for _, headers := range []map[string]string{nil, {"tenant": "acme", "trace": "1"}} {
-		m := &transport.Message{ID: "1", Topic: "order.placed", Headers: headers, Body: []byte("x")}
+	tr.limited.Store(true)
+	for key, extra := range map[string]int{"": 0, "k": batchHeaderBytes} {
+		m := &transport.Message{ID: "1", Topic: "order.placed", Headers: map[string]string{transport.HeaderKey: key}, Body: []byte("x")}
 		msg, err := tr.encode(m)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got, want := tr.storedSize(m), int64(msg.Size()+recordOverhead); got != want {
-			t.Errorf("with the headers %v, the reserve counts %d of %d bytes", headers, got, want)
+		tr.reserve.room = 0
+		if err := tr.admit(msg, extra); err != nil {
+			t.Fatal(err)
+		}
+		want := int64(msg.Size() + extra + recordOverhead)
+		if inFlight, admitted := tr.storedSize(m), -tr.reserve.room; inFlight != want || admitted != want {
+			t.Errorf("with the key %q, the reserve counts %d bytes in flight and %d when admitted, want %d", key, inFlight, admitted, want)
 		}
 	}
 }

@@ -47,7 +47,7 @@ func (t *Transport) sendInAnyOrder(ctx context.Context, js jetstream.JetStream, 
 			errs[i] = broker.Permanent(err)
 			continue
 		}
-		if err := t.admit(msg); err != nil {
+		if err := t.admit(msg, 0); err != nil {
 			errs[i] = broker.Busy(err)
 			continue
 		}
