@@ -120,7 +120,7 @@ func (g *gate) nextIsolated() []*Row {
 	if !g.proven {
 		return nil
 	}
-	for _, l := range g.queues { // map order is random, so no queue starves
+	for _, l := range g.queues { // the trial decides which queue goes first
 		if l.alone || len(l.isolated) == 0 {
 			continue
 		}

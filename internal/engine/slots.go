@@ -13,6 +13,11 @@ type queueKey struct {
 	final             bool
 }
 
+// queueKeyOf returns the key of a row's queue, without a tenant.
+func queueKeyOf(r *Row) queueKey {
+	return queueKey{group: r.Group, subscriber: r.Subscriber, final: r.failed()}
+}
+
 // recoveryQueue holds the recovered rows of one subscription. Each has its own slots, so that
 // slow handlers do not delay other subscriptions.
 type recoveryQueue struct {
@@ -33,7 +38,7 @@ type slot struct {
 
 // recoveryQueue returns the row's queue, creating it if needed.
 func (g *gate) recoveryQueue(r *Row) *recoveryQueue {
-	key := queueKey{group: r.Group, subscriber: r.Subscriber, final: r.failed()}
+	key := queueKeyOf(r)
 	// Rows that run alone share a queue, because each would otherwise keep a worker while it awaits its trial.
 	if tenant := g.executor.cfg.Tenant; tenant != nil && !key.final && r.Takeovers == 1 {
 		key.tenant = tenant(r.Record)
