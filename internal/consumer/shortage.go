@@ -81,9 +81,13 @@ func (rt *route) reviewWorkers(ctx context.Context, lacksConnections bool) {
 	}
 	needed := min(int(math.Ceil(workers)), maxSuggested)
 	if lasting := int64(backlog) > finished/3; lasting && needed > rt.workers() {
+		condition := "what it waits for can take the load"
+		if rt.Ordered {
+			condition += " and the messages have that many keys"
+		}
 		rt.group.c.warn(ctx, "a subscription has a backlog while the CPUs are idle", rt.LogKey(), fmt.Sprintf(
-			"the handler of subscription %s of group %s takes %s, and has %d workers; subscribe.Concurrency(%d) would keep up, if what it waits for can take the load",
-			rt.Name, rt.Group, mean.Round(time.Millisecond), rt.workers(), needed))
+			"the handler of subscription %s of group %s takes %s, and has %d workers; subscribe.Concurrency(%d) would keep up, if %s",
+			rt.Name, rt.Group, mean.Round(time.Millisecond), rt.workers(), needed, condition))
 	}
 }
 
