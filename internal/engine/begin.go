@@ -40,7 +40,7 @@ func (e *Executor) limited(r *Row) bool {
 
 // awaitTrial waits until no other row that has seen several crashes runs, and reports whether r may start.
 func (e *Executor) awaitTrial(ctx context.Context, r *Row) bool {
-	for wake := make(chan struct{}, 1); !r.Lease.renewer.trial.begin(r, e.cfg.Probation, wake); {
+	for wake := make(chan struct{}, 1); !e.Draining() && !r.Lease.renewer.trial.begin(r, e.cfg.Probation, wake); {
 		select {
 		case <-wake:
 		case <-ctx.Done():

@@ -1,30 +1,28 @@
 package engine
 
 import (
+	"slices"
 	"sync"
 	"time"
 )
 
-// yieldDivisor is the ratio of a subscription's last trial to its wait for a quicker subscription.
-const yieldDivisor = 16
+// turnGap is how long a turn waits for its subscription's next row, which may need a permit first.
+const turnGap = 250 * time.Millisecond
 
 // trial lets one row that has seen several crashes run at a time. The renewers of a bus share it,
 // or a poison message in one table would fail healthy messages in the other. The zero value is
 // ready and safe for concurrent use.
 //
-// The subscription whose last trial was shortest goes first, so that quick rows do not wait behind
-// every long job. It may ask for its next trial only a moment after the last has ended, so a queue of
-// waiters would miss it. Instead, a slower subscription leaves the trial free for a short time.
+// Subscriptions take turns in the order in which they ask. A turn is measured in time, not in rows,
+// so that quick rows do not each wait for a long job.
 type trial struct {
 	mu      sync.Mutex
 	row     *Row
-	key     queueKey  // of row
-	changed time.Time // when the last trial began or ended
-	expiry  *time.Timer
-	waiting map[chan struct{}]bool
-
-	took     map[queueKey]time.Duration // each subscription's last trial
-	quickest time.Duration              // the least of took among those that ran or were refused in the last trial
+	turns   []queueKey    // the first subscription has the turn
+	limit   time.Duration // of a row, and of the time in which a turn begins rows
+	since   time.Time     // when the turn began
+	expiry  *time.Timer   // ends row, or the turn if no row runs
+	waiting []chan struct{}
 }
 
 // begin reports whether r may run, which keeps other rows from doing so until end, or for at most
@@ -35,20 +33,21 @@ func (t *trial) begin(r *Row, limit time.Duration, wake chan struct{}) bool {
 	if t.row == r {
 		return true
 	}
+	if len(t.turns) == 0 {
+		t.since = time.Now()
+	}
 	key := queueKeyOf(r)
-	took := t.took[key]
-	if t.row != nil {
-		if t.waiting[wake] = true; key != t.key {
-			t.quickest = min(t.quickest, took)
+	if !slices.Contains(t.turns, key) {
+		t.turns = append(t.turns, key)
+	}
+	if t.row != nil || t.turns[0] != key {
+		if !slices.Contains(t.waiting, wake) {
+			t.waiting = append(t.waiting, wake)
 		}
 		return false
 	}
-	if free := time.Since(t.changed); took > t.quickest && free < took/yieldDivisor {
-		time.AfterFunc(took/yieldDivisor-free, func() { signal(wake) })
-		return false
-	}
-	t.row, t.key, t.changed, t.quickest, t.waiting = r, key, time.Now(), limit, map[chan struct{}]bool{}
-	t.expiry = time.AfterFunc(limit, func() { t.end(r) })
+	t.row, t.limit = r, limit
+	t.expireAfter(limit)
 	return true
 }
 
@@ -56,19 +55,41 @@ func (t *trial) begin(r *Row, limit time.Duration, wake chan struct{}) bool {
 func (t *trial) end(r *Row) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.row != r {
-		return
+	if t.row == r {
+		t.advance()
 	}
-	if t.took == nil {
-		t.took = map[queueKey]time.Duration{}
+}
+
+// advance ends the running row. It ends the turn if its time is used up, or if no row was running.
+func (t *trial) advance() {
+	if t.row == nil || time.Since(t.since) >= t.limit {
+		t.turns, t.since = t.turns[1:], time.Now()
 	}
-	took := time.Since(t.changed)
-	t.took[t.key] = took
-	t.row, t.changed, t.quickest = nil, time.Now(), min(t.quickest, took)
-	t.expiry.Stop()
-	for wake := range t.waiting {
+	t.row = nil
+	t.expireAfter(turnGap)
+	for _, wake := range t.waiting {
 		signal(wake)
 	}
+	t.waiting = nil
+}
+
+// expireAfter replaces the timer that calls advance. There is none while no subscription has the turn.
+func (t *trial) expireAfter(wait time.Duration) {
+	if t.expiry != nil {
+		t.expiry.Stop()
+	}
+	if t.expiry = nil; len(t.turns) == 0 {
+		return
+	}
+	var timer *time.Timer
+	timer = time.AfterFunc(wait, func() {
+		t.mu.Lock()
+		defer t.mu.Unlock()
+		if t.expiry == timer { // otherwise it fired while it was being replaced
+			t.advance()
+		}
+	})
+	t.expiry = timer
 }
 
 // ShareTrial makes r use the trial of other. It is called before Join.

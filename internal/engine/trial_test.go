@@ -11,56 +11,97 @@ import (
 	"github.com/capbus/gocap/storage"
 )
 
-// TestQuickRowsOfTwoCrashesWaitForOneRowOfEachSlowSubscription has ten rows in each of three
-// subscriptions. A limited one asks for its trial from the worker, and the others from the gate.
-func TestQuickRowsOfTwoCrashesWaitForOneRowOfEachSlowSubscription(t *testing.T) {
+const (
+	trialProbation, quickWork = time.Minute, 300 * time.Millisecond
+	rowsPerTopic, quickTopic  = 10, "topic0"
+)
+
+// runTrials admits rows of two crashes in three subscriptions, and returns when their probation has ended.
+// The limited subscription asks for its trial from the worker, and the others from the gate.
+func runTrials(t *testing.T, limited string, handle func(*fixture, *engine.Row)) *fixture {
+	t.Helper()
+	var o *fixture
+	q := engine.NewQueue(unlimited)
+	proven := time.Now().Add(trialProbation)
+	o = open(t, func(cfg *engine.Config) {
+		cfg.Probation = trialProbation
+		cfg.Limited = func(rec *storage.Record) bool { return rec.Topic == limited }
+		cfg.Start = func(r *engine.Row) {
+			q.Add(r.Topic, r)
+			q.Next(t.Context(), 1)
+			go func() {
+				if len(o.Begin(t.Context(), r)) > 0 {
+					t.Errorf("a row of %s was refused", r.Topic)
+				}
+				handle(o, r)
+			}()
+		}
+	})
+	o.mark = func(rec *storage.Record) { rec.Group = rec.Topic }
+	o.orphans(3*rowsPerTopic, 2)
+	o.admit()
+	time.Sleep(time.Until(proven))
+	return o
+}
+
+func TestQuickRowsOfTwoCrashesWaitForOneTurnOfEachSlowSubscription(t *testing.T) {
 	t.Parallel()
-	const probation, quickWork, rows, quick = time.Minute, 300 * time.Millisecond, 10, "topic0"
-	for _, slowWork := range []time.Duration{probation / 2, 3 * probation} {
-		for _, limited := range []string{"none", quick, "topic1"} {
+	for _, slowWork := range []time.Duration{trialProbation / 2, 3 * trialProbation} {
+		for _, limited := range []string{"none", quickTopic, "topic1"} {
 			t.Run(fmt.Sprintf("%v/limited=%s", slowWork, limited), func(t *testing.T) {
 				t.Parallel()
 				synctest.Test(t, func(t *testing.T) {
-					var quickDone, slowDone atomic.Int64
-					var o *fixture
-					q := engine.NewQueue(unlimited)
-					work := func(r *engine.Row) {
-						if len(o.Begin(t.Context(), r)) > 0 {
-							t.Errorf("a row of %s was refused", r.Topic)
-						}
-						if r.Topic == quick {
-							time.Sleep(quickWork)
-							quickDone.Add(1)
-						} else {
+					const firstWork = 2 * trialProbation / 3 // one long row must not cost the subscription its turn
+					var quick, slow atomic.Int64
+					runTrials(t, limited, func(o *fixture, r *engine.Row) {
+						switch {
+						case r.Topic != quickTopic:
 							time.Sleep(slowWork)
-							slowDone.Add(1)
+							slow.Add(1)
+						case quick.Add(1) == 1:
+							time.Sleep(firstWork)
+						default:
+							time.Sleep(quickWork)
 						}
 						o.succeed(r)
-					}
-					proven := time.Now().Add(probation)
-					o = open(t, func(cfg *engine.Config) {
-						cfg.Probation = probation
-						cfg.Limited = func(rec *storage.Record) bool { return rec.Topic == limited }
-						cfg.Start = func(r *engine.Row) {
-							q.Add(r.Topic, r)
-							q.Next(t.Context(), 1)
-							go work(r)
-						}
 					})
-					o.mark = func(rec *storage.Record) { rec.Group = rec.Topic }
-					o.orphans(3*rows, 2)
-					o.admit()
-
-					time.Sleep(time.Until(proven) + 2*min(slowWork, probation) + rows*quickWork + time.Second)
-					if got := quickDone.Load(); got != rows {
-						t.Errorf("%d of %d quick rows have run after one trial of each slow subscription", got, rows)
+					time.Sleep(2*trialProbation + firstWork + rowsPerTopic*quickWork + time.Second)
+					if got := quick.Load(); got != rowsPerTopic {
+						t.Errorf("%d of %d quick rows have started after one turn of each slow subscription", got, rowsPerTopic)
 					}
 					time.Sleep(time.Hour)
-					if got := slowDone.Load(); got != 2*rows {
-						t.Errorf("%d of %d slow rows have run", got, 2*rows)
+					if got := slow.Load(); got != 2*rowsPerTopic {
+						t.Errorf("%d of %d slow rows have run", got, 2*rowsPerTopic)
 					}
 				})
 			})
 		}
 	}
+}
+
+// TestRowsThatReturnOnEveryPollDoNotKeepTheTurn releases rows unchanged, as a postponed callback is.
+func TestRowsThatReturnOnEveryPollDoNotKeepTheTurn(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var slow atomic.Int64
+		o := runTrials(t, "none", func(o *fixture, r *engine.Row) {
+			switch {
+			case r.Topic != quickTopic:
+				time.Sleep(trialProbation)
+				slow.Add(1)
+			case slow.Load() < 2*rowsPerTopic:
+				time.Sleep(5 * time.Second)
+				o.Release(r)
+				return
+			}
+			o.succeed(r)
+		})
+		for end := time.Now().Add(4 * rowsPerTopic * trialProbation); time.Now().Before(end); time.Sleep(5 * time.Second) {
+			o.admit()
+		}
+		if got := slow.Load(); got != 2*rowsPerTopic {
+			t.Errorf("%d of %d slow rows have run", got, 2*rowsPerTopic)
+		}
+		time.Sleep(time.Hour)
+	})
 }
