@@ -38,7 +38,8 @@ func (e *Executor) limited(r *Row) bool {
 	return e.cfg.Limited != nil && !r.failed() && e.cfg.Limited(r.Record)
 }
 
-// awaitTrial waits until no other row that has seen several crashes runs, and reports whether r may start.
+// awaitTrial waits until the row's subscription has the turn and no other row that has seen several
+// crashes runs. It reports whether r may start.
 func (e *Executor) awaitTrial(ctx context.Context, r *Row) bool {
 	for wake := make(chan struct{}, 1); !e.Draining() && !r.Lease.renewer.trial.begin(r, e.cfg.Probation, wake); {
 		select {

@@ -115,22 +115,29 @@ func (g *gate) next() []*Row {
 }
 
 // nextIsolated takes a row to run alone. Only one runs across all queues, or each
-// would be blamed for the other's crash. A limited row begins its trial only when it has its permit.
+// would be blamed for the other's crash.
 func (g *gate) nextIsolated() []*Row {
 	if !g.proven {
 		return nil
 	}
 	for _, l := range g.queues { // the trial decides which queue goes first
-		if l.alone || len(l.isolated) == 0 {
-			continue
-		}
-		if r := l.isolated[0]; !g.executor.limited(r) && !r.Lease.renewer.trial.begin(r, g.executor.cfg.Probation, g.wake) {
+		if l.alone || len(l.isolated) == 0 || !g.mayTry(l.isolated[0]) {
 			continue
 		}
 		l.alone = true
 		return g.enter(l, cut(&l.isolated, 1))
 	}
 	return nil
+}
+
+// mayTry reports whether a row that runs alone may go to a worker. A limited row begins its trial only
+// when it has its permit. It waits here for its subscription's turn, because waiting with the permit
+// would stop the subscription's other messages.
+func (g *gate) mayTry(r *Row) bool {
+	if g.executor.limited(r) {
+		return r.Lease.renewer.trial.hasTurn(r, g.wake)
+	}
+	return r.Lease.renewer.trial.begin(r, g.executor.cfg.Probation, g.wake)
 }
 
 // cut takes up to n rows of the first row's lease off the queue.

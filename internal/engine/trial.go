@@ -19,7 +19,7 @@ type trial struct {
 	mu      sync.Mutex
 	row     *Row
 	turns   []queueKey    // the first subscription has the turn
-	limit   time.Duration // of a row, and of the time in which a turn begins rows
+	limit   time.Duration // how long a row excludes others, and how long a turn may begin rows
 	since   time.Time     // when the turn began
 	expiry  *time.Timer   // ends row, or the turn if no row runs
 	waiting []chan struct{}
@@ -33,12 +33,29 @@ func (t *trial) begin(r *Row, limit time.Duration, wake chan struct{}) bool {
 	if t.row == r {
 		return true
 	}
-	if len(t.turns) == 0 {
-		t.since = time.Now()
+	if !t.ask(r, wake) {
+		return false
 	}
+	t.row, t.limit = r, limit
+	t.expireAfter(limit)
+	return true
+}
+
+// hasTurn reports whether begin would let r run now. It signals wake as begin does.
+func (t *trial) hasTurn(r *Row, wake chan struct{}) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.ask(r, wake)
+}
+
+// ask queues the row's subscription for a turn, and reports whether it has the turn while no row runs.
+func (t *trial) ask(r *Row, wake chan struct{}) bool {
 	key := queueKeyOf(r)
 	if !slices.Contains(t.turns, key) {
-		t.turns = append(t.turns, key)
+		if t.turns = append(t.turns, key); len(t.turns) == 1 {
+			t.since = time.Now()
+			t.expireAfter(turnGap)
+		}
 	}
 	if t.row != nil || t.turns[0] != key {
 		if !slices.Contains(t.waiting, wake) {
@@ -46,8 +63,6 @@ func (t *trial) begin(r *Row, limit time.Duration, wake chan struct{}) bool {
 		}
 		return false
 	}
-	t.row, t.limit = r, limit
-	t.expireAfter(limit)
 	return true
 }
 

@@ -17,7 +17,7 @@ const (
 )
 
 // runTrials admits rows of two crashes in three subscriptions, and returns when their probation has ended.
-// The limited subscription asks for its trial from the worker, and the others from the gate.
+// The limited subscription begins its trials on a worker, and the others in the gate.
 func runTrials(t *testing.T, limited string, handle func(*fixture, *engine.Row)) *fixture {
 	t.Helper()
 	var o *fixture
@@ -30,8 +30,12 @@ func runTrials(t *testing.T, limited string, handle func(*fixture, *engine.Row))
 			q.Add(r.Topic, r)
 			q.Next(t.Context(), 1)
 			go func() {
+				began := time.Now()
 				if len(o.Begin(t.Context(), r)) > 0 {
 					t.Errorf("a row of %s was refused", r.Topic)
+				}
+				if wait := time.Since(began); wait > 0 {
+					t.Errorf("a row of %s held its worker and permit for %v while it waited for its turn", r.Topic, wait)
 				}
 				handle(o, r)
 			}()
