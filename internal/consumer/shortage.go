@@ -40,7 +40,9 @@ type shortage struct {
 func (rt *route) noteWaiting() {
 	c, s := rt.group.c, &rt.shortage
 	inTable := rt.behind.Load() || c.sharing != nil && c.sharing.KeysWait != nil && c.sharing.KeysWait(rt.Group, rt.Name, longKeyWait)
-	if s.reviews++; inTable || rt.pool.queue.Load(rt).Bytes > 0 {
+	line := rt.pool.queue.Load(rt)
+	inMemory := line.Bytes > 0 && (line.Running >= rt.workers() || line.Others > 0) // otherwise a free worker is about to take the row
+	if s.reviews++; inTable || inMemory {
 		s.waiting++
 	}
 	if inTable && rt.snapshot(c.shares(c.cfg.Renewer.Current())).WorkersLimitPolls() {
