@@ -33,9 +33,16 @@ func loadLanguages() (map[string]*language, error) {
 	}
 	for _, l := range all {
 		l.pages = map[string]*template.Template{}
+		shared, err := template.New("layout.html").Funcs(l.funcs()).ParseFS(files, "templates/layout.html", "templates/parts.html")
+		if err != nil {
+			return nil, err
+		}
 		for _, e := range entries {
-			page, err := template.New("layout.html").Funcs(l.funcs()).ParseFS(files, "templates/layout.html", "templates/parts.html", "templates/"+e.Name())
+			page, err := shared.Clone()
 			if err != nil {
+				return nil, err
+			}
+			if _, err := page.ParseFS(files, "templates/"+e.Name()); err != nil {
 				return nil, err
 			}
 			l.pages[strings.TrimSuffix(e.Name(), ".html")] = page
