@@ -1,9 +1,9 @@
 // Command vulns looks for known vulnerabilities that our code calls. It needs no
 // service: the database comes as a module, as everything else does.
 //
-// It fails for what is called in a module. What is called in the standard library
-// is told alone: the Go version is that of whoever builds. It ends with 3 when
-// there was no database, or nothing could be looked through: nothing is known then.
+// It fails if a vulnerable function of another module is called. Vulnerabilities in the
+// standard library are only listed, because whoever builds chooses the Go version. The exit
+// status is 3 if the check could not run.
 package main
 
 import (
@@ -40,13 +40,13 @@ func main() {
 		bad++
 		fmt.Printf("FAILED: %s\n", c)
 	}
-	fmt.Printf("%d vulnerabilities are called, %d of them in modules\n", len(called), bad)
+	fmt.Printf("%d vulnerabilities in the standard library, %d called in modules\n", len(called)-bad, bad)
 	if bad > 0 {
 		os.Exit(1)
 	}
 }
 
-// A call is a vulnerability that our code reaches.
+// A call is a vulnerability that our code reaches. After a scan of packages, function is only the package.
 type call struct{ id, module, version, fixed, function string }
 
 func (c call) String() string {
@@ -66,17 +66,35 @@ func (c call) onlyInitializesAvro() bool {
 		slices.Contains([]string{"init", "Freeze$1", "Freeze$2"}, function) // the last two fill a sync.Pool
 }
 
-// look checks the module in dir, which is relative to the repository's root.
+// look checks the module in dir, which is relative to the repository's root. Building the call
+// graph takes most of the time, so it is built only if a vulnerable package of a module is imported.
 func look(dir string) ([]call, error) {
 	db, err := database()
 	if err != nil {
 		return nil, err
 	}
-	found, err := output("..", "go", "tool", "-modfile=tools/go.mod", "govulncheck", "-C", dir, "-format", "json", "-db", "file://"+filepath.ToSlash(db), "./...")
+	imported, err := scan(dir, db, packageLevel)
+	if err != nil || !slices.ContainsFunc(imported, func(c call) bool { return c.module != "stdlib" }) {
+		return imported, err
+	}
+	return scan(dir, db, symbolLevel)
+}
+
+// A level is a value of govulncheck's flag -scan.
+type level string
+
+const (
+	packageLevel level = "package"
+	symbolLevel  level = "symbol"
+)
+
+func scan(dir, db string, l level) ([]call, error) {
+	found, err := output("..", "go", "tool", "-modfile=tools/go.mod", "govulncheck", "-C", dir, "-scan", string(l),
+		"-format", "json", "-db", "file://"+filepath.ToSlash(db), "./...")
 	if err != nil {
 		return nil, err
 	}
-	return calls(found)
+	return calls(found, l)
 }
 
 // database makes one, once for each version of the module.
@@ -126,7 +144,7 @@ func output(dir, name string, args ...string) ([]byte, error) {
 
 // calls reads the messages of govulncheck,
 // https://pkg.go.dev/golang.org/x/vuln/internal/govulncheck.
-func calls(text []byte) ([]call, error) {
+func calls(text []byte, l level) ([]call, error) {
 	var all []call
 	modules := 0
 	for d := json.NewDecoder(bytes.NewReader(text)); ; {
@@ -149,7 +167,7 @@ func calls(text []byte) ([]call, error) {
 			modules += len(m.SBOM.Modules)
 		}
 		f := m.Finding
-		if f == nil || len(f.Trace) == 0 || f.Trace[0].Function == "" {
+		if f == nil || len(f.Trace) == 0 || f.Trace[0].Package == "" || l == symbolLevel && f.Trace[0].Function == "" {
 			continue // it is there, and not called
 		}
 		at := f.Trace[0]
