@@ -15,6 +15,7 @@ import (
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/internal/faultstore"
 	"github.com/capbus/gocap/internal/metadata"
+	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/operator"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/memstore"
@@ -115,7 +116,7 @@ func TestAttemptsExplainEachFailureAndTheSuccessAfterARetry(t *testing.T) {
 				t.Errorf("%s: a success has cost %d writes: %+v", kind, puts.Load(), attempts)
 			}
 			b.check(b.Publish(t.Context(), cap.NoTx, "a", 2))
-			time.Sleep(time.Hour)
+			time.Sleep(testenv.Sized(time.Hour, 5*time.Minute))
 			m, _ := b.newest(operator.Received)
 			_, err := b.op.Retry(t.Context(), operator.Received, m.ID)
 			b.check(err)

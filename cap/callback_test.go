@@ -12,6 +12,7 @@ import (
 
 	"github.com/capbus/gocap"
 	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport"
@@ -70,7 +71,7 @@ func failures() []failure {
 func TestExactlyOneCallbackForEachFailure(t *testing.T) {
 	t.Parallel()
 	for _, f := range failures() {
-		for limit := 1; limit <= 4; limit++ {
+		for _, limit := range testenv.Sized([]int{1, 2, 3, 4}, []int{1, 4}) {
 			for _, panics := range []bool{false, true} {
 				t.Run(fmt.Sprintf("%s, %d attempts, callback panics %t", f.name, limit, panics), func(t *testing.T) {
 					t.Parallel()

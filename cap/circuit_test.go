@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/operator"
 	"github.com/capbus/gocap/subscribe"
 )
@@ -66,7 +67,8 @@ func TestBreakerWaitsOutAnOutage(t *testing.T) {
 			p, neighbor := downWebhook(), &tally{}
 			r := running(t, cap.Options{Concurrency: 4, FailedRetryCount: 2, FailedRetryInterval: 5 * time.Second, MaxInboxBacklog: 50, UseStorageLock: locked},
 				to(p.call, defaultBreaker()), subscribe.To("other", neighbor.slowly))
-			r.publishAs(t, "order", 600)
+			orders := testenv.Sized(600, 200)
+			r.publishAs(t, "order", orders)
 			elapse(2 * time.Minute)
 			r.wantBreaker(t, true)
 			p.calls.want(t, "order", 20, 70)
@@ -75,7 +77,7 @@ func TestBreakerWaitsOutAnOutage(t *testing.T) {
 			neighbor.want(t, "0", 1, 1)
 			p.down.Store(false)
 			elapse(40 * time.Second)
-			p.done.want(t, "order", 600, 600)
+			p.done.want(t, "order", orders, orders)
 			r.wantBreaker(t, false)
 		}
 	})
@@ -141,7 +143,7 @@ func TestFailingTenantDoesNotStopTheOthers(t *testing.T) {
 		t.Helper()
 		p := &webhook{}
 		r := running(t, withTenants(), to(p.call, defaultBreaker()))
-		r.publishAs(t, "bad", 300)
+		r.publishAs(t, "bad", testenv.Sized(300, 150))
 		for n := 1; n <= 3; n++ {
 			elapse(35 * time.Second)
 			r.publishAs(t, "good", 5)

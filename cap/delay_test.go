@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/subscribe"
 )
@@ -27,6 +28,7 @@ func arrivals(t *testing.T, opts cap.Options) (*rig, *journal, func() []time.Dur
 func TestDelayedMessagesLeaveInTimeAndNotBefore(t *testing.T) {
 	t.Parallel()
 	const slack = 100 * time.Millisecond
+	long := testenv.Sized(time.Hour, 15*time.Minute)
 	for name, c := range map[string]struct {
 		opt  func() cap.PublishOption
 		want time.Duration
@@ -34,8 +36,8 @@ func TestDelayedMessagesLeaveInTimeAndNotBefore(t *testing.T) {
 		"no delay":         {func() cap.PublishOption { return cap.WithDelay(0) }, 0},
 		"delay":            {func() cap.PublishOption { return cap.WithDelay(90 * time.Second) }, 90 * time.Second},
 		"short delay":      {func() cap.PublishOption { return cap.WithDelay(70 * time.Millisecond) }, 70 * time.Millisecond},
-		"due":              {func() cap.PublishOption { return cap.WithDueAt(time.Now().Add(time.Hour)) }, time.Hour},
-		"due, elsewhere":   {func() cap.PublishOption { return cap.WithDueAt(time.Now().Add(time.Hour).In(time.FixedZone("", 3600))) }, time.Hour},
+		"due":              {func() cap.PublishOption { return cap.WithDueAt(time.Now().Add(long)) }, long},
+		"due, elsewhere":   {func() cap.PublishOption { return cap.WithDueAt(time.Now().Add(long).In(time.FixedZone("", 3600))) }, long},
 		"due long ago":     {func() cap.PublishOption { return cap.WithDueAt(time.Now().Add(-time.Hour)) }, 0},
 		"due in antiquity": {func() cap.PublishOption { return cap.WithDueAt(time.Date(-400_000, 1, 1, 0, 0, 0, 0, time.UTC)) }, 0},
 	} {
@@ -48,7 +50,7 @@ func TestDelayedMessagesLeaveInTimeAndNotBefore(t *testing.T) {
 				if err := r.Publish(t.Context(), cap.NoTx, "t", name, c.opt()); err != nil {
 					t.Fatal(err)
 				}
-				elapse(2 * time.Hour)
+				elapse(2 * long)
 				if got := j.all(); len(got) != 1 {
 					t.Fatalf("handled %d times, want once", len(got))
 				}

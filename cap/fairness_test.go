@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/operator"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/subscribe"
@@ -164,7 +165,8 @@ func TestNewMessagesTakeTurnsWithABulkRetry(t *testing.T) {
 			}
 			return done.slowly(ctx, body)
 		}))
-		r.publishAs(t, "old", 800)
+		old := testenv.Sized(800, 450)
+		r.publishAs(t, "old", old)
 		elapse(10 * time.Second)
 		repaired.Store(true)
 		_, err := r.op(t).RetryMatching(t.Context(), operator.Filter{Box: operator.Received, States: []operator.State{operator.Failed}}, operator.Bulk{})
@@ -178,7 +180,7 @@ func TestNewMessagesTakeTurnsWithABulkRetry(t *testing.T) {
 		done.want(t, "burst", 80, 80)
 		done.want(t, "old", 250, 400)
 		elapse(20 * time.Second)
-		done.want(t, "old", 800, 800)
+		done.want(t, "old", old, old)
 	})
 }
 

@@ -13,6 +13,7 @@ import (
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/internal/faultstore"
+	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/memstore"
 	"github.com/capbus/gocap/subscribe"
@@ -53,7 +54,7 @@ func TestPublishInAHandlerCommitsWithItsSuccess(t *testing.T) {
 				if err := r.Publish(t.Context(), cap.NoTx, "outer", "m"); err != nil {
 					t.Fatal(err)
 				}
-				elapse(sized(time.Hour, 5*time.Minute))
+				elapse(testenv.Sized(time.Hour, 5*time.Minute))
 				if got := j.all(); !slices.Equal(got, c.reach) {
 					t.Errorf("nested messages %v, want %v", got, c.reach)
 				}

@@ -10,6 +10,7 @@ import (
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/internal/faultstore"
 	"github.com/capbus/gocap/internal/ids"
+	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/memstore"
 	"github.com/capbus/gocap/subscribe"
@@ -50,7 +51,8 @@ func TestIdleBusQueriesOncePerPollInterval(t *testing.T) {
 				opts.Storage = faultstore.Wrap(newStore(), faultstore.Hooks{Before: counter.count})
 				r := running(t, opts, subscribe.To("a", j.handler), subscribe.To("b.#", j.handler, subscribe.Group("g")),
 					subscribe.To("c", j.handler, subscribe.Group("h"), subscribe.Ordered()))
-				if err := r.Publish(t.Context(), cap.NoTx, "b.c", "later", cap.WithDelay(time.Hour)); err != nil {
+				delay := testenv.Sized(time.Hour, 5*time.Minute)
+				if err := r.Publish(t.Context(), cap.NoTx, "b.c", "later", cap.WithDelay(delay)); err != nil {
 					t.Fatal(err)
 				}
 				elapse(5500 * time.Millisecond)
@@ -69,7 +71,7 @@ func TestIdleBusQueriesOncePerPollInterval(t *testing.T) {
 						t.Errorf("%v: asked in a minute: %v, want 60 times at most", box, asked[box])
 					}
 				}
-				elapse(time.Hour)
+				elapse(delay)
 				if got := j.all(); len(got) != 1 {
 					t.Errorf("handled %v", got)
 				}

@@ -183,14 +183,6 @@ func elapse(d time.Duration) {
 	synctest.Wait()
 }
 
-// sized returns the size of a workload, which is smaller under go test -short.
-func sized[T any](usual, short T) T {
-	if testing.Short() {
-		return short
-	}
-	return usual
-}
-
 func names(prefix string, n int) []string {
 	all := make([]string, n)
 	for i := range all {

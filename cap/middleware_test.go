@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/subscribe"
 )
 
@@ -66,7 +67,7 @@ func TestAHandledErrorCommitsWhatTheHandlerDid(t *testing.T) {
 				if err := r.Publish(t.Context(), cap.NoTx, "t", "m"); err != nil {
 					t.Fatal(err)
 				}
-				elapse(sized(time.Hour, 5*time.Minute))
+				elapse(testenv.Sized(time.Hour, 5*time.Minute))
 				if got := j.all(); !slices.Equal(got, c.want) {
 					t.Errorf("published %v, want %v", got, c.want)
 				}

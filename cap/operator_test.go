@@ -12,6 +12,7 @@ import (
 	"github.com/capbus/gocap"
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/internal/faultstore"
+	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/operator"
 	"github.com/capbus/gocap/subscribe"
@@ -230,7 +231,7 @@ func TestRequeuedWithoutABus(t *testing.T) {
 // says which of both, hundreds of times.
 func TestAMessageIsSentOrCancelled(t *testing.T) {
 	t.Parallel()
-	n := sized(1000, 200)
+	n := testenv.Sized(1000, 200)
 	r := running(t, cap.Options{PollInterval: 20 * time.Millisecond}, subscribe.To("t", func(context.Context, string) error { return nil }))
 	var mu sync.Mutex
 	var cancelled []string

@@ -11,6 +11,7 @@ import (
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/internal/faultstore"
 	"github.com/capbus/gocap/internal/handlercall"
+	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport"
@@ -104,14 +105,14 @@ func TestLimitedBatchesStayFullAfterAKill(t *testing.T) {
 		sub := subscribe.ToBatch("t", func(ctx context.Context, batch []string) error { return j.onCommit(ctx, batch...) },
 			append(opts, subscribe.RateLimit(1, time.Minute))...)
 		bus, kill := r.killable(t, cap.Options{}, sub)
-		publishNumbers(t, bus, "t", sized(1000, 400), keys)
+		publishNumbers(t, bus, "t", testenv.Sized(1000, 400), keys)
 		elapse(90 * time.Second)
 		kill()
 		r.again(t, cap.Options{}, sub).start(t)
-		if elapse(sized(10*time.Minute, 4*time.Minute)); keys > 0 { // a batch takes only whole key runs
+		if elapse(testenv.Sized(10*time.Minute, 4*time.Minute)); keys > 0 { // a batch takes only whole key runs
 			elapse(4 * time.Minute)
 		}
-		wantNumbers(t, j, sized(1000, 400), keys)
+		wantNumbers(t, j, testenv.Sized(1000, 400), keys)
 	})
 }
 

@@ -13,12 +13,13 @@ import (
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/internal/faultstore"
+	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/subscribe"
 )
 
 func TestGoodMessagesPassManyBadOnesBehindABreaker(t *testing.T) {
 	t.Parallel()
-	for _, tenants := range []int{1, 150} {
+	for _, tenants := range testenv.Sized([]int{1, 150}, []int{150}) {
 		withAndWithoutOrder(t, func(t *testing.T, opts []subscribe.Option) {
 			t.Helper()
 			good, options := newJournal(), cap.Options{Concurrency: 2}
@@ -188,6 +189,7 @@ func (r *rig) leaveBacklog(t *testing.T, version string, sub subscribe.Subscript
 // A sample must keep its place while surplus rows are released, or it stays behind the rows of the other version.
 func TestBadMessagesOfAnAdditionalVersionDoNotTakeEveryProbe(t *testing.T) {
 	t.Parallel()
+	testenv.Slow(t)
 	for name, c := range map[string]struct {
 		locked bool
 		hide   faultstore.Interfaces
@@ -218,6 +220,7 @@ func TestBadMessagesOfAnAdditionalVersionDoNotTakeEveryProbe(t *testing.T) {
 
 func TestAnOutageWithSeveralVersionsMovesFewRows(t *testing.T) {
 	t.Parallel()
+	testenv.Slow(t)
 	withAndWithoutOrder(t, func(t *testing.T, opts []subscribe.Option) {
 		t.Helper()
 		r := newRig(t, cap.Options{})

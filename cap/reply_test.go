@@ -14,6 +14,7 @@ import (
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/internal/faultstore"
+	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport"
@@ -127,7 +128,7 @@ func TestOneReplyForEachSuccess(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		elapse(sized(time.Hour, 5*time.Minute))
+		elapse(testenv.Sized(time.Hour, 5*time.Minute))
 		for topic, bodies := range want {
 			var got []string
 			for _, m := range r.answers("answer." + topic) {
@@ -178,7 +179,7 @@ func TestReplyAndSuccessAreAtomic(t *testing.T) {
 				return runs, nil
 			}))
 			r.ask(t, "ask", "1", map[string]string{transport.HeaderReplyTo: "answer"})
-			elapse(sized(time.Hour, 5*time.Minute))
+			elapse(testenv.Sized(time.Hour, 5*time.Minute))
 			recs := store.Records(storage.Inbox)
 			if got := r.answers("answer"); runs != 2 || len(got) != 1 || string(got[0].Body) != "2" || len(recs) != 1 || recs[0].Status != storage.Succeeded || recs[0].Retries != 1 {
 				t.Errorf("asks %t: %d runs, answers %v, rows %v", asks, runs, got, recs)
@@ -197,7 +198,7 @@ func TestReplyAfterTimeoutIsDiscarded(t *testing.T) {
 			return 1, nil
 		}, subscribe.Timeout(time.Second)))
 		r.ask(t, "ask", "1", map[string]string{transport.HeaderReplyTo: "answer"})
-		elapse(sized(time.Hour, 5*time.Minute))
+		elapse(testenv.Sized(time.Hour, 5*time.Minute))
 		if rec := r.row(t, storage.Inbox); !rec.Final || rec.Retries != 2 || len(r.answers("answer")) != 0 || !strings.Contains(rec.LastError, "took longer than 1s") {
 			t.Errorf("row %v with %d failed attempts, %q; answers %v", rec.Status, rec.Retries, rec.LastError, r.answers("answer"))
 		}
@@ -248,7 +249,7 @@ func TestHandlerChoosesReplyTopic(t *testing.T) {
 		} {
 			r.ask(t, topic, topic, map[string]string{transport.HeaderReplyTo: to, transport.HeaderCorrelation: "4"})
 		}
-		elapse(sized(time.Hour, 5*time.Minute))
+		elapse(testenv.Sized(time.Hour, 5*time.Minute))
 		var sent []string
 		for _, m := range r.answers("") {
 			if m.Headers[transport.HeaderCorrelation] == "5" {

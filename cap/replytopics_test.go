@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/operator"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/subscribe"
@@ -33,7 +34,7 @@ func TestReplyTopicMustBeAllowed(t *testing.T) {
 		for i, to := range []string{"account.credit", "quote.a.b", "quote.#", "exact.no", "shop.exact", "quote." + strings.Repeat("x", 250), "quote.\x00"} {
 			r.ask(t, "shop.ask", fmt.Sprint("bad", i), map[string]string{transport.HeaderReplyTo: to})
 		}
-		elapse(sized(time.Hour, 5*time.Minute))
+		elapse(testenv.Sized(time.Hour, 5*time.Minute))
 		if runs.Load() != 0 || callbacks.Load() != 7 || len(r.store.Records(storage.Outbox)) != 0 {
 			t.Errorf("%d runs, %d callbacks, outbox %v", runs.Load(), callbacks.Load(), r.store.Records(storage.Outbox))
 		}
@@ -41,7 +42,7 @@ func TestReplyTopicMustBeAllowed(t *testing.T) {
 		for i, seq := range []string{"-3", "many", fmt.Sprint(math.MaxInt64), "99999999999999999999", "7"} {
 			r.ask(t, "shop.ask", fmt.Sprint("odd\x00", i), map[string]string{transport.HeaderReplyTo: "exact", transport.HeaderCorrelation: seq, "traceparent": "00-a\x00", "tracestate": "s"})
 		}
-		elapse(sized(time.Hour, 5*time.Minute))
+		elapse(testenv.Sized(time.Hour, 5*time.Minute))
 		var got []string
 		for _, m := range r.answers("shop.exact") {
 			got = append(got, m.Headers[transport.HeaderCorrelation]+m.Headers["traceparent"]+m.Headers["tracestate"])

@@ -16,6 +16,7 @@ import (
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/internal/faultstore"
+	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport"
@@ -210,7 +211,7 @@ func flakyBatches(l *luck, j *journal, keys int, inTx bool) func(context.Context
 
 func TestRunsAndBatchesKeepTheOrderThroughFailures(t *testing.T) {
 	t.Parallel()
-	total := sized(300, 150)
+	total := testenv.Sized(300, 150)
 	for seed := range 12 {
 		keys, inTx, pipelined := 1+seed%3*2, seed%2 == 0, seed%4 < 2
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {

@@ -180,7 +180,7 @@ func runRandomFleet(t *testing.T, random *rand.Rand, releases ...cap.Options) {
 	f := newFleet(t)
 	f.stop(t, f.launch(t, releases[0], unlimitedCommits))
 	var cutOff []*fleetInstance
-	for range sized(80, 30) {
+	for range testenv.Sized(80, 30) {
 		elapse(time.Duration(1+random.IntN(6)) * time.Minute)
 		release, commits := random.IntN(len(releases)), []int64{0, 1, 1, 2, unlimitedCommits}[random.IntN(5)]
 		switch n := random.IntN(30); {

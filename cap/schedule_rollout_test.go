@@ -9,6 +9,7 @@ import (
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/internal/faultstore"
+	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/storage"
 )
 
@@ -56,7 +57,7 @@ func TestTimingThatChangesDuringAnOutageSkipsNothing(t *testing.T) {
 
 func TestOccurrenceBetweenTwoReconnectionsIsPublished(t *testing.T) {
 	t.Parallel()
-	for outage := 160 * time.Second; outage < 200*time.Second; outage += 5 * time.Second {
+	for outage := 160 * time.Second; outage < 200*time.Second; outage += testenv.Sized(5*time.Second, 15*time.Second) {
 		t.Run(outage.String(), func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {

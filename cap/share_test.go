@@ -14,6 +14,7 @@ import (
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/internal/faultstore"
+	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/subscribe"
 )
@@ -129,8 +130,8 @@ func TestInboxBacklogIsBoundedWithSeveralReceivers(t *testing.T) {
 		r := running(t, cap.Options{MaxInboxBacklog: 50, BatchSize: 10, ConsumerCount: 4, Concurrency: 4, SendWindow: 1000}, subscribe.To("t", done.slowly))
 		r.publishAs(t, "order", 8)
 		elapse(150 * time.Millisecond)
-		r.publishAs(t, "order", sized(1000, 400))
-		elapse(sized(10*time.Second, 2*time.Second))
+		r.publishAs(t, "order", testenv.Sized(1000, 400))
+		elapse(testenv.Sized(10*time.Second, 2*time.Second))
 		if waiting := len(r.store.Records(storage.Inbox)) - done.get("order"); waiting > 150 {
 			t.Errorf("%d messages wait with a limit of 50", waiting)
 		}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/internal/faultstore"
+	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/operator"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/memstore"
@@ -264,6 +265,7 @@ func TestAShortageIsReportedWhileItLasts(t *testing.T) {
 // With a distant database, the workers are idle between polls, but more of them would still raise the rate.
 func TestAShortageOfWorkersIsReportedWithSlowPolls(t *testing.T) {
 	t.Parallel()
+	testenv.Slow(t)
 	withAndWithoutOrder(t, func(t *testing.T, opts []subscribe.Option) {
 		t.Helper()
 		store := faultstore.Wrap(newStore(), faultstore.Hooks{Before: func(_ context.Context, c faultstore.Call) error {

@@ -13,6 +13,7 @@ import (
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/internal/faultstore"
+	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport"
@@ -93,7 +94,7 @@ func checkFailingMethods(t *testing.T, hide faultstore.Interfaces, methods strin
 	} else {
 		elapse(25 * time.Second)
 	}
-	for range 50 {
+	for range testenv.Sized(50, 10) {
 		if h := r.Health(t.Context()); h.OK || !h.Alive || !anyHas(h.Reasons, stage, errInjected.Error()) {
 			t.Fatalf("at %s: OK %t, Alive %t, reasons %q; want %q with its error", time.Now(), h.OK, h.Alive, h.Reasons, stage)
 		}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/internal/faultstore"
+	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/memstore"
 	"github.com/capbus/gocap/subscribe"
@@ -255,7 +256,7 @@ func TestSlowOrIdleEngineIsNotStalled(t *testing.T) {
 			var cut sync.Map
 			r = r.again(t, opts, subscribe.To("t", func(ctx context.Context, _ string) error {
 				select {
-				case <-time.After(50 * time.Minute):
+				case <-time.After(testenv.Sized(50*time.Minute, 15*time.Minute)):
 				case <-ctx.Done():
 					cut.Store(context.Cause(ctx).Error(), true)
 				}
@@ -275,7 +276,7 @@ func TestSlowOrIdleEngineIsNotStalled(t *testing.T) {
 					}
 				}
 			}
-			elapse(time.Hour)
+			elapse(testenv.Sized(time.Hour, 20*time.Minute))
 			if h := r.Health(t.Context()); !h.Alive {
 				t.Errorf("%s: %v", name, h.Reasons)
 			}

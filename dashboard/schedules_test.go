@@ -12,6 +12,7 @@ import (
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/dashboard"
+	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/subscribe"
 )
 
@@ -149,6 +150,7 @@ func TestSchedulesShowTheirRunsAndAreFoundByName(t *testing.T) {
 
 func TestWhenAScheduleIsFailing(t *testing.T) {
 	t.Parallel()
+	testenv.Slow(t)
 	inSite(t, func(s *site) {
 		var calls atomic.Int64
 		bus, err := cap.New(cap.Options{

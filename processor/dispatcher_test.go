@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/processor"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/transport"
@@ -262,7 +263,7 @@ func TestFailingRowsDoNotHoldUpFreshOnes(t *testing.T) {
 			}
 			return nil
 		}
-		s.publish(10000, "bad")
+		s.publish(testenv.Sized(10000, 3000), "bad")
 		s.start()
 		time.Sleep(3 * time.Second)
 		for range 2 {

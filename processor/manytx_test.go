@@ -6,6 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/processor"
 	"github.com/capbus/gocap/storage"
 )
@@ -37,7 +38,7 @@ func TestATransactionWithManyMessages(t *testing.T) {
 				s := prompt(t, nil)
 				var recs []*storage.Record
 				end := begin(s, func(wr storage.Writer) {
-					for range 20_000 {
+					for range testenv.Sized(20_000, 5_000) {
 						rec := record("a", s.ownerID())
 						recs = append(recs, rec)
 						s.waker.Watch(wr, processor.Written{Owner: s.ownerID(), IDs: []storage.ID{rec.ID}})

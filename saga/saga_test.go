@@ -13,6 +13,7 @@ import (
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/cap/captest"
+	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/operator"
 	"github.com/capbus/gocap/saga"
 	"github.com/capbus/gocap/subscribe"
@@ -236,7 +237,8 @@ func TestExpiredMarkersDoNotLetOldCommandsRun(t *testing.T) {
 
 func TestEverySagaEndsAllDoneOrAllUndone(t *testing.T) {
 	t.Parallel()
-	const seed, sagas = 22, 150
+	const seed = 22
+	sagas := testenv.Sized(150, 50)
 	def := definition{Name: "order", Steps: []step{undoable("a"), undoable("b"), undoable("c"), final("d")}}
 	def.Steps[2].WithPrevious = true
 	inWorld(t, def, func(w *world) {

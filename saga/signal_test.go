@@ -11,6 +11,7 @@ import (
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/cap/captest"
+	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/saga"
 	"github.com/capbus/gocap/subscribe"
 )
@@ -118,7 +119,7 @@ func TestSignalThatFailsPermanentlyNeedsAttention(t *testing.T) {
 				w.start("1")
 				time.Sleep(time.Second)
 				w.signal("x")
-				if s := w.after(time.Hour, saga.NeedsAttention, "do-a"); !strings.Contains(s.Problem, "index out of range") {
+				if s := w.after(testenv.Sized(time.Hour, 10*time.Minute), saga.NeedsAttention, "do-a"); !strings.Contains(s.Problem, "index out of range") {
 					w.Error(s.Problem)
 				}
 				if abort {

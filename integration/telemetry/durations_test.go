@@ -67,7 +67,7 @@ func TestEachCollectionHasAllDurations(t *testing.T) {
 					for range messages {
 						must(t, bus.Publish(request(t.Context(), unsampled, "acme"), cap.NoTx, "order", 1))
 					}
-					captest.Drain(t, bus)
+					drain(t, bus, messages)
 					total += messages
 					got := histograms(t.Context(), t, readers[round%2])
 					if create, process := got["create"], got["process"]; create.Count != total || process.Count != total || process.Sum != float64(total) {
@@ -101,4 +101,14 @@ func TestExemplarsComeOnlyFromSampledMessages(t *testing.T) {
 			t.Errorf("send has %d values and the exemplars %v, want 3 and none, because a batch has no single trace", point.Count, point.Exemplars)
 		}
 	})
+}
+
+// drain waits for the messages of a bus from startWithReaders. It first lets the time of their
+// handlers pass, because Drain lists all pending messages ten times a second.
+func drain(t *testing.T, bus *cap.Bus, messages uint64) {
+	t.Helper()
+	for range messages / 16 {
+		time.Sleep(time.Second)
+	}
+	captest.Drain(t, bus)
 }

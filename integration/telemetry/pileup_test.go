@@ -11,7 +11,6 @@ import (
 	sdkmetric "go.opentelemetry.io/otel/sdk/metric"
 
 	"github.com/capbus/gocap/cap"
-	"github.com/capbus/gocap/cap/captest"
 )
 
 // The oldest SDK has no exemplar filter, with which this test counts.
@@ -30,7 +29,7 @@ func TestDurationsDoNotPileUpWhenCollectionsStop(t *testing.T) {
 		for range messages {
 			must(t, bus.Publish(request(t.Context(), unsampled, "acme"), cap.NoTx, "order", 1))
 		}
-		captest.Drain(t, bus)
+		drain(t, bus, messages)
 		if got := recorded.Load(); got < 2*messages {
 			t.Errorf("the SDK has received %d durations, want those of creating and processing %d messages", got, messages)
 		}

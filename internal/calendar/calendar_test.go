@@ -8,6 +8,7 @@ import (
 	_ "time/tzdata"
 
 	"github.com/capbus/gocap/internal/calendar"
+	"github.com/capbus/gocap/internal/testenv"
 )
 
 func TestOccurrences(t *testing.T) {
@@ -62,8 +63,8 @@ func TestDailyIsDueOnceADay(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			at := cal.Next(time.Date(2027, 1, 1, 12, 0, 0, 0, zone))
-			for range 15 * 365 {
+			at := cal.Next(time.Date(testenv.Sized(2027, 2036), 1, 1, 12, 0, 0, 0, zone))
+			for range testenv.Sized(15, 3) * 365 {
 				next, day := cal.Next(at), at.In(zone)
 				if want := time.Date(day.Year(), day.Month(), day.Day()+1, 12, 0, 0, 0, zone); next.In(zone).Format(time.DateOnly) != want.Format(time.DateOnly) {
 					t.Fatalf("%q in %s: %s follows %s", cron, name, next.In(zone), day)

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/internal/faultstore"
+	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport"
 )
@@ -19,7 +20,7 @@ import (
 func TestBytesInFlightAreBounded(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		const n = 40 // of 4 MiB each
+		n := testenv.Sized(40, 30) // of 4 MiB each
 		release := make(chan struct{})
 		var handled atomic.Int64
 		r := running(t, func(c *subscribe.ConsumerConfig) { c.BatchSize = 4 }, subscribe.To("t", func(context.Context, *transport.Message) error {
@@ -37,7 +38,7 @@ func TestBytesInFlightAreBounded(t *testing.T) {
 		}
 		close(release)
 		elapse(10 * time.Minute)
-		if handled.Load() != n {
+		if handled.Load() != int64(n) {
 			t.Errorf("%d of %d messages handled", handled.Load(), n)
 		}
 	})

@@ -29,6 +29,14 @@ func Slow(tb testing.TB) {
 	}
 }
 
+// Sized returns the size of a workload, which is smaller under go test -short.
+func Sized[T any](usual, short T) T {
+	if testing.Short() {
+		return short
+	}
+	return usual
+}
+
 // IsFull reports whether the full tier runs, for tests that scale their workload.
 func IsFull() bool { return os.Getenv(FullVariable) == "1" }
 

@@ -9,6 +9,7 @@ import (
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/codec/encryption"
+	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/saga"
 	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport"
@@ -105,7 +106,7 @@ func TestFailureCallbackThatWaitsForItsKeyDelaysNoOther(t *testing.T) {
 				s.must(bus.Publish(s.as("down"), cap.NoTx, "paid", secret, cap.WithKey("a")))
 				pass(time.Minute)
 				s.must(bus.Publish(s.as("fine"), cap.NoTx, "paid", "other", cap.WithKey("b")))
-				pass(10 * time.Minute)
+				pass(testenv.Sized(10*time.Minute, 2*time.Minute))
 				s.wantCalls(&j, "other")
 				wantText(s, bus.Health(s.Context()).Reasons, "the key source is unavailable")
 				if restart {

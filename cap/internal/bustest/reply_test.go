@@ -10,6 +10,7 @@ import (
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/internal/faultstore"
+	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/operator"
 	"github.com/capbus/gocap/subscribe"
 )
@@ -30,6 +31,9 @@ func TestEveryInstanceGetsAReplyForTenMinutes(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
+			if change != nil {
+				testenv.Slow(t)
+			}
 			inService(t, func(s *service) {
 				s.start(func(o *cap.Options) { o.TenantHeader = "" }, subscribe.Reply("ask", echo)) // like .NET CAP, it drops the tenant
 				first, second := s.start(change, subscribe.Replies("answer")), s.start(change, subscribe.Replies("answer"))
