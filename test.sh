@@ -8,6 +8,7 @@
 #   ./test.sh -current                 the adapters on MySQL and on current PostgreSQL,
 #                                      RabbitMQ and Valkey, from conda-forge
 #   ./test.sh -pulsar                  only the full tier's tests of Pulsar
+#   ./test.sh -main ./storage/postgres these packages, with only PostgreSQL and RabbitMQ started
 #   ./test.sh -run TestStop ./cap/...  other arguments go to go test
 set -euo pipefail
 cd "$(dirname "$0")"
@@ -84,9 +85,7 @@ progress() {
 }
 
 need_go
-# With -trimpath, clones in different folders share the build cache.
-GOFLAGS="$(go env GOFLAGS) -trimpath"
-export GOFLAGS
+source .ci/go-env
 GOCAP_SKIP_LOG=$(mktemp)
 export GOCAP_SKIP_LOG CGO_ENABLED=1
 export GOCAP_OWN_SERVICES=${GOCAP_OWN_SERVICES:-1} # throwaway servers need not wait for the disk
@@ -107,7 +106,7 @@ for argument in "$@"; do
 	-full) export GOCAP_FULL=1 ;;
 	-pulsar) export GOCAP_FULL=1 && only_pulsar=1 selected=1 ;;
 	-backends) backends=1 ;;
-	-current) services+=(-current) ;;
+	-current | -main) services=(bin/services "$argument") ;;
 	-race) race=1 ;;
 	./...) root+=(./...) integration+=(./...) ;;
 	./transport/pulsar | ./transport/pulsar/*) pulsar=(./...) selected=1 ;;
@@ -126,7 +125,7 @@ if [[ $backends ]]; then
 	root+=($(other_packages)) integration+=(./...)
 elif [[ ! $selected && ${GOCAP_FULL:-} != 1 ]] && ((${#root[@]} == 0)); then
 	root=($(main_packages))
-	of=" of ${#root[@]}" services+=(-main)
+	of=" of ${#root[@]}" services=(bin/services -main)
 fi
 report=cat
 if [[ $backends || $of ]] && ((${#flags[@]} == 0)); then
@@ -145,7 +144,12 @@ add() {
 }
 
 main=("${go_test[@]}")
-[[ ${GOCAP_FULL:-} != 1 ]] || main+=(-timeout=40m) # on two cores, integration/brokers takes over 18 minutes
+if [[ ${GOCAP_FULL:-} == 1 ]]; then
+	main+=(-timeout=40m) # on two cores, integration/brokers takes over 18 minutes
+	GOCAP_LINK_CACHE=''  # its binaries are large, and linking is a small part of its time
+else
+	export GOGC=${GOGC:-200} # the heaps of most tests are small, so the default collects very often
+fi
 if [[ $race || ${GOCAP_FULL:-} == 1 && $CGO_ENABLED == 1 ]]; then
 	# These two packages are transpiled C, which the race detector slows 3 to 10 times.
 	main+=(-race -gcflags=modernc.org/sqlite/lib=-race=false -gcflags=modernc.org/libc=-race=false)
