@@ -8,7 +8,6 @@ import (
 	_ "time/tzdata"
 
 	"github.com/capbus/gocap/internal/calendar"
-	"github.com/capbus/gocap/internal/testenv"
 )
 
 func TestOccurrences(t *testing.T) {
@@ -55,6 +54,10 @@ func TestOccurrences(t *testing.T) {
 func TestDailyIsDueOnceADay(t *testing.T) {
 	t.Parallel()
 	const seed = 51
+	firstYear, years := 2027, 15
+	if testing.Short() {
+		firstYear, years = 2036, 3
+	}
 	dice := rand.New(rand.NewPCG(seed, 0)) //nolint:gosec // a seeded test
 	for _, name := range []string{"Europe/Berlin", "America/New_York", "America/Santiago", "Australia/Lord_Howe", "Africa/Casablanca", "Asia/Kolkata"} {
 		zone, _ := time.LoadLocation(name)
@@ -63,8 +66,8 @@ func TestDailyIsDueOnceADay(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			at := cal.Next(time.Date(testenv.Sized(2027, 2036), 1, 1, 12, 0, 0, 0, zone))
-			for range testenv.Sized(15, 3) * 365 {
+			at := cal.Next(time.Date(firstYear, 1, 1, 12, 0, 0, 0, zone))
+			for range years * 365 {
 				next, day := cal.Next(at), at.In(zone)
 				if want := time.Date(day.Year(), day.Month(), day.Day()+1, 12, 0, 0, 0, zone); next.In(zone).Format(time.DateOnly) != want.Format(time.DateOnly) {
 					t.Fatalf("%q in %s: %s follows %s", cron, name, next.In(zone), day)

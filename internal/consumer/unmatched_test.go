@@ -9,6 +9,7 @@ import (
 
 	"github.com/capbus/gocap/internal/faultstore"
 	"github.com/capbus/gocap/internal/ids"
+	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport"
@@ -186,7 +187,7 @@ func TestAnOldBacklogThatMatchesIsHandledNotEnded(t *testing.T) {
 		old := newRig(t, shared{}, nil, subscribe.To("known", seen.handler("")))
 		stop := old.startUntil()
 		synctest.Wait()
-		const all = 4500
+		all := testenv.Sized(4500, 2500)
 		for i := range all {
 			old.inject("new", fmt.Sprint(i), fmt.Sprintf(`"%d"`, i))
 		}
