@@ -9,7 +9,7 @@ import (
 	"strings"
 )
 
-// writeChart draws the throughput of the main stages as an SVG bar chart.
+// writeChart draws the throughput of the main stages on PostgreSQL and RabbitMQ as an SVG bar chart.
 func (r *results) writeChart(file string) error {
 	const width, left, longest, line = 720, 220, 420, 20
 	var body strings.Builder
@@ -19,10 +19,9 @@ func (r *results) writeChart(file string) error {
 		{"consume", "RabbitMQ through the inbox to a handler"},
 		{"batch handler", "The same with an exactly-once effect, in batches of 100"},
 		{"whole way", "Eight publishers to handlers"},
-		{"ordered, 20 ms handler", "Ordered 20 ms handler, 500 keys"},
 	} {
 		bars := slices.DeleteFunc(slices.Clone(r.list), func(e entry) bool {
-			return e.Stage != panel.stage || e.Transport != "rabbitmq quorum" || e.Payload != 256
+			return e.Stage != panel.stage || e.Storage != "postgres" || e.Transport != "rabbitmq quorum" || e.Payload != 256
 		})
 		most := 0.0
 		for _, e := range bars {
@@ -37,7 +36,7 @@ func (r *results) writeChart(file string) error {
 			name, color := e.Variant, "#b4bcc6"
 			if name == raw {
 				name, color = "hand-written baseline", "#57606a"
-			} else if strings.HasPrefix(name, "gocap") || strings.Contains(name, "instance") {
+			} else if strings.HasPrefix(name, "gocap") {
 				color = "#0969da"
 			}
 			y += line
@@ -48,7 +47,7 @@ func (r *results) writeChart(file string) error {
 		}
 	}
 	if y == 0 {
-		return errors.New("no results to draw; measure relay, consume, whole or ordered with quorum queues and 256-byte bodies")
+		return errors.New("no results to draw; measure relay, consume, batch or whole with PostgreSQL, quorum queues and 256-byte bodies")
 	}
 	return os.WriteFile(file, fmt.Appendf(nil, "<svg xmlns='http://www.w3.org/2000/svg' width='%d' height='%d' font-family='sans-serif' font-size='13'>\n"+ //nolint:gosec // the chart is public
 		"<rect width='100%%' height='100%%' fill='white'/>\n%s</svg>\n", width, y+line, body.String()), 0o644)
