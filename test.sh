@@ -2,7 +2,7 @@
 # Runs the tests and sets up the servers that they need (see CONTRIBUTING.md).
 #
 #   ./test.sh                          the library, and the adapters for PostgreSQL and RabbitMQ
-#   ./test.sh -backends                the other databases and brokers, and the integration tests
+#   ./test.sh -backends                the other databases and brokers, the simulation and the integration tests
 #   ./test.sh -full                    both, and restarts, clusters, swarms, torture, upgrades,
 #                                      the race detector and the timed tests
 #   ./test.sh -current                 the adapters on MySQL and on current PostgreSQL,
@@ -48,9 +48,9 @@ debian_packages() {
 
 # main_packages prints the packages of a plain ./test.sh, and other_packages the rest of the root
 # module. Neither needs a dependency downloaded.
-others='^./(cmd|cap/capotel|idempotency/(redis|nats)tracker|internal/(archtest|capimport|cli|cmd|mysqlpool)'
+others='^./(cmd|cap/capotel|idempotency/(redis|nats)tracker|internal/(archtest|capimport|cli|cmd|mysqlpool|simulation)'
 others+='|examples/(brokers|cqrs|hello|idempotent|mongodb|pgonly|product|quickstart|saga|schedules|sqlc|tenants)'
-others+='|storage/(mongodb|mysql|pgxstore|pgxtx|sqlite)|transport/(kafka|nats|redis|sqs|sqlqueue/mysqlqueue))(/|$)|^./codec$'
+others+='|storage/(mongodb|mysql|pgxstore|pgxtx|sqlite|storagetest)|transport/(kafka|nats|redis|sqs|sqlqueue/mysqlqueue))(/|$)|^./codec$'
 packages() {
 	go list -find -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' ./... | sed "s|^$(go list -m)|.|"
 }
