@@ -10,7 +10,6 @@ import (
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/internal/faultstore"
-	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/subscribe"
 )
@@ -70,7 +69,7 @@ func TestBreakerOpensAgainAfterABriefRecovery(t *testing.T) {
 						return p.call(ctx, body)
 					}, briskBreaker()))
 				r.publishAs(t, "order", 60)
-				for range testenv.Sized(4, 2) {
+				for range 4 {
 					elapse(90 * time.Second) // each message is a probe
 					r.wantFailed(t, 0)
 					r.wantBreaker(t, true)
@@ -105,7 +104,7 @@ func TestProbesRotateOverTenants(t *testing.T) {
 			p := downWebhook()
 			r := running(t, withTenants(), to(p.call, briskBreaker()))
 			for i := range tenants {
-				r.publishAs(t, strconv.Itoa(i), testenv.Sized(60, 30))
+				r.publishAs(t, strconv.Itoa(i), 60)
 			}
 			elapse(5 * time.Second)
 			before := make([]int, tenants)

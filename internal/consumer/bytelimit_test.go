@@ -23,7 +23,8 @@ func TestBytesInFlightAreBounded(t *testing.T) {
 		n := testenv.Sized(40, 30) // of 4 MiB each
 		release := make(chan struct{})
 		var handled atomic.Int64
-		r := running(t, func(c *subscribe.ConsumerConfig) { c.BatchSize = 4 }, subscribe.To("t", func(context.Context, *transport.Message) error {
+		// There is a worker for each message, so only their size limits them.
+		r := running(t, func(c *subscribe.ConsumerConfig) { c.BatchSize, c.Concurrency = 4, n }, subscribe.To("t", func(context.Context, *transport.Message) error {
 			<-release
 			handled.Add(1)
 			return nil
@@ -33,8 +34,8 @@ func TestBytesInFlightAreBounded(t *testing.T) {
 			r.inject("t", strconv.Itoa(i), body)
 		}
 		elapse(10 * time.Second)
-		if got := r.consumer.Hand().Len(); got > 24 {
-			t.Errorf("%d messages of 4 MiB in flight, want at most 64 MiB and a delivery or two", got)
+		if got := r.consumer.Hand().Len(); got < 8 || got > 24 {
+			t.Errorf("%d messages of 4 MiB in flight, want from 32 MiB to 64 MiB and a delivery or two", got)
 		}
 		close(release)
 		elapse(10 * time.Minute)
