@@ -130,8 +130,8 @@ func TestInboxBacklogIsBoundedWithSeveralReceivers(t *testing.T) {
 		r := running(t, cap.Options{MaxInboxBacklog: 50, BatchSize: 10, ConsumerCount: 4, Concurrency: 4, SendWindow: 1000}, subscribe.To("t", done.slowly))
 		r.publishAs(t, "order", 8)
 		elapse(150 * time.Millisecond)
-		r.publishAs(t, "order", testenv.Sized(1000, 250))
-		elapse(testenv.Sized(10*time.Second, time.Second))
+		r.publishAs(t, "order", testenv.Sized(1000, 400))
+		elapse(testenv.Sized(10*time.Second, 2*time.Second))
 		if waiting := len(r.store.Records(storage.Inbox)) - done.get("order"); waiting > 150 {
 			t.Errorf("%d messages wait with a limit of 50", waiting)
 		}

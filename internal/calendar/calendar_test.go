@@ -56,7 +56,7 @@ func TestDailyIsDueOnceADay(t *testing.T) {
 	const seed = 51
 	firstYear, years := 2027, 15
 	if testing.Short() {
-		firstYear, years = 2036, 3
+		firstYear, years = 2037, 5 // with the first leap year after the tables
 	}
 	dice := rand.New(rand.NewPCG(seed, 0)) //nolint:gosec // a seeded test
 	for _, name := range []string{"Europe/Berlin", "America/New_York", "America/Santiago", "Australia/Lord_Howe", "Africa/Casablanca", "Asia/Kolkata"} {
