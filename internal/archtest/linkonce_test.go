@@ -54,4 +54,8 @@ func TestLinkOnceReusesOnlyAnUnchangedBinary(t *testing.T) {
 	write("word.go", "package word\nvar word = \"second\"\n")
 	run("second")
 	run("third", "-ldflags=-s -w -X example.com/word.word=third")
+
+	run("second", "-ldflags=-s -w -buildid=fixed")
+	write("word.go", "package word\nvar word = \"fourth\"\n")
+	run("fourth", "-ldflags=-s -w -buildid=fixed")
 }
