@@ -248,7 +248,7 @@ func TestLargeBodiesAreBounded(t *testing.T) {
 	})
 }
 
-// TestFailingRowsDoNotHoldUpFreshOnes: ten thousand that always fail, with the
+// TestFailingRowsDoNotHoldUpFreshOnes: thousands that always fail, with the
 // window far smaller.
 func TestFailingRowsDoNotHoldUpFreshOnes(t *testing.T) {
 	t.Parallel()

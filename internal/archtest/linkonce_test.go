@@ -15,10 +15,7 @@ func TestLinkOnceReusesOnlyAnUnchangedBinary(t *testing.T) {
 	if runtime.GOOS == "windows" {
 		t.Skip("the script needs a POSIX shell")
 	}
-	script, err := filepath.Abs("../../.ci/link-once")
-	if err != nil {
-		t.Fatal(err)
-	}
+	script := filepath.Join(moduleRoot(t), ".ci", "link-once")
 	module, cache := t.TempDir(), t.TempDir()
 	write := func(name, text string) {
 		t.Helper()
