@@ -87,6 +87,13 @@ type Delivery interface {
 	Nack(after time.Duration) error
 }
 
+// PartitionedDelivery is optional on a Delivery of a transport with Traits.Partitioned.
+type PartitionedDelivery interface {
+	// Partition names the sequence in which the broker keeps this message in order, such as a
+	// topic's partition. It is the same in every process. Without it, that is the message's key.
+	Partition() string
+}
+
 // Source describes a group's queue, which gets every message that matches a pattern.
 type Source struct {
 	Group  string   // name of the queue: group and version
@@ -100,6 +107,10 @@ type Source struct {
 	// because a requeue can reorder. The queue may stay ordered permanently. It requires
 	// Traits.SingleActive, or Traits.Partitioned, with which all this holds per key.
 	Ordered bool
+	// Sequential is set beside Ordered if a subscription handles all messages in the broker's
+	// order, also those without a key. A transport whose group can have other programs' members
+	// then receives only after they have left, because they would overtake the inbox.
+	Sequential bool
 	// TopicOf returns the topic under which the bus handles a message, or "" if it must be
 	// delivered anyway. A transport that skips unwanted messages itself must also try this
 	// topic. It may be nil.
