@@ -329,6 +329,8 @@ func (o Options) Validate() error {
 		err := s.Validate()
 		v.check(err == nil, fmt.Sprintf("Subscriptions[%d]", i), fmt.Sprint(err))
 	}
+	conflicts := subscribe.ValidateOrders(o.Subscriptions)
+	v.check(conflicts == nil, "Subscriptions", fmt.Sprint(conflicts))
 	for i, mw := range o.Middleware {
 		v.check(mw != nil, fmt.Sprintf("Middleware[%d]", i), "is nil")
 	}

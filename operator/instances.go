@@ -83,7 +83,7 @@ type QueueDepth struct {
 	MeasuredAt time.Time `json:"measured_at"`
 }
 
-// Subscription is a handler of an instance.
+// Subscription is a handler of an instance. Handlers that share an order have the same Name.
 type Subscription struct {
 	Group       string `json:"group"`
 	Name        string `json:"name"`  // Message.Subscriber
@@ -94,6 +94,8 @@ type Subscription struct {
 	// SagaDefinition is the sagastate.Saga.Definition of a coordinator. Instances of 0.2.0 do
 	// not report it.
 	SagaDefinition string `json:"saga_definition,omitempty"`
+	// Sequential is set beside Ordered for subscribe.Sequential.
+	Sequential bool `json:"sequential,omitempty"`
 }
 
 // Serves reports whether the instance has a subscription in a group.

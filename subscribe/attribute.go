@@ -55,6 +55,8 @@ type Class struct{}
 //	tenantconcurrency=2  TenantConcurrency
 //	circuitbreaker       CircuitBreaker with its defaults
 //	ordered              Ordered
+//	orderedwith=n        OrderedWith
+//	sequential=n         Sequential
 //	holdonfailure        HoldOnFailure
 //	ownworkers           OwnWorkers
 //	brokerretry=3/1m     BrokerRetry
@@ -89,7 +91,7 @@ func Tagged(c any, opts ...Option) ([]Subscription, error) {
 	for _, sub := range s.subs {
 		s.errs = append(s.errs, sub.Validate())
 	}
-	if err := errors.Join(append(s.errs, duplicates(s.subs))...); err != nil {
+	if err := errors.Join(append(s.errs, duplicates(s.subs), ValidateOrders(s.subs))...); err != nil {
 		return nil, err
 	}
 	return s.subs, nil

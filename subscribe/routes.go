@@ -34,12 +34,14 @@ func (c *ConsumerConfig) routes() ([]consumer.Route, error) {
 		errs = append(errs, s.Validate(), c.checkQueue(s), c.checkStorage(s), c.checkTenants(s))
 		full = append(full, s)
 	}
-	if err := errors.Join(append(errs, duplicates(full), checkRetries(full))...); err != nil {
+	if err := errors.Join(append(errs, duplicates(full), checkRetries(full), ValidateOrders(full))...); err != nil {
 		return nil, err
 	}
 	routes := make([]consumer.Route, len(full))
+	detachedOf := map[storedAs]*atomic.Bool{}
 	for i, s := range full {
-		detached := new(atomic.Bool)
+		detached := cmp.Or(detachedOf[s.storedAs()], new(atomic.Bool))
+		detachedOf[s.storedAs()] = detached
 		h, err := c.handlerOf(s, detached)
 		if err != nil {
 			errs = append(errs, err)
@@ -59,7 +61,10 @@ func (c *ConsumerConfig) routes() ([]consumer.Route, error) {
 			Breaker: s.breaker, TenantConcurrency: s.tenantConcurrency,
 		}
 	}
-	return routes, errors.Join(append(errs, c.addFanout(full, routes))...)
+	if err := errors.Join(append(errs, c.addFanout(full, routes))...); err != nil {
+		return nil, err
+	}
+	return c.mergeOrders(full, routes), nil
 }
 
 // checkQueue returns what the transport cannot do for a subscription.

@@ -36,6 +36,7 @@ type Subscription struct {
 	middleware         []Middleware
 	codec              transport.Codec // nil: the bus's
 	ordered, hold      bool
+	order              sharedOrder
 	isolation          sql.IsolationLevel
 	batching           engine.Batching
 	ownWorkers         bool
@@ -163,7 +164,10 @@ func RetryBackoff(f func(attempt int) time.Duration) Option {
 // Ordered handles messages with the same key (cap.WithKey) one after another, in
 // their order, and messages with different keys in parallel. While a message fails,
 // later messages with its key wait, until it has succeeded or failed permanently
-// (but see HoldOnFailure). Messages without a key have no order.
+// (but see HoldOnFailure).
+//
+// The order holds within this one subscription; OrderedWith extends it to several handlers.
+// Messages without a key have no order; see Sequential.
 //
 // The whole group then has one receiver at a time in all instances together, while
 // handlers run on every instance. The transport must support this
@@ -221,7 +225,7 @@ func (s Subscription) Validate() error {
 	} else if err := transport.CheckPattern(s.topic); err != nil {
 		errs = append(errs, err)
 	}
-	if err := errors.Join(s.checkRetry(), s.checkFanout()); err != nil {
+	if err := errors.Join(s.checkRetry(), s.checkFanout(), s.checkOrder()); err != nil {
 		errs = append(errs, err)
 	}
 	if s.hold && !s.ordered {
@@ -230,7 +234,7 @@ func (s Subscription) Validate() error {
 	if s.rate.N > 0 && s.batching.Size > 1 && !s.takesBatch {
 		errs = append(errs, errors.New("SharedTx and RateLimit: one start would call the handler several times; remove SharedTx, or use a batch handler"))
 	}
-	for _, n := range []struct{ what, name string }{{"group", s.group}, {"name", s.name}} {
+	for _, n := range []struct{ what, name string }{{"group", s.group}, {"name", s.name}, {"order", s.order.name}} {
 		if len(n.name) > transport.MaxTopicBytes {
 			errs = append(errs, fmt.Errorf("%s has %d bytes; at most %d are allowed", n.what, len(n.name), transport.MaxTopicBytes))
 		}

@@ -56,7 +56,8 @@ func tagOption(key, value string, has bool) (Option, error) {
 		if has {
 			return nil, fmt.Errorf("%s takes no value", key)
 		}
-	case "group", "name", "concurrency", "timeout", "retries", "interval", "isolation", "batch", "ratelimit", "globalconcurrency", "tenantconcurrency", "brokerretry":
+	case "group", "name", "concurrency", "timeout", "retries", "interval", "isolation", "batch", "ratelimit", "globalconcurrency", "tenantconcurrency", "brokerretry",
+		"orderedwith", "sequential":
 		if value == "" {
 			return nil, fmt.Errorf("%s needs a value: %[1]s=…", key)
 		}
@@ -64,6 +65,10 @@ func tagOption(key, value string, has bool) (Option, error) {
 	switch key {
 	case "ordered":
 		return Ordered(), nil
+	case "orderedwith":
+		return OrderedWith(value), nil
+	case "sequential":
+		return Sequential(value), nil
 	case "holdonfailure":
 		return HoldOnFailure(), nil
 	case "ownworkers":
@@ -96,7 +101,7 @@ func tagOption(key, value string, has bool) (Option, error) {
 		return countAndDuration(key, value, BrokerRetry)
 	}
 	return nil, fmt.Errorf("unknown key %q; valid keys are group, name, concurrency, timeout, retries, interval, "+
-		"isolation, batch, ratelimit, globalconcurrency, tenantconcurrency, circuitbreaker, ordered, holdonfailure, ownworkers and brokerretry", key)
+		"isolation, batch, ratelimit, globalconcurrency, tenantconcurrency, circuitbreaker, ordered, orderedwith, sequential, holdonfailure, ownworkers and brokerretry", key)
 }
 
 func countAndDuration(key, value string, option func(int, time.Duration) Option) (Option, error) {

@@ -144,7 +144,7 @@ func New(cfg Config) *Consumer {
 	if cfg.MapForeign != nil && cfg.Advice != nil {
 		var topics []string
 		for _, r := range cfg.Routes {
-			topics = append(topics, r.Topic)
+			topics = append(topics, r.Topics()...)
 		}
 		unmapped := identity.NewUnmapped(cfg.Advice, topics)
 		for _, g := range c.groups {

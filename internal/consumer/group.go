@@ -46,6 +46,9 @@ type group struct {
 
 	peers atomic.Pointer[[]Peer] // those with a subscription that this instance lacks
 
+	partitioned bool // as in the transport's traits
+	orderAdvice orderAdvice
+
 	storing, isolating, acking, retrying *engine.Stage
 
 	mu        sync.Mutex
@@ -112,6 +115,7 @@ func newGroup(c *Consumer, name, queue string) *group {
 		ImportedNotes: &c.importedNotes, Advice: c.cfg.Advice, Operator: c.store.operator, Metadata: c.store.metadata, MapForeign: c.cfg.MapForeign,
 	}
 	g.source.TopicOf = g.identity.TopicOf
+	g.partitioned = c.cfg.Transport.Traits().Partitioned
 	g.holding = make(chan struct{}, 1)
 	return g
 }
@@ -128,8 +132,9 @@ func (g *group) addRoute(r Route) *route {
 		rt.committing.RetriesRows(retrying)
 	}
 	g.routes = append(g.routes, rt)
-	g.source.Topics = append(g.source.Topics, r.Topic)
+	g.source.Topics = append(g.source.Topics, r.Topics()...)
 	g.source.Ordered = g.source.Ordered || r.Ordered
+	g.source.Sequential = g.source.Sequential || r.Sequential
 	g.source.Retry = r.Retry
 	if rt.addLimiters(of); rt.hasOwnPool() {
 		rt.pool = newPool(0)

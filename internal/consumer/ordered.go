@@ -57,7 +57,7 @@ func inOrder(rec *storage.Record) bool {
 // holds reports whether a row holds its key if it fails permanently.
 func (c *Consumer) holds(rec *storage.Record) bool {
 	rt := c.routeOf(rec)
-	return rec.Key != "" && rt != nil && rt.Holds && !rt.excludes(rec)
+	return rec.Key != "" && rt != nil && rt.Holds && (rt.SharesOrder() || !rt.excludes(rec))
 }
 
 // receiverCount is one where the order of deliveries counts.

@@ -2,6 +2,7 @@ package consumer
 
 import (
 	"context"
+	"fmt"
 	"maps"
 	"math/rand/v2"
 	"slices"
@@ -11,7 +12,6 @@ import (
 	"github.com/capbus/gocap/internal/engine"
 	"github.com/capbus/gocap/internal/wire"
 	"github.com/capbus/gocap/storage"
-	"github.com/capbus/gocap/transport"
 )
 
 // A row names only its subscription, and two releases may give that name to different patterns. A row
@@ -44,7 +44,7 @@ func isForPeer(rec *storage.Record) bool {
 
 // excludes reports whether a row has the subscription's name, but was stored for another pattern.
 func (rt *route) excludes(rec *storage.Record) bool {
-	return rec.Topic != rt.Topic && !transport.Match(rt.Topic, rec.Topic) && isForPeer(rec)
+	return !rt.Matches(rec.Topic) && (rt.SharesOrder() || isForPeer(rec))
 }
 
 // withoutExcluded returns the rows that the handler may get. A key run ends at an excluded row.
@@ -71,7 +71,7 @@ func (rt *route) withoutExcluded(ctx context.Context, heads []*engine.Row) []*en
 func (g *group) offerToPeers(ctx context.Context, r *engine.Row) {
 	peers := g.peers.Load()
 	expected := peers != nil && slices.ContainsFunc(*peers, func(p Peer) bool { return p.storesAll([]*storage.Record{r.Record}) })
-	if !expected && r.Age >= peerPatience || !r.Lease.CanShare() {
+	if (!expected && r.Age >= peerPatience || !r.Lease.CanShare()) && !g.awaitsHandler(ctx, r) {
 		g.c.endUnserved(ctx, r, noSubscription+": its subscription now has another topic")
 		return
 	}
@@ -83,8 +83,21 @@ func (g *group) offerToPeers(ctx context.Context, r *engine.Row) {
 	bounded, cancel := context.WithTimeout(ctx, statementTimeout)
 	defer cancel()
 	_, _ = r.Lease.Settle(bounded, storage.Outcome{ID: r.ID, Kind: storage.Postpone, After: wait}) // after an error, it is offered at once
-	g.share(ctx, r.Lease, []storage.ID{r.ID})
+	if r.Lease.CanShare() {
+		g.share(ctx, r.Lease, []storage.ID{r.ID})
+	}
 	g.c.executor.Release(r)
+}
+
+// awaitsHandler reports whether a row of a shared order keeps its place although no known instance has its
+// handler, and then warns of it. Later messages would otherwise take effect without it.
+func (g *group) awaitsHandler(ctx context.Context, r *engine.Row) bool {
+	if !g.c.routeOf(r.Record).SharesOrder() || r.Age >= g.c.cfg.UnhandledAfter || g.c.storedAfterStop(ctx, r.Record) {
+		return false
+	}
+	g.c.warn(ctx, "ordered messages wait behind one whose handler no instance has", g.name+"\x00"+r.Subscriber,
+		fmt.Sprintf("start an instance with topic %s in the order %s of group %s, or give up message %s", r.Topic, r.Subscriber, g.name, r.ID))
+	return true
 }
 
 // CleanStop is the last clean stop of an instance with certain subscriptions.

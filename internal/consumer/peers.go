@@ -4,7 +4,6 @@ import (
 	"context"
 	"slices"
 
-	"github.com/capbus/gocap/internal/consumer/identity"
 	"github.com/capbus/gocap/internal/engine"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/transport"
@@ -12,8 +11,8 @@ import (
 
 // PeerSubscription is a subscription with an inbox that another instance has.
 type PeerSubscription struct {
-	Group, Name, Topic string
-	Ordered            bool
+	Group, Name, Topic  string
+	Ordered, Sequential bool
 }
 
 // Peer is the subscriptions of another instance that receives from the same queues.
@@ -36,30 +35,39 @@ func (c *Consumer) SetPeers(peers []Peer) {
 
 func (c *Consumer) lacks(s PeerSubscription) bool {
 	rt := c.queues[queueKey{s.Group, s.Name}]
-	return rt == nil || rt.Topic != s.Topic
+	return rt == nil || !slices.Contains(rt.Topics(), s.Topic)
 }
 
 // peerRecords returns the unowned rows that other instances would have stored for a message in
 // addition to own. An instance that would not store all of own is left out: its subscription may be
 // one of those under another name, and the handler would run twice.
-func (g *group) peerRecords(own []*storage.Record, key string) []*storage.Record {
+func (g *group) peerRecords(message *storage.Record, own []*storage.Record, keys orderKeys) []*storage.Record {
 	peers := g.peers.Load()
-	if peers == nil || len(*peers) == 0 || len(own) == 0 || own[0].Fault != "" {
+	if peers == nil || len(*peers) == 0 || message.Fault != "" {
 		return nil
 	}
-	base, all := *own[0], slices.Clip(own)
+	base, all := *message, slices.Clip(own)
 	base.Key, base.FaultHold, base.Shared = "", false, true
 	for _, p := range *peers {
-		if !p.storesAll(all) {
+		if !p.storesAll(all) || len(all) == 0 && !g.extendsOrder(p, base.Topic) {
 			continue
 		}
 		for _, s := range p {
 			if transport.Match(s.Topic, base.Topic) && !slices.ContainsFunc(all, s.stores) {
-				all = append(all, markForPeer(recordFor(&Route{Name: s.Name, Ordered: s.Ordered}, &base, key)))
+				all = append(all, markForPeer(recordFor(&Route{Name: s.Name, Ordered: s.Ordered, Sequential: s.Sequential}, &base, keys)))
 			}
 		}
 	}
 	return all[len(own):]
+}
+
+// extendsOrder reports whether a peer has a handler for a topic in an order that this instance has too. Such a
+// message must take its place in the order now, whereas another one can wait as an unmatched row.
+func (g *group) extendsOrder(p Peer, topic string) bool {
+	return slices.ContainsFunc(p, func(s PeerSubscription) bool {
+		rt := g.c.queues[queueKey{s.Group, s.Name}]
+		return rt != nil && rt.SharesOrder() && transport.Match(s.Topic, topic)
+	})
 }
 
 func (p Peer) storesAll(recs []*storage.Record) bool {
@@ -77,7 +85,7 @@ func (s PeerSubscription) stores(rec *storage.Record) bool {
 
 // storeForPeers stores the peerRecords of an unmatched row that is about to be replaced by own.
 func (g *group) storeForPeers(ctx context.Context, lease *engine.Lease, unmatched *storage.Record, own []*storage.Record) error {
-	recs := g.peerRecords(own, identity.Message(unmatched).Headers[transport.HeaderKey])
+	recs := g.peerRecords(own[0], own, g.keysOfRow(unmatched))
 	if len(recs) == 0 || unmatched.Version != g.c.cfg.Version {
 		return nil
 	}

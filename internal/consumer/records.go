@@ -23,18 +23,19 @@ func (g *group) records(batch []transport.Delivery) (recs []*storage.Record, ali
 			continue
 		}
 		base, m := g.record(d.Message())
-		first, key, skipped := len(recs), m.Headers[transport.HeaderKey], false
+		first, keys, skipped := len(recs), g.keysOfDelivery(d, m), false
 		for _, rt := range g.routes {
 			switch {
-			case !transport.Match(rt.Topic, base.Topic):
-			case base.Fault == "" || rt.Holds && key != "":
+			case !rt.Matches(base.Topic):
+			case base.Fault == "" || rt.Holds && keys.of(&rt.Route) != "":
 				bytes += engine.Size(base)
-				recs = append(recs, recordFor(&rt.Route, base, key))
+				recs = append(recs, recordFor(&rt.Route, base, keys))
 			default:
 				skipped = true
 			}
 		}
-		for _, rec := range g.peerRecords(recs[first:], key) {
+		g.adviseOnOrder(keys.message, recs[first:])
+		for _, rec := range g.peerRecords(base, recs[first:], keys) {
 			bytes += engine.Size(rec)
 			recs = append(recs, rec)
 		}
@@ -88,12 +89,12 @@ func checkHeaders(h map[string]string) error {
 	return nil
 }
 
-// recordFor is the row of one subscription; key is what the message was ordered by.
-func recordFor(rt *Route, base *storage.Record, key string) *storage.Record {
+// recordFor is the row of one subscription.
+func recordFor(rt *Route, base *storage.Record, keys orderKeys) *storage.Record {
 	rec := *base
 	rec.ID, rec.Subscriber = ids.New(), rt.Name
 	if rt.Ordered {
-		rec.Key, rec.FaultHold = ids.Short(key), rt.Holds
+		rec.Key, rec.FaultHold = keys.of(rt), rt.Holds
 	}
 	return &rec
 }

@@ -143,7 +143,7 @@ func (g *group) admitDirect(d *direct) {
 			rt = r
 		}
 	}
-	rec := recordFor(&rt.Route, base, "")
+	rec := recordFor(&rt.Route, base, orderKeys{})
 	rec.Retries = d.Attempt() - 1
 	d.rt, d.came, d.identified = rt, time.Now(), m
 	rt.enqueue(&engine.Row{Record: rec, Note: d})

@@ -7,10 +7,8 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/internal/backoff"
-	"github.com/capbus/gocap/internal/consumer/identity"
 	"github.com/capbus/gocap/internal/engine"
 	"github.com/capbus/gocap/storage"
-	"github.com/capbus/gocap/transport"
 )
 
 const (
@@ -141,7 +139,7 @@ func (c *Consumer) split(ctx context.Context, lease *engine.Lease, rec *storage.
 // matching returns the subscriptions whose pattern matches a topic.
 func (g *group) matching(topic string) (routes []*route) {
 	for _, rt := range g.routes {
-		if transport.Match(rt.Topic, topic) {
+		if rt.Matches(topic) {
 			routes = append(routes, rt)
 		}
 	}
@@ -155,7 +153,7 @@ func (g *group) copies(rec *storage.Record) (into []*storage.Record, unordered [
 		r := recordFor(&rt.Route, &storage.Record{
 			Version: rec.Version, Group: rec.Group, Topic: rec.Topic, MessageID: rec.MessageID,
 			Headers: rec.Headers, Body: rec.Body, Tenant: g.c.tenantOf(rec),
-		}, identity.Message(rec).Headers[transport.HeaderKey])
+		}, g.keysOfRow(rec))
 		if into = append(into, r); !inOrder(r) {
 			unordered = append(unordered, r.ID)
 		}

@@ -83,7 +83,7 @@ func (r *Reporter) learnPeers(ctx context.Context) error {
 func peerOf(in operator.Instance) (p consumer.Peer) {
 	for _, s := range in.Subscriptions {
 		if !s.BrokerRetry {
-			p = append(p, consumer.PeerSubscription{Group: s.Group, Name: s.Name, Topic: s.Topic, Ordered: s.Ordered})
+			p = append(p, consumer.PeerSubscription{Group: s.Group, Name: s.Name, Topic: s.Topic, Ordered: s.Ordered, Sequential: s.Sequential})
 		}
 	}
 	return p

@@ -38,7 +38,7 @@ func (m *Monitor) isNewGroup(ctx context.Context, rt consumer.Route, peers []ope
 	}
 	known, _ := metadata.Open[metadata.KnownGroup](m.Options.Storage, metadata.KnownGroups).All(ctx) // after an error, refusing is safe
 	return !slices.ContainsFunc(known, func(g metadata.KnownGroup) bool {
-		return g.Name == rt.Group && g.Version == m.Options.Version && slices.Contains(g.Topics, rt.Topic)
+		return g.Name == rt.Group && g.Version == m.Options.Version && slices.Contains(g.Topics, rt.Topics()[0])
 	})
 }
 
@@ -52,7 +52,7 @@ func formerGroup(self, peer operator.Instance, rt consumer.Route) string {
 		return ""
 	}
 	for _, s := range peer.Subscriptions {
-		if s.Name == rt.Name && s.Topic == rt.Topic && !has(self, s.Group) && (self.Serves(s.Group) || peer.Serves(rt.Group)) {
+		if s.Name == rt.Name && slices.Contains(rt.Topics(), s.Topic) && !has(self, s.Group) && (self.Serves(s.Group) || peer.Serves(rt.Group)) {
 			return s.Group
 		}
 	}

@@ -92,8 +92,7 @@ func (m *Monitor) NewReporter(e *Engines) *Reporter {
 	}
 	topology := metadata.NewTopology(o.Storage)
 	for _, rt := range e.Consumer.Routes() {
-		topology.Subscribe(metadata.KnownGroup{Name: rt.Group, Version: o.Version, Instance: self.ID, BrokerRetry: rt.Retry != nil}, rt.Topic)
-		s := operator.Subscription{Group: rt.Group, Name: rt.Name, Topic: rt.Topic, Concurrency: rt.Concurrency, Ordered: rt.Ordered, BrokerRetry: rt.Retry != nil}
+		s := operator.Subscription{Group: rt.Group, Name: rt.Name, Concurrency: rt.Concurrency, Ordered: rt.Ordered, Sequential: rt.Sequential, BrokerRetry: rt.Retry != nil}
 		if s.Concurrency == 0 {
 			s.Concurrency = o.Concurrency
 		}
@@ -102,7 +101,10 @@ func (m *Monitor) NewReporter(e *Engines) *Reporter {
 				s.SagaDefinition = x.SagaDefinition()
 			}
 		}
-		self.Subscriptions = append(self.Subscriptions, s)
+		for _, s.Topic = range rt.Topics() {
+			topology.Subscribe(metadata.KnownGroup{Name: rt.Group, Version: o.Version, Instance: self.ID, BrokerRetry: rt.Retry != nil}, s.Topic)
+			self.Subscriptions = append(self.Subscriptions, s)
+		}
 	}
 	attempts := metadata.NewAttemptLog(o.Storage, fmt.Sprintf("%s@%s (pid %d)", self.Program, self.Host, self.PID), o.FailedMessageExpiredAfter)
 	for _, renewer := range e.allRenewers() {

@@ -33,15 +33,17 @@ func (m *Monitor) PrepareRollout(ctx context.Context, r *Reporter) error {
 	if err := m.checkGroups(bounded, r.self, r.e.Consumer.Routes(), peers); err != nil {
 		return err
 	}
-	return r.announceSagas(ctx, peers)
+	return r.announce(ctx, peers)
 }
 
-// announceSagas waits until the running instances know this one's coordinators and participants, if
-// any would otherwise take their messages for other subscriptions alone.
-func (r *Reporter) announceSagas(ctx context.Context, peers []operator.Instance) error {
-	sagas := slices.DeleteFunc(slices.Clone(r.e.Consumer.Routes()), func(rt consumer.Route) bool { return len(rt.Extensions) == 0 })
-	i := slices.IndexFunc(sagas, func(rt consumer.Route) bool {
-		return slices.ContainsFunc(peers, func(in operator.Instance) bool { return takesWithout(in, rt) })
+// announce waits until the running instances know this one's subscriptions, if any would otherwise take a
+// saga's messages for other subscriptions alone, or store a message of a shared order out of its place.
+func (r *Reporter) announce(ctx context.Context, peers []operator.Instance) error {
+	routes := r.e.Consumer.Routes()
+	i := slices.IndexFunc(routes, func(rt consumer.Route) bool {
+		return slices.ContainsFunc(peers, func(in operator.Instance) bool {
+			return len(rt.Extensions) > 0 && takesWithout(in, rt) || lacksHandler(in, rt)
+		})
 	})
 	if i < 0 {
 		return nil
@@ -52,20 +54,38 @@ func (r *Reporter) announceSagas(ctx context.Context, peers []operator.Instance)
 	self.ReportedAt = time.Now()
 	// The description expires soon, in case the start fails.
 	if err := r.instances.Put(bounded, self.ID, self, 2*learnDelay); err != nil {
-		return fmt.Errorf("storage: announce subscription %s: %w", sagas[i].Name, err)
+		return fmt.Errorf("storage: announce subscription %s: %w", routes[i].Name, err)
+	}
+	waiting := "waiting for running instances to learn of a saga's subscription"
+	if routes[i].SharesOrder() {
+		waiting = "waiting for running instances to learn of a new handler in an order"
 	}
 	if deadline, ok := ctx.Deadline(); ok && time.Until(deadline) < learnDelay+joinReserve {
+		if routes[i].SharesOrder() { // other services publish its messages, so delaying our sends would not help
+			return fmt.Errorf("running instances must first learn of a new handler in the order %s; give Start at least 15s", routes[i].Name)
+		}
 		r.e.DelaySends(learnDelay)
 		r.log.Warn(ctx, "Start has no time to wait for running instances to learn of a saga's subscription; sending waits instead", "",
-			slog.String("group", sagas[i].Group), slog.String("subscriber", sagas[i].Name), slog.Duration("wait", learnDelay))
+			slog.String("group", routes[i].Group), slog.String("subscriber", routes[i].Name), slog.Duration("wait", learnDelay))
 		return nil
 	}
-	r.log.Log.LogAttrs(ctx, slog.LevelInfo, "waiting for running instances to learn of a saga's subscription",
-		slog.String("group", sagas[i].Group), slog.String("subscriber", sagas[i].Name), slog.Duration("wait", learnDelay))
+	r.log.Log.LogAttrs(ctx, slog.LevelInfo, waiting,
+		slog.String("group", routes[i].Group), slog.String("subscriber", routes[i].Name), slog.Duration("wait", learnDelay))
 	if !backoff.Sleep(ctx, learnDelay) {
-		return fmt.Errorf("wait %s for running instances to learn of subscription %s: %w", learnDelay, sagas[i].Name, ctx.Err())
+		return fmt.Errorf("wait %s for running instances to learn of subscription %s: %w", learnDelay, routes[i].Name, ctx.Err())
 	}
 	return nil
+}
+
+// lacksHandler reports whether an instance has a shared order without all of its handlers.
+func lacksHandler(in operator.Instance, rt consumer.Route) bool {
+	var topics []string
+	for _, s := range in.Subscriptions {
+		if s.Group == rt.Group && s.Name == rt.Name {
+			topics = append(topics, s.Topic)
+		}
+	}
+	return len(topics) > 0 && slices.ContainsFunc(rt.Members, func(m consumer.Route) bool { return !slices.Contains(topics, m.Topic) })
 }
 
 // takesWithout reports whether an instance lacks a subscription, but has another for its messages.

@@ -228,7 +228,7 @@ func CallHandler[T any](ctx context.Context, detached *atomic.Bool, fn func(cont
 		ctx = (&scope{member: s.member, role: handlercall.Safe, handler: true}).attach(ctx)
 	}
 	err := s.Deferred() // middleware may have ignored it
-	if err == nil && !s.member.attempt.rt.startsItself {
+	if err == nil && !s.member.attempt.rt.startsItself && !s.member.handler().Replies {
 		err = s.StartHandler(ctx)
 	}
 	if err == nil {

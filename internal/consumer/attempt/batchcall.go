@@ -193,7 +193,7 @@ func (a *attempt) batchResults() (named map[int]error, err error) {
 	}
 	ctx, stop := c.handlerContext()
 	defer stop()
-	if err := a.startHandler(ctx); err != nil {
+	if err := a.startHandler(ctx, a.members[0].handler()); err != nil {
 		return nil, err
 	}
 	named, err = c.handler.handle(contextWithBatch(ctx, infos))

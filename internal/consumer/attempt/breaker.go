@@ -51,7 +51,7 @@ func (a *attempt) noteFailure(ctx context.Context, r *engine.Row, err error, o s
 	if counts {
 		return o
 	}
-	policy, wait := rt.Policy, time.Duration(-1)
+	policy, wait := rt.HandlerOf(r.Topic).Policy, time.Duration(-1)
 	if policy.Count, policy.Immediate = math.MaxInt, 0; how != nil {
 		wait = how.wait
 	}

@@ -84,7 +84,8 @@ func (j *job) nextTasks() (tasks []*task) {
 	}
 	first, skipped := j.tasks[0], map[string]bool{}
 	for _, t := range j.tasks {
-		if t.Tenant != first.Tenant || t.maxBatch != first.maxBatch || skipped[t.Key] {
+		otherHandler := j.rt.Joins && j.rt.HandlerOf(t.Topic) != j.rt.HandlerOf(first.Topic)
+		if otherHandler || t.Tenant != first.Tenant || t.maxBatch != first.maxBatch || skipped[t.Key] {
 			skipped[t.Key] = t.Key != ""
 		} else if tasks = append(tasks, t); len(tasks) >= min(first.maxBatch, j.rt.BatchSize()) {
 			break

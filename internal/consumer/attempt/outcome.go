@@ -99,19 +99,19 @@ func withCause(ctx context.Context, err error) error {
 const decodeAgain = 10 * time.Second
 
 func (rt *Runner) outcome(r *engine.Row, err error) storage.Outcome {
-	how := asControl(err)
+	how, policy := asControl(err), rt.HandlerOf(r.Topic).Policy
 	switch left := rt.cfg.RetryUndecodableFor - r.Age; {
 	case how == nil:
-		return rt.Policy.Failed(r.Record, err.Error(), false, -1)
+		return policy.Failed(r.Record, err.Error(), false, -1)
 	case how.undecodable && left > 0:
 		return storage.Outcome{ID: r.ID, Kind: storage.Retry, After: min(left, decodeAgain), Error: err.Error()}
 	case how.outage:
 		// The wait grows, because the whole backlog of a long outage is written again after each one.
 		return storage.Outcome{ID: r.ID, Kind: storage.Retry, After: min(max(how.wait, r.Age/20), keyAgainMax), Error: err.Error()}
 	case how.verb == reject:
-		return rt.Policy.Failed(r.Record, err.Error(), true, -1)
+		return policy.Failed(r.Record, err.Error(), true, -1)
 	case how.verb == retryAfter:
-		return rt.Policy.Failed(r.Record, err.Error(), false, how.wait)
+		return policy.Failed(r.Record, err.Error(), false, how.wait)
 	}
 	return storage.Outcome{ID: r.ID, Kind: storage.Postpone, After: max(how.wait, time.Millisecond)}
 }

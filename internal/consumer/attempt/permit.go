@@ -42,8 +42,8 @@ const maxStartWait = 500 * time.Millisecond
 
 // startHandler is called just before the application's function, with its context. After an
 // error, the function must not be called.
-func (a *attempt) startHandler(ctx context.Context) error {
-	if a.rt.BeginsTx { // the checks below must come after the wait for it
+func (a *attempt) startHandler(ctx context.Context, handler *Route) error {
+	if handler.BeginsTx { // the checks below must come after the wait for it
 		if _, err := storage.TxFromContext(ctx); err != nil {
 			return err
 		}

@@ -79,7 +79,7 @@ type Outgoing struct {
 
 // withReply adds the state of the reply to a handler's context.
 func (rt *Runner) withReply(ctx context.Context, r *engine.Row, m *transport.Message) context.Context {
-	if !rt.Replies {
+	if !rt.HandlerOf(r.Topic).Replies {
 		return ctx
 	}
 	a := &reply{ReplyTarget: ReplyTarget{Topic: m.Headers[transport.HeaderReplyTo]}, carried: carried(m)}

@@ -37,6 +37,10 @@ type Route struct {
 	// With a limit, middleware has then replaced the context, and every attempt counts as a start.
 	Detached *atomic.Bool
 
+	// Members are the handlers of a SharedOrder, whose own Topic is empty.
+	Members    []Route
+	Sequential bool // its rows are ordered as in the broker, not by their messages' keys
+
 	Breaker           *circuit.Config // nil if it has none
 	TenantConcurrency int             // 0 means no limit
 

@@ -90,13 +90,13 @@ type Runner struct {
 
 	cfg          *Config
 	subscription Subscription
-	startsItself bool        // its handler calls handlercall.Scope.StartHandler
+	startsItself bool        // its handler calls handlercall.Scope.StartHandler, as one that replies does
 	unshared     atomic.Bool // see stopSharing
 }
 
 // NewRunner returns the runner of a subscription. cfg must be complete before the first attempt.
 func NewRunner(cfg *Config, r Route, s Subscription, shared Shared) *Runner {
-	return &Runner{Route: r, Shared: shared, cfg: cfg, subscription: s, startsItself: r.Replies || slices.ContainsFunc(r.Extensions, extension.IsSkipper)}
+	return &Runner{Route: r, Shared: shared, cfg: cfg, subscription: s, startsItself: slices.ContainsFunc(r.Extensions, extension.IsSkipper)}
 }
 
 // Run makes attempts until each row has an outcome or is released. It starts none after next has

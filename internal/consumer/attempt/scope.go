@@ -39,7 +39,9 @@ func (s *scope) Enter(ctx context.Context, role handlercall.Role) context.Contex
 	return s.member.enter(ctx, role)
 }
 
-func (s *scope) StartHandler(ctx context.Context) error { return s.member.attempt.startHandler(ctx) }
+func (s *scope) StartHandler(ctx context.Context) error {
+	return s.member.attempt.startHandler(ctx, s.member.handler())
+}
 
 func (s *scope) Failed() {
 	if s.member.failed.Store(true); s.wrote.Load() && !s.aborted.Swap(true) {
@@ -97,7 +99,7 @@ func (s *scope) protectKeys() error {
 		return nil
 	case m.keyOutside.Load():
 		return m.aloneForKey()
-	case rt.BeginsTx || m.roles.Or(role)|role != both:
+	case m.handler().BeginsTx || m.roles.Or(role)|role != both:
 		return nil
 	}
 	rt.stopSharing("a tracker and other middleware use the inbox transaction, so messages run one at a time; " +
@@ -116,7 +118,7 @@ func (s *scope) Undone() {
 
 func (s *scope) KeyOutsideTx() error {
 	m, a := s.member, s.member.attempt
-	if m.keyOutside.Store(true); !a.shared() || a.rt.Joins && !a.rt.BeginsTx && !a.batch.usedTx.Load() {
+	if m.keyOutside.Store(true); !a.shared() || a.rt.Joins && !m.handler().BeginsTx && !a.batch.usedTx.Load() {
 		return nil
 	}
 	return m.aloneForKey()

@@ -1,0 +1,68 @@
+package attempt
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/capbus/gocap/transport"
+)
+
+// SharedOrder returns the subscription that handlers of one order form. Their topics must not overlap,
+// and they must agree in all that HandlerOf does not cover.
+func SharedOrder(name string, sequential bool, members []Route) Route {
+	r := members[0]
+	r.Name, r.Topic, r.Sequential, r.Members = name, "", sequential, members
+	r.BeginsTx = slices.ContainsFunc(members, func(m Route) bool { return m.BeginsTx })
+	r.Handle = func(ctx context.Context, m *transport.Message) error {
+		if member := r.member(m.Topic); member != nil {
+			return member.Handle(ctx, m)
+		}
+		return Reject(errTopicChanged)
+	}
+	return r
+}
+
+var errTopicChanged = errors.New("a hook has changed the message's topic to one without a handler")
+
+// SharesOrder reports whether the route was made by SharedOrder.
+func (r *Route) SharesOrder() bool { return len(r.Members) > 0 }
+
+// Topics returns the patterns of the route's handlers.
+func (r *Route) Topics() []string {
+	if !r.SharesOrder() {
+		return []string{r.Topic}
+	}
+	topics := make([]string, len(r.Members))
+	for i := range r.Members {
+		topics[i] = r.Members[i].Topic
+	}
+	return topics
+}
+
+// Matches reports whether the route has a handler for a topic.
+func (r *Route) Matches(topic string) bool {
+	if r.SharesOrder() {
+		return r.member(topic) != nil
+	}
+	return topic == r.Topic || transport.Match(r.Topic, topic)
+}
+
+// HandlerOf returns the route whose Name, Policy, BeginsTx and Replies are those of a topic's handler.
+func (r *Route) HandlerOf(topic string) *Route {
+	if member := r.member(topic); member != nil {
+		return member
+	}
+	return r
+}
+
+func (r *Route) member(topic string) *Route {
+	for i := range r.Members {
+		if r.Members[i].Matches(topic) {
+			return &r.Members[i]
+		}
+	}
+	return nil
+}
+
+func (m *member) handler() *Route { return m.attempt.rt.HandlerOf(m.task.Topic) }
