@@ -111,6 +111,14 @@ type Source struct {
 	// order, also those without a key. A transport whose group can have other programs' members
 	// then receives only after they have left, because they would overtake the inbox.
 	Sequential bool
+	// Elect is for an Ordered source whose queue cannot choose a single active receiver itself. It
+	// waits until this process is elected among those that pass the same queue, and returns the result
+	// of receive. If the process loses the election, the context of receive ends, and Elect returns an
+	// error. Two processes can overlap briefly. It is nil if the storage lacks storage.Metadata.
+	Elect func(ctx context.Context, queue string, receive func(context.Context) error) error
+	// Waiting tells Health, until done is called, why the receiver waits for the consumers of
+	// another program to stop. It may be nil.
+	Waiting func(reason string) (done func())
 	// TopicOf returns the topic under which the bus handles a message, or "" if it must be
 	// delivered anyway. A transport that skips unwanted messages itself must also try this
 	// topic. It may be nil.
@@ -158,7 +166,7 @@ type Traits struct {
 	Destination string
 	// Ordered means that messages sent one after another arrive in that order.
 	Ordered bool
-	// SingleActive means that Source.Ordered is supported. It requires Ordered.
+	// SingleActive means that Source.Ordered is supported, if necessary with Source.Elect. It requires Ordered.
 	SingleActive bool
 	// Routing means that Send reports ErrUnroutable.
 	Routing bool

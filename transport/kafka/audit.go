@@ -39,6 +39,9 @@ func (t *Transport) Audit(ctx context.Context) transport.Findings {
 		excluded, stalled := w.(*groupWatch).unreadTopics()
 		found.Risks, found.Losses = append(found.Risks, excluded...), append(found.Losses, stalled...)
 	}
+	for risk := range t.warnings.Range {
+		found.Risks = append(found.Risks, risk.(string))
+	}
 	if t.link.throttled() {
 		found.Risks = append(found.Risks, quotaExceeded)
 	}

@@ -1,9 +1,11 @@
 package kafka
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"maps"
 	"slices"
 	"strings"
@@ -60,7 +62,7 @@ func (t *Transport) checkPositions(ctx context.Context, src transport.Source, g 
 		members = append(members, m.MemberID)
 	}
 	client, _ := t.client.OptValue(kgo.ClientID).(string)
-	if len(members) == 0 || slices.ContainsFunc(members, func(id string) bool { return strings.HasPrefix(id, client+"-") }) {
+	if slices.ContainsFunc(members, func(id string) bool { return strings.HasPrefix(id, client+"-") }) {
 		return nil // the move is over
 	}
 	topics := map[string]bool{}
@@ -74,25 +76,64 @@ func (t *Transport) checkPositions(ctx context.Context, src transport.Source, g 
 	if err != nil || records == 0 {
 		return broker.Unavailable(err)
 	}
+	if len(members) == 0 { // a refusal would also stop a group of ours that has had nothing to commit
+		t.warn(ctx, fmt.Sprintf("consumer group %s of kafka.Config.Groups had no committed offsets, so it handles %d old records; "+
+			"if its old release has skipped or handled them, stop this one and set the offsets with kafka-consumer-groups --reset-offsets", g.Group, records))
+		return nil
+	}
 	return fmt.Errorf("kafka: consumer group %q of Config.Groups lacks offsets in %q, so it would handle %d old records; "+
 		"use a group for each consumer group, or set the missing offsets with kafka-consumer-groups --reset-offsets", g.Group, slices.Sorted(maps.Keys(topics)), records)
 }
 
+// warnOfKeys warns if a group that other clients have read in order now handles a key's records in parallel.
+func (m *member) warnOfKeys(ctx context.Context, records []record) {
+	if m.src.Ordered || m.sawKeys || m.cfg.Groups[m.src.Group] == "" || !slices.ContainsFunc(records, record.hasKey) {
+		return
+	}
+	m.sawKeys = true
+	m.warn(ctx, fmt.Sprintf("consumer group %s of kafka.Config.Groups gets records with keys, but group %s handles them in any order; "+
+		"if their order matters, add subscribe.Sequential or subscribe.Ordered", m.consumerGroup(m.src.Group), m.src.Group))
+}
+
+// hasKey reports whether a record has a key other than its message id, which is the default of .NET CAP.
+func (r record) hasKey() bool {
+	return len(r.Key) > 0 && !slices.ContainsFunc(r.Headers, func(h kgo.RecordHeader) bool {
+		return h.Key == transport.HeaderID && bytes.Equal(h.Value, r.Key)
+	})
+}
+
+// warn logs a risk once, and keeps it for Audit.
+func (t *Transport) warn(ctx context.Context, risk string) {
+	if _, known := t.warnings.LoadOrStore(risk, nil); !known {
+		t.cfg.Logger.WarnContext(ctx, "a joined Kafka group behaves differently than before", slog.String("detail", risk))
+	}
+}
+
 // forGroup lets an existing group keep its members of other clients. Kafka chooses a protocol that
 // all members offer.
-func (c Config) forGroup(group string) Config {
-	if c.Groups[group] != "" {
-		c.Options = append([]kgo.Opt{kgo.Balancers(
-			plainBalancer{kgo.RangeBalancer()}, plainBalancer{kgo.RoundRobinBalancer()}, kgo.StickyBalancer(), kgo.CooperativeStickyBalancer(),
-		)}, c.Options...)
+func (c Config) forGroup(src transport.Source) Config {
+	balancers := func(userData []byte) []kgo.Opt {
+		return []kgo.Opt{kgo.Balancers(
+			plainBalancer{kgo.RangeBalancer(), userData}, plainBalancer{kgo.RoundRobinBalancer(), userData}, kgo.StickyBalancer(), kgo.CooperativeStickyBalancer(),
+		)}
+	}
+	switch {
+	case c.avoidsOthers(src): // the user's balancers would drop the mark
+		c.Options = slices.Concat(c.Options, balancers([]byte(sequentialMark)))
+	case c.Groups[src.Group] != "":
+		c.Options = slices.Concat(balancers(nil), c.Options)
 	}
 	return c
 }
 
 // plainBalancer joins with version 0 of the member metadata. As the leader, kafka-go refuses later
 // versions, and then assigns nothing to any member.
-type plainBalancer struct{ kgo.GroupBalancer }
+type plainBalancer struct {
+	kgo.GroupBalancer
 
-func (plainBalancer) JoinGroupMetadata(topics []string, _ map[string][]int32, _ int32) []byte {
-	return (&kmsg.ConsumerMemberMetadata{Topics: topics}).AppendTo(nil)
+	userData []byte
+}
+
+func (b plainBalancer) JoinGroupMetadata(topics []string, _ map[string][]int32, _ int32) []byte {
+	return (&kmsg.ConsumerMemberMetadata{Topics: topics, UserData: b.userData}).AppendTo(nil)
 }

@@ -38,6 +38,7 @@ type Transport struct {
 
 	topics        sync.Map // set of the names of Kafka topics in use that are known to exist
 	watches       sync.Map // name of a declared group to its *groupWatch
+	warnings      sync.Map // set of sentences; see warn
 	offsetMinutes atomic.Pointer[int64]
 }
 

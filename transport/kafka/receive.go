@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"maps"
 	"net"
+	"strconv"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -37,6 +38,7 @@ type member struct {
 	consumer  *kgo.Client
 	sizer     fetchSizer
 	failing   time.Time // since when refresh fails
+	sawKeys   bool      // see warnOfKeys
 	commitErr atomic.Pointer[error]
 
 	subscribing sync.Mutex
@@ -77,12 +79,15 @@ func (m *member) run(ctx context.Context, topics []topicInfo, names []string, de
 	if err := broker.Within(ctx, m.findCoordinator); err != nil {
 		return fmt.Errorf("find the coordinator of group %s: %w", m.src.Group, err)
 	}
+	if err := m.awaitOthers(ctx); err != nil {
+		return err
+	}
 	checking, cancel := context.WithTimeout(ctx, broker.StopTimeout)
 	_ = m.watch.check(checking, topics) // refresh reports errors that persist
 	cancel()
 	lifetime, abort := context.WithCancel(context.WithoutCancel(ctx))
 	defer abort()
-	m.consumer, err = m.cfg.forGroup(m.src.Group).newClient(
+	m.consumer, err = m.cfg.forGroup(m.src).newClient(
 		kgo.WithContext(lifetime), kgo.WithHooks(m.link, &m.sizer), kgo.KeepControlRecords(),
 		kgo.ConsumerGroup(m.consumerGroup(m.src.Group)),
 		kgo.AutoCommitMarks(), kgo.AutoCommitInterval(commitInterval), kgo.AutoCommitCallback(m.committed),
@@ -100,8 +105,9 @@ func (m *member) run(ctx context.Context, topics []topicInfo, names []string, de
 	m.consumer.AddConsumeTopics(names...)
 	receiver := broker.Receiver[record]{
 		Fetch: m.fetch, Decode: m.decode, Ack: m.ack, Release: m.leave,
-		Log:      func(r record) string { return r.assignment.id },
-		Maintain: m.refresh, MaintainInterval: m.cfg.RefreshInterval,
+		Log:       func(r record) string { return r.assignment.id },
+		Partition: func(r record) string { return r.Topic + "/" + strconv.Itoa(int(r.Partition)) },
+		Maintain:  m.refresh, MaintainInterval: m.cfg.RefreshInterval,
 	}
 	if m.cfg.Topic != "" {
 		receiver.Patterns = (&patternReader{transport: m.Transport, admin: kadm.NewClient(m.consumer), group: m.src.Group}).read
@@ -115,6 +121,7 @@ func (m *member) findCoordinator(ctx context.Context) error {
 
 func (m *member) fetch(ctx context.Context, limit int) ([]record, error) {
 	records, failed, err := m.poll(ctx, limit)
+	m.warnOfKeys(ctx, records)
 	for topic, cause := range failed {
 		err = cmp.Or(err, m.suspend(ctx, topic, cause))
 	}
@@ -216,6 +223,9 @@ func (m *member) refresh(ctx context.Context) error {
 	if m.Check(ctx) != nil {
 		m.failing = time.Time{}
 		return nil // Health reports an outage, and leaving the group would delay the recovery
+	}
+	if found, _ := m.membership(ctx); found == hasOthers { // the checks below report a lost coordinator
+		return errOtherMembers
 	}
 	topics, err := m.sourceTopics(ctx, m.src)
 	if err == nil {

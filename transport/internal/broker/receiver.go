@@ -34,6 +34,8 @@ type Receiver[R any] struct {
 	// Log, if set, makes acknowledgements cumulative within the log that it names: Ack gets
 	// a record only once all earlier ones are acknowledged, and may not get those.
 	Log func(R) string
+	// Partition, if set, makes each delivery a transport.PartitionedDelivery.
+	Partition func(R) string
 	// Ack acknowledges records at the broker.
 	Ack func(ctx context.Context, records []R) error
 	// Renew, if set, is called every RenewInterval with the unacknowledged records.
@@ -93,7 +95,7 @@ func (r Receiver[R]) Run(ctx context.Context, src transport.Source, deliver func
 		every(r.RenewInterval, func(ctx context.Context) error { return r.Renew(ctx, w.unacknowledged()) })
 	}
 	for running.Err() == nil {
-		if batch := w.take(r.Decode); len(batch) > 0 {
+		if batch := w.take(r.Decode, r.Partition); len(batch) > 0 {
 			deliver(running, batch)
 		} else {
 			await(running, w.deliverable)
@@ -114,7 +116,7 @@ func (r Receiver[R]) drain(ctx context.Context, closed *window[R], src transport
 	defer w.close()
 	w.acks = closed.pendingAcks()
 	w.add(r.entries(records), func(*entry[R]) bool { return false })
-	src.Drain(ctx, w.take(r.Decode))
+	src.Drain(ctx, w.take(r.Decode, r.Partition))
 	return w
 }
 

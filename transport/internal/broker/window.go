@@ -92,7 +92,7 @@ func (w *window[R]) add(entries []*entry[R], unwanted func(*entry[R]) bool) {
 }
 
 // take returns the queued deliveries that fit into the window.
-func (w *window[R]) take(decode func(R) *transport.Message) []transport.Delivery {
+func (w *window[R]) take(decode func(R) *transport.Message, partition func(R) string) []transport.Delivery {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	batch := make([]transport.Delivery, min(len(w.queue), w.size-w.delivered))
@@ -100,8 +100,11 @@ func (w *window[R]) take(decode func(R) *transport.Message) []transport.Delivery
 		if e.message == nil {
 			e.message = decode(e.record)
 		}
-		batch[i] = &delivery[R]{window: w, entry: e, message: e.message}
-		e.message = nil
+		d := &delivery[R]{window: w, entry: e, message: e.message, partition: partition}
+		batch[i], e.message = d, nil
+		if partition != nil {
+			batch[i] = partitioned[R]{d}
+		}
 	}
 	w.queue = slices.Delete(w.queue, 0, len(batch))
 	w.delivered += len(batch)
@@ -164,11 +167,17 @@ func (w *window[R]) close() {
 }
 
 type delivery[R any] struct {
-	window   *window[R]
-	entry    *entry[R]
-	message  *transport.Message
-	finished bool // guarded by window.mu
+	window    *window[R]
+	entry     *entry[R]
+	message   *transport.Message
+	partition func(R) string
+	finished  bool // guarded by window.mu
 }
+
+// partitioned is a delivery that implements transport.PartitionedDelivery.
+type partitioned[R any] struct{ *delivery[R] }
+
+func (d partitioned[R]) Partition() string { return d.partition(d.entry.record) }
 
 func (d *delivery[R]) Message() *transport.Message { return d.message }
 

@@ -1,0 +1,142 @@
+package adopting
+
+import (
+	"context"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/capbus/gocap/integration/internal/harness"
+	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/internal/testwait"
+	"github.com/capbus/gocap/subscribe"
+	"github.com/capbus/gocap/transport"
+	"github.com/capbus/gocap/transport/cutover"
+	"github.com/capbus/gocap/transport/kafka"
+	"github.com/capbus/gocap/transport/memqueue"
+)
+
+// runUntilStopped runs f until stop is called or the test ends.
+func runUntilStopped(t *testing.T, f func(context.Context)) (stop func()) {
+	t.Helper()
+	ctx, cancel := context.WithCancel(t.Context())
+	var running sync.WaitGroup
+	running.Go(func() { f(ctx) })
+	stop = func() { cancel(); running.Wait() }
+	t.Cleanup(stop)
+	return stop
+}
+
+func awaitMembers(t *testing.T, admin *kadm.Client, group string, n int) {
+	t.Helper()
+	testwait.Eventually(t, "the group has its number of members", func() bool {
+		groups, err := admin.DescribeGroups(t.Context(), group)
+		return err == nil && (n == 0 || groups[group].State == "Stable") && len(groups[group].Members) == n
+	})
+}
+
+func joinKafkaGroup(t *testing.T, name string, opts ...kgo.Opt) *kafka.Transport {
+	t.Helper()
+	return closing(t, kafka.New(kafka.Config{
+		Brokers: testenv.Kafka(t), Partitions: 2, Groups: map[string]string{"g.v1": name}, RefreshInterval: 200 * time.Millisecond, Options: opts,
+	}))
+}
+
+func TestSequentialSourceDoesNotShareItsKafkaGroup(t *testing.T) {
+	t.Parallel()
+	testenv.Full(t)
+	name, brokers := unique(), strings.Split(testenv.Kafka(t), ",")
+	admin, tr := kadm.NewClient(kafkaClient(t, name)), joinKafkaGroup(t, name)
+	var byOld, byNew harness.Journal
+	var waiting atomic.Int32
+	startOld := func() (stop func()) {
+		return runUntilStopped(t, func(ctx context.Context) { _ = readWithKafkaGo(ctx, brokers, name, &byOld) })
+	}
+	startNew := func(clientID string) {
+		tr := joinKafkaGroup(t, name, kgo.ClientID(clientID), kgo.Balancers(kgo.StickyBalancer()))
+		src := transport.Source{Group: "g.v1", Topics: []string{name}, Window: 10, Ordered: true, Sequential: true, Waiting: func(string) func() {
+			waiting.Add(1)
+			return func() { waiting.Add(-1) }
+		}}
+		runUntilStopped(t, func(ctx context.Context) {
+			for ctx.Err() == nil {
+				_ = tr.Receive(ctx, src, func(_ context.Context, batch []transport.Delivery) {
+					for _, d := range batch {
+						_ = d.Ack()
+						byNew.Add(unquoted(d.Message().Body))
+					}
+				})
+			}
+		})
+	}
+	sendKeys(t, tr, name, numbers(0, 10))
+	stopOld := startOld()
+	byOld.Wait(t, 10)
+	groups, err := admin.DescribeGroups(t.Context(), name)
+	harness.Must(t, err)
+	startNew(groups[name].Members[0].ClientID)
+	testwait.Eventually(t, "the new instance waits", func() bool { return waiting.Load() == 1 })
+	sendKeys(t, tr, name, numbers(10, 20))
+	wantExactly(t, &byOld, numbers(0, 20)...)
+
+	stopOld()
+	sendKeys(t, tr, name, numbers(20, 30))
+	wantExactly(t, &byNew, numbers(20, 30)...)
+	startNew("another")
+	awaitMembers(t, admin, name, 2)
+
+	startOld()
+	testwait.Eventually(t, "both new instances wait", func() bool { return waiting.Load() == 2 })
+	awaitMembers(t, admin, name, 1)
+}
+
+func TestKafkaDeliveriesNameTheirPartitionThroughACutover(t *testing.T) {
+	t.Parallel()
+	testenv.Full(t)
+	name, j := unique(), new(harness.Journal)
+	client := kafkaClient(t, name, kgo.RecordPartitioner(kgo.ManualPartitioner()))
+	tr := cutover.New(cutover.Config{SendTo: joinKafkaGroup(t, name), AlsoReceive: memqueue.New(memqueue.Config{})})
+	src := transport.Source{Group: "g.v1", Topics: []string{name}, Window: 10, Ordered: true, Sequential: true}
+	harness.Must(t, tr.Declare(t.Context(), src))
+	harness.Must(t, client.ProduceSync(t.Context(), &kgo.Record{Topic: name, Value: []byte("a")}, &kgo.Record{Topic: name, Partition: 1, Value: []byte("b")}).FirstErr())
+	runUntilStopped(t, func(ctx context.Context) {
+		_ = tr.Receive(ctx, src, func(_ context.Context, batch []transport.Delivery) {
+			for _, d := range batch {
+				j.Add(string(d.Message().Body) + " " + d.(transport.PartitionedDelivery).Partition())
+			}
+		})
+	})
+	wantExactly(t, j, "a "+name+"/0", "b "+name+"/1")
+}
+
+// The old release has started at the end of the topic, as sarama does, and has never committed.
+func TestWarningsOfAJoinedKafkaGroup(t *testing.T) {
+	t.Parallel()
+	testenv.Full(t)
+	name := unique()
+	admin := kadm.NewClient(kafkaClient(t, name))
+	sendKeys(t, joinKafkaGroup(t, name), name, numbers(0, 7))
+	old := kafkaClient(t, name, kgo.ConsumerGroup(name), kgo.ConsumeTopics(name), kgo.DisableAutoCommit())
+	awaitMembers(t, admin, name, 1)
+	old.LeaveGroup()
+	awaitMembers(t, admin, name, 0)
+
+	bus, j := harness.Listen(t, joinKafkaGroup(t, name), name)
+	j.Wait(t, 7)
+	harness.WantNote(t, bus, "handles 7 old records")
+	harness.WantNote(t, bus, "gets records with keys")
+	harness.Stop(t, bus)
+
+	tr := joinKafkaGroup(t, name)
+	sendKeys(t, tr, name, numbers(7, 9))
+	_, j = harness.Listen(t, tr, name, subscribe.Ordered())
+	j.Wait(t, 2)
+	if risks := tr.Audit(t.Context()).Risks; harness.Mentions(risks, "Config.Groups") {
+		t.Errorf("an ordered group with offsets has the risks %q", risks)
+	}
+}
