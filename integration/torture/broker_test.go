@@ -30,6 +30,8 @@ type broker struct {
 	own    func(tb testing.TB, settings ...string) *testenv.Server
 	// open opens it. Via, unless "", is dialled instead of the host in addr.
 	open func(addr, via string) (tr transport.Transport, end func() error, err error)
+	// prepare, if set, runs before the first instance starts.
+	prepare func(tb testing.TB, addr, version string)
 	// listen lets an independent consumer see all messages; nil: none can.
 	listen func(tb testing.TB, addr, version string) *raw
 	clear  func(tb testing.TB, addr, version string)
@@ -42,17 +44,10 @@ const exchange = "gocap-torture"
 func brokers() []broker {
 	return append([]broker{{
 		name: "rabbitmq", server: testenv.RabbitMQ, own: testenv.StartRabbitMQ, shared: true,
-		open: func(addr, via string) (transport.Transport, func() error, error) {
-			cfg := rabbitmq.Config{URL: addr, Exchange: exchange, RefreshInterval: time.Second, ConfirmTimeout: 20 * time.Second, UnlimitedQuorumQueues: true}
-			if via != "" { // the name of the destination stays
-				cfg.AMQP.Connection = wmamqp.ConnectionConfig{AmqpConfig: &amqp091.Config{Dial: func(network, _ string) (net.Conn, error) {
-					return net.DialTimeout(network, via, 5*time.Second)
-				}}}
-			}
-			tr := rabbitmq.New(cfg)
-			return tr, tr.Close, nil
-		},
-		listen: listenRabbitMQ, clear: clearRabbitMQ,
+		open: openRabbitMQ, listen: listenRabbitMQ, clear: clearRabbitMQ,
+	}, {
+		name: "rabbitmq-existing", server: testenv.RabbitMQ, own: testenv.StartRabbitMQ, shared: true,
+		open: openRabbitMQ, prepare: declareUnordered, listen: listenRabbitMQ, clear: clearRabbitMQ,
 	}, {
 		name: "memqueue",
 		open: func(string, string) (transport.Transport, func() error, error) {
@@ -75,6 +70,25 @@ func brokers() []broker {
 		},
 		listen: listenSQL,
 	}, sqsBroker()}, append(logBrokers(), pulsarBrokers()...)...)
+}
+
+func openRabbitMQ(addr, via string) (transport.Transport, func() error, error) {
+	cfg := rabbitmq.Config{URL: addr, Exchange: exchange, RefreshInterval: time.Second, ConfirmTimeout: 20 * time.Second, UnlimitedQuorumQueues: true}
+	if via != "" { // the name of the destination stays
+		cfg.AMQP.Connection = wmamqp.ConnectionConfig{AmqpConfig: &amqp091.Config{Dial: func(network, _ string) (net.Conn, error) {
+			return net.DialTimeout(network, via, 5*time.Second)
+		}}}
+	}
+	tr := rabbitmq.New(cfg)
+	return tr, tr.Close, nil
+}
+
+// declareUnordered creates the ordered group's queue as a release without order does.
+func declareUnordered(tb testing.TB, addr, version string) {
+	tb.Helper()
+	tr := rabbitmq.New(rabbitmq.Config{URL: addr})
+	must(tb, tr.Declare(tb.Context(), transport.Source{Group: "turns." + version}))
+	must(tb, tr.Close())
 }
 
 // raw is what an independent consumer has seen.

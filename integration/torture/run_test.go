@@ -165,6 +165,9 @@ func (a *arena) prepare() {
 	if a.broker.clear != nil && a.mqServer == nil {
 		t.Cleanup(func() { a.broker.clear(t, queue, version) })
 	}
+	if a.broker.prepare != nil {
+		a.broker.prepare(t, queue, version)
+	}
 	if a.broker.listen != nil {
 		a.raw = a.broker.listen(t, queue, version)
 	}

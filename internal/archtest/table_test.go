@@ -76,6 +76,7 @@ func table() []row {
 		{pkg: "internal/schedule", ours: []string{"storage", "internal/*", "internal/engine"}},
 		{pkg: "internal/textmatch", ours: []string{"internal/*"}, mods: []string{modText}},
 		{pkg: "internal/calendar", mods: []string{modCron}},
+		{pkg: "internal/election", ours: []string{"storage", "internal/*"}},
 		{pkg: "internal/limit", ours: []string{"storage", "internal/*"}},
 		{pkg: faultstore, ours: []string{"storage"}, testOurs: []string{"storage/memstore"}},
 		{pkg: "internal/simulation", testOurs: []string{
@@ -188,7 +189,7 @@ func table() []row {
 func engine(pkg string, more ...string) row {
 	return row{
 		pkg:      pkg,
-		ours:     append(more, "transport", "storage", "internal/*", "internal/engine", "internal/extension", "internal/limit", "internal/jsonbody", "internal/payload", "codec/cloudevent", "codec/encryption"),
+		ours:     append(more, "transport", "storage", "internal/*", "internal/engine", "internal/election", "internal/extension", "internal/limit", "internal/jsonbody", "internal/payload", "codec/cloudevent", "codec/encryption"),
 		testOurs: []string{"storage/memstore", "transport/memqueue", faultstore},
 	}
 }

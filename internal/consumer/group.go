@@ -116,6 +116,10 @@ func newGroup(c *Consumer, name, queue string) *group {
 	}
 	g.source.TopicOf = g.identity.TopicOf
 	g.partitioned = c.cfg.Transport.Traits().Partitioned
+	g.source.Waiting = g.beginWait
+	if c.store.metadata != nil {
+		g.source.Elect = g.elect
+	}
 	g.holding = make(chan struct{}, 1)
 	return g
 }

@@ -31,6 +31,7 @@ const settled = 10 * time.Second
 // receiving is the state of a group's receivers. The group's mutex guards it.
 type receiving struct {
 	begun   map[*receiver]struct{} // those that are in Receive
+	waiting []*ReceiverWait
 	failing time.Time
 	err     string
 }

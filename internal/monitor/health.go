@@ -157,6 +157,9 @@ func (e *Engines) health(h *gocap.Health) {
 	h.Running = true
 	h.Notes = append(h.Notes, e.reporter.notes()...)
 	h.Notes = append(h.Notes, e.Consumer.Warnings()...)
+	for _, w := range e.Consumer.ReceiverWaits() {
+		h.Notes = append(h.Notes, fmt.Sprintf("group %s does not receive yet: %s", w.Group, w.Reason))
+	}
 	e.addFailures(h)
 	h.Sending = engineHealth(e.Sending, e.Dispatcher.Hand())
 	h.Handling = engineHealth(e.Handling, e.Consumer.Hand())

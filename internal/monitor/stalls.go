@@ -54,6 +54,11 @@ func (e *Engines) stalledStages(limit time.Duration, version string) []gocap.Sta
 			all = append(all, gocap.Stall{Stage: s.Stage, Since: wall(s.Since), LastError: s.Err})
 		}
 	}
+	for _, w := range e.Consumer.ReceiverWaits() {
+		if time.Since(w.Since) >= limit {
+			all = append(all, gocap.Stall{Stage: "receiving messages of group " + w.Group, Since: wall(w.Since), LastError: w.Reason})
+		}
+	}
 	return all
 }
 

@@ -9,15 +9,30 @@ import (
 )
 
 // Audit implements transport.Auditor. It reports deliveries that a delivery limit could drop,
-// Watermill's queues beside those of a group, and headers that were not sent as properties.
+// Watermill's queues beside those of a group, the limits of ordered groups, and headers that were not sent as properties.
 func (t *Transport) Audit(ctx context.Context) (found transport.Findings) {
 	found.Risks = slices.Concat(t.interruptedRisks(), t.keyRunRisks(), t.watermillRisks(ctx))
 	if topic := t.shared.withoutProperties.Load(); topic != nil {
 		found.Risks = append(found.Risks, fmt.Sprintf("messages of topic %s have amqp-* headers, which set no AMQP properties; "+
 			"if a consumer reads those, set rabbitmq.Config.SendProperties", *topic))
 	}
+	for risk := range t.shared.orderRisks.Range {
+		found.Risks = append(found.Risks, risk.(string))
+	}
 	slices.Sort(found.Risks)
 	return found
+}
+
+// noteOrderRisks remembers what the queues of an ordered group cannot guarantee.
+func (t *Transport) noteOrderRisks(src transport.Source, parts []part) {
+	if src.Ordered && len(parts) > 1 {
+		t.shared.orderRisks.Store(fmt.Sprintf("ordered group %s reads %d queues, and its order holds only within each; "+
+			"for one order across topics, name one queue in rabbitmq.Config.Queues", src.Group, len(parts)), nil)
+	}
+	if src.Ordered && t.cfg.AMQP.Queue.AutoDelete {
+		t.shared.orderRisks.Store(fmt.Sprintf("ordered group %s reads an auto-delete queue, which RabbitMQ can delete with its messages "+
+			"when the receiver changes; use a queue without AutoDelete", src.Group), nil)
+	}
 }
 
 // noteWatermillQueues remembers the queues from which Watermill would read the topics of a group.

@@ -47,7 +47,7 @@ const (
 	// DotNetCAP declares queues as .NET CAP does by default, so that a Go service and a CAP
 	// service can share a group, whichever starts first. The queues have the broker's default
 	// type, and drop messages that wait for more than ten days. If CAP's settings differ, repeat
-	// them in AMQP.Queue.Arguments. Ordered and broker retry subscriptions are refused.
+	// them in AMQP.Queue.Arguments. Broker retry subscriptions are refused.
 	DotNetCAP
 )
 
@@ -108,7 +108,7 @@ type Config struct {
 	Queues map[string]string
 	// WatermillQueues reads the queues that a Watermill subscriber with the configuration AMQP reads:
 	// Queue.GenerateName gets each topic instead of the group. Unless Queue is AsIs, they are
-	// declared as Watermill declares them. Ordered and broker retry subscriptions are refused.
+	// declared as Watermill declares them. Broker retry subscriptions are refused.
 	// It is always on if AMQP uses the default exchange.
 	WatermillQueues bool
 	// SendProperties makes HeaderType, HeaderCorrelationID, HeaderReplyTo and HeaderContentEncoding
@@ -126,8 +126,8 @@ type Config struct {
 	// DialTimeout bounds one connection attempt to one host. Defaults to 5 s.
 	DialTimeout time.Duration
 	// RefreshInterval is how often a receiver declares its queue and bindings
-	// again, in case someone has deleted an exchange or a binding. Defaults to
-	// 30 s.
+	// again, in case someone has deleted an exchange or a binding. If it is below 3 s, it also shortens the time
+	// for which an elected receiver's queue must have had no consumer. Defaults to 30 s.
 	RefreshInterval time.Duration
 	// MaxMessageBytes is the largest body that is sent; the broker's own limit
 	// must not be less. Defaults to 16 MiB.

@@ -45,8 +45,8 @@ func (t *Transport) checkedParts(src transport.Source) ([]part, error) {
 	if err := broker.CheckListed("Queues", t.cfg.Queues, src.Group); err != nil {
 		return nil, fmt.Errorf("rabbitmq: %w", err)
 	}
-	if t.cfg.WatermillQueues && (src.Ordered || src.Retry != nil) {
-		return nil, errors.New("rabbitmq: Config.WatermillQueues excludes ordered groups and broker retry")
+	if t.cfg.WatermillQueues && src.Retry != nil {
+		return nil, errors.New("rabbitmq: Config.WatermillQueues excludes broker retry")
 	}
 	parts := t.split(src)
 	for _, p := range parts {
@@ -55,5 +55,6 @@ func (t *Transport) checkedParts(src transport.Source) ([]part, error) {
 		}
 	}
 	t.noteWatermillQueues(src)
+	t.noteOrderRisks(src, parts)
 	return parts, nil
 }

@@ -15,6 +15,7 @@ import (
 // Queue arguments.
 const (
 	argType               = "x-queue-type"
+	argSingleActive       = "x-single-active-consumer"
 	argDeliveryLimit      = "x-delivery-limit"
 	argDeadLetterExchange = "x-dead-letter-exchange"
 	argDeadLetterKey      = "x-dead-letter-routing-key"
@@ -29,7 +30,7 @@ var errNoQueue = errors.New("the queue does not exist and is configured to be us
 // dotNetTTL is the default message TTL of .NET CAP: ten days, in milliseconds.
 const dotNetTTL = int32(864_000_000)
 
-var errNotSharable = errors.New("subscribe.Ordered and subscribe.BrokerRetry need queue arguments that .NET CAP does not declare; " +
+var errNotSharable = errors.New("subscribe.BrokerRetry needs queue arguments that .NET CAP does not declare; " +
 	"remove the option, or serve the group from a bus whose Config.Queue is not DotNetCAP")
 
 // queueSpec is a queue and the arguments that the broker has accepted for it.
@@ -104,6 +105,9 @@ func (c Config) declareQueues(ctx context.Context, co *conn, src transport.Sourc
 	if err != nil {
 		return nil, err
 	}
+	if main.needsElection(src) && src.Elect == nil {
+		return nil, errQueue(main.name, errNoElection)
+	}
 	g := &groupQueues{main: main}
 	if src.Retry == nil {
 		return g, nil
@@ -126,18 +130,24 @@ func (c Config) declareMain(ctx context.Context, co *conn, src transport.Source)
 	}
 	extra, deadLetterTo := amqp091.Table{}, ""
 	if c.Queue == DotNetCAP {
-		if src.Ordered || src.Retry != nil {
+		if src.Retry != nil {
 			return queueSpec{}, errQueue(name, errNotSharable)
 		}
 		extra["x-message-ttl"] = dotNetTTL
-	}
-	if src.Ordered {
-		extra["x-single-active-consumer"] = true
 	}
 	if src.Retry != nil {
 		deadLetterTo = retryQueue(name)
 	}
 	maps.Copy(extra, c.AMQP.Queue.Arguments)
+	if src.Ordered && c.Queue != DotNetCAP && !c.WatermillQueues { // the argument would make their declarations fail
+		single := amqp091.Table{argSingleActive: true}
+		maps.Copy(single, extra)
+		q, err := c.declareVariant(ctx, co, name, deadLetterTo, single)
+		if !hasCode(err, amqp091.PreconditionFailed) {
+			return q, err
+		}
+		// The queue may be from before the group was ordered.
+	}
 	return c.declareVariant(ctx, co, name, deadLetterTo, extra)
 }
 

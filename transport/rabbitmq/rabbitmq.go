@@ -82,6 +82,7 @@ type shared struct {
 	risks   sync.Map // queue to its latest risk
 
 	watermillQueues   sync.Map // see noteWatermillQueues
+	orderRisks        sync.Map // set of sentences; see noteOrderRisks
 	auditor           broker.Auditor
 	withoutProperties atomic.Pointer[string] // the first topic for which lacksProperties was true
 	refusedInRun      atomic.Pointer[string] // a topic that has disproved Config.UnlimitedQuorumQueues
@@ -131,7 +132,7 @@ func (t *Transport) Traits() transport.Traits {
 		Competing:    true,
 		Destination:  t.cfg.destination(),
 		Ordered:      true,
-		SingleActive: t.cfg.Queue != AsIs && !t.cfg.WatermillQueues, // who knows how that queue was made
+		SingleActive: true,
 		Routing:      true,
 		Wildcards:    t.cfg.wildcards(),
 		BrokerRetry:  !t.cfg.WatermillQueues,

@@ -89,13 +89,25 @@ func (t *Transport) Receive(ctx context.Context, src transport.Source, deliver f
 }
 
 func (t *Transport) receive(ctx context.Context, src transport.Source, deliver func(context.Context, []transport.Delivery)) error {
-	c, err := t.shared.consume.get(ctx)
+	r, err := t.newReceiver(ctx, src)
 	if err != nil {
 		return err
 	}
+	if r.queues.Load().main.needsElection(src) {
+		return src.Elect(ctx, t.cfg.destination()+" "+r.queue, func(ctx context.Context) error { return t.receiveElected(ctx, src, deliver) })
+	}
+	return r.receive(ctx, deliver)
+}
+
+// newReceiver declares the group, and does not consume yet.
+func (t *Transport) newReceiver(ctx context.Context, src transport.Source) (*receiver, error) {
+	c, err := t.shared.consume.get(ctx)
+	if err != nil {
+		return nil, err
+	}
 	queues, err := t.cfg.declareGroup(ctx, c, src)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	queue, maxWindow := t.cfg.queueName(src.Group), src.Window
 	src.Window = t.shared.window(queue, maxWindow)
@@ -104,6 +116,10 @@ func (t *Transport) receive(ctx context.Context, src transport.Source, deliver f
 		arrived: make(chan struct{}, 1), end: make(chan struct{}), cut: make(chan struct{}), gone: make(chan struct{}),
 	}
 	r.queues.Store(queues)
+	return r, nil
+}
+
+func (r *receiver) receive(ctx context.Context, deliver func(context.Context, []transport.Delivery)) error {
 	if err := r.consume(ctx); err != nil {
 		return classify(err)
 	}
@@ -112,11 +128,11 @@ func (t *Transport) receive(ctx context.Context, src transport.Source, deliver f
 	r.lose = lose
 	r.run(rctx, deliver)
 	if err := context.Cause(rctx); err != nil {
-		return unavailable(fmt.Errorf("group %q: %w", src.Group, err))
+		return unavailable(fmt.Errorf("group %q: %w", r.src.Group, err))
 	}
-	err = errResized
+	err := errResized
 	r.resized.Do(func() { err = errCancelled })
-	return unavailable(fmt.Errorf("group %q: %w", src.Group, err))
+	return unavailable(fmt.Errorf("group %q: %w", r.src.Group, err))
 }
 
 // run shuts down in this order, also after a panic: deliver returns, no more outcomes
@@ -144,6 +160,13 @@ func (r *receiver) run(ctx context.Context, deliver func(context.Context, []tran
 		close(r.gone)
 		loops.Wait()
 	}()
+	if r.consumers != nil {
+		if err := r.consumers.confirmAlone(ctx); err != nil {
+			r.lose(err)
+			return
+		}
+		loops.Go(func() { r.consumers.watch(refreshing, r.lose) })
+	}
 	r.loop(ctx, deliver)
 }
 
@@ -188,6 +211,7 @@ type receiver struct {
 	in        <-chan amqp091.Delivery
 	closes    chan *amqp091.Error
 	inFlight  *inFlight
+	consumers *consumerCounter // nil unless the receiver is elected
 
 	queues      atomic.Pointer[groupQueues]
 	parkingLost atomic.Bool // the last parked copy was unroutable

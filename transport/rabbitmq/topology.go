@@ -125,7 +125,7 @@ func classify(err error) error {
 		return nil
 	}
 	if hasCode(err, amqp091.PreconditionFailed, amqp091.AccessRefused, amqp091.NotAllowed) || errors.Is(err, errNoQueue) || errors.Is(err, errNotSharable) || errors.Is(err, ErrNoGroup) ||
-		errors.Is(err, errRouteExchange) || errors.Is(err, errSharedBinding) {
+		errors.Is(err, errRouteExchange) || errors.Is(err, errSharedBinding) || errors.Is(err, errNoElection) {
 		return fmt.Errorf("rabbitmq: %w", err)
 	}
 	if errors.Is(err, transport.ErrUnavailable) {
