@@ -20,6 +20,8 @@ const (
 	outageTime  = 30 * time.Second
 	// shortWait is the longest wait of a caller while the source hangs for any key.
 	shortWait = time.Second
+	// A key that is used in the last 1/refreshShare of its time is fetched again in the background.
+	refreshShare = 3
 )
 
 // keyName without an id asks for the id of the tenant's current key.
@@ -39,6 +41,16 @@ func (f fetched) isOutage() bool {
 type cacheEntry struct {
 	last     fetched
 	fetching chan struct{} // nil unless a fetch is in flight
+	refresh  time.Time     // from then on, a use of last starts a fetch
+}
+
+// update stores the result of a fetch. An outage does not replace a key that is still valid.
+func (e *cacheEntry) update(f fetched, ttl time.Duration) {
+	if f.isOutage() && e.last.err == nil && time.Now().Before(e.last.expires) {
+		e.refresh = f.expires
+		return
+	}
+	e.last, e.refresh = f, f.expires.Add(-ttl/refreshShare)
 }
 
 // cache makes one call of the source at a time for each key.
@@ -56,13 +68,15 @@ func (c *cache) get(ctx context.Context, name keyName) fetched {
 	c.mu.Lock()
 	e := c.entry(name)
 	last, hangs := e.last, time.Since(c.hung) < outageTime
-	if time.Now().Before(last.expires) {
-		c.mu.Unlock()
-		return last
-	}
-	if e.fetching == nil {
+	now := time.Now()
+	valid := now.Before(last.expires)
+	if e.fetching == nil && (!valid || last.err == nil && !now.Before(e.refresh)) {
 		e.fetching = make(chan struct{})
 		c.startFetch(name, e) //nolint:contextcheck // see there
+	}
+	if valid {
+		c.mu.Unlock()
+		return last
 	}
 	// Only one caller waits for any of the keys that have failed, so that a source that hangs does not occupy every worker.
 	if errors.Is(last.err, ErrUnavailable) {
@@ -131,7 +145,9 @@ func (c *cache) startFetch(name keyName, e *cacheEntry) {
 			c.hung = time.Now()
 		}
 		close(e.fetching)
-		if e.last, e.fetching = f, nil; c.probe == e {
+		e.fetching = nil
+		e.update(f, c.ttl)
+		if c.probe == e {
 			c.probe = nil
 		}
 	})

@@ -26,7 +26,7 @@ func openVector(ctx context.Context, c Cipher) error {
 	return err
 }
 
-func TestKeyIsFetchedOnceForCacheTime(t *testing.T) {
+func TestKeyIsFetchedOnceUntilItsRefresh(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var fetches atomic.Int64
@@ -41,16 +41,42 @@ func TestKeyIsFetchedOnceForCacheTime(t *testing.T) {
 		if err := openVector(short, c); !errors.Is(err, ErrUnavailable) {
 			t.Errorf("with a short deadline: %v", err)
 		}
-		for range 297 {
+		for range 200 { // the refresh starts after 200 seconds, and takes three
 			if err := openVector(t.Context(), c); err != nil {
 				t.Fatal(err)
 			}
 			time.Sleep(time.Second)
 		}
+		synctest.Wait()
 		if err := openVector(t.Context(), c); !errors.Is(err, ErrKeyDestroyed) || c.Outage() != nil {
-			t.Errorf("after five minutes: %v, and the outage %v", err, c.Outage())
+			t.Errorf("after the refresh: %v, and the outage %v", err, c.Outage())
 		}
 	})
+}
+
+func TestKeyInUseOutlastsFailedFetchesUntilCacheTime(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		failures int64
+		usable   time.Duration
+	}{{1, 3 * time.Minute}, {1000, time.Minute}} {
+		synctest.Test(t, func(t *testing.T) {
+			var fetches atomic.Int64
+			cipher := New(Config{CacheTime: time.Minute, Keys: sourceFunc(func() error {
+				if n := fetches.Add(1); n > 1 && n <= 1+c.failures {
+					return errors.New("down")
+				}
+				return nil
+			})})
+			start := time.Now()
+			for time.Since(start) < 3*time.Minute && openVector(t.Context(), cipher) == nil {
+				time.Sleep(100 * time.Millisecond)
+			}
+			if usable := time.Since(start); usable != c.usable || fetches.Load() > 22 {
+				t.Errorf("with %d failures, the key is usable for %s, and fetched %d times", c.failures, usable, fetches.Load())
+			}
+		})
+	}
 }
 
 func TestSourceThatHangsBlocksOneCaller(t *testing.T) {

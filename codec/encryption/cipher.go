@@ -41,6 +41,14 @@ func (c Cipher) Mode() Mode { return c.mode }
 // Encrypts reports whether the mode is Encrypt or RefusePlaintext.
 func (c Cipher) Encrypts() bool { return c.mode == Encrypt || c.mode == RefusePlaintext }
 
+// Topics returns a copy of Config.Topics.
+func (c Cipher) Topics() []string {
+	if c.shared == nil {
+		return nil
+	}
+	return slices.Clone(c.shared.topics)
+}
+
 // Covers reports whether a bus encrypts the messages of a topic, given without Options.TopicNamePrefix.
 func (c Cipher) Covers(topic string) bool {
 	return c.Encrypts() && (len(c.shared.topics) == 0 || slices.ContainsFunc(c.shared.topics, func(pattern string) bool { return transport.Match(pattern, topic) }))

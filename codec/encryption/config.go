@@ -28,7 +28,8 @@ type Config struct {
 	// Mode is the step of the rollout. Defaults to Encrypt.
 	Mode Mode
 	// CacheTime is the longest time for which a result of Keys is used, and so how long a rotation or
-	// the destruction of a key can go unnoticed. Defaults to 5 minutes.
+	// the destruction of a key can go unnoticed. A key that is used in the last third of this time is
+	// fetched again in the background. Defaults to 5 minutes.
 	CacheTime time.Duration
 }
 
