@@ -177,6 +177,7 @@ func table() []row {
 		adapter("storage/memstore", "storage/storagetest"),
 		adapter("idempotency/memtracker", "idempotency/trackertest"),
 		adapter("storage/gormstore/*", "storage/storagetest", modGorm),
+		{pkg: "storage/internal/gormlog", mods: []string{modGorm}},
 
 		// Programs. Nothing imports them.
 		{pkg: "cmd/*", ours: []string{"internal/cli"}, mods: []string{"*"}},
@@ -210,7 +211,7 @@ func adapter(pkg, suite string, mods ...string) row {
 		r.ours = append(r.ours, "internal/nativetx", "internal/sagabatch")
 	}
 	if pkg == "storage/*" {
-		r.ours = append(r.ours, "storage/gormstore/*")
+		r.ours = append(r.ours, "storage/gormstore/*", "storage/internal/gormlog")
 	}
 	if contract == "storage" {
 		r.ours = append(r.ours, "storage/internal/takeover", "storage/internal/rowfilter", "storage/internal/control", "storage/internal/txend", "storage/internal/tenantpoll")

@@ -34,6 +34,7 @@ type Config struct {
 
 	// GORM is the configuration of the *gorm.DB; its ConnPool and Dialector are
 	// set by Open. Defaults to gorm's own defaults.
+	// Unless it has a Logger, statements are logged without their parameters.
 	GORM *gorm.Config
 }
 

@@ -20,10 +20,10 @@ import (
 
 	mysqldriver "github.com/go-sql-driver/mysql"
 	gormmysql "gorm.io/driver/mysql"
-	"gorm.io/gorm"
 
 	"github.com/capbus/gocap/internal/mysqlpool"
 	"github.com/capbus/gocap/storage/gormstore"
+	"github.com/capbus/gocap/storage/internal/gormlog"
 )
 
 // Open connects with a DSN of github.com/go-sql-driver/mysql, such as
@@ -53,7 +53,7 @@ func Open(dsn string, cfg Config) (*gormstore.Store, error) {
 	if err != nil {
 		return nil, fmt.Errorf("mysql: open: %w", err)
 	}
-	db, err := gorm.Open(gormmysql.New(gormmysql.Config{Conn: pool, DSNConfig: &mysqldriver.Config{DBName: database}}), cfg.gormConfig())
+	db, err := gormlog.Open(gormmysql.New(gormmysql.Config{Conn: pool, DSNConfig: &mysqldriver.Config{DBName: database}}), cfg.gormConfig())
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("mysql: open: %w", err), pool.Close())
 	}

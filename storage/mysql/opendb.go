@@ -12,6 +12,7 @@ import (
 	"gorm.io/gorm"
 
 	"github.com/capbus/gocap/storage/gormstore"
+	"github.com/capbus/gocap/storage/internal/gormlog"
 )
 
 // openTimeout limits how long OpenDB waits for the pool and the database.
@@ -34,7 +35,7 @@ func OpenDB(db *sql.DB, cfg gormstore.Config) (*gormstore.Store, error) {
 	}
 	// gorm would close db if its query for the version failed.
 	dialector := gormmysql.New(gormmysql.Config{Conn: db, DSNConfig: &mysqldriver.Config{DBName: database.String}, SkipInitializeWithVersion: true})
-	wrapped, err := gorm.Open(dialector, &gorm.Config{DisableAutomaticPing: true})
+	wrapped, err := gormlog.Open(dialector, &gorm.Config{DisableAutomaticPing: true})
 	if err != nil {
 		return nil, fmt.Errorf("mysql: open: %w", err)
 	}

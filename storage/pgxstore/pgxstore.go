@@ -23,6 +23,7 @@ import (
 
 	"github.com/capbus/gocap/internal/nativetx"
 	"github.com/capbus/gocap/storage/gormstore"
+	"github.com/capbus/gocap/storage/internal/gormlog"
 	"github.com/capbus/gocap/storage/pgxtx"
 )
 
@@ -49,7 +50,7 @@ func New(pool *pgxpool.Pool, cfg Config) *gormstore.Store {
 		return unusable(errors.New("pgxstore: the pool is nil"), store)
 	}
 	d := newDriver(pool)
-	db, err := gorm.Open(postgres.New(postgres.Config{Conn: d.db}), &gorm.Config{
+	db, err := gormlog.Open(postgres.New(postgres.Config{Conn: d.db}), &gorm.Config{
 		DisableAutomaticPing: true, Plugins: map[string]gorm.Plugin{d.Name(): d},
 	})
 	if err != nil {

@@ -9,6 +9,7 @@ import (
 	"gorm.io/gorm"
 
 	"github.com/capbus/gocap/storage/gormstore"
+	"github.com/capbus/gocap/storage/internal/gormlog"
 )
 
 // OpenDB returns a store on the application's pool of pgx or lib/pq. The pool keeps its settings,
@@ -20,7 +21,7 @@ func OpenDB(db *sql.DB, cfg gormstore.Config) (*gormstore.Store, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
 	}
-	wrapped, err := gorm.Open(postgres.New(postgres.Config{Conn: db}), &gorm.Config{DisableAutomaticPing: true})
+	wrapped, err := gormlog.Open(postgres.New(postgres.Config{Conn: db}), &gorm.Config{DisableAutomaticPing: true})
 	if err != nil {
 		return nil, fmt.Errorf("postgres: open: %w", err)
 	}

@@ -13,10 +13,10 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"gorm.io/driver/postgres"
-	"gorm.io/gorm"
 
 	"github.com/capbus/gocap/internal/pgpool"
 	"github.com/capbus/gocap/storage/gormstore"
+	"github.com/capbus/gocap/storage/internal/gormlog"
 	"github.com/capbus/gocap/storage/pgxtx"
 )
 
@@ -53,7 +53,7 @@ func Open(dsn string, cfg Config) (*gormstore.Store, error) {
 	pool.SetMaxOpenConns(cfg.MaxConns)
 	pool.SetMaxIdleConns(max(cfg.MaxConns, DefaultMaxConns))
 	pool.SetConnMaxIdleTime(cfg.ConnMaxIdleTime)
-	db, err := gorm.Open(postgres.New(postgres.Config{Conn: pool}), cfg.gormConfig())
+	db, err := gormlog.Open(postgres.New(postgres.Config{Conn: pool}), cfg.gormConfig())
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("postgres: open: %w", err), pool.Close())
 	}

@@ -40,6 +40,7 @@ type Config struct {
 	// set by Open. With PrepareStmt, reads go to the writing connection, and
 	// waiting for it is bounded by the statement's context alone. Defaults to
 	// gorm's own defaults.
+	// Unless it has a Logger, statements are logged without their parameters.
 	GORM *gorm.Config
 }
 

@@ -11,6 +11,7 @@ import (
 	"gorm.io/gorm"
 
 	"github.com/capbus/gocap/storage/gormstore"
+	"github.com/capbus/gocap/storage/internal/gormlog"
 )
 
 // openTimeout limits how long OpenDB waits for the pool and the database.
@@ -32,7 +33,7 @@ func OpenDB(db *sql.DB, cfg gormstore.Config) (*gormstore.Store, error) {
 	if err != nil {
 		return nil, fmt.Errorf("sqlite: open: %w", err)
 	}
-	wrapped, err := gorm.Open(sqlite.New(sqlite.Config{Conn: conn}), &gorm.Config{DisableAutomaticPing: true})
+	wrapped, err := gormlog.Open(sqlite.New(sqlite.Config{Conn: conn}), &gorm.Config{DisableAutomaticPing: true})
 	if err := errors.Join(err, conn.Close()); err != nil {
 		return nil, fmt.Errorf("sqlite: open: %w", err)
 	}

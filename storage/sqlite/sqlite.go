@@ -18,9 +18,9 @@ import (
 	"strings"
 
 	"github.com/libtnb/sqlite"
-	"gorm.io/gorm"
 
 	"github.com/capbus/gocap/storage/gormstore"
+	"github.com/capbus/gocap/storage/internal/gormlog"
 )
 
 // memory is the path of a database that lives in this process alone.
@@ -68,7 +68,7 @@ func Open(path string, cfg Config) (*gormstore.Store, error) {
 	if err != nil {
 		return nil, fmt.Errorf("sqlite: open %s: %w", path, err)
 	}
-	db, err := gorm.Open(sqlite.New(sqlite.Config{Conn: p}), cfg.gormConfig())
+	db, err := gormlog.Open(sqlite.New(sqlite.Config{Conn: p}), cfg.gormConfig())
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("sqlite: open %s: %w", path, err), p.Close())
 	}
