@@ -25,6 +25,9 @@ func (t *transition[D]) advance() {
 	} else if !active {
 		active = t.beginActions() || t.beginConfirmations()
 	}
+	if !active {
+		t.raiseUnrequested(aborted)
+	}
 	switch {
 	case active || s.Problem() != "":
 		s.Status = s.ActiveStatus()

@@ -110,7 +110,7 @@ func (d *driver[D]) handle(ctx context.Context, r reply) error {
 	if step < 0 {
 		return subscribe.Reject(fmt.Errorf("saga %s has no step %.100q", d.def.Name, r.Step))
 	}
-	return d.change(ctx, tx, r.ID, r.Run, func(t *transition[D]) bool { return t.reply(step, r) })
+	return d.change(ctx, tx, r, func(t *transition[D]) bool { return t.reply(step, r) })
 }
 
 func (d *driver[D]) notify(ctx context.Context, r reply) error {
@@ -171,7 +171,7 @@ func (d *driver[D]) replyFailed(ctx context.Context, m *transport.Message, cause
 	}
 	return d.handling(ctx, m).report(ctx, func(ctx context.Context, tx storage.Tx) error {
 		if !signal {
-			return d.change(ctx, tx, r.ID, r.Run, func(t *transition[D]) bool { return t.unusableReply(step, r, cause) })
+			return d.change(ctx, tx, r, func(t *transition[D]) bool { return t.unusableReply(step, r, cause) })
 		}
 		saga, err := d.storeFor(tx).Lock(ctx, tx, d.def.Name, r.ID)
 		if errors.Is(err, ErrNotFound) || err == nil && !slices.Contains(d.served, saga.Definition) {
@@ -183,15 +183,21 @@ func (d *driver[D]) replyFailed(ctx context.Context, m *transport.Message, cause
 	})
 }
 
-// change applies an event to a run of a saga, under its row lock.
-func (d *driver[D]) change(ctx context.Context, tx storage.Tx, id, run string, event func(*transition[D]) bool) error {
-	saga, err := d.storeFor(tx).Lock(ctx, tx, d.def.Name, id)
-	if errors.Is(err, ErrNotFound) || err == nil && (saga.Run != run || saga.Status.Finished() && !wasResolved(saga)) {
+// change applies an event to the run of a saga that r names, under its row lock.
+func (d *driver[D]) change(ctx context.Context, tx storage.Tx, r reply, event func(*transition[D]) bool) error {
+	saga, err := d.storeFor(tx).Lock(ctx, tx, d.def.Name, r.ID)
+	if errors.Is(err, ErrNotFound) || err == nil && (saga.Run != r.Run || saga.Status.Finished() && !r.mayReopen(saga)) {
 		return nil // a late reply
 	} else if err != nil {
 		return err
 	}
 	return d.apply(ctx, tx, saga, event)
+}
+
+// mayReopen reports whether the reply can contradict a saga that has finished.
+func (r reply) mayReopen(s *sagastate.Saga) bool {
+	_, unrequested := r.unrequested(s)
+	return unrequested || wasResolved(s)
 }
 
 // wasResolved reports whether the saga relies on an operator's word, which a reply can contradict.

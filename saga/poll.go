@@ -64,7 +64,7 @@ func (d *driver[D]) poll(ctx context.Context, replies extension.Subscription, wa
 			}
 		}
 		warn(saga.ID, d.inTx(ctx, func(ctx context.Context, tx storage.Tx) error {
-			return d.change(ctx, tx, saga.ID, saga.Run, func(t *transition[D]) bool {
+			return d.change(ctx, tx, reply{Info: Info{ID: saga.ID, Run: saga.Run}}, func(t *transition[D]) bool {
 				t.expire(expired)
 				return true
 			})

@@ -289,3 +289,12 @@ func TestEverySagaEndsAllDoneOrAllUndone(t *testing.T) {
 		}
 	})
 }
+
+func TestStartWithNoTxInTheContext(t *testing.T) {
+	t.Parallel()
+	inWorld(t, abc(), func(w *world) {
+		_, err := w.def.Start(cap.ContextWithTx(w.Context(), cap.NoTx), w.coordinator, nil, "1", data{})
+		w.must(err)
+		w.after(time.Second, saga.Completed, "do-a do-b do-c")
+	})
+}

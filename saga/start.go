@@ -42,17 +42,17 @@ func (d Definition[D]) StartWithHeaders(ctx context.Context, bus *cap.Bus, tx ca
 		started, err = d.start(ctx, bus, tx, id, data, headers)
 		return err
 	}
-	switch err = errors.Join(checkTarget(bus, id), checkHeaders(headers)); {
+	err = errors.Join(checkTarget(bus, id), checkHeaders(headers))
+	if err == nil && tx == nil {
+		// A saga of another tenant must not begin the handler's transaction as that tenant.
+		tx, err = cap.TxFromContext(tenant.OfHandler(ctx))
+	}
+	switch {
 	case err != nil:
 	case tx == cap.NoTx:
-		err = bus.InTx(ctx, start)
-	case tx != nil:
-		err = start(ctx, tx)
+		err = bus.InTx(cap.ContextWithTx(ctx, cap.NoTx), start)
 	default:
-		// A saga of another tenant must not begin the handler's transaction as that tenant.
-		if tx, err = cap.TxFromContext(tenant.OfHandler(ctx)); err == nil {
-			err = start(ctx, tx)
-		}
+		err = start(ctx, tx)
 	}
 	if err != nil {
 		return false, fmt.Errorf("saga %s: start %.255q: %w", d.Name, id, err)

@@ -83,7 +83,7 @@ func (t *transition[D]) unusableReply(i int, r reply, cause string) bool {
 	return true
 }
 
-// lateReply finds a success that contradicts what an operator has declared.
+// lateReply finds a success that contradicts what an operator has declared, or that the saga has not asked for.
 func (t *transition[D]) lateReply(i int, r reply) bool {
 	for _, call := range t.saga.Steps[i].Calls {
 		switch {
@@ -95,7 +95,7 @@ func (t *transition[D]) lateReply(i int, r reply) bool {
 				"if its work was done twice, correct that, then resolve the step", call.Op))
 		}
 	}
-	return false
+	return t.noteUnrequested(i, r)
 }
 
 // conflict reports false if the conflict is known.

@@ -110,6 +110,9 @@ type Conflict struct {
 type Step struct {
 	Name  string `json:"name"`
 	Calls []Call `json:"calls,omitempty"`
+	// Unrequested are the operations whose success was reported before the saga had begun them, as happens
+	// after the coordinator's database was restored.
+	Unrequested []Op `json:"unrequested,omitempty"`
 }
 
 // Call is a command and its reply.
