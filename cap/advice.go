@@ -25,6 +25,8 @@ func (b *Bus) adviseOnOptions() {
 			b.advice.Name("Options."+field.Name, v)
 		}
 	}
+	b.advice.Patterns("Options.OptionalTopics", o.TopicNamePrefix, o.OptionalTopics...)
+	b.advice.Patterns("Options.AllowedReplyTopics", o.TopicNamePrefix, o.AllowedReplyTopics...)
 	if o.UseStorageLock {
 		b.advice.Warn("Options.UseStorageLock keeps each message with the instance that received it, and turns off MaxInboxBacklog and " +
 			"MaxOrderedBacklog; remove it unless the polls of very many instances overload the database")

@@ -28,6 +28,9 @@ func (c *ConsumerConfig) advise(s Subscription) {
 	if s.codec == transport.JSON || s.codec == nil && c.Codec == transport.JSON {
 		c.Advice.MessageType(s.message)
 	}
+	if strings.ContainsAny(s.topic, ",>") {
+		c.Advice.Patterns("topic"+of, "", s.topic)
+	}
 	for word := range strings.SplitSeq(s.topic, ".") {
 		if len(word) > 1 && strings.ContainsAny(word, "*#") {
 			c.Advice.Warn("a wildcard inside a word matches only itself; separate it with a dot, as in order.* or order.#",

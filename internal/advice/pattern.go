@@ -1,0 +1,45 @@
+package advice
+
+import (
+	"log/slog"
+	"regexp"
+	"slices"
+	"strings"
+)
+
+// Patterns warns of entries that are legal topics, but were probably meant as other patterns. prefix is the
+// Options.TopicNamePrefix that they must leave out. An entry is accepted if its likely spelling is listed too.
+func (n *Notes) Patterns(setting, prefix string, patterns ...string) {
+	for _, pattern := range patterns {
+		likely := likelyPatterns(pattern, prefix)
+		if slices.ContainsFunc(likely, func(p string) bool { return !slices.Contains(patterns, p) }) {
+			n.Warn("a topic pattern probably misses the topics that were meant; give one pattern per entry, "+
+				"without white space or TopicNamePrefix, and with * or # as a whole word",
+				slog.String("setting", setting), slog.String("pattern", pattern), slog.String("write", strings.Join(likely, " and ")))
+		}
+	}
+}
+
+func likelyPatterns(pattern, prefix string) (likely []string) {
+	for part := range strings.SplitSeq(pattern, ",") {
+		part = strings.TrimSpace(part)
+		if prefix != "" {
+			part = strings.TrimPrefix(part, prefix+".")
+		}
+		if part == "" {
+			continue
+		}
+		words := strings.Split(part, ".")
+		for i, word := range words {
+			if word == ">" {
+				words[i] = "#"
+			} else if len(word) > 1 {
+				words[i] = strings.Trim(wildcards.ReplaceAllString(word, ".#."), ".")
+			}
+		}
+		likely = append(likely, strings.Join(words, "."))
+	}
+	return likely
+}
+
+var wildcards = regexp.MustCompile(`[*#]+`)
