@@ -177,7 +177,8 @@ type Options struct {
 	// subscription always has one. Defaults to 1.
 	ConsumerCount int
 	// Concurrency is the number of workers of each group. If it is not set, a subscription also gets
-	// one spare worker while long handlers of others occupy them all. Defaults to the number of CPUs.
+	// one spare worker while long handlers of others occupy them all, as far as that leaves about half of a SQL
+	// storage's connections free. Defaults to the number of CPUs.
 	Concurrency int
 	// EngineConnections is how many connections of a SQL storage the bus uses for its own
 	// statements, beside one for heartbeats. Transactions do not count. While statements have to

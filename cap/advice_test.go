@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/codec/encryption"
 	"github.com/capbus/gocap/subscribe"
 )
 
@@ -18,6 +19,11 @@ func discard[T any](context.Context, T) error { return nil }
 func TestProbableMistakesAreLoggedAndNoted(t *testing.T) {
 	t.Parallel()
 	plain := subscribe.To("order.*", discard[struct{}])
+	keys, err := encryption.NewKeyRing("k", map[string][]byte{"k": []byte("0123456789abcdefghijklmnopqrstuv")})
+	mustDo(t, err)
+	encrypting := func(topics ...string) cap.Options {
+		return cap.Options{TopicNamePrefix: "prod", Encryption: encryption.New(encryption.Config{Keys: keys, Topics: topics})}
+	}
 	for _, c := range []struct {
 		want string // empty if nothing is wrong
 		opts cap.Options
@@ -30,6 +36,16 @@ func TestProbableMistakesAreLoggedAndNoted(t *testing.T) {
 		{"ImmediateRetries to -1", cap.Options{FailedRetryCount: 3, FailedRetryInterval: time.Minute}, plain, nil},
 		{"allows every topic", cap.Options{AllowedReplyTopics: []string{}}, plain, nil},
 		{"turns off MaxInboxBacklog", cap.Options{UseStorageLock: true}, plain, nil},
+		{"patient.#", encrypting("patient*"), plain, nil},
+		{"patient.#", encrypting("patient.>"), plain, nil},
+		{"write=patient.*", encrypting(" patient.*"), plain, nil},
+		{"patient.* and visit.*", encrypting("patient.*, visit.*"), plain, nil},
+		{"write=patient.*", encrypting("prod.patient.*"), plain, nil},
+		{"", encrypting("prod.patient.*", "patient.*", "product.#"), plain, nil},
+		{"audit.#", cap.Options{OptionalTopics: []string{"audit.>"}}, plain, nil},
+		{"reply.#", cap.Options{AllowedReplyTopics: []string{"reply*"}}, plain, nil},
+		{"", cap.Options{AllowedReplyTopics: []string{""}}, plain, nil},
+		{"order.#", cap.Options{}, subscribe.To("order.>", discard[int]), nil},
 		{"white space", cap.Options{DefaultGroupName: "shop "}, plain, nil},
 		{"30 * time.Second", cap.Options{}, subscribe.To("a", discard[int], subscribe.Timeout(30)), nil},
 		{"order.*", cap.Options{}, subscribe.To("order*", discard[int]), nil},

@@ -101,6 +101,8 @@ func New(opts Options) (*Bus, error) {
 	if err := b.declareSchedules(calendars); err != nil {
 		return nil, fmt.Errorf("cap: %w", err)
 	}
+	// This cannot wait for Start, which a bus that only publishes never calls.
+	b.advice.Patterns("encryption.Config.Topics (other topics stay plaintext)", opts.TopicNamePrefix, opts.Encryption.Topics()...)
 	b.offer()
 	return b, nil
 }
@@ -211,31 +213,6 @@ func (b *Bus) migrate(ctx context.Context) error {
 	}
 	if b.usesScheduleTable() {
 		return b.table.MigrateSchedules(ctx)
-	}
-	return nil
-}
-
-// InTx runs fn in a transaction of the storage: it commits when fn returns nil,
-// and rolls back when fn returns an error or panics. tx is also the transaction
-// of the context, so that Publish finds it there. With mongodb, the context
-// carries the session.
-//
-//nolint:contextcheck // a transaction that is a context derives from ctx
-func (b *Bus) InTx(ctx context.Context, fn func(ctx context.Context, tx Tx) error) (err error) {
-	tx, err := b.opts.Storage.Begin(ctx)
-	if err != nil {
-		return fmt.Errorf("cap: begin: %w", err)
-	}
-	defer func() { _ = tx.Rollback() }() // after an error or a panic; else nothing
-	value := tx.Value()
-	if carrier, ok := value.(context.Context); ok { // statements with ctx must not escape the transaction
-		ctx = carrier
-	}
-	if err := fn(context.WithValue(ContextWithTx(ctx, value), txBusKey{}, b), value); err != nil {
-		return err
-	}
-	if err := tx.Commit(); err != nil {
-		return fmt.Errorf("cap: commit: %w", err)
 	}
 	return nil
 }

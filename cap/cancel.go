@@ -21,7 +21,7 @@ const refusalTimeout = 2 * time.Second
 // operator.ErrInWork, operator.ErrNotDelayed or operator.ErrNotFound. Like Publish, it
 // is part of the application's own work and is not in the audit log.
 //
-// Cancel commits or rolls back with the transaction of ctx: that of InTx or ContextWithTx, or a
+// Cancel commits or rolls back with the transaction of ctx: that of JoinTx, InTx or ContextWithTx, or a
 // handler's inbox transaction if that has begun, as in gormstore.Handle. Without one, it takes effect
 // at once. If it returns nil and the transaction commits, the message is never sent. It returns
 // storage.ErrConflict if the transaction's snapshot hides the message, or may hide it while the pool is exhausted.
@@ -74,14 +74,11 @@ func (b *Bus) txValues(tx Tx) *sync.Map {
 	return &sync.Map{}
 }
 
-// txBusKey is the context key of the bus whose InTx has begun the transaction of the context.
-type txBusKey struct{}
-
 // openTx returns the transaction of ctx, or nil. It does not begin the inbox transaction, because
 // the handler may go on to write on another connection, which SQLite would then block.
 func (b *Bus) openTx(ctx context.Context) (Tx, error) {
 	tx := ctx.Value(txKey{})
-	if other, ok := ctx.Value(txBusKey{}).(*Bus); ok && !b.sameStorage(other) { // it may be on another database
+	if own, ok := ctx.Value(ownTxKey{}).(*ownTx); ok && !b.sameStorage(own.bus) { // it may be on another database
 		return nil, nil
 	}
 	if _, none := tx.(noTx); none || isNil(tx) && (ctx.Value(busKey{}) != b || !handlercall.InTx(ctx)) {

@@ -17,6 +17,7 @@ func WithCause(handled Info) PublishOption {
 			o.fail("WithCause: the Info has no message")
 			return
 		}
+		o.handled = handled
 		if id := ids.Short(handled.Message.ID); checkHeader(transport.HeaderCauseID, id) == nil {
 			o.set(transport.HeaderCauseID, id)
 			o.set(transport.HeaderCauseGroup, handled.Group)

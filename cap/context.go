@@ -22,8 +22,8 @@ type txKey struct{}
 // ContextWithTx returns a context whose transaction Publish uses when its own
 // argument is nil.
 func ContextWithTx(ctx context.Context, tx Tx) context.Context {
-	if ctx.Value(txBusKey{}) != nil {
-		ctx = context.WithValue(ctx, txBusKey{}, nil)
+	if ctx.Value(ownTxKey{}) != nil {
+		ctx = context.WithValue(ctx, ownTxKey{}, nil)
 	}
 	return context.WithValue(ctx, txKey{}, tx)
 }
@@ -34,7 +34,7 @@ func ContextWithTx(ctx context.Context, tx Tx) context.Context {
 // as in a group with BrokerRetry.
 func TxFromContext(ctx context.Context) (Tx, error) {
 	if tx := ctx.Value(txKey{}); !isNil(tx) {
-		if _, none := tx.(noTx); !none && ctx.Value(txBusKey{}) == nil && handlercall.InTx(ctx) { // middleware may have passed on a transaction that messages share
+		if _, none := tx.(noTx); !none && ctx.Value(ownTxKey{}) == nil && handlercall.InTx(ctx) { // middleware may have passed on a transaction that messages share
 			if err := handlercall.From(ctx).UseTx(); err != nil {
 				return nil, fmt.Errorf("cap: %w", err)
 			}

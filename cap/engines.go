@@ -189,7 +189,7 @@ func (b *Bus) assemble(e *engines, subs []subscribe.Subscription) error {
 		ValidateMessages: o.ValidateMessages, MapForeign: o.MapForeign,
 		Version: o.Version, DefaultGroup: o.DefaultGroupName, GroupPrefix: o.GroupNamePrefix, TopicPrefix: o.TopicNamePrefix,
 		Policy: policy, Callback: b.callback(gocap.Subscribe), KeepDone: cmp.Or(o.KeepOnlyIDsFor, keepWhole),
-		Context: b.handlerContext, Reply: b.reply, AllowedReplies: o.AllowedReplyTopics,
+		Context: b.attemptContext, Reply: b.reply, AllowedReplies: o.AllowedReplyTopics,
 		Receivers: o.ConsumerCount, Concurrency: o.Concurrency, BatchSize: o.BatchSize, Timeout: o.HandlerTimeout,
 		UnhandledAfter: o.UnhandledAfter, RetryUndecodableFor: o.RetryUndecodableFor, AdoptInterval: o.FallbackWindow / 3,
 		Probation: o.FallbackWindow, TxHold: o.FallbackWindow / 2, MaxInFlightBytes: o.MaxInFlightBytes,

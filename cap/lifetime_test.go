@@ -10,6 +10,7 @@ import (
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/internal/faultstore"
+	"github.com/capbus/gocap/operator"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/subscribe"
 )
@@ -137,5 +138,50 @@ func TestAScheduleSkipsTheRunsBehindALongOne(t *testing.T) {
 		running(t, opts, sub).again(t, opts, sub).start(t)
 		elapse(6*time.Minute + 30*time.Second)
 		j.want(t, "Dec 31 19:01", "Dec 31 19:05", "Dec 31 19:06")
+	})
+}
+
+func TestAMessageThatExpiresBeforeItsHandlerIsCalledIsSkipped(t *testing.T) {
+	t.Parallel()
+	eachSchedule(t, func(t *testing.T, to subscriber) {
+		t.Helper()
+		j := newJournal()
+		r := running(t, cap.Options{}, to(j.handler, subscribe.With(func(next subscribe.Handler) subscribe.Handler {
+			return subscribe.HandlerFunc(func(ctx context.Context, m *cap.Message) error {
+				pause(2 * time.Second)
+				return next.Handle(ctx, m)
+			})
+		})))
+		mustDo(t, r.Publish(t.Context(), cap.NoTx, "t", "late", cap.WithKey("k"), cap.WithLifetime(time.Second)))
+		mustDo(t, r.Publish(t.Context(), cap.NoTx, "t", "next", cap.WithKey("k")))
+		elapse(10 * time.Second)
+		j.want(t, "next")
+		if states := r.inboxStates("t", "t"); states[expiredState] != 1 {
+			t.Errorf("the rows are %v", states)
+		}
+	})
+}
+
+func TestAnExpiredRequestGetsNoReplyEvenAfterAnOperatorsRetryOrReplay(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		j := newJournal()
+		r := running(t, cap.Options{}, subscribe.To("reply", j.handler), subscribe.Reply("t", func(_ context.Context, body string) (string, error) {
+			j.add(body)
+			return "reply", subscribe.Reject(errors.New("down"))
+		}))
+		mustDo(t, r.Publish(t.Context(), cap.NoTx, "t", "request", cap.WithReplyTo("reply"), cap.WithLifetime(time.Second)))
+		op, err := r.Operator()
+		mustDo(t, err)
+		elapse(time.Minute)
+		for range 2 {
+			result, err := op.Requeue(t.Context(), operator.Received, r.row(t, storage.Inbox).ID.String())
+			mustDo(t, errors.Join(err, result.Err()))
+			elapse(time.Minute)
+			j.want(t, "request")
+			if states := r.inboxStates("t", "t"); states[expiredState] != 1 {
+				t.Errorf("the rows are %v", states)
+			}
+		}
 	})
 }

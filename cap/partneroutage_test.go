@@ -136,3 +136,42 @@ func TestManyBadMessagesFailPermanentlyWhileOthersSucceed(t *testing.T) {
 		})
 	}
 }
+
+func TestAnIgnoredErrorOrASkippedMessageIsNoSuccessForTheBreaker(t *testing.T) {
+	t.Parallel()
+	test := func(t *testing.T, to subscriber) {
+		t.Helper()
+		for _, skip := range []bool{false, true} {
+			p := downWebhook()
+			lenient := func(next subscribe.Handler) subscribe.Handler {
+				return subscribe.HandlerFunc(func(ctx context.Context, m *cap.Message) error {
+					if string(m.Body) != `"optional"` {
+						return next.Handle(ctx, m)
+					}
+					if !skip {
+						_ = next.Handle(ctx, m)
+					}
+					return nil
+				})
+			}
+			r := running(t, cap.Options{Concurrency: 4, FailedRetryCount: 3, FailedRetryInterval: 5 * time.Second},
+				to(p.call, briskBreaker(), subscribe.With(lenient)))
+			for range 12 {
+				r.publishAs(t, "order", 4)
+				r.publishAs(t, "optional", 1)
+				elapse(5 * time.Second)
+			}
+			r.wantFailed(t, 0)
+			r.wantBreaker(t, true)
+			p.down.Store(false)
+			elapse(20 * time.Second)
+			r.wantBreaker(t, false)
+		}
+	}
+	eachSchedule(t, test)
+	synctest.Test(t, func(t *testing.T) {
+		test(t, func(fn func(context.Context, string) error, opts ...subscribe.Option) subscribe.Subscription {
+			return subscribe.ToBatch("t", func(ctx context.Context, bodies []string) error { return fn(ctx, bodies[0]) }, opts...)
+		})
+	})
+}

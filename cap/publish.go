@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"reflect"
+	"slices"
 	"time"
 
 	"github.com/capbus/gocap/internal/backoff"
@@ -101,7 +102,7 @@ func (b *Bus) publish(ctx context.Context, tx Tx, msgs []Outgoing) (err error) {
 	}
 	owner := b.owner()
 	recs, drafts := make([]*storage.Record, len(msgs)), make([]Message, len(msgs))
-	timers, err := b.draftAll(ctx, msgs, owner, recs, drafts)
+	timers, derived, err := b.draftAll(ctx, msgs, owner, recs, drafts)
 	if err != nil {
 		return err
 	}
@@ -128,16 +129,34 @@ func (b *Bus) publish(ctx context.Context, tx Tx, msgs []Outgoing) (err error) {
 			written.Largest = max(written.Largest, len(rec.Headers)+len(rec.Body))
 		}
 	}
+	return b.store(ctx, tx, recs, timers, derived, written)
+}
+
+// store writes the records, of which some have a derived id, and notifies the engine.
+func (b *Bus) store(ctx context.Context, tx Tx, recs []*storage.Record, timers []timer, derived int, written processor.Written) (err error) {
+	release := func() {}
+	if derived > 0 {
+		if release, err = reserveDerived(ctx, recs, derived); err != nil {
+			return err
+		}
+	}
 	b.published.Store(true)
 	if e := b.engines.Load(); e != nil {
 		e.dispatcher.Published(recs)
 	}
-	w, err := b.write(ctx, tx, func(w storage.Writer, tx Tx) error {
-		_, err := b.appendWithTimers(ctx, w, tx, recs, timers)
+	var skipped map[storage.ID]bool
+	w, err := b.write(ctx, tx, func(w storage.Writer, tx Tx) (err error) {
+		if derived > 0 {
+			skipped, err = b.appendDerived(ctx, w, tx, recs, timers)
+		} else {
+			_, err = b.appendWithTimers(ctx, w, tx, recs, timers)
+		}
 		return err
 	})
+	written.IDs = slices.DeleteFunc(written.IDs, func(id storage.ID) bool { return skipped[id] })
 	switch {
 	case err != nil:
+		release()
 	case w == nil:
 		b.committed(written)
 	default:
@@ -146,22 +165,26 @@ func (b *Bus) publish(ctx context.Context, tx Tx, msgs []Outgoing) (err error) {
 	return err
 }
 
-// draftAll fills recs and drafts, and returns the timers of the messages.
-func (b *Bus) draftAll(ctx context.Context, msgs []Outgoing, owner int64, recs []*storage.Record, drafts []Message) (timers []timer, err error) {
+// draftAll fills recs and drafts, and returns the timers of the messages and the number of derived ids.
+func (b *Bus) draftAll(ctx context.Context, msgs []Outgoing, owner int64, recs []*storage.Record, drafts []Message) (timers []timer, derived int, err error) {
+	handled, _ := InfoFromContext(ctx)
 	for i, m := range msgs {
 		var d draft
-		if recs[i], d, err = b.draft(m, owner); err != nil {
-			return nil, messageError(msgs, i, err)
+		if recs[i], d, err = b.draft(m, owner, handled); err != nil {
+			return nil, 0, messageError(msgs, i, err)
 		}
 		drafts[i] = d.Message
 		if err := b.addTenant(ctx, drafts[i:i+1]); err != nil {
-			return nil, err
+			return nil, 0, err
+		}
+		if d.derived {
+			derived++
 		}
 		if d.timer != "" {
 			timers = append(timers, b.timersNamed(d.Headers[b.opts.TenantHeader], d.timer, recs[i], d.Headers)...)
 		}
 	}
-	return timers, nil
+	return timers, derived, nil
 }
 
 // messageError names the message of a batch that caused err.

@@ -27,6 +27,10 @@ type publishOptions struct {
 	codec   transport.Codec // nil: the bus's
 	errs    []error
 
+	derived     bool
+	derivedName string
+	handled     Info // from the context, or from WithCause
+
 	lifetime  time.Duration
 	scheduled time.Time // of an occurrence
 	zone      string    // of its schedule

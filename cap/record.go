@@ -18,12 +18,13 @@ import (
 type draft struct {
 	Message
 
-	timer string
+	timer   string
+	derived bool // see WithDerivedID
 }
 
 // draft checks a message and returns its row without headers, because hooks may still add to
 // those of the returned message.
-func (b *Bus) draft(m Outgoing, owner int64) (*storage.Record, draft, error) {
+func (b *Bus) draft(m Outgoing, owner int64, handled Info) (*storage.Record, draft, error) {
 	topic := m.Topic
 	if b.opts.TopicNamePrefix != "" && topic != "" {
 		topic = b.opts.TopicNamePrefix + "." + topic
@@ -31,7 +32,7 @@ func (b *Bus) draft(m Outgoing, owner int64) (*storage.Record, draft, error) {
 	if err := b.checkTopic(topic); err != nil {
 		return nil, draft{}, err
 	}
-	o := publishOptions{id: ids.New()}
+	o := publishOptions{id: ids.New(), handled: handled}
 	for _, opt := range m.Opts {
 		if opt == nil {
 			return nil, draft{}, errors.New("a PublishOption is nil")
@@ -39,6 +40,7 @@ func (b *Bus) draft(m Outgoing, owner int64) (*storage.Record, draft, error) {
 		opt(&o)
 	}
 	o.resolve()
+	o.deriveID(topic)
 	if o.timer != "" && !b.opts.Timers {
 		o.fail("WithTimer: %w", errNoTimers)
 	}
@@ -74,7 +76,7 @@ func (b *Bus) draft(m Outgoing, owner int64) (*storage.Record, draft, error) {
 		ID: o.id, GivenID: o.given, Version: b.opts.Version, Topic: topic, Owner: owner,
 		Body: body, Delay: o.delay, DueAt: o.dueAt, Key: o.key,
 	}
-	return rec, draft{Message{ID: headers[transport.HeaderID], Topic: topic, Headers: headers, Body: body}, o.timer}, nil
+	return rec, draft{Message{ID: headers[transport.HeaderID], Topic: topic, Headers: headers, Body: body}, o.timer, o.derived}, nil
 }
 
 // encodeHeaders checks the final headers of a message, and returns them as they are stored.

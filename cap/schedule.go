@@ -120,7 +120,7 @@ func (b *Bus) declaration(s Schedule) (d schedule.Declaration, err error) {
 			o.set(transport.HeaderScheduledTime, at.UTC().Format(time.RFC3339Nano))
 		})}
 	}
-	rec, sample, err := b.draft(occurrence(storage.ID{}, time.Now()), 0)
+	rec, sample, err := b.draft(occurrence(storage.ID{}, time.Now()), 0, Info{})
 	if err == nil {
 		_, err = b.encodeWithCause(&sample.Message, rec.Key, Info{})
 	}

@@ -246,7 +246,7 @@ func (o *Operator) messageOf(box Box, r *storage.Row) *Message {
 	if r.Status == storage.Failed {
 		m.FailedAt = r.UpdatedAt
 	} else if m.State == Succeeded {
-		m.SucceededAt, m.Expired = r.UpdatedAt, r.LastError == wire.ExpiredNote
+		m.SucceededAt, m.Expired = r.UpdatedAt, r.LastError == storage.ExpiredNote
 	}
 	if m.Held = r.Held(); m.Held {
 		m.DueAt = time.Time{}

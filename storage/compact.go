@@ -9,5 +9,19 @@ type Compactor interface {
 // operator has erased.
 const CompactedNote = "only the id is kept"
 
+// ExpiredNote is the error text of a succeeded inbox row whose message has expired, whether or not the row is
+// compacted. It is a stored format.
+const ExpiredNote = "skipped: the message has expired"
+
+// CompactNote returns the error text of the row that the outcome compacts.
+func (o Outcome) CompactNote() string {
+	if o.Error == ExpiredNote {
+		return ExpiredNote
+	}
+	return CompactedNote
+}
+
 // Compacted reports whether the row lost its content when it succeeded; see Outcome.Compact.
-func (r *Row) Compacted() bool { return r.Erased && r.LastError == CompactedNote }
+func (r *Row) Compacted() bool {
+	return r.Erased && (r.LastError == CompactedNote || r.LastError == ExpiredNote)
+}

@@ -154,6 +154,6 @@ type Outcome struct {
 	Claimed  bool          // Release
 	Error    string        // Retry, Fail: cut to 4 KiB and cleaned by the storage; "" keeps the last one
 	// Compact makes Succeed keep only the identity of an inbox row. It removes what Erase does, and
-	// sets the error text to CompactedNote. Only a Compactor gets it.
+	// sets the error text to the result of CompactNote. Only a Compactor gets it.
 	Compact bool
 }

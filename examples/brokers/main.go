@@ -100,7 +100,7 @@ func run(name, address, database string) (err error) {
 	}
 	defer func() { err = errors.Join(err, bus.Stop(context.WithoutCancel(ctx))) }()
 	for _, status := range []string{"placed", "paid", "shipped"} {
-		err := bus.InTx(ctx, func(ctx context.Context, tx cap.Tx) error {
+		err := bus.JoinTx(ctx, func(ctx context.Context, tx cap.Tx) error {
 			return bus.Publish(ctx, tx, "order.changed", statusChange{orderID, status}, cap.WithKey(orderID))
 		})
 		if err != nil {

@@ -42,7 +42,7 @@ func run(ctx context.Context) (err error) {
 	}
 
 	id := cap.NewID()
-	if err := buses[0].InTx(ctx, func(ctx context.Context, tx cap.Tx) error {
+	if err := buses[0].JoinTx(ctx, func(ctx context.Context, tx cap.Tx) error {
 		return buses[0].Publish(ctx, tx, "price.wanted", "lamp", cap.WithID(id), cap.WithReplyTo("price.quoted"))
 	}); err != nil {
 		return err

@@ -97,7 +97,7 @@ func run(ctx context.Context, w io.Writer) (err error) {
 	for i, card := range []string{"valid", "expired", "flaky"} {
 		order := Order{ID: fmt.Sprint("order-", i+1), Card: card}
 		out.Printf("%s, %s card", order.ID, card)
-		err := bus.InTx(ctx, func(ctx context.Context, tx cap.Tx) error {
+		err := bus.JoinTx(ctx, func(ctx context.Context, tx cap.Tx) error {
 			_, err := checkout().Start(ctx, bus, tx, order.ID, order) // beside the service's own writes
 			return err
 		})

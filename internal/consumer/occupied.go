@@ -13,7 +13,7 @@ import (
 
 // When long handlers occupy all workers of a pool, a subscription can count only on those that it has,
 // and leaves its other rows to other instances. Unless the user has set the number of workers, it also
-// has a spare one.
+// has a spare one, as far as the storage has connections for that.
 
 const (
 	// spareCheck is the interval at which a spare worker checks a subscription that has waiting rows.
@@ -27,7 +27,7 @@ func (rt *route) availableWorkers(line engine.Load) int {
 	switch {
 	case !line.Occupied:
 		return rt.workers()
-	case rt.pool.spares:
+	case rt.pool.spares && rt.group.c.attempts.Slots.AllowsSpare():
 		return max(1, line.Running)
 	}
 	return line.Running
@@ -35,9 +35,16 @@ func (rt *route) availableWorkers(line engine.Load) int {
 
 // spareOnce is one step of the subscription's spare worker. It reports false when next has ended.
 func (rt *route) spareOnce(next, work context.Context) bool {
-	switch lease, ok, waiting := rt.pool.queue.ReserveSpare(rt); {
+	var lease *engine.Lease
+	slots, waiting := rt.group.c.attempts.Slots, true
+	work, ok := slots.BeginSpare(work, func() (reserved bool) {
+		lease, reserved, waiting = rt.pool.queue.ReserveSpare(rt)
+		return reserved
+	})
+	switch {
 	case ok:
 		defer rt.group.c.capacityFreed()
+		defer slots.EndSpare()
 		defer rt.pool.queue.SpareDone(rt)
 		rt.pool.run(next, work, rt, lease)
 	case waiting:

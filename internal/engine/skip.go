@@ -6,8 +6,8 @@ import (
 	"github.com/capbus/gocap/storage"
 )
 
-// Skip ends a row without an attempt and without an alert. The row is stored as succeeded, keeps its
-// content for the given time, and has the note as its error text. Only a failure stores such a text, so
+// Skip ends a row without an attempt and without an alert. The row is stored as succeeded, stays
+// for the given time, and has the note as its error text. Only a failure stores such a text, so
 // this takes two writes. After a crash between them, the row is due again.
 func (e *Executor) Skip(r *Row, note string, keep time.Duration) {
 	r.skipped = true
@@ -18,6 +18,10 @@ func (e *Executor) Skip(r *Row, note string, keep time.Duration) {
 			e.leave(r)
 			return
 		}
-		e.Record(r, storage.Outcome{ID: r.ID, Kind: storage.Succeed, After: keep})
+		o := r.Success(keep)
+		if o.Compact {
+			o.Error = note
+		}
+		e.Record(r, o)
 	}})
 }

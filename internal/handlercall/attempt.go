@@ -6,6 +6,8 @@ import "context"
 type Attempt interface {
 	// InTx reports whether the code that runs with ctx works in the inbox transaction.
 	InTx(ctx context.Context) bool
+	// Veto returns that of the inbox transaction.
+	Veto() *Veto
 }
 
 type attemptKey struct{}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"slices"
 
-	"github.com/capbus/gocap/internal/wire"
 	"github.com/capbus/gocap/storage"
 )
 
@@ -30,12 +29,15 @@ func (w *world) checkOutbox() {
 
 // checkEnd compares the final state of a message with what its handler has done.
 func (w *world) checkEnd(d *delivery, row *storage.Row) {
+	if w.derivedIDs && d.sub.publishes && len(d.results) > 1 {
+		w.violateFor(d, wrongEffects, "its result has %d derived ids", len(d.results))
+	}
 	if most := 1 + len(d.requeues); max(len(d.commits), len(d.results), d.auditRows) > most {
 		w.violateFor(d, wrongEffects, "its writes committed at %v, and it has %d results and %d audit rows", d.commits, len(d.results), d.auditRows)
 	}
 	switch {
 	case d.sub.inSaga(), d.parked, d.expired && (d.sub.brokerRetry || row != nil && row.Erased && !row.Compacted()):
-	case row != nil && row.Status == storage.Succeeded && row.LastError == wire.ExpiredNote:
+	case row != nil && row.Status == storage.Succeeded && row.LastError == storage.ExpiredNote:
 		if !d.expired || len(d.requeues) == 0 && len(d.commits) > 0 {
 			w.violateFor(d, wrongEffects, "it is stored as expired, but has not expired or has committed")
 		}

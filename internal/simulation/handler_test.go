@@ -68,7 +68,7 @@ func (h *handler) handle(ctx context.Context, bodies []body, infos []cap.Info) e
 		return errKilled
 	}
 	defer h.endCall(c)
-	if err := h.write(ctx, c); err != nil {
+	if err := h.write(ctx, c, infos); err != nil {
 		return err
 	}
 	if err := sleep(ctx, h.sub.work); err != nil {
@@ -100,7 +100,7 @@ func (h *handler) handle(ctx context.Context, bodies []body, infos []cap.Info) e
 }
 
 // write does the handler's work in the inbox transaction.
-func (h *handler) write(ctx context.Context, c *call) error {
+func (h *handler) write(ctx context.Context, c *call, infos []cap.Info) error {
 	if !h.sub.usesTx {
 		return nil
 	}
@@ -109,16 +109,25 @@ func (h *handler) write(ctx context.Context, c *call) error {
 			tx.writes = append(tx.writes, write{e.delivery, tx.tenant})
 		}
 	})
-	for _, e := range c.entries {
+	for i, e := range c.entries {
 		if err == nil && h.sub.publishes {
 			var opts []cap.PublishOption
 			if !h.tenantHeader {
 				opts = append(opts, cap.WithHeader(tenantHeader, e.msg.tenant))
 			}
-			err = h.bus.Publish(ctx, nil, resultTopic, e.index, opts...)
+			err = h.publishResult(ctx, e, infos[i], opts)
 		}
 	}
 	return err
+}
+
+func (h *handler) publishResult(ctx context.Context, e *entry, info cap.Info, opts []cap.PublishOption) error {
+	if !h.derivedIDs {
+		return h.bus.Publish(ctx, nil, resultTopic, e.index, opts...)
+	}
+	return h.bus.JoinTx(ctx, func(ctx context.Context, tx cap.Tx) error {
+		return h.bus.Publish(ctx, tx, resultTopic, e.index, append(opts, cap.WithCause(info), cap.WithDerivedID(""))...)
+	})
 }
 
 // behave does what the behavior of a message says.

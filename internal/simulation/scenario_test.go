@@ -41,6 +41,7 @@ type settings struct {
 	instances         int
 	durableBroker     bool // it confirms without waiting for the consumers
 	tenantHeader      bool
+	derivedIDs        bool // handlers publish in JoinTx, with WithDerivedID
 	optionalResults   bool // nobody subscribes to the results and drafts, and Options.OptionalTopics allows that
 	storageLock       bool
 	workers           int
@@ -152,6 +153,7 @@ func drawScenario(seed uint64) *scenario {
 	if d.percent(15) {
 		sc.drawFanout(d)
 	}
+	sc.derivedIDs = d.percent(50)
 	return sc
 }
 

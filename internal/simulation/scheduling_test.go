@@ -42,20 +42,10 @@ func (w *world) checkBreaker(s *subscription) {
 		case d == nil || o.Error == "":
 		case d.msg.behavior != healthy || o.Error != partnerError(d.msg).Error():
 			other[o.ID] = true
-		case o.Attempt >= s.attempts && !other[o.ID] && !w.ignoredPartnerError(s, o):
+		case o.Attempt >= s.attempts && !other[o.ID]:
 			w.violateFor(d, wronglyFailed, "at %v, in its partner's outage", o.at)
 		}
 	}
-}
-
-// ignoredPartnerError reports whether OnError has made a success of a call in the outage, in the process
-// of an outcome and before it. A breaker protects no message while others succeed.
-func (w *world) ignoredPartnerError(s *subscription, o outcome) bool {
-	return slices.ContainsFunc(w.deliveries, func(d *delivery) bool {
-		return d.sub == s && d.msg.behavior == ignorable && w.has(s, onError) && slices.ContainsFunc(d.entries, func(e *entry) bool {
-			return e.call.process == o.process && s.partnerOutage.contains(e.call.start) && e.call.start < o.at
-		})
-	})
 }
 
 // checkTenantConcurrency verifies the limit on each tenant's calls in one process.

@@ -10,9 +10,6 @@ import (
 // 3339. The id keeps it from applying to a message that has copied the headers.
 const HeaderExpires = "cap-expires"
 
-// ExpiredNote is the error text of a succeeded inbox row whose message has expired. It is a stored format.
-const ExpiredNote = "skipped: the message has expired"
-
 // Expires returns the value of HeaderExpires.
 func Expires(id string, at time.Time) string { return id + " " + at.UTC().Format(time.RFC3339Nano) }
 

@@ -56,7 +56,7 @@ func inOneStatement(outcomes []storage.Outcome) bool {
 	first := outcomes[0]
 	return len(outcomes) <= dialect.MaxRows && (len(outcomes) == 1 || first.Kind == storage.Succeed &&
 		!slices.ContainsFunc(outcomes, func(o storage.Outcome) bool {
-			return o.Kind != first.Kind || o.After != first.After || o.Compact != first.Compact
+			return o.Kind != first.Kind || o.After != first.After || o.Compact != first.Compact || o.CompactNote() != first.CompactNote()
 		}))
 }
 
@@ -79,7 +79,7 @@ func (s *Store) settleIn(
 		case o.After < 0:
 			gone = append(gone, o.ID)
 		default:
-			keep := dialect.Retention{Micros: dialect.MicrosUp(o.After), Compact: o.Compact, Tenant: tenants}
+			keep := dialect.Retention{Micros: dialect.MicrosUp(o.After), Compact: o.Compact, Expired: o.CompactNote() == storage.ExpiredNote, Tenant: tenants}
 			kept[keep] = append(kept[keep], o.ID)
 		}
 	}

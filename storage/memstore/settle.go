@@ -115,7 +115,7 @@ func (r *row) settle(o storage.Outcome, now time.Duration) {
 	case storage.Succeed:
 		if r.finish(storage.Succeeded, now, o.After, false); o.Compact {
 			r.erase()
-			r.LastError = storage.CompactedNote
+			r.LastError = o.CompactNote()
 		}
 	case storage.Postpone:
 		r.due = plus(now, o.After)

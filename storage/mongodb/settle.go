@@ -188,7 +188,7 @@ func outcomeUpdate(o storage.Outcome, owner int64, now bson.DateTime, mark bson.
 		}
 	}
 	if set["owner"] = int64(0); o.Compact {
-		set["error"] = storage.CompactedNote
+		set["error"] = o.CompactNote()
 		return erasing(set, "due", "queue", "ordered", "unmatched")
 	}
 	return bson.M{"$set": set, "$unset": fields("due", "queue", "ordered", "unmatched")}

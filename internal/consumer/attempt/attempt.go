@@ -29,10 +29,11 @@ type attempt struct {
 	started atomic.Int64    // the number of members that have had their turn
 	closed  atomic.Bool     // no further member starts; the job runs them afterwards
 	apart   atomic.Bool     // and then one at a time
-	refused atomic.Bool     // the permit has not allowed the handler to start
+	refused atomic.Bool     // the permit or a lifetime has not allowed the handler to start
 	stopped map[string]bool // ordering keys of the members that have not succeeded
 	batch   batchCall
 	buffer  bufferSlot
+	veto    handlercall.Veto
 }
 
 // member is a message in an attempt. Middleware and handlers may use other goroutines, so the
@@ -45,6 +46,7 @@ type member struct {
 	err        error         // from its outermost middleware
 	noTx       error         // why the transaction could not begin, if that may be the cause of err
 	failed     atomic.Bool   // see handlercall.Scope.Failed; it stays set whatever middleware makes of the error
+	called     atomic.Bool   // the application's function has started for it, unless that takes a batch
 	deferred   atomic.Bool   // err is no result, and the message runs again
 	isolated   atomic.Bool   // its next attempt is for it alone
 	writers    atomic.Int64  // its scopes that may have writes in the transaction
@@ -68,7 +70,7 @@ func (j *job) newAttempt(next, work context.Context, tasks []*task, run *Run, on
 	}
 	a.called.Store(onlyMiddleware)
 	for i, t := range tasks {
-		a.members[i].task, a.members[i].attempt = t, a
+		a.members[i].task, a.members[i].attempt, t.member = t, a, &a.members[i]
 	}
 	return a
 }
@@ -99,7 +101,7 @@ func (a *attempt) end() {
 func (a *attempt) call() {
 	if announce := a.rt.Announce; announce != nil {
 		m := a.nextMember()
-		a.called.Store(true)
+		m.called.Store(true)
 		m.err = announce(a.work, m.task.Record)
 		return
 	}
@@ -169,6 +171,9 @@ func (a *attempt) InTx(ctx context.Context) bool {
 	return a.inbox.begun() && (scoped || a.batch.usedTx.Load())
 }
 
+// Veto implements handlercall.Attempt.
+func (a *attempt) Veto() *handlercall.Veto { return &a.veto }
+
 // interrupted reports a shutdown, a lost lease or permit, or an operator's action, after which a
 // failure does not count.
 func (a *attempt) interrupted() bool {
@@ -180,8 +185,7 @@ func (m *member) decode() {
 		m.err = Reject(damaged)
 	} else {
 		m.info, m.err = infoOf(m.task.Row, msg), m.attempt.rt.decrypt(m.attempt.ctx, m.attempt.inbox.clock, msg)
-		// Only its body tells the duplicate of a foreign message from another one with its id.
-		m.task.Compact = m.attempt.rt.cfg.Compact && !identity.IsForeign(msg.Headers)
+		m.task.Compact = m.attempt.rt.compacts(msg.Headers)
 	}
 }
 

@@ -143,6 +143,7 @@ func (a *attempt) handleBatch() {
 	}
 	if !a.shared() && len(c.joined) == 1 {
 		c.joined[0].fromNext = cmp.Or(c.err, named[0])
+		c.joined[0].failed.Store(c.joined[0].fromNext != nil)
 		return
 	}
 	if c.err != nil || len(named) > 0 && c.usedTx.Load() && a.inbox.begun() {

@@ -22,10 +22,11 @@ func (j *job) returnProbe() {
 	}
 }
 
-// noteSuccess ignores an attempt that has not called the handler, such as that of a duplicate.
-func (a *attempt) noteSuccess(r *engine.Row) {
-	rt := a.rt
-	if !a.called.Load() && !rt.Detached.Load() {
+// noteSuccess ignores a message that has not reached the handler, such as a duplicate, and one whose error
+// middleware has ignored. Neither shows that the handler works.
+func (a *attempt) noteSuccess(m *member) {
+	rt, r := a.rt, m.task.Row
+	if m.failed.Load() || !m.called.Load() && !m.joined.Load() && !rt.Detached.Load() {
 		return
 	}
 	rt.subscription.HandlerSucceeded()

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/capbus/gocap/internal/consumer/identity"
 	"github.com/capbus/gocap/internal/engine"
 	"github.com/capbus/gocap/internal/wire"
 	"github.com/capbus/gocap/storage"
@@ -50,7 +51,8 @@ func (j *job) skipExpired(ctx context.Context, tasks []*task) (found bool) {
 		}
 		j.block(t) // the rest of its key waits until the outcome is stored
 		j.rt.ReportExpired(ctx, t.Row)
-		j.rt.cfg.Executor.Skip(t.Row, wire.ExpiredNote, j.rt.keepDone())
+		t.Compact = j.rt.compacts(identity.Message(t.Record).Headers)
+		j.rt.cfg.Executor.Skip(t.Row, storage.ExpiredNote, j.rt.keepDone())
 	}
 	return found
 }

@@ -1,6 +1,7 @@
 package attempt
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -158,6 +159,7 @@ func (a *attempt) settleContext() context.Context {
 // commit commits the handler's writes, given the result of recording the successes with them. That
 // result also shows that no handler has ended the transaction, after which a flush would commit by itself.
 func (a *attempt) commit(tx storage.Tx, err error) error {
+	err = cmp.Or(a.veto.Err(), err)
 	if buffer := a.buffer.close(); buffer != nil && err == nil {
 		err = buffer.Flush(a.ctx)
 	}

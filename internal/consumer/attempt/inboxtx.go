@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/capbus/gocap/internal/engine"
@@ -24,6 +25,9 @@ type TxSlots struct {
 	store storage.Storage
 	free  chan struct{} // nil: no bound
 	hold  time.Duration // the longest that one may be open; 0: no bound
+
+	spares  atomic.Int64 // spare workers that run
+	regular atomic.Int64 // open transactions of the other workers
 
 	mu      sync.Mutex
 	waiting int       // handlers that wait for a slot
@@ -178,7 +182,10 @@ func (x *inboxTx) get(ctx context.Context) (storage.Tx, error) {
 		return nil, err
 	}
 	x.tx, x.tenant, x.failed = tx, tenant.From(ctx), nil
-	x.keepSlot = context.AfterFunc(x.ctx, x.slots.leave) // that ends the transaction even if the handler hangs
+	if !isSpare(x.ctx) {
+		x.slots.regular.Add(1)
+	}
+	x.keepSlot = context.AfterFunc(x.ctx, x.freeSlot) // that ends the transaction even if the handler hangs
 	if x.slots.hold > 0 {
 		x.timer = time.AfterFunc(x.slots.hold, func() {
 			x.cancel(fmt.Errorf("the handler held the inbox transaction for %s, while all other writes to the database waited: "+
@@ -230,8 +237,15 @@ func (x *inboxTx) close() {
 	x.stopTimer()
 	hasSlot := x.keepSlot != nil && x.keepSlot()
 	if x.cancel(nil); hasSlot {
-		x.slots.leave()
+		x.freeSlot()
 	}
+}
+
+func (x *inboxTx) freeSlot() {
+	if !isSpare(x.ctx) {
+		x.slots.regular.Add(-1)
+	}
+	x.slots.leave()
 }
 
 func (x *inboxTx) stopTimer() {

@@ -36,6 +36,7 @@ type task struct {
 	handled bool
 	result  error
 
+	member *member         // in its latest attempt
 	traced context.Context //nolint:containedctx // of its last call, so that the log of a failure has its span; may be nil
 }
 

@@ -51,6 +51,11 @@ func (a *attempt) startHandler(ctx context.Context, handler *Route) error {
 	if err := a.recheck(); err != nil { //nolint:contextcheck // it ends with the attempt
 		return err
 	}
+	// A message may have expired during the wait for its key, its middleware or the transaction. After the
+	// attempt's first call, a refusal would repeat the effects of that call.
+	if !a.called.Load() && slices.ContainsFunc(a.tasks[:a.started.Load()], func(t *task) bool { return a.rt.HasExpired(t.Row) }) {
+		return a.refuse()
+	}
 	a.called.Store(true)
 	return a.usePermit(ctx)
 }
@@ -69,6 +74,11 @@ func (a *attempt) usePermit(ctx context.Context) error {
 	if !slices.ContainsFunc(a.permit.parts, func(p *limit.Permit) bool { return !p.Start(wait) }) {
 		return nil
 	}
+	return a.refuse()
+}
+
+// refuse defers all messages of the attempt, and returns the error to pass on.
+func (a *attempt) refuse() error {
 	a.refused.Store(true)
 	for i := range a.members {
 		a.members[i].deferred.Store(true)

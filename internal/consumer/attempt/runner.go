@@ -10,6 +10,7 @@ import (
 
 	"github.com/capbus/gocap/internal/advice"
 	"github.com/capbus/gocap/internal/circuit"
+	"github.com/capbus/gocap/internal/consumer/identity"
 	"github.com/capbus/gocap/internal/engine"
 	"github.com/capbus/gocap/internal/extension"
 	"github.com/capbus/gocap/internal/limit"
@@ -122,4 +123,10 @@ func (rt *Runner) keepDone() time.Duration {
 		return rt.KeepWhole
 	}
 	return max(rt.cfg.KeepDone, rt.KeepWhole)
+}
+
+// compacts reports whether a row loses its content when it succeeds. Only its body tells the duplicate of a
+// foreign message from another one with its id.
+func (rt *Runner) compacts(headers map[string]string) bool {
+	return rt.cfg.Compact && !identity.IsForeign(headers)
 }

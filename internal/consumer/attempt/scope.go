@@ -40,7 +40,9 @@ func (s *scope) Enter(ctx context.Context, role handlercall.Role) context.Contex
 }
 
 func (s *scope) StartHandler(ctx context.Context) error {
-	return s.member.attempt.startHandler(ctx, s.member.handler())
+	err := s.member.attempt.startHandler(ctx, s.member.handler())
+	s.member.called.Store(err == nil)
+	return err
 }
 
 func (s *scope) Failed() {

@@ -49,7 +49,7 @@ func (r *Resolver) ReusedIDs(ctx context.Context, recs, fresh []*storage.Record)
 // erased counts as the same, because its content must not be stored again. A compacted row was not foreign.
 func differs(known, rec *storage.Record) bool {
 	if string(known.Headers) == storage.ErasedContent {
-		return known.LastError == storage.CompactedNote
+		return known.LastError == storage.CompactedNote || known.LastError == storage.ExpiredNote
 	}
 	return !bytes.Equal(known.Body, rec.Body)
 }

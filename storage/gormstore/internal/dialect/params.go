@@ -31,6 +31,7 @@ type Completion struct {
 type Retention struct {
 	Micros  int64 // until the row expires
 	Compact bool  // see storage.Outcome.Compact
+	Expired bool  // a compacted row gets storage.ExpiredNote
 	Tenant  bool  // the table has TenantColumn
 }
 
@@ -40,7 +41,11 @@ func (r Retention) Assignments(marker string) string {
 	if !r.Compact {
 		return ``
 	}
-	set := `, ordering_key = NULL, headers = ` + marker + `, body = ` + marker + `, last_error = '` + storage.CompactedNote + `'`
+	note := storage.CompactedNote
+	if r.Expired {
+		note = storage.ExpiredNote
+	}
+	set := `, ordering_key = NULL, headers = ` + marker + `, body = ` + marker + `, last_error = '` + note + `'`
 	if r.Tenant {
 		set += `, ` + TenantColumn + ` = NULL`
 	}

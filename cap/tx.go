@@ -1,0 +1,192 @@
+package cap
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"runtime"
+	"time"
+
+	"github.com/capbus/gocap/internal/handlercall"
+	"github.com/capbus/gocap/internal/tenant"
+	"github.com/capbus/gocap/storage"
+)
+
+// abortTimeout bounds the rollback of a transaction that the application has begun.
+const abortTimeout = 5 * time.Second
+
+var (
+	errOtherStorage = errors.New("the context's transaction belongs to another storage; " +
+		"for a separate transaction, pass cap.ContextWithTx(ctx, cap.NoTx)")
+	errNoReturn = errors.New("its function has panicked or ended its goroutine")
+)
+
+// ownTx describes the context's transaction, if a bus has begun that for InTx or JoinTx.
+type ownTx struct {
+	bus  *Bus
+	veto handlercall.Veto
+}
+
+type ownTxKey struct{}
+
+// JoinTx runs fn in the transaction of ctx: that of an outer JoinTx or InTx, of ContextWithTx, of a MongoDB
+// session, or a handler's inbox transaction. Whoever began that transaction commits it. If ctx has none, or has
+// NoTx, JoinTx begins and ends one as InTx does.
+//
+// If fn returns an error or panics, the whole transaction cannot commit any more, even if the caller ignores
+// the error. One that the application has begun is rolled back at once.
+//
+// JoinTx returns an error without calling fn if the transaction is known to belong to another storage.
+func (b *Bus) JoinTx(ctx context.Context, fn func(ctx context.Context, tx Tx) error) (err error) {
+	if !b.hasTx(ctx) {
+		return b.inNewTx(ctx, fn)
+	}
+	ctx, tx, abort, err := b.enterTx(ctx)
+	if err != nil {
+		return fmt.Errorf("cap: join transaction: %w", err)
+	}
+	err = errNoReturn
+	defer func() {
+		if err != nil {
+			abort(err)
+		}
+	}()
+	return fn(ctx, tx)
+}
+
+// InTx runs fn in a new transaction of the storage: it commits when fn returns nil,
+// and rolls back when fn returns an error or panics. tx is also the transaction
+// of the context, so that Publish finds it there. With mongodb, the context
+// carries the session.
+//
+// Inside another transaction or a handler with an inbox, it commits even if that one fails, and so logs a
+// warning. Use JoinTx there, or pass ContextWithTx(ctx, NoTx) if a separate transaction is intended.
+func (b *Bus) InTx(ctx context.Context, fn func(ctx context.Context, tx Tx) error) error {
+	if b.hasTx(ctx) {
+		_, file, line, _ := runtime.Caller(1)
+		b.advice.Warn("InTx inside a transaction or a handler commits even if that one fails; use JoinTx, "+
+			"or pass cap.ContextWithTx(ctx, cap.NoTx) if a separate transaction is intended", slog.String("caller", fmt.Sprintf("%s:%d", file, line)))
+	}
+	return b.inNewTx(ctx, fn)
+}
+
+//nolint:contextcheck // a transaction that is a context derives from ctx
+func (b *Bus) inNewTx(ctx context.Context, fn func(ctx context.Context, tx Tx) error) error {
+	tx, err := b.opts.Storage.Begin(ctx)
+	if err != nil {
+		return fmt.Errorf("cap: begin: %w", err)
+	}
+	defer func() { _ = tx.Rollback() }() // after an error or a panic; else nothing
+	value, own := tx.Value(), &ownTx{bus: b}
+	if carrier, ok := value.(context.Context); ok { // statements with ctx must not escape the transaction
+		ctx = carrier
+	}
+	if err := fn(context.WithValue(ContextWithTx(ctx, value), ownTxKey{}, own), value); err != nil {
+		return err
+	}
+	if err = own.veto.Err(); err == nil {
+		err = tx.Commit()
+	}
+	if err != nil {
+		return fmt.Errorf("cap: commit: %w", err)
+	}
+	return nil
+}
+
+// txAborter is a storage whose transactions lack a usual Rollback method.
+type txAborter interface {
+	// TxAborter returns a function after which tx cannot commit, or nil if it does not know the type.
+	TxAborter(tx any) func(context.Context)
+}
+
+// txCarrier is a storage whose driver takes the transaction from the context of each statement.
+type txCarrier interface {
+	// CarryTx returns a context whose statements run in tx, which Bind has accepted.
+	CarryTx(ctx context.Context, tx any) context.Context
+}
+
+// hasTx reports whether ctx has a transaction. An inbox transaction counts before it has begun.
+func (b *Bus) hasTx(ctx context.Context) bool {
+	if tx := ctx.Value(txKey{}); !isNil(tx) {
+		return tx != NoTx
+	}
+	return handlercall.InboxVeto(ctx) != nil || b.hasSession(ctx)
+}
+
+// hasSession reports whether ctx itself is a transaction, usable or not.
+func (b *Bus) hasSession(ctx context.Context) bool {
+	if _, ok := storage.As[txCarrier](b.opts.Storage); !ok {
+		return false
+	}
+	_, err := b.opts.Storage.Bind(ctx)
+	return !errors.Is(err, ErrNoTx)
+}
+
+// enterTx returns the transaction that hasTx has found, the context for its statements, and a function that
+// prevents its commit.
+func (b *Bus) enterTx(ctx context.Context) (_ context.Context, tx Tx, abort func(cause error), err error) {
+	own, _ := ctx.Value(ownTxKey{}).(*ownTx)
+	owner, inbox := b, handlercall.InboxVeto(ctx)
+	switch {
+	case own != nil:
+		owner, abort = own.bus, own.veto.Set
+	case !isNil(ctx.Value(txKey{})):
+	case b.hasSession(ctx): // it comes first, because a handler may have begun it
+		ctx = ContextWithTx(ctx, ctx)
+	case inbox != nil:
+		owner, abort = BusFromContext(ctx), inbox.Set
+	}
+	if owner == nil || !b.sameStorage(owner) {
+		return ctx, nil, nil, errOtherStorage
+	}
+	// Work for another tenant must not begin the handler's transaction as that tenant.
+	if tx, err = TxFromContext(tenant.OfHandler(ctx)); err != nil {
+		return ctx, nil, nil, err
+	}
+	if _, err := b.opts.Storage.Bind(tx); err != nil {
+		return ctx, nil, nil, err
+	}
+	if abort == nil {
+		rollBack := b.aborter(ctx, tx)
+		if rollBack == nil {
+			return ctx, nil, nil, fmt.Errorf("a %T cannot be rolled back after an error; begin the outer transaction with JoinTx", tx)
+		}
+		abort = func(error) { rollBack() }
+	}
+	if carrier, ok := storage.As[txCarrier](b.opts.Storage); ok {
+		ctx = carrier.CarryTx(ctx, tx)
+	} else if _, carried := tx.(context.Context); carried && own == nil {
+		return ctx, nil, nil, fmt.Errorf("%T hides the sessions of the storage that it wraps; give it an Unwrap method", b.opts.Storage)
+	}
+	if own == nil && owner != b { // Publish does not look for the inbox transaction of another bus
+		ctx = ContextWithTx(ctx, tx)
+	}
+	return ctx, tx, abort, nil
+}
+
+// aborter returns a function after which tx cannot commit, or nil if there is none. It ignores the error of
+// the rollback, because drivers end the transaction in any case.
+func (b *Bus) aborter(ctx context.Context, tx Tx) func() {
+	var abort func(context.Context)
+	switch tx := tx.(type) {
+	case interface{ Rollback() error }:
+		return func() { _ = tx.Rollback() }
+	case interface {
+		Rollback(ctx context.Context) error
+	}:
+		abort = func(ctx context.Context) { _ = tx.Rollback(ctx) }
+	default:
+		if s, ok := storage.As[txAborter](b.opts.Storage); ok {
+			abort = s.TxAborter(tx)
+		}
+	}
+	if abort == nil {
+		return nil
+	}
+	return func() {
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), abortTimeout)
+		defer cancel()
+		abort(ctx)
+	}
+}

@@ -1,0 +1,36 @@
+package mongodb
+
+import (
+	"context"
+
+	"go.mongodb.org/mongo-driver/v2/mongo"
+)
+
+// CarryTx returns a context with the session of tx, which Bind must accept. Bus.JoinTx calls it.
+func (s *Store) CarryTx(ctx context.Context, tx any) context.Context {
+	w, _ := s.bind(tx)
+	switch w := w.(type) {
+	case *transaction:
+		return w.context(ctx)
+	case sessionWriter:
+		return mongo.NewSessionContext(ctx, w.sess)
+	}
+	return ctx
+}
+
+// TxAborter returns a function after which tx cannot commit, or nil if Bind refuses tx. Bus.JoinTx calls it.
+func (s *Store) TxAborter(tx any) func(context.Context) {
+	w, err := s.bind(tx)
+	if err != nil {
+		return nil
+	}
+	return func(ctx context.Context) {
+		_ = w.run(ctx, func(ctx context.Context) error { // it fails only if the transaction is unusable already
+			if t, own := w.(*transaction); own {
+				t.lost = true
+			}
+			s.spoil(ctx)
+			return nil
+		})
+	}
+}
