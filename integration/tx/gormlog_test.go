@@ -38,7 +38,7 @@ func TestGormLogsNoParametersByDefault(t *testing.T) {
 				store, err = sqlite.Open(harness.SQLitePath(t), sqlite.Config{GORM: &gorm.Config{Logger: logger.Default}})
 			}
 			harness.Must(t, err)
-			defer store.Close()
+			defer func() { harness.Must(t, store.Close()) }()
 			harness.Must(t, store.Migrate(t.Context()))
 			tx, err := store.Begin(t.Context())
 			harness.Must(t, err)

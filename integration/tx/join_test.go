@@ -104,7 +104,7 @@ func TestJoinTxSharesTheOutcomeOfTheOuterTransaction(t *testing.T) {
 			work <- f
 			topic := "work." + cap.NewID()
 			harness.Must(t, bus.Publish(ctx, cap.NoTx, topic, 1))
-			if row := s.finished(t, topic); row.Status != storage.Succeeded {
+			if row := s.finished(t, topic); row.Status != storage.Succeeded { //nolint:contextcheck // it reads with the context of the test
 				return errors.New(row.LastError)
 			}
 			return nil

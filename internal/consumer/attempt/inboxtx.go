@@ -182,7 +182,7 @@ func (x *inboxTx) get(ctx context.Context) (storage.Tx, error) {
 		return nil, err
 	}
 	x.tx, x.tenant, x.failed = tx, tenant.From(ctx), nil
-	if !isSpare(x.ctx) {
+	if !isSpare(x.ctx) { //nolint:contextcheck // freeSlot must get the same answer
 		x.slots.regular.Add(1)
 	}
 	x.keepSlot = context.AfterFunc(x.ctx, x.freeSlot) // that ends the transaction even if the handler hangs
