@@ -223,3 +223,16 @@ func TestSharedTopicKeepsTopicsOfOtherInstances(t *testing.T) {
 	harness.Must(t, a.declare("g", "stock.#"))
 	pass("other", "stock.low")
 }
+
+func TestPartitionIsTheMessageGroup(t *testing.T) {
+	t.Parallel()
+	a := fullTier(t)
+	deliveries := a.receive("g", "order.paid")
+	_, err := a.sns.Publish(t.Context(), &sns.PublishInput{
+		TopicArn: a.topicARN("order-paid.fifo"), Message: new("paid"), MessageGroupId: new("k"), MessageDeduplicationId: new("1"),
+	})
+	harness.Must(t, err)
+	if got := next(t, deliveries).(transport.PartitionedDelivery).Partition(); got != "k" {
+		t.Errorf("the partition is %q", got)
+	}
+}

@@ -73,7 +73,7 @@ func (r *reader) run(ctx context.Context, deliver func(context.Context, []transp
 	r.queue.receivers.Add(1)
 	defer r.queue.receivers.Add(-1)
 	receiver := broker.Receiver[types.Message]{
-		Fetch: r.fetch, Ack: r.ack,
+		Fetch: r.fetch, Ack: r.ack, Partition: messageGroup,
 		Decode: func(m types.Message) *transport.Message { return decode(m, r.topicOf) },
 		Renew: func(ctx context.Context, held []types.Message) error {
 			_, lease := r.queue.pace.next()
@@ -89,9 +89,7 @@ func (r *reader) run(ctx context.Context, deliver func(context.Context, []transp
 	}
 	if r.cfg.Topic != "" && !r.cfg.Existing {
 		receiver.Patterns = r.groupPatterns
-		receiver.Key = func(m types.Message) string {
-			return m.Attributes[string(types.MessageSystemAttributeNameMessageGroupId)]
-		}
+		receiver.Key = messageGroup
 		receiver.Postpone = func(ctx context.Context, undecided []types.Message) {
 			_ = r.hide(ctx, undecided, int32(min(maxPostponement, r.cfg.Lease).Seconds())) // else they return after the lease
 		}
@@ -101,6 +99,11 @@ func (r *reader) run(ctx context.Context, deliver func(context.Context, []transp
 		r.queue.url.Store(nil) // the next Receive looks for the queue
 	}
 	return err
+}
+
+// messageGroup returns the id within which a FIFO queue keeps a message in order.
+func messageGroup(m types.Message) string {
+	return m.Attributes[string(types.MessageSystemAttributeNameMessageGroupId)]
 }
 
 // report records the result of a check. Once declared, a queue is read despite a failure.
