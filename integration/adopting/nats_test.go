@@ -137,3 +137,63 @@ func TestGroupContinuesWhereADurableConsumerStopped(t *testing.T) {
 	startOld()
 	harness.WantNote(t, bus, "is also read through consumer billing")
 }
+
+// The stream also has messages that the consumer does not read, so its sequences have gaps.
+func TestConsumerThatKeepsRefusingAMessage(t *testing.T) {
+	t.Parallel()
+	testenv.Full(t)
+	for name, acked := range map[string]int{"nothing would be repeated": 0, "acknowledged messages would be repeated": 3} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			node, js := startNATS(t)
+			stream, err := js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "S", Subjects: []string{"t", "other"}})
+			harness.Must(t, err)
+			for _, n := range numbers(0, 6) {
+				for _, subject := range []string{"other", "t"} {
+					_, err := js.Publish(t.Context(), subject, quoted(n))
+					harness.Must(t, err)
+				}
+			}
+			cfg := jetstream.ConsumerConfig{Durable: "old", FilterSubject: "t", AckWait: time.Hour}
+			old, err := stream.CreateConsumer(t.Context(), cfg)
+			harness.Must(t, err)
+			next := func() jetstream.Msg {
+				m, err := old.Next()
+				harness.Must(t, err)
+				return m
+			}
+			harness.Must(t, next().DoubleAck(t.Context()))
+			refused := next()
+			for range acked {
+				harness.Must(t, next().DoubleAck(t.Context()))
+			}
+			_, err = js.Conn().RequestWithContext(t.Context(), refused.Reply(), []byte("-NAK"))
+			harness.Must(t, err)
+			next()
+			cfg.AckWait = time.Second
+			_, err = stream.UpdateConsumer(t.Context(), cfg)
+			harness.Must(t, err)
+
+			newBus := func(j *harness.Journal) *cap.Bus {
+				return harness.MemoryBus(t, closing(t, nats.New(nats.Config{
+					URL: node.ClientURL(), Stream: "S", Subjects: []string{"t", "other"}, Consumers: map[string]string{"g.v1": "old"}, AckWait: time.Second,
+				})), harness.Subscribe("t", j.Handle))
+			}
+			j, from := new(harness.Journal), 1
+			if acked > 0 {
+				testwait.Eventually(t, "the consumer is unused", func() bool {
+					info, err := old.Info(t.Context())
+					return err == nil && info.TimeStamp.Sub(*info.Delivered.Last) > time.Second
+				})
+				wantRefusal(t, newBus(j), "create the consumer again at sequence 11")
+				harness.Must(t, stream.DeleteConsumer(t.Context(), "old"))
+				cfg.DeliverPolicy, cfg.OptStartSeq = jetstream.DeliverByStartSequencePolicy, 11
+				_, err = stream.CreateConsumer(t.Context(), cfg)
+				harness.Must(t, err)
+				from = 2 + acked
+			}
+			harness.Start(t, newBus(j))
+			wantExactly(t, j, numbers(from, 6)...)
+		})
+	}
+}

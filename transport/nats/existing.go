@@ -51,14 +51,58 @@ func (g *group) stoppedPredecessor(ctx context.Context, stream *jetstream.Stream
 			"correct the name, or create the consumer at the sequence to start from", g.cfg.Consumers[g.name], g.cfg.Stream)}
 	case g.inUse(c):
 		return nil, setupError{fmt.Errorf("consumer %s is in use: %w", c.Name, errStillRead)}
-	case checkNotStuck(c) != nil:
-		return nil, setupError{fmt.Errorf("consumer %s has long gone past a message after sequence %d without acknowledging it, so all later ones would run again; "+
-			"handle that message and delete it", c.Name, c.AckFloor.Stream)}
 	case c.NumAckPending > 0:
+		if err := g.checkNoRefusedMessage(ctx, c); err != nil {
+			return nil, err
+		}
 		g.cfg.Logger.WarnContext(ctx, "the replaced consumer has unacknowledged messages; the group handles all that follow the first of them",
 			slog.String("consumer", c.Name), slog.Uint64("acked", c.AckFloor.Stream), slog.Uint64("delivered", c.Delivered.Stream))
 	}
 	return []*jetstream.ConsumerInfo{c}, nil
+}
+
+// checkNoRefusedMessage refuses a consumer that has acknowledged messages after a redelivered one that is
+// still pending. The server does not say which those are, so the group would handle them again.
+func (g *group) checkNoRefusedMessage(ctx context.Context, c *jetstream.ConsumerInfo) error {
+	if c.NumRedelivered == 0 {
+		return nil
+	}
+	if acked, err := g.mayHaveAckedAboveFloor(ctx, c); err != nil || !acked {
+		return err
+	}
+	return setupError{fmt.Errorf("consumer %s of Config.Consumers has gone past a redelivered message without acknowledging it, "+
+		"so its messages from sequence %d on would run again; let the old release acknowledge or terminate the pending messages (%d), "+
+		"or handle them by hand and create the consumer again at sequence %d", c.Name, c.AckFloor.Stream+1, c.NumAckPending, c.Delivered.Stream+1)}
+}
+
+// maxCounted limits the requests of mayHaveAckedAboveFloor.
+const maxCounted = 100
+
+// mayHaveAckedAboveFloor reports whether a consumer has delivered more messages above its acknowledgement floor
+// than are pending. Sequences include other subjects, so it counts the messages. If it cannot, it reports true.
+func (g *group) mayHaveAckedAboveFloor(ctx context.Context, c *jetstream.ConsumerInfo) (bool, error) {
+	if c.Delivered.Stream <= c.AckFloor.Stream+uint64(c.NumAckPending) { //nolint:gosec // a count
+		return false, nil
+	}
+	get := "STREAM.MSG.GET." + g.cfg.Stream
+	if c.NumAckPending > maxCounted || isDenied(checkPermission(ctx, g.js.Conn(), jetstream.DefaultAPIPrefix+get)) {
+		return true, nil
+	}
+	delivered := 0
+	for _, filter := range filtersOf(c) {
+		for after := c.AckFloor.Stream; delivered <= c.NumAckPending; delivered++ {
+			var next struct{ Message struct{ Seq uint64 } }
+			err := request(ctx, g.js, get, fmt.Appendf(nil, `{"seq":%d,"next_by_subj":%q}`, after+1, filter), &next)
+			if hasCode(err, jetstream.JSErrCodeMessageNotFound) || next.Message.Seq > c.Delivered.Stream {
+				break
+			}
+			if err != nil {
+				return false, err
+			}
+			after = next.Message.Seq
+		}
+	}
+	return delivered > c.NumAckPending, nil
 }
 
 // checkSameSubjects refuses stored messages for which the consumer has no position. Many services have
