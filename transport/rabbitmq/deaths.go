@@ -15,6 +15,7 @@ const (
 	headerDeliveries  = "x-delivery-count"
 	headerAcquired    = "x-acquired-count"
 	deathByRejection  = "rejected"
+	deathByExpiry     = "expired"
 	headerParkPrefix  = "cap-parked-"
 	headerParkReason  = "cap-parked-reason"
 	headerParkQueue   = "cap-parked-queue"
@@ -51,10 +52,7 @@ func failures(h amqp091.Table, queue string) int {
 // first foreign queue that dead-lettered it, and empty if there is none.
 func firstRoute(h amqp091.Table, queue string) (exchange, key string) {
 	for _, death := range deaths(h) {
-		e, k := text(death["exchange"]), ""
-		if keys, _ := death["routing-keys"].([]any); len(keys) > 0 {
-			k, _ = keys[0].(string)
-		}
+		e, k := routeOfDeath(death)
 		switch from := death["queue"]; {
 		case from == retryQueue(queue), from == waitQueue(queue), e == "" && k == queue:
 		case from == queue:
@@ -64,6 +62,14 @@ func firstRoute(h amqp091.Table, queue string) (exchange, key string) {
 		}
 	}
 	return exchange, key
+}
+
+// routeOfDeath is the exchange and routing key with which a message reached the queue that dead-lettered it.
+func routeOfDeath(death amqp091.Table) (exchange, key string) {
+	if keys, _ := death["routing-keys"].([]any); len(keys) > 0 {
+		key, _ = keys[0].(string)
+	}
+	return text(death["exchange"]), key
 }
 
 // withoutDeaths is a copy of the headers as the sender made them.

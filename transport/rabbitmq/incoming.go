@@ -49,6 +49,11 @@ func (c Config) forGroup(queue string, patterns []string, d amqp091.Delivery) *t
 	if !configured {
 		came = c.routedTopic(queue, d)
 	}
+	if d.Headers[headerDeaths] != nil && !takes(came) && !takes(m.Topic) {
+		if topic := c.detourTopic(queue, patterns, d); topic != "" {
+			came, configured = topic, true
+		}
+	}
 	if came == m.Topic || !configured && (transport.CheckTopic(came) != nil || !takes(came) || takes(m.Topic) && !c.sentTo(came, m.Topic)) {
 		return m
 	}
