@@ -125,6 +125,8 @@ func (s *Store) hint(tx any) string {
 		return "it is a connection: begin a transaction with BeginTx"
 	case gorm.DB:
 		return "give the pointer"
+	case gorm.TxCommitter:
+		return "it lacks ExecContext: generate ent with --feature sql/execquery, or with xorm pass session.Tx()"
 	}
 	if t := reflect.TypeOf(tx); s.native == nil && s.db.Name() == "postgres" && t.Kind() == reflect.Pointer &&
 		strings.Contains(t.Elem().PkgPath(), "github.com/jackc/pgx/") {

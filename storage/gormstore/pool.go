@@ -69,6 +69,10 @@ func (p storePool) InTx(ctx context.Context, f func(context.Context, dialect.Con
 	return p.s.inTx(ctx, f)
 }
 
+func (p storePool) Single() bool {
+	return p.s.sqlDB != nil && p.s.sqlDB.Stats().MaxOpenConnections == 1
+}
+
 func (p storePool) Session(ctx context.Context) (gorm.ConnPool, func() error, error) {
 	return p.s.session(ctx)
 }

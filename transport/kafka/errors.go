@@ -37,7 +37,7 @@ func withRemedy(err error) error {
 	case errors.Is(err, kerr.InconsistentGroupProtocol):
 		remedy = "all members of a group need the same Config.DotNetCAP and kgo.Balancers; to share a group with other clients, name it in Config.Groups"
 	case errors.Is(err, kerr.GroupAuthorizationFailed):
-		remedy = "grant Read on the group"
+		remedy = "grant Read on the group, or name an existing one in Config.Groups"
 	case errors.Is(err, kerr.ClusterAuthorizationFailed):
 		remedy = "grant Write on the topic, and before Kafka 2.8 IdempotentWrite on the cluster"
 	case errors.Is(err, kerr.CoordinatorNotAvailable):

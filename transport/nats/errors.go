@@ -40,6 +40,8 @@ func remedy(err error) string {
 	switch {
 	case hasCode(err, codeMaxBytesRequired):
 		return "the account has max_bytes_required, so set Config.MaxBytes"
+	case hasCode(err, codeSubjectOverlap):
+		return "to use the stream that has these subjects, name it in Config.Stream"
 	case hasCode(err, codeMaxStreamBytes):
 		return "lower Config.MaxBytes, or raise the account's disk_max_stream_bytes"
 	case hasCode(err, codeNoStorage):
@@ -81,7 +83,7 @@ func classify(err error) error {
 	} {
 		setup = setup || errors.Is(err, target)
 	}
-	if !setup && !untrusted && !hasCode(err, codeInvalidStream, codeSubjectOverlap, codeReplicasUnsupported) {
+	if !setup && !untrusted && !hasCode(err, codeInvalidStream, codeReplicasUnsupported) {
 		err = broker.Unavailable(err)
 	}
 	return fmt.Errorf("nats: %w", err)

@@ -252,7 +252,7 @@ func (c Config) validate() error {
 	bad(c.WatermillQueues && c.Queue == DotNetCAP, "WatermillQueues excludes the Queue DotNetCAP")
 	q := c.AMQP.Queue
 	bad(c.Queue == Quorum && !c.WatermillQueues && (!q.Durable || q.AutoDelete || q.Exclusive),
-		"a quorum queue must be durable, not exclusive and not auto-delete; change AMQP.Queue, or set Queue to Classic")
+		"a quorum queue must be durable, not exclusive and not auto-delete; change AMQP.Queue, or set Queue to Classic; for Watermill's own queues, set WatermillQueues")
 	for name, n := range map[string]int{"Channels": c.Channels, "Window": c.Window, "MaxMessageBytes": c.MaxMessageBytes, "WindowBytes": c.WindowBytes} {
 		bad(n < 0, "%s is negative", name)
 	}

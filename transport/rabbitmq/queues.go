@@ -25,7 +25,7 @@ const (
 // It is set on every version, so the arguments still match after a broker upgrade.
 const noLimit = int64(math.MaxInt32)
 
-var errNoQueue = errors.New("the queue does not exist and is configured to be used as is; create it")
+var errNoQueue = errors.New("the queue does not exist and is configured to be used as is; create it, or name the group's existing queue in Config.Queues")
 
 // dotNetTTL is the default message TTL of .NET CAP: ten days, in milliseconds.
 const dotNetTTL = int32(864_000_000)
@@ -180,6 +180,9 @@ func (c Config) declareVariant(ctx context.Context, co *conn, name, deadLetterTo
 		q := queueSpec{name: name, args: v.arguments(deadLetterTo)}
 		maps.Copy(q.args, extra)
 		err := onChannel(ctx, co, func(ch *amqp091.Channel) error { return c.queueOn(ch, q) })
+		if hasCode(err, amqp091.AccessRefused) && c.Queue != AsIs {
+			err = fmt.Errorf("the user may not declare it; for an existing queue, set Config.Queues, and Config.Queue to AsIs: %w", err)
+		}
 		if !hasCode(err, amqp091.PreconditionFailed) {
 			return q, errQueue(name, err)
 		}
@@ -251,6 +254,7 @@ func errQueue(name string, err error) error {
 		return nil
 	case hasCode(err, amqp091.PreconditionFailed):
 		return fmt.Errorf("queue %q exists with different settings; match them in Config.Queue, Config.AMQP.Queue and the subscription options, "+
+			"set Config.WatermillQueues if Watermill declared it, "+
 			"set Config.Queue to DotNetCAP if .NET CAP declared it, or to AsIs, which keeps the queue's own TTL and length limits: %w", name, err)
 	}
 	return fmt.Errorf("queue %q: %w", name, err)

@@ -327,10 +327,14 @@ func faultPermissions(t *testing.T, n *node) {
 	for _, noBind := range []bool{false, true} {
 		routed := cfg
 		routed.Routes = map[string]rabbitmq.Route{"t": {Exchange: "amq.direct", Key: "k", NoBind: noBind}}
-		if err := onNode(t, n, routed).Declare(t.Context(), transport.Source{Group: "read-only", Topics: []string{"t"}}); (err == nil) != noBind {
+		if err := onNode(t, n, routed).Declare(t.Context(), transport.Source{Group: "read-only", Topics: []string{"t"}}); (err == nil) != noBind ||
+			err != nil && !strings.Contains(err.Error(), "NoBind") {
 			t.Errorf("with NoBind %t and no permission to bind, Declare returned %v", noBind, err)
 		}
 	}
+	declaring := onNode(t, n, rabbitmq.Config{URL: cfg.URL})
+	wantSetupError(t, declaring.Declare(t.Context(), transport.Source{Group: "read-only"}), "Config.Queues", "AsIs")
+	wantSetupError(t, declaring.Declare(t.Context(), transport.Source{Group: "read-only", Topics: []string{"t"}}), "Config.Routes")
 	c := receive(t, tr, transport.Source{Group: "restricted-limited"})
 	r.put("", "restricted-limited", amqp091.Publishing{})
 	for range 3 {

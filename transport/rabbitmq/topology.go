@@ -52,9 +52,9 @@ func (c Config) exchangeOn(ch *amqp091.Channel, name string) error {
 		err = c.AMQP.TopologyBuilder.ExchangeDeclare(ch, name, c.AMQP)
 	}
 	if cause := closeCause(err); cause != nil && cause.Code == amqp091.PreconditionFailed {
-		return fmt.Errorf("exchange %q exists with different settings; match them in Config.AMQP.Exchange, choose another Config.Exchange, or set Config.ExchangeAsIs: %w", name, err)
+		return fmt.Errorf("exchange %q exists with different settings; match them in Config.AMQP.Exchange, choose another Config.Exchange, give its topics Config.Routes, or set Config.ExchangeAsIs: %w", name, err)
 	} else if cause != nil && cause.Code == amqp091.AccessRefused && !c.ExchangeAsIs {
-		return fmt.Errorf("exchange %q: the user may not declare it; if it exists, set Config.ExchangeAsIs: %w", name, err)
+		return fmt.Errorf("exchange %q: the user may not declare it; if it exists, set Config.ExchangeAsIs; for a topic on another exchange, set Config.Routes: %w", name, err)
 	} else if err != nil {
 		return fmt.Errorf("exchange %q: %w", name, err)
 	}
@@ -163,6 +163,9 @@ func (c Config) bindOn(ch *amqp091.Channel, q queueSpec, topics []string) error 
 			declared = exchange
 		}
 		if err := ch.QueueBind(queue, key, exchange, false, c.AMQP.QueueBind.Arguments); err != nil {
+			if hasCode(err, amqp091.AccessRefused) {
+				err = fmt.Errorf("the user may not bind; if the binding exists, set NoBind in Config.Routes: %w", err)
+			}
 			return fmt.Errorf("bind queue %q to exchange %q by %q: %w", queue, exchange, key, err)
 		}
 	}

@@ -62,6 +62,8 @@ type Pool interface {
 	Begin(ctx context.Context) (Tx, error)
 	// InTx runs f in a transaction, and again after a transient error.
 	InTx(ctx context.Context, f func(ctx context.Context, tx Conn) error) error
+	// Single reports whether the pool is known to have only one connection.
+	Single() bool
 	// Session reserves one connection until release is called.
 	Session(ctx context.Context) (c gorm.ConnPool, release func() error, err error)
 }

@@ -26,7 +26,9 @@ type sqlite struct {
 	published, received, instances, locks, migrated string // table names, quoted
 	names                                           *strings.Replacer
 
-	lazySync atomic.Bool // a commit does not wait for the disk
+	lazySync        atomic.Bool // a commit does not wait for the disk
+	failsWhenLocked atomic.Bool // see inspectLocking
+	lockingKnown    atomic.Bool
 }
 
 // New returns the dialect for the given tables.

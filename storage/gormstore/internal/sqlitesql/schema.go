@@ -2,6 +2,7 @@ package sqlitesql
 
 import (
 	"context"
+	"database/sql"
 	"embed"
 	"errors"
 	"fmt"
@@ -135,13 +136,19 @@ func (d *sqlite) CheckWritable(ctx context.Context, db dialect.Pool) (err error)
 	if _, err = d.WriteLock().Exec(ctx, c); d.IsTransient(err) {
 		err = nil
 	}
+	if conn, ok := c.(*sql.Conn); ok && err == nil && !db.Single() {
+		err = d.inspectLocking(ctx, conn, timeout)
+	}
 	_, restore := c.ExecContext(ctx, `PRAGMA busy_timeout = `+strconv.Itoa(timeout))
 	return errors.Join(err, restore)
 }
 
-func (d *sqlite) Risks() []string {
+func (d *sqlite) Risks() (risks []string) {
 	if d.lazySync.Load() {
-		return []string{"SQLite can lose commits in a crash of the machine because synchronous is not FULL; set it to FULL"}
+		risks = append(risks, "SQLite can lose commits in a crash of the machine because synchronous is not FULL; set it to FULL")
 	}
-	return nil
+	if d.failsWhenLocked.Load() {
+		risks = append(risks, lockingRisk)
+	}
+	return risks
 }
