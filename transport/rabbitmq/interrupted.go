@@ -51,6 +51,20 @@ func (r *receiver) reportInterrupted(ctx context.Context, id string, count int) 
 		"group", r.src.Group, "queue", r.queue, "msg_id", id, "interruptions", count)
 }
 
+// checkReturnOrder reports a message that a quorum queue has moved. The queue puts returned messages behind
+// those that were returned earlier and still wait. In the order of sending, no message has been delivered
+// more often than the one before it.
+func (r *receiver) checkReturnOrder(ctx context.Context, d amqp091.Delivery, id string) {
+	count := interruptions(d)
+	if d.DeliveryTag > 1 && count > r.lastInterruptions {
+		r.t.cfg.Logger.WarnContext(ctx, "a quorum queue has redelivered messages behind later ones; check the data that they change",
+			"group", r.src.Group, "queue", r.queue, "msg_id", ids.Short(id))
+		r.t.shared.orderRisks.Store(fmt.Sprintf("queue %s has redelivered messages of ordered group %s behind later ones; "+
+			"the log names the first, so check the data that they change", r.queue, r.src.Group), nil)
+	}
+	r.lastInterruptions = count
+}
+
 // interruptedRisks names the queues in which a delivery limit could have
 // dropped a message during the last hour. AMQP can read neither the limit nor its effect.
 func (t *Transport) interruptedRisks() (risks []string) {

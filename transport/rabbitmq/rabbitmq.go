@@ -82,7 +82,7 @@ type shared struct {
 	risks   sync.Map // queue to its latest risk
 
 	watermillQueues   sync.Map // see noteWatermillQueues
-	orderRisks        sync.Map // set of sentences; see noteOrderRisks
+	orderRisks        sync.Map // set of sentences about ordered groups
 	auditor           broker.Auditor
 	withoutProperties atomic.Pointer[string] // the first topic for which lacksProperties was true
 	refusedInRun      atomic.Pointer[string] // a topic that has disproved Config.UnlimitedQuorumQueues

@@ -217,6 +217,8 @@ type receiver struct {
 	parkingLost atomic.Bool // the last parked copy was unroutable
 	requeues    *requeues
 
+	lastInterruptions int // of the previous delivery; see checkReturnOrder
+
 	arrived chan struct{} // has a token when there is something in queued
 	end     chan struct{} // closed when no answer comes any more
 	cut     chan struct{} // closed when all outcomes are flushed
@@ -397,6 +399,9 @@ func (r *receiver) batch(ctx context.Context) (batch []transport.Delivery, over 
 	batch = make([]transport.Delivery, 0, len(raws)+len(redelivered))
 	for i, raw := range append(raws, redelivered...) {
 		d, wait := r.delivery(raw)
+		if r.src.Ordered && r.src.Retry == nil {
+			r.checkReturnOrder(ctx, raw, d.Message().ID)
+		}
 		if count := interruptions(raw); count >= manyInterruptions {
 			if i < len(raws) && r.requeuesByCopy(raw) {
 				_ = d.Nack(0) // if the copy fails, the delivery returns in redelivered
