@@ -140,3 +140,23 @@ func TestWarningsOfAJoinedKafkaGroup(t *testing.T) {
 		t.Errorf("an ordered group with offsets has the risks %q", risks)
 	}
 }
+
+// The old client uses the group protocol of Kafka 4 if the broker has it.
+func TestSequentialGroupWaitsForAMemberOnTheNewProtocol(t *testing.T) {
+	t.Parallel()
+	testenv.Full(t)
+	name := unique()
+	_, err := kadm.NewClient(kafkaClient(t, name)).CreateTopic(t.Context(), 1, 1, nil, name)
+	harness.Must(t, err)
+	var joined atomic.Bool
+	optIn := context.WithValue(context.WithoutCancel(t.Context()), "opt_in_kafka_next_gen_balancer_beta", true) //nolint:staticcheck,revive // franz-go defines the key
+	old := kafkaClient(t, name, kgo.WithContext(optIn), kgo.ConsumerGroup(name), kgo.ConsumeTopics(name),
+		kgo.OnPartitionsAssigned(func(context.Context, *kgo.Client, map[string][]int32) { joined.Store(true) }))
+	testwait.Eventually(t, "the old client has joined", joined.Load)
+	tr := joinKafkaGroup(t, name)
+	bus, j := harness.Listen(t, tr, name, subscribe.Sequential("all"))
+	harness.WantNote(t, bus, "has members of another program")
+	old.LeaveGroup()
+	sendKeys(t, tr, name, numbers(0, 3))
+	wantExactly(t, j, numbers(0, 3)...)
+}

@@ -76,7 +76,7 @@ func table() []row {
 		{pkg: "internal/schedule", ours: []string{"storage", "internal/*", "internal/engine"}},
 		{pkg: "internal/textmatch", ours: []string{"internal/*"}, mods: []string{modText}},
 		{pkg: "internal/calendar", mods: []string{modCron}},
-		{pkg: "internal/election", ours: []string{"storage", "internal/*"}},
+		{pkg: "internal/election", ours: []string{"storage", "internal/*"}, testOurs: []string{"storage/memstore"}},
 		{pkg: "internal/limit", ours: []string{"storage", "internal/*"}},
 		{pkg: faultstore, ours: []string{"storage"}, testOurs: []string{"storage/memstore"}},
 		{pkg: "internal/simulation", testOurs: []string{

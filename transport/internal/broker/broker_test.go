@@ -35,7 +35,7 @@ func TestCumulativeAckStopsAtTheFirstGap(t *testing.T) {
 		for slices.Contains(acked[:n], false) {
 			if len(deliveries) < n {
 				w.add([]*entry[int]{{record: len(deliveries)}}, func(*entry[int]) bool { return false })
-				deliveries = append(deliveries, w.take(func(int) *transport.Message { return nil })...)
+				deliveries = append(deliveries, w.take(func(int) *transport.Message { return nil }, nil)...)
 			}
 			i := random.IntN(len(deliveries))
 			acked[i] = deliveries[i].Ack() == nil
