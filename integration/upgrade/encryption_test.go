@@ -1,27 +1,17 @@
 package upgrade
 
 import (
-	"bytes"
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 
-	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/codec/encryption"
+	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/integration/upgrade/service"
-	"github.com/capbus/gocap/integration/upgrade/service/format4"
+	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/operator"
 )
-
-// encrypting adds Options.Encryption to the service of the working tree.
-type encrypting struct{ *format4.Features }
-
-func (f encrypting) Configure(c service.Config, o *cap.Options) {
-	if f.Features.Configure(c, o); c.Encryption != "" {
-		keys, _ := encryption.NewKeyRing("k1", map[string][]byte{"k1": bytes.Repeat([]byte{1}, encryption.KeySize)}) // cap.New refuses nil
-		o.Encryption = encryption.New(encryption.Config{Keys: keys, Mode: encryption.Mode(c.Encryption)})
-	}
-}
 
 // testEncryptionRollout runs each step beside the one before it, there and back.
 func testEncryptionRollout(t *testing.T, d *deployment, oldProgram, newProgram string) {
@@ -63,4 +53,50 @@ func testEncryptionBeforeItsReaders(t *testing.T, d *deployment, oldProgram, new
 	current.do("start")
 	wantOneEffectEach(t, events, d.drain(1))
 	current.stop()
+}
+
+// encrypted runs a scenario on instances that refuse plaintext, so that it cannot pass without encryption.
+func encrypted(test scenario) scenario {
+	return func(t *testing.T, d *deployment, oldProgram, newProgram string) {
+		t.Helper()
+		d.cfg.Encryption = string(encryption.RefusePlaintext)
+		test(t, d, oldProgram, newProgram)
+	}
+}
+
+// testEncryptedData has one version finish the messages and sagas that the other has encrypted.
+func testEncryptedData(t *testing.T, d *deployment, writerProgram, readerProgram string) {
+	t.Helper()
+	cfg := d.with("plain", "coordinator", "participants")
+	faulty := cfg
+	faulty.Faulty = true
+	writer := start(t, writerProgram, "writer", faulty)
+	const completed, compensated = "credit-retrying", "refused, refund-retrying"
+	events := []service.Event{{Name: "inbox-retrying", Text: "secret"}, {Name: "outbox-retrying", Text: "secret"}}
+	writer.do("start saga", service.Event{Name: completed}, service.Event{Name: compensated})
+	writer.do("publish", events...)
+	testwait.Eventually(t, "a message and a step of each saga wait for a retry", func() bool {
+		page, err := d.operator.List(t.Context(), operator.Filter{Box: operator.Received, States: []operator.State{operator.Retrying}}, operator.Page{})
+		must(t, err)
+		return len(page.Messages) == 3
+	})
+	if state := string(writer.do("state").State); strings.Contains(state, "receipt of") {
+		t.Errorf("a saga is readable: %s", state)
+	}
+	writer.stop()
+
+	reader := start(t, readerProgram, "reader", cfg)
+	want := []string{
+		completed + ": debit", completed + ": credit", completed + ": confirm",
+		compensated + ": debit", compensated + ": refund", events[0].Name, events[1].Name,
+	}
+	var got []string
+	for _, effect := range d.drain(len(want)) {
+		got = append(got, effect.Name)
+	}
+	harness.SameElements(t, got, want)
+	if n := d.effectsWhere(map[string]any{"sum": service.Sum("secret")}); n != len(events) {
+		t.Errorf("%d messages have kept their text, want %d", n, len(events))
+	}
+	reader.stop()
 }

@@ -16,7 +16,7 @@ import (
 
 	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/integration/upgrade/service"
-	"github.com/capbus/gocap/integration/upgrade/service/format4"
+	"github.com/capbus/gocap/integration/upgrade/service/format5"
 	"github.com/capbus/gocap/internal/leaktest"
 	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/internal/testwait"
@@ -34,6 +34,7 @@ func releases() []release {
 		{"0.2.0", "caaea31e41d211965f8c332c1fe229b420b7347e", 2},
 		{"0.3.0", "8965ebbc76c723fba30c50368cc133a373064f14", 3},
 		{"0.4.0", "7d7b4ccef2e7e9d8836ea69db4ba0e5cee2e9bc3", 4},
+		{"0.5.0", "d1e3d78ce55342a922f63048a3efeebaf13b0548", 5},
 	}
 }
 
@@ -49,7 +50,7 @@ func (r release) databases() []string {
 func TestMain(m *testing.M) {
 	if os.Getenv(service.ConfigVariable) == "" {
 		leaktest.Main(m)
-	} else if err := service.Run(context.Background(), encrypting{format4.New()}); err != nil {
+	} else if err := service.Run(context.Background(), format5.New()); err != nil {
 		log.Fatal(err)
 	}
 }
@@ -66,6 +67,8 @@ func (r release) mainSource() []byte {
 		imports, features = `import "`+service+`/format3"`, "format3.New()"
 	case 4:
 		imports, features = `import "`+service+`/format4"`, "format4.New()"
+	case 5:
+		imports, features = `import "`+service+`/format5"`, "format5.New()"
 	}
 	return fmt.Appendf(nil, `package main
 

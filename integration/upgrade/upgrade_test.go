@@ -64,6 +64,9 @@ func TestUpgrade(t *testing.T) {
 				bothWays(database+"/compacted rows", 4, deploy, testCompactedRows)
 				run(database+"/schedule gaps", 4, deploy, testScheduleGaps)
 				run(database+"/tenant digests", 4, deploy, testTenantDigests)
+				bothWays(database+"/encrypted data", 5, deploy, encrypted(testEncryptedData))
+				bothWays(database+"/expiry", 5, deploy, testExpiry)
+				bothWays(database+"/replies and broadcasts", 5, deploy, testRepliesAndBroadcasts)
 			}
 			// The SQL databases store the following as opaque values, so one stands for all.
 			for _, database := range []string{"postgres", "mongodb"} {
@@ -72,7 +75,11 @@ func TestUpgrade(t *testing.T) {
 				bothWays(database+"/signals", 3, deployOn(database), testSignals)
 			}
 			run("postgres/encryption rollout", 4, deployOn("postgres"), testEncryptionRollout)
-			run("postgres/encryption before its readers", 4, deployOn("postgres"), testEncryptionBeforeItsReaders)
+			if r.format < 5 {
+				run("postgres/encryption before its readers", 4, deployOn("postgres"), testEncryptionBeforeItsReaders)
+			}
+			run("postgres/encrypted sagas side by side", 5, deployOn("postgres"), encrypted(testSagasSideBySide))
+			bothWays("postgres/encrypted replies and broadcasts", 5, deployOn("postgres"), encrypted(testRepliesAndBroadcasts))
 			bothWays("postgres/import", 3, deployOn("postgres"), testImport)
 			run("mongodb/collections", 3, deployOn("mongodb"), testCollections)
 			bothWays("mongodb/chunked bodies", 3, deployOn("mongodb"), testChunkedDocuments)

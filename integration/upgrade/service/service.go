@@ -1,6 +1,6 @@
 // Package service is the application of the upgrade tests. It is compiled against each
 // release and the working tree, so it may use only the public API of 0.1.0. Packages
-// format2 to format4 add what later releases introduced.
+// format2 to format5 add what later releases introduced.
 package service
 
 import (
@@ -46,7 +46,8 @@ type Config struct {
 	TenantHeader   string
 	KeepOnlyIDsFor time.Duration
 
-	Encryption string // the mode; releases up to 0.4.0 ignore it
+	// This needs format 5.
+	Encryption string // the mode
 }
 
 // Command is a request on standard input. Each gets a Reply on standard output.
