@@ -3,6 +3,7 @@ package brokers
 import (
 	"context"
 	"errors"
+	"net"
 	"slices"
 	"strconv"
 	"strings"
@@ -109,6 +110,59 @@ func wantRedisKeyRun(t *testing.T, client *goredis.Client, length int) {
 	}
 }
 
+// batchingNATS returns a transport whose server is so distant that a batch of eight saves time.
+func batchingNATS(cfg nats.Config) *nats.Transport {
+	cfg.AllowAtomic, cfg.Options = true, []natsgo.Option{natsgo.SetCustomDialer(distantDialer{})}
+	return nats.New(cfg)
+}
+
+type distantDialer struct{}
+
+func (distantDialer) Dial(network, addr string) (net.Conn, error) {
+	conn, err := new(net.Dialer).DialContext(context.Background(), network, addr)
+	if err != nil {
+		return nil, err
+	}
+	return distantConn{conn}, nil
+}
+
+type distantConn struct{ net.Conn }
+
+func (c distantConn) Write(p []byte) (int, error) {
+	pause()
+	return c.Conn.Write(p)
+}
+
+// A stream without allow_atomic refuses a message that has the headers of a batch.
+func TestNATSKeyRunCanBeForwardedWithItsHeaders(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		open   func(nats.Config) *nats.Transport
+		length int
+		atomic bool
+	}{"by default": {nats.New, 20, false}, "a short one": {batchingNATS, 7, true}} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			url := configureNATS(t, "").ClientURL()
+			js, tr := natsClient(t, url), closing(t, c.open(nats.Config{URL: url}))
+			wantRunResults(t, tr.Send(t.Context(), keyRun(c.length)), c.length, false)
+			stream, err := js.Stream(t.Context(), "gocap")
+			harness.Must(t, err)
+			last, err := stream.GetLastMsgForSubject(t.Context(), "gocap.order.placed")
+			harness.Must(t, err)
+			_, err = js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "archive"})
+			harness.Must(t, err)
+			_, err = js.PublishMsg(t.Context(), &natsgo.Msg{Subject: "archive", Header: last.Header, Data: last.Data})
+			harness.Must(t, err)
+
+			risks := closing(t, batchingNATS(nats.Config{URL: url})).Audit(t.Context()).Risks
+			if got := natsStream(t, js).Config.AllowAtomicPublish; got != c.atomic || mentions(risks, "Config.AllowAtomic") == c.atomic {
+				t.Errorf("allow_atomic is %t, and a transport that wants it reports %q", got, risks)
+			}
+		})
+	}
+}
+
 // Message 5 is large, so that a stream can refuse it and still take the next one.
 func TestNATSKeyRun(t *testing.T) {
 	t.Parallel()
@@ -131,7 +185,7 @@ func TestNATSKeyRun(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			url := configureNATS(t, c.server).ClientURL()
-			js, tr, msgs := natsClient(t, url), closing(t, nats.New(nats.Config{URL: url})), keyRun(length)
+			js, tr, msgs := natsClient(t, url), closing(t, batchingNATS(nats.Config{URL: url})), keyRun(length)
 			if cfg := c.stream; cfg != nil {
 				cfg.Name, cfg.Subjects, cfg.Discard = "gocap", []string{"gocap.>"}, jetstream.DiscardNew
 				_, err := js.CreateStream(t.Context(), *cfg)
@@ -158,7 +212,7 @@ func TestNATSKeyRunKeepsItsOrderThroughLeaderChange(t *testing.T) {
 	t.Parallel()
 	nodes := startNATSCluster(t)
 	const length = 1000
-	js, tr := natsClient(t, nodes.url()), closing(t, nats.New(nats.Config{URL: nodes.url(), Replicas: 3, RefreshInterval: refresh}))
+	js, tr := natsClient(t, nodes.url()), closing(t, batchingNATS(nats.Config{URL: nodes.url(), Replicas: 3, RefreshInterval: refresh}))
 	send(t, tr, "other", "first")
 	begun := make(chan *natsgo.Msg, length)
 	sub, err := js.Conn().ChanSubscribe("gocap.order.placed", begun)
@@ -184,9 +238,9 @@ func TestNATSKeyRunKeepsItsOrderThroughLeaderChange(t *testing.T) {
 
 func TestNATSKeyRunIsRepublishedIntoAnotherStream(t *testing.T) {
 	t.Parallel()
-	const length = 5
+	const length = 10
 	url := configureNATS(t, "").ClientURL()
-	js, tr := natsClient(t, url), closing(t, nats.New(nats.Config{URL: url}))
+	js, tr := natsClient(t, url), closing(t, batchingNATS(nats.Config{URL: url}))
 	archive, err := js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "archive", Subjects: []string{"archive.>"}})
 	harness.Must(t, err)
 	_, err = js.CreateStream(t.Context(), jetstream.StreamConfig{
@@ -206,9 +260,9 @@ func TestNATSKeyRunIsRepublishedIntoAnotherStream(t *testing.T) {
 // The publisher still takes the stream for one that allows batches.
 func TestNATSKeyRunIsRepublishedAfterAnEdit(t *testing.T) {
 	t.Parallel()
-	const length = 5
+	const length = 10
 	url := configureNATS(t, "").ClientURL()
-	js, tr := natsClient(t, url), closing(t, nats.New(nats.Config{URL: url}))
+	js, tr := natsClient(t, url), closing(t, batchingNATS(nats.Config{URL: url}))
 	harness.Must(t, tr.Check(t.Context()))
 	archive, err := js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "archive", Subjects: []string{"archive.>"}})
 	harness.Must(t, err)
@@ -228,7 +282,7 @@ func TestNATSKeyRunPassesThroughNearlyFullAccount(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
 	url := configureNATS(t, natsAccount("max_file: 50000")).ClientURL()
-	tr, msgs := closing(t, nats.New(nats.Config{URL: url, RefreshInterval: refresh})), keyRun(12)
+	tr, msgs := closing(t, batchingNATS(nats.Config{URL: url, RefreshInterval: refresh})), keyRun(12)
 	for _, m := range msgs {
 		m.Body = make([]byte, 10_000)
 	}
@@ -250,7 +304,7 @@ func TestNATSKeyRunPassesThroughNearlyFullAccount(t *testing.T) {
 		}
 	}
 	harness.Must(t, stream.Purge(t.Context()))
-	wantRunResults(t, tr.Send(t.Context(), keyRun(3)), 3, false)
+	wantRunResults(t, tr.Send(t.Context(), keyRun(10)), 10, false)
 	if last, err := stream.GetLastMsgForSubject(t.Context(), "gocap.order.placed"); err != nil || last.Header.Get("Nats-Batch-Id") == "" {
 		t.Errorf("batches have not resumed: %v, %v", last, err)
 	}

@@ -52,6 +52,8 @@ func (t *Transport) inspect(ctx context.Context) (risks []string, _ error) {
 	risk(cfg.Replicas > 1 && cfg.MaxBytes <= 0, "has no max_bytes, and a cluster node that reaches max_file_store stops serving it; see Config.MaxBytes")
 	risk(cfg.MaxBytes > 0 && float64(stream.CachedInfo().State.Bytes) > 0.9*float64(cfg.MaxBytes),
 		"is nearly full; messages of stopped groups, and of subjects that no group reads, stay until an operator purges them")
+	risk(t.cfg.AllowAtomic && !safeForBatches(&cfg),
+		"gets key runs one message at a time despite Config.AllowAtomic; it needs server 2.15, allow_atomic and no republish")
 	if t.reserve.heldSubject() != "" { // it may have a reader by now
 		t.refreshReserve(ctx, js, nil)()
 	}

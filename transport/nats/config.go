@@ -45,6 +45,10 @@ type Config struct {
 	// Topics that no group reads can use half of it. Set it in a cluster,
 	// whose nodes stop at max_file_store. Defaults to no limit.
 	MaxBytes int64
+	// AllowAtomic gives a created stream allow_atomic, with which long key runs (Options.KeyRun) are
+	// sent at once. It needs server 2.15. The stored messages then have Nats-Batch-* headers, which
+	// other clients must remove when they forward one. Defaults to false.
+	AllowAtomic bool
 	// Retention is the age at which a message that all its groups have acknowledged is deleted.
 	// It applies only to a stream that this package has created. Defaults to one hour; a
 	// negative value keeps all messages.

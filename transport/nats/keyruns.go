@@ -48,11 +48,11 @@ func (t *Transport) KeyRunLimit(first *transport.Message) int {
 	return maxBatch
 }
 
-// sendInOrder stores the first messages as an atomic batch, if their stream allows that. It returns
+// sendInOrder stores the first messages as an atomic batch, if that is allowed and faster. It returns
 // no results for a batch that the stream has not confirmed: sending the messages one by one
 // stores those that fit, and finds the one at fault.
-func (t *Transport) sendInOrder(ctx context.Context, msgs []*transport.Message) []error {
-	if t.KeyRunLimit(msgs[0]) == 1 || t.unbatched.containsAny(msgs) {
+func (t *Transport) sendInOrder(ctx context.Context, conn *natsgo.Conn, msgs []*transport.Message) []error {
+	if t.KeyRunLimit(msgs[0]) == 1 || t.unbatched.containsAny(msgs) || !t.batchSavesTime(ctx, conn, broker.LongestKeyRun(msgs)) {
 		return nil
 	}
 	var batch []*natsgo.Msg

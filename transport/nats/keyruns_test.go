@@ -2,6 +2,8 @@ package nats
 
 import (
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
 )
@@ -15,4 +17,17 @@ func TestNoBatchesOnServersThatConfirmSkippedMessages(t *testing.T) {
 			t.Errorf("API level %q allows batches: %t, want %t", level, got, want)
 		}
 	}
+}
+
+func TestShortestBatchDependsOnTheRoundTrip(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		for duration, shortest := range map[time.Duration]int{25 * time.Microsecond: 200, 250 * time.Microsecond: 20, time.Second: 8} {
+			tr := New(Config{})
+			tr.roundTrip.Store(&roundTrip{duration, time.Now()})
+			if tr.batchSavesTime(t.Context(), nil, shortest-1) || !tr.batchSavesTime(t.Context(), nil, shortest) {
+				t.Errorf("with a round trip of %s, batches do not begin at %d messages", duration, shortest)
+			}
+		}
+	})
 }

@@ -44,6 +44,7 @@ type Transport struct {
 	streamConfig atomic.Pointer[jetstream.StreamConfig] // as last read
 	batchFailed  broker.Cooldown
 	unbatched    unbatchedSet
+	roundTrip    atomic.Pointer[roundTrip]
 }
 
 // New returns a transport without connecting. Starting the bus reports an invalid Config.

@@ -26,7 +26,7 @@ func (t *Transport) Send(ctx context.Context, msgs []*transport.Message) []error
 	sent := t.refreshReserve(ctx, js, msgs)
 	defer sent()
 	return broker.SendKeyRuns(msgs,
-		func(msgs []*transport.Message) []error { return t.sendInOrder(ctx, msgs) },
+		func(msgs []*transport.Message) []error { return t.sendInOrder(ctx, js.Conn(), msgs) },
 		func(msgs []*transport.Message) []error { return t.sendInAnyOrder(ctx, js, msgs) })
 }
 

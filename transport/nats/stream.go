@@ -86,7 +86,7 @@ func (t *Transport) createStream(ctx context.Context, js jetstream.JetStream) (j
 	return create(ctx, js, jetstream.StreamConfig{
 		Name: t.cfg.Stream, Subjects: subjects, Replicas: t.cfg.Replicas, MaxBytes: t.cfg.MaxBytes,
 		Storage: jetstream.FileStorage, Discard: jetstream.DiscardNew, Metadata: map[string]string{metadataID: rand.Text()},
-		AllowAtomicPublish: account.API.Level >= batchAPILevel,
+		AllowAtomicPublish: t.cfg.AllowAtomic && account.API.Level >= batchAPILevel,
 	})
 }
 

@@ -69,6 +69,12 @@ func SendKeyRuns(msgs []*transport.Message, inOrder, anyOrder SendFunc) []error 
 	return errs
 }
 
+// LongestKeyRun returns how many confirmations the messages need one after another, unless they are sent at once.
+func LongestKeyRun(msgs []*transport.Message) int {
+	_, longest := keyRuns(msgs)
+	return longest
+}
+
 // keyRuns returns for each message the index of the previous one with its topic and key, or -1,
 // and the length of the longest key run.
 func keyRuns(msgs []*transport.Message) (previous []int, longest int) {
