@@ -5,6 +5,7 @@ import (
 	"database/sql"
 	"errors"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -15,6 +16,7 @@ import (
 	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore"
+	"github.com/capbus/gocap/storage/memstore"
 	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport"
 	"github.com/capbus/gocap/transport/rabbitmq"
@@ -121,6 +123,30 @@ func TestPropertiesAreSentOnRequest(t *testing.T) {
 		if got := d.Type + d.CorrelationId + d.ReplyTo + d.ContentEncoding; got != want || harness.Mentions(risks, "SendProperties") == send {
 			t.Errorf("with SendProperties %t, the properties are %q and the risks %q", send, got, risks)
 		}
+	}
+}
+
+func TestRefusedDeclarationIsNoMissingSubscriber(t *testing.T) {
+	t.Parallel()
+	r := newRabbit(t)
+	exchange, queue := r.name("orders"), r.declare("q")
+	harness.Must(t, r.ch.ExchangeDeclare(exchange, "direct", true, false, false, false, amqp091.Table{"alternate-exchange": r.name("rest")}))
+	harness.Must(t, r.ch.QueueBind(queue, "key", exchange, false, nil))
+	store := memstore.New(memstore.Config{})
+	start := func(kind string) *cap.Bus {
+		tr := rabbitmq.New(rabbitmq.Config{URL: r.url, Routes: map[string]rabbitmq.Route{"t": {Exchange: exchange, Key: "key", ExchangeType: kind}}})
+		return harness.StartBus(t, store, closing(t, tr), harness.WithQuickRetry, func(o *cap.Options) { o.OptionalTopics = []string{"t"} })
+	}
+	bus := start("direct")
+	harness.Must(t, bus.Publish(t.Context(), cap.NoTx, "t", "kept"))
+	testwait.Eventually(t, "the message waits with the reason", func() bool {
+		row := store.Records(storage.Outbox)[0]
+		return !row.Final && strings.Contains(row.LastError, "Route.ExchangeType")
+	})
+	harness.Stop(t, bus)
+	start("")
+	if got := unquoted(r.get(queue).Body); got != "kept" {
+		t.Errorf("the queue got %q", got)
 	}
 }
 

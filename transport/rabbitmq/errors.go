@@ -60,6 +60,15 @@ func closedFor(cause *amqp091.Error) error {
 	return unavailable(fmt.Errorf("the broker closed the channel: %w", cause))
 }
 
+// notDeclared is the outcome of a message whose route's exchange could not be declared. A bus may discard
+// what is unroutable, and only a missing exchange proves that no queue is bound.
+func notDeclared(err error) error {
+	if hasCode(err, amqp091.NotFound) {
+		return fmt.Errorf("rabbitmq: %w: %w", transport.ErrUnroutable, err)
+	}
+	return fmt.Errorf("rabbitmq: %w: %w", transport.ErrBusy, err)
+}
+
 func errReturned(r amqp091.Return) error {
 	return fmt.Errorf("rabbitmq: exchange %q, routing key %q: %w (%d %s)",
 		r.Exchange, r.RoutingKey, transport.ErrUnroutable, r.ReplyCode, r.ReplyText)

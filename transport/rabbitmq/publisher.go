@@ -3,13 +3,10 @@ package rabbitmq
 import (
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"sync"
 
 	amqp091 "github.com/rabbitmq/amqp091-go"
-
-	"github.com/capbus/gocap/transport"
 )
 
 // publisher sends over a pool of channels on one connection.
@@ -178,7 +175,7 @@ func (p *publisher) declare(ctx context.Context, c *conn, w []*outgoing, declare
 		if err := declare(ctx, c, o.exchange); errors.Is(err, errRouteExchange) {
 			for _, same := range w { // topics on other exchanges go on
 				if same.exchange == o.exchange {
-					same.answer(fmt.Errorf("rabbitmq: %w: %w", transport.ErrUnroutable, err))
+					same.answer(notDeclared(err))
 				}
 			}
 			continue
