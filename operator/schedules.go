@@ -100,7 +100,7 @@ func (o *Operator) readSchedules(ctx context.Context) (list []Schedule, recent [
 		if p := row.Pause; p != nil {
 			s.PausedSince, s.PausedBy, s.PauseReason = p.Since, p.Actor, p.Reason
 		} else if s.Instances > 0 {
-			s.NextRun = row.Next
+			s.NextRun = row.NextRun()
 		}
 		list, recent = append(list, s), append(recent, row.Runs())
 	}

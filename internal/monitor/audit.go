@@ -38,6 +38,9 @@ func (m *Monitor) advice() (notes []string) {
 			notes = append(notes, storageWarning+" [risk="+risk+"]")
 		}
 	}
+	if m.clockIsBehind() {
+		notes = append(notes, clockWarning)
+	}
 	return append(notes, m.Advice.All()...)
 }
 
@@ -77,6 +80,7 @@ func (r *Reporter) audit(ctx context.Context) {
 		if audits {
 			m.Log.Guard(ctx, "Audit", func() { r.auditOnce(ctx, auditor) })
 		}
+		m.checkClock(ctx)
 		if !backoff.Sleep(ctx, wait) {
 			return
 		}

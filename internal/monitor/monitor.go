@@ -38,7 +38,8 @@ type Monitor struct {
 	topics topicSet
 	logged loggedTexts
 
-	storageRisks atomic.Pointer[[]string]
+	clockBehindUntil atomic.Pointer[time.Time]
+	storageRisks     atomic.Pointer[[]string]
 }
 
 // Published records that the bus has published a topic.

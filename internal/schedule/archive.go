@@ -57,7 +57,9 @@ func (s *State) archive(v view) *page {
 
 // needsPage reports whether the next owed occurrences are in the archive. Pages are restored one at
 // a time, so that the row stays small while the schedule catches up.
-func (s *State) needsPage() bool { return s.Pause == nil && s.Archive.owed() && s.owedGap() < 0 }
+func (s *State) needsPage(now time.Time) bool {
+	return s.Pause == nil && s.Archive.owed() && s.dueGap(now) < 0
+}
 
 // restore moves the gaps of the newest page back into the state.
 func (s *State) restore(v view, p page) {

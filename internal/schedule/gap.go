@@ -37,6 +37,22 @@ func (s *State) recordStart(v view) bool {
 // owedGap returns the index of the first gap that is owed, or -1.
 func (s *State) owedGap() int { return slices.IndexFunc(s.Gaps, func(g Gap) bool { return g.Owed }) }
 
+// dueGap is owedGap for the gaps that have begun. A gap lies in the future if the clock was set back.
+func (s *State) dueGap(now time.Time) int {
+	return slices.IndexFunc(s.Gaps, func(g Gap) bool { return g.Owed && !g.From.After(now) })
+}
+
+// NextRun returns the time of the earliest occurrence that is to be published. It is zero if Next is.
+func (s *State) NextRun() time.Time {
+	next := s.Next
+	for _, g := range s.Gaps {
+		if g.Owed && g.From.Before(next) {
+			next = g.From
+		}
+	}
+	return next
+}
+
 // oweGaps marks the occurrences after started as owed. It splits a gap that began before that time.
 func (v view) oweGaps(gaps []Gap, started time.Time) (result []Gap, changed bool) {
 	for _, gap := range gaps {

@@ -174,7 +174,7 @@ func (r *round) advance(ctx context.Context, d Declaration) (time.Duration, erro
 	if state.Due(r.Now) {
 		return 0, nil
 	}
-	return state.Next.Sub(r.Now.Add(state.Ahead)), nil
+	return state.NextRun().Sub(r.Now.Add(state.Ahead)), nil
 }
 
 // warnIfOverridden reports a name that two services use, of which only one ever runs.
@@ -218,7 +218,7 @@ func (r *round) step(ctx context.Context, d Declaration, rows []Row, state *Stat
 		now: r.Now.Add(state.Ahead), started: r.Started.Add(state.Ahead), first: !r.declared[d.Name], limit: r.limit(d.Name),
 		removed: r.RunningWithout[d.Name],
 	}
-	requested, restored := state.RunNow, state.needsPage()
+	requested, restored := state.RunNow, state.needsPage(v.now)
 	if restored {
 		if err := r.restorePage(ctx, d.Name, state, v); err != nil {
 			return err

@@ -124,7 +124,7 @@ func (s *State) KeepOwners(live []int64) (n int) {
 
 // Due reports whether the schedule has something to publish at a time of the database.
 func (s *State) Due(now time.Time) bool {
-	return s.RunNow || s.Pause == nil && (!s.Next.After(now.Add(s.Ahead)) || s.owedGap() >= 0 || s.Archive.owed())
+	return s.RunNow || s.Pause == nil && (!s.NextRun().After(now.Add(s.Ahead)) || s.Archive.owed())
 }
 
 // Resume ends a pause, and skips the occurrences up to now. It reports whether there was a pause.

@@ -99,7 +99,7 @@ func (s *State) skipMissed(v view) {
 // takeDue returns the oldest occurrences that are due or owed.
 func (s *State) takeDue(v view) (due []time.Time) {
 	for len(due) < v.limit {
-		switch i := s.owedGap(); {
+		switch i := s.dueGap(v.now); {
 		case i >= 0 && s.Gaps[i].From.Before(s.Next):
 			gap := &s.Gaps[i]
 			due = append(due, gap.From)
