@@ -58,7 +58,7 @@ func (o *Options) warnOfStrayOptions(file Settings) {
 // already use that key for a setting of its own, and its file must still load.
 func isLaterOption(key string) bool {
 	field, exact := setting.Find(reflect.TypeFor[Options](), key)
-	return exact && slices.Contains([]string{"EngineConnections", "KeepOnlyIDsFor", "OptionalTopics", "TenantHeader", "Timers"}, field)
+	return exact && slices.Contains([]string{"EngineConnections", "ForeignTopics", "KeepOnlyIDsFor", "OptionalTopics", "TenantHeader", "Timers"}, field)
 }
 
 // LoadDotEnv is LoadEnv for the contents of a .env file: lines of NAME=value or NAME: value, with

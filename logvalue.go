@@ -46,6 +46,7 @@ func (o Options) LogValue() slog.Value {
 		slog.Duration("UnhandledAfter", o.UnhandledAfter),
 		slog.Duration("RetryUndecodableFor", o.RetryUndecodableFor),
 		slog.Bool("AllowUnroutable", o.AllowUnroutable),
+		slog.Any("ForeignTopics", o.ForeignTopics),
 		slog.Any("OptionalTopics", o.OptionalTopics),
 		slog.Duration("PollInterval", o.PollInterval),
 		slog.Int("ConsumerCount", o.ConsumerCount),

@@ -69,6 +69,12 @@ type Options struct {
 	// it must be quick and depend on the message alone. After an error or a panic, the message is
 	// kept as failed. Defaults to none.
 	MapForeign func(m *transport.Message) (transport.Identity, error)
+	// ForeignTopics are topics or patterns to which another service publishes with the headers of a
+	// bus's message. They are written as on the wire, so with TopicNamePrefix. A message that arrives
+	// there with the headers of another topic gets its topic of arrival and an id with a digest of its
+	// body, and then passes through MapForeign. Defaults to none: of the messages that share an id,
+	// the first is handled and those with another body are kept as failed.
+	ForeignTopics []string
 	// Logger gets the log lines of the bus; bodies are never logged. Defaults to
 	// slog.Default().
 	Logger *slog.Logger `ignored:"true"`
@@ -375,6 +381,10 @@ func (o Options) checkEngines(v *validation) {
 	v.duration("StallTimeout", o.StallTimeout)
 	v.duration("UnhandledAfter", o.UnhandledAfter)
 	v.check(o.RetryUndecodableFor >= 0, "RetryUndecodableFor", fmt.Sprintf("%s is negative; 0 means no retry", o.RetryUndecodableFor))
+	for _, topic := range o.ForeignTopics {
+		err := transport.CheckPattern(topic)
+		v.check(err == nil, "ForeignTopics", fmt.Sprint(err))
+	}
 	for _, topic := range o.OptionalTopics {
 		err := transport.CheckPattern(topic)
 		v.check(err == nil, "OptionalTopics", fmt.Sprint(err))

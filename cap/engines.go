@@ -197,6 +197,7 @@ func (b *Bus) assemble(e *engines, subs []subscribe.Subscription) error {
 		Settings: consumer.Settings{
 			TenantHeader: o.TenantHeader, Compact: o.KeepOnlyIDsFor > 0, KeepWhole: keepWhole, SpareWorkers: b.spareWorkers,
 			Served: b.monitor.ServedSubscriptions, Now: b.now, PollInterval: o.PollInterval, Decrypter: b.decrypter(), CleanStops: b.monitor.CleanStops,
+			ForeignTopics: o.ForeignTopics,
 		},
 	})
 	if err != nil {

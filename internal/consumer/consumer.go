@@ -52,10 +52,11 @@ type Config struct {
 // Settings passes through subscribe.ConsumerConfig whole, so that a new option does not enlarge
 // that deprecated type. All fields are optional.
 type Settings struct {
-	TenantHeader string        // as in Options
-	Compact      bool          // Options.KeepOnlyIDsFor is set
-	SpareWorkers bool          // Options.Concurrency is not set
-	PollInterval time.Duration // as in Options
+	TenantHeader  string        // as in Options
+	Compact       bool          // Options.KeepOnlyIDsFor is set
+	SpareWorkers  bool          // Options.Concurrency is not set
+	PollInterval  time.Duration // as in Options
+	ForeignTopics []string      // as in Options
 	// KeepWhole is the KeepDone of an instance without Compact.
 	KeepWhole time.Duration
 	// Served returns the subscriptions of the running instances that handle rows of a version.

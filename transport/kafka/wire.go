@@ -117,6 +117,7 @@ func (t *Transport) decode(r record) *transport.Message {
 	if t.cfg.Topic != "" {
 		topic = cmp.Or(headers[transport.HeaderTopic], topic)
 	}
+	broker.RenameTopic(headers, t.cfg.Prefix+topic, topic)
 	return broker.Incoming(topic, headers, bytes.Clone(r.Value), func() string {
 		// The time distinguishes the records of a topic that was deleted and created again.
 		return fmt.Sprintf("%s/%d/%d/%d", r.Topic, r.Partition, r.Offset, r.Timestamp.UnixMilli())

@@ -115,7 +115,11 @@ func (t *Transport) decode(m pulsargo.ConsumerMessage, spellings map[string]stri
 	if t.cfg.Topic == "" || topic == "" {
 		topic = t.topicOf(m.Topic())
 	}
-	return broker.Incoming(cmp.Or(spellings[topic], topic), headers, bytes.Clone(m.Payload()), func() string {
+	spelled := cmp.Or(spellings[topic], topic)
+	if named := headers[transport.HeaderTopic]; named == topic || t.cfg.DotNetCAP && strings.HasSuffix(named, "/"+topic) {
+		headers[transport.HeaderTopic] = spelled // another spelling is not another topic
+	}
+	return broker.Incoming(spelled, headers, bytes.Clone(m.Payload()), func() string {
 		// Ledgers are numbered across a cluster's topics. The time distinguishes clusters.
 		id := m.ID()
 		return fmt.Sprintf("pulsar/%d/%d/%d/%d", id.LedgerID(), id.EntryID(), max(0, id.BatchIdx()), m.PublishTime().UnixMilli())

@@ -6,6 +6,7 @@ import (
 
 	amqp091 "github.com/rabbitmq/amqp091-go"
 
+	"github.com/capbus/gocap/internal/wire"
 	"github.com/capbus/gocap/transport"
 )
 
@@ -37,13 +38,23 @@ func frameBytes(p *amqp091.Publishing) (int, error) {
 }
 
 // identity is the topic and id under which a message was delivered.
-type identity struct{ topic, id string }
+type identity struct {
+	topic, id string
+	arrivedOn string // the value of wire.HeaderArrivedOn, if any
+}
+
+func identityOf(m *transport.Message) identity {
+	return identity{topic: m.Topic, id: m.ID, arrivedOn: m.Headers[wire.HeaderArrivedOn]}
+}
 
 // headers preserve the identity in a copy, whose routing key is a queue name.
 func (i identity) headers(raw amqp091.Delivery) amqp091.Table {
 	h := amqp091.Table{transport.HeaderTopic: i.topic}
 	if _, ok := raw.Headers[transport.HeaderID]; ok { // it may be that of an earlier message
 		h[transport.HeaderID] = i.id
+	}
+	if i.arrivedOn != "" {
+		h[wire.HeaderArrivedOn] = i.arrivedOn
 	}
 	return h
 }

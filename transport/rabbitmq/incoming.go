@@ -9,6 +9,7 @@ import (
 	"github.com/ThreeDotsLabs/watermill/message"
 	amqp091 "github.com/rabbitmq/amqp091-go"
 
+	"github.com/capbus/gocap/internal/wire"
 	"github.com/capbus/gocap/transport"
 )
 
@@ -55,6 +56,9 @@ func (c Config) forGroup(queue string, patterns []string, d amqp091.Delivery) *t
 		}
 	}
 	if came == m.Topic || !configured && (transport.CheckTopic(came) != nil || !takes(came) || takes(m.Topic) && !c.sentTo(came, m.Topic)) {
+		if came != m.Topic && c.tookOtherRoute(queue, m.Topic, d) {
+			wire.MarkArrival(m.Headers, c.foreignTopic(queue, d))
+		}
 		return m
 	}
 	m.Topic = came
@@ -65,7 +69,21 @@ func (c Config) forGroup(queue string, patterns []string, d amqp091.Delivery) *t
 	if m.ID != "" {
 		m.Headers[transport.HeaderID] = m.ID
 	}
+	wire.MarkArrival(m.Headers, came)
 	return m
+}
+
+// tookOtherRoute reports whether a message is known not to have been published as the topic's messages are.
+func (c Config) tookOtherRoute(queue, topic string, d amqp091.Delivery) bool {
+	own := c.publishRoute(topic)
+	exchange, key := route(queue, d)
+	if exchange == "" && key == "" {
+		return false
+	}
+	if c.exchangePerTopic() || own.Key == "" {
+		return exchange != own.Exchange
+	}
+	return key != own.Key
 }
 
 // sentTo reports whether what came by this name was sent to the topic of the same name,

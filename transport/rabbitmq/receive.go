@@ -456,7 +456,7 @@ func (r *receiver) delivery(raw amqp091.Delivery) (transport.Delivery, time.Dura
 	if r.src.Retry == nil && !r.requeuesByCopy(raw) {
 		return d, 0
 	}
-	c := &copyable{delivery: d, r: r, raw: raw, identity: identity{topic: d.msg.Topic, id: d.msg.ID}}
+	c := &copyable{delivery: d, r: r, raw: raw, identity: identityOf(d.msg)}
 	if r.src.Retry == nil {
 		return c, 0
 	}

@@ -83,6 +83,7 @@ func (t *Transport) decode(r record) *transport.Message {
 	if named := headers[transport.HeaderTopic]; t.cfg.Stream != "" && named != "" {
 		topic = named
 	}
+	broker.RenameTopic(headers, r.stream, topic)
 	return broker.Incoming(topic, headers, body, func() string { return r.stream + "/" + r.ID })
 }
 

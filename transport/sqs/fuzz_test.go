@@ -21,7 +21,8 @@ func received(text string, attributes map[string]string) *transport.Message {
 	for name, value := range attributes {
 		m.MessageAttributes[name] = types.MessageAttributeValue{StringValue: &value}
 	}
-	return decode(m, func(string) string { return "unknown" })
+	decoded, _ := decode(m, func(string) string { return "unknown" })
+	return decoded
 }
 
 func FuzzRoundTrip(f *testing.F) {

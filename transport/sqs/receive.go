@@ -73,8 +73,7 @@ func (r *reader) run(ctx context.Context, deliver func(context.Context, []transp
 	r.queue.receivers.Add(1)
 	defer r.queue.receivers.Add(-1)
 	receiver := broker.Receiver[types.Message]{
-		Fetch: r.fetch, Ack: r.ack, Partition: messageGroup,
-		Decode: func(m types.Message) *transport.Message { return decode(m, r.topicOf) },
+		Fetch: r.fetch, Ack: r.ack, Partition: messageGroup, Decode: r.incoming,
 		Renew: func(ctx context.Context, held []types.Message) error {
 			_, lease := r.queue.pace.next()
 			return r.hide(ctx, held, lease)

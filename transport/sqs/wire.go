@@ -118,14 +118,13 @@ type envelope struct {
 }
 
 // decode reads a message with or without an envelope. One that does not name its topic gets
-// the result of topicOf for its SNS topic, which is empty without an envelope.
-func decode(m types.Message, topicOf func(arn string) string) *transport.Message {
+// the result of topicOf for origin, its SNS topic, which is empty without an envelope.
+func decode(m types.Message, topicOf func(arn string) string) (_ *transport.Message, origin string) {
 	c, id := content{aws.ToString(m.Body), map[string]string{}}, aws.ToString(m.MessageId)
 	for name, a := range m.MessageAttributes {
 		c.attributes[name] = aws.ToString(a.StringValue) + string(a.BinaryValue)
 	}
 	var e envelope
-	var origin string
 	// A raw message of gocap may have an envelope as its body.
 	if c.attributes[transport.HeaderTopic] == "" && c.attributes[attributeHeaders] == "" && json.Unmarshal([]byte(c.text), &e) == nil &&
 		e.Type == "Notification" && strings.HasPrefix(e.TopicARN, "arn:") && e.Message != nil {
@@ -142,7 +141,16 @@ func decode(m types.Message, topicOf func(arn string) string) *transport.Message
 	if topic == "" {
 		topic = topicOf(origin)
 	}
-	return broker.Incoming(topic, headers, body, func() string { return id })
+	return broker.Incoming(topic, headers, body, func() string { return id }), origin
+}
+
+// incoming also marks a message that has come through another SNS topic than its headers name.
+func (r *reader) incoming(raw types.Message) *transport.Message {
+	m, origin := decode(raw, r.topicOf)
+	if origin != "" && !strings.HasSuffix(origin, ":"+r.topicName(m.Topic)) {
+		wire.MarkArrival(m.Headers, r.topicOf(origin))
+	}
+	return m
 }
 
 func attributeValue(kind string, value json.RawMessage) string {

@@ -2,11 +2,14 @@ package wmadapter
 
 import (
 	"context"
+	"crypto/sha256"
 	"time"
 
 	"github.com/ThreeDotsLabs/watermill/message"
 
+	"github.com/capbus/gocap/internal/wire"
 	"github.com/capbus/gocap/transport"
+	"github.com/capbus/gocap/transport/internal/broker"
 )
 
 // maxPendingAcks limits the acks of a receiver that wait for their messages to come again:
@@ -34,9 +37,28 @@ func (it *item) came(wm *message.Message) {
 	it.ignore = context.AfterFunc(wm.Context(), func() { it.gone(wm) })
 }
 
-// key includes the topic header, because one subscription can deliver several topics.
+// key includes the topic header, because one subscription can deliver several topics. It includes
+// the body, because other producers can give several messages one id.
 func (it *item) key() string {
-	return it.topic + "\x00" + it.wm.Metadata[transport.HeaderTopic] + "\x00" + idOf(it.wm)
+	sum := sha256.Sum256(it.wm.Payload)
+	return it.topic + "\x00" + it.wm.Metadata[transport.HeaderTopic] + "\x00" + idOf(it.wm) + string(sum[:])
+}
+
+// message converts the item, and marks it if its topic header contradicts its subscription. With
+// Config.Wildcards, any subscription can deliver any of the group's topics.
+func (it *item) message() *transport.Message {
+	m := incoming(it.wm, it.topic)
+	switch {
+	case m.Topic == it.topic:
+	case !it.r.t.cfg.Wildcards:
+		wire.MarkArrival(m.Headers, it.topic)
+	case broker.MatchAny(it.r.topics, m.Topic):
+	case len(it.r.topics) == 1:
+		wire.MarkArrival(m.Headers, it.topic)
+	default:
+		wire.MarkArrival(m.Headers, unknownWord)
+	}
+	return m
 }
 
 // lost reports whether the subscriber has taken the message back: an ack counts for

@@ -67,7 +67,7 @@ func (t *Transport) receive(ctx context.Context, src transport.Source, deliver f
 	rctx, lose := context.WithCancelCause(ctx)
 	defer lose(nil)
 	r := &receiver{
-		t: t, sub: sub, lose: lose,
+		t: t, topics: src.Topics, sub: sub, lose: lose,
 		window: make(chan struct{}, src.Window), arrived: make(chan struct{}, 1),
 		ending: make(chan struct{}), over: make(chan struct{}), settled: make(chan struct{}, 1),
 		held: map[string]*item{}, pendingAcks: map[string]struct{}{},
@@ -114,6 +114,7 @@ func (t *Transport) subscriber(ctx context.Context, group string) (message.Subsc
 
 // receiver is one call of Receive.
 type receiver struct {
+	topics  []string // of the source
 	t       *Transport
 	sub     message.Subscriber
 	lose    context.CancelCauseFunc
@@ -249,7 +250,7 @@ func (r *receiver) batch() []transport.Delivery {
 	defer r.mu.Unlock()
 	all := make([]transport.Delivery, len(r.queued))
 	for i, it := range r.queued {
-		all[i] = &delivery{it: it, msg: incoming(it.wm, it.topic)}
+		all[i] = &delivery{it: it, msg: it.message()}
 	}
 	r.queued = nil
 	return all

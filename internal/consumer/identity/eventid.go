@@ -11,7 +11,8 @@ import (
 )
 
 // An Alias is another id under which the record of a foreign CloudEvent may be stored. Release 0.2.0
-// stores an event under the id of its delivery, as does a MapForeign that returns that id.
+// stores an event under the id of its delivery, as does a MapForeign that returns that id. Likewise, a message
+// of Options.ForeignTopics may have been stored under its copied id before its topic was listed.
 type Alias struct {
 	rec       *storage.Record
 	id, event string
@@ -19,6 +20,14 @@ type Alias struct {
 
 // Aliases returns those of the records of a received message.
 func (r *Resolver) Aliases(m *transport.Message, recs []*storage.Record) (list []Alias) {
+	if r.Operator != nil && r.isListedCopy(m) {
+		for _, rec := range recs {
+			if rec.Subscriber != "" && rec.MessageID == ids.Short(idWithDigest(m.ID, m.Body)) {
+				list = append(list, Alias{rec: rec, id: ids.Short(m.ID)})
+			}
+		}
+		return list
+	}
 	if r.Operator == nil || !IsForeign(m.Headers) || m.ID == "" {
 		return nil
 	}

@@ -20,6 +20,9 @@ func IsForeign(headers map[string]string) bool { return headers[transport.Header
 // Identify returns a message with the id, topic and key under which it is handled. It does not
 // change m, which may be identified again. After an error the message is to be kept as failed.
 func (r *Resolver) Identify(m *transport.Message) (*transport.Message, error) {
+	if r.isListedCopy(m) {
+		m = asForeign(m)
+	}
 	if !IsForeign(m.Headers) {
 		r.Unmapped.check(m)
 		return m, nil

@@ -26,9 +26,10 @@ type Resolver struct {
 	ImportedNotes *atomic.Int64
 
 	// These may be nil.
-	Unmapped   *Unmapped
-	Advice     *advice.Notes
-	Operator   storage.Operator
-	Metadata   storage.Metadata
-	MapForeign func(m *transport.Message) (transport.Identity, error)
+	ForeignTopics []string
+	Unmapped      *Unmapped
+	Advice        *advice.Notes
+	Operator      storage.Operator
+	Metadata      storage.Metadata
+	MapForeign    func(m *transport.Message) (transport.Identity, error)
 }

@@ -3,19 +3,18 @@ package identity
 import (
 	"bytes"
 	"context"
-	"crypto/sha256"
 	"fmt"
 	"log/slog"
+	"strings"
 
 	"github.com/capbus/gocap/internal/backoff"
 	"github.com/capbus/gocap/internal/ids"
 	"github.com/capbus/gocap/storage"
 )
 
-// Other producers may number their messages from 1, so an id that the inbox knows does not prove
+// Other producers may number their messages from 1, or copy our headers, so an id that the inbox knows does not prove
 // that a foreign message is a duplicate.
-const reusedID = "message cannot be handled: another message has the same id and a different body; " +
-	"retry this one to handle it, and give producers distinct ids, for example with Options.MapForeign"
+const reusedID = "message cannot be handled: another message has the same id and a different body; "
 
 // ReusedIDs returns failed records for those that an insert has skipped although they are no
 // duplicates. It also reports those that an imported mark has dropped. It retries until ctx ends.
@@ -46,10 +45,12 @@ func (r *Resolver) ReusedIDs(ctx context.Context, recs, fresh []*storage.Record)
 }
 
 // differs reports whether a foreign message is another one than the known one. A row that an operator has
-// erased counts as the same, because its content must not be stored again. A compacted row was not foreign.
+// erased counts as the same, because its content must not be stored again. A compacted row came straight
+// from a bus, so a message with a bus's headers on the same topic is its duplicate.
 func differs(known, rec *storage.Record) bool {
 	if string(known.Headers) == storage.ErasedContent {
-		return known.LastError == storage.CompactedNote || known.LastError == storage.ExpiredNote
+		m, compacted := Message(rec), known.LastError == storage.CompactedNote || known.LastError == storage.ExpiredNote
+		return compacted && (IsForeign(m.Headers) || copiedTo(m.Headers, m.Body) != m.Topic && !isDeadLetter(m))
 	}
 	return !bytes.Equal(known.Body, rec.Body)
 }
@@ -86,11 +87,11 @@ func (r *Resolver) ReplaceReusedIDs(ctx context.Context, recs []*storage.Record)
 }
 
 func (r *Resolver) mayReuseID(rec *storage.Record) bool {
-	if r.Operator == nil || rec.Fault == reusedID {
+	if r.Operator == nil || strings.HasPrefix(rec.Fault, reusedID) {
 		return false
 	}
 	m := Message(rec)
-	return IsForeign(m.Headers) && ids.Short(r.eventID(m)) != rec.MessageID
+	return MayShareID(m.Headers, m.Body) && ids.Short(r.eventID(m)) != rec.MessageID
 }
 
 // storedAs returns the row that has the identity of a record, or nil.
@@ -118,8 +119,8 @@ func (r *Resolver) storedAs(ctx context.Context, rec *storage.Record) (*storage.
 func (r *Resolver) asReused(ctx context.Context, rec *storage.Record) *storage.Record {
 	r.Log.Error(ctx, "a message with a known id and a different body is kept as failed", r.Group,
 		slog.String("group", r.Group), slog.String("topic", rec.Topic), slog.String("msg_id", rec.MessageID), r.Log.Tenant(rec.Headers))
-	failed, sum := *rec, sha256.Sum256(rec.Body)
-	failed.MessageID, failed.Shared = ids.Short(fmt.Sprintf("%s#%x", rec.MessageID, sum[:8])), false
-	r.Fail(&failed, reusedID)
+	failed := *rec
+	failed.MessageID, failed.Shared = ids.Short(idWithDigest(rec.MessageID, rec.Body)), false
+	r.Fail(&failed, reusedID+reuseRemedy(Message(rec)))
 	return &failed
 }

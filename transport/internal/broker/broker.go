@@ -105,11 +105,22 @@ func HeadersForCAP(m *transport.Message, prefix string) map[string]string {
 	return Headers(&prefixed)
 }
 
+// RenameTopic replaces the broker's own name for a topic in the topic header, where .NET CAP puts it.
+// Incoming would take that for another topic.
+func RenameTopic(headers map[string]string, name, topic string) {
+	if headers[transport.HeaderTopic] == name {
+		headers[transport.HeaderTopic] = topic
+	}
+}
+
 // Incoming builds a received message. One without an id is identified by its position at
 // the broker, so that the inbox recognizes its redelivery.
 func Incoming(topic string, headers map[string]string, body []byte, position func() string) *transport.Message {
 	if headers[transport.HeaderID] == "" {
 		headers[transport.HeaderID] = position()
+	}
+	if headers[transport.HeaderTopic] != topic {
+		wire.MarkArrival(headers, topic)
 	}
 	headers[transport.HeaderTopic] = topic
 	return &transport.Message{ID: headers[transport.HeaderID], Topic: topic, Headers: headers, Body: body}

@@ -1,0 +1,63 @@
+package identity
+
+import (
+	"crypto/sha256"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/capbus/gocap/internal/envelope"
+	"github.com/capbus/gocap/internal/wire"
+	"github.com/capbus/gocap/transport"
+)
+
+// MayShareID reports whether another message can have the same id, so that only their bodies tell them apart.
+func MayShareID(headers map[string]string, body []byte) bool {
+	return IsForeign(headers) || copiedTo(headers, body) != ""
+}
+
+// copiedTo returns the topic of arrival if a message may have the headers of another one, and otherwise "".
+// An encrypted body is bound to its id, so it can only have been moved.
+func copiedTo(headers map[string]string, body []byte) string {
+	if IsForeign(headers) || envelope.Is(body) {
+		return ""
+	}
+	return wire.ArrivedOn(headers)
+}
+
+// isListedCopy reports whether Options.ForeignTopics applies to a message.
+func (r *Resolver) isListedCopy(m *transport.Message) bool {
+	topic := copiedTo(m.Headers, m.Body)
+	return topic != "" && slices.ContainsFunc(r.ForeignTopics, func(pattern string) bool { return transport.Match(pattern, topic) })
+}
+
+// asForeign turns a message with copied headers into a foreign message of its topic of arrival.
+func asForeign(m *transport.Message) *transport.Message {
+	foreign := &transport.Message{ID: idWithDigest(m.ID, m.Body), Topic: wire.ArrivedOn(m.Headers), Headers: maps.Clone(m.Headers), Body: m.Body}
+	foreign.Headers[transport.HeaderTopic] = foreign.Topic
+	delete(foreign.Headers, transport.HeaderSentTime)
+	return foreign
+}
+
+// idWithDigest tells apart the messages that share an id. It is a stored format.
+func idWithDigest(id string, body []byte) string {
+	sum := sha256.Sum256(body)
+	return fmt.Sprintf("%s#%x", id, sum[:8])
+}
+
+// reuseRemedy says how to handle a message that has the id of another.
+func reuseRemedy(m *transport.Message) string {
+	switch topic := copiedTo(m.Headers, m.Body); topic {
+	case "":
+		return "retry this one to handle it, and give producers distinct ids, for example with Options.MapForeign"
+	case m.Topic:
+		return fmt.Sprintf("its sender has copied the headers of another topic's message; "+
+			"retry this one to handle it, and add %q to Options.ForeignTopics for later ones", topic)
+	default:
+		return fmt.Sprintf("it has arrived on %[1]q with the headers of a message of %[2]q, and a retry would handle it as %[2]q; "+
+			"add %[1]q to Options.ForeignTopics, subscribe to it, and have the messages sent again", topic, m.Topic)
+	}
+}
+
+// isDeadLetter reports whether RabbitMQ has moved a message, which explains another route.
+func isDeadLetter(m *transport.Message) bool { return m.Headers["x-first-death-queue"] != "" }
