@@ -86,9 +86,10 @@ type Options struct {
 	// handles like its own. It takes over a row when the row's owner is no longer
 	// live. It waits while a live instance of that version sends to another
 	// destination. It also deletes their expired rows. It does not read the queues of
-	// another version: what is still in them is for instances of that version. Remove
-	// a version here when Health and the log no longer report rows of it. Keys are
-	// ordered within each version only. Defaults to none.
+	// another version: what is still in them is for instances of that version. A
+	// subscription drops a message that it has received in one of these versions. Remove
+	// a version here when its rows have expired. Keys are ordered within each version
+	// only. Defaults to none.
 	AlsoVersions []string
 	// DefaultGroupName is the group of subscriptions without one. Defaults to
 	// "cap.queue." and the package path of main.

@@ -4,7 +4,7 @@
 // An adapter implements [Storage], [Writer], [Tx] and [Member]. Its Storage may also
 // implement [Migrator], [TxLimiter], [TxExpirer], [Locker], [Isolator], [BatchSettler],
 // [Auditor], [Inspector], [InstanceLister], [Operator], [Searcher], [Controller],
-// [Compactor], [SubscriberLister], [Metadata], [SagaStore], [ScheduleStore], [TimerFinder] and [Advancer]; its Member, [Glancer] and [Sharer]; and its
+// [Compactor], [SubscriberLister], [ReceivedFinder], [Metadata], [SagaStore], [ScheduleStore], [TimerFinder] and [Advancer]; its Member, [Glancer] and [Sharer]; and its
 // Writer, [EndNotifier], or [EndProber] and [EndLearner].
 //
 // A row is owned by at most one member, a session that holds a lease and renews it

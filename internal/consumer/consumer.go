@@ -97,8 +97,9 @@ type Consumer struct {
 	reassigners  []*reassigner
 	handlersDone chan struct{}
 
-	pollerWaits, keyPollerWaits atomic.Bool           // see capacityFreed
-	noTenants                   atomic.Pointer[error] // why the storage cannot poll by tenant yet
+	pollerWaits, keyPollerWaits atomic.Bool              // see capacityFreed
+	successors                  atomic.Pointer[[]string] // see SetSuccessors
+	noTenants                   atomic.Pointer[error]    // why the storage cannot poll by tenant yet
 }
 
 type queueKey struct{ group, subscriber string }

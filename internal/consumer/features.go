@@ -6,6 +6,7 @@ import "github.com/capbus/gocap/storage"
 type features struct {
 	operator    storage.Operator
 	subscribers storage.SubscriberLister
+	received    storage.ReceivedFinder
 	metadata    storage.Metadata
 	settler     storage.BatchSettler
 	isolator    storage.Isolator
@@ -15,6 +16,7 @@ type features struct {
 func featuresOf(s storage.Storage) (f features) {
 	f.operator, _ = storage.As[storage.Operator](s)
 	f.subscribers, _ = storage.As[storage.SubscriberLister](s)
+	f.received, _ = storage.As[storage.ReceivedFinder](s)
 	f.metadata, _ = storage.As[storage.Metadata](s)
 	f.settler, _ = storage.As[storage.BatchSettler](s)
 	f.isolator, _ = storage.As[storage.Isolator](s)

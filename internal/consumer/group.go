@@ -113,7 +113,7 @@ func newGroup(c *Consumer, name, queue string) *group {
 	g.identity = &identity.Resolver{
 		Group: name, Log: c.cfg.Log, Storing: g.storing, MaxBodySize: c.cfg.MaxBodySize, Timeout: acceptTimeout, Retry: acceptRetry, Fail: g.fail,
 		ImportedNotes: &c.importedNotes, Advice: c.cfg.Advice, Operator: c.store.operator, Metadata: c.store.metadata, MapForeign: c.cfg.MapForeign,
-		ForeignTopics: c.cfg.ForeignTopics,
+		ForeignTopics: c.cfg.ForeignTopics, Finder: c.store.received,
 	}
 	g.source.TopicOf = g.identity.TopicOf
 	g.partitioned = c.cfg.Transport.Traits().Partitioned

@@ -65,6 +65,16 @@ func (g *group) store(ctx, work context.Context, batch []transport.Delivery, rec
 		g.releaseUnstored(batch)
 		return
 	}
+	recs, err := g.withoutVersionDuplicates(ctx, recs)
+	if err != nil {
+		g.releaseUnstored(batch)
+		return
+	}
+	if len(recs) == 0 {
+		g.ack(ctx, batch)
+		g.c.cfg.Trace.stored(ctx, g.c.cfg.Log, g.name, len(batch), 0)
+		return
+	}
 	stored := 0
 	for {
 		part := recs[:g.together(recs)]

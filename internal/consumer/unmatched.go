@@ -124,6 +124,13 @@ func (c *Consumer) split(ctx context.Context, lease *engine.Lease, rec *storage.
 	if err := g.storeForPeers(ctx, lease, rec, into); err != nil {
 		return true, err
 	}
+	into, err := g.withoutVersionDuplicates(ctx, into)
+	if err != nil {
+		return true, err
+	}
+	if len(into) == 0 {
+		return true, dropUnmatched(ctx, lease, rec)
+	}
 	g.c.executor.InFlight.Hold(held...)
 	sctx, cancel := context.WithTimeout(ctx, statementTimeout)
 	fresh, err := lease.Split(sctx, rec, into...)

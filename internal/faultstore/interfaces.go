@@ -31,6 +31,7 @@ const (
 	SubscriberLister
 	Metadata
 	EntryFinder
+	ReceivedFinder
 	SagaStore
 	ScheduleStore
 	Advancer
@@ -49,7 +50,7 @@ const (
 	// AllOptional leaves only what every storage must implement.
 	AllOptional = ofStorage | ofMember | ofWriter
 
-	ofStorage = EntryFinder | ScheduleStore | Advancer | TimerFinder | Compactor | TenantMigrator | TenantSearcher |
+	ofStorage = EntryFinder | ReceivedFinder | ScheduleStore | Advancer | TimerFinder | Compactor | TenantMigrator | TenantSearcher |
 		Migrator | TxLimiter | TxExpirer | Locker | Isolator | BatchSettler | Auditor | Inspector | InstanceLister | Operator | Searcher | Controller | Replayer | SubscriberLister | Metadata | SagaStore | Canceler
 	ofMember = Glancer | Sharer | TenantPoller
 	ofWriter = EndNotifier | EndProber | EndLearner
@@ -74,6 +75,7 @@ var optionalTypes = sync.OnceValue(func() map[Interfaces]reflect.Type { //nolint
 		SubscriberLister: reflect.TypeFor[storage.SubscriberLister](),
 		Metadata:         reflect.TypeFor[storage.Metadata](),
 		EntryFinder:      reflect.TypeFor[storage.EntryFinder](),
+		ReceivedFinder:   reflect.TypeFor[storage.ReceivedFinder](),
 		SagaStore:        reflect.TypeFor[storage.SagaStore](),
 		ScheduleStore:    reflect.TypeFor[storage.ScheduleStore](),
 		Advancer:         reflect.TypeFor[storage.Advancer](),
@@ -112,7 +114,7 @@ func implemented(v any) Interfaces {
 		has[storage.EntryFinder](v, EntryFinder) | has[storage.SagaStore](v, SagaStore) | has[storage.Glancer](v, Glancer) | has[storage.Sharer](v, Sharer) |
 		has[storage.TenantPoller](v, TenantPoller) | has[storage.TenantMigrator](v, TenantMigrator) | has[storage.TenantSearcher](v, TenantSearcher) |
 		has[storage.TxExpirer](v, TxExpirer) | has[storage.Controller](v, Controller) | has[storage.Replayer](v, Replayer) | has[storage.Canceler](v, Canceler) |
-		has[storage.ScheduleStore](v, ScheduleStore) | has[storage.Advancer](v, Advancer) | has[storage.TimerFinder](v, TimerFinder) |
+		has[storage.ScheduleStore](v, ScheduleStore) | has[storage.Advancer](v, Advancer) | has[storage.TimerFinder](v, TimerFinder) | has[storage.ReceivedFinder](v, ReceivedFinder) |
 		has[storage.Compactor](v, Compactor) | has[storage.EndNotifier](v, EndNotifier) | has[storage.EndProber](v, EndProber) | has[storage.EndLearner](v, EndLearner)
 }
 

@@ -206,6 +206,16 @@ func (s *store) Subscribers(ctx context.Context, version, group string) ([]strin
 	return as[storage.SubscriberLister](s.inner).Subscribers(ctx, version, group)
 }
 
+func (s *store) FindReceived(ctx context.Context, scope storage.InboxScope, messageIDs []string) ([]string, error) {
+	if err := s.hooks.before(ctx, Call{Method: "FindReceived"}); err != nil {
+		return nil, err
+	}
+	if hook := s.hooks.FindReceived; hook != nil {
+		return hook(ctx, scope, messageIDs)
+	}
+	return as[storage.ReceivedFinder](s.inner).FindReceived(ctx, scope, messageIDs)
+}
+
 func (s *store) PutEntry(ctx context.Context, e storage.Entry, ttl time.Duration) error {
 	if err := s.hooks.before(ctx, Call{Method: "PutEntry"}); err != nil {
 		return err

@@ -41,12 +41,25 @@ type knownPeer struct {
 	missed        int // reads since the last that showed it; a database outage adds none
 }
 
-// readPeers returns the other instances that receive from the queues of this version, newest first.
+// readPeers returns the other instances that receive from the queues of this version, newest first. It also
+// tells the consumer which versions succeed this one.
 func (r *Reporter) readPeers(ctx context.Context) ([]operator.Instance, error) {
 	instances, err := r.instances.All(ctx)
+	if err == nil {
+		r.e.Consumer.SetSuccessors(successorsOf(r.self.Version, instances))
+	}
 	instances = slices.DeleteFunc(instances, func(in operator.Instance) bool { return in.ID == r.self.ID || in.Version != r.self.Version })
 	slices.SortStableFunc(instances, func(a, b operator.Instance) int { return b.StartedAt.Compare(a.StartedAt) })
 	return instances, err
+}
+
+func successorsOf(version string, instances []operator.Instance) (versions []string) {
+	for _, in := range instances {
+		if slices.Contains(in.AlsoVersions, version) {
+			versions = append(versions, in.Version)
+		}
+	}
+	return versions
 }
 
 // learnPeers tells the consumer the subscriptions of the other instances.

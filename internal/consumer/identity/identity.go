@@ -30,6 +30,7 @@ type Resolver struct {
 	Unmapped      *Unmapped
 	Advice        *advice.Notes
 	Operator      storage.Operator
+	Finder        storage.ReceivedFinder
 	Metadata      storage.Metadata
 	MapForeign    func(m *transport.Message) (transport.Identity, error)
 }

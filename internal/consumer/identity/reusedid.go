@@ -56,15 +56,25 @@ func differs(known, rec *storage.Record) bool {
 }
 
 // awaitStoredAs retries storedAs until ctx ends.
-func (r *Resolver) awaitStoredAs(ctx context.Context, rec *storage.Record) (*storage.Record, error) {
+func (r *Resolver) awaitStoredAs(ctx context.Context, rec *storage.Record) (known *storage.Record, err error) {
+	err = r.retry(ctx, func() (err error) {
+		known, err = r.storedAs(ctx, rec)
+		return err
+	})
+	return known, err
+}
+
+// retry repeats a read until it succeeds or ctx ends.
+func (r *Resolver) retry(ctx context.Context, read func() error) error {
 	for wait := (backoff.Backoff{Min: r.Retry / 10, Max: r.Retry}); ; {
-		known, err := r.storedAs(ctx, rec)
-		if r.Storing.Record(err, r.Retry); err == nil {
-			return known, nil
+		err := read()
+		r.Storing.Record(err, r.Retry)
+		if err == nil {
+			return nil
 		}
 		r.Log.Warn(ctx, "messages not stored, receiving paused", r.Group, slog.String("group", r.Group), slog.Any("err", err))
 		if !wait.Sleep(ctx) {
-			return nil, ctx.Err()
+			return ctx.Err()
 		}
 	}
 }

@@ -3,6 +3,7 @@ package dialect
 import (
 	"context"
 	"database/sql"
+	"math/bits"
 	"slices"
 	"strconv"
 	"strings"
@@ -366,6 +367,18 @@ func (o OperatorSQL) NextScope(l MessageScope) Query {
 func (o OperatorSQL) NextSubscriber(version, group, after string) Query {
 	return o.Query(`SELECT ` + o.Text(`subscriber`) + ` FROM (` + o.FirstRows(`SELECT subscriber FROM `+o.From(ByMessage)+` WHERE version = `+o.Add(version, "text")+
 		` AND group_name = `+o.Add(group, "text")+` AND subscriber > `+o.Add(after, "text")+` ORDER BY subscriber`, 1) + `) AS s`)
+}
+
+// Received selects those of the message ids that the inbox's unique index has in a scope.
+func (o OperatorSQL) Received(scope storage.InboxScope, messageIDs []string) Query {
+	text := `SELECT message_id FROM ` + o.From(ByMessage) + ` WHERE version = ` + o.Add(scope.Version, "text") + ` AND group_name = ` + o.Add(scope.Group, "text") +
+		` AND subscriber = ` + o.Add(scope.Subscriber, "text") + ` AND name = ` + o.Add(scope.Topic, "text")
+	// The list is padded to a power of two, so that a driver prepares few different statements.
+	params := make([]string, 1<<bits.Len(uint(len(messageIDs))-1))
+	for i := range params {
+		params[i] = o.Add(MessageBytes(messageIDs[min(i, len(messageIDs)-1)]), "bytea")
+	}
+	return o.Query(text + ` AND message_id IN (` + strings.Join(params, `, `) + `)`)
 }
 
 // SeqRange returns the least and the greatest seq. One SELECT for both would
