@@ -88,3 +88,13 @@ func TestDuplicateThatTookAnotherRouteIsDropped(t *testing.T) {
 		})
 	}
 }
+
+func TestOriginalIsKeptIfACopyOfItsHeadersCameFirst(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r := running(t, cap.Options{}, subscribe.To("t", newJournal().handler))
+		r.sendCopies(t, "item", "a")
+		r.sendCopies(t, "", "order", "order")
+		wantOneWith(t, r.failures(), `"order": `)
+	})
+}

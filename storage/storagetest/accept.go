@@ -20,6 +20,7 @@ func acceptCases() []testCase {
 		{"accept/any-bytes", "unique (version, group_name, subscriber, name, message_id), compared as bytes.", acceptAnyBytes},
 		{"accept/long-id", "An id over 255 bytes is kept as sha256: + hex.", acceptLongID},
 		{"accept/version", "version isolates services that share tables.", acceptVersion},
+		{"accept/find", "FindReceived returns those of the message ids that have an inbox row in the scope, in any state.", acceptFind},
 		{"accept/concurrent", dedup, acceptConcurrent},
 		{"accept/unmatched", `Owned by this member unless the record is unmatched (Subscriber ""; then it is unowned).`, acceptUnmatched},
 		{"accept/cancelled", "Accept inserts inbox records in one transaction.", acceptCancelled},

@@ -5,6 +5,7 @@ import (
 
 	amqp091 "github.com/rabbitmq/amqp091-go"
 
+	"github.com/capbus/gocap/internal/wire"
 	"github.com/capbus/gocap/transport"
 )
 
@@ -52,5 +53,33 @@ func TestBinaryPropertyIsShownAsHex(t *testing.T) {
 	showProperties(h, &amqp091.Delivery{CorrelationId: "\x00\x07"})
 	if got := h[HeaderCorrelationID]; got != "hex:0007" {
 		t.Errorf("got %q", got)
+	}
+}
+
+func TestRouteThatContradictsTheHeadersIsMarked(t *testing.T) {
+	t.Parallel()
+	plain := Config{}.withDefaults().forVersion("")
+	prefixed := plain
+	prefixed.AMQP.Publish.GenerateRoutingKey = func(topic string) string { return "shop." + topic }
+	for _, c := range []struct {
+		cfg                 Config
+		exchange, key, want string
+	}{
+		{plain, "e", "placed", ""},
+		{prefixed, "e", "shop.placed", ""},
+		{plain, "", "q", ""},
+		{plain, "e", "item", "item"},
+		{plain, "e", "unsubscribed", "unsubscribed"},
+		{plain, "fanout", "", "fanout"},
+	} {
+		topics := []string{"placed", "item"}
+		d := amqp091.Delivery{Exchange: c.exchange, RoutingKey: c.key, Headers: amqp091.Table{
+			transport.HeaderID: "1", transport.HeaderTopic: "placed", transport.HeaderSentTime: "now",
+		}}
+		m := c.cfg.forGroup("q", topics, d)
+		copied := c.cfg.forGroup("q", topics, amqp091.Delivery{RoutingKey: "q", Headers: identityOf(m).headers(d)})
+		if wire.ArrivedOn(m.Headers) != c.want || wire.ArrivedOn(copied.Headers) != c.want {
+			t.Errorf("exchange %q, key %q: headers %v, and %v in a copy; want the arrival on %q", c.exchange, c.key, m.Headers, copied.Headers, c.want)
+		}
 	}
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/capbus/gocap/internal/envelope"
 	"github.com/capbus/gocap/internal/wire"
+	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/transport"
 )
 
@@ -61,3 +62,12 @@ func reuseRemedy(m *transport.Message) string {
 
 // isDeadLetter reports whether RabbitMQ has moved a message, which explains another route.
 func isDeadLetter(m *transport.Message) bool { return m.Headers["x-first-death-queue"] != "" }
+
+// overtookOriginal reports whether the known row has only copied the id and topic of a bus's message.
+func overtookOriginal(known, rec *storage.Record) bool {
+	if known == nil || rec.Fault != "" || IsForeign(Message(rec).Headers) {
+		return false
+	}
+	topic := copiedTo(Message(known).Headers, known.Body)
+	return topic != "" && topic != known.Topic && differs(known, rec)
+}

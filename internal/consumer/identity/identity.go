@@ -33,4 +33,8 @@ type Resolver struct {
 	Finder        storage.ReceivedFinder
 	Metadata      storage.Metadata
 	MapForeign    func(m *transport.Message) (transport.Identity, error)
+
+	// sawCopiedTopic is set once a message has kept the topic of its copied headers. If such a message
+	// overtakes the original, it is the original that looks like a duplicate.
+	sawCopiedTopic atomic.Bool
 }

@@ -26,16 +26,16 @@ func (r *Resolver) ReusedIDs(ctx context.Context, recs, fresh []*storage.Record)
 	for _, rec := range fresh {
 		inserted[rec.ID] = true
 	}
-	imported := r.mayHaveImports(ctx)
+	compareAll := r.Operator != nil && r.sawCopiedTopic.Load() || r.mayHaveImports(ctx)
 	for _, rec := range recs {
-		if inserted[rec.ID] || !imported && !r.mayReuseID(rec) {
+		if inserted[rec.ID] || !compareAll && !r.mayReuseID(rec) {
 			continue
 		}
 		known, err := r.awaitStoredAs(ctx, rec)
 		if err != nil {
 			return nil, err
 		}
-		if r.mayReuseID(rec) && (known == nil || differs(known, rec)) { // nil: it has expired meanwhile
+		if r.mayReuseID(rec) && (known == nil || differs(known, rec)) || overtookOriginal(known, rec) { // nil: it has expired meanwhile
 			failed = append(failed, r.asReused(ctx, rec))
 		} else if isImportedMark(known) {
 			r.reportImported(ctx, known)
