@@ -72,8 +72,8 @@ type Options struct {
 	// ForeignTopics are topics or patterns to which another service publishes with the headers of a
 	// bus's message. They are written as on the wire, so with TopicNamePrefix. A message that arrives
 	// there with the headers of another topic gets its topic of arrival and an id with a digest of its
-	// body, and then passes through MapForeign. Defaults to none: of the messages that share an id,
-	// the first is handled and those with another body are kept as failed.
+	// body, and then passes through MapForeign. Elsewhere, of the messages that share an id,
+	// the first is handled and those with another body are kept as failed. Defaults to none.
 	ForeignTopics []string
 	// Logger gets the log lines of the bus; bodies are never logged. Defaults to
 	// slog.Default().

@@ -23,6 +23,7 @@ func TestDuplicatesOfAnOldVersionAreDropped(t *testing.T) {
 			old.sendForeign(t, "1", `"a"`)
 			old.sendForeign(t, "1", `"b"`) // it is kept as failed
 			mustDo(t, old.Stop(t.Context()))
+			old.queue = newQueue()
 
 			opts, until := successor(), time.Now().Add(5*time.Second)
 			opts.Storage = faultstore.Wrap(old.store, faultstore.Hooks{Hide: hide, Before: func(_ context.Context, c faultstore.Call) error {
@@ -48,11 +49,10 @@ func TestOldVersionDropsWhatItsSuccessorHasReceived(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			j := newJournal()
 			old := running(t, cap.Options{}, subscribe.To("t", j.handler))
-			mustDo(t, old.Stop(t.Context()))
-			old.again(t, opts, subscribe.To("t", j.handler)).start(t)
-			old.sendForeign(t, "1", `"a"`) // to the queues of both versions
-			old.again(t, cap.Options{}, subscribe.To("t", j.handler)).start(t)
-			elapse(time.Minute)
+			opts.Storage = old.store
+			running(t, opts, subscribe.To("t", j.handler)).sendForeign(t, "1", `"a"`)
+			elapse(10 * time.Second)
+			old.sendForeign(t, "1", `"a"`)
 			if got := j.all(); len(got) != want {
 				t.Errorf("beside version %s, handled %q", opts.Version, got)
 			}

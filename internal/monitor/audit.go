@@ -76,11 +76,13 @@ const (
 func (r *Reporter) audit(ctx context.Context) {
 	m := r.monitor
 	auditor, audits := transport.As[transport.Auditor](m.Options.Transport)
-	for wait := secondAudit; ; wait = auditInterval {
+	for round, wait := 0, secondAudit; ; round, wait = round+1, auditInterval {
 		if audits {
 			m.Log.Guard(ctx, "Audit", func() { r.auditOnce(ctx, auditor) })
 		}
-		m.checkClock(ctx)
+		if round != 1 { // the second audit is for the broker
+			m.checkClock(ctx)
+		}
 		if !backoff.Sleep(ctx, wait) {
 			return
 		}

@@ -118,6 +118,7 @@ func (p *process) options() cap.Options {
 	}
 	if p.optionalResults {
 		setOptionalTopics(&opts, resultTopic, draftTopic)
+		opts.ForeignTopics = []string{"#"} // it must not affect the messages of a bus
 	}
 	if p.tenantHeader {
 		setTenantHeader(&opts)
