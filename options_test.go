@@ -50,7 +50,7 @@ func zeroIsDefault() []string {
 		"Storage", "Transport", // required
 		"Subscriptions", "Middleware", "TenantHeader", "OptionalTopics", "AlsoVersions", "GroupNamePrefix", "TopicNamePrefix", "RetryBackoff", "FailedThresholdCallback",
 		"UseStorageLock", "SendTrace", "HandleTrace", "AllowUnroutable", "HandlerTimeout", "RetryUndecodableFor", "KeepOnlyIDsFor", "SkipMigrations",
-		"ValidateMessages", "MapForeign", "Schedules", "Timers", "Encryption",
+		"ValidateMessages", "MapForeign", "ForeignTopics", "Schedules", "Timers", "Encryption",
 	}
 }
 
@@ -68,6 +68,7 @@ func filled(t *testing.T) gocap.Options {
 		Schedules:               []gocap.Schedule{{Name: "nightly", Payload: secret}},
 		Encryption:              encryption.New(encryption.Config{Keys: someKeys{Password: secret}}),
 		AlsoVersions:            []string{"v0"},
+		ForeignTopics:           []string{"item.*"},
 		OptionalTopics:          []string{"*.drafted"},
 		AllowedReplyTopics:      []string{"quote.*"},
 		MapForeign:              func(*transport.Message) (transport.Identity, error) { return transport.Identity{}, nil },

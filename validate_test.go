@@ -111,6 +111,7 @@ func badOptions() []struct {
 		{"FallbackWindow", "-1s", func(o *gocap.Options) { o.FallbackWindow = -time.Second }},
 		{"UnhandledAfter", "-1s", func(o *gocap.Options) { o.UnhandledAfter = -time.Second }},
 		{"RetryUndecodableFor", "-1s", func(o *gocap.Options) { o.RetryUndecodableFor = -time.Second }},
+		{"ForeignTopics", "topic is empty", func(o *gocap.Options) { o.ForeignTopics = []string{""} }},
 		{"OptionalTopics", "topic is empty", func(o *gocap.Options) { o.OptionalTopics = []string{""} }},
 		{"PollInterval", "-1s", func(o *gocap.Options) { o.PollInterval = -time.Second }},
 		{"PollInterval", "FallbackWindow (15s)", func(o *gocap.Options) { o.PollInterval = 15 * time.Second }},

@@ -130,8 +130,8 @@ func TestRefusedDeclarationIsNoMissingSubscriber(t *testing.T) {
 	t.Parallel()
 	r := newRabbit(t)
 	exchange, queue := r.name("orders"), r.declare("q")
-	harness.Must(t, r.ch.ExchangeDeclare(exchange, "direct", true, false, false, false, amqp091.Table{"alternate-exchange": r.name("rest")}))
-	harness.Must(t, r.ch.QueueBind(queue, "key", exchange, false, nil))
+	harness.Must(t, r.ExchangeDeclare(exchange, "direct", true, false, false, false, amqp091.Table{"alternate-exchange": r.name("rest")}))
+	harness.Must(t, r.QueueBind(queue, "key", exchange, false, nil))
 	store := memstore.New(memstore.Config{})
 	start := func(kind string) *cap.Bus {
 		tr := rabbitmq.New(rabbitmq.Config{URL: r.url, Routes: map[string]rabbitmq.Route{"t": {Exchange: exchange, Key: "key", ExchangeType: kind}}})
