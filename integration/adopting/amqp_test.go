@@ -4,6 +4,7 @@ import (
 	"context"
 	"database/sql"
 	"errors"
+	"log/slog"
 	"slices"
 	"strings"
 	"testing"
@@ -132,17 +133,14 @@ func TestRefusedDeclarationIsNoMissingSubscriber(t *testing.T) {
 	exchange, queue := r.name("orders"), r.declare("q")
 	harness.Must(t, r.ExchangeDeclare(exchange, "direct", true, false, false, false, amqp091.Table{"alternate-exchange": r.name("rest")}))
 	harness.Must(t, r.QueueBind(queue, "key", exchange, false, nil))
-	store := memstore.New(memstore.Config{})
+	store, log := memstore.New(memstore.Config{}), new(harness.LogBuffer)
 	start := func(kind string) *cap.Bus {
 		tr := rabbitmq.New(rabbitmq.Config{URL: r.url, Routes: map[string]rabbitmq.Route{"t": {Exchange: exchange, Key: "key", ExchangeType: kind}}})
-		return harness.StartBus(t, store, closing(t, tr), harness.WithQuickRetry, func(o *cap.Options) { o.OptionalTopics = []string{"t"} })
+		return harness.StartBus(t, store, closing(t, tr), harness.WithLog(log, slog.LevelWarn), func(o *cap.Options) { o.OptionalTopics = []string{"t"} })
 	}
 	bus := start("direct")
 	harness.Must(t, bus.Publish(t.Context(), cap.NoTx, "t", "kept"))
-	testwait.Eventually(t, "the message waits with the reason", func() bool {
-		row := store.Records(storage.Outbox)[0]
-		return !row.Final && strings.Contains(row.LastError, "Route.ExchangeType")
-	})
+	testwait.Eventually(t, "the log has the remedy", func() bool { return strings.Contains(log.String(), "Route.ExchangeType") })
 	harness.Stop(t, bus)
 	start("")
 	if got := unquoted(r.get(queue).Body); got != "kept" {
