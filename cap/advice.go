@@ -26,6 +26,7 @@ func (b *Bus) adviseOnOptions() {
 		}
 	}
 	b.advice.Patterns("Options.OptionalTopics", o.TopicNamePrefix, o.OptionalTopics...)
+	b.advice.Patterns("Options.ForeignTopics", "", o.ForeignTopics...)
 	b.advice.Patterns("Options.AllowedReplyTopics", o.TopicNamePrefix, o.AllowedReplyTopics...)
 	if o.UseStorageLock {
 		b.advice.Warn("Options.UseStorageLock keeps each message with the instance that received it, and turns off MaxInboxBacklog and " +

@@ -128,5 +128,5 @@ func (rt *Runner) keepDone() time.Duration {
 // compacts reports whether a row loses its content when it succeeds. Only its body tells the duplicate of a
 // foreign message from another one with its id.
 func (rt *Runner) compacts(headers map[string]string) bool {
-	return rt.cfg.Compact && !identity.MayShareID(headers, nil)
+	return rt.cfg.Compact && !identity.MayShareID(headers)
 }

@@ -13,8 +13,8 @@ import (
 )
 
 // MayShareID reports whether another message can have the same id, so that only their bodies tell them apart.
-func MayShareID(headers map[string]string, body []byte) bool {
-	return IsForeign(headers) || copiedTo(headers, body) != ""
+func MayShareID(headers map[string]string) bool {
+	return IsForeign(headers) || wire.ArrivedOn(headers) != ""
 }
 
 // copiedTo returns the topic of arrival if a message may have the headers of another one, and otherwise "".

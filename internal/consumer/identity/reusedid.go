@@ -101,7 +101,7 @@ func (r *Resolver) mayReuseID(rec *storage.Record) bool {
 		return false
 	}
 	m := Message(rec)
-	return MayShareID(m.Headers, m.Body) && ids.Short(r.eventID(m)) != rec.MessageID
+	return (IsForeign(m.Headers) || copiedTo(m.Headers, m.Body) != "") && ids.Short(r.eventID(m)) != rec.MessageID
 }
 
 // storedAs returns the row that has the identity of a record, or nil.
