@@ -1,9 +1,11 @@
 package wire
 
-import (
-	"strings"
+import "strings"
 
-	"github.com/capbus/gocap/transport"
+// These are as in package transport, which this one may not import.
+const (
+	headerID       = "cap-msg-id"
+	headerSentTime = "cap-senttime"
 )
 
 // HeaderArrivedOn marks a received message whose headers were written for another topic. A mirror may have
@@ -13,15 +15,15 @@ const HeaderArrivedOn = "cap-arrived-on"
 
 // MarkArrival sets HeaderArrivedOn, unless the message is foreign anyway.
 func MarkArrival(headers map[string]string, topic string) {
-	if headers[transport.HeaderSentTime] != "" {
-		headers[HeaderArrivedOn] = headers[transport.HeaderID] + " " + topic
+	if headers[headerSentTime] != "" {
+		headers[HeaderArrivedOn] = headers[headerID] + " " + topic
 	}
 }
 
 // ArrivedOn returns the topic that MarkArrival has recorded, or "".
 func ArrivedOn(headers map[string]string) string {
 	if value := headers[HeaderArrivedOn]; value != "" {
-		if topic, own := strings.CutPrefix(value, headers[transport.HeaderID]+" "); own {
+		if topic, own := strings.CutPrefix(value, headers[headerID]+" "); own {
 			return topic
 		}
 	}
