@@ -115,6 +115,8 @@ func stages() []stage {
 		{name: "slow-neighbor", what: "one message behind 10,000 for a slow subscription of its group", rows: slowNeighbor, smoke: true},
 		{name: "campaign", what: "one message behind 100,000 for a slow subscription of its group, with default options", rows: campaign, smoke: true},
 		{name: "distant-database", what: "delay for eight ordered groups with 20 ms round trips to the database", rows: distantDatabase, smoke: true},
+		{name: "one-key", what: "a backlog of one key with a transaction for each message, against a plain consumer loop", rows: oneKey, smoke: true},
+		{name: "key-round-trips", what: "database round trips from the commit to a transactional handler, with and without keys", rows: keyRoundTrips, smoke: true},
 		{name: "keys", what: "batches to an Ordered handler, by the number of keys", rows: orderedKeys, smoke: true},
 		{name: "runs", what: "the same with KeyRun and a batch handler", rows: runsOnRabbit, smoke: true},
 		{name: "runs-kafka", what: "the same on Kafka", rows: runsOnKafka, apart: true},
