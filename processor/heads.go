@@ -2,7 +2,6 @@ package processor
 
 import (
 	"context"
-	"maps"
 	"slices"
 	"time"
 
@@ -168,14 +167,26 @@ func (o *Order) poll(
 	var recs []*storage.Record
 	var before map[storage.ID]storage.ID
 	defer func() { o.ahead.keep(poll, recs, before) }()
-	heads, err := lease.Heads(ctx, q)
+	loadBytes := o.cfg.MaxBytes
+	if len(q.Keys) > l.Limit { // some of them would be read in vain
+		loadBytes = 0
+	}
+	heads, loaded, err := lease.LoadHeads(ctx, q, loadBytes)
 	if err != nil {
 		return nil, err
 	}
 	inRequestOrder(heads, q.Keys)
 	found, own, orphans := o.sort(lease.Number(), l, firstOfEachKey(heads), o.depths(l, q, heads))
-	before = successors(heads, withSuccessors(own, heads, asked, l), lease.Number(), o.cfg.MaxBytes-o.ahead.bytes)
-	if recs, err = read(ctx, lease, slices.AppendSeq(own, maps.Keys(before)), orphans); err != nil {
+	before = successors(heads, withSuccessors(slices.Concat(own, orphans), heads, asked, l), readable(lease.Number(), asked), o.cfg.MaxBytes-o.ahead.bytes)
+	takenAhead := map[storage.ID]bool{}
+	for _, h := range heads {
+		if _, ahead := before[h.ID]; ahead && h.Owner == lease.Number() {
+			own = append(own, h.ID)
+		} else if ahead {
+			orphans, takenAhead[h.ID] = append(orphans, h.ID), true
+		}
+	}
+	if recs, err = read(ctx, lease, own, orphans, loaded); err != nil {
 		return nil, err
 	}
 	var admitted []*storage.Record
@@ -192,6 +203,12 @@ func (o *Order) poll(
 		for _, rec := range admitted {
 			delete(before, rec.ID)
 		}
+	}
+	if r, ok := o.cfg.Taker.(reserver); ok && len(takenAhead) > 0 {
+		r.Reserve(lease, slices.DeleteFunc(slices.Clone(recs), func(rec *storage.Record) bool {
+			_, waits := before[rec.ID]
+			return !waits || !takenAhead[rec.ID]
+		}))
 	}
 	l.Limit -= len(admitted)
 	admit(lease, admitted)
@@ -213,12 +230,26 @@ func beginRun(head *storage.Record, a *request, l *KeyLane) keyRun {
 	return run
 }
 
-// read returns the rows that this instance owns, and those that it can take over.
-func read(ctx context.Context, lease *engine.Lease, own, orphans []storage.ID) (recs []*storage.Record, err error) {
+// read returns the rows that this instance owns, and those that it can take over. It needs no statement
+// for those that the poll has loaded already.
+func read(ctx context.Context, lease *engine.Lease, own, orphans []storage.ID, loaded []*storage.Record) (recs []*storage.Record, err error) {
+	missing := make(map[storage.ID]bool, len(own)+len(orphans))
+	for _, id := range slices.Concat(own, orphans) {
+		missing[id] = true
+	}
+	for _, rec := range loaded {
+		if missing[rec.ID] {
+			recs, missing[rec.ID] = append(recs, rec), false
+		}
+	}
+	known := func(id storage.ID) bool { return !missing[id] }
+	own, orphans = slices.DeleteFunc(own, known), slices.DeleteFunc(orphans, known)
 	if len(own) > 0 {
-		if recs, _, err = lease.Due(ctx, storage.Query{IDs: own}); err != nil {
+		more, _, err := lease.Due(ctx, storage.Query{IDs: own})
+		if err != nil {
 			return nil, err
 		}
+		recs = append(recs, more...)
 	}
 	if len(orphans) > 0 {
 		more, err := lease.TakeOver(ctx, storage.Query{IDs: orphans}) // no lock: by id, the first instance takes the rows

@@ -186,7 +186,7 @@ func (o *Order) Final(r *engine.Row) {
 		if more {
 			a.missing, a.ends = true, later(a.ends, ends)
 		}
-		a.next, a.alone, a.slow = true, max(0, run.alone-1), time.Since(run.begun) >= readAheadFor
+		a.next, a.alone, a.took = true, max(0, run.alone-1), time.Since(run.begun)
 		if !run.failed {
 			a.succeeded = r.ID
 		}

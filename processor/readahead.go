@@ -11,6 +11,10 @@ import (
 const (
 	// readAheadDepth is the most rows, or key runs, of one key that a poll reads.
 	readAheadDepth = 16
+	// deepReadAhead replaces it for keys whose rows are expected to finish within readAheadFor.
+	deepReadAhead = 128
+	// quickRun is the duration of a key run below which a takeover for each would be a large part of its cost.
+	quickRun = readAheadFor / readAheadDepth
 	// readAheadFor is how long they can start without another poll.
 	readAheadFor = 250 * time.Millisecond
 )
@@ -38,8 +42,16 @@ type aheadRow struct {
 // pollDepth returns how many rows of each key a poll for these requests reads.
 func (o *Order) pollDepth(l *KeyLane, list []*request) int {
 	keys, length := len(list), max(1, l.Run)
-	runs := min(readAheadDepth, min(l.Limit, o.cfg.BatchSize)/keys/length)
-	if length > 1 && !slices.ContainsFunc(list, func(a *request) bool { return !a.slow }) {
+	depth := deepReadAhead
+	for _, a := range list {
+		if a.took <= 0 {
+			depth = readAheadDepth
+			break
+		}
+		depth = min(depth, max(readAheadDepth, int(readAheadFor/2/a.took)))
+	}
+	runs := min(depth, min(l.Limit, o.cfg.BatchSize)/keys/length)
+	if length > 1 && !slices.ContainsFunc(list, func(a *request) bool { return a.took < readAheadFor }) {
 		runs = min(runs, 1) // further key runs would expire before their turn
 	}
 	switch {
@@ -56,15 +68,32 @@ func firstOfEachKey(rows []storage.Head) []storage.Head {
 	return slices.CompactFunc(slices.Clone(rows), func(a, b storage.Head) bool { return a.Key == b.Key })
 }
 
-// successors selects the due, owned rows that follow the given heads without a gap, up
+// readable returns a test for the rows that a poll may read ahead. Beside its own, an instance takes over the
+// rows of a key whose previous one it has just handled quickly. That is true of one instance at a time, so two
+// do not divide a key's rows between them.
+func readable(owner int64, asked map[string]*request) func(storage.Head) bool {
+	return func(r storage.Head) bool {
+		a := asked[r.Key]
+		return r.Owner == owner || !r.Living && a != nil && a.next && a.succeeded != storage.ID{} && a.took < quickRun
+	}
+}
+
+// reserver is optional on a KeyTaker that shares rows with other instances.
+type reserver interface {
+	// Reserve is told of rows that were taken over ahead of their turn. It makes them unowned again
+	// unless they start soon.
+	Reserve(lease *engine.Lease, recs []*storage.Record)
+}
+
+// successors selects the due, readable rows that follow the given heads without a gap, up
 // to maxBytes. It maps their ids to those of their predecessors.
-func successors(rows []storage.Head, heads []storage.ID, owner int64, maxBytes int) map[storage.ID]storage.ID {
+func successors(rows []storage.Head, heads []storage.ID, readable func(storage.Head) bool, maxBytes int) map[storage.ID]storage.ID {
 	selected, before := make(map[storage.ID]bool, len(heads)), map[storage.ID]storage.ID{}
 	for _, id := range heads {
 		selected[id] = true
 	}
 	for i := 1; i < len(rows); i++ {
-		if prev, r := rows[i-1], rows[i]; r.Key == prev.Key && selected[prev.ID] && r.Owner == owner && r.DueIn <= 0 && r.Bytes <= maxBytes {
+		if prev, r := rows[i-1], rows[i]; r.Key == prev.Key && selected[prev.ID] && readable(r) && r.DueIn <= 0 && r.Bytes <= maxBytes {
 			selected[r.ID], before[r.ID] = true, prev.ID
 			maxBytes -= r.Bytes
 		}
@@ -153,6 +182,9 @@ func (o *Order) admitReadAhead(lease *engine.Lease, l *KeyLane, list []*request)
 		run := keyRun{ids: make([]storage.ID, len(recs)), begun: time.Now()}
 		for i, rec := range recs {
 			run.ids[i] = rec.ID
+			if rec.Takeovers == 1 {
+				rec.Takeovers = 0 // as in beginRun
+			}
 		}
 		s.busy[a.key], admitted = run, append(admitted, recs...)
 		l.Limit -= len(recs)

@@ -19,11 +19,11 @@ type request struct {
 	ends          time.Time
 	// next means that the previous row has just completed, so the head is untried.
 	next      bool
-	slow      bool       // the previous key run took at least readAheadFor
-	succeeded storage.ID // the previous row, if its success is stored
-	alone     int        // see keyRun
-	index     int        // in requests.order
-	lateIndex int        // in requests.latest
+	took      time.Duration // by the previous key run
+	succeeded storage.ID    // the previous row, if its success is stored
+	alone     int           // see keyRun
+	index     int           // in requests.order
+	lateIndex int           // in requests.latest
 }
 
 // requests holds the scheduled polls of a queue, earliest first.
@@ -42,7 +42,7 @@ func (s *requests) putWithin(a request, limit int) bool {
 		if a.ends.After(was.ends) {
 			was.ends, was.wait, was.maxWait = a.ends, a.wait, a.maxWait
 		}
-		was.missing, was.next, was.slow = was.missing || a.missing, was.next || a.next, was.slow || a.slow
+		was.missing, was.next, was.took = was.missing || a.missing, was.next || a.next, max(was.took, a.took)
 		was.succeeded, was.alone = cmp.Or(a.succeeded, was.succeeded), max(a.alone, was.alone)
 		if a.at.Before(was.at) {
 			was.at = a.at

@@ -41,16 +41,16 @@ func (o *Order) depths(l *KeyLane, q storage.HeadQuery, rows []storage.Head) map
 	return depths
 }
 
-// withSuccessors returns the owned heads whose successors are read in the same statement. It omits
+// withSuccessors returns the heads whose successors are read in the same statement. It omits
 // those that will start without a key run.
-func withSuccessors(own []storage.ID, rows []storage.Head, asked map[string]*request, l *KeyLane) []storage.ID {
+func withSuccessors(heads []storage.ID, rows []storage.Head, asked map[string]*request, l *KeyLane) []storage.ID {
 	alone := map[storage.ID]bool{}
 	for _, r := range rows {
 		if a := asked[r.Key]; l.Run > 1 && a != nil && a.alone > 0 {
 			alone[r.ID] = true
 		}
 	}
-	return slices.DeleteFunc(slices.Clone(own), func(id storage.ID) bool { return alone[id] })
+	return slices.DeleteFunc(heads, func(id storage.ID) bool { return alone[id] })
 }
 
 // extend puts behind each head the rows that directly follow it, as far as they are due, can be
@@ -60,18 +60,15 @@ func (o *Order) extend(
 	ctx context.Context, lease *engine.Lease, l *KeyLane, poll *engine.Poll, rows []storage.Head, heads, known []*storage.Record,
 ) ([]*storage.Record, error) {
 	behind, own, orphans := o.followers(lease.Number(), l, rows, heads)
-	byID := make(map[storage.ID]*storage.Record, len(known))
-	for _, rec := range known {
-		byID[rec.ID] = rec
-	}
-	recs, err := read(ctx, lease, slices.DeleteFunc(own, func(id storage.ID) bool { return byID[id] != nil }), orphans)
+	recs, err := read(ctx, lease, own, orphans, known)
 	if err != nil {
 		return heads, err
 	}
+	byID := make(map[storage.ID]*storage.Record, len(recs))
 	for _, rec := range recs {
 		byID[rec.ID] = rec
 	}
-	all := make([]*storage.Record, 0, len(byID))
+	all := make([]*storage.Record, 0, len(heads)+len(byID))
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	s := o.state(queueKey{l.Group, l.Subscriber})

@@ -1,6 +1,9 @@
 package storage
 
-import "time"
+import (
+	"context"
+	"time"
+)
 
 // MaxKeyBytes is the longest Record.Key: the width of the column.
 const MaxKeyBytes = 255
@@ -36,4 +39,12 @@ type Head struct {
 	Living bool          // the owner has neither left nor been declared dead
 	DueIn  time.Duration // 0 or less if it is due
 	Bytes  int           // of headers and body
+}
+
+// HeadLoader is optional on a Member, and saves a round trip for each message with a key. The engine does not
+// look for it behind a wrapper, which may change what Due returns.
+type HeadLoader interface {
+	// LoadHeads is Heads for a query by Keys. It also returns, as Due would, some or all of those rows
+	// that the member owns, with at most maxBytes of headers and bodies together.
+	LoadHeads(ctx context.Context, q HeadQuery, maxBytes int) ([]Head, []*Record, error)
 }

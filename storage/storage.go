@@ -4,7 +4,7 @@
 // An adapter implements [Storage], [Writer], [Tx] and [Member]. Its Storage may also
 // implement [Migrator], [TxLimiter], [TxExpirer], [Locker], [Isolator], [BatchSettler],
 // [Auditor], [Inspector], [InstanceLister], [Operator], [Searcher], [Controller],
-// [Compactor], [SubscriberLister], [ReceivedFinder], [Metadata], [SagaStore], [ScheduleStore], [TimerFinder] and [Advancer]; its Member, [Glancer] and [Sharer]; and its
+// [Compactor], [SubscriberLister], [ReceivedFinder], [Metadata], [SagaStore], [ScheduleStore], [TimerFinder] and [Advancer]; its Member, [Glancer], [HeadLoader] and [Sharer]; and its
 // Writer, [EndNotifier], or [EndProber] and [EndLearner].
 //
 // A row is owned by at most one member, a session that holds a lease and renews it
@@ -200,7 +200,7 @@ type Member interface {
 	//
 	// The member owns the new rows, except that those with an empty Subscriber are
 	// unowned. Within a queue, records with an ordering key get their seq in the order
-	// given.
+	// given. The others should become due in that order.
 	//
 	// A record with a Fault is inserted as permanently failed. If its failure callback is
 	// pending, the member owns it even without a Subscriber. See also ErrUnstorable.

@@ -107,7 +107,7 @@ func (rt *route) pollShared() {
 	rt.group.c.sharing.Poll(rt.group.name, rt.Name)
 }
 
-// reservations are the rows with a key that this instance has stored as its own and
+// reservations are the rows with a key that this instance has stored as its own or taken over, and
 // not yet started, and those marked with attempt.PassOn. They wait in the table. It is safe for concurrent use.
 type reservations struct {
 	mu   sync.Mutex
@@ -117,6 +117,16 @@ type reservations struct {
 type reservation struct {
 	key   string
 	since time.Time
+}
+
+// Reserve is told of rows with a key that a poll has taken over ahead of their turn.
+func (c *Consumer) Reserve(lease *engine.Lease, recs []*storage.Record) {
+	for _, rec := range recs {
+		if rt := c.routeOf(rec); rt != nil && c.shares(lease) {
+			rt.reserved.add(rec)
+			signal(rt.group.holding)
+		}
+	}
 }
 
 func (r *reservations) add(rec *storage.Record) {

@@ -41,36 +41,22 @@ func (m *member) Accept(ctx context.Context, recs ...*storage.Record) ([]*storag
 	return among(recs, inserted), nil
 }
 
-// insertAll sorts by the unique key, so that concurrent inserts do not deadlock.
-// Records with an ordering key keep the order of their queue.
 func (m *member) insertAll(ctx context.Context, tx dialect.Conn, recs []*storage.Record, inserted dialect.IDSet) error {
-	recs = slices.Clone(recs)
-	slices.SortStableFunc(recs, func(a, b *storage.Record) int {
-		return cmp.Or(cmp.Compare(a.Group, b.Group), cmp.Compare(a.Subscriber, b.Subscriber),
-			orderOfKeys(a, b))
-	})
-	return m.s.inBatches(recs, func(part []*storage.Record) error {
-		return m.insert(ctx, tx, part, inserted)
-	})
-}
-
-func orderOfKeys(a, b *storage.Record) int {
-	switch {
-	case a.Key == "" && b.Key == "":
-		return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.MessageID, b.MessageID))
-	case a.Key == "":
-		return -1
-	case b.Key == "":
-		return 1
+	recs, due, err := m.s.sortForInsert(ctx, tx, recs)
+	if err != nil {
+		return err
 	}
-	return 0
+	return m.s.inBatches(recs, func(part []*storage.Record) error {
+		return m.insert(ctx, tx, part, due, inserted)
+	})
 }
 
 // insert bisects a rejected batch to find the bad record.
-func (m *member) insert(ctx context.Context, tx dialect.Conn, recs []*storage.Record, inserted dialect.IDSet) error {
+func (m *member) insert(ctx context.Context, tx dialect.Conn, recs []*storage.Record, due dueTimes, inserted dialect.IDSet) error {
 	rows := make([]dialect.InboxRow, len(recs))
 	for i, r := range recs {
 		rows[i] = m.inboxRow(r)
+		rows[i].DueFrom, rows[i].DueBefore = due.from, due.before[r]
 	}
 	err := m.s.recoverable(ctx, tx, func() error { return m.s.insertRows(ctx, tx, rows, inserted) })
 	switch {
@@ -80,10 +66,10 @@ func (m *member) insert(ctx context.Context, tx dialect.Conn, recs []*storage.Re
 		return err
 	case len(recs) > 1:
 		half := len(recs) / 2
-		if err := m.insert(ctx, tx, recs[:half], inserted); err != nil {
+		if err := m.insert(ctx, tx, recs[:half], due, inserted); err != nil {
 			return err
 		}
-		return m.insert(ctx, tx, recs[half:], inserted)
+		return m.insert(ctx, tx, recs[half:], due, inserted)
 	case recs[0].Fault != "":
 		return fmt.Errorf("%w: message %q: %w", storage.ErrUnstorable, rows[0].ShortID, err)
 	}
@@ -111,7 +97,7 @@ func (m *member) refuse(ctx context.Context, tx dialect.Conn, refused storage.Re
 	if refused.FaultExpires <= 0 {
 		refused.FaultExpires = refusedExpires
 	}
-	if err := m.insert(ctx, tx, []*storage.Record{&refused}, inserted); err != nil {
+	if err := m.insert(ctx, tx, []*storage.Record{&refused}, dueTimes{}, inserted); err != nil {
 		return errors.Join(why, err)
 	}
 	// It must not be handled. Due returns it for its failure callback.

@@ -27,6 +27,32 @@ func (m *member) Heads(ctx context.Context, q storage.HeadQuery) ([]storage.Head
 	if err != nil {
 		return nil, m.failed("read ordering keys of", err)
 	}
+	return plainHeads(q, found), nil
+}
+
+// LoadHeads implements storage.HeadLoader.
+func (m *member) LoadHeads(ctx context.Context, q storage.HeadQuery, maxBytes int) (heads []storage.Head, recs []*storage.Record, err error) {
+	d, ok := m.s.d.(dialect.HeadLoader)
+	if !ok || len(q.Keys) == 0 || len(q.Keys) > dialect.MaxRows {
+		heads, err = m.Heads(ctx, q)
+		return heads, nil, err
+	}
+	q.Keys = unique(q.Keys)
+	load := dialect.HeadLoad{Box: m.box, Version: m.version, Query: q, Owner: m.owner, RowBytes: maxBytes / len(q.Keys) / max(1, q.Depth)}
+	var found []dialect.Head
+	err = m.s.retryTransient(ctx, func() (err error) {
+		found, recs, err = d.LoadHeads(ctx, m.s.reads, load)
+		return err
+	})
+	if err != nil {
+		return nil, nil, m.failed("read ordering keys of", err)
+	}
+	sortByPosition(recs)
+	return plainHeads(q, found), recs, nil
+}
+
+// plainHeads returns the rows in the order that the query requires.
+func plainHeads(q storage.HeadQuery, found []dialect.Head) []storage.Head {
 	if q.Depth > 1 {
 		slices.SortFunc(found, func(a, b dialect.Head) int { return cmp.Or(cmp.Compare(a.Key, b.Key), cmp.Compare(a.Seq, b.Seq)) })
 	}
@@ -34,7 +60,7 @@ func (m *member) Heads(ctx context.Context, q storage.HeadQuery) ([]storage.Head
 	for i, h := range found {
 		heads[i] = h.Head
 	}
-	return heads, nil
+	return heads
 }
 
 func (m *member) duePage(ctx context.Context, q storage.HeadQuery) ([]storage.Head, error) {

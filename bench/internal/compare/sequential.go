@@ -103,11 +103,15 @@ func keyRoundTrips(o options) (rows []scenario) {
 
 func (s *service) roundTripsToHandler(ctx context.Context, rate int, keyed bool) (measure, error) {
 	t, committed, handled := newTally(s.messages), make([]time.Time, s.messages), make([]time.Time, s.messages)
+	options := []subscribe.Option{subscribe.Concurrency(16)}
+	if keyed {
+		options = append(options, subscribe.Ordered())
+	}
 	sub := subscribe.To(topic, gormstore.SQLHandle(func(_ context.Context, _ *sql.Tx, i int) error {
 		handled[i] = time.Now()
 		t.add(1)
 		return nil
-	}), subscribe.Ordered(), subscribe.Concurrency(8))
+	}), options...)
 	db, err := s.tables.DB().DB()
 	if err := errors.Join(err, s.addInstances(ctx, 1, sub)); err != nil {
 		return measure{}, err
@@ -138,7 +142,7 @@ func (s *service) roundTripsToHandler(ctx context.Context, rate int, keyed bool)
 		delays[i] = handled[i].Sub(committed[i])
 	}
 	m := measure{messages: s.messages}
-	m.p50, m.p99 = quantiles(delays)
+	m.p50, m.p99 = quantiles(delays[len(delays)/4:]) // the first ones wait for new connections
 	trip, err := medianPing(ctx, db)
 	m.figures = map[string]float64{"round trips": float64(m.p50) / float64(trip)}
 	return m, err

@@ -266,6 +266,27 @@ type SmallRowPoller interface {
 	DueSmall(version string, owner int64, queue storage.Lane, rowBytes int) Query
 }
 
+// HeadLoader is optional on a Dialect that can read heads and their records in one statement.
+type HeadLoader interface {
+	LoadHeads(ctx context.Context, db Querier, l HeadLoad) ([]Head, []*storage.Record, error)
+}
+
+// HeadLoad is a query by keys that also reads the due rows of Owner with at most RowBytes each.
+type HeadLoad struct {
+	Box      storage.Box
+	Version  string
+	Query    storage.HeadQuery
+	Owner    int64
+	RowBytes int
+}
+
+// ConcurrentWriter is implemented by a Dialect whose inserts can deadlock unless their rows are sorted.
+// It honours InboxRow.DueFrom and DueBefore, which restore the order of arrival.
+type ConcurrentWriter interface {
+	// Clock selects the current time in Unix microseconds.
+	Clock() Query
+}
+
 // ErrLargeRow means that Due must be used instead of DueSmall.
 var ErrLargeRow = errors.New("a row exceeds its share of the poll's bytes")
 

@@ -74,6 +74,8 @@ type InboxRow struct {
 	RowError            string
 	Due                 bool
 	Keep                int64 // until it expires; negative: it does not
+	// The row is due DueBefore microseconds before DueFrom, or before the statement's time if that is 0.
+	DueFrom, DueBefore int64
 }
 
 // OutcomeRow holds the values of an outcome.

@@ -153,24 +153,27 @@ type Head struct {
 	Seq, Due int64
 }
 
-// ReadHeads reads seq, key, id, owner, whether it lives, due time, the wait
-// until then, and the size.
+// ReadHeads reads a result with ScanHead.
 func ReadHeads(ctx context.Context, db Querier, q Query) ([]Head, error) {
 	var found []Head
 	err := q.Each(ctx, db, func(rows *sql.Rows) error {
-		var h Head
-		var key, id []byte
-		var owner sql.NullInt64
-		var wait int64
-		if err := rows.Scan(&h.Seq, &key, &id, &owner, &h.Living, &h.Due, &wait, &h.Bytes); err != nil {
-			return err
-		}
-		copy(h.ID[:], id)
-		h.Key, h.Owner, h.DueIn = string(key), owner.Int64, Micros(wait)
+		h, err := ScanHead(rows)
 		found = append(found, h)
-		return nil
+		return err
 	})
 	return found, err
+}
+
+// ScanHead reads seq, key, id, owner, whether it lives, due time, the wait until then, and the size.
+// Further columns go to more.
+func ScanHead(rows *sql.Rows, more ...any) (h Head, err error) {
+	var key, id []byte
+	var owner sql.NullInt64
+	var wait int64
+	err = rows.Scan(append([]any{&h.Seq, &key, &id, &owner, &h.Living, &h.Due, &wait, &h.Bytes}, more...)...)
+	copy(h.ID[:], id)
+	h.Key, h.Owner, h.DueIn = string(key), owner.Int64, Micros(wait)
+	return h, err
 }
 
 // LoadChunks completes the records read so far.

@@ -109,3 +109,5 @@ func (d *mysql) inTransaction(value string) string {
 	}
 	return "IF(@@in_transaction, " + value + ", ~0 + 1)"
 }
+
+func (d *mysql) Clock() dialect.Query { return dialect.SQL("SELECT " + mysqlNow) }

@@ -138,7 +138,7 @@ func (d *mysql) inboxInsert(rows []dialect.InboxRow) dialect.Query {
 	var sb strings.Builder
 	sb.WriteString("INSERT INTO " + d.Tables().Received + " (added_at, updated_at, id, version, group_name, subscriber, name, message_id," +
 		" owner, headers, body, size, status, last_error, due_at, expires_at, ordering_key" + tenant + ") VALUES ")
-	args := make([]any, 0, 13*len(rows))
+	args := make([]any, 0, 14*len(rows))
 	for i, r := range rows {
 		if i > 0 {
 			sb.WriteString(",")
@@ -147,8 +147,10 @@ func (d *mysql) inboxInsert(rows []dialect.InboxRow) dialect.Query {
 			[]byte(r.ShortID), dialect.NullableOwner(r.RowOwner), dialect.NotNull(r.Headers), dialect.NotNull(r.Body), len(r.Headers)+len(r.Body),
 			int64(r.RowStatus), []byte(r.RowError))
 		due, expires := "NULL", "NULL"
-		if r.Due {
-			due = "added_at"
+		if r.Due && r.DueFrom != 0 {
+			due, args = "?", append(args, r.DueFrom-r.DueBefore)
+		} else if r.Due {
+			due, args = "added_at - ?", append(args, r.DueBefore)
 		}
 		if r.Keep >= 0 {
 			expires = "added_at + ?"

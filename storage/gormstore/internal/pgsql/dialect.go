@@ -112,6 +112,8 @@ func (d *postgres) LimitIdleTime(limit time.Duration) dialect.Query {
 	return d.cached(pgidle.Limit(a.add(pgidle.Value(limit), "text")), a)
 }
 
+func (d *postgres) Clock() dialect.Query { return d.cached(`SELECT `+pgMicros(pgNow), pgArgs{}) }
+
 func (d *postgres) WriteLock() dialect.Query { return dialect.Query{} }
 
 // BeginGuard is empty, because an aborted transaction rejects all statements.

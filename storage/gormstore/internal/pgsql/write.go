@@ -105,6 +105,11 @@ func (d *postgres) InsertInbox(ctx context.Context, tx dialect.Conn, rows []dial
 	if slices.ContainsFunc(rows, func(r row) bool { return r.Key != "" }) {
 		key = `nullif(` + c.bytes("okey", func(r row) []byte { return []byte(r.Key) }) + `, ''::bytea)`
 	}
+	due := pgNow
+	if from := rows[0].DueFrom; from != 0 {
+		due = `'epoch'::timestamptz + ` + pgSpan(c.add(from, "bigint"))
+	}
+	due += ` - ` + pgSpan(c.number("early", func(r row) int64 { return r.DueBefore }))
 	values := []string{
 		c.ids(func(r row) storage.ID { return r.ID }),
 		c.text("ver", func(r row) string { return r.RowVersion }),
@@ -117,7 +122,7 @@ func (d *postgres) InsertInbox(ctx context.Context, tx dialect.Conn, rows []dial
 		c.bytes("body", func(r row) []byte { return r.Body }),
 		c.number("status", func(r row) int64 { return int64(r.RowStatus) }),
 		c.text("fault", func(r row) string { return r.RowError }),
-		`CASE WHEN ` + c.boolean("due", func(r row) bool { return r.Due }) + ` THEN ` + pgClock + ` END`,
+		`CASE WHEN ` + c.boolean("due", func(r row) bool { return r.Due }) + ` THEN ` + due + ` END`,
 		`CASE WHEN ` + keep + ` >= 0 THEN ` + pgClock + ` + ` + pgSpan(keep) + ` END`,
 		pgClock, pgClock, key,
 	}
