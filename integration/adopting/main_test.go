@@ -17,7 +17,9 @@ import (
 	"github.com/capbus/gocap/internal/testwait"
 )
 
-func TestMain(m *testing.M) { harness.Main(m, map[string]func(){"service": runService}) }
+func TestMain(m *testing.M) {
+	harness.Main(m, map[string]func(){"service": runService, "catalog": runCatalog})
+}
 
 func unique() string { return "adopt" + cap.NewID()[24:] }
 

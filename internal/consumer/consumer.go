@@ -221,6 +221,7 @@ func (c *Consumer) Run(take, receive, work, last context.Context) {
 			loops.Go(func() {
 				if g.source.Ordered {
 					reassigned.Wait() // rows of a renamed subscription go before new messages
+					g.awaitFormerRows(receive)
 				}
 				g.receive(receive, work)
 			})

@@ -46,8 +46,10 @@ type group struct {
 
 	peers atomic.Pointer[[]Peer] // those with a subscription that this instance lacks
 
-	partitioned bool // as in the transport's traits
-	orderAdvice orderAdvice
+	partitioned       bool // as in the transport's traits
+	orderAdvice       orderAdvice
+	formerNamesUnused atomic.Bool // no other instance would move the rows of former names back
+	noFormerRows      atomic.Bool // see findFormerRows
 
 	storing, isolating, acking, retrying *engine.Stage
 

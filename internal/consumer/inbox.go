@@ -66,6 +66,9 @@ func (g *group) store(ctx, work context.Context, batch []transport.Delivery, rec
 		return
 	}
 	recs, err := g.withoutVersionDuplicates(ctx, recs)
+	if err == nil {
+		recs, err = g.withoutFormerDuplicates(ctx, recs)
+	}
 	if err != nil {
 		g.releaseUnstored(batch)
 		return

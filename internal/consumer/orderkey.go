@@ -13,6 +13,7 @@ import (
 const (
 	// sequencePrefix is followed by the partition, if the transport has partitions.
 	sequencePrefix = "gocap-sequence:"
+	afterSequences = "gocap-sequence;" // sorts directly after all keys with that prefix
 	// unknownSequence is for a stored message that moves to the subscription, and whose partition is unknown.
 	unknownSequence = "gocap-sequence"
 )

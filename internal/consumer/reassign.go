@@ -86,8 +86,7 @@ func (r *reassigner) round(ctx context.Context) time.Duration {
 		return interval
 	}
 	if r.after == 0 {
-		r.next, r.blocked = reassignIdle*interval, map[orderedKey]bool{}
-		r.duplicates, r.knownDuplicates = map[storage.ID]bool{}, r.duplicates
+		r.beginScan()
 	}
 	for range reassignPages {
 		err := r.page(ctx, lease)
@@ -104,6 +103,27 @@ func (r *reassigner) round(ctx context.Context) time.Duration {
 		}
 	}
 	return r.next
+}
+
+func (r *reassigner) beginScan() {
+	r.next, r.blocked = reassignIdle*r.c.cfg.AdoptInterval, map[orderedKey]bool{}
+	r.duplicates, r.knownDuplicates = map[storage.ID]bool{}, r.duplicates
+}
+
+// intoOrders stands for all rows that move to a group's shared orders. They move one after another.
+func intoOrders(g *group) orderedKey { return orderedKey{queueKey{group: g.name}, "all"} }
+
+// moveToOrders makes a whole scan, and reports whether no row is left that can move to a shared order of the group.
+func (r *reassigner) moveToOrders(ctx context.Context, lease *engine.Lease, g *group) (complete bool, _ error) {
+	r.beginScan()
+	for {
+		if err := r.page(ctx, lease); err != nil || r.blocked[intoOrders(g)] {
+			return false, err
+		}
+		if r.after == 0 {
+			return true, nil
+		}
+	}
 }
 
 func (r *reassigner) page(ctx context.Context, lease *engine.Lease) error {
@@ -161,13 +181,17 @@ func (r *reassigner) list(ctx context.Context, f storage.Filter, p storage.Page)
 func (r *reassigner) consider(ctx context.Context, lease *engine.Lease, g *group, row *storage.Row) error {
 	targets := g.matching(row.Topic)
 	key := orderedKey{queueKey{row.Group, row.Subscriber}, row.Key}
+	if slices.ContainsFunc(targets, (*route).SharesOrder) {
+		key = intoOrders(g)
+		r.blocked[key] = r.blocked[key] || g.isFormerName(row.Subscriber) && !g.formerNamesUnused.Load()
+	}
 	switch {
 	case len(targets) == 0:
 		return nil
 	case r.knownDuplicates[row.ID]:
 		r.duplicates[row.ID] = true
 		return nil
-	case row.Key == "" && row.DueIn > 0:
+	case key.key == "" && row.DueIn > 0:
 		r.next = min(r.next, max(row.DueIn, unservedWait))
 		return nil
 	case row.OwnerLiving && row.Owner != lease.Number() || r.blocked[key] || g.isPaused() || g.full():

@@ -20,7 +20,7 @@ func (w *world) checkAttempts(s *subscription) {
 			if permanent && o.Attempt == 0 {
 				w.violate(wronglyFailed, "%v: a message of a saga has failed at %v: %s", s, o.at, o.Error)
 			}
-		case o.Kind == storage.Fail && s.holds && d.msg.key != "":
+		case o.Kind == storage.Fail && s.holds && s.keyOf(d.msg) != "":
 			w.violateFor(d, inversion, "it has failed at %v without holding its key: %s", o.at, o.Error)
 		case o.Attempt > 0:
 			w.checkCountedAttempt(d, o, permanent)

@@ -14,7 +14,7 @@ func (w *world) checkLimits(s *subscription) {
 			w.violate(limitExceeded, "%v: %d calls start from %v to %v", s, s.rate+1, calls[i-s.rate].start, c.start)
 		}
 		running = append(slices.DeleteFunc(running, func(other *call) bool { return other.end <= c.start }), c)
-		if s.globalConcurrency > 0 && len(running) > s.globalConcurrency {
+		if s.globalConcurrency > 0 && len(running) > s.globalConcurrency || s.sequential && len(running) > 1 && w.keptItsPlace(running) {
 			w.violate(limitExceeded, "%v: %d calls run at %v", s, len(running), c.start)
 		}
 		if local := filter(running, func(other *call) bool { return other.process == c.process }); len(local) > w.workersOf(s) {

@@ -23,7 +23,8 @@ func (e *handlerError) Error() string { return "message " + e.msg.String() + " h
 type handler struct {
 	*process
 
-	sub *subscription
+	sub         *subscription
+	topicSuffix string
 }
 
 func (h *handler) subscription(sc *scenario, mw ...subscribe.Middleware) subscribe.Subscription {
@@ -33,15 +34,15 @@ func (h *handler) subscription(sc *scenario, mw ...subscribe.Middleware) subscri
 	}
 	switch h.sub.kind {
 	case batchHandler:
-		return subscribe.ToBatch(h.sub.topic, wrapped(h.sub, h.handleBatch), opts...)
+		return subscribe.ToBatch(h.sub.topic+h.topicSuffix, wrapped(h.sub, h.handleBatch), opts...)
 	case replyHandler:
-		return subscribe.Reply(h.sub.topic, h.reply, opts...)
+		return subscribe.Reply(h.sub.topic+h.topicSuffix, h.reply, opts...)
 	case sagaAction, sagaCompensation:
 		return saga.Participant(h.sub.topic, h.handleOne, opts...)
 	case sagaCoordinator:
 		return sc.sagaDefinition().Coordinator(opts...)
 	default:
-		return subscribe.To(h.sub.topic, wrapped(h.sub, h.handleOne), opts...)
+		return subscribe.To(h.sub.topic+h.topicSuffix, wrapped(h.sub, h.handleOne), opts...)
 	}
 }
 
@@ -79,7 +80,7 @@ func (h *handler) handle(ctx context.Context, bodies []body, infos []cap.Info) e
 	}
 	failed, blocked := subscribe.BatchErrors{}, map[string]bool{}
 	for i, e := range c.entries {
-		if h.sub.ordered && blocked[e.msg.key] {
+		if h.sub.ordered && blocked[h.sub.keyOf(e.msg)] {
 			continue // docs/batches.md requires this.
 		}
 		err := h.behave(ctx, e)
@@ -90,7 +91,7 @@ func (h *handler) handle(ctx context.Context, bodies []body, infos []cap.Info) e
 		if !h.sub.namesFailures {
 			return err
 		}
-		failed[i], blocked[e.msg.key] = err, e.msg.key != ""
+		failed[i], blocked[h.sub.keyOf(e.msg)] = err, h.sub.keyOf(e.msg) != ""
 	}
 	h.locked(func() { c.completed, c.namedFailures = true, len(failed) > 0 })
 	if h.sub.namesFailures {

@@ -46,6 +46,7 @@ const (
 type message struct {
 	number             int
 	topic, tenant, key string
+	topicSuffix        string // see drawSharedOrders
 	behavior           behavior
 	failures           int
 	delay              time.Duration

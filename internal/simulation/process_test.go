@@ -124,8 +124,11 @@ func (p *process) options() cap.Options {
 		setTenantHeader(&opts)
 	}
 	for _, s := range p.subscriptions {
-		if s != p.releases[p.instance].without {
-			h := &handler{process: p, sub: s}
+		if s == p.releases[p.instance].without {
+			continue
+		}
+		for _, suffix := range s.topicSuffixes() {
+			h := &handler{process: p, sub: s, topicSuffix: suffix}
 			sub := h.subscription(p.scenario, p.buildMiddleware(s.middleware)...)
 			if s == p.releases[p.instance].moved {
 				ownWorkers()(&sub)

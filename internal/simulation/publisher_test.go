@@ -97,7 +97,7 @@ func (p *process) publishMessage(ctx context.Context, tx cap.Tx, m *message) err
 		opts = append(opts, cap.WithDelay(m.delay))
 	}
 	if m.behavior == undecodable {
-		return p.bus.Publish(ctx, tx, m.topic, []string{secret}, opts...)
+		return p.bus.Publish(ctx, tx, m.topic+m.topicSuffix, []string{secret}, opts...)
 	}
-	return p.bus.Publish(ctx, tx, m.topic, payload, opts...)
+	return p.bus.Publish(ctx, tx, m.topic+m.topicSuffix, payload, opts...)
 }

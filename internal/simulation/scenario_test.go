@@ -92,6 +92,7 @@ type subscription struct {
 	breaker                        bool
 	partnerOutage                  period
 	attempts                       int
+	sharesOrder, sequential        bool
 	ordered, holds, brokerRetry    bool
 }
 
@@ -154,6 +155,7 @@ func drawScenario(seed uint64) *scenario {
 		sc.drawFanout(d)
 	}
 	sc.derivedIDs = d.percent(50)
+	sc.drawSharedOrders(d)
 	return sc
 }
 

@@ -1,0 +1,147 @@
+package consumer
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"strings"
+
+	"github.com/capbus/gocap/internal/backoff"
+	"github.com/capbus/gocap/internal/engine"
+	"github.com/capbus/gocap/storage"
+)
+
+// The handlers of a shared order may have been deployed as separate subscriptions, whose rows have the handlers'
+// own names. Those rows go before new messages, and still show which messages are duplicates.
+
+// isFormerName reports whether a name is that of a handler in one of the group's shared orders.
+func (g *group) isFormerName(name string) bool {
+	return slices.ContainsFunc(g.routes, func(rt *route) bool {
+		return slices.ContainsFunc(rt.Members, func(m Route) bool { return m.Name == name })
+	})
+}
+
+// awaitFormerRows returns when no new message can overtake an earlier deployment's, or when ctx ends.
+func (g *group) awaitFormerRows(ctx context.Context) {
+	if !slices.ContainsFunc(g.routes, (*route).SharesOrder) {
+		return
+	}
+	reported, done := "", func() {}
+	defer func() { done() }()
+	for {
+		reason, err := g.formerRowsPending(ctx)
+		if ctx.Err() != nil || reason == "" && err == nil {
+			return
+		}
+		if err != nil {
+			reason = "the inbox cannot be checked for messages that go first"
+			g.c.cfg.Log.Warn(ctx, "checking for messages of changed subscriptions failed; retrying", g.name, slog.Any("err", err))
+		}
+		if reason != reported {
+			done()
+			reported, done = reason, g.beginWait(reason)
+		}
+		backoff.Sleep(ctx, unservedWait)
+	}
+}
+
+// formerRowsPending moves what it can, and returns why the group cannot receive yet, or "".
+func (g *group) formerRowsPending(ctx context.Context) (reason string, _ error) {
+	lease, err := g.c.cfg.Renewer.Wait(ctx)
+	if err != nil {
+		return "", err
+	}
+	if name, err := g.servedFormerName(ctx); err != nil || name != "" {
+		return fmt.Sprintf("a running instance has subscription %s outside its order; finish the rollout", name), err
+	}
+	g.formerNamesUnused.Store(true)
+	found, err := g.findFormerRows(ctx)
+	if err != nil {
+		return "", err
+	}
+	g.noFormerRows.Store(!found)
+	if found && g.c.store.operator != nil {
+		mover := &reassigner{c: g.c, renewer: g.c.cfg.Renewer, store: g.c.store.operator}
+		if complete, err := mover.moveToOrders(ctx, lease, g); !complete {
+			return "the messages of separate subscriptions have yet to move to their order", err
+		}
+	}
+	for _, rt := range g.routes {
+		if other, err := rt.hasOtherKeys(ctx, lease); err != nil || other {
+			return fmt.Sprintf("messages from before the order %s was set up must finish first; retry or give up those that fail", rt.Name), err
+		}
+	}
+	return "", nil
+}
+
+// servedFormerName returns a former name that a running instance still uses, or "".
+func (g *group) servedFormerName(ctx context.Context) (string, error) {
+	if g.c.cfg.Served == nil {
+		return "", nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, statementTimeout)
+	defer cancel()
+	served, err := g.c.cfg.Served(ctx, g.c.cfg.Version)
+	if i := slices.IndexFunc(served, func(l storage.Lane) bool { return l.Group == g.name && g.isFormerName(l.Subscriber) }); i >= 0 {
+		return served[i].Subscriber, nil
+	}
+	if errors.Is(err, storage.ErrNoMetadata) {
+		return "", nil
+	}
+	return "", err
+}
+
+// findFormerRows reports whether the inbox may have rows with a former name, in any state.
+func (g *group) findFormerRows(ctx context.Context) (bool, error) {
+	if g.c.store.subscribers == nil {
+		return true, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, statementTimeout)
+	defer cancel()
+	names, err := g.c.store.subscribers.Subscribers(ctx, g.c.cfg.Version, g.name)
+	return slices.ContainsFunc(names, g.isFormerName), err
+}
+
+// hasOtherKeys reports whether a shared order has unfinished rows with a kind of key that new messages do
+// not get, and so would not wait for. Derived keys are adjacent in the index.
+func (rt *route) hasOtherKeys(ctx context.Context, lease *engine.Lease) (bool, error) {
+	if !rt.SharesOrder() {
+		return false, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, statementTimeout)
+	defer cancel()
+	for _, after := range []string{"", unknownSequence, afterSequences} {
+		heads, err := lease.Heads(ctx, storage.HeadQuery{Group: rt.Group, Subscriber: rt.Name, After: after, Limit: 1})
+		if err != nil || len(heads) == 0 {
+			return false, err
+		}
+		if strings.HasPrefix(heads[0].Key, sequencePrefix) != rt.Sequential {
+			return true, nil
+		}
+	}
+	return false, nil
+}
+
+// withoutFormerDuplicates leaves out the records whose handler has had their message under its former name.
+// It retries until ctx ends.
+func (g *group) withoutFormerDuplicates(ctx context.Context, recs []*storage.Record) ([]*storage.Record, error) {
+	versions := g.c.relatedVersions()
+	if !g.noFormerRows.Load() {
+		versions = append(versions, g.c.cfg.Version)
+	}
+	if !g.source.Ordered || len(versions) == 0 {
+		return recs, nil
+	}
+	var renamed []*storage.Record
+	for _, rec := range recs {
+		if rt := g.c.routeOf(rec); rt != nil && rt.SharesOrder() && rt.Matches(rec.Topic) {
+			former := *rec
+			former.Version, former.Subscriber = "", rt.HandlerOf(rec.Topic).Name // without a version, its own is searched too
+			renamed = append(renamed, &former)
+		}
+	}
+	duplicates, err := g.identity.InVersions(ctx, versions, renamed)
+	return slices.DeleteFunc(recs, func(rec *storage.Record) bool { return duplicates[rec.ID] }), err
+}
