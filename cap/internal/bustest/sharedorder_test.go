@@ -26,8 +26,8 @@ func (s *service) deliver(key string, texts ...string) {
 		if key != "" {
 			m.Headers[transport.HeaderKey] = key
 		}
-		err := transport.ErrUnavailable // as the queue is without a receiver
-		for attempt := 0; attempt < 20 && errors.Is(err, transport.ErrUnavailable); attempt++ {
+		err := transport.ErrUnavailable // the queue refuses messages while it has no receiver
+		for attempt := 0; attempt < 20 && err != nil; attempt++ {
 			time.Sleep(time.Duration(attempt) * time.Second)
 			err = s.queue.Send(s.Context(), []*cap.Message{m})[0]
 		}
