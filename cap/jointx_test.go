@@ -112,3 +112,16 @@ func TestNestedInTxWarnsUnlessTheContextSaysNoTx(t *testing.T) {
 		})
 	}
 }
+
+// A caller that ignores such an error would otherwise take the rollback for a success.
+func TestARollbackDoesNotMatchTheIgnoredErrorThatCausedIt(t *testing.T) {
+	t.Parallel()
+	r := newRig(t, cap.Options{})
+	err := r.JoinTx(t.Context(), func(ctx context.Context, _ cap.Tx) error {
+		_ = useCase(ctx, r.Bus, "known", cap.ErrDuplicate)
+		return useCase(ctx, r.Bus, "new", nil)
+	})
+	if err == nil || errors.Is(err, cap.ErrDuplicate) {
+		t.Errorf("got %v", err)
+	}
+}

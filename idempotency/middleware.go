@@ -80,6 +80,9 @@ func onceOutsideTx(ctx context.Context, t Tracker, key string, fn func(context.C
 		if err := fn(ctx); err != nil {
 			return err
 		}
+		if veto := handlercall.InboxVeto(ctx); veto != nil && veto.Err() != nil { // the attempt will fail
+			return veto.Err()
+		}
 		return handlercall.From(ctx).KeyOutsideTx()
 	})
 }

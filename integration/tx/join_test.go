@@ -13,11 +13,15 @@ import (
 	"gorm.io/gorm"
 
 	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/idempotency"
+	"github.com/capbus/gocap/idempotency/memtracker"
 	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore"
+	"github.com/capbus/gocap/storage/memstore"
 	"github.com/capbus/gocap/storage/pgxstore"
+	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport/memqueue"
 )
 
@@ -42,6 +46,9 @@ func eachAnyStore(t *testing.T, test func(t *testing.T, s anyStore)) {
 		case *gormstore.Store:
 			s.outers["gorm"] = func(ctx context.Context, f func(context.Context) error) error {
 				return store.DB().Transaction(func(tx *gorm.DB) error { return f(cap.ContextWithTx(ctx, tx)) })
+			}
+			s.outers["prepared"] = func(ctx context.Context, f func(context.Context) error) error {
+				return store.DB().Session(&gorm.Session{PrepareStmt: true}).Transaction(func(tx *gorm.DB) error { return f(cap.ContextWithTx(ctx, tx)) })
 			}
 			s.outers["sql"] = func(ctx context.Context, f func(context.Context) error) error {
 				db, err := store.DB().DB()
@@ -108,6 +115,17 @@ func TestJoinTxSharesTheOutcomeOfTheOuterTransaction(t *testing.T) {
 				return errors.New(row.LastError)
 			}
 			return nil
+		}
+		for _, name := range []string{"JoinTx", "handler"} {
+			s.outers[name+"WithTx"] = func(ctx context.Context, f func(context.Context) error) error {
+				return s.outers[name](ctx, func(ctx context.Context) error {
+					tx, err := cap.TxFromContext(ctx)
+					if err != nil {
+						return err
+					}
+					return f(cap.ContextWithTx(ctx, tx))
+				})
+			}
 		}
 		for name, outer := range s.outers {
 			for i, c := range []struct {
@@ -180,4 +198,18 @@ func TestAnExpiredMessageKeepsOnlyItsID(t *testing.T) {
 			t.Errorf("the row is %+v", row.Record)
 		}
 	})
+}
+
+func TestATrackerKeepsNoKeyAfterAnIgnoredErrorOfJoinTx(t *testing.T) {
+	t.Parallel()
+	seen := new(harness.Journal)
+	bus := harness.StartBus(t, memstore.New(memstore.Config{}), memqueue.New(memqueue.Config{}),
+		harness.WithSubscriptions(harness.Subscribe("out", seen.Handle), harness.Subscribe("t", func(ctx context.Context, body string) error {
+			if info, _ := cap.InfoFromContext(ctx); info.Attempt == 1 {
+				_ = cap.BusFromContext(ctx).JoinTx(ctx, func(context.Context, cap.Tx) error { return errors.New("failure") })
+			}
+			return cap.Publish(ctx, nil, "out", body)
+		}, subscribe.With(idempotency.Middleware(memtracker.New(memtracker.Config{}), idempotency.MessageID)))))
+	harness.Must(t, bus.Publish(t.Context(), cap.NoTx, "t", "order"))
+	seen.WaitFor(t, []string{"order"})
 }

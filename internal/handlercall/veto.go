@@ -13,10 +13,11 @@ type Veto struct{ cause atomic.Pointer[error] }
 // Set keeps the first cause.
 func (v *Veto) Set(cause error) { v.cause.CompareAndSwap(nil, &cause) }
 
-// Err returns nil if the transaction may commit.
+// Err returns nil if the transaction may commit. The error does not wrap its cause, because a caller that
+// ignores that one too would take the rollback for a success.
 func (v *Veto) Err() error {
 	if cause := v.cause.Load(); cause != nil {
-		return fmt.Errorf("rolled back, because an error of JoinTx was ignored: %w", *cause)
+		return fmt.Errorf("rolled back, because an error of JoinTx was ignored: %v", *cause) //nolint:errorlint // see above
 	}
 	return nil
 }
