@@ -10,6 +10,7 @@ import (
 
 	"github.com/capbus/gocap/internal/consumer/identity"
 	"github.com/capbus/gocap/internal/ids"
+	"github.com/capbus/gocap/internal/wire"
 	"github.com/capbus/gocap/storage"
 )
 
@@ -37,7 +38,7 @@ func (o *publishOptions) deriveID(topic string) {
 		o.fail("WithDerivedID needs the context of a handler, and in a batch handler also WithCause")
 	default:
 		digest := ""
-		if identity.IsForeign(m.Headers) { // its producer may reuse ids
+		if identity.IsForeign(m.Headers) || wire.ArrivedOn(m.Headers) == m.Topic { // its producer may reuse or copy ids
 			digest = fmt.Sprintf("%x", sha256.Sum256(m.Body))
 		}
 		o.id, o.given = ids.Derived("handled", o.handled.Group, o.handled.Subscriber, m.Topic, m.ID, digest, topic, o.derivedName), true
