@@ -185,3 +185,31 @@ func TestAnExpiredRequestGetsNoReplyEvenAfterAnOperatorsRetryOrReplay(t *testing
 		}
 	})
 }
+
+func TestALaterMessageOfASharedTxThatExpiresInItsMiddlewareIsSkipped(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		j := newJournal()
+		slow := subscribe.With(func(next subscribe.Handler) subscribe.Handler {
+			return subscribe.HandlerFunc(func(ctx context.Context, m *cap.Message) error {
+				if string(m.Body) == `"late"` {
+					pause(20 * time.Second)
+				}
+				return next.Handle(ctx, m)
+			})
+		})
+		r := running(t, cap.Options{Concurrency: 1}, subscribe.To("t", j.handler, subscribe.Ordered(), subscribe.SharedTx(4), slow))
+		out := func(body string, lifetime time.Duration) cap.Outgoing {
+			return cap.Outgoing{Topic: "t", Msg: body, Opts: []cap.PublishOption{cap.WithKey("k"), cap.WithLifetime(lifetime)}}
+		}
+		mustDo(t, r.Pause(r.Options().DefaultGroupName))
+		mustDo(t, r.PublishMany(t.Context(), cap.NoTx, out("first", time.Hour), out("second", time.Hour), out("late", 10*time.Second), out("next", time.Hour)))
+		elapse(time.Second)
+		mustDo(t, r.Resume(r.Options().DefaultGroupName))
+		elapse(time.Minute)
+		j.is(t, "first", "second", "next")
+		if states := r.inboxStates("t", "t"); states[expiredState] != 1 {
+			t.Errorf("the rows are %v", states)
+		}
+	})
+}

@@ -40,8 +40,14 @@ func (s *scope) Enter(ctx context.Context, role handlercall.Role) context.Contex
 }
 
 func (s *scope) StartHandler(ctx context.Context) error {
-	err := s.member.attempt.startHandler(ctx, s.member.handler())
-	s.member.called.Store(err == nil)
+	m, a := s.member, s.member.attempt
+	if a.called.Load() && !m.called.Load() && a.rt.HasExpired(m.task.Row) { // the earlier messages of a shared transaction can still commit
+		if err := m.alone(); err != nil {
+			return err
+		}
+	}
+	err := a.startHandler(ctx, m.handler())
+	m.called.Store(err == nil)
 	return err
 }
 
