@@ -124,9 +124,16 @@ func (c *cache) entry(name keyName) *cacheEntry {
 func (c *cache) startFetch(name keyName, e *cacheEntry) {
 	ctx, cancel := context.WithTimeout(context.Background(), fetchTimeout) //nolint:forbidigo // callers share it, and theirs may carry a transaction
 	began, result := time.Now(), make(chan fetched, 1)
+	last := e.last
 	go func() {
 		defer cancel()
-		result <- c.fetch(ctx, name)
+		f := c.fetch(ctx, name)
+		if f.err == nil && f.id != last.id && began.Before(last.expires) { // the old key stays current until the new one is at hand
+			if key := c.get(ctx, keyName{name.tenant, f.id}); errors.Is(key.err, ErrUnavailable) {
+				f.err = key.err
+			}
+		}
+		result <- f
 	}()
 	context.AfterFunc(ctx, func() {
 		f := fetched{err: ctx.Err()}

@@ -1,6 +1,7 @@
 package encryption
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"strconv"
@@ -111,4 +112,40 @@ func TestCacheIsBounded(t *testing.T) {
 	if n := len(c.shared.cache().entries); n != maxCached {
 		t.Errorf("%d entries, want %d", n, maxCached)
 	}
+}
+
+// rotatingKeys has a new current key after the first minute, and fails the first fetch of it.
+type rotatingKeys struct{ failed *atomic.Bool }
+
+func (rotatingKeys) CurrentKeyID(context.Context, string) (string, error) {
+	if time.Now().UTC().Minute() == 0 {
+		return "first", nil
+	}
+	return "rotated", nil
+}
+
+func (k rotatingKeys) Key(_ context.Context, _, id string) ([]byte, error) {
+	if id == "rotated" && !k.failed.Swap(true) {
+		return nil, errors.New("down")
+	}
+	return unhex(vectorKey), nil
+}
+
+func TestRotationOutlastsAFailedFetchOfTheNewKey(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var failed atomic.Bool
+		c := New(Config{Keys: rotatingKeys{&failed}})
+		var sealed []byte
+		for range 300 {
+			var err error
+			if sealed, err = c.Seal(t.Context(), &transport.Message{ID: vectorID}, ""); err != nil {
+				t.Fatal(err)
+			}
+			time.Sleep(time.Second)
+		}
+		if !bytes.Contains(sealed, []byte("rotated")) || !failed.Load() || c.Outage() != nil {
+			t.Errorf("the last envelope is %q, and the outage %v", sealed, c.Outage())
+		}
+	})
 }
