@@ -59,3 +59,16 @@ func TestOldVersionDropsWhatItsSuccessorHasReceived(t *testing.T) {
 		})
 	}
 }
+
+func TestANewVersionWithForeignTopicsKnowsTheCopiedIDsOfTheOldOne(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		j, opts := newJournal(), successor()
+		old := running(t, cap.Options{}, subscribe.To("t", j.handler))
+		old.sendCopies(t, "t", "a")
+		mustDo(t, old.Stop(t.Context()))
+		old.queue, opts.ForeignTopics = newQueue(), []string{"t"}
+		old.again(t, opts, subscribe.To("t", j.handler)).start(t).sendCopies(t, "t", "a", "b")
+		j.is(t, "a", "b")
+	})
+}

@@ -64,23 +64,29 @@ func (r *Resolver) Reidentify(ctx context.Context, unmatched *storage.Record, co
 	return r.ApplyAliases(ctx, r.Aliases(m, copies))
 }
 
-// ApplyAliases gives each record that is stored under its alias that id, so that the insert drops
-// it. It retries until ctx ends.
-func (r *Resolver) ApplyAliases(ctx context.Context, list []Alias) error {
+// ApplyAliases gives each record that is stored under its alias that id, so that it is dropped as a
+// duplicate. It looks in the record's version and in the others. It retries until ctx ends.
+func (r *Resolver) ApplyAliases(ctx context.Context, list []Alias, others ...string) error {
 	for _, a := range list {
-		other := *a.rec
-		other.MessageID = a.id
-		known, err := r.awaitStoredAs(ctx, &other)
-		if err != nil {
-			return err
+		for _, version := range append([]string{a.rec.Version}, others...) {
+			if err := r.applyAlias(ctx, a, version); err != nil {
+				return err
+			}
 		}
-		if known == nil || !bytes.Equal(known.Body, a.rec.Body) {
-			continue
-		}
-		// Release 0.2.0 has not stored AMQP's content type, by which a compressed event is recognized.
-		if event := r.eventID(Message(known)); event == a.event || event == "" && wire.IsGzip(known.Body) {
-			a.rec.MessageID = a.id
-		}
+	}
+	return nil
+}
+
+func (r *Resolver) applyAlias(ctx context.Context, a Alias, version string) error {
+	other := *a.rec
+	other.MessageID, other.Version = a.id, version
+	known, err := r.awaitStoredAs(ctx, &other)
+	if known == nil || !bytes.Equal(known.Body, a.rec.Body) {
+		return err
+	}
+	// Release 0.2.0 has not stored AMQP's content type, by which a compressed event is recognized.
+	if event := r.eventID(Message(known)); event == a.event || event == "" && wire.IsGzip(known.Body) {
+		a.rec.MessageID = a.id
 	}
 	return nil
 }
