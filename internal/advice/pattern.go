@@ -11,7 +11,7 @@ import (
 // Options.TopicNamePrefix that they must leave out. An entry is accepted if its likely spelling is listed too.
 func (n *Notes) Patterns(setting, prefix string, patterns ...string) {
 	for _, pattern := range patterns {
-		likely := likelyPatterns(pattern, prefix)
+		likely := LikelyPatterns(pattern, prefix)
 		if slices.ContainsFunc(likely, func(p string) bool { return !slices.Contains(patterns, p) }) {
 			n.Warn("a topic pattern probably misses the topics that were meant; give one pattern per entry, "+
 				"without white space or TopicNamePrefix, and with * or # as a whole word",
@@ -20,7 +20,8 @@ func (n *Notes) Patterns(setting, prefix string, patterns ...string) {
 	}
 }
 
-func likelyPatterns(pattern, prefix string) (likely []string) {
+// LikelyPatterns returns the patterns that an entry probably stands for. That is the entry itself if it looks right.
+func LikelyPatterns(pattern, prefix string) (likely []string) {
 	for part := range strings.SplitSeq(pattern, ",") {
 		part = strings.TrimSpace(part)
 		if prefix != "" {

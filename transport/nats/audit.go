@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"slices"
+	"strings"
 
 	"github.com/nats-io/nats.go/jetstream"
 
@@ -54,6 +55,10 @@ func (t *Transport) inspect(ctx context.Context) (risks []string, _ error) {
 		"is nearly full; messages of stopped groups, and of subjects that no group reads, stay until an operator purges them")
 	risk(t.cfg.AllowAtomic && !safeForBatches(&cfg),
 		"gets key runs one message at a time despite Config.AllowAtomic; it needs server 2.15, allow_atomic and no republish")
+	for _, subject := range cfg.Subjects {
+		risk(isMisspelled(subject), "has the subject "+subject+", which probably misses the topics that were meant; "+
+			"in Config.Subjects and in the stream, give one subject per entry, with * or > as a whole word, as in order.>")
+	}
 	if t.reserve.heldSubject() != "" { // it may have a reader by now
 		t.refreshReserve(ctx, js, nil)()
 	}
@@ -79,4 +84,11 @@ func (t *Transport) inspect(ctx context.Context) (risks []string, _ error) {
 		risk(back, "is also read through consumer "+t.cfg.Consumers[g.name]+", which group "+g.name+" has replaced, so both handle each message; stop one of them")
 	}
 	return slices.Compact(risks), nil
+}
+
+// isMisspelled reports a subject that NATS takes literally, although it looks like a pattern or a list.
+func isMisspelled(subject string) bool {
+	return slices.ContainsFunc(strings.Split(subject, "."), func(word string) bool {
+		return word != "*" && word != ">" && strings.ContainsAny(word, "*>#,")
+	})
 }

@@ -5,13 +5,15 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/capbus/gocap/internal/advice"
 	"github.com/capbus/gocap/transport"
 )
 
 // Audit implements transport.Auditor. It reports deliveries that a delivery limit could drop,
-// Watermill's queues beside those of a group, the limits of ordered groups, and headers that were not sent as properties.
+// Watermill's queues beside those of a group, the limits of ordered groups, misspelled keys of routes, and headers
+// that were not sent as properties.
 func (t *Transport) Audit(ctx context.Context) (found transport.Findings) {
-	found.Risks = slices.Concat(t.interruptedRisks(), t.keyRunRisks(), t.watermillRisks(ctx))
+	found.Risks = slices.Concat(t.interruptedRisks(), t.keyRunRisks(), t.watermillRisks(ctx), t.cfg.routeRisks())
 	if topic := t.shared.withoutProperties.Load(); topic != nil {
 		found.Risks = append(found.Risks, fmt.Sprintf("messages of topic %s have amqp-* headers, which set no AMQP properties; "+
 			"if a consumer reads those, set rabbitmq.Config.SendProperties", *topic))
@@ -21,6 +23,20 @@ func (t *Transport) Audit(ctx context.Context) (found transport.Findings) {
 	}
 	slices.Sort(found.Risks)
 	return found
+}
+
+// routeRisks reports keys that were probably meant as patterns. RabbitMQ binds them, and routes nothing.
+func (c Config) routeRisks() (risks []string) {
+	for topic, r := range c.Routes {
+		if r.Exchange == "" || r.ExchangeType != "" && r.ExchangeType != "topic" {
+			continue
+		}
+		if likely := advice.LikelyPatterns(r.Key, ""); len(likely) > 0 && likely[0] != r.Key {
+			risks = append(risks, fmt.Sprintf("the key %q of rabbitmq.Config.Routes[%q] probably misses the messages that were meant; "+
+				"give one key per route, without white space, and with * or # as a whole word: %q", r.Key, topic, likely))
+		}
+	}
+	return risks
 }
 
 // noteOrderRisks remembers what the queues of an ordered group cannot guarantee.
