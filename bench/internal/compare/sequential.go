@@ -95,7 +95,7 @@ func keyRoundTrips(o options) (rows []scenario) {
 				return workload(func(ctx context.Context, s *service) (measure, error) { return s.roundTripsToHandler(ctx, rate, keyed) })(ctx, s)
 			}
 		}
-		n := max(24, 8*rate)
+		n := 24 * rate
 		rows = append(rows, onRabbit(o, fmt.Sprintf("round trips at %d a second", rate), 1, variant{"no key", n, over(false)}, variant{"new keys", n, over(true)})...)
 	}
 	return rows
@@ -142,7 +142,7 @@ func (s *service) roundTripsToHandler(ctx context.Context, rate int, keyed bool)
 		delays[i] = handled[i].Sub(committed[i])
 	}
 	m := measure{messages: s.messages}
-	m.p50, m.p99 = quantiles(delays[len(delays)/4:]) // the first ones wait for new connections
+	m.p50, m.p99 = quantiles(delays[len(delays)/2:]) // a bus opens more connections to a distant database after ten seconds
 	trip, err := medianPing(ctx, db)
 	m.figures = map[string]float64{"round trips": float64(m.p50) / float64(trip)}
 	return m, err
