@@ -84,7 +84,7 @@ func (n *node) boot() {
 	n.t.Helper()
 	n.cmd = exec.CommandContext(context.WithoutCancel(n.t.Context()), filepath.Join(n.bin, "rabbitmq-server")) //nolint:gosec // a test starts a broker
 	n.cmd.Env, n.cmd.Dir = n.env, n.dir
-	n.cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
+	n.cmd.SysProcAttr = ownGroup()
 	log, err := os.OpenFile(filepath.Join(n.dir, "out"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	must(n.t, err)
 	n.cmd.Stdout, n.cmd.Stderr = log, log
@@ -146,7 +146,7 @@ func (n *node) signal(s syscall.Signal) {
 	if n.cmd == nil {
 		return
 	}
-	_ = syscall.Kill(-n.cmd.Process.Pid, s)
+	_ = signalGroup(n.cmd.Process, s)
 	select {
 	case <-n.exited:
 	case <-time.After(slowly):
