@@ -117,3 +117,24 @@ func TestWaitersShareOnePoll(t *testing.T) {
 		}
 	})
 }
+
+func TestCallerThatGivesUpLeavesTheReplyToAnother(t *testing.T) {
+	t.Parallel()
+	inService(t, func(s *service) {
+		bus := s.start(nil, subscribe.Replies("answer"), subscribe.Reply("ask", func(ctx context.Context, text string) (string, error) {
+			time.Sleep(2 * time.Second)
+			return echo(ctx, text)
+		}))
+		id, gaveUp := s.ask(bus, "acme", "price"), make(chan error)
+		brief, cancel := context.WithTimeout(s.as("acme"), time.Second)
+		defer cancel()
+		go func() {
+			_, err := cap.WaitReply[string](brief, bus, "answer", id)
+			gaveUp <- err
+		}()
+		if got, err := s.wait(bus, "acme", id); got != "re: price" {
+			s.Errorf("got %q, %v", got, err)
+		}
+		s.wantError(<-gaveUp, cap.ErrNoReply)
+	})
+}
