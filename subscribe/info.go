@@ -7,7 +7,8 @@ import (
 	"github.com/capbus/gocap/transport"
 )
 
-// Info describes the message that a handler is processing.
+// Info describes the message that a handler is processing. With OrderedWith or Sequential, Subscriber is
+// still the name of the handler, whereas the inbox has that of the order.
 type Info struct {
 	Message           *transport.Message
 	Group, Subscriber string

@@ -23,6 +23,16 @@ func (g *group) isFormerName(name string) bool {
 	})
 }
 
+// joinedOrder returns the shared order that a row's handler has joined since the row was stored, or nil.
+func (g *group) joinedOrder(rec *storage.Record) *route {
+	for _, rt := range g.matching(rec.Topic) {
+		if rt.SharesOrder() && rt.HandlerOf(rec.Topic).Name == rec.Subscriber {
+			return rt
+		}
+	}
+	return nil
+}
+
 // awaitFormerRows returns when no new message can overtake an earlier deployment's, or when ctx ends.
 func (g *group) awaitFormerRows(ctx context.Context) {
 	if !slices.ContainsFunc(g.routes, (*route).SharesOrder) {

@@ -71,9 +71,14 @@ func (rt *route) withoutExcluded(ctx context.Context, heads []*engine.Row) []*en
 func (g *group) offerToPeers(ctx context.Context, r *engine.Row) {
 	peers := g.peers.Load()
 	expected := peers != nil && slices.ContainsFunc(*peers, func(p Peer) bool { return p.storesAll([]*storage.Record{r.Record}) })
-	if (!expected && r.Age >= peerPatience || !r.Lease.CanShare()) && !g.awaitsHandler(ctx, r) {
-		g.c.endUnserved(ctx, r, noSubscription+": its subscription now has another topic")
-		return
+	if !expected && r.Age >= peerPatience || !r.Lease.CanShare() {
+		if g.moveOutOfOrder(ctx, r) {
+			return
+		}
+		if !g.awaitsHandler(ctx, r) {
+			g.c.endUnserved(ctx, r, noSubscription+": its subscription now has another topic")
+			return
+		}
 	}
 	wait := min(r.Age/2, maxPeerWait)
 	if r.Key != "" { // only the head of each key is offered, and the rest of the key waits for it
@@ -87,6 +92,11 @@ func (g *group) offerToPeers(ctx context.Context, r *engine.Row) {
 		g.share(ctx, r.Lease, []storage.ID{r.ID})
 	}
 	g.c.executor.Release(r)
+}
+
+// moveOutOfOrder lets a row follow a handler that has left its shared order, and reports whether there is one.
+func (g *group) moveOutOfOrder(ctx context.Context, r *engine.Row) bool {
+	return g.c.routeOf(r.Record).SharesOrder() && len(g.matching(r.Topic)) > 0 && g.deduplicates(r.Record) && g.reassign(ctx, r)
 }
 
 // awaitsHandler reports whether a row of a shared order keeps its place although no known instance has its

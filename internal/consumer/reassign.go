@@ -179,7 +179,7 @@ func (r *reassigner) list(ctx context.Context, f storage.Filter, p storage.Page)
 // consider moves a row of an unknown subscription if it can move now. Rows with a
 // key move before they are due, so that later messages do not overtake them.
 func (r *reassigner) consider(ctx context.Context, lease *engine.Lease, g *group, row *storage.Row) error {
-	targets := g.matching(row.Topic)
+	targets := g.targets(row.Record)
 	key := orderedKey{queueKey{row.Group, row.Subscriber}, row.Key}
 	if slices.ContainsFunc(targets, (*route).SharesOrder) {
 		key = intoOrders(g)
@@ -205,7 +205,7 @@ func (r *reassigner) consider(ctx context.Context, lease *engine.Lease, g *group
 	for _, had := range copies.Rows {
 		targets = slices.DeleteFunc(targets, func(rt *route) bool { return rt.Name == had.Subscriber })
 	}
-	if len(targets) == 0 {
+	if len(targets) == 0 && g.joinedOrder(row.Record) == nil { // that one must end now, or it would move when its copy expires
 		r.duplicates[row.ID] = true
 		return nil
 	}
@@ -242,16 +242,18 @@ func (r *reassigner) take(ctx context.Context, lease *engine.Lease, row *storage
 
 // deduplicates reports whether the inbox still shows which subscriptions have had
 // the message. Later, moving it could run a handler for the second time. An instance
-// without Compact may have handled it, so the shorter retention counts.
-func (c *Consumer) deduplicates(rec *storage.Record) bool {
-	return rec.Age < min(c.cfg.KeepDone, cmp.Or(c.cfg.KeepWhole, c.cfg.KeepDone))
+// without Compact may have handled it, so the shorter retention counts. A row whose handler
+// has joined an order keeps duplicates out of that order at any age.
+func (g *group) deduplicates(rec *storage.Record) bool {
+	cfg := &g.c.cfg
+	return rec.Age < min(cfg.KeepDone, cmp.Or(cfg.KeepWhole, cfg.KeepDone)) || g.joinedOrder(rec) != nil
 }
 
 // canMove reports whether a row can move to the matching subscriptions. An old one can if it
 // arrives as held in all of them, so that no handler runs before an operator has decided.
 func (g *group) canMove(rec *storage.Record) bool {
 	runs := func(rt *route) bool { return !rt.Holds && (!rt.Ordered || !rec.Held()) }
-	return g.c.deduplicates(rec) || rec.Key != "" && !slices.ContainsFunc(g.matching(rec.Topic), runs)
+	return g.deduplicates(rec) || rec.Key != "" && !slices.ContainsFunc(g.matching(rec.Topic), runs)
 }
 
 // keepHeld makes the copies of a held row, or of one that is too old to deduplicate, arrive as held.
@@ -261,7 +263,7 @@ func (g *group) keepHeld(old *storage.Record, copies []*storage.Record) {
 		case old.Held():
 			rec.Fault = cmp.Or(old.LastError, "it had failed permanently")
 			_, rec.FaultCallback = storage.HeldAt(old.Position.DueAt)
-		case !g.c.deduplicates(old):
+		case !g.deduplicates(old):
 			rec.Fault = "its subscription " + old.Subscriber + " is gone, and the message is too old to tell whether this one has had it; retry it, or give it up"
 		}
 		rec.FaultHold, rec.FaultExpires = rec.FaultHold || old.Held() && rec.Key != "", g.c.cfg.Policy.KeepFailed
@@ -279,14 +281,17 @@ func (c *Consumer) admitOrReassign(ctx context.Context, lease *engine.Lease, rec
 			c.unserved(ctx, lease, rec, noSubscription+": its subscription is gone, and the message is too old to tell whether the matching ones "+
 				"have had it; give one the old name with subscribe.Name, then retry the message")
 		default:
-			g.reassign(ctx, &engine.Row{Record: rec, Lease: lease})
+			if !g.reassign(ctx, &engine.Row{Record: rec, Lease: lease}) {
+				c.unserved(ctx, lease, rec, noSubscription)
+			}
 		}
 	}
 }
 
 // reassign inserts a row for each matching subscription that has not had the
-// message, and then deletes the old row. A crash in between loses nothing.
-func (g *group) reassign(ctx context.Context, old *engine.Row) {
+// message, and then deletes the old row. A crash in between loses nothing. If all have
+// had the message, it reports false and leaves the row to the caller.
+func (g *group) reassign(ctx context.Context, old *engine.Row) bool {
 	c, lease := g.c, old.Lease
 	into, held := g.copies(old.Record)
 	g.keepHeld(old.Record, into)
@@ -301,10 +306,11 @@ func (g *group) reassign(ctx context.Context, old *engine.Row) {
 	case err != nil:
 		c.executor.Release(old)
 	case len(fresh) == 0:
-		c.unserved(ctx, lease, old.Record, noSubscription)
+		return false
 	default:
 		c.cfg.Log.Warn(ctx, "subscription no longer exists; message moved to the matching subscription", g.name+"\x00"+old.Subscriber,
 			slog.String("group", g.name), slog.String("from", old.Subscriber), slog.String("to", fresh[0].Subscriber), slog.String("msg_id", old.MessageID), g.c.cfg.Log.Tenant(old.Headers))
 		c.executor.Record(old, storage.Outcome{ID: old.ID, Kind: storage.Succeed, After: -1})
 	}
+	return true
 }

@@ -153,10 +153,18 @@ func (g *group) matching(topic string) (routes []*route) {
 	return routes
 }
 
-// copies returns a new row for each subscription that matches a stored message, and
+// targets returns the subscriptions to which a stored message can move.
+func (g *group) targets(rec *storage.Record) []*route {
+	if order := g.joinedOrder(rec); order != nil {
+		return []*route{order}
+	}
+	return g.matching(rec.Topic)
+}
+
+// copies returns a new row for each target of a stored message, and
 // the ids of those that do not wait for their key.
 func (g *group) copies(rec *storage.Record) (into []*storage.Record, unordered []storage.ID) {
-	for _, rt := range g.matching(rec.Topic) {
+	for _, rt := range g.targets(rec) {
 		r := recordFor(&rt.Route, &storage.Record{
 			Version: rec.Version, Group: rec.Group, Topic: rec.Topic, MessageID: rec.MessageID,
 			Headers: rec.Headers, Body: rec.Body, Tenant: g.c.tenantOf(rec),

@@ -175,7 +175,7 @@ func (h *history) deliveryTo(s *subscription, m *message) *delivery {
 
 func (w *world) subscriptionNamed(name string) *subscription {
 	for _, s := range w.subscriptions {
-		if s.name == name {
+		if s.name == name || s.sharesOrder && (name == s.topic || name == s.topic+secondTopic) {
 			return s
 		}
 	}

@@ -184,7 +184,7 @@ func (m *member) decode() {
 	if msg, damaged := identity.DecodeMessage(m.task.Record); damaged != nil { // the body may be damaged too
 		m.err = Reject(damaged)
 	} else {
-		m.info, m.err = infoOf(m.task.Row, msg), m.attempt.rt.decrypt(m.attempt.ctx, m.attempt.inbox.clock, msg)
+		m.info, m.err = m.attempt.rt.infoOf(m.task.Row, msg), m.attempt.rt.decrypt(m.attempt.ctx, m.attempt.inbox.clock, msg)
 		m.task.Compact = m.attempt.rt.compacts(msg.Headers)
 	}
 }

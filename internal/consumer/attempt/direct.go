@@ -16,7 +16,7 @@ func (rt *Runner) CallDirect(work, receiver context.Context, r *engine.Row, m *t
 	ctx, cancel, timeout := rt.context(work, receiver)
 	defer cancel(nil)
 	unreadable := rt.decrypt(ctx, timeout, m)
-	hctx, done := rt.handling(rt.withBus(storage.ContextWithTx(timeout.show(ctx), rt.noInbox)), r, infoOf(r, m))
+	hctx, done := rt.handling(rt.withBus(storage.ContextWithTx(timeout.show(ctx), rt.noInbox)), r, rt.infoOf(r, m))
 	err := errGoexit
 	defer func() {
 		done(err)

@@ -26,8 +26,9 @@ func contextWithInfo(ctx context.Context, info Info) context.Context {
 	return context.WithValue(ctx, infoKey{}, info)
 }
 
-func infoOf(r *engine.Row, m *transport.Message) Info {
-	return Info{Message: m, Group: r.Group, Subscriber: r.Subscriber, Attempt: r.Retries + 1}
+// infoOf names a handler of a shared order by its own name, which scopes its idempotency keys and derived ids.
+func (rt *Runner) infoOf(r *engine.Row, m *transport.Message) Info {
+	return Info{Message: m, Group: r.Group, Subscriber: rt.HandlerOf(r.Topic).Name, Attempt: r.Retries + 1}
 }
 
 type batchKey struct{}

@@ -1,0 +1,101 @@
+package bustest
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/idempotency"
+	"github.com/capbus/gocap/idempotency/memtracker"
+	"github.com/capbus/gocap/operator"
+	"github.com/capbus/gocap/subscribe"
+)
+
+func TestHandlersOfAnOrderKeepTheirIdempotencyKeys(t *testing.T) {
+	t.Parallel()
+	inService(t, func(s *service) {
+		var j journal
+		product := idempotency.JSONKey(func(text string) string { return text[len(text)-1:] })
+		once := subscribe.With(idempotency.Middleware(memtracker.New(memtracker.Config{}), product))
+		old := s.start(nil, j.products(once)...)
+		s.deliver("", "created 1")
+		pass(time.Minute)
+		s.must(old.Stop(s.Context()))
+		s.start(nil, j.products(once, subscribe.Sequential("products"))...)
+		s.deliver("", "created again 1", "created 2", "deleted 2")
+		pass(time.Minute)
+		s.wantCalls(&j, "created 1", "created 2", "deleted 2")
+	})
+}
+
+func TestJoiningAnOrderKeepsDerivedIDs(t *testing.T) {
+	t.Parallel()
+	inService(t, func(s *service) {
+		var j journal
+		bill := func(ctx context.Context, text string) error {
+			return errors.Join(j.handle(ctx, text), cap.Publish(ctx, cap.NoTx, "billed", "bill", cap.WithDerivedID("")))
+		}
+		old := s.start(nil, subscribe.To("created", bill), subscribe.To("billed", j.handle))
+		s.deliver("", "created")
+		pass(time.Minute)
+		s.must(old.Stop(s.Context()))
+		s.start(nil, subscribe.To("created", bill, subscribe.Sequential("products")), subscribe.To("billed", j.handle))
+		_, err := s.operator.Requeue(s.Context(), operator.Received, s.received("created").ID)
+		s.must(err)
+		pass(10 * time.Minute)
+		s.wantCalls(&j, "created", "bill", "created")
+	})
+}
+
+func TestOldMessagesFollowTheirHandlerIntoAnOrder(t *testing.T) {
+	t.Parallel()
+	inService(t, func(s *service) {
+		var j, audit journal
+		brief := func(o *cap.Options) { o.SucceedMessageExpiredAfter = 10 * time.Minute }
+		all := subscribe.To("#", audit.handle)
+		old := s.start(brief, all,
+			subscribe.To("created", func(context.Context, string) error { return subscribe.Snooze(time.Minute) }),
+			subscribe.To("deleted", func(context.Context, string) error { return subscribe.Reject(errors.New("no")) }))
+		s.deliver("", "created 1", "deleted 0")
+		pass(time.Hour)
+		s.must(old.Stop(s.Context()))
+		failed := s.received("deleted")
+		audit.take()
+
+		s.start(brief, append(j.products(subscribe.Sequential("products")), all)...)
+		s.deliver("", "deleted 1")
+		pass(time.Minute)
+		s.wantCalls(&j, "created 1", "deleted 1")
+		_, err := s.operator.Retry(s.Context(), operator.Received, failed.ID)
+		s.must(err)
+		pass(10 * time.Minute)
+		s.wantCalls(&j, "deleted 0")
+		s.wantCalls(&audit, "deleted 1")
+	})
+}
+
+func TestMessagesFollowTheirHandlerOutOfAnOrder(t *testing.T) {
+	t.Parallel()
+	inService(t, func(s *service) {
+		var j, deleted, audit journal
+		all, subs := subscribe.To("#", audit.handle, subscribe.Ordered(), subscribe.OwnWorkers()), j.products(subscribe.Sequential("products"))
+		old := s.start(nil, subs[0], subs[1], all)
+		s.deliver("k", lifecycles(0, 3)...)
+		pass(1500 * time.Millisecond)
+		s.must(old.Stop(s.Context()))
+		s.wantCalls(&j, "created 0", "deleted 0", "created 1")
+
+		without := s.start(nil, subs[0], all)
+		pass(5 * time.Minute)
+		s.wantCalls(&j)
+		s.must(without.Stop(s.Context()))
+
+		s.start(nil, subs[0], subscribe.To("deleted", deleted.handle), all)
+		pass(5 * time.Minute)
+		s.wantCalls(&j, "created 2")
+		s.wantCalls(&deleted, "deleted 1", "deleted 2")
+		s.wantCalls(&audit, lifecycles(0, 3)...)
+	})
+}
