@@ -142,6 +142,27 @@ func TestWarningsOfAJoinedKafkaGroup(t *testing.T) {
 }
 
 // The old client uses the group protocol of Kafka 4 if the broker has it.
+func TestKafkaTopicThatAJoinedGroupNoLongerReadsIsReported(t *testing.T) {
+	t.Parallel()
+	b := plainKafka(t)
+	admin := kadm.NewClient(kafkaClient(t, b.name))
+	var offsets kadm.Offsets
+	offsets.AddOffset(b.name, 0, 0, -1)
+	testwait.Eventually(t, "the old release has committed", func() bool {
+		return admin.CommitAllOffsets(t.Context(), b.name, offsets) == nil
+	})
+	for _, c := range []struct {
+		common, subscribed string
+		warns              bool
+	}{{"", b.name + ".created", true}, {b.name, "created", false}, {"", b.name, false}} {
+		tr := closing(t, kafka.New(kafka.Config{Brokers: b.address, Topic: c.common, Groups: map[string]string{"g.v1": b.name}}))
+		harness.Must(t, tr.Declare(t.Context(), transport.Source{Group: "g.v1", Topics: []string{c.subscribed}}))
+		if risks := tr.Audit(t.Context()).Risks; harness.Mentions(risks, "set kafka.Config.Topic") != c.warns {
+			t.Errorf("%+v: the risks are %q", c, risks)
+		}
+	}
+}
+
 func TestSequentialGroupWaitsForAMemberOnTheNewProtocol(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)

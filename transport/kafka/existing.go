@@ -62,7 +62,14 @@ func (t *Transport) checkPositions(ctx context.Context, src transport.Source, g 
 		members = append(members, m.MemberID)
 	}
 	client, _ := t.client.OptValue(kgo.ClientID).(string)
-	if slices.ContainsFunc(members, func(id string) bool { return strings.HasPrefix(id, client+"-") }) {
+	isOwn := func(id string) bool { return strings.HasPrefix(id, client+"-") }
+	commits.Each(func(c kadm.OffsetResponse) {
+		if c.At >= 0 && !isOwn(c.Metadata) && !t.subscribesTo(src, c.Topic) {
+			t.warn(ctx, fmt.Sprintf("consumer group %s of kafka.Config.Groups has read Kafka topic %s, but group %s does not; "+
+				"if it still needs those records, subscribe to that topic or set kafka.Config.Topic", g.Group, c.Topic, src.Group))
+		}
+	})
+	if slices.ContainsFunc(members, isOwn) {
 		return nil // the move is over
 	}
 	topics := map[string]bool{}
@@ -83,6 +90,13 @@ func (t *Transport) checkPositions(ctx context.Context, src transport.Source, g 
 	}
 	return fmt.Errorf("kafka: consumer group %q of Config.Groups lacks offsets in %q, so it would handle %d old records; "+
 		"use a group for each consumer group, or set the missing offsets with kafka-consumer-groups --reset-offsets", g.Group, slices.Sorted(maps.Keys(topics)), records)
+}
+
+// subscribesTo reports whether a source reads a Kafka topic.
+func (t *Transport) subscribesTo(src transport.Source, name string) bool {
+	return slices.ContainsFunc(src.Topics, func(topic string) bool {
+		return t.kafkaTopic(topic) == name || t.cfg.Topic == "" && transport.Match(topic, t.topicOf(name))
+	})
 }
 
 // warnOfKeys warns if a group that other clients have read in order now handles a key's records in parallel.

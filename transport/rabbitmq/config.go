@@ -133,7 +133,8 @@ type Config struct {
 	// must not be less. Defaults to 16 MiB.
 	MaxMessageBytes int
 	// WindowBytes limits the total size of a receiver's unacknowledged messages, estimated
-	// from recent bodies. The prefetch window shrinks to fit. Defaults to 32 MiB.
+	// from recent bodies. The prefetch window shrinks to fit. An ordered group may briefly use
+	// four times as much, where shrinking would reorder a quorum queue. Defaults to 32 MiB.
 	WindowBytes int
 	// Logger receives warnings about queues and the output of a custom TopologyBuilder.
 	// Defaults to slog.Default().

@@ -48,6 +48,7 @@ func (t *Transport) receiveElected(ctx context.Context, src transport.Source, de
 		if err := r.consumers.awaitNone(ctx, src); err != nil {
 			return classify(errQueue(r.queue, err))
 		}
+		r.coverReturns(r.consumers.ready)
 	}
 	return r.receive(ctx, deliver)
 }
@@ -58,6 +59,7 @@ type consumerCounter struct {
 	queue string
 	quiet time.Duration
 	ch    *amqp091.Channel // nil at first, and after an error
+	ready int              // messages that waited at the last count
 }
 
 // awaitNone returns once the queue has had no consumer for the quiet period.
@@ -135,7 +137,7 @@ func (c *consumerCounter) count(ctx context.Context) (int, error) {
 	if err != nil {
 		return 0, err
 	}
-	c.ch = ch
+	c.ch, c.ready = ch, q.Messages
 	return q.Consumers, nil
 }
 

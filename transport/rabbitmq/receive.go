@@ -233,6 +233,7 @@ type receiver struct {
 	redelivered []amqp091.Delivery // already in flight
 	over        bool
 	weights     weights
+	returned    bool // a quorum queue had taken the last delivery back before
 }
 
 func (r *receiver) consume(ctx context.Context) error {
@@ -291,7 +292,7 @@ func (r *receiver) more() bool {
 		r.queued = append(r.queued, d)
 		r.mu.Unlock()
 		r.signal()
-		r.weigh(len(d.Body))
+		r.weigh(len(d.Body), interruptions(d) > 0)
 		return true
 	case <-r.gone:
 		return false

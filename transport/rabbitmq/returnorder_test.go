@@ -1,6 +1,8 @@
 package rabbitmq_test
 
 import (
+	"context"
+	"errors"
 	"slices"
 	"strconv"
 	"strings"
@@ -32,5 +34,39 @@ func TestRedeliveryBehindLaterMessagesIsReported(t *testing.T) {
 		if strings.Contains(risks, "behind later ones") == slices.IsSorted(got) {
 			t.Errorf("with the windows %v, the order is %v, and the risks are %q", windows, got, risks)
 		}
+	}
+}
+
+// The bodies grow, so the window would shrink again while the messages of the first one return.
+func TestShrinkingWindowKeepsTheOrder(t *testing.T) {
+	t.Parallel()
+	const count, smallest = 100, 1000
+	tr := open(t, rabbitmq.Config{WindowBytes: 20 * smallest})
+	src := transport.Source{Group: newName(), Topics: []string{"a"}, Ordered: true, Window: count}
+	must(t, tr.Declare(t.Context(), src))
+	for i := range count {
+		stored(t, tr.Send(t.Context(), []*transport.Message{message("a", strings.Repeat("x", smallest+20*i))}))
+	}
+	ctx, stop := context.WithCancel(t.Context())
+	defer stop()
+	var sizes []int
+	for ctx.Err() == nil {
+		err := tr.Receive(ctx, src, func(_ context.Context, batch []transport.Delivery) {
+			for _, d := range batch {
+				if size := len(d.Message().Body); !slices.Contains(sizes, size) {
+					sizes = append(sizes, size)
+				}
+				must(t, d.Ack())
+			}
+			if len(sizes) == count {
+				stop()
+			}
+		})
+		if !errors.Is(err, transport.ErrUnavailable) {
+			must(t, err)
+		}
+	}
+	if !slices.IsSorted(sizes) {
+		t.Errorf("the bodies have arrived with the sizes %v", sizes)
 	}
 }

@@ -48,14 +48,43 @@ func (s *shared) window(queue string, maxWindow int) int {
 	return maxWindow
 }
 
+// A quorum queue puts returned messages behind those that were returned earlier and still wait. A
+// receiver that closes therefore keeps the order only if it has fetched all of those.
+const (
+	// unlimitedPrefetch is what a quorum queue gives a consumer that has set no limit.
+	unlimitedPrefetch = 2000
+	// orderOverdraft is the factor by which a window may exceed Config.WindowBytes to keep the order.
+	orderOverdraft = 4
+)
+
+// coverReturns widens the window to what another program's consumer may have returned.
+func (r *receiver) coverReturns(ready int) {
+	if r.src.Retry == nil && r.t.cfg.AMQP.Consume.Qos.PrefetchCount <= 1 {
+		r.src.Window = max(r.src.Window, r.t.shared.window(r.queue, min(ready, unlimitedPrefetch)))
+	}
+}
+
+// resizeMayReorder reports whether messages that an earlier resize has returned may still wait. The caller holds mu.
+func (r *receiver) resizeMayReorder() bool {
+	if !r.src.Ordered || !r.returned {
+		return false
+	}
+	_, resized := r.t.shared.windows.Load(r.queue)
+	return resized
+}
+
 // weigh notes a body. When the last ones are too much, the receiver ends, and the
 // next one has a smaller window. A group without an inbox has a small one anyway.
-func (r *receiver) weigh(size int) {
+func (r *receiver) weigh(size int, returned bool) {
 	if r.src.Retry != nil {
 		return
 	}
 	r.mu.Lock()
+	r.returned = returned
 	sum := r.weights.add(size, r.src.Window)
+	if r.resizeMayReorder() {
+		sum /= orderOverdraft
+	}
 	next := r.weights.fitting(r.t.cfg.WindowBytes, r.maxWindow)
 	r.mu.Unlock()
 	if sum > r.t.cfg.WindowBytes && next < r.src.Window {
@@ -70,10 +99,10 @@ func (r *receiver) grow() {
 		return
 	}
 	r.mu.Lock()
-	full := len(r.weights.sizes) >= r.src.Window
+	ready := len(r.weights.sizes) >= r.src.Window && !r.resizeMayReorder()
 	next := r.weights.fitting(r.t.cfg.WindowBytes, r.maxWindow)
 	r.mu.Unlock()
-	if full && (next >= 2*r.src.Window || next == r.maxWindow) {
+	if ready && (next >= 2*r.src.Window || next == r.maxWindow) {
 		r.resize(next)
 	}
 }
