@@ -52,10 +52,15 @@ func Middleware(t Tracker, key KeyFunc) subscribe.Middleware {
 			if k == "" {
 				return subscribe.Reject(fmt.Errorf("idempotency: message %s of topic %s: %w", m.ID, m.Topic, ErrNoKey))
 			}
+			handled := false
 			err = once(ctx, t, scoped(ctx, k), func(ctx context.Context) error {
+				handled = true
 				// Inner middleware may hide that the message runs again, and its key must then stay free.
 				return cmp.Or(next.Handle(ctx, m), handlercall.From(ctx).Deferred())
 			})
+			if err == nil {
+				err = checkCopiedID(ctx, t, m, k, handled)
+			}
 			if errors.Is(err, ErrInProgress) {
 				return fmt.Errorf("%w (%w)", err, subscribe.Snooze(progressWait))
 			}

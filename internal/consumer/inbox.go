@@ -61,6 +61,7 @@ func (g *group) store(ctx, work context.Context, batch []transport.Delivery, rec
 		g.ack(ctx, batch)
 		return
 	}
+	g.identity.NoteCopiedTopic(ctx)
 	if g.identity.ApplyAliases(ctx, aliases, g.c.relatedVersions()...) != nil {
 		g.releaseUnstored(batch)
 		return

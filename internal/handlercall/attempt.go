@@ -22,3 +22,6 @@ func InTx(ctx context.Context) bool {
 	a, ok := ctx.Value(attemptKey{}).(Attempt)
 	return ok && a.InTx(ctx)
 }
+
+// HasInbox reports whether ctx is that of a handler whose message has an inbox row.
+func HasInbox(ctx context.Context) bool { return ctx.Value(attemptKey{}) != nil }

@@ -1,10 +1,12 @@
 package identity
 
 import (
+	"context"
 	"crypto/sha256"
 	"fmt"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/capbus/gocap/internal/envelope"
 	"github.com/capbus/gocap/internal/wire"
@@ -70,4 +72,24 @@ func overtookOriginal(known, rec *storage.Record) bool {
 	}
 	topic := copiedTo(Message(known).Headers, known.Body)
 	return topic != "" && topic != known.Topic && differs(known, rec)
+}
+
+const (
+	// copiedTopics is the kind of the metadata entries of NoteCopiedTopic. It is part of the stored format.
+	copiedTopics                            = "copied-topic"
+	copiedTopicRefresh, copiedTopicLifetime = time.Hour, 15 * 24 * time.Hour
+)
+
+// NoteCopiedTopic is called before an insert. Once a message has kept the topic of its copied headers, it makes all
+// instances compare the bodies of duplicates, because any of them may receive the original later.
+func (r *Resolver) NoteCopiedTopic(ctx context.Context) {
+	if r.Metadata == nil || !r.sawCopiedTopic.Load() || time.Since(time.Unix(r.copiedTopicNoted.Load(), 0)) < copiedTopicRefresh {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, r.Timeout)
+	defer cancel()
+	err := r.Metadata.PutEntry(ctx, storage.Entry{Kind: copiedTopics, Name: r.Group, Value: []byte("{}")}, copiedTopicLifetime)
+	if err == nil { // otherwise the next insert repeats it; instances that cannot read the entries always compare
+		r.copiedTopicNoted.Store(time.Now().Unix())
+	}
 }

@@ -11,14 +11,14 @@ import (
 // maxImportedNotes is how many dropped redeliveries Health lists. All are logged.
 const maxImportedNotes = 20
 
-// mayHaveImports saves a service that has imported nothing one query for each duplicate.
-func (r *Resolver) mayHaveImports(ctx context.Context) bool {
+// mayHaveEntries saves a service without imports or copied headers one query for each duplicate.
+func (r *Resolver) mayHaveEntries(ctx context.Context, kind string) bool {
 	if r.Metadata == nil || r.Operator == nil {
 		return false
 	}
 	ctx, cancel := context.WithTimeout(ctx, r.Timeout)
 	defer cancel()
-	notes, err := r.Metadata.Entries(ctx, storage.EntryQuery{Kind: wire.ImportedMarks, Limit: 1})
+	notes, err := r.Metadata.Entries(ctx, storage.EntryQuery{Kind: kind, Limit: 1})
 	return err != nil || len(notes) > 0
 }
 

@@ -9,6 +9,7 @@ import (
 
 	"github.com/capbus/gocap/internal/backoff"
 	"github.com/capbus/gocap/internal/ids"
+	"github.com/capbus/gocap/internal/wire"
 	"github.com/capbus/gocap/storage"
 )
 
@@ -26,7 +27,7 @@ func (r *Resolver) ReusedIDs(ctx context.Context, recs, fresh []*storage.Record)
 	for _, rec := range fresh {
 		inserted[rec.ID] = true
 	}
-	compareAll := r.Operator != nil && r.sawCopiedTopic.Load() || r.mayHaveImports(ctx)
+	compareAll := r.Operator != nil && r.sawCopiedTopic.Load() || r.mayHaveEntries(ctx, wire.ImportedMarks) || r.mayHaveEntries(ctx, copiedTopics)
 	for _, rec := range recs {
 		if inserted[rec.ID] || !compareAll && !r.mayReuseID(rec) {
 			continue

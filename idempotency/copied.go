@@ -1,0 +1,32 @@
+package idempotency
+
+import (
+	"context"
+	"crypto/sha256"
+	"fmt"
+
+	"github.com/capbus/gocap/internal/handlercall"
+	"github.com/capbus/gocap/internal/wire"
+	"github.com/capbus/gocap/subscribe"
+	"github.com/capbus/gocap/transport"
+)
+
+// checkCopiedID is called once a message's key is processed. If that key is an id which the sender may have
+// copied from another message, it also tracks the body, and rejects a skipped message whose body is new. An inbox
+// makes that comparison itself.
+func checkCopiedID(ctx context.Context, t Tracker, m *transport.Message, key string, handled bool) error {
+	topic := wire.ArrivedOn(m.Headers)
+	if topic == "" || m.Headers[transport.HeaderSentTime] == "" || handlercall.HasInbox(ctx) {
+		return nil
+	}
+	if byID, _ := MessageID(ctx, m); key != byID {
+		return nil
+	}
+	return t.Once(ctx, scoped(ctx, fmt.Sprintf("body %x of %s", sha256.Sum256(m.Body), key)), func(context.Context) error {
+		if handled {
+			return nil
+		}
+		return subscribe.Reject(fmt.Errorf("idempotency: message %s has arrived on %q with the id of a processed message, and may have another body; "+
+			"if its sender copies headers, add that topic to Options.ForeignTopics and retry it; otherwise it is a duplicate", m.ID, topic))
+	})
+}
