@@ -87,8 +87,8 @@ type Record struct {
 	Version string // Options.Version
 	Topic   string // stored in the column "name"
 	Owner   int64  // outbox: the member that will send it; 0 if unowned
-	Headers []byte // as the engine encoded them; never rewritten
-	Body    []byte // as the codec made it; never rewritten
+	Headers []byte // as the engine encoded them; only an operator rewrites them
+	Body    []byte // as the codec made it; only an operator rewrites it
 	// Delay and DueAt set the earliest time to send an outbox row, by the database's
 	// clock. At most one is set.
 	Delay time.Duration

@@ -39,6 +39,8 @@ type Hooks struct {
 	List            func(ctx context.Context, f storage.Filter, p storage.Page) (storage.Listing, error)
 	Change          func(ctx context.Context, a storage.Action, f storage.Filter) ([]storage.ID, error)
 	Control         func(ctx context.Context, a storage.Action, f storage.Filter, keep time.Duration) ([]storage.ID, error)
+	Edit            func(ctx context.Context, id storage.ID, from, to storage.Content) (bool, error)
+	CheckOutbox     func(ctx context.Context) error
 	Replay          func(ctx context.Context, f storage.Filter, rewrite storage.HeaderRewrite) ([]storage.ID, error)
 	Count           func(ctx context.Context, q storage.CountQuery) (storage.Counts, error)
 	Subscribers     func(ctx context.Context, version, group string) ([]string, error)

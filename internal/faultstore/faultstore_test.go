@@ -74,7 +74,7 @@ func TestImplementsWhatIsWrappedAndNotHidden(t *testing.T) {
 		"nothing":            {Wrap(mem, Hooks{Hide: AllOptional}), 0, 0},
 		"hidden Glancer":     {mem, Glancer, ofMemstore &^ Glancer},
 		"hidden Sharer":      {mem, Sharer, ofMemstore &^ (Sharer | TenantPoller)},
-		"hidden Operator":    {mem, Operator, ofMemstore &^ (Operator | Searcher | Controller | Replayer)},
+		"hidden Operator":    {mem, Operator, ofMemstore &^ (Operator | Searcher | Controller | Replayer | Editor)},
 		"hidden EndNotifier": {complete(Hooks{}), EndNotifier, AllOptional &^ EndNotifier},
 		"hidden EndProber":   {complete(Hooks{}), EndProber, AllOptional &^ (EndProber | EndLearner)},
 		"only Inspector":     {mem, AllOptional &^ Inspector, Inspector},
@@ -261,6 +261,8 @@ type completeStore struct {
 	storage.TxExpirer
 	storage.SubscriberLister
 	storage.Auditor
+	storage.IndexAuditor
+	storage.OutboxChecker
 }
 
 func (completeStore) MaxTx() int { return 7 }

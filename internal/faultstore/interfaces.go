@@ -9,9 +9,9 @@ import (
 )
 
 // Interfaces is a set of the optional interfaces of package storage.
-type Interfaces uint
+type Interfaces uint64
 
-// The optional interfaces. Hiding Operator also hides Searcher, Controller, Replayer and
+// The optional interfaces. Hiding Operator also hides Searcher, Controller, Replayer, Editor and
 // SubscriberLister, hiding Sharer also hides TenantPoller, and hiding EndProber also hides
 // EndLearner, since these extend the hidden interface.
 const (
@@ -28,6 +28,9 @@ const (
 	Searcher
 	Controller
 	Replayer
+	Editor
+	OutboxChecker
+	IndexAuditor
 	SubscriberLister
 	Metadata
 	EntryFinder
@@ -50,7 +53,7 @@ const (
 	// AllOptional leaves only what every storage must implement.
 	AllOptional = ofStorage | ofMember | ofWriter
 
-	ofStorage = EntryFinder | ReceivedFinder | ScheduleStore | Advancer | TimerFinder | Compactor | TenantMigrator | TenantSearcher |
+	ofStorage = Editor | OutboxChecker | IndexAuditor | EntryFinder | ReceivedFinder | ScheduleStore | Advancer | TimerFinder | Compactor | TenantMigrator | TenantSearcher |
 		Migrator | TxLimiter | TxExpirer | Locker | Isolator | BatchSettler | Auditor | Inspector | InstanceLister | Operator | Searcher | Controller | Replayer | SubscriberLister | Metadata | SagaStore | Canceler
 	ofMember = Glancer | Sharer | TenantPoller
 	ofWriter = EndNotifier | EndProber | EndLearner
@@ -72,6 +75,9 @@ var optionalTypes = sync.OnceValue(func() map[Interfaces]reflect.Type { //nolint
 		Searcher:         reflect.TypeFor[storage.Searcher](),
 		Controller:       reflect.TypeFor[storage.Controller](),
 		Replayer:         reflect.TypeFor[storage.Replayer](),
+		Editor:           reflect.TypeFor[storage.Editor](),
+		OutboxChecker:    reflect.TypeFor[storage.OutboxChecker](),
+		IndexAuditor:     reflect.TypeFor[storage.IndexAuditor](),
 		SubscriberLister: reflect.TypeFor[storage.SubscriberLister](),
 		Metadata:         reflect.TypeFor[storage.Metadata](),
 		EntryFinder:      reflect.TypeFor[storage.EntryFinder](),
@@ -115,6 +121,7 @@ func implemented(v any) Interfaces {
 		has[storage.TenantPoller](v, TenantPoller) | has[storage.TenantMigrator](v, TenantMigrator) | has[storage.TenantSearcher](v, TenantSearcher) |
 		has[storage.TxExpirer](v, TxExpirer) | has[storage.Controller](v, Controller) | has[storage.Replayer](v, Replayer) | has[storage.Canceler](v, Canceler) |
 		has[storage.ScheduleStore](v, ScheduleStore) | has[storage.Advancer](v, Advancer) | has[storage.TimerFinder](v, TimerFinder) | has[storage.ReceivedFinder](v, ReceivedFinder) |
+		has[storage.Editor](v, Editor) | has[storage.OutboxChecker](v, OutboxChecker) | has[storage.IndexAuditor](v, IndexAuditor) |
 		has[storage.Compactor](v, Compactor) | has[storage.EndNotifier](v, EndNotifier) | has[storage.EndProber](v, EndProber) | has[storage.EndLearner](v, EndLearner)
 }
 
@@ -129,7 +136,7 @@ func has[I any](v any, i Interfaces) Interfaces {
 func (h *Hooks) forwarded(inner any, kind Interfaces) Interfaces {
 	set := implemented(inner) & kind &^ h.Hide
 	if set&Operator == 0 {
-		set &^= Searcher | Controller | Replayer | SubscriberLister
+		set &^= Searcher | Controller | Replayer | Editor | SubscriberLister
 	}
 	if set&Sharer == 0 {
 		set &^= TenantPoller

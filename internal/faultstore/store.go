@@ -186,6 +186,28 @@ func (s *store) Replay(ctx context.Context, f storage.Filter, rewrite storage.He
 	return as[storage.Replayer](s.inner).Replay(ctx, f, rewrite)
 }
 
+func (s *store) Edit(ctx context.Context, id storage.ID, from, to storage.Content) (bool, error) {
+	if err := s.hooks.before(ctx, Call{Method: "Edit", Box: storage.Inbox}); err != nil {
+		return false, err
+	}
+	if hook := s.hooks.Edit; hook != nil {
+		return hook(ctx, id, from, to)
+	}
+	return as[storage.Editor](s.inner).Edit(ctx, id, from, to)
+}
+
+func (s *store) CheckOutbox(ctx context.Context) error {
+	if err := s.hooks.before(ctx, Call{Method: "CheckOutbox"}); err != nil {
+		return err
+	}
+	if hook := s.hooks.CheckOutbox; hook != nil {
+		return hook(ctx)
+	}
+	return as[storage.OutboxChecker](s.inner).CheckOutbox(ctx)
+}
+
+func (s *store) MissingIndexes() []string { return as[storage.IndexAuditor](s.inner).MissingIndexes() }
+
 func (s *store) Count(ctx context.Context, q storage.CountQuery) (storage.Counts, error) {
 	if err := s.hooks.before(ctx, Call{Method: "Count"}); err != nil {
 		return storage.Counts{}, err

@@ -43,6 +43,41 @@ func (s *Store) check(ctx context.Context) error {
 	return s.checkSequences(ctx)
 }
 
+// CheckOutbox implements storage.OutboxChecker.
+func (s *Store) CheckOutbox(ctx context.Context) error {
+	if s.err != nil {
+		return s.err
+	}
+	if err := promptly(ctx, func() error { return s.checkOutbox(ctx) }); err != nil {
+		return fmt.Errorf("gormstore: check the outbox: %w", err)
+	}
+	return nil
+}
+
+func (s *Store) checkOutbox(ctx context.Context) error {
+	if err := s.inspectServer(ctx); err != nil {
+		return err
+	}
+	if err := s.checkSchema(ctx); err != nil { // it reads the catalog, and not the inbox
+		return err
+	}
+	if err := s.d.CheckWritable(ctx, s.database()); err != nil {
+		return fmt.Errorf("%w: %w", storage.ErrNotWritable, err)
+	}
+	if s.doubtSequence(ctx, storage.Outbox) {
+		return s.alignSequence(ctx, storage.Outbox)
+	}
+	return nil
+}
+
+// MissingIndexes implements storage.IndexAuditor.
+func (s *Store) MissingIndexes() []string {
+	if missing := s.missingIndexes.Load(); missing != nil {
+		return *missing
+	}
+	return nil
+}
+
 // Risks implements storage.Auditor.
 func (s *Store) Risks() []string {
 	if s.err != nil {
@@ -66,8 +101,12 @@ func (s *Store) checkSchema(ctx context.Context) error {
 	}
 	todo = slices.DeleteFunc(todo, optional)
 	diff, err := s.compareSchema(ctx, s.reader)
-	if err != nil || diff.none() {
+	if err != nil {
 		return err
+	}
+	s.missingIndexes.Store(&diff.slow)
+	if diff.none() {
+		return nil
 	}
 	if len(todo) > 0 && len(diff.conflicts) == 0 {
 		step := fmt.Sprintf("migration %d, %s, is not applied (Migrate applies it; Migrations returns its SQL)", todo[0].Number, todo[0].Name)

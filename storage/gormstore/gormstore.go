@@ -102,6 +102,7 @@ type Store struct {
 	outboxSeq, inboxSeq sequence
 	tenants             atomic.Pointer[tenantSchema] // nil until a tenant is used
 	roles               roleWatch
+	missingIndexes      atomic.Pointer[[]string]
 	expected            func() (schema, error) // computed once
 
 	closing  sync.Once

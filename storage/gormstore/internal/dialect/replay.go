@@ -11,3 +11,8 @@ func (o OperatorSQL) Headers(ids []storage.ID) Query {
 func (o OperatorSQL) SetHeaders(id storage.ID, headers []byte) Query {
 	return o.Query(UpdateOrDelete(o.From(ByID), o.AssignHeaders(headers), o.IDIn([]storage.ID{id})))
 }
+
+// SetBody replaces the body of a row. SetHeaders must follow, because it also corrects a stored size.
+func (o OperatorSQL) SetBody(id storage.ID, body []byte) Query {
+	return o.Query(UpdateOrDelete(o.From(ByID), `body = `+o.Add(NotNull(body), "bytea"), o.IDIn([]storage.ID{id})))
+}

@@ -1,0 +1,34 @@
+package memstore
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+
+	"github.com/capbus/gocap/storage"
+)
+
+var _ storage.Editor = (*Store)(nil)
+
+// Edit implements storage.Editor.
+func (s *Store) Edit(ctx context.Context, id storage.ID, from, to storage.Content) (bool, error) {
+	if err := ctx.Err(); err != nil {
+		return false, fmt.Errorf("memstore: edit: %w", err)
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	now, t := s.now(), s.boxes(storage.Inbox)
+	r := t.rows[id]
+	if r == nil || !from.Equal(storage.Content{Headers: r.Headers, Body: r.Body}) {
+		return false, nil
+	}
+	listed := s.operated(r, now)
+	allowed := listed.State() == storage.StateFailed && listed.Refuses(storage.Requeue) == nil
+	if allowed {
+		t.change(r, func() {
+			r.Headers, r.Body = bytes.Clone(to.Headers), append([]byte{}, to.Body...)
+			r.requeue(now)
+		})
+	}
+	return allowed, nil
+}
