@@ -43,4 +43,9 @@ type Findings struct {
 	Risks []string
 	// Losses describe messages that the broker has dropped. They become Health.Reasons.
 	Losses []string
+	// Settings are those of the Risks that describe the broker's configuration, and not something
+	// that is going wrong now. They become Health.Settings.
+	Settings []string
+	// Progress are those of the Risks that describe a planned change. They are logged at the level Info.
+	Progress []string
 }

@@ -188,6 +188,9 @@ func TestKafkaNotesRiskySettings(t *testing.T) {
 	} {
 		testwait.Eventually(t, "Audit notes: "+note, func() bool { return mentions(tr.Audit(t.Context()).Risks, note) })
 	}
+	if found := tr.Audit(t.Context()); !mentions(found.Settings, "with replication factor 1") {
+		t.Errorf("the findings are %+v", found)
+	}
 }
 
 func TestKafkaSendGivesTheBrokersReason(t *testing.T) {

@@ -28,6 +28,7 @@ func (t *Transport) Audit(ctx context.Context) (all transport.Findings) {
 	audits.Wait()
 	for _, f := range found {
 		all.Risks, all.Losses = append(all.Risks, f.Risks...), append(all.Losses, f.Losses...)
+		all.Settings, all.Progress = append(all.Settings, f.Settings...), append(all.Progress, f.Progress...)
 	}
 	slices.Sort(all.Risks)
 	slices.Sort(all.Losses)
@@ -59,7 +60,8 @@ func (t *Transport) progress(ctx context.Context) (found transport.Findings) {
 		} else if err != nil || g.failing() != nil {
 			state = "has an unknown backlog"
 		}
-		found.Risks = append(found.Risks, fmt.Sprintf("changing brokers: %s %s for group %s", t.other, state, name))
+		text := fmt.Sprintf("changing brokers: %s %s for group %s", t.other, state, name)
+		found.Risks, found.Progress = append(found.Risks, text), append(found.Progress, text)
 		if g.src.Ordered {
 			found.Risks = append(found.Risks, fmt.Sprintf("changing brokers: order does not span brokers; let group %s catch up before its publishers swap SendTo", name))
 		}

@@ -138,6 +138,9 @@ func TestDrainedMeansEmptyAndQuiet(t *testing.T) {
 		wantFinding(t, tr, "is not drained")
 		time.Sleep(time.Minute)
 		wantFinding(t, tr, "old (AlsoReceive) is drained for group g")
+		if found := tr.Audit(t.Context()); len(found.Progress) != 1 || !strings.Contains(found.Progress[0], "is drained") {
+			t.Errorf("the findings are %+v", found)
+		}
 	})
 }
 

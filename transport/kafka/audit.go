@@ -94,7 +94,7 @@ func (t *Transport) inspect(ctx context.Context) (_ []string, err error) {
 			}
 		}
 	}
-	return risks.sentences(), cmp.Or(err, describeErr, settingsErr)
+	return t.auditor.Settings(risks.sentences()...), cmp.Or(err, describeErr, settingsErr)
 }
 
 const oneCopy = "the failure of one Kafka broker can lose confirmed messages"

@@ -51,6 +51,7 @@ func (t *Transport) inspect(ctx context.Context) (risks []string, _ error) {
 	risk(cfg.Discard == jetstream.DiscardOld && (cfg.MaxMsgs > 0 || cfg.MaxBytes > 0) || cfg.MaxMsgsPerSubject > 0 && !cfg.DiscardNewPerSubject,
 		"deletes unread messages when it reaches a limit; set its discard policy to new")
 	risk(cfg.Replicas > 1 && cfg.MaxBytes <= 0, "has no max_bytes, and a cluster node that reaches max_file_store stops serving it; see Config.MaxBytes")
+	risks = t.auditor.Settings(risks...)
 	risk(cfg.MaxBytes > 0 && float64(stream.CachedInfo().State.Bytes) > 0.9*float64(cfg.MaxBytes),
 		"is nearly full; messages of stopped groups, and of subjects that no group reads, stay until an operator purges them")
 	risk(t.cfg.AllowAtomic && !safeForBatches(&cfg),

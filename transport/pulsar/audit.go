@@ -148,7 +148,7 @@ func (t *Transport) Audit(ctx context.Context) transport.Findings {
 // inspect begins with the topics that have waited longest, because the time may not suffice for all.
 func (s *shared) inspect(ctx context.Context) ([]string, error) {
 	if s.admin == nil {
-		return []string{"Pulsar discards messages that have no subscription, and its policies are not checked (Config.WithoutAdmin)"}, nil
+		return s.audit.auditor.Settings("Pulsar discards messages that have no subscription, and its policies are not checked (Config.WithoutAdmin)"), nil
 	}
 	a := s.audit
 	a.mu.Lock()
@@ -167,7 +167,7 @@ func (s *shared) inspect(ctx context.Context) ([]string, error) {
 	if httpStatus(err) == http.StatusForbidden {
 		err = errPoliciesDenied
 	}
-	return risks, cmp.Or(failure, err)
+	return a.auditor.Settings(risks...), cmp.Or(failure, err)
 }
 
 func (s *shared) inspectTopic(ctx context.Context, topic string) error {

@@ -21,6 +21,7 @@ func (t *Transport) inspect(ctx context.Context) ([]string, error) {
 		return nil, t.invalid
 	}
 	risks, err := t.unsafeSettings(ctx)
+	risks = t.auditor.Settings(risks...)
 	var denied []string
 	for _, part := range t.withParts() {
 		denied, err = append(denied, streamsOf(&part.denied, "")...), cmp.Or(part.maintainGroup(ctx, ""), err)

@@ -23,7 +23,7 @@ func (t *Transport) inspect(ctx context.Context) (risks []string, _ error) {
 		return nil, err
 	}
 	if t.unlisted.Load() {
-		risks = append(risks, "SNS discards messages without a subscription, which is not detected because sns:ListSubscriptionsByTopic is denied")
+		risks = t.auditor.Settings("SNS discards messages without a subscription, which is not detected because sns:ListSubscriptionsByTopic is denied")
 	}
 	if at := t.throttled.Load(); at != nil && time.Since(*at) < time.Minute {
 		risks = append(risks, "SNS has throttled sends, so messages wait in the outbox; raise the quota of messages per second")
@@ -55,7 +55,7 @@ func (t *Transport) inspect(ctx context.Context) (risks []string, _ error) {
 		}
 		mu.Lock()
 		defer mu.Unlock()
-		risks = append(risks, queueRisks(q.name, attributes)...)
+		risks = append(risks, t.auditor.Settings(queueRisks(q.name, attributes)...)...)
 		return classify(err)
 	})
 	t.checkIdle(ctx, routes, queues)

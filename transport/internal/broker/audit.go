@@ -30,6 +30,7 @@ type Auditor struct {
 	risks     []string
 	inspected time.Time
 	exceeded  time.Duration // the time limit of the last inspection, if it has reached it
+	settings  sync.Map      // the texts that Settings has marked
 }
 
 type loss struct {
@@ -88,7 +89,21 @@ func (a *Auditor) Audit(ctx context.Context, inspect func(context.Context) ([]st
 	if more := len(losses) - maxLosses; more > 0 {
 		losses = append(losses[:maxLosses], fmt.Sprintf("the log describes %d more losses", more))
 	}
-	return transport.Findings{Risks: slices.Clone(a.risks), Losses: losses}
+	found := transport.Findings{Risks: slices.Clone(a.risks), Losses: losses}
+	for _, risk := range a.risks {
+		if _, ok := a.settings.Load(risk); ok {
+			found.Settings = append(found.Settings, risk)
+		}
+	}
+	return found
+}
+
+// Settings marks risks of an inspection as transport.Findings.Settings, and returns them.
+func (a *Auditor) Settings(risks ...string) []string {
+	for _, risk := range risks {
+		a.settings.Store(risk, nil)
+	}
+	return risks
 }
 
 func (a *Auditor) refresh(ctx context.Context, limit time.Duration, inspect func(context.Context) ([]string, error)) {
