@@ -174,9 +174,11 @@ func TestAnExpiredRequestGetsNoReplyEvenAfterAnOperatorsRetryOrReplay(t *testing
 		op, err := r.Operator()
 		mustDo(t, err)
 		elapse(time.Minute)
-		for range 2 {
+		for _, refusal := range []error{nil, operator.ErrExpired} { // the second is a replay
 			result, err := op.Requeue(t.Context(), operator.Received, r.row(t, storage.Inbox).ID.String())
-			mustDo(t, errors.Join(err, result.Err()))
+			if err != nil || !errors.Is(result.Err(), refusal) {
+				t.Fatalf("Requeue returns %+v, %v", result, err)
+			}
 			elapse(time.Minute)
 			j.want(t, "request")
 			if states := r.inboxStates("t", "t"); states[expiredState] != 1 {

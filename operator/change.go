@@ -31,7 +31,7 @@ type Result struct {
 }
 
 // Refusal is a message that was left as it was. Err is ErrInWork, ErrNotFound,
-// ErrNotDelayed, ErrNotFinal, ErrNotFailed, ErrNotWaiting, ErrFinal, ErrErased, ErrGivenUp or ErrChanged.
+// ErrNotDelayed, ErrNotFinal, ErrNotFailed, ErrNotWaiting, ErrFinal, ErrErased, ErrGivenUp, ErrExpired, ErrNotEditable or ErrChanged.
 type Refusal struct {
 	ID  string `json:"id"`
 	Err error  `json:"-"`
@@ -212,6 +212,14 @@ func (c *change) parts(ctx context.Context, f Filter, ids []storage.ID) error {
 
 // part changes the messages of a filter with ids, and reports each refusal.
 func (c *change) part(ctx context.Context, f Filter) error {
+	expired, err := c.expiredReplays(ctx, f.Box, f.IDs)
+	for _, id := range expired {
+		c.leave(id, ErrExpired)
+	}
+	f.IDs = without(f.IDs, expired)
+	if err != nil || len(f.IDs) == 0 {
+		return err
+	}
 	done, err := c.rows(ctx, f)
 	if err != nil {
 		return err
@@ -348,6 +356,14 @@ func (b Bulk) validate(f Filter) error {
 // bulk changes a page of messages, each only if it still matches.
 func (c *change) bulk(ctx context.Context, f Filter, b Bulk, page storage.Listing) error {
 	a, r := c.action.onRow(), c.result
+	listed := make([]storage.ID, len(page.Rows))
+	for i, row := range page.Rows {
+		listed[i] = row.ID
+	}
+	expired, err := c.expiredReplays(ctx, f.Box, listed)
+	if err != nil {
+		return err
+	}
 	var ids []storage.ID
 	for _, row := range page.Rows {
 		why := row.Refuses(a)
@@ -356,6 +372,8 @@ func (c *change) bulk(ctx context.Context, f Filter, b Bulk, page storage.Listin
 		case errors.Is(why, ErrErased), errors.Is(why, ErrFinal): // no later call could change them either
 		case why != nil:
 			c.leave(row.ID, why)
+		case slices.Contains(expired, row.ID):
+			c.leave(row.ID, ErrExpired)
 		case a == storage.Requeue && givenUp(row) && len(f.IDs) == 0 && f.MessageID+f.Cause == "":
 			c.leave(row.ID, ErrGivenUp)
 		case page.Next != 0 && !b.DryRun && c.unblocks(row):

@@ -40,6 +40,8 @@ type Instance struct {
 	// Notes are the instance's warnings, at most MaxNotes: settings of the broker or the database that
 	// can lose messages, and probable mistakes in its configuration.
 	Notes []string `json:"notes,omitempty"`
+	// Settings are those of the Notes that describe standing settings, as in Health.Settings.
+	Settings []string `json:"settings,omitempty"`
 	// Blockages lists the unroutable topics behind which the instance has found messages waiting.
 	Blockages []Blockage `json:"blockages,omitempty"`
 	// Running lists the attempts that were under way at ReportedAt, the longest-running first and
@@ -110,6 +112,15 @@ func Notes(instances []Instance) (notes []string) {
 	}
 	slices.Sort(notes)
 	return slices.Compact(notes)
+}
+
+// Settings returns the Instance.Settings of all instances, each text once.
+func Settings(instances []Instance) (settings []string) {
+	for _, in := range instances {
+		settings = append(settings, in.Settings...)
+	}
+	slices.Sort(settings)
+	return slices.Compact(settings)
 }
 
 // Instances returns the buses that run on this storage, oldest first.

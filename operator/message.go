@@ -44,6 +44,8 @@ type Message struct {
 	Headers      map[string]string `json:"headers,omitempty"`
 	HeadersError string            `json:"headers_error,omitempty"`
 	Body         []byte            `json:"body,omitempty"`
+	// Edited means that an operator has replaced the body. It is set only with the content.
+	Edited bool `json:"edited,omitempty"`
 	// EncryptionKeyID is the id of the key if Body is encrypted. encryption.Cipher.Open decrypts it.
 	EncryptionKeyID string `json:"encryption_key_id,omitempty"`
 }

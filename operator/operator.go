@@ -261,7 +261,7 @@ func (o *Operator) messageOf(box Box, r *storage.Row) *Message {
 		if err != nil {
 			m.HeadersError = "the stored headers cannot be read: " + err.Error()
 		}
-		m.Headers = h
+		m.Headers, m.Edited = h, wire.OriginalDigest(h, r.Body) != ""
 	}
 	return m
 }

@@ -34,6 +34,7 @@ func (o *Operator) RetryMatching(ctx context.Context, f Filter, b Bulk) (Result,
 // b.ConfirmReplay or b.DryRun is set. A published message is sent again with its id,
 // which only inboxes that no longer have it, or never had it, accept. To fill a new group
 // without repeating the work of the others, set b.ForGroup.
+// A message whose lifetime has ended is refused with ErrExpired.
 // f.States may be empty; any state but Succeeded in it is ErrInvalid.
 func (o *Operator) Replay(ctx context.Context, f Filter, b Bulk) (Result, error) {
 	if slices.ContainsFunc(f.States, func(s State) bool { return s != Succeeded }) {

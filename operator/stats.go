@@ -31,8 +31,9 @@ type Backlog struct {
 	Failed    Amount `json:"failed"`
 	// Held counts the keys that wait for a failed message, which also counts in Failed.
 	Held Amount `json:"held"`
-	// Age is that of the oldest message that is due or waits for a retry, and Overdue is
-	// how long it has been due. Both are nanoseconds in JSON.
+	// Age is the time since the next message was stored: the one that has been due longest or, if none
+	// is due, the next to be retried. An older message can be waiting for a later retry. Overdue is
+	// how long the next message has been due. Both are nanoseconds in JSON.
 	Age     time.Duration `json:"age"`
 	Overdue time.Duration `json:"overdue"`
 }
@@ -185,8 +186,9 @@ type Sample struct {
 	Start   time.Time `json:"start"`
 	Sent    int64     `json:"sent"`
 	Handled int64     `json:"handled"`
-	Retried int64     `json:"retried"` // failed attempts that will be repeated
-	Failed  int64     `json:"failed"`  // permanent failures
+	Retried int64     `json:"retried"`           // failed attempts that will be repeated
+	Failed  int64     `json:"failed"`            // permanent failures
+	Expired int64     `json:"expired,omitempty"` // skipped because of cap.WithLifetime
 }
 
 // History reads the throughput history. It can fail with ErrNoMetadata.
@@ -207,7 +209,7 @@ func (o *Operator) samples(ctx context.Context, s metadata.Series) ([]Sample, er
 	for i := range samples {
 		at = at.Add(s.Step)
 		c := steps[at.Unix()]
-		samples[i] = Sample{Start: at, Sent: c.Sent, Handled: c.Handled, Retried: c.Retried, Failed: c.Failed}
+		samples[i] = Sample{Start: at, Sent: c.Sent, Handled: c.Handled, Retried: c.Retried, Failed: c.Failed, Expired: c.Expired}
 	}
 	return samples, nil
 }

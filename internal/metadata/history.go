@@ -14,11 +14,12 @@ type Counts struct {
 	Handled int64 `json:"handled,omitempty"`
 	Retried int64 `json:"retried,omitempty"`
 	Failed  int64 `json:"failed,omitempty"`
+	Expired int64 `json:"expired,omitempty"`
 }
 
 // Plus returns the sum of c and d.
 func (c Counts) Plus(d Counts) Counts {
-	return Counts{c.Sent + d.Sent, c.Handled + d.Handled, c.Retried + d.Retried, c.Failed + d.Failed}
+	return Counts{c.Sent + d.Sent, c.Handled + d.Handled, c.Retried + d.Retried, c.Failed + d.Failed, c.Expired + d.Expired}
 }
 
 // Series is the throughput history at one resolution. Each instance stores its own

@@ -2,8 +2,10 @@ package simulation
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -99,9 +101,17 @@ func (w *world) withdraw(ctx context.Context, d *delivery, how rowAction) {
 }
 
 func (w *world) requeue(ctx context.Context, d *delivery) {
-	if w.change(ctx, d, (*operator.Operator).Requeue) {
+	if w.change(ctx, d, editOrRequeue) {
 		w.locked(func() { d.requeues = append(d.requeues, w.now()) })
 	}
+}
+
+// editOrRequeue adds a space to the JSON body of a failed message, once. It requeues all other messages.
+func editOrRequeue(op *operator.Operator, ctx context.Context, box operator.Box, ids ...string) (operator.Result, error) { //nolint:revive // a rowAction
+	if m, err := op.Read(ctx, box, ids[0]); err == nil && m.CheckEditable() == nil && !m.Edited && json.Valid(m.Body) {
+		return op.EditAndRetry(ctx, m.ID, operator.Edit{Digest: m.BodyDigest(), Body: slices.Concat(m.Body, []byte(" "))})
+	}
+	return op.Requeue(ctx, box, ids...)
 }
 
 // releaseKey retries every other held message once, and gives up the others.

@@ -1,7 +1,6 @@
 package identity
 
 import (
-	"bytes"
 	"context"
 
 	"github.com/capbus/gocap/internal/ids"
@@ -81,7 +80,7 @@ func (r *Resolver) applyAlias(ctx context.Context, a Alias, version string) erro
 	other := *a.rec
 	other.MessageID, other.Version = a.id, version
 	known, err := r.awaitStoredAs(ctx, &other)
-	if known == nil || !bytes.Equal(known.Body, a.rec.Body) {
+	if known == nil || !arrivedWith(known, a.rec.Body) {
 		return err
 	}
 	// Release 0.2.0 has not stored AMQP's content type, by which a compressed event is recognized.

@@ -53,7 +53,12 @@ func differs(known, rec *storage.Record) bool {
 		m, compacted := Message(rec), known.LastError == storage.CompactedNote || known.LastError == storage.ExpiredNote
 		return compacted && (IsForeign(m.Headers) || copiedTo(m.Headers, m.Body) != m.Topic && !isDeadLetter(m))
 	}
-	return !bytes.Equal(known.Body, rec.Body)
+	return !arrivedWith(known, rec.Body)
+}
+
+// arrivedWith reports whether a row has a body, or had it before an operator's edit.
+func arrivedWith(known *storage.Record, body []byte) bool {
+	return bytes.Equal(known.Body, body) || wire.OriginalDigest(Message(known).Headers, known.Body) == wire.BodyDigest(body)
 }
 
 // awaitStoredAs retries storedAs until ctx ends.

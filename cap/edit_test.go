@@ -1,0 +1,56 @@
+package cap_test
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/internal/wire"
+	"github.com/capbus/gocap/operator"
+	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/subscribe"
+	"github.com/capbus/gocap/transport"
+)
+
+func TestAnEditedForeignMessageKeepsItsIdentity(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		j := newJournal()
+		r := running(t, cap.Options{}, subscribe.To("t", func(ctx context.Context, body string) error {
+			if body != "good" {
+				return subscribe.Reject(errors.New("wrong value"))
+			}
+			return j.handler(ctx, body)
+		}))
+		op, err := r.Operator()
+		mustDo(t, err)
+		send := func(body string) {
+			mustDo(t, errors.Join(r.queue.Send(t.Context(), []*transport.Message{{ID: "1", Topic: "t", Body: []byte(body)}})...))
+			elapse(5 * time.Second)
+		}
+		send(`"bad"`)
+		id := r.row(t, storage.Inbox).ID.String()
+		edit := func(from, to string, want error) {
+			result, err := op.EditAndRetry(t.Context(), id, operator.Edit{Digest: wire.BodyDigest([]byte(from)), Body: []byte(to)})
+			if err != nil || !errors.Is(result.Err(), want) {
+				t.Fatalf("editing %s to %s gives %+v, %v", from, to, result, err)
+			}
+			elapse(5 * time.Second)
+		}
+		edit(`"bad"`, `"worse"`, nil)
+		edit(`"bad"`, `"good"`, operator.ErrChanged)
+		edit(`"worse"`, `"good"`, nil)
+		edit(`"good"`, `"better"`, operator.ErrNotFailed)
+		send(`"bad"`)
+		r.row(t, storage.Inbox) // still the only one
+		j.want(t, "good")
+		send(`"another"`)
+		if failures := strings.Join(r.failures(), "\n"); strings.Count(failures, "same id") != 1 {
+			t.Errorf("the failures are %s", failures)
+		}
+	})
+}

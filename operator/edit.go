@@ -1,0 +1,148 @@
+package operator
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"unicode/utf8"
+
+	"github.com/capbus/gocap/internal/envelope"
+	"github.com/capbus/gocap/internal/wire"
+	"github.com/capbus/gocap/storage"
+)
+
+// ActionEdit is the action of EditAndRetry.
+const ActionEdit Action = "edit"
+
+// ErrNotEditable means that the body of a message cannot be replaced. The error's text says why.
+var ErrNotEditable = errors.New("the message cannot be edited")
+
+// Edit is the correction of a message's body.
+type Edit struct {
+	// Digest is the Message.BodyDigest of the body that is replaced. It is required.
+	Digest string
+	// Body is the new body. It must be JSON if the old one is.
+	Body []byte
+}
+
+// BodyDigest returns the SHA-256 of the body, in hexadecimal.
+func (m *Message) BodyDigest() string { return wire.BodyDigest(m.Body) }
+
+// CheckEditable returns why EditAndRetry refuses a message that was read with its content, or nil.
+// The error is ErrNotEditable, ErrErased, ErrNotFailed or ErrExpired.
+func (m *Message) CheckEditable() error {
+	switch {
+	case m.Box != Received.String():
+		return fmt.Errorf("%w: it is not a received message", ErrNotEditable)
+	case m.Erased:
+		return ErrErased
+	case m.State != Failed:
+		return ErrNotFailed
+	case m.Bytes > storage.MaxEditBytes:
+		return fmt.Errorf("%w: it has more than %d bytes", ErrNotEditable, storage.MaxEditBytes)
+	case m.HeadersError != "":
+		return fmt.Errorf("%w: %s", ErrNotEditable, m.HeadersError)
+	case m.EncryptionKeyID != "", envelope.Is(m.Body):
+		return fmt.Errorf("%w: its body is encrypted", ErrNotEditable)
+	case isSagaMessage(m.Body):
+		return fmt.Errorf("%w: it belongs to a saga, whose state would no longer match it; repair the saga", ErrNotEditable)
+	case pastLifetime(m.MessageID, wire.EncodeHeaders(m.Headers)):
+		return ErrExpired
+	}
+	return nil
+}
+
+// isSagaMessage looks for the fields of saga.Info, because no header marks commands, replies and signals.
+func isSagaMessage(body []byte) bool {
+	var fields map[string]json.RawMessage
+	return json.Unmarshal(body, &fields) == nil && fields["saga"] != nil && fields["run"] != nil && fields["op"] != nil
+}
+
+// Check returns why EditAndRetry refuses the edit of a message that was read with its content, or nil.
+// The error is that of Message.CheckEditable, ErrChanged for another digest, or ErrInvalid.
+func (e Edit) Check(m *Message) error {
+	switch err := m.CheckEditable(); {
+	case err != nil:
+		return err
+	case e.Digest == "":
+		return fmt.Errorf("%w: the digest of the old body is missing", ErrInvalid)
+	case e.Digest != m.BodyDigest():
+		return ErrChanged
+	case bytes.Equal(e.Body, m.Body):
+		return fmt.Errorf("%w: the body is unchanged; retry the message instead", ErrInvalid)
+	case len(e.headers(m))+len(e.Body) > storage.MaxEditBytes:
+		return fmt.Errorf("%w: the headers and the new body have more than %d bytes", ErrInvalid, storage.MaxEditBytes)
+	case !json.Valid(withoutBOM(m.Body)):
+		return nil
+	case utf8.Valid(m.Body) && !utf8.Valid(e.Body):
+		return fmt.Errorf("%w: the new body must be UTF-8, like the old one", ErrInvalid)
+	}
+	if err := json.Unmarshal(withoutBOM(e.Body), new(json.RawMessage)); err != nil {
+		return fmt.Errorf("%w: the new body must be JSON, like the old one: %w", ErrInvalid, err)
+	}
+	return nil
+}
+
+func withoutBOM(body []byte) []byte { return bytes.TrimPrefix(body, []byte("\ufeff")) }
+
+// headers returns the encoded headers of the edited message.
+func (e Edit) headers(m *Message) []byte {
+	headers := map[string]string{}
+	maps.Copy(headers, m.Headers)
+	wire.MarkEdited(headers, m.Body, e.Body)
+	return wire.EncodeHeaders(headers)
+}
+
+// EditAndRetry atomically replaces the body of a received message that has failed permanently or is held,
+// and gives it all its attempts again. id is its row id. The row keeps its id, headers and ordering key,
+// and the rows of other subscriptions keep the old body. The audit log records the digests of both bodies.
+//
+// A refusal is in the Result, and changes nothing: see Edit.Check, ErrNotFound and ErrInWork. The error is ErrInvalid,
+// ErrUnsupported if the storage is no storage.Editor, or a database error.
+func (o *Operator) EditAndRetry(ctx context.Context, id string, e Edit) (r Result, _ error) {
+	editor, ok := storage.As[storage.Editor](o.storage)
+	if !ok {
+		return r, fmt.Errorf("operator: edit: %w for editing (storage.Editor)", ErrUnsupported)
+	}
+	ids, err := parsed(id)
+	if err != nil {
+		return r, fmt.Errorf("operator: edit: %w", err)
+	}
+	f := Filter{Box: Received, IDs: ids}
+	target := fmt.Sprintf("%s old_sha256=%.64q new_sha256=%q", o.target(ctx, f), e.Digest, wire.BodyDigest(e.Body))
+	return o.audited(ctx, ActionEdit, target, func(r *Result, _ func()) error {
+		l, err := o.store.List(ctx, f, storage.Page{Limit: 1, Content: true})
+		if err != nil {
+			return err
+		}
+		if len(l.Rows) == 0 {
+			r.refuse(id, ErrNotFound)
+			return nil
+		}
+		return o.editRow(ctx, editor, l.Rows[0], e, r)
+	})
+}
+
+func (o *Operator) editRow(ctx context.Context, editor storage.Editor, row *storage.Row, e Edit, r *Result) error {
+	m := o.messageOf(Received, row)
+	if why := cmp.Or(e.Check(m), row.Refuses(storage.Requeue)); errors.Is(why, ErrInvalid) {
+		return why
+	} else if why != nil {
+		r.refuse(m.ID, why)
+		return nil
+	}
+	switch edited, err := editor.Edit(ctx, row.ID, storage.Content{Headers: row.Headers, Body: row.Body}, storage.Content{Headers: e.headers(m), Body: e.Body}); {
+	case err != nil:
+		return err
+	case edited:
+		r.Done = 1
+		o.cfg.Wake()
+	default:
+		r.refuse(m.ID, ErrChanged)
+	}
+	return nil
+}
