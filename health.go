@@ -7,8 +7,10 @@ import "time"
 // Alive is for liveness probes. It is false only when a restart is needed, not during
 // a broker or database outage.
 //
-// Ready is for readiness probes. It is false while publishing would fail. A broker
-// outage leaves it true, because messages wait in the outbox.
+// Ready is for readiness probes. It is false while the bus is not running, or the database is
+// unreachable or refuses writes to the outbox. A broker outage or a locked inbox leaves it true,
+// because Publish still works. The check stores no message, so a full disk can leave it true too,
+// while Publish returns the error.
 //
 // OK is for alerts. It is false while a dependency is unavailable or a stage with
 // pending work makes no progress.
@@ -25,6 +27,9 @@ type Health struct {
 	// and messages without a subscription or of an unserved version. They also repeat the
 	// warnings about probable mistakes in options, subscriptions and published values.
 	Notes []string `json:"notes,omitempty"`
+	// Settings are those of the Notes that describe standing settings of the broker or the database,
+	// such as a retention limit. They do not mean that anything is going wrong now.
+	Settings []string `json:"settings,omitempty"`
 	// Stalls are the stages that have pending work and make no progress, oldest
 	// first and at most 100. Each is also in Reasons.
 	Stalls []Stall `json:"stalls,omitempty"`
@@ -112,7 +117,7 @@ type Backlog struct {
 	// for the messages of its subscription.
 	Overdue time.Duration `json:"overdue"`
 	// Age is the time since that message was stored or, if none is due, since the next one
-	// to be retried was.
+	// to be retried was. An older message can be waiting for a later retry.
 	Age time.Duration `json:"age"`
 }
 
@@ -138,6 +143,9 @@ type GroupHealth struct {
 	// Held is the number of keys that wait behind a permanently failed message; see
 	// subscribe.HoldOnFailure. Among many waiting keys, only some are examined.
 	Held int `json:"held,omitempty"`
+	// Expiring is the number of subscriptions in which several messages have expired over
+	// Options.StallTimeout, without a success in this process.
+	Expiring int `json:"expiring,omitempty"`
 }
 
 // RunHealth describes a running handler.

@@ -105,3 +105,10 @@ groups:
         annotations:
           summary: "The circuit breaker of {{ $labels.gocap_subscriber }} is open."
           runbook_url: https://github.com/capbus/gocap/blob/main/docs/operating.md#messages-fail
+
+      - alert: GocapMessagesExpire
+        expr: max by (job, messaging_consumer_group_name) (gocap_subscriptions_expiring) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "Messages of group {{ $labels.messaging_consumer_group_name }} keep expiring."
+          runbook_url: https://github.com/capbus/gocap/blob/main/docs/operating.md#messages-are-not-handled

@@ -28,8 +28,8 @@ type gauges struct {
 	version  string
 	cfg      Config
 
-	health, stalls, notes, unroutable, paused, breakers, messages, sagas metric.Int64ObservableGauge
-	age, overdue                                                         metric.Float64ObservableGauge
+	health, stalls, notes, unroutable, paused, expiring, breakers, messages, sagas metric.Int64ObservableGauge
+	age, overdue                                                                   metric.Float64ObservableGauge
 
 	mu        sync.Mutex
 	counts    map[queue]map[operator.State]int64
@@ -66,10 +66,11 @@ func registerGauges(bus *cap.Bus, cfg Config, meter metric.Meter) (metric.Regist
 		notes:      number("gocap.notes", "Warnings in Health.Notes."),
 		unroutable: number("gocap.unroutable.topics", "Topics whose messages no queue accepts."),
 		paused:     number("gocap.group.paused", "1 if the group is paused, otherwise 0."),
+		expiring:   number("gocap.subscriptions.expiring", "Subscriptions whose messages keep expiring without a success."),
 		breakers:   number("gocap.breaker.open", "1 if the subscription's circuit breaker is open, otherwise 0."),
 		messages:   number("gocap.messages", "Stored messages that have not succeeded, for all instances."),
 		sagas:      number("gocap.sagas.stuck", "Sagas that need attention or are overdue, up to 100 each."),
-		age:        seconds("gocap.backlog.age", "Time since the oldest unsent or unhandled message was stored."),
+		age:        seconds("gocap.backlog.age", "Age of the message that has been due longest, or else of the next to be retried."),
 		overdue:    seconds("gocap.backlog.overdue", "Time that the oldest due message has been due."),
 	}
 	if err := errors.Join(errs...); err != nil {
@@ -98,6 +99,7 @@ func (g *gauges) observe(ctx context.Context, o metric.Observer) error {
 	for _, group := range h.Groups {
 		backlogs[queue{operator.Received, group.Name}] = group.Unhandled
 		if group.Served {
+			o.ObserveInt64(g.expiring, int64(group.Expiring), g.attributes(groupKey.String(group.Name)))
 			o.ObserveInt64(g.paused, oneIf(!group.Paused.IsZero()), g.attributes(groupKey.String(group.Name)))
 		}
 	}

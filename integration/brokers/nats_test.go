@@ -175,6 +175,9 @@ func TestNATSWithPlainClient(t *testing.T) {
 	bus, seen := listen(t, tr, "order.placed", subscribe.Ordered())
 	seen.WaitFor(t, []string{"ours", "0 headers", "3 headers"})
 	wantNote(t, bus, "memory storage")
+	if h := bus.Health(t.Context()); !mentions(h.Settings, "has one replica") {
+		t.Errorf("the settings are %q, and the notes %q", h.Settings, h.Notes)
+	}
 	if err := tr.Declare(t.Context(), transport.Source{Group: "g", Topics: []string{"user.*"}}); err == nil || errors.Is(err, transport.ErrUnavailable) {
 		t.Errorf("Declare of a topic outside the stream returned %v", err)
 	}

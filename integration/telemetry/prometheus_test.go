@@ -15,6 +15,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/cap/capotel"
@@ -145,6 +146,7 @@ func TestDashboardAndAlertsOnPrometheus(t *testing.T) {
 		subscribe.To("failing", func(context.Context, int) error { return errors.New("declined") }, subscribe.FailedRetryCount(2)),
 	), capotel.Config{})
 	traffic := func() {
+		must(t, s.Publish(t.Context(), cap.NoTx, "order", 1, cap.WithDueAt(time.Now().Add(-time.Hour)), cap.WithLifetime(time.Minute)))
 		for _, topic := range []string{"order", "failing", "unroutable"} {
 			must(t, s.Publish(t.Context(), cap.NoTx, topic, 1))
 		}

@@ -1,4 +1,4 @@
-// Package advice reports usage that is valid, but almost certainly a mistake.
+// Package advice keeps the warnings of a bus, and reports usage that is valid, but almost certainly a mistake.
 package advice
 
 import (
@@ -7,60 +7,10 @@ import (
 	"reflect"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/capbus/gocap/internal/jsonbody"
 )
-
-// maxNotes bounds memory, because topics may be generated.
-const maxNotes = 100
-
-// Notes logs each warning once, and keeps it for Health. It is safe for concurrent use.
-type Notes struct {
-	Log *slog.Logger
-
-	mu    sync.Mutex
-	texts []string
-}
-
-// Warn adds a warning.
-func (n *Notes) Warn(msg string, attrs ...slog.Attr) {
-	if n.add(noteOf(msg, attrs)) {
-		args := make([]any, len(attrs))
-		for i, a := range attrs {
-			args[i] = a
-		}
-		n.Log.Warn(msg, args...)
-	}
-}
-
-// Keep adds a warning that the caller has logged.
-func (n *Notes) Keep(msg string, attrs ...slog.Attr) { n.add(noteOf(msg, attrs)) }
-
-func noteOf(msg string, attrs []slog.Attr) string {
-	if len(attrs) == 0 {
-		return msg
-	}
-	return fmt.Sprint(msg, " ", attrs)
-}
-
-func (n *Notes) add(text string) bool {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	if len(n.texts) >= maxNotes || slices.Contains(n.texts, text) {
-		return false
-	}
-	n.texts = append(n.texts, text)
-	return true
-}
-
-// All returns the warnings so far.
-func (n *Notes) All() []string {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	return slices.Clone(n.texts)
-}
 
 // Duration warns of a number of seconds that was written without a unit. Up to three
 // years of seconds are less than 100 ms, and hardly ever whole milliseconds.

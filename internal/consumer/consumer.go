@@ -85,7 +85,7 @@ type Consumer struct {
 	unservedQueues unservedQueues
 	poison         *poisonGuard
 	importedNotes  atomic.Int64 // see identity.Resolver
-	conditions     conditions
+	expired        atomic.Int64 // see TakeExpired
 	freed          chan struct{}
 	later          func(in time.Duration, passed bool)
 	parked         func() // may be nil

@@ -104,7 +104,7 @@ func (d *direct) reply(ctx, work context.Context, rt *route, r *engine.Row, err 
 	totals := rt.group.c.cfg.Renewer.Totals()
 	if err == nil {
 		totals.Count(storage.Succeed)
-		rt.failures.reset()
+		rt.failures.reset(true)
 		rt.finished.Add(1)
 		rt.running.Record(nil, 0)
 		if err := d.track(rt.group.acking, d.Ack()); err != nil { // delivered again

@@ -27,6 +27,7 @@ type failures struct {
 	text  string
 
 	window, previous results
+	expiries         expiries
 }
 
 // results counts the attempts from a failure on.
@@ -45,9 +46,13 @@ func (f *failures) add(row storage.ID, err error) {
 	}
 }
 
-func (f *failures) reset() {
+// reset is called after a success. The announcement of a broadcast is one, but its message can still expire.
+func (f *failures) reset(handled bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+	if handled {
+		f.expiries = expiries{}
+	}
 	f.count = 0
 	f.window.succeeded++
 }

@@ -85,6 +85,8 @@ type route struct {
 	received  atomic.Int64  // rows that this instance has stored
 	shortage  shortage
 
+	starvedSince time.Time // only reviewStarvation uses it
+
 	duration meanDuration              // of an attempt
 	behind   atomic.Bool               // unowned rows without a key are waiting
 	lastBusy atomic.Pointer[time.Time] // see busyWithKeys

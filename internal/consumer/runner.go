@@ -65,7 +65,8 @@ func (rt *route) BeginRun(r *engine.Row) *Run             { return rt.group.begi
 func (rt *route) ContinueRun(r *engine.Row) *Run          { return rt.group.continueRun(r) }
 func (rt *route) EndRun(run *Run)                         { rt.group.endRun(run) }
 func (rt *route) RowDone(id storage.ID)                   { rt.turns.leave(id) }
-func (rt *route) HandlerSucceeded()                       { rt.failures.reset() }
+func (rt *route) HandlerSucceeded()                       { rt.failures.reset(rt.Announce == nil) }
+func (rt *route) BroadcastHandled()                       { rt.failures.reset(true) }
 func (rt *route) HandlerFailed(row storage.ID, err error) { rt.failures.add(row, err) }
 
 func (rt *route) CanPassOn(r *engine.Row) bool {

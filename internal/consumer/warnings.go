@@ -5,8 +5,9 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
-	"sync"
 	"time"
+
+	"github.com/capbus/gocap/internal/advice"
 )
 
 const (
@@ -16,46 +17,11 @@ const (
 	longWait = 10 * time.Second
 )
 
-// conditions holds the warnings that end with their cause. It is safe for concurrent use.
-type conditions struct {
-	mu     sync.Mutex
-	active map[string]condition
-}
-
-type condition struct {
-	text string
-	seen time.Time
-}
-
 // warn reports a condition of a subject, and logs it unless it is active already.
 func (c *Consumer) warn(ctx context.Context, msg, subject, detail string) {
-	w, key := &c.conditions, msg+subject
-	w.mu.Lock()
-	if w.active == nil {
-		w.active = map[string]condition{}
-	}
-	known := time.Since(w.active[key].seen) < warnFor
-	w.active[key] = condition{msg + ": " + detail, time.Now()}
-	w.mu.Unlock()
-	if !known {
+	if c.cfg.Advice.Add(advice.Warning{Message: msg, Subject: subject, Text: msg + ": " + detail, For: warnFor}) {
 		c.cfg.Log.Log.LogAttrs(ctx, slog.LevelWarn, msg, slog.String("detail", detail))
 	}
-}
-
-// Warnings describes the conditions that delay messages now, and that the user can change.
-func (c *Consumer) Warnings() (texts []string) {
-	if note := c.TenantNote(); note != "" {
-		texts = append(texts, note)
-	}
-	c.conditions.mu.Lock()
-	defer c.conditions.mu.Unlock()
-	for _, w := range c.conditions.active {
-		if time.Since(w.seen) < warnFor {
-			texts = append(texts, w.text)
-		}
-	}
-	slices.Sort(texts)
-	return texts
 }
 
 // ReviewCapacity warns of a lasting shortage of workers, connections or memory. One goroutine calls it
@@ -71,7 +37,24 @@ func (c *Consumer) ReviewCapacity(ctx context.Context) {
 		}
 		for _, rt := range g.routes {
 			rt.reviewWorkers(ctx, short)
+			rt.reviewStarvation(ctx)
 		}
+	}
+}
+
+// reviewStarvation warns if the subscription has long had messages for which a spare worker would have started.
+func (rt *route) reviewStarvation(ctx context.Context) {
+	c, line := rt.group.c, rt.pool.queue.Load(rt)
+	lacksWorker := !c.cfg.SpareWorkers && line.Occupied && line.Running == 0 && !line.Blocked && !rt.Paused()
+	switch {
+	case !lacksWorker, line.Rows == 0 && (!rt.yielded.Load() || rt.countBacklog(ctx) == 0):
+		rt.starvedSince = time.Time{}
+	case rt.starvedSince.IsZero(), rt.lastStart.Load() > rt.starvedSince.UnixNano():
+		rt.starvedSince = time.Now()
+	case time.Since(rt.starvedSince) >= longWait:
+		c.warn(ctx, "messages wait for the long handlers of other subscriptions", rt.LogKey(), fmt.Sprintf(
+			"subscription %s of group %s has no spare worker, because Options.Concurrency is set; set subscribe.Concurrency on the "+
+				"subscriptions instead, or give the slow one subscribe.OwnWorkers", rt.Name, rt.Group))
 	}
 }
 

@@ -191,6 +191,8 @@ func (b *Broadcast) handle(ctx context.Context, rec *storage.Record) {
 		b.runner.CallDirect(handlercall.WithBroadcast(ctx), ctx, row, identity.Message(rec), func(traced context.Context, err error) {
 			if b.cfg.Running.End(err, 0); err != nil {
 				b.miss(traced, fmt.Errorf("message %s: %w", rec.MessageID, err))
+			} else {
+				b.runner.ReportHandled()
 			}
 		})
 	})

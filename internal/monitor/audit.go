@@ -5,10 +5,10 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/capbus/gocap"
+	"github.com/capbus/gocap/internal/advice"
 	"github.com/capbus/gocap/internal/backoff"
 	"github.com/capbus/gocap/internal/clip"
 	"github.com/capbus/gocap/operator"
@@ -16,27 +16,53 @@ import (
 	"github.com/capbus/gocap/transport"
 )
 
-const storageWarning = "the database weakens a guarantee"
+const (
+	storageWarning = "the database weakens a guarantee"
+	brokerWarning  = "the broker weakens a guarantee"
+	lossError      = "the audit of the broker has found a loss"
+	indexWarning   = "an index is missing, so statements can read the whole table; create it as in the output of `gocap migrate sql --dialect NAME`"
+)
 
-// AdviseOnStorage warns of what the storage's last check has found. A warning ends with its cause.
+// AdviseOnStorage logs what the storage's last check has found.
 func (m *Monitor) AdviseOnStorage() {
-	auditor, ok := storage.As[storage.Auditor](m.Options.Storage)
-	if !ok {
-		return
+	if auditor, ok := storage.As[storage.Auditor](m.Options.Storage); ok {
+		risks := auditor.Risks()
+		m.storageRisks.Store(&risks)
+		for _, risk := range m.unlogged(storageWarning, risks) {
+			m.Log.Log.Warn(storageWarning, slog.String("risk", risk))
+		}
 	}
-	risks := auditor.Risks()
-	m.storageRisks.Store(&risks)
-	for _, risk := range m.logged.add(risks) {
-		m.Log.Log.Warn(storageWarning, slog.String("risk", risk))
+	for _, index := range m.unlogged(indexWarning, m.missingIndexes()) {
+		m.Log.Log.Warn(indexWarning, slog.String("detail", index))
 	}
 }
 
-// advice returns the warnings about the storage and about the application's usage.
-func (m *Monitor) advice() (notes []string) {
+func (m *Monitor) missingIndexes() []string {
+	if auditor, ok := storage.As[storage.IndexAuditor](m.Options.Storage); ok {
+		return auditor.MissingIndexes()
+	}
+	return nil
+}
+
+// storageSettings returns the notes about the database's unsafe settings.
+func (m *Monitor) storageSettings() (notes []string) {
 	if risks := m.storageRisks.Load(); risks != nil {
 		for _, risk := range *risks {
 			notes = append(notes, storageWarning+" [risk="+risk+"]")
 		}
+	}
+	return notes
+}
+
+// advice returns the warnings about the storage, the handlers and the application's usage. e may be nil.
+func (m *Monitor) advice(e *Engines) (notes []string) {
+	if e != nil {
+		if note := e.Consumer.TenantNote(); note != "" {
+			notes = append(notes, note)
+		}
+	}
+	for _, index := range m.missingIndexes() {
+		notes = append(notes, indexWarning+": "+index)
 	}
 	if m.clockIsBehind() {
 		notes = append(notes, clockWarning)
@@ -56,7 +82,8 @@ func (m *Monitor) auditTransport(ctx context.Context, h *gocap.Health) {
 	if err != nil {
 		h.Notes = append(h.Notes, "the broker's durability could not be checked: "+errText(err))
 	}
-	m.logRisks(ctx, findings.Risks)
+	m.logRisks(ctx, findings)
+	h.Settings = append(h.Settings, findings.Settings...)
 	h.Notes = append(h.Notes, findings.Risks...)
 	h.Reasons = append(h.Reasons, findings.Losses...)
 }
@@ -66,8 +93,8 @@ const (
 	secondAudit   = 30 * time.Second
 	auditInterval = 5 * time.Minute
 	auditTimeout  = time.Minute
-	// maxLogged bounds the findings that are remembered as logged.
-	maxLogged = 1000
+	// loggedFor is how long a finding must be absent before it is logged again.
+	loggedFor = time.Hour
 	// maxNoteBytes bounds a note in the description, which every other instance reads.
 	maxNoteBytes = 1000
 )
@@ -100,10 +127,10 @@ func (r *Reporter) auditOnce(ctx context.Context, auditor transport.Auditor) {
 		return
 	}
 	r.findings.Store(&found)
-	r.monitor.logRisks(ctx, found.Risks)
+	r.monitor.logRisks(ctx, found)
 	// Not every transport logs its losses. Health does not, because a growing loss has a new text each time.
-	for _, loss := range r.monitor.logged.add(found.Losses) {
-		r.log.Log.LogAttrs(ctx, slog.LevelError, "the audit of the broker has found a loss", slog.String("loss", loss))
+	for _, loss := range r.monitor.unlogged(lossError, found.Losses) {
+		r.log.Log.LogAttrs(ctx, slog.LevelError, lossError, slog.String("loss", loss))
 	}
 }
 
@@ -116,40 +143,39 @@ func (r *Reporter) audited() transport.Findings {
 }
 
 // logRisks logs those that are new.
-func (m *Monitor) logRisks(ctx context.Context, risks []string) {
-	for _, risk := range m.logged.add(risks) {
-		m.Log.Log.LogAttrs(ctx, slog.LevelWarn, "the broker weakens a guarantee", slog.String("risk", risk))
-	}
-}
-
-// loggedTexts is safe for concurrent use.
-type loggedTexts struct {
-	mu    sync.Mutex
-	texts []string
-}
-
-// add returns the texts that are new.
-func (l *loggedTexts) add(texts []string) (added []string) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	for _, text := range texts {
-		if !slices.Contains(l.texts, text) {
-			l.texts, added = append(l.texts, text), append(added, text)
+func (m *Monitor) logRisks(ctx context.Context, found transport.Findings) {
+	for _, risk := range m.unlogged(brokerWarning, found.Risks) {
+		if slices.Contains(found.Progress, risk) {
+			m.Log.Log.LogAttrs(ctx, slog.LevelInfo, risk)
+		} else {
+			m.Log.Log.LogAttrs(ctx, slog.LevelWarn, brokerWarning, slog.String("risk", risk))
 		}
 	}
-	l.texts = l.texts[max(0, len(l.texts)-maxLogged):]
-	return added
 }
 
-// warnings returns operator.Instance.Notes. It leaves out the notes of Health that an operator can
-// derive from the tables.
-func (r *Reporter) warnings() []string {
-	notes := slices.Concat(r.audited().Risks, r.e.Consumer.Warnings(), r.monitor.advice())
+// unlogged returns the findings that are new, which the caller logs.
+func (m *Monitor) unlogged(msg string, findings []string) (fresh []string) {
+	for _, finding := range findings {
+		if m.Advice.Add(advice.Warning{Message: msg, Subject: finding, For: loggedFor}) {
+			fresh = append(fresh, finding)
+		}
+	}
+	return fresh
+}
+
+// warnings returns operator.Instance.Notes and Settings. It leaves out the notes of Health that an operator can
+// derive from the tables. The settings come last, so that they displace no other warning.
+func (r *Reporter) warnings() (notes, settings []string) {
+	found := r.audited()
+	notes = slices.DeleteFunc(slices.Clone(found.Risks), func(risk string) bool { return slices.Contains(found.Settings, risk) })
+	notes = append(notes, r.monitor.advice(r.e)...)
+	current := len(notes)
+	notes = slices.Concat(notes, r.monitor.storageSettings(), found.Settings)
 	if more := len(notes) - (operator.MaxNotes - 1); more > 1 {
 		notes = append(notes[:operator.MaxNotes-1], fmt.Sprintf("%d more warnings are in the instance's log", more))
 	}
 	for i, note := range notes {
 		notes[i] = clip.Text(note, maxNoteBytes)
 	}
-	return notes
+	return notes, notes[min(current, len(notes)):]
 }

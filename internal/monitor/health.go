@@ -19,9 +19,9 @@ import (
 
 // probes are what Health asks of others.
 type probes struct {
-	storage, transport probe[struct{}]
-	waiting            probe[waiting]
-	audit              probe[transport.Findings]
+	storage, outbox, transport probe[struct{}]
+	waiting                    probe[waiting]
+	audit                      probe[transport.Findings]
 }
 
 // waiting is what waits in the tables.
@@ -39,7 +39,13 @@ func (m *Monitor) Health(ctx context.Context) gocap.Health {
 	var h gocap.Health
 	var w waiting
 	var all sync.WaitGroup
-	all.Go(func() { h.Storage = errText(m.checkStorage(ctx)) })
+	checked := make(chan error, 1)
+	all.Go(func() {
+		err := m.checkStorage(ctx)
+		h.Storage = errText(err)
+		checked <- err
+	})
+	all.Go(func() { h.Ready = m.canPublish(ctx, checked) })
 	all.Go(func() { h.Transport = errText(m.checkTransport(ctx)) })
 	all.Go(func() {
 		var err error
@@ -58,7 +64,8 @@ func (m *Monitor) Health(ctx context.Context) gocap.Health {
 	}
 	m.judge(&h)
 	h.Notes = append(h.Notes, w.notes...)
-	h.Notes = append(h.Notes, m.advice()...)
+	settings := m.storageSettings()
+	h.Notes, h.Settings = slices.Concat(h.Notes, m.advice(e), settings), append(h.Settings, settings...)
 	return h
 }
 
@@ -156,7 +163,6 @@ func addWaiting(h *gocap.Health, w waiting) {
 func (e *Engines) health(h *gocap.Health) {
 	h.Running = true
 	h.Notes = append(h.Notes, e.reporter.notes()...)
-	h.Notes = append(h.Notes, e.Consumer.Warnings()...)
 	for _, w := range e.Consumer.ReceiverWaits() {
 		h.Notes = append(h.Notes, fmt.Sprintf("group %s does not receive yet: %s", w.Group, w.Reason))
 	}
@@ -169,7 +175,7 @@ func (e *Engines) health(h *gocap.Health) {
 	for _, s := range e.Consumer.States() {
 		h.Groups = append(h.Groups, gocap.GroupHealth{
 			Name: s.Name, Served: true, Receivers: s.Receivers, Paused: wall(s.Paused),
-			Failing: wall(s.Failing), LastError: s.LastError, Handlers: s.Running,
+			Failing: wall(s.Failing), LastError: s.LastError, Handlers: s.Running, Expiring: e.Consumer.Expiring(s.Name, e.reporter.stallAfter),
 		})
 		if r := s.Run; !r.Since.IsZero() && (longest.Since.IsZero() || r.Since.Before(longest.Since)) {
 			longest = gocap.RunHealth{Topic: r.Topic, Group: r.Group, Subscriber: r.Subscriber, MessageID: r.MessageID, Since: r.Since}
@@ -228,7 +234,7 @@ func (m *Monitor) judge(h *gocap.Health) {
 		}
 	}
 	publishes := m.Options.Transport == nil // and no more: it is never started
-	h.Ready = h.Storage == "" && (h.Running || publishes)
+	h.Ready = h.Ready && (h.Running || publishes)
 	h.Alive = h.Sending.Stuck == "" && h.Handling.Stuck == ""
 	reason(!h.Running && !publishes, "the bus is not running")
 	reason(h.Storage != "", "storage: %s", h.Storage)
@@ -274,9 +280,4 @@ func (m *Monitor) Alive() bool {
 	_, sendingStuck := e.Sending.Pulse().Stuck()
 	_, handlingStuck := e.Handling.Pulse().Stuck()
 	return !sendingStuck && !handlingStuck
-}
-
-// Ready implements cap.Bus.Ready.
-func (m *Monitor) Ready(ctx context.Context) bool {
-	return (m.Running() != nil || m.Options.Transport == nil) && m.checkStorage(m.Conns.Context(ctx)) == nil
 }

@@ -36,7 +36,6 @@ type Monitor struct {
 
 	probes probes
 	topics topicSet
-	logged loggedTexts
 
 	clockBehindUntil atomic.Pointer[time.Time]
 	storageRisks     atomic.Pointer[[]string]

@@ -249,7 +249,7 @@ func (r *Reporter) notes() (notes []string) {
 // describe stores the description when it has changed or is halfway to its expiry.
 func (r *Reporter) describe(ctx context.Context) error {
 	self := r.self
-	self.Notes = r.warnings()
+	self.Notes, self.Settings = r.warnings()
 	self.Paused, self.Problems, self.Blockages, self.ReportedAt = nil, r.problems(), r.blockages, time.Now()
 	for _, g := range r.e.Consumer.States() {
 		if !g.Paused.IsZero() {
@@ -315,6 +315,7 @@ func (r *Reporter) releaseResolved(ctx context.Context) {
 	}
 	r.e.Consumer.ReviewFailures(ctx)
 	r.e.Consumer.ReviewCapacity(ctx)
+	r.e.Consumer.ReviewExpiries(ctx, r.stallAfter)
 }
 
 // problems returns the reasons of Health that need no call to the database or the broker.
@@ -330,7 +331,7 @@ func (r *Reporter) problems() []string {
 }
 
 func (r *Reporter) collect() {
-	var sum metadata.Counts
+	sum := metadata.Counts{Expired: r.e.Consumer.TakeExpired()}
 	for _, renewer := range r.e.Outbox {
 		sent, retried, failed := renewer.Totals().Take()
 		sum = sum.Plus(metadata.Counts{Sent: sent, Retried: retried, Failed: failed})
@@ -383,4 +384,5 @@ func (r *Reporter) Finish(ctx context.Context) {
 		defer cancel()
 		_ = r.attempts.Flush(ctx)
 	}
+	r.warnIfLast(ctx)
 }

@@ -189,3 +189,17 @@ tests:
               summary: The circuit breaker of mail is open.
               runbook_url: https://github.com/capbus/gocap/blob/main/docs/operating.md#messages-fail
       - {eval_time: 4m, alertname: GocapBreakerOpen, exp_alerts: []}
+
+  - interval: 1m
+    input_series:
+      - {series: 'gocap_subscriptions_expiring{job="shop",instance="a",messaging_consumer_group_name="billing"}', values: 0 1 0}
+    alert_rule_test:
+      - {eval_time: 0m, alertname: GocapMessagesExpire, exp_alerts: []}
+      - eval_time: 1m
+        alertname: GocapMessagesExpire
+        exp_alerts:
+          - exp_labels: {severity: warning, job: shop, messaging_consumer_group_name: billing}
+            exp_annotations:
+              summary: Messages of group billing keep expiring.
+              runbook_url: https://github.com/capbus/gocap/blob/main/docs/operating.md#messages-are-not-handled
+      - {eval_time: 2m, alertname: GocapMessagesExpire, exp_alerts: []}

@@ -69,6 +69,10 @@ type Subscription interface {
 	// HandlerSucceeded and HandlerFailed report the results that say whether the handler works.
 	HandlerSucceeded()
 	HandlerFailed(row storage.ID, err error)
+	// MessageExpired is called for each message that is skipped because its lifetime has ended.
+	MessageExpired()
+	// BroadcastHandled reports a success of the handler itself, after the attempt that has announced its message.
+	BroadcastHandled()
 	// AttemptFailed is called with every outcome other than a success.
 	AttemptFailed(o storage.Outcome)
 	BreakerOpened(ctx context.Context, lease *engine.Lease, err error)

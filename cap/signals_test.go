@@ -1,0 +1,148 @@
+package cap_test
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/operator"
+	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/subscribe"
+	"github.com/capbus/gocap/transport"
+)
+
+func TestLastingExpiryIsReported(t *testing.T) {
+	t.Parallel()
+	withAndWithoutOrder(t, func(t *testing.T, opts []subscribe.Option) {
+		t.Helper()
+		r := running(t, cap.Options{}, subscribe.To("t", newJournal().handler, opts...))
+		publish := func(n int, late, interval time.Duration) {
+			for range n {
+				mustDo(t, r.Publish(t.Context(), cap.NoTx, "t", "", cap.WithDueAt(time.Now().Add(-late)), cap.WithLifetime(time.Minute)))
+				elapse(interval)
+			}
+		}
+		want := func(when string, reported bool) {
+			h := r.Health(t.Context())
+			if anyHas(h.Notes, "keep expiring") != reported || anyHas(r.description(t).Notes, "keep expiring") != reported || (h.Groups[0].Expiring == 1) != reported {
+				t.Errorf("%s, the notes are %q, and Expiring is %d", when, h.Notes, h.Groups[0].Expiring)
+			}
+		}
+		for range 2 {
+			publish(4, time.Hour, time.Minute)
+			want("between successes", false)
+			publish(1, 0, time.Second)
+		}
+		publish(7, time.Hour, time.Minute)
+		want("without a success", true)
+		publish(1, 0, 3*time.Minute)
+		want("after a success", false)
+	})
+}
+
+func TestAReplayLeavesMessagesPastTheirLifetime(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		j := newJournal()
+		r := running(t, cap.Options{}, subscribe.To("t", j.handler))
+		op, err := r.Operator()
+		mustDo(t, err)
+		mustDo(t, r.Publish(t.Context(), cap.NoTx, "t", "short", cap.WithLifetime(time.Minute)))
+		elapse(time.Minute)
+		if result, err := op.Requeue(t.Context(), operator.Received, r.row(t, storage.Inbox).ID.String()); err != nil || !errors.Is(result.Err(), operator.ErrExpired) {
+			t.Errorf("Requeue returns %+v, %v", result, err)
+		}
+		mustDo(t, r.Publish(t.Context(), cap.NoTx, "t", "long", cap.WithLifetime(time.Hour)))
+		for _, box := range []operator.Box{operator.Received, operator.Published} {
+			for _, dry := range []bool{true, false} {
+				elapse(5 * time.Second)
+				result, err := op.Replay(t.Context(), operator.Filter{Box: box}, operator.Bulk{DryRun: dry, ConfirmReplay: true, Most: 1})
+				if err != nil || result.Done != 1 || result.Replayed != 1 || !errors.Is(result.Err(), operator.ErrExpired) {
+					t.Errorf("the replay of %s messages returns %+v, %v", box, result, err)
+				}
+			}
+		}
+		j.want(t, "short", "long", "long")
+		if states := r.inboxStates("t", "t"); states[expiredState] != 0 {
+			t.Errorf("the rows are %v", states)
+		}
+	})
+}
+
+func TestAWaitWithoutASpareWorkerIsReported(t *testing.T) {
+	t.Parallel()
+	withAndWithoutOrder(t, func(t *testing.T, opts []subscribe.Option) {
+		t.Helper()
+		r := running(t, cap.Options{Concurrency: 2}, subscribe.To("job", takes(t, 4*time.Minute)), subscribe.To("order", newJournal().handler, opts...))
+		wantAfter := func(wait time.Duration, reported bool) {
+			elapse(wait)
+			if notes := r.Health(t.Context()).Notes; anyHas(notes, "no spare worker") != reported {
+				t.Errorf("after %s more, the notes are %q", wait, notes)
+			}
+		}
+		r.publishEach(t, "job", names("job", 6))
+		wantAfter(time.Minute, false)
+		r.publishEach(t, "order", names("order", 1))
+		wantAfter(20*time.Second, true)
+		wantAfter(6*time.Minute, false)
+	})
+}
+
+func TestTheLastInstanceWarnsOfItsInbox(t *testing.T) {
+	t.Parallel()
+	for _, failure := range []error{nil, errors.New("later")} {
+		synctest.Test(t, func(t *testing.T) {
+			var log lockedBuffer
+			opts, sub := cap.Options{Logger: log.logger()}, subscribe.To("t", func(context.Context, string) error { return failure })
+			first := running(t, opts, sub)
+			last := first.again(t, opts, sub).start(t)
+			mustDo(t, first.Publish(t.Context(), cap.NoTx, "t", ""))
+			elapse(10 * time.Second)
+			for _, r := range []*rig{first, last} {
+				mustDo(t, r.Stop(t.Context()))
+				if strings.Contains(log.String(), "the last instance") != (r == last && failure != nil) {
+					t.Errorf("last: %t, failure: %v; the log is %s", r == last, failure, log.String())
+				}
+			}
+		})
+	}
+}
+
+func TestSettingsAndProgressAreToldFromWarnings(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var log lockedBuffer
+		settings := names("setting", 2*operator.MaxNotes)
+		queue := auditedQueue{newQueue(), func(context.Context) transport.Findings {
+			return transport.Findings{Risks: slices.Concat(settings, []string{"drained", "throttled"}), Settings: settings, Progress: []string{"drained"}}
+		}}
+		r := running(t, cap.Options{Transport: queue, Logger: slog.New(slog.NewTextHandler(&log, nil))})
+		elapse(time.Minute)
+		if in := r.description(t); !anyHas(in.Notes, "throttled") || len(in.Settings) != len(in.Notes)-2 || !slices.Equal(r.Health(t.Context()).Settings, settings) {
+			t.Errorf("the notes are %q, and the settings %q", in.Notes, in.Settings)
+		}
+		if text := log.String(); strings.Count(text, "drained") != 1 || !strings.Contains(text, "level=INFO msg=drained") {
+			t.Errorf("the log is %s", text)
+		}
+	})
+}
+
+func TestABroadcastsSuccessEndsItsExpiries(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r := running(t, cap.Options{}, subscribe.To("t", newJournal().handler, subscribe.Broadcast(func(context.Context) {})))
+		for i, late := range []time.Duration{time.Hour, time.Hour, time.Hour, 0} {
+			mustDo(t, r.Publish(t.Context(), cap.NoTx, "t", "", cap.WithDueAt(time.Now().Add(-late)), cap.WithLifetime(time.Minute)))
+			elapse(3 * time.Minute)
+			if notes := r.Health(t.Context()).Notes; anyHas(notes, "keep expiring") != (i == 2) {
+				t.Errorf("after message %d, the notes are %q", i, notes)
+			}
+		}
+	})
+}
