@@ -123,6 +123,9 @@ func (d *Dashboard) apply(ctx context.Context, r *request) (err error) {
 	switch a := r.action(); {
 	case a == operator.ActionPause:
 		result, err = op.Pause(ctx, group, operator.PauseOptions{Reason: r.Form.Get("reason")})
+	case a == operator.ActionEdit:
+		result, err = d.applyEdit(ctx, r, op)
+		next = r.link("message", "box", operator.Received.String(), "id", id)
 	case a == operator.ActionResume:
 		result, err = op.Resume(ctx, group)
 	case a == operator.ActionRetrySaga:

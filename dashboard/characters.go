@@ -1,6 +1,7 @@
 package dashboard
 
 import (
+	"bytes"
 	"fmt"
 	"unicode"
 	"unicode/utf8"
@@ -10,13 +11,17 @@ import (
 const maxStackedMarks = 6
 
 // escapeDisruptive writes direction controls and excess combining marks as escapes, so that a
-// message cannot reorder or cover a page. Attributes keep them, because forms send those back.
+// message cannot reorder or cover a page. Attributes and text areas keep them, because forms send those back.
 func escapeDisruptive(page []byte) []byte {
 	shown, inTag, marks := make([]byte, 0, len(page)), false, 0
+	inTextArea := false
 	for len(page) > 0 {
 		r, size := utf8.DecodeRune(page)
 		if r == '<' || r == '>' { // the templates escape both in values
 			inTag = r == '<'
+		}
+		if r == '<' {
+			inTextArea = bytes.HasPrefix(page, []byte("<textarea"))
 		}
 		isMark := size > 1 && unicode.In(r, unicode.Mn, unicode.Me)
 		if isMark {
@@ -24,7 +29,7 @@ func escapeDisruptive(page []byte) []byte {
 		} else if size == 1 || !unicode.Is(unicode.Cf, r) { // invisible characters do not end a stack
 			marks = 0
 		}
-		if size > 1 && !inTag && (unicode.Is(unicode.Bidi_Control, r) || isMark && marks > maxStackedMarks) {
+		if size > 1 && !inTag && !inTextArea && (unicode.Is(unicode.Bidi_Control, r) || isMark && marks > maxStackedMarks) {
 			shown = fmt.Appendf(shown, `\u%04x`, r)
 		} else {
 			shown = append(shown, page[:size]...)

@@ -49,6 +49,7 @@ func addSamples(sum, more []operator.Sample) []operator.Sample {
 		if i, found := slices.BinarySearchFunc(sum, s.Start, func(have operator.Sample, start time.Time) int { return have.Start.Compare(start) }); found {
 			t := &sum[i]
 			t.Sent, t.Handled, t.Retried, t.Failed = t.Sent+s.Sent, t.Handled+s.Handled, t.Retried+s.Retried, t.Failed+s.Failed
+			t.Expired += s.Expired
 		}
 	}
 	return sum

@@ -47,6 +47,9 @@ type Config struct {
 	// and error texts stay visible. A saga's data is passed as a message with the topic
 	// "saga.NAME". It is called concurrently. Defaults to hiding nothing.
 	HideBody func(User, *operator.Message) bool
+	// AllowEdit lets users with the role Operator replace the body of a failed message. They can then
+	// make a handler do whatever a message can ask for, such as a payment. Defaults to false.
+	AllowEdit bool
 	// Title names the service or environment on every page.
 	Title string
 	// TraceURL links trace ids to a tracing UI, as in "https://jaeger.example/trace/{trace_id}".
@@ -87,7 +90,7 @@ func New(cfg Config) (*Dashboard, error) {
 	}
 	d.pages = map[string]pageFunc{
 		"": d.overview, "failures": d.failures, "search": d.search, "map": d.topicMap,
-		"confirm": changing(inService(d.confirm)), "apply": changing(d.apply),
+		"confirm": changing(inService(d.confirm)), "apply": changing(d.apply), "edit": changing(inService(d.edit)),
 		"app.css": serveAsset, "app.js": serveAsset, "icon.svg": serveAsset,
 	}
 	for name, serve := range map[string]pageFunc{
@@ -186,8 +189,11 @@ func (d *Dashboard) isInSubdirectory(r *http.Request) bool {
 
 func (d *Dashboard) route(ctx context.Context, r *request) error {
 	allowed, ok := "GET, HEAD", r.Method == http.MethodGet || r.Method == http.MethodHead
-	if r.page == "apply" {
+	switch r.page {
+	case "apply":
 		allowed, ok = http.MethodPost, r.Method == http.MethodPost
+	case "edit":
+		allowed, ok = allowed+", POST", ok || r.Method == http.MethodPost
 	}
 	serve := d.pages[r.page]
 	switch {

@@ -49,6 +49,7 @@ func (r *request) readMessage(ctx context.Context) (*operator.Message, error) {
 
 type messagePage struct {
 	Message        content
+	Editable       bool
 	Attempts       []operator.Attempt
 	Running        *runningRow
 	Flow           *flowNode // nil if the message has just been deleted
@@ -65,6 +66,7 @@ func (d *Dashboard) message(ctx context.Context, r *request) error {
 		return err
 	}
 	p := messagePage{Message: d.content(ctx, r, m)}
+	p.Editable = d.checkEditable(p.Message) == nil
 	var related operator.Found
 	var relatedErr error
 	var reading sync.WaitGroup

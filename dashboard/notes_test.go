@@ -1,10 +1,14 @@
 package dashboard_test
 
 import (
+	"context"
 	"testing"
+	"time"
 
 	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/dashboard"
 	"github.com/capbus/gocap/subscribe"
+	"github.com/capbus/gocap/transport"
 )
 
 func TestOverviewShowsTheNotesOfOtherInstances(t *testing.T) {
@@ -15,6 +19,29 @@ func TestOverviewShowsTheNotesOfOtherInstances(t *testing.T) {
 		must(s.T, err)
 		must(s.T, other.Start(s.Context()))
 		s.get("", "Needs attention", "Health notes (1)", "Options.UseStorageLock keeps")
+		must(s.T, other.Stop(s.Context()))
+	})
+}
+
+type singleNode struct{ transport.Transport }
+
+func (singleNode) Audit(context.Context) transport.Findings {
+	return transport.Findings{Risks: []string{"one replica"}, Settings: []string{"one replica"}}
+}
+
+func TestSettingsAndOccasionalExpiriesAreShownQuietly(t *testing.T) {
+	t.Parallel()
+	inSite(t, func(s *site) {
+		own := s.bus.Options()
+		other, err := cap.New(cap.Options{Storage: own.Storage, Transport: singleNode{own.Transport}, Logger: own.Logger, Registry: &subscribe.Registry{}})
+		must(s.T, err)
+		must(s.T, other.Start(s.Context()))
+		s.publish(order{}, cap.WithDueAt(time.Now().Add(-time.Hour)), cap.WithLifetime(time.Minute))
+		time.Sleep(time.Minute)
+		for _, cfg := range []dashboard.Config{{Bus: other}, {Storage: s.store}} {
+			s.configure(cfg)
+			s.get("", "No problems found", "Settings that limit the guarantees (1)", "one replica", "Expired in 24 hours<strong>2<", "Handled 0", "Age of next message")
+		}
 		must(s.T, other.Stop(s.Context()))
 	})
 }

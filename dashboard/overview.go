@@ -27,6 +27,7 @@ type overviewPage struct {
 
 	Services []*serviceOverview
 	Running  []runningRow
+	Expired  int64   // in the last 24 hours
 	Charts   []chart // empty without a metadata table
 }
 
@@ -60,7 +61,8 @@ type serviceOverview struct {
 	Blockages     []operator.Blockage
 	StuckSagas    bool
 	Problems      []string // that instances have reported, except those in Health
-	Notes         []string // of Health and of all instances, each once
+	Notes         []string // of Health and of all instances, each once, without the Settings
+	Settings      []string
 
 	history operator.History
 }
@@ -87,6 +89,9 @@ func (d *Dashboard) overview(ctx context.Context, r *request) (err error) {
 	p.Attention = p.Attention || len(r.unavailable) > 0
 	slices.SortStableFunc(p.Running, func(a, b runningRow) int { return cmp.Compare(b.For, a.For) })
 	p.Running = p.Running[:min(len(p.Running), maxRunningShown)]
+	for _, sample := range history.Day {
+		p.Expired += sample.Expired
+	}
 	if history.Day != nil {
 		p.Charts = []chart{newChart(history.Live, true, false), newChart(history.Day, false, false), newChart(history.Live, true, true), newChart(history.Day, false, true)}
 	}
@@ -113,7 +118,9 @@ func (s *service) overview(ctx context.Context, r *request) (*serviceOverview, e
 		stuck, err := op.Sagas(ctx, operator.SagaFilter{Status: sagastate.NeedsAttention, Limit: 1})
 		p.StuckSagas = err == nil && len(stuck) > 0 // the page of the sagas shows the error
 	}
+	p.Settings = operator.Settings(stats.Instances)
 	if p.Health != nil {
+		p.Settings = slices.Compact(slices.Sorted(slices.Values(append(p.Settings, p.Health.Settings...))))
 		p.Unhealthy, p.Notes = !p.Health.OK, slices.Clone(p.Health.Notes)
 	}
 	for _, note := range operator.Notes(stats.Instances) {
@@ -121,6 +128,7 @@ func (s *service) overview(ctx context.Context, r *request) (*serviceOverview, e
 			p.Notes = append(p.Notes, note)
 		}
 	}
+	p.Notes = slices.DeleteFunc(p.Notes, func(note string) bool { return slices.Contains(p.Settings, note) })
 	p.HasNotes = len(p.Notes) > 0
 	p.Instances, p.Blockages = stats.Instances, operator.Blockages(stats.Instances)
 	p.Attention = len(p.Instances) == 0 || p.StuckSagas || len(p.Blockages) > 0

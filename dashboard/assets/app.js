@@ -59,7 +59,7 @@ addEventListener("DOMContentLoaded", () => {
 });
 
 addEventListener("keydown", (event) => {
-  if (event.key === "/" && !event.target.matches("input, select")) {
+  if (event.key === "/" && !event.target.matches("input, select, textarea")) {
     event.preventDefault();
     document.getElementById("search").select();
   }

@@ -170,7 +170,7 @@ func TestDoctorShowsABrokerOutage(t *testing.T) {
 	s.run(cli.ExitProblems, "doctor")
 	queue.Reconnect()
 	testwait.Eventually(t, "doctor finds no problem", func() bool { return s.try("doctor").code == 0 })
-	s.run(0, "doctor").has("warning instances", "synchronous is not FULL")
+	s.run(0, "doctor").has("info settings", "synchronous is not FULL")
 }
 
 func TestDoctorCountsMessagesBehindAnUnroutableTopic(t *testing.T) {

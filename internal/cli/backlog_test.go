@@ -19,7 +19,7 @@ func TestHeldAndParkedMessagesAreReported(t *testing.T) {
 	if text := fmt.Sprintf("%q %q %q", got[0][8:], got[2][8:], got[3][8:]); text != `["HELD KEYS" "PARKED" "IN BROKER"] ["1" "" ""] ["" "24" "7"]` {
 		t.Errorf("the last columns are %s", text)
 	}
-	if got, _ = statsTable([]serviceStats{{}}); strings.Join(got[0], " ") != "GROUP SCHEDULED DELAYED RETRYING FAILED OLDEST INSTANCES PAUSED" {
+	if got, _ = statsTable([]serviceStats{{}}); strings.Join(got[0], " ") != "GROUP SCHEDULED DELAYED RETRYING FAILED AGE OF NEXT INSTANCES PAUSED" {
 		t.Errorf("without such messages, the columns are %q", got[0])
 	}
 	var problems []string

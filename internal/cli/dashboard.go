@@ -36,6 +36,7 @@ that is printed at the start. The user name is that of --actor.`,
 	listen := flags.String("listen", "127.0.0.1:8377", "host and port; beyond loopback, put a TLS proxy in front")
 	title := flags.String("title", "", "name of the service or environment, shown on every page")
 	readOnly := flags.Bool("read-only", false, "allow no changes")
+	allowEdit := flags.Bool("allow-edit", false, "offer to replace the bodies of failed messages")
 	hideBodies := flags.Bool("hide-bodies", false, "do not show message bodies")
 	traceURL := flags.String("trace-url", "", "link trace ids to a tracing UI, as in https://jaeger.example/trace/{trace_id}")
 	cmd.RunE = a.run(func(ctx context.Context, _ []string) error {
@@ -57,7 +58,7 @@ that is printed at the start. The user name is that of --actor.`,
 			account.Role = dashboard.Viewer
 		}
 		cfg := dashboard.Config{
-			Authorizer: dashboard.BasicAuth(account), Title: *title, TraceURL: *traceURL, AnswerTime: a.answerTime,
+			Authorizer: dashboard.BasicAuth(account), Title: *title, TraceURL: *traceURL, AnswerTime: a.answerTime, AllowEdit: *allowEdit,
 			Logger: slog.New(slog.NewTextHandler(a.env.Stderr, nil)),
 		}
 		if *hideBodies {

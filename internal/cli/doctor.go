@@ -22,6 +22,7 @@ type severity string
 
 const (
 	severityOK      severity = "ok"
+	severityInfo    severity = "info"
 	severityWarning severity = "warning"
 	severityProblem severity = "problem"
 )
@@ -95,7 +96,7 @@ func (a *app) examineOne(ctx context.Context, loc location, stuckAfter time.Dura
 		return []finding{connectionProblem("", err)}, nil
 	}
 	defer db.close()
-	return doctor{db, stuckAfter}.examine(ctx), nil
+	return doctor{db, stuckAfter, operator.Services{db.Operator}}.examine(ctx), nil
 }
 
 func (a *app) examineSeveral(ctx context.Context, selected []location, stuckAfter time.Duration) ([]finding, error) {
@@ -104,11 +105,12 @@ func (a *app) examineSeveral(ctx context.Context, selected []location, stuckAfte
 		return nil, err
 	}
 	defer s.close()
+	consumers := s.operators()
 	findings := slices.Concat(watchEach(ctx, s, func(ctx context.Context, db database) ([]finding, error) {
 		if err := db.store.ping(ctx); err != nil {
 			return nil, err
 		}
-		return doctor{db, stuckAfter}.examine(ctx), ctx.Err()
+		return doctor{db, stuckAfter, consumers}.examine(ctx), ctx.Err()
 	})...)
 	for _, failure := range s.failed {
 		f := connectionProblem(failure.Service, failure.Err)
@@ -142,6 +144,7 @@ func (a *app) printFindings(findings []finding) (err error) {
 type doctor struct {
 	db         database
 	stuckAfter time.Duration
+	consumers  operator.Services // whose inboxes can have the runs of schedules
 }
 
 func (d doctor) examine(ctx context.Context) []finding {
@@ -155,7 +158,8 @@ func (d doctor) examine(ctx context.Context) []finding {
 		{"instances", "running for every version that has work, and none reports a problem", d.checkInstances},
 		{"messages", "nothing is stuck, paused or failed", d.checkMessages},
 		{"sagas", "none needs attention", d.checkSagas},
-		{"schedules", "none is overdue", d.checkSchedules},
+		{"schedules", "none is overdue or failing", d.checkSchedules},
+		{"settings", "no instance reports one that limits the guarantees", d.checkSettings},
 		{"size", "", d.checkSize},
 	} {
 		findings, err := check.run(ctx)
@@ -219,8 +223,11 @@ func (d doctor) checkInstances(ctx context.Context) (findings []finding, err err
 				"Fix the cause; the instance then resumes without a restart. Its log has the details."))
 		}
 	}
+	settings := operator.Settings(instances)
 	for _, note := range operator.Notes(instances) {
-		findings = append(findings, warning(note, "")) // a note includes its remedy
+		if !slices.Contains(settings, note) {
+			findings = append(findings, warning(note, "")) // a note includes its remedy
+		}
 	}
 	for _, box := range []operator.Box{operator.Published, operator.Received} {
 		versions, err := d.db.store.Versions(ctx, box, 1)
@@ -239,6 +246,14 @@ func (d doctor) checkInstances(ctx context.Context) (findings []finding, err err
 		}
 	}
 	return findings, nil
+}
+
+func (d doctor) checkSettings(ctx context.Context) (findings []finding, err error) {
+	instances, err := d.db.Instances(ctx)
+	for _, setting := range operator.Settings(instances) {
+		findings = append(findings, finding{Status: severityInfo, Detail: setting})
+	}
+	return findings, err
 }
 
 func (d doctor) checkMessages(ctx context.Context) ([]finding, error) {

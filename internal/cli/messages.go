@@ -194,6 +194,9 @@ func (a *app) printState(m *operator.Message) {
 		"id only": "it has no content, because the service sets Options.KeepOnlyIDsFor",
 		"erased":  "erased: it has no content, and cannot run again",
 	}[stateNote(m)]
+	if m.Edited {
+		note = "edited: an operator has replaced its body; see gocap audit\n" + note
+	}
 	for _, field := range [][2]string{
 		{"Service", m.Service},
 		{"State", m.State.String()},

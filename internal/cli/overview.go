@@ -49,7 +49,7 @@ func (a *app) statsCommand() *cobra.Command {
 }
 
 func statsTable(all []serviceStats) (_ table, paused bool) {
-	t := table{{"SERVICE", "GROUP", "SCHEDULED", "DELAYED", "RETRYING", "FAILED", "OLDEST", "INSTANCES", "PAUSED", "HELD KEYS", "PARKED", "IN BROKER"}}
+	t := table{{"SERVICE", "GROUP", "SCHEDULED", "DELAYED", "RETRYING", "FAILED", "AGE OF NEXT", "INSTANCES", "PAUSED", "HELD KEYS", "PARKED", "IN BROKER"}}
 	for _, stats := range all {
 		outbox := operator.GroupStats{Name: "(outbox)", Backlog: stats.Outbox, Instances: len(stats.Instances)}
 		for _, g := range append([]operator.GroupStats{outbox}, stats.Groups...) {

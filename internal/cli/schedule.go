@@ -139,11 +139,15 @@ func scheduleState(s operator.ScheduleHistory) string {
 }
 
 func (d doctor) checkSchedules(ctx context.Context) (findings []finding, err error) {
-	schedules, err := d.db.Schedules(ctx)
+	schedules, _, err := d.db.ScheduleHistories(ctx, "", d.consumers) // a consumer that cannot be read has its own finding
 	if mayBeMissingTable(err) {
 		return []finding{{Status: severityOK, Detail: "their table is missing, or this user may not read it; only timers and schedules need it"}}, nil
 	}
 	for _, s := range schedules {
+		if s.Failing() {
+			findings = append(findings, warning(fmt.Sprintf("schedule %s of version %s is failing", s.Name, s.Version),
+				"See why with: gocap schedule runs "+shellQuote(s.Name)))
+		}
 		if late := time.Since(s.NextRun); !s.NextRun.IsZero() && late > d.stuckAfter {
 			findings = append(findings, warning(
 				fmt.Sprintf("schedule %s of version %s has been due for %s, although a running instance declares it", s.Name, s.Version, formatDuration(late)),
