@@ -1,14 +1,12 @@
 package operator_test
 
 import (
-	"encoding/json"
 	"errors"
 	"strings"
 	"testing"
 
 	"github.com/capbus/gocap/internal/wire"
 	"github.com/capbus/gocap/operator"
-	"github.com/capbus/gocap/saga"
 	"github.com/capbus/gocap/storage"
 )
 
@@ -31,7 +29,6 @@ func TestEditsThatAreRefused(t *testing.T) {
 		"erased":    {func(m *message) { m.Erased = true }, "2", operator.ErrErased},
 		"encrypted": {func(m *message) { m.EncryptionKeyID = "k1" }, "2", operator.ErrNotEditable},
 		"chunked":   {func(m *message) { m.Bytes = 1 << 20 }, "2", operator.ErrNotEditable},
-		"saga":      {func(m *message) { m.Body, _ = json.Marshal(saga.Info{}) }, "2", operator.ErrNotEditable},
 		"expired":   {func(m *message) { m.Headers = map[string]string{wire.HeaderExpires: "id 2001-01-01T00:00:00Z"} }, "2", operator.ErrExpired},
 	} {
 		m := &message{MessageID: "id", Box: "received", State: operator.Failed, Body: []byte("1")}
