@@ -198,14 +198,16 @@ func (r *reassigner) consider(ctx context.Context, lease *engine.Lease, g *group
 		r.postpone(key)
 		return nil
 	}
-	copies, err := r.list(ctx, storage.Filter{Group: row.Group, Topic: row.Topic, MessageID: row.MessageID}, storage.Page{})
-	if err != nil {
-		return err
+	if g.joinedOrder(row.Record) == nil { // otherwise a duplicate must end now, or it would move when its copy expires
+		copies, err := r.list(ctx, storage.Filter{Group: row.Group, Topic: row.Topic, MessageID: row.MessageID}, storage.Page{})
+		if err != nil {
+			return err
+		}
+		for _, had := range copies.Rows {
+			targets = slices.DeleteFunc(targets, func(rt *route) bool { return rt.Name == had.Subscriber })
+		}
 	}
-	for _, had := range copies.Rows {
-		targets = slices.DeleteFunc(targets, func(rt *route) bool { return rt.Name == had.Subscriber })
-	}
-	if len(targets) == 0 && g.joinedOrder(row.Record) == nil { // that one must end now, or it would move when its copy expires
+	if len(targets) == 0 {
 		r.duplicates[row.ID] = true
 		return nil
 	}

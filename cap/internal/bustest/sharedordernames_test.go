@@ -9,7 +9,11 @@ import (
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/idempotency"
 	"github.com/capbus/gocap/idempotency/memtracker"
+	"github.com/capbus/gocap/internal/ids"
+	"github.com/capbus/gocap/internal/metadata"
+	"github.com/capbus/gocap/internal/wire"
 	"github.com/capbus/gocap/operator"
+	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/subscribe"
 )
 
@@ -97,5 +101,31 @@ func TestMessagesFollowTheirHandlerOutOfAnOrder(t *testing.T) {
 		s.wantCalls(&j, "created 2")
 		s.wantCalls(&deleted, "deleted 1", "deleted 2")
 		s.wantCalls(&audit, lifecycles(0, 3)...)
+	})
+}
+
+func TestOrderReportsAMessageThatAnImportedMarkDrops(t *testing.T) {
+	t.Parallel()
+	inService(t, func(s *service) {
+		var j journal
+		mark := &storage.Record{ID: ids.New(), Version: "v1", Group: "test", Subscriber: "created", Topic: "created", MessageID: "created", Body: []byte(`"created"`)}
+		mark.Headers = wire.EncodeHeaders(map[string]string{wire.HeaderImportedMark: mark.ID.String()})
+		importer, err := s.store.Join(s.Context(), storage.Instance{Box: storage.Inbox, Version: "v1", Lease: time.Minute})
+		s.must(err)
+		_, err = importer.Accept(s.Context(), mark)
+		s.must(err)
+		_, err = importer.Settle(s.Context(), storage.Outcome{ID: mark.ID, Kind: storage.Succeed, After: time.Hour})
+		s.must(err)
+		s.must(metadata.Open[string](s.store, wire.ImportedMarks).Put(s.Context(), "import", "import", time.Hour))
+
+		bus := s.start(nil, j.products(subscribe.Sequential("products"))...)
+		s.deliver("", "created")
+		pass(2 * time.Minute)
+		s.wantCalls(&j)
+		wantText(s, bus.Health(s.Context()).Notes, "gocap replay "+mark.ID.String())
+		_, err = s.operator.Requeue(s.Context(), operator.Received, mark.ID.String())
+		s.must(err)
+		pass(10 * time.Minute)
+		s.wantCalls(&j, "created")
 	})
 }

@@ -26,6 +26,16 @@ func isImportedMark(rec *storage.Record) bool {
 	return rec != nil && rec.Status == storage.Succeeded && Message(rec).Headers[wire.HeaderImportedMark] == rec.ID.String()
 }
 
+// reportIfImported calls reportImported if a duplicate's row in a version is an imported mark.
+func (r *Resolver) reportIfImported(ctx context.Context, version string, rec storage.Record) error {
+	rec.Version = version
+	known, err := r.storedAs(ctx, &rec)
+	if isImportedMark(known) {
+		r.reportImported(ctx, known)
+	}
+	return err
+}
+
 // reportImported reports a message that CAP has stored as succeeded, but has not acknowledged. Only
 // its effects show whether the acknowledgement was lost or the handler was cancelled.
 func (r *Resolver) reportImported(ctx context.Context, mark *storage.Record) {

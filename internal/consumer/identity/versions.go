@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/capbus/gocap/internal/ids"
+	"github.com/capbus/gocap/internal/wire"
 	"github.com/capbus/gocap/storage"
 )
 
@@ -41,9 +42,13 @@ func (r *Resolver) markDuplicates(ctx context.Context, scope storage.InboxScope,
 		if err != nil {
 			return fmt.Errorf("look for duplicates in version %s: %w", scope.Version, err)
 		}
+		imports := len(found) > 0 && r.mayHaveEntries(ctx, wire.ImportedMarks)
 		for _, id := range found {
 			for _, rec := range byID[id] {
 				same, err := r.isSameIn(ctx, scope.Version, *rec)
+				if err == nil && same && imports {
+					err = r.reportIfImported(ctx, scope.Version, *rec)
+				}
 				if err != nil {
 					return err
 				}
