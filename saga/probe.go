@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/internal/extension"
 	"github.com/capbus/gocap/saga/sagastate"
 	"github.com/capbus/gocap/transport"
 )
@@ -15,7 +16,7 @@ import (
 
 const (
 	// probeHeader marks a probe, and holds the time when it was sent.
-	probeHeader = "gocap-saga-probe"
+	probeHeader = extension.SagaProbeHeader
 	// maxProbeInterval limits the wait for a probe before another is sent. It may have gone
 	// to another instance.
 	maxProbeInterval = time.Minute

@@ -60,6 +60,7 @@ func (c *ConsumerConfig) routes() ([]consumer.Route, error) {
 			Extensions: s.extensions, Isolation: s.isolation, Batching: s.batching, Joins: s.takesBatch, Limits: s.limits(),
 			Breaker: s.breaker, TenantConcurrency: s.tenantConcurrency,
 		}
+		c.addForwarder(&routes[i])
 	}
 	if err := errors.Join(append(errs, c.addFanout(full, routes))...); err != nil {
 		return nil, err

@@ -157,6 +157,12 @@ func table() []row {
 		// Their tests are in integration/telemetry, which keeps the SDK out of this module.
 		{pkg: "cap/capotel", ours: append([]string{".", "cap", "operator"}, library()...), mods: []string{modOtel, modOtel + "/metric", modOtel + "/trace"}},
 		{pkg: "cap/caphealth", ours: []string{"cap"}},
+		{
+			pkg:      "cap/capshard",
+			ours:     append([]string{".", "cap", "operator", "internal/consumer/identity"}, library()...),
+			testOurs: []string{"saga", faultstore, "storage/memstore", "transport/memqueue"},
+			files:    []fileRow{{names: []string{"fx.go", "fx_test.go"}, mods: []string{modFx}}},
+		},
 
 		{pkg: "codec/cloudevent", ours: []string{"transport", "internal/jsonbody"}},
 		{pkg: "codec/encryption", ours: []string{"transport", "internal/*"}},

@@ -27,6 +27,7 @@ import (
 	"github.com/rabbitmq/amqp091-go"
 	"go.mongodb.org/mongo-driver/v2/bson"
 	"go.mongodb.org/mongo-driver/v2/mongo"
+	"go.opentelemetry.io/otel/attribute"
 	"go.uber.org/fx"
 	gormpostgres "gorm.io/driver/postgres"
 	"gorm.io/gorm"
@@ -34,6 +35,7 @@ import (
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/cap/caphealth"
 	"github.com/capbus/gocap/cap/capotel"
+	"github.com/capbus/gocap/cap/capshard"
 	"github.com/capbus/gocap/cap/captest"
 	"github.com/capbus/gocap/cap/capwm"
 	"github.com/capbus/gocap/codec/cloudevent"
@@ -122,7 +124,14 @@ func configOf(group string) amqp.Config   { return amqp.Config{} }
 func check(err error)                     {}
 
 var (
-	auth        dashboard.Authorizer
+	auth         dashboard.Authorizer
+	shards       *capshard.Set
+	home, eu, us *gormstore.Store
+	directory    interface {
+		Lookup(context.Context, string) (string, error)
+	}
+	trackerOf   func(tenant string) *gormtracker.Tracker
+	busOf       func(tenant string) *cap.Bus
 	mux         *http.ServeMux
 	staffMember func(*http.Request) (name string, ok bool)
 )

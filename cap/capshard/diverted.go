@@ -1,0 +1,84 @@
+package capshard
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"fmt"
+	"maps"
+	"net/url"
+	"strings"
+	"time"
+	"unicode/utf8"
+
+	"github.com/capbus/gocap/internal/consumer/identity"
+	"github.com/capbus/gocap/internal/wire"
+	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/transport"
+)
+
+// These headers are a stored format.
+const (
+	// headerShard names the shard of a probe, or of a row in the home inbox if it was known on arrival.
+	headerShard = "gocap-shard"
+	// headerOriginal holds, as a URL query, what restore needs beside the row.
+	headerOriginal = "gocap-shard-original"
+)
+
+// diverted is a delivery to the home bus.
+type diverted struct {
+	transport.Delivery
+
+	message *transport.Message
+}
+
+func (d diverted) Message() *transport.Message { return d.message }
+
+// divert makes a message that the home inbox stores without identifying it again. The shard must later get
+// exactly what has arrived, or it could identify the message differently from its duplicate.
+func divert(o *offer) diverted {
+	m := &transport.Message{ID: o.identified.ID, Topic: o.identified.Topic, Headers: map[string]string{}, Body: o.message.Body}
+	maps.Copy(m.Headers, o.identified.Headers)
+	if identity.MayShareID(m.Headers) { // only the shard decides whether it is a duplicate
+		sum := sha256.Sum256(m.Body)
+		m.ID = fmt.Sprintf("%s#%x", m.ID, sum[:8])
+	}
+	delete(m.Headers, wire.HeaderArrivedOn)
+	delete(m.Headers, wire.HeaderReplayFor)
+	m.Headers[transport.HeaderSentTime] = cmp.Or(m.Headers[transport.HeaderSentTime], time.Now().UTC().Format(time.RFC3339))
+	m.Headers[headerShard], m.Headers[headerOriginal] = o.shard, ""
+	original := url.Values{"id": {o.message.ID}, "topic": {o.message.Topic}}
+	for name := range m.Headers {
+		if _, had := o.message.Headers[name]; !had {
+			original.Add("added", name)
+		}
+	}
+	for name, value := range o.message.Headers {
+		if m.Headers[name] != value || !utf8.ValidString(value) { // stored headers are JSON
+			original.Set("header."+name, value)
+		}
+	}
+	m.Headers[headerOriginal] = original.Encode()
+	return diverted{o.broker, m}
+}
+
+// restore undoes divert.
+func restore(rec *storage.Record) (*transport.Message, error) {
+	m, err := identity.DecodeMessage(rec)
+	if err != nil {
+		return nil, err
+	}
+	original, err := url.ParseQuery(m.Headers[headerOriginal])
+	if err != nil || !original.Has("id") {
+		return nil, fmt.Errorf("the header %s is missing or damaged; only home buses may use these tables", headerOriginal)
+	}
+	m.ID, m.Topic = original.Get("id"), original.Get("topic")
+	for _, name := range original["added"] {
+		delete(m.Headers, name)
+	}
+	for field := range original {
+		if name, ok := strings.CutPrefix(field, "header."); ok {
+			m.Headers[name] = original.Get(field)
+		}
+	}
+	return m, nil
+}

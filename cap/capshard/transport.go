@@ -1,0 +1,109 @@
+package capshard
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/capbus/gocap/transport"
+)
+
+type deliverFunc = func(context.Context, []transport.Delivery)
+
+// wrapper is the broker as any bus of a Set sees it.
+type wrapper struct {
+	transport.Transport
+
+	routers map[string]*router // by queue
+}
+
+func (w wrapper) Unwrap() transport.Transport { return w.Transport }
+
+// Traits keeps a shard's backlog out of the
+// broker, where it would delay the other shards.
+func (w wrapper) Traits() transport.Traits {
+	t := w.Transport.Traits()
+	t.Competing = false
+	return t
+}
+
+// homeTransport receives from the broker. The home bus subscribes to all topics of a sharded group, and the
+// broker gets those of the group's handlers instead.
+type homeTransport struct{ wrapper }
+
+func (h *homeTransport) Traits() transport.Traits {
+	t := h.wrapper.Traits()
+	t.Wildcards = true
+	return t
+}
+
+func (h *homeTransport) source(src transport.Source) transport.Source {
+	if r := h.routers[src.Group]; r != nil {
+		src.Topics = r.topics
+	}
+	return src
+}
+
+func (h *homeTransport) Receive(ctx context.Context, src transport.Source, deliver deliverFunc) error {
+	r := h.routers[src.Group]
+	if r == nil {
+		return h.Transport.Receive(ctx, src, deliver)
+	}
+	drain := src.Drain
+	src.Drain = func(ctx context.Context, batch []transport.Delivery) { r.route(ctx, batch, drain, true) }
+	return h.Transport.Receive(ctx, h.source(src), func(ctx context.Context, batch []transport.Delivery) { r.route(ctx, batch, deliver, false) })
+}
+
+func (h *homeTransport) Declare(ctx context.Context, src transport.Source) error {
+	if d, ok := transport.As[transport.Declarer](h.Transport); ok {
+		return d.Declare(ctx, h.source(src))
+	}
+	return nil
+}
+
+func (h *homeTransport) VerifySource(ctx context.Context, src transport.Source) error {
+	d, _ := transport.As[transport.Declarer](h.Transport)
+	if v, ok := d.(transport.SourceVerifier); ok {
+		return v.VerifySource(ctx, h.source(src))
+	}
+	return nil
+}
+
+func (h *homeTransport) Backlog(ctx context.Context, src transport.Source) (int, error) {
+	if c, ok := transport.As[transport.BacklogCounter](h.Transport); ok {
+		return c.Backlog(ctx, h.source(src))
+	}
+	return 0, errors.ErrUnsupported
+}
+
+// shardTransport sends to the broker, and receives from the routers.
+type shardTransport struct {
+	wrapper
+
+	name string
+}
+
+func (s *shardTransport) Receive(ctx context.Context, src transport.Source, deliver deliverFunc) error {
+	s.routers[src.Group].inboxes[s.name].serve(&receiver{ctx: ctx, deliver: deliver, drain: src.Drain})
+	return nil
+}
+
+// Send addresses the probes of sagas to this shard, because they may lack a tenant.
+func (s *shardTransport) Send(ctx context.Context, msgs []*transport.Message) []error {
+	for i, m := range msgs {
+		if isProbe(m) {
+			msgs = slices.Clone(msgs)
+			msgs[i] = m.Clone()
+			msgs[i].Headers[headerShard] = s.name
+		}
+	}
+	return s.Transport.Send(ctx, msgs)
+}
+
+// Backlog is left to the home bus, so that the queue is counted once.
+func (*shardTransport) Backlog(context.Context, transport.Source) (int, error) {
+	return 0, errors.ErrUnsupported
+}
+
+// Audit is left to the home bus, so that each finding is reported once.
+func (*shardTransport) Audit(context.Context) transport.Findings { return transport.Findings{} }

@@ -1,0 +1,35 @@
+package subscribe
+
+import (
+	"context"
+
+	"github.com/capbus/gocap/internal/consumer"
+	"github.com/capbus/gocap/internal/extension"
+	"github.com/capbus/gocap/storage"
+)
+
+// TraitsOf describes a subscription to package capshard. Like Extend, it is not for applications.
+func TraitsOf(s Subscription) extension.Traits {
+	return extension.Traits{
+		Group: s.group, Topic: s.topic, Ordered: s.ordered, Sequential: s.order.sequential, BrokerRetry: s.retry != nil,
+		Saga: len(s.extensions) > 0, Fanout: s.groupSuffix() != "",
+	}
+}
+
+// addForwarder connects a route to its extension.Forwarder, if it has one.
+func (c *ConsumerConfig) addForwarder(rt *consumer.Route) {
+	for _, x := range rt.Extensions {
+		f, ok := x.(extension.Forwarder)
+		if !ok {
+			continue
+		}
+		rt.Announce, rt.KeepWhole = f.Forward, min(c.KeepDone, c.Settings.KeepWhole)
+		f.UseHeads(func(ctx context.Context, keys []string) ([]storage.Head, error) {
+			lease, err := c.Keeper.Wait(ctx)
+			if err != nil {
+				return nil, err
+			}
+			return lease.Heads(ctx, storage.HeadQuery{Group: rt.Group, Subscriber: rt.Name, Keys: keys})
+		})
+	}
+}
