@@ -27,14 +27,16 @@ type change struct {
 	ID, Topic, Product, Price string
 }
 
-var changeTopics = []string{"product.created", "product.updated", "product.deleted"}
+func changeTopics() []string {
+	return []string{"product.created", "product.updated", "product.deleted"}
+}
 
 // historyOf creates products, updates each twice in a row, and deletes every third.
 func historyOf(from, to int) (changes []change) {
 	for i, product := range numbers(from, to) {
 		for step, topic := range []int{0, 1, 1, 2} {
 			if topic < 2 || i%3 == 0 {
-				changes = append(changes, change{ID: rand.Text(), Topic: changeTopics[topic], Product: product, Price: strconv.Itoa(step)})
+				changes = append(changes, change{ID: rand.Text(), Topic: changeTopics()[topic], Product: product, Price: strconv.Itoa(step)})
 			}
 		}
 	}
@@ -73,7 +75,7 @@ func runCatalog() {
 		return err
 	})
 	opts := harness.Options(store, nil, catalogBroker(os.Getenv("BROKER"), os.Getenv("ADDRESS"), os.Getenv("NAME")))
-	for _, topic := range changeTopics {
+	for _, topic := range changeTopics() {
 		opts.Subscriptions = append(opts.Subscriptions, harness.Subscribe(topic, handle, subscribe.Sequential("products")))
 	}
 	bus, err := cap.New(opts)
@@ -118,13 +120,13 @@ func (c *catalog) startOld() (stop func()) {
 	done := make(chan error, 1)
 	go func() {
 		done <- c.consume(ctx, func(body []byte) error {
-			tx, err := db.BeginTx(c.t.Context(), nil)
+			tx, err := db.BeginTx(context.WithoutCancel(ctx), nil)
 			if err != nil {
 				return err
 			}
 			var ch change
 			err = json.Unmarshal(body, &ch)
-			return errors.Join(err, applyChange(c.t.Context(), tx, ch), tx.Commit())
+			return errors.Join(err, applyChange(context.WithoutCancel(ctx), tx, ch), tx.Commit())
 		})
 	}()
 	stop = sync.OnceFunc(func() { cancel(); harness.Must(c.t, <-done) })
@@ -140,7 +142,7 @@ func (c *catalog) startNew(crashAfter int) *harness.Child {
 
 func (c *catalog) awaitApplied(n int) {
 	testwait.Eventually(c.t, "the changes are applied", func() bool {
-		return int(harness.Int(c.t, c.store.DB(), "SELECT count(DISTINCT id) FROM applied")) >= n
+		return harness.Int(c.t, c.store.DB(), "SELECT count(DISTINCT id) FROM applied") >= n
 	})
 }
 

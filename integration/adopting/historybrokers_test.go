@@ -37,7 +37,7 @@ func catalogBroker(kind, address, name string) func(*cap.Options) {
 		switch kind {
 		case "rabbitmq":
 			routes := map[string]rabbitmq.Route{}
-			for _, topic := range changeTopics {
+			for _, topic := range changeTopics() {
 				routes[topic] = rabbitmq.Route{Exchange: name, Key: "key", Type: topic}
 			}
 			o.Transport = rabbitmq.New(rabbitmq.Config{URL: address, Queue: rabbitmq.AsIs, Queues: existing, Routes: routes})
