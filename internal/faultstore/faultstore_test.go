@@ -28,6 +28,7 @@ var errInjected = errors.New("injected fault")
 func TestEveryOptionalInterfaceIsForwarded(t *testing.T) {
 	t.Parallel()
 	want := []string{"Storage", "Member", "Tx", "Writer", "Execer"} // these are not optional
+	want = append(want, "HeadLoader")                               // the engine never uses it behind a wrapper, so the hooks see Heads and Due
 	p := partsOf(t, Wrap(complete(Hooks{}), Hooks{}))
 	for i, typ := range optionalTypes() {
 		want = append(want, typ.Name())
