@@ -18,6 +18,7 @@ import (
 	"github.com/capbus/gocap/bench/internal/history"
 	"github.com/capbus/gocap/bench/internal/pages"
 	"github.com/capbus/gocap/bench/internal/sagas"
+	"github.com/capbus/gocap/bench/internal/shards"
 )
 
 // subcommand is a benchmark. Each has its package under internal.
@@ -39,6 +40,7 @@ func subcommands() []subcommand {
 		{"pulsar", "Pulsar against a hand-written baseline", compare.RunPulsar},
 		{"saga", "a three-step saga against the same messages chained by hand", sagas.Run},
 		{"services", "page latency of one dashboard for ten services of a million rows each", pages.RunServices},
+		{"shards", "four shards against one database, and memory while a shard is down", shards.Run},
 	}
 }
 
