@@ -81,7 +81,7 @@ func (s *service) assemble(ctx context.Context, sharded bool, rate int) (_ runne
 	if s.home, err = s.open(ctx, "home", 0); err != nil {
 		return nil, err
 	}
-	opts.Storage, opts.Concurrency = s.home, workers/shardCount
+	opts.Storage = s.home
 	cfg := capshard.Config{Options: opts, Shards: map[string]storage.Storage{}}
 	cfg.ShardOf = func(_ context.Context, m *cap.Message) (string, error) { return m.Headers["shard"], nil }
 	for i := range shardCount {

@@ -15,7 +15,7 @@ import (
 
 const (
 	shardCount = 4
-	workers    = 16 // of the plain bus, and of all shards together
+	workers    = 8 // of each bus
 )
 
 type benchmark struct {
@@ -28,31 +28,32 @@ func Run(ctx context.Context, args []string) error {
 	b, flags := &benchmark{}, flag.NewFlagSet("shards", flag.ExitOnError)
 	flags.StringVar(&b.dsn, "postgres", cli.Postgres(), "URL of PostgreSQL")
 	flags.StringVar(&b.broker, "rabbitmq", cli.RabbitMQ(), "URL of RabbitMQ")
-	flags.IntVar(&b.messages, "messages", 10_000, "messages per run; a fifth of that behind links")
+	flags.IntVar(&b.messages, "messages", 10_000, "messages per run; behind links, an eighth of that for each database")
 	flags.IntVar(&b.rounds, "rounds", 3, "pairs of runs")
+	outage := flags.Bool("outage", true, "also measure memory while a shard is down")
 	rate := flags.Int("link", 150_000, "bytes per second to each database")
 	if err := cli.Parse(flags, args); err != nil {
 		return err
 	}
-	if b.messages < 5 || b.rounds < 1 || *rate < 1 {
-		return errors.New("-messages must be at least 5, and -rounds and -link positive")
+	if b.messages < 8 || b.rounds < 1 || *rate < 1 {
+		return errors.New("-messages must be at least 8, and -rounds and -link positive")
 	}
-	if err := b.compare(ctx, "limited links (target 3)", *rate, b.messages/5); err != nil {
+	if err := b.compare(ctx, "limited links (target 3)", *rate, [2]int{b.messages / 8, shardCount * b.messages / 8}); err != nil {
 		return err
 	}
-	if err := b.compare(ctx, "no limits (target 0.8)", 0, b.messages); err != nil {
+	if err := b.compare(ctx, "no limits (target 0.8)", 0, [2]int{b.messages, b.messages}); err != nil || !*outage {
 		return err
 	}
 	return b.with(ctx, true, 1<<30, func(s *service) error { return s.outage(ctx) })
 }
 
 // compare alternates the order of the runs, and prints the round with the median ratio.
-func (b *benchmark) compare(ctx context.Context, title string, rate, n int) error {
+func (b *benchmark) compare(ctx context.Context, title string, rate int, messages [2]int) error {
 	rates, ratios := make([][2]float64, b.rounds), make([]float64, b.rounds)
 	for round := range rates {
 		for _, variant := range []int{round % 2, 1 - round%2} {
 			err := b.with(ctx, variant == 1, rate, func(s *service) error {
-				begun := time.Now()
+				n, begun := messages[variant], time.Now()
 				if err := s.send(ctx, n, 200, shardCount); err != nil {
 					return err
 				}
