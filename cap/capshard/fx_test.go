@@ -4,6 +4,7 @@ package capshard_test
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"go.uber.org/fx"
@@ -14,7 +15,8 @@ import (
 
 func TestModule(t *testing.T) {
 	t.Parallel()
-	withService(t, func(t *testing.T, s *service) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newService(t)
 		app := fx.New(fx.NopLogger, fx.Supply(s.cfg, fx.Annotated{Group: "cap.subscriptions", Target: subscribe.To("order", s.handle)}),
 			fx.Provide(capshard.Module), fx.Populate(&s.Set))
 		must(t, app.Start(t.Context()))

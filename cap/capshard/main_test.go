@@ -38,30 +38,28 @@ type service struct {
 	handled []string
 }
 
-func withService(t *testing.T, test func(t *testing.T, s *service)) {
+func newService(t *testing.T) *service {
 	t.Helper()
-	synctest.Test(t, func(t *testing.T) {
-		s := &service{t: t}
-		s.directory.Store("a", "a")
-		s.directory.Store("b", "b")
-		s.cfg = capshard.Config{
-			Options: cap.Options{
-				Storage: memstore.New(memstore.Config{}), Transport: memqueue.New(memqueue.Config{}), Registry: &subscribe.Registry{},
-				DefaultGroupName: "test", TenantHeader: "tenant", FailedRetryCount: 2, Logger: slog.New(slog.DiscardHandler),
-			},
-			Shards: map[string]storage.Storage{
-				"a": memstore.New(memstore.Config{}),
-				"b": faultstore.Wrap(memstore.New(memstore.Config{}), faultstore.Hooks{Before: func(context.Context, faultstore.Call) error {
-					if s.down.Load() {
-						return errors.New("connection refused")
-					}
-					return nil
-				}}),
-			},
-			ShardOfTenant: s.lookUp,
-		}
-		test(t, s)
-	})
+	s := &service{t: t}
+	s.directory.Store("a", "a")
+	s.directory.Store("b", "b")
+	s.cfg = capshard.Config{
+		Options: cap.Options{
+			Storage: memstore.New(memstore.Config{}), Transport: memqueue.New(memqueue.Config{}), Registry: &subscribe.Registry{},
+			DefaultGroupName: "test", TenantHeader: "tenant", FailedRetryCount: 2, Logger: slog.New(slog.DiscardHandler),
+		},
+		Shards: map[string]storage.Storage{
+			"a": memstore.New(memstore.Config{}),
+			"b": faultstore.Wrap(memstore.New(memstore.Config{}), faultstore.Hooks{Before: func(context.Context, faultstore.Call) error {
+				if s.down.Load() {
+					return errors.New("connection refused")
+				}
+				return nil
+			}}),
+		},
+		ShardOfTenant: s.lookUp,
+	}
+	return s
 }
 
 func (s *service) lookUp(_ context.Context, tenant string) (string, error) {

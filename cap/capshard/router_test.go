@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/capbus/gocap/cap"
@@ -22,7 +23,8 @@ import (
 
 func TestMessagesReachTheirShardsDirectly(t *testing.T) {
 	t.Parallel()
-	withService(t, func(t *testing.T, s *service) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newService(t)
 		s.cfg.Options.TopicNamePrefix, s.cfg.Options.GroupNamePrefix, s.cfg.Options.Version = "topics", "groups", "v2"
 		s.start(subscribe.To("charged", s.handle), subscribe.To("order", func(ctx context.Context, text string) error {
 			return cap.BusFromContext(ctx).JoinTx(ctx, func(ctx context.Context, tx cap.Tx) error {
@@ -41,7 +43,8 @@ func TestMessagesReachTheirShardsDirectly(t *testing.T) {
 
 func TestOutageDelaysOnlyItsShard(t *testing.T) {
 	t.Parallel()
-	withService(t, func(t *testing.T, s *service) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newService(t)
 		s.start(subscribe.To("order", s.handle))
 		s.down.Store(true)
 		s.publish("b", "late")
@@ -58,7 +61,8 @@ func TestOutageDelaysOnlyItsShard(t *testing.T) {
 
 func TestOrderedGroupWaitsForAnOutage(t *testing.T) {
 	t.Parallel()
-	withService(t, func(_ *testing.T, s *service) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newService(t)
 		s.start(subscribe.To("order", s.handle, subscribe.Ordered()))
 		s.down.Store(true)
 		s.publish("b", "1", cap.WithKey("k"))
@@ -73,7 +77,8 @@ func TestOrderedGroupWaitsForAnOutage(t *testing.T) {
 func TestKeyWaitsBehindAMessageWithoutAShard(t *testing.T) {
 	t.Parallel()
 	for reason, entry := range map[string]any{"no such tenant": nil, `unknown shard "z"`: "z", "panic": 1} {
-		withService(t, func(t *testing.T, s *service) {
+		synctest.Test(t, func(t *testing.T) {
+			s := newService(t)
 			if entry != nil {
 				s.directory.Store("new", entry)
 			}
@@ -108,7 +113,8 @@ func TestForeignMessageKeepsItsIdentityThroughTheHomeInbox(t *testing.T) {
 		"mapped": {ID: "1", Topic: "order", Headers: map[string]string{"binary": "\xff"}},
 		"copied": {ID: "1", Topic: "order", Headers: map[string]string{transport.HeaderID: "1", transport.HeaderSentTime: "then", wire.HeaderArrivedOn: "1 order"}},
 	} {
-		withService(t, func(t *testing.T, s *service) {
+		synctest.Test(t, func(t *testing.T) {
+			s := newService(t)
 			s.cfg.Options.ForeignTopics = []string{"order"}
 			if name == "mapped" {
 				s.cfg.Options.MapForeign = func(m *cap.Message) (transport.Identity, error) {
@@ -131,7 +137,8 @@ func TestForeignMessageKeepsItsIdentityThroughTheHomeInbox(t *testing.T) {
 
 func TestEncryptedBodyIsRoutedAndStaysEncrypted(t *testing.T) {
 	t.Parallel()
-	withService(t, func(t *testing.T, s *service) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newService(t)
 		keys, err := encryption.NewKeyRing("k", map[string][]byte{"k": []byte("0123456789abcdef0123456789abcdef")})
 		must(t, err)
 		s.cfg.Options.Encryption = encryption.New(encryption.Config{Keys: keys, Topics: []string{"#"}, Mode: encryption.RefusePlaintext})
@@ -179,7 +186,8 @@ func (d *lastDelivery) Receive(ctx context.Context, src transport.Source, _ func
 
 func TestDrainedDeliveryReachesItsShard(t *testing.T) {
 	t.Parallel()
-	withService(t, func(t *testing.T, s *service) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newService(t)
 		last := &lastDelivery{Transport: s.cfg.Options.Transport}
 		last.message = &cap.Message{ID: "1", Topic: "order", Headers: map[string]string{"tenant": "b"}, Body: []byte(`"1"`)}
 		s.cfg.Options.Transport = last
@@ -196,7 +204,8 @@ func TestDrainedDeliveryReachesItsShard(t *testing.T) {
 func TestSagaTimesOutUnlessItsReplyWaitsInTheHomeInbox(t *testing.T) {
 	t.Parallel()
 	for replies, want := range map[bool]saga.Status{true: saga.Completed, false: saga.Compensated} {
-		withService(t, func(t *testing.T, s *service) {
+		synctest.Test(t, func(t *testing.T) {
+			s := newService(t)
 			s.cfg.Options.FailedRetryCount = 50
 			def := saga.Definition[string]{Name: "checkout", Steps: []saga.Step[string]{{
 				Name: "stock", Timeout: 10 * time.Second, Action: saga.Send("reserve", strings.ToLower), Compensate: saga.Send("release", strings.ToLower),

@@ -3,6 +3,7 @@ package capshard_test
 import (
 	"context"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/capbus/gocap/cap"
@@ -33,7 +34,8 @@ func TestNewRefusesWhatItCannotSupport(t *testing.T) {
 		`the name "home"`:            func(c *capshard.Config) { c.Shards["home"] = c.Shards["a"] },
 		"b: cap: Options.Storage":    func(c *capshard.Config) { c.Shards["b"] = nil },
 	} {
-		withService(t, func(t *testing.T, s *service) {
+		synctest.Test(t, func(t *testing.T) {
+			s := newService(t)
 			change(&s.cfg)
 			_, err := capshard.New(s.cfg)
 			wantText(t, err, reason)
@@ -51,7 +53,8 @@ func TestStartFails(t *testing.T) {
 			s.down.Store(true)
 		},
 	} {
-		withService(t, func(t *testing.T, s *service) {
+		synctest.Test(t, func(t *testing.T) {
+			s := newService(t)
 			change(s)
 			set, err := capshard.New(s.cfg)
 			must(t, err)
@@ -62,7 +65,8 @@ func TestStartFails(t *testing.T) {
 
 func TestLateSubscriptionIsReported(t *testing.T) {
 	t.Parallel()
-	withService(t, func(t *testing.T, s *service) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newService(t)
 		set, err := capshard.New(s.cfg)
 		must(t, err)
 		must(t, s.cfg.Options.Registry.Add(subscribe.To("order", s.handle)))
@@ -72,7 +76,8 @@ func TestLateSubscriptionIsReported(t *testing.T) {
 
 func TestShardThatCannotStartJoinsLater(t *testing.T) {
 	t.Parallel()
-	withService(t, func(t *testing.T, s *service) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newService(t)
 		s.cfg.Shards["hangs"] = faultstore.Wrap(memstore.New(memstore.Config{}), faultstore.Hooks{Before: func(ctx context.Context, _ faultstore.Call) error {
 			<-ctx.Done()
 			return ctx.Err()
@@ -92,7 +97,8 @@ func TestShardThatCannotStartJoinsLater(t *testing.T) {
 
 func TestHomeServesSchedulesBroadcastsAndReplies(t *testing.T) {
 	t.Parallel()
-	withService(t, func(t *testing.T, s *service) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newService(t)
 		s.cfg.Options.Schedules = []cap.Schedule{{Name: "tick", Every: time.Minute, Topic: "tick", Payload: "tick"}}
 		s.start(subscribe.To("tick", s.handle, subscribe.Broadcast(func(context.Context) {})), subscribe.Replies("answer"),
 			subscribe.Reply("order", func(ctx context.Context, _ string) (string, error) { return capshard.NameFromContext(ctx), nil }))

@@ -54,6 +54,7 @@ func instance() {
 			cfg.Shards[strconv.Itoa(i-1)] = store
 		}
 	}
+	harness.WithShortLease(&cfg.Options)
 	cfg.Options.FailedRetryCount, cfg.Options.FailedRetryInterval = 10_000, time.Second
 	set, err := capshard.New(cfg)
 	harness.Check(err)

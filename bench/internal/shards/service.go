@@ -82,6 +82,9 @@ func (s *service) assemble(ctx context.Context, sharded bool, rate int) (_ runne
 		return nil, err
 	}
 	opts.Storage = s.home
+	if rate == 0 { // one server is the limit, so both variants get the same number of transactions
+		opts.Concurrency /= shardCount
+	}
 	cfg := capshard.Config{Options: opts, Shards: map[string]storage.Storage{}}
 	cfg.ShardOf = func(_ context.Context, m *cap.Message) (string, error) { return m.Headers["shard"], nil }
 	for i := range shardCount {

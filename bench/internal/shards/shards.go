@@ -15,7 +15,7 @@ import (
 
 const (
 	shardCount = 4
-	workers    = 8 // of each bus
+	workers    = 8
 )
 
 type benchmark struct {
@@ -53,12 +53,10 @@ func (b *benchmark) compare(ctx context.Context, title string, rate int, message
 	for round := range rates {
 		for _, variant := range []int{round % 2, 1 - round%2} {
 			err := b.with(ctx, variant == 1, rate, func(s *service) error {
-				n, begun := messages[variant], time.Now()
-				if err := s.send(ctx, n, 200, shardCount); err != nil {
-					return err
+				_, err := s.throughput(ctx, messages[variant]/5) // opens connections and prepares statements
+				if err == nil {
+					rates[round][variant], err = s.throughput(ctx, messages[variant])
 				}
-				err := s.awaitHandled(ctx, n)
-				rates[round][variant] = float64(n) / time.Since(begun).Seconds()
 				return err
 			})
 			if err != nil {
@@ -71,6 +69,16 @@ func (b *benchmark) compare(ctx context.Context, title string, rate int, message
 	median := slices.Index(ratios, sorted[b.rounds/2])
 	fmt.Printf("%s: one database %.0f/s, four shards %.0f/s, ratio %.2f of %.2f\n", title, rates[median][0], rates[median][1], ratios[median], sorted)
 	return nil
+}
+
+func (s *service) throughput(ctx context.Context, n int) (float64, error) {
+	s.handled.Store(0)
+	begun := time.Now()
+	if err := s.send(ctx, n, 200, shardCount); err != nil {
+		return 0, err
+	}
+	err := s.awaitHandled(ctx, n)
+	return float64(n) / time.Since(begun).Seconds(), err
 }
 
 // outage prints the heap while the backlog of a shard that is down grows, and the time of its recovery.
