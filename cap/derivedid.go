@@ -2,7 +2,6 @@ package cap
 
 import (
 	"context"
-	"crypto/sha256"
 	"errors"
 	"fmt"
 	"slices"
@@ -39,7 +38,7 @@ func (o *publishOptions) deriveID(topic string) {
 	default:
 		digest := ""
 		if identity.IsForeign(m.Headers) || wire.ArrivedOn(m.Headers) == m.Topic { // its producer may reuse or copy ids
-			digest = fmt.Sprintf("%x", sha256.Sum256(m.Body))
+			digest = wire.ArrivalDigest(m.Headers, m.Body)
 		}
 		o.id, o.given = ids.Derived("handled", o.handled.Group, o.handled.Subscriber, m.Topic, m.ID, digest, topic, o.derivedName), true
 	}

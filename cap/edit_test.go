@@ -54,3 +54,25 @@ func TestAnEditedForeignMessageKeepsItsIdentity(t *testing.T) {
 		}
 	})
 }
+
+func TestAnEditKeepsTheIDsDerivedFromAForeignMessage(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		shipped := newJournal()
+		r := running(t, cap.Options{}, subscribe.To("paid", shipped.handler), subscribe.To("t", func(ctx context.Context, body string) error {
+			if err := cap.Publish(ctx, cap.NoTx, "paid", "order", cap.WithDerivedID("")); err != nil || body == "good" {
+				return err
+			}
+			return subscribe.Reject(errors.New("wrong value"))
+		}))
+		op, err := r.Operator()
+		mustDo(t, err)
+		body := []byte(`"bad"`)
+		mustDo(t, errors.Join(r.queue.Send(t.Context(), []*transport.Message{{ID: "1", Topic: "t", Body: body}})...))
+		elapse(5 * time.Second)
+		result, err := op.EditAndRetry(t.Context(), r.store.Records(storage.Inbox)[0].ID.String(), operator.Edit{Digest: wire.BodyDigest(body), Body: []byte(`"good"`)})
+		mustDo(t, errors.Join(err, result.Err()))
+		elapse(5 * time.Second)
+		shipped.want(t, "order")
+	})
+}

@@ -76,12 +76,18 @@ func (e Edit) Check(m *Message) error {
 		return fmt.Errorf("%w: the body is unchanged; retry the message instead", ErrInvalid)
 	case len(e.headers(m))+len(e.Body) > storage.MaxEditBytes:
 		return fmt.Errorf("%w: the headers and the new body have more than %d bytes", ErrInvalid, storage.MaxEditBytes)
-	case !json.Valid(withoutBOM(m.Body)):
+	}
+	return checkStaysJSON(wire.Expanded(m.Body), wire.Expanded(e.Body))
+}
+
+func checkStaysJSON(from, to []byte) error {
+	switch {
+	case !json.Valid(withoutBOM(from)):
 		return nil
-	case utf8.Valid(m.Body) && !utf8.Valid(e.Body):
+	case utf8.Valid(from) && !utf8.Valid(to):
 		return fmt.Errorf("%w: the new body must be UTF-8, like the old one", ErrInvalid)
 	}
-	if err := json.Unmarshal(withoutBOM(e.Body), new(json.RawMessage)); err != nil {
+	if err := json.Unmarshal(withoutBOM(to), new(json.RawMessage)); err != nil {
 		return fmt.Errorf("%w: the new body must be JSON, like the old one: %w", ErrInvalid, err)
 	}
 	return nil

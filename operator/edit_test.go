@@ -1,6 +1,8 @@
 package operator_test
 
 import (
+	"bytes"
+	"compress/gzip"
 	"errors"
 	"strings"
 	"testing"
@@ -13,6 +15,14 @@ import (
 func TestEditsThatAreRefused(t *testing.T) {
 	t.Parallel()
 	type message = operator.Message
+	zipped := func(text string) []byte {
+		var b bytes.Buffer
+		w := gzip.NewWriter(&b)
+		_, _ = w.Write([]byte(text))
+		_ = w.Close()
+		return b.Bytes()
+	}
+	inGzip := func(m *message) { m.Body = zipped("1") }
 	for name, c := range map[string]struct {
 		change func(*message)
 		body   string
@@ -22,6 +32,9 @@ func TestEditsThatAreRefused(t *testing.T) {
 		"text":      {func(m *message) { m.Body = []byte("<a>") }, "<b>", nil},
 		"not JSON":  {func(*message) {}, "{", operator.ErrInvalid},
 		"not UTF-8": {func(*message) {}, "\"\xfc\"", operator.ErrInvalid},
+		"gzip":      {inGzip, string(zipped("2")), nil},
+		"expanded":  {inGzip, "2", nil},
+		"bad gzip":  {inGzip, string(zipped("{")), operator.ErrInvalid},
 		"unchanged": {func(*message) {}, "1", operator.ErrInvalid},
 		"too long":  {func(*message) {}, strings.Repeat("1", storage.MaxEditBytes), operator.ErrInvalid},
 		"published": {func(m *message) { m.Box = "published" }, "2", operator.ErrNotEditable},

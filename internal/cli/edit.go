@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/capbus/gocap/internal/textdiff"
+	"github.com/capbus/gocap/internal/wire"
 	"github.com/capbus/gocap/operator"
 )
 
@@ -101,7 +102,7 @@ func (a *app) editBody(ctx context.Context, db database, m *operator.Message, f 
 	if err := edit.Check(m); err != nil {
 		return exitf(ExitProblems, "nothing was changed: %v", err)
 	}
-	a.printDifference(m.Body, body)
+	a.printDifference(wire.Expanded(m.Body), wire.Expanded(body))
 	c := &change{verb: "edit and retry", pastTense: "Edited and retried", noun: "message", warning: "The old body is not kept."}
 	if f.dryRun {
 		return a.printChange(c, changeResult{DryRun: true, Done: 1})

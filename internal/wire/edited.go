@@ -16,7 +16,12 @@ func BodyDigest(body []byte) string { return fmt.Sprintf("%x", sha256.Sum256(bod
 
 // MarkEdited records in a message's headers that its body is replaced.
 func MarkEdited(headers map[string]string, from, to []byte) {
-	headers[HeaderEdited] = cmp.Or(OriginalDigest(headers, from), BodyDigest(from)) + " " + BodyDigest(to)
+	headers[HeaderEdited] = ArrivalDigest(headers, from) + " " + BodyDigest(to)
+}
+
+// ArrivalDigest returns the digest of the body with which a message arrived. No edit changes it.
+func ArrivalDigest(headers map[string]string, body []byte) string {
+	return cmp.Or(OriginalDigest(headers, body), BodyDigest(body))
 }
 
 // OriginalDigest returns the digest of the body with which an edited message arrived, and "" for other messages.
@@ -25,4 +30,15 @@ func OriginalDigest(headers map[string]string, body []byte) string {
 		return original
 	}
 	return ""
+}
+
+// maxExpandedEdit bounds the memory that comparing two compressed bodies takes.
+const maxExpandedEdit = 4 << 20
+
+// Expanded returns the content of a body in gzip, to check or show an edit. It returns any other body unchanged.
+func Expanded(body []byte) []byte {
+	if content, err := Gunzip(body, maxExpandedEdit); err == nil {
+		return content
+	}
+	return body
 }
