@@ -14,6 +14,7 @@ import (
 	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/operator"
+	"github.com/capbus/gocap/saga"
 	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport/memqueue"
 )
@@ -39,9 +40,12 @@ func TestTheAutoscalingQueriesCountWhatCanRun(t *testing.T) {
 			handle := func(_ context.Context, body string) error {
 				return map[string]error{"retry": errors.New("later"), "fail": subscribe.Reject(errors.New("never"))}[body]
 			}
+			approval := saga.Definition[int]{Name: "approval", Steps: []saga.Step[int]{
+				{Name: "wait", Action: saga.Await(func(*int, string) {}), Timeout: 20 * time.Hour},
+			}}
 			bus := harness.StartBus(t, store, memqueue.New(memqueue.Config{}), func(o *cap.Options) {
 				o.Timers, o.FailedRetryInterval, o.Schedules = true, time.Hour, []cap.Schedule{{Name: "rare", Cron: "30 2 29 2 *", Topic: "t"}}
-			}, harness.WithSubscriptions(harness.Subscribe("t", handle, subscribe.Ordered(), subscribe.HoldOnFailure())))
+			}, harness.WithSubscriptions(approval.Coordinator(), harness.Subscribe("t", handle, subscribe.Ordered(), subscribe.HoldOnFailure())))
 			op, err := bus.Operator()
 			harness.Must(t, err)
 			for _, body := range []string{"ok", "fail", "retry"} {
@@ -53,6 +57,13 @@ func TestTheAutoscalingQueriesCountWhatCanRun(t *testing.T) {
 			want("finished, held and waiting work", 0, 0)
 			want("a due retry with a key and one without", 5*time.Hour, 2)
 			want("a due timer", 11*time.Hour, 3)
+			harness.Must(t, bus.InTx(ctx, func(ctx context.Context, tx cap.Tx) error {
+				_, err := approval.Start(ctx, bus, tx, "1", 0)
+				return err
+			}))
+			want("a saga's deadline", 21*time.Hour, 4)
+			harness.Must(t, approval.Signal(ctx, bus, cap.NoTx, "1", "wait", ""))
+			want("a completed saga", 21*time.Hour, 3)
 			const decade = 10 * 365 * 24 * time.Hour
 			want("a due schedule", decade, 4)
 			harness.Stop(t, bus)
@@ -67,6 +78,8 @@ func TestTheAutoscalingQueriesCountWhatCanRun(t *testing.T) {
 			publisher := harness.NewBus(t, store, nil)
 			harness.Must(t, publisher.Publish(ctx, cap.NoTx, "t", "ok", cap.WithKey("k")))
 			want("an unsent message with a key", 0, 3)
+			harness.Must(t, publisher.Publish(ctx, cap.NoTx, "t", "ok"))
+			want("an unsent message without a key", 0, 4)
 		})
 	}
 }
