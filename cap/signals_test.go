@@ -146,3 +146,24 @@ func TestABroadcastsSuccessEndsItsExpiries(t *testing.T) {
 		}
 	})
 }
+
+type storeWithRisks struct {
+	storage.Storage
+
+	risks []string
+}
+
+func (s storeWithRisks) Risks() []string         { return s.risks }
+func (s storeWithRisks) Unwrap() storage.Storage { return s.Storage }
+
+func TestOnlyTheDurabilityOfADatabaseIsAQuietSetting(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r := running(t, cap.Options{Storage: storeWithRisks{newStore(), []string{"it can lose commits in a crash", "a role reaches other tenants"}}})
+		elapse(time.Minute)
+		h, in := r.Health(t.Context()), r.description(t)
+		if len(h.Notes) != 2 || len(h.Settings) != 1 || !anyHas(h.Settings, "crash") || !slices.Equal(in.Notes, h.Notes) || !slices.Equal(in.Settings, h.Settings) {
+			t.Errorf("Health has the settings %q of %q, and the description %q of %q", h.Settings, h.Notes, in.Settings, in.Notes)
+		}
+	})
+}

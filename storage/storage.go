@@ -117,7 +117,8 @@ type BatchSettler interface {
 }
 
 // Auditor is optional on a Storage. Risks describes what the last Check found in the
-// database that weakens a guarantee. It does no I/O.
+// database that weakens a guarantee. It does no I/O. A risk with the words "can lose commits
+// in a crash" is listed in Health.Settings; any other is a warning.
 type Auditor interface {
 	Risks() []string
 }

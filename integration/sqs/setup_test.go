@@ -140,6 +140,9 @@ func TestHealthNotes(t *testing.T) {
 	harness.WantNote(t, bus, "MaximumMessageSize")
 	a.setAttribute("g-v1.fifo", "KmsMasterKeyId", "alias/aws/sqs")
 	harness.WantNote(t, bus, "alias/aws/sqs")
+	if settings := bus.Health(t.Context()).Settings; len(settings) != 1 || !harness.Mentions(settings, "wait for 1h0m0s") {
+		t.Errorf("the quiet settings are %q, want only the retention", settings)
+	}
 	harness.Must(t, a.declare("dead", "b"))
 	a.setAttribute("g-v1.fifo", "RedrivePolicy", `{"maxReceiveCount":3,"deadLetterTargetArn":"`+a.attribute("dead.fifo", "QueueArn")+`"}`)
 	harness.WantNote(t, bus, "RedrivePolicy")

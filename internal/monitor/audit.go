@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/capbus/gocap"
@@ -44,14 +45,21 @@ func (m *Monitor) missingIndexes() []string {
 	return nil
 }
 
-// storageSettings returns the notes about the database's unsafe settings.
-func (m *Monitor) storageSettings() (notes []string) {
+// durabilityPhrase marks the risks of a storage that are standing settings; see storage.Auditor.
+const durabilityPhrase = "can lose commits in a crash"
+
+// storageNotes returns the risks of the database. Those that are no choice of durability can do harm at any time.
+func (m *Monitor) storageNotes() (warnings, settings []string) {
 	if risks := m.storageRisks.Load(); risks != nil {
 		for _, risk := range *risks {
-			notes = append(notes, storageWarning+" [risk="+risk+"]")
+			if note := storageWarning + " [risk=" + risk + "]"; strings.Contains(risk, durabilityPhrase) {
+				settings = append(settings, note)
+			} else {
+				warnings = append(warnings, note)
+			}
 		}
 	}
-	return notes
+	return warnings, settings
 }
 
 // advice returns the warnings about the storage, the handlers and the application's usage. e may be nil.
@@ -168,9 +176,10 @@ func (m *Monitor) unlogged(msg string, findings []string) (fresh []string) {
 func (r *Reporter) warnings() (notes, settings []string) {
 	found := r.audited()
 	notes = slices.DeleteFunc(slices.Clone(found.Risks), func(risk string) bool { return slices.Contains(found.Settings, risk) })
-	notes = append(notes, r.monitor.advice(r.e)...)
+	risks, settings := r.monitor.storageNotes()
+	notes = slices.Concat(notes, risks, r.monitor.advice(r.e))
 	current := len(notes)
-	notes = slices.Concat(notes, r.monitor.storageSettings(), found.Settings)
+	notes = slices.Concat(notes, settings, found.Settings)
 	if more := len(notes) - (operator.MaxNotes - 1); more > 1 {
 		notes = append(notes[:operator.MaxNotes-1], fmt.Sprintf("%d more warnings are in the instance's log", more))
 	}

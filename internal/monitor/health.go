@@ -64,8 +64,8 @@ func (m *Monitor) Health(ctx context.Context) gocap.Health {
 	}
 	m.judge(&h)
 	h.Notes = append(h.Notes, w.notes...)
-	settings := m.storageSettings()
-	h.Notes, h.Settings = slices.Concat(h.Notes, m.advice(e), settings), append(h.Settings, settings...)
+	risks, settings := m.storageNotes()
+	h.Notes, h.Settings = slices.Concat(h.Notes, risks, m.advice(e), settings), append(h.Settings, settings...)
 	return h
 }
 

@@ -55,7 +55,7 @@ func (t *Transport) inspect(ctx context.Context) (risks []string, _ error) {
 		}
 		mu.Lock()
 		defer mu.Unlock()
-		risks = append(risks, t.auditor.Settings(queueRisks(q.name, attributes)...)...)
+		risks = append(risks, t.queueRisks(q.name, attributes)...)
 		return classify(err)
 	})
 	t.checkIdle(ctx, routes, queues)
@@ -93,7 +93,7 @@ func (t *Transport) lostSubscription(ctx context.Context, q *queue, topic, when 
 	t.auditor.Lost(ctx, "the subscription of the queue %s to the SNS topic %s was deleted %s; requeue the messages that were sent since then", q.name, topic, when)
 }
 
-func queueRisks(name string, attributes map[string]string) (risks []string) {
+func (t *Transport) queueRisks(name string, attributes map[string]string) (risks []string) {
 	add := func(format string, args ...any) {
 		risks = append(risks, "the queue "+name+" "+fmt.Sprintf(format, args...))
 	}
@@ -107,6 +107,7 @@ func queueRisks(name string, attributes map[string]string) (risks []string) {
 	if policy := attributes["RedrivePolicy"]; policy != "" {
 		add("moves messages away after repeated deliveries, which a database outage can cause; remove its RedrivePolicy %s", policy)
 	}
+	risks = t.auditor.Settings(risks...) // the others lose messages without an outage
 	if size, err := strconv.Atoi(attributes["MaximumMessageSize"]); err == nil && size < maxQueueBytes {
 		add("may miss messages that exceed %d bytes with their envelope, which SNS confirms; raise its MaximumMessageSize to %d", size, maxQueueBytes)
 	}
