@@ -24,6 +24,15 @@ func (c *Consumer) warn(ctx context.Context, msg, subject, detail string) {
 	}
 }
 
+// Warnings returns the current warnings. The released type subscribe.Consumer has it by embedding.
+func (c *Consumer) Warnings() []string {
+	texts := c.cfg.Advice.All()
+	if note := c.TenantNote(); note != "" {
+		texts = append(texts, note)
+	}
+	return texts
+}
+
 // ReviewCapacity warns of a lasting shortage of workers, connections or memory. One goroutine calls it
 // every few seconds.
 func (c *Consumer) ReviewCapacity(ctx context.Context) {
