@@ -40,7 +40,7 @@ type node interface {
 type own struct {
 	dir      string
 	port     int
-	target   string   // the PostgreSQL behind a PgBouncer, or the primary of a standby
+	target   string   // the PostgreSQL behind a PgBouncer, the primary of a standby, or the config server of a mongos
 	settings []string // name=value
 	watch    bool     // end it with this process, however that ends
 

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/capbus/gocap/storage"
@@ -13,7 +14,7 @@ import (
 // minWireVersion is that of MongoDB 5.0, the first with snapshot reads outside a transaction.
 const minWireVersion = 13
 
-// defaultTxLifetime is assumed if the user may not read transactionLifetimeLimitSeconds.
+// defaultTxLifetime is assumed if the user may not read transactionLifetimeLimitSeconds, and behind a mongos.
 const defaultTxLifetime = 60
 
 // Check implements storage.Storage. It fails if the server cannot keep the guarantees, with
@@ -60,7 +61,11 @@ func (s *Store) verify(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	s.risks.Store(new(append(risks, hidden...)))
+	skew, err := s.skewRisks(ctx)
+	if err != nil {
+		return err
+	}
+	s.risks.Store(new(slices.Concat(risks, hidden, skew)))
 	err = s.checkSchema(ctx, s.schema())
 	s.verified.Store(err == nil)
 	return err
@@ -76,8 +81,11 @@ func (s *Store) checkServer(ctx context.Context) error {
 	switch err := s.admin(ctx, "hello", 1, &hello); {
 	case err != nil:
 		return err
-	case hello.Msg == "isdbgrid":
-		return errors.New("the server is a mongos, and the store cannot order messages across shards; connect to a replica set")
+	case hello.Msg == "isdbgrid" && hello.MaxWireVersion < minShardedWireVersion:
+		return errors.New("the sharded cluster is older than MongoDB 7.0, so a commit can return before every shard has applied it; upgrade it")
+	case hello.Msg == "isdbgrid": // a mongos does not know the settings of the shards
+		s.sharded.Store(true)
+		return nil
 	case hello.SetName == "":
 		return errors.New("the server is not a member of a replica set, so it has no transactions; start mongod with --replSet and run rs.initiate(), which also works with one member")
 	case hello.MaxWireVersion < minWireVersion:

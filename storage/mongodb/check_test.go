@@ -103,10 +103,10 @@ func publishIn(t *testing.T, s *mongodb.Store, concern *writeconcern.WriteConcer
 	return w.Append(t.Context(), newRecords(1)...)
 }
 
-func TestMongosAndOldServersAreRefused(t *testing.T) {
+func TestOldServersAreRefused(t *testing.T) {
 	t.Parallel()
 	for want, hello := range map[string]bson.D{
-		"is a mongos":            {{Key: "ok", Value: 1}, {Key: "msg", Value: "isdbgrid"}, {Key: "maxWireVersion", Value: 25}},
+		"older than MongoDB 7.0": {{Key: "ok", Value: 1}, {Key: "msg", Value: "isdbgrid"}, {Key: "maxWireVersion", Value: 17}},
 		"older than MongoDB 5.0": {{Key: "ok", Value: 1}, {Key: "setName", Value: "rs"}, {Key: "maxWireVersion", Value: 9}},
 	} {
 		opts := options.Client()

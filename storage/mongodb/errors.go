@@ -21,6 +21,7 @@ const (
 	codeBadValue             = 2
 	codeUnauthorized         = 13
 	codeLockTimeout          = 24
+	codeNamespaceNotFound    = 26
 	codeNamespaceExists      = 48
 	codeWriteConflict        = 112
 	codeTransactionTooOld    = 225
@@ -39,6 +40,15 @@ const (
 	codeInterruptedByStateChange = 11602
 	codeNotPrimaryNoSecondaryOK  = 13435
 	codeNotPrimaryOrSecondary    = 13436
+
+	codeShardHasNoPrimary         = 133 // FailedToSatisfyReadPreference
+	codeStaleEpoch                = 150
+	codeStaleDBVersion            = 249
+	codeStaleChunkHistory         = 250
+	codeMigrationConflict         = 272
+	codeShardCannotRefresh        = 343
+	codeReshardingCriticalSection = 453
+	codeStaleConfig               = 13388
 )
 
 // Error labels of the driver.
@@ -58,10 +68,11 @@ func hasLabel(err error, label string) bool {
 }
 
 // isConflict reports that a concurrent transaction has aborted this one, or a change of a
-// collection such as an index build. The label TransientTransactionError would also match
-// failures that every repeat has again.
+// collection such as an index build or a move to another shard. The label
+// TransientTransactionError would also match failures that every repeat has again.
 func isConflict(err error) bool {
-	return hasCode(err, codeWriteConflict, codeLockTimeout, codeSnapshotUnavailable)
+	return hasCode(err, codeWriteConflict, codeLockTimeout, codeSnapshotUnavailable,
+		codeStaleConfig, codeStaleEpoch, codeStaleDBVersion, codeStaleChunkHistory, codeMigrationConflict, codeShardCannotRefresh, codeReshardingCriticalSection)
 }
 
 func isEnded(err error) bool {

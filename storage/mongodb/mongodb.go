@@ -1,5 +1,5 @@
-// Package mongodb keeps the outbox and the inbox in a MongoDB replica set, through the
-// official driver.
+// Package mongodb keeps the outbox and the inbox in a MongoDB replica set or sharded cluster,
+// through the official driver.
 //
 // Publish takes a *mongo.Session that is in a transaction, or a context that carries one,
 // such as the argument of a WithTransaction callback. [Handle] runs a handler in the inbox
@@ -72,6 +72,7 @@ type Store struct {
 	txLifetime     atomic.Int64 // in seconds; 0 if it is unknown
 
 	verified               atomic.Bool // the server and the schema were checked, and no lease was lost since
+	sharded                atomic.Bool // the server is a mongos
 	hasSagas, hasSchedules atomic.Bool
 	hasKeys                atomic.Bool // it has written or read a message with an ordering key
 }

@@ -151,6 +151,9 @@ func (s *Store) compare(ctx context.Context, step migration) (diff difference, e
 	if err != nil {
 		return diff, fmt.Errorf("list collections: %w", err)
 	}
+	if diff.conflicts, err = s.misplaced(ctx, specs); err != nil {
+		return diff, err
+	}
 	for _, c := range step.collections {
 		i := slices.IndexFunc(specs, func(spec mongo.CollectionSpecification) bool { return spec.Name == c.Name() })
 		if i < 0 {

@@ -113,6 +113,7 @@ func tryTx(ctx context.Context, f func() error) error {
 
 // commit asks again while the result is unknown, which is safe. Only the server can tell that the
 // transaction has not committed: the driver also labels a cleared connection pool as transient.
+// A mongos that has lost the coordinating shard sends no label, although that shard may have committed.
 func commit(ctx context.Context, sess *mongo.Session) error {
 	ctx, cancel := context.WithTimeout(ctx, commitTimeout)
 	defer cancel()
@@ -121,7 +122,7 @@ func commit(ctx context.Context, sess *mongo.Session) error {
 		switch {
 		case err == nil:
 			return nil
-		case isUnanswered(err) || hasLabel(err, labelUnknownResult):
+		case isUnanswered(err) || hasLabel(err, labelUnknownResult) || hasCode(err, codeShardHasNoPrimary):
 			unknown = true
 		case !unknown || hasLabel(err, labelTransientError):
 			return err

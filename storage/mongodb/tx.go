@@ -76,7 +76,8 @@ func (*Store) CanIsolate(level sql.IsolationLevel) bool {
 	return level == sql.LevelReadCommitted || level == sql.LevelRepeatableRead || level == sql.LevelSnapshot
 }
 
-// IsConflict implements storage.Isolator. It reports WriteConflict, LockTimeout and SnapshotUnavailable.
+// IsConflict implements storage.Isolator. It reports WriteConflict, LockTimeout, SnapshotUnavailable,
+// and the errors that a move of data between shards causes, such as StaleConfig.
 func (*Store) IsConflict(err error) bool { return isConflict(err) }
 
 // txContext carries a transaction and its session.
