@@ -78,12 +78,17 @@ func TestRisksAreReported(t *testing.T) {
 		{"ALTER TABLE cap_published SET UNLOGGED", "UNLOGGED"},
 		{"ALTER TABLE cap_received ALTER seq SET CACHE 100", "CACHE above 1"},
 		{"CREATE FUNCTION version() RETURNS text LANGUAGE sql AS $$ SELECT 'PostgreSQL 15.2-YB-2.25.0.0-b0' $$; SET search_path = public, pg_catalog", "YugabyteDB"},
+		{"CREATE OR REPLACE FUNCTION version() RETURNS text LANGUAGE sql AS $$ SELECT 'CockroachDB CCL v25.2.0' $$", "CockroachDB"},
 	} {
 		exec(t, s.db, c.change)
 		must(t, s.Check(t.Context()))
 		if got := strings.Join(slices.DeleteFunc(slices.Clone(s.Risks()), harness.IsCrashWarning), ""); !strings.Contains(got, c.want) || c.want == "" && got != "" {
 			t.Errorf("after %s: %q, want %q", c.change, got, c.want)
 		}
+	}
+	exec(t, s.db, "CREATE FUNCTION current_setting(text) RETURNS text LANGUAGE sql AS $$ SELECT pg_catalog.current_setting('unknown') $$", "DISCARD PLANS")
+	if err := s.Check(t.Context()); err == nil || !strings.Contains(err.Error(), "CockroachDB") {
+		t.Errorf("without PostgreSQL's settings: %v", err)
 	}
 }
 

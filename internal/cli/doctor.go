@@ -12,6 +12,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/capbus/gocap/internal/distsql"
 	"github.com/capbus/gocap/operator"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore"
@@ -250,8 +251,17 @@ func (d doctor) checkInstances(ctx context.Context) (findings []finding, err err
 
 func (d doctor) checkSettings(ctx context.Context) (findings []finding, err error) {
 	instances, err := d.db.Instances(ctx)
+	if store, ok := d.db.store.(sqlStore); ok { // missing triggers matter before any instance runs
+		for _, risk := range store.Risks() {
+			if strings.HasPrefix(risk, distsql.CitusRisk) {
+				findings = append(findings, warning(risk, ""))
+			}
+		}
+	}
 	for _, setting := range operator.Settings(instances) {
-		findings = append(findings, finding{Status: severityInfo, Detail: setting})
+		if !strings.Contains(setting, distsql.CitusRisk) {
+			findings = append(findings, finding{Status: severityInfo, Detail: setting})
+		}
 	}
 	return findings, err
 }

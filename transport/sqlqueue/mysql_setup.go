@@ -11,6 +11,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/capbus/gocap/internal/distsql"
 )
 
 const (
@@ -194,6 +196,8 @@ func checkVariables(is map[string]string, packet int) error {
 	_, isMariaDB := is["in_transaction"]
 	on := func(name string) bool { return is[name] == "ON" || is[name] == "1" }
 	switch {
+	case distsql.IsVitess(is["version"]):
+		return distsql.ErrVitess
 	case isMariaDB && (major < 10 || major == 10 && minor < 6):
 		return fmt.Errorf("the server is MariaDB %s; 10.6 or later is needed", is["version"])
 	case !isMariaDB && major < 8:

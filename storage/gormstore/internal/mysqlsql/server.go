@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/capbus/gocap/internal/distsql"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )
@@ -96,6 +97,8 @@ const minPacket = 1 << 20
 func (s *mysqlServer) check() error {
 	major, minor := versionOf(s.version)
 	switch {
+	case distsql.IsVitess(s.version):
+		return distsql.ErrVitess
 	case s.mariaDB && (major < 10 || major == 10 && minor < 6):
 		return fmt.Errorf("the server is MariaDB %s; 10.6 or later is needed", s.version)
 	case !s.mariaDB && major < 8:

@@ -1,6 +1,21 @@
 package mysqlsql
 
-import "testing"
+import (
+	"errors"
+	"testing"
+
+	"github.com/capbus/gocap/internal/distsql"
+)
+
+func TestVitessIsRefused(t *testing.T) {
+	t.Parallel()
+	for version, want := range map[string]error{"8.4.6-Vitess": distsql.ErrVitess, "5.7.9-vitess-12.0.0": distsql.ErrVitess, "8.4.6": nil} {
+		s := mysqlServer{version: version, maxPacket: minPacket}
+		if err := s.check(); !errors.Is(err, want) {
+			t.Errorf("%s: got %v, want %v", version, err, want)
+		}
+	}
+}
 
 func TestTiDBIsReported(t *testing.T) {
 	t.Parallel()

@@ -20,20 +20,28 @@ const pgOldest = 130000
 func (d *postgres) CheckServer(ctx context.Context, db dialect.RowQuerier) error {
 	var version int
 	var encoding, client, output, role, product, fsync, commit string
-	var cachesSeq, unlogged bool
+	var cachesSeq, unlogged, citus bool
 	err := db.QueryRowContext(ctx, `SELECT current_setting('server_version_num')::int, current_setting('server_encoding'),`+
 		` current_setting('client_encoding'), current_setting('bytea_output'), current_setting('role'), version(),`+
 		` current_setting('fsync'), current_setting('synchronous_commit'),`+
 		` EXISTS (SELECT 1 FROM pg_catalog.pg_sequence JOIN pg_catalog.pg_depend ON objid = seqrelid AND classid = 'pg_catalog.pg_class'::regclass`+
 		` WHERE seqcache > 1 AND refobjid IN (to_regclass($1::text), to_regclass($2::text))),`+
-		` EXISTS (SELECT 1 FROM pg_catalog.pg_class WHERE relpersistence = 'u' AND oid IN (to_regclass($1::text), to_regclass($2::text), to_regclass($3::text), to_regclass($4::text)))`,
+		` EXISTS (SELECT 1 FROM pg_catalog.pg_class WHERE relpersistence = 'u' AND oid IN (to_regclass($1::text), to_regclass($2::text), to_regclass($3::text), to_regclass($4::text))),`+
+		` to_regclass('pg_dist_partition') IS NOT NULL`,
 		d.Tables().Published, d.Tables().Received, d.Tables().Sagas, d.Tables().Schedules).
-		Scan(&version, &encoding, &client, &output, &role, &product, &fsync, &commit, &cachesSeq, &unlogged)
+		Scan(&version, &encoding, &client, &output, &role, &product, &fsync, &commit, &cachesSeq, &unlogged, &citus)
 	if err != nil {
-		return err
+		return explainCheckError(ctx, db, err)
 	}
 	d.role.CompareAndSwap(nil, &role) // later on, the application may have left its role on a connection
 	risks := orderRisks(product, cachesSeq)
+	if citus {
+		found, err := d.citusRisks(ctx, db)
+		if err != nil {
+			return err
+		}
+		risks = append(risks, found...)
+	}
 	if unlogged {
 		risks = append(risks, "a table of messages, sagas or schedules is UNLOGGED, so a crash or a failover empties it; run ALTER TABLE … SET LOGGED")
 	}
@@ -62,6 +70,8 @@ func orderRisks(product string, cachesSeq bool) []string {
 	switch {
 	case strings.Contains(product, "-YB-"):
 		return []string{"the server is YugabyteDB, which gocap does not support: it caches ids per connection, so messages with the same key can change order"}
+	case isCockroach(product):
+		return []string{cockroachRisk}
 	case cachesSeq:
 		return []string{"a sequence for the column seq has CACHE above 1, so messages with the same key can change order; run ALTER TABLE … ALTER seq SET CACHE 1"}
 	}
