@@ -36,6 +36,18 @@ type declaring struct {
 	notBefore time.Time // sends wait until then; see announceSagas
 }
 
+// sourceSharer is a transport of package capshard, whose buses all declare the queues of the home bus.
+type sourceSharer interface {
+	SourcesToDeclare(own []transport.Source) []transport.Source
+}
+
+func newDeclaring(t transport.Transport, srcs []transport.Source) *declaring {
+	if s, ok := t.(sourceSharer); ok {
+		srcs = s.SourcesToDeclare(srcs)
+	}
+	return &declaring{Transport: t, srcs: srcs}
+}
+
 // Unwrap lets the dispatcher find the transport's optional interfaces.
 func (d *declaring) Unwrap() transport.Transport { return d.Transport }
 

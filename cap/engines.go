@@ -205,7 +205,7 @@ func (b *Bus) assemble(e *engines, subs []subscribe.Subscription) error {
 	}
 	e.consumer = c.Consumer
 	b.pollInbox(e)
-	e.sender = &declaring{Transport: o.Transport, srcs: e.consumer.Sources()}
+	e.sender = newDeclaring(o.Transport, e.consumer.Sources())
 	e.unroutable = &unroutable.Tracker{Prefix: o.TopicNamePrefix, Optional: o.OptionalTopics}
 	e.dispatcher, e.sendRetry = processor.NewDispatcher(processor.DispatcherConfig{
 		Transport: e.sender, Log: b.log, Policy: policy, Callback: b.callback(gocap.Publish),

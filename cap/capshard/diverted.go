@@ -2,15 +2,18 @@ package capshard
 
 import (
 	"cmp"
+	"context"
 	"crypto/sha256"
 	"fmt"
 	"maps"
 	"net/url"
+	"slices"
 	"strings"
 	"time"
 	"unicode/utf8"
 
 	"github.com/capbus/gocap/internal/consumer/identity"
+	"github.com/capbus/gocap/internal/ids"
 	"github.com/capbus/gocap/internal/wire"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/transport"
@@ -29,7 +32,10 @@ type diverted struct {
 	transport.Delivery
 
 	message *transport.Message
+	ack     func() error
 }
+
+func (d diverted) Ack() error { return d.ack() }
 
 func (d diverted) Message() *transport.Message { return d.message }
 
@@ -58,7 +64,46 @@ func divert(o *offer) diverted {
 		}
 	}
 	m.Headers[headerOriginal] = original.Encode()
-	return diverted{o.broker, m}
+	return diverted{o.broker, m, o.ack}
+}
+
+// renameKnown gives new ids to the diverted messages that the home inbox may drop as duplicates. Only
+// the shard can decide that, because a replay may be for a subscription that was added meanwhile.
+func (r *router) renameKnown(ctx context.Context, batch []transport.Delivery) {
+	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
+	defer cancel()
+	byTopic := map[string][]*transport.Message{}
+	for _, d := range batch {
+		m := d.Message()
+		byTopic[m.Topic] = append(byTopic[m.Topic], m)
+	}
+	for _, messages := range byTopic {
+		for part := range slices.Chunk(messages, storage.MaxReceivedIDs) {
+			known := r.knownIDs(ctx, part)
+			for _, m := range part {
+				if slices.Contains(known, ids.Short(m.ID)) {
+					m.ID += "#" + storage.ID(ids.New()).String()
+				}
+			}
+		}
+	}
+}
+
+// knownIDs returns the ids that the home inbox has among messages of one topic, or all if it cannot tell.
+func (r *router) knownIDs(ctx context.Context, messages []*transport.Message) []string {
+	all := make([]string, len(messages))
+	for i, m := range messages {
+		all[i] = ids.Short(m.ID)
+	}
+	slices.Sort(all)
+	all = slices.Compact(all)
+	if finder, ok := storage.As[storage.ReceivedFinder](r.cfg.Options.Storage); ok {
+		scope := storage.InboxScope{Version: r.version, Group: r.fullGroup, Subscriber: forwarderName, Topic: messages[0].Topic}
+		if known, err := finder.FindReceived(ctx, scope, all); err == nil {
+			return known
+		}
+	}
+	return all
 }
 
 // restore undoes divert.

@@ -3,10 +3,12 @@ package capshard
 import (
 	"context"
 	"fmt"
+	"log/slog"
 	"time"
 
 	"github.com/capbus/gocap/internal/extension"
 	"github.com/capbus/gocap/internal/safeerr"
+	"github.com/capbus/gocap/internal/wire"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport"
@@ -52,6 +54,11 @@ func (r *router) Forward(ctx context.Context, rec *storage.Record) error {
 	}
 	if o.shard, err = r.shardOf(ctx, o.identified); err != nil {
 		_, err = safeerr.Error(err)
+		if deadline, ok := wire.Deadline(o.identified.ID, rec.Headers); ok && time.Now().After(deadline) { // it must not hold its key
+			r.log.LogAttrs(ctx, slog.LevelWarn, "message has expired without a shard and is skipped",
+				slog.String("topic", rec.Topic), slog.String("group", rec.Group), slog.String("msg_id", rec.MessageID))
+			return nil
+		}
 		return fmt.Errorf("find the shard: %w", err)
 	}
 	r.inboxes[o.shard].store(ctx, []transport.Delivery{o}, storeMode{})

@@ -38,17 +38,16 @@ type offer struct {
 	message, identified *transport.Message
 	shard               string             // empty if unknown
 	broker              transport.Delivery // nil if the message comes from the home inbox
+	ack                 func() error       // acknowledges broker once
 	stored, refused     atomic.Bool
 }
 
 func (o *offer) Message() *transport.Message { return o.message }
 
+// Ack leaves a failure to the home bus, which reports it only until its receiver reconnects.
 func (o *offer) Ack() error {
-	o.stored.Store(true)
-	if o.broker == nil {
-		return nil
-	}
-	return o.broker.Ack()
+	o.stored.Store(o.ack == nil || o.ack() == nil)
+	return nil
 }
 
 // Nack gets a wait only for a message that the database cannot store.

@@ -64,7 +64,7 @@ func (s *Set) start(ctx context.Context) error {
 			err := m.claim(life, s.id)
 			claimed <- m.named(err)
 			select {
-			case <-homeRuns: // it has declared its queues, which must exist before a shard sends
+			case <-homeRuns: // a shard needs its sources; see SourcesToDeclare
 			case <-life.Done():
 				return
 			}

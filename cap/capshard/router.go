@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"log/slog"
 	"maps"
 	"slices"
 	"sync"
@@ -29,11 +30,13 @@ const lookupTimeout = 2 * time.Second
 type router struct {
 	cfg              Config
 	group, fullGroup string // without and with Options.GroupNamePrefix
+	version          string
 	topics           []string
 	ordered          bool
 	inboxes          map[string]*inbox // by shard
 	identity         *identity.Resolver
 	decrypter        payload.Decrypter
+	log              *slog.Logger
 	heads            atomic.Pointer[extension.Heads] // of the home inbox
 }
 
@@ -48,7 +51,7 @@ func newRouters(cfg Config, subs []subscribe.Subscription) map[string]*router {
 		r := routers[queue]
 		if r == nil {
 			r = &router{
-				cfg: cfg, group: group, fullGroup: fullGroup, inboxes: map[string]*inbox{},
+				cfg: cfg, group: group, fullGroup: fullGroup, inboxes: map[string]*inbox{}, version: o.Version, log: o.Logger,
 				identity:  &identity.Resolver{MapForeign: o.MapForeign, ForeignTopics: o.ForeignTopics, MaxBodySize: o.MaxReceivedBodySize},
 				decrypter: payload.Decrypter{Cipher: o.Encryption, TenantHeader: o.TenantHeader, TopicPrefix: o.TopicNamePrefix},
 			}
@@ -86,6 +89,7 @@ func (r *router) route(ctx context.Context, batch []transport.Delivery, home del
 		}
 	}
 	if len(rest) > 0 {
+		r.renameKnown(ctx, rest)
 		home(ctx, rest)
 	}
 	for _, o := range probes {
@@ -104,7 +108,7 @@ func (r *router) address(ctx context.Context, batch []transport.Delivery) (offer
 			continue
 		}
 		if isProbe(m) {
-			probes = append(probes, &offer{message: m, broker: d, shard: m.Headers[headerShard]})
+			probes = append(probes, &offer{message: m, broker: d, ack: sync.OnceValue(d.Ack), shard: m.Headers[headerShard]})
 			continue
 		}
 		identified, err := r.identity.Identify(m)
@@ -112,7 +116,7 @@ func (r *router) address(ctx context.Context, batch []transport.Delivery) (offer
 			m.ID = storage.ID(ids.New()).String()
 			identified.ID = m.ID
 		}
-		o := &offer{message: m, identified: identified, broker: d}
+		o := &offer{message: m, identified: identified, broker: d, ack: sync.OnceValue(d.Ack)}
 		if err == nil {
 			o.shard, _ = r.shardOf(ctx, identified)
 		}

@@ -76,11 +76,12 @@ func New(cfg Config) (*Set, error) {
 	for _, queue := range slices.Sorted(maps.Keys(s.routers)) {
 		home.Subscriptions = append(home.Subscriptions, s.routers[queue].subscription())
 	}
-	home.Transport = &homeTransport{wrapper{broker, s.routers}}
+	receiving := &homeTransport{wrapper: wrapper{broker, s.routers}}
+	home.Transport = receiving
 	home.MaxInboxBacklog, home.MaxOrderedBacklog = math.MaxInt32, defaults.MaxOrderedBacklog // one shard's backlog must not stop the others
 	errs := []error{s.add(HomeName, home)}
 	for _, name := range slices.Sorted(maps.Keys(cfg.Shards)) {
-		shard.Storage, shard.Transport = cfg.Shards[name], &shardTransport{wrapper{broker, s.routers}, name}
+		shard.Storage, shard.Transport = cfg.Shards[name], &shardTransport{receiving.wrapper, name, receiving}
 		errs = append(errs, s.add(name, shard))
 	}
 	if err := errors.Join(errs...); err != nil {

@@ -29,7 +29,11 @@ func (w wrapper) Traits() transport.Traits {
 
 // homeTransport receives from the broker. The home bus subscribes to all topics of a sharded group, and the
 // broker gets those of the group's handlers instead.
-type homeTransport struct{ wrapper }
+type homeTransport struct {
+	wrapper
+
+	sources []transport.Source
+}
 
 func (h *homeTransport) Traits() transport.Traits {
 	t := h.wrapper.Traits()
@@ -54,19 +58,13 @@ func (h *homeTransport) Receive(ctx context.Context, src transport.Source, deliv
 	return h.Transport.Receive(ctx, h.source(src), func(ctx context.Context, batch []transport.Delivery) { r.route(ctx, batch, deliver, false) })
 }
 
-func (h *homeTransport) Declare(ctx context.Context, src transport.Source) error {
-	if d, ok := transport.As[transport.Declarer](h.Transport); ok {
-		return d.Declare(ctx, h.source(src))
+// SourcesToDeclare is called by the home bus's Start, which precedes those of the shards.
+func (h *homeTransport) SourcesToDeclare(own []transport.Source) []transport.Source {
+	h.sources = make([]transport.Source, len(own))
+	for i, src := range own {
+		h.sources[i] = h.source(src)
 	}
-	return nil
-}
-
-func (h *homeTransport) VerifySource(ctx context.Context, src transport.Source) error {
-	d, _ := transport.As[transport.Declarer](h.Transport)
-	if v, ok := d.(transport.SourceVerifier); ok {
-		return v.VerifySource(ctx, h.source(src))
-	}
-	return nil
+	return h.sources
 }
 
 func (h *homeTransport) Backlog(ctx context.Context, src transport.Source) (int, error) {
@@ -81,6 +79,13 @@ type shardTransport struct {
 	wrapper
 
 	name string
+	home *homeTransport
+}
+
+// SourcesToDeclare includes the queues of broadcasts and replies, which the home bus has not declared if the
+// broker was down at its start.
+func (s *shardTransport) SourcesToDeclare([]transport.Source) []transport.Source {
+	return s.home.sources
 }
 
 func (s *shardTransport) Receive(ctx context.Context, src transport.Source, deliver deliverFunc) error {

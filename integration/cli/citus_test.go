@@ -35,8 +35,8 @@ func TestCitusIsReportedUntilItHasTheTriggers(t *testing.T) {
 		CREATE FUNCTION citus_add_local_table_to_metadata(regclass) RETURNS void LANGUAGE sql AS 'INSERT INTO pg_dist_partition VALUES ($1)'`,
 		"cap_published, cap_received")
 	bus := harness.StartBus(t, store, newQueue(), func(o *cap.Options) { o.Version = "v2" })
-	if notes := bus.Health(t.Context()).Notes; !strings.Contains(strings.Join(notes, ""), "Citus") {
-		t.Errorf("the notes are %q", notes)
+	if h := bus.Health(t.Context()); !strings.Contains(strings.Join(h.Notes, ""), "Citus") || strings.Contains(strings.Join(h.Settings, ""), "Citus") {
+		t.Errorf("the notes are %q, and the settings %q", h.Notes, h.Settings)
 	}
 	wantAfter(triggers, "")
 

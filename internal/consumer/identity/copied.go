@@ -36,7 +36,8 @@ func (r *Resolver) isListedCopy(m *transport.Message) bool {
 
 // asForeign turns a message with copied headers into a foreign message of its topic of arrival.
 func asForeign(m *transport.Message) *transport.Message {
-	foreign := &transport.Message{ID: idWithDigest(m.ID, m.Body), Topic: wire.ArrivedOn(m.Headers), Headers: maps.Clone(m.Headers), Body: m.Body}
+	id := fmt.Sprintf("%s#%.16s", m.ID, wire.ArrivalDigest(m.Headers, m.Body)) // idWithDigest of the body before any edit
+	foreign := &transport.Message{ID: id, Topic: wire.ArrivedOn(m.Headers), Headers: maps.Clone(m.Headers), Body: m.Body}
 	foreign.Headers[transport.HeaderTopic] = foreign.Topic
 	delete(foreign.Headers, transport.HeaderSentTime)
 	return foreign
