@@ -226,6 +226,9 @@ func (d doctor) checkInstances(ctx context.Context) (findings []finding, err err
 	}
 	settings := operator.Settings(instances)
 	for _, note := range operator.Notes(instances) {
+		if strings.Contains(note, distsql.CitusRisk) { // checkSettings reads the current triggers
+			continue
+		}
 		if !slices.Contains(settings, note) {
 			findings = append(findings, warning(note, "")) // a note includes its remedy
 		}
@@ -259,9 +262,7 @@ func (d doctor) checkSettings(ctx context.Context) (findings []finding, err erro
 		}
 	}
 	for _, setting := range operator.Settings(instances) {
-		if !strings.Contains(setting, distsql.CitusRisk) {
-			findings = append(findings, finding{Status: severityInfo, Detail: setting})
-		}
+		findings = append(findings, finding{Status: severityInfo, Detail: setting})
 	}
 	return findings, err
 }
