@@ -59,6 +59,17 @@ func ScheduledLocalTime(ctx context.Context) (time.Time, error) {
 	return at.In(zone), nil
 }
 
+// NextOccurrence returns the first occurrence of s after t, in UTC. It reads only Cron, TimeZone and
+// Every, and returns an error if they are invalid. With WithTimer, it serves schedules that users
+// make at run time; see docs/recipes.md.
+func NextOccurrence(s Schedule, t time.Time) (time.Time, error) {
+	c, field, err := calendar.Parse(s.Cron, s.TimeZone, s.Every)
+	if err != nil {
+		return time.Time{}, fmt.Errorf("cap: next occurrence: %s: %w", field, err)
+	}
+	return c.Next(t), nil
+}
+
 // parseCalendars completes Options.Validate, whose package depends on no cron parser.
 func parseCalendars(schedules []Schedule) ([]calendar.Calendar, error) {
 	calendars, errs := make([]calendar.Calendar, len(schedules)), []error(nil)

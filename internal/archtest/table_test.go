@@ -180,6 +180,7 @@ func table() []row {
 		adapter("storage/*", "storage/storagetest", "*"),
 		adapter("idempotency/*", "idempotency/trackertest", "*"),
 		adapter("transport/memqueue", "transport/transporttest"),
+		{pkg: "transport/cutover", ours: []string{"transport", "transport/*", "internal/*"}, testOurs: []string{"transport/transporttest", "transport/memqueue"}},
 		adapter("storage/memstore", "storage/storagetest"),
 		adapter("idempotency/memtracker", "idempotency/trackertest"),
 		adapter("storage/gormstore/*", "storage/storagetest", modGorm),

@@ -31,6 +31,7 @@ import (
 	"go.uber.org/fx"
 	gormpostgres "gorm.io/driver/postgres"
 	"gorm.io/gorm"
+	"gorm.io/gorm/clause"
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/cap/caphealth"
