@@ -67,8 +67,14 @@ def on_files(files, config):
             files.append(File.generated(config, site_path(page), content=text, inclusion=InclusionLevel.NOT_IN_NAV))
 
 
+def on_page_content(html, page, config, files):
+    """Makes each table row a paragraph for the search, whose excerpts would otherwise mix rows."""
+    return html.replace("<tr>", "<tr><p>").replace("</tr>", "</p></tr>")
+
+
 def on_post_page(output, page, config):
-    """Fails the build if a page would load something from another host."""
+    """Undoes on_page_content, and fails the build if a page would load something from another host."""
     remote = REMOTE_RESOURCE.search(output)
     if remote:
         raise PluginError(f"{page.file.src_uri} loads {remote[1]} from another host")
+    return output.replace("<tr><p>", "<tr>").replace("</p></tr>", "</tr>")

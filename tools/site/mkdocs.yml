@@ -17,6 +17,8 @@ plugins:
   - search:
       separator: '[\s\-.,:()`]+' # so that MaxConns finds Config.MaxConns
 markdown_extensions:
+  - sane_lists # keeps the numbers of steps after a code block
+  - pymdownx.tasklist
   - pymdownx.highlight
   - pymdownx.superfences
   - toc:
