@@ -11,7 +11,7 @@ require (
 	github.com/ThreeDotsLabs/watermill-redisstream v1.4.5
 	github.com/ThreeDotsLabs/watermill-sql/v3 v3.1.0
 	github.com/apache/pulsar-client-go v0.20.0
-	github.com/capbus/gocap v0.0.0-20261231054611-d1e3d78ce553
+	github.com/capbus/gocap v0.0.0-20261231090841-96cc3295b7bd
 	github.com/jackc/pgx/v5 v5.13.0
 	github.com/nats-io/nats-server/v2 v2.15.3
 	github.com/nats-io/nats.go v1.55.0

@@ -8,7 +8,7 @@ replace github.com/capbus/gocap => ../../
 
 require (
 	github.com/apache/pulsar-client-go v0.20.0
-	github.com/capbus/gocap v0.0.0-20261231054611-d1e3d78ce553
+	github.com/capbus/gocap v0.0.0-20261231090841-96cc3295b7bd
 )
 
 require (
