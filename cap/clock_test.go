@@ -23,8 +23,9 @@ func TestNoOccurrenceRunsEarlyAfterTheClockIsSetBack(t *testing.T) {
 		now := func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) }
 		r, opts, j, log := newRig(t, cap.Options{}), every(time.Minute, ""), newJournal(), &lockedBuffer{}
 		opts.Logger, opts.PollInterval = logTo(log), 7*time.Second
-		opts.Storage = faultstore.Wrap(r.store, faultstore.Hooks{Schedules: func(ctx context.Context) ([]storage.ScheduleRecord, time.Time, error) {
-			records, _, err := r.store.Schedules(ctx)
+		store := r.store
+		opts.Storage = faultstore.Wrap(store, faultstore.Hooks{Schedules: func(ctx context.Context) ([]storage.ScheduleRecord, time.Time, error) {
+			records, _, err := store.Schedules(ctx)
 			return records, now(), err
 		}})
 		sub := subscribe.To("job.due", func(ctx context.Context, _ string) error {
