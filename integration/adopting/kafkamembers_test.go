@@ -102,7 +102,7 @@ func TestKafkaDeliveriesNameTheirPartitionThroughACutover(t *testing.T) {
 	client := kafkaClient(t, name, kgo.RecordPartitioner(kgo.ManualPartitioner()))
 	tr := cutover.New(cutover.Config{SendTo: joinKafkaGroup(t, name), AlsoReceive: memqueue.New(memqueue.Config{})})
 	src := transport.Source{Group: "g.v1", Topics: []string{name}, Window: 10, Ordered: true, Sequential: true}
-	harness.Must(t, tr.Declare(t.Context(), src))
+	testwait.Eventually(t, "the group is declared", func() bool { return tr.Declare(t.Context(), src) == nil }) // a new broker has no coordinator yet
 	harness.Must(t, client.ProduceSync(t.Context(), &kgo.Record{Topic: name, Value: []byte("a")}, &kgo.Record{Topic: name, Partition: 1, Value: []byte("b")}).FirstErr())
 	runUntilStopped(t, func(ctx context.Context) {
 		_ = tr.Receive(ctx, src, func(_ context.Context, batch []transport.Delivery) {
