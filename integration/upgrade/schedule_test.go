@@ -107,6 +107,8 @@ func testScheduleGaps(t *testing.T, d *deployment, oldProgram, newProgram string
 	current := launch(t, newProgram, "new", cfg)
 	wantReply(t, "schedule", old.do("schedule").State, current)
 	current.do("start")
+	testwait.Eventually(t, "the gaps are owed", func() bool { return state(old).Gaps[0].Owed })
+	setClock(2 * downtimes) // no occurrence is published before its time
 	d.drain(2 * downtimes)
 	sent, err := d.operator.List(t.Context(), operator.Filter{Box: operator.Published}, operator.Page{Content: true, Limit: 100})
 	must(t, err)
