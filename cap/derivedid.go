@@ -18,7 +18,7 @@ import (
 // name of its subscription, the new topic and name. It does not depend on Options.Version, the new body or the
 // order of calls. name tells apart the messages that one run publishes on one topic, and may be empty.
 //
-// If the outbox has the message from an earlier run, Publish leaves that one unchanged and succeeds. A replay
+// If the outbox already has the message, Publish leaves that one unchanged and succeeds. A replay
 // that is meant to correct the message therefore sends nothing. The same id twice in one attempt is an error.
 //
 // It needs the handler's context, and in a batch handler also WithCause. It cannot be combined with WithTimer,
@@ -80,7 +80,7 @@ func (d *derivedIDs) release(recs []*storage.Record) {
 	}
 }
 
-// derivedWriter leaves out the records that an earlier run has stored.
+// derivedWriter leaves out the records that an earlier attempt has stored.
 type derivedWriter struct {
 	storage.Writer
 
