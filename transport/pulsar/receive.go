@@ -33,7 +33,8 @@ type receiver struct {
 	fail     context.CancelCauseFunc
 
 	mu        sync.Mutex
-	consumers map[string]pulsargo.Consumer // by partition
+	consumers map[string]pulsargo.Consumer          // by partition
+	acks      map[pulsargo.Consumer]*sync.WaitGroup // the acknowledgements in flight
 }
 
 // Receive implements transport.Transport. It returns an error when a broker drops one of its
@@ -48,6 +49,7 @@ func (t *Transport) Receive(ctx context.Context, src transport.Source, deliver f
 	r := &receiver{
 		t: t, src: src, conn: t.newConnection(subscribeTimeout), fail: fail,
 		messages: make(chan pulsargo.ConsumerMessage, max(1, src.Window/2)), consumers: map[string]pulsargo.Consumer{},
+		acks: map[pulsargo.Consumer]*sync.WaitGroup{},
 	}
 	r.conn.dropped = func() { fail(fmt.Errorf("the broker has closed a consumer: %w", errDisconnected)) }
 	err := r.run(running, deliver)
@@ -154,8 +156,7 @@ func (r *receiver) ack(ctx context.Context, messages []pulsargo.ConsumerMessage)
 	}
 	results := make(chan error, len(ids))
 	for consumer, list := range ids {
-		// Closing must not wait for this: the client never answers if it has just closed the consumer.
-		go func() { results <- consumer.AckIDList(list) }()
+		r.acksOf(consumer).Go(func() { results <- consumer.AckIDList(list) })
 	}
 	for range ids {
 		select {
@@ -177,6 +178,16 @@ func (r *receiver) ack(ctx context.Context, messages []pulsargo.ConsumerMessage)
 	return nil
 }
 
+// acksOf returns the group of a consumer's acknowledgements in flight.
+func (r *receiver) acksOf(consumer pulsargo.Consumer) *sync.WaitGroup {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.acks[consumer] == nil {
+		r.acks[consumer] = new(sync.WaitGroup)
+	}
+	return r.acks[consumer]
+}
+
 // maintain adds new partitions, and ends the receiver if its patterns must be recorded again. A
 // lookup that fails does not end it, because its consumers may still work.
 func (r *receiver) maintain(ctx context.Context) error {
@@ -196,10 +207,18 @@ func (r *receiver) maintain(ctx context.Context) error {
 }
 
 // release closes the consumers, whereupon the broker redelivers what they have not acknowledged.
+// Each first finishes its acknowledgements, which the client's timeout limits: the client neither
+// sends nor answers one that is queued behind the request to close.
 func (r *receiver) release(ctx context.Context, _ []pulsargo.ConsumerMessage) {
 	r.mu.Lock()
 	for _, consumer := range r.consumers {
-		r.conn.start(consumer.Close)
+		r.conn.start(func() {
+			r.acksOf(consumer).Wait()
+			consumer.Close()
+		})
+	}
+	for _, acks := range r.acks {
+		r.conn.start(acks.Wait) // the client also closes a consumer that subscribe stopped waiting for
 	}
 	r.mu.Unlock()
 	r.conn.close(ctx)
