@@ -10,9 +10,47 @@ import (
 	"github.com/capbus/gocap/storage/internal/takeover"
 )
 
-// TakeOver implements storage.Member. An idle poll only reads. Otherwise one
-// transaction finds the candidates again, and checks their owners' leases after that.
+// TakeOver implements storage.Member. Rows that are requested by id are usually unowned, so it
+// tries to take them without reading them first.
 func (m *member) TakeOver(ctx context.Context, q storage.Query) ([]*storage.Record, error) {
+	d, ok := m.s.d.(dialect.UnownedTaker)
+	if !ok || len(q.IDs) == 0 {
+		return m.findAndTake(ctx, q)
+	}
+	var r dialect.Reader
+	err := m.s.inOne(ctx, len(q.IDs) <= dialect.MaxRows, func(ctx context.Context, tx dialect.Conn) error {
+		r = dialect.Reader{Next: -1}
+		return dialect.Batches(q.IDs, dialect.MaxRows, func(part []storage.ID) error {
+			return d.TakeUnowned(dialect.Scope{Box: m.box, Version: m.version, Owner: m.owner}, part).Into(ctx, tx, &r)
+		})
+	})
+	if err != nil {
+		return nil, m.failed("take over rows of", err)
+	}
+	taken := r.Records
+	if q.IDs = notAmong(q.IDs, taken); len(q.IDs) > 0 {
+		more, err := m.findAndTake(ctx, q)
+		if err != nil {
+			return nil, err // as after a lost reply, a poll finds the rows that are owned now
+		}
+		taken = append(taken, more...)
+	}
+	sortByPosition(taken)
+	return taken, nil
+}
+
+// notAmong returns the ids that none of the records has.
+func notAmong(ids []storage.ID, recs []*storage.Record) []storage.ID {
+	found := make(dialect.IDSet, len(recs))
+	for _, rec := range recs {
+		found[rec.ID] = true
+	}
+	return slices.DeleteFunc(slices.Clone(ids), func(id storage.ID) bool { return found[id] })
+}
+
+// findAndTake only reads if there is nothing to take. Otherwise one transaction finds the
+// candidates again, and checks their owners' leases after that.
+func (m *member) findAndTake(ctx context.Context, q storage.Query) ([]*storage.Record, error) {
 	if len(q.IDs) == 0 {
 		if err := checkQueues(m.box, q.Lanes); err != nil {
 			return nil, m.failed("take over rows of", err)

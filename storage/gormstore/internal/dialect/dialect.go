@@ -259,6 +259,13 @@ type Keys interface {
 	KeysOwned(version, group, subscriber string, numbers []int64) Query
 }
 
+// UnownedTaker is a dialect that can take over unowned rows with one statement.
+type UnownedTaker interface {
+	// TakeUnowned gives at.Owner, if its lease is valid, those of the rows that have a due time, and
+	// neither an owner nor a lock. It returns their records.
+	TakeUnowned(at Scope, ids []storage.ID) Query
+}
+
 // SmallRowPoller is a dialect with a faster poll for the outbox, where it need not add up sizes.
 type SmallRowPoller interface {
 	// DueSmall is Due for one queue. Reading it fails with ErrLargeRow if the headers and body

@@ -47,7 +47,7 @@ func (d *postgres) live(number string) string {
 }
 
 func (d *postgres) Heartbeats() dialect.Query {
-	return d.replanned(`SELECT number, `+pgMicros("beat_at")+`, lease, beat_at + `+pgSpan("lease")+` <= `+pgNow+
+	return d.cached(`SELECT number, `+pgMicros("beat_at")+`, lease, beat_at + `+pgSpan("lease")+` <= `+pgNow+
 		` FROM `+d.Tables().Instances+` WHERE ended_at IS NULL`, pgArgs{})
 }
 

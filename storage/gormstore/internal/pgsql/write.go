@@ -186,6 +186,17 @@ func (d *postgres) Take(ctx context.Context, tx dialect.Conn, r *dialect.Reader,
 		` WHERE seq = ANY(ARRAY(SELECT key FROM free)) RETURNING `+pgColumns(t.Box), a)).Into(ctx, tx, r)
 }
 
+var _ dialect.UnownedTaker = (*postgres)(nil)
+
+// TakeUnowned hides its other conditions in a CASE, so that the id alone chooses the index.
+func (d *postgres) TakeUnowned(at dialect.Scope, ids []storage.ID) dialect.Query {
+	var a pgArgs
+	table, owner := d.table(at.Box), a.add(at.Owner, "bigint")
+	free := `SELECT seq FROM ` + table + ` WHERE ` + d.idIn(&a, ids) + ` AND CASE WHEN owner IS NULL AND due_at IS NOT NULL THEN version = ` +
+		a.add(at.Version, "text") + ` END AND (` + d.live(owner) + `) IS NOT NULL FOR UPDATE SKIP LOCKED`
+	return fetching(d.replanned(`UPDATE `+table+` SET owner = `+owner+`, `+pgTouch+` WHERE seq = ANY(ARRAY(`+free+`)) RETURNING `+pgColumns(at.Box), a))
+}
+
 func (d *postgres) Claim(ctx context.Context, tx dialect.Conn, r *dialect.Reader, b storage.Box, number int64, ids []storage.ID) error {
 	var a pgArgs
 	which := d.idIn(&a, ids)
