@@ -20,9 +20,10 @@ type bufferedTx struct {
 	storage.SagaStore
 
 	batches sagabatch.Store // may be nil
+	sharing handlercall.Sharing
+	lockAll sync.Once
 
 	mu       sync.Mutex // middleware may leave a handler running in another goroutine
-	bodies   [][]byte   // of the transaction's messages, until their sagas are locked
 	locked   map[string][]byte
 	updated  map[string]storage.SagaRecord
 	messages []*storage.Record
@@ -34,8 +35,8 @@ type bufferedTx struct {
 
 // buffered returns the handler's transaction, as a *bufferedTx if the attempt allows that.
 func (s session) buffered(ctx context.Context, tx storage.Tx) storage.Tx {
-	buffer := handlercall.From(ctx).Buffer(func(bodies [][]byte) handlercall.Buffer {
-		return &bufferedTx{Tx: tx, SagaStore: s.store.SagaStore, batches: sagabatch.Of(s.store.SagaStore), bodies: bodies, updated: map[string]storage.SagaRecord{}}
+	buffer := handlercall.From(ctx).Buffer(func(sharing handlercall.Sharing) handlercall.Buffer {
+		return &bufferedTx{Tx: tx, SagaStore: s.store.SagaStore, batches: sagabatch.Of(s.store.SagaStore), sharing: sharing, updated: map[string]storage.SagaRecord{}}
 	})
 	if b, ok := buffer.(*bufferedTx); ok {
 		return b
@@ -62,6 +63,9 @@ func (b *bufferedTx) Append(_ context.Context, recs ...*storage.Record) error {
 
 func (b *bufferedTx) UpdateSaga(ctx context.Context, _ storage.Tx, r storage.SagaRecord) error {
 	if b.batches == nil {
+		b.mu.Lock()
+		delete(b.locked, r.ID)
+		b.mu.Unlock()
 		return b.SagaStore.UpdateSaga(ctx, b.Tx, r)
 	}
 	return b.keep(func() { b.updated[r.ID] = r })
@@ -80,14 +84,10 @@ func (b *bufferedTx) keep(change func()) error {
 // LockSaga locks the sagas of all the transaction's messages in its first call. They have the
 // same name, because they are for one coordinator.
 func (b *bufferedTx) LockSaga(ctx context.Context, _ storage.Tx, key storage.SagaKey) ([]byte, error) {
-	if ids := b.takeSagaIDs(); len(ids) > 1 {
-		locked, err := b.batches.LockSagas(ctx, b.Tx, key.Name, ids)
-		if err == nil {
-			err = b.keep(func() { b.locked = locked })
-		}
-		if err != nil {
-			return nil, err
-		}
+	var err error
+	b.lockAll.Do(func() { err = b.lockSagas(ctx, key.Name) })
+	if err != nil {
+		return nil, err
 	}
 	if content := b.content(key.ID); content != nil {
 		return content, nil
@@ -95,20 +95,49 @@ func (b *bufferedTx) LockSaga(ctx context.Context, _ storage.Tx, key storage.Sag
 	return b.SagaStore.LockSaga(ctx, b.Tx, key)
 }
 
-// takeSagaIDs skips bodies that are encrypted or invalid. Their sagas are locked one by one.
-func (b *bufferedTx) takeSagaIDs() (ids []string) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	for _, body := range b.bodies {
+// lockSagas locks in the order of the ids, so that transactions with replies for the same sagas do not deadlock.
+func (b *bufferedTx) lockSagas(ctx context.Context, name string) error {
+	lock := b.lockEach
+	if b.batches != nil {
+		lock = b.batches.LockSagas
+	} else if !b.sharing.Speculative { // every message that fails would cost a statement for each of the others
+		return nil
+	}
+	ids := b.sagaIDs()
+	if len(ids) < 2 {
+		return nil
+	}
+	locked, err := lock(ctx, b.Tx, name, ids)
+	if err != nil {
+		return err
+	}
+	return b.keep(func() { b.locked = locked })
+}
+
+func (b *bufferedTx) lockEach(ctx context.Context, tx storage.Tx, name string, ids []string) (map[string][]byte, error) {
+	locked := make(map[string][]byte, len(ids))
+	for _, id := range ids {
+		content, err := b.SagaStore.LockSaga(ctx, tx, storage.SagaKey{Name: name, ID: id})
+		if err != nil {
+			return nil, err
+		}
+		locked[id] = content
+	}
+	return locked, nil
+}
+
+// sagaIDs returns the distinct ids that the transaction's messages name, sorted.
+func (b *bufferedTx) sagaIDs() (ids []string) {
+	for body := range b.sharing.Bodies {
 		var r struct {
 			ID string `json:"id"`
 		}
-		if b.batches != nil && json.Unmarshal(body, &r) == nil && r.ID != "" {
+		if json.Unmarshal(body, &r) == nil && r.ID != "" {
 			ids = append(ids, r.ID)
 		}
 	}
-	b.bodies = nil
-	return ids
+	slices.Sort(ids)
+	return slices.Compact(ids)
 }
 
 func (b *bufferedTx) content(id string) []byte {

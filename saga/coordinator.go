@@ -29,6 +29,11 @@ const otherDefinitionWait = 10 * time.Second
 // replies, signals, timeouts and repairs. Any number of instances may serve it. The bus
 // fails to start if the definition is invalid, or has changed without a new Version while
 // the earlier one runs or has unfinished sagas.
+//
+// Up to 32 replies and signals that are waiting share a transaction, while timeouts and attempts
+// still count for each message. They do not if the bus or the subscription has middleware, or with
+// RateLimit, GlobalConcurrency, TenantConcurrency or Isolation. subscribe.SharedTx replaces this
+// default, and SharedTx(1) turns it off.
 func (d Definition[D]) Coordinator(opts ...subscribe.Option) subscribe.Subscription {
 	d.Steps = slices.Clone(d.Steps)
 	c := &coordinator[D]{def: d, identity: d.identity()}
@@ -71,6 +76,9 @@ func (c *coordinator[D]) Run(ctx context.Context) {
 }
 
 func (c *coordinator[D]) SagaDefinition() string { return c.identity }
+
+// SharesTx implements extension.TxSharer.
+func (*coordinator[D]) SharesTx() {}
 
 // Intercept keeps probes from middleware, which could otherwise stop every timeout.
 func (c *coordinator[D]) Intercept(ctx context.Context, m *transport.Message) bool {

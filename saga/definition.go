@@ -82,7 +82,8 @@ type Command[D any] struct {
 	awaits         bool
 }
 
-// Send returns a command whose payload is built from the saga's data.
+// Send returns a command whose payload is built from the saga's data. The functions given to
+// Send, Call and Await run again after a rollback, so they should be quick and have no side effects.
 func Send[D, P any](topic string, payload func(D) P) Command[D] {
 	c := Command[D]{topic: topic, sent: reflect.TypeFor[P]()}
 	if payload != nil {

@@ -2,6 +2,8 @@ package subscribe
 
 import (
 	"context"
+	"database/sql"
+	"slices"
 
 	"github.com/capbus/gocap/internal/extension"
 	"github.com/capbus/gocap/transport"
@@ -14,6 +16,17 @@ func Extend(extensions ...extension.Extension) Option {
 		s.check(s.retry == nil, "BrokerRetry: sagas need the inbox transaction")
 		s.extensions = extensions
 	}
+}
+
+// defaultSharedTx is the most messages in a transaction that is shared by default.
+const defaultSharedTx = 32
+
+// sharesByDefault reports whether s shares transactions without SharedTx. Middleware may have effects
+// that a rollback would repeat, a limit counts transactions, and an isolation level makes them conflict.
+func (c *ConsumerConfig) sharesByDefault(s Subscription) bool {
+	return slices.ContainsFunc(s.extensions, extension.IsTxSharer) && s.batching.Size == 0 &&
+		len(c.Middleware) == 0 && len(s.middleware) == 0 &&
+		len(s.limits()) == 0 && s.tenantConcurrency == 0 && s.isolation == sql.LevelDefault
 }
 
 func intercepted(h Handler, extensions []extension.Extension) Handler {

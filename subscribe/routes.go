@@ -48,6 +48,10 @@ func (c *ConsumerConfig) routes() ([]consumer.Route, error) {
 			continue
 		}
 		c.advise(s)
+		speculative := c.sharesByDefault(s)
+		if speculative {
+			s.batching.Size = defaultSharedTx
+		}
 		if _, ok := storage.As[storage.BatchSettler](c.Storage); !s.takesBatch && (!ok || s.batching.Size == 1) {
 			s.batching = engine.Batching{}
 		}
@@ -58,7 +62,7 @@ func (c *ConsumerConfig) routes() ([]consumer.Route, error) {
 			Timeout: cmp.Or(s.timeout, c.Timeout), Concurrency: cmp.Or(s.concurrency, s.running.N), OwnWorkers: s.ownWorkers,
 			Ordered: s.ordered, Holds: s.hold, Replies: s.replies, Retry: s.retry, Detached: detached, BeginsTx: s.beginsTx,
 			Extensions: s.extensions, Isolation: s.isolation, Batching: s.batching, Joins: s.takesBatch, Limits: s.limits(),
-			Breaker: s.breaker, TenantConcurrency: s.tenantConcurrency,
+			Breaker: s.breaker, TenantConcurrency: s.tenantConcurrency, Speculative: speculative,
 		}
 		c.addForwarder(&routes[i])
 	}

@@ -162,7 +162,10 @@ func (g *group) addRoute(r Route) *route {
 	if rt.hasRules() {
 		rt.pool.queue.Rules = engine.Rules[*route]{MayStart: (*route).mayStart, Alone: (*route).takeProbe}
 	}
-	g.window = max(g.window, 4*g.pool.size, 4*rt.workers(), (rt.workers()+1)*r.Batching.Size)
+	g.window = max(g.window, 4*g.pool.size, 4*rt.workers())
+	if !r.Speculative { // a default must not change how much the group's other subscriptions keep in memory
+		g.window = max(g.window, (rt.workers()+1)*r.Batching.Size)
+	}
 	if r.Batching.Size > 0 {
 		rt.pool.queue.Batching = (*route).batching
 		rt.pool.queue.MaxBytes = func(*route) int64 { return g.c.insertBytes() }

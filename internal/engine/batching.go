@@ -40,14 +40,14 @@ func (q *Queue[K]) gathering(l *line[K]) bool {
 }
 
 // takeBatch takes rows of one tenant. They are also of one kind, so that a row that has failed
-// does not spoil a batch of new ones. A row that has passed the gate goes alone.
+// does not spoil a batch of new ones. A row that has passed the gate or was requeued goes alone.
 func (q *Queue[K]) takeBatch(l *line[K]) []*Row {
 	t, from := l.next(q.Rules)
 	if t == nil {
 		return nil
 	}
 	size := max(1, l.batching.Size)
-	if q.Rules.Alone != nil && q.Rules.Alone(l.key, (*from)[0]) || from == &l.suspects {
+	if q.Rules.Alone != nil && q.Rules.Alone(l.key, (*from)[0]) || from == &l.suspects || (*from)[0].requeued {
 		size = 1
 	}
 	t.running++

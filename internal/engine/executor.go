@@ -33,14 +33,15 @@ type Row struct {
 	// an outcome; Release returns them too.
 	Behind []*Row
 
-	skipped bool // see Executor.Skip
-	inRun   bool
-	holds   bool      // it has failed permanently, and stays the head of its key
-	queued  time.Time // since then, it waits in memory
-	arrived time.Time // in the inbox; set by a Queue that gathers batches
-	claim   claim
-	attempt *metadata.Attempt // see Attempted
-	slot    *slot             // set once the gate has admitted the row
+	skipped  bool // see Executor.Skip
+	requeued bool // see Executor.RequeueAlone
+	inRun    bool
+	holds    bool      // it has failed permanently, and stays the head of its key
+	queued   time.Time // since then, it waits in memory
+	arrived  time.Time // in the inbox; set by a Queue that gathers batches
+	claim    claim
+	attempt  *metadata.Attempt // see Attempted
+	slot     *slot             // set once the gate has admitted the row
 }
 
 // Success returns the outcome of a row that has succeeded, with the given retention.
@@ -235,6 +236,14 @@ func (e *Executor) start(r *Row) {
 	for _, behind := range r.Behind {
 		behind.queued = r.queued
 	}
+	if !e.started(r) {
+		e.Release(r)
+	}
+}
+
+// RequeueAlone returns a row without an outcome to the front of its queue, where it joins no batch.
+func (e *Executor) RequeueAlone(r *Row) {
+	r.requeued = true
 	if !e.started(r) {
 		e.Release(r)
 	}

@@ -46,6 +46,8 @@ func (l *line[K]) add(r *Row) {
 	case r.claim >= suspect:
 		l.suspects = append(l.suspects, r)
 		return
+	case r.requeued:
+		t.fresh = slices.Insert(t.fresh, 0, r)
 	case r.Retries > 0 || r.Rescheduled:
 		t.again = append(t.again, r)
 	default:

@@ -46,6 +46,16 @@ func IsSkipper(x Extension) bool {
 	return ok
 }
 
+// TxSharer is optional on an Extension whose messages share inbox transactions by default. Its handler
+// calls handlercall.Scope.Alone before any effect outside the transaction.
+type TxSharer interface{ SharesTx() }
+
+// IsTxSharer reports whether x is a TxSharer.
+func IsTxSharer(x Extension) bool {
+	_, ok := x.(TxSharer)
+	return ok
+}
+
 // FailureHandler is optional on an Extension.
 type FailureHandler interface {
 	// Failed is called at least once after a message of the subscription has failed

@@ -1,6 +1,17 @@
 package handlercall
 
-import "context"
+import (
+	"context"
+	"iter"
+)
+
+// Sharing describes the messages for which a Buffer is created.
+type Sharing struct {
+	// Bodies yields those of the current message and the later ones, until one cannot be decrypted.
+	Bodies iter.Seq[[]byte]
+	// Speculative means that the messages run alone after a failure, and not together again.
+	Speculative bool
+}
 
 // A Buffer collects what a handler of the library writes for the messages of a shared
 // transaction, to store it with few statements.

@@ -46,9 +46,9 @@ type Scope interface {
 	// then does not end the batches of its subscription.
 	Failed()
 
-	// Buffer returns the attempt's Buffer. The first call creates it from the stored bodies of this message
-	// and the later ones. It returns nil unless messages share the transaction and only their handler uses it.
-	Buffer(create func(bodies [][]byte) Buffer) Buffer
+	// Buffer returns the attempt's Buffer. The first call creates it. It returns nil unless messages
+	// share the transaction and only their handler uses it.
+	Buffer(create func(Sharing) Buffer) Buffer
 
 	// InBatch reports whether the middleware calls of other messages nest with those of this one.
 	InBatch() bool
@@ -96,6 +96,6 @@ func (single) UseTx() error                                      { return nil }
 func (single) Undone()                                           {}
 func (single) KeyOutsideTx() error                               { return nil }
 func (single) Failed()                                           {}
-func (single) Buffer(func([][]byte) Buffer) Buffer               { return nil }
+func (single) Buffer(func(Sharing) Buffer) Buffer                { return nil }
 func (single) InBatch() bool                                     { return false }
 func (single) SurroundsOthers() bool                             { return false }

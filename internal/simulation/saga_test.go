@@ -20,7 +20,10 @@ const (
 // is cancelled.
 func (sc *scenario) drawSaga(d dice) {
 	sc.sagaTimeout = oneOf(d, 5*time.Second, 20*time.Second, 5*time.Minute)
-	sc.drawSubscription(d, sagaCoordinator, "saga."+sagaName+".v1")
+	s := sc.drawSubscription(d, sagaCoordinator, "saga."+sagaName+".v1")
+	if d.percent(40) { // Few draws lack all the options that keep a coordinator from sharing transactions by default.
+		*s = subscription{kind: s.kind, topic: s.topic, group: defaultGroup, name: s.topic, size: 1, attempts: defaultAttempts, usesTx: true}
+	}
 	sc.drawSubscription(d, sagaCompensation, releaseTopic)
 	sc.drawSubscription(d, sagaAction, chargeTopic)
 	sc.drawMessages(d, sc.drawSubscription(d, sagaAction, reserveTopic))

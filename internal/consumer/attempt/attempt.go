@@ -112,15 +112,24 @@ func (a *attempt) call() {
 		a.callBatch(ctx)
 		return
 	}
+	if a.speculative() {
+		a.callSpeculatively(ctx)
+		return
+	}
 	for m := a.nextMember(); m != nil; m = a.nextMember() {
-		m.decode()
-		m.call(ctx)
-		if a.shared() && m.err != nil && a.ctx.Err() != nil {
-			_ = m.alone() // the earlier messages may have used up its time
-		}
-		if a.noteResult(m); m.needsRollback() || !a.mayContinue() {
-			a.closed.Store(true)
-		}
+		a.callMember(ctx, m)
+	}
+}
+
+// callMember runs one message, and closes the attempt if no other may follow.
+func (a *attempt) callMember(ctx context.Context, m *member) {
+	m.decode()
+	m.call(ctx)
+	if a.shared() && m.err != nil && a.ctx.Err() != nil {
+		_ = m.alone() // the earlier messages may have used up its time
+	}
+	if a.noteResult(m); m.needsRollback() || !a.mayContinue() {
+		a.closed.Store(true)
 	}
 }
 
@@ -159,9 +168,10 @@ func (a *attempt) noteResult(m *member) {
 	}
 }
 
-// shared reports whether more than one message takes part in the attempt, or still may.
+// shared reports whether more than one message takes part in the attempt, or still may. A speculative
+// attempt stays shared, because the other messages wait for its end.
 func (a *attempt) shared() bool {
-	return a.started.Load() > 1 || len(a.members) > 1 && !a.closed.Load()
+	return a.speculative() || a.started.Load() > 1 || len(a.members) > 1 && !a.closed.Load()
 }
 
 // InTx implements handlercall.Attempt. A batch handler has no scope, and works in the transaction

@@ -1,8 +1,11 @@
 package attempt
 
 import (
+	"iter"
 	"sync"
 
+	"github.com/capbus/gocap/internal/consumer/identity"
+	"github.com/capbus/gocap/internal/envelope"
 	"github.com/capbus/gocap/internal/handlercall"
 )
 
@@ -22,7 +25,7 @@ func (b *bufferSlot) close() handlercall.Buffer {
 	return b.buffer
 }
 
-func (s *scope) Buffer(create func(bodies [][]byte) handlercall.Buffer) handlercall.Buffer {
+func (s *scope) Buffer(create func(handlercall.Sharing) handlercall.Buffer) handlercall.Buffer {
 	a := s.member.attempt
 	b := &a.buffer
 	b.mu.Lock()
@@ -31,13 +34,28 @@ func (s *scope) Buffer(create func(bodies [][]byte) handlercall.Buffer) handlerc
 		return nil
 	}
 	if b.buffer == nil && a.shared() {
-		var bodies [][]byte
-		for _, t := range a.tasks[a.started.Load()-1:] {
-			bodies = append(bodies, t.Body)
-		}
-		b.buffer = create(bodies)
+		b.buffer = create(handlercall.Sharing{Bodies: a.bodies(a.tasks[a.started.Load()-1:]), Speculative: a.speculative()})
 	}
 	return b.buffer
+}
+
+// bodies implements handlercall.Sharing.Bodies.
+func (a *attempt) bodies(tasks []*task) iter.Seq[[]byte] {
+	return func(yield func([]byte) bool) {
+		for _, t := range tasks {
+			body := t.Body
+			if envelope.Is(body) {
+				m := identity.Message(t.Record)
+				if a.rt.decrypt(a.ctx, a.inbox.clock, m) != nil { // each of the others might wait for the key too
+					return
+				}
+				body = m.Body
+			}
+			if !yield(body) {
+				return
+			}
+		}
+	}
 }
 
 // endBuffering is called before the layer uses the transaction.

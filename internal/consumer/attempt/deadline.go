@@ -40,6 +40,17 @@ func (c *clock) pause() (resume func()) {
 	}
 }
 
+// restart gives a running clock a new limit.
+func (c *clock) restart(limit time.Duration) {
+	if !c.stop() {
+		return
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.ends = time.Now().Add(limit)
+	c.timer.Reset(limit)
+}
+
 // stop reports whether the clock was running.
 func (c *clock) stop() bool { return c != nil && c.timer.Stop() }
 

@@ -26,7 +26,7 @@ func (a *attempt) finish(mayRepeat bool) (conflict bool) {
 	if started == 0 { // a hook has ended the goroutine
 		a.members[0].err = errGoexit
 	}
-	if started <= 1 {
+	if started == 0 || started == 1 && !a.speculative() {
 		return a.finishSingle(tx, &a.members[0], mayRepeat)
 	}
 	return a.finishShared(tx, a.members[:started])
@@ -128,6 +128,7 @@ func (a *attempt) failAll(tasks []*task, err error, inTx bool) (conflict bool) {
 				a.fail(a.rt.Running, t, err, noTx)
 			}
 		}
+	case a.speculative(): // a failure is reported if it recurs for a single message
 	case a.rt.isConflict(err, inTx):
 		return true
 	default:

@@ -65,6 +65,9 @@ func (j *job) run(next, work context.Context) {
 	defer j.returnProbe()
 	for tasks := j.nextTasks(); len(tasks) > 0; tasks = j.nextTasks() {
 		j.repeatOnConflict(next, work, tasks)
+		if j.rt.Speculative && len(tasks) > 1 {
+			j.endSpeculation()
+		}
 	}
 }
 

@@ -143,8 +143,8 @@ func (s *scope) Alone() error {
 	return s.member.alone()
 }
 
-// alone lets no further member start. The first member then has the attempt to itself, and any
-// other is deferred.
+// alone lets no further member start. The first member then has the attempt to itself, unless that
+// is speculative. Any other is deferred.
 func (m *member) alone() error {
 	if m.attempt.closed.Store(true); !m.attempt.shared() {
 		return nil
@@ -175,7 +175,7 @@ func (s *scope) SurroundsOthers() bool {
 
 // stopSharing makes each message of the subscription run alone until the bus stops.
 func (rt *Runner) stopSharing(warning string) {
-	if !rt.unshared.Swap(true) {
+	if !rt.unshared.Swap(true) && !rt.Speculative {
 		rt.cfg.Advice.Warn(warning, slog.String("group", rt.Group), slog.String("subscriber", rt.Name))
 	}
 }
