@@ -20,28 +20,47 @@ type order struct {
 	Step     int
 }
 
-// work is what every step does, in both flows.
+// work is what every step does, in every flow.
 func work(_ context.Context, tx *gorm.DB, o order) error {
 	return tx.Exec("INSERT INTO effects VALUES (?)", o.ID).Error
 }
 
-func definition() saga.Definition[order] {
-	def := saga.Definition[order]{Name: "order", FinishedTopic: "finished"}
-	whole := func(o order) order { return o }
-	for i := range steps {
-		name := fmt.Sprint("step", i)
-		def.Steps = append(def.Steps, saga.Step[order]{Name: name, Action: saga.Send(name, whole), Compensate: saga.Send("undo", whole), Timeout: time.Hour})
-	}
-	return def
+// flow is one row of the table. All flows run on one bus, each with its own topics.
+type flow struct {
+	title string
+	start starter
+	subs  []subscribe.Subscription
 }
 
-// subscriptions serves both flows. The one chained by hand sends the same seven messages,
-// and keeps each order's current step in a row. It has no timeouts or markers. shared is the saga's
-// subscribe.SharedTx.
-func subscriptions(finished func(), shared int) []subscribe.Subscription {
+// flows returns the flow that is chained by hand, and then the sagas.
+func flows() []flow {
+	shared := []subscribe.Option{subscribe.SharedTx(32)}
+	return []flow{
+		handFlow(),
+		sagaFlow("saga, defaults", "defaults", nil, nil),
+		sagaFlow("saga, coordinator with SharedTx(1)", "unshared", []subscribe.Option{subscribe.SharedTx(1)}, nil),
+		sagaFlow("saga, SharedTx(32) everywhere", "shared", shared, shared),
+	}
+}
+
+func sagaFlow(title, name string, coordinator, participant []subscribe.Option) flow {
+	def := saga.Definition[order]{Name: name, FinishedTopic: "finished"}
+	whole := func(o order) order { return o }
+	participant = append([]subscribe.Option{subscribe.Group("participants")}, participant...)
+	var subs []subscribe.Subscription
+	for i := range steps {
+		step := fmt.Sprint("step", i)
+		topic := name + "." + step
+		def.Steps = append(def.Steps, saga.Step[order]{Name: step, Action: saga.Send(topic, whole), Compensate: saga.Send("undo", whole), Timeout: time.Hour})
+		subs = append(subs, saga.Participant(topic, gormstore.Handle(work), participant...))
+	}
+	return flow{title, startSaga(def), append(subs, def.Coordinator(coordinator...))}
+}
+
+// handFlow sends the same seven messages as a saga, and keeps each order's current step in a row. It has
+// no timeouts or markers.
+func handFlow() flow {
 	subs := []subscribe.Subscription{
-		definition().Coordinator(subscribe.SharedTx(shared)),
-		subscribe.To("finished", func(context.Context, *cap.Message) error { finished(); return nil }),
 		subscribe.To("hand.reply", gormstore.Handle(func(ctx context.Context, tx *gorm.DB, o order) error {
 			o.Step++
 			if err := tx.Exec("UPDATE orders SET step = ? WHERE id = ?", o.Step, o.ID).Error; err != nil {
@@ -55,7 +74,7 @@ func subscriptions(finished func(), shared int) []subscribe.Subscription {
 	}
 	participants := subscribe.Group("participants")
 	for i := range steps {
-		subs = append(subs, saga.Participant(fmt.Sprint("step", i), gormstore.Handle(work), participants, subscribe.SharedTx(shared)),
+		subs = append(subs,
 			subscribe.To(fmt.Sprint("hand.step", i), gormstore.Handle(func(ctx context.Context, tx *gorm.DB, o order) error {
 				if err := work(ctx, tx, o); err != nil {
 					return err
@@ -63,7 +82,7 @@ func subscriptions(finished func(), shared int) []subscribe.Subscription {
 				return cap.Publish(ctx, nil, "hand.reply", o)
 			}), participants))
 	}
-	return subs
+	return flow{"by hand", startByHand, subs}
 }
 
 type starter func(ctx context.Context, bus *cap.Bus, tx cap.Tx, o order) error

@@ -30,20 +30,23 @@ const inFlight = 128
 
 type benchmark struct {
 	orders, rounds, waiting int
+	limit                   time.Duration
+	flows                   []flow
 	bus                     *cap.Bus
 	slots                   chan struct{}
 }
 
 // Run runs the subcommand.
 func Run(ctx context.Context, args []string) (err error) {
-	b := benchmark{slots: make(chan struct{}, inFlight)}
+	b := benchmark{flows: flows(), slots: make(chan struct{}, inFlight)}
 	flags := flag.NewFlagSet("saga", flag.ExitOnError)
 	dsn := flags.String("postgres", cli.Postgres(), "URL of PostgreSQL")
 	broker := flags.String("rabbitmq", cli.RabbitMQ(), "URL of RabbitMQ")
-	flags.IntVar(&b.orders, "orders", 1000, "orders per run")
-	flags.IntVar(&b.rounds, "rounds", 5, "pairs of runs")
-	flags.IntVar(&b.waiting, "waiting", 100_000, "sagas that wait for a reply in the second part")
-	shared := flags.Int("shared", 1, "subscribe.SharedTx of the coordinator and the participants")
+	flags.IntVar(&b.orders, "orders", 500, "orders per run")
+	flags.IntVar(&b.rounds, "rounds", 5, "the most runs of each flow")
+	flags.DurationVar(&b.limit, "limit", 80*time.Second, "start no round that would end after this time")
+	flags.IntVar(&b.waiting, "waiting", 0, "further sagas that wait for a reply meanwhile")
+	workers := flags.Int("workers", 8, "Options.Concurrency")
 	if err := cli.Parse(flags, args); err != nil {
 		return err
 	}
@@ -64,9 +67,13 @@ func Run(ctx context.Context, args []string) (err error) {
 	if err := db.Exec("CREATE SCHEMA " + name + "; CREATE TABLE effects (id text); CREATE TABLE orders (id text PRIMARY KEY, note text, step int)").Error; err != nil {
 		return err
 	}
+	subs := []subscribe.Subscription{subscribe.To("finished", func(context.Context, *cap.Message) error { <-b.slots; return nil })}
+	for _, f := range b.flows {
+		subs = append(subs, f.subs...)
+	}
 	b.bus, err = cap.New(cap.Options{
 		Storage: store, Transport: tr, Version: name, DefaultGroupName: "orders", Registry: &subscribe.Registry{},
-		Logger: slog.New(slog.DiscardHandler), Subscriptions: subscriptions(func() { <-b.slots }, *shared),
+		Logger: slog.New(slog.DiscardHandler), Subscriptions: subs, Concurrency: *workers,
 	})
 	if err != nil {
 		return err
@@ -80,41 +87,58 @@ func Run(ctx context.Context, args []string) (err error) {
 // addWaiting copies a saga as running ones with a deadline tomorrow.
 const addWaiting = `INSERT INTO cap_sagas (name, id, run, definition, status, due_micros, content)
 SELECT name, id || int4send(i), run || int4send(i), definition, 'running', ?::bigint + i, content
-FROM (SELECT * FROM cap_sagas WHERE status = 'completed' LIMIT 1) AS s, generate_series(1, ?::int) AS i`
+FROM (SELECT * FROM cap_sagas WHERE status = 'completed' AND name = 'defaults' LIMIT 1) AS s, generate_series(1, ?::int) AS i`
 
 func (b *benchmark) run(ctx context.Context, db *gorm.DB) error {
-	if err := b.compare(ctx, 0); err != nil {
-		return err
+	deadline := time.Now().Add(b.limit)
+	for _, f := range b.flows { // opens the connections and prepares the statements
+		if _, err := b.measure(ctx, f.start, min(b.orders, inFlight/2)); err != nil {
+			return err
+		}
 	}
-	if err := db.Exec(addWaiting, time.Now().Add(24*time.Hour).UnixMicro(), b.waiting).Error; err != nil {
-		return err
+	if b.waiting > 0 {
+		if err := db.Exec(addWaiting, time.Now().Add(24*time.Hour).UnixMicro(), b.waiting).Error; err != nil {
+			return err
+		}
+		if err := db.Exec("VACUUM ANALYZE cap_sagas").Error; err != nil { // or autovacuum would run during a round
+			return err
+		}
 	}
-	if err := db.Exec("VACUUM ANALYZE cap_sagas").Error; err != nil { // or autovacuum would run during a round
-		return err
-	}
-	return b.compare(ctx, b.waiting)
+	return b.compare(ctx, deadline)
 }
 
-// compare runs the flows in alternating order, and prints the round with the median ratio.
-func (b *benchmark) compare(ctx context.Context, waiting int) (err error) {
-	flows, rates, ratios := []starter{startByHand, startSaga(definition())}, make([][2]float64, b.rounds), make([]float64, b.rounds)
-	for round := range rates {
-		for _, flow := range []int{round % 2, 1 - round%2} {
-			if rates[round][flow], err = b.measure(ctx, flows[flow]); err != nil {
+// compare runs the flows in rotating order, and prints their rates.
+func (b *benchmark) compare(ctx context.Context, deadline time.Time) error {
+	rates := make([][]float64, len(b.flows))
+	for round := range b.rounds {
+		begun := time.Now()
+		for turn := range b.flows {
+			i := (round + turn) % len(b.flows)
+			rate, err := b.measure(ctx, b.flows[i].start, b.orders)
+			if err != nil {
 				return err
 			}
+			rates[i] = append(rates[i], rate)
 		}
-		ratios[round] = rates[round][1] / rates[round][0]
+		if time.Until(deadline) < time.Since(begun) {
+			break
+		}
 	}
-	sorted := slices.Sorted(slices.Values(ratios))
-	median := slices.Index(ratios, sorted[b.rounds/2])
-	fmt.Printf("%d waiting: by hand %.0f/s, saga %.0f/s, ratio %.2f of %.2f\n", waiting, rates[median][0], rates[median][1], ratios[median], sorted)
+	fmt.Println("| Flow | Orders a second | Against by hand | Rounds |\n|---|---|---|---|")
+	for i, f := range b.flows {
+		fmt.Printf("| %s | %.0f | %.2f | %.0f |\n", f.title, median(rates[i]), median(rates[i])/median(rates[0]), rates[i])
+	}
 	return nil
 }
 
-// measure returns finished orders per second, with four starters.
-func (b *benchmark) measure(ctx context.Context, start starter) (float64, error) {
-	const starters = 4
+func median(values []float64) float64 {
+	sorted := slices.Sorted(slices.Values(values))
+	return (sorted[(len(sorted)-1)/2] + sorted[len(sorted)/2]) / 2
+}
+
+// measure returns finished orders per second, with eight starters.
+func (b *benchmark) measure(ctx context.Context, start starter, orders int) (float64, error) {
+	const starters = 8
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
 	takeSlot := func() bool {
@@ -129,7 +153,7 @@ func (b *benchmark) measure(ctx context.Context, start starter) (float64, error)
 	var all sync.WaitGroup
 	for first := range starters {
 		all.Go(func() {
-			for i := first; i < b.orders && takeSlot(); i += starters {
+			for i := first; i < orders && takeSlot(); i += starters {
 				o := order{ID: cap.NewID(), Note: strings.Repeat("x", 192)}
 				if err := b.bus.InTx(ctx, func(ctx context.Context, tx cap.Tx) error { return start(ctx, b.bus, tx, o) }); err != nil {
 					fail(err)
@@ -146,7 +170,7 @@ func (b *benchmark) measure(ctx context.Context, start starter) (float64, error)
 	for range inFlight {
 		<-b.slots
 	}
-	return float64(b.orders) / time.Since(begun).Seconds(), context.Cause(ctx)
+	return float64(orders) / time.Since(begun).Seconds(), context.Cause(ctx)
 }
 
 func deleteQueues(broker, version string) error {
