@@ -17,20 +17,19 @@ func (o *Order) PollKeys(
 	defer o.lockPolling()()
 	defer signal(o.wake) // for the requests that are scheduled again
 	queue := queueKey{l.Group, l.Subscriber}
-	list, asked := make([]*request, len(keys)), make(map[string]*request, len(keys))
+	list := make([]*request, len(keys))
 	o.mu.Lock()
 	for i, key := range keys {
 		list[i] = o.state(queue).requests.remove(key)
-		asked[key] = list[i]
 	}
 	o.mu.Unlock()
-	q := storage.HeadQuery{Group: l.Group, Subscriber: l.Subscriber, Keys: keys, Depth: min(l.Run, l.Limit/len(keys))}
-	found, err := o.poll(ctx, lease, &l, q, asked, admit)
-	o.requestAgain(queue, list, found, err)
-	active = make(map[string]bool, len(found))
+	p := pollOfKeys(&l, list, min(l.Run, l.Limit/len(keys)))
+	_, err = o.poll(ctx, lease, []*queuePoll{p}, admit)
+	o.requestAgain(p, err)
+	active = make(map[string]bool, len(p.found))
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	for key, f := range found {
+	for key, f := range p.found {
 		s := o.state(queue)
 		_, busy := s.busy[key]
 		active[key] = busy || f.what == foreign || f.what != notYet && s.requests.byKey[key] != nil

@@ -41,10 +41,11 @@ type Head struct {
 	Bytes  int           // of headers and body
 }
 
-// HeadLoader is optional on a Member, and saves a round trip for each message with a key. The engine does not
-// look for it behind a wrapper, which may change what Due returns.
+// HeadLoader is optional on a Member. It saves a round trip for each message with a key, and polls many
+// subscriptions at once. The engine does not look for it behind a wrapper, which may change what Due returns.
 type HeadLoader interface {
-	// LoadHeads is Heads for a query by Keys. It also returns, as Due would, some or all of those rows
+	// LoadHeads returns the results of Heads for the first queries, as many as one round trip can answer. If that
+	// is none, the engine calls Heads. LoadHeads also returns, as Due would, some or all of those rows
 	// that the member owns, with at most maxBytes of headers and bodies together.
-	LoadHeads(ctx context.Context, q HeadQuery, maxBytes int) ([]Head, []*Record, error)
+	LoadHeads(ctx context.Context, queries []HeadQuery, maxBytes int) ([][]Head, []*Record, error)
 }

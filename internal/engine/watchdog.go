@@ -189,17 +189,6 @@ func (lease *Lease) Heads(ctx context.Context, q storage.HeadQuery) ([]storage.H
 	return lease.Member.Heads(ctx, q)
 }
 
-// LoadHeads implements storage.HeadLoader. It loads no record if the member cannot.
-func (lease *Lease) LoadHeads(ctx context.Context, q storage.HeadQuery, maxBytes int) ([]storage.Head, []*storage.Record, error) {
-	loader, ok := lease.Member.(storage.HeadLoader)
-	if !ok || len(q.Keys) == 0 || maxBytes <= 0 {
-		heads, err := lease.Heads(ctx, q)
-		return heads, nil, err
-	}
-	defer lease.watchdog.Enter(ctx, "reading rows with a key")()
-	return loader.LoadHeads(ctx, q, maxBytes)
-}
-
 // Claim implements storage.Member.
 func (lease *Lease) Claim(ctx context.Context, recs ...*storage.Record) ([]*storage.Record, error) {
 	defer lease.watchdog.Enter(ctx, "claiming rows")()

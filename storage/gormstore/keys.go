@@ -30,16 +30,23 @@ func (m *member) Heads(ctx context.Context, q storage.HeadQuery) ([]storage.Head
 	return plainHeads(q, found), nil
 }
 
-// LoadHeads implements storage.HeadLoader.
-func (m *member) LoadHeads(ctx context.Context, q storage.HeadQuery, maxBytes int) (heads []storage.Head, recs []*storage.Record, err error) {
-	d, ok := m.s.d.(dialect.HeadLoader)
-	if !ok || len(q.Keys) == 0 || len(q.Keys) > dialect.MaxRows {
-		heads, err = m.Heads(ctx, q)
-		return heads, nil, err
+// LoadHeads implements storage.HeadLoader. One statement answers either queries by keys, or pages.
+func (m *member) LoadHeads(ctx context.Context, queries []storage.HeadQuery, maxBytes int) (heads [][]storage.Head, recs []*storage.Record, err error) {
+	load, rows := dialect.HeadLoad{Box: m.box, Version: m.version, Owner: m.owner}, 0
+	for _, q := range queries {
+		page := len(q.Keys) == 0
+		if page != (len(queries[0].Keys) == 0) || page && (q.DueWithin > 0 || q.Limit < 1) {
+			break
+		}
+		q.Keys = unique(q.Keys)
+		load.Queries, rows = append(load.Queries, q), rows+len(q.Keys)*max(1, q.Depth)
 	}
-	q.Keys = unique(q.Keys)
-	load := dialect.HeadLoad{Box: m.box, Version: m.version, Query: q, Owner: m.owner, RowBytes: maxBytes / len(q.Keys) / max(1, q.Depth)}
-	var found []dialect.Head
+	d, ok := m.s.d.(dialect.HeadLoader)
+	if !ok || len(load.Queries) == 0 {
+		return nil, nil, nil
+	}
+	load.RowBytes = maxBytes / max(1, rows)
+	var found [][]dialect.Head
 	err = m.s.retryTransient(ctx, func() (err error) {
 		found, recs, err = d.LoadHeads(ctx, m.s.reads, load)
 		return err
@@ -47,8 +54,11 @@ func (m *member) LoadHeads(ctx context.Context, q storage.HeadQuery, maxBytes in
 	if err != nil {
 		return nil, nil, m.failed("read ordering keys of", err)
 	}
+	for i, q := range load.Queries {
+		heads = append(heads, plainHeads(q, found[i]))
+	}
 	sortByPosition(recs)
-	return plainHeads(q, found), recs, nil
+	return heads, recs, nil
 }
 
 // plainHeads returns the rows in the order that the query requires.

@@ -123,6 +123,7 @@ func stages() []stage {
 		{name: "busy-key", what: "key runs of one key on RabbitMQ, NATS and Redis, with 2 ms of round-trip delay to both servers", rows: busyKey, apart: true},
 		{name: "large", what: "peak heap for a backlog of 1 MiB messages", rows: largeMessages, smoke: true},
 		{name: "fleet", what: "200 subscriptions on 20 instances, idle and busy", rows: fleet, smoke: true},
+		{name: "subscriptions", what: "200 subscriptions in 20 groups against one, with and without order", rows: manySubscriptions, smoke: true},
 		{name: "flood", what: "one tenant's message behind the backlog of another", rows: tenantFlood, smoke: true},
 		{name: "tenants", what: "throughput with 10,000 tenants and with none", rows: manyTenants, smoke: true},
 		{name: "bulk-retry", what: "a new message after 20,000 failures were retried", rows: bulkRetry, smoke: true},

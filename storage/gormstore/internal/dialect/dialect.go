@@ -275,14 +275,14 @@ type SmallRowPoller interface {
 
 // HeadLoader is optional on a Dialect that can read heads and their records in one statement.
 type HeadLoader interface {
-	LoadHeads(ctx context.Context, db Querier, l HeadLoad) ([]Head, []*storage.Record, error)
+	LoadHeads(ctx context.Context, db Querier, l HeadLoad) ([][]Head, []*storage.Record, error)
 }
 
 // HeadLoad is a query by keys that also reads the due rows of Owner with at most RowBytes each.
 type HeadLoad struct {
 	Box      storage.Box
 	Version  string
-	Query    storage.HeadQuery
+	Queries  []storage.HeadQuery // all by keys, or all pages
 	Owner    int64
 	RowBytes int
 }
