@@ -26,6 +26,7 @@ func headCases() []testCase {
 		{"heads/bytes-of-keys", "Keys are compared as bytes; at most 255 of them.", headsBytes},
 		{"heads/not-by-queue", queues, headsNotByQueue},
 		{"heads/loaded", "LoadHeads also returns, as Due would, rows that the member owns, within maxBytes.", headsLoaded},
+		{"heads/loaded-together", "LoadHeads returns the results of Heads for the first queries.", headsLoadedTogether},
 		{"heads/by-id", "A head is loaded by id: with Due if the member owns it, or with TakeOver if it has no live owner.", headsByID},
 		{"heads/pending-callback", "unfinished rows with a key are left out: one that is terminal and has a pending callback is found by its queue.", headsPendingCallback},
 		{"heads/order-of-accept", "Records of one queue with a key get their seq in the order given.", headsAccepted},

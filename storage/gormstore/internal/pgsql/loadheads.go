@@ -77,20 +77,29 @@ func (a *pgArgs) headQueues(l dialect.HeadLoad) (table, where string) {
 	return table, where
 }
 
+// cachedDepth is the deepest poll by keys whose plan is cached. A deeper one reads enough rows to pay for its planning.
+const cachedDepth = 16
+
 // headsOfKeys uses BETWEEN and orders by key, which only the key index can satisfy. With ordering_key = k,
-// the planner might scan the primary key. The inner LIMIT is a number that the planner can use.
+// the planner might scan the primary key. The inner LIMIT is a number that the planner can use. The series has
+// one row, but the planner expects 1,000, and so uses the index even on an empty table (see ByID).
 func (d *postgres) headsOfKeys(l dialect.HeadLoad) dialect.Query {
 	var a pgArgs
-	depth := 1
+	depth := cachedDepth
 	for _, q := range l.Queries {
 		depth = max(depth, q.Depth)
 	}
+	plan, limit := d.cached, strconv.Itoa(cachedDepth)
+	if depth > cachedDepth {
+		plan, limit = d.replanned, a.add(depth, "bigint")
+	}
 	queues, where := a.headQueues(l)
 	wanted := `CASE WHEN owner = ` + a.add(l.Owner, "bigint") + ` AND due_at <= ` + pgNow + ` AND size <= ` + a.add(l.RowBytes, "bigint") + ` THEN `
-	return d.replanned(`SELECT `+d.headColumns()+`, `+wanted+pgFields(l.Box)+` END, `+wanted+`headers END, `+wanted+`body END FROM `+queues+
+	return plan(`SELECT `+d.headColumns()+`, `+wanted+pgFields(l.Box)+` END, `+wanted+`headers END, `+wanted+`body END FROM `+queues+
 		` CROSS JOIN LATERAL (SELECT decode(unnest(string_to_array(l.k, ',')), 'hex') AS k) AS n CROSS JOIN LATERAL (SELECT * FROM`+
-		` (SELECT *, octet_length(headers) + octet_length(body) AS size FROM `+d.table(l.Box)+` WHERE `+where+
-		` AND ordering_key BETWEEN n.k AND n.k ORDER BY ordering_key, seq LIMIT `+strconv.Itoa(depth)+`) AS h LIMIT l.n) AS h`, a)
+		` (SELECT m.*, octet_length(headers) + octet_length(body) AS size FROM `+d.table(l.Box)+
+		` AS m LEFT JOIN LATERAL (SELECT generate_series(m.seq, m.seq)) AS series ON true WHERE `+where+
+		` AND ordering_key BETWEEN n.k AND n.k ORDER BY ordering_key, seq LIMIT `+limit+`) AS h LIMIT l.n) AS h`, a)
 }
 
 // headPages takes one step in the key index for each key.

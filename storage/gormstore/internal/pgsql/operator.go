@@ -76,7 +76,7 @@ func (w *builder) Timestamp(micros string) string {
 }
 
 func (w *builder) IDIn(ids []storage.ID) string {
-	return `id = ANY(` + w.Add(pgIDs(ids), "uuid[]") + `)`
+	return w.d.idIn(&w.pgArgs, ids)
 }
 
 func (w *builder) HasPrefix(column, prefix string) string {
