@@ -78,7 +78,7 @@ func (a *pgArgs) headQueues(l dialect.HeadLoad) (table, where string) {
 }
 
 // cachedDepth is the deepest poll by keys whose plan is cached. A deeper one reads enough rows to pay for its planning.
-const cachedDepth = 16
+const cachedDepth = 128
 
 // headsOfKeys uses BETWEEN and orders by key, which only the key index can satisfy. With ordering_key = k,
 // the planner might scan the primary key. The inner LIMIT is a number that the planner can use. The series has
