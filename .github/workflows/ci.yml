@@ -43,6 +43,9 @@ jobs:
           init-shell: none
       - name: Trust the checkout, which belongs to the runner's user
         run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - name: Install what the manual's site needs
+        if: matrix.parts == '-full'
+        run: apt-get update && apt-get install -y --no-install-recommends python3-venv
       - run: .ci/run ${{ matrix.parts }}
 
   short:
