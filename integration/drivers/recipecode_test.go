@@ -12,7 +12,10 @@ import (
 
 // This file is the Go code of docs/recipes.md.
 
-type ReportRule struct{ ID, Cron, TimeZone string }
+type ReportRule struct {
+	ID, Cron, TimeZone string
+	Reported           int64 `gorm:"->;default:0"` // Save does not write it
+}
 
 type ReportDue struct {
 	RuleID string
@@ -34,8 +37,13 @@ func onReportTimer(ctx context.Context, tx *gorm.DB, due ReportDue) error {
 	if found.Error != nil || found.RowsAffected == 0 {
 		return found.Error // a deleted rule ends its schedule
 	}
-	if err := cap.Publish(ctx, tx, "report.due", due); err != nil {
-		return err
+	if due.At.Unix() > rule.Reported { // saving a rule as it becomes due repeats its timer
+		if err := tx.Exec("UPDATE report_rules SET reported = ? WHERE id = ?", due.At.Unix(), rule.ID).Error; err != nil {
+			return err
+		}
+		if err := cap.Publish(ctx, tx, "report.due", due); err != nil {
+			return err
+		}
 	}
 	after := time.Now()
 	if after.Before(due.At) { // this clock is behind the database's

@@ -94,6 +94,30 @@ func TestRecipeForSchedulesAtRunTime(t *testing.T) {
 	}, pgxDriver, goMySQL, mattn)
 }
 
+// A rule that is saved while its timer becomes due gets a second timer for the same occurrence.
+func TestRecipeReportsAnOccurrenceOnce(t *testing.T) {
+	t.Parallel()
+	each(t, func(t *testing.T, d driver) {
+		t.Helper()
+		s := d.recipeSite(t)
+		must(t, s.DB().AutoMigrate(&ReportRule{}))
+		bus := s.recipeBus(t, subscribe.To("report.timer", gormstore.Handle(onReportTimer)),
+			subscribe.To("report.due", func(context.Context, ReportDue) error { return nil }))
+		due := time.Now().UTC().Add(-time.Hour)
+		for range 2 {
+			rule := ReportRule{ID: "ann", Cron: due.Format("4 15 * * *")}
+			must(t, s.DB().Transaction(func(tx *gorm.DB) error {
+				must(t, tx.Save(&rule).Error)
+				return setReportTimer(t.Context(), bus, tx, rule, due.Add(-time.Minute))
+			}))
+			captest.Advance(t, bus, time.Minute)
+		}
+		s.wantRows(t, "cap_published WHERE name = 'report.due'", 1)
+		captest.Advance(t, bus, 24*time.Hour)
+		s.wantRows(t, "cap_published WHERE name = 'report.due'", 2)
+	}, pgxDriver, goMySQL, mattn)
+}
+
 func TestRecipeForWaitingForManyMessages(t *testing.T) {
 	t.Parallel()
 	each(t, func(t *testing.T, d driver) {
@@ -155,7 +179,10 @@ func TestRecipeForPublishingFromSQL(t *testing.T) {
 			}
 			s.wantRows(t, "cap_published WHERE id = "+literal, 1)
 		}
+		exec(t, s.db, strings.ReplaceAll(recipe(t, headings[d]), "order-7", ""))
+		s.wantRows(t, "cap_published WHERE ordering_key IS NULL", 1)
+		testwait.Receive(t, "the message with an empty key", got)
 		captest.Drain(t, bus)
-		s.wantRows(t, "cap_received", count)
+		s.wantRows(t, "cap_received", count+1)
 	}, pgxDriver, goMySQL, mattn)
 }
