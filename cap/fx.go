@@ -57,6 +57,9 @@ type ModuleResult struct {
 //
 // Module fails if Storage or Transport is missing, a value is given twice, or New
 // fails.
+//
+// Once its start timeout has passed, fx runs no OnStop hook. If another hook uses up that time, call
+// Bus.Stop yourself.
 func Module(p ModuleParams) (ModuleResult, error) {
 	opts, err := p.options()
 	if err != nil {
@@ -167,6 +170,8 @@ func Schedules(schedules ...Schedule) fx.Option {
 
 // serve gives the bus the subscriptions of one call of Handlers. The bus does not
 // depend on them, or a service that publishes could not be a handler.
+//
+// Each call has a private value group, so two buses do not see each other's handlers.
 func serve(lc fx.Lifecycle, b *Bus, subs []subscribe.Subscription) error {
 	if b == nil {
 		return errors.New("cap: Handlers: there is no *cap.Bus to serve them; fx.Provide(cap.Module), in the same fx.Module or one around it, provides it")

@@ -48,6 +48,9 @@ func pollLoop(ctx context.Context, renewer *engine.Renewer, freed, wake <-chan s
 // scanSchedule decides when a poller scans its table from the start, and how long it waits
 // after an error. A scan begins every interval or on request, but scans use at most a tenth
 // of the time. Any goroutine may call kick; everything else belongs to the poller's.
+//
+// Index entries of completed rows remain until they are vacuumed, which makes a scan from the start
+// slow. The polls in between continue from a cursor.
 type scanSchedule struct {
 	interval time.Duration
 	backoff  backoff.Backoff

@@ -18,6 +18,9 @@ import (
 
 // suspectFor is how long into a Send a crash counts against a row that has seen several. After
 // that, the transport has processed the message and is waiting for the broker.
+//
+// A message that crashes its transport later is retried without end, which is safer than failing
+// healthy messages whenever a broker is blocked.
 const suspectFor = time.Second
 
 // send takes batches until next ends, and sends them with the context work.

@@ -23,6 +23,9 @@ func (d *Dispatcher) isOptional(topic string) bool {
 
 // unroutable costs no attempt. The wait grows with the age of the row, and the
 // row fails permanently only when a failed row would expire.
+//
+// The row is kept because its subscriber may not have started yet. Its age gives a backoff without a
+// stored counter.
 func (d *Dispatcher) unroutable(ctx context.Context, r *engine.Row, err error) {
 	if d.isOptional(r.Topic) {
 		d.unsent.sent([]*engine.Row{r})

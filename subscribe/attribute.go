@@ -64,6 +64,9 @@ type Class struct{}
 // A topic or name with a comma in it needs To. The error names every wrong tag,
 // every handler that is not exported or not assigned, every field that has a tag
 // and is no handler, and every problem that Registry.Add finds.
+//
+// Handlers are typed fields, so the compiler checks them and no message passes through reflection. A
+// misspelled method name would be a handler that never runs.
 func Tagged(c any, opts ...Option) ([]Subscription, error) {
 	s := &tagged{place: callSite(), opts: opts}
 	v := reflect.ValueOf(c)

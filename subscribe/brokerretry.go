@@ -31,6 +31,9 @@ import (
 // The broker limits a handler's duration (RabbitMQ: consumer_timeout, 30 minutes, of
 // which up to six may pass in waiting for a worker). Exceeding it interrupts all
 // handlers of the group in this process, and they run again.
+//
+// Topics may not overlap because a delivery has one attempt count, so one handler's failure would
+// repeat the other.
 func BrokerRetry(n int, ttl time.Duration) Option {
 	return func(s *Subscription) {
 		s.check(n >= 0, fmt.Sprintf("BrokerRetry: %d attempts are negative", n))

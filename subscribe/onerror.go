@@ -14,6 +14,9 @@ import (
 //
 // f is not called for a panic, or for an attempt interrupted by Stop or a lost lease. In a
 // batch, it is called only when an error is known to belong to its message.
+//
+// The engine handles panics and timeouts itself, so that no order of middleware can get them wrong.
+// Treating an interrupted attempt as a success would lose the message.
 func OnError(f func(ctx context.Context, err error) error) Middleware {
 	if f == nil {
 		return nil // With and Validate report it

@@ -16,6 +16,10 @@ import (
 //
 // If a message fails after mw has taken the transaction, that is rolled back, and the middleware
 // runs again for each message. A batch handler runs again only if it used the transaction too.
+//
+// Start cannot tell which middleware takes the transaction. Assuming that all of it does would take
+// batches from programs that only log. TenantHeader does not imply TxSafe, because middleware may also
+// set something finer than the tenant, such as the user.
 func TxSafe(mw Middleware) Middleware {
 	if mw == nil {
 		return nil // With and Validate report it

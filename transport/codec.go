@@ -27,6 +27,8 @@ type Codec interface {
 //
 // It also reads a byte order mark, and times with an offset such as +0000. For other forms
 // that .NET and Java services send, see package codec/interopjson.
+//
+// It uses json.Number because a float64 silently changes integers above 2^53.
 var JSON Codec = jsonCodec{}
 
 type jsonCodec struct{}

@@ -69,6 +69,8 @@ type Declarer interface {
 
 // Versioned is an optional interface for a transport whose destination depends on the
 // version of the bus. A new bus calls ForVersion once and uses the result.
+//
+// A version in the transport's own settings could disagree with Options.Version.
 type Versioned interface {
 	// ForVersion returns the transport for a version. It opens nothing, shares the
 	// original's connections, and is closed with it.

@@ -8,6 +8,7 @@ import (
 
 // A small write costs the database almost as much as a larger one, so successes wait
 // briefly for more. The wait is a multiple of the last write's duration, up to a limit.
+// A crash during the wait repeats those messages.
 const (
 	gatherFactor, gatherLimit = 8, 10 * time.Millisecond
 	// A success with a key delays the next row of that key.

@@ -45,6 +45,9 @@ func (lease *Lease) Context() context.Context { return lease.ctx }
 // Over reports whether the lease has ended. It reads the clock, because in a
 // process that was frozen, workers can resume before the expiry timer fires. The
 // wall clock counts too: the monotonic one stops while a machine is suspended.
+//
+// A large forward step of the wall clock therefore interrupts running handlers, which does not count as
+// an attempt.
 func (lease *Lease) Over() bool {
 	if now, end := time.Now(), *lease.deadline.Load(); !now.Before(end) || !now.Round(0).Before(end) {
 		lease.cancel(ErrLeaseLost)

@@ -173,6 +173,9 @@ func (s *recorder) next() (batch []completion, closed bool) {
 
 // write retries a batch until it is stored, is late, or ctx ends. After the lease is
 // lost it keeps only completed work, which must not be repeated.
+//
+// It drops failures then, because the database outage that cost the lease has probably caused them.
+// Another instance can still take a row over before its success is stored, and then repeats it.
 func (s *recorder) write(ctx context.Context, batch []completion) {
 	begun, works := time.Now(), false
 	wait := backoff.Backoff{Min: 20 * time.Millisecond, Max: recordRetry}

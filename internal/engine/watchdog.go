@@ -90,6 +90,9 @@ func (p *Watchdog) enter(c *call) func() {
 
 // stuckChecks is how many checks must have found a call past its limit: in a
 // process that was frozen all calls are late at once, and none is stuck.
+//
+// A stuck engine releases its lease. Other instances then recover its rows without counting a crash,
+// and may repeat its other sends in flight.
 const stuckChecks = 3
 
 // check returns the newly stuck calls and the number of trips so far. Every renewer

@@ -165,7 +165,8 @@ func gormTx(db *gorm.DB) (execTx, error) {
 	}
 	tx, ok := pool.(execTx)
 	if ok && begins(pool) {
-		// A plugin's wrapper has the methods of both a pool and a transaction.
+		// A plugin's wrapper has the methods of both a pool and a transaction. Through that of gorm's
+		// sharding plugin, a message would be committed alone.
 		inner := embedded[sql.Tx](reflect.ValueOf(pool))
 		tx, ok = inner, inner != nil
 	}

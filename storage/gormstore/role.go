@@ -14,6 +14,9 @@ import (
 const roleChecks = 100
 
 // roleWatch saves a round trip per message in the many services that never change the role.
+//
+// If a later handler's role may not record the success, the handler is repeated without counting an
+// attempt, and the store asks again.
 type roleWatch struct {
 	unchanged atomic.Int64 // checks that found the store's role
 	changed   atomic.Bool  // one found another

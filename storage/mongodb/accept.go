@@ -77,6 +77,8 @@ func (m *member) incoming(rec *storage.Record, now bson.DateTime) *message {
 
 // Accept implements storage.Member. It uses no transaction, so a failed call can leave the
 // first records inserted, as a call whose reply is lost leaves all of them.
+//
+// That saves a round trip. The broker's delivery is stored again, and a poll finds the rest.
 func (m *member) Accept(ctx context.Context, recs ...*storage.Record) ([]*storage.Record, error) {
 	return call(ctx, m.s, "accept", func(ctx context.Context) ([]*storage.Record, error) {
 		a, err := m.arrivals(ctx, recs)

@@ -21,6 +21,9 @@ type writer interface {
 // in a transaction, or a context.Context that carries one. It refuses a transaction whose
 // write concern is set to anything but majority. Append refuses one that has none, if the
 // server's default is not majority.
+//
+// A session has no commit hook, so the bus polls for its messages by id. A change stream would need a
+// privilege and a connection, and make the server filter its whole oplog for each instance.
 func (s *Store) Bind(tx any) (storage.Writer, error) { return s.bind(tx) }
 
 //nolint:contextcheck,nolintlint // a context is only searched for a session; the findings are at the callers

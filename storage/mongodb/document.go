@@ -113,6 +113,10 @@ func byPosition(a, b *message) int {
 }
 
 // seqOf keeps the order of timestamps, whose counter the server limits to 31 bits.
+//
+// seq is a timestamp because a counter document would make all publishers conflict, and an upsert with
+// $currentDate takes twice as long as an insert. Shards have clocks of their own, so the store's
+// collections must be unsharded and on one shard.
 func seqOf(t bson.Timestamp) int64 { return int64(t.T)<<31 | int64(t.I) }
 
 func timestampOf(seq int64) bson.Timestamp {

@@ -70,6 +70,9 @@ func hasLabel(err error, label string) bool {
 // isConflict reports that a concurrent transaction has aborted this one, or a change of a
 // collection such as an index build or a move to another shard. The label
 // TransientTransactionError would also match failures that every repeat has again.
+//
+// Examples are an ignored duplicate key and an expired transaction. gocap does repeat its own
+// transactions after that label, because they run no statement of the application.
 func isConflict(err error) bool {
 	return hasCode(err, codeWriteConflict, codeLockTimeout, codeSnapshotUnavailable,
 		codeStaleConfig, codeStaleEpoch, codeStaleDBVersion, codeStaleChunkHistory, codeMigrationConflict, codeShardCannotRefresh, codeReshardingCriticalSection)

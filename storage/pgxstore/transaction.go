@@ -50,6 +50,9 @@ func (endedError) Unwrap() []error { return []error{storage.ErrTxDone, pgx.ErrTx
 var errBusy = errors.New("pgxstore: rows or batch results of this transaction are still open; close them first")
 
 // transaction is a transaction from Begin. One goroutine at a time uses it, except for disconnect.
+//
+// pgx begins it on the application's pool. It is not borrowed from database/sql, which rolls back from
+// another goroutine, under a lock that pgx does not take.
 type transaction struct {
 	txend.Notifier
 	conn // runs the store's statements
@@ -185,6 +188,9 @@ func (t *transaction) commit(ctx context.Context) error {
 
 // commitInBatch needs one round trip. It bypasses inner, which would go on to accept statements, so
 // the application must have no way to reach that.
+//
+// The client cannot check the row count of a success that is sent with COMMIT, so that statement fails
+// on the server if the instance no longer owns the message.
 func (t *transaction) commitInBatch(ctx context.Context) error {
 	var batch pgx.Batch
 	begins := t.inner == nil

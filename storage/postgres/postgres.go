@@ -4,6 +4,7 @@
 // storage.ErrTxDone. Always end a *sql.Tx through its methods: it does not notice a
 // COMMIT or ROLLBACK statement, and later statements, including a publish, then run in
 // autocommit mode.
+// Checking for that would cost every publish a round trip.
 package postgres
 
 import (

@@ -51,6 +51,8 @@ func (t *Transport) KeyRunLimit(first *transport.Message) int {
 // sendInOrder stores the first messages as an atomic batch, if that is allowed and faster. It returns
 // no results for a batch that the stream has not confirmed: sending the messages one by one
 // stores those that fit, and finds the one at fault.
+//
+// Expected sequences would be unsafe: another publisher's message can take the number of a refused one.
 func (t *Transport) sendInOrder(ctx context.Context, conn *natsgo.Conn, msgs []*transport.Message) []error {
 	if t.KeyRunLimit(msgs[0]) == 1 || t.unbatched.containsAny(msgs) || !t.batchSavesTime(ctx, conn, broker.LongestKeyRun(msgs)) {
 		return nil

@@ -12,6 +12,11 @@ import (
 
 // detourTopic returns the subscribed topic of a message that has come through a delay queue or a retry
 // loop of an existing topology. It returns "" if the message has not, or if its topic is ambiguous.
+//
+// After a retry loop that began in the group's queue, the topic is that of the route by which the
+// message first reached the queue. After a delay queue, it is that of the route into the delay queue,
+// or out of it. If neither has one, it is the group's only topic whose Route.Type is the message's or
+// empty. An empty one counts only if the delay queue dead-letters straight to the group's queue.
 func (c Config) detourTopic(queue string, patterns []string, d amqp091.Delivery) string {
 	straight, routed := d.Exchange == "" && d.RoutingKey == queue, c.configuredTopic(queue, patterns, &d) != ""
 	if routed && !straight {

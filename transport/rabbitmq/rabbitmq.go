@@ -67,6 +67,10 @@ import (
 
 // Transport connects to RabbitMQ on demand. All methods may be called concurrently.
 // Close it after the bus has stopped.
+//
+// It publishes and consumes on separate connections, because an alarm blocks a publishing connection,
+// and would block acknowledgements too. Each send has its own channel, which confines an unknown
+// outcome to one batch.
 type Transport struct {
 	cfg    Config
 	given  Config

@@ -5,6 +5,8 @@ import "time"
 const (
 	// brokerHorizon is the longest that the workers may need for the deliveries which the receivers have
 	// prefetched. Other instances cannot take those, so a slower subscription shares them through the inbox.
+	//
+	// A receiver cannot lower its prefetch without reconnecting.
 	brokerHorizon = 2 * time.Second
 	// minPrefetch keeps the inserts of a fast subscription large enough to be efficient.
 	minPrefetch = 256

@@ -266,6 +266,9 @@ func timedOut(err error) bool {
 // blocksItself reports a second timeout in a row, although the database recorded the
 // first. The handler then probably holds the lock that it waits for, such as its own
 // SQLite transaction, so the attempt must count or it would repeat forever.
+//
+// Otherwise, failing to begin does not count as an attempt, because on SQLite handlers queue for a
+// single writer. It does count if the handler asks for the transaction after its own timeout.
 func blocksItself(r *engine.Row, failed error) bool {
 	return strings.Contains(r.LastError, txWaitTimedOut) && strings.Contains(failed.Error(), txWaitTimedOut)
 }

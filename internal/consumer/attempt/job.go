@@ -100,6 +100,8 @@ func (j *job) nextTasks() (tasks []*task) {
 
 // repeatOnConflict makes an attempt, and repeats it after a conflict with another transaction. The
 // worker takes no other message while it waits, which lowers the contention.
+//
+// Repeats are limited, so that a conflict that never ends shows as a failed attempt.
 func (j *job) repeatOnConflict(next, work context.Context, tasks []*task) {
 	var patience time.Time // until then, a killed process may be the cause
 	for wait, conflicts := backoff.ForConflicts(), 0; ; conflicts++ {

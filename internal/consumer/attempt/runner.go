@@ -131,6 +131,10 @@ func (rt *Runner) keepDone() time.Duration {
 
 // compacts reports whether a row loses its content when it succeeds. Only its body tells the duplicate of a
 // foreign message from another one with its id.
+//
+// The statement that records the success also compacts the row, because a later pass would copy the
+// body once more. The row is marked like an erased one, so that older releases do not replay it as an
+// empty message.
 func (rt *Runner) compacts(headers map[string]string) bool {
 	return rt.cfg.Compact && !identity.MayShareID(headers)
 }

@@ -59,6 +59,9 @@ func (d *mysql) table(b storage.Box) string {
 func (d *mysql) TxOptions() *sql.TxOptions { return &sql.TxOptions{Isolation: sql.LevelReadCommitted} }
 
 // DefaultIsolation keeps the one level that is stricter than the factory default.
+//
+// A default that somebody has changed is a rule of the application. The factory's REPEATABLE READ does
+// not show that an application wants that level, and its gap locks make handlers deadlock.
 func (d *mysql) DefaultIsolation() sql.IsolationLevel {
 	if s := d.server.Load(); s != nil && s.serializable {
 		return sql.LevelSerializable

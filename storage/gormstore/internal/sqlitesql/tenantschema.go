@@ -43,6 +43,8 @@ func (d *sqlite) AddTenants(ctx context.Context, db dialect.Pool, inspect dialec
 // so its partial index is empty too, and all empty indexes are alike on disk. The other statements change
 // the schema version, which makes every connection reload the catalog.
 // See https://www.sqlite.org/lang_altertable.html#otheralter.
+//
+// CREATE INDEX would scan the table, and block writers meanwhile.
 func (d *sqlite) addWithEmptyIndex(ctx context.Context, tx dialect.Conn) error {
 	ddl, inbox, empty := d.TenantDDL(), d.Expand(`{prefix}received`), d.Expand(`"{prefix}received_empty"`)
 	err := execAll(ctx, tx, ddl.Column, `CREATE TABLE `+empty+` (x)`, `CREATE INDEX "`+ddl.IndexName+`" ON `+empty+` (x)`, `PRAGMA writable_schema = ON`)
