@@ -44,7 +44,8 @@ def on_config(config):
 
 def on_files(files, config):
     """Adds what the pages link to outside docs, and points the links at those copies."""
-    files.append(File.generated(config, "site.css", abs_src_path=str(HERE / "site.css")))
+    for name in ("site.css", "site.js"):
+        files.append(File.generated(config, name, abs_src_path=str(HERE / name)))
     pages = sorted(DOCS.rglob("*.md"))
     for page in pages:  # relink appends to the list
 

@@ -25,3 +25,4 @@ markdown_extensions:
       permalink: true
       slugify: !!python/object/apply:pymdownx.slugs.slugify {kwds: {case: lower}} # GitHub's anchors
 extra_css: [site.css]
+extra_javascript: [site.js]
