@@ -8,6 +8,10 @@ import (
 	"github.com/capbus/gocap/storage"
 )
 
+// smallPoll is the most keys that a poll asks for if it cannot take them all. In a larger poll, reading
+// the surplus twice costs more than the round trip that it may save.
+const smallPoll = 48
+
 // pollRequested polls the requested keys that are due, and reduces the queues' limits
 // by what it takes.
 func (o *Order) pollRequested(ctx context.Context, lease *engine.Lease, queues []KeyLane) error {
@@ -18,7 +22,8 @@ func (o *Order) pollRequested(ctx context.Context, lease *engine.Lease, queues [
 		o.mu.Lock()
 		var list []*request
 		if s := o.queues[key]; s != nil && l.Limit > 0 {
-			list = s.requests.due(time.Now(), pageFor(1+(l.Limit-1)/max(1, s.depth), o.cfg.BatchSize))
+			keys := 1 + (l.Limit-1)/max(1, s.depth)
+			list = s.requests.due(time.Now(), min(pageFor(keys, o.cfg.BatchSize), max(keys, smallPoll)))
 		}
 		o.mu.Unlock()
 		if len(list) == 0 {
