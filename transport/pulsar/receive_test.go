@@ -40,8 +40,10 @@ func (firstMessage) ID() pulsargo.MessageID { return pulsargo.EarliestMessageID(
 
 // The client's AckIDList never returns if Close overtakes it.
 func TestConsumerIsClosedAfterItsAcknowledgements(t *testing.T) {
+	t.Parallel()
 	for name, recorded := range map[string]bool{"by the receiver": true, "by the client": false} {
 		t.Run(name, func(t *testing.T) {
+			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				busy, idle := &slowConsumer{answer: make(chan struct{})}, new(slowConsumer)
 				r := &receiver{
