@@ -70,9 +70,11 @@ func (d *postgres) replanned(text string, a pgArgs) dialect.Query {
 	return dialect.Query{Text: text, Args: a.args}
 }
 
+func (d *postgres) keepsPlans() bool { return d.keeps != nil && d.keeps() }
+
 // cached returns a statement whose plan does not depend on table sizes.
 func (d *postgres) cached(text string, a pgArgs) dialect.Query {
-	if d.keeps != nil && d.keeps() {
+	if d.keepsPlans() {
 		return dialect.Query{Text: text, Args: a.args}
 	}
 	return d.replanned(text, a)

@@ -33,12 +33,22 @@ func pgQueueOf(i int, owner int64, subscriber string, l storage.Lane) pgQueue {
 // queues returns the queues as a table. Without the LIMIT the planner assumes 100 rows,
 // which can trigger JIT compilation.
 func (a *pgArgs) queues(list []pgQueue) string {
+	return a.limitedQueues(list, a.add(len(list), "bigint"))
+}
+
+// opaqueQueues hides the number of queues, which the planner takes for ten. A plan for the
+// actual number would look cheaper than the cached one, so the server would plan every call.
+func (a *pgArgs) opaqueQueues(list []pgQueue) string {
+	return a.limitedQueues(list, `(SELECT `+a.add(len(list), "bigint")+`)`)
+}
+
+func (a *pgArgs) limitedQueues(list []pgQueue, limit string) string {
 	text, err := json.Marshal(list)
 	if err != nil {
 		panic("gormstore: encode the queues as JSON: " + err.Error()) // it has strings and numbers only
 	}
 	return `(SELECT * FROM json_to_recordset(` + a.add(string(text), "json") +
-		`) AS j(i int, o bigint, g text, s text, at bigint, q bigint, n int) LIMIT ` + a.add(len(list), "bigint") + `) AS l`
+		`) AS j(i int, o bigint, g text, s text, at bigint, q bigint, n int) LIMIT ` + limit + `) AS l`
 }
 
 // limit returns the limit of each queue: a number, for the planner, where they are all
@@ -127,17 +137,17 @@ func (d *postgres) FindOrphans(
 	ctx context.Context, db dialect.Querier, b storage.Box, version string, q storage.Query, found func(queue int, owner int64),
 ) error {
 	var a pgArgs
-	with, from := d.orphans(&a, b, version, q)
-	return d.replanned(with+` SELECT l.i, orphan.o`+from, a).QueueOwners(ctx, db, found)
+	first := d.firstRowsOf(b)
+	with, from := d.orphans(&a, first.table, b, version, q)
+	return first.finish(with+` SELECT l.i, orphan.o`+from, a).QueueOwners(ctx, db, found)
 }
 
 // orphans joins each queue, l, with the former owners, orphan, that have rows in it.
-func (d *postgres) orphans(a *pgArgs, b storage.Box, version string, q storage.Query) (with, from string) {
+func (d *postgres) orphans(a *pgArgs, table string, b storage.Box, version string, q storage.Query) (with, from string) {
 	list := make([]pgQueue, len(q.Lanes))
 	for i, l := range q.Lanes {
 		list[i] = pgQueueOf(i, 0, l.Subscriber, l)
 	}
-	table := d.table(b)
 	inVersion := `version = ` + a.add(version, "text")
 	due := ` AND due_at IS NOT NULL`
 	if !dialect.EverySubscriber(b, q) {
@@ -163,8 +173,8 @@ func (d *postgres) orphans(a *pgArgs, b storage.Box, version string, q storage.Q
 	// Scan only the gaps between live owners, whose own ranges are full of dead tuples
 	// until a VACUUM.
 	hop := func(above, below string) string {
-		return `(SELECT min(owner) FROM ` + table + ` WHERE ` + inVersion + dialect.DueIndexFilter + ` AND due_at IS NOT NULL AND owner > ` + above +
-			` AND owner < ` + below + `)`
+		return `(SELECT owner FROM ` + table + ` WHERE ` + inVersion + dialect.DueIndexFilter + ` AND due_at IS NOT NULL AND owner > ` + above +
+			` AND owner < ` + below + ` ORDER BY owner LIMIT 1)`
 	}
 	// The arrays hide their sizes from the planner. It would expect 100 former owners per
 	// live one, and with many instances or queues JIT-compile every poll.
@@ -174,7 +184,7 @@ func (d *postgres) orphans(a *pgArgs, b storage.Box, version string, q storage.Q
 		` hop(o, hi) AS (SELECT ` + hop("lo", "hi") + `, hi FROM gap UNION ALL SELECT ` + hop("hop.o", "hop.hi") +
 		`, hop.hi FROM hop WHERE hop.o IS NOT NULL),` +
 		` orphan(o) AS (SELECT unnest(ARRAY(SELECT o FROM hop WHERE o IS NOT NULL)) UNION ALL SELECT NULL)`
-	return with, ` FROM orphan CROSS JOIN ` + a.queues(list) +
+	return with, ` FROM orphan CROSS JOIN ` + a.opaqueQueues(list) +
 		` WHERE CASE WHEN orphan.o IS NULL THEN ` + has(`IS NULL`) + ` ELSE ` + has(`= orphan.o`) + ` END`
 }
 
