@@ -1,7 +1,9 @@
 package postgres_test
 
 import (
+	"context"
 	"fmt"
+	"strconv"
 	"testing"
 	"time"
 
@@ -11,6 +13,7 @@ import (
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore"
 	"github.com/capbus/gocap/storage/internal/sqltest"
+	"github.com/capbus/gocap/storage/postgres"
 )
 
 // TestStatementsDoNotGrowWithTheBatch: an operation on 500 rows sends as many
@@ -37,6 +40,29 @@ func TestStatementsDoNotGrowWithTheBatch(t *testing.T) {
 				t.Errorf("%s of %d rows: %d statements, want at most %d", name, rows, n, want[name])
 			}
 		}
+	}
+}
+
+func TestHandlerTransactionAddsThreeStatements(t *testing.T) {
+	t.Parallel()
+	rec := &recorder{}
+	s := newStore(t, postgres.Config{BeforeConnect: func(_ context.Context, c *pgx.ConnConfig) error {
+		rec.trace(c)
+		return nil
+	}}, "synchronous_commit=off")
+	m := sqltest.Join(t, s, storage.Inbox)
+	for i := range 101 { // the first hundred also check the role
+		row := sqltest.Incoming(strconv.Itoa(i))
+		_, err := m.Accept(t.Context(), row)
+		must(t, err)
+		rec.taken()
+		tx, err := s.Begin(t.Context())
+		must(t, err)
+		must(t, tx.Settle(t.Context(), m, storage.Outcome{ID: row.ID, Kind: storage.Succeed}))
+		must(t, tx.Commit())
+	}
+	if statements := rec.taken(); len(statements) != 3 {
+		t.Errorf("got %v, want BEGIN, UPDATE and COMMIT", statements)
 	}
 }
 
