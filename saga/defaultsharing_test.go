@@ -253,10 +253,39 @@ func TestSlowOnAttentionDelaysNoOtherSaga(t *testing.T) {
 		noError(t, errors.Join(err, store.UpdateSaga(t.Context(), tx, record), tx.Commit()))
 		noError(t, b.bus.Publish(t.Context(), cap.NoTx, "saga.backlog.v1", saga.Info{ID: "stuck", Op: "attention"}))
 		time.Sleep(10 * time.Millisecond)
-		b.run(t, 0, backlogSagas)
+		b.run(t, 20*time.Millisecond, backlogSagas) // the time for which a busy coordinator gathers messages
 		time.Sleep(time.Minute)
 		if calls.Load() != 1 {
 			t.Errorf("OnAttention was called %d times", calls.Load())
 		}
 	})
+}
+
+func TestCoordinatorGathersMessagesOnlyWhileBusy(t *testing.T) {
+	t.Parallel()
+	for busy, want := range map[time.Duration]time.Duration{10 * time.Millisecond: 10 * time.Millisecond, time.Second: 21 * time.Millisecond} {
+		synctest.Test(t, func(t *testing.T) {
+			var starts [4]atomic.Int64
+			b := &backlog{keep: func(n int) {
+				starts[n].Store(time.Now().UnixNano())
+				if n == 0 {
+					time.Sleep(busy)
+				}
+			}}
+			b.start(t)
+			close(b.gate)
+			time.Sleep(time.Second)
+			begun := time.Now().UnixNano()
+			for n := range starts {
+				noError(t, b.def.Signal(t.Context(), b.bus, cap.NoTx, strconv.Itoa(n), "a", n))
+				time.Sleep(time.Millisecond)
+			}
+			time.Sleep(2 * time.Second)
+			synctest.Wait()
+			first, last := time.Duration(starts[0].Load()-begun), time.Duration(starts[3].Load()-begun)
+			if first != 0 || last != want || len(b.store.locks) != 2 {
+				t.Errorf("%d transactions, after %s and %s; want 2, at once and after %s", len(b.store.locks), first, last, want)
+			}
+		})
+	}
 }

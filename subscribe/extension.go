@@ -4,7 +4,9 @@ import (
 	"context"
 	"database/sql"
 	"slices"
+	"time"
 
+	"github.com/capbus/gocap/internal/engine"
 	"github.com/capbus/gocap/internal/extension"
 	"github.com/capbus/gocap/transport"
 )
@@ -18,8 +20,11 @@ func Extend(extensions ...extension.Extension) Option {
 	}
 }
 
-// defaultSharedTx is the most messages in a transaction that is shared by default.
-const defaultSharedTx = 32
+// defaultSharing gathers messages while a transaction runs. Otherwise each idle worker would begin one
+// for the few that have just arrived.
+func defaultSharing() engine.Batching {
+	return engine.Batching{Size: 32, Wait: 20 * time.Millisecond, OnlyWhileBusy: true}
+}
 
 // sharesByDefault reports whether s shares transactions without SharedTx. Middleware may have effects
 // that a rollback would repeat, a limit counts transactions, and an isolation level makes them conflict.

@@ -50,7 +50,7 @@ func (c *ConsumerConfig) routes() ([]consumer.Route, error) {
 		c.advise(s)
 		speculative := c.sharesByDefault(s)
 		if speculative {
-			s.batching.Size = defaultSharedTx
+			s.batching = defaultSharing()
 		}
 		if _, ok := storage.As[storage.BatchSettler](c.Storage); !s.takesBatch && (!ok || s.batching.Size == 1) {
 			s.batching = engine.Batching{}

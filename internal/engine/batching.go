@@ -6,22 +6,28 @@ import "time"
 type Batching struct {
 	Size int           // the most rows, including those of runs
 	Wait time.Duration // for more, from the arrival of the first
+	// OnlyWhileBusy limits Wait to the time in which the line has another run, as in a group commit.
+	// Rows of several tenants, which cannot form one batch, then do not wait either.
+	OnlyWhileBusy bool
 	// Recovered batches the rows that have seen one crash like any other, because each call is
 	// scarce. They run alone only after a second crash, during their attempt.
 	Recovered bool
 }
 
-// gathering reports whether a line waits for more rows, and then sets the alarm. Retries and
-// recovered rows do not wait.
+// gathering reports whether a line waits for more rows, and then sets the alarm. Retries,
+// requeued and recovered rows do not wait.
 func (q *Queue[K]) gathering(l *line[K]) bool {
 	if l.batching.Wait == 0 || len(l.suspects) > 0 || l.rows >= l.batching.Size || l.bytes >= q.maxBytes(l.key) {
+		return false
+	}
+	if l.batching.OnlyWhileBusy && (l.running == l.reserved || l.turns.Len() > 1) {
 		return false
 	}
 	now := time.Now()
 	first := now
 	for e := l.turns.Front(); e != nil; e = e.Next() {
 		t := e.Value.(*tenantLine)
-		if len(t.again) > 0 {
+		if len(t.again) > 0 || t.fresh[0].requeued {
 			return false
 		}
 		if t.fresh[0].arrived.Before(first) {

@@ -123,7 +123,9 @@ func (q *Queue[K]) Reserve(ctx context.Context) (key K, lease *Lease, ok bool) {
 func (q *Queue[K]) Take(key K) (rs []*Row) {
 	q.mu.Lock()
 	l := q.lines[key]
-	if l.reserved--; l.slot != nil && !q.gathering(l) {
+	ready := l.slot != nil && !q.gathering(l) // first, because the caller's own run does not make the line busy
+	l.reserved--
+	if ready {
 		rs = q.takeBatch(l)
 	}
 	q.mu.Unlock()
