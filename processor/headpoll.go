@@ -10,6 +10,10 @@ import (
 	"github.com/capbus/gocap/storage"
 )
 
+// separateFor is how long, at least, each queue is polled alone after a timeout. On a slow link, the
+// rows of all queues together may never arrive in time.
+const separateFor = time.Minute
+
 // queuePoll is one queue's part of a poll. Queues share the statements of a poll, so that
 // their number does not grow with the subscriptions.
 type queuePoll struct {
@@ -54,7 +58,7 @@ func (o *Order) together(polls []*queuePoll) (queries []storage.HeadQuery, loadB
 	rows, keys, inVain := 0, 0, 0
 	for i, p := range polls {
 		rows += len(p.query.Keys)*max(1, p.query.Depth) + p.query.Limit
-		if i > 0 && (rows > readAheadDepth*o.cfg.BatchSize || p.skips() || polls[0].skips()) {
+		if i > 0 && (rows > readAheadDepth*o.cfg.BatchSize || p.skips() || polls[0].skips() || !o.timedOut.IsZero()) {
 			break
 		}
 		queries = append(queries, p.query)
@@ -79,6 +83,12 @@ type selection struct {
 func (o *Order) poll(ctx context.Context, lease *engine.Lease, polls []*queuePoll, admit func(*engine.Lease, []*storage.Record)) (n int, err error) {
 	ctx, cancel := pollContext(ctx, lease)
 	defer cancel()
+	begun := time.Now()
+	defer func() {
+		if err != nil && time.Since(begun) > pollTimeout/2 { // a driver may give up before the context ends
+			o.timedOut = time.Now()
+		}
+	}()
 	poll := o.cfg.Hand.Begin()
 	var recs []*storage.Record
 	sel := selection{before: map[storage.ID]storage.ID{}, takenAhead: map[storage.ID]bool{}}

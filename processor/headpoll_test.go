@@ -22,7 +22,8 @@ type manyQueues struct {
 	lanes                  []processor.KeyLane
 	polls, reads, admitted int
 	largestRead            int
-	failures               int // of the next polls
+	failures               int           // of the next polls
+	perRow                 time.Duration // how long the link needs for an owned row
 }
 
 type manyQueuesStorage struct {
@@ -50,7 +51,12 @@ func (m *manyQueues) LoadHeads(ctx context.Context, queries []storage.HeadQuery,
 
 func (m *manyQueues) Due(ctx context.Context, q storage.Query) ([]*storage.Record, time.Duration, error) {
 	m.reads, m.largestRead = m.reads+1, max(m.largestRead, len(q.IDs))
-	return m.Member.Due(ctx, q)
+	select {
+	case <-time.After(time.Duration(len(q.IDs)) * m.perRow):
+		return m.Member.Due(ctx, q)
+	case <-ctx.Done():
+		return nil, 0, ctx.Err()
+	}
 }
 
 func (m *manyQueues) TakeOver(ctx context.Context, q storage.Query) ([]*storage.Record, error) {
@@ -100,7 +106,7 @@ func (m *manyQueues) receive(t *testing.T, bytes int) {
 		}
 		m.order.Ask(l.Group, l.Subscriber, rec.Key)
 	}
-	time.Sleep(time.Second)
+	time.Sleep(time.Second + time.Duration(len(m.lanes))*m.perRow)
 	synctest.Wait()
 	if m.admitted != len(m.lanes) {
 		t.Errorf("%d of %d rows were admitted", m.admitted, len(m.lanes))
@@ -140,6 +146,24 @@ func TestFailedPollIsRepeatedForEverySubscription(t *testing.T) {
 		m.receive(t, 1)
 		if m.polls != 2 {
 			t.Errorf("%d polls, want 2", m.polls)
+		}
+	})
+}
+
+func TestSubscriptionsArePolledSeparatelyAfterATimeout(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		m := startManyQueues(t)
+		m.perRow = time.Second
+		m.receive(t, 1)
+		m.polls = 0
+		for _, l := range m.lanes {
+			m.order.Ask(l.Group, l.Subscriber, "other")
+		}
+		time.Sleep(time.Second)
+		synctest.Wait()
+		if m.polls != 1 {
+			t.Errorf("%d polls long after the timeout, want 1", m.polls)
 		}
 	})
 }

@@ -79,6 +79,7 @@ type Order struct {
 	spent    time.Duration // on the current scan
 	skipped  time.Duration // the part of spent that went into skipping keys
 	period   time.Duration // from the beginning of the last scan to that of the next regular one
+	timedOut time.Time     // when a poll last did; zero while queues share polls
 	ahead    readAhead
 	rounds   int
 	scanning bool
@@ -257,6 +258,9 @@ func (o *Order) round(ctx context.Context, lease *engine.Lease) time.Duration {
 		return o.schedule.failed()
 	}
 	o.schedule.backoff.Reset()
+	if time.Since(o.timedOut) >= separateFor {
+		o.timedOut = time.Time{}
+	}
 	return o.wait(queues)
 }
 
