@@ -5,8 +5,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/jackc/pgx/v5"
-
 	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore"
@@ -44,16 +42,59 @@ func TestCachedPollByKeysReadsOnlyItsRowsAfterTheTableHasGrown(t *testing.T) {
 			if n := sqltest.Count(t, s, `SELECT count(*) FROM pg_prepared_statements WHERE generic_plans > 0 AND statement LIKE 'SELECT seq%ordering_key BETWEEN%'`); n != 2 {
 				t.Fatalf("%d plans are cached, want one for each table", n)
 			}
-			for _, q := range history {
-				_, err := sqltest.Pool(t, s).ExecContext(t.Context(), q, pgx.QueryExecModeSimpleProtocol, retained/4)
-				must(t, err)
-			}
+			addHistory(t, s, retained/4)
 			_, before := rowsRead(t, s)
 			pollKey(t, 2, members...)
 			if _, after := rowsRead(t, s); after-before != 4 {
 				t.Errorf("two polls for two rows each read %d rows", after-before)
 			}
 		})
+	}
+}
+
+func TestScanOfKeysOnAPreparingPoolReadsOnlyItsRowsAfterTheTableHasGrown(t *testing.T) {
+	t.Parallel()
+	s := onPool(t, newDatabase(t), gormstore.Config{})
+	must(t, s.Migrate(t.Context()))
+	sqltest.Pool(t, s).SetMaxOpenConns(1)
+	sqltest.Exec(t, s, `ALTER TABLE cap_published SET (autovacuum_enabled = false)`, `ALTER TABLE cap_received SET (autovacuum_enabled = false)`,
+		`VACUUM ANALYZE cap_published, cap_received`)
+	members := []storage.Member{sqltest.Join(t, s, storage.Outbox), sqltest.Join(t, s, storage.Inbox)}
+	scan := func() {
+		for _, m := range members {
+			_, err := m.Heads(t.Context(), storage.HeadQuery{Group: "g", Subscriber: "s", Limit: 10})
+			must(t, err)
+		}
+	}
+	for range 8 {
+		scan()
+	}
+	addHistory(t, s, retained/4)
+	_, before := rowsRead(t, s)
+	scan()
+	if _, after := rowsRead(t, s); after-before != 20 {
+		t.Errorf("two pages of ten keys each read %d rows", after-before)
+	}
+}
+
+func TestPollForLongKeyRunsIsNotJITCompiled(t *testing.T) {
+	t.Parallel()
+	rec := &recorder{}
+	s := onPool(t, newDatabase(t), gormstore.Config{}, rec.trace)
+	must(t, s.Migrate(t.Context()))
+	addHistory(t, s, retained/4)
+	sqltest.Exec(t, s, `UPDATE cap_published SET ordering_key = 'k', expires_at = NULL`, `ANALYZE cap_published`)
+	m := sqltest.Join(t, s, storage.Outbox)
+	for _, depth := range []int{1, 1000, 10_000} {
+		rec.taken()
+		_, err := m.Heads(t.Context(), storage.HeadQuery{Keys: []string{"none"}, Depth: depth})
+		must(t, err)
+		poll := rec.taken()[0]
+		var plan []byte
+		must(t, sqltest.Pool(t, s).QueryRowContext(t.Context(), `EXPLAIN (FORMAT JSON) `+poll.text, poll.args...).Scan(&plan))
+		if strings.Contains(string(plan), `"JIT"`) {
+			t.Errorf("a poll for %d rows is compiled", depth)
+		}
 	}
 }
 

@@ -77,12 +77,18 @@ func (a *pgArgs) headQueues(l dialect.HeadLoad) (table, where string) {
 	return table, where
 }
 
+// indexed returns a table as m, for a query with ORDER BY and LIMIT. The series has one row, but the planner
+// expects 1,000, and so uses the index even on an empty table (see ByID).
+func (d *postgres) indexed(b storage.Box) string {
+	return d.table(b) + ` AS m LEFT JOIN LATERAL (SELECT generate_series(m.seq, m.seq)) AS series ON true`
+}
+
 // cachedDepth is the deepest poll by keys whose plan is cached. A deeper one reads enough rows to pay for its planning.
 const cachedDepth = 128
 
 // headsOfKeys uses BETWEEN and orders by key, which only the key index can satisfy. With ordering_key = k,
-// the planner might scan the primary key. The inner LIMIT is a number that the planner can use. The series has
-// one row, but the planner expects 1,000, and so uses the index even on an empty table (see ByID).
+// the planner might scan the primary key. The inner LIMIT is a number that the planner can use. It expects each
+// further LIMIT to leave a tenth of the rows, which keeps a deep poll below the cost of JIT compilation.
 func (d *postgres) headsOfKeys(l dialect.HeadLoad) dialect.Query {
 	var a pgArgs
 	depth := cachedDepth
@@ -94,12 +100,14 @@ func (d *postgres) headsOfKeys(l dialect.HeadLoad) dialect.Query {
 		plan, limit = d.replanned, a.add(depth, "bigint")
 	}
 	queues, where := a.headQueues(l)
+	rows := `(SELECT m.*, octet_length(headers) + octet_length(body) AS size FROM ` + d.indexed(l.Box) + ` WHERE ` + where +
+		` AND ordering_key BETWEEN n.k AND n.k ORDER BY ordering_key, seq LIMIT ` + limit + `) AS h`
+	for expected := depth; expected > cachedDepth/10; expected /= 10 {
+		rows = `(SELECT * FROM ` + rows + ` LIMIT l.n) AS h`
+	}
 	wanted := `CASE WHEN owner = ` + a.add(l.Owner, "bigint") + ` AND due_at <= ` + pgNow + ` AND size <= ` + a.add(l.RowBytes, "bigint") + ` THEN `
 	return plan(`SELECT `+d.headColumns()+`, `+wanted+pgFields(l.Box)+` END, `+wanted+`headers END, `+wanted+`body END FROM `+queues+
-		` CROSS JOIN LATERAL (SELECT decode(unnest(string_to_array(l.k, ',')), 'hex') AS k) AS n CROSS JOIN LATERAL (SELECT * FROM`+
-		` (SELECT m.*, octet_length(headers) + octet_length(body) AS size FROM `+d.table(l.Box)+
-		` AS m LEFT JOIN LATERAL (SELECT generate_series(m.seq, m.seq)) AS series ON true WHERE `+where+
-		` AND ordering_key BETWEEN n.k AND n.k ORDER BY ordering_key, seq LIMIT `+limit+`) AS h LIMIT l.n) AS h`, a)
+		` CROSS JOIN LATERAL (SELECT decode(unnest(string_to_array(l.k, ',')), 'hex') AS k) AS n CROSS JOIN LATERAL `+rows, a)
 }
 
 // headPages takes one step in the key index for each key.
@@ -107,7 +115,7 @@ func (d *postgres) headPages(l dialect.HeadLoad) dialect.Query {
 	var a pgArgs
 	queues, where := a.headQueues(l)
 	after := func(key string) string {
-		return `(SELECT ` + pgHead + ` FROM ` + d.table(l.Box) + ` WHERE ` + where + ` AND ordering_key > ` + key + ` ORDER BY ordering_key, seq LIMIT 1) AS h`
+		return `(SELECT ` + pgHead + ` FROM ` + d.indexed(l.Box) + ` WHERE ` + where + ` AND ordering_key > ` + key + ` ORDER BY ordering_key, seq LIMIT 1) AS h`
 	}
 	return d.replanned(`SELECT `+d.headColumns()+`, NULL::bytea, NULL::bytea, NULL::bytea FROM `+queues+
 		` CROSS JOIN LATERAL (WITH RECURSIVE hop AS (SELECT 1 AS n, h.* FROM `+after(`decode(l.k, 'hex')`)+
