@@ -52,7 +52,7 @@ func TestCachedPollByKeysReadsOnlyItsRowsAfterTheTableHasGrown(t *testing.T) {
 	}
 }
 
-func TestScanOfKeysOnAPreparingPoolReadsOnlyItsRowsAfterTheTableHasGrown(t *testing.T) {
+func TestPollsOnAPreparingPoolReadOnlyTheirRowsAfterTheTableHasGrown(t *testing.T) {
 	t.Parallel()
 	s := onPool(t, newDatabase(t), gormstore.Config{})
 	must(t, s.Migrate(t.Context()))
@@ -60,7 +60,9 @@ func TestScanOfKeysOnAPreparingPoolReadsOnlyItsRowsAfterTheTableHasGrown(t *test
 	sqltest.Exec(t, s, `ALTER TABLE cap_published SET (autovacuum_enabled = false)`, `ALTER TABLE cap_received SET (autovacuum_enabled = false)`,
 		`VACUUM ANALYZE cap_published, cap_received`)
 	members := []storage.Member{sqltest.Join(t, s, storage.Outbox), sqltest.Join(t, s, storage.Inbox)}
+	idle := idlePolls(t, s)
 	scan := func() {
+		idle()
 		for _, m := range members {
 			_, err := m.Heads(t.Context(), storage.HeadQuery{Group: "g", Subscriber: "s", Limit: 10})
 			must(t, err)
@@ -72,8 +74,8 @@ func TestScanOfKeysOnAPreparingPoolReadsOnlyItsRowsAfterTheTableHasGrown(t *test
 	addHistory(t, s, retained/4)
 	_, before := rowsRead(t, s)
 	scan()
-	if _, after := rowsRead(t, s); after-before != 20 {
-		t.Errorf("two pages of ten keys each read %d rows", after-before)
+	if _, after := rowsRead(t, s); after-before > 40 {
+		t.Errorf("the idle polls and two pages of ten keys each read %d rows", after-before)
 	}
 }
 
