@@ -84,6 +84,9 @@ func (b *bufferedTx) keep(change func()) error {
 // LockSaga locks the sagas of all the transaction's messages in its first call. They have the
 // same name, because they are for one coordinator.
 func (b *bufferedTx) LockSaga(ctx context.Context, _ storage.Tx, key storage.SagaKey) ([]byte, error) {
+	if b.sharing.Speculative {
+		ctx = sagabatch.ContextWithNoWait(ctx)
+	}
 	var err error
 	b.lockAll.Do(func() { err = b.lockSagas(ctx, key.Name) })
 	if err != nil {

@@ -32,8 +32,8 @@ const otherDefinitionWait = 10 * time.Second
 //
 // Up to 32 replies and signals that are waiting share a transaction, while timeouts and attempts
 // still count for each message. They do not if the bus or the subscription has middleware, or with
-// RateLimit, GlobalConcurrency, TenantConcurrency or Isolation. subscribe.SharedTx replaces this
-// default, and SharedTx(1) turns it off.
+// RateLimit, GlobalConcurrency, TenantConcurrency, CircuitBreaker or Isolation. subscribe.SharedTx
+// replaces this default, and SharedTx(1) turns it off.
 func (d Definition[D]) Coordinator(opts ...subscribe.Option) subscribe.Subscription {
 	d.Steps = slices.Clone(d.Steps)
 	c := &coordinator[D]{def: d, identity: d.identity()}

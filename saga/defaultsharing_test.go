@@ -16,6 +16,7 @@ import (
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/cap/captest"
 	"github.com/capbus/gocap/codec/encryption"
+	"github.com/capbus/gocap/internal/consumer/attempt"
 	"github.com/capbus/gocap/saga"
 	"github.com/capbus/gocap/saga/sagastate"
 	"github.com/capbus/gocap/storage"
@@ -55,6 +56,7 @@ type backlog struct {
 	keep        func(n int)
 	onAttention func(context.Context, saga.State[int]) error
 	store       lockLog
+	keyed       bool // each signal has an ordering key of its own
 
 	def      saga.Definition[int]
 	bus      *cap.Bus
@@ -106,7 +108,13 @@ func (b *backlog) start(t *testing.T) {
 func (b *backlog) run(t *testing.T, d time.Duration, want int) {
 	t.Helper()
 	for n := range backlogSagas {
-		noError(t, b.def.Signal(t.Context(), b.bus, cap.NoTx, strconv.Itoa(n), "a", n))
+		id := strconv.Itoa(n)
+		if b.keyed {
+			signal := map[string]any{"id": id, "step": "a", "op": "signal", "result": n}
+			noError(t, b.bus.Publish(t.Context(), cap.NoTx, "saga.backlog.v1", signal, cap.WithKey(id)))
+		} else {
+			noError(t, b.def.Signal(t.Context(), b.bus, cap.NoTx, id, "a", n))
+		}
 	}
 	time.Sleep(10 * time.Millisecond)
 	close(b.gate)
@@ -157,6 +165,7 @@ func TestTransactionsOfACoordinator(t *testing.T) {
 		"bus middleware":            {onBus(func(o *cap.Options) { o.Middleware = []subscribe.Middleware{middleware} }), backlogSagas},
 		"hook with the transaction": {onBus(func(o *cap.Options) { o.HandleTrace = takesTx }), backlogSagas},
 		"RateLimit":                 {with(subscribe.RateLimit(100, time.Second)), backlogSagas},
+		"CircuitBreaker":            {with(subscribe.CircuitBreaker(subscribe.BreakerConfig{})), backlogSagas},
 		"GlobalConcurrency":         {with(subscribe.GlobalConcurrency(1)), backlogSagas},
 		"TenantConcurrency": {&backlog{
 			opts: []subscribe.Option{subscribe.TenantConcurrency(1)}, change: func(o *cap.Options) { o.TenantHeader = "tenant" },
@@ -288,4 +297,62 @@ func TestCoordinatorGathersMessagesOnlyWhileBusy(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestHangingSagaDoesNotHoldUpOthers(t *testing.T) {
+	t.Parallel()
+	for hanging, keyed := range map[int]bool{0: false, 7: false, 8: true, backlogSagas - 1: false} {
+		synctest.Test(t, func(t *testing.T) {
+			b := &backlog{keyed: keyed, opts: []subscribe.Option{subscribe.Ordered()}, keep: func(n int) {
+				if n == hanging {
+					time.Sleep(10 * time.Second)
+				}
+			}}
+			b.start(t)
+			b.run(t, 5*time.Second, backlogSagas-1)
+			state, err := b.def.Wait(t.Context(), b.bus, strconv.Itoa(hanging))
+			if err != nil || state.Status != saga.Completed || state.Data != hanging || b.warnings.Load() > 0 {
+				t.Errorf("the slow saga is %s with %d after %d warnings: %v", state.Status, state.Data, b.warnings.Load(), err)
+			}
+		})
+	}
+}
+
+func TestSingleWorkerKeepsItsOrderAfterASlowSaga(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var order []int
+		b := &backlog{opts: []subscribe.Option{subscribe.Concurrency(1)}, keep: func(n int) {
+			if order = append(order, n); n == 7 {
+				time.Sleep(2100 * time.Millisecond)
+			}
+		}}
+		b.start(t)
+		b.run(t, 10*time.Second, backlogSagas)
+		if !slices.IsSorted(order[len(order)-backlogSagas:]) {
+			t.Errorf("the signals were applied in the order %v", order)
+		}
+	})
+}
+
+func TestHookSeesNoFailureOfASharedTransaction(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		b := &backlog{change: func(o *cap.Options) {
+			o.HandleTrace = &subscribe.Trace{Handle: func(ctx context.Context, _ subscribe.Info) (context.Context, func(error)) {
+				return ctx, func(err error) {
+					if err != nil && !attempt.IsSnooze(err) {
+						t.Errorf("the hook saw %v", err)
+					}
+				}
+			}}
+		}}
+		b.start(t)
+		tx, err := b.store.Begin(t.Context())
+		noError(t, err)
+		_, err = b.store.LockSaga(t.Context(), tx, storage.SagaKey{Name: b.def.Name, ID: "7"})
+		noError(t, err)
+		time.AfterFunc(3*time.Second, func() { _ = tx.Rollback() })
+		b.run(t, 4*time.Second, backlogSagas)
+	})
 }

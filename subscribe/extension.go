@@ -28,10 +28,11 @@ func defaultSharing() engine.Batching {
 
 // sharesByDefault reports whether s shares transactions without SharedTx. Middleware may have effects
 // that a rollback would repeat, a limit counts transactions, and an isolation level makes them conflict.
+// A circuit breaker would see the results in another order, which can open it.
 func (c *ConsumerConfig) sharesByDefault(s Subscription) bool {
 	return slices.ContainsFunc(s.extensions, extension.IsTxSharer) && s.batching.Size == 0 &&
 		len(c.Middleware) == 0 && len(s.middleware) == 0 &&
-		len(s.limits()) == 0 && s.tenantConcurrency == 0 && s.isolation == sql.LevelDefault
+		len(s.limits()) == 0 && s.tenantConcurrency == 0 && s.isolation == sql.LevelDefault && s.breaker == nil
 }
 
 func intercepted(h Handler, extensions []extension.Extension) Handler {

@@ -4,11 +4,13 @@ import (
 	"context"
 	"errors"
 	"strconv"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/integration/internal/harness"
+	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/saga"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/subscribe"
@@ -77,5 +79,74 @@ func TestCoordinatorWritesEachTableOncePerTransaction(t *testing.T) {
 		if rows != perSaga*defaultSagas || extra != 0 {
 			t.Errorf("%s: %d rows and %d extra statements, want %d and none", table, rows, extra, perSaga*defaultSagas)
 		}
+	}
+}
+
+// On MySQL, starting a saga that exists locks it until the application commits.
+func TestCoordinatorDoesNotDeadlockWithRepeatedStarts(t *testing.T) {
+	t.Parallel()
+	def := saga.Definition[string]{Name: "text", Steps: []saga.Step[string]{
+		{Name: "set", Timeout: time.Hour, Action: saga.Await(func(data *string, s string) { *data = s })},
+	}}
+	store, ids := harness.NewStore(t, "mariadb"), strings.Split("abcdefghijklmnopqrstuvwxyz", "")
+	bus := harness.StartBus(t, store, memqueue.New(memqueue.Config{}), harness.WithSubscriptions(def.Coordinator(subscribe.Group("g"))))
+	start := func(tx cap.Tx, id string) {
+		_, err := def.Start(t.Context(), bus, tx, id, strings.Repeat("x", 5000)) // InnoDB aborts the transaction that has locked fewer pages
+		harness.Must(t, err)
+	}
+	for _, id := range ids {
+		start(cap.NoTx, id)
+	}
+	tx, err := store.Begin(t.Context())
+	harness.Must(t, err)
+	defer tx.Rollback()
+	start(tx.Value(), "new")
+	start(tx.Value(), "z")
+	harness.Must(t, bus.InTx(t.Context(), func(ctx context.Context, tx cap.Tx) (err error) {
+		for _, id := range ids {
+			err = errors.Join(err, def.Signal(ctx, bus, tx, id, "set", id))
+		}
+		return err
+	}))
+	testwait.Eventually(t, "the coordinator waits for the lock", func() bool {
+		return harness.Int(t, store.DB(), `SELECT count(*) FROM information_schema.processlist
+			WHERE db = database() AND time >= 1 AND info LIKE 'SELECT content%FOR UPDATE'`) > 0
+	})
+	start(tx.Value(), "y")
+	harness.Must(t, tx.Commit())
+	for _, id := range ids {
+		if state, err := def.Wait(t.Context(), bus, id); err != nil || state.Status != saga.Completed || state.Data != id {
+			t.Errorf("saga %s is %s with %.10q: %v", id, state.Status, state.Data, err)
+		}
+	}
+}
+
+func TestHangingSagaKeepsNoOtherLocked(t *testing.T) {
+	t.Parallel()
+	for _, kind := range []string{"postgres", "mariadb", harness.MongoDB} { // SQLite has a single writer
+		t.Run(kind, func(t *testing.T) {
+			t.Parallel()
+			release := make(chan struct{})
+			defer close(release)
+			def := saga.Definition[int]{Name: "sum", Steps: []saga.Step[int]{{Name: "add", Timeout: time.Hour, Action: saga.Await(func(sum *int, n int) {
+				if *sum += n; n == 3 {
+					<-release
+				}
+			})}}}
+			bus := harness.StartBus(t, harness.OpenAnyStore(t, kind, harness.NewDSN(t, kind), 8), memqueue.New(memqueue.Config{}),
+				harness.WithSubscriptions(def.Coordinator(subscribe.Group("g"), subscribe.Concurrency(4))))
+			harness.Must(t, bus.InTx(t.Context(), func(ctx context.Context, tx cap.Tx) (err error) {
+				for i := 0; i < 6 && err == nil; i++ {
+					_, err = def.Start(ctx, bus, tx, strconv.Itoa(i), 0)
+					err = errors.Join(err, def.Signal(ctx, bus, tx, strconv.Itoa(i), "add", i))
+				}
+				return err
+			}))
+			for _, i := range []int{0, 1, 2, 4, 5} {
+				if state, err := def.Wait(t.Context(), bus, strconv.Itoa(i)); err != nil || state.Status != saga.Completed || state.Data != i {
+					t.Errorf("saga %d is %s with the sum %d: %v", i, state.Status, state.Data, err)
+				}
+			}
+		})
 	}
 }

@@ -64,6 +64,7 @@ func (rt *route) Paused() bool                            { return rt.group.isPa
 func (rt *route) BeginRun(r *engine.Row) *Run             { return rt.group.beginRun(r) }
 func (rt *route) ContinueRun(r *engine.Row) *Run          { return rt.group.continueRun(r) }
 func (rt *route) EndRun(run *Run)                         { rt.group.endRun(run) }
+func (rt *route) Workers() int                            { return rt.workers() }
 func (rt *route) RowDone(id storage.ID)                   { rt.turns.leave(id) }
 func (rt *route) HandlerSucceeded()                       { rt.failures.reset(rt.Announce == nil) }
 func (rt *route) BroadcastHandled()                       { rt.failures.reset(true) }

@@ -11,6 +11,17 @@ import (
 // Writer is a transaction for Publish that needs no binding.
 type Writer struct{ storage.Writer }
 
+type noWaitKey struct{}
+
+// ContextWithNoWait lets LockSaga fail at once if the saga is locked. A storage does so if an
+// application's own transaction can lock sagas, and so could be aborted in a deadlock.
+func ContextWithNoWait(ctx context.Context) context.Context {
+	return context.WithValue(ctx, noWaitKey{}, true)
+}
+
+// NoWait reports whether ctx derives from ContextWithNoWait.
+func NoWait(ctx context.Context) bool { return ctx.Value(noWaitKey{}) != nil }
+
 // Store has the plural forms of two methods of storage.SagaStore.
 type Store interface {
 	// LockSagas returns the contents of the records that exist, by id.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/capbus/gocap/internal/sagabatch"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )
@@ -63,7 +64,11 @@ func (s *Store) InsertSaga(ctx context.Context, tx any, r storage.SagaRecord) (i
 // LockSaga implements storage.SagaStore.
 func (s *Store) LockSaga(ctx context.Context, tx storage.Tx, key storage.SagaKey) (content []byte, err error) {
 	err = s.inSagaTx(ctx, tx.Value(), func(ctx context.Context, tx dialect.Conn) error {
-		found, err := dialect.ReadAll[[]byte](ctx, tx, s.sagaSQL().Lock(key))
+		statements := s.sagaSQL()
+		if sagabatch.NoWait(ctx) {
+			statements.Syntax.ForUpdate += statements.Syntax.NoWait
+		}
+		found, err := dialect.ReadAll[[]byte](ctx, tx, statements.Lock(key))
 		if len(found) > 0 {
 			content = found[0]
 		}

@@ -29,7 +29,7 @@ type attempt struct {
 	started atomic.Int64    // the number of members that have had their turn
 	closed  atomic.Bool     // no further member starts; the job runs them afterwards
 	apart   atomic.Bool     // and then one at a time
-	refused atomic.Bool     // the permit or a lifetime has not allowed the handler to start
+	refused atomic.Bool     // no result counts; see refuse and abandon
 	stopped map[string]bool // ordering keys of the members that have not succeeded
 	batch   batchCall
 	buffer  bufferSlot
@@ -214,6 +214,9 @@ func (m *member) call(ctx context.Context) {
 	defer func() { done(m.err) }()
 	if m.err = a.rt.call(ctx, m.info.Message); m.err != nil {
 		m.noTx = a.inbox.failure()
+	}
+	if a.speculative() && m.noTx == nil && m.needsRollback() { // the hook sees the failure if it recurs
+		m.err = m.isolate()
 	}
 }
 

@@ -59,6 +59,8 @@ type Run struct {
 // Subscription is what an attempt asks of, and reports to, the rest of the inbox engine.
 type Subscription interface {
 	Paused() bool
+	// Workers is the most attempts that run at once.
+	Workers() int
 	// BeginRun registers a handler that is about to start. It returns nil during a pause, which
 	// ContinueRun ignores.
 	BeginRun(r *engine.Row) *Run

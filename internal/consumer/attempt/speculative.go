@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"sync"
 	"time"
 )
 
@@ -25,10 +26,24 @@ func (a *attempt) speculative() bool { return a.rt.Speculative && len(a.members)
 
 // callSpeculatively calls the members in turn, each with a timeout of its own.
 func (a *attempt) callSpeculatively(ctx context.Context) {
-	defer time.AfterFunc(speculativeTimeout, func() { a.inbox.cancel(errSharedTooLong) }).Stop()
-	a.callMember(ctx, a.nextMember())
+	var turn sync.Mutex // no member starts during abandon
+	first, abandoned := a.nextMember(), make(chan struct{})
+	timer := time.AfterFunc(speculativeTimeout, func() {
+		defer close(abandoned)
+		turn.Lock()
+		defer turn.Unlock()
+		a.abandon()
+	})
+	defer func() {
+		if !timer.Stop() {
+			<-abandoned
+		}
+	}()
+	a.callMember(ctx, first)
 	for begun := time.Now(); time.Since(begun) < speculativeStarts; {
+		turn.Lock()
 		m := a.nextMember()
+		turn.Unlock()
 		if m == nil {
 			return
 		}
@@ -37,13 +52,37 @@ func (a *attempt) callSpeculatively(ctx context.Context) {
 	}
 }
 
+// abandon ends the transaction, and passes the messages on to other workers, because the one that is
+// running may never return. That one stays in the job, with the others of its key.
+func (a *attempt) abandon() {
+	a.closed.Store(true)
+	a.refused.Store(true)
+	a.inbox.cancel(errSharedTooLong)
+	if a.rt.subscription.Workers() == 1 { // it would only change their order
+		return
+	}
+	j, running := a.job, a.tasks[a.started.Load()-1]
+	for i, t := range slices.Backward(j.tasks) {
+		switch {
+		case t.Key == "" && t != running:
+			j.requeue(i)
+		case t.Key != "" && t.Key != running.Key:
+			j.release(t)
+		}
+	}
+}
+
 // endSpeculation makes the open tasks run alone. Those with a key stay in the job, which keeps their order.
 func (j *job) endSpeculation() {
 	for i, t := range slices.Backward(j.tasks) {
 		t.maxBatch = 1
 		if !t.done && t.Key == "" {
-			j.tasks = slices.Delete(j.tasks, i, i+1)
-			j.rt.cfg.Executor.RequeueAlone(t.Row)
+			j.requeue(i)
 		}
 	}
+}
+
+func (j *job) requeue(i int) {
+	j.rt.cfg.Executor.RequeueAlone(j.tasks[i].Row)
+	j.tasks = slices.Delete(j.tasks, i, i+1)
 }

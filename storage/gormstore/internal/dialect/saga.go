@@ -13,6 +13,7 @@ type SagaSyntax struct {
 	Create      func() string
 	OnConflict  string // makes an INSERT skip an existing key
 	ForUpdate   string
+	NoWait      string // follows ForUpdate; set if inserting a duplicate locks the existing record
 	PreferIndex string // a condition that keeps a cached plan from scanning the table
 	DeleteLimit bool   // DELETE takes a LIMIT
 
