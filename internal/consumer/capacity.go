@@ -13,17 +13,11 @@ import (
 // meanOf is the number of recent attempts that dominate the mean duration.
 const meanOf = 32
 
-// lowPeriod is how long, at least, a meanDuration remembers a lower value.
-const lowPeriod = 250 * time.Millisecond
-
 // meanDuration is a moving average. It is safe for concurrent use.
 type meanDuration struct {
 	mu      sync.Mutex
 	mean    time.Duration
 	samples int
-
-	low, previousLow time.Duration // the lowest means of this period and the one before, which is 0 at first
-	periodStart      time.Time
 }
 
 func (m *meanDuration) add(d time.Duration) {
@@ -34,17 +28,12 @@ func (m *meanDuration) add(d time.Duration) {
 	}
 	m.samples = min(m.samples+1, meanOf)
 	m.mean += (d - m.mean) / time.Duration(m.samples)
-	m.low = min(m.low, m.mean)
-	if time.Since(m.periodStart) >= lowPeriod {
-		m.previousLow, m.low, m.periodStart = m.low, m.mean, time.Now()
-	}
 }
 
-// get also returns how far the mean is above its recent low.
-func (m *meanDuration) get() (mean, rise time.Duration, known bool) {
+func (m *meanDuration) get() (mean time.Duration, known bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return m.mean, m.mean - min(m.low, m.previousLow), m.samples > 0
+	return m.mean, m.samples > 0
 }
 
 func (rt *route) workers() int {
@@ -57,11 +46,11 @@ func (rt *route) workers() int {
 // snapshot returns the state from which package admission decides.
 func (rt *route) snapshot(shares bool) admission.Snapshot {
 	line := rt.pool.queue.Load(rt)
-	mean, rise, measured := rt.duration.get()
+	mean, measured := rt.duration.get()
 	return admission.Snapshot{
 		Workers: rt.availableWorkers(line), PoolSize: rt.pool.size, BatchSize: rt.batchSize(), Window: rt.group.window, Prefetch: rt.group.brokerPrefetch(),
-		Alone: len(rt.group.routes) == 1, Ordered: rt.Ordered, Limited: rt.hasOwnPool(), BatchHandler: rt.Joins, Shares: shares,
-		Rows: line.Rows, BusyOthers: line.Others, Stalled: line.Stalled, Mean: mean, Rise: rise, Measured: measured,
+		Ordered: rt.Ordered, Limited: rt.hasOwnPool(), BatchHandler: rt.Joins, Shares: shares,
+		Rows: line.Rows, BusyOthers: line.Others, Stalled: line.Stalled, Mean: mean, Measured: measured,
 		Fresh: int(rt.load.fresh.Load()), Polled: int(rt.load.polled.Load()), Keyed: int(rt.load.keyed.Load()),
 		OtherVersions: int(rt.load.otherVersions.Load()), Reserved: rt.reserved.count(), Behind: rt.behind.Load(),
 		Turns: int(rt.turns.count.Load()), Capped: rt.TenantConcurrency > 0, Probing: rt.breaker.IsOpen(),

@@ -57,7 +57,7 @@ func (rt *route) reviewWorkers(ctx context.Context, lacksConnections bool) {
 	rt.noteWaiting()
 	from := rt.shortage
 	elapsed, finished := time.Since(from.since), rt.finished.Load()-from.finished
-	mean, _, _ := rt.duration.get()
+	mean, _ := rt.duration.get()
 	if elapsed < max(shortageWindow, windowAttempts*mean) {
 		return
 	}

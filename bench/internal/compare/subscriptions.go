@@ -35,7 +35,7 @@ type spread struct {
 }
 
 func (p spread) variant() variant {
-	return variant{fmt.Sprintf("%d subscriptions", p.subscriptions), 20_000, workload(p.run)}
+	return variant{fmt.Sprintf("subscriptions: %d", p.subscriptions), 20_000, workload(p.run)}
 }
 
 func (p spread) run(ctx context.Context, s *service) (m measure, err error) {

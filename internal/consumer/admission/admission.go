@@ -10,8 +10,6 @@ const (
 	// orderedHorizon is shorter, because a waiting row keeps its whole key from the other
 	// instances.
 	orderedHorizon = 75 * time.Millisecond
-	// lead is how much work may be left when a waiting receiver stores the next rows.
-	lead = horizon / 3
 	// StallAfter is how long a subscription must complete nothing before that time counts
 	// as the duration of its handler. A shorter gap may be a scheduling delay.
 	StallAfter = 100 * time.Millisecond
@@ -28,7 +26,6 @@ type Snapshot struct {
 	BatchSize    int  // the most rows of one attempt; at least 1
 	Window       int  // the most rows of one kind that it may have in flight
 	Prefetch     int  // the most deliveries that its receivers hold; 0 unless its backlog may wait in the broker
-	Alone        bool // it is its group's only subscription in this instance
 	Ordered      bool // it handles rows with a key in order
 	Limited      bool // it has a limit across instances, or its own workers
 	BatchHandler bool // its handler takes a slice
@@ -40,7 +37,6 @@ type Snapshot struct {
 	BusyOthers int           // other subscriptions that use its pool now
 	Stalled    time.Duration // for this long, it has run attempts without completing one
 	Mean       time.Duration // of its recent attempts
-	Rise       time.Duration // the part of Mean that is too recent to tell whether it lasts
 	Measured   bool          // Mean is known
 
 	Fresh         int  // rows in flight that came from the transport
@@ -98,18 +94,6 @@ func (s Snapshot) estimate() capacity {
 	return c
 }
 
-// keepsReceived reports whether the instance owns all rows that it receives, and makes the receiver wait
-// for capacity. It ignores a recent rise of a short mean, as from new connections or a large insert. A
-// receiver that no longer waits loads the database enough to keep the handler slow, so the whole backlog
-// would be written once more.
-func (s Snapshot) keepsReceived() bool {
-	lasting := s
-	if !s.Ordered && s.Mean < StallAfter {
-		lasting.Mean -= s.Rise
-	}
-	return !lasting.estimate().slow || s.leavesToBroker()
-}
-
 // lowOnBytes reports that slow subscriptions must leave the rest of the memory to the others.
 func (s Snapshot) lowOnBytes() bool { return s.Bytes > s.MaxBytes/2 }
 
@@ -151,7 +135,7 @@ func (s Snapshot) Poll(p Poller) int {
 		c.ahead = c.running
 	case !c.slow:
 		return most
-	case s.keepsReceived(): // received rows may always fill the capacity, and must not keep retries waiting
+	case s.leavesToBroker(): // received rows may always fill the capacity, and must not keep retries waiting
 		c.load = inFlight
 	case s.lowOnBytes():
 		c.ahead = 0
@@ -189,15 +173,7 @@ func (s Snapshot) ReceiverWaits() bool {
 	if s.leavesToBroker() {
 		return s.OutOfBytes() || s.Fresh >= 2*min(s.Window, s.capacity().total())
 	}
-	return !s.waitsLong() && s.OutOfBytes() || (s.Fresh >= 2*s.Window || s.Alone && s.hasLead()) && s.keepsReceived()
-}
-
-// hasLead reports whether the received rows keep the workers busy during the next insert. Further rows
-// would wait so long that polls and the check for an operator's changes read them again.
-func (s Snapshot) hasLead() bool {
-	running := s.Workers * s.BatchSize
-	waiting := min(s.Fresh, s.Rows) - running
-	return waiting >= s.Window/2 && s.Mean*time.Duration(waiting) >= lead*time.Duration(running)
+	return !s.waitsLong() && s.OutOfBytes() || s.Fresh >= 2*s.Window && !s.capacity().slow
 }
 
 // Keep returns how many of the received rows this instance may store as its own, without a key
@@ -207,7 +183,7 @@ func (s Snapshot) Keep(received int) (unkeyed, keyed int) {
 	if s.waitsLong() && s.OutOfBytes() {
 		return 0, 0
 	}
-	if s.keepsReceived() {
+	if !c.slow || s.leavesToBroker() {
 		return received, max(0, reservedWindows*s.Window-s.Reserved)
 	}
 	if s.lowOnBytes() {
@@ -245,7 +221,7 @@ func (s Snapshot) Release() (queued int, reserved bool) {
 	if s.OutOfBytes() {
 		c.ahead = 0
 	}
-	if s.keepsReceived() || c.load+s.Reserved <= c.total()+c.ahead { // the margin absorbs changes of the estimate
+	if !c.slow || s.leavesToBroker() || c.load+s.Reserved <= c.total()+c.ahead { // the margin absorbs changes of the estimate
 		return 0, false
 	}
 	return max(0, c.load-c.total()), true

@@ -57,29 +57,3 @@ func TestDecisions(t *testing.T) {
 		}
 	}
 }
-
-// Unless a case changes that, 250 ms of received rows wait for the workers.
-func TestReceiverWaitsWhileItHasALead(t *testing.T) {
-	t.Parallel()
-	for name, c := range map[string]struct {
-		change func(*snapshot)
-		want   bool
-	}{
-		"alone":                   {func(*snapshot) {}, true},
-		"with a neighbor":         {func(s *snapshot) { s.Alone = false }, false},
-		"little work":             {func(s *snapshot) { s.Mean /= 2 }, false},
-		"polled rows":             {func(s *snapshot) { s.Fresh = 0 }, false},
-		"unrecorded outcomes":     {func(s *snapshot) { s.Rows = 0 }, false},
-		"slow":                    {func(s *snapshot) { s.Mean *= 10 }, false},
-		"recently slow":           {func(s *snapshot) { s.Mean, s.Rise = 10*s.Mean, 9*s.Mean }, true},
-		"recently very slow":      {func(s *snapshot) { s.Mean, s.Rise = time.Second, time.Second }, false},
-		"recently slow, few rows": {func(s *snapshot) { s.Mean, s.Rise, s.Rows = 10*s.Mean, 9*s.Mean, 100 }, false},
-		"stalled":                 {func(s *snapshot) { s.Stalled = admission.StallAfter }, false},
-	} {
-		s := snapshot{Workers: 2, PoolSize: 2, BatchSize: 1, Window: 512, Alone: true, Mean: time.Millisecond, Measured: true, Rows: 502, Fresh: 502}
-		c.change(&s)
-		if got := s.ReceiverWaits(); got != c.want {
-			t.Errorf("%s: got %t", name, got)
-		}
-	}
-}
