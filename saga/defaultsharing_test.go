@@ -323,7 +323,8 @@ func TestSingleWorkerKeepsItsOrderAfterASlowSaga(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var order []int
 		b := &backlog{opts: []subscribe.Option{subscribe.Concurrency(1)}, keep: func(n int) {
-			if order = append(order, n); n == 7 {
+			order = append(order, n)
+			if n == 7 {
 				time.Sleep(2100 * time.Millisecond)
 			}
 		}}

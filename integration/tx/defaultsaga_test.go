@@ -129,7 +129,8 @@ func TestHangingSagaKeepsNoOtherLocked(t *testing.T) {
 			release := make(chan struct{})
 			defer close(release)
 			def := saga.Definition[int]{Name: "sum", Steps: []saga.Step[int]{{Name: "add", Timeout: time.Hour, Action: saga.Await(func(sum *int, n int) {
-				if *sum += n; n == 3 {
+				*sum += n
+				if n == 3 {
 					<-release
 				}
 			})}}}
