@@ -71,15 +71,29 @@ func TestCachedPollsReadFewRowsAfterTheTablesHaveGrown(t *testing.T) {
 			for range 6 { // the server plans the first five calls
 				poll()
 			}
+			reusesPlans := func() bool {
+				reused, made := pollPlans(t, s)
+				poll()
+				nowReused, nowMade := pollPlans(t, s)
+				return nowReused-reused == 6 && nowMade == made
+			}
+			if !reusesPlans() {
+				t.Error("the six polls do not all reuse their plans")
+			}
 			addHistory(t, s, 5000)
 			_, read := rowsRead(t, s)
-			reused, made := pollPlans(t, s)
 			poll()
 			if _, now := rowsRead(t, s); now-read > 20+c.rows/5 { // the deleted backlog is still in the indexes
 				t.Errorf("the polls have read %d rows", now-read)
 			}
-			if nowReused, nowMade := pollPlans(t, s); nowReused-reused != 6 || nowMade != made {
-				t.Errorf("%d plans were reused and %d made, want 6 and 0", nowReused-reused, nowMade-made)
+
+			// The server may discard a plan at any time, for example after much DDL in another database.
+			// It then plans each call until its average cost reflects the grown tables.
+			sqltest.Exec(t, s, `DISCARD PLANS`)
+			for calls := 1; !reusesPlans(); calls++ {
+				if calls == 50 {
+					t.Fatalf("the polls are still planned after %d calls", calls)
+				}
 			}
 		})
 	}
