@@ -8,6 +8,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/aws/aws-sdk-go-v2/aws"
+	"github.com/aws/aws-sdk-go-v2/aws/retry"
+
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/integration/internal/awssim"
 	"github.com/capbus/gocap/integration/internal/harness"
@@ -90,6 +93,11 @@ func TestSubscriptionIsRestoredWhileTagsAreThrottled(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, v *virtual) {
 		t.Helper()
 		v.cfg.Topic = "all"
+		v.cfg.AWS.Retryer = func() aws.Retryer { // the SDK's own waits are random, and can be this long
+			return retry.NewStandard(func(o *retry.StandardOptions) {
+				o.Backoff = retry.BackoffDelayerFunc(func(attempt int, _ error) (time.Duration, error) { return time.Second << attempt, nil })
+			})
+		}
 		v.deploy("g", "a")
 		v.receive(v.open(), "g", "a")
 		time.Sleep(10 * time.Second)

@@ -271,7 +271,11 @@ func (t *Transport) adopt(ctx context.Context, q *queue, patterns []string, url 
 	if !t.cfg.Existing {
 		// A queue that has had its tags is repaired even while they cannot be read.
 		repeated := q.created == attributes["CreatedTimestamp"] && len(broker.Union(q.patterns, patterns)) == len(q.patterns)
-		if err := t.tag(ctx, q, url, patterns); err != nil && (!repeated || kindOf(err) != throttled) {
+		var options []func(*awssqs.Options)
+		if repeated { // the SDK's waits could use up the time for the repair
+			options = append(options, retrySQSExceptThrottling)
+		}
+		if err := t.tag(ctx, q, url, patterns, options...); err != nil && (!repeated || kindOf(err) != throttled) {
 			return err
 		}
 		if err := t.permit(ctx, q, url, attributes["Policy"]); err != nil {

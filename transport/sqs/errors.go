@@ -107,6 +107,12 @@ func (r exceptThrottling) IsErrorRetryable(err error) bool {
 	return kindOf(err) != throttled && r.RetryerV2.IsErrorRetryable(err)
 }
 
+func retrySQSExceptThrottling(o *awssqs.Options) {
+	if retryer, ok := o.Retryer.(aws.RetryerV2); ok {
+		o.Retryer = exceptThrottling{retryer}
+	}
+}
+
 func retryExceptThrottling(o *sns.Options) {
 	if retryer, ok := o.Retryer.(aws.RetryerV2); ok {
 		o.Retryer = exceptThrottling{retryer}

@@ -26,8 +26,8 @@ const (
 )
 
 // tag adds what the layout keeps in the queue's tags.
-func (t *Transport) tag(ctx context.Context, q *queue, url string, patterns []string) error {
-	tags, err := t.tags(ctx, url)
+func (t *Transport) tag(ctx context.Context, q *queue, url string, patterns []string, readOptions ...func(*awssqs.Options)) error {
+	tags, err := t.tags(ctx, url, readOptions...)
 	if err != nil {
 		return err
 	}
