@@ -21,7 +21,7 @@ func TestBacklogKeepsTheOrderOfArrival(t *testing.T) {
 		m, err := store.Join(t.Context(), storage.Instance{Box: storage.Inbox, Version: "v1", Lease: time.Hour})
 		harness.Must(t, err)
 		var arrived []*storage.Record
-		for _, size := range []int{3, 500, 1, 700, 20} {
+		for _, size := range []int{3, 500, 1, 700, 20, 1, 1, 1, 1, 1, 1, 1, 2000, 1} {
 			for range size {
 				arrived = append(arrived, &storage.Record{ID: ids.New(), Version: "v1", Group: "g", Subscriber: "s", Topic: "t", MessageID: rand.Text(), Shared: true})
 			}

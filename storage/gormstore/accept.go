@@ -56,7 +56,7 @@ func (m *member) insert(ctx context.Context, tx dialect.Conn, recs []*storage.Re
 	rows := make([]dialect.InboxRow, len(recs))
 	for i, r := range recs {
 		rows[i] = m.inboxRow(r)
-		rows[i].DueFrom, rows[i].DueBefore = due.from, due.before[r]
+		rows[i].DueFrom, rows[i].DueAfter = due.from, due.after[r]
 	}
 	err := m.s.recoverable(ctx, tx, func() error { return m.s.insertRows(ctx, tx, rows, inserted) })
 	switch {
@@ -65,6 +65,9 @@ func (m *member) insert(ctx context.Context, tx dialect.Conn, recs []*storage.Re
 	case !m.s.d.IsBadData(err):
 		return err
 	case len(recs) > 1:
+		if err := m.s.shareStartTime(ctx, tx, &due); err != nil {
+			return err
+		}
 		half := len(recs) / 2
 		if err := m.insert(ctx, tx, recs[:half], due, inserted); err != nil {
 			return err

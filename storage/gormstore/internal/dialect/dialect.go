@@ -288,7 +288,7 @@ type HeadLoad struct {
 }
 
 // ConcurrentWriter is implemented by a Dialect whose inserts can deadlock unless their rows are sorted.
-// It honours InboxRow.DueFrom and DueBefore, which restore the order of arrival.
+// It honours InboxRow.DueFrom and DueAfter, which restore the order of arrival.
 type ConcurrentWriter interface {
 	// Clock selects the current time in Unix microseconds.
 	Clock() Query

@@ -74,8 +74,9 @@ type InboxRow struct {
 	RowError            string
 	Due                 bool
 	Keep                int64 // until it expires; negative: it does not
-	// The row is due DueBefore microseconds before DueFrom, or before the statement's time if that is 0.
-	DueFrom, DueBefore int64
+	// The row is due DueAfter microseconds after DueFrom, or after the statement's time if that is 0.
+	// Its added_at must not be earlier, which would mark it as rescheduled.
+	DueFrom, DueAfter int64
 }
 
 // OutcomeRow holds the values of an outcome.

@@ -143,14 +143,16 @@ func (d *mysql) inboxInsert(rows []dialect.InboxRow) dialect.Query {
 		if i > 0 {
 			sb.WriteString(",")
 		}
-		args = append(args, r.ID[:], []byte(r.RowVersion), []byte(r.Group), []byte(r.Subscriber), []byte(r.Topic),
+		added := "?"
+		if r.DueFrom == 0 {
+			added = mysqlNow + " + ?"
+		}
+		args = append(args, r.DueFrom+r.DueAfter, r.ID[:], []byte(r.RowVersion), []byte(r.Group), []byte(r.Subscriber), []byte(r.Topic),
 			[]byte(r.ShortID), dialect.NullableOwner(r.RowOwner), dialect.NotNull(r.Headers), dialect.NotNull(r.Body), len(r.Headers)+len(r.Body),
 			int64(r.RowStatus), []byte(r.RowError))
 		due, expires := "NULL", "NULL"
-		if r.Due && r.DueFrom != 0 {
-			due, args = "?", append(args, r.DueFrom-r.DueBefore)
-		} else if r.Due {
-			due, args = "added_at - ?", append(args, r.DueBefore)
+		if r.Due {
+			due = "added_at"
 		}
 		if r.Keep >= 0 {
 			expires = "added_at + ?"
@@ -160,7 +162,7 @@ func (d *mysql) inboxInsert(rows []dialect.InboxRow) dialect.Query {
 		if tenant != "" {
 			args = append(args, dialect.NullableKey(r.RowTenant))
 		}
-		sb.WriteString("(" + mysqlNow + ",added_at,?,?,?,?,?,?,?,?,?,?,?,?," + due + "," + expires + ",?" + tenantValue + ")")
+		sb.WriteString("(" + added + ",added_at,?,?,?,?,?,?,?,?,?,?,?,?," + due + "," + expires + ",?" + tenantValue + ")")
 	}
 	// The clause applies to every unique key. The overflow fails the statement when
 	// the conflicting row is a different message.

@@ -109,7 +109,8 @@ func (d *postgres) InsertInbox(ctx context.Context, tx dialect.Conn, rows []dial
 	if from := rows[0].DueFrom; from != 0 {
 		due = `'epoch'::timestamptz + ` + pgSpan(c.add(from, "bigint"))
 	}
-	due += ` - ` + pgSpan(c.number("early", func(r row) int64 { return r.DueBefore }))
+	due += ` + ` + pgSpan(c.number("arrival", func(r row) int64 { return r.DueAfter }))
+	added := `greatest(` + pgClock + `, ` + due + `)`
 	values := []string{
 		c.ids(func(r row) storage.ID { return r.ID }),
 		c.text("ver", func(r row) string { return r.RowVersion }),
@@ -124,7 +125,7 @@ func (d *postgres) InsertInbox(ctx context.Context, tx dialect.Conn, rows []dial
 		c.text("fault", func(r row) string { return r.RowError }),
 		`CASE WHEN ` + c.boolean("due", func(r row) bool { return r.Due }) + ` THEN ` + due + ` END`,
 		`CASE WHEN ` + keep + ` >= 0 THEN ` + pgClock + ` + ` + pgSpan(keep) + ` END`,
-		pgClock, pgClock, key,
+		added, added, key,
 	}
 	tenant := ``
 	if dialect.HasTenants(rows) {
