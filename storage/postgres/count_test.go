@@ -140,3 +140,28 @@ func TestPreparedPublishesAreFew(t *testing.T) {
 		t.Errorf("%d statements are prepared for 1 to 60 messages, want one for a single message and one for a batch", n)
 	}
 }
+
+func TestInboxRowIsWrittenTwiceOrOnceMoreIfShared(t *testing.T) {
+	t.Parallel()
+	for shared, want := range map[bool]int{false: 2, true: 3} {
+		s := newStore(t, postgres.Config{MaxConns: 1}) // only its own session can flush statistics
+		m, row := sqltest.Join(t, s, storage.Inbox), sqltest.Incoming("1")
+		writes := func() int {
+			sqltest.Exec(t, s, `SELECT pg_stat_force_next_flush()`, `SELECT 1`)
+			return sqltest.Count(t, s, `SELECT n_tup_ins + n_tup_upd + n_tup_del FROM pg_stat_user_tables WHERE relname = 'cap_received'`)
+		}
+		before := writes()
+		row.Shared = shared
+		_, err := m.Accept(t.Context(), row)
+		must(t, err)
+		_, err = m.TakeOver(t.Context(), sqltest.InboxQuery(1))
+		must(t, err)
+		tx, err := s.Begin(t.Context())
+		must(t, err)
+		must(t, tx.Settle(t.Context(), m, storage.Outcome{ID: row.ID, Kind: storage.Succeed}))
+		must(t, tx.Commit())
+		if got := writes() - before; got != want {
+			t.Errorf("shared %t: the row was written %d times, want %d", shared, got, want)
+		}
+	}
+}
