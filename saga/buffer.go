@@ -63,9 +63,6 @@ func (b *bufferedTx) Append(_ context.Context, recs ...*storage.Record) error {
 
 func (b *bufferedTx) UpdateSaga(ctx context.Context, _ storage.Tx, r storage.SagaRecord) error {
 	if b.batches == nil {
-		b.mu.Lock()
-		delete(b.locked, r.ID)
-		b.mu.Unlock()
 		return b.SagaStore.UpdateSaga(ctx, b.Tx, r)
 	}
 	return b.keep(func() { b.updated[r.ID] = r })
@@ -100,42 +97,27 @@ func (b *bufferedTx) LockSaga(ctx context.Context, _ storage.Tx, key storage.Sag
 
 // lockSagas locks in the order of the ids, so that transactions with replies for the same sagas do not deadlock.
 func (b *bufferedTx) lockSagas(ctx context.Context, name string) error {
-	lock := b.lockEach
-	if b.batches != nil {
-		lock = b.batches.LockSagas
-	} else if !b.sharing.Speculative { // every message that fails would cost a statement for each of the others
+	if b.batches == nil {
 		return nil
 	}
 	ids := b.sagaIDs()
 	if len(ids) < 2 {
 		return nil
 	}
-	locked, err := lock(ctx, b.Tx, name, ids)
+	locked, err := b.batches.LockSagas(ctx, b.Tx, name, ids)
 	if err != nil {
 		return err
 	}
 	return b.keep(func() { b.locked = locked })
 }
 
-func (b *bufferedTx) lockEach(ctx context.Context, tx storage.Tx, name string, ids []string) (map[string][]byte, error) {
-	locked := make(map[string][]byte, len(ids))
-	for _, id := range ids {
-		content, err := b.SagaStore.LockSaga(ctx, tx, storage.SagaKey{Name: name, ID: id})
-		if err != nil {
-			return nil, err
-		}
-		locked[id] = content
-	}
-	return locked, nil
-}
-
-// sagaIDs returns the distinct ids that the transaction's messages name, sorted.
+// sagaIDs returns the distinct, valid ids that the transaction's messages name, sorted.
 func (b *bufferedTx) sagaIDs() (ids []string) {
 	for body := range b.sharing.Bodies {
 		var r struct {
 			ID string `json:"id"`
 		}
-		if json.Unmarshal(body, &r) == nil && r.ID != "" {
+		if json.Unmarshal(body, &r) == nil && r.ID != "" && len(r.ID) <= maxID {
 			ids = append(ids, r.ID)
 		}
 	}

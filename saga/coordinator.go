@@ -14,6 +14,7 @@ import (
 	"github.com/capbus/gocap/internal/envelope"
 	"github.com/capbus/gocap/internal/extension"
 	"github.com/capbus/gocap/internal/handlercall"
+	"github.com/capbus/gocap/internal/sagabatch"
 	"github.com/capbus/gocap/internal/tenant"
 	"github.com/capbus/gocap/saga/sagastate"
 	"github.com/capbus/gocap/storage"
@@ -31,9 +32,9 @@ const otherDefinitionWait = 10 * time.Second
 // the earlier one runs or has unfinished sagas.
 //
 // Up to 32 replies and signals that are waiting share a transaction, while timeouts and attempts
-// still count for each message. They do not if the bus or the subscription has middleware, or with
-// RateLimit, GlobalConcurrency, TenantConcurrency, CircuitBreaker or Isolation. subscribe.SharedTx
-// replaces this default, and SharedTx(1) turns it off.
+// still count for each message. They do not if the bus or the subscription has middleware, with
+// RateLimit, GlobalConcurrency, TenantConcurrency, CircuitBreaker or Isolation, or with a custom
+// storage.SagaStore. subscribe.SharedTx replaces this default, and SharedTx(1) turns it off.
 func (d Definition[D]) Coordinator(opts ...subscribe.Option) subscribe.Subscription {
 	d.Steps = slices.Clone(d.Steps)
 	c := &coordinator[D]{def: d, identity: d.identity()}
@@ -77,8 +78,12 @@ func (c *coordinator[D]) Run(ctx context.Context) {
 
 func (c *coordinator[D]) SagaDefinition() string { return c.identity }
 
-// SharesTx implements extension.TxSharer.
-func (*coordinator[D]) SharesTx() {}
+// SharesTx implements extension.TxSharer. Without batches, one worker would make two round trips for
+// each saga in turn, which on a distant database is slower than separate transactions on several workers.
+func (*coordinator[D]) SharesTx(s storage.Storage) bool {
+	sagas, _ := storage.As[storage.SagaStore](s)
+	return sagabatch.Of(sagas) != nil
+}
 
 // Intercept keeps probes from middleware, which could otherwise stop every timeout.
 func (c *coordinator[D]) Intercept(ctx context.Context, m *transport.Message) bool {

@@ -17,6 +17,7 @@ import (
 	"github.com/capbus/gocap/cap/captest"
 	"github.com/capbus/gocap/codec/encryption"
 	"github.com/capbus/gocap/internal/consumer/attempt"
+	"github.com/capbus/gocap/internal/sagabatch"
 	"github.com/capbus/gocap/saga"
 	"github.com/capbus/gocap/saga/sagastate"
 	"github.com/capbus/gocap/storage"
@@ -45,9 +46,16 @@ func (s *lockLog) LockSaga(ctx context.Context, tx storage.Tx, key storage.SagaK
 	return s.Store.LockSaga(ctx, tx, key)
 }
 
+func (s *lockLog) SagaBatches(storage.SagaStore) sagabatch.Store { return sagabatch.OneByOne{Sagas: s} }
+
 func (s *lockLog) SettleBatch(ctx context.Context, tx storage.Tx, m storage.Member, outcomes []storage.Outcome) error {
 	return errors.Join(s.settleErr, s.Store.SettleBatch(ctx, tx, m, outcomes))
 }
+
+// unwrapping is a wrapper that leaves the optional interfaces to its storage.
+type unwrapping struct{ storage.Storage }
+
+func (w unwrapping) Unwrap() storage.Storage { return w.Storage }
 
 // backlog is a coordinator that finds a signal waiting for each of its sagas. A message has one attempt.
 type backlog struct {
@@ -148,6 +156,10 @@ func TestTransactionsOfACoordinator(t *testing.T) {
 		storage.Storage
 		storage.SagaStore
 	}
+	type custom struct {
+		unwrapping
+		storage.SagaStore
+	}
 	for name, c := range map[string]struct {
 		*backlog
 
@@ -170,9 +182,11 @@ func TestTransactionsOfACoordinator(t *testing.T) {
 		"TenantConcurrency": {&backlog{
 			opts: []subscribe.Option{subscribe.TenantConcurrency(1)}, change: func(o *cap.Options) { o.TenantHeader = "tenant" },
 		}, backlogSagas},
-		"Isolation":       {with(subscribe.Isolation(sql.LevelSerializable)), backlogSagas},
-		"minimal storage": {onBus(func(o *cap.Options) { o.Storage = minimal{o.Storage, o.Storage.(storage.SagaStore)} }), backlogSagas},
-		"failed commit":   {&backlog{store: lockLog{settleErr: errors.New("not supported")}}, 1 + backlogSagas},
+		"Isolation":        {with(subscribe.Isolation(sql.LevelSerializable)), backlogSagas},
+		"minimal storage":  {onBus(func(o *cap.Options) { o.Storage = minimal{o.Storage, o.Storage.(storage.SagaStore)} }), backlogSagas},
+		"wrapper":          {onBus(func(o *cap.Options) { o.Storage = unwrapping{o.Storage} }), 1},
+		"custom SagaStore": {onBus(func(o *cap.Options) { o.Storage = custom{unwrapping{o.Storage}, o.Storage.(storage.SagaStore)} }), backlogSagas},
+		"failed commit":    {&backlog{store: lockLog{settleErr: errors.New("not supported")}}, 1 + backlogSagas},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

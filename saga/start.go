@@ -17,6 +17,9 @@ import (
 	"github.com/capbus/gocap/storage"
 )
 
+// maxID is the limit of storage.SagaKey.ID, in bytes.
+const maxID = 255
+
 const (
 	// largeData is far below what any database refuses.
 	largeData = 256 << 10
@@ -64,7 +67,7 @@ func checkTarget(bus *cap.Bus, id string) error {
 	switch {
 	case bus == nil:
 		return errNilBus
-	case id == "" || len(id) > 255 || !utf8.ValidString(id):
+	case id == "" || len(id) > maxID || !utf8.ValidString(id):
 		return errors.New("the id must be 1 to 255 bytes of UTF-8")
 	}
 	return nil

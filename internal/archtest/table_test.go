@@ -78,7 +78,7 @@ func table() []row {
 		{pkg: "internal/calendar", mods: []string{modCron}},
 		{pkg: "internal/election", ours: []string{"storage", "internal/*"}, testOurs: []string{"storage/memstore"}},
 		{pkg: "internal/limit", ours: []string{"storage", "internal/*"}},
-		{pkg: faultstore, ours: []string{"storage"}, testOurs: []string{"storage/memstore"}},
+		{pkg: faultstore, ours: []string{"storage", "internal/sagabatch"}, testOurs: []string{"storage/memstore"}},
 		{pkg: "internal/simulation", testOurs: []string{
 			"cap", "subscribe", "saga", "operator", "idempotency", "idempotency/memtracker", "codec/encryption",
 			"storage", "storage/memstore", "transport", "transport/memqueue", faultstore, "internal/*",
@@ -171,7 +171,7 @@ func table() []row {
 
 		// Conformance suites.
 		{pkg: "transport/transporttest", ours: []string{"transport", "internal/*"}},
-		{pkg: "storage/storagetest", ours: []string{"storage", "internal/*"}, testOurs: []string{"storage/memstore", faultstore}},
+		{pkg: "storage/storagetest", ours: []string{"storage", "internal/*", "internal/sagabatch"}, testOurs: []string{"storage/memstore", faultstore}},
 		{pkg: "idempotency/trackertest", ours: []string{"idempotency", "internal/*"}, testOurs: []string{"idempotency/memtracker"}},
 
 		// Adapters know their own kind and any client library. Those in memory have
@@ -215,13 +215,13 @@ func adapter(pkg, suite string, mods ...string) row {
 		r.ours = append(r.ours, "internal/pgpool", "internal/mysqlpool", "internal/nativetx")
 	}
 	if pkg == "storage/gormstore/*" {
-		r.ours = append(r.ours, "internal/nativetx", "internal/sagabatch")
+		r.ours = append(r.ours, "internal/nativetx")
 	}
 	if pkg == "storage/*" {
 		r.ours = append(r.ours, "storage/gormstore/*", "storage/internal/gormlog")
 	}
 	if contract == "storage" {
-		r.ours = append(r.ours, "storage/internal/takeover", "storage/internal/rowfilter", "storage/internal/control", "storage/internal/txend", "storage/internal/tenantpoll")
+		r.ours = append(r.ours, "internal/sagabatch", "storage/internal/takeover", "storage/internal/rowfilter", "storage/internal/control", "storage/internal/txend", "storage/internal/tenantpoll")
 	}
 	return r
 }

@@ -48,12 +48,9 @@ func IsSkipper(x Extension) bool {
 
 // TxSharer is optional on an Extension whose messages share inbox transactions by default. Its handler
 // calls handlercall.Scope.Alone before any effect outside the transaction.
-type TxSharer interface{ SharesTx() }
-
-// IsTxSharer reports whether x is a TxSharer.
-func IsTxSharer(x Extension) bool {
-	_, ok := x.(TxSharer)
-	return ok
+type TxSharer interface {
+	// SharesTx reports whether sharing is faster on s.
+	SharesTx(s storage.Storage) bool
 }
 
 // FailureHandler is optional on an Extension.

@@ -5,6 +5,7 @@ import (
 	"database/sql"
 	"time"
 
+	"github.com/capbus/gocap/internal/sagabatch"
 	"github.com/capbus/gocap/storage"
 )
 
@@ -296,6 +297,14 @@ func (s *store) InsertSaga(ctx context.Context, tx any, r storage.SagaRecord) (b
 		return hook(ctx, tx, r)
 	}
 	return as[storage.SagaStore](s.inner).InsertSaga(ctx, tx, r)
+}
+
+// SagaBatches lets a coordinator share transactions as it would on inner, and calls the hooks for each saga.
+func (s *store) SagaBatches(outer storage.SagaStore) sagabatch.Store {
+	if sagabatch.Of(as[storage.SagaStore](s.inner)) == nil {
+		return nil
+	}
+	return sagabatch.OneByOne{Sagas: outer}
 }
 
 func (s *store) LockSaga(ctx context.Context, tx storage.Tx, key storage.SagaKey) ([]byte, error) {

@@ -13,10 +13,13 @@ var _ sagabatch.Provider = (*Store)(nil)
 
 // SagaBatches is for package saga; applications have no use for it.
 func (s *Store) SagaBatches(outer storage.SagaStore) sagabatch.Store {
-	if d, ok := s.d.(dialect.SagaBatcher); ok && outer == storage.SagaStore(s) {
+	if outer != storage.SagaStore(s) {
+		return nil
+	}
+	if d, ok := s.d.(dialect.SagaBatcher); ok {
 		return sagaBatches{s, d}
 	}
-	return nil
+	return sagabatch.OneByOne{Sagas: s} // SQLite
 }
 
 type sagaBatches struct {
@@ -27,18 +30,26 @@ type sagaBatches struct {
 func (b sagaBatches) LockSagas(ctx context.Context, tx storage.Tx, name string, ids []string) (map[string][]byte, error) {
 	contents := make(map[string][]byte, len(ids))
 	return contents, b.s.inSagaTx(ctx, tx.Value(), func(ctx context.Context, tx dialect.Conn) error {
-		return b.d.LockSagas(name, ids).Each(ctx, tx, func(rows *sql.Rows) error {
-			var id, content []byte
-			err := rows.Scan(&id, &content)
-			contents[string(id)] = content
-			return err
+		return dialect.Batches(ids, dialect.MaxRows, func(part []string) error {
+			return b.d.LockSagas(name, part, sagabatch.NoWait(ctx)).Each(ctx, tx, func(rows *sql.Rows) error {
+				var id, content []byte
+				err := rows.Scan(&id, &content)
+				contents[string(id)] = content
+				return err
+			})
 		})
 	})
 }
 
 func (b sagaBatches) UpdateSagas(ctx context.Context, tx storage.Tx, records []storage.SagaRecord) error {
 	return b.s.inSagaTx(ctx, tx.Value(), func(ctx context.Context, tx dialect.Conn) error {
-		_, err := b.d.UpdateSagas(records).Exec(ctx, tx)
-		return err
+		for len(records) > 0 {
+			n := statementLen(records, b.s.d.MaxBytes(), dialect.SagaSize)
+			if _, err := b.d.UpdateSagas(records[:n]).Exec(ctx, tx); err != nil {
+				return err
+			}
+			records = records[n:]
+		}
+		return nil
 	})
 }

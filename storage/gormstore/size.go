@@ -40,9 +40,14 @@ func (s *Store) inBatches(recs []*storage.Record, f func(part []*storage.Record)
 
 // batchLen is how many of the first records go into one statement; at least one.
 func (s *Store) batchLen(recs []*storage.Record) int {
-	limit, sum := s.d.MaxBytes(), 0
+	return statementLen(recs, s.d.MaxBytes(), dialect.Size)
+}
+
+// statementLen is batchLen for any kind of record. A limit of 0 allows any size.
+func statementLen[T any](recs []T, limit int, size func(T) int) int {
+	sum := 0
 	for i, r := range recs[:min(len(recs), dialect.MaxRows)] {
-		if sum += dialect.Size(r); limit > 0 && sum > limit && i > 0 {
+		if sum += size(r); limit > 0 && sum > limit && i > 0 {
 			return i
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/capbus/gocap/internal/sagabatch"
 	"github.com/capbus/gocap/storage"
 )
 
@@ -113,6 +114,14 @@ func (s *Store) LockSaga(ctx context.Context, tx storage.Tx, key storage.SagaKey
 // UpdateSaga implements storage.SagaStore.
 func (s *Store) UpdateSaga(ctx context.Context, tx storage.Tx, r storage.SagaRecord) error {
 	return s.withSaga(ctx, tx.Value(), r.SagaKey, func(l *sagaLock) { l.row = s.newSagaRow(r) })
+}
+
+// SagaBatches is for package saga; applications have no use for it.
+func (s *Store) SagaBatches(outer storage.SagaStore) sagabatch.Store {
+	if outer != storage.SagaStore(s) {
+		return nil
+	}
+	return sagabatch.OneByOne{Sagas: s}
 }
 
 func (s *Store) matchingSagas(q storage.SagaQuery) (rows []*sagaRow) {

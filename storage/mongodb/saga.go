@@ -115,19 +115,24 @@ func (s *Store) UpdateSaga(ctx context.Context, tx storage.Tx, r storage.SagaRec
 		if err != nil {
 			return err
 		}
-		set := bson.M{"status": "$$REMOVE", "content": doc.Content, "due": "$$REMOVE", "expires": "$$REMOVE"}
-		if doc.Status != "" {
-			set["status"] = bson.M{"$literal": doc.Status}
-		}
-		if doc.Due != nil {
-			set["due"] = *doc.Due
-		}
-		if doc.Expires != nil {
-			set["expires"] = *doc.Expires
-		}
-		_, err = s.sagas.UpdateByID(ctx, doc.ID, pipeline{{"$set": set}})
+		_, err = s.sagas.UpdateByID(ctx, doc.ID, doc.update())
 		return err
 	})
+}
+
+// update sets the fields that UpdateSaga replaces.
+func (doc saga) update() pipeline {
+	set := bson.M{"status": "$$REMOVE", "content": doc.Content, "due": "$$REMOVE", "expires": "$$REMOVE"}
+	if doc.Status != "" {
+		set["status"] = bson.M{"$literal": doc.Status}
+	}
+	if doc.Due != nil {
+		set["due"] = *doc.Due
+	}
+	if doc.Expires != nil {
+		set["expires"] = *doc.Expires
+	}
+	return pipeline{{"$set": set}}
 }
 
 // readSagas is call for an operation on the sagas collection.

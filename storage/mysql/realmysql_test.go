@@ -15,6 +15,7 @@ func TestOnMySQL(t *testing.T) {
 		"TestDuplicateWithoutFreeConnection", "TestDuplicateInOneTransaction", "TestDuplicateOfUncommittedMessage",
 		"TestInterruptedPublishLeavesNothingToSend", "TestLockTimeoutLeavesNoRow", "TestGivenIDsKeepTheirOrder",
 		"TestDuplicateWithPrivilegesOfPublisher", "TestGivenIDBlocksNoOtherPublisher", "TestGivenIDWithoutAutocommit",
+		"TestSagaBatchLocksOnlyItsRows", "TestSagaBatchLocksInOrder", "TestSagaBatchAfterItsTransactionIsRefused",
 		"TestPublishAfterADeadlock", "TestDeadlockInAppendEndsTransaction", "TestPublishAfterRawCommitIsRefused",
 		"TestReusedIDBlocksNoOtherPublisher", "TestReusedIDsOfConcurrentTransactions",
 		"TestDocumentedPrivilegesMigrate", "TestUserWithoutCreatePrivilege")

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/capbus/gocap/internal/sagabatch"
 	"github.com/capbus/gocap/storage"
 )
 
@@ -21,6 +22,7 @@ func sagaCases() []testCase {
 	return []testCase{
 		{"saga/records", "Sagas returns the committed records that match. InsertSaga of an existing key leaves the transaction usable.", with(sagaRecords)},
 		{"saga/lock", "LockSaga returns the latest content, and blocks other calls for the record until the transaction ends.", with(sagaLock)},
+		{"saga/batches", "A built-in storage locks and updates several sagas as it does one.", with(sagaBatches)},
 	}
 }
 
@@ -101,4 +103,58 @@ func sagaLock(e *env, s storage.SagaStore) {
 	if got := e.sagas(s, storage.SagaQuery{Status: "completed"}); got != "a++++" {
 		e.Errorf("after four updates: %q", got)
 	}
+}
+
+// A bus would hide a failure of these calls, by running each message alone.
+func sagaBatches(e *env, s storage.SagaStore) {
+	batches := sagabatch.Of(s)
+	if batches == nil {
+		return
+	}
+	const odd = "b'\\é\x00\xff"
+	now, tx := time.Now().Truncate(time.Second), e.begin()
+	records := []storage.SagaRecord{e.saga("A"), e.saga("a"), e.saga("b"), e.saga("c")}
+	records[2].ID = odd
+	for _, r := range records {
+		r.Due = now
+		e.insertSaga(s, tx, r, true)
+	}
+	e.must(tx.Commit(), "commit")
+	records = records[1:]
+	records[0].Due = now.Add(time.Second)
+	increment := func() error {
+		ctx, changed := e.op(), slices.Clone(records)
+		tx, err := e.store.Begin(ctx)
+		if err != nil {
+			return err
+		}
+		defer tx.Rollback()
+		contents, err := batches.LockSagas(ctx, tx, e.version, []string{"a", odd, "c", "missing"})
+		if err != nil {
+			return err
+		}
+		for i, r := range changed {
+			changed[i].Status, changed[i].Content = "completed", append(contents[r.ID], '+')
+		}
+		if err := batches.UpdateSagas(ctx, tx, changed); err != nil {
+			return err
+		}
+		return tx.Commit()
+	}
+	errs := make([]error, 3)
+	together(len(errs), func(i int) { errs[i] = patiently(increment) })
+	e.must(errors.Join(errs...), "update")
+	for want, q := range map[string]storage.SagaQuery{
+		"c+++ b+++ a+++": {Status: "completed", Definition: "v1"}, "A": {DueBy: now}, "a+++ A": {DueBy: records[0].Due},
+	} {
+		if got := e.sagas(s, q); got != want {
+			e.Errorf("%+v: got %q, want %q", q, got, want)
+		}
+	}
+	records[1].Keep, records[2].Keep = time.Hour, time.Millisecond
+	e.must(patiently(increment), "update")
+	e.eventually("only the expired record is purged", func() bool {
+		_, err := s.PurgeSagas(e.op(), 10)
+		return err == nil && e.sagas(s, storage.SagaQuery{Status: "completed"}) == "b++++ a++++"
+	})
 }

@@ -25,10 +25,13 @@ type SagaSyntax struct {
 
 // SagaBatcher is optional on a dialect. It makes the statements of sagabatch.Store.
 type SagaBatcher interface {
-	// LockSagas selects id and content.
-	LockSagas(name string, ids []string) Query
+	// LockSagas selects id and content. noWait applies if SagaSyntax.NoWait is set.
+	LockSagas(name string, ids []string, noWait bool) Query
 	UpdateSagas(records []storage.SagaRecord) Query
 }
+
+// SagaSize estimates the bytes that a record adds to a statement.
+func SagaSize(r storage.SagaRecord) int { return rowOverhead + len(r.Content) }
 
 // SagaSchema returns SagaSyntax.Create, with placeholders, for databases with partial
 // indexes. due_micros is by the coordinator's clock.
@@ -88,11 +91,15 @@ func (s SagaSQL) guardedDue(r storage.SagaRecord) string {
 	return s.due(r)
 }
 
-// Insert inserts a record unless its key exists.
-func (s SagaSQL) Insert(r storage.SagaRecord) Query {
-	return s.byKey(`INSERT INTO ` + s.Syntax.Table + ` (name, id, run, definition, status, due_micros, expires_at, content) VALUES (` +
-		s.bytes(r.Name) + `, ` + s.bytes(r.ID) + `, ` + s.bytes(r.Run) + `, ` + s.bytes(r.Definition) + `, ` + s.bytes(r.Status) + `, ` +
-		s.guardedDue(r) + `, ` + expiry(s.Builder, r.Keep) + `, ` + s.Add(r.Content, "bytea") + `)` + s.Syntax.OnConflict)
+// Insert inserts records. Syntax.OnConflict decides what happens to a key that exists.
+func (s SagaSQL) Insert(records ...storage.SagaRecord) Query {
+	rows := make([]string, len(records))
+	for i, r := range records {
+		rows[i] = `(` + s.bytes(r.Name) + `, ` + s.bytes(r.ID) + `, ` + s.bytes(r.Run) + `, ` + s.bytes(r.Definition) + `, ` + s.bytes(r.Status) + `, ` +
+			s.guardedDue(r) + `, ` + expiry(s.Builder, r.Keep) + `, ` + s.Add(r.Content, "bytea") + `)`
+	}
+	return s.byKey(`INSERT INTO ` + s.Syntax.Table + ` (name, id, run, definition, status, due_micros, expires_at, content) VALUES ` +
+		strings.Join(rows, `, `) + s.Syntax.OnConflict)
 }
 
 // Lock selects and locks the content of a record.

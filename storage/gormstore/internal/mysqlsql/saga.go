@@ -1,6 +1,11 @@
 package mysqlsql
 
-import "github.com/capbus/gocap/storage/gormstore/internal/dialect"
+import (
+	"strings"
+
+	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
+)
 
 const sagaColumns = ` (
   name       VARBINARY(100) NOT NULL,
@@ -28,4 +33,27 @@ func (d *mysql) Sagas() dialect.SagaSyntax {
 			return number == mysqlDuplicate || number == mysqlDuplicateNamed
 		},
 	}
+}
+
+var _ dialect.SagaBatcher = (*mysql)(nil)
+
+// LockSagas looks up each whole key in turn. With IN, the server may read and lock all sagas of the name.
+func (d *mysql) LockSagas(name string, ids []string, noWait bool) dialect.Query {
+	syntax := d.Sagas()
+	lock := "SELECT id, content FROM " + syntax.Table + " WHERE name = ? AND id = ?" + syntax.ForUpdate
+	if noWait {
+		lock += syntax.NoWait
+	}
+	args := make([]any, 0, 2*len(ids))
+	for _, id := range ids {
+		args = append(args, []byte(name), []byte(id))
+	}
+	return dialect.Query{Text: "(" + lock + strings.Repeat(") UNION ALL ("+lock, len(ids)-1) + ")", Args: args}
+}
+
+// UpdateSagas never inserts, because the rows are locked. A duplicate primary key locks no gap.
+func (d *mysql) UpdateSagas(records []storage.SagaRecord) dialect.Query {
+	syntax := d.Sagas()
+	syntax.OnConflict = " ON DUPLICATE KEY UPDATE status = VALUES(status), due_micros = VALUES(due_micros), expires_at = VALUES(expires_at), content = VALUES(content)"
+	return dialect.SagaSQL{Builder: d.Builder(storage.Outbox), Syntax: syntax}.Insert(records...)
 }

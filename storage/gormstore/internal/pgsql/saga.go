@@ -22,7 +22,7 @@ var _ dialect.SagaBatcher = (*postgres)(nil)
 
 // LockSagas locks in the order of the ids, so that two calls cannot deadlock. LATERAL keeps this
 // an index lookup in a plan cached while the table was small.
-func (d *postgres) LockSagas(name string, ids []string) dialect.Query {
+func (d *postgres) LockSagas(name string, ids []string, _ bool) dialect.Query {
 	var a pgArgs
 	text := `SELECT found.* FROM ` + a.names(slices.Sorted(slices.Values(ids))) + ` CROSS JOIN LATERAL (SELECT id, content FROM ` + d.Tables().Sagas +
 		` AS s WHERE s.name = ` + a.add([]byte(name), "bytea") + ` AND s.id = n.name` + preferIndex(`length(s.name)`) + ` FOR UPDATE) AS found`

@@ -1,0 +1,52 @@
+package mongodb
+
+import (
+	"context"
+
+	"go.mongodb.org/mongo-driver/v2/bson"
+	"go.mongodb.org/mongo-driver/v2/mongo"
+
+	"github.com/capbus/gocap/internal/sagabatch"
+	"github.com/capbus/gocap/storage"
+)
+
+// SagaBatches is for package saga; applications have no use for it.
+func (s *Store) SagaBatches(outer storage.SagaStore) sagabatch.Store {
+	if outer != storage.SagaStore(s) {
+		return nil
+	}
+	return sagaBatches{s}
+}
+
+type sagaBatches struct{ s *Store }
+
+// LockSagas cannot deadlock, because a write conflict fails at once.
+func (b sagaBatches) LockSagas(ctx context.Context, tx storage.Tx, name string, ids []string) (map[string][]byte, error) {
+	keys := mapped(ids, func(id string) sagaID { return sagaIDOf(storage.SagaKey{Name: name, ID: id}) })
+	filter, contents := bson.M{"_id": bson.M{"$in": keys}}, make(map[string][]byte, len(ids))
+	return contents, b.s.inSagaTx(ctx, "lock sagas", tx.Value(), func(ctx context.Context) error {
+		if _, err := b.s.sagas.UpdateMany(ctx, filter, bson.M{"$set": bson.M{fieldMark: bson.NewObjectID()}}); err != nil {
+			return err
+		}
+		found, err := find[saga](ctx, b.s.sagas, filter, byID())
+		for _, doc := range found {
+			contents[fromText(doc.ID.ID)] = doc.Content
+		}
+		return err
+	})
+}
+
+func (b sagaBatches) UpdateSagas(ctx context.Context, tx storage.Tx, records []storage.SagaRecord) error {
+	return b.s.inSagaTx(ctx, "update sagas", tx.Value(), func(ctx context.Context) error {
+		updates := make([]mongo.WriteModel, len(records))
+		for i, r := range records {
+			doc, err := b.s.newSaga(ctx, r)
+			if err != nil {
+				return err
+			}
+			updates[i] = mongo.NewUpdateOneModel().SetFilter(bson.M{"_id": doc.ID}).SetUpdate(doc.update())
+		}
+		_, err := b.s.sagas.BulkWrite(ctx, updates)
+		return err
+	})
+}
