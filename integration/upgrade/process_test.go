@@ -50,7 +50,7 @@ func (r release) databases() []string {
 func TestMain(m *testing.M) {
 	if os.Getenv(service.ConfigVariable) == "" {
 		leaktest.Main(m)
-	} else if err := service.Run(context.Background(), format5.New()); err != nil {
+	} else if err := service.Run(context.Background(), &observedFeatures{Features: format5.New()}); err != nil {
 		log.Fatal(err)
 	}
 }

@@ -87,8 +87,8 @@ func testStoredSagas(t *testing.T, d *deployment, oldProgram, newProgram string)
 	current.stop()
 }
 
-// testSagasSideBySide has each version coordinate the participants of the other, and then
-// replaces both under sagas in progress.
+// testSagasSideBySide has each version coordinate the participants of the other, lets both coordinate
+// the same sagas, and then replaces instances under sagas in progress.
 func testSagasSideBySide(t *testing.T, d *deployment, oldProgram, newProgram string) {
 	t.Helper()
 	ends := map[string]sagaEnd{}
@@ -106,6 +106,12 @@ func testSagasSideBySide(t *testing.T, d *deployment, oldProgram, newProgram str
 
 	newCoordinator := start(t, newProgram, "new coordinator", d.with("coordinator"))
 	oldParticipants := start(t, oldProgram, "old participants", d.with("participants"))
+	testwait.Eventually(t, "both versions have advanced one saga, the new one in a shared transaction", func() bool {
+		startSagas(oldCoordinator)
+		startSagas(newCoordinator)
+		d.wantSagas(ends)
+		return d.hasSharedMixedSaga(newCoordinator)
+	})
 	startSagas(oldCoordinator)
 	startSagas(newCoordinator)
 	oldCoordinator.kill()
