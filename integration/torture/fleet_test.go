@@ -129,9 +129,24 @@ func (s *slot) stop(within time.Duration) *process {
 	case <-p.exited:
 	case <-time.After(within):
 		s.f.strange(p.name + " does not stop, see its log in " + s.f.dir)
+		s.f.logStacks(p)
 		s.kill()
 	}
 	return p
+}
+
+// logStacks ends a process and copies its goroutines to the test's output, which outlasts a temporary folder.
+func (f *fleet) logStacks(p *process) {
+	p.expected.Store(true)
+	first(&p.killed)
+	_ = p.cmd.Process.Signal(syscall.SIGQUIT)
+	select {
+	case <-p.exited:
+	case <-time.After(10 * time.Second):
+	}
+	log, _ := os.ReadFile(filepath.Join(f.dir, p.name+".log"))
+	_, stacks, _ := strings.Cut(string(log), "SIGQUIT")
+	f.tb.Logf("goroutines of %s%s", p.name, stacks)
 }
 
 // freeze lets it stand still.

@@ -1,6 +1,7 @@
 package torture
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"net"
@@ -99,13 +100,13 @@ func (s *mongoShop) place(ctx context.Context, o order, publish func(context.Con
 		return err
 	}
 	defer session.EndSession(ctx)
-	_, err = session.WithTransaction(ctx, func(ctx context.Context) (any, error) {
+	return withBoundedTransaction(ctx, session, func(ctx context.Context) error {
 		if o.Key != "" { // whoever has written the document is alone with the key
 			var turn struct{ N int }
 			err := s.db.Collection("turns").FindOneAndUpdate(ctx, bson.M{"_id": o.Key}, bson.M{"$inc": bson.M{"n": 1}},
 				options.FindOneAndUpdate().SetUpsert(true).SetReturnDocument(options.After)).Decode(&turn)
 			if err != nil {
-				return nil, err
+				return err
 			}
 			o.N = turn.N
 		}
@@ -119,6 +120,23 @@ func (s *mongoShop) place(ctx context.Context, o order, publish func(context.Con
 		}
 		if err == nil && o.cut { // a publish after the abort must not be stored on its own
 			err = errors.Join(errChanged, session.AbortTransaction(ctx), publish(ctx, ctx, o.message))
+		}
+		return err
+	})
+}
+
+// withBoundedTransaction ends the transaction inside the callback. WithTransaction would do so without a deadline,
+// and never return from a connection that stays silent. A timeout on the client would also bound the bus's calls.
+func withBoundedTransaction(ctx context.Context, session *mongo.Session, f func(context.Context) error) error {
+	_, err := session.WithTransaction(ctx, func(ctx context.Context) (any, error) {
+		err := cmp.Or(f(ctx), ctx.Err())
+		ending, cancel := context.WithTimeout(context.WithoutCancel(ctx), 15*time.Second)
+		defer cancel()
+		if err == nil {
+			err = session.CommitTransaction(ending)
+		}
+		if err != nil {
+			_ = session.AbortTransaction(ending) // it may have ended already
 		}
 		return nil, err
 	})
