@@ -2,6 +2,7 @@ package postgres_test
 
 import (
 	"slices"
+	"strconv"
 	"testing"
 
 	"github.com/capbus/gocap/storage"
@@ -28,5 +29,23 @@ func TestRejectedRowKeepsTheOthersInTheirOrderOfArrival(t *testing.T) {
 	}
 	if want := []string{"5", "4", "2", "1"}; !slices.Equal(got, want) {
 		t.Errorf("got %v, want %v", got, want)
+	}
+}
+
+func TestRowsOfSeveralSubscriptionsAreDueInTheirOrderOfArrival(t *testing.T) {
+	t.Parallel()
+	s := newStore(t, postgres.Config{})
+	var recs []*storage.Record
+	for i, subscriber := range []string{"b", "b", "a", "c", "a"} {
+		r := sqltest.Incoming(strconv.Itoa(i))
+		r.Subscriber = subscriber
+		recs = append(recs, r)
+	}
+	_, err := sqltest.Join(t, s, storage.Inbox).Accept(t.Context(), recs...)
+	must(t, err)
+	var got string
+	must(t, sqltest.Pool(t, s).QueryRowContext(t.Context(), `SELECT string_agg(message_id, '' ORDER BY due_at, seq) FROM cap_received`).Scan(&got))
+	if got != "01234" {
+		t.Errorf("the rows are due in the order %s, want 01234", got)
 	}
 }
