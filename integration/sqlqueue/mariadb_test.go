@@ -28,6 +28,8 @@ func TestUnusualSessionSettingsChangeNoData(t *testing.T) {
 		"serializable":   {isolation: "'SERIALIZABLE'"},
 		"step":           {"auto_increment_increment": "7", "auto_increment_offset": "3"},
 		"latin1":         {"charset": "latin1"},
+		"gbk":            {"charset": "gbk"},
+		"sjis":           {"charset": "sjis"},
 		"found rows":     {"clientFoundRows": "true"},
 		"prepared":       {"interpolateParams": "false"},
 	}
@@ -58,6 +60,7 @@ func odd(t *testing.T, tr *sqlqueue.Transport) {
 	for i := range all {
 		all[i] = byte(i)
 	}
+	all = append(all, `"张" 张三丰's ぁ'`...)
 	groups := []string{"g", "G", "g ", "ß", "ss", "é", "e\u0301", `'"` + "`\\"}
 	for _, g := range groups {
 		must(t, tr.Declare(t.Context(), transport.Source{Group: g, Topics: []string{"a." + "é", "a.É"}, Window: 1}))

@@ -68,7 +68,7 @@ func newConnector(dsn string, c *mysql.Config, pool *conncheck.Pool) (driver.Con
 		}
 		c.Params["wait_timeout"] = waitTimeout
 	}
-	inner, err := mysql.NewConnector(c)
+	inner, err := newCharsetConnector(c)
 	if err != nil {
 		return nil, err
 	}

@@ -21,7 +21,7 @@ import (
 func TestTextsOfEverySort(t *testing.T) {
 	t.Parallel()
 	const text = "🎉 𠜎 שלום e\u0301 ' \" \\ \u0000 ?"
-	for _, params := range []string{"charset=utf8mb4", "charset=latin1", "charset=latin1&interpolateParams=false", "sql_mode=%27NO_BACKSLASH_ESCAPES%27"} {
+	for _, params := range []string{"charset=utf8mb4", "charset=latin1", "charset=gbk", "charset=latin1&interpolateParams=false", "sql_mode=%27NO_BACKSLASH_ESCAPES%27"} {
 		s := open(t, dsn(t, newDatabase(t, ""), params))
 		must(t, s.Migrate(t.Context()))
 		m := sqltest.Join(t, s, storage.Inbox)

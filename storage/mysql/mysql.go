@@ -33,7 +33,8 @@ import (
 //
 // Unless the DSN overrides them, Open sets:
 //   - interpolateParams=true, so that a statement takes one round trip instead of
-//     three.
+//     three. It stays off with the character sets big5, cp932, gb18030, gbk and sjis,
+//     in which escaping is unsafe.
 //   - parseTime=true, which gorm expects.
 //   - timeout=5s, for opening a connection.
 //   - maxAllowedPacket=0, so that the driver rejects an oversized statement before the

@@ -9,7 +9,7 @@ import (
 // These tests depend on plans, locks or privileges, in which MySQL differs from MariaDB.
 func TestOnMySQL(t *testing.T) {
 	t.Parallel()
-	testenv.RerunOnMySQL(t, "TestConformance",
+	testenv.RerunOnMySQL(t, "TestConformance", "TestBodiesAreIntactInMultibyteCharacterSets", "TestConformanceWithUnusualSessionSettings/gbk",
 		"TestNoStatementScansATable", "TestHeadsOfLongKeysReadFewRows", "TestTenantPollReadsFewRows",
 		"TestDuplicateBlocksNoOtherPublisher", "TestGivenIDStartsNoSnapshot", "TestDeletedIDIsNoDuplicate",
 		"TestDuplicateWithoutFreeConnection", "TestDuplicateInOneTransaction", "TestDuplicateOfUncommittedMessage",

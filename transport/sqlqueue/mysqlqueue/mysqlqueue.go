@@ -16,7 +16,8 @@ import (
 // Driver returns the driver for sqlqueue.Config. A DSN is a mysql:// URL or has the form
 // "user:password@tcp(host:3306)/shop" and gets these defaults:
 //
-//   - interpolateParams=true: one round trip per statement instead of three;
+//   - interpolateParams=true: one round trip per statement instead of three, except
+//     with the character sets big5, cp932, gb18030, gbk and sjis;
 //   - timeout=5s, for connecting;
 //   - maxAllowedPacket=0: use the server's limit;
 //   - wait_timeout=900: the server frees the locks of a vanished client.
