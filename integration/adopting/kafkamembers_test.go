@@ -170,8 +170,7 @@ func TestSequentialGroupWaitsForAMemberOnTheNewProtocol(t *testing.T) {
 	_, err := kadm.NewClient(kafkaClient(t, name)).CreateTopic(t.Context(), 1, 1, nil, name)
 	harness.Must(t, err)
 	var joined atomic.Bool
-	optIn := context.WithValue(context.WithoutCancel(t.Context()), "opt_in_kafka_next_gen_balancer_beta", true) //nolint:staticcheck,revive // franz-go defines the key
-	old := kafkaClient(t, name, kgo.WithContext(optIn), kgo.ConsumerGroup(name), kgo.ConsumeTopics(name),
+	old := kafkaClient(t, name, kgo.ServerSideBalancer(), kgo.ConsumerGroup(name), kgo.ConsumeTopics(name),
 		kgo.OnPartitionsAssigned(func(context.Context, *kgo.Client, map[string][]int32) { joined.Store(true) }))
 	testwait.Eventually(t, "the old client has joined", joined.Load)
 	tr := joinKafkaGroup(t, name)
@@ -180,4 +179,54 @@ func TestSequentialGroupWaitsForAMemberOnTheNewProtocol(t *testing.T) {
 	old.LeaveGroup()
 	sendKeys(t, tr, name, numbers(0, 3))
 	wantExactly(t, j, numbers(0, 3)...)
+}
+
+func TestKafkaGroupOnTheNewProtocolKeepsItsOffsets(t *testing.T) {
+	t.Parallel()
+	testenv.Full(t)
+	for state, running := range map[string]bool{"running": true, "stopped": false} {
+		t.Run(state, func(t *testing.T) {
+			t.Parallel()
+			name := unique()
+			tr := joinKafkaGroup(t, name)
+			sendKeys(t, tr, name, numbers(0, 10))
+			old := kafkaClient(t, name, kgo.ServerSideBalancer(), kgo.ConsumerGroup(name), kgo.ConsumeTopics(name), kgo.DisableAutoCommit())
+			ctx, cancel := context.WithTimeout(t.Context(), testwait.Timeout)
+			defer cancel()
+			for read := 0; read < 10; read += old.PollFetches(ctx).NumRecords() {
+				harness.Must(t, ctx.Err())
+			}
+			wantRefusal(t, harness.MemoryBus(t, joinKafkaGroup(t, name), harness.Subscribe(name, new(harness.Journal).Handle)), "lacks offsets")
+			harness.Must(t, old.CommitUncommittedOffsets(t.Context()))
+			if !running {
+				old.LeaveGroup()
+			}
+			_, j := harness.Listen(t, tr, name)
+			sendKeys(t, tr, name, numbers(10, 20))
+			j.Wait(t, 1) // beside the old member, from one of the two partitions
+			old.LeaveGroup()
+			wantExactly(t, j, numbers(10, 20)...)
+		})
+	}
+}
+
+func TestOldKafkaMembersWithTheSameClientIDAreNotOurs(t *testing.T) {
+	t.Parallel()
+	testenv.Full(t)
+	name := unique()
+	id := kgo.ClientID("kitchen")
+	admin := kadm.NewClient(kafkaClient(t, name))
+	sendKeys(t, joinKafkaGroup(t, name), name, numbers(0, 40))
+	old := kafkaClient(t, name, id, kgo.ConsumerGroup(name), kgo.ConsumeTopics(name), kgo.Balancers(kgo.RangeBalancer()), kgo.DisableAutoCommit())
+	awaitMembers(t, admin, name, 1)
+	wantRefusal(t, harness.MemoryBus(t, joinKafkaGroup(t, name, id), harness.Subscribe(name, new(harness.Journal).Handle)), "would handle 40 old records")
+	old.LeaveGroup()
+	awaitMembers(t, admin, name, 0)
+
+	// A member of ours that has not committed yet does not stop the next instance.
+	src := transport.Source{Group: "g.v1", Topics: []string{name}, Window: 10}
+	first := joinKafkaGroup(t, name, id)
+	runUntilStopped(t, func(ctx context.Context) { _ = first.Receive(ctx, src, func(context.Context, []transport.Delivery) {}) })
+	awaitMembers(t, admin, name, 1)
+	harness.Must(t, joinKafkaGroup(t, name, id).Declare(t.Context(), src))
 }

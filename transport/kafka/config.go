@@ -116,7 +116,7 @@ func (c Config) newClient(required ...kgo.Opt) (_ *kgo.Client, err error) {
 	}
 	defaults := []kgo.Opt{
 		kgo.SeedBrokers(hosts...),
-		kgo.ClientID("gocap"),
+		kgo.ClientID(defaultClientID),
 		kgo.RetryBackoffFn(func(failures int) time.Duration { return time.Duration(min(failures, 5)) * 50 * time.Millisecond }),
 		kgo.MetadataMinAge(min(250*time.Millisecond, c.RefreshInterval/10)),
 		kgo.MetadataMaxAge(c.RefreshInterval),

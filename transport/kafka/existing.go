@@ -3,7 +3,6 @@ package kafka
 import (
 	"bytes"
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
 	"maps"
@@ -11,7 +10,6 @@ import (
 	"strings"
 
 	"github.com/twmb/franz-go/pkg/kadm"
-	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -31,15 +29,16 @@ func (t *Transport) checkExisting(ctx context.Context, src transport.Source) err
 	}
 	ctx, cancel := context.WithTimeout(ctx, broker.Timeout)
 	defer cancel()
-	groups, err := t.admin().DescribeGroups(ctx, name)
+	g, err := t.describeExisting(ctx, name)
 	if err != nil {
 		return classify(err)
 	}
-	if g := groups[name]; g.State != "Dead" && !errors.Is(g.Err, kerr.GroupIDNotFound) {
-		if g.Err != nil {
-			return classify(g.Err)
-		}
-		return t.checkPositions(ctx, src, g)
+	commits, err := t.admin().FetchOffsets(ctx, name)
+	if g.found && err != nil {
+		return classify(err)
+	}
+	if g.found || len(commits) > 0 { // a group that changes its protocol can be missing from both descriptions
+		return t.checkPositions(ctx, src, g, commits)
 	}
 	records, err := t.Backlog(ctx, src)
 	if err != nil || records == 0 {
@@ -51,26 +50,18 @@ func (t *Transport) checkExisting(ctx context.Context, src transport.Source) err
 
 // checkPositions refuses to join a group of other clients that has no offset for some records. They may
 // have read that topic with another group, or started at its end, which is sarama's default.
-func (t *Transport) checkPositions(ctx context.Context, src transport.Source, g kadm.DescribedGroup) error {
-	commits, err := t.admin().FetchOffsets(ctx, g.Group)
-	if err != nil {
-		return classify(err)
-	}
-	var members []string // franz-go commits its member id, which begins with the client id
-	commits.Each(func(c kadm.OffsetResponse) { members = append(members, c.Metadata) })
-	for _, m := range g.Members {
-		members = append(members, m.MemberID)
-	}
-	client, _ := t.client.OptValue(kgo.ClientID).(string)
-	isOwn := func(id string) bool { return strings.HasPrefix(id, client+"-") }
+func (t *Transport) checkPositions(ctx context.Context, src transport.Source, g existingGroup, commits kadm.OffsetResponses) error {
+	moved := g.hasOwn
 	commits.Each(func(c kadm.OffsetResponse) {
-		if c.At >= 0 && !isOwn(c.Metadata) && !t.subscribesTo(src, c.Topic) {
+		own := strings.HasPrefix(c.Metadata, t.clientID()+"-") // franz-go commits its member id, which begins with the client id
+		moved = moved || own
+		if c.At >= 0 && !own && !t.subscribesTo(src, c.Topic) {
 			t.warn(ctx, fmt.Sprintf("consumer group %s of kafka.Config.Groups has read Kafka topic %s, but group %s does not; "+
-				"if it still needs those records, subscribe to that topic or set kafka.Config.Topic", g.Group, c.Topic, src.Group))
+				"if it still needs those records, subscribe to that topic or set kafka.Config.Topic", g.name, c.Topic, src.Group))
 		}
 	})
-	if slices.ContainsFunc(members, isOwn) {
-		return nil // the move is over
+	if moved {
+		return nil
 	}
 	topics := map[string]bool{}
 	records, err := t.lag(ctx, src, func(p partition) bool {
@@ -83,13 +74,16 @@ func (t *Transport) checkPositions(ctx context.Context, src transport.Source, g 
 	if err != nil || records == 0 {
 		return broker.Unavailable(err)
 	}
-	if len(members) == 0 { // a refusal would also stop a group of ours that has had nothing to commit
+	if g.unclear {
+		return broker.Unavailable(fmt.Errorf("kafka: consumer group %q of Config.Groups lacks offsets, and its members are unknown until it has rebalanced", g.name))
+	}
+	if g.members == 0 && len(commits) == 0 { // a refusal would also stop a group of ours that has had nothing to commit
 		t.warn(ctx, fmt.Sprintf("consumer group %s of kafka.Config.Groups had no committed offsets, so it handles %d old records; "+
-			"if its old release has skipped or handled them, stop this one and set the offsets with kafka-consumer-groups --reset-offsets", g.Group, records))
+			"if its old release has skipped or handled them, stop this one and set the offsets with kafka-consumer-groups --reset-offsets", g.name, records))
 		return nil
 	}
 	return fmt.Errorf("kafka: consumer group %q of Config.Groups lacks offsets in %q, so it would handle %d old records; "+
-		"use a group for each consumer group, or set the missing offsets with kafka-consumer-groups --reset-offsets", g.Group, slices.Sorted(maps.Keys(topics)), records)
+		"use a group for each consumer group, or set the missing offsets with kafka-consumer-groups --reset-offsets", g.name, slices.Sorted(maps.Keys(topics)), records)
 }
 
 // subscribesTo reports whether a source reads a Kafka topic.
@@ -135,7 +129,7 @@ func (c Config) forGroup(src transport.Source) Config {
 	case c.avoidsOthers(src): // the user's balancers would drop the mark
 		c.Options = slices.Concat(c.Options, balancers([]byte(sequentialMark)))
 	case c.Groups[src.Group] != "":
-		c.Options = slices.Concat(balancers(nil), c.Options)
+		c.Options = slices.Concat(balancers([]byte(memberMark)), c.Options)
 	}
 	return c
 }

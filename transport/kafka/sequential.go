@@ -67,8 +67,8 @@ func (m *member) membership(ctx context.Context) (membership, error) {
 	groups, err := m.admin().DescribeGroups(ctx, name)
 	switch g := groups[name]; {
 	case g.State == "Dead" || errors.Is(g.Err, kerr.GroupIDNotFound):
-		// That is also the answer for a group on the protocol of Kafka 4. Older brokers refuse this request.
-		if newer, _ := m.admin().DescribeConsumerGroups(ctx, name); len(newer[name].Members) > 0 {
+		// That is also the answer for a group on the protocol of Kafka 4.
+		if m.describeOnNewProtocol(ctx, name).members > 0 {
 			return hasOthers, nil
 		}
 	case err != nil || g.Err != nil:
