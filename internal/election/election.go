@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/internal/backoff"
+	"github.com/capbus/gocap/internal/handover"
 	"github.com/capbus/gocap/storage"
 )
 
@@ -32,7 +33,8 @@ type Election struct {
 }
 
 // Run waits until this instance is elected, calls work, and then makes way for the others. If the
-// instance loses its claim, the context of work ends, and Run returns ErrLost.
+// instance loses its claim, the context of work ends, and Run returns ErrLost. That context carries
+// the handover.Note of the job.
 func (e Election) Run(ctx context.Context, work func(context.Context) error) error {
 	sum := sha256.Sum256([]byte(e.Name))
 	c := &candidate{Election: e, claim: storage.Entry{Kind: fmt.Sprintf("elect%x", sum[:7]), Name: rand.Text(), Value: []byte("{}")}}
@@ -45,7 +47,7 @@ func (e Election) Run(ctx context.Context, work func(context.Context) error) err
 	defer renewing.Wait()
 	defer end(nil)
 	renewing.Go(func() { c.renew(elected, func() { end(ErrLost) }) })
-	err := work(elected)
+	err := work(handover.With(elected, note{store: e.Store, kind: fmt.Sprintf("note%x", sum[:7]), timeout: e.Lease / 3}))
 	if errors.Is(context.Cause(elected), ErrLost) {
 		return ErrLost
 	}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/internal/election"
+	"github.com/capbus/gocap/internal/handover"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/memstore"
 )
@@ -133,6 +134,26 @@ func TestOneOfTwoElectedResigns(t *testing.T) {
 		time.Sleep(lease)
 		if first.Load() == second.Load() {
 			t.Errorf("both are elected: %t", first.Load())
+		}
+	})
+}
+
+func TestNoteReachesTheSuccessorInItsJob(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		l := &link{Metadata: memstore.New(memstore.Config{})}
+		for _, step := range []struct{ job, reads, writes string }{{"a", "", "1"}, {"b", "", "2"}, {"a", "1", ""}, {"a", "", ""}} {
+			err := l.run(t.Context(), step.job, func(ctx context.Context) error {
+				got, err := handover.From(ctx).Read(ctx)
+				if string(got) != step.reads {
+					t.Errorf("%+v: read %q", step, got)
+				}
+				return errors.Join(err, handover.From(ctx).Write(ctx, []byte(step.writes)))
+			})
+			if err != nil {
+				t.Error(err)
+			}
+			time.Sleep(10 * lease)
 		}
 	})
 }

@@ -49,6 +49,9 @@ func (t *Transport) receiveElected(ctx context.Context, src transport.Source, de
 			return classify(errQueue(r.queue, err))
 		}
 		r.coverReturns(r.consumers.ready)
+		if err := r.consumers.noteConsuming(ctx); err != nil {
+			return classify(errQueue(r.queue, err))
+		}
 	}
 	return r.receive(ctx, deliver)
 }
@@ -60,24 +63,35 @@ type consumerCounter struct {
 	quiet time.Duration
 	ch    *amqp091.Channel // nil at first, and after an error
 	ready int              // messages that waited at the last count
+
+	own     leftovers // without this receiver's consumer
+	ignored int       // how many of the counted consumers are taken for leftovers
 }
 
-// awaitNone returns once the queue has had no consumer for the quiet period.
+// awaitNone returns once the queue has had no live consumer for the quiet period.
 func (c *consumerCounter) awaitNone(ctx context.Context, src transport.Source) error {
 	var wait broker.Wait
 	defer wait.End()
-	var since time.Time
+	own, err := loadLeftovers(ctx)
+	if err != nil {
+		return err
+	}
+	v := vacancy{quiet: c.quiet, returnTime: returnTime(text(c.conn.Properties["version"]), c.conn.Config.Heartbeat), own: own}
+	reason := fmt.Sprintf("queue %s has another consumer, which would overtake the ordered messages; stop the old instances", c.queue)
+	if own.Count > 0 {
+		reason = fmt.Sprintf("queue %s has another consumer; if it is this group's own on a lost node, receiving continues once messages "+
+			"have waited for up to %v; otherwise stop the old instances", c.queue, v.returnTime+v.quiet)
+	}
 	for {
 		switch n, err := c.count(ctx); {
 		case err != nil:
 			return err
-		case n > 0:
-			since = time.Time{}
-			wait.Begin(src, fmt.Sprintf("queue %s has another consumer, which would overtake the ordered messages; stop the old instances", c.queue))
-		case since.IsZero():
-			since = time.Now()
-		case time.Since(since) >= c.quiet:
+		case v.observe(time.Now(), n, c.ready):
+			c.own = own
+			c.ignored = n
 			return nil
+		case n > 0:
+			wait.Begin(src, reason)
 		}
 		if !c.sleep(ctx) {
 			return context.Cause(ctx)
@@ -90,10 +104,10 @@ func (c *consumerCounter) awaitNone(ctx context.Context, src transport.Source) e
 func (c *consumerCounter) confirmAlone(ctx context.Context) error {
 	for begun := time.Now(); ; {
 		switch n, err := c.count(ctx); {
-		case err != nil || n == 1:
+		case err != nil:
 			return err
-		case n > 1:
-			return errOtherConsumer
+		case n > 0:
+			return c.checkCount(ctx, n)
 		case time.Since(begun) >= callTimeout || !c.sleep(ctx):
 			return errNotCounted
 		}
@@ -106,10 +120,40 @@ func (c *consumerCounter) watch(ctx context.Context, lose func(error)) {
 		if c.conn.abandoned.Load() > 0 { // more requests that hang would close the connection of all groups
 			continue
 		}
-		if n, _ := c.count(ctx); n > 1 {
-			lose(errOtherConsumer)
+		if n, _ := c.count(ctx); n > 0 {
+			if err := c.checkCount(ctx, n); err != nil {
+				lose(err)
+			}
 		}
 	}
+}
+
+// checkCount takes a count that includes this receiver. It forgets the leftovers that have gone, so that
+// another program's consumer cannot pass for one.
+func (c *consumerCounter) checkCount(ctx context.Context, n int) error {
+	others := n - 1
+	if others > c.ignored {
+		return errOtherConsumer
+	}
+	changed := others != c.own.Count
+	c.ignored = others
+	c.own = leftovers{Count: others}
+	if changed {
+		_ = c.noteConsuming(ctx) // with a count that is too high, the successor still watches whether messages are taken
+	}
+	return nil
+}
+
+// noteConsuming adds this receiver's consumer to the note for its successor.
+func (c *consumerCounter) noteConsuming(ctx context.Context) error {
+	return leftovers{Count: max(c.own.Count, c.ignored+1), Busy: true}.store(ctx)
+}
+
+// noteClosed removes it again.
+func (c *consumerCounter) noteClosed(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), closeTimeout)
+	defer cancel()
+	_ = c.own.store(ctx) // a failure leaves the same note as a crash
 }
 
 // sleep varies its time, so that services with separate databases do not collide repeatedly.

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net"
 	"slices"
+	"strings"
 
 	amqp091 "github.com/rabbitmq/amqp091-go"
 
@@ -91,4 +92,10 @@ func closeCause(err error) *amqp091.Error {
 func hasCode(err error, codes ...int) bool {
 	cause := closeCause(err)
 	return cause != nil && slices.Contains(codes, cause.Code)
+}
+
+// isDeprecated reports whether the broker refused a deprecated feature, such as a transient queue. Only the
+// text tells that from the internal errors that pass, such as a timeout.
+func isDeprecated(err error) bool {
+	return hasCode(err, amqp091.InternalError) && strings.Contains(closeCause(err).Reason, "deprecated")
 }

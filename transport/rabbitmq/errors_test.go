@@ -25,3 +25,16 @@ func TestInfrastructureErrorsCostNoAttempt(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyADeprecationIsAPermanentInternalError(t *testing.T) {
+	t.Parallel()
+	for reason, transient := range map[string]bool{
+		"INTERNAL_ERROR - Feature `transient_nonexcl_queues` is deprecated.": false,
+		"INTERNAL_ERROR - Could not add binding due to timeout":              true,
+	} {
+		err := classify(errQueue("q", &amqp091.Error{Code: amqp091.InternalError, Reason: reason, Server: true}))
+		if errors.Is(err, transport.ErrUnavailable) != transient {
+			t.Errorf("got %v", err)
+		}
+	}
+}

@@ -22,7 +22,16 @@ const (
 	riskVisible = time.Hour
 )
 
-// interruptions returns how often a quorum queue has taken a delivery back.
+// returns is how often a quorum queue has taken a delivery back. RabbitMQ 4.3 leaves nacks, consumer
+// timeouts and lost nodes out of the delivery count, and has a second header that includes them.
+func returns(d amqp091.Delivery) int {
+	if n, err := strconv.Atoi(text(d.Headers[headerAcquired])); err == nil && d.Redelivered {
+		return n
+	}
+	return interruptions(d)
+}
+
+// interruptions is how many returns of a delivery count towards a delivery limit.
 func interruptions(d amqp091.Delivery) int {
 	if !d.Redelivered { // a sender may have passed on the header
 		return 0
@@ -55,14 +64,14 @@ func (r *receiver) reportInterrupted(ctx context.Context, id string, count int) 
 // those that were returned earlier and still wait. In the order of sending, no message has been delivered
 // more often than the one before it.
 func (r *receiver) checkReturnOrder(ctx context.Context, d amqp091.Delivery, id string) {
-	count := interruptions(d)
-	if d.DeliveryTag > 1 && count > r.lastInterruptions {
+	count := returns(d)
+	if d.DeliveryTag > 1 && count > r.lastReturns {
 		r.t.cfg.Logger.WarnContext(ctx, "a quorum queue has redelivered messages behind later ones; check the data that they change",
 			"group", r.src.Group, "queue", r.queue, "msg_id", ids.Short(id))
 		r.t.shared.orderRisks.Store(fmt.Sprintf("queue %s has redelivered messages of ordered group %s behind later ones; "+
 			"the log names the first, so check the data that they change", r.queue, r.src.Group), nil)
 	}
-	r.lastInterruptions = count
+	r.lastReturns = count
 }
 
 // interruptedRisks names the queues in which a delivery limit could have

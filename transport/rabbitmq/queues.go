@@ -216,22 +216,26 @@ func (c Config) findQueue(ctx context.Context, co *conn, name string) error {
 
 // verifyQueues checks that queues exist and have the given arguments.
 func (c Config) verifyQueues(ctx context.Context, co *conn, queues ...queueSpec) error {
-	return onChannel(ctx, co, func(ch *amqp091.Channel) error {
-		for _, q := range queues {
-			if q.name == "" {
-				continue
-			}
+	for _, q := range queues {
+		if q.name == "" {
+			continue
+		}
+		err := onChannel(ctx, co, func(ch *amqp091.Channel) error {
 			// Passive first: a deleted queue must not be recreated as an outdated variant.
 			_, err := ch.QueueDeclarePassive(q.name, true, false, false, false, nil)
 			if err == nil && q.args != nil {
 				err = c.queueOn(ch, q)
 			}
-			if err != nil {
-				return err
-			}
+			return err
+		})
+		// Since RabbitMQ 4.2.7, a passive declaration needs a permission on the queue. Sending a copy
+		// there needs none, and fails if the queue is missing.
+		hidden := q.args == nil && hasCode(err, amqp091.AccessRefused)
+		if err != nil && !hidden {
+			return err
 		}
-		return nil
-	})
+	}
+	return nil
 }
 
 // warnAbout logs what an operator should change about the queues of a group.
@@ -252,6 +256,9 @@ func errQueue(name string, err error) error {
 	switch {
 	case err == nil:
 		return nil
+	case isDeprecated(err):
+		return fmt.Errorf("queue %q needs a deprecated feature; in Config.AMQP.Queue, set Durable and remove deprecated arguments, "+
+			"or permit the feature on the broker: %w", name, err)
 	case hasCode(err, amqp091.PreconditionFailed):
 		return fmt.Errorf("queue %q exists with different settings; match them in Config.Queue, Config.AMQP.Queue and the subscription options, "+
 			"set Config.WatermillQueues if Watermill declared it, "+

@@ -20,8 +20,9 @@ import (
 // errForgotten: the consumer was not notified. Brokers have done so after failovers.
 var errForgotten = errors.New("queued messages are not being delivered: the consumer is no longer registered on the broker")
 
-// errCancelled: someone has deleted the queue, or its node has gone.
-var errCancelled = errors.New("the broker cancelled the consumer: its queue was deleted or cannot be reached")
+// errCancelled: someone has deleted the queue, or its node has gone. RabbitMQ 4.3 also cancels after
+// the consumer timeout, where earlier versions close the channel.
+var errCancelled = errors.New("the broker cancelled the consumer: its queue was deleted or cannot be reached, or a delivery exceeded consumer_timeout")
 
 // Declare creates the queue and bindings of a group and, for a Source with Retry, its
 // retry and parking queues. An error that does not wrap transport.ErrUnavailable
@@ -156,9 +157,12 @@ func (r *receiver) run(ctx context.Context, deliver func(context.Context, []tran
 		case <-last.Done(): // the broker does not read
 			r.conn.kill()
 		}
-		_ = r.conn.do(last, r.closeChannel, nil)
+		closed := r.conn.do(last, r.closeChannel, nil) == nil && !r.conn.IsClosed()
 		close(r.gone)
 		loops.Wait()
+		if closed && r.consumers != nil {
+			r.consumers.noteClosed(ctx)
+		}
 	}()
 	if r.consumers != nil {
 		if err := r.consumers.confirmAlone(ctx); err != nil {
@@ -217,7 +221,7 @@ type receiver struct {
 	parkingLost atomic.Bool // the last parked copy was unroutable
 	requeues    *requeues
 
-	lastInterruptions int // of the previous delivery; see checkReturnOrder
+	lastReturns int // of the previous delivery; see checkReturnOrder
 
 	arrived chan struct{} // has a token when there is something in queued
 	end     chan struct{} // closed when no answer comes any more
@@ -248,6 +252,9 @@ func (r *receiver) consume(ctx context.Context) error {
 		o := r.t.cfg.AMQP.Consume
 		if r.tag = o.Consumer; r.tag == "" {
 			r.tag = "gocap-" + rand.Text()
+		}
+		if r.consumers != nil && r.consumers.ignored > 0 {
+			o.Arguments = outranking(o.Arguments)
 		}
 		r.in, err = r.ch.Consume(r.queue, r.tag, false, o.Exclusive, false, false, o.Arguments)
 		if err != nil {
@@ -292,7 +299,7 @@ func (r *receiver) more() bool {
 		r.queued = append(r.queued, d)
 		r.mu.Unlock()
 		r.signal()
-		r.weigh(len(d.Body), interruptions(d) > 0)
+		r.weigh(len(d.Body), returns(d) > 0)
 		return true
 	case <-r.gone:
 		return false

@@ -82,6 +82,9 @@ func (c Config) declareExchanges(ctx context.Context, co *conn, patterns []strin
 	for _, topic := range c.withRouted(patterns) {
 		if name := c.binding(topic).Exchange; !declared[name] && !c.leavesToBuilder(topic) {
 			err := c.declareExchange(ctx, co, name)
+			if kind, _ := c.routeExchange(name); kind == "" && c.binding(topic).NoBind && hasCode(err, amqp091.AccessRefused) {
+				continue // since RabbitMQ 4.2.7, even a passive declaration needs a permission, but consuming does not
+			}
 			mayCome := hasCode(err, amqp091.NotFound) && !errors.Is(err, errRouteExchange) // with ExchangeAsIs; binding reports it
 			if err != nil && !mayCome {
 				return classify(err)
@@ -125,7 +128,7 @@ func classify(err error) error {
 		return nil
 	}
 	if hasCode(err, amqp091.PreconditionFailed, amqp091.AccessRefused, amqp091.NotAllowed) || errors.Is(err, errNoQueue) || errors.Is(err, errNotSharable) || errors.Is(err, ErrNoGroup) ||
-		errors.Is(err, errRouteExchange) || errors.Is(err, errSharedBinding) || errors.Is(err, errNoElection) {
+		errors.Is(err, errRouteExchange) || errors.Is(err, errSharedBinding) || errors.Is(err, errNoElection) || isDeprecated(err) {
 		return fmt.Errorf("rabbitmq: %w", err)
 	}
 	if errors.Is(err, transport.ErrUnavailable) {
