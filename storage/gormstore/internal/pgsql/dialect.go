@@ -6,6 +6,7 @@ import (
 	"database/sql"
 	"hash/fnv"
 	"strconv"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -64,6 +65,14 @@ func (d *postgres) table(b storage.Box) string {
 
 // replanned returns a statement that is planned for the current table sizes.
 func (d *postgres) replanned(text string, a pgArgs) dialect.Query {
+	if t := d.Tables(); d.unprepared == nil && (strings.Contains(text, t.Published) || strings.Contains(text, t.Received)) {
+		text = withoutGenericPlan(text)
+	}
+	return d.stateless(text, a)
+}
+
+// stateless returns a statement that the driver does not prepare, if it can be told so.
+func (d *postgres) stateless(text string, a pgArgs) dialect.Query {
 	if d.unprepared != nil {
 		return dialect.Query{Text: text, Args: append([]any{d.unprepared}, a.args...)}
 	}
@@ -77,7 +86,7 @@ func (d *postgres) cached(text string, a pgArgs) dialect.Query {
 	if d.keepsPlans() {
 		return dialect.Query{Text: text, Args: a.args}
 	}
-	return d.replanned(text, a)
+	return d.stateless(text, a)
 }
 
 // outcomeQuery returns a statement that records outcomes. In a handler's transaction

@@ -65,9 +65,10 @@ func (d *postgres) insertMany(recs []*storage.Record, given []storage.ID) dialec
 	c := columnArgs[row]{rows: recs}
 	where := ``
 	if len(given) > 0 {
-		// LATERAL keeps this an index lookup in a plan cached while the table was empty.
+		// As in ByID, the series keeps this an index lookup in a plan cached while the table was empty.
 		where = ` WHERE NOT EXISTS (SELECT FROM unnest(` + c.add(pgIDs(given), "uuid[]") + `) AS g(id) CROSS JOIN LATERAL` +
-			` (SELECT FROM ` + d.Tables().Published + ` AS p WHERE p.id = g.id LIMIT 1) AS found)`
+			` (SELECT FROM ` + d.Tables().Published + ` AS p LEFT JOIN LATERAL (SELECT generate_series(1, 1000), p.id) AS series ON true` +
+			` WHERE p.id BETWEEN g.id AND g.id ORDER BY p.id LIMIT 1) AS found)`
 	}
 	// A row is due at a given time, or else some microseconds from now.
 	dueFrom := `CASE WHEN ` + c.boolean("timed", func(r row) bool { _, due, _ := dialect.InitialState(r); return due != nil }) +
