@@ -15,5 +15,5 @@
 //
 // TestChecker plants each violation in good data. TestBroken wraps the adapters to remove one safeguard
 // at a time; GOCAP_TORTURE_BROKEN=all runs all twenty. TestPromotion kills a PostgreSQL primary under
-// traffic, and promotes its synchronous standby.
+// traffic, and promotes its synchronous standby. TestSoak checks that resources level off under steady traffic.
 package torture

@@ -34,7 +34,7 @@ func TestMain(m *testing.M) {
 		}
 		return
 	}
-	harness.Main(m, map[string]func(){"bank": runBank, "clock": runClock})
+	harness.Main(m, map[string]func(){"bank": runBank, "clock": runClock, "soak": runSoakService})
 }
 
 func must(tb testing.TB, err error) {
