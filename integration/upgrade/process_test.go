@@ -16,7 +16,7 @@ import (
 
 	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/integration/upgrade/service"
-	"github.com/capbus/gocap/integration/upgrade/service/format5"
+	"github.com/capbus/gocap/integration/upgrade/service/format6"
 	"github.com/capbus/gocap/internal/leaktest"
 	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/internal/testwait"
@@ -35,6 +35,7 @@ func releases() []release {
 		{"0.3.0", "8965ebbc76c723fba30c50368cc133a373064f14", 3},
 		{"0.4.0", "7d7b4ccef2e7e9d8836ea69db4ba0e5cee2e9bc3", 4},
 		{"0.5.0", "d1e3d78ce55342a922f63048a3efeebaf13b0548", 5},
+		{"0.6.0", "0648b3bc0e98057aabc404c953f15f8d7b07ab46", 6},
 	}
 }
 
@@ -50,7 +51,7 @@ func (r release) databases() []string {
 func TestMain(m *testing.M) {
 	if os.Getenv(service.ConfigVariable) == "" {
 		leaktest.Main(m)
-	} else if err := service.Run(context.Background(), &observedFeatures{Features: format5.New()}); err != nil {
+	} else if err := service.Run(context.Background(), &observedFeatures{Features: format6.New()}); err != nil {
 		log.Fatal(err)
 	}
 }
@@ -69,6 +70,9 @@ func (r release) mainSource() []byte {
 		imports, features = `import "`+service+`/format4"`, "format4.New()"
 	case 5:
 		imports, features = `import "`+service+`/format5"`, "format5.New()"
+	case 6:
+		imports = `import "` + service + `/format6"`
+		features = "format6.New()"
 	}
 	return fmt.Appendf(nil, `package main
 

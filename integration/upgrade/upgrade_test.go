@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/integration/upgrade/service"
+	"github.com/capbus/gocap/integration/upgrade/service/format6"
 	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/operator"
@@ -67,6 +68,10 @@ func TestUpgrade(t *testing.T) {
 				bothWays(database+"/encrypted data", 5, deploy, encrypted(testEncryptedData))
 				bothWays(database+"/expiry", 5, deploy, testExpiry)
 				bothWays(database+"/replies and broadcasts", 5, deploy, testRepliesAndBroadcasts)
+				bothWays(database+"/shared order", 6, deploy, continuesOrder(format6.ByKey, format6.ByKey))
+				bothWays(database+"/sequential order", 6, deploy, continuesOrder(format6.Sequential, format6.Sequential))
+				bothWays(database+"/former names", 6, deploy, continuesOrder("", format6.ByKey))
+				bothWays(database+"/edited row", 6, deploy, testEditedRow)
 			}
 			// The SQL databases store the following as opaque values, so one stands for all.
 			for _, database := range []string{"postgres", "mongodb"} {
@@ -80,6 +85,10 @@ func TestUpgrade(t *testing.T) {
 			}
 			run("postgres/encrypted sagas side by side", 5, deployOn("postgres"), encrypted(testSagasSideBySide))
 			bothWays("postgres/encrypted replies and broadcasts", 5, deployOn("postgres"), encrypted(testRepliesAndBroadcasts))
+			run("postgres/derived ids", 6, deployOn("postgres"), testDerivedIDs)
+			bothWays("postgres/shards", 6, deployOn("postgres"), testShards)
+			bothWays("rabbitmq/election", 6, broker{start: useRabbitMQ}.deploy, testElection)
+			bothWays("kafka/sequential order", 6, broker{start: startKafka, shared: "all"}.deploy, continuesOrder(format6.Sequential, format6.Sequential))
 			bothWays("postgres/import", 3, deployOn("postgres"), testImport)
 			run("mongodb/collections", 3, deployOn("mongodb"), testCollections)
 			bothWays("mongodb/chunked bodies", 3, deployOn("mongodb"), testChunkedDocuments)

@@ -1,6 +1,6 @@
 // Package service is the application of the upgrade tests. It is compiled against each
 // release and the working tree, so it may use only the public API of 0.1.0. Packages
-// format2 to format5 add what later releases introduced.
+// format2 to format6 add what later releases introduced.
 package service
 
 import (
@@ -48,6 +48,9 @@ type Config struct {
 
 	// This needs format 5.
 	Encryption string // the mode
+
+	// This needs format 6.
+	Order string // the keyed group's shared order, if any
 }
 
 // Command is a request on standard input. Each gets a Reply on standard output.
