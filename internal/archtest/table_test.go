@@ -68,7 +68,8 @@ func table() []row {
 		{pkg: "internal/extension", ours: []string{"storage", "transport"}},
 		{pkg: "internal/payload", ours: []string{"transport", "codec/cloudevent", "codec/encryption", "internal/*", "internal/jsonbody"}},
 		{pkg: leaktest, mods: []string{modGoleak}},
-		{pkg: "internal/nativetx", mods: []string{modGorm}},
+		{pkg: "internal/txlimit", ours: []string{"storage"}},
+		{pkg: "internal/nativetx", ours: []string{"internal/txlimit"}, mods: []string{modGorm}},
 		{pkg: "internal/pgpool", ours: []string{"internal/*"}, mods: []string{"*"}},
 		{pkg: "internal/mysqlpool", ours: []string{"internal/*"}, mods: []string{"*"}},
 		{pkg: "internal/cmd/*", ours: []string{"internal/*"}, mods: []string{"*"}},
@@ -88,7 +89,7 @@ func table() []row {
 		// adapters, which import no module of others.
 		{pkg: "internal/consumer/admission", ours: []string{"storage"}},
 		engine("internal/consumer/identity"),
-		engine("internal/consumer/attempt", "internal/consumer/identity"),
+		engine("internal/consumer/attempt", "internal/consumer/identity", "internal/txlimit"),
 		engine("internal/consumer", "internal/consumer/admission", "internal/consumer/attempt", "internal/consumer/identity").withTests("subscribe", "processor"), // its external tests wire it as a bus does
 		engine("internal/fanout", "internal/consumer/attempt", "internal/consumer/identity"),
 		engine("subscribe", "internal/fanout", "internal/consumer", "internal/consumer/attempt"),
@@ -221,7 +222,7 @@ func adapter(pkg, suite string, mods ...string) row {
 		r.ours = append(r.ours, "storage/gormstore/*", "storage/internal/gormlog")
 	}
 	if contract == "storage" {
-		r.ours = append(r.ours, "internal/sagabatch", "storage/internal/takeover", "storage/internal/rowfilter", "storage/internal/control", "storage/internal/txend", "storage/internal/tenantpoll")
+		r.ours = append(r.ours, "internal/sagabatch", "internal/txlimit", "storage/internal/takeover", "storage/internal/rowfilter", "storage/internal/control", "storage/internal/txend", "storage/internal/tenantpoll")
 	}
 	return r
 }

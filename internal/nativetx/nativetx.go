@@ -8,6 +8,8 @@ import (
 	"sync"
 
 	"gorm.io/gorm"
+
+	"github.com/capbus/gocap/internal/txlimit"
 )
 
 // PluginName is the name under which a *gorm.DB carries its Driver.
@@ -25,6 +27,8 @@ type Driver interface {
 	Bind(value any) (c Conn, ok bool, err error)
 	// MaxTx is storage.TxLimiter's.
 	MaxTx() int
+	// SharedPool identifies the pool to which that limit applies.
+	SharedPool() txlimit.Pool
 	// Exhausted reports whether all connections of the pool are in use.
 	Exhausted() bool
 	// DetectPooler finds out whether connections lead to a pooler such as PgBouncer. Until then,

@@ -21,6 +21,7 @@ import (
 	"github.com/capbus/gocap/internal/conncheck"
 	"github.com/capbus/gocap/internal/gormdsn"
 	"github.com/capbus/gocap/internal/nativetx"
+	"github.com/capbus/gocap/internal/txlimit"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 	"github.com/capbus/gocap/storage/gormstore/internal/mysqlsql"
@@ -74,9 +75,14 @@ type StatementKeeper interface {
 	KeepsStatements() bool
 }
 
+// sharedPool lets Store embed the type without an exported field.
+type sharedPool = txlimit.Pool
+
 // Store is a storage.Storage on a *gorm.DB. Its methods may be called
 // concurrently.
 type Store struct {
+	sharedPool
+
 	db     *gorm.DB
 	cfg    Config
 	d      dialect.Dialect
@@ -186,6 +192,11 @@ func (s *Store) usePool() error {
 	kept := ok && k.KeepsStatements()
 	s.hot, s.reads = newStatements(pool, s.d, kept), newStatements(s.reader, s.d, kept)
 	s.native = nativetx.Of(s.db)
+	if s.native != nil {
+		s.sharedPool = s.native.SharedPool()
+	} else if s.sqlDB != nil {
+		s.sharedPool = txlimit.NewPool(s.sqlDB)
+	}
 	s.heartbeat = newHeartbeatConn(s.sqlDB, s.native, s.d)
 	return nil
 }
@@ -227,7 +238,7 @@ func (s *Store) closeAll() (err error) {
 }
 
 // MaxTx implements storage.TxLimiter. It is 1 on SQLite, and otherwise the pool's
-// limit minus two connections for the engines, or one with package pgxstore.
+// limit minus two connections for the engines, or one with package pgxstore. All buses on the pool share it.
 func (s *Store) MaxTx() int {
 	if s.err != nil {
 		return 1

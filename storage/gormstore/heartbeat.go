@@ -9,6 +9,7 @@ import (
 
 	"github.com/capbus/gocap/internal/connlimit"
 	"github.com/capbus/gocap/internal/nativetx"
+	"github.com/capbus/gocap/internal/txlimit"
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )
 
@@ -33,10 +34,13 @@ const connsPerReservation = 4
 type reservationCounts struct {
 	mu sync.Mutex
 	of map[*sql.DB]int
+	// MaxTx allows for one reservation. Each further one occupies the slot of a transaction, so that
+	// a connection remains for other statements.
+	slots map[*sql.DB][]*txlimit.Slots
 }
 
 //nolint:gochecknoglobals // stores on one pool know nothing of each other
-var reservations = reservationCounts{of: make(map[*sql.DB]int)}
+var reservations = reservationCounts{of: make(map[*sql.DB]int), slots: make(map[*sql.DB][]*txlimit.Slots)}
 
 // take releases a previous reservation, and makes a new one if it is wanted and the
 // pool is large enough.
@@ -49,13 +53,33 @@ func (r *reservationCounts) take(db *sql.DB, had, wants bool) bool {
 		n--
 	}
 	has := wants && (limit == 0 || (n+1)*connsPerReservation <= limit)
+	if has && limit > 0 && len(r.slots[db]) < n {
+		has = r.occupySlot(db, limit)
+	}
 	if has {
 		n++
 	}
+	if slots := r.slots[db]; len(slots) > max(n-1, 0) {
+		<-slots[0].Taken
+		r.slots[db] = slots[1:]
+	}
 	if r.of[db] = n; n == 0 {
 		delete(r.of, db)
+		delete(r.slots, db)
 	}
 	return has
+}
+
+// occupySlot reports false if transactions use all slots. The next heartbeat then tries again.
+func (r *reservationCounts) occupySlot(db *sql.DB, conns int) bool {
+	slots := txlimit.OfPool(db, dialect.TxLimit(conns))
+	select {
+	case slots.Taken <- struct{}{}:
+		r.slots[db] = append(r.slots[db], slots)
+		return true
+	default:
+		return false
+	}
 }
 
 func newHeartbeatConn(db *sql.DB, native nativetx.Driver, d dialect.Dialect) *heartbeatConn {

@@ -22,6 +22,7 @@ import (
 	"gorm.io/gorm"
 
 	"github.com/capbus/gocap/internal/nativetx"
+	"github.com/capbus/gocap/internal/txlimit"
 	"github.com/capbus/gocap/storage/gormstore"
 	"github.com/capbus/gocap/storage/internal/gormlog"
 	"github.com/capbus/gocap/storage/pgxtx"
@@ -115,6 +116,9 @@ func (*driver) Initialize(*gorm.DB) error { return nil }
 
 // MaxTx leaves one connection to the engines.
 func (d *driver) MaxTx() int { return max(int(d.cfg.MaxConns)-1, 1) }
+
+// SharedPool implements nativetx.Driver.
+func (d *driver) SharedPool() txlimit.Pool { return txlimit.NewPool(d.pool) }
 
 // Exhausted implements nativetx.Driver.
 func (d *driver) Exhausted() bool { return d.pool.Stat().AcquiredConns() >= d.cfg.MaxConns }

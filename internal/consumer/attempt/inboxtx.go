@@ -12,6 +12,7 @@ import (
 
 	"github.com/capbus/gocap/internal/engine"
 	"github.com/capbus/gocap/internal/tenant"
+	"github.com/capbus/gocap/internal/txlimit"
 	"github.com/capbus/gocap/storage"
 )
 
@@ -23,8 +24,9 @@ const txTimeout = 10 * time.Second
 // storage reports how many can be.
 type TxSlots struct {
 	store storage.Storage
-	free  chan struct{} // nil: no bound
-	hold  time.Duration // the longest that one may be open; 0: no bound
+	pool  *txlimit.Slots // shared with the other buses on the pool
+	free  chan struct{}  // that of pool; nil: no bound
+	hold  time.Duration  // the longest that one may be open; 0: no bound
 
 	spares  atomic.Int64 // spare workers that run
 	regular atomic.Int64 // open transactions of the other workers
@@ -36,10 +38,8 @@ type TxSlots struct {
 
 // NewTxSlots returns the slots of a storage. If it has only one, a transaction may be open for hold.
 func NewTxSlots(store storage.Storage, hold time.Duration) *TxSlots {
-	p := &TxSlots{store: store}
-	if l, ok := storage.As[storage.TxLimiter](store); ok && l.MaxTx() > 0 {
-		p.free = make(chan struct{}, l.MaxTx())
-	}
+	p := &TxSlots{store: store, pool: txlimit.Of(store)}
+	p.free = p.pool.Taken
 	if cap(p.free) == 1 { // the heartbeats may wait for it, too
 		p.hold = hold
 	}
