@@ -55,6 +55,9 @@ type waiters struct {
 	done  chan struct{}
 	reply *storage.Record
 	err   error
+
+	nameWithoutTenant    string // of the entry for the same request; empty if they have no tenant
+	arrivedWithoutTenant bool
 }
 
 // NewReplies returns Replies that answer nobody until Run.
@@ -102,7 +105,11 @@ func (r *Replies) Announce(ctx context.Context, rec *storage.Record) error {
 // Wait returns the row of the reply to a request of the tenant of ctx. The caller must not change it.
 func (r *Replies) Wait(ctx context.Context, topic string, request storage.ID) (*storage.Record, error) {
 	name := replyName(topic, tenant.From(ctx), request)
-	w := r.join(name)
+	nameWithoutTenant := ""
+	if tenant.From(ctx) != "" {
+		nameWithoutTenant = replyName(topic, "", request)
+	}
+	w := r.join(name, nameWithoutTenant)
 	var err error
 	select {
 	case <-w.done:
@@ -117,14 +124,17 @@ func (r *Replies) Wait(ctx context.Context, topic string, request storage.ID) (*
 	if w.count--; w.count == 0 && r.waiting[name] == w {
 		delete(r.waiting, name)
 	}
+	if w.arrivedWithoutTenant {
+		return nil, fmt.Errorf("%w: %w", missingTenantError{r.tenantHeader}, err)
+	}
 	return nil, fmt.Errorf("%w: %w", ErrNoReply, errors.Join(err, r.lastErr))
 }
 
-func (r *Replies) join(name string) *waiters {
+func (r *Replies) join(name, nameWithoutTenant string) *waiters {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.waiting[name] == nil {
-		r.waiting[name] = &waiters{done: make(chan struct{})}
+		r.waiting[name] = &waiters{done: make(chan struct{}), nameWithoutTenant: nameWithoutTenant}
 	}
 	r.waiting[name].count++
 	select {
@@ -137,6 +147,7 @@ func (r *Replies) join(name string) *waiters {
 // Run polls while anybody waits.
 func (r *Replies) Run(ctx context.Context) {
 	defer close(r.stopped)
+	var tenantsChecked time.Time
 	for err := error(nil); ctx.Err() == nil; {
 		r.mu.Lock()
 		names := slices.Collect(maps.Keys(r.waiting))
@@ -152,6 +163,10 @@ func (r *Replies) Run(ctx context.Context) {
 		next := time.Now().Add(replyInterval)
 		for part := range slices.Chunk(names, storage.MaxEntryNames) {
 			err = errors.Join(err, r.poll(ctx, part))
+		}
+		if err == nil && time.Since(tenantsChecked) >= missingTenantInterval {
+			tenantsChecked = time.Now()
+			err = r.findMissingTenants(ctx)
 		}
 		if err != nil && ctx.Err() == nil {
 			next = time.Now().Add(failedReplyInterval)

@@ -138,3 +138,23 @@ func TestCallerThatGivesUpLeavesTheReplyToAnother(t *testing.T) {
 		s.wantError(<-gaveUp, cap.ErrNoReply)
 	})
 }
+
+func TestWaitReplyReportsAReplyWithoutItsTenant(t *testing.T) {
+	t.Parallel()
+	inService(t, func(s *service) {
+		deleteSent := func(o *cap.Options) { o.SucceedMessageExpiredAfter = -1 }
+		s.start(func(o *cap.Options) {
+			deleteSent(o)
+			o.TenantHeader = ""
+		}, subscribe.Reply("ask", func(ctx context.Context, text string) (string, error) {
+			<-time.After(time.Second) // the request is deleted meanwhile
+			return echo(ctx, text)
+		}))
+		bus := s.start(deleteSent, subscribe.Replies("answer"))
+		_, err := s.wait(bus, "acme", s.ask(bus, "acme", "price"))
+		s.wantError(err, cap.ErrNoReply)
+		s.wantError(err, context.DeadlineExceeded)
+		wantText(s, err, "a reply without this tenant has arrived")
+		wantText(s, err, "SucceedMessageExpiredAfter")
+	})
+}
