@@ -27,8 +27,9 @@ type Health struct {
 	// and messages without a subscription or of an unserved version. They also repeat the
 	// warnings about probable mistakes in options, subscriptions and published values.
 	Notes []string `json:"notes,omitempty"`
-	// Settings are those of the Notes that describe standing settings of the broker or the database,
-	// such as a retention limit. They do not mean that anything is going wrong now.
+	// Settings are those of the Notes that describe standing settings of the broker, the database or a
+	// subscription, such as a retention limit or keys without an order. They do not mean that anything
+	// is going wrong now.
 	Settings []string `json:"settings,omitempty"`
 	// Stalls are the stages that have pending work and make no progress, oldest
 	// first and at most 100. Each is also in Reasons.

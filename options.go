@@ -118,8 +118,9 @@ type Options struct {
 	RetryBackoff func(attempt int) time.Duration
 	// FailedThresholdCallback is called when a message has failed permanently, after
 	// that state is stored. It is called once; if the process dies while it runs, or
-	// Stop ends its context, it is called again. A panic in it is logged. Calls for
-	// sending run one after another, and so do calls for handling. Defaults to none.
+	// Stop ends its context, it is called again. It can also ask for that with cap.PostponeCallback.
+	// A panic in it is logged. Calls for sending run one after another, and so do calls for
+	// handling. Defaults to none.
 	FailedThresholdCallback func(ctx context.Context, info FailedInfo)
 
 	// SucceedMessageExpiredAfter is how long rows are kept after their success. A
@@ -185,7 +186,8 @@ type Options struct {
 	ConsumerCount int
 	// Concurrency is the number of workers of each group. If it is not set, a subscription also gets
 	// one spare worker while long handlers of others occupy them all, as far as that leaves about half of a SQL
-	// storage's connections free. Defaults to the number of CPUs.
+	// storage's connections free. The default counts the machine's CPUs, whatever a container's CPU limit
+	// or GOMAXPROCS. Defaults to the number of CPUs.
 	Concurrency int
 	// EngineConnections is how many connections of a SQL storage the bus uses for its own
 	// statements, beside one for heartbeats. Transactions do not count. While statements have to
@@ -221,7 +223,8 @@ type Options struct {
 	// HandlerTimeout ends the context of a handler after this time. The waits for the inbox transaction
 	// and for the message's encryption key do not count. Without a timeout, a handler that hangs keeps
 	// its message and its worker for as long as it hangs, for example in a statement
-	// on a connection that the network has dropped; LongestRun of Health shows it.
+	// on a connection that the network has dropped; LongestRun of Health shows it. A handler that
+	// outlives its timeout causes a warning, and a stall after StallTimeout more.
 	// Defaults to none.
 	HandlerTimeout time.Duration
 	// StopTimeout bounds Stop, as the context given to it does. Handlers and sends may

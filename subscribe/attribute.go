@@ -55,6 +55,7 @@ type Class struct{}
 //	tenantconcurrency=2  TenantConcurrency
 //	circuitbreaker       CircuitBreaker with its defaults
 //	ordered              Ordered
+//	unordered            Unordered
 //	orderedwith=n        OrderedWith
 //	sequential=n         Sequential
 //	holdonfailure        HoldOnFailure

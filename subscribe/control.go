@@ -12,7 +12,8 @@ func Reject(err error) error { return attempt.Reject(err) }
 
 // Undecodable is Reject for a body that cannot be decoded, which a later release may
 // understand: Options.RetryUndecodableFor applies. Subscriptions return it for the errors of
-// their codec. Use it in a handler or middleware that decodes by itself.
+// their codec, except those from RetryAfter and Snooze. Use it in a handler or middleware that
+// decodes by itself.
 func Undecodable(err error) error { return attempt.Undecodable(err) }
 
 // RetryAfter wraps an error so that the next attempt comes after d, at most 20 years.

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"reflect"
 
+	"github.com/capbus/gocap/internal/consumer/attempt"
 	"github.com/capbus/gocap/internal/payload"
 	"github.com/capbus/gocap/internal/wire"
 	"github.com/capbus/gocap/transport"
@@ -16,6 +17,14 @@ type decoder struct {
 
 	maxBody  int
 	validate bool
+}
+
+// decodeFailure is Undecodable, unless the application's codec or Validate method has asked for a retry.
+func decodeFailure(err error) error {
+	if attempt.AsksForRetry(err) {
+		return err
+	}
+	return Undecodable(err)
 }
 
 // decode returns the value that a handler of T takes. T = *transport.Message is
@@ -31,11 +40,11 @@ func decode[T any](d *decoder, m *transport.Message) (T, error) {
 		return v, Reject(err)
 	}
 	if err != nil {
-		return v, Undecodable(fmt.Errorf("body cannot be decoded as %s: %w", reflect.TypeFor[T](), err))
+		return v, decodeFailure(fmt.Errorf("body cannot be decoded as %s: %w", reflect.TypeFor[T](), err))
 	}
 	if d.validate {
 		if err := wire.Validate(v); err != nil {
-			return v, Undecodable(fmt.Errorf("message is not a valid %s: %w", reflect.TypeFor[T](), err))
+			return v, decodeFailure(fmt.Errorf("message is not a valid %s: %w", reflect.TypeFor[T](), err))
 		}
 	}
 	return v, nil

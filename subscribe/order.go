@@ -29,6 +29,10 @@ func OrderedWith(name string) Option { return sharedOrder{name: name}.apply }
 // Different partitions and keys are handled in parallel there.
 func Sequential(name string) Option { return sharedOrder{name: name, sequential: true}.apply }
 
+// Unordered declares that the handler needs no order, although its messages have keys. It does not change how
+// they are handled. Without it, Health.Settings lists a subscription that gets keys and has no order.
+func Unordered() Option { return func(s *Subscription) { s.unordered = true } }
+
 // sharedOrder is the setting of OrderedWith or Sequential.
 type sharedOrder struct {
 	name       string
@@ -40,9 +44,11 @@ func (o sharedOrder) apply(s *Subscription) {
 	s.ordered, s.order = true, o
 }
 
-// checkOrder reports options that conflict with a shared order.
+// checkOrder reports options that conflict with an order.
 func (s Subscription) checkOrder() error {
 	switch {
+	case s.ordered && s.unordered:
+		return errors.New("the option Unordered contradicts Ordered, OrderedWith and Sequential; leave one out")
 	case s.order.name == "":
 	case len(s.extensions) > 0:
 		return errors.New("OrderedWith or Sequential, and a saga: a saga orders its own steps; leave the option out")

@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 
 	"github.com/capbus/gocap/internal/consumer"
+	"github.com/capbus/gocap/internal/consumer/attempt"
 	"github.com/capbus/gocap/internal/engine"
 	"github.com/capbus/gocap/internal/payload"
 	"github.com/capbus/gocap/storage"
@@ -62,7 +63,7 @@ func (c *ConsumerConfig) routes() ([]consumer.Route, error) {
 			Timeout: cmp.Or(s.timeout, c.Timeout), Concurrency: cmp.Or(s.concurrency, s.running.N), OwnWorkers: s.ownWorkers,
 			Ordered: s.ordered, Holds: s.hold, Replies: s.replies, Retry: s.retry, Detached: detached, BeginsTx: s.beginsTx,
 			Extensions: s.extensions, Isolation: s.isolation, Batching: s.batching, Joins: s.takesBatch, Limits: s.limits(),
-			Breaker: s.breaker, TenantConcurrency: s.tenantConcurrency, Speculative: speculative,
+			Breaker: s.breaker, TenantConcurrency: s.tenantConcurrency, Speculative: speculative, Unordered: s.unordered,
 		}
 		c.addForwarder(&routes[i])
 	}
@@ -121,6 +122,7 @@ func (c *ConsumerConfig) handlerOf(s Subscription, detached *atomic.Bool) (Handl
 	}
 	d := payload.NewDecoder(s.message, codec)
 	d.RefuseNull, d.Warn = c.ValidateMessages, func(problem string) { c.Advice.Warn(problem, slog.String("subscription", s.String())) }
+	d.IsTemporary = attempt.AsksForRetry
 	h := s.build(&decoder{Decoder: d, maxBody: c.MaxBodySize, validate: c.ValidateMessages}, detached)
 	middleware := slices.Concat(c.Middleware, s.middleware)
 	if s.missed != nil { // that of the bus may need the inbox transaction, or expect one call for each message

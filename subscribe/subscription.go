@@ -36,6 +36,7 @@ type Subscription struct {
 	middleware         []Middleware
 	codec              transport.Codec // nil: the bus's
 	ordered, hold      bool
+	unordered          bool
 	order              sharedOrder
 	isolation          sql.IsolationLevel
 	batching           engine.Batching

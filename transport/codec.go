@@ -15,8 +15,9 @@ import (
 // Codec turns values into bodies and back. It must be safe for concurrent use.
 type Codec interface {
 	Encode(v any) ([]byte, error)
-	// Decode fills the value that v points to. An error fails the message permanently. Its
-	// text is logged and stored, so it should not quote the body.
+	// Decode fills the value that v points to. An error fails the message permanently, unless it
+	// comes from subscribe.RetryAfter or subscribe.Snooze, as it should when a schema registry is
+	// unavailable. Its text is logged and stored, so it should not quote the body.
 	Decode(body []byte, v any) error
 }
 

@@ -113,6 +113,9 @@ type Source struct {
 	// order, also those without a key. A transport whose group can have other programs' members
 	// then receives only after they have left, because they would overtake the inbox.
 	Sequential bool
+	// Unordered is set if every subscription has declared that it needs no order, so that the
+	// transport need not warn of keys.
+	Unordered bool
 	// Elect is for an Ordered source whose queue cannot choose a single active receiver itself. It
 	// waits until this process is elected among those that pass the same queue, and returns the result
 	// of receive. If the process loses the election, the context of receive ends, and Elect returns an

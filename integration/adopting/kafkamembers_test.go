@@ -132,12 +132,15 @@ func TestWarningsOfAJoinedKafkaGroup(t *testing.T) {
 	harness.WantNote(t, bus, "gets records with keys")
 	harness.Stop(t, bus)
 
-	tr := joinKafkaGroup(t, name)
-	sendKeys(t, tr, name, numbers(7, 9))
-	_, j = harness.Listen(t, tr, name, subscribe.Ordered())
-	j.Wait(t, 2)
-	if risks := tr.Audit(t.Context()).Risks; harness.Mentions(risks, "Config.Groups") {
-		t.Errorf("an ordered group with offsets has the risks %q", risks)
+	for kind, option := range map[string]subscribe.Option{"ordered": subscribe.Ordered(), "unordered": subscribe.Unordered()} {
+		tr := joinKafkaGroup(t, name)
+		sendKeys(t, tr, name, numbers(7, 9))
+		bus, j = harness.Listen(t, tr, name, option)
+		j.Wait(t, 2)
+		if risks := tr.Audit(t.Context()).Risks; harness.Mentions(risks, "Config.Groups") {
+			t.Errorf("an %s group with offsets has the risks %q", kind, risks)
+		}
+		harness.Stop(t, bus)
 	}
 }
 

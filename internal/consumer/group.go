@@ -85,7 +85,8 @@ type route struct {
 	received  atomic.Int64  // rows that this instance has stored
 	shortage  shortage
 
-	starvedSince time.Time // only reviewStarvation uses it
+	ignoresKeys  atomic.Bool // see noteKey
+	starvedSince time.Time   // only reviewStarvation uses it
 
 	duration meanDuration              // of an attempt
 	behind   atomic.Bool               // unowned rows without a key are waiting
@@ -144,6 +145,7 @@ func (g *group) addRoute(r Route) *route {
 	g.source.Topics = append(g.source.Topics, r.Topics()...)
 	g.source.Ordered = g.source.Ordered || r.Ordered
 	g.source.Sequential = g.source.Sequential || r.Sequential
+	g.source.Unordered = (g.source.Unordered || len(g.routes) == 1) && r.Unordered
 	g.source.Retry = r.Retry
 	if rt.addLimiters(of); rt.hasOwnPool() {
 		rt.pool = newPool(0)

@@ -30,6 +30,7 @@ func (g *group) records(batch []transport.Delivery) (recs []*storage.Record, ali
 			case base.Fault == "" || rt.Holds && keys.of(&rt.Route) != "":
 				bytes += engine.Size(base)
 				recs = append(recs, recordFor(&rt.Route, base, keys))
+				rt.noteKey(keys.message)
 			default:
 				skipped = true
 			}

@@ -146,6 +146,9 @@ func (g *group) admitDirect(d *direct) {
 	rec := recordFor(&rt.Route, base, orderKeys{})
 	rec.Retries = d.Attempt() - 1
 	d.rt, d.came, d.identified = rt, time.Now(), m
+	if rt != g.unmatchedRoute {
+		rt.noteKey(m.Headers[transport.HeaderKey])
+	}
 	rt.enqueue(&engine.Row{Record: rec, Note: d})
 }
 

@@ -2,7 +2,9 @@ package engine
 
 import (
 	"context"
+	"errors"
 	"sync"
+	"sync/atomic"
 
 	"github.com/capbus/gocap/storage"
 )
@@ -98,10 +100,14 @@ func (c *callbacks) make(ctx context.Context, r *Row) {
 	renewer := r.Lease.renewer
 	stage := renewer.progress.ApplicationStage("calling FailedThresholdCallback for "+TableName(renewer.inst.Box), 0)
 	stage.Begin()
-	defer stage.Advance()
-	postponed := false
+	var postponed atomic.Bool
 	defer func() { // a callback that panics or exits counts as called
-		if postponed || ctx.Err() != nil { // one that Stop has interrupted must be repeated too
+		if postponed.Load() {
+			stage.End(errPostponed, renewer.progress.lease)
+		} else {
+			stage.Advance()
+		}
+		if postponed.Load() || ctx.Err() != nil { // one that Stop has interrupted must be repeated too
 			c.executor.Release(r)
 			return
 		}
@@ -110,15 +116,17 @@ func (c *callbacks) make(ctx context.Context, r *Row) {
 	c.executor.cfg.Callback(context.WithValue(ctx, postponedKey{}, &postponed), r)
 }
 
+var errPostponed = errors.New("the callback keeps being postponed")
+
 type postponedKey struct{}
 
 // PostponeCallback is called by a failure callback, with its context, that cannot do its work yet. A
 // later poll repeats it, and other callbacks run meanwhile. It reports false for a message without a
 // row, such as one that the broker has parked, whose callback is never repeated.
 func PostponeCallback(ctx context.Context) bool {
-	postponed, ok := ctx.Value(postponedKey{}).(*bool)
+	postponed, ok := ctx.Value(postponedKey{}).(*atomic.Bool)
 	if ok {
-		*postponed = true
+		postponed.Store(true)
 	}
 	return ok
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/capbus/gocap/internal/advice"
 	"github.com/capbus/gocap/internal/backoff"
 	"github.com/capbus/gocap/internal/clip"
+	"github.com/capbus/gocap/internal/consumer"
 	"github.com/capbus/gocap/operator"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/transport"
@@ -179,7 +180,7 @@ func (r *Reporter) warnings() (notes, settings []string) {
 	risks, settings := r.monitor.storageNotes()
 	notes = slices.Concat(notes, risks, r.monitor.advice(r.e))
 	current := len(notes)
-	notes = slices.Concat(notes, settings, found.Settings)
+	notes = slices.Concat(notes, settings, found.Settings, consumer.UnorderedKeys(r.e.Consumer))
 	if more := len(notes) - (operator.MaxNotes - 1); more > 1 {
 		notes = append(notes[:operator.MaxNotes-1], fmt.Sprintf("%d more warnings are in the instance's log", more))
 	}

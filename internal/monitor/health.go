@@ -11,6 +11,7 @@ import (
 	"github.com/capbus/gocap"
 	"github.com/capbus/gocap/internal/clip"
 	"github.com/capbus/gocap/internal/connlimit"
+	"github.com/capbus/gocap/internal/consumer"
 	"github.com/capbus/gocap/internal/engine"
 	"github.com/capbus/gocap/internal/overdue"
 	"github.com/capbus/gocap/storage"
@@ -65,6 +66,9 @@ func (m *Monitor) Health(ctx context.Context) gocap.Health {
 	m.judge(&h)
 	h.Notes = append(h.Notes, w.notes...)
 	risks, settings := m.storageNotes()
+	if e != nil {
+		settings = append(settings, consumer.UnorderedKeys(e.Consumer)...)
+	}
 	h.Notes, h.Settings = slices.Concat(h.Notes, risks, m.advice(e), settings), append(h.Settings, settings...)
 	return h
 }

@@ -315,6 +315,7 @@ func (r *Reporter) releaseResolved(ctx context.Context) {
 	}
 	r.e.Consumer.ReviewFailures(ctx)
 	r.e.Consumer.ReviewCapacity(ctx)
+	consumer.ReviewCalls(ctx, r.e.Consumer, r.stallAfter)
 	r.e.Consumer.ReviewExpiries(ctx, r.stallAfter)
 }
 

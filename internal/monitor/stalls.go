@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap"
+	"github.com/capbus/gocap/internal/consumer"
 	"github.com/capbus/gocap/storage"
 )
 
@@ -53,6 +54,9 @@ func (e *Engines) stalledStages(limit time.Duration, version string) []gocap.Sta
 			}
 			all = append(all, gocap.Stall{Stage: s.Stage, Since: wall(s.Since), LastError: s.Err})
 		}
+	}
+	for _, s := range consumer.HangingCalls(e.Consumer, limit) {
+		all = append(all, gocap.Stall{Stage: s.Stage, Since: wall(s.Since), LastError: s.Err})
 	}
 	for _, w := range e.Consumer.ReceiverWaits() {
 		if time.Since(w.Since) >= limit {

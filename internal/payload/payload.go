@@ -39,8 +39,11 @@ func LimitFromContext(ctx context.Context) int {
 
 // Decoder fills values of one type. It is safe for concurrent use.
 type Decoder struct {
-	RefuseNull bool                 // for a struct
-	Warn       func(problem string) // reports a value that is probably not what was sent
+	// IsTemporary reports the errors of the codec that say nothing about the body, so that no other
+	// form of the body is tried. It may be nil.
+	IsTemporary func(error) bool
+	RefuseNull  bool                 // for a struct
+	Warn        func(problem string) // reports a value that is probably not what was sent
 
 	codec    transport.Codec
 	typeName string
@@ -57,7 +60,7 @@ func NewDecoder(t reflect.Type, codec transport.Codec) *Decoder {
 // envelope only for a type that cannot take them as they are.
 func (d *Decoder) Decode(m *transport.Message, limit int, v any) error {
 	err := d.fillFromEnvelope(m.Headers, m.Body, v)
-	if err == nil || !wire.IsGzip(m.Body) {
+	if !d.refused(err) || !wire.IsGzip(m.Body) {
 		return err
 	}
 	body, err := wire.Gunzip(m.Body, limit)
@@ -70,6 +73,11 @@ func (d *Decoder) Decode(m *transport.Message, limit int, v any) error {
 	return d.fillFromEnvelope(m.Headers, body, v)
 }
 
+// refused reports whether an error is the body's fault.
+func (d *Decoder) refused(err error) bool {
+	return err != nil && (d.IsTemporary == nil || !d.IsTemporary(err))
+}
+
 func (d *Decoder) fillFromEnvelope(headers map[string]string, body []byte, v any) error {
 	readEvent := func() (cloudevent.Event, bool) { return cloudevent.Read(&transport.Message{Body: body}) }
 	// Strings and bytes are left out: a handler may take one to get the whole body.
@@ -80,8 +88,8 @@ func (d *Decoder) fillFromEnvelope(headers map[string]string, body []byte, v any
 	}
 	if d.shape == nil {
 		err := d.fillFrom(body, v)
-		if err == nil {
-			return nil
+		if !d.refused(err) {
+			return err
 		}
 		if event, ok := readEvent(); ok && !isNull(event.Data) { // null would decode as anything
 			return d.fillFrom(event.Data, v)

@@ -95,12 +95,13 @@ func (t *Transport) subscribesTo(src transport.Source, name string) bool {
 
 // warnOfKeys warns if a group that other clients have read in order now handles a key's records in parallel.
 func (m *member) warnOfKeys(ctx context.Context, records []record) {
-	if m.src.Ordered || m.sawKeys || m.cfg.Groups[m.src.Group] == "" || !slices.ContainsFunc(records, record.hasKey) {
+	if m.src.Ordered || m.src.Unordered || m.sawKeys || m.cfg.Groups[m.src.Group] == "" || !slices.ContainsFunc(records, record.hasKey) {
 		return
 	}
 	m.sawKeys = true
 	m.warn(ctx, fmt.Sprintf("consumer group %s of kafka.Config.Groups gets records with keys, but group %s handles them in any order; "+
-		"if their order matters, add subscribe.Sequential or subscribe.Ordered", m.consumerGroup(m.src.Group), m.src.Group))
+		"if their order matters, add subscribe.Sequential or subscribe.Ordered, and otherwise subscribe.Unordered to each subscription",
+		m.consumerGroup(m.src.Group), m.src.Group))
 }
 
 // hasKey reports whether a record has a key other than its message id, which is the default of .NET CAP.

@@ -22,6 +22,7 @@ type attempt struct {
 	permit     *Permit // nil if the attempt only repeats middleware; see task.handled
 	running    *Run
 	watch      operatorWatch
+	open       openCall
 	called     atomic.Bool // the application's function has started
 
 	tasks   []*task
@@ -107,6 +108,8 @@ func (a *attempt) call() {
 	}
 	a.watch.start(a)
 	defer a.watch.stop()
+	a.rt.calls.begin(&a.open, &a.tasks[0].MessageID, a.inbox.clock)
+	defer a.rt.calls.end(&a.open)
 	ctx := a.rt.withBus(handlercall.WithAttempt(a.inbox.clock.show(a.ctx), a))
 	if a.rt.Joins {
 		a.callBatch(ctx)
@@ -123,6 +126,7 @@ func (a *attempt) call() {
 
 // callMember runs one message, and closes the attempt if no other may follow.
 func (a *attempt) callMember(ctx context.Context, m *member) {
+	a.open.message.Store(&m.task.MessageID)
 	m.decode()
 	m.call(ctx)
 	if a.shared() && m.err != nil && a.ctx.Err() != nil {

@@ -75,6 +75,12 @@ func IsSnooze(err error) bool {
 	return c != nil && c.verb == snooze
 }
 
+// AsksForRetry reports whether an error came from RetryAfter or Snooze.
+func AsksForRetry(err error) bool {
+	c := asControl(err)
+	return c != nil && c.verb != reject
+}
+
 // IsReject reports whether a handler's error came from Reject.
 func IsReject(err error) bool {
 	c := asControl(err)

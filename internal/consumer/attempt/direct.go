@@ -30,6 +30,9 @@ func (rt *Runner) CallDirect(work, receiver context.Context, r *engine.Row, m *t
 		err = unreadable
 		return
 	}
+	var open openCall
+	rt.calls.begin(&open, &r.MessageID, timeout)
+	defer rt.calls.end(&open)
 	err = rt.call(hctx, m)
 }
 

@@ -30,6 +30,7 @@ type Route struct {
 	BeginsTx     bool            // the handler is a wrapper such as gormstore.Handle
 	OwnWorkers   bool
 	Ordered      bool
+	Unordered    bool // the application has declared that it needs no order
 	Holds        bool // a permanently failed row holds its key
 	Replies      bool
 	Extensions   []extension.Extension

@@ -99,6 +99,7 @@ type Runner struct {
 	subscription Subscription
 	startsItself bool        // its handler calls handlercall.Scope.StartHandler, as one that replies does
 	unshared     atomic.Bool // see stopSharing
+	calls        openCalls
 }
 
 // NewRunner returns the runner of a subscription. cfg must be complete before the first attempt.
