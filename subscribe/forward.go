@@ -12,7 +12,7 @@ import (
 func TraitsOf(s Subscription) extension.Traits {
 	return extension.Traits{
 		Group: s.group, Topic: s.topic, Ordered: s.ordered, Sequential: s.order.sequential, BrokerRetry: s.retry != nil,
-		Saga: len(s.extensions) > 0, Fanout: s.groupSuffix() != "",
+		Saga: len(s.extensions) > 0, Fanout: s.groupSuffix() != "", Unordered: s.unordered,
 	}
 }
 

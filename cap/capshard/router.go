@@ -33,6 +33,7 @@ type router struct {
 	version          string
 	topics           []string
 	ordered          bool
+	unordered        bool              // every subscription has subscribe.Unordered
 	inboxes          map[string]*inbox // by shard
 	identity         *identity.Resolver
 	decrypter        payload.Decrypter
@@ -51,7 +52,7 @@ func newRouters(cfg Config, subs []subscribe.Subscription) map[string]*router {
 		r := routers[queue]
 		if r == nil {
 			r = &router{
-				cfg: cfg, group: group, fullGroup: fullGroup, inboxes: map[string]*inbox{}, version: o.Version, log: o.Logger,
+				cfg: cfg, group: group, fullGroup: fullGroup, inboxes: map[string]*inbox{}, version: o.Version, log: o.Logger, unordered: true,
 				identity:  &identity.Resolver{MapForeign: o.MapForeign, ForeignTopics: o.ForeignTopics, MaxBodySize: o.MaxReceivedBodySize},
 				decrypter: payload.Decrypter{Cipher: o.Encryption, TenantHeader: o.TenantHeader, TopicPrefix: o.TopicNamePrefix},
 			}
@@ -61,6 +62,7 @@ func newRouters(cfg Config, subs []subscribe.Subscription) map[string]*router {
 			routers[queue] = r
 		}
 		r.topics, r.ordered = append(r.topics, consumer.WithPrefix(o.TopicNamePrefix, t.Topic)), r.ordered || t.Ordered
+		r.unordered = r.unordered && t.Unordered
 	}
 	return routers
 }

@@ -44,6 +44,7 @@ func (h *homeTransport) Traits() transport.Traits {
 func (h *homeTransport) source(src transport.Source) transport.Source {
 	if r := h.routers[src.Group]; r != nil {
 		src.Topics = r.topics
+		src.Unordered = r.unordered
 	}
 	return src
 }
