@@ -88,6 +88,7 @@ func (sc *scenario) optionDraws(d dice) []optionDraw {
 			s.ordered = true
 			return subscribe.Ordered(), ""
 		}},
+		{"Unordered", 20, func(*subscription) (subscribe.Option, string) { return subscribe.Unordered(), "" }},
 		{"HoldOnFailure", 40, func(s *subscription) (subscribe.Option, string) {
 			s.holds = true
 			return subscribe.HoldOnFailure(), ""

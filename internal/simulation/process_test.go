@@ -14,7 +14,7 @@ import (
 // release is the program that new processes run.
 type release struct {
 	without *subscription      // nil if it has all subscriptions
-	moved   *subscription      // It has OwnWorkers in addition. It may be nil.
+	moved   *subscription      // It has OwnWorkers in addition, and Unordered if it has no order. It may be nil.
 	change  subscriptionChange // of the subscription named changingName
 }
 
@@ -132,6 +132,9 @@ func (p *process) options() cap.Options {
 			sub := h.subscription(p.scenario, p.buildMiddleware(s.middleware)...)
 			if s == p.releases[p.instance].moved {
 				ownWorkers()(&sub)
+				if !s.ordered {
+					subscribe.Unordered()(&sub)
+				}
 			}
 			opts.Subscriptions = append(opts.Subscriptions, sub)
 		}
