@@ -17,6 +17,7 @@ import (
 	"github.com/capbus/gocap/bench/internal/fair"
 	"github.com/capbus/gocap/bench/internal/history"
 	"github.com/capbus/gocap/bench/internal/pages"
+	"github.com/capbus/gocap/bench/internal/repositories"
 	"github.com/capbus/gocap/bench/internal/sagas"
 	"github.com/capbus/gocap/bench/internal/shards"
 )
@@ -38,6 +39,7 @@ func subcommands() []subcommand {
 		{"history", "effect of retained rows on polling", history.Run},
 		{"otel", "throughput with and without OpenTelemetry", compare.RunOtel},
 		{"pulsar", "Pulsar against a hand-written baseline", compare.RunPulsar},
+		{"repositories", "the pool that follows the context against Handle, SQLHandle and the plain pool", repositories.Run},
 		{"saga", "a three-step saga against the same messages chained by hand", sagas.Run},
 		{"services", "page latency of one dashboard for ten services of a million rows each", pages.RunServices},
 		{"shards", "four shards against one database, and memory while a shard is down", shards.Run},

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/internal/handlercall"
+	"github.com/capbus/gocap/internal/txlimit"
 	"github.com/capbus/gocap/operator"
 	"github.com/capbus/gocap/storage"
 )
@@ -88,7 +89,8 @@ func (b *Bus) openTx(ctx context.Context) (Tx, error) {
 }
 
 func (b *Bus) sameStorage(other *Bus) bool {
-	return b == other || reflect.ValueOf(b.opts.Storage).Comparable() && b.opts.Storage == other.opts.Storage
+	return b == other || reflect.ValueOf(b.opts.Storage).Comparable() && b.opts.Storage == other.opts.Storage ||
+		txlimit.SamePool(b.opts.Storage, other.opts.Storage)
 }
 
 func (b *Bus) cancelNow(ctx context.Context, id string) error {

@@ -5,7 +5,9 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/capbus/gocap/internal/ctxtx"
 	"github.com/capbus/gocap/internal/handlercall"
+	"github.com/capbus/gocap/internal/tenant"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/subscribe"
 )
@@ -20,13 +22,26 @@ func InfoFromContext(ctx context.Context) (Info, bool) { return subscribe.InfoFr
 type txKey struct{}
 
 // ContextWithTx returns a context whose transaction Publish uses when its own
-// argument is nil.
+// argument is nil. Repositories on a pool that follows the context, such as gormstore.Store.ContextDB,
+// use it too. With NoTx, both work outside any transaction, even in a handler.
 func ContextWithTx(ctx context.Context, tx Tx) context.Context {
 	if ctx.Value(ownTxKey{}) != nil {
 		ctx = context.WithValue(ctx, ownTxKey{}, nil)
 	}
-	return context.WithValue(ctx, txKey{}, tx)
+	var state ctxtx.State
+	switch {
+	case tx == NoTx:
+		state.Declined = true
+	case !isNil(tx):
+		state = ctxtx.State{Tx: txForStatement, Escapes: ctxtx.From(ctx).Escapes}
+	case handlercall.HasInbox(ctx):
+		state = ctxtx.State{Tx: txForStatement, Escapes: handlercall.InboxEscapes(ctx)}
+	}
+	return ctxtx.With(context.WithValue(ctx, txKey{}, tx), state)
 }
+
+// txForStatement keeps work for another tenant from beginning the handler's transaction as that tenant.
+func txForStatement(ctx context.Context) (any, error) { return TxFromContext(tenant.OfHandler(ctx)) }
 
 // TxFromContext returns the transaction of ContextWithTx, or else the running
 // handler's inbox transaction, which begins on first use and commits when the handler

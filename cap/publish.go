@@ -11,6 +11,7 @@ import (
 
 	"github.com/capbus/gocap/internal/backoff"
 	"github.com/capbus/gocap/internal/clip"
+	"github.com/capbus/gocap/internal/ctxtx"
 	"github.com/capbus/gocap/internal/sagabatch"
 	"github.com/capbus/gocap/internal/tenant"
 	"github.com/capbus/gocap/processor"
@@ -86,6 +87,9 @@ func (b *Bus) PublishMany(ctx context.Context, tx Tx, msgs ...Outgoing) error {
 			return fmt.Errorf("cap: publish %.255s: %w", msgs[0].Topic, clip.Error(err))
 		}
 		return fmt.Errorf("cap: publish %d messages: %w", len(msgs), clip.Error(err))
+	}
+	if tx == NoTx && len(msgs) > 0 {
+		ctxtx.From(ctx).Escapes.Add(ctxtx.Published)
 	}
 	return nil
 }

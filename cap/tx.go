@@ -8,8 +8,10 @@ import (
 	"runtime"
 	"time"
 
+	"github.com/capbus/gocap/internal/ctxtx"
 	"github.com/capbus/gocap/internal/handlercall"
 	"github.com/capbus/gocap/internal/tenant"
+	"github.com/capbus/gocap/internal/txsession"
 	"github.com/capbus/gocap/storage"
 )
 
@@ -24,8 +26,9 @@ var (
 
 // ownTx describes the context's transaction, if a bus has begun that for InTx or JoinTx.
 type ownTx struct {
-	bus  *Bus
-	veto handlercall.Veto
+	bus     *Bus
+	veto    handlercall.Veto
+	escapes ctxtx.Escapes
 }
 
 type ownTxKey struct{}
@@ -37,7 +40,8 @@ type ownTxKey struct{}
 // If fn returns an error or panics, the whole transaction cannot commit any more, even if the caller ignores
 // the error. One that the application has begun is rolled back at once.
 //
-// JoinTx returns an error without calling fn if the transaction is known to belong to another storage.
+// JoinTx returns an error without calling fn if the transaction is known to belong to another storage. SQL
+// stores on one pool count as the same.
 func (b *Bus) JoinTx(ctx context.Context, fn func(ctx context.Context, tx Tx) error) (err error) {
 	if !b.hasTx(ctx) {
 		return b.inNewTx(ctx, fn)
@@ -77,12 +81,19 @@ func (b *Bus) inNewTx(ctx context.Context, fn func(ctx context.Context, tx Tx) e
 	if err != nil {
 		return fmt.Errorf("cap: begin: %w", err)
 	}
-	defer func() { _ = tx.Rollback() }() // after an error or a panic; else nothing
 	value, own := tx.Value(), &ownTx{bus: b}
+	committed := false
+	defer func() {
+		_ = tx.Rollback() // after an error or a panic; else nothing
+		if !committed {
+			own.escapes.Report(ctx, &b.advice)
+		}
+	}()
 	if carrier, ok := value.(context.Context); ok { // statements with ctx must not escape the transaction
 		ctx = carrier
 	}
-	if err := fn(context.WithValue(ContextWithTx(ctx, value), ownTxKey{}, own), value); err != nil {
+	inner := ContextWithTx(ctxtx.With(ctx, ctxtx.State{Escapes: &own.escapes}), value)
+	if err := fn(context.WithValue(inner, ownTxKey{}, own), value); err != nil {
 		return err
 	}
 	if err = own.veto.Err(); err == nil {
@@ -91,6 +102,7 @@ func (b *Bus) inNewTx(ctx context.Context, fn func(ctx context.Context, tx Tx) e
 	if err != nil {
 		return fmt.Errorf("cap: commit: %w", err)
 	}
+	committed = true
 	return nil
 }
 
@@ -160,7 +172,7 @@ func (b *Bus) enterTx(ctx context.Context) (_ context.Context, tx Tx, abort func
 		return ctx, nil, nil, fmt.Errorf("%T hides the sessions of the storage that it wraps; give it an Unwrap method", b.opts.Storage)
 	}
 	if own == nil && owner != b { // Publish does not look for the inbox transaction of another bus
-		ctx = ContextWithTx(ctx, tx)
+		ctx = ctxtx.With(ContextWithTx(ctx, tx), ctxtx.From(ctx))
 	}
 	return ctx, tx, abort, nil
 }
@@ -171,7 +183,10 @@ func (b *Bus) aborter(ctx context.Context, tx Tx) func() {
 	var abort func(context.Context)
 	switch tx := tx.(type) {
 	case interface{ Rollback() error }:
-		return func() { _ = tx.Rollback() }
+		return func() {
+			txsession.NoteRollback(tx)
+			_ = tx.Rollback()
+		}
 	case interface {
 		Rollback(ctx context.Context) error
 	}:

@@ -8,6 +8,7 @@ import (
 	"reflect"
 	"time"
 
+	"github.com/capbus/gocap/internal/ctxtx"
 	"github.com/capbus/gocap/internal/handlercall"
 	"github.com/capbus/gocap/internal/payload"
 	"github.com/capbus/gocap/subscribe"
@@ -82,7 +83,7 @@ func onceOutsideTx(ctx context.Context, t Tracker, key string, fn func(context.C
 		return err
 	}
 	return t.Once(ctx, key, func(ctx context.Context) error {
-		if err := fn(ctx); err != nil {
+		if err := fn(ctxtx.InOnce(ctx)); err != nil {
 			return err
 		}
 		if veto := handlercall.InboxVeto(ctx); veto != nil && veto.Err() != nil { // the attempt will fail

@@ -9,6 +9,7 @@ replace github.com/capbus/gocap => ../
 replace github.com/capbus/gocap/transport/pulsar => ../transport/pulsar
 
 require (
+	entgo.io/ent v0.14.6
 	github.com/IBM/sarama v1.61.1
 	github.com/Shopify/toxiproxy/v2 v2.5.0
 	github.com/ThreeDotsLabs/watermill v1.5.1

@@ -11,6 +11,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/internal/ctxtx"
 	"github.com/capbus/gocap/internal/ratelog"
 	"github.com/capbus/gocap/internal/tenant"
 	"github.com/capbus/gocap/saga/sagastate"
@@ -54,6 +55,9 @@ func (d Definition[D]) StartWithHeaders(ctx context.Context, bus *cap.Bus, tx ca
 	case err != nil:
 	case tx == cap.NoTx:
 		err = bus.InTx(cap.ContextWithTx(ctx, cap.NoTx), start)
+		if started && err == nil {
+			ctxtx.From(ctx).Escapes.Add(ctxtx.Started)
+		}
 	default:
 		err = start(ctx, tx)
 	}

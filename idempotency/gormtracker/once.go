@@ -11,8 +11,10 @@ import (
 
 	"github.com/capbus/gocap/idempotency"
 	"github.com/capbus/gocap/internal/await"
+	"github.com/capbus/gocap/internal/ctxtx"
 	"github.com/capbus/gocap/internal/handlercall"
 	"github.com/capbus/gocap/internal/nativetx"
+	"github.com/capbus/gocap/internal/txsession"
 )
 
 // replyGrace is how long a reply may still take after the context has ended.
@@ -62,7 +64,7 @@ func (t *Tracker) inOwnTx(ctx context.Context, hash []byte, fn func(ctx context.
 			_ = await.Error(ctx, replyGrace, c.Rollback)
 		}
 	}()
-	if err := t.guarded(ctx, c, hash, func() error { return t.run(ctx, tx, nil, hash, fn) }); err != nil {
+	if err := t.guarded(ctx, c, hash, func() error { return t.run(ctxtx.InOnce(ctx), tx, nil, hash, fn) }); err != nil {
 		return err
 	}
 	committing = true
@@ -144,6 +146,7 @@ func (t *Tracker) inside(ctx context.Context, tx *gorm.DB, hash []byte, fn func(
 		}
 		failed := t.undo(ctx, c, savepoint(hash))
 		if call.end() {
+			txsession.NoteRollback(c)
 			_ = await.Error(ctx, replyGrace, c.Rollback) // whatever it returns, a commit now fails
 			failed = errOverlap
 		}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/idempotency"
+	"github.com/capbus/gocap/internal/ctxtx"
 )
 
 // Tracker is created by New. It is safe for concurrent use and starts no goroutine.
@@ -70,7 +71,7 @@ func (t *Tracker) Once(ctx context.Context, key string, fn func(ctx context.Cont
 	}
 	ok := false
 	defer func() { t.end(key, ok) }() // also when fn panics, or ends its goroutine
-	if err := fn(ctx); err != nil {
+	if err := fn(ctxtx.InOnce(ctx)); err != nil {
 		return err
 	}
 	ok = true

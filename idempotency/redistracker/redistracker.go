@@ -20,6 +20,7 @@ import (
 
 	"github.com/capbus/gocap/idempotency"
 	"github.com/capbus/gocap/internal/await"
+	"github.com/capbus/gocap/internal/ctxtx"
 )
 
 // replyGrace is how long a reply may still take after the context has ended.
@@ -121,7 +122,7 @@ func (t *Tracker) Once(ctx context.Context, key string, fn func(ctx context.Cont
 		if err := expired(fctx); err != nil {
 			return err
 		}
-		return fn(fctx)
+		return fn(ctxtx.InOnce(fctx))
 	})
 }
 

@@ -69,7 +69,9 @@ func table() []row {
 		{pkg: "internal/payload", ours: []string{"transport", "codec/cloudevent", "codec/encryption", "internal/*", "internal/jsonbody"}},
 		{pkg: leaktest, mods: []string{modGoleak}},
 		{pkg: "internal/txlimit", ours: []string{"storage"}},
-		{pkg: "internal/nativetx", ours: []string{"internal/txlimit"}, mods: []string{modGorm}},
+		{pkg: "internal/txsession", ours: []string{"storage", "internal/*"}},
+		{pkg: "internal/ctxpool", ours: []string{"internal/txsession", "internal/*"}},
+		{pkg: "internal/nativetx", ours: []string{"internal/txlimit", "internal/txsession"}, mods: []string{modGorm}},
 		{pkg: "internal/pgpool", ours: []string{"internal/*"}, mods: []string{"*"}},
 		{pkg: "internal/mysqlpool", ours: []string{"internal/*"}, mods: []string{"*"}},
 		{pkg: "internal/cmd/*", ours: []string{"internal/*"}, mods: []string{"*"}},
@@ -113,7 +115,7 @@ func table() []row {
 			// driver is downloaded by every user's go mod tidy (348 MB instead of
 			// 19 MB, measured with SQLite).
 			pkg:      "cap",
-			ours:     append([]string{".", "operator", "internal/metadata", "internal/schedule", "internal/calendar", "internal/sagabatch", "internal/monitor", "internal/fanout", "internal/consumer/identity"}, library()...),
+			ours:     append([]string{".", "operator", "internal/metadata", "internal/schedule", "internal/calendar", "internal/sagabatch", "internal/monitor", "internal/fanout", "internal/consumer/identity", "internal/txsession", "internal/txlimit"}, library()...),
 			testOurs: []string{"storage/memstore", "transport/memqueue", faultstore},
 			files:    []fileRow{{names: []string{"fx.go", "fx_adapter.go", "*fx*_test.go"}, mods: []string{modFx}}},
 		},
@@ -185,7 +187,8 @@ func table() []row {
 		adapter("storage/memstore", "storage/storagetest"),
 		adapter("idempotency/memtracker", "idempotency/trackertest"),
 		adapter("storage/gormstore/*", "storage/storagetest", modGorm),
-		{pkg: "storage/internal/gormlog", mods: []string{modGorm}},
+		{pkg: "storage/internal/gormctx", ours: []string{"internal/*", "internal/txsession"}, mods: []string{modGorm}},
+		{pkg: "storage/internal/gormlog", ours: []string{"storage/internal/gormctx"}, mods: []string{modGorm}},
 
 		// Programs. Nothing imports them.
 		{pkg: "cmd/*", ours: []string{"internal/cli"}, mods: []string{"*"}},
@@ -221,8 +224,12 @@ func adapter(pkg, suite string, mods ...string) row {
 	if pkg == "storage/*" {
 		r.ours = append(r.ours, "storage/gormstore/*", "storage/internal/gormlog")
 	}
+	if contract != "transport" {
+		r.ours = append(r.ours, "internal/txsession")
+	}
 	if contract == "storage" {
 		r.ours = append(r.ours, "internal/sagabatch", "internal/txlimit", "storage/internal/takeover", "storage/internal/rowfilter", "storage/internal/control", "storage/internal/txend", "storage/internal/tenantpoll")
+		r.ours = append(r.ours, "internal/ctxpool", "storage/internal/gormctx")
 	}
 	return r
 }

@@ -1,6 +1,10 @@
 package handlercall
 
-import "context"
+import (
+	"context"
+
+	"github.com/capbus/gocap/internal/ctxtx"
+)
 
 // Attempt is the attempt in which a handler runs. Unlike a Scope, a batch handler has one too.
 type Attempt interface {
@@ -8,6 +12,8 @@ type Attempt interface {
 	InTx(ctx context.Context) bool
 	// Veto returns that of the inbox transaction.
 	Veto() *Veto
+	// Escapes returns those of the inbox transaction.
+	Escapes() *ctxtx.Escapes
 }
 
 type attemptKey struct{}
@@ -25,3 +31,11 @@ func InTx(ctx context.Context) bool {
 
 // HasInbox reports whether ctx is that of a handler whose message has an inbox row.
 func HasInbox(ctx context.Context) bool { return ctx.Value(attemptKey{}) != nil }
+
+// InboxEscapes returns nil unless ctx is that of a handler with an inbox.
+func InboxEscapes(ctx context.Context) *ctxtx.Escapes {
+	if a, ok := ctx.Value(attemptKey{}).(Attempt); ok {
+		return a.Escapes()
+	}
+	return nil
+}

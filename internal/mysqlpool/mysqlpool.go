@@ -13,6 +13,7 @@ import (
 
 	"github.com/go-sql-driver/mysql"
 
+	"github.com/capbus/gocap/internal/commitguard"
 	"github.com/capbus/gocap/internal/conncheck"
 	"github.com/capbus/gocap/internal/mysqltx"
 )
@@ -175,7 +176,7 @@ func (c *conn) BeginTx(ctx context.Context, opts driver.TxOptions) (driver.Tx, e
 	if _, err := c.driverConn.BeginTx(ctx, opts); err != nil {
 		return nil, c.failed(err)
 	}
-	return &tx{ctx, c}, nil
+	return &tx{ctx, c, commitguard.Enforce(ctx)}, nil
 }
 
 func (c *conn) failed(err error) error {
@@ -202,12 +203,16 @@ func (c *conn) answered(err error) error {
 // tx ends the transaction of a connection with statements that have a context:
 // when it ends, the driver closes the connection.
 type tx struct {
-	ctx  context.Context //nolint:containedctx // of BeginTx, which bounds the transaction
-	conn *conn
+	ctx   context.Context //nolint:containedctx // of BeginTx, which bounds the transaction
+	conn  *conn
+	guard *commitguard.Guard // may be nil
 }
 
 // Commit implements driver.Tx.
 func (t *tx) Commit() error {
+	if t.guard.Refuses() {
+		return errors.Join(commitguard.ErrRefused, t.Rollback())
+	}
 	if aborted := t.conn.aborted; aborted != nil {
 		return errors.Join(aborted, t.Rollback())
 	}

@@ -10,6 +10,7 @@ import (
 	"gorm.io/gorm"
 
 	"github.com/capbus/gocap/internal/txlimit"
+	"github.com/capbus/gocap/internal/txsession"
 )
 
 // PluginName is the name under which a *gorm.DB carries its Driver.
@@ -21,6 +22,8 @@ type Driver interface {
 
 	// Begin starts a transaction, which is rolled back when ctx ends.
 	Begin(ctx context.Context, level sql.IsolationLevel) (Tx, error)
+	// Serves reports whether a transaction from Bind belongs to the pool.
+	Serves(scope txsession.Scope) bool
 	// Own returns the transaction from Begin that value is, or is nested in.
 	Own(value any) (Tx, bool)
 	// Bind is like a storage.TxBinder, for all transactions of the driver.

@@ -25,6 +25,17 @@ func NewPool(identity any) Pool { return Pool{identity} }
 
 func (p Pool) poolIdentity() any { return p.identity }
 
+// poolOf returns the identity of a storage's Pool, or nil.
+func poolOf(store storage.Storage) any {
+	if p, ok := storage.As[interface{ poolIdentity() any }](store); ok {
+		return p.poolIdentity()
+	}
+	return nil
+}
+
+// SamePool reports whether two storages are known to use one pool.
+func SamePool(a, b storage.Storage) bool { return poolOf(a) != nil && poolOf(a) == poolOf(b) }
+
 // key includes the size, because an application can resize its pool between two starts.
 type key struct {
 	pool any
@@ -43,8 +54,8 @@ func Of(store storage.Storage) *Slots {
 	if !ok || limiter.MaxTx() <= 0 {
 		return &Slots{}
 	}
-	if p, ok := storage.As[interface{ poolIdentity() any }](store); ok && p.poolIdentity() != nil {
-		return OfPool(p.poolIdentity(), limiter.MaxTx())
+	if pool := poolOf(store); pool != nil {
+		return OfPool(pool, limiter.MaxTx())
 	}
 	if reflect.ValueOf(limiter).Comparable() {
 		return OfPool(limiter, limiter.MaxTx())

@@ -4,6 +4,8 @@ import (
 	"context"
 
 	"gorm.io/gorm"
+
+	"github.com/capbus/gocap/internal/txsession"
 )
 
 // TxAborter returns a function that rolls back a *gorm.DB in a transaction, or nil for any other value.
@@ -17,5 +19,8 @@ func (*Store) TxAborter(tx any) func(context.Context) {
 	if !ok {
 		return nil
 	}
-	return func(context.Context) { _ = committer.Rollback() } // it cannot commit after an error either
+	return func(context.Context) {
+		txsession.NoteRollback(sessionKey(committer))
+		_ = committer.Rollback() // it cannot commit after an error either
+	}
 }

@@ -9,6 +9,7 @@ import (
 
 	"gorm.io/gorm"
 
+	"github.com/capbus/gocap/internal/txsession"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )
@@ -17,6 +18,8 @@ import (
 type writer struct {
 	s    *Store
 	exec storage.Execer
+	// nested is set if the caller's transaction is one of ContextSQLDB. exec is then the real one behind it.
+	nested *txsession.Scope
 
 	readCommitted bool // the transaction is known to have that level
 }
@@ -36,15 +39,8 @@ func (w *writer) Append(ctx context.Context, recs ...*storage.Record) error {
 	if err := checkDistinct(recs); err != nil {
 		return err
 	}
-	unlock, err := w.s.appending.lock(ctx, w.exec)
-	if err != nil {
-		return fmt.Errorf("gormstore: append: %w", err)
-	}
-	defer unlock()
-	if w.s.caps.CancelAbortsTx {
-		ctx = context.WithoutCancel(ctx)
-	}
-	if err := w.append(ctx, recs); err != nil {
+	// One call at a time, or it could report as a duplicate a row that another, failing call is about to delete.
+	if err := w.inTurn(ctx, func(ctx context.Context) error { return w.append(ctx, recs) }); err != nil {
 		return fmt.Errorf("gormstore: append: %w", w.s.txError(err))
 	}
 	return nil

@@ -10,8 +10,11 @@ import (
 
 	"gorm.io/gorm"
 
+	"github.com/capbus/gocap/internal/ctxpool"
+	"github.com/capbus/gocap/internal/ctxtx"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
+	"github.com/capbus/gocap/storage/internal/gormctx"
 )
 
 var _ storage.EndProber = (*probedWriter)(nil)
@@ -202,6 +205,15 @@ func isNil(v any) bool {
 // writerOn makes the writer, unless the transaction shows that it has ended.
 func (s *Store) writerOn(e storage.Execer, own ownTx) (storage.Writer, error) {
 	w := &writer{s: s, exec: e, readCommitted: own.readCommitted}
+	if outer := embedded[sql.Tx](reflect.ValueOf(e)); outer != nil && ctxtx.FollowsContext(gormctx.PoolOf(outer)) {
+		scope, err := ctxpool.ScopeOf(outer)
+		if err != nil {
+			return nil, fmt.Errorf("gormstore: %w (%w)", storage.ErrTxDone, err)
+		}
+		e = scope.Conn // the end of a savepoint is no commit
+		w.exec = e
+		w.nested = &scope
+	}
 	switch e := e.(type) {
 	case storage.EndNotifier:
 		return notifyingWriter{w, e}, nil

@@ -3,38 +3,53 @@ package gormstore
 import (
 	"context"
 
-	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )
 
-// execer gives the transaction of any writer that Bind returns.
-func (w *writer) execer() storage.Execer { return w.exec }
+// base gives the common part of any writer that Bind returns.
+func (w *writer) base() *writer { return w }
+
+func (s *Store) bind(tx any) (*writer, error) {
+	w, err := s.Bind(tx)
+	if err != nil {
+		return nil, err
+	}
+	return w.(interface{ base() *writer }).base(), nil
+}
+
+// inTurn runs f while neither another call of the store nor a repository uses the transaction.
+func (w *writer) inTurn(ctx context.Context, f func(context.Context) error) error {
+	return w.scope().RunOwn(ctx, func() error {
+		if w.s.caps.CancelAbortsTx {
+			return f(context.WithoutCancel(ctx))
+		}
+		return f(ctx)
+	})
+}
 
 // inCallersTx runs a statement in a transaction, under the same rules as Append. wrap gets the
 // result of the statements, which may be nil.
 func (s *Store) inCallersTx(ctx context.Context, tx any, wrap func(error) error, f func(context.Context, dialect.Conn) error) error {
-	w, err := s.Bind(tx) //nolint:contextcheck // Bind does no I/O
+	w, err := s.bind(tx) //nolint:contextcheck // Bind does no I/O
 	if err != nil {
 		return err
 	}
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	if s.caps.CancelAbortsTx {
-		ctx = context.WithoutCancel(ctx)
-	}
-	exec := w.(interface{ execer() storage.Execer }).execer()
-	if err := s.locateFor(ctx, exec); err != nil {
-		return wrap(err)
-	}
-	if err := s.d.CheckTx(ctx, exec); err != nil {
-		return wrap(err)
-	}
-	conn := s.hot.on(exec)
-	if !s.isOwnTx(tx) { // like Publish, it has the caller's role
-		return wrap(f(ctx, conn))
-	}
-	return wrap(s.inOwnRole(ctx, conn, func() error { return f(ctx, conn) }))
+	return wrap(w.inTurn(ctx, func(ctx context.Context) error {
+		if err := s.locateFor(ctx, w.exec); err != nil {
+			return err
+		}
+		if err := s.d.CheckTx(ctx, w.exec); err != nil {
+			return err
+		}
+		conn := s.hot.on(w.exec)
+		if !s.isOwnTx(tx) { // like Publish, it has the caller's role
+			return f(ctx, conn)
+		}
+		return s.inOwnRole(ctx, conn, func() error { return f(ctx, conn) })
+	}))
 }
 
 // exhausted reports whether a statement beside the caller's transaction would wait for a connection.

@@ -11,6 +11,7 @@ import (
 
 	"github.com/capbus/gocap/internal/await"
 	"github.com/capbus/gocap/internal/connlimit"
+	"github.com/capbus/gocap/internal/txsession"
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )
 
@@ -81,6 +82,7 @@ func (s *Store) commit(ctx context.Context, tx gorm.TxCommitter) error {
 }
 
 func (s *Store) rollback(ctx context.Context, tx gorm.TxCommitter) error {
+	txsession.NoteRollback(sessionKey(tx))
 	if s.caps.CommitIgnoresContext {
 		bounded, cancel := context.WithTimeout(context.WithoutCancel(ctx), rollbackTimeout)
 		defer cancel()

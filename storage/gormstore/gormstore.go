@@ -19,6 +19,7 @@ import (
 	"gorm.io/gorm"
 
 	"github.com/capbus/gocap/internal/conncheck"
+	"github.com/capbus/gocap/internal/ctxtx"
 	"github.com/capbus/gocap/internal/gormdsn"
 	"github.com/capbus/gocap/internal/nativetx"
 	"github.com/capbus/gocap/internal/txlimit"
@@ -99,7 +100,7 @@ type Store struct {
 	watch     takeover.LeaseWatch
 	heartbeat *heartbeatConn
 
-	appending           txLocks
+	following           followingPool
 	cancelled           recentIDs
 	prepared            atomic.Bool
 	migrates            atomic.Bool // Migrate has succeeded
@@ -185,6 +186,9 @@ func (s *Store) usePool() error {
 	} else {
 		s.sqlDB = embedded[sql.DB](reflect.ValueOf(pool))
 	}
+	if ctxtx.FollowsContext(s.sqlDB) {
+		return errContextPool
+	}
 	if p, ok := pool.(ReadPooler); ok {
 		s.reader = p.ReadPool()
 	}
@@ -205,7 +209,8 @@ func (s *Store) usePool() error {
 // It does not connect.
 func (s *Store) Validate() error { return s.err }
 
-// DB returns the *gorm.DB of the store.
+// DB returns the *gorm.DB of the store. Its statements ignore the transaction of their context; repositories
+// that handlers call need ContextDB.
 func (s *Store) DB() *gorm.DB { return s.db }
 
 // Close closes Config.Closer, which is the pool if an Open function created the store.
@@ -228,8 +233,9 @@ func (f closerFunc) Close() error { return f() }
 
 func (s *Store) closeAll() (err error) {
 	s.background.stop()
+	err = s.following.close()
 	if s.err == nil {
-		err = errors.Join(s.heartbeat.close(), s.reads.close(), s.hot.close())
+		err = errors.Join(err, s.heartbeat.close(), s.reads.close(), s.hot.close())
 	}
 	if s.cfg.Closer != nil {
 		err = errors.Join(err, s.cfg.Closer.Close())

@@ -7,6 +7,7 @@ import (
 	"fmt"
 
 	"github.com/capbus/gocap/internal/nativetx"
+	"github.com/capbus/gocap/internal/txsession"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )
@@ -16,7 +17,9 @@ type nativeTx struct {
 	*writer
 	storage.EndNotifier
 
-	tx nativetx.Tx
+	tx      nativetx.Tx
+	ctx     context.Context //nolint:containedctx // it bounds the transaction
+	session *txsession.Session
 }
 
 func (s *Store) beginNative(ctx context.Context) (storage.Tx, error) {
@@ -24,7 +27,8 @@ func (s *Store) beginNative(ctx context.Context) (storage.Tx, error) {
 	if err != nil {
 		return nil, fmt.Errorf("gormstore: begin: %w", err)
 	}
-	return &nativeTx{writer: &writer{s: s, exec: tx}, EndNotifier: tx, tx: tx}, nil
+	session := txsession.Own(sessionKey(tx), storage.IsolationFromContext(ctx))
+	return &nativeTx{writer: &writer{s: s, exec: tx}, EndNotifier: tx, tx: tx, ctx: ctx, session: session}, nil
 }
 
 // ownNative returns the transaction from Begin whose Value is tx, if it is a native one.
@@ -48,17 +52,25 @@ func (t *nativeTx) Settle(ctx context.Context, m storage.Member, o storage.Outco
 
 // Commit implements storage.Tx.
 func (t *nativeTx) Commit() error {
-	if err := t.tx.Commit(); err != nil {
+	if err := t.session.Commit(t.ctx, t.tx.Commit, t.tx.Rollback); err != nil {
 		return fmt.Errorf("gormstore: commit: %w", t.s.conflictError(err))
 	}
 	return nil
 }
 
 // Rollback implements storage.Tx.
-func (t *nativeTx) Rollback() error { return t.tx.Rollback() }
+func (t *nativeTx) Rollback() error { return t.session.Rollback(t.ctx, t.tx.Rollback) }
 
-// settleNative leaves a success to Commit, unless the handler's role must be restored between the two.
 func (s *Store) settleNative(ctx context.Context, tx nativetx.Tx, m storage.Member, outcomes []storage.Outcome) error {
+	session := txsession.Owned(sessionKey(tx))
+	if session == nil {
+		return storage.ErrTxDone
+	}
+	return session.Finish(ctx, func() error { return s.settleOrDefer(ctx, tx, m, outcomes) })
+}
+
+// settleOrDefer leaves a success to Commit, unless the handler's role must be restored between the two.
+func (s *Store) settleOrDefer(ctx context.Context, tx nativetx.Tx, m storage.Member, outcomes []storage.Outcome) error {
 	d, ok := s.d.(dialect.RowCounter)
 	if !ok || !storage.IsBeforeCommit(ctx) || len(outcomes) == 0 || outcomes[0].Kind != storage.Succeed || !inOneStatement(outcomes) {
 		return s.settleInHandlerTx(ctx, tx, m, outcomes)

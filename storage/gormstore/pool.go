@@ -2,6 +2,7 @@ package gormstore
 
 import (
 	"context"
+	"database/sql"
 	"fmt"
 
 	"gorm.io/gorm"
@@ -9,15 +10,19 @@ import (
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )
 
-// beginTx begins a transaction in whichever of gorm's two ways the pool supports.
 func (s *Store) beginTx(ctx context.Context) (dialect.Tx, error) {
+	return s.beginWith(ctx, s.d.TxOptions())
+}
+
+// beginWith begins a transaction in whichever of gorm's two ways the pool supports.
+func (s *Store) beginWith(ctx context.Context, opts *sql.TxOptions) (dialect.Tx, error) {
 	var begun gorm.ConnPool
 	var err error
 	switch p := s.pool.(type) {
 	case gorm.TxBeginner:
-		begun, err = p.BeginTx(ctx, s.d.TxOptions())
+		begun, err = p.BeginTx(ctx, opts)
 	case gorm.ConnPoolBeginner:
-		begun, err = p.BeginTx(ctx, s.d.TxOptions())
+		begun, err = p.BeginTx(ctx, opts)
 	}
 	if err != nil {
 		return nil, err

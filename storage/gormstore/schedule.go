@@ -9,6 +9,7 @@ import (
 
 	"gorm.io/gorm"
 
+	"github.com/capbus/gocap/internal/txsession"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )
@@ -51,15 +52,6 @@ func (s *Store) MigrateSchedules(ctx context.Context) error {
 
 // LockTimer implements storage.ScheduleStore.
 func (s *Store) LockTimer(ctx context.Context, tx any, name string) error {
-	w, err := s.Bind(tx) //nolint:contextcheck // Bind does no I/O
-	if err != nil {
-		return err
-	}
-	unlock, err := s.appending.lock(ctx, w.(interface{ execer() storage.Execer }).execer()) // calls of Publish may overlap, and statements of pgx may not
-	if err != nil {
-		return err
-	}
-	defer unlock()
 	return s.inCallersTx(ctx, tx, s.scheduleError, func(ctx context.Context, tx dialect.Conn) error {
 		_, err := s.scheduleSQL().LockTimer(name).Exec(ctx, tx)
 		return err
@@ -68,26 +60,23 @@ func (s *Store) LockTimer(ctx context.Context, tx any, name string) error {
 
 // SetTimer implements storage.ScheduleStore.
 func (s *Store) SetTimer(ctx context.Context, tx any, name string, rec *storage.Record) (deleted bool, err error) {
-	w, err := s.Bind(tx) //nolint:contextcheck // Bind does no I/O
+	w, err := s.bind(tx) //nolint:contextcheck // Bind does no I/O
 	if err != nil {
 		return false, err
 	}
-	exec := w.(interface{ execer() storage.Execer }).execer()
-	unlock, err := s.appending.lock(ctx, exec) // two goroutines of one transaction would both keep their message
-	if err == nil {
-		defer unlock()
-		err = s.inCallersTx(ctx, tx, s.scheduleError, func(ctx context.Context, tx dialect.Conn) error {
-			var err error
-			if deleted, err = s.deleteTimerMessage(ctx, tx, name); err == nil {
-				_, err = s.scheduleSQL().NameTimer(name, rec).Exec(ctx, tx)
-			}
-			return err
-		})
-	}
+	// Both statements take one turn, or two goroutines of one transaction would both keep their message.
+	err = s.inCallersTx(ctx, tx, s.scheduleError, func(ctx context.Context, tx dialect.Conn) error {
+		var err error
+		if deleted, err = s.deleteTimerMessage(ctx, tx, name); err == nil {
+			_, err = s.scheduleSQL().NameTimer(name, rec).Exec(ctx, tx)
+		}
+		return err
+	})
 	// The owner of an aborted transaction may still want to roll back to a savepoint.
 	aborted := s.caps.ErrorAbortsTx && s.d.IsServerError(err)
-	if open, ok := exec.(gorm.TxCommitter); ok && err != nil && !aborted {
-		_ = s.rollback(ctx, open) // Commit fails from now on, whatever this returns
+	if open, ok := w.exec.(gorm.TxCommitter); ok && err != nil && !aborted {
+		// Commit fails from now on, whatever this returns.
+		_ = w.scope().Exclusive(context.WithoutCancel(ctx), func(*txsession.Session) error { return s.rollback(ctx, open) })
 	}
 	return deleted && err == nil, err
 }

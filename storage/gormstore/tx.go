@@ -6,9 +6,12 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+	"time"
 
 	"gorm.io/gorm"
 
+	"github.com/capbus/gocap/internal/commitguard"
+	"github.com/capbus/gocap/internal/txsession"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )
@@ -21,6 +24,10 @@ type inboxTx struct {
 	TxEnd
 	// ctx is that of the transaction, which ends with it.
 	ctx context.Context //nolint:containedctx // as database/sql does
+
+	session *txsession.Session
+	guard   commitguard.Guard
+	begun   time.Time
 }
 
 // Begin implements storage.Storage. The transaction's Value is a *gorm.DB, or a pgx.Tx with package
@@ -53,11 +60,17 @@ func (s *Store) Begin(ctx context.Context) (storage.Tx, error) {
 
 func (s *Store) begin(ctx context.Context) (*inboxTx, error) {
 	options := s.beginOptions(ctx)
-	own := ownTx{readCommitted: len(options) > 0 && options[0].Isolation == sql.LevelReadCommitted}
-	db := s.db.Session(&gorm.Session{NewDB: true, Context: context.WithValue(ctx, ownTxKey{}, own)}).Begin(options...)
+	var level sql.IsolationLevel
+	if len(options) > 0 {
+		level = options[0].Isolation
+	}
+	t := &inboxTx{ctx: ctx, begun: time.Now()}
+	own := ownTx{tx: t, readCommitted: level == sql.LevelReadCommitted}
+	db := s.db.Session(&gorm.Session{NewDB: true, Context: commitguard.With(ctx, &t.guard)}).Begin(options...)
 	if db.Error != nil {
 		return nil, db.Error
 	}
+	db.Statement.Context = context.WithValue(ctx, ownTxKey{}, own)
 	e, err := gormTx(db)
 	if err != nil {
 		return nil, errors.Join(err, db.Rollback().Error)
@@ -71,14 +84,21 @@ func (s *Store) begin(ctx context.Context) (*inboxTx, error) {
 			return nil, err
 		}
 	}
-	return &inboxTx{writer: &writer{s: s, exec: e, readCommitted: own.readCommitted}, db: db, tx: tx, ctx: ctx}, nil
+	t.writer = &writer{s: s, exec: e, readCommitted: own.readCommitted}
+	t.db = db
+	t.tx = tx
+	t.session = txsession.Own(sessionKey(e), level)
+	return t, nil
 }
 
 // ownTxKey marks the context of the *gorm.DB that Begin makes.
 type ownTxKey struct{}
 
 // ownTx is the value of ownTxKey.
-type ownTx struct{ readCommitted bool }
+type ownTx struct {
+	tx            *inboxTx
+	readCommitted bool
+}
 
 // ownTxOf returns what Begin has noted in db, if it made it.
 func ownTxOf(db *gorm.DB) (own ownTx, ok bool) {
@@ -128,7 +148,7 @@ func (t *inboxTx) Value() any { return t.db }
 
 // Settle implements storage.Tx.
 func (t *inboxTx) Settle(ctx context.Context, m storage.Member, o storage.Outcome) error {
-	if err := t.s.settleInHandlerTx(ctx, t.tx, m, []storage.Outcome{o}); err != nil {
+	if err := t.settle(ctx, m, []storage.Outcome{o}); err != nil {
 		return fmt.Errorf("gormstore: record outcome of %s: %w", o.ID, err)
 	}
 	return nil
@@ -149,12 +169,20 @@ func (s *Store) settleBatch(ctx context.Context, tx any, m storage.Member, outco
 	if native, ok := s.ownNative(tx); ok {
 		return s.settleNative(ctx, native, m, outcomes)
 	}
-	e, err := gormTx(tx.(*gorm.DB))
-	if err != nil {
+	db := tx.(*gorm.DB)
+	if _, err := gormTx(db); err != nil {
 		return err
 	}
-	return s.settleInHandlerTx(ctx, s.hot.on(e), m, outcomes)
+	own, _ := ownTxOf(db)
+	return own.tx.settle(ctx, m, outcomes)
 }
+
+func (t *inboxTx) settle(ctx context.Context, m storage.Member, outcomes []storage.Outcome) error {
+	return t.session.Finish(ctx, func() error { return t.blame(t.s.settleInHandlerTx(ctx, t.tx, m, outcomes)) })
+}
+
+// errGuard marks a failure of the dialect's CheckGuard.
+var errGuard = fmt.Errorf("%w", storage.ErrTxDone)
 
 // settleInHandlerTx checks the guard, which keeps the outcomes from being committed alone after
 // the database or the handler has ended the transaction.
@@ -174,7 +202,7 @@ func (s *Store) settleInHandlerTx(ctx context.Context, tx dialect.Conn, m storag
 // settleOwned fails unless all outcomes are recorded.
 func (s *Store) settleOwned(ctx context.Context, tx dialect.Conn, m storage.Member, outcomes []storage.Outcome) error {
 	if _, err := s.d.CheckGuard().Affected(ctx, tx); err != nil {
-		return fmt.Errorf("%w: %w", storage.ErrTxDone, err)
+		return fmt.Errorf("%w: %w", errGuard, err)
 	}
 	lost, err := s.settleIn(ctx, tx, dialect.Completion{Box: storage.Inbox, Owner: m.Number(), InTx: true}, outcomes)
 	if err == nil && len(lost) > 0 {
@@ -184,7 +212,10 @@ func (s *Store) settleOwned(ctx context.Context, tx dialect.Conn, m storage.Memb
 }
 
 // Commit implements storage.Tx.
-func (t *inboxTx) Commit() error {
+func (t *inboxTx) Commit() error { return t.session.Commit(t.ctx, t.commit, t.rollback) }
+
+func (t *inboxTx) commit() error {
+	t.guard.Allow()
 	err := t.s.commit(t.ctx, t.exec.(gorm.TxCommitter))
 	t.Tell(true) // after an error it may have committed
 	switch {
@@ -197,7 +228,9 @@ func (t *inboxTx) Commit() error {
 }
 
 // Rollback implements storage.Tx.
-func (t *inboxTx) Rollback() error {
+func (t *inboxTx) Rollback() error { return t.session.Rollback(t.ctx, t.rollback) }
+
+func (t *inboxTx) rollback() error {
 	err := t.s.rollback(t.ctx, t.exec.(gorm.TxCommitter))
 	t.Tell(err != nil)
 	if err == nil || dialect.IsTxDone(err) || t.s.d.IsTxEnded(err) || t.ctx.Err() != nil {

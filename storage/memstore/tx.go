@@ -8,6 +8,7 @@ import (
 	"reflect"
 	"sync"
 
+	"github.com/capbus/gocap/internal/commitguard"
 	"github.com/capbus/gocap/storage"
 )
 
@@ -143,6 +144,9 @@ func (t *Tx) Settle(ctx context.Context, m storage.Member, o storage.Outcome) er
 	own := &member{s: t.s, t: t.s.inbox, number: m.Number()}
 	t.s.mu.Lock()
 	defer t.s.mu.Unlock()
+	if t.committed {
+		return fmt.Errorf("memstore: record outcome of %v: %w (%w)", o.ID, commitguard.ErrEnded, storage.ErrTxDone)
+	}
 	if err := t.usable(ctx); err != nil {
 		return fmt.Errorf("memstore: record outcome of %v: %w", o.ID, err)
 	}

@@ -114,6 +114,13 @@ func transactionOf(v any) *transaction {
 // running is also false if the handler has ended the transaction through its session.
 func (t *transaction) running() bool { return !t.ended.Load() && t.sess.TransactionRunning() }
 
+// EndedByApplication implements commitguard.Detector.
+func (t *transaction) EndedByApplication() bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return !t.ended.Load() && !t.lost && t.ctx.Err() == nil && !t.sess.TransactionRunning()
+}
+
 // Value implements storage.Tx.
 func (t *transaction) Value() any { return t.context(t.ctx) }
 

@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/capbus/gocap/internal/nativetx"
+	"github.com/capbus/gocap/internal/txsession"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/pgxtx"
 )
@@ -20,6 +21,9 @@ type conn struct {
 	d   *driver
 	tx  pgx.Tx
 	own *transaction // what tx is or is nested in; nil if the application has begun it
+
+	end    storage.EndNotifier // may be nil
+	nested *txsession.Scope    // set if the caller has a savepoint of a Pool in tx
 }
 
 // notifyingConn reports the end of its transaction.
@@ -41,6 +45,11 @@ func (*driver) Own(value any) (nativetx.Tx, bool) {
 
 // Bind implements nativetx.Driver.
 func (d *driver) Bind(value any) (nativetx.Conn, bool, error) {
+	if shared, ok := value.(*sharedTx); ok {
+		c := shared.real()
+		c.nested = &shared.scope
+		return c.notifying(), true, nil
+	}
 	if own, ok := d.Own(value); ok {
 		// It does not look at the connection, on which another goroutine may be publishing.
 		t := own.(*transaction)
@@ -48,11 +57,11 @@ func (d *driver) Bind(value any) (nativetx.Conn, bool, error) {
 			return nil, true, *why
 		}
 		if nested, ok := value.(*nestedTx); ok {
-			return notifyingConn{conn{d, nested, t}, t}, true, nil
+			return conn{d: d, tx: nested, own: t, end: t}.notifying(), true, nil
 		}
 		return t, true, nil
 	}
-	e, ok, err := pgxtx.Bind(value)
+	e, ok, err := bindInTurn(value)
 	if !ok || err != nil {
 		return nil, ok, err
 	}
@@ -60,10 +69,49 @@ func (d *driver) Bind(value any) (nativetx.Conn, bool, error) {
 	if !reflect.ValueOf(value).Comparable() {
 		c.tx = &struct{ pgx.Tx }{c.tx}
 	}
-	if n, ok := e.(storage.EndNotifier); ok {
-		return notifyingConn{c, n}, true, nil
+	c.end, _ = e.(storage.EndNotifier)
+	return c.notifying(), true, nil
+}
+
+// bindInTurn is pgxtx.Bind, which looks at a connection that repositories may be using.
+func bindInTurn(value any) (e storage.Execer, ok bool, err error) {
+	ctx := context.Background() //nolint:forbidigo // Bind has no context
+	err = txsession.Scope{Tx: txsession.Tx{Key: value}}.Exclusive(ctx, func(*txsession.Session) (err error) {
+		e, ok, err = pgxtx.Bind(value)
+		return err
+	})
+	return e, ok, err
+}
+
+// notifying returns c as a storage.EndNotifier, if it can be one.
+func (c conn) notifying() nativetx.Conn {
+	if c.end == nil {
+		return c
 	}
-	return c, true, nil
+	return notifyingConn{c, c.end}
+}
+
+// TxScope implements txsession.Scoped.
+func (c conn) TxScope() txsession.Scope {
+	if c.nested != nil {
+		return *c.nested
+	}
+	tx := txsession.Tx{Key: c.tx, Conn: c.notifying(), Rules: txsession.Postgres{}}
+	if c.own != nil {
+		tx.Key = c.own
+	}
+	return txsession.Scope{Tx: tx}
+}
+
+// base gives the conn of a notifyingConn too.
+func (c conn) base() conn { return c }
+
+// inTx is usable, but leaves an aborted transaction to the server, which accepts a rollback to a savepoint.
+func (c conn) inTx(ctx context.Context) error {
+	if err := c.usable(ctx); !errors.Is(err, errAborted) {
+		return err
+	}
+	return nil
 }
 
 // usable returns an error if a statement would not run in the transaction.
@@ -97,7 +145,7 @@ func statementError(err error) error {
 
 // ExecContext implements gorm.ConnPool.
 func (c conn) ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error) {
-	if err := c.usable(ctx); err != nil && !errors.Is(err, errAborted) { // it may be a rollback to a savepoint
+	if err := c.inTx(ctx); err != nil {
 		return nil, err
 	}
 	tag, err := c.tx.Exec(ctx, query, args...)
@@ -149,5 +197,8 @@ func (c conn) Rollback() error {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), rollbackTimeout) //nolint:forbidigo // the interface has no context
 	defer cancel()
+	if tx, ok := c.tx.(*poolTx); ok { // its own Rollback would wait for the caller's turn to end
+		return tx.Tx.Rollback(ctx)
+	}
 	return c.tx.Rollback(ctx)
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/capbus/gocap/internal/commitguard"
 	"github.com/capbus/gocap/internal/nativetx"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/internal/txend"
@@ -46,6 +47,11 @@ func (e endedError) Error() string {
 }
 
 func (endedError) Unwrap() []error { return []error{storage.ErrTxDone, pgx.ErrTxClosed} }
+
+// Is reports that a statement such as COMMIT may have kept the handler's writes.
+func (e endedError) Is(target error) bool {
+	return e == errByStatement && target == commitguard.ErrEnded
+}
 
 var errBusy = errors.New("pgxstore: rows or batch results of this transaction are still open; close them first")
 
@@ -88,7 +94,7 @@ func (d *driver) Begin(ctx context.Context, level sql.IsolationLevel) (nativetx.
 		return nil, err
 	}
 	t := &transaction{ctx: ctx, options: options, raw: pooled.Conn()}
-	t.conn = conn{d: d, tx: (*handlerTx)(t), own: t}
+	t.conn = conn{d: d, tx: (*handlerTx)(t), own: t, end: t}
 	t.pooled.Store(pooled)
 	t.unwatch = context.AfterFunc(ctx, func() { time.AfterFunc(cancelGrace, t.disconnect) })
 	// A pooler reports a missing server and a statement that it has cut off with the same code. Only

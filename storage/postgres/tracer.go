@@ -2,21 +2,38 @@ package postgres
 
 import (
 	"context"
+	"strings"
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/capbus/gocap/internal/commitguard"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore"
 	"github.com/capbus/gocap/storage/pgxtx"
 )
 
 // tracer notifies publishers of the end of their transaction, which a *sql.Tx cannot
-// do.
+// do. It also enforces the commitguard.
 type tracer struct{ pgxtx.Tracer }
 
 // TraceQueryStart implements pgx.QueryTracer.
 func (t tracer) TraceQueryStart(ctx context.Context, conn *pgx.Conn, data pgx.TraceQueryStartData) context.Context {
 	ctx = t.Tracer.TraceQueryStart(ctx, conn, data)
 	gormstore.TellEnd(ctx, func() storage.EndNotifier { return pgxtx.EndOf(conn) })
+	// pgx begins and commits with the context of BeginTx.
+	if data.SQL == "commit" && commitguard.Enforce(ctx).Refuses() {
+		ended, end := context.WithCancel(ctx)
+		end()
+		return refusal{ended}
+	}
+	if strings.HasPrefix(data.SQL, "begin") {
+		commitguard.Enforce(ctx)
+	}
 	return ctx
 }
+
+// refusal is an ended context, with which pgx does not send COMMIT. It closes the connection, so that the server
+// rolls back, and returns the context's error. A wrapper of the connection would break sql.Conn.Raw.
+type refusal struct{ context.Context } //nolint:containedctx // it is a context
+
+func (refusal) Err() error { return commitguard.ErrRefused }

@@ -12,6 +12,7 @@ import (
 
 	"gorm.io/gorm"
 
+	"github.com/capbus/gocap/internal/ctxpool"
 	"github.com/capbus/gocap/storage/gormstore"
 )
 
@@ -50,6 +51,17 @@ type pool struct {
 
 // ReadPool implements gormstore.ReadPooler.
 func (p *pool) ReadPool() *sql.DB { return p.poll }
+
+// ReadsOn tells gormstore which pool has the read-only transactions.
+func (p *pool) ReadsOn(db *sql.DB) bool { return db == p.read }
+
+// Reserve implements ctxpool.Reserver.
+func (p *pool) Reserve(ctx context.Context, query string) (ctxpool.Conn, error) {
+	if onlyReads(query) {
+		return nil, nil
+	}
+	return p.conn(ctx)
+}
 
 // KeepsStatements implements gormstore.StatementKeeper.
 func (p *pool) KeepsStatements() bool { return true }

@@ -11,6 +11,7 @@ import (
 	"unicode"
 	"unicode/utf8"
 
+	"github.com/capbus/gocap/internal/ctxtx"
 	"github.com/capbus/gocap/transport"
 )
 
@@ -95,6 +96,7 @@ func (c Config) validate() error {
 		}
 	}
 	bad(c.DB != nil && given.MaxConns != 0, "MaxConns applies only to DSN; limit DB with SetMaxOpenConns")
+	bad(ctxtx.FollowsContext(c.DB), "DB is from ContextSQLDB, but the queue's statements must not join a handler's transaction; give it the plain pool")
 	bad(c.MaxConns < 0, "MaxConns is negative")
 	if err := checkSchema(c.Schema); err != nil {
 		errs = append(errs, err)

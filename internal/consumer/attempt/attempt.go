@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 
 	"github.com/capbus/gocap/internal/consumer/identity"
+	"github.com/capbus/gocap/internal/ctxtx"
 	"github.com/capbus/gocap/internal/handlercall"
 	"github.com/capbus/gocap/internal/tenant"
 )
@@ -35,6 +36,10 @@ type attempt struct {
 	batch   batchCall
 	buffer  bufferSlot
 	veto    handlercall.Veto
+
+	endedTx   atomic.Bool // see noteEndedTx
+	escapes   ctxtx.Escapes
+	successes int
 }
 
 // member is a message in an attempt. Middleware and handlers may use other goroutines, so the
@@ -92,6 +97,7 @@ func (a *attempt) run(mayRepeat bool) (conflict bool) {
 }
 
 func (a *attempt) end() {
+	a.reportEscapes()
 	a.inbox.close()
 	a.rt.Running.Abort() // unless a result was recorded
 	a.rt.subscription.EndRun(a.running)
@@ -256,6 +262,9 @@ func CallHandler[T any](ctx context.Context, detached *atomic.Bool, fn func(cont
 		s.Failed() // unless it returns nil
 		err = fn(ctx, v)
 		s.member.failed.Store(err != nil)
+	}
+	if err == nil {
+		s.member.attempt.noteEndedTx()
 	}
 	return err
 }

@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/capbus/gocap/internal/ctxtx"
 	"github.com/capbus/gocap/internal/handlercall"
 	"github.com/capbus/gocap/internal/tenant"
 	"github.com/capbus/gocap/storage"
@@ -197,7 +198,13 @@ func (a *attempt) batchResults() (named map[int]error, err error) {
 	if err := a.startHandler(ctx, a.members[0].handler()); err != nil {
 		return nil, err
 	}
+	if slices.ContainsFunc(c.joined, func(m *member) bool { return m.keyOutside.Load() }) {
+		ctx = ctxtx.InOnce(ctx) // the handler's context does not derive from those of the middleware
+	}
 	named, err = c.handler.handle(contextWithBatch(ctx, infos))
+	if err == nil && len(named) == 0 {
+		a.noteEndedTx()
+	}
 	for i := range named {
 		if i < 0 || i >= len(c.joined) {
 			return nil, fmt.Errorf("the handler returned an error for index %d of a batch of %d", i, len(c.joined))

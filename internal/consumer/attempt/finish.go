@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"log/slog"
 
+	"github.com/capbus/gocap/internal/commitguard"
 	"github.com/capbus/gocap/storage"
 )
 
@@ -21,6 +22,11 @@ func (a *attempt) finish(mayRepeat bool) (conflict bool) {
 	}
 	if a.refused.Load() {
 		rollBack(tx)
+		return false
+	}
+	if a.endedTx.Load() {
+		rollBack(tx)
+		a.rejectEnded(a.members[:started])
 		return false
 	}
 	if started == 0 { // a hook has ended the goroutine
@@ -43,6 +49,8 @@ func (a *attempt) finishSingle(tx storage.Tx, m *member, mayRepeat bool) (confli
 	case m.deferred.Load():
 	case err == nil:
 		a.succeed(tx != nil, t)
+	case m.err == nil && errors.Is(err, commitguard.ErrEnded):
+		a.rejectEnded(a.members[:1])
 	case m.err == nil && errors.Is(err, storage.ErrLost):
 		a.job.block(t)
 		rt.cfg.Executor.LogUnrecorded(t.Row)
@@ -74,7 +82,12 @@ func (a *attempt) finishShared(tx storage.Tx, members []member) (conflict bool) 
 	if err != nil || rollback || len(succeeded) == 0 {
 		rollBack(tx)
 	} else if tx != nil {
-		if err = a.commitAll(tx, succeeded); err != nil && !a.rt.isConflict(err, true) && a.job.dropFinished(a.work) {
+		err = a.commitAll(tx, succeeded)
+		if errors.Is(err, commitguard.ErrEnded) {
+			a.rejectEnded(members)
+			return false
+		}
+		if err != nil && !a.rt.isConflict(err, true) && a.job.dropFinished(a.work) {
 			return false
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/capbus/gocap/internal/commitguard"
 	"github.com/capbus/gocap/internal/engine"
 	"github.com/capbus/gocap/internal/tenant"
 	"github.com/capbus/gocap/internal/txlimit"
@@ -55,7 +56,7 @@ func (p *TxSlots) begin(ctx context.Context) (storage.Tx, error) {
 	timer := time.AfterFunc(txTimeout, func() {
 		cancel(fmt.Errorf("begin took longer than %s: %w", txTimeout, context.DeadlineExceeded))
 	})
-	tx, err := p.store.Begin(ctx)
+	tx, err := p.store.Begin(commitguard.ForHandler(ctx))
 	if !timer.Stop() {
 		<-ctx.Done()
 	}

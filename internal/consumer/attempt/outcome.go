@@ -19,6 +19,7 @@ func (a *attempt) succeed(committed bool, tasks ...*task) {
 	if len(tasks) == 0 {
 		return
 	}
+	a.successes += len(tasks)
 	rt, cfg := a.rt, a.rt.cfg
 	for _, t := range tasks {
 		t.done = true

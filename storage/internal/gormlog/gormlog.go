@@ -3,14 +3,25 @@ package gormlog
 
 import (
 	"context"
+	"errors"
 	"reflect"
 
 	"gorm.io/gorm"
 	"gorm.io/gorm/logger"
+
+	"github.com/capbus/gocap/storage/internal/gormctx"
 )
 
-// Open is gorm.Open. Unless cfg has a logger, it uses gorm's default one without parameters.
+// Open is gorm.Open with the callbacks of gormctx. Unless cfg has a logger, it uses gorm's default one without parameters.
 func Open(dialector gorm.Dialector, cfg *gorm.Config) (*gorm.DB, error) {
+	db, err := open(dialector, cfg)
+	if err != nil {
+		return db, err
+	}
+	return db, errors.Join(gormctx.KeepOnHandle(db), gormctx.WatchWrites(db))
+}
+
+func open(dialector gorm.Dialector, cfg *gorm.Config) (*gorm.DB, error) {
 	if cfg.Logger != nil {
 		return gorm.Open(dialector, cfg)
 	}

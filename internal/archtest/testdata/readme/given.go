@@ -194,3 +194,12 @@ var (
 	secret []byte
 	cache  sync.Map
 )
+
+// chargeRepository is the repository of docs/repositories.md.
+type chargeRepository interface {
+	Save(context.Context, Order) error
+}
+
+var charges chargeRepository
+
+func NewCharges(*gorm.DB) chargeRepository { return nil }

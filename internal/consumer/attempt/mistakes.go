@@ -1,0 +1,42 @@
+package attempt
+
+import (
+	"log/slog"
+
+	"github.com/capbus/gocap/internal/commitguard"
+	"github.com/capbus/gocap/internal/ctxtx"
+	"github.com/capbus/gocap/storage"
+)
+
+// This file deals with a handler's effects that a rollback does not undo.
+
+// noteEndedTx is called when the handler has returned nil. If it has ended the transaction, no further
+// message starts, and none is retried.
+func (a *attempt) noteEndedTx() {
+	a.inbox.mu.Lock()
+	defer a.inbox.mu.Unlock()
+	if tx, ok := storage.As[commitguard.Detector](a.inbox.tx); ok && !a.inbox.ended && tx.EndedByApplication() {
+		a.endedTx.Store(true)
+		a.closed.Store(true)
+	}
+}
+
+// rejectEnded permanently fails the messages whose writes the handler may have committed.
+func (a *attempt) rejectEnded(members []member) {
+	for i := range members {
+		if m := &members[i]; m.succeeded() || m.joined.Load() || m.writers.Load() > 0 {
+			a.job.block(m.task)
+			a.recordOutcome(a.ctx, a.rt.Committing, m.task.Row, Reject(commitguard.ErrEnded))
+		}
+	}
+}
+
+// Escapes implements handlercall.Attempt.
+func (a *attempt) Escapes() *ctxtx.Escapes { return &a.escapes }
+
+// reportEscapes logs them unless all started messages have succeeded.
+func (a *attempt) reportEscapes() {
+	if a.successes < int(a.started.Load()) {
+		a.escapes.Report(a.ctx, a.rt.cfg.Advice, slog.String("group", a.rt.Group), slog.String("subscriber", a.rt.Name))
+	}
+}

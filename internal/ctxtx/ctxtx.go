@@ -1,0 +1,56 @@
+// Package ctxtx holds what a context says about its transaction, for the packages that cannot import cap.
+package ctxtx
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+)
+
+// Remedy ends the errors of statements that cannot join the context's transaction.
+const Remedy = "to run the statement outside the transaction, pass cap.ContextWithTx(ctx, cap.NoTx)"
+
+var errInOnce = errors.New("the statement runs inside Once of a tracker that keeps its key when the transaction fails, " +
+	"so the retry would be skipped; use gormtracker with Config.Tx or, " + Remedy)
+
+// State describes the transaction of a context.
+type State struct {
+	// Tx returns the transaction, and begins it if it is a handler's. It is nil without a transaction.
+	Tx func(ctx context.Context) (any, error)
+	// Declined means that the context has cap.NoTx.
+	Declined bool
+	// Escapes is nil unless a bus will end the transaction.
+	Escapes *Escapes
+}
+
+type key struct{}
+
+// With returns a context that carries s.
+func With(ctx context.Context, s State) context.Context { return context.WithValue(ctx, key{}, s) }
+
+// From returns the State of ctx, or the zero value.
+func From(ctx context.Context) State {
+	s, _ := ctx.Value(key{}).(State)
+	return s
+}
+
+// InOnce returns the context for the function of a tracker whose key is not in the context's transaction.
+// Repositories must not join that transaction, and what they write outside it is not repeated.
+func InOnce(ctx context.Context) context.Context {
+	if From(ctx).Tx == nil {
+		return ctx
+	}
+	return With(ctx, State{Tx: func(context.Context) (any, error) { return nil, errInOnce }})
+}
+
+// Follower marks the driver of a pool that follows the context.
+type Follower interface{ FollowsContext() }
+
+// FollowsContext reports whether db has such a driver. db may be nil.
+func FollowsContext(db *sql.DB) bool {
+	if db == nil {
+		return false
+	}
+	_, ok := db.Driver().(Follower)
+	return ok
+}

@@ -1,0 +1,228 @@
+// Package txsession lets repositories, goroutines and Publish share one SQL transaction. It runs their
+// statements one at a time, turns their own transactions into savepoints, and prevents the commit if a
+// write would otherwise be lost or kept wrongly.
+package txsession
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"reflect"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// Session is the shared state of one transaction.
+type Session struct {
+	key  any
+	refs int // guarded by sessions
+
+	// Own sets these before anything else has the transaction.
+	owned bool
+	level sql.IsolationLevel
+
+	rolledBack atomic.Bool   // see NoteRollback
+	joined     atomic.Bool   // a statement has come through a context
+	callouts   atomic.Uint64 // odd during a Callout
+
+	turn    chan struct{} // its holder may use the connection and the following fields
+	stack   []*savepoint  // those that exist in the database, oldest first
+	failure error         // why the transaction must not commit
+	aborted error         // of the statement that has aborted it, until one succeeds
+	sealed  bool          // its owner is ending it
+}
+
+// sessions holds those that are owned, run a statement or have an open savepoint.
+var sessions = struct { //nolint:gochecknoglobals // different stores may share a transaction
+	sync.Mutex
+
+	byKey map[any]*Session
+}{byKey: map[any]*Session{}}
+
+// Identifies reports whether a value can be the key of a transaction.
+func Identifies(key any) bool { return reflect.ValueOf(key).Comparable() }
+
+func acquire(key any) *Session {
+	if !Identifies(key) {
+		key = new(byte)
+	}
+	sessions.Lock()
+	defer sessions.Unlock()
+	s := sessions.byKey[key]
+	if s == nil {
+		s = &Session{key: key, turn: make(chan struct{}, 1)}
+		sessions.byKey[key] = s
+	}
+	s.refs++
+	return s
+}
+
+func (s *Session) release() {
+	sessions.Lock()
+	defer sessions.Unlock()
+	s.refs--
+	if s.refs == 0 && sessions.byKey[s.key] == s {
+		delete(sessions.byKey, s.key)
+	}
+}
+
+// Own returns the Session of a transaction that has just begun. The caller ends it with Commit or Rollback.
+// level is sql.LevelDefault if it is not known.
+func Own(key any, level sql.IsolationLevel) *Session {
+	s := acquire(key)
+	s.owned = true
+	s.level = level
+	return s
+}
+
+// Owned returns the result of Own for an open transaction, or nil.
+func Owned(key any) *Session {
+	if !Identifies(key) {
+		return nil
+	}
+	sessions.Lock()
+	defer sessions.Unlock()
+	if s := sessions.byKey[key]; s != nil && s.owned {
+		return s
+	}
+	return nil
+}
+
+// NoteRollback records that gocap, and not the application, is about to roll a transaction back.
+func NoteRollback(key any) {
+	if s := Owned(key); s != nil {
+		s.rolledBack.Store(true)
+	}
+}
+
+// RolledBack reports whether NoteRollback or Rollback was called.
+func (s *Session) RolledBack() bool { return s.rolledBack.Load() }
+
+// Joined reports whether Scope.Run has been called for the transaction.
+func (s *Session) Joined() bool { return s.joined.Load() }
+
+// Finish refuses further statements of repositories, and runs the owner's last ones in f. If the
+// transaction must not commit, it returns the reason instead.
+func (s *Session) Finish(ctx context.Context, f func() error) error {
+	if err := s.lock(ctx); err != nil {
+		return err
+	}
+	defer s.unlock()
+	s.rollBackCancelled(ctx)
+	s.sealed = true
+	for _, sp := range s.stack {
+		if sp.wrote && sp.isOpen() {
+			s.fail(sp.tx, errLeftOpen)
+		}
+	}
+	if s.failure != nil {
+		return s.failure
+	}
+	return s.explain(f())
+}
+
+// Commit calls commit, or else rollback if the transaction must not commit.
+func (s *Session) Commit(ctx context.Context, commit, rollback func() error) error {
+	attempted := false
+	err := s.Finish(ctx, func() error {
+		attempted = true
+		defer s.forget()
+		return commit()
+	})
+	if !attempted {
+		_ = s.Rollback(ctx, rollback) // the reason is more informative
+	}
+	return err
+}
+
+// Rollback calls rollback once no statement runs. If ctx ends first, that happens in the background.
+func (s *Session) Rollback(ctx context.Context, rollback func() error) error {
+	s.rolledBack.Store(true)
+	end := func() error {
+		defer s.unlock()
+		defer s.forget()
+		s.sealed = true
+		return rollback()
+	}
+	if s.lock(ctx) == nil {
+		return end()
+	}
+	go func() { // it ends with the application's statement
+		s.turn <- struct{}{}
+		_ = end()
+	}()
+	return nil
+}
+
+// forget removes an ended transaction, although savepoints may have been left open.
+func (s *Session) forget() {
+	sessions.Lock()
+	defer sessions.Unlock()
+	if sessions.byKey[s.key] == s {
+		delete(sessions.byKey, s.key)
+	}
+}
+
+// calloutLimit is how long a statement waits, at least, for one Callout.
+const calloutLimit = 5 * time.Second
+
+var errCallout = errors.New("gocap: the transaction is in a COPY whose source makes no progress, and may be waiting for this statement; " +
+	"read the rows before the COPY")
+
+func (s *Session) lock(ctx context.Context) error {
+	select {
+	case s.turn <- struct{}{}:
+		return nil
+	default:
+	}
+	for {
+		before := s.callouts.Load()
+		select {
+		case s.turn <- struct{}{}:
+			return nil
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-time.After(calloutLimit):
+			if before%2 == 1 && s.callouts.Load() == before {
+				return errCallout
+			}
+		}
+	}
+}
+
+func (s *Session) unlock() { <-s.turn }
+
+// Callout runs application code in the middle of a statement. If that code waits for another statement of
+// the transaction, the other one fails instead of deadlocking.
+func (s *Session) Callout(f func()) {
+	s.callouts.Add(1)
+	defer s.callouts.Add(1)
+	f()
+}
+
+// fail prevents the commit. A transaction without an owner is rolled back, because nothing would ask Finish.
+func (s *Session) fail(tx Tx, cause error) {
+	if s.failure != nil {
+		return
+	}
+	s.failure = fmt.Errorf("gocap: the whole transaction has failed: %w", cause)
+	if conn, ok := tx.Conn.(interface{ Rollback() error }); ok && !s.owned {
+		_ = conn.Rollback() // it cannot commit after an error either
+	}
+}
+
+// explain adds the cause to an error of an aborted transaction.
+func (s *Session) explain(err error) error {
+	if err == nil || s.aborted == nil {
+		return err
+	}
+	return fmt.Errorf("%w; %w", err, ignoredError(s.aborted))
+}
+
+// ignoredError does not wrap its cause, because a caller that ignores that one would ignore this one too.
+func ignoredError(cause error) error {
+	return fmt.Errorf("an earlier statement has aborted the transaction: %s; return that error, avoid it as with ON CONFLICT DO NOTHING, "+
+		"or let the repository run the statement in a transaction of its own and roll that back", cause.Error())
+}

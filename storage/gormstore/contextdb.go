@@ -1,0 +1,103 @@
+package gormstore
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"reflect"
+	"sync"
+
+	"gorm.io/gorm"
+
+	"github.com/capbus/gocap/internal/ctxpool"
+	"github.com/capbus/gocap/internal/txsession"
+	"github.com/capbus/gocap/storage/internal/gormctx"
+)
+
+var errContextPool = errors.New("gormstore: the pool is from ContextDB or ContextSQLDB, but a store's own statements must not " +
+	"join a handler's transaction; give it the plain pool")
+
+// ContextSQLDB returns a pool for repositories. A statement on it runs in the transaction of its context: a
+// handler's inbox transaction, which the first statement begins, or that of Bus.JoinTx, Bus.InTx or
+// cap.ContextWithTx. Without one, or with cap.NoTx, it runs on the store's pool.
+//
+// In a context's transaction, BeginTx makes a savepoint, which cap.Publish accepts. Statements run one at a
+// time, and the rows of each are read into memory first, up to 64 MiB. A statement fails if that transaction
+// has ended or belongs to another pool. See docs/repositories.md.
+//
+// Every call returns the same value, which Store.Close closes. Limits, statistics and Conn.Raw belong to the
+// store's own pool.
+func (s *Store) ContextSQLDB() *sql.DB {
+	s.following.mu.Lock()
+	defer s.following.mu.Unlock()
+	if s.following.db == nil {
+		s.following.db = ctxpool.Open(ctxpool.Backend{
+			Pool: s.pool, Bind: s.joinable, Err: s.err,
+			Begin: func(ctx context.Context, opts *sql.TxOptions) (ctxpool.Tx, error) { return s.beginWith(ctx, opts) },
+		})
+	}
+	return s.following.db
+}
+
+// ContextDB is ContextSQLDB for gorm. Pass the context with WithContext. The result has the settings,
+// callbacks and plugins of DB, except that it does not use gorm's cache of prepared statements.
+//
+// On a *gorm.DB that was given to New, the first call registers a callback, so make it before that is in use.
+func (s *Store) ContextDB() *gorm.DB {
+	pool := s.ContextSQLDB()
+	if s.err != nil {
+		db, _ := gorm.Open(nil) // without a dialector it cannot fail
+		db.Error = s.err
+		return db
+	}
+	db := s.db.Session(&gorm.Session{Context: s.db.Statement.Context}) // a context makes it copy the statement
+	db.ConnPool = pool
+	db.Statement.ConnPool = pool
+	db.PrepareStmt = false
+	db.Error = gormctx.KeepOnHandle(s.db)
+	return db
+}
+
+// followingPool holds the result of ContextSQLDB.
+type followingPool struct {
+	mu sync.Mutex
+	db *sql.DB // nil until it is asked for
+}
+
+func (p *followingPool) close() error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.db == nil {
+		return nil
+	}
+	return p.db.Close()
+}
+
+// joinable returns the scope of a context's transaction, unless that is known to be on another pool.
+func (s *Store) joinable(tx any) (txsession.Scope, error) {
+	w, err := s.bind(tx)
+	if err != nil {
+		return txsession.Scope{}, err
+	}
+	scope := w.scope()
+	_, ours := w.exec.(gorm.TxCommitter)
+	if _, native := w.exec.(txsession.Scoped); native {
+		ours = s.native.Serves(scope)
+	} else if std, ok := scope.Key.(*sql.Tx); ok && s.sqlDB != nil {
+		pool := gormctx.PoolOf(std)
+		ours = pool == s.sqlDB || s.isReadPool(pool)
+	} else if db, ok := tx.(*gorm.DB); ok {
+		own, begun := ownTxOf(db)
+		ours = !begun || own.tx.s == s || reflect.ValueOf(s.pool).Comparable() && own.tx.s.pool == s.pool
+	}
+	if !ours {
+		return scope, txsession.ErrForeign
+	}
+	return scope, nil
+}
+
+// isReadPool reports whether the store's pool begins read-only transactions on another one, as in package sqlite.
+func (s *Store) isReadPool(pool *sql.DB) bool {
+	split, ok := s.pool.(interface{ ReadsOn(*sql.DB) bool })
+	return ok && split.ReadsOn(pool)
+}

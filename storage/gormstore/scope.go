@@ -1,0 +1,62 @@
+package gormstore
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"reflect"
+
+	"github.com/capbus/gocap/internal/txsession"
+	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
+)
+
+// scope returns the transaction or savepoint in which the writer's statements take turns with others.
+func (w *writer) scope() txsession.Scope {
+	if w.nested != nil {
+		return *w.nested
+	}
+	if scoped, ok := w.exec.(txsession.Scoped); ok {
+		return scoped.TxScope()
+	}
+	var rules txsession.Rules = txRules{w.s}
+	if w.s.caps.ErrorAbortsTx {
+		rules = txsession.Postgres{}
+	}
+	return txsession.Scope{Tx: txsession.Tx{Key: sessionKey(w.exec), Conn: w.exec, Rules: rules}}
+}
+
+// sessionKey returns the same value for a transaction and its wrappers.
+func sessionKey(tx any) any {
+	if scoped, ok := tx.(txsession.Scoped); ok {
+		return scoped.TxScope().Key
+	}
+	if inner := embedded[sql.Tx](reflect.ValueOf(tx)); inner != nil {
+		return inner
+	}
+	return tx
+}
+
+// txRules implements txsession.Rules for MySQL and SQLite.
+type txRules struct{ s *Store }
+
+// Effect must notice a rollback by the database, after which each statement would commit by itself.
+func (r txRules) Effect(ctx context.Context, conn storage.Execer, err error) txsession.Effect {
+	if r.s.d.IsConflict(err) {
+		return txsession.Conflict
+	}
+	if state := r.s.d.CheckTx(ctx, conn); errors.Is(state, storage.ErrTxDone) || dialect.IsTxDone(state) {
+		return txsession.Ended
+	}
+	return txsession.Unharmed
+}
+
+// Isolation cannot ask MySQL, whose variable shows the level of the session and not that of the transaction.
+func (r txRules) Isolation(context.Context, storage.Execer) (sql.IsolationLevel, error) {
+	if r.s.caps.Embedded {
+		return sql.LevelLinearizable, nil
+	}
+	return sql.LevelReadCommitted, nil
+}
+
+func (r txRules) CommitsBeforeDDL() bool { return !r.s.caps.Embedded }

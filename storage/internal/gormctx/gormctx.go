@@ -1,0 +1,119 @@
+// Package gormctx has the gorm callbacks that relate a statement to the transaction of its context.
+package gormctx
+
+import (
+	"database/sql"
+	"errors"
+	"sync"
+
+	"gorm.io/gorm"
+
+	"github.com/capbus/gocap/internal/ctxtx"
+	"github.com/capbus/gocap/internal/sqlkind"
+	"github.com/capbus/gocap/internal/txsession"
+)
+
+var registering sync.Mutex //nolint:gochecknoglobals // stores may share a gorm.DB
+
+// PoolOf returns the pool on which tx was begun.
+func PoolOf(tx *sql.Tx) *sql.DB {
+	pool, _ := (&gorm.DB{Config: &gorm.Config{ConnPool: tx}}).DB()
+	return pool
+}
+
+// KeepOnHandle registers, once, the callbacks that the sessions of db on a ctxpool need. They do nothing in
+// other sessions.
+func KeepOnHandle(db *gorm.DB) error {
+	const name = "gocap:follow_context"
+	registering.Lock()
+	defer registering.Unlock()
+	c := db.Callback()
+	if c.Raw().Get(name) != nil {
+		return nil
+	}
+	first := func(withoutDefaultTx string) string {
+		const begin = "gorm:begin_transaction"
+		if c.Create().Get(begin) != nil {
+			return begin
+		}
+		return withoutDefaultTx
+	}
+	return errors.Join(
+		c.Create().Before(first("gorm:before_create")).Register(name, keepOnHandle),
+		c.Update().Before(first("gorm:setup_reflect_value")).Register(name, keepOnHandle),
+		c.Delete().Before(first("gorm:before_delete")).Register(name, keepOnHandle),
+		c.Query().Before("gorm:query").Register(name, keepOnHandle),
+		c.Row().Before("gorm:row").Register(name, keepOnHandle),
+		c.Raw().Before("gorm:raw").Register(name, keepOnHandle),
+	)
+}
+
+// keepOnHandle undoes what would take a statement past the context's transaction: gorm's cache of prepared
+// statements, which all sessions share, and a plugin that chooses another pool, such as dbresolver.
+func keepOnHandle(db *gorm.DB) {
+	handle := handleOf(db)
+	if handle == nil {
+		return
+	}
+	statement := db.Statement
+	statement.ConnPool = unprepared(statement.ConnPool)
+	if ctxtx.From(statement.Context).Tx == nil {
+		return
+	}
+	switch pool := statement.ConnPool.(type) {
+	case *sql.DB:
+		statement.ConnPool = handle
+	case *sql.Tx:
+		if PoolOf(pool) != handle && txsession.Owned(pool) == nil {
+			_ = db.AddError(errors.New("gocap: a gorm plugin has begun a transaction beside that of the context; " + ctxtx.Remedy))
+		}
+	}
+}
+
+// handleOf returns the ctxpool of a session, or nil.
+func handleOf(db *gorm.DB) *sql.DB {
+	switch pool := unprepared(db.ConnPool).(type) {
+	case *sql.DB:
+		if ctxtx.FollowsContext(pool) {
+			return pool
+		}
+	case *sql.Tx:
+		if handle := PoolOf(pool); ctxtx.FollowsContext(handle) {
+			return handle
+		}
+	}
+	return nil
+}
+
+func unprepared(pool gorm.ConnPool) gorm.ConnPool {
+	switch p := pool.(type) {
+	case *gorm.PreparedStmtDB:
+		return unprepared(p.ConnPool)
+	case *gorm.PreparedStmtTX:
+		return unprepared(p.Tx)
+	}
+	return pool
+}
+
+// WatchWrites registers the callbacks that record writes beside the context's transaction.
+func WatchWrites(db *gorm.DB) error {
+	const name = "gocap:watch_writes"
+	c := db.Callback()
+	return errors.Join(
+		c.Create().Register(name, watchWrite), c.Update().Register(name, watchWrite), c.Delete().Register(name, watchWrite),
+		c.Query().Register(name, watchWrite), c.Row().Register(name, watchWrite), c.Raw().Register(name, watchWrite),
+	)
+}
+
+func watchWrite(db *gorm.DB) {
+	if db.Error != nil || db.DryRun || db.Statement.Context == nil {
+		return
+	}
+	escapes := ctxtx.From(db.Statement.Context).Escapes
+	if escapes == nil || handleOf(db) != nil || txsession.Owned(unprepared(db.Statement.ConnPool)) != nil {
+		return
+	}
+	if sqlkind.Of(db.Statement.SQL.String()) == sqlkind.Write {
+		escapes.Add(ctxtx.Written)
+	}
+}
