@@ -60,13 +60,14 @@ func NewWith(tb testing.TB, change func(o *cap.Options), subs ...subscribe.Subsc
 	}
 	change(&opts)
 	opts.Subscriptions = append(opts.Subscriptions[:len(opts.Subscriptions):len(opts.Subscriptions)], subs...)
-	bus, err := cap.New(opts)
+	bus, err := cap.New(Disturbable(tb, opts))
 	if err != nil {
 		tb.Fatalf("captest: %v", err)
 	}
 	if err := bus.Start(tb.Context()); err != nil {
 		tb.Fatalf("captest: %v", err)
 	}
+	runOf(tb).addBus(bus)
 	tb.Cleanup(func() {
 		tb.Helper()
 		logBlockages(context.WithoutCancel(tb.Context()), bus, out)

@@ -24,7 +24,7 @@ const (
 // RequireHandled reports failures.
 //
 // It fails the test, listing the pending messages, after a minute or if the bus is not
-// running.
+// running. In Disturb, it also waits for the test's other buses and for the disturbed message.
 func Drain(tb testing.TB, bus *cap.Bus) {
 	tb.Helper()
 	drain(tb, bus, takeSnapshot)
@@ -32,7 +32,8 @@ func Drain(tb testing.TB, bus *cap.Bus) {
 
 func drain(tb testing.TB, bus *cap.Bus, take func(testing.TB, *cap.Bus) snapshot) {
 	tb.Helper()
-	deadline := time.Now().Add(drainTime)
+	began := time.Now()
+	deadline := began.Add(drainTime)
 	wait := time.Millisecond
 	last := take(tb, bus)
 	for {
@@ -41,7 +42,11 @@ func drain(tb testing.TB, bus *cap.Bus, take func(testing.TB, *cap.Bus) snapshot
 		// Two equal snapshots are needed: a single one may miss a message that is moving between the
 		// outbox and the inbox.
 		if now.same(last) {
-			return
+			if !runOf(tb).advance(tb, bus, began) {
+				return
+			}
+			wait = time.Millisecond
+			now = take(tb, bus)
 		}
 		if wait == drainStep && !bus.Health(context.WithoutCancel(tb.Context())).Running {
 			tb.Fatalf("captest: the bus is not running, and this is due:%s", now)
@@ -75,6 +80,7 @@ type snapshot struct {
 func takeSnapshot(tb testing.TB, bus *cap.Bus) snapshot {
 	tb.Helper()
 	var s snapshot
+	snoozes := runOf(tb).snoozes()
 	rows, now := schedulesOf(tb, bus)
 	for _, row := range rows {
 		if row.Due(now) {
@@ -89,6 +95,9 @@ func takeSnapshot(tb testing.TB, bus *cap.Bus) snapshot {
 		}}, false) {
 			// A message in flight is due. So is one that has failed permanently, while its callback runs.
 			due := !m.DueAt.IsZero() && !m.DueAt.After(time.Now())
+			if waiting, snoozed := snoozes[rowKey{m.MessageID, m.Group, m.Subscriber}]; snoozed && m.State != operator.Failed {
+				due = !waiting
+			}
 			if m.Key != "" && (m.State != operator.Failed || m.Held) {
 				turn := fmt.Sprintf("%q %q %q %q", m.Version, m.Group, m.Subscriber, m.Key)
 				waits[turn] = waits[turn] || !due

@@ -12,6 +12,8 @@ type Attempt interface {
 	InTx(ctx context.Context) bool
 	// Veto returns that of the inbox transaction.
 	Veto() *Veto
+	// Subscriber returns that of the inbox rows, which in a shared order is the order's name.
+	Subscriber() string
 	// Escapes returns those of the inbox transaction.
 	Escapes() *ctxtx.Escapes
 }
@@ -39,3 +41,6 @@ func InboxEscapes(ctx context.Context) *ctxtx.Escapes {
 	}
 	return nil
 }
+
+// Subscriber is that of the Attempt, which ctx must have.
+func Subscriber(ctx context.Context) string { return ctx.Value(attemptKey{}).(Attempt).Subscriber() }

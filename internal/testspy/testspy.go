@@ -87,3 +87,11 @@ func (s *Spy) Write(b []byte) (n int, err error) {
 	s.locked(func() { n, err = s.Written.Write(b) })
 	return n, err
 }
+
+// Name is empty without a parent.
+func (s *Spy) Name() string {
+	if s.TB == nil {
+		return ""
+	}
+	return s.TB.Name()
+}

@@ -24,6 +24,9 @@ type busyError struct{}
 
 func (busyError) Error() string { return "the writing connection is in use" }
 
+// WriterBusy identifies the error to package captest, which imports no driver.
+func (busyError) WriterBusy() {}
+
 // Timeout is that of net.Error and context.DeadlineExceeded.
 func (busyError) Timeout() bool { return true }
 

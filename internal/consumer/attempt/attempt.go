@@ -194,6 +194,9 @@ func (a *attempt) InTx(ctx context.Context) bool {
 // Veto implements handlercall.Attempt.
 func (a *attempt) Veto() *handlercall.Veto { return &a.veto }
 
+// Subscriber implements handlercall.Attempt.
+func (a *attempt) Subscriber() string { return a.rt.Name }
+
 // interrupted reports a shutdown, a lost lease or permit, or an operator's action, after which a
 // failure does not count.
 func (a *attempt) interrupted() bool {

@@ -1,0 +1,165 @@
+package captest
+
+import (
+	"fmt"
+	"os"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/processor"
+	"github.com/capbus/gocap/subscribe"
+)
+
+// onlyVariable names the one disturbance to run.
+const onlyVariable = "GOCAP_DISTURBANCE"
+
+// disturbance is what a run does to its message.
+type disturbance string
+
+const (
+	undisturbed disturbance = "undisturbed"
+	overtaken   disturbance = "overtaken"
+	repeated    disturbance = "repeated"
+)
+
+// runs maps the name of a test to its *run.
+var runs sync.Map //nolint:gochecknoglobals // a testing.TB can carry no value
+
+// Disturb runs test once as it is, and then twice for each message that a handler has received. Each of these
+// runs disturbs that message as production may: it is overtaken by all messages that no order keeps behind it, or
+// its handler's success is rolled back and the handler runs again. Disturb stops at the first run in which test
+// fails, and reports what happened and the likely remedy.
+//
+// test must create its buses and data itself, with the t that it gets: by New or NewWith, or with the options of
+// Disturbable. It should publish all its messages before it calls Drain, and then assert their effect.
+//
+// Disturbances do not count as attempts, and neither do the failures that they cause in other handlers. They
+// do not apply to groups with BrokerRetry, or to broadcasts.
+func Disturb(t *testing.T, test func(t *testing.T)) {
+	t.Helper()
+	first := newRun(undisturbed, delivery{}, nil)
+	if !first.execute(t, "0", test) {
+		return
+	}
+	deliveries := first.deliveries()
+	if len(deliveries) == 0 {
+		t.Fatal("captest: no handler with an inbox has run, so there is nothing to disturb; " +
+			"create the bus inside the function, with its t and New, NewWith or Disturbable, and call Drain")
+	}
+	only := os.Getenv(onlyVariable)
+	ran := false
+	for _, kind := range []disturbance{overtaken, repeated} { // a repeat also delays its message, so order comes first
+		for i, target := range deliveries {
+			number := strconv.Itoa(i + 1)
+			name := string(kind) + "/" + number
+			if only != "" && only != name {
+				continue
+			}
+			ran = true
+			r := newRun(kind, target, first)
+			if !r.execute(t, number, test) && t.Failed() {
+				t.Fatalf("captest: %s\nTo run only this case:\n\t%s=%s go test -run '%s'", r.explain(deliveries), onlyVariable, name, pattern(t.Name()))
+			}
+		}
+	}
+	if !ran {
+		t.Fatalf("captest: %s is %q, but this test has %s/N and %s/N for N from 1 to %d", onlyVariable, only, overtaken, repeated, len(deliveries))
+	}
+}
+
+// execute reports whether the test has run and passed. The outer subtest waits for one that calls t.Parallel.
+func (r *run) execute(t *testing.T, number string, test func(t *testing.T)) (passed bool) {
+	t.Helper()
+	var inner *testing.T
+	passed = t.Run(string(r.kind)+"_"+number, func(t *testing.T) {
+		runs.Store(t.Name(), r)
+		t.Cleanup(func() { runs.Delete(t.Name()) })
+		t.Run("test", func(t *testing.T) {
+			inner = t
+			test(t)
+		})
+	})
+	if inner == nil && r.kind == undisturbed {
+		t.Fatalf("captest: -run or -skip leaves out the undisturbed run, which finds the messages; select a case with %s", onlyVariable)
+	}
+	return passed && inner != nil && !inner.Skipped()
+}
+
+// pattern returns the argument of -run for one test.
+func pattern(name string) string {
+	return "^" + strings.ReplaceAll(regexp.QuoteMeta(name), "/", "$/^") + "$"
+}
+
+// runOf returns the run in which a test or its parent is, or nil.
+func runOf(tb testing.TB) *run {
+	tb.Helper()
+	for name := tb.Name(); strings.Contains(name, "/"); name = name[:strings.LastIndexByte(name, '/')] {
+		if r, ok := runs.Load(name); ok {
+			return r.(*run)
+		}
+	}
+	return nil
+}
+
+// Disturbable returns opts with the middleware and the hook that Disturb needs, for a bus that fx, cap.New or
+// capshard builds. Outside Disturb it returns opts unchanged. New and NewWith call it themselves.
+func Disturbable(tb testing.TB, opts cap.Options) cap.Options {
+	tb.Helper()
+	r := runOf(tb)
+	if r == nil {
+		return opts
+	}
+	opts.Middleware = slices.Concat([]subscribe.Middleware{r.middleware, reportSelfBlocking(tb)}, opts.Middleware)
+	var trace processor.Trace
+	if opts.SendTrace != nil {
+		trace = *opts.SendTrace
+	}
+	trace.Publish = r.numbering(trace.Publish)
+	opts.SendTrace = &trace
+	return opts
+}
+
+// explain describes a failed run.
+func (r *run) explain(all []delivery) string {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	subject := r.target.describe(all)
+	switch {
+	case !r.applied:
+		return fmt.Sprintf("the test failed before %s was %s, so it also fails without a disturbance. "+
+			"Its handlers may race for lack of an order, or it may keep data from an earlier run.", subject, r.kind)
+	case r.kind == repeated:
+		return fmt.Sprintf("the test fails when the handler runs twice for %s, as after a failed commit.\n", subject) +
+			"Write through the inbox transaction (Store.ContextDB, or the tx of Handle), publish with nil instead of cap.NoTx, " +
+			"and give each external call an idempotency key. A fake sees both calls by design, so let it ignore a repeated key, as the real service does."
+	case len(r.overtakers) == 0:
+		return fmt.Sprintf("the test fails when %s is late. Call Drain before the assertions, and keep no data from an earlier run.", subject)
+	}
+	var text strings.Builder
+	fmt.Fprintf(&text, "the test fails when %s is handled after:", subject)
+	var remedies []string
+	for i, other := range slices.SortedFunc(slices.Values(r.overtakers), compareDeliveries) {
+		if i < maxQuoted {
+			text.WriteString("\n\t" + other.describe(all))
+		}
+		if remedy := r.target.remedyAgainst(other); !slices.Contains(remedies, remedy) {
+			remedies = append(remedies, remedy)
+		}
+	}
+	return text.String() + "\n" + strings.Join(remedies, "\n")
+}
+
+func (d delivery) remedyAgainst(overtaker delivery) string {
+	switch {
+	case d.group != overtaker.group:
+		return "Groups do not wait for each other. Subscribe to an event that the other group publishes, or return an error until its work is there."
+	case d.handler != overtaker.handler:
+		return "Separate handlers have separate orders. Publish with cap.WithKey, and give them the same subscribe.OrderedWith."
+	}
+	return "A handler has no order by default, even with one worker. Publish with cap.WithKey, and add subscribe.Ordered."
+}
