@@ -106,7 +106,8 @@ type Options struct {
 	FailedRetryCount int
 	// FailedRetryInterval is the wait between attempts, after the immediate retries
 	// (ImmediateRetries). With a FailedRetryCount of 3 it is never used, unless
-	// ImmediateRetries is negative. Defaults to 1m0s.
+	// ImmediateRetries is negative. If no retry setting is changed, ordered subscriptions
+	// wait 1, 2, 4 and up to 32 s instead, and then 70 s. Defaults to 1m0s.
 	FailedRetryInterval time.Duration
 	// ImmediateRetries is how many failed attempts are repeated at once, before
 	// FailedRetryInterval applies. Negative: none. Defaults to 2.

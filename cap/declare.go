@@ -16,6 +16,13 @@ import (
 // declare makes the queues of the bus known before anything is sent. A broker
 // that is unavailable does not fail the start: they are declared when it is back.
 func (b *Bus) declare(ctx context.Context, e *engines) error {
+	if s, ok := b.opts.Transport.(sourceSharer); ok {
+		srcs, err := s.SourcesToDeclare(ctx, e.sender.srcs)
+		if err != nil {
+			return err
+		}
+		e.sender.srcs = srcs
+	}
 	dctx, cancel := reserveTime(ctx, func(left time.Duration) time.Duration { return left / 2 })
 	defer cancel()
 	err := e.sender.declare(dctx)
@@ -38,14 +45,8 @@ type declaring struct {
 
 // sourceSharer is a transport of package capshard, whose buses all declare the queues of the home bus.
 type sourceSharer interface {
-	SourcesToDeclare(own []transport.Source) []transport.Source
-}
-
-func newDeclaring(t transport.Transport, srcs []transport.Source) *declaring {
-	if s, ok := t.(sourceSharer); ok {
-		srcs = s.SourcesToDeclare(srcs)
-	}
-	return &declaring{Transport: t, srcs: srcs}
+	// SourcesToDeclare is called once the running instances know the bus's subscriptions. It may wait.
+	SourcesToDeclare(ctx context.Context, own []transport.Source) ([]transport.Source, error)
 }
 
 // Unwrap lets the dispatcher find the transport's optional interfaces.

@@ -171,6 +171,12 @@ func (b *Bus) check(ctx context.Context) error {
 	return nil
 }
 
+func (b *Bus) hasDefaultRetries() bool {
+	defaults := Options{}.WithDefaults()
+	return !b.intervalGiven && b.opts.RetryBackoff == nil &&
+		b.opts.FailedRetryCount == defaults.FailedRetryCount && b.opts.ImmediateRetries == defaults.ImmediateRetries
+}
+
 //nolint:staticcheck // the wiring of package subscribe is deprecated for applications only
 func (b *Bus) assemble(e *engines, subs []subscribe.Subscription) error {
 	o := b.opts
@@ -197,7 +203,7 @@ func (b *Bus) assemble(e *engines, subs []subscribe.Subscription) error {
 		Settings: consumer.Settings{
 			TenantHeader: o.TenantHeader, Compact: o.KeepOnlyIDsFor > 0, KeepWhole: keepWhole, SpareWorkers: b.spareWorkers,
 			Served: b.monitor.ServedSubscriptions, Now: b.now, PollInterval: o.PollInterval, Decrypter: b.decrypter(), CleanStops: b.monitor.CleanStops,
-			ForeignTopics: o.ForeignTopics,
+			ForeignTopics: o.ForeignTopics, DefaultRetries: b.hasDefaultRetries(),
 		},
 	})
 	if err != nil {
@@ -205,7 +211,7 @@ func (b *Bus) assemble(e *engines, subs []subscribe.Subscription) error {
 	}
 	e.consumer = c.Consumer
 	b.pollInbox(e)
-	e.sender = newDeclaring(o.Transport, e.consumer.Sources())
+	e.sender = &declaring{Transport: o.Transport, srcs: e.consumer.Sources()}
 	e.unroutable = &unroutable.Tracker{Prefix: o.TopicNamePrefix, Optional: o.OptionalTopics}
 	e.dispatcher, e.sendRetry = processor.NewDispatcher(processor.DispatcherConfig{
 		Transport: e.sender, Log: b.log, Policy: policy, Callback: b.callback(gocap.Publish),

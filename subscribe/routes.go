@@ -139,6 +139,9 @@ func (c *ConsumerConfig) handlerOf(s Subscription, detached *atomic.Bool) (Handl
 // policyOf is the bus's policy with the subscription's overrides.
 func (c *ConsumerConfig) policyOf(s Subscription) engine.Policy {
 	p := c.Policy
+	if s.ordered && s.retryCount == 0 && c.Settings.DefaultRetries {
+		p.Backoff = p.OrderedBackoff
+	}
 	if s.retryCount > 0 {
 		p.Count = s.retryCount
 	}

@@ -25,7 +25,8 @@ var errSharedTables = errors.New("each shard and the home bus need tables of the
 
 // Start starts the home bus and the shards. It fails if the home bus or every shard does, or if two of them
 // have the same tables. A shard that fails, or takes five seconds longer than the first, is started in the
-// background. Health reports it meanwhile, and the home bus keeps its messages.
+// background. Health reports it meanwhile, and the home bus keeps its messages. Only a rollout that adds a
+// handler to an order needs every shard.
 func (s *Set) Start(ctx context.Context) error {
 	s.life.Lock()
 	defer s.life.Unlock()
@@ -58,24 +59,28 @@ func (s *Set) start(ctx context.Context) error {
 		return home.named(err)
 	}
 	// A home bus on a shard's tables would take its rows, so it waits for the claims of the shards.
-	claimed, started, homeRuns := make(chan error, len(shards)), make(chan error, len(shards)), make(chan struct{})
+	claimed := make(chan error, len(shards))
+	started := make(chan error, len(shards))
+	up := newStartup(s.transports)
 	for _, m := range shards {
 		starting.Go(func() {
 			err := m.claim(life, s.id)
 			claimed <- m.named(err)
-			select {
-			case <-homeRuns: // a shard needs its sources; see SourcesToDeclare
-			case <-life.Done():
-				return
-			}
 			if err == nil {
 				err = m.bus.Start(life)
+			}
+			if up.awaitHome(life, m.name, m.named(err)) != nil {
+				return
 			}
 			started <- m.named(err)
 			m.retryStart(life, s.id, err)
 		})
 	}
 	reported, err := awaitShards(ctx, claimed, len(shards), len(shards))
+	if err != nil {
+		return err
+	}
+	reported, err = up.awaitAnnouncements(ctx, reported)
 	if err != nil {
 		return err
 	}
@@ -87,7 +92,7 @@ func (s *Set) start(ctx context.Context) error {
 	if err := home.bus.Start(ctx); err != nil {
 		return home.named(err)
 	}
-	close(homeRuns)
+	close(up.homeRuns)
 	_, err = awaitShards(ctx, started, reported, len(shards))
 	return err
 }

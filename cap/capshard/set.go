@@ -32,6 +32,7 @@ var ErrUnknownShard = errors.New("unknown shard")
 type Set struct {
 	id         string
 	members    []*member // the home bus, then the shards by name
+	transports []*shardTransport
 	routers    map[string]*router
 	registry   *subscribe.Registry
 	registered int
@@ -81,7 +82,10 @@ func New(cfg Config) (*Set, error) {
 	home.MaxInboxBacklog, home.MaxOrderedBacklog = math.MaxInt32, defaults.MaxOrderedBacklog // one shard's backlog must not stop the others
 	errs := []error{s.add(HomeName, home)}
 	for _, name := range slices.Sorted(maps.Keys(cfg.Shards)) {
-		shard.Storage, shard.Transport = cfg.Shards[name], &shardTransport{receiving.wrapper, name, receiving}
+		t := &shardTransport{wrapper: receiving.wrapper, name: name, home: receiving}
+		s.transports = append(s.transports, t)
+		shard.Storage = cfg.Shards[name]
+		shard.Transport = t
 		errs = append(errs, s.add(name, shard))
 	}
 	if err := errors.Join(errs...); err != nil {

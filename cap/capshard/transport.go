@@ -59,13 +59,13 @@ func (h *homeTransport) Receive(ctx context.Context, src transport.Source, deliv
 	return h.Transport.Receive(ctx, h.source(src), func(ctx context.Context, batch []transport.Delivery) { r.route(ctx, batch, deliver, false) })
 }
 
-// SourcesToDeclare is called by the home bus's Start, which precedes those of the shards.
-func (h *homeTransport) SourcesToDeclare(own []transport.Source) []transport.Source {
+// SourcesToDeclare is called by the home bus's Start, for which those of the shards wait.
+func (h *homeTransport) SourcesToDeclare(_ context.Context, own []transport.Source) ([]transport.Source, error) {
 	h.sources = make([]transport.Source, len(own))
 	for i, src := range own {
 		h.sources[i] = h.source(src)
 	}
-	return h.sources
+	return h.sources, nil
 }
 
 func (h *homeTransport) Backlog(ctx context.Context, src transport.Source) (int, error) {
@@ -79,15 +79,22 @@ func (h *homeTransport) Backlog(ctx context.Context, src transport.Source) (int,
 type shardTransport struct {
 	wrapper
 
-	name string
-	home *homeTransport
+	name    string
+	home    *homeTransport
+	startup *startup // of the latest Set.Start
 }
 
 // SourcesToDeclare includes the queues of broadcasts and replies, which the home bus has not declared if the
 // broker was down at its start.
-func (s *shardTransport) SourcesToDeclare([]transport.Source) []transport.Source {
-	return s.home.sources
+func (s *shardTransport) SourcesToDeclare(ctx context.Context, _ []transport.Source) ([]transport.Source, error) {
+	if err := s.startup.awaitHome(ctx, s.name, nil); err != nil {
+		return nil, err
+	}
+	return s.home.sources, nil
 }
+
+// OrderExtended is called by the shard's Start if a running instance lacks a handler of an order.
+func (s *shardTransport) OrderExtended() { s.startup.extendsOrder.Store(true) }
 
 func (s *shardTransport) Receive(ctx context.Context, src transport.Source, deliver deliverFunc) error {
 	s.routers[src.Group].inboxes[s.name].serve(&receiver{ctx: ctx, deliver: deliver, drain: src.Drain})

@@ -57,6 +57,8 @@ type Settings struct {
 	SpareWorkers  bool          // Options.Concurrency is not set
 	PollInterval  time.Duration // as in Options
 	ForeignTopics []string      // as in Options
+	// DefaultRetries is true if Options has no retry setting of its own.
+	DefaultRetries bool
 	// KeepWhole is the KeepDone of an instance without Compact.
 	KeepWhole time.Duration
 	// Served returns the subscriptions of the running instances that handle rows of a version.

@@ -69,8 +69,7 @@ func (rt *route) withoutExcluded(ctx context.Context, heads []*engine.Row) []*en
 // offerToPeers makes an excluded row unowned, or ends it if no instance is expected to take it. The row
 // is due again after a random wait, so that this instance's poll is not always the first to find it.
 func (g *group) offerToPeers(ctx context.Context, r *engine.Row) {
-	peers := g.peers.Load()
-	expected := peers != nil && slices.ContainsFunc(*peers, func(p Peer) bool { return p.storesAll([]*storage.Record{r.Record}) })
+	expected := slices.ContainsFunc(g.peerSubscriptions(), func(s PeerSubscription) bool { return s.stores(r.Record) })
 	if !expected && r.Age >= peerPatience || !r.Lease.CanShare() {
 		if g.moveOutOfOrder(ctx, r) {
 			return
@@ -80,6 +79,7 @@ func (g *group) offerToPeers(ctx context.Context, r *engine.Row) {
 			return
 		}
 	}
+	g.noteMissingHandler(r)
 	wait := min(r.Age/2, maxPeerWait)
 	if r.Key != "" { // only the head of each key is offered, and the rest of the key waits for it
 		wait = 0
@@ -102,12 +102,28 @@ func (g *group) moveOutOfOrder(ctx context.Context, r *engine.Row) bool {
 // awaitsHandler reports whether a row of a shared order keeps its place although no known instance has its
 // handler, and then warns of it. Later messages would otherwise take effect without it.
 func (g *group) awaitsHandler(ctx context.Context, r *engine.Row) bool {
-	if !g.c.routeOf(r.Record).SharesOrder() || r.Age >= g.c.cfg.UnhandledAfter || g.c.storedAfterStop(ctx, r.Record) {
+	if !g.c.routeOf(r.Record).SharesOrder() || r.Age >= g.c.cfg.UnhandledAfter {
 		return false
 	}
-	g.c.warn(ctx, "ordered messages wait behind one whose handler no instance has", g.name+"\x00"+r.Subscriber,
-		fmt.Sprintf("start an instance with topic %s in the order %s of group %s, or give up message %s", r.Topic, r.Subscriber, g.name, r.ID))
+	g.c.warn(ctx, "ordered messages wait behind one whose handler no instance has", g.name+"\x00"+r.Subscriber, handlerRemedy(r))
 	return true
+}
+
+// noteMissingHandler tells Health if a row blocks a shared order, and no running instance has its handler. The
+// backlog does not show that, because each offer renews the row's due time.
+func (g *group) noteMissingHandler(r *engine.Row) {
+	runs := func(s PeerSubscription) bool { return !s.Stopped && s.stores(r.Record) }
+	if r.Key == "" || !g.c.routeOf(r.Record).SharesOrder() || slices.ContainsFunc(g.peerSubscriptions(), runs) {
+		return
+	}
+	stage := g.c.cfg.Renewer.Progress().ApplicationStage("finding a handler in the order "+r.Subscriber+" of group "+g.name, 0)
+	stage.RetriesRows(storage.Filter{Box: storage.Inbox, IDs: []storage.ID{r.ID}, States: []storage.State{storage.StateScheduled, storage.StateRetrying}})
+	// The instances pass the row around, so this one may not see it again soon.
+	stage.Record(fmt.Errorf("no instance has the handler of message %s, and later ones wait behind it; %s", r.MessageID, handlerRemedy(r)), peerPatience)
+}
+
+func handlerRemedy(r *engine.Row) string {
+	return fmt.Sprintf("start an instance with topic %s in the order %s of group %s, or run `gocap give-up %s`", r.Topic, r.Subscriber, r.Group, r.ID)
 }
 
 // CleanStop is the last clean stop of an instance with certain subscriptions.

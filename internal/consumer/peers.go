@@ -13,6 +13,7 @@ import (
 type PeerSubscription struct {
 	Group, Name, Topic  string
 	Ordered, Sequential bool
+	Stopped             bool // its instance is only remembered
 }
 
 // Peer is the subscriptions of another instance that receives from the same queues.
@@ -31,6 +32,14 @@ func (c *Consumer) SetPeers(peers []Peer) {
 		}
 		g.peers.Store(&different)
 	}
+}
+
+// peerSubscriptions returns those of all instances that have one which this instance lacks.
+func (g *group) peerSubscriptions() []PeerSubscription {
+	if peers := g.peers.Load(); peers != nil {
+		return slices.Concat(*peers...)
+	}
+	return nil
 }
 
 func (c *Consumer) lacks(s PeerSubscription) bool {

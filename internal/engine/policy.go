@@ -36,6 +36,19 @@ func (p Policy) Failed(r *storage.Record, reason string, permanent bool, wait ti
 	return storage.Outcome{ID: r.ID, Kind: storage.Retry, Attempt: attempt, After: wait, Error: reason}
 }
 
+// OrderedBackoff is the default Backoff of ordered subscriptions, where later rows wait for the retry. Its
+// last wait is over a minute, so that the default attempts last no shorter than with the default Interval.
+func (p Policy) OrderedBackoff(attempt int) time.Duration {
+	const shortWaits = 6 // from 1 s to 32 s
+	switch n := attempt - p.Immediate; {
+	case n <= 0:
+		return 0
+	case n <= shortWaits:
+		return time.Second << (n - 1)
+	}
+	return 70 * time.Second
+}
+
 // backoff calls the user's function, and adds a panic to the row's error. A negative
 // wait is taken for an overflow.
 func (p Policy) backoff(attempt int, reason string) (wait time.Duration, why string) {

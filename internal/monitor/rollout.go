@@ -33,7 +33,22 @@ func (m *Monitor) PrepareRollout(ctx context.Context, r *Reporter) error {
 	if err := m.checkGroups(bounded, r.self, r.e.Consumer.Routes(), peers); err != nil {
 		return err
 	}
+	if o, ok := m.Options.Transport.(orderObserver); ok && extendsOrder(r.e.Consumer.Routes(), peers) {
+		o.OrderExtended()
+	}
 	return r.announce(ctx, peers)
+}
+
+// orderObserver is the transport of a shard in package capshard.
+type orderObserver interface {
+	// OrderExtended is called before the bus announces a new handler in an order.
+	OrderExtended()
+}
+
+func extendsOrder(routes []consumer.Route, peers []operator.Instance) bool {
+	return slices.ContainsFunc(routes, func(rt consumer.Route) bool {
+		return slices.ContainsFunc(peers, func(in operator.Instance) bool { return lacksHandler(in, rt) })
+	})
 }
 
 // announce waits until the running instances know this one's subscriptions, if any would otherwise take a

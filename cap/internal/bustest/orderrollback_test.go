@@ -1,0 +1,119 @@
+package bustest
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/operator"
+	"github.com/capbus/gocap/subscribe"
+)
+
+func failAlways(context.Context, string) error { return errors.New("no") }
+
+func defaultRetries(o *cap.Options) {
+	o.FailedRetryCount = 0
+	o.FailedRetryInterval = 0
+	o.ImmediateRetries = 0
+	o.RetryBackoff = nil
+}
+
+func TestRolledBackHandlerOfAnOrderGetsItsMessagesWhenItReturns(t *testing.T) {
+	t.Parallel()
+	for _, order := range []subscribe.Option{subscribe.OrderedWith("products"), subscribe.Sequential("products")} {
+		inService(t, func(s *service) {
+			var j journal
+			subs := j.products(order)
+			s.start(nil, subs[0])
+			s.must(s.start(nil, subs...).Stop(s.Context()))
+			pass(time.Second)
+			s.deliver("k", lifecycles(0, 10)...)
+			pass(10 * time.Minute)
+			s.start(nil, subs...)
+			pass(5 * time.Minute)
+			s.wantCalls(&j, lifecycles(0, 10)...)
+		})
+	}
+}
+
+func TestOrderStallsBehindAMessageOfARolledBackHandler(t *testing.T) {
+	t.Parallel()
+	inService(t, func(s *service) {
+		var j journal
+		order := subscribe.Sequential("products")
+		created := subscribe.To("created", j.handle, order)
+		faulty := s.start(defaultRetries, created, subscribe.To("deleted", failAlways, order))
+		s.deliver("", "deleted 1", "created 2")
+		pass(10 * time.Second)
+		bus := s.start(defaultRetries, created)
+		s.must(faulty.Stop(s.Context()))
+		wantHealthy := func() {
+			s.Helper()
+			if h := bus.Health(s.Context()); !h.OK {
+				s.Errorf("Health reports %q", h.Reasons)
+			}
+		}
+		pass(bus.Options().StallTimeout - time.Minute)
+		wantHealthy()
+		pass(90 * time.Second)
+		id := s.received("deleted").ID
+		reasons := bus.Health(s.Context()).Reasons
+		wantText(s, reasons, "message deleted 1")
+		wantText(s, reasons, "gocap give-up "+id)
+		s.wantCalls(&j)
+
+		_, err := s.operator.GiveUp(s.Context(), operator.Received, id)
+		s.must(err)
+		pass(20 * time.Second)
+		s.wantCalls(&j, "created 2")
+		wantHealthy()
+	})
+}
+
+func TestDefaultRetryWaits(t *testing.T) {
+	t.Parallel()
+	growing := append([]int{0, 0, 1, 2, 4, 8, 16, 32}, slices.Repeat([]int{70}, 41)...)
+	even := append([]int{0, 0}, slices.Repeat([]int{60}, 47)...)
+	ordered := subscribe.Ordered()
+	for name, c := range map[string]struct {
+		options  []subscribe.Option
+		count    int
+		interval time.Duration
+		want     []int
+	}{
+		"ordered":             {options: []subscribe.Option{ordered}, want: growing},
+		"sequential":          {options: []subscribe.Option{subscribe.Sequential("all")}, want: growing},
+		"unordered":           {want: even},
+		"own interval":        {options: []subscribe.Option{ordered, subscribe.FailedRetryInterval(time.Minute)}, want: even},
+		"own count":           {options: []subscribe.Option{ordered, subscribe.FailedRetryCount(5)}, want: even[:4]},
+		"interval of the bus": {options: []subscribe.Option{ordered}, interval: time.Minute, want: even},
+		"count of the bus":    {options: []subscribe.Option{ordered}, count: 5, want: even[:4]},
+	} {
+		inService(t, func(s *service) {
+			attempts := make(chan time.Time, 100)
+			s.start(func(o *cap.Options) {
+				defaultRetries(o)
+				o.FailedRetryCount = c.count
+				o.FailedRetryInterval = c.interval
+				o.PollInterval = 5 * time.Second
+			}, subscribe.To("created", func(ctx context.Context, text string) error {
+				attempts <- time.Now()
+				return failAlways(ctx, text)
+			}, c.options...))
+			s.deliver("k", "created")
+			pass(time.Hour)
+			var waits []int
+			for last := <-attempts; len(attempts) > 0; {
+				at := <-attempts
+				waits = append(waits, int(at.Sub(last).Seconds()))
+				last = at
+			}
+			if !slices.Equal(waits, c.want) {
+				s.Errorf("%s: the waits in seconds are %v, want %v", name, waits, c.want)
+			}
+		})
+	}
+}
