@@ -96,7 +96,7 @@ func (g *group) offerToPeers(ctx context.Context, r *engine.Row) {
 
 // moveOutOfOrder lets a row follow a handler that has left its shared order, and reports whether there is one.
 func (g *group) moveOutOfOrder(ctx context.Context, r *engine.Row) bool {
-	return g.c.routeOf(r.Record).SharesOrder() && len(g.matching(r.Topic)) > 0 && g.deduplicates(r.Record) && g.reassign(ctx, r)
+	return g.c.routeOf(r.Record).SharesOrder() && g.deduplicates(r.Record) && g.reassign(ctx, r)
 }
 
 // awaitsHandler reports whether a row of a shared order keeps its place although no known instance has its

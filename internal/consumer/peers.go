@@ -49,7 +49,7 @@ func (c *Consumer) lacks(s PeerSubscription) bool {
 
 // peerRecords returns the unowned rows that other instances would have stored for a message in
 // addition to own. An instance that would not store all of own is left out: its subscription may be
-// one of those under another name, and the handler would run twice.
+// one of those under another name, and the handler would run twice. See isAddedToOrder for the exception.
 func (g *group) peerRecords(message *storage.Record, own []*storage.Record, keys orderKeys) []*storage.Record {
 	peers := g.peers.Load()
 	if peers == nil || len(*peers) == 0 || message.Fault != "" {
@@ -58,11 +58,9 @@ func (g *group) peerRecords(message *storage.Record, own []*storage.Record, keys
 	base, all := *message, slices.Clip(own)
 	base.Key, base.FaultHold, base.Shared = "", false, true
 	for _, p := range *peers {
-		if !p.storesAll(all) || len(all) == 0 && !g.extendsOrder(p, base.Topic) {
-			continue
-		}
+		complete := p.storesAll(all) && (len(all) > 0 || g.extendsOrder(p, base.Topic))
 		for _, s := range p {
-			if transport.Match(s.Topic, base.Topic) && !slices.ContainsFunc(all, s.stores) {
+			if transport.Match(s.Topic, base.Topic) && !slices.ContainsFunc(all, s.stores) && (complete || g.isAddedToOrder(p, s, all)) {
 				all = append(all, markForPeer(recordFor(&Route{Name: s.Name, Ordered: s.Ordered, Sequential: s.Sequential}, &base, keys)))
 			}
 		}
@@ -76,6 +74,26 @@ func (g *group) extendsOrder(p Peer, topic string) bool {
 	return slices.ContainsFunc(p, func(s PeerSubscription) bool {
 		rt := g.c.queues[queueKey{s.Group, s.Name}]
 		return rt != nil && rt.SharesOrder() && transport.Match(s.Topic, topic)
+	})
+}
+
+// isAddedToOrder reports whether a peer's subscription is a handler in an order that this instance has too,
+// and cannot be the handler of one of recs under another name.
+func (g *group) isAddedToOrder(p Peer, s PeerSubscription, recs []*storage.Record) bool {
+	order := g.c.queues[queueKey{s.Group, s.Name}]
+	return order != nil && order.SharesOrder() && !slices.ContainsFunc(recs, func(rec *storage.Record) bool {
+		if p.storesAll([]*storage.Record{rec}) {
+			return false
+		}
+		rt := g.c.routeOf(rec)
+		if rt == nil { // the row is for another peer
+			return true
+		}
+		handler := rt.HandlerOf(rec.Topic)
+		renamed := handler.Topic != s.Topic && slices.ContainsFunc(p, func(other PeerSubscription) bool {
+			return other.Topic == handler.Topic && g.c.lacks(other)
+		})
+		return !renamed && order.couldInclude(handler)
 	})
 }
 

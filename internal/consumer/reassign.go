@@ -198,14 +198,9 @@ func (r *reassigner) consider(ctx context.Context, lease *engine.Lease, g *group
 		r.postpone(key)
 		return nil
 	}
-	if g.joinedOrder(row.Record) == nil { // otherwise a duplicate must end now, or it would move when its copy expires
-		copies, err := r.list(ctx, storage.Filter{Group: row.Group, Topic: row.Topic, MessageID: row.MessageID}, storage.Page{})
-		if err != nil {
-			return err
-		}
-		for _, had := range copies.Rows {
-			targets = slices.DeleteFunc(targets, func(rt *route) bool { return rt.Name == had.Subscriber })
-		}
+	targets, err := g.newTargets(ctx, row.Record)
+	if err != nil {
+		return err
 	}
 	if len(targets) == 0 {
 		r.duplicates[row.ID] = true
@@ -295,10 +290,22 @@ func (c *Consumer) admitOrReassign(ctx context.Context, lease *engine.Lease, rec
 // had the message, it reports false and leaves the row to the caller.
 func (g *group) reassign(ctx context.Context, old *engine.Row) bool {
 	c, lease := g.c, old.Lease
-	into, held := g.copies(old.Record)
+	wait := backoff.Backoff{Min: 50 * time.Millisecond, Max: acceptRetry}
+	targets, err := g.newTargets(ctx, old.Record)
+	for err != nil && !lease.Over() && wait.Sleep(ctx) {
+		c.cfg.Renewer.Stage("checking for changed subscriptions in").Record(err, acceptRetry+statementTimeout)
+		targets, err = g.newTargets(ctx, old.Record)
+	}
+	if err != nil {
+		c.executor.Release(old)
+		return true
+	}
+	if len(targets) == 0 {
+		return false
+	}
+	into, held := g.copies(old.Record, targets)
 	g.keepHeld(old.Record, into)
 	c.executor.InFlight.Hold(held...)
-	wait := backoff.Backoff{Min: 50 * time.Millisecond, Max: acceptRetry}
 	fresh, err := g.acceptOnce(ctx, lease, into)
 	for err != nil && !lease.Over() && wait.Sleep(ctx) {
 		fresh, err = g.acceptOnce(ctx, lease, into)

@@ -111,7 +111,7 @@ func (c *Consumer) split(ctx context.Context, lease *engine.Lease, rec *storage.
 	if g == nil {
 		return false, nil
 	}
-	into, held := g.copies(rec)
+	into, held := g.copies(rec, g.matching(rec.Topic))
 	if len(into) == 0 {
 		return false, nil
 	}
@@ -153,18 +153,10 @@ func (g *group) matching(topic string) (routes []*route) {
 	return routes
 }
 
-// targets returns the subscriptions to which a stored message can move.
-func (g *group) targets(rec *storage.Record) []*route {
-	if order := g.joinedOrder(rec); order != nil {
-		return []*route{order}
-	}
-	return g.matching(rec.Topic)
-}
-
 // copies returns a new row for each target of a stored message, and
 // the ids of those that do not wait for their key.
-func (g *group) copies(rec *storage.Record) (into []*storage.Record, unordered []storage.ID) {
-	for _, rt := range g.targets(rec) {
+func (g *group) copies(rec *storage.Record, targets []*route) (into []*storage.Record, unordered []storage.ID) {
+	for _, rt := range targets {
 		r := recordFor(&rt.Route, &storage.Record{
 			Version: rec.Version, Group: rec.Group, Topic: rec.Topic, MessageID: rec.MessageID,
 			Headers: rec.Headers, Body: rec.Body, Tenant: g.c.tenantOf(rec),

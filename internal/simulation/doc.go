@@ -11,4 +11,7 @@
 //   - The environment: world, process, database and broker.
 //   - The application: publisher, handler, transaction, tracker, sharing, saga, schedule and operator.
 //   - Checking: history records what happens, and the files named check judge it.
+//
+// Releases that change subscriptions have a smaller world of their own: plan draws them, fleet deploys
+// them, and check_plan judges the result.
 package simulation

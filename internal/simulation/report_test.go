@@ -82,12 +82,12 @@ func (r *report) tracef(format string, args ...any) {
 }
 
 // describe returns the first violation of each kind, the scenario, and the timeline if there is one.
-func (r *report) describe(sc *scenario) string {
+func (r *report) describe(test string, seed uint64, sc fmt.Stringer) string {
 	var b strings.Builder
 	for _, kind := range slices.Sorted(maps.Keys(r.violations)) {
-		fmt.Fprintf(&b, "seed %d: %s (1 of %d): %s\n", sc.seed, kind, len(r.violations[kind]), r.violations[kind][0])
+		fmt.Fprintf(&b, "seed %d: %s (1 of %d): %s\n", seed, kind, len(r.violations[kind]), r.violations[kind][0])
 	}
 	fmt.Fprintf(&b, "scenario:\n%v%s", sc, &r.timeline)
-	fmt.Fprintf(&b, "to repeat it with a timeline: %s=%d go test ./internal/simulation -run TestSimulation -count 100 -failfast", seedsVariable, sc.seed)
+	fmt.Fprintf(&b, "to repeat it with a timeline: %s=%d go test ./internal/simulation -run '%s$' -count 100 -failfast", seedsVariable, seed, test)
 	return b.String()
 }

@@ -1,6 +1,7 @@
 package simulation
 
 import (
+	"context"
 	"fmt"
 	"maps"
 	"os"
@@ -30,7 +31,18 @@ func TestMain(m *testing.M) {
 
 func TestSimulation(t *testing.T) {
 	t.Parallel()
-	first, last := seedRange(t)
+	runSeeds(t, 1, drawScenario, simulate)
+}
+
+func TestSimulationOfReleases(t *testing.T) {
+	t.Parallel()
+	runSeeds(t, 10, drawPlan, simulatePlan)
+}
+
+// runSeeds runs the selected seeds, or else the default number divided by divisor.
+func runSeeds[S fmt.Stringer](t *testing.T, divisor uint64, draw func(seed uint64) S, run func(context.Context, S, *report)) {
+	t.Helper()
+	first, last := seedRange(t, divisor)
 	var (
 		taken   atomic.Uint64
 		workers sync.WaitGroup
@@ -41,7 +53,7 @@ func TestSimulation(t *testing.T) {
 	for range runtime.GOMAXPROCS(0) {
 		workers.Go(func() {
 			for seed := next(); seed <= last; seed = next() {
-				kinds := runSeed(t, seed, first == last)
+				kinds := runSeed(t, seed, first == last, draw(seed), run)
 				mu.Lock()
 				for _, kind := range kinds {
 					failed[kind] = append(failed[kind], seed)
@@ -58,9 +70,10 @@ func TestSimulation(t *testing.T) {
 }
 
 // runSeed runs a seed as a subtest, and returns the kinds of its violations.
-func runSeed(t *testing.T, seed uint64, tracing bool) []violationKind {
+func runSeed[S fmt.Stringer](t *testing.T, seed uint64, tracing bool, sc S, run func(context.Context, S, *report)) []violationKind {
 	t.Helper()
-	sc, r := drawScenario(seed), &report{tracing: tracing, violations: map[violationKind][]string{}}
+	test := t.Name()
+	r := &report{tracing: tracing, violations: map[violationKind][]string{}}
 	t.Run(fmt.Sprint(seed), func(t *testing.T) {
 		// Virtual time stops while a goroutine spins or waits for a mutex.
 		defer time.AfterFunc(3*time.Minute, func() {
@@ -72,24 +85,24 @@ func runSeed(t *testing.T, seed uint64, tracing bool) []violationKind {
 				r.violate(uncleanStop, "%v", p)
 			}
 			if len(r.violations) > 0 {
-				t.Error("\n" + r.describe(sc))
+				t.Error("\n" + r.describe(test, seed, sc))
 			} else if tracing {
-				t.Log("\n" + r.describe(sc))
+				t.Log("\n" + r.describe(test, seed, sc))
 			}
 		}()
-		synctest.Test(t, func(t *testing.T) { simulate(t.Context(), sc, r) })
+		synctest.Test(t, func(t *testing.T) { run(t.Context(), sc, r) })
 	})
 	return slices.Collect(maps.Keys(r.violations))
 }
 
-func seedRange(t *testing.T) (first, last uint64) {
+func seedRange(t *testing.T, divisor uint64) (first, last uint64) {
 	t.Helper()
 	text := os.Getenv(seedsVariable)
 	switch {
 	case text == "" && testing.Short():
-		return 1, shortSeeds
+		return 1, shortSeeds / divisor
 	case text == "":
-		return 1, defaultSeeds
+		return 1, defaultSeeds / divisor
 	}
 	from, to, isRange := strings.Cut(text, "-")
 	if !isRange {

@@ -129,3 +129,52 @@ func TestOrderReportsAMessageThatAnImportedMarkDrops(t *testing.T) {
 		s.wantCalls(&j, "created")
 	})
 }
+
+func TestMessageOfARemovedSubscriptionRepeatsNoRenamedHandler(t *testing.T) {
+	t.Parallel()
+	for _, change := range []subscribe.Option{subscribe.Sequential("products"), subscribe.Name("new")} {
+		inService(t, func(s *service) {
+			var j journal
+			old := s.start(defaultRetries, subscribe.To("#", failAlways), subscribe.To("created", j.handle, subscribe.Name("old")))
+			s.deliver("", "created 1")
+			pass(time.Second)
+			s.must(old.Stop(s.Context()))
+			s.start(func(o *cap.Options) { o.UnhandledAfter = 3 * time.Minute }, subscribe.To("created", j.handle, subscribe.Name("old"), change))
+			pass(10 * time.Minute)
+			s.wantCalls(&j, "created 1")
+		})
+	}
+}
+
+func TestPatternOfAnotherReleaseTakesNoMessageFromAnOrder(t *testing.T) {
+	t.Parallel()
+	inService(t, func(s *service) {
+		var j, audit journal
+		subs := j.products(subscribe.Sequential("products"))
+		faulty := s.start(defaultRetries, subs[0], subscribe.To("deleted", failAlways, subscribe.Sequential("products")))
+		s.deliver("", "deleted 1")
+		s.start(nil, subs[0], subscribe.To("#", audit.handle))
+		s.must(faulty.Stop(s.Context()))
+		s.deliver("", "deleted 2", "created 3")
+		pass(5 * time.Minute)
+		s.start(nil, subs...)
+		pass(5 * time.Minute)
+		s.wantCalls(&j, "deleted 1", "deleted 2", "created 3")
+		s.wantCalls(&audit, "deleted 2", "created 3")
+	})
+}
+
+func TestHandlerIsAddedToAnOrderBesideARenamedPattern(t *testing.T) {
+	t.Parallel()
+	inService(t, func(s *service) {
+		var j, audit journal
+		order := subscribe.Sequential("products")
+		created := subscribe.To("created", j.handle, order)
+		s.start(nil, created, subscribe.To("stock.*", audit.handle))
+		s.start(nil, created, subscribe.To("stock.*", audit.handle, subscribe.Name("audit")), subscribe.To("stock.low", j.handle, order))
+		s.deliver("", "stock.low 1", "created 2")
+		pass(3 * time.Minute)
+		s.wantCalls(&j, "stock.low 1", "created 2")
+		s.wantCalls(&audit, "stock.low 1")
+	})
+}

@@ -1,0 +1,179 @@
+package simulation
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/capbus/gocap/transport"
+)
+
+const (
+	planOrder     = "products"
+	planInstances = 2
+	// anchorPattern is in every program, and ordered, so that the queue stays ordered.
+	anchorPattern = "product.created"
+)
+
+// disjointPatterns can share an order.
+func disjointPatterns() []string {
+	return []string{anchorPattern, "product.changed", "product.deleted", "stock.*"}
+}
+
+// planPatterns identify the handlers, whatever their names.
+func planPatterns() []string { return append(disjointPatterns(), "product.*", "#") }
+
+// declaration is how a program subscribes a handler.
+type declaration struct {
+	name    string // empty for the default
+	ordered bool
+	inOrder bool
+	faulty  bool // every attempt fails
+}
+
+// program is the handlers of a release, by their patterns.
+type program map[string]declaration
+
+// storedName returns the subscriber of a handler's rows, or "" if the program lacks the handler.
+func (p program) storedName(pattern string) string {
+	switch decl, ok := p[pattern]; {
+	case !ok:
+		return ""
+	case decl.inOrder:
+		return planOrder
+	default:
+		return cmp.Or(decl.name, pattern)
+	}
+}
+
+func (p program) has(pattern string) bool { return p.storedName(pattern) != "" }
+
+func (p program) hasOrder() bool { return p.overlapsOrder("#") }
+
+func (p program) overlapsOrder(pattern string) bool {
+	return slices.ContainsFunc(disjointPatterns(), func(member string) bool { return p[member].inOrder && transport.Match(pattern, member) })
+}
+
+func (p program) String() string {
+	var parts []string
+	for _, pattern := range slices.Sorted(maps.Keys(p)) {
+		text := pattern
+		if p[pattern].name != "" {
+			text += " as " + p[pattern].name
+		}
+		if p[pattern].inOrder {
+			text += " in the order"
+		} else if p[pattern].ordered {
+			text += " ordered"
+		}
+		if p[pattern].faulty {
+			text += " (failing)"
+		}
+		parts = append(parts, text)
+	}
+	return strings.Join(parts, ", ")
+}
+
+// rollout replaces the first instances by those of a program.
+type rollout struct {
+	program   program
+	instances int
+	surge     bool          // an instance starts before its predecessor stops
+	pace      time.Duration // between starts and stops
+	stay      time.Duration // until the next rollout
+}
+
+// plan is a series of releases of one group, under steady traffic.
+type plan struct {
+	seed                uint64
+	sequential, sharded bool
+	rollouts            []rollout
+}
+
+func (p *plan) String() string {
+	var b strings.Builder
+	fmt.Fprintf(&b, "  sequential: %t, sharded: %t\n", p.sequential, p.sharded)
+	for _, r := range p.rollouts {
+		fmt.Fprintf(&b, "  on %d (surge: %t, pace %v, for %v): %v\n", r.instances, r.surge, r.pace, r.stay, r.program)
+	}
+	return b.String()
+}
+
+func drawPlan(seed uint64) *plan {
+	d := newDice(seed)
+	p := &plan{seed: seed, sharded: d.percent(20)}
+	p.sequential = !p.sharded && d.percent(50)
+	deploy := func(next program, instances int) {
+		stay := d.upTo(oneOf(d, 10*time.Second, 40*time.Second, 150*time.Second))
+		p.rollouts = append(p.rollouts, rollout{next, instances, d.percent(50), d.upTo(8 * time.Second), stay})
+	}
+	current := program{}
+	latest := program{} // also has the handlers that are absent
+	for _, pattern := range planPatterns() {
+		joins := slices.Contains(disjointPatterns(), pattern) && d.percent(70)
+		latest[pattern] = declaration{ordered: pattern == anchorPattern || d.percent(60), inOrder: joins}
+		if pattern == anchorPattern || d.percent(55) {
+			current[pattern] = latest[pattern]
+		}
+	}
+	deploy(current.withFaults(d), planInstances)
+	for n := range d.between(1, 2) {
+		next := current.changed(d, latest, n)
+		maps.Copy(latest, next)
+		if d.percent(50) {
+			deploy(next.withFaults(d), d.between(1, planInstances))
+			deploy(current, planInstances)
+			if d.percent(25) {
+				continue
+			}
+		}
+		current = next
+		deploy(current.withFaults(d), planInstances)
+	}
+	if d.percent(80) { // Otherwise, a removed handler may block its order until UnhandledAfter.
+		current = maps.Clone(current)
+		for pattern, decl := range latest {
+			if decl.inOrder && !current.has(pattern) {
+				current[pattern] = decl
+			}
+		}
+	}
+	deploy(current, planInstances)
+	return p
+}
+
+// changed makes one change to each of up to three handlers. An added one is declared as in latest.
+func (p program) changed(d dice, latest program, number int) program {
+	next := maps.Clone(p)
+	patterns := planPatterns()
+	for _, i := range d.Perm(len(patterns))[:d.between(1, 3)] {
+		pattern := patterns[i]
+		decl, present := p[pattern]
+		switch {
+		case !present:
+			decl = latest[pattern]
+		case pattern != anchorPattern && d.percent(35):
+			delete(next, pattern)
+			continue
+		case slices.Contains(disjointPatterns(), pattern) && d.percent(70):
+			decl.inOrder = !decl.inOrder
+		default:
+			decl.name = fmt.Sprintf("name-%d-%d", i, number)
+		}
+		next[pattern] = decl
+	}
+	return next
+}
+
+func (p program) withFaults(d dice) program {
+	next := maps.Clone(p)
+	for _, pattern := range slices.Sorted(maps.Keys(p)) {
+		decl := p[pattern]
+		decl.faulty = d.percent(20)
+		next[pattern] = decl
+	}
+	return next
+}
