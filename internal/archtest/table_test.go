@@ -83,7 +83,7 @@ func table() []row {
 		{pkg: "internal/limit", ours: []string{"storage", "internal/*"}},
 		{pkg: faultstore, ours: []string{"storage", "internal/sagabatch"}, testOurs: []string{"storage/memstore"}},
 		{pkg: "internal/simulation", testOurs: []string{
-			"cap", "subscribe", "saga", "operator", "idempotency", "idempotency/memtracker", "codec/encryption",
+			"cap", "cap/capshard", "subscribe", "saga", "operator", "idempotency", "idempotency/memtracker", "codec/encryption",
 			"storage", "storage/memstore", "transport", "transport/memqueue", faultstore, "internal/*",
 		}},
 

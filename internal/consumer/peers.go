@@ -85,16 +85,25 @@ func (g *group) isAddedToOrder(p Peer, s PeerSubscription, recs []*storage.Recor
 		if p.storesAll([]*storage.Record{rec}) {
 			return false
 		}
-		rt := g.c.routeOf(rec)
-		if rt == nil { // the row is for another peer
-			return true
-		}
-		handler := rt.HandlerOf(rec.Topic)
-		renamed := handler.Topic != s.Topic && slices.ContainsFunc(p, func(other PeerSubscription) bool {
-			return other.Topic == handler.Topic && g.c.lacks(other)
+		pattern := g.patternOf(rec)
+		renamed := pattern != s.Topic && slices.ContainsFunc(p, func(other PeerSubscription) bool {
+			return other.Topic == pattern && g.c.lacks(other)
 		})
-		return !renamed && order.couldInclude(handler)
+		return !renamed && order.couldInclude(pattern)
 	})
+}
+
+// patternOf returns the pattern of a new row's handler, which may be a peer's.
+func (g *group) patternOf(rec *storage.Record) string {
+	if rt := g.c.routeOf(rec); rt != nil && rt.Matches(rec.Topic) {
+		return rt.HandlerOf(rec.Topic).Topic
+	}
+	for _, s := range g.peerSubscriptions() {
+		if s.stores(rec) {
+			return s.Topic
+		}
+	}
+	return rec.Topic // the peer has just been forgotten
 }
 
 func (p Peer) storesAll(recs []*storage.Record) bool {

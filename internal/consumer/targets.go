@@ -16,14 +16,14 @@ func (g *group) targets(rec *storage.Record) []*route {
 	}
 	targets := g.matching(rec.Topic)
 	if order := g.c.routeOf(rec); order != nil { // the row follows only a handler that has left the order
-		return slices.DeleteFunc(targets, func(rt *route) bool { return !order.couldInclude(rt.HandlerOf(rec.Topic)) })
+		return slices.DeleteFunc(targets, func(rt *route) bool { return !order.couldInclude(rt.HandlerOf(rec.Topic).Topic) })
 	}
 	return targets
 }
 
-// couldInclude reports whether another release can have a handler in this shared order, whose topics never overlap.
-func (rt *route) couldInclude(handler *Route) bool {
-	return !slices.ContainsFunc(rt.Topics(), func(topic string) bool { return transport.Match(handler.Topic, topic) })
+// couldInclude reports whether another release can have a pattern in this shared order, whose topics never overlap.
+func (rt *route) couldInclude(pattern string) bool {
+	return !slices.ContainsFunc(rt.Topics(), func(topic string) bool { return transport.Match(pattern, topic) })
 }
 
 // newTargets returns the targets whose handlers have no other row of the message. The inbox's unique index
