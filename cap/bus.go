@@ -37,6 +37,8 @@ type (
 
 // Bus publishes and consumes. Its methods may be called concurrently.
 type Bus struct {
+	typeSource
+
 	opts Options
 	log  *ratelog.Logger
 	// traits returns those of the transport, which may be costly to compute for every message.
@@ -92,6 +94,7 @@ func New(opts Options) (*Bus, error) {
 	if b.spareWorkers = spareWorkers; adaptConnections {
 		b.conns.Adaptive = true
 	}
+	b.typeSource = b.messageTypes
 	b.monitor = b.newMonitor()
 	b.log.TenantOf = b.tenantAttr
 	b.advice.Log, b.intervalGiven, b.emptyReplies = opts.Logger, intervalGiven, emptyReplies

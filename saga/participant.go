@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"reflect"
 	"slices"
 	"time"
 
@@ -39,13 +40,15 @@ func ParticipantWithResult[P, R any](topic string, fn func(context.Context, P) (
 	if fn == nil {
 		return Participant[P](topic, nil)
 	}
-	return newParticipant(func(ctx context.Context, payload P) ([]byte, error) {
+	p := newParticipant(func(ctx context.Context, payload P) ([]byte, error) {
 		result, err := fn(ctx, payload)
 		if err != nil {
 			return nil, err
 		}
 		return transport.JSON.Encode(&result)
-	}).subscription(topic, opts)
+	})
+	p.result = reflect.TypeFor[R]()
+	return p.subscription(topic, opts)
 }
 
 type refusalError struct{ reason string }
@@ -86,14 +89,17 @@ func ActionResult[R any](ctx context.Context) (result R, err error) {
 type participant[P any] struct {
 	cleaner
 
-	fn func(context.Context, P) (result []byte, err error)
+	fn     func(context.Context, P) (result []byte, err error)
+	topic  string
+	result reflect.Type // nil without one
 }
 
 func newParticipant[P any](fn func(context.Context, P) ([]byte, error)) *participant[P] {
-	return &participant[P]{cleaner{repaired: make(chan struct{}, 1)}, fn}
+	return &participant[P]{cleaner: cleaner{repaired: make(chan struct{}, 1)}, fn: fn}
 }
 
 func (p *participant[P]) subscription(topic string, opts []subscribe.Option) subscribe.Subscription {
+	p.topic = topic
 	handle := func(ctx context.Context, c command) error { return p.handle(ctx, sessionOf(ctx), c) }
 	return subscribe.To(topic, handle, append(slices.Clip(opts), subscribe.Codec(transport.JSON), subscribe.Extend(table{}, p))...)
 }

@@ -64,6 +64,7 @@ func (c *ConsumerConfig) routes() ([]consumer.Route, error) {
 			Ordered: s.ordered, Holds: s.hold, Replies: s.replies, Retry: s.retry, Detached: detached, BeginsTx: s.beginsTx,
 			Extensions: s.extensions, Isolation: s.isolation, Batching: s.batching, Joins: s.takesBatch, Limits: s.limits(),
 			Breaker: s.breaker, TenantConcurrency: s.tenantConcurrency, Speculative: speculative, Unordered: s.unordered,
+			Message: s.message, Codec: cmp.Or(s.codec, c.Codec),
 		}
 		c.addForwarder(&routes[i])
 	}
@@ -122,6 +123,9 @@ func (c *ConsumerConfig) handlerOf(s Subscription, detached *atomic.Bool) (Handl
 	}
 	d := payload.NewDecoder(s.message, codec)
 	d.RefuseNull, d.Warn = c.ValidateMessages, func(problem string) { c.Advice.Warn(problem, slog.String("subscription", s.String())) }
+	if len(s.extensions) == 0 { // the type of a saga's subscription is not the application's
+		d.Renamed = func(r payload.Rename) { c.adviseOnRename(s, r) }
+	}
 	d.IsTemporary = attempt.AsksForRetry
 	h := s.build(&decoder{Decoder: d, maxBody: c.MaxBodySize, validate: c.ValidateMessages}, detached)
 	middleware := slices.Concat(c.Middleware, s.middleware)

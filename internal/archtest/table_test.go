@@ -67,6 +67,8 @@ func table() []row {
 		{pkg: "internal/*", ours: []string{"internal/*", "internal/jsonbody"}},
 		{pkg: "internal/extension", ours: []string{"storage", "transport"}},
 		{pkg: "internal/payload", ours: []string{"transport", "codec/cloudevent", "codec/encryption", "internal/*", "internal/jsonbody"}},
+		{pkg: "internal/msgtype", ours: []string{"transport"}},
+		{pkg: "internal/contract", ours: []string{"transport", "internal/*", "internal/jsonbody", "internal/msgtype", "internal/payload"}, testOurs: []string{"codec/*"}},
 		{pkg: leaktest, mods: []string{modGoleak}},
 		{pkg: "internal/txlimit", ours: []string{"storage"}},
 		{pkg: "internal/txsession", ours: []string{"storage", "internal/*"}},
@@ -121,7 +123,7 @@ func table() []row {
 		},
 		{
 			pkg:      "cap/captest",
-			ours:     append([]string{".", "cap", "operator", "internal/schedule", "storage/memstore", "transport/memqueue"}, library()...),
+			ours:     append([]string{".", "cap", "operator", "internal/schedule", "internal/contract", "storage/memstore", "transport/memqueue"}, library()...),
 			testOurs: []string{faultstore},
 		},
 
@@ -235,7 +237,7 @@ func adapter(pkg, suite string, mods ...string) row {
 }
 
 func library() []string {
-	return []string{"transport", "storage", "subscribe", "processor", "internal/*", "internal/engine", "internal/consumer", "internal/consumer/attempt", "internal/unroutable", "internal/extension", "internal/payload", "codec/cloudevent", "codec/encryption"}
+	return []string{"transport", "storage", "subscribe", "processor", "internal/*", "internal/engine", "internal/consumer", "internal/consumer/attempt", "internal/unroutable", "internal/extension", "internal/msgtype", "internal/payload", "codec/cloudevent", "codec/encryption"}
 }
 
 // bare lists the rows whose packages, tests included, reach no module of others

@@ -15,11 +15,16 @@ type Field struct {
 	Type   reflect.Type
 	Tagged bool // the name comes from a tag
 	Quoted bool // the tag has the option "string"
+
+	GoName  string
+	Depth   int  // the number of embedded structs around it
+	Omitted bool // it may be left out, by omitempty, omitzero or a nil embedded pointer
 }
 
 // Fields returns the fields of a struct and of those embedded in it, shallowest first.
 func Fields(t reflect.Type) (fields []Field) {
 	structs := []reflect.Type{t}
+	inherited := []Field{{}} // by the fields of each of them
 	for i := 0; i < len(structs); i++ {
 		for f := range structs[i].Fields() {
 			tag := f.Tag.Get("json")
@@ -29,9 +34,13 @@ func Fields(t reflect.Type) (fields []Field) {
 			switch {
 			case tag == "-" || !f.IsExported() && !embedded:
 			case !embedded || name != "":
-				fields = append(fields, Field{cmp.Or(name, f.Name), f.Type, name != "", strings.Contains(options, "string")})
+				fields = append(fields, Field{
+					Name: cmp.Or(name, f.Name), Type: f.Type, Tagged: name != "", Quoted: strings.Contains(options, "string"),
+					GoName: f.Name, Depth: inherited[i].Depth, Omitted: inherited[i].Omitted || strings.Contains(options, "omit"),
+				})
 			case !slices.Contains(structs, inner):
 				structs = append(structs, inner)
+				inherited = append(inherited, Field{Depth: inherited[i].Depth + 1, Omitted: inherited[i].Omitted || inner != f.Type})
 			}
 		}
 	}

@@ -44,10 +44,12 @@ type Decoder struct {
 	IsTemporary func(error) bool
 	RefuseNull  bool                 // for a struct
 	Warn        func(problem string) // reports a value that is probably not what was sent
+	Renamed     func(Rename)         // is called for each sampled body while a rename lasts; may be nil
 
 	codec    transport.Codec
 	typeName string
 	shape    *shape // nil unless the type is a struct that one of our JSON codecs fills
+	renames  renameWatch
 }
 
 // NewDecoder returns a decoder for t that drops its warnings.
@@ -59,7 +61,7 @@ func NewDecoder(t reflect.Type, codec transport.Codec) *Decoder {
 // Decode decodes a body into the pointer v. It opens gzip, up to limit bytes, and an event's
 // envelope only for a type that cannot take them as they are.
 func (d *Decoder) Decode(m *transport.Message, limit int, v any) error {
-	err := d.fillFromEnvelope(m.Headers, m.Body, v)
+	err := d.fillFromEnvelope(m, m.Body, v)
 	if !d.refused(err) || !wire.IsGzip(m.Body) {
 		return err
 	}
@@ -70,7 +72,7 @@ func (d *Decoder) Decode(m *transport.Message, limit int, v any) error {
 	if err != nil {
 		return fmt.Errorf("gzip: %w", err)
 	}
-	return d.fillFromEnvelope(m.Headers, body, v)
+	return d.fillFromEnvelope(m, body, v)
 }
 
 // refused reports whether an error is the body's fault.
@@ -78,38 +80,43 @@ func (d *Decoder) refused(err error) bool {
 	return err != nil && (d.IsTemporary == nil || !d.IsTemporary(err))
 }
 
-func (d *Decoder) fillFromEnvelope(headers map[string]string, body []byte, v any) error {
+func (d *Decoder) fillFromEnvelope(m *transport.Message, body []byte, v any) error {
 	readEvent := func() (cloudevent.Event, bool) { return cloudevent.Read(&transport.Message{Body: body}) }
 	// Strings and bytes are left out: a handler may take one to get the whole body.
-	if kind := jsonbody.Indirect(reflect.TypeOf(v)).Kind(); d.typeName != "" && headers[HeaderDataType] == d.typeName && kind != reflect.String && kind != reflect.Slice {
+	if kind := jsonbody.Indirect(reflect.TypeOf(v)).Kind(); d.typeName != "" && m.Headers[HeaderDataType] == d.typeName && kind != reflect.String && kind != reflect.Slice {
 		if event, ok := readEvent(); ok {
-			return d.fillFrom(event.Data, v)
+			return d.fillFrom(m, event.Data, v)
 		}
 	}
 	if d.shape == nil {
-		err := d.fillFrom(body, v)
+		err := d.fillFrom(m, body, v)
 		if !d.refused(err) {
 			return err
 		}
 		if event, ok := readEvent(); ok && !isNull(event.Data) { // null would decode as anything
-			return d.fillFrom(event.Data, v)
+			return d.fillFrom(m, event.Data, v)
 		}
 		return err
 	}
 	if event, ok := readEvent(); ok && d.shape.takesData(body, event.Data, d.Warn) {
-		return d.fillFrom(event.Data, v)
+		return d.fillFrom(m, event.Data, v)
 	}
 	if err := d.shape.checkMassTransit(body, d.Warn); err != nil {
 		return err
 	}
-	return d.fillFrom(body, v)
+	return d.fillFrom(m, body, v)
 }
 
-func (d *Decoder) fillFrom(body []byte, v any) error {
+func (d *Decoder) fillFrom(m *transport.Message, body []byte, v any) error {
 	target := reflect.ValueOf(v).Elem()
 	target.SetZero() // an earlier try may have filled a part
 	if err := d.codec.Decode(body, v); err != nil || d.shape == nil {
 		return err
+	}
+	if d.Renamed != nil {
+		for _, rename := range d.renames.observe(d.shape, m, body) {
+			d.Renamed(rename)
+		}
 	}
 	switch filled := reflect.Indirect(target); {
 	case !filled.IsValid() || !filled.IsZero(): // a nil pointer shows the handler that the body is null

@@ -18,6 +18,8 @@ import (
 type shape struct {
 	fields []string            // folded
 	fold   func(string) string // makes the names equal that the codec matches
+	// expected has the fields whose absence the handler cannot notice, by their folded names.
+	expected map[string]string
 }
 
 // shapeOf returns nil if the type or the codec may decode in a way of its own.
@@ -26,21 +28,50 @@ func shapeOf(t reflect.Type, codec transport.Codec) *shape {
 	if t.Kind() != reflect.Struct || jsonbody.DecodesItself(t) {
 		return nil
 	}
-	s := &shape{fold: strings.ToLower}
-	switch kind := jsonbody.Indirect(reflect.TypeOf(codec)); {
-	case kind == reflect.TypeOf(transport.JSON):
-	case kind != nil && kind.PkgPath() == "github.com/capbus/gocap/codec/interopjson": // importing it would link its library
-		s.fold = func(name string) string { return withoutDelimiters.Replace(strings.ToLower(name)) }
-	default:
+	naming := NamingOf(codec)
+	if naming == UnknownNaming {
 		return nil
 	}
+	s := &shape{fold: naming.Fold, expected: map[string]string{}}
 	for _, f := range jsonbody.Fields(t) {
 		s.fields = append(s.fields, s.fold(f.Name))
+		if !f.Omitted && !slices.Contains([]reflect.Kind{reflect.Pointer, reflect.Slice, reflect.Map, reflect.Interface}, f.Type.Kind()) {
+			s.expected[s.fold(f.Name)] = f.Name
+		}
 	}
 	if len(s.fields) == 0 {
 		return nil
 	}
 	return s
+}
+
+// Naming is the way in which a codec matches the names of fields. Contract files store it.
+type Naming string
+
+// Those of transport.JSON, of package interopjson, and of all other codecs.
+const (
+	JSONNaming    Naming = "json"
+	InteropNaming Naming = "interopjson"
+	UnknownNaming Naming = ""
+)
+
+// NamingOf returns that of a codec.
+func NamingOf(codec transport.Codec) Naming {
+	switch kind := jsonbody.Indirect(reflect.TypeOf(codec)); {
+	case kind == reflect.TypeOf(transport.JSON):
+		return JSONNaming
+	case kind != nil && kind.PkgPath() == "github.com/capbus/gocap/codec/interopjson": // importing it would link its library
+		return InteropNaming
+	}
+	return UnknownNaming
+}
+
+// Fold makes the names equal that the codec matches.
+func (n Naming) Fold(name string) string {
+	if n == InteropNaming {
+		name = withoutDelimiters.Replace(name)
+	}
+	return strings.ToLower(name)
 }
 
 var withoutDelimiters = strings.NewReplacer("_", "", "-", "") //nolint:gochecknoglobals // a constant

@@ -21,6 +21,19 @@ func Find(t reflect.Type, key string) (field string, exact bool) {
 	return field, best == 0
 }
 
+// Closest returns the first candidate that is most like name, ignoring case, or "" if each needs over maxEdits.
+func Closest(name string, candidates []string, maxEdits int) (closest string) {
+	const compared = 255
+	fold := func(text string) string { return strings.ToLower(text[:min(len(text), compared)]) }
+	for _, candidate := range candidates {
+		if d := editDistance(fold(name), fold(candidate)); d <= maxEdits {
+			closest = candidate
+			maxEdits = d - 1
+		}
+	}
+	return closest
+}
+
 func editDistance(a, b string) int {
 	row := make([]int, len(b)+1)
 	for j := range row {

@@ -3,6 +3,7 @@ package attempt
 import (
 	"context"
 	"database/sql"
+	"reflect"
 	"sync/atomic"
 	"time"
 
@@ -38,6 +39,10 @@ type Route struct {
 	// Detached is set once the handler has been called with a context that does not show its attempt.
 	// With a limit, middleware has then replaced the context, and every attempt counts as a start.
 	Detached *atomic.Bool
+
+	// Handle decodes bodies into a Message with Codec.
+	Message reflect.Type
+	Codec   transport.Codec
 
 	// Members are the handlers of a SharedOrder, whose own Topic is empty.
 	Members    []Route
