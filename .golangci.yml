@@ -93,6 +93,9 @@ linters:
       - path: ^internal/consumer/.*_test\.go$
         linters: [staticcheck]
         text: "SA1019: .*subscribe\\."
+      # These are deprecated for applications; other packages of the library need them.
+      - linters: [staticcheck]
+        text: "SA1019: .*[.](TraitsOf|ValidateOrders|Extend|AdvanceClock|FlushBroadcasts) is deprecated"
       # Programs print, and are where contexts begin.
       - path: ^(bench|examples|internal/cmd)/
         linters: [forbidigo]

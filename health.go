@@ -29,7 +29,8 @@ type Health struct {
 	Notes []string `json:"notes,omitempty"`
 	// Settings are those of the Notes that describe standing settings of the broker, the database or a
 	// subscription, such as a retention limit or keys without an order. They do not mean that anything
-	// is going wrong now.
+	// is going wrong now. Two risky defaults are listed only here: a handler without a timeout, and a
+	// group that is named after package main.
 	Settings []string `json:"settings,omitempty"`
 	// Stalls are the stages that have pending work and make no progress, oldest
 	// first and at most 100. Each is also in Reasons.

@@ -77,6 +77,7 @@ func New(opts Options) (*Bus, error) {
 	if err := errors.Join(opts.Validate(), err); err != nil {
 		return nil, fmt.Errorf("cap: %w", err)
 	}
+	derivedGroup := opts.DefaultGroupName == ""
 	byDefault := opts.Registry == nil
 	intervalGiven := opts.FailedRetryInterval != 0
 	emptyReplies := opts.AllowedReplyTopics != nil && len(opts.AllowedReplyTopics) == 0
@@ -96,6 +97,7 @@ func New(opts Options) (*Bus, error) {
 	}
 	b.typeSource = b.messageTypes
 	b.monitor = b.newMonitor()
+	b.monitor.DerivedGroup = derivedGroup
 	b.log.TenantOf = b.tenantAttr
 	b.advice.Log, b.intervalGiven, b.emptyReplies = opts.Logger, intervalGiven, emptyReplies
 	b.traits = sync.OnceValue(func() transport.Traits { return b.opts.Transport.Traits() })

@@ -64,6 +64,8 @@ func (b *Bus) leftoverRetry(ctx context.Context) error {
 
 // FlushBroadcasts runs this instance's subscribe.Broadcast handlers for the messages that are waiting for its
 // next poll, and returns when they are done or ctx ends. Package captest uses it. A handler must not call it.
+//
+// Deprecated: This is internal wiring. Use captest.Drain.
 func (b *Bus) FlushBroadcasts(ctx context.Context) error {
 	e := b.engines.Load()
 	if e == nil {

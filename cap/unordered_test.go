@@ -17,7 +17,7 @@ func TestKeysWithoutAnOrderAreListedAsASetting(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		handle := newJournal().handler
 		var log lockedBuffer
-		r := running(t, cap.Options{Logger: log.logger()},
+		r := running(t, cap.Options{Logger: log.logger(), HandlerTimeout: time.Minute},
 			subscribe.To("keyed", handle, subscribe.Name("forgotten")),
 			subscribe.To("keyed", handle, subscribe.Name("declared"), subscribe.Unordered()),
 			subscribe.To("keyed", handle, subscribe.Name("ordered"), subscribe.Ordered()),

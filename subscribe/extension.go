@@ -13,6 +13,8 @@ import (
 
 // Extend is used by package saga to run its background work with the bus. Applications
 // do not need it.
+//
+// Deprecated: This is internal wiring. Use package saga.
 func Extend(extensions ...extension.Extension) Option {
 	return func(s *Subscription) {
 		s.check(s.retry == nil, "BrokerRetry: sagas need the inbox transaction")

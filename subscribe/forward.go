@@ -9,6 +9,8 @@ import (
 )
 
 // TraitsOf describes a subscription to package capshard. Like Extend, it is not for applications.
+//
+// Deprecated: This is internal wiring. Use capshard.New.
 func TraitsOf(s Subscription) extension.Traits {
 	return extension.Traits{
 		Group: s.group, Topic: s.topic, Ordered: s.ordered, Sequential: s.order.sequential, BrokerRetry: s.retry != nil,

@@ -21,6 +21,7 @@ import (
 	"github.com/capbus/gocap/integration/internal/awssim"
 	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/internal/testwait"
+	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport"
 	"github.com/capbus/gocap/transport/sqs"
 )
@@ -129,7 +130,7 @@ func TestSubscriptionThatDropsMessagesIsNoted(t *testing.T) {
 func TestHealthNotes(t *testing.T) {
 	t.Parallel()
 	a := fullTier(t)
-	bus, _ := harness.Listen(t, a.open(), "a")
+	bus, _ := harness.Listen(t, a.open(), "a", subscribe.Timeout(time.Minute))
 	harness.WantNote(t, bus, "wait for 14 days")
 	if notes := bus.Health(t.Context()).Notes; harness.Mentions(notes, "MaximumMessageSize") {
 		t.Errorf("a new queue has the notes %q", notes)

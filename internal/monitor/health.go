@@ -70,6 +70,9 @@ func (m *Monitor) Health(ctx context.Context) gocap.Health {
 		settings = append(settings, consumer.UnorderedKeys(e.Consumer)...)
 	}
 	h.Notes, h.Settings = slices.Concat(h.Notes, risks, m.advice(e), settings), append(h.Settings, settings...)
+	if e != nil {
+		h.Settings = append(h.Settings, m.riskyDefaults(e.Consumer.Routes())...)
+	}
 	return h
 }
 
