@@ -17,6 +17,7 @@ import (
 	"gorm.io/gorm"
 
 	"github.com/capbus/gocap/idempotency"
+	"github.com/capbus/gocap/internal/ctxtx"
 	"github.com/capbus/gocap/internal/gormdsn"
 )
 
@@ -146,7 +147,7 @@ func (t *Tracker) Purge(ctx context.Context) (int, error) {
 		return 0, fmt.Errorf("gormtracker: purge: %w", err)
 	}
 	for deleted := 0; ; {
-		res, err := t.pool.ExecContext(ctx, d.purge, t.d.age(t.cfg.Retention), batch)
+		res, err := t.pool.ExecContext(ctxtx.Without(ctx), d.purge, t.d.age(t.cfg.Retention), batch)
 		if err != nil {
 			return deleted, fmt.Errorf("gormtracker: purge: %w", err)
 		}

@@ -50,7 +50,7 @@ func (t *Tracker) inOwnTx(ctx context.Context, hash []byte, fn func(ctx context.
 	if _, err := t.table(ctx, t.pool); err != nil { // before the transaction takes a connection
 		return err
 	}
-	tx := t.db.Session(&gorm.Session{NewDB: true, Context: ctx}).Begin()
+	tx := t.db.Session(&gorm.Session{NewDB: true, Context: ctxtx.Without(ctx)}).Begin() // on ContextDB, a savepoint would lose the key
 	if tx.Error != nil {
 		return tx.Error
 	}

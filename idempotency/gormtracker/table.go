@@ -10,6 +10,7 @@ import (
 
 	"gorm.io/gorm"
 
+	"github.com/capbus/gocap/internal/ctxtx"
 	"github.com/capbus/gocap/internal/nativetx"
 )
 
@@ -88,6 +89,7 @@ func (t *Tracker) hasSpareConn() bool {
 // refresh resolves and verifies the table if that is due. With an error, it returns the
 // statements known so far.
 func (t *Tracker) refresh(ctx context.Context) (*dialect, error) {
+	ctx = ctxtx.Without(ctx) // its transaction may have a tenant's role and search_path
 	d, err := t.resolve(ctx)
 	if err != nil || !t.needsVerifying() {
 		return d, err

@@ -75,7 +75,7 @@ func TestHandlerThatEndsItsTransaction(t *testing.T) {
 		if s.kind != "own mariadb" { // there it looks like an ignored deadlock, which is retried
 			try("statement", 1, endedItself, 1)
 		}
-	}, "sqlite", "postgres", "mariadb", "own pq", "own mariadb")
+	}, "sqlite", "postgres", "mariadb", "own pq", "own mariadb", "own wrapper")
 }
 
 func TestEscapesAreLoggedAfterAFailure(t *testing.T) {

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -14,8 +15,10 @@ import (
 
 	"github.com/jackc/pgx/v5/pgxpool"
 	_ "github.com/lib/pq"
+	gormpostgres "gorm.io/driver/postgres"
 	"gorm.io/gorm"
 	"gorm.io/gorm/logger"
+	"gorm.io/plugin/dbresolver"
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/integration/internal/harness"
@@ -24,6 +27,7 @@ import (
 	"github.com/capbus/gocap/storage/mysql"
 	"github.com/capbus/gocap/storage/pgxstore"
 	"github.com/capbus/gocap/storage/postgres"
+	"github.com/capbus/gocap/storage/sqlite"
 	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport/memqueue"
 )
@@ -56,7 +60,7 @@ type site struct {
 func eachSite(t *testing.T, test func(s *site), kinds ...string) {
 	t.Helper()
 	if kinds == nil {
-		kinds = append(harness.Kinds(), "pgx", "own pq", "own mariadb")
+		kinds = append(harness.Kinds(), "pgx", "own pq", "own mariadb", "own sqlite")
 	}
 	for _, kind := range kinds {
 		t.Run(kind, func(t *testing.T) {
@@ -86,6 +90,11 @@ func newSite(t *testing.T, kind string) *site {
 		s.store, err = postgres.OpenDB(ownPool("postgres", harness.NewPostgres(t)), gormstore.Config{})
 	case "own mariadb":
 		s.store, err = mysql.OpenDB(ownPool("mysql", harness.NewDSN(t, "mariadb")), gormstore.Config{})
+	case "own sqlite":
+		dsn := filepath.Join(t.TempDir(), "own.db") + "?_pragma=journal_mode(WAL)&_pragma=busy_timeout(30000)&_txlock=immediate"
+		s.store, err = sqlite.OpenDB(ownPool("sqlite", dsn), gormstore.Config{})
+	case "own wrapper":
+		s.store = storeOn(t, gormpostgres.New(gormpostgres.Config{Conn: &wrapperPool{ownPool("pgx", harness.NewPostgres(t))}}))
 	default:
 		s.store = harness.NewStore(t, kind)
 	}
@@ -96,6 +105,18 @@ func newSite(t *testing.T, kind string) *site {
 	s.gorm = s.store.ContextDB()
 	harness.Must(t, s.gorm.Exec("CREATE TABLE items (n integer PRIMARY KEY)").Error)
 	return s
+}
+
+// wrapperPool stands for a pool that adds tracing or metrics.
+type wrapperPool struct{ *sql.DB }
+
+func (p *wrapperPool) GetDBConn() (*sql.DB, error) { return p.DB, nil }
+
+func storeOn(t *testing.T, dialector gorm.Dialector) *gormstore.Store {
+	t.Helper()
+	db, err := gorm.Open(dialector, &gorm.Config{Logger: logger.Discard})
+	harness.Must(t, err)
+	return gormstore.New(db, gormstore.Config{})
 }
 
 func (s *site) is(dialect string) bool { return s.gorm.Name() == dialect }
@@ -111,6 +132,7 @@ func (s *site) start(more ...subscribe.Subscription) {
 		func(o *cap.Options) {
 			o.PollInterval = harness.Never
 			o.FallbackWindow = 2 * harness.Never
+			o.Timers = true
 			o.TenantHeader = "tenant"
 		})
 }
@@ -133,7 +155,7 @@ func (s *site) handle(topic string, f work) {
 // expect waits for all messages, compares the errors of the failed ones and the items, and empties the tables.
 func (s *site) expect(name, failure string, items ...int) {
 	s.Helper()
-	db := s.store.DB()
+	db := s.store.DB().Clauses(dbresolver.Write).Session(&gorm.Session{})
 	harness.WaitIdle(s.T, db)
 	failures := strings.Join(harness.Strings(s.T, db, "SELECT last_error FROM cap_received WHERE status = ?", int(storage.Failed)), "\n")
 	var got []int

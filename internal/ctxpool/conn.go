@@ -7,6 +7,7 @@ import (
 	"errors"
 
 	"github.com/capbus/gocap/internal/ctxtx"
+	"github.com/capbus/gocap/internal/sqlkind"
 	"github.com/capbus/gocap/internal/txsession"
 )
 
@@ -73,7 +74,7 @@ func (c *conn) direct(ctx context.Context, query string, f func(Runner) error) e
 			return f(reserved)
 		}
 	default:
-		if c.unpinned {
+		if c.unpinned || sqlkind.LocksSession(query) {
 			return errNoConn
 		}
 		c.unpinned = true
@@ -160,7 +161,7 @@ func (c *conn) QueryContext(ctx context.Context, query string, named []driver.Na
 // Ping implements driver.Pinger.
 func (c *conn) Ping(ctx context.Context) error {
 	if c.joined == nil { // it is no reason to begin a handler's transaction
-		ctx = ctxtx.With(ctx, ctxtx.State{})
+		ctx = ctxtx.Without(ctx)
 	}
 	rows, err := c.QueryContext(ctx, "SELECT 1", nil)
 	if err != nil {

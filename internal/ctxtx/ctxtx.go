@@ -28,6 +28,9 @@ type key struct{}
 // With returns a context that carries s.
 func With(ctx context.Context, s State) context.Context { return context.WithValue(ctx, key{}, s) }
 
+// Without returns a context whose statements join no transaction.
+func Without(ctx context.Context) context.Context { return With(ctx, State{}) }
+
 // From returns the State of ctx, or the zero value.
 func From(ctx context.Context) State {
 	s, _ := ctx.Value(key{}).(State)

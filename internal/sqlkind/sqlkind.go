@@ -62,6 +62,21 @@ func SavepointName(query string) (name string, alone bool) {
 	return strings.ToUpper(strings.Trim(name, "\"'`")), token == ""
 }
 
+// LocksSession reports whether a statement takes an advisory lock that belongs to its connection.
+func LocksSession(query string) bool {
+	previous := ""
+	for token, rest := next(query); token != ""; token, rest = next(rest) {
+		if token == "(" {
+			switch strings.ToLower(previous) {
+			case "get_lock", "pg_advisory_lock", "pg_advisory_lock_shared", "pg_try_advisory_lock", "pg_try_advisory_lock_shared":
+				return true
+			}
+		}
+		previous = token
+	}
+	return false
+}
+
 func ofQuery(text string) Kind {
 	kind := Read
 	previous := "SELECT"

@@ -39,6 +39,20 @@ func TestKinds(t *testing.T) {
 	}
 }
 
+func TestLocksSession(t *testing.T) {
+	t.Parallel()
+	for query, want := range map[string]bool{
+		"SELECT pg_catalog.pg_advisory_lock ($1)": true,
+		"DO GET_LOCK('a', 1)":                     true,
+		"SELECT pg_advisory_xact_lock(1)":         false,
+		"SELECT get_lock, 'get_lock(' FROM t":     false,
+	} {
+		if LocksSession(query) != want {
+			t.Errorf("%q: want %v", query, want)
+		}
+	}
+}
+
 func FuzzLeadingCommentsKeepTheKind(f *testing.F) {
 	for query := range examples() {
 		f.Add(query)

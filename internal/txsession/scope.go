@@ -1,6 +1,7 @@
 package txsession
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	"errors"
@@ -22,6 +23,9 @@ var (
 )
 
 var errWouldEnd = errors.New("gocap: this statement would begin or end a transaction inside that of the context; use BeginTx or, " + ctxtx.Remedy)
+
+var errSessionLock = errors.New("gocap: this lock would be released before the context's transaction commits, or stay on its connection; " +
+	"use pg_advisory_xact_lock or SELECT FOR UPDATE or, " + ctxtx.Remedy)
 
 // Tx is a real transaction.
 type Tx struct {
@@ -69,7 +73,9 @@ func (c Scope) RunOwn(ctx context.Context, f func() error) error {
 			return s.failure
 		}
 		s.record(nil, sqlkind.Write)
-		return s.explain(f())
+		err := f()
+		s.doubt = cmp.Or(s.doubt, err)
+		return s.explain(err)
 	})
 }
 
@@ -96,6 +102,8 @@ func (c Scope) kindOf(queries []string) (sqlkind.Kind, error) {
 		switch kind := sqlkind.Of(query); {
 		case kind == sqlkind.Control, kind == sqlkind.DDL && c.Rules.CommitsBeforeDDL():
 			return 0, errWouldEnd
+		case kind == sqlkind.Unknown && sqlkind.LocksSession(query):
+			return 0, errSessionLock
 		case len(queries) == 1:
 			all = kind
 		case kind != sqlkind.Read:
@@ -126,6 +134,12 @@ func (c Scope) run(ctx context.Context, s *Session, kind sqlkind.Kind, f func() 
 	if err := ctx.Err(); err != nil {
 		return err
 	}
+	if doubt := s.doubt; doubt != nil {
+		s.doubt = nil
+		if c.failIfLost(s, c.Rules.Effect(ctx, c.Conn, doubt), doubt) {
+			return s.failure
+		}
+	}
 	first := sp != nil && sp.depth == 0
 	err := sp.establish(ctx)
 	if err == nil {
@@ -141,10 +155,7 @@ func (c Scope) run(ctx context.Context, s *Session, kind sqlkind.Kind, f func() 
 		return err
 	}
 	switch effect := c.Rules.Effect(ctx, c.Conn, err); {
-	case effect == Conflict:
-		s.fail(c.Tx, fmt.Errorf("%w: %s", storage.ErrConflict, err.Error()))
-	case effect == Ended:
-		s.fail(c.Tx, fmt.Errorf("the database has rolled it back after %s", err.Error()))
+	case c.failIfLost(s, effect, err):
 	case effect == Aborted && s.aborted != nil:
 		return s.explain(err)
 	case effect == Aborted && sp == nil:
@@ -159,6 +170,20 @@ func (c Scope) run(ctx context.Context, s *Session, kind sqlkind.Kind, f func() 
 		s.record(sp, kind)
 	}
 	return err
+}
+
+// failIfLost fails the transaction if it cannot go on after err. On MySQL and SQLite, each further statement
+// would commit by itself.
+func (c Scope) failIfLost(s *Session, effect Effect, err error) bool {
+	switch effect {
+	case Conflict:
+		s.fail(c.Tx, fmt.Errorf("%w: %s", storage.ErrConflict, err.Error()))
+	case Ended:
+		s.fail(c.Tx, fmt.Errorf("the database has rolled it back after %s", err.Error()))
+	case Unharmed, Aborted:
+		return false
+	}
+	return true
 }
 
 // Begin returns a savepoint, which is rolled back if cancelled is closed before it has ended.

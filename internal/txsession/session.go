@@ -31,6 +31,7 @@ type Session struct {
 	stack   []*savepoint  // those that exist in the database, oldest first
 	failure error         // why the transaction must not commit
 	aborted error         // of the statement that has aborted it, until one succeeds
+	doubt   error         // of a statement of gocap, until a repository's has checked its Effect
 	sealed  bool          // its owner is ending it
 }
 

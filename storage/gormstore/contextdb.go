@@ -42,7 +42,7 @@ func (s *Store) ContextSQLDB() *sql.DB {
 // ContextDB is ContextSQLDB for gorm. Pass the context with WithContext. The result has the settings,
 // callbacks and plugins of DB, except that it does not use gorm's cache of prepared statements.
 //
-// On a *gorm.DB that was given to New, the first call registers a callback, so make it before that is in use.
+// The first call may register callbacks, so make it after adding plugins and before DB is in use.
 func (s *Store) ContextDB() *gorm.DB {
 	pool := s.ContextSQLDB()
 	if s.err != nil {

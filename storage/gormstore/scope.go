@@ -45,7 +45,11 @@ func (r txRules) Effect(ctx context.Context, conn storage.Execer, err error) txs
 	if r.s.d.IsConflict(err) {
 		return txsession.Conflict
 	}
-	if state := r.s.d.CheckTx(ctx, conn); errors.Is(state, storage.ErrTxDone) || dialect.IsTxDone(state) {
+	check := r.s.d.CheckTx
+	if d, ok := r.s.d.(dialect.TxProber); ok {
+		check = d.ProbeTx
+	}
+	if state := check(ctx, conn); errors.Is(state, storage.ErrTxDone) || dialect.IsTxDone(state) {
 		return txsession.Ended
 	}
 	return txsession.Unharmed

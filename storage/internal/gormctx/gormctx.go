@@ -4,6 +4,7 @@ package gormctx
 import (
 	"database/sql"
 	"errors"
+	"reflect"
 	"sync"
 
 	"gorm.io/gorm"
@@ -28,8 +29,9 @@ func KeepOnHandle(db *gorm.DB) error {
 	registering.Lock()
 	defer registering.Unlock()
 	c := db.Callback()
-	if c.Raw().Get(name) != nil {
-		return nil
+	k := keeper{db}
+	if err := k.wrapResolver(); err != nil || c.Raw().Get(name) != nil {
+		return err
 	}
 	first := func(withoutDefaultTx string) string {
 		const begin = "gorm:begin_transaction"
@@ -39,18 +41,26 @@ func KeepOnHandle(db *gorm.DB) error {
 		return withoutDefaultTx
 	}
 	return errors.Join(
-		c.Create().Before(first("gorm:before_create")).Register(name, keepOnHandle),
-		c.Update().Before(first("gorm:setup_reflect_value")).Register(name, keepOnHandle),
-		c.Delete().Before(first("gorm:before_delete")).Register(name, keepOnHandle),
-		c.Query().Before("gorm:query").Register(name, keepOnHandle),
-		c.Row().Before("gorm:row").Register(name, keepOnHandle),
-		c.Raw().Before("gorm:raw").Register(name, keepOnHandle),
+		c.Create().Before(first("gorm:before_create")).Register(name, k.keepOnHandle),
+		c.Update().Before(first("gorm:setup_reflect_value")).Register(name, k.keepOnHandle),
+		c.Delete().Before(first("gorm:before_delete")).Register(name, k.keepOnHandle),
+		c.Query().Before("gorm:query").Register(name, k.keepOnHandle),
+		c.Row().Before("gorm:row").Register(name, k.keepOnHandle),
+		c.Raw().Before("gorm:raw").Register(name, k.keepOnHandle),
 	)
+}
+
+// keeper has the callbacks of KeepOnHandle.
+type keeper struct{ root *gorm.DB }
+
+// isPlain reports whether pool is the store's own, which may be a wrapper.
+func (k keeper) isPlain(pool gorm.ConnPool) bool {
+	return reflect.ValueOf(pool).Comparable() && pool == unprepared(k.root.ConnPool)
 }
 
 // keepOnHandle undoes what would take a statement past the context's transaction: gorm's cache of prepared
 // statements, which all sessions share, and a plugin that chooses another pool, such as dbresolver.
-func keepOnHandle(db *gorm.DB) {
+func (k keeper) keepOnHandle(db *gorm.DB) {
 	handle := handleOf(db)
 	if handle == nil {
 		return
@@ -62,10 +72,17 @@ func keepOnHandle(db *gorm.DB) {
 	}
 	switch pool := statement.ConnPool.(type) {
 	case *sql.DB:
+		if pool != handle && !k.hasDefaultSource(db, handle) {
+			_ = db.AddError(txsession.ErrForeign)
+		}
 		statement.ConnPool = handle
 	case *sql.Tx:
 		if PoolOf(pool) != handle && txsession.Owned(pool) == nil {
 			_ = db.AddError(errors.New("gocap: a gorm plugin has begun a transaction beside that of the context; " + ctxtx.Remedy))
+		}
+	default:
+		if k.isPlain(pool) {
+			statement.ConnPool = handle
 		}
 	}
 }

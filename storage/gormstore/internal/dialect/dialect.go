@@ -329,6 +329,12 @@ type DuplicateAvoider interface {
 	PrepareReuse(ctx context.Context, tx storage.Execer, rec *storage.Record) error
 }
 
+// TxProber is a dialect whose CheckTx may leave the check to the store's next statement.
+type TxProber interface {
+	// ProbeTx is CheckTx, but always asks the server.
+	ProbeTx(ctx context.Context, tx storage.Execer) error
+}
+
 // IsolationReader is a dialect that can ask for the isolation level of an open transaction.
 type IsolationReader interface {
 	IsReadCommitted(ctx context.Context, tx storage.Execer) (bool, error)

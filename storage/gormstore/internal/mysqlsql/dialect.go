@@ -93,6 +93,11 @@ func (d *mysql) CheckTx(ctx context.Context, tx storage.Execer) error {
 	if *d.hasInTransaction.Load() {
 		return nil
 	}
+	return d.ProbeTx(ctx, tx)
+}
+
+// ProbeTx implements dialect.TxProber.
+func (d *mysql) ProbeTx(ctx context.Context, tx storage.Execer) error {
 	_, err := tx.ExecContext(ctx, "SET TRANSACTION READ WRITE")
 	if err == nil {
 		return fmt.Errorf("%w: the server has ended it, for a deadlock perhaps", storage.ErrTxDone)
