@@ -13,7 +13,7 @@ import (
 // runs after the hooks, which may set the tenant.
 func (b *Bus) encrypt(ctx context.Context, topic string, m *Message, rec *storage.Record) error {
 	cipher := &b.opts.Encryption
-	if !cipher.Encrypts() || !cipher.Covers(topic) && !envelope.Required(ctx) {
+	if !cipher.Encrypts() || !cipher.Covers(topic) && !envelope.Required(ctx) || IsTombstone(m) {
 		return nil
 	}
 	body, err := cipher.Seal(ctx, m, b.opts.TenantHeader)

@@ -1,6 +1,7 @@
 package cap
 
 import (
+	"bytes"
 	"fmt"
 	"maps"
 	"strings"
@@ -9,6 +10,7 @@ import (
 
 	"github.com/capbus/gocap/codec/cloudevent"
 	"github.com/capbus/gocap/internal/ids"
+	"github.com/capbus/gocap/internal/recordheader"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/transport"
 )
@@ -37,6 +39,9 @@ type publishOptions struct {
 
 	topicKey *string // that of a Topic
 	noKey    bool
+
+	binaryKey []byte
+	tombstone bool
 
 	event     *cloudevent.Event
 	eventMode cloudevent.Mode
@@ -81,9 +86,12 @@ func reserved(key string) (instead string, ok bool) {
 }
 
 // WithHeader adds a header. The names that the framework sets itself (cap-msg-id
-// and the like) are refused.
+// and the like) are refused. Those that describe a received record, such as cap-kafka-position, are left out.
 func WithHeader(key, value string) PublishOption {
 	return func(o *publishOptions) {
+		if recordheader.Is(key) { // with WithID, a forwarded one would apply to the new message
+			return
+		}
 		if instead, ok := reserved(key); ok {
 			if instead != "" {
 				instead = "; use " + instead
@@ -167,7 +175,21 @@ func WithKey(key string) PublishOption {
 			o.fail("WithKey: %q is not valid UTF-8 without NUL", key)
 		default:
 			o.key = key
+			o.binaryKey = nil
 		}
+	}
+}
+
+// WithBinaryKey is WithKey for any bytes, which become the key of the Kafka record. The ordering key, which
+// is all that other transports use, is their hexadecimal form unless they are UTF-8 without NUL, and a digest
+// of that if it exceeds 255 bytes. A nil or empty key gives no order.
+//
+// Release 0.6.0 and earlier send the ordering key instead, so first upgrade all instances that share the outbox.
+func WithBinaryKey(key []byte) PublishOption {
+	key = bytes.Clone(key)
+	return func(o *publishOptions) {
+		o.key = ids.Short(recordheader.KeyText(key))
+		o.binaryKey = key
 	}
 }
 
@@ -194,7 +216,7 @@ func (o *publishOptions) resolve() {
 		o.fail("WithKey and WithoutKey exclude each other")
 	}
 	remedy := ""
-	if o.topicKey != nil && o.key == "" && !o.noKey {
+	if o.topicKey != nil && o.key == "" && o.binaryKey == nil && !o.noKey {
 		WithKey(*o.topicKey)(o)
 		remedy = "; add WithoutKey to publish it without the key of its Topic"
 	}
@@ -224,6 +246,12 @@ func (o *publishOptions) headersOf(topic, typeName string, now time.Time) map[st
 	h[transport.HeaderType] = typeName
 	if o.key != "" {
 		h[transport.HeaderKey] = o.key
+	}
+	if o.binaryKey != nil {
+		recordheader.SetKey(h, o.binaryKey)
+	}
+	if o.tombstone {
+		recordheader.MarkTombstone(h)
 	}
 	h[transport.HeaderSentTime] = now.UTC().Format(time.RFC3339Nano)
 	return h

@@ -41,6 +41,9 @@ func (b *Bus) draft(m Outgoing, owner int64, handled Info) (*storage.Record, dra
 	}
 	o.resolve()
 	o.deriveID(topic)
+	if o.tombstone {
+		m.Msg = o.tombstoneBody(m.Msg)
+	}
 	if o.timer != "" && !b.opts.Timers {
 		o.fail("WithTimer: %w", errNoTimers)
 	}

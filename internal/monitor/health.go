@@ -255,7 +255,8 @@ func (m *Monitor) judge(h *gocap.Health) {
 		reason(h.Running && !e.Living && !e.Resting, "%s has no lease: no work starts until the heartbeat can be written", what)
 	}
 	for _, topic := range h.Untaken {
-		h.Notes = append(h.Notes, fmt.Sprintf("messages of topic %s are unroutable and kept in the outbox: no subscriber has started yet, or the topic is misspelled", topic))
+		h.Notes = append(h.Notes, fmt.Sprintf("messages of topic %s are unroutable and kept in the outbox: no subscriber has started yet, the topic is misspelled, "+
+			"or a service with other routes shares these tables and needs its own TablePrefix", topic))
 	}
 	for _, g := range h.Groups {
 		if g.Unmatched > 0 {

@@ -3,14 +3,13 @@ package kafka
 import (
 	"bytes"
 	"cmp"
-	"encoding/hex"
 	"fmt"
 	"slices"
 	"strings"
-	"unicode/utf8"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/capbus/gocap/internal/recordheader"
 	"github.com/capbus/gocap/internal/wire"
 	"github.com/capbus/gocap/transport"
 	"github.com/capbus/gocap/transport/internal/broker"
@@ -80,22 +79,26 @@ func (t *Transport) headers(m *transport.Message) map[string]string {
 	return broker.Headers(m)
 }
 
-func (t *Transport) key(m *transport.Message) string {
-	if t.cfg.DotNetCAP {
-		return cmp.Or(m.Headers[transport.HeaderKey], m.Headers[headerCAPKey], m.ID)
+func (t *Transport) key(m *transport.Message) []byte {
+	key := recordheader.Key(m.Headers)
+	if fallback := cmp.Or(m.Headers[headerCAPKey], m.ID); key == nil && t.cfg.DotNetCAP && fallback != "" {
+		return []byte(fallback)
 	}
-	return m.Headers[transport.HeaderKey]
+	return key
 }
 
 // encode copies the body, because the client may still hold the record after Send has returned.
 func (t *Transport) encode(topic string, m *transport.Message) *kgo.Record {
 	headers := t.headers(m)
 	data := append(make([]byte, 0, len(m.Body)+wire.Size(headers)), m.Body...) // never nil, which would be a tombstone
-	r := &kgo.Record{Topic: topic, Value: slices.Clip(data), Headers: make([]kgo.RecordHeader, 0, len(headers))}
-	if key := t.key(m); key != "" {
-		r.Key = []byte(key)
+	r := &kgo.Record{Topic: topic, Key: t.key(m), Value: slices.Clip(data), Headers: make([]kgo.RecordHeader, 0, len(headers))}
+	if recordheader.IsTombstone(m.Headers, m.Body) {
+		r.Value = nil
 	}
 	for name, value := range headers {
+		if recordheader.Is(name) {
+			continue
+		}
 		data = append(data[len(data):], value...)
 		r.Headers = append(r.Headers, kgo.RecordHeader{Key: name, Value: slices.Clip(data)})
 	}
@@ -105,21 +108,22 @@ func (t *Transport) encode(topic string, m *transport.Message) *kgo.Record {
 func (t *Transport) decode(r record) *transport.Message {
 	headers := make(map[string]string, len(r.Headers))
 	for _, h := range r.Headers {
-		headers[h.Key] = string(h.Value)
+		if !recordheader.Is(h.Key) { // only the record itself counts
+			headers[h.Key] = string(h.Value)
+		}
 	}
 	if headers[transport.HeaderKey] == "" && len(r.Key) > 0 && string(r.Key) != headers[transport.HeaderID] {
-		headers[transport.HeaderKey] = string(r.Key)
-		if !utf8.Valid(r.Key) || bytes.IndexByte(r.Key, 0) >= 0 {
-			headers[transport.HeaderKey] = hex.EncodeToString(r.Key)
-		}
+		headers[transport.HeaderKey] = recordheader.KeyText(r.Key)
 	}
 	topic := t.topicOf(r.Topic)
 	if t.cfg.Topic != "" {
 		topic = cmp.Or(headers[transport.HeaderTopic], topic)
 	}
 	broker.RenameTopic(headers, t.cfg.Prefix+topic, topic)
-	return broker.Incoming(topic, headers, bytes.Clone(r.Value), func() string {
+	m := broker.Incoming(topic, headers, bytes.Clone(r.Value), func() string {
 		// The time distinguishes the records of a topic that was deleted and created again.
 		return fmt.Sprintf("%s/%d/%d/%d", r.Topic, r.Partition, r.Offset, r.Timestamp.UnixMilli())
 	})
+	r.describeIn(headers)
+	return m
 }

@@ -10,6 +10,7 @@ import (
 
 	natsgo "github.com/nats-io/nats.go"
 
+	"github.com/capbus/gocap/internal/recordheader"
 	"github.com/capbus/gocap/internal/wire"
 	"github.com/capbus/gocap/transport"
 	"github.com/capbus/gocap/transport/internal/broker"
@@ -77,11 +78,15 @@ func (t *Transport) decode(msg *natsgo.Msg) *transport.Message {
 			maps.Copy(headers, escaped)
 		}
 	}
-	return broker.Incoming(t.topicOf(msg.Subject), headers, bytes.Clone(msg.Data), func() string {
-		meta, err := msg.Metadata()
+	meta, err := msg.Metadata()
+	m := broker.Incoming(t.topicOf(msg.Subject), headers, bytes.Clone(msg.Data), func() string {
 		if err != nil {
 			return ""
 		}
 		return fmt.Sprintf("%s/%d/%d", meta.Stream, meta.Sequence.Stream, meta.Timestamp.UnixNano())
 	})
+	if err == nil {
+		recordheader.Set(headers, recordheader.NATSPosition, fmt.Sprintf(positionFormat, meta.Stream, meta.Sequence.Stream, meta.Timestamp.UnixNano()))
+	}
+	return m
 }

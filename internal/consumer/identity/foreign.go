@@ -8,6 +8,7 @@ import (
 
 	"github.com/capbus/gocap/codec/cloudevent"
 	"github.com/capbus/gocap/internal/clip"
+	"github.com/capbus/gocap/internal/recordheader"
 	"github.com/capbus/gocap/internal/safeerr"
 	"github.com/capbus/gocap/internal/wire"
 	"github.com/capbus/gocap/transport"
@@ -46,6 +47,7 @@ func (r *Resolver) Identify(m *transport.Message) (*transport.Message, error) {
 			mapped.Headers[name] = value
 		}
 	}
+	recordheader.Rebind(m.Headers, mapped.Headers)
 	return mapped, err
 }
 
