@@ -84,7 +84,7 @@ func (p *process) publishMessage(ctx context.Context, tx cap.Tx, m *message) err
 	if m.key != "" {
 		opts = append(opts, cap.WithKey(m.key))
 		if p.optionalResults && m.number%5 == 0 {
-			if err := p.bus.Publish(ctx, tx, draftTopic, "draft", cap.WithKey(m.key)); err != nil {
+			if err := p.bus.Publish(ctx, tx, draftTopic, nil, cap.WithBinaryKey([]byte(m.key)), cap.WithTombstone()); err != nil {
 				return err
 			}
 		}
