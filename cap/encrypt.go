@@ -13,8 +13,11 @@ import (
 // runs after the hooks, which may set the tenant.
 func (b *Bus) encrypt(ctx context.Context, topic string, m *Message, rec *storage.Record) error {
 	cipher := &b.opts.Encryption
-	if !cipher.Encrypts() || !cipher.Covers(topic) && !envelope.Required(ctx) || IsTombstone(m) {
+	if !cipher.Encrypts() || !cipher.Covers(topic) && !envelope.Required(ctx) {
 		return nil
+	}
+	if IsTombstone(m) {
+		return payload.AuthenticateTombstone(ctx, *cipher, m, b.opts.TenantHeader)
 	}
 	body, err := cipher.Seal(ctx, m, b.opts.TenantHeader)
 	if err != nil {

@@ -2,6 +2,7 @@ package cap
 
 import (
 	"context"
+	"slices"
 
 	"github.com/capbus/gocap/subscribe"
 )
@@ -34,6 +35,9 @@ func (t Topic[T]) Outgoing(msg T, opts ...PublishOption) Outgoing {
 func (t Topic[T]) options(msg T, opts []PublishOption) []PublishOption {
 	if t.Key == nil {
 		return opts
+	}
+	if !hasContent(msg) && includesTombstone(opts) { // Key would panic on nil, or name another entity
+		return append(slices.Clip(opts), requireTombstoneKey)
 	}
 	key := t.Key(msg)
 	return append([]PublishOption{func(o *publishOptions) { o.topicKey = &key }}, opts...)

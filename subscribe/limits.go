@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/capbus/gocap/internal/payload"
+	"github.com/capbus/gocap/internal/recordheader"
 	"github.com/capbus/gocap/internal/wire"
 	"github.com/capbus/gocap/transport"
 )
@@ -20,8 +21,8 @@ func (c *ConsumerConfig) limited(next Handler) Handler {
 		switch {
 		case c.MaxBodySize > 0 && len(m.Body) > c.MaxBodySize:
 			return Reject(fmt.Errorf("body has %d bytes; "+remedy, len(m.Body), c.MaxBodySize, "MaxReceivedBodySize"))
-		case c.MaxHeaders > 0 && len(m.Headers) > c.MaxHeaders:
-			return Reject(fmt.Errorf("message has %d headers; "+remedy, len(m.Headers), c.MaxHeaders, "MaxReceivedHeaders"))
+		case c.MaxHeaders > 0 && len(m.Headers) > c.MaxHeaders && recordheader.CountOthers(m.Headers) > c.MaxHeaders:
+			return Reject(fmt.Errorf("message has %d headers; "+remedy, recordheader.CountOthers(m.Headers), c.MaxHeaders, "MaxReceivedHeaders"))
 		case wire.IsGzip(m.Body):
 			ctx = payload.ContextWithLimit(ctx, c.MaxBodySize)
 		}

@@ -22,7 +22,7 @@ type Decrypter struct {
 func (d *Decrypter) Decrypt(ctx context.Context, m *transport.Message) error {
 	if !envelope.Is(m.Body) {
 		if d.Cipher.Mode() == encryption.RefusePlaintext && d.Cipher.Covers(d.withoutPrefix(m.Topic)) {
-			return encryption.ErrPlaintext
+			return d.requireAuthenticTombstone(ctx, m)
 		}
 		return nil
 	}

@@ -27,6 +27,17 @@ func Is(name string) bool {
 	return name == KafkaPosition || name == NATSPosition || name == tombstone || name == recordKey
 }
 
+// CountOthers returns the number of headers that do not belong to this package.
+func CountOthers(headers map[string]string) int {
+	n := 0
+	for name := range headers {
+		if !Is(name) {
+			n++
+		}
+	}
+	return n
+}
+
 // Set adds a header to those of a message, which must include its id.
 func Set(headers map[string]string, name, value string) {
 	headers[name] = headers[headerID] + " " + value

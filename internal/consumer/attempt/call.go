@@ -9,6 +9,7 @@ import (
 
 	"github.com/capbus/gocap/internal/engine"
 	"github.com/capbus/gocap/internal/envelope"
+	"github.com/capbus/gocap/internal/recordheader"
 	"github.com/capbus/gocap/internal/safeerr"
 	"github.com/capbus/gocap/internal/tenant"
 	"github.com/capbus/gocap/transport"
@@ -52,7 +53,7 @@ func (rt *Runner) context(work, lease context.Context) (context.Context, context
 
 // decrypt pauses the timeout, because the wait for a key has its own limit and is not the handler's fault.
 func (rt *Runner) decrypt(ctx context.Context, timeout *clock, m *transport.Message) error {
-	if envelope.Is(m.Body) {
+	if envelope.Is(m.Body) || recordheader.IsTombstone(m.Headers, m.Body) {
 		defer timeout.pause()()
 	}
 	return rt.cfg.Decrypter.Decrypt(ctx, m)
