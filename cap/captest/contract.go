@@ -28,14 +28,19 @@ const (
 //
 // The test fails if the file is missing or outdated, and lists the changes that can break a reader. With the
 // environment variable GOCAP_CONTRACT=update, Contract writes the file unless there are such changes, and
-// with GOCAP_CONTRACT=accept in any case. It never overwrites a file that it cannot read.
+// with GOCAP_CONTRACT=accept in any case. It never overwrites a file that it cannot read. It logs the
+// published parts whose changes it cannot see, such as those with a custom marshaler.
 func Contract(tb testing.TB, bus *cap.Bus, file string, published ...cap.Outgoing) {
 	tb.Helper()
 	uses, err := msgtype.Of(bus, published)
-	if err == nil {
-		err = keep(contract.New(bus.Options().DefaultGroupName, uses), file, tb.Name())
-	}
 	if err != nil {
+		tb.Fatalf("captest: %v", err)
+	}
+	current := contract.New(bus.Options().DefaultGroupName, uses)
+	for _, part := range current.Unchecked() {
+		tb.Logf("captest: %s", part)
+	}
+	if err := keep(current, file, tb.Name()); err != nil {
 		tb.Fatalf("captest: %v", err)
 	}
 }

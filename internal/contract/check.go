@@ -84,24 +84,21 @@ func check(all []*Contract) (findings []Finding) {
 
 func checkReader(all []*Contract, path string, r message) (findings []Finding) {
 	var others []string
-	writers := 0
-	unwritten := map[string]int{} // by field
+	byTopic := map[string][]*comparison{}
 	for _, writer := range all {
 		for _, w := range writer.withAction(actionSend) {
 			if !w.reaches(r) {
 				others = append(others, w.Topic)
 				continue
 			}
-			writers++
-			for _, d := range differences(w, r) {
+			c := compareMessages(w, r)
+			byTopic[w.Topic] = append(byTopic[w.Topic], c)
+			for _, d := range c.found {
 				findings = append(findings, Finding{d.kind, w.Topic, d.field, path, writer.path, d.detail})
-				if d.kind == Unwritten {
-					unwritten[d.field]++
-				}
 			}
 		}
 	}
-	if writers == 0 {
+	if len(byTopic) == 0 {
 		detail := "no file publishes it" + suggestion(r.Topic, others, max(2, len(r.Topic)/3))
 		if r.Envelope == msgtype.SagaResult {
 			detail = "no file has a saga.ParticipantWithResult for it"
@@ -110,19 +107,30 @@ func checkReader(all []*Contract, path string, r message) (findings []Finding) {
 	}
 	// The struct of a pattern may have the fields of all its topics.
 	return slices.DeleteFunc(findings, func(f Finding) bool {
-		return f.Kind == Unwritten && transport.IsPattern(r.Topic) && unwritten[f.Field] < writers
+		return f.Kind == Unwritten && belongsToAnotherTopic(f, byTopic)
 	})
 }
 
-func differences(w, r message) []difference {
-	c := comparison{naming: r.Naming}
+// belongsToAnotherTopic is false if the publishers of the finding's own topic disagree about its field.
+func belongsToAnotherTopic(f Finding, byTopic map[string][]*comparison) bool {
+	mayWrite := func(c *comparison) bool { return c.mayWrite(f.Field) }
+	for _, comparisons := range byTopic {
+		if slices.ContainsFunc(comparisons, mayWrite) {
+			return !slices.ContainsFunc(byTopic[f.Topic], mayWrite)
+		}
+	}
+	return false
+}
+
+func compareMessages(w, r message) *comparison {
+	c := &comparison{naming: r.Naming}
 	opened := w.Envelope == msgtype.CloudEvent && r.Envelope == "" && !r.Payload.takesEvent()
 	if w.Envelope == r.Envelope || opened {
 		c.compare("", w.Payload, r.Payload)
 	} else {
 		c.add(NotChecked, "", fmt.Sprintf("because of the envelope of a %s", cmp.Or(w.Envelope, r.Envelope)))
 	}
-	return c.found
+	return c
 }
 
 // takesEvent reports whether a handler's type may get a structured CloudEvent itself, instead of its data.
@@ -139,33 +147,55 @@ func (s *schema) takesEvent() bool {
 func (c *Contract) Breaks(earlier *Contract) (breaks []string) {
 	before := earlier.withAction(actionSend)
 	now := c.withAction(actionSend)
+	// A topic may have several types. Each old one needs a successor, and each new one must fit an old one.
 	for _, old := range before {
 		if !slices.ContainsFunc(now, old.reaches) {
 			breaks = append(breaks, place(old.Topic, "")+" is no longer published")
 		}
+		breaks = append(breaks, fewestBreaks(old, now, func(m message) []difference { return changes(m, old) })...)
 	}
 	for _, m := range now {
-		var candidates [][]difference // a topic may have had several types
-		for _, old := range before {
-			if m.reaches(old) {
-				candidates = append(candidates, changes(m, old))
-			}
-		}
-		if len(candidates) == 0 {
-			continue
-		}
-		for _, d := range slices.MinFunc(candidates, func(a, b []difference) int { return len(a) - len(b) }) {
-			verb := map[Kind]string{Unwritten: "was removed or renamed", Mismatch: "has changed", NotChecked: "has changed, and cannot be compared"}[d.kind]
-			breaks = append(breaks, fmt.Sprintf("%s %s: %s", place(m.Topic, d.field), verb, d.detail))
+		breaks = append(breaks, fewestBreaks(m, before, func(old message) []difference { return changes(m, old) })...)
+	}
+	slices.Sort(breaks)
+	return slices.Compact(breaks)
+}
+
+// fewestBreaks describes the differences from the most similar of the others that have m's topic.
+func fewestBreaks(m message, others []message, compare func(other message) []difference) (breaks []string) {
+	var candidates [][]difference
+	for _, other := range others {
+		if m.reaches(other) {
+			candidates = append(candidates, compare(other))
 		}
 	}
+	if len(candidates) == 0 {
+		return nil
+	}
+	for _, d := range slices.MinFunc(candidates, func(a, b []difference) int { return len(a) - len(b) }) {
+		verb := map[Kind]string{Unwritten: "was removed or renamed", Mismatch: "has changed", NotChecked: "has changed, and cannot be compared"}[d.kind]
+		breaks = append(breaks, fmt.Sprintf("%s %s: %s", place(m.Topic, d.field), verb, d.detail))
+	}
 	return breaks
+}
+
+// Unchecked describes the published parts in which Breaks cannot see a change.
+func (c *Contract) Unchecked() (parts []string) {
+	for _, m := range c.withAction(actionSend) {
+		for _, d := range compareMessages(m, m).found {
+			parts = append(parts, place(m.Topic, d.field)+" is not checked, "+d.detail)
+		}
+	}
+	return parts
 }
 
 func changes(m, old message) []difference {
 	c := comparison{anyReader: true}
 	if m.Envelope != old.Envelope {
 		c.add(Mismatch, "", "it has another envelope")
+	}
+	if m.Payload.Unchecked != "" && m.Name != old.Name {
+		c.add(NotChecked, "", fmt.Sprintf("its type is %q instead of %q", m.Name, old.Name))
 	}
 	c.compare("", m.Payload, old.Payload)
 	return c.found

@@ -20,6 +20,7 @@ import (
 type (
 	cents[T any] struct{ Cents T }
 	renamed      struct{ AmountCents int64 }
+	extended     struct{ Cents, Tax int64 }
 	optional     struct {
 		Cents *int64
 		Note  string `json:",omitempty"`
@@ -82,29 +83,37 @@ func TestComparisons(t *testing.T) {
 		words          string
 		breaks         bool // if the reader's type was published before
 	}{
-		"same":          {plain, use[*cents[int]](), "", "", false},
-		"renamed":       {use[renamed](), plain, Unwritten, `did you mean "AmountCents"`, true},
-		"nested":        {use[[]map[string]renamed](), use[[]map[string]cents[int]](), Unwritten, "field [].*.Cents", true},
-		"optional":      {use[renamed](), use[optional](), "", "", true},
-		"added":         {use[optional](), plain, "", "", false},
-		"case":          {use[struct{ CENTS int }](), plain, "", "", true},
-		"underscore":    {use[snake](), use[renamed](), Unwritten, "amount_cents", true},
-		"interop":       {use[snake](), with(use[renamed](), interopjson.Codec{}), "", "", true},
-		"fraction":      {use[cents[float64]](), plain, Mismatch, "number cannot be read as integer", true},
-		"whole":         {plain, use[cents[float64]](), "", "", false},
-		"narrow":        {plain, use[cents[int32]](), Mismatch, "int32", true},
-		"unsigned":      {plain, use[cents[uint]](), Mismatch, "uint64", true},
-		"quoted":        {use[quoted](), plain, Mismatch, "quoted", true},
-		"text as time":  {use[cents[string]](), use[cents[time.Time]](), NotChecked, "values decide", true},
-		"raw":           {use[json.RawMessage](), plain, NotChecked, "raw JSON", true},
-		"marshaler":     {use[cents[interopjson.DateOnly]](), use[cents[interopjson.DateOnly]](), NotChecked, "custom marshaler", false},
-		"codec":         {with(plain, transport.Bytes), with(plain, transport.Bytes), NotChecked, "codec", false},
-		"recursive":     {use[tree](), use[tree](), "", "", false},
-		"misspelled":    {plain, with(plain, "orders.placed"), NoPublisher, `did you mean "order.placed"`, true},
-		"pattern":       {use[renamed](), with(plain, "order.#"), Unwritten, "order.placed", true},
-		"event's data":  {with(use[renamed](), msgtype.CloudEvent), plain, Unwritten, "Cents", true},
-		"event":         {with(plain, msgtype.CloudEvent), use[struct{ Data renamed }](), NotChecked, "CloudEvent", true},
-		"saga's result": {with(plain, msgtype.SagaCommand), with(plain, msgtype.SagaResult), NoPublisher, "ParticipantWithResult", true},
+		"same":           {plain, use[*cents[int]](), "", "", false},
+		"renamed":        {use[renamed](), plain, Unwritten, `did you mean "AmountCents"`, true},
+		"nested":         {use[[]map[string]renamed](), use[[]map[string]cents[int]](), Unwritten, "field [].*.Cents", true},
+		"optional":       {use[renamed](), use[optional](), "", "", true},
+		"added":          {use[extended](), plain, "", "", false},
+		"nullable":       {use[optional](), plain, "", "", true},
+		"text keys":      {use[map[string]int](), use[map[int]int](), NotChecked, "keys", true},
+		"integer keys":   {use[map[int]int](), use[map[string]int](), "", "", false},
+		"struct as map":  {plain, use[map[string]int](), "", "", true},
+		"names as keys":  {plain, use[map[int]int](), NotChecked, "keys", true},
+		"longer array":   {use[[3]int](), use[[2]int](), Mismatch, "3 items", true},
+		"slice as array": {use[[]int](), use[[2]int](), NotChecked, "2 items", true},
+		"opaque type":    {with(use[renamed](), transport.Bytes), with(plain, transport.Bytes), NotChecked, "codec", true},
+		"case":           {use[struct{ CENTS int }](), plain, "", "", true},
+		"underscore":     {use[snake](), use[renamed](), Unwritten, "amount_cents", true},
+		"interop":        {use[snake](), with(use[renamed](), interopjson.Codec{}), "", "", true},
+		"fraction":       {use[cents[float64]](), plain, Mismatch, "number cannot be read as integer", true},
+		"whole":          {plain, use[cents[float64]](), "", "", false},
+		"narrow":         {plain, use[cents[int32]](), Mismatch, "int32", true},
+		"unsigned":       {plain, use[cents[uint]](), Mismatch, "uint64", true},
+		"quoted":         {use[quoted](), plain, Mismatch, "quoted", true},
+		"text as time":   {use[cents[string]](), use[cents[time.Time]](), NotChecked, "values decide", true},
+		"raw":            {use[json.RawMessage](), plain, NotChecked, "raw JSON", true},
+		"marshaler":      {use[cents[interopjson.DateOnly]](), use[cents[interopjson.DateOnly]](), NotChecked, "custom marshaler", false},
+		"codec":          {with(plain, transport.Bytes), with(plain, transport.Bytes), NotChecked, "codec", false},
+		"recursive":      {use[tree](), use[tree](), "", "", false},
+		"misspelled":     {plain, with(plain, "orders.placed"), NoPublisher, `did you mean "order.placed"`, true},
+		"pattern":        {use[renamed](), with(plain, "order.#"), Unwritten, "order.placed", true},
+		"event's data":   {with(use[renamed](), msgtype.CloudEvent), plain, Unwritten, "Cents", true},
+		"event":          {with(plain, msgtype.CloudEvent), use[struct{ Data renamed }](), NotChecked, "CloudEvent", true},
+		"saga's result":  {with(plain, msgtype.SagaCommand), with(plain, msgtype.SagaResult), NoPublisher, "ParticipantWithResult", true},
 	} {
 		writer := stored(t, sent(c.writer))
 		findings := check([]*Contract{writer, stored(t, c.reader)})
@@ -114,6 +123,43 @@ func TestComparisons(t *testing.T) {
 		if breaks := writer.Breaks(stored(t, sent(c.reader))); len(breaks) > 0 != c.breaks {
 			t.Errorf("%s: the breaks are %q", name, breaks)
 		}
+	}
+}
+
+func TestAnotherTypeOfTheTopicHidesNoBreak(t *testing.T) {
+	t.Parallel()
+	short := sent(use[cents[int64]]())
+	before := stored(t, short, sent(use[extended]()))
+	breaks := stored(t, short, sent(use[struct{ Cents, VAT int64 }]())).Breaks(before)
+	if len(breaks) != 1 || !strings.Contains(breaks[0], "field Tax") {
+		t.Errorf("the breaks are %q", breaks)
+	}
+}
+
+func TestAPatternNeedsEachFieldFromSomeTopic(t *testing.T) {
+	t.Parallel()
+	reader := with(use[cents[renamed]](), "order.*")
+	for name, c := range map[string]struct {
+		second msgtype.Use
+		breaks bool
+	}{
+		"another topic has it":           {with(use[cents[renamed]](), "order.paid"), false},
+		"another topic may have it":      {with(use[cents[any]](), "order.paid"), false},
+		"another topic lacks its parent": {with(use[snake](), "order.paid"), true},
+		"one of two publishers has it":   {use[cents[renamed]](), true},
+	} {
+		findings := check([]*Contract{stored(t, reader, sent(use[cents[snake]]()), sent(c.second))})
+		if slices.ContainsFunc(findings, Finding.Breaks) != c.breaks {
+			t.Errorf("%s: %v", name, findings)
+		}
+	}
+}
+
+func TestUncheckedPartsAreListed(t *testing.T) {
+	t.Parallel()
+	got := stored(t, sent(use[cents[json.RawMessage]]()), sent(use[tree]()), use[any]()).Unchecked()
+	if !slices.Equal(got, []string{`field Cents of topic "order.placed" is not checked, because of raw JSON`}) {
+		t.Errorf("got %q", got)
 	}
 }
 

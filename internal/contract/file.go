@@ -151,7 +151,7 @@ func parse(text []byte) (*Contract, error) {
 	case invalid:
 		return nil, fmt.Errorf("it is not valid JSON at byte %d", syntax.Offset)
 	case doc.Format < format:
-		return nil, errors.New("it has no x-gocap-format")
+		return nil, errors.New("it has no x-gocap-format with an integer such as 1")
 	case doc.Format > format:
 		return nil, fmt.Errorf("its format %d needs a newer gocap", doc.Format)
 	case err != nil, doc.Channels == nil, len(doc.Channels) != len(doc.Operations):

@@ -25,6 +25,14 @@ type comparison struct {
 	// which may need every field under its exact name.
 	anyReader bool
 	found     []difference
+	written   []string // the reader's fields that the writer has
+}
+
+// mayWrite reports whether a field is written, or is within a part that was not checked.
+func (c *comparison) mayWrite(field string) bool {
+	return slices.Contains(c.written, field) || slices.ContainsFunc(c.found, func(d difference) bool {
+		return d.kind == NotChecked && (d.field == "" || strings.HasPrefix(field, d.field+".") || strings.HasPrefix(field, d.field+"["))
+	})
 }
 
 func (c *comparison) add(kind Kind, field, detail string) {
@@ -38,7 +46,7 @@ func (c *comparison) compare(field string, w, r *schema) {
 	case len(w.Types) == 0 || len(r.Types) == 0:
 		c.add(NotChecked, field, "because of "+cmp.Or(w.Unchecked, r.Unchecked, "a recursive type"))
 	case w.Items != nil && r.Items != nil:
-		c.compare(field+"[]", w.Items, r.Items)
+		c.compareArrays(field, w, r)
 	case w.Types[0] == typeObject && r.Types[0] == typeObject:
 		c.compareObjects(field, w, r)
 	case fits(w, r):
@@ -83,13 +91,30 @@ func (c *comparison) dependsOnValue(w, r *schema) bool {
 	return text && r.Types[0] == typeString
 }
 
+// compareArrays also compares lengths, because decoding silently cuts or pads a Go array.
+func (c *comparison) compareArrays(field string, w, r *schema) {
+	switch {
+	case r.Length == 0, w.Length == r.Length:
+	case w.Length == 0:
+		c.add(NotChecked, field, fmt.Sprintf("a slice is read as an array of %d items", r.Length))
+	default:
+		c.add(Mismatch, field, fmt.Sprintf("%d items cannot be read as %d", w.Length, r.Length))
+	}
+	c.compare(field+"[]", w.Items, r.Items)
+}
+
 func (c *comparison) compareObjects(field string, w, r *schema) {
+	if r.Keys != "" && w.Keys != r.Keys {
+		c.add(NotChecked, field, "the values decide whether its keys can be read as "+r.Keys)
+	}
 	written := slices.Sorted(maps.Keys(w.Properties))
 	switch {
 	case w.Values != nil && r.Values != nil:
 		c.compare(field+".*", w.Values, r.Values)
 	case w.Values != nil:
 		c.add(NotChecked, field, "a map is read as a struct")
+	case r.Values != nil && c.anyReader:
+		c.add(NotChecked, field, "a map has become a struct, which may lack some of its keys")
 	case r.Values != nil:
 		for _, name := range written {
 			c.compare(field+"."+name, w.Properties[name], r.Values)
@@ -117,6 +142,10 @@ func (c *comparison) compareFields(field string, written []string, w, r *schema)
 			continue
 		}
 		filled[target] = true
+		c.written = append(c.written, strings.TrimPrefix(field+"."+target, "."))
+		if c.anyReader && w.Properties[name].nullable() && len(r.Properties[target].Types) == 1 {
+			c.add(Mismatch, field+"."+target, "it can now be null, which a reader takes for zero")
+		}
 		c.compare(field+"."+target, w.Properties[name], r.Properties[target])
 	}
 	if !c.anyReader {

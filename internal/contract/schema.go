@@ -38,6 +38,8 @@ type schema struct {
 	Required []string `json:"required,omitempty"`
 	Items    *schema  `json:"items,omitempty"`
 	Values   *schema  `json:"additionalProperties,omitempty"`
+	Length   int      `json:"maxItems,omitempty"`     // of a Go array
+	Keys     string   `json:"x-gocap-keys,omitempty"` // the type of a map's keys, unless they are plain strings
 
 	// A schema without Types has one of these.
 	Unchecked string `json:"x-gocap-not-checked,omitempty"` // the reason
@@ -52,6 +54,8 @@ func (s *schema) orNull() *schema {
 	}
 	return s
 }
+
+func (s *schema) nullable() bool { return len(s.Types) > 1 }
 
 func (s *schema) String() string {
 	if s.Format == "" {
@@ -128,14 +132,26 @@ func (d *describer) byKind(t reflect.Type) *schema {
 		return typed(typeString, "")
 	case t.Kind() == reflect.Slice && t.Elem().Kind() == reflect.Uint8 && !jsonbody.EncodesItself(t.Elem()):
 		return typed(typeString, "byte").orNull()
-	case t.Kind() == reflect.Slice, t.Kind() == reflect.Array:
+	case t.Kind() == reflect.Array:
+		return &schema{Types: []string{"array"}, Items: d.describe(t.Elem()), Length: t.Len()}
+	case t.Kind() == reflect.Slice:
 		return &schema{Types: []string{"array", "null"}, Items: d.describe(t.Elem())}
 	case t.Kind() == reflect.Map:
-		return &schema{Types: []string{typeObject, "null"}, Values: d.describe(t.Elem())}
+		return &schema{Types: []string{typeObject, "null"}, Values: d.describe(t.Elem()), Keys: keysOf(t.Key())}
 	case t.Kind() == reflect.Struct:
 		return d.object(t)
 	}
 	return &schema{Unchecked: "the type " + t.String()}
+}
+
+func keysOf(t reflect.Type) string {
+	switch {
+	case jsonbody.EncodesItself(t), jsonbody.DecodesItself(t):
+		return t.String()
+	case t.Kind() == reflect.String:
+		return ""
+	}
+	return t.Kind().String()
 }
 
 func (d *describer) object(t reflect.Type) *schema {
