@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/capbus/gocap/cap"
 )
@@ -20,11 +21,16 @@ func (d delivery) String() string {
 	return fmt.Sprintf("%s %q %q %q", d.origin, d.topic, d.group, d.handler)
 }
 
+// sameHandler also compares the topics.
+func (d delivery) sameHandler(other delivery) bool {
+	return other.topic == d.topic && other.group == d.group && other.handler == d.handler
+}
+
 // describe numbers d among the messages of its topic and handler.
 func (d delivery) describe(all []delivery) string {
 	position := 1
 	for _, other := range all {
-		if other.topic == d.topic && other.group == d.group && other.handler == d.handler && compareDeliveries(other, d) < 0 {
+		if d.sameHandler(other) && compareDeliveries(other, d) < 0 {
 			position++
 		}
 	}
@@ -52,6 +58,7 @@ func (r *run) numbering(next func(context.Context, *cap.Message)) func(context.C
 	return func(ctx context.Context, m *cap.Message) {
 		r.mu.Lock()
 		r.originOf(ctx, m)
+		r.active = time.Now()
 		r.mu.Unlock()
 		if next != nil {
 			next(ctx, m)

@@ -44,6 +44,10 @@ func Disturb(t *testing.T, test func(t *testing.T)) {
 	t.Helper()
 	first := newRun(undisturbed, delivery{}, nil)
 	if !first.execute(t, "0", test) {
+		if t.Failed() {
+			t.Log("captest: the test fails without a disturbance. If it does so only at times, its handlers race: " +
+				"publish with cap.WithKey, and add subscribe.Ordered or subscribe.OrderedWith. Groups do not wait for each other.")
+		}
 		return
 	}
 	deliveries := first.deliveries()
@@ -53,23 +57,43 @@ func Disturb(t *testing.T, test func(t *testing.T)) {
 	}
 	only := os.Getenv(onlyVariable)
 	ran := false
+	disturbed := false
 	for _, kind := range []disturbance{overtaken, repeated} { // a repeat also delays its message, so order comes first
 		for i, target := range deliveries {
 			number := strconv.Itoa(i + 1)
-			name := string(kind) + "/" + number
-			if only != "" && only != name {
+			if only != "" && only != string(kind)+"/"+number {
 				continue
 			}
 			ran = true
-			r := newRun(kind, target, first)
-			if !r.execute(t, number, test) && t.Failed() {
-				t.Fatalf("captest: %s\nTo run only this case:\n\t%s=%s go test -run '%s'", r.explain(deliveries), onlyVariable, name, pattern(t.Name()))
-			}
+			disturbed = first.rerun(t, kind, target, number, test) || disturbed
 		}
 	}
 	if !ran {
 		t.Fatalf("captest: %s is %q, but this test has %s/N and %s/N for N from 1 to %d", onlyVariable, only, overtaken, repeated, len(deliveries))
 	}
+	if !disturbed {
+		t.Fatal("captest: no message was disturbed; topics, groups and handlers must have the same names in every run")
+	}
+}
+
+// rerun repeats the undisturbed run with one disturbance, and reports whether the target has arrived. It may
+// be missing because a race decides which handler publishes it, so a second try takes a substitute.
+func (r *run) rerun(t *testing.T, kind disturbance, target delivery, number string, test func(t *testing.T)) bool {
+	t.Helper()
+	all := r.deliveries()
+	for _, substitutes := range []bool{false, true} {
+		next := newRun(kind, target, r)
+		next.substitutes = substitutes
+		if !next.execute(t, number, test) && t.Failed() {
+			t.Fatalf("captest: %s\nTo run only this case:\n\t%s=%s/%s go test -run '%s'",
+				next.explain(target.describe(all), all), onlyVariable, kind, number, pattern(t.Name()))
+		}
+		if next.hasTarget() {
+			return true
+		}
+	}
+	t.Logf("captest: %s was not %s, because it did not arrive again", target.describe(all), kind)
+	return false
 }
 
 // execute reports whether the test has run and passed. The outer subtest waits for one that calls t.Parallel.
@@ -125,10 +149,9 @@ func Disturbable(tb testing.TB, opts cap.Options) cap.Options {
 }
 
 // explain describes a failed run.
-func (r *run) explain(all []delivery) string {
+func (r *run) explain(subject string, all []delivery) string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	subject := r.target.describe(all)
 	switch {
 	case !r.applied:
 		return fmt.Sprintf("the test failed before %s was %s, so it also fails without a disturbance. "+
@@ -136,7 +159,8 @@ func (r *run) explain(all []delivery) string {
 	case r.kind == repeated:
 		return fmt.Sprintf("the test fails when the handler runs twice for %s, as after a failed commit.\n", subject) +
 			"Write through the inbox transaction (Store.ContextDB, or the tx of Handle), publish with nil instead of cap.NoTx, " +
-			"and give each external call an idempotency key. A fake sees both calls by design, so let it ignore a repeated key, as the real service does."
+			"and give each external call an idempotency key. A fake sees both calls by design, so let it ignore a repeated key, as the real service does. " +
+			"With idempotency.Middleware, a handler that uses the transaction needs gormtracker with Config.Tx."
 	case len(r.overtakers) == 0:
 		return fmt.Sprintf("the test fails when %s is late. Call Drain before the assertions, and keep no data from an earlier run.", subject)
 	}

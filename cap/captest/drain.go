@@ -32,6 +32,9 @@ func Drain(tb testing.TB, bus *cap.Bus) {
 
 func drain(tb testing.TB, bus *cap.Bus, take func(testing.TB, *cap.Bus) snapshot) {
 	tb.Helper()
+	run := runOf(tb)
+	run.addDrains(1)
+	defer run.addDrains(-1)
 	began := time.Now()
 	deadline := began.Add(drainTime)
 	wait := time.Millisecond
@@ -42,7 +45,7 @@ func drain(tb testing.TB, bus *cap.Bus, take func(testing.TB, *cap.Bus) snapshot
 		// Two equal snapshots are needed: a single one may miss a message that is moving between the
 		// outbox and the inbox.
 		if now.same(last) {
-			if !runOf(tb).advance(tb, bus, began) {
+			if !run.advance(tb, bus, began) {
 				return
 			}
 			wait = time.Millisecond

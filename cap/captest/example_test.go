@@ -53,3 +53,28 @@ func ExampleAdvance() {
 	// 23 hours have passed
 	// reminder for order 7
 }
+
+func ExampleDisturb() {
+	// This is the body of a test function.
+	_ = func(t *testing.T) { //nolint:thelper // it stands for a test
+		captest.Disturb(t, func(t *testing.T) { //nolint:thelper // it stands for a test
+			bus := captest.New(t, subscribe.To("order.placed", charge))
+			if err := bus.Publish(t.Context(), cap.NoTx, "order.placed", OrderPlaced{ID: 7, Cents: 990}); err != nil {
+				t.Fatalf("publish: %v", err)
+			}
+			captest.RequireHandled(t, bus)
+			// If charge published with cap.NoTx, the run that repeats it would find two messages.
+			captest.RequirePublished[OrderCharged](t, bus, "order.charged")
+		})
+	}
+}
+
+// Write the file with GOCAP_CONTRACT=update go test, and check it in.
+func ExampleContract() {
+	// This is the body of a test function.
+	_ = func(t *testing.T) { //nolint:thelper // it stands for a test
+		bus := captest.New(t, subscribe.To("order.placed", charge))
+		captest.Contract(t, bus, "asyncapi.json", cap.Outgoing{Topic: "order.charged", Msg: OrderCharged{}})
+		captest.CheckContracts(t, "asyncapi.json", "../orders/asyncapi.json")
+	}
+}

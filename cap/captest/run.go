@@ -20,16 +20,20 @@ const (
 	snoozeStep = 4 * time.Millisecond
 	// patience is how long a message waits while no handler runs, for a test that does not call Drain.
 	patience = time.Second
+	// stallTime is how long it waits while no message arrives or succeeds, because a handler may block on it.
+	stallTime = 10 * time.Second
 )
 
 // run is one run of a test in Disturb.
 type run struct {
-	kind   disturbance
-	target delivery
+	kind disturbance
+	// substitutes lets a message that the undisturbed run did not have become the target, if it has the same handler.
+	substitutes bool
 	// expected counts the failures of the undisturbed run. It is nil in that run.
 	expected map[delivery]int
 
 	mu         sync.Mutex
+	target     delivery
 	test       publisher
 	origins    map[string]string // by message id
 	messages   map[delivery]*message
@@ -39,7 +43,9 @@ type run struct {
 	overtakers []delivery // those that ran before the target
 	successes  int
 	running    int
-	active     time.Time // when a handler last started or returned
+	drains     int       // calls of Drain that have not returned
+	timedOut   bool      // a message was released without Drain, which may have missed that
+	active     time.Time // when a message was last published, new, released or successful
 }
 
 // message is the state of a delivery in one run.
@@ -96,6 +102,9 @@ func (r *run) admit(ctx context.Context, msg *cap.Message) (d delivery, successe
 		r.active = time.Now()
 	}
 	m.row = rowKey{msg.ID, info.Group, handlercall.Subscriber(ctx)}
+	if _, usual := r.expected[d]; r.substitutes && !usual && r.messages[r.target] == nil && d.sameHandler(r.target) {
+		r.target = d
+	}
 	if r.kind == overtaken && !known {
 		if d == r.target {
 			r.applied = true
@@ -104,8 +113,8 @@ func (r *run) admit(ctx context.Context, msg *cap.Message) (d delivery, successe
 			r.overtakers = append(r.overtakers, d)
 		}
 	}
-	if r.idle() {
-		r.releaseNext()
+	if (r.drains == 0 && r.idle() || r.stalled()) && r.releaseNext() {
+		r.timedOut = true
 	}
 	m.snoozed = slices.Contains(r.waiting, m)
 	if !m.snoozed {
@@ -118,7 +127,22 @@ func (r *run) leave() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.running--
-	r.active = time.Now()
+}
+
+// addDrains does nothing if r is nil.
+func (r *run) addDrains(n int) {
+	if r == nil {
+		return
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.drains += n
+}
+
+func (r *run) hasTarget() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.messages[r.target] != nil
 }
 
 // runsAgain reports whether a snooze replaces the handler's result. A failure that the undisturbed run did not
@@ -134,6 +158,11 @@ func (r *run) runsAgain(d delivery, successesBefore int, err error) bool {
 		m.snoozed = true
 	case err == nil:
 		r.successes++
+		r.active = time.Now()
+	case r.kind == undisturbed && !attempt.IsReject(err) && !attempt.IsSnooze(err):
+		// The handler may have lost a race with another group, and would use up its immediate retries.
+		m.failures++
+		r.waiting = append(r.waiting, m)
 	case r.kind == undisturbed, attempt.IsReject(err), m.failures < r.expected[d], m.excusedAt == r.successes:
 		m.failures++
 	default:
@@ -145,6 +174,8 @@ func (r *run) runsAgain(d delivery, successesBefore int, err error) bool {
 }
 
 func (r *run) idle() bool { return r.running == 0 && time.Since(r.active) > patience }
+
+func (r *run) stalled() bool { return time.Since(r.active) > stallTime }
 
 // releaseNext lets the first waiting message run, and reports whether there was one.
 func (r *run) releaseNext() bool {
@@ -204,6 +235,13 @@ func (r *run) advance(tb testing.TB, drained *cap.Bus, since time.Time) bool {
 	})
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	if r.timedOut {
+		r.timedOut = false
+		return true
+	}
 	stuck := r.idle() && time.Since(since) > patience // another bus may have a paused group
+	if len(r.waiting) > 0 {
+		stuck = r.stalled()
+	}
 	return busy && !stuck || r.releaseNext()
 }
