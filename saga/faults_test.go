@@ -315,6 +315,36 @@ func TestEveryPermanentFailureOfACommandIsReported(t *testing.T) {
 	}
 }
 
+func TestPostponedCallbackRepeatsNoFailureReply(t *testing.T) {
+	t.Parallel()
+	var callbacks atomic.Int64
+	inWorld(t, definition{Name: "order", Steps: []step{undoable("a"), undoable("b")}}, func(w *world) {
+		published := func() int {
+			op, _ := storage.As[storage.Operator](w.other.Options().Storage)
+			listing, err := op.List(w.Context(), storage.Filter{Box: storage.Outbox}, storage.Page{Limit: storage.MaxPage})
+			w.must(err)
+			return len(listing.Rows)
+		}
+		w.returns("do-b", 0, saga.Refuse("no"))
+		w.returns("undo-a", 0, subscribe.Reject(errDown))
+		w.start("1")
+		w.after(time.Minute, saga.NeedsAttention, "do-a")
+		before := published()
+		callbacks.Store(0)
+		w.after(2*time.Minute, saga.NeedsAttention, "do-a")
+		if more := published() - before; more > 0 || callbacks.Load() == 0 {
+			w.Errorf("%d more replies for %d more callbacks", more, callbacks.Load())
+		}
+		w.retry()
+		w.after(time.Minute, saga.NeedsAttention, "do-a")
+	}, func(o *cap.Options) {
+		o.FailedThresholdCallback = func(ctx context.Context, _ cap.FailedInfo) {
+			callbacks.Add(1)
+			cap.PostponeCallback(ctx)
+		}
+	})
+}
+
 func TestRetryAfterTheRetention(t *testing.T) {
 	t.Parallel()
 	def := abc()

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"sync"
 
 	"github.com/capbus/gocap/codec/encryption"
 	"github.com/capbus/gocap/internal/engine"
@@ -31,8 +32,13 @@ func (cfg *Config) addFailureHandlers() {
 		return
 	}
 	application, withBus, decrypter := cfg.Callback, cfg.Context, cfg.Decrypter
+	// An extension publishes a reply, which must not be repeated whenever the application postpones its callback.
+	// A row that is retried and fails again has another due time, unless it is held.
+	var reported sync.Map // due times in microseconds, by row id
 	cfg.Callback = func(ctx context.Context, rec *storage.Record, m *transport.Message) {
-		if h := handlers[queueKey{rec.Group, rec.Subscriber}]; h != nil {
+		h := handlers[queueKey{rec.Group, rec.Subscriber}]
+		due := rec.Position.DueAt.UnixMicro()
+		if last, _ := reported.LoadAndDelete(rec.ID); h != nil && last != due {
 			err := decrypter.Decrypt(ctx, m)
 			if errors.Is(err, encryption.ErrUnavailable) || err == nil && h.Failed(envelope.WithReceived(withBus(ctx), rec.Body), rec, m) {
 				engine.PostponeCallback(ctx)
@@ -41,6 +47,9 @@ func (cfg *Config) addFailureHandlers() {
 		}
 		if application != nil {
 			application(ctx, rec, m)
+		}
+		if h != nil && engine.CallbackPostponed(ctx) && !rec.Held() {
+			reported.Store(rec.ID, due)
 		}
 	}
 }

@@ -130,3 +130,9 @@ func PostponeCallback(ctx context.Context) bool {
 	}
 	return ok
 }
+
+// CallbackPostponed reports whether PostponeCallback has been called with the context of this callback.
+func CallbackPostponed(ctx context.Context) bool {
+	postponed, ok := ctx.Value(postponedKey{}).(*atomic.Bool)
+	return ok && postponed.Load()
+}
