@@ -95,7 +95,7 @@ func TestASubscriptionWithANewTopicGetsNoMessageOfTheOldOne(t *testing.T) {
 				placed, paid := newJournal(), newJournal()
 				audit, ship := subscribe.To("order.#", discard[string]), append(options, subscribe.Name("ship"))
 				// The new release starts first, so that it is the active receiver of an ordered queue.
-				next := running(t, cap.Options{}, audit, subscribe.To("order.paid", paid.handler, ship...))
+				next := running(t, cap.Options{UnhandledAfter: 10 * time.Minute}, audit, subscribe.To("order.paid", paid.handler, ship...))
 				elapse(500 * time.Millisecond)
 				old := next.again(t, cap.Options{Transport: next.Options().Transport}, audit, subscribe.To("order.placed", placed.handler, ship...)).start(t)
 				elapse(7 * time.Second)
@@ -110,10 +110,45 @@ func TestASubscriptionWithANewTopicGetsNoMessageOfTheOldOne(t *testing.T) {
 				mustDo(t, next.Publish(t.Context(), cap.NoTx, "order.paid", "paid", cap.WithKey("k")))
 				elapse(2 * time.Minute)
 				paid.want(t, "paid")
-				if got := next.inboxStates("ship", "order.placed"); !maps.Equal(got, map[string]int{"succeeded": 4, skippedState: 2}) {
+				for range 15 {
+					elapse(time.Minute)
+					if h := next.Health(t.Context()); !h.OK {
+						t.Fatalf("Health reports %q", h.Reasons)
+					}
+				}
+				if got := next.inboxStates("ship", "order.placed"); !maps.Equal(got, map[string]int{"succeeded": 4}) {
 					t.Errorf("the rows of the old topic are %v", got)
 				}
+				if got := next.inboxStates("gocap-removed-topic:ship", "order.placed"); !maps.Equal(got, map[string]int{skippedState: 2}) {
+					t.Errorf("the rows that were set aside are %v", got)
+				}
 			})
+		})
+	}
+}
+
+func TestARolledBackTopicGetsItsMessagesWhenItReturns(t *testing.T) {
+	t.Parallel()
+	for _, option := range []subscribe.Option{subscribe.Concurrency(1), subscribe.Ordered()} {
+		synctest.Test(t, func(t *testing.T) {
+			audited := newJournal()
+			shipped := newJournal()
+			audit := subscribe.To("#", audited.handler)
+			ship := func(topic string) subscribe.Subscription {
+				return subscribe.To(topic, shipped.handler, subscribe.Name("ship"), option)
+			}
+			old := running(t, cap.Options{}, audit, ship("order.paid"))
+			next := old.again(t, cap.Options{Transport: old.Options().Transport}, audit, ship("order.*")).start(t)
+			elapse(7 * time.Second)
+			mustDo(t, next.Stop(t.Context()))
+			old.placeOrders(t, "1", "2", "3")
+			elapse(10 * time.Minute)
+			mustDo(t, next.Start(t.Context()))
+			elapse(2 * time.Minute)
+			if got := shipped.sorted(); !slices.Equal(got, []string{"1", "2", "3"}) {
+				t.Errorf("the release that returned got %q", got)
+			}
+			audited.want(t, "1", "2", "3")
 		})
 	}
 }

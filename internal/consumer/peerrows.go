@@ -66,15 +66,19 @@ func (rt *route) withoutExcluded(ctx context.Context, heads []*engine.Row) []*en
 	})
 }
 
-// offerToPeers makes an excluded row unowned, or ends it if no instance is expected to take it. The row
+// offerToPeers makes an excluded row unowned, or moves or ends it if no instance is expected to take it. The row
 // is due again after a random wait, so that this instance's poll is not always the first to find it.
 func (g *group) offerToPeers(ctx context.Context, r *engine.Row) {
 	expected := slices.ContainsFunc(g.peerSubscriptions(), func(s PeerSubscription) bool { return s.stores(r.Record) })
 	if !expected && r.Age >= peerPatience || !r.Lease.CanShare() {
-		if g.moveOutOfOrder(ctx, r) {
+		switch {
+		case !g.c.routeOf(r.Record).SharesOrder() && r.Lease.CanShare():
+			if g.setAside(ctx, r) {
+				return
+			}
+		case g.moveOutOfOrder(ctx, r):
 			return
-		}
-		if !g.awaitsHandler(ctx, r) {
+		case !g.awaitsHandler(ctx, r):
 			g.c.endUnserved(ctx, r, noSubscription+": its subscription now has another topic")
 			return
 		}
@@ -139,6 +143,9 @@ type CleanStop struct {
 func (c *Consumer) storedAfterStop(ctx context.Context, rec *storage.Record) bool {
 	if c.cfg.CleanStops == nil || rec.Retries > 0 || !isForPeer(rec) {
 		return false
+	}
+	if isSetAside(rec) {
+		return true
 	}
 	stored := time.Now().Add(-rec.Age)
 	ctx, cancel := context.WithTimeout(ctx, statementTimeout)

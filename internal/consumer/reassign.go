@@ -186,12 +186,15 @@ func (r *reassigner) consider(ctx context.Context, lease *engine.Lease, g *group
 		r.blocked[key] = r.blocked[key] || g.isFormerName(row.Subscriber) && !g.formerNamesUnused.Load()
 	}
 	switch {
+	case len(targets) == 0 && isSetAside(row.Record) && row.Age >= r.c.cfg.UnhandledAfter:
+		_, err := r.take(ctx, lease, row) // that ends it
+		return err
 	case len(targets) == 0:
 		return nil
 	case r.knownDuplicates[row.ID]:
 		r.duplicates[row.ID] = true
 		return nil
-	case key.key == "" && row.DueIn > 0:
+	case key.key == "" && row.DueIn > 0 && !isSetAside(row.Record):
 		r.next = min(r.next, max(row.DueIn, unservedWait))
 		return nil
 	case row.OwnerLiving && row.Owner != lease.Number() || r.blocked[key] || g.isPaused() || g.full():
@@ -240,10 +243,11 @@ func (r *reassigner) take(ctx context.Context, lease *engine.Lease, row *storage
 // deduplicates reports whether the inbox still shows which subscriptions have had
 // the message. Later, moving it could run a handler for the second time. An instance
 // without Compact may have handled it, so the shorter retention counts. A row whose handler
-// has joined an order keeps duplicates out of that order at any age.
+// has joined an order keeps duplicates out of that order at any age, and one that
+// was set aside moves only to its own subscription.
 func (g *group) deduplicates(rec *storage.Record) bool {
 	cfg := &g.c.cfg
-	return rec.Age < min(cfg.KeepDone, cmp.Or(cfg.KeepWhole, cfg.KeepDone)) || g.joinedOrder(rec) != nil
+	return rec.Age < min(cfg.KeepDone, cmp.Or(cfg.KeepWhole, cfg.KeepDone)) || g.joinedOrder(rec) != nil || isSetAside(rec)
 }
 
 // canMove reports whether a row can move to the matching subscriptions. An old one can if it

@@ -15,6 +15,11 @@ func (g *group) targets(rec *storage.Record) []*route {
 		return []*route{order}
 	}
 	targets := g.matching(rec.Topic)
+	if isSetAside(rec) {
+		return slices.DeleteFunc(targets, func(rt *route) bool {
+			return setAsideName(rt.Name) != rec.Subscriber && setAsideName(rt.HandlerOf(rec.Topic).Name) != rec.Subscriber
+		})
+	}
 	if order := g.c.routeOf(rec); order != nil { // the row follows only a handler that has left the order
 		return slices.DeleteFunc(targets, func(rt *route) bool { return !order.couldInclude(rt.HandlerOf(rec.Topic).Topic) })
 	}
