@@ -2,6 +2,7 @@ package upgrade
 
 import (
 	"slices"
+	"strconv"
 	"testing"
 
 	"github.com/capbus/gocap/integration/internal/harness"
@@ -63,6 +64,34 @@ func continuesOrder(before, after string) scenario {
 		}
 		second.stop()
 	}
+}
+
+// testAddedHandler has the second version add a handler to the first one's order. It is rolled back, and returns.
+func testAddedHandler(t *testing.T, d *deployment, firstProgram, secondProgram string) {
+	t.Helper()
+	d.cfg.Order = format6.ByKey
+	without := d.cfg
+	without.WithoutRelated = true
+	first := start(t, firstProgram, "first", without)
+	var events []service.Event
+	publish := func() {
+		for _, op := range []string{"publish related", "publish", "publish related", "publish"} {
+			e := service.Event{Name: "change " + strconv.Itoa(len(events)), Key: "k"}
+			events = append(events, e)
+			first.do(op, e)
+		}
+	}
+	second := start(t, secondProgram, "second", d.cfg)
+	publish()
+	d.drain(len(events))
+	second.stop()
+	publish()
+	first.awaitReceived(events[len(events)-1], operator.Scheduled)
+	second = start(t, secondProgram, "returned", d.cfg)
+	publish()
+	wantOneEffectEach(t, events, d.drain(len(events)))
+	first.stop()
+	second.stop()
 }
 
 // testElection checks that both versions take part in the same election for a queue without a single active consumer.

@@ -71,6 +71,7 @@ func TestUpgrade(t *testing.T) {
 				bothWays(database+"/shared order", 6, deploy, continuesOrder(format6.ByKey, format6.ByKey))
 				bothWays(database+"/sequential order", 6, deploy, continuesOrder(format6.Sequential, format6.Sequential))
 				bothWays(database+"/former names", 6, deploy, continuesOrder("", format6.ByKey))
+				bothWays(database+"/added handler", 6, deploy, testAddedHandler)
 				bothWays(database+"/edited row", 6, deploy, testEditedRow)
 			}
 			// The SQL databases store the following as opaque values, so one stands for all.
@@ -87,6 +88,7 @@ func TestUpgrade(t *testing.T) {
 			bothWays("postgres/encrypted replies and broadcasts", 5, deployOn("postgres"), encrypted(testRepliesAndBroadcasts))
 			run("postgres/derived ids", 6, deployOn("postgres"), testDerivedIDs)
 			bothWays("postgres/shards", 6, deployOn("postgres"), testShards)
+			bothWays("rabbitmq/added handler", 6, broker{start: useRabbitMQ}.deploy, testAddedHandler)
 			bothWays("rabbitmq/election", 6, broker{start: useRabbitMQ}.deploy, testElection)
 			bothWays("kafka/sequential order", 6, broker{start: startKafka, shared: "all"}.deploy, continuesOrder(format6.Sequential, format6.Sequential))
 			bothWays("postgres/import", 3, deployOn("postgres"), testImport)

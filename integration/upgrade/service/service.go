@@ -50,7 +50,8 @@ type Config struct {
 	Encryption string // the mode
 
 	// This needs format 6.
-	Order string // the keyed group's shared order, if any
+	Order          string // the keyed group's shared order, if any
+	WithoutRelated bool   // that order lacks its second handler
 }
 
 // Command is a request on standard input. Each gets a Reply on standard output.

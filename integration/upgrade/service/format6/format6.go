@@ -50,6 +50,9 @@ func (f *Features) Subscriptions(c service.Config, db service.Database) map[stri
 			opts[1] = subscribe.Sequential(c.Order)
 		}
 		groups["keyed"] = []subscribe.Subscription{subscribe.To("keyed", c.Handler(db), opts...), subscribe.To("related", c.Handler(db), opts...)}
+		if c.WithoutRelated {
+			groups["keyed"] = groups["keyed"][:1]
+		}
 	}
 	groups["deriving"] = []subscribe.Subscription{subscribe.To("cause", func(ctx context.Context, e service.Event) error {
 		return cap.Publish(ctx, nil, "plain.event", e, cap.WithDerivedID("consequence"))
