@@ -63,7 +63,7 @@ func registerGauges(bus *cap.Bus, cfg Config, meter metric.Meter) (metric.Regist
 		bus: bus, operator: op, version: bus.Options().Version, cfg: cfg,
 		health:     number("gocap.health", "1 if the check passes, otherwise 0."),
 		stalls:     number("gocap.stalls", "Stages that have pending work and make no progress."),
-		notes:      number("gocap.notes", "Warnings in Health.Notes."),
+		notes:      number("gocap.notes", "Warnings in Health.Notes, without Health.Settings."),
 		unroutable: number("gocap.unroutable.topics", "Topics whose messages no queue accepts."),
 		paused:     number("gocap.group.paused", "1 if the group is paused, otherwise 0."),
 		expiring:   number("gocap.subscriptions.expiring", "Subscriptions whose messages keep expiring without a success."),
@@ -90,7 +90,8 @@ func (g *gauges) observe(ctx context.Context, o metric.Observer) error {
 		o.ObserveInt64(g.health, oneIf(ok), g.attributes(checkKey.String(check)))
 	}
 	o.ObserveInt64(g.stalls, int64(len(h.Stalls)), g.attributes())
-	o.ObserveInt64(g.notes, int64(len(h.Notes)), g.attributes())
+	warnings := slices.DeleteFunc(slices.Clone(h.Notes), func(note string) bool { return slices.Contains(h.Settings, note) })
+	o.ObserveInt64(g.notes, int64(len(warnings)), g.attributes())
 	o.ObserveInt64(g.unroutable, int64(len(h.Untaken)), g.attributes())
 	for _, b := range h.Breakers {
 		o.ObserveInt64(g.breakers, oneIf(!b.Open.IsZero()), g.attributes(groupKey.String(b.Group), subscriberKey.String(b.Subscriber)))

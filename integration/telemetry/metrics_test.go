@@ -30,6 +30,19 @@ func TestPanicHasItsOwnErrorType(t *testing.T) {
 	})
 }
 
+func TestSettingsAreNotCountedAsWarnings(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s := start(t, options(subscribe.To("t", func(context.Context, int) error { return nil })), capotel.Config{})
+		must(t, s.Publish(t.Context(), cap.NoTx, "t", 1, cap.WithKey("k")))
+		time.Sleep(time.Minute)
+		if len(s.Health(t.Context()).Settings) == 0 {
+			t.Error("keys without an order are not listed")
+		}
+		s.wantMetrics(t, map[string]float64{`gocap_notes`: 0})
+	})
+}
+
 func TestMetricsOfEachOutcome(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
