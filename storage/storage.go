@@ -1,11 +1,8 @@
 // Package storage is the contract between the bus and the database that holds
 // the outbox and the inbox. It depends only on the standard library.
 //
-// An adapter implements [Storage], [Writer], [Tx] and [Member]. Its Storage may also
-// implement [Migrator], [TxLimiter], [TxExpirer], [Locker], [Isolator], [BatchSettler],
-// [Auditor], [Inspector], [InstanceLister], [Operator], [Searcher], [Controller],
-// [Compactor], [SubscriberLister], [ReceivedFinder], [Metadata], [SagaStore], [ScheduleStore], [TimerFinder] and [Advancer]; its Member, [Glancer], [HeadLoader] and [Sharer]; and its
-// Writer, [EndNotifier], or [EndProber] and [EndLearner].
+// An adapter implements [Storage], [Writer], [Tx] and [Member]. The manual has a table of all
+// [optional interfaces], and of what each one adds.
 //
 // A row is owned by at most one member, a session that holds a lease and renews it
 // with heartbeats. Other members take over its rows when the lease ends. A row is
@@ -15,6 +12,8 @@
 //
 // All times come from the database's clock. Due times and expiries are passed as
 // durations from its current time.
+//
+// [optional interfaces]: https://github.com/capbus/gocap/blob/main/docs/internals/writing-a-storage.md#optional-interfaces
 package storage
 
 import (
