@@ -16,32 +16,40 @@
 //		"log"
 //		"os"
 //		"os/signal"
+//		"time"
 //
 //		"gorm.io/gorm"
 //
 //		"github.com/capbus/gocap/cap"
 //		"github.com/capbus/gocap/storage/sqlite"
+//		"github.com/capbus/gocap/subscribe"
 //		"github.com/capbus/gocap/transport/memqueue"
 //	)
+//
+//	type Listing struct{ Title string }
 //
 //	func main() {
 //		ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 //		defer stop()
 //
-//		cap.Subscribe("product.added", func(_ context.Context, name string) error {
-//			log.Println("handled:", name) // returning an error would cause a retry
-//			return nil
-//		})
-//
 //		store, err := sqlite.Open("hello.db", sqlite.Config{})
 //		check(err)
 //		defer store.Close()
+//		db := store.ContextDB() // runs each statement in the transaction of its context
+//		check(db.AutoMigrate(&Listing{}))
+//
+//		cap.Subscribe("product.added", func(ctx context.Context, name string) error {
+//			log.Println("handled:", name)
+//			// The row is written exactly once: an error rolls it back and causes a retry.
+//			return db.WithContext(ctx).Create(&Listing{Title: name}).Error
+//		}, subscribe.Unordered(), subscribe.Timeout(10*time.Second))
+//
 //		queue := memqueue.New(memqueue.Config{})
 //		bus, err := cap.New(cap.Options{Storage: store, Transport: queue, DefaultGroupName: "shop"})
 //		check(err)
 //		check(bus.Start(ctx)) // creates gocap's tables
 //
-//		check(store.DB().Transaction(func(tx *gorm.DB) error {
+//		check(db.WithContext(ctx).Transaction(func(tx *gorm.DB) error {
 //			// Write your own rows here. The message is sent only if tx commits.
 //			return cap.Publish(ctx, tx, "product.added", "lamp")
 //		}))
@@ -55,6 +63,10 @@
 //			log.Fatal(err)
 //		}
 //	}
+//
+// These messages are independent. If yours update the same row, publish them with cap.WithKey,
+// and replace Unordered with [github.com/capbus/gocap/subscribe.OrderedWith]. Test your handlers
+// under repeats and overtaking with [github.com/capbus/gocap/cap/captest.Disturb].
 //
 // # Packages
 //
