@@ -45,7 +45,7 @@ func Handle[T any](fn func(ctx context.Context, tx *gorm.DB, msg T) error) func(
 			tx.Statement.ConnPool = own.tx.refusing(tx.Statement.ConnPool)
 		}
 		err = fn(ctx, tx, msg)
-		if begun && err == nil && own.tx.EndedByApplication() {
+		if begun && err == nil && own.tx.EndedByApplication() { //nolint:contextcheck // it does no I/O
 			endsTx.Store(true)
 		}
 		return err

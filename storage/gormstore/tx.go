@@ -178,7 +178,7 @@ func (s *Store) settleBatch(ctx context.Context, tx any, m storage.Member, outco
 }
 
 func (t *inboxTx) settle(ctx context.Context, m storage.Member, outcomes []storage.Outcome) error {
-	return t.session.Finish(ctx, func() error { return t.blame(t.s.settleInHandlerTx(ctx, t.tx, m, outcomes)) })
+	return t.session.Finish(ctx, func() error { return t.blame(t.s.settleInHandlerTx(ctx, t.tx, m, outcomes)) }) //nolint:contextcheck // blame does no I/O
 }
 
 // errGuard marks a failure of the dialect's CheckGuard.
