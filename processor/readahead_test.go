@@ -29,3 +29,19 @@ func TestKeyRunThatHasSeenACrashIsLeftToAPoll(t *testing.T) {
 		}
 	}
 }
+
+func TestReadAheadEndsAtTheRowOfAnotherLiveInstance(t *testing.T) {
+	t.Parallel()
+	const self = 1
+	rows := []storage.Head{
+		{ID: storage.ID{1}, Key: "k", Owner: self, Living: true},
+		{ID: storage.ID{2}, Key: "k"},
+		{ID: storage.ID{3}, Key: "k", Owner: 2, Living: true},
+		{ID: storage.ID{4}, Key: "k"},
+	}
+	asked := map[string]*request{"k": {next: true, succeeded: storage.ID{9}, took: time.Millisecond}}
+	got := successors(rows, []storage.ID{{1}}, readable(self, asked), 1<<20)
+	if want := (map[storage.ID]storage.ID{{2}: {1}}); !maps.Equal(got, want) {
+		t.Errorf("got the successors %v, want %v", got, want)
+	}
+}

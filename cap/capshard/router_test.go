@@ -14,6 +14,7 @@ import (
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/codec/encryption"
+	"github.com/capbus/gocap/internal/faultstore"
 	"github.com/capbus/gocap/internal/wire"
 	"github.com/capbus/gocap/saga"
 	"github.com/capbus/gocap/storage"
@@ -103,6 +104,61 @@ func TestKeyWaitsBehindAMessageWithoutAShard(t *testing.T) {
 			s.want(time.Minute, "b:1", "b:2")
 		})
 	}
+}
+
+// pairingTransport delivers messages in batches of at least two. It has one receiver.
+type pairingTransport struct{ transport.Transport }
+
+func (p pairingTransport) Receive(ctx context.Context, src transport.Source, deliver func(context.Context, []transport.Delivery)) error {
+	var pending []transport.Delivery
+	return p.Transport.Receive(ctx, src, func(ctx context.Context, batch []transport.Delivery) {
+		pending = append(pending, batch...)
+		if len(pending) >= 2 {
+			deliver(ctx, pending)
+			pending = nil
+		}
+	})
+}
+
+func TestKeyWaitsBehindAMessageOfItsBatchWithoutAShard(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s := newService(t)
+		s.cfg.Options.FailedRetryCount = 10
+		s.cfg.Options.Transport = pairingTransport{s.cfg.Options.Transport}
+		s.start(subscribe.To("order", s.handle, subscribe.Ordered()))
+		must(t, errors.Join(s.cfg.Options.Transport.Send(t.Context(), []*cap.Message{
+			{ID: "1", Topic: "order", Headers: map[string]string{"tenant": "new", transport.HeaderKey: "k"}, Body: []byte(`"1"`)},
+			{ID: "2", Topic: "order", Headers: map[string]string{"tenant": "b", transport.HeaderKey: "k"}, Body: []byte(`"2"`)},
+		})...))
+		s.want(5 * time.Second)
+		s.directory.Store("new", "b")
+		s.want(2*time.Minute, "b:1", "b:2")
+	})
+}
+
+func TestKeyWaitsWhileTheHomeInboxCannotBeRead(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s := newService(t)
+		var unreadable atomic.Bool
+		s.cfg.Options.FailedRetryCount = 10
+		s.cfg.Options.Storage = faultstore.Wrap(s.cfg.Options.Storage, faultstore.Hooks{Before: func(_ context.Context, c faultstore.Call) error {
+			if unreadable.Load() && c.Method == "Heads" && c.Box == storage.Inbox {
+				return errors.New("connection reset")
+			}
+			return nil
+		}})
+		s.start(subscribe.To("order", s.handle, subscribe.Ordered()))
+		s.publish("new", "1", cap.WithKey("k"))
+		s.want(5 * time.Second)
+		unreadable.Store(true)
+		s.publish("b", "2", cap.WithKey("k"))
+		s.want(5 * time.Second)
+		s.directory.Store("new", "b")
+		unreadable.Store(false)
+		s.want(2*time.Minute, "b:1", "b:2")
+	})
 }
 
 // The shard gets the first message twice: from the insert that has timed out, and from the home bus.

@@ -44,6 +44,16 @@ func TestWhenAQueueIsVacant(t *testing.T) {
 	}
 }
 
+func TestQuietPeriodBeginsAgainAfterAConsumerReturns(t *testing.T) {
+	t.Parallel()
+	v := vacancy{quiet: 3 * time.Second}
+	for second, consumers := range []int{0, 0, 1, 0, 0, 0, 0} {
+		if vacant := v.observe(time.Unix(int64(second), 0), consumers, 5); vacant != (second == 6) {
+			t.Errorf("vacant after %d s: %t", second, vacant)
+		}
+	}
+}
+
 func TestConsumerThatReplacesALeftoverIsNoticed(t *testing.T) {
 	t.Parallel()
 	c := &consumerCounter{own: leftovers{Count: 1}, ignored: 1}
