@@ -1,0 +1,120 @@
+package subscribe_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+
+	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/storage/memstore"
+	"github.com/capbus/gocap/subscribe"
+	"github.com/capbus/gocap/transport/memqueue"
+)
+
+// An account is closed only after it was opened, although opening needs a retry.
+func ExampleOrderedWith() {
+	ctx := context.Background()
+	handled := make(chan string, 2)
+	open := func(ctx context.Context, account string) error {
+		if info, _ := cap.InfoFromContext(ctx); info.Attempt == 1 {
+			return errors.New("try again")
+		}
+		handled <- "opened " + account
+		return nil
+	}
+	closeAccount := func(_ context.Context, account string) error {
+		handled <- "closed " + account
+		return nil
+	}
+	bus := startExampleBus(
+		subscribe.To("account.opened", open, subscribe.OrderedWith("accounts")),
+		subscribe.To("account.closed", closeAccount, subscribe.OrderedWith("accounts")),
+	)
+	defer func() { _ = bus.Stop(ctx) }()
+
+	for _, topic := range []string{"account.opened", "account.closed"} {
+		if err := bus.Publish(ctx, cap.NoTx, topic, "17", cap.WithKey("account-17")); err != nil {
+			panic(err)
+		}
+	}
+	fmt.Println(<-handled)
+	fmt.Println(<-handled)
+	// Output:
+	// opened 17
+	// closed 17
+}
+
+// Messages without keys are handled in the order in which the broker got them.
+func ExampleSequential() {
+	ctx := context.Background()
+	handled := make(chan string, 2)
+	open := func(ctx context.Context, account string) error {
+		if info, _ := cap.InfoFromContext(ctx); info.Attempt == 1 {
+			return errors.New("try again")
+		}
+		handled <- "opened " + account
+		return nil
+	}
+	closeAccount := func(_ context.Context, account string) error {
+		handled <- "closed " + account
+		return nil
+	}
+	bus := startExampleBus(
+		subscribe.To("account.opened", open, subscribe.Sequential("accounts")),
+		subscribe.To("account.closed", closeAccount, subscribe.Sequential("accounts")),
+	)
+	defer func() { _ = bus.Stop(ctx) }()
+
+	for _, topic := range []string{"account.opened", "account.closed"} {
+		if err := bus.Publish(ctx, cap.NoTx, topic, "17"); err != nil {
+			panic(err)
+		}
+		// Without a key, the next message could overtake this one on its way to the broker.
+		if err := bus.Flush(ctx); err != nil {
+			panic(err)
+		}
+	}
+	fmt.Println(<-handled)
+	fmt.Println(<-handled)
+	// Output:
+	// opened 17
+	// closed 17
+}
+
+// A sum is the same in any order, although the publisher gives its messages a key.
+func ExampleUnordered() {
+	ctx := context.Background()
+	amounts := make(chan int, 2)
+	bus := startExampleBus(subscribe.To("account.credited", func(_ context.Context, cents int) error {
+		amounts <- cents
+		return nil
+	}, subscribe.Unordered()))
+	defer func() { _ = bus.Stop(ctx) }()
+
+	for _, cents := range []int{100, 250} {
+		if err := bus.Publish(ctx, cap.NoTx, "account.credited", cents, cap.WithKey("account-17")); err != nil {
+			panic(err)
+		}
+	}
+	fmt.Println(<-amounts + <-amounts)
+	// Output: 350
+}
+
+func startExampleBus(subs ...subscribe.Subscription) *cap.Bus {
+	bus, err := cap.New(cap.Options{
+		Storage:          memstore.New(memstore.Config{}),
+		Transport:        memqueue.New(memqueue.Config{}),
+		Registry:         &subscribe.Registry{},
+		DefaultGroupName: "shop",
+		Logger:           slog.New(slog.DiscardHandler),
+		Subscriptions:    subs,
+	})
+	if err != nil {
+		panic(err)
+	}
+	if err := bus.Start(context.Background()); err != nil {
+		panic(err)
+	}
+	return bus
+}
