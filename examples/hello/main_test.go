@@ -9,7 +9,11 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/cap/captest"
 	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/storage/sqlite"
+	"github.com/capbus/gocap/subscribe"
 )
 
 // TestREADMEShowsThisProgram: what a newcomer copies is what is compiled here.
@@ -66,4 +70,29 @@ func TestItHandlesItsMessage(t *testing.T) {
 	if err := cmd.Wait(); !handled || err != nil && err.Error() != "signal: interrupt" {
 		t.Errorf("handled %v, ended with %v", handled, err)
 	}
+}
+
+func TestListingIsWrittenOnce(t *testing.T) {
+	t.Parallel()
+	captest.Disturb(t, func(t *testing.T) {
+		t.Helper()
+		store, err := sqlite.Open(":memory:", sqlite.Config{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { _ = store.Close() })
+		db := store.ContextDB()
+		if err := db.AutoMigrate(&Listing{}); err != nil {
+			t.Fatal(err)
+		}
+		bus := captest.NewWith(t, func(o *cap.Options) { o.Storage = store }, subscribe.To("product.added", Catalog{db}.Add))
+		if err := bus.Publish(t.Context(), cap.NoTx, "product.added", Product{Name: "lamp"}); err != nil {
+			t.Fatal(err)
+		}
+		captest.RequireHandled(t, bus)
+		var listings []Listing
+		if err := db.Find(&listings).Error; err != nil || len(listings) != 1 {
+			t.Errorf("got the listings %v (%v), want one", listings, err)
+		}
+	})
 }

@@ -22,7 +22,7 @@ func TestTablesStayInStepUnderDisturbances(t *testing.T) {
 		t.Cleanup(func() { _ = store.Close() })
 		db := store.DB()
 		subscribe.Default = &subscribe.Registry{} // each run registers the handlers for its own database
-		subscribeCoupon()
+		subscribeCoupon(store.ContextDB())
 		subscribeFiles(db)
 		bus := captest.NewWith(t, func(o *cap.Options) {
 			o.Storage = store

@@ -3,23 +3,17 @@ package main
 import (
 	"context"
 	"crypto/rand"
-	"errors"
 	"fmt"
 
 	"gorm.io/gorm"
 	"gorm.io/gorm/clause"
 
 	"github.com/capbus/gocap/cap"
-	"github.com/capbus/gocap/storage/gormstore"
 	"github.com/capbus/gocap/subscribe"
 )
 
-// Each group gets its own copy of every message and keeps tables of its own. The
-// two show the two ways to write a handler.
-
-// errNotYet asks for another attempt. Messages may overtake each other: that of
-// the deletion can come while the handler of the creation is still being retried.
-var errNotYet = errors.New("product.created of this product is not handled yet")
+// Each group gets its own copy of every message and keeps tables of its own. Its two
+// handlers share an order, so a product's deletion waits until its creation is handled.
 
 // Coupon is a row of group coupon. Nothing in the table keeps a product from
 // having two of them: that a message has its effect exactly once does.
@@ -29,23 +23,22 @@ type Coupon struct {
 	Code      string
 }
 
-// subscribeCoupon works in the inbox transaction: what a handler writes and that
-// its message is handled are committed together, so it never happens twice.
-func subscribeCoupon() {
-	cap.Subscribe("product.created", gormstore.Handle(issueCoupon), subscribe.Group("coupon"))
-	cap.Subscribe("product.deleted", gormstore.Handle(withdrawCoupon), subscribe.Group("coupon"))
+// coupons is an ordinary repository. On the store's ContextDB, its writes commit together
+// with the message's success, so they happen exactly once.
+type coupons struct{ db *gorm.DB }
+
+func subscribeCoupon(db *gorm.DB) {
+	c := coupons{db}
+	cap.Subscribe("product.created", c.issue, subscribe.Group("coupon"), subscribe.OrderedWith("products"))
+	cap.Subscribe("product.deleted", c.withdraw, subscribe.Group("coupon"), subscribe.OrderedWith("products"))
 }
 
-func issueCoupon(_ context.Context, tx *gorm.DB, p ProductCreated) error {
-	return tx.Create(&Coupon{ProductID: p.ID, Code: "SAVE-" + rand.Text()[:6]}).Error
+func (c coupons) issue(ctx context.Context, p ProductCreated) error {
+	return c.db.WithContext(ctx).Create(&Coupon{ProductID: p.ID, Code: "SAVE-" + rand.Text()[:6]}).Error
 }
 
-func withdrawCoupon(_ context.Context, tx *gorm.DB, p ProductDeleted) error {
-	res := tx.Delete(&Coupon{}, "product_id = ?", p.ID)
-	if res.Error == nil && res.RowsAffected == 0 {
-		return errNotYet
-	}
-	return res.Error
+func (c coupons) withdraw(ctx context.Context, p ProductDeleted) error {
+	return c.db.WithContext(ctx).Delete(&Coupon{}, "product_id = ?", p.ID).Error
 }
 
 // File is a row of group files. The path is its key, and a removed file keeps its
@@ -63,8 +56,8 @@ type files struct{ db *gorm.DB }
 
 func subscribeFiles(db *gorm.DB) {
 	f := files{db}
-	cap.Subscribe("product.created", f.upload, subscribe.Group("files"))
-	cap.Subscribe("product.deleted", f.remove, subscribe.Group("files"))
+	cap.Subscribe("product.created", f.upload, subscribe.Group("files"), subscribe.OrderedWith("products"))
+	cap.Subscribe("product.deleted", f.remove, subscribe.Group("files"), subscribe.OrderedWith("products"))
 }
 
 // upload fails twice for each product, for you to see how it is tried again.
@@ -80,9 +73,5 @@ func (f files) upload(ctx context.Context, p ProductCreated) error {
 }
 
 func (f files) remove(ctx context.Context, p ProductDeleted) error {
-	res := f.db.WithContext(ctx).Model(&File{}).Where("product_id = ?", p.ID).Update("removed", true)
-	if res.Error == nil && res.RowsAffected == 0 {
-		return errNotYet
-	}
-	return res.Error
+	return f.db.WithContext(ctx).Model(&File{}).Where("product_id = ?", p.ID).Update("removed", true).Error
 }

@@ -61,8 +61,10 @@ func run(addr, file string, crash bool) (err error) {
 
 	queue := memqueue.New(memqueue.Config{})
 	bus, err := cap.New(cap.Options{
-		Storage:   store,
-		Transport: queue,
+		Storage:          store,
+		Transport:        queue,
+		DefaultGroupName: "shop",
+		HandlerTimeout:   30 * time.Second,
 		// Short intervals keep the demonstration quick: a process that was killed is detected after 3
 		// s, and failed attempts follow each other once a second.
 		FallbackWindow:      3 * time.Second,
@@ -73,11 +75,11 @@ func run(addr, file string, crash bool) (err error) {
 	if err != nil {
 		return err
 	}
-	subscribeCoupon()
+	subscribeCoupon(store.ContextDB())
 	subscribeFiles(store.DB())
 	subscribeMail(store.DB())
 	status := monitor{db: store.DB(), started: time.Now().UTC(), crash: crash}
-	handler := routes(shop{db: store.DB()}, status)
+	handler := routes(shop{db: store.ContextDB()}, status)
 	if crash {
 		holdBack(queue)
 		handler = dieAfterCommit(handler, status)

@@ -28,6 +28,7 @@ func subscribeMail(db *gorm.DB) {
 	}, subscribe.Group("layout"))
 	cap.Subscribe("newsletter.*", func(context.Context, Newsletter) error { return nil }, subscribe.Group("archive"))
 	cap.Subscribe("newsletter.rendered", func(ctx context.Context, n Newsletter) error {
+		ctx = cap.ContextWithTx(ctx, cap.NoTx) // this write is meant to survive the failure
 		first := db.WithContext(ctx).Model(&n).Where("NOT bounced").Update("bounced", true)
 		if first.RowsAffected > 0 {
 			return subscribe.Reject(errors.New("the mail server refused the login (on purpose: retry it in the dashboard)"))

@@ -40,6 +40,9 @@ type (
 // the subscribers.
 type shop struct{ db *gorm.DB }
 
+// productKey gives the messages of one product an order.
+func productKey(id int64) cap.PublishOption { return cap.WithKey(fmt.Sprint("product-", id)) }
+
 // add stores a product and publishes product.created, both or neither.
 func (s shop) add(ctx context.Context, name string) (Product, error) {
 	p := Product{Name: name}
@@ -47,7 +50,7 @@ func (s shop) add(ctx context.Context, name string) (Product, error) {
 		if err := tx.Create(&p).Error; err != nil {
 			return err
 		}
-		return cap.Publish(ctx, tx, "product.created", ProductCreated(p))
+		return cap.Publish(ctx, tx, "product.created", ProductCreated(p), productKey(p.ID))
 	})
 	return p, err
 }
@@ -62,7 +65,7 @@ func (s shop) remove(ctx context.Context, id int64) error {
 		if res.RowsAffected == 0 {
 			return &httpError{http.StatusNotFound, fmt.Sprintf("there is no product %d", id)}
 		}
-		return cap.Publish(ctx, tx, "product.deleted", ProductDeleted{ID: id})
+		return cap.Publish(ctx, tx, "product.deleted", ProductDeleted{ID: id}, productKey(id))
 	})
 }
 

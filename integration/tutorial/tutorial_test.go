@@ -27,7 +27,7 @@ import (
 const root = "../.."
 
 var (
-	sourceFile   = regexp.MustCompile("(?s)Save this as `(\\w+)/main.go`:\n\n```go\n(.*?)```")
+	sourceFile   = regexp.MustCompile("(?s)Save this as `(\\w+/\\w+.go)`:\n\n```go\n(.*?)```")
 	consoleBlock = regexp.MustCompile("(?s)```console\n(.*?)```")
 )
 
@@ -41,10 +41,9 @@ func TestTutorial(t *testing.T) {
 	page := strings.ReplaceAll(string(text), "localhost:8080", s.addr)
 
 	s.build("gocap", "./cmd/gocap")
-	for _, m := range sourceFile.FindAllStringSubmatch(page, -1) {
-		file := filepath.Join(t.TempDir(), "main.go")
-		harness.Must(t, os.WriteFile(file, []byte(m[2]), 0o600)) //nolint:gosec // a fixed name in a temporary folder
-		s.build(m[1], file)
+	saveSources(t, page, s.dir)
+	for _, service := range []string{"orders", "billing"} {
+		s.build(service, filepath.Join(s.dir, service, "main.go"))
 	}
 
 	billing := harness.OpenStore(t, "postgres", s.billingDB, 2).DB()
@@ -58,7 +57,9 @@ func TestTutorial(t *testing.T) {
 			s.waitForConsumer()
 			output = s.post(strings.TrimPrefix(step.command, "curl -X POST "))
 		case strings.HasPrefix(step.command, "bin/gocap "):
-			harness.WaitIdle(t, billing) // an outcome is logged before it is stored
+			testwait.Eventually(t, "the failed message is held", func() bool { // an outcome is logged before it is stored
+				return len(harness.Strings(t, billing, "SELECT name FROM cap_received WHERE due_at > '2150-01-01'")) == 1
+			})
 			fallthrough
 		default:
 			output = s.run(step.command)
@@ -74,7 +75,42 @@ func TestTutorial(t *testing.T) {
 
 	harness.WaitIdle(t, billing) // a charge is logged before it is committed
 	charges := harness.Strings(t, billing, "SELECT order_id || ': ' || cents FROM charges")
-	harness.SameElements(t, charges, []string{"1: 4900", "2: 79900"})
+	harness.SameElements(t, charges, []string{"1: 4900"}) // the sofa was refunded
+}
+
+// The page says that its test passes, and that it finds two mistakes.
+func TestTutorialsOwnTest(t *testing.T) {
+	t.Parallel()
+	testenv.Full(t)
+	text, err := os.ReadFile(root + "/docs/getting-started.md")
+	harness.Must(t, err)
+	page := string(text)
+	const failure = "want one charge"
+	for name, c := range map[string]struct{ page, want string }{
+		"as printed": {page, "ok  \tcommand-line-arguments"},
+		"plain pool": {strings.ReplaceAll(page, "ContextDB()", "DB()"), failure},
+		"no order":   {strings.ReplaceAll(page, `OrderedWith("orders"), subscribe.HoldOnFailure()`, "Unordered()"), failure},
+	} {
+		dir := t.TempDir()
+		saveSources(t, c.page, dir)
+		harness.Must(t, os.WriteFile(filepath.Join(dir, "prices.json"), []byte(`{"lamp": 4900}`), 0o600))
+		//nolint:gosec // the tutorial's code
+		cmd := exec.CommandContext(t.Context(), "go", "test", "-vet=off", "-ldflags=-s -w", dir+"/billing/main.go", dir+"/billing/main_test.go")
+		cmd.Dir = root
+		if out, err := cmd.CombinedOutput(); !strings.Contains(string(out), c.want) {
+			t.Errorf("%s: the output lacks %q (%v):\n%s", name, c.want, err, out)
+		}
+	}
+}
+
+// saveSources writes the files that the page tells the reader to save.
+func saveSources(t *testing.T, page, dir string) {
+	t.Helper()
+	for _, m := range sourceFile.FindAllStringSubmatch(page, -1) {
+		file := filepath.Join(dir, m[1])
+		harness.Must(t, os.MkdirAll(filepath.Dir(file), 0o700))  //nolint:gosec // in a temporary folder
+		harness.Must(t, os.WriteFile(file, []byte(m[2]), 0o600)) //nolint:gosec // in a temporary folder
+	}
 }
 
 // A step is a command of a console block, and the lines that the page shows after it.
