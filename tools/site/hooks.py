@@ -6,6 +6,7 @@ from pathlib import Path
 
 from mkdocs.exceptions import PluginError
 from mkdocs.structure.files import File, InclusionLevel
+from mkdocs.utils import write_file
 
 HERE = Path(__file__).resolve().parent
 ROOT = HERE.parents[1]
@@ -42,10 +43,23 @@ def on_config(config):
         config.nav.append({section.splitlines()[0]: [site_path((DOCS / to).resolve()) for _, to in links]})
 
 
+def llms_text():
+    """Returns the manual's index in the format of llms.txt, with links to the pages as Markdown."""
+    summary = as_markdown(ROOT / "README.md").split("\n\n")[2].replace("\n", " ")
+    lines = ["# gocap", "", f"> {summary}", "", "Before you write code, read the [rules for coding assistants](assistants.md)."]
+    for section in as_markdown(DOCS / "README.md").split("\n## ")[1:]:
+        lines += ["", f"## {section.splitlines()[0]}", ""]
+        for pages, covers in re.findall(r"^\| (.+?) \| (.+) \|$", section, re.M):
+            for title, to in re.findall(r"\[(.+?)\]\((.+?)\)", pages):
+                lines.append(f"- [{title}]({site_path((DOCS / to).resolve())}): {covers}")
+    return "\n".join(lines) + "\n"
+
+
 def on_files(files, config):
     """Adds what the pages link to outside docs, and points the links at those copies."""
     for name in ("site.css", "site.js"):
         files.append(File.generated(config, name, abs_src_path=str(HERE / name)))
+    files.append(File.generated(config, "llms.txt", content=llms_text()))
     pages = sorted(DOCS.rglob("*.md"))
     for page in pages:  # relink appends to the list
 
@@ -66,6 +80,11 @@ def on_files(files, config):
             files.get_file_from_path(site_path(page)).content_string = text
         else:
             files.append(File.generated(config, site_path(page), content=text, inclusion=InclusionLevel.NOT_IN_NAV))
+
+
+def on_page_markdown(markdown, page, config, files):
+    """Keeps each page's Markdown beside its HTML, for the links of llms.txt."""
+    write_file(markdown.encode(), os.path.join(config.site_dir, page.file.src_uri))
 
 
 def on_page_content(html, page, config, files):
