@@ -197,3 +197,34 @@ func TestConsumerThatKeepsRefusingAMessage(t *testing.T) {
 		})
 	}
 }
+
+// The old client is between two pulls when the group first asks about its consumer.
+func TestIdleConsumerBetweenTwoPullsIsNotReplaced(t *testing.T) {
+	t.Parallel()
+	testenv.Full(t)
+	node, js := startNATS(t)
+	stream, err := js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "S", Subjects: []string{"t"}})
+	harness.Must(t, err)
+	old, err := stream.CreateConsumer(t.Context(), jetstream.ConsumerConfig{Durable: "old"})
+	harness.Must(t, err)
+	pulls := js.Conn().NewInbox()
+	_, err = js.Conn().SubscribeSync(pulls)
+	harness.Must(t, err)
+	asked := 0
+	_, err = js.Conn().Subscribe("$JS.API.CONSUMER.INFO.S.old", func(*natsgo.Msg) {
+		asked++
+		if asked == 2 {
+			_ = js.Conn().PublishRequest("$JS.API.CONSUMER.MSG.NEXT.S.old", pulls, []byte("1")) // without it, the test fails
+		}
+	})
+	harness.Must(t, err)
+	harness.Must(t, js.Conn().Flush())
+
+	tr := nats.New(nats.Config{URL: node.ClientURL(), Stream: "S", Subjects: []string{"t"}, Consumers: map[string]string{"g.v1": old.CachedInfo().Name}})
+	harness.Start(t, harness.MemoryBus(t, closing(t, tr), harness.Subscribe("t", new(harness.Journal).Handle)))
+	info, err := stream.Info(t.Context())
+	harness.Must(t, err)
+	if info.State.Consumers != 1 {
+		t.Errorf("the stream has %d consumers, so the group reads beside the old client", info.State.Consumers)
+	}
+}

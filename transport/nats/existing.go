@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/capbus/gocap/internal/backoff"
 )
 
 var errStillRead = errors.New("the group receives once every instance that reads through it has stopped")
@@ -36,10 +38,29 @@ func (g *group) inUse(c *jetstream.ConsumerInfo) bool {
 	return c.PushBound || c.NumWaiting > 0 || recent(c.Delivered.Last) || recent(c.AckFloor.Last)
 }
 
+// A consumer must look unused for unusedFor, at each unusedInterval. An idle client has no request waiting between two pulls.
+const (
+	unusedFor      = 2 * time.Second
+	unusedInterval = 100 * time.Millisecond
+)
+
+// watchedPredecessor is predecessor, but returns a consumer that is not in use only after it has stayed so.
+func (g *group) watchedPredecessor(ctx context.Context) (*jetstream.ConsumerInfo, error) {
+	for began := time.Now(); ; {
+		c, err := g.predecessor(ctx)
+		if c == nil || g.inUse(c) || time.Since(began) >= unusedFor {
+			return c, err
+		}
+		if !backoff.Sleep(ctx, unusedInterval) {
+			return nil, ctx.Err()
+		}
+	}
+}
+
 // stoppedPredecessor returns the consumer at whose position a new group continues. A stream
 // without messages needs none.
 func (g *group) stoppedPredecessor(ctx context.Context, stream *jetstream.StreamInfo, patterns []string) ([]*jetstream.ConsumerInfo, error) {
-	c, err := g.predecessor(ctx)
+	c, err := g.watchedPredecessor(ctx)
 	if c != nil {
 		err = g.checkSameSubjects(ctx, c, patterns)
 	}

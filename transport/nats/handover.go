@@ -59,14 +59,23 @@ func (h *handover) start(filters []string) uint64 {
 	return slices.Min(slices.Collect(maps.Values(h.Acked)))
 }
 
-// takeOver gives a new group the position of CAP's, or that of Config.Consumers, which its first checkpoint saves.
-func (g *group) takeOver(ctx context.Context, stream *jetstream.StreamInfo, patterns []string) error {
+// isNew reports whether the group has neither a saved state nor a consumer.
+func (g *group) isNew(ctx context.Context) (bool, error) {
 	state, _, err := load[groupState](ctx, g.bucket, keyGroup+g.durable)
 	if err != nil || state.StreamID != "" {
-		return err
+		return false, err
 	}
 	if _, err := g.js.Consumer(ctx, g.cfg.Stream, g.durable); !errors.Is(err, jetstream.ErrConsumerNotFound) {
-		return err // only the state is missing
+		return false, err // only the state is missing
+	}
+	return true, nil
+}
+
+// takeOver gives a new group the position of CAP's, or that of Config.Consumers, which its first checkpoint saves.
+func (g *group) takeOver(ctx context.Context, stream *jetstream.StreamInfo, patterns []string) error {
+	isNew, err := g.isNew(ctx)
+	if !isNew {
+		return err
 	}
 	var consumers []*jetstream.ConsumerInfo
 	if g.cfg.Consumers[g.name] != "" {
@@ -75,6 +84,9 @@ func (g *group) takeOver(ctx context.Context, stream *jetstream.StreamInfo, patt
 		consumers, err = g.capConsumers(ctx, patterns)
 	}
 	if err != nil || len(consumers) == 0 {
+		return err
+	}
+	if isNew, err := g.isNew(ctx); !isNew { // another instance may have taken over meanwhile
 		return err
 	}
 	current, err := g.ensureStream(ctx, g.js) // CAP may have stopped only just now
