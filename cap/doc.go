@@ -5,7 +5,7 @@
 // changes the business tables; the message leaves after the commit, and only
 // then:
 //
-//	err := db.Transaction(func(tx *gorm.DB) error {
+//	err := db.WithContext(ctx).Transaction(func(tx *gorm.DB) error {
 //		if err := tx.Delete(&Product{}, id).Error; err != nil {
 //			return err
 //		}
@@ -17,14 +17,17 @@
 //
 //	cap.Subscribe("product.deleted", func(ctx context.Context, p ProductDeleted) error {
 //		return files.Remove(ctx, p.ID)
-//	}, subscribe.Group("files"))
+//	}, subscribe.Unordered(), subscribe.Timeout(10*time.Second))
+//
+// If messages change the same row, publish them with [WithKey], and replace
+// Unordered with subscribe.OrderedWith.
 //
 // A [Bus] ties a storage and a transport together: [New], [Bus.Start] and
 // [Bus.Stop], or [Bus.Run]; with fx, [Module] and [Handlers].
 //
-// Delivery is at least once. A handler that does its work in the inbox
-// transaction (gormstore.Handle, [TxFromContext], or [Publish] with a nil tx)
-// has its effect exactly once.
+// Delivery is at least once. A handler has its effect exactly once if it works in
+// the inbox transaction: build its repositories on gormstore.Store.ContextDB, and
+// call [Publish] with a nil tx.
 //
 // A handler made with subscribe.Reply replies to the topic that its message names
 // ([WithReplyTo]).

@@ -37,7 +37,7 @@
 // A Source with Retry needs no inbox. A failed message waits in "<queue>.retry" and
 // returns to the queue. After the last attempt it is parked in "<queue>.dlq" with the
 // reason; see Unpark. With quorum queues no step loses a message. Classic queues can
-// lose one if the broker stops while moving it. docs/rabbitmq.md describes retries
+// lose one if the broker stops while moving it. docs/broker-retry.md describes retries
 // with AsIs.
 //
 // # Connections
