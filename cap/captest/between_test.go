@@ -25,7 +25,7 @@ func racingStore(run chan<- struct{}) storage.Storage {
 		return slices.ContainsFunc(s.Records(box), func(r *storage.Record) bool { return !r.Final })
 	}
 	return faultstore.Wrap(s, faultstore.Hooks{List: func(ctx context.Context, f storage.Filter, p storage.Page) (storage.Listing, error) {
-		if len(f.States) > 0 {
+		if len(f.States) == 4 { // that of Drain; the audit of the clock lists rows too
 			if f.Box == storage.Inbox && unfinished(f.Box) {
 				run <- struct{}{}
 			}
