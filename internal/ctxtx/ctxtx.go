@@ -49,11 +49,12 @@ func InOnce(ctx context.Context) context.Context {
 // Follower marks the driver of a pool that follows the context.
 type Follower interface{ FollowsContext() }
 
-// FollowsContext reports whether db has such a driver. db may be nil.
+// FollowsContext reports whether db has such a driver. db may be nil or the zero value.
 func FollowsContext(db *sql.DB) bool {
 	if db == nil {
 		return false
 	}
+	defer func() { _ = recover() }() // Driver panics on the zero value, which tests of wiring use
 	_, ok := db.Driver().(Follower)
 	return ok
 }
