@@ -96,7 +96,7 @@ func table() []row {
 		engine("internal/consumer/attempt", "internal/consumer/identity", "internal/txlimit"),
 		engine("internal/consumer", "internal/consumer/admission", "internal/consumer/attempt", "internal/consumer/identity").withTests("subscribe", "processor"), // its external tests wire it as a bus does
 		engine("internal/fanout", "internal/consumer/attempt", "internal/consumer/identity"),
-		engine("subscribe", "internal/fanout", "internal/consumer", "internal/consumer/attempt").withTests("cap"), // its examples run a bus
+		engine("subscribe", "internal/fanout", "internal/consumer", "internal/consumer/attempt"),
 		engine("processor", "internal/unroutable"),
 		{pkg: "internal/unroutable", ours: []string{"storage", "transport", "internal/engine"}},
 		{pkg: "subscribe/internal/bustest", testOurs: []string{"cap", "cap/captest", "subscribe", "storage", "transport", "storage/memstore", "transport/memqueue"}},

@@ -1,4 +1,4 @@
-package subscribe_test
+package cap_test
 
 import (
 	"context"
@@ -13,7 +13,7 @@ import (
 )
 
 // An account is closed only after it was opened, although opening needs a retry.
-func ExampleOrderedWith() {
+func ExampleSubscribe_orderedWith() {
 	ctx := context.Background()
 	handled := make(chan string, 2)
 	open := func(ctx context.Context, account string) error {
@@ -46,7 +46,7 @@ func ExampleOrderedWith() {
 }
 
 // Messages without keys are handled in the order in which the broker got them.
-func ExampleSequential() {
+func ExampleSubscribe_sequential() {
 	ctx := context.Background()
 	handled := make(chan string, 2)
 	open := func(ctx context.Context, account string) error {
@@ -83,7 +83,7 @@ func ExampleSequential() {
 }
 
 // A sum is the same in any order, although the publisher gives its messages a key.
-func ExampleUnordered() {
+func ExampleSubscribe_unordered() {
 	ctx := context.Background()
 	amounts := make(chan int, 2)
 	bus := startExampleBus(subscribe.To("account.credited", func(_ context.Context, cents int) error {
