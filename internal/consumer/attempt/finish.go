@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"log/slog"
 
-	"github.com/capbus/gocap/internal/commitguard"
 	"github.com/capbus/gocap/storage"
 )
 
@@ -49,7 +48,7 @@ func (a *attempt) finishSingle(tx storage.Tx, m *member, mayRepeat bool) (confli
 	case m.deferred.Load():
 	case err == nil:
 		a.succeed(tx != nil, t)
-	case m.err == nil && errors.Is(err, commitguard.ErrEnded):
+	case m.err == nil && a.retryMayRepeat(err):
 		a.rejectEnded(a.members[:1])
 	case m.err == nil && errors.Is(err, storage.ErrLost):
 		a.job.block(t)
@@ -83,7 +82,7 @@ func (a *attempt) finishShared(tx storage.Tx, members []member) (conflict bool) 
 		rollBack(tx)
 	} else if tx != nil {
 		err = a.commitAll(tx, succeeded)
-		if errors.Is(err, commitguard.ErrEnded) {
+		if a.retryMayRepeat(err) {
 			a.rejectEnded(members)
 			return false
 		}

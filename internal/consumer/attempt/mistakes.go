@@ -1,6 +1,7 @@
 package attempt
 
 import (
+	"errors"
 	"log/slog"
 
 	"github.com/capbus/gocap/internal/commitguard"
@@ -19,6 +20,12 @@ func (a *attempt) noteEndedTx() {
 		a.endedTx.Store(true)
 		a.closed.Store(true)
 	}
+}
+
+// retryMayRepeat reports whether the error of a commit shows that a statement of the handler had ended the
+// transaction. A saga's participant still gets one retry, because it skips the commands that have committed.
+func (a *attempt) retryMayRepeat(err error) bool {
+	return errors.Is(err, commitguard.ErrEnded) && (!a.rt.startsItself || a.tasks[0].Retries > 0)
 }
 
 // rejectEnded permanently fails the messages whose writes the handler may have committed.
