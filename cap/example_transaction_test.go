@@ -45,7 +45,7 @@ func ExampleWithDerivedID() {
 	orderID := cap.NewID()
 	runOnEmptyDatabase := func() string {
 		paid := make(chan string, 1)
-		bus := exampleBus(
+		bus := exampleBus( //nolint:contextcheck // the bus outlives the context of its start
 			subscribe.To("order.placed", func(ctx context.Context, item string) error {
 				return cap.Publish(ctx, nil, "order.paid", item, cap.WithDerivedID("payment"))
 			}),

@@ -24,6 +24,8 @@ type (
 func ignore[T any](context.Context, T) error { return nil }
 
 // TestContractsOfTwoServices follows a rename from the publisher's test to the command line.
+//
+//nolint:paralleltest // it sets an environment variable
 func TestContractsOfTwoServices(t *testing.T) {
 	shopFile := filepath.Join(t.TempDir(), "api", "shop.json")
 	billingFile := filepath.Join(t.TempDir(), "billing.json")
