@@ -38,7 +38,7 @@ func TestWriteAfterADeadlock(t *testing.T) {
 				return nil
 			}),
 			crossing("timers", func(ctx context.Context, n int) error {
-				name := string(rune('a' + n))
+				name := string(rune('a' + n)) //nolint:gosec // a small number
 				if err := cap.Publish(ctx, nil, "insert", 9, cap.WithTimer(name), cap.WithDelay(time.Hour)); err != nil {
 					return err
 				}
