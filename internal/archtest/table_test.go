@@ -74,6 +74,7 @@ func table() []row {
 		{pkg: "internal/txsession", ours: []string{"storage", "internal/*"}},
 		{pkg: "internal/ctxpool", ours: []string{"internal/txsession", "internal/*"}},
 		{pkg: "internal/nativetx", ours: []string{"internal/txlimit", "internal/txsession"}, mods: []string{modGorm}},
+		{pkg: "internal/remoting", mods: []string{"github.com/klauspost/compress", "github.com/pierrec/lz4/v4"}},
 		{pkg: "internal/pgpool", ours: []string{"internal/*"}, mods: []string{"*"}},
 		{pkg: "internal/mysqlpool", ours: []string{"internal/*"}, mods: []string{"*"}},
 		{pkg: "internal/cmd/*", ours: []string{"internal/*"}, mods: []string{"*"}},
@@ -225,6 +226,9 @@ func adapter(pkg, suite string, mods ...string) row {
 	}
 	if pkg == "storage/*" {
 		r.ours = append(r.ours, "storage/gormstore/*", "storage/internal/gormlog")
+	}
+	if pkg == "transport/*" {
+		r.ours = append(r.ours, "internal/remoting")
 	}
 	if contract != "transport" {
 		r.ours = append(r.ours, "internal/txsession")
