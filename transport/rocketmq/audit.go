@@ -1,0 +1,132 @@
+package rocketmq
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strconv"
+	"sync"
+	"time"
+
+	"github.com/capbus/gocap/internal/remoting"
+	"github.com/capbus/gocap/transport"
+	"github.com/capbus/gocap/transport/internal/broker"
+)
+
+// safeRetentionHours is a week, which outlasts a group that is stopped over a long weekend.
+const safeRetentionHours = 168
+
+// notice is an event that Audit reports for as long as a loss.
+type notice struct {
+	text string
+	at   time.Time
+}
+
+// Audit implements transport.Auditor.
+func (t *Transport) Audit(ctx context.Context) transport.Findings {
+	return t.auditor.Audit(ctx, func(ctx context.Context) ([]string, error) {
+		if err := t.usable(); err != nil {
+			return nil, err
+		}
+		risks := t.inspectTopics(ctx)
+		settings, failure := t.inspectBrokers(ctx)
+		for _, g := range t.groups.Range {
+			found, err := t.inspectGroup(ctx, g.(*group))
+			risks = append(risks, found...)
+			failure = cmp.Or(failure, err)
+		}
+		return broker.Union(risks, t.auditor.Settings(settings...)), failure
+	})
+}
+
+func (t *Transport) inspectTopics(ctx context.Context) (risks []string) {
+	for _, topic := range t.allTopics() {
+		found, _ := t.directory.find(ctx, topic) // inspectBrokers reports an outage
+		for _, k := range found.keys {
+			if b := found.broker(k.broker); min(b.ReadQueues, b.WriteQueues) < k.count {
+				risks = append(risks, fmt.Sprintf("queues of RocketMQ topic %s on broker %s are unavailable, so their keys and unread messages wait; "+
+					"if they were removed, see docs/rocketmq.md#order", topic, k.broker))
+			}
+		}
+		if !found.keysShared && len(found.keys) > 1 {
+			risks = append(risks, t.auditor.Settings(fmt.Sprintf("an instance that starts while a broker of RocketMQ topic %s is down can reorder keys; "+
+				"set its rocketmq.Config.KeyQueues to %q", topic, found.keys))...)
+		}
+	}
+	return risks
+}
+
+// inspectBrokers returns the unsafe settings, and notes the brokers' size limit.
+func (t *Transport) inspectBrokers(ctx context.Context) (risks []string, _ error) {
+	brokers, err := t.brokers(ctx)
+	if err != nil {
+		return nil, err
+	}
+	var mu sync.Mutex
+	var limits []int64
+	errs := t.onEach(ctx, brokers, func(conn *remoting.Conn, b remoting.Broker) error {
+		settings, err := conn.Settings(ctx)
+		mu.Lock()
+		defer mu.Unlock()
+		if remoting.Is(err, remoting.NoPermission, remoting.NotSupported) {
+			risks = append(risks, "RocketMQ's settings cannot be read by this user or through a proxy; check flushDiskType, brokerRole and fileReservedTime yourself")
+			return nil
+		} else if err != nil {
+			return err
+		}
+		if limit, err := strconv.ParseInt(settings["maxMessageSize"], 10, 32); err == nil && limit > 0 {
+			limits = append(limits, limit)
+		}
+		risks = append(risks, unsafeSettings(b, settings)...)
+		return nil
+	})
+	if len(limits) > 0 {
+		t.brokerLimit.Store(slices.Min(limits))
+	}
+	return risks, cmp.Or(errs...)
+}
+
+func unsafeSettings(b remoting.Broker, settings map[string]string) (risks []string) {
+	add := func(text string) { risks = append(risks, "RocketMQ broker "+b.Name+" "+text) }
+	if settings["flushDiskType"] != "SYNC_FLUSH" {
+		add("confirms messages before they are on disk, so a power failure loses some; set flushDiskType=SYNC_FLUSH")
+	}
+	// RocketMQ 5 counts the master in inSyncReplicas, so with its default of 1, SYNC_MASTER waits for no replica.
+	waits := settings["brokerRole"] == "SYNC_MASTER" && (settings["inSyncReplicas"] != "1" || settings["allAckInSyncStateSet"] == "true" && settings["enableControllerMode"] == "true")
+	if b.Replicas == 0 {
+		add("has no replica, so the loss of its disk loses messages")
+	} else if !waits && settings["enableDLegerCommitLog"] != "true" {
+		add("confirms messages before a replica has them; set brokerRole=SYNC_MASTER, and on RocketMQ 5 also inSyncReplicas=2")
+	}
+	if hours, err := strconv.Atoi(settings["fileReservedTime"]); err == nil && hours < safeRetentionHours {
+		add(fmt.Sprintf("deletes messages after %d hours, even unread ones; raise fileReservedTime to %d or more", hours, safeRetentionHours))
+	}
+	return risks
+}
+
+// inspectGroup also finds the losses of a group that is paused.
+func (t *Transport) inspectGroup(ctx context.Context, g *group) (risks []string, failure error) {
+	g.mu.Lock()
+	topics := g.topics
+	for _, route := range g.unrouted {
+		risks = append(risks, t.auditor.Settings(fmt.Sprintf("consumer group %s skips the messages with tag %.100q in RocketMQ topic %s, "+
+			"which has no route in rocketmq.Config.Routes", g.name, route.Tag, route.Topic))...)
+	}
+	if time.Since(g.unreadable.at) < broker.LossVisible {
+		risks = append(risks, g.unreadable.text)
+	}
+	g.mu.Unlock()
+	for _, topic := range topics {
+		positions, err := t.positions(ctx, g.name, topic)
+		failure = cmp.Or(failure, err)
+		if slices.ContainsFunc(positions, func(p position) bool { return p.committed != remoting.NoOffset && p.committed < p.oldest }) {
+			t.deletedUnread(ctx, g.name, topic)
+		}
+	}
+	return risks, failure
+}
+
+func (t *Transport) deletedUnread(ctx context.Context, group, topic string) {
+	t.auditor.Lost(ctx, "RocketMQ has deleted messages of topic %s before consumer group %s read them; check fileReservedTime and the broker's disk", topic, group)
+}

@@ -1,0 +1,30 @@
+package rocketmq
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/capbus/gocap/internal/remoting"
+)
+
+func TestOnlyReplicationThatWaitsIsSafe(t *testing.T) {
+	t.Parallel()
+	for text, safe := range map[string]bool{
+		"brokerRole=ASYNC_MASTER inSyncReplicas=2": false,
+		"brokerRole=SYNC_MASTER":                   true, // RocketMQ 4
+		"brokerRole=SYNC_MASTER inSyncReplicas=1":  false,
+		"brokerRole=SYNC_MASTER inSyncReplicas=2":  true,
+
+		"brokerRole=SYNC_MASTER inSyncReplicas=1 enableControllerMode=true allAckInSyncStateSet=true": true,
+		"brokerRole=SYNC_MASTER inSyncReplicas=1 enableDLegerCommitLog=true":                          true,
+	} {
+		settings := map[string]string{"flushDiskType": "SYNC_FLUSH", "fileReservedTime": "168"}
+		for setting := range strings.FieldsSeq(text) {
+			name, value, _ := strings.Cut(setting, "=")
+			settings[name] = value
+		}
+		if risks := unsafeSettings(remoting.Broker{Replicas: 1}, settings); (len(risks) == 0) != safe {
+			t.Errorf("%s has the risks %q", text, risks)
+		}
+	}
+}
