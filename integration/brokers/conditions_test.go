@@ -48,7 +48,7 @@ type rawMessage struct {
 }
 
 func fixtures() []fixture {
-	return append(pulsarFixtures(), kafkaFixture(), natsFixture(), redisFixture(), rabbitFixture(), postgresFixture(), mariaDBFixture(), sqsFixture())
+	return append(pulsarFixtures(), kafkaFixture(), natsFixture(), redisFixture(), rabbitFixture(), postgresFixture(), mariaDBFixture(), sqsFixture(), rocketMQFixture())
 }
 
 // eachFixture runs a subtest for each fixture that has the condition.

@@ -18,7 +18,7 @@ func TestMapForeignAppliesBeforeTheTransportSkips(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
 	shared := slices.DeleteFunc(pulsarLayouts(), func(l layout) bool { return l.name != "pulsar-shared" })
-	for _, l := range append(shared, kafkaLayout("kafka", "all"), redisLayout("redis", "all")) {
+	for _, l := range append(shared, kafkaLayout("kafka", "all"), redisLayout("redis", "all"), rocketMQLayout()) {
 		t.Run(l.name, func(t *testing.T) {
 			t.Parallel()
 			tr, store, seen := l.prepare(t)(new(network)), newStore(), new(harness.Journal)

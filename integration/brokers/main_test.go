@@ -17,6 +17,7 @@ import (
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/integration/internal/harness"
+	"github.com/capbus/gocap/integration/internal/rocketnode"
 	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/storage/memstore"
@@ -26,7 +27,7 @@ import (
 
 func TestMain(m *testing.M) {
 	slog.SetDefault(slog.New(slog.NewTextHandler(harness.LogOutput(), nil)))
-	harness.Main(m, map[string]func(){"matrix": matrixChild}, stopPulsar)
+	harness.Main(m, map[string]func(){"matrix": matrixChild}, stopPulsar, rocketnode.Stop)
 }
 
 //nolint:gochecknoglobals // short names for the helpers that most tests use
@@ -58,7 +59,7 @@ type layout struct {
 }
 
 func layouts() []layout {
-	return append(pulsarLayouts(), kafkaLayout("kafka", ""), kafkaLayout("kafka-shared", "all"), natsLayout(), redisLayout("redis", ""), redisLayout("redis-shared", "all"))
+	return append(pulsarLayouts(), kafkaLayout("kafka", ""), kafkaLayout("kafka-shared", "all"), natsLayout(), redisLayout("redis", ""), redisLayout("redis-shared", "all"), rocketMQLayout())
 }
 
 func eachLayout(t *testing.T, test func(t *testing.T, open func(*network) adapter)) {

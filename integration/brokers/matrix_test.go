@@ -106,7 +106,7 @@ func matrixTransports() []matrixTransport {
 			tr := sqs.New(sqs.Config{AWS: awssim.Config(addr, "", nil), Account: awssim.Account, Lease: lease})
 			return tr, tr.Close, nil
 		},
-	}}, pulsarMatrix()...)
+	}, rocketMQMatrix()}, pulsarMatrix()...)
 }
 
 // openWatermillAMQP has one queue a group, with the names of transport/rabbitmq.

@@ -69,7 +69,7 @@ func brokers() []broker {
 			return tr, func() error { _ = tr.Close(); return db.Close() }, nil
 		},
 		listen: listenSQL,
-	}, sqsBroker()}, append(logBrokers(), pulsarBrokers()...)...)
+	}, sqsBroker(), rocketMQBroker()}, append(logBrokers(), pulsarBrokers()...)...)
 }
 
 func openRabbitMQ(addr, via string) (transport.Transport, func() error, error) {

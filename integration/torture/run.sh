@@ -14,7 +14,7 @@ if [[ $# -gt 1 || ! ${1:-0}${ROUNDS:-1} =~ ^[0-9]+$ ]]; then
 	echo "usage: [PAIR=STORAGE+TRANSPORT] [ROUNDS=N] $0 [MINUTES]" >&2
 	exit 2
 fi
-read -ra pairs <<<"${PAIR:-postgres+rabbitmq sqlite+memqueue mariadb+rabbitmq postgres+sqlqueue postgres+kafka postgres+nats postgres+redis postgres+pulsar mongodb+rabbitmq pgx+rabbitmq}"
+read -ra pairs <<<"${PAIR:-postgres+rabbitmq sqlite+memqueue mariadb+rabbitmq postgres+sqlqueue postgres+kafka postgres+nats postgres+redis postgres+pulsar postgres+rocketmq mongodb+rabbitmq pgx+rabbitmq}"
 work=$(mktemp -d) || exit 1
 trap 'rm -rf "$work/torture.test"; rmdir "$work" 2>/dev/null' EXIT
 tags=''

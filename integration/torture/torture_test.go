@@ -32,7 +32,7 @@ func short(pair string) ordeal {
 // it large.
 func TestTorture(t *testing.T) { //nolint:paralleltest // beside TestBroken, its proxies are too slow for the short lease
 	testenv.Full(t)
-	pairs := []string{"postgres+rabbitmq", "postgres+rabbitmq-existing", "sqlite+memqueue", "mongodb+rabbitmq"}
+	pairs := []string{"postgres+rabbitmq", "postgres+rabbitmq-existing", "sqlite+memqueue", "mongodb+rabbitmq", "postgres+rocketmq"}
 	for _, b := range pulsarBrokers() {
 		pairs = append(pairs, "postgres+"+b.name)
 	}
