@@ -75,7 +75,7 @@
 //   - The packages under [github.com/capbus/gocap/storage] keep the outbox and the inbox in
 //     PostgreSQL, MySQL, MariaDB, SQLite or MongoDB.
 //   - The packages under [github.com/capbus/gocap/transport] carry messages through RabbitMQ,
-//     Kafka, NATS, Redis, Pulsar, SNS and SQS, a SQL database, Watermill, or within a process.
+//     Kafka, NATS, Redis, Pulsar, RocketMQ, SNS and SQS, a SQL database, Watermill, or within a process.
 //   - The packages under [github.com/capbus/gocap/codec] encode and encrypt bodies.
 //   - [github.com/capbus/gocap/saga] runs steps in several services that end all done or all undone.
 //   - [github.com/capbus/gocap/idempotency] protects effects outside the inbox transaction.

@@ -40,6 +40,7 @@ func subcommands() []subcommand {
 		{"otel", "throughput with and without OpenTelemetry", compare.RunOtel},
 		{"pulsar", "Pulsar against a hand-written baseline", compare.RunPulsar},
 		{"repositories", "the pool that follows the context against Handle, SQLHandle and the plain pool", repositories.Run},
+		{"rocketmq", "RocketMQ against a hand-written baseline", compare.RunRocketMQ},
 		{"saga", "a three-step saga against the same messages chained by hand", sagas.Run},
 		{"services", "page latency of one dashboard for ten services of a million rows each", pages.RunServices},
 		{"shards", "four shards against one database, and memory while a shard is down", shards.Run},

@@ -44,6 +44,8 @@ type options struct {
 	payload int           // of now
 	share   time.Duration // of the budget
 	pulsar  *pulsarNode
+
+	rocketMQ *rocketMQNode
 }
 
 // Run runs the subcommand.
@@ -105,6 +107,7 @@ func stages() []stage {
 		{name: "idle", what: "what an instance costs that has nothing to do", rows: idle, smoke: true},
 		{name: "brokers", what: "relay and consume on Kafka, NATS and Redis", rows: logBrokers, apart: true},
 		{name: "pulsar", what: "relay and consume on a Pulsar node that it starts", rows: pulsarRows, apart: true},
+		{name: "rocketmq", what: "relay and consume on a RocketMQ broker that it starts", rows: rocketMQRows, apart: true},
 		{name: "encryption", what: "publishers to handlers with 1 KB bodies, with and without encryption", rows: encryptionOverhead, apart: true},
 		{name: "replies", what: "the wait for a reply on three instances, and the statements of 1,000 waiters", rows: replies, smoke: true},
 		{name: "broadcast", what: "the delay of 100 broadcasts a second on three instances", rows: broadcasts, smoke: true},
@@ -155,7 +158,8 @@ func run(ctx context.Context, o options) (err error) {
 		o.out = ""
 	}
 	o.pulsar = new(pulsarNode)
-	defer func() { err = errors.Join(err, o.pulsar.remove()) }()
+	o.rocketMQ = new(rocketMQNode)
+	defer func() { err = errors.Join(err, o.pulsar.remove(), o.rocketMQ.remove()) }()
 	all := stages()
 	if o.list {
 		for _, s := range all {

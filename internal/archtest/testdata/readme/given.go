@@ -64,6 +64,7 @@ import (
 	"github.com/capbus/gocap/transport/nats"
 	"github.com/capbus/gocap/transport/rabbitmq"
 	"github.com/capbus/gocap/transport/redis"
+	"github.com/capbus/gocap/transport/rocketmq"
 	"github.com/capbus/gocap/transport/sqlqueue"
 	"github.com/capbus/gocap/transport/sqlqueue/pgqueue"
 	"github.com/capbus/gocap/transport/sqs"
