@@ -25,11 +25,12 @@ import (
 	"github.com/capbus/gocap/transport/nats"
 	"github.com/capbus/gocap/transport/rabbitmq"
 	"github.com/capbus/gocap/transport/redis"
+	"github.com/capbus/gocap/transport/rocketmq"
 	"github.com/capbus/gocap/transport/sqs"
 )
 
 func main() {
-	name := flag.String("transport", "memory", "memory, kafka, nats, rabbitmq, redis or sqs")
+	name := flag.String("transport", "memory", "memory, kafka, nats, rabbitmq, redis, rocketmq or sqs")
 	address := flag.String("address", "", "the broker's address (default: its usual port on localhost)")
 	database := flag.String("db", "brokers.db", "the SQLite file")
 	flag.Parse()
@@ -51,6 +52,8 @@ func newTransport(name, address string) (transport.Transport, error) {
 		return rabbitmq.New(rabbitmq.Config{URL: address}), nil
 	case "redis":
 		return redis.New(redis.Config{URL: address}), nil
+	case "rocketmq":
+		return rocketmq.New(rocketmq.Config{URL: address}), nil
 	case "sqs":
 		// This is for the simulator moto. For AWS, use the SDK's config.LoadDefaultConfig.
 		simulator := aws.Config{
@@ -61,7 +64,7 @@ func newTransport(name, address string) (transport.Transport, error) {
 		}
 		return sqs.New(sqs.Config{AWS: simulator, Account: "123456789012"}), nil
 	}
-	return nil, fmt.Errorf("unknown transport %q; use memory, kafka, nats, rabbitmq, redis or sqs", name)
+	return nil, fmt.Errorf("unknown transport %q; use memory, kafka, nats, rabbitmq, redis, rocketmq or sqs", name)
 }
 
 type statusChange struct{ OrderID, Status string }

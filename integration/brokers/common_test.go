@@ -15,6 +15,7 @@ import (
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/integration/internal/awssim"
 	"github.com/capbus/gocap/integration/internal/harness"
+	"github.com/capbus/gocap/integration/internal/rocketnode"
 	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/operator"
@@ -274,7 +275,7 @@ func TestExample(t *testing.T) {
 	}
 	for name, address := range map[string]string{
 		"memory": "", "kafka": startKafka(t).ListenAddrs()[0], "nats": startNATS(t, nil).ClientURL(), "redis": "redis://" + runRedis(t, "port", ""),
-		"sqs": awssim.StartFor(t, testenv.StartMoto(t).DSN).URL,
+		"sqs": awssim.StartFor(t, testenv.StartMoto(t).DSN).URL, "rocketmq": rocketnode.Shared(t).URL(rocketnode.Admin),
 	} {
 		cmd := exec.CommandContext(t.Context(), program, "-transport", name, "-address", address, "-db", harness.SQLitePath(t))
 		cmd.Stderr = t.Output()
