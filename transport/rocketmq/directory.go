@@ -77,7 +77,7 @@ func (d *directory) find(ctx context.Context, topic string) (placement, error) {
 		defer cancel()
 	}
 	found, err := d.fetch(ctx, topic, last.keys)
-	if err != nil && usable {
+	if usable && (err != nil || len(found.brokers) == 0 && d.knowsNoBroker(ctx)) {
 		return last.placement, nil
 	} else if err != nil {
 		return placement{}, fmt.Errorf("find topic %s: %w", topic, err)
@@ -88,6 +88,12 @@ func (d *directory) find(ctx context.Context, topic string) (placement, error) {
 	return found, nil
 }
 
+// knowsNoBroker distinguishes restarted name servers from a deleted topic.
+func (d *directory) knowsNoBroker(ctx context.Context) bool {
+	masters, err := d.masters(ctx)
+	return err == nil && len(masters) == 0
+}
+
 // expire makes the next find ask the name servers.
 func (d *directory) expire(topic string) {
 	d.mu.Lock()
@@ -95,7 +101,7 @@ func (d *directory) expire(topic string) {
 	d.topics[topic] = cachedPlacement{placement: d.topics[topic].placement}
 }
 
-// errAskNext is the result of a name server that knows nothing, as after its restart.
+// errAskNext is the result of a name server that knows too little, as after its restart.
 var errAskNext = errors.New("ask the next name server")
 
 // ask calls f for one name server after another, until it succeeds. If none does, errAskNext counts as a success.
@@ -105,7 +111,7 @@ func (d *directory) ask(ctx context.Context, f func(context.Context, *remoting.C
 	first := d.preferred.Load()
 	for i := range count {
 		limit := patience
-		if i == count-1 {
+		if i == count-1 && !slices.Contains(errs, nil) {
 			limit = broker.Timeout
 		}
 		limited, cancel := context.WithTimeout(ctx, limit)
@@ -130,36 +136,46 @@ func (d *directory) ask(ctx context.Context, f func(context.Context, *remoting.C
 	return anySucceeded(errs)
 }
 
+// fetch combines the answers of name servers until none of the topic's brokers is missing. A restarted
+// one learns of them one by one, and may have lost the stored list.
 func (d *directory) fetch(ctx context.Context, topic string, known keyQueues) (found placement, _ error) {
-	outdated := false
+	fixed, isFixed := d.cfg.KeyQueues[topic]
+	found.keys, found.keysErr = parseKeyQueues(fixed)
+	found.keysShared = true
+	var listed []remoting.Broker
+	var stored []string
 	err := d.ask(ctx, func(ctx context.Context, conn *remoting.Conn) error {
 		brokers, err := conn.Route(ctx, topic)
 		if err != nil {
 			return err
 		}
-		p := placement{keysShared: true}
-		if fixed, ok := d.cfg.KeyQueues[topic]; ok {
-			p.keys, p.keysErr = parseKeyQueues(fixed)
-		} else if !isRetryTopic(topic) {
+		if !isFixed && !isRetryTopic(topic) {
 			text, err := conn.Value(ctx, keyNamespace, topic)
-			if err != nil && !remoting.Is(err, remoting.NotSupported, remoting.NoPermission) {
+			if err == nil {
+				stored = append(stored, text)
+			} else if !remoting.Is(err, remoting.NotSupported, remoting.NoPermission) {
 				return err
 			}
-			p.keysShared = err == nil
+			listed = append(listed, brokers...)
+			found.keysShared = len(stored) > 0
 			// The stored list replaces the known one, so that an operator can remove a broker.
-			p.keys, p.keysErr = parseKeyQueues(cmp.Or(text, known.String()))
-			p.keys = p.keys.with(brokers)
-			outdated = p.keysShared && p.keysErr == nil && p.keys.String() != text
+			found.keys, found.keysErr = parseKeyQueues(cmp.Or(cmp.Or(stored...), known.String()))
+			found.keys = found.keys.with(listed)
 		}
-		p.brokers = slices.DeleteFunc(brokers, func(b remoting.Broker) bool { return b.Addr == "" })
-		found = p
-		if len(p.brokers) == 0 {
+		for _, b := range brokers {
+			if b.Addr != "" && found.broker(b.Name).Addr == "" {
+				found.brokers = append(found.brokers, b)
+			}
+		}
+		missing := func(k brokerQueues) bool { return found.broker(k.broker).Addr == "" }
+		if len(found.brokers) == 0 || slices.ContainsFunc(found.keys, missing) || slices.Contains(stored, "") {
 			return errAskNext
 		}
 		return nil
 	})
-	if err == nil && outdated {
-		found.keysShared = d.store(ctx, topic, found.keys) == nil
+	if len(stored) > 0 && found.keysErr == nil && found.keys.String() != stored[0] {
+		// A frozen name server may have used up the time.
+		found.keysShared = d.store(context.WithoutCancel(ctx), topic, found.keys) == nil
 	}
 	return found, err
 }
