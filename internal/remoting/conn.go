@@ -42,6 +42,7 @@ type Conn struct {
 	done        chan struct{}
 	lastID      atomic.Int32
 	received    atomic.Bool // since the last check for overdue responses
+	lacksGet    atomic.Bool // the broker has refused a request that needs the permission Get
 	loops       sync.WaitGroup
 
 	mu      sync.Mutex

@@ -105,7 +105,13 @@ func (c *Conn) Commit(ctx context.Context, q Queue, group string, offset int64) 
 
 // MinOffset returns the offset of the oldest message.
 func (c *Conn) MinOffset(ctx context.Context, q Queue) (int64, error) {
-	return c.askOffset(ctx, getMinOffset, q.with(Fields{}))
+	if !c.lacksGet.Load() {
+		if offset, err := c.askOffset(ctx, getMinOffset, q.with(Fields{})); !Is(err, NoPermission) {
+			return offset, err
+		}
+		c.lacksGet.Store(true)
+	}
+	return c.OffsetAt(ctx, q, time.UnixMilli(0)) // for this, the permission Sub is enough
 }
 
 // MaxOffset returns the offset after the newest message.
