@@ -1,6 +1,9 @@
 package rocketmq
 
 import (
+	"context"
+	"strings"
+	"sync"
 	"testing"
 
 	"github.com/capbus/gocap/cap"
@@ -8,6 +11,7 @@ import (
 	"github.com/capbus/gocap/integration/internal/rocketnode"
 	"github.com/capbus/gocap/storage/memstore"
 	"github.com/capbus/gocap/subscribe"
+	"github.com/capbus/gocap/transport"
 	"github.com/capbus/gocap/transport/rocketmq"
 )
 
@@ -43,6 +47,38 @@ func TestRolloutAddsASubscription(t *testing.T) {
 			wantRounds(t, &placed, append(wantPlaced, publishRounds(t, publisher, "order.placed", 5, 10)...))
 			wantRounds(t, &paid, wantPaid)
 		})
+	}
+}
+
+// The next owner of a queue receives what an old instance has skipped and not committed yet.
+func TestAddedTopicDoesNotOvertakeItsSkippedMessages(t *testing.T) {
+	t.Parallel()
+	cfg := newConfig(rocketnode.Shared(t))
+	cfg.Queues = 1
+	tr := open(t, cfg)
+	send(t, tr, "order.placed", "holds back the offset")
+	send(t, tr, "order.paid", "first")
+	send(t, tr, "order.placed", "marker")
+	seen := map[string]*harness.Journal{"order.placed": {}, "order.paid": {}}
+	var old sync.WaitGroup
+	t.Cleanup(old.Wait)
+	old.Go(func() {
+		src := transport.Source{Group: "g.v1", Topics: []string{"order.placed"}, Window: 100}
+		err := tr.Receive(t.Context(), src, func(_ context.Context, batch []transport.Delivery) {
+			for _, d := range batch {
+				seen[d.Message().Topic].Add(strings.Trim(string(d.Message().Body), `"`))
+			}
+		})
+		if err != nil {
+			t.Error(err)
+		}
+	})
+	seen["order.placed"].WaitFor(t, []string{"marker"})
+	harness.Must(t, open(t, cfg).Declare(t.Context(), transport.Source{Group: "g.v1", Topics: []string{"order.*"}}))
+	send(t, tr, "order.paid", "second")
+	seen["order.paid"].WaitFor(t, []string{"second"})
+	if got := seen["order.paid"].Entries(); got[0] != "first" {
+		t.Errorf("received %q, although the group's offset is before the first message", got)
 	}
 }
 

@@ -43,14 +43,15 @@ func (p Properties) All() iter.Seq2[string, string] {
 	}
 }
 
-// Get returns the last value with a name, or "".
-func (p Properties) Get(wanted string) (last string) {
+// Get returns the first value with a name, or "". RocketMQ 4.9 appends the properties of a batch,
+// including its id, to those of each message.
+func (p Properties) Get(wanted string) string {
 	for name, value := range p.All() {
 		if name == wanted {
-			last = value
+			return value
 		}
 	}
-	return last
+	return ""
 }
 
 // AppendMessage adds a message to a batch for Conn.Send. Its properties must be shorter than 32 KiB.

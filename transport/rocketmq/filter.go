@@ -3,6 +3,7 @@ package rocketmq
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"slices"
@@ -14,6 +15,8 @@ import (
 
 // maxUnrouted limits the skipped tags that are reported for a group.
 const maxUnrouted = 20
+
+var errNewInterest = errors.New("another instance has added a subscription")
 
 // filter gives records their topics, and marks those that no instance of the group wants.
 func (m *member) filter(ctx context.Context, records []*record) error {
@@ -33,12 +36,25 @@ func (m *member) filter(ctx context.Context, records []*record) error {
 	}
 	others := m.group.patterns.known()
 	for _, r := range unwanted {
+		// The queue's next owner would deliver what was skipped since the last commit, after later
+		// messages of the same keys. So the session commits, and reads again from there.
+		if before := r.reader.skippedBy; before != nil && before.size() < others.size() {
+			r.reader.outdated = true
+			r.reader.stop(errNewInterest)
+		}
 		arrival := r.route()
-		if topic := others.topicOf(arrival); topic != "" {
+		topic := others.topicOf(arrival)
+		if topic == "" && m.byRoute[arrival] == "" {
+			topic = others.topicOf(Route{Topic: arrival.Topic})
+		}
+		if topic != "" {
 			r.topic = topic
 			continue
 		}
 		r.unwanted = !m.matches(others.Patterns, r)
+		if r.unwanted {
+			r.reader.skippedBy = &others
+		}
 		if r.unwanted && m.routedTopic(arrival) == "" && slices.Contains(m.routed, arrival.Topic) {
 			m.noteUnrouted(arrival)
 		}
@@ -64,13 +80,11 @@ func (m *member) topicOf(r *record) string {
 	return cmp.Or(r.Properties.Get(transport.HeaderTopic), arrival.Topic)
 }
 
-// topicOf returns the topic of the newest route that takes a message, or "".
+// topicOf returns the topic of the newest route with exactly that RocketMQ topic and tag, or "".
 func (i interest) topicOf(arrival Route) string {
-	for _, tag := range []string{arrival.Tag, ""} {
-		for _, route := range slices.Backward(i.Routes) {
-			if route.Topic == arrival.Topic && route.Tag == tag {
-				return route.Name
-			}
+	for _, route := range slices.Backward(i.Routes) {
+		if route.Topic == arrival.Topic && route.Tag == arrival.Tag {
+			return route.Name
 		}
 	}
 	return ""

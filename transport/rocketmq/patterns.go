@@ -42,10 +42,9 @@ func (i interest) with(newer interest) interest {
 	return interest{broker.Union(i.Patterns, newer.Patterns), routes}
 }
 
-func (i interest) covers(other interest) bool {
-	both := i.with(other)
-	return len(both.Patterns) == len(i.Patterns) && len(both.Routes) == len(i.Routes)
-}
+func (i interest) size() int { return len(i.Patterns) + len(i.Routes) }
+
+func (i interest) covers(other interest) bool { return i.with(other).size() == i.size() }
 
 // patternLog follows the recorded interest of one consumer group.
 type patternLog struct {

@@ -27,6 +27,11 @@ type reader struct {
 	id        string
 	partition string
 	acked     atomic.Int64 // the offset after the acknowledged records
+	stop      context.CancelCauseFunc
+
+	// Only member.filter uses these.
+	skippedBy *interest // the group's, when a record was last skipped
+	outdated  bool      // its remaining records are dropped
 }
 
 // mark identifies the last message that this process has read from a queue.
@@ -42,6 +47,7 @@ func (m *member) readQueue(ctx context.Context, conn *remoting.Conn, q remoting.
 		r := &reader{member: m, conn: conn, queue: q, id: strconv.FormatInt(m.lastReader.Add(1), 10), partition: q.String()}
 		r.acked.Store(offset)
 		running, stop := context.WithCancelCause(ctx)
+		r.stop = stop
 		var committing sync.WaitGroup
 		committing.Go(func() { stop(r.commit(running)) })
 		offset, err = r.pull(running, offset)
@@ -74,6 +80,9 @@ func (m *member) startOffset(ctx context.Context, conn *remoting.Conn, q remotin
 		rewound, err := m.rewind(ctx, conn, q)
 		return min(offset, rewound), err
 	}
+	if offset > last.offset+1 { // other members have read on, so a rewind to the mark could repeat weeks
+		m.group.forget(q)
+	}
 	return offset, nil
 }
 
@@ -88,11 +97,15 @@ func (m *member) rewind(ctx context.Context, conn *remoting.Conn, q remoting.Que
 	}
 	offset, err := conn.OffsetAt(ctx, q, last.stored.Add(-broker.Timeout)) // a new master has another clock
 	if err == nil {
-		m.group.mu.Lock()
-		defer m.group.mu.Unlock()
-		delete(m.group.lastRead, q)
+		m.group.forget(q)
 	}
 	return offset, err
+}
+
+func (g *group) forget(q remoting.Queue) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	delete(g.lastRead, q)
 }
 
 // pull returns without an error if the group has to continue at another offset.

@@ -86,7 +86,8 @@ func (m *member) fetch(ctx context.Context, limit int) (records []*record, _ err
 			ready = false
 		}
 	}
-	return records, m.filter(ctx, records)
+	err := m.filter(ctx, records)
+	return slices.DeleteFunc(records, func(r *record) bool { return r.reader.outdated }), err
 }
 
 func acknowledge(_ context.Context, records []*record) error {

@@ -36,6 +36,9 @@ func (s *session) run(ctx context.Context) {
 		if ctx.Err() != nil {
 			return
 		}
+		if errors.Is(err, errNewInterest) {
+			continue
+		}
 		s.failures++
 		if s.failures > 1 {
 			err = fmt.Errorf("broker %s: %w", s.broker, err)

@@ -104,8 +104,10 @@ func (r *record) decode(limit int) (*transport.Message, error) {
 	headers := decodeHeaders(r.Properties)
 	body, err := r.Body(limit)
 	m := broker.Incoming(r.topic, headers, body, func() string {
-		if id := r.Properties.Get(propertyID); id != "" { // it stays the same when a producer retries
-			return r.route().Topic + "/" + id
+		// The id stays the same when a producer retries, but also when it changes a message and sends it again.
+		if id := r.Properties.Get(propertyID); id != "" {
+			arrival := r.route()
+			return arrival.Topic + "/" + id + "/" + digest(arrival.Tag+"\x01"+string(body))
 		}
 		return fmt.Sprintf("%s/%d/%d", r.reader.queue, r.Offset, r.Stored.UnixMilli())
 	})
