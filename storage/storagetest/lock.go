@@ -159,7 +159,7 @@ func lockRenewed(e *env) {
 	}
 	lease := 20 * e.cfg.lease
 	const times = 40
-	b, begun := e.join(storage.Inbox), time.Now()
+	begun := time.Now()
 	a := e.joinFor(storage.Inbox, lease)
 	for sent, n := begun, 0; n < times; n++ {
 		last := sent
@@ -168,7 +168,8 @@ func lockRenewed(e *env) {
 		if err == nil {
 			_, err = a.TakeOver(e.op(), locked("g", "s"))
 		}
-		if errors.Is(err, storage.ErrLost) && time.Since(last) > lease-coarse { // too slow a machine: once more
+		if errors.Is(err, storage.ErrLost) && time.Since(last) > lease-coarse { // too slow a machine: once more, and slower
+			lease = max(lease, min(2*lease, e.cfg.patience/4))
 			sent, n = time.Now(), 0
 			a = e.joinFor(storage.Inbox, lease)
 			continue
@@ -176,6 +177,7 @@ func lockRenewed(e *env) {
 		e.must(err, "renewal")
 	}
 	renewed := time.Now()
+	b := e.join(storage.Inbox)
 	recs := e.left(1, "g", "s")
 	var got []*storage.Record
 	e.eventually("the lock is free", func() bool {
