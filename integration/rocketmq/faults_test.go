@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/integration/internal/harness"
@@ -124,6 +125,22 @@ func TestMessagesAfterATruncationAreNotSkipped(t *testing.T) {
 	send(t, tr, "order.placed", "a", "b")
 	bus, seen := harness.Listen(t, tr, "order.placed")
 	seen.WaitFor(t, []string{"a", "b"})
+	harness.WantReason(t, bus, "has lost the newest messages")
+}
+
+func TestRecreatedTopicIsReadFromItsStart(t *testing.T) {
+	t.Parallel()
+	node := rocketnode.Shared(t)
+	cfg := newConfig(node)
+	cfg.Queues = 1
+	cfg.RefreshInterval = time.Minute
+	bus, seen := harness.Listen(t, open(t, cfg), "order.placed")
+	seen.WaitFor(t, harness.PublishRange(t, bus, "order.placed", 0, 2))
+	waitCommitted(t, open(t, cfg), "order.placed")
+	node.Do(t, rocketnode.DeleteTopic, remoting.Fields{"topic": cfg.Topic}, "")
+	node.CreateTopic(t, cfg.Topic, 1)
+	time.Sleep(2 * time.Second) // the least that an operator's two commands take
+	seen.WaitFor(t, harness.PublishRange(t, bus, "order.placed", 2, 10))
 	harness.WantReason(t, bus, "has lost the newest messages")
 }
 

@@ -27,10 +27,15 @@ const (
 
 	jsonHeader   = 0
 	binaryHeader = 1
+
+	// http2Settings is the fourth byte that a gRPC server sends.
+	http2Settings = 4
 )
 
 // ErrMalformed marks data that does not follow the protocol.
 var ErrMalformed = errors.New("malformed RocketMQ data")
+
+var errHeader = fmt.Errorf("%w: a frame has an invalid header; check the port and the use of TLS", ErrMalformed)
 
 // Fields are the named arguments of a request, or the results in a response.
 type Fields map[string]string
@@ -79,24 +84,30 @@ func appendLength(data []byte, n int) []byte {
 	return binary.BigEndian.AppendUint32(data, uint32(n)) //nolint:gosec // callers stay within MaxFrameBytes
 }
 
+// readFrame checks the lengths before it waits for more, so that it recognizes another protocol.
 func readFrame(r io.Reader) (*Frame, error) {
-	var prefix [4]byte
-	if _, err := io.ReadFull(r, prefix[:]); err != nil {
+	prefix := cursor{data: make([]byte, 8)}
+	if _, err := io.ReadFull(r, prefix.data); err != nil {
 		return nil, err
 	}
-	size := binary.BigEndian.Uint32(prefix[:])
-	if size > MaxFrameBytes {
+	size := prefix.number(4)
+	format := prefix.number(1)
+	headerSize := prefix.number(3)
+	switch {
+	case size&0xff == http2Settings && headerSize == 0:
+		return nil, fmt.Errorf("%w: the port speaks gRPC; use the name servers, or the remoting port of a proxy in cluster mode, not local mode", ErrMalformed)
+	case size > MaxFrameBytes:
 		return nil, fmt.Errorf("%w: a frame has %d bytes, and at most %d are allowed; check the port and the use of TLS", ErrMalformed, size, MaxFrameBytes)
+	case headerSize > min(size-4, maxHeaderBytes):
+		return nil, errHeader
 	}
-	in := cursor{data: make([]byte, size)}
-	if _, err := io.ReadFull(r, in.data); err != nil {
+	data := make([]byte, size-4)
+	if _, err := io.ReadFull(r, data); err != nil {
 		return nil, err
 	}
-	format := in.number(1)
-	header := in.sized(3)
-	f := &Frame{Body: in.data}
-	if in.short || len(header) > maxHeaderBytes || !f.parseHeader(format, header) {
-		return nil, fmt.Errorf("%w: a frame has an invalid header; check the port and the use of TLS", ErrMalformed)
+	f := &Frame{Body: data[headerSize:]}
+	if !f.parseHeader(format, data[:headerSize]) {
+		return nil, errHeader
 	}
 	return f, nil
 }

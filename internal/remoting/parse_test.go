@@ -33,7 +33,7 @@ func TestBothHeaderFormatsAreRead(t *testing.T) {
 func TestMalformedFramesAreRefused(t *testing.T) {
 	t.Parallel()
 	for _, data := range []string{
-		"HTTP/1.1 400 Bad Request", "\xff\xff\xff\xff", "\x00\x00\x00\x00", "\x00\x00\x00\x04\x00\xff\xff\xff", "\x00\x00\x00\x05\x00\x00\x00\x01{",
+		"HTTP/1.1 400 Bad Request", "\xff\xff\xff\xff\x00\x00\x00\x02", "\x00\x00\x00\x00\x00\x00\x00\x00", "\x00\x00\x00\x04\x00\xff\xff\xff", "\x00\x00\x00\x05\x00\x00\x00\x01{",
 		strings.Replace(binaryFrame, "\x01v", "\x09v", 1), strings.Replace(binaryFrame, "\x23\x01", "\x23\x02", 1),
 	} {
 		if _, err := readFrame(strings.NewReader(data)); !errors.Is(err, ErrMalformed) {

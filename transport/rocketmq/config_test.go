@@ -1,7 +1,9 @@
 package rocketmq
 
 import (
+	"context"
 	"errors"
+	"net"
 	"strings"
 	"testing"
 	"time"
@@ -72,4 +74,18 @@ func FuzzKeyQueues(f *testing.F) {
 			t.Errorf("%q gives %v, and comes back as %v, %v", text, q, again, err)
 		}
 	})
+}
+
+// A proxy in local mode names its gRPC port as the address of its broker.
+func TestGRPCPortIsRefused(t *testing.T) {
+	t.Parallel()
+	tr := New(Config{Dial: func(context.Context, string, string) (net.Conn, error) {
+		client, server := net.Pipe()
+		go func() { _, _ = server.Write([]byte("\x00\x00\x12\x04\x00\x00\x00\x00\x00")) }()
+		return client, nil
+	}})
+	defer func() { _ = tr.Close() }()
+	if err := tr.Verify(t.Context()); err == nil || errors.Is(err, transport.ErrUnavailable) || !strings.Contains(err.Error(), "cluster mode") {
+		t.Errorf("Verify returned %v", err)
+	}
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -173,6 +174,13 @@ func (d *directory) fetch(ctx context.Context, topic string, known keyQueues) (f
 		}
 		return nil
 	})
+	isNew := len(stored) > 0 && cmp.Or(stored...) == "" && len(known) == 0 && len(found.keys) > 0
+	if isNew && strings.HasPrefix(topic, d.cfg.Topic) { // another instance may be creating it on further brokers
+		if err := broker.Sleep(ctx, time.Second); err != nil {
+			return placement{}, err
+		}
+		return d.fetch(ctx, topic, found.keys)
+	}
 	if len(stored) > 0 && found.keysErr == nil && found.keys.String() != stored[0] {
 		// A frozen name server may have used up the time.
 		found.keysShared = d.store(context.WithoutCancel(ctx), topic, found.keys) == nil

@@ -94,3 +94,19 @@ func TestRemovalOfABrokerIsNotUndone(t *testing.T) {
 		})
 	}
 }
+
+func TestKeysWaitUntilAnotherInstanceHasCreatedTheTopic(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		complete := time.Now().Add(200 * time.Millisecond)
+		tr := openMock(t, "only:1", func(addr string, request remoting.Frame) remoting.Frame {
+			if time.Now().Before(complete) {
+				return cluster{addr: {brokers: []string{"a"}}}.respond(addr, request)
+			}
+			return cluster{addr: {brokers: []string{"a", "b"}}}.respond(addr, request)
+		})
+		if found, err := tr.require(t.Context(), tr.topic); err != nil || found.keys.String() != "a:1;b:1" {
+			t.Errorf("the keys are divided among %q, %v", found.keys, err)
+		}
+	})
+}

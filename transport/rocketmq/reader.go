@@ -15,6 +15,8 @@ import (
 const (
 	pullWait       = 15 * time.Second
 	commitInterval = 200 * time.Millisecond
+	// longWait is long enough for an operator to delete the topic and create it again, which a waiting pull does not report.
+	longWait = time.Second
 	// truncationRewind is how far a group goes back in a truncated queue, if it does not know when it has last read.
 	truncationRewind = time.Hour
 )
@@ -66,11 +68,19 @@ func (m *member) startOffset(ctx context.Context, conn *remoting.Conn, q remotin
 	if err == nil && offset == remoting.NoOffset {
 		offset, err = conn.MinOffset(ctx, q)
 	}
+	if err != nil {
+		return 0, err
+	}
+	return m.verify(ctx, conn, q, offset)
+}
+
+// verify returns the offset, or an earlier one if the last message that was read is no longer in its place.
+func (m *member) verify(ctx context.Context, conn *remoting.Conn, q remoting.Queue, offset int64) (int64, error) {
 	m.group.mu.Lock()
 	last, known := m.group.lastRead[q]
 	m.group.mu.Unlock()
-	if err != nil || !known {
-		return offset, err
+	if !known {
+		return offset, nil
 	}
 	pulled, err := conn.Pull(ctx, remoting.Pull{Queue: q, Group: m.group.name, Offset: last.offset, Limit: 1})
 	if err != nil || pulled.Reset {
@@ -111,7 +121,8 @@ func (g *group) forget(q remoting.Queue) {
 // pull returns without an error if the group has to continue at another offset.
 func (r *reader) pull(ctx context.Context, offset int64) (int64, error) {
 	m := r.member
-	for {
+	for atEnd := false; ; {
+		asked := time.Now()
 		pulled, err := r.conn.Pull(ctx, remoting.Pull{Queue: r.queue, Group: m.group.name, Offset: offset, Limit: max(32, m.src.Window), Wait: pullWait})
 		switch {
 		case remoting.Is(err, remoting.SystemBusy, remoting.FlowControl):
@@ -127,8 +138,13 @@ func (r *reader) pull(ctx context.Context, offset int64) (int64, error) {
 			if len(pulled.Messages) == 0 {
 				return pulled.Next, nil
 			}
+		case atEnd && len(pulled.Messages) > 0 && time.Since(asked) >= longWait:
+			if verified, err := m.verify(ctx, r.conn, r.queue, offset); err != nil || verified != offset {
+				return verified, err
+			}
 		}
 		offset = pulled.Next
+		atEnd = offset == pulled.Max
 		if err := r.pass(ctx, pulled.Messages); err != nil {
 			return 0, err
 		}

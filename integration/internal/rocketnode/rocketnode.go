@@ -32,6 +32,7 @@ const (
 // Requests that only an operator makes.
 const (
 	UpdateSettings remoting.Code = 25
+	DeleteTopic    remoting.Code = 215
 	ResetOffsets   remoting.Code = 222
 	DeleteExpired  remoting.Code = 329
 	createUser     remoting.Code = 3001
@@ -95,6 +96,7 @@ func start(ctx context.Context) (err error) {
 			"authorizationEnabled=true", "authorizationMetadataProvider=" + auth + "authorization.provider.LocalAuthorizationMetadataProvider",
 			`initAuthenticationUser={"username":"` + Admin + `","password":"` + Password + `"}`,
 			"messageDelayLevel=1s 1s 1s 1s",
+			"timerWheelEnable=true", // otherwise the deletion of a topic fails
 		},
 	})
 	return err
