@@ -145,7 +145,7 @@ add() {
 
 main=("${go_test[@]}")
 if [[ ${GOCAP_FULL:-} == 1 ]]; then
-	main+=(-timeout=40m) # on two cores, integration/brokers takes over 18 minutes
+	main+=(-timeout=60m) # on two slow cores, integration/brokers takes about 40 minutes
 	GOCAP_LINK_CACHE=''  # its binaries are large, and linking is a small part of its time
 else
 	export GOGC=${GOGC:-200} # the heaps of most tests are small, so the default collects very often

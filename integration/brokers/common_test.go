@@ -1,9 +1,12 @@
 package brokers
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"os/exec"
 	"path/filepath"
+	"sort"
 	"strings"
 	"sync"
 	"testing"
@@ -51,6 +54,7 @@ func TestConformance(t *testing.T) {
 					n, _ := networks.Load(tr)
 					n.(*network).cut(false)
 				},
+				Serial:      strings.HasPrefix(l.name, "pulsar"), // the groups of several cases overload its admin API
 				SurvivesCut: l.name != "nats" && !strings.HasPrefix(l.name, "pulsar"),
 				OmitTopic:   func(topic string) bool { return l.name == "kafka" && topic == "a_b.c" }, // collides with a.b.c
 			}.Run(t)
@@ -231,6 +235,13 @@ func TestSizeLimitIncludesHeaders(t *testing.T) {
 		if err := publish(); err == nil || !strings.Contains(err.Error(), "with its headers") {
 			t.Fatalf("Publish returned %v", err)
 		}
+		// A search in transactions that roll back saves hundreds of copies of the body.
+		excess := sort.Search(4096, func(excess int) bool {
+			return errors.Is(bus.InTx(t.Context(), func(ctx context.Context, tx cap.Tx) error {
+				return cmp.Or(bus.Publish(ctx, tx, "order.placed", body[excess:], cap.WithCodec(transport.Bytes)), harness.ErrRollback)
+			}), harness.ErrRollback)
+		})
+		body = body[:len(body)-excess]
 		for publish() != nil {
 			body = body[:len(body)-4]
 		}

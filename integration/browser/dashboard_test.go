@@ -30,6 +30,9 @@ type order struct {
 func serve(t *testing.T, cfg dashboard.Config) (base string, stop func()) {
 	t.Helper()
 	cfg.Title, cfg.Authorizer = "shop", dashboard.BasicAuth(dashboard.Account{Name: "ops", Password: "secret", Role: dashboard.Operator})
+	if len(cfg.Services) == 0 { // the test of several services checks the default
+		cfg.AnswerTime = testwait.Timeout // several browsers can starve the database for seconds
+	}
 	d, err := dashboard.New(cfg)
 	harness.Must(t, err)
 	t.Cleanup(d.Close)

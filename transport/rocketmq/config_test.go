@@ -35,6 +35,7 @@ func TestAddressForms(t *testing.T) {
 func TestInvalidConfigNamesItsField(t *testing.T) {
 	t.Parallel()
 	for field, configs := range map[string][]Config{
+		//nolint:gosec // no real password
 		"URL":             {{URL: "amqp://u:s3cret@a"}, {URL: "rocketmq://u:s3cret/x@a"}, {URL: "rocketmq://s3cret@a"}, {URL: "u:s3cret"}, {URL: "a/topic"}, {URL: "a?tls=1"}},
 		"Topic":           {{Topic: "a.b"}, {Topic: strings.Repeat("a", 119)}},
 		"Queues":          {{Queues: -1}},
