@@ -300,12 +300,12 @@ func (sc scenario) measure(ctx context.Context, o options, book *results) (err e
 }
 
 func (sc scenario) print(w io.Writer, payload int, list []entry) {
-	fmt.Fprintf(w, "\n%s, %s", sc.stage, sc.storage)
+	_, _ = fmt.Fprintf(w, "\n%s, %s", sc.stage, sc.storage)
 	if sc.transport != "" {
-		fmt.Fprintf(w, " → %s", sc.transport)
+		_, _ = fmt.Fprintf(w, " → %s", sc.transport)
 	}
-	fmt.Fprintf(w, ", %d workers, %d B, load %.1f\n", sc.workers, payload, loadAverage())
+	_, _ = fmt.Fprintf(w, ", %d workers, %d B, load %.1f\n", sc.workers, payload, loadAverage())
 	for _, e := range list {
-		fmt.Fprintln(w, "  "+e.String())
+		_, _ = fmt.Fprintln(w, "  "+e.String())
 	}
 }
