@@ -71,6 +71,18 @@ func TestDefaultSettingsAreListedWithoutAnAlert(t *testing.T) {
 	wantNoAttention(t, bus)
 }
 
+// A broker closes the connection of a registered producer two minutes after its last heartbeat, even during a send.
+func TestConnectionsAreNotRegisteredAsProducers(t *testing.T) {
+	t.Parallel()
+	node := rocketnode.Shared(t)
+	send(t, open(t, newConfig(node)), "order.placed", "sent")
+	const listProducers = 204
+	_, err := rocketnode.Connect(t, node.Brokers[0]).Call(t.Context(), listProducers, map[string]string{"producerGroup": "gocap"}, nil)
+	if err == nil || !strings.Contains(err.Error(), "not exist") {
+		t.Errorf("listing the producers returned %v, want that there are none", err)
+	}
+}
+
 func TestProvideTransport(t *testing.T) {
 	t.Parallel()
 	var tr transport.Transport

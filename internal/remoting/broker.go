@@ -8,9 +8,10 @@ import (
 	"strings"
 )
 
-// Ping checks that a broker responds, and accepts the credentials.
+// Ping checks that a broker responds, and accepts the credentials. It unregisters a producer that does not
+// exist, which every user may do. After a heartbeat, the broker would close the connection unless more followed.
 func (c *Conn) Ping(ctx context.Context) error {
-	_, err := c.Call(ctx, heartbeat, nil, []byte(`{"clientID":"gocap","producerDataSet":[{"groupName":"gocap"}]}`)) // access control refuses an empty one
+	_, err := c.Call(ctx, unregister, Fields{"producerGroup": "gocap", "clientID": "gocap"}, nil)
 	return err
 }
 

@@ -97,6 +97,7 @@ func start(ctx context.Context) (err error) {
 			`initAuthenticationUser={"username":"` + Admin + `","password":"` + Password + `"}`,
 			"messageDelayLevel=1s 1s 1s 1s",
 			"timerWheelEnable=true", // otherwise the deletion of a topic fails
+			"timerFlushIntervalMs=3600000",
 		},
 	})
 	return err
