@@ -12,6 +12,9 @@ import (
 	"github.com/capbus/gocap/transport/internal/broker"
 )
 
+// prefetchedPulls lets the inbox store full batches, although a broker returns only 32 messages for a pull.
+const prefetchedPulls = 16
+
 // member is the state of one Receive call. It has a session for each broker, and that has a reader for
 // each queue of its share.
 type member struct {
@@ -38,7 +41,7 @@ func (t *Transport) Receive(ctx context.Context, src transport.Source, deliver f
 		defer release()
 		m := &member{
 			Transport: t, src: src, group: t.group(src), topics: t.readTopics(src), routed: t.routedTopics(src.Topics...),
-			byRoute: map[Route]string{}, pulled: make(chan []*record), sessions: map[string]*session{},
+			byRoute: map[Route]string{}, pulled: make(chan []*record, prefetchedPulls), sessions: map[string]*session{},
 		}
 		m.id = memberID(id, m.topics)
 		for topic, route := range t.cfg.Routes {
