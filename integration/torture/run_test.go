@@ -116,17 +116,26 @@ func (a *arena) wait(s *slot) {
 	}
 }
 
+// logDir returns a folder for the logs of a run. It is kept if the test fails or GOCAP_TORTURE_DIR is set.
+func logDir(t *testing.T, pair string) string {
+	t.Helper()
+	parent := os.Getenv("GOCAP_TORTURE_DIR")
+	dir, err := os.MkdirTemp(parent, pair+"-")
+	must(t, err)
+	t.Cleanup(func() {
+		if t.Failed() {
+			t.Logf("the logs of the processes are in %s", dir)
+		} else if parent == "" {
+			must(t, os.RemoveAll(dir))
+		}
+	})
+	return dir
+}
+
 func (a *arena) prepare() {
 	t := a.t
 	t.Helper()
-	dir := os.Getenv("GOCAP_TORTURE_DIR")
-	if dir == "" {
-		dir = t.TempDir()
-	} else {
-		var err error
-		dir, err = os.MkdirTemp(dir, a.o.pair+"-") // it is to stay
-		must(t, err)
-	}
+	dir := logDir(t, a.o.pair)
 	server, queue := "", ""
 	if a.db.server != nil {
 		server = a.db.server(t)

@@ -30,7 +30,9 @@ func short(pair string) ordeal {
 // lost, made up, done twice, out of order, left over or miscounted. The seed in
 // the log repeats the plan, not the scheduling; docs/internals/fault-testing.md says how to run
 // it large.
-func TestTorture(t *testing.T) { //nolint:paralleltest // beside TestBroken, its proxies are too slow for the short lease
+//
+//nolint:paralleltest // all proxies run in this process; beside another run, they are too slow for the short lease
+func TestTorture(t *testing.T) {
 	testenv.Full(t)
 	pairs := []string{"postgres+rabbitmq", "postgres+rabbitmq-existing", "sqlite+memqueue", "mongodb+rabbitmq", "postgres+rocketmq"}
 	for _, b := range pulsarBrokers() {
@@ -41,7 +43,6 @@ func TestTorture(t *testing.T) { //nolint:paralleltest // beside TestBroken, its
 	}
 	for _, pair := range pairs {
 		t.Run(pair, func(t *testing.T) {
-			t.Parallel()
 			o := short(pair)
 			o.seed = fromEnv(t, "GOCAP_TORTURE_SEED", time.Now().UnixNano())
 			for name, n := range map[string]*int{
