@@ -20,6 +20,8 @@ func testRateLimit(t *testing.T, d *deployment, firstProgram, secondProgram stri
 	t.Helper()
 	d.cfg = d.with("plain")
 	d.cfg.PerHour = permits
+	// A claim times out after a third of the lease. If 0.3.0 stops just after that, it keeps its share for the whole hour.
+	d.cfg.Lease = 10 * service.Lease
 	first, second, _ := d.exhaustPermits(firstProgram, secondProgram)
 	first.do("stop")
 	second.do("stop")
