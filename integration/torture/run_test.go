@@ -120,13 +120,13 @@ func (a *arena) wait(s *slot) {
 func logDir(t *testing.T, pair string) string {
 	t.Helper()
 	parent := os.Getenv("GOCAP_TORTURE_DIR")
-	dir, err := os.MkdirTemp(parent, pair+"-")
+	dir, err := os.MkdirTemp(parent, pair+"-") //nolint:usetesting // it can outlive the test
 	must(t, err)
 	t.Cleanup(func() {
 		if t.Failed() {
 			t.Logf("the logs of the processes are in %s", dir)
 		} else if parent == "" {
-			must(t, os.RemoveAll(dir))
+			must(t, os.RemoveAll(dir)) //nolint:gosec // the folder that was created above
 		}
 	})
 	return dir
