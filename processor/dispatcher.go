@@ -80,6 +80,7 @@ type Dispatcher struct {
 	unroutableLog *ratelog.Logger // of topics that no queue takes
 	untaken       untaken         // those topics
 	unsent        unsent
+	refusals      refusals
 	sending       atomic.Int64 // calls of Send in flight
 	// abandoned is set when a shutdown has found the broker down.
 	abandoned atomic.Bool

@@ -105,6 +105,7 @@ func (d *Dispatcher) sendBatch(work context.Context, batch []*engine.Row) {
 	d.breaker.sent()
 	d.untaken.sent(sent)
 	d.unsent.sent(sent)
+	d.noteAccepted(sent)
 	d.continueRuns(next)
 	if len(complete) > 0 {
 		d.executor.Succeeded(d.cfg.KeepSent, complete...)
@@ -155,6 +156,7 @@ func (d *Dispatcher) sendFailed(work context.Context, stage *engine.Stage, r *en
 			d.throttled.Store(new(time.Now()))
 		}
 		stage.Record(err, wait)
+		d.noteRefused(r, err, wait)
 		d.recordFailure(r, storage.Outcome{ID: r.ID, Kind: storage.Postpone, After: wait}, err)
 	case errors.Is(err, transport.ErrUnroutable):
 		stage.Record(nil, 0) // the broker works; Health has a note on the topic

@@ -166,3 +166,10 @@ func TestPulsarNotesAQuotaWithLeastPrivileges(t *testing.T) {
 	s.set("backlogQuota?backlogQuotaType=message_age", `{"limitTime":7200,"policy":"consumer_backlog_eviction"}`)
 	wantNote(t, bus, "a backlog quota drops unread messages after 7200 s, if its policy")
 }
+
+func TestPulsarUnavailablePartitionIsAStall(t *testing.T) {
+	t.Parallel()
+	s := newPulsarSpace(t)
+	s.onTopic(http.MethodPut, "order.placed/partitions", "2")
+	wantPartitionStall(t, s.open(nil, pulsar.Config{}), func() { s.onTopic(http.MethodPost, "order.placed-partition-0/terminate", "") })
+}
