@@ -45,7 +45,7 @@ func divert(o *offer) diverted {
 	m := &transport.Message{ID: o.identified.ID, Topic: o.identified.Topic, Headers: map[string]string{}, Body: o.message.Body}
 	maps.Copy(m.Headers, o.identified.Headers)
 	if identity.MayShareID(m.Headers) { // only the shard decides whether it is a duplicate
-		sum := sha256.Sum256(m.Body)
+		sum := sha256.Sum256(identity.Content(m.Headers, m.Body))
 		m.ID = fmt.Sprintf("%s#%x", m.ID, sum[:8])
 	}
 	delete(m.Headers, wire.HeaderArrivedOn)

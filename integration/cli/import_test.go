@@ -313,3 +313,25 @@ func TestAMessageThatCAPHasWronglyMarkedCanBeReplayed(t *testing.T) {
 	s.run(0, command, "--yes")
 	s.waitExactly(&j, "11")
 }
+
+// CAP stores a received body as its handler's type, so the redelivery has another one.
+func TestRedeliveryOfAnImportedMessageIsNoReusedID(t *testing.T) {
+	t.Parallel()
+	testenv.Slow(t)
+	from := newCAPTables(t, "postgres")
+	from.add("received", "11", "Succeeded", 0, `NULL`)
+	from.add("received", "12", "Scheduled", 0, `NULL`)
+	var j harness.Journal
+	queue := newQueue()
+	s, store := importInto(t, "postgres")
+	s.run(0, "import --zone UTC --from", from.dsn)
+	harness.StartBus(t, store, queue, harness.WithSubscriptions(harness.Subscribe("order.placed", j.Handle)))
+	for _, id := range []string{"11", "12"} {
+		headers := map[string]string{transport.HeaderID: id, transport.HeaderSentTime: "12/27/2026 00:41:23"}
+		harness.Must(t, queue.Send(t.Context(), []*cap.Message{{ID: id, Topic: "order.placed", Headers: headers, Body: []byte(`"with more fields"`)}})[0])
+	}
+	j.WaitExactly(t, store.DB(), []string{"12"})
+	if n := harness.Int(t, store.DB(), "SELECT count(*) FROM cap_received"); n != 2 {
+		t.Errorf("the inbox has %d rows, want only the two imported ones", n)
+	}
+}

@@ -16,7 +16,7 @@ import (
 
 // MayShareID reports whether another message can have the same id, so that only their bodies tell them apart.
 func MayShareID(headers map[string]string) bool {
-	return IsForeign(headers) || wire.ArrivedOn(headers) != ""
+	return IsForeign(headers) || wire.ArrivedOn(headers) != "" || isFromCAP(headers)
 }
 
 // copiedTo returns the topic of arrival if a message may have the headers of another one, and otherwise "".
@@ -53,6 +53,9 @@ func idWithDigest(id string, body []byte) string {
 func reuseRemedy(m *transport.Message) string {
 	switch topic := copiedTo(m.Headers, m.Body); topic {
 	case "":
+		if isFromCAP(m.Headers) {
+			return "retry this one to handle it, and give each .NET CAP process its own CAP_WORKERID"
+		}
 		return "retry this one to handle it, and give producers distinct ids, for example with Options.MapForeign"
 	case m.Topic:
 		return fmt.Sprintf("its sender has copied the headers of another topic's message; "+

@@ -14,8 +14,12 @@ import (
 )
 
 // Other producers may number their messages from 1, or copy our headers, so an id that the inbox knows does not prove
-// that a foreign message is a duplicate.
-const reusedID = "message cannot be handled: another message has the same id and a different body; "
+// that a foreign message is a duplicate. The same holds for .NET CAP.
+const (
+	reusedID  = "message cannot be handled: another message has the same id and "
+	otherBody = "a different body; "
+	otherKeys = "different KEYS; "
+)
 
 // ReusedIDs returns failed records for those that an insert has skipped although they are no
 // duplicates. It also reports those that an imported mark has dropped. It retries until ctx ends.
@@ -49,11 +53,16 @@ func (r *Resolver) ReusedIDs(ctx context.Context, recs, fresh []*storage.Record)
 // erased counts as the same, because its content must not be stored again. A compacted row came straight
 // from a bus, so a message with a bus's headers on the same topic is its duplicate.
 func differs(known, rec *storage.Record) bool {
+	m := Message(rec)
+	straightFromCAP := isFromCAP(m.Headers) && copiedTo(m.Headers, m.Body) == ""
 	if string(known.Headers) == storage.ErasedContent {
-		m, compacted := Message(rec), known.LastError == storage.CompactedNote || known.LastError == storage.ExpiredNote
-		return compacted && (IsForeign(m.Headers) || copiedTo(m.Headers, m.Body) != m.Topic && !isDeadLetter(m))
+		compacted := known.LastError == storage.CompactedNote || known.LastError == storage.ExpiredNote
+		return compacted && !straightFromCAP && (IsForeign(m.Headers) || copiedTo(m.Headers, m.Body) != m.Topic && !isDeadLetter(m))
 	}
-	return !arrivedWith(known, rec.Body)
+	if arrivedWith(known, rec.Body) {
+		return javaKeys(Message(known).Headers) != javaKeys(m.Headers)
+	}
+	return !straightFromCAP || !isImported(known) && !bytes.Equal(canonicalJSON(known.Body), canonicalJSON(rec.Body))
 }
 
 // arrivedWith reports whether a row has a body, or had it before an operator's edit.
@@ -107,7 +116,7 @@ func (r *Resolver) mayReuseID(rec *storage.Record) bool {
 		return false
 	}
 	m := Message(rec)
-	return (IsForeign(m.Headers) || copiedTo(m.Headers, m.Body) != "") && ids.Short(r.eventID(m)) != rec.MessageID
+	return (IsForeign(m.Headers) || copiedTo(m.Headers, m.Body) != "" || isFromCAP(m.Headers)) && ids.Short(r.eventID(m)) != rec.MessageID
 }
 
 // storedAs returns the row that has the identity of a record, or nil.
@@ -136,7 +145,16 @@ func (r *Resolver) asReused(ctx context.Context, rec *storage.Record) *storage.R
 	r.Log.Error(ctx, "a message with a known id and a different body is kept as failed", r.Group,
 		slog.String("group", r.Group), slog.String("topic", rec.Topic), slog.String("msg_id", rec.MessageID), r.Log.Tenant(rec.Headers))
 	failed := *rec
-	failed.MessageID, failed.Shared = ids.Short(idWithDigest(rec.MessageID, rec.Body)), false
-	r.Fail(&failed, reusedID+reuseRemedy(Message(rec)))
+	failed.MessageID, failed.Shared = idAsReused(rec), false
+	m := Message(rec)
+	difference := otherBody
+	if javaKeys(m.Headers) != "" { // its id includes the body
+		difference = otherKeys
+	}
+	r.Fail(&failed, reusedID+difference+reuseRemedy(m))
 	return &failed
+}
+
+func idAsReused(rec *storage.Record) string {
+	return ids.Short(idWithDigest(rec.MessageID, Content(Message(rec).Headers, rec.Body)))
 }

@@ -6,7 +6,6 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/capbus/gocap/internal/ids"
 	"github.com/capbus/gocap/internal/wire"
 	"github.com/capbus/gocap/storage"
 )
@@ -88,7 +87,7 @@ func (r *Resolver) isSameIn(ctx context.Context, version string, rec storage.Rec
 	rec.Version = version
 	known, err := r.storedAs(ctx, &rec)
 	if known != nil && differs(known, &rec) {
-		rec.MessageID = ids.Short(idWithDigest(rec.MessageID, rec.Body))
+		rec.MessageID = idAsReused(&rec)
 		known, err = r.storedAs(ctx, &rec)
 	}
 	return known != nil, err
