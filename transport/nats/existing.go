@@ -73,6 +73,9 @@ func (g *group) stoppedPredecessor(ctx context.Context, stream *jetstream.Stream
 	case g.inUse(c):
 		return nil, setupError{fmt.Errorf("consumer %s is in use: %w", c.Name, errStillRead)}
 	case c.NumAckPending > 0:
+		if err := correctFloor(c, stream.State); err != nil {
+			return nil, setupError{err}
+		}
 		if err := g.checkNoRefusedMessage(ctx, c); err != nil {
 			return nil, err
 		}

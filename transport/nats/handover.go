@@ -1,6 +1,7 @@
 package nats
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -105,7 +106,7 @@ func (g *group) takeOver(ctx context.Context, stream *jetstream.StreamInfo, patt
 		if c.PushBound {
 			g.cfg.Logger.WarnContext(ctx, ".NET CAP still reads with this group, so both get its messages", slog.String("consumer", c.Name))
 		}
-		if err := checkNotStuck(c); err != nil && g.cfg.DotNetCAP {
+		if err := cmp.Or(correctFloor(c, stream.State), checkNotStuck(c)); err != nil && g.cfg.DotNetCAP {
 			return setupError{err}
 		} else if err != nil {
 			g.cfg.Logger.WarnContext(ctx, "the group repeats messages that .NET CAP has handled", slog.Any("err", err))
