@@ -15,6 +15,8 @@ import (
 	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/integration/internal/rocketnode"
 	"github.com/capbus/gocap/internal/testwait"
+	"github.com/capbus/gocap/operator"
+	"github.com/capbus/gocap/storage/memstore"
 	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport"
 	"github.com/capbus/gocap/transport/rocketmq"
@@ -144,5 +146,62 @@ func TestContinuesAfterAJavaGroup(t *testing.T) {
 	java.got.Wait(t, handled+7)
 	if got := java.got.Entries()[handled:]; harness.Mentions(got, "after") {
 		t.Errorf("after the way back, Java received %q", got)
+	}
+}
+
+func TestJavaReusesAMessageWithOtherKeys(t *testing.T) {
+	t.Parallel()
+	java, cfg := startPeer(t)
+	addKeys := func(seen *harness.Journal) func(context.Context, *cap.Message) error {
+		return func(ctx context.Context, m *cap.Message) error { return seen.Handle(ctx, m.Headers["KEYS"]) }
+	}
+	var plain, mapped harness.Journal
+	bus := start(t, cfg, harness.Subscribe("order.placed", addKeys(&plain)))
+	harness.StartBus(t, memstore.New(memstore.Config{}), open(t, cfg),
+		harness.WithSubscriptions(subscribe.To("order.placed", addKeys(&mapped), subscribe.Group("mapped"))), func(o *cap.Options) {
+			o.MapForeign = func(m *cap.Message) (transport.Identity, error) {
+				return transport.Identity{ID: m.ID + "/" + m.Headers["KEYS"]}, nil
+			}
+		})
+	java.do("reuse", "PLACED", "a", "b", "c", "a", "b", "c")
+	want := []string{"a", "b", "c"}
+	mapped.WaitFor(t, want)
+	plain.Wait(t, 1)
+	waitCommitted(t, open(t, cfg), "order.placed")
+	op, err := bus.Operator()
+	harness.Must(t, err)
+	page, err := op.List(t.Context(), operator.Filter{Box: operator.Received, States: []operator.State{operator.Failed}}, operator.Page{Limit: 10})
+	harness.Must(t, err)
+	if len(page.Messages) != 2 || plain.Len() != 1 {
+		t.Errorf("handled %q and kept %d messages as failed, want one and two", plain.Entries(), len(page.Messages))
+	}
+	mapped.Exactly(t, want)
+}
+
+func TestJavaPropertiesPassBothWays(t *testing.T) {
+	t.Parallel()
+	java, cfg := startPeer(t)
+	names := []string{"TRANS_ID", "REAL_AMOUNT", "_tenant", "__TypeId__"}
+	var seen harness.Journal
+	bus := start(t, cfg, harness.Subscribe("order.placed", func(_ context.Context, m *cap.Message) error {
+		var values []string
+		for _, name := range names {
+			values = append(values, m.Headers[name])
+		}
+		seen.Add(strings.Join(values, " "))
+		return nil
+	}))
+	java.do("set", strings.Join(names, " "))
+	java.do("send", "PLACED", "k", "body", 1, "zlib")
+	var headers []cap.PublishOption
+	for _, name := range names {
+		headers = append(headers, cap.WithHeader(name, "go"))
+	}
+	harness.Must(t, bus.Publish(t.Context(), cap.NoTx, "order.placed", "body", headers...))
+	seen.WaitFor(t, []string{"java java java java", "go go go go"})
+	java.do("consume", rocketnode.Name(), "PLACED")
+	java.got.Wait(t, 2)
+	if got := java.got.Entries(); !harness.Mentions(got, "[go, go, go, go]") {
+		t.Errorf("Java received %q", got)
 	}
 }

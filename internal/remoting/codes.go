@@ -49,6 +49,8 @@ const (
 	NoGroup        Code = 26
 	FlowControl    Code = 215
 	goAway         Code = 1500
+	// Suspended is not in the protocol. It replaces NoPermission if an operator has turned off a group's consumption.
+	Suspended Code = -16
 )
 
 // Error is a response other than Success.
@@ -57,7 +59,12 @@ type Error struct {
 	Remark string
 }
 
-func (e *Error) Error() string { return fmt.Sprintf("%.300s (code %d)", e.Remark, e.Code) }
+func (e *Error) Error() string {
+	if e.Code == Suspended {
+		return "the consumer group is suspended"
+	}
+	return fmt.Sprintf("%.300s (code %d)", e.Remark, e.Code)
+}
 
 // Is reports whether err is a response with one of the codes.
 func Is(err error, codes ...Code) bool {
@@ -77,6 +84,8 @@ func (f *Frame) err() error {
 		e.Code = NoPermission
 	case f.Code == SystemError && strings.Contains(remark, "size exceeded"):
 		e.Code = IllegalMessage
+	case f.Code == NoPermission && strings.HasPrefix(remark, "subscription group no permission"): // RocketMQ 4 has no field for it
+		e.Code = Suspended
 	case f.Code == FlushTimeout:
 		e.Remark = "the broker did not write to its disk in time"
 	case f.Code == NoReplica || f.Code == ReplicaTimeout:

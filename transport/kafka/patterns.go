@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -24,12 +25,28 @@ func (t *Transport) patternsTopic() string {
 func patternKey(group, pattern string) string { return group + "\x00" + pattern }
 
 func (t *Transport) storePatterns(ctx context.Context, src transport.Source) error {
+	return t.writePatterns(ctx, src, []byte{})
+}
+
+// Unbind removes topics from a group that reads Config.Topic, whose receivers then skip their messages.
+// Starting a bus only adds topics. Call it after the last instance with such a subscription has stopped.
+// The group is the full name ("billing.v1"), and each topic is the pattern of a subscription. Unknown
+// names are ignored. Without Config.Topic it does nothing, because a group then reads only its own topics.
+func (t *Transport) Unbind(ctx context.Context, group string, topics ...string) error {
+	if t.invalid != nil || t.cfg.Topic == "" {
+		return t.invalid
+	}
+	return t.writePatterns(ctx, transport.Source{Group: group, Topics: topics}, nil)
+}
+
+// writePatterns removes the patterns if value is nil.
+func (t *Transport) writePatterns(ctx context.Context, src transport.Source, value []byte) error {
 	name := t.patternsTopic()
 	t.topics.Delete(name) // it may have been deleted since it was last written
 	records := make([]*outgoing, len(src.Topics))
 	for i, pattern := range src.Topics {
 		records[i] = &outgoing{topic: name, encode: func() *kgo.Record {
-			return &kgo.Record{Topic: name, Key: []byte(patternKey(src.Group, pattern)), Value: []byte{}}
+			return &kgo.Record{Topic: name, Key: []byte(patternKey(src.Group, pattern)), Value: value}
 		}}
 	}
 	t.store(ctx, records)
@@ -88,6 +105,9 @@ func (p *patternReader) read(ctx context.Context) ([]string, error) {
 		for r := range fetches.RecordsAll() {
 			if pattern, ok := strings.CutPrefix(string(r.Key), patternKey(p.group, "")); ok {
 				p.patterns = broker.Union(p.patterns, []string{pattern})
+				if r.Value == nil {
+					p.patterns = slices.DeleteFunc(p.patterns, func(known string) bool { return known == pattern })
+				}
 			}
 			p.offset = r.Offset + 1
 		}

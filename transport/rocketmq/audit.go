@@ -49,6 +49,9 @@ func (t *Transport) inspectTopics(ctx context.Context) (risks []string) {
 					"if they were removed, see docs/rocketmq.md#order", topic, k.broker))
 			}
 		}
+		if found.disputed != nil {
+			risks = append(risks, describeDispute(topic, found.disputed))
+		}
 		if !found.keysShared && len(found.keys) > 1 {
 			risks = append(risks, t.auditor.Settings(fmt.Sprintf("an instance that starts while a broker of RocketMQ topic %s is down can reorder keys; "+
 				"set its rocketmq.Config.KeyQueues to %q", topic, found.keys))...)

@@ -47,8 +47,8 @@ type Config struct {
 	// and an empty name means the default. It must list all groups or none.
 	Groups map[string]string
 	// KeyQueues fixes the queues among which the keys of a RocketMQ topic are divided:
-	// {"gocap": "broker-a:8;broker-b:8"}. By default the name servers keep that list, so it is needed
-	// only behind a proxy. All publishers of the topic must agree on it.
+	// {"gocap": "broker-a:8;broker-b:8"}. By default the name servers keep that list. Set it behind
+	// a proxy, or if they have no persistent disks. All publishers of the topic must agree on it.
 	KeyQueues map[string]string
 	// RefreshInterval is how often changed brokers and losses are detected. Defaults to 5 s.
 	RefreshInterval time.Duration

@@ -29,14 +29,26 @@ func (t *Transport) group(src transport.Source) *group {
 	name := t.consumerGroup(src.Group)
 	g, _ := t.groups.LoadOrStore(src.Group, &group{
 		name: name, lastRead: map[remoting.Queue]mark{},
-		patterns: patternLog{transport: t, group: name, copies: map[string]patternCopy{}},
+		patterns: patternLog{transport: t, group: name, copies: map[string]patternCopy{}, sentUnread: map[string]interest{}},
 	})
 	return g.(*group)
 }
 
 // VerifySource implements transport.SourceVerifier. It refuses a name in Config.Groups that has no
-// offsets in a topic with messages, unless the transport has used it before.
+// offset in a queue with messages, unless the transport has read that topic for the group before.
 func (t *Transport) VerifySource(ctx context.Context, src transport.Source) error {
+	return unlessSuspended(t.verifySource(ctx, src))
+}
+
+// unlessSuspended leaves it to Receive to report a suspended group, so that the bus starts and sends.
+func unlessSuspended(err error) error {
+	if remoting.Is(err, remoting.Suspended) {
+		return nil
+	}
+	return err
+}
+
+func (t *Transport) verifySource(ctx context.Context, src transport.Source) error {
 	if err := cmp.Or(t.usable(), broker.CheckSource(src), broker.CheckListed("Groups", t.cfg.Groups, src.Group)); err != nil {
 		return err
 	}
@@ -44,17 +56,25 @@ func (t *Transport) VerifySource(ctx context.Context, src transport.Source) erro
 		return nil
 	}
 	g := t.group(src)
-	if err := g.patterns.sync(ctx, interest{}); err != nil || len(g.patterns.known().Patterns) > 0 {
-		return classify(err)
+	unreadable := g.patterns.sync(ctx, interest{})
+	if unlessSuspended(unreadable) != nil {
+		return classify(unreadable)
 	}
 	for _, topic := range t.sourceTopics(src) {
+		if g.patterns.known().reads(topic, t.topic) {
+			continue
+		}
 		positions, err := t.positions(ctx, g.name, topic)
 		if err != nil {
 			return classify(err)
 		}
-		if unread(positions) > 0 && !slices.ContainsFunc(positions, func(p position) bool { return p.committed != remoting.NoOffset }) {
-			return fmt.Errorf("rocketmq: consumer group %q of Config.Groups has no offsets in topic %s, so it would handle %d old messages; "+
-				"correct the name, or give the group a position with mqadmin resetOffsetByTime", g.name, topic, unread(positions))
+		old := unread(slices.DeleteFunc(positions, func(p position) bool { return p.committed != remoting.NoOffset }))
+		if old > 0 && unreadable != nil { // the group may have read the topic before
+			return classify(unreadable)
+		}
+		if old > 0 {
+			return fmt.Errorf("rocketmq: consumer group %q of Config.Groups has no offsets in queues of topic %s, so it would handle %d old messages; "+
+				"correct the name, or give the group a position with mqadmin resetOffsetByTime", g.name, topic, old)
 		}
 	}
 	return nil
@@ -63,7 +83,11 @@ func (t *Transport) VerifySource(ctx context.Context, src transport.Source) erro
 // Declare implements transport.Declarer. It creates the transport's own topics if they are missing,
 // and records the source's patterns. A new group starts at the oldest message.
 func (t *Transport) Declare(ctx context.Context, src transport.Source) error {
-	if err := t.VerifySource(ctx, src); err != nil {
+	return unlessSuspended(t.declare(ctx, src))
+}
+
+func (t *Transport) declare(ctx context.Context, src transport.Source) error {
+	if err := t.verifySource(ctx, src); err != nil {
 		return err
 	}
 	var errs []error
@@ -81,7 +105,26 @@ func (t *Transport) Declare(ctx context.Context, src transport.Source) error {
 	g.mu.Lock()
 	g.topics = broker.Union(g.topics, t.sourceTopics(src))
 	g.mu.Unlock()
-	return classify(g.patterns.sync(ctx, t.interestOf(src)))
+	return classify(g.patterns.announce(ctx, t.interestOf(src)))
+}
+
+// Unbind removes topics from a group, whose receivers then skip their messages. Starting a bus only
+// adds topics, so call it after the last instance with such a subscription has stopped; a running one
+// adds the topic again. The group is the full name ("billing.v1"), and each topic is the pattern of
+// a subscription. An unknown topic is ignored, and an unknown group returns ErrNoGroup.
+func (t *Transport) Unbind(ctx context.Context, group string, topics ...string) error {
+	if err := t.usable(); err != nil {
+		return err
+	}
+	patterns := &t.group(transport.Source{Group: group}).patterns
+	if err := patterns.sync(ctx, interest{}); err != nil {
+		return classify(err)
+	}
+	known := patterns.known()
+	if known.size() == 0 {
+		return fmt.Errorf("unbind group %q: %w", group, ErrNoGroup)
+	}
+	return classify(patterns.sync(ctx, known.removal(topics)))
 }
 
 func (t *Transport) interestOf(src transport.Source) interest {

@@ -1,14 +1,11 @@
 package rocketmq
 
 import (
-	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/capbus/gocap/internal/remoting"
@@ -24,6 +21,8 @@ type placement struct {
 	keys       keyQueues
 	keysErr    error // the stored list is invalid
 	keysShared bool  // other processes have the same list
+	// disputed has the stored list of each name server, if they differ.
+	disputed map[string]storedList
 }
 
 // broker returns the zero value for a broker that is not available.
@@ -38,10 +37,9 @@ func (p placement) broker(name string) remoting.Broker {
 
 // directory asks the name servers where topics are. While they are down, it keeps their last answers.
 type directory struct {
-	cfg       Config
-	addrs     []string
-	pool      remoting.Pool
-	preferred atomic.Int64 // index in addrs
+	cfg   Config
+	addrs []string
+	pool  remoting.Pool
 
 	mu     sync.Mutex
 	topics map[string]cachedPlacement
@@ -77,7 +75,7 @@ func (d *directory) find(ctx context.Context, topic string) (placement, error) {
 		ctx, cancel = context.WithTimeout(ctx, patience)
 		defer cancel()
 	}
-	found, err := d.fetch(ctx, topic, last.keys)
+	found, err := d.fetch(ctx, topic, last.placement)
 	if usable && (err != nil || len(found.brokers) == 0 && d.knowsNoBroker(ctx)) {
 		return last.placement, nil
 	} else if err != nil {
@@ -102,120 +100,131 @@ func (d *directory) expire(topic string) {
 	d.topics[topic] = cachedPlacement{placement: d.topics[topic].placement}
 }
 
-// errAskNext is the result of a name server that knows too little, as after its restart.
-var errAskNext = errors.New("ask the next name server")
-
-// ask calls f for one name server after another, until it succeeds. If none does, errAskNext counts as a success.
-func (d *directory) ask(ctx context.Context, f func(context.Context, *remoting.Conn) error) error {
-	var errs []error
-	count := int64(len(d.addrs))
-	first := d.preferred.Load()
-	for i := range count {
-		limit := patience
-		if i == count-1 && !slices.Contains(errs, nil) {
-			limit = broker.Timeout
-		}
-		limited, cancel := context.WithTimeout(ctx, limit)
-		conn, err := d.pool.Get(limited, d.addrs[(first+i)%count])
-		if err == nil {
-			err = f(limited, conn)
-		}
-		cancel()
-		switch {
-		case err == nil:
-			return nil
-		case errors.Is(err, errAskNext):
-			err = nil
-		default:
-			d.preferred.CompareAndSwap((first+i)%count, (first+i+1)%count)
-		}
-		errs = append(errs, err)
-		if ctx.Err() != nil {
-			break
-		}
+// askAll calls f for all name servers at once, and returns the answers by address, or an error if there is none.
+// After an answer the others have a limited time, which is shorter if f reports that answer as complete.
+func askAll[T any](ctx context.Context, d *directory, f func(context.Context, *remoting.Conn) (answer T, complete bool, _ error)) (map[string]T, error) {
+	ctx, cancel := context.WithTimeout(ctx, broker.Timeout)
+	defer cancel()
+	answers := map[string]T{}
+	errs := make([]error, len(d.addrs))
+	var timers []*time.Timer
+	var mu sync.Mutex
+	var calls sync.WaitGroup
+	for i, addr := range d.addrs {
+		calls.Go(func() {
+			conn, err := d.pool.Get(ctx, addr)
+			if err != nil {
+				errs[i] = err
+				return
+			}
+			answer, complete, err := f(ctx, conn)
+			if err != nil {
+				errs[i] = err
+				return
+			}
+			wait := patience
+			if complete {
+				wait = time.Second
+			}
+			mu.Lock()
+			defer mu.Unlock()
+			answers[addr] = answer
+			timers = append(timers, time.AfterFunc(wait, cancel))
+		})
 	}
-	return anySucceeded(errs)
+	calls.Wait()
+	for _, timer := range timers {
+		timer.Stop()
+	}
+	return answers, anySucceeded(errs)
 }
 
-// fetch combines the answers of name servers until none of the topic's brokers is missing. A restarted
-// one learns of them one by one, and may have lost the stored list.
-func (d *directory) fetch(ctx context.Context, topic string, known keyQueues) (found placement, _ error) {
+// topicAnswer is what one name server knows about a topic.
+type topicAnswer struct {
+	brokers []remoting.Broker
+	list    *storedList // nil if it was not read, as through a proxy
+}
+
+// fetch combines the answers of all name servers. A restarted one learns of the brokers one by one,
+// and may have lost the stored list.
+func (d *directory) fetch(ctx context.Context, topic string, last placement) (found placement, _ error) {
 	fixed, isFixed := d.cfg.KeyQueues[topic]
-	found.keys, found.keysErr = parseKeyQueues(fixed)
-	found.keysShared = true
-	var listed []remoting.Broker
-	var stored []string
-	err := d.ask(ctx, func(ctx context.Context, conn *remoting.Conn) error {
-		brokers, err := conn.Route(ctx, topic)
-		if err != nil {
-			return err
-		}
-		if !isFixed && !isRetryTopic(topic) {
-			text, err := conn.Value(ctx, keyNamespace, topic)
-			if err == nil {
-				stored = append(stored, text)
-			} else if !remoting.Is(err, remoting.NotSupported, remoting.NoPermission) {
-				return err
-			}
-			listed = append(listed, brokers...)
-			found.keysShared = len(stored) > 0
-			// The stored list replaces the known one, so that an operator can remove a broker.
-			found.keys, found.keysErr = parseKeyQueues(cmp.Or(cmp.Or(stored...), known.String()))
-			found.keys = found.keys.with(listed)
-		}
-		for _, b := range brokers {
-			if b.Addr != "" && found.broker(b.Name).Addr == "" {
-				found.brokers = append(found.brokers, b)
-			}
-		}
-		missing := func(k brokerQueues) bool { return found.broker(k.broker).Addr == "" }
-		if len(found.brokers) == 0 || slices.ContainsFunc(found.keys, missing) || slices.Contains(stored, "") {
-			return errAskNext
-		}
-		return nil
+	usesList := !isFixed && !isRetryTopic(topic)
+	answers, err := askAll(ctx, d, func(ctx context.Context, conn *remoting.Conn) (topicAnswer, bool, error) {
+		return askAbout(ctx, conn, topic, usesList)
 	})
-	isNew := len(stored) > 0 && cmp.Or(stored...) == "" && len(known) == 0 && len(found.keys) > 0
+	if err != nil {
+		return found, err
+	}
+	var listed []remoting.Broker
+	lists := map[string]storedList{}
+	for _, addr := range d.addrs {
+		listed = append(listed, answers[addr].brokers...)
+		if list := answers[addr].list; list != nil {
+			lists[addr] = *list
+		}
+	}
+	for _, b := range listed {
+		if b.Addr != "" && found.broker(b.Name).Addr == "" {
+			found.brokers = append(found.brokers, b)
+		}
+	}
+	if !usesList {
+		found.keys, found.keysErr = parseKeyQueues(fixed)
+		found.keysShared = true
+		return found, nil
+	}
+	stored := mergeLists(lists, last.disputed)
+	found.keys = stored.queues.with(listed)
+	found.keysErr = stored.err
+	if !stored.byOperator {
+		found.keys = found.keys.union(last.keys)
+	}
+	isNew := len(lists) > 0 && len(stored.queues) == 0 && len(last.keys) == 0 && len(found.keys) > 0
 	if isNew && strings.HasPrefix(topic, d.cfg.Topic) { // another instance may be creating it on further brokers
 		if err := broker.Sleep(ctx, time.Second); err != nil {
 			return placement{}, err
 		}
-		return d.fetch(ctx, topic, found.keys)
+		return d.fetch(ctx, topic, found)
 	}
-	if len(stored) > 0 && found.keysErr == nil && found.keys.String() != stored[0] {
+	found.keysShared = len(lists) > 0
+	if len(lists) > 0 && found.keysErr == nil {
 		// A frozen name server may have used up the time.
-		found.keysShared = d.store(context.WithoutCancel(ctx), topic, found.keys) == nil
+		d.repair(context.WithoutCancel(ctx), topic, lists, storedList{queues: found.keys, byOperator: stored.byOperator}, listed)
+		found.keysShared = slices.ContainsFunc(d.addrs, func(addr string) bool { return len(lists[addr].queues) > 0 })
+		found.disputed = disputed(lists, last.disputed)
 	}
-	return found, err
+	return found, nil
 }
 
-// store writes to all name servers, because they do not replicate.
-func (d *directory) store(ctx context.Context, topic string, keys keyQueues) error {
-	ctx, cancel := context.WithTimeout(ctx, patience)
-	defer cancel()
-	errs := make([]error, len(d.addrs))
-	var writes sync.WaitGroup
-	for i, addr := range d.addrs {
-		writes.Go(func() {
-			conn, err := d.pool.Get(ctx, addr)
-			if err == nil {
-				err = conn.SetValue(ctx, keyNamespace, topic, keys.String())
-			}
-			errs[i] = err
-		})
+// askAbout also reports whether the name server knows all brokers of its list.
+func askAbout(ctx context.Context, conn *remoting.Conn, topic string, usesList bool) (answer topicAnswer, complete bool, err error) {
+	answer.brokers, err = conn.Route(ctx, topic)
+	if err != nil || !usesList {
+		return answer, len(answer.brokers) > 0, err
 	}
-	writes.Wait()
-	return anySucceeded(errs)
+	text, err := conn.Value(ctx, keyNamespace, topic)
+	if remoting.Is(err, remoting.NotSupported, remoting.NoPermission) {
+		return answer, len(answer.brokers) > 0, nil
+	}
+	answer.list = new(parseStoredList(text))
+	missing := func(k brokerQueues) bool { return placement{brokers: answer.brokers}.broker(k.broker).Addr == "" }
+	return answer, text != "" && !slices.ContainsFunc(answer.list.queues, missing), err
 }
 
 // masters returns all brokers that have a master.
-func (d *directory) masters(ctx context.Context) (masters []remoting.Broker, _ error) {
-	err := d.ask(ctx, func(ctx context.Context, conn *remoting.Conn) error {
+func (d *directory) masters(ctx context.Context) ([]remoting.Broker, error) {
+	answers, err := askAll(ctx, d, func(ctx context.Context, conn *remoting.Conn) ([]remoting.Broker, bool, error) {
 		brokers, err := conn.Brokers(ctx)
-		masters = slices.DeleteFunc(brokers, func(b remoting.Broker) bool { return b.Addr == "" })
-		if err == nil && len(masters) == 0 {
-			return errAskNext
-		}
-		return err
+		return brokers, len(brokers) > 0, err
 	})
-	return masters, err
+	var all placement
+	for _, addr := range d.addrs {
+		for _, b := range answers[addr] {
+			if b.Addr != "" && all.broker(b.Name).Addr == "" {
+				all.brokers = append(all.brokers, b)
+			}
+		}
+	}
+	return all.brokers, err
 }

@@ -12,6 +12,9 @@ import (
 	"github.com/capbus/gocap/transport/internal/broker"
 )
 
+// ErrNoGroup is returned by Unbind for a group that has no recorded subscriptions.
+var ErrNoGroup = errors.New("rocketmq: the group has no recorded subscriptions; its name includes the version, as in billing.v1")
+
 // setupError is a mistake in the configuration, or something missing on the servers.
 type setupError struct{ error }
 
@@ -33,6 +36,8 @@ func classify(err error) error {
 		err = fmt.Errorf("%w; check the credentials, and the permissions in docs/rocketmq.md", err)
 	case remoting.Is(err, remoting.NoGroup):
 		err = fmt.Errorf("%w; create it on every broker with mqadmin updateSubGroup", err)
+	case remoting.Is(err, remoting.Suspended):
+		err = fmt.Errorf("%w; resume it with mqadmin updateSubGroup -s true", err)
 	case errors.Is(err, io.EOF):
 		err = fmt.Errorf("%w; if this persists, check the port and the use of TLS", err)
 	}

@@ -21,24 +21,29 @@ var errNewInterest = errors.New("another instance has added a subscription")
 // filter gives records their topics, and marks those that no instance of the group wants.
 func (m *member) filter(ctx context.Context, records []*record) error {
 	var unwanted []*record
+	var newest time.Time
 	for _, r := range records {
 		r.topic = m.topicOf(r)
 		if !m.matches(m.src.Topics, r) {
 			unwanted = append(unwanted, r)
+			if r.existed.After(newest) {
+				newest = r.existed
+			}
 		}
 	}
 	if len(unwanted) == 0 {
 		return nil
 	}
 	// During a rollout, another instance may just have subscribed to them.
-	if err := m.group.patterns.sync(ctx, interest{}); err != nil {
+	known, err := m.group.patterns.knownFor(ctx, newest)
+	if err != nil {
 		return err
 	}
-	others := m.group.patterns.known()
+	others := known.current()
 	for _, r := range unwanted {
 		// The queue's next owner would deliver what was skipped since the last commit, after later
 		// messages of the same keys. So the session commits, and reads again from there.
-		if before := r.reader.skippedBy; before != nil && before.size() < others.size() {
+		if before := r.reader.skippedBy; before != nil && before.size() < known.size() {
 			r.reader.outdated = true
 			r.reader.stop(errNewInterest)
 		}
@@ -53,7 +58,7 @@ func (m *member) filter(ctx context.Context, records []*record) error {
 		}
 		r.unwanted = !m.matches(others.Patterns, r)
 		if r.unwanted {
-			r.reader.skippedBy = &others
+			r.reader.skippedBy = &known
 		}
 		if r.unwanted && m.routedTopic(arrival) == "" && slices.Contains(m.routed, arrival.Topic) {
 			m.noteUnrouted(arrival)

@@ -62,6 +62,15 @@ func (k keyQueues) with(brokers []remoting.Broker) (all keyQueues) {
 	return all
 }
 
+// union returns the queues that are in either list.
+func (k keyQueues) union(other keyQueues) keyQueues {
+	brokers := make([]remoting.Broker, len(other))
+	for i, b := range other {
+		brokers[i] = remoting.Broker{Name: b.broker, WriteQueues: b.count}
+	}
+	return k.with(brokers)
+}
+
 // at returns the nth queue, counting in a circle. Its broker is "" if the list is empty.
 func (k keyQueues) at(topic string, n int64) remoting.Queue {
 	total := 0

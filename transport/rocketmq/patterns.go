@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"slices"
 	"sync"
 	"time"
 
@@ -19,41 +18,22 @@ import (
 // rewriteInterval is far below the retention of any broker.
 const rewriteInterval = 30 * time.Minute
 
-// interest is what a group subscribes to. Its JSON is a stored format. A value is never modified.
-type interest struct {
-	Patterns []string     `json:"patterns"`
-	Routes   []namedRoute `json:"routes,omitempty"` // oldest first
-}
-
-// namedRoute is an entry of Config.Routes.
-type namedRoute struct {
-	Name  string `json:"name"`
-	Topic string `json:"topic"`
-	Tag   string `json:"tag"`
-}
-
-func (i interest) with(newer interest) interest {
-	routes := slices.Clone(i.Routes)
-	for _, route := range newer.Routes {
-		if !slices.Contains(routes, route) {
-			routes = append(routes, route)
-		}
-	}
-	return interest{broker.Union(i.Patterns, newer.Patterns), routes}
-}
-
-func (i interest) size() int { return len(i.Patterns) + len(i.Routes) }
-
-func (i interest) covers(other interest) bool { return i.with(other).size() == i.size() }
+// trustInterval is how long a receiver skips messages without reading the records again. Declare waits
+// that long after it has added to a group's interest, so that nothing published afterwards is skipped.
+const trustInterval = 250 * time.Millisecond
 
 // patternLog follows the recorded interest of one consumer group.
 type patternLog struct {
 	transport *Transport
 	group     string
 
-	mu     sync.Mutex
-	all    interest
-	copies map[string]patternCopy // by broker
+	mu         sync.Mutex
+	all        interest
+	smallest   interest               // of the records; an instance with only that interest may still run
+	announced  interest               // what all receivers know by now
+	synced     time.Time              // when the last successful sync began
+	copies     map[string]patternCopy // by broker
+	sentUnread map[string]interest    // by broker, what was written while the group was suspended
 }
 
 // patternCopy is what has been read from one broker.
@@ -72,9 +52,42 @@ func (l *patternLog) known() interest {
 	return l.all
 }
 
+// announce is sync, but returns only once the group's receivers have stopped skipping the messages of own.
+func (l *patternLog) announce(ctx context.Context, own interest) error {
+	if err := l.sync(ctx, own); err != nil {
+		return err
+	}
+	l.mu.Lock()
+	own = l.all.addition(own)
+	isKnown := l.smallest.covers(own) || l.announced.covers(own)
+	l.mu.Unlock()
+	if isKnown {
+		return nil
+	}
+	if err := broker.Sleep(ctx, trustInterval); err != nil {
+		return err
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.announced = l.announced.with(own)
+	return nil
+}
+
+// knownFor returns an interest with all that was announced before a time. It reads only if the last sync is too old for that.
+func (l *patternLog) knownFor(ctx context.Context, at time.Time) (_ interest, err error) {
+	l.mu.Lock()
+	synced := l.synced
+	l.mu.Unlock()
+	if at.Sub(synced) >= trustInterval {
+		err = l.sync(ctx, interest{})
+	}
+	return l.known(), err
+}
+
 // sync reads the records of all available brokers. Where they lack own or are old, it writes one and
 // waits until others can read that. It only reads if own is empty.
 func (l *patternLog) sync(ctx context.Context, own interest) error {
+	began := time.Now()
 	topic := l.transport.patternsTopic()
 	found, err := l.transport.require(ctx, topic)
 	if err != nil {
@@ -94,22 +107,28 @@ func (l *patternLog) sync(ctx context.Context, own interest) error {
 	if err != nil {
 		return fmt.Errorf("topic %s, consumer group %s: %w", topic, l.group, err)
 	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if began.After(l.synced) {
+		l.synced = began
+	}
 	return nil
 }
 
 func (l *patternLog) syncQueue(ctx context.Context, conn *remoting.Conn, q remoting.Queue, own interest) error {
 	c, err := l.read(ctx, conn, q)
-	covered := c.recorded.covers(own)
-	if err != nil || len(own.Patterns) == 0 || covered && time.Since(c.written) < rewriteInterval {
+	if own.size() == 0 {
 		return err
 	}
-	body, _ := json.Marshal(l.known().with(own)) // it has only strings
-	batch := remoting.AppendMessage(nil, remoting.AppendProperty(nil, propertyTag, digest(l.group)), body)
-	for {
-		if err = conn.Send(ctx, q, batch); !remoting.Is(err, remoting.SystemBusy) || broker.Sleep(ctx, 100*time.Millisecond) != nil {
-			break
-		}
+	own = l.known().addition(own)
+	if remoting.Is(err, remoting.Suspended) {
+		l.writeUnread(ctx, conn, q, own)
 	}
+	covered := c.recorded.covers(own)
+	if err != nil || covered && time.Since(c.written) < rewriteInterval {
+		return err
+	}
+	err = l.write(ctx, conn, q, own)
 	if covered {
 		return nil // a full disk must not keep the group from receiving
 	}
@@ -119,6 +138,29 @@ func (l *patternLog) syncQueue(ctx context.Context, conn *remoting.Conn, q remot
 		}
 	}
 	return err
+}
+
+func (l *patternLog) write(ctx context.Context, conn *remoting.Conn, q remoting.Queue, own interest) error {
+	body, _ := json.Marshal(l.known().with(own).current()) // it has only strings and numbers
+	batch := remoting.AppendMessage(nil, remoting.AppendProperty(nil, propertyTag, digest(l.group)), body)
+	for {
+		if err := conn.Send(ctx, q, batch); !remoting.Is(err, remoting.SystemBusy) || broker.Sleep(ctx, 100*time.Millisecond) != nil {
+			return err
+		}
+	}
+}
+
+// writeUnread records the interest of a group that is not allowed to read. Its older instances may
+// be the first to receive when it is resumed. After an error, the next sync tries again.
+func (l *patternLog) writeUnread(ctx context.Context, conn *remoting.Conn, q remoting.Queue, own interest) {
+	l.mu.Lock()
+	sent := l.sentUnread[q.Broker]
+	l.mu.Unlock()
+	if !sent.covers(own) && l.write(ctx, conn, q, own) == nil {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		l.sentUnread[q.Broker] = own
+	}
 }
 
 func (l *patternLog) read(ctx context.Context, conn *remoting.Conn, q remoting.Queue) (patternCopy, error) {
@@ -140,20 +182,31 @@ func (l *patternLog) read(ctx context.Context, conn *remoting.Conn, q remoting.Q
 		for _, m := range pulled.Messages {
 			var recorded interest
 			if m.Properties.Get(propertyTag) == digest(l.group) && json.Unmarshal(m.RawBody, &recorded) == nil {
+				l.add(recorded)
 				c.recorded = c.recorded.with(recorded)
 				c.newest = m.Offset
 				c.written = m.Stored
 			}
 		}
-		c.next = pulled.Next
+		previous := c.next
+		c.next = max(pulled.Next, pulled.Min) // a replica does not correct an offset that retention has passed
 		l.mu.Lock()
 		l.copies[q.Broker] = c
-		if len(pulled.Messages) > 0 {
-			l.all = l.all.with(c.recorded)
-		}
 		l.mu.Unlock()
 		if c.next >= pulled.Max {
 			return c, nil
 		}
+		if c.next == previous && broker.Sleep(ctx, 50*time.Millisecond) != nil {
+			return c, ctx.Err()
+		}
 	}
+}
+
+func (l *patternLog) add(recorded interest) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.all.size() == 0 || recorded.size() < l.smallest.size() {
+		l.smallest = recorded
+	}
+	l.all = l.all.with(recorded)
 }

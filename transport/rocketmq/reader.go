@@ -31,6 +31,10 @@ type reader struct {
 	acked     atomic.Int64 // the offset after the acknowledged records
 	stop      context.CancelCauseFunc
 
+	// Only pass uses these. The messages before the offset end existed at the time endSeen.
+	end     int64
+	endSeen time.Time
+
 	// Only member.filter uses these.
 	skippedBy *interest // the group's, when a record was last skipped
 	outdated  bool      // its remaining records are dropped
@@ -145,22 +149,27 @@ func (r *reader) pull(ctx context.Context, offset int64) (int64, error) {
 		}
 		offset = pulled.Next
 		atEnd = offset == pulled.Max
-		if err := r.pass(ctx, pulled.Messages); err != nil {
+		if err := r.pass(ctx, pulled); err != nil {
 			return 0, err
 		}
 	}
 }
 
 // pass hands messages to the member. Without any it pauses, in case the broker does not hold pulls.
-func (r *reader) pass(ctx context.Context, messages []remoting.Message) error {
+func (r *reader) pass(ctx context.Context, pulled remoting.Pulled) error {
+	messages := pulled.Messages
 	if len(messages) == 0 {
 		return broker.Sleep(ctx, 50*time.Millisecond)
 	}
+	last := messages[len(messages)-1]
+	if last.Offset >= r.end {
+		r.end = pulled.Max
+		r.endSeen = time.Now()
+	}
 	records := make([]*record, len(messages))
 	for i, message := range messages {
-		records[i] = &record{Message: message, reader: r}
+		records[i] = &record{Message: message, reader: r, existed: r.endSeen}
 	}
-	last := messages[len(messages)-1]
 	g := r.member.group
 	g.mu.Lock()
 	g.lastRead[r.queue] = mark{last.Offset, last.Stored}

@@ -32,15 +32,26 @@ func (t *Transport) require(ctx context.Context, topic string) (placement, error
 	if found, err = t.directory.find(ctx, topic); err != nil || len(found.brokers) > 0 {
 		return found, err
 	}
-	if len(found.keys) > 0 { // the topic has been deleted, or its brokers are down
-		masters = slices.DeleteFunc(masters, func(b remoting.Broker) bool {
-			return !slices.ContainsFunc(found.keys, func(k brokerQueues) bool { return k.broker == b.Name })
-		})
-		if len(masters) == 0 {
-			return found, fmt.Errorf("no broker of topic %s (%s) is available", topic, found.keys)
-		}
+	if len(found.keys) == 0 {
+		return t.create(ctx, topic, masters, nil)
 	}
-	return t.create(ctx, topic, masters, found.keys)
+	// The topic has been deleted, or its brokers are down.
+	own := slices.DeleteFunc(slices.Clone(masters), func(b remoting.Broker) bool {
+		return !slices.ContainsFunc(found.keys, func(k brokerQueues) bool { return k.broker == b.Name })
+	})
+	if len(own) > 0 {
+		return t.create(ctx, topic, own, found.keys)
+	}
+	unavailable := fmt.Sprintf("no broker of topic %s (%s) is available", topic, found.keys)
+	if topic != t.patternsTopic() {
+		return found, errors.New(unavailable)
+	}
+	// Patterns have no order, and each instance records its own again, so any broker can take them.
+	created, err := t.create(ctx, topic, masters, found.keys)
+	if err != nil {
+		return found, fmt.Errorf("%s: %s", unavailable, err.Error()) // not wrapped, because the return of a broker ends it
+	}
+	return created, nil
 }
 
 func (t *Transport) create(ctx context.Context, topic string, masters []remoting.Broker, keys keyQueues) (placement, error) {
@@ -68,8 +79,9 @@ func (t *Transport) create(ctx context.Context, topic string, masters []remoting
 	} else if err != nil {
 		return placement{}, fmt.Errorf("create topic %s: %w", topic, err)
 	}
-	// The brokers register one by one, and keys must not move meanwhile.
-	_ = t.directory.store(ctx, topic, keys.with(masters)) // find tries again
+	if len(keys) == 0 { // the brokers register one by one, and keys must not move meanwhile
+		t.directory.storeFirst(ctx, topic, keys.with(masters))
+	}
 	for {
 		t.directory.expire(topic)
 		found, err := t.directory.find(ctx, topic)

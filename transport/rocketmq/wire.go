@@ -33,10 +33,15 @@ const (
 
 // reservedName matches the properties that RocketMQ's servers or clients interpret. KEYS only feeds
 // the broker's search index, so a header may set it.
-var reservedName = regexp.MustCompile(`^(_|TIMER_|INNER_|POP_|TRAN_|TRANS_|REAL_|DLQ_|(` +
+var reservedName = regexp.MustCompile(`^(__RMQ\.TRANSIENT\..*|__SHARDINGKEY|__BORNHOST|__CRC32#|__STARTDELIVERTIME|__transactionId__|__LITE_TOPIC|_SYS_MSG_PRIORITY_|` +
+	`TIMER_(DELAY_(SEC|MS|LEVEL)|(DELIVER|ENQUEUE|DEQUEUE|OUT)_MS|ROLL_(TIMES|LABEL)|DEL_UNIQKEY)|INNER_(NUM|BASE|MULTI_(DISPATCH|QUEUE_OFFSET))|` +
+	`POP_CK|POP_CK_OFFSET|TRAN_(MSG|PREPARED_QUEUE_OFFSET)|TRANS_OFFSET|REAL_(TOPIC|QID)|DLQ_ORIGIN_(TOPIC|MESSAGE_ID)|` +
 	`TAGS|UNIQ_KEY|WAIT|DELAY|RETRY_TOPIC|ORIGIN_GROUP|ORIGIN_MESSAGE_ID|PGROUP|M(IN|AX)_OFFSET|(TRANSFER|CORRECTION|MQ2)_FLAG|` +
 	`RECONSUME_TIME|MAX_RECONSUME_TIMES|CONSUME_START_TIME|MSG_REGION|MSG_TYPE|TRACE_ON|DUP_INFO|INSTANCE_ID|CLUSTER|REDIRECT|` +
-	`REPLY_TO_CLIENT|TRANSACTION_CHECK_TIMES|1ST_POP_TIME|` + propertyEscaped + `)$)`)
+	`REPLY_TO_CLIENT|TRANSACTION_CHECK_TIMES|1ST_POP_TIME|` + propertyEscaped + `)$`)
+
+// formerlyReserved matches the properties that release 0.7.0 drops. Such headers are also sent in propertyEscaped, where it finds them.
+var formerlyReserved = regexp.MustCompile(`^(_|TIMER_|INNER_|POP_|TRAN_|TRANS_|REAL_|DLQ_)`)
 
 func isReserved(name string) bool {
 	return !strings.HasPrefix(name, "cap-") && reservedName.MatchString(name)
@@ -63,16 +68,25 @@ func (t *Transport) properties(m *transport.Message, tag string) ([]byte, error)
 		properties = remoting.AppendProperty(properties, propertyTag, tag)
 	}
 	escaped := map[string]string{}
+	var copies []byte
 	for name, value := range headers {
-		if remoting.IsPropertyText(name) && remoting.IsPropertyText(value) && !isReserved(name) {
-			properties = remoting.AppendProperty(properties, name, value)
-		} else {
+		switch {
+		case !remoting.IsPropertyText(name) || !remoting.IsPropertyText(value) || isReserved(name):
 			escaped[name] = value
+		case !strings.HasPrefix(name, "cap-") && formerlyReserved.MatchString(name):
+			escaped[name] = value
+			copies = remoting.AppendProperty(copies, name, value)
+		default:
+			properties = remoting.AppendProperty(properties, name, value)
 		}
 	}
 	if len(escaped) > 0 {
 		text, _ := json.Marshal(escaped) // it has only strings
 		properties = remoting.AppendProperty(properties, propertyEscaped, string(text))
+	}
+	// The copies must not make a message too large that an earlier release has accepted into the outbox.
+	if len(properties)+len(copies) <= maxPropertyBytes && storedSize(properties, m.Body)+len(copies) <= t.cfg.MaxMessageBytes {
+		properties = append(properties, copies...)
 	}
 	if len(properties) > maxPropertyBytes {
 		return nil, fmt.Errorf("message has %d bytes of headers; at most %d are allowed on RocketMQ", len(properties), maxPropertyBytes)
@@ -85,7 +99,8 @@ type record struct {
 	remoting.Message
 
 	reader   *reader
-	topic    string // gocap's
+	existed  time.Time // it was sent before then, by this process's clock
+	topic    string    // gocap's
 	unwanted bool
 }
 

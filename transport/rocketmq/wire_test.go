@@ -40,8 +40,32 @@ func TestLargeHeadersAreRefused(t *testing.T) {
 	}
 }
 
+func TestOnlyExactNamesAreReserved(t *testing.T) {
+	t.Parallel()
+	for name, reserved := range map[string]bool{
+		"TRANS_ID": false, "REAL_AMOUNT": false, "_tenant": false, "__TypeId__": false, "TIMER_NAME": false,
+		"TRANS_OFFSET": true, "REAL_TOPIC": true, "TRAN_MSG": true, "TIMER_DELIVER_MS": true, "__CRC32#": true, "__RMQ.TRANSIENT.X": true,
+	} {
+		sent, err := New(Config{}).properties(&transport.Message{ID: "1", Topic: "a", Headers: map[string]string{name: "v"}}, "a")
+		properties := remoting.Properties(sent)
+		if err != nil || (properties.Get(name) == "") != reserved {
+			t.Errorf("%s is sent as %q, %v", name, sent, err)
+		}
+		if !strings.Contains(properties.Get(propertyEscaped), name) {
+			t.Errorf("release 0.7.0 would not find %s in %q", name, sent)
+		}
+		if got := decodeHeaders(remoting.Properties(remoting.AppendProperty(nil, name, "v"))); (got[name] == "") != reserved {
+			t.Errorf("Java's %s arrives as %q", name, got)
+		}
+	}
+	large := &transport.Message{ID: "1", Topic: "a", Headers: map[string]string{"_large": strings.Repeat("x", 20<<10)}}
+	if err := New(Config{}).Validate(large); err != nil {
+		t.Errorf("a header that does not fit twice: %v", err)
+	}
+}
+
 func FuzzHeaders(f *testing.F) {
-	for _, name := range []string{"plain", "DELAY", "TAGS", "KEYS", "UNIQ_KEY", "__SHARDINGKEY", propertyEscaped, "a\x01"} {
+	for _, name := range []string{"plain", "DELAY", "TAGS", "KEYS", "UNIQ_KEY", "__SHARDINGKEY", "_tenant", propertyEscaped, "a\x01"} {
 		f.Add(name, "3")
 	}
 	f.Add("a", "")

@@ -32,6 +32,9 @@ const (
 // Requests that only an operator makes.
 const (
 	UpdateSettings remoting.Code = 25
+	UpdateTopic    remoting.Code = 17
+	DeleteValue    remoting.Code = 102
+	UpdateGroup    remoting.Code = 200
 	DeleteTopic    remoting.Code = 215
 	ResetOffsets   remoting.Code = 222
 	DeleteExpired  remoting.Code = 329
