@@ -37,6 +37,8 @@ type (
 
 // Bus publishes and consumes. Its methods may be called concurrently.
 type Bus struct {
+	awaiting
+
 	typeSource
 
 	opts Options

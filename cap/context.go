@@ -25,7 +25,8 @@ type txKey struct{}
 // argument is nil. Repositories on a pool that follows the context, such as gormstore.Store.ContextDB,
 // use it too. With NoTx, both work outside any transaction, even in a handler.
 func ContextWithTx(ctx context.Context, tx Tx) context.Context {
-	if ctx.Value(ownTxKey{}) != nil {
+	if own := ctx.Value(ownTxKey{}); own != nil {
+		ctx = context.WithValue(ctx, outerTxKey{}, own)
 		ctx = context.WithValue(ctx, ownTxKey{}, nil)
 	}
 	var state ctxtx.State
@@ -33,7 +34,7 @@ func ContextWithTx(ctx context.Context, tx Tx) context.Context {
 	case tx == NoTx:
 		state.Declined = true
 	case !isNil(tx):
-		state = ctxtx.State{Tx: txForStatement, Escapes: ctxtx.From(ctx).Escapes}
+		state = ctxtx.State{Tx: txForStatement, Escapes: ctxtx.From(ctx).Escapes, Given: true}
 	case handlercall.HasInbox(ctx):
 		state = ctxtx.State{Tx: txForStatement, Escapes: handlercall.InboxEscapes(ctx)}
 	}

@@ -30,7 +30,8 @@ type Tx = any
 type noTx struct{}
 
 // NoTx publishes in a transaction of the storage's own: the row is committed
-// when Publish returns.
+// when Publish returns. With ContextWithTx, it also says that a repository's statements or transaction
+// are meant to commit by themselves, so that no warning is logged for them.
 var NoTx Tx = noTx{}
 
 // Publisher is what a service should depend on. *Bus is one.

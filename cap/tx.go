@@ -26,12 +26,18 @@ var (
 
 // ownTx describes the context's transaction, if a bus has begun that for InTx or JoinTx.
 type ownTx struct {
-	bus     *Bus
-	veto    handlercall.Veto
-	escapes ctxtx.Escapes
+	bus         *Bus
+	tx          storage.Tx
+	veto        handlercall.Veto
+	escapes     ctxtx.Escapes
+	afterCommit handlercall.AfterCommit
 }
 
-type ownTxKey struct{}
+type (
+	ownTxKey struct{}
+	// outerTxKey has the ownTx that ContextWithTx has replaced, possibly by one of its savepoints.
+	outerTxKey struct{}
+)
 
 // JoinTx runs fn in the transaction of ctx: that of an outer JoinTx or InTx, of ContextWithTx, of a MongoDB
 // session, or a handler's inbox transaction. Whoever began that transaction commits it. If ctx has none, or has
@@ -81,23 +87,28 @@ func (b *Bus) inNewTx(ctx context.Context, fn func(ctx context.Context, tx Tx) e
 	if err != nil {
 		return fmt.Errorf("cap: begin: %w", err)
 	}
-	value, own := tx.Value(), &ownTx{bus: b}
+	own := &ownTx{bus: b, tx: tx, escapes: ctxtx.Escapes{Notes: &b.advice}}
 	committed := false
+	unknown := false
 	defer func() {
 		_ = tx.Rollback() // after an error or a panic; else nothing
 		if !committed {
-			own.escapes.Report(ctx, &b.advice)
+			own.escapes.Report(ctx)
+		}
+		if committed || unknown {
+			own.afterCommit.Run()
 		}
 	}()
+	value := tx.Value()
 	if carrier, ok := value.(context.Context); ok { // statements with ctx must not escape the transaction
 		ctx = carrier
 	}
-	inner := ContextWithTx(ctxtx.With(ctx, ctxtx.State{Escapes: &own.escapes}), value)
-	if err := fn(context.WithValue(inner, ownTxKey{}, own), value); err != nil {
+	inner := ctxtx.With(ContextWithTx(ctx, value), ctxtx.State{Tx: txForStatement, Escapes: &own.escapes})
+	if err := fn(context.WithValue(txsession.ContextOfTx(inner), ownTxKey{}, own), value); err != nil {
 		return err
 	}
 	if err = own.veto.Err(); err == nil {
-		err = tx.Commit()
+		unknown, err = handlercall.Commit(ctx, tx)
 	}
 	if err != nil {
 		return fmt.Errorf("cap: commit: %w", err)
@@ -114,7 +125,7 @@ type txAborter interface {
 
 // txCarrier is a storage whose driver takes the transaction from the context of each statement.
 type txCarrier interface {
-	// CarryTx returns a context whose statements run in tx, which Bind has accepted.
+	// CarryTx returns a context whose statements run in tx, which Bind has accepted. With nil, they run in none.
 	CarryTx(ctx context.Context, tx any) context.Context
 }
 

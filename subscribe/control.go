@@ -23,4 +23,7 @@ func RetryAfter(d time.Duration, err error) error {
 }
 
 // Snooze asks for the message again after d, at most 20 years. It does not count as an attempt.
+//
+// Like any error, it rolls back what the handler has written or published in the inbox transaction. To keep
+// a write for the next call, such as a partner's ticket, make it with cap.ContextWithTx(ctx, cap.NoTx).
 func Snooze(d time.Duration) error { return attempt.Snooze(d) }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/internal/handlercall"
 	"github.com/capbus/gocap/operator"
 )
 
@@ -19,9 +20,9 @@ const (
 )
 
 // Drain waits until every due message is sent and handled, including broadcasts and those that
-// handlers and schedules publish. It does not wait for delayed, retrying or unroutable messages, or
-// those behind them or behind a held message with the same key: Advance lets time pass, and
-// RequireHandled reports failures.
+// handlers and schedules publish, and until the functions of cap.AfterCommit have run. It does not
+// wait for delayed, retrying or unroutable messages, or those behind them or behind a held message
+// with the same key: Advance lets time pass, and RequireHandled reports failures.
 //
 // It fails the test, listing the pending messages, after a minute or if the bus is not
 // running. In Disturb, it also waits for the test's other buses and for the disturbed message.
@@ -41,10 +42,11 @@ func drain(tb testing.TB, bus *cap.Bus, take func(testing.TB, *cap.Bus) snapshot
 	last := take(tb, bus)
 	for {
 		flushBroadcasts(tb, bus, deadline)
+		awaited := handlercall.Awaited(bus).Load()
 		now := take(tb, bus)
 		// Two equal snapshots are needed: a single one may miss a message that is moving between the
 		// outbox and the inbox.
-		if now.same(last) {
+		if now.same(last) && awaited == 0 {
 			if !run.advance(tb, bus, began) {
 				return
 			}

@@ -157,9 +157,9 @@ func TestLimitsOfAStatement(t *testing.T) {
 		s.refused("large result", s.bus.InTx(s.Context(), large), "64 MiB")
 		s.fails("ignored timeout", "a statement was cancelled", func(ctx context.Context) error {
 			err := insert(ctx, s.sql, 1)
-			for insert(ctx, s.sql, int(time.Now().UnixMicro()%1e9)) == nil { // until the timeout has hit a running statement
+			for insert(ctx, s.sql, int(time.Now().UnixMicro()%1e9)) == nil { // until the timeout has hit a running write
 				short, cancel := context.WithTimeout(ctx, 50*time.Millisecond)
-				_, _ = s.sql.ExecContext(short, "SELECT pg_sleep(2)")
+				_, _ = s.sql.ExecContext(short, "INSERT INTO items SELECT 0 FROM pg_sleep(2)")
 				cancel()
 			}
 			return err

@@ -2,6 +2,7 @@ package advice
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"log/slog"
 	"maps"
@@ -49,6 +50,13 @@ func (n *Notes) Warn(msg string, attrs ...slog.Attr) {
 			args[i] = a
 		}
 		n.Log.Warn(msg, args...)
+	}
+}
+
+// LogOnce logs a warning once for its attrs, and does not list it.
+func (n *Notes) LogOnce(ctx context.Context, msg string, attrs ...slog.Attr) {
+	if n.Add(Warning{Message: msg, Subject: fmt.Sprint(attrs)}) {
+		n.Log.LogAttrs(ctx, slog.LevelWarn, msg, attrs...)
 	}
 }
 

@@ -29,8 +29,11 @@ type conn struct {
 }
 
 // target returns the shared transaction for a statement, or nil if the statement runs directly.
-func (c *conn) target(ctx context.Context) (*txsession.Scope, error) {
+func (c *conn) target(ctx context.Context, query string) (*txsession.Scope, error) {
 	if t := c.tx; t != nil {
+		if t.withoutContext {
+			ctxtx.WarnOfSeparateTx(ctx, t.scope.Rules.Syntax(), query)
+		}
 		if t.real != nil && !t.session.Joined() && ctxtx.From(ctx).Tx == nil {
 			return nil, nil
 		}
@@ -74,7 +77,7 @@ func (c *conn) direct(ctx context.Context, query string, f func(Runner) error) e
 			return f(reserved)
 		}
 	default:
-		if c.unpinned || sqlkind.LocksSession(query) {
+		if c.unpinned || sqlkind.Postgres.LocksSession(query) {
 			return errNoConn
 		}
 		c.unpinned = true
@@ -112,40 +115,52 @@ func (c *conn) ExecContext(ctx context.Context, query string, named []driver.Nam
 			return driver.ResultNoRows, nil
 		}
 	}
-	return c.exec(ctx, query, func(on execer) (sql.Result, error) { return on.ExecContext(ctx, query, arguments(named)...) })
+	return c.exec(ctx, query, named, func(ctx context.Context, on execer, args []any) (sql.Result, error) {
+		return on.ExecContext(ctx, query, args...)
+	})
 }
 
 type execer interface {
 	ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error)
 }
 
-func (c *conn) exec(ctx context.Context, query string, f func(execer) (sql.Result, error)) (driver.Result, error) {
-	var result sql.Result = driver.RowsAffected(0)
-	run := func(on execer) (err error) {
-		result, err = f(on)
-		return err
-	}
-	scope, err := c.target(ctx)
+func (c *conn) exec(
+	ctx context.Context, query string, named []driver.NamedValue, f func(context.Context, execer, []any) (sql.Result, error),
+) (driver.Result, error) {
+	var result sql.Result
+	scope, err := c.target(ctx, query)
 	if scope != nil {
-		err = scope.Run(ctx, func(*txsession.Session) error { return run(scope.Conn) }, query)
+		on := scope.Conn
+		result, err = txsession.Statement(ctx, *scope, query, arguments(named), func(ctx context.Context, args []any) (sql.Result, error) {
+			return f(ctx, on, args)
+		})
 	} else if err == nil {
-		err = c.direct(ctx, query, func(on Runner) error { return run(on) })
+		err = c.direct(ctx, query, func(on Runner) (err error) {
+			result, err = f(ctx, on, arguments(named))
+			return err
+		})
+	}
+	if result == nil { // it was a statement on a savepoint
+		result = driver.RowsAffected(0)
 	}
 	return result, final(err)
 }
 
 // QueryContext implements driver.QueryerContext.
 func (c *conn) QueryContext(ctx context.Context, query string, named []driver.NamedValue) (driver.Rows, error) {
-	scope, err := c.target(ctx)
+	scope, err := c.target(ctx, query)
 	if err != nil {
 		return nil, final(err)
 	}
 	if scope != nil {
-		rows := &bufferedRows{sets: make([]ResultSet, 1)}
-		err := scope.Run(ctx, func(*txsession.Session) (err error) {
-			rows.sets, err = readAll(ctx, scope.Conn, query, arguments(named))
-			return err
-		}, query)
+		on := scope.Conn
+		sets, err := txsession.Statement(ctx, *scope, query, arguments(named), func(ctx context.Context, args []any) ([]ResultSet, error) {
+			return readAll(ctx, on, query, args)
+		})
+		if sets == nil { // it was a statement on a savepoint
+			sets = make([]ResultSet, 1)
+		}
+		rows := &bufferedRows{sets: sets}
 		rows.describer = rows.describe
 		return rows, final(err)
 	}

@@ -21,7 +21,7 @@ type stmt struct {
 // PrepareContext implements driver.ConnPrepareContext. It reports the errors of the real driver.
 func (c *conn) PrepareContext(ctx context.Context, query string) (driver.Stmt, error) {
 	s := &stmt{conn: c, query: query, tx: c.tx}
-	prepare := func(on Runner) error {
+	prepare := func(ctx context.Context, on Runner) error {
 		prepared, err := on.PrepareContext(ctx, query)
 		switch {
 		case errors.Is(err, errors.ErrUnsupported):
@@ -32,18 +32,18 @@ func (c *conn) PrepareContext(ctx context.Context, query string) (driver.Stmt, e
 		s.real = prepared
 		return err
 	}
-	scope, err := c.target(ctx)
+	scope, err := c.target(ctx, "")
 	_, plain := c.backend.Pool.(*sql.DB)
 	switch {
 	case err != nil:
 	case scope != nil:
 		if on, ok := scope.Conn.(Runner); ok {
-			err = scope.Run(ctx, func(*txsession.Session) error { return prepare(on) })
+			err = scope.Run(ctx, func(ctx context.Context, _ *txsession.Session) error { return prepare(ctx, on) })
 		}
 	case plain || c.tx != nil || c.reserved != nil:
-		err = c.direct(ctx, query, prepare)
+		err = c.direct(ctx, query, func(on Runner) error { return prepare(ctx, on) })
 	default:
-		err = prepare(c.backend.Pool)
+		err = prepare(ctx, c.backend.Pool)
 	}
 	return s, final(err)
 }
@@ -53,7 +53,9 @@ func (s *stmt) ExecContext(ctx context.Context, named []driver.NamedValue) (driv
 	if s.real == nil || s.tx != s.conn.tx {
 		return s.conn.ExecContext(ctx, s.query, named)
 	}
-	return s.conn.exec(ctx, s.query, func(execer) (sql.Result, error) { return s.real.ExecContext(ctx, arguments(named)...) })
+	return s.conn.exec(ctx, s.query, named, func(ctx context.Context, _ execer, args []any) (sql.Result, error) {
+		return s.real.ExecContext(ctx, args...)
+	})
 }
 
 // QueryContext implements driver.StmtQueryContext.

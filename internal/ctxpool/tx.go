@@ -6,6 +6,7 @@ import (
 	"database/sql/driver"
 	"errors"
 
+	"github.com/capbus/gocap/internal/ctxtx"
 	"github.com/capbus/gocap/internal/txsession"
 )
 
@@ -18,6 +19,8 @@ type transaction struct {
 	// These are nil in a savepoint.
 	real    Tx
 	session *txsession.Session
+
+	withoutContext bool // it is real, and its context had neither a transaction nor cap.NoTx
 }
 
 // BeginTx implements driver.ConnBeginTx.
@@ -27,7 +30,7 @@ func (c *conn) BeginTx(ctx context.Context, opts driver.TxOptions) (driver.Tx, e
 	}
 	t := &transaction{conn: c, ctx: ctx}
 	level := sql.IsolationLevel(opts.Isolation)
-	outer, err := c.target(ctx)
+	outer, err := c.target(ctx, "")
 	if outer != nil {
 		t.scope, err = outer.Begin(ctx, level, ctx.Done())
 	} else if err == nil {
@@ -57,7 +60,8 @@ func (t *transaction) beginReal(ctx context.Context, opts *sql.TxOptions) (err e
 		_ = t.real.Rollback() // the first error is more informative
 		return errors.Join(ctx.Err(), err)
 	}
-	t.session = txsession.Own(t.scope.Key, opts.Isolation)
+	t.session = txsession.Own(ctx, t.scope.Key, opts.Isolation)
+	t.withoutContext = !ctxtx.From(ctx).Declined
 	return nil
 }
 

@@ -21,6 +21,8 @@ type State struct {
 	Declined bool
 	// Escapes is nil unless a bus will end the transaction.
 	Escapes *Escapes
+	// Given means that the application has passed Tx to cap.ContextWithTx, so it may not be that of Escapes.
+	Given bool
 }
 
 type key struct{}
@@ -29,7 +31,7 @@ type key struct{}
 func With(ctx context.Context, s State) context.Context { return context.WithValue(ctx, key{}, s) }
 
 // Without returns a context whose statements join no transaction.
-func Without(ctx context.Context) context.Context { return With(ctx, State{}) }
+func Without(ctx context.Context) context.Context { return With(ctx, State{Declined: true}) }
 
 // From returns the State of ctx, or the zero value.
 func From(ctx context.Context) State {

@@ -10,6 +10,7 @@ import (
 	"sync"
 
 	"github.com/capbus/gocap/internal/advice"
+	"github.com/capbus/gocap/internal/sqlkind"
 )
 
 // Escape is the warning about an effect that stays when the context's transaction fails.
@@ -25,6 +26,11 @@ const (
 		"start it with nil as the transaction" + ifIntended
 	Written Escape = "a statement wrote through Store.DB in a handler or transaction that then failed, so the write stays, " +
 		"and a retry repeats it; build the repository on Store.ContextDB" + ifIntended
+	WrittenByPgx Escape = "a statement wrote through a *pgxpool.Pool in a handler or transaction that then failed, so the write stays, " +
+		"and a retry repeats it; build the repository on pgxstore.ContextPool" + ifIntended
+
+	separateTx Escape = "a transaction was begun without the context of the handler or transaction in which it writes, so it commits by itself, " +
+		"a retry repeats it, and it waits for the rows that the handler has locked; begin it with BeginTx(ctx) or db.WithContext(ctx)" + ifIntended
 )
 
 // maxEscapes bounds the call stacks that one transaction remembers.
@@ -32,11 +38,14 @@ const maxEscapes = 16
 
 type occurrence struct {
 	escape Escape
-	stack  [12]uintptr
+	stack  [24]uintptr
 }
 
 // Escapes collects the effects that have bypassed one transaction. It is safe for concurrent use.
 type Escapes struct {
+	// Notes decides whether a warning is new, and has the logger.
+	Notes *advice.Notes
+
 	mu   sync.Mutex
 	seen []occurrence
 }
@@ -57,22 +66,37 @@ func (e *Escapes) Add(escape Escape) {
 
 // Report is called when the transaction has failed. It logs each effect once for its caller and attrs.
 // Health does not list them, because correct programs have such effects too.
-func (e *Escapes) Report(ctx context.Context, notes *advice.Notes, attrs ...slog.Attr) {
+func (e *Escapes) Report(ctx context.Context, attrs ...slog.Attr) {
 	e.mu.Lock()
 	seen := e.seen
 	e.mu.Unlock()
 	for _, o := range seen {
-		all := append(slices.Clip(attrs), slog.String("caller", o.caller()))
-		if notes.Add(advice.Warning{Message: string(o.escape), Subject: fmt.Sprint(all)}) {
-			notes.Log.LogAttrs(ctx, slog.LevelWarn, string(o.escape), all...)
-		}
+		e.Notes.LogOnce(ctx, string(o.escape), append(slices.Clip(attrs), slog.String("caller", o.caller()))...)
 	}
+}
+
+// WarnOfSeparateTx is called before a statement of a transaction whose Begin had no context. It logs a write
+// at once, because that may wait for the transaction of ctx, which then never fails.
+func WarnOfSeparateTx(ctx context.Context, syntax sqlkind.Syntax, query string) {
+	state := From(ctx)
+	if state.Escapes == nil || state.Given || query == "" {
+		return
+	}
+	if kind := syntax.Of(query); kind != sqlkind.Write && kind != sqlkind.Unknown {
+		return
+	}
+	var o occurrence
+	runtime.Callers(2, o.stack[:])
+	state.Escapes.Notes.LogOnce(ctx, string(separateTx), slog.String("caller", o.caller()))
 }
 
 // caller returns the innermost line of the application.
 func (o occurrence) caller() string {
 	const module = "github.com/capbus/gocap/"
-	libraries := []string{module + "cap.", module + "cap/capwm.", module + "cap/capshard.", module + "saga.", "gorm.io/"}
+	libraries := []string{
+		module + "cap.", module + "cap/capwm.", module + "cap/capshard.", module + "saga.", module + "internal/ctxpool.",
+		module + "storage/pgxstore.", module + "storage/pgxtx.", "database/sql.", "gorm.io/", "github.com/jackc/", "github.com/jmoiron/sqlx", "entgo.io/",
+	}
 	frames := runtime.CallersFrames(o.stack[:])
 	for {
 		frame, more := frames.Next()

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/capbus/gocap/internal/ctxtx"
+	"github.com/capbus/gocap/storage"
 )
 
 // Attempt is the attempt in which a handler runs. Unlike a Scope, a batch handler has one too.
@@ -16,6 +17,12 @@ type Attempt interface {
 	Subscriber() string
 	// Escapes returns those of the inbox transaction.
 	Escapes() *ctxtx.Escapes
+	// BegunTx returns the inbox transaction, or nil if it has not begun. No statement may be run in it.
+	BegunTx() storage.Tx
+	// AfterCommit returns the functions that wait for the success of the message or batch of ctx.
+	AfterCommit(ctx context.Context) *AfterCommit
+	// OnEnd calls f once the attempt has ended or has been cancelled.
+	OnEnd(f func())
 }
 
 type attemptKey struct{}
@@ -23,6 +30,12 @@ type attemptKey struct{}
 // WithAttempt returns a context that carries a.
 func WithAttempt(ctx context.Context, a Attempt) context.Context {
 	return context.WithValue(ctx, attemptKey{}, a)
+}
+
+// AttemptOf returns nil unless ctx is that of a handler with an inbox.
+func AttemptOf(ctx context.Context) Attempt {
+	a, _ := ctx.Value(attemptKey{}).(Attempt)
+	return a
 }
 
 // InTx reports whether ctx is that of a handler whose inbox transaction has begun.

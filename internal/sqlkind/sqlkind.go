@@ -2,10 +2,7 @@
 // not parse SQL: in doubt, a statement is Unknown, and callers then assume that it writes.
 package sqlkind
 
-import (
-	"strings"
-	"unicode/utf8"
-)
+import "strings"
 
 // Kind is a class of statements.
 type Kind uint8
@@ -23,26 +20,69 @@ const (
 	Release         // RELEASE name
 )
 
-// Of returns the kind of a statement.
-func Of(query string) Kind {
-	first, rest := next(query)
+// Of returns the kind of a text, which may have several statements. One of kind Control or DDL then decides.
+func (x Syntax) Of(query string) Kind {
+	statement, rest := x.cut(query)
+	all := x.ofOne(statement)
+	inBody := false
+	for rest != "" {
+		inBody = inBody || x.opensBody(statement)
+		statement, rest = x.cut(rest)
+		switch first, _ := x.next(statement); {
+		case first == "":
+		case inBody:
+			inBody = !strings.EqualFold(first, "END")
+		default:
+			all = combine(all, x.ofOne(statement))
+		}
+	}
+	return all
+}
+
+// combine returns the kind of two statements in one text.
+func combine(first, second Kind) Kind {
+	switch {
+	case first == Control, second == Control:
+		return Control
+	case first == DDL, second == DDL:
+		return DDL
+	case first == second, first >= Savepoint:
+		return first
+	}
+	return Unknown
+}
+
+// opensBody reports whether a statement defines a trigger or routine whose statements follow, up to END.
+func (x Syntax) opensBody(statement string) bool {
+	return x.hasWord(statement, 1, "CREATE") && x.hasWord(statement, 4, "TRIGGER", "FUNCTION", "PROCEDURE") &&
+		x.hasWord(statement, len(statement), "BEGIN")
+}
+
+func (x Syntax) ofOne(statement string) Kind {
+	first, rest := x.next(statement)
 	switch strings.ToUpper(first) {
-	case "SELECT", "WITH":
-		return ofQuery(rest)
+	case "SELECT", "WITH", "VALUES", "(":
+		return x.ofQuery(rest)
+	case "SHOW":
+		return Read
 	case "INSERT", "UPDATE", "DELETE", "REPLACE", "MERGE":
 		return Write
 	case "CREATE", "DROP", "ALTER", "TRUNCATE", "RENAME", "LOCK", "GRANT", "REVOKE", "ANALYZE", "OPTIMIZE", "REPAIR", "FLUSH":
-		if !hasWord(rest, "TEMPORARY", 3) {
+		if !x.hasWord(rest, 3, "TEMPORARY") {
 			return DDL
 		}
-	case "BEGIN", "START", "COMMIT", "END", "ABORT":
+	case "BEGIN", "START", "COMMIT", "ABORT":
 		return Control
+	case "END":
+		if x != MySQL { // there it only closes a compound statement
+			return Control
+		}
 	case "SAVEPOINT":
 		return Savepoint
 	case "RELEASE":
 		return Release
 	case "ROLLBACK":
-		if hasWord(rest, "TO", 2) {
+		if x.hasWord(rest, 2, "TO") {
 			return RollbackTo
 		}
 		return Control
@@ -52,20 +92,20 @@ func Of(query string) Kind {
 
 // SavepointName returns the name in a statement of kind Savepoint, RollbackTo or Release, without quotes
 // and in upper case. It returns false if the text has a further statement.
-func SavepointName(query string) (name string, alone bool) {
-	token, rest := next(query)
+func (x Syntax) SavepointName(query string) (name string, alone bool) {
+	token, rest := x.next(query)
 	for token != "" && token != ";" {
 		name = token
-		token, rest = next(rest)
+		token, rest = x.next(rest)
 	}
-	token, _ = next(rest)
-	return strings.ToUpper(strings.Trim(name, "\"'`")), token == ""
+	token, _ = x.next(rest)
+	return unquoted(name), token == ""
 }
 
 // LocksSession reports whether a statement takes an advisory lock that belongs to its connection.
-func LocksSession(query string) bool {
+func (x Syntax) LocksSession(query string) bool {
 	previous := ""
-	for token, rest := next(query); token != ""; token, rest = next(rest) {
+	for token, rest := x.next(query); token != ""; token, rest = x.next(rest) {
 		if token == "(" {
 			switch strings.ToLower(previous) {
 			case "get_lock", "pg_advisory_lock", "pg_advisory_lock_shared", "pg_try_advisory_lock", "pg_try_advisory_lock_shared":
@@ -77,76 +117,23 @@ func LocksSession(query string) bool {
 	return false
 }
 
-func ofQuery(text string) Kind {
-	kind := Read
-	previous := "SELECT"
-	for token, rest := next(text); token != ""; token, rest = next(rest) {
-		word := strings.ToUpper(token)
-		switch {
-		case previous == ";", word == "(" && !opensNoCall(previous):
-			return Unknown
-		case word == "FOR", word == "LOCK":
-			kind = Lock
-		case word == "UPDATE" && (previous == "FOR" || previous == "KEY"):
-		case word == "INTO", word == "UPDATE", word == "DELETE":
-			return Unknown
-		}
-		previous = word
+// Overwrites reports whether a statement of kind Write may change rows that exist, and returns their table
+// without its schema. The table is "" if the text has several statements.
+func (x Syntax) Overwrites(query string) (table string, overwrites bool) {
+	if _, after := x.cut(query); strings.TrimSpace(after) != "" {
+		return "", true
 	}
-	return kind
-}
-
-// opensNoCall reports whether a parenthesis after the token cannot call a function with side effects.
-func opensNoCall(token string) bool {
-	switch token {
-	case "SELECT", "FROM", "JOIN", "ON", "USING", "WHERE", "HAVING", "BY", "AND", "OR", "NOT", "IN", "ANY", "ALL", "AS", "EXISTS",
-		"DISTINCT", "UNION", "OVER", "FILTER", "WHEN", "THEN", "ELSE", "VALUES",
-		"COUNT", "SUM", "MIN", "MAX", "AVG", "COALESCE", "IFNULL", "NULLIF", "CAST", "LOWER", "UPPER", "LENGTH", "ROUND", "NOW":
-		return true
+	verb, rest := x.next(query)
+	if strings.EqualFold(verb, "INSERT") && !x.hasWord(rest, len(rest), "UPDATE", "REPLACE") {
+		return "", false
 	}
-	return len(token) == 1 && !inWord(token[0])
-}
-
-// hasWord reports whether word is among the first n tokens.
-func hasWord(text, word string, n int) bool {
-	for range n {
-		var token string
-		if token, text = next(text); strings.EqualFold(token, word) {
-			return true
-		}
+	for x.hasWord(rest, 1, "INTO", "FROM", "ONLY", "OR", "IGNORE", "REPLACE", "LOW_PRIORITY") {
+		_, rest = x.next(rest)
 	}
-	return false
-}
-
-// next returns the first word, quoted text or other character after spaces and comments, or "" at the end.
-func next(text string) (token, rest string) {
-	for {
-		text = strings.TrimLeft(text, " \t\r\n\f\v")
-		switch {
-		case text == "":
-			return "", ""
-		case strings.HasPrefix(text, "--"):
-			_, text, _ = strings.Cut(text, "\n")
-		case strings.HasPrefix(text, "/*"):
-			_, text, _ = strings.Cut(text[2:], "*/")
-		default:
-			n := tokenLength(text)
-			return text[:n], text[n:]
-		}
+	table, rest = x.next(rest)
+	for x.hasWord(rest, 1, ".") {
+		_, rest = x.next(rest)
+		table, rest = x.next(rest)
 	}
-}
-
-func tokenLength(text string) int {
-	if quote := text[0]; quote == '\'' || quote == '"' || quote == '`' {
-		return strings.IndexByte(text[1:], quote) + 2
-	}
-	n := 0
-	for n < len(text) && inWord(text[n]) {
-		n++
-	}
-	return max(n, 1)
-}
-
-func inWord(c byte) bool {
-	return c == '_' || c == '$' || c >= utf8.RuneSelf || c >= '0' && c <= '9' || c >= 'a' && c <= 'z' || c >= 'A' && c <= 'Z'
+	return unquoted(table), true
 }

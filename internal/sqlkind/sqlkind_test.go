@@ -1,6 +1,9 @@
 package sqlkind
 
-import "testing"
+import (
+	"strings"
+	"testing"
+)
 
 func examples() map[string]Kind {
 	return map[string]Kind{
@@ -10,7 +13,7 @@ func examples() map[string]Kind {
 		"SELECT * FROM t LOCK IN SHARE MODE":                                               Lock,
 		"SELECT debit(1)":                                                                  Unknown,
 		`SELECT "debit"(1)`:                                                                Unknown,
-		"SELECT 1; TRUNCATE t":                                                             Unknown,
+		"SELECT 1; TRUNCATE t":                                                             DDL,
 		"WITH a AS (DELETE FROM t RETURNING 1) SELECT 1":                                   Unknown,
 		"CREATE TEMPORARY TABLE t (n int)":                                                 Unknown,
 		"'":                                                                                Unknown,
@@ -27,14 +30,14 @@ func examples() map[string]Kind {
 func TestKinds(t *testing.T) {
 	t.Parallel()
 	for query, want := range examples() {
-		if got := Of(query); got != want {
+		if got := Postgres.Of(query); got != want {
 			t.Errorf("%q has kind %d, want %d", query, got, want)
 		}
-		if name, alone := SavepointName(query); want >= Savepoint && (name != "A" || !alone) {
+		if name, alone := Postgres.SavepointName(query); want >= Savepoint && (name != "A" || !alone) {
 			t.Errorf("%q names %q, alone: %v", query, name, alone)
 		}
 	}
-	if _, alone := SavepointName("SAVEPOINT a; DELETE FROM t"); alone {
+	if _, alone := Postgres.SavepointName("SAVEPOINT a; DELETE FROM t"); alone {
 		t.Error("the second statement is not noticed")
 	}
 }
@@ -47,7 +50,7 @@ func TestLocksSession(t *testing.T) {
 		"SELECT pg_advisory_xact_lock(1)":         false,
 		"SELECT get_lock, 'get_lock(' FROM t":     false,
 	} {
-		if LocksSession(query) != want {
+		if Postgres.LocksSession(query) != want {
 			t.Errorf("%q: want %v", query, want)
 		}
 	}
@@ -58,9 +61,73 @@ func FuzzLeadingCommentsKeepTheKind(f *testing.F) {
 		f.Add(query)
 	}
 	f.Fuzz(func(t *testing.T, query string) {
-		if Of(query) != Of("-- DELETE\n /* COMMIT */"+query) {
+		if Postgres.Of(query) != Postgres.Of("-- DELETE\n /* COMMIT */"+query) {
 			t.Errorf("comments change the kind of %q", query)
 		}
-		_, _ = SavepointName(query)
+		_, _ = Postgres.SavepointName(query)
+	})
+}
+
+func TestBuiltInFunctionsAreReads(t *testing.T) {
+	t.Parallel()
+	for query, want := range map[string]Kind{
+		"SELECT abs(1), json_agg(json_build_object('a', 1)), pg_catalog.date_trunc('day', now())": Read,
+		"SELECT 1::numeric(10, 2), CAST(1 AS char(3)), substring('a' FROM 1 FOR 2)":               Read,
+		"SELECT n FROM unnest(ARRAY(SELECT 1)) AS t(n), LATERAL (SELECT 1) x":                     Read,
+		"(SELECT 1) UNION (SELECT 2);":   Read,
+		"SELECT billing.round(1)":        Unknown,
+		"SELECT json_import('a')":        Unknown,
+		"SELECT nextval('s')":            Unknown,
+		"SELECT NEXT VALUE FOR s":        Unknown,
+		"SELECT set_config('a', 'b', 1)": Unknown,
+	} {
+		if got := Postgres.Of(query); got != want {
+			t.Errorf("%q has kind %d, want %d", query, got, want)
+		}
+	}
+}
+
+func TestSeveralStatements(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		syntax Syntax
+		query  string
+		want   Kind
+	}{
+		{Postgres, "INSERT INTO t VALUES (1); COMMIT", Control},
+		{Postgres, `INSERT INTO t VALUES ('C:\', $1); end;`, Control},
+		{Postgres, "DO $$ BEGIN PERFORM 1; END $$; COMMIT", Control},
+		{Postgres, "INSERT INTO t VALUES (1);; INSERT INTO t VALUES ('it''s; COMMIT');", Write},
+		{Postgres, `INSERT INTO t VALUES (E'it''s \'; COMMIT') /* /* */ ; COMMIT */`, Write},
+		{Postgres, "DO $$ BEGIN PERFORM 1; END $$", Unknown},
+		{Postgres, "DO $a$ BEGIN PERFORM $$; COMMIT$$; END; $a$; SELECT 1", Unknown},
+		{Postgres, "CREATE OR REPLACE FUNCTION f() RETURNS int BEGIN ATOMIC SELECT 1; END", DDL},
+		{MySQL, `INSERT INTO t VALUES ('it\'s; COMMIT', "\"; COMMIT") # ; COMMIT`, Write},
+		{MySQL, `INSERT INTO t VALUES ('it\'s', 1--1); COMMIT`, Control},
+		{MySQL, "DELETE FROM t; TRUNCATE t", DDL},
+		{MySQL, "IF 1 THEN DELETE FROM t; END IF", Unknown},
+		{SQLite, "CREATE TEMP TRIGGER a AFTER INSERT ON t BEGIN DELETE FROM u; SELECT CASE 1 WHEN 1 THEN 2 END; END;", DDL},
+		{SQLite, "CREATE TRIGGER a AFTER INSERT ON t BEGIN DELETE FROM u; END; END", Control},
+		{SQLite, "DELETE FROM [a; COMMIT]", Write},
+	} {
+		if got := c.syntax.Of(c.query); got != c.want {
+			t.Errorf("%q has kind %d, want %d", c.query, got, c.want)
+		}
+	}
+}
+
+func FuzzCommitAfterQuotedText(f *testing.F) {
+	f.Add(`it's \'; COMMIT -- $$ /*`)
+	f.Fuzz(func(t *testing.T, text string) {
+		standard := "'" + strings.ReplaceAll(text, "'", "''") + "'"
+		escaped := "'" + strings.NewReplacer(`\`, `\\`, "'", `\'`).Replace(text) + "'"
+		for syntax, literals := range map[Syntax]string{Postgres: standard + ", E" + escaped, MySQL: escaped, SQLite: standard} {
+			insert := "INSERT INTO t VALUES (" + literals + ")"
+			if syntax.Of(insert) != Write || syntax.Of(insert+"; COMMIT") != Control {
+				t.Errorf("syntax %d misreads %s", syntax, insert)
+			}
+			_ = syntax.Of(text)
+			_, _ = syntax.Overwrites(text)
+		}
 	})
 }

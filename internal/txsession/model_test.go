@@ -80,7 +80,7 @@ func interleave(t *testing.T, random *rand.Rand, overlaps bool) (got, want []int
 	t.Helper()
 	ctx := t.Context()
 	db := &database{t: t}
-	session := Own(db, sql.LevelDefault)
+	session := Own(ctx, db, sql.LevelDefault)
 	root := &repository{scope: Scope{Tx: Tx{Key: db, Conn: db, Rules: Postgres{}}}}
 	open := []*repository{root}
 	for step := 0; step < 16 || !overlaps && len(open) > 1; step++ {
@@ -90,7 +90,7 @@ func interleave(t *testing.T, random *rand.Rand, overlaps bool) (got, want []int
 		}
 		r := open[i]
 		run := func(query string, f func() error) bool {
-			return r.scope.Run(ctx, func(*Session) error { return f() }, query) == nil
+			return r.scope.Run(ctx, func(context.Context, *Session) error { return f() }, query) == nil
 		}
 		switch action := random.IntN(12); {
 		case action < 4:
@@ -140,8 +140,8 @@ func TestStatementInACalloutFailsInsteadOfHanging(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		db := &database{t: t}
 		scope := Scope{Tx: Tx{Key: db, Conn: db, Rules: Postgres{}}}
-		err := scope.Run(t.Context(), func(s *Session) (err error) {
-			s.Callout(func() { err = scope.Run(t.Context(), func(*Session) error { return nil }, "SELECT 1") })
+		err := scope.Run(t.Context(), func(_ context.Context, s *Session) (err error) {
+			s.Callout(func() { err = scope.Run(t.Context(), func(context.Context, *Session) error { return nil }, "SELECT 1") })
 			return err
 		}, "COPY")
 		if !errors.Is(err, errCallout) {

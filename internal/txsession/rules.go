@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/capbus/gocap/internal/sqlkind"
 	"github.com/capbus/gocap/storage"
 )
 
@@ -27,8 +28,8 @@ type Rules interface {
 	Effect(ctx context.Context, conn storage.Execer, err error) Effect
 	// Isolation returns a level that the transaction has at least.
 	Isolation(ctx context.Context, conn storage.Execer) (sql.IsolationLevel, error)
-	// CommitsBeforeDDL reports whether a statement such as TRUNCATE commits the transaction.
-	CommitsBeforeDDL() bool
+	// Syntax is that of the database's statements.
+	Syntax() sqlkind.Syntax
 }
 
 // Querier is a transaction that can return rows.
@@ -69,8 +70,8 @@ func (Postgres) Isolation(ctx context.Context, conn storage.Execer) (sql.Isolati
 	return Level(name), errors.Join(err, rows.Err())
 }
 
-// CommitsBeforeDDL implements Rules.
-func (Postgres) CommitsBeforeDDL() bool { return false }
+// Syntax implements Rules.
+func (Postgres) Syntax() sqlkind.Syntax { return sqlkind.Postgres }
 
 // Level converts PostgreSQL's name of an isolation level.
 func Level(name string) sql.IsolationLevel {

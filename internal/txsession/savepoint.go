@@ -20,7 +20,7 @@ var (
 	errLeftOpen = errors.New("a repository's transaction has written, but was neither committed nor rolled back")
 )
 
-// savepoint is a transaction of a repository. The database keeps savepoints in a stack, but goroutines end
+// savepoint is a transaction of a repository. The database keeps savepoints in a stack, but repositories end
 // theirs in any order. So one is set only with its first statement, and released once those above it have ended.
 type savepoint struct {
 	session   *Session
@@ -28,6 +28,7 @@ type savepoint struct {
 	parent    *savepoint // nil if it is directly in the transaction
 	top       *savepoint // its outermost ancestor, or itself
 	cancelled <-chan struct{}
+	holder    *holder // nil if a statement of the repository has set it
 
 	ended bool
 	wrote bool // it or a descendant may have changed data
@@ -192,6 +193,7 @@ func (sp *savepoint) rollback(ctx context.Context) error {
 func (sp *savepoint) end(ctx context.Context) error {
 	s := sp.session
 	sp.ended = true
+	s.holders = slices.DeleteFunc(s.holders, func(holder *savepoint) bool { return !holder.isOpen() })
 	open := len(s.stack)
 	for open > 0 && !s.stack[open-1].isOpen() {
 		open--
@@ -219,7 +221,7 @@ func (s *Session) rollBackCancelled(ctx context.Context) {
 // runNamed replaces a repository's own statement on a savepoint, as in gorm's nested transactions. In the
 // database, that would destroy the savepoints of other goroutines, and undo their writes unnoticed.
 func (sp *savepoint) runNamed(ctx context.Context, kind sqlkind.Kind, query string) error {
-	name, alone := sqlkind.SavepointName(query)
+	name, alone := sp.tx.Rules.Syntax().SavepointName(query)
 	if !alone {
 		return errors.New("gocap: in a shared transaction, send a statement on a savepoint by itself")
 	}

@@ -1,7 +1,6 @@
 package txsession
 
 import (
-	"cmp"
 	"context"
 	"database/sql"
 	"errors"
@@ -22,10 +21,8 @@ var (
 	ErrForeign  = errors.New("gocap: the context's transaction belongs to another database or pool; use the handle of its store or, " + ctxtx.Remedy)
 )
 
-var errWouldEnd = errors.New("gocap: this statement would begin or end a transaction inside that of the context; use BeginTx or, " + ctxtx.Remedy)
-
-var errSessionLock = errors.New("gocap: this lock would be released before the context's transaction commits, or stay on its connection; " +
-	"use pg_advisory_xact_lock or SELECT FOR UPDATE or, " + ctxtx.Remedy)
+// ErrCannotCommit is wrapped by the errors of a transaction that is certain to be rolled back.
+var ErrCannotCommit = errors.New("the transaction cannot commit")
 
 // Tx is a real transaction.
 type Tx struct {
@@ -46,15 +43,10 @@ type Scope struct {
 // Scoped is a value of a driver that knows its Scope.
 type Scoped interface{ TxScope() Scope }
 
-// Exclusive runs f while no statement runs in the transaction.
+// Exclusive runs f while no statement runs in the transaction. It does not wait for a holder.
 func (c Scope) Exclusive(ctx context.Context, f func(*Session) error) error {
-	var s *Session
-	if c.sp != nil {
-		s = c.sp.session
-	} else {
-		s = acquire(c.Key)
-		defer s.release()
-	}
+	s := c.session()
+	defer c.release(s)
 	if err := s.lock(ctx); err != nil {
 		return err
 	}
@@ -63,54 +55,33 @@ func (c Scope) Exclusive(ctx context.Context, f func(*Session) error) error {
 	return f(s)
 }
 
-// RunOwn runs gocap's statements, such as those of Publish.
-func (c Scope) RunOwn(ctx context.Context, f func() error) error {
-	return c.Exclusive(ctx, func(s *Session) error {
-		if c.sp != nil {
-			return c.run(ctx, s, sqlkind.Write, f)
-		}
-		if s.failure != nil {
-			return s.failure
-		}
-		s.record(nil, sqlkind.Write)
-		err := f()
-		s.doubt = cmp.Or(s.doubt, err)
-		return s.explain(err)
-	})
+// enter waits for the turn of a request, which the caller ends with leave.
+func (c Scope) enter(ctx context.Context, r *request) (*Session, error) {
+	s := c.session()
+	if err := s.lockFor(ctx, r); err != nil {
+		c.release(s)
+		return nil, err
+	}
+	return s, nil
 }
 
-// Run calls f to run statements of a repository and to read all their rows. In a savepoint, it takes the
-// place of f for a statement that sets, releases or rolls back to another savepoint.
-func (c Scope) Run(ctx context.Context, f func(*Session) error, queries ...string) error {
-	kind, err := c.kindOf(queries)
-	if err != nil {
-		return err
-	}
-	return c.Exclusive(ctx, func(s *Session) error {
-		s.joined.Store(true)
-		if c.sp != nil && kind >= sqlkind.Savepoint {
-			return c.sp.runNamed(ctx, kind, queries[0])
-		}
-		return c.run(ctx, s, kind, func() error { return f(s) })
-	})
+func (c Scope) leave(s *Session) {
+	s.unlock()
+	c.release(s)
 }
 
-// kindOf returns Read for no statement, which is how one is prepared.
-func (c Scope) kindOf(queries []string) (sqlkind.Kind, error) {
-	all := sqlkind.Read
-	for _, query := range queries {
-		switch kind := sqlkind.Of(query); {
-		case kind == sqlkind.Control, kind == sqlkind.DDL && c.Rules.CommitsBeforeDDL():
-			return 0, errWouldEnd
-		case kind == sqlkind.Unknown && sqlkind.LocksSession(query):
-			return 0, errSessionLock
-		case len(queries) == 1:
-			all = kind
-		case kind != sqlkind.Read:
-			all = sqlkind.Unknown
-		}
+// session returns the Session of the transaction, which the caller passes to release.
+func (c Scope) session() *Session {
+	if c.sp != nil {
+		return c.sp.session
 	}
-	return all, nil
+	return acquire(c.Key)
+}
+
+func (c Scope) release(s *Session) {
+	if c.sp == nil {
+		s.release()
+	}
 }
 
 // usable returns an error if a repository may not use the savepoint, which is nil for the transaction itself.
@@ -126,69 +97,11 @@ func (s *Session) usable(sp *savepoint) error {
 	return nil
 }
 
-func (c Scope) run(ctx context.Context, s *Session, kind sqlkind.Kind, f func() error) error {
-	sp := c.sp.innermost()
-	if err := s.usable(sp); err != nil {
-		return err
-	}
-	if err := ctx.Err(); err != nil {
-		return err
-	}
-	if doubt := s.doubt; doubt != nil {
-		s.doubt = nil
-		if c.failIfLost(s, c.Rules.Effect(ctx, c.Conn, doubt), doubt) {
-			return s.failure
-		}
-	}
-	first := sp != nil && sp.depth == 0
-	err := sp.establish(ctx)
-	if err == nil {
-		err = f()
-	}
-	if err == nil {
-		s.aborted = nil
-		s.record(sp, kind)
-		return nil
-	}
-	if ctx.Err() != nil { // drivers close the connection, and SQLite rolls back
-		s.fail(c.Tx, fmt.Errorf("a statement was cancelled: %s", err.Error()))
-		return err
-	}
-	switch effect := c.Rules.Effect(ctx, c.Conn, err); {
-	case c.failIfLost(s, effect, err):
-	case effect == Aborted && s.aborted != nil:
-		return s.explain(err)
-	case effect == Aborted && sp == nil:
-		s.aborted = err
-	case effect == Aborted: // other goroutines must not find the transaction aborted
-		sp.top.aborted = err
-		sp.top.abortedIn = sp
-		sp.undo(ctx)
-	case first: // no other statement can be in the way yet
-		sp.undo(ctx)
-	default:
-		s.record(sp, kind)
-	}
-	return err
-}
-
-// failIfLost fails the transaction if it cannot go on after err. On MySQL and SQLite, each further statement
-// would commit by itself.
-func (c Scope) failIfLost(s *Session, effect Effect, err error) bool {
-	switch effect {
-	case Conflict:
-		s.fail(c.Tx, fmt.Errorf("%w: %s", storage.ErrConflict, err.Error()))
-	case Ended:
-		s.fail(c.Tx, fmt.Errorf("the database has rolled it back after %s", err.Error()))
-	case Unharmed, Aborted:
-		return false
-	}
-	return true
-}
-
 // Begin returns a savepoint, which is rolled back if cancelled is closed before it has ended.
 func (c Scope) Begin(ctx context.Context, level sql.IsolationLevel, cancelled <-chan struct{}) (Scope, error) {
 	nested := Scope{Tx: c.Tx}
+	caller := currentGoroutine().id
+	strict := level > sql.LevelReadCommitted || c.Rules.Syntax() == sqlkind.SQLite
 	err := c.Exclusive(ctx, func(s *Session) error {
 		if err := s.usable(c.sp); err != nil {
 			return err
@@ -199,6 +112,7 @@ func (c Scope) Begin(ctx context.Context, level sql.IsolationLevel, cancelled <-
 		s.joined.Store(true)
 		nested.sp = s.newSavepoint(c.Tx, c.sp.innermost())
 		nested.sp.cancelled = cancelled
+		nested.sp.holder = &holder{beginner: caller, goroutine: caller, strict: strict}
 		return nil
 	})
 	return nested, err

@@ -6,12 +6,13 @@ package txsession
 import (
 	"context"
 	"database/sql"
-	"errors"
 	"fmt"
 	"reflect"
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/capbus/gocap/storage"
 )
 
 // Session is the shared state of one transaction.
@@ -20,19 +21,26 @@ type Session struct {
 	refs int // guarded by sessions
 
 	// Own sets these before anything else has the transaction.
-	owned bool
-	level sql.IsolationLevel
+	owned       bool
+	level       sql.IsolationLevel
+	ctx         context.Context //nolint:containedctx // it bounds the transaction
+	rollingBack chan struct{}   // closed by Rollback
 
-	rolledBack atomic.Bool   // see NoteRollback
-	joined     atomic.Bool   // a statement has come through a context
-	callouts   atomic.Uint64 // odd during a Callout
+	startRollback sync.Once
+	rolledBack    atomic.Bool   // see NoteRollback
+	joined        atomic.Bool   // a statement has come through a context
+	callouts      atomic.Uint64 // odd during a Callout
+	writes        atomic.Int64  // see NoteWrite
 
-	turn    chan struct{} // its holder may use the connection and the following fields
-	stack   []*savepoint  // those that exist in the database, oldest first
-	failure error         // why the transaction must not commit
-	aborted error         // of the statement that has aborted it, until one succeeds
-	doubt   error         // of a statement of gocap, until a repository's has checked its Effect
-	sealed  bool          // its owner is ending it
+	turn     chan struct{} // whoever has sent to it may use the connection and the following fields
+	stack    []*savepoint  // those that exist in the database, oldest first
+	holders  []*savepoint  // the open ones from Scope.Begin that have run a statement
+	waiting  []*request    // those that wait for a holder, oldest first
+	failure  error         // why the transaction must not commit
+	aborted  error         // of the statement that has aborted it, until one succeeds
+	doubt    error         // of gocap's last statement; the next statement first checks whether it has ended the transaction
+	panicked bool          // the driver has panicked, after which a rollback may never return
+	sealed   bool          // its owner is ending it
 }
 
 // sessions holds those that are owned, run a statement or have an open savepoint.
@@ -70,9 +78,11 @@ func (s *Session) release() {
 }
 
 // Own returns the Session of a transaction that has just begun. The caller ends it with Commit or Rollback.
-// level is sql.LevelDefault if it is not known.
-func Own(key any, level sql.IsolationLevel) *Session {
+// The transaction ends with ctx. level is sql.LevelDefault if it is not known.
+func Own(ctx context.Context, key any, level sql.IsolationLevel) *Session {
 	s := acquire(key)
+	s.ctx = ctx
+	s.rollingBack = make(chan struct{})
 	s.owned = true
 	s.level = level
 	return s
@@ -103,6 +113,12 @@ func (s *Session) RolledBack() bool { return s.rolledBack.Load() }
 
 // Joined reports whether Scope.Run has been called for the transaction.
 func (s *Session) Joined() bool { return s.joined.Load() }
+
+// NoteWrite counts an INSERT, UPDATE or DELETE of the application, or a publish.
+func (s *Session) NoteWrite() { s.writes.Add(1) }
+
+// Writes returns the number of calls of NoteWrite.
+func (s *Session) Writes() int64 { return s.writes.Load() }
 
 // Finish refuses further statements of repositories, and runs the owner's last ones in f. If the
 // transaction must not commit, it returns the reason instead.
@@ -141,11 +157,12 @@ func (s *Session) Commit(ctx context.Context, commit, rollback func() error) err
 // Rollback calls rollback once no statement runs. If ctx ends first, that happens in the background.
 func (s *Session) Rollback(ctx context.Context, rollback func() error) error {
 	s.rolledBack.Store(true)
+	s.startRollback.Do(func() { close(s.rollingBack) })
 	end := func() error {
 		defer s.unlock()
 		defer s.forget()
 		s.sealed = true
-		return rollback()
+		return s.tryRollback(rollback)
 	}
 	if s.lock(ctx) == nil {
 		return end()
@@ -157,6 +174,17 @@ func (s *Session) Rollback(ctx context.Context, rollback func() error) error {
 	return nil
 }
 
+// tryRollback does not wait for a rollback after a panic, because a *sql.Tx stays locked if that was in a query.
+func (s *Session) tryRollback(rollback func() error) error {
+	if !s.panicked {
+		return rollback()
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), time.Second) //nolint:forbidigo // a rollback outlasts its caller's context
+	defer cancel()
+	_, err := inBackground(ctx, func() (struct{}, error) { return struct{}{}, rollback() })
+	return err
+}
+
 // forget removes an ended transaction, although savepoints may have been left open.
 func (s *Session) forget() {
 	sessions.Lock()
@@ -166,51 +194,14 @@ func (s *Session) forget() {
 	}
 }
 
-// calloutLimit is how long a statement waits, at least, for one Callout.
-const calloutLimit = 5 * time.Second
-
-var errCallout = errors.New("gocap: the transaction is in a COPY whose source makes no progress, and may be waiting for this statement; " +
-	"read the rows before the COPY")
-
-func (s *Session) lock(ctx context.Context) error {
-	select {
-	case s.turn <- struct{}{}:
-		return nil
-	default:
-	}
-	for {
-		before := s.callouts.Load()
-		select {
-		case s.turn <- struct{}{}:
-			return nil
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-time.After(calloutLimit):
-			if before%2 == 1 && s.callouts.Load() == before {
-				return errCallout
-			}
-		}
-	}
-}
-
-func (s *Session) unlock() { <-s.turn }
-
-// Callout runs application code in the middle of a statement. If that code waits for another statement of
-// the transaction, the other one fails instead of deadlocking.
-func (s *Session) Callout(f func()) {
-	s.callouts.Add(1)
-	defer s.callouts.Add(1)
-	f()
-}
-
 // fail prevents the commit. A transaction without an owner is rolled back, because nothing would ask Finish.
 func (s *Session) fail(tx Tx, cause error) {
 	if s.failure != nil {
 		return
 	}
-	s.failure = fmt.Errorf("gocap: the whole transaction has failed: %w", cause)
+	s.failure = fmt.Errorf("gocap: the whole transaction has failed: %w%.0w", cause, ErrCannotCommit)
 	if conn, ok := tx.Conn.(interface{ Rollback() error }); ok && !s.owned {
-		_ = conn.Rollback() // it cannot commit after an error either
+		_ = s.tryRollback(conn.Rollback) // it cannot commit after an error either
 	}
 }
 
@@ -219,11 +210,25 @@ func (s *Session) explain(err error) error {
 	if err == nil || s.aborted == nil {
 		return err
 	}
-	return fmt.Errorf("%w; %w", err, ignoredError(s.aborted))
+	return fmt.Errorf("%w; %w%.0w", err, ignoredError(s.aborted), ErrCannotCommit)
 }
 
 // ignoredError does not wrap its cause, because a caller that ignores that one would ignore this one too.
 func ignoredError(cause error) error {
 	return fmt.Errorf("an earlier statement has aborted the transaction: %s; return that error, avoid it as with ON CONFLICT DO NOTHING, "+
 		"or let the repository run the statement in a transaction of its own and roll that back", cause.Error())
+}
+
+// Shared is optional on a storage.Writer.
+type Shared interface {
+	// SharedSession returns the owned Session of the writer's real transaction, or nil.
+	SharedSession() *Session
+}
+
+// Of returns the result of a writer's SharedSession, or nil if it has no such method.
+func Of(w storage.Writer) *Session {
+	if shared, ok := storage.As[Shared](w); ok {
+		return shared.SharedSession()
+	}
+	return nil
 }

@@ -27,7 +27,7 @@ func (s *Store) beginNative(ctx context.Context) (storage.Tx, error) {
 	if err != nil {
 		return nil, fmt.Errorf("gormstore: begin: %w", err)
 	}
-	session := txsession.Own(sessionKey(tx), storage.IsolationFromContext(ctx))
+	session := txsession.Own(ctx, sessionKey(tx), storage.IsolationFromContext(ctx))
 	return &nativeTx{writer: &writer{s: s, exec: tx}, EndNotifier: tx, tx: tx, ctx: ctx, session: session}, nil
 }
 

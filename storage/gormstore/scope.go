@@ -6,6 +6,7 @@ import (
 	"errors"
 	"reflect"
 
+	"github.com/capbus/gocap/internal/sqlkind"
 	"github.com/capbus/gocap/internal/txsession"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
@@ -25,6 +26,10 @@ func (w *writer) scope() txsession.Scope {
 	}
 	return txsession.Scope{Tx: txsession.Tx{Key: sessionKey(w.exec), Conn: w.exec, Rules: rules}}
 }
+
+// SharedSession returns the session of the writer's real transaction, or nil if the application has begun that
+// on the plain pool.
+func (w *writer) SharedSession() *txsession.Session { return txsession.Owned(w.scope().Key) }
 
 // sessionKey returns the same value for a transaction and its wrappers.
 func sessionKey(tx any) any {
@@ -63,4 +68,9 @@ func (r txRules) Isolation(context.Context, storage.Execer) (sql.IsolationLevel,
 	return sql.LevelReadCommitted, nil
 }
 
-func (r txRules) CommitsBeforeDDL() bool { return !r.s.caps.Embedded }
+func (r txRules) Syntax() sqlkind.Syntax {
+	if r.s.caps.Embedded {
+		return sqlkind.SQLite
+	}
+	return sqlkind.MySQL
+}

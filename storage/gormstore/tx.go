@@ -87,7 +87,7 @@ func (s *Store) begin(ctx context.Context) (*inboxTx, error) {
 	t.writer = &writer{s: s, exec: e, readCommitted: own.readCommitted}
 	t.db = db
 	t.tx = tx
-	t.session = txsession.Own(sessionKey(e), level)
+	t.session = txsession.Own(ctx, sessionKey(e), level)
 	return t, nil
 }
 

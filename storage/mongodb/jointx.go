@@ -8,6 +8,9 @@ import (
 
 // CarryTx returns a context with the session of tx, which Bind must accept. Bus.JoinTx calls it.
 func (s *Store) CarryTx(ctx context.Context, tx any) context.Context {
+	if tx == nil {
+		return mongo.NewSessionContext(ctx, nil)
+	}
 	w, _ := s.bind(tx)
 	switch w := w.(type) {
 	case *transaction:

@@ -7,6 +7,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/capbus/gocap/internal/ctxtx"
 	"github.com/capbus/gocap/internal/nativetx"
 	"github.com/capbus/gocap/internal/txsession"
 	"github.com/capbus/gocap/storage/gormstore"
@@ -121,25 +122,9 @@ func (p *Pool) BeginTx(ctx context.Context, options pgx.TxOptions) (pgx.Tx, erro
 	if err != nil {
 		return nil, err
 	}
-	tx := &poolTx{Tx: inner, d: p.d}
-	tx.session = txsession.Own(tx, level)
+	tx := &poolTx{Tx: inner, d: p.d, withoutContext: !ctxtx.From(ctx).Declined}
+	tx.session = txsession.Own(context.WithoutCancel(ctx), tx, level) // in pgx, the context bounds only BEGIN
 	return tx, nil
-}
-
-// poolTx is a real transaction of a Pool, which repositories may join through cap.ContextWithTx.
-type poolTx struct {
-	pgx.Tx
-
-	d       *driver
-	session *txsession.Session
-}
-
-func (t *poolTx) Commit(ctx context.Context) error {
-	return t.session.Commit(ctx, func() error { return t.Tx.Commit(ctx) }, func() error { return t.Tx.Rollback(ctx) })
-}
-
-func (t *poolTx) Rollback(ctx context.Context) error {
-	return t.session.Rollback(ctx, func() error { return t.Tx.Rollback(ctx) })
 }
 
 // joinable returns the scope of a context's transaction.

@@ -20,21 +20,22 @@ type sharedTx struct{ scope txsession.Scope }
 // real returns the transaction, which only the function of run may use.
 func (t *sharedTx) real() conn { return t.scope.Conn.(interface{ base() conn }).base() }
 
-func (t *sharedTx) run(ctx context.Context, f func(pgx.Tx, *txsession.Session) error, queries ...string) error {
-	return t.scope.Run(ctx, func(s *txsession.Session) error {
+func (t *sharedTx) run(ctx context.Context, f func(context.Context, pgx.Tx, *txsession.Session) error, queries ...string) error {
+	return t.scope.Run(ctx, func(ctx context.Context, s *txsession.Session) error {
 		if err := t.real().inTx(ctx); err != nil {
 			return err
 		}
-		return f(t.real().tx, s)
+		return f(ctx, t.real().tx, s)
 	}, queries...)
 }
 
-func (t *sharedTx) Exec(ctx context.Context, query string, args ...any) (tag pgconn.CommandTag, err error) {
-	err = t.run(ctx, func(tx pgx.Tx, _ *txsession.Session) (err error) {
-		tag, err = tx.Exec(ctx, query, args...)
-		return err
-	}, query)
-	return tag, err
+func (t *sharedTx) Exec(ctx context.Context, query string, args ...any) (pgconn.CommandTag, error) {
+	return txsession.Statement(ctx, t.scope, query, args, func(ctx context.Context, args []any) (pgconn.CommandTag, error) {
+		if err := t.real().inTx(ctx); err != nil {
+			return pgconn.CommandTag{}, err
+		}
+		return t.real().tx.Exec(ctx, query, args...)
+	})
 }
 
 func (t *sharedTx) Query(ctx context.Context, query string, args ...any) (pgx.Rows, error) {
@@ -47,9 +48,14 @@ func (t *sharedTx) QueryRow(ctx context.Context, query string, args ...any) pgx.
 }
 
 func (t *sharedTx) query(ctx context.Context, query string, args []any) *bufferedRows {
-	rows := &bufferedRows{}
-	rows.err = t.run(ctx, func(tx pgx.Tx, _ *txsession.Session) error { return rows.read(tx.Query(ctx, query, args...)) }, query)
-	return rows
+	rows, err := txsession.Statement(ctx, t.scope, query, args, func(ctx context.Context, args []any) (rows bufferedRows, err error) {
+		if err = t.real().inTx(ctx); err == nil {
+			err = rows.read(t.real().tx.Query(ctx, query, args...))
+		}
+		return rows, err
+	})
+	rows.err = err
+	return &rows
 }
 
 func (t *sharedTx) SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResults {
@@ -60,7 +66,9 @@ func (t *sharedTx) SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResults
 		queries = append(queries, q.SQL)
 	}
 	results := &bufferedBatch{queued: b.QueuedQueries}
-	results.failure = t.run(ctx, func(tx pgx.Tx, _ *txsession.Session) error { return results.read(tx.SendBatch(ctx, &plain)) }, queries...)
+	results.failure = t.run(ctx, func(ctx context.Context, tx pgx.Tx, _ *txsession.Session) error {
+		return results.read(tx.SendBatch(ctx, &plain))
+	}, queries...)
 	if results.failure != nil && len(results.rows) == 0 {
 		return pgx.FailedBatchResults(b, results.failure)
 	}
@@ -68,7 +76,7 @@ func (t *sharedTx) SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResults
 }
 
 func (t *sharedTx) CopyFrom(ctx context.Context, table pgx.Identifier, columns []string, rows pgx.CopyFromSource) (n int64, err error) {
-	err = t.run(ctx, func(tx pgx.Tx, s *txsession.Session) (err error) {
+	err = t.run(ctx, func(ctx context.Context, tx pgx.Tx, s *txsession.Session) (err error) {
 		n, err = tx.CopyFrom(ctx, table, columns, copySource{rows, s})
 		return err
 	}, anyStatement)
@@ -93,7 +101,7 @@ func (c copySource) Values() (values []any, err error) {
 }
 
 func (t *sharedTx) Prepare(ctx context.Context, name, query string) (prepared *pgconn.StatementDescription, err error) {
-	err = t.run(ctx, func(tx pgx.Tx, _ *txsession.Session) (err error) {
+	err = t.run(ctx, func(ctx context.Context, tx pgx.Tx, _ *txsession.Session) (err error) {
 		prepared, err = tx.Prepare(ctx, name, query)
 		return err
 	})
@@ -122,7 +130,7 @@ func (t *sharedTx) Conn() *pgx.Conn {
 
 func (t *sharedTx) expose(f func(pgx.Tx)) error {
 	ctx := context.Background() //nolint:forbidigo // the methods of pgx.Tx have no context
-	return t.run(ctx, func(tx pgx.Tx, _ *txsession.Session) error {
+	return t.run(ctx, func(_ context.Context, tx pgx.Tx, _ *txsession.Session) error {
 		f(tx)
 		return nil
 	}, anyStatement)

@@ -37,6 +37,9 @@ func (t Tracer) TraceAcquireEnd(ctx context.Context, pool *pgxpool.Pool, data pg
 	if next, ok := t.Next.(pgxpool.AcquireTracer); ok {
 		next.TraceAcquireEnd(ctx, pool, data)
 	}
+	if data.Conn != nil {
+		acquired(ctx, data.Conn)
+	}
 }
 
 // TraceRelease implements pgxpool.ReleaseTracer.

@@ -26,6 +26,9 @@ var (
 // It is stateless and also works inside pgx's multitracer. If a transaction ends
 // directly through PgConn, Tracer notices at the next command or when the connection
 // returns to the pool.
+//
+// It also notices a write through the pool with the context of a handler, Bus.JoinTx or Bus.InTx. If that
+// fails afterwards, the bus logs that the write has bypassed its transaction.
 type Tracer struct {
 	// Next also receives every event whose pgx or pgxpool interface it implements. The
 	// context that it returns is passed on. Defaults to none.

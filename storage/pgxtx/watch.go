@@ -8,6 +8,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/capbus/gocap/internal/ctxtx"
 	"github.com/capbus/gocap/storage"
 )
 
@@ -17,7 +18,8 @@ const dataKey = "github.com/capbus/gocap/storage/pgxtx"
 
 // state is what a Tracer knows of a connection.
 type state struct {
-	open atomic.Pointer[watch] // of the transaction that the connection is in; nil: it is not watched
+	open    atomic.Pointer[watch]         // of the transaction that the connection is in; nil: it is not watched
+	escapes atomic.Pointer[ctxtx.Escapes] // of the transaction that its writes bypass, or nil
 }
 
 // watch holds the callbacks for the end of a transaction.
@@ -37,6 +39,17 @@ type watch struct {
 // config's type, this also works for a wrapped Tracer.
 func stateOf(conn *pgx.Conn) *state {
 	s, _ := conn.PgConn().CustomData()[dataKey].(*state)
+	return s
+}
+
+// track gives a connection its state. It returns nil if the connection can hold none.
+func track(conn *pgx.Conn) *state {
+	data := conn.PgConn().CustomData()
+	if data == nil {
+		return nil
+	}
+	s := &state{}
+	data[dataKey] = s
 	return s
 }
 
@@ -145,11 +158,12 @@ func afterBatch(conn *pgx.Conn, err error) {
 func after(conn *pgx.Conn, tag pgconn.CommandTag, err error) {
 	s, w := watched(conn)
 	pg := conn.PgConn()
+	if s == nil {
+		track(conn)
+		return
+	}
+	s.noteBypass(tag)
 	switch {
-	case s == nil:
-		if data := pg.CustomData(); data != nil {
-			data[dataKey] = &state{}
-		}
 	case w == nil:
 	case pg.IsClosed(), tag.String() == "COMMIT": // the latter may have begun the next, with AND CHAIN
 		s.end(w, true)

@@ -10,6 +10,7 @@ import (
 	"github.com/capbus/gocap/internal/ctxtx"
 	"github.com/capbus/gocap/internal/handlercall"
 	"github.com/capbus/gocap/internal/tenant"
+	"github.com/capbus/gocap/internal/txsession"
 )
 
 // attempt runs the middleware and the handler for tasks of a job, in at most one inbox transaction.
@@ -60,6 +61,8 @@ type member struct {
 	keyOutside atomic.Bool   // see handlercall.Scope.KeyOutsideTx
 	roles      atomic.Uint32 // a bit for the role of each scope that has taken the transaction
 
+	afterCommit handlercall.AfterCommit
+
 	batchMember
 }
 
@@ -71,12 +74,16 @@ func (j *job) newAttempt(next, work context.Context, tasks []*task, run *Run, on
 		job: j, rt: rt, next: next, work: work, ctx: ctx, running: run, tasks: tasks, members: make([]member, len(tasks)),
 		inbox: &inboxTx{slots: rt.cfg.Slots, ctx: ctx, cancel: cancel, clock: timeout, level: rt.Isolation},
 	}
+	a.escapes.Notes = rt.cfg.Advice
 	if !onlyMiddleware {
 		a.permit, j.begun = j.permit, rt.Circuit.Begin()
 	}
 	a.called.Store(onlyMiddleware)
 	for i, t := range tasks {
 		a.members[i].task, a.members[i].attempt, t.member = t, a, &a.members[i]
+		if !onlyMiddleware {
+			t.afterBatch = nil
+		}
 	}
 	return a
 }
@@ -116,7 +123,7 @@ func (a *attempt) call() {
 	defer a.watch.stop()
 	a.rt.calls.begin(&a.open, &a.tasks[0].MessageID, a.inbox.clock)
 	defer a.rt.calls.end(&a.open)
-	ctx := a.rt.withBus(handlercall.WithAttempt(a.inbox.clock.show(a.ctx), a))
+	ctx := a.rt.withBus(handlercall.WithAttempt(txsession.ContextOfTx(a.inbox.clock.show(a.ctx)), a))
 	if a.rt.Joins {
 		a.callBatch(ctx)
 		return
@@ -263,8 +270,12 @@ func CallHandler[T any](ctx context.Context, detached *atomic.Bool, fn func(cont
 	}
 	if err == nil {
 		s.Failed() // unless it returns nil
+		writes := s.member.attempt.writes()
 		err = fn(ctx, v)
 		s.member.failed.Store(err != nil)
+		if !s.member.attempt.shared() { // otherwise a message that has written runs again alone
+			s.member.attempt.warnOfSnoozedWrites(ctx, err, writes)
+		}
 	}
 	if err == nil {
 		s.member.attempt.noteEndedTx()

@@ -30,6 +30,8 @@ type batchCall struct {
 	usedTx   atomic.Bool // the handler has asked for the transaction
 	rollback atomic.Bool // nothing of this attempt will commit
 	err      error       // of the handler, if it names no message
+
+	afterCommit handlercall.AfterCommit
 }
 
 // batchMember is the part of a member that only batches use.
@@ -192,6 +194,7 @@ func (a *attempt) batchResults() (named map[int]error, err error) {
 	infos := make([]Info, len(c.joined))
 	for i, m := range c.joined {
 		infos[i] = m.info
+		m.task.afterBatch = &c.afterCommit
 	}
 	ctx, stop := c.handlerContext()
 	defer stop()
@@ -201,7 +204,12 @@ func (a *attempt) batchResults() (named map[int]error, err error) {
 	if slices.ContainsFunc(c.joined, func(m *member) bool { return m.keyOutside.Load() }) {
 		ctx = ctxtx.InOnce(ctx) // the handler's context does not derive from those of the middleware
 	}
+	writes := a.writes()
 	named, err = c.handler.handle(contextWithBatch(ctx, infos))
+	a.warnOfSnoozedWrites(ctx, err, writes)
+	if !a.shared() {
+		a.warnOfSnoozedWrites(ctx, named[0], writes)
+	}
 	if err == nil && len(named) == 0 {
 		a.noteEndedTx()
 	}

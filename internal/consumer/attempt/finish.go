@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"log/slog"
 
+	"github.com/capbus/gocap/internal/handlercall"
 	"github.com/capbus/gocap/storage"
 )
 
@@ -176,8 +177,9 @@ func (a *attempt) commit(tx storage.Tx, err error) error {
 	if buffer := a.buffer.close(); buffer != nil && err == nil {
 		err = buffer.Flush(a.ctx)
 	}
+	unknown := false
 	if err == nil {
-		err = tx.Commit()
+		unknown, err = handlercall.Commit(a.ctx, tx)
 	}
 	if err == nil {
 		return nil
@@ -185,6 +187,9 @@ func (a *attempt) commit(tx storage.Tx, err error) error {
 	rollBack(tx)
 	if cause := context.Cause(a.ctx); cause != nil {
 		err = errors.Join(err, cause)
+	}
+	if unknown {
+		a.runAfterUnknownCommit()
 	}
 	return fmt.Errorf("commit of the handler's transaction: %w", err)
 }

@@ -235,9 +235,14 @@ func (x *inboxTx) end() storage.Tx {
 // close is called when the transaction has ended. It frees the slot itself, because the
 // cancellation would start a goroutine for that.
 func (x *inboxTx) close() {
+	x.releaseSlot()
+	x.cancel(nil)
+}
+
+// releaseSlot is close without ending the attempt's context. It may be called repeatedly.
+func (x *inboxTx) releaseSlot() {
 	x.stopTimer()
-	hasSlot := x.keepSlot != nil && x.keepSlot()
-	if x.cancel(nil); hasSlot {
+	if x.keepSlot != nil && x.keepSlot() {
 		x.freeSlot()
 	}
 }

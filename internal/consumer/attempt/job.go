@@ -8,6 +8,7 @@ import (
 	"github.com/capbus/gocap/internal/backoff"
 	"github.com/capbus/gocap/internal/circuit"
 	"github.com/capbus/gocap/internal/engine"
+	"github.com/capbus/gocap/internal/handlercall"
 	"github.com/capbus/gocap/storage"
 )
 
@@ -35,6 +36,8 @@ type task struct {
 	// After a rollback, only its middleware runs again, so the handler's effects are not repeated.
 	handled bool
 	result  error
+	// afterBatch belongs to the latest call of its batch handler, which may have been in an earlier attempt.
+	afterBatch *handlercall.AfterCommit
 
 	member *member         // in its latest attempt
 	traced context.Context //nolint:containedctx // of its last call, so that the log of a failure has its span; may be nil

@@ -1,15 +1,17 @@
 package attempt
 
 import (
+	"context"
 	"errors"
 	"log/slog"
 
 	"github.com/capbus/gocap/internal/commitguard"
 	"github.com/capbus/gocap/internal/ctxtx"
+	"github.com/capbus/gocap/internal/txsession"
 	"github.com/capbus/gocap/storage"
 )
 
-// This file deals with a handler's effects that a rollback does not undo.
+// This file deals with a handler's effects that a rollback does not undo, or undoes unexpectedly.
 
 // noteEndedTx is called when the handler has returned nil. If it has ended the transaction, no further
 // message starts, and none is retried.
@@ -30,6 +32,7 @@ func (a *attempt) retryMayRepeat(err error) bool {
 
 // rejectEnded permanently fails the messages whose writes the handler may have committed.
 func (a *attempt) rejectEnded(members []member) {
+	a.runAfterUnknownCommit()
 	for i := range members {
 		if m := &members[i]; m.succeeded() || m.joined.Load() || m.writers.Load() > 0 {
 			a.job.block(m.task)
@@ -44,6 +47,28 @@ func (a *attempt) Escapes() *ctxtx.Escapes { return &a.escapes }
 // reportEscapes logs them unless all started messages have succeeded.
 func (a *attempt) reportEscapes() {
 	if a.successes < int(a.started.Load()) {
-		a.escapes.Report(a.ctx, a.rt.cfg.Advice, slog.String("group", a.rt.Group), slog.String("subscriber", a.rt.Name))
+		a.escapes.Report(a.ctx, slog.String("group", a.rt.Group), slog.String("subscriber", a.rt.Name))
 	}
+}
+
+// writes counts the known writes of the application in the inbox transaction.
+func (a *attempt) writes() int64 {
+	if session := txsession.Of(a.BegunTx()); session != nil {
+		return session.Writes()
+	}
+	return 0
+}
+
+// warnOfSnoozedWrites is called with the handler's result, and with the result of writes from before its call.
+// A snooze is not logged otherwise, so the rollback would go unnoticed.
+func (a *attempt) warnOfSnoozedWrites(ctx context.Context, err error, before int64) {
+	if err == nil || a.rt.startsItself {
+		return
+	}
+	how := controlIn(err)
+	if how == nil || how.verb != snooze || how.outage || errors.Is(err, errDeferred) || a.writes() <= before {
+		return
+	}
+	a.rt.cfg.Advice.LogOnce(ctx, "a handler has written or published and then returned Snooze, which rolls that back; "+
+		"to keep a write for the next call, give it cap.ContextWithTx(ctx, cap.NoTx)", slog.String("group", a.rt.Group), slog.String("subscriber", a.rt.Name))
 }

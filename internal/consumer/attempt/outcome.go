@@ -20,6 +20,7 @@ func (a *attempt) succeed(committed bool, tasks ...*task) {
 		return
 	}
 	a.successes += len(tasks)
+	a.runAfterCommit(tasks...)
 	rt, cfg := a.rt, a.rt.cfg
 	for _, t := range tasks {
 		t.done = true

@@ -127,10 +127,12 @@ func watchWrite(db *gorm.DB) {
 		return
 	}
 	escapes := ctxtx.From(db.Statement.Context).Escapes
-	if escapes == nil || handleOf(db) != nil || txsession.Owned(unprepared(db.Statement.ConnPool)) != nil {
+	if escapes == nil || handleOf(db) != nil || sqlkind.Postgres.Of(db.Statement.SQL.String()) != sqlkind.Write {
 		return
 	}
-	if sqlkind.Of(db.Statement.SQL.String()) == sqlkind.Write {
-		escapes.Add(ctxtx.Written)
+	if session := txsession.Owned(unprepared(db.Statement.ConnPool)); session != nil {
+		session.NoteWrite()
+		return
 	}
+	escapes.Add(ctxtx.Written)
 }

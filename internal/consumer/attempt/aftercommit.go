@@ -1,0 +1,45 @@
+package attempt
+
+import (
+	"context"
+
+	"github.com/capbus/gocap/internal/handlercall"
+	"github.com/capbus/gocap/storage"
+)
+
+// AfterCommit implements handlercall.Attempt. A batch handler has no scope, and works for all its messages.
+func (a *attempt) AfterCommit(ctx context.Context) *handlercall.AfterCommit {
+	if s, ok := handlercall.From(ctx).(*scope); ok {
+		return &s.member.afterCommit
+	}
+	return &a.batch.afterCommit
+}
+
+// OnEnd implements handlercall.Attempt.
+func (a *attempt) OnEnd(f func()) { context.AfterFunc(a.ctx, f) }
+
+// BegunTx implements handlercall.Attempt.
+func (a *attempt) BegunTx() storage.Tx {
+	a.inbox.mu.Lock()
+	defer a.inbox.mu.Unlock()
+	return a.inbox.tx
+}
+
+// runAfterCommit calls the functions of cap.AfterCommit for tasks, once the transaction has ended. They may need
+// a connection, so the transaction's slot is freed first.
+func (a *attempt) runAfterCommit(tasks ...*task) {
+	a.inbox.releaseSlot()
+	for _, t := range tasks {
+		t.afterBatch.Run()
+		t.member.afterCommit.Run()
+	}
+}
+
+// runAfterUnknownCommit is runAfterCommit for the messages that may have been committed despite an error.
+func (a *attempt) runAfterUnknownCommit() {
+	for i := range a.members[:a.started.Load()] {
+		if m := &a.members[i]; m.succeeded() {
+			a.runAfterCommit(m.task)
+		}
+	}
+}

@@ -1,0 +1,36 @@
+package txsession
+
+import (
+	"bytes"
+	"runtime"
+	"sync"
+)
+
+// goroutine identifies a goroutine and the one that has started it.
+type goroutine struct{ id, parent uint64 }
+
+// stackBuffer is large enough for the 100 frames that runtime.Stack prints at most.
+type stackBuffer [64 << 10]byte
+
+var stackBuffers = sync.Pool{New: func() any { return new(stackBuffer) }} //nolint:gochecknoglobals // it only saves allocations
+
+// currentGoroutine reads the lines "goroutine 7 [running]:" and "created by f in goroutine 1" of the
+// caller's stack trace. Its time grows with the depth of the stack, so call it only when needed.
+func currentGoroutine() goroutine {
+	buffer := stackBuffers.Get().(*stackBuffer)
+	defer stackBuffers.Put(buffer)
+	trace := buffer[:runtime.Stack(buffer[:], false)]
+	return goroutine{id: numberAfter(trace, "goroutine "), parent: numberAfter(trace, " in goroutine ")}
+}
+
+// numberAfter returns the number that follows the first occurrence of words, or 0.
+func numberAfter(trace []byte, words string) (n uint64) {
+	_, rest, _ := bytes.Cut(trace, []byte(words))
+	for _, c := range rest {
+		if c < '0' || c > '9' {
+			break
+		}
+		n = 10*n + uint64(c-'0')
+	}
+	return n
+}

@@ -1,0 +1,62 @@
+package pgxstore
+
+import (
+	"context"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/capbus/gocap/internal/ctxtx"
+	"github.com/capbus/gocap/internal/sqlkind"
+	"github.com/capbus/gocap/internal/txsession"
+)
+
+// poolTx is a real transaction of a Pool, which repositories may join through cap.ContextWithTx.
+type poolTx struct {
+	pgx.Tx
+
+	d              *driver
+	session        *txsession.Session
+	withoutContext bool // its context had neither a transaction nor cap.NoTx
+}
+
+func (t *poolTx) Commit(ctx context.Context) error {
+	return t.session.Commit(ctx, func() error { return t.Tx.Commit(ctx) }, func() error { return t.Tx.Rollback(ctx) })
+}
+
+func (t *poolTx) Rollback(ctx context.Context) error {
+	return t.session.Rollback(ctx, func() error { return t.Tx.Rollback(ctx) })
+}
+
+func (t *poolTx) Exec(ctx context.Context, query string, args ...any) (pgconn.CommandTag, error) {
+	t.warn(ctx, query)
+	return t.Tx.Exec(ctx, query, args...)
+}
+
+func (t *poolTx) Query(ctx context.Context, query string, args ...any) (pgx.Rows, error) {
+	t.warn(ctx, query)
+	return t.Tx.Query(ctx, query, args...)
+}
+
+func (t *poolTx) QueryRow(ctx context.Context, query string, args ...any) pgx.Row {
+	t.warn(ctx, query)
+	return t.Tx.QueryRow(ctx, query, args...)
+}
+
+func (t *poolTx) SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResults {
+	for _, q := range b.QueuedQueries {
+		t.warn(ctx, q.SQL)
+	}
+	return t.Tx.SendBatch(ctx, b)
+}
+
+func (t *poolTx) CopyFrom(ctx context.Context, table pgx.Identifier, columns []string, rows pgx.CopyFromSource) (int64, error) {
+	t.warn(ctx, anyStatement)
+	return t.Tx.CopyFrom(ctx, table, columns, rows)
+}
+
+func (t *poolTx) warn(ctx context.Context, query string) {
+	if t.withoutContext {
+		ctxtx.WarnOfSeparateTx(ctx, sqlkind.Postgres, query)
+	}
+}
