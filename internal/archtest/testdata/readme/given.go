@@ -124,6 +124,7 @@ func newStore() (*gormstore.Store, error) { return nil, nil }
 func newQueue() *memqueue.Queue           { return nil }
 func configOf(group string) amqp.Config   { return amqp.Config{} }
 func check(err error)                     {}
+func evict(id any)                        {}
 
 var (
 	auth         dashboard.Authorizer
