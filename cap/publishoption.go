@@ -165,7 +165,7 @@ func WithDueAt(t time.Time) PublishOption {
 //
 // There is no order between transactions that overlap, unless they lock a common row
 // before they publish. The key is 1 to 255 bytes of UTF-8 without NUL, and is sent as
-// header cap-key. It cannot be combined with WithDelay or WithDueAt.
+// header cap-key. It cannot be combined with WithDelay or WithDueAt, except in a timer; see WithTimer.
 func WithKey(key string) PublishOption {
 	return func(o *publishOptions) {
 		switch {
@@ -194,7 +194,7 @@ func WithBinaryKey(key []byte) PublishOption {
 }
 
 // WithoutKey publishes a message of a Topic without the key that Topic.Key derives, and so outside the
-// order of that key. It allows WithDelay, WithDueAt and WithTimer on such a topic.
+// order of that key. It allows WithDelay and WithDueAt on such a topic.
 func WithoutKey() PublishOption {
 	return func(o *publishOptions) { o.noKey = true }
 }
@@ -223,14 +223,20 @@ func (o *publishOptions) resolve() {
 	if o.delay > 0 && !o.dueAt.IsZero() {
 		o.fail("WithDelay and WithDueAt exclude each other")
 	}
-	if o.key != "" && (o.delay > 0 || !o.dueAt.IsZero()) {
-		o.fail("WithKey excludes WithDelay and WithDueAt: one delayed message would hold up all that follow with its key%s", remedy)
-	} else if o.key != "" && o.timer != "" {
-		o.fail("WithKey excludes WithTimer, which is for delayed messages%s", remedy)
+	if o.outboxKey() != "" && (o.delay > 0 || !o.dueAt.IsZero()) {
+		o.fail("WithKey excludes WithDelay and WithDueAt, except with WithTimer: one delayed message would hold up all that follow with its key%s", remedy)
 	}
 	if o.timer != "" && o.given {
 		o.fail("WithTimer excludes WithID: subscribers would drop every later message of the timer as a duplicate")
 	}
+}
+
+// outboxKey returns the key by which the outbox orders the message. A timer has its key only as a header.
+func (o *publishOptions) outboxKey() string {
+	if o.timer != "" {
+		return ""
+	}
+	return o.key
 }
 
 // headersOf completes the headers of a message. The options' map is not

@@ -77,7 +77,7 @@ func (b *Bus) draft(m Outgoing, owner int64, handled Info) (*storage.Record, dra
 	b.setDeadline(&o, headers)
 	rec := &storage.Record{
 		ID: o.id, GivenID: o.given, Version: b.opts.Version, Topic: topic, Owner: owner,
-		Body: body, Delay: o.delay, DueAt: o.dueAt, Key: o.key,
+		Body: body, Delay: o.delay, DueAt: o.dueAt, Key: o.outboxKey(),
 	}
 	return rec, draft{Message{ID: headers[transport.HeaderID], Topic: topic, Headers: headers, Body: body}, o.timer, o.derived}, nil
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/capbus/gocap/internal/schedule"
 	"github.com/capbus/gocap/internal/tenant"
 	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/transport"
 )
 
 // timerGrace is how long a call goes on to name its appended messages after its context has ended.
@@ -19,6 +20,7 @@ const timerGrace = 5 * time.Second
 var (
 	errNoTimers  = errors.New("named timers need Options.Timers, which creates their table")
 	errTimerName = errors.New("the name of the timer is empty")
+	errTimerKey  = errors.New("a trace hook has changed the key of a timer; use WithKey")
 	errTimerHook = errors.New("a trace hook has changed the tenant of a timer, whose name is per tenant; use ContextWithTenant")
 )
 
@@ -29,8 +31,12 @@ var (
 // A message that is already due is not replaced: it is sent, and so is the new one. Without
 // WithDelay or WithDueAt, the new one is due at once.
 //
-// It needs Options.Timers. It cannot be combined with WithKey, or with WithID, because each
-// message of a name must be a new one to its subscribers.
+// A timer may have a key (WithKey), so that an ordered subscription's calls for that key do not
+// overlap. The key gives it no place in the outbox: it delays no other message, and can arrive
+// before or after any. So send an id, and let the handler read the current data.
+//
+// It needs Options.Timers. It cannot be combined with WithID, because each message of a name must
+// be a new one to its subscribers.
 func WithTimer(name string) PublishOption {
 	return func(o *publishOptions) {
 		if o.timer = name; name == "" {
@@ -78,15 +84,15 @@ type timer struct {
 	name string
 	rec  *storage.Record
 
-	tenant  string
-	headers map[string]string // of the message, which hooks can still change
+	tenant, key string
+	headers     map[string]string // of the message, which hooks can still change
 }
 
 // timersNamed returns a name for each version that the bus serves, so that instances of all of them
 // find the message.
 func (b *Bus) timersNamed(tenantName, name string, rec *storage.Record, headers map[string]string) (timers []timer) {
 	for _, version := range append([]string{b.opts.Version}, b.opts.AlsoVersions...) {
-		timers = append(timers, timer{schedule.TimerDigest(version, b.opts.TopicNamePrefix, tenantName, name), rec, tenantName, headers})
+		timers = append(timers, timer{schedule.TimerDigest(version, b.opts.TopicNamePrefix, tenantName, name), rec, tenantName, headers[transport.HeaderKey], headers})
 	}
 	return timers
 }
@@ -104,6 +110,9 @@ func (b *Bus) appendWithTimers(ctx context.Context, w storage.Writer, tx Tx, rec
 	for i, t := range timers {
 		if t.rec != nil && t.headers[b.opts.TenantHeader] != t.tenant {
 			return false, errTimerHook
+		}
+		if t.key != "" && t.headers[transport.HeaderKey] != t.key {
+			return false, errTimerKey
 		}
 		names[i] = t.name
 	}

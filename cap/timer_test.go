@@ -158,7 +158,7 @@ func TestTimerOptionsThatExcludeEachOther(t *testing.T) {
 		"no transaction":                              errOf(r.CancelTimer(t.Context(), nil, "cart")),
 		"TenantHeader":                                errOf(r.CancelTimer(cap.ContextWithTenant(t.Context(), "a"), cap.NoTx, "cart")),
 		"excludes WithID":                             r.Publish(t.Context(), cap.NoTx, "t", 1, timer, cap.WithID(cap.NewID())),
-		"WithKey excludes WithTimer":                  r.Publish(t.Context(), cap.NoTx, "t", 1, timer, cap.WithKey("k")),
+		"except with WithTimer":                       r.Publish(t.Context(), cap.NoTx, "t", 1, delay, cap.WithKey("k")),
 		"add WithoutKey":                              keyed.PublishOn(t.Context(), r, cap.NoTx, "k", delay),
 		"WithKey and WithoutKey":                      keyed.PublishOn(t.Context(), r, cap.NoTx, "k", cap.WithKey("k"), cap.WithoutKey()),
 	} {

@@ -49,6 +49,8 @@ func status(m *operator.Message) string {
 		return "erased"
 	case m.Expired:
 		return "expired"
+	case m.Replaced:
+		return "replaced"
 	case m.Held:
 		return "held"
 	}

@@ -28,6 +28,8 @@ type Message struct {
 	Compacted bool `json:"compacted,omitempty"`
 	// Expired means that it was skipped because of cap.WithLifetime. Its State is Succeeded.
 	Expired bool `json:"expired,omitempty"`
+	// Replaced means that subscribe.LatestOnly has skipped it for a later message. Its State is Succeeded.
+	Replaced bool `json:"replaced,omitempty"`
 
 	// Times are by the database's clock.
 	AddedAt     time.Time `json:"added_at"`

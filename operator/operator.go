@@ -247,6 +247,7 @@ func (o *Operator) messageOf(box Box, r *storage.Row) *Message {
 		m.FailedAt = r.UpdatedAt
 	} else if m.State == Succeeded {
 		m.SucceededAt, m.Expired = r.UpdatedAt, r.LastError == storage.ExpiredNote
+		m.Replaced = r.LastError == storage.ReplacedNote
 	}
 	if m.Held = r.Held(); m.Held {
 		m.DueAt = time.Time{}

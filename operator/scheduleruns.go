@@ -17,8 +17,9 @@ type RunOutcome string
 
 // The outcomes that are not states of an inbox message.
 const (
-	RunExpired RunOutcome = "expired"
-	RunNotSent RunOutcome = "not sent"
+	RunExpired  RunOutcome = "expired"
+	RunReplaced RunOutcome = "replaced"
+	RunNotSent  RunOutcome = "not sent"
 	// RunNotStored means that a subscriber is in view, but has not received the message or has deleted it.
 	RunNotStored RunOutcome = "not in the inbox"
 	// RunNotInView means that no database in view has the message or a running subscriber with an inbox.
@@ -166,6 +167,8 @@ func (o *Operator) runOf(ctx context.Context, at time.Time, m *Message) Schedule
 	run := ScheduleRun{Time: at, MessageID: m.MessageID, Outcome: RunOutcome(m.State.String()), Message: m}
 	if m.Expired {
 		run.Outcome = RunExpired
+	} else if m.Replaced {
+		run.Outcome = RunReplaced
 	} else if attempts, _ := o.Attempts(ctx, m); len(attempts) > 0 { // the outcome is of use without them
 		run.Duration = attempts[0].Duration
 	} else if m.State == Succeeded {

@@ -145,6 +145,9 @@ const (
 
 // Outcome is the result of processing a row. Storing it twice must not count anything
 // twice, because the engine repeats a write whose result is unknown.
+//
+// A Succeed whose Error is ReplacedNote should store that text, and Requeue should then remove it.
+// Otherwise operators cannot tell that the message was skipped.
 type Outcome struct {
 	ID       ID
 	Kind     OutcomeKind

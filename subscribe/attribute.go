@@ -58,6 +58,7 @@ type Class struct{}
 //	unordered            Unordered
 //	orderedwith=n        OrderedWith
 //	sequential=n         Sequential
+//	latestonly           LatestOnly
 //	holdonfailure        HoldOnFailure
 //	ownworkers           OwnWorkers
 //	brokerretry=3/1m     BrokerRetry

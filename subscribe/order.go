@@ -18,8 +18,8 @@ import (
 // key take effect in their order, whichever of these handlers takes them.
 //
 // The handlers are stored as one subscription with that name, so their topics must not overlap. Each keeps
-// its own message type, Codec, middleware and retry settings. All other options apply to them together, and
-// must be equal. A message whose handler this instance lacks waits for an instance that has it.
+// its own message type, Codec, middleware, retry settings and LatestOnly. All other options apply to them
+// together, and must be equal. A message whose handler this instance lacks waits for an instance that has it.
 func OrderedWith(name string) Option { return sharedOrder{name: name}.apply }
 
 // Sequential is like OrderedWith, but needs no keys. The handlers that give the same name take one message at a

@@ -64,7 +64,7 @@ func (c *ConsumerConfig) routes() ([]consumer.Route, error) {
 			Ordered: s.ordered, Holds: s.hold, Replies: s.replies, Retry: s.retry, Detached: detached, BeginsTx: s.beginsTx,
 			Extensions: s.extensions, Isolation: s.isolation, Batching: s.batching, Joins: s.takesBatch, Limits: s.limits(),
 			Breaker: s.breaker, TenantConcurrency: s.tenantConcurrency, Speculative: speculative, Unordered: s.unordered,
-			Message: s.message, Codec: cmp.Or(s.codec, c.Codec),
+			Message: s.message, Codec: cmp.Or(s.codec, c.Codec), LatestOnly: s.latestOnly,
 		}
 		c.addForwarder(&routes[i])
 	}
@@ -109,6 +109,8 @@ func (c *ConsumerConfig) checkStorage(s Subscription) error {
 		return fmt.Errorf("subscription %s: the storage does not support the isolation level %s; choose another, or remove Isolation", s, s.isolation)
 	case s.takesBatch && !settlesBatches:
 		return fmt.Errorf("subscription %s: the storage does not support batch handlers (storage.BatchSettler)", s)
+	case s.latestOnly && !settlesBatches:
+		return fmt.Errorf("subscription %s: the storage does not support LatestOnly (storage.BatchSettler)", s)
 	}
 	return nil
 }

@@ -37,6 +37,7 @@ type Subscription struct {
 	codec              transport.Codec // nil: the bus's
 	ordered, hold      bool
 	unordered          bool
+	latestOnly         bool
 	order              sharedOrder
 	isolation          sql.IsolationLevel
 	batching           engine.Batching
@@ -226,7 +227,7 @@ func (s Subscription) Validate() error {
 	} else if err := transport.CheckPattern(s.topic); err != nil {
 		errs = append(errs, err)
 	}
-	if err := errors.Join(s.checkRetry(), s.checkFanout(), s.checkOrder()); err != nil {
+	if err := errors.Join(s.checkRetry(), s.checkFanout(), s.checkOrder(), s.checkLatestOnly()); err != nil {
 		errs = append(errs, err)
 	}
 	if s.hold && !s.ordered {

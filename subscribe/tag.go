@@ -52,7 +52,7 @@ func parseTag(tag string, not ...string) (topic string, opts []Option, err error
 // tagOption is the option that a key of a tag stands for.
 func tagOption(key, value string, has bool) (Option, error) {
 	switch key {
-	case "ordered", "unordered", "holdonfailure", "ownworkers", "circuitbreaker":
+	case "ordered", "unordered", "latestonly", "holdonfailure", "ownworkers", "circuitbreaker":
 		if has {
 			return nil, fmt.Errorf("%s takes no value", key)
 		}
@@ -71,6 +71,8 @@ func tagOption(key, value string, has bool) (Option, error) {
 		return OrderedWith(value), nil
 	case "sequential":
 		return Sequential(value), nil
+	case "latestonly":
+		return LatestOnly(), nil
 	case "holdonfailure":
 		return HoldOnFailure(), nil
 	case "ownworkers":
@@ -103,7 +105,7 @@ func tagOption(key, value string, has bool) (Option, error) {
 		return countAndDuration(key, value, BrokerRetry)
 	}
 	return nil, fmt.Errorf("unknown key %q; valid keys are group, name, concurrency, timeout, retries, interval, "+
-		"isolation, batch, ratelimit, globalconcurrency, tenantconcurrency, circuitbreaker, ordered, orderedwith, sequential, unordered, holdonfailure, ownworkers and brokerretry", key)
+		"isolation, batch, ratelimit, globalconcurrency, tenantconcurrency, circuitbreaker, ordered, orderedwith, sequential, unordered, latestonly, holdonfailure, ownworkers and brokerretry", key)
 }
 
 func countAndDuration(key, value string, option func(int, time.Duration) Option) (Option, error) {

@@ -1,6 +1,7 @@
 package captest
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -50,9 +51,9 @@ type run struct {
 
 // message is the state of a delivery in one run.
 type message struct {
-	row      rowKey
-	snoozed  bool // by the run, and not by its handler
-	failures int  // those that the engine has seen
+	row      rowKey // the one that a snooze postpones, which with LatestOnly is the first of its key
+	snoozed  bool   // by the run, and not by its handler
+	failures int    // those that the engine has seen
 	// excusedAt is the number of the run's successes before the last call whose failure was excused, or -1.
 	excusedAt int
 }
@@ -101,7 +102,10 @@ func (r *run) admit(ctx context.Context, msg *cap.Message) (d delivery, successe
 		r.messages[d] = m
 		r.active = time.Now()
 	}
-	m.row = rowKey{msg.ID, info.Group, handlercall.Subscriber(ctx)}
+	m.row = rowKey{cmp.Or(attempt.ReplacedHead(ctx), msg.ID), info.Group, handlercall.Subscriber(ctx)}
+	for _, replaced := range r.messages {
+		replaced.snoozed = replaced.snoozed && replaced.row != m.row
+	}
 	if _, usual := r.expected[d]; r.substitutes && !usual && r.messages[r.target] == nil && d.sameHandler(r.target) {
 		r.target = d
 	}

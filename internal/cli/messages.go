@@ -70,6 +70,8 @@ func stateNote(m *operator.Message) string {
 		return "held"
 	case m.Expired:
 		return "expired"
+	case m.Replaced:
+		return "replaced"
 	case m.Compacted:
 		return "id only"
 	case m.Erased:

@@ -341,7 +341,9 @@ func (c *Consumer) onFreed(rs []*engine.Row) {
 			rt.reserved.add(r.Record)
 			signal(rt.group.holding)
 		}
-		rt.load.leave(r.Record, r.Fresh)
+		if !r.Weightless {
+			rt.load.leave(r.Record, r.Fresh)
+		}
 		rt.turns.leave(r.ID)
 		if r.Key != "" {
 			signal(c.keyFree)

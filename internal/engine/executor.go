@@ -32,8 +32,10 @@ type Row struct {
 	// Behind holds the later rows of a run. The taker detaches them with Run before it records
 	// an outcome; Release returns them too.
 	Behind []*Row
+	// Weightless, if the caller sets it, means that the row does not count towards its capacity.
+	Weightless bool
 
-	skipped  bool // see Executor.Skip
+	skipped  bool // its outcome is not that of an attempt; see Executor.Skip
 	requeued bool // see Executor.RequeueAlone
 	inRun    bool
 	holds    bool      // it has failed permanently, and stays the head of its key
@@ -379,7 +381,7 @@ func (e *Executor) report(r *Row, o storage.Outcome, stored bool) {
 		r.Lease.renewer.totals.Count(o.Kind)
 		r.logAttempt(o)
 	}
-	if e.cfg.Settled != nil && o.Kind != storage.Release {
+	if e.cfg.Settled != nil && o.Kind != storage.Release && (!r.skipped || o.Kind == storage.Succeed) {
 		e.cfg.Settled(r.Record, o, stored)
 	}
 }

@@ -80,6 +80,7 @@ func (s *Store) settleIn(
 			gone = append(gone, o.ID)
 		default:
 			keep := dialect.Retention{Micros: dialect.MicrosUp(o.After), Compact: o.Compact, Expired: o.CompactNote() == storage.ExpiredNote, Tenant: tenants}
+			keep.Replaced = o.Error == storage.ReplacedNote
 			kept[keep] = append(kept[keep], o.ID)
 		}
 	}

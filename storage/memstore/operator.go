@@ -136,6 +136,9 @@ func (s *Store) Change(ctx context.Context, a storage.Action, f storage.Filter) 
 func (r *row) requeue(now time.Duration) {
 	r.Status, r.Final, r.Retries, r.Takeovers, r.Owner = storage.Scheduled, false, 0, 0, 0
 	r.open, r.due, r.updated = true, now, now
+	if r.LastError == storage.ReplacedNote {
+		r.LastError = ""
+	}
 }
 
 // Count implements storage.Operator. It scans every row.

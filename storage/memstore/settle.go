@@ -116,6 +116,8 @@ func (r *row) settle(o storage.Outcome, now time.Duration) {
 		if r.finish(storage.Succeeded, now, o.After, false); o.Compact {
 			r.erase()
 			r.LastError = o.CompactNote()
+		} else if o.Error == storage.ReplacedNote {
+			r.LastError = o.Error
 		}
 	case storage.Postpone:
 		r.due = plus(now, o.After)

@@ -253,6 +253,7 @@ func (s *Store) change(ctx context.Context, b *box, a storage.Action, f *storage
 		"status": storage.Scheduled, "owner": int64(0), "retries": 0, "takeovers": 0, "due": now, "updated": now, "expires": "$$REMOVE",
 		"queue":   cond("$key", "$$REMOVE", queueExpr(0)),
 		"ordered": cond("$key", joinedExpr("$version", "$group", "$subscriber"), "$$REMOVE"),
+		"error":   cond(bson.M{"$eq": bson.A{"$error", storage.ReplacedNote}}, "$$REMOVE", "$error"),
 	}
 	if f.Box == storage.Inbox {
 		set["unmatched"] = cond(bson.M{"$eq": bson.A{"$subscriber", ""}}, joinedExpr("$version", "$group"), "$$REMOVE")

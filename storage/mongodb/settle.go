@@ -177,6 +177,9 @@ func outcomeUpdate(o storage.Outcome, owner int64, now bson.DateTime, mark bson.
 		return bson.M{"$set": set}
 	case storage.Succeed:
 		set["status"], set["expires"], set["updated"] = storage.Succeeded, after(now, o.After), now
+		if o.Error == storage.ReplacedNote {
+			set["error"] = o.Error
+		}
 	case storage.Fail:
 		set["expires"] = after(now, o.After)
 		if o.Callback { // the callback waits in the plain queue, and blocks no key

@@ -26,13 +26,18 @@ func (j *job) returnProbe() {
 // middleware has ignored. Neither shows that the handler works.
 func (a *attempt) noteSuccess(m *member) {
 	rt, r := a.rt, m.task.Row
-	if m.failed.Load() || !m.called.Load() && !m.joined.Load() && !rt.Detached.Load() {
+	if !m.handlerSucceeded() {
 		return
 	}
 	rt.subscription.HandlerSucceeded()
 	if rt.Circuit != nil && rt.Circuit.Succeeded(circuit.Message{ID: r.ID, Tenant: r.Tenant}, a.job.begun) {
 		rt.subscription.BreakerClosed(a.ctx)
 	}
+}
+
+// handlerSucceeded reports whether a member's success is that of the handler, as far as that is known.
+func (m *member) handlerSucceeded() bool {
+	return !m.failed.Load() && (m.called.Load() || m.joined.Load() || m.attempt.rt.Detached.Load())
 }
 
 // noteFailure returns the outcome to record, which is o unless the breaker does not count the attempt.

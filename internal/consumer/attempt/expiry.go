@@ -49,6 +49,9 @@ func (j *job) skipExpired(ctx context.Context, tasks []*task) (found bool) {
 			continue
 		}
 		found = true
+		if j.returnToHead(t) {
+			continue
+		}
 		if t.Key != "" && slices.ContainsFunc(tasks[:i], func(earlier *task) bool { return !earlier.done && earlier.Key == t.Key }) {
 			t.maxBatch = 1
 			continue

@@ -39,10 +39,16 @@ func (a *attempt) finish(mayRepeat bool) (conflict bool) {
 }
 
 func (a *attempt) finishSingle(tx storage.Tx, m *member, mayRepeat bool) (conflict bool) {
+	if a.yieldIfUnhandled(tx, m) {
+		return false
+	}
 	rt, t, stage, err := a.rt, m.task, a.rt.Running, m.err
-	if !m.succeeded() {
+	switch {
+	case !m.succeeded():
 		rollBack(tx)
-	} else if tx != nil {
+	case t.replaces():
+		stage, err = rt.Committing, a.commitReplacing(tx, t)
+	case tx != nil:
 		stage, err = rt.Committing, a.commit(tx, tx.Settle(a.settleContext(), t.Lease.Member, rt.success(t.Row)))
 	}
 	switch {
@@ -54,6 +60,7 @@ func (a *attempt) finishSingle(tx storage.Tx, m *member, mayRepeat bool) (confli
 	case m.err == nil && errors.Is(err, storage.ErrLost):
 		a.job.block(t)
 		rt.cfg.Executor.LogUnrecorded(t.Row)
+		a.job.returnToHead(t)
 		rt.cfg.Executor.Done(t.Row)
 	case mayRepeat && m.noTx == nil && rt.isConflict(err, tx != nil):
 		return true

@@ -39,6 +39,8 @@ type task struct {
 	// afterBatch belongs to the latest call of its batch handler, which may have been in an earlier attempt.
 	afterBatch *handlercall.AfterCommit
 
+	replaced []*engine.Row // the rows before it that end with its success, beginning with the head; see latest.go
+
 	member *member         // in its latest attempt
 	traced context.Context //nolint:containedctx // of its last call, so that the log of a failure has its span; may be nil
 }
@@ -140,11 +142,15 @@ func (j *job) start(next, work context.Context, tasks []*task) *attempt {
 		}
 		return nil
 	}
+	j.returnToHead(tasks[0]) // after an attempt without an outcome
 	if j.permit == nil {
 		if rt.Limited() {
 			executor.Unclaim(work, rowsOf(j.tasks)...)
 		}
 		j.permit = rt.Acquire(next, work, lease)
+	}
+	if j.permit.granted && next.Err() == nil {
+		j.takeLatest(work, tasks[0])
 	}
 	if j.skipExpired(work, tasks) {
 		return nil
@@ -207,6 +213,7 @@ func (j *job) releasePermit() {
 func (j *job) release(t *task) {
 	if !t.done {
 		j.block(t)
+		j.returnToHead(t)
 		j.rt.cfg.Executor.Release(t.Row)
 	}
 }

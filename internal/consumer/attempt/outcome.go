@@ -28,10 +28,14 @@ func (a *attempt) succeed(committed bool, tasks ...*task) {
 		t.Attempted(a.running.Since, nil)
 	}
 	rt.Running.Record(nil, 0)
-	if committed {
+	switch {
+	case tasks[0].replaces():
+		rt.Committing.Record(nil, 0)
+		cfg.Executor.CommittedWith(rt.keepDone(), tasks[0].Row, tasks[0].replaced)
+	case committed:
 		rt.Committing.Record(nil, 0)
 		cfg.Executor.Committed(rt.keepDone(), rowsOf(tasks)...)
-	} else {
+	default:
 		cfg.Executor.Succeeded(rt.keepDone(), rowsOf(tasks)...)
 	}
 }
@@ -41,6 +45,7 @@ func (a *attempt) fail(stage *engine.Stage, t *task, err, noTx error) {
 	ctx := cmp.Or(t.traced, a.ctx)
 	switch a.job.block(t); {
 	case a.interrupted():
+		a.job.returnToHead(t)
 		a.rt.cfg.Executor.Release(t.Row)
 	case noTx != nil && !blocksItself(t.Row, noTx):
 		a.recordNoTx(ctx, t.Row, noTx)
@@ -59,14 +64,14 @@ func (a *attempt) recordNoTx(ctx context.Context, r *engine.Row, failed error) {
 		slog.String("group", r.Group), slog.String("msg_id", r.MessageID), cfg.Log.Tenant(r.Headers), slog.Any("err", failed))
 	a.rt.Committing.Record(failed, beginAgain)
 	r.Attempted(a.running.Since, failed)
-	cfg.Executor.Record(r, storage.Outcome{ID: r.ID, Kind: storage.Retry, After: beginAgain, Error: failed.Error()})
+	a.record(r, storage.Outcome{ID: r.ID, Kind: storage.Retry, After: beginAgain, Error: failed.Error()})
 }
 
 // recordOutcome stores the result of a handler that has not succeeded.
 func (a *attempt) recordOutcome(ctx context.Context, stage *engine.Stage, r *engine.Row, err error) {
 	rt := a.rt
 	r.Attempted(a.running.Since, err)
-	o := rt.withinLifetime(r, a.noteFailure(ctx, r, err, rt.outcome(r, err)))
+	o := rt.withinLifetime(r, a.inPlaceOfOthers(err, a.noteFailure(ctx, r, err, rt.outcome(r, err))))
 	if o.Kind == storage.Retry {
 		stage.RecordRetry(r, err, o.After)
 	} else if asControl(err) != nil {
@@ -76,7 +81,7 @@ func (a *attempt) recordOutcome(ctx context.Context, stage *engine.Stage, r *eng
 	if o.Kind != storage.Postpone {
 		rt.LogFailure(ctx, r, o.Kind == storage.Fail, err)
 	}
-	rt.cfg.Executor.Record(r, o)
+	a.record(r, o)
 }
 
 // isConflict reports whether a run has failed only because of a concurrent transaction. A

@@ -33,6 +33,7 @@ type Route struct {
 	Ordered      bool
 	Unordered    bool // the application has declared that it needs no order
 	Holds        bool // a permanently failed row holds its key
+	LatestOnly   bool // only the last row of a key run is handled
 	Replies      bool
 	Extensions   []extension.Extension
 	Retry        *transport.BrokerRetry // nil if the group has an inbox

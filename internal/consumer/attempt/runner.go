@@ -81,6 +81,9 @@ type Subscription interface {
 	BreakerClosed(ctx context.Context)
 	// CanPassOn reports whether a row can be left to other instances.
 	CanPassOn(r *engine.Row) bool
+	// TakeLatest puts the rows behind a head in flight, up to one that may replace all before it. Only that
+	// one has its body. It returns none if the head has to run itself.
+	TakeLatest(ctx context.Context, head *engine.Row) []*engine.Row
 }
 
 // Shared is the state of a subscription that both its attempts and its polls use. Each field may be nil.

@@ -48,7 +48,7 @@ func (r *Route) Matches(topic string) bool {
 	return topic == r.Topic || transport.Match(r.Topic, topic)
 }
 
-// HandlerOf returns the route whose Name, Policy, BeginsTx and Replies are those of a topic's handler.
+// HandlerOf returns the route whose Name, Policy, BeginsTx, LatestOnly and Replies are those of a topic's handler.
 func (r *Route) HandlerOf(topic string) *Route {
 	if member := r.member(topic); member != nil {
 		return member

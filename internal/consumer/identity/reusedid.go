@@ -56,7 +56,7 @@ func differs(known, rec *storage.Record) bool {
 	m := Message(rec)
 	straightFromCAP := isFromCAP(m.Headers) && copiedTo(m.Headers, m.Body) == ""
 	if string(known.Headers) == storage.ErasedContent {
-		compacted := known.LastError == storage.CompactedNote || known.LastError == storage.ExpiredNote
+		compacted := (&storage.Row{Record: known, Erased: true}).Compacted()
 		return compacted && !straightFromCAP && (IsForeign(m.Headers) || copiedTo(m.Headers, m.Body) != m.Topic && !isDeadLetter(m))
 	}
 	if arrivedWith(known, rec.Body) {

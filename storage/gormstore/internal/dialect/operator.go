@@ -410,7 +410,8 @@ func (o OperatorSQL) Count(ix Index, in Ranges, limit int) Query {
 func (o OperatorSQL) Action(a storage.Action, f storage.Filter) (set, where string) {
 	if a == storage.Requeue {
 		set = `status = 0, retries = 0, takeovers = 0, owner = NULL, expires_at = NULL, due_at = ` +
-			o.Now() + `, updated_at = ` + o.Now()
+			o.Now() + `, updated_at = ` + o.Now() +
+			`, last_error = CASE WHEN last_error = '` + storage.ReplacedNote + `' THEN '' ELSE last_error END`
 	}
 	where = o.IDIn(f.IDs) + ` AND ` + o.matching(f) + ` AND `
 	switch a {

@@ -29,20 +29,25 @@ type Completion struct {
 
 // Retention is what Succeed keeps of a row.
 type Retention struct {
-	Micros  int64 // until the row expires
-	Compact bool  // see storage.Outcome.Compact
-	Expired bool  // a compacted row gets storage.ExpiredNote
-	Tenant  bool  // the table has TenantColumn
+	Micros   int64 // until the row expires
+	Compact  bool  // see storage.Outcome.Compact
+	Expired  bool  // a compacted row gets storage.ExpiredNote
+	Replaced bool  // the row gets storage.ReplacedNote
+	Tenant   bool  // the table has TenantColumn
 }
 
-// Assignments returns those that compact a row, each after a comma. marker is the literal for
+// Assignments returns those that compact a row or give it a note, each after a comma. marker is the literal for
 // storage.ErasedContent.
 func (r Retention) Assignments(marker string) string {
-	if !r.Compact {
-		return ``
-	}
 	note := storage.CompactedNote
-	if r.Expired {
+	switch {
+	case !r.Compact && r.Replaced:
+		return `, last_error = '` + storage.ReplacedNote + `'`
+	case !r.Compact:
+		return ``
+	case r.Replaced:
+		note = storage.ReplacedNote
+	case r.Expired:
 		note = storage.ExpiredNote
 	}
 	set := `, ordering_key = NULL, headers = ` + marker + `, body = ` + marker + `, last_error = '` + note + `'`

@@ -1,0 +1,170 @@
+package attempt
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/capbus/gocap/internal/backoff"
+	"github.com/capbus/gocap/internal/commitguard"
+	"github.com/capbus/gocap/internal/consumer/identity"
+	"github.com/capbus/gocap/internal/engine"
+	"github.com/capbus/gocap/internal/handlercall"
+	"github.com/capbus/gocap/storage"
+)
+
+// With LatestOnly, a task stands for the last row of its key run during an attempt. The earlier rows end
+// in the transaction that stores its success. If one of them stayed unfinished, it would run afterwards, and
+// its older data would win.
+
+// cannotReplacePrefix begins the error text of a row that has to wait for its own turn. It is a stored format.
+const cannotReplacePrefix = "runs again after the earlier messages of its key: "
+
+// CannotReplace reports whether the rows before this one must run singly.
+func CannotReplace(rec *storage.Record) bool {
+	return strings.HasPrefix(rec.LastError, cannotReplacePrefix)
+}
+
+// ReplacedHead returns the id of the first message that the running one replaces, or "".
+func ReplacedHead(ctx context.Context) string {
+	if s, ok := handlercall.From(ctx).(*scope); ok && s.member.task.replaces() {
+		return s.member.task.replaced[0].MessageID
+	}
+	return ""
+}
+
+func (t *task) replaces() bool { return len(t.replaced) > 0 }
+
+// takeLatest moves a task from the head of its key to the last row of the key run.
+func (j *job) takeLatest(ctx context.Context, t *task) {
+	if !j.rt.HandlerOf(t.Topic).LatestOnly || t.Key == "" || t.Takeovers > 0 {
+		return
+	}
+	if later := j.rt.subscription.TakeLatest(ctx, t.Row); len(later) > 0 {
+		t.replaced = slices.Concat([]*engine.Row{t.Row}, later[:len(later)-1])
+		t.Row = later[len(later)-1]
+	}
+}
+
+// returnToHead undoes takeLatest, and reports whether that had moved the task.
+func (j *job) returnToHead(t *task) bool {
+	if !t.replaces() {
+		return false
+	}
+	j.rt.cfg.Executor.Release(t.Row)
+	j.releaseReplaced(t)
+	return true
+}
+
+// releaseReplaced releases the rows between the head and the last row, and moves the task to the head.
+func (j *job) releaseReplaced(t *task) {
+	head := t.replaced[0]
+	if between := t.replaced[1:]; len(between) > 0 {
+		between[0].Behind = between[1:]
+		j.rt.cfg.Executor.Release(between[0])
+	}
+	t.Row, t.replaced = head, nil
+}
+
+// commitReplacing stores the success of a task together with the end of the rows that it replaces. tx may be nil.
+func (a *attempt) commitReplacing(tx storage.Tx, t *task) error {
+	outcomes := make([]storage.Outcome, 0, len(t.replaced)+1)
+	for _, r := range t.replaced {
+		r.Compact = a.rt.compacts(identity.Message(r.Record).Headers)
+		o := a.rt.success(r)
+		o.Error = storage.ReplacedNote
+		outcomes = append(outcomes, o)
+	}
+	outcomes = append(outcomes, a.rt.success(t.Row))
+	if tx != nil {
+		return a.commit(tx, a.rt.cfg.Settler.SettleBatch(a.settleContext(), tx, t.Lease.Member, outcomes))
+	}
+	// The handler has had its effect, so only the write is repeated. Member.Settle would not do: it stores
+	// some outcomes even if another instance has taken the other rows.
+	for wait := (backoff.Backoff{Min: 20 * time.Millisecond, Max: time.Second}); ; {
+		err := a.settleInOwnTx(t.Lease, outcomes)
+		if err == nil || errors.Is(err, storage.ErrLost) || a.work.Err() != nil {
+			return err
+		}
+		a.rt.Committing.Record(err, wait.Max)
+		a.rt.cfg.Log.Warn(a.work, "outcomes not stored, trying again", "", slog.Int("rows", len(outcomes)),
+			slog.Any("msg_ids", []string{t.MessageID}), slog.Any("err", err))
+		wait.Sleep(a.work)
+	}
+}
+
+// settleInOwnTx stores all outcomes or none. The handler's timeout does not apply to it.
+func (a *attempt) settleInOwnTx(lease *engine.Lease, outcomes []storage.Outcome) error {
+	ctx, cancel := context.WithCancelCause(a.work)
+	own := &inboxTx{slots: a.rt.cfg.Slots, ctx: ctx, cancel: cancel}
+	defer own.close()
+	if _, err := own.get(ctx); err != nil {
+		return err
+	}
+	tx := own.end()
+	err := a.rt.cfg.Settler.SettleBatch(ctx, tx, lease.Member, outcomes)
+	if err == nil {
+		err = tx.Commit()
+	}
+	if err != nil {
+		rollBack(tx)
+	}
+	return err
+}
+
+// yieldIfUnhandled reports whether middleware has made a success of a message that was to replace others, such as
+// a duplicate. Nothing has processed their changes then, so they run first, and the message runs again.
+func (a *attempt) yieldIfUnhandled(tx storage.Tx, m *member) bool {
+	if !m.task.replaces() || !m.succeeded() || m.handlerSucceeded() {
+		return false
+	}
+	rollBack(tx)
+	a.job.block(m.task)
+	a.record(m.task.Row, storage.Outcome{ID: m.task.ID, Kind: storage.Retry, Error: cannotReplacePrefix + "middleware has ended it"})
+	return true
+}
+
+// inPlaceOfOthers adapts the outcome of a failed attempt if its message has run in place of earlier ones.
+// It may then not fail permanently before its turn, unless a retry would repeat committed writes. Its wait
+// also grows with their attempts, or each new message would begin the backoff again.
+func (a *attempt) inPlaceOfOthers(err error, o storage.Outcome) storage.Outcome {
+	t := a.tasks[0]
+	switch {
+	case !t.replaces() || errors.Is(err, commitguard.ErrEnded):
+	case o.Kind == storage.Fail:
+		return storage.Outcome{ID: o.ID, Kind: storage.Retry, Error: cannotReplacePrefix + o.Error}
+	case asControl(err) == nil:
+		all := storage.Record{Retries: t.Retries}
+		for _, r := range t.replaced {
+			all.Retries += r.Retries
+		}
+		policy := a.rt.HandlerOf(t.Topic).Policy
+		all.Retries = min(all.Retries, policy.Count-2) // the last attempt has no wait
+		if all.Retries > t.Retries {
+			o.After = max(o.After, policy.Failed(&all, "", false, -1).After)
+		}
+	}
+	return o
+}
+
+// record stores an outcome other than a success.
+func (a *attempt) record(r *engine.Row, o storage.Outcome) {
+	t, executor := a.tasks[0], a.rt.cfg.Executor
+	if !t.replaces() {
+		executor.Record(r, o)
+		return
+	}
+	for _, earlier := range t.replaced {
+		earlier.Note = r.Note // see PassOn
+	}
+	a.job.releaseReplaced(t)
+	if o.Kind == storage.Fail {
+		executor.Record(r, o)
+		executor.Release(t.Row)
+	} else {
+		executor.RecordInPlaceOf(t.Row, r, o)
+	}
+}
