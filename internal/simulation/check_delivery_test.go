@@ -28,7 +28,7 @@ func (w *world) checkOutbox() {
 }
 
 // checkEnd compares the final state of a message with what its handler has done.
-func (w *world) checkEnd(d *delivery, row *storage.Row) {
+func (w *world) checkEnd(ctx context.Context, d *delivery, row *storage.Row) {
 	if w.derivedIDs && d.sub.publishes && len(d.results) > 1 {
 		w.violateFor(d, wrongEffects, "its result has %d derived ids", len(d.results))
 	}
@@ -41,6 +41,8 @@ func (w *world) checkEnd(d *delivery, row *storage.Row) {
 		if !d.expired || len(d.requeues) == 0 && len(d.commits) > 0 {
 			w.violateFor(d, wrongEffects, "it is stored as expired, but has not expired or has committed")
 		}
+	case row != nil && row.Status == storage.Succeeded && row.LastError == storage.ReplacedNote:
+		w.checkReplaced(ctx, d, row)
 	case d.sub.brokerRetry:
 		w.checkSuccess(d)
 	case row == nil:

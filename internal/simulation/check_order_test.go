@@ -21,6 +21,7 @@ func (w *world) unfinishedPredecessor(ctx context.Context, e *entry) *delivery {
 		case row.Status == storage.Succeeded:
 			return nil
 		case row.Final: // An operator may have given it up before its turn.
+		case w.mayReplace(e.delivery, before): // It ends with the success of e; see checkLatestWins.
 		case e.sub.size > 1 && before.passedIn(e.call.process): // Their successes are stored together.
 			return nil
 		default:

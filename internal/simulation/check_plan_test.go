@@ -22,7 +22,7 @@ const (
 // checkNothingHasEnded verifies that no row is skipped or has failed before UnhandledAfter.
 func (f *fleet) checkNothingHasEnded() {
 	for _, rec := range f.store.Records(storage.Inbox) {
-		if rec.State() == storage.StateFailed || strings.HasPrefix(rec.LastError, "skipped") {
+		if rec.State() == storage.StateFailed || strings.HasPrefix(rec.LastError, "skipped") && rec.LastError != storage.ReplacedNote {
 			f.violate(wronglyFailed, "message %s of %s for %s has ended by %v: %s", rec.MessageID, rec.Topic, rec.Subscriber, f.now(), rec.LastError)
 		}
 	}
@@ -69,7 +69,7 @@ func (f *fleet) checkEffects() {
 // missingEffect returns a handler of the last release that must still get a message, or "".
 func (f *fleet) missingEffect(u *update) string {
 	for pattern := range f.current[0].program {
-		if len(u.effects[pattern]) == 0 && transport.Match(pattern, u.topic) && f.storedName(u, pattern) != "" && !f.replaced(u, pattern) {
+		if len(u.effects[pattern]) == 0 && transport.Match(pattern, u.topic) && f.storedName(u, pattern) != "" && !f.replaced(u, pattern) && !f.hasLaterEffect(u, pattern) {
 			return pattern
 		}
 	}

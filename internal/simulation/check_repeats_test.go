@@ -29,6 +29,8 @@ func (w *world) mayRepeat(first, again *entry) bool {
 		return false
 	case p.interrupted(between), w.txFailed(first, between):
 		return true
+	case s.latestOnly && w.withdrewKeyOf(first.delivery, between):
+		return true // A success is stored with the end of all messages that it replaces, or not at all.
 	case s.kind == batchHandler:
 		// A batch is halved after an error, and rolled back after BatchErrors in the transaction. It
 		// is also rolled back if middleware first asks for the transaction after the handler has used it.

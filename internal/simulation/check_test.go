@@ -30,7 +30,7 @@ func (w *world) check(ctx context.Context, finished bool) {
 	w.checkTimers(ctx)
 	for _, d := range w.deliveries {
 		if pub := w.publications[d.msg.number]; pub.committed && !pub.cancelled {
-			w.checkEnd(d, w.rowOf(ctx, d))
+			w.checkEnd(ctx, d, w.rowOf(ctx, d))
 		}
 	}
 	for _, s := range w.subscriptions {

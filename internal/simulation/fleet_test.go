@@ -71,6 +71,7 @@ type update struct {
 	receiver       *replica // the first that has stored it
 	storedAt       time.Duration
 	effects        map[string][]int // by handler, their places among all effects
+	replacesIn     map[string]bool  // the handlers that have had LatestOnly when they handled it
 }
 
 // simulatePlan runs a plan in the caller's synctest bubble.
@@ -103,7 +104,7 @@ func (f *fleet) publish(ctx context.Context) {
 		f.mu.Lock()
 		u := &update{
 			id: strconv.Itoa(len(f.updates)), topic: oneOf(d, "product.created", "product.changed", "product.deleted", "stock.low"),
-			key: oneOf(d, "a", "b"), effects: map[string][]int{},
+			key: oneOf(d, "a", "b"), effects: map[string][]int{}, replacesIn: map[string]bool{},
 		}
 		if f.queue.Inject(&cap.Message{ID: u.id, Topic: u.topic, Body: []byte(u.id), Headers: map[string]string{transport.HeaderKey: u.key}}) > 0 {
 			f.updates = append(f.updates, u)
@@ -193,6 +194,9 @@ func (f *fleet) subscription(r *replica, pattern string) subscribe.Subscription 
 	case decl.ordered:
 		opts = append(opts, subscribe.Ordered())
 	}
+	if decl.latestOnly {
+		opts = append(opts, subscribe.LatestOnly())
+	}
 	return subscribe.To(pattern, func(_ context.Context, number int) error {
 		if decl.faulty {
 			return errors.New("the release has a bug")
@@ -204,6 +208,7 @@ func (f *fleet) subscription(r *replica, pattern string) subscribe.Subscription 
 		f.lastEffect = f.now()
 		u := f.updates[number]
 		u.effects[pattern] = append(u.effects[pattern], f.effects)
+		u.replacesIn[pattern] = decl.latestOnly
 		return nil
 	}, opts...)
 }

@@ -27,9 +27,13 @@ type handler struct {
 	topicSuffix string
 }
 
-func (h *handler) subscription(sc *scenario, mw ...subscribe.Middleware) subscribe.Subscription {
+func (h *handler) subscription(sc *scenario) subscribe.Subscription {
+	return h.subscriptionWith(sc, h.sub.options, nil)
+}
+
+func (h *handler) subscriptionWith(sc *scenario, options []option, mw []subscribe.Middleware) subscribe.Subscription {
 	opts := []subscribe.Option{subscribe.With(mw...)}
-	for _, o := range h.sub.options {
+	for _, o := range options {
 		opts = append(opts, o.value)
 	}
 	switch h.sub.kind {

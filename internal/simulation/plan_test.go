@@ -32,6 +32,8 @@ type declaration struct {
 	ordered bool
 	inOrder bool
 	faulty  bool // every attempt fails
+
+	latestOnly bool
 }
 
 // program is the handlers of a release, by their patterns.
@@ -68,6 +70,9 @@ func (p program) String() string {
 			text += " in the order"
 		} else if p[pattern].ordered {
 			text += " ordered"
+		}
+		if p[pattern].latestOnly {
+			text += " (latest only)"
 		}
 		if p[pattern].faulty {
 			text += " (failing)"
@@ -142,6 +147,7 @@ func drawPlan(seed uint64) *plan {
 		}
 	}
 	deploy(current, planInstances)
+	p.drawLatestOnly(d)
 	return p
 }
 

@@ -16,6 +16,8 @@ type release struct {
 	without *subscription      // nil if it has all subscriptions
 	moved   *subscription      // It has OwnWorkers in addition, and Unordered if it has no order. It may be nil.
 	change  subscriptionChange // of the subscription named changingName
+
+	handlesAll *subscription // It lacks LatestOnly. It may be nil.
 }
 
 // process is one life of an instance. A goroutine cannot be killed, so a killed process is cut off
@@ -129,7 +131,7 @@ func (p *process) options() cap.Options {
 		}
 		for _, suffix := range s.topicSuffixes() {
 			h := &handler{process: p, sub: s, topicSuffix: suffix}
-			sub := h.subscription(p.scenario, p.buildMiddleware(s.middleware)...)
+			sub := h.inRelease(p.releases[p.instance], p.buildMiddleware(s.middleware))
 			if s == p.releases[p.instance].moved {
 				ownWorkers()(&sub)
 				if !s.ordered {

@@ -77,7 +77,10 @@ func (p *process) publishMessage(ctx context.Context, tx cap.Tx, m *message) err
 		_, err := p.sagaDefinition().StartWithHeaders(ctx, p.bus, tx, m.id(), payload, headers)
 		return err
 	}
-	opts := []cap.PublishOption{cap.WithID(m.id()), cap.WithReplyTo(resultTopic)}
+	opts := []cap.PublishOption{cap.WithID(m.id())}
+	if p.expectsReply(m) {
+		opts = append(opts, cap.WithReplyTo(resultTopic))
+	}
 	for name, value := range headers {
 		opts = append(opts, cap.WithHeader(name, value))
 	}

@@ -100,6 +100,7 @@ func (h *handler) beginCall(ctx context.Context, bodies []body, infos []cap.Info
 		c.entries, d.entries = append(c.entries, e), append(d.entries, e)
 		h.checkContext(ctx, e, infos[i])
 		h.checkNotTerminal(ctx, e)
+		h.checkLatestWins(ctx, e)
 	}
 	h.calls[h.sub] = append(h.calls[h.sub], c)
 	return c

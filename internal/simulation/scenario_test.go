@@ -93,6 +93,7 @@ type subscription struct {
 	partnerOutage                  period
 	attempts                       int
 	sharesOrder, sequential        bool
+	latestOnly                     bool
 	ordered, holds, brokerRetry    bool
 }
 
@@ -156,6 +157,7 @@ func drawScenario(seed uint64) *scenario {
 	}
 	sc.derivedIDs = d.percent(50)
 	sc.drawSharedOrders(d)
+	sc.drawLatestOnly(d)
 	return sc
 }
 

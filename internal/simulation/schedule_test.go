@@ -59,7 +59,7 @@ func (p *process) updateTimer(ctx context.Context, u *timerUpdate, rollsBack boo
 		if u.start = p.now(); u.delay == 0 {
 			u.cancelled, err = p.bus.CancelTimer(ctx, tx, u.name)
 		} else {
-			err = p.bus.Publish(ctx, tx, timerTopic, id, cap.WithTimer(u.name), cap.WithDelay(u.delay))
+			err = p.bus.Publish(ctx, tx, timerTopic, id, cap.WithTimer(u.name), cap.WithKey(u.name), cap.WithDelay(u.delay))
 		}
 		u.end, u.body = p.now(), strconv.Quote(id)
 		p.locked(func() { p.timerUpdates = append(p.timerUpdates, u) })
