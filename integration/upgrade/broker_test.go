@@ -47,6 +47,7 @@ func brokers() []broker {
 		{"redis-shared", 2, "all", startRedis},
 		{"sqs", 3, "", useSQS},
 		{"sqs-shared", 3, "all", useSQS},
+		{"rocketmq", 7, "", useRocketMQ},
 	}
 }
 

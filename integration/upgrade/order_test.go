@@ -94,13 +94,46 @@ func testAddedHandler(t *testing.T, d *deployment, firstProgram, secondProgram s
 	second.stop()
 }
 
-// testElection checks that both versions take part in the same election for a queue without a single active consumer.
+// needElection gives the ordered group a queue without a single active consumer.
+func (d *deployment) needElection() {
+	d.t.Helper()
+	tr := rabbitmq.New(rabbitmq.Config{URL: d.cfg.Broker.Address})
+	must(d.t, tr.Declare(d.t.Context(), transport.Source{Group: "keyed." + d.cfg.Broker.Version}))
+	must(d.t, tr.Close())
+	d.cfg.Order = format6.Sequential
+}
+
+// testElectionNote has a killed receiver leave the note about its consumer. Its successor in the other version
+// writes the same note, and deletes it when it stops.
+func testElectionNote(t *testing.T, d *deployment, firstProgram, secondProgram string) {
+	t.Helper()
+	d.needElection()
+	notes := func() []string {
+		return harness.Strings(t, d.db, "SELECT encode(kind || name || content, 'escape') FROM cap_bus_metadata WHERE kind LIKE 'note%'")
+	}
+	events := []service.Event{{Name: "first", Key: "k"}, {Name: "second", Key: "k"}}
+	first := start(t, firstProgram, "first", d.cfg)
+	first.do("publish", events[0])
+	d.drain(1)
+	first.kill()
+	left := notes()
+
+	second := start(t, secondProgram, "second", d.cfg)
+	second.do("publish", events[1])
+	wantOneEffectEach(t, events, d.drain(len(events)))
+	if written := notes(); len(left) != 1 || !slices.Equal(written, left) {
+		t.Errorf("the first receiver has left the notes %q, and the second has %q", left, written)
+	}
+	second.stop()
+	if remaining := notes(); len(remaining) > 0 {
+		t.Errorf("the notes %q remain after a clean stop", remaining)
+	}
+}
+
+// testElection checks that both versions take part in the same election.
 func testElection(t *testing.T, d *deployment, firstProgram, secondProgram string) {
 	t.Helper()
-	tr := rabbitmq.New(rabbitmq.Config{URL: d.cfg.Broker.Address})
-	must(t, tr.Declare(t.Context(), transport.Source{Group: "keyed." + d.cfg.Broker.Version}))
-	must(t, tr.Close())
-	d.cfg.Order = format6.Sequential
+	d.needElection()
 	const claims = " FROM cap_bus_metadata WHERE kind LIKE 'elect%'"
 	events := []service.Event{{Name: "alone", Key: "k"}, {Name: "side by side", Key: "k"}, {Name: "taken over", Key: "k"}}
 

@@ -15,9 +15,9 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/integration/internal/harness"
+	"github.com/capbus/gocap/integration/internal/rocketnode"
 	"github.com/capbus/gocap/integration/upgrade/service"
-	"github.com/capbus/gocap/integration/upgrade/service/format6"
-	"github.com/capbus/gocap/internal/leaktest"
+	"github.com/capbus/gocap/integration/upgrade/service/format7"
 	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/internal/testwait"
 )
@@ -36,6 +36,7 @@ func releases() []release {
 		{"0.4.0", "7d7b4ccef2e7e9d8836ea69db4ba0e5cee2e9bc3", 4},
 		{"0.5.0", "d1e3d78ce55342a922f63048a3efeebaf13b0548", 5},
 		{"0.6.0", "0648b3bc0e98057aabc404c953f15f8d7b07ab46", 6},
+		{"0.7.0", "1dfdce15e7719d07c99692bd3133da6d1e62f8c6", 7},
 	}
 }
 
@@ -50,8 +51,8 @@ func (r release) databases() []string {
 // TestMain makes the test binary the service of the working tree.
 func TestMain(m *testing.M) {
 	if os.Getenv(service.ConfigVariable) == "" {
-		leaktest.Main(m)
-	} else if err := service.Run(context.Background(), &observedFeatures{Features: format6.New()}); err != nil {
+		harness.Main(m, nil, rocketnode.Stop)
+	} else if err := service.Run(context.Background(), &observedFeatures{Features: latestFeatures{format7.New()}}); err != nil {
 		log.Fatal(err)
 	}
 }
@@ -73,6 +74,9 @@ func (r release) mainSource() []byte {
 	case 6:
 		imports = `import "` + service + `/format6"`
 		features = "format6.New()"
+	case 7:
+		imports = `import "` + service + `/format7"`
+		features = "format7.New()"
 	}
 	return fmt.Appendf(nil, `package main
 

@@ -73,6 +73,8 @@ func TestUpgrade(t *testing.T) {
 				bothWays(database+"/former names", 6, deploy, continuesOrder("", format6.ByKey))
 				bothWays(database+"/added handler", 6, deploy, testAddedHandler)
 				bothWays(database+"/edited row", 6, deploy, testEditedRow)
+				run(database+"/latest only/rollout", 7, deploy, testLatestOnlyRollout)
+				run(database+"/latest only/rollback", 7, deploy, testLatestOnlyRollback)
 			}
 			// The SQL databases store the following as opaque values, so one stands for all.
 			for _, database := range []string{"postgres", "mongodb"} {
@@ -91,6 +93,11 @@ func TestUpgrade(t *testing.T) {
 			bothWays("rabbitmq/added handler", 6, broker{start: useRabbitMQ}.deploy, testAddedHandler)
 			bothWays("rabbitmq/election", 6, broker{start: useRabbitMQ}.deploy, testElection)
 			bothWays("kafka/sequential order", 6, broker{start: startKafka, shared: "all"}.deploy, continuesOrder(format6.Sequential, format6.Sequential))
+			bothWays("rabbitmq/election note", 7, broker{start: useRabbitMQ}.deploy, testElectionNote)
+			bothWays("kafka/record headers", 7, broker{start: startKafka}.deploy, keepsRecord("tombstone true, key ff00 at offset 0 of plain.event, recent true"))
+			bothWays("nats/record headers", 7, broker{start: startNATS}.deploy, keepsRecord("tombstone true, sequence 1 of gocap, recent true"))
+			bothWays("postgres/removed topic", 7, deployOn("postgres"), testRemovedTopic)
+			bothWays("postgres/contract files", 7, deployOn("postgres"), testContractFiles)
 			bothWays("postgres/import", 3, deployOn("postgres"), testImport)
 			run("mongodb/collections", 3, deployOn("mongodb"), testCollections)
 			bothWays("mongodb/chunked bodies", 3, deployOn("mongodb"), testChunkedDocuments)

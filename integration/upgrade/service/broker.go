@@ -24,7 +24,7 @@ type Broker struct {
 	Address  string
 	AdminURL string // of Pulsar
 	Version  string // Options.Version, to keep tests on one server apart
-	Prefix   string // does the same for the names in SNS and SQS, and is Pulsar's namespace
+	Prefix   string // does the same for the names in SNS and SQS, and is Pulsar's namespace and RocketMQ's topic
 	Shared   string // the one topic or stream that carries everything, if any
 }
 

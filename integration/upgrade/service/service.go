@@ -1,6 +1,6 @@
 // Package service is the application of the upgrade tests. It is compiled against each
 // release and the working tree, so it may use only the public API of 0.1.0. Packages
-// format2 to format6 add what later releases introduced.
+// format2 to format7 add what later releases introduced.
 package service
 
 import (
@@ -52,6 +52,14 @@ type Config struct {
 	// This needs format 6.
 	Order          string // the keyed group's shared order, if any
 	WithoutRelated bool   // that order lacks its second handler
+
+	// These need format 7.
+	Records   bool   // the plain group's effects describe the broker's record
+	ShipTopic string // of a second subscription of the plain group, if any
+	Flaky     bool   // every fourth call of the keyed group fails
+
+	// Only the working tree has this.
+	LatestOnly bool // in the keyed group
 }
 
 // Command is a request on standard input. Each gets a Reply on standard output.
