@@ -43,7 +43,7 @@ func (s *shop) configure(o *cap.Options) {
 
 func reminderOf(cartID string) string { return cartID + "/reminder" }
 
-// save stores a cart and replaces its reminder. A delayed message cannot have the topic's key.
+// save stores a cart and replaces its reminder. The reminder needs no order, so it leaves out the topic's key.
 func (s *shop) save(ctx context.Context, c Cart) error {
 	return s.store.DB().WithContext(ctx).Transaction(func(tx *gorm.DB) error {
 		if err := tx.Save(&c).Error; err != nil {

@@ -8,6 +8,7 @@ import (
 	"database/sql"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"net/http"
 	"os"
 	"strings"
@@ -111,6 +112,7 @@ var (
 	debit           func(context.Context, Paid) error
 	apply           func(context.Context, Change) error
 	charge          func(context.Context, Order) error
+	reindex         func(context.Context, string) error
 	removeListing   func(context.Context, ProductDeleted) error
 	repairs         interface {
 		Add(ctx context.Context, id, group string, attempts int, reason string)
