@@ -41,7 +41,7 @@ func (w *world) checkEnd(ctx context.Context, d *delivery, row *storage.Row) {
 		if !d.expired || len(d.requeues) == 0 && len(d.commits) > 0 {
 			w.violateFor(d, wrongEffects, "it is stored as expired, but has not expired or has committed")
 		}
-	case row != nil && row.Status == storage.Succeeded && row.LastError == storage.ReplacedNote:
+	case row != nil && w.wasReplaced(d, row):
 		w.checkReplaced(ctx, d, row)
 	case d.sub.brokerRetry:
 		w.checkSuccess(d)

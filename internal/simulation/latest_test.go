@@ -58,6 +58,17 @@ func (w *world) sameKey(d *delivery) []*delivery {
 	})
 }
 
+// wasReplaced reports whether a row has ended without a success of its own. Erase removes the note that says so.
+func (w *world) wasReplaced(d *delivery, row *storage.Row) bool {
+	if row.Status != storage.Succeeded {
+		return false
+	}
+	erased := row.Erased && len(d.withdrawals) > 0
+	handled := w.succeedsByMiddleware(d) || len(d.commits)+len(d.results)+d.auditRows > 0 ||
+		!d.sub.usesTx && slices.ContainsFunc(d.entries, func(e *entry) bool { return e.succeeded })
+	return row.LastError == storage.ReplacedNote || d.sub.latestOnly && erased && !handled
+}
+
 // checkReplaced verifies that a skipped message has ended together with the success of one that may replace it.
 func (w *world) checkReplaced(ctx context.Context, d *delivery, row *storage.Row) {
 	if len(d.requeues) == 0 && len(d.commits)+len(d.results)+d.auditRows > 0 {

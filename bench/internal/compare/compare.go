@@ -124,6 +124,7 @@ func stages() []stage {
 		{name: "runs", what: "the same with KeyRun and a batch handler", rows: runsOnRabbit, smoke: true},
 		{name: "runs-kafka", what: "the same on Kafka", rows: runsOnKafka, apart: true},
 		{name: "busy-key", what: "key runs of one key on RabbitMQ, NATS and Redis, with 2 ms of round-trip delay to both servers", rows: busyKey, apart: true},
+		{name: "latest", what: "calls of a LatestOnly handler for a backlog of 10,000 changes to 100 keys", rows: latestOnly, smoke: true},
 		{name: "large", what: "peak heap for a backlog of 1 MiB messages", rows: largeMessages, smoke: true},
 		{name: "fleet", what: "200 subscriptions on 20 instances, idle and busy", rows: fleet, smoke: true},
 		{name: "subscriptions", what: "200 subscriptions in 20 groups against one, with and without order", rows: manySubscriptions, smoke: true},

@@ -395,7 +395,8 @@ func TestTimerAtTheEndOfAnIntervalRunsOnceInEach(t *testing.T) {
 		var j journal
 		bus := s.start(withTimers, latestOnly("t", j.reindex))
 		for range 100 {
-			s.change(bus, "17", cap.WithTimer("product"), cap.WithDueAt(time.Now().Truncate(10*time.Second).Add(10*time.Second)))
+			end := time.Now().Truncate(10 * time.Second).Add(10 * time.Second)
+			s.change(bus, "17", cap.WithTimer(fmt.Sprint("product/", end.Unix())), cap.WithDueAt(end))
 			pass(280 * time.Millisecond)
 		}
 		pass(time.Minute)
