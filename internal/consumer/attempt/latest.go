@@ -86,7 +86,11 @@ func (a *attempt) commitReplacing(tx storage.Tx, t *task) error {
 	// some outcomes even if another instance has taken the other rows.
 	for wait := (backoff.Backoff{Min: 20 * time.Millisecond, Max: time.Second}); ; {
 		err := a.settleInOwnTx(t.Lease, outcomes)
-		if err == nil || errors.Is(err, storage.ErrLost) || a.work.Err() != nil {
+		if err == nil {
+			return nil
+		}
+		if errors.Is(err, storage.ErrLost) || a.work.Err() != nil {
+			a.runAfterCommit(t) // no rollback undoes the handler's effect
 			return err
 		}
 		a.rt.Committing.Record(err, wait.Max)
