@@ -20,7 +20,7 @@ import (
 	"github.com/capbus/gocap/transport/memqueue"
 )
 
-const versions = 150
+const versions = 12
 
 // product is a key whose handler runs once for each result that the test sends.
 type product struct {

@@ -403,3 +403,15 @@ func TestTimerAtTheEndOfAnIntervalRunsOnceInEach(t *testing.T) {
 		s.wantCalls(&j, "17", "17", "17")
 	})
 }
+
+func TestAfterCommitRunsOnceForTheLatestMessage(t *testing.T) {
+	t.Parallel()
+	inService(t, func(s *service) {
+		var j, evicted journal
+		bus := s.start(nil, latestOnly("t", func(ctx context.Context, text string) error {
+			return errors.Join(cap.AfterCommit(ctx, func(ctx context.Context) { _ = evicted.handle(ctx, text) }), j.reindex(ctx, text))
+		}))
+		s.pileUp(bus, "1", "2", "3")
+		s.wantCalls(&evicted, "slow", "3")
+	})
+}
