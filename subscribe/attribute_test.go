@@ -184,7 +184,7 @@ func TestWrongTagsAreRefused(t *testing.T) {
 		"":                                       "no topic",
 		",group=g":                               "no topic",
 		"t,":                                     `unknown key ""`,
-		"t,Concurrency=4":                        `unknown key "Concurrency"; valid keys are group, name, concurrency, timeout, retries, interval, isolation, batch, ratelimit, globalconcurrency, tenantconcurrency, circuitbreaker, ordered, orderedwith, sequential, unordered, holdonfailure, ownworkers and brokerretry`,
+		"t,Concurrency=4":                        `unknown key "Concurrency"; valid keys are group, name, concurrency, timeout, retries, interval, isolation, batch, ratelimit, globalconcurrency, tenantconcurrency, circuitbreaker, ordered, orderedwith, sequential, unordered, latestonly, holdonfailure, ownworkers and brokerretry`,
 		"t, concurrency=4":                       `spaces around " concurrency=4"`,
 		"t ,concurrency=4":                       `spaces around "t "`,
 		"t,group= g":                             "spaces",
