@@ -1,6 +1,7 @@
 package cap
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	"errors"
@@ -12,6 +13,7 @@ import (
 	"github.com/capbus/gocap/internal/backoff"
 	"github.com/capbus/gocap/internal/clip"
 	"github.com/capbus/gocap/internal/ctxtx"
+	"github.com/capbus/gocap/internal/pgstandby"
 	"github.com/capbus/gocap/internal/sagabatch"
 	"github.com/capbus/gocap/internal/tenant"
 	"github.com/capbus/gocap/processor"
@@ -232,6 +234,8 @@ func (b *Bus) writeOnce(ctx context.Context, f func(w storage.Writer, tx Tx) err
 	}
 	if err = f(tx, nil); err == nil {
 		err = tx.Commit()
+	} else if errors.Is(err, pgstandby.ErrUnconfirmed) { // the commit stores no message, and waits for the standby
+		err = cmp.Or(tx.Commit(), err)
 	}
 	if err != nil {
 		_ = tx.Rollback() // the first error is more informative

@@ -9,6 +9,7 @@ import (
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/internal/backoff"
+	"github.com/capbus/gocap/internal/pgstandby"
 	"github.com/capbus/gocap/storage"
 )
 
@@ -21,7 +22,7 @@ func (d Definition[D]) Wait(ctx context.Context, bus *cap.Bus, id string) (State
 	defer remove()
 	wait := backoff.Backoff{Min: 10 * time.Millisecond, Max: 500 * time.Millisecond}
 	for {
-		state, err := d.Get(ctx, bus, id)
+		state, err := d.getConfirmed(ctx, bus, id)
 		switch {
 		case err != nil, state.Status.Finished():
 			return state, err
@@ -35,6 +36,17 @@ func (d Definition[D]) Wait(ctx context.Context, bus *cap.Bus, id string) (State
 			return state, fmt.Errorf("saga %s %q is still %s: %w", d.Name, id, state.Status, context.Cause(ctx))
 		}
 	}
+}
+
+// getConfirmed is Get, but returns a state that ends a Wait only when a failover cannot undo it.
+func (d Definition[D]) getConfirmed(ctx context.Context, bus *cap.Bus, id string) (State[D], error) {
+	var read pgstandby.Read
+	state, err := d.Get(read.Context(ctx), bus, id)
+	if err != nil || !read.Unconfirmed || !state.Status.Finished() && state.Status != NeedsAttention {
+		return state, err
+	}
+	read.Confirm = true
+	return d.Get(read.Context(ctx), bus, id)
 }
 
 // waiters has the running calls of Wait.

@@ -9,6 +9,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/capbus/gocap/internal/pgstandby"
 )
 
 // dialect is the SQL of one database. Keys are kept as their SHA-256, in a binary
@@ -49,6 +51,8 @@ type dialect struct {
 	// uncancelled: a statement that is interrupted makes the database roll the
 	// transaction back behind the back of database/sql.
 	uncancelled bool
+	// flagsStandby: take counts, and seen selects, 2 for an existing key that a synchronous standby may lack.
+	flagsStandby bool
 }
 
 func justHash(hash []byte) []any { return []any{hash} }
@@ -130,14 +134,16 @@ func postgres() *dialect {
 			"CREATE INDEX IF NOT EXISTS {index} ON {table} (added_at)",
 		},
 		check:  "SELECT key_hash, added_at FROM {table} LIMIT 0",
-		take:   "INSERT INTO {table} (key_hash, added_at) VALUES ($1, clock_timestamp()) ON CONFLICT (key_hash) DO NOTHING",
-		seen:   "SELECT 1 FROM {table} WHERE key_hash = $1",
+		take:   pgstandby.FlagSkipped("INSERT INTO {table} (key_hash, added_at) VALUES ($1, clock_timestamp()) ON CONFLICT (key_hash) DO NOTHING", 1),
+		seen:   "SELECT 1 + " + pgstandby.Configured + "::int FROM {table} WHERE key_hash = $1",
 		forget: "DELETE FROM {table} WHERE key_hash = $1",
 		purge: "DELETE FROM {table} WHERE key_hash IN (SELECT key_hash FROM {table} " +
 			"WHERE added_at < statement_timestamp() - make_interval(secs => $1) " +
 			"ORDER BY added_at LIMIT $2 FOR UPDATE SKIP LOCKED)",
 		args: justHash,
 		age:  func(d time.Duration) any { return d.Seconds() },
+
+		flagsStandby: true,
 	}
 }
 

@@ -110,8 +110,11 @@ func (t *Tracker) HasProcessed(ctx context.Context, key string) (bool, error) {
 	if err != nil {
 		return false, fmt.Errorf("gormtracker: has processed: %w", err)
 	}
-	var one int
-	err = c.QueryRowContext(t.statement(ctx), d.seen, hashOf(key)).Scan(&one)
+	var found int64
+	err = c.QueryRowContext(t.statement(ctx), d.seen, hashOf(key)).Scan(&found)
+	if err == nil && d.unconfirmed(found) {
+		err = t.confirm(ctx, c, d, hashOf(key))
+	}
 	switch {
 	case errors.Is(err, sql.ErrNoRows):
 		return false, nil
@@ -201,7 +204,10 @@ func (t *Tracker) take(ctx context.Context, c gorm.ConnPool, hash []byte) (fresh
 		return false, err
 	}
 	n, err := res.RowsAffected()
-	return n == 1, err
+	if err == nil && d.unconfirmed(n) {
+		err = t.confirm(ctx, c, d, hash)
+	}
+	return n == 1, d.unlessCancelled(ctx, err)
 }
 
 // rollbackTime bounds what is undone after the context of a call has ended.

@@ -111,7 +111,7 @@ func (m *member) refuse(ctx context.Context, tx dialect.Conn, refused storage.Re
 func (m *member) inboxRow(r *storage.Record) dialect.InboxRow {
 	row := dialect.InboxRow{
 		Record: r, RowVersion: m.version, ShortID: ids.Short(r.MessageID), RowTenant: m.s.storedTenant(r),
-		RowOwner: m.owner, RowStatus: storage.Scheduled, Due: true, Keep: -1,
+		Member: m.owner, RowOwner: m.owner, RowStatus: storage.Scheduled, Due: true, Keep: -1,
 	}
 	if control.HeldOnArrival(r) {
 		return row

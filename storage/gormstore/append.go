@@ -5,10 +5,12 @@ import (
 	"database/sql/driver"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"gorm.io/gorm"
 
+	"github.com/capbus/gocap/internal/pgstandby"
 	"github.com/capbus/gocap/internal/txsession"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
@@ -149,16 +151,28 @@ func (w *writer) insert(ctx context.Context, avoider dialect.DuplicateAvoider, r
 	if q.Text == "" {
 		q = w.s.d.InsertOutbox(recs, later...) // it depends on what CheckTx has learned
 	}
-	n, err := q.Affected(ctx, w.s.hot.on(w.exec))
+	var n int64
+	var unconfirmed bool
+	if hasGivenID(recs) || hasGivenID(later) {
+		n, unconfirmed, err = w.s.insertSkipping(ctx, w.s.hot.on(w.exec), q, len(recs))
+	} else {
+		n, err = q.Affected(ctx, w.s.hot.on(w.exec))
+	}
 	switch {
 	case err != nil && w.s.d.IsDuplicate(err):
 		return 0, storage.ErrDuplicate
 	case err != nil:
-		return 0, w.s.afterCollision(ctx, storage.Outbox, err)
+		return n, w.s.afterCollision(ctx, storage.Outbox, err)
+	case unconfirmed:
+		return n, fmt.Errorf("%w%.0w", storage.ErrDuplicate, pgstandby.ErrUnconfirmed)
 	case n < int64(len(recs)):
 		return n, storage.ErrDuplicate
 	}
 	return n, nil
+}
+
+func hasGivenID(recs []*storage.Record) bool {
+	return slices.ContainsFunc(recs, func(r *storage.Record) bool { return r.GivenID })
 }
 
 // undo deletes the rows that a failed call has inserted, and returns the call's

@@ -78,7 +78,7 @@ const (
 
 // commit stops waiting for the reply soon after ctx ends.
 func (s *Store) commit(ctx context.Context, tx gorm.TxCommitter) error {
-	return s.end(ctx, tx.Commit)
+	return s.unlessCancelled(ctx, s.end(ctx, tx.Commit))
 }
 
 func (s *Store) rollback(ctx context.Context, tx gorm.TxCommitter) error {
@@ -137,7 +137,7 @@ func (s *Store) recoverable(ctx context.Context, tx dialect.Conn, f func() error
 
 // retryTransient is retryBusy within the bus's limit of connections. f must use one at a time.
 func (s *Store) retryTransient(ctx context.Context, f func() error) error {
-	return s.limited(ctx, func() error { return s.retryBusy(ctx, f) })
+	return s.unlessCancelled(ctx, s.limited(ctx, func() error { return s.retryBusy(ctx, f) }))
 }
 
 // retryNested is retryTransient for an f that calls it again. Its context does not wait for the limit,

@@ -52,7 +52,7 @@ func (t *nativeTx) Settle(ctx context.Context, m storage.Member, o storage.Outco
 
 // Commit implements storage.Tx.
 func (t *nativeTx) Commit() error {
-	if err := t.session.Commit(t.ctx, t.tx.Commit, t.tx.Rollback); err != nil {
+	if err := t.s.unlessCancelled(t.ctx, t.session.Commit(t.ctx, t.tx.Commit, t.tx.Rollback)); err != nil {
 		return fmt.Errorf("gormstore: commit: %w", t.s.conflictError(err))
 	}
 	return nil

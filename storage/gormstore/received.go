@@ -15,9 +15,15 @@ func (s *Store) FindReceived(ctx context.Context, scope storage.InboxScope, mess
 	if len(messageIDs) == 0 {
 		return nil, nil
 	}
-	found, err := inspect(ctx, s, storage.Inbox, 1, func() ([]string, error) {
-		return dialect.ReadAll[string](ctx, s.reader, s.operatorSQL(storage.Inbox).Received(scope, messageIDs))
+	query := func() dialect.Query { return s.operatorSQL(storage.Inbox).Received(scope, messageIDs) }
+	var unconfirmed bool
+	found, err := inspect(ctx, s, storage.Inbox, 1, func() (found []string, err error) {
+		found, unconfirmed, err = readFlagged[string](ctx, s, query())
+		return found, err
 	})
+	if err == nil && unconfirmed { // the caller acknowledges these messages without a write
+		found, err = readConfirmed[string](ctx, s, query())
+	}
 	if err != nil {
 		return nil, fmt.Errorf("gormstore: find received messages: %w", err)
 	}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/capbus/gocap/internal/pgstandby"
 	"github.com/capbus/gocap/internal/sagabatch"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
@@ -51,7 +52,7 @@ func (s *Store) inSagaTx(ctx context.Context, tx any, f func(context.Context, di
 func (s *Store) InsertSaga(ctx context.Context, tx any, r storage.SagaRecord) (inserted bool, err error) {
 	err = s.inSagaTx(ctx, tx, func(ctx context.Context, tx dialect.Conn) error {
 		statements := s.sagaSQL()
-		n, err := statements.Insert(r).Affected(ctx, tx)
+		n, _, err := s.insertSkipping(ctx, tx, statements.Insert(r), 1)
 		if isDuplicate := statements.Syntax.IsDuplicate; err != nil && isDuplicate != nil && isDuplicate(err) {
 			return nil
 		}
@@ -87,7 +88,20 @@ func (s *Store) UpdateSaga(ctx context.Context, tx storage.Tx, r storage.SagaRec
 
 // Sagas implements storage.SagaStore.
 func (s *Store) Sagas(ctx context.Context, q storage.SagaQuery) ([][]byte, error) {
-	return readSagas[[]byte](ctx, s, dialect.SagaSQL.List, q)
+	read := pgstandby.ReadFrom(ctx)
+	if read == nil || s.err != nil {
+		return readSagas[[]byte](ctx, s, dialect.SagaSQL.List, q)
+	}
+	if read.Confirm {
+		found, err := readConfirmed[[]byte](ctx, s, s.sagaSQL().List(q))
+		return found, s.sagaError(err)
+	}
+	var found [][]byte
+	err := s.retryTransient(ctx, func() (err error) {
+		found, read.Unconfirmed, err = readFlagged[[]byte](ctx, s, s.sagaSQL().List(q))
+		return err
+	})
+	return found, s.sagaError(err)
 }
 
 // SagaDefinitions implements storage.SagaStore.

@@ -12,6 +12,7 @@ import (
 	wmsql "github.com/ThreeDotsLabs/watermill-sql/v3/pkg/sql"
 
 	"github.com/capbus/gocap/internal/pgidle"
+	"github.com/capbus/gocap/internal/pgstandby"
 	"github.com/capbus/gocap/transport"
 )
 
@@ -150,10 +151,12 @@ func (p *postgres) limitIdleTime() string {
 }
 
 // begin forces an index scan: with stale statistics, every poll would sort the backlog.
-// Claims need not survive a server crash, so the commit is asynchronous.
+// Claims need not survive a server crash, so the commit is asynchronous. With a synchronous
+// standby it is not, because the standby may lack the messages; see package pgstandby.
 func (p *postgres) begin(ctx context.Context, tx *sql.Tx, _ *poller) error {
 	const settings = `SELECT set_config(name, 'off', true) FROM unnest(ARRAY['synchronous_commit', 'jit',
-	'enable_seqscan', 'enable_bitmapscan', 'enable_hashjoin', 'enable_mergejoin']) AS name`
+	'enable_seqscan', 'enable_bitmapscan', 'enable_hashjoin', 'enable_mergejoin']) AS name
+	WHERE name <> 'synchronous_commit' OR NOT ` + pgstandby.Configured
 	_, err := tx.ExecContext(ctx, settings+` UNION ALL `+p.limitIdleTime(), p.cfg.Driver.Args(nil)...)
 	return err
 }

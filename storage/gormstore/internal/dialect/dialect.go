@@ -391,3 +391,10 @@ type EngineLister interface {
 	// CatalogEngines returns table and engine for those of the tables that do.
 	CatalogEngines(tables []string) Query
 }
+
+// Replicator is a dialect whose server can show a commit that its synchronous standby lacks; see package pgstandby.
+// Its polls of the outbox and its InsertInbox wait for the standby by themselves.
+type Replicator interface {
+	// FlagStandby adds a last column to a query, which is true if there is a synchronous standby.
+	FlagStandby(q Query) Query
+}

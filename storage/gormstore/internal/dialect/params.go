@@ -74,6 +74,7 @@ type InboxRow struct {
 
 	RowVersion, ShortID string
 	RowTenant           string // empty if the table lacks TenantColumn
+	Member              int64  // that inserts it
 	RowOwner            int64  // 0 if unowned
 	RowStatus           storage.Status
 	RowError            string

@@ -29,7 +29,7 @@ func (d *postgres) DueSmall(version string, owner int64, queue storage.Lane, row
 	after := ` AND (due_at, seq) > ((SELECT ` + dueAtOrStart(a.add(l.At, "bigint")) + `), ` + a.add(l.Seq, "bigint") + `)`
 	ifSmall := `CASE WHEN octet_length(headers) + octet_length(body) <= ` + a.add(rowBytes, "bigint") + ` THEN `
 	q := d.replanned(`(SELECT `+pgWait("due_at")+from+` AND due_at > `+pgNow+` ORDER BY due_at LIMIT 1) UNION ALL (SELECT `+
-		ifSmall+`CASE WHEN `+isNewRow+` THEN `+newRowFields+` ELSE `+pgFields(storage.Outbox)+` END END, `+ifSmall+`headers END, `+ifSmall+`body END`+
+		ifSmall+`CASE WHEN `+isNewRow+` THEN `+newRowFields+` ELSE `+pgFields(storage.Outbox)+` END END, `+ifSmall+d.afterBarrier(&a, owner, `headers`)+` END, `+ifSmall+`body END`+
 		from+` AND due_at <= `+pgNow+after+` ORDER BY due_at, seq LIMIT `+a.add(l.Limit, "bigint")+`)`, a)
 	q.Scanner = &smallRowScanner{version: version, owner: owner}
 	return q

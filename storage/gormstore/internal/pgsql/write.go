@@ -132,9 +132,12 @@ func (d *postgres) InsertInbox(ctx context.Context, tx dialect.Conn, rows []dial
 	if dialect.HasTenants(rows) {
 		tenant, values = `, tenant_digest`, append(values, `nullif(`+c.bytes("tenant", func(r row) []byte { return []byte(r.RowTenant) })+`, ''::bytea)`)
 	}
-	text := pgChanged(`INSERT INTO ` + d.Tables().Received + ` (id, version, group_name, subscriber, name, message_id, owner, headers, body,` +
+	insert := `INSERT INTO ` + d.Tables().Received + ` (id, version, group_name, subscriber, name, message_id, owner, headers, body,` +
 		` status, last_error, due_at, expires_at, added_at, updated_at, ordering_key` + tenant + `) SELECT ` + strings.Join(values, ", ") + c.from() +
-		` ON CONFLICT (version, group_name, subscriber, name, message_id) DO NOTHING RETURNING id`)
+		` ON CONFLICT (version, group_name, subscriber, name, message_id) DO NOTHING RETURNING id`
+	// A batch of duplicates writes nothing, so it needs a barrier before they are acknowledged.
+	text := `WITH changed AS (` + insert + `) SELECT coalesce(string_agg(uuid_send(id), ''::bytea), ` +
+		d.afterBarrier(&c.pgArgs, rows[0].Member, `''::bytea`) + `) FROM changed`
 	return d.cached(text, c.pgArgs).PackedIDs(ctx, tx, inserted)
 }
 

@@ -1,0 +1,46 @@
+package gormtracker
+
+import (
+	"context"
+	"fmt"
+
+	"gorm.io/gorm"
+
+	"github.com/capbus/gocap/internal/pgstandby"
+)
+
+// unconfirmed reports whether a result of take or seen means a key that a failover could still remove.
+func (d *dialect) unconfirmed(result int64) bool { return d.flagsStandby && result > 1 }
+
+// unlessCancelled returns the error of ctx if the driver may have cancelled a wait for the standby. The server
+// reports success in that case, and some drivers pass that on.
+func (d *dialect) unlessCancelled(ctx context.Context, err error) error {
+	if d.flagsStandby && err == nil {
+		return ctx.Err()
+	}
+	return err
+}
+
+// confirm waits until the synchronous standby has an existing key, or leaves that wait to the commit if c is a
+// transaction. Otherwise a message could be skipped for effects that a failover then undoes.
+func (t *Tracker) confirm(ctx context.Context, c gorm.ConnPool, d *dialect, hash []byte) error {
+	if _, inTx := c.(gorm.TxCommitter); inTx {
+		_, err := c.ExecContext(ctx, pgstandby.Barrier)
+		return err
+	}
+	// The pool may lead to another server by now, so the transaction reads the key again.
+	err := t.db.Session(&gorm.Session{NewDB: true, Context: ctx}).Transaction(func(tx *gorm.DB) error {
+		c, err := txOf(tx)
+		if err != nil {
+			return err
+		}
+		if err := c.QueryRowContext(ctx, d.seen, hash).Scan(new(int64)); err != nil {
+			return err
+		}
+		return t.confirm(ctx, c, d, hash)
+	})
+	if err := d.unlessCancelled(ctx, err); err != nil {
+		return fmt.Errorf("wait for the standby: %w", err)
+	}
+	return nil
+}

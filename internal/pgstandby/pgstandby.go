@@ -1,0 +1,61 @@
+// Package pgstandby lets a reader wait until a synchronous standby of PostgreSQL has what it has read.
+//
+// PostgreSQL shows a commit to other sessions as soon as its wait for the standby is cancelled, which drivers
+// do after a timeout. A failover can then undo that commit. A later transaction on the same server that has
+// written anything commits only when the standby has all earlier commits. Such a write is called a barrier.
+package pgstandby
+
+import (
+	"context"
+	"errors"
+	"strconv"
+)
+
+// Configured is the SQL condition that commits wait for a standby. A failover manager changes the setting at
+// run time, so the condition belongs in the statement that reads.
+const Configured = `(current_setting('synchronous_standby_names') <> '' AND NOT pg_is_in_recovery())`
+
+// Barrier is a statement that makes its transaction wait for the standby at the commit. It needs no privilege on a
+// table. Its message is rolled back, so logical decoding does not show it.
+const Barrier = `DO $$BEGIN PERFORM pg_catalog.pg_logical_emit_message(true, 'gocap', ''::text); RAISE SQLSTATE 'CAP00';` +
+	` EXCEPTION WHEN SQLSTATE 'CAP00' THEN NULL; END$$`
+
+// ErrUnconfirmed accompanies storage.ErrDuplicate after a Barrier. The duplicate is certain once the transaction has committed.
+var ErrUnconfirmed = errors.New("the standby may lack the existing row")
+
+// FlagSkipped rewrites an INSERT of n rows that skips duplicates. Pass the row count of the result to Inserted.
+// The count carries the flag because an open result set would disturb other users of the transaction.
+func FlagSkipped(insert string, n int) string {
+	return `WITH added AS (` + insert + ` RETURNING 1) SELECT FROM added UNION ALL SELECT FROM generate_series(0, ` + strconv.Itoa(n) + `)` +
+		` WHERE (SELECT count(*) FROM added) < ` + strconv.Itoa(n) + ` AND ` + Configured
+}
+
+// Inserted returns how many rows the statement of FlagSkipped has inserted, and whether it has skipped one that
+// the standby may lack.
+func Inserted(count int64, n int) (inserted int64, unconfirmed bool) {
+	if count > int64(n) {
+		return count - int64(n) - 1, true
+	}
+	return count, false
+}
+
+// Read passes through a context to a storage, for a caller that needs a barrier only after some results.
+type Read struct {
+	// Confirm asks the storage for a result that the standby has.
+	Confirm bool
+	// Unconfirmed is set by the storage if the standby may lack the result.
+	Unconfirmed bool
+}
+
+type readKey struct{}
+
+// Context returns the context for one call of the storage.
+func (r *Read) Context(ctx context.Context) context.Context {
+	return context.WithValue(ctx, readKey{}, r)
+}
+
+// ReadFrom returns the Read of a context, or nil.
+func ReadFrom(ctx context.Context) *Read {
+	r, _ := ctx.Value(readKey{}).(*Read)
+	return r
+}
