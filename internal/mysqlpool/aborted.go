@@ -36,7 +36,7 @@ func (c *conn) PrepareContext(ctx context.Context, query string) (driver.Stmt, e
 	if !ok {
 		return nil, errors.Join(errors.New("mysqlpool: unsupported driver statement"), inner.Close())
 	}
-	return &stmt{s, c}, nil
+	return &stmt{s, c, query}, nil
 }
 
 type driverStmt interface {
@@ -50,6 +50,7 @@ type stmt struct {
 	driverStmt
 
 	conn *conn
+	text string
 }
 
 // ExecContext implements driver.StmtExecContext.
@@ -58,6 +59,7 @@ func (s *stmt) ExecContext(ctx context.Context, args []driver.NamedValue) (drive
 		return nil, s.conn.aborted
 	}
 	res, err := s.driverStmt.ExecContext(ctx, args)
+	s.conn.noteAbandoned(s.text, err)
 	return res, s.conn.failed(err)
 }
 
@@ -66,7 +68,9 @@ func (s *stmt) QueryContext(ctx context.Context, args []driver.NamedValue) (driv
 	if s.conn.aborted != nil {
 		return nil, s.conn.aborted
 	}
-	return s.conn.watch(s.driverStmt.QueryContext(ctx, args))
+	result, err := s.driverStmt.QueryContext(ctx, args)
+	s.conn.noteAbandoned(s.text, err)
+	return s.conn.watch(result, err)
 }
 
 // watch wraps the rows of a guarded transaction, because a locking read can fail at any row.

@@ -43,8 +43,8 @@ const (
 )
 
 // Connector returns a connector for c, the parsed dsn, with the defaults documented at
-// Open in storage/mysql. It pings idle connections before reuse, and discards those
-// whose server has become read-only.
+// Open in storage/mysql. It pings idle connections before reuse, discards those
+// whose server has become read-only, and ends the sessions of cancelled statements.
 func Connector(dsn string, c *mysql.Config) (driver.Connector, error) {
 	return newConnector(dsn, c, new(conncheck.Pool))
 }
@@ -73,7 +73,7 @@ func newConnector(dsn string, c *mysql.Config, pool *conncheck.Pool) (driver.Con
 	if err != nil {
 		return nil, err
 	}
-	return connector{inner, max(c.Timeout, connectTimeout), pool}, nil
+	return connector{inner, max(c.Timeout, connectTimeout), pool, &killer{connector: inner}}, nil
 }
 
 // params are the names of the parameters that a DSN sets.
@@ -92,6 +92,7 @@ type connector struct {
 
 	timeout time.Duration
 	pool    *conncheck.Pool
+	killer  *killer
 }
 
 // Connect implements driver.Connector.
@@ -109,7 +110,11 @@ func (c connector) Connect(ctx context.Context) (driver.Conn, error) {
 	if !ok {
 		return nil, errors.Join(errors.New("mysqlpool: unsupported driver connection"), inner.Close())
 	}
-	return &conn{driverConn: mc, pool: c.pool}, nil
+	opened := &conn{driverConn: mc, pool: c.pool, killer: c.killer}
+	if err := opened.identify(ctx); err != nil {
+		return nil, errors.Join(fmt.Errorf("read the session's id: %w", err), inner.Close())
+	}
+	return opened, nil
 }
 
 // driverConn is what a connection of the driver can do.
@@ -129,6 +134,9 @@ type conn struct {
 	driverConn
 
 	pool     *conncheck.Pool
+	killer   *killer
+	session  session // zero if it is unknown
+	inTx     bool
 	returned time.Time // to the pool
 	readOnly bool      // the server takes no changes
 	guarded  bool      // in a transaction that began with mysqltx.Guard
@@ -160,6 +168,7 @@ func (c *conn) ExecContext(ctx context.Context, query string, args []driver.Name
 	}
 	c.guarded = c.guarded || query == mysqltx.Guard
 	res, err := c.driverConn.ExecContext(ctx, query, args)
+	c.noteAbandoned(query, err)
 	return res, c.failed(err)
 }
 
@@ -168,7 +177,9 @@ func (c *conn) QueryContext(ctx context.Context, query string, args []driver.Nam
 	if c.aborted != nil {
 		return nil, c.aborted
 	}
-	return c.watch(c.driverConn.QueryContext(ctx, query, args))
+	result, err := c.driverConn.QueryContext(ctx, query, args)
+	c.noteAbandoned(query, err)
+	return c.watch(result, err)
 }
 
 // BeginTx implements driver.ConnBeginTx.
@@ -176,6 +187,7 @@ func (c *conn) BeginTx(ctx context.Context, opts driver.TxOptions) (driver.Tx, e
 	if _, err := c.driverConn.BeginTx(ctx, opts); err != nil {
 		return nil, c.failed(err)
 	}
+	c.inTx = true
 	return &tx{ctx, c, commitguard.Enforce(ctx)}, nil
 }
 
@@ -232,6 +244,7 @@ func (t *tx) Rollback() error {
 func (t *tx) exec(ctx context.Context, statement string) error {
 	t.conn.guarded, t.conn.aborted = false, nil
 	_, err := t.conn.ExecContext(ctx, statement, nil)
+	t.conn.inTx = false
 	if errors.Is(err, driver.ErrBadConn) {
 		return mysql.ErrInvalidConn // there is nothing to be made again on another connection
 	}

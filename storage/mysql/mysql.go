@@ -43,6 +43,9 @@ import (
 //     after 15 minutes instead of 8 hours. Raise it if a handler pauses longer between
 //     two statements of its transaction.
 //
+// If a context ends during a statement, the pool kills that session from one further connection,
+// because the server would keep it while it waits for a lock.
+//
 // COMMIT waits until one second after the transaction's context ends. Sessions with
 // autocommit=0 or READ UNCOMMITTED are rejected on first use.
 func Open(dsn string, cfg Config) (*gormstore.Store, error) {

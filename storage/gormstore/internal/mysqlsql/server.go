@@ -24,15 +24,16 @@ type mysqlServer struct {
 	statementLog     bool // a binary log of statements, which READ COMMITTED cannot write to
 
 	lazyRedoLog, noBinlog, lazyBinlog bool // a crash can lose commits
+	replication                       replication
 }
 
 // loadSettings finds out about the server.
 func (d *mysql) loadSettings(ctx context.Context, db dialect.Querier) error {
-	s := &mysqlServer{}
+	s := &mysqlServer{replication: replication{}}
 	var binlog, format bool
 	err := dialect.SQL("SHOW VARIABLES WHERE Variable_name IN"+
 		" ('version', 'in_transaction', 'max_allowed_packet', 'autocommit', 'log_bin', 'binlog_format',"+
-		" 'tx_isolation', 'transaction_isolation', 'innodb_flush_log_at_trx_commit', 'sync_binlog')").
+		" 'tx_isolation', 'transaction_isolation', 'innodb_flush_log_at_trx_commit', 'sync_binlog')"+replicationVariables).
 		Each(ctx, db, func(rows *sql.Rows) error {
 			var name, value string
 			if err := rows.Scan(&name, &value); err != nil {
@@ -59,6 +60,8 @@ func (d *mysql) loadSettings(ctx context.Context, db dialect.Querier) error {
 				s.lazyBinlog = value != "1"
 			case "binlog_format":
 				format = value == "STATEMENT"
+			default:
+				s.replication[strings.ToLower(name)] = value
 			}
 			return err
 		})
@@ -151,7 +154,7 @@ func (d *mysql) Risks() (risks []string) {
 	} else if s.lazyBinlog {
 		risks = append(risks, "InnoDB can lose commits in a crash because sync_binlog is not 1; set it to 1")
 	}
-	return risks
+	return append(risks, s.replication.risks()...)
 }
 
 // unknownPacket is taken for max_allowed_packet where it could not be asked for:

@@ -1,0 +1,41 @@
+package mysqlsql
+
+import (
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// replicationVariables completes a condition on SHOW VARIABLES.
+const replicationVariables = " OR Variable_name IN ('wsrep_on', 'wsrep_auto_increment_control') OR Variable_name LIKE 'rpl_semi_sync_%'"
+
+// safeSemiSyncTimeout is long enough for somebody to notice a replica that has stalled.
+const safeSemiSyncTimeout = time.Hour
+
+// replication holds the values of replicationVariables by name.
+type replication map[string]string
+
+func (r replication) isOn(name string) bool { return r[name] == "ON" || r[name] == "1" }
+
+func (r replication) risks() (risks []string) {
+	if r.isOn("wsrep_on") && r.isOn("wsrep_auto_increment_control") {
+		risks = append(risks, "the server is a node of a Galera cluster, where messages with the same key can change order if instances use different nodes; "+
+			"send all connections to one node, and then turn wsrep_auto_increment_control off")
+	}
+	// MariaDB and older plugins of MySQL use the first name.
+	for _, prefix := range []string{"rpl_semi_sync_master_", "rpl_semi_sync_source_"} {
+		if !r.isOn(prefix + "enabled") {
+			continue
+		}
+		const risk = "semi-synchronous replication can lose commits in a crash of the primary, because "
+		if ms, err := strconv.ParseUint(r[prefix+"timeout"], 10, 32); err == nil && time.Duration(ms)*time.Millisecond < safeSemiSyncTimeout {
+			risks = append(risks, fmt.Sprintf("%sit turns asynchronous after %s without a replica's reply; set %stimeout to 4294967295",
+				risk, time.Duration(ms)*time.Millisecond, prefix))
+		}
+		if strings.EqualFold(r[prefix+"wait_point"], "AFTER_COMMIT") {
+			risks = append(risks, risk+"it shows them before a replica has them; set "+prefix+"wait_point to AFTER_SYNC")
+		}
+	}
+	return risks
+}
