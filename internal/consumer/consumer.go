@@ -135,6 +135,7 @@ func New(cfg Config) *Consumer {
 		Log: cfg.Log, Policy: cfg.Policy, Batch: cfg.BatchSize, Suspects: max(1, cfg.Concurrency), Probation: cfg.Probation,
 		Gather: min(cfg.BatchSize, minWindow) / 2, Holds: c.holds, Tenant: c.restrictedTenant,
 		Batching: func(rec *storage.Record) engine.Batching { return c.routeOf(rec).Batching },
+		Workers:  func(rec *storage.Record) int { return c.routeOf(rec).workers() },
 		Limited:  func(rec *storage.Record) bool { return c.routeOf(rec).Limited() || c.routeOf(rec).hasRules() },
 		Settled:  cfg.Trace.settled(cfg.Log), Start: c.start, Freed: c.onFreed, Later: func(in time.Duration, passed bool) { c.later(in, passed) },
 	}

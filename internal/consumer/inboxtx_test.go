@@ -235,12 +235,14 @@ func TestTheHandlersOwnTimeGoesOn(t *testing.T) {
 func TestSelfBlockingHandlerEventuallyFails(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
+		maxTx   int
 		free    int32 // the first Begin that is not blocked
 		final   bool
 		retries int
 	}{
-		"always":           {1000, true, 3},
-		"once, by another": {2, false, 0},
+		"always":           {1, 1000, true, 3},
+		"once, by another": {1, 2, false, 0},
+		"in a full pool":   {8, 20, false, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -253,8 +255,9 @@ func TestSelfBlockingHandlerEventuallyFails(t *testing.T) {
 					<-ctx.Done()
 					return ctx.Err()
 				}
-				r := newRig(t, shared{}, func(c *subscribe.ConsumerConfig) {
-					c.Storage, c.Policy.Count = faultstore.Wrap(c.Storage, faultstore.Hooks{Before: blockBegin}), 3
+				r := newRig(t, shared{}, func(cfg *subscribe.ConsumerConfig) {
+					cfg.Storage = withMaxTx{faultstore.Wrap(cfg.Storage, faultstore.Hooks{Before: blockBegin}), c.maxTx}
+					cfg.Policy.Count = 3
 				}, subscribe.To("t", func(ctx context.Context, _ string) error {
 					_, err := storage.TxFromContext(ctx)
 					return err
@@ -269,6 +272,16 @@ func TestSelfBlockingHandlerEventuallyFails(t *testing.T) {
 		})
 	}
 }
+
+// withMaxTx is a storage.TxLimiter.
+type withMaxTx struct {
+	storage.Storage
+
+	n int
+}
+
+func (s withMaxTx) MaxTx() int              { return s.n }
+func (s withMaxTx) Unwrap() storage.Storage { return s.Storage }
 
 // hangFirstTx returns a storage whose first transaction blocks until its context ends, either
 // when it begins or when it ends.

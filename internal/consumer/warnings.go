@@ -36,7 +36,7 @@ func (c *Consumer) Warnings() []string {
 // ReviewCapacity warns of a lasting shortage of workers, connections or memory. One goroutine calls it
 // every few seconds.
 func (c *Consumer) ReviewCapacity(ctx context.Context) {
-	short := c.reviewConnections(ctx)
+	short := c.reviewPooler(ctx) || c.reviewConnections(ctx)
 	for _, g := range c.groups {
 		g.mu.Lock()
 		waiting := g.waits.lasting()

@@ -99,6 +99,8 @@ type Config struct {
 	// Batch limits the outcomes in one write. Suspects limits the rows recovered from
 	// crashed instances that each subscription runs at once.
 	Batch, Suspects int
+	// Workers, if set, returns the workers of an unfinished row's subscription. If they exceed Suspects, they replace it.
+	Workers func(*storage.Record) int
 	// Gather is the number of successes below which a write waits briefly for more. It
 	// must be well below the limit of rows in flight. 0 means no wait.
 	Gather int

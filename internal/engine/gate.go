@@ -9,7 +9,7 @@ import (
 )
 
 // gate starts the rows that need a write before their attempt. It claims delayed rows in
-// batches. Rows recovered from a crash pass a few at a time, then alone, to isolate a poison
+// batches. Rows recovered from a crash pass one for each worker, then alone, to isolate a poison
 // message; Executor.Begin claims them. After two crashes a row waits for Probation, so
 // that an unrelated crash loop does not fail healthy messages.
 type gate struct {
@@ -106,7 +106,7 @@ func (g *gate) next() []*Row {
 		return batch
 	}
 	for _, l := range g.queues {
-		if batch := cut(&l.suspects, g.executor.cfg.Suspects-l.running); len(batch) > 0 {
+		if batch := cut(&l.suspects, l.slots-l.running); len(batch) > 0 {
 			l.running += len(batch)
 			return g.enter(l, batch)
 		}

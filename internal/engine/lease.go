@@ -34,6 +34,7 @@ type Lease struct {
 	cancel      context.CancelCauseFunc
 	expiry      *time.Timer
 	deadline    atomic.Pointer[time.Time] // when expiry is due
+	unanswered  atomic.Bool               // the latest heartbeat has timed out
 }
 
 // Version returns the version of the rows that the lease can own.
@@ -228,6 +229,7 @@ func (r *Renewer) heartbeat(ctx context.Context, lease *Lease) bool {
 	stage := r.Stage("renewing the lease on")
 	stage.Begin()
 	err := lease.Beat(bctx)
+	lease.noteHeartbeat(bctx, err)
 	if errors.Is(err, storage.ErrLost) {
 		stage.Advance() // the storage replied; Run joins again
 	} else {

@@ -23,6 +23,7 @@ func queueKeyOf(r *Row) queueKey {
 type recoveryQueue struct {
 	key                queueKey
 	suspects, isolated []*Row // after one crash, and after several
+	slots              int    // for suspects
 	running            int    // suspects that hold a slot
 	alone              bool   // an isolated row holds a slot
 }
@@ -45,7 +46,10 @@ func (g *gate) recoveryQueue(r *Row) *recoveryQueue {
 	}
 	l := g.queues[key]
 	if l == nil {
-		l = &recoveryQueue{key: key}
+		l = &recoveryQueue{key: key, slots: g.executor.cfg.Suspects}
+		if workers := g.executor.cfg.Workers; workers != nil && !key.final {
+			l.slots = max(l.slots, workers(r.Record))
+		}
 		g.queues[key] = l
 	}
 	return l

@@ -142,7 +142,7 @@ func (a *attempt) isolateFailures(members []member) {
 // failAll handles an error that belongs to no single task, and reports whether it is a conflict.
 func (a *attempt) failAll(tasks []*task, err error, inTx bool) (conflict bool) {
 	switch noTx := a.inbox.failure(); {
-	case a.interrupted() || IsSnooze(err) || noTx != nil && !blocksItself(tasks[0].Row, noTx):
+	case a.interrupted() || IsSnooze(err) || noTx != nil && !a.inbox.slots.blocksItself(tasks[0].Row, noTx):
 		for _, t := range tasks {
 			if !a.job.blocked[t.Key] {
 				a.fail(a.rt.Running, t, err, noTx)

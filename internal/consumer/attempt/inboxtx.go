@@ -29,6 +29,9 @@ type TxSlots struct {
 	free  chan struct{}  // that of pool; nil: no bound
 	hold  time.Duration  // the longest that one may be open; 0: no bound
 
+	server txlimit.Server
+	pooler poolerLimit
+
 	spares  atomic.Int64 // spare workers that run
 	regular atomic.Int64 // open transactions of the other workers
 
@@ -39,7 +42,7 @@ type TxSlots struct {
 
 // NewTxSlots returns the slots of a storage. If it has only one, a transaction may be open for hold.
 func NewTxSlots(store storage.Storage, hold time.Duration) *TxSlots {
-	p := &TxSlots{store: store, pool: txlimit.Of(store)}
+	p := &TxSlots{store: store, pool: txlimit.Of(store), server: txlimit.ServerOf(store)}
 	p.free = p.pool.Taken
 	if cap(p.free) == 1 { // the heartbeats may wait for it, too
 		p.hold = hold
@@ -119,6 +122,7 @@ func (p *TxSlots) leave() {
 // first asks for it.
 type inboxTx struct {
 	slots  *TxSlots
+	lease  *engine.Lease
 	ctx    context.Context //nolint:containedctx // the attempt's, which bounds the transaction
 	cancel context.CancelCauseFunc
 	level  sql.IsolationLevel
@@ -168,7 +172,7 @@ func (x *inboxTx) get(ctx context.Context) (storage.Tx, error) {
 		return nil, fmt.Errorf("inbox transaction: %w", cause)
 	}
 	resume := x.clock.pause()
-	tx, err := x.slots.begin(storage.ContextWithIsolation(x.withValuesOf(ctx), x.level))
+	tx, err := x.begin(storage.ContextWithIsolation(x.withValuesOf(ctx), x.level))
 	over := x.ctx.Err() != nil
 	resume()
 	if err != nil {
@@ -252,6 +256,7 @@ func (x *inboxTx) freeSlot() {
 		x.slots.regular.Add(-1)
 	}
 	x.slots.leave()
+	x.leavePooler(true)
 }
 
 func (x *inboxTx) stopTimer() {
@@ -269,12 +274,13 @@ func timedOut(err error) bool {
 	return errors.As(err, &t) && t.Timeout()
 }
 
-// blocksItself reports a second timeout in a row, although the database recorded the
-// first. The handler then probably holds the lock that it waits for, such as its own
-// SQLite transaction, so the attempt must count or it would repeat forever.
+// blocksItself reports a second timeout in a row on SQLite, although the database recorded the
+// first. The handler then probably holds the write lock that it waits for, so the attempt must
+// count or it would repeat forever.
 //
-// Otherwise, failing to begin does not count as an attempt, because on SQLite handlers queue for a
-// single writer. It does count if the handler asks for the transaction after its own timeout.
-func blocksItself(r *engine.Row, failed error) bool {
-	return strings.Contains(r.LastError, txWaitTimedOut) && strings.Contains(failed.Error(), txWaitTimedOut)
+// Otherwise, failing to begin does not count as an attempt, because handlers queue for
+// connections. It does count if the handler asks for the transaction after its own timeout.
+func (p *TxSlots) blocksItself(r *engine.Row, failed error) bool {
+	singleWriter := cap(p.free) == 1 && !p.server.IsRemote()
+	return singleWriter && strings.Contains(r.LastError, txWaitTimedOut) && strings.Contains(failed.Error(), txWaitTimedOut)
 }

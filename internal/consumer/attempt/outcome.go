@@ -47,7 +47,7 @@ func (a *attempt) fail(stage *engine.Stage, t *task, err, noTx error) {
 	case a.interrupted():
 		a.job.returnToHead(t)
 		a.rt.cfg.Executor.Release(t.Row)
-	case noTx != nil && !blocksItself(t.Row, noTx):
+	case noTx != nil && !a.inbox.slots.blocksItself(t.Row, noTx):
 		a.recordNoTx(ctx, t.Row, noTx)
 	default:
 		a.recordOutcome(ctx, stage, t.Row, withCause(a.ctx, err))
