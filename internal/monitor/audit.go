@@ -20,6 +20,7 @@ import (
 
 const (
 	storageWarning = "the database weakens a guarantee"
+	slowWarning    = "the database slows the bus"
 	brokerWarning  = "the broker weakens a guarantee"
 	lossError      = "the audit of the broker has found a loss"
 	indexWarning   = "an index is missing, so statements can read the whole table; create it as in the output of `gocap migrate sql --dialect NAME`"
@@ -31,7 +32,7 @@ func (m *Monitor) AdviseOnStorage() {
 		risks := auditor.Risks()
 		m.storageRisks.Store(&risks)
 		for _, risk := range m.unlogged(storageWarning, risks) {
-			m.Log.Log.Warn(storageWarning, slog.String("risk", risk))
+			m.Log.Log.Warn(warningOf(risk), slog.String("risk", risk))
 		}
 	}
 	for _, index := range m.unlogged(indexWarning, m.missingIndexes()) {
@@ -49,11 +50,19 @@ func (m *Monitor) missingIndexes() []string {
 // durabilityPhrase marks the risks of a storage that are standing settings; see storage.Auditor.
 const durabilityPhrase = "can lose commits in a crash"
 
+// warningOf returns the message for a risk of the storage.
+func warningOf(risk string) string {
+	if strings.HasPrefix(risk, "an old snapshot") {
+		return slowWarning
+	}
+	return storageWarning
+}
+
 // storageNotes returns the risks of the database. Those that are no choice of durability can do harm at any time.
 func (m *Monitor) storageNotes() (warnings, settings []string) {
 	if risks := m.storageRisks.Load(); risks != nil {
 		for _, risk := range *risks {
-			if note := storageWarning + " [risk=" + risk + "]"; strings.Contains(risk, durabilityPhrase) {
+			if note := warningOf(risk) + " [risk=" + risk + "]"; strings.Contains(risk, durabilityPhrase) {
 				settings = append(settings, note)
 			} else {
 				warnings = append(warnings, note)

@@ -160,6 +160,7 @@ func (m *member) Split(ctx context.Context, row *storage.Record, into ...*storag
 	if err := m.s.learnTenantColumn(ctx, into); err != nil {
 		return nil, m.failed("replace an unmatched row in", err)
 	}
+	defer m.bounds.reset() // these rows can commit after later ones of their keys
 	inserted := make(dialect.IDSet, len(into))
 	err := m.s.inTx(ctx, func(ctx context.Context, tx dialect.Conn) error {
 		clear(inserted)

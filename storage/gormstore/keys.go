@@ -46,6 +46,9 @@ func (m *member) LoadHeads(ctx context.Context, queries []storage.HeadQuery, max
 		return nil, nil, nil
 	}
 	load.RowBytes = maxBytes / max(1, rows)
+	if m.box == storage.Inbox {
+		load.From = m.bounds.starts(load.Queries)
+	}
 	var found [][]dialect.Head
 	err = m.s.retryTransient(ctx, func() (err error) {
 		found, recs, err = d.LoadHeads(ctx, m.s.reads, load)
@@ -56,6 +59,9 @@ func (m *member) LoadHeads(ctx context.Context, queries []storage.HeadQuery, max
 	}
 	for i, q := range load.Queries {
 		heads = append(heads, plainHeads(q, found[i]))
+	}
+	if m.box == storage.Inbox {
+		m.bounds.learn(load, found) // plainHeads has sorted them
 	}
 	sortByPosition(recs)
 	return heads, recs, nil

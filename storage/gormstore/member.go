@@ -28,6 +28,7 @@ type member struct {
 	cursors takeover.Cursors
 	known   dialect.KnownOwners
 	tenants tenantpoll.Poller
+	bounds  keyBounds
 
 	requestedLocks lockNames
 	largeRows      atomic.Bool               // the previous poll could not have used DueSmall

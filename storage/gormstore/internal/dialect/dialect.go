@@ -285,6 +285,13 @@ type HeadLoad struct {
 	Queries  []storage.HeadQuery // all by keys, or all pages
 	Owner    int64
 	RowBytes int
+	From     map[QueryKey]int64 // the least seq to read, for some of the keys
+}
+
+// QueryKey is a key of the query with an index.
+type QueryKey struct {
+	Query int
+	Key   string
 }
 
 // ConcurrentWriter is implemented by a Dialect whose inserts can deadlock unless their rows are sorted.

@@ -5,6 +5,7 @@ import (
 	"context"
 	"database/sql"
 	"encoding/hex"
+	"fmt"
 	"strconv"
 
 	"github.com/capbus/gocap/storage"
@@ -51,19 +52,23 @@ func (d *postgres) headColumns() string {
 }
 
 // headQueues returns the queries as the table l, and the condition for the unfinished rows of one of them. For a query
-// by keys, l.k has the keys and l.n the depth. For a page, they have the preceding key and the limit.
+// by keys, l.k has the keys, each after its least seq if there is an l.From, and l.n the depth. For a page, they have the preceding key and the limit.
 // The subqueries hide the number of queries from the planner, which would otherwise JIT-compile a large poll.
 func (a *pgArgs) headQueues(l dialect.HeadLoad) (table, where string) {
 	var groups, subscribers, keys []string
 	var limits []int64
-	for _, q := range l.Queries {
+	for i, q := range l.Queries {
 		list, limit := q.Keys, max(1, q.Depth)
 		if len(list) == 0 {
 			list, limit = []string{q.After}, q.Limit
 		}
 		var encoded []byte
 		for _, key := range list {
-			encoded = hex.AppendEncode(append(encoded, ','), []byte(key))
+			encoded = append(encoded, ',')
+			if l.From != nil {
+				encoded = fmt.Appendf(encoded, "%016x", l.From[dialect.QueryKey{Query: i, Key: key}])
+			}
+			encoded = hex.AppendEncode(encoded, []byte(key))
 		}
 		groups, subscribers = append(groups, q.Group), append(subscribers, q.Subscriber)
 		keys, limits = append(keys, string(encoded[1:])), append(limits, int64(limit))
@@ -100,6 +105,11 @@ func (d *postgres) headsOfKeys(l dialect.HeadLoad) dialect.Query {
 		plan, limit = d.replanned, a.add(depth, "bigint")
 	}
 	queues, where := a.headQueues(l)
+	keys := `SELECT decode(unnest(string_to_array(l.k, ',')), 'hex') AS k`
+	if l.From != nil {
+		keys = `SELECT decode(substr(v, 17), 'hex') AS k, ('x' || left(v, 16))::bit(64)::bigint AS low FROM (SELECT unnest(string_to_array(l.k, ',')) AS v) AS s OFFSET 0`
+		where += ` AND seq >= n.low`
+	}
 	rows := `(SELECT m.*, octet_length(headers) + octet_length(body) AS size FROM ` + d.indexed(l.Box) + ` WHERE ` + where +
 		` AND ordering_key BETWEEN n.k AND n.k ORDER BY ordering_key, seq LIMIT ` + limit + `) AS h`
 	for expected := depth; expected > cachedDepth/10; expected /= 10 {
@@ -107,7 +117,7 @@ func (d *postgres) headsOfKeys(l dialect.HeadLoad) dialect.Query {
 	}
 	wanted := `CASE WHEN owner = ` + a.add(l.Owner, "bigint") + ` AND due_at <= ` + pgNow + ` AND size <= ` + a.add(l.RowBytes, "bigint") + ` THEN `
 	return plan(`SELECT `+d.headColumns()+`, `+wanted+d.sendable(&a, l.Box, l.Owner, pgFields(l.Box))+` END, `+wanted+`headers END, `+wanted+`body END FROM `+queues+
-		` CROSS JOIN LATERAL (SELECT decode(unnest(string_to_array(l.k, ',')), 'hex') AS k) AS n CROSS JOIN LATERAL `+rows, a)
+		` CROSS JOIN LATERAL (`+keys+`) AS n CROSS JOIN LATERAL `+rows, a)
 }
 
 // headPages takes one step in the key index for each key.

@@ -21,20 +21,27 @@ func (d *postgres) CheckServer(ctx context.Context, db dialect.RowQuerier) error
 	var version int
 	var encoding, client, output, role, product, fsync, commit string
 	var cachesSeq, unlogged, citus bool
-	err := db.QueryRowContext(ctx, `SELECT current_setting('server_version_num')::int, current_setting('server_encoding'),`+
-		` current_setting('client_encoding'), current_setting('bytea_output'), current_setting('role'), version(),`+
-		` current_setting('fsync'), current_setting('synchronous_commit'),`+
-		` EXISTS (SELECT 1 FROM pg_catalog.pg_sequence JOIN pg_catalog.pg_depend ON objid = seqrelid AND classid = 'pg_catalog.pg_class'::regclass`+
-		` WHERE seqcache > 1 AND refobjid IN (to_regclass($1::text), to_regclass($2::text))),`+
-		` EXISTS (SELECT 1 FROM pg_catalog.pg_class WHERE relpersistence = 'u' AND oid IN (to_regclass($1::text), to_regclass($2::text), to_regclass($3::text), to_regclass($4::text))),`+
-		` to_regclass('pg_dist_partition') IS NOT NULL`,
-		d.Tables().Published, d.Tables().Received, d.Tables().Sagas, d.Tables().Schedules).
-		Scan(&version, &encoding, &client, &output, &role, &product, &fsync, &commit, &cachesSeq, &unlogged, &citus)
+	var oldest snapshot
+	ask := func(snapshots string) error {
+		return db.QueryRowContext(ctx, `SELECT current_setting('server_version_num')::int, current_setting('server_encoding'),`+
+			` current_setting('client_encoding'), current_setting('bytea_output'), current_setting('role'), version(),`+
+			` current_setting('fsync'), current_setting('synchronous_commit'),`+
+			` EXISTS (SELECT 1 FROM pg_catalog.pg_sequence JOIN pg_catalog.pg_depend ON objid = seqrelid AND classid = 'pg_catalog.pg_class'::regclass`+
+			` WHERE seqcache > 1 AND refobjid IN (to_regclass($1::text), to_regclass($2::text))),`+
+			` EXISTS (SELECT 1 FROM pg_catalog.pg_class WHERE relpersistence = 'u' AND oid IN (to_regclass($1::text), to_regclass($2::text), to_regclass($3::text), to_regclass($4::text))),`+
+			` to_regclass('pg_dist_partition') IS NOT NULL, snapshot.* FROM `+snapshots+` AS snapshot`,
+			d.Tables().Published, d.Tables().Received, d.Tables().Sagas, d.Tables().Schedules).
+			Scan(&version, &encoding, &client, &output, &role, &product, &fsync, &commit, &cachesSeq, &unlogged, &citus, &oldest.pid, &oldest.txs, &oldest.seconds)
+	}
+	err := ask(oldestSnapshot)
+	if d.IsServerError(err) { // an administrator may have revoked the statistics
+		err = ask(noSnapshot)
+	}
 	if err != nil {
 		return explainCheckError(ctx, db, err)
 	}
 	d.role.CompareAndSwap(nil, &role) // later on, the application may have left its role on a connection
-	risks := orderRisks(product, cachesSeq)
+	risks := append(orderRisks(product, cachesSeq), oldest.risks()...)
 	if citus {
 		found, err := d.citusRisks(ctx, db)
 		if err != nil {

@@ -1,0 +1,103 @@
+package gormstore
+
+import (
+	"sync"
+	"time"
+
+	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
+)
+
+const (
+	// boundLife is how long polls of a key may skip its start. An operator's retry gives an unfinished row its
+	// old seq, and is seen after this time at the latest.
+	boundLife = time.Second
+	// busyKeyRows is how many rows of a key must have passed before its polls skip anything.
+	busyKeyRows = 200
+	// A key is forgotten after one to two such periods without a poll, or sooner among too many others.
+	keyMemory, maxKeyBounds = 10 * time.Second, 10_000
+)
+
+// keyBounds lets polls of a busy key of the inbox begin at its previous head. While an old snapshot keeps finished rows in
+// the index, each poll would otherwise read all of them. The outbox cannot do this, because its rows commit out of
+// order. The zero value is ready.
+type keyBounds struct {
+	mu           sync.Mutex
+	newer, older map[queueKey]keyBound
+	rotated      time.Time
+}
+
+type queueKey struct{ group, subscriber, key string }
+
+type keyBound struct {
+	head     int64     // the seq of the first unfinished row at the latest poll that found one
+	rows     int       // about how many rows have passed
+	verified time.Time // when the latest poll from the start ended
+}
+
+func (b *keyBounds) get(k queueKey) keyBound {
+	if bound, ok := b.newer[k]; ok {
+		return bound
+	}
+	return b.older[k]
+}
+
+// starts returns dialect.HeadLoad.From.
+func (b *keyBounds) starts(queries []storage.HeadQuery) (from map[dialect.QueryKey]int64) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for i, q := range queries {
+		for _, key := range q.Keys {
+			bound := b.get(queueKey{q.Group, q.Subscriber, key})
+			if bound.rows < busyKeyRows || time.Since(bound.verified) >= boundLife {
+				continue
+			}
+			if from == nil {
+				from = map[dialect.QueryKey]int64{}
+			}
+			from[dialect.QueryKey{Query: i, Key: key}] = bound.head
+		}
+	}
+	return from
+}
+
+// learn takes the result of a poll, in which the rows of each key are adjacent and in order.
+func (b *keyBounds) learn(load dialect.HeadLoad, found [][]dialect.Head) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	now := time.Now()
+	if now.Sub(b.rotated) >= keyMemory || len(b.newer) >= maxKeyBounds {
+		b.newer, b.older = map[queueKey]keyBound{}, b.newer
+		b.rotated = now
+	}
+	for i, q := range load.Queries {
+		for rows := found[i]; len(rows) > 0; {
+			head, n := rows[0], 1
+			for n < len(rows) && rows[n].Key == head.Key {
+				n++
+			}
+			rows = rows[n:]
+			k := queueKey{q.Group, q.Subscriber, head.Key}
+			bound := b.get(k)
+			if len(q.Keys) == 0 && head.Seq >= bound.head { // a page matters only if it finds an earlier row
+				continue
+			}
+			if head.Seq > bound.head && bound.head > 0 {
+				bound.rows += int(min(int64(n), head.Seq-bound.head))
+			}
+			bound.head = head.Seq
+			if _, skipped := load.From[dialect.QueryKey{Query: i, Key: head.Key}]; !skipped {
+				bound.verified = now
+			}
+			b.newer[k] = bound
+		}
+	}
+}
+
+// reset forgets all keys.
+func (b *keyBounds) reset() {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	clear(b.newer)
+	clear(b.older)
+}
