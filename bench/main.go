@@ -44,6 +44,7 @@ func subcommands() []subcommand {
 		{"saga", "a three-step saga against the same messages chained by hand", sagas.Run},
 		{"services", "page latency of one dashboard for ten services of a million rows each", pages.RunServices},
 		{"shards", "four shards against one database, and memory while a shard is down", shards.Run},
+		{"standby", "what waiting for a synchronous standby before sending costs a backlog", drain.RunStandby},
 	}
 }
 

@@ -85,7 +85,7 @@ func reads(t *testing.T, store *gormstore.Store) map[string]read {
 			}
 			return false, err
 		}},
-		"existing saga": {3, func(ctx context.Context) (bool, error) {
+		"existing saga": {4, func(ctx context.Context) (bool, error) {
 			started, err := checkout().Start(ctx, bus, cap.NoTx, "1", "1")
 			return !started, err
 		}},

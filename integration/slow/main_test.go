@@ -39,6 +39,7 @@ func openPgxWith(t *testing.T, cfg *pgxpool.Config) *gormstore.Store {
 	harness.Must(t, err)
 	t.Cleanup(pool.Close)
 	store := pgxstore.New(pool, pgxstore.Config{})
+	store.DB().Logger = harness.QuietGORM().Logger
 	t.Cleanup(func() { harness.Must(t, store.Close()) })
 	return store
 }

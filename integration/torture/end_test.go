@@ -57,7 +57,7 @@ func (a *arena) verdict() verdicts {
 	f.Raw, f.Strange, f.HasRaw = seen, strange, a.raw != nil
 	f.Lives = a.fleet.told()
 	s := a.o.size
-	f.Calm = s.faults+s.restarts+s.elections+s.full == 0 && !s.promotes
+	f.Calm = s.faults+s.restarts+s.elections+s.full+s.slow == 0 && !s.promotes
 	v := judge(f)
 	a.fleet.mu.Lock()
 	for _, odd := range a.fleet.odd {

@@ -36,6 +36,7 @@ type settings struct {
 	Version            string
 	Publishes, Runs    bool // it places orders; it has an engine
 	Handles            bool // the engine has subscriptions
+	OnContextDB        bool // see contextShop
 	Notes              string
 	Log                string
 	ClockOffset        time.Duration
@@ -56,6 +57,7 @@ type child struct {
 	other *cap.Bus // twoHands
 	notes *notes
 	work  sync.WaitGroup // what is still to be cancelled
+	crowd crowd
 }
 
 func instance(text string) error {
@@ -102,12 +104,17 @@ func instance(text string) error {
 			c.notes.add("quiet")
 		case fullPages: // SQLite sets it to what there is
 			c.note(sqlOf(c.shop).Exec("PRAGMA max_page_count = 1").Error)
+		case fullPool:
+			c.crowd.arrive(ctx, c.shop)
+		case freePool:
+			c.crowd.leave()
 		case fullFile:
 			c.note(c.fileSize(false))
 		case "free":
 			c.note(errors.Join(c.fileSize(true), sqlOf(c.shop).Exec("PRAGMA max_page_count = 4294967294").Error))
 		}
 	}
+	c.crowd.leave()
 	quiet()
 	load.Wait()
 	c.work.Wait()
@@ -156,6 +163,9 @@ func (c *child) open() (end func() error, err error) {
 	for c.shop, err = db.open(c.DB, c.ViaDB); err != nil; c.shop, err = db.open(c.DB, c.ViaDB) { // gorm's dialect of MySQL asks the server
 		c.note(err)
 		time.Sleep(100 * time.Millisecond) // the database may be away
+	}
+	if plain, ok := c.shop.(sqlShop); ok && c.OnContextDB && c.Broken == "" {
+		c.shop = contextShop{plain, plain.store.ContextDB(), c}
 	}
 	c.store = c.shop.storage()
 	tr, closeTransport, err := kind.open(c.Queue, c.ViaQueue)

@@ -7,20 +7,24 @@ import (
 
 // What is done to a fleet.
 const (
-	kill        = "kill"           // SIGKILL, and another process in its place at once
-	freeze      = "freeze"         // SIGSTOP, and SIGCONT after a while
-	roll        = "roll"           // an orderly end, and another process in its place
-	cut         = "cut"            // connections are closed, and none can be made
-	blackHole   = "black hole"     // nothing comes through, either way
-	latency     = "latency"        // everything takes longer
-	halfOpen    = "half open"      // what we send arrives, and no answer comes back
-	forgotten   = "forgotten"      // nothing of the connections there are comes through, and only the server ends them
-	restart     = "restart"        // a node of our own ends, and starts again
-	stepDown    = "step-down"      // the primary of a replica set hands over
-	killPrimary = "killed primary" // SIGKILL; it joins again once another has been elected
-	promotion   = "promotion"      // SIGKILL for the primary of PostgreSQL, whose standby takes its address
-	fullPages   = "max pages"      // SQLite's max_page_count
-	fullFile    = "file size"      // RLIMIT_FSIZE
+	kill        = "kill"                // SIGKILL, and another process in its place at once
+	freeze      = "freeze"              // SIGSTOP, and SIGCONT after a while
+	roll        = "roll"                // an orderly end, and another process in its place
+	cut         = "cut"                 // connections are closed, and none can be made
+	blackHole   = "black hole"          // nothing comes through, either way
+	latency     = "latency"             // everything takes longer
+	halfOpen    = "half open"           // what we send arrives, and no answer comes back
+	forgotten   = "forgotten"           // nothing of the connections there are comes through, and only the server ends them
+	restart     = "restart"             // a node of our own ends, and starts again
+	stepDown    = "step-down"           // the primary of a replica set hands over
+	killPrimary = "killed primary"      // SIGKILL; it joins again once another has been elected
+	promotion   = "promotion"           // SIGKILL for the primary of PostgreSQL, whose standby takes its address
+	stalled     = "stalled replication" // a promotion, after the standby has received nothing for a while
+	slowLink    = "slow link"           // little bandwidth, and long round trips
+	fullPool    = "full pool"           // requests take all connections of a process
+	oldSnapshot = "old snapshot"        // a backup begins, and lasts until the end of the run
+	fullPages   = "max pages"           // SQLite's max_page_count
+	fullFile    = "file size"           // RLIMIT_FSIZE
 	everywhere  = -1
 )
 
@@ -37,9 +41,10 @@ type event struct {
 
 // size says how much is done.
 type size struct {
-	kills, freezes, rolls, faults, restarts, elections, full int
+	kills, freezes, rolls, faults, restarts, elections, full, slow int
 
 	promotes bool
+	stalls   bool // replication, before the promotion
 }
 
 // planned returns the events that a seed stands for.
@@ -95,7 +100,18 @@ func planned(seed int64, s size, slots int, brokerHasNetwork bool) []event {
 		elections++
 		return event{after: between(100*time.Millisecond, 500*time.Millisecond), kind: []string{stepDown, killPrimary}[elections%2]}
 	})
-	if s.promotes {
+	slow := 0
+	many(s.slow, func() event {
+		slow++
+		return event{
+			after: between(100*time.Millisecond, 500*time.Millisecond), kind: []string{oldSnapshot, slowLink, fullPool}[slow%3],
+			slot: rng.IntN(slots), on: on(), lasts: between(lease, 3*lease),
+		}
+	})
+	switch {
+	case s.stalls:
+		list = append(list, event{kind: stalled})
+	case s.promotes:
 		list = append(list, event{kind: promotion})
 	}
 	rng.Shuffle(len(list), func(i, k int) { list[i], list[k] = list[k], list[i] })

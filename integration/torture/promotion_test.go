@@ -9,14 +9,23 @@ import (
 
 	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/internal/testenv"
-	"github.com/capbus/gocap/internal/testwait"
 )
 
 // TestPromotion replaces the primary under the outbox and the inbox, as a hosted PostgreSQL does.
 func TestPromotion(t *testing.T) { //nolint:paralleltest // as TestTorture
+	promote(t, size{kills: 3, promotes: true})
+}
+
+// TestStalledReplication promotes a standby that lacks commits which the primary has shown.
+func TestStalledReplication(t *testing.T) { //nolint:paralleltest // as TestTorture
+	promote(t, size{kills: 3, promotes: true, stalls: true})
+}
+
+func promote(t *testing.T, s size) {
+	t.Helper()
 	testenv.Full(t)
 	o := short("postgres+rabbitmq")
-	o.size, o.seed = size{kills: 3, promotes: true}, fromEnv(t, "GOCAP_TORTURE_SEED", time.Now().UnixNano())
+	o.size, o.seed = s, fromEnv(t, "GOCAP_TORTURE_SEED", time.Now().UnixNano())
 	_, b := splitPair(t, o.pair)
 	o.roles = rolesFor(b)
 	t.Logf("GOCAP_TORTURE_SEED=%d", o.seed)
@@ -29,39 +38,45 @@ func TestPromotion(t *testing.T) { //nolint:paralleltest // as TestTorture
 
 // failover is a PostgreSQL primary with a synchronous standby, behind one address.
 type failover struct {
-	t                *testing.T
-	primary, standby *testenv.Server
-	endpoint         *network
-	dsn              string // through the endpoint
+	*harness.Replicated
+
+	t        *testing.T
+	endpoint *network
+	dsn      string // through the endpoint
 }
 
 func startFailover(t *testing.T) *failover {
 	t.Helper()
-	f := &failover{t: t, primary: testenv.StartPostgres(t)}
-	f.standby = testenv.StartPostgresStandby(t, f.primary)
-	harness.ExecPostgres(t, f.primary.DSN, "ALTER SYSTEM SET synchronous_standby_names = '*'")
-	harness.ExecPostgres(t, f.primary.DSN, "SELECT pg_reload_conf()")
-	db := harness.OpenStore(t, "postgres", f.primary.DSN, 1).DB()
-	testwait.Eventually(t, "the standby is synchronous", func() bool {
-		return harness.Int(t, db, "SELECT count(*) FROM pg_stat_replication WHERE sync_state = 'sync'") == 1
-	})
-	f.endpoint = newNetwork(t, "endpoint", f.primary.Addr)
-	f.dsn = strings.Replace(f.primary.DSN, f.primary.Addr, f.endpoint.proxy.Listen, 1)
+	f := &failover{Replicated: harness.StartReplicated(t), t: t}
+	f.endpoint = newNetwork(t, "endpoint", f.Primary.Addr)
+	f.dsn = strings.Replace(f.Primary.DSN, f.Primary.Addr, f.endpoint.proxy.Listen, 1)
 	return f
+}
+
+// stall holds back replication. Meanwhile it ends the commits that wait for the standby, as the timeouts of their clients
+// would. It lets heartbeats pass, because a lease of the usual length outlasts those timeouts.
+func (f *failover) stall() {
+	f.Stall()
+	for end := time.Now().Add(3 * lease); time.Now().Before(end); time.Sleep(50 * time.Millisecond) {
+		f.CutAllExcept(f.t, "UPDATE%SET beat_at%")
+	}
 }
 
 // promote kills the primary between two periods of traffic. The address moves first, so that clients
 // also meet a server that is still read-only.
-func (f *failover) promote(ctx context.Context, s shop) error {
+func (f *failover) promote(ctx context.Context, s shop, stalls bool) error {
 	if err := awaitOrders(ctx, s); err != nil {
 		return err
 	}
-	err := f.primary.Kill()
+	if stalls {
+		f.stall()
+	}
+	err := f.Primary.Kill()
 	f.endpoint.proxy.Stop()
-	f.endpoint.proxy.Upstream = f.standby.Addr
+	f.endpoint.proxy.Upstream = f.Standby.Addr
 	err = errors.Join(err, f.endpoint.proxy.Start())
 	time.Sleep(lease) // the length of the outage
-	harness.ExecPostgres(f.t, f.standby.DSN, "SELECT pg_promote()")
+	harness.ExecPostgres(f.t, f.Standby.DSN, "SELECT pg_promote()")
 	return errors.Join(err, awaitOrders(ctx, s))
 }
 

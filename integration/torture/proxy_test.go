@@ -23,6 +23,7 @@ type network struct {
 
 func newNetwork(tb testing.TB, name, upstream string) *network {
 	tb.Helper()
+	zerolog.SetGlobalLevel(zerolog.Disabled) // the bandwidth toxic ignores the server's logger
 	server := toxiproxy.NewServer(toxiproxy.NewMetricsContainer(nil), zerolog.Nop())
 	// A port that nobody else gets while it is cut.
 	n := &network{proxy: toxiproxy.NewProxy(server, name, fmt.Sprint("127.0.0.1:", testenv.FreePort(tb)), upstream)}
@@ -56,6 +57,9 @@ func (n *network) disturb(kind string, lasts time.Duration) error {
 			{"name":"down","type":"timeout","stream":"downstream","attributes":{"timeout":0}}`,
 		halfOpen: `{"name":"down","type":"timeout","stream":"downstream","attributes":{"timeout":0}}`,
 		latency:  `{"name":"down","type":"latency","stream":"downstream","attributes":{"latency":150,"jitter":100}}`,
+		slowLink: `{"name":"up","type":"bandwidth","stream":"upstream","attributes":{"rate":20}}
+			{"name":"down","type":"bandwidth","stream":"downstream","attributes":{"rate":20}}
+			{"name":"delay","type":"latency","stream":"downstream","attributes":{"latency":400,"jitter":300}}`,
 	}[kind]
 	var names []string
 	for _, text := range strings.SplitAfter(toxics, "}}") {
@@ -69,7 +73,8 @@ func (n *network) disturb(kind string, lasts time.Duration) error {
 		names = append(names, toxic.Name)
 	}
 	<-over
-	if kind != latency { // what was swallowed is gone: no connection can go on
+	lossless := kind == latency || kind == slowLink
+	if !lossless { // what was swallowed is gone: no connection can go on
 		n.proxy.Stop()
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
@@ -79,7 +84,7 @@ func (n *network) disturb(kind string, lasts time.Duration) error {
 			return fmt.Errorf("after %s: %w", kind, err)
 		}
 	}
-	if kind == latency {
+	if lossless {
 		return nil
 	}
 	return n.proxy.Start()

@@ -24,16 +24,16 @@ go test -tags="$tags" -c -o "$work/torture.test" . || exit 1
 bad=0
 # one PAIR KILLS FAULTS: a run. One of five restarts servers of its own.
 one() {
-	local restarts=0 full=0 elections=0
+	local restarts=0 full=0 elections=0 slow=$(($2 / 10))
 	((RANDOM % 5 == 0)) && restarts=3
 	if [[ $1 == sqlite+* ]]; then
-		restarts=0 full=$(($2 / 15))
+		restarts=0 slow=0 full=$(($2 / 15))
 	fi
-	[[ $1 == mongodb+* ]] && elections=$(($2 / 25))
+	[[ $1 == mongodb+* ]] && elections=$(($2 / 25)) slow=0
 	mkdir -p "$work/logs"
 	if GOCAP_TORTURE_PAIR=$1 GOCAP_TORTURE_KILLS=$2 GOCAP_TORTURE_FAULTS=$3 GOCAP_TORTURE_FREEZES=$(($2 / 10)) \
 		GOCAP_TORTURE_ROLLS=$(($2 / 15)) GOCAP_TORTURE_RESTARTS=$restarts GOCAP_TORTURE_FULL=$full \
-		GOCAP_TORTURE_ELECTIONS=$elections GOCAP_TORTURE_DIR=$work/logs \
+		GOCAP_TORTURE_ELECTIONS=$elections GOCAP_TORTURE_SLOW=$slow GOCAP_TORTURE_DIR=$work/logs \
 		"$work/torture.test" -test.run 'TestTorture/' -test.v -test.timeout 30m >"$work/run.log" 2>&1; then
 		grep -hE 'GOCAP_TORTURE_SEED|kills,' "$work/run.log"
 		rm -rf "$work/logs" "$work/run.log"

@@ -9,6 +9,8 @@ import (
 	"testing"
 	"time"
 
+	"gorm.io/gorm"
+
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/internal/testenv"
 )
@@ -35,6 +37,7 @@ type ordeal struct {
 // role is what the processes of a slot do.
 type role struct {
 	publishes, runs, handles bool
+	onContextDB              bool          // if the database has one
 	clock                    time.Duration // how wrong its clock is
 }
 
@@ -42,6 +45,7 @@ func rolesFor(b broker) []role {
 	all := role{publishes: true, runs: true, handles: true}
 	fast, slow := all, all
 	fast.clock, slow.clock = 3*time.Second, -time.Hour
+	fast.onContextDB = true
 	publisher := role{publishes: true, clock: time.Second} // its rows have no owner
 	if !b.shared {
 		return []role{all, fast, slow, publisher}
@@ -60,7 +64,8 @@ type arena struct {
 	mqServer   *testenv.Server
 	set        *testenv.ReplicaSet
 	failover   *failover
-	shop       shop // of the checker
+	backup     *gorm.DB // the transaction of oldSnapshot
+	shop       shop     // of the checker
 	fleet      *fleet
 	raw        *raw
 	done       result
@@ -184,7 +189,7 @@ func (a *arena) prepare() {
 	for i, r := range a.o.roles {
 		s := &slot{f: a.fleet, role: settings{
 			Database: a.db.name, Broker: a.broker.name, DB: addr, Queue: queue, Version: version,
-			Publishes: r.publishes, Runs: r.runs, Handles: r.handles, ClockOffset: r.clock, Broken: a.o.broken, Pause: a.o.pause, Slow: a.o.slow,
+			Publishes: r.publishes, Runs: r.runs, Handles: r.handles, OnContextDB: r.onContextDB, ClockOffset: r.clock, Broken: a.o.broken, Pause: a.o.pause, Slow: a.o.slow,
 		}}
 		if a.db.hosts != nil {
 			for _, host := range a.db.hosts(server) {
@@ -220,9 +225,11 @@ func (a *arena) torture() {
 			s := a.fleet.slots[e.slot]
 			s.start(s.kill())
 			a.done.Kills++
-		case promotion:
-			a.disturbAll(func(ctx context.Context) error { return a.failover.promote(ctx, a.shop) })
+		case promotion, stalled:
+			a.disturbAll(func(ctx context.Context) error { return a.failover.promote(ctx, a.shop, e.kind == stalled) })
 			a.counted(e.kind)
+		case oldSnapshot:
+			a.beginBackup()
 		case restart:
 			under.Wait() // a server that is away hides what happens to its network
 			a.restart(e)
@@ -249,6 +256,9 @@ func (a *arena) do(e event) {
 	case fullPages, fullFile:
 		s := a.fleet.slots[e.slot]
 		s.disturb(func() { s.tell(e.kind); time.Sleep(e.lasts); s.tell("free") })
+	case fullPool:
+		s := a.fleet.slots[e.slot]
+		s.disturb(func() { s.tell(fullPool); time.Sleep(e.lasts); s.tell(freePool) })
 	case stepDown, killPrimary:
 		a.election.Lock()
 		defer a.election.Unlock()

@@ -18,7 +18,9 @@ type sqlShop struct {
 }
 
 // sqlOf is for what is done only to SQL databases.
-func sqlOf(s shop) *gorm.DB { return s.(sqlShop).store.DB() }
+func sqlOf(s shop) *gorm.DB { return s.(interface{ db() *gorm.DB }).db() }
+
+func (s sqlShop) db() *gorm.DB { return s.store.DB() }
 
 func (s sqlShop) storage() storage.Storage { return s.store }
 
@@ -54,33 +56,45 @@ func (s sqlShop) due(o order) string {
 
 func (s sqlShop) place(ctx context.Context, o order, publish func(context.Context, any, message) error) error {
 	return s.store.DB().WithContext(ctx).Transaction(func(tx *gorm.DB) error {
-		if o.Key != "" { // whoever has the row is alone with the key
-			if err := tx.Exec(`UPDATE turns SET n = n + 1 WHERE k = ?`, o.Key).Error; err != nil {
-				return err
-			}
-			if err := tx.Raw(`SELECT n FROM turns WHERE k = ?`, o.Key).Scan(&o.N).Error; err != nil {
-				return err
-			}
-		}
-		err := tx.Exec(`INSERT INTO placed (id, topic, k, n, fails, due) VALUES (?, ?, ?, ?, ?, `+s.due(o)+`)`, o.ID, o.topic, o.Key, o.N, o.Fails).Error
-		if err == nil {
-			err = publish(ctx, tx, o.message)
-		}
-		if err == nil && o.cut {
-			err = errors.Join(errChanged, tx.Exec(s.dialect.cut).Error)
-		}
-		return err
+		return s.placeOn(tx, o, func(m message) error { return publish(ctx, tx, m) })
 	})
+}
+
+func (s sqlShop) placeOn(tx *gorm.DB, o order, publish func(message) error) error {
+	if o.Key != "" { // whoever has the row is alone with the key
+		if err := tx.Exec(`UPDATE turns SET n = n + 1 WHERE k = ?`, o.Key).Error; err != nil {
+			return err
+		}
+		if err := tx.Raw(`SELECT n FROM turns WHERE k = ?`, o.Key).Scan(&o.N).Error; err != nil {
+			return err
+		}
+	}
+	err := tx.Exec(`INSERT INTO placed (id, topic, k, n, fails, due) VALUES (?, ?, ?, ?, ?, `+s.due(o)+`)`, o.ID, o.topic, o.Key, o.N, o.Fails).Error
+	if err == nil {
+		err = publish(o.message)
+	}
+	if err == nil && o.cut {
+		err = errors.Join(errChanged, tx.Exec(s.dialect.cut).Error)
+	}
+	return err
 }
 
 func (s sqlShop) handle(ctx context.Context, handler func(context.Context, effectWriter) error) error {
 	return gormstore.Handle(func(ctx context.Context, tx *gorm.DB, _ struct{}) error {
-		return handler(ctx, func(topic string, m message) error {
-			return tx.Exec(`INSERT INTO effects (id, topic, k, n, at) VALUES (?, ?, ?, ?, `+s.dialect.now+`)`, m.ID, topic, m.Key, m.N).Error
-		})
+		return handler(ctx, s.effectsOn(tx))
 	})(ctx, struct{}{})
 }
 
+func (s sqlShop) effectsOn(db *gorm.DB) effectWriter {
+	return func(topic string, m message) error {
+		return db.Exec(`INSERT INTO effects (id, topic, k, n, at) VALUES (?, ?, ?, ?, `+s.dialect.now+`)`, m.ID, topic, m.Key, m.N).Error
+	}
+}
+
 func (s sqlShop) addTry(ctx context.Context, topic, id string, attempt int) error {
-	return s.store.DB().WithContext(ctx).Exec(`INSERT INTO tries (id, topic, attempt, at) VALUES (?, ?, ?, `+s.dialect.now+`)`, id, topic, attempt).Error
+	return s.addTryOn(s.store.DB().WithContext(ctx), topic, id, attempt)
+}
+
+func (s sqlShop) addTryOn(db *gorm.DB, topic, id string, attempt int) error {
+	return db.Exec(`INSERT INTO tries (id, topic, attempt, at) VALUES (?, ?, ?, `+s.dialect.now+`)`, id, topic, attempt).Error
 }

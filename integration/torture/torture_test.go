@@ -23,6 +23,9 @@ func short(pair string) ordeal {
 	if strings.HasPrefix(pair, "mongodb+") {
 		o.size.elections = 2
 	}
+	if hasSQLServer(pair) {
+		o.size.slow = 3
+	}
 	return o
 }
 
@@ -47,13 +50,16 @@ func TestTorture(t *testing.T) {
 			o.seed = fromEnv(t, "GOCAP_TORTURE_SEED", time.Now().UnixNano())
 			for name, n := range map[string]*int{
 				"KILLS": &o.size.kills, "FAULTS": &o.size.faults, "FREEZES": &o.size.freezes,
-				"ROLLS": &o.size.rolls, "RESTARTS": &o.size.restarts, "ELECTIONS": &o.size.elections, "FULL": &o.size.full,
+				"ROLLS": &o.size.rolls, "RESTARTS": &o.size.restarts, "ELECTIONS": &o.size.elections, "FULL": &o.size.full, "SLOW": &o.size.slow,
 			} {
 				*n = int(fromEnv(t, "GOCAP_TORTURE_"+name, int64(*n)))
 			}
 			d, b := splitPair(t, pair)
 			if d.set == nil && o.size.elections > 0 {
 				t.Fatal("only MongoDB has elections")
+			}
+			if !hasSQLServer(pair) && o.size.slow > 0 {
+				t.Fatal("only PostgreSQL and MariaDB have slow faults")
 			}
 			o.roles = rolesFor(b)
 			t.Logf("GOCAP_TORTURE_PAIR=%s GOCAP_TORTURE_SEED=%d: %+v", pair, o.seed, o.size)

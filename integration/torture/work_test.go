@@ -215,11 +215,14 @@ func (c *child) about(ctx context.Context, m message) string {
 
 // effect is there twice if it is made twice: the table has no key.
 func (c *child) effect(ctx context.Context, add effectWriter, m message) error {
+	info, _ := cap.InfoFromContext(ctx)
+	err := add(info.Message.Topic, m) // on ContextDB, this begins the transaction
+	if errors.Is(err, errNoTx) {
+		return err
+	}
 	if t, err := storage.TxFromContext(ctx); err == nil {
 		txValues(t).Store(attemptKey{}, c.about(ctx, m))
 	}
-	info, _ := cap.InfoFromContext(ctx)
-	err := add(info.Message.Topic, m)
 	if c.Database != "sqlite" { // where everybody would wait
 		dawdle(ctx)
 	}

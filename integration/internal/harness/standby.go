@@ -76,6 +76,13 @@ func (r *Replicated) Cut(tb testing.TB, pid string) {
 	})
 }
 
+// CutAllExcept cuts all sessions that wait for the standby. If their statement is LIKE the pattern, it succeeds instead.
+func (r *Replicated) CutAllExcept(tb testing.TB, pattern string) {
+	tb.Helper()
+	Must(tb, r.admin.Exec("SELECT CASE WHEN query LIKE ? THEN pg_cancel_backend(pid) ELSE pg_terminate_backend(pid) END "+
+		"FROM pg_stat_activity WHERE wait_event = 'SyncRep'", pattern).Error)
+}
+
 // FailOver kills the primary and promotes the standby, which never gets what Stall has held back.
 func (r *Replicated) FailOver(tb testing.TB) {
 	tb.Helper()
