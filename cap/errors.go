@@ -14,7 +14,8 @@ var (
 	// ErrNoTx means that the transaction is nil and the context carries none.
 	ErrNoTx = storage.ErrNoTx
 	// ErrDuplicate means that the id of WithID already exists. The call has stored
-	// nothing, and the transaction stays usable.
+	// nothing, and the transaction stays usable. With a synchronous standby, the existing
+	// message is certain to survive a failover once that transaction has committed, or at once with NoTx.
 	ErrDuplicate = storage.ErrDuplicate
 	// ErrStarted is returned by Start if the bus is running.
 	ErrStarted = errors.New("the bus is already running")
