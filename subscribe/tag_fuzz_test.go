@@ -67,6 +67,7 @@ func write(s Subscription) string {
 	add(s.breaker != nil, "circuitbreaker")
 	add(s.tenantConcurrency > 0, "tenantconcurrency=%d", s.tenantConcurrency)
 	add(s.ownWorkers, "ownworkers")
+	add(s.latestOnly, "latestonly")
 	add(s.hold, "holdonfailure")
 	if s.retry != nil {
 		add(true, "brokerretry=%d/%s", s.retry.Attempts, s.retry.Wait)
