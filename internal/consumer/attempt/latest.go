@@ -103,7 +103,7 @@ func (a *attempt) commitReplacing(tx storage.Tx, t *task) error {
 // settleInOwnTx stores all outcomes or none. The handler's timeout does not apply to it.
 func (a *attempt) settleInOwnTx(lease *engine.Lease, outcomes []storage.Outcome) error {
 	ctx, cancel := context.WithCancelCause(a.work)
-	own := &inboxTx{slots: a.rt.cfg.Slots, ctx: ctx, cancel: cancel}
+	own := &inboxTx{slots: a.rt.cfg.Slots, lease: lease, ctx: ctx, cancel: cancel}
 	defer own.close()
 	if _, err := own.get(ctx); err != nil {
 		return err
