@@ -14,6 +14,9 @@ import (
 // endTimeout bounds the release of a savepoint, and the rollback to it.
 const endTimeout = 30 * time.Second
 
+// maxUnreleased bounds the savepoints that stay until the commit, because each has a lock on PostgreSQL.
+const maxUnreleased = 8
+
 var (
 	errOverlap = errors.New("a repository's transaction was rolled back, which would also undo what other code has written or locked since it began; " +
 		"run those statements, and Publish, in that transaction or after it")
@@ -73,8 +76,10 @@ func (sp *savepoint) innermost() *savepoint {
 	return sp.named[len(sp.named)-1]
 }
 
-// clause names savepoints by their depth, so that drivers cache few statements.
-func clause(depth int) string { return "SAVEPOINT cap_nested_" + strconv.Itoa(depth) }
+// clause names savepoints by their depth in the database, so that drivers cache few statements.
+func (s *Session) clause(depth int) string {
+	return "SAVEPOINT cap_nested_" + strconv.Itoa(s.unreleased+depth)
+}
 
 // establish sets the savepoint and its ancestors in the database, unless they are there.
 func (sp *savepoint) establish(ctx context.Context) error {
@@ -85,7 +90,7 @@ func (sp *savepoint) establish(ctx context.Context) error {
 		return err
 	}
 	s := sp.session
-	if _, err := sp.tx.Conn.ExecContext(ctx, clause(len(s.stack)+1)); err != nil {
+	if _, err := sp.tx.Conn.ExecContext(ctx, s.clause(len(s.stack)+1)); err != nil {
 		return err
 	}
 	s.aborted = nil
@@ -146,7 +151,11 @@ func (sp *savepoint) undo(ctx context.Context) {
 // pop releases sp and the savepoints above it. Their statements then count for the one below.
 func (sp *savepoint) pop(ctx context.Context) {
 	s := sp.session
-	sp.exec(ctx, "RELEASE ")
+	if sp.mayStayUnreleased() {
+		s.unreleased++
+	} else {
+		sp.exec(ctx, "RELEASE ")
+	}
 	released := s.stack[sp.depth-1:]
 	s.stack = s.stack[:sp.depth-1]
 	for _, r := range released {
@@ -157,6 +166,14 @@ func (sp *savepoint) pop(ctx context.Context) {
 	}
 }
 
+// mayStayUnreleased reports whether the end of the transaction can release sp, which saves a round trip. It is
+// never named again, so it cannot disturb the savepoints of other code. A statement that is not understood
+// needs the release, which undoes SET TRANSACTION READ ONLY.
+func (sp *savepoint) mayStayUnreleased() bool {
+	s := sp.session
+	return s.owned && len(s.stack) == 1 && s.unreleased < maxUnreleased && !sp.top.holder.everything
+}
+
 // exec runs a statement on the savepoint even if ctx has ended. An error fails the transaction.
 func (sp *savepoint) exec(ctx context.Context, verb string) {
 	s := sp.session
@@ -165,7 +182,7 @@ func (sp *savepoint) exec(ctx context.Context, verb string) {
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), endTimeout)
 	defer cancel()
-	if _, err := sp.tx.Conn.ExecContext(ctx, verb+clause(sp.depth)); err != nil {
+	if _, err := sp.tx.Conn.ExecContext(ctx, verb+s.clause(sp.depth)); err != nil {
 		s.fail(sp.tx, fmt.Errorf("%sSAVEPOINT for a repository's transaction: %s", verb, s.explain(err).Error()))
 	}
 }

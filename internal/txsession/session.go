@@ -41,6 +41,8 @@ type Session struct {
 	doubt    error         // of gocap's last statement; the next statement first checks whether it has ended the transaction
 	panicked bool          // the driver has panicked, after which a rollback may never return
 	sealed   bool          // its owner is ending it
+
+	unreleased int // ended savepoints below the stack; see mayStayUnreleased
 }
 
 // sessions holds those that are owned, run a statement or have an open savepoint.
