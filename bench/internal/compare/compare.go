@@ -98,6 +98,8 @@ func stages() []stage {
 		{name: "consume", what: "a queue of RabbitMQ through the inbox to a handler", rows: consume, smoke: true},
 		{name: "transaction", what: "the same, the handler writes one row in its transaction", rows: transaction, smoke: true},
 		{name: "equal-pools", what: "transaction beside River on as many connections, also with slow commits", rows: equalConnections, smoke: true},
+		{name: "service", what: "a gorm handler on ContextDB with 2 ms round trips, beside River and a hand-written consumer", rows: readmeService, smoke: true},
+		{name: "peak", what: "requests and the bus on one crowded pool", rows: peak, smoke: true},
 		{name: "batch", what: "the same, for 100 messages in one transaction", rows: batches, smoke: true},
 		{name: "consume-mongodb", what: "consume, on MongoDB", rows: consumeMongoDB, smoke: true},
 		{name: "latency", what: "commit to handler in one process", rows: latencyDirect, smoke: true},

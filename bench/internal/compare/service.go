@@ -1,0 +1,218 @@
+package compare
+
+import (
+	"context"
+	"database/sql"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"strconv"
+	"sync/atomic"
+	"time"
+
+	amqp091 "github.com/rabbitmq/amqp091-go"
+	"github.com/riverqueue/river"
+	"github.com/riverqueue/river/riverdriver/riverdatabasesql"
+	"golang.org/x/sync/errgroup"
+	"gorm.io/gorm"
+
+	"github.com/capbus/gocap/storage/gormstore"
+	"github.com/capbus/gocap/storage/postgres"
+	"github.com/capbus/gocap/subscribe"
+	"github.com/capbus/gocap/transport"
+)
+
+const (
+	serviceConns    = 20
+	serviceAccounts = 1000
+	serviceWorkers  = 32
+)
+
+type account struct{ ID, Cents int64 }
+
+type booking struct{ ID, AccountID int64 }
+
+// book is the handler of the README's service: one update and one insert through gorm.
+func book(ctx context.Context, db *gorm.DB, n int64) error {
+	id := n % serviceAccounts
+	db = db.WithContext(ctx)
+	if err := db.Model(&account{}).Where("id = ?", id).Update("cents", gorm.Expr("cents + 1")).Error; err != nil {
+		return err
+	}
+	return db.Create(&booking{AccountID: id}).Error
+}
+
+// serviceStore opens a store with the tables of book, whose database is behind a delay.
+func (s *site) serviceStore(ctx context.Context, delay time.Duration, skipDefaultTx bool) (*gormstore.Store, error) {
+	dsn, err := s.postgres(ctx)
+	if err == nil && delay > 0 {
+		dsn, err = s.delayed(dsn, "5432", delay)
+	}
+	if err != nil {
+		return nil, err
+	}
+	cfg := gormConfig()
+	cfg.SkipDefaultTransaction = skipDefaultTx
+	store, err := postgres.Open(dsn, postgres.Config{MaxConns: serviceConns, GORM: cfg})
+	if err != nil {
+		return nil, err
+	}
+	s.later(func(context.Context) error { return store.Close() })
+	err = store.DB().WithContext(ctx).Exec(fmt.Sprintf(`CREATE TABLE accounts (id bigint PRIMARY KEY, cents bigint NOT NULL);
+		CREATE TABLE bookings (id bigserial PRIMARY KEY, account_id bigint NOT NULL); CREATE TABLE seen (id text PRIMARY KEY);
+		INSERT INTO accounts SELECT n, 0 FROM generate_series(0, %d) n`, serviceAccounts-1)).Error
+	return store, errors.Join(err, store.Migrate(ctx))
+}
+
+// allBooked checks that each message has had its effects once.
+func (s *site) allBooked(ctx context.Context, db *gorm.DB) error {
+	var right bool
+	err := db.WithContext(ctx).Raw("SELECT (SELECT sum(cents) FROM accounts) = ? AND (SELECT count(*) FROM bookings) = ?", s.messages, s.messages).Scan(&right).Error
+	if err == nil && !right {
+		return errors.New("the effects do not match the messages")
+	}
+	return err
+}
+
+// readmeService drains a backlog with the README's handler, on a distant database and equal pools.
+func readmeService(o options) []scenario {
+	const n = 5000
+	return []scenario{{stage: "service, 2 ms round trip", storage: "postgres", transport: "rabbitmq " + o.queue, workers: serviceWorkers, baseline: "river", variants: []variant{
+		{"river", n, riverService(false)},
+		{"river tuned", n, riverService(true)},
+		{"by hand", n, serviceByHand},
+		{"gocap", n, ourService(serviceWorkers, false, false)},
+		{"gocap, skip default transaction", n, ourService(serviceWorkers, false, true)},
+		{"gocap ordered", n, ourService(serviceWorkers, true, false)},
+		{"gocap ordered, skip default transaction", n, ourService(serviceWorkers, true, true)},
+		{"gocap ordered, default workers", n / 10, ourService(0, true, false)},
+	}}}
+}
+
+// fillServiceQueue gives each message the key of an account, if keyed is set.
+func (s *site) fillServiceQueue(ctx context.Context, keyed bool) error {
+	if err := s.groupDeclared(ctx); err != nil {
+		return err
+	}
+	n := 0
+	err := s.fillQueue(ctx, s.groupQueue(), func(id string) amqp091.Table {
+		headers := ourHeaders(id)
+		if n++; keyed {
+			headers[transport.HeaderKey] = strconv.Itoa(n % serviceAccounts)
+		}
+		return headers
+	})
+	return errors.Join(err, s.settle(ctx))
+}
+
+func ourService(workers int, ordered, skipDefaultTx bool) setup {
+	return func(ctx context.Context, s *site) (func(context.Context) (measure, error), error) {
+		store, err := s.serviceStore(ctx, roundTrip, skipDefaultTx)
+		if err != nil {
+			return nil, err
+		}
+		options := []subscribe.Option{subscribe.Timeout(time.Minute)}
+		if workers > 0 {
+			options = append(options, subscribe.Concurrency(workers))
+		}
+		if ordered {
+			options = append(options, subscribe.OrderedWith("accounts"))
+		}
+		var next atomic.Int64
+		db := store.ContextDB()
+		sub := subscribe.To(topic, func(ctx context.Context, _ json.RawMessage) error { return book(ctx, db, next.Add(1)) }, options...)
+		t := newTally(s.messages)
+		return func(ctx context.Context) (measure, error) {
+			opts := settledCounts(busOptions(store, s.rabbit(), sub), t)
+			opts.DefaultGroupName = s.group()
+			if _, err := s.start(ctx, opts); err != nil {
+				return measure{}, err
+			}
+			m, err := timed(s.messages, func() error { return t.wait(ctx) })
+			return m, errors.Join(err, s.allBooked(ctx, db))
+		}, s.fillServiceQueue(ctx, ordered)
+	}
+}
+
+// serviceByHand drops duplicates with a table of ids, and has a worker for each connection.
+func serviceByHand(ctx context.Context, s *site) (func(context.Context) (measure, error), error) {
+	store, err := s.serviceStore(ctx, roundTrip, true)
+	if err != nil {
+		return nil, err
+	}
+	var next atomic.Int64
+	handle := func(ctx context.Context, d amqp091.Delivery) error {
+		err := store.DB().WithContext(ctx).Transaction(func(tx *gorm.DB) error {
+			if seen := tx.Exec("INSERT INTO seen VALUES (?) ON CONFLICT DO NOTHING", d.MessageId); seen.RowsAffected == 0 {
+				return seen.Error
+			}
+			return book(ctx, tx, next.Add(1))
+		})
+		return errors.Join(err, d.Ack(false))
+	}
+	return func(ctx context.Context) (measure, error) {
+		in, err := s.dialQueue(batch)
+		if err != nil {
+			return measure{}, err
+		}
+		m, err := timed(s.messages, func() error {
+			var workers errgroup.Group
+			workers.SetLimit(serviceConns)
+			for range s.messages {
+				d := <-in.from
+				workers.Go(func() error { return handle(ctx, d) })
+			}
+			return workers.Wait()
+		})
+		return m, errors.Join(err, s.allBooked(ctx, store.DB()))
+	}, s.fillServiceQueue(ctx, false)
+}
+
+// riverService completes each job in gorm's transaction, on River's driver for database/sql.
+func riverService(tuned bool) setup {
+	return func(ctx context.Context, s *site) (func(context.Context) (measure, error), error) {
+		store, err := s.serviceStore(ctx, roundTrip, false)
+		if err != nil {
+			return nil, err
+		}
+		pool, err := store.DB().DB()
+		if err != nil {
+			return nil, err
+		}
+		driver := riverdatabasesql.New(pool)
+		if err := riverTables(ctx, driver); err != nil {
+			return nil, err
+		}
+		t := newTally(s.messages)
+		workers := river.NewWorkers()
+		river.AddWorker(workers, river.WorkFunc(func(ctx context.Context, j *river.Job[job]) error {
+			defer t.add(1)
+			return store.DB().WithContext(ctx).Transaction(func(tx *gorm.DB) error {
+				if err := book(ctx, tx, j.ID); err != nil {
+					return err
+				}
+				_, err := river.JobCompleteTx[*riverdatabasesql.Driver](ctx, tx.Statement.ConnPool.(*sql.Tx), j)
+				return err
+			})
+		}))
+		client, err := river.NewClient(driver, riverConfig(workers, tuned))
+		if err != nil {
+			return nil, err
+		}
+		jobs := make([]river.InsertManyParams, s.messages)
+		for i := range jobs {
+			jobs[i] = river.InsertManyParams{Args: job{s.body()}}
+		}
+		if _, err := client.InsertMany(ctx, jobs); err != nil {
+			return nil, err
+		}
+		return func(ctx context.Context) (measure, error) {
+			if err := client.Start(context.WithoutCancel(ctx)); err != nil {
+				return measure{}, err
+			}
+			s.later(client.Stop)
+			m, err := timed(s.messages, func() error { return t.wait(ctx) })
+			return m, errors.Join(err, s.allBooked(ctx, store.DB()))
+		}, s.settle(ctx)
+	}
+}
