@@ -70,6 +70,9 @@ func (b *Bus) JoinTx(ctx context.Context, fn func(ctx context.Context, tx Tx) er
 // of the context, so that Publish finds it there. With mongodb, the context
 // carries the session.
 //
+// On a SQL server, it first waits for its turn among the pool's handlers and other transactions, so that a
+// connection stays free for their writes with NoTx.
+//
 // Inside another transaction or a handler with an inbox, it commits even if that one fails, and so logs a
 // warning. Use JoinTx there, or pass ContextWithTx(ctx, NoTx) if a separate transaction is intended.
 func (b *Bus) InTx(ctx context.Context, fn func(ctx context.Context, tx Tx) error) error {
@@ -83,6 +86,11 @@ func (b *Bus) InTx(ctx context.Context, fn func(ctx context.Context, tx Tx) erro
 
 //nolint:contextcheck // a transaction that is a context derives from ctx
 func (b *Bus) inNewTx(ctx context.Context, fn func(ctx context.Context, tx Tx) error) error {
+	ctx, leaveSlot, err := b.takeSlot(ctx)
+	if err != nil {
+		return fmt.Errorf("cap: begin: %w", err)
+	}
+	defer leaveSlot()
 	tx, err := b.opts.Storage.Begin(ctx)
 	if err != nil {
 		return fmt.Errorf("cap: begin: %w", err)
@@ -92,6 +100,7 @@ func (b *Bus) inNewTx(ctx context.Context, fn func(ctx context.Context, tx Tx) e
 	unknown := false
 	defer func() {
 		_ = tx.Rollback() // after an error or a panic; else nothing
+		leaveSlot()
 		if !committed {
 			own.escapes.Report(ctx)
 		}

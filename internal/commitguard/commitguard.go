@@ -39,9 +39,12 @@ func ForHandler(ctx context.Context) context.Context {
 	return context.WithValue(ctx, handlerKey{}, true)
 }
 
+// IsForHandler reports whether ctx is from ForHandler.
+func IsForHandler(ctx context.Context) bool { return ctx.Value(handlerKey{}) != nil }
+
 // With returns the context with which to begin the transaction. No other transaction may get it.
 func With(ctx context.Context, g *Guard) context.Context {
-	if ctx.Value(handlerKey{}) == nil {
+	if !IsForHandler(ctx) {
 		return ctx
 	}
 	return context.WithValue(ctx, key{}, g)

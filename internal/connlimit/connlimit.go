@@ -65,6 +65,9 @@ func (l *Limiter) Context(ctx context.Context) context.Context {
 // Exempt returns a context whose calls of Do never wait.
 func Exempt(ctx context.Context) context.Context { return (*Limiter)(nil).Context(ctx) }
 
+// InBus reports whether ctx derives from Context or Exempt, and so belongs to the work of a bus.
+func InBus(ctx context.Context) bool { return ctx.Value(key{}) != nil }
+
 // Do calls f once the limit of ctx allows that, unless ctx ends first. If f calls Do, it must
 // pass an Exempt context, or it waits for itself.
 func Do(ctx context.Context, f func() error) error {

@@ -86,6 +86,7 @@ type Consumer struct {
 	attempts       attempt.Config
 	unservedQueues unservedQueues
 	poison         *poisonGuard
+	crowding       crowding
 	importedNotes  atomic.Int64 // see identity.Resolver
 	expired        atomic.Int64 // see TakeExpired
 	freed          chan struct{}

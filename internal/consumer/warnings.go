@@ -37,6 +37,7 @@ func (c *Consumer) Warnings() []string {
 // every few seconds.
 func (c *Consumer) ReviewCapacity(ctx context.Context) {
 	short := c.reviewPooler(ctx) || c.reviewConnections(ctx)
+	c.reviewCrowding(ctx)
 	for _, g := range c.groups {
 		g.mu.Lock()
 		waiting := g.waits.lasting()

@@ -1,8 +1,9 @@
-// Package txlimit gives all buses on one connection pool the same limit of inbox transactions. With a
-// limit each, they could fill the pool with transactions whose handlers wait for one more connection.
+// Package txlimit gives all buses on one connection pool the same budget of transactions. With a limit
+// each, they could fill the pool with transactions that wait for one more connection.
 package txlimit
 
 import (
+	"database/sql"
 	"reflect"
 	"runtime"
 	"sync"
@@ -11,30 +12,37 @@ import (
 	"github.com/capbus/gocap/storage"
 )
 
-// Slots is the semaphore of a pool. Its users must keep the pointer, not only the channel.
-type Slots struct {
-	// Taken has an element for each slot in use.
-	Taken chan struct{}
+// Pool is embedded by a storage whose pool other storages may use too.
+type Pool struct {
+	identity any
+	usage    func() Usage
 }
 
-// Pool is embedded by a storage whose pool other storages may use too.
-type Pool struct{ identity any }
+// NewPool takes a pointer that identifies the pool, and a function that describes it.
+func NewPool(identity any, usage func() Usage) Pool { return Pool{identity, usage} }
 
-// NewPool takes a pointer that identifies the pool.
-func NewPool(identity any) Pool { return Pool{identity} }
+// SQLPool is NewPool for database/sql.
+func SQLPool(db *sql.DB) Pool {
+	return NewPool(db, func() Usage {
+		stats := db.Stats()
+		return Usage{Limit: stats.MaxOpenConnections, InUse: stats.InUse, Waited: stats.WaitDuration}
+	})
+}
 
-func (p Pool) poolIdentity() any { return p.identity }
+func (p Pool) connectionPool() Pool { return p }
 
-// poolOf returns the identity of a storage's Pool, or nil.
-func poolOf(store storage.Storage) any {
-	if p, ok := storage.As[interface{ poolIdentity() any }](store); ok {
-		return p.poolIdentity()
+// poolOf returns a storage's Pool, or the zero value.
+func poolOf(store storage.Storage) Pool {
+	if p, ok := storage.As[interface{ connectionPool() Pool }](store); ok {
+		return p.connectionPool()
 	}
-	return nil
+	return Pool{}
 }
 
 // SamePool reports whether two storages are known to use one pool.
-func SamePool(a, b storage.Storage) bool { return poolOf(a) != nil && poolOf(a) == poolOf(b) }
+func SamePool(a, b storage.Storage) bool {
+	return poolOf(a).identity != nil && poolOf(a).identity == poolOf(b).identity
+}
 
 // key includes the size, because an application can resize its pool between two starts.
 type key struct {
@@ -47,30 +55,30 @@ var shared = struct { //nolint:gochecknoglobals // buses on one pool know nothin
 	slots map[key]weak.Pointer[Slots]
 }{slots: map[key]weak.Pointer[Slots]{}}
 
-// Of returns the slots of a storage, whose channel is nil if it has no limit. A storage without a Pool
-// counts as a pool of its own.
+// Of returns the slots of a storage, whose Size is 0 if it has no limit. A storage without a Pool counts as a
+// pool of its own. The slots last only while somebody keeps the pointer.
 func Of(store storage.Storage) *Slots {
 	limiter, ok := storage.As[storage.TxLimiter](store)
 	if !ok || limiter.MaxTx() <= 0 {
 		return &Slots{}
 	}
-	if pool := poolOf(store); pool != nil {
+	if pool := poolOf(store); pool.identity != nil {
 		return OfPool(pool, limiter.MaxTx())
 	}
 	if reflect.ValueOf(limiter).Comparable() {
-		return OfPool(limiter, limiter.MaxTx())
+		return OfPool(Pool{identity: limiter}, limiter.MaxTx())
 	}
-	return &Slots{make(chan struct{}, limiter.MaxTx())}
+	return &Slots{size: limiter.MaxTx()}
 }
 
 // OfPool returns the slots of a pool that allows size transactions.
-func OfPool(identity any, size int) *Slots {
-	k := key{identity, size}
+func OfPool(pool Pool, size int) *Slots {
+	k := key{pool.identity, size}
 	shared.mu.Lock()
 	defer shared.mu.Unlock()
 	s := shared.slots[k].Value()
 	if s == nil {
-		s = &Slots{make(chan struct{}, size)}
+		s = &Slots{size: size, usage: pool.usage}
 		shared.slots[k] = weak.Make(s)
 		runtime.AddCleanup(s, forget, k)
 	}

@@ -24,7 +24,7 @@ func (m *member) Accept(ctx context.Context, recs ...*storage.Record) ([]*storag
 	if len(recs) == 0 {
 		return nil, nil
 	}
-	if err := m.s.guardOrder(ctx, m.s.pool, storage.Inbox, recs); err != nil {
+	if err := m.s.guardOrder(ctx, m.s.own, storage.Inbox, recs); err != nil {
 		return nil, m.failed("insert into", err)
 	}
 	if err := m.s.learnTenantColumn(ctx, recs); err != nil {

@@ -29,15 +29,12 @@ var errContextPool = errors.New("gormstore: the pool is from ContextDB or Contex
 // Every call returns the same value, which Store.Close closes. Limits, statistics and Conn.Raw belong to the
 // store's own pool.
 func (s *Store) ContextSQLDB() *sql.DB {
-	s.following.mu.Lock()
-	defer s.following.mu.Unlock()
-	if s.following.db == nil {
-		s.following.db = ctxpool.Open(ctxpool.Backend{
+	return s.following.get(func() ctxpool.Backend {
+		return ctxpool.Backend{
 			Pool: s.pool, Bind: s.joinable, Err: s.err,
 			Begin: func(ctx context.Context, opts *sql.TxOptions) (ctxpool.Tx, error) { return s.beginWith(ctx, opts) },
-		})
-	}
-	return s.following.db
+		}
+	})
 }
 
 // ContextDB is ContextSQLDB for gorm. Pass the context with WithContext. The result has the settings,
@@ -59,10 +56,19 @@ func (s *Store) ContextDB() *gorm.DB {
 	return db
 }
 
-// followingPool holds the result of ContextSQLDB.
+// followingPool opens a pool of package ctxpool when it is first needed.
 type followingPool struct {
 	mu sync.Mutex
 	db *sql.DB // nil until it is asked for
+}
+
+func (p *followingPool) get(backend func() ctxpool.Backend) *sql.DB {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.db == nil {
+		p.db = ctxpool.Open(backend())
+	}
+	return p.db
 }
 
 func (p *followingPool) close() error {

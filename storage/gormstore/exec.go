@@ -41,7 +41,7 @@ func (s *Store) inOne(ctx context.Context, single bool, f func(ctx context.Conte
 	if !single || !s.caps.Autocommit || !s.caps.Returning {
 		return s.inTx(ctx, f)
 	}
-	return s.retryTransient(ctx, func() error { return s.retrySlowPath(ctx, f(ctx, s.pool), f) })
+	return s.retryTransient(ctx, func() error { return s.retrySlowPath(ctx, f(ctx, s.own), f) })
 }
 
 func (s *Store) once(ctx context.Context, f func(ctx context.Context, tx dialect.Conn) error) error {
@@ -151,7 +151,7 @@ func (s *Store) limited(ctx context.Context, f func() error) error {
 	if s.caps.Embedded {
 		return f()
 	}
-	return connlimit.Do(ctx, f)
+	return connlimit.Do(ctx, func() error { return s.slots().InEngine(f) })
 }
 
 // retryBusy repeats f while it finds the database busy, with growing random
@@ -180,7 +180,7 @@ func (s *Store) execOne(ctx context.Context, q dialect.Query) (n int64, err erro
 		return err
 	}
 	if s.caps.Autocommit {
-		err = s.retryTransient(ctx, func() error { return f(ctx, s.pool) })
+		err = s.retryTransient(ctx, func() error { return f(ctx, s.own) })
 	} else {
 		err = s.inTx(ctx, f)
 	}

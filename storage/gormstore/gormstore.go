@@ -94,6 +94,7 @@ type Store struct {
 	caps   dialect.Capabilities
 	plain  dialect.Dialect // names the tables as configured, for SQL that runs elsewhere
 	pool   gorm.ConnPool   // for writes
+	own    gorm.ConnPool   // pool, for the store's own statements
 	reader gorm.ConnPool
 	sqlDB  *sql.DB         // below pool; nil if a wrapper hides it
 	reads  *statements     // on reader
@@ -103,6 +104,7 @@ type Store struct {
 
 	watch     takeover.LeaseWatch
 	heartbeat *heartbeatConn
+	kept      keptConns
 
 	following           followingPool
 	cancelled           recentIDs
@@ -196,6 +198,10 @@ func (s *Store) usePool() error {
 	if p, ok := pool.(ReadPooler); ok {
 		s.reader = p.ReadPool()
 	}
+	s.own = pool
+	if s.sqlDB != nil && !s.caps.Embedded {
+		s.keepConns()
+	}
 	k, ok := pool.(StatementKeeper)
 	kept := ok && k.KeepsStatements()
 	s.hot, s.reads = newStatements(pool, s.d, kept), newStatements(s.reader, s.d, kept)
@@ -203,7 +209,7 @@ func (s *Store) usePool() error {
 	if s.native != nil {
 		s.sharedPool = s.native.SharedPool()
 	} else if s.sqlDB != nil {
-		s.sharedPool = txlimit.NewPool(s.sqlDB)
+		s.sharedPool = txlimit.SQLPool(s.sqlDB)
 	}
 	if !s.caps.Embedded {
 		s.serverPath = txlimit.NewServer(s.cfg.Keeps) // a driver keeps statements only without a pooler
@@ -240,7 +246,7 @@ func (f closerFunc) Close() error { return f() }
 
 func (s *Store) closeAll() (err error) {
 	s.background.stop()
-	err = s.following.close()
+	err = errors.Join(s.following.close(), s.kept.close())
 	if s.err == nil {
 		err = errors.Join(err, s.heartbeat.close(), s.reads.close(), s.hot.close())
 	}
@@ -318,7 +324,7 @@ func (s *Store) Purge(ctx context.Context, p storage.Purge) (int, error) {
 		err = s.purgeMetadata(ctx)
 	}
 	if d, ok := s.d.(dialect.Chunker); ok && err == nil && p.Box == storage.Inbox && deleted < int64(p.Limit) {
-		err = s.retryTransient(ctx, func() error { return d.PurgeChunks(ctx, s.pool) })
+		err = s.retryTransient(ctx, func() error { return d.PurgeChunks(ctx, s.own) })
 	}
 	if err != nil {
 		return 0, fmt.Errorf("gormstore: purge %s: %w", p.Box, err)

@@ -60,7 +60,7 @@ func (r *reservationCounts) take(db *sql.DB, had, wants bool) bool {
 		n++
 	}
 	if slots := r.slots[db]; len(slots) > max(n-1, 0) {
-		<-slots[0].Taken
+		slots[0].Unreserve()
 		r.slots[db] = slots[1:]
 	}
 	if r.of[db] = n; n == 0 {
@@ -72,14 +72,12 @@ func (r *reservationCounts) take(db *sql.DB, had, wants bool) bool {
 
 // occupySlot reports false if transactions use all slots. The next heartbeat then tries again.
 func (r *reservationCounts) occupySlot(db *sql.DB, conns int) bool {
-	slots := txlimit.OfPool(db, dialect.TxLimit(conns))
-	select {
-	case slots.Taken <- struct{}{}:
-		r.slots[db] = append(r.slots[db], slots)
-		return true
-	default:
+	slots := txlimit.OfPool(txlimit.SQLPool(db), dialect.TxLimit(conns))
+	if !slots.TryReserve() {
 		return false
 	}
+	r.slots[db] = append(r.slots[db], slots)
+	return true
 }
 
 func newHeartbeatConn(db *sql.DB, native nativetx.Driver, d dialect.Dialect) *heartbeatConn {
@@ -117,10 +115,20 @@ func (h *heartbeatConn) reserve() (unwanted *sql.Conn) {
 	return unwanted
 }
 
-func (h *heartbeatConn) join() {
+// join takes the connection before the first heartbeat, when requests may have filled the pool.
+func (h *heartbeatConn) join(ctx context.Context, wait time.Duration) {
 	h.mu.Lock()
-	defer h.mu.Unlock()
 	h.members++
+	missing := h.conn == nil && h.members == 1
+	h.mu.Unlock()
+	if !missing || h.db == nil || !h.dedicated() {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, wait)
+	defer cancel()
+	if conn, err := h.db.Conn(ctx); err == nil { // otherwise the first heartbeat tries again
+		h.keep(conn)
+	}
 }
 
 // leave closes the connection when the last member has left.

@@ -52,7 +52,7 @@ func (s *Store) Join(ctx context.Context, in storage.Instance) (storage.Member, 
 		return nil, fmt.Errorf("gormstore: join: %w", err)
 	}
 	s.prepareHot(ctx, in.Box)
-	s.heartbeat.join()
+	s.heartbeat.join(ctx, in.Lease/5)
 	return m, nil
 }
 

@@ -11,6 +11,9 @@ import (
 )
 
 func (s *Store) beginTx(ctx context.Context) (dialect.Tx, error) {
+	if tx, err := s.beginKept(ctx); tx != nil || err != nil {
+		return tx, err
+	}
 	return s.beginWith(ctx, s.d.TxOptions())
 }
 
@@ -66,7 +69,7 @@ type storePool struct {
 	s *Store
 }
 
-func (s *Store) database() dialect.Pool { return storePool{s.pool, s} }
+func (s *Store) database() dialect.Pool { return storePool{s.own, s} }
 
 func (p storePool) Begin(ctx context.Context) (dialect.Tx, error) { return p.s.beginTx(ctx) }
 

@@ -40,7 +40,7 @@ func (s *Store) alignSequence(ctx context.Context, b storage.Box) error {
 		return nil
 	}
 	state, begun := s.sequence(b), time.Now()
-	identity, err := dialect.ReadAll[string](ctx, s.pool, d.SequenceIdentity(b))
+	identity, err := dialect.ReadAll[string](ctx, s.own, d.SequenceIdentity(b))
 	if err != nil || len(identity) == 0 {
 		return err
 	}
@@ -74,7 +74,7 @@ func (s *Store) doubtSequence(ctx context.Context, b storage.Box) bool {
 	if !ok || known == nil {
 		return false
 	}
-	intact, err := dialect.ReadAll[int](ctx, s.pool, d.SequenceIntact(b, known.identity))
+	intact, err := dialect.ReadAll[int](ctx, s.own, d.SequenceIntact(b, known.identity))
 	return err != nil || len(intact) == 0
 }
 

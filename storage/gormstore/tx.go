@@ -28,6 +28,7 @@ type inboxTx struct {
 	session *txsession.Session
 	guard   commitguard.Guard
 	begun   time.Time
+	ended   func(error) // returns a kept connection, unless the end of ctx has done that
 }
 
 // Begin implements storage.Storage. The transaction's Value is a *gorm.DB, or a pgx.Tx with package
@@ -66,10 +67,11 @@ func (s *Store) begin(ctx context.Context) (*inboxTx, error) {
 	}
 	t := &inboxTx{ctx: ctx, begun: time.Now()}
 	own := ownTx{tx: t, readCommitted: level == sql.LevelReadCommitted}
-	db := s.db.Session(&gorm.Session{NewDB: true, Context: commitguard.With(ctx, &t.guard)}).Begin(options...)
-	if db.Error != nil {
-		return nil, db.Error
+	db, ended, err := s.beginOn(ctx, s.db.Session(&gorm.Session{NewDB: true, Context: commitguard.With(ctx, &t.guard)}), options)
+	if err != nil {
+		return nil, err
 	}
+	t.ended = ended
 	db.Statement.Context = context.WithValue(ctx, ownTxKey{}, own)
 	e, err := gormTx(db)
 	if err != nil {
@@ -217,6 +219,7 @@ func (t *inboxTx) Commit() error { return t.session.Commit(t.ctx, t.commit, t.ro
 func (t *inboxTx) commit() error {
 	t.guard.Allow()
 	err := t.s.commit(t.ctx, t.exec.(gorm.TxCommitter))
+	t.ended(err)
 	t.Tell(true) // after an error it may have committed
 	switch {
 	case err == nil:
@@ -232,6 +235,7 @@ func (t *inboxTx) Rollback() error { return t.session.Rollback(t.ctx, t.rollback
 
 func (t *inboxTx) rollback() error {
 	err := t.s.rollback(t.ctx, t.exec.(gorm.TxCommitter))
+	t.ended(err)
 	t.Tell(err != nil)
 	if err == nil || dialect.IsTxDone(err) || t.s.d.IsTxEnded(err) || t.ctx.Err() != nil {
 		// There is nothing to roll back any more; with the context, a driver may

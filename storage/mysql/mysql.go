@@ -21,6 +21,7 @@ import (
 	mysqldriver "github.com/go-sql-driver/mysql"
 	gormmysql "gorm.io/driver/mysql"
 
+	"github.com/capbus/gocap/internal/keptconn"
 	"github.com/capbus/gocap/internal/mysqlpool"
 	"github.com/capbus/gocap/storage/gormstore"
 	"github.com/capbus/gocap/storage/internal/gormlog"
@@ -61,7 +62,7 @@ func Open(dsn string, cfg Config) (*gormstore.Store, error) {
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("mysql: open: %w", err), pool.Close())
 	}
-	return gormstore.New(db, cfg.store(pool)), nil
+	return gormstore.New(db, cfg.store(keptconn.Unhooked{DB: pool})), nil
 }
 
 func openPool(dsn string, cfg Config) (db *sql.DB, database string, err error) {

@@ -21,6 +21,7 @@ import (
 	"gorm.io/driver/postgres"
 	"gorm.io/gorm"
 
+	"github.com/capbus/gocap/internal/keptconn"
 	"github.com/capbus/gocap/internal/nativetx"
 	"github.com/capbus/gocap/internal/txlimit"
 	"github.com/capbus/gocap/storage/gormstore"
@@ -93,6 +94,8 @@ type driver struct {
 	results   *sql.DB // see resultConnector
 	lateBegin bool    // BEGIN may be sent with the first statement
 
+	kept *keptconn.Keeper[*pgxpool.Conn] // for handlers; nil if the pool has hooks
+
 	direct atomic.Bool // it is known that there is no pooler
 	pooled atomic.Bool // it is known that there is one
 }
@@ -101,11 +104,13 @@ func newDriver(pool *pgxpool.Pool) *driver {
 	cfg := pool.Config()
 	// A tracer would see the first statement as part of a batch, or not at all.
 	traced := cfg.ConnConfig.Tracer != nil && cfg.ConnConfig.Tracer != pgx.QueryTracer(pgxtx.Tracer{})
-	return &driver{
+	d := &driver{
 		heartbeat: newHeartbeat(pool, cfg), pool: pool, cfg: cfg,
 		db: openDB(pool), results: sql.OpenDB(resultConnector{}),
 		lateBegin: !traced && cfg.ConnConfig.DefaultQueryExecMode != pgx.QueryExecModeSimpleProtocol,
 	}
+	d.kept = d.newKeeper()
+	return d
 }
 
 // Name implements gorm.Plugin.
@@ -118,7 +123,12 @@ func (*driver) Initialize(*gorm.DB) error { return nil }
 func (d *driver) MaxTx() int { return max(int(d.cfg.MaxConns)-1, 1) }
 
 // SharedPool implements nativetx.Driver.
-func (d *driver) SharedPool() txlimit.Pool { return txlimit.NewPool(d.pool) }
+func (d *driver) SharedPool() txlimit.Pool {
+	return txlimit.NewPool(d.pool, func() txlimit.Usage {
+		stat := d.pool.Stat()
+		return txlimit.Usage{Limit: int(stat.MaxConns()), InUse: int(stat.AcquiredConns() + stat.ConstructingConns()), Waited: stat.EmptyAcquireWaitTime()}
+	})
+}
 
 // Exhausted implements nativetx.Driver.
 func (d *driver) Exhausted() bool { return d.pool.Stat().AcquiredConns() >= d.cfg.MaxConns }
@@ -126,5 +136,6 @@ func (d *driver) Exhausted() bool { return d.pool.Stat().AcquiredConns() >= d.cf
 // Close leaves the pool open.
 func (d *driver) Close() error {
 	d.stop()
+	d.kept.Close()
 	return errors.Join(d.db.Close(), d.results.Close())
 }

@@ -69,6 +69,7 @@ type transaction struct {
 	pooled  atomic.Pointer[pgxpool.Conn] // nil once it is released or disconnected
 	ended   atomic.Pointer[error]
 	raw     *pgx.Conn
+	release func(sound bool) // returns pooled
 
 	lateBegin bool   // BEGIN waits for the first statement
 	inner     pgx.Tx // nil until BEGIN is sent
@@ -89,11 +90,11 @@ func (d *driver) Begin(ctx context.Context, level sql.IsolationLevel) (nativetx.
 	if err != nil {
 		return nil, err
 	}
-	pooled, err := acquire(ctx, d.pool, d.pool.Acquire)
+	pooled, release, err := d.take(ctx)
 	if err != nil {
 		return nil, err
 	}
-	t := &transaction{ctx: ctx, options: options, raw: pooled.Conn()}
+	t := &transaction{ctx: ctx, options: options, raw: pooled.Conn(), release: release}
 	t.conn = conn{d: d, tx: (*handlerTx)(t), own: t, end: t}
 	t.pooled.Store(pooled)
 	t.unwatch = context.AfterFunc(ctx, func() { time.AfterFunc(cancelGrace, t.disconnect) })
@@ -256,7 +257,8 @@ func (t *transaction) finish(why error, mayHaveCommitted bool) {
 	}
 	t.unwatch()
 	if pooled := t.pooled.Swap(nil); pooled != nil {
-		pooled.Release()
+		pg := t.raw.PgConn()
+		t.release(!pg.IsClosed() && !pg.IsBusy() && pg.TxStatus() == idle)
 	} else {
 		closeConn(t.d.cfg, t.raw)
 	}
@@ -268,6 +270,7 @@ func (t *transaction) finish(why error, mayHaveCommitted bool) {
 func (t *transaction) disconnect() {
 	if pooled := t.pooled.Swap(nil); pooled != nil {
 		_ = pooled.Hijack().PgConn().Conn().Close() // it may be closed already
-		t.Tell(true)                                // a COMMIT may be on its way
+		t.release(false)
+		t.Tell(true) // a COMMIT may be on its way
 	}
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"gorm.io/driver/postgres"
 
+	"github.com/capbus/gocap/internal/keptconn"
 	"github.com/capbus/gocap/internal/pgpool"
 	"github.com/capbus/gocap/storage/gormstore"
 	"github.com/capbus/gocap/storage/internal/gormlog"
@@ -59,6 +60,7 @@ func Open(dsn string, cfg Config) (*gormstore.Store, error) {
 		return nil, errors.Join(fmt.Errorf("postgres: open: %w", err), pool.Close())
 	}
 	store := cfg.store()
-	store.Closer, store.Keeps = pool, connector.Keeps
+	store.Closer = keptconn.Unhooked{DB: pool}
+	store.Keeps = connector.Keeps
 	return gormstore.New(db, store), nil
 }

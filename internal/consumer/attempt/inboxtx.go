@@ -26,7 +26,6 @@ const txTimeout = 10 * time.Second
 type TxSlots struct {
 	store storage.Storage
 	pool  *txlimit.Slots // shared with the other buses on the pool
-	free  chan struct{}  // that of pool; nil: no bound
 	hold  time.Duration  // the longest that one may be open; 0: no bound
 
 	server txlimit.Server
@@ -43,8 +42,7 @@ type TxSlots struct {
 // NewTxSlots returns the slots of a storage. If it has only one, a transaction may be open for hold.
 func NewTxSlots(store storage.Storage, hold time.Duration) *TxSlots {
 	p := &TxSlots{store: store, pool: txlimit.Of(store), server: txlimit.ServerOf(store)}
-	p.free = p.pool.Taken
-	if cap(p.free) == 1 { // the heartbeats may wait for it, too
+	if p.pool.Size() == 1 { // the heartbeats may wait for it, too
 		p.hold = hold
 	}
 	return p
@@ -52,8 +50,11 @@ func NewTxSlots(store storage.Storage, hold time.Duration) *TxSlots {
 
 // begin waits for a slot and begins a transaction.
 func (p *TxSlots) begin(ctx context.Context) (storage.Tx, error) {
-	if p.free != nil && !p.enter(ctx) {
-		return nil, context.Cause(ctx)
+	if p.pool.Size() > 0 {
+		if !p.enter(ctx) {
+			return nil, context.Cause(ctx)
+		}
+		defer p.pool.Connected()
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	timer := time.AfterFunc(txTimeout, func() {
@@ -79,19 +80,12 @@ func (p *TxSlots) begin(ctx context.Context) (storage.Tx, error) {
 
 // enter waits for a slot, and reports false if ctx ends first.
 func (p *TxSlots) enter(ctx context.Context) bool {
-	select {
-	case p.free <- struct{}{}:
+	if p.pool.TryEnter(txlimit.Handler) {
 		return true
-	default:
 	}
 	p.addWaiting(1)
 	defer p.addWaiting(-1)
-	select {
-	case p.free <- struct{}{}:
-		return true
-	case <-ctx.Done():
-		return false
-	}
+	return p.pool.Enter(ctx, txlimit.Handler)
 }
 
 func (p *TxSlots) addWaiting(n int) {
@@ -109,12 +103,16 @@ func (p *TxSlots) addWaiting(n int) {
 func (p *TxSlots) Shortage() (slots, wanted int, since time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return cap(p.free), len(p.free) + p.waiting, p.since
+	taken, _ := p.pool.Counts(txlimit.Handler)
+	return p.pool.Size(), taken + p.waiting, p.since
 }
 
+// Pool returns the budget that the slots are part of.
+func (p *TxSlots) Pool() *txlimit.Slots { return p.pool }
+
 func (p *TxSlots) leave() {
-	if p.free != nil {
-		<-p.free
+	if p.pool.Size() > 0 {
+		p.pool.Leave(txlimit.Handler)
 	}
 }
 
@@ -281,6 +279,6 @@ func timedOut(err error) bool {
 // Otherwise, failing to begin does not count as an attempt, because handlers queue for
 // connections. It does count if the handler asks for the transaction after its own timeout.
 func (p *TxSlots) blocksItself(r *engine.Row, failed error) bool {
-	singleWriter := cap(p.free) == 1 && !p.server.IsRemote()
+	singleWriter := p.pool.Size() == 1 && !p.server.IsRemote()
 	return singleWriter && strings.Contains(r.LastError, txWaitTimedOut) && strings.Contains(failed.Error(), txWaitTimedOut)
 }

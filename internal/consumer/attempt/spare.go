@@ -13,7 +13,7 @@ func isSpare(ctx context.Context) bool { return ctx.Value(spareKey{}) != nil }
 // single writer has no pool to protect.
 func (p *TxSlots) AllowsSpare() bool {
 	spares := p.spares.Load()
-	return cap(p.free) <= 1 || spares == 0 || int(spares+p.regular.Load()) < cap(p.free)/2
+	return p.pool.Size() <= 1 || spares == 0 || int(spares+p.regular.Load()) < p.pool.Size()/2
 }
 
 // BeginSpare calls reserve if AllowsSpare. If that reports true, so does BeginSpare, and the worker must

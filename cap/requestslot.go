@@ -1,0 +1,46 @@
+package cap
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"sync/atomic"
+
+	"github.com/capbus/gocap/internal/handlercall"
+	"github.com/capbus/gocap/internal/txlimit"
+)
+
+// slotKey has an *atomic.Bool, which is true while the context's JoinTx or InTx has a slot of that pool.
+type slotKey struct{ slots *txlimit.Slots }
+
+// takeSlot waits until the pool's budget allows another transaction. Otherwise transactions could take all
+// connections, and then wait for one more to write with NoTx. leave may be called repeatedly.
+func (b *Bus) takeSlot(ctx context.Context) (_ context.Context, leave func(), err error) {
+	slots := txlimit.Of(b.opts.Storage)
+	if !slots.LimitsRequests() || b.hasSlot(ctx, slots) {
+		return ctx, func() {}, nil
+	}
+	if !slots.TryEnter(txlimit.Request) && !slots.Enter(ctx, txlimit.Request) {
+		return ctx, nil, fmt.Errorf("wait for a database connection: %w", ctx.Err())
+	}
+	held := new(atomic.Bool)
+	held.Store(true)
+	free := sync.OnceFunc(func() {
+		held.Store(false)
+		slots.Leave(txlimit.Request)
+	})
+	stop := context.AfterFunc(ctx, free) // that ends the transaction even if its function hangs
+	return context.WithValue(ctx, slotKey{slots}, held), func() {
+		stop()
+		free()
+	}, nil
+}
+
+// hasSlot reports whether ctx belongs to a transaction that has one. Waiting for a second could deadlock.
+func (b *Bus) hasSlot(ctx context.Context, slots *txlimit.Slots) bool {
+	if held, ok := ctx.Value(slotKey{slots}).(*atomic.Bool); ok && held.Load() {
+		return true
+	}
+	attempt := handlercall.AttemptOf(ctx)
+	return attempt != nil && attempt.BegunTx() != nil && txlimit.SamePool(b.opts.Storage, BusFromContext(ctx).opts.Storage)
+}

@@ -1,0 +1,218 @@
+package gormstore
+
+import (
+	"context"
+	"database/sql"
+	"database/sql/driver"
+	"sync/atomic"
+
+	"gorm.io/gorm"
+
+	"github.com/capbus/gocap/internal/commitguard"
+	"github.com/capbus/gocap/internal/connlimit"
+	"github.com/capbus/gocap/internal/ctxpool"
+	"github.com/capbus/gocap/internal/ctxtx"
+	"github.com/capbus/gocap/internal/keptconn"
+	"github.com/capbus/gocap/internal/txlimit"
+	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
+)
+
+// keptConns are the connections that the store keeps while its pool is crowded. The zero value keeps none.
+type keptConns struct {
+	engines  *keptconn.Keeper[*sql.Conn]
+	handlers *keptconn.Keeper[*sql.Conn] // nil unless the pool is known to have no hooks
+
+	slots atomic.Pointer[txlimit.Slots]
+	// queries runs a query on a connection of engines, and returns that when the rows are closed.
+	queries followingPool
+}
+
+// keepConns sets up s.kept, s.own and s.reader for a database server.
+func (s *Store) keepConns() {
+	pool := keptconn.Pool[*sql.Conn]{
+		Slots: s.slots, Acquire: s.sqlDB.Conn, Reset: resetSession,
+		Release: func(c *sql.Conn) { _ = c.Close() }, // it fails only if the connection is closed already
+	}
+	s.kept.engines = keptconn.New(pool)
+	if _, ok := s.cfg.Closer.(keptconn.Unhooked); ok {
+		pool.ForHandlers = true
+		s.kept.handlers = keptconn.New(pool)
+	}
+	s.own = ownPool{s.own, &s.kept}
+	s.reader = ownPool{s.reader, &s.kept}
+}
+
+// slots returns the budget for the pool's present size.
+func (s *Store) slots() *txlimit.Slots {
+	slots := s.kept.slots.Load()
+	if slots == nil || slots.Size() != s.MaxTx() {
+		slots = txlimit.Of(s)
+		s.kept.slots.Store(slots)
+	}
+	return slots
+}
+
+func (k *keptConns) close() error {
+	k.engines.Close()
+	k.handlers.Close()
+	return k.queries.close()
+}
+
+// resetSession runs the driver's checks of a reused connection, which notice a failover.
+func resetSession(ctx context.Context, c *sql.Conn) bool {
+	return c.Raw(func(raw any) error {
+		if v, ok := raw.(driver.Validator); ok && !v.IsValid() {
+			return driver.ErrBadConn
+		}
+		if r, ok := raw.(driver.SessionResetter); ok {
+			return r.ResetSession(ctx)
+		}
+		return nil
+	}) == nil
+}
+
+// takeForEngine returns nil unless the pool is full and ctx is that of a bus's background work.
+func (k *keptConns) takeForEngine(ctx context.Context) (*keptconn.Conn[*sql.Conn], error) {
+	if !connlimit.InBus(ctx) {
+		return nil, nil
+	}
+	return k.engines.Take(ctx)
+}
+
+// Reserve implements ctxpool.Reserver.
+func (p ownPool) Reserve(ctx context.Context, _ string) (ctxpool.Conn, error) {
+	c, err := p.kept.engines.Take(ctx)
+	if c == nil {
+		return nil, err
+	}
+	return &queryConn{Conn: c.Value, kept: c}, nil
+}
+
+// queryConn is a kept connection for one query.
+type queryConn struct {
+	*sql.Conn
+
+	kept *keptconn.Conn[*sql.Conn]
+	rows *sql.Rows // nil after an error
+}
+
+func (c *queryConn) QueryContext(ctx context.Context, query string, args ...any) (_ *sql.Rows, err error) {
+	c.rows, err = c.Conn.QueryContext(ctx, query, args...) //nolint:rowserrcheck // Close does
+	return c.rows, err
+}
+
+func (c *queryConn) Close() error {
+	c.kept.Return(c.rows != nil && c.rows.Err() == nil)
+	return nil
+}
+
+// ownPool runs the store's own statements, on a kept connection if there is one.
+type ownPool struct {
+	gorm.ConnPool
+
+	kept *keptConns
+}
+
+func (p ownPool) ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error) {
+	c, err := p.kept.takeForEngine(ctx)
+	switch {
+	case err != nil:
+		return nil, err
+	case c == nil:
+		return p.ConnPool.ExecContext(ctx, query, args...)
+	}
+	result, err := c.Value.ExecContext(ctx, query, args...)
+	c.Return(err == nil)
+	return result, err
+}
+
+func (p ownPool) QueryContext(ctx context.Context, query string, args ...any) (*sql.Rows, error) {
+	ctx, on := p.forQuery(ctx)
+	return on.QueryContext(ctx, query, args...)
+}
+
+func (p ownPool) QueryRowContext(ctx context.Context, query string, args ...any) *sql.Row {
+	ctx, on := p.forQuery(ctx)
+	return on.QueryRowContext(ctx, query, args...)
+}
+
+func (p ownPool) forQuery(ctx context.Context) (context.Context, gorm.ConnPool) {
+	if !connlimit.InBus(ctx) || !p.kept.engines.Wanted() {
+		return ctx, p.ConnPool
+	}
+	return ctxtx.Without(ctx), p.kept.queries.get(func() ctxpool.Backend { return ctxpool.Backend{Pool: reserver{p.ConnPool, p}} })
+}
+
+// reserver is the pool itself, for a query that gets no kept connection after all.
+type reserver struct {
+	gorm.ConnPool
+	ctxpool.Reserver
+}
+
+// keptTx is a transaction on a kept connection.
+type keptTx struct {
+	*sql.Tx
+
+	end func(error)
+}
+
+func (t keptTx) Commit() error {
+	err := t.Tx.Commit()
+	t.end(err)
+	return err
+}
+
+func (t keptTx) Rollback() error {
+	err := t.Tx.Rollback()
+	t.end(sql.ErrTxDone) // the store rolls back only after an error
+	return err
+}
+
+// returnOnce returns the function that gives c back when its transaction has ended with a result. The end of
+// ctx does that too, because database/sql then rolls back.
+func returnOnce(ctx context.Context, c *keptconn.Conn[*sql.Conn]) func(error) {
+	stop := context.AfterFunc(ctx, func() { c.Return(false) })
+	return func(err error) {
+		if stop() {
+			c.Return(err == nil)
+		}
+	}
+}
+
+// beginKept returns nil if the transaction should begin on the pool.
+func (s *Store) beginKept(ctx context.Context) (dialect.Tx, error) {
+	c, err := s.kept.takeForEngine(ctx)
+	if c == nil {
+		return nil, err
+	}
+	tx, err := c.Value.BeginTx(ctx, s.d.TxOptions())
+	if err != nil {
+		c.Return(false)
+		return nil, err
+	}
+	return keptTx{tx, returnOnce(ctx, c)}, nil
+}
+
+// beginOn begins the transaction of Begin in the session db. The caller passes the result of its end to ended.
+func (s *Store) beginOn(ctx context.Context, db *gorm.DB, options []*sql.TxOptions) (_ *gorm.DB, ended func(error), err error) {
+	var c *keptconn.Conn[*sql.Conn]
+	if commitguard.IsForHandler(ctx) {
+		if c, err = s.kept.handlers.Take(ctx); err != nil {
+			return nil, nil, err
+		}
+	}
+	if c == nil {
+		db = db.Begin(options...)
+		return db, func(error) {}, db.Error
+	}
+	if cache, ok := db.Statement.ConnPool.(*gorm.PreparedStmtDB); ok {
+		db.Statement.ConnPool = &gorm.PreparedStmtDB{ConnPool: c.Value, Mux: cache.Mux, Stmts: cache.Stmts}
+	} else {
+		db.Statement.ConnPool = c.Value
+	}
+	if db = db.Begin(options...); db.Error != nil {
+		c.Return(false)
+		return nil, nil, db.Error
+	}
+	return db, returnOnce(ctx, c), nil
+}
