@@ -87,10 +87,18 @@ func afterCommitOf(ctx context.Context, b *Bus) (*Bus, *handlercall.AfterCommit)
 		return own.bus, &own.afterCommit
 	}
 	attempt := handlercall.AttemptOf(ctx)
-	if attempt != nil && (isNil(given) || b.isPartOf(given, attempt.BegunTx())) {
+	if attempt != nil && (isNil(given) || b.isPartOf(given, begunInboxTx(ctx))) {
 		return b, attempt.AfterCommit(ctx)
 	}
 	return nil, nil
+}
+
+// begunInboxTx returns nil unless ctx is that of a handler whose inbox transaction has begun. No statement may run in it.
+func begunInboxTx(ctx context.Context) storage.Tx {
+	if attempt, ok := handlercall.AttemptOf(ctx).(interface{ BegunTx() storage.Tx }); ok {
+		return attempt.BegunTx()
+	}
+	return nil
 }
 
 // isPartOf reports whether given is tx or a savepoint in it. Either may be nil.

@@ -6,7 +6,6 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/capbus/gocap/internal/handlercall"
 	"github.com/capbus/gocap/internal/txlimit"
 )
 
@@ -41,6 +40,5 @@ func (b *Bus) hasSlot(ctx context.Context, slots *txlimit.Slots) bool {
 	if held, ok := ctx.Value(slotKey{slots}).(*atomic.Bool); ok && held.Load() {
 		return true
 	}
-	attempt := handlercall.AttemptOf(ctx)
-	return attempt != nil && attempt.BegunTx() != nil && txlimit.SamePool(b.opts.Storage, BusFromContext(ctx).opts.Storage)
+	return begunInboxTx(ctx) != nil && txlimit.SamePool(b.opts.Storage, BusFromContext(ctx).opts.Storage)
 }

@@ -117,7 +117,7 @@ func (b *Bus) inNewTx(ctx context.Context, fn func(ctx context.Context, tx Tx) e
 		return err
 	}
 	if err = own.veto.Err(); err == nil {
-		unknown, err = handlercall.Commit(ctx, tx)
+		unknown, err = txsession.CommitTx(ctx, tx)
 	}
 	if err != nil {
 		return fmt.Errorf("cap: commit: %w", err)

@@ -71,6 +71,7 @@ func table() []row {
 		{pkg: "internal/contract", ours: []string{"transport", "internal/*", "internal/jsonbody", "internal/msgtype", "internal/payload"}, testOurs: []string{"codec/*"}},
 		{pkg: leaktest, mods: []string{modGoleak}},
 		{pkg: "internal/txlimit", ours: []string{"storage"}},
+		{pkg: "internal/keptconn", ours: []string{"internal/txlimit"}},
 		{pkg: "internal/txsession", ours: []string{"storage", "internal/*"}},
 		{pkg: "internal/ctxpool", ours: []string{"internal/txsession", "internal/*"}},
 		{pkg: "internal/nativetx", ours: []string{"internal/txlimit", "internal/txsession"}, mods: []string{modGorm}},
@@ -94,8 +95,8 @@ func table() []row {
 		// adapters, which import no module of others.
 		{pkg: "internal/consumer/admission", ours: []string{"storage"}},
 		engine("internal/consumer/identity"),
-		engine("internal/consumer/attempt", "internal/consumer/identity", "internal/txlimit"),
-		engine("internal/consumer", "internal/consumer/admission", "internal/consumer/attempt", "internal/consumer/identity").withTests("subscribe", "processor"), // its external tests wire it as a bus does
+		engine("internal/consumer/attempt", "internal/consumer/identity", "internal/txlimit", "internal/txsession"),
+		engine("internal/consumer", "internal/consumer/admission", "internal/consumer/attempt", "internal/consumer/identity", "internal/txlimit").withTests("subscribe", "processor"), // its external tests wire it as a bus does
 		engine("internal/fanout", "internal/consumer/attempt", "internal/consumer/identity"),
 		engine("subscribe", "internal/fanout", "internal/consumer", "internal/consumer/attempt"),
 		engine("processor", "internal/unroutable"),
@@ -234,7 +235,7 @@ func adapter(pkg, suite string, mods ...string) row {
 		r.ours = append(r.ours, "internal/txsession")
 	}
 	if contract == "storage" {
-		r.ours = append(r.ours, "internal/sagabatch", "internal/txlimit", "storage/internal/takeover", "storage/internal/rowfilter", "storage/internal/control", "storage/internal/txend", "storage/internal/tenantpoll")
+		r.ours = append(r.ours, "internal/sagabatch", "internal/txlimit", "internal/keptconn", "storage/internal/takeover", "storage/internal/rowfilter", "storage/internal/control", "storage/internal/txend", "storage/internal/tenantpoll")
 		r.ours = append(r.ours, "internal/ctxpool", "storage/internal/gormctx")
 	}
 	return r

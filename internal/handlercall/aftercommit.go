@@ -1,15 +1,8 @@
 package handlercall
 
 import (
-	"context"
-	"errors"
-	"strings"
 	"sync"
 	"sync/atomic"
-
-	"github.com/capbus/gocap/internal/commitguard"
-	"github.com/capbus/gocap/internal/txsession"
-	"github.com/capbus/gocap/storage"
 )
 
 // AfterCommit collects the functions of cap.AfterCommit for one transaction or message. It is safe for
@@ -56,20 +49,3 @@ func (w *Awaiting) counter() *atomic.Int64 { return &w.functions }
 
 // Awaited returns the count of a bus.
 func Awaited(bus interface{ counter() *atomic.Int64 }) *atomic.Int64 { return bus.counter() }
-
-// Commit commits tx, whose context is ctx. After an error, it reports whether the outcome is unknown.
-func Commit(ctx context.Context, tx storage.Tx) (unknown bool, err error) {
-	open := ctx.Err() == nil
-	err = tx.Commit()
-	return err != nil && open && !provesRollback(err), err
-}
-
-func provesRollback(err error) bool {
-	const constraintViolation = "23"
-	var reply interface{ SQLState() string }
-	if errors.As(err, &reply) && strings.HasPrefix(reply.SQLState(), constraintViolation) {
-		return true
-	}
-	return errors.Is(err, storage.ErrConflict) || errors.Is(err, storage.ErrLost) ||
-		errors.Is(err, txsession.ErrCannotCommit) || errors.Is(err, commitguard.ErrRefused)
-}

@@ -4,7 +4,6 @@ import (
 	"context"
 
 	"github.com/capbus/gocap/internal/ctxtx"
-	"github.com/capbus/gocap/storage"
 )
 
 // Attempt is the attempt in which a handler runs. Unlike a Scope, a batch handler has one too.
@@ -17,8 +16,6 @@ type Attempt interface {
 	Subscriber() string
 	// Escapes returns those of the inbox transaction.
 	Escapes() *ctxtx.Escapes
-	// BegunTx returns the inbox transaction, or nil if it has not begun. No statement may be run in it.
-	BegunTx() storage.Tx
 	// AfterCommit returns the functions that wait for the success of the message or batch of ctx.
 	AfterCommit(ctx context.Context) *AfterCommit
 	// OnEnd calls f once the attempt has ended or has been cancelled.

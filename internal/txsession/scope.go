@@ -21,9 +21,6 @@ var (
 	ErrForeign  = errors.New("gocap: the context's transaction belongs to another database or pool; use the handle of its store or, " + ctxtx.Remedy)
 )
 
-// ErrCannotCommit is wrapped by the errors of a transaction that is certain to be rolled back.
-var ErrCannotCommit = errors.New("the transaction cannot commit")
-
 // Tx is a real transaction.
 type Tx struct {
 	// Key is the same for all values that stand for the transaction.

@@ -201,7 +201,7 @@ func (s *Session) fail(tx Tx, cause error) {
 	if s.failure != nil {
 		return
 	}
-	s.failure = fmt.Errorf("gocap: the whole transaction has failed: %w%.0w", cause, ErrCannotCommit)
+	s.failure = fmt.Errorf("gocap: the whole transaction has failed: %w%.0w", cause, errCannotCommit)
 	if conn, ok := tx.Conn.(interface{ Rollback() error }); ok && !s.owned {
 		_ = s.tryRollback(conn.Rollback) // it cannot commit after an error either
 	}
@@ -212,7 +212,7 @@ func (s *Session) explain(err error) error {
 	if err == nil || s.aborted == nil {
 		return err
 	}
-	return fmt.Errorf("%w; %w%.0w", err, ignoredError(s.aborted), ErrCannotCommit)
+	return fmt.Errorf("%w; %w%.0w", err, ignoredError(s.aborted), errCannotCommit)
 }
 
 // ignoredError does not wrap its cause, because a caller that ignores that one would ignore this one too.

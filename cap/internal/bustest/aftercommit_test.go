@@ -35,7 +35,9 @@ func TestAfterCommitOutsideHandlers(t *testing.T) {
 	inService(t, func(s *service) {
 		var j journal
 		var log strings.Builder
-		bus := s.start(func(o *cap.Options) { o.Logger = slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelError})) })
+		bus := s.start(func(o *cap.Options) {
+			o.Logger = slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelError}))
+		})
 		s.must(j.later(s.Context(), "at once"))
 		s.wantCalls(&j, "at once")
 		wantText(s, cap.AfterCommit(s.Context(), nil), "nil")

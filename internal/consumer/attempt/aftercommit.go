@@ -18,7 +18,7 @@ func (a *attempt) AfterCommit(ctx context.Context) *handlercall.AfterCommit {
 // OnEnd implements handlercall.Attempt.
 func (a *attempt) OnEnd(f func()) { context.AfterFunc(a.ctx, f) }
 
-// BegunTx implements handlercall.Attempt.
+// BegunTx returns the inbox transaction, or nil if it has not begun. Package cap calls it.
 func (a *attempt) BegunTx() storage.Tx {
 	a.inbox.mu.Lock()
 	defer a.inbox.mu.Unlock()

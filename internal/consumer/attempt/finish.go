@@ -7,7 +7,7 @@ import (
 	"fmt"
 	"log/slog"
 
-	"github.com/capbus/gocap/internal/handlercall"
+	"github.com/capbus/gocap/internal/txsession"
 	"github.com/capbus/gocap/storage"
 )
 
@@ -186,7 +186,7 @@ func (a *attempt) commit(tx storage.Tx, err error) error {
 	}
 	unknown := false
 	if err == nil {
-		unknown, err = handlercall.Commit(a.ctx, tx)
+		unknown, err = txsession.CommitTx(a.ctx, tx)
 	}
 	if err == nil {
 		return nil
