@@ -59,7 +59,7 @@ func (s *stmt) ExecContext(ctx context.Context, args []driver.NamedValue) (drive
 		return nil, s.conn.aborted
 	}
 	res, err := s.driverStmt.ExecContext(ctx, args)
-	s.conn.noteAbandoned(s.text, err)
+	s.conn.noteAbandoned(s.text, err) //nolint:contextcheck // the KILL outlives the statement
 	return res, s.conn.failed(err)
 }
 
@@ -69,7 +69,7 @@ func (s *stmt) QueryContext(ctx context.Context, args []driver.NamedValue) (driv
 		return nil, s.conn.aborted
 	}
 	result, err := s.driverStmt.QueryContext(ctx, args)
-	s.conn.noteAbandoned(s.text, err)
+	s.conn.noteAbandoned(s.text, err) //nolint:contextcheck // the KILL outlives the statement
 	return s.conn.watch(result, err)
 }
 

@@ -168,7 +168,7 @@ func (c *conn) ExecContext(ctx context.Context, query string, args []driver.Name
 	}
 	c.guarded = c.guarded || query == mysqltx.Guard
 	res, err := c.driverConn.ExecContext(ctx, query, args)
-	c.noteAbandoned(query, err)
+	c.noteAbandoned(query, err) //nolint:contextcheck // the KILL outlives the statement
 	return res, c.failed(err)
 }
 
@@ -178,7 +178,7 @@ func (c *conn) QueryContext(ctx context.Context, query string, args []driver.Nam
 		return nil, c.aborted
 	}
 	result, err := c.driverConn.QueryContext(ctx, query, args)
-	c.noteAbandoned(query, err)
+	c.noteAbandoned(query, err) //nolint:contextcheck // the KILL outlives the statement
 	return c.watch(result, err)
 }
 
