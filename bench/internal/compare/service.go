@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"strconv"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -31,6 +32,25 @@ const (
 type account struct{ ID, Cents int64 }
 
 type booking struct{ ID, AccountID int64 }
+
+// stopwatch leaves out the time before the first call of a handler, such as an ordered group's wait for its turn.
+type stopwatch struct {
+	first   sync.Once
+	started chan struct{}
+}
+
+func newStopwatch() *stopwatch { return &stopwatch{started: make(chan struct{})} }
+
+func (w *stopwatch) start() { w.first.Do(func() { close(w.started) }) }
+
+// measure returns when t is complete.
+func (w *stopwatch) measure(ctx context.Context, messages int, t *tally) (measure, error) {
+	select {
+	case <-w.started:
+	case <-ctx.Done():
+	}
+	return timed(messages, func() error { return t.wait(ctx) })
+}
 
 // book is the handler of the README's service: one update and one insert through gorm.
 func book(ctx context.Context, db *gorm.DB, n int64) error {
@@ -120,7 +140,11 @@ func ourService(workers int, ordered, skipDefaultTx bool) setup {
 		}
 		var next atomic.Int64
 		db := store.ContextDB()
-		sub := subscribe.To(topic, func(ctx context.Context, _ json.RawMessage) error { return book(ctx, db, next.Add(1)) }, options...)
+		watch := newStopwatch()
+		sub := subscribe.To(topic, func(ctx context.Context, _ json.RawMessage) error {
+			watch.start()
+			return book(ctx, db, next.Add(1))
+		}, options...)
 		t := newTally(s.messages)
 		return func(ctx context.Context) (measure, error) {
 			opts := settledCounts(busOptions(store, s.rabbit(), sub), t)
@@ -128,7 +152,7 @@ func ourService(workers int, ordered, skipDefaultTx bool) setup {
 			if _, err := s.start(ctx, opts); err != nil {
 				return measure{}, err
 			}
-			m, err := timed(s.messages, func() error { return t.wait(ctx) })
+			m, err := watch.measure(ctx, s.messages, t)
 			return m, errors.Join(err, s.allBooked(ctx, db))
 		}, s.fillServiceQueue(ctx, ordered)
 	}
@@ -184,8 +208,10 @@ func riverService(tuned bool) setup {
 			return nil, err
 		}
 		t := newTally(s.messages)
+		watch := newStopwatch()
 		workers := river.NewWorkers()
 		river.AddWorker(workers, river.WorkFunc(func(ctx context.Context, j *river.Job[job]) error {
+			watch.start()
 			defer t.add(1)
 			return store.DB().WithContext(ctx).Transaction(func(tx *gorm.DB) error {
 				if err := book(ctx, tx, j.ID); err != nil {
@@ -211,7 +237,7 @@ func riverService(tuned bool) setup {
 				return measure{}, err
 			}
 			s.later(client.Stop)
-			m, err := timed(s.messages, func() error { return t.wait(ctx) })
+			m, err := watch.measure(ctx, s.messages, t)
 			return m, errors.Join(err, s.allBooked(ctx, store.DB()))
 		}, s.settle(ctx)
 	}
