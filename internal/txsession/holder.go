@@ -69,6 +69,7 @@ type relation uint8
 const (
 	inside    relation = iota // it is a statement of the holder's transaction
 	nested                    // it comes from the holder's goroutine
+	awaited                   // it comes from another holder, for which this one may be waiting, and cannot affect this one
 	harmless                  // it comes from a goroutine that the holder has started, and cannot affect the holder
 	competing                 // all others
 )
@@ -83,10 +84,21 @@ func (sp *savepoint) relationOf(r *request) relation {
 	switch {
 	case g.id == h.goroutine:
 		return nested
-	case related && !h.isAffectedBy(r):
+	case h.isAffectedBy(r):
+		return competing
+	case sp.mayWaitFor(r.scope.sp):
+		return awaited
+	case related:
 		return harmless
 	}
 	return competing
+}
+
+// mayWaitFor reports whether a statement of sp is waiting, and other is part of a holder that could be the reason.
+func (sp *savepoint) mayWaitFor(other *savepoint) bool {
+	s := sp.session
+	return slices.ContainsFunc(s.holders, func(holder *savepoint) bool { return other.within(holder) && !sp.within(holder) }) &&
+		slices.ContainsFunc(s.waiting, func(r *request) bool { return r.scope.sp.within(sp) })
 }
 
 // isAffectedBy reports whether a separate connection might have had to wait for the holder, or have had other settings.
@@ -156,7 +168,7 @@ func (s *Session) noteStatement(r *request) {
 				h.goroutine = r.goroutine().id
 			}
 			h.active = time.Now()
-		case nested:
+		case nested, awaited:
 			h.active = time.Now()
 		case competing:
 			h.outwaited = true

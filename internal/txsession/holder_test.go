@@ -266,3 +266,27 @@ func TestCancelledStatement(t *testing.T) {
 		})
 	}
 }
+
+// The child's transaction begins with a statement that need not wait, and then waits for its parent's lock.
+func TestParentContinuesWhileItsChildWaitsForIt(t *testing.T) {
+	t.Parallel()
+	for _, first := range []string{"SELECT 1", "INSERT INTO entries VALUES (1)"} {
+		inSharedTx(t, func(s shared) {
+			const pause = 10 * childIdleLimit
+			var all sync.WaitGroup
+			balance := 0
+			begun := time.Now()
+			all.Go(func() {
+				time.Sleep(time.Millisecond)
+				tx := s.begin(s.root)
+				s.must(s.run(tx, first, nil))
+				s.must(s.add(tx, &balance, pause))
+			})
+			s.must(s.add(s.begin(s.root), &balance, pause))
+			all.Wait()
+			if err := s.commit(); err != nil || balance != 2 || time.Since(begun) >= idleLimit {
+				s.Errorf("%s: balance %d after %s (%v), want 2 without a needless wait", first, balance, time.Since(begun), err)
+			}
+		})
+	}
+}
