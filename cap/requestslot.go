@@ -6,6 +6,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/capbus/gocap/internal/handlercall"
 	"github.com/capbus/gocap/internal/txlimit"
 )
 
@@ -40,5 +41,10 @@ func (b *Bus) hasSlot(ctx context.Context, slots *txlimit.Slots) bool {
 	if held, ok := ctx.Value(slotKey{slots}).(*atomic.Bool); ok && held.Load() {
 		return true
 	}
-	return begunInboxTx(ctx) != nil && txlimit.SamePool(b.opts.Storage, BusFromContext(ctx).opts.Storage)
+	attempt := handlercall.AttemptOf(ctx)
+	if attempt == nil || !attempt.HasSlot() {
+		return false
+	}
+	owner := BusFromContext(ctx) // it is nil under a subscribe.Consumer without a bus
+	return owner == nil || txlimit.SamePool(b.opts.Storage, owner.opts.Storage)
 }

@@ -16,6 +16,8 @@ type Attempt interface {
 	Subscriber() string
 	// Escapes returns those of the inbox transaction.
 	Escapes() *ctxtx.Escapes
+	// HasSlot reports whether the inbox transaction is open, and so counts in the budget of its pool.
+	HasSlot() bool
 	// AfterCommit returns the functions that wait for the success of the message or batch of ctx.
 	AfterCommit(ctx context.Context) *AfterCommit
 	// OnEnd calls f once the attempt has ended or has been cancelled.

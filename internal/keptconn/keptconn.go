@@ -42,7 +42,7 @@ type Pool[C any] struct {
 	Slots func() *txlimit.Slots
 	// Acquire gets a context without values.
 	Acquire func(ctx context.Context) (C, error)
-	// Reset does what the pool does before it hands out a used connection, and reports whether that works.
+	// Reset does what the pool does before it hands out an idle connection, and reports whether that works.
 	Reset   func(ctx context.Context, c C) bool
 	Release func(c C)
 	// ForHandlers means that a connection has a slot while it is in use.
@@ -54,7 +54,7 @@ type Conn[C any] struct {
 	Value C
 
 	keeper   *Keeper[C]
-	used     bool
+	wasIdle  bool // it has not come straight from the pool, so it needs a Reset
 	acquired time.Time
 	returned time.Time
 }
@@ -117,7 +117,7 @@ func (k *Keeper[C]) Take(ctx context.Context) (*Conn[C], error) {
 			k.stopWaiting(got)
 			return nil, ctx.Err()
 		}
-		if r.err != nil || !r.conn.used || k.pool.Reset(ctx, r.conn.Value) {
+		if r.err != nil || !r.conn.wasIdle || k.pool.Reset(ctx, r.conn.Value) {
 			return r.conn, r.err
 		}
 		r.conn.Return(false)
@@ -147,7 +147,6 @@ func (c *Conn[C]) Return(sound bool) {
 	k.change(func() {
 		k.busy--
 		if sound {
-			c.used = true
 			c.returned = time.Now()
 			k.idle = append(k.idle, c)
 		}
@@ -175,6 +174,7 @@ func (k *Keeper[C]) change(f func()) {
 	unwanted := k.removeUnwanted(now)
 	for len(k.waiting) > 0 && len(k.idle) > 0 {
 		last := len(k.idle) - 1
+		k.idle[last].wasIdle = true
 		k.serve(result[C]{conn: k.idle[last]})
 		k.idle = k.idle[:last]
 	}

@@ -21,6 +21,7 @@ type pool struct {
 	inUse    chan struct{}
 	waited   atomic.Int64
 	requests atomic.Int64
+	resets   atomic.Int64
 	clients  sync.WaitGroup
 	keeper   *Keeper[time.Time]
 }
@@ -34,7 +35,7 @@ func withPool(t *testing.T, test func(ctx context.Context, p *pool)) {
 		}), poolSize-1)
 		p.keeper = New(Pool[time.Time]{
 			Slots: func() *txlimit.Slots { return slots }, Acquire: p.acquire, Release: p.release, ForHandlers: true,
-			Reset: func(context.Context, time.Time) bool { return true },
+			Reset: func(context.Context, time.Time) bool { return p.resets.Add(1) > 0 },
 		})
 		ctx, cancel := context.WithCancel(t.Context())
 		test(ctx, p)
@@ -146,6 +147,21 @@ func TestClientsThatWaitForTheKeptConnectionGetIt(t *testing.T) {
 		}
 		if n := p.requests.Load(); n < poolSize-1 {
 			t.Errorf("only %d requests have finished", n)
+		}
+	})
+}
+
+// The connection arrives after its caller has given up, and the database can fail over before the next one comes.
+func TestConnectionThatWasNeverUsedIsCheckedAfterIdling(t *testing.T) {
+	t.Parallel()
+	withPool(t, func(ctx context.Context, p *pool) {
+		p.crowd(ctx, 2*poolSize, func() { time.Sleep(requestTime) })
+		impatient, cancel := context.WithTimeout(ctx, time.Millisecond)
+		defer cancel()
+		p.use(impatient, 0, true)
+		time.Sleep(4 * requestTime)
+		if age := p.use(ctx, 0, true); age == 0 || p.resets.Load() != 1 {
+			t.Errorf("a connection that was kept for %s has had %d resets", age, p.resets.Load())
 		}
 	})
 }

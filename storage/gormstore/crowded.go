@@ -58,14 +58,17 @@ func (k *keptConns) close() error {
 	return k.queries.close()
 }
 
-// resetSession runs the driver's checks of a reused connection, which notice a failover.
+// resetSession runs the driver's checks of a reused connection, which notice a failover. IsValid comes last,
+// because a driver may take it for the start of the connection's idle time.
 func resetSession(ctx context.Context, c *sql.Conn) bool {
 	return c.Raw(func(raw any) error {
+		if r, ok := raw.(driver.SessionResetter); ok {
+			if err := r.ResetSession(ctx); err != nil {
+				return err
+			}
+		}
 		if v, ok := raw.(driver.Validator); ok && !v.IsValid() {
 			return driver.ErrBadConn
-		}
-		if r, ok := raw.(driver.SessionResetter); ok {
-			return r.ResetSession(ctx)
 		}
 		return nil
 	}) == nil
@@ -196,7 +199,12 @@ func (s *Store) beginKept(ctx context.Context) (dialect.Tx, error) {
 // beginOn begins the transaction of Begin in the session db. The caller passes the result of its end to ended.
 func (s *Store) beginOn(ctx context.Context, db *gorm.DB, options []*sql.TxOptions) (_ *gorm.DB, ended func(error), err error) {
 	var c *keptconn.Conn[*sql.Conn]
-	if commitguard.IsForHandler(ctx) {
+	pool := db.Statement.ConnPool
+	cache, prepared := pool.(*gorm.PreparedStmtDB)
+	if prepared {
+		pool = cache.ConnPool
+	}
+	if _, plain := pool.(*sql.DB); plain && commitguard.IsForHandler(ctx) { // a plugin's wrapper must see each transaction
 		if c, err = s.kept.handlers.Take(ctx); err != nil {
 			return nil, nil, err
 		}
@@ -205,14 +213,13 @@ func (s *Store) beginOn(ctx context.Context, db *gorm.DB, options []*sql.TxOptio
 		db = db.Begin(options...)
 		return db, func(error) {}, db.Error
 	}
-	if cache, ok := db.Statement.ConnPool.(*gorm.PreparedStmtDB); ok {
-		db.Statement.ConnPool = &gorm.PreparedStmtDB{ConnPool: c.Value, Mux: cache.Mux, Stmts: cache.Stmts}
-	} else {
-		db.Statement.ConnPool = c.Value
-	}
+	db.Statement.ConnPool = c.Value
 	if db = db.Begin(options...); db.Error != nil {
 		c.Return(false)
 		return nil, nil, db.Error
+	}
+	if prepared {
+		db.Statement.ConnPool = &gorm.PreparedStmtTX{PreparedStmtDB: cache, Tx: db.Statement.ConnPool.(gorm.Tx)}
 	}
 	return db, returnOnce(ctx, c), nil
 }

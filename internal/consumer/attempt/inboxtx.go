@@ -134,7 +134,11 @@ type inboxTx struct {
 	timer  *time.Timer // of its limits
 
 	keepSlot func() bool // stops ctx from freeing the slot, unless it has
+	hasSlot  atomic.Bool // it has begun, and its slot is not yet freed
 }
+
+// HasSlot implements handlercall.Attempt.
+func (a *attempt) HasSlot() bool { return a.inbox.hasSlot.Load() }
 
 // valuesContext ends with its Context, and prefers the values of another one.
 type valuesContext struct {
@@ -188,6 +192,7 @@ func (x *inboxTx) get(ctx context.Context) (storage.Tx, error) {
 	if !isSpare(x.ctx) { //nolint:contextcheck // freeSlot must get the same answer
 		x.slots.regular.Add(1)
 	}
+	x.hasSlot.Store(true)
 	x.keepSlot = context.AfterFunc(x.ctx, x.freeSlot) // that ends the transaction even if the handler hangs
 	if x.slots.hold > 0 {
 		x.timer = time.AfterFunc(x.slots.hold, func() {
@@ -250,6 +255,7 @@ func (x *inboxTx) releaseSlot() {
 }
 
 func (x *inboxTx) freeSlot() {
+	x.hasSlot.Store(false)
 	if !isSpare(x.ctx) {
 		x.slots.regular.Add(-1)
 	}
