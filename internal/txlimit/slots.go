@@ -13,6 +13,9 @@ const (
 	recheck = 10 * time.Millisecond
 	// longHandlers is how long no handler must have begun or ended before a request may exceed the limit.
 	longHandlers = time.Second
+	// requestsExpected is how long after the last request handlers leave a slot for the next, so that it need
+	// not exceed the limit. They do so only if there are at least spareFrom slots.
+	requestsExpected, spareFrom = time.Minute, 8
 )
 
 // Usage describes a pool at one moment.
@@ -52,6 +55,7 @@ type Slots struct {
 	kept      [classes]int             // the slots that a class must leave free; see AddKept
 	beginning int                      // handlers that have a slot but no connection yet
 	moved     time.Time                // when a handler last took or left a slot
+	requested time.Time                // when a request last left a slot
 	timer     *time.Timer              // nil unless a recheck is due
 }
 
@@ -114,6 +118,8 @@ func (s *Slots) Leave(c Class) {
 		s.taken[c]--
 		if c == Handler {
 			s.moved = time.Now()
+		} else {
+			s.requested = time.Now()
 		}
 	})
 }
@@ -176,6 +182,9 @@ func (s *Slots) admits(c Class) bool {
 			return s.used() < s.size || time.Since(s.moved) >= longHandlers
 		}
 		return free > 0 && (len(s.waiting[Handler]) == 0 || !s.handlersComeFirst())
+	}
+	if s.taken[Request] == 0 && s.size >= spareFrom && time.Since(s.requested) < requestsExpected {
+		free--
 	}
 	return free > 0 && (s.handlersComeFirst() || len(s.waiting[Request]) == 0 && s.poolHasSpare())
 }

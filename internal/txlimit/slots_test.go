@@ -54,3 +54,24 @@ func TestHandlersAndRequestsShareTheSlots(t *testing.T) {
 		want("all have given up", 0, 0)
 	})
 }
+
+func TestHandlersLeaveASlotWhileRequestsAreExpected(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s := &Slots{size: spareFrom}
+		s.TryEnter(Request)
+		s.Leave(Request)
+		handlers := 0
+		for s.TryEnter(Handler) {
+			handlers++
+		}
+		if handlers != spareFrom-1 || !s.TryEnter(Request) || !s.Fits(0) {
+			t.Fatalf("%d handlers have left no slot for a request", handlers)
+		}
+		s.Leave(Request)
+		time.Sleep(requestsExpected)
+		if !s.TryEnter(Handler) {
+			t.Error("the slot stays unused")
+		}
+	})
+}
