@@ -13,6 +13,9 @@ import (
 	"github.com/capbus/gocap/transport/internal/broker"
 )
 
+// ErrNoGroup is returned by Unbind for a group that has no recorded subscriptions.
+var ErrNoGroup = errors.New("kafka: the group has no recorded subscriptions; its name includes the version, as in billing.v1")
+
 // classify marks every error as an outage, except those that need an operator.
 func classify(err error) error {
 	if err == nil {

@@ -3,11 +3,13 @@ package kafka
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
 
 	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/capbus/gocap/transport"
@@ -30,11 +32,28 @@ func (t *Transport) storePatterns(ctx context.Context, src transport.Source) err
 
 // Unbind removes topics from a group that reads Config.Topic, whose receivers then skip their messages.
 // Starting a bus only adds topics. Call it after the last instance with such a subscription has stopped.
-// The group is the full name ("billing.v1"), and each topic is the pattern of a subscription. Unknown
-// names are ignored. Without Config.Topic it does nothing, because a group then reads only its own topics.
+// The group is the full name ("billing.v1"), and each topic is the pattern of a subscription. An unknown
+// topic is ignored, and an unknown group returns ErrNoGroup. Without Config.Topic it does nothing,
+// because a group then reads only its own topics.
 func (t *Transport) Unbind(ctx context.Context, group string, topics ...string) error {
 	if t.invalid != nil || t.cfg.Topic == "" {
 		return t.invalid
+	}
+	ctx, cancel := context.WithTimeout(ctx, broker.Timeout)
+	defer cancel()
+	return broker.InVersionOf(group, ErrNoGroup, func(version string) error {
+		return t.ForVersion(version).(*Transport).unbind(ctx, group, topics)
+	})
+}
+
+func (t *Transport) unbind(ctx context.Context, group string, topics []string) error {
+	reader := patternReader{transport: t, admin: t.admin(), group: group}
+	known, err := reader.read(ctx)
+	switch {
+	case errors.Is(err, kerr.UnknownTopicOrPartition) || err == nil && len(known) == 0:
+		return ErrNoGroup
+	case err != nil:
+		return classify(err)
 	}
 	return t.writePatterns(ctx, transport.Source{Group: group, Topics: topics}, nil)
 }

@@ -32,6 +32,8 @@ type groupState struct {
 	Checked uint64 `json:"checked"`
 	// Handover is set if the group has replaced one of .NET CAP, or one of Config.Consumers.
 	Handover *handover `json:"handover,omitempty"`
+	// Unbound is a new random text after each Unbind. It makes instances forget the patterns that they remember.
+	Unbound string `json:"unbound,omitempty"`
 }
 
 // includes reports whether s records everything that other does.
@@ -47,6 +49,7 @@ type group struct {
 	name, durable string
 	js            jetstream.JetStream
 	bucket        *bucket
+	own           []string // the patterns of this instance
 	// latest is the state at the last checkpoint, which a full server does not save.
 	latest atomic.Pointer[groupState]
 }
@@ -118,6 +121,7 @@ func (t *Transport) declare(ctx context.Context, js jetstream.JetStream, src tra
 	if err != nil {
 		return nil, nil, err
 	}
+	g.own = src.Topics
 	if t.cfg.plainSubjects() {
 		if err := g.takeOver(ctx, stream.CachedInfo(), src.Topics); err != nil {
 			return nil, nil, err
@@ -186,7 +190,7 @@ func (g *group) patterns(ctx context.Context) ([]string, error) {
 }
 
 func (g *group) allPatterns(saved groupState, consumer jetstream.ConsumerConfig) []string {
-	return broker.Union(saved.Patterns, slices.Concat(g.latest.Load().Patterns, unsavedPatterns(consumer)))
+	return broker.Union(saved.Patterns, slices.Concat(g.remembered(&saved), unsavedPatterns(consumer)))
 }
 
 // covers reports whether a consumer has the group's filters, and other instances can read all patterns.
@@ -262,7 +266,7 @@ func (g *group) save(ctx context.Context, handled int, patterns []string) error 
 		if latest.sameAs(state.streamIdentity) {
 			state.Checked = max(state.Checked, latest.Checked)
 		}
-		state.Patterns = broker.Union(state.Patterns, slices.Concat(patterns, latest.Patterns))
+		state.Patterns = broker.Union(state.Patterns, slices.Concat(patterns, g.remembered(&saved)))
 		if err := g.advance(ctx, state, handled); err != nil {
 			return err
 		}

@@ -75,6 +75,8 @@ type Transport struct {
 	cfg    Config
 	given  Config
 	shared *shared
+
+	hasVersion bool // it is a result of ForVersion
 }
 
 // shared is what the transports of all versions have together.
@@ -123,7 +125,7 @@ func New(cfg Config) *Transport {
 
 // ForVersion implements transport.Versioned. Each version has its own exchange.
 func (t *Transport) ForVersion(version string) transport.Transport {
-	return &Transport{cfg: t.given.withDefaults().forVersion(version), given: t.given, shared: t.shared}
+	return &Transport{cfg: t.given.withDefaults().forVersion(version), given: t.given, shared: t.shared, hasVersion: true}
 }
 
 // Validate returns every problem of the configuration.

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	wmamqp "github.com/ThreeDotsLabs/watermill-amqp/v3/pkg/amqp"
@@ -179,9 +180,15 @@ func (c Config) bindOn(ch *amqp091.Channel, q queueSpec, topics []string) error 
 // of a removed subscription keep arriving and are stored as unhandled. The group is
 // the full name, including the version ("coupon.v1"), and topics are the subscribed
 // patterns. A topic that is not bound is ignored. A group without a queue causes
-// ErrNoGroup.
+// ErrNoGroup. If the version contains a dot, call Unbind on the result of ForVersion.
 func (t *Transport) Unbind(ctx context.Context, group string, topics ...string) error {
-	for _, p := range t.split(transport.Source{Group: group, Topics: topics}) {
+	src := transport.Source{Group: group, Topics: topics}
+	parts := t.split(src)
+	// The bus has bound the queue to the exchange of its version, which t may not know.
+	if dot := strings.LastIndex(group, "."); dot >= 0 && !t.hasVersion {
+		parts = append(parts, t.ForVersion(group[dot+1:]).(*Transport).split(src)...)
+	}
+	for _, p := range parts {
 		if err := p.unbind(ctx, group, p.cfg.withRouted(p.src.Topics)); err != nil {
 			return err
 		}

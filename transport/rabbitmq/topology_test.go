@@ -126,6 +126,17 @@ func TestBindingsAreOnlyAdded(t *testing.T) {
 	c.nothing(tr, "last")
 }
 
+func TestUnbindFindsTheExchangeOfAVersion(t *testing.T) {
+	t.Parallel()
+	group := newName() + ".v2"
+	tr := open(t, rabbitmq.Config{})
+	bound := tr.ForVersion("v2").(*rabbitmq.Transport)
+	receive(t, bound, transport.Source{Group: group, Topics: []string{"a", "b"}})
+	must(t, tr.Unbind(t.Context(), group, "a"))
+	wantError(t, bound.Send(t.Context(), []*transport.Message{message("a", "x")})[0], transport.ErrUnroutable)
+	stored(t, bound.Send(t.Context(), []*transport.Message{message("b", "x")}))
+}
+
 // TestQueueWithoutALimitIsTaken as it is: watermill-amqp makes such ones.
 func TestQueueWithoutALimitIsTaken(t *testing.T) {
 	t.Parallel()

@@ -1,9 +1,11 @@
 package broker
 
 import (
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 )
 
 // CheckListed refuses a group that is missing from a setting which gives groups their existing
@@ -19,4 +21,16 @@ func CheckListed(setting string, names map[string]string, group string) error {
 		}
 	}
 	return nil
+}
+
+// InVersionOf calls f with the version of a group, which is the end of its full name. A version can
+// contain dots, so it tries a longer one for as long as f returns noGroup.
+func InVersionOf(group string, noGroup error, f func(version string) error) error {
+	words := strings.Split(group, ".")
+	for first := len(words) - 1; first > 0; first-- {
+		if err := f(strings.Join(words[first:], ".")); !errors.Is(err, noGroup) {
+			return err
+		}
+	}
+	return fmt.Errorf("group %q: %w", group, noGroup)
 }
