@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/internal/ids"
+	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport"
 )
@@ -79,6 +81,28 @@ func TestReusedJavaMessageWithOtherKeysIsKept(t *testing.T) {
 		}
 		if handled, failed := j.all(), r.failures(); len(handled) != 1 || len(failed) != 2 || !anyHas(failed, "different KEYS") {
 			t.Errorf("handled %q, and kept %q as failed; want one and two", handled, failed)
+		}
+	})
+}
+
+// The import has stored the body as CAP's handler saw it, under the default name of a subscription.
+func TestRedeliveryOfAnImportedMessageThatHasMovedIsADuplicate(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		j := newJournal()
+		r := newRig(t, cap.Options{}, subscribe.To("t", j.handler, subscribe.Name("renamed")))
+		member, err := r.store.Join(t.Context(), storage.Instance{Box: storage.Inbox, Version: "v1", Lease: time.Second})
+		mustDo(t, err)
+		_, err = member.Accept(t.Context(), &storage.Record{
+			ID: ids.Derived("imported"), Version: "v1", Group: "test", Subscriber: "t", Topic: "t", MessageID: "1947201882345672705",
+			Headers: []byte(`{"cap-msg-id":"1947201882345672705","cap-senttime":"03/04/2026 10:20:30"}`), Body: []byte(`"as stored"`),
+		})
+		mustDo(t, err)
+		r.start(t)
+		elapse(5 * time.Minute)
+		r.sendFromCAP(t, `"with more fields"`)
+		if handled, failed := j.all(), r.failures(); !slices.Equal(handled, []string{"as stored"}) || len(failed) > 0 {
+			t.Errorf("handled %q, and kept %q as failed", handled, failed)
 		}
 	})
 }

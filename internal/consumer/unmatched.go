@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/internal/backoff"
+	"github.com/capbus/gocap/internal/consumer/identity"
 	"github.com/capbus/gocap/internal/engine"
 	"github.com/capbus/gocap/storage"
 )
@@ -161,6 +162,7 @@ func (g *group) copies(rec *storage.Record, targets []*route) (into []*storage.R
 			Version: rec.Version, Group: rec.Group, Topic: rec.Topic, MessageID: rec.MessageID,
 			Headers: rec.Headers, Body: rec.Body, Tenant: g.c.tenantOf(rec),
 		}, g.keysOfRow(rec))
+		identity.KeepImported(rec, r)
 		if into = append(into, r); !inOrder(r) {
 			unordered = append(unordered, r.ID)
 		}

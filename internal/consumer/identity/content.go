@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/capbus/gocap/internal/ids"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/transport"
 )
@@ -56,6 +57,13 @@ func canonicalJSON(body []byte) []byte {
 // isImported reports whether an inbox row was copied from CAP's tables, whose bodies have passed through the
 // handler's type. Only those rows have a derived id, which is a UUID of version 8.
 func isImported(rec *storage.Record) bool { return rec.ID[6]>>4 == 8 }
+
+// KeepImported gives the copy of an imported row a derived id too.
+func KeepImported(original, duplicate *storage.Record) {
+	if isImported(original) {
+		duplicate.ID = ids.Derived(duplicate.ID.String())
+	}
+}
 
 // javaKeys returns the keys of a foreign message whose id was made from RocketMQ's UNIQ_KEY, and otherwise "".
 // Java keeps that property when a Message gets other keys and is sent again.
