@@ -9,7 +9,8 @@ import "errors"
 // The earlier messages end in the transaction that stores the success of the last. They reach no
 // middleware, and operators see them as replaced. A retry takes the newest message. After a crash, or
 // if the newest fails permanently, the messages run singly and in order. A message that expects a
-// reply, or has no key, is never skipped.
+// reply, or has no key, is never skipped. Nor is any if an idempotency tracker keeps its keys outside
+// the inbox transaction, which Health reports.
 //
 // It cannot be combined with a batch handler, SharedTx or Sequential. The storage must be a
 // storage.BatchSettler, otherwise the bus does not start.

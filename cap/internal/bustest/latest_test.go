@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/idempotency"
+	"github.com/capbus/gocap/idempotency/memtracker"
 	"github.com/capbus/gocap/internal/faultstore"
 	"github.com/capbus/gocap/operator"
 	"github.com/capbus/gocap/processor"
@@ -413,5 +415,30 @@ func TestAfterCommitRunsOnceForTheLatestMessage(t *testing.T) {
 		}))
 		s.pileUp(bus, "1", "2", "3")
 		s.wantCalls(&evicted, "slow", "3")
+	})
+}
+
+// Such a tracker keeps the key of the newest message although its success is not stored.
+func TestTrackerOutsideTheTransactionDoesNotLetOldDataWin(t *testing.T) {
+	t.Parallel()
+	inService(t, func(s *service) {
+		var j journal
+		once := idempotency.Middleware(memtracker.New(memtracker.Config{}), idempotency.MessageID)
+		onceUnlessSlow := subscribe.With(func(next subscribe.Handler) subscribe.Handler { // so the tracker's first call is to replace others
+			tracked := once(next)
+			return subscribe.HandlerFunc(func(ctx context.Context, m *cap.Message) error {
+				if string(m.Body) == `"slow"` {
+					return next.Handle(ctx, m)
+				}
+				return tracked.Handle(ctx, m)
+			})
+		})
+		bus := s.start(nil, latestOnly("t", j.reindex, onceUnlessSlow))
+		s.pileUp(bus, "1", "2", "slow 3")
+		_, _ = s.operator.GiveUp(s.Context(), operator.Received, s.inbox()[1].ID) // like a crash, it would keep the success from being stored
+		pass(2 * time.Minute)
+		s.wantCalls(&j, "slow", "1", "2", "slow 3")
+		s.wantStates("succeeded succeeded succeeded succeeded")
+		wantText(s, bus.Health(s.Context()), "LatestOnly skips no messages")
 	})
 }

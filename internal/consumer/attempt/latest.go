@@ -40,13 +40,35 @@ func (t *task) replaces() bool { return len(t.replaced) > 0 }
 
 // takeLatest moves a task from the head of its key to the last row of the key run.
 func (j *job) takeLatest(ctx context.Context, t *task) {
-	if !j.rt.HandlerOf(t.Topic).LatestOnly || t.Key == "" || t.Takeovers > 0 {
+	handler := j.rt.HandlerOf(t.Topic)
+	if !handler.LatestOnly || t.Key == "" || t.Takeovers > 0 {
+		return
+	}
+	if _, stopped := j.rt.handlesAll.Load(handler); stopped {
 		return
 	}
 	if later := j.rt.subscription.TakeLatest(ctx, t.Row); len(later) > 0 {
 		t.replaced = slices.Concat([]*engine.Row{t.Row}, later[:len(later)-1])
 		t.Row = later[len(later)-1]
 	}
+}
+
+// stopReplacing turns LatestOnly off for a handler whose tracker keeps keys outside the inbox transaction. If
+// a success were not stored, the earlier rows would run, and the tracker would then drop the newest.
+// It defers a member that was to replace others.
+func (m *member) stopReplacing() error {
+	rt, handler := m.attempt.rt, m.handler()
+	if !handler.LatestOnly {
+		return nil
+	}
+	if _, known := rt.handlesAll.LoadOrStore(handler, true); !known {
+		rt.cfg.Advice.Warn("an idempotency tracker keeps its keys outside the inbox transaction, so LatestOnly skips no messages; "+
+			"remove the tracker, or use gormtracker with Config.Tx", slog.String("group", rt.Group), slog.String("subscriber", handler.Name))
+	}
+	if m.task.replaces() {
+		return m.isolate()
+	}
+	return nil
 }
 
 // returnToHead undoes takeLatest, and reports whether that had moved the task.

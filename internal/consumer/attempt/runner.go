@@ -5,6 +5,7 @@ package attempt
 import (
 	"context"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -102,6 +103,7 @@ type Runner struct {
 	subscription Subscription
 	startsItself bool        // its handler calls handlercall.Scope.StartHandler, as one that replies does
 	unshared     atomic.Bool // see stopSharing
+	handlesAll   sync.Map    // set of *Route; see stopReplacing
 	calls        openCalls
 }
 

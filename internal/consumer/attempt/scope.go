@@ -126,6 +126,9 @@ func (s *scope) Undone() {
 
 func (s *scope) KeyOutsideTx() error {
 	m, a := s.member, s.member.attempt
+	if err := m.stopReplacing(); err != nil {
+		return err
+	}
 	if m.keyOutside.Store(true); !a.shared() || a.rt.Joins && !m.handler().BeginsTx && !a.batch.usedTx.Load() {
 		return nil
 	}
