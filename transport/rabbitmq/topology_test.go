@@ -130,8 +130,9 @@ func TestUnbindFindsTheExchangeOfAVersion(t *testing.T) {
 	t.Parallel()
 	group := newName() + ".v2"
 	tr := open(t, rabbitmq.Config{})
+	tr.groups.Store(group, nil)
 	bound := tr.ForVersion("v2").(*rabbitmq.Transport)
-	receive(t, bound, transport.Source{Group: group, Topics: []string{"a", "b"}})
+	must(t, bound.Declare(t.Context(), transport.Source{Group: group, Topics: []string{"a", "b"}}))
 	must(t, tr.Unbind(t.Context(), group, "a"))
 	wantError(t, bound.Send(t.Context(), []*transport.Message{message("a", "x")})[0], transport.ErrUnroutable)
 	stored(t, bound.Send(t.Context(), []*transport.Message{message("b", "x")}))
