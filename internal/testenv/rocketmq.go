@@ -38,14 +38,20 @@ const rocketMQLogging = `<configuration>
 // because only the full tier uses it.
 type RocketMQ struct {
 	NameServer *Server
+	Second     *Server   // another name server, or nil
 	Brokers    []*Server // named broker-0, broker-1 and so on
 	// Java is the command that runs a class or a source file with RocketMQ's libraries.
 	Java []string
+
+	dir string
 }
+
+const nameServerClass = "namesrv.NamesrvStartup"
 
 // RocketMQOptions describe a cluster.
 type RocketMQOptions struct {
 	Brokers    int      // defaults to one
+	Second     bool     // start a second name server
 	Settings   []string // of broker.conf
 	JVM        []string // further options for all servers
 	Production bool     // wait for the disk, and use Java's optimizing compiler
@@ -88,12 +94,15 @@ func RunRocketMQ(ctx context.Context, dir string, o RocketMQOptions) (*RocketMQ,
 	if err != nil {
 		return nil, fmt.Errorf("get RocketMQ: %w", err)
 	}
-	r := &RocketMQ{Java: java}
-	r.NameServer, err = r.start(ctx, filepath.Join(dir, "namesrv"), o.JVM, "namesrv.NamesrvStartup", nil)
+	r := &RocketMQ{Java: java, dir: dir}
+	r.NameServer, err = r.start(ctx, filepath.Join(dir, "namesrv"), o.JVM, nameServerClass, nil)
+	if o.Second && err == nil {
+		r.Second, err = r.start(ctx, filepath.Join(dir, "second"), o.JVM, nameServerClass, nil)
+	}
 	for i := 0; i < max(o.Brokers, 1) && err == nil; i++ {
 		name := "broker-" + strconv.Itoa(i)
 		settings := []string{
-			"brokerName=" + name, "namesrvAddr=" + r.NameServer.Addr, "brokerIP1=127.0.0.1", "brokerIP2=127.0.0.1",
+			"brokerName=" + name, "namesrvAddr=" + r.NameServers(), "brokerIP1=127.0.0.1", "brokerIP2=127.0.0.1",
 			"mappedFileSizeCommitLog=67108864", "maxHashSlotNum=100000", "maxIndexNum=400000", "timerWheelEnable=false",
 			"cleanFileForciblyEnable=false", "enableSingleTopicRegister=true",
 			"waitTimeMillsInSendQueue=10000", "osPageCacheBusyTimeOutMills=10000", // a busy test machine is no overload
@@ -111,9 +120,30 @@ func RunRocketMQ(ctx context.Context, dir string, o RocketMQOptions) (*RocketMQ,
 	return r, nil
 }
 
+// NameServers returns their addresses, separated by a semicolon.
+func (r *RocketMQ) NameServers() string {
+	if r.Second == nil {
+		return r.NameServer.Addr
+	}
+	return r.NameServer.Addr + ";" + r.Second.Addr
+}
+
+// Rename restarts a broker with its data and a new name.
+func (r *RocketMQ) Rename(ctx context.Context, broker int, name string) error {
+	config := filepath.Join(r.dir, "broker-"+strconv.Itoa(broker), "server.conf")
+	settings, err := os.ReadFile(config) //nolint:gosec // start has written it
+	if err != nil {
+		return err
+	}
+	if err := os.WriteFile(config, append(settings, "\nbrokerName="+name...), 0o600); err != nil { //nolint:gosec // the same file
+		return err
+	}
+	return r.Brokers[broker].Restart(ctx)
+}
+
 // Remove kills all servers.
 func (r *RocketMQ) Remove() (err error) {
-	for _, s := range slices.Concat(r.Brokers, []*Server{r.NameServer}) {
+	for _, s := range slices.Concat(r.Brokers, []*Server{r.NameServer, r.Second}) {
 		if s != nil {
 			err = errors.Join(err, s.Kill(), s.Remove())
 		}
@@ -157,7 +187,7 @@ func prepareRocketMQ(ctx context.Context, dir string, production bool) ([]string
 	return slices.Clip(command), nil
 }
 
-// start runs a broker, or the name server if there is none yet.
+// start runs a broker, or a name server.
 func (r *RocketMQ) start(ctx context.Context, dir string, jvm []string, class string, settings []string) (*Server, error) {
 	port, err := freePort()
 	for err == nil && (!claim(port-2) || !canListen(port-2)) { // a broker also listens there
@@ -170,7 +200,7 @@ func (r *RocketMQ) start(ctx context.Context, dir string, jvm []string, class st
 	}
 	k := rocketMQ()
 	k.ready = func(ctx context.Context, addr string) error {
-		if r.NameServer == nil || r.NameServer.Addr == addr {
+		if class == nameServerClass {
 			return rocketMQLists(ctx, addr, "")
 		}
 		return rocketMQLists(ctx, r.NameServer.Addr, addr)
