@@ -63,6 +63,34 @@ func TestJobsOfAVanishedInstanceRestartTogether(t *testing.T) {
 	})
 }
 
+func TestJobsRestartTogetherAfterAFailover(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const outage = 20 * time.Second
+		var j jobs
+		var down, over atomic.Bool
+		r := backlogOfJobs(t)
+		opts := cap.Options{Concurrency: 2, Storage: cutOff(r.store, &down, "")}
+		bus := r.again(t, opts, subscribe.To("t", func(ctx context.Context, body string) error {
+			if !over.Load() { // these calls outlast the lease
+				<-ctx.Done()
+				return ctx.Err()
+			}
+			return j.handle(ctx, body)
+		}, subscribe.Concurrency(recoveredJobs)))
+		bus.start(t)
+		elapse(2 * time.Second)
+		down.Store(true)
+		elapse(outage)
+		over.Store(true)
+		down.Store(false)
+		elapse(bus.Options().FallbackWindow + jobTime + 2*bus.Options().PollInterval)
+		if n := j.finished.Load(); n != recoveredJobs {
+			t.Errorf("%d of %d jobs have finished after the lease and one round", n, recoveredJobs)
+		}
+	})
+}
+
 func TestJobsThatRestartedBesideAPoisonMessageSucceed(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

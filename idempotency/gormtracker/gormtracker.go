@@ -207,7 +207,10 @@ func (t *Tracker) take(ctx context.Context, c gorm.ConnPool, hash []byte) (fresh
 	if err == nil && d.unconfirmed(n) {
 		err = t.confirm(ctx, c, d, hash)
 	}
-	return n == 1, d.unlessCancelled(ctx, err)
+	if _, inTx := c.(gorm.TxCommitter); !inTx {
+		err = t.unlessCancelled(ctx, err)
+	}
+	return n == 1, err
 }
 
 // rollbackTime bounds what is undone after the context of a call has ended.

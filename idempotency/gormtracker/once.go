@@ -68,7 +68,7 @@ func (t *Tracker) inOwnTx(ctx context.Context, hash []byte, fn func(ctx context.
 		return err
 	}
 	committing = true
-	return t.d.unlessCancelled(ctx, await.Error(ctx, replyGrace, func() error { return tx.Commit().Error }))
+	return t.unlessCancelled(ctx, await.Error(ctx, replyGrace, func() error { return tx.Commit().Error }))
 }
 
 // asMade returns fn's error as fn made it, and others with the operation.

@@ -6,19 +6,19 @@ import (
 
 	"gorm.io/gorm"
 
+	"github.com/capbus/gocap/internal/ctxtx"
 	"github.com/capbus/gocap/internal/pgstandby"
 )
 
 // unconfirmed reports whether a result of take or seen means a key that a failover could still remove.
 func (d *dialect) unconfirmed(result int64) bool { return d.flagsStandby && result > 1 }
 
-// unlessCancelled returns the error of ctx if the driver may have cancelled a wait for the standby. The server
-// reports success in that case, and some drivers pass that on.
-func (d *dialect) unlessCancelled(ctx context.Context, err error) error {
-	if d.flagsStandby && err == nil {
-		return ctx.Err()
+// unlessCancelled returns err, or else the error of pgstandby.Cancelled.
+func (t *Tracker) unlessCancelled(ctx context.Context, err error) error {
+	if !t.d.flagsStandby || err != nil {
+		return err
 	}
-	return err
+	return pgstandby.Cancelled(ctxtx.Without(ctx), t.pool)
 }
 
 // confirm waits until the synchronous standby has an existing key, or leaves that wait to the commit if c is a
@@ -39,7 +39,7 @@ func (t *Tracker) confirm(ctx context.Context, c gorm.ConnPool, d *dialect, hash
 		}
 		return t.confirm(ctx, c, d, hash)
 	})
-	if err := d.unlessCancelled(ctx, err); err != nil {
+	if err := t.unlessCancelled(ctx, err); err != nil {
 		return fmt.Errorf("wait for the standby: %w", err)
 	}
 	return nil

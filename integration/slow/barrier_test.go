@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgconn/ctxwatch"
 	"github.com/jackc/pgx/v5/pgxpool"
+	"github.com/jackc/pgx/v5/stdlib"
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/idempotency/gormtracker"
@@ -20,6 +21,7 @@ import (
 	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore"
+	"github.com/capbus/gocap/storage/postgres"
 )
 
 // read is a call that finds a stored row and changes nothing.
@@ -28,7 +30,7 @@ type read struct {
 	call       func(ctx context.Context) (found bool, err error)
 }
 
-// reads stores some rows, and returns all calls on whose result a message is sent or acknowledged.
+// reads stores some rows, and returns all calls on whose result a message is sent, acknowledged or handled.
 func reads(t *testing.T, store *gormstore.Store) map[string]read {
 	t.Helper()
 	ctx, bus, tracker := t.Context(), harness.NewBus(t, store, nil), gormtracker.New(store.DB(), gormtracker.Config{})
@@ -48,10 +50,15 @@ func reads(t *testing.T, store *gormstore.Store) map[string]read {
 	plain.Owner = outbox.Number()
 	keyed.Owner, keyed.Key = outbox.Number(), "k"
 	received.Group, received.Subscriber, received.MessageID = "g", "s", "m"
+	ordered, finished := newRecord(), newRecord()
+	ordered.Group, ordered.Subscriber, ordered.MessageID, ordered.Key = "g", "s", "ordered", "k"
+	finished.Group, finished.Subscriber, finished.MessageID = "g", "s", "finished"
 	tx, err := store.Begin(ctx)
 	harness.Must(t, err)
 	harness.Must(t, errors.Join(tx.Append(ctx, plain, keyed), tx.Commit()))
-	_, err = inbox.Accept(ctx, received)
+	_, err = inbox.Accept(ctx, received, ordered, finished)
+	harness.Must(t, err)
+	_, err = inbox.Settle(ctx, storage.Outcome{ID: finished.ID, Kind: storage.Succeed, After: harness.Never})
 	harness.Must(t, err)
 	_, err = checkout().Start(ctx, bus, cap.NoTx, "1", "1")
 	harness.Must(t, err)
@@ -62,7 +69,28 @@ func reads(t *testing.T, store *gormstore.Store) map[string]read {
 			return len(recs) == 1, err
 		}
 	}
+	settleAgain := func(kind storage.OutcomeKind, after time.Duration) func(context.Context) (bool, error) {
+		return func(ctx context.Context) (bool, error) {
+			lost, err := inbox.Settle(ctx, storage.Outcome{ID: finished.ID, Kind: kind, After: after})
+			return len(lost) == 1, err
+		}
+	}
 	return map[string]read{
+		"repeated success": {1, settleAgain(storage.Succeed, time.Hour)},
+		"repeated removal": {1, settleAgain(storage.Succeed, -1)},
+		"repeated failure": {1, settleAgain(storage.Fail, time.Hour)},
+		"poll of the inbox": {1, func(ctx context.Context) (bool, error) {
+			recs, _, err := inbox.Due(ctx, storage.Query{Lanes: []storage.Lane{{Group: "g", Subscriber: "s", Limit: 10}}})
+			return len(recs) == 1, err
+		}},
+		"poll of the inbox by id": {1, func(ctx context.Context) (bool, error) {
+			recs, _, err := inbox.Due(ctx, storage.Query{IDs: []storage.ID{received.ID}})
+			return len(recs) == 1, err
+		}},
+		"poll of the inbox by key": {1, func(ctx context.Context) (bool, error) {
+			_, recs, err := inbox.(storage.HeadLoader).LoadHeads(ctx, []storage.HeadQuery{{Group: "g", Subscriber: "s", Keys: []string{"k"}}}, 1<<20)
+			return len(recs) == 1, err
+		}},
 		"poll":               {1, due(storage.Query{Lanes: []storage.Lane{{Limit: 10}}})},
 		"poll of large rows": {1, due(storage.Query{Lanes: []storage.Lane{{Limit: 10}, {Limit: 10}}, MaxBytes: 1})},
 		"poll by id":         {1, due(storage.Query{IDs: []storage.ID{plain.ID}})},
@@ -174,5 +202,53 @@ func TestEachReadWaitsForTheStandbyOfTheMoment(t *testing.T) {
 				r.mustFind(t, name)
 			}
 		})
+	}
+}
+
+// lateCancel is a pgx.QueryTracer that ends a context between the server's reply to a COMMIT and the driver's return.
+type lateCancel struct {
+	cancel atomic.Pointer[context.CancelFunc]
+}
+
+func (*lateCancel) TraceQueryStart(ctx context.Context, _ *pgx.Conn, _ pgx.TraceQueryStartData) context.Context {
+	return ctx
+}
+
+func (c *lateCancel) TraceQueryEnd(_ context.Context, _ *pgx.Conn, data pgx.TraceQueryEndData) {
+	if cancel := c.cancel.Load(); cancel != nil && data.CommandTag.String() == "COMMIT" {
+		(*cancel)()
+	}
+}
+
+func TestCommitThatOutlastsItsContextSucceedsWithoutAStandby(t *testing.T) {
+	t.Parallel()
+	cfg, err := pgx.ParseConfig(harness.NewPostgres(t))
+	harness.Must(t, err)
+	var late lateCancel
+	cfg.Tracer = &late
+	pool := stdlib.OpenDB(*cfg)
+	defer pool.Close() //nolint:errcheck // the test is over
+	store, err := postgres.OpenDB(pool, gormstore.Config{})
+	harness.Must(t, err)
+	bus, tracker := harness.NewBus(t, store, nil), gormtracker.New(store.DB(), gormtracker.Config{})
+	harness.Must(t, errors.Join(bus.Migrate(t.Context()), tracker.Migrate(t.Context())))
+	for name, call := range map[string]func(context.Context) error{
+		"Publish": func(ctx context.Context) error { return bus.Publish(ctx, cap.NoTx, "order", "1") },
+		"JoinTx": func(ctx context.Context) error {
+			return bus.JoinTx(ctx, func(ctx context.Context, _ cap.Tx) error { return bus.Publish(ctx, nil, "order", "2") })
+		},
+		"Once": func(ctx context.Context) error {
+			return tracker.Once(ctx, "k", func(context.Context) error { return nil })
+		},
+	} {
+		ctx, cancel := context.WithCancel(t.Context())
+		late.cancel.Store(&cancel)
+		if err := call(ctx); err != nil || ctx.Err() == nil {
+			t.Errorf("%s has returned %v, with the context's error %v; want success after the context has ended", name, err, ctx.Err())
+		}
+		cancel()
+	}
+	if n := harness.Int(t, store.DB(), "SELECT count(*) FROM cap_published"); n != 2 {
+		t.Errorf("%d messages are stored, want 2", n)
 	}
 }

@@ -46,6 +46,37 @@ func TestSessionsOfTimedOutHandlersEnd(t *testing.T) {
 	t.Logf("at most %d sessions from a pool of %d", most, poolSize)
 }
 
+// A migration that takes longer than the timeout of Start must not begin again at each start.
+func TestCancelledChangeOfASchemaFinishes(t *testing.T) {
+	t.Parallel()
+	dsn := harness.NewDSN(t, "mariadb")
+	db := harness.OpenStore(t, "mariadb", dsn, poolSize).DB()
+	harness.Must(t, db.Exec("CREATE TABLE stock (id int PRIMARY KEY) SELECT 1 AS id").Error)
+	lock := db.Begin()
+	defer lock.Rollback()
+	harness.Must(t, lock.Exec("SELECT * FROM stock FOR UPDATE").Error)
+	sessions := func(statement string) int {
+		return harness.Int(t, db, "SELECT count(*) FROM information_schema.processlist WHERE db = DATABASE() AND info = ?", statement)
+	}
+	const (
+		change = "-- Migrations begin with comments.\nCREATE TABLE copied SELECT id FROM stock FOR UPDATE WAIT 3600"
+		read   = "SELECT id FROM stock FOR UPDATE WAIT 3600"
+	)
+	for _, statement := range []string{change, read} {
+		ctx, cancel := context.WithCancel(t.Context())
+		result := inBackground(func() error { return db.WithContext(ctx).Exec(statement).Error })
+		testwait.Eventually(t, statement+" waits", func() bool { return sessions(statement) > 0 })
+		cancel()
+		wantFailure(t, result)
+	}
+	testwait.Eventually(t, "the later session is killed", func() bool { return sessions(read) == 0 })
+	harness.Must(t, lock.Rollback().Error)
+	testwait.Eventually(t, "the change has ended", func() bool { return sessions(change) == 0 })
+	if n := count(db, "SELECT count(*) FROM copied"); n != 1 {
+		t.Errorf("the new table has %d rows, want 1", n)
+	}
+}
+
 // startMariaDB returns a store on a server of the test's own.
 func startMariaDB(t *testing.T, settings ...string) *gormstore.Store {
 	t.Helper()

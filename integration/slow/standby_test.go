@@ -31,7 +31,7 @@ import (
 // Patterns for the statements that wait for the standby.
 const (
 	inboxInsert = "%INSERT INTO%cap_received%"
-	outboxPoll  = "%FOR KEY SHARE%"
+	barrier     = "%FOR KEY SHARE%"
 	commit      = "commit"
 )
 
@@ -164,7 +164,7 @@ func TestMessageIsSentOnlyIfTheStandbyHasIt(t *testing.T) {
 				testwait.Eventually(t, "the commit waits for the standby", func() bool { return len(s.Waiting(t, commit)) > 0 })
 				cancel() // the driver then cancels the wait
 				wantFailure(t, placed)
-				s.failOverAfter(t, outboxPoll, func() bool { return seen.Len() > 0 })
+				s.failOverAfter(t, barrier, func() bool { return seen.Len() > 0 })
 
 				testwait.Eventually(t, "an order is placed", func() bool { return place(t.Context(), "kept") == nil })
 				s.wantEffects(t, "kept")
@@ -187,7 +187,7 @@ func TestHandlersMessageIsSentOnceAfterAFailover(t *testing.T) {
 		sender := s.partner(t, subscribe.To("billed", billed.Handle, subscribe.Group("books")))
 		harness.Must(t, sender.Publish(t.Context(), cap.NoTx, "order", "1"))
 		s.cut(t, commit)
-		s.failOverAfter(t, outboxPoll, func() bool { return billed.Len() > 0 })
+		s.failOverAfter(t, barrier, func() bool { return billed.Len() > 0 })
 		s.wantEffects(t, "1")
 		billed.WaitExactly(t, s.store.DB(), []string{"1"})
 	})

@@ -90,6 +90,9 @@ func (c *conn) noteAbandoned(statement string, err error) {
 	if !unanswered || c.session.id == 0 || c.driverConn.IsValid() { // a valid connection has not sent the statement
 		return
 	}
+	if changesSchema(statement) {
+		return
+	}
 	left := abandoned{session: c.session}
 	left.statement, _, _ = strings.Cut(strings.TrimSpace(statement), "?") // the server shows the values
 	left.statement = strings.TrimRight(left.statement[:min(len(left.statement), maxStatementStart)], "; \t\r\n")
@@ -97,6 +100,18 @@ func (c *conn) noteAbandoned(statement string, err error) {
 	left.mayCommit = strings.HasPrefix(verb, "COMMIT") || !c.inTx && !strings.HasPrefix(verb, "SELECT")
 	c.session = session{}
 	c.killer.add(left)
+}
+
+// changesSchema reports a statement that is left to finish. A migration that takes longer than its caller waits
+// would otherwise begin again at each start.
+func changesSchema(statement string) bool {
+	for line := range strings.Lines(statement) {
+		if line = strings.TrimSpace(line); line != "" && !strings.HasPrefix(line, "--") {
+			verb := strings.ToUpper(line[:min(len(line), len("CREATE"))])
+			return verb == "CREATE" || strings.HasPrefix(verb, "ALTER")
+		}
+	}
+	return false
 }
 
 // killer ends abandoned sessions one after the other, on a connection outside the pool. Its goroutine runs

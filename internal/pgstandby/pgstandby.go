@@ -7,8 +7,12 @@ package pgstandby
 
 import (
 	"context"
+	"database/sql"
 	"errors"
 	"strconv"
+	"time"
+
+	"github.com/capbus/gocap/internal/await"
 )
 
 // Configured is the SQL condition that commits wait for a standby. A failover manager changes the setting at
@@ -22,6 +26,34 @@ const Barrier = `DO $$BEGIN PERFORM pg_catalog.pg_logical_emit_message(true, 'go
 
 // ErrUnconfirmed accompanies storage.ErrDuplicate after a Barrier. The duplicate is certain once the transaction has committed.
 var ErrUnconfirmed = errors.New("the standby may lack the existing row")
+
+// Pool runs a query outside the caller's transaction.
+type Pool interface {
+	QueryRowContext(ctx context.Context, query string, args ...any) *sql.Row
+}
+
+// askTimeout bounds the query of Cancelled, whose caller is late already.
+const askTimeout = 500 * time.Millisecond
+
+// Cancelled is called after a commit has succeeded. It returns the error of ctx if the driver may have cancelled a wait for
+// the standby: the server reports success in that case, and some drivers pass that on. Without a standby the success
+// stands, so that the caller does not repeat its work. Only an ended ctx costs a statement.
+func Cancelled(ctx context.Context, pool Pool) error {
+	if ctx.Err() == nil {
+		return nil
+	}
+	ask, cancel := context.WithTimeout(context.WithoutCancel(ctx), askTimeout)
+	defer cancel()
+	// Some drivers ignore their context on a silent server.
+	configured, err := await.Value(ask, 0, func() (configured bool, err error) {
+		err = pool.QueryRowContext(ask, `SELECT `+Configured).Scan(&configured)
+		return configured, err
+	})
+	if err != nil || configured {
+		return ctx.Err()
+	}
+	return nil
+}
 
 // FlagSkipped rewrites an INSERT of n rows that skips duplicates. Pass the row count of the result to Inserted.
 // The count carries the flag because an open result set would disturb other users of the transaction.

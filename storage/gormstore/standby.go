@@ -4,6 +4,7 @@ import (
 	"context"
 	"database/sql"
 
+	"github.com/capbus/gocap/internal/ctxtx"
 	"github.com/capbus/gocap/internal/pgstandby"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
@@ -57,11 +58,10 @@ func readConfirmed[T any](ctx context.Context, s *Store, q dialect.Query) (found
 	return found, err
 }
 
-// unlessCancelled returns the error of ctx if the driver may have cancelled a wait for the standby. The server
-// reports success in that case, and some drivers pass that on.
+// unlessCancelled returns err, or else the error of pgstandby.Cancelled.
 func (s *Store) unlessCancelled(ctx context.Context, err error) error {
-	if _, ok := s.d.(dialect.Replicator); ok && err == nil {
-		return ctx.Err()
+	if _, ok := s.d.(dialect.Replicator); !ok || err != nil || ctx.Err() == nil {
+		return err
 	}
-	return err
+	return pgstandby.Cancelled(s.urgent(ctxtx.Without(ctx)), s.reader)
 }

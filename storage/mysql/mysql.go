@@ -45,7 +45,7 @@ import (
 //     two statements of its transaction.
 //
 // If a context ends during a statement, the pool kills that session from one further connection,
-// because the server would keep it while it waits for a lock.
+// because the server would keep it while it waits for a lock. ALTER and CREATE are left to finish.
 //
 // COMMIT waits until one second after the transaction's context ends. Sessions with
 // autocommit=0 or READ UNCOMMITTED are rejected on first use.

@@ -400,7 +400,7 @@ type EngineLister interface {
 }
 
 // Replicator is a dialect whose server can show a commit that its synchronous standby lacks; see package pgstandby.
-// Its polls of the outbox and its InsertInbox wait for the standby by themselves.
+// Its polls, its InsertInbox and its outcomes in the inbox wait for the standby by themselves.
 type Replicator interface {
 	// FlagStandby adds a last column to a query, which is true if there is a synchronous standby.
 	FlagStandby(q Query) Query

@@ -116,7 +116,7 @@ func (d *postgres) headsOfKeys(l dialect.HeadLoad) dialect.Query {
 		rows = `(SELECT * FROM ` + rows + ` LIMIT l.n) AS h`
 	}
 	wanted := `CASE WHEN owner = ` + a.add(l.Owner, "bigint") + ` AND due_at <= ` + pgNow + ` AND size <= ` + a.add(l.RowBytes, "bigint") + ` THEN `
-	return plan(`SELECT `+d.headColumns()+`, `+wanted+d.sendable(&a, l.Box, l.Owner, pgFields(l.Box))+` END, `+wanted+`headers END, `+wanted+`body END FROM `+queues+
+	return plan(`SELECT `+d.headColumns()+`, `+wanted+d.afterBarrier(&a, l.Owner, pgFields(l.Box))+` END, `+wanted+`headers END, `+wanted+`body END FROM `+queues+
 		` CROSS JOIN LATERAL (`+keys+`) AS n CROSS JOIN LATERAL `+rows, a)
 }
 

@@ -98,7 +98,7 @@ func (d *postgres) Due(b storage.Box, version string, owner int64, queues []stor
 	return fetching(d.replanned(`SELECT `+pgWait("min(r.due_at)")+` FROM `+from+
 		` CROSS JOIN LATERAL (SELECT due_at FROM `+d.table(b)+` WHERE `+where+` AND due_at > `+pgNow+
 		` ORDER BY due_at LIMIT 1) r HAVING min(r.due_at) IS NOT NULL`+
-		` UNION ALL SELECT `+d.sendable(&a, b, owner, `fields`)+`, headers, body FROM (`+rows+`) r WHERE before <= `+a.add(limit, "bigint"), a))
+		` UNION ALL SELECT `+d.afterBarrier(&a, owner, `fields`)+`, headers, body FROM (`+rows+`) r WHERE before <= `+a.add(limit, "bigint"), a))
 }
 
 // ByID follows every commit, and planning it would take longer than running it. Its plan can be
@@ -106,7 +106,7 @@ func (d *postgres) Due(b storage.Box, version string, owner int64, queues []stor
 // of the rows, so the planner avoids the sort that a table scan needs.
 func (d *postgres) ByID(b storage.Box, ids []storage.ID, owner int64) dialect.Query {
 	var a pgArgs
-	return fetching(d.cached(`SELECT `+d.sendable(&a, b, owner, pgFields(b))+`, headers, body FROM unnest(`+a.opaqueIDs(ids)+`) AS k(v) CROSS JOIN LATERAL`+
+	return fetching(d.cached(`SELECT `+d.afterBarrier(&a, owner, pgFields(b))+`, headers, body FROM unnest(`+a.opaqueIDs(ids)+`) AS k(v) CROSS JOIN LATERAL`+
 		` (SELECT m.* FROM `+d.table(b)+` AS m LEFT JOIN LATERAL (SELECT generate_series(1, 1000), m.id) AS series ON true`+
 		` WHERE m.id BETWEEN k.v AND k.v ORDER BY m.id LIMIT 1) AS r`+
 		` WHERE owner = `+a.add(owner, "bigint")+` AND due_at IS NOT NULL`, a))

@@ -1,6 +1,8 @@
 package pgsql
 
 import (
+	"context"
+
 	"github.com/capbus/gocap/internal/pgstandby"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
@@ -22,11 +24,19 @@ func (d *postgres) afterBarrier(a *pgArgs, member int64, value string) string {
 		` WHERE number = ` + a.add(member, "bigint") + ` FOR KEY SHARE) IS NOT FALSE THEN ` + value + ` END`
 }
 
-// sendable is afterBarrier for rows of the outbox. Those of the inbox need no barrier: while the standby lacks
-// them, the broker has no acknowledgement.
-func (d *postgres) sendable(a *pgArgs, b storage.Box, member int64, value string) string {
-	if b == storage.Inbox {
-		return value
+// changedOrBarrier is pgChanged, with a barrier if no row has changed. That may be the repeat of a write whose
+// commit the standby lacks.
+func (d *postgres) changedOrBarrier(a *pgArgs, member int64, change string) string {
+	return `WITH changed AS (` + change + `) SELECT coalesce(string_agg(uuid_send(id), ''::bytea), ` +
+		d.afterBarrier(a, member, `''::bytea`) + `) FROM changed`
+}
+
+// storeOutcomes runs a change that returns ids, and adds them to s.Done. The next message of a key starts even if its
+// predecessor turns out to be finished already, so the inbox then needs a barrier. A handler's transaction fails instead.
+func (d *postgres) storeOutcomes(ctx context.Context, tx dialect.Conn, s dialect.Completion, change string, a pgArgs) error {
+	text := pgChanged(change)
+	if s.Box == storage.Inbox && !s.InTx {
+		text = d.changedOrBarrier(&a, s.Owner, change)
 	}
-	return d.afterBarrier(a, member, value)
+	return d.outcomeQuery(s, text, a).PackedIDs(ctx, tx, s.Done)
 }

@@ -136,8 +136,7 @@ func (d *postgres) InsertInbox(ctx context.Context, tx dialect.Conn, rows []dial
 		` status, last_error, due_at, expires_at, added_at, updated_at, ordering_key` + tenant + `) SELECT ` + strings.Join(values, ", ") + c.from() +
 		` ON CONFLICT (version, group_name, subscriber, name, message_id) DO NOTHING RETURNING id`
 	// A batch of duplicates writes nothing, so it needs a barrier before they are acknowledged.
-	text := `WITH changed AS (` + insert + `) SELECT coalesce(string_agg(uuid_send(id), ''::bytea), ` +
-		d.afterBarrier(&c.pgArgs, rows[0].Member, `''::bytea`) + `) FROM changed`
+	text := d.changedOrBarrier(&c.pgArgs, rows[0].Member, insert)
 	return d.cached(text, c.pgArgs).PackedIDs(ctx, tx, inserted)
 }
 
@@ -220,7 +219,7 @@ func (d *postgres) Succeed(ctx context.Context, tx dialect.Conn, s dialect.Compl
 		`, expires_at = ` + pgClock + ` + ` + pgSpan(a.add(keep.Micros, "bigint")) + keep.Assignments(`'`+storage.ErasedContent+`'::bytea`) +
 		` WHERE ` + d.idAmong(&a, ids) + ` AND owner = ` + a.add(s.Owner, "bigint") + ` AND expires_at IS NULL`
 	if !s.InTx {
-		return d.outcomeQuery(s, pgChanged(update+` RETURNING id`), a).PackedIDs(ctx, tx, s.Done)
+		return d.storeOutcomes(ctx, tx, s, update+` RETURNING id`, a)
 	}
 	// A handler's transaction is lost with any of its rows, and a count is cheaper than a result set.
 	n, err := d.outcomeQuery(s, update, a).Affected(ctx, tx)
@@ -232,8 +231,9 @@ func (d *postgres) Succeed(ctx context.Context, tx dialect.Conn, s dialect.Compl
 
 func (d *postgres) Remove(ctx context.Context, tx dialect.Conn, s dialect.Completion, ids []storage.ID) error {
 	var a pgArgs
-	return d.outcomeQuery(s, pgChanged(`DELETE FROM `+d.table(s.Box)+` WHERE `+d.idIn(&a, ids)+
-		` AND owner = `+a.add(s.Owner, "bigint")+` AND expires_at IS NULL RETURNING id`), a).PackedIDs(ctx, tx, s.Done)
+	remove := `DELETE FROM ` + d.table(s.Box) + ` WHERE ` + d.idIn(&a, ids) +
+		` AND owner = ` + a.add(s.Owner, "bigint") + ` AND expires_at IS NULL RETURNING id`
+	return d.storeOutcomes(ctx, tx, s, remove, a)
 }
 
 // Settle: the kinds are those of storage.OutcomeKind.
@@ -259,20 +259,21 @@ func (d *postgres) Settle(ctx context.Context, tx dialect.Conn, s dialect.Comple
 	}
 	var a pgArgs
 	wait := pgClock + ` + ` + pgSpan("o.wait")
-	return d.outcomeQuery(s, `UPDATE `+d.table(s.Box)+` AS r SET updated_at = CASE WHEN status = 3 AND o.kind NOT IN (2, 4) THEN updated_at ELSE `+pgClock+` END`+
-		`, status = CASE WHEN o.kind IN (2, 4) THEN 3 ELSE status END`+
-		`, retries = CASE WHEN o.attempt > 0 THEN o.attempt ELSE retries END`+
-		`, takeovers = CASE WHEN o.kind <> 6 THEN 0 WHEN o.claimed AND takeovers > 1 THEN takeovers - 1 ELSE takeovers END`+
-		`, due_at = CASE o.kind WHEN 2 THEN `+wait+` WHEN 3 THEN `+wait+
-		` WHEN 4 THEN CASE WHEN o.callback THEN `+pgClock+` END WHEN 5 THEN NULL ELSE due_at END`+
-		`, owner = CASE WHEN o.kind = 5 OR o.kind = 4 AND NOT o.callback THEN NULL ELSE owner END`+
-		`, expires_at = CASE o.kind WHEN 4 THEN `+wait+` ELSE expires_at END`+
-		`, last_error = CASE o.error WHEN '' THEN last_error ELSE o.error END`+
-		` FROM json_to_recordset(`+a.add(string(text), "json")+
-		`) AS o(id uuid, kind int, attempt int, wait bigint, callback boolean, claimed boolean, error text)`+
-		` WHERE r.id = o.id AND r.id = ANY(`+a.add(pgIDs(ids), "uuid[]")+`) AND r.owner = `+a.add(s.Owner, "bigint")+
-		` AND CASE o.kind WHEN 5 THEN expires_at IS NOT NULL AND due_at IS NOT NULL WHEN 6 THEN due_at IS NOT NULL`+
-		` ELSE expires_at IS NULL END RETURNING uuid_send(r.id)`, a).IDs(ctx, tx, s.Done)
+	update := `UPDATE ` + d.table(s.Box) + ` AS r SET updated_at = CASE WHEN status = 3 AND o.kind NOT IN (2, 4) THEN updated_at ELSE ` + pgClock + ` END` +
+		`, status = CASE WHEN o.kind IN (2, 4) THEN 3 ELSE status END` +
+		`, retries = CASE WHEN o.attempt > 0 THEN o.attempt ELSE retries END` +
+		`, takeovers = CASE WHEN o.kind <> 6 THEN 0 WHEN o.claimed AND takeovers > 1 THEN takeovers - 1 ELSE takeovers END` +
+		`, due_at = CASE o.kind WHEN 2 THEN ` + wait + ` WHEN 3 THEN ` + wait +
+		` WHEN 4 THEN CASE WHEN o.callback THEN ` + pgClock + ` END WHEN 5 THEN NULL ELSE due_at END` +
+		`, owner = CASE WHEN o.kind = 5 OR o.kind = 4 AND NOT o.callback THEN NULL ELSE owner END` +
+		`, expires_at = CASE o.kind WHEN 4 THEN ` + wait + ` ELSE expires_at END` +
+		`, last_error = CASE o.error WHEN '' THEN last_error ELSE o.error END` +
+		` FROM json_to_recordset(` + a.add(string(text), "json") +
+		`) AS o(id uuid, kind int, attempt int, wait bigint, callback boolean, claimed boolean, error text)` +
+		` WHERE r.id = o.id AND r.id = ANY(` + a.add(pgIDs(ids), "uuid[]") + `) AND r.owner = ` + a.add(s.Owner, "bigint") +
+		` AND CASE o.kind WHEN 5 THEN expires_at IS NOT NULL AND due_at IS NOT NULL WHEN 6 THEN due_at IS NOT NULL` +
+		` ELSE expires_at IS NULL END RETURNING r.id`
+	return d.storeOutcomes(ctx, tx, s, update, a)
 }
 
 // Purge deletes rows by key that it finds by expiry.
