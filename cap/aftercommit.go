@@ -18,7 +18,7 @@ import (
 const afterCommitTimeout = 30 * time.Second
 
 // awaiting lets Bus embed that type without exporting a field.
-type awaiting = handlercall.Awaiting
+type awaiting = handlercall.Awaiting //nolint:unused // handlercall.Awaited calls its method
 
 var errApplicationTx = errors.New("cap: AfterCommit: the application has begun the context's transaction, so its commit cannot be seen; " +
 	"begin it with Bus.JoinTx, or call the function yourself after the commit")

@@ -37,8 +37,7 @@ type (
 
 // Bus publishes and consumes. Its methods may be called concurrently.
 type Bus struct {
-	awaiting
-
+	awaiting //nolint:unused // see its declaration
 	typeSource
 
 	opts Options

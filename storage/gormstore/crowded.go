@@ -100,7 +100,7 @@ type queryConn struct {
 }
 
 func (c *queryConn) QueryContext(ctx context.Context, query string, args ...any) (_ *sql.Rows, err error) {
-	c.rows, err = c.Conn.QueryContext(ctx, query, args...) //nolint:rowserrcheck // Close does
+	c.rows, err = c.Conn.QueryContext(ctx, query, args...)
 	return c.rows, err
 }
 

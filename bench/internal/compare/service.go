@@ -18,6 +18,7 @@ import (
 	"gorm.io/gorm"
 
 	"github.com/capbus/gocap/storage/gormstore"
+	"github.com/capbus/gocap/storage/pgxstore"
 	"github.com/capbus/gocap/storage/postgres"
 	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport"
@@ -64,24 +65,29 @@ func book(ctx context.Context, db *gorm.DB, n int64) error {
 
 // serviceStore opens a store with the tables of book, whose database is behind a delay.
 func (s *site) serviceStore(ctx context.Context, delay time.Duration, skipDefaultTx bool) (*gormstore.Store, error) {
+	store, _, err := s.serviceStoreAndDSN(ctx, delay, skipDefaultTx)
+	return store, err
+}
+
+func (s *site) serviceStoreAndDSN(ctx context.Context, delay time.Duration, skipDefaultTx bool) (*gormstore.Store, string, error) {
 	dsn, err := s.postgres(ctx)
 	if err == nil && delay > 0 {
 		dsn, err = s.delayed(dsn, "5432", delay)
 	}
 	if err != nil {
-		return nil, err
+		return nil, "", err
 	}
 	cfg := gormConfig()
 	cfg.SkipDefaultTransaction = skipDefaultTx
 	store, err := postgres.Open(dsn, postgres.Config{MaxConns: serviceConns, GORM: cfg})
 	if err != nil {
-		return nil, err
+		return nil, "", err
 	}
 	s.later(func(context.Context) error { return store.Close() })
 	err = store.DB().WithContext(ctx).Exec(fmt.Sprintf(`CREATE TABLE accounts (id bigint PRIMARY KEY, cents bigint NOT NULL);
 		CREATE TABLE bookings (id bigserial PRIMARY KEY, account_id bigint NOT NULL); CREATE TABLE seen (id text PRIMARY KEY);
 		INSERT INTO accounts SELECT n, 0 FROM generate_series(0, %d) n`, serviceAccounts-1)).Error
-	return store, errors.Join(err, store.Migrate(ctx))
+	return store, dsn, errors.Join(err, store.Migrate(ctx))
 }
 
 // allBooked checks that each message has had its effects once.
@@ -103,6 +109,7 @@ func readmeService(o options) []scenario {
 		{"by hand", n, serviceByHand},
 		{"gocap", n, ourService(serviceWorkers, false, false)},
 		{"gocap, skip default transaction", n, ourService(serviceWorkers, false, true)},
+		{"gocap on pgx, skip default transaction", n, pgxService},
 		{"gocap ordered", n, ourService(serviceWorkers, true, false)},
 		{"gocap ordered, skip default transaction", n, ourService(serviceWorkers, true, true)},
 		{"gocap ordered, default workers", n / 10, ourService(0, true, false)},
@@ -131,31 +138,49 @@ func ourService(workers int, ordered, skipDefaultTx bool) setup {
 		if err != nil {
 			return nil, err
 		}
-		options := []subscribe.Option{subscribe.Timeout(time.Minute)}
-		if workers > 0 {
-			options = append(options, subscribe.Concurrency(workers))
-		}
-		if ordered {
-			options = append(options, subscribe.OrderedWith("accounts"))
-		}
-		var next atomic.Int64
-		db := store.ContextDB()
-		watch := newStopwatch()
-		sub := subscribe.To(topic, func(ctx context.Context, _ json.RawMessage) error {
-			watch.start()
-			return book(ctx, db, next.Add(1))
-		}, options...)
-		t := newTally(s.messages)
-		return func(ctx context.Context) (measure, error) {
-			opts := settledCounts(busOptions(store, s.rabbit(), sub), t)
-			opts.DefaultGroupName = s.group()
-			if _, err := s.start(ctx, opts); err != nil {
-				return measure{}, err
-			}
-			m, err := watch.measure(ctx, s.messages, t)
-			return m, errors.Join(err, s.allBooked(ctx, db))
-		}, s.fillServiceQueue(ctx, ordered)
+		return s.drainWithBook(ctx, store, store.ContextDB(), workers, ordered)
 	}
+}
+
+// pgxService saves two round trips, because pgxstore sends BEGIN and COMMIT with other statements.
+func pgxService(ctx context.Context, s *site) (func(context.Context) (measure, error), error) {
+	_, dsn, err := s.serviceStoreAndDSN(ctx, roundTrip, true)
+	if err != nil {
+		return nil, err
+	}
+	pool, err := s.pgxPool(ctx, dsn, serviceConns, nil)
+	if err != nil {
+		return nil, err
+	}
+	store := pgxstore.New(pool, pgxstore.Config{})
+	s.later(func(context.Context) error { return store.Close() })
+	return s.drainWithBook(ctx, store, store.ContextDB().Session(&gorm.Session{SkipDefaultTransaction: true}), serviceWorkers, false)
+}
+
+func (s *site) drainWithBook(ctx context.Context, store *gormstore.Store, db *gorm.DB, workers int, ordered bool) (func(context.Context) (measure, error), error) {
+	options := []subscribe.Option{subscribe.Timeout(time.Minute)}
+	if workers > 0 {
+		options = append(options, subscribe.Concurrency(workers))
+	}
+	if ordered {
+		options = append(options, subscribe.OrderedWith("accounts"))
+	}
+	var next atomic.Int64
+	watch := newStopwatch()
+	sub := subscribe.To(topic, func(ctx context.Context, _ json.RawMessage) error {
+		watch.start()
+		return book(ctx, db, next.Add(1))
+	}, options...)
+	t := newTally(s.messages)
+	return func(ctx context.Context) (measure, error) {
+		opts := settledCounts(busOptions(store, s.rabbit(), sub), t)
+		opts.DefaultGroupName = s.group()
+		if _, err := s.start(ctx, opts); err != nil {
+			return measure{}, err
+		}
+		m, err := watch.measure(ctx, s.messages, t)
+		return m, errors.Join(err, s.allBooked(ctx, db))
+	}, s.fillServiceQueue(ctx, ordered)
 }
 
 // serviceByHand drops duplicates with a table of ids, and has a worker for each connection.
