@@ -37,8 +37,8 @@ func TestMessagesAreHandledDuringAPeak(t *testing.T) {
 	if testenv.IsFull() {
 		kinds = append(kinds, "pgx", "mariadb")
 	}
-	for name, requests := range map[string][]request{"gorm": {inGorm}, "JoinTx": {inJoinTx}, "both": {inGorm, inJoinTx}} {
-		t.Run(name, func(t *testing.T) { //nolint:paralleltest // each fills a pool
+	for name, requests := range map[string][]request{"gorm": {inGorm}, "JoinTx": {inJoinTx}, "both": {inGorm, inJoinTx}} { //nolint:paralleltest // each fills a pool
+		t.Run(name, func(t *testing.T) {
 			each(t, func(s *service) {
 				s.start(s.record, 4)
 				stop := s.crowd(60, hold, requests...)

@@ -50,7 +50,7 @@ type service struct {
 func each(t *testing.T, test func(*service), kinds ...string) {
 	t.Helper()
 	for _, kind := range kinds {
-		t.Run(kind, func(t *testing.T) { test(newService(t, open(t, kind, nil))) }) //nolint:paralleltest // each fills a pool
+		t.Run(kind, func(t *testing.T) { test(newService(t, open(t, kind, nil))) })
 	}
 }
 

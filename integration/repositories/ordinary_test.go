@@ -39,7 +39,7 @@ func TestTransactionWithoutTheContextIsLogged(t *testing.T) {
 		harness.Must(s.T, tracker.Migrate(s.Context()))
 		s.start()
 		separate := func(name string, begin context.Context, use func(ctx context.Context, tx transaction) error, items ...int) {
-			s.handle("run", func(ctx context.Context) error {
+			s.handle("run", func(ctx context.Context) error { //nolint:contextcheck // begin is only for the transaction
 				tx, err := following.begin(begin)
 				if err != nil {
 					return err

@@ -91,7 +91,7 @@ type Keeper[C any] struct {
 // New returns a Keeper, which has no goroutine until its pool is full.
 func New[C any](pool Pool[C]) *Keeper[C] {
 	k := &Keeper[C]{pool: pool}
-	k.closing, k.close = context.WithCancel(context.Background()) //nolint:forbidigo // Close ends it
+	k.closing, k.close = context.WithCancel(context.Background()) //nolint:forbidigo,gosec // Close ends it
 	return k
 }
 

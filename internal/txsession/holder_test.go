@@ -223,7 +223,7 @@ func TestWaitEndsWithItsContextOrTheTransaction(t *testing.T) {
 		time.AfterFunc(2*time.Second, func() { s.must(s.commit()) })
 		unrelated(func() {
 			cancelled := s.root.RunOwn(short, func() error { return nil })
-			ended := s.run(s.root, "DELETE FROM t", nil)
+			ended := s.run(s.root, "DELETE FROM t", nil) //nolint:contextcheck // it must outlast the short context
 			if !errors.Is(cancelled, context.DeadlineExceeded) || !errors.Is(ended, ErrEnded) || time.Since(begun) != 2*time.Second {
 				s.Errorf("%v and %v after %s", cancelled, ended, time.Since(begun))
 			}

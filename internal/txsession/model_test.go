@@ -140,8 +140,8 @@ func TestStatementInACalloutFailsInsteadOfHanging(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		db := &database{t: t}
 		scope := Scope{Tx: Tx{Key: db, Conn: db, Rules: Postgres{}}}
-		err := scope.Run(t.Context(), func(_ context.Context, s *Session) (err error) {
-			s.Callout(func() { err = scope.Run(t.Context(), func(context.Context, *Session) error { return nil }, "SELECT 1") })
+		err := scope.Run(t.Context(), func(ctx context.Context, s *Session) (err error) {
+			s.Callout(func() { err = scope.Run(ctx, func(context.Context, *Session) error { return nil }, "SELECT 1") })
 			return err
 		}, "COPY")
 		if !errors.Is(err, errCallout) {

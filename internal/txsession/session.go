@@ -176,7 +176,7 @@ func (s *Session) Rollback(ctx context.Context, rollback func() error) error {
 	return nil
 }
 
-// tryRollback does not wait for a rollback after a panic, because a *sql.Tx stays locked if that was in a query.
+//nolint:contextcheck,nolintlint // after a panic in a query, a *sql.Tx stays locked, so this wait has its own limit
 func (s *Session) tryRollback(rollback func() error) error {
 	if !s.panicked {
 		return rollback()
