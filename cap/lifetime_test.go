@@ -69,11 +69,12 @@ func TestAMessageThatExpiresDuringASlowCheckIsSkipped(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		j, r := newJournal(), newRig(t, cap.Options{})
-		store := faultstore.Wrap(r.store, faultstore.Hooks{List: func(ctx context.Context, f storage.Filter, p storage.Page) (storage.Listing, error) {
+		inner := r.store // the bus calls the hook while r is replaced
+		store := faultstore.Wrap(inner, faultstore.Hooks{List: func(ctx context.Context, f storage.Filter, p storage.Page) (storage.Listing, error) {
 			if len(f.IDs) > 0 {
 				pause(time.Second)
 			}
-			return r.store.List(ctx, f, p)
+			return inner.List(ctx, f, p)
 		}})
 		r = r.withOneWorker(t, cap.Options{Storage: store, UseStorageLock: true}, subscribe.To("t", func(ctx context.Context, body string) error {
 			pause(time.Second)
