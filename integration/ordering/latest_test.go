@@ -77,7 +77,8 @@ func (p *product) finish(rows int) []*operator.Message {
 	p.Helper()
 	close(p.results)
 	testwait.Eventually(p, "the versions have ended", func() bool {
-		return !slices.ContainsFunc(p.inbox()[:rows], func(m *operator.Message) bool { return m.State != operator.Succeeded })
+		inbox := p.inbox()
+		return len(inbox) >= rows && !slices.ContainsFunc(inbox[:rows], func(m *operator.Message) bool { return m.State != operator.Succeeded })
 	})
 	return p.inbox()
 }
