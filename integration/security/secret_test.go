@@ -38,9 +38,10 @@ import (
 	"github.com/capbus/gocap/transport/sqlqueue/pgqueue"
 )
 
-// Secrets that no text of ours may show. All end alike, to be looked for.
+// Secrets that no text of ours may show. All end alike, to be looked for. The end is a number,
+// because one body is. It is too long to occur by chance in an id, a port or a time.
 const (
-	secretEnd      = "31337"
+	secretEnd      = "739105826401739"
 	secretPassword = "geheim-" + secretEnd
 	secretBody     = "body-" + secretEnd
 	secretHeader   = "header-" + secretEnd
