@@ -77,8 +77,7 @@ func (p *product) finish(rows int) []*operator.Message {
 	p.Helper()
 	close(p.results)
 	testwait.Eventually(p, "the versions have ended", func() bool {
-		inbox := p.inbox()
-		return len(inbox) >= rows && !slices.ContainsFunc(inbox[:rows], func(m *operator.Message) bool { return m.State != operator.Succeeded })
+		return !slices.ContainsFunc(p.inbox()[:rows], func(m *operator.Message) bool { return m.State != operator.Succeeded })
 	})
 	return p.inbox()
 }

@@ -63,7 +63,8 @@ func (d *message) row(now bson.DateTime, r roster) *storage.Row {
 	return row
 }
 
-// scan returns the messages of a page, without their content, and the cursor of the next.
+// scan returns the messages of a page, without their content, and the cursor of the next. It reads a
+// snapshot, because a message that changes its status moves in the index and could be missed.
 func (s *Store) scan(ctx context.Context, b *box, f *storage.Filter, p storage.Page) (docs []*message, next int64, err error) {
 	filter, index, err := b.listed(ctx, f)
 	if err != nil {
@@ -75,7 +76,7 @@ func (s *Store) scan(ctx context.Context, b *box, f *storage.Filter, p storage.P
 		order = fields("seq")
 	}
 	begun, scanned, bytes := time.Now(), 0, 0
-	cursor, err := b.Find(ctx, filter, options.Find().SetHint(index).SetSort(order).SetProjection(searched(f, &p)).
+	cursor, err := b.snapshot.Find(ctx, filter, options.Find().SetHint(index).SetSort(order).SetProjection(searched(f, &p)).
 		SetLimit(maxScan+1).SetBatchSize(int32(max(p.Limit+1, 200)))) //nolint:gosec // at most MaxPage
 	for d, err := range decoded[message](ctx, cursor, err) {
 		if err != nil {

@@ -1,0 +1,42 @@
+package mongodb_test
+
+import (
+	"context"
+	"sync/atomic"
+	"testing"
+
+	"go.mongodb.org/mongo-driver/v2/event"
+	"go.mongodb.org/mongo-driver/v2/mongo/options"
+
+	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/storage"
+)
+
+// A listing merges one index scan for each status. Without a snapshot, it would miss a row that
+// moves from an unread part of one scan to a finished scan.
+func TestListFindsRowThatChangesStateDuringScan(t *testing.T) {
+	t.Parallel()
+	s := newStore(t)
+	m := join(t, s, storage.Inbox)
+	recs := newRecords(300) // more than the cursor's first batch
+	last := recs[len(recs)-1]
+	last.Topic = "wanted"
+	accept(t, m, recs)
+
+	var changed atomic.Bool
+	monitor := &event.CommandMonitor{Started: func(_ context.Context, e *event.CommandStartedEvent) {
+		if e.CommandName == "getMore" && !changed.Swap(true) {
+			settle(t, m, successes([]*storage.Record{last}, 0))
+		}
+	}}
+	lister := withClient(t, s, options.Client().ApplyURI(testenv.MongoDB(t)).SetMonitor(monitor))
+	l, err := lister.List(t.Context(), storage.Filter{Box: storage.Inbox, Topic: last.Topic}, storage.Page{Oldest: true, Limit: 1})
+	must(t, err)
+
+	if !changed.Load() {
+		t.Fatal("the listing has read all rows in one batch")
+	}
+	if len(l.Rows) != 1 || l.Rows[0].ID != last.ID {
+		t.Errorf("the listing has %d rows, want the one that succeeded meanwhile", len(l.Rows))
+	}
+}
