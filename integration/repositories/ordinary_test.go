@@ -135,6 +135,21 @@ func TestTextOfStatements(t *testing.T) {
 	})
 }
 
+// The release of a savepoint can be left to the commit, but not if it has a setting to undo.
+func TestReadOnlyModeEndsWithARepositorysTransaction(t *testing.T) {
+	t.Parallel()
+	eachPool(t, func(s *site, following, _ pool) {
+		s.start()
+		s.commits("write after a read-only transaction", func(ctx context.Context) error {
+			tx, err := following.begin(ctx)
+			if err != nil {
+				return err
+			}
+			return errors.Join(tx.exec(ctx, "SET TRANSACTION READ ONLY"), tx.commit(ctx), following.exec(ctx, "INSERT INTO items VALUES (1)"))
+		}, 1)
+	}, "postgres")
+}
+
 // valuer is a driver.Valuer that calls a function.
 type valuer func() (driver.Value, error)
 

@@ -131,3 +131,28 @@ func FuzzCommitAfterQuotedText(f *testing.F) {
 		}
 	})
 }
+
+func TestOverwrites(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		syntax     Syntax
+		query      string
+		table      string
+		overwrites bool
+	}{
+		{Postgres, "INSERT INTO t VALUES ('UPDATE') ON CONFLICT DO NOTHING;", "", false},
+		{Postgres, `INSERT INTO "shop"."t" VALUES (1) ON CONFLICT (n) DO UPDATE SET n = 2`, "T", true},
+		{Postgres, "UPDATE ONLY t SET n = 1", "T", true},
+		{Postgres, "DELETE FROM shop.t", "T", true},
+		{Postgres, "MERGE INTO t USING u ON true WHEN MATCHED THEN DELETE", "T", true},
+		{Postgres, "INSERT INTO t VALUES (1); DELETE FROM u", "", true},
+		{MySQL, "INSERT INTO `t` VALUES (1) ON DUPLICATE KEY UPDATE n = 2", "T", true},
+		{MySQL, "UPDATE LOW_PRIORITY IGNORE t SET n = 1", "T", true},
+		{MySQL, "REPLACE INTO t VALUES (1)", "T", true},
+		{SQLite, "INSERT OR REPLACE INTO [t] VALUES (1)", "T", true},
+	} {
+		if table, overwrites := c.syntax.Overwrites(c.query); table != c.table || overwrites != c.overwrites {
+			t.Errorf("%q: got %q and %t, want %q and %t", c.query, table, overwrites, c.table, c.overwrites)
+		}
+	}
+}

@@ -26,14 +26,15 @@ const (
 //	./with-servers.sh go -C bench run . standby
 func RunStandby(ctx context.Context, args []string) (err error) {
 	flags := flag.NewFlagSet("standby", flag.ExitOnError)
-	rows := flags.Int("rows", 50_000, "size of each backlog")
+	rows := flags.Int("rows", 50_000, "size of each backlog of the outbox")
+	received := flags.Int("received", 3_000, "size of each backlog of the inbox")
 	runs := flags.Int("runs", 9, "pairs of drains")
 	broker := flags.String("rabbitmq", cli.RabbitMQ(), "URL of RabbitMQ; if empty, a transport takes everything at once")
 	if err := cli.Parse(flags, args); err != nil {
 		return err
 	}
-	if *rows < 1 || *runs < 1 {
-		return errors.New("-rows and -runs must be positive")
+	if *rows < 1 || *received < 1 || *runs < 1 {
+		return errors.New("-rows, -received and -runs must be positive")
 	}
 	dir, err := os.MkdirTemp("", "gocap-standby-")
 	if err != nil {
@@ -55,16 +56,36 @@ func RunStandby(ctx context.Context, args []string) (err error) {
 	if err := errors.Join(store.DB().WithContext(ctx).Exec(baselineSchema).Error, store.Close()); err != nil {
 		return err
 	}
-	return compareWaits(ctx, [2]drainer{{pg: dsn + baselinePath, broker: *broker, bytes: 256}, {pg: dsn, broker: *broker, bytes: 256}}, *rows, *runs)
+	outbox := func(ctx context.Context, dsn string) (float64, error) {
+		return drainer{pg: dsn, broker: *broker, bytes: 256}.one(ctx, *rows)
+	}
+	for _, w := range []workload{
+		{"outbox", outbox},
+		{"inbox without order", inboxBacklog{messages: *received}.drain},
+		{"inbox with 100 keys", inboxBacklog{messages: *received, keys: 100}.drain},
+		{"inbox with one key", inboxBacklog{messages: *received, keys: 1}.drain},
+	} {
+		if err := w.compareWaits(ctx, dsn, *runs); err != nil {
+			return fmt.Errorf("%s: %w", w.name, err)
+		}
+	}
+	return nil
+}
+
+// workload is a backlog. drain makes and empties it, and returns messages a second.
+type workload struct {
+	name  string
+	drain func(ctx context.Context, dsn string) (float64, error)
 }
 
 // compareWaits takes the baseline and the bus as it is, and alternates which of them runs first.
-func compareWaits(ctx context.Context, variants [2]drainer, rows, runs int) (err error) {
+func (w workload) compareWaits(ctx context.Context, dsn string, runs int) (err error) {
+	variants := [2]string{dsn + baselinePath, dsn}
 	var losses []float64
 	for run := range runs {
 		var rates [2]float64
 		for _, i := range []int{run % 2, 1 - run%2} {
-			if rates[i], err = variants[i].one(ctx, rows); err != nil {
+			if rates[i], err = w.drain(ctx, variants[i]); err != nil {
 				return err
 			}
 		}
@@ -72,6 +93,6 @@ func compareWaits(ctx context.Context, variants [2]drainer, rows, runs int) (err
 		fmt.Printf("without the wait %8.0f messages/s, with it %8.0f: loss %5.1f %%\n", rates[0], rates[1], losses[run])
 	}
 	slices.Sort(losses)
-	fmt.Printf("median loss: %.1f %% (target: under %d %%)\n", losses[len(losses)/2], targetLoss)
+	fmt.Printf("%s: median loss %.1f %% (target: under %d %%)\n", w.name, losses[len(losses)/2], targetLoss)
 	return nil
 }
