@@ -82,6 +82,7 @@ func checkRetiredFirstBroker(t *testing.T, node rocketnode.Node) {
 	node.AwaitBrokers(t, cfg.Topic, 2)
 	harness.Must(t, node.Brokers[0].Kill())
 	node.AwaitBrokers(t, cfg.Topic, 1)
+	harness.WantNote(t, first, "on broker broker-0 are unavailable") // it has added broker-1 to the list, and writes that no more
 	harness.Must(t, rocketnode.Connect(t, node.NameServer).SetValue(t.Context(), "gocap", cfg.Topic, "broker-1:2"))
 	harness.Stop(t, first)
 

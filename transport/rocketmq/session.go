@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/capbus/gocap/internal/await"
 	"github.com/capbus/gocap/internal/remoting"
 	"github.com/capbus/gocap/transport/internal/broker"
 )
@@ -153,7 +154,7 @@ func (s *session) serve(ctx context.Context) error {
 // share returns the queues that the member is to read.
 func (s *session) share(ctx context.Context, conn *remoting.Conn, addr string, heartbeat bool) ([]remoting.Queue, error) {
 	if heartbeat {
-		if err := conn.Join(ctx, s.group.name, s.id, s.topics); err != nil {
+		if err := s.join(ctx, conn); err != nil {
 			return nil, err
 		}
 	}
@@ -173,4 +174,12 @@ func (s *session) share(ctx context.Context, conn *remoting.Conn, addr string, h
 	}
 	members = broker.Union(members, []string{s.id}) // a broker ignores the members of a missing group; a pull reports it
 	return slices.DeleteFunc(queues, func(q remoting.Queue) bool { return owner(q, members) != s.id }), nil
+}
+
+// join waits for the broker's reply even after ctx has ended. The broker could otherwise process the heartbeat
+// after the member has left, and nobody would read that member's queues for two minutes.
+func (s *session) join(ctx context.Context, conn *remoting.Conn) error {
+	return await.Error(ctx, broker.StopTimeout, func() error {
+		return conn.Join(context.WithoutCancel(ctx), s.group.name, s.id, s.topics)
+	})
 }
