@@ -7,8 +7,10 @@ import (
 	"time"
 )
 
-// replicationVariables completes a condition on SHOW VARIABLES.
-const replicationVariables = " OR Variable_name IN ('wsrep_on', 'wsrep_auto_increment_control') OR Variable_name LIKE 'rpl_semi_sync_%'"
+// replicationVariables are names for SHOW VARIABLES. With a pattern instead, MySQL would read all its variables.
+const replicationVariables = "'wsrep_on', 'wsrep_auto_increment_control'," +
+	" 'rpl_semi_sync_master_enabled', 'rpl_semi_sync_master_timeout', 'rpl_semi_sync_master_wait_point'," +
+	" 'rpl_semi_sync_source_enabled', 'rpl_semi_sync_source_timeout', 'rpl_semi_sync_source_wait_point'"
 
 // safeSemiSyncTimeout is long enough for somebody to notice a replica that has stalled.
 const safeSemiSyncTimeout = time.Hour

@@ -33,7 +33,7 @@ func (d *mysql) loadSettings(ctx context.Context, db dialect.Querier) error {
 	var binlog, format bool
 	err := dialect.SQL("SHOW VARIABLES WHERE Variable_name IN"+
 		" ('version', 'in_transaction', 'max_allowed_packet', 'autocommit', 'log_bin', 'binlog_format',"+
-		" 'tx_isolation', 'transaction_isolation', 'innodb_flush_log_at_trx_commit', 'sync_binlog')"+replicationVariables).
+		" 'tx_isolation', 'transaction_isolation', 'innodb_flush_log_at_trx_commit', 'sync_binlog', "+replicationVariables+")").
 		Each(ctx, db, func(rows *sql.Rows) error {
 			var name, value string
 			if err := rows.Scan(&name, &value); err != nil {
