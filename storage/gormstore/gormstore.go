@@ -289,7 +289,7 @@ func (s *Store) inspectServer(ctx context.Context) error {
 	}
 	return conncheck.Retry(ctx, pool, func() error {
 		if s.native != nil {
-			if err := s.native.DetectPooler(ctx); err != nil {
+			if err := s.native.DetectPooler(ctx, s.reader); err != nil {
 				return err
 			}
 		}

@@ -4,21 +4,30 @@ import (
 	"context"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/capbus/gocap/internal/nativetx"
 )
 
 // DetectPooler implements nativetx.Driver. A pooler gives its client a process id of its own.
-func (d *driver) DetectPooler(ctx context.Context) error {
-	return d.pool.AcquireFunc(ctx, func(conn *pgxpool.Conn) error {
-		var pid int64
-		err := conn.QueryRow(ctx, "SELECT pg_backend_pid()", pgx.QueryExecModeExec).Scan(&pid)
-		if err == nil {
-			direct := pid == int64(conn.Conn().PgConn().PID())
-			d.direct.Store(direct)
-			d.pooled.Store(!direct)
-		}
+func (d *driver) DetectPooler(ctx context.Context, db nativetx.RowQuerier) error {
+	var pid int64
+	var announced announcedPID
+	if err := db.QueryRowContext(ctx, "SELECT pg_backend_pid()", pgx.QueryExecModeExec, &announced).Scan(&pid); err != nil {
 		return err
-	})
+	}
+	direct := pid == int64(announced)
+	d.direct.Store(direct)
+	d.pooled.Store(!direct)
+	return nil
+}
+
+// announcedPID is an argument that receives the process id which the query's connection got at its start.
+type announcedPID uint32
+
+// RewriteQuery implements pgx.QueryRewriter.
+func (p *announcedPID) RewriteQuery(_ context.Context, conn *pgx.Conn, query string, args []any) (string, []any, error) {
+	*p = announcedPID(conn.PgConn().PID())
+	return query, args, nil
 }
 
 // Risks implements nativetx.Driver. A client can tell neither the pooler's mode nor what a hook does.
