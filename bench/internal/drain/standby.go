@@ -26,9 +26,9 @@ const (
 //	./with-servers.sh go -C bench run . standby
 func RunStandby(ctx context.Context, args []string) (err error) {
 	flags := flag.NewFlagSet("standby", flag.ExitOnError)
-	rows := flags.Int("rows", 50_000, "size of each backlog of the outbox")
-	received := flags.Int("received", 3_000, "size of each backlog of the inbox")
-	runs := flags.Int("runs", 9, "pairs of drains")
+	rows := flags.Int("rows", 12_000, "size of each backlog of the outbox")
+	received := flags.Int("received", 700, "size of each backlog of the inbox")
+	runs := flags.Int("runs", 31, "pairs of drains")
 	broker := flags.String("rabbitmq", cli.RabbitMQ(), "URL of RabbitMQ; if empty, a transport takes everything at once")
 	if err := cli.Parse(flags, args); err != nil {
 		return err
