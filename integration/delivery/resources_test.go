@@ -24,7 +24,7 @@ import (
 )
 
 // TestC028NoTransactionWhileSending: while sends hang, the engine has no
-// transaction open in the database, and no connection in use.
+// transaction open in the database, and uses no connection but that of its heartbeats.
 func TestC028NoTransactionWhileSending(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
@@ -33,8 +33,7 @@ func TestC028NoTransactionWhileSending(t *testing.T) {
 		q := memqueue.New(memqueue.Config{})
 		var fast, slow harness.Journal
 		bus := harness.StartBus(t, store, q, harness.WithSubscriptions(harness.Subscribe("fast", fast.Handle), harness.Subscribe("slow", slow.Handle)), func(o *cap.Options) {
-			o.PollInterval = 2 * time.Second     // leaves idle time between slow polls
-			o.FallbackWindow = 2 * harness.Never // the first heartbeat would reserve a connection
+			o.PollInterval = 2 * time.Second // leaves idle time between slow polls
 		})
 		hang := make(chan struct{})
 		release := sync.OnceFunc(func() { close(hang) })
@@ -52,7 +51,11 @@ func TestC028NoTransactionWhileSending(t *testing.T) {
 		fast.WaitFor(t, harness.PublishRange(t, bus, "fast", 0, 200))
 		pool, err := store.DB().DB()
 		harness.Must(t, err)
-		testwait.Eventually(t, "no connection is in use", func() bool { return pool.Stats().InUse == 0 })
+		reserved := 1
+		if store.DB().Name() == "sqlite" {
+			reserved = 0
+		}
+		testwait.Eventually(t, "only the heartbeats have a connection", func() bool { return pool.Stats().InUse == reserved })
 		if query := map[string]string{
 			"postgres": "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND backend_type = 'client backend' AND xact_start < clock_timestamp() - interval '1 second'",
 			"mysql":    "SELECT count(*) FROM information_schema.innodb_trx t JOIN information_schema.processlist p ON p.id = t.trx_mysql_thread_id WHERE p.db = database() AND t.trx_started < now() - interval 1 second",
