@@ -26,7 +26,7 @@ func TestListFindsRowThatChangesStateDuringScan(t *testing.T) {
 	var changed atomic.Bool
 	monitor := &event.CommandMonitor{Started: func(_ context.Context, e *event.CommandStartedEvent) {
 		if e.CommandName == "getMore" && !changed.Swap(true) {
-			settle(t, m, successes([]*storage.Record{last}, 0))
+			settle(t, m, successes([]*storage.Record{last}, 0)) //nolint:contextcheck // it is independent of the listing
 		}
 	}}
 	lister := withClient(t, s, options.Client().ApplyURI(testenv.MongoDB(t)).SetMonitor(monitor))
