@@ -89,7 +89,7 @@ func TestTimedBusyInstanceIsReady(t *testing.T) { //nolint:paralleltest // it me
 	testenv.Timed(t)
 	each(t, func(s *service) {
 		s.start(s.record, 4)
-		s.crowd(30, hold, inGorm)
+		stop := s.crowd(30, hold, inGorm)
 		s.keepsUp("handled", s.handled.Load)
 		for range 10 {
 			probe, cancel := context.WithTimeout(s.Context(), time.Second)
@@ -100,6 +100,8 @@ func TestTimedBusyInstanceIsReady(t *testing.T) { //nolint:paralleltest // it me
 			time.Sleep(time.Second)
 		}
 		harness.WantNote(s.T, s.bus, "raise MaxConns")
+		stop()
+		s.expectEffects()
 	}, "postgres", "pgx", "mariadb")
 }
 
