@@ -37,7 +37,7 @@ type Driver interface {
 	// DetectPooler finds out whether connections lead to a pooler such as PgBouncer. Until then,
 	// the driver assumes that they do.
 	// It asks through db, which need not wait behind requests while the pool is crowded.
-	DetectPooler(ctx context.Context, db RowQuerier) error
+	DetectPooler(ctx context.Context, db gorm.ConnPool) error
 	// Risks is storage.Auditor's, for the settings of the pool.
 	Risks() []string
 
@@ -71,9 +71,4 @@ type Tx interface {
 	// Defer makes Commit send a statement first, in the same round trip. If the statement fails,
 	// Commit rolls back and returns the result of explain. It may be called once.
 	Defer(query string, args []any, explain func(error) error) error
-}
-
-// RowQuerier runs a query on the driver's pool through database/sql.
-type RowQuerier interface {
-	QueryRowContext(ctx context.Context, query string, args ...any) *sql.Row
 }

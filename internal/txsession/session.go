@@ -176,7 +176,9 @@ func (s *Session) Rollback(ctx context.Context, rollback func() error) error {
 	return nil
 }
 
-//nolint:contextcheck,nolintlint // after a panic in a query, a *sql.Tx stays locked, so this wait has its own limit
+// tryRollback waits only briefly after a panic, because a *sql.Tx stays locked if the panic was in a query.
+//
+//nolint:contextcheck,nolintlint // that wait has its own limit
 func (s *Session) tryRollback(rollback func() error) error {
 	if !s.panicked {
 		return rollback()

@@ -4,12 +4,11 @@ import (
 	"context"
 
 	"github.com/jackc/pgx/v5"
-
-	"github.com/capbus/gocap/internal/nativetx"
+	"gorm.io/gorm"
 )
 
 // DetectPooler implements nativetx.Driver. A pooler gives its client a process id of its own.
-func (d *driver) DetectPooler(ctx context.Context, db nativetx.RowQuerier) error {
+func (d *driver) DetectPooler(ctx context.Context, db gorm.ConnPool) error {
 	var pid int64
 	var announced announcedPID
 	if err := db.QueryRowContext(ctx, "SELECT pg_backend_pid()", pgx.QueryExecModeExec, &announced).Scan(&pid); err != nil {

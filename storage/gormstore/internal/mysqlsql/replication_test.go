@@ -24,5 +24,10 @@ func TestRisksOfReplication(t *testing.T) {
 		if got := strings.Join(c.variables.risks(), "\n"); !strings.Contains(got, c.want) || c.want == "" && got != "" {
 			t.Errorf("%v: got %q, want %q", c.variables, got, c.want)
 		}
+		for name := range c.variables {
+			if !strings.Contains(replicationVariables, "'"+name+"'") {
+				t.Errorf("the server is not asked for %s", name)
+			}
+		}
 	}
 }
