@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/internal/handlercall"
-	"github.com/capbus/gocap/internal/txlimit"
+	"github.com/capbus/gocap/internal/sqltx/txlimit"
 	"github.com/capbus/gocap/operator"
 	"github.com/capbus/gocap/storage"
 )

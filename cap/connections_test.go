@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/cap"
-	"github.com/capbus/gocap/internal/connlimit"
 	"github.com/capbus/gocap/internal/faultstore"
+	"github.com/capbus/gocap/internal/sqltx/connlimit"
 	"github.com/capbus/gocap/subscribe"
 )
 

@@ -12,9 +12,9 @@ import (
 
 	"github.com/capbus/gocap/internal/backoff"
 	"github.com/capbus/gocap/internal/clip"
-	"github.com/capbus/gocap/internal/ctxtx"
-	"github.com/capbus/gocap/internal/pgstandby"
 	"github.com/capbus/gocap/internal/sagabatch"
+	"github.com/capbus/gocap/internal/sqltx/ctxtx"
+	"github.com/capbus/gocap/internal/sqltx/pgstandby"
 	"github.com/capbus/gocap/internal/tenant"
 	"github.com/capbus/gocap/processor"
 	"github.com/capbus/gocap/storage"

@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 
 	"github.com/capbus/gocap/internal/handlercall"
-	"github.com/capbus/gocap/internal/txlimit"
+	"github.com/capbus/gocap/internal/sqltx/txlimit"
 )
 
 // slotKey has an *atomic.Bool, which is true while the context's JoinTx or InTx has a slot of that pool.

@@ -8,10 +8,10 @@ import (
 	"runtime"
 	"time"
 
-	"github.com/capbus/gocap/internal/ctxtx"
 	"github.com/capbus/gocap/internal/handlercall"
+	"github.com/capbus/gocap/internal/sqltx/ctxtx"
+	"github.com/capbus/gocap/internal/sqltx/txsession"
 	"github.com/capbus/gocap/internal/tenant"
-	"github.com/capbus/gocap/internal/txsession"
 	"github.com/capbus/gocap/storage"
 )
 

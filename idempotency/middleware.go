@@ -8,9 +8,9 @@ import (
 	"reflect"
 	"time"
 
-	"github.com/capbus/gocap/internal/ctxtx"
 	"github.com/capbus/gocap/internal/handlercall"
 	"github.com/capbus/gocap/internal/payload"
+	"github.com/capbus/gocap/internal/sqltx/ctxtx"
 	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport"
 )

@@ -9,7 +9,7 @@ import (
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/internal/backoff"
-	"github.com/capbus/gocap/internal/pgstandby"
+	"github.com/capbus/gocap/internal/sqltx/pgstandby"
 	"github.com/capbus/gocap/storage"
 )
 

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/capbus/gocap/internal/pgstandby"
+	"github.com/capbus/gocap/internal/sqltx/pgstandby"
 )
 
 // dialect is the SQL of one database. Keys are kept as their SHA-256, in a binary

@@ -17,8 +17,8 @@ import (
 	"gorm.io/gorm"
 
 	"github.com/capbus/gocap/idempotency"
-	"github.com/capbus/gocap/internal/ctxtx"
-	"github.com/capbus/gocap/internal/gormdsn"
+	"github.com/capbus/gocap/internal/sqltx/ctxtx"
+	"github.com/capbus/gocap/internal/sqltx/gormdsn"
 )
 
 // Tracker stores keys in a table that Migrate creates. It is safe for concurrent use.

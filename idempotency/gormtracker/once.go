@@ -11,10 +11,10 @@ import (
 
 	"github.com/capbus/gocap/idempotency"
 	"github.com/capbus/gocap/internal/await"
-	"github.com/capbus/gocap/internal/ctxtx"
 	"github.com/capbus/gocap/internal/handlercall"
-	"github.com/capbus/gocap/internal/nativetx"
-	"github.com/capbus/gocap/internal/txsession"
+	"github.com/capbus/gocap/internal/sqltx/ctxtx"
+	"github.com/capbus/gocap/internal/sqltx/nativetx"
+	"github.com/capbus/gocap/internal/sqltx/txsession"
 )
 
 // replyGrace is how long a reply may still take after the context has ended.

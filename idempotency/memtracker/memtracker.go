@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/idempotency"
-	"github.com/capbus/gocap/internal/ctxtx"
+	"github.com/capbus/gocap/internal/sqltx/ctxtx"
 )
 
 // Tracker is created by New. It is safe for concurrent use and starts no goroutine.

@@ -20,7 +20,7 @@ import (
 
 	"github.com/capbus/gocap/idempotency"
 	"github.com/capbus/gocap/internal/await"
-	"github.com/capbus/gocap/internal/ctxtx"
+	"github.com/capbus/gocap/internal/sqltx/ctxtx"
 )
 
 // replyGrace is how long a reply may still take after the context has ended.

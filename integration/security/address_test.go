@@ -17,8 +17,8 @@ import (
 
 	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/internal/address"
-	"github.com/capbus/gocap/internal/mysqlpool"
-	"github.com/capbus/gocap/internal/pgpool"
+	"github.com/capbus/gocap/internal/sqltx/mysqlpool"
+	"github.com/capbus/gocap/internal/sqltx/pgpool"
 	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/storage/mysql"
 	"github.com/capbus/gocap/storage/postgres"

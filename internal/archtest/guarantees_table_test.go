@@ -105,8 +105,8 @@ func moreGuarantees() []guarantee {
 		bus:   []string{"internal/consumer.TestHangingTransactionTimesOut", "cap.TestStartWithoutReplyTimesOut"},
 		storage: [4]proof{
 			{never: "there is no connection that could die"},
-			shown("integration/recovery.TestRecoveryFromSilentlyDroppedConnections", "integration/recovery.TestLeaseOutlivesItsConnections", "internal/pgpool.TestDroppedConnectionsDoNotDelayStatements", "internal/pgpool.TestTimedUnansweredConnection", "storage/postgres.TestSessionWithoutAClientEnds"),
-			shown("integration/recovery.TestRecoveryFromSilentlyDroppedConnections", "integration/recovery.TestLeaseOutlivesItsConnections", "internal/mysqlpool.TestDroppedConnectionsDoNotDelayStatements", "internal/mysqlpool.TestTimedUnansweredConnection", "internal/mysqlpool.TestEndsWithoutAnswer", "storage/mysql.TestSessionWithoutAClientEnds"),
+			shown("integration/recovery.TestRecoveryFromSilentlyDroppedConnections", "integration/recovery.TestLeaseOutlivesItsConnections", "internal/sqltx/pgpool.TestDroppedConnectionsDoNotDelayStatements", "internal/sqltx/pgpool.TestTimedUnansweredConnection", "storage/postgres.TestSessionWithoutAClientEnds"),
+			shown("integration/recovery.TestRecoveryFromSilentlyDroppedConnections", "integration/recovery.TestLeaseOutlivesItsConnections", "internal/sqltx/mysqlpool.TestDroppedConnectionsDoNotDelayStatements", "internal/sqltx/mysqlpool.TestTimedUnansweredConnection", "internal/sqltx/mysqlpool.TestEndsWithoutAnswer", "storage/mysql.TestSessionWithoutAClientEnds"),
 			{never: "there is no connection that could die"},
 		},
 		carrier: [4]proof{

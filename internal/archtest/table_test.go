@@ -70,14 +70,14 @@ func table() []row {
 		{pkg: "internal/msgtype", ours: []string{"transport"}},
 		{pkg: "internal/contract", ours: []string{"transport", "internal/*", "internal/jsonbody", "internal/msgtype", "internal/payload"}, testOurs: []string{"codec/*"}},
 		{pkg: leaktest, mods: []string{modGoleak}},
-		{pkg: "internal/txlimit", ours: []string{"storage"}},
-		{pkg: "internal/keptconn", ours: []string{"internal/txlimit"}},
-		{pkg: "internal/txsession", ours: []string{"storage", "internal/*"}},
-		{pkg: "internal/ctxpool", ours: []string{"internal/txsession", "internal/*"}},
-		{pkg: "internal/nativetx", ours: []string{"internal/txlimit", "internal/txsession"}, mods: []string{modGorm}},
+		{pkg: "internal/sqltx/txlimit", ours: []string{"storage"}},
+		{pkg: "internal/sqltx/keptconn", ours: []string{"internal/sqltx/txlimit"}},
+		{pkg: "internal/sqltx/txsession", ours: []string{"storage", "internal/*"}},
+		{pkg: "internal/sqltx/ctxpool", ours: []string{"internal/sqltx/txsession", "internal/*"}},
+		{pkg: "internal/sqltx/nativetx", ours: []string{"internal/sqltx/txlimit", "internal/sqltx/txsession"}, mods: []string{modGorm}},
 		{pkg: "internal/remoting", mods: []string{"github.com/klauspost/compress", "github.com/pierrec/lz4/v4"}},
-		{pkg: "internal/pgpool", ours: []string{"internal/*"}, mods: []string{"*"}},
-		{pkg: "internal/mysqlpool", ours: []string{"internal/*"}, mods: []string{"*"}},
+		{pkg: "internal/sqltx/pgpool", ours: []string{"internal/*"}, mods: []string{"*"}},
+		{pkg: "internal/sqltx/mysqlpool", ours: []string{"internal/*"}, mods: []string{"*"}},
 		{pkg: "internal/cmd/*", ours: []string{"internal/*"}, mods: []string{"*"}},
 		{pkg: "internal/engine", ours: []string{"storage", "internal/*", "internal/metadata"}, testOurs: []string{"storage/memstore", faultstore}},
 		{pkg: "internal/schedule", ours: []string{"storage", "internal/*", "internal/engine"}},
@@ -95,8 +95,8 @@ func table() []row {
 		// adapters, which import no module of others.
 		{pkg: "internal/consumer/admission", ours: []string{"storage"}},
 		engine("internal/consumer/identity"),
-		engine("internal/consumer/attempt", "internal/consumer/identity", "internal/txlimit", "internal/txsession"),
-		engine("internal/consumer", "internal/consumer/admission", "internal/consumer/attempt", "internal/consumer/identity", "internal/txlimit").withTests("subscribe", "processor"), // its external tests wire it as a bus does
+		engine("internal/consumer/attempt", "internal/consumer/identity", "internal/sqltx/txlimit", "internal/sqltx/txsession"),
+		engine("internal/consumer", "internal/consumer/admission", "internal/consumer/attempt", "internal/consumer/identity", "internal/sqltx/txlimit").withTests("subscribe", "processor"), // its external tests wire it as a bus does
 		engine("internal/fanout", "internal/consumer/attempt", "internal/consumer/identity"),
 		engine("subscribe", "internal/fanout", "internal/consumer", "internal/consumer/attempt"),
 		engine("processor", "internal/unroutable"),
@@ -119,7 +119,7 @@ func table() []row {
 			// driver is downloaded by every user's go mod tidy (348 MB instead of
 			// 19 MB, measured with SQLite).
 			pkg:      "cap",
-			ours:     append([]string{".", "operator", "internal/metadata", "internal/schedule", "internal/calendar", "internal/sagabatch", "internal/monitor", "internal/fanout", "internal/consumer/identity", "internal/txsession", "internal/txlimit"}, library()...),
+			ours:     append([]string{".", "operator", "internal/metadata", "internal/schedule", "internal/calendar", "internal/sagabatch", "internal/monitor", "internal/fanout", "internal/consumer/identity", "internal/sqltx/txsession", "internal/sqltx/txlimit"}, library()...),
 			testOurs: []string{"storage/memstore", "transport/memqueue", faultstore},
 			files:    []fileRow{{names: []string{"fx.go", "fx_adapter.go", "*fx*_test.go"}, mods: []string{modFx}}},
 		},
@@ -191,7 +191,7 @@ func table() []row {
 		adapter("storage/memstore", "storage/storagetest"),
 		adapter("idempotency/memtracker", "idempotency/trackertest"),
 		adapter("storage/gormstore/*", "storage/storagetest", modGorm),
-		{pkg: "storage/internal/gormctx", ours: []string{"internal/*", "internal/txsession"}, mods: []string{modGorm}},
+		{pkg: "storage/internal/gormctx", ours: []string{"internal/*", "internal/sqltx/txsession"}, mods: []string{modGorm}},
 		{pkg: "storage/internal/gormlog", ours: []string{"storage/internal/gormctx"}, mods: []string{modGorm}},
 
 		// Programs. Nothing imports them.
@@ -220,10 +220,10 @@ func adapter(pkg, suite string, mods ...string) row {
 	contract, _, _ := strings.Cut(pkg, "/")
 	r := row{pkg: pkg, ours: []string{contract, pkg, "internal/*"}, mods: mods, testOurs: []string{suite}}
 	if slices.Contains(mods, "*") {
-		r.ours = append(r.ours, "internal/pgpool", "internal/mysqlpool", "internal/nativetx")
+		r.ours = append(r.ours, "internal/sqltx/pgpool", "internal/sqltx/mysqlpool", "internal/sqltx/nativetx")
 	}
 	if pkg == "storage/gormstore/*" {
-		r.ours = append(r.ours, "internal/nativetx")
+		r.ours = append(r.ours, "internal/sqltx/nativetx")
 	}
 	if pkg == "storage/*" {
 		r.ours = append(r.ours, "storage/gormstore/*", "storage/internal/gormlog")
@@ -232,11 +232,11 @@ func adapter(pkg, suite string, mods ...string) row {
 		r.ours = append(r.ours, "internal/remoting")
 	}
 	if contract != "transport" {
-		r.ours = append(r.ours, "internal/txsession")
+		r.ours = append(r.ours, "internal/sqltx/txsession")
 	}
 	if contract == "storage" {
-		r.ours = append(r.ours, "internal/sagabatch", "internal/txlimit", "internal/keptconn", "storage/internal/takeover", "storage/internal/rowfilter", "storage/internal/control", "storage/internal/txend", "storage/internal/tenantpoll")
-		r.ours = append(r.ours, "internal/ctxpool", "storage/internal/gormctx")
+		r.ours = append(r.ours, "internal/sagabatch", "internal/sqltx/txlimit", "internal/sqltx/keptconn", "storage/internal/takeover", "storage/internal/rowfilter", "storage/internal/control", "storage/internal/txend", "storage/internal/tenantpoll")
+		r.ours = append(r.ours, "internal/sqltx/ctxpool", "storage/internal/gormctx")
 	}
 	return r
 }

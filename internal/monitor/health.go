@@ -10,10 +10,10 @@ import (
 
 	"github.com/capbus/gocap"
 	"github.com/capbus/gocap/internal/clip"
-	"github.com/capbus/gocap/internal/connlimit"
 	"github.com/capbus/gocap/internal/consumer"
 	"github.com/capbus/gocap/internal/engine"
 	"github.com/capbus/gocap/internal/overdue"
+	"github.com/capbus/gocap/internal/sqltx/connlimit"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/transport"
 )

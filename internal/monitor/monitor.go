@@ -10,11 +10,11 @@ import (
 
 	"github.com/capbus/gocap"
 	"github.com/capbus/gocap/internal/advice"
-	"github.com/capbus/gocap/internal/connlimit"
 	"github.com/capbus/gocap/internal/consumer"
 	"github.com/capbus/gocap/internal/engine"
 	"github.com/capbus/gocap/internal/extension"
 	"github.com/capbus/gocap/internal/ratelog"
+	"github.com/capbus/gocap/internal/sqltx/connlimit"
 	"github.com/capbus/gocap/internal/unroutable"
 	"github.com/capbus/gocap/processor"
 )

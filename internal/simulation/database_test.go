@@ -7,8 +7,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/capbus/gocap/internal/connlimit"
 	"github.com/capbus/gocap/internal/faultstore"
+	"github.com/capbus/gocap/internal/sqltx/connlimit"
 	"github.com/capbus/gocap/storage"
 )
 

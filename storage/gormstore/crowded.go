@@ -8,12 +8,12 @@ import (
 
 	"gorm.io/gorm"
 
-	"github.com/capbus/gocap/internal/commitguard"
-	"github.com/capbus/gocap/internal/connlimit"
-	"github.com/capbus/gocap/internal/ctxpool"
-	"github.com/capbus/gocap/internal/ctxtx"
-	"github.com/capbus/gocap/internal/keptconn"
-	"github.com/capbus/gocap/internal/txlimit"
+	"github.com/capbus/gocap/internal/sqltx/commitguard"
+	"github.com/capbus/gocap/internal/sqltx/connlimit"
+	"github.com/capbus/gocap/internal/sqltx/ctxpool"
+	"github.com/capbus/gocap/internal/sqltx/ctxtx"
+	"github.com/capbus/gocap/internal/sqltx/keptconn"
+	"github.com/capbus/gocap/internal/sqltx/txlimit"
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )
 

@@ -10,8 +10,8 @@ import (
 	"gorm.io/gorm"
 
 	"github.com/capbus/gocap/internal/await"
-	"github.com/capbus/gocap/internal/connlimit"
-	"github.com/capbus/gocap/internal/txsession"
+	"github.com/capbus/gocap/internal/sqltx/connlimit"
+	"github.com/capbus/gocap/internal/sqltx/txsession"
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )
 

@@ -18,11 +18,11 @@ import (
 
 	"gorm.io/gorm"
 
-	"github.com/capbus/gocap/internal/conncheck"
-	"github.com/capbus/gocap/internal/ctxtx"
-	"github.com/capbus/gocap/internal/gormdsn"
-	"github.com/capbus/gocap/internal/nativetx"
-	"github.com/capbus/gocap/internal/txlimit"
+	"github.com/capbus/gocap/internal/sqltx/conncheck"
+	"github.com/capbus/gocap/internal/sqltx/ctxtx"
+	"github.com/capbus/gocap/internal/sqltx/gormdsn"
+	"github.com/capbus/gocap/internal/sqltx/nativetx"
+	"github.com/capbus/gocap/internal/sqltx/txlimit"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 	"github.com/capbus/gocap/storage/gormstore/internal/mysqlsql"

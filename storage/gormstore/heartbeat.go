@@ -7,9 +7,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/capbus/gocap/internal/connlimit"
-	"github.com/capbus/gocap/internal/nativetx"
-	"github.com/capbus/gocap/internal/txlimit"
+	"github.com/capbus/gocap/internal/sqltx/connlimit"
+	"github.com/capbus/gocap/internal/sqltx/nativetx"
+	"github.com/capbus/gocap/internal/sqltx/txlimit"
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )
 

@@ -6,8 +6,8 @@ import (
 	"database/sql/driver"
 	"fmt"
 
-	"github.com/capbus/gocap/internal/nativetx"
-	"github.com/capbus/gocap/internal/txsession"
+	"github.com/capbus/gocap/internal/sqltx/nativetx"
+	"github.com/capbus/gocap/internal/sqltx/txsession"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )

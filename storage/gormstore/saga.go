@@ -5,8 +5,8 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/capbus/gocap/internal/pgstandby"
 	"github.com/capbus/gocap/internal/sagabatch"
+	"github.com/capbus/gocap/internal/sqltx/pgstandby"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )

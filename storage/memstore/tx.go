@@ -8,7 +8,7 @@ import (
 	"reflect"
 	"sync"
 
-	"github.com/capbus/gocap/internal/commitguard"
+	"github.com/capbus/gocap/internal/sqltx/commitguard"
 	"github.com/capbus/gocap/storage"
 )
 

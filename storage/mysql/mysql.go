@@ -21,8 +21,8 @@ import (
 	mysqldriver "github.com/go-sql-driver/mysql"
 	gormmysql "gorm.io/driver/mysql"
 
-	"github.com/capbus/gocap/internal/keptconn"
-	"github.com/capbus/gocap/internal/mysqlpool"
+	"github.com/capbus/gocap/internal/sqltx/keptconn"
+	"github.com/capbus/gocap/internal/sqltx/mysqlpool"
 	"github.com/capbus/gocap/storage/gormstore"
 	"github.com/capbus/gocap/storage/internal/gormlog"
 )

@@ -3,7 +3,7 @@ package pgxstore
 import (
 	"context"
 
-	"github.com/capbus/gocap/internal/conncheck"
+	"github.com/capbus/gocap/internal/sqltx/conncheck"
 )
 
 var _ conncheck.Idler = (*driver)(nil)

@@ -5,9 +5,9 @@ import (
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/capbus/gocap/internal/commitguard"
-	"github.com/capbus/gocap/internal/keptconn"
-	"github.com/capbus/gocap/internal/txlimit"
+	"github.com/capbus/gocap/internal/sqltx/commitguard"
+	"github.com/capbus/gocap/internal/sqltx/keptconn"
+	"github.com/capbus/gocap/internal/sqltx/txlimit"
 )
 
 // newKeeper returns nil if a hook may prepare each connection for the tenant that gets it.

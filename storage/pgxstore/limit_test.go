@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/capbus/gocap/internal/connlimit"
+	"github.com/capbus/gocap/internal/sqltx/connlimit"
 	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/internal/sqltest"

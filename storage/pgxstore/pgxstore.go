@@ -21,9 +21,9 @@ import (
 	"gorm.io/driver/postgres"
 	"gorm.io/gorm"
 
-	"github.com/capbus/gocap/internal/keptconn"
-	"github.com/capbus/gocap/internal/nativetx"
-	"github.com/capbus/gocap/internal/txlimit"
+	"github.com/capbus/gocap/internal/sqltx/keptconn"
+	"github.com/capbus/gocap/internal/sqltx/nativetx"
+	"github.com/capbus/gocap/internal/sqltx/txlimit"
 	"github.com/capbus/gocap/storage/gormstore"
 	"github.com/capbus/gocap/storage/internal/gormlog"
 	"github.com/capbus/gocap/storage/pgxtx"

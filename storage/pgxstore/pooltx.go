@@ -6,9 +6,9 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"github.com/capbus/gocap/internal/ctxtx"
-	"github.com/capbus/gocap/internal/sqlkind"
-	"github.com/capbus/gocap/internal/txsession"
+	"github.com/capbus/gocap/internal/sqltx/ctxtx"
+	"github.com/capbus/gocap/internal/sqltx/sqlkind"
+	"github.com/capbus/gocap/internal/sqltx/txsession"
 )
 
 // poolTx is a real transaction of a Pool, which repositories may join through cap.ContextWithTx.

@@ -15,8 +15,8 @@ import (
 	"github.com/jackc/pgx/v5"
 	"gorm.io/driver/postgres"
 
-	"github.com/capbus/gocap/internal/keptconn"
-	"github.com/capbus/gocap/internal/pgpool"
+	"github.com/capbus/gocap/internal/sqltx/keptconn"
+	"github.com/capbus/gocap/internal/sqltx/pgpool"
 	"github.com/capbus/gocap/storage/gormstore"
 	"github.com/capbus/gocap/storage/internal/gormlog"
 	"github.com/capbus/gocap/storage/pgxtx"

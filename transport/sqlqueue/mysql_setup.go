@@ -12,7 +12,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/capbus/gocap/internal/distsql"
+	"github.com/capbus/gocap/internal/sqltx/distsql"
 )
 
 const (

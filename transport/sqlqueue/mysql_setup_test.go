@@ -4,7 +4,7 @@ import (
 	"errors"
 	"testing"
 
-	"github.com/capbus/gocap/internal/distsql"
+	"github.com/capbus/gocap/internal/sqltx/distsql"
 )
 
 func TestVitessIsRefused(t *testing.T) {

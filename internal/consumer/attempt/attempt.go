@@ -7,10 +7,10 @@ import (
 	"sync/atomic"
 
 	"github.com/capbus/gocap/internal/consumer/identity"
-	"github.com/capbus/gocap/internal/ctxtx"
 	"github.com/capbus/gocap/internal/handlercall"
+	"github.com/capbus/gocap/internal/sqltx/ctxtx"
+	"github.com/capbus/gocap/internal/sqltx/txsession"
 	"github.com/capbus/gocap/internal/tenant"
-	"github.com/capbus/gocap/internal/txsession"
 )
 
 // attempt runs the middleware and the handler for tasks of a job, in at most one inbox transaction.

@@ -10,10 +10,10 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/capbus/gocap/internal/commitguard"
 	"github.com/capbus/gocap/internal/engine"
+	"github.com/capbus/gocap/internal/sqltx/commitguard"
+	"github.com/capbus/gocap/internal/sqltx/txlimit"
 	"github.com/capbus/gocap/internal/tenant"
-	"github.com/capbus/gocap/internal/txlimit"
 	"github.com/capbus/gocap/storage"
 )
 

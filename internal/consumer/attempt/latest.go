@@ -9,10 +9,10 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/internal/backoff"
-	"github.com/capbus/gocap/internal/commitguard"
 	"github.com/capbus/gocap/internal/consumer/identity"
 	"github.com/capbus/gocap/internal/engine"
 	"github.com/capbus/gocap/internal/handlercall"
+	"github.com/capbus/gocap/internal/sqltx/commitguard"
 	"github.com/capbus/gocap/storage"
 )
 

@@ -5,9 +5,9 @@ import (
 	"errors"
 	"log/slog"
 
-	"github.com/capbus/gocap/internal/commitguard"
-	"github.com/capbus/gocap/internal/ctxtx"
-	"github.com/capbus/gocap/internal/txsession"
+	"github.com/capbus/gocap/internal/sqltx/commitguard"
+	"github.com/capbus/gocap/internal/sqltx/ctxtx"
+	"github.com/capbus/gocap/internal/sqltx/txsession"
 	"github.com/capbus/gocap/storage"
 )
 

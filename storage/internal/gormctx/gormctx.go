@@ -9,9 +9,9 @@ import (
 
 	"gorm.io/gorm"
 
-	"github.com/capbus/gocap/internal/ctxtx"
-	"github.com/capbus/gocap/internal/sqlkind"
-	"github.com/capbus/gocap/internal/txsession"
+	"github.com/capbus/gocap/internal/sqltx/ctxtx"
+	"github.com/capbus/gocap/internal/sqltx/sqlkind"
+	"github.com/capbus/gocap/internal/sqltx/txsession"
 )
 
 var registering sync.Mutex //nolint:gochecknoglobals // stores may share a gorm.DB

@@ -6,7 +6,7 @@ import (
 
 	"gorm.io/gorm"
 
-	"github.com/capbus/gocap/internal/ctxtx"
+	"github.com/capbus/gocap/internal/sqltx/ctxtx"
 )
 
 // resolverName is that of the callbacks with which the plugin dbresolver chooses a statement's pool.

@@ -9,7 +9,7 @@ import (
 
 	"github.com/go-sql-driver/mysql"
 
-	"github.com/capbus/gocap/internal/mysqlpool"
+	"github.com/capbus/gocap/internal/sqltx/mysqlpool"
 	"github.com/capbus/gocap/transport/sqlqueue"
 )
 

@@ -12,7 +12,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"github.com/capbus/gocap/internal/pgpool"
+	"github.com/capbus/gocap/internal/sqltx/pgpool"
 	"github.com/capbus/gocap/transport/sqlqueue"
 )
 

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/capbus/gocap/internal/distsql"
+	"github.com/capbus/gocap/internal/sqltx/distsql"
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )
 

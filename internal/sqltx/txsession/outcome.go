@@ -1,0 +1,30 @@
+package txsession
+
+import (
+	"context"
+	"errors"
+	"strings"
+
+	"github.com/capbus/gocap/internal/sqltx/commitguard"
+	"github.com/capbus/gocap/storage"
+)
+
+// errCannotCommit is wrapped by the errors of a transaction that is certain to be rolled back.
+var errCannotCommit = errors.New("the transaction cannot commit")
+
+// CommitTx commits a transaction of any storage, whose context is ctx. After an error, it reports whether the outcome is unknown.
+func CommitTx(ctx context.Context, tx storage.Tx) (unknown bool, err error) {
+	open := ctx.Err() == nil
+	err = tx.Commit()
+	return err != nil && open && !provesRollback(err), err
+}
+
+func provesRollback(err error) bool {
+	const constraintViolation = "23"
+	var reply interface{ SQLState() string }
+	if errors.As(err, &reply) && strings.HasPrefix(reply.SQLState(), constraintViolation) {
+		return true
+	}
+	return errors.Is(err, storage.ErrConflict) || errors.Is(err, storage.ErrLost) ||
+		errors.Is(err, errCannotCommit) || errors.Is(err, commitguard.ErrRefused)
+}
