@@ -85,6 +85,9 @@ func TestComparisons(t *testing.T) {
 	}{
 		"same":           {plain, use[*cents[int]](), "", "", false},
 		"renamed":        {use[renamed](), plain, Unwritten, `did you mean "AmountCents"`, true},
+		"added word":     {use[struct{ At, AmountCents int64 }](), plain, Unwritten, `did you mean "AmountCents"`, true},
+		"added words":    {use[struct{ At, GrossAmountInCents int64 }](), plain, Unwritten, `did you mean "GrossAmountInCents"`, true},
+		"other spelling": {use[struct{ At, Cent int64 }](), plain, Unwritten, `did you mean "Cent"`, true},
 		"nested":         {use[[]map[string]renamed](), use[[]map[string]cents[int]](), Unwritten, "field [].*.Cents", true},
 		"optional":       {use[renamed](), use[optional](), "", "", true},
 		"added":          {use[extended](), plain, "", "", false},

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
+	"math"
 	"slices"
 	"strconv"
 	"strings"
@@ -153,9 +154,20 @@ func (c *comparison) compareFields(field string, written []string, w, r *schema)
 	}
 	for _, name := range read {
 		if !filled[name] {
-			c.add(Unwritten, field+"."+name, "it is not written"+suggestion(name, unread, max(len(name), 8)))
+			c.add(Unwritten, field+"."+name, "it is not written"+renameSuggestion(name, unread))
 		}
 	}
+}
+
+// renameSuggestion names the field that has most likely replaced the field name. A rename often adds a word.
+// That takes more edits than reaching an unrelated short name, so a field that contains name is preferred.
+func renameSuggestion(name string, fields []string) string {
+	contains := func(whole, part string) bool { return strings.Contains(strings.ToLower(whole), strings.ToLower(part)) }
+	longer := slices.DeleteFunc(slices.Clone(fields), func(field string) bool { return !contains(field, name) })
+	if len(longer) > 0 {
+		return suggestion(name, longer, math.MaxInt)
+	}
+	return suggestion(name, fields, max(len(name), 8))
 }
 
 func suggestion(name string, candidates []string, maxEdits int) string {

@@ -223,7 +223,7 @@ func (e *Executor) Admit(lease *Lease, fresh bool, recs ...*storage.Record) {
 		case r.failed() && (!e.needsCallback(r) || rec.Takeovers >= MaxTakeovers):
 			e.Record(r, storage.Outcome{ID: rec.ID, Kind: storage.CallbackDone})
 		case rec.Takeovers >= MaxTakeovers:
-			e.Record(r, e.cfg.Policy.Final(rec, "suspected poison message: the process crashed on every attempt", false))
+			e.Record(r, e.cfg.Policy.Final(rec, "suspected poison message: the process crashed on every attempt, or froze until its lease expired", false))
 		case rec.Takeovers == 1 && !r.failed() && e.cfg.Batching != nil && e.cfg.Batching(rec).Recovered:
 			e.gate.bypass(r)
 			e.start(r)
