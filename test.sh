@@ -4,10 +4,11 @@
 #   ./test.sh                          the library, and the adapters for PostgreSQL and RabbitMQ
 #   ./test.sh -backends                the other databases and brokers, the simulation and the integration tests
 #   ./test.sh -full                    both, and restarts, clusters, swarms, torture, upgrades,
-#                                      the race detector and the timed tests
+#                                      the race detector, the timed tests and -current
+#   ./test.sh -part brokers pulsar     these parts of the full tier
+#   ./test.sh -parts                   lists the parts and their packages
 #   ./test.sh -current                 the adapters on MySQL and on current PostgreSQL,
 #                                      RabbitMQ and Valkey, from conda-forge
-#   ./test.sh -pulsar                  only the full tier's tests of Pulsar
 #   ./test.sh -main ./storage/postgres these packages, with only PostgreSQL and RabbitMQ started
 #   ./test.sh -run TestStop ./cap/...  other arguments go to go test
 set -euo pipefail
@@ -57,6 +58,44 @@ packages() {
 main_packages() { packages | grep -Ev "$others"; }
 other_packages() { packages | grep -E "$others"; }
 
+# all_packages prints the packages with tests of the three modules, as paths from the root.
+all_packages() {
+	local module
+	for module in . transport/pulsar integration; do
+		go -C "$module" list -find -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' ./...
+	done | sed "s|^$(go list -m)|.|"
+}
+
+# packages_of PART prints the packages of a part of the full tier.
+packages_of() {
+	local package
+	case $1 in
+	current) printf '%s\n' ./storage/{mysql,postgres,pgxtx} ./transport/rabbitmq ./integration/{brokers,sqlqueue,drivers,tx} ;;
+	timed) grep -rl --include='*_test.go' '^func TestTimed' . | xargs -n 1 dirname | sort -u ;;
+	*)
+		for package in $(all_packages); do
+			if [[ $(part_of "$package") == "$1" || $package == ./integration/brokers && $(broker_filter "$1") ]]; then
+				echo "$package"
+			fi
+		done
+		;;
+	esac
+}
+
+# run_parts runs the selected parts one after another, each on new servers, and reports their durations.
+run_parts() {
+	local part start result summary='' status=0
+	trap 'exit 130' INT
+	for part in "${parts[@]}"; do
+		printf '\n=== part %s\n' "$part"
+		start=$SECONDS result=passed
+		./test.sh -part "$part" ${flags[@]+"${flags[@]}"} || result=FAILED status=1
+		summary+=$(printf '%-13s %-7s %3d min' "$part" "$result" $(((SECONDS - start + 30) / 60)))$'\n'
+	done
+	printf '\n=== parts\n%s' "$summary"
+	return "$status"
+}
+
 # progress reads the output of go test -v. It prints a line for each package, the output of those
 # that fail, and the counts.
 progress() {
@@ -86,6 +125,7 @@ progress() {
 
 need_go
 source .ci/go-env
+source .ci/parts
 GOCAP_SKIP_LOG=$(mktemp)
 export GOCAP_SKIP_LOG CGO_ENABLED=1
 export GOCAP_OWN_SERVICES=${GOCAP_OWN_SERVICES:-1} # throwaway servers need not wait for the disk
@@ -100,25 +140,75 @@ fi
 # Tests mostly wait for servers, so more run at once than there are cores. Leaving
 # out debug information and vet, which CI runs separately, speeds up the build.
 go_test=(go test -shuffle=on -vet=off '-ldflags=-s -w' -timeout=18m -parallel=4)
-flags=() root=() integration=() pulsar=() only_pulsar='' backends='' of='' race='' selected='' services=(bin/services)
-for argument in "$@"; do
+flags=() root=() integration=() pulsar=() parts=() backends='' of='' race='' selected='' services=(bin/services)
+
+# select_package PATH adds a package or a pattern to the list of its module.
+select_package() {
+	case $1 in
+	./...) root+=(./...) integration+=(./...) ;;
+	./transport/pulsar | ./transport/pulsar/*) pulsar=(./...) ;;
+	./integration | ./integration/*) integration+=(".${1#./integration}") ;;
+	*) root+=("$1") ;;
+	esac
+}
+
+while (($#)); do
+	argument=$1
+	shift
 	case $argument in
 	-full) export GOCAP_FULL=1 ;;
-	-pulsar) export GOCAP_FULL=1 && only_pulsar=1 selected=1 ;;
+	-part)
+		[[ ${1:--} != -* ]] || missing "-part needs one or more of these names: ${full_parts[*]}"
+		while [[ ${1:--} != -* ]]; do
+			[[ " ${full_parts[*]} " == *" $1 "* ]] || missing "there is no part $1. The parts are: ${full_parts[*]}"
+			parts+=("$1")
+			shift
+		done
+		;;
+	-parts)
+		for part in "${full_parts[@]}"; do
+			printf '%s: %s\n' "$part" "$(packages_of "$part" | xargs)"
+		done
+		exit
+		;;
+	-pulsar) parts+=(pulsar) ;;
 	-backends) backends=1 ;;
 	-current | -main) services=(bin/services "$argument") ;;
 	-race) race=1 ;;
-	./...) root+=(./...) integration+=(./...) ;;
-	./transport/pulsar | ./transport/pulsar/*) pulsar=(./...) selected=1 ;;
-	./integration | ./integration/*) integration+=(".${argument#./integration}") selected=1 ;;
-	. | ./*) root+=("$argument") selected=1 ;;
+	./...) select_package ./... ;;
+	. | ./*) select_package "$argument" && selected=1 ;;
 	-run | -run=* | -skip | -skip=* | -short) flags+=("$argument") selected=1 ;;
 	*) flags+=("$argument") ;;
 	esac
 done
+
+if ((${#parts[@]})); then
+	# A second -run or -skip would replace the part's own.
+	[[ ! $selected && ! $backends ]] || missing "-part cannot be combined with packages, -backends, -run, -skip or -short. Use -full with them."
+elif [[ ${GOCAP_FULL:-} == 1 && ! $selected && ! $backends && ${#services[@]} == 1 ]]; then
+	parts=("${full_parts[@]}")
+fi
+if ((${#parts[@]} > 1)); then
+	run_parts
+	exit
+fi
+part=${parts[0]:-}
+case $part in
+'') ;;
+current) export GOCAP_FULL='' && services=(bin/services -current) ;;
+bus) export GOCAP_FULL=1 && services=(bin/services -main) ;;
+*) export GOCAP_FULL=1 ;;
+esac
+listed=$part
 if [[ ${services[*]} == *-current ]] && ((${#root[@]} + ${#integration[@]} == 0)); then
-	root=(./storage/mysql ./storage/postgres ./storage/pgxtx ./transport/rabbitmq)
-	integration=(./brokers ./sqlqueue ./drivers ./tx) selected=1
+	listed=current
+fi
+if [[ $listed ]]; then
+	root=() integration=() selected=1
+	for package in $(packages_of "$listed"); do
+		select_package "$package"
+	done
+	((${#root[@]} + ${#integration[@]})) || missing "found no package of the part $listed."
 fi
 # shellcheck disable=SC2207 # package paths have no spaces
 if [[ $backends ]]; then
@@ -131,9 +221,9 @@ report=cat
 if [[ $backends || $of ]] && ((${#flags[@]} == 0)); then
 	flags=(-v) report=progress
 fi
-((${#root[@]} + ${#integration[@]} + ${#pulsar[@]})) || [[ $only_pulsar ]] || root=(./...) integration=(./...)
+((${#root[@]} + ${#integration[@]} + ${#pulsar[@]})) || root=(./...) integration=(./...)
 # The Pulsar client takes minutes to build, so only the full tier links it.
-if [[ $only_pulsar || ${GOCAP_FULL:-} == 1 && ${root[*]-} == ./... ]]; then
+if [[ ${GOCAP_FULL:-} == 1 && ${root[*]-} == ./... ]]; then
 	pulsar=(./...)
 fi
 
@@ -145,12 +235,16 @@ add() {
 
 main=("${go_test[@]}")
 if [[ ${GOCAP_FULL:-} == 1 ]]; then
-	main+=(-timeout=60m) # on two slow cores, integration/brokers takes about 40 minutes
+	main+=(-timeout=60m) # enough for all of integration/brokers, or for every upgrade scenario
 	GOCAP_LINK_CACHE=''  # its binaries are large, and linking is a small part of its time
 else
 	export GOGC=${GOGC:-200} # the heaps of most tests are small, so the default collects very often
 fi
-if [[ $race || ${GOCAP_FULL:-} == 1 && $CGO_ENABLED == 1 ]]; then
+if [[ $part == timed ]]; then
+	# These measure real time, so they run one by one and without the race detector.
+	export GOCAP_TIMED=1
+	main+=(-p=1 -parallel=1 '-run=^TestTimed')
+elif [[ $race || ${GOCAP_FULL:-} == 1 && $CGO_ENABLED == 1 ]]; then
 	# These two packages are transpiled C, which the race detector slows 3 to 10 times.
 	main+=(-race -gcflags=modernc.org/sqlite/lib=-race=false -gcflags=modernc.org/libc=-race=false)
 	export GORACE=${GORACE:-atexit_sleep_ms=0} # by default, every test binary waits a second
@@ -160,24 +254,28 @@ fi
 ((${#pulsar[@]} == 0)) || add transport/pulsar "${main[@]}" "${pulsar[@]}"
 # With GOCAP_TAGS set and empty, the full tier's integration tests leave out Pulsar.
 [[ ${GOCAP_FULL:-} != 1 ]] || main+=("-tags=${GOCAP_TAGS-pulsar}")
-((${#integration[@]} == 0)) || add integration "${main[@]}" "${integration[@]}"
-if [[ $only_pulsar ]]; then
-	shared='Conformance|Matrix|LateAndPausedGroups|OldInstanceKeepsNewTopic|RollingRestartKeepsOrder|Takeover|ClosingAfterLost.*|OutageCostsNoAttempt'
-	shared+='|SizeLimitIncludesHeaders|SlowLink.*|LeastPrivileges|FullBrokerIsDrained|OddMessagesBlockNoGroup|RotatedCredentials|MapForeign.*|Torture'
-	add integration "${main[@]}" "-run=Pulsar|^Test($shared)\$/pulsar" ./brokers ./torture
-	add integration "${main[@]}" '-run=^TestUpgrade$/^0[.]4[.]0$/pulsar' ./upgrade
+
+# Two packages can need a command of their own. Torture has leases of 2 s, which expire if another
+# package takes the cores, and a part may have only a share of integration/brokers.
+together=() torture='' filter=$(broker_filter "$part")
+if [[ ${GOCAP_FULL:-} == 1 && ${integration[*]-} == ./... ]]; then
+	# shellcheck disable=SC2207 # package paths have no spaces
+	integration=($(all_packages | sed -n 's|^./integration|.|p'))
 fi
-if [[ ${GOCAP_FULL:-} == 1 && ! $selected ]]; then
-	# These measure real time, so they run one by one and without the race detector.
-	for module in . integration; do
-		# shellcheck disable=SC2046 # package paths have no spaces
-		add "$module" env GOCAP_TIMED=1 "${go_test[@]}" -p=1 -parallel=1 '-run=^TestTimed' $(cd "$module" &&
-			grep -rl --include='*_test.go' --exclude-dir=integration '^func TestTimed' . | xargs -n 1 dirname | sort -u)
-	done
-fi
+for package in ${integration[@]+"${integration[@]}"}; do
+	if [[ $package == ./brokers && $filter ]]; then
+		add integration "${main[@]}" "$filter" ./brokers
+	elif [[ ${package%/} == ./torture ]]; then
+		torture=1
+	else
+		together+=("$package")
+	fi
+done
+((${#together[@]} == 0)) || add integration "${main[@]}" "${together[@]}"
+[[ ! $torture ]] || add integration "${main[@]}" ./torture
 
 run=(bash -c "trap 'exit 130' INT; bad=0; ${commands[*]} exit \$bad")
-if [[ " $* " != *" -short "* ]]; then # the short tests need no server
+if [[ " ${flags[*]-} " != *" -short "* ]]; then # the short tests need no server
 	echo "test.sh: building, and starting the servers; with empty caches, the first results take a few minutes"
 	go build -o bin/services ./internal/cmd/services
 	run=("${services[@]}" "${run[@]}")

@@ -1,4 +1,7 @@
 // Package upgrade tests the working tree against the released commits: it opens data that
 // a release has written, and runs both versions side by side. The tests need git, tar
 // and the repository's history.
+//
+// The last release runs every scenario. An older one writes messages and sagas to each database and broker,
+// and runs the scenarios of the format that it has introduced. GOCAP_UPGRADE=all runs every scenario on every release.
 package upgrade

@@ -19,6 +19,12 @@ const day = 24 * time.Hour
 // scenario tests a deployment with the programs of a release and of the working tree.
 type scenario func(t *testing.T, d *deployment, oldProgram, newProgram string)
 
+// runsAllScenarios is true for the last release, and with GOCAP_UPGRADE=all for every release.
+func (r release) runsAllScenarios() bool {
+	all := releases()
+	return r == all[len(all)-1] || os.Getenv("GOCAP_UPGRADE") == "all"
+}
+
 func TestUpgrade(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
@@ -29,7 +35,8 @@ func TestUpgrade(t *testing.T) {
 		t.Run(r.version, func(t *testing.T) {
 			t.Parallel()
 			oldProgram := r.build(t)
-			run := func(name string, format int, deploy func(*testing.T) *deployment, test scenario) {
+			// always selects a scenario for every release that has its format.
+			always := func(name string, format int, deploy func(*testing.T) *deployment, test scenario) {
 				if format <= r.format {
 					t.Run(name, func(t *testing.T) {
 						t.Parallel()
@@ -37,9 +44,18 @@ func TestUpgrade(t *testing.T) {
 					})
 				}
 			}
+			// run selects a scenario for the last release, and for the release that has introduced its format.
+			run := func(name string, format int, deploy func(*testing.T) *deployment, test scenario) {
+				if r.runsAllScenarios() || format == r.format {
+					always(name, format, deploy, test)
+				}
+			}
 			// bothWays also runs a scenario with the two programs exchanged.
 			bothWays := func(name string, format int, deploy func(*testing.T) *deployment, test scenario) {
 				run(name+"/old first", format, deploy, test)
+				if !r.runsAllScenarios() {
+					return
+				}
 				run(name+"/new first", format, deploy, func(t *testing.T, d *deployment, oldProgram, newProgram string) {
 					t.Helper()
 					test(t, d, newProgram, oldProgram)
@@ -47,7 +63,7 @@ func TestUpgrade(t *testing.T) {
 			}
 			for _, database := range r.databases() {
 				deploy := deployOn(database)
-				run(database+"/stored data", 1, deploy, testStoredData)
+				always(database+"/stored data", 1, deploy, testStoredData)
 				run(database+"/shared backlog", 1, deploy, testSharedBacklog)
 				run(database+"/side by side", 1, deploy, testSideBySide)
 				run(database+"/tenant index", 1, deploy, testTenantIndex)
@@ -55,7 +71,7 @@ func TestUpgrade(t *testing.T) {
 					run(database+"/abort", 2, deploy, testAbortWithAnOldCoordinator)
 					run(database+"/held and erased", 2, deploy, testHeldAndErased)
 				}
-				run(database+"/stored sagas", 2, deploy, testStoredSagas)
+				always(database+"/stored sagas", 2, deploy, testStoredSagas)
 				run(database+"/sagas side by side", 2, deploy, testSagasSideBySide)
 				run(database+"/pauses and audit log", 2, deploy, testPausesAndAuditLog)
 				run(database+"/timers and schedules", 3, deploy, testTimersAndSchedules)
@@ -104,7 +120,7 @@ func TestUpgrade(t *testing.T) {
 			run("mariadb/chunked bodies", 2, newSmallPacketDeployment, testChunkedBodies)
 			bothWays("sqs/encoding", 3, broker{start: useSQS}.deploy, testSQSEncoding)
 			for _, b := range layouts {
-				run(b.name+"/stored data", b.format, b.deploy, testBrokerData)
+				always(b.name+"/stored data", b.format, b.deploy, testBrokerData)
 				run(b.name+"/side by side", b.format, b.deploy, testSideBySide)
 			}
 		})
