@@ -7,6 +7,7 @@
 #                                      the race detector, the timed tests and -current
 #   ./test.sh -part brokers pulsar     these parts of the full tier
 #   ./test.sh -parts                   lists the parts and their packages
+#   ./test.sh -pulsar                  the part pulsar, and Pulsar's torture and upgrade tests
 #   ./test.sh -current                 the adapters on MySQL and on current PostgreSQL,
 #                                      RabbitMQ and Valkey, from conda-forge
 #   ./test.sh -main ./storage/postgres these packages, with only PostgreSQL and RabbitMQ started
@@ -62,18 +63,19 @@ other_packages() { packages | grep -E "$others"; }
 all_packages() {
 	local module
 	for module in . transport/pulsar integration; do
-		go -C "$module" list -find -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' ./...
+		go -C "$module" list -find -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' ./... || exit
 	done | sed "s|^$(go list -m)|.|"
 }
 
 # packages_of PART prints the packages of a part of the full tier.
 packages_of() {
-	local package
+	local all package
 	case $1 in
 	current) printf '%s\n' ./storage/{mysql,postgres,pgxtx} ./transport/rabbitmq ./integration/{brokers,sqlqueue,drivers,tx} ;;
 	timed) grep -rl --include='*_test.go' '^func TestTimed' . | xargs -n 1 dirname | sort -u ;;
 	*)
-		for package in $(all_packages); do
+		all=$(all_packages) || return
+		for package in $all; do
 			if [[ $(part_of "$package") == "$1" || $package == ./integration/brokers && $(broker_filter "$1") ]]; then
 				echo "$package"
 			fi
@@ -89,7 +91,7 @@ run_parts() {
 	for part in "${parts[@]}"; do
 		printf '\n=== part %s\n' "$part"
 		start=$SECONDS result=passed
-		./test.sh -part "$part" ${flags[@]+"${flags[@]}"} || result=FAILED status=1
+		./test.sh -part "$part" ${race:+-race} ${flags[@]+"${flags[@]}"} || result=FAILED status=1
 		summary+=$(printf '%-13s %-7s %3d min' "$part" "$result" $(((SECONDS - start + 30) / 60)))$'\n'
 	done
 	printf '\n=== parts\n%s' "$summary"
@@ -140,7 +142,7 @@ fi
 # Tests mostly wait for servers, so more run at once than there are cores. Leaving
 # out debug information and vet, which CI runs separately, speeds up the build.
 go_test=(go test -shuffle=on -vet=off '-ldflags=-s -w' -timeout=18m -parallel=4)
-flags=() root=() integration=() pulsar=() parts=() backends='' of='' race='' selected='' services=(bin/services)
+flags=() root=() integration=() pulsar=() parts=() backends='' of='' only_pulsar='' race='' selected='' services=(bin/services)
 
 # select_package PATH adds a package or a pattern to the list of its module.
 select_package() {
@@ -167,24 +169,26 @@ while (($#)); do
 		;;
 	-parts)
 		for part in "${full_parts[@]}"; do
-			printf '%s: %s\n' "$part" "$(packages_of "$part" | xargs)"
+			list=$(packages_of "$part" | xargs)
+			echo "$part: $list"
 		done
 		exit
 		;;
-	-pulsar) parts+=(pulsar) ;;
+	-pulsar) export GOCAP_FULL=1 && only_pulsar=1 selected=1 pulsar=(./...) ;;
 	-backends) backends=1 ;;
 	-current | -main) services=(bin/services "$argument") ;;
 	-race) race=1 ;;
 	./...) select_package ./... ;;
 	. | ./*) select_package "$argument" && selected=1 ;;
-	-run | -run=* | -skip | -skip=* | -short) flags+=("$argument") selected=1 ;;
+	-run | -run=* | -skip | -skip=* | -short | --run* | --skip* | -test.run* | -test.skip*) flags+=("$argument") selected=1 ;;
 	*) flags+=("$argument") ;;
 	esac
 done
 
 if ((${#parts[@]})); then
 	# A second -run or -skip would replace the part's own.
-	[[ ! $selected && ! $backends ]] || missing "-part cannot be combined with packages, -backends, -run, -skip or -short. Use -full with them."
+	[[ ! $selected && ! $backends && ${#services[@]} == 1 ]] ||
+		missing "A part selects its own tests and servers. To select others, with packages or flags such as -run or -current, use -full instead of -part."
 elif [[ ${GOCAP_FULL:-} == 1 && ! $selected && ! $backends && ${#services[@]} == 1 ]]; then
 	parts=("${full_parts[@]}")
 fi
@@ -197,6 +201,7 @@ case $part in
 '') ;;
 current) export GOCAP_FULL='' && services=(bin/services -current) ;;
 bus) export GOCAP_FULL=1 && services=(bin/services -main) ;;
+pulsar) export GOCAP_FULL=1 GOCAP_TAGS=pulsar ;;
 *) export GOCAP_FULL=1 ;;
 esac
 listed=$part
@@ -205,7 +210,8 @@ if [[ ${services[*]} == *-current ]] && ((${#root[@]} + ${#integration[@]} == 0)
 fi
 if [[ $listed ]]; then
 	root=() integration=() selected=1
-	for package in $(packages_of "$listed"); do
+	list=$(packages_of "$listed")
+	for package in $list; do
 		select_package "$package"
 	done
 	((${#root[@]} + ${#integration[@]})) || missing "found no package of the part $listed."
@@ -245,6 +251,12 @@ if [[ $part == timed ]]; then
 	export GOCAP_TIMED=1
 	main+=(-p=1 -parallel=1 '-run=^TestTimed')
 elif [[ $race || ${GOCAP_FULL:-} == 1 && $CGO_ENABLED == 1 ]]; then
+	if [[ $part == bus && ! $race ]]; then
+		# These tests spend most of their time on the idle polls of virtual hours, which show the race
+		# detector nothing new. Each runs at full size without it, and with it on a smaller workload.
+		add . "${main[@]}" '-skip=^TestTimed' "${root[@]}"
+		main=(env GOCAP_SMALL=1 "${main[@]}")
+	fi
 	# These two packages are transpiled C, which the race detector slows 3 to 10 times.
 	main+=(-race -gcflags=modernc.org/sqlite/lib=-race=false -gcflags=modernc.org/libc=-race=false)
 	export GORACE=${GORACE:-atexit_sleep_ms=0} # by default, every test binary waits a second
@@ -273,6 +285,10 @@ for package in ${integration[@]+"${integration[@]}"}; do
 done
 ((${#together[@]} == 0)) || add integration "${main[@]}" "${together[@]}"
 [[ ! $torture ]] || add integration "${main[@]}" ./torture
+if [[ $only_pulsar ]]; then
+	add integration "${main[@]}" -p=1 "-run=$pulsar_tests|^TestTorture\$/pulsar|^TestUpgrade\$/^0[.]4[.]0\$/pulsar" ./brokers ./torture ./upgrade
+fi
+[[ ${GOCAP_FULL:-} != 1 || $selected ]] || add . ./test.sh -part timed
 
 run=(bash -c "trap 'exit 130' INT; bad=0; ${commands[*]} exit \$bad")
 if [[ " ${flags[*]-} " != *" -short "* ]]; then # the short tests need no server

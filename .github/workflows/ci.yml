@@ -11,42 +11,97 @@ on:
 permissions:
   contents: read
 
+# The Linux jobs run as root on Debian, where test.sh installs the servers and programs that it needs.
+# They fetch the whole history, because the API check and the upgrade tests build the released commits.
 jobs:
-  check:
+  change:
+    if: github.event_name == 'push' || github.event_name == 'pull_request'
     strategy:
       fail-fast: false
       matrix:
-        # A change gets the parts of .ci/run as three jobs. A nightly or manual run gets the full tier, and new seeds.
-        parts: ${{ fromJSON((github.event_name == 'push' || github.event_name == 'pull_request') && '["static", "tests backends", "race torture"]' || '["-full", "seeds"]') }}
+        parts: [static, tests backends, race torture]
     runs-on: ubuntu-latest
-    # As root on Debian, test.sh installs the servers and programs that it needs.
     container:
       image: golang:1.26-bookworm
       options: --init --shm-size=1g
-    timeout-minutes: 120
+    timeout-minutes: 45
     steps:
       - uses: actions/checkout@v4
         with:
-          fetch-depth: 0 # the API check and the upgrade tests build the released commits
-      - uses: actions/cache@v4
+          fetch-depth: 0
+      - uses: ./.github/actions/setup
         with:
-          path: |
-            /go/pkg/mod
-            ~/.cache/go-build
-            ~/.cache/golangci-lint
-          # Each job builds with different flags, and only one job can save a key.
-          key: go-${{ matrix.parts }}-${{ hashFiles('**/go.sum') }}
-      # With it, test.sh installs MongoDB and moto, which Debian lacks.
-      - uses: mamba-org/setup-micromamba@v2
-        if: matrix.parts != 'static'
+          cache: ${{ matrix.parts }}
+      - run: .ci/run ${{ matrix.parts }}
+
+  full:
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    strategy:
+      fail-fast: false
+      matrix:
+        part:
+          - full-bus
+          - full-engine
+          - full-storages
+          - full-transactions
+          - full-transports
+          - full-brokers
+          - full-rocketmq
+          - full-pulsar
+          - full-services
+          - full-upgrade
+          - full-torture
+          - full-timed
+          - full-current
+    runs-on: ubuntu-latest
+    container:
+      image: golang:1.26-bookworm
+      options: --init --shm-size=1g
+    timeout-minutes: 60 # 20 minutes of tests, and the installations and builds of a job without a cache
+    steps:
+      - uses: actions/checkout@v4
         with:
-          init-shell: none
-      - name: Trust the checkout, which belongs to the runner's user
-        run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+          fetch-depth: 0
+      # The upgrade tests need every database and broker, so their cache serves the other parts too.
+      - uses: ./.github/actions/setup
+        with:
+          cache: ${{ matrix.part == 'full-current' && 'current' || 'full' }}
+          save: ${{ matrix.part == 'full-current' || matrix.part == 'full-upgrade' }}
+      - run: .ci/run ${{ matrix.part }}
+
+  nightly:
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    strategy:
+      fail-fast: false
+      matrix:
+        include:
+          - { parts: static nocgo systems installs site, cache: static, save: false }
+          - { parts: oldest bench coverage, cache: tests backends, save: false }
+          - { parts: seeds, cache: tests backends, save: false }
+          - { parts: fuzz, cache: fuzz, save: true }
+    runs-on: ubuntu-latest
+    container:
+      image: golang:1.26-bookworm
+      options: --init --shm-size=1g
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0
+      - uses: ./.github/actions/setup
+        with:
+          cache: ${{ matrix.cache }}
+          save: ${{ matrix.save }}
       - name: Install what the manual's site needs
-        if: matrix.parts == '-full'
+        if: contains(matrix.parts, 'site')
         run: apt-get update && apt-get install -y --no-install-recommends python3-venv
       - run: .ci/run ${{ matrix.parts }}
+      - name: Keep the inputs that have failed
+        if: failure() && matrix.parts == 'fuzz'
+        uses: actions/upload-artifact@v4
+        with:
+          name: fuzz-inputs
+          path: "**/testdata/fuzz/"
 
   short:
     strategy:

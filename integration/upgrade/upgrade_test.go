@@ -19,15 +19,12 @@ const day = 24 * time.Hour
 // scenario tests a deployment with the programs of a release and of the working tree.
 type scenario func(t *testing.T, d *deployment, oldProgram, newProgram string)
 
-// runsAllScenarios is true for the last release, and with GOCAP_UPGRADE=all for every release.
-func (r release) runsAllScenarios() bool {
-	all := releases()
-	return r == all[len(all)-1] || os.Getenv("GOCAP_UPGRADE") == "all"
-}
-
 func TestUpgrade(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
+	if scope := os.Getenv("GOCAP_UPGRADE"); scope != "" && scope != "all" {
+		t.Fatalf("GOCAP_UPGRADE is %q, want all or nothing", scope)
+	}
 	newProgram, err := os.Executable()
 	must(t, err)
 	layouts := append(brokers(), pulsarBrokers(t)...)
@@ -35,27 +32,17 @@ func TestUpgrade(t *testing.T) {
 		t.Run(r.version, func(t *testing.T) {
 			t.Parallel()
 			oldProgram := r.build(t)
-			// always selects a scenario for every release that has its format.
-			always := func(name string, format int, deploy func(*testing.T) *deployment, test scenario) {
-				if format <= r.format {
+			run := func(name string, format int, deploy func(*testing.T) *deployment, test scenario) {
+				if r.runs(name, format) {
 					t.Run(name, func(t *testing.T) {
 						t.Parallel()
 						test(t, deploy(t), oldProgram, newProgram)
 					})
 				}
 			}
-			// run selects a scenario for the last release, and for the release that has introduced its format.
-			run := func(name string, format int, deploy func(*testing.T) *deployment, test scenario) {
-				if r.runsAllScenarios() || format == r.format {
-					always(name, format, deploy, test)
-				}
-			}
 			// bothWays also runs a scenario with the two programs exchanged.
 			bothWays := func(name string, format int, deploy func(*testing.T) *deployment, test scenario) {
 				run(name+"/old first", format, deploy, test)
-				if !r.runsAllScenarios() {
-					return
-				}
 				run(name+"/new first", format, deploy, func(t *testing.T, d *deployment, oldProgram, newProgram string) {
 					t.Helper()
 					test(t, d, newProgram, oldProgram)
@@ -63,7 +50,7 @@ func TestUpgrade(t *testing.T) {
 			}
 			for _, database := range r.databases() {
 				deploy := deployOn(database)
-				always(database+"/stored data", 1, deploy, testStoredData)
+				run(database+"/stored data", 1, deploy, testStoredData)
 				run(database+"/shared backlog", 1, deploy, testSharedBacklog)
 				run(database+"/side by side", 1, deploy, testSideBySide)
 				run(database+"/tenant index", 1, deploy, testTenantIndex)
@@ -71,7 +58,7 @@ func TestUpgrade(t *testing.T) {
 					run(database+"/abort", 2, deploy, testAbortWithAnOldCoordinator)
 					run(database+"/held and erased", 2, deploy, testHeldAndErased)
 				}
-				always(database+"/stored sagas", 2, deploy, testStoredSagas)
+				run(database+"/stored sagas", 2, deploy, testStoredSagas)
 				run(database+"/sagas side by side", 2, deploy, testSagasSideBySide)
 				run(database+"/pauses and audit log", 2, deploy, testPausesAndAuditLog)
 				run(database+"/timers and schedules", 3, deploy, testTimersAndSchedules)
@@ -120,7 +107,7 @@ func TestUpgrade(t *testing.T) {
 			run("mariadb/chunked bodies", 2, newSmallPacketDeployment, testChunkedBodies)
 			bothWays("sqs/encoding", 3, broker{start: useSQS}.deploy, testSQSEncoding)
 			for _, b := range layouts {
-				always(b.name+"/stored data", b.format, b.deploy, testBrokerData)
+				run(b.name+"/stored data", b.format, b.deploy, testBrokerData)
 				run(b.name+"/side by side", b.format, b.deploy, testSideBySide)
 			}
 		})

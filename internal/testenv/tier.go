@@ -13,6 +13,8 @@ const (
 	FullVariable = "GOCAP_FULL"
 	// TimedVariable is 1 when the timed tests run.
 	TimedVariable = "GOCAP_TIMED"
+	// SmallVariable is 1 when tests use the workloads of go test -short, but none is skipped.
+	SmallVariable = "GOCAP_SMALL"
 	// MissingVariable lists, separated by commas, the shared servers that could not be
 	// provided.
 	MissingVariable = "GOCAP_MISSING"
@@ -29,9 +31,9 @@ func Slow(tb testing.TB) {
 	}
 }
 
-// Sized returns the size of a workload, which is smaller under go test -short.
+// Sized returns the size of a workload, which is smaller under go test -short and with SmallVariable.
 func Sized[T any](usual, short T) T {
-	if testing.Short() {
+	if testing.Short() || os.Getenv(SmallVariable) == "1" {
 		return short
 	}
 	return usual

@@ -1,0 +1,29 @@
+package upgrade
+
+import (
+	"os"
+	"slices"
+	"strings"
+)
+
+// runs reports whether the release takes part in a scenario that needs the given format.
+func (r release) runs(name string, format int) bool {
+	all := releases()
+	switch {
+	case format > r.format:
+		return false
+	case r == all[len(all)-1] || os.Getenv("GOCAP_UPGRADE") == "all":
+		return true
+	case strings.HasSuffix(name, "/new first"):
+		return false
+	default:
+		return format == r.format || !isRollout(name)
+	}
+}
+
+// isRollout reports whether a scenario is about two versions that run at once. All others,
+// and so any new one, count as tests of stored data.
+func isRollout(name string) bool {
+	rollouts := []string{"side by side", "shared backlog", "give up in flight", "timers and schedules", "rate limit", "global concurrency", "rollout"}
+	return slices.ContainsFunc(rollouts, func(part string) bool { return strings.Contains(name, part) })
+}
