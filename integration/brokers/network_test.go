@@ -2,6 +2,8 @@ package brokers
 
 import (
 	"context"
+	"errors"
+	"io"
 	"net"
 	"os"
 	"slices"
@@ -16,6 +18,8 @@ type network struct {
 	// rate is the bytes per second that all connections share in each direction; 0 is no limit.
 	rate               int
 	outgoing, incoming lane
+	// silent hides a cut from the client: its writes still succeed, and no reply arrives.
+	silent bool
 
 	mu    sync.Mutex
 	conns []net.Conn
@@ -38,10 +42,29 @@ func (n *network) dial(ctx context.Context, kind, addr string) (net.Conn, error)
 		return nil, &net.OpError{Op: "dial", Net: kind, Err: os.NewSyscallError("connect", syscall.ECONNREFUSED)}
 	}
 	n.conns = append(n.conns, conn)
+	if n.silent {
+		return hideCut(conn), nil
+	}
 	if n.rate > 0 {
 		return slowConn{conn, n}, nil
 	}
 	return conn, nil
+}
+
+// hideCut returns a connection that relays to server, and stays open when a cut closes server.
+func hideCut(server net.Conn) net.Conn {
+	client, relay := net.Pipe()
+	go func() {
+		if _, err := io.Copy(relay, server); !errors.Is(err, net.ErrClosed) {
+			_ = relay.Close()
+		}
+	}()
+	go func() {
+		_, _ = io.Copy(server, relay)
+		_, _ = io.Copy(io.Discard, relay) // after a cut, until the client gives up
+		_ = server.Close()
+	}()
+	return client
 }
 
 // connections returns how many have been dialed since the last cut.

@@ -96,8 +96,10 @@ func rotatingPulsar(t *testing.T) rotation {
 	s.set("permissions/shop", `["produce","consume"]`)
 	var accepted atomic.Value
 	accepted.Store(firstPassword)
+	tokenHeader, _, _ := strings.Cut(s.token("shop", time.Now()), ".") // every token starts with it
 	return rotation{
-		change: func(password string) { accepted.Store(password) },
+		secrets: []string{tokenHeader},
+		change:  func(password string) { accepted.Store(password) },
 		open: func(n *network, hook func() string) transport.Transport {
 			return s.open(n, pulsar.Config{Topic: "all", Token: func() (string, error) {
 				if hook() != accepted.Load() {

@@ -11,6 +11,7 @@ import (
 	"encoding/base64"
 	"encoding/pem"
 	"fmt"
+	"log/slog"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -52,11 +53,16 @@ type rotation struct {
 	open func(n *network, hook func() string) transport.Transport
 	// change makes the broker refuse the old password and accept the new one.
 	change func(password string)
+	// secrets are the client's credentials other than the password, or their beginnings.
+	secrets []string
 }
 
 const firstPassword, secondPassword = "first-password", "second-password"
 
+const secretBody, secretHeader = "secret-body", "secret-header"
+
 // The broker changes first, so each client is refused for a while before it learns the new password.
+// The logs and health reports of that outage must show no password, body or header value.
 func TestRotatedCredentials(t *testing.T) {
 	t.Parallel()
 	eachFixture(t, func(f fixture) bool { return f.rotating != nil }, func(t *testing.T, f fixture) {
@@ -70,8 +76,10 @@ func TestRotatedCredentials(t *testing.T) {
 			return r.open(link, func() string { asked.Add(1); return password.Load().(string) })
 		}
 		var plain, ordered harness.Journal
-		consumer := harness.Start(t, newBus(t, open(&receiving), parcels("g", &plain), parcels("ordered", &ordered)))
-		publisher := harness.Start(t, newBus(t, open(&sending)))
+		var log harness.LogBuffer
+		logged := harness.WithLog(&log, slog.LevelDebug)
+		consumer := harness.StartBus(t, newStore(), open(&receiving), logged, harness.WithSubscriptions(parcels("g", &plain), parcels("ordered", &ordered)))
+		publisher := harness.StartBus(t, newStore(), open(&sending), logged, harness.WithSubscriptions())
 		want := publishParcels(t, publisher, "a", 5, 100, cap.WithKey("k"))
 		plain.Wait(t, len(want))
 		ordered.Wait(t, len(want))
@@ -81,11 +89,12 @@ func TestRotatedCredentials(t *testing.T) {
 		link.cut(false)
 		sending.Store(0)
 		receiving.Store(0)
-		want = append(want, publishParcels(t, publisher, "b", 5, 100, cap.WithKey("k"))...)
+		want = append(want, publishParcels(t, publisher, secretBody, 5, 100, cap.WithKey("k"), cap.WithHeader("authorization", secretHeader))...)
 		testwait.Eventually(t, "both clients are refused repeatedly", func() bool { return sending.Load() > 3 && receiving.Load() > 3 })
 		if plain.Len() > 5 {
 			t.Fatal("the broker still accepts the old password")
 		}
+		reports := fmt.Sprintf("%+v\n%+v\n", publisher.Health(t.Context()), consumer.Health(t.Context()))
 
 		password.Store(secondPassword)
 		waitSent(t, publisher)
@@ -93,6 +102,13 @@ func TestRotatedCredentials(t *testing.T) {
 		plain.Exactly(t, want)
 		wantInOrder(t, &ordered, want)
 		wantHealthy(t, publisher, consumer)
+		for line := range strings.Lines(reports + log.String()) {
+			for _, secret := range append([]string{firstPassword, secondPassword, secretBody, secretHeader}, r.secrets...) {
+				if strings.Contains(line, secret) {
+					t.Errorf("%q is in: %s", secret, line)
+				}
+			}
+		}
 	})
 }
 
@@ -170,10 +186,11 @@ func rotatingSQS(t *testing.T) rotation {
 			return nil
 		})
 	}
-	return rotation{change: change, open: func(n *network, hook func() string) transport.Transport {
+	const key = "secret-access-key"
+	return rotation{change: change, secrets: []string{key}, open: func(n *network, hook func() string) transport.Transport {
 		cfg := awssim.Config(proxy.URL, "", n.dial)
 		cfg.Credentials = aws.CredentialsProviderFunc(func(context.Context) (aws.Credentials, error) {
-			return aws.Credentials{AccessKeyID: hook(), SecretAccessKey: "test"}, nil
+			return aws.Credentials{AccessKeyID: hook(), SecretAccessKey: key}, nil
 		})
 		return closing(t, sqs.New(sqs.Config{AWS: cfg, Account: awssim.Account, Topic: "all"}))
 	}}

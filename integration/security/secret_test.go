@@ -17,6 +17,7 @@ import (
 	"time"
 
 	mysqldriver "github.com/go-sql-driver/mysql"
+	"github.com/jackc/pgx/v5/pgxpool"
 	"gorm.io/gorm"
 	"gorm.io/gorm/logger"
 
@@ -28,6 +29,7 @@ import (
 	"github.com/capbus/gocap/operator"
 	"github.com/capbus/gocap/storage/gormstore"
 	"github.com/capbus/gocap/storage/mysql"
+	"github.com/capbus/gocap/storage/pgxstore"
 	"github.com/capbus/gocap/storage/postgres"
 	"github.com/capbus/gocap/storage/sqlite"
 	"github.com/capbus/gocap/subscribe"
@@ -136,7 +138,7 @@ func TestNoSecretInAnyText(t *testing.T) {
 	t.Parallel()
 	testenv.Slow(t)
 	for name, place := range map[string]func(s *leakCheck){
-		"sqlite": secretSQLite, "postgres": secretPostgres, "mariadb": secretMariaDB, "rabbitmq": secretRabbitMQ, "sqlqueue": secretSQLQueue,
+		"sqlite": secretSQLite, "postgres": secretPostgres, "pgx": secretPgx, "mariadb": secretMariaDB, "rabbitmq": secretRabbitMQ, "sqlqueue": secretSQLQueue,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -192,6 +194,20 @@ func secretPostgres(s *leakCheck) {
 	} {
 		s.fails(postgres.Open(wrong, postgres.Config{GORM: s.gorm()}))
 	}
+}
+
+func secretPgx(s *leakCheck) {
+	dsn, g := behindGate(s)
+	open := func(dsn string) *gormstore.Store {
+		pool, err := pgxpool.New(context.WithoutCancel(s.t.Context()), dsn)
+		harness.Must(s.t, err)
+		s.t.Cleanup(pool.Close)
+		return pgxstore.New(pool, pgxstore.Config{})
+	}
+	s.open(open(dsn), nil)
+	s.setDown = g.set
+	s.fails(open("postgres://nobody-of-this-name:"+secretPassword+"@"+g.target+"/nowhere"), nil)
+	s.fails(open("postgres://u:"+secretPassword+"@"+s.unusedAddr()+"/x"), nil)
 }
 
 func secretMariaDB(s *leakCheck) {

@@ -42,7 +42,13 @@ func TestWrongGuaranteesAreReported(t *testing.T) {
 	there := testIndex{
 		tests: map[string]bool{"a.TestA": true, "a.FuzzB": true}, literals: map[string]map[string]bool{"a": {"one": true, "two": true}}, suites: map[string]bool{"x/y": true},
 	}
-	full := [4]proof{shown("a.TestA"), shown("a.FuzzB"), shown("a.TestA/one+two"), {never: "it is not"}}
+	full := proofs{}
+	for _, suites := range []map[string][]string{storageSuites(), transportSuites()} {
+		for adapter := range suites {
+			full[adapter] = shown("a.TestA")
+		}
+	}
+	full = full.and(proofs{"postgres": shown("a.FuzzB"), "mysql": shown("a.TestA/one+two"), "memstore": exempt("it is not")})
 	for _, c := range []struct {
 		g       guarantee
 		problem string
@@ -50,7 +56,8 @@ func TestWrongGuaranteesAreReported(t *testing.T) {
 		{guarantee{title: "good", bus: []string{"a.TestA/x/y"}, storage: full, carrier: full}, ""},
 		{guarantee{title: "g", bus: []string{"a.TestB"}, storage: full}, "g names a.TestB, which is not there"},
 		{guarantee{title: "g", bus: []string{"a.TestA/three"}, storage: full}, "g names a.TestA/three, which is not there"},
-		{guarantee{title: "g", bus: []string{"a.TestA"}, storage: [4]proof{shown("a.TestA")}}, "g has neither a test nor an exception on PostgreSQL"},
+		{guarantee{title: "g", bus: []string{"a.TestA"}, storage: proofs{"sqlite": shown("a.TestA")}}, "g has neither a test nor an exception on mongodb"},
+		{guarantee{title: "g", bus: []string{"a.TestA"}, carrier: proofs{"kafka": shown("a.TestA")}}, "g has neither a test nor an exception on sqs"},
 		{guarantee{title: "g", storage: full}, "g has no test of a bus"},
 	} {
 		got := checkGuarantees([]guarantee{c.g}, there)
@@ -60,33 +67,32 @@ func TestWrongGuaranteesAreReported(t *testing.T) {
 	}
 }
 
-func storageNames() []string {
-	return []string{"SQLite", "PostgreSQL", "MariaDB, MySQL", "memory"}
-}
-
-func carrierNames() []string {
-	return []string{"memqueue", "RabbitMQ", "Watermill (wmadapter)", "PostgreSQL, MariaDB (sqlqueue)"}
+// A new adapter has to join the table. The other folders hold what adapters share, or combine adapters.
+func TestEveryAdapterHasASuite(t *testing.T) {
+	t.Parallel()
+	others := []string{"internal", "testdata", "storagetest", "gormstore", "pgxtx", "transporttest", "cutover"}
+	for dir, suites := range map[string]map[string][]string{"storage": storageSuites(), "transport": transportSuites()} {
+		entries, err := os.ReadDir(filepath.Join(moduleRoot(t), dir))
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, e := range entries {
+			if e.IsDir() && !slices.Contains(others, e.Name()) && suites[e.Name()] == nil {
+				t.Errorf("guarantees_data_test.go names no conformance suite for %s/%s", dir, e.Name())
+			}
+		}
+	}
 }
 
 func checkGuarantees(list []guarantee, there testIndex) (problems []string) {
 	for _, g := range list {
-		names := slices.Clone(g.bus)
 		if len(g.bus) == 0 {
 			problems = append(problems, g.title+" has no test of a bus")
 		}
-		for kind, all := range map[string][4]proof{"storage": g.storage, "transport": g.carrier} {
-			adapters := storageNames()
-			if kind == "transport" {
-				adapters = carrierNames()
-			}
-			for i, p := range all {
-				names = append(names, p.tests...)
-				if len(p.tests) == 0 && p.never == "" && !empty(all) {
-					problems = append(problems, g.title+" has neither a test nor an exception on "+adapters[i])
-				}
-			}
+		for _, adapter := range slices.Concat(g.storage.missing(storageSuites()), g.carrier.missing(transportSuites())) {
+			problems = append(problems, g.title+" has neither a test nor an exception on "+adapter)
 		}
-		for _, name := range names {
+		for _, name := range slices.Concat(g.bus, g.storage.tests(), g.carrier.tests()) {
 			if !there.has(name) {
 				problems = append(problems, g.title+" names "+name+", which is not there")
 			}
@@ -96,9 +102,21 @@ func checkGuarantees(list []guarantee, there testIndex) (problems []string) {
 	return problems
 }
 
-// empty: that side has nothing to do with it.
-func empty(all [4]proof) bool {
-	return !slices.ContainsFunc(all[:], func(p proof) bool { return len(p.tests) > 0 || p.never != "" })
+// missing returns the adapters that have no proof although another one has.
+func (p proofs) missing(suites map[string][]string) (adapters []string) {
+	for adapter := range suites {
+		if len(p) > 0 && len(p[adapter].tests) == 0 && p[adapter].never == "" {
+			adapters = append(adapters, adapter)
+		}
+	}
+	return adapters
+}
+
+func (p proofs) tests() (names []string) {
+	for _, proof := range p {
+		names = append(names, proof.tests...)
+	}
+	return names
 }
 
 // A testIndex knows the tests of the module, and of the one for Watermill's

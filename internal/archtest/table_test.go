@@ -184,7 +184,7 @@ func table() []row {
 		// Adapters know their own kind and any client library. Those in memory have
 		// none, and gormstore has no driver.
 		adapter("transport/*", "transport/transporttest", "*"),
-		adapter("storage/*", "storage/storagetest", "*"),
+		adapter("storage/*", "storage/storagetest", "*").withTests("cap", "subscribe", "transport/memqueue"), // for examples with a bus
 		adapter("idempotency/*", "idempotency/trackertest", "*"),
 		adapter("transport/memqueue", "transport/transporttest"),
 		{pkg: "transport/cutover", ours: []string{"transport", "transport/*", "internal/*"}, testOurs: []string{"transport/transporttest", "transport/memqueue"}},
