@@ -54,27 +54,43 @@ func ExampleAdvance() {
 	// reminder for order 7
 }
 
+// An ordinary test passes with both handlers. Disturb finds that a repeated attempt publishes twice with cap.NoTx.
 func ExampleDisturb() {
-	// This is the body of a test function.
-	_ = func(t *testing.T) { //nolint:thelper // it stands for a test
-		captest.Disturb(t, func(t *testing.T) { //nolint:thelper // it stands for a test
-			bus := captest.New(t, subscribe.To("order.placed", charge))
-			if err := bus.Publish(t.Context(), cap.NoTx, "order.placed", OrderPlaced{ID: 7, Cents: 990}); err != nil {
-				t.Fatalf("publish: %v", err)
-			}
-			captest.RequireHandled(t, bus)
-			// If charge published with cap.NoTx, the run that repeats it would find two messages.
-			captest.RequirePublished[OrderCharged](t, bus, "order.charged")
-		})
+	testOf := func(handler func(context.Context, OrderPlaced) error) func(*testing.T) {
+		return func(t *testing.T) { //nolint:thelper // it stands for a test
+			captest.Disturb(t, func(t *testing.T) { //nolint:thelper // it stands for a test
+				bus := captest.New(t, subscribe.To("order.placed", handler))
+				if err := bus.Publish(t.Context(), cap.NoTx, "order.placed", OrderPlaced{ID: 7, Cents: 990}); err != nil {
+					t.Fatalf("publish: %v", err)
+				}
+				captest.RequireHandled(t, bus)
+				captest.RequirePublished[OrderCharged](t, bus, "order.charged")
+			})
+		}
 	}
+	chargeWithNoTx := func(ctx context.Context, o OrderPlaced) error {
+		return cap.Publish(ctx, cap.NoTx, "order.charged", OrderCharged(o))
+	}
+	fmt.Println("in the inbox transaction:", outcome("ExampleDisturb", testOf(charge)))
+	fmt.Println("with NoTx:", outcome("ExampleDisturb", testOf(chargeWithNoTx)))
+	// Output:
+	// in the inbox transaction: PASS
+	// with NoTx: FAIL
 }
 
-// Write the file with GOCAP_CONTRACT=update go test, and check it in.
+// Write the file with GOCAP_CONTRACT=update go test, and check it in. The test fails once a published field is renamed.
 func ExampleContract() {
-	// This is the body of a test function.
-	_ = func(t *testing.T) { //nolint:thelper // it stands for a test
-		bus := captest.New(t, subscribe.To("order.placed", charge))
-		captest.Contract(t, bus, "asyncapi.json", cap.Outgoing{Topic: "order.charged", Msg: OrderCharged{}})
-		captest.CheckContracts(t, "asyncapi.json", "../orders/asyncapi.json")
+	testOf := func(published any) func(*testing.T) {
+		return func(t *testing.T) { //nolint:thelper // it stands for a test
+			bus := captest.New(t, subscribe.To("order.placed", charge))
+			captest.Contract(t, bus, "testdata/asyncapi.json", cap.Outgoing{Topic: "order.charged", Msg: published})
+			captest.CheckContracts(t, "testdata/asyncapi.json") // add the files of the other services
+		}
 	}
+	type renamed struct{ ID, AmountCents int }
+	fmt.Println("unchanged:", outcome("ExampleContract", testOf(OrderCharged{})))
+	fmt.Println("renamed:", outcome("ExampleContract", testOf(renamed{})))
+	// Output:
+	// unchanged: PASS
+	// renamed: FAIL
 }

@@ -41,6 +41,7 @@ func (s *Store) ContextSQLDB() *sql.DB {
 // callbacks and plugins of DB, except that it does not use gorm's cache of prepared statements.
 //
 // The first call may register callbacks, so make it after adding plugins and before DB is in use.
+// Package sqlite has an example.
 func (s *Store) ContextDB() *gorm.DB {
 	pool := s.ContextSQLDB()
 	if s.err != nil {

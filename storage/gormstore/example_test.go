@@ -17,13 +17,3 @@ func ExampleHandle() {
 	})
 	_ = charge // pass it to cap.Subscribe or subscribe.To
 }
-
-// The repository passes only the context, and its row commits together with the message's success.
-func ExampleStore_ContextDB() {
-	type Charge struct{ OrderID string }
-	newHandler := func(store *gormstore.Store) func(context.Context, Charge) error {
-		db := store.ContextDB() // instead of store.DB()
-		return func(ctx context.Context, c Charge) error { return db.WithContext(ctx).Create(&c).Error }
-	}
-	_ = newHandler // pass its result to cap.Subscribe or subscribe.To
-}
