@@ -239,6 +239,28 @@ add() {
 	commands+=("$(printf '(cd %q && ' "$1" && printf '%q ' "${@:2}" ${flags[@]+"${flags[@]}"})) || bad=1;")
 }
 
+# add_without_race takes the work out of a part's main command in which the race detector would only
+# see the same code again, and adds it as a command of its own.
+add_without_race() {
+	local last
+	case $part in
+	bus) # Every test runs again with the race detector, on fewer messages, seeds and virtual hours.
+		add . "${main[@]}" '-skip=^TestTimed' "${root[@]}"
+		main=(env GOCAP_SMALL=1 "${main[@]}")
+		;;
+	engine) # This package only reads the source.
+		add . "${main[@]}" ./internal/archtest
+		# shellcheck disable=SC2207 # package paths have no spaces
+		root=($(printf '%s\n' "${root[@]}" | grep -Fvx ./internal/archtest))
+		;;
+	upgrade) # Beside older releases, the working tree repeats what it does beside the last one.
+		last=$(sed -n '/^func releases/,/^}/s/.*{"\([0-9.]*\)",.*/\1/p' integration/upgrade/process_test.go | tail -n 1)
+		add integration "${main[@]}" "-tags=${GOCAP_TAGS-pulsar}" "-skip=^TestUpgrade\$/^$last\$" "${integration[@]}"
+		main+=("-run=^TestUpgrade\$/^$last\$")
+		;;
+	esac
+}
+
 main=("${go_test[@]}")
 if [[ ${GOCAP_FULL:-} == 1 ]]; then
 	main+=(-timeout=60m) # enough for all of integration/brokers, or for every upgrade scenario
@@ -251,12 +273,7 @@ if [[ $part == timed ]]; then
 	export GOCAP_TIMED=1
 	main+=(-p=1 -parallel=1 '-run=^TestTimed')
 elif [[ $race || ${GOCAP_FULL:-} == 1 && $CGO_ENABLED == 1 ]]; then
-	if [[ $part == bus && ! $race ]]; then
-		# These tests spend most of their time on the idle polls of virtual hours, which show the race
-		# detector nothing new. Each runs at full size without it, and with it on a smaller workload.
-		add . "${main[@]}" '-skip=^TestTimed' "${root[@]}"
-		main=(env GOCAP_SMALL=1 "${main[@]}")
-	fi
+	[[ $race ]] || add_without_race
 	# These two packages are transpiled C, which the race detector slows 3 to 10 times.
 	main+=(-race -gcflags=modernc.org/sqlite/lib=-race=false -gcflags=modernc.org/libc=-race=false)
 	export GORACE=${GORACE:-atexit_sleep_ms=0} # by default, every test binary waits a second

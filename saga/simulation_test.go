@@ -13,6 +13,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/operator"
 	"github.com/capbus/gocap/saga/sagastate"
 )
@@ -58,9 +59,7 @@ func TestSimulation(t *testing.T) {
 		return n
 	}
 	first, seeds := number("GOCAP_SAGA_SEED", 1), number("GOCAP_SAGA_SEEDS", 300)
-	if testing.Short() {
-		seeds = min(seeds, 30)
-	}
+	seeds = testenv.Sized(seeds, min(seeds, 30))
 	seen, violations := map[string]int{}, map[string]int{}
 	for seed := first; seed < first+seeds; seed++ {
 		s := simulate(t, seed)

@@ -15,12 +15,15 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/capbus/gocap/internal/testenv"
 )
 
 const (
 	// seedsVariable selects one seed, such as 17, or a range, such as 1-20000.
 	seedsVariable = "GOCAP_SIMULATION_SEEDS"
 	defaultSeeds  = 500
+	smallSeeds    = 100 // with testenv.SmallVariable
 	shortSeeds    = 20
 )
 
@@ -102,7 +105,7 @@ func seedRange(t *testing.T, divisor uint64) (first, last uint64) {
 	case text == "" && testing.Short():
 		return 1, shortSeeds / divisor
 	case text == "":
-		return 1, defaultSeeds / divisor
+		return 1, testenv.Sized[uint64](defaultSeeds, smallSeeds) / divisor
 	}
 	from, to, isRange := strings.Cut(text, "-")
 	if !isRange {
