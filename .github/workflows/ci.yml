@@ -43,6 +43,7 @@ jobs:
           - full-bus
           - full-engine
           - full-storages
+          - full-mongodb
           - full-transactions
           - full-transports
           - full-brokers
