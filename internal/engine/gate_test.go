@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -205,6 +206,9 @@ func TestFiveCrashesFailPermanently(t *testing.T) {
 		}
 		if rec := o.table()[id]; !rec.Final || rec.Status != storage.Failed || isDue(rec) {
 			t.Errorf("row: %+v", rec)
+		}
+		if reason := o.table()[id].LastError; !strings.Contains(reason, "crashed") || !strings.Contains(reason, "froze") {
+			t.Errorf("the error is %q, want it to name both crashing and freezing", reason)
 		}
 	})
 }
