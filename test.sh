@@ -76,7 +76,7 @@ packages_of() {
 	*)
 		all=$(all_packages) || return
 		for package in $all; do
-			if [[ $(part_of "$package") == "$1" || $package == ./integration/brokers && $(broker_filter "$1") ]]; then
+			if [[ $(part_of "$package") == "$1" || $package == ./integration/brokers && $(broker_share "$1") ]]; then
 				echo "$package"
 			fi
 		done
@@ -200,7 +200,6 @@ part=${parts[0]:-}
 case $part in
 '') ;;
 current) export GOCAP_FULL='' && services=(bin/services -current) ;;
-bus) export GOCAP_FULL=1 && services=(bin/services -main) ;;
 pulsar) export GOCAP_FULL=1 GOCAP_TAGS=pulsar ;;
 *) export GOCAP_FULL=1 ;;
 esac
@@ -239,76 +238,94 @@ add() {
 	commands+=("$(printf '(cd %q && ' "$1" && printf '%q ' "${@:2}" ${flags[@]+"${flags[@]}"})) || bad=1;")
 }
 
-# add_without_race takes the work out of a part's main command in which the race detector would only
-# see the same code again, and adds it as a command of its own.
-add_without_race() {
-	local last
-	case $part in
-	bus) # Every test runs again with the race detector, on fewer messages, seeds and virtual hours.
-		add . "${main[@]}" '-skip=^TestTimed' "${root[@]}"
-		main=(env GOCAP_SMALL=1 "${main[@]}")
-		;;
-	engine) # This package only reads the source.
-		add . "${main[@]}" ./internal/archtest
-		# shellcheck disable=SC2207 # package paths have no spaces
-		root=($(printf '%s\n' "${root[@]}" | grep -Fvx ./internal/archtest))
-		;;
-	upgrade) # Beside older releases, the working tree repeats what it does beside the last one.
-		last=$(sed -n '/^func releases/,/^}/s/.*{"\([0-9.]*\)",.*/\1/p' integration/upgrade/process_test.go | tail -n 1)
-		add integration "${main[@]}" "-tags=${GOCAP_TAGS-pulsar}" "-skip=^TestUpgrade\$/^$last\$" "${integration[@]}"
-		main+=("-run=^TestUpgrade\$/^$last\$")
-		;;
-	esac
+# add_packages DIRECTORY SKIP PACKAGE...: adds the commands that run all tests of the packages except those
+# that match SKIP. The part's repeats (see .ci/parts) get a command without the race detector.
+add_packages() {
+	local directory=$1 skip=$2 package repeating=()
+	shift 2
+	if [[ $repeats ]]; then
+		for package; do
+			if grep -qE "^func ($repeats)[(]" "$directory/$package"/*_test.go; then
+				repeating+=("$package")
+			fi
+		done
+	fi
+	if ((${#repeating[@]})); then
+		add "$directory" "${main[@]}" "-run=^($repeats)\$" "-skip=$skip" "${repeating[@]}"
+		skip="^($repeats)\$|$skip"
+	fi
+	add "$directory" "${main[@]}" "${detector[@]}" "-skip=$skip" "$@"
 }
 
-main=("${go_test[@]}")
+# add_bus runs the part bus at full size without the race detector. .ci/run has already run its short
+# tests with the race detector, so only the others run again with it, on the short tests' workloads.
+add_bus() {
+	local package names
+	add . "${main[@]}" "-skip=$skip" "${root[@]}"
+	for package in "${root[@]}"; do
+		names=$(long_tests "$package")
+		[[ ! $names ]] || add . env GOCAP_SMALL=1 "${main[@]}" "${detector[@]}" "-run=^($names)\$" "$package"
+	done
+}
+
+main=("${go_test[@]}") detector=(-race=false) repeats='' skip='^TestTimed'
+export GOGC=${GOGC:-200} # the heaps of most tests are small, so the default collects very often
 if [[ ${GOCAP_FULL:-} == 1 ]]; then
 	main+=(-timeout=60m) # enough for all of integration/brokers, or for every upgrade scenario
 	GOCAP_LINK_CACHE=''  # its binaries are large, and linking is a small part of its time
-else
-	export GOGC=${GOGC:-200} # the heaps of most tests are small, so the default collects very often
 fi
 if [[ $part == timed ]]; then
 	# These measure real time, so they run one by one and without the race detector.
 	export GOCAP_TIMED=1
 	main+=(-p=1 -parallel=1 '-run=^TestTimed')
-elif [[ $race || ${GOCAP_FULL:-} == 1 && $CGO_ENABLED == 1 ]]; then
-	[[ $race ]] || add_without_race
+elif [[ $race || ${GOCAP_FULL:-} == 1 && $CGO_ENABLED == 1 && $part != upgrade ]]; then
+	[[ $race ]] || repeats=$(repeats_of "$part" | xargs | tr ' ' '|')
 	# These two packages are transpiled C, which the race detector slows 3 to 10 times.
-	main+=(-race -gcflags=modernc.org/sqlite/lib=-race=false -gcflags=modernc.org/libc=-race=false)
+	detector=(-race -gcflags=modernc.org/sqlite/lib=-race=false -gcflags=modernc.org/libc=-race=false)
 	export GORACE=${GORACE:-atexit_sleep_ms=0} # by default, every test binary waits a second
 fi
-[[ ${GOCAP_TIMED:-} == 1 ]] || main+=('-skip=^TestTimed')
-((${#root[@]} == 0)) || add . "${main[@]}" "${root[@]}"
-((${#pulsar[@]} == 0)) || add transport/pulsar "${main[@]}" "${pulsar[@]}"
+[[ ${GOCAP_TIMED:-} != 1 ]] || skip='^$'
+if [[ $part == engine && ! $race ]]; then # archtest only reads the source, so it has no race to find
+	add . "${main[@]}" ./internal/archtest
+	# shellcheck disable=SC2207 # package paths have no spaces
+	root=($(printf '%s\n' "${root[@]}" | grep -Fvx ./internal/archtest))
+fi
+if [[ $part == bus && ! $race ]]; then
+	add_bus
+elif ((${#root[@]})); then
+	add_packages . "$skip" "${root[@]}"
+fi
+((${#pulsar[@]} == 0)) || add_packages transport/pulsar "$skip" "${pulsar[@]}"
 # With GOCAP_TAGS set and empty, the full tier's integration tests leave out Pulsar.
 [[ ${GOCAP_FULL:-} != 1 ]] || main+=("-tags=${GOCAP_TAGS-pulsar}")
 
 # Two packages can need a command of their own. Torture has leases of 2 s, which expire if another
 # package takes the cores, and a part may have only a share of integration/brokers.
-together=() torture='' filter=$(broker_filter "$part")
+together=() torture='' share=$(broker_share "$part")
 if [[ ${GOCAP_FULL:-} == 1 && ${integration[*]-} == ./... ]]; then
 	# shellcheck disable=SC2207 # package paths have no spaces
 	integration=($(all_packages | sed -n 's|^./integration|.|p'))
 fi
 for package in ${integration[@]+"${integration[@]}"}; do
-	if [[ $package == ./brokers && $filter ]]; then
-		add integration "${main[@]}" "$filter" ./brokers
+	if [[ $package == ./brokers && $share ]]; then
+		add integration "${main[@]}" "${detector[@]}" "-run=$share" ./brokers
+	elif [[ $package == ./brokers && $part == brokers ]]; then
+		add_packages integration "$skip|$pulsar_tests|$rocketmq_tests" ./brokers
 	elif [[ ${package%/} == ./torture ]]; then
 		torture=1
 	else
 		together+=("$package")
 	fi
 done
-((${#together[@]} == 0)) || add integration "${main[@]}" "${together[@]}"
-[[ ! $torture ]] || add integration "${main[@]}" ./torture
+((${#together[@]} == 0)) || add_packages integration "$skip" "${together[@]}"
+[[ ! $torture ]] || add_packages integration "$skip" ./torture
 if [[ $only_pulsar ]]; then
-	add integration "${main[@]}" -p=1 "-run=$pulsar_tests|^TestTorture\$/pulsar|^TestUpgrade\$/^0[.]4[.]0\$/pulsar" ./brokers ./torture ./upgrade
+	add integration "${main[@]}" "${detector[@]}" -p=1 "-run=$pulsar_tests|^TestTorture\$/pulsar|^TestUpgrade\$/^0[.]4[.]0\$/pulsar" ./brokers ./torture ./upgrade
 fi
 [[ ${GOCAP_FULL:-} != 1 || $selected ]] || add . ./test.sh -part timed
 
 run=(bash -c "trap 'exit 130' INT; bad=0; ${commands[*]} exit \$bad")
-if [[ " ${flags[*]-} " != *" -short "* ]]; then # the short tests need no server
+if [[ " ${flags[*]-} " != *" -short "* && $part != bus ]]; then # these tests need no server
 	echo "test.sh: building, and starting the servers; with empty caches, the first results take a few minutes"
 	go build -o bin/services ./internal/cmd/services
 	run=("${services[@]}" "${run[@]}")
