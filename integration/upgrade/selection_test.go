@@ -9,6 +9,9 @@ import (
 // runs reports whether the release takes part in a scenario that needs the given format.
 func (r release) runs(name string, format int) bool {
 	all := releases()
+	if strings.HasPrefix(name, "mongodb/") {
+		format = max(format, 3) // the first format with MongoDB's collections
+	}
 	switch {
 	case format > r.format:
 		return false
