@@ -180,7 +180,7 @@ while (($#)); do
 	-race) race=1 ;;
 	./...) select_package ./... ;;
 	. | ./*) select_package "$argument" && selected=1 ;;
-	-run | -run=* | -skip | -skip=* | -short | --run* | --skip* | -test.run* | -test.skip*) flags+=("$argument") selected=1 ;;
+	-run | -run=* | -skip | -skip=* | -short* | --short* | --run* | --skip* | -test.run* | -test.skip*) flags+=("$argument") selected=1 ;;
 	*) flags+=("$argument") ;;
 	esac
 done
@@ -239,26 +239,25 @@ add() {
 }
 
 # add_packages DIRECTORY SKIP PACKAGE...: adds the commands that run all tests of the packages except those
-# that match SKIP. The part's repeats (see .ci/parts) get a command without the race detector.
+# that match SKIP. The part's repeats and scaled tests (see .ci/parts) get commands of their own.
 add_packages() {
-	local directory=$1 skip=$2 package repeating=()
+	local directory=$1 skip=$2 package repeating=() scaled=()
 	shift 2
-	if [[ $repeats ]]; then
-		for package; do
-			if grep -qE "^func ($repeats)[(]" "$directory/$package"/*_test.go; then
-				repeating+=("$package")
-			fi
-		done
-	fi
+	for package; do
+		[[ $repeats ]] || break
+		! grep -qE "^func ($repeats)[(]" "$directory/$package"/*_test.go || repeating+=("$package")
+		! grep -qE "^func ($scaled_tests)[(]" "$directory/$package"/*_test.go || scaled+=("$package")
+	done
 	if ((${#repeating[@]})); then
 		add "$directory" "${main[@]}" "-run=^($repeats)\$" "-skip=$skip" "${repeating[@]}"
 		skip="^($repeats)\$|$skip"
 	fi
+	((${#scaled[@]} == 0)) || add "$directory" env GOCAP_SMALL=1 "${main[@]}" "${detector[@]}" "-run=^($scaled_tests)\$" "${scaled[@]}"
 	add "$directory" "${main[@]}" "${detector[@]}" "-skip=$skip" "$@"
 }
 
 # add_bus runs the part bus at full size without the race detector. .ci/run has already run its short
-# tests with the race detector, so only the others run again with it, on the short tests' workloads.
+# tests with the race detector, so only the others run again with it, on small workloads.
 add_bus() {
 	local package names
 	add . "${main[@]}" "-skip=$skip" "${root[@]}"
@@ -279,18 +278,18 @@ if [[ $part == timed ]]; then
 	export GOCAP_TIMED=1
 	main+=(-p=1 -parallel=1 '-run=^TestTimed')
 elif [[ $race || ${GOCAP_FULL:-} == 1 && $CGO_ENABLED == 1 && $part != upgrade ]]; then
-	[[ $race ]] || repeats=$(repeats_of "$part" | xargs | tr ' ' '|')
+	[[ $race || ! $part ]] || repeats=$({ repeats_of "$part" && echo "$scaled_tests"; } | xargs | tr ' ' '|')
 	# These two packages are transpiled C, which the race detector slows 3 to 10 times.
 	detector=(-race -gcflags=modernc.org/sqlite/lib=-race=false -gcflags=modernc.org/libc=-race=false)
 	export GORACE=${GORACE:-atexit_sleep_ms=0} # by default, every test binary waits a second
 fi
 [[ ${GOCAP_TIMED:-} != 1 ]] || skip='^$'
-if [[ $part == engine && ! $race ]]; then # archtest only reads the source, so it has no race to find
+if [[ $part == engine && $repeats ]]; then # archtest only reads the source, so it has no race to find
 	add . "${main[@]}" ./internal/archtest
 	# shellcheck disable=SC2207 # package paths have no spaces
 	root=($(printf '%s\n' "${root[@]}" | grep -Fvx ./internal/archtest))
 fi
-if [[ $part == bus && ! $race ]]; then
+if [[ $part == bus && $repeats ]]; then
 	add_bus
 elif ((${#root[@]})); then
 	add_packages . "$skip" "${root[@]}"
@@ -320,7 +319,7 @@ done
 ((${#together[@]} == 0)) || add_packages integration "$skip" "${together[@]}"
 [[ ! $torture ]] || add_packages integration "$skip" ./torture
 if [[ $only_pulsar ]]; then
-	add integration "${main[@]}" "${detector[@]}" -p=1 "-run=$pulsar_tests|^TestTorture\$/pulsar|^TestUpgrade\$/^0[.]4[.]0\$/pulsar" ./brokers ./torture ./upgrade
+	add integration "${main[@]}" "${detector[@]}" -p=1 "-run=$pulsar_tests|^TestTorture\$/pulsar|^TestUpgrade\$/^0[.][47][.]0\$/pulsar" ./brokers ./torture ./upgrade
 fi
 [[ ${GOCAP_FULL:-} != 1 || $selected ]] || add . ./test.sh -part timed
 

@@ -63,12 +63,40 @@ jobs:
       - uses: actions/checkout@v4
         with:
           fetch-depth: 0
-      # The upgrade tests need every database and broker, so their cache serves the other parts too.
+      # The part brokers builds the clients with and without the race detector, so its cache serves most other parts.
       - uses: ./.github/actions/setup
         with:
-          cache: ${{ matrix.part == 'full-current' && 'current' || 'full' }}
-          save: ${{ matrix.part == 'full-current' || matrix.part == 'full-upgrade' }}
-      - run: .ci/run ${{ matrix.part }}
+          cache: ${{ contains('full-current full-upgrade', matrix.part) && matrix.part || 'full' }}
+          save: ${{ contains('full-brokers full-current full-upgrade', matrix.part) }}
+      - run: GOCAP_FULL_OUTPUT=/tmp/${{ matrix.part }}.log .ci/run ${{ matrix.part }}
+      - name: Keep the output of the tests
+        if: ${{ !cancelled() }}
+        uses: actions/upload-artifact@v4
+        with:
+          name: ${{ matrix.part }}
+          path: /tmp/${{ matrix.part }}.log
+          overwrite: true
+
+  guarantees:
+    needs: full
+    runs-on: ubuntu-latest
+    container:
+      image: golang:1.26-bookworm
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0
+      - uses: ./.github/actions/setup
+        with:
+          cache: tests backends
+          save: false
+      - uses: actions/download-artifact@v4
+        with:
+          pattern: full-*
+          path: /tmp/parts
+      - run: cat /tmp/parts/*/*.log >/tmp/full.log
+      - run: GOCAP_FULL_OUTPUT=/tmp/full.log .ci/run guarantees
 
   nightly:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
@@ -78,6 +106,7 @@ jobs:
         include:
           - { parts: static nocgo systems installs site, cache: static, save: false }
           - { parts: oldest bench coverage, cache: tests backends, save: false }
+          - { parts: race, cache: race torture, save: false }
           - { parts: seeds, cache: tests backends, save: false }
           - { parts: fuzz, cache: fuzz, save: true }
     runs-on: ubuntu-latest

@@ -26,7 +26,7 @@ func TestStoragesAreAlike(t *testing.T) {
 	testenv.Slow(t)
 	steps := int64(50)
 	if testenv.IsFull() {
-		steps = 150
+		steps = testenv.Sized(150, steps)
 	}
 	seed, steps := harness.EnvInt(t, "GOCAP_ALIKE_SEED", time.Now().UnixNano()), harness.EnvInt(t, "GOCAP_ALIKE_STEPS", steps)
 	harness.EachDatabase(t, func(t *testing.T, kind string) {

@@ -235,7 +235,7 @@ func TestSameDataAsOnThePlainPool(t *testing.T) {
 	t.Parallel()
 	seeds := int64(25)
 	if testenv.IsFull() {
-		seeds = 200
+		seeds = testenv.Sized(200, seeds)
 	}
 	seeds = harness.EnvInt(t, "GOCAP_REPOSITORY_SEEDS", seeds)
 	eachPool(t, func(s *site, following, plain pool) {

@@ -118,7 +118,7 @@ func TestManyCreatesHoldFewLocks(t *testing.T) {
 	t.Parallel()
 	rows := 640
 	if testenv.IsFull() {
-		rows = 20000
+		rows = testenv.Sized(20000, rows)
 	}
 	s := newSite(t, "postgres")
 	s.start()
