@@ -76,7 +76,7 @@ func TestOrderedGroupOnAnExistingQueue(t *testing.T) {
 			first := start(time.Hour)
 			harness.WantNote(t, first, "has another consumer")
 			second := start(time.Second)
-			if h := first.Health(t.Context()); !h.Ready || len(h.Stalls) > 0 || j.Len() > 0 {
+			if h := harness.Health(t.Context(), t, first); !h.Ready || len(h.Stalls) > 0 || j.Len() > 0 {
 				t.Fatalf("beside the old consumer, %d messages were handled, and the health is %+v", j.Len(), h)
 			}
 			harness.Must(t, old.Close())

@@ -84,7 +84,7 @@ func checkUnbind(t *testing.T, noGroup error, open func(*testing.T) unbinder) {
 			r.wantStored(t, "still unbound", 1)
 			r.bind(t)
 			r.wantStored(t, "bound again", 2)
-			if h := r.bus.Health(t.Context()); !h.OK {
+			if h := harness.Health(t.Context(), t, r.bus); !h.OK {
 				t.Errorf("Health reports %q", h.Reasons)
 			}
 		})
@@ -135,7 +135,7 @@ func TestRedisStepsEndARemovedSubscription(t *testing.T) {
 		r.wantStored(t, "unbound", 1)
 		time.Sleep(3 * refresh) // the receiver must not restore the topic
 		r.wantStored(t, "still unbound", 1)
-		if h := r.bus.Health(t.Context()); !h.OK {
+		if h := harness.Health(t.Context(), t, r.bus); !h.OK {
 			t.Errorf("Health reports %q", h.Reasons)
 		}
 	}

@@ -3,9 +3,9 @@ package browser
 import (
 	"os"
 	"path/filepath"
+	"runtime/debug"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/go-rod/rod"
 	"github.com/go-rod/rod/lib/launcher"
@@ -39,27 +39,49 @@ func openBrowser(t *testing.T, base string) *tab {
 		l.Kill()
 		l.Cleanup()
 	})
-	fail := func(cause any) { t.Fatal(cause) }
-	page := rod.New().ControlURL(address).WithPanic(fail).MustConnect().MustPage().Timeout(5 * time.Minute)
+	fail := func(cause any) { t.Fatalf("%v\n%s", cause, debug.Stack()) }
+	page := rod.New().ControlURL(address).WithPanic(fail).MustConnect().MustPage().Timeout(testwait.Timeout)
 	page.MustEvalOnNewDocument(recordProblems)
 	return &tab{Page: page.MustSetViewport(1240, 720, 1, false), t: t, base: base}
 }
 
-func (b *tab) visit(path string) { b.MustNavigate(b.base + path).MustWaitLoad() }
+// renewTimeout gives the next page its own timeout, so that a test of many pages also passes on a slow machine.
+func (b *tab) renewTimeout() { b.Page = b.Context(b.t.Context()).Timeout(testwait.Timeout) }
+
+func (b *tab) visit(path string) {
+	b.renewTimeout()
+	b.MustNavigate(b.base + path).MustWaitLoad()
+}
 
 // leave runs an action that loads another page.
 func (b *tab) leave(action func()) {
+	b.t.Helper()
+	b.renewTimeout()
 	wait := b.WaitNavigation(proto.PageLifecycleEventNameLoad)
 	action()
 	wait()
+	if err := b.GetContext().Err(); err != nil {
+		b.t.Fatalf("no page was loaded: %v", err)
+	}
 }
+
+// clickWhenShown waits for an element, which a refresh removes while its service is slow to answer.
+const clickWhenShown = `(selector, text) => {
+	const timer = setInterval(() => {
+		const element = [...document.querySelectorAll(selector)].find((e) => e.textContent.includes(text))
+		if (element) {
+			clearInterval(timer)
+			element.click()
+		}
+	}, 10)
+}`
 
 // follow finds and clicks an element in one step, because a page can refresh in between.
 func (b *tab) follow(selector, text string) {
 	b.t.Helper()
 	b.see(selector, text)
 	b.leave(func() {
-		b.MustEval(`(s, text) => { setTimeout(() => [...document.querySelectorAll(s)].find((e) => e.textContent.includes(text)).click()) }`, selector, text)
+		b.MustEval(clickWhenShown, selector, text)
 	})
 }
 

@@ -31,7 +31,7 @@ func serve(t *testing.T, cfg dashboard.Config) (base string, stop func()) {
 	t.Helper()
 	cfg.Title, cfg.Authorizer = "shop", dashboard.BasicAuth(dashboard.Account{Name: "ops", Password: "secret", Role: dashboard.Operator})
 	if len(cfg.Services) == 0 { // the test of several services checks the default
-		cfg.AnswerTime = testwait.Timeout // several browsers can starve the database for seconds
+		cfg.AnswerTime = testwait.Timeout // a browser can starve the database for seconds
 	}
 	d, err := dashboard.New(cfg)
 	harness.Must(t, err)
@@ -47,8 +47,7 @@ func serve(t *testing.T, cfg dashboard.Config) (base string, stop func()) {
 	return strings.Replace(proxy.URL, "//", "//ops:secret@", 1) + "/tools/shop/", service.Close
 }
 
-func TestFromFailureToSuccess(t *testing.T) {
-	t.Parallel()
+func TestFromFailureToSuccess(t *testing.T) { //nolint:paralleltest // several browsers at once starve the servers
 	var fixed atomic.Bool
 	var charged, unparked atomic.Int64
 	handler := func(count *atomic.Int64) func(context.Context, order) error {

@@ -18,8 +18,7 @@ import (
 	"github.com/capbus/gocap/transport/memqueue"
 )
 
-func TestAnEditChangesOnlyWhatWasTyped(t *testing.T) {
-	t.Parallel()
+func TestAnEditChangesOnlyWhatWasTyped(t *testing.T) { //nolint:paralleltest // several browsers at once starve the servers
 	testenv.Full(t)
 	const body = "\n{\r\n\t\"account\": \"wrong\",\n\t\"id\": 9223372036854775807,\r\t\"sum\": 0.10,\r\n" +
 		"\t\"note\": \"</textarea><b>&amp; Zoë 订单 😀 e\u0301 \u00a0\u0085\u2028\\u00e9 + \u202e\",\n\t\"currency\": \"EUT\"\r\n}\n"

@@ -14,8 +14,7 @@ import (
 	"github.com/capbus/gocap/transport/memqueue"
 )
 
-func TestAScheduleIsPausedAndResumed(t *testing.T) {
-	t.Parallel()
+func TestAScheduleIsPausedAndResumed(t *testing.T) { //nolint:paralleltest // several browsers at once starve the servers
 	testenv.Full(t)
 	bus := harness.StartBus(t, harness.NewStore(t, "sqlite"), memqueue.New(memqueue.Config{}), func(o *cap.Options) {
 		o.TenantHeader, o.Subscriptions = "tenant", []subscribe.Subscription{

@@ -64,11 +64,11 @@ func startShop(t *testing.T) *shop {
 		s.mailed.Add(1)
 		return nil
 	}, subscribe.Group("receipts"), subscribe.BrokerRetry(1, time.Second)))
+	t.Cleanup(func() { s.fixed.Store(true) }) // after a failure, Stop would wait for the blocked handler
 	return s
 }
 
-func TestWhatHappenedToAnOrderInAllServices(t *testing.T) {
-	t.Parallel()
+func TestWhatHappenedToAnOrderInAllServices(t *testing.T) { //nolint:paralleltest // several browsers at once starve the servers
 	testenv.Full(t)
 	s := startShop(t)
 	orders := s.services[0].Bus

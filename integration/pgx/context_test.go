@@ -122,9 +122,10 @@ func TestPoolHookSeesNoTenantInAHealthCheck(t *testing.T) {
 		}
 	})
 	bus, ctx := s.start(t), cap.ContextWithTenant(t.Context(), "acme")
-	if h := bus.Health(ctx); h.Storage != "" || h.Waiting != "" || !bus.Ready(ctx) {
+	if h := harness.Health(ctx, t, bus); h.Storage != "" || h.Waiting != "" {
 		t.Errorf("the bus is not ready: %q", h.Reasons)
 	}
+	testwait.Eventually(t, "the bus is ready", func() bool { return bus.Ready(ctx) })
 }
 
 // handlerTracer records the statements whose context is a handler's.

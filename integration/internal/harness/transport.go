@@ -1,10 +1,12 @@
 package harness
 
 import (
+	"context"
 	"slices"
 	"strings"
 	"testing"
 
+	"github.com/capbus/gocap"
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/storage/memstore"
@@ -39,6 +41,18 @@ func Mentions(texts []string, part string) bool {
 func WantReason(tb testing.TB, bus *cap.Bus, part string) {
 	tb.Helper()
 	testwait.Eventually(tb, "Health reports: "+part, func() bool { h := bus.Health(tb.Context()); return !h.OK && Mentions(h.Reasons, part) })
+}
+
+// Health returns the first report whose checks have all finished in time. Each has only a few
+// seconds, which a busy machine can exceed. Any other problem is returned at once.
+func Health(ctx context.Context, tb testing.TB, bus *cap.Bus) (h gocap.Health) {
+	tb.Helper()
+	testwait.Eventually(tb, "the checks of Health finish in time", func() bool {
+		h = bus.Health(ctx)
+		errs := []string{h.Storage, h.Transport, h.Waiting}
+		return !Mentions(errs, context.DeadlineExceeded.Error()) && !Mentions(errs, "no reply in time")
+	})
+	return h
 }
 
 // WantNote waits until Health has a note that contains part.
