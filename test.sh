@@ -239,21 +239,27 @@ add() {
 }
 
 # add_packages DIRECTORY SKIP PACKAGE...: adds the commands that run all tests of the packages except those
-# that match SKIP. The part's repeats and scaled tests (see .ci/parts) get commands of their own.
+# that match SKIP. The part's plain packages, repeats and scaled tests (see .ci/parts) get commands of their own.
 add_packages() {
-	local directory=$1 skip=$2 package repeating=() scaled=()
+	local directory=$1 skip=$2 package plain=() raced=() repeating=() scaled=()
 	shift 2
 	for package; do
-		[[ $repeats ]] || break
+		if [[ $repeats ]] && is_plain "$directory/${package#./}"; then
+			plain+=("$package")
+			continue
+		fi
+		raced+=("$package")
+		[[ $repeats ]] || continue
 		! grep -qE "^func ($repeats)[(]" "$directory/$package"/*_test.go || repeating+=("$package")
 		! grep -qE "^func ($scaled_tests)[(]" "$directory/$package"/*_test.go || scaled+=("$package")
 	done
+	((${#plain[@]} == 0)) || add "$directory" "${main[@]}" "-skip=$skip" "${plain[@]}"
 	if ((${#repeating[@]})); then
 		add "$directory" "${main[@]}" "-run=^($repeats)\$" "-skip=$skip" "${repeating[@]}"
 		skip="^($repeats)\$|$skip"
 	fi
 	((${#scaled[@]} == 0)) || add "$directory" env GOCAP_SMALL=1 "${main[@]}" "${detector[@]}" "-run=^($scaled_tests)\$" "${scaled[@]}"
-	add "$directory" "${main[@]}" "${detector[@]}" "-skip=$skip" "$@"
+	((${#raced[@]} == 0)) || add "$directory" "${main[@]}" "${detector[@]}" "-skip=$skip" "${raced[@]}"
 }
 
 # add_bus runs the part bus at full size without the race detector. .ci/run has already run its short
@@ -277,18 +283,13 @@ if [[ $part == timed ]]; then
 	# These measure real time, so they run one by one and without the race detector.
 	export GOCAP_TIMED=1
 	main+=(-p=1 -parallel=1 '-run=^TestTimed')
-elif [[ $race || ${GOCAP_FULL:-} == 1 && $CGO_ENABLED == 1 && $part != upgrade ]]; then
+elif [[ $race || ${GOCAP_FULL:-} == 1 && $CGO_ENABLED == 1 ]]; then
 	[[ $race || ! $part ]] || repeats=$({ repeats_of "$part" && echo "$scaled_tests"; } | xargs | tr ' ' '|')
 	# These two packages are transpiled C, which the race detector slows 3 to 10 times.
 	detector=(-race -gcflags=modernc.org/sqlite/lib=-race=false -gcflags=modernc.org/libc=-race=false)
 	export GORACE=${GORACE:-atexit_sleep_ms=0} # by default, every test binary waits a second
 fi
 [[ ${GOCAP_TIMED:-} != 1 ]] || skip='^$'
-if [[ $part == engine && $repeats ]]; then # archtest only reads the source, so it has no race to find
-	add . "${main[@]}" ./internal/archtest
-	# shellcheck disable=SC2207 # package paths have no spaces
-	root=($(printf '%s\n' "${root[@]}" | grep -Fvx ./internal/archtest))
-fi
 if [[ $part == bus && $repeats ]]; then
 	add_bus
 elif ((${#root[@]})); then
