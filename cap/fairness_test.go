@@ -100,9 +100,15 @@ func TestTenantsTakeTurnsWithAFlood(t *testing.T) {
 		done.want(t, "small", 1, 1)
 		r.publishAs(t, "second", 200)
 		r.publishAs(t, "third", 200)
+		// Their first turn can wait for a poll and then for a running batch, which take 0.4 s each.
+		elapse(time.Second)
+		done.want(t, "second", 1, 40)
+		done.want(t, "third", 1, 40)
+		second, third := done.get("second"), done.get("third")
+		// From then on, each has at least one worker, also if all workers become free in the same instant.
 		elapse(6 * time.Second)
-		done.want(t, "second", 55, 100)
-		done.want(t, "third", 55, 100)
+		done.want(t, "second", second+55, second+100)
+		done.want(t, "third", third+55, third+100)
 	})
 }
 
