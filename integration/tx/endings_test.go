@@ -9,7 +9,22 @@ import (
 )
 
 func txWays() []txWay {
-	return slices.Concat(commits(), rollbacks(), savepoints(), contexts(), connectionLosses(), serverAborts())
+	return slices.Concat(commits(), rollbacks(), oneAtATimeOnMySQL(savepoints()), contexts(), connectionLosses(), serverAborts())
+}
+
+// oneAtATimeOnMySQL keeps the cases of different libraries, which share their tables, from deadlocking each other.
+// TestConcurrentPublishesAfterRollbacksToSavepoints tests that deadlock.
+func oneAtATimeOnMySQL(ways []txWay) []txWay {
+	for i, way := range ways {
+		ways[i].run = func(c *txCase) {
+			if c.s.sqlx == "mysql" {
+				c.s.savepointCase.Lock()
+				defer c.s.savepointCase.Unlock()
+			}
+			way.run(c)
+		}
+	}
+	return ways
 }
 
 // commits are the ways that store.

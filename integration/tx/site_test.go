@@ -5,6 +5,7 @@ import (
 	"database/sql"
 	"net"
 	"strconv"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -50,6 +51,8 @@ type site struct {
 	bus     *cap.Bus
 	handled arrivals
 	runs    atomic.Int64 // numbers what is done
+
+	savepointCase sync.Mutex // see oneAtATimeOnMySQL
 
 	db            *sql.DB // the application's pool; its connections can be cut
 	gorm          func(gorm.ConnPool) gorm.Dialector
