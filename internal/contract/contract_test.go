@@ -87,6 +87,8 @@ func TestComparisons(t *testing.T) {
 		"renamed":        {use[renamed](), plain, Unwritten, `did you mean "AmountCents"`, true},
 		"added word":     {use[struct{ At, AmountCents int64 }](), plain, Unwritten, `did you mean "AmountCents"`, true},
 		"added words":    {use[struct{ At, GrossAmountInCents int64 }](), plain, Unwritten, `did you mean "GrossAmountInCents"`, true},
+		"whole word":     {use[struct{ Accents, AmountCents int64 }](), plain, Unwritten, `did you mean "AmountCents"`, true},
+		"joined words":   {use[struct{ At, Amountcents int64 }](), plain, Unwritten, `did you mean "Amountcents"`, true},
 		"other spelling": {use[struct{ At, Cent int64 }](), plain, Unwritten, `did you mean "Cent"`, true},
 		"nested":         {use[[]map[string]renamed](), use[[]map[string]cents[int]](), Unwritten, "field [].*.Cents", true},
 		"optional":       {use[renamed](), use[optional](), "", "", true},

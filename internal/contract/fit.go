@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"math"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -161,13 +162,22 @@ func (c *comparison) compareFields(field string, written []string, w, r *schema)
 
 // renameSuggestion names the field that has most likely replaced the field name. A rename often adds a word.
 // That takes more edits than reaching an unrelated short name, so a field that contains name is preferred.
+// Whole words count first: OrderID is a more likely successor of ID than Valid is.
 func renameSuggestion(name string, fields []string) string {
-	contains := func(whole, part string) bool { return strings.Contains(strings.ToLower(whole), strings.ToLower(part)) }
-	longer := slices.DeleteFunc(slices.Clone(fields), func(field string) bool { return !contains(field, name) })
-	if len(longer) > 0 {
-		return suggestion(name, longer, math.MaxInt)
+	for _, normalize := range []func(string) string{spacedWords, strings.ToLower} {
+		lacksName := func(field string) bool { return !strings.Contains(normalize(field), normalize(name)) }
+		if longer := slices.DeleteFunc(slices.Clone(fields), lacksName); len(longer) > 0 {
+			return suggestion(name, longer, math.MaxInt)
+		}
 	}
 	return suggestion(name, fields, max(len(name), 8))
+}
+
+var word = regexp.MustCompile(`\p{Lu}+\p{Ll}*|[\p{Ll}\p{Lo}]+|\d+`)
+
+// spacedWords turns OrderID and order_id into " order id ".
+func spacedWords(name string) string {
+	return " " + strings.ToLower(strings.Join(word.FindAllString(name, -1), " ")) + " "
 }
 
 func suggestion(name string, candidates []string, maxEdits int) string {
