@@ -86,16 +86,35 @@ packages_of() {
 
 # run_parts runs the selected parts one after another, each on new servers, and reports their durations.
 run_parts() {
-	local part start result summary='' status=0
+	local part start skips result summary='' status=0
 	trap 'exit 130' INT
 	for part in "${parts[@]}"; do
 		printf '\n=== part %s\n' "$part"
-		start=$SECONDS result=passed
-		./test.sh -part "$part" ${race:+-race} ${flags[@]+"${flags[@]}"} || result=FAILED status=1
-		summary+=$(printf '%-13s %-7s %3d min' "$part" "$result" $(((SECONDS - start + 30) / 60)))$'\n'
+		start=$SECONDS
+		skips=$(wc -l <"$GOCAP_SKIP_LOG")
+		result=passed
+		if [[ $part == current && ! ${CI:-} ]] && ! command -v micromamba >/dev/null; then
+			echo "the part current gets its servers from conda-forge: install micromamba" >>"$GOCAP_SKIP_LOG"
+			result=skipped
+		elif ! ./test.sh -part "$part" ${race:+-race} ${flags[@]+"${flags[@]}"}; then
+			result=FAILED
+			status=1
+		elif (($(wc -l <"$GOCAP_SKIP_LOG") > skips)); then
+			result='passed, but some tests were skipped'
+		fi
+		summary+=$(printf '%-13s %3d min  %s' "$part" $(((SECONDS - start + 30) / 60)) "$result")$'\n'
 	done
 	printf '\n=== parts\n%s' "$summary"
+	report_skips
 	return "$status"
+}
+
+# report_skips lists what this machine could not run, and passes that list on to a test.sh that has started this one.
+report_skips() {
+	[[ -s $GOCAP_SKIP_LOG ]] || return 0
+	echo "test.sh: skipped on this machine (number of tests, reason and remedy):"
+	sort "$GOCAP_SKIP_LOG" | uniq -c
+	[[ ! $callers_skip_log ]] || cat "$GOCAP_SKIP_LOG" >>"$callers_skip_log"
 }
 
 # progress reads the output of go test -v. It prints a line for each package, the output of those
@@ -128,6 +147,7 @@ progress() {
 need_go
 source .ci/go-env
 source .ci/parts
+callers_skip_log=${GOCAP_SKIP_LOG:-}
 GOCAP_SKIP_LOG=$(mktemp)
 export GOCAP_SKIP_LOG CGO_ENABLED=1
 export GOCAP_OWN_SERVICES=${GOCAP_OWN_SERVICES:-1} # throwaway servers need not wait for the disk
@@ -250,8 +270,8 @@ add_packages() {
 		fi
 		raced+=("$package")
 		[[ $repeats ]] || continue
-		! grep -qE "^func ($repeats)[(]" "$directory/$package"/*_test.go || repeating+=("$package")
-		! grep -qE "^func ($scaled_tests)[(]" "$directory/$package"/*_test.go || scaled+=("$package")
+		! grep -qsE "^func ($repeats)[(]" "$directory/$package"/*_test.go || repeating+=("$package")
+		! grep -qsE "^func ($scaled_tests)[(]" "$directory/$package"/*_test.go || scaled+=("$package")
 	done
 	((${#plain[@]} == 0)) || add "$directory" "${main[@]}" "-skip=$skip" "${plain[@]}"
 	if ((${#repeating[@]})); then
@@ -333,10 +353,7 @@ fi
 status=0 interrupted=''
 trap 'interrupted=1' INT
 "${run[@]}" | "$report" || status=$?
-if [[ -s $GOCAP_SKIP_LOG ]]; then
-	echo "test.sh: skipped on this machine (number of tests, reason and remedy):"
-	sort "$GOCAP_SKIP_LOG" | uniq -c
-fi
+report_skips
 if [[ $interrupted ]]; then
 	echo "test.sh: interrupted"
 	exit 130
