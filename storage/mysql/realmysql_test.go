@@ -9,8 +9,7 @@ import (
 // These tests depend on plans, locks or privileges, in which MySQL differs from MariaDB.
 func TestOnMySQL(t *testing.T) {
 	t.Parallel()
-	testenv.RerunOnMySQL(t, "TestConformance", "TestBodiesAreIntactInMultibyteCharacterSets", "TestConformanceWithUnusualSessionSettings/gbk",
-		"TestNoStatementScansATable", "TestHeadsOfLongKeysReadFewRows", "TestTenantPollReadsFewRows",
+	testenv.RerunOnMySQL(t, "TestConformance", "TestBodiesAreIntactInMultibyteCharacterSets",
 		"TestDuplicateBlocksNoOtherPublisher", "TestGivenIDStartsNoSnapshot", "TestDeletedIDIsNoDuplicate",
 		"TestDuplicateWithoutFreeConnection", "TestDuplicateInOneTransaction", "TestDuplicateOfUncommittedMessage",
 		"TestInterruptedPublishLeavesNothingToSend", "TestLockTimeoutLeavesNoRow", "TestGivenIDsKeepTheirOrder",
@@ -19,4 +18,12 @@ func TestOnMySQL(t *testing.T) {
 		"TestPublishAfterADeadlock", "TestDeadlockInAppendEndsTransaction", "TestPublishAfterRawCommitIsRefused",
 		"TestReusedIDBlocksNoOtherPublisher", "TestReusedIDsOfConcurrentTransactions",
 		"TestDocumentedPrivilegesMigrate", "TestUserWithoutCreatePrivilege")
+}
+
+// These tests are separate because the full tier runs them without the race detector. TestOnMySQL runs with it,
+// since some code of the storage runs only on MySQL.
+func TestPlansAndSettingsOnMySQL(t *testing.T) {
+	t.Parallel()
+	testenv.RerunOnMySQL(t, "TestConformanceWithUnusualSessionSettings/gbk",
+		"TestNoStatementScansATable", "TestHeadsOfLongKeysReadFewRows", "TestTenantPollReadsFewRows")
 }
