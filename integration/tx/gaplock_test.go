@@ -4,6 +4,7 @@ import (
 	"database/sql"
 	"errors"
 	"strconv"
+	"strings"
 	"testing"
 
 	"github.com/capbus/gocap/integration/internal/harness"
@@ -12,13 +13,20 @@ import (
 
 // From REPEATABLE READ on, MySQL locks the gap of an insert that is rolled back to a savepoint.
 // Two transactions that have such a lock at the end of the outbox deadlock when they publish again.
+// MariaDB takes no such lock. ./test.sh -current runs this test on MySQL.
 func TestConcurrentPublishesAfterRollbacksToSavepoints(t *testing.T) {
 	t.Parallel()
-	for level, allowedConflicts := range map[sql.IsolationLevel]int{sql.LevelReadCommitted: 0, sql.LevelRepeatableRead: 1} {
+	for _, level := range []sql.IsolationLevel{sql.LevelReadCommitted, sql.LevelRepeatableRead} {
 		t.Run(level.String(), func(t *testing.T) {
 			t.Parallel()
 			s := onMariaDB(t)
 			s.serve(t)
+			var version string
+			harness.Must(t, s.db.QueryRowContext(t.Context(), "SELECT VERSION()").Scan(&version))
+			wantConflicts := 0
+			if level == sql.LevelRepeatableRead && !strings.Contains(version, "MariaDB") {
+				wantConflicts = 1
+			}
 			txs := s.rollBackTwoPublishes(t, level)
 			errs := make([]error, len(txs))
 			harness.Concurrently(len(txs), len(txs), func(i int) {
@@ -40,9 +48,8 @@ func TestConcurrentPublishesAfterRollbacksToSavepoints(t *testing.T) {
 					t.Errorf("transaction %d has stored %d orders and %d messages, want %d of each", i, orders, messages, want)
 				}
 			}
-			t.Logf("conflicts: %d", conflicts)
-			if conflicts > allowedConflicts {
-				t.Errorf("want at most %d conflicts", allowedConflicts)
+			if conflicts != wantConflicts {
+				t.Errorf("%d transactions had a conflict on %s, want %d", conflicts, version, wantConflicts)
 			}
 			if n := s.count("cap_published", "name", "order.undone"); n > 0 {
 				t.Errorf("%d messages are stored although they were rolled back", n)
