@@ -74,9 +74,9 @@ func guarantees() []guarantee {
 		title: "Order of a key",
 		bus:   []string{"cap.TestKeysAreHandledInOrderThroughFailures", "cap.TestOrderOverInstances", "cap.TestAKeyThatWaitsHoldsUpNoOther", "cap.TestOrderedRequiresTransportSupport"},
 		storage: stored("heads/first", "heads/order-of-accept").and(proofs{
-			"sqlite":   shown("integration/ordering.TestNoInversionOnSQLite", "integration/delivery.TestC026Order"),
-			"postgres": shown("integration/ordering.TestNoInversionOnPostgres", "integration/delivery.TestC026Order", "integration/delivery.TestC110LateCommit/postgres"),
-			"mysql":    shown("integration/delivery.TestC026Order", "integration/delivery.TestC110LateCommit/mariadb"),
+			"sqlite":   shown("integration/ordering.TestNoInversionOnSQLite", "integration/delivery.TestC026Order/sqlite, memqueue"),
+			"postgres": shown("integration/ordering.TestNoInversionOnPostgres", "integration/delivery.TestC026Order/postgres, memqueue", "integration/delivery.TestC110LateCommit/postgres"),
+			"mysql":    shown("integration/delivery.TestC026Order/mariadb, memqueue", "integration/delivery.TestC110LateCommit/mariadb"),
 			"mongodb":  shown("integration/ordering.TestNoInversionOnMongoDB"),
 		}),
 		carrier: carried("an ordered group delivers to one receiver", "the next receiver goes on in order").and(proofs{
@@ -118,8 +118,8 @@ func moreGuarantees() []guarantee {
 		title: "Terminal states are permanent",
 		bus:   []string{"integration/recovery.TestC039FinalStatesStay", "cap.TestAnOutcomeThatIsStoredTwiceIsCountedOnce", "cap.TestARequeueOfEveryState", "internal/engine.TestALeaseExpiresByTheClockBeforeItsTimerFires"},
 		storage: stored("final/succeeded", "final/failed", "settle/not-owned", "race/settle-or-takeover").and(proofs{
-			"postgres": shown("integration/recovery.TestFrozenPastItsLease"),
-			"mysql":    shown("integration/recovery.TestFrozenPastItsLease"),
+			"postgres": shown("integration/recovery.TestFrozenPastItsLease/postgres/lock=0"),
+			"mysql":    shown("integration/recovery.TestFrozenPastItsLease/mariadb/lock=0"),
 		}),
 	}, {
 		title: "Counted attempts",

@@ -139,12 +139,15 @@ func (x testIndex) has(name string) bool {
 	return x.tests[pkg+"."+test] && (!isSub || x.made(pkg, sub))
 }
 
+// separators join the texts that the name of a subtest is made of.
+const separators = "/+ =,"
+
 func (x testIndex) made(pkg, name string) bool {
 	if x.literals[pkg][name] || x.suites[name] {
 		return true
 	}
 	for i, c := range name {
-		if strings.ContainsRune("/+ =", c) && (x.literals[pkg][name[:i]] || x.suites[name[:i]]) && x.made(pkg, name[i+1:]) {
+		if strings.ContainsRune(separators, c) && (x.literals[pkg][name[:i]] || x.suites[name[:i]]) && x.made(pkg, strings.TrimLeft(name[i:], separators)) {
 			return true
 		}
 	}
@@ -204,8 +207,8 @@ func (x testIndex) add(name, pkg string, isSuite bool) error {
 				x.tests[pkg+"."+n.Name.Name] = true
 			}
 		case *ast.BasicLit:
-			if s, err := strconv.Unquote(n.Value); err == nil && n.Kind == token.STRING && s != "" {
-				texts[s] = true
+			if s, err := strconv.Unquote(n.Value); err == nil && n.Kind == token.STRING && strings.Trim(s, separators) != "" {
+				texts[strings.Trim(s, separators)] = true
 			}
 		}
 		return true

@@ -31,7 +31,7 @@ func TestEveryPartOfTheFullTierHasAJobAndADescription(t *testing.T) {
 	if jobs := names(".github/workflows/ci.yml", `^ +- full-([a-z]+)$`); !slices.Equal(jobs, parts) {
 		t.Errorf("the workflow has jobs for %q, want %q", jobs, parts)
 	}
-	if rows := names("CONTRIBUTING.md", "^[|] `([a-z]+)` [|].*[|] (?:[0-9]+|Not measured) [|]$"); !slices.Equal(rows, parts) {
+	if rows := names("CONTRIBUTING.md", "^[|] `([a-z]+)` [|].*[|] [0-9]+ [|]$"); !slices.Equal(rows, parts) {
 		t.Errorf("CONTRIBUTING.md describes %q, want %q", rows, parts)
 	}
 	for _, owner := range names(".ci/parts", `\) echo ([a-z]+) ;;$`) {
