@@ -66,8 +66,16 @@ jobs:
       # The part brokers builds the clients with and without the race detector, so its cache serves most other parts.
       - uses: ./.github/actions/setup
         with:
-          cache: ${{ contains('full-current full-upgrade', matrix.part) && matrix.part || 'full' }}
+          cache: ${{ contains('full-current full-upgrade', matrix.part) && matrix.part || 'parts' }}
           save: ${{ contains('full-brokers full-current full-upgrade', matrix.part) }}
+      - name: Cache MySQL and Pulsar, which the part brokers does not install
+        if: contains('full-storages full-transports full-pulsar full-torture', matrix.part)
+        uses: actions/cache@v4
+        with:
+          path: |
+            ~/.cache/gocap-jars
+            ~/.cache/gocap-conda
+          key: servers-${{ matrix.part }}-${{ hashFiles('internal/testenv/*') }}
       - run: GOCAP_FULL_OUTPUT=/tmp/${{ matrix.part }}.log .ci/run ${{ matrix.part }}
       - name: Keep the output of the tests
         if: ${{ !cancelled() }}
