@@ -10,11 +10,11 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 	amqp091 "github.com/rabbitmq/amqp091-go"
 	kafkago "github.com/segmentio/kafka-go"
-	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/integration/internal/harness"
+	"github.com/capbus/gocap/integration/internal/kafkatopic"
 	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/transport"
 	"github.com/capbus/gocap/transport/kafka"
@@ -84,8 +84,7 @@ func plainKafka(t *testing.T) plainBroker {
 	t.Helper()
 	b := plainBroker{kind: "kafka", address: testenv.Kafka(t), name: unique()}
 	client := kafkaClient(t, b.name, kgo.ProducerLinger(0))
-	_, err := kadm.NewClient(client).CreateTopic(t.Context(), 3, 1, nil, b.name)
-	harness.Must(t, err)
+	kafkatopic.Create(t, b.address, b.name, 3)
 	b.publish = func(c change, body []byte) error {
 		headers := []kgo.RecordHeader{{Key: "id", Value: []byte(c.ID)}, {Key: "type", Value: []byte(c.Topic)}}
 		return client.ProduceSync(t.Context(), &kgo.Record{Topic: b.name, Key: []byte(c.Product), Value: body, Headers: headers}).FirstErr()

@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/capbus/gocap/integration/internal/harness"
+	"github.com/capbus/gocap/integration/internal/kafkatopic"
 	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/subscribe"
@@ -170,8 +171,7 @@ func TestSequentialGroupWaitsForAMemberOnTheNewProtocol(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
 	name := unique()
-	_, err := kadm.NewClient(kafkaClient(t, name)).CreateTopic(t.Context(), 1, 1, nil, name)
-	harness.Must(t, err)
+	kafkatopic.Create(t, testenv.Kafka(t), name, 1)
 	var joined atomic.Bool
 	old := kafkaClient(t, name, kgo.ServerSideBalancer(), kgo.ConsumerGroup(name), kgo.ConsumeTopics(name),
 		kgo.OnPartitionsAssigned(func(context.Context, *kgo.Client, map[string][]int32) { joined.Store(true) }))

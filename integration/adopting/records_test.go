@@ -12,13 +12,13 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 	amqp091 "github.com/rabbitmq/amqp091-go"
-	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/codec/cloudevent"
 	"github.com/capbus/gocap/codec/encryption"
 	"github.com/capbus/gocap/integration/internal/harness"
+	"github.com/capbus/gocap/integration/internal/kafkatopic"
 	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/storage/memstore"
@@ -77,8 +77,8 @@ func forwardKafkaRecords(t *testing.T, option func(*cap.Options)) {
 	in := unique()
 	out := unique()
 	producer := kafkaClient(t, in, kgo.DefaultProduceTopic(in), kgo.RecordPartitioner(kgo.ManualPartitioner()))
-	_, err := kadm.NewClient(producer).CreateTopics(t.Context(), 2, 1, nil, in, out)
-	harness.Must(t, err)
+	kafkatopic.Create(t, testenv.Kafka(t), in, 2)
+	kafkatopic.Create(t, testenv.Kafka(t), out, 2)
 	then := time.Now().Add(-time.Hour).Truncate(time.Millisecond)
 	sent := map[string]*kgo.Record{}
 	var positions []string

@@ -19,6 +19,7 @@ import (
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/integration/internal/harness"
+	"github.com/capbus/gocap/integration/internal/kafkatopic"
 	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/storage/memstore"
@@ -154,12 +155,11 @@ func TestKafkaContinuesAtTheOffsetsOfCAP(t *testing.T) {
 // C090, C092: a topic appears after the start, and then gets more partitions.
 func TestKafkaNewTopicAndPartitions(t *testing.T) {
 	t.Parallel()
-	cfg, admin := kafkaConfig(t)
+	cfg, _ := kafkaConfig(t)
 	_, seen := listen(t, closing(t, kafka.New(cfg)), "order.*")
 	send(t, closing(t, kafka.New(cfg)), "order.placed", "first")
 	seen.Wait(t, 1)
-	_, err := admin.UpdatePartitions(t.Context(), 6, cfg.Prefix+"order.placed")
-	harness.Must(t, err)
+	kafkatopic.Grow(t, cfg.Brokers, cfg.Prefix+"order.placed", 6)
 	run(t, `"second"`, "kcat", "-P", "-b", cfg.Brokers, "-t", cfg.Prefix+"order.placed", "-p", "5")
 	seen.WaitFor(t, []string{"second"})
 }

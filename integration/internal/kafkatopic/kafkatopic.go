@@ -1,0 +1,56 @@
+// Package kafkatopic changes the topics of a Kafka broker for tests.
+//
+// Kafka's controller answers a request before the broker has applied the change, and a busy broker
+// can be seconds behind. So each function also waits until the partitions can be used.
+package kafkatopic
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/capbus/gocap/integration/internal/harness"
+	"github.com/capbus/gocap/internal/testwait"
+)
+
+// Create creates a topic with one replica. The addresses in brokers are separated by commas.
+func Create(tb testing.TB, brokers, topic string, partitions int32) {
+	tb.Helper()
+	admin := connect(tb, brokers)
+	defer admin.Close()
+	_, err := admin.CreateTopic(tb.Context(), partitions, 1, nil, topic)
+	harness.Must(tb, err)
+	waitForLeaders(tb, admin, topic, int(partitions))
+}
+
+// Grow raises the number of a topic's partitions to the given total.
+func Grow(tb testing.TB, brokers, topic string, partitions int) {
+	tb.Helper()
+	admin := connect(tb, brokers)
+	defer admin.Close()
+	grown, err := admin.UpdatePartitions(tb.Context(), partitions, topic)
+	harness.Must(tb, errors.Join(err, grown.Error()))
+	waitForLeaders(tb, admin, topic, partitions)
+}
+
+func connect(tb testing.TB, brokers string) *kadm.Client {
+	tb.Helper()
+	// By default, the client would keep outdated metadata for five seconds.
+	admin, err := kadm.NewOptClient(kgo.SeedBrokers(strings.Split(brokers, ",")...), kgo.MetadataMinAge(20*time.Millisecond))
+	harness.Must(tb, err)
+	return admin
+}
+
+// waitForLeaders asks for offsets, because the metadata names a leader before that leader has opened its log.
+func waitForLeaders(tb testing.TB, admin *kadm.Client, topic string, partitions int) {
+	tb.Helper()
+	testwait.Eventually(tb, fmt.Sprintf("the broker serves %d partitions of %s", partitions, topic), func() bool {
+		ends, err := admin.ListEndOffsets(tb.Context(), topic)
+		return err == nil && ends.Error() == nil && len(ends[topic]) == partitions
+	})
+}
