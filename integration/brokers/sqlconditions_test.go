@@ -134,6 +134,8 @@ func postgresFailover(t *testing.T) (opener, []func()) {
 	admin := openPostgres(t, primary.DSN, (*network)(nil).dial)
 	execAll(t, admin, "ALTER SYSTEM SET synchronous_standby_names = '*'", "SELECT pg_reload_conf()")
 	waitForRow(t, admin, "SELECT 1 FROM pg_stat_replication WHERE sync_state = 'sync'")
+	// Commits wait for the standby only after the checkpointer has read the setting.
+	execAll(t, admin, "CHECKPOINT")
 	dsn := strings.Replace(primary.DSN, primary.Addr, primary.Addr+","+standby.Addr, 1) + "&target_session_attrs=read-write"
 	return postgresOpener(t, dsn), []func(){func() {
 		harness.Must(t, primary.Kill())

@@ -7,12 +7,14 @@ import (
 	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/integration/internal/rocketnode"
 	"github.com/capbus/gocap/internal/remoting"
+	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/subscribe"
 	"github.com/capbus/gocap/transport/cutover"
 	"github.com/capbus/gocap/transport/rocketmq"
 )
 
-// produce stores a foreign message in the first queue of a topic.
+// produce stores a foreign message in the first queue of a topic. It waits until the queue has the
+// message, because the broker confirms a send before that.
 func produce(t *testing.T, node rocketnode.Node, topic, text string, properties ...string) {
 	t.Helper()
 	var encoded []byte
@@ -20,7 +22,15 @@ func produce(t *testing.T, node rocketnode.Node, topic, text string, properties 
 		encoded = remoting.AppendProperty(encoded, properties[i], properties[i+1])
 	}
 	batch := remoting.AppendMessage(nil, encoded, []byte(`"`+text+`"`))
-	harness.Must(t, rocketnode.Connect(t, node.Brokers[0]).Send(t.Context(), remoting.Queue{Topic: topic}, batch))
+	broker := rocketnode.Connect(t, node.Brokers[0])
+	queue := remoting.Queue{Topic: topic}
+	before, err := broker.MaxOffset(t.Context(), queue)
+	harness.Must(t, err)
+	harness.Must(t, broker.Send(t.Context(), queue, batch))
+	testwait.Eventually(t, "the queue has the message", func() bool {
+		after, err := broker.MaxOffset(t.Context(), queue)
+		return err == nil && after > before
+	})
 }
 
 func TestRouteWithoutATagLeavesTheTagsOfOtherRoutes(t *testing.T) {

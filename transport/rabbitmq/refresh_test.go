@@ -96,7 +96,17 @@ func TestTimedDeliveryDuringRedeclaration(t *testing.T) { //nolint:paralleltest 
 // had was not notified. Messages must not wait until the process is restarted.
 func TestConsumerLostInFailoverIsRestored(t *testing.T) {
 	t.Parallel()
-	tr := open(t, rabbitmq.Config{RefreshInterval: 100 * time.Millisecond, AMQP: dropping(func(method uint32) bool { return method == basicCancel })})
+	var pause atomic.Bool
+	paused := make(chan struct{})
+	deleted, resume := context.WithCancel(t.Context())
+	defer resume()
+	tr := open(t, rabbitmq.Config{RefreshInterval: 100 * time.Millisecond, AMQP: dropping(func(method uint32) bool {
+		if method == bindOK && pause.CompareAndSwap(true, false) {
+			close(paused)
+			<-deleted.Done()
+		}
+		return method == basicCancel
+	})})
 	src := transport.Source{Group: newName(), Topics: []string{"a"}, Window: 5}
 	must(t, tr.Declare(t.Context(), src))
 	ctx, cancel := context.WithTimeout(t.Context(), wait)
@@ -113,8 +123,13 @@ func TestConsumerLostInFailoverIsRestored(t *testing.T) {
 	go receive()
 	stored(t, tr.Send(ctx, []*transport.Message{message("a", "before")}))
 	<-got
+	// The queue is deleted after a refresh has bound it. A deletion just before the binding would
+	// end Receive with the binding's error, and the lost consumer would not be tested.
 	r := client(t)
+	pause.Store(true)
+	testwait.Receive(t, "a refresh has bound the queue", paused)
 	r.deleteQueue(src.Group)
+	resume()
 	var err error
 	for lost := false; !lost; { // the receiver declares the queue again
 		tr.Send(ctx, []*transport.Message{message("a", "after")})
