@@ -103,18 +103,25 @@ func TestProbesRotateOverTenants(t *testing.T) {
 		for _, tenants := range []int{5, 15} { // with and without spare probes left
 			p := downWebhook()
 			r := running(t, withTenants(), to(p.call, briskBreaker()))
+			// Inside a flood, only the round over the tenants finds each of them.
+			r.publishAs(t, "flood", 400)
 			for i := range tenants {
-				r.publishAs(t, strconv.Itoa(i), 60)
+				r.publishAs(t, strconv.Itoa(i), 40) // more than can fail before the breaker opens, and then wait for a retry
 			}
+			r.publishAs(t, "flood", 400)
 			elapse(5 * time.Second)
 			before := make([]int, tenants)
 			for i := range before {
 				before[i] = p.calls.get(strconv.Itoa(i))
 			}
-			elapse(time.Duration(5*tenants) * time.Second)
+			// The ordinary polls supply every second probe. The tenants, the arrivals and the samples take
+			// turns for the others. The flood, the end of the round and the wait in the queue each add a turn.
+			probesPerRound := 6 * (tenants + 3)
+			elapse(time.Duration(probesPerRound) * time.Second)
 			for i, n := range before {
 				p.calls.want(t, strconv.Itoa(i), n+1, n+5*tenants)
 			}
+			mustDo(t, r.Stop(t.Context()))
 		}
 	})
 }
