@@ -173,7 +173,9 @@ func TestTenantsWithOneKeyKeepItsOrderInSeparateBatches(t *testing.T) {
 			pause(time.Second)
 			return j.batches(ctx, batch)
 		}, subscribe.Ordered()))
-		publishForTenants(t, r, true, "first", "acme-1", "acme-2", "zeta-1", "acme-3")
+		publishForTenants(t, r, true, "first")
+		elapse(500 * time.Millisecond) // while it runs, the key is not polled, so the next poll finds all the others
+		publishForTenants(t, r, true, "acme-1", "acme-2", "zeta-1", "acme-3")
 		elapse(10 * time.Second)
 		wantEntries(t, j, "first", "acme-1 acme-2", "zeta-1", "acme-3")
 	})
