@@ -103,10 +103,11 @@ func TestProbesRotateOverTenants(t *testing.T) {
 		for _, tenants := range []int{5, 15} { // with and without spare probes left
 			p := downWebhook()
 			r := running(t, withTenants(), to(p.call, briskBreaker()))
-			// Inside a flood, only the round over the tenants finds each of them.
+			// Inside a flood, only the round over the tenants finds each of them. A message that fails before
+			// the breaker opens waits for its retry, so each tenant has more messages than can fail by then.
 			r.publishAs(t, "flood", 400)
 			for i := range tenants {
-				r.publishAs(t, strconv.Itoa(i), 40) // more than can fail before the breaker opens, and then wait for a retry
+				r.publishAs(t, strconv.Itoa(i), 40)
 			}
 			r.publishAs(t, "flood", 400)
 			elapse(5 * time.Second)
