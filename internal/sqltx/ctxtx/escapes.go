@@ -2,14 +2,12 @@ package ctxtx
 
 import (
 	"context"
-	"fmt"
 	"log/slog"
-	"runtime"
 	"slices"
-	"strings"
 	"sync"
 
 	"github.com/capbus/gocap/internal/advice"
+	"github.com/capbus/gocap/internal/callsite"
 	"github.com/capbus/gocap/internal/sqltx/sqlkind"
 )
 
@@ -38,7 +36,7 @@ const maxEscapes = 16
 
 type occurrence struct {
 	escape Escape
-	stack  [24]uintptr
+	stack  callsite.Stack
 }
 
 // Escapes collects the effects that have bypassed one transaction. It is safe for concurrent use.
@@ -55,8 +53,7 @@ func (e *Escapes) Add(escape Escape) {
 	if e == nil {
 		return
 	}
-	o := occurrence{escape: escape}
-	runtime.Callers(3, o.stack[:])
+	o := occurrence{escape: escape, stack: callsite.Capture()}
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if len(e.seen) < maxEscapes && !slices.Contains(e.seen, o) {
@@ -71,37 +68,31 @@ func (e *Escapes) Report(ctx context.Context, attrs ...slog.Attr) {
 	seen := e.seen
 	e.mu.Unlock()
 	for _, o := range seen {
-		e.Notes.LogOnce(ctx, string(o.escape), append(slices.Clip(attrs), slog.String("caller", o.caller()))...)
+		e.Notes.LogOnce(ctx, string(o.escape), append(slices.Clip(attrs), slog.String("caller", o.stack.Caller()))...)
+	}
+}
+
+// WarnNow logs an effect at once, and once for each call site. e may be nil.
+func (e *Escapes) WarnNow(ctx context.Context, escape Escape) {
+	if e != nil {
+		callsite.Warn(ctx, e.Notes, string(escape))
 	}
 }
 
 // WarnOfSeparateTx is called before a statement of a transaction whose Begin had no context. It logs a write
 // at once, because that may wait for the transaction of ctx, which then never fails.
 func WarnOfSeparateTx(ctx context.Context, syntax sqlkind.Syntax, query string) {
-	state := From(ctx)
-	if state.Escapes == nil || state.Given || query == "" {
+	if From(ctx).Escapes == nil || query == "" {
 		return
 	}
-	if kind := syntax.Of(query); kind != sqlkind.Write && kind != sqlkind.Unknown {
-		return
+	if kind := syntax.Of(query); kind == sqlkind.Write || kind == sqlkind.Unknown {
+		WarnOfSeparateWrite(ctx)
 	}
-	var o occurrence
-	runtime.Callers(2, o.stack[:])
-	state.Escapes.Notes.LogOnce(ctx, string(separateTx), slog.String("caller", o.caller()))
 }
 
-// caller returns the innermost line of the application.
-func (o occurrence) caller() string {
-	const module = "github.com/capbus/gocap/"
-	libraries := []string{
-		module + "cap.", module + "cap/capwm.", module + "cap/capshard.", module + "saga.", module + "internal/sqltx/ctxpool.",
-		module + "storage/pgxstore.", module + "storage/pgxtx.", "database/sql.", "gorm.io/", "github.com/jackc/", "github.com/jmoiron/sqlx", "entgo.io/",
-	}
-	frames := runtime.CallersFrames(o.stack[:])
-	for {
-		frame, more := frames.Next()
-		if !more || !slices.ContainsFunc(libraries, func(prefix string) bool { return strings.HasPrefix(frame.Function, prefix) }) {
-			return fmt.Sprintf("%s:%d", frame.File, frame.Line)
-		}
+// WarnOfSeparateWrite is WarnOfSeparateTx for a statement that is known to write, such as that of Publish.
+func WarnOfSeparateWrite(ctx context.Context) {
+	if state := From(ctx); state.Escapes != nil && !state.Given {
+		callsite.Warn(ctx, state.Escapes.Notes, string(separateTx), slog.String("see", "docs/frameworks.md"))
 	}
 }
