@@ -1,37 +1,15 @@
 package upgrade
 
 import (
-	"context"
 	"fmt"
 	"slices"
 	"testing"
 	"time"
 
-	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/integration/upgrade/service"
 	"github.com/capbus/gocap/internal/testwait"
 	"github.com/capbus/gocap/operator"
-	"github.com/capbus/gocap/subscribe"
 )
-
-// latestFeatures adds LatestOnly and timers with a key, which no release has.
-type latestFeatures struct{ service.Features }
-
-func (f latestFeatures) Subscriptions(c service.Config, db service.Database) map[string][]subscribe.Subscription {
-	groups := f.Features.Subscriptions(c, db)
-	if c.LatestOnly {
-		subscribe.LatestOnly()(&groups["keyed"][0])
-	}
-	return groups
-}
-
-func (f latestFeatures) Execute(ctx context.Context, bus *cap.Bus, c service.Command, reply *service.Reply) error {
-	if c.Op != "set keyed timer" {
-		return f.Features.Execute(ctx, bus, c, reply)
-	}
-	e := c.Events[0]
-	return bus.Publish(ctx, cap.NoTx, "keyed", e, cap.WithHeader("name", e.Name), cap.WithTimer(e.Key), cap.WithKey(e.Key), cap.WithDelay(e.Delay))
-}
 
 // replaced returns the names of the events that LatestOnly has skipped.
 func (d *deployment) replaced() (names []string) {
@@ -50,7 +28,7 @@ func (d *deployment) replaced() (names []string) {
 	}
 }
 
-// testLatestOnlyRollout changes three keys while attempts fail, instances are killed, and only one version has the option.
+// testLatestOnlyRollout changes three keys while attempts fail and instances are killed. Release 0.7.0 lacks the option.
 func testLatestOnlyRollout(t *testing.T, d *deployment, oldProgram, newProgram string) {
 	t.Helper()
 	d.cfg.LatestOnly = true
@@ -129,4 +107,52 @@ func testLatestOnlyRollback(t *testing.T, d *deployment, oldProgram, newProgram 
 		t.Errorf("the timer has arrived with the key %q", key)
 	}
 	old.stop()
+}
+
+// testReplacedRows has one version skip two messages. The other version shows them as replaced, and can run one again.
+func testReplacedRows(t *testing.T, d *deployment, firstProgram, secondProgram string) {
+	t.Helper()
+	d.cfg.LatestOnly = true
+	faulty := d.cfg
+	faulty.Faulty = true
+	events := []service.Event{{Name: "inbox-retrying", Key: "k"}, {Name: "inbox-panicking", Key: "k"}, {Name: "correction", Key: "k"}}
+	first := start(t, firstProgram, "first", faulty)
+	first.do("publish", events...)
+	wantOneEffectEach(t, events[2:], d.drain(1))
+	first.stop()
+
+	second := start(t, secondProgram, "second", d.cfg)
+	for i, e := range events {
+		if row := second.awaitReceived(e, operator.Succeeded); row.Replaced != (i < 2) {
+			t.Errorf("%s: Replaced is %t", e.Name, row.Replaced)
+		}
+	}
+	second.do("requeue", service.Event{Name: second.awaitReceived(events[0], operator.Succeeded).ID})
+	wantOneEffectEach(t, []service.Event{events[2], events[0]}, d.drain(2))
+	if got := d.replaced(); !slices.Equal(got, []string{events[1].Name}) {
+		t.Errorf("after the requeue, %q are replaced", got)
+	}
+	second.stop()
+}
+
+// testKeyedTimers has one version store two timers with keys. The other version sends one, and moves the other.
+func testKeyedTimers(t *testing.T, d *deployment, firstProgram, secondProgram string) {
+	t.Helper()
+	d.cfg.Timers = true
+	due := service.Event{Name: "due", Key: "a", Delay: time.Millisecond}
+	first := launch(t, firstProgram, "first", d.cfg)
+	first.do("set keyed timer", due)
+	first.do("set keyed timer", service.Event{Name: "tomorrow", Key: "b", Delay: day})
+
+	moved := service.Event{Name: "moved", Key: "b", Delay: time.Millisecond}
+	second := start(t, secondProgram, "second", d.cfg)
+	second.do("set keyed timer", moved)
+	timers := []service.Event{due, moved}
+	wantOneEffectEach(t, timers, d.drain(len(timers)))
+	for _, timer := range timers {
+		if key := second.awaitReceived(timer, operator.Succeeded).Key; key != timer.Key {
+			t.Errorf("the timer %s has arrived with the key %q", timer.Name, key)
+		}
+	}
+	second.stop()
 }

@@ -17,7 +17,7 @@ import (
 	"github.com/capbus/gocap/integration/internal/harness"
 	"github.com/capbus/gocap/integration/internal/rocketnode"
 	"github.com/capbus/gocap/integration/upgrade/service"
-	"github.com/capbus/gocap/integration/upgrade/service/format7"
+	"github.com/capbus/gocap/integration/upgrade/service/format8"
 	"github.com/capbus/gocap/internal/testenv"
 	"github.com/capbus/gocap/internal/testwait"
 )
@@ -37,6 +37,7 @@ func releases() []release {
 		{"0.5.0", "d1e3d78ce55342a922f63048a3efeebaf13b0548", 5},
 		{"0.6.0", "0648b3bc0e98057aabc404c953f15f8d7b07ab46", 6},
 		{"0.7.0", "1dfdce15e7719d07c99692bd3133da6d1e62f8c6", 7},
+		{"0.8.0", "839fb5f3d33f98bb41eff29e288e1723532cd7ac", 8},
 	}
 }
 
@@ -52,7 +53,7 @@ func (r release) databases() []string {
 func TestMain(m *testing.M) {
 	if os.Getenv(service.ConfigVariable) == "" {
 		harness.Main(m, nil, rocketnode.Stop)
-	} else if err := service.Run(context.Background(), &observedFeatures{Features: latestFeatures{format7.New()}}); err != nil {
+	} else if err := service.Run(context.Background(), &observedFeatures{Features: format8.New()}); err != nil {
 		log.Fatal(err)
 	}
 }
@@ -77,6 +78,9 @@ func (r release) mainSource() []byte {
 	case 7:
 		imports = `import "` + service + `/format7"`
 		features = "format7.New()"
+	case 8:
+		imports = `import "` + service + `/format8"`
+		features = "format8.New()"
 	}
 	return fmt.Appendf(nil, `package main
 

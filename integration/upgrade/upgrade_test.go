@@ -77,7 +77,11 @@ func TestUpgrade(t *testing.T) {
 				bothWays(database+"/added handler", 6, deploy, testAddedHandler)
 				bothWays(database+"/edited row", 6, deploy, testEditedRow)
 				run(database+"/latest only/rollout", 7, deploy, testLatestOnlyRollout)
-				run(database+"/latest only/rollback", 7, deploy, testLatestOnlyRollback)
+				if r.format < 8 { // later releases have the option themselves
+					run(database+"/latest only/rollback", 7, deploy, testLatestOnlyRollback)
+				}
+				bothWays(database+"/replaced rows", 8, deploy, testReplacedRows)
+				bothWays(database+"/keyed timers", 8, deploy, testKeyedTimers)
 			}
 			// The SQL databases store the following as opaque values, so one stands for all.
 			for _, database := range []string{"postgres", "mongodb"} {
@@ -101,6 +105,9 @@ func TestUpgrade(t *testing.T) {
 			bothWays("nats/record headers", 7, broker{start: startNATS}.deploy, keepsRecord("tombstone true, sequence 1 of gocap, recent true"))
 			bothWays("postgres/removed topic", 7, deployOn("postgres"), testRemovedTopic)
 			bothWays("postgres/contract files", 7, deployOn("postgres"), testContractFiles)
+			bothWays("kafka/unbound topic", 8, broker{start: startKafka, shared: "all"}.deploy, testUnboundTopic)
+			bothWays("nats/unbound topic", 8, broker{start: startNATS}.deploy, testUnboundTopic)
+			bothWays("rocketmq/unbound topic", 8, broker{start: useRocketMQ}.deploy, testUnboundTopic)
 			bothWays("postgres/import", 3, deployOn("postgres"), testImport)
 			run("mongodb/collections", 3, deployOn("mongodb"), testCollections)
 			bothWays("mongodb/chunked bodies", 3, deployOn("mongodb"), testChunkedDocuments)

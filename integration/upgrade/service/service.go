@@ -1,6 +1,6 @@
 // Package service is the application of the upgrade tests. It is compiled against each
 // release and the working tree, so it may use only the public API of 0.1.0. Packages
-// format2 to format7 add what later releases introduced.
+// format2 to format8 add what later releases introduced.
 package service
 
 import (
@@ -58,7 +58,7 @@ type Config struct {
 	ShipTopic string // of a second subscription of the plain group, if any
 	Flaky     bool   // every fourth call of the keyed group fails
 
-	// Only the working tree has this.
+	// This needs format 8.
 	LatestOnly bool // in the keyed group
 }
 
