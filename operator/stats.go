@@ -111,7 +111,7 @@ func (o *Operator) addBacklog(ctx context.Context, box Box, groups groupSet) err
 	if err := o.addAges(ctx, box, groups); err != nil {
 		return err
 	}
-	counts, err := o.store.Count(ctx, storage.CountQuery{Box: box, Most: cmp.Or(o.statsLimit, MostCounted), MostOthers: MaxGrouped, TimeLimit: o.scanTime})
+	counts, err := o.store.Count(ctx, storage.CountQuery{Box: box, Most: cmp.Or(o.statsLimit, MostCounted), MostOthers: MaxGrouped, TimeLimit: o.scanTime, SkipSucceeded: true})
 	groups.addCounts(counts)
 	return err
 }

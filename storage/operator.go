@@ -314,6 +314,9 @@ type CountQuery struct {
 	// TimeLimit, if positive, lets the storage stop counting those states after about this
 	// time. StateCount.More reports it.
 	TimeLimit time.Duration
+	// SkipSucceeded lets the storage leave succeeded rows unread. It then reports 0 of them,
+	// with StateCount.More.
+	SkipSucceeded bool
 }
 
 // MaxCount is the greatest CountQuery.Most.

@@ -15,6 +15,7 @@ import (
 	"github.com/capbus/gocap"
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/operator"
+	"github.com/capbus/gocap/storage"
 )
 
 // countTimeout keeps a collection, including Bus.Health, within the 10 seconds that
@@ -24,7 +25,7 @@ const countTimeout = 3 * time.Second
 // gauges reports the state of a bus when metrics are collected.
 type gauges struct {
 	bus      *cap.Bus
-	operator *operator.Operator // nil if the storage has none
+	operator storage.Operator // nil if the storage has none
 	version  string
 	cfg      Config
 
@@ -43,10 +44,7 @@ type queue struct {
 }
 
 func registerGauges(bus *cap.Bus, cfg Config, meter metric.Meter) (metric.Registration, error) {
-	op, err := bus.Operator()
-	if err != nil && !errors.Is(err, operator.ErrUnsupported) {
-		return nil, err
-	}
+	op, _ := storage.As[storage.Operator](bus.Options().Storage)
 	var errs []error
 	var all []metric.Observable
 	number := func(name, description string) metric.Int64ObservableGauge {
@@ -152,7 +150,7 @@ func (g *gauges) cachedCounts(ctx context.Context) (map[queue]map[operator.State
 	defer cancel()
 	counts = map[queue]map[operator.State]int64{}
 	for _, box := range []operator.Box{operator.Published, operator.Received} {
-		c, err := g.operator.Count(ctx, box, g.version)
+		c, err := g.operator.Count(ctx, storage.CountQuery{Box: box, Version: g.version, Most: operator.MostCounted, SkipSucceeded: true})
 		if err != nil {
 			return nil, err
 		}

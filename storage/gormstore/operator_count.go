@@ -53,6 +53,10 @@ func (s *Store) Count(ctx context.Context, q storage.CountQuery) (storage.Counts
 			{dialect.ByDelayed, []storage.State{storage.StateDelayed}},
 			{dialect.ByExpiry, []storage.State{storage.StateSucceeded}},
 		} {
+			if scan.ix == dialect.ByExpiry && q.SkipSucceeded {
+				c.states[storage.StateSucceeded].More = true
+				continue
+			}
 			if err := c.along(ctx, s, q, scan.ix, in, scan.states); err != nil {
 				return err
 			}

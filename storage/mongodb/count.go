@@ -23,6 +23,10 @@ func (s *Store) Count(ctx context.Context, q storage.CountQuery) (storage.Counts
 		}
 		c.Held = map[string]int{}
 		for state := storage.StateScheduled; state <= storage.StateSucceeded; state++ {
+			if state == storage.StateSucceeded && q.SkipSucceeded {
+				c.States = append(c.States, storage.StateCount{State: state, More: true})
+				continue
+			}
 			most := q.Most
 			if state != storage.StateScheduled && q.MostOthers > 0 {
 				most = min(most, q.MostOthers)

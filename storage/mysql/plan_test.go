@@ -50,9 +50,26 @@ func inboxHistory(tb testing.TB, db *sql.DB) {
 	}
 }
 
-func recorded(t *testing.T) (*gormstore.Store, *sql.DB, *sqltest.Recorder) {
+// The DSN parameters of mysql.Open, and those that gorm recommends for an application's own pool.
+const (
+	interpolated = "interpolateParams=true"
+	prepared     = "charset=utf8mb4&parseTime=true"
+)
+
+// onBothPools runs a test of plans twice, because the server plans a prepared parameter differently from a literal.
+func onBothPools(t *testing.T, test func(t *testing.T, params string)) {
 	t.Helper()
-	c, err := mysqldriver.ParseDSN(dsn(t, newDatabase(t, ""), "interpolateParams=true"))
+	for name, params := range map[string]string{"Open": interpolated, "own pool": prepared} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			test(t, params)
+		})
+	}
+}
+
+func recorded(t *testing.T, params string) (*gormstore.Store, *sql.DB, *sqltest.Recorder) {
+	t.Helper()
+	c, err := mysqldriver.ParseDSN(dsn(t, newDatabase(t, ""), params))
 	must(t, err)
 	connector, err := mysqldriver.NewConnector(c)
 	must(t, err)
@@ -70,7 +87,12 @@ func recorded(t *testing.T) (*gormstore.Store, *sql.DB, *sqltest.Recorder) {
 func TestNoStatementScansATable(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
-	s, pool, rec := recorded(t)
+	onBothPools(t, noStatementScansATable)
+}
+
+func noStatementScansATable(t *testing.T, params string) {
+	t.Helper()
+	s, pool, rec := recorded(t, params)
 	history(t, pool)
 	readsBacklog(t, s, pool)
 	inboxHistory(t, pool)
@@ -262,7 +284,7 @@ func reads(t *testing.T, pool *sql.DB, what string, limit int, f func() error) {
 // left them for later. It takes more only when an owner is new.
 func TestPendingCheckIsOneStatement(t *testing.T) {
 	t.Parallel()
-	s, _, rec := recorded(t)
+	s, _, rec := recorded(t, interpolated)
 	m := sqltest.Join(t, s, storage.Inbox)
 	q := storage.GlanceQuery{Lanes: sqltest.InboxQuery(1).Lanes, Keys: sqltest.InboxQuery(1).Lanes, Groups: []string{"g"}}
 	for name, leaves := range map[string]bool{"live": false, "gone": true} {
@@ -325,15 +347,18 @@ func bytesSent(tb testing.TB, s *gormstore.Store) int {
 func TestHeadsOfLongKeysReadFewRows(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
-	for _, perKey := range []int{200, 100, 40} { // as a backlog drains
-		headsReadFewRows(t, perKey)
-	}
+	onBothPools(t, func(t *testing.T, params string) {
+		t.Helper()
+		for _, perKey := range []int{200, 100, 40} { // as a backlog drains
+			headsReadFewRows(t, params, perKey)
+		}
+	})
 }
 
-func headsReadFewRows(t *testing.T, perKey int) {
+func headsReadFewRows(t *testing.T, params string, perKey int) {
 	t.Helper()
 	const keys = 100
-	s, pool, _ := recorded(t)
+	s, pool, _ := recorded(t, params)
 	m := sqltest.Join(t, s, storage.Outbox)
 	var names []string
 	var recs []*storage.Record

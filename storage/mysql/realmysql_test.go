@@ -25,5 +25,6 @@ func TestOnMySQL(t *testing.T) {
 func TestPlansAndSettingsOnMySQL(t *testing.T) {
 	t.Parallel()
 	testenv.RerunOnMySQL(t, "TestConformanceWithUnusualSessionSettings/gbk",
-		"TestNoStatementScansATable", "TestHeadsOfLongKeysReadFewRows", "TestTenantPollReadsFewRows")
+		"TestNoStatementScansATable", "TestHeadsOfLongKeysReadFewRows", "TestTenantPollReadsFewRows",
+		"TestLargeBacklogsAreNotRead", "TestSagasTimersAndMetadataReadFewRows", "TestStatsReadNoSucceededRow")
 }

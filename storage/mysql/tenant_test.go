@@ -18,8 +18,11 @@ func TestTenantMigration(t *testing.T) {
 func TestTenantPollReadsFewRows(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
-	s, pool, _ := recorded(t)
-	reads(t, pool, "PollTenants", 2000, sqltest.TenantFlood(t, s))
+	onBothPools(t, func(t *testing.T, params string) {
+		t.Helper()
+		s, pool, _ := recorded(t, params)
+		reads(t, pool, "PollTenants", 2000, sqltest.TenantFlood(t, s))
+	})
 }
 
 // A slow machine can only lower the number of attempts before the deadline.

@@ -73,6 +73,11 @@ func operatorCount(e *env) {
 	if lines[storage.StateScheduled] != 2 || lines[storage.StateFailed] != 3 || lines[storage.StateSucceeded] != 0 {
 		e.Errorf("lines have %v", lines)
 	}
+	fewer, err := o.Count(e.op(), storage.CountQuery{Box: storage.Outbox, Version: e.version, Most: 1000, SkipSucceeded: true})
+	e.must(err, "count without succeeded rows")
+	if len(fewer.States) != len(c.States) || len(fewer.Lines) != len(c.Lines) {
+		e.Errorf("with SkipSucceeded: %+v, want the states and lines of %+v", fewer, c)
+	}
 	c, err = o.Count(e.op(), storage.CountQuery{Box: storage.Outbox, Most: 1})
 	e.must(err, "count")
 	for _, s := range c.States {

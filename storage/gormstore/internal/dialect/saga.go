@@ -16,6 +16,9 @@ type SagaSyntax struct {
 	NoWait      string // follows ForUpdate; set if inserting a duplicate locks the existing record
 	PreferIndex string // a condition that keeps a cached plan from scanning the table
 	DeleteLimit bool   // DELETE takes a LIMIT
+	// StatusRange makes a later page select its status as a range. Given an equality, MariaDB can
+	// ignore the page's start, and read all newer sagas of the status.
+	StatusRange bool
 
 	// The functions may be nil.
 	IsDuplicate func(error) bool            // where there is no OnConflict
@@ -127,7 +130,12 @@ func (s SagaSQL) where(q storage.SagaQuery) string {
 	}
 	and(`id = `, q.ID)
 	and(`definition = `, q.Definition)
-	and(`status = `, q.Status)
+	if s.usesStatusRange(q) {
+		and(`status >= `, q.Status)
+		and(`status <= `, q.Status)
+	} else {
+		and(`status = `, q.Status)
+	}
 	and(`run < `, q.BeforeRun)
 	if !q.DueBy.IsZero() {
 		where += ` AND due_micros BETWEEN 0 AND ` + s.Add(q.DueBy.UnixMicro(), "bigint")
@@ -135,9 +143,17 @@ func (s SagaSQL) where(q storage.SagaQuery) string {
 	return where
 }
 
+func (s SagaSQL) usesStatusRange(q storage.SagaQuery) bool {
+	return s.Syntax.StatusRange && q.Status != "" && q.BeforeRun != ""
+}
+
 // List selects contents.
 func (s SagaSQL) List(q storage.SagaQuery) Query {
-	return s.Query(`SELECT content FROM ` + s.Syntax.Table + s.where(q) + ` ORDER BY run DESC LIMIT ` + s.Add(q.Limit, "bigint"))
+	order := `run DESC`
+	if s.usesStatusRange(q) {
+		order = `status DESC, run DESC`
+	}
+	return s.Query(`SELECT content FROM ` + s.Syntax.Table + s.where(q) + ` ORDER BY ` + order + ` LIMIT ` + s.Add(q.Limit, "bigint"))
 }
 
 // Definitions selects distinct definitions.

@@ -133,7 +133,7 @@ func (w *builder) IndexScan(ix dialect.Index, in dialect.Ranges) (where, order s
 			return "version IN (NULL)"
 		}
 		w.args = append(w.args, byteArgs(in.Versions)...)
-		return "version IN (" + dialect.Placeholders(len(in.Versions)) + ")"
+		return binaryParameters("version IN (" + dialect.Placeholders(len(in.Versions)) + ")")
 	}
 	switch ix {
 	case dialect.ByDelayed:
@@ -151,11 +151,17 @@ func (w *builder) IndexScan(ix dialect.Index, in dialect.Ranges) (where, order s
 		}
 		where, args := w.d.inQueues(w.b, in.Lanes)
 		w.args = append(w.args, args...)
-		return where, order
+		return binaryParameters(where), order
 	case dialect.ByExpiry:
 		return within() + " AND expires_at IS NOT NULL", "version, expires_at"
 	}
 	return "1 = 1", "seq"
+}
+
+// binaryParameters is for a condition on binary columns that ORDER BY names too. A prepared parameter arrives as text.
+// MariaDB then does not take its column for constant, and sorts all matching rows instead of reading the index in order.
+func binaryParameters(condition string) string {
+	return strings.ReplaceAll(condition, "?", "CAST(? AS BINARY)")
 }
 
 // Change locks the rows before it evaluates the condition, because a statement's clock
