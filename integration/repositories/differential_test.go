@@ -112,11 +112,15 @@ func (g *generator) call() step {
 	}
 	ending := g.IntN(10)
 	commits := ending < 7
-	return g.transaction(ending, sequence(g.several(4, func() step { return g.inTransaction(account, commits) })...))
+	tx := g.transaction(ending, sequence(g.several(4, func() step { return g.inTransaction(account, commits) })...))
+	if g.IntN(4) == 0 {
+		return managed(tx)
+	}
+	return tx
 }
 
 func (g *generator) inTransaction(account int, commits bool) step {
-	switch g.IntN(9) {
+	switch g.IntN(10) {
 	case 0:
 		return g.add(account)
 	case 1:
@@ -130,6 +134,8 @@ func (g *generator) inTransaction(account int, commits bool) step {
 		return g.otherRepository(commits)
 	case 5:
 		return goroutines(g.several(2, func() step { return g.otherRepository(commits) }), sequence())
+	case 6:
+		return inWorker(lookUp)
 	}
 	return g.deposit(account)
 }
@@ -141,7 +147,7 @@ func (g *generator) otherRepository(commits bool) step {
 		g.mayFail = g.mayFail || !commits
 		call = []step{g.insert(), g.transaction(0, g.insert())}[g.IntN(2)]
 	}
-	return func(ctx context.Context, e env) error { return call(ctx, env{pool: e.pool}) }
+	return onPool(call)
 }
 
 // transaction ends with a commit, unless ending is 7 (rollback), 8 (duplicate key) or 9 (cancellation).

@@ -21,7 +21,7 @@ import (
 
 func (s *site) createAccounts() {
 	harness.Must(s.T, errors.Join(s.gorm.Exec("CREATE TABLE accounts (id integer PRIMARY KEY, cents bigint)").Error,
-		s.gorm.Exec("INSERT INTO accounts VALUES (1, 0), (2, 0)").Error))
+		s.gorm.Exec("INSERT INTO accounts VALUES (1, 0), (2, 0)").Error, s.gorm.Exec("CREATE TABLE prices (id integer PRIMARY KEY)").Error))
 }
 
 // forUpdate is empty on SQLite, where a transaction locks the database.

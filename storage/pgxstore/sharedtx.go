@@ -79,7 +79,7 @@ func (t *sharedTx) CopyFrom(ctx context.Context, table pgx.Identifier, columns [
 	err = t.run(ctx, func(ctx context.Context, tx pgx.Tx, s *txsession.Session) (err error) {
 		n, err = tx.CopyFrom(ctx, table, columns, copySource{rows, s})
 		return err
-	}, anyStatement)
+	}, "INSERT INTO "+table.Sanitize()) // it has the effects of that statement
 	return n, err
 }
 

@@ -117,23 +117,43 @@ func (x Syntax) LocksSession(query string) bool {
 	return false
 }
 
-// Overwrites reports whether a statement of kind Write may change rows that exist, and returns their table
-// without its schema. The table is "" if the text has several statements.
-func (x Syntax) Overwrites(query string) (table string, overwrites bool) {
-	if _, after := x.cut(query); strings.TrimSpace(after) != "" {
-		return "", true
+// Targets returns the tables that a text of kind Write writes to, and those of them in which it may change rows
+// that exist. A name is in upper case, without its schema.
+func (x Syntax) Targets(query string) (written, overwritten []string) {
+	for query != "" {
+		var statement string
+		statement, query = x.cut(query)
+		verb, rest := x.next(statement)
+		if verb == "" {
+			continue
+		}
+		table := x.firstTable(rest)
+		written = append(written, table)
+		if !strings.EqualFold(verb, "INSERT") || x.hasWord(rest, len(rest), "UPDATE", "REPLACE") {
+			overwritten = append(overwritten, table)
+		}
 	}
-	verb, rest := x.next(query)
-	if strings.EqualFold(verb, "INSERT") && !x.hasWord(rest, len(rest), "UPDATE", "REPLACE") {
-		return "", false
+	return written, overwritten
+}
+
+func (x Syntax) firstTable(text string) string {
+	for x.hasWord(text, 1, "INTO", "FROM", "ONLY", "OR", "IGNORE", "REPLACE", "LOW_PRIORITY") {
+		_, text = x.next(text)
 	}
-	for x.hasWord(rest, 1, "INTO", "FROM", "ONLY", "OR", "IGNORE", "REPLACE", "LOW_PRIORITY") {
-		_, rest = x.next(rest)
-	}
-	table, rest = x.next(rest)
+	table, rest := x.next(text)
 	for x.hasWord(rest, 1, ".") {
 		_, rest = x.next(rest)
 		table, rest = x.next(rest)
 	}
-	return unquoted(table), true
+	return unquoted(table)
+}
+
+// Names reports whether a text mentions one of the tables, whose names are those of Targets.
+func (x Syntax) Names(query string, tables map[string]bool) bool {
+	for token, rest := x.next(query); token != ""; token, rest = x.next(rest) {
+		if token[0] != '\'' && tables[unquoted(token)] {
+			return true
+		}
+	}
+	return false
 }

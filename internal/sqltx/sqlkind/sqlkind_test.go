@@ -127,32 +127,47 @@ func FuzzCommitAfterQuotedText(f *testing.F) {
 				t.Errorf("syntax %d misreads %s", syntax, insert)
 			}
 			_ = syntax.Of(text)
-			_, _ = syntax.Overwrites(text)
+			_, _ = syntax.Targets(text)
+			_ = syntax.Names(text, nil)
 		}
 	})
 }
 
-func TestOverwrites(t *testing.T) {
+func TestTargets(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
-		syntax     Syntax
-		query      string
-		table      string
-		overwrites bool
+		syntax               Syntax
+		query                string
+		written, overwritten string
 	}{
-		{Postgres, "INSERT INTO t VALUES ('UPDATE') ON CONFLICT DO NOTHING;", "", false},
-		{Postgres, `INSERT INTO "shop"."t" VALUES (1) ON CONFLICT (n) DO UPDATE SET n = 2`, "T", true},
-		{Postgres, "UPDATE ONLY t SET n = 1", "T", true},
-		{Postgres, "DELETE FROM shop.t", "T", true},
-		{Postgres, "MERGE INTO t USING u ON true WHEN MATCHED THEN DELETE", "T", true},
-		{Postgres, "INSERT INTO t VALUES (1); DELETE FROM u", "", true},
-		{MySQL, "INSERT INTO `t` VALUES (1) ON DUPLICATE KEY UPDATE n = 2", "T", true},
-		{MySQL, "UPDATE LOW_PRIORITY IGNORE t SET n = 1", "T", true},
-		{MySQL, "REPLACE INTO t VALUES (1)", "T", true},
-		{SQLite, "INSERT OR REPLACE INTO [t] VALUES (1)", "T", true},
+		{Postgres, "INSERT INTO t VALUES ('UPDATE') ON CONFLICT DO NOTHING;", "T", ""},
+		{Postgres, `INSERT INTO "shop"."t" VALUES (1) ON CONFLICT (n) DO UPDATE SET n = 2`, "T", "T"},
+		{Postgres, "UPDATE ONLY t SET n = 1", "T", "T"},
+		{Postgres, "DELETE FROM shop.t", "T", "T"},
+		{Postgres, "MERGE INTO t USING u ON true WHEN MATCHED THEN DELETE", "T", "T"},
+		{Postgres, "INSERT INTO t VALUES (1); DELETE FROM u", "T U", "U"},
+		{MySQL, "INSERT INTO `t` VALUES (1) ON DUPLICATE KEY UPDATE n = 2", "T", "T"},
+		{MySQL, "UPDATE LOW_PRIORITY IGNORE t SET n = 1", "T", "T"},
+		{MySQL, "REPLACE INTO t VALUES (1)", "T", "T"},
+		{SQLite, "INSERT OR REPLACE INTO [t] VALUES (1)", "T", "T"},
 	} {
-		if table, overwrites := c.syntax.Overwrites(c.query); table != c.table || overwrites != c.overwrites {
-			t.Errorf("%q: got %q and %t, want %q and %t", c.query, table, overwrites, c.table, c.overwrites)
+		written, overwritten := c.syntax.Targets(c.query)
+		if strings.Join(written, " ") != c.written || strings.Join(overwritten, " ") != c.overwritten {
+			t.Errorf("%q: got %q and %q, want %q and %q", c.query, written, overwritten, c.written, c.overwritten)
+		}
+	}
+}
+
+func TestNames(t *testing.T) {
+	t.Parallel()
+	for query, want := range map[string]bool{
+		`SELECT * FROM shop."orders"`:                  true,
+		"SELECT (SELECT count(*) FROM Orders) FROM t":  true,
+		"SELECT * FROM orders_archive -- not orders":   false,
+		"SELECT * FROM settings WHERE name = 'orders'": false,
+	} {
+		if Postgres.Names(query, map[string]bool{"ORDERS": true}) != want {
+			t.Errorf("%q: want %t", query, want)
 		}
 	}
 }

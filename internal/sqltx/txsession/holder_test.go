@@ -165,7 +165,12 @@ func TestHolderThatWaitsForOtherGoroutines(t *testing.T) {
 		want           error // of the holder's next statement
 	}{
 		{lock, update, itself, 0, nil},
-		{insert, update, child, childIdleLimit, nil},
+		{insert, other, child, childIdleLimit, nil},
+		{insert, "SELECT * FROM lines FOR UPDATE", child, childIdleLimit, nil},
+		{insert, "SELECT next_number()", child, childIdleLimit, nil},
+		{insert, update, child, idleLimit, errInterleaved},
+		{insert, upsert, child, idleLimit, errInterleaved},
+		{insert, lock, child, idleLimit, errInterleaved},
 		{read, lock, child, childIdleLimit, nil},
 		{update, other, child, childIdleLimit, nil},
 		{lock, insert, child, childIdleLimit, nil},
@@ -174,8 +179,15 @@ func TestHolderThatWaitsForOtherGoroutines(t *testing.T) {
 		{update, lock, child, idleLimit, errInterleaved},
 		{lock, other, child, idleLimit, errInterleaved},
 		{set, insert, child, idleLimit, errInterleaved},
-		{lock, read, unrelated, idleLimit, nil},
-		{insert, insert, unrelated, idleLimit, errInterleaved},
+		{lock, read, unrelated, childIdleLimit, nil},
+		{other, read, unrelated, childIdleLimit, nil},
+		{update, read, unrelated, idleLimit, nil},
+		{other + ";" + insert, read, unrelated, idleLimit, nil},
+		{set, read, unrelated, idleLimit, nil},
+		{insert, insert, unrelated, idleLimit, nil},
+		{update, other, unrelated, idleLimit, nil},
+		{insert, upsert, unrelated, idleLimit, errInterleaved},
+		{insert, "SELECT next_number()", unrelated, idleLimit, errInterleaved},
 	} {
 		for _, continues := range []bool{false, true} {
 			inSharedTx(t, func(s shared) {
@@ -200,17 +212,19 @@ func TestHolderThatWaitsForOtherGoroutines(t *testing.T) {
 // A goroutine reads pages, and the holder stores each before the next is read.
 func TestReadsWaitOnceForAnIdleHolder(t *testing.T) {
 	t.Parallel()
-	inSharedTx(t, func(s shared) {
-		tx := s.begin(s.root)
-		begun := time.Now()
-		for range 100 {
-			s.must(s.run(tx, "INSERT INTO copies VALUES (1)", nil))
-			unrelated(func() { s.must(s.run(s.root, "SELECT 1", nil)) })
-		}
-		if err := errors.Join(tx.Commit(s.Context()), s.commit()); err != nil || time.Since(begun) != idleLimit {
-			s.Errorf("%v after %s", err, time.Since(begun))
-		}
-	})
+	for table, wait := range map[string]time.Duration{"originals": childIdleLimit, "copies": idleLimit} {
+		inSharedTx(t, func(s shared) {
+			tx := s.begin(s.root)
+			begun := time.Now()
+			for range 100 {
+				s.must(s.run(tx, "INSERT INTO copies VALUES (1)", nil))
+				unrelated(func() { s.must(s.run(s.root, "SELECT * FROM "+table, nil)) })
+			}
+			if err := errors.Join(tx.Commit(s.Context()), s.commit()); err != nil || time.Since(begun) != wait {
+				s.Errorf("%s: %v after %s", table, err, time.Since(begun))
+			}
+		})
+	}
 }
 
 func TestWaitEndsWithItsContextOrTheTransaction(t *testing.T) {

@@ -109,7 +109,7 @@ func (c Scope) Begin(ctx context.Context, level sql.IsolationLevel, cancelled <-
 		s.joined.Store(true)
 		nested.sp = s.newSavepoint(c.Tx, c.sp.innermost())
 		nested.sp.cancelled = cancelled
-		nested.sp.holder = &holder{beginner: caller, goroutine: caller, strict: strict}
+		nested.sp.holder = &holder{beginner: caller, strict: strict, tables: map[string]bool{}, log: ctxtx.From(ctx).Escapes}
 		return nil
 	})
 	return nested, err

@@ -93,7 +93,7 @@ func Statement[T any](ctx context.Context, c Scope, query string, args []any, f 
 	if !s.outlivesContext(ctx, r) || !areImmutable(args) {
 		return work()
 	}
-	if c.sp != nil && c.sp.holder.strict {
+	if c.sp != nil && (c.sp.holder.strict || c.sp.holder.goroutine != c.sp.holder.beginner) {
 		r.goroutine() // noteStatement needs the caller's
 	}
 	return inBackground(ctx, work)
@@ -108,21 +108,21 @@ func (r *request) isNamedSavepoint() bool { return r.scope.sp != nil && r.kind >
 // newRequest returns one of kind Read for no statement, which is how one is prepared.
 func (c Scope) newRequest(queries ...string) (*request, error) {
 	syntax := c.Rules.Syntax()
-	r := &request{scope: c, kind: sqlkind.Read}
-	for _, query := range queries {
+	r := &request{scope: c, kind: sqlkind.Read, text: strings.Join(queries, "\n;")}
+	for i, query := range queries {
 		switch kind := syntax.Of(query); {
 		case kind == sqlkind.Control, kind == sqlkind.DDL && syntax == sqlkind.MySQL:
 			return nil, errWouldEnd
 		case kind == sqlkind.Unknown && syntax.LocksSession(query):
 			return nil, errSessionLock
-		case len(queries) == 1:
+		case len(queries) == 1, i == 0 && kind == sqlkind.Write:
 			r.kind = kind
-		case kind != sqlkind.Read:
+		case kind != r.kind:
 			r.kind = sqlkind.Unknown
 		}
 	}
 	if r.kind == sqlkind.Write {
-		r.table, r.overwrites = syntax.Overwrites(queries[0])
+		r.written, r.overwritten = syntax.Targets(r.text)
 	}
 	return r, nil
 }

@@ -39,7 +39,11 @@ func (s *Session) lock(ctx context.Context) error {
 func (s *Session) unlock() {
 	if len(s.waiting) > 0 {
 		now := time.Now()
-		if i := slices.IndexFunc(s.waiting, func(r *request) bool { return s.delay(r, now) == 0 }); i >= 0 {
+		mayRun := func(r *request) bool {
+			delay, _ := s.delay(r, now)
+			return delay == 0
+		}
+		if i := slices.IndexFunc(s.waiting, mayRun); i >= 0 {
 			s.waiting[i].wake <- struct{}{}
 			s.waiting = slices.Delete(s.waiting, i, i+1)
 		}
@@ -49,15 +53,21 @@ func (s *Session) unlock() {
 
 // lockFor is lock, but also waits for the transactions that other goroutines have open.
 func (s *Session) lockFor(ctx context.Context, r *request) error {
-	for {
+	for logged := false; ; {
 		if err := s.lock(ctx); err != nil {
 			return s.giveUp(r, err)
 		}
 		s.stopWaiting(r)
 		s.rollBackCancelled(ctx)
-		delay := s.delay(r, time.Now())
-		if delay == 0 {
+		delay, rival := s.delay(r, time.Now())
+		if delay == 0 && (rival == nil || r.wake == nil || logged) {
 			return nil
+		}
+		if delay == 0 {
+			<-s.turn // the logger is application code; no other request is woken, so this one keeps its place
+			rival.log.WarnNow(ctx, waitedForHolder)
+			logged = true
+			continue
 		}
 		r.wake = make(chan struct{}, 1)
 		s.waiting = append(s.waiting, r)
@@ -66,6 +76,9 @@ func (s *Session) lockFor(ctx context.Context, r *request) error {
 		case <-r.wake:
 		case <-time.After(delay):
 		case <-ctx.Done():
+			if rival != nil {
+				rival.log.WarnNow(ctx, waitedForHolder)
+			}
 			return s.giveUp(r, ctx.Err())
 		}
 	}
