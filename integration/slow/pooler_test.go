@@ -91,7 +91,7 @@ func TestTransactionsLongerThanTheLeaseFinishBehindAFullPooler(t *testing.T) {
 		second := p.start(t, open, lease, work, subscribe.Concurrency(4))
 		p.wantEffects(t, p.send(t, 8))
 		testwait.Eventually(t, "a warning names the pooler's size", func() bool {
-			return harness.Mentions(append(first.Health(t.Context()).Notes, second.Health(t.Context()).Notes...), "default_pool_size")
+			return harness.Mentions(append(first.Health(t.Context()).Notes, second.Health(t.Context()).Notes...), "lifts that limit step by step in about")
 		})
 	})
 }

@@ -106,8 +106,20 @@ func (p *poolerLimit) lower(end txEnd) {
 	}
 }
 
+func raised(limit int) int { return limit + max(1, limit/4) }
+
+// remaining returns how long the limit lasts at least, if no further lease expires.
+func (p *poolerLimit) remaining(lease time.Duration) time.Duration {
+	step := raiseAfter * lease
+	left := max(0, step-time.Since(p.changed))
+	for limit := raised(p.limit); limit <= p.peak; limit = raised(limit) {
+		left += step
+	}
+	return left
+}
+
 func (p *poolerLimit) raise() {
-	p.limit += max(1, p.limit/4)
+	p.limit = raised(p.limit)
 	p.changed = time.Now()
 	if p.limit > p.peak {
 		p.limit, p.peak = 0, 0
@@ -132,14 +144,15 @@ func (x *inboxTx) leavePooler(wasOpen bool) {
 	x.slots.pooler.leave(txEnd{wasOpen: wasOpen, lease: x.lease.Number(), duration: x.lease.Duration(), starved: x.lease.Starved() && x.slots.server.MayHavePooler()})
 }
 
-// PoolerLimit returns how many transactions may be open since heartbeats have waited behind them, and how many
-// the handlers wanted then. The limit is 0 if there is none, or if no handler is waiting and it is no longer recent.
-func (p *TxSlots) PoolerLimit(lease time.Duration) (limit, wanted int) {
+// PoolerLimit returns how many transactions may be open since heartbeats have waited behind them, how many
+// the handlers wanted then, and how long there will be a limit. The limit is 0 if there is none, or if no handler
+// is waiting and it is no longer recent.
+func (p *TxSlots) PoolerLimit(lease time.Duration) (limit, wanted int, remaining time.Duration) {
 	l := &p.pooler
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.waiting == 0 && time.Since(l.lostAt) >= repeatWithin*lease {
-		return 0, 0
+		return 0, 0, 0
 	}
-	return l.limit, l.peak
+	return l.limit, l.peak, l.remaining(lease)
 }

@@ -52,6 +52,9 @@ func TestRepeatedExpiriesHalveTheTransactionsForAWhile(t *testing.T) {
 		}
 		round(t, &p, 6, false, 1)
 		for want := 1; want <= 8; want++ {
+			if got := p.remaining(testLease).Round(testLease); got != time.Duration(9-want)*raiseAfter*testLease {
+				t.Errorf("with a limit of %d, the warning would announce %s", want, got)
+			}
 			time.Sleep(raiseAfter * testLease)
 			round(t, &p, 6, false, want)
 		}
