@@ -6,9 +6,13 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/capbus/gocap/internal/callsite"
 	"github.com/capbus/gocap/internal/handlercall"
 	"github.com/capbus/gocap/internal/sqltx/txlimit"
 )
+
+const stalledRequests = "JoinTx or InTx has waited for a connection while no transaction of the pool made progress, as happens if those " +
+	"transactions make this call without their context; pass their context on, or raise MaxConns (pool_max_conns with pgx)"
 
 // slotKey has an *atomic.Bool, which is true while the context's JoinTx or InTx has a slot of that pool.
 type slotKey struct{ slots *txlimit.Slots }
@@ -20,14 +24,19 @@ func (b *Bus) takeSlot(ctx context.Context) (_ context.Context, leave func(), er
 	if !slots.LimitsRequests() || b.hasSlot(ctx, slots) {
 		return ctx, func() {}, nil
 	}
-	if !slots.TryEnter(txlimit.Request) && !slots.Enter(ctx, txlimit.Request) {
+	b.slots.Store(slots)
+	ticket, entered := slots.Enter(ctx, txlimit.Request)
+	if !entered {
 		return ctx, nil, fmt.Errorf("wait for a database connection: %w", ctx.Err())
+	}
+	if ticket.Stalled {
+		callsite.Warn(ctx, &b.advice, stalledRequests)
 	}
 	held := new(atomic.Bool)
 	held.Store(true)
 	free := sync.OnceFunc(func() {
 		held.Store(false)
-		slots.Leave(txlimit.Request)
+		slots.Leave(ticket)
 	})
 	stop := context.AfterFunc(ctx, free) // that ends the transaction even if its function hangs
 	return context.WithValue(ctx, slotKey{slots}, held), func() {

@@ -18,7 +18,7 @@ import (
 )
 
 // hold is long, so that even a slow machine can handle the messages of the requests.
-const hold = 400 * time.Millisecond
+const hold = 200 * time.Millisecond
 
 // keepsUp waits until count has caught up with the requests, while they continue.
 func (s *service) keepsUp(what string, count func() int64) {
@@ -35,7 +35,7 @@ func TestMessagesAreHandledDuringAPeak(t *testing.T) {
 	t.Parallel()
 	kinds := []string{"postgres"}
 	if testenv.IsFull() {
-		kinds = append(kinds, "pgx", "mariadb")
+		kinds = append(kinds, "pgx", "mariadb", "own", "own mariadb")
 	}
 	for name, requests := range map[string][]request{"gorm": {inGorm}, "JoinTx": {inJoinTx}, "both": {inGorm, inJoinTx}} { //nolint:paralleltest // each fills a pool
 		t.Run(name, func(t *testing.T) {

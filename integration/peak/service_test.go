@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5/pgxpool"
+	gormmysql "gorm.io/driver/mysql"
 	"gorm.io/gorm"
 	"gorm.io/gorm/logger"
 
@@ -76,6 +77,10 @@ func open(t *testing.T, kind string, configure func(*pgxpool.Config)) *gormstore
 		pool.SetMaxOpenConns(conns)
 		store, err = postgres.OpenDB(pool, gormstore.Config{})
 		harness.Must(t, err)
+	case "own mariadb":
+		pool, err := sql.Open("mysql", harness.NewDSN(t, "mariadb"))
+		harness.Must(t, err)
+		return ownStore(t, pool, gormmysql.New(gormmysql.Config{Conn: pool}))
 	default:
 		return harness.OpenStore(t, kind, harness.NewDSN(t, kind), conns)
 	}

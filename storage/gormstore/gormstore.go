@@ -246,7 +246,8 @@ func (f closerFunc) Close() error { return f() }
 
 func (s *Store) closeAll() (err error) {
 	s.background.stop()
-	err = errors.Join(s.following.close(), s.kept.close())
+	err = s.following.close()
+	s.kept.conns.Close()
 	if s.err == nil {
 		err = errors.Join(err, s.heartbeat.close(), s.reads.close(), s.hot.close())
 	}

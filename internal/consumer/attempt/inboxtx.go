@@ -80,12 +80,13 @@ func (p *TxSlots) begin(ctx context.Context) (storage.Tx, error) {
 
 // enter waits for a slot, and reports false if ctx ends first.
 func (p *TxSlots) enter(ctx context.Context) bool {
-	if p.pool.TryEnter(txlimit.Handler) {
+	if p.pool.TryEnter() {
 		return true
 	}
 	p.addWaiting(1)
 	defer p.addWaiting(-1)
-	return p.pool.Enter(ctx, txlimit.Handler)
+	_, entered := p.pool.Enter(ctx, txlimit.Handler)
+	return entered
 }
 
 func (p *TxSlots) addWaiting(n int) {
@@ -112,7 +113,7 @@ func (p *TxSlots) Pool() *txlimit.Slots { return p.pool }
 
 func (p *TxSlots) leave() {
 	if p.pool.Size() > 0 {
-		p.pool.Leave(txlimit.Handler)
+		p.pool.Leave(txlimit.Ticket{})
 	}
 }
 

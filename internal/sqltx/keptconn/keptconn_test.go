@@ -34,14 +34,14 @@ func withPool(t *testing.T, test func(ctx context.Context, p *pool)) {
 			return txlimit.Usage{Limit: poolSize, InUse: len(p.inUse), Waited: time.Duration(p.waited.Load())}
 		}), poolSize-1)
 		p.keeper = New(Pool[time.Time]{
-			Slots: func() *txlimit.Slots { return slots }, Acquire: p.acquire, Release: p.release, ForHandlers: true,
+			Slots: func() *txlimit.Slots { return slots }, Acquire: p.acquire, Release: p.release,
 			Reset: func(context.Context, time.Time) bool { return p.resets.Add(1) > 0 },
 		})
 		ctx, cancel := context.WithCancel(t.Context())
 		test(ctx, p)
 		cancel()
 		p.clients.Wait()
-		time.Sleep(maxStuckAfter + time.Second)
+		time.Sleep(txlimit.MaxHold + time.Second)
 		if n := len(p.inUse); n > 0 {
 			t.Errorf("%d connections are kept after the peak", n)
 		}
@@ -102,7 +102,7 @@ func TestBurstsKeepUpAndLeaveThePoolToRequests(t *testing.T) {
 				for {
 					select {
 					case <-messages:
-						if p.use(ctx, 20*time.Millisecond, true) > ageLimit+acquireTimeout {
+						if p.use(ctx, 20*time.Millisecond, true) > 2*time.Minute {
 							tooOld.Store(true)
 						}
 					case <-ctx.Done():
@@ -141,8 +141,8 @@ func TestClientsThatWaitForTheKeptConnectionGetIt(t *testing.T) {
 				p.release(c)
 			}
 		})
-		time.AfterFunc(2*slowAcquire, func() { p.release(last) })
-		for begun := time.Now(); time.Since(begun) < 2*stuckAfter; {
+		time.AfterFunc(20*time.Millisecond, func() { p.release(last) })
+		for begun := time.Now(); time.Since(begun) < 2*time.Second; {
 			p.use(ctx, time.Millisecond, true)
 		}
 		if n := p.requests.Load(); n < poolSize-1 {
@@ -159,9 +159,26 @@ func TestConnectionThatWasNeverUsedIsCheckedAfterIdling(t *testing.T) {
 		impatient, cancel := context.WithTimeout(ctx, time.Millisecond)
 		defer cancel()
 		p.use(impatient, 0, true)
-		time.Sleep(4 * requestTime)
+		time.Sleep(3 * requestTime)
 		if age := p.use(ctx, 0, true); age == 0 || p.resets.Load() != 1 {
 			t.Errorf("a connection that was kept for %s has had %d resets", age, p.resets.Load())
+		}
+	})
+}
+
+func TestEndOfTheHoldLeavesNothingBehind(t *testing.T) {
+	t.Parallel()
+	withPool(t, func(ctx context.Context, p *pool) {
+		p.crowd(ctx, 2000, func() { time.Sleep(requestTime) })
+		p.use(ctx, 0, true)
+		p.use(ctx, 0, true)
+		hold := &p.keeper.pool.Slots().Hold
+		before := hold.Conns.Load()
+		begun := time.Now()
+		hold.End()
+		p.keeper.running.Wait()
+		if after := hold.Conns.Load(); before != 1 || after != 0 || time.Since(begun) > 0 {
+			t.Errorf("%d of %d connections are still kept, and an acquisition has run for %s", after, before, time.Since(begun))
 		}
 	})
 }

@@ -2,6 +2,8 @@ package txlimit
 
 import (
 	"context"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -13,22 +15,25 @@ func TestHandlersAndRequestsShareTheSlots(t *testing.T) {
 		s := &Slots{size: 8}
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
+		tickets := map[Class]chan Ticket{Handler: make(chan Ticket, 50), Request: make(chan Ticket, 50)}
 		want := func(when string, handlers, requests int) {
 			synctest.Wait()
-			h, _ := s.Counts(Handler)
-			r, _ := s.Counts(Request)
-			if h != handlers || r != requests {
+			if h, r := len(tickets[Handler]), len(tickets[Request]); h != handlers || r != requests {
 				t.Fatalf("%s: %d handlers and %d requests, want %d and %d", when, h, r, handlers, requests)
 			}
 		}
 		enter := func(c Class) {
 			for range 50 {
-				go s.Enter(ctx, c)
+				go func() {
+					if ticket, entered := s.Enter(ctx, c); entered {
+						tickets[c] <- ticket
+					}
+				}()
 			}
 		}
 		leave := func(c Class, n int) {
 			for range n {
-				s.Leave(c)
+				s.Leave(<-tickets[c])
 			}
 		}
 		enter(Handler)
@@ -37,41 +42,121 @@ func TestHandlersAndRequestsShareTheSlots(t *testing.T) {
 		want("requests arrive", 8, 0)
 		time.Sleep(longHandlers + recheck)
 		want("the handlers take long", 8, 1)
+		leave(Request, 1)
+		want("the next request does not wait again", 8, 1)
 		leave(Handler, 8)
-		want("they have ended", 4, 4)
+		want("the handlers have ended", 4, 4)
 		leave(Request, 4)
 		want("the requests have ended", 4, 4)
-		s.AddKept(1, false)
-		leave(Request, 2)
-		want("the bus keeps a connection", 4, 3)
-		if !s.Fits(1) || s.Fits(2) {
-			t.Error("exactly one kept connection should fit")
-		}
+		time.Sleep(stalledAfter)
+		leave(Handler, 2)
+		want("the requests are stalled", 3, 5)
 		cancel()
 		synctest.Wait()
-		leave(Handler, 4)
-		leave(Request, 3)
+		leave(Handler, 3)
+		leave(Request, 5)
 		want("all have given up", 0, 0)
 	})
 }
 
-func TestHandlersLeaveASlotWhileRequestsAreExpected(t *testing.T) {
+func TestHandlersLeaveASlotFromTheFirstRequestOn(t *testing.T) {
 	t.Parallel()
+	for _, size := range []int{2, 3, 18} {
+		synctest.Test(t, func(t *testing.T) {
+			s := &Slots{size: size}
+			first, _ := s.Enter(t.Context(), Request)
+			s.Leave(first)
+			time.Sleep(time.Hour)
+			handlers := 0
+			for s.TryEnter() {
+				handlers++
+			}
+			begun := time.Now()
+			if ticket, _ := s.Enter(t.Context(), Request); handlers != size-1 || ticket.class != Request || time.Since(begun) > 0 {
+				t.Errorf("%d handlers have left none of %d slots for a request", handlers, size)
+			}
+		})
+	}
+}
+
+// pool has one connection more than it has slots.
+type pool struct {
+	*Slots
+
+	inUse    chan struct{}
+	warnings atomic.Int64
+}
+
+// inPool runs concurrent requests, and compares their duration. synctest reports it if they deadlock on the pool.
+func inPool(t *testing.T, conns, requests int, want time.Duration, during func(p *pool)) (warnings int64) {
+	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		s := &Slots{size: spareFrom}
-		s.TryEnter(Request)
-		s.Leave(Request)
-		handlers := 0
-		for s.TryEnter(Handler) {
-			handlers++
+		p := &pool{inUse: make(chan struct{}, conns)}
+		p.Slots = &Slots{size: conns - 1, usage: func() Usage { return Usage{Limit: conns, InUse: len(p.inUse)} }}
+		begun := time.Now()
+		var all sync.WaitGroup
+		for range requests {
+			all.Go(func() { p.inTx(Request, func() { during(p) }) })
 		}
-		if handlers != spareFrom-1 || !s.TryEnter(Request) || !s.Fits(0) {
-			t.Fatalf("%d handlers have left no slot for a request", handlers)
+		all.Wait()
+		if took := time.Since(begun); took != want {
+			t.Errorf("%d requests on a pool of %d have taken %s, want %s", requests, conns, took, want)
 		}
-		s.Leave(Request)
-		time.Sleep(requestsExpected)
-		if !s.TryEnter(Handler) {
-			t.Error("the slot stays unused")
+		warnings = p.warnings.Load()
+	})
+	return warnings
+}
+
+func (p *pool) connect(during func()) {
+	p.inUse <- struct{}{}
+	during()
+	<-p.inUse
+}
+
+func (p *pool) inTx(c Class, during func()) {
+	ctx, cancel := context.WithTimeout(context.Background(), 10*MaxStall)
+	defer cancel()
+	if ticket, entered := p.Enter(ctx, c); entered {
+		defer p.Leave(ticket)
+		if ticket.Stalled {
+			p.warnings.Add(1)
 		}
+		p.connect(during)
+	}
+}
+
+func TestSlowRequestsKeepAConnectionForTheirOtherStatements(t *testing.T) {
+	t.Parallel()
+	const requests, slow = 50, stalledAfter + time.Second
+	for conns := 3; conns <= 20; conns++ {
+		waves := (requests + conns - 2) / (conns - 1)
+		warnings := inPool(t, conns, requests, time.Duration(waves)*slow, func(p *pool) {
+			time.Sleep(slow)
+			p.connect(func() {})
+		})
+		if warnings > 0 {
+			t.Errorf("%d warnings on a pool of %d", warnings, conns)
+		}
+	}
+}
+
+func TestNestedRequestsWaitOnce(t *testing.T) {
+	t.Parallel()
+	warnings := inPool(t, 4, 3, stalledAfter, func(p *pool) {
+		time.Sleep(time.Second)
+		for range 10 {
+			p.inTx(Request, func() {})
+		}
+	})
+	if warnings == 0 {
+		t.Error("no request was reported as stalled")
+	}
+}
+
+func TestRequestsThatWaitForHandlersFinish(t *testing.T) {
+	t.Parallel()
+	inPool(t, 4, 3, MaxStall, func(p *pool) {
+		time.Sleep(time.Second)
+		p.inTx(Handler, func() {})
 	})
 }
