@@ -42,8 +42,12 @@ func InTransaction(ctx context.Context) bool {
 // back. So use it to evict from a cache, never to fill one, and use Publish for an effect that must happen.
 //
 // Functions run in order, after the connection is released. Their context has the values of ctx, NoTx and
-// a deadline of 30 seconds. A panic is logged. AfterCommit returns an error, and never calls f, if the
-// application has begun the context's transaction.
+// a deadline of 30 seconds. A panic is logged.
+//
+// AfterCommit cannot see a transaction that is not in ctx. In a request's own db.Transaction, or in a gorm hook
+// of a request's statement, it therefore calls f at once, before the commit. Wrap such a request in JoinTx.
+// If the application has begun a transaction and passed it to ContextWithTx, AfterCommit returns an error
+// and never calls f.
 func AfterCommit(ctx context.Context, f func(ctx context.Context)) error {
 	if f == nil {
 		return errors.New("cap: AfterCommit: the function is nil")

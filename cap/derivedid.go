@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
 
 	"github.com/capbus/gocap/internal/consumer/identity"
@@ -24,6 +25,7 @@ import (
 // It needs the handler's context, and in a batch handler also WithCause. It cannot be combined with WithTimer,
 // nor with WithID in the same call of Publish or PublishMany.
 func WithDerivedID(name string) PublishOption {
+	name = strings.Clone(name)
 	return func(o *publishOptions) { o.derived, o.derivedName = true, name }
 }
 

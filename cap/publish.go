@@ -21,8 +21,8 @@ import (
 )
 
 // Tx is the caller's transaction. With gormstore it is a *gorm.DB in a transaction, a
-// *sql.Tx, or a type that embeds one. With mongodb it is a session in a transaction, or
-// a context that carries one.
+// *sql.Tx, or a type that embeds one. With pgxstore it can also be a pgx.Tx. With mongodb it is
+// a session in a transaction, or a context that carries one.
 //
 // nil or a nil pointer means the context's transaction: that of ContextWithTx, or the
 // running handler's inbox transaction. Without one, Publish returns ErrNoTx. Pass NoTx
@@ -71,6 +71,7 @@ func PublishMany(ctx context.Context, tx Tx, msgs ...Outgoing) error {
 // Publish writes a message to the outbox in the transaction tx. It is sent after the
 // commit, and never after a rollback. Publish needs the tables but not a running bus,
 // because any instance can send the message. It is safe for concurrent use.
+// It copies what it keeps, so the memory of its arguments may be reused once it has returned.
 //
 // The codec encodes msg. The default, JSON, encodes a []byte as base64; pass a
 // json.RawMessage for encoded JSON, or use WithCodec(transport.Bytes). To forward a

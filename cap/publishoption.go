@@ -57,6 +57,7 @@ func NewID() string { return storage.ID(ids.New()).String() }
 // WithID sets the message id, which must be a UUID. Reusing an id is ErrDuplicate for
 // as long as the first message is in the outbox table.
 func WithID(id string) PublishOption {
+	id = strings.Clone(id)
 	return func(o *publishOptions) {
 		parsed, err := storage.ParseID(id)
 		if err != nil {
@@ -88,6 +89,8 @@ func reserved(key string) (instead string, ok bool) {
 // WithHeader adds a header. The names that the framework sets itself (cap-msg-id
 // and the like) are refused. Those that describe a received record, such as cap-kafka-position, are left out.
 func WithHeader(key, value string) PublishOption {
+	key = strings.Clone(key)
+	value = strings.Clone(value)
 	return func(o *publishOptions) {
 		if recordheader.Is(key) { // with WithID, a forwarded one would apply to the new message
 			return
@@ -112,6 +115,7 @@ func WithHeader(key, value string) PublishOption {
 // topic is sent unchanged as header cap-callback-name; the replying service adds its
 // own Options.TopicNamePrefix.
 func WithReplyTo(topic string) PublishOption {
+	topic = strings.Clone(topic)
 	return func(o *publishOptions) {
 		if err := transport.CheckTopic(topic); err != nil {
 			o.fail("WithReplyTo: %w", err)
@@ -167,6 +171,7 @@ func WithDueAt(t time.Time) PublishOption {
 // before they publish. The key is 1 to 255 bytes of UTF-8 without NUL, and is sent as
 // header cap-key. It cannot be combined with WithDelay or WithDueAt, except in a timer; see WithTimer.
 func WithKey(key string) PublishOption {
+	key = strings.Clone(key)
 	return func(o *publishOptions) {
 		switch {
 		case key == "" || len(key) > storage.MaxKeyBytes:

@@ -25,6 +25,7 @@ type draft struct {
 // draft checks a message and returns its row without headers, because hooks may still add to
 // those of the returned message.
 func (b *Bus) draft(m Outgoing, owner int64, handled Info) (*storage.Record, draft, error) {
+	m.Topic = strings.Clone(m.Topic) // a web framework may reuse the caller's memory
 	topic := m.Topic
 	if b.opts.TopicNamePrefix != "" && topic != "" {
 		topic = b.opts.TopicNamePrefix + "." + topic

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"strings"
 
 	"github.com/capbus/gocap/internal/tenant"
 	"github.com/capbus/gocap/internal/wire"
@@ -13,7 +14,7 @@ import (
 // name removes the tenant. Publish writes it to Options.TenantHeader, unless WithHeader sets that header.
 // Publish fails if the bus has no TenantHeader, or if the name is not valid in a header.
 func ContextWithTenant(ctx context.Context, name string) context.Context {
-	return tenant.With(ctx, name)
+	return tenant.With(ctx, strings.Clone(name)) // a web framework may reuse the caller's memory
 }
 
 // TenantFromContext returns the tenant of ContextWithTenant, or "" if there is none. In a handler,

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/capbus/gocap/internal/clip"
@@ -38,6 +39,7 @@ var (
 // It needs Options.Timers. It cannot be combined with WithID, because each message of a name must
 // be a new one to its subscribers.
 func WithTimer(name string) PublishOption {
+	name = strings.Clone(name)
 	return func(o *publishOptions) {
 		if o.timer = name; name == "" {
 			o.fail("WithTimer: %w", errTimerName)

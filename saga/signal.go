@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"reflect"
+	"strings"
 
 	"github.com/capbus/gocap/cap"
 	"github.com/capbus/gocap/internal/envelope"
@@ -60,6 +61,7 @@ func (d Definition[D]) Abort(ctx context.Context, bus *cap.Bus, id, reason strin
 }
 
 func (d Definition[D]) abort(ctx context.Context, bus *cap.Bus, id, reason string) error {
+	id = strings.Clone(id) // the storage may keep it until the transaction ends
 	if reason == "" {
 		return errors.New("the reason is empty")
 	}

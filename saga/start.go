@@ -87,6 +87,7 @@ func checkHeaders(headers map[string]string) error {
 }
 
 func (d Definition[D]) start(ctx context.Context, bus *cap.Bus, tx cap.Tx, id string, data D, headers map[string]string) (bool, error) {
+	id = strings.Clone(id) // the storage may keep it, and a web framework may reuse its memory
 	store, err := storeOf(bus)
 	if err != nil {
 		return false, err

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -18,6 +19,7 @@ import (
 // an error. Call it after the commit, and not from a handler. It fails like Get, with
 // ErrNeedsAttention, or when ctx ends; the saga continues regardless.
 func (d Definition[D]) Wait(ctx context.Context, bus *cap.Bus, id string) (State[D], error) {
+	id = strings.Clone(id) // it can stay in the map as the key of other calls
 	ended, remove := waiters.add(waitKey{bus, storage.SagaKey{Name: d.Name, ID: id}})
 	defer remove()
 	wait := backoff.Backoff{Min: 10 * time.Millisecond, Max: 500 * time.Millisecond}

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/capbus/gocap/internal/envelope"
@@ -79,7 +80,7 @@ func (c Cipher) key(ctx context.Context, name keyName) (fetched, error) {
 // Seal returns the encrypted body of m, whatever the mode and the topic are. It is bound to m.ID, and
 // to the tenant in the named header, if any. A bus calls it by itself.
 func (c Cipher) Seal(ctx context.Context, m *transport.Message, tenantHeader string) ([]byte, error) {
-	h := envelope.Header{TenantHeader: tenantHeader, Tenant: m.Headers[tenantHeader]}
+	h := envelope.Header{TenantHeader: tenantHeader, Tenant: strings.Clone(m.Headers[tenantHeader])} // the cache keeps the tenant
 	if n := max(len(h.TenantHeader), len(h.Tenant)); n > envelope.MaxField {
 		return nil, fmt.Errorf("encryption: the tenant has %d bytes; at most %d are allowed", n, envelope.MaxField)
 	}

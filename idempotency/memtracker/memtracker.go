@@ -4,6 +4,7 @@ package memtracker
 
 import (
 	"context"
+	"strings"
 	"sync"
 	"time"
 
@@ -117,6 +118,7 @@ func (t *Tracker) mark(key string) {
 	if t.isDone(key) {
 		return
 	}
+	key = strings.Clone(key) // a web framework may reuse the caller's memory
 	t.done[key] = struct{}{}
 	t.oldest = append(t.oldest, entry{key, time.Now().Add(t.cfg.Retention)})
 }

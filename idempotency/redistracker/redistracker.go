@@ -14,6 +14,7 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -72,6 +73,7 @@ func (t *Tracker) Validate() error { return t.err }
 
 // HasProcessed implements idempotency.Tracker.
 func (t *Tracker) HasProcessed(ctx context.Context, key string) (bool, error) {
+	key = strings.Clone(key) // a command can outlive this call
 	if err := t.usable(ctx, key); err != nil {
 		return false, err
 	}
@@ -85,6 +87,7 @@ func (t *Tracker) HasProcessed(ctx context.Context, key string) (bool, error) {
 // MarkAsProcessed implements idempotency.Tracker. It restarts the key's retention and
 // does not interrupt a running Once.
 func (t *Tracker) MarkAsProcessed(ctx context.Context, key string) error {
+	key = strings.Clone(key) // a command can outlive this call
 	if err := t.usable(ctx, key); err != nil {
 		return err
 	}
@@ -99,6 +102,7 @@ func (t *Tracker) MarkAsProcessed(ctx context.Context, key string) error {
 // context of fn ends before the claim expires. An error after fn has succeeded means
 // that the key may not be recorded, so fn may run again after Config.Claim.
 func (t *Tracker) Once(ctx context.Context, key string, fn func(ctx context.Context) error) error {
+	key = strings.Clone(key) // a command can outlive this call
 	if err := t.usable(ctx, key); err != nil {
 		return err
 	}

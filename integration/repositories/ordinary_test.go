@@ -65,12 +65,12 @@ func TestTransactionWithoutTheContextIsLogged(t *testing.T) {
 		separate("mistake", s.Context(), write, 1)
 		separate("same line", s.Context(), write, 1)
 		s.logged(warning, 1)
-		s.logged("pools_test.go:", 1)
+		s.loggedCaller("pools_test.go", 1)
 		s.handle("run", func(ctx context.Context) error {
 			return s.gorm.Transaction(func(tx *gorm.DB) error { return tx.WithContext(ctx).Create(&item{1}).Error })
 		})
 		s.expect("gorm", "", 1)
-		s.logged("ordinary_test.go:", 1)
+		s.loggedCaller("ordinary_test.go", 1)
 		if harness.Mentions(s.bus.Health(s.Context()).Notes, warning) {
 			s.Error("Health lists the warning")
 		}

@@ -22,6 +22,8 @@ type writer struct {
 	exec storage.Execer
 	// nested is set if the caller's transaction is one of ContextSQLDB. exec is then the real one behind it.
 	nested *txsession.Scope
+	// withoutContext is that of ctxpool.ScopeOf.
+	withoutContext bool
 
 	readCommitted bool // the transaction is known to have that level
 }

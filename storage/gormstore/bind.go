@@ -206,13 +206,14 @@ func isNil(v any) bool {
 func (s *Store) writerOn(e storage.Execer, own ownTx) (storage.Writer, error) {
 	w := &writer{s: s, exec: e, readCommitted: own.readCommitted}
 	if outer := embedded[sql.Tx](reflect.ValueOf(e)); outer != nil && ctxtx.FollowsContext(gormctx.PoolOf(outer)) {
-		scope, err := ctxpool.ScopeOf(outer)
+		scope, withoutContext, err := ctxpool.ScopeOf(outer)
 		if err != nil {
 			return nil, fmt.Errorf("gormstore: %w (%w)", storage.ErrTxDone, err)
 		}
 		e = scope.Conn // the end of a savepoint is no commit
 		w.exec = e
 		w.nested = &scope
+		w.withoutContext = withoutContext
 	}
 	switch e := e.(type) {
 	case storage.EndNotifier:

@@ -3,6 +3,7 @@ package gormstore
 import (
 	"context"
 
+	"github.com/capbus/gocap/internal/sqltx/ctxtx"
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )
 
@@ -19,6 +20,9 @@ func (s *Store) bind(tx any) (*writer, error) {
 
 // inTurn runs f while neither another call of the store nor a repository uses the transaction.
 func (w *writer) inTurn(ctx context.Context, f func(context.Context) error) error {
+	if w.withoutContext {
+		ctxtx.WarnOfSeparateWrite(ctx)
+	}
 	return w.scope().RunOwn(ctx, func() error {
 		if w.s.caps.CancelAbortsTx {
 			return f(context.WithoutCancel(ctx))

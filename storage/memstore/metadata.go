@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/capbus/gocap/storage"
@@ -32,7 +33,7 @@ func (s *Store) PutEntry(ctx context.Context, e storage.Entry, ttl time.Duration
 	if ttl != 0 {
 		stored.expires = max(ttl, s.now()+ttl) // the sum can overflow
 	}
-	s.entries[entryKey{e.Kind, e.Name}] = stored
+	s.entries[entryKey{e.Kind, strings.Clone(e.Name)}] = stored
 	return nil
 }
 

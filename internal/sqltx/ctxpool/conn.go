@@ -53,6 +53,7 @@ func (c *conn) target(ctx context.Context, query string) (*txsession.Scope, erro
 		return nil, errConnMoves
 	}
 	c.joined = &scope
+	c.backend.warnOfRisks(ctx)
 	return c.joined, nil
 }
 
@@ -112,6 +113,7 @@ func (c *conn) ExecContext(ctx context.Context, query string, named []driver.Nam
 	if len(named) == 1 {
 		if request, ok := named[0].Value.(*scopeRequest); ok {
 			request.scope = c.tx.scope
+			request.withoutContext = c.tx.withoutContext
 			return driver.ResultNoRows, nil
 		}
 	}

@@ -50,23 +50,30 @@ type Backend struct {
 	Bind func(tx any) (txsession.Scope, error)
 	// Err, if set, is the result of every call.
 	Err error
+
+	outer *sql.DB // the result of Open
 }
 
 // Open returns a pool that follows the context. Closing it leaves the real one open.
 func Open(b Backend) *sql.DB {
 	db := sql.OpenDB(connector{&b})
 	db.SetMaxIdleConns(maxIdle)
+	b.outer = db
 	return db
 }
 
 // scopeRequest is the argument with which ScopeOf reaches the connection of a *sql.Tx.
-type scopeRequest struct{ scope txsession.Scope }
+type scopeRequest struct {
+	scope          txsession.Scope
+	withoutContext bool
+}
 
 // ScopeOf returns the savepoint or real transaction behind a transaction of a pool from Open. It does no I/O.
-func ScopeOf(tx *sql.Tx) (txsession.Scope, error) {
+// withoutContext reports that tx was begun with a context that had neither a transaction nor cap.NoTx.
+func ScopeOf(tx *sql.Tx) (scope txsession.Scope, withoutContext bool, err error) {
 	var request scopeRequest
-	_, err := tx.Exec("", &request)
-	return request.scope, err
+	_, err = tx.Exec("", &request)
+	return request.scope, request.withoutContext, err
 }
 
 type connector struct{ backend *Backend }
