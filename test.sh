@@ -59,7 +59,7 @@ packages() {
 main_packages() { packages | grep -Ev "$others"; }
 other_packages() { packages | grep -E "$others"; }
 
-# all_packages prints the packages with tests of the three modules, as paths from the root.
+# all_packages prints the packages with tests of the modules except examples/frameworks, as paths from the root.
 all_packages() {
 	local module
 	for module in . transport/pulsar integration; do
@@ -72,6 +72,7 @@ packages_of() {
 	local all package
 	case $1 in
 	current) printf '%s\n' ./storage/{mysql,postgres,pgxtx} ./transport/rabbitmq ./integration/{brokers,sqlqueue,drivers,tx} ;;
+	frameworks) printf '%s\n' ./examples/frameworks/... ;; # go list would download the frameworks
 	timed) grep -rl --include='*_test.go' '^func TestTimed' . | xargs -n 1 dirname | sort -u ;;
 	*)
 		all=$(all_packages) || return
@@ -162,13 +163,15 @@ fi
 # Tests mostly wait for servers, so more run at once than there are cores. Leaving
 # out debug information and vet, which CI runs separately, speeds up the build.
 go_test=(go test -shuffle=on -vet=off '-ldflags=-s -w' -timeout=18m -parallel=4)
-flags=() root=() integration=() pulsar=() parts=() backends='' of='' only_pulsar='' race='' selected='' services=(bin/services)
+flags=() root=() integration=() pulsar=() frameworks=() parts=() backends='' of='' only_pulsar='' race='' selected='' services=(bin/services)
 
 # select_package PATH adds a package or a pattern to the list of its module.
 select_package() {
 	case $1 in
 	./...) root+=(./...) integration+=(./...) ;;
 	./transport/pulsar | ./transport/pulsar/*) pulsar=(./...) ;;
+	./examples/frameworks | ./examples/frameworks/) frameworks+=(./...) ;;
+	./examples/frameworks/*) frameworks+=(".${1#./examples/frameworks}") ;;
 	./integration | ./integration/*) integration+=(".${1#./integration}") ;;
 	*) root+=("$1") ;;
 	esac
@@ -224,7 +227,7 @@ pulsar) export GOCAP_FULL=1 GOCAP_TAGS=pulsar ;;
 *) export GOCAP_FULL=1 ;;
 esac
 listed=$part
-if [[ ${services[*]} == *-current ]] && ((${#root[@]} + ${#integration[@]} == 0)); then
+if [[ ${services[*]} == *-current ]] && ((${#root[@]} + ${#integration[@]} + ${#frameworks[@]} == 0)); then
 	listed=current
 fi
 if [[ $listed ]]; then
@@ -233,7 +236,7 @@ if [[ $listed ]]; then
 	for package in $list; do
 		select_package "$package"
 	done
-	((${#root[@]} + ${#integration[@]})) || missing "found no package of the part $listed."
+	((${#root[@]} + ${#integration[@]} + ${#frameworks[@]})) || missing "found no package of the part $listed."
 fi
 # shellcheck disable=SC2207 # package paths have no spaces
 if [[ $backends ]]; then
@@ -246,7 +249,7 @@ report=cat
 if [[ $backends || $of ]] && ((${#flags[@]} == 0)); then
 	flags=(-v) report=progress
 fi
-((${#root[@]} + ${#integration[@]} + ${#pulsar[@]})) || root=(./...) integration=(./...)
+((${#root[@]} + ${#integration[@]} + ${#pulsar[@]} + ${#frameworks[@]})) || root=(./...) integration=(./...)
 # The Pulsar client takes minutes to build, so only the full tier links it.
 if [[ ${GOCAP_FULL:-} == 1 && ${root[*]-} == ./... ]]; then
 	pulsar=(./...)
@@ -316,6 +319,8 @@ elif ((${#root[@]})); then
 	add_packages . "$skip" "${root[@]}"
 fi
 ((${#pulsar[@]} == 0)) || add_packages transport/pulsar "$skip" "${pulsar[@]}"
+# The race detector would need a second build of five frameworks. The tag leaves out gin's largest dependency.
+((${#frameworks[@]} == 0)) || add examples/frameworks "${main[@]}" ${race:+"${detector[@]}"} -tags=nomsgpack "${frameworks[@]}"
 # With GOCAP_TAGS set and empty, the full tier's integration tests leave out Pulsar.
 [[ ${GOCAP_FULL:-} != 1 ]] || main+=("-tags=${GOCAP_TAGS-pulsar}")
 

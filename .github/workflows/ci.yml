@@ -50,6 +50,7 @@ jobs:
           - full-rocketmq
           - full-pulsar
           - full-services
+          - full-frameworks
           - full-upgrade
           - full-torture
           - full-timed
@@ -66,8 +67,8 @@ jobs:
       # The part brokers builds the clients with and without the race detector, so its cache serves most other parts.
       - uses: ./.github/actions/setup
         with:
-          cache: ${{ contains('full-current full-upgrade', matrix.part) && matrix.part || 'parts' }}
-          save: ${{ contains('full-brokers full-current full-upgrade', matrix.part) }}
+          cache: ${{ contains('full-current full-frameworks full-upgrade', matrix.part) && matrix.part || 'parts' }}
+          save: ${{ contains('full-brokers full-current full-frameworks full-upgrade', matrix.part) }}
       - name: Cache MySQL and Pulsar, which the part brokers does not install
         if: contains('full-storages full-transports full-pulsar full-torture', matrix.part)
         uses: actions/cache@v4

@@ -1,0 +1,117 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"regexp"
+	"testing"
+
+	"github.com/alicebob/miniredis/v2"
+	"github.com/go-sql-driver/mysql"
+	"github.com/zeromicro/go-zero/core/stores/cache"
+	"github.com/zeromicro/go-zero/core/stores/redis"
+	"github.com/zeromicro/go-zero/core/stores/sqlc"
+	"github.com/zeromicro/go-zero/core/stores/sqlx"
+	"github.com/zeromicro/go-zero/core/syncx"
+
+	"github.com/capbus/gocap/cap"
+	"github.com/capbus/gocap/cap/captest"
+	"github.com/capbus/gocap/examples/frameworks/internal/demo"
+	"github.com/capbus/gocap/examples/frameworks/internal/servicetest"
+	"github.com/capbus/gocap/subscribe"
+)
+
+func newCache(t *testing.T) cache.Cache {
+	t.Helper()
+	client := redis.MustNewRedis(redis.RedisConf{Host: miniredis.RunT(t).Addr(), Type: redis.NodeType, NonBlock: true})
+	return cache.NewNode(client, syncx.NewSingleFlight(), cache.NewStat(t.Name()), sqlc.ErrNotFound)
+}
+
+func TestReaderBeforeTheCommitLeavesNoOldValue(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		name string
+		rows cache.Cache
+		want int
+	}{{"txCache", txCache{newCache(t)}, 120}, {"plain cache", newCache(t), 110}} {
+		t.Run(c.name, func(t *testing.T) {
+			t.Parallel()
+			db := servicetest.NewDatabase(t, "mariadb")
+			conn := sqlc.NewConnWithCache(newConn(db.ContextSQLDB()), c.rows)
+			bus, _ := db.StartBus(subscribe.To("deposit", func(ctx context.Context, d demo.Deposit) error {
+				if err := add(ctx, conn, d); err != nil {
+					return err
+				}
+				_, err := balance(t.Context(), conn, d.Account) // this stands for a concurrent request
+				return err
+			}))
+			for range 2 {
+				servicetest.Must(t, bus.Publish(t.Context(), cap.NoTx, "deposit", demo.Deposit{Account: "checking", Cents: 10}))
+				captest.Drain(t, bus)
+			}
+			db.Want(c.want, "SELECT cents FROM accounts WHERE id = 'checking'")
+			if cents, err := balance(t.Context(), conn, "checking"); cents != c.want || err != nil {
+				t.Errorf("the cached balance is %d, %v; want %d", cents, err, c.want)
+			}
+		})
+	}
+}
+
+func TestTransactionFillsNoCacheEntry(t *testing.T) {
+	t.Parallel()
+	db := servicetest.NewDatabase(t, "sqlite")
+	conn := sqlc.NewConnWithCache(newConn(db.ContextSQLDB()), txCache{newCache(t)})
+	bus, _ := db.StartBus()
+	servicetest.Must(t, bus.JoinTx(t.Context(), func(ctx context.Context, _ cap.Tx) error {
+		cents, err := balance(ctx, conn, "checking")
+		byIndex := func(ctx context.Context, conn sqlx.SqlConn, v any) (any, error) {
+			return "savings", conn.QueryRowCtx(ctx, v, "SELECT cents FROM accounts WHERE id = 'savings'")
+		}
+		return errors.Join(err, conn.QueryRowIndexCtx(ctx, &cents, "index", func(id any) string { return cacheKey(id.(string)) }, byIndex, nil))
+	}))
+	for _, key := range []string{cacheKey("checking"), cacheKey("savings"), "index"} {
+		var value any
+		if err := conn.GetCacheCtx(t.Context(), key, &value); !errors.Is(err, sqlc.ErrNotFound) {
+			t.Errorf("the cache has %s = %v, %v", key, value, err)
+		}
+	}
+}
+
+func TestDuplicateKeysDoNotOpenTheBreaker(t *testing.T) {
+	t.Parallel()
+	conn := newConn(servicetest.NewDatabase(t, "mariadb").ContextSQLDB())
+	for range 100 {
+		_, err := conn.ExecCtx(t.Context(), "INSERT INTO accounts VALUES ('checking', 0)")
+		if !errors.Is(err, &mysql.MySQLError{Number: 1062}) {
+			t.Fatalf("got %v, want a duplicate key", err)
+		}
+	}
+}
+
+func TestPlainTransactCtxIsLoggedForEachCallSite(t *testing.T) {
+	t.Parallel()
+	db := servicetest.NewDatabase(t, "mariadb")
+	conn := sqlx.NewSqlConnFromDB(db.ContextSQLDB())
+	write := func(ctx context.Context, session sqlx.Session) error {
+		_, err := session.ExecCtx(ctx, "INSERT INTO receipts VALUES ('d1')")
+		return err
+	}
+	publish := func(ctx context.Context, session sqlx.Session) error { return cap.Publish(ctx, session, "done", 0) }
+	bus, output := db.StartBus(
+		subscribe.To("done", func(context.Context, int) error { return nil }),
+		subscribe.To("run", func(ctx context.Context, _ int) error {
+			return errors.Join(
+				conn.TransactCtx(ctx, write),
+				conn.TransactCtx(ctx, write),
+				conn.TransactCtx(ctx, publish),
+				demo.FailFirstAttempt(ctx))
+		}, subscribe.FailedRetryCount(2)))
+	servicetest.Must(t, bus.Publish(t.Context(), cap.NoTx, "run", 0))
+	captest.Drain(t, bus)
+	db.Want(4, "SELECT count(*) FROM receipts")
+	db.Want(2, "SELECT count(*) FROM cap_published WHERE name = 'done'")
+	warning := regexp.MustCompile(`begun without the context.* caller=[^=]*/gocap_test.go:.* see=docs/frameworks.md`)
+	if n := len(warning.FindAllString(output.String(), -1)); n != 3 {
+		t.Errorf("%d warnings name this file, want 3:\n%s", n, output)
+	}
+}
