@@ -160,3 +160,25 @@ func TestRequestsThatWaitForHandlersFinish(t *testing.T) {
 		p.inTx(Handler, func() {})
 	})
 }
+
+func TestWorkerKeepsItsSlotBetweenMessagesAtAPeak(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s := &Slots{size: 8}
+		s.TryEnter()
+		for range 10 {
+			go s.Enter(t.Context(), Request)
+		}
+		time.Sleep(time.Second)
+		s.Leave(Ticket{})
+		time.Sleep(handlerGap / 2)
+		if !s.TryEnter() {
+			t.Fatal("a request has taken the worker's slot")
+		}
+		s.Leave(Ticket{})
+		time.Sleep(handlerGap + recheck)
+		if taken, _ := s.Counts(Request); taken != s.size {
+			t.Errorf("requests have %d slots beside an idle worker", taken)
+		}
+	})
+}
