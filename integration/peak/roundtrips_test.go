@@ -67,7 +67,7 @@ func (c *tripCounter) relay(client net.Conn, target string) {
 		}
 		trips++
 		switch request := bytes.ToLower(buf[:n]); {
-		case bytes.Contains(request, []byte("begin")), bytes.Contains(request, []byte("start transaction")):
+		case bytes.Contains(request, []byte("begin")), bytes.Contains(request, []byte("set transaction isolation")):
 			trips = 1
 			inHandler = false
 		case bytes.Contains(request, []byte("marked update")):
@@ -93,7 +93,7 @@ func (c *tripCounter) note(trips int) {
 // The handler makes an update and an insert, each in gorm's default transaction.
 func TestRoundTripsOfAHandler(t *testing.T) {
 	t.Parallel()
-	for kind, want := range map[string]int{"postgres": 7, "mariadb": 9} {
+	for kind, want := range map[string]int{"postgres": 7, "mariadb": 8} {
 		t.Run(kind, func(t *testing.T) {
 			t.Parallel()
 			var counter tripCounter

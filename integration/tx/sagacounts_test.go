@@ -24,7 +24,7 @@ func TestRoundTripsOfABatchOfSagaReplies(t *testing.T) {
 	harness.Must(t, err)
 	for kind, want := range map[string]string{
 		"postgres":      "BEGIN | SELECT {n} | UPDATE {n} | INSERT 0 {n} | INSERT 0 {n} | COMMIT",
-		"mariadb":       "SET | START | SAVEPOINT | SELECT | RELEASE | UPDATE {n} | INSERT {2n} | INSERT {n} | COMMIT", // an upsert counts each row twice
+		"mariadb":       "SET | START | SELECT | UPDATE {n} | INSERT {2n} | INSERT {n} | COMMIT", // an upsert counts each row twice
 		harness.MongoDB: "startTransaction, update {n} | find | update {n} | update {n} | insert {n} | commitTransaction",
 	} {
 		t.Run(kind, func(t *testing.T) {

@@ -71,9 +71,6 @@ func (tr *transcript) take() string {
 		case "postgres":
 			text = postgresTags(trip.reply)
 		case "mariadb":
-			if bytes.HasSuffix(trip.request, []byte("SET TRANSACTION READ WRITE")) {
-				continue // only MySQL needs this check that the transaction is still open
-			}
 			text = mysqlStatement(trip.request, trip.reply)
 		default:
 			session, text = mongoCommand(trip.request, trip.reply)

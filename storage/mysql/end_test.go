@@ -54,11 +54,16 @@ func business(t *testing.T, s *gormstore.Store) *sql.DB {
 // committed piece by piece, but no message.
 func TestPublishAfterADeadlock(t *testing.T) {
 	t.Parallel()
-	for _, params := range []string{"interpolateParams=true", "interpolateParams=false", "sql_mode=%27%27"} {
+	sessions := []string{"interpolateParams=true", "interpolateParams=false", "sql_mode=%27%27"}
+	if !isMariaDB(t) { // only MySQL's publish depends on the probe
+		sessions = append(sessions, "autocommit=0")
+	}
+	for _, params := range sessions {
 		database := newDatabase(t, "")
 		must(t, open(t, dsn(t, database)).Migrate(t.Context()))
+		business(t, open(t, dsn(t, database)))
 		s := open(t, dsn(t, database, params)) // it has not asked the server anything
-		pool := business(t, s)
+		pool := sqltest.Pool(t, s)
 		given := sqltest.Outgoing(0)
 		given.GivenID = true
 		for _, recs := range [][]*storage.Record{{sqltest.Outgoing(0)}, {sqltest.Outgoing(0), sqltest.Outgoing(0)}, {given, sqltest.Outgoing(0)}} {

@@ -47,7 +47,7 @@ func TestStatsReadNoSucceededRow(t *testing.T) {
 	fillBoxes(t, s, "2, NULL, 9e18, NULL")
 	op, err := operator.New(s, operator.Config{})
 	must(t, err)
-	reads(t, pool, "Stats", 100, func() error { return errorOf(op.Stats(t.Context())) })
+	reads(t, pool, "Stats", manyRows/10, func() error { return errorOf(op.Stats(t.Context())) })
 	counts, err := op.Count(t.Context(), operator.Received, "")
 	must(t, err)
 	if got := counts.States[storage.StateSucceeded-1]; got.Rows != manyRows || got.More {

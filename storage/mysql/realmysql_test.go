@@ -17,6 +17,7 @@ func TestOnMySQL(t *testing.T) {
 		"TestSagaBatchLocksOnlyItsRows", "TestSagaBatchLocksInOrder", "TestSagaBatchAfterItsTransactionIsRefused",
 		"TestPublishAfterADeadlock", "TestDeadlockInAppendEndsTransaction", "TestPublishAfterRawCommitIsRefused",
 		"TestReusedIDBlocksNoOtherPublisher", "TestReusedIDsOfConcurrentTransactions",
+		"TestSkippedChecksAgreeWithTheServer", "TestDeadlockInRowsRefusesAPublish", "TestDeferredGuardKeepsRowCount",
 		"TestDocumentedPrivilegesMigrate", "TestUserWithoutCreatePrivilege")
 }
 

@@ -55,27 +55,31 @@ type stmt struct {
 
 // ExecContext implements driver.StmtExecContext.
 func (s *stmt) ExecContext(ctx context.Context, args []driver.NamedValue) (driver.Result, error) {
-	if s.conn.aborted != nil {
-		return nil, s.conn.aborted
+	if err := s.conn.beforeStatement(ctx, s.text); err != nil {
+		return nil, err
 	}
 	res, err := s.driverStmt.ExecContext(ctx, args)
 	s.conn.noteAbandoned(s.text, err) //nolint:contextcheck // the KILL outlives the statement
+	if err == nil {
+		s.conn.state.noteSavepoint(s.text)
+	}
 	return res, s.conn.failed(err)
 }
 
 // QueryContext implements driver.StmtQueryContext.
 func (s *stmt) QueryContext(ctx context.Context, args []driver.NamedValue) (driver.Rows, error) {
-	if s.conn.aborted != nil {
-		return nil, s.conn.aborted
+	if err := s.conn.beforeStatement(ctx, s.text); err != nil {
+		return nil, err
 	}
 	result, err := s.driverStmt.QueryContext(ctx, args)
 	s.conn.noteAbandoned(s.text, err) //nolint:contextcheck // the KILL outlives the statement
 	return s.conn.watch(result, err)
 }
 
-// watch wraps the rows of a guarded transaction, because a locking read can fail at any row.
+// watch wraps the rows of a transaction, because a locking read can fail at any row.
 func (c *conn) watch(inner driver.Rows, err error) (driver.Rows, error) {
-	if r, ok := inner.(driverRows); ok && err == nil && c.guarded {
+	if r, ok := inner.(driverRows); ok && err == nil && c.inTx {
+		c.state.reading = true
 		return &rows{r, c}, nil
 	}
 	return inner, c.failed(err)
@@ -102,4 +106,7 @@ func (r *rows) Next(dest []driver.Value) error { return r.conn.answered(r.driver
 func (r *rows) NextResultSet() error { return r.conn.answered(r.driverRows.NextResultSet()) }
 
 // Close implements driver.Rows.
-func (r *rows) Close() error { return r.conn.answered(r.driverRows.Close()) }
+func (r *rows) Close() error {
+	r.conn.state.reading = false
+	return r.conn.answered(r.driverRows.Close())
+}

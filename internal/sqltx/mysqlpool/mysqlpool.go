@@ -15,7 +15,6 @@ import (
 
 	"github.com/capbus/gocap/internal/sqltx/commitguard"
 	"github.com/capbus/gocap/internal/sqltx/conncheck"
-	"github.com/capbus/gocap/internal/sqltx/mysqltx"
 )
 
 const (
@@ -141,6 +140,7 @@ type conn struct {
 	readOnly bool      // the server takes no changes
 	guarded  bool      // in a transaction that began with mysqltx.Guard
 	aborted  error     // why the server has rolled that back
+	state    txState
 }
 
 // IsValid implements driver.Validator: a connection that comes back is asked.
@@ -166,16 +166,28 @@ func (c *conn) ExecContext(ctx context.Context, query string, args []driver.Name
 	if c.aborted != nil {
 		return nil, c.aborted
 	}
-	c.guarded = c.guarded || query == mysqltx.Guard
+	if handled, err := c.intercept(ctx, query); handled {
+		return driver.RowsAffected(0), err
+	}
+	if err := c.beforeStatement(ctx, query); err != nil {
+		return nil, err
+	}
+	return c.send(ctx, query, args)
+}
+
+func (c *conn) send(ctx context.Context, query string, args []driver.NamedValue) (driver.Result, error) {
 	res, err := c.driverConn.ExecContext(ctx, query, args)
 	c.noteAbandoned(query, err) //nolint:contextcheck // the KILL outlives the statement
+	if err == nil {
+		c.state.noteSavepoint(query)
+	}
 	return res, c.failed(err)
 }
 
 // QueryContext implements driver.QueryerContext.
 func (c *conn) QueryContext(ctx context.Context, query string, args []driver.NamedValue) (driver.Rows, error) {
-	if c.aborted != nil {
-		return nil, c.aborted
+	if err := c.beforeStatement(ctx, query); err != nil {
+		return nil, err
 	}
 	result, err := c.driverConn.QueryContext(ctx, query, args)
 	c.noteAbandoned(query, err) //nolint:contextcheck // the KILL outlives the statement
@@ -188,6 +200,7 @@ func (c *conn) BeginTx(ctx context.Context, opts driver.TxOptions) (driver.Tx, e
 		return nil, c.failed(err)
 	}
 	c.inTx = true
+	c.state = txState{open: true}
 	return &tx{ctx, c, commitguard.Enforce(ctx)}, nil
 }
 
@@ -208,6 +221,7 @@ func (c *conn) answered(err error) error {
 		c.readOnly = true
 		c.pool.Moved()
 	}
+	c.state.open = false
 	c.noteRollback(answer.Number, err)
 	return err
 }
@@ -243,6 +257,7 @@ func (t *tx) Rollback() error {
 
 func (t *tx) exec(ctx context.Context, statement string) error {
 	t.conn.guarded, t.conn.aborted = false, nil
+	t.conn.state = txState{}
 	_, err := t.conn.ExecContext(ctx, statement, nil)
 	t.conn.inTx = false
 	if errors.Is(err, driver.ErrBadConn) {

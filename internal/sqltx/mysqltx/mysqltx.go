@@ -6,3 +6,12 @@ const Guard = "SAVEPOINT cap_inbox"
 
 // CheckGuard fails if that transaction has ended.
 const CheckGuard = "RELEASE " + Guard
+
+// Probe and then CheckProbe fail unless some transaction is open.
+const (
+	Probe      = "SAVEPOINT cap_probe"
+	CheckProbe = "RELEASE " + Probe
+)
+
+// Nested and a number make the savepoint that package txsession sets for a repository's transaction.
+const Nested = "SAVEPOINT cap_nested_"

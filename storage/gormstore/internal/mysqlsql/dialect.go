@@ -5,7 +5,6 @@ import (
 	"cmp"
 	"context"
 	"database/sql"
-	"fmt"
 	"sync/atomic"
 	"time"
 
@@ -31,6 +30,7 @@ type mysql struct {
 	tables           atomic.Pointer[dialect.Tables]
 	server           atomic.Pointer[mysqlServer] // nil: not asked yet
 	hasInTransaction atomic.Pointer[bool]        // nil: not asked yet; see inTransaction
+	autocommit       atomic.Pointer[bool]        // nil: not asked yet; see hasAutocommit
 	foundRows        atomic.Pointer[bool]        // nil: not tried yet; see countsExactly
 }
 
@@ -81,7 +81,7 @@ func (d *mysql) BeginGuard() dialect.Query { return dialect.SQL(mysqltx.Guard) }
 func (d *mysql) CheckGuard() dialect.Query { return dialect.SQL(mysqltx.CheckGuard) }
 
 // CheckTx leaves the check to inTransaction where the server supports that. Other
-// servers are asked for something that they refuse in a transaction.
+// servers are probed.
 func (d *mysql) CheckTx(ctx context.Context, tx storage.Execer) error {
 	if d.hasInTransaction.Load() == nil {
 		_, err := tx.ExecContext(ctx, "DO @@in_transaction")
@@ -94,18 +94,6 @@ func (d *mysql) CheckTx(ctx context.Context, tx storage.Execer) error {
 		return nil
 	}
 	return d.ProbeTx(ctx, tx)
-}
-
-// ProbeTx implements dialect.TxProber.
-func (d *mysql) ProbeTx(ctx context.Context, tx storage.Execer) error {
-	_, err := tx.ExecContext(ctx, "SET TRANSACTION READ WRITE")
-	if err == nil {
-		return fmt.Errorf("%w: the server has ended it, for a deadlock perhaps", storage.ErrTxDone)
-	}
-	if number, _, _ := mysqlError(err); number == mysqlInTransaction {
-		return nil
-	}
-	return err
 }
 
 // inTransaction wraps value in an expression that overflows outside a transaction, in

@@ -1,0 +1,91 @@
+package mysqlpool
+
+import (
+	"context"
+	"strings"
+
+	"github.com/capbus/gocap/internal/sqltx/mysqltx"
+	"github.com/capbus/gocap/internal/sqltx/sqlkind"
+)
+
+// The store checks with the savepoints of package mysqltx that a transaction has not ended. A connection sees
+// every statement and every error, so it sends those savepoints only when it does not know the answer.
+
+// txState is what a connection knows of its transaction. The zero value knows nothing.
+type txState struct {
+	open    bool // nothing that can end a transaction has happened since BEGIN or the last probe
+	reading bool // rows are open, and may still bring an error
+	// guardDeferred means that the server lacks mysqltx.Guard, and that no statement can have begun another transaction.
+	guardDeferred bool
+	// belowGuard has the numbers of the repositories' savepoints that were set while the guard was deferred.
+	belowGuard map[string]bool
+}
+
+// intercept handles the statements of package mysqltx. It returns false if the caller must send the query.
+func (c *conn) intercept(ctx context.Context, query string) (handled bool, err error) {
+	switch query {
+	case mysqltx.Guard:
+		c.guarded = true
+		c.state.guardDeferred = true
+		c.state.belowGuard = map[string]bool{}
+		return true, nil
+	case mysqltx.CheckGuard:
+		if c.state.guardDeferred {
+			c.state.guardDeferred = false
+			return true, c.probe(ctx)
+		}
+	case mysqltx.Probe: // another goroutine's statement may still fail before CheckProbe
+		return true, nil
+	case mysqltx.CheckProbe:
+		return true, c.probe(ctx)
+	}
+	return false, nil
+}
+
+// probe fails unless a transaction is open.
+func (c *conn) probe(ctx context.Context) error {
+	if c.state.open && !c.state.reading {
+		return nil
+	}
+	for _, query := range []string{mysqltx.Probe, mysqltx.CheckProbe} {
+		if _, err := c.send(ctx, query, nil); err != nil {
+			return err
+		}
+	}
+	c.state.open = c.inTx
+	return nil
+}
+
+// beforeStatement refuses a statement of an aborted transaction. It sets a deferred guard before a statement
+// that could replace the transaction, and before the application's savepoints, whose release must not remove it.
+func (c *conn) beforeStatement(ctx context.Context, query string) error {
+	if c.aborted != nil || !c.inTx {
+		return c.aborted
+	}
+	keeps := sqlkind.KeepsMySQLTx(query)
+	if !keeps {
+		c.state.open = false
+	}
+	needsGuard := !keeps || sqlkind.NamesSavepoint(query) && !strings.Contains(query, mysqltx.Nested)
+	if !needsGuard || !c.state.guardDeferred {
+		return nil
+	}
+	_, err := c.send(ctx, mysqltx.Guard, nil)
+	c.state.guardDeferred = err != nil
+	return err
+}
+
+// noteSavepoint is called after a statement has succeeded. Ending a savepoint removes a guard that was set after it.
+// It also proves that the transaction is still the same, so the guard is deferred again.
+func (s *txState) noteSavepoint(query string) {
+	verb, number, nested := strings.Cut(query, mysqltx.Nested)
+	if !nested || s.belowGuard == nil {
+		return
+	}
+	switch verb {
+	case "":
+		s.belowGuard[number] = s.guardDeferred
+	case "RELEASE ", "ROLLBACK TO ":
+		s.guardDeferred = s.guardDeferred || s.belowGuard[number]
+	}
+}

@@ -1,0 +1,104 @@
+package mysql_test
+
+import (
+	"database/sql"
+	"errors"
+	"math/rand/v2"
+	"slices"
+	"testing"
+
+	"github.com/capbus/gocap/internal/sqltx/mysqltx"
+	"github.com/capbus/gocap/internal/testenv"
+	"github.com/capbus/gocap/storage"
+	"github.com/capbus/gocap/storage/internal/sqltest"
+)
+
+// The pool of Open skips or defers the store's checks. A plain pool sends them all, so it gives the right answers.
+func TestSkippedChecksAgreeWithTheServer(t *testing.T) {
+	t.Parallel()
+	testenv.Full(t)
+	address := dsn(t, newDatabase(t, ""), "multiStatements=true")
+	s := open(t, address)
+	skipping := business(t, s)
+	plain := adminOf(t, address)
+	sqltest.Exec(t, s, "CREATE PROCEDURE harmless() DO 1", "CREATE PROCEDURE restarts() START TRANSACTION")
+	endings := []string{
+		"COMMIT", "ROLLBACK", "BEGIN", "COMMIT AND CHAIN", "CALL restarts()", "DROP TABLE IF EXISTS absent", "DROP TABLE absent",
+		"/*! BEGIN */", "SELECT 1; BEGIN", "/*!50000 CREATE TABLE IF NOT EXISTS business */ SELECT 1 AS id",
+	}
+	others := []string{"UPDATE business SET v = v + 1", "INSERT INTO business VALUES (1, 0)", "SELECT 1", "SET @a = 1", "CALL harmless()", "CALL harmless()"}
+	for _, savepoint := range []string{mysqltx.Nested + "1", mysqltx.Nested + "1", mysqltx.Nested + "2", "SAVEPOINT mine"} {
+		others = append(others, savepoint, savepoint, "RELEASE "+savepoint, "ROLLBACK TO "+savepoint)
+	}
+	for seed := range uint64(1500) {
+		random := rand.New(rand.NewPCG(seed, 0)) //nolint:gosec // the cases must repeat
+		script := []string{mysqltx.Guard}
+		for range random.IntN(10) {
+			switch random.IntN(10) {
+			case 0:
+				script = append(script, endings[random.IntN(len(endings))])
+			case 1:
+				script = append(script, mysqltx.Probe, mysqltx.CheckProbe)
+			default:
+				script = append(script, others[random.IntN(len(others))])
+			}
+		}
+		script = append(script, mysqltx.CheckGuard)
+		if got, want := failingSteps(t, skipping, script), failingSteps(t, plain, script); !slices.Equal(got, want) {
+			t.Fatalf("seed %d: the statements %v have failed, want %v, of %q", seed, got, want, script)
+		}
+	}
+}
+
+func failingSteps(t *testing.T, pool *sql.DB, script []string) (failed []int) {
+	t.Helper()
+	tx, err := pool.BeginTx(t.Context(), nil)
+	must(t, err)
+	for i, statement := range script {
+		if _, err := tx.ExecContext(t.Context(), statement); err != nil {
+			failed = append(failed, i)
+		}
+	}
+	must(t, tx.Rollback())
+	return failed
+}
+
+// A savepoint between the two statements would reset the count.
+func TestDeferredGuardKeepsRowCount(t *testing.T) {
+	t.Parallel()
+	tx, err := business(t, open(t, dsn(t, newDatabase(t, "")))).BeginTx(t.Context(), nil)
+	must(t, err)
+	defer tx.Rollback()
+	const update = "UPDATE business SET v = v + 1"
+	for _, statement := range []string{mysqltx.Guard, update, "SET @a = ROW_COUNT()", update, "GET DIAGNOSTICS @b = ROW_COUNT", update} {
+		must(t, errorOf(tx.ExecContext(t.Context(), statement)))
+	}
+	var counts string
+	must(t, tx.QueryRowContext(t.Context(), "SELECT CONCAT_WS(' ', @a, @b, ROW_COUNT())").Scan(&counts))
+	if counts != "5 5 5" {
+		t.Errorf("the counts are %s, want 5 each", counts)
+	}
+}
+
+// The query succeeds, and the error arrives after its first row.
+func TestDeadlockInRowsRefusesAPublish(t *testing.T) {
+	t.Parallel()
+	s := newStore(t)
+	pool := business(t, s)
+	tx := beginAt(t, s, sql.LevelReadCommitted)
+	other := beginAt(t, s, sql.LevelReadCommitted)
+	must(t, errorOf(other.ExecContext(t.Context(), "UPDATE business SET v = 1 WHERE id > 1")))
+	must(t, errorOf(tx.ExecContext(t.Context(), "UPDATE business SET v = 1 WHERE id = 1")))
+	read := make(chan error, 1)
+	go func() { read <- tx.QueryRowContext(t.Context(), "SELECT v FROM business FOR UPDATE").Scan(new(int)) }()
+	must(t, errorOf(other.ExecContext(t.Context(), "UPDATE business SET v = 1 WHERE id = 1")))
+	if err := <-read; !s.IsConflict(err) {
+		t.Fatalf("the read: %v, want a deadlock", err)
+	}
+	if err := sqltest.Bind(t, s, tx).Append(t.Context(), sqltest.Outgoing(0)); !errors.Is(err, storage.ErrTxDone) {
+		t.Errorf("append: %v, want ErrTxDone", err)
+	}
+	if err := pool.QueryRowContext(t.Context(), "SELECT 1 FROM cap_published").Scan(new(int)); !errors.Is(err, sql.ErrNoRows) {
+		t.Errorf("a message was published: %v", err)
+	}
+}
