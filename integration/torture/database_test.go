@@ -20,6 +20,8 @@ type database struct {
 	hosts func(addr string) []string // nil for a file
 	// open opens it. Via, unless empty, has what is dialled instead of each of the hosts.
 	open func(addr string, via []string) (shop, error)
+	// openOwn, if set, is open for the process that has its own *gorm.DB.
+	openOwn func(addr string, via []string) (shop, error)
 }
 
 func databases() []database {

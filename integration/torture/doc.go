@@ -8,7 +8,7 @@
 // processes, breaks their connections, restarts servers, forces MongoDB elections, fills the disk and
 // skews due times. On PostgreSQL and MariaDB, it also slows links, fills a process's pool with requests and keeps an old
 // snapshot. MariaDB is stopped cleanly, because it runs without a binary log. On a store of gorm, one process is written
-// as the README teaches, with ContextDB and JoinTx.
+// as the README teaches, with ContextDB and JoinTx. On MariaDB, that process opens its own *gorm.DB.
 //
 // The checker reads the business tables, both message tables, audit triggers (on MongoDB, a change
 // stream), the attempt logs and an independent consumer. It reports losses, phantoms, repeated effects,

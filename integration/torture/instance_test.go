@@ -160,6 +160,9 @@ func (c *child) receives(ctx context.Context) bool {
 func (c *child) open() (end func() error, err error) {
 	db := find(databases(), func(d database) bool { return d.name == c.Database })
 	kind := find(brokers(), func(b broker) bool { return b.name == c.Broker })
+	if c.OnContextDB && db.openOwn != nil {
+		db.open = db.openOwn
+	}
 	for c.shop, err = db.open(c.DB, c.ViaDB); err != nil; c.shop, err = db.open(c.DB, c.ViaDB) { // gorm's dialect of MySQL asks the server
 		c.note(err)
 		time.Sleep(100 * time.Millisecond) // the database may be away

@@ -1,14 +1,17 @@
 package torture
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"net/url"
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	driver "github.com/go-sql-driver/mysql"
+	gormmysql "gorm.io/driver/mysql"
 	"gorm.io/gorm"
 	"gorm.io/gorm/logger"
 
@@ -98,7 +101,33 @@ func (d dialect) database() database {
 		store, err := d.open(addr, strings.Join(via, ""))
 		return sqlShop{d, store}, err
 	}
+	if d.name == "mariadb" {
+		db.openOwn = func(addr string, via []string) (shop, error) {
+			store, err := openOwnMySQL(addr, strings.Join(via, ""))
+			return sqlShop{d, store}, err
+		}
+	}
 	return db
+}
+
+// openOwnMySQL uses gorm's usual DSN, with the timeouts that the manual asks for.
+func openOwnMySQL(addr, via string) (*gormstore.Store, error) {
+	db, err := gorm.Open(gormmysql.Open(withDSN(addr, func(c *driver.Config) {
+		c.Addr = cmp.Or(via, c.Addr)
+		c.ParseTime = true
+		c.Timeout = 5 * time.Second
+		c.ReadTimeout = 15 * time.Second
+	})), quietly())
+	if err != nil {
+		return nil, err
+	}
+	pool, err := db.DB()
+	if err != nil {
+		return nil, err
+	}
+	pool.SetMaxOpenConns(conns)
+	pool.SetMaxIdleConns(conns)
+	return gormstore.New(db, gormstore.Config{Closer: pool}), nil
 }
 
 func (d dialect) place(tb testing.TB, server string) (addr string) {

@@ -40,6 +40,7 @@ func (s *Store) check(ctx context.Context) error {
 	if err := s.d.CheckWritable(ctx, s.database()); err != nil {
 		return fmt.Errorf("%w: %w", storage.ErrNotWritable, err)
 	}
+	s.auditReads(ctx)
 	return s.checkSequences(ctx)
 }
 
@@ -83,10 +84,17 @@ func (s *Store) Risks() []string {
 	if s.err != nil {
 		return nil
 	}
+	risks := slices.Clone(s.d.Risks())
 	if s.native != nil {
-		return slices.Concat(s.d.Risks(), s.native.Risks())
+		risks = append(risks, s.native.Risks()...)
 	}
-	return s.d.Risks()
+	if found := s.schemaRisks.Load(); found != nil {
+		risks = append(risks, *found...)
+	}
+	if s.splitReads.Load() {
+		risks = append(risks, splitReadsRisk)
+	}
+	return risks
 }
 
 // checkSchema accepts complete tables even if their steps are not recorded.
@@ -105,6 +113,7 @@ func (s *Store) checkSchema(ctx context.Context) error {
 		return err
 	}
 	s.missingIndexes.Store(&diff.slow)
+	s.schemaRisks.Store(&diff.risks)
 	if diff.none() {
 		return nil
 	}

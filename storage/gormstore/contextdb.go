@@ -15,7 +15,8 @@ import (
 )
 
 var errContextPool = errors.New("gormstore: the pool is from ContextDB or ContextSQLDB, but a store's own statements must not " +
-	"join a handler's transaction; give it the plain pool")
+	"join a handler's transaction; give it the plain pool (with fx, open the database in the store's constructor, " +
+	"or decorate the *gorm.DB only inside an fx.Module; docs/fx.md shows both)")
 
 // ContextSQLDB returns a pool for repositories. A statement on it runs in the transaction of its context: a
 // handler's inbox transaction, which the first statement begins, or that of Bus.JoinTx, Bus.InTx or
@@ -41,7 +42,7 @@ func (s *Store) ContextSQLDB() *sql.DB {
 // callbacks and plugins of DB, except that it does not use gorm's cache of prepared statements.
 //
 // The first call may register callbacks, so make it after adding plugins and before DB is in use.
-// Package sqlite has an example.
+// From then on, a bus warns if a handler writes through DB and fails. Package sqlite has an example.
 func (s *Store) ContextDB() *gorm.DB {
 	pool := s.ContextSQLDB()
 	if s.err != nil {
@@ -53,7 +54,7 @@ func (s *Store) ContextDB() *gorm.DB {
 	db.ConnPool = pool
 	db.Statement.ConnPool = pool
 	db.PrepareStmt = false
-	db.Error = gormctx.KeepOnHandle(s.db)
+	db.Error = errors.Join(gormctx.KeepOnHandle(s.db), gormctx.WatchWrites(s.db, sessionKey))
 	return db
 }
 

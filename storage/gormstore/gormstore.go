@@ -116,6 +116,8 @@ type Store struct {
 	tenants             atomic.Pointer[tenantSchema] // nil until a tenant is used
 	roles               roleWatch
 	missingIndexes      atomic.Pointer[[]string]
+	schemaRisks         atomic.Pointer[[]string]
+	splitReads          atomic.Bool            // see auditReads
 	expected            func() (schema, error) // computed once
 
 	closing  sync.Once
@@ -145,7 +147,7 @@ type Store struct {
 // end of a transaction. The engine polls for it, which adds about a millisecond.
 //
 // On MySQL and MariaDB, check these DSN settings:
-//   - Without interpolateParams=true, each statement takes three round trips.
+//   - Without interpolateParams=true, each statement with parameters takes two round trips.
 //   - If maxAllowedPacket exceeds the server's limit, as the default may, an oversized
 //     statement of the application closes its connection.
 //   - With clientFoundRows=true, storing a received batch takes four statements

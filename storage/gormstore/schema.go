@@ -24,6 +24,9 @@ type columnSchema struct {
 	typ      string
 	required bool // an INSERT must give a value
 	added    bool // by a later step than the one that creates the table
+
+	nullable   bool
+	hasDefault bool // other than NULL; known only from the catalog
 }
 
 func (s schema) table(name string) *tableSchema {
@@ -89,8 +92,8 @@ func (s schema) define(step, prefix string) {
 			t = s.table(m[1])
 		}
 		if m := columnLine.FindStringSubmatch(line); m != nil {
-			notNull := strings.Contains(line, "NOT NULL") || strings.Contains(line, "PRIMARY KEY")
-			t.columns[m[2]] = columnSchema{typ: m[3], required: notNull && !hasDefault.MatchString(line), added: m[1] != ""}
+			notNull := strings.Contains(strings.ReplaceAll(line, "IS NOT NULL", ""), "NOT NULL") || strings.Contains(line, "PRIMARY KEY")
+			t.columns[m[2]] = columnSchema{typ: m[3], required: notNull && !hasDefault.MatchString(line), added: m[1] != "", nullable: !notNull}
 		}
 		if m := keyLine.FindStringSubmatch(line); m != nil {
 			t.indexes = append(t.indexes, m[1])
@@ -111,7 +114,7 @@ func (s *Store) actualSchema(ctx context.Context, db dialect.Querier, tables []s
 	err := s.d.CatalogColumns(tables).Each(ctx, db, func(rows *sql.Rows) error {
 		var table, name string
 		var c columnSchema
-		err := rows.Scan(&table, &name, &c.typ, &c.required)
+		err := rows.Scan(&table, &name, &c.typ, &c.required, &c.nullable, &c.hasDefault)
 		got.table(table).columns[strings.ToLower(name)] = c
 		return err
 	})

@@ -17,6 +17,7 @@ type schemaDiff struct {
 	conflicts []string // no step resolves these; the table may belong to another program
 	missing   []string // the store cannot work without these
 	slow      []string // missing indexes that only cost time
+	risks     []string // only some features fail with these
 }
 
 func (d *schemaDiff) none() bool { return len(d.conflicts)+len(d.missing)+len(d.slow) == 0 }
@@ -44,6 +45,9 @@ func (s *Store) compareSchema(ctx context.Context, db dialect.Querier) (*schemaD
 		name := s.cfg.prefix() + t
 		if got[t] != nil && !s.caps.Embedded { // SQLite ignores the sizes of types
 			diff.compareSizes(name, want[t].columns, got[t].columns)
+		}
+		if got[t] != nil {
+			diff.compareNulls(s.cfg.prefix(), t, want[t].columns, got[t].columns)
 		}
 		if want[t].optional {
 			continue
@@ -118,12 +122,14 @@ func (d *schemaDiff) compareIndexes(table string, want, got *tableSchema, forced
 		}
 	}
 	list := &d.slow
+	hint := ""
 	if forced {
 		list = &d.missing
+		hint = " (statements refer to it by name, so the name must stay; if it was renamed, rename it back)"
 	}
 	for _, name := range want.indexes {
 		if !slices.Contains(got.indexes, name) {
-			*list = append(*list, fmt.Sprintf("table %s has no index %s", table, name))
+			*list = append(*list, fmt.Sprintf("table %s has no index %s%s", table, name, hint))
 		}
 	}
 }

@@ -112,27 +112,36 @@ func unprepared(pool gorm.ConnPool) gorm.ConnPool {
 	return pool
 }
 
-// WatchWrites registers the callbacks that record writes beside the context's transaction.
-func WatchWrites(db *gorm.DB) error {
+// WatchWrites registers, once, the callbacks that record writes beside the context's transaction.
+// sessionKey returns the key in package txsession of a transaction of db, which may be a wrapper.
+func WatchWrites(db *gorm.DB, sessionKey func(tx any) any) error {
 	const name = "gocap:watch_writes"
+	registering.Lock()
+	defer registering.Unlock()
 	c := db.Callback()
+	if c.Raw().Get(name) != nil {
+		return nil
+	}
+	watchWrite := writeWatcher(sessionKey)
 	return errors.Join(
 		c.Create().Register(name, watchWrite), c.Update().Register(name, watchWrite), c.Delete().Register(name, watchWrite),
 		c.Query().Register(name, watchWrite), c.Row().Register(name, watchWrite), c.Raw().Register(name, watchWrite),
 	)
 }
 
-func watchWrite(db *gorm.DB) {
-	if db.Error != nil || db.DryRun || db.Statement.Context == nil {
-		return
+func writeWatcher(sessionKey func(tx any) any) func(*gorm.DB) {
+	return func(db *gorm.DB) {
+		if db.Error != nil || db.DryRun || db.Statement.Context == nil {
+			return
+		}
+		escapes := ctxtx.From(db.Statement.Context).Escapes
+		if escapes == nil || handleOf(db) != nil || sqlkind.Postgres.Of(db.Statement.SQL.String()) != sqlkind.Write {
+			return
+		}
+		if session := txsession.Owned(sessionKey(unprepared(db.Statement.ConnPool))); session != nil {
+			session.NoteWrite()
+			return
+		}
+		escapes.Add(ctxtx.Written)
 	}
-	escapes := ctxtx.From(db.Statement.Context).Escapes
-	if escapes == nil || handleOf(db) != nil || sqlkind.Postgres.Of(db.Statement.SQL.String()) != sqlkind.Write {
-		return
-	}
-	if session := txsession.Owned(unprepared(db.Statement.ConnPool)); session != nil {
-		session.NoteWrite()
-		return
-	}
-	escapes.Add(ctxtx.Written)
 }

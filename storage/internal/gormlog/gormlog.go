@@ -18,7 +18,7 @@ func Open(dialector gorm.Dialector, cfg *gorm.Config) (*gorm.DB, error) {
 	if err != nil {
 		return db, err
 	}
-	return db, errors.Join(gormctx.KeepOnHandle(db), gormctx.WatchWrites(db))
+	return db, errors.Join(gormctx.KeepOnHandle(db), gormctx.WatchWrites(db, func(tx any) any { return tx }))
 }
 
 func open(dialector gorm.Dialector, cfg *gorm.Config) (*gorm.DB, error) {

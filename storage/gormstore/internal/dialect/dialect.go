@@ -131,7 +131,8 @@ type Schema interface {
 	// CheckWritable fails if the database is read-only. It changes no row.
 	CheckWritable(ctx context.Context, db Pool) error
 	// CatalogColumns returns table, column, type with its size in parentheses if it has one,
-	// and whether an INSERT must give a value. Tables are named without the prefix.
+	// whether an INSERT must give a value, whether it allows NULL, and whether it has another default than NULL.
+	// Tables are named without the prefix.
 	CatalogColumns(tables []string) Query
 	// CatalogIndexes returns table, index, whether it enforces uniqueness over all
 	// rows, and its columns separated by commas.
@@ -338,7 +339,7 @@ type DuplicateAvoider interface {
 
 // TxProber is a dialect whose CheckTx may leave the check to the store's next statement.
 type TxProber interface {
-	// ProbeTx is CheckTx, but always asks the server.
+	// ProbeTx is CheckTx, but never leaves the check to a later statement.
 	ProbeTx(ctx context.Context, tx storage.Execer) error
 }
 
@@ -391,6 +392,12 @@ type Sequencer interface {
 	SequenceBehind(ctx context.Context, db Pool, b storage.Box) (advance func(context.Context) error, err error)
 	// IsSeqTaken reports that an insert has drawn the seq of an existing row.
 	IsSeqTaken(err error) bool
+}
+
+// ReadOnlyReporter is a dialect whose server can be a replica.
+type ReadOnlyReporter interface {
+	// ReadOnly selects whether the server that runs it is read-only. A proxy must take it for a plain read.
+	ReadOnly() Query
 }
 
 // EngineLister is a dialect in which a table can lack transactions.

@@ -175,7 +175,8 @@ func (d *mysql) Expand(text string) string { return d.Tables().Expand(text) }
 
 func (d *mysql) CatalogColumns(tables []string) dialect.Query {
 	return d.catalog(tables, "column_name, IF(data_type IN ('binary', 'varbinary'), CONCAT(data_type, '(', character_maximum_length, ')'), data_type),"+
-		" is_nullable = 'NO' AND column_default IS NULL AND extra = '' FROM information_schema.columns", "")
+		" is_nullable = 'NO' AND column_default IS NULL AND extra = '',"+
+		" is_nullable = 'YES', IFNULL(column_default, 'NULL') <> 'NULL' FROM information_schema.columns", "")
 }
 
 func (d *mysql) CatalogIndexes(tables []string) dialect.Query {
@@ -212,4 +213,9 @@ func (d *mysql) catalog(tables []string, selection, rest string) dialect.Query {
 func (d *mysql) CheckWritable(ctx context.Context, db dialect.Pool) error {
 	_, err := db.ExecContext(ctx, "INSERT IGNORE INTO "+d.Tables().Published+" (status) SELECT 0 FROM DUAL WHERE false")
 	return err
+}
+
+// ReadOnly implements dialect.ReadOnlyReporter. Aurora's replicas set only the second variable.
+func (d *mysql) ReadOnly() dialect.Query {
+	return dialect.SQL("SELECT CONCAT(@@read_only) NOT IN ('0', 'OFF') OR @@innodb_read_only")
 }

@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/capbus/gocap/internal/sqltx/pgstandby"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
 )
@@ -20,7 +21,7 @@ const pgOldest = 130000
 func (d *postgres) CheckServer(ctx context.Context, db dialect.RowQuerier) error {
 	var version int
 	var encoding, client, output, role, product, fsync, commit string
-	var cachesSeq, unlogged, citus bool
+	var cachesSeq, unlogged, citus, standby bool
 	var oldest snapshot
 	ask := func(snapshots string) error {
 		return db.QueryRowContext(ctx, `SELECT current_setting('server_version_num')::int, current_setting('server_encoding'),`+
@@ -29,9 +30,9 @@ func (d *postgres) CheckServer(ctx context.Context, db dialect.RowQuerier) error
 			` EXISTS (SELECT 1 FROM pg_catalog.pg_sequence JOIN pg_catalog.pg_depend ON objid = seqrelid AND classid = 'pg_catalog.pg_class'::regclass`+
 			` WHERE seqcache > 1 AND refobjid IN (to_regclass($1::text), to_regclass($2::text))),`+
 			` EXISTS (SELECT 1 FROM pg_catalog.pg_class WHERE relpersistence = 'u' AND oid IN (to_regclass($1::text), to_regclass($2::text), to_regclass($3::text), to_regclass($4::text))),`+
-			` to_regclass('pg_dist_partition') IS NOT NULL, snapshot.* FROM `+snapshots+` AS snapshot`,
+			` to_regclass('pg_dist_partition') IS NOT NULL, `+pgstandby.Configured+`, snapshot.* FROM `+snapshots+` AS snapshot`,
 			d.Tables().Published, d.Tables().Received, d.Tables().Sagas, d.Tables().Schedules).
-			Scan(&version, &encoding, &client, &output, &role, &product, &fsync, &commit, &cachesSeq, &unlogged, &citus, &oldest.pid, &oldest.txs, &oldest.seconds)
+			Scan(&version, &encoding, &client, &output, &role, &product, &fsync, &commit, &cachesSeq, &unlogged, &citus, &standby, &oldest.pid, &oldest.txs, &oldest.seconds)
 	}
 	err := ask(oldestSnapshot)
 	if d.IsServerError(err) { // an administrator may have revoked the statistics
@@ -57,6 +58,10 @@ func (d *postgres) CheckServer(ctx context.Context, db dialect.RowQuerier) error
 	}
 	if commit == "off" {
 		risks = append(risks, "PostgreSQL can lose commits in a crash because synchronous_commit is off; turn it on")
+	}
+	if commit == "local" && standby {
+		risks = append(risks, "PostgreSQL can lose commits in a crash of the primary, because synchronous_commit is local, "+
+			"so commits do not wait for the synchronous standby; set it to on for this role and database")
 	}
 	d.risks.Store(&risks)
 	switch {
@@ -169,7 +174,7 @@ func (d *postgres) CatalogColumns(tables []string) dialect.Query {
 	var a pgArgs
 	return d.cached(`SELECT t.name, a.attname::text, (SELECT typname || CASE WHEN a.atttypmod < 0 THEN ''`+
 		` ELSE '(' || a.atttypmod - CASE typname WHEN 'varchar' THEN 4 ELSE 0 END || ')' END FROM pg_catalog.pg_type WHERE oid = a.atttypid),`+
-		` a.attnotnull AND NOT a.atthasdef AND a.attidentity = '' AND NOT c.relhastriggers`+d.catalog(&a, tables)+
+		` a.attnotnull AND NOT a.atthasdef AND a.attidentity = '' AND NOT c.relhastriggers, NOT a.attnotnull, a.atthasdef`+d.catalog(&a, tables)+
 		` JOIN pg_catalog.pg_attribute AS a ON a.attrelid = c.oid WHERE a.attnum > 0 AND NOT a.attisdropped`, a)
 }
 
@@ -193,4 +198,9 @@ func (d *postgres) CatalogIndexes(tables []string) dialect.Query {
 func (d *postgres) CheckWritable(ctx context.Context, db dialect.Pool) error {
 	_, err := d.replanned(`INSERT INTO `+d.Tables().Published+` (status) SELECT 0 WHERE false`, pgArgs{}).Exec(ctx, db)
 	return err
+}
+
+// ReadOnly implements dialect.ReadOnlyReporter. Pgpool would send pg_is_in_recovery, a volatile function, to the primary.
+func (d *postgres) ReadOnly() dialect.Query {
+	return d.cached(`SELECT current_setting('transaction_read_only') = 'on'`, pgArgs{})
 }

@@ -97,8 +97,8 @@ func (d *sqlite) catalog(tables []string, text string) dialect.Query {
 }
 
 func (d *sqlite) CatalogColumns(tables []string) dialect.Query {
-	return d.catalog(tables, `SELECT t.name, c.name, c.type, c."notnull" AND c.dflt_value IS NULL AND c.pk = 0`+
-		` FROM t, pragma_table_info(t.prefixed) AS c`)
+	return d.catalog(tables, `SELECT t.name, c.name, c.type, c."notnull" AND c.dflt_value IS NULL AND c.pk = 0,`+
+		` NOT c."notnull", upper(coalesce(c.dflt_value, 'NULL')) <> 'NULL' FROM t, pragma_table_info(t.prefixed) AS c`)
 }
 
 // CatalogIndexes adds the primary key, which has no index when it is the rowid.
