@@ -45,7 +45,8 @@ type options struct {
 	share   time.Duration // of the budget
 	pulsar  *pulsarNode
 
-	rocketMQ *rocketMQNode
+	rocketMQ  *rocketMQNode
+	mysqlNode *mysqlNode
 }
 
 // Run runs the subcommand.
@@ -107,6 +108,10 @@ func stages() []stage {
 		{name: "whole", what: "8 publishers to handlers, PostgreSQL and RabbitMQ", rows: whole, smoke: true},
 		{name: "whole-sqlite", what: "the same, SQLite and memqueue", rows: wholeSQLite},
 		{name: "idle", what: "what an instance costs that has nothing to do", rows: idle, smoke: true},
+		{name: "service-mysql", what: "service on a MySQL server that it starts, with Open and an own pool, and on MariaDB", rows: serviceMySQL, apart: true},
+		{name: "peak-mysql", what: "peak on that MySQL server, with both pools", rows: peakMySQL, apart: true},
+		{name: "relay-mysql", what: "relay on that MySQL server, with both pools", rows: relayMySQL, apart: true},
+		{name: "publish-mysql", what: "publish on that MySQL server, with both pools, also with 2 ms round trips", rows: publishMySQL, apart: true},
 		{name: "brokers", what: "relay and consume on Kafka, NATS and Redis", rows: logBrokers, apart: true},
 		{name: "pulsar", what: "relay and consume on a Pulsar node that it starts", rows: pulsarRows, apart: true},
 		{name: "rocketmq", what: "relay and consume on a RocketMQ broker that it starts", rows: rocketMQRows, apart: true},
@@ -162,7 +167,8 @@ func run(ctx context.Context, o options) (err error) {
 	}
 	o.pulsar = new(pulsarNode)
 	o.rocketMQ = new(rocketMQNode)
-	defer func() { err = errors.Join(err, o.pulsar.remove(), o.rocketMQ.remove()) }()
+	o.mysqlNode = new(mysqlNode)
+	defer func() { err = errors.Join(err, o.pulsar.remove(), o.rocketMQ.remove(), o.mysqlNode.remove()) }()
 	all := stages()
 	if o.list {
 		for _, s := range all {

@@ -26,13 +26,17 @@ type load struct {
 const requestTime = 200 * time.Millisecond
 
 // peak measures the rate of requests, against the same ones while the bus is not started.
-func peak(o options) (rows []scenario) {
-	for _, l := range []load{
+func peak(o options) []scenario {
+	return peakRows(o, "postgres", []load{
 		{clients: 200, duration: 20 * time.Second},
 		{clients: 2000, duration: 90 * time.Second},
 		{clients: 2000, joinTx: true, duration: 20 * time.Second},
 		{clients: 8, backlog: 10_000, workers: 64, duration: 15 * time.Second},
-	} {
+	})
+}
+
+func peakRows(o options, storage string, loads []load) (rows []scenario) {
+	for _, l := range loads {
 		l.duration = time.Duration(float64(l.duration) * o.scale)
 		l.backlog = int(float64(l.backlog) * o.scale)
 		stage := fmt.Sprintf("peak of %d clients", l.clients)
@@ -41,7 +45,7 @@ func peak(o options) (rows []scenario) {
 		}
 		alone := l
 		alone.duration = min(l.duration, 5*time.Second)
-		rows = append(rows, scenario{stage: stage, storage: "postgres", transport: "rabbitmq " + o.queue, workers: l.workers, most: 1, variants: []variant{
+		rows = append(rows, scenario{stage: stage, storage: storage, transport: "rabbitmq " + o.queue, workers: l.workers, most: 1, variants: []variant{
 			{raw, 0, alone.setup(false)},
 			{"gocap", 0, l.setup(true)},
 		}})

@@ -65,6 +65,9 @@ func book(ctx context.Context, db *gorm.DB, n int64) error {
 
 // serviceStore opens a store with the tables of book, whose database is behind a delay.
 func (s *site) serviceStore(ctx context.Context, delay time.Duration, skipDefaultTx bool) (*gormstore.Store, error) {
+	if s.usesMySQLDriver() {
+		return s.mysqlServiceStore(ctx, delay, skipDefaultTx)
+	}
 	store, _, err := s.serviceStoreAndDSN(ctx, delay, skipDefaultTx)
 	return store, err
 }
@@ -190,9 +193,13 @@ func serviceByHand(ctx context.Context, s *site) (func(context.Context) (measure
 		return nil, err
 	}
 	var next atomic.Int64
+	remember := "INSERT INTO seen VALUES (?) ON CONFLICT DO NOTHING"
+	if s.usesMySQLDriver() {
+		remember = "INSERT IGNORE INTO seen VALUES (?)"
+	}
 	handle := func(ctx context.Context, d amqp091.Delivery) error {
 		err := store.DB().WithContext(ctx).Transaction(func(tx *gorm.DB) error {
-			if seen := tx.Exec("INSERT INTO seen VALUES (?) ON CONFLICT DO NOTHING", d.MessageId); seen.RowsAffected == 0 {
+			if seen := tx.Exec(remember, d.MessageId); seen.RowsAffected == 0 {
 				return seen.Error
 			}
 			return book(ctx, tx, next.Add(1))

@@ -128,6 +128,9 @@ func (s *site) rests(db *sql.DB, n int) {
 
 // settle leaves no work of the filling to the measured run.
 func (s *site) settle(ctx context.Context) error {
+	if s.usesMySQLDriver() {
+		return nil
+	}
 	c, err := pgx.Connect(ctx, s.o.postgres)
 	if err != nil {
 		return err
