@@ -146,7 +146,10 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        system: [macos-latest, windows-latest]
+        include:
+          - { system: macos-latest, go: "1.26" }
+          - { system: windows-latest, go: "1.26" }
+          - { system: ubuntu-latest, go: "1.27" }
     runs-on: ${{ matrix.system }}
     timeout-minutes: 30
     steps:
@@ -155,5 +158,5 @@ jobs:
       - uses: actions/checkout@v4
       - uses: actions/setup-go@v5
         with:
-          go-version-file: go.mod
+          go-version: ${{ matrix.go }}
       - run: go test -short ./...
