@@ -21,6 +21,9 @@ type queuePool struct {
 	usage   txlimit.Usage
 	random  *rand.Rand // nil for the oldest
 	waiting []chan struct{}
+
+	advanced time.Time     // when a waiter was last served, or the first one arrived
+	longest  time.Duration // for which the pool has had waiters and served none
 }
 
 func (p *queuePool) describe() txlimit.Usage {
@@ -37,6 +40,9 @@ func (p *queuePool) acquire(ctx context.Context) (struct{}, error) {
 		return struct{}{}, nil
 	}
 	begun := time.Now()
+	if len(p.waiting) == 0 {
+		p.advanced = begun
+	}
 	served := make(chan struct{})
 	p.waiting = append(p.waiting, served)
 	p.mu.Unlock()
@@ -60,6 +66,8 @@ func (p *queuePool) release(struct{}) {
 		p.usage.InUse--
 		return
 	}
+	p.longest = max(p.longest, time.Since(p.advanced))
+	p.advanced = time.Now()
 	i := 0
 	if p.random != nil {
 		i = p.random.IntN(len(p.waiting))
@@ -156,7 +164,7 @@ func (s *service) startTraffic(ctx context.Context, random *rand.Rand, all *sync
 }
 
 // Fewer workers than the pool has connections each hold one and wait for a second. They cannot exhaust the pool
-// by themselves, so they must finish.
+// by themselves, so they must finish, and the bus may stop the pool's queue for only one hold at a time.
 func TestNoConnectionIsWithheldIndefinitely(t *testing.T) {
 	t.Parallel()
 	for seed := range testenv.Sized[uint64](200, 30) {
@@ -169,7 +177,7 @@ func TestNoConnectionIsWithheldIndefinitely(t *testing.T) {
 
 func runMix(t *testing.T, seed uint64) {
 	t.Helper()
-	const rounds = 5
+	const rounds, slowest = 5, 7 * time.Second
 	random := rand.New(rand.NewPCG(seed, 0)) //nolint:gosec // a seeded test
 	conns := 3 + random.IntN(18)
 	s := newService(random, conns)
@@ -187,7 +195,7 @@ func runMix(t *testing.T, seed uint64) {
 	for range workers {
 		first := pick(random, firsts...)
 		second := pick(random, seconds...)
-		takes := pick(random, 20*time.Millisecond, 500*time.Millisecond, 7*time.Second)
+		takes := pick(random, 20*time.Millisecond, 500*time.Millisecond, slowest)
 		working.Go(func() {
 			for range rounds {
 				first(ctx, func() {
@@ -203,5 +211,10 @@ func runMix(t *testing.T, seed uint64) {
 	working.Wait()
 	if n := finished.Load(); n < int64(workers) {
 		t.Errorf("%d of %d workers have finished on a pool of %d", n, workers, conns)
+	}
+	s.pool.mu.Lock()
+	defer s.pool.mu.Unlock()
+	if s.pool.longest > txlimit.MaxHold+2*slowest {
+		t.Errorf("a pool of %d has served no waiter for %s", conns, s.pool.longest)
 	}
 }
