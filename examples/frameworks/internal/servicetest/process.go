@@ -66,7 +66,7 @@ func start(t *testing.T, db *Database) *service {
 	text, err := os.ReadFile("config.yaml")
 	Must(t, err)
 	changed := strings.NewReplacer("8080", port, "bank.db", strconv.Quote(db.address)).Replace(string(text))
-	Must(t, os.WriteFile(filepath.Join(s.cmd.Dir, "config.yaml"), []byte(changed), 0o600))
+	Must(t, os.WriteFile(filepath.Join(s.cmd.Dir, "config.yaml"), []byte(changed), 0o600)) //nolint:gosec // the folder is the test's own
 
 	Must(t, s.cmd.Start())
 	go func() {
