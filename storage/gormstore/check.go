@@ -84,7 +84,7 @@ func (s *Store) Risks() []string {
 	if s.err != nil {
 		return nil
 	}
-	risks := slices.Clone(s.d.Risks())
+	risks := slices.Concat(s.d.Risks(), s.following.risks())
 	if s.native != nil {
 		risks = append(risks, s.native.Risks()...)
 	}
