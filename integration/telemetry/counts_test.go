@@ -23,7 +23,7 @@ func (s largeHistory) Count(ctx context.Context, q storage.CountQuery) (storage.
 	return s.Store.Count(ctx, q)
 }
 
-func TestGaugesReadNoSucceededRow(t *testing.T) {
+func TestGaugesAndStatsReadNoSucceededRow(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		opts := options()
@@ -31,5 +31,10 @@ func TestGaugesReadNoSucceededRow(t *testing.T) {
 		s := start(t, opts, capotel.Config{})
 		must(t, s.Publish(t.Context(), cap.NoTx, "t", 1, cap.WithDelay(time.Hour)))
 		s.wantMetrics(t, map[string]float64{`gocap_messages "published" "delayed"`: 1})
+		op, err := s.Operator()
+		must(t, err)
+		if stats, err := op.Stats(t.Context()); err != nil || stats.Outbox.Delayed.Count != 1 {
+			t.Errorf("Stats: %+v, %v; want one delayed message", stats.Outbox, err)
+		}
 	})
 }

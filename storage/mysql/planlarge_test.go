@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/internal/testenv"
-	"github.com/capbus/gocap/operator"
 	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore"
 	"github.com/capbus/gocap/storage/internal/sqltest"
@@ -40,15 +39,15 @@ func fillBoxes(t *testing.T, s *gormstore.Store, kinds ...string) {
 // errorOf drops the result of a call.
 func errorOf[T any](_ T, err error) error { return err }
 
-func TestStatsReadNoSucceededRow(t *testing.T) {
+func TestCountCanSkipSucceededRows(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
 	s, pool, _ := recorded(t, prepared)
 	fillBoxes(t, s, "2, NULL, 9e18, NULL")
-	op, err := operator.New(s, operator.Config{})
-	must(t, err)
-	reads(t, pool, "Stats", manyRows/10, func() error { return errorOf(op.Stats(t.Context())) })
-	counts, err := op.Count(t.Context(), operator.Received, "")
+	q := storage.CountQuery{Box: storage.Inbox, Most: storage.MaxCount, SkipSucceeded: true}
+	reads(t, pool, "Count", manyRows/10, func() error { return errorOf(s.Count(t.Context(), q)) })
+	q.SkipSucceeded = false
+	counts, err := s.Count(t.Context(), q)
 	must(t, err)
 	if got := counts.States[storage.StateSucceeded-1]; got.Rows != manyRows || got.More {
 		t.Errorf("succeeded: %+v, want %d", got, manyRows)
@@ -108,7 +107,7 @@ func engineSkipsBacklog(t *testing.T, s *gormstore.Store, pool *sql.DB, b storag
 		q = sqltest.InboxQuery(10)
 	}
 	reads(t, pool, fmt.Sprint("the polls of ", b), 500, func() error {
-		err := errorOf(m.TakeOver(ctx, q))
+		err := errorOf(m.TakeOver(t.Context(), q))
 		sqltest.Due(t, m, q)
 		sqltest.Glance(t, m, storage.GlanceQuery{Lanes: q.Lanes, Keys: q.Lanes})
 		return err

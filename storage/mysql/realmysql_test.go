@@ -27,5 +27,5 @@ func TestPlansAndSettingsOnMySQL(t *testing.T) {
 	t.Parallel()
 	testenv.RerunOnMySQL(t, "TestConformanceWithUnusualSessionSettings/gbk",
 		"TestNoStatementScansATable", "TestHeadsOfLongKeysReadFewRows", "TestTenantPollReadsFewRows",
-		"TestLargeBacklogsAreNotRead", "TestSagasTimersAndMetadataReadFewRows", "TestStatsReadNoSucceededRow")
+		"TestLargeBacklogsAreNotRead", "TestSagasTimersAndMetadataReadFewRows", "TestCountCanSkipSucceededRows")
 }
