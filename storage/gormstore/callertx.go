@@ -2,9 +2,12 @@ package gormstore
 
 import (
 	"context"
+	"database/sql"
 
 	"github.com/capbus/gocap/internal/sqltx/ctxtx"
+	"github.com/capbus/gocap/storage"
 	"github.com/capbus/gocap/storage/gormstore/internal/dialect"
+	"github.com/capbus/gocap/storage/internal/gormctx"
 )
 
 // base gives the common part of any writer that Bind returns.
@@ -54,6 +57,18 @@ func (s *Store) inCallersTx(ctx context.Context, tx any, wrap func(error) error,
 		}
 		return s.inOwnRole(ctx, conn, func() error { return f(ctx, conn) })
 	}))
+}
+
+// tellDialectOfPools is needed because a caller's transaction may be from a pool with other session settings.
+func (s *Store) tellDialectOfPools() {
+	if d, ok := s.d.(dialect.TxProber); ok {
+		d.UsePools(s.sqlDB, func(tx storage.Execer) *sql.DB {
+			if std, ok := sessionKey(tx).(*sql.Tx); ok {
+				return gormctx.PoolOf(std)
+			}
+			return nil
+		})
+	}
 }
 
 // exhausted reports whether a statement beside the caller's transaction would wait for a connection.

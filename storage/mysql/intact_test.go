@@ -17,20 +17,29 @@ import (
 func TestSkippedChecksAgreeWithTheServer(t *testing.T) {
 	t.Parallel()
 	testenv.Full(t)
-	address := dsn(t, newDatabase(t, ""), "multiStatements=true")
+	compareChecks(t, "multiStatements=false", 1500)
+	compareChecks(t, "multiStatements=true", 300) // the guard is not deferred
+}
+
+func compareChecks(t *testing.T, params string, scripts uint64) {
+	t.Helper()
+	address := dsn(t, newDatabase(t, ""), params)
 	s := open(t, address)
 	skipping := business(t, s)
 	plain := adminOf(t, address)
-	sqltest.Exec(t, s, "CREATE PROCEDURE harmless() DO 1", "CREATE PROCEDURE restarts() START TRANSACTION")
+	elsewhere := newDatabase(t, "") // with a procedure in its own database, the pool would not defer the guard
+	harmless := elsewhere + ".harmless()"
+	restarts := elsewhere + ".restarts()"
+	sqltest.Exec(t, s, "CREATE PROCEDURE "+harmless+" DO 1", "CREATE PROCEDURE "+restarts+" START TRANSACTION")
 	endings := []string{
-		"COMMIT", "ROLLBACK", "BEGIN", "COMMIT AND CHAIN", "CALL restarts()", "DROP TABLE IF EXISTS absent", "DROP TABLE absent",
+		"COMMIT", "ROLLBACK", "BEGIN", "COMMIT AND CHAIN", "CALL " + restarts, "DROP TABLE IF EXISTS absent", "DROP TABLE absent",
 		"/*! BEGIN */", "SELECT 1; BEGIN", "/*!50000 CREATE TABLE IF NOT EXISTS business */ SELECT 1 AS id",
 	}
-	others := []string{"UPDATE business SET v = v + 1", "INSERT INTO business VALUES (1, 0)", "SELECT 1", "SET @a = 1", "CALL harmless()", "CALL harmless()"}
+	others := []string{"UPDATE business SET v = v + 1", "INSERT INTO business VALUES (1, 0)", "SELECT 1", "SET @a = 1", "CALL " + harmless, "CALL " + harmless}
 	for _, savepoint := range []string{mysqltx.Nested + "1", mysqltx.Nested + "1", mysqltx.Nested + "2", "SAVEPOINT mine"} {
 		others = append(others, savepoint, savepoint, "RELEASE "+savepoint, "ROLLBACK TO "+savepoint)
 	}
-	for seed := range uint64(1500) {
+	for seed := range scripts {
 		random := rand.New(rand.NewPCG(seed, 0)) //nolint:gosec // the cases must repeat
 		script := []string{mysqltx.Guard}
 		for range random.IntN(10) {
@@ -100,5 +109,55 @@ func TestDeadlockInRowsRefusesAPublish(t *testing.T) {
 	}
 	if err := pool.QueryRowContext(t.Context(), "SELECT 1 FROM cap_published").Scan(new(int)); !errors.Is(err, sql.ErrNoRows) {
 		t.Errorf("a message was published: %v", err)
+	}
+}
+
+func TestRowCountReachesProceduresAndTextsOfSeveralStatements(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct{ params, setup, read string }{
+		{"multiStatements=true", "DO 1", "SET @n = ROW_COUNT(); DO 1"},
+		{"multiStatements=false", "CREATE PROCEDURE audit(n INT) SET @n = n", "CALL audit(ROW_COUNT())"},
+		{"multiStatements=false", "CREATE PROCEDURE audit() SET @n = ROW_COUNT()", "CALL audit()"},
+	} {
+		address := dsn(t, newDatabase(t, ""), c.params)
+		must(t, errorOf(adminOf(t, address).ExecContext(t.Context(), c.setup)))
+		s := open(t, address)
+		business(t, s)
+		tx := beginAt(t, s, sql.LevelReadCommitted)
+		for _, statement := range []string{mysqltx.Guard, "UPDATE business SET v = v + 1", c.read, mysqltx.CheckGuard} {
+			must(t, errorOf(tx.ExecContext(t.Context(), statement)))
+		}
+		var n int
+		must(t, tx.QueryRowContext(t.Context(), "SELECT @n").Scan(&n))
+		if n != 5 {
+			t.Errorf("%s has read the count %d, want 5", c.read, n)
+		}
+	}
+}
+
+// A server can turn the error of a statement into a warning.
+func TestGuardNoticesADeadlockWithoutAnError(t *testing.T) {
+	t.Parallel()
+	s := open(t, dsn(t, newDatabase(t, "")))
+	business(t, s)
+	sqltest.Exec(t, s, "CREATE FUNCTION tolerant() RETURNS INT DETERMINISTIC BEGIN DECLARE CONTINUE HANDLER FOR SQLEXCEPTION BEGIN END;"+
+		" UPDATE business SET v = 1 WHERE id = 2; RETURN 1; END")
+	const locking = "(SELECT v FROM business WHERE id = 2 FOR UPDATE)"
+	for _, statement := range []string{
+		"DO " + locking, "DO tolerant()", "SELECT tolerant()", "SET @a = tolerant()", "SET @a = " + locking,
+		"UPDATE IGNORE business SET v = 1 WHERE id = 2", "DELETE IGNORE FROM business WHERE id = 2", "INSERT IGNORE INTO business VALUES (2, 0)",
+	} {
+		victim := beginAt(t, s, sql.LevelReadCommitted)
+		winner := beginAt(t, s, sql.LevelReadCommitted) // it changes more rows
+		must(t, errorOf(winner.ExecContext(t.Context(), "UPDATE business SET v = 1 WHERE id > 1")))
+		must(t, errorOf(victim.ExecContext(t.Context(), mysqltx.Guard)))
+		must(t, errorOf(victim.ExecContext(t.Context(), "UPDATE business SET v = 1 WHERE id = 1")))
+		result := make(chan error, 1)
+		go func() { result <- errorOf(victim.ExecContext(t.Context(), statement)) }()
+		must(t, errorOf(winner.ExecContext(t.Context(), "UPDATE business SET v = 1 WHERE id = 1")))
+		if err := <-result; errorOf(victim.ExecContext(t.Context(), mysqltx.CheckGuard)) == nil {
+			t.Errorf("the guard has missed the deadlock of %s, which returned %v", statement, err)
+		}
+		must(t, errors.Join(victim.Rollback(), winner.Rollback()))
 	}
 }

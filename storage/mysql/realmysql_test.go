@@ -18,6 +18,8 @@ func TestOnMySQL(t *testing.T) {
 		"TestPublishAfterADeadlock", "TestDeadlockInAppendEndsTransaction", "TestPublishAfterRawCommitIsRefused",
 		"TestReusedIDBlocksNoOtherPublisher", "TestReusedIDsOfConcurrentTransactions",
 		"TestSkippedChecksAgreeWithTheServer", "TestDeadlockInRowsRefusesAPublish", "TestDeferredGuardKeepsRowCount",
+		"TestDeadlockOnAnotherPoolWithoutAutocommit", "TestPublishInATransactionThatPreparesEverything", "TestPublishSurvivesTheLossOfItsSavepoint",
+		"TestRowCountReachesProceduresAndTextsOfSeveralStatements", "TestGuardNoticesADeadlockWithoutAnError",
 		"TestDocumentedPrivilegesMigrate", "TestUserWithoutCreatePrivilege")
 }
 

@@ -2,7 +2,10 @@ package mysqlpool
 
 import (
 	"context"
+	"errors"
 	"strings"
+
+	"github.com/go-sql-driver/mysql"
 
 	"github.com/capbus/gocap/internal/sqltx/mysqltx"
 	"github.com/capbus/gocap/internal/sqltx/sqlkind"
@@ -21,11 +24,29 @@ type txState struct {
 	belowGuard map[string]bool
 }
 
+// decideOnGuard lets the connection defer the guard, unless the application seems to use procedures or texts of
+// several statements. A savepoint just before one of those would reset the ROW_COUNT() that it may read.
+func (c *conn) decideOnGuard(ctx context.Context, multiStatements bool) error {
+	if multiStatements {
+		return nil
+	}
+	procedure, err := firstRow(ctx, c.driverConn,
+		"SELECT ROUTINE_NAME FROM information_schema.ROUTINES WHERE ROUTINE_SCHEMA = DATABASE() AND ROUTINE_TYPE = 'PROCEDURE'"+onlyOne)
+	if _, refused := errors.AsType[*mysql.MySQLError](err); refused {
+		return nil
+	}
+	c.defersGuard = procedure == nil
+	return err
+}
+
 // intercept handles the statements of package mysqltx. It returns false if the caller must send the query.
 func (c *conn) intercept(ctx context.Context, query string) (handled bool, err error) {
 	switch query {
 	case mysqltx.Guard:
 		c.guarded = true
+		if !c.defersGuard {
+			return false, nil
+		}
 		c.state.guardDeferred = true
 		c.state.belowGuard = map[string]bool{}
 		return true, nil
@@ -63,7 +84,7 @@ func (c *conn) beforeStatement(ctx context.Context, query string) error {
 		return c.aborted
 	}
 	keeps := sqlkind.KeepsMySQLTx(query)
-	if !keeps {
+	if !keeps || sqlkind.HidesErrors(query) {
 		c.state.open = false
 	}
 	needsGuard := !keeps || sqlkind.NamesSavepoint(query) && !strings.Contains(query, mysqltx.Nested)

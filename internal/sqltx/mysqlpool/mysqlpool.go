@@ -72,7 +72,7 @@ func newConnector(dsn string, c *mysql.Config, pool *conncheck.Pool) (driver.Con
 	if err != nil {
 		return nil, err
 	}
-	return connector{inner, max(c.Timeout, connectTimeout), pool, &killer{connector: inner}}, nil
+	return connector{inner, max(c.Timeout, connectTimeout), pool, &killer{connector: inner}, c.MultiStatements}, nil
 }
 
 // params are the names of the parameters that a DSN sets.
@@ -92,6 +92,8 @@ type connector struct {
 	timeout time.Duration
 	pool    *conncheck.Pool
 	killer  *killer
+
+	multiStatements bool
 }
 
 // Connect implements driver.Connector.
@@ -112,6 +114,9 @@ func (c connector) Connect(ctx context.Context) (driver.Conn, error) {
 	opened := &conn{driverConn: mc, pool: c.pool, killer: c.killer}
 	if err := opened.identify(ctx); err != nil {
 		return nil, errors.Join(fmt.Errorf("read the session's id: %w", err), inner.Close())
+	}
+	if err := opened.decideOnGuard(ctx, c.multiStatements); err != nil {
+		return nil, errors.Join(fmt.Errorf("look for stored procedures: %w", err), inner.Close())
 	}
 	return opened, nil
 }
@@ -141,6 +146,8 @@ type conn struct {
 	guarded  bool      // in a transaction that began with mysqltx.Guard
 	aborted  error     // why the server has rolled that back
 	state    txState
+
+	defersGuard bool // see decideOnGuard
 }
 
 // IsValid implements driver.Validator: a connection that comes back is asked.

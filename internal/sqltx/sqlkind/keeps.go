@@ -24,3 +24,7 @@ func KeepsMySQLTx(query string) bool {
 func NamesSavepoint(query string) bool {
 	return MySQL.hasWord(query, 1, "SAVEPOINT", "RELEASE", "ROLLBACK")
 }
+
+// HidesErrors reports whether a statement can succeed although a deadlock has ended its transaction.
+// MariaDB turns the errors of DO into warnings.
+func HidesErrors(query string) bool { return MySQL.hasWord(query, 1, "DO") }

@@ -65,7 +65,7 @@ func (d *mysql) leavePlaceholder(ctx context.Context, tx storage.Execer, id stor
 	// Without autocommit, the insert would begin a new transaction, and hide the end of the old one from CheckTx.
 	autocommit, err := d.hasAutocommit(ctx, tx)
 	if err == nil && !autocommit {
-		err = probeWithoutAutocommit(ctx, tx)
+		err = probeWithoutSavepoint(ctx, tx)
 	}
 	if err != nil {
 		return 0, err

@@ -26,6 +26,7 @@ const (
 	mysqlLocksFull         = 1206 // the transaction is rolled back
 	mysqlDeadlock          = 1213 // the transaction is rolled back
 	mysqlReadOnly          = 1290
+	mysqlCannotPrepare     = 1295
 	mysqlNoSavepoint       = 1305
 	mysqlInTransaction     = 1568 // what cannot be changed in one
 	mysqlDuplicateNamed    = 1586

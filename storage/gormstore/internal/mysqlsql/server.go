@@ -74,7 +74,6 @@ func (d *mysql) loadSettings(ctx context.Context, db dialect.Querier) error {
 	}
 	d.server.Store(s)
 	d.hasInTransaction.Store(&s.mariaDB)
-	d.autocommit.Store(&s.autocommit)
 	return nil
 }
 
