@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/capbus/gocap/internal/sqltx/txlimit"
-	"github.com/capbus/gocap/internal/testenv"
 )
 
 // queuePool serves its oldest waiter, as pgxpool does, or a random one, as database/sql does.
@@ -167,7 +166,11 @@ func (s *service) startTraffic(ctx context.Context, random *rand.Rand, all *sync
 // by themselves, so they must finish, and the bus may stop the pool's queue for only one hold at a time.
 func TestNoConnectionIsWithheldIndefinitely(t *testing.T) {
 	t.Parallel()
-	for seed := range testenv.Sized[uint64](200, 30) {
+	seeds := uint64(200)
+	if testing.Short() {
+		seeds = 30
+	}
+	for seed := range seeds {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) { runMix(t, seed) })
