@@ -39,15 +39,38 @@ func TestGoroutineOfTheFirstStatementMayNest(t *testing.T) {
 	}
 }
 
-func TestBeginnerMayNestAfterItsChildMadeTheFirstStatement(t *testing.T) {
+func TestBeginnerMayNestAfterAWorkerMadeTheFirstStatement(t *testing.T) {
 	t.Parallel()
 	inSharedTx(t, func(s shared) {
 		tx := s.begin(s.root)
 		begun := time.Now()
-		child(func() { s.must(s.run(tx, "SELECT 1", nil)) })
+		unrelated(func() { s.must(s.run(tx, "SELECT 1", nil)) })
 		for _, in := range []Scope{tx, s.root, tx} {
 			s.must(s.run(in, updateAccounts, nil))
 		}
+		s.expectCommit(tx, begun, 0)
+	})
+}
+
+func TestChildOfTheBeginnerDoesNotBecomeTheHolder(t *testing.T) {
+	t.Parallel()
+	inSharedTx(t, func(s shared) {
+		tx := s.begin(s.root)
+		begun := time.Now()
+		child(func() { s.must(s.run(tx, updateAccounts, nil)) })
+		s.must(errors.Join(s.run(s.root, updateAccounts, nil), s.run(tx, updateAccounts, nil)))
+		s.expectCommit(tx, begun, 0)
+	})
+}
+
+func TestFirstStatementMayBeInANestedTransaction(t *testing.T) {
+	t.Parallel()
+	inSharedTx(t, func(s shared) {
+		var tx Scope
+		child(func() { tx = s.begin(s.root) })
+		begun := time.Now()
+		inner := s.begin(tx)
+		s.must(errors.Join(s.run(inner, updateAccounts, nil), inner.Commit(s.Context()), s.run(s.root, updateAccounts, nil)))
 		s.expectCommit(tx, begun, 0)
 	})
 }

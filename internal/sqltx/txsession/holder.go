@@ -142,10 +142,11 @@ func (h *holder) relyOn(r *request) (locks bool) {
 	return true
 }
 
-// noteUser gives the holder to the goroutine of its first statement, because some transaction managers call Begin
-// in a helper goroutine. Later, it passes to a goroutine that locks in it, or back to its beginner.
+// noteUser passes the holder to a goroutine that locks in it, or back to its beginner. Some transaction managers
+// call Begin in a helper goroutine, so the first statement passes it too, unless it is from a child of the beginner.
 func (h *holder) noteUser(r *request, locks bool) {
-	if h.active.IsZero() || locks || h.goroutine != h.beginner && r.goroutine().id == h.beginner {
+	handedOver := h.active.IsZero() && r.goroutine().parent != h.beginner
+	if handedOver || locks || h.goroutine != h.beginner && r.goroutine().id == h.beginner {
 		h.goroutine = r.goroutine().id
 	}
 }
@@ -184,8 +185,8 @@ func (s *Session) noteStatement(r *request) {
 		switch relation := sp.relationOf(r); relation {
 		case inside:
 			locks := h.relyOn(r)
-			if sp == r.scope.sp {
-				h.noteUser(r, locks)
+			if sp == r.scope.sp || h.active.IsZero() {
+				h.noteUser(r, locks && sp == r.scope.sp)
 			}
 			h.active = time.Now()
 		case nested, awaited:
