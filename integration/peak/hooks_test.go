@@ -3,6 +3,7 @@ package peak
 import (
 	"context"
 	"database/sql"
+	"database/sql/driver"
 	"testing"
 
 	"github.com/jackc/pgx/v5"
@@ -27,6 +28,24 @@ func ownStore(t *testing.T, pool *sql.DB, dialector gorm.Dialector) *gormstore.S
 	return store
 }
 
+// clearingConnector has connections that forget their tenant when they return to the pool.
+type clearingConnector struct{ driver.Connector }
+
+func (c clearingConnector) Connect(ctx context.Context) (driver.Conn, error) {
+	conn, err := c.Connector.Connect(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return clearingConn{conn.(*stdlib.Conn)}, nil
+}
+
+type clearingConn struct{ *stdlib.Conn }
+
+func (c clearingConn) IsValid() bool {
+	_, err := c.ExecContext(context.Background(), "SELECT set_config('app.tenant', '', false)", nil)
+	return err == nil
+}
+
 func TestResetHookGivesEachHandlerItsTenantAtAPeak(t *testing.T) {
 	t.Parallel()
 	setTenant := func(ctx context.Context, conn *pgx.Conn) error {
@@ -35,7 +54,7 @@ func TestResetHookGivesEachHandlerItsTenantAtAPeak(t *testing.T) {
 	}
 	cfg, err := pgx.ParseConfig(harness.NewPostgres(t))
 	harness.Must(t, err)
-	pool := stdlib.OpenDB(*cfg, stdlib.OptionAfterConnect(setTenant), stdlib.OptionResetSession(setTenant))
+	pool := sql.OpenDB(clearingConnector{stdlib.GetConnector(*cfg, stdlib.OptionAfterConnect(setTenant), stdlib.OptionResetSession(setTenant))})
 	s := newService(t, ownStore(t, pool, gormpostgres.New(gormpostgres.Config{Conn: pool})))
 	pool.SetMaxIdleConns(conns) // database/sql replaces a closed connection without the waiter's context
 	s.start(func(ctx context.Context, n int64) error {
