@@ -3,6 +3,9 @@ package cap
 import (
 	"context"
 	"fmt"
+	"reflect"
+	"runtime"
+	"slices"
 	"sync"
 	"sync/atomic"
 
@@ -11,8 +14,12 @@ import (
 	"github.com/capbus/gocap/internal/sqltx/txlimit"
 )
 
-const stalledRequests = "JoinTx or InTx has waited for a connection while no transaction of the pool made progress, as happens if those " +
-	"transactions make this call without their context; pass their context on, or raise MaxConns (pool_max_conns with pgx)"
+const (
+	passTheContext = "; pass the outer transaction's context on, with cap.ContextWithTx(ctx, cap.NoTx) if a separate transaction is intended"
+	nestedRequest  = "JoinTx or InTx has to wait for the pool's last connection, because open transactions make this call without their context" + passTheContext
+	stalledRequest = "JoinTx or InTx has waited for a connection while no transaction of the pool began or ended for a minute, as happens if those " +
+		"transactions make this call without their context" + passTheContext + ", or raise MaxConns (pool_max_conns with pgx)"
+)
 
 // slotKey has an *atomic.Bool, which is true while the context's JoinTx or InTx has a slot of that pool.
 type slotKey struct{ slots *txlimit.Slots }
@@ -25,12 +32,19 @@ func (b *Bus) takeSlot(ctx context.Context) (_ context.Context, leave func(), er
 		return ctx, func() {}, nil
 	}
 	b.slots.Store(slots)
-	ticket, entered := slots.Enter(ctx, txlimit.Request)
+	ticket, entered := slots.TryEnter(txlimit.Request)
+	if !entered && hasDroppedTx(ctx) { // waiting for a second slot could deadlock
+		callsite.Warn(ctx, &b.advice, nestedRequest)
+		return ctx, func() {}, nil
+	}
+	if !entered {
+		ticket, entered = slots.Enter(ctx, txlimit.Request)
+	}
 	if !entered {
 		return ctx, nil, fmt.Errorf("wait for a database connection: %w", ctx.Err())
 	}
 	if ticket.Stalled {
-		callsite.Warn(ctx, &b.advice, stalledRequests)
+		callsite.Warn(ctx, &b.advice, stalledRequest)
 	}
 	held := new(atomic.Bool)
 	held.Store(true)
@@ -56,4 +70,24 @@ func (b *Bus) hasSlot(ctx context.Context, slots *txlimit.Slots) bool {
 	}
 	owner := BusFromContext(ctx) // it is nil under a subscribe.Consumer without a bus
 	return owner == nil || txlimit.SamePool(b.opts.Storage, owner.opts.Storage)
+}
+
+// callInTx calls the function of JoinTx or InTx. Its frame in a stack shows that the goroutine has such a transaction.
+//
+//go:noinline
+func callInTx(ctx context.Context, tx Tx, fn func(context.Context, Tx) error) error {
+	return fn(ctx, tx)
+}
+
+// hasDroppedTx reports whether the goroutine is inside a JoinTx or InTx of which ctx knows nothing.
+func hasDroppedTx(ctx context.Context) bool {
+	if ctx.Value(ownTxKey{}) != nil || ctx.Value(outerTxKey{}) != nil {
+		return false
+	}
+	marker := reflect.ValueOf(callInTx).Pointer()
+	stack := callsite.Capture()
+	return slices.ContainsFunc(stack[:], func(pc uintptr) bool {
+		f := runtime.FuncForPC(pc)
+		return f != nil && f.Entry() == marker
+	})
 }

@@ -84,7 +84,6 @@ func TestWorkersGetASecondConnectionBesideRequestsWithDeadlines(t *testing.T) {
 
 func TestJoinTxWithoutItsContextFinishesAndWarns(t *testing.T) {
 	t.Parallel()
-	testenv.Full(t)
 	s := onDefaultPgxPool(t)
 	var log harness.LogBuffer
 	s.start(s.record, 1, harness.WithLog(&log, slog.LevelWarn))
@@ -98,7 +97,7 @@ func TestJoinTxWithoutItsContextFinishesAndWarns(t *testing.T) {
 		})
 	})
 	s.expectEffects()
-	if text := log.String(); !strings.Contains(text, "without their context") || !strings.Contains(text, "progress_test.go") {
+	if text := log.String(); !strings.Contains(text, "because open transactions make this call without their context") || !strings.Contains(text, "progress_test.go") {
 		t.Errorf("the log does not name the cause and the caller: %q", text)
 	}
 }

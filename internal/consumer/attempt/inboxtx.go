@@ -80,7 +80,7 @@ func (p *TxSlots) begin(ctx context.Context) (storage.Tx, error) {
 
 // enter waits for a slot, and reports false if ctx ends first.
 func (p *TxSlots) enter(ctx context.Context) bool {
-	if p.pool.TryEnter() {
+	if _, entered := p.pool.TryEnter(txlimit.Handler); entered {
 		return true
 	}
 	p.addWaiting(1)

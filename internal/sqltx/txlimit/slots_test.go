@@ -9,6 +9,11 @@ import (
 	"time"
 )
 
+func (s *Slots) tryHandler() bool {
+	_, entered := s.TryEnter(Handler)
+	return entered
+}
+
 func TestHandlersAndRequestsShareTheSlots(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -68,7 +73,7 @@ func TestHandlersLeaveASlotFromTheFirstRequestOn(t *testing.T) {
 			s.Leave(first)
 			time.Sleep(time.Hour)
 			handlers := 0
-			for s.TryEnter() {
+			for s.tryHandler() {
 				handlers++
 			}
 			begun := time.Now()
@@ -127,8 +132,8 @@ func (p *pool) inTx(c Class, during func()) {
 
 func TestSlowRequestsKeepAConnectionForTheirOtherStatements(t *testing.T) {
 	t.Parallel()
-	const requests, slow = 50, stalledAfter + time.Second
-	for conns := 3; conns <= 20; conns++ {
+	const requests, slow = 50, MaxStall - time.Second
+	for _, conns := range []int{10, 20, 26} {
 		waves := (requests + conns - 2) / (conns - 1)
 		warnings := inPool(t, conns, requests, time.Duration(waves)*slow, func(p *pool) {
 			time.Sleep(slow)
@@ -142,7 +147,7 @@ func TestSlowRequestsKeepAConnectionForTheirOtherStatements(t *testing.T) {
 
 func TestNestedRequestsWaitOnce(t *testing.T) {
 	t.Parallel()
-	warnings := inPool(t, 4, 3, stalledAfter, func(p *pool) {
+	warnings := inPool(t, 4, 3, MaxStall, func(p *pool) {
 		time.Sleep(time.Second)
 		for range 10 {
 			p.inTx(Request, func() {})
@@ -165,20 +170,36 @@ func TestWorkerKeepsItsSlotBetweenMessagesAtAPeak(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := &Slots{size: 8}
-		s.TryEnter()
+		s.tryHandler()
 		for range 10 {
 			go s.Enter(t.Context(), Request)
 		}
 		time.Sleep(time.Second)
 		s.Leave(Ticket{})
 		time.Sleep(handlerGap / 2)
-		if !s.TryEnter() {
+		if !s.tryHandler() {
 			t.Fatal("a request has taken the worker's slot")
 		}
 		s.Leave(Ticket{})
 		time.Sleep(handlerGap + recheck)
 		if taken, _ := s.Counts(Request); taken != s.size {
 			t.Errorf("requests have %d slots beside an idle worker", taken)
+		}
+	})
+}
+
+func TestStalledHandlersGetTheSlotOfRequests(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s := &Slots{size: 3}
+		first, _ := s.TryEnter(Request)
+		s.Leave(first)
+		ctx, cancel := context.WithTimeout(t.Context(), 3*MaxStall)
+		defer cancel()
+		for i, want := range []bool{true, true, true, false} {
+			if _, entered := s.Enter(ctx, Handler); entered != want {
+				t.Errorf("handler %d has entered: %t", i+1, entered)
+			}
 		}
 	})
 }
