@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"strings"
 	"testing"
 
@@ -16,9 +17,7 @@ import (
 //nolint:paralleltest // GoFrame's drivers are global
 func TestReadingTableFieldsBeginsNoTransaction(t *testing.T) {
 	db := servicetest.NewDatabase(t, "sqlite")
-	servicetest.Must(t, register(&smallDriver{}, db.Store))
-	orm, err := gdb.New(gdb.ConfigNode{Type: "gocap"})
-	servicetest.Must(t, err)
+	var orm gdb.DB
 	bus, _ := db.StartBus(subscribe.To("run", func(ctx context.Context, _ int) error {
 		if _, err := orm.TableFields(ctx, "receipts"); err != nil {
 			return err
@@ -27,6 +26,9 @@ func TestReadingTableFieldsBeginsNoTransaction(t *testing.T) {
 		_, err := orm.Exec(cap.ContextWithTx(ctx, cap.NoTx), "INSERT INTO receipts VALUES ('d1')")
 		return err
 	}, subscribe.FailedRetryCount(1)))
+	servicetest.Must(t, register(&smallDriver{}, bus, db.Store))
+	orm, err := gdb.New(gdb.ConfigNode{Type: "gocap"})
+	servicetest.Must(t, err)
 	servicetest.Must(t, bus.Publish(t.Context(), cap.NoTx, "run", 0))
 	captest.Drain(t, bus)
 	db.Want(1, "SELECT count(*) FROM receipts")
@@ -36,7 +38,7 @@ func TestReadingTableFieldsBeginsNoTransaction(t *testing.T) {
 func TestMaxOpenIsLogged(t *testing.T) {
 	db := servicetest.NewDatabase(t, "sqlite")
 	bus, output := db.StartBus()
-	servicetest.Must(t, register(&smallDriver{}, db.Store))
+	servicetest.Must(t, register(&smallDriver{}, bus, db.Store))
 	limited, err := gdb.New(gdb.ConfigNode{Type: "gocap", MaxOpenConnCount: 4})
 	servicetest.Must(t, err)
 	servicetest.Must(t, bus.JoinTx(t.Context(), func(ctx context.Context, _ cap.Tx) error {
@@ -46,4 +48,20 @@ func TestMaxOpenIsLogged(t *testing.T) {
 	if !strings.Contains(output.String(), "GoFrame's maxOpen") {
 		t.Errorf("the log has no warning:\n%s", output)
 	}
+}
+
+//nolint:paralleltest // GoFrame's drivers are global
+func TestMessagesFollowTheTransactionOfADAO(t *testing.T) {
+	servicetest.MessagesFollow(t, func(t *testing.T, db *servicetest.Database, bus *cap.Bus) servicetest.Transact {
+		t.Helper()
+		servicetest.Must(t, register(&smallDriver{}, bus, db.Store))
+		orm, err := gdb.New(gdb.ConfigNode{Type: "gocap"})
+		servicetest.Must(t, err)
+		return func(ctx context.Context, statement string, then func(context.Context) error) error {
+			return orm.Model("receipts").Ctx(ctx).Transaction(ctx, func(ctx context.Context, _ gdb.TX) error {
+				_, err := orm.Exec(ctx, statement)
+				return errors.Join(err, then(ctx))
+			})
+		}
+	})
 }

@@ -37,15 +37,15 @@ func run(ctx context.Context) (err error) {
 	}
 	defer func() { err = errors.Join(err, store.Close()) }()
 
-	if err := register(&smallDriver{}, store); err != nil {
-		return err
-	}
 	b := &bank{}
 	opts := cap.Options{Storage: store, Transport: memqueue.New(memqueue.Config{}), Subscriptions: b.subscriptions()}
 	if err := opts.Load(g.Cfg().MustGet(ctx, "cap").Map()); err != nil {
 		return err
 	}
 	if b.bus, err = cap.New(opts); err != nil {
+		return err
+	}
+	if err := register(&smallDriver{}, b.bus, store); err != nil {
 		return err
 	}
 	board, err := dashboard.New(dashboard.Config{Bus: b.bus, Authorizer: demo.Login()})

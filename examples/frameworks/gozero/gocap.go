@@ -14,26 +14,30 @@ import (
 	"github.com/capbus/gocap/cap"
 )
 
-// txConn begins its transactions with the context, so that they join that of a handler or of JoinTx.
+// txConn makes each transaction a savepoint in that of a handler or of JoinTx, and passes it on in the context.
 type txConn struct {
 	sqlx.SqlConn
 
+	bus  *cap.Bus
 	pool *sql.DB
 }
 
 // newConn takes Store.ContextSQLDB. As with sqlx.NewMysql, duplicate keys do not open the breaker.
-func newConn(pool *sql.DB) sqlx.SqlConn {
+func newConn(bus *cap.Bus, pool *sql.DB) sqlx.SqlConn {
 	isDuplicate := func(err error) bool { return errors.Is(err, &mysql.MySQLError{Number: 1062}) }
-	return txConn{sqlx.NewSqlConnFromDB(pool, sqlx.WithAcceptable(isDuplicate)), pool}
+	return txConn{sqlx.NewSqlConnFromDB(pool, sqlx.WithAcceptable(isDuplicate)), bus, pool}
 }
 
 func (c txConn) TransactCtx(ctx context.Context, fn func(context.Context, sqlx.Session) error) error {
+	if !cap.InTransaction(ctx) {
+		return c.bus.JoinTx(ctx, func(ctx context.Context, _ cap.Tx) error { return c.TransactCtx(ctx, fn) })
+	}
 	tx, err := c.pool.BeginTx(ctx, nil)
 	if err != nil {
 		return err
 	}
 	defer tx.Rollback()
-	if err := fn(ctx, sqlx.NewSessionFromTx(tx)); err != nil {
+	if err := fn(cap.ContextWithTx(ctx, tx), sqlx.NewSessionFromTx(tx)); err != nil {
 		return err
 	}
 	return tx.Commit()

@@ -37,7 +37,7 @@ func TestReaderBeforeTheCommitLeavesNoOldValue(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
 			db := servicetest.NewDatabase(t, "mariadb")
-			conn := sqlc.NewConnWithCache(newConn(db.ContextSQLDB()), c.rows)
+			var conn sqlc.CachedConn
 			bus, _ := db.StartBus(subscribe.To("deposit", func(ctx context.Context, d demo.Deposit) error {
 				if err := add(ctx, conn, d); err != nil {
 					return err
@@ -45,6 +45,7 @@ func TestReaderBeforeTheCommitLeavesNoOldValue(t *testing.T) {
 				_, err := balance(t.Context(), conn, d.Account) // this stands for a concurrent request
 				return err
 			}))
+			conn = sqlc.NewConnWithCache(newConn(bus, db.ContextSQLDB()), c.rows)
 			for range 2 {
 				servicetest.Must(t, bus.Publish(t.Context(), cap.NoTx, "deposit", demo.Deposit{Account: "checking", Cents: 10}))
 				captest.Drain(t, bus)
@@ -60,8 +61,8 @@ func TestReaderBeforeTheCommitLeavesNoOldValue(t *testing.T) {
 func TestTransactionFillsNoCacheEntry(t *testing.T) {
 	t.Parallel()
 	db := servicetest.NewDatabase(t, "sqlite")
-	conn := sqlc.NewConnWithCache(newConn(db.ContextSQLDB()), txCache{newCache(t)})
 	bus, _ := db.StartBus()
+	conn := sqlc.NewConnWithCache(newConn(bus, db.ContextSQLDB()), txCache{newCache(t)})
 	servicetest.Must(t, bus.JoinTx(t.Context(), func(ctx context.Context, _ cap.Tx) error {
 		cents, err := balance(ctx, conn, "checking")
 		byIndex := func(ctx context.Context, conn sqlx.SqlConn, v any) (any, error) {
@@ -79,7 +80,9 @@ func TestTransactionFillsNoCacheEntry(t *testing.T) {
 
 func TestDuplicateKeysDoNotOpenTheBreaker(t *testing.T) {
 	t.Parallel()
-	conn := newConn(servicetest.NewDatabase(t, "mariadb").ContextSQLDB())
+	db := servicetest.NewDatabase(t, "mariadb")
+	bus, _ := db.StartBus()
+	conn := newConn(bus, db.ContextSQLDB())
 	for range 100 {
 		_, err := conn.ExecCtx(t.Context(), "INSERT INTO accounts VALUES ('checking', 0)")
 		if !errors.Is(err, &mysql.MySQLError{Number: 1062}) {
@@ -113,5 +116,33 @@ func TestPlainTransactCtxIsLoggedForEachCallSite(t *testing.T) {
 	warning := regexp.MustCompile(`begun without the context.* caller=[^=]*/gocap_test.go:.* see=docs/frameworks.md`)
 	if n := len(warning.FindAllString(output.String(), -1)); n != 3 {
 		t.Errorf("%d warnings name this file, want 3:\n%s", n, output)
+	}
+}
+
+func TestMessagesFollowTransactCtx(t *testing.T) {
+	t.Parallel()
+	servicetest.MessagesFollow(t, func(_ *testing.T, db *servicetest.Database, bus *cap.Bus) servicetest.Transact {
+		conn := newConn(bus, db.ContextSQLDB())
+		return func(ctx context.Context, statement string, then func(context.Context) error) error {
+			return conn.TransactCtx(ctx, func(ctx context.Context, session sqlx.Session) error {
+				_, err := session.ExecCtx(ctx, statement)
+				return errors.Join(err, then(ctx))
+			})
+		}
+	})
+}
+
+func TestTransactCtxOfARequestEvictsAfterTheCommit(t *testing.T) {
+	t.Parallel()
+	db := servicetest.NewDatabase(t, "mariadb")
+	bus, _ := db.StartBus()
+	conn := sqlc.NewConnWithCache(newConn(bus, db.ContextSQLDB()), txCache{newCache(t)})
+	servicetest.Must(t, conn.TransactCtx(t.Context(), func(ctx context.Context, session sqlx.Session) error {
+		servicetest.Must(t, add(ctx, conn.WithSession(session), demo.Deposit{Account: "checking", Cents: 10}))
+		_, err := balance(t.Context(), conn, "checking") // this stands for a concurrent request
+		return err
+	}))
+	if cents, err := balance(t.Context(), conn, "checking"); cents != 110 || err != nil {
+		t.Errorf("the cached balance is %d, %v; want 110", cents, err)
 	}
 }

@@ -58,8 +58,7 @@ func run(ctx context.Context) (err error) {
 	}
 	defer func() { err = errors.Join(err, store.Close()) }()
 
-	rows := cache.New(c.Cache, syncx.NewSingleFlight(), cache.NewStat("bank"), sqlc.ErrNotFound)
-	b := &bank{conn: sqlc.NewConnWithCache(newConn(store.ContextSQLDB()), txCache{rows})}
+	b := &bank{}
 	opts := cap.Options{Storage: store, Transport: memqueue.New(memqueue.Config{}), Subscriptions: b.subscriptions()}
 	if err := opts.Load(c.Cap); err != nil {
 		return err
@@ -67,6 +66,8 @@ func run(ctx context.Context) (err error) {
 	if b.bus, err = cap.New(opts); err != nil {
 		return err
 	}
+	rows := cache.New(c.Cache, syncx.NewSingleFlight(), cache.NewStat("bank"), sqlc.ErrNotFound)
+	b.conn = sqlc.NewConnWithCache(newConn(b.bus, store.ContextSQLDB()), txCache{rows})
 	board, err := dashboard.New(dashboard.Config{Bus: b.bus, Authorizer: demo.Login()})
 	if err != nil {
 		return err

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"net/http"
 
 	"github.com/go-kratos/kratos/v2"
@@ -27,13 +28,15 @@ func (d *Data) InTx(ctx context.Context, fn func(ctx context.Context) error) err
 	return d.bus.JoinTx(ctx, func(ctx context.Context, _ cap.Tx) error { return fn(ctx) })
 }
 
-// newApp starts the bus before the servers, and stops it after them. As one of the servers, it would stop
-// while requests still publish.
-func newApp(bus *cap.Bus, opts ...kratos.Option) *kratos.App {
-	stop := func(ctx context.Context) error {
-		return bus.Stop(context.WithoutCancel(ctx)) // Kratos has cancelled ctx by now
+// serve starts the bus before the servers, and stops it after them. As one of the servers, it would stop while
+// requests still publish. An AfterStop hook is not enough, because Kratos skips it after a server's error.
+func serve(ctx context.Context, bus *cap.Bus, app *kratos.App) (err error) {
+	if err := bus.Start(ctx); err != nil {
+		return err
 	}
-	return kratos.New(append(opts, kratos.BeforeStart(bus.Start), kratos.AfterStop(stop))...)
+	defer func() { err = errors.Join(err, bus.Stop(context.WithoutCancel(ctx))) }()
+
+	return app.Run()
 }
 
 // mount serves the probes and the dashboard in front of the router, whose timeout would end long searches.

@@ -68,5 +68,5 @@ func run(ctx context.Context) (err error) {
 	routes := server.Route("/accounts")
 	routes.POST("/{account}/deposits", b.postDeposit)
 	routes.GET("/{account}", b.getBalance)
-	return newApp(b.bus, kratos.Name("bank"), kratos.Context(ctx), kratos.Server(server), kratos.StopTimeout(30*time.Second)).Run()
+	return serve(ctx, b.bus, kratos.New(kratos.Name("bank"), kratos.Context(ctx), kratos.Server(server), kratos.StopTimeout(30*time.Second)))
 }
