@@ -4,15 +4,11 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"net/url"
 	"strconv"
 	"time"
 
 	"github.com/capbus/gocap/operator"
 )
-
-// previewTime is how long a confirmation page counts before it shows a lower bound.
-const previewTime = 80 * time.Millisecond
 
 type bulkFunc func(context.Context, operator.Filter, operator.Bulk) (operator.Result, error)
 
@@ -65,55 +61,6 @@ func bulkAction(op *operator.Operator, a operator.Action) (bulkFunc, error) {
 }
 
 func (r *request) action() operator.Action { return operator.Action(r.Form.Get("action")) }
-
-type confirmPage struct {
-	operator.Result
-
-	Action  operator.Action
-	Partial bool
-	Filter  query
-}
-
-// Resends reports whether the change is a replay of published messages.
-func (p confirmPage) Resends() bool {
-	f, _ := parseFilter(url.Values(p.Filter)) // confirm has checked it
-	return p.Action == operator.ActionReplay && f.Box == operator.Published
-}
-
-// confirm counts the messages or sagas that a change would affect.
-func (d *Dashboard) confirm(ctx context.Context, r *request) error {
-	if r.action() == operator.ActionRunSchedule {
-		return render(d, r, "runschedule", r.schedule())
-	}
-	if r.Form.Has("ticked") && !r.Form.Has("id") { // the filter would match every message
-		return badRequest("tick at least one message")
-	}
-	op, _ := r.service.scanner(ctx, r)
-	run, err := parseBulkChange(op, r, "action", "exact", "ticked")
-	if err != nil {
-		return err
-	}
-	p := confirmPage{Action: r.action(), Filter: query{}}
-	for name, values := range r.Form {
-		if name != "action" && name != "exact" && name != "lang" && name != "ticked" && values[0] != "" {
-			p.Filter[name] = values
-		}
-	}
-	ctx, stop := context.WithCancel(ctx)
-	defer stop()
-	exact := r.Form.Has("exact") || p.Action == operator.ActionRetrySagas // all sagas are read before the first report
-	start, batches := time.Now(), 0
-	p.Result, err = run(ctx, operator.Bulk{DryRun: true, Progress: operator.ProgressFunc(func(operator.Result) {
-		if batches++; batches > 1 && time.Since(start) > previewTime && !exact {
-			p.Partial = true
-			stop()
-		}
-	})})
-	if err != nil && (!p.Partial || !errors.Is(err, context.Canceled)) {
-		return err
-	}
-	return render(d, r, "confirm", p)
-}
 
 // apply is the only route that changes anything.
 func (d *Dashboard) apply(ctx context.Context, r *request) (err error) {

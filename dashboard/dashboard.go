@@ -121,6 +121,8 @@ type request struct {
 	page string // the last segment of the path
 	user User
 	lang *language
+	// follow is set if app.js continues a scan: to "start" if the earlier requests began at the newest message.
+	follow string
 
 	services    []*service // those that the user may see
 	roles       map[string]Role
@@ -213,6 +215,8 @@ func (d *Dashboard) route(ctx context.Context, r *request) error {
 	if err := r.ParseForm(); err != nil {
 		return badRequest("%v", err)
 	}
+	r.follow = r.Form.Get("follow")
+	r.Form.Del("follow")
 	if err := d.selectService(r); err != nil {
 		return err
 	}

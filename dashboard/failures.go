@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/capbus/gocap/operator"
 )
@@ -21,17 +22,12 @@ type failuresPage struct {
 	// After holds the cursor at which each box starts on this page. It is empty on the first.
 	After map[string]string
 
-	Groups   []failureGroup
+	Groups   []*operator.FailureGroup
+	Rest     operator.OtherFailures
 	Services []*serviceFailures
 	Partial  bool
 	// OutOfTime means that a request without the time limit may examine more failures.
 	OutOfTime bool
-}
-
-type failureGroup struct {
-	*operator.FailureGroup
-
-	More bool // Count is a lower bound
 }
 
 type serviceFailures struct {
@@ -40,7 +36,7 @@ type serviceFailures struct {
 	// Older links to the next page, if there is one.
 	Older string
 
-	groups    []*operator.FailureGroup
+	boxes     []operator.Failures
 	outOfTime bool
 }
 
@@ -78,18 +74,19 @@ func (d *Dashboard) failures(ctx context.Context, r *request) error {
 	if err != nil {
 		return err
 	}
+	var all operator.Failures
 	for _, s := range p.Services {
 		p.Partial, p.OutOfTime = p.Partial || s.Older != "", p.OutOfTime || s.outOfTime
-		for _, g := range s.groups {
-			p.Groups = append(p.Groups, failureGroup{g, s.Older != "" || len(p.After) > 0})
+		for _, found := range s.boxes {
+			all.Add(found)
 		}
 	}
-	slices.SortStableFunc(p.Groups, func(a, b failureGroup) int { return cmp.Compare(b.Count, a.Count) })
-	if len(p.Groups) > pageSize {
-		p.Groups, p.Partial = p.Groups[:pageSize], true
-	}
+	p.Groups, p.Rest = all.Groups, all.Rest
 	return render(d, r, "failures", p)
 }
+
+// MaxCauses is how many causes app.js keeps when it merges pages.
+func (*failuresPage) MaxCauses() int { return operator.MaxCauses }
 
 // Empty reports whether the page lists nothing.
 func (p *failuresPage) Empty() bool {
@@ -102,26 +99,33 @@ func (p *failuresPage) read(ctx context.Context, r *request, s *service, filters
 	results, errs := make([]operator.Failures, len(filters)), make([]error, len(filters))
 	var reading sync.WaitGroup
 	for i, f := range filters {
-		reading.Go(func() { results[i], errs[i] = op.FailuresAfter(ctx, f, p.After[f.Box.String()]) })
+		reading.Go(func() { results[i], errs[i] = r.readFailures(ctx, op, f, p.After[f.Box.String()]) })
 	}
-	out := &serviceFailures{Name: s.Name}
+	out := &serviceFailures{Name: s.Name, boxes: results}
 	if len(p.After) == 0 && p.State == operator.Failed.String() && filters[0].Box == operator.Received {
 		out.Parked, err = parkedCounts(ctx, op, filters[0].Group)
 	}
 	reading.Wait()
 	older, partial := []string{"service", s.Name, "exact", r.Form.Get("exact")}, false
 	for i, found := range results {
-		examined := 0
-		for _, g := range found.Groups {
-			examined += g.Count
-		}
-		out.groups, out.outOfTime = append(out.groups, found.Groups...), out.outOfTime || found.Partial && limited && examined < operator.MaxGrouped
+		out.outOfTime = out.outOfTime || found.Partial && limited && found.Total() < operator.MaxGrouped
 		older, partial = append(older, cursorParameter(filters[i].Box), found.Next), partial || found.Partial
 	}
 	if partial {
 		out.Older = p.Filter.Link("failures", older...)
 	}
 	return out, cmp.Or(append(errs, err)...)
+}
+
+// readFailures reads one page of a box, and for app.js as many as fit into followTime.
+func (r *request) readFailures(ctx context.Context, op *operator.Operator, f operator.Filter, after string) (all operator.Failures, err error) {
+	for start := time.Now(); ; after = all.Next {
+		page, err := op.FailuresAfter(ctx, f, after)
+		all.Add(page)
+		if err != nil || !all.Partial || r.follow == "" || time.Since(start) >= followTime {
+			return all, err
+		}
+	}
 }
 
 func parkedCounts(ctx context.Context, op *operator.Operator, onlyGroup string) (list []parkedCount, err error) {

@@ -56,6 +56,7 @@ func (l *language) funcs() template.FuncMap {
 		"lang": func() string { return l.tag },
 		"t":    l.translate, "duration": l.duration, "precise": l.precise, "relative": l.relative,
 		"utc":  func(t time.Time) string { return t.UTC().Format("2006-01-02 15:04:05 UTC") },
+		"iso":  func(t time.Time) string { return t.UTC().Format(time.RFC3339) },
 		"link": link, "messageLink": messageLink, "nameLink": nameLink, "linkOf": linkOf,
 		"words": strings.Fields, "status": status, "mapLabel": mapLabel, "isFuture": func(t time.Time) bool { return time.Until(t) > 0 },
 	}

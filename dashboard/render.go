@@ -66,7 +66,7 @@ func render[T any](d *Dashboard, r *request, name string, data T) error {
 
 func renderStatus[T any](d *Dashboard, r *request, status int, name string, data T) error {
 	v := view[T]{
-		Data: data, Page: r.page, Title: d.cfg.Title, User: r.user, Query: query(r.URL.Query()), Service: r.serviceName(), Unavailable: r.unavailable,
+		Data: data, Page: r.page, Title: d.cfg.Title, User: r.user, Query: query(r.URL.Query()).without("follow"), Service: r.serviceName(), Unavailable: r.unavailable,
 		HasParked: r.service != nil && len(r.service.op.ParkedGroups()) > 0, request: r, traceURL: d.cfg.TraceURL,
 	}
 	for _, s := range r.services {

@@ -12,6 +12,8 @@ import (
 const (
 	// scanTime limits each scan of a page, so that pages also answer quickly from a cold cache.
 	scanTime = 40 * time.Millisecond
+	// followTime is about how long each request takes with which app.js continues a scan.
+	followTime = time.Second
 	// maxRoundTrip is the longest round trip to the database at which scanTime applies. Beyond
 	// it, the limit would be spent on the network, and pages would always show very little.
 	maxRoundTrip = scanTime / 8
@@ -28,6 +30,9 @@ const (
 func (s *service) scanner(ctx context.Context, r *request) (_ *operator.Operator, limited bool) {
 	if r.Form.Has("exact") || !s.databaseIsNear(ctx) {
 		return s.op, false
+	}
+	if r.follow != "" {
+		return s.op.WithScanTime(followTime), true
 	}
 	return s.op.WithScanTime(scanTime), true
 }

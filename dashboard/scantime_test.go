@@ -55,7 +55,7 @@ func TestPagesThatRunOutOfTimeLeadToTheRest(t *testing.T) {
 		first := s.get("failures", `class="count alarm">2+<`, "Examine more")
 		more := s.get(s.find(first, "failures?exact"), `class="count alarm">4+<`, "lower bounds")
 		s.get(s.find(more, "messages?box=received"), "declined")
-		s.get(s.find(more, "confirm?"), "Count all first")
+		s.get(s.find(more, "confirm?"), "Continue counting")
 		if older := s.get(s.find(more, "failures?after_received"), "expired"); strings.Contains(older, "declined") {
 			s.Errorf("the older failures repeat newer ones:\n%s", older)
 		}
@@ -73,6 +73,22 @@ func TestOlderFailuresPageIsLabelledAndRetriesTheWholeCause(t *testing.T) {
 		s.get(s.find(second, "messages?after="), "declined", ">Newest<")
 		s.get(s.find(second, "confirm?")+"&exact=1", `id="count">4<`)
 		s.get("failures?after_published=1", "No older messages match") // the inbox has ended and does not start again
+	})
+}
+
+func TestConfirmationCountsOnAndChangesNoMoreThanItShows(t *testing.T) {
+	t.Parallel()
+	inSite(t, func(s *site) {
+		s.failOnColdStore(time.Millisecond)
+		first := s.get("confirm?action=retry&cause=declined", `id="count">1<`, "counted so far", `name="most" value="1"`)
+		second := s.get(s.find(first, "confirm?"), `id="count">3<`, `name="most" value="3"`)
+		s.get(s.find(second, "confirm?")+"&follow=start", `id="count">4<`, "will be changed", `"apply?action=retry&amp;cause=declined"`)
+		s.fixed.Store(true)
+		s.open(http.MethodPost, s.find(second, "apply?")+"&most=3")
+		s.wantRuns(3, 5)
+		for _, bad := range []string{"after=x", "counted=-1", "skipped=many"} {
+			s.wantStatus(s.do("ops", "GET", "confirm?action=retry&"+bad), http.StatusBadRequest, bad)
+		}
 	})
 }
 

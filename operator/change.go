@@ -28,6 +28,9 @@ type Result struct {
 	// made, but could not be recorded, or not completely.
 	AuditID    string `json:"audit_id,omitempty"`
 	AuditError string `json:"audit_error,omitempty"`
+	// Next is set in the reports that a dry run on messages gives to Bulk.Progress. As Bulk.After, it
+	// selects the messages that this result does not cover.
+	Next string `json:"-"`
 }
 
 // Refusal is a message that was left as it was. Err is ErrInWork, ErrNotFound,
@@ -86,6 +89,8 @@ func (o *Operator) Delete(ctx context.Context, box Box, ids ...string) (Result, 
 type Bulk struct {
 	// DryRun changes nothing, and reports what would be done. Defaults to false.
 	DryRun bool
+	// After continues a dry run on messages from the Result.Next of an interrupted one. Defaults to the start.
+	After string
 	// Most is how many are changed at most, oldest first. Defaults to all.
 	Most int
 	// ConfirmReplay allows Replay to repeat work that has succeeded.
@@ -314,9 +319,14 @@ func (c *change) batches(ctx context.Context, f Filter, b Bulk) error {
 	if err != nil {
 		return err
 	}
-	for p := (storage.Page{Limit: bulkPage, Oldest: true}); ; {
+	after, _ := parseCursor(b.After) // Bulk.validate has checked it
+	for p := (storage.Page{Limit: bulkPage, Oldest: true, After: after}); ; {
 		if c.checkpoint(); b.Progress != nil {
-			b.Progress.Report(*r)
+			soFar := *r
+			if b.DryRun {
+				soFar.Next = formatCursor(p.After)
+			}
+			b.Progress.Report(soFar)
 		}
 		l, err := c.list(ctx, f, p)
 		if i := slices.IndexFunc(l.Rows, func(row *storage.Row) bool { return row.Position.Seq > newest }); i >= 0 {
@@ -344,7 +354,10 @@ func (c *change) batches(ctx context.Context, f Filter, b Bulk) error {
 // validate refuses a filter that matches all there is: it is rather forgotten
 // than meant.
 func (b Bulk) validate(f Filter) error {
+	_, validCursor := parseCursor(b.After)
 	switch {
+	case !validCursor, b.After != "" && !b.DryRun:
+		return fmt.Errorf("Bulk.After is %.50q; it needs Bulk.DryRun, and must be the Result.Next of a dry run", b.After)
 	case b.Most < 0:
 		return fmt.Errorf("Bulk.Most is %d; it must not be negative, and 0 means no limit", b.Most)
 	case describe(f) == f.Box.String():

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/capbus/gocap/storage"
@@ -13,13 +12,18 @@ import (
 // MaxGrouped is how many of the newest failures of a box Failures examines.
 const MaxGrouped = 2 * storage.MaxPage
 
+// MaxCauses is how many groups Failures.Add keeps.
+const MaxCauses = 1000
+
 // FailureGroup is the set of messages with one topic, group and cause.
 type FailureGroup struct {
 	Topic string `json:"topic"`
 	Group string `json:"group,omitempty"`
-	// Cause selects the messages as Filter.Cause.
+	// Cause is the GeneralCause of the messages, and selects them as Filter.Cause.
 	Cause string `json:"cause"`
 	Count int    `json:"count"`
+	// More means that Count is a lower bound, because Failures.Rest may include newer messages of the group.
+	More bool `json:"more,omitempty"`
 	// Oldest is when the first of them was added.
 	Oldest time.Time `json:"oldest"`
 	// LastFailed is the latest FailedAt among them.
@@ -28,9 +32,17 @@ type FailureGroup struct {
 	Newest *Message `json:"newest"`
 }
 
+// OtherFailures sums up the messages whose groups are not listed.
+type OtherFailures struct {
+	Count  int       `json:"count"`
+	Oldest time.Time `json:"oldest"`
+}
+
 // Failures is the result of Operator.Failures.
 type Failures struct {
 	Groups []*FailureGroup `json:"groups"` // the largest first
+	// Rest is set by Add if there are more than MaxCauses groups.
+	Rest OtherFailures `json:"rest,omitzero"`
 	// Partial means that older failures were not examined, so counts are lower bounds.
 	Partial bool `json:"partial,omitempty"`
 	// Next is set with Partial. Pass it to FailuresAfter for the older failures.
@@ -44,14 +56,13 @@ func (o *Operator) Failures(ctx context.Context, f Filter) (Failures, error) {
 }
 
 // FailuresAfter is Failures for the messages that an earlier call did not examine. after is
-// that call's Next.
+// that call's Next. Failures.Add merges the results.
 func (o *Operator) FailuresAfter(ctx context.Context, f Filter, after string) (Failures, error) {
 	if len(f.States) == 0 {
 		f.States = []State{Failed}
 	}
-	type key struct{ topic, group, cause string }
 	var out Failures
-	groups := map[key]*FailureGroup{}
+	groups := map[failureKey]*FailureGroup{}
 	p, start := Page{Limit: storage.MaxPage, After: after}, time.Now()
 	for range MaxGrouped / storage.MaxPage {
 		l, err := o.List(ctx, f, p)
@@ -59,7 +70,7 @@ func (o *Operator) FailuresAfter(ctx context.Context, f Filter, after string) (F
 			return Failures{}, err
 		}
 		for _, m := range l.Messages {
-			k := key{m.Topic, m.Group, Cause(m.LastError)}
+			k := failureKey{m.Service, m.Topic, m.Group, GeneralCause(m.LastError)}
 			g := groups[k]
 			if g == nil {
 				g = &FailureGroup{Topic: k.topic, Group: k.group, Cause: k.cause, Newest: m}
@@ -75,45 +86,66 @@ func (o *Operator) FailuresAfter(ctx context.Context, f Filter, after string) (F
 		}
 	}
 	out.Partial, out.Next = p.After != "", p.After
-	slices.SortStableFunc(out.Groups, func(a, b *FailureGroup) int { return cmp.Compare(b.Count, a.Count) })
+	slices.SortStableFunc(out.Groups, largestFirst)
 	return out, nil
 }
 
-// Cause reduces an error text to what similar failures share: the start of its first
-// line, with numbers, ids and addresses replaced by "*". Status codes are kept. The
-// result is never empty.
-func Cause(errorText string) string {
-	const maxCause = 300
-	rest, _, _ := strings.Cut(strings.TrimSpace(errorText), "\n")
-	var out strings.Builder
-	previous := ""
-	for rest != "" && out.Len() < maxCause {
-		n := strings.IndexFunc(rest, func(r rune) bool { return !inWord(r) })
-		if n < 0 {
-			n = len(rest)
+// Add merges the failures of a later page into f, and takes over that page's Partial and Next. It keeps the
+// MaxCauses largest groups and sums up the others in Rest, so that memory is bounded.
+func (f *Failures) Add(older Failures) {
+	known := make(map[failureKey]*FailureGroup, len(f.Groups))
+	for _, g := range f.Groups {
+		known[g.key()] = g
+	}
+	for _, g := range older.Groups {
+		sum := known[g.key()]
+		if sum == nil {
+			sum = &FailureGroup{Topic: g.Topic, Group: g.Group, Cause: g.Cause, Newest: g.Newest, More: f.Rest.Count > 0}
+			f.Groups = append(f.Groups, sum)
 		}
-		word := rest[:max(n, 1)]
-		rest = rest[len(word):]
-		switch {
-		case word[0] < ' ':
-			out.WriteByte(' ')
-		case strings.ContainsAny(word, "0123456789@") && (len(word) > 5 || !precedesCode(previous)):
-			out.WriteByte('*')
-		default:
-			out.WriteString(word)
-		}
-		if n > 0 {
-			previous = word
+		sum.Count += g.Count
+		sum.Oldest = earlier(sum.Oldest, g.Oldest)
+		sum.More = sum.More || g.More
+		if g.LastFailed.After(sum.LastFailed) {
+			sum.LastFailed = g.LastFailed
 		}
 	}
-	cause := strings.ToValidUTF8(out.String()[:min(out.Len(), maxCause)], "")
-	return cmp.Or(strings.TrimSpace(cause), "(no error text)")
+	f.Rest.add(older.Rest.Count, older.Rest.Oldest)
+	slices.SortStableFunc(f.Groups, largestFirst)
+	kept := min(len(f.Groups), MaxCauses)
+	for _, g := range f.Groups[kept:] {
+		f.Rest.add(g.Count, g.Oldest)
+	}
+	f.Groups = slices.Delete(f.Groups, kept, len(f.Groups))
+	f.Partial, f.Next = older.Partial, older.Next
 }
 
-func inWord(r rune) bool {
-	return 'a' <= r && r <= 'z' || 'A' <= r && r <= 'Z' || '0' <= r && r <= '9' || strings.ContainsRune("-_.@+", r)
+// Total returns the number of messages in the groups and in Rest.
+func (f *Failures) Total() int {
+	total := f.Rest.Count
+	for _, g := range f.Groups {
+		total += g.Count
+	}
+	return total
 }
 
-func precedesCode(word string) bool {
-	return slices.Contains([]string{"status", "code", "http", "smtp", "sqlstate", "error"}, strings.ToLower(word))
+type failureKey struct{ service, topic, group, cause string }
+
+func (g *FailureGroup) key() failureKey {
+	return failureKey{g.Newest.Service, g.Topic, g.Group, g.Cause}
+}
+
+func largestFirst(a, b *FailureGroup) int { return cmp.Compare(b.Count, a.Count) }
+
+func (r *OtherFailures) add(count int, oldest time.Time) {
+	r.Count += count
+	r.Oldest = earlier(r.Oldest, oldest)
+}
+
+// earlier returns the earlier of two times, and ignores a zero one.
+func earlier(a, b time.Time) time.Time {
+	if a.IsZero() || !b.IsZero() && b.Before(a) {
+		return b
+	}
+	return a
 }

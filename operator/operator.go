@@ -189,12 +189,9 @@ func (o *Operator) List(ctx context.Context, f Filter, p Page) (Listing, error) 
 	if p.Limit == 0 {
 		sp.Limit = DefaultLimit
 	}
-	if p.After != "" {
-		n, err := strconv.ParseInt(p.After, 10, 64)
-		if err != nil || n < 1 {
-			return Listing{}, fmt.Errorf("operator: list: page %q: %w; give Listing.Next of the page before", p.After, ErrInvalid)
-		}
-		sp.After = n
+	var valid bool
+	if sp.After, valid = parseCursor(p.After); !valid {
+		return Listing{}, fmt.Errorf("operator: list: page %q: %w; give Listing.Next of the page before", p.After, ErrInvalid)
 	}
 	if err := errors.Join(f.Validate(), sp.Validate()); err != nil {
 		return Listing{}, fmt.Errorf("operator: list: %w: %w", ErrInvalid, err)
@@ -207,10 +204,21 @@ func (o *Operator) List(ctx context.Context, f Filter, p Page) (Listing, error) 
 	for i, r := range l.Rows {
 		out.Messages[i] = o.messageOf(f.Box, r)
 	}
-	if l.Next > 0 {
-		out.Next = strconv.FormatInt(l.Next, 10)
-	}
+	out.Next = formatCursor(l.Next)
 	return out, nil
+}
+
+// parseCursor returns the storage.Page.After of a cursor, which is empty at the start.
+func parseCursor(text string) (after int64, valid bool) {
+	after, err := strconv.ParseInt(text, 10, 64)
+	return after, text == "" || err == nil && after > 0
+}
+
+func formatCursor(after int64) string {
+	if after <= 0 {
+		return ""
+	}
+	return strconv.FormatInt(after, 10)
 }
 
 // MostCounted is how many messages of a state Count counts.

@@ -160,7 +160,8 @@ func (o *Operator) SagaCauses(ctx context.Context, name string) (causes []SagaCa
 
 type stuckSaga struct {
 	name, id, cause string
-	refusal         error // of a retry
+	plainCause      string // the result of Cause, which also selects the saga
+	refusal         error  // of a retry
 }
 
 // stuckSagas returns at least limit of the sagas that need attention, or all, newest first.
@@ -171,8 +172,8 @@ func (o *Operator) stuckSagas(ctx context.Context, name string, limit int) (all 
 			return nil, err
 		}
 		for _, s := range sagas {
-			cause := Cause(s.Problem())
-			all = append(all, stuckSaga{s.Name, s.ID, cause, requestRepair(s, sagastate.Retry, "")})
+			cause := GeneralCause(s.Problem())
+			all = append(all, stuckSaga{s.Name, s.ID, cause, Cause(s.Problem()), requestRepair(s, sagastate.Retry, "")})
 			f.After = s.Run
 		}
 		if len(sagas) < f.Limit {
@@ -192,7 +193,7 @@ func (o *Operator) RetrySagas(ctx context.Context, name, cause string, b Bulk) (
 	if err != nil {
 		return Result{}, err
 	}
-	sagas = slices.DeleteFunc(sagas, func(s stuckSaga) bool { return cause != "" && s.cause != cause })
+	sagas = slices.DeleteFunc(sagas, func(s stuckSaga) bool { return cause != "" && s.cause != cause && s.plainCause != cause })
 	slices.Reverse(sagas)
 	retry := func(r *Result, checkpoint func()) error {
 		for i, s := range sagas {
@@ -223,7 +224,7 @@ func (o *Operator) RetrySagas(ctx context.Context, name, cause string, b Bulk) (
 func (o *Operator) retryWithCause(ctx context.Context, stuck stuckSaga) error {
 	return o.inSagaTx(ctx, func(ctx context.Context, store sagastate.Store, tx storage.Tx) error {
 		return store.Change(ctx, tx, stuck.name, stuck.id, func(s *sagastate.Saga) error {
-			if Cause(s.Problem()) != stuck.cause {
+			if Cause(s.Problem()) != stuck.plainCause {
 				return fmt.Errorf("%w for this cause any more", ErrNoAttention)
 			}
 			return requestRepair(s, sagastate.Retry, "")

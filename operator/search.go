@@ -37,7 +37,7 @@ func (o *Operator) list(ctx context.Context, f Filter, p storage.Page) (storage.
 	limit := p.Limit
 	p.Limit = storage.MaxPage
 	l, err := o.store.List(ctx, f, p)
-	l.Rows = slices.DeleteFunc(l.Rows, func(r *storage.Row) bool { return Cause(r.LastError) != f.Cause })
+	l.Rows = slices.DeleteFunc(l.Rows, func(r *storage.Row) bool { return !hasCause(r.LastError, f.Cause) })
 	if len(l.Rows) > limit {
 		l.Rows, l.Next = l.Rows[:limit], l.Rows[limit-1].Position.Seq
 	}

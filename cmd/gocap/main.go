@@ -18,5 +18,6 @@ func main() {
 	context.AfterFunc(ctx, stop)
 	os.Exit(cli.Run(ctx, os.Args[1:], cli.Env{
 		Stdin: os.Stdin, Stdout: os.Stdout, Stderr: os.Stderr, Getenv: os.Getenv, Interactive: isatty.IsTerminal(os.Stdin.Fd()),
+		ShowProgress: isatty.IsTerminal(os.Stderr.Fd()),
 	}))
 }

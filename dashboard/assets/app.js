@@ -1,5 +1,5 @@
 // Every page works without this script. It adds the theme switch, the search shortcut
-// and automatic refreshing.
+// and automatic refreshing, and follows the links that continue a long scan.
 "use strict";
 
 const root = document.documentElement;
@@ -35,16 +35,22 @@ function replaceContent(main, next) {
   if (position >= 0) alike()[position]?.focus({ preventScroll: true });
 }
 
+// fetchMain returns the content of this page for another query string.
+async function fetchMain(search, signal, statuses = [200]) {
+  const response = await fetch(location.origin + location.pathname + search, { signal });
+  if (!statuses.includes(response.status)) throw new Error(response.statusText);
+  const main = new DOMParser().parseFromString(await response.text(), "text/html").querySelector("main[data-refresh-seconds]");
+  if (!main) throw new Error("not a dashboard page");
+  return main;
+}
+
 async function keepFresh(main) {
   const stale = document.getElementById("stale");
   while (Number(main.dataset.refreshSeconds) > 0) {
     await new Promise((resolve) => setTimeout(resolve, main.dataset.refreshSeconds * 1000));
     if (document.hidden) continue;
     try {
-      const response = await fetch(location.origin + location.pathname + location.search, { signal: AbortSignal.timeout(15000) });
-      if (!response.ok && response.status !== 404) throw new Error(response.statusText);
-      const next = new DOMParser().parseFromString(await response.text(), "text/html").querySelector("main[data-refresh-seconds]");
-      if (!next) throw new Error("not a dashboard page");
+      const next = await fetchMain(location.search, AbortSignal.timeout(15000), [200, 404]);
       if (!inUse(main)) replaceContent(main, next);
       stale.hidden = true;
     } catch {
@@ -53,9 +59,95 @@ async function keepFresh(main) {
   }
 }
 
+const beginsAtNewest = !/[?&]after/.test(location.search);
+
+// scan follows the links that match a selector until none is left or the user stops it. The
+// function merge gets each page and its link, and must remove or replace that link.
+async function scan(main, selector, merge) {
+  const stop = new AbortController();
+  for (const kind of ["pointerdown", "click"]) { // A button that is replaced while it is pressed gets no click.
+    main.addEventListener(kind, ({ target }) => target.matches("[data-stop]") && stop.abort());
+  }
+  main.dataset.scan = "running";
+  try {
+    for (let link = main.querySelector(selector); link; link = main.querySelector(selector)) {
+      merge(main, await fetchMain(`${link.search}&follow=${beginsAtNewest ? "start" : "older"}`, stop.signal), link);
+    }
+    main.dataset.scan = "done";
+  } catch {
+    main.dataset.scan = stop.signal.aborted ? "stopped" : "failed";
+  }
+}
+
+function replaceScanned(main, next) {
+  const stopHadFocus = document.activeElement.matches("[data-stop]");
+  main.querySelectorAll(".unavailable").forEach((notice) => notice.remove());
+  main.prepend(...next.querySelectorAll(".unavailable"));
+  main.querySelector("#scan").replaceWith(next.querySelector("#scan"));
+  if (stopHadFocus) main.querySelector("[data-stop]")?.focus();
+}
+
+const countOf = (card) => Number(card.dataset.count);
+
+// addFailures adds the count and the times of one card of failures to another.
+function addFailures(sum, card) {
+  sum.dataset.count = countOf(sum) + countOf(card);
+  const [oldest, otherOldest] = [sum, card].map((e) => e.querySelector(".oldest"));
+  if (!oldest.dateTime || otherOldest.dateTime < oldest.dateTime) oldest.replaceWith(otherOldest);
+  const [last, otherLast] = [sum, card].map((e) => e.querySelector(".last"));
+  if (otherLast?.dateTime > last?.dateTime) last.replaceWith(otherLast);
+}
+
+// mergeCauses does what operator.Failures.Add does. The sums are kept here, because each request may
+// reach another instance. A count stays a lower bound if a part of it may be among the other causes.
+function mergeCauses(main, next, link) {
+  const list = main.querySelector("#causes");
+  const [rest, olderRest] = [main, next].map((page) => page.querySelector("#rest"));
+  const cards = [...list.children];
+  const unmatched = new Map(cards.map((card) => [card.dataset.key, card]));
+  for (const card of next.querySelector("#causes").children) {
+    const sum = unmatched.get(card.dataset.key);
+    unmatched.delete(card.dataset.key);
+    if (sum) {
+      addFailures(sum, card);
+      if ("more" in card.dataset) sum.dataset.more = "";
+    } else {
+      cards.push(card);
+      if (countOf(rest) > 0) card.dataset.more = "";
+    }
+  }
+  if (countOf(olderRest) > 0) {
+    addFailures(rest, olderRest);
+    unmatched.forEach((card) => { card.dataset.more = ""; });
+  }
+  cards.sort((a, b) => countOf(b) - countOf(a));
+  cards.splice(list.dataset.max).forEach((card) => addFailures(rest, card));
+  if (cards.some((card, i) => card !== list.children[i])) list.replaceChildren(...cards);
+  rest.hidden = countOf(rest) === 0;
+
+  const older = next.querySelector("a[rel=next]");
+  if (older) link.setAttribute("href", older.getAttribute("href"));
+  else link.remove();
+  showCounts(main, [...cards, rest]);
+}
+
+// showCounts marks counts and times as bounds until all pages are merged.
+function showCounts(main, cards) {
+  const finished = !main.querySelector("a[rel=next]");
+  for (const card of cards) {
+    card.querySelector(".count").textContent = countOf(card) + (finished && !("more" in card.dataset) ? "" : "+");
+  }
+  if (!finished) return;
+  main.querySelectorAll(".unfinished:not([data-more] *)").forEach((mark) => mark.remove());
+  main.querySelector(".empty")?.toggleAttribute("hidden", cards.some(countOf));
+}
+
 addEventListener("DOMContentLoaded", () => {
   document.getElementById("theme").addEventListener("click", switchTheme);
-  keepFresh(document.querySelector("main"));
+  const main = document.querySelector("main");
+  keepFresh(main);
+  if (main.querySelector("#scan")) scan(main, "a[data-continue]", replaceScanned);
+  if (main.querySelector("#causes") && beginsAtNewest) scan(main, "a[rel=next]", mergeCauses);
 });
 
 addEventListener("keydown", (event) => {

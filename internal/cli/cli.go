@@ -27,6 +27,7 @@ type Env struct {
 	Stdout, Stderr io.Writer
 	Getenv         func(string) string
 	Interactive    bool // Stdin is a terminal
+	ShowProgress   bool // Stderr is a terminal
 }
 
 // The exit codes other than 0.

@@ -3,8 +3,6 @@ package cli
 import (
 	"context"
 	"fmt"
-	"maps"
-	"reflect"
 	"slices"
 	"strconv"
 	"strings"
@@ -86,74 +84,6 @@ func describePause(p *operator.Pause) string {
 		text += " (" + p.Reason + ")"
 	}
 	return text
-}
-
-func (a *app) failuresCommand() *cobra.Command {
-	f := operator.Filter{States: []operator.State{operator.Failed}}
-	cmd := &cobra.Command{Use: "failures", Short: "Group failed messages by topic, group and cause", Args: cobra.NoArgs}
-	a.addFilterFlags(cmd, &f)
-	cmd.RunE = a.withServices(func(ctx context.Context, s *services, _ []string) error {
-		parts, err := readEach(ctx, s, func(ctx context.Context, db database) (serviceFailures, error) { return db.failures(ctx, f) })
-		if err != nil {
-			return err
-		}
-		all := struct {
-			operator.Failures
-
-			Parked []parkedCount           `json:"parked,omitempty"`
-			Failed []operator.ServiceError `json:"failed,omitempty"`
-		}{Failures: operator.Failures{Groups: []*operator.FailureGroup{}}, Failed: s.failed}
-		for _, part := range parts {
-			all.Groups, all.Parked, all.Partial = append(all.Groups, part.Groups...), append(all.Parked, part.parked...), all.Partial || part.Partial
-		}
-		if all.Partial {
-			defer a.notef("Only the newest failures were examined, so there may be more.")
-		}
-		defer a.noteNoMatch(f, len(all.Groups)+len(all.Parked))
-		t := table{{"SERVICE", "COUNT", "BOX", "TOPIC", "GROUP", "OLDEST", "EXAMPLE", "CAUSE", "LAST FAILED"}}
-		for _, g := range all.Groups {
-			t.add(g.Newest.Service, strconv.Itoa(g.Count), g.Newest.Box, g.Topic, g.Group, formatTime(g.Oldest), g.Newest.MessageID, g.Cause,
-				formatTime(g.LastFailed))
-		}
-		for _, p := range all.Parked {
-			t.add(p.Service, strconv.Itoa(p.Count), "", "", p.Group, "", "", "(parked in the broker; see the service's own dashboard)", "")
-		}
-		return a.print(all, t.withoutEmpty("SERVICE", "LAST FAILED"))
-	})
-	return cmd
-}
-
-type serviceFailures struct {
-	operator.Failures
-
-	parked []parkedCount
-}
-
-type parkedCount struct {
-	Service string `json:"service,omitempty"`
-	Group   string `json:"group"`
-	Count   int    `json:"count"`
-}
-
-// failures reads both boxes. Of parked messages only the group is known, so other filters exclude them.
-func (db database) failures(ctx context.Context, f operator.Filter) (all serviceFailures, err error) {
-	for _, f := range perBox(f) {
-		part, err := db.Failures(ctx, f)
-		if err != nil {
-			return all, err
-		}
-		all.Groups, all.Partial = append(all.Groups, part.Groups...), all.Partial || part.Partial
-	}
-	if f.Box == operator.Published || !slices.Contains(f.States, operator.Failed) || !reflect.DeepEqual(f, operator.Filter{Box: f.Box, States: f.States, Group: f.Group}) {
-		return all, nil
-	}
-	counts, err := db.ParkedCounts(ctx)
-	for _, group := range slices.Sorted(maps.Keys(counts)) {
-		if f.Group == "" || f.Group == group {
-			all.parked = append(all.parked, parkedCount{db.Service(), group, counts[group]})
-		}
-	}
-	return all, err
 }
 
 func (a *app) instancesCommand() *cobra.Command {
