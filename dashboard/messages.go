@@ -3,6 +3,7 @@ package dashboard
 import (
 	"cmp"
 	"context"
+	"time"
 
 	"github.com/capbus/gocap/operator"
 )
@@ -19,6 +20,7 @@ type messagesPage struct {
 	Filtered bool
 	// Bounded means that the scan ended before the page was full.
 	Bounded bool
+	BackTo  time.Time // set with Bounded
 }
 
 func (d *Dashboard) messages(ctx context.Context, r *request) error {
@@ -32,6 +34,11 @@ func (d *Dashboard) messages(ctx context.Context, r *request) error {
 		return err
 	}
 	p := messagesPage{Table: tableOf(l.Messages), Box: f.Box.String(), Next: l.Next, Bounded: l.Next != "" && len(l.Messages) < pageSize}
+	if p.Bounded {
+		if p.BackTo, err = op.ListedBackTo(ctx, f.Box, l.Next); err != nil {
+			return err
+		}
+	}
 	p.Table.Ticks = r.roles[r.service.Name] == Operator
 	p.Filtered = query(r.Form).without("service", "box", "after", "tenant_header").Link("") != ""
 	d.addPreviews(ctx, r, p.Table.Rows, "")

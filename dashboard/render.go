@@ -43,6 +43,9 @@ func (v view[T]) Link(page string, pairs ...string) string { return v.request.li
 // All reports whether the page covers several services.
 func (v view[T]) All() bool { return v.request.service == nil && len(v.Services) > 0 }
 
+// OlderOnly reports whether the page's scan has left out the newest messages.
+func (v view[T]) OlderOnly() bool { return v.Query.Get("after") != "" && v.request.follow != "start" }
+
 // CanChange reports whether the user may change the page's service, or else any.
 func (v view[T]) CanChange() bool {
 	return v.CanChangeIn(v.Service) || v.All() && slices.ContainsFunc(v.Services, v.CanChangeIn)

@@ -102,7 +102,9 @@ func TestSearchWithoutAMatchSoFarContinuesWhereItStopped(t *testing.T) {
 		const search = "search?q=order+*+has+expired" // as the failures page shows it
 		s.get(search, old)
 		s.configure(dashboard.Config{Storage: coldStore{s.store, time.Millisecond}})
-		s.get(s.find(s.get(search, "No match among the newest"), "search?after="), old)
+		s.get(s.find(s.get(search, "No match among the newest", "Searched back to", "data-continue"), "search?after="), old)
+		s.get(search+"&before=1999-01-01", "No messages match")
+		s.wantStatus(s.do("ops", "GET", search+"&from=yesterday"), http.StatusBadRequest, "an invalid time")
 	})
 }
 

@@ -3,6 +3,7 @@ package dashboard
 import (
 	"cmp"
 	"context"
+	"net/url"
 	"slices"
 	"strings"
 	"time"
@@ -10,14 +11,17 @@ import (
 	"github.com/capbus/gocap/operator"
 )
 
-// How long a search goes on with older messages: at first, and when the user continues it.
-const firstSearchTime, laterSearchTime = 100 * time.Millisecond, 3 * time.Second
+// firstSearchTime is how long the first request of a search goes on with older messages.
+const firstSearchTime = 100 * time.Millisecond
 
 type searchPage struct {
-	Table table
-	Names []operator.Name
-	Lists []matchList
-	Next  string
+	Table  table
+	Names  []operator.Name
+	Lists  []matchList
+	Next   string
+	BackTo time.Time
+	// Continues means that app.js goes on with Next, because nothing was found yet.
+	Continues bool
 
 	Encrypted int
 }
@@ -31,7 +35,16 @@ func (d *Dashboard) search(ctx context.Context, r *request) error {
 		return r.redirect(r.link("messages"))
 	}
 	if q.After != "" {
-		q.Duration = laterSearchTime
+		q.Duration = followTime
+	}
+	period, err := parseFilter(url.Values{"from": r.Form["from"], "before": r.Form["before"]})
+	if err != nil {
+		return err
+	}
+	q.AddedFrom, q.AddedBefore = period.AddedFrom, period.AddedBefore
+	encrypted, err := r.earlierCount("encrypted")
+	if err != nil {
+		return err
 	}
 	if d.cfg.HideBody != nil {
 		q.HideBody = func(m *operator.Message) bool { return d.hidden(ctx, r, m) }
@@ -44,7 +57,9 @@ func (d *Dashboard) search(ctx context.Context, r *request) error {
 		unfinished := slices.IndexFunc(found.Messages, func(m operator.Match) bool { return m.State != operator.Succeeded })
 		return r.redirect(messageLink(found.Messages[max(unfinished, 0)].Message))
 	}
-	p := searchPage{Names: found.Names, Next: found.Next, Encrypted: found.Encrypted}
+	p := searchPage{Names: found.Names, Next: found.Next, BackTo: found.SearchedBackTo, Encrypted: encrypted + found.Encrypted}
+	advanced := found.Next != "" && found.Next != q.After // an unavailable service keeps its place
+	p.Continues = advanced && len(found.Messages)+len(found.Names) == 0
 	for _, m := range found.Messages {
 		p.Table.Rows = append(p.Table.Rows, &tableRow{Message: m.Message, Field: m.Field, Preview: m.Excerpt})
 		if l, ok := listOf(m, q.Text); ok && !slices.Contains(p.Lists, l) {

@@ -1,24 +1,20 @@
 package operator
 
 import (
-	"cmp"
 	"context"
 	"encoding/hex"
-	"errors"
 	"fmt"
 	"maps"
 	"net/url"
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
 	"time"
 	"unicode/utf8"
 
 	"github.com/capbus/gocap/internal/textmatch"
 	"github.com/capbus/gocap/internal/wire"
 	"github.com/capbus/gocap/storage"
-	"github.com/capbus/gocap/transport"
 )
 
 // Search is what Services.Search looks for.
@@ -28,6 +24,8 @@ type Search struct {
 	Text string
 	// After is Matches.Next of an earlier search for the text. Only older messages are searched.
 	After string
+	// AddedFrom and AddedBefore limit the scans, as in Filter. Ids, timers and names are found regardless of them.
+	AddedFrom, AddedBefore time.Time
 	// Duration is how long to go on with older messages while few match. Defaults to one bounded
 	// scan of each box.
 	Duration time.Duration
@@ -65,6 +63,8 @@ type Matches struct {
 	// Next is Search.After for the older messages, or empty if there are none. It keeps the place of
 	// a service that has failed, so a loop must also check Failed.
 	Next string `json:"next,omitempty"`
+	// SearchedBackTo is when the newest message was added that an unfinished scan has yet to read.
+	SearchedBackTo time.Time `json:"searched_back_to,omitzero"`
 	// Failed lists the services that were not searched.
 	Failed []ServiceError `json:"failed,omitempty"`
 	// Encrypted is the number of scanned bodies that could not be searched because they are encrypted.
@@ -131,6 +131,9 @@ func (s Services) Search(ctx context.Context, q Search) (Matches, error) {
 	if q.Text == "" || len(q.Text) > maxSearchBytes || !utf8.ValidString(q.Text) || strings.ContainsRune(q.Text, 0) {
 		err = fmt.Errorf("the text must be 1 to %d bytes of UTF-8 without NUL", maxSearchBytes)
 	}
+	if !q.AddedBefore.IsZero() && !q.AddedFrom.Before(q.AddedBefore) {
+		err = fmt.Errorf("the time range must begin before its end, %s", q.AddedBefore.Format(time.RFC3339))
+	}
 	if err != nil {
 		return Matches{}, fmt.Errorf("operator: search: %w: %w", ErrInvalid, err)
 	}
@@ -174,6 +177,9 @@ func (m *Matches) add(more Matches) {
 	}
 	m.Names = append(m.Names, more.Names...)
 	m.Encrypted += more.Encrypted
+	if more.SearchedBackTo.After(m.SearchedBackTo) {
+		m.SearchedBackTo = more.SearchedBackTo
+	}
 	maps.Copy(m.cursors, more.cursors)
 }
 
@@ -256,67 +262,4 @@ func TraceID(traceparent string) string {
 func isTraceID(text string) bool {
 	id, err := hex.DecodeString(text)
 	return err == nil && len(id) == 16
-}
-
-// searchText starts from the newest messages if the service has not been searched yet.
-func (o *Operator) searchText(ctx context.Context, q Search, after cursors) (all Matches, err error) {
-	deadline := time.Now().Add(q.Duration)
-	places, continued := after[o.service]
-	var found [2][]Match
-	var errs [2]error
-	var encrypted [2]int
-	next := [2]map[string]int64{{}, {}}
-	var boxes sync.WaitGroup
-	for i, box := range []Box{Received, Published} {
-		boxes.Go(func() {
-			for _, s := range q.scans(box, &encrypted[i]) {
-				name := box.String() + "." + s.name
-				if s.page.After = places[name]; errs[i] != nil || continued && s.page.After == 0 {
-					continue
-				}
-				var matches []Match
-				matches, s.page.After, errs[i] = o.scan(ctx, s, deadline)
-				if found[i] = append(found[i], matches...); s.page.After > 0 {
-					next[i][name] = s.page.After
-				}
-			}
-		})
-	}
-	if !continued {
-		all.Names, err = o.names(ctx, q.Text)
-		all.Messages = o.findTimers(ctx, q.Text)
-	}
-	boxes.Wait()
-	maps.Copy(next[0], next[1])
-	all.Encrypted = encrypted[0] + encrypted[1]
-	all.Messages, all.cursors = slices.Concat(all.Messages, found[0], found[1]), cursors{o.service: next[0]}
-	return all, cmp.Or(err, errs[0], errs[1])
-}
-
-// scan reads one page, and more until the deadline while few messages match. next is 0 at the end.
-func (o *Operator) scan(ctx context.Context, s scan, deadline time.Time) (found []Match, next int64, err error) {
-	for {
-		l, err := o.list(ctx, s.filter, s.page)
-		if errors.Is(err, ErrUnsupported) {
-			return nil, 0, nil
-		} else if err != nil {
-			return nil, 0, fmt.Errorf("search: %w", err)
-		}
-		for i, row := range l.Rows {
-			m := o.messageOf(s.filter.Box, row)
-			if match := s.match(m); match.Field != "" {
-				m.Key = cmp.Or(m.Key, m.Headers[transport.HeaderKey])
-				m.Headers, m.Body = nil, nil
-				found = append(found, match)
-			}
-			if len(found) == matchesPerScan && i+1 < len(l.Rows) {
-				l.Next = row.Position.Seq
-				break
-			}
-		}
-		if l.Next == 0 || l.Next == s.page.After || len(found) == matchesPerScan || !time.Now().Before(deadline) {
-			return found, l.Next, nil
-		}
-		s.page.After = l.Next
-	}
 }

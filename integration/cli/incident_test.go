@@ -35,3 +35,15 @@ func TestFailuresAreReadToTheEnd(t *testing.T) {
 		}
 	}
 }
+
+func TestAnUnfinishedSearchSaysSoAndATimeRangeReachesFurther(t *testing.T) {
+	t.Parallel()
+	s := shellWithManyFailures(t)
+	out := s.run(0, "search order-1234 --scan-time 1ns")
+	out.has("No match so far", "Searched back to", "--after")
+	if out.contains("No message matches") {
+		t.Errorf("an unfinished search prints %s", out.stderr)
+	}
+	s.run(0, "search order-1234 --scan-time 1h --until 2h").has("m1234 received")
+	s.run(0, "search order-1234 --scan-time 1h --since 1h").has("No message matches")
+}

@@ -24,6 +24,8 @@ Only ids have an index. For the rest, it scans from the newest message, and says
 	var q operator.Search
 	cmd.Flags().StringVar(&q.After, "after", "", "continue an earlier search with older messages")
 	cmd.Flags().DurationVar(&q.Duration, "scan-time", time.Second, "how long to scan while few messages match")
+	cmd.Flags().Var((*timeFlag)(&q.AddedFrom), "since", "scan messages added at or after this time or age, such as 2026-03-01T14:30Z or 2h")
+	cmd.Flags().Var((*timeFlag)(&q.AddedBefore), "until", "scan messages added before this time or age")
 	cmd.RunE = a.withServices(func(ctx context.Context, s *services, args []string) error {
 		q.Text = args[0]
 		// This leaves out the databases that have no tables, or a locked one.
@@ -59,6 +61,13 @@ func (a *app) printMatches(found operator.Matches) error {
 	}
 	if found.Next != "" {
 		defer a.notef("Older messages were not searched. To continue, add: --after %s", shellQuote(found.Next))
+	}
+	if !found.SearchedBackTo.IsZero() {
+		defer a.notef("Searched back to %s. A longer --scan-time, or --until, reaches further.", formatTime(found.SearchedBackTo))
+	}
+	if len(found.Messages) == 0 && (found.Next != "" || len(found.Failed) > 0) {
+		a.notef("No match so far, but the search is not finished.")
+		return nil
 	}
 	if len(found.Messages) == 0 {
 		a.notef("No message matches.")
