@@ -54,6 +54,7 @@ func (rt *route) TakeLatest(ctx context.Context, head *engine.Row) []*engine.Row
 	}
 	latest := rows[len(rows)-1]
 	latest.Weightless = false
+	c.executor.AdmitFollower(latest)
 	rt.load.enter(latest.Record, false)
 	return rows
 }
@@ -106,10 +107,9 @@ func (l *latestRun) page(waiting []storage.Head, size int) []storage.Head {
 	return waiting
 }
 
-// add reports whether the key run may continue. rec is nil if the row has changed since it was listed. A row
-// that has seen a crash runs singly, so that a poison message becomes the head.
+// add reports whether the key run may continue. rec is nil if the row has changed since it was listed.
 func (l *latestRun) add(rec *storage.Record) (more bool) {
-	if rec == nil || rec.Final || rec.Held() || rec.Takeovers > 0 || rec.Topic != l.head.Topic {
+	if rec == nil || rec.Final || rec.Held() || l.suspects(rec) || rec.Topic != l.head.Topic {
 		return false
 	}
 	headers, err := wire.DecodeHeaders(rec.Headers)
@@ -127,6 +127,13 @@ func (l *latestRun) add(rec *storage.Record) (more bool) {
 	}
 	l.length = len(l.rows)
 	return !expectsReply(headers)
+}
+
+// suspects reports whether a row must run singly, so that a poison message becomes the head. One crash only
+// means that the row's owner has ended, which must not keep a correction from replacing a failing head. The row
+// that then runs is claimed, so a second crash counts against it.
+func (l *latestRun) suspects(rec *storage.Record) bool {
+	return rec.Takeovers > 1 || rec.Takeovers == 1 && l.head.Status != storage.Failed
 }
 
 func expectsReply(headers map[string]string) bool { return headers[transport.HeaderReplyTo] != "" }

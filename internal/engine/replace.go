@@ -15,6 +15,13 @@ func NewFollower(lease *Lease, rec *storage.Record) *Row {
 	return &Row{Record: rec, Lease: lease, queued: time.Now()}
 }
 
+// AdmitFollower is called for the follower that is about to run. If it was recovered from a crash, Begin then claims it.
+func (e *Executor) AdmitFollower(r *Row) {
+	if r.Takeovers > 0 {
+		e.gate.bypass(r)
+	}
+}
+
 // CommittedWith is Committed for a row and the earlier ones that it has replaced. They do not count as handled.
 func (e *Executor) CommittedWith(keep time.Duration, r *Row, replaced []*Row) {
 	list := e.successes(keep, append(replaced, r))
@@ -30,6 +37,7 @@ func (e *Executor) CommittedWith(keep time.Duration, r *Row, replaced []*Row) {
 func (e *Executor) RecordInPlaceOf(head, r *Row, o storage.Outcome) {
 	due := o
 	due.After = 0
+	e.gate.unclaim(r)
 	e.recorder.add(completion{row: r, outcome: due, done: func(r *Row, _ storage.Outcome, stored bool) {
 		e.report(r, o, stored)
 		e.leave(r)

@@ -38,6 +38,15 @@ func ReplacedHead(ctx context.Context) string {
 
 func (t *task) replaces() bool { return len(t.replaced) > 0 }
 
+// oldestAttrs names the head of a task that replaces others. The head holds the key's wait, so an operator
+// has to run that message to end it.
+func (t *task) oldestAttrs() []slog.Attr {
+	if !t.replaces() {
+		return nil
+	}
+	return []slog.Attr{slog.String("oldest_msg_id", t.replaced[0].MessageID)}
+}
+
 // takeLatest moves a task from the head of its key to the last row of the key run.
 func (j *job) takeLatest(ctx context.Context, t *task) {
 	handler := j.rt.HandlerOf(t.Topic)

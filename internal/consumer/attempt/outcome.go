@@ -79,7 +79,7 @@ func (a *attempt) recordOutcome(ctx context.Context, stage *engine.Stage, r *eng
 	}
 	rt.subscription.AttemptFailed(o)
 	if o.Kind != storage.Postpone {
-		rt.LogFailure(ctx, r, o.Kind == storage.Fail, err)
+		rt.LogFailure(ctx, r, o.Kind == storage.Fail, err, a.tasks[0].oldestAttrs()...)
 	}
 	a.record(r, o)
 }
@@ -124,11 +124,12 @@ func (rt *Runner) outcome(r *engine.Row, err error) storage.Outcome {
 }
 
 // LogFailure logs a failed attempt.
-func (rt *Runner) LogFailure(ctx context.Context, r *engine.Row, permanent bool, err error) {
+func (rt *Runner) LogFailure(ctx context.Context, r *engine.Row, permanent bool, err error, more ...slog.Attr) {
 	attrs := []slog.Attr{
 		slog.String("topic", r.Topic), slog.String("group", r.Group), slog.String("subscriber", r.Subscriber),
 		slog.String("msg_id", r.MessageID), rt.cfg.Log.Tenant(r.Headers), slog.Int("attempt", r.Retries+1), slog.Any("err", err),
 	}
+	attrs = append(attrs, more...)
 	if permanent {
 		rt.cfg.Log.Log.LogAttrs(ctx, slog.LevelError, "handler failed permanently", attrs...)
 		return
