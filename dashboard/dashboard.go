@@ -102,8 +102,8 @@ func New(cfg Config) (*Dashboard, error) {
 	return d, nil
 }
 
-// Close stops the bulk changes that are still running and waits until the audit log has
-// their counts. Call it before closing the storage.
+// Close stops the counting and the bulk changes that are still running, and waits until the audit log has
+// the results of those changes. Call it before closing the storage.
 func (d *Dashboard) Close() { d.jobs.close() }
 
 const (

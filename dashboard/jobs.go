@@ -6,7 +6,7 @@ import (
 	"sync"
 )
 
-// jobs owns the bulk changes, which continue after their request has been answered.
+// jobs owns the bulk changes and the counts, which continue after their request has been answered.
 type jobs struct {
 	mu      sync.Mutex
 	closed  bool

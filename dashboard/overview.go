@@ -33,6 +33,8 @@ type overviewPage struct {
 
 // summary describes one service, or several together.
 type summary struct {
+	counting
+
 	Total                operator.Backlog
 	Unhealthy, Attention bool
 	HasNotes             bool // from a bus's health check, or from the reports of instances
@@ -43,6 +45,7 @@ type summary struct {
 }
 
 func (s *summary) add(o summary) {
+	s.include(o.counting)
 	t := &s.Total
 	t.Scheduled, t.Delayed, t.Retrying = t.Scheduled.Plus(o.Total.Scheduled), t.Delayed.Plus(o.Total.Delayed), t.Retrying.Plus(o.Total.Retrying)
 	t.Failed, t.Held, t.Age = t.Failed.Plus(o.Total.Failed), t.Held.Plus(o.Total.Held), max(t.Age, o.Total.Age)
@@ -76,7 +79,7 @@ type queueRow struct {
 
 func (d *Dashboard) overview(ctx context.Context, r *request) (err error) {
 	var p overviewPage
-	p.Services, err = readSelected(ctx, r, func(ctx context.Context, s *service) (*serviceOverview, error) { return s.overview(ctx, r) })
+	p.Services, err = readSelected(ctx, r, func(ctx context.Context, s *service) (*serviceOverview, error) { return d.overviewOf(ctx, r, s) })
 	if err != nil {
 		return err
 	}
@@ -86,7 +89,10 @@ func (d *Dashboard) overview(ctx context.Context, r *request) (err error) {
 		p.Running = append(p.Running, runningRows(s.Name, s.Instances)...)
 		history = operator.History{Live: addSamples(history.Live, s.history.Live), Day: addSamples(history.Day, s.history.Day)}
 	}
-	p.Attention = p.Attention || len(r.unavailable) > 0
+	if len(r.unavailable) > 0 {
+		unknown := operator.Amount{More: true}
+		p.add(summary{Attention: true, Total: operator.Backlog{Scheduled: unknown, Delayed: unknown, Retrying: unknown, Failed: unknown}})
+	}
 	slices.SortStableFunc(p.Running, func(a, b runningRow) int { return cmp.Compare(b.For, a.For) })
 	p.Running = p.Running[:min(len(p.Running), maxRunningShown)]
 	for _, sample := range history.Day {
@@ -98,19 +104,22 @@ func (d *Dashboard) overview(ctx context.Context, r *request) (err error) {
 	return render(d, r, "overview", p)
 }
 
-func (s *service) overview(ctx context.Context, r *request) (*serviceOverview, error) {
+func (d *Dashboard) overviewOf(ctx context.Context, r *request, s *service) (*serviceOverview, error) {
 	op, limited := s.scanner(ctx, r)
 	if limited && r.service == nil { // the services share the limit
 		op = op.WithStatsLimit(max(operator.MostCounted/len(r.services), minCounted))
 	}
-	p := &serviceOverview{Name: s.Name, summary: summary{Limited: limited, Unchecked: s.Bus == nil}}
+	p := &serviceOverview{Name: s.Name, summary: summary{Unchecked: s.Bus == nil}}
 	var historyErr error
 	var reading sync.WaitGroup
 	reading.Go(func() { p.history, historyErr = op.History(ctx) })
 	if s.Bus != nil {
 		reading.Go(func() { p.Health = new(s.Bus.Health(ctx)) })
 	}
-	stats, err := op.Stats(ctx)
+	var census *operator.Census
+	census, p.counting = d.census(ctx, r, s)
+	p.Limited = limited && census == nil
+	stats, err := op.WithCensus(census).Stats(ctx)
 	if reading.Wait(); err != nil || historyErr != nil && !errors.Is(historyErr, operator.ErrNoMetadata) {
 		return nil, cmp.Or(err, historyErr)
 	}
@@ -158,7 +167,7 @@ func (p *serviceOverview) addQueue(box operator.Box, g operator.GroupStats) {
 	p.Queues = append(p.Queues, row)
 	p.add(summary{
 		Total: g.Backlog, Attention: row.Late || g.Pause != nil || g.Failed.Count > 0 || g.Failed.More,
-		LowerBounds: g.Scheduled.More || g.Delayed.More || g.Failed.More, HasBrokerBacklog: g.BrokerBacklog != nil,
+		LowerBounds: g.Scheduled.More || g.Delayed.More || g.Retrying.More || g.Failed.More, HasBrokerBacklog: g.BrokerBacklog != nil,
 	})
 	if g.BrokerBacklog != nil {
 		p.BrokerBacklog += *g.BrokerBacklog

@@ -36,6 +36,11 @@ func (s coldStore) Count(ctx context.Context, q storage.CountQuery) (storage.Cou
 	return s.Store.Count(ctx, q)
 }
 
+func (s coldStore) CountBySubscription(ctx context.Context, q storage.CountQuery) (storage.Counts, error) {
+	time.Sleep(time.Second)
+	return s.Store.CountBySubscription(ctx, q)
+}
+
 func (s *site) failOnColdStore(roundTrip time.Duration) {
 	s.Helper()
 	s.publish(order{Error: "expired"})

@@ -27,7 +27,8 @@ type Service struct {
 type service struct {
 	Service
 
-	op *operator.Operator
+	op     *operator.Operator
+	census sharedCensus
 
 	// These belong to databaseIsNear.
 	near         atomic.Bool

@@ -107,6 +107,7 @@ type Operator struct {
 	scanTime   time.Duration // see WithScanTime
 	statsLimit int           // see WithStatsLimit
 	answerTime time.Duration // see WithAnswerTime
+	census     *Census       // see WithCensus
 	service    string        // see Named
 
 	audit     metadata.Table[AuditEntry]

@@ -39,7 +39,8 @@ type Backlog struct {
 }
 
 // Amount is a count that stops at MostCounted scheduled messages per box, and may stop at
-// MaxGrouped in another state, or earlier under WithScanTime or WithStatsLimit.
+// MaxGrouped in another state, or earlier under WithScanTime or WithStatsLimit. Under WithCensus, it
+// stops at storage.MaxCount.
 type Amount struct {
 	Count int  `json:"count"`
 	More  bool `json:"more,omitempty"` // Count is a lower bound
@@ -110,6 +111,10 @@ func (o *Operator) Stats(ctx context.Context) (s Stats, err error) {
 func (o *Operator) addBacklog(ctx context.Context, box Box, groups groupSet) error {
 	if err := o.addAges(ctx, box, groups); err != nil {
 		return err
+	}
+	if o.census != nil {
+		groups.addCounts(o.census.counts[box])
+		return nil
 	}
 	counts, err := o.store.Count(ctx, storage.CountQuery{Box: box, Most: cmp.Or(o.statsLimit, MostCounted), MostOthers: MaxGrouped, TimeLimit: o.scanTime, SkipSucceeded: true})
 	groups.addCounts(counts)

@@ -356,6 +356,7 @@ type LineCount struct {
 	State        State
 	Group, Topic string
 	Rows         int
+	Subscriber   string `json:",omitempty"` // see SubscriptionInspector
 }
 
 // isText reports whether PostgreSQL accepts name as a text parameter.

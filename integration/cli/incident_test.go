@@ -26,6 +26,7 @@ func shellWithManyFailures(t *testing.T) shell {
 func TestFailuresAreReadToTheEnd(t *testing.T) {
 	t.Parallel()
 	s := shellWithManyFailures(t)
+	s.run(0, "stats").has("shop 0 0 0 12000 -")
 	s.run(0, "failures").has("7000 received", "5000 received")
 	for flag, value := range map[string]string{"--error": "declined", "--cause": "card * declined"} {
 		out := s.run(0, "failures --json", flag, value)

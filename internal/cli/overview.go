@@ -24,7 +24,7 @@ func (a *app) statsCommand() *cobra.Command {
 		Use: "stats", Short: "Show the backlog of the outbox and of each group", Args: cobra.NoArgs,
 		RunE: a.withServices(func(ctx context.Context, s *services, _ []string) error {
 			all, err := readEach(ctx, s, func(ctx context.Context, db database) (serviceStats, error) {
-				stats, err := db.Stats(ctx)
+				stats, err := db.counted(ctx).Stats(ctx)
 				stats.Instances = nonNil(stats.Instances)
 				return serviceStats{db.Service(), stats}, err
 			})
@@ -44,6 +44,21 @@ func (a *app) statsCommand() *cobra.Command {
 			}{nonNil(all), s.failed}, t)
 		}),
 	}
+}
+
+// censusTime is how long stats counts before it settles for lower bounds.
+const censusTime = 10 * time.Second
+
+// counted returns the operator with exact counts, if they take at most censusTime and half of --timeout.
+func (db database) counted(ctx context.Context) *operator.Operator {
+	limit := censusTime
+	if deadline, ok := ctx.Deadline(); ok {
+		limit = min(limit, time.Until(deadline)/2)
+	}
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	census, _ := db.Census(ctx) // without one, Stats counts by itself and reports a lasting error
+	return db.WithCensus(census)
 }
 
 func statsTable(all []serviceStats) (_ table, paused bool) {

@@ -59,6 +59,9 @@ type Hooks struct {
 	SagaDefinitions func(ctx context.Context, name, status string) ([]string, error)
 	PurgeSagas      func(ctx context.Context, limit int) (int, error)
 
+	CountBySubscription   func(ctx context.Context, q storage.CountQuery) (storage.Counts, error)
+	WaitingBySubscription func(ctx context.Context, version string) ([]storage.SubscriptionWaiting, error)
+
 	MigrateSchedules func(ctx context.Context) error
 	LockTimer        func(ctx context.Context, tx any, name string) error
 	SetTimer         func(ctx context.Context, tx any, name string, rec *storage.Record) (bool, error)

@@ -23,6 +23,7 @@ const (
 	BatchSettler
 	Auditor
 	Inspector
+	SubscriptionInspector
 	InstanceLister
 	Operator
 	Searcher
@@ -53,7 +54,7 @@ const (
 	// AllOptional leaves only what every storage must implement.
 	AllOptional = ofStorage | ofMember | ofWriter
 
-	ofStorage = Editor | OutboxChecker | IndexAuditor | EntryFinder | ReceivedFinder | ScheduleStore | Advancer | TimerFinder | Compactor | TenantMigrator | TenantSearcher |
+	ofStorage = SubscriptionInspector | Editor | OutboxChecker | IndexAuditor | EntryFinder | ReceivedFinder | ScheduleStore | Advancer | TimerFinder | Compactor | TenantMigrator | TenantSearcher |
 		Migrator | TxLimiter | TxExpirer | Locker | Isolator | BatchSettler | Auditor | Inspector | InstanceLister | Operator | Searcher | Controller | Replayer | SubscriberLister | Metadata | SagaStore | Canceler
 	ofMember = Glancer | Sharer | TenantPoller
 	ofWriter = EndNotifier | EndProber | EndLearner
@@ -96,6 +97,8 @@ var optionalTypes = sync.OnceValue(func() map[Interfaces]reflect.Type { //nolint
 		EndNotifier:      reflect.TypeFor[storage.EndNotifier](),
 		EndProber:        reflect.TypeFor[storage.EndProber](),
 		EndLearner:       reflect.TypeFor[storage.EndLearner](),
+
+		SubscriptionInspector: reflect.TypeFor[storage.SubscriptionInspector](),
 	}
 })
 
@@ -122,6 +125,7 @@ func implemented(v any) Interfaces {
 		has[storage.TxExpirer](v, TxExpirer) | has[storage.Controller](v, Controller) | has[storage.Replayer](v, Replayer) | has[storage.Canceler](v, Canceler) |
 		has[storage.ScheduleStore](v, ScheduleStore) | has[storage.Advancer](v, Advancer) | has[storage.TimerFinder](v, TimerFinder) | has[storage.ReceivedFinder](v, ReceivedFinder) |
 		has[storage.Editor](v, Editor) | has[storage.OutboxChecker](v, OutboxChecker) | has[storage.IndexAuditor](v, IndexAuditor) |
+		has[storage.SubscriptionInspector](v, SubscriptionInspector) |
 		has[storage.Compactor](v, Compactor) | has[storage.EndNotifier](v, EndNotifier) | has[storage.EndProber](v, EndProber) | has[storage.EndLearner](v, EndLearner)
 }
 

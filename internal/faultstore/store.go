@@ -137,6 +137,26 @@ func (s *store) Versions(ctx context.Context, b storage.Box, limit int) ([]stora
 	return as[storage.Inspector](s.inner).Versions(ctx, b, limit)
 }
 
+func (s *store) CountBySubscription(ctx context.Context, q storage.CountQuery) (storage.Counts, error) {
+	if err := s.hooks.before(ctx, Call{Method: "CountBySubscription", Box: storage.Inbox}); err != nil {
+		return storage.Counts{}, err
+	}
+	if hook := s.hooks.CountBySubscription; hook != nil {
+		return hook(ctx, q)
+	}
+	return as[storage.SubscriptionInspector](s.inner).CountBySubscription(ctx, q)
+}
+
+func (s *store) WaitingBySubscription(ctx context.Context, version string) ([]storage.SubscriptionWaiting, error) {
+	if err := s.hooks.before(ctx, Call{Method: "WaitingBySubscription", Box: storage.Inbox}); err != nil {
+		return nil, err
+	}
+	if hook := s.hooks.WaitingBySubscription; hook != nil {
+		return hook(ctx, version)
+	}
+	return as[storage.SubscriptionInspector](s.inner).WaitingBySubscription(ctx, version)
+}
+
 func (s *store) Instances(ctx context.Context, b storage.Box, version string) ([]storage.Instance, error) {
 	if err := s.hooks.before(ctx, Call{Method: "Instances", Box: b}); err != nil {
 		return nil, err

@@ -16,6 +16,12 @@ var _ storage.Inspector = (*Store)(nil)
 
 // Waiting implements storage.Inspector.
 func (s *Store) Waiting(ctx context.Context, b storage.Box, version string, limit int) ([]storage.Waiting, error) {
+	firsts, err := s.firstRows(ctx, b, version, limit)
+	return waitingOf(firsts, limit), err
+}
+
+// firstRows reads the first unfinished row of each owner and queue, and of some keys.
+func (s *Store) firstRows(ctx context.Context, b storage.Box, version string, limit int) ([]dialect.FirstRow, error) {
 	firsts, err := inspect(ctx, s, b, limit, func() ([]dialect.FirstRow, error) {
 		firsts, err := s.d.Waiting(ctx, s.reads, b, version, limit)
 		if err != nil {
@@ -29,7 +35,7 @@ func (s *Store) Waiting(ctx context.Context, b storage.Box, version string, limi
 	if err != nil {
 		return nil, fmt.Errorf("gormstore: waiting rows of %s: %w", b, err)
 	}
-	return waitingOf(firsts, limit), nil
+	return firsts, nil
 }
 
 // waitingOf merges the rows of each group. Their unmatched counts already cover the

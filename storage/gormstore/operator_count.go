@@ -23,12 +23,17 @@ type counter struct {
 	unfinished []countedGroup
 	cut        bool
 
-	outOfTime func() bool
+	outOfTime    func() bool
+	bySubscriber bool // the lines have it as their Topic
 }
 
 // Count implements storage.Operator with five index scans of at most q.Most+1 rows
 // each. Under q.TimeLimit, it repeats some of them with a growing limit.
 func (s *Store) Count(ctx context.Context, q storage.CountQuery) (storage.Counts, error) {
+	return s.countLines(ctx, q, false)
+}
+
+func (s *Store) countLines(ctx context.Context, q storage.CountQuery, bySubscriber bool) (storage.Counts, error) {
 	if err := cmp.Or(s.err, q.Validate()); err != nil {
 		return storage.Counts{}, err
 	}
@@ -39,7 +44,7 @@ func (s *Store) Count(ctx context.Context, q storage.CountQuery) (storage.Counts
 		if err != nil {
 			return err
 		}
-		c = counter{version: q.Version, states: map[storage.State]*storage.StateCount{}, lines: map[storage.LineCount]int{}, held: map[string]int{}, outOfTime: outOfTime}
+		c = counter{version: q.Version, states: map[storage.State]*storage.StateCount{}, lines: map[storage.LineCount]int{}, held: map[string]int{}, outOfTime: outOfTime, bySubscriber: bySubscriber}
 		for st := storage.StateScheduled; st <= storage.StateSucceeded; st++ {
 			c.states[st] = &storage.StateCount{State: st}
 		}
@@ -86,7 +91,7 @@ func (c *counter) along(
 	for more && limit < q.Most && (limit == 0 || !c.outOfTime()) { // each step finds the earlier rows cached
 		limit, step = min(limit+step, q.Most), scatteredStep
 		var err error
-		if groups, more, err = s.countFirst(ctx, q.Box, ix, in, limit); err != nil {
+		if groups, more, err = s.countFirst(ctx, q.Box, ix, in, limit, c.bySubscriber); err != nil {
 			return err
 		}
 	}
@@ -134,9 +139,9 @@ type countedGroup struct {
 }
 
 // countFirst groups up to limit+1 rows of an index, and reports whether it has more than limit.
-func (s *Store) countFirst(ctx context.Context, b storage.Box, ix dialect.Index, in dialect.Ranges, limit int) (groups []countedGroup, more bool, err error) {
+func (s *Store) countFirst(ctx context.Context, b storage.Box, ix dialect.Index, in dialect.Ranges, limit int, bySubscriber bool) (groups []countedGroup, more bool, err error) {
 	examined := 0
-	err = s.operatorSQL(b).Count(ix, in, limit+1).Each(ctx, s.reader, func(rows *sql.Rows) error {
+	err = s.operatorSQL(b).Count(ix, in, limit+1, bySubscriber).Each(ctx, s.reader, func(rows *sql.Rows) error {
 		var g countedGroup
 		var rec storage.Record
 		err := rows.Scan(&g.version, &g.line.Group, &g.line.Topic, &rec.Status, &rec.Final, &g.keyed, &g.held, &g.rows)

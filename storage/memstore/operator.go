@@ -143,6 +143,10 @@ func (r *row) requeue(now time.Duration) {
 
 // Count implements storage.Operator. It scans every row.
 func (s *Store) Count(ctx context.Context, q storage.CountQuery) (storage.Counts, error) {
+	return s.countLines(ctx, q, func(r *row) storage.LineCount { return storage.LineCount{Group: r.Group, Topic: r.Topic} })
+}
+
+func (s *Store) countLines(ctx context.Context, q storage.CountQuery, lineOf func(*row) storage.LineCount) (storage.Counts, error) {
 	if err := cmp.Or(ctx.Err(), q.Validate()); err != nil {
 		return storage.Counts{}, fmt.Errorf("memstore: count: %w", err)
 	}
@@ -165,7 +169,9 @@ func (s *Store) Count(ctx context.Context, q storage.CountQuery) (storage.Counts
 				c.Held[r.Group]++
 			}
 			if st != storage.StateSucceeded {
-				lines[storage.LineCount{State: st, Group: r.Group, Topic: r.Topic}]++
+				line := lineOf(r)
+				line.State = st
+				lines[line]++
 			}
 		}
 		c.States = append(c.States, n)

@@ -12,6 +12,11 @@ import (
 
 // Count implements storage.Operator.
 func (s *Store) Count(ctx context.Context, q storage.CountQuery) (storage.Counts, error) {
+	return s.countLines(ctx, q, "topic")
+}
+
+// countLines has a line for each group and value of a field.
+func (s *Store) countLines(ctx context.Context, q storage.CountQuery, field string) (storage.Counts, error) {
 	return call(ctx, s, "count", func(ctx context.Context) (c storage.Counts, err error) {
 		if err := q.Validate(); err != nil {
 			return c, err
@@ -31,7 +36,7 @@ func (s *Store) Count(ctx context.Context, q storage.CountQuery) (storage.Counts
 			if state != storage.StateScheduled && q.MostOthers > 0 {
 				most = min(most, q.MostOthers)
 			}
-			total, lines, err := b.countState(ctx, versions, state, most, c.Held)
+			total, lines, err := b.countState(ctx, versions, state, field, most, c.Held)
 			if err != nil {
 				return c, err
 			}
@@ -43,7 +48,7 @@ func (s *Store) Count(ctx context.Context, q storage.CountQuery) (storage.Counts
 
 // countState adds the held messages that it counts to held.
 func (b *box) countState(
-	ctx context.Context, versions []string, state storage.State, most int, held map[string]int,
+	ctx context.Context, versions []string, state storage.State, field string, most int, held map[string]int,
 ) (total storage.StateCount, lines []storage.LineCount, err error) {
 	total.State = state
 	filter, index := bson.M{"version": in(versions), "status": statusOf(state)}, indexStatus
@@ -68,7 +73,7 @@ func (b *box) countState(
 		{"$match": filter},
 		{"$limit": most},
 		{"$group": bson.M{
-			"_id": bson.A{"$group", "$topic"}, "group": bson.M{"$first": "$group"}, "topic": bson.M{"$first": "$topic"},
+			"_id": bson.A{"$group", "$" + field}, "group": bson.M{"$first": "$group"}, field: bson.M{"$first": "$" + field},
 			"rows": bson.M{"$sum": 1}, "unfinished": bson.M{"$sum": cond("$expires", 0, 1)},
 		}},
 	})

@@ -19,11 +19,7 @@ func (s *Store) Waiting(ctx context.Context, table storage.Box, version string, 
 		if err != nil {
 			return nil, err
 		}
-		heads, err := aggregate[message](ctx, b.Collection, indexQueue, queueHeads(version))
-		if err != nil {
-			return nil, err
-		}
-		keyed, err := control.InspectKeys(func(keys int) ([]*message, error) { return b.keyHeads(ctx, under(version), keys) }, (*message).held)
+		heads, keyed, err := b.firstMessages(ctx, version)
 		if err != nil {
 			return nil, err
 		}
@@ -54,6 +50,15 @@ func (s *Store) Waiting(ctx context.Context, table storage.Box, version string, 
 		}
 		return list, nil
 	})
+}
+
+// firstMessages reads the first unfinished message of each queue and owner, and of some keys.
+func (b *box) firstMessages(ctx context.Context, version string) (heads, keyed []*message, err error) {
+	if heads, err = aggregate[message](ctx, b.Collection, indexQueue, queueHeads(version)); err != nil {
+		return nil, nil, err
+	}
+	keyed, err = control.InspectKeys(func(keys int) ([]*message, error) { return b.keyHeads(ctx, under(version), keys) }, (*message).held)
+	return heads, keyed, err
 }
 
 func inLane(docs []*message, group, subscriber string) bool {

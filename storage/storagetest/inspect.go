@@ -19,6 +19,7 @@ func inspectCases() []testCase {
 		{"inspect/keys", why + "Of rows with an ordering key it may look at the first of each key alone.", inspectKeys},
 		{"inspect/keys-unmatched", "Unmatched rows are counted whether they have a key or not.", inspectKeysUnmatched},
 		{"inspect/keys-versions", versions + "Rows with an ordering key are counted, too.", inspectKeysVersions},
+		{"inspect/subscriptions", "A SubscriptionInspector reports counts and overdue time for each subscription.", inspectSubscriptions},
 		{"inspect/finished", why + "Finished rows are not counted.", inspectFinished},
 		{"inspect/versions", versions, inspectVersions},
 		{"inspect/versions-live", versions + "Living reports a live instance of this table and version.", inspectLive},

@@ -395,13 +395,18 @@ func (o OperatorSQL) AddedAt(seq int64) Query {
 
 // Count scans up to limit rows along an index, and returns version, group,
 // topic, status, whether terminal, whether there is a key, whether held, and a number of rows.
-func (o OperatorSQL) Count(ix Index, in Ranges, limit int) Query {
+// With bySubscriber, the inbox's subscriber replaces the topic.
+func (o OperatorSQL) Count(ix Index, in Ranges, limit int, bySubscriber bool) Query {
+	name := `name`
+	if bySubscriber {
+		name = `subscriber`
+	}
 	group := `''`
 	if o.Box == storage.Inbox {
 		group = `group_name`
 	}
 	where, order := o.IndexScan(ix, in)
-	rows := o.FirstRows(`SELECT version AS v, `+group+` AS g, name AS n, status AS st, expires_at IS NOT NULL AS fin, ordering_key IS NOT NULL AS keyed, `+
+	rows := o.FirstRows(`SELECT version AS v, `+group+` AS g, `+name+` AS n, status AS st, expires_at IS NOT NULL AS fin, ordering_key IS NOT NULL AS keyed, `+
 		`status = 3 AND `+o.isHeld()+` AS holds FROM `+o.From(ix)+` WHERE `+where+` ORDER BY `+order, limit)
 	return o.Query(`SELECT ` + o.Text(`v`) + `, ` + o.Text(`g`) + `, ` + o.Text(`n`) + `, st, fin, keyed, holds, count(*) FROM (` + rows + `) AS c GROUP BY v, g, n, st, fin, keyed, holds`)
 }

@@ -115,18 +115,19 @@ func Micros(n int64) time.Duration {
 // FirstRow is the first of the rows of an owner in a queue.
 type FirstRow struct {
 	Group      string
+	Subscriber string
 	DueIn, Age int64 // microseconds until it is due, and since it was added
 	Status     storage.Status
 	Unmatched  int
 }
 
-// FirstRows reads a result of group, microseconds until it is due, microseconds
+// FirstRows reads a result of group, subscriber, microseconds until it is due, microseconds
 // since it was added, status, and number of unmatched rows.
 func (q Query) FirstRows(ctx context.Context, db Querier) ([]FirstRow, error) {
 	var firsts []FirstRow
 	err := q.Each(ctx, db, func(rows *sql.Rows) error {
 		var f FirstRow
-		err := rows.Scan(&f.Group, &f.DueIn, &f.Age, &f.Status, &f.Unmatched)
+		err := rows.Scan(&f.Group, &f.Subscriber, &f.DueIn, &f.Age, &f.Status, &f.Unmatched)
 		firsts = append(firsts, f)
 		return err
 	})

@@ -26,24 +26,23 @@ func (d *mysql) Waiting(ctx context.Context, db dialect.Querier, b storage.Box, 
 		behind, args := rowAfter(columns, at)
 		var f dialect.FirstRow
 		var owner int64
-		var subscriber string
 		found := false
 		err := dialect.SQL("SELECT free_owner, "+names+", due_at - "+mysqlNow+", "+mysqlNow+" - added_at, status FROM "+d.table(b)+mysqlByDue+
 			" WHERE version = ? AND "+behind+" ORDER BY "+order+"due_at, seq LIMIT 1", append([]any{[]byte(version)}, args...)...).
 			Each(ctx, db, func(rows *sql.Rows) error {
 				found = true
-				return rows.Scan(&owner, &f.Group, &subscriber, &f.DueIn, &f.Age, &f.Status)
+				return rows.Scan(&owner, &f.Group, &f.Subscriber, &f.DueIn, &f.Age, &f.Status)
 			})
 		if err != nil || !found {
 			return firsts, err
 		}
-		if b == storage.Inbox && subscriber == "" {
+		if b == storage.Inbox && f.Subscriber == "" {
 			if f.Unmatched, err = d.countUnmatched(ctx, db, version, f.Group, limit); err != nil {
 				return nil, err
 			}
 		}
 		firsts = append(firsts, f)
-		at = []any{owner, []byte(f.Group), []byte(subscriber)}[:len(columns)]
+		at = []any{owner, []byte(f.Group), []byte(f.Subscriber)}[:len(columns)]
 	}
 }
 

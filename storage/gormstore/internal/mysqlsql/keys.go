@@ -297,8 +297,8 @@ func (d *mysql) WaitingKeys(ctx context.Context, db dialect.Querier, b storage.B
 		if len(places) == 0 {
 			continue
 		}
-		found, err := dialect.Query{Text: "SELECT ?, due_at - " + mysqlNow + ", " + mysqlNow + " - added_at, status, ? FROM " + d.table(b) + mysqlBySeq +
-			" WHERE seq IN (" + dialect.Placeholders(len(places)) + ") AND expires_at IS NULL", Args: append([]any{[]byte(l.Group), unmatched}, dialect.Args(places)...)}.
+		found, err := dialect.Query{Text: "SELECT ?, ?, due_at - " + mysqlNow + ", " + mysqlNow + " - added_at, status, ? FROM " + d.table(b) + mysqlBySeq +
+			" WHERE seq IN (" + dialect.Placeholders(len(places)) + ") AND expires_at IS NULL", Args: append([]any{[]byte(l.Group), []byte(l.Subscriber), unmatched}, dialect.Args(places)...)}.
 			FirstRows(ctx, db)
 		if err != nil {
 			return nil, err

@@ -41,14 +41,14 @@ func pgRow(table, name, of string) string {
 // firsts begins the SELECT of what FirstRows reads, of rows r. Those that match no
 // subscription are counted once for each group, where one of them is as given.
 func (d *postgres) firsts(a *pgArgs, b storage.Box, once string, limit int) string {
-	group, unmatched := `''`, `0`
+	names, unmatched := `'', ''`, `0`
 	if b == storage.Inbox {
-		group = `r.group_name`
+		names = `r.group_name, r.subscriber`
 		unmatched = `CASE WHEN ` + once + ` AND r.subscriber = '' THEN (SELECT count(*) FROM (SELECT FROM ` + d.Tables().Received +
 			` AS u WHERE u.version = r.version AND u.group_name = r.group_name AND u.subscriber = ''` +
 			` AND u.expires_at IS NULL LIMIT ` + a.add(limit, "bigint") + `) AS few) ELSE 0 END`
 	}
-	return ` SELECT ` + group + `, ` + pgMicros("r.due_at - "+pgNow) + `, ` + pgMicros(pgNow+" - r.added_at") + `, r.status, ` + unmatched
+	return ` SELECT ` + names + `, ` + pgMicros("r.due_at - "+pgNow) + `, ` + pgMicros(pgNow+" - r.added_at") + `, r.status, ` + unmatched
 }
 
 // WaitingKeys skips from queue to queue, and in each from key to key.

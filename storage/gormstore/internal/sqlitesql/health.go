@@ -36,14 +36,14 @@ func (d *sqlite) Waiting(ctx context.Context, db dialect.Querier, b storage.Box,
 // firsts begins the SELECT of what FirstRows reads, of rows r. Those that match no
 // subscription are counted once for each group, where one of them is as given.
 func (d *sqlite) firsts(b storage.Box, once string) string {
-	group, unmatched := `x''`, `0`
+	names, unmatched := `x'', x''`, `0`
 	if b == storage.Inbox {
-		group = `CAST(r.group_name AS BLOB)`
+		names = `CAST(r.group_name AS BLOB), CAST(r.subscriber AS BLOB)`
 		unmatched = `CASE WHEN ` + once + ` AND r.subscriber = '' THEN (SELECT count(*) FROM (SELECT 1 FROM ` + d.received +
 			` WHERE version = ?1 AND group_name = r.group_name AND subscriber = '' AND expires_at IS NULL` +
 			` LIMIT ?2+0)) ELSE 0 END`
 	}
-	return ` SELECT ` + group + `, r.due_at - ` + sqliteNow + `, ` + sqliteNow + ` - r.added_at, r.status, ` + unmatched
+	return ` SELECT ` + names + `, r.due_at - ` + sqliteNow + `, ` + sqliteNow + ` - r.added_at, r.status, ` + unmatched
 }
 
 // WaitingKeys skips from queue to queue, and in each from key to key.

@@ -1,0 +1,111 @@
+package dashboard
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"sync"
+	"time"
+
+	"github.com/capbus/gocap/operator"
+)
+
+const (
+	// censusTimeout bounds a count, and censusWait is how long after its start pages wait for it.
+	censusTimeout, censusWait = 30 * time.Second, 150 * time.Millisecond
+	// After a count, none starts for restFactor times its duration.
+	restFactor = 20
+	// minLargeRest is the least rest after many messages. It equals the pages' refresh interval, so that further viewers add no counts.
+	minLargeRest = 5 * time.Second
+	// staleAfter is how long after its rest a count is still shown while the next one runs.
+	staleAfter = time.Minute
+)
+
+// sharedCensus is the exact count of a service for all viewers. Only their requests renew it.
+type sharedCensus struct {
+	mu        sync.Mutex
+	latest    *operator.Census // nil after a failure
+	begun     time.Time
+	restUntil time.Time
+	running   chan struct{} // closed when the count ends; nil between counts
+}
+
+// counting describes the counts on a page.
+type counting struct {
+	CountedAt time.Time // zero if the page has counted for itself, with lower bounds
+	Counting  bool      // exact counts are about to replace those bounds
+}
+
+func (c *counting) include(other counting) {
+	c.Counting = c.Counting || other.Counting
+	if c.CountedAt.IsZero() || !other.CountedAt.IsZero() && other.CountedAt.Before(c.CountedAt) {
+		c.CountedAt = other.CountedAt
+	}
+}
+
+// census returns the latest count of a service, or nil if there is none yet. With the parameter
+// "exact", it waits for a count that is running.
+func (d *Dashboard) census(ctx context.Context, r *request, s *service) (*operator.Census, counting) {
+	if running, begun := d.renewCensus(ctx, s); running != nil {
+		wait := censusWait - time.Since(begun)
+		if r.Form.Has("exact") {
+			wait = censusTimeout
+		}
+		select {
+		case <-running:
+		case <-time.After(wait):
+		case <-ctx.Done():
+		}
+	}
+	c := &s.census
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.latest == nil {
+		return nil, counting{Counting: c.running != nil}
+	}
+	return c.latest, counting{CountedAt: c.latest.At}
+}
+
+// renewCensus starts a count if one is due, and returns the one that is running.
+func (d *Dashboard) renewCensus(ctx context.Context, s *service) (running <-chan struct{}, begun time.Time) {
+	c := &s.census
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.running != nil || time.Now().Before(c.restUntil) {
+		return c.running, c.begun
+	}
+	if time.Since(c.restUntil) > staleAfter {
+		c.latest = nil
+	}
+	if err := d.jobs.start(ctx, func(ctx context.Context) { c.finish(d.count(ctx, s)) }); err == nil {
+		c.running = make(chan struct{})
+		c.begun = time.Now()
+	}
+	return c.running, c.begun
+}
+
+func (d *Dashboard) count(ctx context.Context, s *service) (census *operator.Census) {
+	ctx, cancel := context.WithTimeout(ctx, censusTimeout)
+	defer cancel()
+	err := s.op.Watch(ctx, func(ctx context.Context) (err error) {
+		census, err = s.op.Census(ctx)
+		return err
+	})
+	if err != nil && !errors.Is(err, context.Canceled) {
+		d.cfg.Logger.LogAttrs(ctx, slog.LevelWarn, "counting all messages failed; the dashboard shows lower bounds", slog.String("service", s.Name), slog.Any("err", err))
+	}
+	return census
+}
+
+func (c *sharedCensus) finish(census *operator.Census) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	rest := restFactor * time.Since(c.begun)
+	if census == nil || census.Total() > operator.MaxGrouped {
+		rest = max(rest, minLargeRest)
+	}
+	c.latest = census
+	c.restUntil = time.Now().Add(rest)
+	close(c.running)
+	c.running = nil
+}
